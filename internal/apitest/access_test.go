@@ -17,16 +17,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// visitor is who asks to be let in.
+// visitor is a session whose access is tested.
 type visitor struct {
 	*zk.Session
 	auth []zk.Auth
 
 	mu    sync.Mutex
-	heard []zk.Event // by the watches of its listener
+	heard []zk.Event // from the watches of its listener
 }
 
-// took returns what its listener has heard of a path, and forgets all events.
+// took returns the listener's events for a path, and forgets all events.
 func (v *visitor) took(path string) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -35,7 +35,8 @@ func (v *visitor) took(path string) error {
 	return seen(slices.ContainsFunc(v.heard, about))
 }
 
-// seen says in one way that something was not told, whether by an error or by silence.
+// seen maps both ways of withholding something, an error and silence, to one
+// error.
 func seen(ok bool) error {
 	if !ok {
 		return zk.ErrNoAuth
@@ -43,23 +44,24 @@ func seen(ok bool) error {
 	return nil
 }
 
-// door is a way to learn something about a znode, or to change it.
-type door struct {
-	needs zk.Perm // any of them, on the znode whose list it is
+// accessPath is an API call that reads or changes something about a znode.
+type accessPath struct {
+	needs zk.Perm // any of them, on the znode that has the ACL
 	free  string  // why it needs none
 	try   func(v *visitor, p string) error
 }
 
-// What lets in without asking, and what holds nothing that a list could keep from anybody.
+// Calls that check no permission, or expose nothing that an ACL could protect.
 const (
-	// The program that has a Member is trusted: it names identities that nobody checks (SECURITY.md).
+	// A program that has a Member is trusted: it names identities that are not
+	// checked (SECURITY.md).
 	trusted = `Member.AddMember Member.Addr Member.Applied Member.Backup Member.CheckZxid Member.Close Member.ClusterID Member.Compact Member.Digest
 		Member.Digests Member.Done Member.Ephemerals Member.Err Member.ExpectMember Member.Health Member.ID Member.KillSession Member.Leader Member.Leave Member.Listed Member.Members Member.OfferClientAddr
 		Member.Ready Member.RemoveMember Member.Restore Member.Role Member.RoleInfo Member.Roles Member.SessionTimeouts Member.Sessions
 		Member.SetClientAddr Member.Shutdown Member.Stats Member.TransferLeadership Member.View Member.WaitZxid Member.Watches
 		Member.WriteTimes Member.ServeSession`
 
-	// These tell a session about itself. Its ephemerals are its own.
+	// These describe the session itself. Its ephemerals are its own.
 	itself = `Session.Close Session.Context Session.Deadline Session.Done Session.Err Session.ID Session.LastZxid Session.Listener
 		Session.Member Session.Now Session.Session Session.State Session.States Session.Sync Session.Timeout View.Zxid Watch.Close Watch.Err
 		Watch.From Listener.Audit Listener.Detach Listener.Ended Listener.Ephemerals Listener.Identities Listener.Password
@@ -67,9 +69,10 @@ const (
 		Feed.All Feed.Close Feed.Err Feed.From Feed.Updates`
 )
 
-// doors returns every way through the API to a znode that the sessions of a program meet; each is named by what it calls.
-// owner may do everything. The znode has a number, one child, and older and younger siblings.
-func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) map[string]door {
+// accessPaths returns every API call by which a session reaches a znode, each
+// under the name of what it calls. owner may do everything. The znode is
+// sequential, and has one child, and older and younger siblings.
+func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) map[string]accessPath {
 	change := func(p string) {
 		t.Helper()
 		_, err := owner.Set(ctx, p, []byte("changed"), zk.AnyVersion)
@@ -92,7 +95,8 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 			return err
 		}
 	}
-	// tells watches a path, changes the znode, and waits for the event, which is there before the write is answered (WT-21).
+	// tells watches a path, changes the znode, and waits for the event, which
+	// is delivered before the write is acknowledged (WT-21).
 	tells := func(kind zk.WatchKind, at func(p string) string) func(*visitor, string) error {
 		return func(v *visitor, p string) error {
 			w, err := v.Watch(ctx, at(p), kind)
@@ -112,7 +116,7 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 		must(t, err)
 		return st
 	}
-	return map[string]door{
+	return map[string]accessPath{
 		// Its data, Stat and existence.
 		"Session.Get":       {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Get(ctx, p); return err }},
 		"Session.GetString": {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.GetString(ctx, p); return err }},
@@ -181,7 +185,7 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 		}},
 		"Session.Preceding a sibling": {needs: zk.PermRead, try: func(v *visitor, p string) error {
 			z, ok, err := v.Preceding(ctx, sibling(p), func(name string) bool { return name == path.Base(p) })
-			if must(t, err); !ok || z.Path != p { // its name is its parent's to tell
+			if must(t, err); !ok || z.Path != p { // its name is protected by its parent's ACL
 				t.Errorf("%+v, %v", z, ok)
 			}
 			return seen(z.Stat.Czxid != 0 || z.Data != "")
@@ -204,13 +208,13 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 		"OpCheckCreated":  {needs: zk.PermRead, try: do(func(p string) zk.Op { return zk.OpCheckCreated(p, zk.Token(stat(p).Czxid)) })},
 		"OpCheckChildren": {needs: zk.PermRead, try: do(func(p string) zk.Op { return zk.OpCheckChildren(p, zk.Equal, 1) })},
 		"OpCheckAbsent": {needs: zk.PermRead, try: func(v *visitor, p string) error {
-			if _, err := v.Do(ctx, zk.OpCheckAbsent(p)); !errors.Is(err, zk.ErrGuard) { // who may read is told that it is there
+			if _, err := v.Do(ctx, zk.OpCheckAbsent(p)); !errors.Is(err, zk.ErrGuard) { // a reader learns that it exists
 				return err
 			}
 			return nil
 		}},
 
-		// The names and the number of what is below.
+		// The names and the number of its descendants.
 		"Session.Children":        {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Children(ctx, p); return err }},
 		"Session.ChildrenSeq":     {needs: zk.PermRead, try: func(v *visitor, p string) error { return lastError(v.ChildrenSeq(ctx, p, "")) }},
 		"Session.ChildrenW":       {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.ChildrenW(ctx, p); return err }},
@@ -236,11 +240,11 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 		"View.Prev":     {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { _, _, err := v.Prev(p, "z"); return err })},
 		"View.Walk":     {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { return lastError(v.Walk(p)) })},
 
-		// Who may do what there.
+		// Its ACL.
 		"Session.GetACL": {needs: zk.PermRead | zk.PermAdmin, try: func(v *visitor, p string) error { _, _, err := v.GetACL(ctx, p); return err }},
 		"Listener.ACL":   {needs: zk.PermRead | zk.PermAdmin, try: func(v *visitor, p string) error { _, _, _, err := v.Listener().ACL(ctx, p); return err }},
 
-		// That something happens to it (DM-115).
+		// Its events (DM-115).
 		"Watch.Events":                {needs: zk.PermRead, try: tells(zk.WatchNode, itself)},
 		"Session.Watch its subtree":   {needs: zk.PermRead, try: tells(zk.WatchSubtree, itself)},
 		"Session.Watch from above":    {needs: zk.PermRead, try: tells(zk.WatchSubtree, path.Dir)},
@@ -258,7 +262,7 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 			}
 			return zk.ErrNoAuth
 		}},
-		"Listener.SetWatches": {free: "as in ZooKeeper it tells who comes back what he has missed (WT-33)", try: func(v *visitor, p string) error {
+		"Listener.SetWatches": {free: "as in ZooKeeper it tells a client that reconnects what it has missed (WT-33)", try: func(v *visitor, p string) error {
 			must(t, v.Listener().SetWatches(0, zk.WatchSet{Data: []string{p}}))
 			return v.took(p)
 		}},
@@ -278,24 +282,28 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 		"Listener.Go": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
 			return (<-v.Listener().Go(ctx, nil, zk.OpSet(p, []byte("x"), zk.AnyVersion)).Done).Error
 		}},
-		"Session.Do":     {needs: zk.PermWrite, try: do(func(p string) zk.Op { return zk.OpSet(p, []byte("x"), zk.AnyVersion) })},
-		"OpSet":          {needs: zk.PermWrite, try: do(func(p string) zk.Op { return zk.OpSet(p, []byte("x"), zk.AnyVersion) })},
-		"Session.Create": {needs: zk.PermCreate, try: func(v *visitor, p string) error { return passing(t, ctx, owner, v.Create, p+"/n-", zk.Sequential) }},
-		"OpCreate":       {needs: zk.PermCreate, try: func(v *visitor, p string) error { return passing(t, ctx, owner, v.Create, p+"/a/b", zk.Parents) }},
+		"Session.Do": {needs: zk.PermWrite, try: do(func(p string) zk.Op { return zk.OpSet(p, []byte("x"), zk.AnyVersion) })},
+		"OpSet":      {needs: zk.PermWrite, try: do(func(p string) zk.Op { return zk.OpSet(p, []byte("x"), zk.AnyVersion) })},
+		"Session.Create": {needs: zk.PermCreate, try: func(v *visitor, p string) error {
+			return createAndDelete(t, ctx, owner, v.Create, p+"/n-", zk.Sequential)
+		}},
+		"OpCreate": {needs: zk.PermCreate, try: func(v *visitor, p string) error {
+			return createAndDelete(t, ctx, owner, v.Create, p+"/a/b", zk.Parents)
+		}},
 		"OpDelete": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
 			create(t, ctx, owner, p+"/gone", zk.Persistent)
 			_, err := v.Do(ctx, del(p+"/gone"))
-			return left(t, owner.Delete(ctx, p+"/gone", zk.AnyVersion), err)
+			return deleteOutcome(t, owner.Delete(ctx, p+"/gone", zk.AnyVersion), err)
 		}},
 		"Session.Delete": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
 			create(t, ctx, owner, p+"/gone", zk.Persistent)
 			err := v.Delete(ctx, p+"/gone", zk.AnyVersion)
-			return left(t, owner.Delete(ctx, p+"/gone", zk.AnyVersion), err)
+			return deleteOutcome(t, owner.Delete(ctx, p+"/gone", zk.AnyVersion), err)
 		}},
 		"Session.DeleteTree": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
 			create(t, ctx, owner, p+"/gone/below", zk.Parents)
 			err := v.DeleteTree(ctx, p+"/gone")
-			return left(t, owner.DeleteTree(ctx, p+"/gone"), err)
+			return deleteOutcome(t, owner.DeleteTree(ctx, p+"/gone"), err)
 		}},
 		"Session.DeleteTree from above": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
 			acl, _, err := owner.GetACL(ctx, p)
@@ -304,7 +312,7 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 			withACL(t, ctx, owner, "/above/it", acl...)
 			create(t, ctx, owner, "/above/it/below", zk.Persistent)
 			err = v.DeleteTree(ctx, "/above")
-			return left(t, owner.DeleteTree(ctx, "/above"), err)
+			return deleteOutcome(t, owner.DeleteTree(ctx, "/above"), err)
 		}},
 		"OpSetACL": {needs: zk.PermAdmin, try: func(v *visitor, p string) error {
 			acl, _, err := owner.GetACL(ctx, p)
@@ -319,15 +327,15 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 			return err
 		}},
 
-		// How much is below it, which a quota counts, and how much may be (DM-79).
+		// Its quota and usage (DM-79).
 		"OpCreate its usage": {needs: zk.PermAdmin, try: func(v *visitor, p string) error {
-			return passing(t, ctx, owner, v.Create, "/zookeeper/quota"+p+"/zookeeper_stats", zk.Parents)
+			return createAndDelete(t, ctx, owner, v.Create, "/zookeeper/quota"+p+"/zookeeper_stats", zk.Parents)
 		}},
 		"OpCreate its limits": {needs: zk.PermAdmin, try: func(v *visitor, p string) error {
-			return passing(t, ctx, owner, v.Create, "/zookeeper/quota"+p+"/zookeeper_limits", zk.Parents)
+			return createAndDelete(t, ctx, owner, v.Create, "/zookeeper/quota"+p+"/zookeeper_limits", zk.Parents)
 		}},
 
-		// Ways to a session: it is who it says, and nobody else.
+		// Ways to get a session: it has only the identities that it proves.
 		"Member.NewSession":   {needs: zk.PermRead, try: opens(func(cfg zk.SessionConfig) (*zk.Session, error) { return m.NewSession(ctx, cfg) })},
 		"Member.LocalSession": {needs: zk.PermRead, try: opens(m.LocalSession)},
 		"Member.LocalSession writes": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
@@ -355,8 +363,8 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 	}
 }
 
-// passing creates a znode and takes it away again.
-func passing(t *testing.T, ctx context.Context, owner *zk.Session, create func(context.Context, string, []byte, zk.CreateMode) (zk.Znode, error), p string, mode zk.CreateMode) error {
+// createAndDelete creates a znode and deletes it again.
+func createAndDelete(t *testing.T, ctx context.Context, owner *zk.Session, create func(context.Context, string, []byte, zk.CreateMode) (zk.Znode, error), p string, mode zk.CreateMode) error {
 	z, err := create(ctx, p, nil, mode)
 	if err == nil {
 		must(t, owner.Delete(ctx, z.Path, zk.AnyVersion))
@@ -367,9 +375,10 @@ func passing(t *testing.T, ctx context.Context, owner *zk.Session, create func(c
 	return err
 }
 
-// left returns the error of somebody who tried to delete what the owner has deleted since: it was there if and only if he
-// was refused.
-func left(t *testing.T, owner, err error) error {
+// deleteOutcome returns the outcome of an attempt to delete a znode that the
+// owner has deleted since. The znode still existed exactly if the attempt was
+// refused.
+func deleteOutcome(t *testing.T, owner, err error) error {
 	t.Helper()
 	if (owner == nil) != (err != nil) {
 		t.Errorf("refused with %v, and then the owner with %v", err, owner)
@@ -388,7 +397,8 @@ func listens(t *testing.T, v *visitor, p string, recursive bool, change func(str
 	return v.took(p)
 }
 
-// usedUp asks for a one-shot watch of a znode that has changed since it was set.
+// usedUp asks for a one-shot watch of a znode that has changed since it was
+// set.
 func usedUp(t *testing.T, v *visitor, p string, change func(string), ask func(string, zk.WatchType) error) error {
 	must(t, v.Listener().SetWatches(v.Member().Applied(), zk.WatchSet{Data: []string{p}}))
 	must(t, v.Listener().CheckWatches(p, zk.WatchTypeData))
@@ -397,9 +407,10 @@ func usedUp(t *testing.T, v *visitor, p string, change func(string), ask func(st
 	return seen(errors.Is(ask(p, zk.WatchTypeData), zk.ErrNoWatch))
 }
 
-// Every way to a znode lets in who has the permission that it needs there: nobody without an identity, nobody with a wrong
-// one, and the right one if its entry in the list says so (DM-101, DM-102).
-func TestAccess(t *testing.T) {
+// Every access path checks the permission that it needs. It refuses sessions
+// without an identity or with a wrong one. It admits the correct one if its ACL
+// entry grants the permission (DM-101, DM-102).
+func TestEveryAccessPathChecksItsPermission(t *testing.T) {
 	ctx, m, _ := single(t, zk.Config{})
 	visit := func(list ...zk.Auth) *visitor {
 		v := &visitor{auth: list}
@@ -412,9 +423,9 @@ func TestAccess(t *testing.T) {
 		v.Session = s
 		return v
 	}
-	nobody, wrong, right, super := visit(), visit(auth("digest", "alice:wrong"), auth("sasl", "alice")), visit(auth("digest", "alice:right")), visit(auth("super", ""))
+	nobody, wrong, correct, super := visit(), visit(auth("digest", "alice:wrong"), auth("sasl", "alice")), visit(auth("digest", "alice:right")), visit(auth("super", ""))
 	owner := super.Session
-	all := doors(t, ctx, m, owner)
+	all := accessPaths(t, ctx, m, owner)
 	create(t, ctx, owner, "/d", zk.Persistent)
 	for bit := zk.PermRead; bit <= zk.PermAdmin; bit <<= 1 {
 		for _, perm := range []zk.Perm{bit, zk.PermAll &^ bit} {
@@ -423,11 +434,11 @@ func TestAccess(t *testing.T) {
 			_, err := owner.SetACL(ctx, p, []zk.ACL{{Perm: perm, Scheme: "digest", ID: zk.DigestID("alice:right")}}, zk.AnyVersion)
 			must(t, err)
 			for name, d := range all {
-				for who, v := range map[string]*visitor{"nobody": nobody, "the wrong one": wrong, "the right one": right, "super": super} {
+				for who, v := range map[string]*visitor{"nobody": nobody, "the wrong one": wrong, "the correct one": correct, "super": super} {
 					_, err := owner.Set(ctx, p, []byte("secret"), zk.AnyVersion)
 					must(t, err)
 					err = d.try(v, p)
-					if want := d.free != "" || v == super || v == right && perm&d.needs != 0; want != (err == nil) || err != nil && !errors.Is(err, fs.ErrPermission) {
+					if want := d.free != "" || v == super || v == correct && perm&d.needs != 0; want != (err == nil) || err != nil && !errors.Is(err, fs.ErrPermission) {
 						t.Errorf("%s, where the list has %v: %s gets %v", name, perm, who, err)
 					}
 				}
@@ -440,9 +451,9 @@ func TestAccess(t *testing.T) {
 	shared, err := m.Session(ctx)
 	must(t, err)
 	_, _, err = shared.Get(ctx, p)
-	wants(t, err, zk.ErrNoAuth) // Member.Session is the one of the whole program, and nobody
+	wants(t, err, zk.ErrNoAuth) // Member.Session is shared by the whole program, and has no identity
 
-	// What is new in the API has to be looked at: is it a door?
+	// Every new API call has to be classified: is it an access path?
 	known := append(strings.Fields(trusted+" "+itself), "Member.Session")
 	for name := range all {
 		name, _, _ = strings.Cut(name, " ")
@@ -458,7 +469,7 @@ func TestAccess(t *testing.T) {
 	}
 	for _, name := range listed {
 		if !slices.Contains(known, name) {
-			t.Errorf("%s is in no list of who is let in", name)
+			t.Errorf("%s is not classified as an access path", name)
 		}
 	}
 	for _, name := range known {

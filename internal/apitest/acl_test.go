@@ -25,8 +25,8 @@ func as(t *testing.T, ctx context.Context, m *zk.Member, auth ...zk.Auth) *zk.Se
 
 func auth(scheme, cred string) zk.Auth { return zk.Auth{Scheme: scheme, Cred: []byte(cred)} }
 
-// The schemes of identities, from the credentials of a session to what it may do.
-func TestSchemes(t *testing.T) {
+// Each scheme maps a session's credentials to its permissions.
+func TestAuthSchemesGrantPermissions(t *testing.T) {
 	super := zk.DigestID("root:secret")
 	ctx, m, s := single(t, zk.Config{SuperDigest: super})
 	for _, c := range []struct {
@@ -68,7 +68,8 @@ func TestSchemes(t *testing.T) {
 		must(t, o.Close())
 	}
 
-	// DM-107: super keeps its digest identity; DM-52: a session can be asked who it is.
+	// DM-107: super keeps its digest identity; DM-52: a session reports its
+	// identities.
 	root := as(t, ctx, m, auth("digest", "root:secret"), auth("ip", "1.1.1.1"))
 	if ids := root.Listener().Identities(); !slices.Equal(ids, []zk.Identity{{Scheme: "super"}, {Scheme: "digest", ID: super}, {Scheme: "ip", ID: "1.1.1.1"}}) {
 		t.Errorf("it is %v", ids)
@@ -84,22 +85,24 @@ func TestSchemes(t *testing.T) {
 	_, err = root.SetACL(ctx, "/mine", append(zk.CreatorACL(), zk.ReadACL()...), zk.AnyVersion)
 	must(t, err)
 	if acl, _, err := s.GetACL(ctx, "/mine"); err != nil || acl[0].ID != "root:x" || acl[1] != zk.ReadACL()[0] { // DM-50
-		t.Errorf("who may read alone sees %v, %v", acl, err)
+		t.Errorf("a session with only READ sees %v, %v", acl, err)
 	}
 	if acl, _, err := root.GetACL(ctx, "/mine"); err != nil || acl[0].ID != super {
-		t.Errorf("who may administer sees %v, %v", acl, err)
+		t.Errorf("a session with ADMIN sees %v, %v", acl, err)
 	}
 
-	// An unknown scheme is refused when it is offered (DM-111), and so is world, which needs no proof.
+	// An unknown scheme is refused when it is offered (DM-111), and so is
+	// world, which needs no proof.
 	for _, scheme := range []string{"nosuch", "", "world", "auth", "Digest"} {
 		_, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{auth(scheme, "x")}})
 		wants(t, err, zk.ErrAuthFailed)
 		wants(t, s.Listener().AddAuth(ctx, auth(scheme, "x")), zk.ErrAuthFailed)
 	}
-	create(t, ctx, s, "/fine", zk.Persistent) // and it costs the session nothing
+	create(t, ctx, s, "/fine", zk.Persistent) // and the session survives it
 }
 
-// Identities accumulate, are part of the replicated session, and are set anew by whoever attaches it (DM-112).
+// Identities accumulate, are part of the replicated session, and are replaced
+// when it is attached (DM-112).
 func TestIdentitiesAccumulate(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
@@ -140,12 +143,12 @@ func TestIdentitiesAccumulate(t *testing.T) {
 		}
 		call := <-l.Go(ctx, nil, zk.OpSet("/i", nil, zk.AnyVersion)).Done
 		if !errors.Is(call.Error, zk.ErrSessionMoved) && !errors.Is(call.Error, zk.ErrClosed) {
-			t.Errorf("the former handle: %v", call.Error)
+			t.Errorf("the former Session: %v", call.Error)
 		}
 	})
 }
 
-// What a session may be is bounded, however it is told (P21).
+// A session's identities are bounded, however they are added (P21).
 func TestIdentitiesAreBounded(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	var many []zk.Auth
@@ -171,9 +174,9 @@ func TestIdentitiesAreBounded(t *testing.T) {
 	create(t, ctx, s, "/fine", zk.Persistent)
 }
 
-// An event is filtered by READ as the list was at that time; a filtered one-shot watch is used up all the same
-// (DM-115).
-func TestEventsNeedRead(t *testing.T) {
+// An event is filtered by READ in the ACL of that moment. A filtered one-shot
+// watch is still consumed (DM-115).
+func TestEventsNeedReadPermission(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	o := as(t, ctx, m, auth("digest", "u:p"))
 	list := []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}, world(zk.PermAll &^ zk.PermRead)}
@@ -209,9 +212,9 @@ func TestEventsNeedRead(t *testing.T) {
 	}
 }
 
-// No member decides permissions ahead of the log: what is refused has its zxid, on every member, and is decided by the
-// list as it is at that place of the order (DM-116).
-func TestPermissionsInOrder(t *testing.T) {
+// No member decides permissions ahead of the log. A refusal has a zxid on every
+// member, and follows the ACL at that position in the log (DM-116).
+func TestPermissionsAreDecidedInLogOrder(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{DisableCommitNotice: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		w, s := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
@@ -219,7 +222,7 @@ func TestPermissionsInOrder(t *testing.T) {
 		must(t, s.Sync(ctx))
 		behind := 0
 		for range 10 {
-			// The follower has not heard of the list yet when its session writes.
+			// The follower has not applied the ACL yet when its session writes.
 			shut, err := w.SetACL(ctx, "/a", []zk.ACL{world(zk.PermAll &^ zk.PermWrite)}, zk.AnyVersion)
 			must(t, err)
 			if _, st, err := s.GetACL(ctx, "/a"); err != nil || st.Aversion < shut.Aversion {
@@ -247,8 +250,9 @@ func TestPermissionsInOrder(t *testing.T) {
 	})
 }
 
-// A password in the place of its digest makes nobody a super user, and the log tells why without showing it.
-func TestPlainSuperDigest(t *testing.T) {
+// A password in place of its digest makes no one a super user. The log says
+// why, without the password.
+func TestPlainPasswordIsNoSuperDigest(t *testing.T) {
 	good := zk.DigestID("super:secret")
 	for digest, want := range map[string]int{good: 0, "": 0, "super:secret": 1, good + "\n": 1} {
 		var log logLines

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A former handle that is partitioned relies on its lease, so no leader may
+// A former owner that is partitioned relies on its lease, so no leader may
 // expire the session early after an Attach with a shorter timeout (P11, SS-4).
 func TestAttachKeepsLease(t *testing.T) {
 	const long, short = 30 * time.Second, 4 * time.Second
@@ -61,7 +61,7 @@ func TestAttachKeepsLease(t *testing.T) {
 }
 
 // Renew succeeds only if the leader has granted a full timeout (SS-37).
-func TestRenew(t *testing.T) {
+func TestRenewNeedsAFullTimeoutFromTheLeader(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		host := (l + 1) % 3
@@ -95,8 +95,9 @@ func TestRenew(t *testing.T) {
 	})
 }
 
-// Of attaches that race, the loser learns that the session has moved, and never that it has expired.
-func TestAttachesThatRace(t *testing.T) {
+// Of attaches that race, the loser learns that the session has moved, and never
+// that it has expired.
+func TestLoserOfRacingAttachesSeesSessionMoved(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		s, err := c.Member(l).NewSession(ctx, zk.SessionConfig{External: true})

@@ -31,7 +31,8 @@ func (l *logLines) Write(p []byte) (int, error) {
 	return l.b.Write(p)
 }
 
-// take returns what was written since the last time, without times, with session ids as S and zxids as Z.
+// take returns what was written since the last time, without times, with
+// session ids as S and zxids as Z.
 func (l *logLines) take() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -45,9 +46,10 @@ func (l *logLines) take() string {
 
 func auditTo(l *logLines) *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
-// Each change that is asked for leaves one record with its outcome, on the member that was asked; reads and checks leave
-// none, and no record has data or a password (OP-30 to OP-34).
-func TestAudit(t *testing.T) {
+// Each write leaves one record with its outcome, on the member that received
+// it. Reads and checks leave none. No record has data or a password (OP-30 to
+// OP-34).
+func TestAuditRecordsEachWriteOnce(t *testing.T) {
 	var log logLines
 	ctx, m, _ := single(t, zk.Config{Audit: auditTo(&log), MaxTxnOps: 10})
 	s, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{
@@ -104,9 +106,10 @@ func TestAudit(t *testing.T) {
 	expect("remove", "op=\"remove member\" member="+m.ID()+" result=failure err=\"no quorum of the new configuration\"\n")
 }
 
-// Everything that is asked for leaves its record also where it is refused, before it gets to the log or there, and once in
-// the whole ensemble; so does what the ensemble takes away by itself (OP-30 to OP-36).
-func TestAuditOfRefusals(t *testing.T) {
+// A refused request leaves one record in the whole ensemble, whether it is
+// refused before the log or in it. So does a deletion by the ensemble itself
+// (OP-30 to OP-36).
+func TestAuditRecordsRefusals(t *testing.T) {
 	var log logLines
 	bubble(t, 3, zktest.Config{Base: zk.Config{Audit: auditTo(&log), ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
@@ -244,8 +247,9 @@ func TestAuditOfRefusals(t *testing.T) {
 	})
 }
 
-// A write whose outcome nobody knows is called that, and gets its record when it is known (OP-31).
-func TestAuditOfUnknownOutcomes(t *testing.T) {
+// A write with an unknown outcome is recorded as unknown, and again once the
+// outcome is known (OP-31).
+func TestAuditRecordsUnknownOutcomes(t *testing.T) {
 	var log logLines
 	bubble(t, 3, zktest.Config{Base: zk.Config{Audit: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		i := (leader(t, ctx, c) + 1) % 3
@@ -291,9 +295,9 @@ func TestAuditOfUnknownOutcomes(t *testing.T) {
 	})
 }
 
-// Each ephemeral that ends with its session has one record, whoever leads meanwhile, and writing them holds up nobody: not
-// the member that does it either (OP-36).
-func TestAuditOfEphemerals(t *testing.T) {
+// Each ephemeral that ends with its session has one record, even if the leader
+// changes. Writing the records blocks no one, not even their member (OP-36).
+func TestAuditRecordsEachDeletedEphemeralOnce(t *testing.T) {
 	var log logLines
 	slow := &slowAudit{Handler: auditTo(&log).Handler()}
 	bubble(t, 3, zktest.Config{Base: zk.Config{Audit: slog.New(slow)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -310,7 +314,7 @@ func TestAuditOfEphemerals(t *testing.T) {
 		log.take()
 		closed := make(chan error, 1)
 		go func() { closed <- sessions[(old+1)%3].Close() }()
-		c.Isolate(old) // the next leader expires its session; it hears of that as the last
+		c.Isolate(old) // the next leader expires its session; it learns of that last
 		s := session(t, ctx, c.Member((old+2)%3))
 		time.Sleep(2 * time.Minute)
 		_, err := s.Create(ctx, "/meanwhile", nil, zk.Persistent)
@@ -349,8 +353,8 @@ func (h *slowAudit) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-// What a member counts of its writes, and of its snapshots.
-func TestStatsOfWrites(t *testing.T) {
+// A member counts its writes and snapshots.
+func TestStatsCountWritesAndSnapshots(t *testing.T) {
 	var mu sync.Mutex
 	snapshots := map[string]zk.SnapshotInfo{}
 	var ops []zk.OpInfo
@@ -366,7 +370,8 @@ func TestStatsOfWrites(t *testing.T) {
 			ops = append(ops, i)
 		},
 	}
-	// Virtual time stands still while a member works: a network that delays makes commits take some.
+	// Virtual time stands still while a member works, so commits take time only
+	// on a network with latency.
 	bubble(t, 3, zktest.Config{Base: zk.Config{Hooks: hooks}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
@@ -375,7 +380,7 @@ func TestStatsOfWrites(t *testing.T) {
 		mu.Lock()
 		ops = nil
 		mu.Unlock()
-		before, led := c.Member(f).Stats(), c.Member(l).Stats() // which may have told another of itself before it led
+		before, led := c.Member(f).Stats(), c.Member(l).Stats() // which may have reported to another leader before it led
 		for range 20 {
 			call := <-s.Listener().Go(ctx, nil, node("/a")).Done
 			if call.Error == nil {

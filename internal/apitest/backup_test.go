@@ -37,7 +37,8 @@ func backup(t *testing.T, ctx context.Context, m *zk.Member) []byte {
 	return b.Bytes()
 }
 
-// contents lists paths with their data, other than what belongs to the ensemble.
+// contents lists paths with their data, other than what belongs to the
+// ensemble.
 func contents(t *testing.T, ctx context.Context, m *zk.Member) (list []string) {
 	t.Helper()
 	must(t, m.View(ctx, func(v *zk.View) error {
@@ -66,10 +67,11 @@ func sameEverywhere(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 	}
 }
 
-// A backup is restored on all members at once, from any of them: what came after it is gone, what belongs to sessions
-// is gone, watchers hear what changed and then that their session is over, whoever holds a lock notices, and no
-// fencing token is given out twice (D10, HELD-S2, P18).
-func TestRestore(t *testing.T) {
+// A restore through any member takes effect on all at once. Later writes and
+// ephemerals are gone. Watchers get the changes and then the end of their
+// session. Lock holders lose their locks, and no fencing token is issued twice
+// (D10, HELD-S2, P18).
+func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
@@ -216,8 +218,8 @@ func readAll(t *testing.T, ctx context.Context, m *zk.Member, path string) (data
 	return data, st
 }
 
-// A backup that is damaged, cut short, of a newer format or none at all is refused before anything is written, and so
-// is one whose reader fails.
+// A backup that is damaged, truncated, of a newer format or not a backup is
+// refused before anything is written. So is one whose reader fails.
 func TestRestoreRefusesDamage(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	for i := range 50 {
@@ -269,7 +271,7 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// A backup goes into another ensemble, which stays itself.
+// A backup can be restored into another ensemble, which keeps its identity.
 func TestRestoreIntoAnotherEnsemble(t *testing.T) {
 	ctx, from, s := single(t, zk.Config{})
 	create(t, ctx, s, "/a/b", zk.Parents)
@@ -279,7 +281,7 @@ func TestRestoreIntoAnotherEnsemble(t *testing.T) {
 	}
 	saved := backup(t, ctx, from)
 	_, to, other := single(t, zk.Config{})
-	// By chance the zxids are the same here and there.
+	// By chance both ensembles have the same zxids.
 	create(t, ctx, other, "/a/c", zk.Parents)
 	for range 30 {
 		_, err := other.Set(ctx, "/a/c", []byte("y"), zk.AnyVersion)
@@ -305,8 +307,9 @@ func TestRestoreIntoAnotherEnsemble(t *testing.T) {
 	}
 }
 
-// A restore whose caller gives up on the way changes nothing, holds up no other one, and no snapshot for long.
-func TestRestoreGivenUp(t *testing.T) {
+// A canceled restore changes nothing. It blocks no other restore, and no
+// snapshot for long.
+func TestCanceledRestoreChangesNothing(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		s := session(t, ctx, c.Member(l))
@@ -324,14 +327,15 @@ func TestRestoreGivenUp(t *testing.T) {
 		if err := m.Restore(short, bytes.NewReader(saved)); !errors.Is(err, context.DeadlineExceeded) || zk.MaybeApplied(err) {
 			t.Errorf("without a leader: %v", err)
 		}
-		// The part that was under way comes through, and nothing else.
+		// The part that was in flight is committed, and nothing else.
 		c.Heal()
 		must(t, m.Ready(ctx))
 		must(t, c.Member(l).Compact(ctx))
 		if _, ok, err := s.Exists(ctx, "/later"); !ok || err != nil || s.Err() != nil {
 			t.Errorf("the state has changed: %v, %v", err, s.Err())
 		}
-		// Of two at once one takes effect, or both do, one after the other.
+		// Of two concurrent restores one takes effect, or both do, one after
+		// the other.
 		errs := make(chan error, 2)
 		for _, i := range []int{0, 1} {
 			go func() { errs <- c.Member(i).Restore(ctx, bytes.NewReader(saved)) }()
@@ -355,8 +359,8 @@ func TestRestoreGivenUp(t *testing.T) {
 	})
 }
 
-// A backup reports what its writer returned, and an ended context as such.
-func TestBackupErrors(t *testing.T) {
+// A backup returns its writer's error, or the error of a canceled context.
+func TestBackupReturnsWriterAndContextErrors(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	create(t, ctx, s, "/a", zk.Persistent)
 	broken := errors.New("broken pipe")
@@ -383,9 +387,10 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// While a backup is on its way members crash, start again and want snapshots: they all come to the same state, because
-// none takes a snapshot before the backup has taken effect (D33).
-func TestRestoreOutlastsCrashes(t *testing.T) {
+// Members crash, restart and try to take snapshots during a restore. All reach
+// the same state, because none takes a snapshot before the restore has taken
+// effect (D33).
+func TestRestoreSurvivesCrashes(t *testing.T) {
 	var parts atomic.Int64
 	var cut func()
 	base := zk.Config{}
@@ -433,9 +438,9 @@ func TestRestoreOutlastsCrashes(t *testing.T) {
 	})
 }
 
-// A backup whose clock was ahead takes the stamps along: they go on at half speed until the present has caught up, and
-// never stand still (D19).
-func TestRestoreFromTheFuture(t *testing.T) {
+// After the restore of a backup whose clock was ahead, timestamps advance at
+// half speed until the present has caught up. They never stand still (D19).
+func TestTimestampsSlowDownAfterRestoreFromTheFuture(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	var saved []byte
 	bubble(t, 1, zktest.Config{Base: zk.Config{Now: func() time.Time { return time.Now().Add(8 * time.Minute) }}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -464,8 +469,9 @@ func TestRestoreFromTheFuture(t *testing.T) {
 	})
 }
 
-// A member that dies in the middle of a restore leaves nothing behind for long, even where nothing else is written.
-func TestRestoreOfTheDead(t *testing.T) {
+// A member that dies in the middle of a restore leaves nothing behind for long,
+// even if nothing else is written.
+func TestRestoreOfACrashedMemberIsCleanedUp(t *testing.T) {
 	var parts atomic.Int64
 	var cut func()
 	base := zk.Config{}
@@ -503,7 +509,7 @@ func TestRestoreOfTheDead(t *testing.T) {
 	})
 }
 
-// files has what is in a directory, and when it was written.
+// files lists the contents of a directory, with their modification times.
 func files(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	found := map[string]string{}
@@ -521,8 +527,9 @@ func files(t *testing.T, dir string) map[string]string {
 	return found
 }
 
-// A member's directory is read while the member runs on it and when it has stopped, and stays as it is.
-func TestInspect(t *testing.T) {
+// Inspect reads the directory of a running or stopped member, and does not
+// change it.
+func TestInspectReadsADirectoryWithoutChangingIt(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	m := open(t, zk.Config{ID: "a", Dir: dir})
 	s := session(t, ctx, m)
@@ -577,8 +584,9 @@ func TestInspect(t *testing.T) {
 	open(t, zk.Config{ID: "a", Dir: dir})
 }
 
-// What is only a part of a member is read too: a snapshot under any name, a log, one segment of it, a backup.
-func TestInspectParts(t *testing.T) {
+// Inspect also reads a snapshot under any name, a log, one segment of it, and a
+// backup.
+func TestInspectReadsSnapshotsLogsAndBackups(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	at := func(name ...string) string { return filepath.Join(dir, filepath.Join(name...)) }
 	m := open(t, zk.Config{ID: "a", Dir: at("m")})
@@ -612,8 +620,9 @@ func TestInspectParts(t *testing.T) {
 	}
 }
 
-// Of a damaged directory Inspect tells which part is damaged, and what the others have.
-func TestInspectDamage(t *testing.T) {
+// Inspect reports which part of a directory is damaged, and what the others
+// contain.
+func TestInspectNamesTheDamagedPart(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	m := open(t, zk.Config{ID: "a", Dir: dir})
 	s := session(t, ctx, m)
@@ -645,8 +654,8 @@ func TestInspectDamage(t *testing.T) {
 	must(t, err)
 }
 
-// What released versions have written is read (REL-1).
-func TestInspectFormats(t *testing.T) {
+// Inspect reads what released versions have written (REL-1).
+func TestInspectReadsAllReleasedFormats(t *testing.T) {
 	if binary.NativeEndian.Uint16([]byte{1, 0}) != 1 {
 		t.Skip("bbolt's files are for machines of one byte order")
 	}
@@ -667,8 +676,8 @@ func TestInspectFormats(t *testing.T) {
 	}
 }
 
-// Beside a member that writes and takes snapshots all is well at any time.
-func TestInspectUnderWrites(t *testing.T) {
+// Inspect succeeds at any time while the member writes and takes snapshots.
+func TestInspectWorksDuringWrites(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	dir := t.TempDir()
@@ -697,9 +706,10 @@ func TestInspectUnderWrites(t *testing.T) {
 	must(t, <-done)
 }
 
-// Two of three voters are lost for good. What the third has becomes a new ensemble, which the others join again under their
-// old ids with empty directories, and which nobody with an old one can disturb.
-func TestRecover(t *testing.T) {
+// Two of three voters are lost permanently. The third one's data becomes a new
+// ensemble. The others rejoin under their old ids with empty directories. A
+// member with an old directory cannot disturb it.
+func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	dir, network := t.TempDir(), memnet.New(1)
@@ -710,7 +720,7 @@ func TestRecover(t *testing.T) {
 		return m
 	}
 	a, b, c := open("a", "a"), open("b", "b"), open("c", "c")
-	s := session(t, ctx, c) // Recover would outwait a session of another member
+	s := session(t, ctx, c) // Recover would wait out a session of another member
 	for i := range 300 {    // some in a snapshot, some in the log
 		create(t, ctx, s, fmt.Sprint("/app/", i), zk.Parents)
 		if i == 200 {
@@ -720,7 +730,7 @@ func TestRecover(t *testing.T) {
 	create(t, ctx, s, "/app/here", zk.Ephemeral)
 	last, err := s.Set(ctx, "/app/299", []byte("acknowledged"), zk.AnyVersion)
 	must(t, err)
-	must(t, session(t, ctx, c).Sync(ctx)) // a write that was answered is on two disks, which need not be its
+	must(t, session(t, ctx, c).Sync(ctx)) // an acknowledged write is on two disks, perhaps not on this one
 	old := c.ClusterID()
 	for _, m := range []*zk.Member{a, b, c} {
 		must(t, m.Close())
@@ -761,12 +771,13 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// Recover leaves alone what is there, says what is wrong, and makes no half of a member.
-func TestRecoverRefuses(t *testing.T) {
+// A refused Recover changes nothing, says what is wrong, and leaves no partial
+// member.
+func TestRefusedRecoverChangesNothing(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	m := open(t, zk.Config{ID: "m", Dir: at("m")})
-	writes(t, m, "/there")
+	checkWrites(t, m, "/there")
 	f, err := os.Create(at("backup"))
 	must(t, err)
 	_, err = m.Backup(ctx, f)
@@ -814,13 +825,13 @@ func TestRecoverRefuses(t *testing.T) {
 	}
 }
 
-// A process that stops while it moves a new member into its place leaves a directory in which Recover can be called again. A log whose
-// votes are lost is not in its way by mistake.
-func TestRecoverCutShort(t *testing.T) {
+// If a process stops while Recover moves the new member into place, Recover can
+// be called again. A log whose votes are lost does not block it.
+func TestInterruptedRecoverCanBeRepeated(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	at := func(name ...string) string { return filepath.Join(dir, filepath.Join(name...)) }
 	m := open(t, zk.Config{ID: "m", Dir: at("m")})
-	writes(t, m, "/there")
+	checkWrites(t, m, "/there")
 	must(t, m.Close())
 	_, err := zk.Recover(ctx, at("m"), zk.Config{Dir: at("new")})
 	must(t, err)

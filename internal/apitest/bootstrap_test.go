@@ -24,25 +24,25 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// said collects what members log.
-type said struct {
+// logBuffer collects what members log.
+type logBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (s *said) Write(p []byte) (int, error) {
+func (s *logBuffer) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.text.Write(p)
 }
 
-func (s *said) has(text string) bool {
+func (s *logBuffer) has(text string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return strings.Contains(s.text.String(), text)
 }
 
-func (s *said) logger() *slog.Logger {
+func (s *logBuffer) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(s, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }
 
@@ -54,16 +54,16 @@ func voters(names ...string) (peers []zk.Peer) {
 	return peers
 }
 
-// A member that starts for the first time while the others do not answer founds nothing, however long that takes: it is
-// taken in when they are back, and has what they have (D26).
-func TestFirstStartWhileOthersAreAway(t *testing.T) {
+// A member that first starts while the others are unreachable never bootstraps.
+// It joins when they are back, and gets their data (D26).
+func TestNewMemberDoesNotBootstrapAlone(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	for name, away := range map[string]func(c *zktest.Cluster, i int){
 		"down":   func(c *zktest.Cluster, i int) { c.Crash(i) },
 		"silent": func(c *zktest.Cluster, i int) { c.Network().Isolate(zktest.Name(i)) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			var log said
+			var log logBuffer
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				create(t, ctx, session(t, ctx, c.Member(0)), "/there", zk.Persistent)
 				for i := range 3 {
@@ -95,13 +95,14 @@ func TestFirstStartWhileOthersAreAway(t *testing.T) {
 	}
 }
 
-// Members whose Peers differ found nothing and say who differs; as soon as one of them starts with the right list they do.
-func TestPeersDiffer(t *testing.T) {
+// Members whose Peers differ do not bootstrap, and name the one that differs.
+// They bootstrap as soon as it starts with the correct list.
+func TestDifferentPeersPreventBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		network := memnet.New(1)
-		var log said
+		var log logBuffer
 		open := func(id string, peers []zk.Peer) *zk.Member {
 			m, err := zk.Open(ctx, zk.Config{ID: id, Peers: peers, Transport: network.Host(id), Logger: log.logger()})
 			must(t, err)
@@ -115,10 +116,10 @@ func TestPeersDiffer(t *testing.T) {
 		defer cancel()
 		wants(t, a.Ready(short), zk.ErrUnavailable)
 		if a.ClusterID() != "" || b.ClusterID() != "" || c.ClusterID() != "" {
-			t.Error("an ensemble was founded")
+			t.Error("an ensemble was bootstrapped")
 		}
 		if !log.has("members have different Peers") || !log.has(`differ="[c: a, c]"`) {
-			t.Error("nobody says who differs")
+			t.Error("no member names the one that differs")
 		}
 		must(t, c.Close())
 		c = open("c", voters("a", "b", "c"))
@@ -132,8 +133,9 @@ func TestPeersDiffer(t *testing.T) {
 	})
 }
 
-// A majority of the first voters goes ahead without the last one, but not at once: it may have a log.
-func TestFoundedByMajority(t *testing.T) {
+// A majority of the first voters bootstraps without the last one. It waits
+// first, because that one may have a log.
+func TestMajorityBootstrapsAfterWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
@@ -153,8 +155,9 @@ func TestFoundedByMajority(t *testing.T) {
 	})
 }
 
-// A member that has founded an ensemble of its own is not added to another one, and neither of them suffers (D27).
-func TestFoundedApart(t *testing.T) {
+// A member that has bootstrapped its own ensemble is not added to another one,
+// and neither is harmed (D27).
+func TestMemberOfAnotherEnsembleIsNotAdded(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		alone, err := zk.Open(ctx, zk.Config{ID: "x", Transport: c.Network().Host("x"), Logger: slog.New(slog.DiscardHandler)})
 		must(t, err)
@@ -172,9 +175,10 @@ func TestFoundedApart(t *testing.T) {
 	})
 }
 
-// A member that runs on an older copy of its directory has forgotten what it acknowledged since. The others notice, be it by
-// the count of its starts or by what its log lacks, and it stops instead of voting (D27).
-func TestOlderCopy(t *testing.T) {
+// A member that runs on an older copy of its directory has forgotten what it
+// acknowledged since. The others notice that from its count of starts or from
+// its log. It stops instead of voting (D27).
+func TestMemberOnAnOlderCopyStops(t *testing.T) {
 	for name, c := range map[string]struct{ restarted, everybody bool }{
 		"of a former run":                      {true, false},
 		"of the same run":                      {false, false},
@@ -211,7 +215,7 @@ func TestOlderCopy(t *testing.T) {
 				select {
 				case <-m.Done():
 				case <-ctx.Done():
-					t.Fatal("it goes on")
+					t.Fatal("it continues")
 				}
 				wants(t, m.Err(), zk.ErrWiped)
 				if !strings.Contains(m.Err().Error(), "empty the directory and restart it") {
@@ -223,9 +227,10 @@ func TestOlderCopy(t *testing.T) {
 	}
 }
 
-// All members come back on addresses that none of them has seen, with the new ones in Peers, and a snapshot that has the old
-// ones. What the state recorded does not win for good, nor does what Peers says: one of them was given the old list (D18).
-func TestAllMove(t *testing.T) {
+// All members come back on new addresses. Peers has the new ones, and a
+// snapshot has the old ones. Neither the state nor Peers always wins: one
+// member was given the old list (D18).
+func TestMembersFindEachOtherAfterAllMove(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -265,9 +270,10 @@ func TestAllMove(t *testing.T) {
 	})
 }
 
-// Two new members were told of one member of an ensemble that is down, and found another ensemble with that one in its
-// configuration. When it comes back it has not read its log yet, and must not take theirs (D27).
-func TestFoundedWithMemberOfAnother(t *testing.T) {
+// Two new members name a member of another ensemble, which is down, and
+// bootstrap with it in their configuration. When it comes back it has not read
+// its log yet, and must not accept theirs (D27).
+func TestMemberRefusesTheLogOfAnotherEnsemble(t *testing.T) {
 	var follows sync.Map
 	hooks := zk.Hooks{RoleChanged: func(r zk.RoleInfo) { follows.Store(r.Leader, true) }}
 	bubble(t, 3, zktest.Config{Base: zk.Config{Hooks: hooks}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -302,23 +308,24 @@ func TestFoundedWithMemberOfAnother(t *testing.T) {
 	})
 }
 
-// Whoever a new member asks to be added may be cut off before it answers. The member asks others meanwhile, and so does who
-// handed a change on to a leader that is none any more.
-func TestAskedMemberIsCutOff(t *testing.T) {
+// The member that is asked to add a new one may be partitioned before it
+// replies. The new member then asks others. So does a member that forwarded a
+// change to a deposed leader.
+func TestJoinAsksOthersWhenAMemberIsPartitioned(t *testing.T) {
 	for name, ask := range map[string]func(t *testing.T, ctx context.Context, c *zktest.Cluster, l int) error{
 		"a new member": func(t *testing.T, ctx context.Context, c *zktest.Cluster, l int) error {
 			i, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Join = []string{zktest.Name(l), zktest.Name((l + 1) % 3)} })
 			must(t, err)
 			return c.Member(i).Ready(ctx)
 		},
-		"who hands on": func(t *testing.T, ctx context.Context, c *zktest.Cluster, l int) error {
+		"a member that forwards": func(t *testing.T, ctx context.Context, c *zktest.Cluster, l int) error {
 			return c.Member((l+1)%3).RemoveMember(ctx, zktest.Name(l))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				l := leader(t, ctx, c)
-				c.SlowDisk(l, time.Second) // it has heard, and is at it
+				c.SlowDisk(l, time.Second) // it has received the request, and works on it
 				time.AfterFunc(500*time.Millisecond, func() { c.Isolate(l) })
 				began := time.Now()
 				must(t, ask(t, ctx, c, l))
@@ -330,9 +337,10 @@ func TestAskedMemberIsCutOff(t *testing.T) {
 	}
 }
 
-// All who founded the ensemble have left it. The others know the addresses of those alone from their configuration; where they
-// themselves were is in their logs, and they find each other after all have been down.
-func TestFoundersAreGone(t *testing.T) {
+// All members that bootstrapped the ensemble have left. The first configuration
+// has only their addresses. The current members find each other through their
+// logs after all have been down.
+func TestEnsembleRestartsAfterItsBootstrappersLeft(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		create(t, ctx, session(t, ctx, c.Member(0)), "/kept", zk.Persistent)
 		for range 3 {
@@ -359,9 +367,10 @@ func TestFoundersAreGone(t *testing.T) {
 	})
 }
 
-// Members that have each run alone, and are then given the same Peers, have an ensemble each. Their logs say so, and what to do: then they are one.
-func TestEachRanAlone(t *testing.T) {
-	var log said
+// Members that have each run alone, and then get the same Peers, have an
+// ensemble each. They log that, and the remedy, which makes them one.
+func TestMembersThatRanAloneReportSeparateEnsembles(t *testing.T) {
+	var log logBuffer
 	var emptied atomic.Bool
 	cfg := zktest.Config{Base: zk.Config{Logger: log.logger()}, Configure: func(i int, cfg *zk.Config) {
 		if i > 0 && emptied.Load() {
@@ -400,8 +409,9 @@ func TestEachRanAlone(t *testing.T) {
 	})
 }
 
-// A member that has run alone comes when the others of its Peers have founded without it. It does not serve beside them, and says what to do.
-func TestComesAfterTheFounding(t *testing.T) {
+// A member that has run alone starts after the rest of its Peers have
+// bootstrapped without it. It does not become ready, and says what to do.
+func TestMemberThatRanAloneIsNotReadyBesideItsPeers(t *testing.T) {
 	var emptied atomic.Bool
 	cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) {
 		if i == 0 && emptied.Load() {
@@ -418,14 +428,14 @@ func TestComesAfterTheFounding(t *testing.T) {
 		start()
 		create(t, ctx, session(t, ctx, c.Member(0)), "/old", zk.Persistent)
 		must(t, c.Crash(0))
-		must(t, c.Restart(ctx, 0)) // nobody else is there: it serves
+		must(t, c.Restart(ctx, 0)) // while it is alone, it is ready
 		must(t, c.Member(0).Ready(ctx))
 		must(t, c.Crash(0))
 		peers = voters("m0", "m1", "m2")
 		start()
 		start()
 		create(t, ctx, session(t, ctx, c.Member(1)), "/new", zk.Persistent)
-		must(t, c.Member(2).Ready(ctx)) // both know of which ensemble they are
+		must(t, c.Member(2).Ready(ctx)) // both know their ensemble's id
 		err := c.Restart(ctx, 0)
 		if !errors.Is(err, zk.ErrClusterMismatch) || !strings.Contains(err.Error(), "decide which to keep") {
 			t.Fatalf("it opens: %v", err)
@@ -439,8 +449,9 @@ func TestComesAfterTheFounding(t *testing.T) {
 	})
 }
 
-// An ensemble of one grows to the Peers that its member and new ones are given, in whatever order they start (D26).
-func TestGrowsToItsPeers(t *testing.T) {
+// An ensemble of one grows to the Peers that its member and new ones are given,
+// in whatever order they start (D26).
+func TestEnsembleOfOneGrowsToItsPeers(t *testing.T) {
 	for name, order := range map[string][]string{"the old one first": {"a", "b", "c"}, "between": {"b", "a", "c"}, "last": {"c", "b", "a"}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -480,7 +491,7 @@ func TestGrowsToItsPeers(t *testing.T) {
 	}
 }
 
-// service has instances that come and go, and shows where they are.
+// service has instances that come and go, and lets them discover each other.
 type service struct {
 	t       *testing.T
 	network *memnet.Network
@@ -494,7 +505,8 @@ func (s *service) addrs(context.Context) ([]string, error) {
 	return slices.Sorted(maps.Keys(s.at)), nil
 }
 
-// start runs an instance at an address. All have the same configuration but for the place of their disks, if they have any.
+// start runs an instance at an address. All have the same configuration except
+// for their directories, if they have any.
 func (s *service) start(addr, dir string) *zk.Member {
 	s.t.Helper()
 	m, err := zk.Open(s.t.Context(), zk.Config{Dir: dir, Discover: discover.Func(s.addrs), Transport: s.network.Host(addr), Logger: slog.New(slog.DiscardHandler)})
@@ -513,9 +525,10 @@ func (s *service) gone(addr string) {
 	delete(s.at, addr)
 }
 
-// Instances with one and the same configuration, without names, lists and disks: they found an ensemble, whoever comes later joins it, and all are
-// replaced one after the other. One that ends without a word is replaced as a voter.
-func TestDiscover(t *testing.T) {
+// Instances share one configuration, without ids, lists or disks. They
+// bootstrap an ensemble, later ones join it, and all are replaced one after the
+// other. One that crashes is replaced as a voter.
+func TestDiscoverBootstrapsJoinsAndReplaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &service{t: t, network: memnet.New(1), at: map[string]bool{}}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Hour)
@@ -564,8 +577,8 @@ func TestDiscover(t *testing.T) {
 	})
 }
 
-// All instances come back with their disks, each where nobody knows it.
-func TestDiscoverAfterMove(t *testing.T) {
+// All instances come back with their disks, each on a new address.
+func TestDiscoverFindsMembersThatMoved(t *testing.T) {
 	dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	synctest.Test(t, func(t *testing.T) {
 		s := &service{t: t, network: memnet.New(1), at: map[string]bool{}}
@@ -601,8 +614,9 @@ func TestDiscoverAfterMove(t *testing.T) {
 	})
 }
 
-// An ensemble of one grows to three, whoever starts first, and keeps what it has.
-func TestDiscoverGrows(t *testing.T) {
+// An ensemble of one grows to three, whoever starts first, and keeps what it
+// has.
+func TestDiscoverGrowsAnEnsembleOfOne(t *testing.T) {
 	for _, order := range []string{"abc", "bac", "bca"} {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
@@ -636,8 +650,8 @@ func TestDiscoverGrows(t *testing.T) {
 	}
 }
 
-// What cannot work is refused at once.
-func TestBadDiscover(t *testing.T) {
+// An invalid Discover is refused at once.
+func TestInvalidDiscoverIsRefused(t *testing.T) {
 	for _, x := range []struct {
 		says string
 		cfg  zk.Config
@@ -660,8 +674,9 @@ func TestBadDiscover(t *testing.T) {
 	}
 }
 
-// Of two ensembles that meet, the smaller one is not ready until the other is gone.
-func TestHealthOfTwoEnsembles(t *testing.T) {
+// Of two ensembles that meet, the smaller one is not ready until the other is
+// gone.
+func TestSmallerOfTwoEnsemblesIsNotReady(t *testing.T) {
 	bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var met atomic.Bool
 		for _, group := range [][]string{{"m0", "m1", "m2"}, {"m3"}} {

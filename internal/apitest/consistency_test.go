@@ -16,9 +16,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Names with a sequence number are unique, whoever makes them and whatever becomes of leaders and of the names made
-// before (CG-12, DM-121).
-func TestSequentialNames(t *testing.T) {
+// Sequential names are unique, whichever member creates them, across changes of
+// leader and deletions of earlier names (CG-12, DM-121).
+func TestSequentialNamesAreUnique(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := settled(t, ctx, c)
 		create(t, ctx, session(t, ctx, c.Member(l)), "/q", zk.Persistent)
@@ -53,7 +53,7 @@ func TestSequentialNames(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		must(t, c.Crash(l))
 		all.Wait()
-		if len(made) != 12*20 { // each number once, and none for nothing
+		if len(made) != 12*20 { // each number once, and none skipped
 			t.Errorf("%d numbers for %d names", len(made), 12*20)
 		}
 		for n := range 12 * 20 {
@@ -64,8 +64,8 @@ func TestSequentialNames(t *testing.T) {
 	})
 }
 
-// No reader sees a part of a transaction, on any member, by whatever kind of read, while they come one after the other;
-// nor does who reads upon the first event of one (CG-3, CG-14).
+// No read of any kind, on any member, sees part of a transaction. Nor does a
+// read that reacts to the transaction's first event (CG-3, CG-14).
 func TestReadsSeeWholeTransactions(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		w := session(t, ctx, c.Member(0))
@@ -151,8 +151,8 @@ func TestReadsSeeWholeTransactions(t *testing.T) {
 	})
 }
 
-// Reads do not wait for each other: one goes on inside another one (CG-14).
-func TestReadsBesideEachOther(t *testing.T) {
+// Reads do not wait for each other: one can run inside another one (CG-14).
+func TestReadsDoNotBlockEachOther(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		create(t, ctx, s, "/q", zk.Persistent)
@@ -172,8 +172,9 @@ func TestReadsBesideEachOther(t *testing.T) {
 	})
 }
 
-// What is read is committed: a leader that was cut off shows nothing of what it could not commit, not even to those whose
-// write it is, and what the others have read meanwhile stays (CG-6, CG-10).
+// Reads return only committed data. A partitioned leader shows no uncommitted
+// write, not even to its writer. What the others have read meanwhile stays
+// (CG-6, CG-10).
 func TestReadsShowCommittedWrites(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
@@ -214,9 +215,9 @@ func TestReadsShowCommittedWrites(t *testing.T) {
 	})
 }
 
-// A local read may be stale, also after another member's writer has had its answer; a linearizable one, and one after
-// Sync, is not (CG-8, DM-51).
-func TestStaleReads(t *testing.T) {
+// A local read may be stale, even after a write was acknowledged on another
+// member. A linearizable read is not, nor is one after Sync (CG-8, DM-51).
+func TestOnlyLocalReadsMayBeStale(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
@@ -230,7 +231,7 @@ func TestStaleReads(t *testing.T) {
 			_, stale, err := s.Get(ctx, "/x")
 			must(t, err)
 			if stale.Version != st.Version-1 {
-				t.Errorf("a local read sees version %d, %d was answered: this tests too little", stale.Version, st.Version)
+				t.Errorf("a local read sees version %d, %d was acknowledged: this tests too little", stale.Version, st.Version)
 			}
 			opt := zk.Linearizable
 			if round%2 == 0 {
@@ -240,14 +241,15 @@ func TestStaleReads(t *testing.T) {
 			_, fresh, err := s.Get(ctx, "/x", opt)
 			must(t, err)
 			if fresh.Version != st.Version { // CG-8
-				t.Errorf("round %d: version %d, %d was answered", round, fresh.Version, st.Version)
+				t.Errorf("round %d: version %d, %d was acknowledged", round, fresh.Version, st.Version)
 			}
 		}
 	})
 }
 
-// A read and its registration are one: what the read does not show, the watch tells, however they meet (CG-13).
-func TestReadAndRegister(t *testing.T) {
+// A read sets its watch atomically: the watch reports whatever the read does
+// not show (CG-13).
+func TestReadSetsItsWatchAtomically(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, o := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
 		doAll(t, ctx, o, node("/x"))
@@ -263,7 +265,7 @@ func TestReadAndRegister(t *testing.T) {
 					t.Error(err)
 				}
 			})
-			for range i % 30 { // so that they meet in every order
+			for range i % 30 { // so that they interleave in every order
 				runtime.Gosched()
 			}
 			_, exists, created, err := s.ExistsW(ctx, "/x/"+name)
@@ -301,8 +303,8 @@ func TestReadAndRegister(t *testing.T) {
 	})
 }
 
-// A watch that begins with a read tells of every change that the read does not show, each once and in order, on whichever member;
-// and a read after an event shows what the event tells of (E4).
+// A watch that begins with a read reports every later change once and in order,
+// on any member. A read after an event shows that change (E4).
 func TestWatchBeginsWithRead(t *testing.T) {
 	const changes = 200
 	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 2 * changes}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -329,7 +331,7 @@ func TestWatchBeginsWithRead(t *testing.T) {
 			told []zk.Zxid
 		}
 		logs := make(chan log, 90)
-		for i := range cap(logs) { // at whatever moments of it
+		for i := range cap(logs) { // at arbitrary moments
 			s := session(t, ctx, c.Member(i%3))
 			go func() {
 				w, err := s.Watch(ctx, "/x", zk.WatchSubtree)
@@ -378,9 +380,9 @@ func TestWatchBeginsWithRead(t *testing.T) {
 	})
 }
 
-// What is handed to a call may be changed once it has returned, and what a call has handed out at any time: the state knows
-// nothing of it, here or elsewhere (E13).
-func TestNothingIsShared(t *testing.T) {
+// A caller may change its arguments once the call has returned, and the results
+// at any time. That affects no member's state (E13).
+func TestCallersShareNoMemoryWithTheState(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var s [3]*zk.Session
 		for i := range s {
@@ -455,9 +457,10 @@ func TestNothingIsShared(t *testing.T) {
 	})
 }
 
-// steps counts what a member's storage does on the way behind a snapshot, from when it is armed, and calls then at one of
-// these steps: 1 when the snapshot begins, 2 when its first bytes are written, 3 when it is complete, and 4, 5, ... for each
-// batch of entries stored after that.
+// steps counts the steps of a member's storage during and after a snapshot's
+// installation, once it is armed. It calls then at one of them: 1 when the
+// snapshot begins, 2 when its first bytes are written, 3 when it is complete,
+// and 4, 5, ... for each batch of entries stored after that.
 type steps struct {
 	armed, complete atomic.Bool
 	batches         atomic.Int32
@@ -516,10 +519,11 @@ func (k steppedSink) Close() error {
 	return err
 }
 
-// Whatever answer of a member gets lost while it takes over a snapshot and the entries behind it, it has them all soon, and
-// is sent the snapshot twice at most. If the leader dies, at that moment or a second later, nothing is lost that was
-// acknowledged (P1).
-func TestAnswerLostBehindSnapshot(t *testing.T) {
+// Whichever reply is lost while a member installs a snapshot and the entries
+// after it, the member soon has them all. It is sent the snapshot at most
+// twice. If the leader dies then, or a second later, no acknowledged write is
+// lost (P1).
+func TestMemberCatchesUpWhenAReplyToASnapshotIsLost(t *testing.T) {
 	deaths := []time.Duration{-1, 0, time.Second}
 	if testing.Short() { // for the race detector: the others run the same code
 		deaths = deaths[1:2]
@@ -535,7 +539,7 @@ func TestAnswerLostBehindSnapshot(t *testing.T) {
 				bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
 					l := leader(t, ctx, c)
-					f := min((l+1)%3, (l+2)%3) // is the first to stand
+					f := min((l+1)%3, (l+2)%3) // is the first candidate
 					s := session(t, ctx, c.Member(l))
 					create(t, ctx, s, "/all", zk.Persistent)
 					must(t, c.Crash(f))

@@ -15,8 +15,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Every way in which a session ends reaches every watch: what was delivered before, then EventSession with the final
-// state, then the channel is closed. Nothing is left, and the handle stays dead (WT-2, WT-36, WT-40, SS-32, SS-35).
+// However a session ends, every watch gets its pending events, then
+// EventSession with the final state, and then its channel is closed. No watch
+// is left, and the Session stays dead (WT-2, WT-36, WT-40, SS-32, SS-35).
 func TestWatchesEndWithSession(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
@@ -66,11 +67,11 @@ func TestWatchesEndWithSession(t *testing.T) {
 				must(t, tc.end(ctx, c, s, host))
 				<-s.Done()
 				for _, ch := range ears {
-					if got, want := hears(ch), fmt.Sprintf("session:%v end", tc.state); got != want { // WT-40
+					if got, want := drainEvents(ch), fmt.Sprintf("session:%v end", tc.state); got != want { // WT-40
 						t.Errorf("heard %q, want %q", got, want)
 					}
 				}
-				if got, want := hears(full.Events()), fmt.Sprintf("1:/full 1:/full/1 5:/full/2 session:%v end", tc.state); got != want {
+				if got, want := drainEvents(full.Events()), fmt.Sprintf("1:/full 1:/full/1 5:/full/2 session:%v end", tc.state); got != want {
 					t.Errorf("heard %q, want %q", got, want)
 				}
 				wants(t, full.Err(), tc.code)
@@ -82,7 +83,7 @@ func TestWatchesEndWithSession(t *testing.T) {
 						t.Errorf("state %v, %v", st, err)
 					}
 				}
-				// SS-32, SS-35: the handle is dead and stays so.
+				// SS-32, SS-35: the Session is dead and stays so.
 				wants(t, s.Err(), tc.code)
 				for _, k := range setters {
 					_, err := k.set(ctx, s, "/x")
@@ -91,15 +92,16 @@ func TestWatchesEndWithSession(t *testing.T) {
 				_, err = s.Create(ctx, "/late", nil, zk.Persistent)
 				wants(t, err, tc.code)
 				if s.Context().Err() == nil {
-					t.Error("the lease goes on")
+					t.Error("the lease is still valid")
 				}
 			})
 		})
 	}
 }
 
-// Whoever is told of the session's end by a watch finds out why at once (WT-40).
-func TestWatchErrAtEnd(t *testing.T) {
+// The cause of a session's end is known as soon as a watch reports that end
+// (WT-40).
+func TestWatchErrIsKnownWithItsLastEvent(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		var all sync.WaitGroup
@@ -126,8 +128,8 @@ func TestWatchErrAtEnd(t *testing.T) {
 	})
 }
 
-// A watch that its caller ends says nothing and is gone at once, on znodes that exist and on those that do not; nothing is
-// delivered afterwards (WT-40, WT-44).
+// A watch that its caller ends is removed at once, whether or not its znode
+// exists. It delivers no further event (WT-40, WT-44).
 func TestWatchesEndWithCaller(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -148,12 +150,12 @@ func TestWatchesEndWithCaller(t *testing.T) {
 				}
 				_, err = s.Txn(ctx, zk.OpSet("/x", nil, zk.AnyVersion), zk.OpCreate("/missing", nil, zk.Persistent), zk.OpDelete("/missing", zk.AnyVersion))
 				must(t, err)
-				if got := hears(ch); got != "end" {
+				if got := drainEvents(ch); got != "end" {
 					t.Errorf("%s on %s: %q", k.name, path, got)
 				}
 			}
 		}
-		// The error tells the caller's context from Close.
+		// The error distinguishes the caller's context from Close.
 		watching, cancel := context.WithCancelCause(ctx)
 		w, err := s.Watch(watching, "/x", zk.WatchNode)
 		must(t, err)
@@ -169,7 +171,8 @@ func TestWatchesEndWithCaller(t *testing.T) {
 		w.Close()
 		w.Close()
 		wants(t, w.Err(), zk.ErrClosed)
-		// Leaving the loop is closing; what the context ended is the last thing the loop yields.
+		// Leaving the loop closes the watch. A context's error is the last
+		// thing that the loop yields.
 		watching, stop := context.WithCancel(ctx)
 		defer stop()
 		w, err = s.Watch(watching, "/x", zk.WatchNode)
@@ -195,7 +198,8 @@ func TestWatchesEndWithCaller(t *testing.T) {
 		if n := m.Stats().Watches; n != 0 {
 			t.Errorf("%d entries are left", n)
 		}
-		// WT-5: neither the znode nor a permission is needed, but a valid path and a known kind.
+		// WT-5: neither the znode nor a permission is needed, but a valid path
+		// and a known kind.
 		for _, k := range setters {
 			_, err := k.set(ctx, s, "/x/")
 			wants(t, err, zk.ErrBadArguments)
@@ -205,9 +209,10 @@ func TestWatchesEndWithCaller(t *testing.T) {
 	})
 }
 
-// A consumer that does not keep up is told so by a marker and holds up nobody: what came before the marker is kept, what
-// comes after it is dropped until the channel is empty, and then all goes on (WT-26, WT-38, WT-42).
-func TestOverflow(t *testing.T) {
+// A slow consumer gets an overflow marker and blocks no one. Events before the
+// marker are kept. Later ones are dropped until the channel is empty, and then
+// delivery resumes (WT-26, WT-38, WT-42).
+func TestOverflowDropsEventsUntilTheChannelIsEmpty(t *testing.T) {
 	var overflows []string
 	base := zk.Config{WatchBuffer: 3}
 	base.Hooks.WatchOverflow = func(path string, id zk.SessionID) { overflows = append(overflows, fmt.Sprintf("%s %v", path, id)) }
@@ -222,14 +227,14 @@ func TestOverflow(t *testing.T) {
 			t.Helper()
 			for _, n := range names {
 				create(t, ctx, s, "/"+n, zk.Persistent)
-				if got, want := hears(quick.Events()), "1:/"+n; got != want { // WT-38
+				if got, want := drainEvents(quick.Events()), "1:/"+n; got != want { // WT-38
 					t.Errorf("the other watch heard %q, want %q", got, want)
 				}
 			}
 		}
 		heard := func(want string) {
 			t.Helper()
-			if got := hears(slow.Events()); got != want {
+			if got := drainEvents(slow.Events()); got != want {
 				t.Errorf("heard %q, want %q", got, want)
 			}
 		}
@@ -241,7 +246,8 @@ func TestOverflow(t *testing.T) {
 		}
 		make("i") // the marker is still there
 		heard("5:/g")
-		// Whoever reads again now has seen everything: nothing was dropped after the marker was taken.
+		// A new read now sees everything: nothing was dropped after the marker
+		// was received.
 		names, _, err := s.Children(ctx, "/")
 		must(t, err)
 		if len(names) != 10 {
@@ -261,9 +267,9 @@ func TestOverflow(t *testing.T) {
 	})
 }
 
-// An event that says what the one before it says, which nobody has received yet, is left out; others are not, and none
-// is left out once that one was received (WT-42).
-func TestEqualEvents(t *testing.T) {
+// An event is coalesced with an equal one just before it, unless that one has
+// been received (WT-42).
+func TestEqualAdjacentEventsAreCoalesced(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		create(t, ctx, s, "/x", zk.Persistent)
@@ -279,21 +285,22 @@ func TestEqualEvents(t *testing.T) {
 		}
 		set("/x", "/x", "/x", "/y", "/x", "/x")
 		must(t, s.Delete(ctx, "/x", zk.AnyVersion))
-		if got := hears(w.Events()); got != "3:/x 3:/y 3:/x 2:/x" {
+		if got := drainEvents(w.Events()); got != "3:/x 3:/y 3:/x 2:/x" {
 			t.Errorf("heard %q", got)
 		}
 		set("/y", "/y")
 		<-w.Events()
 		set("/y")
-		if got := hears(w.Events()); got != "3:/y" {
+		if got := drainEvents(w.Events()); got != "3:/y" {
 			t.Errorf("heard %q", got)
 		}
 	})
 }
 
-// Watches outlive the silence of their member and the leader: suspension closes nothing and is told by States alone, a
-// change of leader says nothing, and what was missed comes in order (WT-35, WT-37, WT-41, TR-21).
-func TestWatchesSurvive(t *testing.T) {
+// Watches survive a partition of their member and a change of leader. Only
+// States reports the suspension. Missed events arrive in order (WT-35, WT-37,
+// WT-41, TR-21).
+func TestWatchesSurvivePartitionsAndElections(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := settled(t, ctx, c)
 		f, other := (l+1)%3, (l+2)%3
@@ -308,7 +315,7 @@ func TestWatchesSurvive(t *testing.T) {
 		}
 		all := func() (got []string) {
 			for _, ch := range ears {
-				got = append(got, hears(ch))
+				got = append(got, drainEvents(ch))
 			}
 			return got
 		}
@@ -342,9 +349,9 @@ func TestWatchesSurvive(t *testing.T) {
 	})
 }
 
-// Where an installed snapshot replaces the tree, the differences carry its zxid, and a read after one of them sees them
-// all (WT-18, WT-34, WT-35).
-func TestSnapshotEvents(t *testing.T) {
+// Where an installed snapshot replaces the tree, the differences carry its
+// zxid, and a read after one of them sees them all (WT-18, WT-34, WT-35).
+func TestInstalledSnapshotFiresItsDifferences(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
@@ -358,7 +365,7 @@ func TestSnapshotEvents(t *testing.T) {
 		_, _, once, err := s.GetW(ctx, "/a/set")
 		must(t, err)
 		c.Isolate(f)
-		create(t, ctx, o, "/other", zk.Persistent) // is under way to it when the rest is written
+		create(t, ctx, o, "/other", zk.Persistent) // is in flight to it when the rest is written
 		synctest.Wait()
 		for _, op := range []zk.Op{
 			zk.OpDelete("/a/again", zk.AnyVersion), zk.OpCreate("/a/again", nil, zk.Persistent), zk.OpDelete("/a/gone", zk.AnyVersion),

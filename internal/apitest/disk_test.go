@@ -40,9 +40,10 @@ func open(t *testing.T, cfg zk.Config) *zk.Member {
 	return m
 }
 
-// three opens an ensemble of three on loopback TCP with files below dir; ports are new each time, and nobody else's when a
-// member comes back to its own.
-func three(t *testing.T, dir string, base zk.Config) []*zk.Member {
+// openThree opens an ensemble of three on loopback TCP, with files below dir.
+// The ports are new each time, and stay free for a member that restarts on its
+// own.
+func openThree(t *testing.T, dir string, base zk.Config) []*zk.Member {
 	t.Helper()
 	var peers []zk.Peer
 	var trs []zk.Transport
@@ -67,7 +68,7 @@ func three(t *testing.T, dir string, base zk.Config) []*zk.Member {
 }
 
 // The zero Config works, and needs no socket and no file (DX-1, DX-10).
-func TestZeroConfig(t *testing.T) {
+func TestZeroConfigNeedsNoSocketOrFile(t *testing.T) {
 	m := open(t, zk.Config{})
 	s, err := m.Session(t.Context())
 	must(t, err)
@@ -77,8 +78,9 @@ func TestZeroConfig(t *testing.T) {
 	}
 }
 
-// A member on disk starts again with what was answered (CG-5, P19), and keeps its id.
-func TestRestartOnDisk(t *testing.T) {
+// A member on disk starts again with all acknowledged writes (CG-5, P19), and
+// keeps its id.
+func TestRestartKeepsWritesAndID(t *testing.T) {
 	dir := t.TempDir()
 	id := ""
 	for i := range 5 {
@@ -103,7 +105,7 @@ func TestRestartOnDisk(t *testing.T) {
 }
 
 // Opening a directory twice fails at once and names the holder (DX-12).
-func TestOpenTwice(t *testing.T) {
+func TestDirectoryCannotBeOpenedTwice(t *testing.T) {
 	dir := t.TempDir()
 	m := open(t, zk.Config{Dir: dir})
 	_, err := zk.Open(t.Context(), zk.Config{Dir: dir})
@@ -118,11 +120,12 @@ func TestOpenTwice(t *testing.T) {
 	wants(t, err, zk.ErrBadArguments)
 }
 
-// Many open and close cycles of an ensemble under load leave no waiter and nothing behind (P22, DX-11, PEER-66).
-func TestOpenCloseUnderLoad(t *testing.T) {
+// Many open and close cycles of an ensemble under load leave no waiter and
+// nothing behind (P22, DX-11, PEER-66).
+func TestOpenCloseUnderLoadLeaksNothing(t *testing.T) {
 	dir := t.TempDir()
 	for range size(2, 4, 1000) {
-		members := three(t, dir, zk.Config{})
+		members := openThree(t, dir, zk.Config{})
 		admin := session(t, t.Context(), members[0])
 		if err := admin.DeleteTree(t.Context(), "/load"); !errors.Is(err, zk.ErrNoNode) {
 			must(t, err)
@@ -157,10 +160,10 @@ func TestOpenCloseUnderLoad(t *testing.T) {
 }
 
 // All members come back on other ports and find each other (D18, UD-4).
-func TestNewAddresses(t *testing.T) {
+func TestMembersFindEachOtherOnNewPorts(t *testing.T) {
 	dir := t.TempDir()
 	for round := range 2 {
-		members := three(t, dir, zk.Config{})
+		members := openThree(t, dir, zk.Config{})
 		s, err := members[round].Session(t.Context())
 		must(t, err)
 		create(t, t.Context(), s, fmt.Sprint("/round-", round), zk.Persistent)
@@ -171,7 +174,7 @@ func TestNewAddresses(t *testing.T) {
 }
 
 // A single durable member grows into an ensemble of three without losing data.
-func TestGrow(t *testing.T) {
+func TestDurableMemberGrowsToThree(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	m := open(t, zk.Config{ID: "a", Dir: filepath.Join(dir, "a")})
 	s, err := m.Session(ctx)
@@ -183,7 +186,7 @@ func TestGrow(t *testing.T) {
 	must(t, b.Ready(ctx))
 	c := open(t, zk.Config{ID: "c", Dir: filepath.Join(dir, "c"), Addr: "127.0.0.1:0", Join: []string{b.Addr()}})
 	must(t, c.Ready(ctx))
-	for _, o := range []*zk.Member{b, c} { // the change must have been committed, and by whoever is to go on
+	for _, o := range []*zk.Member{b, c} { // the change must be committed, and by the members that remain
 		s, err := o.Session(ctx)
 		must(t, err)
 		for z, err := range s.WatchValue(ctx, "/zookeeper/config") {
@@ -202,8 +205,8 @@ func TestGrow(t *testing.T) {
 	create(t, ctx, n, "/after", zk.Persistent)
 }
 
-// A member that lost its directory is one again under its old id (D27).
-func TestWipedMember(t *testing.T) {
+// A member that lost its directory rejoins under its old id (D27).
+func TestWipedMemberRejoinsUnderItsID(t *testing.T) {
 	dir := t.TempDir()
 	bubble(t, 3, zktest.Config{OnDisk: dir}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		create(t, ctx, session(t, ctx, c.Member(0)), "/there", zk.Persistent)
@@ -217,19 +220,19 @@ func TestWipedMember(t *testing.T) {
 	})
 }
 
-// A clean start and a clean close say nothing, and one process holds several ensembles (DX-8, DX-9,
-// PEER-67).
-func TestSilence(t *testing.T) {
+// A clean start and a clean close log nothing, and one process holds several
+// ensembles (DX-8, DX-9, PEER-67).
+func TestCleanStartAndShutdownLogNothing(t *testing.T) {
 	var out bytes.Buffer
 	old := slog.Default()
 	slog.SetDefault(slog.New(slog.NewTextHandler(&syncWriter{w: &out}, nil)))
 	defer slog.SetDefault(old)
 	for range 2 {
-		for _, m := range three(t, t.TempDir(), zk.Config{}) {
+		for _, m := range openThree(t, t.TempDir(), zk.Config{}) {
 			defer m.Close()
 		}
 	}
-	members := three(t, t.TempDir(), zk.Config{})
+	members := openThree(t, t.TempDir(), zk.Config{})
 	for _, m := range members {
 		s, err := m.Session(t.Context())
 		must(t, err)
@@ -256,8 +259,8 @@ func (s *syncWriter) Write(p []byte) (int, error) {
 	return s.w.Write(p)
 }
 
-// A damaged log is found at open and never served (P19).
-func TestDamagedLog(t *testing.T) {
+// A damaged log is detected by Open and never served (P19).
+func TestDamagedLogIsRefusedByOpen(t *testing.T) {
 	dir := t.TempDir()
 	m := open(t, zk.Config{Dir: dir})
 	s, err := m.Session(t.Context())
@@ -289,7 +292,7 @@ func TestDamagedLog(t *testing.T) {
 }
 
 // Bad configurations are refused with a reason and change nothing.
-func TestBadConfig(t *testing.T) {
+func TestInvalidConfigIsRefused(t *testing.T) {
 	for name, cfg := range map[string]zk.Config{
 		"peers without self": {ID: "a", Addr: "127.0.0.1:0", Peers: []zk.Peer{{ID: "b", Voter: true}}},
 		"peers without id":   {Peers: []zk.Peer{{ID: "b", Voter: true}}},
@@ -319,8 +322,9 @@ func TestBadConfig(t *testing.T) {
 	}
 }
 
-// Calls with a nil or ended context, on a closed session or member, return typed errors and do nothing.
-func TestBadCalls(t *testing.T) {
+// Calls with a nil or canceled context, on a closed session or member, return
+// typed errors and do nothing.
+func TestInvalidCallsReturnTypedErrors(t *testing.T) {
 	m := open(t, zk.Config{})
 	ctx := t.Context()
 	s, err := m.Session(ctx)
@@ -358,8 +362,8 @@ func TestBadCalls(t *testing.T) {
 	wants(t, err, zk.ErrClosed)
 }
 
-// A port that somebody else has is an error, and nothing worse.
-func TestAddrInUse(t *testing.T) {
+// A port that is in use is an error, and nothing worse.
+func TestAddrInUseFailsOpen(t *testing.T) {
 	tr, err := transport.TCP(":0")
 	must(t, err)
 	defer tr.Close()
@@ -367,8 +371,9 @@ func TestAddrInUse(t *testing.T) {
 	wants(t, err, zk.ErrBadArguments)
 }
 
-// A follower whose disk hung has everything a moment after the disk works again, or after it was started again if that
-// stopped it, every time, however much was written meanwhile: nothing that failed makes the leader leave it alone for long.
+// A follower whose disk hung catches up soon after the disk works again, or
+// after its restart if it stopped. That holds however much was written
+// meanwhile: the leader never backs off for long.
 func TestHungDiskCatchesUp(t *testing.T) {
 	for _, c := range []struct {
 		hung  time.Duration
@@ -418,7 +423,8 @@ func TestHungDiskCatchesUp(t *testing.T) {
 	}
 }
 
-// A leader stays the leader, however long its followers' disks take for each write, as long as they count as healthy (P20).
+// A leader stays the leader, however long its followers' disks take for each
+// write, as long as they count as healthy (P20).
 func TestSlowFollowersKeepTheirLeader(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	for _, each := range []time.Duration{300 * time.Millisecond, 1500 * time.Millisecond, 4 * time.Second} {
@@ -462,8 +468,9 @@ func (s *tightSnapshots) Room(bytes int64) error {
 	return nil
 }
 
-// Where there is no room for a snapshot it is put off, with a warning now and then, and the member goes on; it comes as
-// soon as there is room, without more log.
+// A snapshot that does not fit is postponed with occasional warnings, and the
+// member keeps running. It is taken as soon as there is room, without further
+// writes.
 func TestSnapshotWaitsForRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logLines
@@ -501,9 +508,10 @@ func TestSnapshotWaitsForRoom(t *testing.T) {
 	})
 }
 
-// Somebody copies the directory of a member that runs, and starts the copy elsewhere. That refuses to open, and says where the member runs. Neither
-// that one nor the others suffer, whoever connects anew later (D27).
-func TestCopyOfWhoRuns(t *testing.T) {
+// A copy of a running member's directory refuses to open elsewhere, and says
+// where the member runs. No member is harmed, even when they reconnect later
+// (D27).
+func TestCopyOfARunningMemberIsRefused(t *testing.T) {
 	for name, x := range map[string]struct{ peers, compact bool }{
 		"Peers has its address":       {true, false},
 		"only the log has it":         {false, false},
@@ -528,7 +536,7 @@ func TestCopyOfWhoRuns(t *testing.T) {
 				for _, m := range members {
 					must(t, m.Ready(ctx))
 				}
-				time.Sleep(5 * time.Second) // by then all have told their addresses
+				time.Sleep(5 * time.Second) // by then all have announced their addresses
 				if x.compact {
 					must(t, members["b"].Compact(ctx))
 				}
@@ -560,7 +568,7 @@ func TestCopyOfWhoRuns(t *testing.T) {
 				must(t, members["b"].Ready(ctx))
 				must(t, members["b"].Err())
 
-				must(t, members["b"].Close()) // now the copy is the older one, and the other has a place to go on
+				must(t, members["b"].Close()) // now the copy is the older one, and the original can run again
 				m, err = open("b", "elsewhere", filepath.Join(dir, "b"), peers)
 				must(t, err)
 				members["b"] = m
@@ -587,13 +595,14 @@ func (w watchLog) Handle(_ context.Context, r slog.Record) error {
 func (w watchLog) WithAttrs([]slog.Attr) slog.Handler { return w }
 func (w watchLog) WithGroup(string) slog.Handler      { return w }
 
-// A leader that goes while its followers' disks are busy is found by its closed sockets all the same: what it had sent
-// before may take raft longer than its streams last (D17).
-func TestLeaderGoneUnderLoad(t *testing.T) {
+// The loss of a leader is detected from its closed sockets even while the
+// followers' disks are busy. Raft may still be processing its earlier messages
+// after its streams have closed (D17).
+func TestLostLeaderIsDetectedWhileDisksAreBusy(t *testing.T) {
 	for range size(1, 3, 100) {
 		var seen atomic.Int64
 		log := slog.New(watchLog{slog.NewTextHandler(t.Output(), nil), "the leader's process is gone", &seen})
-		members := three(t, t.TempDir(), zk.Config{Logger: log})
+		members := openThree(t, t.TempDir(), zk.Config{Logger: log})
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
 		var done atomic.Int64

@@ -21,7 +21,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Writes work on every member, and the member that made one sees it at once, events included (WT-21, P7).
+// Writes work on every member, and the member that made one sees it at once,
+// events included (WT-21, P7).
 func TestEveryMemberWrites(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range c.Len() {
@@ -39,7 +40,7 @@ func TestEveryMemberWrites(t *testing.T) {
 					t.Fatalf("event %+v of %+v", ev, z)
 				}
 			default:
-				t.Fatal("the write was answered before its event")
+				t.Fatal("the write was acknowledged before its event")
 			}
 			if _, _, err := s.Get(ctx, path); err != nil { // CG-2
 				t.Fatal(err)
@@ -55,8 +56,9 @@ func TestEveryMemberWrites(t *testing.T) {
 	})
 }
 
-// A crashed leader is invisible to callers: they wait for the next one (P1, P3).
-func TestLeaderCrash(t *testing.T) {
+// A crashed leader is invisible to callers: they wait for the next one (P1,
+// P3).
+func TestLeaderCrashIsInvisibleToCallers(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for round := range 3 {
 			l := leader(t, ctx, c)
@@ -90,8 +92,8 @@ func TestLeaderCrash(t *testing.T) {
 	})
 }
 
-// Lost answers make a member send its frame again; the state applies it once (P3).
-func TestLostAnswers(t *testing.T) {
+// Lost replies make a member resend its batch; the state applies it once (P3).
+func TestResentBatchIsAppliedOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
 		s := session(t, ctx, c.Member(f))
@@ -108,8 +110,9 @@ func TestLostAnswers(t *testing.T) {
 	})
 }
 
-// Sequential calls of one session take effect in order, across a partition of their member (P4, CG-2).
-func TestSessionOrder(t *testing.T) {
+// Sequential calls of one session take effect in order, across a partition of
+// their member (P4, CG-2).
+func TestSessionOrderSurvivesAPartition(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
 		s := session(t, ctx, c.Member(f))
@@ -136,9 +139,10 @@ func TestSessionOrder(t *testing.T) {
 	})
 }
 
-// A call whose context ends while its request waits in the queue is withdrawn; one that was handed over is unknown,
-// and is driven to its end (section 2 of docs/design.md; P3).
-func TestContextEnds(t *testing.T) {
+// A call that is canceled while its request is queued is withdrawn. One that
+// was already sent has an unknown outcome, and is still completed (section 2 of
+// docs/design.md; P3).
+func TestCanceledWriteIsWithdrawnOrUnknown(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
 		s := session(t, ctx, c.Member(f))
@@ -166,7 +170,8 @@ func TestContextEnds(t *testing.T) {
 	})
 }
 
-// A deposed leader does not answer linearizable reads with what it has (P6; stale linearizable read after pause).
+// A deposed leader does not answer linearizable reads with what it has (P6;
+// stale linearizable read after pause).
 func TestNoStaleLinearizableRead(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for range 3 {
@@ -183,12 +188,12 @@ func TestNoStaleLinearizableRead(t *testing.T) {
 			_, seen, err := old.Get(read, "/v", zk.Linearizable)
 			cancel()
 			if err == nil && seen.Version < st.Version {
-				t.Fatalf("the deposed leader answered version %d after version %d was written", seen.Version, st.Version)
+				t.Fatalf("the deposed leader returned version %d after version %d was written", seen.Version, st.Version)
 			}
 			if err != nil && !errors.Is(err, zk.ErrUnavailable) {
 				t.Fatal(err)
 			}
-			if _, _, err := old.Get(ctx, "/v"); err != nil { // P8: local reads go on
+			if _, _, err := old.Get(ctx, "/v"); err != nil { // P8: local reads still work
 				t.Fatal(err)
 			}
 			time.Sleep(3 * time.Second)
@@ -200,16 +205,17 @@ func TestNoStaleLinearizableRead(t *testing.T) {
 	})
 }
 
-// A leader that was deposed without knowing answers no linearizable read and extends no lease, although raft still
-// calls it the leader (P6, P11).
-func TestDeposedLeader(t *testing.T) {
+// A leader that was deposed without knowing answers no linearizable read and
+// extends no lease, although raft still calls it the leader (P6, P11).
+func TestDeposedLeaderServesNoReadOrLease(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 1500 * time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		old, other := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
 		create(t, ctx, other, "/v", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		time.Sleep(2100 * time.Millisecond)
-		// Its host is gone from the network, but the member runs on: the others elect long before its lease ends.
+		// Its host is gone from the network, but the member keeps running. The
+		// others elect a leader long before its lease ends.
 		c.Network().Crash(zktest.Name(l))
 		cut := time.Now()
 		_, err := other.Set(ctx, "/v", []byte("new"), zk.AnyVersion)
@@ -232,8 +238,9 @@ func TestDeposedLeader(t *testing.T) {
 	})
 }
 
-// A frame that went to a leader which was cut off is sent again as soon as the next leader has begun (D11).
-func TestResendAtEpoch(t *testing.T) {
+// A batch that went to a partitioned leader is resent as soon as the next
+// leader has begun (D11).
+func TestBatchIsResentToTheNextLeader(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		s := session(t, ctx, c.Member((l+1)%3))
@@ -254,7 +261,7 @@ func TestResendAtEpoch(t *testing.T) {
 		})
 		began := time.Now()
 		if took := (<-done).Sub(began); took > 200*time.Millisecond {
-			t.Errorf("the write was answered %v after the next leader was known", took)
+			t.Errorf("the write was acknowledged %v after the next leader was known", took)
 		}
 	})
 }
@@ -286,8 +293,9 @@ func TestWholeEnsembleRestarts(t *testing.T) {
 	})
 }
 
-// A member joins, becomes a voter, is removed and learns of it; an observer has everything but a vote.
-func TestMembership(t *testing.T) {
+// A member joins, becomes a voter, is removed and learns of it; an observer has
+// everything but a vote.
+func TestMemberJoinsVotesAndIsRemoved(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		create(t, ctx, s, "/before", zk.Persistent)
@@ -338,8 +346,9 @@ func TestMembership(t *testing.T) {
 	})
 }
 
-// A lagging follower gets a snapshot; its watchers hear of the differences, its sessions live on (E8, P17).
-func TestSnapshotInstall(t *testing.T) {
+// A lagging follower gets a snapshot. Its watchers get the differences, and its
+// sessions survive (E8, P17).
+func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
@@ -402,18 +411,18 @@ func TestSnapshotInstall(t *testing.T) {
 	})
 }
 
-// A frame that was jumped over by a snapshot is answered from the results the snapshot keeps (D11).
-func TestSnapshotAnswersFrames(t *testing.T) {
+// A batch that a snapshot skips gets its results from that snapshot (D11).
+func TestSnapshotHasTheResultsOfSkippedBatches(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
 		s, w := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(l))
 		create(t, ctx, w, "/n", zk.Persistent)
 		must(t, c.Quiesce(ctx))
-		synctest.Wait() // until every call has its answer: its stream is free
+		synctest.Wait() // until every call has its reply: its stream is free
 		// What the leader sends does not arrive; what the follower sends does.
 		c.Network().Cut(zktest.Name(l), zktest.Name(f))
-		_, err := w.Set(ctx, "/n", nil, zk.AnyVersion) // this the leader sends once it can
+		_, err := w.Set(ctx, "/n", nil, zk.AnyVersion) // the leader sends this once it can
 		must(t, err)
 		synctest.Wait()
 		done := make(chan error, 1)
@@ -424,7 +433,7 @@ func TestSnapshotAnswersFrames(t *testing.T) {
 			}
 			done <- err
 		}()
-		eventually(t, "the frame was not committed", func() bool {
+		eventually(t, "the batch was not committed", func() bool {
 			_, ok, err := w.Exists(ctx, "/n/seq-0000000000")
 			must(t, err)
 			return ok
@@ -435,7 +444,7 @@ func TestSnapshotAnswersFrames(t *testing.T) {
 		}
 		must(t, c.Member(l).Compact(ctx))
 		must(t, c.Member((l+2)%3).Compact(ctx))
-		c.Network().Reset(zktest.Name(l), zktest.Name(f)) // entries are under way
+		c.Network().Reset(zktest.Name(l), zktest.Name(f)) // entries are in flight
 		c.Heal()
 		must(t, <-done)
 		eventually(t, "no snapshot was sent", func() bool { return c.Member(l).Stats().SnapshotsSent > 0 })
@@ -447,8 +456,8 @@ func TestSnapshotAnswersFrames(t *testing.T) {
 	})
 }
 
-// DeleteTree is one transaction, and quotas are the leader's to enforce (DM-74).
-func TestDeleteTreeAndQuota(t *testing.T) {
+// DeleteTree is one transaction, and the leader enforces quotas (DM-74).
+func TestDeleteTreeIsAtomicAndQuotasAreEnforced(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(1))
 		for i := range 20 {
@@ -472,7 +481,7 @@ func TestDeleteTreeAndQuota(t *testing.T) {
 }
 
 // The leader reaps containers and TTL znodes (DM-80 to DM-87).
-func TestReaping(t *testing.T) {
+func TestLeaderReapsContainersAndTTLZnodes(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -506,15 +515,16 @@ func TestReaping(t *testing.T) {
 	})
 }
 
-// An address that cannot be listened on is an error of Open, which leaves nothing behind: the same directory opens with a right one.
-func TestCannotListen(t *testing.T) {
+// Open fails on an address that it cannot listen on, and leaves nothing behind:
+// the same directory opens with a valid one.
+func TestFailedListenLeavesNothingBehind(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer taken.Close()
 	dir := t.TempDir()
 	for what, addr := range map[string]string{
 		"a port in use": taken.Addr().String(), "no port": "127.0.0.1", "no such port": "127.0.0.1:99999", "no number": "127.0.0.1:seven", "a host that does not resolve": "nowhere.invalid:7000",
-		"another machine's address": "192.0.2.1:0", // nobody's: it is listened on, not asked
+		"another machine's address": "192.0.2.1:0", // unassigned: it is only listened on, never dialed
 	} {
 		m, err := zk.Open(t.Context(), zk.Config{ID: "a", Dir: dir, Addr: addr})
 		if e, ok := errors.AsType[*zk.Error](err); m != nil || !ok || e.Op != "open" || e.Code != zk.ErrBadArguments {
@@ -527,11 +537,12 @@ func TestCannotListen(t *testing.T) {
 	must(t, m.Close())
 }
 
-// With one secret in each instance members find each other, without certificates. Who has another one stays outside.
-func TestSecret(t *testing.T) {
+// With one secret in each instance members find each other, without
+// certificates. An instance with another secret is refused.
+func TestSecretAdmitsOnlyItsHolders(t *testing.T) {
 	secret := transport.NewSecret()
 	first := open(t, zk.Config{ID: "Zähler", Addr: ":0", Secret: secret})
-	writes(t, open(t, zk.Config{Addr: ":0", Secret: secret, Join: []string{first.Addr()}}), "/a")
+	checkWrites(t, open(t, zk.Config{Addr: ":0", Secret: secret, Join: []string{first.Addr()}}), "/a")
 	stranger := open(t, zk.Config{Addr: ":0", Secret: transport.NewSecret(), Join: []string{first.Addr()}})
 	eventually(t, "both count the refusals", func() bool { return first.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
 	if list, err := first.Members(t.Context()); err != nil || len(list) != 2 {
@@ -539,10 +550,11 @@ func TestSecret(t *testing.T) {
 	}
 }
 
-// A secret is replaced, and given to an ensemble that had none, by restarting one member after the other.
-func TestReplaceSecret(t *testing.T) {
+// A secret is replaced, and given to an ensemble that had none, by restarting
+// one member after the other.
+func TestSecretIsRotatedByARollingRestart(t *testing.T) {
 	dir := t.TempDir()
-	members := three(t, dir, zk.Config{})
+	members := openThree(t, dir, zk.Config{})
 	var peers []zk.Peer
 	for _, m := range members {
 		peers = append(peers, zk.Peer{ID: m.ID(), Addr: m.Addr(), Voter: true})
@@ -553,16 +565,16 @@ func TestReplaceSecret(t *testing.T) {
 			must(t, members[i].Shutdown(t.Context()))
 			members[i] = open(t, zk.Config{ID: p.ID, Dir: filepath.Join(dir, p.ID), Addr: p.Addr, Peers: peers, Secret: secret})
 			if step > 0 { // from none to the first there are moments without a quorum
-				writes(t, members[(i+1)%3], fmt.Sprintf("/%d-%d", step, i))
+				checkWrites(t, members[(i+1)%3], fmt.Sprintf("/%d-%d", step, i))
 			}
 		}
 		for i, m := range members {
-			writes(t, m, fmt.Sprintf("/all-%d-%d", step, i))
+			checkWrites(t, m, fmt.Sprintf("/all-%d-%d", step, i))
 		}
 	}
 }
 
-func TestBadSecret(t *testing.T) {
+func TestInvalidSecretIsRefused(t *testing.T) {
 	tr, err := transport.TCP(":0")
 	must(t, err)
 	defer tr.Close()
@@ -579,9 +591,10 @@ func TestBadSecret(t *testing.T) {
 	}
 }
 
-// The end of a session is told only where the state has seen it: whatever else ends a handle leaves the session, and what it
-// holds, until its timeout, and Close says so, each time that it is called (SS-12).
-func TestCloseTellsTheTruth(t *testing.T) {
+// Close reports success only if the state has closed the session. If a Session
+// ends otherwise, the session and its ephemerals last until the timeout, and
+// every call of Close says so (SS-12).
+func TestCloseSucceedsOnlyIfTheSessionIsClosed(t *testing.T) {
 	for name, tc := range map[string]struct {
 		before func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session)
 		want   zk.Code
@@ -629,9 +642,9 @@ func TestCloseTellsTheTruth(t *testing.T) {
 	}
 }
 
-// A Close that gave up is driven on by the member, and Close says so when it is called again; a session that has expired is
-// as good as closed.
-func TestCloseAgain(t *testing.T) {
+// The member completes a Close that gave up, and a second Close reports that.
+// An expired session counts as closed.
+func TestSecondCloseReportsTheOutcome(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		if leader(t, ctx, c) == 0 {
 			must(t, c.Member(0).TransferLeadership(ctx, ""))

@@ -28,8 +28,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// assemble opens an ensemble whose members differ, in a bubble, and closes it at its end.
-func assemble(t *testing.T, n int, change func(i int, cfg *zk.Config), fn func(t *testing.T, ctx context.Context, members []*zk.Member)) {
+// openMixed opens an ensemble whose members differ, in a bubble, and closes it
+// at its end.
+func openMixed(t *testing.T, n int, change func(i int, cfg *zk.Config), fn func(t *testing.T, ctx context.Context, members []*zk.Member)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
@@ -55,8 +56,8 @@ func assemble(t *testing.T, n int, change func(i int, cfg *zk.Config), fn func(t
 	})
 }
 
-// led returns who leads, once the members that run agree.
-func led(t *testing.T, members []*zk.Member) (at int) {
+// awaitLeader returns the leader, once the running members agree on it.
+func awaitLeader(t *testing.T, members []*zk.Member) (at int) {
 	t.Helper()
 	eventually(t, "no leader", func() bool {
 		votes := map[string]int{}
@@ -72,7 +73,7 @@ func led(t *testing.T, members []*zk.Member) (at int) {
 	return at
 }
 
-// badDisk is a store in memory that goes wrong when it is told to.
+// badDisk is a store in memory that fails on demand.
 type badDisk struct {
 	*raft.InmemStore
 	fault atomic.Pointer[func(op string) error]
@@ -117,19 +118,19 @@ func (d *badDisk) SetUint64(k []byte, v uint64) error {
 	return d.InmemStore.SetUint64(k, v)
 }
 
-// A disk that fails, panics or hangs ends its member, and never the process: callers there learn why, everybody else
-// is served by the others (P20, P22).
-func TestDiskFails(t *testing.T) {
+// A disk that fails, panics or hangs stops its member, never the process. That
+// member's callers learn why, and the other members keep working (P20, P22).
+func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 	full := errors.New("no space left on this device")
 	for _, fault := range []string{"error", "panic", "hang"} {
 		for _, who := range []string{"leader", "follower"} {
 			t.Run(fault+" at the "+who, func(t *testing.T) {
 				disks := make([]*badDisk, 3)
-				assemble(t, 3, func(i int, cfg *zk.Config) {
+				openMixed(t, 3, func(i int, cfg *zk.Config) {
 					disks[i] = &badDisk{InmemStore: raft.NewInmemStore()}
 					cfg.Storage = zk.Storage{Log: disks[i], Stable: disks[i]}
 				}, func(t *testing.T, ctx context.Context, members []*zk.Member) {
-					l := led(t, members)
+					l := awaitLeader(t, members)
 					bad, good := l, members[(l+1)%3]
 					if who == "follower" {
 						bad = (l + 2) % 3
@@ -158,7 +159,7 @@ func TestDiskFails(t *testing.T) {
 						_, err := here.Create(ctx, "/here", nil, zk.Persistent)
 						caller <- err
 					}()
-					synctest.Wait() // it is handed over
+					synctest.Wait() // it has been sent
 					create(t, ctx, there, "/there", zk.Persistent)
 					if took := time.Since(began); took > 10*time.Second {
 						t.Errorf("the others were served after %v", took)
@@ -176,18 +177,21 @@ func TestDiskFails(t *testing.T) {
 					case fault == "error" && !errors.Is(cause, full), fault == "panic" && !strings.Contains(cause.Error(), "the disk's driver"):
 						t.Errorf("it stopped because of %v", cause)
 					}
-					// Who waited there does not know, unless the others have stored it and told the member before that notices. Where the
-					// disk hangs at an entry before this one, they cannot. Who comes later is told that it is over, and why.
+					// A waiting caller gets an unknown outcome, unless the
+					// others store the write and tell the member before it
+					// notices. They cannot if the disk hangs at an earlier
+					// entry. Later callers learn that the member has stopped,
+					// and why.
 					answered := []string{"/before", "/there"}
 					err := <-caller
 					if err == nil {
 						answered = append(answered, "/here")
 					} else if !errors.Is(err, zk.ErrClosed) || !zk.MaybeApplied(err) || !errors.Is(err, cause) {
-						t.Errorf("who waited is told %v", err)
+						t.Errorf("a waiting caller gets %v", err)
 					}
 					_, err = here.Create(ctx, "/late", nil, zk.Persistent)
 					if !errors.Is(err, fs.ErrClosed) || zk.MaybeApplied(err) || !errors.Is(err, cause) {
-						t.Errorf("who comes late is told %v", err)
+						t.Errorf("a late caller gets %v", err)
 					}
 					_, err = members[bad].NewSession(ctx, zk.SessionConfig{})
 					if !errors.Is(err, zk.ErrClosed) || !errors.Is(err, cause) {
@@ -197,7 +201,8 @@ func TestDiskFails(t *testing.T) {
 						t.Errorf("session %v, role %v", here.State(), members[bad].Role())
 					}
 					must(t, members[bad].Close())
-					// What was answered is still there, and the ensemble goes on.
+					// Acknowledged writes are still there, and the ensemble
+					// keeps working.
 					for _, p := range answered {
 						if _, ok, err := there.Exists(ctx, p, zk.Linearizable); !ok {
 							t.Errorf("%s: %v", p, err)
@@ -210,16 +215,16 @@ func TestDiskFails(t *testing.T) {
 	}
 }
 
-// A vote or a compaction that cannot be written ends the member as well (P19).
-func TestDiskFailsElsewhere(t *testing.T) {
+// A vote or a compaction that cannot be written stops the member as well (P19).
+func TestFailedVoteOrCompactionStopsTheMember(t *testing.T) {
 	for _, op := range []string{"set", "delete"} {
 		t.Run(op, func(t *testing.T) {
 			disks := make([]*badDisk, 3)
-			assemble(t, 3, func(i int, cfg *zk.Config) {
+			openMixed(t, 3, func(i int, cfg *zk.Config) {
 				disks[i] = &badDisk{InmemStore: raft.NewInmemStore()}
 				cfg.Storage = zk.Storage{Log: disks[i], Stable: disks[i]}
 			}, func(t *testing.T, ctx context.Context, members []*zk.Member) {
-				l := led(t, members)
+				l := awaitLeader(t, members)
 				bad := (l + 1) % 3
 				s := session(t, ctx, members[(l+2)%3])
 				for range 300 { // more than stays in the log after a snapshot
@@ -265,9 +270,10 @@ type badSink struct{ raft.SnapshotSink }
 
 func (badSink) Write([]byte) (int, error) { return 0, io.ErrShortWrite }
 
-// A snapshot that cannot be written is a disk that cannot be trusted: it ends the member, and leaves none behind. What
-// was answered is there at the next start (P1, P19).
-func TestSnapshotFails(t *testing.T) {
+// A snapshot that cannot be written means that the disk cannot be trusted. The
+// member stops and leaves no partial snapshot. Acknowledged writes are there at
+// the next start (P1, P19).
+func TestFailedSnapshotStopsTheMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, log := t.Context(), raft.NewInmemStore()
 		snaps := &badSnapshots{SnapshotStore: raftstore.NewMemory(slog.New(slog.DiscardHandler))}
@@ -298,9 +304,9 @@ func TestSnapshotFails(t *testing.T) {
 	})
 }
 
-// Strangers that send garbage, or nothing, cost a member the stream they came on. It says so, not once for each
-// (P21).
-func TestGarbageOnStreams(t *testing.T) {
+// A member closes the streams of strangers that send garbage or nothing. It
+// logs that, but not for each (P21).
+func TestGarbageClosesOnlyItsStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		net := memnet.New(1)
@@ -327,7 +333,8 @@ func TestGarbageOnStreams(t *testing.T) {
 				b = nil
 			}
 			conn.Write(b)
-			// It hangs up, at the latest when a stranger takes too long to say who it is.
+			// It hangs up, at the latest when a stranger takes too long to
+			// identify itself.
 			began := time.Now()
 			if _, err := io.Copy(io.Discard, conn); time.Since(began) > 10*time.Second {
 				t.Fatalf("garbage %d held a stream for %v: %v", i, time.Since(began), err)
@@ -363,21 +370,22 @@ func (l *lines) count() int {
 	return l.n
 }
 
-// fill hands over one write of a member that is cut off, and queues as many more.
+// fill sends one write of a partitioned member, and queues a number of others.
 func fill(t *testing.T, ctx context.Context, s *zk.Session, more, size int) (first, queued chan *zk.Call) {
 	t.Helper()
 	l := s.Listener()
 	first, queued = make(chan *zk.Call, 1), make(chan *zk.Call, more)
 	l.Go(ctx, first, zk.OpCreate("/q/first", nil, zk.Persistent))
-	synctest.Wait() // it is in a frame now
+	synctest.Wait() // it is in a batch now
 	for i := range more {
 		l.Go(ctx, queued, zk.OpCreate(fmt.Sprint("/q/", i), make([]byte, size), zk.Persistent))
 	}
 	return first, queued
 }
 
-// The queue is bounded, by count and by bytes. What finds it full waits as long as its context allows, and is refused
-// at once where that has no end; what is refused had no effect and will have none (P21, P3).
+// The queue is bounded by count and by bytes. A write to a full queue waits
+// until its context's deadline, or is refused at once if there is none. A
+// refused write never takes effect (P21, P3).
 func TestQueueIsBounded(t *testing.T) {
 	for name, cfg := range map[string]zk.Config{
 		"by count": {MaxQueuedWrites: 4},
@@ -401,7 +409,8 @@ func TestQueueIsBounded(t *testing.T) {
 						t.Errorf("%v", err)
 					}
 				}
-				// No end: at once. An end: then.
+				// Without a deadline it is refused at once; with one, at the
+				// deadline.
 				_, err := s.Create(context.Background(), "/q/at-once", data, zk.Persistent)
 				throttled(err)
 				throttled((<-s.Listener().Go(ctx, nil, zk.OpCreate("/q/listener", data, zk.Persistent)).Done).Error)
@@ -425,7 +434,7 @@ func TestQueueIsBounded(t *testing.T) {
 				if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 300*time.Millisecond {
 					t.Errorf("after %v: %v", time.Since(began), err)
 				}
-				// Room comes when the frame in flight is done.
+				// Room comes when the batch in flight is done.
 				waiting := make(chan error, 1)
 				go func() {
 					_, err := s.Create(ctx, "/q/patient", data, zk.Persistent)
@@ -449,7 +458,7 @@ func TestQueueIsBounded(t *testing.T) {
 }
 
 // A request that is withdrawn from a full queue makes room for the next one.
-func TestWithdrawnMakesRoom(t *testing.T) {
+func TestWithdrawnRequestMakesRoom(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{MaxQueuedWrites: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
 		s := session(t, ctx, c.Member(f))
@@ -484,7 +493,8 @@ func TestWithdrawnMakesRoom(t *testing.T) {
 	})
 }
 
-// Whatever the limits on a value and a transaction allow gets through an empty queue, however small that is.
+// The largest request that the limits allow gets through an empty queue,
+// however small that is.
 func TestLargestRequestFitsTheQueue(t *testing.T) {
 	ctx, _, s := single(t, zk.Config{MaxValueSize: 1000, MaxQueuedBytes: 2000})
 	var ops []zk.Op
@@ -495,9 +505,10 @@ func TestLargestRequestFitsTheQueue(t *testing.T) {
 	must(t, err)
 }
 
-// Without a majority nothing is written and nothing expires: who was handed over does not know, who waits can be
-// withdrawn, who reads locally goes on. When the majority is back, what is unknown comes to its end, once (P3, P8).
-func TestMajorityLost(t *testing.T) {
+// Without a majority nothing is written and nothing expires. A write that was
+// sent has an unknown outcome, a queued one can be withdrawn, and local reads
+// work. When the majority is back, the unknown writes complete, once (P3, P8).
+func TestNothingIsWrittenOrExpiredWithoutAMajority(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		for _, here := range []int{l, (l + 1) % 3} {
@@ -535,7 +546,7 @@ func TestMajorityLost(t *testing.T) {
 				t.Errorf("a linearizable read: %v", err)
 			}
 			time.Sleep(3 * s.Timeout())
-			if _, ok, err := s.Exists(ctx, dir+"/e"); !ok || s.State() != zk.StateSuspended { // nobody expires anybody
+			if _, ok, err := s.Exists(ctx, dir+"/e"); !ok || s.State() != zk.StateSuspended { // no session expires
 				t.Errorf("session %v, its ephemeral %v, %v", s.State(), ok, err)
 			}
 			_, _, err = s.Get(ctx, dir, zk.Fresh(5*time.Second))
@@ -555,9 +566,9 @@ func TestMajorityLost(t *testing.T) {
 	})
 }
 
-// What a member's close means for its callers: who was in a frame does not know, who waited in the queue was never
-// handed over, whichever way they called.
-func TestOutcomesAtClose(t *testing.T) {
+// When a member closes, a write in a batch has an unknown outcome, and a queued
+// one was never sent. That holds for every kind of call.
+func TestCloseLeavesOnlySentWritesUnknown(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
 		s := session(t, ctx, c.Member(f))
@@ -573,7 +584,7 @@ func TestOutcomesAtClose(t *testing.T) {
 		synctest.Wait()
 		must(t, c.Crash(f))
 		if err := (<-first).Error; !errors.Is(err, zk.ErrClosed) || !zk.MaybeApplied(err) {
-			t.Errorf("in a frame: %v", err)
+			t.Errorf("in a batch: %v", err)
 		}
 		if err := <-waiting; !errors.Is(err, zk.ErrClosed) || zk.MaybeApplied(err) {
 			t.Errorf("waiting in the queue: %v", err)
@@ -590,9 +601,9 @@ func TestOutcomesAtClose(t *testing.T) {
 	})
 }
 
-// Who stops waiting for a transaction that was handed over can be told later how it ended: once, and in no other case
-// (E10).
-func TestTxnLate(t *testing.T) {
+// A caller that stops waiting for a transaction in flight gets its outcome
+// later, once. In no other case is late called (E10).
+func TestTxnLateReportsTheOutcomeOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
 		s := session(t, ctx, c.Member(f))
@@ -652,9 +663,10 @@ func TestTxnLate(t *testing.T) {
 	})
 }
 
-// Close waits for functions of TxnLate, so that none runs when it has returned; who calls back into the member meets
-// ErrClosed, and one that does not return keeps Close no longer than its bound (P22).
-func TestCloseWaitsForLate(t *testing.T) {
+// Close waits for the functions of TxnLate, so none runs after it returns. One
+// that calls back into the member gets ErrClosed. One that hangs delays Close
+// only up to its bound (P22).
+func TestCloseWaitsForLateCallbacks(t *testing.T) {
 	for _, stuck := range []bool{false, true} {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			f := (leader(t, ctx, c) + 1) % 3
@@ -695,12 +707,13 @@ func TestCloseWaitsForLate(t *testing.T) {
 	}
 }
 
-// Stamps go on from the newest one in the log by the leader's monotonic clock, whatever its wall clock says: they never
-// go back, and no single clock moves them (D19).
-func TestClocksOff(t *testing.T) {
+// Timestamps continue from the newest one in the log by the leader's monotonic
+// clock, whatever its wall clock says. They never go back, and no single clock
+// moves them (D19).
+func TestNoSingleClockMovesTimestamps(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	var off [3]atomic.Int64
-	assemble(t, 3, func(i int, cfg *zk.Config) {
+	openMixed(t, 3, func(i int, cfg *zk.Config) {
 		cfg.Now = func() time.Time { return time.Now().Add(time.Duration(off[i].Load())) }
 	}, func(t *testing.T, ctx context.Context, members []*zk.Member) {
 		s := session(t, ctx, members[0])
@@ -709,7 +722,7 @@ func TestClocksOff(t *testing.T) {
 			t.Helper()
 			z := create(t, ctx, s, "/n-", zk.Sequential)
 			if z.Stat.Ctime.Before(newest) {
-				t.Errorf("stamp %v after %v", z.Stat.Ctime, newest)
+				t.Errorf("timestamp %v after %v", z.Stat.Ctime, newest)
 			}
 			newest = z.Stat.Ctime
 			return newest
@@ -726,21 +739,21 @@ func TestClocksOff(t *testing.T) {
 		}
 		lead := func(i int) {
 			t.Helper()
-			time.Sleep(time.Minute) // the session's time runs on without a stamp
+			time.Sleep(time.Minute) // the session's time advances without a write
 			later()
 			defer later()
-			if led(t, members) != i {
-				must(t, members[led(t, members)].TransferLeadership(ctx, members[i].ID()))
+			if awaitLeader(t, members) != i {
+				must(t, members[awaitLeader(t, members)].TransferLeadership(ctx, members[i].ID()))
 			}
-			if led(t, members) != i {
+			if awaitLeader(t, members) != i {
 				t.Fatalf("member %d does not lead", i)
 			}
 		}
 		lead(0)
 		if got := stamp(); time.Until(got).Abs() > time.Millisecond {
-			t.Errorf("stamp %v, now %v", got, time.Now())
+			t.Errorf("timestamp %v, now %v", got, time.Now())
 		}
-		// Set while it leads: nothing.
+		// Setting the clock of the leader has no effect.
 		for _, d := range []int64{5 * hour, -5 * hour, 0} {
 			off[0].Store(d)
 			before := stamp()
@@ -749,14 +762,15 @@ func TestClocksOff(t *testing.T) {
 				t.Errorf("a clock set by %v: 10 s are %v", time.Duration(d), took)
 			}
 		}
-		// Wrong at an election, ahead or behind: the others' clocks are heard, and what passed without a stamp counts.
+		// A clock is ahead or behind at an election: the others' clocks are
+		// consulted, and the time since the last write counts.
 		for i, d := range []int64{0, hour, -hour} {
 			off[i].Store(d)
 			lead(i)
 			stamp()
 			time.Sleep(time.Second)
 			if got := stamp(); time.Until(got).Abs() > 10*time.Millisecond {
-				t.Errorf("a leader's clock is wrong by %v: stamp %v, now %v", time.Duration(d), got, time.Now())
+				t.Errorf("a leader's clock is wrong by %v: timestamp %v, now %v", time.Duration(d), got, time.Now())
 			}
 		}
 		// Two of three are ahead: times follow.
@@ -765,9 +779,10 @@ func TestClocksOff(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		if got := stamp(); got.Sub(time.Now().Add(10*time.Minute)).Abs() > 10*time.Millisecond {
-			t.Errorf("ten minutes ahead: stamp %v, now %v", got, time.Now())
+			t.Errorf("ten minutes ahead: timestamp %v, now %v", got, time.Now())
 		}
-		// They are set right: times go on at half speed, whoever leads, until they are right too.
+		// They are corrected: timestamps advance at half speed, under any
+		// leader, until they are correct too.
 		for i := range off {
 			off[i].Store(0)
 		}
@@ -785,23 +800,24 @@ func TestClocksOff(t *testing.T) {
 		}
 		time.Sleep(20 * time.Minute)
 		if got := stamp(); time.Until(got).Abs() > 10*time.Millisecond {
-			t.Errorf("20 minutes later: stamp %v, now %v", got, time.Now())
+			t.Errorf("20 minutes later: timestamp %v, now %v", got, time.Now())
 		}
 		later()
 	})
 }
 
-// No wrong clock ends the time of a znode, neither one of three that is ahead at an election nor the only one that there
-// is. Sessions do not care for clocks (D19, DM-82).
+// No wrong clock expires a TTL znode, whether it is one of three that is ahead
+// at an election or the only one. Sessions do not depend on clocks (D19,
+// DM-82).
 func TestTTLOutlivesWrongClock(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	for _, n := range []int{1, 2, 3} {
 		var off [3]atomic.Int64
-		assemble(t, n, func(i int, cfg *zk.Config) {
+		openMixed(t, n, func(i int, cfg *zk.Config) {
 			cfg.ReapInterval = 10 * time.Second
 			cfg.Now = func() time.Time { return time.Now().Add(time.Duration(off[i].Load())) }
 		}, func(t *testing.T, ctx context.Context, members []*zk.Member) {
-			l := led(t, members)
+			l := awaitLeader(t, members)
 			s := session(t, ctx, members[l])
 			create(t, ctx, s, "/e", zk.Ephemeral)
 			_, err := s.Do(ctx, zk.OpCreate("/ttl", nil, zk.Persistent).WithTTL(20*time.Minute))
@@ -828,7 +844,7 @@ func TestTTLOutlivesWrongClock(t *testing.T) {
 			off[wrong].Store(0)
 			time.Sleep(13 * time.Minute)
 			there(19*time.Minute, "/ttl", true)
-			time.Sleep(20 * time.Minute) // where the stamps were ahead they go at half speed
+			time.Sleep(20 * time.Minute) // timestamps that were ahead advance at half speed
 			there(39*time.Minute, "/ttl", false)
 			there(39*time.Minute, "/e", true)
 			if s.State() != zk.StateActive {
@@ -838,9 +854,10 @@ func TestTTLOutlivesWrongClock(t *testing.T) {
 	}
 }
 
-// An ensemble that was off for a night knows what time it is at once. What was to last for ten minutes had no chance to be
-// renewed: it gets the rest of them.
-func TestTimeAfterNight(t *testing.T) {
+// An ensemble that was down for a night has the correct time at once. A znode
+// with a TTL of ten minutes could not be renewed, so it gets the rest of that
+// TTL.
+func TestTimeIsCorrectAfterLongDowntime(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	for _, n := range []int{1, 3} {
 		bubble(t, n, zktest.Config{Base: zk.Config{ReapInterval: 10 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -858,7 +875,7 @@ func TestTimeAfterNight(t *testing.T) {
 			s := session(t, ctx, c.Member(leader(t, ctx, c)))
 			time.Sleep(time.Second)
 			if z := create(t, ctx, s, "/morning", zk.Persistent); time.Until(z.Stat.Ctime).Abs() > 10*time.Millisecond {
-				t.Errorf("%d members: stamp %v, now %v", n, z.Stat.Ctime, time.Now())
+				t.Errorf("%d members: timestamp %v, now %v", n, z.Stat.Ctime, time.Now())
 			}
 			for _, there := range []bool{true, false} {
 				time.Sleep(8 * time.Minute)
@@ -870,8 +887,9 @@ func TestTimeAfterNight(t *testing.T) {
 	}
 }
 
-// Reaping is spread: at most 1,000 znodes in 250 ms (DM-83). The leader alone looks for what is due (DM-80): each znode
-// costs one request, whoever else there is.
+// Reaping is spread: at most 1,000 znodes in 250 ms (DM-83). The leader alone
+// looks for what is due (DM-80): each znode costs one request, however many
+// members there are.
 func TestReapingIsSpread(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 20 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
@@ -918,9 +936,10 @@ func TestReapingIsSpread(t *testing.T) {
 	})
 }
 
-// A session whose member is heard within its timeout is never expired, however often the leader changes; once its member
-// is gone it and its ephemerals are, within twice the timeout and one election (P9, P10).
-func TestExpiryIsInTime(t *testing.T) {
+// A session whose member is heard within its timeout never expires, however
+// often the leader changes. Once its member is gone, it and its ephemerals go
+// within twice the timeout and one election (P9, P10).
+func TestExpiryIsNeitherEarlyNorLate(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		steady := 0
 		s := session(t, ctx, c.Member(steady))
@@ -962,7 +981,7 @@ func TestExpiryIsInTime(t *testing.T) {
 	})
 }
 
-// Neither sessions nor watches nor rights nor waiters cost a goroutine (P21).
+// Sessions, watches, grants and waiters cost no goroutines (P21).
 func TestGoroutinesAreBounded(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	create(t, ctx, s, "/r", zk.Persistent)
@@ -980,8 +999,8 @@ func TestGoroutinesAreBounded(t *testing.T) {
 		must(t, err)
 		cancels = append(cancels, cancel)
 	}
-	// The goroutines of the last writes may not have had their turn to end.
-	eventually(t, "300 sessions, 600 watches and 300 rights cost no goroutines", func() bool {
+	// The goroutines of the last writes may not have ended yet.
+	eventually(t, "300 sessions, 600 watches and 300 grants cost no goroutines", func() bool {
 		return runtime.NumGoroutine()-before <= 20
 	})
 	for _, cancel := range cancels {
@@ -989,7 +1008,8 @@ func TestGoroutinesAreBounded(t *testing.T) {
 	}
 }
 
-// The log is bounded by what is written between two snapshots, whatever is written in all (P21).
+// The log is bounded by what is written between two snapshots, however much is
+// written in total (P21).
 func TestLogIsBounded(t *testing.T) {
 	const each = 10_000
 	bubble(t, 3, zktest.Config{Base: zk.Config{SnapshotBytes: 50 * each}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -1008,7 +1028,7 @@ func TestLogIsBounded(t *testing.T) {
 	})
 }
 
-// A session has a bound on its ephemerals, and is told where it is (P21).
+// A session has a bound on its ephemerals, and the error names it (P21).
 func TestEphemeralsAreBounded(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	few, err := m.NewSession(ctx, zk.SessionConfig{MaxEphemerals: 2})
@@ -1040,15 +1060,15 @@ func TestEphemeralsAreBounded(t *testing.T) {
 	wants(t, err, zk.ErrThrottled)
 }
 
-// The tokens of one right strictly increase: from holder to holder, over leaders, snapshots and restarts of everything
-// (P13).
+// The tokens of one lock strictly increase from holder to holder, across
+// leaders, snapshots and full restarts (P13).
 func TestTokensIncrease(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		newest := zk.Token(0)
 		hold := func(i int) {
 			t.Helper()
 			s := session(t, ctx, c.Member(i))
-			z := create(t, ctx, s, "/right", zk.Ephemeral)
+			z := create(t, ctx, s, "/grant", zk.Ephemeral)
 			if token := zk.Token(z.Stat.Czxid); token <= newest {
 				t.Errorf("token %d after %d", token, newest)
 			} else {
@@ -1099,9 +1119,11 @@ func TestTokensIncrease(t *testing.T) {
 	})
 }
 
-// A watch hears of everything after its registration once and in order, while leaders crash and its own member is cut
-// off; the registration is one with the read, and no read shows a change before its event is there (P14, P15, P17).
-func TestWatchUnderFaults(t *testing.T) {
+// A watch reports every change after its registration once and in order, while
+// leaders crash and its member is partitioned. Registration is atomic with the
+// read, and no read shows a change before its event is delivered (P14, P15,
+// P17).
+func TestWatchMissesNothingUnderFaults(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 2000}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
@@ -1111,7 +1133,8 @@ func TestWatchUnderFaults(t *testing.T) {
 		const count = 400
 		stop := make(chan struct{})
 		var readers sync.WaitGroup
-		// Readers set a watch each time they read: what they missed at the read they are told of.
+		// Readers set a watch with each read, which reports what the read
+		// missed.
 		readers.Go(func() {
 			for known := 0; known < count; {
 				names, _, changed, err := s.ChildrenW(ctx, "/w")
@@ -1187,9 +1210,9 @@ func TestWatchUnderFaults(t *testing.T) {
 	})
 }
 
-// A consumer that does not read holds up nobody: not writers, not other watchers. It is told that it missed something,
-// and from what it reads then on it misses nothing (P16).
-func TestSlowConsumer(t *testing.T) {
+// A consumer that does not read blocks neither writers nor other watchers. It
+// learns that it missed events, and misses nothing after it reads again (P16).
+func TestSlowConsumerBlocksNoOne(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 4}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
 		s, o := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(f))

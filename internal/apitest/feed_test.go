@@ -103,7 +103,7 @@ func TestFeedDeliversWholeTransactions(t *testing.T) { // WT-47
 	})
 }
 
-func TestFeedUnderACLs(t *testing.T) { // WT-48
+func TestFeedIsFilteredByACLs(t *testing.T) { // WT-48
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		auth := []zk.Auth{{Scheme: "digest", Cred: []byte("ann:secret")}}
 		ann, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: auth})
@@ -134,7 +134,7 @@ func TestFeedUnderACLs(t *testing.T) { // WT-48
 	})
 }
 
-func TestFeedOfPartitionedMember(t *testing.T) { // WT-49, WT-52
+func TestFeedOfPartitionedMemberIsStale(t *testing.T) { // WT-49, WT-52
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for _, offset := range []int{0, 1} { // the leader, then a follower
 			cut, path := (leader(t, ctx, c)+offset)%3, fmt.Sprint("/", offset)
@@ -166,7 +166,7 @@ func TestFeedOfPartitionedMember(t *testing.T) { // WT-49, WT-52
 	})
 }
 
-func TestFeedCompacted(t *testing.T) { // WT-49, WT-50, WT-51
+func TestFeedReportsACompactedCursor(t *testing.T) { // WT-49, WT-50, WT-51
 	bubble(t, 1, smallFeed, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		mirror := openFeed(t, ctx, s, "/busy", zk.FeedOptions{Snapshot: true})
@@ -299,7 +299,7 @@ func TestFeedEnds(t *testing.T) {
 	})
 }
 
-func TestFeedRejects(t *testing.T) {
+func TestFeedRejectsInvalidArguments(t *testing.T) {
 	off := zktest.Config{Base: zk.Config{FeedBytes: -1}}
 	bubble(t, 1, off, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

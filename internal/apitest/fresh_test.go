@@ -14,8 +14,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// P8
-func TestFreshHoldsForAnyBoundWhileAllIsWell(t *testing.T) {
+// A healthy member serves Fresh reads with any bound (P8).
+func TestFreshHoldsForAnyBoundOnAHealthyMember(t *testing.T) {
 	bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 20*time.Millisecond)
 		sessions := []*zk.Session{remoteSession(t, ctx, c, "client")}
@@ -92,7 +92,7 @@ func TestContactDoesNotMakeAMemberFresh(t *testing.T) {
 	}
 }
 
-// WT-52
+// A member that falls behind reports that it is stale and not ready (WT-52).
 func TestAMemberThatFallsBehindIsStaleAndNotReady(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond}}
 	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

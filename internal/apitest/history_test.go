@@ -25,7 +25,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// addresses is a client's network, in which the test says where each address leads.
+// addresses is a client's network, in which the test decides where each address
+// leads.
 type addresses struct {
 	mu    sync.Mutex
 	leads []func(net.Conn) // by address; nil refuses
@@ -88,7 +89,8 @@ func to(m *zk.Member) func(net.Conn) {
 	return func(nc net.Conn) { m.ServeSession(context.Background(), nc, zk.SessionConfig{}) }
 }
 
-// relayed passes a connection on to m, with the Hello that edit leaves. A Welcome that edit returns is the answer instead.
+// relayed passes a connection on to m, with the Hello that edit leaves. A
+// Welcome that edit returns is the answer instead.
 func relayed(m *zk.Member, edit func(*remote.Hello) *remote.Welcome) func(net.Conn) {
 	return func(nc net.Conn) {
 		client := remote.NewConn(nc)
@@ -112,7 +114,8 @@ func relayed(m *zk.Member, edit func(*remote.Hello) *remote.Welcome) func(net.Co
 	}
 }
 
-// toOld makes m answer as a release that has only the first version of the protocol.
+// toOld makes m answer as a release that has only the first version of the
+// protocol.
 func toOld(m *zk.Member) func(net.Conn) {
 	return relayed(m, func(h *remote.Hello) *remote.Welcome {
 		if h.Old {
@@ -155,7 +158,8 @@ func wantsOtherHistory(t *testing.T, err error, code zk.Code) {
 	}
 }
 
-// snapshotVolumes copies all disks. rollBack stops all members, and starts them from the copies.
+// snapshotVolumes copies all disks. rollBack stops all members, and starts them
+// from the copies.
 func snapshotVolumes(t *testing.T, ctx context.Context, c *zktest.Cluster) (rollBack func()) {
 	var restores []func() error
 	for i := range c.Len() {
@@ -185,7 +189,7 @@ func writeMany(t *testing.T, ctx context.Context, s *zk.Session, n int) (last zk
 	return last
 }
 
-// RS-12
+// A rollback ends the sessions that have seen a lost write (RS-12).
 func TestRollbackEndsTheSessionsThatSawWhatIsLost(t *testing.T) {
 	for _, since := range []int{0, 50} {
 		t.Run(fmt.Sprint(since, " writes since"), func(t *testing.T) {
@@ -206,7 +210,7 @@ func TestRollbackEndsTheSessionsThatSawWhatIsLost(t *testing.T) {
 				rollBack := snapshotVolumes(t, ctx, c)
 				awayNet.point(nil)
 				writeMany(t, ctx, reader, 5)
-				next(t, watch.Events()) // no reply has told it of the lost writes
+				next(t, watch.Events()) // no reply has shown it the lost writes
 				readerNet.point(nil)
 				watcherNet.point(nil)
 
@@ -237,7 +241,8 @@ func TestRollbackEndsTheSessionsThatSawWhatIsLost(t *testing.T) {
 	}
 }
 
-// A client of an earlier release names no zxid when it attaches. Its watches still tell it to read again (RS-12).
+// A client of an earlier release names no zxid when it attaches. Its watches
+// still tell it to read again (RS-12).
 func TestRollbackOverflowsTheWatchesOfAnOldClient(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		forgetful := func(h *remote.Hello) *remote.Welcome { h.Ensemble, h.Seen = "", 0; return nil }
@@ -259,8 +264,8 @@ func TestRollbackOverflowsTheWatchesOfAnOldClient(t *testing.T) {
 	})
 }
 
-// WT-49, SS-17
-func TestZxidsOfALostHistory(t *testing.T) {
+// Zxids of a history that a rollback has lost are refused (WT-49, SS-17).
+func TestZxidsOfALostHistoryAreRefused(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		kept := writeMany(t, ctx, s, 1)
@@ -303,7 +308,8 @@ func TestZxidsOfALostHistory(t *testing.T) {
 	})
 }
 
-// A member that is cut off cannot tell a lost zxid from one that it lacks. It judges once it has caught up (WT-49).
+// A member that is partitioned cannot tell a lost zxid from one that it lacks.
+// It judges once it has caught up (WT-49).
 func TestLaggardWaitsBeforeItJudgesAZxid(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
@@ -350,7 +356,7 @@ func TestLaggardWaitsBeforeItJudgesAZxid(t *testing.T) {
 	})
 }
 
-// RS-13
+// A client skips an address that leads to another ensemble (RS-13).
 func TestStrayAddressIsSkipped(t *testing.T) {
 	for name, stray := range map[string]func(*zk.Member) func(net.Conn){"this release": to, "an earlier one": toOld} {
 		t.Run(name, func(t *testing.T) {
@@ -381,7 +387,8 @@ func TestStrayAddressIsSkipped(t *testing.T) {
 	}
 }
 
-// Before the client has learned its ensemble's id, its zxid shows a stray address (RS-13).
+// Before the client has learned its ensemble's id, its zxid shows a stray
+// address (RS-13).
 func TestStrayAddressIsSkippedDuringAnUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := alone(t, "ours")
@@ -396,7 +403,8 @@ func TestStrayAddressIsSkippedDuringAnUpgrade(t *testing.T) {
 	})
 }
 
-// A stray server with other users refuses the client before it names its ensemble (RS-13).
+// A stray server with other users refuses the client before it names its
+// ensemble (RS-13).
 func TestStrayThatRefusesStopsNoNewSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, m := t.Context(), alone(t, "ours")
@@ -425,8 +433,9 @@ func TestStrayThatRefusesStopsNoNewSession(t *testing.T) {
 	})
 }
 
-// The ensemble cannot vouch for a cursor from before the ranges that it remembers (DM-39).
-func TestCursorBeforeAThousandLeaders(t *testing.T) {
+// The ensemble cannot vouch for a cursor from before the ranges that it
+// remembers (DM-39).
+func TestCursorOlderThanAThousandLeadersIsNotTrusted(t *testing.T) {
 	testsize.LongOnly(t, "it changes the leader a thousand times")
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -444,7 +453,7 @@ func TestCursorBeforeAThousandLeaders(t *testing.T) {
 	})
 }
 
-// RS-13
+// A client skips a server of another ensemble behind a load balancer (RS-13).
 func TestStrayBehindALoadBalancerIsSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, other := to(alone(t, "ours")), to(alone(t, "other"))
@@ -462,7 +471,7 @@ func TestStrayBehindALoadBalancerIsSkipped(t *testing.T) {
 	})
 }
 
-// RS-13
+// A client moves to the ensemble that has replaced its own (RS-13).
 func TestClientFollowsAnEnsembleThatWasReplaced(t *testing.T) {
 	for name, row := range map[string]struct {
 		silent    bool
@@ -493,7 +502,7 @@ func TestClientFollowsAnEnsembleThatWasReplaced(t *testing.T) {
 	}
 }
 
-// RS-1
+// A client keeps working through a rolling upgrade (RS-1).
 func TestClientWorksThroughARollingUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, other := alone(t, "ours"), to(alone(t, "other"))
@@ -552,8 +561,9 @@ func TestRestoreOfAllVolumes(t *testing.T) {
 	}
 }
 
-// After Restore the ensemble has its own zxids and the backup's. What followed the backup elsewhere is lost (DM-39).
-func TestZxidsAfterRestore(t *testing.T) {
+// After Restore the ensemble has its own zxids and the backup's. What followed
+// the backup elsewhere is lost (DM-39).
+func TestRestoreKeepsOwnAndBackupZxids(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, from := t.Context(), alone(t, "from")
 		var backup bytes.Buffer

@@ -20,10 +20,10 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// settled returns the leader once nobody stands for election any more.
+// settled returns the leader once no member is a candidate.
 func settled(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	t.Helper()
-	eventually(t, "an election goes on", func() bool {
+	eventually(t, "an election is still running", func() bool {
 		for i := range c.Len() {
 			if c.Member(i).Role() == zk.RoleCandidate {
 				return false
@@ -34,9 +34,9 @@ func settled(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	return leader(t, ctx, c)
 }
 
-// While a leader is out of reach for a moment nobody can write. Afterwards all go on at once, with it or with another one
-// (P20).
-func TestPausedLeader(t *testing.T) {
+// No one can write while the leader is briefly unreachable. Afterwards writes
+// resume at once, with it or with another leader (P20).
+func TestWritesResumeAfterALeaderPauses(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
 		for round := range 30 {
@@ -56,15 +56,16 @@ func TestPausedLeader(t *testing.T) {
 	})
 }
 
-// A leader that is cut off alone asks in vain, and nobody hears of it when it comes back (P20).
-func TestLeaderCutOff(t *testing.T) {
+// A leader that is partitioned alone campaigns in vain, and disturbs no one
+// when it comes back (P20).
+func TestPartitionedLeaderDisturbsNoOneOnReturn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for range 5 {
 			l := settled(t, ctx, c)
 			other := c.Member((l + 1) % 3)
 			c.Isolate(l)
 			create(t, ctx, session(t, ctx, other), "/written", zk.Persistent)
-			synctest.Wait() // a write may be answered before the member says who leads
+			synctest.Wait() // a write may be acknowledged before the member reports the leader
 			next := other.RoleInfo()
 			if next.Leader == zktest.Name(l) || next.Leader == "" {
 				t.Fatalf("%q leads", next.Leader)
@@ -80,9 +81,9 @@ func TestLeaderCutOff(t *testing.T) {
 	})
 }
 
-// Leadership goes to a voter once that has caught up. Until then everybody writes, and who asks for another one, or for any,
-// has it (P20).
-func TestTransferToLaggard(t *testing.T) {
+// Leadership goes to a voter once it has caught up. Until then writes continue,
+// and a transfer to another voter, or to any, succeeds (P20).
+func TestTransferWaitsForALaggard(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
 		l := leader(t, ctx, c)
@@ -139,7 +140,7 @@ func TestTransferToLaggard(t *testing.T) {
 }
 
 // A leader that stops hands over even while a member is being added.
-func TestHandOverDuringChange(t *testing.T) {
+func TestLeaderHandsOverDuringAMembershipChange(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, time.Millisecond)
 		l := leader(t, ctx, c)
@@ -160,8 +161,9 @@ func TestHandOverDuringChange(t *testing.T) {
 	})
 }
 
-// Those who want another leader at the same time get one. Those who want a certain one get it one after the other.
-func TestTransfersAtOnce(t *testing.T) {
+// Concurrent transfers to any voter all succeed. Those to specific voters
+// succeed one after the other.
+func TestConcurrentTransfersSucceed(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, time.Millisecond)
 		atOnce := func(to ...string) uint64 {
@@ -192,8 +194,9 @@ func TestTransfersAtOnce(t *testing.T) {
 	})
 }
 
-// Leadership leaves a slow disk by itself, and costs nobody a session. Disks that are slow by turns do not keep it going
-// round, and where all are slow it stays (P20).
+// Leadership leaves a slow disk by itself, and no session is lost. It does not
+// keep moving if the disks are slow by turns, and it stays if all are slow
+// (P20).
 func TestSlowDiskDoesNotLead(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -243,7 +246,7 @@ func TestSlowDiskDoesNotLead(t *testing.T) {
 	})
 }
 
-// votersOf lists who has a vote, and answers: "012".
+// votersOf lists the voters that respond: "012".
 func votersOf(t *testing.T, ctx context.Context, m *zk.Member) string {
 	t.Helper()
 	list, err := m.Members(ctx)
@@ -258,9 +261,10 @@ func votersOf(t *testing.T, ctx context.Context, m *zk.Member) string {
 	return strings.Join(ids, "")
 }
 
-// A member whose disk is lost comes back under its name, with an empty one, and nobody has to do anything: not while the old one may be back
-// in a moment. The old disk is refused, should it turn up (D27).
-func TestLostDisk(t *testing.T) {
+// A member whose disk is lost rejoins by itself under its id with an empty one,
+// but not while the old one may soon be back. The old disk is refused if it
+// turns up (D27).
+func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 	for name, x := range map[string]struct {
 		voters int
 		join   bool
@@ -320,13 +324,15 @@ func TestLostDisk(t *testing.T) {
 	}
 }
 
-// Three instances without disks are replaced one after the other under their names, as a StatefulSet does it.
-func TestRollingStatefulSet(t *testing.T) {
+// Three instances without disks are replaced one after the other under their
+// names, as a StatefulSet does it.
+func TestStatefulSetWithoutDisksRolls(t *testing.T) {
 	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
 	bubble(t, 3, zktest.Config{Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, time.Millisecond)
 		written := 0
-		// write has a session of one member write all the while that fn runs, and returns what the longest write took.
+		// write has a session of one member write while fn runs, and returns
+		// the duration of the longest write.
 		write := func(i int, fn func()) (longest time.Duration) {
 			s := session(t, ctx, c.Member(i))
 			held := create(t, ctx, s, "/held-", zk.Ephemeral|zk.Sequential)
@@ -379,8 +385,9 @@ func TestRollingStatefulSet(t *testing.T) {
 	})
 }
 
-// An observer that stays away is forgotten after an hour, and is a member again when it comes back with its disk.
-func TestForgottenObserver(t *testing.T) {
+// An observer that stays away is forgotten after an hour, and is a member again
+// when it comes back with its disk.
+func TestForgottenObserverRejoins(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	bubble(t, 2, zktest.Config{NonVoters: 1, Base: zk.Config{Voters: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Hour)
@@ -408,9 +415,9 @@ func TestForgottenObserver(t *testing.T) {
 	})
 }
 
-// A member says what it is from the moment it is open: an observer is never a follower, and a voter that has yet to hear
-// of the configuration never an observer.
-func TestRoleFromTheStart(t *testing.T) {
+// A member reports its role from the moment it is open. An observer never says
+// follower, and a voter that has no configuration yet never says observer.
+func TestRoleIsCorrectFromTheStart(t *testing.T) {
 	for name, c := range map[string]struct {
 		voter bool
 		role  zk.Role
@@ -464,7 +471,7 @@ func TestRoleFromTheStart(t *testing.T) {
 		i, err := c.Add(ctx, true)
 		must(t, err)
 		if r := c.Member(i).Role(); r != zk.RoleNonVoter { // it has no vote before it has joined
-			t.Errorf("who joins begins as %v", r)
+			t.Errorf("a joining member begins as %v", r)
 		}
 		must(t, c.Member(i).Ready(ctx))
 		for info, err := range c.Member(i).Roles(ctx) {

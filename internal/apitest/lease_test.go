@@ -29,9 +29,10 @@ func until(t *testing.T, ctx context.Context, s *zk.Session, want zk.State) {
 	t.Fatalf("it ended as %v, not %v", s.State(), want)
 }
 
-// A session is active from its opening. Its lease moves on with each heartbeat and ends when it says; local reads go on
-// meanwhile, fresh ones do not; and a session that recovers has another lease (SS-26, SS-31, SS-36, CG-7).
-func TestLease(t *testing.T) {
+// A session is active once it is open. Each heartbeat extends its lease, which
+// ends when it says. Local reads then still work, but fresh ones do not. A
+// session that recovers has a new lease (SS-26, SS-31, SS-36, CG-7).
+func TestLeaseIsExtendedLapsesAndRecovers(t *testing.T) {
 	base := zk.Config{SessionTimeout: 10 * time.Second, LeaseMargin: 900 * time.Millisecond}
 	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
@@ -94,9 +95,9 @@ func TestLease(t *testing.T) {
 	})
 }
 
-// The leader expires a silent session between its timeout and 250 ms later (SS-7). The timeout is what was asked for
-// within the member's bounds (SS-4).
-func TestExpiryTime(t *testing.T) {
+// The leader expires a silent session between its timeout and 250 ms later
+// (SS-7). The timeout is what was asked for within the member's bounds (SS-4).
+func TestSilentSessionExpiresAtItsTimeout(t *testing.T) {
 	base := zk.Config{SessionTimeout: 5 * time.Second, MinTimeout: 2 * time.Second, MaxTimeout: 20 * time.Second}
 	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
@@ -131,8 +132,8 @@ func TestExpiryTime(t *testing.T) {
 	})
 }
 
-// A client that says every third of its timeout that it is there keeps its lease, however short that is and whenever its
-// word comes between two heartbeats (SS-6, SS-33, D28).
+// A client that pings every third of its timeout keeps its lease, however short
+// that is and wherever its pings fall between heartbeats (SS-6, SS-33, D28).
 func TestQuietClientKeepsItsLease(t *testing.T) {
 	for _, timeout := range []time.Duration{200 * time.Millisecond, 300 * time.Millisecond, 500 * time.Millisecond, time.Second, 10 * time.Second} {
 		bubble(t, 1, zktest.Config{Base: zk.Config{MinTimeout: timeout}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -140,7 +141,7 @@ func TestQuietClientKeepsItsLease(t *testing.T) {
 			must(t, err)
 			lease := s.Context()
 			for i := range 200 {
-				time.Sleep(timeout/3 + timeout/500) // comes later each time, seen from the heartbeats
+				time.Sleep(timeout/3 + timeout/500) // falls later between the heartbeats each time
 				if lease.Err() != nil {
 					t.Fatalf("a session of %v lost its lease after %d times: %v", timeout, i, context.Cause(lease))
 				}
@@ -150,9 +151,9 @@ func TestQuietClientKeepsItsLease(t *testing.T) {
 	}
 }
 
-// Many sessions that expire together do so in requests of their own, at most 2,048 in a tick, so that others are not held
-// up for long (SS-8).
-func TestMassExpiry(t *testing.T) {
+// Many sessions that expire together do so in requests of their own, at most
+// 2,048 in a tick, so that others are not held up for long (SS-8).
+func TestMassExpiryIsSpreadOverTicks(t *testing.T) {
 	const sessions = 5000
 	var mu sync.Mutex
 	ended := map[time.Time]int{}
@@ -190,13 +191,14 @@ func TestMassExpiry(t *testing.T) {
 	})
 }
 
-// Nothing expires without a leader, and a new leader grants every session its full timeout (SS-11).
+// Nothing expires without a leader, and a new leader grants every session its
+// full timeout (SS-11).
 func TestNewLeaderGrantsTimeout(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 6 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		host, other := (l+1)%3, (l+2)%3
 		o := session(t, ctx, c.Member(other))
-		// Nobody vouches for it after its opening.
+		// Nothing renews it after it is opened.
 		s, err := c.Member(host).NewSession(ctx, zk.SessionConfig{External: true})
 		must(t, err)
 		create(t, ctx, s, "/e", zk.Ephemeral)
@@ -219,7 +221,7 @@ func TestNewLeaderGrantsTimeout(t *testing.T) {
 			}
 		}
 		next()
-		// The same for however long there is none.
+		// The same holds however long there is no leader.
 		s, err = c.Member(host).NewSession(ctx, zk.SessionConfig{External: true})
 		must(t, err)
 		create(t, ctx, s, "/e", zk.Ephemeral)
@@ -228,7 +230,7 @@ func TestNewLeaderGrantsTimeout(t *testing.T) {
 		must(t, err)
 		c.Isolate(host)
 		time.Sleep(10 * s.Timeout())
-		if got := hears(gone); got != "" {
+		if got := drainEvents(gone); got != "" {
 			t.Fatalf("heard %q although there is no quorum", got)
 		}
 		c.Heal()
@@ -258,9 +260,9 @@ func (c *counted) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// A member vouches for all its sessions in one heartbeat, which costs a few bytes for each of them, and no log entry
-// (SS-6). To open one costs nothing for the others.
-func TestOneHeartbeat(t *testing.T) {
+// A member renews all its sessions in one heartbeat, which costs a few bytes
+// for each and no log entry (SS-6). Opening one costs the others nothing.
+func TestOneHeartbeatRenewsAllSessions(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		host := &counting{Host: c.Network().Host("counting")}
 		m, err := zk.Open(ctx, zk.Config{ID: "counting", Transport: host, Join: []string{zktest.Name(0)}, NonVoter: true})
@@ -301,8 +303,9 @@ func TestOneHeartbeat(t *testing.T) {
 	})
 }
 
-// An external session lives by its touches alone: each is passed on with one heartbeat (SS-6).
-func TestTouch(t *testing.T) {
+// An external session lives by its touches alone: each is passed on with one
+// heartbeat (SS-6).
+func TestExternalSessionLivesByItsTouches(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 6 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member((leader(t, ctx, c) + 1) % 3)
 		s, err := m.NewSession(ctx, zk.SessionConfig{External: true})
@@ -331,13 +334,14 @@ func TestTouch(t *testing.T) {
 	})
 }
 
-// Who attaches a session has a lease of its own, whatever was left of the time before, and the leader knows: it does not
-// expire the session before that lease ends, nor long after (SS-4, SS-15, P10, P11).
-func TestAttachRenews(t *testing.T) {
+// Attaching a session gives a new lease, whatever was left of the old one. The
+// leader does not expire the session before that lease ends, nor long after
+// (SS-4, SS-15, P10, P11).
+func TestAttachGrantsANewLease(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		before time.Duration // the timeout it was opened with
-		silent time.Duration // how long nobody vouches for it
+		silent time.Duration // how long nothing renews it
 	}{
 		{"at the last moment", 10 * time.Second, 9500 * time.Millisecond},
 		{"from a longer timeout", 2 * time.Minute, time.Second},
@@ -377,9 +381,10 @@ func TestAttachRenews(t *testing.T) {
 	}
 }
 
-// A session that is attached while the leader has its expiry under way lives on: that expiry, and what the leader holds
-// against the attachment before, are void (SS-9, P9).
-func TestAttachMeetsExpiry(t *testing.T) {
+// A session that is attached while its expiry is in flight survives. That
+// expiry is void, and so is what the leader had recorded against the earlier
+// attachment (SS-9, P9).
+func TestAttachVoidsAnExpiryInFlight(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		host, other := (l+1)%3, (l+2)%3
@@ -388,8 +393,9 @@ func TestAttachMeetsExpiry(t *testing.T) {
 		s, err := c.Member(host).NewSession(ctx, zk.SessionConfig{External: true})
 		must(t, err)
 		time.Sleep(s.Timeout() - 10*time.Millisecond)
-		// The leader can commit nothing for a while. Its own requests wait for the one in front; the other member's
-		// reach it, and are in the log before the expiry is.
+		// The leader can commit nothing for a while. Its own requests wait for
+		// the one in front; the other member's reach it, and are in the log
+		// before the expiry is.
 		c.Network().Cut(zktest.Name(l), zktest.Name(host))
 		c.Network().Cut(zktest.Name(l), zktest.Name(other))
 		busy := o.Listener().Go(ctx, nil, set("/busy"))
@@ -411,14 +417,16 @@ func TestAttachMeetsExpiry(t *testing.T) {
 	})
 }
 
-// A heartbeat that hangs, because the leader it went to is gone, keeps no session from being vouched for.
-func TestHeartbeatHangs(t *testing.T) {
+// A heartbeat that hangs because its leader is gone does not stop sessions from
+// being renewed.
+func TestHungHeartbeatDoesNotBlockRenewal(t *testing.T) {
 	base := zk.Config{SessionTimeout: time.Minute, MinTimeout: time.Second}
 	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		m := c.Member((l + 1) % 3)
 		session(t, ctx, m)
-		// A heartbeat is due every 20 s. One is under way when the leader is cut off.
+		// A heartbeat is due every 20 s. One is in flight when the leader is
+		// partitioned.
 		c.Network().Slow(m.ID(), zktest.Name(l), 500*time.Millisecond)
 		time.Sleep(20*time.Second + 100*time.Millisecond)
 		c.Isolate(l)

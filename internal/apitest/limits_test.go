@@ -26,7 +26,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A limit is on what one request may bring.
+// A limit bounds the size of one request.
 type limit struct {
 	name            string
 	most, more, far int // what is accepted, what is refused, and what is far above
@@ -35,10 +35,11 @@ type limit struct {
 	ready           func(n int) func() error
 }
 
-// Every limit on a single request (docs/limits.md): as much as it allows works. One more, and far more, is refused with a
-// short typed error that has the limit, takes no more memory and time than what is accepted, and changes nothing; whoever
-// writes next has the next zxid.
-func TestLimits(t *testing.T) {
+// For every limit on a single request (docs/limits.md), the maximum works. One
+// more, and far more, is refused with a short typed error that names the limit.
+// The refusal takes no more memory and time than an accepted request, and
+// changes nothing: the next write has the next zxid.
+func TestRequestsOverALimitAreRefusedCheaply(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	doAll(t, ctx, s, node("/v"), node("/acl"))
 	txn := func(ops ...zk.Op) func() error {
@@ -53,7 +54,7 @@ func TestLimits(t *testing.T) {
 	}
 	made := 0
 	name := func() string { made++; return fmt.Sprintf("/%06d", made) }
-	holds(t, ctx, m, []limit{
+	checkLimits(t, ctx, m, []limit{
 		{"bytes of a path", 16 << 10, 16<<10 + 1, 1 << 20, zk.ErrBadArguments, 0, func(n int) func() error {
 			return txn(node(name() + strings.Repeat("x", n-7)))
 		}},
@@ -106,7 +107,7 @@ func TestLimits(t *testing.T) {
 	})
 
 	ctx, m, _ = single(t, zk.Config{MaxTxnOps: 1 << 16})
-	holds(t, ctx, m, []limit{
+	checkLimits(t, ctx, m, []limit{
 		{"ephemerals", 10_000, 10_001, 50_000, zk.ErrThrottled, 1, func(n int) func() error {
 			owner, ops := session(t, ctx, m), slices.Repeat([]zk.Op{zk.OpCreate("/e-", nil, zk.Ephemeral|zk.Sequential)}, n)
 			return func() error { return second(owner.Txn(ctx, ops...)) }
@@ -118,9 +119,10 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-// holds tries each limit, and compares the least that several tries take. Other programs run too and can only make a try
-// dearer, so there are more tries for as long as the least is too much.
-func holds(t *testing.T, ctx context.Context, m *zk.Member, limits []limit) {
+// checkLimits tries each limit, and compares the minimum cost of several tries.
+// Other programs can only make a try more expensive, so it tries again while
+// the minimum is too high.
+func checkLimits(t *testing.T, ctx context.Context, m *zk.Member, limits []limit) {
 	other := session(t, ctx, m)
 	there := func() string {
 		znodes, _, err := other.Listener().Descendants(ctx, "/")
@@ -184,10 +186,11 @@ func (c *cost) of(call func() error) error {
 	return err
 }
 
-// A watch has room for so many events. Of far more it tells that there were some, and neither the writers nor the memory notice them.
+// A watch buffers a bounded number of events. It reports an overflow beyond
+// that, which costs neither the writers' time nor memory.
 func TestWaitingEventsAreBounded(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
-	paths := [...]string{"/v", "/w"} // by turns: what is the same as the event before is not told twice
+	paths := [...]string{"/v", "/w"} // alternating, because equal adjacent events are coalesced
 	doAll(t, ctx, s, node(paths[0]), node(paths[1]))
 	sets := func(n int) func() error {
 		return func() error {
@@ -227,12 +230,13 @@ func TestWaitingEventsAreBounded(t *testing.T) {
 		}
 	}
 	if dear() {
-		t.Errorf("1,000 writes take %+v, beside a watch that nobody reads %+v", alone, watched)
+		t.Errorf("1,000 writes take %+v, with a watch that nobody reads %+v", alone, watched)
 	}
 }
 
-// A session has a bound on its watches, in which long paths count for more (WT-46). What would go past it sets none and
-// reads nothing, takes no room from others, and is possible as soon as a watch has gone.
+// A session's watches are bounded, and long paths count for more (WT-46). A
+// call beyond the bound sets no watch, reads nothing, and takes no room from
+// others. It succeeds as soon as a watch has gone.
 func TestWatchesAreBounded(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	doAll(t, ctx, s, node("/v"))
@@ -258,7 +262,7 @@ func TestWatchesAreBounded(t *testing.T) {
 	refused("several", w.l.SetWatches(m.Applied(), zk.WatchSet{Data: []string{"/v"}, Exist: []string{"/x"}}))
 	_, _, _, err = w.s.GetW(ctx, "/v")
 	must(t, err)
-	_, err = s.Set(ctx, "/v", nil, zk.AnyVersion) // its event takes it away
+	_, err = s.Set(ctx, "/v", nil, zk.AnyVersion) // its event consumes it
 	must(t, err)
 	long := "/" + strings.Repeat("x", 512)
 	_, _, _, err = w.s.ExistsW(ctx, long)
@@ -276,8 +280,9 @@ func TestWatchesAreBounded(t *testing.T) {
 	}
 }
 
-// A MultiRead of many answers what it would answer alone, and all of it from one moment, although others write meanwhile (DM-66).
-func TestLargeMultiRead(t *testing.T) {
+// A large MultiRead returns what the single reads would, all from one moment,
+// although others write meanwhile (DM-66).
+func TestLargeMultiReadSeesOneState(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	doAll(t, ctx, s, node("/d"), node("/a"), node("/b"), zk.OpCreate("/empty", []byte{}, zk.Persistent))
 	withACL(t, ctx, s, "/secret", world(zk.PermAll&^zk.PermRead))
@@ -319,7 +324,7 @@ func TestLargeMultiRead(t *testing.T) {
 		got, z, err := l.MultiRead(ctx, reads...)
 		must(t, err)
 		if a, b := fmt.Sprint(got[:len(want)]), fmt.Sprint(want); a != b || got[2].Data == nil || got[0].Data != nil {
-			t.Fatal("among many they are answered otherwise")
+			t.Fatal("their results differ in a large batch")
 		}
 		changed := got[len(want)].Stat.Mzxid
 		if z < before || changed > z {
@@ -335,8 +340,9 @@ func TestLargeMultiRead(t *testing.T) {
 	writer.Wait()
 }
 
-// The end of a session with many watches is told to each of them, once, and leaves none (D30).
-func TestManyWatchesEnd(t *testing.T) {
+// The end of a session with many watches is reported to each of them, once, and
+// leaves none (D30).
+func TestSessionEndReachesEachOfManyWatches(t *testing.T) {
 	ctx, m, other := single(t, zk.Config{})
 	w := connect(t, ctx, m, zk.SessionConfig{})
 	var watched zk.WatchSet
@@ -364,7 +370,8 @@ func TestManyWatchesEnd(t *testing.T) {
 	eventually(t, "watches are left", func() bool { return m.Stats().Watches == 0 })
 }
 
-// A soft quota refuses nothing; that it is exceeded is told by the leader, and not too often (DM-74).
+// A soft quota refuses nothing. The leader reports that it is exceeded, but not
+// too often (DM-74).
 func TestSoftQuotaIsReported(t *testing.T) {
 	var told atomic.Int64
 	log := slog.New(watchLog{slog.NewTextHandler(t.Output(), nil), "soft quota exceeded", &told})
@@ -398,9 +405,10 @@ func TestSoftQuotaIsReported(t *testing.T) {
 	})
 }
 
-// Who makes, changes or takes away a quota has to be allowed to administer the znode that it limits, or the nearest one
-// above it: nobody can keep an owner from writing (DM-79).
-func TestWhoMayLimit(t *testing.T) {
+// Setting, changing or deleting a quota needs ADMIN on the znode that it
+// limits, or on the nearest ancestor. So no one else can keep an owner from
+// writing (DM-79).
+func TestQuotasNeedAdminPermission(t *testing.T) {
 	ctx, m, _ := single(t, zk.Config{EnforceQuota: true})
 	alice, mallory, super := as(t, ctx, m, auth("digest", "alice:right")), as(t, ctx, m, auth("digest", "alice:wrong")), as(t, ctx, m, auth("super", ""))
 	create(t, ctx, alice, "/open", zk.Persistent)
@@ -453,8 +461,9 @@ func TestWhoMayLimit(t *testing.T) {
 	must(t, alice.DeleteTree(ctx, "/zookeeper/quota/open"))
 }
 
-// What a read went over is counted, and nothing else is: a predecessor is found without going over its siblings (E5).
-func TestScanned(t *testing.T) {
+// Only the znodes that a read scans are counted. A predecessor is found without
+// scanning its siblings (E5).
+func TestOnlyScannedZnodesAreCounted(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
@@ -531,9 +540,9 @@ func firstError[T any](seq iter.Seq2[T, error]) error {
 	return nil
 }
 
-// At the size limit every door refuses growth with an error that its callers
+// At the size limit every API refuses growth with an error that its callers
 // know, and lets them delete (P21).
-func TestNoSpaceThroughEveryDoor(t *testing.T) {
+func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	const limit = 100_000
 	ctx, m, s := single(t, zk.Config{MaxDataBytes: limit, Logger: slog.New(slog.DiscardHandler)})
 	value := make([]byte, 60_000)
@@ -552,7 +561,8 @@ func TestNoSpaceThroughEveryDoor(t *testing.T) {
 	_, err = s.Create(ctx, "/a", value, zk.Persistent)
 	wants(t, err, zk.ErrNodeExists)
 
-	// Pipelined calls keep their order, and only the one that is too much fails.
+	// Pipelined calls keep their order, and only the one that is too much
+	// fails.
 	done, l := make(chan *zk.Call, 3), s.Listener()
 	calls := []*zk.Call{
 		l.Go(ctx, done, node("/1")), l.Go(ctx, done, zk.OpSet("/1", value, -1)), l.Go(ctx, done, del("/1")),

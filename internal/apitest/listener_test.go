@@ -17,8 +17,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// client is a connection of a stand-in for a network listener. It has nothing but the public API: what goes to its
-// client is one queue of events and answers, in an order that a client can rely on.
+// client is a connection of a stand-in for a network listener. It uses only the
+// public API. Its client gets one queue of events and replies, in an order that
+// it can rely on.
 type client struct {
 	s    *zk.Session
 	l    *zk.Listener
@@ -31,7 +32,7 @@ type client struct {
 	sent []frame
 }
 
-// frame is what a client receives: an event, or an answer.
+// frame is what a client receives: an event or a reply.
 type frame struct {
 	zxid  zk.Zxid
 	event bool
@@ -66,8 +67,10 @@ func (c *client) hear(ev zk.Event) {
 	c.events = append(c.events, ev)
 }
 
-// pump sends what there is. Events are delivered before the writes of their zxid are answered, so an answer may go out
-// once the events that were there after it are out; and an event only after the answers that were there before it.
+// pump sends what is pending. Events are delivered before the writes of their
+// zxid are acknowledged. So a reply may go out once the events that were
+// pending after it are out, and an event only after the replies that were
+// pending before it.
 func (c *client) pump() {
 	take := func() {
 		for {
@@ -108,8 +111,8 @@ func (c *client) answer() {
 	c.sent = append(c.sent, frame{call.Zxid, false, text})
 }
 
-// heard pumps, and takes the texts of what was sent.
-func (c *client) heard() string {
+// received pumps, and takes the texts of what was sent.
+func (c *client) received() string {
 	c.pump()
 	var got []string
 	for _, f := range c.sent {
@@ -121,7 +124,7 @@ func (c *client) heard() string {
 
 func (c *client) expect(t *testing.T, what, want string) {
 	t.Helper()
-	if got := c.heard(); got != want {
+	if got := c.received(); got != want {
 		t.Errorf("%s: heard %q, want %q", what, got, want)
 	}
 }
@@ -164,8 +167,9 @@ func node(path string) zk.Op { return zk.OpCreate(path, nil, zk.Persistent) }
 func set(path string) zk.Op  { return zk.OpSet(path, nil, zk.AnyVersion) }
 func del(path string) zk.Op  { return zk.OpDelete(path, zk.AnyVersion) }
 
-// The traces, at a client of a stand-in listener: all its watches are one receiver.
-func TestTraces(t *testing.T) {
+// The traces, at a client of a stand-in listener: all its watches are one
+// receiver.
+func TestListenerFollowsTheWatchTraces(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		m := cl.Member(0)
 		c := session(t, ctx, m)
@@ -245,7 +249,7 @@ func TestTraces(t *testing.T) {
 		must(t, w.l.AddWatch("/", true))
 		must(t, s.Close())
 		w.expect(t, "TR-18", "2:/e1 2:/e2")
-		// TR-20: the event, then the answer.
+		// TR-20: the event, then the reply.
 		w = connect(t, ctx, m, zk.SessionConfig{})
 		w.read(t, ctx, "/x", 0)
 		call := w.l.Go(ctx, nil, set("/x"))
@@ -255,10 +259,11 @@ func TestTraces(t *testing.T) {
 	})
 }
 
-// A client that comes back registers its watches against the zxid it has seen: what changed since is told at once,
-// with zxid -1, whoever may read it, and not registered; the rest is; persistent watches are never told (WT-25,
-// WT-32 to WT-34).
-func TestSetWatches(t *testing.T) {
+// A client that reconnects registers its watches against the last zxid that it
+// saw. A watch whose znode has changed since fires at once, with zxid -1 and
+// without a permission check. The others are registered. Persistent watches
+// never fire for the past (WT-25, WT-32 to WT-34).
+func TestSetWatchesFiresWhatChangedAndRegistersTheRest(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		m := cl.Member(0)
 		c := session(t, ctx, m)
@@ -328,13 +333,13 @@ func TestSetWatches(t *testing.T) {
 		must(t, w.l.SetWatches(0, zk.WatchSet{Data: []string{"/secret"}, Persistent: []string{"/secret"}}))
 		doAll(t, ctx, c, set("/secret"))
 		w.expect(t, "secret", "3:/secret")
-		// WT-24: a one-shot that may not be told is consumed.
+		// WT-24: a one-shot watch is consumed even if its event is filtered.
 		must(t, w.l.SetWatches(1<<60, zk.WatchSet{Data: []string{"/secret"}}))
 		must(t, w.l.CheckWatches("/secret", zk.WatchTypeData))
 		doAll(t, ctx, c, set("/secret"))
 		w.expect(t, "secret", "")
 		wants(t, w.l.CheckWatches("/secret", zk.WatchTypeData), zk.ErrNoWatch)
-		// When the session is over nothing is told and nothing registered.
+		// After the session has ended, nothing fires and nothing is registered.
 		must(t, w.s.Close())
 		w.expect(t, "closed", "session:closed")
 		wants(t, w.l.SetWatches(0, zk.WatchSet{Data: []string{"/secret"}}), zk.ErrSessionExpired)
@@ -343,8 +348,9 @@ func TestSetWatches(t *testing.T) {
 	})
 }
 
-// Watches are removed and looked for by type, at their exact path, and each by itself (WT-4, WT-27, WT-29).
-func TestRemoveWatches(t *testing.T) {
+// Watches are removed and checked by type, at their exact path, and each by
+// itself (WT-4, WT-27, WT-29).
+func TestWatchesAreRemovedByTypeAndPath(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		m := cl.Member(0)
 		c := session(t, ctx, m)
@@ -384,7 +390,7 @@ func TestRemoveWatches(t *testing.T) {
 		}
 		other.expect(t, "the other connection", strings.TrimSpace(strings.Repeat("3:/a 4:/a 4:/a ", 5))) // WT-29
 		must(t, other.l.AddWatch("no path", false))                                                      // WT-5
-		// Without SessionConfig.Events there is nobody to tell.
+		// Without SessionConfig.Events there is no receiver.
 		wants(t, c.Listener().AddWatch("/a", false), zk.ErrBadArguments)
 		_, _, _, err := c.Listener().Read(ctx, "/a", true)
 		wants(t, err, zk.ErrBadArguments)
@@ -392,9 +398,10 @@ func TestRemoveWatches(t *testing.T) {
 	})
 }
 
-// What one connection receives is in the order of zxids, each event before the answer of its zxid and before the first
-// read that shows it, each answer in its turn, while others write on every member (CG-2, CG-9, WT-20 to WT-22, TR-20).
-func TestClientOrder(t *testing.T) {
+// One connection receives everything in zxid order, while others write on every
+// member. Each event precedes the reply of its zxid and the first read that
+// shows it. Replies keep their order (CG-2, CG-9, WT-20 to WT-22, TR-20).
+func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		host := (leader(t, ctx, cl) + 1) % 3
 		cl.Network().Latency(0, 3*time.Millisecond)
@@ -422,8 +429,9 @@ func TestClientOrder(t *testing.T) {
 				w.l.Go(ctx, w.done, zk.OpSet("/x/mine", fmt.Append(nil, asked), zk.AnyVersion))
 				asked++
 			}
-			// A connection's read waits for the writes before it, and runs where the frames are put in order.
-			eventually(t, "a write was not answered", func() bool {
+			// A connection's read waits for the writes before it, and runs
+			// where the frames are put in order.
+			eventually(t, "a write was not acknowledged", func() bool {
 				w.pump()
 				answers := 0
 				for _, f := range w.sent {
@@ -458,7 +466,7 @@ func TestClientOrder(t *testing.T) {
 					own++
 				}
 			case f.text == "ok" && !slices.Contains(w.sent[max(0, i-3):i], frame{f.zxid, true, "3:/x/mine"}): // WT-20, WT-21, TR-20
-				t.Fatalf("frame %d: the answer of %v came before its event", i, f.zxid)
+				t.Fatalf("frame %d: the reply of %v came before its event", i, f.zxid)
 			}
 		}
 		if own != asked || events < 2*own {
@@ -467,9 +475,10 @@ func TestClientOrder(t *testing.T) {
 	})
 }
 
-// A connection keeps its session by touching it, takes it along to another member with the password alone, and is driven
-// out when another one takes it (WT-2, SS-6, SS-14 to SS-19, TR-22).
-func TestClientMoves(t *testing.T) {
+// A connection keeps its session alive by touching it, and moves it to another
+// member with the password alone. It is dropped when another connection takes
+// the session (WT-2, SS-6, SS-14 to SS-19, TR-22).
+func TestListenerClientMovesItsSession(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		l := leader(t, ctx, cl)
 		a, b := cl.Member((l+1)%3), cl.Member((l+2)%3)
@@ -494,7 +503,7 @@ func TestClientMoves(t *testing.T) {
 		doAll(t, ctx, x.s, set("/x"))
 		x.expect(t, "after refused attempts", "3:/x")
 
-		// SS-17: what the client has seen is waited for.
+		// SS-17: the member waits for the zxid that the client has seen.
 		cl.Network().Stall(zktest.Name(l), b.ID())
 		doAll(t, ctx, x.s, set("/x"))
 		seen := x.s.LastZxid()
@@ -517,7 +526,8 @@ func TestClientMoves(t *testing.T) {
 				t.Errorf("%+v", info)
 			}
 		}
-		// TR-22: a write through the old handle is refused, by the handle or by the state; the new one's succeeds.
+		// TR-22: a write through the old Session is refused, by its lease or by
+		// the state. One through the new Session succeeds.
 		_, err = x.s.Set(ctx, "/x", nil, zk.AnyVersion)
 		wants(t, err, zk.ErrSessionMoved) // SS-18
 		doAll(t, ctx, y.s, set("/x"))
@@ -567,8 +577,9 @@ func TestClientMoves(t *testing.T) {
 	})
 }
 
-// A write that was on its way when its session moved was applied before, or is refused by the state (SS-18, SS-21, CG-10).
-func TestWriteWhileMoving(t *testing.T) {
+// A write that was in flight when its session moved was applied before, or is
+// refused by the state (SS-18, SS-21, CG-10).
+func TestWriteDuringAMoveIsAppliedOrRefused(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		l := leader(t, ctx, cl)
 		a, b := (l+1)%3, (l+2)%3
@@ -595,9 +606,10 @@ func TestWriteWhileMoving(t *testing.T) {
 	})
 }
 
-// What a connection answers: null data is not empty data, each step of a refused transaction has its code, reads that
-// are asked together are answered from one state (DM-8, DM-24, DM-48, DM-49, DM-58, DM-66).
-func TestClientAnswers(t *testing.T) {
+// In a connection's replies null data differs from empty data, each operation
+// of a refused transaction has its code, and the reads of a batch come from one
+// state (DM-8, DM-24, DM-48, DM-49, DM-58, DM-66).
+func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		w := connect(t, ctx, cl.Member(0), zk.SessionConfig{})
 		doAll(t, ctx, w.s, zk.OpCreate("/null", nil, zk.Persistent), zk.OpCreate("/empty", []byte{}, zk.Persistent),
@@ -643,13 +655,14 @@ func TestClientAnswers(t *testing.T) {
 		if results[0].Data != nil || results[0].Code != 0 || results[1].Code != zk.ErrNoNode || fmt.Sprint(results[2].Names) != "[1 2 eph]" || results[3].Data == nil || z != w.s.LastZxid() { // DM-66
 			t.Errorf("%+v at %v", results, z)
 		}
-		// What cannot be sent is answered at once; a notice that nobody has room for is dropped.
+		// A request that cannot be sent fails at once. A notification for which
+		// there is no room is dropped.
 		call = <-w.l.Go(ctx, nil, zk.OpSet("/d", make([]byte, 2<<20), zk.AnyVersion)).Done
 		wants(t, call.Error, zk.ErrTooLarge)
 		nobody := make(chan *zk.Call)
 		w.l.Go(ctx, nobody, set("/d"))
 		<-w.l.Go(ctx, nil, set("/d")).Done
-		// SS-13, SS-32: behind a close nothing is executed.
+		// SS-13, SS-32: nothing is executed after a close.
 		closing := make(chan error, 1)
 		first := w.l.Go(ctx, nil, node("/before"))
 		go func() { closing <- w.s.Close() }()
@@ -660,14 +673,15 @@ func TestClientAnswers(t *testing.T) {
 	})
 }
 
-// Writes that a closing member answers: only those that were in a frame may have been applied (SS-34).
-func TestClientOfClosingMember(t *testing.T) {
+// Of the writes that a closing member fails, only those in a batch may have
+// been applied (SS-34).
+func TestListenerWritesAtCloseAreUnknownOnlyIfSent(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		host := (leader(t, ctx, cl) + 1) % 3
 		w := connect(t, ctx, cl.Member(host), zk.SessionConfig{})
 		cl.Isolate(host)
 		first := w.l.Go(ctx, nil, node("/first"))
-		synctest.Wait() // it is in a frame
+		synctest.Wait() // it is in a batch
 		second := w.l.Go(ctx, nil, node("/second"))
 		must(t, cl.Crash(host))
 		for _, tc := range []struct {
@@ -684,8 +698,9 @@ func TestClientOfClosingMember(t *testing.T) {
 	})
 }
 
-// A session of a listener is told of its end even if it never watched anything (WT-36).
-func TestClientWithoutWatches(t *testing.T) {
+// A session of a listener is told of its end even if it never watched anything
+// (WT-36).
+func TestListenerClientWithoutWatchesLearnsOfItsEnd(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		w := connect(t, ctx, cl.Member(0), zk.SessionConfig{})
 		must(t, cl.Expire(ctx, w.s))

@@ -28,8 +28,8 @@ func localClient(t *testing.T, m *zk.Member, cfg zk.SessionConfig) *client {
 	return c
 }
 
-// vouch keeps a client's session alive for d.
-func (c *client) vouch(d time.Duration) {
+// keepAlive keeps a client's session alive for d.
+func (c *client) keepAlive(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(c.s.Timeout() / 4) {
 		c.l.Touch()
 	}
@@ -37,9 +37,10 @@ func (c *client) vouch(d time.Duration) {
 
 func ephemeral(path string) zk.Op { return zk.OpCreate(path, nil, zk.Ephemeral) }
 
-// Nothing in the log opens, renews or closes a local session; it reads, watches and writes as others do, under its own
-// identities, and no other member knows it (SS-22, SS-25, DM-67).
-func TestLocalSession(t *testing.T) {
+// Nothing in the log opens, renews or closes a local session; it reads, watches
+// and writes as others do, under its own identities, and no other member knows
+// it (SS-22, SS-25, DM-67).
+func TestLocalSessionStaysOutOfTheLog(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		m := c.Member((l + 1) % 3)
@@ -49,7 +50,7 @@ func TestLocalSession(t *testing.T) {
 		if w.s.ID()>>56 != 2 || len(w.l.Password()) != 16 || w.s.Timeout() == 0 {
 			t.Errorf("session %v", w.s.ID())
 		}
-		w.vouch(5 * w.s.Timeout())
+		w.keepAlive(5 * w.s.Timeout())
 		if st := w.s.State(); st != zk.StateActive {
 			t.Errorf("the session is %v", st)
 		}
@@ -99,8 +100,8 @@ func TestLocalSession(t *testing.T) {
 	})
 }
 
-// Its member expires a local session whose client is silent, with a leader or without one, and gives it back to whoever
-// attaches it in time (SS-22, SS-14, SS-16).
+// A member expires a local session whose client is silent, with or without a
+// leader. An attach in time resumes it (SS-22, SS-14, SS-16).
 func TestLocalSessionExpires(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		i := (leader(t, ctx, c) + 1) % 3
@@ -114,14 +115,14 @@ func TestLocalSessionExpires(t *testing.T) {
 			silent, gone, lively := localClient(t, m, zk.SessionConfig{}), localClient(t, m, zk.SessionConfig{}), localClient(t, m, zk.SessionConfig{})
 			gone.l.Detach()
 			timeout, began := silent.s.Timeout(), time.Now()
-			lively.vouch(timeout * 3 / 4)
+			lively.keepAlive(timeout * 3 / 4)
 			if silent.s.Err() != nil || m.Stats().LocalSessions != 3 {
 				t.Errorf("%v before its time, %d are left", silent.s.Err(), m.Stats().LocalSessions)
 			}
 			lively.l.Touch()
 			<-silent.s.Done()
 			late := 10 * time.Millisecond
-			if cut { // the keeper waits for an answer to its heartbeat
+			if cut { // the heartbeater waits for a reply
 				late = timeout / 3
 			}
 			if took := time.Since(began); took < timeout || took > timeout+late {
@@ -154,7 +155,7 @@ func TestLocalSessionExpires(t *testing.T) {
 		wants(t, w.s.Err(), zk.ErrSessionMoved)
 		call := w.l.Go(ctx, nil, node("/n"))
 		wants(t, call.Error, zk.ErrSessionMoved)
-		w.l.Detach() // of a connection that comes to know it late
+		w.l.Detach() // of a connection that learns of it late
 		if again.s.ID() != w.s.ID() || string(again.l.Password()) != string(w.l.Password()) || m.Stats().LocalSessions != 1 || m.Stats().Watches != 0 {
 			t.Errorf("%v after %v, %+v", again.s.ID(), w.s.ID(), m.Stats())
 		}
@@ -162,45 +163,47 @@ func TestLocalSessionExpires(t *testing.T) {
 		time.Sleep(again.s.Timeout() * 3 / 4)
 		last, err := attach(ctx, m, w.s.ID(), w.l.Password(), zk.SessionConfig{})
 		must(t, err)
-		last.vouch(2 * last.s.Timeout())
+		last.keepAlive(2 * last.s.Timeout())
 		if _, err := last.s.Create(ctx, "/n", nil, zk.Persistent); err != nil || m.Applied() != applied+1 {
 			t.Errorf("%v, %v applied, and before %v", err, m.Applied(), applied)
 		}
 	})
 }
 
-// A local session lives through a change of leader, and is suspended while no leader confirms its member (SS-22, D29).
+// A local session lives through a change of leader, and is suspended while no
+// leader confirms its member (SS-22, D29).
 func TestLocalSessionSuspends(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		i := (l + 1) % 3
 		w := localClient(t, c.Member(i), zk.SessionConfig{})
-		w.vouch(w.s.Timeout())
+		w.keepAlive(w.s.Timeout())
 		must(t, c.Crash(l))
 		var calls sync.WaitGroup
 		calls.Go(func() { create(t, ctx, w.s, "/a", zk.Persistent) })
-		w.vouch(2 * w.s.Timeout())
+		w.keepAlive(2 * w.s.Timeout())
 		calls.Wait()
 		if st := w.s.State(); st != zk.StateActive {
 			t.Errorf("with another leader it is %v", st)
 		}
 		lease := w.s.Context()
 		c.Isolate(i)
-		w.vouch(w.s.Timeout())
+		w.keepAlive(w.s.Timeout())
 		if st := w.s.State(); st != zk.StateSuspended || !errors.Is(context.Cause(lease), zk.ErrSuspended) {
 			t.Errorf("without a leader it is %v, the lease's end %v", st, context.Cause(lease))
 		}
 		c.Heal()
-		w.vouch(w.s.Timeout())
+		w.keepAlive(w.s.Timeout())
 		if st := w.s.State(); st != zk.StateActive {
 			t.Errorf("healed, it is %v", st)
 		}
 	})
 }
 
-// An upgrade comes before all that is asked for after it: id, password, identities and watches stay, and from then on
-// the session is as any other (SS-23, SS-24, DM-67, SS-18).
-func TestUpgrade(t *testing.T) {
+// An upgrade precedes all later requests. The id, password, identities and
+// watches stay, and the session is then like any other (SS-23, SS-24, DM-67,
+// SS-18).
+func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		i := (leader(t, ctx, c) + 1) % 3
 		m, other := c.Member(i), c.Member((i+1)%3)
@@ -233,7 +236,7 @@ func TestUpgrade(t *testing.T) {
 		}
 		_, err := w.s.Create(ctx, "/e4", nil, zk.Ephemeral) // MaxEphemerals
 		wants(t, err, zk.ErrThrottled)
-		w.vouch(3 * w.s.Timeout())
+		w.keepAlive(3 * w.s.Timeout())
 		if st := w.s.State(); st != zk.StateActive {
 			t.Errorf("the session is %v", st)
 		}
@@ -243,8 +246,9 @@ func TestUpgrade(t *testing.T) {
 			t.Errorf("sessions %+v, %v", list, err)
 		}
 
-		// It moves to another member, with its ephemerals; what comes through the former one is refused.
-		w.heard()
+		// It moves to another member, with its ephemerals; requests through the
+		// former one are refused.
+		w.received()
 		moved, err := attach(ctx, other, w.s.ID(), w.l.Password(), zk.SessionConfig{})
 		must(t, err)
 		must(t, c.Quiesce(ctx))
@@ -264,9 +268,10 @@ func TestUpgrade(t *testing.T) {
 	})
 }
 
-// While an upgrade is on its way, what was asked for is not lost; attached elsewhere the session is unknown still, and on
-// its own member the attaching comes after the upgrade (SS-24).
-func TestUpgradeUnderWay(t *testing.T) {
+// No request is lost while an upgrade is in flight. Other members do not know
+// the session yet, and on its own member an attach waits for the upgrade
+// (SS-24).
+func TestUpgradeInFlightLosesNoRequest(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		i := (l + 1) % 3
@@ -296,13 +301,14 @@ func TestUpgradeUnderWay(t *testing.T) {
 		if paths, _, err := again.l.Ephemerals(ctx, ""); len(paths) != 1 || err != nil {
 			t.Errorf("ephemerals %q, %v", paths, err)
 		}
-		again.vouch(2 * again.s.Timeout())
+		again.keepAlive(2 * again.s.Timeout())
 		again.exists(t, ctx, "/e", true)
 	})
 }
 
-// Whoever creates after its own call of Upgrade may create ephemerals, whoever else calls it too (SS-24).
-func TestUpgradeByMany(t *testing.T) {
+// Each caller of Upgrade may create ephemerals after its own call, whatever
+// other callers do (SS-24).
+func TestConcurrentUpgradesAllAllowEphemerals(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	create(t, ctx, s, "/d", zk.Persistent)
 	for round := range 20 {
@@ -342,7 +348,8 @@ func TestUpgradeByMany(t *testing.T) {
 	}
 }
 
-// A member that takes its leave ends its local sessions and opens none; one too large is refused (SS-22).
+// A member that shuts down ends its local sessions and opens no more. One that
+// is too large is refused (SS-22).
 func TestLocalSessionEndsWithItsMember(t *testing.T) {
 	ctx, m, _ := single(t, zk.Config{})
 	many := slices.Repeat([]zk.Auth{{Scheme: "digest", Cred: []byte("u:p")}}, 300)
@@ -364,9 +371,9 @@ func TestLocalSessionEndsWithItsMember(t *testing.T) {
 	wants(t, err, zk.ErrClosed)
 }
 
-// A snapshot that jumps over an upgrade leaves the session what the ensemble knows it to be, and local sessions alone
-// (SS-24, D11).
-func TestSnapshotJumpsOverUpgrade(t *testing.T) {
+// A snapshot that skips an upgrade leaves the session as the ensemble knows it,
+// and does not affect local sessions (SS-24, D11).
+func TestUpgradeSurvivesAnInstalledSnapshot(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		i := (l + 1) % 3
@@ -377,9 +384,9 @@ func TestSnapshotJumpsOverUpgrade(t *testing.T) {
 		must(t, c.Quiesce(ctx))
 		local.read(t, ctx, "/n", 0)
 		// What the leader sends does not arrive; what this member sends does.
-		synctest.Wait() // until every call has its answer: its stream is free
+		synctest.Wait() // until every call has its reply: its stream is free
 		c.Network().Cut(zktest.Name(l), zktest.Name(i))
-		create(t, ctx, o, "/other", zk.Persistent) // this the leader sends once it can
+		create(t, ctx, o, "/other", zk.Persistent) // the leader sends this once it can
 		synctest.Wait()
 		must(t, w.l.Upgrade(ctx))
 		eventually(t, "the upgrade was not committed", func() bool {
@@ -393,7 +400,7 @@ func TestSnapshotJumpsOverUpgrade(t *testing.T) {
 		}
 		must(t, c.Member(l).Compact(ctx))
 		must(t, c.Member((l+2)%3).Compact(ctx))
-		c.Network().Reset(zktest.Name(l), zktest.Name(i)) // entries are under way
+		c.Network().Reset(zktest.Name(l), zktest.Name(i)) // entries are in flight
 		c.Heal()
 		eventually(t, "it was not upgraded", func() bool {
 			w.l.Touch()
@@ -404,7 +411,7 @@ func TestSnapshotJumpsOverUpgrade(t *testing.T) {
 		w.expect(t, "the write", "ok")
 		eventually(t, "no snapshot was sent", func() bool { return c.Member(l).Stats().SnapshotsSent > 0 })
 		local.expect(t, "the difference", "3:/n")
-		w.vouch(2 * w.s.Timeout())
+		w.keepAlive(2 * w.s.Timeout())
 		w.exists(t, ctx, "/e", true)
 		if st := w.s.State(); st != zk.StateActive {
 			t.Errorf("the session is %v", st)

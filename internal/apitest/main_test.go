@@ -21,7 +21,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// bubble runs fn on an ensemble in virtual time; whatever the ensemble leaves behind fails the test.
+// bubble runs fn on an ensemble in virtual time; whatever the ensemble leaves
+// behind fails the test.
 func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -80,7 +81,7 @@ func create(t *testing.T, ctx context.Context, s *zk.Session, path string, mode 
 	return z
 }
 
-// next receives one event, and fails where there is none although time may pass.
+// next receives one event, and fails if none arrives in time.
 func next(t *testing.T, ch <-chan zk.Event) zk.Event {
 	t.Helper()
 	select {
@@ -108,7 +109,8 @@ func eventually(t *testing.T, what string, ok func() bool) {
 
 var full = flag.Bool("zk.full", false, "run large tests at their full size; give -timeout too")
 
-// size is how large a large test is: with -short, by default, and with -zk.full.
+// size is how large a large test is: with -short, by default, and with
+// -zk.full.
 func size(short, usual, most int) int {
 	switch {
 	case *full:

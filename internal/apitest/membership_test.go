@@ -24,8 +24,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// One membership change at a time, and never one that would cost quorum or names the wrong member (DM-54).
-func TestMembershipRefusals(t *testing.T) {
+// One membership change at a time, and never one that would cost quorum or
+// names the wrong member (DM-54).
+func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		m := c.Member((l + 1) % 3)
@@ -33,7 +34,7 @@ func TestMembershipRefusals(t *testing.T) {
 		before, _, err := s.GetString(ctx, "/zookeeper/config")
 		must(t, err)
 
-		// A host that takes streams and never says who it is.
+		// A host that accepts streams and never identifies itself.
 		silent := c.Network().Host("silent")
 		defer silent.Close()
 		first := make(chan error, 1)
@@ -50,12 +51,12 @@ func TestMembershipRefusals(t *testing.T) {
 		wants(t, m.AddMember(ctx, zk.Peer{ID: "x"}), zk.ErrBadArguments)
 		wants(t, m.RemoveMember(ctx, ""), zk.ErrBadArguments)
 		wants(t, m.TransferLeadership(ctx, "nobody"), zk.ErrBadArguments)
-		must(t, m.RemoveMember(ctx, "nobody")) // it is not there: as wanted
+		must(t, m.RemoveMember(ctx, "nobody")) // it is absent already
 		if now, _, err := s.GetString(ctx, "/zookeeper/config", zk.Linearizable); err != nil || now != before {
 			t.Errorf("the configuration is %s, %v", now, err)
 		}
 
-		// Without a majority no change is made, and who asked is told so.
+		// Without a majority no change is made, and the error says so.
 		must(t, c.Quiesce(ctx))
 		must(t, c.Crash((l+1)%3))
 		must(t, c.Crash((l+2)%3))
@@ -68,7 +69,7 @@ func TestMembershipRefusals(t *testing.T) {
 }
 
 // The only voter stays.
-func TestLastVoter(t *testing.T) {
+func TestLastVoterCannotBeRemoved(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		wants(t, m.RemoveMember(ctx, "m0"), zk.ErrNoQuorumForConfig)
@@ -84,9 +85,9 @@ func TestLastVoter(t *testing.T) {
 	})
 }
 
-// Who leaves takes its sessions along at once, and leadership is handed over first. It does not come back, but
-// another instance may have its id.
-func TestLeave(t *testing.T) {
+// A member that leaves transfers leadership first, and its sessions end at
+// once. It does not come back, but another instance may reuse its id.
+func TestLeaveEndsSessionsAndHandsOver(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		s, o := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
@@ -123,7 +124,8 @@ func TestLeave(t *testing.T) {
 	})
 }
 
-// Observers have no vote: the voters' majority alone decides, with or without them.
+// Observers have no vote: the voters' majority alone decides, with or without
+// them.
 func TestObserversDoNotVote(t *testing.T) {
 	bubble(t, 5, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(4))
@@ -152,7 +154,8 @@ func TestObserversDoNotVote(t *testing.T) {
 	})
 }
 
-// An observer can be added before it runs: it takes part as soon as it comes (OP-43).
+// An observer can be added before it runs: it takes part as soon as it comes
+// (OP-43).
 func TestAddObserverThatDoesNotRunYet(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -174,9 +177,9 @@ func TestAddObserverThatDoesNotRunYet(t *testing.T) {
 	})
 }
 
-// A removed member learns of it and stops, whatever its network did at that time, and although its streams to the others
-// are older than its removal.
-func TestRemovedMemberLearns(t *testing.T) {
+// A removed member learns of it and stops, whatever its network did at that
+// time, and although its streams to the others are older than its removal.
+func TestRemovedMemberStops(t *testing.T) {
 	for name, fault := range map[string]func(c *zktest.Cluster, i int){
 		"no fault": func(*zktest.Cluster, int) {},
 		"isolated": func(c *zktest.Cluster, i int) { c.Isolate(i) },
@@ -215,8 +218,9 @@ func TestRemovedMemberLearns(t *testing.T) {
 	}
 }
 
-// A lost voter is replaced by a member that may vote, never by one that was told not to; and who was given a vote by hand keeps it.
-func TestWhoReplacesVoters(t *testing.T) {
+// A lost voter is replaced by a member that may vote, never by one that is
+// configured not to. A member that was promoted by hand keeps its vote.
+func TestOnlyEligibleMembersReplaceVoters(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	bubble(t, 3, zktest.Config{Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		vote := func() (ids string) {
@@ -256,9 +260,9 @@ func TestWhoReplacesVoters(t *testing.T) {
 	})
 }
 
-// Clients tell configurations apart by the zxid of the config znode: each change has one of its own although nobody writes
-// in between (DM-15).
-func TestConfigVersions(t *testing.T) {
+// Clients tell configurations apart by the zxid of the config znode: each
+// change has one of its own although nobody writes in between (DM-15).
+func TestEachConfigurationHasItsOwnZxid(t *testing.T) {
 	bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		changes := configChanges(t, ctx, c.Member(l))
@@ -282,9 +286,9 @@ func TestConfigVersions(t *testing.T) {
 	})
 }
 
-// A member may tell where it serves clients at the moment of a change: what the config znode shows in the end has a zxid of
-// its own all the same (DM-15).
-func TestConfigVersionsBesideAddresses(t *testing.T) {
+// A member may announce its client address during a membership change. The
+// final config znode still has a zxid of its own (DM-15).
+func TestConfigurationHasItsOwnZxidDuringAddressChanges(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		changes := configChanges(t, ctx, c.Member(l))
@@ -304,7 +308,7 @@ func TestConfigVersionsBesideAddresses(t *testing.T) {
 			eventually(t, "it is removed", func() bool { return c.Remove(ctx, i) == nil })
 			stop()
 			<-told
-			all := changes() // but for those that say the same while one waits to be received
+			all := changes() // except for equal events that are coalesced
 			st, _, err := session(t, ctx, c.Member(l)).Exists(ctx, "/zookeeper/config")
 			must(t, err)
 			if all[len(all)-2] == st.Mzxid {
@@ -314,7 +318,8 @@ func TestConfigVersionsBesideAddresses(t *testing.T) {
 	})
 }
 
-// configChanges watches the config znode. The function returned lists the zxids of its changes.
+// configChanges watches the config znode. The function returned lists the zxids
+// of its changes.
 func configChanges(t *testing.T, ctx context.Context, m *zk.Member) func() []zk.Zxid {
 	t.Helper()
 	w, err := session(t, ctx, m).Watch(ctx, "/zookeeper/config", zk.WatchNode)
@@ -336,8 +341,9 @@ func configChanges(t *testing.T, ctx context.Context, m *zk.Member) func() []zk.
 	}
 }
 
-// Voters that are all in one zone give votes to others, while writes go on. Then nothing changes any more, and each zone may be lost.
-func TestZones(t *testing.T) {
+// Voters that are all in one zone give votes to others, while writes continue.
+// Then nothing changes any more, and each zone may be lost.
+func TestVotersSpreadOverZones(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	var changes atomic.Int64
 	hooks := zk.Hooks{MembersChanged: func([]zk.Peer) { changes.Add(1) }}
@@ -382,9 +388,10 @@ func TestZones(t *testing.T) {
 	})
 }
 
-// Whoever has a member removed is answered when the member that was asked shows the new configuration, also if that is the
-// one that goes, and leads: it stops soon after (DM-54).
-func TestRemovalShowsWhereItWasAsked(t *testing.T) {
+// A removal returns once the member that was asked shows the new configuration.
+// That holds even if it is the leader and removes itself: it stops soon after
+// (DM-54).
+func TestRemovalIsVisibleOnTheMemberThatWasAsked(t *testing.T) {
 	for name, pick := range map[string]func(l int) (asked, gone int){
 		"the leader by itself":   func(l int) (int, int) { return l, l },
 		"a follower by itself":   func(l int) (int, int) { return (l + 1) % 3, (l + 1) % 3 },
@@ -419,23 +426,23 @@ func TestRemovalShowsWhereItWasAsked(t *testing.T) {
 	}
 }
 
-// authority signs members' certificates.
-type authority struct {
+// testCA signs members' certificates.
+type testCA struct {
 	cert *x509.Certificate
 	key  ed25519.PrivateKey
 }
 
-func newAuthority(t *testing.T) *authority {
+func newTestCA(t *testing.T) *testCA {
 	t.Helper()
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	must(t, err)
-	a := &authority{&x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, key}
+	a := &testCA{&x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, key}
 	a.cert, err = x509.ParseCertificate(a.sign(t, a.cert, key.Public()))
 	must(t, err)
 	return a
 }
 
-func (a *authority) sign(t *testing.T, c *x509.Certificate, public any) []byte {
+func (a *testCA) sign(t *testing.T, c *x509.Certificate, public any) []byte {
 	t.Helper()
 	c.SerialNumber, c.NotBefore, c.NotAfter = big.NewInt(1), time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
 	der, err := x509.CreateCertificate(rand.Reader, c, a.cert, public, a.key)
@@ -444,7 +451,7 @@ func (a *authority) sign(t *testing.T, c *x509.Certificate, public any) []byte {
 }
 
 // transport listens on loopback, with a certificate for a member.
-func (a *authority) transport(t *testing.T, id string) zk.Transport {
+func (a *testCA) transport(t *testing.T, id string) zk.Transport {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	must(t, err)
@@ -458,8 +465,8 @@ func (a *authority) transport(t *testing.T, id string) zk.Transport {
 	return tr
 }
 
-// writes checks that a member serves.
-func writes(t *testing.T, m *zk.Member, path string) {
+// checkWrites checks that a member accepts writes.
+func checkWrites(t *testing.T, m *zk.Member, path string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -469,11 +476,11 @@ func writes(t *testing.T, m *zk.Member, path string) {
 	must(t, s.Close())
 }
 
-// Members with certificates of one authority find each other, whatever their ids are made of, and the leader names who
-// joins.
-func TestAnyIDOverTLS(t *testing.T) {
+// Members with certificates of one CA find each other, whatever characters
+// their ids have, and the leader names the one that joins.
+func TestAnyIDWorksOverTLS(t *testing.T) {
 	var log logLines
-	ca := newAuthority(t)
+	ca := newTestCA(t)
 	var first *zk.Member
 	for i, id := range []string{"Zähler", "pool/a", "a@host:1?%41"} {
 		cfg := zk.Config{ID: id, Transport: ca.transport(t, id), Logger: auditTo(&log)}
@@ -481,7 +488,7 @@ func TestAnyIDOverTLS(t *testing.T) {
 			cfg.Join = []string{first.Addr()}
 		}
 		m := open(t, cfg)
-		writes(t, m, fmt.Sprint("/", i))
+		checkWrites(t, m, fmt.Sprint("/", i))
 		if i == 0 {
 			first = m
 		} else if n := log.count(`"member joined the ensemble" zk=Zähler member=` + id + " addr=" + m.Addr() + " voter=true"); n != 1 {
@@ -490,20 +497,21 @@ func TestAnyIDOverTLS(t *testing.T) {
 	}
 }
 
-// Who has a certificate of another authority, or none, stays outside: both ends say why, once, and count.
-func TestStrangersStayOutside(t *testing.T) {
+// An instance with a certificate of another CA, or none, is refused. Both ends
+// log why, once, and count the refusals.
+func TestCertificatesOfAnotherCAAreRefused(t *testing.T) {
 	plain, err := transport.TCP(":0")
 	must(t, err)
 	for name, c := range map[string]struct {
 		with        zk.Transport
 		hears, says string
 	}{
-		"another authority": {newAuthority(t).transport(t, "stranger"), "peer does not trust this member's certificate", "peer's certificate is not trusted"},
+		"another authority": {newTestCA(t).transport(t, "stranger"), "peer does not trust this member's certificate", "peer's certificate is not trusted"},
 		"no certificate":    {plain, "peer does not speak TLS, and this member does", "peer speaks TLS, and this member does not"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var inside, outside logLines
-			m := open(t, zk.Config{ID: "a", Transport: newAuthority(t).transport(t, "a"), Logger: auditTo(&inside)})
+			m := open(t, zk.Config{ID: "a", Transport: newTestCA(t).transport(t, "a"), Logger: auditTo(&inside)})
 			must(t, m.Ready(t.Context()))
 			stranger := open(t, zk.Config{ID: "stranger", Transport: c.with, Join: []string{m.Addr()}, Logger: auditTo(&outside)})
 			eventually(t, "both count each time", func() bool { return m.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
@@ -517,12 +525,13 @@ func TestStrangersStayOutside(t *testing.T) {
 	}
 }
 
-// exposed is a transport that says that it lets anybody in.
+// exposed is a transport that reports that it does not authenticate.
 type exposed struct{ zk.Transport }
 
 func (exposed) Exposed() bool { return true }
 
-// A member whose port lets anybody in says so once, with the remedy; one on loopback says nothing.
+// A member whose port does not authenticate warns once, with the remedy. One on
+// loopback does not.
 func TestExposedMemberWarns(t *testing.T) {
 	for want, wrap := range []func(zk.Transport) zk.Transport{
 		func(tr zk.Transport) zk.Transport { return tr },

@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// A member without Dir keeps no second copy of its tree and little log while the tree is updated, and frees what is deleted (P21).
+// A member without Dir keeps no second copy of its tree and little log while
+// the tree is updated, and frees what is deleted (P21).
 func TestMemoryFollowsTheTree(t *testing.T) {
 	const values, each, mib = 512, 32 << 10, 1 << 20
 	const tree = values * each

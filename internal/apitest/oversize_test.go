@@ -19,8 +19,8 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// bloat replaces the snapshot of a member by one of format 5 with more than 16 MiB
-// of departed members in its first block, and returns its bytes.
+// bloat replaces the snapshot of a member by one of format 5 with more than 16
+// MiB of departed members in its first block, and returns its bytes.
 func bloat(t *testing.T, dir string) []byte {
 	t.Helper()
 	files, err := raftstore.OpenFiles(filepath.Join(dir, "snapshots"), slog.New(slog.DiscardHandler))
@@ -51,7 +51,8 @@ func bloat(t *testing.T, dir string) []byte {
 	return b.Bytes()
 }
 
-// Releases before format 6 write snapshots and backups that they refuse to read.
+// Releases before format 6 write snapshots and backups that they refuse to
+// read.
 func TestOversizeSnapshotOpens(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

@@ -25,7 +25,7 @@ func single(t *testing.T, cfg zk.Config) (context.Context, *zk.Member, *zk.Sessi
 	return t.Context(), m, session(t, t.Context(), m)
 }
 
-// acl creates a znode with that list.
+// withACL creates a znode with that ACL.
 func withACL(t *testing.T, ctx context.Context, s *zk.Session, path string, acl ...zk.ACL) {
 	t.Helper()
 	_, err := s.Do(ctx, zk.OpCreate(path, []byte("data"), zk.Persistent).WithACL(acl...))
@@ -34,9 +34,9 @@ func withACL(t *testing.T, ctx context.Context, s *zk.Session, path string, acl 
 
 func world(p zk.Perm) zk.ACL { return zk.ACL{Perm: p, Scheme: "world", ID: "anyone"} }
 
-// What each read says of a znode that is there, that is not, and that may not be read; and that a read which fails
-// leaves no watch behind.
-func TestReads(t *testing.T) {
+// Each read is checked on a znode that exists, one that does not, and one that
+// may not be read. A read that fails leaves no watch behind.
+func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member((leader(t, ctx, c) + 1) % 3)
 		s := session(t, ctx, m)
@@ -64,7 +64,7 @@ func TestReads(t *testing.T) {
 			wants(t, err, k.code)
 			wants(t, lastError(s.ChildrenSeq(ctx, k.path, "")), k.code)
 			wants(t, lastError(s.Sequential(ctx, k.path)), k.code)
-			if k.code != zk.ErrNoAuth { // Walk leaves out what may not be read, but for its root
+			if k.code != zk.ErrNoAuth { // Walk leaves out what may not be read, except its root
 				wants(t, lastError(s.Walk(ctx, k.path)), k.code)
 			}
 			st, ok, err := s.Exists(ctx, k.path) // DM-45
@@ -100,7 +100,8 @@ func TestReads(t *testing.T) {
 			t.Errorf("data is %q, %v", again, err)
 		}
 
-		// The watch of exists is set whether or not the znode is there, those of the others where they succeed.
+		// Exists sets its watch whether or not the znode exists. The others do
+		// so only if they succeed.
 		_, ok, made, err := s.ExistsW(ctx, "/new")
 		must(t, err)
 		if ok {
@@ -149,15 +150,16 @@ func lastError[T any](seq iter.Seq2[T, error]) (err error) {
 	return err
 }
 
-// The embedded API validates paths in full before it sends anything, through a Sub handle too: no request is written
-// for a bad one (DM-10). The empty path, an alias of the root for ZooKeeper, is refused (DM-8).
-func TestEmbeddedPaths(t *testing.T) {
+// The embedded API validates paths in full before it sends anything, through a
+// Sub too: no request is written for a bad one (DM-10). The empty path, an
+// alias of the root for ZooKeeper, is refused (DM-8).
+func TestInvalidPathsAreRefusedBeforeSending(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	create(t, ctx, s, "/a", zk.Persistent)
 	create(t, ctx, s, "/ab", zk.Persistent)
 	create(t, ctx, s, "/a/b", zk.Persistent)
 	acl := zk.OpenACL()
-	for handle, s := range map[string]*zk.Session{"session": s, "sub": s.Sub("/a"), "root": s.Sub("/")} {
+	for kind, s := range map[string]*zk.Session{"session": s, "sub": s.Sub("/a"), "root": s.Sub("/")} {
 		for _, p := range []string{"", "b", "a", "/b/", "//", "/b//c", "/.", "/..", "/b/../c", "/\x00", "/\x1f", "/\u009f", "/\ue000", "/\ufffd", "/\xff", "/\U0001F600", strings.Repeat("/x", 513), "/" + strings.Repeat("x", 16<<10)} {
 			before := m.Applied()
 			for op, call := range map[string]func() error{
@@ -184,11 +186,11 @@ func TestEmbeddedPaths(t *testing.T) {
 				"held": func() error { _, _, err := s.ContextWhile(ctx, p, 1); return err },
 			} {
 				if err := call(); !errors.Is(err, zk.ErrBadArguments) {
-					t.Errorf("%s: %s %.20q: %v", handle, op, p, err)
+					t.Errorf("%s: %s %.20q: %v", kind, op, p, err)
 				}
 			}
 			if now := m.Applied(); now != before {
-				t.Errorf("%s: %.20q took %d zxids", handle, p, now-before)
+				t.Errorf("%s: %.20q took %d zxids", kind, p, now-before)
 			}
 		}
 	}
@@ -212,7 +214,8 @@ func TestEmbeddedPaths(t *testing.T) {
 	if got, _, err := l.MultiRead(ctx, zk.ReadRequest{Path: ""}, zk.ReadRequest{Path: "", Children: true}); err != nil || got[0].Stat != root || len(got[1].Names) != 3 {
 		t.Errorf("multi: %+v, %v", got, err)
 	}
-	// A sequential create is validated with a digit appended: the number can be the whole name, or follow a dot.
+	// A sequential create is validated with a digit appended: the number can be
+	// the whole name, or follow a dot.
 	for i, p := range []string{"/a/", "/a/.", "/a/.."} {
 		z, err := s.Create(ctx, p, nil, zk.Sequential)
 		if want := fmt.Sprintf("%s%010d", p, 1+i); err != nil || z.Path != want {
@@ -223,7 +226,8 @@ func TestEmbeddedPaths(t *testing.T) {
 	wants(t, err, zk.ErrBadArguments)
 }
 
-// Each znode is counted once (DM-16), and so are the bytes of its path and data (DM-123).
+// Each znode is counted once (DM-16), and so are the bytes of its path and data
+// (DM-123).
 func TestStateIsCounted(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	l := s.Listener()
@@ -248,7 +252,8 @@ func TestStateIsCounted(t *testing.T) {
 		t.Errorf("%d znodes of %d bytes, %d ephemerals", st.Znodes, st.DataBytes, st.Ephemerals)
 	}
 
-	// DM-48: descendants are counted whether or not they can be read; the znode itself must be.
+	// DM-48: descendants are counted whether or not they can be read; the znode
+	// itself must be.
 	for path, want := range map[string]int{"/": 8, "/a": 4, "/a/c": 2, "/a/b": 0} {
 		if n := count(path); n != want {
 			t.Errorf("%d below %s, want %d", n, path, want)
@@ -264,7 +269,8 @@ func TestStateIsCounted(t *testing.T) {
 	_, _, err = l.Descendants(ctx, "/missing")
 	wants(t, err, zk.ErrNoNode)
 
-	// DM-49: a session's own ephemerals, by a plain prefix, whoever may read them.
+	// DM-49: a session's own ephemerals, by a plain prefix, whoever may read
+	// them.
 	for _, p := range []string{"/eph", "/ep", "/e", "/f"} {
 		create(t, ctx, s, p, zk.Ephemeral)
 	}
@@ -281,8 +287,8 @@ func TestStateIsCounted(t *testing.T) {
 	}
 }
 
-// MultiRead answers each question for itself, all from one state (DM-66).
-func TestMultiRead(t *testing.T) {
+// MultiRead returns a result for each read, all from one state (DM-66).
+func TestMultiReadSeesOneState(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	create(t, ctx, s, "/a/b", zk.Parents)
 	_, err := s.Set(ctx, "/a", []byte("x"), zk.AnyVersion)
@@ -307,9 +313,10 @@ func TestMultiRead(t *testing.T) {
 	}
 }
 
-// Sync returns when everything that was answered anywhere before it is applied here; it writes nothing and asks for
-// no permission (DM-51). A read after it is linearizable (P6).
-func TestSync(t *testing.T) {
+// Sync returns when every write that was acknowledged anywhere before it is
+// applied here; it writes nothing and asks for no permission (DM-51). A read
+// after it is linearizable (P6).
+func TestSyncAppliesAllAcknowledgedWrites(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{DisableCommitNotice: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		w, r := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
@@ -341,9 +348,9 @@ func TestSync(t *testing.T) {
 	})
 }
 
-// Ordered children, in pages and from every place, against a sorted slice: ChildrenSeq, Sequential, Preceding and
-// View.Prev.
-func TestOrderedChildren(t *testing.T) {
+// Ordered children, in pages and from every place, against a sorted slice:
+// ChildrenSeq, Sequential, Preceding and View.Prev.
+func TestOrderedChildrenMatchASortedSlice(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	rnd := rand.New(rand.NewPCG(5, 6))
 	create(t, ctx, s, "/d", zk.Persistent)
@@ -470,8 +477,9 @@ func TestOrderedChildren(t *testing.T) {
 	wants(t, err, zk.ErrNoNode)
 }
 
-// A listing in pages goes on while the directory changes: what is there throughout comes once, in order.
-func TestListingWhileChanging(t *testing.T) {
+// A paged listing continues while the directory changes. A child that exists
+// throughout comes once, in order.
+func TestPagedListingSurvivesChanges(t *testing.T) {
 	ctx, _, s := single(t, zk.Config{})
 	create(t, ctx, s, "/d", zk.Persistent)
 	var stay []string
@@ -497,7 +505,8 @@ func TestListingWhileChanging(t *testing.T) {
 			if at < len(stay) && name == stay[at] {
 				at++
 			}
-			// One is made before and one behind, and the one made last goes.
+			// One is created before the position and one after it, and the last
+			// one created is deleted.
 			if n++; n%7 == 0 {
 				create(t, ctx, s, fmt.Sprintf("/d/%04d-%010d", n, n), zk.Persistent)
 				must(t, s.Delete(ctx, fmt.Sprintf("/d/%04d-%010d", n, n), zk.AnyVersion))
@@ -514,7 +523,7 @@ func TestListingWhileChanging(t *testing.T) {
 }
 
 // Listings have no limit of size (DM-92).
-func TestLargeListing(t *testing.T) {
+func TestListingsHaveNoSizeLimit(t *testing.T) {
 	ctx, _, s := single(t, zk.Config{})
 	create(t, ctx, s, "/d", zk.Persistent)
 	long := strings.Repeat("x", 900)
@@ -545,9 +554,9 @@ func TestLargeListing(t *testing.T) {
 	}
 }
 
-// A View that is open when a snapshot is installed goes on showing its moment, and the session's reads never go back
-// (P7).
-func TestViewOverSnapshot(t *testing.T) {
+// A View that is open when a snapshot is installed keeps showing its moment,
+// and the session's reads never go back (P7).
+func TestViewSurvivesAnInstalledSnapshot(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
@@ -609,8 +618,9 @@ func TestViewOverSnapshot(t *testing.T) {
 	})
 }
 
-// A backup is the state of one zxid, whatever is written meanwhile, without what a session could be taken over with.
-func TestBackup(t *testing.T) {
+// A backup is the state of one zxid, whatever is written meanwhile, and has no
+// session passwords.
+func TestBackupIsTheStateOfOneZxid(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	alice := as(t, ctx, m, auth("digest", "alice:secret"))
 	create(t, ctx, alice, "/hers", zk.Ephemeral)
@@ -635,8 +645,8 @@ func TestBackup(t *testing.T) {
 	}
 }
 
-// A member that starts without a quorum has not applied its log. It must not say
-// that committed data is missing (P7).
+// A member that starts without a quorum has not applied its log. It must not
+// say that committed data is missing (P7).
 func TestReadsAfterRestartWithoutQuorum(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		owner := session(t, ctx, c.Member(0))

@@ -17,7 +17,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// remoteSession opens a session from the host name, through the given members or any.
+// remoteSession opens a session from the host name, through the given members
+// or any.
 func remoteSession(t *testing.T, ctx context.Context, c *zktest.Cluster, name string, members ...int) *zk.Session {
 	t.Helper()
 	r, err := c.Client(ctx, name, members...)
@@ -43,7 +44,8 @@ func hostOf(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session)
 	return 0
 }
 
-// offline runs fn while the client called name has no connection, and returns once it has one again.
+// offline runs fn while the client called name has no connection, and returns
+// once it has one again.
 func offline(t *testing.T, ctx context.Context, c *zktest.Cluster, name string, s *zk.Session, fn func()) {
 	t.Helper()
 	must(t, s.Sync(ctx))
@@ -55,7 +57,8 @@ func offline(t *testing.T, ctx context.Context, c *zktest.Cluster, name string, 
 	must(t, err)
 }
 
-// transcript reads a tree in every way, and returns all results and errors as text.
+// transcript reads a tree in every way, and returns all results and errors as
+// text.
 func transcript(ctx context.Context, s *zk.Session, paths []string) (lines []string) {
 	note := func(results ...any) { lines = append(lines, fmt.Sprintf("%#v", fmt.Sprintln(results...))) }
 	for _, p := range paths {
@@ -93,7 +96,8 @@ func transcript(ctx context.Context, s *zk.Session, paths []string) (lines []str
 	return lines
 }
 
-// A remote session reads what a member's session reads, errors included, across pages of every kind (RS-9).
+// A remote session reads what a member's session reads, errors included, across
+// pages of every kind (RS-9).
 func TestRemoteReadsAsHosted(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		hosted, remote := session(t, ctx, c.Member(0)), remoteSession(t, ctx, c, "client")
@@ -152,7 +156,8 @@ func TestRemoteWriteErrorsAsHosted(t *testing.T) {
 	})
 }
 
-// The member audits a client's writes as it does its own, without the guards, and once even if they are sent twice (OP-30).
+// The member audits a client's writes as it does its own, without the guards,
+// and once even if they are sent twice (OP-30).
 func TestRemoteWritesAreAudited(t *testing.T) {
 	var log logLines
 	bubble(t, 1, zktest.Config{Base: zk.Config{Audit: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -170,7 +175,8 @@ func TestRemoteWritesAreAudited(t *testing.T) {
 	})
 }
 
-// Writes take effect once and in order, wherever the connection breaks and whichever member crashes (RS-5).
+// Writes take effect once and in order, wherever the connection breaks and
+// whichever member crashes (RS-5).
 func TestRemoteWritesExactlyOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := remoteSession(t, ctx, c, "client")
@@ -212,8 +218,9 @@ func TestRemoteWritesExactlyOnce(t *testing.T) {
 	})
 }
 
-// The outcome of a write is unknown only if it has left the process, and then late gets it (RS-6).
-func TestRemoteWriteWhoseCallerLeaves(t *testing.T) {
+// The outcome of a write is unknown only if it has left the process, and then
+// late gets it (RS-6).
+func TestCanceledRemoteWriteIsUnknownOnlyIfSent(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := remoteSession(t, ctx, c, "client", 0)
 		outcomes := make(chan error, 2)
@@ -241,7 +248,8 @@ func TestRemoteWriteWhoseCallerLeaves(t *testing.T) {
 	})
 }
 
-// When a session expires, a write is unknown only if a member may have taken it (RS-6).
+// When a session expires, a write is unknown only if a member may have taken it
+// (RS-6).
 func TestRemoteWriteWhenSessionExpires(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
@@ -274,8 +282,9 @@ func TestRemoteWriteWhenSessionExpires(t *testing.T) {
 	})
 }
 
-// Whatever separates a client from the leader, its lease ends before its ephemeral does (RS-3).
-func TestRemoteHolderKnowsFirst(t *testing.T) {
+// Whatever separates a client from the leader, its lease ends before its
+// ephemeral does (RS-3).
+func TestRemoteLeaseEndsBeforeItsEphemerals(t *testing.T) {
 	for name, fault := range map[string]func(c *zktest.Cluster, at int){
 		"client partitioned": func(c *zktest.Cluster, _ int) { c.ClientNetwork().Isolate("client") },
 		"replies lost":       func(c *zktest.Cluster, at int) { c.ClientNetwork().Cut(zktest.Name(at), "client") },
@@ -320,7 +329,8 @@ func TestRemoteHolderKnowsFirst(t *testing.T) {
 	}
 }
 
-// A killed session is suspended first, and expires with its ephemerals, whether or not its client reconnects (RS-3).
+// A killed session is suspended first, and expires with its ephemerals, whether
+// or not its client reconnects (RS-3).
 func TestRemoteSessionIsKilled(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for _, reconnects := range []bool{false, true} {
@@ -340,8 +350,9 @@ func TestRemoteSessionIsKilled(t *testing.T) {
 	})
 }
 
-// A client leaves a member that fails in any way, soon enough to keep its lease (RS-4).
-func TestRemoteMovesByItself(t *testing.T) {
+// A client leaves a member that fails in any way, soon enough to keep its lease
+// (RS-4).
+func TestRemoteFailsOverInTime(t *testing.T) {
 	for name, fault := range map[string]func(ctx context.Context, c *zktest.Cluster, at int) error{
 		"crash":     func(_ context.Context, c *zktest.Cluster, at int) error { return c.Crash(at) },
 		"shutdown":  func(ctx context.Context, c *zktest.Cluster, at int) error { return c.Member(at).Shutdown(ctx) },
@@ -366,7 +377,7 @@ func TestRemoteMovesByItself(t *testing.T) {
 }
 
 // An idle client costs no log entry, and keeps its session (RS-3).
-func TestRemoteIdles(t *testing.T) {
+func TestIdleRemoteCostsNoLogEntry(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := remoteSession(t, ctx, c, "client")
 		must(t, c.Quiesce(ctx))
@@ -378,7 +389,8 @@ func TestRemoteIdles(t *testing.T) {
 	})
 }
 
-// After a reconnect a watch reports what it has missed, or says that it has. Otherwise it stays quiet and still works (RS-7).
+// After a reconnect a watch reports what it has missed, or says that it has.
+// Otherwise it stays quiet and still works (RS-7).
 func TestRemoteWatchesResume(t *testing.T) {
 	const (
 		created, deleted, changed = zk.EventCreated, zk.EventDeleted, zk.EventChanged
@@ -452,8 +464,9 @@ func TestRemoteWatchesResume(t *testing.T) {
 	}
 }
 
-// A client that takes no events costs its member a bounded buffer, and learns that it has missed some (RS-8).
-func TestRemoteWatchOfSlowClient(t *testing.T) {
+// A client that takes no events costs its member a bounded buffer, and learns
+// that it has missed some (RS-8).
+func TestSlowRemoteGetsAnOverflow(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, other := remoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
 		z := create(t, ctx, s, "/"+strings.Repeat("x", 4000), 0)
@@ -473,8 +486,9 @@ func TestRemoteWatchOfSlowClient(t *testing.T) {
 	})
 }
 
-// Views and watches are limited for each client, and the member frees them when they end or the client goes (RS-10).
-func TestRemoteLimits(t *testing.T) {
+// Views and watches are limited for each client, and the member frees them when
+// they end or the client goes (RS-10).
+func TestRemoteViewsAndWatchesAreBounded(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
@@ -524,7 +538,8 @@ func TestRemoteLimits(t *testing.T) {
 			wants(t, err, zk.ErrTooLarge)
 		}
 
-		// More callers than the session's record has room for wait for their turn.
+		// More callers than the session's record has room for wait for their
+		// turn.
 		var writers sync.WaitGroup
 		for range 3000 {
 			writers.Go(func() {
@@ -538,7 +553,7 @@ func TestRemoteLimits(t *testing.T) {
 }
 
 // A client proves its own digests, and can claim nothing else (RS-2).
-func TestRemoteCredentials(t *testing.T) {
+func TestRemoteClaimsOnlyItsOwnDigests(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
@@ -562,7 +577,8 @@ func TestRemoteCredentials(t *testing.T) {
 			wants(t, err, zk.ErrBadArguments)
 		}
 
-		// A member closes its own shared sessions when it restarts, and never a client's of that name.
+		// A member closes its own shared sessions when it restarts, and never a
+		// client's of that name.
 		at := hostOf(t, ctx, c, alice)
 		c.ClientNetwork().Isolate("client")
 		must(t, c.Crash(at))
@@ -574,8 +590,9 @@ func TestRemoteCredentials(t *testing.T) {
 	})
 }
 
-// Close ends the lease first, then deletes the ephemerals. Without a member it says that the session may live on (RS-11).
-func TestRemoteClose(t *testing.T) {
+// Close ends the lease first, then deletes the ephemerals. Without a member it
+// says that the session may live on (RS-11).
+func TestRemoteCloseEndsTheLeaseFirst(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
@@ -590,7 +607,7 @@ func TestRemoteClose(t *testing.T) {
 				t.Error("the ephemeral went first")
 			}
 		}))
-		c.ClientNetwork().Cut(zktest.Name(0), "client") // the first answer is lost
+		c.ClientNetwork().Cut(zktest.Name(0), "client") // the first reply is lost
 		time.AfterFunc(time.Second, c.Heal)
 		must(t, r.Close())
 		must(t, r.Close())
@@ -602,8 +619,8 @@ func TestRemoteClose(t *testing.T) {
 		_, err = r.Session(ctx)
 		wants(t, err, zk.ErrClosed)
 
-		s = remoteSession(t, ctx, c, "cut off")
-		c.ClientNetwork().Isolate("cut off")
+		s = remoteSession(t, ctx, c, "partitioned")
+		c.ClientNetwork().Isolate("partitioned")
 		_, _, err = s.Get(ctx, "/", zk.Fresh(time.Second))
 		wants(t, err, zk.ErrStale)
 		if err := s.Close(); !zk.MaybeApplied(err) || s.State() != zk.StateClosed || s.Close() == nil {
@@ -612,8 +629,9 @@ func TestRemoteClose(t *testing.T) {
 	})
 }
 
-// A feed on a client has no gap across a move, and says when the client has lost its lease.
-func TestRemoteFeed(t *testing.T) {
+// A feed on a client has no gap across a move, and says when the client has
+// lost its lease.
+func TestRemoteFeedHasNoGapAcrossAMove(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, other := remoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
 		create(t, ctx, s, "/f", 0)

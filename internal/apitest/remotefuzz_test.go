@@ -15,7 +15,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// requestsOf turns every six bytes into a request that decodes. Its fields are drawn from few values, so that they meet.
+// requestsOf turns every six bytes into a request that decodes. Its fields are
+// drawn from few values, so that they meet.
 func requestsOf(b []byte) (list []*remote.Request) {
 	texts := []string{"/", "/a", "/a/n-0000000001", "/a/hidden", "/missing", "/zookeeper/config", "", "n-0000000001", "/a/", "x/y"}
 	steps := []state.Op{
@@ -32,7 +33,8 @@ func requestsOf(b []byte) (list []*remote.Request) {
 	return list
 }
 
-// Whatever a client asks for, in whatever order, the member goes on and frees what it held for that client (RS-10).
+// Whatever a client asks for, in whatever order, the member keeps running and
+// frees what it held for that client (RS-10).
 func FuzzServeSession(f *testing.F) {
 	for kind := range byte(remote.KindChanges) {
 		open := byte(remote.KindOpenView - remote.KindRenew)

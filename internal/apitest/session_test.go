@@ -13,9 +13,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A member that falls silent knows it before anybody else: its sessions are suspended first and expire later, under
-// one zxid, everywhere (P10, P11, P12, SS-10).
-func TestSilentMember(t *testing.T) {
+// A partitioned member notices first. Its sessions are suspended, and expire
+// later under one zxid everywhere (P10, P11, P12, SS-10).
+func TestPartitionedMemberSuspendsBeforeExpiry(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
@@ -63,8 +63,9 @@ func TestSilentMember(t *testing.T) {
 	})
 }
 
-// A short silence suspends nothing; a longer one suspends and recovers (P9, SS-36).
-func TestSuspendedRecovers(t *testing.T) {
+// A short silence suspends nothing; a longer one suspends and recovers (P9,
+// SS-36).
+func TestSuspendedSessionRecovers(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 6 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		create(t, ctx, s, "/e", zk.Ephemeral)
@@ -79,7 +80,7 @@ func TestSuspendedRecovers(t *testing.T) {
 				seen = append(seen, st)
 			}
 		}()
-		// Nobody has a majority: nothing expires, everybody is suspended.
+		// Without a majority nothing expires, and all sessions are suspended.
 		c.Partition([]int{0}, []int{1}, []int{2})
 		time.Sleep(time.Minute)
 		if s.State() != zk.StateSuspended {
@@ -106,8 +107,9 @@ func TestSuspendedRecovers(t *testing.T) {
 	})
 }
 
-// Closing a session deletes its ephemerals before it returns and ends its watches with an event (SS-12, WT-40).
-func TestCloseSession(t *testing.T) {
+// Closing a session deletes its ephemerals before it returns and ends its
+// watches with an event (SS-12, WT-40).
+func TestCloseDeletesEphemeralsAndEndsWatches(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, o := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
 		create(t, ctx, s, "/p", zk.Persistent)
@@ -148,8 +150,9 @@ func TestCloseSession(t *testing.T) {
 	})
 }
 
-// KillSession expires a session a full timeout later, and its owner notices first.
-func TestKillSession(t *testing.T) {
+// KillSession expires a session a full timeout later, and its owner notices
+// first.
+func TestKillSessionExpiresAfterAFullTimeout(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(1))
 		lease := s.Context()
@@ -166,7 +169,7 @@ func TestKillSession(t *testing.T) {
 }
 
 // The shared session is replaced after it has expired.
-func TestSharedSession(t *testing.T) {
+func TestSharedSessionIsReplacedAfterExpiry(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		a, err := m.Session(ctx)
@@ -185,8 +188,9 @@ func TestSharedSession(t *testing.T) {
 	})
 }
 
-// A listener's session lives by its touches, moves between members, and its old handle is refused (SS-15, SS-18).
-func TestListenerSession(t *testing.T) {
+// A listener's session lives by its touches, moves between members, and its old
+// Session is refused (SS-15, SS-18).
+func TestListenerSessionMovesBetweenMembers(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var events []zk.Event
 		s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{External: true, Events: func(ev zk.Event) { events = append(events, ev) }})
@@ -209,7 +213,7 @@ func TestListenerSession(t *testing.T) {
 		}
 		_, err = s.Create(ctx, "/stale", nil, zk.Persistent)
 		if !errors.Is(err, zk.ErrSessionMoved) && !errors.Is(err, zk.ErrClosed) { // SS-18
-			t.Fatalf("through the old handle: %v", err)
+			t.Fatalf("through the old Session: %v", err)
 		}
 		create(t, ctx, moved, "/fresh", zk.Persistent)
 		if z, ok, err := moved.Exists(ctx, "/e"); !ok || z.EphemeralOwner != s.ID() {
@@ -224,7 +228,7 @@ func TestListenerSession(t *testing.T) {
 }
 
 // ContextWhile ends when its znode goes, when the lease lapses, and not before.
-func TestContextWhile(t *testing.T) {
+func TestContextWhileEndsWithItsZnodeOrLease(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		z := create(t, ctx, s, "/r", zk.Ephemeral)
@@ -255,9 +259,10 @@ func TestContextWhile(t *testing.T) {
 	})
 }
 
-// A session is opened by one replicated request: when the handle is there its member has applied it, and every member
-// knows it, its password included, which is random (SS-2, SS-3, SS-22, SS-31).
-func TestOpenSession(t *testing.T) {
+// One replicated request opens a session. When OpenSession returns, its member
+// has applied it. Every member knows the session and its random password (SS-2,
+// SS-3, SS-22, SS-31).
+func TestOpenSessionIsReplicated(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
 		m := c.Member(f)
@@ -284,10 +289,10 @@ func TestOpenSession(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if _, err := m.NewSession(short, zk.SessionConfig{}); !errors.Is(err, context.DeadlineExceeded) || !zk.MaybeApplied(err) {
-			t.Errorf("cut off: %v", err)
+			t.Errorf("partitioned: %v", err)
 		}
 		c.Heal()
-		// The password outlives everybody who knew it.
+		// The password survives the members that knew it.
 		create(t, ctx, s, "/e", zk.Ephemeral)
 		for i := range 3 {
 			must(t, c.Crash(i))
@@ -301,7 +306,8 @@ func TestOpenSession(t *testing.T) {
 		if z, ok, err := again.Exists(ctx, "/e"); !ok || z.EphemeralOwner != s.ID() {
 			t.Errorf("the ephemeral: %+v, %v", z, err)
 		}
-		// SS-5: those that nobody attached, and the one that nobody has a handle of, expire.
+		// SS-5: the sessions that no one attached expire, and so does the one
+		// without an owner.
 		time.Sleep(3 * s.Timeout())
 		list, err := c.Member(f).Sessions(ctx)
 		must(t, err)
@@ -311,10 +317,11 @@ func TestOpenSession(t *testing.T) {
 	})
 }
 
-// What an owner that was cut off had under way is answered by the state once it is back: refused where its session is
-// over. Who stopped waiting is told that the outcome is unknown. The session stays over, and another one begins with
-// nothing (SS-20, SS-32, SS-34, SS-35, CG-11).
-func TestWritesOfEndedSession(t *testing.T) {
+// The state decides the writes that a partitioned owner had in flight once it
+// is back, and refuses them if its session has ended. A caller that stopped
+// waiting gets an unknown outcome. The session stays ended, and a new one
+// starts empty (SS-20, SS-32, SS-34, SS-35, CG-11).
+func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
@@ -329,7 +336,7 @@ func TestWritesOfEndedSession(t *testing.T) {
 		_, err = s.Watch(ctx, "/e", zk.WatchNode)
 		must(t, err)
 		c.Isolate(f)
-		first := s.Listener().Go(ctx, nil, zk.OpCreate("/late-1", nil, zk.Persistent)) // in a frame
+		first := s.Listener().Go(ctx, nil, zk.OpCreate("/late-1", nil, zk.Persistent)) // in a batch
 		time.Sleep(time.Second)
 		second := s.Listener().Go(ctx, nil, zk.OpCreate("/late-2", nil, zk.Ephemeral)) // in the queue
 		short, cancel := context.WithTimeout(ctx, time.Second)
@@ -337,13 +344,13 @@ func TestWritesOfEndedSession(t *testing.T) {
 		stopped := long.Listener().Go(ctx, nil, zk.OpCreate("/driven-", nil, zk.Sequential))
 		_, err = s.Create(short, "/late-3", nil, zk.Persistent)
 		if err == nil || zk.MaybeApplied(err) { // it was in the queue: withdrawn
-			t.Errorf("who stopped waiting: %v", err)
+			t.Errorf("the caller that stopped waiting: %v", err)
 		}
 		if ev := next(t, gone); ev.Type != zk.EventDeleted {
 			t.Errorf("%+v", ev)
 		}
 		if s.Err() != nil || s.State() != zk.StateSuspended {
-			t.Errorf("cut off it cannot know: %v, %v", s.State(), s.Err())
+			t.Errorf("while partitioned it cannot know: %v, %v", s.State(), s.Err())
 		}
 		c.Heal()
 		for _, call := range []*zk.Call{first, second} { // SS-20, SS-32
@@ -361,20 +368,21 @@ func TestWritesOfEndedSession(t *testing.T) {
 				t.Errorf("%s is there", p)
 			}
 		}
-		// SS-34: a write whose caller leaves is driven on, under the same number, and applied once.
+		// SS-34: a write whose caller leaves is resent, under the same number,
+		// and applied once.
 		c.Isolate(f)
 		short, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err = long.Create(short, "/driven-", nil, zk.Sequential)
 		if !zk.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("who stopped waiting: %v", err)
+			t.Errorf("the caller that stopped waiting: %v", err)
 		}
 		time.Sleep(5 * time.Second) // it is sent again and again
 		c.Heal()
 		create(t, ctx, long, "/after", zk.Persistent)
 		names, _, err := long.Children(ctx, "/")
 		must(t, err)
-		if len(names) != 4 || m.Stats().Redrives == 0 { // after, two driven, zookeeper
+		if len(names) != 4 || m.Stats().Redrives == 0 { // after, two resent, zookeeper
 			t.Errorf("children %v", names)
 		}
 		// SS-35

@@ -13,7 +13,7 @@ import (
 
 // The last three members with disks keep their votes. So they stop quickly, and
 // any two of them can start the ensemble again.
-func TestShutdownOfWholeEnsemble(t *testing.T) {
+func TestWholeEnsembleShutsDownQuickly(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		for first := range size {
 			cfg := zktest.Config{Base: zk.Config{Voters: 3}, NonVoters: size - 3}
@@ -37,7 +37,7 @@ func TestShutdownOfWholeEnsemble(t *testing.T) {
 }
 
 // Shutdown uses its time, and then says that the vote is lost.
-func TestShutdownThatCannotHandOver(t *testing.T) {
+func TestShutdownReportsALostVote(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{Voters: 3}, Configure: func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }}
 	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Partition([]int{0}, []int{1}, []int{2})

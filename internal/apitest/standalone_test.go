@@ -17,7 +17,7 @@ import (
 
 // The settings of production, even those that are not valid here, do not keep a
 // standalone member from running. It opens no socket, and keeps its data.
-func TestStandalone(t *testing.T) {
+func TestStandaloneIgnoresEnsembleSettings(t *testing.T) {
 	ctx := t.Context()
 	cfg := zk.Config{
 		Standalone: true, Dir: t.TempDir(), Addr: "127.0.0.1:0", Advertise: "app", Secret: transport.Secret(""),
@@ -50,7 +50,7 @@ func (a adviceLog) Write(p []byte) (int, error) {
 
 // An instance that waits alone advises Standalone, and that works on the same
 // disk.
-func TestStandaloneAdvice(t *testing.T) {
+func TestLoneInstanceAdvisesStandalone(t *testing.T) {
 	for name, production := range map[string]func(*zk.Config){
 		"Discover": func(cfg *zk.Config) {
 			cfg.Discover = discover.Func(func(context.Context) ([]string, error) { return []string{"m0", "m1", "m2"}, nil })
@@ -79,7 +79,8 @@ func TestStandaloneAdvice(t *testing.T) {
 	}
 }
 
-// A member of a larger ensemble cannot go on alone, and is not harmed by trying.
+// A member of a larger ensemble cannot continue alone, and is not harmed by
+// trying.
 func TestStandaloneRefusesAnEnsemble(t *testing.T) {
 	alone := false
 	cfg := zktest.Config{Configure: func(_ int, cfg *zk.Config) { cfg.Standalone = alone }}

@@ -20,9 +20,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Every search for a leader is counted, with its time and that of the outage around it, on those who follow and on the
-// one who leads (OP-20).
-func TestStatsOfElections(t *testing.T) {
+// Leader and followers count every election, with its duration and that of the
+// outage around it (OP-20).
+func TestStatsCountElections(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		c.Network().Latency(2*time.Millisecond, 3*time.Millisecond) // or an election takes no time
@@ -65,9 +65,9 @@ func TestStatsOfElections(t *testing.T) {
 	})
 }
 
-// What goes through the log, and what becomes of sessions and TTL znodes, is counted by the leader; what watchers hear by
-// the member that tells them (OP-20, DM-80).
-func TestStatsOfTheLeader(t *testing.T) {
+// The leader counts log entries, sessions and TTL znodes. The member that
+// delivers events counts those (OP-20, DM-80).
+func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 10 * time.Second, SessionTimeout: 5 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		f, gone := (l+1)%3, (l+2)%3
@@ -77,7 +77,8 @@ func TestStatsOfTheLeader(t *testing.T) {
 			t.Errorf("a follower has proposed %+v", follow.Proposals)
 		}
 
-		// Two watch the data and one the children of the root, then another waits for the deletion; nobody waits for /ttl itself.
+		// Two watch the data and one the children of the root, then another
+		// waits for the deletion; nobody waits for /ttl itself.
 		create(t, ctx, s, "/w", zk.Persistent)
 		for range 2 {
 			_, _, w, err := s.GetW(ctx, "/w")
@@ -140,8 +141,8 @@ func TestStatsOfTheLeader(t *testing.T) {
 	})
 }
 
-// A member that starts again tells how much of its log it had to read.
-func TestStatsOfOpen(t *testing.T) {
+// A member that restarts reports how much of its log it had to read.
+func TestStatsCountTheLogReadAtOpen(t *testing.T) {
 	dir := t.TempDir()
 	m := open(t, zk.Config{Dir: dir})
 	if st := m.Stats(); st.Loaded != 0 || st.Loading <= 0 {
@@ -163,13 +164,14 @@ func TestStatsOfOpen(t *testing.T) {
 	if st.Loaded < 20 || st.Loading <= 0 {
 		t.Errorf("the second time it loaded %d entries in %v", st.Loaded, st.Loading)
 	}
-	if st.Propagation.Count >= 20 { // what was there already came from nobody
+	if st.Propagation.Count >= 20 { // entries that were already on disk were not received
 		t.Errorf("propagation %+v", st.Propagation)
 	}
 }
 
-// Members that have applied the same requests keep the same digests of their states.
-func TestDigests(t *testing.T) {
+// Members that have applied the same requests keep the same digests of their
+// states.
+func TestMembersHaveEqualDigests(t *testing.T) {
 	bubble(t, 2, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		a, b := cl.Member(0), cl.Member(1)
 		s := session(t, ctx, a)
@@ -198,8 +200,9 @@ func TestDigests(t *testing.T) {
 	})
 }
 
-// A listener may ask what a session is allowed to do, and within which bounds timeouts are negotiated.
-func TestAllowed(t *testing.T) {
+// A listener may ask what a session is allowed to do, and within which bounds
+// timeouts are negotiated.
+func TestListenerReportsPermissionsAndTimeoutBounds(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{MinTimeout: 2 * time.Second, MaxTimeout: 40 * time.Second, SuperDigest: zk.DigestID("super:secret")}}
 	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		m := cl.Member(0)
@@ -216,8 +219,9 @@ func TestAllowed(t *testing.T) {
 	})
 }
 
-// A backup made right after Open has what the ensemble has, and not the nothing that the member begins with.
-func TestBackupAfterOpen(t *testing.T) {
+// A backup made right after Open has what the ensemble has, not the member's
+// initial empty state.
+func TestBackupRightAfterOpenHasTheData(t *testing.T) {
 	dir := t.TempDir()
 	open := func() *zk.Member {
 		m, err := zk.Open(t.Context(), zk.Config{ID: "a", Dir: dir})
@@ -245,8 +249,10 @@ func TestBackupAfterOpen(t *testing.T) {
 	}
 }
 
-// Where no leader is known the log says so within 5 s, and so do the member's health and every call that has waited: with who was asked and what came of it.
-func TestNoLeaderIsTold(t *testing.T) {
+// Without a leader the log says so within 5 s. So do the member's health and
+// every call that has waited, with the members that were asked and their
+// replies.
+func TestMissingLeaderIsReported(t *testing.T) {
 	var log logLines
 	bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -283,8 +289,9 @@ func TestNoLeaderIsTold(t *testing.T) {
 	})
 }
 
-// A session that had to wait for a leader for longer than its timeout begins with a whole lease.
-func TestSlowStart(t *testing.T) {
+// A session that had to wait for a leader for longer than its timeout begins
+// with a whole lease.
+func TestSessionThatWaitedForALeaderHasAFullLease(t *testing.T) {
 	var log logLines
 	bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(1))
@@ -313,11 +320,12 @@ func TestSlowStart(t *testing.T) {
 	})
 }
 
-// An instance that was given the id of a member that runs is told to take another, and nobody is told to remove the member.
-func TestMistakenID(t *testing.T) {
+// An instance with the id of a running member is told to use another. No one is
+// told to remove the member.
+func TestDuplicateIDIsReported(t *testing.T) {
 	var log logLines
 	dir := t.TempDir()
-	members := three(t, dir, zk.Config{Logger: auditTo(&log)})
+	members := openThree(t, dir, zk.Config{Logger: auditTo(&log)})
 	peers := []zk.Peer{}
 	for _, m := range members {
 		peers = append(peers, zk.Peer{ID: m.ID(), Addr: m.Addr(), Voter: true})
@@ -340,8 +348,8 @@ func TestMistakenID(t *testing.T) {
 	create(t, t.Context(), s, "/fine", zk.Persistent)
 }
 
-// Peers of which none has a vote all have one: who forgets Voter wants no ensemble without voters.
-func TestForgottenVoters(t *testing.T) {
+// If no entry of Peers is a voter, all are: the user has forgotten Voter.
+func TestPeersWithoutVotersAllVote(t *testing.T) {
 	bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		peers := []zk.Peer{{ID: "m0", Addr: "m0"}, {ID: "m1", Addr: "m1"}, {ID: "m2", Addr: "m2"}}
 		for range peers {
@@ -362,9 +370,9 @@ func TestForgottenVoters(t *testing.T) {
 	})
 }
 
-// Five instances have one Config but for their names. Three found the ensemble, and the others join it as observers, whoever starts
-// first.
-func TestOneConfigForAll(t *testing.T) {
+// Five instances have one Config except for their ids. Three bootstrap the
+// ensemble, and the others join it as observers, whoever starts first.
+func TestFiveInstancesShareOneConfig(t *testing.T) {
 	network := memnet.New(1)
 	var members []*zk.Member
 	for _, id := range []string{"e", "a", "d", "c", "b"} {
@@ -397,7 +405,7 @@ func TestOneConfigForAll(t *testing.T) {
 }
 
 // Roles are names in JSON, and numbers of earlier releases are still read.
-func TestRoleInJSON(t *testing.T) {
+func TestRolesAreNamesInJSON(t *testing.T) {
 	for _, role := range []zk.Role{zk.RoleFollower, zk.RoleLeader, zk.RoleStopped, zk.RoleUnknown} {
 		b, err := json.Marshal(map[string]zk.Role{"role": role})
 		must(t, err)
@@ -421,8 +429,9 @@ func (l *logLines) count(msg string) int {
 	return strings.Count(l.b.String(), msg)
 }
 
-// A watch whose consumer is too slow is warned of, with the session and the path, and not for each event of a storm.
-func TestOverflowIsWarnedOf(t *testing.T) {
+// A watch whose consumer is too slow causes a warning with the session and the
+// path, but not for each event of a storm.
+func TestOverflowLogsAWarning(t *testing.T) {
 	var log logLines
 	bubble(t, 1, zktest.Config{Base: zk.Config{Logger: auditTo(&log), WatchBuffer: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -448,9 +457,9 @@ func TestOverflowIsWarnedOf(t *testing.T) {
 	})
 }
 
-// Sessions whose leases lapse are warned of, once for all of a member; of those of a listener's clients it is the
-// client that fell silent.
-func TestSuspensionIsWarnedOf(t *testing.T) {
+// Lapsed leases cause one warning for all sessions of a member. Those of a
+// listener's clients cause none, because the client fell silent.
+func TestSuspensionLogsAWarning(t *testing.T) {
 	var log logLines
 	bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		i := (leader(t, ctx, c) + 1) % 3
@@ -475,13 +484,14 @@ func TestSuspensionIsWarnedOf(t *testing.T) {
 	})
 }
 
-// An ensemble of two is warned of: by each member that opens one, founded or there already, and by who removes a third.
-// One that is about to grow is not, nor one of three, also while a lost disk is replaced.
-func TestTwoMembersAreWarnedOf(t *testing.T) {
+// Each member that opens an ensemble of two warns, whether it is new or not. So
+// does the member that removes a third. There is no warning for one that is
+// about to grow, nor for one of three while a lost disk is replaced.
+func TestEnsembleOfTwoLogsAWarning(t *testing.T) {
 	const text = "an ensemble of two"
 	var log logLines
 	bubble(t, 2, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		eventually(t, "both warn who found it", func() bool { return log.count(text) == 2 })
+		eventually(t, "both bootstrappers warn", func() bool { return log.count(text) == 2 })
 		log.take()
 		must(t, c.Crash(0))
 		must(t, c.Restart(ctx, 0))
@@ -519,9 +529,10 @@ func TestTwoMembersAreWarnedOf(t *testing.T) {
 	})
 }
 
-// A session whose timeout is out of bounds gets another one. It knows which, and the log is told, too short ones apart from
-// too long ones, but not for each session. A listener's client hears it from the listener (SS-4).
-func TestChangedTimeoutIsWarnedOf(t *testing.T) {
+// A timeout that is out of bounds is adjusted, and the session reports the new
+// one. The log warns separately of short and long ones, but not for each
+// session. A listener tells its own clients (SS-4).
+func TestAdjustedTimeoutLogsAWarning(t *testing.T) {
 	var log logLines
 	bubble(t, 1, zktest.Config{Base: zk.Config{Logger: auditTo(&log), MinTimeout: 2 * time.Second, MaxTimeout: time.Minute}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		opens := func(asked, given time.Duration, external bool, warnings int, says string) {
@@ -545,9 +556,10 @@ func TestChangedTimeoutIsWarnedOf(t *testing.T) {
 	})
 }
 
-// An error says what its code leaves open: which entry of a list, whose quota, which limit and where it is set. The code
-// stays what it is, also for errors.Is; so do the codes of a transaction's steps.
-func TestErrorsTellWhy(t *testing.T) {
+// An error adds what its code leaves open: which ACL entry, whose quota, which
+// limit and where it is set. Its code is unchanged, also for errors.Is. So are
+// the codes of a transaction's operations.
+func TestErrorsNameTheirCause(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{EnforceQuota: true, RefuseTTL: true, MaxTxnOps: 10, MaxValueSize: 1000})
 	doAll(t, ctx, s,
 		node("/a"), node("/a/b"), zk.OpSet("/a/b", []byte("x"), 0), node("/q"),
@@ -619,7 +631,7 @@ func TestErrorsTellWhy(t *testing.T) {
 
 	err = do(s, zk.OpSet("/hidden", nil, 7))
 	if wants(t, err, zk.ErrBadVersion); strings.Contains(err.Error(), "it is") {
-		t.Errorf("who may not read a znode is told its version: %v", err)
+		t.Errorf("a session without READ learns the version: %v", err)
 	}
 	_, err = s.Txn(ctx, zk.OpSet("/a", nil, 0), zk.OpCheck("/a", 0), zk.OpSetACL("/a", nil, 0))
 	step, ok := errors.AsType[*zk.TxnError](err)

@@ -18,8 +18,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Steps of every kind in one transaction, each with its result as of that step (DM-55, DM-59).
-func TestTxnResults(t *testing.T) {
+// Each kind of operation in a transaction has its result as of that operation
+// (DM-55, DM-59).
+func TestTxnReturnsAResultForEachOp(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	create(t, ctx, s, "/p", zk.Persistent)
 	before := m.Applied()
@@ -55,9 +56,9 @@ func TestTxnResults(t *testing.T) {
 	}
 }
 
-// A failing step rolls back the others and is named; the codes that a listener sends are those of ZooKeeper (DM-57,
-// DM-58).
-func TestTxnFails(t *testing.T) {
+// A failing operation rolls back the others and is named; the codes that a
+// listener sends are those of ZooKeeper (DM-57, DM-58).
+func TestFailedOpRollsBackTheTxn(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	create(t, ctx, s, "/a", zk.Persistent)
 	ops := []zk.Op{zk.OpSet("/a", []byte("x"), 0), zk.OpCreate("/b", nil, zk.Sequential), zk.OpCheckAbsent("/a"), zk.OpDelete("/missing", zk.AnyVersion)}
@@ -81,7 +82,7 @@ func TestTxnFails(t *testing.T) {
 	if data, st, err := s.Get(ctx, "/a"); err != nil || data != nil || st.Version != 0 {
 		t.Errorf("%q, %+v, %v", data, st, err)
 	}
-	// A single step that fails has its own code and no more.
+	// A single operation that fails has its own code and no more.
 	_, err = s.Do(ctx, ops[2])
 	if failed, ok := errors.AsType[*zk.TxnError](err); ok || !errors.Is(err, zk.ErrGuard) {
 		t.Errorf("%v, %v", err, failed)
@@ -90,7 +91,8 @@ func TestTxnFails(t *testing.T) {
 	if failed, ok := errors.AsType[*zk.TxnError](err); !ok || failed.Index != 0 || !errors.Is(err, zk.ErrGuard) {
 		t.Errorf("%v, %v", err, failed)
 	}
-	// A subtree is deleted alone (DM-55); the step is refused before anything is sent.
+	// A subtree is deleted alone (DM-55); the operation is refused before
+	// anything is sent.
 	before := m.Applied()
 	_, err = s.Txn(ctx, zk.Op{}, ops[0])
 	wants(t, err, zk.ErrBadArguments)
@@ -99,8 +101,9 @@ func TestTxnFails(t *testing.T) {
 	}
 }
 
-// A transaction without steps succeeds and takes a zxid (DM-60); of a session that is over it fails like any other.
-func TestEmptyTxn(t *testing.T) {
+// A transaction without operations succeeds and takes a zxid (DM-60); of a
+// session that is over it fails like any other.
+func TestEmptyTxnTakesAZxid(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
 		s := session(t, ctx, c.Member(f))
@@ -128,8 +131,9 @@ func TestEmptyTxn(t *testing.T) {
 	})
 }
 
-// What is too large is refused at once and takes no zxid (DM-93); what just fits is taken (DM-62).
-func TestSizes(t *testing.T) {
+// A request that is too large is refused at once and takes no zxid (DM-93). One
+// that just fits is accepted (DM-62).
+func TestOversizeWritesAreRefusedAtOnce(t *testing.T) {
 	for name, cfg := range map[string]zk.Config{"default": {}, "small": {MaxValueSize: 100, MaxTxnOps: 3}, "large": {MaxValueSize: 3 << 19}} {
 		ctx, m, s := single(t, cfg)
 		value, steps := max(cfg.MaxValueSize, 100), max(cfg.MaxTxnOps, 3)
@@ -186,8 +190,8 @@ func TestSizes(t *testing.T) {
 	}
 }
 
-// No read on any member sees a part of a transaction or of a deleted subtree, and who reacts to the first event of one
-// by reading sees all of it (P5, DM-64).
+// No read on any member sees part of a transaction or of a deleted subtree. A
+// read after the first event of one sees all of it (P5, DM-64).
 func TestTxnIsAtomic(t *testing.T) {
 	const width, rounds = 8, 60
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -200,7 +204,8 @@ func TestTxnIsAtomic(t *testing.T) {
 		_, err := w.Txn(ctx, ops...)
 		must(t, err)
 		must(t, c.Quiesce(ctx))
-		// all returns what every znode of the transactions has; of what is missing there is nothing at all.
+		// all returns the data that all znodes of the transactions share. If
+		// one is missing, all must be.
 		all := func(s *zk.Session) (value string, z zk.Zxid) {
 			reads := []zk.ReadRequest{{Path: "/t", Children: true}}
 			for i := range width {
@@ -303,11 +308,12 @@ func TestTxnIsAtomic(t *testing.T) {
 	})
 }
 
-// Guards on a znode's incarnation, absence and children decide the whole, on the state as it is when they are applied (E6).
-func TestGuardsDecide(t *testing.T) {
+// Preconditions on a znode's incarnation, absence and children decide the whole
+// transaction, on the state at the time it is applied (E6).
+func TestPreconditionsDecideTheWholeTxn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		a, b := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
-		// Two members race for one place: whoever is told that it won is alone.
+		// Two members race for one znode, and only one is told that it won.
 		create(t, ctx, a, "/seats", zk.Persistent)
 		for round := range 20 {
 			var wins sync.WaitGroup
@@ -347,8 +353,9 @@ func TestGuardsDecide(t *testing.T) {
 	})
 }
 
-// What a step is can be asked for; its text has everything in it and never changes, because checksums are made of it.
-func TestOpText(t *testing.T) {
+// An Op can be inspected. Its text includes every field and never changes,
+// because checksums are computed from it.
+func TestOpTextIsCompleteAndStable(t *testing.T) {
 	acl := []zk.ACL{{Perm: zk.PermRead | zk.PermWrite, Scheme: "digest", ID: "a:b c"}}
 	for _, o := range []struct {
 		op   zk.Op
@@ -382,16 +389,17 @@ func TestOpText(t *testing.T) {
 	}
 }
 
-var errGone = errors.New("the right is gone")
+var errGone = errors.New("the grant is gone")
 
-// Every write of a guarded session looks as if it were made by its session, as long as the checks hold. When they do not, each is refused with the
-// error that was asked for, and changes nothing; reads and watches go on.
-func TestGuarded(t *testing.T) {
+// The writes of a guarded session behave like those of its session as long as
+// the preconditions hold. Otherwise each is refused with the given error, and
+// changes nothing. Reads and watches still work.
+func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 	var records bytes.Buffer
 	ctx, m, whole := single(t, zk.Config{MaxTxnOps: 8, Audit: slog.New(slog.NewTextHandler(&records, nil))})
 	s := whole.Sub("/app")
 	create(t, ctx, whole, "/app", zk.Persistent)
-	right := create(t, ctx, s, "/right", zk.Persistent)
+	grant := create(t, ctx, s, "/grant", zk.Persistent)
 	asked := 0
 	fenced := s.Guarded(func(refused bool) error {
 		if refused {
@@ -399,7 +407,7 @@ func TestGuarded(t *testing.T) {
 			return errGone
 		}
 		return nil
-	}, zk.OpCheckCreated("/right", zk.Token(right.Stat.Czxid)), zk.OpCheckAbsent("/over"))
+	}, zk.OpCheckCreated("/grant", zk.Token(grant.Stat.Czxid)), zk.OpCheckAbsent("/over"))
 	writes := []struct {
 		name string
 		do   func(s *zk.Session) (string, error)
@@ -463,7 +471,7 @@ func TestGuarded(t *testing.T) {
 		t.Error("the tree was not deleted")
 	}
 
-	// The caller's own mistakes are told as they are without guards.
+	// The caller's own mistakes give the same errors as without guards.
 	for name, do := range map[string]func(s *zk.Session) error{
 		"set":      func(s *zk.Session) error { _, err := s.Set(ctx, "/c", nil, 7); return err },
 		"many":     func(s *zk.Session) error { _, err := s.Txn(ctx, make([]zk.Op, 9)...); return err },
@@ -489,7 +497,7 @@ func TestGuarded(t *testing.T) {
 	}
 
 	changes := fenced.WatchValue(ctx, "/c")
-	_, err = whole.Txn(ctx, zk.OpDelete("/app/right", zk.AnyVersion), zk.OpCreate("/app/right", nil, zk.Persistent))
+	_, err = whole.Txn(ctx, zk.OpDelete("/app/grant", zk.AnyVersion), zk.OpCreate("/app/grant", nil, zk.Persistent))
 	must(t, err)
 	tree := func() (all []zk.Znode) {
 		must(t, m.View(ctx, func(v *zk.View) error {
@@ -533,8 +541,8 @@ func TestGuarded(t *testing.T) {
 	must(t, err)
 }
 
-// Guards of guards hold together, and what is no check refuses every write.
-func TestGuardedTwice(t *testing.T) {
+// Nested guards must all hold. A guard that is not a check refuses every write.
+func TestNestedGuardsMustAllHold(t *testing.T) {
 	ctx, _, s := single(t, zk.Config{})
 	create(t, ctx, s, "/a", zk.Persistent)
 	create(t, ctx, s, "/b", zk.Persistent)
@@ -571,8 +579,9 @@ func TestGuardedTwice(t *testing.T) {
 	}
 }
 
-// Somebody else's znodes come into a tree, and go out of it, while it is deleted under guards.
-func TestGuardedDeleteTree(t *testing.T) {
+// Another session creates and deletes znodes in a tree while that is deleted
+// under guards.
+func TestGuardedDeleteTreeCopesWithConcurrentChanges(t *testing.T) {
 	ctx, _, s := single(t, zk.Config{MaxTxnOps: 300})
 	fenced := s.Guarded(nil, zk.OpCheckAbsent("/over"))
 	for range 20 {
@@ -605,7 +614,7 @@ func TestGuardedDeleteTree(t *testing.T) {
 		must(t, err)
 	}
 	wants(t, fenced.DeleteTree(ctx, "/large"), zk.ErrTooLarge)
-	// What it may not see is there all the same.
+	// Znodes that it may not read still count.
 	withACL(t, ctx, s, "/secret", world(zk.PermAll))
 	withACL(t, ctx, s, "/secret/a", world(zk.PermDelete))
 	wants(t, fenced.DeleteTree(ctx, "/secret"), zk.ErrNotEmpty)

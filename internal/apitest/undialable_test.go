@@ -66,7 +66,8 @@ func resetStreams(c *zktest.Cluster, i int) {
 	}
 }
 
-// A member that can dial, but cannot be dialed, stops as gracefully as any other (D44).
+// A member that can dial, but cannot be dialed, stops as gracefully as any
+// other (D44).
 func TestAMemberThatCannotBeDialedStopsGracefully(t *testing.T) {
 	stops := map[string]func(*zk.Member, context.Context) error{
 		"Shutdown": (*zk.Member).Shutdown, "Leave": (*zk.Member).Leave,

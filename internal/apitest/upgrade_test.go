@@ -20,8 +20,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// firstRelease is a member's network where one of the others does not know the question of the leader's survey, as members
-// of the first release do not.
+// firstRelease is a member's network in which one peer does not understand the
+// leader's survey, like a member of the first release.
 type firstRelease struct {
 	zk.Transport
 	old *atomic.Pointer[string] // its address
@@ -30,22 +30,23 @@ type firstRelease struct {
 func (t firstRelease) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	c, err := t.Transport.Dial(ctx, addr)
 	if old := t.old.Load(); err == nil && old != nil && *old == addr {
-		return deafConn{c}, nil
+		return noSurveyConn{c}, nil
 	}
 	return c, err
 }
 
-type deafConn struct{ net.Conn }
+type noSurveyConn struct{ net.Conn }
 
-func (c deafConn) Write(p []byte) (int, error) {
-	const condition = 9 // what the leader asks; the length of its empty body stands before
+func (c noSurveyConn) Write(p []byte) (int, error) {
+	const condition = 9 // the leader's request; the length of its empty body precedes it
 	if bytes.Equal(p, []byte{0, 0, 0, 0, condition}) {
 		p = []byte{0, 0, 0, 0, 0x7f}
 	}
 	return c.Conn.Write(p)
 }
 
-// formatOf returns the format that an ensemble has agreed on, which is that of its backups.
+// formatOf returns the format that an ensemble has agreed on, which is that of
+// its backups.
 func formatOf(t *testing.T, ctx context.Context, m *zk.Member) byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -54,9 +55,10 @@ func formatOf(t *testing.T, ctx context.Context, m *zk.Member) byte {
 	return b.Bytes()[len("zk snapshot\n")]
 }
 
-// collected creates a znode below a new parent, has write change the parent, deletes the child, and tells whether the
-// parent goes within a few minutes.
-func collected(t *testing.T, ctx context.Context, s *zk.Session, parent string, write func()) bool {
+// parentIsReaped creates a znode below a new parent, has write change the
+// parent, deletes the child, and reports whether the parent is reaped within a
+// few minutes.
+func parentIsReaped(t *testing.T, ctx context.Context, s *zk.Session, parent string, write func()) bool {
 	t.Helper()
 	create(t, ctx, s, parent+"/child", zk.Parents)
 	write()
@@ -71,9 +73,10 @@ func collected(t *testing.T, ctx context.Context, s *zk.Session, parent string, 
 	return false
 }
 
-// D35: an ensemble writes the first format until all members know the next one, observers too; and then that one for good.
-// What was written to a parent stays at all times (DM-88).
-func TestUpgradeOfMembers(t *testing.T) {
+// An ensemble writes the first format until all members, observers too, know
+// the next one. It then switches permanently (D35). Data written to a parent
+// stays throughout (DM-88).
+func TestFormatRisesOnlyWhenAllMembersKnowIt(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	var old atomic.Pointer[string]
 	cfg := zktest.Config{NonVoters: 1, Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} }}
@@ -84,11 +87,11 @@ func TestUpgradeOfMembers(t *testing.T) {
 		m := c.Member(leader(t, ctx, c))
 		s := session(t, ctx, m)
 		for _, parent := range []string{"/orders", "/config"} {
-			if collected(t, ctx, s, parent, func() { _, err := s.Set(ctx, parent, []byte("1000"), zk.AnyVersion); must(t, err) }) {
+			if parentIsReaped(t, ctx, s, parent, func() { _, err := s.Set(ctx, parent, []byte("1000"), zk.AnyVersion); must(t, err) }) {
 				t.Errorf("%s is gone", parent)
 			}
 		}
-		if !collected(t, ctx, s, "/bare", func() {}) {
+		if !parentIsReaped(t, ctx, s, "/bare", func() {}) {
 			t.Error("a parent that nobody has written to stays")
 		}
 		if f := formatOf(t, ctx, m); f != 1 {
@@ -104,7 +107,7 @@ func TestUpgradeOfMembers(t *testing.T) {
 			return formatOf(t, ctx, m) == state.NewestFormat
 		})
 		for _, parent := range []string{"/orders", "/config"} {
-			if collected(t, ctx, s, parent, func() {}) {
+			if parentIsReaped(t, ctx, s, parent, func() {}) {
 				t.Errorf("%s is gone", parent)
 			}
 		}
@@ -126,7 +129,8 @@ func TestUpgradeOfMembers(t *testing.T) {
 	})
 }
 
-// Clients are refused while one member runs an earlier release. They need no other write to be accepted after that (RS-1).
+// Clients are refused while one member runs an earlier release. They need no
+// other write to be accepted after that (RS-1).
 func TestClientsNeedAllMembersUpgraded(t *testing.T) {
 	var old atomic.Pointer[string]
 	old.Store(new("m2"))
@@ -144,10 +148,10 @@ func TestClientsNeedAllMembersUpgraded(t *testing.T) {
 	})
 }
 
-// A new ensemble is at the newest format from its first write, so its tokens are
-// above those of the ensemble before it. A first voter that is late does not
-// change that (P13).
-func TestTokensOfNewEnsemble(t *testing.T) {
+// A new ensemble is at the newest format from its first write, so its tokens
+// are above those of the ensemble before it. A first voter that is late does
+// not change that (P13).
+func TestTokensOfANewEnsembleExceedTheOldOnes(t *testing.T) {
 	bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var last zk.Zxid
 		for _, size := range []struct{ voters, running int }{{1, 1}, {3, 3}, {3, 2}, {1, 1}} {
@@ -176,9 +180,10 @@ func TestTokensOfNewEnsemble(t *testing.T) {
 	})
 }
 
-// Ten instances without disks are replaced one after the other, the new one first, as a Deployment does it. Nothing that was written
-// is lost, sessions on other instances go on, and nobody waits for longer than when leadership is handed over.
-func TestRollingReplacement(t *testing.T) {
+// Ten instances without disks are replaced one after the other, the new one
+// first, as in a Deployment. No write is lost, sessions on other instances
+// survive, and no one waits longer than a leadership transfer takes.
+func TestRollingReplacementLosesNothing(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
 	bubble(t, 10, zktest.Config{NonVoters: 7, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -244,8 +249,9 @@ func TestRollingReplacement(t *testing.T) {
 	})
 }
 
-// Where all new instances are there before the first old one goes, the old ones may go at once.
-func TestReplacedAtOnce(t *testing.T) {
+// If all new instances run before the first old one stops, the old ones may
+// stop at once.
+func TestOldInstancesMayStopAtOnceAfterASurge(t *testing.T) {
 	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
 	bubble(t, 5, zktest.Config{NonVoters: 2, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, time.Millisecond)

@@ -18,7 +18,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// printed is an event as the traces write it: its number and its path, or the state that a session ended in.
+// printed is an event as the traces write it: its number and its path, or the
+// state that a session ended in.
 func printed(ev zk.Event) string {
 	if ev.Type == zk.EventSession {
 		return "session:" + ev.State.String()
@@ -26,8 +27,9 @@ func printed(ev zk.Event) string {
 	return fmt.Sprintf("%d:%s", ev.Type, ev.Path)
 }
 
-// hears takes what has been delivered, without waiting; "end" stands for a closed channel.
-func hears(ch <-chan zk.Event) string {
+// drainEvents takes what has been delivered, without waiting; "end" stands for
+// a closed channel.
+func drainEvents(ch <-chan zk.Event) string {
 	var got []string
 	for {
 		select {
@@ -79,7 +81,8 @@ var setters = []struct {
 	{"P", 2, persistent(zk.WatchNode)}, {"S", 1, persistent(zk.WatchChildSet)}, {"R", 1, persistent(zk.WatchSubtree)},
 }
 
-// stage is where one row of the trigger table is played: a directory of its own, so that paths read as in the rules.
+// stage runs one row of the trigger table in a directory of its own, so that
+// paths read as in the rules.
 type stage struct {
 	t    *testing.T
 	ctx  context.Context
@@ -101,10 +104,11 @@ func (x *stage) refused(code zk.Code, ops ...zk.Op) {
 	wants(x.t, err, code)
 }
 
-// The trigger table: what each kind of watch on /a/b, and on its parent, hears of each operation, and which are consumed.
-// D is set by GetW, E by ExistsW, C by ChildrenW; P is WatchNode, S WatchChildSet, R WatchSubtree; "p" stands for the
-// parent's (WT-1 to WT-10, WT-12 to WT-15).
-func TestTriggers(t *testing.T) {
+// The trigger table: what each kind of watch on /a/b, and on its parent, hears
+// of each operation, and which are consumed. D is set by GetW, E by ExistsW, C
+// by ChildrenW; P is WatchNode, S WatchChildSet, R WatchSubtree; "p" stands for
+// the parent's (WT-1 to WT-10, WT-12 to WT-15).
+func TestWatchTriggerTable(t *testing.T) {
 	node := func(path string) zk.Op { return zk.OpCreate(path, nil, zk.Persistent) }
 	set := func(path string) zk.Op { return zk.OpSet(path, []byte("x"), zk.AnyVersion) }
 	del := func(path string) zk.Op { return zk.OpDelete(path, zk.AnyVersion) }
@@ -202,7 +206,7 @@ func TestTriggers(t *testing.T) {
 				synctest.Wait()
 				var got []string
 				for _, e := range ears {
-					if h := hears(e.ch); h != "" {
+					if h := drainEvents(e.ch); h != "" {
 						got = append(got, e.name+" "+h)
 						if strings.HasSuffix(h, "end") {
 							entries -= e.count
@@ -225,9 +229,10 @@ func TestTriggers(t *testing.T) {
 	}
 }
 
-// Whoever reads a change on a member finds its event delivered, whichever goroutine reads and however; so does the one
-// that made the change (WT-20, WT-21, WT-43).
-func TestEventBeforeData(t *testing.T) {
+// A read that shows a change on a member finds its event delivered, on any
+// goroutine and with any kind of read. So does the writer (WT-20, WT-21,
+// WT-43).
+func TestEventIsDeliveredBeforeItsDataIsRead(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, o := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
 		create(t, ctx, s, "/x", zk.Persistent)
@@ -275,7 +280,7 @@ func TestEventBeforeData(t *testing.T) {
 			now, err := o.Set(ctx, "/x", nil, zk.AnyVersion)
 			must(t, err)
 			if len(once) == 0 || len(tree.Events()) == 0 { // WT-21
-				t.Error("the write was answered before its event")
+				t.Error("the write was acknowledged before its event")
 			}
 			all.Wait()
 			if ev := <-once; ev.Zxid != now.Mzxid || ev != <-tree.Events() {
@@ -285,9 +290,11 @@ func TestEventBeforeData(t *testing.T) {
 	})
 }
 
-// Events have ZooKeeper's numbers and their transaction's zxid, and no data: reading again shows at least what they tell
-// of. What happens between a one-shot's event and its renewal is not reported (WT-17 to WT-19, WT-22, WT-23, WT-45).
-func TestEventContents(t *testing.T) {
+// Events have ZooKeeper's numbers and their transaction's zxid, and no data:
+// reading again shows at least what they report. What happens between a
+// one-shot's event and its renewal is not reported (WT-17 to WT-19, WT-22,
+// WT-23, WT-45).
+func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 	if zk.EventCreated != 1 || zk.EventDeleted != 2 || zk.EventChanged != 3 || zk.EventChildren != 4 { // WT-17
 		t.Error("the numbers are not ZooKeeper's")
 	}
@@ -329,14 +336,15 @@ func TestEventContents(t *testing.T) {
 		must(t, s.Sync(ctx))
 		data, _, once, err := s.GetW(ctx, "/x")
 		must(t, err)
-		if got := hears(once); string(data) != "4" || got != "" { // WT-23
+		if got := drainEvents(once); string(data) != "4" || got != "" { // WT-23
 			t.Errorf("read %q, heard %q", data, got)
 		}
 	})
 }
 
-// Each call is a receiver of its own, and each watch on a path lives by itself (WT-3, WT-4, WT-38).
-func TestReceivers(t *testing.T) {
+// Each call is a receiver of its own, and each watch on a path lives by itself
+// (WT-3, WT-4, WT-38).
+func TestWatchesOnOnePathAreIndependent(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		create(t, ctx, s, "/x", zk.Persistent)
@@ -358,7 +366,7 @@ func TestReceivers(t *testing.T) {
 		must(t, err)
 		var got []string
 		for _, ch := range ears {
-			got = append(got, hears(ch))
+			got = append(got, drainEvents(ch))
 		}
 		d, ch, p, r := "3:/x end", "4:/x end", "3:/x 4:/x 3:/x", "3:/x 1:/x/k 3:/x"
 		want := []string{d, d, d, d, ch, ch, p, p, "4:/x", "4:/x", r, r}
@@ -368,9 +376,10 @@ func TestReceivers(t *testing.T) {
 	})
 }
 
-// Who may not read a znode hears nothing of it: by its own ACL when it is created or changed, its last one when it is
-// deleted, its parent's for the parent's children. A one-shot that is filtered is consumed (WT-24).
-func TestEventPermission(t *testing.T) {
+// A session gets no events of a znode that it may not read. Creations and
+// changes use the znode's ACL, deletions its last ACL, and child events the
+// parent's. A filtered one-shot watch is consumed (WT-24).
+func TestEventsAreFilteredByTheRelevantACL(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		alice, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("alice:pw")}}})
@@ -392,7 +401,7 @@ func TestEventPermission(t *testing.T) {
 			t.Helper()
 			var got []string
 			for _, n := range names {
-				if h := hears(ears[n]); h != "" {
+				if h := drainEvents(ears[n]); h != "" {
 					got = append(got, n+" "+h)
 				}
 			}
@@ -419,7 +428,7 @@ func TestEventPermission(t *testing.T) {
 			_, err := alice.Set(ctx, "/s", nil, zk.AnyVersion)
 			must(t, err)
 		}
-		// WT-5: nobody asks for a permission, or for the znode.
+		// WT-5: neither a permission nor the znode is needed.
 		watch("aE", alice, "/s", existsW)
 		watch("aP", alice, "/s", persistent(zk.WatchNode))
 		watch("bE", bob, "/s", existsW)
@@ -459,8 +468,9 @@ func TestEventPermission(t *testing.T) {
 	})
 }
 
-// A new configuration changes the config znode, also for watches, whatever its zxid (the last row of the trigger table).
-func TestWatchConfig(t *testing.T) {
+// A new configuration changes the config znode, also for watches, whatever its
+// zxid (the last row of the trigger table).
+func TestMembershipChangeFiresConfigWatches(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		var ears []<-chan zk.Event
@@ -480,15 +490,16 @@ func TestWatchConfig(t *testing.T) {
 			case "P", "R":
 				want = "3:/zookeeper/config"
 			}
-			if got := hears(ch); got != want {
+			if got := drainEvents(ch); got != want {
 				t.Errorf("%s heard %q, want %q", k, got, want)
 			}
 		}
 	})
 }
 
-// A function hears of everything, however much, before the write is answered, and of the end of its session.
-func TestWatchFunc(t *testing.T) {
+// The function gets every event, however many, before the write is
+// acknowledged, and the end of its session.
+func TestWatchFuncGetsEveryEventBeforeTheWriteReturns(t *testing.T) {
 	ctx, _, s := single(t, zk.Config{WatchBuffer: 1})
 	var heard []zk.Event
 	some, cancel := context.WithCancel(ctx)
@@ -509,8 +520,9 @@ func TestWatchFunc(t *testing.T) {
 	wants(t, s.WatchFunc(ctx, "/", zk.WatchNode, func(zk.Event) {}), zk.ErrClosed)
 }
 
-// follow runs a subscription on a goroutine of its own and hands on what it yields, printed; the channel is closed at
-// its end. A consumer that is not ready holds up the subscription alone.
+// follow runs a subscription on its own goroutine, and sends what it yields as
+// text. The channel is closed at its end. A slow consumer blocks only the
+// subscription.
 func follow[T any](ctx context.Context, seq iter.Seq2[T, error], print func(T) string) <-chan string {
 	ch := make(chan string)
 	go func() {
@@ -554,9 +566,10 @@ func silent(t *testing.T, ch <-chan string) {
 	}
 }
 
-// WatchValue yields what there is, then every newest state: not one for a change of children, none twice, and to a slow
-// consumer the last one only, however many events were dropped meanwhile (WT-19, WT-42).
-func TestWatchValue(t *testing.T) {
+// WatchValue yields the current state, then each newest one. It yields none for
+// a change of children and none twice. A slow consumer gets only the last,
+// however many events were dropped (WT-19, WT-42).
+func TestWatchValueYieldsEachNewestState(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{WatchBuffer: 2}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
@@ -589,7 +602,8 @@ func TestWatchValue(t *testing.T) {
 		yields(t, values, "/v=b 2")
 		must(t, sub.Delete(ctx, "/v", zk.AnyVersion))
 		yields(t, values, "no /v")
-		// Deleted and created, set and set, with children in between: the consumer was away.
+		// Deleted and created, set and set, with children in between: the
+		// consumer was away.
 		for _, data := range []string{"c", "d", "e"} {
 			_, err := sub.Create(ctx, "/v", []byte(data), zk.Persistent)
 			must(t, err)
@@ -616,13 +630,13 @@ func TestWatchValue(t *testing.T) {
 			t.Errorf("at the end: %q", got)
 		}
 		if _, more := <-values; more || m.Stats().Watches != 0 {
-			t.Errorf("it goes on, or %d entries are left", m.Stats().Watches)
+			t.Errorf("it continues, or %d entries are left", m.Stats().Watches)
 		}
 	})
 }
 
-// WatchChildren does the same for names, and a change of data is none.
-func TestWatchChildren(t *testing.T) {
+// WatchChildren does the same for names, and ignores changes of data.
+func TestWatchChildrenYieldsEachNewestList(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		lists := follow(ctx, s.WatchChildren(ctx, "/d"), func(names []string) string { return fmt.Sprint(names, names == nil) })
@@ -646,14 +660,14 @@ func TestWatchChildren(t *testing.T) {
 		must(t, s.Close())
 		yields(t, lists, "error: watch: closed")
 		if _, more := <-lists; more {
-			t.Error("it goes on")
+			t.Error("it continues")
 		}
 	})
 }
 
-// A subscription ends with the session, or with the loop, and leaves nothing behind; where it cannot begin it says why
-// (WT-36, WT-44).
-func TestSubscriptionEnds(t *testing.T) {
+// A subscription ends with the session, or with the loop, and leaves nothing
+// behind; if it cannot begin it says why (WT-36, WT-44).
+func TestSubscriptionEndsWithItsSessionOrLoop(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
@@ -674,7 +688,7 @@ func TestSubscriptionEnds(t *testing.T) {
 		once := func(seq iter.Seq2[zk.Znode, error]) (last error) {
 			for _, err := range seq {
 				if last != nil {
-					t.Error("it goes on after an error")
+					t.Error("it continues after an error")
 				}
 				last = err
 			}
@@ -705,7 +719,7 @@ func TestSubscriptionEnds(t *testing.T) {
 }
 
 // Each configuration is a state of the config znode (DM-15).
-func TestWatchValueOfConfig(t *testing.T) {
+func TestWatchValueYieldsEachConfiguration(t *testing.T) {
 	bubble(t, 3, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)

@@ -15,8 +15,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// What a listener writes is checked by the state alone: a refusal takes a zxid, and the first check that fails in
-// ZooKeeper's order decides (DM-17, DM-37, DM-40, DM-41, DM-43, DM-62).
+// Only the state checks a listener's writes. A refusal takes a zxid, and the
+// first check that fails in ZooKeeper's order decides (DM-17, DM-37, DM-40,
+// DM-41, DM-43, DM-62).
 func TestListenerLeavesChecksToTheState(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	l := s.Listener()
@@ -57,9 +58,9 @@ func TestListenerLeavesChecksToTheState(t *testing.T) {
 	}
 }
 
-// A listener's read of an access control list has the zxid of the state it shows, takes any path, and hides digests
-// (DM-8, DM-50).
-func TestListenerACL(t *testing.T) {
+// A listener's read of an access control list has the zxid of the state it
+// shows, takes any path, and hides digests (DM-8, DM-50).
+func TestListenerACLReadHidesDigests(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	open := s.Listener()
 	owner := connect(t, ctx, m, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("u:p")}}})
@@ -81,8 +82,9 @@ func TestListenerACL(t *testing.T) {
 	}
 }
 
-// Counting is right for few and for many, and does not ask who may read what is below (DM-48).
-func TestListenerCountsMany(t *testing.T) {
+// The count of descendants is correct for few and for many, and ignores their
+// ACLs (DM-48).
+func TestListenerCountsDescendants(t *testing.T) {
 	ctx, _, s := single(t, zk.Config{})
 	create(t, ctx, s, "/big", zk.Persistent)
 	var ops []zk.Op
@@ -102,8 +104,9 @@ func TestListenerCountsMany(t *testing.T) {
 	}
 }
 
-// A session of one member alone reads and watches without a quorum, and writes nothing (SS-26 to SS-30).
-func TestReadOnlySession(t *testing.T) {
+// A session of one member alone reads and watches without a quorum, and writes
+// nothing (SS-26 to SS-30).
+func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		i := (l + 1) % 3
@@ -141,7 +144,7 @@ func TestReadOnlySession(t *testing.T) {
 			t.Errorf("the session is %v", st)
 		}
 		ro.expect(t, "meanwhile", "")
-		// The state that it watches moves on, by log or by snapshot.
+		// The state that it watches advances, by log or by snapshot.
 		doAll(t, ctx, s, set("/a"), node("/b"))
 		c.Heal()
 		must(t, m.Ready(ctx))
@@ -164,7 +167,8 @@ func TestReadOnlySession(t *testing.T) {
 	})
 }
 
-// Operators see each watch once, by path and session, and any session's ephemerals (WT-39).
+// Operators see each watch once, by path and session, and any session's
+// ephemerals (WT-39).
 func TestWatchesAndEphemeralsAreListed(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	w := connect(t, ctx, m, zk.SessionConfig{})
@@ -203,8 +207,8 @@ func TestWatchesAndEphemeralsAreListed(t *testing.T) {
 	wants(t, err, zk.ErrUnknownSession)
 }
 
-// Where members serve clients is known everywhere, and stays known (OP-40, WP-87).
-func TestClientAddresses(t *testing.T) {
+// Every member knows and keeps the client addresses of all (OP-40, WP-87).
+func TestClientAddressesAreKnownEverywhere(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		o := session(t, ctx, c.Member(0))
 		_, _, ch, err := o.GetW(ctx, "/zookeeper/config")
@@ -242,8 +246,8 @@ func TestClientAddresses(t *testing.T) {
 	})
 }
 
-// A member that is shut down takes its own sessions with it, and leaves those of a listener's clients to be attached
-// elsewhere (SS-15).
+// A member that shuts down ends its own sessions, and leaves those of a
+// listener's clients to be attached elsewhere (SS-15).
 func TestShutdownLetsExternalSessionsGo(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		own := session(t, ctx, c.Member(0))
@@ -259,9 +263,9 @@ func TestShutdownLetsExternalSessionsGo(t *testing.T) {
 	})
 }
 
-// What a listener knows of its own address counts as long as the program says nothing: whichever comes first, and without a log
-// entry where nothing is new (WP-87).
-func TestOfferedClientAddress(t *testing.T) {
+// The address that a listener offers counts unless the program sets one, in
+// either order. An unchanged address costs no log entry (WP-87).
+func TestOfferedClientAddressYieldsToTheProgram(t *testing.T) {
 	bubble(t, 2, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m, o := c.Member(0), c.Member(1)
 		shows := func(of *zk.Member, want string) {
@@ -286,12 +290,12 @@ func TestOfferedClientAddress(t *testing.T) {
 		must(t, m.SetClientAddr(ctx, "public:2181"))
 		must(t, m.OfferClientAddr(ctx, "public:2182"))
 		shows(m, "public:2181")
-		must(t, c.Restart(ctx, 0)) // what the program said once stays
+		must(t, c.Restart(ctx, 0)) // an address that the program has set stays
 		m = c.Member(0)
 		must(t, m.Ready(ctx))
 		must(t, m.OfferClientAddr(ctx, "10.0.0.1:2181"))
 		shows(m, "public:2181")
-		must(t, o.SetClientAddr(ctx, "")) // it shall not be found
+		must(t, o.SetClientAddr(ctx, "")) // it is not to be advertised
 		must(t, o.OfferClientAddr(ctx, "10.0.0.2:2181"))
 		shows(o, "")
 		wants(t, o.OfferClientAddr(ctx, "nowhere"), zk.ErrBadArguments)

@@ -29,9 +29,9 @@ func takeLock(t *testing.T, ctx context.Context, src zk.SessionSource) *recipes.
 	return held
 }
 
-// succeed takes the lock as soon as m can, on whichever session, and fails the
-// test if first is still valid then. wait returns once it has.
-func succeed(t *testing.T, ctx context.Context, m *zk.Member, first *recipes.Held) (wait func()) {
+// awaitHandover takes the lock as soon as m can, on whichever session, and
+// fails the test if first is still valid then. wait returns once it has.
+func awaitHandover(t *testing.T, ctx context.Context, m *zk.Member, first *recipes.Held) (wait func()) {
 	var successor sync.WaitGroup
 	successor.Go(func() {
 		for ctx.Err() == nil {
@@ -67,8 +67,9 @@ func inEarlierFormat(t *testing.T, base zk.Config, fn func(t *testing.T, ctx con
 	})
 }
 
-// ending is an ensemble of five in which a session on host holds the lock.
-type ending struct {
+// endingScenario is an ensemble of five in which a session on host holds the
+// lock.
+type endingScenario struct {
 	*zktest.Cluster
 	t                   *testing.T
 	ctx                 context.Context
@@ -76,41 +77,42 @@ type ending struct {
 	s                   *zk.Session
 }
 
-func (e *ending) attach(i int, cfg zk.SessionConfig) *zk.Session {
+func (e *endingScenario) attach(i int, cfg zk.SessionConfig) *zk.Session {
 	s, err := e.Member(i).Attach(e.ctx, e.s.ID(), e.s.Listener().Password(), cfg)
 	must(e.t, err)
 	return s
 }
 
-func (e *ending) restore() error {
+func (e *endingScenario) restore() error {
 	m := e.Member(e.other)
 	return m.Restore(e.ctx, bytes.NewReader(backup(e.t, e.ctx, m)))
 }
 
-// However a session ends, its lock passes on only when its lease has (P11, SS-39).
-// The holder is a program whose member is cut off, or a client that is.
-func TestEveryEndOutwaitsTheLease(t *testing.T) {
+// However a session ends, its lock passes on only when its lease has (P11,
+// SS-39). The holder is a program whose member is partitioned, or a client that
+// is.
+func TestEverySessionEndWaitsOutTheLease(t *testing.T) {
 	const ofMember, ofClient = 1, 2
 	for _, tc := range []struct {
 		name    string
 		holders int
-		end     func(e *ending)
+		end     func(e *endingScenario)
 	}{
-		{"expiry", ofMember | ofClient, func(*ending) {}},
-		{"kill", ofMember | ofClient, func(e *ending) { must(e.t, e.Member(e.other).KillSession(e.ctx, e.s.ID())) }},
-		{"restore", ofMember | ofClient, func(e *ending) { must(e.t, e.restore()) }},
-		{"removal", ofMember | ofClient, func(e *ending) {
+		{"expiry", ofMember | ofClient, func(*endingScenario) {}},
+		{"kill", ofMember | ofClient, func(e *endingScenario) { must(e.t, e.Member(e.other).KillSession(e.ctx, e.s.ID())) }},
+		{"restore", ofMember | ofClient, func(e *endingScenario) { must(e.t, e.restore()) }},
+		{"removal", ofMember | ofClient, func(e *endingScenario) {
 			must(e.t, e.Member(e.other).RemoveMember(e.ctx, zktest.Name(e.host)))
 		}},
-		{"shutdown", ofClient, func(e *ending) { must(e.t, e.Member(e.host).Shutdown(e.ctx)) }},
-		{"leave", ofClient, func(e *ending) { must(e.t, e.Member(e.host).Leave(e.ctx)) }},
-		{"restart", ofClient, func(e *ending) {
+		{"shutdown", ofClient, func(e *endingScenario) { must(e.t, e.Member(e.host).Shutdown(e.ctx)) }},
+		{"leave", ofClient, func(e *endingScenario) { must(e.t, e.Member(e.host).Leave(e.ctx)) }},
+		{"restart", ofClient, func(e *endingScenario) {
 			must(e.t, e.Crash(e.host))
 			must(e.t, e.Restart(e.ctx, e.host))
 			_, err := e.Member(e.host).Session(e.ctx) // which closes those of its last run
 			must(e.t, err)
 		}},
-		{"replaced storage", ofMember, func(e *ending) {
+		{"replaced storage", ofMember, func(e *endingScenario) {
 			m, err := zk.Open(e.ctx, zk.Config{
 				ID: zktest.Name(e.host), Transport: e.Network().Host("new"), Join: []string{zktest.Name(e.leader)},
 				Logger: slog.New(slog.DiscardHandler),
@@ -120,19 +122,19 @@ func TestEveryEndOutwaitsTheLease(t *testing.T) {
 			_, err = m.Session(e.ctx)
 			must(e.t, err)
 		}},
-		{"attach and close", ofMember, func(e *ending) { e.attach(e.other, zk.SessionConfig{}).Close() }},
-		{"attach and close by a listener", ofMember, func(e *ending) {
+		{"attach and close", ofMember, func(e *endingScenario) { e.attach(e.other, zk.SessionConfig{}).Close() }},
+		{"attach and close by a listener", ofMember, func(e *endingScenario) {
 			e.attach(e.other, zk.SessionConfig{External: true}).Close()
 		}},
-		{"two attaches and a close", ofMember, func(e *ending) {
+		{"two attaches and a close", ofMember, func(e *endingScenario) {
 			e.attach(e.other, zk.SessionConfig{})
 			e.attach(e.leader, zk.SessionConfig{}).Close()
 		}},
-		{"attach and restore", ofMember, func(e *ending) {
+		{"attach and restore", ofMember, func(e *endingScenario) {
 			e.attach(e.other, zk.SessionConfig{})
 			must(e.t, e.restore())
 		}},
-		{"shorter attach and a new leader", ofMember, func(e *ending) {
+		{"shorter attach and a new leader", ofMember, func(e *endingScenario) {
 			e.attach(e.other, zk.SessionConfig{Timeout: time.Second, External: true})
 			must(e.t, e.Crash(e.leader))
 		}},
@@ -145,7 +147,7 @@ func TestEveryEndOutwaitsTheLease(t *testing.T) {
 				cfg := zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}
 				bubble(t, 5, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					l := leader(t, ctx, c)
-					e := &ending{Cluster: c, t: t, ctx: ctx, leader: l, host: (l + 1) % 5, other: (l + 2) % 5}
+					e := &endingScenario{Cluster: c, t: t, ctx: ctx, leader: l, host: (l + 1) % 5, other: (l + 2) % 5}
 					var src zk.SessionSource = c.Member(e.host)
 					if holder == ofClient {
 						src = remoteSession(t, ctx, c, "r", e.host)
@@ -156,7 +158,7 @@ func TestEveryEndOutwaitsTheLease(t *testing.T) {
 					} else {
 						c.Isolate(e.host)
 					}
-					defer succeed(t, ctx, c.Member((l+3)%5), first)()
+					defer awaitHandover(t, ctx, c.Member((l+3)%5), first)()
 					tc.end(e)
 				})
 			})
@@ -179,8 +181,9 @@ func TestRestartKeepsSessionsOfClients(t *testing.T) {
 	})
 }
 
-// A session that was taken over closes at once if its former owner knows of that.
-func TestCloseAfterConfirmedAttach(t *testing.T) {
+// A session that was taken over closes at once if its former owner knows of
+// that.
+func TestCloseAfterConfirmedAttachIsPrompt(t *testing.T) {
 	for _, detach := range []bool{false, true} {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			s := session(t, ctx, c.Member(0))
@@ -201,8 +204,8 @@ func TestCloseAfterConfirmedAttach(t *testing.T) {
 }
 
 // A local session owns nothing until it is upgraded. It is not upgraded while a
-// restore waits, and its lease is outwaited once it is.
-func TestRestoreAndLocalSessions(t *testing.T) {
+// restore waits, and its lease is waited out once it is.
+func TestRestoreWaitsOnlyForUpgradedLocalSessions(t *testing.T) {
 	inFormats(t, zk.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		m, host := c.Member(l), (l+1)%5
@@ -211,7 +214,7 @@ func TestRestoreAndLocalSessions(t *testing.T) {
 		must(t, s.Listener().Upgrade(ctx))
 		first := takeLock(t, ctx, s)
 		c.Isolate(host)
-		defer succeed(t, ctx, m, first)()
+		defer awaitHandover(t, ctx, m, first)()
 		late, err := m.LocalSession(zk.SessionConfig{})
 		must(t, err)
 		saved, done := backup(t, ctx, m), make(chan error, 1)
@@ -224,7 +227,7 @@ func TestRestoreAndLocalSessions(t *testing.T) {
 
 // The wait of a restore does not depend on the leader or on the member that
 // restores, and it may be longer than staged parts are kept. No session opens
-// meanwhile, so none can take a lock and be cut off (SS-38).
+// meanwhile, so none can take a lock and be partitioned (SS-38).
 func TestRestoreWaitsThroughFaults(t *testing.T) {
 	for _, fault := range []string{"none", "leader crashes", "restorer crashes", "others restart"} {
 		t.Run(fault, func(t *testing.T) {
@@ -259,7 +262,7 @@ func TestRestoreWaitsThroughFaults(t *testing.T) {
 						must(t, c.Restart(ctx, i))
 					}
 				}
-				defer succeed(t, ctx, c.Member(other), first)()
+				defer awaitHandover(t, ctx, c.Member(other), first)()
 				if err := <-done; fault != "restorer crashes" && (err != nil || s.State() == zk.StateActive) {
 					t.Errorf("the restore returns %v, and the session is %v", err, s.State())
 				}
@@ -299,7 +302,7 @@ func TestRestoreCanceledWhileItWaits(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		err := m.Restore(brief, bytes.NewReader(saved))
-		succeed(t, ctx, m, first)()
+		awaitHandover(t, ctx, m, first)()
 		_, kept, _ := session(t, ctx, m).Exists(ctx, "/later")
 		if formatOf(t, ctx, m) == state.NewestFormat {
 			if err != nil || kept {
@@ -313,7 +316,7 @@ func TestRestoreCanceledWhileItWaits(t *testing.T) {
 }
 
 // A holder may outlive the ensemble that Recover replaces (SS-40).
-func TestRecoverOutwaitsLeases(t *testing.T) {
+func TestRecoverWaitsOutLeases(t *testing.T) {
 	dir := t.TempDir()
 	bubble(t, 3, zktest.Config{OnDisk: dir}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		first := takeLock(t, ctx, remoteSession(t, ctx, c, "r"))
@@ -331,12 +334,12 @@ func TestRecoverOutwaitsLeases(t *testing.T) {
 		m, err := zk.Open(ctx, cfg)
 		must(t, err)
 		defer m.Close()
-		succeed(t, ctx, m, first)()
+		awaitHandover(t, ctx, m, first)()
 	})
 }
 
-// Members that have met a larger ensemble end their leases, and grant no lock to
-// old sessions, new ones or clients, until that ensemble is gone (SS-41).
+// Members that have met a larger ensemble end their leases, and grant no lock
+// to old sessions, new ones or clients, until that ensemble is gone (SS-41).
 func TestSmallerEnsembleGrantsNoLocks(t *testing.T) {
 	base := zk.Config{SessionTimeout: time.Minute}
 	bubble(t, 0, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -14,8 +14,8 @@ type listening struct {
 
 func (l listening) Addr() string { return l.addr }
 
-// Nobody is told to reach a member at an address that means all interfaces, as long as there is a better one.
-func TestAdvertisedAddress(t *testing.T) {
+// A member does not advertise a wildcard address if it has a better one.
+func TestWildcardAddressIsNotAdvertised(t *testing.T) {
 	peers := []Peer{{ID: "a", Addr: "a.example:7000"}}
 	findHost := func(bound netip.Addr) netip.Addr {
 		if bound.Is4() {

@@ -46,8 +46,8 @@ func TestEveryCodeHasATextAndMatches(t *testing.T) {
 	}
 }
 
-// Internal packages have an error type of their own, which no method may hand to
-// a program. This calls every method in ways that make most of them fail.
+// Internal packages have an error type of their own, which no method may hand
+// to a program. This calls every method in ways that make most of them fail.
 func TestMethodsReturnThePublicErrorType(t *testing.T) {
 	ctx, m, s := alone(t, Config{Logger: slog.New(slog.DiscardHandler)})
 	var serving sync.WaitGroup

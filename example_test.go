@@ -15,7 +15,8 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// This is an ensemble of one, in memory. With a Dir it keeps its data on disk, and with Peers it is one of several.
+// This is an ensemble of one, in memory. With a Dir it keeps its data on disk,
+// and with Peers it is one of several.
 func Example() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -42,7 +43,8 @@ func Example() {
 	// true true
 }
 
-// All steps of a transaction are done, or none. The error says which step has failed.
+// All operations of a transaction succeed, or none. The error says which one
+// failed.
 func ExampleSession_Txn() {
 	ctx := context.Background()
 	m, s := alone(ctx)
@@ -113,7 +115,8 @@ func ExampleSession_WatchValue() {
 	// 100
 }
 
-// A View shows the whole tree as it was at one moment, whatever is written meanwhile.
+// A View shows the whole tree as it was at one moment, whatever is written
+// meanwhile.
 func ExampleSession_View() {
 	ctx := context.Background()
 	m, s := alone(ctx)
@@ -165,7 +168,8 @@ func ExampleSession_WatchChildren() {
 	// [a]
 }
 
-// You can read a directory of any size a few names at a time, and begin anywhere.
+// You can read a directory of any size a few names at a time, and begin
+// anywhere.
 func ExampleSession_ChildrenSeq() {
 	ctx := context.Background()
 	m, s := alone(ctx)
@@ -211,7 +215,8 @@ func ExampleSession_Walk() {
 	// /app/b "app/b"
 }
 
-// Sub gives a part of a program, or a tenant, a tree of its own on the same session.
+// Sub gives a part of a program, or a tenant, a tree of its own on the same
+// session.
 func ExampleSession_Sub() {
 	ctx := context.Background()
 	m, s := alone(ctx)
@@ -239,7 +244,8 @@ func alone(ctx context.Context) (*zk.Member, *zk.Session) {
 	return m, s
 }
 
-// These writes depend on a znode: they stop as soon as a new release has created it.
+// These writes depend on a znode: they stop as soon as a new release has
+// created it.
 func ExampleSession_Guarded() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -265,8 +271,9 @@ func ExampleSession_Guarded() {
 	// true
 }
 
-// Three instances with the same Peers found an ensemble. Here they share a process and a network in memory. On hosts of their own they
-// need no Transport, only their addresses in Peers.
+// Three instances with the same Peers bootstrap an ensemble. Here they share a
+// process and a network in memory. On hosts of their own they need no
+// Transport, only their addresses in Peers.
 func ExampleOpen() {
 	ctx, network := context.Background(), memnet.New(1)
 	peers := []zk.Peer{{ID: "a", Addr: "a"}, {ID: "b", Addr: "b"}, {ID: "c", Addr: "c"}}
@@ -319,7 +326,8 @@ func ExampleMember_NewSession() {
 	// false <nil>
 }
 
-// A backup has the whole tree as of one moment. It can be restored while the ensemble runs.
+// A backup has the whole tree as of one moment. It can be restored while the
+// ensemble runs.
 func ExampleMember_Backup() {
 	ctx := context.Background()
 	m, s := alone(ctx)
@@ -375,7 +383,8 @@ func ExampleSession_Watch() {
 	// changed /app/config
 }
 
-// Do takes a step with options that Create does not have: here a time to live, and an access control list.
+// Do takes an operation with options that Create does not have: here a time to
+// live, and an access control list.
 func ExampleSession_Do() {
 	ctx := context.Background()
 	m, s := alone(ctx)
@@ -391,7 +400,8 @@ func ExampleSession_Do() {
 	// true
 }
 
-// If a write fails, MaybeApplied tells whether it can have happened all the same. With a version it is safe to repeat.
+// If a write fails, MaybeApplied tells whether it can have happened all the
+// same. With a version it is safe to repeat.
 func ExampleMaybeApplied() {
 	ctx := context.Background()
 	m, s := alone(ctx)
@@ -400,13 +410,13 @@ func ExampleMaybeApplied() {
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
 	_, err := s.Create(ended, "/order", nil, zk.Persistent)
-	fmt.Println(errors.Is(err, context.Canceled), zk.MaybeApplied(err)) // the write was not on its way yet
+	fmt.Println(errors.Is(err, context.Canceled), zk.MaybeApplied(err)) // the write had not been sent yet
 	// Output:
 	// true false
 }
 
-// A feed begins with a snapshot, and goes on with whole transactions. Keep the
-// zxid of the last update to resume from it later, on any member.
+// A feed begins with a snapshot, and continues with whole transactions. Keep
+// the zxid of the last update to resume from it later, on any member.
 func ExampleSession_Feed() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})

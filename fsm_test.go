@@ -14,8 +14,8 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// What a large transaction tells watchers is not kept when they have been told.
-func TestChangesDoNotStay(t *testing.T) {
+// The changes of a large transaction are freed once watchers have them.
+func TestChangesAreFreedAfterDelivery(t *testing.T) {
 	ctx, m, s := alone(t, Config{})
 	var ops []Op
 	for i := range changesKept {
@@ -36,9 +36,10 @@ func TestChangesDoNotStay(t *testing.T) {
 	})
 }
 
-// A member that has come to differ stops with what is applied next, or what comes after that; the others go on (P18).
-func TestDivergenceIsSeenAtOnce(t *testing.T) {
-	// Nobody else hears of this request, and it takes no zxid.
+// A member that has diverged stops at the next entry, or the one after. The
+// others keep running (P18).
+func TestDivergedMemberStopsAtOnce(t *testing.T) {
+	// No other member sees this request, and it takes no zxid.
 	harm := func(st *state.State, q state.Request) {
 		st.Apply(state.AppendRequest(nil, &q), "m0", state.Stamp{})
 		st.Zxid--
@@ -67,7 +68,7 @@ func TestDivergenceIsSeenAtOnce(t *testing.T) {
 				}
 				synctest.Wait()
 				tamper(b, harm)
-				for range 3 { // the first says what was before
+				for range 3 { // the first carries the earlier digest
 					if _, err := s.Set(ctx, "/", nil, AnyVersion); err != nil {
 						t.Fatal(err)
 					}

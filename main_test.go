@@ -111,7 +111,7 @@ func sameListing(t testing.TB, got, want []string) {
 	}
 }
 
-// nothingKept tests that closed views have left nothing behind.
+// nothingKept checks that closed views have left nothing behind.
 func nothingKept(t testing.TB, s *state.State) {
 	t.Helper()
 	if n := s.Size(); n.Kept != 0 {

@@ -15,9 +15,10 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// A clock that is set ahead disturbs nobody while there is a leader to ask, not even a session whose client has nothing to say
-// just then; a session of which the leader does not say that it is alive is suspended within the margin (SS-36, D28).
-func TestClockSetAhead(t *testing.T) {
+// A clock that is set ahead disturbs no session while there is a leader to ask,
+// not even one whose client is idle just then. A session that the leader does
+// not confirm is suspended within the margin (SS-36, D28).
+func TestClockSetAheadSuspendsOnlyUnconfirmedSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var text strings.Builder
 		var step atomic.Int64
@@ -39,7 +40,7 @@ func TestClockSetAhead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(client.Timeout() / 2) // its touch was told to the leader
+		time.Sleep(client.Timeout() / 2) // its touch has reached the leader
 		if err := m.KillSession(t.Context(), killed.ID()); err != nil {
 			t.Fatal(err)
 		}
@@ -68,8 +69,9 @@ func TestClockSetAhead(t *testing.T) {
 	})
 }
 
-// A session whose upgrade is refused is over, and what was asked for after it is not done (SS-24).
-func TestUpgradeIsRefused(t *testing.T) {
+// A session whose upgrade is refused ends, and its later requests are not
+// executed (SS-24).
+func TestRefusedUpgradeEndsTheSession(t *testing.T) {
 	ctx, m, _ := alone(t, Config{})
 	s, err := m.LocalSession(SessionConfig{})
 	if err != nil {
@@ -88,13 +90,14 @@ func TestUpgradeIsRefused(t *testing.T) {
 	if !errors.Is(call.Error, ErrSessionMoved) && !errors.Is(call.Error, ErrSessionExpired) {
 		t.Errorf("its write: %v", call.Error)
 	}
-	if s.State() != StateExpired || !errors.Is(s.Err(), ErrSessionExpired) { // before the answer
+	if s.State() != StateExpired || !errors.Is(s.Err(), ErrSessionExpired) { // before the reply
 		t.Errorf("%v, %v", s.State(), s.Err())
 	}
 }
 
-// What ends with the lease has ended, with the lease's reason, when the end of the lease has returned: whatever is told
-// or done next cannot come before it (HELD-S5).
+// A context that depends on the lease is canceled, with the lease's cause,
+// before the call that ends the lease returns. So nothing that follows can
+// precede it (HELD-S5).
 func TestContextWhileEndsWithTheLease(t *testing.T) {
 	m, err := Open(t.Context(), Config{})
 	if err != nil {
@@ -127,7 +130,7 @@ func TestContextWhileEndsWithTheLease(t *testing.T) {
 	if held.Err() == nil || child.Err() == nil || !errors.Is(context.Cause(held), ErrClosed) || !errors.Is(context.Cause(child), ErrClosed) {
 		t.Errorf("%v, %v", context.Cause(held), context.Cause(child))
 	}
-	// It ends with the context it was made for as well.
+	// It is also canceled with its parent.
 	if s, err = m.NewSession(t.Context(), SessionConfig{}); err != nil {
 		t.Fatal(err)
 	}

@@ -47,7 +47,8 @@ func storeOf(t *testing.T, cfg storeConfig) *ensemble.Store {
 	return s
 }
 
-// refused opens a store that must not open, and checks the error and that nothing stays open.
+// refused opens a store that must not open, and checks the error and that
+// nothing stays open.
 func refused(t *testing.T, cfg storeConfig, code Code) error {
 	t.Helper()
 	cfg.Logger = slog.New(slog.DiscardHandler)
@@ -62,7 +63,8 @@ func refused(t *testing.T, cfg storeConfig, code Code) error {
 	return err
 }
 
-// backdate gives a directory the form that the first releases made: its log is in the same file as the votes.
+// backdate gives a directory the layout of the first releases: its log is in
+// the same file as the votes.
 func backdate(t *testing.T, dir string) string {
 	t.Helper()
 	votes, err := raftstore.OpenBolt(dir, boltName, "")
@@ -110,7 +112,8 @@ func fresh(t *testing.T, s *ensemble.Store) bool {
 	return f
 }
 
-// bootstrap does what raft.BootstrapCluster does, up to a number of its two writes.
+// bootstrap does what raft.BootstrapCluster does, up to a number of its two
+// writes.
 func bootstrap(t *testing.T, s *ensemble.Store, writes int) {
 	t.Helper()
 	if err := s.SetUint64([]byte("CurrentTerm"), 1); err != nil {
@@ -146,8 +149,9 @@ func keepsIdentity(t *testing.T, cfg storeConfig) {
 	refused(t, cfg, ErrBadArguments)
 }
 
-// The identity is in Dir, or in what the user gave for it; otherwise each start is another member (D27).
-func TestStoreIdentity(t *testing.T) {
+// The identity is kept in Dir, or in the stores that the user supplied.
+// Otherwise each start is a new member (D27).
+func TestStoreKeepsTheMembersIdentity(t *testing.T) {
 	keepsIdentity(t, storeConfig{Dir: filepath.Join(t.TempDir(), "a", "b")})
 	keepsIdentity(t, storeConfig{Dir: backdate(t, t.TempDir())})
 	mem := raft.NewInmemStore()
@@ -163,13 +167,14 @@ func TestStoreIdentity(t *testing.T) {
 	closeStore(t, b)
 }
 
-// What was begun is no state yet: a member that crashed while it founded its ensemble founds it at the next start (P19).
-func TestFoundingCutShort(t *testing.T) {
-	foundingCutShort(t, false)
-	foundingCutShort(t, true)
+// A partial bootstrap is not yet state. A member that crashed during its
+// bootstrap repeats it at the next start (P19).
+func TestInterruptedBootstrapIsRepeated(t *testing.T) {
+	interruptBootstrap(t, false)
+	interruptBootstrap(t, true)
 }
 
-func foundingCutShort(t *testing.T, old bool) {
+func interruptBootstrap(t *testing.T, old bool) {
 	t.Helper()
 	dir := t.TempDir()
 	s := storeOf(t, storeConfig{Dir: dir})
@@ -190,8 +195,8 @@ func foundingCutShort(t *testing.T, old bool) {
 	}
 }
 
-// What a member keeps is for its owner alone.
-func TestStoreModes(t *testing.T) {
+// Only their owner can read a member's files.
+func TestStoreFilesArePrivate(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("no modes")
 	}
@@ -224,8 +229,9 @@ func TestStoreModes(t *testing.T) {
 	}
 }
 
-// A directory in use, a file in its place and a foreign lock on the log are told apart, and nothing stays open.
-func TestStoreRefused(t *testing.T) {
+// A directory in use, a file in its place and a foreign lock on the log are
+// told apart, and nothing stays open.
+func TestStoreSaysWhyItCannotOpen(t *testing.T) {
 	dir := t.TempDir()
 	s := storeOf(t, storeConfig{Dir: dir, ID: "a"})
 	if err := refused(t, storeConfig{Dir: dir, ID: "a"}, ErrLocked); !strings.Contains(err.Error(), strconv.Itoa(os.Getpid())) {
@@ -252,8 +258,9 @@ func TestStoreRefused(t *testing.T) {
 	closeStore(t, storeOf(t, storeConfig{Dir: dir}))
 }
 
-// A member's files that are damaged, cut, lost or exchanged are found before anything is served, wherever its log is (P19).
-func TestStoreDamaged(t *testing.T) {
+// Files that are damaged, truncated, lost or swapped are detected before the
+// member serves anything, wherever its log is (P19).
+func TestStoreDetectsDamage(t *testing.T) {
 	flip := func(at int, name ...string) func(dir string) error {
 		return func(dir string) error {
 			path := filepath.Join(dir, filepath.Join(name...))
@@ -283,7 +290,7 @@ func TestStoreDamaged(t *testing.T) {
 			return os.Rename(filepath.Join(dir, "snapshots", "1-30-1.snapshot"), filepath.Join(dir, "snapshots", "2-30-1.snapshot"))
 		},
 	}
-	damaged(t, true, damages)
+	checkDamageIsDetected(t, true, damages)
 	segment := func(dir string) string { return filepath.Join(dir, logName, "1.segment") }
 	damages["a segment's opening"] = flip(20, logName, "1.segment")
 	damages["a segment's middle"] = flip(30_000, logName, "1.segment")
@@ -292,10 +299,10 @@ func TestStoreDamaged(t *testing.T) {
 	damages["the log is of zeros"] = func(dir string) error { return os.WriteFile(segment(dir), make([]byte, 4<<20), 0o600) }
 	damages["no segment"] = func(dir string) error { return os.Remove(segment(dir)) }
 	damages["no log"] = func(dir string) error { return os.RemoveAll(filepath.Join(dir, logName)) }
-	damaged(t, false, damages)
+	checkDamageIsDetected(t, false, damages)
 }
 
-func damaged(t *testing.T, old bool, damages map[string]func(dir string) error) {
+func checkDamageIsDetected(t *testing.T, old bool, damages map[string]func(dir string) error) {
 	t.Helper()
 	template := t.TempDir()
 	s := storeOf(t, storeConfig{Dir: template})
@@ -326,7 +333,7 @@ func damaged(t *testing.T, old bool, damages map[string]func(dir string) error) 
 		}
 		t.Run(name, func(t *testing.T) {
 			refused(t, storeConfig{Dir: dir}, ErrDataInconsistency)
-			refused(t, storeConfig{Dir: dir}, ErrDataInconsistency) // the first time has not made it any better
+			refused(t, storeConfig{Dir: dir}, ErrDataInconsistency) // the first attempt has not repaired it
 		})
 	}
 	dir := filepath.Join(t.TempDir(), "member")
@@ -339,7 +346,7 @@ func damaged(t *testing.T, old bool, damages map[string]func(dir string) error) 
 	closeStore(t, storeOf(t, storeConfig{Dir: dir}))
 }
 
-// The log's files are no more than it needs.
+// The log's files take no more space than it needs.
 func TestLogFilesAreBounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it writes 400 MB")
@@ -460,8 +467,9 @@ func cmpErr(err error, f func() error) error {
 	return f()
 }
 
-// Whichever call of the storage fails, the host's goroutine lives on and learns of it: from Open, or from Err (P22).
-func TestStorageFails(t *testing.T) {
+// Whichever call of the storage fails, the host's goroutine survives, and gets
+// the error from Open or from Err (P22).
+func TestStorageFailureIsReturnedAsAnError(t *testing.T) {
 	for n, more := 0, true; more; n++ {
 		synctest.Test(t, func(t *testing.T) {
 			f := &flaky{InmemStore: raft.NewInmemStore(), left: n}
@@ -502,7 +510,7 @@ func TestStorageFails(t *testing.T) {
 }
 
 // The errors of the store have codes.
-func TestStoreErrors(t *testing.T) {
+func TestStoreErrorsHaveCodes(t *testing.T) {
 	for err, code := range map[error]Code{
 		&raftstore.LockedError{}: ErrLocked, &raftstore.IdentityError{}: ErrBadArguments, &raftstore.CorruptError{}: ErrDataInconsistency,
 		&raftstore.PanicError{}: ErrDataInconsistency, errFlaky: ErrSystem,
@@ -513,8 +521,9 @@ func TestStoreErrors(t *testing.T) {
 	}
 }
 
-// run opens a member, checks that it has what so many runs before have written, and writes as much again.
-func run(t *testing.T, dir string, before int) {
+// reopenAndWrite opens a member, checks that it has the writes of the earlier
+// runs, and adds those of one more.
+func reopenAndWrite(t *testing.T, dir string, before int) {
 	t.Helper()
 	ctx := t.Context()
 	m, err := Open(ctx, Config{ID: "m", Dir: dir, Logger: slog.New(slog.DiscardHandler)})
@@ -549,17 +558,17 @@ func run(t *testing.T, dir string, before int) {
 	}
 }
 
-// The directories of all releases open whole and go on. What a release has written stays as it is; -update writes the newest
-// sample where there is none.
-func TestFormatsOfDirectories(t *testing.T) {
+// The directories of all releases open whole and accept writes. A release's
+// sample never changes; -update writes the newest one if it is missing.
+func TestDirectoriesOfAllFormatsOpen(t *testing.T) {
 	if binary.NativeEndian.Uint16([]byte{1, 0}) != 1 {
 		t.Skip("bbolt's files are for machines of one byte order")
 	}
 	const newest = "testdata/formats/member-v2.zip"
 	if _, err := os.Stat(newest); *update && errors.Is(err, fs.ErrNotExist) {
 		dir := t.TempDir()
-		run(t, dir, 0)
-		run(t, dir, 1)
+		reopenAndWrite(t, dir, 0)
+		reopenAndWrite(t, dir, 1)
 		f, err := os.Create(newest)
 		if err != nil {
 			t.Fatal(err)
@@ -580,7 +589,7 @@ func TestFormatsOfDirectories(t *testing.T) {
 			t.Fatal(err)
 		}
 		for n := range 3 {
-			run(t, dir, 2+n)
+			reopenAndWrite(t, dir, 2+n)
 		}
 		if in, err := Inspect(t.Context(), dir, nil); in.Layout != 2 || err != nil {
 			t.Errorf("%s has layout %d now, %v", name, in.Layout, err)
@@ -592,9 +601,10 @@ func TestFormatsOfDirectories(t *testing.T) {
 	}
 }
 
-// A backup comes into an ensemble of any format: what one of the first format had written to stays from now on, and one of
+// A backup can be restored into an ensemble of any format. Parents that a
+// backup of the first format had written to are kept from then on. A backup of
 // a newer format is never sent to members that may not know it.
-func TestBackupOfAnotherFormat(t *testing.T) {
+func TestBackupIsRestoredIntoAnotherFormat(t *testing.T) {
 	backup := func(feature uint64) []byte {
 		w := newBareState(feature)
 		w.txn(w.open(), OpCreate("/written/child", nil, Parents), OpCreate("/bare/child", nil, Parents), OpSet("/written", []byte("1000"), AnyVersion))
@@ -633,16 +643,17 @@ func TestBackupOfAnotherFormat(t *testing.T) {
 	}
 }
 
-// What a version has written is read for ever, and comes to the same. The samples of a released version never change;
-// a new version gets files of its own beside them, written by
+// sample returns the file name of a format's sample. Every later version must
+// read it with the same result. The samples of a released version never change.
+// A new version gets its own files, written by
 //
 //	go test -run Formats -update .
 func sample(kind string, version int) string {
 	return fmt.Sprintf("testdata/formats/%s-v%d.txt", kind, version)
 }
 
-// sampled compares what this version writes with its sample.
-func sampled(t *testing.T, name string, got []byte) {
+// checkSample compares what this version writes with its sample.
+func checkSample(t *testing.T, name string, got []byte) {
 	t.Helper()
 	if *update {
 		if err := os.WriteFile(name, got, 0o666); err != nil {
@@ -658,7 +669,7 @@ func sampled(t *testing.T, name string, got []byte) {
 	}
 }
 
-// sampleOps has every kind of step.
+// sampleOps has every kind of operation.
 func sampleOps() []Op {
 	return []Op{
 		OpCreate("/a", []byte("x"), Ephemeral|Sequential).WithACL(ACL{PermAll, state.SchemeDigest, "u:h"}, ACL{99, state.SchemeIP, "10.0.0.0/8"}),
@@ -671,8 +682,9 @@ func sampleEpoch() *state.Epoch {
 	return &state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m1", Storage: "s1", Addr: "a1", Removed: false, Client: "h:2181"}, {ID: "m2", Storage: "", Addr: "", Removed: true, Client: ""}}}
 }
 
-// sampleLog is what a small ensemble has in its log: every kind of entry, among them frames that are repeated, that leave
-// a gap, and of a member that is not in the configuration.
+// sampleLog is the log of a small ensemble, with every kind of entry. Some
+// batches are repeated, leave a gap, or come from a member that is not in the
+// configuration.
 func sampleLog(version int) (entries []raft.Log) {
 	add := func(typ raft.LogType, data []byte, change func(*state.Stamp)) {
 		s := state.Stamp{Now: 1_700_000_000_000 + int64(len(entries))*1000, Feature: min(uint64(version), 1+uint64(len(entries)/16))} // the last step is taken on the way
@@ -754,8 +766,9 @@ func sampleLog(version int) (entries []raft.Log) {
 	return entries
 }
 
-// A log comes to the same state on every version, and on the way through a snapshot too (P18, DM-125).
-func TestFormatsOfLog(t *testing.T) {
+// A log gives the same state in every version, also by way of a snapshot (P18,
+// DM-125).
+func TestLogsOfAllFormatsGiveTheSameState(t *testing.T) {
 	fresh := func() *fsm {
 		warn := &warnings{log: slog.New(slog.DiscardHandler), hooks: &Hooks{}, leading: func() bool { return false }}
 		return &fsm{Replica: hosted.NewReplica(), watches: watch.NewTable(nil, nil), warn: warn, restored: func(int64, int64) {}}
@@ -806,7 +819,7 @@ func TestFormatsOfLog(t *testing.T) {
 		if stateOf(s).Find("/p") == nil || stateOf(s).Find("/c/d") == nil || stateOf(s).Find("/p/e") == nil || stateOf(s).Size().Sessions != []int{3, 3, 4}[min(v, 2)] {
 			t.Fatalf("the sample does not do what it should: %q, %d sessions", listing(stateOf(s)), stateOf(s).Size().Sessions)
 		}
-		sampled(t, sample("log", v+1), text(entries, s))
+		checkSample(t, sample("log", v+1), text(entries, s))
 	}
 
 	files, err := filepath.Glob("testdata/formats/log-v*.txt")
@@ -866,7 +879,8 @@ func TestFormatsOfLog(t *testing.T) {
 	}
 }
 
-// newerSnapshots are what a later release may write, given what this one writes.
+// newerSnapshots are what a later release may write, given what this one
+// writes.
 var newerSnapshots = map[string]func(t *testing.T, b []byte) []byte{
 	"a newer format": func(t *testing.T, b []byte) []byte {
 		b = bytes.Clone(b)
@@ -883,7 +897,8 @@ var newerSnapshots = map[string]func(t *testing.T, b []byte) []byte{
 	},
 }
 
-// saysNewer checks that an error names the remedy, and does not call anything damaged.
+// saysNewer checks that an error names the remedy, and does not call anything
+// damaged.
 func saysNewer(t *testing.T, err error) {
 	t.Helper()
 	if CodeOf(err) != ErrUnimplemented || errors.Is(err, ErrDataInconsistency) || !strings.Contains(err.Error(), "a newer release of this module is needed") {
@@ -891,9 +906,10 @@ func saysNewer(t *testing.T, err error) {
 	}
 }
 
-// A directory in which a newer release has written is never called damaged, whatever is newer in it, and no older
-// snapshot takes the place of the newest. It stays as it is: the newer release opens it.
-func TestNewerDirectory(t *testing.T) {
+// A directory that a newer release has written is never called damaged,
+// whatever is newer in it. No older snapshot replaces the newest. The directory
+// is unchanged, so the newer release opens it.
+func TestNewerDirectoryIsRefusedUnchanged(t *testing.T) {
 	template := t.TempDir()
 	m, err := Open(t.Context(), Config{Dir: template, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -960,8 +976,9 @@ func TestNewerDirectory(t *testing.T) {
 	}
 }
 
-// A backup of a newer release is refused in the same words, and changes nothing.
-func TestNewerBackup(t *testing.T) {
+// A backup of a newer release is refused in the same words, and changes
+// nothing.
+func TestNewerBackupIsRefused(t *testing.T) {
 	ctx, m, s := alone(t, Config{Logger: slog.New(slog.DiscardHandler)})
 	if _, err := s.Create(ctx, "/a", nil, Persistent); err != nil {
 		t.Fatal(err)
@@ -974,8 +991,9 @@ func TestNewerBackup(t *testing.T) {
 	}
 }
 
-// A member that is sent the snapshot of a newer release stops and says what it needs.
-func TestNewerSnapshotIsSent(t *testing.T) {
+// A member that is sent the snapshot of a newer release stops and says what it
+// needs.
+func TestNewerSnapshotStopsTheMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
 		ctx, m, s := alone(t, Config{ID: "m", Transport: net.Host("m"), Logger: slog.New(slog.DiscardHandler)})

@@ -20,14 +20,15 @@ import (
 	"github.com/zk/zk/internal/testsize"
 )
 
-// seen is a picture of the tree: what a View, or the model, has at each path.
+// seen is a copy of the tree: what a View, or the model, has at each path.
 type seen map[string]string
 
 func lookAt(z Znode) string {
 	return fmt.Sprintf("%q version %d, %d children", z.Data, z.Stat.Version, z.Stat.NumChildren)
 }
 
-// picture reads a whole View in every way there is, and fails where two ways differ.
+// picture reads a whole View in every possible way, and fails if two ways
+// differ.
 func picture(t *testing.T, v *View) seen {
 	all := seen{}
 	last := ""
@@ -65,8 +66,9 @@ func picture(t *testing.T, v *View) seen {
 	return all
 }
 
-// Views that are read while writers go on show the tree as it was at their zxid, against a model of every zxid.
-func TestViewsAgainstModel(t *testing.T) {
+// Views that are read while writers continue show the tree as it was at their
+// zxid, against a model of every zxid.
+func TestViewsMatchTheModelAtTheirZxid(t *testing.T) {
 	ctx, m, s := alone(t, Config{})
 	rounds := testsize.Pick(300, 300, 700)
 	if *full {
@@ -191,7 +193,8 @@ func TestViewsAgainstModel(t *testing.T) {
 	}
 }
 
-// A View that had to end says so, in the middle of a listing as well; a backup comes to its end all the same (D7, P21).
+// An expired View says so, even in the middle of a listing. A backup still
+// completes (D7, P21).
 func TestViewExpires(t *testing.T) {
 	ctx, m, s := alone(t, Config{})
 	value := bytes.Repeat([]byte("x"), 8<<10)
@@ -260,7 +263,7 @@ func TestViewExpires(t *testing.T) {
 		if out.Len() > 0 {
 			return out.Write(p)
 		}
-		// A View that is younger goes first, and hands on what the backup still needs.
+		// A younger View ends first, and passes on what the backup still needs.
 		if err := m.View(ctx, func(young *View) error {
 			for i := range count {
 				if _, err := s.Set(ctx, path(i), []byte("new"), AnyVersion); err != nil {
@@ -304,8 +307,9 @@ func last[T any](seq func(func(T, error) bool)) (err error) {
 	return err
 }
 
-// A View is good inside its function alone, its error is the function's, and what is missing or wrong has its code.
-func TestViewEnds(t *testing.T) {
+// A View is valid only inside its function, and returns that function's error.
+// Missing znodes and invalid arguments have their codes.
+func TestViewIsValidOnlyInsideItsFunction(t *testing.T) {
 	ctx, m, s := alone(t, Config{})
 	boom := errors.New("boom")
 	var kept *View
@@ -331,7 +335,7 @@ func TestViewEnds(t *testing.T) {
 	if err := last(kept.Walk("/")); !errors.Is(err, ErrClosed) {
 		t.Errorf("a View was used after its function: %v", err)
 	}
-	func() { // a panic of the function lets go of what was kept as well
+	func() { // a panic of the function also frees what was kept
 		defer func() {
 			if recover() == nil {
 				t.Error("the panic is gone")
@@ -350,7 +354,8 @@ func TestViewEnds(t *testing.T) {
 	}
 }
 
-// A View without a function is the caller's mistake, and an error like any other.
+// A View without a function is the caller's mistake, and an error like any
+// other.
 func TestViewNeedsFunction(t *testing.T) {
 	ctx, m, s := alone(t, Config{})
 	defer func() {
@@ -367,8 +372,9 @@ func TestViewNeedsFunction(t *testing.T) {
 	}
 }
 
-// A session's View and Walk leave out what the session may not read, and show the paths of its handle.
-func TestViewPermissions(t *testing.T) {
+// A session's View and Walk leave out what the session may not read, and use
+// paths relative to its Sub.
+func TestViewHidesUnreadableZnodes(t *testing.T) {
 	ctx, m, s := alone(t, Config{})
 	secret := OpCreate("/a/secret", []byte("s"), Persistent).WithACL(ACL{PermAll &^ PermRead, state.SchemeWorld, "anyone"})
 	if _, err := s.Txn(ctx, OpCreate("/a", nil, Persistent), secret, OpCreate("/a/secret/below", nil, Persistent), OpCreate("/a/open", nil, Persistent), OpCreate("/a/secrets", nil, Persistent)); err != nil {

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zk
+
+import (
+	"bytes"
+	"log/slog"
+	"testing"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// A backup can be restored into an ensemble of any format. Parents that a
+// backup of the first format had written to are kept from then on. A backup of
+// a newer format is never sent to members that may not know it.
+func TestBackupIsRestoredIntoAnotherFormat(t *testing.T) {
+	backup := func(feature uint64) []byte {
+		w := newBareState(feature)
+		w.txn(w.open(), OpCreate("/written/child", nil, Parents), OpCreate("/bare/child", nil, Parents), OpSet("/written", []byte("1000"), AnyVersion))
+		return written(t, w.State)
+	}
+	for _, from := range []uint64{1, 2, 3} {
+		for _, to := range []uint64{1, 2, 3} {
+			ctx, m, _ := alone(t, Config{})
+			tamper(m, func(st *state.State) { st.Feature = to }) // until the next write
+			parts, err := m.readBackup(ctx, bytes.NewReader(backup(from)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if format := uint64(parts[0][len("zk snapshot\n")]); format != min(from, to) {
+				t.Errorf("from %d to %d: it is sent in format %d", from, to, format)
+			}
+			w := newBareState(to)
+			old := w.open()
+			for i, p := range parts {
+				w.do(state.Request{Kind: state.ReqPart, Restore: 1, Number: uint64(i), Data: string(p)})
+			}
+			if err := w.Prepare(); err != nil {
+				t.Fatal(err)
+			}
+			w.do(state.Request{Kind: state.ReqRestore, Restore: 1, Number: uint64(len(parts))})
+			checkSnapshot(t, w.State)
+			if w.Feature != to || w.Session(old) != nil {
+				t.Errorf("from %d to %d: it is at format %d", from, to, w.Feature)
+			}
+			w.txn(w.open(), OpDelete("/written/child", AnyVersion), OpDelete("/bare/child", AnyVersion))
+			due, _ := w.Overdues("", 10, func(mtime int64) int64 { return mtime })
+			if len(due) != 1 || due[0].Path != "/bare" {
+				t.Errorf("from %d to %d: to be reaped are %+v", from, to, due)
+			}
+		}
+	}
+}
+
+// A backup of a newer release is refused in the same words, and changes
+// nothing.
+func TestNewerBackupIsRefused(t *testing.T) {
+	ctx, m, s := alone(t, Config{Logger: slog.New(slog.DiscardHandler)})
+	if _, err := s.Create(ctx, "/a", nil, Persistent); err != nil {
+		t.Fatal(err)
+	}
+	for _, change := range newerSnapshots {
+		saysNewer(t, m.Restore(ctx, bytes.NewReader(change(t, written(t, stateOf(m.fsm))))))
+	}
+	if m.Err() != nil || stateOf(m.fsm).Find("/a") == nil {
+		t.Errorf("%v, %q", m.Err(), listing(stateOf(m.fsm)))
+	}
+}

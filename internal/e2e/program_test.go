@@ -121,7 +121,7 @@ func newRow(what string) *row {
 	return r
 }
 
-// printTable prints what docs/compatibility.md shows.
+// printTable prints the table of docs/compatibility.md, with the number of cases.
 func printTable(w io.Writer) {
 	table.mu.Lock()
 	defer table.mu.Unlock()
@@ -141,32 +141,42 @@ func printTable(w io.Writer) {
 	fmt.Fprintf(w, "\nagainst %s: %d passed, %d failed, %d skipped\n", *against, sum.passed, sum.failed, sum.skipped)
 }
 
-// compareTable reports the rows of a full run that the document lacks and, in
-// CI, the document's rows that no test produced. Versions may differ, because
-// they depend on the machine.
+// compareTable reports the suites of a full run that the document's table lacks
+// and, in CI, those in the table that were not run whole. Versions may differ,
+// because they depend on the machine.
 func compareTable(document string) error {
 	text, err := os.ReadFile(document)
 	if err != nil {
 		return err
 	}
+	_, rows, found := strings.Cut(string(text), "| client | version | what was run |\n|---|---|---|\n")
+	if !found {
+		return fmt.Errorf("%s has no table of clients", document)
+	}
+	rows, _, _ = strings.Cut(rows, "\n\n")
 	shown := map[string]bool{}
-	for line := range strings.Lines(string(text)) {
-		if cells := strings.Split(strings.TrimSpace(line), " | "); len(cells) == 6 && cells[3] != "passed" {
-			shown[strings.Join(slices.Delete(cells, 1, 2), " | ")] = true
+	for line := range strings.Lines(rows) {
+		cells := strings.Split(strings.TrimSpace(line), " | ")
+		if len(cells) != 3 {
+			return fmt.Errorf("%s has a malformed row: %s", document, line)
 		}
+		shown[cells[0]+" | "+cells[2]] = true
 	}
 	table.mu.Lock()
 	defer table.mu.Unlock()
 	for _, r := range table.rows {
-		line := fmt.Sprintf("| %s | %s | %d | %d | %d |", r.client, r.what, r.passed, r.failed, r.skipped)
-		if r.skipped == 0 && !shown[line] {
+		if r.skipped > 0 {
+			continue
+		}
+		line := fmt.Sprintf("| %s | %s |", r.client, r.what)
+		if !shown[line] {
 			return fmt.Errorf("%s does not show %s", document, line)
 		}
 		delete(shown, line)
 	}
 	for line := range shown {
 		if os.Getenv("CI") != "" {
-			return fmt.Errorf("%s shows %s, which no test produced", document, line)
+			return fmt.Errorf("%s shows %s, which no test has run whole", document, line)
 		}
 	}
 	return nil

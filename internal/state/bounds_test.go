@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// What is decoded is what was encoded, to the last field.
-func TestRoundTrips(t *testing.T) {
+// Decoding returns what was encoded, to the last field.
+func TestEncodingsRoundTrip(t *testing.T) {
 	st := Stamp{Now: 1 << 41, Quota: true, NoTTL: true, Feature: 2, Check: Checkpoint{5, 77}}
 	if got, err := ReadStamp(AppendStamp(nil, st)); err != nil || got != st {
 		t.Errorf("%+v, %v", got, err)
@@ -33,8 +33,9 @@ func TestRoundTrips(t *testing.T) {
 	}
 }
 
-// A soft quota refuses nothing. Whoever goes beyond it is told of, and not who only reaches it, stays there, or takes away.
-func TestSoftQuota(t *testing.T) {
+// A soft quota refuses nothing. A write that exceeds it is reported. One that
+// only reaches it, keeps the usage or lowers it is not.
+func TestSoftQuotaReportsOnlyExcess(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	w.must(t, id, OpCreate("/a", nil, Persistent))
@@ -44,7 +45,7 @@ func TestSoftQuota(t *testing.T) {
 		op   Op
 		over bool
 	}{
-		{OpCreate("/a/b", []byte("12345"), Persistent), false}, {OpCreate("/a/c", nil, Persistent), false}, // as many as may be
+		{OpCreate("/a/b", []byte("12345"), Persistent), false}, {OpCreate("/a/c", nil, Persistent), false}, // the maximum
 		{OpCreate("/a/d", nil, Persistent), true}, {OpSet("/a/d", nil, AnyVersion), false}, {OpDelete("/a/d", AnyVersion), false},
 		{OpSet("/a/b", []byte("123456"), AnyVersion), true}, {OpSet("/a/b", []byte("12345"), AnyVersion), false}, {OpCreate("/b", nil, Persistent), false},
 	} {
@@ -55,8 +56,8 @@ func TestSoftQuota(t *testing.T) {
 	}
 }
 
-// Each bound holds to the last one that may be.
-func TestBounds(t *testing.T) {
+// Each limit accepts its maximum, and refuses more.
+func TestLimitsAcceptTheirMaximum(t *testing.T) {
 	w := newWorld()
 	ids := func(n, size int) []Identity {
 		list := make([]Identity, n)
@@ -93,8 +94,9 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// A snapshot whose bytes are whole, but whose znodes cannot be put together, is refused with the reason (P19).
-func TestSnapshotOfImpossibleTree(t *testing.T) {
+// A snapshot whose bytes are intact, but whose znodes do not form a tree, is
+// refused with the reason (P19).
+func TestSnapshotOfImpossibleTreeIsRefused(t *testing.T) {
 	w := newWorld()
 	w.must(t, w.open(), OpCreate("/a", nil, Persistent), OpCreate("/e", nil, Ephemeral))
 	kinds, payloads := blocks(t, written(t, w.State))
@@ -115,7 +117,7 @@ func TestSnapshotOfImpossibleTree(t *testing.T) {
 			if kind == 't' {
 				p = append(p, extra...)
 			}
-			if i == 0 { // has how many there are, behind all else
+			if i == 0 { // holds the count, after everything else
 				n := w.nodes.count
 				if p[len(p)-1] != byte(n) {
 					t.Fatalf("%d znodes, and %d", n, p[len(p)-1])
@@ -130,8 +132,8 @@ func TestSnapshotOfImpossibleTree(t *testing.T) {
 	}
 }
 
-// A frame may have as many requests as its writer packs at most.
-func TestFullFrame(t *testing.T) {
+// A batch may have as many requests as its writer ever packs.
+func TestFullBatchIsDecoded(t *testing.T) {
 	b := codec.AppendString([]byte{commandBatch, commandVersion}, "m1")
 	b = codec.AppendUvarint(append(b, 1, 1, 0), MaxBatchRequests)
 	if f, err := ReadBatch(append(b, make([]byte, MaxBatchRequests)...)); err != nil || len(f.Requests) != MaxBatchRequests {
@@ -139,8 +141,8 @@ func TestFullFrame(t *testing.T) {
 	}
 }
 
-// A state lacks none of its own znodes, and finds members by their order.
-func TestStateIsWhole(t *testing.T) {
+// A state must have all its system znodes, and its members in order.
+func TestStateNeedsSystemZnodesAndOrderedMembers(t *testing.T) {
 	for says, spoil := range map[string]func(*State){
 		"":                         func(*State) {},
 		QuotaPath + " is missing":  func(s *State) { s.nodes.remove(s.nodes.get(QuotaPath)) },
@@ -164,7 +166,7 @@ func TestStateIsWhole(t *testing.T) {
 }
 
 // A comparison that this release does not know is refused by all members alike.
-func TestUnknownComparison(t *testing.T) {
+func TestUnknownComparisonIsRefused(t *testing.T) {
 	for cmp, want := range map[Cmp]bool{Greater: true, Greater + 1: false} {
 		b := AppendRequest(nil, &Request{Kind: ReqTxn, Ops: []Op{{Kind: CheckChildren, Path: "/a", Cmp: cmp, N: 1}}})
 		if _, ok := ReadRequest(b); ok != want {
@@ -173,8 +175,8 @@ func TestUnknownComparison(t *testing.T) {
 	}
 }
 
-// What stands before a number does not belong to it.
-func TestSequence(t *testing.T) {
+// A name's prefix is not part of its sequence number.
+func TestSequenceIgnoresThePrefix(t *testing.T) {
 	for path, want := range map[string]int64{
 		"/a/n-0000000019": 19, "/a/0000000000": 0, "/a/n:0000000007": 7, "/a/n/0000000007": 7, "/a/10000000000": 10_000_000_000, "/a/n20000000007": 20_000_000_007,
 		"/a/n00000000007": 7, "/a/n-000000001": -1, "/a/n-0000000001x": -1, "": -1, "/a/n-99999999999999999999": -1,
@@ -185,8 +187,9 @@ func TestSequence(t *testing.T) {
 	}
 }
 
-// A session that an operator ended is not kept alive by attaching it again (D28).
-func TestKilledSession(t *testing.T) {
+// A session that an operator ended is not kept alive by attaching it again
+// (D28).
+func TestAttachDoesNotSaveAKilledSession(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	w.do(Request{Kind: ReqKill, Session: id})
@@ -196,9 +199,9 @@ func TestKilledSession(t *testing.T) {
 	w.must(t, id, OpCheck("/", AnyVersion)) // until it expires
 }
 
-// A snapshot holds up writers for a few znodes at a time, and none of its blocks gets much larger than it has to, whatever the size of
-// the znodes.
-func TestSnapshotInPieces(t *testing.T) {
+// A snapshot blocks writers for only a few znodes at a time. Its blocks stay
+// small, whatever the size of the znodes.
+func TestSnapshotIsWrittenInSmallPieces(t *testing.T) {
 	w := newWorld()
 	var ops []Op
 	for i := range 6 * Chunk {

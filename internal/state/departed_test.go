@@ -20,7 +20,8 @@ func (w *world) add(m Member) Code {
 	return out.Code
 }
 
-// unlist takes a member off the configuration, for good unless it may return.
+// unlist takes a member off the configuration, permanently unless it may
+// return.
 func (w *world) unlist(id string, mayReturn bool) {
 	if mayReturn {
 		w.do(Request{Kind: ReqMember, Member: Member{ID: id, Storage: w.Member(id).Storage}})
@@ -49,7 +50,7 @@ func (w *world) deliver(t *testing.T, f *Batch) bool {
 
 func podID(i int) string { return fmt.Sprintf("pod-%06d", i) }
 
-// churn has the pods from one number up to another come, write once, and go.
+// churn has a range of pods join, write once, and leave.
 func (w *world) churn(t *testing.T, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {
@@ -121,7 +122,7 @@ func TestRemovedStorageStaysOutWhileRemembered(t *testing.T) {
 
 // P3: however members leave and return, no batch is applied twice, and the next
 // batch of a listed member always is.
-func TestBatchesOnceAcrossStays(t *testing.T) {
+func TestBatchesApplyOnceWhenMembersReturn(t *testing.T) {
 	for seed := range uint64(4) {
 		random, w := rand.New(rand.NewPCG(seed, 0)), newWorld()
 		var sent []*Batch
@@ -166,7 +167,8 @@ func TestBatchesOnceAcrossStays(t *testing.T) {
 	}
 }
 
-// The format in which members are forgotten drops all but those that wrote last.
+// The upgrade to the format that forgets members drops all but those that wrote
+// last.
 func TestBacklogIsDropped(t *testing.T) {
 	w := newWorldOf(formatForgetting - 1)
 	w.add(Member{ID: "stays", Storage: "s", Addr: "a"})
@@ -188,7 +190,7 @@ func TestBacklogIsDropped(t *testing.T) {
 		t.Error("results are for those that may return, and only for them")
 	}
 	if w.deliver(t, w.batch("stays", 1, 1)) || !w.deliver(t, w.batch("stays", 1, 2)) {
-		t.Error("a member that stays does not go on counting")
+		t.Error("a member that stays does not continue its count")
 	}
 }
 
@@ -207,7 +209,7 @@ func BenchmarkDropBacklog(b *testing.B) {
 }
 
 // Releases before format 6 write blocks that they refuse to read.
-func TestOversizeSnapshot(t *testing.T) {
+func TestOversizeSnapshotOfFormat5IsRead(t *testing.T) {
 	w := newWorldOf(formatForgetting - 1)
 	for i := range 17 {
 		w.do(Request{Kind: ReqMember, Member: Member{ID: podID(i), Addr: strings.Repeat("h", 1<<20)}})
@@ -225,7 +227,7 @@ func TestOversizeSnapshot(t *testing.T) {
 		t.Error("former members have stayed, or present ones have not")
 	}
 
-	// All members must answer alike, also those that cannot read it.
+	// All members must give the same result, even those that cannot read it.
 	for format, want := range map[uint64]Code{formatForgetting - 1: ErrDataInconsistency, formatForgetting: 0} {
 		to := newWorldOf(format)
 		to.do(Request{Kind: ReqMember, Member: Member{ID: "gone"}})

@@ -17,7 +17,7 @@ func TestTransactionSeesTheParentsThatItHasMade(t *testing.T) {
 	}
 }
 
-// DM-79
+// Changing either znode of a quota needs ADMIN (DM-79).
 func TestBothZnodesOfAQuotaNeedAdmin(t *testing.T) {
 	w := newWorld()
 	s := w.open()

@@ -51,7 +51,7 @@ func TestJournalHasEveryEdit(t *testing.T) {
 	}
 }
 
-func TestDeletedTreeTellsOfEveryZnode(t *testing.T) {
+func TestDeletedTreeReportsEveryZnode(t *testing.T) {
 	w := newWorld()
 	w.must(t, w.open(), OpCreate("/a/b/c", nil, Parents))
 	_, changes := w.do(Request{Kind: ReqLocal, Ops: []Op{{Kind: DeleteTree, Path: "/a"}}})

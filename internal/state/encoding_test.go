@@ -70,7 +70,7 @@ func wideWorld(t *testing.T) *world {
 	return w
 }
 
-// No list but that of the members makes a block grow.
+// Only the list of members can make a block grow.
 func TestSnapshotBlocksStaySmall(t *testing.T) {
 	kinds, payloads := blocks(t, written(t, wideWorld(t).State))
 	for i, p := range payloads {
@@ -91,7 +91,7 @@ func TestRestoreUpToItsLimit(t *testing.T) {
 	}
 }
 
-// failsOnce fails one write, and takes all others.
+// failsOnce fails one write, and accepts all others.
 type failsOnce struct{ at, writes int }
 
 func (f *failsOnce) Write(p []byte) (int, error) {
@@ -115,7 +115,8 @@ func TestSnapshotEndsAtTheFirstFailedWrite(t *testing.T) {
 	}
 }
 
-// A step of a walk holds the tree's lock, so it takes only some of the children.
+// A step of a walk holds the tree's lock, so it takes only some of the
+// children.
 func TestWalkerTakesChildrenInChunks(t *testing.T) {
 	walk := NewWalker(wideWorld(t).Freeze().View, "/")
 	walk.Next()

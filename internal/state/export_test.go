@@ -2,5 +2,6 @@
 
 package state
 
-// Invariants tells what does not hold between the parts of a state, for tests outside this package.
+// Invariants reports which invariant of a state is violated, for tests outside
+// this package.
 var Invariants = invariants

@@ -16,8 +16,9 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// What a version has written is read for ever, and comes to the same. The samples of a released version never change;
-// a new version gets files of its own beside them, written by
+// Every later version must read what a version has written, with the same
+// result. The samples of a released version never change. A new version gets
+// its own files, written by
 //
 //	go test -run Formats -update ./internal/state
 var update = flag.Bool("update", false, "write the samples of the newest version anew")
@@ -28,8 +29,8 @@ func sample(kind, ext string, version int) string {
 	return fmt.Sprintf("%s%s-v%d.%s", formatsDir, kind, version, ext)
 }
 
-// sampled compares what this version writes with its sample.
-func sampled(t *testing.T, name string, got []byte) {
+// checkSample compares what this version writes with its sample.
+func checkSample(t *testing.T, name string, got []byte) {
 	t.Helper()
 	if *update {
 		if err := os.WriteFile(name, got, 0o666); err != nil {
@@ -45,7 +46,8 @@ func sampled(t *testing.T, name string, got []byte) {
 	}
 }
 
-// versions calls fn for the samples of each version that there has been, the present one included.
+// versionsOf calls fn for the samples of each version, including the current
+// one.
 func versionsOf(t *testing.T, kind, ext string, fn func(t *testing.T, name string, b []byte)) {
 	t.Helper()
 	files, err := filepath.Glob(formatsDir + kind + "-v*." + ext)
@@ -61,15 +63,16 @@ func versionsOf(t *testing.T, kind, ext string, fn func(t *testing.T, name strin
 	}
 }
 
-// What stands in the log.
-func TestFormatsOfCommands(t *testing.T) {
+// The log entries of every format are written and read as in their samples.
+func TestCommandsOfAllFormatsMatchTheirSamples(t *testing.T) {
 	for v := range NewestFormat {
 		sampleCommands(t, v+1)
 	}
 	versionsOf(t, "commands", "txt", readCommands)
 }
 
-// sampleCommands compares what is written while the members are agreed on a version.
+// sampleCommands compares what is written while the members have agreed on a
+// version.
 func sampleCommands(t *testing.T, version int) {
 	var b strings.Builder
 	line := func(name string, bytes []byte) { fmt.Fprintf(&b, "%s %x\n", name, bytes) }
@@ -95,7 +98,7 @@ func sampleCommands(t *testing.T, version int) {
 	}
 	out := Outcome{Zxid: 300, Code: ErrNotEmpty, ID: 1 << 56, Steps: []Result{{Code: ErrGuard, Path: "/a"}, {Path: "/b", Stat: Stat{1, 2, 3, 4, 5, 6, 7, -1, 9, 10, 11}}}}
 	line("outcome", AppendOutcome(nil, &out))
-	sampled(t, sample("commands", "txt", version), []byte(b.String()))
+	checkSample(t, sample("commands", "txt", version), []byte(b.String()))
 
 	r := codec.NewReader(AppendOutcome(nil, &out))
 	if got := ReadOutcome(&r); r.Done() != nil || fmt.Sprint(got) != fmt.Sprint(out) {
@@ -141,8 +144,8 @@ func (s *State) sessionsByID() (list []*Session) {
 	return list
 }
 
-// A snapshot of any version is read, and is the state that it was.
-func TestFormatsOfSnapshot(t *testing.T) {
+// A snapshot of any version is read, and gives the state that wrote it.
+func TestSnapshotsOfAllFormatsMatchTheirSamples(t *testing.T) {
 	describe := func(s *State) []byte {
 		var b bytes.Buffer
 		for _, line := range listing(s) {
@@ -186,8 +189,8 @@ func TestFormatsOfSnapshot(t *testing.T) {
 	}
 	for v := range NewestFormat {
 		s := sampleWorldOf(uint64(v + 1)).State
-		sampled(t, sample("snapshot", "bin", v+1), written(t, s))
-		sampled(t, sample("snapshot", "txt", v+1), describe(s))
+		checkSample(t, sample("snapshot", "bin", v+1), written(t, s))
+		checkSample(t, sample("snapshot", "txt", v+1), describe(s))
 	}
 	versionsOf(t, "snapshot", "bin", func(t *testing.T, name string, b []byte) {
 		got, err := ReadSnapshot(bytes.NewReader(b))
@@ -202,7 +205,7 @@ func TestFormatsOfSnapshot(t *testing.T) {
 		if text := describe(got); !bytes.Equal(text, want) {
 			t.Errorf("%s is\n%s\nand was\n%s", name, text, want)
 		}
-		// A byte that is not what it was, anywhere, and an end that is too early, are noticed (P19).
+		// A changed byte anywhere, and a truncation, are detected (P19).
 		for i := range b {
 			bad := bytes.Clone(b)
 			bad[i] ^= 1

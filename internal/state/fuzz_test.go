@@ -17,10 +17,12 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// Every decoder of this package is fuzzed here: what comes from a disk or from another member never panics, and never
-// costs more memory than a multiple of its own length. What is decoded can be encoded again and means the same.
+// Every decoder of this package is fuzzed here. Input from a disk or from
+// another member never causes a panic, and never costs more memory than a
+// multiple of its length. What is decoded can be encoded again with the same
+// meaning.
 
-// sampleOps has every kind of step.
+// sampleOps has every kind of operation.
 func sampleOps() []Op {
 	return []Op{
 		OpCreate("/a", []byte("x"), Ephemeral|Sequential).WithACL(ACL{PermAll, SchemeDigest, "u:h"}, ACL{99, SchemeIP, "10.0.0.0/8"}),
@@ -54,10 +56,10 @@ func sampleEpoch() *Epoch {
 	return &Epoch{Cluster: "c", Members: []Member{{"m1", "s1", "a1", false, "h:2181"}, {"m2", "", "", true, ""}}}
 }
 
-// sampleWorld has something of everything that the state can hold.
+// sampleWorld has some of everything that the state can hold.
 func sampleWorld() *world { return sampleWorldOf(NewestFormat) }
 
-// sampleWorldOf is sampleWorld where the members are agreed on a format.
+// sampleWorldOf is sampleWorld after the members have agreed on a format.
 func sampleWorldOf(feature uint64) *world {
 	w := newWorldOf(feature)
 	w.Configure([]Server{{"m1", true}, {"m2", false}, {"m3", true}})
@@ -139,8 +141,9 @@ func FuzzRequestBytes(f *testing.F) {
 	})
 }
 
-// FuzzApply applies whatever can stand in a log to two state machines, one of which is written and restored in
-// between. Neither panics, both come to the same, and what must hold between the parts of a state holds.
+// FuzzApply applies arbitrary log entries to two state machines, one of which
+// is snapshotted and restored in between. Neither panics, both reach the same
+// state, and the invariants hold.
 func FuzzApply(f *testing.F) {
 	pack := func(list ...[]byte) (b []byte) {
 		for _, e := range list {
@@ -168,7 +171,7 @@ func FuzzApply(f *testing.F) {
 		r := codec.NewReader(b)
 		for n := 0; r.Len() > 0 && n < 100; n++ {
 			raw := r.Bytes()
-			if q, ok := ReadRequest(raw); ok { // its session is one that there is
+			if q, ok := ReadRequest(raw); ok { // its session exists
 				q.Session, q.AttachZxid = a.some(q.Session), a.markOf(a.some(q.Session), q.AttachZxid)
 				if n%5 == 0 && q.Session == 0 {
 					q = Request{Kind: ReqOpen, Timeout: 1, IDs: []Identity{{SchemeDigest, "u:h"}}, Limit: 5}
@@ -201,7 +204,7 @@ func FuzzApply(f *testing.F) {
 	})
 }
 
-// some picks a session that there is, by chance; 0 where there is none.
+// some picks an existing session at random; 0 if there is none.
 func (w *world) some(id SessionID) (found SessionID) {
 	n := w.sessions.Len()
 	if n == 0 {
@@ -244,8 +247,8 @@ func blocks(t testing.TB, snapshot []byte) (kinds []byte, payloads [][]byte) {
 	return kinds, payloads
 }
 
-// FuzzSnapshot reads what is not a snapshot, or no longer: as it is, and with checksums that are right. It is refused,
-// or it is a state like any other.
+// FuzzSnapshot reads arbitrary and damaged snapshots, as they are and with
+// corrected checksums. Each is refused, or is a valid state.
 func FuzzSnapshot(f *testing.F) {
 	good := written(f, sampleWorld().State)
 	kinds, payloads := blocks(f, good)
@@ -289,8 +292,9 @@ func FuzzSnapshot(f *testing.F) {
 	})
 }
 
-// A snapshot whose bytes are whole but whose tree is not the one that was written is refused: its digest says so (P19).
-func TestSnapshotDigest(t *testing.T) {
+// The digest exposes a snapshot whose bytes are intact, but whose tree is not
+// the one that was written (P19).
+func TestSnapshotWithWrongDigestIsRefused(t *testing.T) {
 	kinds, payloads := blocks(t, written(t, sampleWorld().State))
 	build := func(change func(kind byte, payload []byte) []byte) error {
 		text := append([]byte(snapshotMagic), NewestFormat)
@@ -331,7 +335,8 @@ func TestSnapshotDigest(t *testing.T) {
 	}
 }
 
-// FuzzPath compares the check of paths with one that reads the rule word by word (DM-2 to DM-6).
+// FuzzPath compares path validation with a literal implementation of the rules
+// (DM-2 to DM-6).
 func FuzzPath(f *testing.F) {
 	for _, p := range []string{"", "/", "//", "/a", "/a/", "/a/./b", "/a/..", "/...", "/\x00", "/\x7f", "/é", "/\ufffd", "/\xff", "/\U0001F600", "/\ue000", "a", strings.Repeat("/a", 513)} {
 		f.Add(p)
@@ -367,7 +372,7 @@ func FuzzPath(f *testing.F) {
 	})
 }
 
-// FuzzACL fixes lists that anybody may send and asks them for permission.
+// FuzzACL normalizes arbitrary ACLs and checks permissions against them.
 func FuzzACL(f *testing.F) {
 	f.Add(uint32(31), "digest", "u:h", "digest", "u:h")
 	f.Add(uint32(1), "ip", "10.0.0.0/8", "ip", "10.1.2.3")
@@ -394,7 +399,7 @@ func FuzzACL(f *testing.F) {
 	})
 }
 
-// FuzzQuotaText reads limits as anybody may write them (DM-71).
+// FuzzQuotaText parses arbitrary quota limits (DM-71).
 func FuzzQuotaText(f *testing.F) {
 	f.Add("count=1,bytes=2=;byteHardLimit=3;countHardLimit=4")
 	f.Add("countHardLimit=;;=,=countHardLimit==5==")
@@ -408,8 +413,9 @@ func FuzzQuotaText(f *testing.F) {
 	})
 }
 
-// Numbers that announce more than there is cost nothing: memory is taken as bytes arrive (P21).
-func TestHostileCounts(t *testing.T) {
+// Counts that exceed the input cost nothing: memory is allocated as bytes
+// arrive (P21).
+func TestInflatedCountsCostNoMemory(t *testing.T) {
 	huge := codec.AppendUvarint(nil, 1<<60)
 	many := codec.AppendUvarint(nil, 1<<20)
 	with := func(head []byte, count []byte, tail int) []byte {
@@ -428,7 +434,7 @@ func TestHostileCounts(t *testing.T) {
 	none := []byte{0}
 	for name, c := range map[string]struct {
 		in   []byte
-		read func(b []byte) bool // whether it was taken
+		read func(b []byte) bool // whether it was accepted
 	}{
 		"requests of a frame":   {with(frameHead, huge, 100), func(b []byte) bool { _, err := ReadBatch(b); return err == nil }},
 		"too many requests":     {with(frameHead, codec.AppendUvarint(nil, MaxBatchRequests+1), MaxBatchRequests+1), func(b []byte) bool { _, err := ReadBatch(b); return err == nil }},
@@ -468,7 +474,8 @@ func takes(b []byte) bool {
 	return err == nil
 }
 
-// Whatever a log entry of the largest size says, decoding it costs a bounded multiple of its size (P21).
+// Whatever a log entry of the largest size says, decoding it costs a bounded
+// multiple of its size (P21).
 func TestDecodingIsBounded(t *testing.T) {
 	fill := func(head, unit []byte) []byte {
 		n := (MaxEntryBytes - len(head) - 8) / len(unit)

@@ -9,7 +9,7 @@ import (
 
 // The estimate of a transaction is what applying it adds, and the footprint is
 // no less than a snapshot takes.
-func TestGrowth(t *testing.T) {
+func TestGrowthEstimateIsExact(t *testing.T) {
 	data := strings.Repeat("x", 1000)
 	long := []ACL{{PermAll, SchemeWorld, "anyone"}, {PermRead, SchemeX509, data[:100]}}
 	create := func(path, data string, mode CreateMode) Op {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// elect begins a leadership, millis after the last stamp.
+// elect begins a leadership, millis after the last timestamp.
 func (w *world) elect(millis int64) {
 	w.stamp.Now += millis
 	w.stamp.Term = w.Term + 1
@@ -32,7 +32,8 @@ func reread(t *testing.T, snapshot []byte) *State {
 	return s
 }
 
-// However often an ensemble is put back to a copy, it knows which zxids it has lost, and uses none again (DM-39).
+// However often an ensemble is rolled back to a copy, it knows which zxids it
+// has lost, and uses none again (DM-39).
 func TestRollbacksUseNoZxidTwice(t *testing.T) {
 	for seed := range uint64(20) {
 		random, w := rand.New(rand.NewPCG(seed, 0)), newWorld()

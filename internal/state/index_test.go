@@ -21,8 +21,9 @@ func (x *index) live() map[string]*Znode {
 	return all
 }
 
-// The index finds what a map finds while it grows and shrinks, and gives its memory back.
-func TestIndex(t *testing.T) {
+// The index finds what a map finds while it grows and shrinks, and gives its
+// memory back.
+func TestIndexMatchesAMap(t *testing.T) {
 	const paths = 40_000
 	x, want := &emptyTree().nodes, map[string]*Znode{}
 	rnd := rand.New(rand.NewPCG(1, 2))

@@ -12,7 +12,7 @@ func sampleLeaseRequests() []Request {
 	}
 }
 
-// from applies a request of another member, and then goes on from a snapshot.
+// from applies a request of another member, and then continues from a snapshot.
 func (w *world) from(t *testing.T, member string, q Request) Outcome {
 	t.Helper()
 	out := w.Apply(AppendRequest(nil, &q), member, w.stamp)

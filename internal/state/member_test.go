@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestClientAddresses(t *testing.T) {
+func TestClientAddressesAreValidated(t *testing.T) {
 	long := strings.Repeat("h", 254)
 	for addr, valid := range map[string]bool{
 		"": true, "h:1": true, "h:65535": true, "h:9": true, "[::1]:2181": true, "!~:1": true, long + ":1": true,

@@ -13,8 +13,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// naive is the tree again, slow and obvious: whole paths in a map, scanned for everything. A transaction works on
-// a copy, which is thrown away when a step fails.
+// naive is a slow and obvious model of the tree: whole paths in a map, scanned
+// for everything. A transaction works on a copy, which is discarded when an
+// operation fails.
 type naive struct {
 	nodes    map[string]*naiveNode
 	sessions map[SessionID]*naiveSession
@@ -127,7 +128,7 @@ func (m *naive) quota(path string) string {
 	return ""
 }
 
-// mayChangeQuota tells whether paths limit only what sess administers.
+// mayChangeQuota reports whether paths limit only what sess administers.
 func (m *naive) mayLimit(sess *naiveSession, paths ...string) bool {
 	for _, path := range paths {
 		limited, ok := strings.CutPrefix(path, "/zookeeper/quota/")
@@ -201,7 +202,8 @@ func (m *naive) remove(path string, events *[]told) {
 	*events = append(*events, told{Deleted, path, fmt.Sprint(n.ACL)}, told{Children, up(path), fmt.Sprint(p.ACL)})
 }
 
-// step performs one step on m or says why not. committed is the state before the transaction: quotas look at it.
+// step performs one operation on m, or says why not. committed is the state
+// before the transaction, which quotas use.
 func (m *naive) step(committed *naive, o Op, id SessionID, st Stamp, events *[]told) (r Result) {
 	sess := m.sessions[id]
 	n := m.nodes[o.Path]
@@ -476,7 +478,7 @@ var (
 	}
 )
 
-// drawOp draws a step that makes sense often enough.
+// drawOp draws an operation that is valid often enough.
 func drawOp(t *rapid.T, m *naive) Op {
 	path := rapid.SampledFrom(modelPaths).Draw(t, "path")
 	if rapid.IntRange(0, 2).Draw(t, "there") == 0 {
@@ -530,9 +532,10 @@ func drawOp(t *rapid.T, m *naive) Op {
 	return OpCheckChildren(path, Cmp(rapid.IntRange(0, 4).Draw(t, "cmp")), rapid.IntRange(0, 3).Draw(t, "n"))
 }
 
-// TestModel runs random requests on the state and on the naive model: the same results, stats, events and znodes
-// (DM-120 to DM-125), whatever snapshots are written, restored and looked at in between.
-func TestModel(t *testing.T) {
+// TestStateMatchesTheModel runs random requests on the state and on the naive
+// model: the same results, stats, events and znodes (DM-120 to DM-125),
+// whatever snapshots are written, restored and looked at in between.
+func TestStateMatchesTheModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w, m := newWorld(), newNaive()
 		m.now = w.Now
@@ -598,7 +601,7 @@ func TestModel(t *testing.T) {
 			case 0:
 				sess := &naiveSession{IDs: rapid.SampledFrom([][]Identity{{}, {{"digest", "u:1"}}, {{"digest", "u:1"}, {"digest", "v:2"}}, {{"super", ""}}}).Draw(t, "ids")}
 				sess.limit = rapid.SampledFrom([]int{0, 2}).Draw(t, "limit")
-				if sess.local = rapid.IntRange(0, 3).Draw(t, "local") == 0; sess.local { // nobody hears of it (SS-22)
+				if sess.local = rapid.IntRange(0, 3).Draw(t, "local") == 0; sess.local { // the state never sees it (SS-22)
 					id := LocalID | SessionID(len(ids))
 					m.sessions[id] = sess
 					ids = append(ids, id)
@@ -722,7 +725,8 @@ func TestModel(t *testing.T) {
 		}
 		nothingKept(t, w.State)
 
-		// The log alone, on two states, one of them with views open all the time.
+		// The log alone, on two states, one of them with views open all the
+		// time.
 		plain, busy := newWorld(), newWorld()
 		var open1, open2 *View
 		for i, e := range w.log {
@@ -756,7 +760,7 @@ func viewListing(v *View) (out []string) {
 	}
 }
 
-// nothingKept tests that no closed view has left anything behind.
+// nothingKept checks that no closed view has left anything behind.
 func nothingKept(t tester, s *State) {
 	t.Helper()
 	if s.vers.bytes != 0 || len(s.vers.open) != 0 {
@@ -767,8 +771,9 @@ func nothingKept(t tester, s *State) {
 	}
 }
 
-// TestSplit: a transaction does what its steps do one by one, but for zxids; and fails where they first fail.
-func TestSplit(t *testing.T) {
+// A transaction does what its operations do one by one, except for zxids. It
+// fails where they first fail.
+func TestTxnEqualsItsOpsOneByOne(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		whole, single := newWorld(), newWorld()
 		a, b := whole.open(Identity{"digest", "u:1"}), single.open(Identity{"digest", "u:1"})
@@ -827,8 +832,9 @@ func TestSplit(t *testing.T) {
 	})
 }
 
-// TestSnapshotBesideWriter: a snapshot written while the tree changes is what the tree was, byte for byte.
-func TestSnapshotBesideWriter(t *testing.T) {
+// A snapshot that is written while the tree changes has the tree of its start,
+// byte for byte.
+func TestSnapshotIgnoresConcurrentWrites(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld()
 		id := w.open()

@@ -19,8 +19,9 @@ func (w *world) numbered(id SessionID, number, acked uint64, ops ...Op) Outcome 
 	return out
 }
 
-// A number takes effect once. Its outcome survives an attach and a snapshot, until the client acknowledges it.
-func TestNumberedWrites(t *testing.T) {
+// A number takes effect once. Its outcome survives an attach and a snapshot,
+// until the client acknowledges it.
+func TestNumberedWritesApplyOnce(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	create := OpCreate("/n-", nil, Sequential)
@@ -65,7 +66,8 @@ func TestNumberedWrites(t *testing.T) {
 	}
 }
 
-// A client that acknowledges nothing is refused before its session grows without bound.
+// A client that acknowledges nothing is refused before its session grows
+// without bound.
 func TestNumberedWritesAreBounded(t *testing.T) {
 	check := Op{Kind: CheckAbsent, Path: "/abc"}
 	for steps, room := range map[int]uint64{1: MaxKeptWrites, MaxKeptBytes / 4 / resultBytes: 4} {
@@ -86,7 +88,7 @@ func TestNumberedWritesAreBounded(t *testing.T) {
 	}
 }
 
-// Before format 5 every release answers a numbered write alike.
+// Before format 5 every release gives a numbered write the same result.
 func TestNumberedWritesNeedTheirFormat(t *testing.T) {
 	w := newWorldOf(FormatClients - 1)
 	if out := w.numbered(w.open(), 1, 0, OpCreate("/a", nil, Persistent)); out.Code != ErrMarshalling || w.Find("/a") != nil {

@@ -2,7 +2,7 @@
 
 package state
 
-// What package zk makes of the steps and lists that programs ask for.
+// These build operations and ACLs as package zk does for programs.
 
 func OpCreate(path string, data []byte, mode CreateMode) Op {
 	return Op{Kind: Create, Path: path, Data: string(data), Null: data == nil, Mode: mode}

@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// goes lets a znode lose its only child and tells whether it is reaped then.
-func (w *world) goes(t *testing.T, id SessionID, dir string) bool {
+// isReaped has a znode lose its only child, and reports whether it is then
+// reaped.
+func (w *world) isReaped(t *testing.T, id SessionID, dir string) bool {
 	t.Helper()
 	n := w.nodes.get(dir)
 	w.must(t, id, OpDelete(dir+"/child", AnyVersion))
@@ -16,8 +17,9 @@ func (w *world) goes(t *testing.T, id SessionID, dir string) bool {
 	return w.nodes.get(dir) == nil
 }
 
-// DM-88: what Parents makes is a container until somebody writes to it. What was asked for as a container stays one (DM-81).
-func TestParentIsKept(t *testing.T) {
+// A znode that Parents creates is a container until it is written to (DM-88).
+// One that was created as a container stays one (DM-81).
+func TestParentIsKeptOnceWritten(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode  CreateMode
 		write []Op
@@ -43,16 +45,17 @@ func TestParentIsKept(t *testing.T) {
 			w.txn(id, c.write...)
 		}
 		check(t, w.State)
-		if goes := w.goes(t, id, "/dir"); goes != c.goes {
+		if goes := w.isReaped(t, id, "/dir"); goes != c.goes {
 			t.Errorf("%s: reaped is %v", name, goes)
 		}
 		check(t, w.State)
 	}
 }
 
-// D35: before format 2 a container does not tell how it began. When the members are agreed on it, what was written to stays,
-// and what may be a parent counts as one. A View and a snapshot from before show what was.
-func TestStepToParents(t *testing.T) {
+// Before format 2 a container does not record how it was created (D35). After
+// the upgrade, one that was written to stays, and one that may be a parent
+// counts as one. An earlier View or snapshot shows the old state.
+func TestUpgradeToFormat2ClassifiesContainers(t *testing.T) {
 	w := newWorldOf(1)
 	id := w.open()
 	for _, dir := range []string{"/bare", "/written", "/listed", "/later"} {
@@ -71,7 +74,7 @@ func TestStepToParents(t *testing.T) {
 
 	w.stamp.Feature = 2
 	w.must(t, id, OpSet("/later", nil, AnyVersion))
-	w.must(t, id, OpSet("/null", nil, AnyVersion)) // a parent has empty data: this one was asked for
+	w.must(t, id, OpSet("/null", nil, AnyVersion)) // a parent has empty data, so this one was created explicitly
 	check(t, w.State)
 	var b bytes.Buffer
 	if _, err := frozen.Write(&b, func(read func()) { read() }); err != nil || !bytes.Equal(b.Bytes(), before) {
@@ -83,7 +86,7 @@ func TestStepToParents(t *testing.T) {
 	}
 	w.stamp.Feature = 1 // by a leader that has not asked yet
 	for dir, goes := range map[string]bool{"/bare": true, "/written": false, "/listed": false, "/later": false, "/asked": true, "/null": true} {
-		if w.goes(t, id, dir) != goes {
+		if w.isReaped(t, id, dir) != goes {
 			t.Errorf("%s: reaped is %v", dir, !goes)
 		}
 	}
@@ -92,8 +95,8 @@ func TestStepToParents(t *testing.T) {
 	}
 }
 
-// What comes in a format that the members are not agreed on is refused (D35).
-func TestRestoreOfNewerFormat(t *testing.T) {
+// A backup in a format that the members have not agreed on is refused (D35).
+func TestRestoreOfNewerFormatIsRefused(t *testing.T) {
 	newer := newWorldOf(2)
 	newer.must(t, newer.open(), OpCreate("/written", nil, Persistent))
 	w := newWorldOf(1)

@@ -4,8 +4,9 @@ package state
 
 import "testing"
 
-// While there may be members that do not ask who limits a znode nobody does, or their states would differ (DM-79, D35).
-func TestQuotasBeforeFormat2(t *testing.T) {
+// While some members may not check the permission for quotas, none does, or
+// their states would differ (DM-79, D35).
+func TestQuotasNeedNoPermissionBeforeFormat2(t *testing.T) {
 	for _, tc := range []struct {
 		feature uint64
 		want    Code

@@ -36,8 +36,9 @@ func (w *world) restoreCode(id, number uint64) (Code, Zxid) {
 	return out.Code, out.Zxid
 }
 
-// A snapshot of many znodes, whose map grows with what has come, is the same state again.
-func TestSnapshotOfMany(t *testing.T) {
+// A snapshot of many znodes restores the same state, although the index grows
+// while it is read.
+func TestLargeSnapshotRestoresTheSameState(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	size := 200
@@ -63,12 +64,13 @@ func TestSnapshotOfMany(t *testing.T) {
 	check(t, b)
 }
 
-// A restore takes over the znodes and nothing else: what belongs to the ensemble stays, sessions and ephemerals of
-// either state are gone, and the zxid goes above both (D10).
-func TestRestoreOfTheState(t *testing.T) {
+// A restore replaces only the znodes. The ensemble's own data stays, the
+// sessions and ephemerals of both states are gone, and the zxid goes above both
+// (D10).
+func TestRestoreReplacesOnlyZnodes(t *testing.T) {
 	for name, behind := range map[string]bool{"of an older state": false, "of a state that went further": true} {
 		t.Run(name, func(t *testing.T) {
-			from := sampleWorldOf(1) // which goes on in the ensemble's format
+			from := sampleWorldOf(1) // which continues in the ensemble's format
 			from.Cluster, from.lastID = "another", from.lastID+1000
 			if behind {
 				from.Zxid += 5_000_000 // ahead of the clock
@@ -141,8 +143,9 @@ func TestRestoreOfTheState(t *testing.T) {
 	}
 }
 
-// What does not fit together is refused and changes nothing; what is left behind is forgotten after a while.
-func TestRestoreRefusals(t *testing.T) {
+// An inconsistent restore is refused and changes nothing. Abandoned parts are
+// dropped after a while.
+func TestInconsistentRestoreChangesNothing(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	w.must(t, id, OpCreate("/here", nil, Persistent), OpCreate("/e", nil, Ephemeral))

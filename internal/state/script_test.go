@@ -13,19 +13,20 @@ import (
 	"github.com/zk/zk/internal/state/script"
 )
 
-// nobody watches.
-type nobody struct{}
+// noWatcher is a watcher that ignores everything.
+type noWatcher struct{}
 
-func (nobody) Opened(state.SessionID, []state.Identity)                   {}
-func (nobody) Identified(state.SessionID, []state.Identity)               {}
-func (nobody) Changed(*state.State)                                       {}
-func (nobody) Replaced(_, _ *state.State)                                 {}
-func (nobody) Heard() []string                                            { return nil }
-func (nobody) Watch(string, state.SessionID, string, string)              {}
-func (nobody) Unwatch(string, state.SessionID, string, string, bool) bool { return false }
-func (nobody) Watches() int                                               { return 0 }
+func (noWatcher) Opened(state.SessionID, []state.Identity)                   {}
+func (noWatcher) Identified(state.SessionID, []state.Identity)               {}
+func (noWatcher) Changed(*state.State)                                       {}
+func (noWatcher) Replaced(_, _ *state.State)                                 {}
+func (noWatcher) Heard() []string                                            { return nil }
+func (noWatcher) Watch(string, state.SessionID, string, string)              {}
+func (noWatcher) Unwatch(string, state.SessionID, string, string, bool) bool { return false }
+func (noWatcher) Watches() int                                               { return 0 }
 
-// TestScripts runs the scripts of testdata/golden without watches, which package zk has.
+// TestScripts runs the scripts of testdata/golden without watches, which
+// internal/watch adds.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/golden/*.txt")
 	if err != nil || len(files) == 0 {
@@ -39,7 +40,7 @@ func TestScripts(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := watches.ReplaceAllString(string(text), "")
-			now, err := script.Play(want, nobody{}, state.Invariants)
+			now, err := script.Play(want, noWatcher{}, state.Invariants)
 			if err != nil {
 				t.Fatal(err)
 			}

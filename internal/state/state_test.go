@@ -19,7 +19,7 @@ type tester interface {
 	Fatalf(format string, args ...any)
 }
 
-// world is a state with the leader's stamp, and what was applied to it.
+// world is a state with the leader's timestamp, and what was applied to it.
 type world struct {
 	*State
 	stamp Stamp
@@ -45,7 +45,7 @@ func newWorldOf(feature uint64) *world {
 // settle forgets the effects of what was applied.
 func (w *world) settle() { w.Changes, w.Ended = nil, nil }
 
-// do applies one request and returns what changed beside its outcome.
+// do applies one request and returns what changed along with its outcome.
 func (w *world) do(q Request) (Outcome, []Change) {
 	raw := AppendRequest(nil, &q)
 	w.log = append(w.log, logEntry{raw, w.stamp})
@@ -73,7 +73,8 @@ func (w *world) txn(id SessionID, ops ...Op) Outcome {
 	return out
 }
 
-// code is the outcome's code for a transaction of one step, and for requests of other kinds.
+// code is the outcome's code for a transaction of one operation, and for
+// requests of other kinds.
 func (w *world) code(id SessionID, op Op) Code { return w.txn(id, op).Code }
 
 func (w *world) must(t tester, id SessionID, ops ...Op) Outcome {
@@ -160,8 +161,8 @@ func sameListing(t tester, got, want []string) {
 	}
 }
 
-// DM-37: every request takes one zxid, whatever comes of it.
-func TestZxid(t *testing.T) {
+// DM-37: every request takes one zxid, whatever its outcome.
+func TestEveryRequestTakesOneZxid(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	before := w.Zxid
@@ -223,8 +224,9 @@ func TestRefusedChangesNothing(t *testing.T) {
 	}
 }
 
-// A member with another storage is refused and the configuration stays as it is shown (DM-122, DM-15).
-func TestMemberRecords(t *testing.T) {
+// A member with another storage is refused, and the config znode does not
+// change (DM-122, DM-15).
+func TestMemberWithAnotherStorageIsRefused(t *testing.T) {
 	w := newWorld()
 	w.Configure([]Server{{"m2", false}, {"m1", true}})
 	w.settle()
@@ -251,7 +253,8 @@ func TestMemberRecords(t *testing.T) {
 		t.Errorf("writing the config znode: %v", code)
 	}
 
-	// Who left is refused, and what is shown follows; one member that is left is shown too.
+	// A member that has left is refused, and the config znode follows. It also
+	// lists a single remaining member.
 	w.Configure([]Server{{"m1", true}})
 	w.settle()
 	if !w.Member("m2").Removed || strings.Contains(show(), "m2") {
@@ -260,8 +263,9 @@ func TestMemberRecords(t *testing.T) {
 	check(t, w.State)
 }
 
-// CG-10, SS-18: an older attachment's requests are refused, a newer one's are taken.
-func TestAttach(t *testing.T) {
+// CG-10, SS-18: an older attachment's requests are refused, a newer one's are
+// taken.
+func TestAttachFencesOlderAttachments(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	old := w.Session(id).AttachZxid
@@ -287,9 +291,9 @@ func TestAttach(t *testing.T) {
 	}
 }
 
-// SS-24, SS-18: the first mark of an upgraded session is known to all, and of use to its member alone. Its id has to be
-// one that only local sessions have, and that nobody has yet.
-func TestUpgradedSession(t *testing.T) {
+// SS-24, SS-18: an upgraded session's first attach zxid is known to all, but
+// only its member can use it. Its id must be an unused id of a local session.
+func TestUpgradedSessionBelongsToItsMember(t *testing.T) {
 	w := newWorld()
 	other := w.open()
 	id := LocalID | 7
@@ -324,8 +328,9 @@ func TestUpgradedSession(t *testing.T) {
 	}
 }
 
-// SS-1: ids are unique, increase, are never 0 and keep the reserved top bytes free.
-func TestSessionIDs(t *testing.T) {
+// SS-1: ids are unique, increase, are never 0 and keep the reserved top bytes
+// free.
+func TestSessionIDsAreUniqueAndIncrease(t *testing.T) {
 	w := newWorld()
 	last := SessionID(0)
 	for i := range 50 {
@@ -346,8 +351,9 @@ func TestSessionIDs(t *testing.T) {
 	}
 }
 
-// DM-124, SS-9, DM-33: nothing of a session outlives it, all goes under one zxid, in the order of paths.
-func TestClose(t *testing.T) {
+// DM-124, SS-9, DM-33: closing a session deletes all its ephemerals under one
+// zxid, in the order of their paths.
+func TestCloseDeletesEphemeralsUnderOneZxid(t *testing.T) {
 	for _, kind := range []RequestKind{ReqClose, ReqExpire} {
 		w := newWorld()
 		a, b := w.open(), w.open()
@@ -382,8 +388,9 @@ func TestClose(t *testing.T) {
 	}
 }
 
-// CG-10: each frame takes effect once, in order; older incarnations and strangers are refused (E1).
-func TestFramesOnce(t *testing.T) {
+// CG-10: each batch takes effect once, in order; older incarnations and
+// strangers are refused (E1).
+func TestBatchesApplyOnceInOrder(t *testing.T) {
 	s := New()
 	s.Configure([]Server{{"a", true}})
 	begin := func(origin string, incarnation, number, acked uint64) bool {
@@ -417,7 +424,7 @@ func TestFramesOnce(t *testing.T) {
 			t.Fatalf("%d: %+v: %v", i, c, got)
 		}
 		if o := s.Origin("a"); o != nil && len(o.Kept) != c.kept {
-			t.Fatalf("%d: %+v: %d frames kept", i, c, len(o.Kept))
+			t.Fatalf("%d: %+v: %d batches kept", i, c, len(o.Kept))
 		}
 	}
 	// The results survive a snapshot.
@@ -433,8 +440,9 @@ func TestFramesOnce(t *testing.T) {
 	}
 }
 
-// E9, DM-35: time comes with commands and never goes back; the feature level neither.
-func TestTime(t *testing.T) {
+// E9, DM-35: time comes from commands and never goes back. Nor does the feature
+// level.
+func TestTimeNeverGoesBack(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	w.stamp.Now = 5000
@@ -453,8 +461,9 @@ func TestTime(t *testing.T) {
 	}
 }
 
-// DM-84: a reap is checked again when it is applied: same incarnation, empty, due, and the same leadership.
-func TestReap(t *testing.T) {
+// DM-84: a reap is checked again when it is applied: same incarnation, empty,
+// due, and the same leadership.
+func TestReapIsCheckedAgainWhenApplied(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	token := Token(w.must(t, id, OpCreate("/t", nil, Persistent).WithTTL(100)).Zxid)
@@ -492,7 +501,8 @@ func TestReap(t *testing.T) {
 	check(t, w.State)
 }
 
-// One atomic deletion takes at most 100,000 znodes: it holds the lock. The refusal of more takes less than that.
+// One atomic deletion removes at most 100,000 znodes, because it holds the
+// lock. Refusing more is quicker than that.
 func TestDeleteTreeIsBounded(t *testing.T) {
 	w := newWorld()
 	id := w.open()
@@ -524,8 +534,8 @@ func TestDeleteTreeIsBounded(t *testing.T) {
 	check(t, w.State)
 }
 
-// A session's bound on ephemerals counts what a transaction takes away as well.
-func TestEphemeralLimit(t *testing.T) {
+// A session's bound on ephemerals counts those that a transaction deletes too.
+func TestEphemeralLimitCountsDeletions(t *testing.T) {
 	w := newWorld()
 	out, _ := w.do(Request{Kind: ReqOpen, Timeout: 1, Limit: 2})
 	id := out.ID
@@ -548,8 +558,8 @@ func TestEphemeralLimit(t *testing.T) {
 	check(t, w.State)
 }
 
-// What a session may do follows its identities, which add up (DM-112).
-func TestAuth(t *testing.T) {
+// A session's permissions follow its identities, which accumulate (DM-112).
+func TestPermissionsFollowAccumulatedIdentities(t *testing.T) {
 	w := newWorld()
 	id := w.open(Identity{"ip", "10.1.2.3"})
 	auth := func(ids ...Identity) {
@@ -570,7 +580,7 @@ func TestAuth(t *testing.T) {
 }
 
 // The same requests in the same order make the same state (DM-125).
-func TestReplay(t *testing.T) {
+func TestReplayGivesTheSameState(t *testing.T) {
 	w := newWorld()
 	a, b := w.open(), w.open()
 	w.must(t, a, OpCreate("/p", []byte("1"), Persistent), OpCreate("/p/s-", nil, Ephemeral|Sequential), OpSet("/p", nil, 0))

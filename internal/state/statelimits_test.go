@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// Logs of older releases have lists of any length. They give what they gave, and cost no more than their length: all members
-// pay for it, and each restart.
-func TestLongACLInLog(t *testing.T) {
+// Logs of older releases have ACLs of any length. They give the same results as
+// before, in linear time, because every member and every restart pays for them.
+func TestLongACLInAnOldLogTakesLinearTime(t *testing.T) {
 	list := func(n int) (all, want []ACL) {
 		seen := map[ACL]bool{}
 		for i := range n {
@@ -41,7 +41,8 @@ func TestLongACLInLog(t *testing.T) {
 		check(t, w.State)
 	}
 
-	// Who searches them pair by pair finds equal ones at once, and takes hundreds of times as long for others.
+	// A pairwise search would find equal entries at once, and take hundreds of
+	// times as long for distinct ones.
 	w := newWorld()
 	id := w.open()
 	fastest := func(list []ACL) time.Duration {
@@ -78,8 +79,9 @@ func leastCost(tries int, fn func()) cost {
 	return least
 }
 
-// From format 2 on a transaction makes 20,000 parents at most; one create alone may always make its own. Logs from before
-// give what they gave.
+// From format 2 on a transaction creates at most 20,000 parents. A single
+// create may always create its own. Earlier logs give the same results as
+// before.
 func TestParentsAreBounded(t *testing.T) {
 	deep := func(n int) (ops []Op) {
 		for i := range n {

@@ -7,9 +7,10 @@ import (
 	"testing"
 )
 
-// Another storage takes the place of a member that has left, from format 3 on: it counts its frames anew, and has none of the old one's
-// sessions (D27). While there may be members that do not know how, the id is spent.
-func TestSuccessor(t *testing.T) {
+// From format 3 on, a new storage can take the place of a member that has left.
+// It numbers its batches anew, and has none of the old one's sessions (D27). In
+// earlier formats the id cannot be reused.
+func TestNewStorageReplacesADepartedMember(t *testing.T) {
 	for _, format := range []uint64{2, 3} {
 		w := newWorldOf(format)
 		with, without := []Server{{"m1", true}, {"m2", true}}, []Server{{"m1", true}}
@@ -23,7 +24,7 @@ func TestSuccessor(t *testing.T) {
 			t.Fatal(code)
 		}
 		if !w.Begin(&Batch{Origin: "m2", Incarnation: 7 << 32, Number: 1}) {
-			t.Fatal("its frame is refused")
+			t.Fatal("its batch is refused")
 		}
 		w.sessions.ReplaceOrInsert(&Session{ID: 5, Timeout: 1000, Member: "m2"})
 		if code := record("new", "a"); code != ErrWiped {
@@ -47,10 +48,11 @@ func TestSuccessor(t *testing.T) {
 			t.Errorf("it has a session of the old one")
 		}
 		if !w.Begin(&Batch{Origin: "m2", Incarnation: 1 << 32, Number: 1}) {
-			t.Error("its first frame is taken for an old one")
+			t.Error("its first batch is taken for an old one")
 		}
 
-		// Whose address was taken off first is forgotten, and may come back as itself.
+		// A member whose address was removed first is forgotten, and may come
+		// back as itself.
 		record("new", "")
 		w.Configure(without)
 		w.settle()
@@ -61,8 +63,9 @@ func TestSuccessor(t *testing.T) {
 	}
 }
 
-// DM-103: what is in a list twice because auth stands for it too stays, as in ZooKeeper; it went as long as there could be members that drop it.
-func TestRepeatedACL(t *testing.T) {
+// DM-103: an entry that an ACL repeats through the auth scheme stays, as in
+// ZooKeeper. It is dropped as long as some members may drop it.
+func TestRepeatedACLEntriesStay(t *testing.T) {
 	u := ACL{PermRead, SchemeDigest, "u:h"}
 	list := []ACL{u, {PermRead, SchemeAuth, ""}, u, {PermRead, SchemeAuth, "x"}, {PermWrite, SchemeAuth, ""}, {PermRead, SchemeAuth, ""}}
 	w := ACL{PermWrite, SchemeDigest, "u:h"}

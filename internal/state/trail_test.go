@@ -11,8 +11,9 @@ import (
 	"testing"
 )
 
-// A trail finds what a walk up from the path finds, whatever it followed before.
-func TestTrail(t *testing.T) {
+// A trail finds what a walk up from the path finds, whatever it followed
+// before.
+func TestTrailMatchesAWalkUp(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	long := "/" + strings.Repeat("x", 70)
 	path := func() (p string) {
@@ -46,8 +47,9 @@ func TestTrail(t *testing.T) {
 	}
 }
 
-// What a large deletion looks up above each znode does not grow with how deep the znode is.
-func TestTrailInOrder(t *testing.T) {
+// The ancestor lookups of a large deletion do not grow with the depth of each
+// znode.
+func TestTrailCostDoesNotGrowWithDepth(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	for i := range 10 {

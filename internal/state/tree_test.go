@@ -15,8 +15,8 @@ import (
 	"github.com/google/btree"
 )
 
-// check tests what must hold between the parts of a state (DM-120, DM-123). It knows nothing of how they are kept
-// up to date.
+// check verifies the invariants of a state (DM-120, DM-123), independently of
+// how they are maintained.
 func check(t tester, s *State) {
 	t.Helper()
 	if err := invariants(s); err != nil {
@@ -177,8 +177,8 @@ func inOrder(b *btree.BTreeG[*Znode]) (paths []string) {
 	return paths
 }
 
-// DM-12 to DM-14.
-func TestFreshTree(t *testing.T) {
+// A new tree has only the system znodes (DM-12 to DM-14).
+func TestNewTreeHasOnlySystemZnodes(t *testing.T) {
 	s := New()
 	if s.nodes.count != 4 {
 		t.Fatalf("%d znodes", s.nodes.count)
@@ -196,8 +196,9 @@ func TestFreshTree(t *testing.T) {
 	check(t, s)
 }
 
-// DM-31: the version after 2147483647 is negative, and -1 is skipped. A znode can be written on from there (PEER-53).
-func TestNextVersion(t *testing.T) {
+// DM-31: the version after 2147483647 is negative, and -1 is skipped. The znode
+// can still be written (PEER-53).
+func TestVersionWrapsAndSkipsMinusOne(t *testing.T) {
 	for v, want := range map[int32]int32{0: 1, 5: 6, math.MaxInt32: math.MinInt32, math.MinInt32: math.MinInt32 + 1, -3: -2, -2: 0} {
 		if got := nextVersion(v); got != want {
 			t.Errorf("after %d comes %d, want %d", v, got, want)
@@ -220,7 +221,8 @@ func TestNextVersion(t *testing.T) {
 	}
 }
 
-// DM-29, E11: the counter grows past ten digits and past 32 bits; cversion is computed in 32 bits (DM-30).
+// DM-29, E11: the counter grows past ten digits and past 32 bits; cversion is
+// computed in 32 bits (DM-30).
 func TestCounterNeverWraps(t *testing.T) {
 	w := newWorld()
 	id := w.open()
@@ -256,7 +258,7 @@ func TestCounterNeverWraps(t *testing.T) {
 }
 
 // E5: neighbours and pages of an ordered directory, against a sorted slice.
-func TestChildIndex(t *testing.T) {
+func TestChildIndexMatchesASortedSlice(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	rnd := rand.New(rand.NewPCG(1, 2))
@@ -320,7 +322,7 @@ func TestChildIndex(t *testing.T) {
 }
 
 // Contenders with random prefixes are ordered by number.
-func TestPrecedes(t *testing.T) {
+func TestContendersAreOrderedByNumber(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	w.must(t, id, OpCreate("/l", nil, Persistent))
@@ -349,8 +351,9 @@ func TestPrecedes(t *testing.T) {
 	}
 }
 
-// Equal states have equal digests whatever the order of changes; any difference shows.
-func TestDigest(t *testing.T) {
+// Equal states have equal digests whatever the order of changes; any difference
+// shows.
+func TestDigestDependsOnlyOnTheState(t *testing.T) {
 	build := func(mutate func(n *Znode)) uint64 {
 		w := newWorld()
 		id := w.open()

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Past the bound the oldest view ends, and with it alone what it kept; one that is pinned never does (D7, P21).
+// Past the bound the oldest view expires, which frees only what it kept. A
+// pinned view never expires (D7, P21).
 func TestViewExpires(t *testing.T) {
 	const limit = 64 << 10
 	w := newWorld()
@@ -55,7 +56,8 @@ func TestViewExpires(t *testing.T) {
 	nothingKept(t, w.State)
 }
 
-// A view pays for the deleted znodes that it has, even if a snapshot was newer when they were deleted (D7).
+// A view pays for the deleted znodes that it has, even if a snapshot was newer
+// when they were deleted (D7).
 func TestViewPaysForDeleted(t *testing.T) {
 	const size = 8 << 10
 	w := newWorld()

@@ -10,8 +10,9 @@ import (
 	"testing"
 )
 
-// A znode of 100 bytes takes two objects and about 230 bytes, however it came to be and whatever its ACL (D24).
-func TestZnodeMemory(t *testing.T) {
+// A znode of 100 bytes takes two objects and about 230 bytes, however it was
+// written and whatever its ACL (D24).
+func TestZnodeTakesTwoObjects(t *testing.T) {
 	const count = 20_000
 	heap := func() (m runtime.MemStats) {
 		runtime.GC()
@@ -54,7 +55,8 @@ func TestZnodeMemory(t *testing.T) {
 	runtime.KeepAlive(w)
 }
 
-// Data of every length is stored as a copy, whatever the znode held before, and survives a snapshot.
+// Data of every length is stored as a copy, whatever the znode held before, and
+// survives a snapshot.
 func TestDataOfEveryLength(t *testing.T) {
 	w := newWorld()
 	id := w.open()
@@ -77,7 +79,8 @@ func TestDataOfEveryLength(t *testing.T) {
 	}
 }
 
-// Every member applies every write, so each allocation counts three times or more.
+// Every member applies every write, so each allocation counts three times or
+// more.
 func TestSetAllocatesOnlyWhatItKeeps(t *testing.T) {
 	w := newWorld()
 	w.must(t, w.open(), OpCreate("/config", nil, Persistent))

@@ -86,7 +86,7 @@ func (g *player) print(format string, args ...any) {
 	g.out = append(g.out, "\t"+fmt.Sprintf(format, args...))
 }
 
-// events prints what watchers have heard.
+// events prints the events that watchers have received.
 func (g *player) events() {
 	for _, e := range g.watching.Heard() {
 		g.print("  %s", e)
@@ -522,7 +522,7 @@ func (g *player) stat(s state.Stat) string {
 		owner, s.DataLength, s.NumChildren)
 }
 
-// Difference shows the first line that two runs of a script do not have in common.
+// Difference returns the first line in which two runs of a script differ.
 func Difference(got, want string) string {
 	a, b := strings.Split(got, "\n"), strings.Split(want, "\n")
 	command := ""

@@ -5,6 +5,7 @@ package state
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -122,5 +123,103 @@ func TestWalkerTakesChildrenInChunks(t *testing.T) {
 	walk.Next()
 	if walk.Next(); len(walk.stack[0].batch) != Chunk-1 {
 		t.Errorf("it holds %d children", len(walk.stack[0].batch))
+	}
+}
+
+// Decoding returns what was encoded, to the last field.
+func TestEncodingsRoundTrip(t *testing.T) {
+	st := Stamp{Now: 1 << 41, Quota: true, NoTTL: true, Feature: 2, Check: Checkpoint{5, 77}}
+	if got, err := ReadStamp(AppendStamp(nil, st)); err != nil || got != st {
+		t.Errorf("%+v, %v", got, err)
+	}
+	for _, q := range sampleRequests() {
+		if got, ok := ReadRequest(AppendRequest(nil, &q)); !ok || fmt.Sprintf("%+v", got) != fmt.Sprintf("%+v", q) {
+			t.Errorf("%+v, want %+v", got, q)
+		}
+	}
+	f, e := sampleBatch(), sampleEpoch()
+	if got, err := ReadBatch(AppendBatch(nil, f)); err != nil || fmt.Sprint(got) != fmt.Sprint(*f) {
+		t.Errorf("%+v, %v", got, err)
+	}
+	if got, err := ReadEpoch(AppendEpoch(nil, e)); err != nil || fmt.Sprint(got) != fmt.Sprint(*e) {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// A snapshot whose bytes are intact, but whose znodes do not form a tree, is
+// refused with the reason (P19).
+func TestSnapshotOfImpossibleTreeIsRefused(t *testing.T) {
+	w := newWorld()
+	w.must(t, w.open(), OpCreate("/a", nil, Persistent), OpCreate("/e", nil, Ephemeral))
+	kinds, payloads := blocks(t, written(t, w.State))
+	node := func(path string, kind nodeKind, owner SessionID) []byte {
+		return appendNode(nil, &Content{text: path, kind: kind, more: &extras{owner: owner}})
+	}
+	for says, extra := range map[string][]byte{
+		"is there twice":          node("/a", nodePersistent, 0),
+		"has no parent":           node("/b/c", nodePersistent, 0),
+		"has an ephemeral parent": node("/e/x", nodePersistent, 0),
+		"is of an unknown kind":   node("/a/x", 99, 0),
+		"belongs to no session":   node("/a/x", nodeEphemeral, 12345),
+		"empty segment":           node("/a//x", nodePersistent, 0),
+	} {
+		text := append([]byte(snapshotMagic), NewestFormat)
+		for i, kind := range kinds {
+			p := bytes.Clone(payloads[i])
+			if kind == 't' {
+				p = append(p, extra...)
+			}
+			if i == 0 { // holds the count, after everything else
+				n := w.nodes.count
+				if p[len(p)-1] != byte(n) {
+					t.Fatalf("%d znodes, and %d", n, p[len(p)-1])
+				}
+				p = codec.AppendUvarint(p[:len(p)-1], uint64(n+1))
+			}
+			text = block(text, kind, p)
+		}
+		if _, err := ReadSnapshot(bytes.NewReader(text)); !errors.Is(err, ErrDataInconsistency) || !strings.Contains(err.Error(), says) {
+			t.Errorf("%s: %v", says, err)
+		}
+	}
+}
+
+// A batch may have as many requests as its writer ever packs.
+func TestFullBatchIsDecoded(t *testing.T) {
+	b := codec.AppendString([]byte{commandBatch, commandVersion}, "m1")
+	b = codec.AppendUvarint(append(b, 1, 1, 0), MaxBatchRequests)
+	if f, err := ReadBatch(append(b, make([]byte, MaxBatchRequests)...)); err != nil || len(f.Requests) != MaxBatchRequests {
+		t.Errorf("%d requests, %v", len(f.Requests), err)
+	}
+}
+
+// A snapshot blocks writers for only a few znodes at a time. Its blocks stay
+// small, whatever the size of the znodes.
+func TestSnapshotIsWrittenInSmallPieces(t *testing.T) {
+	w := newWorld()
+	var ops []Op
+	for i := range 6 * Chunk {
+		data := ""
+		if i >= 4*Chunk {
+			data = strings.Repeat("x", 3000)
+		}
+		ops = append(ops, OpCreate("/n-", []byte(data), Sequential))
+	}
+	w.must(t, w.open(), ops...)
+	var b bytes.Buffer
+	f, stops := w.Freeze(), 0
+	if _, err := f.Write(&b, func(fn func()) { stops++; fn() }); err != nil {
+		t.Fatal(err)
+	}
+	for w.closeView(f.View, 1000) {
+	}
+	if stops < 6 {
+		t.Errorf("%d znodes at %d stops", w.nodes.count, stops)
+	}
+	_, payloads := blocks(t, b.Bytes())
+	for _, p := range payloads {
+		if len(p) > blockTarget+4000 {
+			t.Errorf("a block of %d bytes", len(p))
+		}
 	}
 }

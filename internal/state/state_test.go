@@ -4,6 +4,7 @@ package state
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -601,4 +602,50 @@ func TestReplayGivesTheSameState(t *testing.T) {
 	if again.Digest() == w.Digest() {
 		t.Error("the digest does not cover the feature level")
 	}
+}
+
+// A state must have all its system znodes, and its members in order.
+func TestStateNeedsSystemZnodesAndOrderedMembers(t *testing.T) {
+	for says, spoil := range map[string]func(*State){
+		"":                         func(*State) {},
+		QuotaPath + " is missing":  func(s *State) { s.nodes.remove(s.nodes.get(QuotaPath)) },
+		ConfigPath + " is missing": func(s *State) { s.nodes.get(ConfigPath).kind = nodeContainer },
+		"members are out of order": func(s *State) { slices.Reverse(s.members) },
+		"order":                    func(s *State) { slices.Reverse(s.origins) },
+	} {
+		w := newWorld()
+		w.members = []Member{{ID: "a"}, {ID: "b"}}
+		w.origins = []origin{{member: "a"}, {member: "b"}}
+		spoil(w.State)
+		if err := w.verify(); (err == nil) != (says == "") || err != nil && !strings.Contains(err.Error(), says) {
+			t.Errorf("%q: %v", says, err)
+		}
+	}
+	w := newWorld()
+	w.members = []Member{{ID: "b"}, {ID: "a"}}
+	if _, err := ReadSnapshot(bytes.NewReader(written(t, w.State))); !errors.Is(err, ErrDataInconsistency) || !strings.Contains(err.Error(), "out of order") {
+		t.Errorf("a snapshot of it: %v", err)
+	}
+}
+
+// A comparison that this release does not know is refused by all members alike.
+func TestUnknownComparisonIsRefused(t *testing.T) {
+	for cmp, want := range map[Cmp]bool{Greater: true, Greater + 1: false} {
+		b := AppendRequest(nil, &Request{Kind: ReqTxn, Ops: []Op{{Kind: CheckChildren, Path: "/a", Cmp: cmp, N: 1}}})
+		if _, ok := ReadRequest(b); ok != want {
+			t.Errorf("comparison %d is read: %v", cmp, ok)
+		}
+	}
+}
+
+// A session that an operator ended is not kept alive by attaching it again
+// (D28).
+func TestAttachDoesNotSaveAKilledSession(t *testing.T) {
+	w := newWorld()
+	id := w.open()
+	w.do(Request{Kind: ReqKill, Session: id})
+	if out, _ := w.do(Request{Kind: ReqAttach, Session: id, Timeout: 1, Password: "pw"}); out.Code != ErrSessionExpired {
+		t.Error(out.Code)
+	}
+	w.must(t, id, OpCheck("/", AnyVersion)) // until it expires
 }

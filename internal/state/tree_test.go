@@ -530,3 +530,15 @@ func BenchmarkMillion(b *testing.B) {
 type nowhere struct{}
 
 func (nowhere) Write(p []byte) (int, error) { return len(p), nil }
+
+// A name's prefix is not part of its sequence number.
+func TestSequenceIgnoresThePrefix(t *testing.T) {
+	for path, want := range map[string]int64{
+		"/a/n-0000000019": 19, "/a/0000000000": 0, "/a/n:0000000007": 7, "/a/n/0000000007": 7, "/a/10000000000": 10_000_000_000, "/a/n20000000007": 20_000_000_007,
+		"/a/n00000000007": 7, "/a/n-000000001": -1, "/a/n-0000000001x": -1, "": -1, "/a/n-99999999999999999999": -1,
+	} {
+		if got, ok := Sequence(path); ok != (want >= 0) || ok && got != want {
+			t.Errorf("%s: %d, %v", path, got, ok)
+		}
+	}
+}

@@ -108,3 +108,41 @@ func TestParentsAreBounded(t *testing.T) {
 	}
 	check(t, w.State)
 }
+
+// Each limit accepts its maximum, and refuses more.
+func TestLimitsAcceptTheirMaximum(t *testing.T) {
+	w := newWorld()
+	ids := func(n, size int) []Identity {
+		list := make([]Identity, n)
+		for i := range list {
+			list[i] = Identity{SchemeIP, fmt.Sprintf("%0*d", size/n-2, i)}
+		}
+		return list
+	}
+	id := w.open()
+	for name, c := range map[string]struct {
+		q    Request
+		want Code
+	}{
+		"identities":               {Request{Kind: ReqOpen, Timeout: 1, IDs: ids(MaxIdentities, 9000)}, 0},
+		"too many":                 {Request{Kind: ReqOpen, Timeout: 1, IDs: ids(MaxIdentities+1, 9000)}, ErrTooLarge},
+		"large ones":               {Request{Kind: ReqOpen, Timeout: 1, IDs: ids(4, MaxIdentityBytes)}, 0},
+		"too large ones":           {Request{Kind: ReqOpen, Timeout: 1, IDs: ids(4, MaxIdentityBytes+4)}, ErrTooLarge},
+		"too many added":           {Request{Kind: ReqAuth, Session: id, IDs: ids(MaxIdentities+1, 9000)}, ErrTooLarge},
+		"too many attached":        {Request{Kind: ReqAttach, Session: id, Timeout: 1, Password: "pw", IDs: ids(MaxIdentities+1, 9000)}, ErrTooLarge},
+		"no time":                  {Request{Kind: ReqOpen}, ErrMarshalling},
+		"an address for clients":   {Request{Kind: ReqClients, Addr: strings.Repeat("a", 251) + ":2181"}, 0},
+		"a longer one":             {Request{Kind: ReqClients, Addr: strings.Repeat("a", 252) + ":2181"}, ErrBadArguments},
+		"one without a port":       {Request{Kind: ReqClients, Addr: "host"}, ErrBadArguments},
+		"one without a host":       {Request{Kind: ReqClients, Addr: ":2181"}, ErrBadArguments},
+		"one on port 0":            {Request{Kind: ReqClients, Addr: "host:0"}, ErrBadArguments},
+		"one with another setting": {Request{Kind: ReqClients, Addr: "host;x=1:2181"}, ErrBadArguments},
+	} {
+		if c.q.Session != 0 {
+			c.q.AttachZxid = w.Session(id).AttachZxid
+		}
+		if out, _ := w.do(c.q); out.Code != c.want {
+			t.Errorf("%s: %v, want %v", name, out.Code, c.want)
+		}
+	}
+}

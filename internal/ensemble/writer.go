@@ -202,7 +202,7 @@ func (w *Writer) send(batch []byte) error {
 }
 
 // handleForward appends the batch of another member. It checks the batch's form
-// and sender, and leaves the requests to the state.
+// and sender, and leaves the requests to the state, except during a drain.
 func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data []byte) error {
 	l := w.node.leadership.Load()
 	if l == nil {

@@ -241,14 +241,14 @@ const (
 	ReqAbandon              // forget those parts
 	ReqLocal                // a transaction of a local session
 	ReqNumbered             // a client's transaction, which takes effect at most once
-	ReqRelease              // a handle has ended, and its lease with it
+	ReqRelease              // an owner's lease has ended
 )
 
 // Request is one write: a transaction, or a change to a session or to the list of members.
 type Request struct {
 	Kind       RequestKind
 	Session    SessionID // ReqOpen: the id of a local session, or 0 for a new one
-	AttachZxid Zxid      // the session's Mark, as the sender knows it
+	AttachZxid Zxid      // the session's, as the sender knows it
 
 	Ops   []Op   // ReqTxn, ReqLocal, ReqNumbered
 	Acked uint64 // ReqNumbered: the client has the outcomes up to this number

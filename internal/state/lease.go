@@ -7,7 +7,7 @@ import "github.com/google/btree"
 // The owner of a session relies on its lease, and may be cut off. So what it
 // holds passes to others only when it has confirmed the end of its lease, or the
 // leader has waited for that (D28). The state knows which leases may outlive
-// their handle's place in it:
+// their owner's claim in it:
 //
 //   - A restore ends all sessions at once. Their leases are then lapsing, and no
 //     session opens until the last one is over.
@@ -21,14 +21,14 @@ const formatLeases = 6
 type Holder uint8
 
 const (
-	holderUnknown Holder = iota // an earlier format did not say, or the handle was given up
+	holderUnknown Holder = iota // an earlier format did not say, or the owner has released it
 	HolderMember                // the program of the session's member
 	HolderClient                // a listener's client, which moves the session by itself
 	holderClosed                // its owner is done, and only a former owner is waited for
 )
 
 // severalFormer is Session.Former if more than one former owner has not
-// confirmed. No request has that mark, so the leader waits for their leases.
+// confirmed. No request has that zxid, so the leader waits for their leases.
 const severalFormer Zxid = -1
 
 func newSessionSet() *btree.BTreeG[*Session] {
@@ -80,18 +80,20 @@ func (s *State) leaseOf(id SessionID) (sess *Session, lapsing bool) {
 	return s.lapsing.Get(&Session{ID: id})
 }
 
-// AwaitsRelease reports whether a ReqRelease for the handle with that mark could
-// spare anyone a wait.
-func (s *State) AwaitsRelease(id SessionID, mark Zxid) bool {
+// AwaitsRelease reports whether a ReqRelease of the owner that attached at
+// attachZxid could spare anyone a wait.
+func (s *State) AwaitsRelease(id SessionID, attachZxid Zxid) bool {
 	sess, lapsing := s.leaseOf(id)
 	return sess != nil &&
-		(sess.wasOwnedBy(mark) || mark == sess.AttachZxid && (lapsing || sess.Holder == HolderMember))
+		(sess.wasOwnedBy(attachZxid) || attachZxid == sess.AttachZxid && (lapsing || sess.Holder == HolderMember))
 }
 
-func (sess *Session) wasOwnedBy(mark Zxid) bool { return sess.Former > 0 && mark == sess.Former }
+func (sess *Session) wasOwnedBy(attachZxid Zxid) bool {
+	return sess.Former > 0 && attachZxid == sess.Former
+}
 
 // inheritLease makes a session that is being attached wait for its former owner.
-// A handle on the same member ends in the same step, and needs no wait.
+// An owner on the same member ends in the same step, and needs no wait.
 func (sess *Session) inheritLease(former *Session, holder Holder) {
 	sess.Holder, sess.Timeout = holder, max(sess.Timeout, former.Timeout)
 	switch {

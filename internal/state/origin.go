@@ -36,7 +36,9 @@ func (s *State) Origin(member string) *origin {
 }
 
 func (s *State) findOrigin(member string) (int, bool) {
-	return slices.BinarySearchFunc(s.origins, member, func(o origin, id string) int { return cmp.Compare(o.member, id) })
+	return slices.BinarySearchFunc(s.origins, member, func(o origin, id string) int {
+		return cmp.Compare(o.member, id)
+	})
 }
 
 func (s *State) dropOrigin(member string) {

@@ -16,8 +16,8 @@ type Session struct {
 	password string
 	Name     string
 	IDs      []Identity
-	// Mark is the zxid of the open or the last attach, or 0 for a session that
-	// began as a local one. Requests with an older mark come from a former
+	// AttachZxid is the zxid of the open or the last attach, or 0 for a session
+	// that began as a local one. Requests with an older one come from a former
 	// owner, and are rejected (SS-18).
 	AttachZxid Zxid
 	Member     string // that hosts it
@@ -26,7 +26,7 @@ type Session struct {
 	Killed     bool  // the leader renews it no more
 	Writes     WriteHistory
 	Holder     Holder
-	Former     Zxid // the mark of a former owner that may still rely on its lease; 0 if there is none
+	Former     Zxid // the AttachZxid of a former owner that may still rely on its lease; 0 if there is none
 }
 
 // State is everything that is replicated. Its transitions depend on the state
@@ -291,7 +291,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 }
 
 // acceptsRequest reports whether a request comes from the session's current
-// owner (SS-18). A session that began as a local one has no mark of its own, so
+// owner (SS-18). A session that began as a local one has no AttachZxid, so
 // only its member may use it.
 func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	switch q.Kind {
@@ -343,7 +343,7 @@ const LocalID SessionID = 2 << 56
 
 // open starts a session. A new id is derived from the state: unique,
 // increasing, and shaped like ZooKeeper's (SS-1). A local session keeps its id
-// and its mark of 0, so the requests that its member has already sent stay
+// and its AttachZxid of 0, so the requests that its member has already sent stay
 // valid (SS-23, SS-24).
 func (s *State) open(q *Request, from string) (Code, SessionID) {
 	if !Fit(q.IDs) {
@@ -355,17 +355,17 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	if !s.OutwaitsLeases() {
 		q.Holder = holderUnknown
 	}
-	id, mark := q.Session, Zxid(0)
+	id, attachZxid := q.Session, Zxid(0)
 	switch {
 	case id == 0:
 		s.lastID = max(s.lastID+1, SessionID(1<<56|s.Now&(1<<40-1)<<16))
-		id, mark = s.lastID, s.Zxid
+		id, attachZxid = s.lastID, s.Zxid
 	case id>>56 != LocalID>>56 || s.Session(id) != nil:
 		return ErrBadArguments, 0
 	}
 	s.sessions.ReplaceOrInsert(&Session{
 		ID: id, Timeout: q.Timeout, password: q.Password, Name: q.Name, IDs: q.IDs,
-		AttachZxid: mark, Member: from, Created: s.Now, limit: q.Limit, Holder: q.Holder,
+		AttachZxid: attachZxid, Member: from, Created: s.Now, limit: q.Limit, Holder: q.Holder,
 	})
 	return 0, id
 }

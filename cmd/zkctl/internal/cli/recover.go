@@ -20,7 +20,7 @@ func (g *localCommands) recoverCommand() *cobra.Command {
 		Short: "Start a new ensemble from a survivor or a backup",
 		Long: "Start a new ensemble when most voters of the old one are permanently lost. " +
 			"FROM is the directory of a member\n" +
-			"that has stopped, or a backup. It is not changed. DIR becomes the directory of a new\n" +
+			"that has stopped, or a backup. Its data is kept. DIR becomes the directory of a new\n" +
 			"member, which forms an ensemble of one.\n" +
 			"\n" +
 			"If several members are left, zkctl inspect shows the last entry of each. Take the one with the highest\n" +

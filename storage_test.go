@@ -180,7 +180,7 @@ func interruptBootstrap(t *testing.T, old bool) {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // only catches a hang
 	defer cancel()
 	if err := m.Ready(ctx); err != nil {
 		t.Error(err)

@@ -710,7 +710,7 @@ func TestInspectWorksDuringWrites(t *testing.T) {
 // ensemble. The others rejoin under their old ids with empty directories. A
 // member with an old directory cannot disturb it.
 func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	dir, network := t.TempDir(), memnet.New(1)
 	open := func(id, at string) *zk.Member {
@@ -728,6 +728,7 @@ func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 		}
 	}
 	create(t, ctx, s, "/app/here", zk.Ephemeral)
+	beforeLast := time.Now()
 	last, err := s.Set(ctx, "/app/299", []byte("acknowledged"), zk.AnyVersion)
 	must(t, err)
 	must(t, session(t, ctx, c).Sync(ctx)) // an acknowledged write is on two disks, perhaps not on this one
@@ -738,7 +739,7 @@ func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 
 	found, err := zk.Recover(ctx, filepath.Join(dir, "c"), zk.Config{Dir: filepath.Join(dir, "c2")})
 	must(t, err)
-	if found.Member != "c" || found.Zxid < last.Mzxid || found.Index == 0 || found.Term == 0 || found.Znodes < 302 || time.Since(found.Time) > time.Minute {
+	if found.Member != "c" || found.Zxid < last.Mzxid || found.Index == 0 || found.Term == 0 || found.Znodes < 302 || beforeLast.Sub(found.Time) > time.Minute {
 		t.Errorf("found %+v", found)
 	}
 	c = open("c", "c2")

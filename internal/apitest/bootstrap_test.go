@@ -473,7 +473,7 @@ func TestEnsembleOfOneGrowsToItsPeers(t *testing.T) {
 				defer m.Close()
 				members = append(members, m)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 			defer cancel()
 			for _, m := range members {
 				must(t, m.Ready(ctx))

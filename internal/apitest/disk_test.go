@@ -238,7 +238,7 @@ func TestCleanStartAndShutdownLogNothing(t *testing.T) {
 		must(t, err)
 		create(t, t.Context(), s, "/n-", zk.Sequential)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	for _, m := range members {
 		must(t, m.Shutdown(ctx))

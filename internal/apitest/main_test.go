@@ -107,6 +107,10 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Fatal(what)
 }
 
+// hangTimeout bounds a wait in real time. It only catches a hang, so it is far
+// longer than a loaded machine needs.
+const hangTimeout = 5 * time.Minute
+
 var full = flag.Bool("zk.full", false, "run large tests at their full size; give -timeout too")
 
 // size is how large a large test is: with -short, by default, and with

@@ -468,7 +468,7 @@ func (a *testCA) transport(t *testing.T, id string) zk.Transport {
 // checkWrites checks that a member accepts writes.
 func checkWrites(t *testing.T, m *zk.Member, path string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	s, err := m.NewSession(ctx, zk.SessionConfig{})
 	must(t, err)

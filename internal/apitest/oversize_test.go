@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/raftstore"
@@ -54,7 +53,7 @@ func bloat(t *testing.T, dir string) []byte {
 // Releases before format 6 write snapshots and backups that they refuse to
 // read.
 func TestOversizeSnapshotOpens(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	network, dir, quiet := memnet.New(1), t.TempDir(), slog.New(slog.DiscardHandler)
 	open := func(cfg zk.Config) *zk.Member {

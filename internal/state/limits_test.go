@@ -54,7 +54,12 @@ func TestLongACLInAnOldLogTakesLinearTime(t *testing.T) {
 	}
 	_, different := list(50_000)
 	equal := slices.Repeat(different[:1], len(different))
-	if a, b := fastest(equal), fastest(different); b > 50*a {
+	a, b := fastest(equal), fastest(different)
+	// The longer run is preempted more often, so give it more tries under load.
+	for try := 0; try < 10 && b > 50*a; try++ {
+		b = min(b, fastest(different))
+	}
+	if b > 50*a {
 		t.Errorf("%d entries take %d times as long as equal ones", len(different), b/a)
 	}
 }

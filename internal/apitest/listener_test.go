@@ -29,11 +29,11 @@ type client struct {
 	mu     sync.Mutex
 	events []zk.Event // delivered, not sent yet
 
-	sent []frame
+	sent []message
 }
 
-// frame is what a client receives: an event or a reply.
-type frame struct {
+// message is what a client receives: an event or a reply.
+type message struct {
 	zxid  zk.Zxid
 	event bool
 	text  string
@@ -94,7 +94,7 @@ func (c *client) pump() {
 			c.answer()
 			ready--
 		}
-		c.sent = append(c.sent, frame{ev.Zxid, true, printed(ev)})
+		c.sent = append(c.sent, message{ev.Zxid, true, printed(ev)})
 	}
 	for ; ready > 0; ready-- {
 		c.answer()
@@ -108,7 +108,7 @@ func (c *client) answer() {
 	if call.Error == nil {
 		text = "ok"
 	}
-	c.sent = append(c.sent, frame{call.Zxid, false, text})
+	c.sent = append(c.sent, message{call.Zxid, false, text})
 }
 
 // received pumps, and takes the texts of what was sent.
@@ -430,7 +430,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 				asked++
 			}
 			// A connection's read waits for the writes before it, and runs
-			// where the frames are put in order.
+			// where the messages are put in order.
 			eventually(t, "a write was not acknowledged", func() bool {
 				w.pump()
 				answers := 0
@@ -444,7 +444,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 			data, st, z, err := w.l.Read(ctx, "/x/mine", true)
 			must(t, err)
 			w.pump()
-			w.sent = append(w.sent, frame{z, false, "read " + string(data)})
+			w.sent = append(w.sent, message{z, false, "read " + string(data)})
 			if version += batch; string(data) != fmt.Sprint(asked-1) || st.Version != version { // CG-2
 				t.Fatalf("read %q, version %d, after %d writes", data, st.Version, asked)
 			}
@@ -456,7 +456,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 		last, events, own := zk.Zxid(0), 0, 0
 		for i, f := range w.sent {
 			if f.zxid < last { // CG-9, WT-22
-				t.Fatalf("frame %d, %+v, after zxid %v", i, f, last)
+				t.Fatalf("message %d, %+v, after zxid %v", i, f, last)
 			}
 			last = f.zxid
 			switch {
@@ -465,8 +465,8 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 				if f.text == "3:/x/mine" {
 					own++
 				}
-			case f.text == "ok" && !slices.Contains(w.sent[max(0, i-3):i], frame{f.zxid, true, "3:/x/mine"}): // WT-20, WT-21, TR-20
-				t.Fatalf("frame %d: the reply of %v came before its event", i, f.zxid)
+			case f.text == "ok" && !slices.Contains(w.sent[max(0, i-3):i], message{f.zxid, true, "3:/x/mine"}): // WT-20, WT-21, TR-20
+				t.Fatalf("message %d: the reply of %v came before its event", i, f.zxid)
 			}
 		}
 		if own != asked || events < 2*own {

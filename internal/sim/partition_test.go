@@ -64,7 +64,7 @@ func (r *run) ownShard(ctx context.Context, client int, path string, began int64
 			r.fenced(client, []string{path}, held)
 		}
 	}
-	if random.IntN(3) == 0 { // who goes on beyond the end is fenced off
+	if random.IntN(3) == 0 { // a holder that continues too long is fenced off
 		sleep(context.Background(), time.Duration(random.IntN(2000))*time.Millisecond)
 		r.fenced(client, []string{path}, held)
 	}

@@ -237,7 +237,7 @@ func (c *leaseCheck) try(ctx context.Context, m *zk.Member, l *recipes.TimedLeas
 	return h
 }
 
-// stamp notes the ensemble's time of a write.
+// stamp records the timestamp of a write.
 func (c *leaseCheck) stamp(st zk.Stat, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -63,3 +63,14 @@ func TestDeletedTreeReportsEveryZnode(t *testing.T) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
+
+// The edit of a deleted tree keeps all its znodes alive, so the feed pays for them.
+func TestJournalCountsADeletedTree(t *testing.T) {
+	w := newWorld()
+	s := w.open()
+	w.must(t, s, OpCreate("/a/b", make([]byte, 100_000), Parents))
+	w.Journal.On = true
+	if w.must(t, s, Op{Kind: DeleteTree, Path: "/a"}); w.Journal.Bytes < 100_000 {
+		t.Errorf("%d bytes", w.Journal.Bytes)
+	}
+}

@@ -34,6 +34,7 @@ func TestGrowthEstimateIsExact(t *testing.T) {
 			true, true},
 		{"set ACL", []Op{{Kind: SetACL, Path: "/c", Version: AnyVersion, ACL: long}}, true, true},
 		{"lock", []Op{create("/locks/job/x-", "me", Ephemeral|Sequential|Parents)}, true, false},
+		{"ephemeral", []Op{create("/e", data, Ephemeral)}, true, false},
 		{"delete", []Op{remove("/c")}, false, false},
 	} {
 		q := Request{Kind: ReqTxn, Session: id, Ops: test.ops}

@@ -94,3 +94,12 @@ func TestCloseWaitsForFormerOwner(t *testing.T) {
 		})
 	}
 }
+
+// A session without a former owner has Former 0. A release that names 0 is not
+// that owner's.
+func TestReleaseByAStrangerIsRefused(t *testing.T) {
+	w := newWorld()
+	if out, _ := w.do(Request{Kind: ReqRelease, Session: w.open()}); out.Code != ErrSessionMoved {
+		t.Error(out.Code)
+	}
+}

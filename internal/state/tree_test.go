@@ -542,3 +542,26 @@ func TestSequenceIgnoresThePrefix(t *testing.T) {
 		}
 	}
 }
+
+func TestDescendantsComeBeforeTheirParents(t *testing.T) {
+	w := newWorld()
+	w.must(t, w.open(), OpCreate("/a/b/c", nil, Parents), OpCreate("/a/d", nil, Persistent))
+	for limit, want := range map[int]string{1: "/a/b/c", 4: "/a/b/c /a/b /a/d"} {
+		var got []string
+		all := Descendants(w.Find("/a"), func(n *Znode) bool {
+			got = append(got, n.Path())
+			return len(got) < limit
+		})
+		if strings.Join(got, " ") != want || all != (limit > 3) {
+			t.Errorf("up to %d: %q, all: %t", limit, got, all)
+		}
+	}
+}
+
+// A NUL is refused before the parent is looked up, wherever it is (DM-6).
+func TestLeadingNULIsBadArguments(t *testing.T) {
+	w := newWorld()
+	if code := w.code(w.open(), OpCreate("\x00/a", nil, Persistent)); code != ErrBadArguments {
+		t.Error(code)
+	}
+}

@@ -82,3 +82,35 @@ func TestViewPaysForDeleted(t *testing.T) {
 	}
 	nothingKept(t, w.State)
 }
+
+// A view frees its old content when it closes, also if newer and older views
+// have other contents of the same znode.
+func TestViewsCloseInAnyOrder(t *testing.T) {
+	for _, order := range [][3]int{{0, 1, 2}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}} {
+		w := newWorld()
+		id := w.open()
+		w.must(t, id, OpCreate("/a", []byte("0"), Persistent))
+		open := map[int]*View{}
+		for i := range 3 {
+			open[i] = w.OpenView(w.Zxid, w.Now, false)
+			w.must(t, id, OpSet("/a", fmt.Append(nil, i+1), AnyVersion))
+		}
+		for _, closed := range order {
+			for open[closed].Close(1) {
+			}
+			delete(open, closed)
+			kept := 0
+			for old := w.vers.history[w.Find("/a")]; old != nil; old = old.older {
+				kept++
+			}
+			if kept != len(open) {
+				t.Errorf("order %v: %d old contents for %d views", order, kept, len(open))
+			}
+			for i, v := range open {
+				if _, c := v.Get("/a"); c.Data() != fmt.Sprint(i) {
+					t.Errorf("order %v: view %d shows %q", order, i, c.Data())
+				}
+			}
+		}
+	}
+}

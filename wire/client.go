@@ -333,12 +333,15 @@ func (c *Client) States(ctx context.Context) iter.Seq2[zk.State, error] {
 func (c *Client) Done() <-chan struct{} { return c.over }
 
 // Err returns nil while the session may be alive, then ErrSessionExpired,
-// ErrAuthFailed or ErrClosed. ErrSessionExpired also matches ErrOtherHistory if
+// ErrAuthFailed or ErrClosed. The errors of calls also match ErrOtherHistory if
 // most servers have said that the session is from another ensemble, or has seen
 // writes that were lost. They say so after its timeout.
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.state == zk.StateExpired { // without its cause, because programs may compare it
+		return zk.ErrSessionExpired
+	}
 	return c.err
 }
 

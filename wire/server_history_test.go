@@ -84,10 +84,11 @@ func TestDialEndsItsSessionAfterARollback(t *testing.T) {
 		defer e.serveAs("restored", e.Member(0))()
 		b.route("restored", "restored", "none")
 		_, _, err = c.Get(e.ctx, "/")
-		for _, err := range []error{err, c.Err()} {
-			if zk.CodeOf(err) != zk.ErrSessionExpired || !errors.Is(err, zk.ErrOtherHistory) {
-				t.Errorf("%v, want an expiry in another history", err)
-			}
+		if zk.CodeOf(err) != zk.ErrSessionExpired || !errors.Is(err, zk.ErrOtherHistory) {
+			t.Errorf("%v, want an expiry in another history", err)
+		}
+		if err := c.Err(); err != zk.ErrSessionExpired { // programs may compare it
+			t.Errorf("the client's error is %v", err)
 		}
 	})
 }

@@ -15,18 +15,14 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/zktest"
 	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 // single opens a standalone member in memory, with its shared session.
 func single(t *testing.T, cfg zk.Config) (context.Context, *zk.Member, *zk.Session) {

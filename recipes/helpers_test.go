@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/zktest"
 )
 
@@ -131,12 +132,7 @@ func snapshotsSent(c *zktest.Cluster) (n int64) {
 	return n
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 // wants fails unless err is each of the targets.
 func wants(t *testing.T, err error, targets ...error) {
@@ -150,10 +146,7 @@ func wants(t *testing.T, err error, targets ...error) {
 
 // eventually lets virtual time pass until ok, ten minutes at most. It polls
 // less often in a long wait, because ok often costs a round of messages.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	poll(t, what, 100*time.Millisecond, ok)
-}
+var eventually = testkit.Poll(10*time.Millisecond, 10*time.Minute)
 
 // poll is eventually with a bound on how late it notices ok.
 func poll(t *testing.T, what string, maxPause time.Duration, ok func() bool) {

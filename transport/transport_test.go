@@ -16,17 +16,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/testkit"
 	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 // wantClosed checks that the other end has closed c.
 func wantClosed(t testing.TB, c net.Conn) {

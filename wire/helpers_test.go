@@ -16,18 +16,14 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/zkproto"
 )
 
 // waitLimit bounds every wait of these tests.
 const waitLimit = 20 * time.Second
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 func member(t *testing.T, cfg zk.Config) *zk.Member {
 	t.Helper()
@@ -337,12 +333,4 @@ func setBody(p, data string, version int32) []byte {
 	return zkproto.AppendInt(zkproto.AppendBuffer(path(p), []byte(data)), version)
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(waitLimit); !ok(); {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting for: " + what)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
-}
+var eventually = testkit.Poll(2*time.Millisecond, waitLimit)

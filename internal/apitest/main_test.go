@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/zktest"
 	"go.uber.org/goleak"
 )
@@ -60,12 +61,7 @@ func leader(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	return i
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 func wants(t *testing.T, err error, code zk.Code) {
 	t.Helper()
@@ -96,16 +92,7 @@ func next(t *testing.T, ch <-chan zk.Event) zk.Event {
 	return zk.Event{}
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for range 6000 {
-		if ok() {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Fatal(what)
-}
+var eventually = testkit.Poll(10*time.Millisecond, time.Minute)
 
 // hangTimeout bounds a wait in real time. It only catches a hang, so it is far
 // longer than a loaded machine needs.

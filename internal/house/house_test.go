@@ -168,7 +168,7 @@ func TestImports(t *testing.T) {
 			if dir, ok := m.local(p); ok && under(dir, "internal/sim") && !under(f.dir, "internal/sim") {
 				t.Errorf("%s imports %s: the simulator belongs to tests", f.name, p)
 			}
-			if under(p, "testing") && !in("internal/sim", "internal/testproc", "internal/testsize", "internal/zookeeper", "zktest")(f) {
+			if under(p, "testing") && !in("internal/sim", "internal/testkit", "internal/testproc", "internal/testsize", "internal/zookeeper", "zktest")(f) {
 				t.Errorf("%s imports %s: the product does not know that it is tested", f.name, p)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/zk/zk/internal/testkit"
 	"go.uber.org/goleak"
 )
 
@@ -20,12 +21,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // port.
 var ownNet = fmt.Sprintf("127.%d.%d.", 1+os.Getpid()>>8%250, os.Getpid()%256)
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 // elsewhere names the tests for the blocks that this package does not contain
 // verbatim, by page and language, or by their first line.

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/internal/testkit"
 	"go.uber.org/goleak"
 
 	"github.com/zk/zk"
@@ -33,12 +34,7 @@ var (
 	quiet                = slog.New(slog.DiscardHandler)
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 func wants(t *testing.T, err, target error) {
 	t.Helper()

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/testkit"
 	"go.uber.org/goleak"
 )
 
@@ -34,12 +35,7 @@ func bubble(t *testing.T, name string, test func(t *testing.T, n *Network)) {
 	})
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 // join opens a stream from one host to another, and returns both ends.
 func join(t testing.TB, n *Network, from, to string) (a, b net.Conn) {

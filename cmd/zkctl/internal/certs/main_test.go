@@ -8,17 +8,13 @@ import (
 	"testing"
 	"unicode/utf16"
 
+	"github.com/zk/zk/internal/testkit"
 	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 func read(t *testing.T, name string) string {
 	t.Helper()

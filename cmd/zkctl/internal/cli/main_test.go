@@ -16,6 +16,7 @@ import (
 	"time"
 	"unicode/utf16"
 
+	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/testproc"
 	"go.uber.org/goleak"
 )
@@ -41,12 +42,7 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 // result is the outcome of a run of the program.
 type result struct {
@@ -136,15 +132,7 @@ func serve(t *testing.T, args ...string) (*process, string) {
 	return p, field(t, p.line(), "client")
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(waitTimeout); !ok(); {
-		if time.Now().After(end) {
-			t.Fatal("never: " + what)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-}
+var eventually = testkit.Poll(10*time.Millisecond, waitTimeout)
 
 // word sends a four-letter word, and returns "" if there is no response.
 func word(addr, w string) string {

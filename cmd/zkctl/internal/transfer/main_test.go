@@ -16,18 +16,14 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/wire"
 	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testkit.Must
 
 // ensemble is one member in memory, with its port. It is also the Dialer and
 // the Reporter when it is the target of a copy.

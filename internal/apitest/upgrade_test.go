@@ -222,8 +222,10 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		rolling := longest.Swap(0)
-		must(t, s.Member().TransferLeadership(ctx, ""))
-		time.Sleep(time.Second)
+		for range 6 { // latencies are random, so one transfer may be lucky
+			must(t, s.Member().TransferLeadership(ctx, ""))
+			time.Sleep(100 * time.Millisecond)
+		}
 		if planned := longest.Load(); rolling > 2*planned {
 			t.Errorf("a write took %v, and %v when leadership was handed over", time.Duration(rolling), time.Duration(planned))
 		}

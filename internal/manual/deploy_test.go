@@ -5,6 +5,7 @@ package manual
 import (
 	"context"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/transport/httpport"
+	"github.com/zk/zk/wire"
 	"github.com/zk/zk/zktest"
 )
 
@@ -113,6 +115,7 @@ var situations = map[string]situation{
 		_, err := c.Add(ctx, true)
 		must(t, err)
 	}),
+	"client refused: it has seen zxid":              strayClient,
 	"peer's certificate is not trusted":             secretMismatch(transport.NewSecret()),
 	"peer does not speak TLS, and this member does": secretMismatch(nil),
 }
@@ -157,6 +160,30 @@ func startAs(t *testing.T, ctx context.Context, c *zktest.Cluster, id string) *z
 	i, err := c.Start(ctx, func(cfg *zk.Config) { cfg.ID, cfg.Storage, cfg.Join = id, zk.Storage{}, []string{"m0", "m1"} })
 	must(t, err)
 	return c.Member(i)
+}
+
+// strayClient is a situation in which a ZooKeeper client has seen a zxid that the
+// member's ensemble has not used.
+func strayClient(t *testing.T, log *slog.Logger, logged func()) {
+	m, err := zk.Open(t.Context(), zk.Config{Logger: log})
+	must(t, err)
+	defer m.Close()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	var running sync.WaitGroup
+	defer running.Wait()
+	server := &wire.Server{Member: m, Logger: log}
+	defer server.Close()
+	running.Go(func() { server.Serve(l) })
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	running.Go(func() {
+		cfg := wire.ClientConfig{Servers: []string{l.Addr().String()}, LastZxid: 1 << 60, Logger: slog.New(slog.DiscardHandler)}
+		if c, err := wire.Dial(ctx, cfg); err == nil {
+			t.Errorf("the client has got a session (closing it: %v)", c.Close())
+		}
+	})
+	logged()
 }
 
 // exposed is a transport whose port other hosts can reach.

@@ -105,6 +105,14 @@ func (e *ensemble) do(ops ...zk.Op) {
 	}
 }
 
+// restoreOnMember closes the client first, because Member.Restore would wait for
+// its lease.
+func (e *ensemble) restoreOnMember(saved []byte) {
+	e.t.Helper()
+	must(e.t, e.c.Close())
+	must(e.t, e.m.Restore(e.t.Context(), bytes.NewReader(saved)))
+}
+
 // memberBackup returns what the console would download.
 func (e *ensemble) memberBackup() []byte {
 	e.t.Helper()

@@ -206,7 +206,7 @@ func TestMemberRestoresZkctlBackup(t *testing.T) {
 		}
 	}
 	e.do(create("/new", ""))
-	must(t, e.m.Restore(t.Context(), bytes.NewReader(whole)))
+	e.restoreOnMember(whole)
 	e.wantPaths("/app /app/a /app/a/b /other")
 	var err error
 	e.super, err = e.m.NewSession(t.Context(), zk.SessionConfig{})

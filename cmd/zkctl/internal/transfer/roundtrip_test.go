@@ -136,7 +136,7 @@ func TestRoundTrips(t *testing.T) {
 					e.wantZnodes(want, kept{modes: true})
 				},
 				"Member.Restore": func(e *ensemble) {
-					must(e.t, e.m.Restore(e.t.Context(), bytes.NewReader(saved)))
+					e.restoreOnMember(saved)
 					e.wantZnodes(want, kept{counters: true})
 				},
 				"import": func(e *ensemble) {

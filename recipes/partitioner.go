@@ -3,13 +3,11 @@
 package recipes
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"hash/fnv"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -44,7 +42,7 @@ type Partitioner struct {
 
 	Session zk.SessionSource // a *zk.Member survives expiry; with a *zk.Session Run returns when that ends
 	Path    string
-	ID      string   // of this member, unique in the group
+	ID      string   // of this member, unique in the group; the log warns if it is not
 	Items   []string // each a name that a znode may have; SetItems changes them
 
 	// Addr is where the others reach this member, in any form, such as
@@ -61,8 +59,18 @@ type Partitioner struct {
 
 	// Quiet is a debounce: the shards are assigned again once no member has
 	// joined or left for that long; 0 means 1 s. There is at most one
-	// assignment in that time.
+	// assignment in that time. If members keep coming and going, the shards are
+	// assigned after three times Quiet, among those who have stayed for Quiet.
+	// A member that twice in a row stays for less than ten times Quiet is
+	// flapping. It is left out until it stays that long.
 	Quiet time.Duration
+
+	// Retry keeps one shard's failure from ending Run. If the shard's function
+	// returns an error or panics, or its lock cannot be acquired, Run logs that
+	// and releases the shard. After the backoff it tries again, for as long as
+	// the shard is assigned to this member. The backoff starts over once the
+	// function has run for a minute. With nil, the first failure ends Run.
+	Retry *Backoff
 
 	itemsSet notifier // wakes Run after SetItems
 
@@ -149,16 +157,20 @@ var errMoved = errors.New("recipes: the item is another member's now")
 // before. If own returns nil while the shard still belongs to this member, the
 // member keeps the shard. own is then called again only if the lock is lost. If
 // a shard is lost with a session, or because of an operator, Run gets it back.
-// Items that stay are not disturbed when others move.
+// Items that stay are not disturbed when others move. The log names a shard
+// whose handover takes longer than a session timeout.
 //
-// Run returns ctx's error when ctx is canceled. It returns an error of own,
-// unless that comes from the end of its context. If own panics, Run logs own's
-// stack and panics with the same value; a crash prints that stack too. If own
-// calls runtime.Goexit, Run returns an error. It also returns an error of
-// writing or reading that is not the end of a session. What the other functions
-// then return is joined to it. When Run returns, all functions have returned.
-// All shards have been released and the group has been left, or that continues
-// in the background.
+// When Run begins to stop, it leaves the group at once. So each shard moves as
+// soon as its own function has returned, however slow the others are.
+//
+// Run returns ctx's error when ctx is canceled. Without Retry it returns an
+// error of own, unless that comes from the end of its context. If own panics,
+// Run then logs own's stack and panics with the same value; a crash prints that
+// stack too. If own calls runtime.Goexit, that is an error. Run also returns an
+// error of writing or reading that is not the end of a session. What the other
+// functions then return is joined to it. When Run returns, all functions have
+// returned. All shards have been released and the group has been left, or that
+// continues in the background.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
 	s, err := session(ctx, p.Session, "partition", p.Path)
 	if err != nil {
@@ -211,11 +223,6 @@ func (p *Partitioner) begin() (*itemList, error) {
 	return items, err
 }
 
-// maxItemDebounces is for how many times Quiet changes of the shards can put
-// off an assignment. Otherwise shards that change all the time would never get
-// one.
-const maxItemDebounces = 10
-
 // share follows the group's members and the shards, and runs the workers of the
 // shards that are assigned to this member.
 func (p *Partitioner) share(
@@ -234,11 +241,16 @@ func (p *Partitioner) share(
 	f := &workers{
 		p:       p,
 		own:     own,
-		log:     s.Logger(),
+		log:     s.Logger().With("path", p.Path),
+		timeout: s.Timeout(),
 		cancels: map[string]context.CancelCauseFunc{},
 		exits:   make(chan shardExit),
 	}
 	defer func() {
+		// Leave first: the others take no shard of a member that is in the group.
+		now, cancel := context.WithCancel(ctx)
+		cancel()
+		membership.Stop(now) // continues in the background, and Run waits for it
 		panicked, late := f.stopAll()
 		if panicked != nil {
 			panicked.repanic()
@@ -248,58 +260,35 @@ func (p *Partitioner) share(
 		}
 		err = errors.Join(err, late)
 	}()
-	quiet := cmp.Or(p.Quiet, time.Second)
-	still := time.NewTimer(quiet)
-	defer still.Stop()
-	var changingSince time.Time // zero if the shards have not changed since the last assignment
-	debounceItems := func() {
-		if changingSince.IsZero() {
-			changingSince = time.Now()
-		}
-		if time.Since(changingSince) < maxItemDebounces*quiet {
-			still.Reset(quiet)
-		}
-	}
-	warned := false
-	sharing, everyone := p.sharing(group.members(d.entries()), items)
+	b := newBalancer(p, s, items, group.members(d.entries()))
+	defer b.close()
 	for {
 		select {
 		case <-d.changed():
 			if err := d.advance(); err != nil {
 				return err
 			}
-			next, all := p.sharing(group.members(d.entries()), items)
-			switch {
-			case slices.Equal(sharing, next):
-			case slices.Equal(everyone, all):
-				debounceItems()
-			default:
-				still.Reset(quiet)
-			}
-			sharing, everyone = next, all
+			b.setMembers(group.members(d.entries()))
 		case <-p.itemsSet.notified():
 			next, err := p.items()
 			if err != nil {
 				return err
 			}
-			if next.mark == items.mark {
+			if next.mark == b.items.mark {
 				continue
 			}
-			items = next
-			if err := membership.Set(ctx, []byte(p.ID+items.mark)); err != nil {
+			if err := membership.Set(ctx, []byte(p.ID+next.mark)); err != nil {
 				return preferContextError(ctx, err)
 			}
-			sharing, everyone = p.sharing(group.members(d.entries()), items)
-			debounceItems()
-		case <-still.C:
-			differ := len(sharing) < len(everyone)
-			if differ && !warned {
-				s.Logger().Warn("members of a Partitioner were given different items: "+
-					"each list is shared among those who have it", "path", p.Path)
+			b.setItems(next)
+		case <-b.due.C:
+			if wants := b.assign(); wants != nil {
+				f.wants = wants
+				f.reconcile(ctx)
 			}
-			warned, changingSince = differ, time.Time{}
-			f.wants = p.assigned(sharing, items)
-			f.reconcile(ctx)
+		case <-b.twinStays.C:
+			b.log.Warn("members of a Partitioner share an id, and so one share of the shards: give each its own",
+				"id", p.ID)
 		case gone := <-f.exits:
 			if err := f.recordExit(gone); err != nil || f.panicked != nil {
 				return err
@@ -309,36 +298,6 @@ func (p *Partitioner) share(
 			return contextError(ctx)
 		}
 	}
-}
-
-// assigned returns the shards that this member should have.
-func (p *Partitioner) assigned(members []string, items *itemList) map[string]bool {
-	assign := p.Assign
-	if assign == nil {
-		assign = Rendezvous
-	}
-	wants := map[string]bool{}
-	for item, id := range assign(slices.Clone(members), slices.Clone(items.names)) {
-		if id == p.ID && items.has(item) {
-			wants[item] = true
-		}
-	}
-	return wants
-}
-
-// sharing returns the ids of the members that have these shards, and those of
-// all members, each sorted and distinct. Members of earlier releases and of
-// kazoo publish no digest, and count as sharing. So does this member, whose new
-// digest may not be visible yet.
-func (p *Partitioner) sharing(members []Member, items *itemList) (same, all []string) {
-	for _, m := range members {
-		data := string(m.Data)
-		if m.ID == p.ID || data == m.ID+items.mark || !strings.HasPrefix(data, m.ID+itemsMark) {
-			same = append(same, m.ID)
-		}
-		all = append(all, m.ID)
-	}
-	return distinct(same), distinct(all)
 }
 
 // Owned returns the shards that this member works on, sorted.

@@ -4,6 +4,7 @@ package recipes
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"time"
 )
@@ -17,6 +18,7 @@ type shardOwnership struct {
 	end     context.CancelCauseFunc // begins the handover
 	ending  context.Context         // canceled when the handover begins
 	stopped chan struct{}           // closed when handOver has returned
+	unwatch func()                  // ends the watch for a stuck handover; set before stopped is closed
 
 	mu     sync.Mutex // guards closed, and additions to calls
 	closed bool       // Do is refused
@@ -24,12 +26,15 @@ type shardOwnership struct {
 }
 
 // beginOwnership makes a shard available to Do, until ctx is canceled.
-func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held) *shardOwnership {
+func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held, log *slog.Logger) *shardOwnership {
 	t := &shardOwnership{held: h, stopped: make(chan struct{})}
 	t.ending, t.end = context.WithCancelCause(ctx)
 	var cancel context.CancelCauseFunc
 	t.ctx, cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	context.AfterFunc(t.ending, func() { t.handOver(cancel) })
+	context.AfterFunc(t.ending, func() {
+		t.unwatch = warnIfStuck(log, item, h.Session().Timeout())
+		t.handOver(cancel)
+	})
 	if p.Addr != "" {
 		go t.obeyRevoke()
 	}
@@ -46,9 +51,25 @@ func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held) 
 func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
 	t.end(errMoved)
 	<-t.stopped
+	t.unwatch()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.owned, item)
+}
+
+// warnIfStuck logs a handover that takes longer than limit, and then its end.
+// Nothing more can be done: the lock must stay while the shard's code runs.
+func warnIfStuck(log *slog.Logger, item string, limit time.Duration) (ended func()) {
+	began, warned := time.Now(), false
+	stop := runAfter(context.Background(), limit, func(context.Context) {
+		warned = true
+		log.Warn("shard's handover is stuck: its function or a call of Do has not returned", "shard", item)
+	})
+	return func() {
+		if stop(); warned {
+			log.Info("shard's handover has ended", "shard", item, "took", time.Since(began))
+		}
+	}
 }
 
 // obeyRevoke ends the ownership when Revoke has overwritten the owner's

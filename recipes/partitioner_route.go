@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/zk/zk"
@@ -44,6 +45,12 @@ func (p *Partitioner) lockData() []byte {
 // costs one local read, and time in proportion to the shards. Errors: those of
 // every read.
 func (p *Partitioner) Owner(ctx context.Context, key string) (o Owner, err error) {
+	o, _, err = p.owner(ctx, key)
+	return o, err
+}
+
+// owner is Owner that also returns the znode that holds the lock.
+func (p *Partitioner) owner(ctx context.Context, key string) (o Owner, holder zk.Znode, err error) {
 	err = eachSession(ctx, p.Session, "owner", p.Path, func(s *zk.Session) error {
 		items, err := p.items()
 		if err != nil {
@@ -52,7 +59,7 @@ func (p *Partitioner) Owner(ctx context.Context, key string) (o Owner, err error
 		if o = (Owner{Item: items.of(key)}); o.Item == "" {
 			return nil
 		}
-		var holder zk.Znode
+		holder = zk.Znode{}
 		err = forEachSequential(ctx, s, p.lockPath(o.Item), func(z zk.Znode) bool {
 			if lockKind.contends(base(z.Path)) {
 				holder = z
@@ -70,9 +77,9 @@ func (p *Partitioner) Owner(ctx context.Context, key string) (o Owner, err error
 		return err
 	})
 	if err != nil {
-		return Owner{}, err
+		return Owner{}, zk.Znode{}, err
 	}
-	return o, nil
+	return o, holder, nil
 }
 
 // idOf returns the id under which a session is in the group, or "" unless there
@@ -106,27 +113,100 @@ var routeBackoff = Backoff{Base: 5 * time.Millisecond, Max: 200 * time.Milliseco
 // effect. If the request is idempotent, wrap ErrNotOwner around every error of
 // the connection, and it survives a crash of the owner too.
 //
-// Give ctx a deadline. When ctx is done during a wait, the error wraps ctx's
-// and that of the last attempt. Other errors: those of Owner. Like Owner, Route
-// also works before and after Run.
+// A host that is frozen or off does not answer at all. So Route cancels send's
+// context within 2 s after the owner has lost the shard and left the group. If
+// send then returns an error that Route does not retry, zk.MaybeApplied is true
+// for it. To notice that, a send that takes long costs a local read a second.
+//
+// Give ctx a deadline. Then the context of a successful send lasts as long as
+// ctx, so its response can be read later. When ctx is done during a wait, the
+// error wraps ctx's and that of the last attempt. Other errors: those of Owner.
+// Like Owner, Route also works before and after Run.
 func (p *Partitioner) Route(ctx context.Context, key string, send func(ctx context.Context, o Owner) error) error {
 	if send == nil {
 		return badArgument("route", p.Path, "nil function")
 	}
 	for attempt := 0; ; attempt++ {
-		o, err := p.Owner(ctx, key)
+		o, holder, err := p.owner(ctx, key)
 		if err != nil {
 			return err
 		}
 		if o.Token == 0 {
 			err = fmt.Errorf("%w: item %q has no owner", ErrNotOwner, o.Item)
-		} else if err = send(ctx, o); !undelivered(err) {
+		} else if err = p.attempt(ctx, o, holder, send); !undelivered(err) {
 			return err
 		}
 		if routeBackoff.Wait(ctx, attempt) != nil || ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", err, contextError(ctx))
 		}
 	}
+}
+
+// ownerCheckInterval is how often Route checks on an owner that has not
+// answered. It is also the time that the last answer of a departed owner has to
+// arrive. A watch instead would cost every quick request of a client a round
+// trip.
+const ownerCheckInterval = time.Second
+
+// attempt calls send, and cancels it if the owner has departed.
+func (p *Partitioner) attempt(
+	ctx context.Context, o Owner, holder zk.Znode, send func(ctx context.Context, o Owner) error,
+) (err error) {
+	sending, cancel := context.WithCancelCause(ctx)
+	defer func() {
+		// The caller may still read the response. But a context that is never
+		// canceled must not pile up in a parent that lives forever.
+		if _, bounded := ctx.Deadline(); err != nil || !bounded && ctx.Done() != nil {
+			cancel(nil)
+		}
+	}()
+	defer runAfter(ctx, ownerCheckInterval, func(ctx context.Context) {
+		if p.awaitDeparture(ctx, holder) {
+			cancel(&zk.Error{
+				Op: "route", Path: p.lockPath(o.Item), Code: zk.ErrUnavailable, MaybeApplied: true,
+				Err: fmt.Errorf("the owner %q has gone without an answer", o.ID),
+			})
+		}
+	})()
+	if err = send(sending, o); err != nil && sending.Err() != nil && ctx.Err() == nil {
+		if gone := context.Cause(sending); !errors.Is(err, gone) {
+			return errors.Join(gone, &interrupted{err})
+		}
+	}
+	return err
+}
+
+// awaitDeparture returns true one interval after it has seen that the holder of
+// a shard's lock has departed, or false when ctx is done.
+func (p *Partitioner) awaitDeparture(ctx context.Context, holder zk.Znode) bool {
+	for {
+		gone := p.departed(ctx, holder)
+		select {
+		case <-time.After(ownerCheckInterval):
+			if gone {
+				return true
+			}
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// departed reports whether it is known that holder is deleted, and that its
+// session is not in the group. A member that has only handed the shard over is
+// alive, and will answer.
+func (p *Partitioner) departed(ctx context.Context, holder zk.Znode) bool {
+	s, err := p.Session.Session(ctx)
+	if err != nil {
+		return false
+	}
+	if st, ok, err := s.Exists(ctx, holder.Path); err != nil || ok && st.Czxid == holder.Stat.Czxid {
+		return false
+	}
+	members, err := readChildren(ctx, s, p.group().Path)
+	return err == nil && !slices.ContainsFunc(members, func(z zk.Znode) bool {
+		return z.Stat.EphemeralOwner == holder.Stat.EphemeralOwner
+	})
 }
 
 // undelivered reports whether err says that a request has had no effect.

@@ -244,6 +244,7 @@ func TestPartitionerDebouncesChurn(t *testing.T) {
 		done := make(chan error, 1)
 		w := &worker{f: f, p: b, quit: cancel, done: done}
 		go func() { done <- b.Run(some, w.own) }()
+		began := time.Now()
 		for i := range 40 {
 			p := join(t, ctx, g, fmt.Sprint("z", i), "")
 			time.Sleep(200 * time.Millisecond)
@@ -254,9 +255,8 @@ func TestPartitionerDebouncesChurn(t *testing.T) {
 		if n := assignments.Load(); n > 1 {
 			t.Errorf("%d assignments", n)
 		}
-		began := time.Now()
 		eventually(t, "b gets nothing", func() bool { return maps.Equal(f.shared(a, w), f.want("a", "b")) })
-		if took := time.Since(began); took < 15*time.Second || assignments.Load() != 1 {
+		if took := time.Since(began); took < f.linger || assignments.Load() != 1 {
 			t.Errorf("handed over after %v, by %d assignments", took, assignments.Load())
 		}
 		a.retire()

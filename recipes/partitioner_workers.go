@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
 )
 
 // workers runs one goroutine for each shard of this member.
@@ -14,6 +15,7 @@ type workers struct {
 	p       *Partitioner
 	own     func(ctx context.Context, item string, h *Held) error
 	log     *slog.Logger
+	timeout time.Duration // of a session
 	wants   map[string]bool
 	cancels map[string]context.CancelCauseFunc // of the goroutines
 	exits   chan shardExit
@@ -77,33 +79,80 @@ func (f *workers) stopAll() (panicked *panicError, err error) {
 func (f *workers) work(ctx context.Context, item string) {
 	runAndReport(func() error { return f.repeat(ctx, item) }, func(err error) {
 		if p, ok := err.(*panicError); ok {
-			f.log.Error("shard's function panicked", "path", f.p.Path, "shard", item, "err", p)
+			f.log.Error("shard's function panicked", "shard", item, "err", p)
 		}
 		f.exits <- shardExit{item, err}
 	})
 }
 
+// healthyRun is how long a shard's function has to run for Retry's backoff to
+// start over.
+const healthyRun = time.Minute
+
 func (f *workers) repeat(ctx context.Context, item string) error {
 	lock := &Lock{Session: f.p.Session, Path: f.p.lockPath(item), Data: f.p.lockData(), Layout: Kazoo}
-	for broken := 0; ctx.Err() == nil; {
-		h, err := lock.Acquire(ctx)
+	for failures := 0; ; {
+		h, err := f.acquire(ctx, item, lock)
 		switch {
 		case err == nil:
-			broken = 0
-			if err := f.hold(ctx, item, h); err != nil {
-				return err
+			began := time.Now()
+			if err = f.hold(ctx, item, h); time.Since(began) >= healthyRun {
+				failures = 0
 			}
-		case errors.Is(err, ErrBroken):
-			err = Backoff{}.Wait(ctx, broken)
-			broken++
-		case sessionReplaced(ctx, f.p.Session, err):
-			err = nil
-		}
-		if err != nil && ctx.Err() == nil {
+		case ctx.Err() != nil:
+			return nil
+		case sessionOver(err):
 			return err
 		}
+		if err == nil {
+			continue
+		}
+		if f.p.Retry == nil {
+			return err
+		}
+		f.log.Error("shard failed", "shard", item, "attempt", failures+1, "err", err)
+		f.p.Retry.Wait(ctx, failures) // if ctx is canceled, acquire says so
+		failures++
 	}
-	return nil
+}
+
+// acquire waits for a shard's lock, also across sessions.
+func (f *workers) acquire(ctx context.Context, item string, lock *Lock) (*Held, error) {
+	// The holder may be of a release that does not say that it is stuck. Wait
+	// longer than one that has crashed can keep the lock.
+	defer runAfter(ctx, 3*f.timeout, func(ctx context.Context) {
+		if o, _, err := f.p.owner(ctx, item); err == nil && o.Item == item && o.Token != 0 {
+			f.log.Warn("shard is assigned to this member, but still locked", "shard", item, "holder", o.ID)
+		}
+	})()
+	for broken := 0; ; {
+		h, err := lock.Acquire(ctx)
+		switch {
+		case err == nil || ctx.Err() != nil:
+			return h, err
+		case errors.Is(err, ErrBroken):
+			Backoff{}.Wait(ctx, broken) // if ctx is canceled, Acquire says so
+			broken++
+		case !sessionReplaced(ctx, f.p.Session, err):
+			return nil, err
+		}
+	}
+}
+
+// runAfter calls fn on a goroutine once d has passed. stop prevents that, or
+// cancels fn's context and waits for it.
+func runAfter(ctx context.Context, d time.Duration, fn func(ctx context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	t := time.AfterFunc(d, func() {
+		defer close(done)
+		fn(ctx)
+	})
+	return func() {
+		if cancel(); !t.Stop() {
+			<-done
+		}
+	}
 }
 
 // hold calls the shard's function under its lock. The error is the function's,
@@ -113,9 +162,9 @@ func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 		if under.Err() != nil {
 			return nil
 		}
-		t := f.p.beginOwnership(under, item, h)
+		t := f.p.beginOwnership(under, item, h, f.log)
 		defer f.p.endOwnership(item, t)
-		err := f.own(t.ctx, item, h)
+		err := f.call(t.ctx, item, h)
 		if err == nil {
 			<-t.ctx.Done() // the shard stays ours
 		}
@@ -125,4 +174,12 @@ func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 		return err
 	})
 	return err
+}
+
+// call calls the shard's function. With Retry, a panic is an error.
+func (f *workers) call(ctx context.Context, item string, h *Held) error {
+	if f.p.Retry == nil {
+		return f.own(ctx, item, h)
+	}
+	return isolate(func() error { return f.own(ctx, item, h) })
 }

@@ -1,0 +1,377 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// shardWorld is one member, on which instances with sessions of their own share
+// twelve shards.
+type shardWorld struct {
+	t   *testing.T
+	ctx context.Context
+	c   *zktest.Cluster
+	log logged
+}
+
+const shardTimeout = 4 * time.Second // of the sessions
+
+func onShardWorld(t *testing.T, fn func(t *testing.T, ctx context.Context, w *shardWorld)) {
+	t.Helper()
+	w := &shardWorld{}
+	bubble(t, 1, logTo(&w.log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		w.t, w.ctx, w.c = t, ctx, c
+		fn(t, ctx, w)
+	})
+}
+
+func (w *shardWorld) session() *zk.Session {
+	s, err := newSession(w.ctx, w.c.Member(0), zk.SessionConfig{Timeout: shardTimeout})
+	must(w.t, err)
+	return s
+}
+
+func (w *shardWorld) instance(id string) *recipes.Partitioner {
+	return routable(w.session(), id, itemNames(12))
+}
+
+// seat joins the group as an instance that never takes a shard.
+func (w *shardWorld) seat(s *zk.Session, id string) *recipes.Presence {
+	return join(w.t, w.ctx, &recipes.Group{Session: s, Path: "/shards/party", Layout: recipes.Shallow}, id, id)
+}
+
+// owns checks how many shards p has after a while.
+func (w *shardWorld) owns(p *recipes.Partitioner, after time.Duration, want int) {
+	w.t.Helper()
+	if time.Sleep(after); len(p.Owned()) != want {
+		w.t.Errorf("%s owns %q, want %d shards", p.ID, p.Owned(), want)
+	}
+}
+
+// shareOf returns the shards of the first id, sorted.
+func shareOf(ids ...string) (items []string) {
+	for item, id := range recipes.Rendezvous(ids, itemNames(12)) {
+		if id == ids[0] {
+			items = append(items, item)
+		}
+	}
+	slices.Sort(items)
+	return items
+}
+
+// PART-L5, however Run comes to stop.
+func TestPartitionerSlowShardDelaysOnlyItself(t *testing.T) {
+	for _, how := range []string{"shutdown", "error"} {
+		t.Run(how, func(t *testing.T) {
+			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+				a, b := w.instance("a"), w.instance("b")
+				running, shutdown := context.WithCancel(ctx)
+				defer shutdown()
+				mine, fail, saved := shareOf("a", "b"), make(chan struct{}), make(chan struct{})
+				ran := started(1, func(int) error {
+					return a.Run(running, func(_ context.Context, item string, _ *recipes.Held) error {
+						if item == mine[0] {
+							<-saved
+						} else if item == mine[1] && how == "error" {
+							<-fail
+							return errEnough
+						}
+						return nil
+					})
+				})
+				defer runShards(t, ctx, b, keepItem)()
+				w.owns(a, 2*time.Second, len(mine))
+				if close(fail); how == "shutdown" {
+					shutdown()
+				}
+				w.owns(b, 1200*time.Millisecond, 11)
+				close(saved)
+				w.owns(b, 100*time.Millisecond, 12)
+				soon(t, "Run does not return", ran)
+			})
+		})
+	}
+}
+
+// PART-L6. The instance that flaps takes no shard, so any that it is given has
+// no owner.
+func TestPartitionerAssignsWhileAnInstanceFlaps(t *testing.T) {
+	for name, flap := range map[string]struct {
+		up, down       time.Duration
+		newID, crashes bool
+	}{
+		"faster than Quiet":  {up: 700 * time.Millisecond, down: 700 * time.Millisecond},
+		"with new ids":       {up: 700 * time.Millisecond, down: 100 * time.Millisecond, newID: true},
+		"slower than Quiet":  {up: 1500 * time.Millisecond, down: 200 * time.Millisecond},
+		"leaving its znodes": {up: 1500 * time.Millisecond, crashes: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+				a, s := w.instance("a"), w.session()
+				defer runShards(t, ctx, a, keepItem)()
+				stopB := runShards(t, ctx, w.instance("b"), keepItem)
+				w.owns(a, 2*time.Second, len(shareOf("a", "b")))
+				var over atomic.Bool
+				var flapping sync.WaitGroup
+				flapping.Go(func() {
+					for n := 0; !over.Load(); n++ {
+						id := "c"
+						if flap.newID {
+							id = fmt.Sprint("c", n)
+						}
+						seat := w.seat(s, id)
+						if time.Sleep(flap.up); flap.crashes {
+							flapping.Go(func() { time.Sleep(shardTimeout); seat.Close() })
+						} else {
+							seat.Close()
+						}
+						time.Sleep(flap.down)
+					}
+				})
+				time.Sleep(4 * time.Second)
+				stopB()
+				w.owns(a, 3100*time.Millisecond, 12)
+				for range 50 {
+					w.owns(a, 300*time.Millisecond, 12)
+				}
+				if warned := w.log.has("is flapping"); warned == flap.newID {
+					t.Errorf("warned: %v", warned)
+				}
+				over.Store(true)
+				flapping.Wait()
+				c := w.instance("c") // it has recovered
+				defer runShards(t, ctx, c, keepItem)()
+				w.owns(c, 11200*time.Millisecond, len(shareOf("c", "a")))
+			})
+		})
+	}
+}
+
+// An instance that restarts soon after its start gets its shards as usual.
+func TestPartitionerDoesNotTakeARestartForFlapping(t *testing.T) {
+	onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+		b := w.instance("b")
+		stop := runShards(t, ctx, b, keepItem)
+		time.Sleep(time.Minute)
+		defer runShards(t, ctx, w.instance("a"), keepItem)() // it does not know how long b has been here
+		for _, pause := range []time.Duration{2 * time.Second, 0, time.Minute} {
+			time.Sleep(pause)
+			stop()
+			stop = runShards(t, ctx, b, keepItem)
+			w.owns(b, 1200*time.Millisecond, len(shareOf("b", "a")))
+		}
+		stop()
+	})
+}
+
+// PART-L7.
+func TestPartitionerRouteGivesUpOnADepartedOwner(t *testing.T) {
+	for name, answer := range map[string]func(ctx context.Context) error{
+		"idempotent": func(ctx context.Context) error { return fmt.Errorf("%w: %w", recipes.ErrNotOwner, ctx.Err()) },
+		"ctx's":      context.Context.Err,
+		"its cause":  context.Cause,
+	} {
+		t.Run(name, func(t *testing.T) {
+			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+				frozen, b := w.session(), w.instance("b")
+				ran := started(1, func(int) error { return routable(frozen, "a", b.Items).Run(ctx, keepItem) })
+				defer runShards(t, ctx, b, keepItem)()
+				time.Sleep(2 * time.Second)
+				routed := started(1, func(int) error {
+					return b.Route(ctx, shareOf("a", "b")[0], func(ctx context.Context, o recipes.Owner) error {
+						if o.ID == "b" {
+							return nil
+						}
+						<-ctx.Done()
+						return answer(ctx)
+					})
+				})
+				still(t, "Route gives up on an owner that is only slow", routed)
+				must(t, w.c.Expire(ctx, frozen))
+				began := time.Now()
+				err := soon(t, "Route waits", routed)
+				if took := time.Since(began); took > 2100*time.Millisecond {
+					t.Errorf("it took %v", took)
+				}
+				if name == "idempotent" {
+					must(t, err)
+				} else if !zk.MaybeApplied(err) || errors.Is(err, context.Canceled) {
+					t.Errorf("it returned %v", err)
+				}
+				soon(t, "Run does not return", ran)
+			})
+		})
+	}
+}
+
+// An answer may come after the shard has moved, and be read after Route has
+// returned.
+func TestPartitionerRouteAwaitsALateAnswer(t *testing.T) {
+	for _, how := range []string{"handover", "shutdown", "slow shutdown"} {
+		t.Run(how, func(t *testing.T) {
+			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+				a, b, key := w.instance("a"), w.instance("b"), shareOf("b", "a")[0]
+				stop := runShards(t, ctx, a, keepItem)
+				defer stop()
+				var kept context.Context
+				must(t, b.Route(ctx, key, func(sending context.Context, _ recipes.Owner) error {
+					switch kept = sending; how {
+					case "handover":
+						defer runShards(t, ctx, b, keepItem)()
+						time.Sleep(10 * time.Second)
+					case "shutdown":
+						time.Sleep(900 * time.Millisecond)
+						stop()
+						time.Sleep(900 * time.Millisecond)
+					case "slow shutdown":
+						must(t, a.Do(ctx, key, func(context.Context, string, *recipes.Held) error {
+							go stop()
+							time.Sleep(3500 * time.Millisecond)
+							return nil
+						}))
+					}
+					return nil
+				}))
+				time.Sleep(5 * time.Second)
+				must(t, kept.Err())
+			})
+		})
+	}
+}
+
+// Both sides name the shard, and no other.
+func TestPartitionerLogsAStuckHandover(t *testing.T) {
+	for _, what := range []string{"function", "Do"} {
+		t.Run(what, func(t *testing.T) {
+			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+				a, b, moving := w.instance("a"), w.instance("b"), shareOf("b", "a")
+				free := make(chan struct{})
+				hang := func(_ context.Context, item string, _ *recipes.Held) error {
+					if item == moving[0] {
+						<-free
+					}
+					return nil
+				}
+				own := hang
+				if what == "Do" {
+					own = keepItem
+				}
+				defer runShards(t, ctx, a, own)()
+				if w.owns(a, time.Minute, 12); what == "Do" {
+					go a.Do(ctx, moving[0], hang)
+				}
+				defer runShards(t, ctx, b, keepItem)()
+				if time.Sleep(shardTimeout); w.log.has("shard=") {
+					t.Error("it warns early")
+				}
+				w.owns(b, 3*shardTimeout, len(moving)-1)
+				for text, want := range map[string]bool{
+					"handover is stuck":                true,
+					"shard=" + moving[0] + "\n":        true,
+					"shard=" + moving[0] + " holder=a": true,
+					"shard=" + moving[1]:               false,
+				} {
+					if w.log.has(text) != want {
+						t.Errorf("%q in the log: %v", text, !want)
+					}
+				}
+				close(free)
+				w.owns(b, 100*time.Millisecond, len(moving))
+			})
+		})
+	}
+}
+
+// PART-L8.
+func TestPartitionerRetriesAFailingShard(t *testing.T) {
+	for text, fail := range map[string]func() error{
+		"cannot load": func() error { return errors.New("cannot load") },
+		"panic: oh":   func() error { panic("oh") },
+		"Goexit":      func() error { runtime.Goexit(); return nil },
+	} {
+		t.Run(text, func(t *testing.T) {
+			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+				p := w.instance("a")
+				p.Retry = &recipes.Backoff{Base: 10 * time.Millisecond, Max: 10 * time.Second}
+				var attempts, others atomic.Int32
+				var mended atomic.Bool
+				relapse := make(chan struct{})
+				stop := runShards(t, ctx, p, func(ctx context.Context, item string, _ *recipes.Held) error {
+					if item != "shard-3" {
+						others.Add(1)
+						return nil
+					}
+					if attempts.Add(1); mended.Load() {
+						select {
+						case <-relapse:
+						case <-ctx.Done(): // failing at the shutdown does not fail Run either
+						}
+					}
+					return fail()
+				})
+				defer stop()
+				time.Sleep(30 * time.Second)
+				if n := attempts.Load(); n < 10 || n > 40 || !w.log.has(text) || !w.log.has("shard=shard-3") {
+					t.Errorf("%d attempts, or the log lacks them", n)
+				}
+				mended.Store(true)
+				w.owns(p, 10*time.Second, 12)
+				time.Sleep(time.Minute)
+				before := attempts.Load()
+				relapse <- struct{}{}
+				w.owns(p, 100*time.Millisecond, 12) // the backoff has started over
+				if attempts.Load() != before+1 || others.Load() != 11 {
+					t.Errorf("%d attempts after %d, and %d starts of the others", attempts.Load(), before, others.Load())
+				}
+			})
+		})
+	}
+	t.Run("its lock is blocked", func(t *testing.T) {
+		onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+			s := w.session()
+			name := strings.Repeat("0", 32) + "__lock__"
+			stray, err := s.Create(ctx, "/shards/locks/shard-3/"+name, nil, zk.Sequential|zk.Parents)
+			must(t, err)
+			wants(t, w.instance("a").Run(ctx, keepItem), recipes.ErrMismatch)
+			p := routable(s, "a", itemNames(12))
+			p.Retry = &recipes.Backoff{}
+			ran := started(1, func(int) error { return p.Run(ctx, keepItem) })
+			w.owns(p, 3*time.Second, 11)
+			must(t, s.Delete(ctx, stray.Path, zk.AnyVersion))
+			w.owns(p, 1100*time.Millisecond, 12)
+			must(t, w.c.Expire(ctx, s))
+			wants(t, soon(t, "Run outlives its session", ran), zk.ErrSessionExpired)
+		})
+	})
+}
+
+// The znode that a crash leaves behind is no reason to warn.
+func TestPartitionerWarnsOfASharedID(t *testing.T) {
+	onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+		crashed := w.seat(w.session(), "a")
+		defer runShards(t, ctx, w.instance("a"), keepItem)()
+		time.Sleep(shardTimeout)
+		must(t, crashed.Close())
+		if time.Sleep(time.Minute); w.log.has("share an id") {
+			t.Error("it warns after a crash")
+		}
+		defer runShards(t, ctx, w.instance("a"), keepItem)()
+		if time.Sleep(2*shardTimeout + time.Second); !w.log.has("share an id") || !w.log.has("id=a") {
+			t.Error("it does not warn")
+		}
+	})
+}

@@ -23,6 +23,9 @@ type shards struct {
 func newShards(m *zk.Member, addr string, live *recipes.Live[settings]) shards {
 	p := recipes.NewPartitioner(m, "/service/shards", m.ID(), shardNames(live.Get().Shards))
 	p.Addr, p.Quiet = addr, 200*time.Millisecond // requests wait about that long for a shard that moves
+	// Without Retry, one shard that cannot be loaded would end one instance after
+	// the other.
+	p.Retry = &recipes.Backoff{Base: time.Second, Max: time.Minute}
 	return shards{p, live}
 }
 

@@ -294,6 +294,7 @@ func shareItems(ctx context.Context, m *zk.Member, work func(context.Context, st
 	shards := []string{"shard-0", "shard-1", "shard-2", "shard-3"}
 	p := recipes.NewPartitioner(m, "/app/shards", m.ID(), shards)
 	p.Addr = "10.0.0.7:8080" // where the other instances reach this one
+	p.Retry = &recipes.Backoff{Base: time.Second, Max: time.Minute}
 	return p.Run(ctx, work)
 }
 

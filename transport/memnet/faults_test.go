@@ -31,7 +31,7 @@ func TestStallsBehaveAlike(t *testing.T) {
 	} {
 		bubble(t, name, func(t *testing.T, n *Network) {
 			a, b := pair(t, n)
-			send(t, a, "under way ")
+			send(t, a, "in flight ")
 			f.begin(n)
 			send(t, a, "and held")
 			silent(t, b)

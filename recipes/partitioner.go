@@ -73,6 +73,7 @@ type Partitioner struct {
 	Retry *Backoff
 
 	itemsSet notifier // wakes Run after SetItems
+	routes   routeContexts
 
 	mu       sync.Mutex // guards the fields below
 	running  bool

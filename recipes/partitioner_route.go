@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
@@ -118,10 +119,10 @@ var routeBackoff = Backoff{Base: 5 * time.Millisecond, Max: 200 * time.Milliseco
 // send then returns an error that Route does not retry, zk.MaybeApplied is true
 // for it. To notice that, a send that takes long costs a local read a second.
 //
-// Give ctx a deadline. Then the context of a successful send lasts as long as
-// ctx, so its response can be read later. When ctx is done during a wait, the
-// error wraps ctx's and that of the last attempt. Other errors: those of Owner.
-// Like Owner, Route also works before and after Run.
+// Give ctx a deadline. The context of send outlives Route, so a response can be
+// read later. When ctx is done during a wait, the error wraps ctx's and that of
+// the last attempt. Other errors: those of Owner. Like Owner, Route also works
+// before and after Run.
 func (p *Partitioner) Route(ctx context.Context, key string, send func(ctx context.Context, o Owner) error) error {
 	if send == nil {
 		return badArgument("route", p.Path, "nil function")
@@ -151,15 +152,8 @@ const ownerCheckInterval = time.Second
 // attempt calls send, and cancels it if the owner has departed.
 func (p *Partitioner) attempt(
 	ctx context.Context, o Owner, holder zk.Znode, send func(ctx context.Context, o Owner) error,
-) (err error) {
-	sending, cancel := context.WithCancelCause(ctx)
-	defer func() {
-		// The caller may still read the response. But a context that is never
-		// canceled must not pile up in a parent that lives forever.
-		if _, bounded := ctx.Deadline(); err != nil || !bounded && ctx.Done() != nil {
-			cancel(nil)
-		}
-	}()
+) error {
+	sending, cancel := p.routes.context(ctx, o)
 	defer runAfter(ctx, ownerCheckInterval, func(ctx context.Context) {
 		if p.awaitDeparture(ctx, holder) {
 			cancel(&zk.Error{
@@ -168,12 +162,72 @@ func (p *Partitioner) attempt(
 			})
 		}
 	})()
-	if err = send(sending, o); err != nil && sending.Err() != nil && ctx.Err() == nil {
+	err := send(sending, o)
+	if err != nil && sending.Err() != nil && ctx.Err() == nil {
 		if gone := context.Cause(sending); !errors.Is(err, gone) {
 			return errors.Join(gone, &interrupted{err})
 		}
 	}
 	return err
+}
+
+// routeContexts has the contexts of Route's requests. One must last as long as
+// its parent, because a response may be read at any time. So requests with the
+// same parent and owner share one, or they would pile up in a parent that lives
+// as long as the program. The zero value is ready to use.
+type routeContexts struct {
+	mu   sync.Mutex
+	live map[routeKey]*routeContext
+}
+
+type routeKey struct {
+	parent <-chan struct{}
+	item   string
+}
+
+type routeContext struct {
+	context.Context
+	cancel context.CancelCauseFunc
+	owner  zk.Token
+}
+
+// context returns a context that is like ctx, and a function that cancels it for
+// all requests to o that share it.
+func (r *routeContexts) context(ctx context.Context, o Owner) (context.Context, context.CancelCauseFunc) {
+	key := routeKey{ctx.Done(), o.Item}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	shared := r.live[key]
+	if shared == nil || shared.owner != o.Token || shared.Err() != nil {
+		shared = &routeContext{owner: o.Token}
+		shared.Context, shared.cancel = context.WithCancelCause(ctx)
+		if r.live == nil {
+			r.live = map[routeKey]*routeContext{}
+		}
+		r.live[key] = shared
+		context.AfterFunc(shared.Context, func() {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			if r.live[key] == shared {
+				delete(r.live, key)
+			}
+		})
+	}
+	return &withValuesOf{shared.Context, ctx}, shared.cancel
+}
+
+// withValuesOf ends with one context, and has the values of another.
+type withValuesOf struct {
+	context.Context
+	values context.Context
+}
+
+func (c *withValuesOf) Value(key any) any {
+	// Package context finds the cancellation of a context among its values.
+	if v := c.Context.Value(key); v == c.Context {
+		return v
+	}
+	return c.values.Value(key)
 }
 
 // awaitDeparture returns true one interval after it has seen that the holder of

@@ -1,7 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//lint:file-ignore SA1012 nil contexts are to be refused with an error
-
 package recipes_test
 
 import (
@@ -32,7 +30,7 @@ func TestBarrierBlocksUntilLifted(t *testing.T) {
 		must(t, here.Wait(ctx))
 		wants(t, recipes.NewBarrier(c.Member(0), "gates").Wait(ctx), zk.ErrBadArguments)
 		wants(t, recipes.NewBarrier(nil, "/gates").Set(ctx), zk.ErrBadArguments)
-		wants(t, here.Wait(nil), zk.ErrBadArguments) //nolint:staticcheck // that is the point
+		wants(t, here.Wait(nil), zk.ErrBadArguments)
 		residue(t, ctx, c, "/gates")
 	})
 }

@@ -988,7 +988,7 @@ func TestGrantRejectsBadArguments(t *testing.T) {
 			"downgrade of another path":    down(rw, ctx, alone),
 			"downgrade of a lock":          down(rw, ctx, lock),
 			"downgrade of nothing":         down(rw, ctx, nil),
-			"downgrade without ctx":        down(rw, nil, alone), //nolint:staticcheck // it is what is tested
+			"downgrade without ctx":        down(rw, nil, alone),
 			"downgrade of a retained lock": down(recipes.NewRWLock(s, "/w"), ctx, write),
 			"no units":                     take(sem, 0),
 			"fewer than no units":          take(sem, -1),
@@ -1003,7 +1003,7 @@ func TestGrantRejectsBadArguments(t *testing.T) {
 			"fewer than no slots":          try(&recipes.TimedLease{Session: s, Path: "/t", Holder: "me", For: time.Hour, Slots: -1}),
 			"no source":                    try(recipes.NewTimedLease(nil, "/t", "me", time.Hour)),
 			"all of nothing":               all(ctx, s),
-			"all without ctx":              all(nil, s, "/a"), //nolint:staticcheck // it is what is tested
+			"all without ctx":              all(nil, s, "/a"),
 			"all from nowhere":             all(ctx, nil, "/a"),
 			"all, one of them relative":    all(ctx, s, "/a", "b"),
 		} {

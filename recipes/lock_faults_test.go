@@ -215,7 +215,7 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			{"grace", func(l *recipes.Lock) (err error) { l.Grace = time.Second; h, err = l.Acquire(ctx); return err }},
 			{"release", func(l *recipes.Lock) error { return h.Release(ctx) }},
 		} {
-			at, third := -1, -1
+			var at int
 			lead := leader(t, ctx, c)
 			if h != nil { // the holder's member must not be the leader
 				at = slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return c.Member(i) == memberOf(ctx, h.Session()) })
@@ -226,12 +226,11 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			} else {
 				at = (lead + 1) % 3
 			}
-			third = 3 - at - lead
+			third := 3 - at - lead
 			must(t, c.Quiesce(ctx))
 			src, err := c.Member(at).Session(ctx)
 			must(t, err)
 			l := recipes.NewLock(src, "/l")
-			z := c.Member(third).Applied()
 			var before zk.Stat
 			s, err := c.Member(third).Session(ctx)
 			must(t, err)
@@ -239,7 +238,7 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			before, _, err = s.Exists(ctx, "/l")
 			must(t, err)
 			synctest.Wait() // until the stream that is to be cut has its reply
-			z = c.Member(third).Applied()
+			z := c.Member(third).Applied()
 			c.Network().Cut(zktest.Name(lead), zktest.Name(at))
 			done := make(chan error, 1)
 			go func() { done <- write.call(l) }()

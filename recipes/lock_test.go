@@ -1,7 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//lint:file-ignore SA1012 nil contexts are to be refused with an error
-
 package recipes_test
 
 import (
@@ -204,7 +202,7 @@ func TestLockArguments(t *testing.T) {
 			"contenders": func(ctx context.Context, l *recipes.Lock) error { _, err := l.Contenders(ctx); return err },
 		} {
 			for why, err := range map[string]error{
-				"nil context":   call(nil, recipes.NewLock(s, "/l")), //nolint:staticcheck // it is what is tested
+				"nil context":   call(nil, recipes.NewLock(s, "/l")),
 				"nil source":    call(ctx, recipes.NewLock(nil, "/l")),
 				"no path":       call(ctx, recipes.NewLock(s, "")),
 				"relative path": call(ctx, recipes.NewLock(s, "l")),
@@ -220,11 +218,11 @@ func TestLockArguments(t *testing.T) {
 		l := recipes.NewLock(s, "/l")
 		for what, err := range map[string]error{
 			"do nothing":          l.Do(ctx, nil),
-			"break without ctx":   l.Break(nil, fine),             //nolint:staticcheck // it is what is tested
-			"revoke without ctx":  recipes.Revoke(nil, s, fine),   //nolint:staticcheck // it is what is tested
-			"release without ctx": h.Release(nil),                 //nolint:staticcheck // it is what is tested
-			"verify without ctx":  h.Verify(nil),                  //nolint:staticcheck // it is what is tested
-			"backoff without ctx": recipes.Backoff{}.Wait(nil, 0), //nolint:staticcheck // it is what is tested
+			"break without ctx":   l.Break(nil, fine),
+			"revoke without ctx":  recipes.Revoke(nil, s, fine),
+			"release without ctx": h.Release(nil),
+			"verify without ctx":  h.Verify(nil),
+			"backoff without ctx": recipes.Backoff{}.Wait(nil, 0),
 			"break nothing":       l.Break(ctx, recipes.Contender{}),
 			"revoke nothing":      recipes.Revoke(ctx, s, recipes.Contender{}),
 			"revoke from nowhere": recipes.Revoke(ctx, nil, fine),
@@ -238,7 +236,7 @@ func TestLockArguments(t *testing.T) {
 		if n := c.Member(0).Stats().Writes - before; n != 0 {
 			t.Errorf("%d writes", n)
 		}
-		under, cancel := h.Context(nil) //nolint:staticcheck // documented
+		under, cancel := h.Context(nil)
 		must(t, under.Err())
 		cancel()
 		must(t, h.Release(ctx))

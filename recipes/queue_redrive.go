@@ -121,7 +121,9 @@ func (q *Queue[T]) redriveEntry(
 
 // redriveTarget returns the queue that a dead letter is redriven to, and the
 // prefix of its name there.
-func redriveTarget[T any](deadLetters string, z storedEntry, r *failureRecord, to *Queue[T]) (*Queue[T], string, error) {
+func redriveTarget[T any](
+	deadLetters string, z storedEntry, r *failureRecord, to *Queue[T],
+) (*Queue[T], string, error) {
 	p := placement{prio: noPriority}
 	if to == nil && r != nil {
 		to, p.id = &Queue[T]{Path: r.sourcePath(deadLetters), Layout: r.Layout, MaxItems: r.MaxItems}, r.ID

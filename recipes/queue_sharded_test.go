@@ -1,7 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//lint:file-ignore SA1012 nil contexts are to be refused with an error
-
 package recipes_test
 
 import (
@@ -108,7 +106,7 @@ func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 		r := soon(t, "nothing received", receiving(ctx, q))
 		wants(t, r.m.Nack(ctx, time.Second), zk.ErrBadArguments)
 		must(t, r.m.Ack(ctx))
-		wants(t, q.Put(nil, 1), zk.ErrBadArguments) //nolint:staticcheck // that is the point
+		wants(t, q.Put(nil, 1), zk.ErrBadArguments)
 		_, err := newSharded(nil, 0, 0).Receive(ctx)
 		wants(t, err, zk.ErrBadArguments)
 		wants(t, (&sharded{Session: s, Path: "s"}).Put(ctx, 1), zk.ErrBadArguments)

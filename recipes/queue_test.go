@@ -1,7 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//lint:file-ignore SA1012 nil contexts are to be refused with an error
-
 package recipes_test
 
 import (
@@ -480,8 +478,8 @@ func TestQueueMessage(t *testing.T) {
 		if took := time.Since(began); took < 50*time.Second {
 			t.Errorf("it was back after %v", took)
 		}
-		wants(t, m.Ack(nil), zk.ErrBadArguments)     //nolint:staticcheck // that is the point
-		wants(t, m.Nack(nil, 0), zk.ErrBadArguments) //nolint:staticcheck // that is the point
+		wants(t, m.Ack(nil), zk.ErrBadArguments)
+		wants(t, m.Nack(nil, 0), zk.ErrBadArguments)
 		eventually(t, "something is left", func() bool { return len(names(t, ctx, s, "/q/taken"))+len(names(t, ctx, s, "/q/entries")) == 0 })
 	})
 }
@@ -1254,7 +1252,7 @@ func TestQueueBadArguments(t *testing.T) {
 		wants(t, newQueue(nil).Put(ctx, 1), zk.ErrBadArguments)
 		_, err := recipes.NewQueue[int](c.Member(0), "q").Receive(ctx)
 		wants(t, err, zk.ErrBadArguments)
-		_, err = newQueue(c.Member(0)).Take(nil) //nolint:staticcheck // that is the point
+		_, err = newQueue(c.Member(0)).Take(nil)
 		wants(t, err, zk.ErrBadArguments)
 		err = recipes.NewQueue[float64](c.Member(0), "/q").Put(ctx, math.NaN())
 		if err == nil {

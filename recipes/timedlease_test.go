@@ -347,7 +347,7 @@ func TestTimedLeaseSharesPathWithKazoo(t *testing.T) {
 			if swapped {
 				must(t, sc.s[by].Delete(ctx, leasePath+"/foreign", zk.AnyVersion)) // there are as many children as before
 			}
-			if _, there, err := sc.s[0].Exists(ctx, looks.Path, zk.Local); err != nil || there {
+			if _, there, err := sc.s[0].Exists(ctx, looks.Path); err != nil || there {
 				t.Fatal("it has heard of it")
 			}
 			refusedLease(t, ctx, lease)

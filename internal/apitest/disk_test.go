@@ -316,7 +316,6 @@ func TestInvalidConfigIsRefused(t *testing.T) {
 			}
 		}
 	}
-	//lint:ignore SA1012 the point of the test
 	if _, err := zk.Open(nil, zk.Config{}); !errors.Is(err, zk.ErrBadArguments) {
 		t.Errorf("nil context: %v", err)
 	}
@@ -329,7 +328,6 @@ func TestInvalidCallsReturnTypedErrors(t *testing.T) {
 	ctx := t.Context()
 	s, err := m.Session(ctx)
 	must(t, err)
-	//lint:ignore SA1012 the point of the test
 	_, err = s.Create(nil, "/a", nil, zk.Persistent)
 	wants(t, err, zk.ErrBadArguments)
 	ended, cancel := context.WithCancel(ctx)

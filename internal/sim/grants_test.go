@@ -287,7 +287,7 @@ func (r *run) count(ctx context.Context) {
 
 // waitersAcquire is the liveness check: whatever the faults have left behind,
 // every waiter acquires (RW-L1, SEM-L1, SEM-L2).
-func (r *run) waitersAcquire(each func(what string, fn func(n int, s *zk.Session) error), ctx context.Context) {
+func (r *run) waitersAcquire(ctx context.Context, each func(what string, fn func(n int, s *zk.Session) error)) {
 	each("write lock", func(_ int, s *zk.Session) error {
 		held, err := recipes.NewRWLock(s, rwPath).Lock(ctx)
 		if err == nil {

@@ -80,7 +80,7 @@ func (r *run) recipesAlive() {
 			return err
 		})
 	}
-	r.waitersAcquire(each, ctx)
+	r.waitersAcquire(ctx, each)
 	each("election", func(n int, s *zk.Session) error { // ELEC-L1
 		call := r.locks.h.now()
 		l, err := recipes.NewElection(s, electionPath).Campaign(ctx, nil)

@@ -38,14 +38,17 @@ type Cron struct {
 
 	// Schedule says when the job is due. A new job starts with the first tick in
 	// the future. If instances have different schedules or options, as during a
-	// rolling update, those of the elected one count.
+	// rolling update, those of the elected one count. A new schedule starts in the
+	// future too, unless a tick of the old one is overdue. That tick counts as
+	// missed, and so do those of the new schedule after it.
 	Schedule Schedule
 
 	// Location is the time zone of the schedule; nil means UTC. Where daylight
 	// saving skips an hour, a tick in it runs an hour later: 02:30 becomes 03:30.
-	// Where it repeats an hour, a tick in it runs once. A schedule that ticks every
-	// hour, or more often, keeps its pace through both. A zone that is set inside
-	// the Schedule, such as robfig/cron's CRON_TZ, gets no such correction.
+	// Where it repeats an hour, a tick in it runs once. A schedule that also ticks
+	// in the hours before and after, such as an hourly one, keeps its pace instead.
+	// A zone that is set inside the Schedule, such as robfig/cron's CRON_TZ, gets
+	// no such correction.
 	Location *time.Location
 
 	// CatchUp runs every missed tick, oldest first. Ticks are missed while no

@@ -100,24 +100,21 @@ func (r *cronRunner) store(ctx context.Context, h *Held, z zk.Znode, rec *cronRe
 }
 
 // adopt makes rec follow this instance's schedule, if it is new or was written
-// for another one.
+// for another one. A tick of the old schedule that is due stays the next one,
+// and the new schedule goes on from there.
 func (r *cronRunner) adopt(rec *cronRecord, now time.Time) {
 	rec.Schedule, rec.Location = "", r.ticks.zone.String()
 	if s, ok := r.cron.Schedule.(fmt.Stringer); ok {
 		rec.Schedule = s.String()
 	}
-	if !rec.Cursor.IsZero() && r.ticks.next(rec.Cursor).Equal(rec.Next) {
+	if rec.due(now) || !rec.Cursor.IsZero() && r.ticks.next(rec.Cursor).Equal(rec.Next) {
 		return
 	}
 	// Nothing was missed before the old schedule's next tick.
-	from := now
-	if rec.due(now) {
-		from = rec.Next.Add(-1)
+	if now.Before(rec.Cursor) {
+		now = rec.Cursor
 	}
-	if from.Before(rec.Cursor) {
-		from = rec.Cursor
-	}
-	r.advance(rec, from)
+	r.advance(rec, now)
 }
 
 // due reports whether the next tick is at or before t.

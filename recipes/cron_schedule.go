@@ -12,8 +12,9 @@ import (
 // has a String method, CronStatus shows its result.
 type Schedule interface {
 	// Next returns the first tick after t, or the zero time if there is none. t is
-	// in the job's time zone. Next is called with any time, in any order, and must
-	// give the same answer on every instance.
+	// in a fixed zone, with one of the offsets of the job's time zone, so Next need
+	// not know of daylight saving. Next is called with any time, in any order, and
+	// must give the same answer on every instance.
 	Next(t time.Time) time.Time
 }
 
@@ -46,19 +47,23 @@ func (d daily) Next(t time.Time) time.Time {
 
 func (d daily) String() string { return fmt.Sprintf("daily at %02d:%02d", d.hour, d.minute) }
 
-// calendar is a Schedule in a time zone, corrected for daylight saving. A
-// schedule that only matches the wall clock would lose the ticks of the hour
-// that is skipped, and have those of the repeated hour twice.
+// calendar is a Schedule in a time zone, corrected for daylight saving. It
+// shows the schedule only fixed offsets, one period of the zone after another.
+// Parsers of cron expressions lose their way where the clocks change: they miss
+// the ticks of a skipped hour, or a whole day if that hour is midnight.
 type calendar struct {
 	schedule Schedule
 	zone     *time.Location
 	stuckAt  time.Time // not zero once the schedule has failed to advance from it
 }
 
-// ask returns the schedule's own next tick after t in zone. An answer that is
-// not after t ends the schedule, so that no loop spins on it.
-func (c *calendar) ask(t time.Time, zone *time.Location) time.Time {
-	next := c.schedule.Next(t.In(zone))
+// maxShift is the most by which the clocks of a zone change at once.
+const maxShift = 24 * time.Hour
+
+// ask returns the schedule's own next tick after t, by clocks with that offset.
+// An answer that is not after t ends the schedule, so that no loop spins on it.
+func (c *calendar) ask(t time.Time, offset int) time.Time {
+	next := c.schedule.Next(t.In(time.FixedZone("", offset)))
 	if next.IsZero() {
 		return time.Time{}
 	}
@@ -70,66 +75,67 @@ func (c *calendar) ask(t time.Time, zone *time.Location) time.Time {
 }
 
 // next returns the first tick after t, or the zero time.
-func (c *calendar) next(t time.Time) time.Time {
-	next := c.ask(t, c.zone)
-	for !next.IsZero() && c.repeats(next) {
-		next = c.ask(next, c.zone)
+//
+// If the clocks go forward at the end of a period, its ticks go on for that
+// long: 02:30 is due when it would have been without the change, at 03:30. So
+// periods overlap, and one that ended before t can still have a tick after t.
+func (c *calendar) next(t time.Time) (first time.Time) {
+	if _, ok := c.schedule.(every); ok { // it does not read the wall clock
+		return c.ask(t, 0)
 	}
-	// A gap that began before t can still have a tick after t.
-	for at := t.Add(-24 * time.Hour).In(c.zone); ; {
-		_, change := at.ZoneBounds()
-		if change.IsZero() || change.After(next) {
-			return next
+	for start := t.Add(-maxShift).In(c.zone); first.IsZero() || start.Before(first); {
+		_, end := start.ZoneBounds()
+		if !end.IsZero() && !end.After(start) { // ZoneBounds can do that on the last day of a leap year
+			end = start.Add(24 * time.Hour)
 		}
-		if !change.After(at) { // ZoneBounds can do that on the last day of a leap year
-			change = at.Add(24 * time.Hour)
-		} else if tick := c.inGap(t, change); !tick.IsZero() && tick.Before(next) {
-			return tick
+		endless, limit := end.IsZero(), end.Add(max(shiftAt(end), 0))
+		if endless || limit.After(t) {
+			tick := c.firstSince(start, t)
+			if !tick.IsZero() && (endless || tick.Before(limit)) && (first.IsZero() || tick.Before(first)) {
+				first = tick
+			}
+			if endless || tick.IsZero() && end.After(t) {
+				break
+			}
 		}
-		at = change
+		start = end
 	}
+	return first
 }
 
-// shiftAt returns by how much the clocks go forward at change, and their offset
-// before it.
-func shiftAt(change time.Time) (shift time.Duration, before int) {
-	_, before = change.Add(-1).Zone()
+// firstSince returns the first tick that is after t and not before start, by
+// clocks that keep the offset that they have at start.
+func (c *calendar) firstSince(start, t time.Time) time.Time {
+	_, offset := start.Zone()
+	tick := c.ask(t, offset) // from t if possible, because a schedule may be a delay
+	if !tick.IsZero() && tick.Before(start) {
+		tick = c.ask(start.Add(-1), offset)
+	}
+	for !tick.IsZero() && c.repeats(tick, start) {
+		tick = c.ask(tick, offset)
+	}
+	return tick
+}
+
+// shiftAt returns by how much the clocks go forward at change.
+func shiftAt(change time.Time) time.Duration {
+	_, before := change.Add(-1).Zone()
 	_, after := change.Zone()
-	return time.Duration(after-before) * time.Second, before
-}
-
-// inGap returns the first tick after t whose time of day the clocks skip at
-// change, or the zero time. It is due when it would have been without the
-// change: 02:30 becomes 03:30.
-func (c *calendar) inGap(t, change time.Time) time.Time {
-	shift, offset := shiftAt(change)
-	if shift <= 0 {
-		return time.Time{}
-	}
-	if t.Before(change) {
-		t = change.Add(-1)
-	}
-	if tick := c.ask(t, time.FixedZone("", offset)); tick.Before(change.Add(shift)) {
-		return tick
-	}
-	return time.Time{}
+	return time.Duration(after-before) * time.Second
 }
 
 // repeats reports whether tick is the second one at its time of day, because
-// the clocks went back. That does not count for a schedule that also ticks in
-// the hours before and after: it means an interval, and should not pause.
-func (c *calendar) repeats(tick time.Time) bool {
-	change, _ := tick.ZoneBounds()
-	if change.IsZero() {
-		return false
-	}
-	shift, _ := shiftAt(change)
-	back := -shift
+// the clocks went back at change. That does not count for a schedule that also
+// ticks in the hours before and after: it means an interval, and should not
+// pause.
+func (c *calendar) repeats(tick, change time.Time) bool {
+	back := -shiftAt(change)
 	if !tick.Before(change.Add(back)) {
 		return false
 	}
 	ticksIn := func(from time.Time, d time.Duration) bool {
-		next := c.ask(from.Add(-1), c.zone)
+		_, offset := from.Zone()
+		next := c.ask(from.Add(-1), offset)
 		return !next.IsZero() && next.Before(from.Add(d))
 	}
 	hourly := ticksIn(change.Add(-back-time.Hour), time.Hour) && ticksIn(change.Add(back), time.Hour)

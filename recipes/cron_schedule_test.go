@@ -58,6 +58,7 @@ func TestCalendarDaylightSaving(t *testing.T) {
 		{"two in the repeat", berlin, at(2, 0, 45), "2027-10-30 12:00", []string{"31 02:00 +0200", "31 02:45 +0200", "01 02:00 +0100"}},
 		{"hourly over the repeat", berlin, at(-1, 30), "2027-10-31 01:45", []string{"31 02:30 +0200", "31 02:30 +0100", "31 03:30 +0100"}},
 		{"Every over the repeat", berlin, Every(time.Hour), "2027-10-31 01:45", []string{"31 02:00 +0200", "31 02:00 +0100", "31 03:00 +0100"}},
+		{"Every over two repeated hours", "Antarctica/Troll", Every(2 * time.Hour), "2027-10-31 00:30", []string{"31 02:00 +0200", "31 02:00 +0000"}},
 		{"a delay into the repeat", berlin, delay(24 * time.Hour), "2027-10-30 03:30", []string{"31 02:30 +0100", "01 02:30 +0100"}},
 		{"a delay over the gap", berlin, delay(24 * time.Hour), "2027-03-27 12:00", []string{"28 13:00 +0200"}},
 		{"end of a leap year", berlin, Daily(12, 0), "2040-12-30 13:00", []string{"31 12:00 +0100", "01 12:00 +0100", "02 12:00 +0100"}},

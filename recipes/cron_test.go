@@ -338,6 +338,47 @@ func TestCronScheduleChanges(t *testing.T) {
 	})
 }
 
+// A tick that was missed stays due under a new schedule, and the policies apply
+// to it (CRON-S5).
+func TestCronNewScheduleKeepsDueTick(t *testing.T) {
+	for name, c := range map[string]struct {
+		schedule recipes.Schedule
+		catchUp  bool
+		maxDelay time.Duration
+		want     []string
+		skipped  int64
+	}{
+		"earlier":    {recipes.Daily(2, 0), false, 0, []string{"02:30"}, 0},
+		"later":      {recipes.Daily(2, 45), false, 0, []string{"02:45"}, 1},
+		"later, all": {recipes.Daily(2, 45), true, 0, []string{"02:30", "02:45"}, 0},
+		"too late":   {recipes.Daily(2, 0), true, time.Minute, nil, 1},
+		"ended":      {ticksAt{}, false, 0, []string{"02:30"}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+				jobs, m := newCronJobs(t, ctx), cl.Member(0)
+				stop := jobs.start(0, recipes.NewCron(m, cronPath, recipes.Daily(2, 30)))
+				old := awaitStatus(t, ctx, m, func(recipes.CronStatus) bool { return true })
+				stop()
+				must(t, cl.Advance(ctx, time.Until(old.Next)+30*time.Minute))
+				cron := recipes.NewCron(m, cronPath, c.schedule)
+				cron.CatchUp, cron.MaxDelay = c.catchUp, c.maxDelay
+				defer jobs.start(0, cron)()
+				for _, want := range c.want {
+					run := jobs.next()
+					if run.result <- nil; run.Time.Format("15:04") != want || run.Time.Day() != old.Next.Day() {
+						t.Errorf("tick %v, want %s", run.Time, want)
+					}
+				}
+				st := awaitStatus(t, ctx, m, func(st recipes.CronStatus) bool { return st.Next.Day() != old.Next.Day() || st.Next.IsZero() })
+				if st.Skipped != c.skipped || len(jobs.runs) > 0 {
+					t.Errorf("%d more runs, %+v", len(jobs.runs), st)
+				}
+			})
+		})
+	}
+}
+
 // The leader notices that the clocks were set forward, though nothing is
 // written (CRON-L1).
 func TestCronClocksStep(t *testing.T) {

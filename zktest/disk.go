@@ -173,6 +173,13 @@ type mount struct {
 	incarnation int
 }
 
+// Paused tells the member not to take the calls that hang for a broken disk.
+func (m *mount) Paused() bool {
+	m.disk.mu.Lock()
+	defer m.disk.mu.Unlock()
+	return m.disk.paused != nil
+}
+
 // do runs fn on the disk, unless this incarnation has crashed.
 func (m *mount) do(fn func(*content) error) error {
 	d := m.disk

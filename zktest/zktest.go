@@ -316,6 +316,9 @@ func (c *Cluster) Heal() {
 // Pause makes member i stop, as far as a process can do that to a part of
 // itself: its store calls do not return, and its links stand still. Its timers
 // go on. For a complete stop use SIGSTOP on a real process.
+//
+// The member survives a pause of any length. But if Configure has wrapped its
+// Storage.Log, a store call that hangs for 5 s stops it, as with SlowDisk.
 func (c *Cluster) Pause(i int) {
 	c.slot(i).disk.pause()
 	c.net.Hold(Name(i))

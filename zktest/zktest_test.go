@@ -155,11 +155,8 @@ func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 		must(err)
 		s, err := c.Member(l).Session(ctx)
 		must(err)
-		c.Pause(l)
-		_, err = s.Create(ctx, "/a", nil, zk.Persistent) // the member abandons this call, and then its store
-		if err == nil {
-			t.Error("a paused leader has responded")
-		}
+		c.SlowDisk(l, 10*time.Second)
+		s.Create(ctx, "/a", nil, zk.Persistent) // the member abandons this call, and then its store
 		<-c.Member(l).Done()
 		other := (l + 1) % 3
 		must(c.Crash(other))
@@ -167,6 +164,8 @@ func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 		if err := wants(zktest.Name(l)); !errors.Is(err, zk.ErrSystem) {
 			t.Errorf("it does not say why: %v", err)
 		}
+		c.SlowDisk(l, 0)
+		time.Sleep(10 * time.Second) // simulated: the write that hangs returns
 		must(c.Crash(l))
 		must(c.Restart(ctx, l))
 		wants()
@@ -179,8 +178,41 @@ func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 	})
 }
 
-// A member that was paused until it abandoned its store, with a call still in
-// flight, can be crashed and restarted.
+// A member that is paused in the middle of a write runs again after Resume,
+// however long that takes.
+func TestPausedMemberResumes(t *testing.T) {
+	for _, members := range []int{1, 3} {
+		bubble(t, members, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+			must := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			i, err := c.Leader(ctx)
+			must(err)
+			write := func() error {
+				s, err := c.Member(i).Session(ctx)
+				if err == nil {
+					_, err = s.Create(ctx, "/a-", nil, zk.Sequential)
+				}
+				return err
+			}
+			must(write())
+			c.Pause(i)
+			written := make(chan error, 1)
+			go func() { written <- write() }()
+			time.Sleep(30 * time.Second)
+			c.Resume(i)
+			<-written // its session may have expired
+			time.Sleep(5 * time.Second)
+			must(c.Quiesce(ctx))
+			must(write())
+		})
+	}
+}
+
+// A paused member with a store call in flight can be crashed and restarted.
 func TestPausedMemberCanCrashAndRestart(t *testing.T) {
 	for range 4 { // the order in which Close finds things is random
 		bubble(t, 3, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
@@ -205,7 +237,7 @@ func TestPausedMemberCanCrashAndRestart(t *testing.T) {
 			c.Pause(i)
 			work, cancel := context.WithCancel(ctx)
 			defer cancel()
-			go s.Create(work, "/b", nil, zk.Persistent) // the member abandons this call
+			go s.Create(work, "/b", nil, zk.Persistent) // its store call hangs
 			time.Sleep(30 * time.Second)
 			c.Heal()
 			if err := c.Crash(i); err != nil {

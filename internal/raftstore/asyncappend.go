@@ -138,7 +138,7 @@ func (s *Store) writePending() {
 		}
 		const op = "appending to the log"
 		err := s.writes.do(op, func() error {
-			return callHere(op, s.stall, s.fail, func() error { return s.log.StoreLogs(stored) })
+			return s.callHere(op, func() error { return s.log.StoreLogs(stored) })
 		})
 		s.mu.Lock()
 		if err == nil {

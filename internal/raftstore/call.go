@@ -25,26 +25,36 @@ func spawn(f func() error) <-chan error {
 }
 
 // await returns what comes out of done, or a StallError once that takes longer
-// than limit.
-func await(done <-chan error, op string, limit time.Duration) error {
+// than limit. Time does not count while paused reports true.
+func await(done <-chan error, op string, limit time.Duration, paused func() bool) error {
 	if limit < 0 {
 		return <-done
 	}
-	return awaitTicks(done, op, limit, stallTicks)
+	return awaitTicks(done, op, limit, stallTicks, paused)
 }
 
 // awaitTicks is await with only so many of limit's ticks left.
-func awaitTicks(done <-chan error, op string, limit time.Duration, ticks int) error {
+func awaitTicks(done <-chan error, op string, limit time.Duration, ticks int, paused func() bool) error {
 	tick := time.NewTicker(max(limit/stallTicks, 1))
 	defer tick.Stop()
-	for range ticks {
+	for ticks > 0 {
 		select {
 		case err := <-done:
 			return err
 		case <-tick.C:
+			if !paused() {
+				ticks--
+			}
 		}
 	}
 	return &StallError{op, limit}
+}
+
+// paused reports whether the log stands for a process that a test has stopped.
+// A process that is really stopped sees no ticks, and blames no disk.
+func (s *Store) paused() bool {
+	log, ok := s.log.(interface{ Paused() bool })
+	return ok && log.Paused()
 }
 
 // call runs f, which uses log, stable or snapshots, and waits for at most
@@ -65,7 +75,7 @@ func (s *Store) call(op string, limit time.Duration, f func() error) error {
 	return await(spawn(func() error {
 		defer s.endCall()
 		return f()
-	}), op, limit)
+	}), op, limit, s.paused)
 }
 
 // endCall notes the end of a call.
@@ -91,19 +101,19 @@ func (s *Store) callOrFail(op string, limit time.Duration, f func() error) error
 
 // callHere is callOrFail for a goroutine that may hang with the disk, because
 // nothing waits for it. That saves handing f to another one.
-func callHere(op string, limit time.Duration, fail func(error) error, f func() error) (err error) {
-	if limit >= 0 {
+func (s *Store) callHere(op string, f func() error) (err error) {
+	if limit := s.stall; limit >= 0 {
 		done := make(chan error)
 		defer close(done)
 		defer time.AfterFunc(limit/stallTicks, func() {
-			if stalled := awaitTicks(done, op, limit, stallTicks-1); stalled != nil {
-				fail(stalled)
+			if stalled := awaitTicks(done, op, limit, stallTicks-1, s.paused); stalled != nil {
+				s.fail(stalled)
 			}
 		}).Stop()
 	}
 	defer func() {
 		if err != nil {
-			err = fail(fmt.Errorf("%s: %w", op, err))
+			err = s.fail(fmt.Errorf("%s: %w", op, err))
 		}
 	}()
 	err = errEnded // stays if f ends the goroutine
@@ -199,7 +209,7 @@ func (s *Store) Close() error {
 	if hung {
 		s.closeErr = stalled
 	} else {
-		s.closeErr = await(done, "closing the store", s.stall)
+		s.closeErr = await(done, "closing the store", s.stall, s.paused)
 	}
 	return s.closeErr
 }

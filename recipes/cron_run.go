@@ -190,9 +190,13 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 		ahead := *rec
 		r.skip(&ahead, rec.Started) // missed ticks do not cancel it
 		if !ahead.Next.IsZero() {
-			var cancel context.CancelFunc
-			running, cancel = context.WithTimeoutCause(ctx, ahead.Next.Sub(s.Now()), errOverlap)
+			left := ahead.Next.Sub(s.Now())
+			timed, cancel := context.WithTimeoutCause(ctx, left, errOverlap) // the job can see its deadline
 			defer cancel()
+			var interrupt context.CancelCauseFunc
+			running, interrupt = context.WithCancelCause(timed)
+			defer interrupt(nil)
+			defer newAlarm(s, left, func() { interrupt(errOverlap) }).stop()
 		}
 	}
 	tick := &Tick{Held: h, Time: rec.Last.In(r.ticks.zone), Attempt: rec.Attempt}

@@ -466,18 +466,24 @@ func (i *idleConsumers) awaitEntry(
 		if found || err != nil {
 			return preferContextError(ctx, err)
 		}
-		var due <-chan time.Time
-		if !next.IsZero() {
-			due = time.After(next.Sub(s.Now()))
+		if err := i.sleep(ctx, s, next); err != nil {
+			return err
 		}
-		select {
-		case <-i.wake.notified():
-		case <-due:
-		case <-s.Done():
-			_, err := s.Session(ctx)
-			return preferContextError(ctx, err)
-		case <-ctx.Done():
-			return contextError(ctx)
-		}
+	}
+}
+
+// sleep waits for a change, or until next if that is not zero.
+func (i *idleConsumers) sleep(ctx context.Context, s *zk.Session, next time.Time) error {
+	if !next.IsZero() {
+		defer newAlarm(s, next.Sub(s.Now()), i.wake.notify).stop()
+	}
+	select {
+	case <-i.wake.notified():
+		return nil
+	case <-s.Done():
+		_, err := s.Session(ctx)
+		return preferContextError(ctx, err)
+	case <-ctx.Done():
+		return contextError(ctx)
 	}
 }

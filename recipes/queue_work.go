@@ -235,8 +235,10 @@ func (w *worker[T]) retryLater(ctx context.Context, m *Message[T], refund bool) 
 	if m.queue.Layout != Curator && m.stored.rest == nil {
 		return w.release(m, wait, refund)
 	}
+	due, stop := alarmAfter(m.Session(), wait)
+	defer stop()
 	select {
-	case <-time.After(wait):
+	case <-due:
 	case <-ctx.Done():
 	case <-m.Lost():
 	}

@@ -48,10 +48,10 @@ func (r *Rate) Wait(ctx context.Context, n int) error {
 		return err
 	}
 	if left := at.Sub(s.Now()); left > 0 {
-		due := time.NewTimer(left)
-		defer due.Stop()
+		due, stop := alarmAfter(s, left)
+		defer stop()
 		select {
-		case <-due.C:
+		case <-due:
 		case <-ctx.Done():
 			return contextError(ctx)
 		}

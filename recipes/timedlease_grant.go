@@ -15,7 +15,7 @@ import (
 // timedGrant is a grant that ends by the clock.
 type timedGrant struct {
 	held  *Held
-	timer *time.Timer
+	timer *alarm
 
 	mu  sync.Mutex  // guards the fields below
 	end time.Time   // the ensemble's time
@@ -31,10 +31,10 @@ func (t *TimedLease) newTimedGrant(
 ) (*timedGrant, error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(context.Background())
-	g := &timedGrant{timer: time.AfterFunc(left, func() { cancel(context.DeadlineExceeded) }), end: end, s: c.s, at: at}
+	g := &timedGrant{timer: newAlarm(c.s, left, func() { cancel(context.DeadlineExceeded) }), end: end, s: c.s, at: at}
 	r := &grant{contender: c, fence: c.token, lease: context.Background(), ctx: ctx, gone: make(chan struct{}), refs: 1}
 	r.free = func() {
-		g.timer.Stop()
+		g.timer.stop()
 		cancel(context.Canceled)
 	}
 	r.stale = func() error {
@@ -139,7 +139,7 @@ func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if left <= 0 || !g.timer.Reset(left) {
+	if left <= 0 || !g.timer.reset(left) {
 		g.held.grant.free()
 		return false
 	}
@@ -154,8 +154,8 @@ func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.
 func (g *timedGrant) shorten(s *zk.Session, at zk.Zxid, end time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if end.Before(g.end) && (s != g.s || at > g.at) && g.timer.Stop() {
+	if end.Before(g.end) && (s != g.s || at > g.at) && g.timer.stop() {
 		g.end = end
-		g.timer.Reset(max(end.Sub(s.Now()), 0))
+		g.timer.reset(max(end.Sub(s.Now()), 0))
 	}
 }

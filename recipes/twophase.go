@@ -546,11 +546,11 @@ func (p *Proposal) awaitDecision(
 	if decided || err != nil {
 		return decided, err
 	}
-	due := time.NewTimer(left)
-	defer due.Stop()
+	due, stop := alarmAfter(s, left)
+	defer stop()
 	select {
 	case <-changed:
-	case <-due.C:
+	case <-due:
 	case <-ctx.Done():
 		return false, contextError(ctx)
 	}

@@ -27,9 +27,11 @@ func (c *Cluster) wallClock(now func() time.Time) func() time.Time {
 //	tick := <-ran // the job of a recipes.Cron sends it
 //
 // A Cron notices the new time within two simulated minutes. For it the skipped
-// ticks were missed, so wait for its first Status before you advance. Nothing
-// else ages: time.Now, timers, contexts, sessions and znodes with a time to
-// live go on as before.
+// ticks were missed, so wait for its first Status before you advance. Delayed
+// jobs and retries, a Rate, a TimedLease and the deadline of a TwoPhase notice
+// it within ten simulated seconds, or on a client once it has heard from its
+// member. Nothing else ages: time.Now, timers, contexts, sessions, znodes with
+// a time to live and a waiter for a Lock's Grace go on as before.
 //
 // Advance needs a quorum. If ctx ends first, the clocks are set all the same. A
 // negative d is an error.

@@ -15,8 +15,9 @@ import (
 )
 
 // Queue passes jobs from producers to consumers, each job to one of them. Jobs
-// wait in the order of their priority, then of their number. Jobs with a delay
-// wait until they are due, and are then in that order among themselves.
+// wait in the order of their priority, then of their arrival. A job with a
+// delay, such as a retry, arrives when it is due. In layout CuratorDelay it
+// also goes after all jobs without one.
 //
 // Consumers may crash. Receive claims a job, other consumers then skip it, and
 // Message.Ack removes it. If a consumer dies or loses its session, it loses its

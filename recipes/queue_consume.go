@@ -35,6 +35,7 @@ func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mode pickMode) 
 	defer q.scanning.unlock()
 	var failed error
 	h, skipped := q.dir(s), 0
+	h.passed = &skipped
 	if h.skip = q.skip.Load(); h.skip != nil && !h.skip.beginScan(s) {
 		h.skip = nil
 		q.skip.Store(nil)

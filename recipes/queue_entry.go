@@ -69,6 +69,8 @@ type entryDir struct {
 	path  string
 	names queueLayout
 	skip  *skipCache // entries that need not be looked at; nil: none
+
+	passed *int // if not nil, counts the entries that firstWithID has passed over
 }
 
 // from yields the entries whose names follow after, in the order of their
@@ -154,6 +156,9 @@ func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free fu
 		}
 		if h.skip != nil {
 			h.skip.ids[prio] = name
+		}
+		if h.passed != nil && !e.hasIDAt(prio) {
+			*h.passed++
 		}
 		return true
 	})

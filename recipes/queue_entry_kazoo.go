@@ -3,6 +3,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -102,10 +103,10 @@ func namePrefix(prio int, mark string) string {
 // afterPriority returns a name that sorts after all entries of a priority.
 func afterPriority(prio int) string { return fmt.Sprintf("%s%03d.", entryPrefix, prio) }
 
-// first orders by priority, then by number. Of the delayed entries it considers
-// only the one that was due first. Its cost grows with the number of claimed
-// entries, not with the length of the queue. The exception is a priority with
-// ids: earlier entries of other priorities are then skipped one by one.
+// first orders by priority, then by the time since which an entry has waited,
+// then by number. Its cost grows with the number of claimed entries, not with
+// the length of the queue. The exception is a priority with ids: earlier entries
+// without one are then skipped one by one, until a skipCache remembers them.
 func (n kazooNames) first(
 	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
 ) (best entry, next int64, err error) {
@@ -126,15 +127,6 @@ func (kazooNames) best(
 	ctx context.Context, h entryDir, best *entry, next *int64, now int64, free func(entry) bool,
 ) error {
 	prio := best.prio
-	take := func(e entry, err error) error {
-		if err == nil && e.name != "" {
-			e, err = h.sooner(ctx, e, free)
-		}
-		if err == nil && e.name != "" && (best.name == "" || e.seq < best.seq) {
-			*best = e
-		}
-		return err
-	}
 	var plain, delayed entry
 	err := h.from(ctx, namePrefix(prio, ""), func(e entry) bool {
 		if e.prio != prio || e.id != "" || e.due != 0 {
@@ -146,7 +138,10 @@ func (kazooNames) best(
 		plain = e
 		return false
 	})
-	if err := take(plain, err); err != nil {
+	if err == nil {
+		plain, err = h.sooner(ctx, plain, free)
+	}
+	if err != nil {
 		return err
 	}
 	err = h.from(ctx, namePrefix(prio, "@"), func(e entry) bool {
@@ -164,7 +159,10 @@ func (kazooNames) best(
 		delayed = e
 		return false
 	})
-	if err := take(delayed, err); err != nil {
+	if err == nil {
+		delayed, err = h.sooner(ctx, delayed, free)
+	}
+	if err != nil {
 		return err
 	}
 	named := false
@@ -172,11 +170,35 @@ func (kazooNames) best(
 		named = e.prio == prio && e.id != "" && e.due == 0
 		return false
 	})
-	if err != nil || !named {
+	if err == nil && named {
+		plain, err = h.firstWithID(ctx, prio, plain, free)
+	}
+	if err != nil || plain.name == "" && delayed.name == "" {
 		return err
 	}
-	*best, err = h.firstWithID(ctx, prio, *best, free)
+	*best, err = h.older(ctx, plain, delayed)
 	return err
+}
+
+// older returns the entry that has waited longer; one of them may be missing.
+// An entry waits once it exists and is due. A retry keeps its number, so by
+// number it would overtake newer jobs again and again.
+func (h entryDir) older(ctx context.Context, plain, delayed entry) (entry, error) {
+	if plain.name == "" || delayed.name == "" {
+		return cmp.Or(plain, delayed), nil
+	}
+	var since [2]int64
+	for i, e := range [...]entry{plain, delayed} {
+		st, found, err := h.s.Exists(ctx, join(h.path, e.name))
+		if !found || err != nil {
+			return e, err // its claim fails, and the next scan finds its successor
+		}
+		since[i] = max(e.due, st.Ctime.UnixMilli())
+	}
+	if cmp.Or(cmp.Compare(since[1], since[0]), cmp.Compare(delayed.seq, plain.seq)) < 0 {
+		return delayed, nil
+	}
+	return plain, nil
 }
 
 // withID scans the delayed entries one by one, because they sort by due time.

@@ -118,9 +118,9 @@ func FuzzParseEntry(f *testing.F) {
 }
 
 // naive is the reference for first. It takes the best priority that has a due,
-// unclaimed entry. There it compares the numbers of the plain entries, those
-// with ids, and the earliest delayed one.
-func naive(names []string, now int64, free map[string]bool) (best, next string) {
+// unclaimed entry. There it compares how long two have waited: the lowest number
+// without a delay, and the earliest delayed one.
+func naive(names []string, now int64, free map[string]bool, created map[string]int64) (best, next string) {
 	list := parsed(kz, names)
 	prio := -1
 	var head []entry // candidates: of the delayed ones only the first
@@ -142,7 +142,12 @@ func naive(names []string, now int64, free map[string]bool) (best, next string) 
 	if len(head) == 0 {
 		return "", fmt.Sprint(soonest)
 	}
-	return slices.MinFunc(head, lowest).name, "0"
+	slices.SortStableFunc(head, lowest)
+	plain := slices.IndexFunc(head, func(e entry) bool { return e.due == 0 })
+	head = slices.DeleteFunc(slices.Clone(head), func(e entry) bool { return e.due == 0 && e != head[plain] })
+	return slices.MinFunc(head, func(a, b entry) int {
+		return cmp.Or(cmp.Compare(max(a.due, created[a.name]), max(b.due, created[b.name])), cmp.Compare(a.seq, b.seq), cmp.Compare(a.due, b.due))
+	}).name, "0"
 }
 
 // lowest orders by number, and prefers an entry without an id.
@@ -187,20 +192,22 @@ func TestKazooLayoutFindsFirstEntry(t *testing.T) {
 		dir++
 		h := entryDir{s: s, path: fmt.Sprint("/entries", dir), names: kz}
 		var names []string
-		free := map[string]bool{}
+		free, created := map[string]bool{}, map[string]int64{}
+		// Jobs are due long before the others were created, or long after.
+		times := []int64{1, 2, 3, 4, 5, maxDue - 5, maxDue - 4, maxDue - 3, maxDue - 2, maxDue - 1}
 		add := func(name string, mode zk.CreateMode) {
 			z, err := s.Create(ctx, join(h.path, name), nil, mode|zk.Parents)
 			if err != nil && !errors.Is(err, zk.ErrNodeExists) {
 				t.Fatal(err)
 			} else if err == nil {
-				names = append(names, base(z.Path))
+				names, created[base(z.Path)] = append(names, base(z.Path)), z.Stat.Ctime.UnixMilli()
 			}
 		}
 		for range rapid.IntRange(0, 12).Draw(t, "entries") {
 			prio := rapid.SampledFrom([]int{0, 99, 100, 101, 999}).Draw(t, "prio")
 			// Some numbers have grown past ten digits.
 			far := rapid.SampledFrom([]int64{9_999_999_998, 9_999_999_999, 10_000_000_000, 10_000_000_001, 99_999_999_999, 100_000_000_000, 1_000_000_000}).Draw(t, "far")
-			due := time.UnixMilli(rapid.Int64Range(1, 9).Draw(t, "due"))
+			due := time.UnixMilli(rapid.SampledFrom(times).Draw(t, "due"))
 			switch rapid.IntRange(0, 8).Draw(t, "kind") {
 			case 0, 1:
 				add(namePrefix(prio, ""), zk.Sequential)
@@ -224,8 +231,8 @@ func TestKazooLayoutFindsFirstEntry(t *testing.T) {
 		for _, name := range names {
 			free[name] = rapid.IntRange(0, 3).Draw(t, "free") > 0
 		}
-		now := rapid.Int64Range(0, 10).Draw(t, "now")
-		want, next := naive(names, now, free)
+		now := rapid.SampledFrom(times).Draw(t, "now") - rapid.Int64Range(0, 1).Draw(t, "just before")
+		want, next := naive(names, now, free, created)
 		got, due, err := kz.first(context.Background(), h, time.UnixMilli(now), func(e entry) bool { return free[e.name] })
 		if err != nil || got.name != want || want == "" && fmt.Sprint(due) != next { // Q-S4
 			t.Fatalf("at %d of %q, free %v: %q, due %d, %v; want %q, due %s", now, names, free, got.name, due, err, want, next)

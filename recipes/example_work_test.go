@@ -119,8 +119,13 @@ func ExampleQueue_Redrive() {
 	}
 	working, stop := context.WithCancel(ctx)
 	defer stop()
+	go func() { // ends the work once there is a dead letter
+		defer stop()
+		if letter, err := dead.Receive(working); err == nil {
+			letter.Close()
+		}
+	}()
 	jobs.Work(working, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *recipes.Message[string]) error {
-		stop() // so that the example ends
 		return errors.New("smtp is down")
 	})
 	for job, err := range dead.Jobs(ctx, "") {

@@ -125,7 +125,9 @@ func TestWorkShutdownIsNoAttempt(t *testing.T) {
 				if deliveries = append(deliveries, m.Deliveries()); m.Deliveries() == 3 {
 					return errors.New("no")
 				}
-				stop()
+				if stop(); m.Deliveries()%2 == 0 {
+					return errors.New("signal: killed")
+				}
 				return ctx.Err()
 			})
 			stop()

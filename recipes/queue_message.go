@@ -39,7 +39,8 @@ type Message[T any] struct {
 	entry      entry
 	stored     storedEntry
 	deliveries int
-	attempts   int // the deliveries that were not refunded
+	attempts   int  // the deliveries that were not refunded
+	inWork     bool // Work has passed it to its function
 
 	mu      sync.Mutex
 	pending *ack // an Ack whose outcome is still unknown, or nil
@@ -159,12 +160,12 @@ func (m *Message[T]) ackError(err error, own int) error {
 // Nack returns the job to the queue. It can be received again at once, or after
 // some time by the ensemble's clock, with the number, priority and id that it
 // had. In layout Curator, which has no delays, a delay is zk.ErrBadArguments,
-// and the claim stays.
+// and the claim stays. In Work's function, Nack does not use up an attempt.
 func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	if ctx == nil {
 		return badArgument("nack", m.Path(), "nil context")
 	}
-	return m.nack(ctx, after, false)
+	return m.nack(ctx, after, m.inWork)
 }
 
 // nack is Nack. If refund is set, this delivery does not count as an attempt.

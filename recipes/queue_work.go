@@ -16,7 +16,7 @@ import (
 // retries forever, the first time after a second.
 type Retry[T any] struct {
 	// After is the delay before the first retry; 0 means a second. It doubles
-	// with each delivery, up to an hour.
+	// with each attempt, up to an hour.
 	After time.Duration
 	// Times is the maximum number of attempts before a job moves to Failed; 0
 	// means no limit. A number above 100 counts as 100.
@@ -29,12 +29,12 @@ type Retry[T any] struct {
 // maxRetryDelay bounds the delay before a retry.
 const maxRetryDelay = time.Hour
 
-func (r *Retry[T]) after(deliveries int) time.Duration {
+func (r *Retry[T]) after(attempts int) time.Duration {
 	first := r.After
 	if first == 0 {
 		first = time.Second
 	}
-	return Backoff{Base: first, Max: maxRetryDelay}.bound(deliveries - 1)
+	return Backoff{Base: first, Max: maxRetryDelay}.bound(max(attempts-1, 0))
 }
 
 // attemptsLeft returns how many attempts may follow the current one. It is
@@ -52,12 +52,13 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // do may acknowledge the job itself with Message.AckWith, so that its effect is
 // stored if, and only if, the job is gone.
 //
-// do's context is canceled when ctx is, or when the claim is lost. If do
-// returns ctx's error, as in a graceful shutdown, the job is released at once,
-// and that delivery does not count as an attempt. Every other delivery counts,
-// also one that ends because the process crashes or loses its session. So a job
-// that crashes its worker runs at most retry.Times times. A crash uses up an
-// attempt of every job that the process was running.
+// do's context is canceled when ctx is, or when the claim is lost. If do returns
+// any error once ctx is done, as in a graceful shutdown, the job is released at
+// once, and that delivery does not count as an attempt. Nor does it count if do
+// puts the job off with Message.Nack. Every other delivery counts, also one
+// that ends because the process crashes or loses its session. So a job that
+// crashes its worker runs at most retry.Times times. A crash uses up an attempt
+// of every job that the process was running.
 //
 // If do panics or calls runtime.Goexit, the attempt has failed. That is logged
 // with do's stack, and Work continues.
@@ -72,7 +73,7 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // If Session is a *zk.Member, Work resumes after a session has ended. It
 // returns ctx's error when ctx is done, which Ended recognises. It also returns
 // an error that would only recur, such as zk.ErrNoAuth. By then all calls of do
-// have returned. Work does not return the errors of do.
+// have returned. Work logs the errors of do, and does not return them.
 //
 // Cost: that of Receive and Ack, n goroutines, and one more for each running
 // job. Layout Curator has no delays. So there a failed job stays claimed until
@@ -160,7 +161,11 @@ func (w *worker[T]) loop(ctx context.Context) error {
 	}
 }
 
-var errCrashed = errors.New("the last attempt did not finish: its worker crashed or lost its session")
+// Why a job has no attempts left when it is claimed.
+var (
+	errUnfinished = errors.New("the last attempt did not finish: its worker crashed, lost its session or released it")
+	errPutOff     = errors.New("the job was put off after its last attempt")
+)
 
 // handle runs one job, and then acknowledges, retries or dead-letters it. A
 // lost claim is not an error, because another worker gets the job.
@@ -183,7 +188,11 @@ func (w *worker[T]) attempt(ctx context.Context, m *Message[T]) error {
 	}
 	left := w.retry.attemptsLeft(m)
 	if left < 0 { // checked before decoding, because that may be what crashes
-		return w.deadLetter(ctx, m, errCrashed, m.attempts-1)
+		cause := errUnfinished
+		if st := m.stored.Stat; st.Pzxid == st.Czxid { // a Nack has created the entry, with its counts
+			cause = errPutOff
+		}
+		return w.deadLetter(ctx, m, cause, m.attempts-1)
 	}
 	if w.mode == pickAny {
 		var err error
@@ -193,17 +202,38 @@ func (w *worker[T]) attempt(ctx context.Context, m *Message[T]) error {
 	}
 	under, cancel := m.Context(ctx)
 	defer cancel()
+	m.inWork = true
 	failure := runJob(ctx, m.Session(), jobRun, w.path, func() error { return w.do(under, m) })
-	logPanic(w.log, "job panicked", failure)
+	w.logFailure(ctx, m, failure)
 	switch {
+	case m.released.Load():
+		return nil
 	case failure == nil:
 		return withTimeout(m.Session().Timeout(), m.Ack)
-	case Ended(ctx, failure):
+	case failedByShutdown(ctx, failure):
 		return w.release(m, 0, true)
 	case left == 0:
 		return w.deadLetter(ctx, m, failure, m.attempts)
 	}
 	return w.retryLater(ctx, m, false)
+}
+
+// logFailure logs why a run has not succeeded, unless it has only obeyed a
+// shutdown.
+func (w *worker[T]) logFailure(ctx context.Context, m *Message[T], failure error) {
+	level, msg := slog.LevelWarn, "job failed"
+	_, panicked := errors.AsType[*panicError](failure)
+	switch lost := m.Err(); {
+	case panicked:
+		level, msg = slog.LevelError, "job panicked"
+	case errors.Is(lost, ErrLost):
+		msg, failure = "job interrupted: claim lost", errors.Join(failure, lost)
+	case failure == nil || Ended(ctx, failure):
+		return
+	case failedByShutdown(ctx, failure):
+		level, msg = slog.LevelInfo, "job interrupted by shutdown"
+	}
+	w.log.Log(ctx, level, msg, "job", m.entry.name, "attempt", m.attempts, "err", failure)
 }
 
 // deadLetter moves a job to the dead-letter queue. If that fails, the delivery
@@ -231,7 +261,10 @@ func (w *worker[T]) moveToFailed(m *Message[T], cause error, attempts int) error
 
 // retryLater lets the job be received again after the retry delay.
 func (w *worker[T]) retryLater(ctx context.Context, m *Message[T], refund bool) error {
-	wait := w.retry.after(m.Deliveries())
+	wait := w.retry.after(m.attempts)
+	if refund { // the attempts do not grow, but the delay must
+		wait = w.retry.after(m.Deliveries())
+	}
 	if m.queue.Layout != Curator && m.stored.rest == nil {
 		return w.release(m, wait, refund)
 	}

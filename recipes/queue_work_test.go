@@ -126,3 +126,105 @@ func TestWorkRejectsBadArguments(t *testing.T) {
 		wants(t, recipes.NewQueue[string](s, "/app/jobs").Work(ctx, 1, recipes.Retry[string]{}, none), zk.ErrClosed)
 	})
 }
+
+// A job that is retried without end shows its error, and so does a lost claim.
+func TestWorkLogsFailures(t *testing.T) {
+	log := &logged{}
+	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		jobs := recipes.NewQueue[string](c.Member(0), "/app/jobs")
+		must(t, jobs.Put(ctx, "mail"))
+		workUntil(t, ctx, jobs, 0, func(some context.Context) error {
+			return jobs.Work(some, 1, recipes.Retry[string]{}, func(_ context.Context, m *textMessage) error {
+				switch m.Deliveries() {
+				case 1:
+					return errors.New("wrong password")
+				case 2:
+					return c.Expire(ctx, m.Session())
+				}
+				return nil
+			})
+		})
+		for _, want := range []string{"job failed", "wrong password", "entry-100-0000000000", "claim lost"} {
+			if !log.has(want) {
+				t.Errorf("%q is not logged", want)
+			}
+		}
+	})
+}
+
+// A job that puts itself off uses up no attempt, and its first retry is not
+// later for it (Q-S9).
+func TestWorkNackIsNoAttempt(t *testing.T) {
+	eachLayout(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, jobs, dead *textQueue) {
+		must(t, jobs.Put(ctx, "busy"))
+		var failed []time.Time
+		got := workUntil(t, ctx, dead, 1, func(some context.Context) error {
+			return jobs.Work(some, 1, recipes.Retry[string]{Times: 2, Failed: dead}, func(ctx context.Context, m *textMessage) error {
+				switch n := m.Deliveries(); {
+				case n > 4:
+					failed = append(failed, time.Now())
+					return errors.New("no")
+				case n%2 == 0 && jobs.Layout != recipes.Curator:
+					return m.Nack(ctx, time.Second)
+				}
+				return m.Nack(ctx, 0)
+			})
+		})
+		wantDeadLetter(t, got[0], `"busy"`, "no", 2)
+		if len(failed) != 2 || failed[1].Sub(failed[0]).Round(time.Second) != time.Second {
+			t.Errorf("attempts at %v", failed)
+		}
+	})
+}
+
+// The dead letter of a job that another consumer has put off blames no crash.
+func TestWorkAfterNackOfAnotherConsumer(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
+		must(t, jobs.Put(ctx, "busy"))
+		m, err := jobs.Receive(ctx)
+		must(t, err)
+		must(t, m.Nack(ctx, time.Second))
+		wantDeadLetter(t, failAll(t, ctx, jobs, dead, 1, 1)[0], `"busy"`, "put off", 1)
+	})
+}
+
+// A retry waits behind the jobs that came before it was due, and goes before
+// later ones (Q-S4).
+func TestRetriesWaitBehindOlderJobs(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, _ *textQueue) {
+		must(t, jobs.PutAll(ctx, "retry", "plain"))
+		must(t, jobs.PutID(ctx, "with id", "a"))
+		m, err := jobs.Receive(ctx)
+		must(t, err)
+		must(t, m.Nack(ctx, time.Second))
+		time.Sleep(2 * time.Second)
+		must(t, jobs.Put(ctx, "later"))
+		for _, want := range []string{"plain", "with id", "retry", "later"} {
+			if got, err := jobs.Take(ctx); got != want || err != nil {
+				t.Errorf("%q, %v; want %q", got, err, want)
+			}
+		}
+	})
+}
+
+// A job with an id behind a backlog of due jobs does not make each of them scan
+// that backlog.
+func TestDueBacklogBeforeAnIDIsScannedOnce(t *testing.T) {
+	const backlog = 400
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		jobs := recipes.NewQueue[string](c.Member(0), "/app/jobs")
+		for range backlog {
+			must(t, jobs.PutAfter(ctx, "due", 0))
+		}
+		must(t, jobs.PutID(ctx, "with id", "a"))
+		before := c.Member(0).Stats().Scanned
+		for range backlog {
+			if got, err := jobs.Take(ctx); got != "due" || err != nil {
+				t.Fatalf("%q, %v", got, err)
+			}
+		}
+		if n := c.Member(0).Stats().Scanned - before; n > 50*backlog {
+			t.Errorf("%d znodes were scanned for %d jobs", n, backlog)
+		}
+	})
+}

@@ -5,6 +5,7 @@ package recipes
 import (
 	"cmp"
 	"context"
+	"errors"
 	"path"
 	"runtime"
 	"slices"
@@ -117,6 +118,14 @@ func runJob(ctx context.Context, s *zk.Session, kind, path string, fn func() err
 	})
 }
 
+// failedByShutdown reports whether a shutdown may be why a job has failed. Any
+// error may mean that: a command that is killed, for example, does not return
+// the context's. A panic does not.
+func failedByShutdown(ctx context.Context, err error) bool {
+	_, panicked := errors.AsType[*panicError](err)
+	return err != nil && ctx.Err() != nil && !panicked
+}
+
 // recordWait is deferred by a call that waits for the lock at a path.
 func recordWait(ctx context.Context, s *zk.Session, lock string, began time.Time, err *error) {
 	recordTiming(ctx, s, lockWait, path.Dir(lock), began, err)
@@ -126,7 +135,7 @@ func recordTiming(ctx context.Context, s *zk.Session, kind, path string, began t
 	outcome := "error"
 	if *err == nil {
 		outcome = "ok"
-	} else if Ended(ctx, *err) {
+	} else if Ended(ctx, *err) || kind != lockWait && failedByShutdown(ctx, *err) {
 		outcome = "canceled"
 	}
 	timingsOf(s.Member()).add(timingKey{kind, path, outcome}, time.Since(began))

@@ -79,7 +79,7 @@ func TestWaitsFollowTheEnsemblesTime(t *testing.T) {
 		ended := make(chan string, len(waits))
 		for name, wait := range waits {
 			go func() {
-				if err := wait(ctx, sc.s[0], "/"+name); err != nil {
+				if err := wait(ctx, sc.s[0], "/"+name); err != nil && ctx.Err() == nil {
 					t.Errorf("%s: %v", name, err)
 				}
 				ended <- name

@@ -10,9 +10,9 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Only a barrier proves that a member's state was current: it has every write
-// that was acknowledged before the barrier began (D29). Contact with a leader
-// proves nothing. The leader may be deposed, its message may have waited in a
+// A barrier proves that a member's state was current: it has every write that
+// was acknowledged before the barrier began (D29). Contact with a leader proves
+// nothing. The leader may be deposed, its message may have waited in a
 // buffer, and the member may not have applied what it has received.
 
 // instant is one moment on the monotonic clock and on the wall clock.
@@ -20,7 +20,8 @@ type instant struct{ mono, wall time.Time }
 
 func (n *node) now() instant { return instant{time.Now(), n.cfg.Now().Round(0)} }
 
-// recordCurrentAt notes the beginning of a barrier that has succeeded.
+// recordCurrentAt notes the beginning of a barrier that has succeeded, or of a
+// write that this member has applied.
 func (r *ReadIndex) recordCurrentAt(began *instant) {
 	for {
 		last := r.currentAt.Load()

@@ -54,8 +54,11 @@ func (s *Leases) Begin(ctx context.Context, op string, q *state.Request) (state.
 		if err := s.awaitBegin(ctx, op, opens); err != nil {
 			return state.Outcome{}, time.Time{}, err
 		}
-		sent := time.Now()
+		sent := s.node.now()
 		out, err := s.writes.Request(ctx, op, q)
+		if err == nil { // so a new session can read with Fresh, even if no barrier has succeeded yet
+			s.reads.recordCurrentAt(&sent)
+		}
 		draining, now := false, s.node.machine.Now()
 		s.node.machine.Read(func(st *state.State) { draining = st.Draining(now) != "" })
 		switch {
@@ -63,7 +66,7 @@ func (s *Leases) Begin(ctx context.Context, op string, q *state.Request) (state.
 		case opens && err == nil && draining: // which may not know of this session
 			s.writes.post(&state.Request{Kind: state.ReqClose, Session: out.ID, AttachZxid: out.Zxid})
 		default:
-			return out, sent, err
+			return out, sent.mono, err
 		}
 	}
 }

@@ -5,7 +5,6 @@ package recipes_test
 import (
 	"context"
 	"errors"
-	"hash/fnv"
 	"io"
 	"iter"
 	"log/slog"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -24,13 +24,7 @@ import (
 // A leaked goroutine fails the test.
 func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()
-	if h := fnv.New32a(); testing.Short() && strings.Contains(t.Name(), "/") {
-		// -short is for the race detector, which sees the same code in each row
-		// of a table. A quarter of them is enough for it.
-		if h.Write([]byte(t.Name())); h.Sum32()%4 != 0 {
-			t.Skip("one of four with -short")
-		}
-	}
+	testsize.SampleRows(t)
 	t.Parallel()
 	quietBubble(t, members, cfg, fn)
 }

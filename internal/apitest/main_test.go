@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 	"go.uber.org/goleak"
 )
@@ -26,6 +27,7 @@ func TestMain(m *testing.M) {
 // behind fails the test.
 func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()
+	testsize.SampleRows(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()

@@ -3,7 +3,9 @@
 package testsize
 
 import (
+	"hash/fnv"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -33,5 +35,16 @@ func LongOnly(t testing.TB, why string) {
 	t.Helper()
 	if !Pick(false, false, true) {
 		t.Skip("only with ZK_TEST_LONG=1: ", why)
+	}
+}
+
+// SampleRows skips three in four rows of a table with -short. That is for the
+// race detector, which sees the same code in each row.
+func SampleRows(t testing.TB) {
+	t.Helper()
+	h := fnv.New32a()
+	h.Write([]byte(t.Name()))
+	if testing.Short() && strings.Contains(t.Name(), "/") && h.Sum32()%4 != 0 {
+		t.Skip("one in four with -short")
 	}
 }

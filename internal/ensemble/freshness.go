@@ -22,12 +22,11 @@ func (n *node) now() instant { return instant{time.Now(), n.cfg.Now().Round(0)} 
 
 // recordCurrentAt notes the beginning of a barrier that has succeeded, or of a
 // write that this member has applied.
-func (r *ReadIndex) recordCurrentAt(began *instant) {
-	for {
-		last := r.currentAt.Load()
-		if last != nil && last.mono.After(began.mono) || r.currentAt.CompareAndSwap(last, began) {
-			return
-		}
+func (r *ReadIndex) recordCurrentAt(began instant) {
+	r.currentMu.Lock()
+	defer r.currentMu.Unlock()
+	if !r.currentAt.mono.After(began.mono) {
+		r.currentAt = began
 	}
 }
 
@@ -35,8 +34,10 @@ func (r *ReadIndex) recordCurrentAt(began *instant) {
 // current. The monotonic clock stands still while a host sleeps, and the wall
 // clock can be set back, so the one that has advanced more counts.
 func (r *ReadIndex) Age() time.Duration {
-	last := r.currentAt.Load()
-	if last == nil {
+	r.currentMu.RLock()
+	last := r.currentAt
+	r.currentMu.RUnlock()
+	if last.mono.IsZero() {
 		return math.MaxInt64
 	}
 	now := r.node.now()

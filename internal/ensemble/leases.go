@@ -57,7 +57,7 @@ func (s *Leases) Begin(ctx context.Context, op string, q *state.Request) (state.
 		sent := s.node.now()
 		out, err := s.writes.Request(ctx, op, q)
 		if err == nil { // so a new session can read with Fresh, even if no barrier has succeeded yet
-			s.reads.recordCurrentAt(&sent)
+			s.reads.recordCurrentAt(sent)
 		}
 		draining, now := false, s.node.machine.Now()
 		s.node.machine.Read(func(st *state.State) { draining = st.Draining(now) != "" })

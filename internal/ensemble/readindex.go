@@ -41,9 +41,11 @@ type ReadIndex struct {
 	stats *Counters
 
 	started       time.Time
-	wholeSnapshot bool                    // the member has started from a snapshot of its whole log
-	current       atomic.Bool             // it has been up to date since it started
-	currentAt     atomic.Pointer[instant] // when its newest successful barrier began; see freshness.go
+	wholeSnapshot bool        // the member has started from a snapshot of its whole log
+	current       atomic.Bool // it has been up to date since it started
+
+	currentMu sync.RWMutex // guards currentAt
+	currentAt instant      // when the member's newest successful barrier began; see freshness.go
 
 	mu      sync.Mutex // guards the fields below
 	next    *round
@@ -89,7 +91,7 @@ func (r *ReadIndex) tryBarrier(ctx context.Context) error {
 		return err
 	}
 	r.markCurrent()
-	r.recordCurrentAt(&began)
+	r.recordCurrentAt(began)
 	return nil
 }
 

@@ -64,7 +64,7 @@ func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([
 	if err != nil {
 		return nil, Stat{}, public(err)
 	}
-	return publicACL(acl), publicStat(st), nil
+	return publicACL(acl), publicStat(&st), nil
 }
 
 // SetACL replaces a znode's access control list if its aversion is the one

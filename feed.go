@@ -250,7 +250,7 @@ func (r *feedReader) change(c *feed.Change) Change {
 		out.Type = EventACL
 	}
 	if c.Stat != (state.Stat{}) {
-		out.Stat = publicStat(c.Stat)
+		out.Stat = publicStat(&c.Stat)
 	}
 	return out
 }

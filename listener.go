@@ -237,7 +237,7 @@ func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []by
 	if err != nil {
 		return nil, Stat{}, z, public(err)
 	}
-	return copyData(&n), publicStat(n.Stat), z, nil
+	return copyData(&n), publicStat(&n.Stat), z, nil
 }
 
 // Stat is Read for exists: it sets the watch whether or not the znode exists. A
@@ -255,7 +255,7 @@ func (l *Listener) Stat(ctx context.Context, path string, watch bool) (st Stat, 
 	if err != nil || !ok {
 		return Stat{}, false, z, public(err)
 	}
-	return publicStat(stat), true, z, nil
+	return publicStat(&stat), true, z, nil
 }
 
 // List is Read for the names of children.
@@ -269,7 +269,7 @@ func (l *Listener) List(ctx context.Context, path string, watch bool) (names []s
 	if err != nil {
 		return nil, Stat{}, z, public(err)
 	}
-	return names, publicStat(stat), z, nil
+	return names, publicStat(&stat), z, nil
 }
 
 // ACL is Read for the access control list, as Session.GetACL shows it.
@@ -282,7 +282,7 @@ func (l *Listener) ACL(ctx context.Context, path string) ([]ACL, Stat, Zxid, err
 	if err != nil {
 		return nil, Stat{}, z, public(err)
 	}
-	return publicACL(acl), publicStat(st), z, nil
+	return publicACL(acl), publicStat(&st), z, nil
 }
 
 // Allowed reports whether the session has any of the wanted permissions on a
@@ -358,9 +358,9 @@ func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results
 		case q.Code != 0:
 			return ReadResult{Code: q.Code}
 		case q.Children:
-			return ReadResult{Names: q.Names, Stat: publicStat(q.Node.Stat)}
+			return ReadResult{Names: q.Names, Stat: publicStat(&q.Node.Stat)}
 		}
-		return ReadResult{Data: copyData(&q.Node), Stat: publicStat(q.Node.Stat)}
+		return ReadResult{Data: copyData(&q.Node), Stat: publicStat(&q.Node.Stat)}
 	}), z, nil
 }
 

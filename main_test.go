@@ -96,7 +96,7 @@ func listing(s *state.State) (out []string) {
 	var visit func(n *state.Znode) bool
 	visit = func(n *state.Znode) bool {
 		st := n.Stat()
-		out = append(out, fmt.Sprintf("%s %q null=%v %+v acl=%v", n.Path(), n.Data(), n.Null, publicStat(st), n.ACL().Entries()))
+		out = append(out, fmt.Sprintf("%s %q null=%v %+v acl=%v", n.Path(), n.Data(), n.Null, publicStat(&st), n.ACL().Entries()))
 		state.ChildrenAfter(&n.Content, n.Path(), "", visit)
 		return true
 	}

@@ -251,7 +251,7 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, explain bool) 
 		results[i].Path = s.local(r.Path)
 		if kind := ops[i].step().Kind; r.Stat.Czxid != 0 || r.Stat.Pzxid != 0 ||
 			kind == state.Set || kind == state.SetACL {
-			results[i].Stat = publicStat(r.Stat)
+			results[i].Stat = publicStat(&r.Stat)
 		}
 	}
 	return results, nil

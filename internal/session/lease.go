@@ -50,6 +50,7 @@ type Lease struct {
 	Terms
 	ids     atomic.Pointer[[]state.Identity] // changed under mu
 	closing atomic.Bool
+	ended   atomic.Bool // set under mu; every call checks it, and need not lock before then
 	done    chan struct{}
 
 	mu       sync.Mutex // guards the fields below
@@ -166,6 +167,9 @@ func (l *Lease) Err() error {
 
 // Ended returns the arguments of Finish, or 0 before that.
 func (l *Lease) Ended() (why state.Code, cause error) {
+	if !l.ended.Load() {
+		return 0, nil
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.why, l.cause
@@ -273,6 +277,7 @@ func (l *Lease) Finish(why state.Code, cause error) {
 		st = Expired
 	}
 	l.why, l.cause = why, cause
+	l.ended.Store(true)
 	l.setLocked(st)
 	l.lapse(why)
 	close(l.done)

@@ -85,8 +85,23 @@ func (l waitQueue) tryJoin(ctx context.Context, s *zk.Session, dir string, join 
 // scanDir reports whether dir has a contender that blocks, and otherwise
 // whether it has any children.
 func (l waitQueue) scanDir(ctx context.Context, s *zk.Session, dir string) (busy, others bool, err error) {
+	busy, seen, err := l.scanContenders(ctx, s, dir)
+	if busy || err != nil {
+		return busy, false, err
+	}
+	st, _, err := s.Exists(ctx, dir)
+	if err == nil && st.NumChildren > 0 && !seen { // a contender may have joined between the two reads
+		busy, _, err = l.scanContenders(ctx, s, dir)
+	}
+	return busy, !busy && st.NumChildren > 0, err
+}
+
+// scanContenders reports whether dir has a contender that blocks, and whether
+// it has any sequential child.
+func (l waitQueue) scanContenders(ctx context.Context, s *zk.Session, dir string) (busy, seen bool, err error) {
 	var failed error
 	err = forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
+		seen = true
 		if busy = l.blocks(base(z.Path)); busy && z.Stat.EphemeralOwner == 0 {
 			failed = strayError(z.Path)
 		}
@@ -95,11 +110,7 @@ func (l waitQueue) scanDir(ctx context.Context, s *zk.Session, dir string) (busy
 	if err == nil {
 		err = failed
 	}
-	if busy || err != nil {
-		return busy, false, err
-	}
-	st, _, err := s.Exists(ctx, dir)
-	return false, st.NumChildren > 0, err
+	return busy, seen, err
 }
 
 // tryJoinAmong is tryJoin for a directory with other children, where a guard on

@@ -183,13 +183,15 @@ func TestWorkloadsMakeProgress(t *testing.T) {
 	}
 }
 
-// try fails unless a workload makes progress.
+// try fails unless a workload makes progress. Each run is twice as long as the
+// last, because the first call may wait for a hundred flushes of a slow disk.
 func (r *contestant) try(t *testing.T, w workload, turn int) {
 	t.Helper()
-	for range 50 {
-		if rate, _ := r.run(t, w, turn, 100*time.Millisecond); rate > 0 {
+	const longest = 30 * time.Second
+	for while := 100 * time.Millisecond; while < longest; while *= 2 {
+		if rate, _ := r.run(t, w, turn, while); rate > 0 {
 			return
 		}
 	}
-	t.Fatalf("%s: no %s in 5 s", r.name, w.op)
+	t.Fatalf("%s: no %s in runs of up to %v", r.name, w.op, longest)
 }

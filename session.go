@@ -231,6 +231,12 @@ func (s *Session) Timeout() time.Duration { return s.lease.Timeout }
 // learns it from the first call.
 func (s *Session) State() State { return State(s.lease.State()) }
 
+// Stale reports whether reads may be out of date, without I/O or waiting. That
+// is so unless the session is active, and its member is known to have been
+// current within three times Config.Heartbeat. A Remote learns the latter
+// whenever it renews its lease. To bound the age of one read, use Fresh.
+func (s *Session) Stale() bool { return s.State() != StateActive || s.lease.Backend.Stale() }
+
 // States yields the state, and then every change of it. A slow consumer gets
 // only the newest. It ends after a final state, or with ctx's error.
 func (s *Session) States(ctx context.Context) iter.Seq2[State, error] {

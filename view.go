@@ -16,7 +16,7 @@ import (
 // others. While it is open, the member keeps the old content of whatever
 // changes. All Views of a member together may keep 256 MiB of that. Beyond it
 // the oldest View ends, and its methods fail with ErrViewExpired. A View is for
-// one goroutine.
+// one goroutine, except that calls of Get may overlap each other.
 //
 // On a Remote the member holds the View, and reading it takes round trips. It
 // also ends with ErrViewExpired when its connection does.

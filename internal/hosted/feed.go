@@ -21,6 +21,9 @@ const (
 	progressBeats = 5 // after which a waiting reader is told that its cursor has moved
 )
 
+// Stale implements session.Backend.
+func (s *Session) Stale() bool { return s.m.Ensemble.Reads.Age() > StaleBeats*s.m.cfg.Heartbeat }
+
 // Changes implements session.Backend.
 func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) (feed.Page, error) {
 	ring, beat := s.m.Feed, s.m.cfg.Heartbeat
@@ -33,8 +36,7 @@ func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) 
 	s.m.Replica.countRead()
 	for asked, began := q.After, time.Now(); ; {
 		// A feed that is stale already must not hold up its changes to ask the leader.
-		reads := s.m.Ensemble.Reads
-		stale := reads.Age() > StaleBeats*beat && (q.Stale || !reads.Fresh(ctx, StaleBeats*beat))
+		stale := s.Stale() && (q.Stale || !s.m.Ensemble.Reads.Fresh(ctx, StaleBeats*beat))
 		ours, err := s.checkCursor(ctx, at, q.After, stale)
 		if err != nil {
 			return feed.Page{}, err

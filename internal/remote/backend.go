@@ -119,6 +119,9 @@ func (s *Session) Now() time.Time { return s.link.Now() }
 // LastZxid implements session.Backend.
 func (s *Session) LastZxid() state.Zxid { return s.link.Zxid() }
 
+// Stale implements session.Backend.
+func (s *Session) Stale() bool { return s.link.Stale() }
+
 // Failure implements session.Backend. A client never stops by itself.
 func (s *Session) Failure() error { return nil }
 

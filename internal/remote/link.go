@@ -63,6 +63,7 @@ type Link struct {
 	now     int64      // the ensemble's time in the last reply
 	heard   time.Time  // when that arrived
 	shown   int64      // the newest time that Now has returned
+	stale   bool       // what the last renewal said of its member
 
 	newestEvent state.Zxid
 }
@@ -352,6 +353,13 @@ func (l *Link) renew(cn *connection, interval time.Duration) {
 	cn.Send(&Request{Kind: KindRenew, ID: id})
 }
 
+// Stale reports whether the member that last renewed the lease was stale.
+func (l *Link) Stale() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.stale
+}
+
 // RenewNow asks for a lease at once, if there is a connection.
 func (l *Link) RenewNow() {
 	l.mu.Lock()
@@ -392,6 +400,7 @@ func (l *Link) handleReply(cn *connection, p *Reply) bool {
 	l.noteLocked(p.Zxid, p.Now)
 	if p.ID == cn.renewal {
 		sent := cn.renewing
+		l.stale = p.Stale
 		l.mu.Unlock()
 		l.failures = 0
 		// The member measured after sent, so this lease ends before its own.

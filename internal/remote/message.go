@@ -162,7 +162,7 @@ type Kind uint8
 // The kinds of request. Each comment names the fields that the request uses,
 // and then those of its reply.
 const (
-	KindRenew     Kind = iota + 1 // N is the lease that is left
+	KindRenew     Kind = iota + 1 // N is the lease that is left; Stale
 	KindClose                     // the member answers with End
 	KindRelease                   // ends the watch, view or wait that ID began; no reply
 	KindWrite                     // Ops, of which N are guards, Acked; Outcome

@@ -258,13 +258,13 @@ func (c *server) lease() time.Duration {
 func (c *server) renew(id uint64) {
 	c.s.Touch()
 	if left := c.lease(); left >= (c.s.Timeout-c.s.Margin)/2 {
-		c.reply(&Reply{ID: id, N: int64(left)}, nil)
+		c.reply(&Reply{ID: id, N: int64(left), Stale: c.s.Stale()}, nil)
 		return
 	}
 	c.startWait(id, maxWaits+1, func(ctx context.Context, p *Reply) error {
 		// A killed session keeps what is left.
 		if err := c.s.Confirm(ctx); state.CodeOf(err) != state.ErrSessionExpired {
-			p.N = int64(c.lease())
+			p.N, p.Stale = int64(c.lease()), c.s.Stale()
 			return err
 		}
 		return nil

@@ -78,8 +78,9 @@ type Backend interface {
 	// Close ends the session and its Lease.
 	Close(ctx context.Context) error
 
-	// These three answer without I/O. Failure returns why the backend has
-	// stopped by itself, or nil.
+	// These four answer without I/O. Stale reports that the member is not known
+	// to be current. Failure returns why the backend has stopped by itself, or nil.
+	Stale() bool
 	Now() time.Time
 	LastZxid() state.Zxid
 	Failure() error

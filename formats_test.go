@@ -228,6 +228,10 @@ func sampleLog(version int) (entries []raft.Log) {
 		add(raft.LogConfiguration, raft.EncodeConfiguration(raft.Configuration{Servers: servers}), nil)
 		frame("m4", 1, nil, state.Request{Kind: state.ReqOpen, Timeout: 1000}) // it does not name its stay
 	}
+	for version >= state.FormatClaims && len(entries) < 100 { // refused until the format is raised
+		frame("m1", 1, nil, txn(OpCreate("/q/entries/entry-100-=k,=-", nil, Sequential|Parents)),
+			txn(OpCreate("/q/entries/entry-050-@1700000098000-", nil, Sequential)), txn(OpClaim("/q", nil)))
+	}
 	add(raft.LogCommand, state.AppendEpoch(nil, &state.Epoch{}), nil)
 	return entries
 }

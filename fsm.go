@@ -163,6 +163,7 @@ func (f *fsm) applyEffects(l hosted.Locked, zxid Zxid) {
 	f.publish(st)
 	if len(st.Changes) > 0 {
 		f.watches.Fire(st.Changes, zxid)
+		l.NoteChanges(st.Changes)
 	}
 	if clear(st.Changes); cap(st.Changes) > changesKept {
 		st.Changes = nil

@@ -97,7 +97,7 @@ func (o Op) WithTTL(d time.Duration) Op {
 	return Op{&step}
 }
 
-// WithACL gives a create its access control list.
+// WithACL gives a create or a claim its access control list.
 func (o Op) WithACL(acl ...ACL) Op {
 	step := *o.step()
 	step.ACL = storedACL(acl)
@@ -108,18 +108,18 @@ func (o Op) WithACL(acl ...ACL) Op {
 func (o Op) Path() string { return o.step().Path }
 
 // Name says what the step does: "create", "set", "delete", "check", "check
-// created", "check absent", "check children" or "set acl"; "op" for the zero
-// Op.
+// created", "check absent", "check children", "set acl" or "claim"; "op" for
+// the zero Op.
 func (o Op) Name() string { return o.step().Kind.String() }
 
 // Mode returns the mode of a create.
 func (o Op) Mode() CreateMode { return o.step().Mode }
 
-// Data returns a copy of what a create or a set writes. It is nil for null, and
-// for all other steps.
+// Data returns a copy of what a create, a set or a claim writes. It is nil for
+// null, and for all other steps.
 func (o Op) Data() []byte {
 	step := o.step()
-	if step.Null || step.Kind != state.Create && step.Kind != state.Set {
+	if step.Null || step.Kind != state.Create && step.Kind != state.Set && step.Kind != state.Claim {
 		return nil
 	}
 	return []byte(step.Data)
@@ -134,7 +134,7 @@ func (o Op) AppendText(b []byte) ([]byte, error) {
 	b = append(b, step.Kind.String()...)
 	b = strconv.AppendQuoteToASCII(append(b, ' '), step.Path)
 	switch step.Kind {
-	case state.Create, state.Set:
+	case state.Create, state.Set, state.Claim:
 		if b = append(b, ' '); step.Null {
 			b = append(b, "null"...)
 		} else {

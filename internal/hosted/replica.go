@@ -27,12 +27,16 @@ type Replica struct {
 	stamped  time.Time // when st.Now was last raised
 	sessions map[state.SessionID]*Session
 	checks   checkpoints
+	turns    turns
 	moved    chan struct{} // closed when the state has moved on; nil without waiters
 }
 
 // NewReplica returns the replica of an empty state.
 func NewReplica() *Replica {
-	return &Replica{st: state.New(), sessions: map[state.SessionID]*Session{}}
+	return &Replica{
+		st: state.New(), sessions: map[state.SessionID]*Session{},
+		turns: turns{queues: map[string]*waitQueue{}, origin: time.Now()},
+	}
 }
 
 // Read calls fn under the read lock.
@@ -231,7 +235,10 @@ type Locked struct{ r *Replica }
 func (l Locked) State() *state.State { return l.r.st }
 
 // Stamped notes that the state got a timestamp at the local time at.
-func (l Locked) Stamped(at time.Time) { l.r.stamped = at }
+func (l Locked) Stamped(at time.Time) {
+	l.r.stamped = at
+	l.r.turns.stamped(l.r.st.Now, at)
+}
 
 // Replace installs the state of a snapshot, and returns the one before.
 func (l Locked) Replace(st *state.State) (old *state.State) {
@@ -249,8 +256,9 @@ func (l Locked) CompareCheckpoint(leader state.Checkpoint) error {
 	return l.r.checks.compare(leader, l.r.st.Zxid)
 }
 
-// Wake wakes the callers of Wait.
+// Wake wakes the callers of Wait, and the waiters whose turn has come.
 func (l Locked) Wake() {
+	l.callDirty()
 	if l.r.moved != nil {
 		close(l.r.moved)
 		l.r.moved = nil
@@ -267,6 +275,7 @@ func (l Locked) SyncSession(id state.SessionID) {
 
 // SyncSessions is SyncSession for all, after the state was replaced.
 func (l Locked) SyncSessions() {
+	l.recheckWaiters()
 	for id, s := range l.r.sessions {
 		if s.replicated() {
 			l.SyncSession(id)

@@ -57,6 +57,11 @@ func (s *Session) enqueue(ctx context.Context, t *session.Txn, done func(state.O
 // encode builds the request of a transaction. The caller has called lockOrder, so
 // a request names a local session only if its upgrade is already in the queue.
 func (s *Session) encode(t *session.Txn) ([]byte, error) {
+	if state.HasClaim(t.Steps) {
+		if _, format := s.m.Replica.Ensemble(); format < state.FormatClaims {
+			return nil, session.RejectClaim(t.Op, t.Path)
+		}
+	}
 	q := state.Request{Kind: state.ReqTxn, Session: s.ID, AttachZxid: s.attachZxid, Ops: t.Steps}
 	switch {
 	case t.Number != 0:

@@ -151,6 +151,12 @@ func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Out
 	return out, s.wrap(session.Target{Op: t.Op, Path: t.Path}, err)
 }
 
+// AwaitTurn implements session.Backend.
+func (s *Session) AwaitTurn(ctx context.Context, at session.Target) error {
+	_, err := s.call(ctx, at, Request{Kind: KindTurn}, nil)
+	return err
+}
+
 // wrap turns an error of the Link into that of a call.
 func (s *Session) wrap(at session.Target, err error) error {
 	e, ok := err.(*zkerr.Error)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
@@ -44,6 +45,10 @@ func (l *Link) startLocked(q *Request) *call {
 
 func (l *Link) sendLocked(c *call) {
 	if l.conn == nil {
+		return
+	}
+	if l.conn.old && (c.Kind == KindTurn || !c.sent && state.HasClaim(c.Ops)) {
+		l.completeLocked(c, nil, session.RejectClaim("", ""))
 		return
 	}
 	if c.Kind == KindWrite {
@@ -254,8 +259,10 @@ func (l *Link) startWrite(ctx context.Context, q *Request, weight int) (*call, e
 		return nil, l.err
 	}
 	c := l.startLocked(q)
-	c.weight = weight
-	l.window.bytes += weight
+	if c.err == nil {
+		c.weight = weight
+		l.window.bytes += weight
+	}
 	return c, nil
 }
 

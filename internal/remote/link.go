@@ -73,6 +73,7 @@ type connection struct {
 	*Conn
 	lastWrite uint64        // of the Welcome
 	patience  time.Duration // for a renewal
+	old       bool          // the member speaks only oldVersion
 
 	// Guarded by the Link's mutex.
 	timer    *time.Timer // of the next renewal
@@ -288,7 +289,7 @@ var errSilent = errors.New("the member does not answer")
 
 // adopt makes c the connection that requests go to.
 func (l *Link) adopt(c *Conn, w *Welcome) *connection {
-	cn := &connection{Conn: c, lastWrite: w.LastWrite, patience: l.patience()}
+	cn := &connection{Conn: c, lastWrite: w.LastWrite, patience: l.patience(), old: w.Old}
 	interval := l.interval()
 	l.mu.Lock()
 	defer l.mu.Unlock()

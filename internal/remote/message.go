@@ -182,6 +182,7 @@ const (
 	KindViewPrev                  // View, Path, After; one of Names, or none
 	KindViewWalk                  // View, Path, the last path in After, at most N; Nodes, More
 	KindChanges                   // Path, Since, flags in N; Changes, the cursor in N, More, Stale
+	KindTurn                      // Path; not in oldVersion
 	kinds
 )
 

@@ -62,10 +62,10 @@ type server struct {
 	work    sync.WaitGroup // the goroutines of waits
 	idle    chan struct{}  // capacity 1: no write is in progress
 
-	mu                 sync.Mutex // guards the fields below; never held while taking another lock
-	open               map[uint64]openRequest
-	views, waits       int
-	writes, writeBytes int
+	mu                  sync.Mutex // guards the fields below; never held while taking another lock
+	open                map[uint64]openRequest
+	views, waits, turns int
+	writes, writeBytes  int
 }
 
 // openRequest is what a request has begun. One field is set.
@@ -128,7 +128,10 @@ func (c *server) serve() error {
 		case q.Kind == KindWrite:
 			c.write(&q, len(b))
 		case q.Kind == KindSync || q.Kind == KindChanges:
-			c.startWait(q.ID, maxWaits, func(ctx context.Context, p *Reply) error { return c.await(ctx, &q, p) })
+			c.startWait(q.ID, &c.waits, maxWaits, func(ctx context.Context, p *Reply) error { return c.await(ctx, &q, p) })
+		case q.Kind == KindTurn: // each waiter is an ephemeral
+			c.startWait(q.ID, &c.turns, maxWaits+c.s.Limits.Ephemerals,
+				func(ctx context.Context, p *Reply) error { return c.await(ctx, &q, p) })
 		default:
 			p := &Reply{ID: q.ID}
 			c.reply(p, c.read(&q, p))
@@ -261,7 +264,7 @@ func (c *server) renew(id uint64) {
 		c.reply(&Reply{ID: id, N: int64(left), Stale: c.s.Stale()}, nil)
 		return
 	}
-	c.startWait(id, maxWaits+1, func(ctx context.Context, p *Reply) error {
+	c.startWait(id, &c.waits, maxWaits+1, func(ctx context.Context, p *Reply) error {
 		// A killed session keeps what is left.
 		if err := c.s.Confirm(ctx); state.CodeOf(err) != state.ErrSessionExpired {
 			p.N, p.Stale = int64(c.lease()), c.s.Stale()
@@ -272,16 +275,17 @@ func (c *server) renew(id uint64) {
 }
 
 // startWait answers a request on a goroutine of its own, unless limit of them run.
-func (c *server) startWait(id uint64, limit int, fn func(context.Context, *Reply) error) {
+// running is the field of c that counts them.
+func (c *server) startWait(id uint64, running *int, limit int, fn func(context.Context, *Reply) error) {
 	p := &Reply{ID: id}
 	c.mu.Lock()
-	full := c.waits >= limit
+	full := *running >= limit
 	if !full {
-		c.waits++
+		*running++
 	}
 	c.mu.Unlock()
 	if full {
-		c.reply(p, refuse(state.ErrThrottled, zkerr.AtMost("syncs and feeds of one client that wait", maxWaits)))
+		c.reply(p, refuse(state.ErrThrottled, zkerr.AtMost("syncs and feeds, or turns, that one client waits for", limit)))
 		return
 	}
 	ctx, cancel := context.WithCancel(c.ctx)
@@ -292,7 +296,7 @@ func (c *server) startWait(id uint64, limit int, fn func(context.Context, *Reply
 		c.conn.AwaitRoom()
 		c.forget(id)
 		c.mu.Lock()
-		c.waits--
+		*running--
 		c.mu.Unlock()
 		if ctx.Err() == nil && c.complete(p, err) {
 			c.conn.Send(p)

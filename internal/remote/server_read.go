@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// await answers a request that may wait: KindSync or KindChanges.
+// await answers a request that may wait: KindSync, KindTurn or KindChanges.
 func (c *server) await(ctx context.Context, q *Request, p *Reply) error {
 	at := session.At("", q.Path)
 	if q.Kind == KindSync {
@@ -21,6 +21,9 @@ func (c *server) await(ctx context.Context, q *Request, p *Reply) error {
 	}
 	if err := at.Check(); err != nil {
 		return err
+	}
+	if q.Kind == KindTurn {
+		return c.s.AwaitTurn(ctx, at)
 	}
 	page, err := c.s.Changes(ctx, at, feed.Query{
 		After: q.Since, Children: q.N&FeedChildren != 0, Wait: q.N&FeedWait != 0, Stale: q.N&FeedStale != 0,

@@ -63,6 +63,9 @@ type Backend interface {
 	// from the query's, or for a few seconds if only the cursor has moved.
 	Changes(ctx context.Context, at Target, q feed.Query) (feed.Page, error)
 
+	// AwaitTurn implements zk.Session.AwaitTurn.
+	AwaitTurn(ctx context.Context, at Target) error
+
 	// Submit sends a transaction and waits for its outcome. If the caller stops
 	// waiting first, late gets the outcome instead, unless it is nil. The
 	// outcome's Reason names the version or the quota that made a step fail.

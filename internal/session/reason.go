@@ -23,6 +23,12 @@ func RejectReadOnly(op, path string) error {
 	return zkerr.Reject(op, path, state.ErrNotReadOnly, "the session is read-only")
 }
 
+// RejectClaim returns the error of a call that needs state.FormatClaims, in an
+// earlier format.
+func RejectClaim(op, path string) error {
+	return zkerr.Reject(op, path, state.ErrUnimplemented, "claims need format 7: upgrade all members")
+}
+
 // RejectRead returns the error of a read or a watch, and names the limit if one
 // caused it.
 func (l *Lease) RejectRead(op, path string, code state.Code) error {
@@ -79,6 +85,7 @@ var neededPermission = [...]string{
 	state.CheckChildren: "it needs PermRead",
 	state.SetACL:        "it needs PermAdmin",
 	state.DeleteTree:    "it needs PermDelete on the parent of each znode",
+	state.Claim:         "it needs PermRead on entries, PermCreate and PermDelete on the job, and PermCreate for its znode",
 }
 
 // aclProblem says which entry of a list is refused, and why. It does not show
@@ -109,6 +116,8 @@ func aclProblem(list []state.ACL, ids []state.Identity) string {
 // stepProblem says what the state finds wrong with a step whose path is valid.
 func stepProblem(o *state.Op) string {
 	switch {
+	case o.Kind == state.Claim:
+		return "the path of its znode is too long"
 	case o.Kind != state.Create:
 		return "this znode cannot be deleted"
 	case o.HasTTL:

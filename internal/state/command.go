@@ -23,7 +23,7 @@ const (
 	// meets a newer one stops, because skipping what the others apply would
 	// make it diverge. Members write the state's current format, which all of
 	// them know (D35).
-	NewestFormat = 6
+	NewestFormat = 7
 
 	// commandVersion is the format of stamps and commands themselves, which all formats share.
 	commandVersion = 1
@@ -44,6 +44,10 @@ const (
 	// FormatClients is the first format with numbered writes, which clients
 	// that are not members need.
 	FormatClients = 5
+
+	// FormatClaims is the first format in which the state chooses the jobs of a
+	// queue.
+	FormatClaims = 7
 )
 
 // Bounds on one log entry (docs/design.md, D9).

@@ -60,7 +60,8 @@ type step struct {
 	parents     []string // to be created first, outermost first
 	acl         []ACL    // fixed up; nil is the open one
 	kind        nodeKind
-	deleteCount int // how many znodes DeleteTree takes
+	before      []step // what a Claim does first
+	deleteCount int    // how many znodes DeleteTree takes
 }
 
 // check runs ZooKeeper's checks in ZooKeeper's order; the first that fails
@@ -94,6 +95,8 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 		return s.checkGuard(d, o, sess)
 	case DeleteTree:
 		return s.checkDeleteTree(o, sess)
+	case Claim:
+		return s.checkClaim(d, o, sess, st, zxid, owned)
 	}
 	return step{}, ErrMarshalling
 }

@@ -93,7 +93,11 @@ func sampleCommands(t *testing.T, version int) {
 			line(fmt.Sprint("request-", q.Kind), AppendRequest(nil, &q))
 		}
 	}
-	for _, o := range sampleOps() {
+	ops := sampleOps()
+	if version >= FormatClaims {
+		ops = append(ops, OpClaim("/q"), Op{Kind: Claim, Path: "/q", Null: true, ACL: ReadACL()})
+	}
+	for _, o := range ops {
 		line("step-"+strings.ReplaceAll(o.Kind.String(), " ", "-"), appendOp(nil, &o))
 	}
 	out := Outcome{Zxid: 300, Code: ErrNotEmpty, ID: 1 << 56, Steps: []Result{{Code: ErrGuard, Path: "/a"}, {Path: "/b", Stat: Stat{1, 2, 3, 4, 5, 6, 7, -1, 9, 10, 11}}}}

@@ -71,6 +71,10 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 	var lasting, ephemeral int64
 	for i := range ops {
 		o := &ops[i]
+		if o.Kind == Claim { // a claim takes about as much as a waiter
+			o = &Op{Kind: Create, Path: joinPath(o.Path, waitersName+"/"+waiterPrefix), Data: o.Data, ACL: o.ACL,
+				Mode: Ephemeral | Sequential | Parents}
+		}
 		path, sum := o.Path, &lasting
 		if o.Kind == Create && o.Mode&Sequential != 0 {
 			path = sequenceName(path, -int64(i)-1) // a name that is free

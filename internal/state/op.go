@@ -110,7 +110,7 @@ func (c Cmp) holds(a, b int64) bool {
 type OpKind uint8
 
 // The kinds of operations (DM-40 to DM-44). CheckCreated, CheckAbsent,
-// CheckChildren and DeleteTree are extensions of ZooKeeper's.
+// CheckChildren, DeleteTree and Claim are extensions of ZooKeeper's.
 const (
 	Create OpKind = iota + 1
 	Set
@@ -121,11 +121,12 @@ const (
 	CheckChildren
 	SetACL
 	DeleteTree
+	Claim
 )
 
 // String says what the step does; "op" for no kind.
 func (k OpKind) String() string {
-	if k > DeleteTree {
+	if k > Claim {
 		k = 0
 	}
 	return [...]string{
@@ -139,6 +140,7 @@ func (k OpKind) String() string {
 		"check children",
 		"set acl",
 		"delete tree",
+		"claim",
 	}[k]
 }
 
@@ -168,10 +170,9 @@ func appendOp(b []byte, o *Op) []byte {
 		if o.HasTTL {
 			b = codec.AppendVarint(b, o.N)
 		}
-		b = codec.AppendBool(b, o.ACL != nil)
-		if o.ACL != nil {
-			b = AppendACL(b, o.ACL)
-		}
+		b = appendOptionalACL(b, o.ACL)
+	case Claim:
+		b = appendOptionalACL(appendData(b, o.Data, o.Null), o.ACL)
 	case Set:
 		b = appendData(b, o.Data, o.Null)
 		b = codec.AppendVarint(b, int64(o.Version))
@@ -212,6 +213,11 @@ func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 		if m > 0xffff {
 			return false
 		}
+	case Claim:
+		data, null := readData(r)
+		if o.Data, o.Null = toString(data), null; r.Bool() {
+			o.ACL = DecodeACL(r)
+		}
 	case Set:
 		data, null := readData(r)
 		o.Data, o.Null = toString(data), null
@@ -234,6 +240,13 @@ func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 		return false
 	}
 	return r.Err() == nil
+}
+
+func appendOptionalACL(b []byte, acl []ACL) []byte {
+	if b = codec.AppendBool(b, acl != nil); acl != nil {
+		return AppendACL(b, acl)
+	}
+	return b
 }
 
 func appendData(b []byte, data string, null bool) []byte {

@@ -84,6 +84,9 @@ type Change struct {
 	tree *Znode // what was deleted with all below it
 }
 
+// DeletesTree reports whether the change stands for those of descendants too.
+func (c *Change) DeletesTree() bool { return c.tree != nil }
+
 // Each calls fn for every single change, in the order in which they could have happened.
 func (c *Change) Each(fn func(Change)) {
 	if c.tree != nil {
@@ -188,7 +191,8 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.takeZxid()
 	q, ok := readRequest(raw, s.op[:])
-	if !ok || q.Kind == ReqNumbered && s.Feature < FormatClients { // as earlier releases answer
+	if !ok || q.Kind == ReqNumbered && s.Feature < FormatClients ||
+		s.Feature < FormatClaims && HasClaim(q.Ops) { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
 	}
 	out := Outcome{Zxid: s.Zxid}
@@ -481,7 +485,7 @@ func (s *State) unlinkBelow(p *Znode) {
 // txn performs all steps or none.
 func (s *State) txn(ops []Op, sess *Session, st Stamp) ([]Result, Code) {
 	d := draft{tree: s.tree}
-	if len(ops) > 1 {
+	if len(ops) > 1 || HasClaim(ops) {
 		d.overlay = make(map[string]*draftNode, len(ops))
 	}
 	var one [1]step // saves most requests an allocation
@@ -514,6 +518,9 @@ func (s *State) txn(ops []Op, sess *Session, st Stamp) ([]Result, Code) {
 }
 
 func (s *State) perform(p *step, sess *Session) Result {
+	for i := range p.before {
+		s.perform(&p.before[i], sess)
+	}
 	r := Result{Path: p.path}
 	switch p.op.Kind {
 	case Create:

@@ -31,6 +31,9 @@ type tree struct {
 	covered  Trail                               // of quotas
 	acls     map[string]*AccessList              // equal lists are shared
 
+	queues      map[string]*queueIndex      // by path
+	freeEntries *btree.FreeListG[freeEntry] // shared by all queues
+
 	bytes      int64 // of paths and data (DM-123)
 	aclBytes   int64 // of the ACLs of all znodes, each counted by itself
 	ephemerals int
@@ -62,13 +65,15 @@ const (
 func emptyTree() *tree {
 	free := btree.NewFreeListG[*Znode](1024)
 	return &tree{
-		nodes:    index{seed: maphash.MakeSeed()},
-		free:     free,
-		owned:    map[SessionID]*btree.BTreeG[*Znode]{},
-		reapable: btree.NewWithFreeListG(btreeDegree, lessNode, free),
-		quotas:   map[string]bool{},
-		acls:     map[string]*AccessList{},
-		vers:     versions{epoch: 1, limit: ViewBytesMax},
+		nodes:       index{seed: maphash.MakeSeed()},
+		free:        free,
+		owned:       map[SessionID]*btree.BTreeG[*Znode]{},
+		reapable:    btree.NewWithFreeListG(btreeDegree, lessNode, free),
+		quotas:      map[string]bool{},
+		acls:        map[string]*AccessList{},
+		queues:      map[string]*queueIndex{},
+		freeEntries: btree.NewFreeListG[freeEntry](btree.DefaultFreeListSize),
+		vers:        versions{epoch: 1, limit: ViewBytesMax},
 	}
 }
 
@@ -106,6 +111,7 @@ func (t *tree) link(n, p *Znode) {
 				dir.sequence = btree.NewWithFreeListG(btreeDegree, lessSequence, t.free)
 			}
 			dir.sequence.ReplaceOrInsert(n)
+			t.indexJob(n, 1)
 		}
 	}
 	switch n.kind {
@@ -278,6 +284,7 @@ func (t *tree) remove(n *Znode, zxid Zxid) {
 // unlink takes a znode out of everything but its parent's children and what quotas know of it.
 func (t *tree) unlink(n *Znode) {
 	t.nodes.remove(n)
+	t.indexJob(n, -1)
 	t.bytes -= n.bytes()
 	t.aclBytes -= n.ACL().size()
 	t.sum -= n.hash()

@@ -1,0 +1,244 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hosted
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+)
+
+const (
+	// turnPatience is how long a waiter has to use its turn. After that its
+	// session is passed over.
+	turnPatience = 100 * time.Millisecond
+
+	// maxTurns bounds the waiters that get their turn at once, and so the time
+	// under the lock. The others follow as those claim.
+	maxTurns = 256
+
+	// clockSlack is by how many milliseconds the ensemble's time may run ahead
+	// of the timers.
+	clockSlack = 20
+)
+
+// turns wakes the callers of AwaitTurn (DM-134). Every member decides from its
+// own state, and nothing is replicated: a needless wake costs only a write. The
+// Replica's write lock guards it.
+type turns struct {
+	queues map[string]*waitQueue // by path
+	dirty  []*waitQueue          // their state has changed
+	ahead  int64                 // the ensemble's time minus the local one, when the timers were set
+	origin time.Time             // of that local time
+}
+
+// waitQueue is what a member knows about the waiters of one queue.
+type waitQueue struct {
+	path    string
+	local   map[string]chan struct{}   // by waiter; closed at its turn
+	called  map[string]time.Time       // the waiters of all members that have their turn, and since when
+	overdue map[state.SessionID]string // the sessions to pass over, while that waiter of theirs exists
+	spare   int                        // further waiters to call, since the last ones did not respond
+	timer   *time.Timer                // nil without local waiters
+	dirty   bool
+}
+
+// AwaitTurn implements session.Backend.
+func (s *Session) AwaitTurn(ctx context.Context, at session.Target) error {
+	if err := s.m.AwaitReadable(ctx, at.Op, at.Path); err != nil {
+		return err
+	}
+	var turn <-chan struct{}
+	var err error
+	s.m.Replica.Update(func(l Locked) {
+		if err = s.checkWaiter(l.State(), at); err == nil {
+			turn = l.joinWaiters(at.Full)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	select {
+	case <-turn:
+		return nil
+	case <-ctx.Done():
+	case <-s.Done():
+	}
+	s.m.Replica.Update(func(l Locked) { l.leaveWaiters(at.Full) })
+	return s.Check(ctx, at.Op, at.Path)
+}
+
+func (s *Session) checkWaiter(t *state.State, at session.Target) error {
+	if t.Feature < state.FormatClaims {
+		return session.RejectClaim(at.Op, at.Path)
+	}
+	if state.WaitsFor(at.Full) == "" {
+		return at.Reject(state.ErrBadArguments, "not the path of a waiter")
+	}
+	n := t.Find(at.Full)
+	if n == nil {
+		return at.Reject(state.ErrNoNode, "")
+	}
+	if n.Stat().Owner != s.ID {
+		return at.Reject(state.ErrBadArguments, "the waiter does not belong to this session")
+	}
+	return nil
+}
+
+// joinWaiters returns a channel that is closed when it is the waiter's turn.
+func (l Locked) joinWaiters(waiter string) <-chan struct{} {
+	t, path := &l.r.turns, state.WaitsFor(waiter)
+	q := t.queues[path]
+	if q == nil {
+		q = &waitQueue{path: path, local: map[string]chan struct{}{}, overdue: map[state.SessionID]string{}}
+		t.queues[path] = q
+	}
+	turn := q.local[waiter]
+	if turn == nil {
+		turn = make(chan struct{})
+		q.local[waiter] = turn
+	}
+	l.callWaiters(q)
+	return turn
+}
+
+// leaveWaiters also wakes other callers that wait for the same waiter.
+func (l Locked) leaveWaiters(waiter string) {
+	if q := l.r.turns.queues[state.WaitsFor(waiter)]; q != nil {
+		q.wake(waiter)
+		l.callWaiters(q)
+	}
+}
+
+func (q *waitQueue) wake(waiter string) {
+	if turn := q.local[waiter]; turn != nil {
+		close(turn)
+		delete(q.local, waiter)
+	}
+}
+
+// NoteChanges marks the queues that a request has changed. Wake then calls
+// their waiters.
+func (l Locked) NoteChanges(changes []state.Change) {
+	t := &l.r.turns
+	for i := 0; i < len(changes) && len(t.queues) > 0; i++ {
+		c := &changes[i]
+		if c.DeletesTree() {
+			l.recheckWaiters()
+		} else if q := t.queues[state.QueueOf(c)]; q != nil {
+			t.markDirty(q)
+		} else if c.Kind == state.Deleted {
+			if q := t.queues[state.WaitsFor(c.Path)]; q != nil {
+				q.wake(c.Path)
+			}
+		}
+	}
+}
+
+// recheckWaiters is NoteChanges when anything may have changed.
+func (l Locked) recheckWaiters() {
+	for _, q := range l.r.turns.queues {
+		for waiter := range q.local {
+			if l.r.st.Find(waiter) == nil {
+				q.wake(waiter)
+			}
+		}
+		l.r.turns.markDirty(q)
+	}
+}
+
+func (t *turns) markDirty(q *waitQueue) {
+	if !q.dirty {
+		q.dirty, t.dirty = true, append(t.dirty, q)
+	}
+}
+
+// stamped notices when the ensemble's time steps forward, which timers do not.
+func (t *turns) stamped(now int64, at time.Time) {
+	ahead := now - at.Sub(t.origin).Milliseconds()
+	if ahead <= t.ahead+clockSlack {
+		t.ahead = min(t.ahead, ahead)
+		return
+	}
+	t.ahead = ahead
+	for _, q := range t.queues {
+		if q.timer != nil {
+			t.markDirty(q)
+		}
+	}
+}
+
+// callDirty calls the waiters of the queues that have changed.
+func (l Locked) callDirty() {
+	t := &l.r.turns
+	for _, q := range t.dirty {
+		q.dirty = false
+		l.callWaiters(q)
+	}
+	clear(t.dirty)
+	t.dirty = t.dirty[:0]
+}
+
+// callWaiters wakes the local waiters whose turn it is, and sets the timer for
+// the next time at which that can change without a write.
+func (l Locked) callWaiters(q *waitQueue) {
+	st, local := l.r.st, time.Now()
+	for id, waiter := range q.overdue {
+		if st.Find(waiter) == nil {
+			delete(q.overdue, id)
+		}
+	}
+	if q.timer != nil {
+		q.timer.Stop()
+		q.timer = nil
+	}
+	var wait time.Duration
+	if len(q.local) > 0 {
+		now := st.Now + local.Sub(l.r.stamped).Milliseconds()
+		jobs, due := st.Claimable(q.path, now, maxTurns)
+		if wait = q.call(st, jobs, local); due != 0 {
+			untilDue := time.Duration(min(due-now, time.Hour.Milliseconds())) * time.Millisecond
+			wait = min(cmp.Or(wait, untilDue), untilDue)
+		}
+	}
+	switch {
+	case len(q.local) > 0 && wait > 0:
+		q.timer = time.AfterFunc(wait, func() { l.r.Update(func(l Locked) { l.callWaiters(q) }) })
+	case len(q.local) > 0:
+	case len(q.overdue) > 0:
+		q.called, q.spare = nil, 0
+	case l.r.turns.queues[q.path] == q:
+		delete(l.r.turns.queues, q.path)
+	}
+}
+
+// call gives the first waiters their turn, one for each job. It returns the
+// time until one of them is overdue, or 0.
+func (q *waitQueue) call(st *state.State, jobs int, now time.Time) (wait time.Duration) {
+	before := q.called
+	if q.called = nil; jobs == 0 {
+		q.spare = 0
+		return 0
+	}
+	q.called = make(map[string]time.Time, len(before))
+	st.EachWaiter(q.path, func(waiter string, owner state.SessionID) bool {
+		q.wake(waiter)
+		since, ok := before[waiter]
+		if !ok {
+			since = now
+		}
+		switch left := turnPatience - now.Sub(since); {
+		case q.overdue[owner] != "":
+		case left <= 0: // many may have failed together, so each round calls twice as many
+			q.overdue[owner] = waiter
+			q.spare++
+		default:
+			q.called[waiter], wait = since, min(cmp.Or(wait, left), left)
+		}
+		return len(q.called) < min(jobs+max(q.spare-1, 0), maxTurns) && len(q.local) > 0
+	})
+	return wait
+}

@@ -1,0 +1,224 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package state
+
+import (
+	"cmp"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/google/btree"
+)
+
+// The children of a job queue that the state knows (DM-130).
+const (
+	entriesName = "entries"
+	claimsName  = "taken"
+	waitersName = "waiting"
+	limitName   = "claim-limit"
+
+	entryPrefix  = "entry-"
+	waiterPrefix = "w-"
+)
+
+// QueueOf returns the queue whose claims may depend on a change, or "".
+func QueueOf(c *Change) string {
+	name := BaseName(c.Path)
+	if name == limitName || c.Kind == Children && (name == entriesName || name == claimsName || name == waitersName) {
+		return ParentPath(c.Path)
+	}
+	return ""
+}
+
+// entryName is what the name of an entry or of its claim says:
+// entry-PRIO-[@DUE-][=[KEY,]ID=-]SEQ.
+type entryName struct {
+	priority int16
+	due, seq int64
+	key      string // "": none
+}
+
+func parseEntryName(name string) (e entryName, ok bool) {
+	rest, ok := strings.CutPrefix(name, entryPrefix)
+	priority, rest, numbered := cutNumber(rest, 3)
+	if !ok || !numbered {
+		return e, false
+	}
+	e.priority = int16(priority)
+	if due, delayed := strings.CutPrefix(rest, "@"); delayed {
+		if e.due, rest, ok = cutNumber(due, 13); !ok || e.due == 0 {
+			return e, false
+		}
+	}
+	if strings.HasPrefix(rest, "=") {
+		i := strings.LastIndexByte(rest, '-')
+		if i < 3 || rest[i-1] != '=' {
+			return e, false
+		}
+		if key, _, keyed := strings.Cut(rest[1:i-1], ","); keyed {
+			e.key = key
+		}
+		rest = rest[i+1:]
+	}
+	e.seq, ok = Sequence(rest)
+	return e, ok && allDigits(rest)
+}
+
+// cutNumber cuts a number of so many digits and a hyphen off s.
+func cutNumber(s string, digits int) (n int64, rest string, ok bool) {
+	if len(s) <= digits || s[digits] != '-' || !allDigits(s[:digits]) {
+		return 0, s, false
+	}
+	n, err := strconv.ParseInt(s[:digits], 10, 64)
+	return n, s[digits+1:], err == nil
+}
+
+func allDigits(s string) bool {
+	return !strings.ContainsFunc(s, func(r rune) bool { return r < '0' || r > '9' })
+}
+
+// queueIndex finds the next job of a queue without a scan. It is derived from
+// the tree, and is in no snapshot. Every create and delete updates it, in all
+// formats, so there is never a moment at which a member has to build it.
+//
+// An entry is free if it has no claim. One with a key must also be the first of
+// that key, and no claim may have that key.
+type queueIndex struct {
+	size    int // entries and claims
+	free    *btree.BTreeG[freeEntry]
+	keyed   *btree.BTreeG[keyedEntry]
+	claimed map[string]int // the claims by key, or by name if they have none
+}
+
+// freeEntry sorts in the order of delivery (Q-S4).
+type freeEntry struct {
+	priority   int16
+	since, seq int64 // since is when it was created or is due, whichever is later
+	node       *Znode
+}
+
+func lessFree(a, b freeEntry) bool {
+	if c := cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(a.since, b.since), cmp.Compare(a.seq, b.seq)); c != 0 {
+		return c < 0
+	}
+	return a.node != b.node && lessNode(a.node, b.node)
+}
+
+func freeEntryOf(n *Znode, e entryName) freeEntry {
+	return freeEntry{e.priority, max(e.due, n.ctime), e.seq, n}
+}
+
+type keyedEntry struct {
+	key  string
+	seq  int64
+	node *Znode
+}
+
+func lessKeyed(a, b keyedEntry) bool {
+	if c := cmp.Or(strings.Compare(a.key, b.key), cmp.Compare(a.seq, b.seq)); c != 0 {
+		return c < 0
+	}
+	return a.node != b.node && lessNode(a.node, b.node)
+}
+
+// indexJob updates the index after n was linked (delta 1) or unlinked (-1).
+func (t *tree) indexJob(n *Znode, delta int) {
+	name := BaseName(n.Path())
+	e, ok := parseEntryName(name)
+	if !ok {
+		return
+	}
+	dir := ParentPath(n.Path())
+	queue, kind := ParentPath(dir), BaseName(dir)
+	if kind != entriesName && kind != claimsName {
+		return
+	}
+	x := t.queues[queue]
+	if x == nil {
+		x = &queueIndex{free: btree.NewWithFreeListG(btreeDegree, lessFree, t.freeEntries)}
+		t.queues[strings.Clone(queue)] = x
+	}
+	switch {
+	case e.key != "":
+		x.changeKeyed(n, e, kind == claimsName, delta)
+	case kind == entriesName:
+		x.setFree(freeEntryOf(n, e), delta > 0 && x.claimed[name] == 0)
+	default:
+		x.countClaim(name, delta)
+		if entry := t.nodes.get(dir[:len(dir)-len(claimsName)] + entriesName + "/" + name); entry != nil {
+			x.setFree(freeEntryOf(entry, e), delta < 0)
+		}
+	}
+	if x.size += delta; x.size == 0 {
+		delete(t.queues, queue)
+	}
+}
+
+func (x *queueIndex) setFree(e freeEntry, free bool) {
+	if free {
+		x.free.ReplaceOrInsert(e)
+	} else {
+		x.free.Delete(e)
+	}
+}
+
+func (x *queueIndex) countClaim(of string, delta int) {
+	if x.claimed == nil {
+		x.claimed = map[string]int{}
+	}
+	if x.claimed[of] += delta; x.claimed[of] == 0 {
+		delete(x.claimed, of)
+	}
+}
+
+// changeKeyed adds or removes an entry or a claim that has a key.
+func (x *queueIndex) changeKeyed(n *Znode, e entryName, claim bool, delta int) {
+	if x.keyed == nil {
+		x.keyed = btree.NewG(btreeDegree, lessKeyed)
+	}
+	claims := "=" + e.key // no entry has this name
+	x.setFirstFree(e.key, false)
+	switch {
+	case claim:
+		x.countClaim(claims, delta)
+	case delta > 0:
+		x.keyed.ReplaceOrInsert(keyedEntry{e.key, e.seq, n})
+	default:
+		x.keyed.Delete(keyedEntry{e.key, e.seq, n})
+	}
+	if x.claimed[claims] == 0 {
+		x.setFirstFree(e.key, true)
+	}
+}
+
+// setFirstFree is setFree for the first entry of a key, if there is one.
+func (x *queueIndex) setFirstFree(key string, free bool) {
+	x.keyed.AscendGreaterOrEqual(keyedEntry{key: key, seq: -1}, func(first keyedEntry) bool {
+		if first.key == key {
+			e, _ := parseEntryName(BaseName(first.node.Path()))
+			x.setFree(freeEntryOf(first.node, e), free)
+		}
+		return false
+	})
+}
+
+// eachDue calls fn for the free entries that are due at now, in order, until it
+// returns false. It returns the earliest time at which one that it has skipped
+// is due, or 0. It seeks once for each priority. x may be nil.
+func (x *queueIndex) eachDue(now int64, fn func(*Znode) bool) (next int64) {
+	for from, more := (freeEntry{since: math.MinInt64, seq: -1}), x != nil; more; {
+		more = false
+		x.free.AscendGreaterOrEqual(from, func(e freeEntry) bool {
+			if e.since <= now {
+				return fn(e.node)
+			}
+			if next == 0 || e.since < next {
+				next = e.since
+			}
+			from.priority, more = e.priority+1, true
+			return false
+		})
+	}
+	return next
+}

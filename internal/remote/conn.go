@@ -4,132 +4,95 @@ package remote
 
 import (
 	"bufio"
-	"bytes"
-	"encoding/binary"
-	"fmt"
-	"io"
 	"net"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/watch"
 )
 
 const (
-	// idleBuffer is what a connection keeps for each direction. It is small,
-	// because a member has thousands of idle ones.
+	// idleBuffer is what a connection keeps for each purpose. It is small, because
+	// a member has thousands of idle ones.
 	idleBuffer = 1 << 10
 
-	// backlog is how many unsent bytes make AwaitRoom wait and SendEvent overflow.
+	// backlog is how many unsent bytes make requests wait and SendEvent overflow.
 	backlog = 4 << 20
+
+	// maxAhead is how many bytes may wait to overtake. Only a client that reads
+	// nothing at all gets there.
+	maxAhead = 64 << 10
 )
 
-// Conn sends and receives messages, each with its length in front. One
-// goroutine may read, and any may send. It has a goroutine of its own only
-// while it writes.
+// Conn sends and receives messages in frames. One goroutine may read, and any
+// may send. It has a goroutine of its own only while it writes.
 type Conn struct {
-	nc          net.Conn
-	in          *bufio.Reader
-	interrupted atomic.Bool
+	nc net.Conn
+	reader
 
-	mu      sync.Mutex // guards the fields below
-	timeout time.Duration
+	mu      sync.Mutex    // guards the fields below
+	timeout time.Duration // only the reader changes it
+	paced   bool          // the same; the other end knows all kinds of frame
+	pacer   pacer
 	written sync.Cond // a write has returned
+	ahead   []byte    // frames that go before queued
 	queued  []byte
+	total   uint64 // bytes that were ever queued
 	spare   []byte
-	batch   uint64 // counts the times that queued was taken
 	writing bool
 	failed  bool
 }
 
-// NewConn returns a Conn without a timeout.
+// NewConn returns a Conn without a timeout, which sends messages whole and in order.
 func NewConn(nc net.Conn) *Conn {
-	c := &Conn{nc: nc, in: bufio.NewReaderSize(nc, idleBuffer), batch: 1}
+	c := &Conn{nc: nc, reader: reader{in: bufio.NewReaderSize(nc, idleBuffer), began: time.Now()}}
 	c.written.L = &c.mu
 	return c
 }
 
-// SetTimeout limits each later Read and write. Only the reader may call it.
+// SetTimeout limits each later read and write. Only the reader may call it.
 func (c *Conn) SetTimeout(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.timeout = d
 }
 
-// Read returns the next message, which is valid until the next call.
-func (c *Conn) Read(limit int) ([]byte, error) {
-	if c.timeout > 0 && c.in.Buffered() == 0 {
-		c.nc.SetReadDeadline(time.Now().Add(c.timeout))
-	}
-	if c.interrupted.Load() { // after the deadline is set, because Interrupt does it the other way round
-		return nil, net.ErrClosed
-	}
-	head, err := c.take(4)
-	if err != nil {
-		return nil, err
-	}
-	n := binary.BigEndian.Uint32(head)
-	if n > uint32(limit) {
-		return nil, fmt.Errorf("%w: it has %d bytes, at most %d are allowed", ErrMalformed, n, limit)
-	}
-	return c.take(int(n))
-}
-
-func (c *Conn) take(n int) ([]byte, error) {
-	if c.timeout > 0 && c.in.Buffered() > 0 && c.in.Buffered() < n {
-		c.nc.SetReadDeadline(time.Now().Add(c.timeout))
-	}
-	if n <= idleBuffer {
-		b, err := c.in.Peek(n)
-		c.in.Discard(len(b))
-		return b, err
-	}
-	// The buffer grows as bytes arrive, so a false length costs little memory.
-	long := bytes.NewBuffer(make([]byte, 0, min(n, 64<<10)+bytes.MinRead))
-	_, err := io.CopyN(long, c.in, int64(n))
-	return long.Bytes(), err
-}
-
-// Interrupt makes Read fail from now on. Sending still works.
-func (c *Conn) Interrupt() {
-	c.interrupted.Store(true)
-	c.nc.SetReadDeadline(time.Unix(1, 0))
-}
-
-// AwaitClose reads on, even after Interrupt, and reports whether the client sends
-// a KindClose. It drops the requests before that.
-func (c *Conn) AwaitClose() bool {
-	c.interrupted.Store(false)
-	c.nc.SetReadDeadline(time.Now().Add(c.timeout))
-	for {
-		b, err := c.Read(MaxRequest)
-		if err != nil {
-			return false
-		}
-		if q, err := ReadRequest(b); err == nil && q.Kind == KindClose {
-			return true
-		}
-	}
+// Pace lets SendAhead overtake, and holds other messages back so that they delay
+// it by little of the session's timeout. Only the reader may call it, and it
+// must read on, because acknowledgements drive the sending.
+func (c *Conn) Pace(sessionTimeout time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.paced, c.pacer.delay = true, sessionTimeout/32
 }
 
 // Send queues a message and has it written in the background. It never blocks.
 func (c *Conn) Send(m Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.sendLocked(m)
+	c.queueLocked(m)
+	c.startLocked()
 }
 
-func (c *Conn) sendLocked(m Message) {
-	c.queueLocked(m)
-	if !c.writing && !c.failed {
-		c.writing = true
-		go func() {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.writeLocked()
-		}()
+// SendAhead is Send for a renewal or its reply. After Pace it goes before all
+// that is queued.
+func (c *Conn) SendAhead(m Message) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.paced {
+		c.queueLocked(m)
+	} else if !c.failed {
+		c.ahead = appendFrame(c.ahead, frameAhead, m)
 	}
+	c.startLocked()
+}
+
+// Drained reports whether nothing is queued that SendAhead could overtake.
+func (c *Conn) Drained() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.queued) == 0
 }
 
 // SendEvent is Send for an event of a persistent watch. If the client does not
@@ -139,63 +102,110 @@ func (c *Conn) sendLocked(m Message) {
 func (c *Conn) SendEvent(ev *Event, marked *uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if *marked == c.batch {
+	if c.total-uint64(len(c.queued)) < *marked {
 		return
 	}
-	if len(c.queued) > backlog {
-		ev.Type, *marked = watch.EventOverflow, c.batch
+	full := len(c.queued) > backlog
+	if full {
+		ev.Type = watch.EventOverflow
 	}
-	c.sendLocked(ev)
+	if c.queueLocked(ev); full {
+		*marked = c.total
+	}
+	c.startLocked()
 }
 
-// Reply is Send for the reader. If it has no other request to read, it writes by
-// itself, which saves a goroutine but may block.
+// Reply is Send for the reader. If it has no other request to read, it writes a
+// short message by itself, which saves a goroutine but may block.
 func (c *Conn) Reply(m Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.writing || c.in.Buffered() > 0 {
-		c.sendLocked(m)
+	if c.queueLocked(m); c.writing || c.in.Buffered() > 0 || c.paced && len(c.queued) > minFlight {
+		c.startLocked()
 		return
 	}
-	c.queueLocked(m)
 	c.writing = true
 	c.writeLocked()
 }
 
-// AwaitRoom blocks while the other end does not take what is queued. So a client
-// cannot make replies pile up.
+// acknowledge answers the frames that have asked for it.
+func (c *Conn) acknowledge() {
+	if c.owed == 0 {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.failed {
+		c.ahead = appendHead(c.ahead, frameAck, c.owed)
+	}
+	c.owed = 0
+	c.startLocked()
+}
+
+// resume sends more, now that the other end has taken n bytes.
+func (c *Conn) resume(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.pacer.acknowledged(n)
+	c.startLocked()
+}
+
+// backlogged reports whether the other end does not take what is queued. It
+// blocks while that does not even take what goes ahead.
+func (c *Conn) backlogged() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for len(c.ahead) > maxAhead {
+		c.written.Wait()
+	}
+	return len(c.queued) > backlog
+}
+
+// AwaitRoom blocks while the other end does not take what is queued. After Pace
+// the reader must not call it.
 func (c *Conn) AwaitRoom() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for c.writing && len(c.queued) > backlog {
+	for len(c.queued) > backlog {
 		c.written.Wait()
 	}
 }
 
-// Flush returns once all that was queued is written, or the connection has failed.
+// Flush ends the pacing, and returns once all that was queued is written, or the
+// connection has failed.
 func (c *Conn) Flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for c.writing {
+	c.pacer.delay = 0
+	for c.startLocked(); c.writing; {
 		c.written.Wait()
 	}
 }
 
 func (c *Conn) queueLocked(m Message) {
-	if c.failed {
-		return
+	if !c.failed {
+		before := len(c.queued)
+		c.queued = appendFrame(c.queued, frameMessage, m)
+		c.total += uint64(len(c.queued) - before)
 	}
-	start := len(c.queued)
-	c.queued = m.Append(append(c.queued, 0, 0, 0, 0))
-	binary.BigEndian.PutUint32(c.queued[start:], uint32(len(c.queued)-start-4))
 }
 
-// writeLocked writes until nothing is queued. It releases the lock meanwhile.
+// startLocked has what is queued written in the background.
+func (c *Conn) startLocked() {
+	if !c.writing && len(c.ahead)+len(c.queued) > 0 {
+		c.writing = true
+		go func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.writeLocked()
+		}()
+	}
+}
+
+// writeLocked writes until nothing more may be sent. It releases the lock meanwhile.
 func (c *Conn) writeLocked() {
-	for len(c.queued) > 0 {
-		b, timeout := c.queued, c.timeout
-		c.queued, c.spare = c.spare[:0], nil
-		c.batch++
+	for b := c.takeLocked(); len(b) > 0; b = c.takeLocked() {
+		timeout := c.timeout
 		c.mu.Unlock()
 		if timeout > 0 {
 			c.nc.SetWriteDeadline(time.Now().Add(timeout))
@@ -204,16 +214,38 @@ func (c *Conn) writeLocked() {
 		if err != nil {
 			c.Abort()
 		}
-		c.mu.Lock()
-		if cap(b) <= idleBuffer {
-			c.spare = b
+		if c.mu.Lock(); err != nil {
+			c.failLocked()
 		}
-		if err != nil {
-			c.failed, c.queued = true, nil
-		}
+		c.spare = emptied(b)
 		c.written.Broadcast()
 	}
 	c.writing = false
+	c.written.Broadcast()
+}
+
+// takeLocked removes the frames that may be sent now from the queues.
+func (c *Conn) takeLocked() []byte {
+	b, rest := c.pacer.take(append(c.spare, c.ahead...), c.queued)
+	if len(rest) == 0 {
+		rest = emptied(c.queued)
+	} else if cap(rest) <= idleBuffer { // it may be the end of a large array, which must not be kept
+		rest = slices.Clone(rest)
+	}
+	c.ahead, c.queued = emptied(c.ahead), rest
+	return b
+}
+
+// emptied returns b to be used again, unless it is too large to keep.
+func emptied(b []byte) []byte {
+	if cap(b) > idleBuffer {
+		return nil
+	}
+	return b[:0]
+}
+
+func (c *Conn) failLocked() {
+	c.failed, c.ahead, c.queued = true, nil, nil
 	c.written.Broadcast()
 }
 
@@ -230,7 +262,7 @@ func (c *Conn) Abort() {
 func (c *Conn) Close() {
 	c.Abort()
 	c.mu.Lock()
-	c.failed = true
+	c.failLocked()
 	c.mu.Unlock()
 	c.Flush()
 }

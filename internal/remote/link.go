@@ -79,6 +79,7 @@ type connection struct {
 	timer    *time.Timer // of the next renewal
 	renewal  uint64      // the ID of the one that is under way, or 0
 	renewing time.Time   // when it was sent
+	arrived  bool        // the member has it, and waits for the leader
 }
 
 // NewLink returns a Link that has no session yet.
@@ -291,6 +292,9 @@ var errSilent = errors.New("the member does not answer")
 func (l *Link) adopt(c *Conn, w *Welcome) *connection {
 	cn := &connection{Conn: c, lastWrite: w.LastWrite, patience: l.patience(), old: w.Old}
 	interval := l.interval()
+	if !w.Old {
+		c.Pace(w.Timeout)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.conn = cn
@@ -330,7 +334,8 @@ func (l *Link) drop(cn *connection) {
 }
 
 // renew asks for a lease. It leaves a member that has not answered the last
-// request, because that member is gone or cannot reach a leader.
+// request, because that member is gone or cannot reach a leader. But as long as
+// bytes come in, a request that may still be on its way only shows a slow link.
 func (l *Link) renew(cn *connection, interval time.Duration) {
 	l.mu.Lock()
 	if l.conn != cn {
@@ -339,7 +344,14 @@ func (l *Link) renew(cn *connection, interval time.Duration) {
 	}
 	cn.timer.Reset(interval)
 	if cn.renewal != 0 {
-		overdue := time.Since(cn.renewing) >= cn.patience
+		waited := time.Since(cn.renewing)
+		if !cn.arrived {
+			waited = min(waited, cn.Silence())
+		}
+		overdue := waited >= cn.patience
+		if !overdue {
+			cn.timer.Reset(min(cn.patience-waited, interval))
+		}
 		l.mu.Unlock()
 		if overdue {
 			cn.Abort()
@@ -348,10 +360,10 @@ func (l *Link) renew(cn *connection, interval time.Duration) {
 	}
 	l.lastID++
 	id := l.lastID
-	cn.renewal, cn.renewing = id, time.Now()
+	cn.renewal, cn.renewing, cn.arrived = id, time.Now(), false
 	l.mu.Unlock()
 	l.owner.Renewing()
-	cn.Send(&Request{Kind: KindRenew, ID: id})
+	cn.SendAhead(&Request{Kind: KindRenew, ID: id})
 }
 
 // Stale reports whether the member that last renewed the lease was stale.
@@ -401,14 +413,10 @@ func (l *Link) handleReply(cn *connection, p *Reply) bool {
 	l.noteLocked(p.Zxid, p.Now)
 	if p.ID == cn.renewal {
 		sent := cn.renewing
-		l.stale = p.Stale
-		l.mu.Unlock()
-		l.failures = 0
-		// The member measured after sent, so this lease ends before its own.
-		l.owner.Renewed(sent.Add(time.Duration(p.N)))
-		l.mu.Lock()
-		cn.renewal = 0 // not before: Renewing would hide a clock jump from Renewed
-		l.mu.Unlock()
+		cn.arrived, l.stale = true, p.Stale
+		if l.mu.Unlock(); !p.More {
+			l.renewed(cn, sent, p)
+		}
 		return true
 	}
 	c, w := l.calls[p.ID], l.watches[p.ID]
@@ -431,6 +439,19 @@ func (l *Link) handleReply(cn *connection, p *Reply) bool {
 		l.handleEvent(ev)
 	}
 	return true
+}
+
+// renewed handles the answer to the renewal that was asked for at sent.
+func (l *Link) renewed(cn *connection, sent time.Time, p *Reply) {
+	if cn.Drained() && !cn.Receiving() { // else the patience must grow until a long message gets through
+		l.failures = 0
+	}
+	// The member measured after sent, so this lease ends before its own.
+	l.owner.Renewed(sent.Add(time.Duration(p.N)))
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	cn.renewal = 0 // not before: Renewing would hide a clock jump from Renewed
+	cn.timer.Reset(l.interval() - time.Since(sent))
 }
 
 func (l *Link) noteLocked(zxid state.Zxid, now int64) {

@@ -15,8 +15,8 @@ import (
 )
 
 // Version is the version of this protocol. It is the first byte of a Hello, and
-// of a Welcome. Both ends also speak oldVersion, which names no ensemble, and
-// whose Welcome begins with its code.
+// of a Welcome. Both ends also speak oldVersion, which names no ensemble, is not
+// paced, and whose Welcome begins with its code.
 const (
 	Version    = 2
 	oldVersion = 1
@@ -162,7 +162,7 @@ type Kind uint8
 // The kinds of request. Each comment names the fields that the request uses,
 // and then those of its reply.
 const (
-	KindRenew     Kind = iota + 1 // N is the lease that is left; Stale
+	KindRenew     Kind = iota + 1 // N is the lease that is left, Stale; with More, another reply follows
 	KindClose                     // the member answers with End
 	KindRelease                   // ends the watch, view or wait that ID began; no reply
 	KindWrite                     // Ops, of which N are guards, Acked; Outcome

@@ -9,7 +9,6 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/session"
@@ -62,6 +61,9 @@ type server struct {
 	work    sync.WaitGroup // the goroutines of waits
 	idle    chan struct{}  // capacity 1: no write is in progress
 
+	old        bool        // the client speaks oldVersion
+	confirming atomic.Bool // a renewal waits for the leader
+
 	mu                  sync.Mutex // guards the fields below; never held while taking another lock
 	open                map[uint64]openRequest
 	views, waits, turns int
@@ -98,8 +100,7 @@ func reasonText(err error) string {
 func (c *server) serve() error {
 	defer c.releaseAll()
 	for {
-		c.conn.AwaitRoom()
-		b, err := c.conn.Read(MaxRequest)
+		b, err := c.conn.NextRequest()
 		if c.expired.Load() {
 			c.sendEnd()
 			return nil
@@ -246,32 +247,6 @@ func (c *server) release(id uint64) {
 	case x.wait != nil:
 		x.wait()
 	}
-}
-
-// lease returns how long the member's own lease on the session lasts.
-func (c *server) lease() time.Duration {
-	if c.s.State() != session.Active {
-		return 0
-	}
-	return time.Until(c.s.Deadline())
-}
-
-// renew answers at once while heartbeats keep the lease fresh. Otherwise it waits
-// for the leader, and a client that gets no answer moves to another member.
-func (c *server) renew(id uint64) {
-	c.s.Touch()
-	if left := c.lease(); left >= (c.s.Timeout-c.s.Margin)/2 {
-		c.reply(&Reply{ID: id, N: int64(left), Stale: c.s.Stale()}, nil)
-		return
-	}
-	c.startWait(id, &c.waits, maxWaits+1, func(ctx context.Context, p *Reply) error {
-		// A killed session keeps what is left.
-		if err := c.s.Confirm(ctx); state.CodeOf(err) != state.ErrSessionExpired {
-			p.N, p.Stale = int64(c.lease()), c.s.Stale()
-			return err
-		}
-		return nil
-	})
 }
 
 // startWait answers a request on a goroutine of its own, unless limit of them run.

@@ -55,6 +55,9 @@ func (c *server) handshake(m *hosted.Manager, known session.Config) error {
 		Identities: s.Identities(), Limits: s.Limits,
 		LastWrite: c.history.Last, Zxid: s.LastZxid(), Now: s.Now().UnixMilli(),
 	})
+	if c.old = hello.Old; !c.old {
+		c.conn.Pace(s.Timeout)
+	}
 	return nil
 }
 

@@ -68,6 +68,13 @@ func (n *Network) Slow(a, b string, d time.Duration) {
 	n.fault(func() { n.slow[link{a, b}], n.slow[link{b, a}] = d, d })
 }
 
+// Narrow limits the link between two hosts to rate bytes a second each way, for
+// everything that is sent from now on. Zero or less means no limit. Each stream
+// has that rate to itself. Like Latency it is no fault, so Heal keeps it.
+func (n *Network) Narrow(a, b string, rate int) {
+	n.fault(func() { n.narrow[link{a, b}], n.narrow[link{b, a}] = rate, rate })
+}
+
 // Drop loses chunks and dials at that rate, from 0 for none to 1 for all. If a
 // stream has lost something in one direction, nothing more arrives there, not
 // even its close, until it is reset. Heal does that. A dial that is lost hangs
@@ -103,9 +110,9 @@ func (n *Network) Crash(name string) {
 }
 
 // Heal ends every fault: partitions, isolation, cuts, stalls, slow links and
-// losses. It keeps Latency, which is what the network is like without faults,
-// and Hold, which only Release ends. Whatever was stalled is delivered, streams
-// that have lost something are reset, and dials that hang resume.
+// losses. It keeps Latency and Narrow, which are what the network is like without
+// faults, and Hold, which only Release ends. Whatever was stalled is delivered,
+// streams that have lost something are reset, and dials that hang resume.
 func (n *Network) Heal() {
 	n.fault(func() {
 		n.heals++

@@ -527,3 +527,26 @@ func TestSeedDeterminesLosses(t *testing.T) {
 		t.Errorf("one in ten is lost, and %d chunks were delivered before 20 losses", chunks)
 	}
 }
+
+// A narrow link delivers at its rate each way, piece by piece, and also after Heal.
+func TestNarrow(t *testing.T) {
+	bubble(t, "narrow", func(t *testing.T, n *Network) {
+		a, b := pair(t, n)
+		n.Narrow("a", "b", small)
+		n.Heal()
+		piece, began := strings.Repeat("x", small), time.Now()
+		send(t, a, piece+piece)
+		send(t, a, piece)
+		send(t, b, piece)
+		for i, c := range []net.Conn{a, b, b, b} {
+			if receive(t, c, piece); time.Since(began) != time.Duration(max(i, 1))*time.Second {
+				t.Errorf("piece %d took %v", i, time.Since(began))
+			}
+		}
+		n.Narrow("a", "b", 0)
+		send(t, a, piece)
+		if receive(t, b, piece); time.Since(began) != 3*time.Second {
+			t.Error("the link is still narrow")
+		}
+	})
+}

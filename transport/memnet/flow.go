@@ -4,6 +4,7 @@ package memnet
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -25,6 +26,7 @@ type flow struct {
 	chunks []chunk   // in order, and each due no earlier than the one before
 	bytes  int       // sent and not read, lost ones too
 	last   time.Time // when the last chunk is due, or the writer's close
+	busy   time.Time // until when a narrow link carries what was sent
 	lost   bool      // something was lost: nothing arrives any more
 	ended  bool      // the writer's end was closed
 	unread bool      // the reader's end was closed: bytes are kept no more
@@ -53,21 +55,35 @@ func (f *flow) sendLocked(n *Network, p []byte) int {
 	if f.lost || f.unread {
 		return k
 	}
-	due := f.dueLocked(n)
-	if i := len(f.chunks) - 1; i >= 0 && f.chunks[i].due.Equal(due) && len(f.chunks[i].data)+k <= small {
-		f.chunks[i].data = append(f.chunks[i].data, p[:k]...)
-		return k
+	size := k
+	if n.narrow[f.link] > 0 { // the first bytes arrive long before the last
+		size = small
 	}
-	f.chunks = append(f.chunks, chunk{data: append([]byte(nil), p[:k]...), due: due})
-	if len(f.chunks) == 1 {
-		f.moved.broadcast()
+	for data := range slices.Chunk(p[:k], size) {
+		f.addLocked(data, f.dueLocked(n, len(data)))
 	}
 	return k
 }
 
-// dueLocked returns when what is sent now arrives.
-func (f *flow) dueLocked(n *Network) time.Time {
-	if d := n.delayLocked(f.link, f.rng); d > 0 {
+func (f *flow) addLocked(data []byte, due time.Time) {
+	if i := len(f.chunks) - 1; i >= 0 && f.chunks[i].due.Equal(due) && len(f.chunks[i].data)+len(data) <= small {
+		f.chunks[i].data = append(f.chunks[i].data, data...)
+		return
+	}
+	f.chunks = append(f.chunks, chunk{data: slices.Clone(data), due: due})
+	if len(f.chunks) == 1 {
+		f.moved.broadcast()
+	}
+}
+
+// dueLocked returns when size bytes that are sent now arrive.
+func (f *flow) dueLocked(n *Network, size int) time.Time {
+	d := n.delayLocked(f.link, f.rng)
+	if rate := n.narrow[f.link]; rate > 0 {
+		sending := max(time.Until(f.busy), 0) + time.Duration(size)*time.Second/time.Duration(rate)
+		f.busy, d = time.Now().Add(sending), d+sending
+	}
+	if d > 0 {
 		if due := time.Now().Add(d); due.After(f.last) {
 			f.last = due
 		}

@@ -28,6 +28,7 @@ type Network struct {
 	held     map[string]bool
 	cut      map[link]bool
 	slow     map[link]time.Duration
+	narrow   map[link]int // bytes a second
 	min, max time.Duration
 	drop     float64
 }
@@ -43,6 +44,7 @@ func New(seed uint64) *Network {
 		held:     map[string]bool{},
 		cut:      map[link]bool{},
 		slow:     map[link]time.Duration{},
+		narrow:   map[link]int{},
 	}
 }
 

@@ -142,7 +142,7 @@ func (s *stream) closeLocked() {
 	s.closed = true
 	if !s.out.reset {
 		s.out.ended = true
-		s.out.dueLocked(s.host.net)
+		s.out.dueLocked(s.host.net, 0)
 		s.in.unread = true
 		s.in.discardLocked()
 	}

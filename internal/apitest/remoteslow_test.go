@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+// pattern returns data in which a lost, repeated or misplaced part shows.
+func pattern(size int) (data []byte) {
+	for i := 0; len(data) < size; i++ {
+		data = fmt.Append(data, i, " ")
+	}
+	return data[:size]
+}
+
+// Messages that take longer than the session's timeout cost neither the lease nor
+// the connection, and use the whole link (RS-14).
+func TestLargeMessagesOnNarrowLinkKeepTheLease(t *testing.T) {
+	for _, link := range []struct {
+		rate, size int
+		delay      time.Duration
+	}{
+		{100_000, 1_000_000, 0}, {20_000, 400_000, 100 * time.Millisecond}, {100_000, 1_000_000, 250 * time.Millisecond},
+	} {
+		t.Run(fmt.Sprint(link), func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				s, data := remoteSession(t, ctx, c, "client"), pattern(link.size)
+				_, err := s.Create(ctx, "/fast", data, 0) // the link was not always slow
+				must(t, err)
+				time.Sleep(s.Timeout() / 2)
+				c.ClientNetwork().Narrow("client", zktest.Name(0), link.rate)
+				c.ClientNetwork().Slow("client", zktest.Name(0), link.delay)
+				lease, began := s.Context(), time.Now()
+				must(t, s.View(ctx, func(v *zk.View) error { // which would end with the connection
+					_, err := s.Create(ctx, "/slow", data, 0)
+					must(t, err)
+					got, _, err := s.Get(ctx, "/slow")
+					if must(t, err); !bytes.Equal(got, data) {
+						t.Error("the data has changed")
+					}
+					_, err = v.Get("/")
+					return err
+				}))
+				least := 2 * time.Duration(link.size) * time.Second / time.Duration(link.rate)
+				if took := time.Since(began); lease.Err() != nil || took < least || took > least*3/2 {
+					t.Errorf("it took %v where the link needs %v, and the lease: %v", took, least, context.Cause(lease))
+				}
+			})
+		})
+	}
+}
+
+// A link that is too slow for a lease still delivers a message in the end, and
+// the session works again afterwards.
+func TestLargeWriteOnVeryNarrowLinkEnds(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := remoteSession(t, ctx, c, "client")
+		c.ClientNetwork().Narrow("client", zktest.Name(0), 4000)
+		_, err := s.Create(ctx, "/slow", pattern(200_000), 0)
+		must(t, err)
+		eventually(t, "no lease", func() bool { return s.State() == zk.StateActive })
+	})
+}
+
+// The member renews a lease even while it reads no other request, because the
+// client has more replies to take than may wait (RS-8).
+func TestRenewalsPassABacklog(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, data := remoteSession(t, ctx, c, "client"), pattern(1_000_000)
+		_, err := s.Create(ctx, "/big", data, 0)
+		must(t, err)
+		time.Sleep(s.Timeout() / 2)
+		c.ClientNetwork().Narrow("client", zktest.Name(0), 400_000)
+		lease := s.Context()
+		var callers sync.WaitGroup
+		for range 12 {
+			callers.Go(func() {
+				got, _, err := s.Get(ctx, "/big")
+				if err == nil {
+					_, err = s.Set(ctx, "/", data[:100_000], zk.AnyVersion)
+				}
+				if err != nil || !bytes.Equal(got, data) {
+					t.Errorf("%d bytes, %v", len(got), err)
+				}
+			})
+		}
+		callers.Wait()
+		must(t, context.Cause(lease))
+	})
+}
+
+// A renewal that overtakes events does not count as having seen them (RS-7).
+func TestOvertakenEventIsNotLost(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, other := remoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
+		_, err := other.Create(ctx, "/big", pattern(1_000_000), 0)
+		must(t, err)
+		_, _, changed, err := s.GetW(ctx, "/")
+		must(t, err)
+		c.ClientNetwork().Narrow("client", zktest.Name(0), 100_000)
+		go s.Get(ctx, "/big")
+		time.Sleep(time.Second)
+		_, err = other.Set(ctx, "/", nil, zk.AnyVersion)
+		must(t, err)
+		time.Sleep(s.Timeout() / 2)
+		c.ClientNetwork().Crash("client")
+		if ev := next(t, changed); ev.Type != zk.EventChanged {
+			t.Errorf("%+v", ev)
+		}
+	})
+}
+
+// Replies that keep coming do not tie a client to a member without a leader (RS-4).
+func TestBusyRemoteLeavesPartitionedMember(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := remoteSession(t, ctx, c, "client")
+		lease := s.Context()
+		c.Isolate(hostOf(t, ctx, c, s))
+		for began := time.Now(); time.Since(began) < s.Timeout()*3/2; time.Sleep(100 * time.Millisecond) {
+			_, _, err := s.Exists(ctx, "/")
+			must(t, err)
+		}
+		must(t, context.Cause(lease))
+	})
+}

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+)
+
+// maxHeld is more than a client can send without an acknowledgement.
+const maxHeld = 2*maxFlight + MaxRequest
+
+// reader is the part of a Conn that belongs to the goroutine that reads.
+type reader struct {
+	in        *bufio.Reader
+	long      bytes.Buffer // the parts of a message so far
+	owed      int          // bytes to acknowledge
+	held      [][]byte     // requests that wait until the client takes its replies
+	heldBytes int
+
+	began       time.Time
+	heard       atomic.Int64 // when the last frame arrived, as the time since began
+	interrupted atomic.Bool
+}
+
+// Silence returns how long ago the other end was last heard.
+func (c *Conn) Silence() time.Duration { return time.Since(c.began) - time.Duration(c.heard.Load()) }
+
+// Receiving reports whether a message has arrived in part.
+func (c *Conn) Receiving() bool { return c.long.Len() > 0 }
+
+// Read returns the next message, which is valid until the next call.
+func (c *Conn) Read(limit int) ([]byte, error) {
+	for {
+		c.acknowledge()
+		if kind, b, err := c.readFrame(limit); err != nil || kind == frameMessage || kind == frameAhead {
+			return b, err
+		}
+	}
+}
+
+// NextRequest is Read for a member. While the client does not take its replies,
+// it returns only renewals. So a client cannot make replies pile up.
+func (c *Conn) NextRequest() ([]byte, error) {
+	if !c.paced {
+		c.AwaitRoom()
+		return c.Read(MaxRequest)
+	}
+	for {
+		full := c.backlogged()
+		if len(c.held) == 0 {
+			c.acknowledge() // else the client runs out of what it may send
+		} else if !full {
+			b := c.held[0]
+			c.held[0], c.held, c.heldBytes = nil, c.held[1:], c.heldBytes-headBytes-len(b)
+			return b, nil
+		}
+		switch kind, b, err := c.readFrame(MaxRequest); {
+		case err != nil, kind == frameMessage && !full, kind == frameAhead && len(b) > 0 && Kind(b[0]) == KindRenew:
+			return b, err
+		case kind == frameAhead, c.heldBytes > maxHeld:
+			return nil, fmt.Errorf("%w: the client does not wait for its turn", ErrMalformed)
+		case kind == frameMessage:
+			c.held, c.heldBytes = append(c.held, bytes.Clone(b)), c.heldBytes+headBytes+len(b)
+		}
+	}
+}
+
+// readFrame reads one frame, and returns the message that it completes, if any.
+func (c *Conn) readFrame(limit int) (kind frameKind, message []byte, err error) {
+	c.armFor(headBytes)
+	if c.interrupted.Load() { // after the deadline is set, because Interrupt does it the other way round
+		return 0, nil, net.ErrClosed
+	}
+	b, err := c.take(headBytes)
+	if err != nil {
+		return 0, nil, err
+	}
+	c.heard.Store(int64(time.Since(c.began)))
+	head := binary.BigEndian.Uint32(b)
+	switch kind, n := frameKind(head>>lengthBits), int(head&maxLength); kind {
+	case frameAsk:
+		c.owed = min(c.owed+n, maxLength)
+		return kind, nil, nil
+	case frameAck:
+		c.resume(n)
+		return kind, nil, nil
+	case frameAhead:
+		message, err = c.readBody(new(bytes.Buffer), n, limit, true)
+		return kind, message, err
+	case frameMessage, framePart:
+		message, err = c.readBody(&c.long, n, limit, kind == frameMessage)
+		return kind, message, err
+	}
+	return 0, nil, ErrMalformed
+}
+
+// readBody adds n bytes to the parts of a message. After the last it returns
+// the message, and empties parts.
+func (c *Conn) readBody(parts *bytes.Buffer, n, limit int, last bool) ([]byte, error) {
+	if size := parts.Len() + n; size > limit {
+		return nil, fmt.Errorf("%w: it has %d bytes, at most %d are allowed", ErrMalformed, size, limit)
+	}
+	c.armFor(n)
+	if last && parts.Len() == 0 && n <= idleBuffer {
+		return c.take(n)
+	}
+	// The buffer grows as bytes arrive, so a false length costs little memory.
+	parts.Grow(min(n, 64<<10) + bytes.MinRead)
+	if _, err := io.CopyN(parts, c.in, int64(n)); err != nil || !last {
+		return nil, err
+	}
+	message := parts.Bytes()
+	*parts = bytes.Buffer{}
+	return message, nil
+}
+
+// armFor sets the deadline if reading n bytes may block.
+func (c *Conn) armFor(n int) {
+	if c.timeout > 0 && c.in.Buffered() < n {
+		c.nc.SetReadDeadline(time.Now().Add(c.timeout))
+	}
+}
+
+func (c *Conn) take(n int) ([]byte, error) {
+	b, err := c.in.Peek(n)
+	c.in.Discard(len(b))
+	return b, err
+}
+
+// Interrupt makes Read fail from now on. Sending still works.
+func (c *Conn) Interrupt() {
+	c.interrupted.Store(true)
+	c.nc.SetReadDeadline(time.Unix(1, 0))
+}
+
+// AwaitClose reads on, even after Interrupt, and reports whether the client sends
+// a KindClose. It drops the requests before that.
+func (c *Conn) AwaitClose() bool {
+	c.interrupted.Store(false)
+	c.nc.SetReadDeadline(time.Now().Add(c.timeout))
+	for {
+		b, err := c.Read(MaxRequest)
+		if err != nil {
+			return false
+		}
+		if q, err := ReadRequest(b); err == nil && q.Kind == KindClose {
+			return true
+		}
+	}
+}

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"time"
+
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+)
+
+// lease returns how long the member's own lease on the session lasts.
+func (c *server) lease() time.Duration {
+	if c.s.State() != session.Active {
+		return 0
+	}
+	return time.Until(c.s.Deadline())
+}
+
+// renew answers at once while heartbeats keep the lease fresh. Otherwise it waits
+// for the leader, and a client that gets no answer moves to another member.
+func (c *server) renew(id uint64) {
+	c.s.Touch()
+	if left := c.lease(); left >= (c.s.Timeout-c.s.Margin)/2 {
+		c.answerRenewal(&Reply{ID: id, N: int64(left)}, nil)
+		return
+	}
+	if c.confirming.Swap(true) {
+		c.cancel(ErrMalformed) // a client has one renewal under way
+		return
+	}
+	if !c.old {
+		c.answerRenewal(&Reply{ID: id, More: true}, nil)
+	}
+	c.work.Go(func() {
+		p, err := &Reply{ID: id}, c.s.Confirm(c.ctx)
+		if state.CodeOf(err) == state.ErrSessionExpired { // a killed session keeps what is left
+			err = nil
+		} else {
+			p.N = int64(c.lease())
+		}
+		c.confirming.Store(false)
+		c.answerRenewal(p, err)
+	})
+}
+
+func (c *server) answerRenewal(p *Reply, err error) {
+	if !c.complete(p, err) {
+		return
+	}
+	if p.Stale = c.s.Stale(); !c.old && !c.conn.Drained() { // it may overtake events
+		p.Zxid = 0
+	}
+	c.conn.SendAhead(p)
+}

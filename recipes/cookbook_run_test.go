@@ -141,6 +141,16 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			return unlessItRuns(ctx, other, func(context.Context) error { return errors.New("two at a time") })
 		}))
 	},
+	"pauseNightly, runNightlyNow": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
+		running, stop := context.WithCancel(ctx)
+		defer stop()
+		done := started(1, func(int) error {
+			return nightly(running, m, nil, func(context.Context, time.Time) error { stop(); return nil })
+		})
+		eventually(t, "the job cannot be paused", func() bool { return pauseNightly(ctx, other, true) == nil })
+		must(t, runNightlyNow(ctx, other))
+		wants(t, soon(t, "the job does not run", done), context.Canceled)
+	},
 	"whatWentWrong": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		none := func(context.Context) error { return nil }
 		must(t, oneAtATime(ctx, other, func(context.Context) error {

@@ -94,6 +94,14 @@ func nightly(ctx context.Context, m *zk.Member, zone *time.Location, report func
 	})
 }
 
+func pauseNightly(ctx context.Context, m *zk.Member, paused bool) error {
+	return recipes.NewCron(m, "/app/report", nil).SetPaused(ctx, paused)
+}
+
+func runNightlyNow(ctx context.Context, m *zk.Member) error {
+	return recipes.NewCron(m, "/app/report", nil).RunNow(ctx)
+}
+
 func effectsInTheTree(ctx context.Context, h *recipes.Held, state []byte) error {
 	_, err := h.Fenced().Set(ctx, "/app/state", state, zk.AnyVersion)
 	if errors.Is(err, recipes.ErrLost) {

@@ -4,6 +4,7 @@ package recipes
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
@@ -24,12 +25,17 @@ import (
 // Tick.Fenced, and send Tick.Token with everything else. To spread work over
 // instances, let the job put it into a Queue.
 //
-// Layout: PATH/cron-status, persistent, with the CronStatus as JSON, and
-// PATH/runners, an Election. Delete PATH to forget a job that no instance runs
-// any more.
+// Jobs spread over the instances: each job prefers one of them at random. It
+// moves there between two runs, a few seconds after instances have come or gone.
 //
-// Cost: that of an Election, and two writes for each run. While nothing else is
-// written, one empty write a minute keeps the ensemble's time current.
+// Layout: PATH/cron-status, persistent, with the CronStatus as JSON;
+// PATH/cron-control, persistent, with what SetPaused and RunNow have asked for;
+// and PATH/runners, an Election. Delete PATH to forget a job that no instance
+// runs any more.
+//
+// Cost: that of an Election with each instance as an observer, and two writes
+// for each run. A move takes up to one write for each instance. While nothing
+// else is written, one empty write a minute keeps the ensemble's time current.
 type Cron struct {
 	_ noCopy
 
@@ -86,13 +92,15 @@ const (
 )
 
 // Tick is one run of a Cron job. Its Held is the leadership of this instance,
-// and is not the job's to release. Token is the same for all runs of one
-// leadership, and higher for each later one.
+// and is not the job's to release. It may end as soon as the job has returned.
+// Token is the same for all runs of one leadership, and higher for each later
+// one.
 type Tick struct {
 	*Held
 
 	Time    time.Time // when the run was due, in the job's time zone; the same for each attempt
 	Attempt int       // 1, or more after an interrupted run
+	Manual  bool      // it is an extra run that RunNow has asked for
 }
 
 // NewCron returns the job at path. Call Run on every instance.
@@ -111,7 +119,7 @@ func NewCron(s zk.SessionSource, path string, schedule Schedule) *Cron {
 //
 // Run returns only after job has. It returns ctx's error when ctx is canceled,
 // which Ended recognises. Other errors: zk.ErrBadArguments, also for a Schedule
-// whose Next does not advance; *DecodeError for the stored status; and those of
+// whose Next does not advance; *DecodeError for the stored data; and those of
 // Election.Run and of every write.
 func (c *Cron) Run(ctx context.Context, job func(ctx context.Context, tick *Tick) error) error {
 	s, err := session(ctx, c.Session, "cron", c.Path)
@@ -133,7 +141,16 @@ func (c *Cron) Run(ctx context.Context, job func(ctx context.Context, tick *Tick
 		}
 		r.log.Warn("cron schedule has no future tick")
 	}
-	return c.election().Run(ctx, nil, r.lead)
+	challenger := newCronChallenger(c, r.log)
+	challenging, stop := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	wg.Go(func() { challenger.run(challenging) })
+	return c.election().Run(ctx, []byte(challenger.rank), func(ctx context.Context, l *Leadership) error {
+		defer challenger.noteEnd(l.Held)
+		return r.lead(ctx, l)
+	})
 }
 
 func (c *Cron) election() *Election { return NewElection(c.Session, join(c.Path, cronRunnersName)) }

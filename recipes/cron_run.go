@@ -52,10 +52,12 @@ func (r *cronRunner) scheduleError() error {
 // lead runs the job's ticks for one leadership.
 func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 	for ctx.Err() == nil {
-		err := r.step(ctx, l.Held)
+		err := r.obey(ctx, l.Held)
 		switch {
 		case errors.Is(err, zk.ErrUnavailable):
 			return nil // the outcome may be unknown; a new leadership fences that write
+		case errors.Is(err, ErrLost):
+			return nil // another instance has taken over
 		case err != nil && !isConflict(err): // a conflict is an operator's change: read it
 			return err
 		}
@@ -63,40 +65,92 @@ func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 	return nil
 }
 
-// step stores what is to happen next. Then it runs a tick, or waits for one.
-func (r *cronRunner) step(ctx context.Context, h *Held) error {
+// obey reads the control, and runs ticks until it changes.
+func (r *cronRunner) obey(ctx context.Context, h *Held) error {
+	s := h.Session()
+	watching, cancel := context.WithCancel(ctx)
+	defer cancel()
+	_, _, events, err := s.ExistsW(watching, join(r.cron.Path, cronControlName))
+	if err != nil {
+		return err
+	}
+	control, err := readCronControl(ctx, s, r.cron.Path)
+	for err == nil {
+		select {
+		case <-events: // closed after its event
+			return nil
+		case <-ctx.Done():
+			return nil
+		default:
+			err = r.step(ctx, h, control, events)
+		}
+	}
+	return err
+}
+
+// step stores what is to happen next. Then it runs a tick, or waits for one or
+// for a change of the control.
+func (r *cronRunner) step(ctx context.Context, h *Held, control cronControl, changed <-chan zk.Event) error {
 	s := h.Session()
 	stored, z, err := readCronRecord(ctx, s, r.cron.Path)
 	if err != nil {
 		return err
 	}
 	rec, now := stored, s.Now().UTC()
-	r.adopt(&rec, now)
-	start := r.retry(&rec, now) || r.startDue(&rec, now)
+	start := r.plan(&rec, control, now)
 	if err := r.scheduleError(); err != nil {
 		return err
 	}
+	var extra []zk.Op
 	if start {
 		rec.Runner, rec.Token, rec.Started = string(contenderData(s, nil)), h.Token(), now
+		if extra, err = control.startOps(rec.Attempt == 1); err != nil {
+			return err
+		}
 	}
 	if rec != stored {
-		if z.Stat, err = r.store(ctx, h, z, &rec); err != nil {
+		if z.Stat, err = r.store(ctx, h, z, &rec, extra...); err != nil {
 			return err
 		}
 		r.logSkipped(rec.Skipped-stored.Skipped, "missed")
 	}
-	if start {
-		return r.run(ctx, h, z, &rec)
+	overlap, next := r.cron.Overlap, rec.Next
+	if control.Paused { // no tick comes, so none can overlap
+		overlap, next = OverlapWait, time.Time{}
 	}
-	return awaitTick(ctx, s, rec.Next)
+	if start {
+		return r.run(ctx, h, z, &rec, overlap)
+	}
+	return awaitTick(ctx, s, next, changed)
 }
 
-func (r *cronRunner) store(ctx context.Context, h *Held, z zk.Znode, rec *cronRecord) (zk.Stat, error) {
+// plan brings rec up to date, and reports whether it has begun an attempt.
+func (r *cronRunner) plan(rec *cronRecord, control cronControl, now time.Time) bool {
+	r.adopt(rec, now)
+	if control.Paused {
+		return control.Requested && (r.retry(rec, now) || rec.beginManual(now))
+	}
+	// This drops the ticks of a pause. Last counts too, because it may be a manual
+	// run on a member whose time was slightly ahead.
+	if over := latest(control.Resumed, rec.Last); rec.due(over) {
+		r.advance(rec, over)
+	}
+	return r.retry(rec, now) || r.startDue(rec, now) || control.Requested && rec.beginManual(now)
+}
+
+func latest(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+func (r *cronRunner) store(ctx context.Context, h *Held, z zk.Znode, rec *cronRecord, extra ...zk.Op) (zk.Stat, error) {
 	data, err := json.Marshal(rec)
 	if err != nil {
 		return zk.Stat{}, fmt.Errorf("recipes: encoding the status of %s: %w", r.cron.Path, err)
 	}
-	return replace(ctx, h.Fenced(), z, data)
+	return replace(ctx, h.Fenced(), z, data, extra...)
 }
 
 // adopt makes rec follow this instance's schedule, if it is new or was written
@@ -111,10 +165,7 @@ func (r *cronRunner) adopt(rec *cronRecord, now time.Time) {
 		return
 	}
 	// Nothing was missed before the old schedule's next tick.
-	if now.Before(rec.Cursor) {
-		now = rec.Cursor
-	}
-	r.advance(rec, now)
+	r.advance(rec, latest(now, rec.Cursor))
 }
 
 // due reports whether the next tick is at or before t.
@@ -171,22 +222,36 @@ func (r *cronRunner) startDue(rec *cronRecord, now time.Time) bool {
 		rec.Skipped += n - 1
 	}
 	r.advance(rec, tick)
-	rec.Last, rec.Attempt, rec.Stops, rec.Finished, rec.Error = rec.Cursor, 1, 0, time.Time{}, ""
+	rec.begin(rec.Cursor)
+	return true
+}
+
+// begin makes the first attempt at tick the last run.
+func (rec *cronRecord) begin(tick time.Time) {
+	rec.Last, rec.Manual, rec.Attempt, rec.Stops, rec.Finished, rec.Error = tick, false, 1, 0, time.Time{}, ""
+}
+
+// beginManual begins an extra run, and returns true. The cursor stays, so that a
+// schedule that is a delay does not move.
+func (rec *cronRecord) beginManual(now time.Time) bool {
+	rec.begin(latest(now, rec.Last.Add(1))) // each run has its own idempotency key
+	rec.Manual = true
 	return true
 }
 
 // fail logs why the last run has failed, and notes it in rec.
 func (r *cronRunner) fail(rec *cronRecord, err error) {
 	r.log.Error("cron job failed", "tick", rec.Last, "attempt", rec.Attempt, "err", err)
+	rec.Failures++
 	text := cmp.Or(strings.ToValidUTF8(err.Error(), "?"), "failed")
 	rec.Error = strings.ToValidUTF8(text[:min(len(text), maxCronError)], "")
 }
 
 // run calls the job for the run that rec has begun, and stores the outcome.
-func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronRecord) error {
+func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronRecord, overlap Overlap) error {
 	s := h.Session()
 	running := ctx
-	if r.cron.Overlap == OverlapCancel {
+	if overlap == OverlapCancel {
 		ahead := *rec
 		r.skip(&ahead, rec.Started) // missed ticks do not cancel it
 		if !ahead.Next.IsZero() {
@@ -199,7 +264,7 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 			defer newAlarm(s, left, func() { interrupt(errOverlap) }).stop()
 		}
 	}
-	tick := &Tick{Held: h, Time: rec.Last.In(r.ticks.zone), Attempt: rec.Attempt}
+	tick := &Tick{Held: h, Time: rec.Last.In(r.ticks.zone), Attempt: rec.Attempt, Manual: rec.Manual}
 	err := runJob(ctx, s, cronRun, r.cron.Path, func() error { return r.job(running, tick) })
 	if lost := h.Err(); lost != nil {
 		logPanic(r.log, "cron job panicked", err)
@@ -214,7 +279,7 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 		if err != nil && context.Cause(running) == errOverlap && !errors.Is(err, errOverlap) {
 			err = fmt.Errorf("%w: %w", errOverlap, err)
 		}
-		r.finish(rec, s.Now().UTC(), err)
+		r.finish(rec, overlap, s.Now().UTC(), err)
 	}
 	// The outcome is stored during a shutdown too, or the run would be repeated.
 	rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout())
@@ -224,22 +289,23 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 }
 
 // finish notes the outcome of the last run, and applies OverlapSkip.
-func (r *cronRunner) finish(rec *cronRecord, now time.Time, err error) {
+func (r *cronRunner) finish(rec *cronRecord, overlap Overlap, now time.Time, err error) {
 	rec.Finished = now
 	if err != nil {
 		r.fail(rec, err)
 	} else {
-		rec.Succeeded = now
+		rec.Succeeded, rec.Failures = now, 0
 	}
-	if r.cron.Overlap == OverlapSkip && !rec.due(rec.Started) {
+	if overlap == OverlapSkip && !rec.due(rec.Started) {
 		before := rec.Skipped
 		r.skip(rec, now.Add(-1))
 		r.logSkipped(rec.Skipped-before, "overlap")
 	}
 }
 
-// awaitTick sleeps until next, which may be zero, but for at most cronRecheck.
-func awaitTick(ctx context.Context, s *zk.Session, next time.Time) error {
+// awaitTick sleeps until next, which may be zero, or until changed fires, but
+// for at most cronRecheck.
+func awaitTick(ctx context.Context, s *zk.Session, next time.Time, changed <-chan zk.Event) error {
 	wait := cronRecheck
 	if !next.IsZero() {
 		wait = min(wait, max(next.Sub(s.Now()), time.Millisecond)) // the ensemble's time counts milliseconds
@@ -249,6 +315,8 @@ func awaitTick(ctx context.Context, s *zk.Session, next time.Time) error {
 	defer timer.Stop()
 	select {
 	case <-timer.C:
+	case <-changed:
+		return nil
 	case <-ctx.Done():
 		return nil
 	}

@@ -14,18 +14,27 @@ import (
 // The children of a Cron's Path.
 const (
 	cronStatusName  = "cron-status"
+	cronControlName = "cron-control"
 	cronRunnersName = "runners"
 )
 
 // CronStatus is what the ensemble stores about a Cron job. Its times are the
 // ensemble's, in UTC, and zero if there is none. It is a plain value.
 type CronStatus struct {
-	Schedule string    `json:"schedule,omitempty"` // the result of the Schedule's String method, if it has one
-	Location string    `json:"location"`           // the name of the time zone
-	Next     time.Time `json:"next,omitzero"`      // the next tick; in the past while it is overdue
+	Schedule string `json:"schedule,omitempty"` // the result of the Schedule's String method, if it has one
+	Location string `json:"location"`           // the name of the time zone
+
+	// Next is the next tick. It is in the past while that is overdue, and zero
+	// during a pause. After a pause it can be the time of the resume, until an
+	// instance has worked out the next tick.
+	Next time.Time `json:"next,omitzero"`
+
+	Paused    bool `json:"-"` // by Cron.SetPaused
+	Requested bool `json:"-"` // a run that Cron.RunNow has asked for is yet to begin
 
 	// These describe the last run, which may still be running.
 	Last     time.Time `json:"last,omitzero"`     // its tick
+	Manual   bool      `json:"manual,omitempty"`  // see Tick.Manual
 	Attempt  int       `json:"attempt,omitempty"` // 1 for the first attempt at that tick
 	Runner   string    `json:"runner,omitempty"`  // the ids of its member and its session
 	Token    zk.Token  `json:"token,omitempty"`   // its fencing token
@@ -38,6 +47,7 @@ type CronStatus struct {
 	Running bool `json:"-"`
 
 	Succeeded time.Time `json:"succeeded,omitzero"` // when the last successful run finished
+	Failures  int       `json:"failures,omitempty"` // how many runs have failed since then
 
 	// Skipped counts the ticks that a policy has dropped. One outage or one long
 	// run adds at most 10,000 for each policy.
@@ -75,13 +85,31 @@ func readCronRecord(ctx context.Context, s *zk.Session, path string) (r cronReco
 	return r, z, nil
 }
 
+// readCronStatus returns the record's status as the control modifies it, and
+// the record's znode. Running is not set.
+func readCronStatus(ctx context.Context, s *zk.Session, path string) (CronStatus, zk.Znode, error) {
+	// The control comes first, so that a request is seen as waiting or as begun.
+	control, err := readCronControl(ctx, s, path)
+	if err != nil {
+		return CronStatus{}, zk.Znode{}, err
+	}
+	r, z, err := readCronRecord(ctx, s, path)
+	r.Paused, r.Requested = control.Paused, control.Requested
+	if r.Paused {
+		r.Next = time.Time{}
+	} else if r.due(control.Resumed) {
+		r.Next = control.Resumed
+	}
+	return r.CronStatus, z, err
+}
+
 // Status returns the job's last and next run, as far as this member knows. It
-// needs only Session and Path, so any process can ask. It costs two local
+// needs only Session and Path, so any process can ask. It costs three local
 // reads. Errors: zk.ErrNoNode if no instance has called Run yet, *DecodeError
 // for the stored data, and those of every read.
 func (c *Cron) Status(ctx context.Context) (status CronStatus, err error) {
 	err = eachSession(ctx, c.Session, "cron status", c.Path, func(s *zk.Session) error {
-		r, z, err := readCronRecord(ctx, s, c.Path)
+		r, z, err := readCronStatus(ctx, s, c.Path)
 		if err != nil {
 			return err
 		}
@@ -95,7 +123,7 @@ func (c *Cron) Status(ctx context.Context) (status CronStatus, err error) {
 			}
 			r.Running = leaderOf(leader).Token == r.Token
 		}
-		status = r.CronStatus
+		status = r
 		return nil
 	})
 	return status, err

@@ -55,13 +55,7 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	counter := func(name, help string, value int64) {
 		list = append(list, metric{name: name, help: help, kind: counted, value: float64(value)})
 	}
-	truth := func(name, help string, is bool) {
-		value := 0.
-		if is {
-			value = 1
-		}
-		gauge(name, help, value)
-	}
+	truth := func(name, help string, is bool) { gauge(name, help, oneIf(is)) }
 	times := func(name, help string, s zk.Summary[time.Duration]) {
 		list = append(list, summarize(metric{name: name, help: help}, s, float64(time.Second)))
 	}
@@ -195,4 +189,12 @@ func version() string {
 		}
 	}
 	return info.Main.Version
+}
+
+// oneIf returns the value of a gauge that is true or false.
+func oneIf(is bool) float64 {
+	if is {
+		return 1
+	}
+	return 0
 }

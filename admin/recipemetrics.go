@@ -135,5 +135,11 @@ func scheduleMetrics(ctx context.Context, s *zk.Session, path string) (list []me
 	return append(list, metric{
 		name: "zk_cron_skipped_ticks_total", help: "Ticks that a schedule's policy has dropped.", kind: counted,
 		labels: labels, value: float64(st.Skipped),
+	}, metric{
+		name: "zk_cron_consecutive_failures", help: "Runs that have failed since the last success.", kind: gauged,
+		labels: labels, value: float64(st.Failures),
+	}, metric{
+		name: "zk_cron_paused", help: "1 while a schedule is paused.", kind: gauged,
+		labels: labels, value: oneIf(st.Paused),
 	})
 }

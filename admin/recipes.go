@@ -42,13 +42,6 @@ const (
 
 var allKinds = []string{kindLock, kindRWLock, kindElection, kindSemaphore, kindTimedLease, kindQueue, kindSchedule}
 
-// scheduleJSON is the status of a scheduled job.
-type scheduleJSON struct {
-	recipes.CronStatus
-	Token   string `json:"token,omitempty"` // in hex, like every token
-	Running bool   `json:"running"`
-}
-
 // contender is a holder or a waiter.
 type contender struct {
 	Path    string    `json:"path"`
@@ -205,10 +198,7 @@ func (f *finder) readRecipe(ctx context.Context, p place) (*recipe, error) {
 		f.readQueue(ctx, r)
 	case kindSchedule:
 		if st, err := recipes.NewCron(f.s, p.path, nil).Status(ctx); err == nil {
-			r.Schedule = &scheduleJSON{CronStatus: st, Running: st.Running}
-			if st.Token != 0 {
-				r.Schedule.Token = zk.Zxid(st.Token).String()
-			}
+			r.Schedule = showSchedule(st)
 		}
 	default:
 		return r, f.readWaitQueue(r)

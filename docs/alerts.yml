@@ -66,6 +66,11 @@ groups:
         expr: max by (queue) (zk_queue_age_seconds unless zk_queue_dead_letters > 0) > 600
         labels: {severity: warning}
         annotations: {summary: "A job in {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}."}
+      - alert: ZkScheduleFailing
+        expr: max by (schedule) (zk_cron_consecutive_failures) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "The last run of {{ $labels.schedule }} has failed: zkctl schedule list shows the error."}
       - alert: ZkScheduleOverdue
         expr: time() - max by (schedule) (zk_cron_next_run_timestamp_seconds) > 600
         labels: {severity: warning}

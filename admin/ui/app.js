@@ -5,7 +5,8 @@ import { Series } from "./charts.js";
 import { count, duration, h, icon, render, say } from "./dom.js";
 import { members, overview, sessions } from "./pages.js";
 import { queues } from "./queues.js";
-import { locks, schedules } from "./recipes.js";
+import { locks } from "./recipes.js";
+import { schedules } from "./schedules.js";
 import { tree } from "./tree.js";
 
 /** @typedef {import("./api.js").Status} Status */

@@ -2,7 +2,7 @@
 // The overview, and the pages for sessions and members.
 import { call, get } from "./api.js";
 import { draw } from "./charts.js";
-import { ask, attempt, bytes, count, duration, h, many, moment, render, since, znodeLink } from "./dom.js";
+import { ask, attempt, bytes, count, duration, h, href, many, moment, render, since, znodeLink } from "./dom.js";
 import { failed, pagedTable } from "./table.js";
 
 /** @typedef {import("./app.js").Context} Context */
@@ -22,6 +22,25 @@ function worries(list, st) {
   return all;
 }
 
+/** How many queues and schedules the overview checks, and how many of their problems it names. */
+const checkedRecipes = 1000, shownProblems = 10;
+
+/** The seconds after which a schedule that does not run is overdue. A failover takes less. */
+const overdueAfter = 60;
+
+/** Dead letters and failing schedules, each with a link to its page. @param {import("./api.js").RecipePage} found */
+function jobProblems(found) {
+  const all = found.recipes.flatMap(({ path, deadLetters, schedule: s }) => {
+    const link = (/** @type {string} */ page) => h("a", { class: "path", href: href(page, path) }, path);
+    const late = s?.next && !s.running ? (Date.parse(found.now) - Date.parse(s.next)) / 1000 : 0;
+    if (deadLetters) return h("span", null, link("queues"), ` has ${many(deadLetters, "dead letter")}`);
+    if (late > overdueAfter) return h("span", null, link("schedules"), ` is overdue by ${duration(late)}`);
+    if (!s?.error && !s?.failures) return [];
+    return h("span", { class: "line" }, link("schedules"), " has failed", (s.failures ?? 0) > 1 && ` ${count(s.failures ?? 0)} times in a row`, s.error && `: ${s.error}`);
+  });
+  return all.length > shownProblems ? [...all.slice(0, shownProblems), `${count(all.length - shownProblems)} more: see Queues and Schedules`] : all;
+}
+
 /** @param {HTMLElement} page @param {Context} ctx */
 export function overview(page, ctx) {
   const top = h("section", null), charts = h("section", { class: "charts" }), below = h("section", null);
@@ -33,18 +52,21 @@ export function overview(page, ctx) {
   });
   /** @type {Member[]} */
   let list = [];
-  ctx.every(1000, () => {
+  /** @type {import("./api.js").RecipePage | null} */
+  let jobs = null;
+  const show = ctx.every(1000, () => {
     const st = ctx.status();
     for (const { s, plot, value } of drawn) {
       const last = s.samples.findLast((x) => x.value !== null)?.value;
       value.textContent = last === undefined || last === null ? "–" : s.write(last);
       draw(plot, s);
     }
-    const bad = worries(list, st);
+    const bad = [...worries(list, st), ...(jobs ? jobProblems(jobs) : [])];
     render(top,
       h("div", { class: bad.length ? "hero bad" : "hero" },
         h("h1", null, bad.length ? "Needs attention" : st?.leader === st?.member ? "Healthy: this member is the leader" : `Healthy: ${st?.leader} is the leader`),
-        bad.length ? h("ul", null, bad.map((w) => h("li", null, w))) : h("p", null, list.length < 2 ? "This is the only member." : `${many(list.length, "member")} are reachable.`)));
+        bad.length ? h("ul", null, bad.map((w) => h("li", null, w))) : h("p", null, list.length < 2 ? "This is the only member." : `${many(list.length, "member")} are reachable.`),
+        jobs?.next && h("p", { class: "fine" }, `Only the first ${count(checkedRecipes)} queues and schedules are checked here.`)));
     if (!st) return;
     /** @type {[string, string][]} */
     const tiles = [["Znodes", count(st.znodes)], ["Data", bytes(st.dataBytes)], ["Log on disk", bytes(st.logBytes)], ["Sessions", count(st.sessions)], ["Ephemerals", count(st.ephemerals)], ["Watches here", count(st.watches)]];
@@ -55,6 +77,12 @@ export function overview(page, ctx) {
   ctx.every(2000, async () => {
     try {
       list = (await get("members", ctx.signal)).members;
+    } catch { /* the header shows the error */ }
+  });
+  ctx.every(5000, async () => {
+    try {
+      jobs = await get(`recipes/?kind=queue,schedule&limit=${checkedRecipes}`, ctx.signal);
+      show();
     } catch { /* the header shows the error */ }
   });
 }

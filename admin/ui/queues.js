@@ -2,8 +2,7 @@
 // The list of queues, and the jobs or dead letters of one.
 import { at, call } from "./api.js";
 import { ask, attempt, count, duration, h, href, many, moment, say, since, znodeLink } from "./dom.js";
-import { total } from "./recipes.js";
-import { pagedTable } from "./table.js";
+import { pagedTable, total } from "./table.js";
 
 /** @typedef {import("./app.js").Context} Context */
 /** @typedef {import("./api.js").Job} Job */

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// The pages for locks and schedules, and the card that shows a recipe in the tree.
+// The page for locks, and the card that shows a recipe in the tree.
 import { at, call } from "./api.js";
-import { ask, attempt, count, duration, h, href, many, moment, since, znodeLink } from "./dom.js";
-import { pagedTable } from "./table.js";
+import { ask, attempt, count, h, href, moment, since, znodeLink } from "./dom.js";
+import { nextRun, outcome } from "./schedules.js";
+import { pagedTable, total } from "./table.js";
 
 /** @typedef {import("./app.js").Context} Context */
 /** @typedef {import("./api.js").Contender} Contender */
 /** @typedef {import("./api.js").Recipe} Recipe */
 /** @typedef {import("./api.js").RecipePage} RecipePage */
-/** @typedef {import("./api.js").Schedule} Schedule */
 
 /** @type {{[kind: string]: string}} */
 const kinds = { readWriteLock: "read-write lock", timedLease: "timed lease" };
@@ -17,10 +17,6 @@ const kindChip = (/** @type {Recipe} */ r) => h("span", { class: `chip ${r.kind}
 
 /** The holders and waiters that a table row shows. The tree shows more. */
 const shownInRow = 3;
-
-/** Counts the recipes of a listing. @param {RecipePage} page @param {string} noun @param {string} [nouns] */
-export const total = (page, noun, nouns) => h("p", { class: "fine" }, many(page.total, noun, nouns),
-  !page.complete && !page.next && ". The tree is too large to search completely, so some may be missing.");
 
 /** A holder or a waiter. @param {Contender} p @param {number} now */
 const contender = (p, now) =>
@@ -52,29 +48,6 @@ function forceRelease(r, ctx) {
     if (yes) attempt(call("DELETE", at(p.path), { match: `"*-${p.token.slice(2)}"` }), "Released.");
   };
   return h("button", { class: "quiet danger", onclick: release }, label);
-}
-
-/** How the last run of a schedule has ended. @param {Schedule} s */
-function outcome(s) {
-  if (!s.attempt) return h("span", { class: "chip" }, "never run");
-  if (s.running) return h("span", { class: "chip queue" }, "running");
-  if (!s.finished) return h("span", { class: "chip lock" }, "interrupted");
-  return h("span", { class: s.error ? "chip bad" : "chip leader" }, s.error ? "failed" : "succeeded");
-}
-
-/** @param {Schedule} s @param {number} now */
-function nextRun(s, now) {
-  if (!s.next) return "none";
-  const left = (Date.parse(s.next) - now) / 1000;
-  return h("span", { class: left < -5 ? "late" : undefined, title: moment(s.next) }, left >= 1 ? `in ${duration(Math.floor(left))}` : left < -5 ? `overdue by ${duration(-left)}` : "now");
-}
-
-/** @param {Schedule} s @param {number} now */
-function lastRun(s, now) {
-  if (!s.started) return "–";
-  const took = s.finished && `took ${duration((Date.parse(s.finished) - Date.parse(s.started)) / 1000)}`;
-  const facts = [took, s.runner && `on ${s.runner.split(" ")[0]}`, (s.attempt ?? 0) > 1 && `attempt ${s.attempt}`];
-  return [h("span", { title: moment(s.started) }, `${since(s.started, now)} ago`), h("p", { class: "fine" }, facts.filter((f) => f).join(", "))];
 }
 
 /**
@@ -110,26 +83,4 @@ export function locks(page, ctx) {
     }),
   });
   page.append(h("div", { class: "bar" }, h("h1", null, "Locks and elections"), table.filter("Filter by path or holder")), list);
-}
-
-/** @param {HTMLElement} page @param {Context} ctx */
-export function schedules(page, ctx) {
-  const list = h("section", { "aria-live": "off" });
-  const table = pagedTable(list, ctx, {
-    route: at(decodeURIComponent(ctx.rest) || "/", "recipes"),
-    query: { kind: "schedule" },
-    columns: ["Path", "Schedule", "Next run", "Last run", "Result", "Skipped ticks"],
-    summary: (/** @type {RecipePage} */ found) => total(found, "schedule"),
-    empty: "There are no scheduled jobs.",
-    rows: (found) => found.recipes.map(({ path, schedule: s }) => {
-      const now = Date.parse(found.now);
-      return h("tr", { "data-key": path }, h("td", { class: "wrap" }, znodeLink(path)), !s ? h("td", { colspan: 5, class: "fine" }, "Its status cannot be read.") : [
-        h("td", null, s.schedule ?? "custom", h("p", { class: "fine" }, s.location)),
-        h("td", { "data-label": "next run" }, nextRun(s, now)), h("td", { "data-label": "last run" }, lastRun(s, now)),
-        h("td", { class: "wide" }, outcome(s), s.error && h("p", { class: "error" }, s.error)),
-        h("td", { "data-label": "skipped ticks" }, count(s.skipped ?? 0)),
-      ]);
-    }),
-  });
-  page.append(h("div", { class: "bar" }, h("h1", null, "Schedules"), table.filter("Filter by path")), list);
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A table that the server pages, and that refreshes itself.
 import { get } from "./api.js";
-import { h, render } from "./dom.js";
+import { h, many, render } from "./dom.js";
 
 /** @typedef {import("./app.js").Context} Context */
 /** @typedef {import("./dom.js").Child} Child */
@@ -11,6 +11,10 @@ export const pageSize = 50;
 
 /** Shows why data is missing, in place of data that is out of date. @param {unknown} e @param {Context} ctx @returns {HTMLElement | null} */
 export const failed = (e, ctx) => (ctx.signal.aborted ? null : h("p", { class: "note bad" }, /** @type {Error} */ (e).message));
+
+/** Counts the recipes of a listing. @param {import("./api.js").RecipePage} page @param {string} noun @param {string} [nouns] */
+export const total = (page, noun, nouns) => h("p", { class: "fine" }, many(page.total, noun, nouns),
+  !page.complete && !page.next && ". The tree is too large to search completely, so some may be missing.");
 
 /**
  * Keeps one page of a listing in an element.

@@ -306,8 +306,27 @@ func (b *browser) click(selector string) {
 	b.do(chromedp.Poll(fmt.Sprintf(`((e) => e && !e.disabled && (e.click(), true))(document.querySelector(%q))`, selector), nil))
 }
 
+// operateSchedule pauses, runs and resumes a job that fails at each tick, and
+// succeeds when it is run by hand.
+func operateSchedule(b *browser, job *recipes.Cron) {
+	b.open("/write/#/schedules")
+	b.click("[data-pause]")
+	b.click("dialog button.main")
+	b.shows("tbody .chip", "paused")
+	b.click("[data-run]")
+	b.click("dialog button.main")
+	b.shows("tbody .chip", "succeeded")
+	b.shows("tbody", "manual")
+	b.screenshot("schedules")
+	if st, err := job.Status(b.Context()); err != nil || !st.Paused || !st.Manual {
+		b.Errorf("%+v, %v", st, err)
+	}
+	b.click("[data-pause]")
+	b.shows("tbody .chip", "failed")
+}
+
 // An operator pages through 1,000 locks, enqueues a job, redrives dead letters,
-// and sees why a scheduled job has failed.
+// and operates a scheduled job that fails.
 func TestConsoleOperatesRecipes(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -341,9 +360,13 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	stop()
 	ok(mail.PutAfter(ctx, "reminder", time.Hour))
 	some, stop = context.WithCancel(ctx)
+	report := recipes.NewCron(m, "/shop/report #2", recipes.Every(time.Second))
 	var cron sync.WaitGroup
 	cron.Go(func() {
-		recipes.NewCron(m, "/shop/report", recipes.Every(time.Second)).Run(some, func(context.Context, *recipes.Tick) error {
+		report.Run(some, func(_ context.Context, tick *recipes.Tick) error {
+			if tick.Manual {
+				return nil
+			}
 			return errors.New("no disk " + markup)
 		})
 	})
@@ -370,9 +393,16 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	b.shows(".summary", "1 lock or election")
 	b.shows("tbody", "/locks/777")
 
-	b.open("/write/#/schedules")
+	b.open("/read/#/")
+	b.shows(".hero.bad li", "/shop/mail-dead has 53 dead letters")
+	b.shows(".hero.bad li", "/shop/report #2 has failed")
+	b.screenshot("overview-problems")
+	b.click(".hero a[href^='#/schedules']")
 	b.shows("tbody .error", "no disk "+markup)
-	b.screenshot("schedules")
+	if n := eval[int](b, `document.querySelectorAll("#page button").length`); n != 0 {
+		t.Errorf("a reader is offered %d buttons", n)
+	}
+	operateSchedule(b, report)
 
 	b.open("/read/#/queues/shop/mail-dead")
 	b.shows("tbody", "order 00")

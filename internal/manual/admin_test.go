@@ -13,9 +13,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
+	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )
 
@@ -90,6 +92,10 @@ func TestCurlCommandsSucceed(t *testing.T) {
 			must(t, err)
 		}
 	}
+	once, ran := context.WithCancel(t.Context())
+	defer ran()
+	recipes.NewCron(m, "/shop/report", recipes.Every(time.Millisecond)).
+		Run(once, func(context.Context, *recipes.Tick) error { ran(); return nil })
 	mux := http.NewServeMux()
 	mux.Handle("/zk/", &admin.Handler{Member: m, Auth: admin.Local(admin.Operate)})
 	server := httptest.NewServer(mux)

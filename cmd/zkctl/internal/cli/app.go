@@ -189,7 +189,9 @@ func (a *app) commands() *cobra.Command {
 		jobs.lockCommand(), jobs.backupCommand(), jobs.restoreCommand(), jobs.exportCommand(),
 		jobs.importCommand(), jobs.migrateCommand(),
 	)
-	add("Job queues", (&queueCommands{a.conn, a.out, a.stdin}).command())
+	add("Job queues and schedules",
+		(&queueCommands{a.conn, a.out, a.stdin}).command(), (&scheduleCommands{a.conn, a.out}).command(),
+	)
 	add("Servers and members",
 		ensemble.statusCommand(), ensemble.topCommand(), ensemble.membersCommand(),
 		ensemble.sessionsCommand(), ensemble.wordCommand(), ensemble.configCommand(),

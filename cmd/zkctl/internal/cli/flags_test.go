@@ -109,7 +109,7 @@ func TestGlobalFlagsAreReadOrNamed(t *testing.T) {
 // A command whose rule says that it reads the connection flags does connect.
 func TestConnectionFlagsAreRead(t *testing.T) {
 	// These fail on their arguments first, open a shell, or need a subcommand.
-	elsewhere := []string{"", "4lw", "import", "migrate", "queue", "restore"}
+	elsewhere := []string{"", "4lw", "import", "migrate", "queue", "restore", "schedule"}
 	for path, cmd := range allCommands(t, false) {
 		if !inputRules[path].reads("server") || slices.Contains(elsewhere, path) {
 			continue

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"net/http"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+)
+
+// scheduleJSON is the status of a scheduled job.
+type scheduleJSON struct {
+	recipes.CronStatus
+	Token     string `json:"token,omitempty"` // in hex, like every token
+	Running   bool   `json:"running"`
+	Paused    bool   `json:"paused"`
+	Requested bool   `json:"requested"`
+}
+
+func showSchedule(st recipes.CronStatus) *scheduleJSON {
+	s := &scheduleJSON{CronStatus: st, Running: st.Running, Paused: st.Paused, Requested: st.Requested}
+	if st.Token != 0 {
+		s.Token = zk.Zxid(st.Token).String()
+	}
+	return s
+}
+
+// openSchedule returns the scheduled job that the request is about.
+func openSchedule(c *call) (*recipes.Cron, error) {
+	path, s, err := c.pathAndSession()
+	return recipes.NewCron(s, path, nil), err
+}
+
+func getSchedule(c *call) error {
+	job, err := openSchedule(c)
+	if err != nil {
+		return err
+	}
+	st, err := job.Status(c.r.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, showSchedule(st))
+}
+
+// patchSchedule pauses or resumes a scheduled job.
+func patchSchedule(c *call) error {
+	job, err := openSchedule(c)
+	if err != nil {
+		return err
+	}
+	var body struct {
+		Paused *bool `json:"paused"`
+	}
+	if err := c.decodeBody(&body); err != nil {
+		return err
+	}
+	if body.Paused == nil {
+		return badRequest(`the body needs "paused": true or false`)
+	}
+	return c.writeNoContent(job.SetPaused(c.r.Context(), *body.Paused))
+}
+
+// runSchedule asks for an extra run, and does not wait for it.
+func runSchedule(c *call) error {
+	job, err := openSchedule(c)
+	if err != nil {
+		return err
+	}
+	if err := c.rejectBody(); err != nil {
+		return err
+	}
+	if err := job.RunNow(c.r.Context()); err != nil {
+		return err
+	}
+	c.w.WriteHeader(http.StatusAccepted)
+	return nil
+}

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+// The list of scheduled jobs, and their controls.
+import { at, call } from "./api.js";
+import { ask, attempt, count, duration, h, moment, since, znodeLink } from "./dom.js";
+import { pagedTable, total } from "./table.js";
+
+/** @typedef {import("./app.js").Context} Context */
+/** @typedef {import("./api.js").RecipePage} RecipePage */
+/** @typedef {import("./api.js").Schedule} Schedule */
+
+/** How the last run of a schedule has ended. @param {Schedule} s */
+export function outcome(s) {
+  if (!s.attempt) return h("span", { class: "chip" }, "never run");
+  if (s.running) return h("span", { class: "chip queue" }, "running");
+  if (!s.finished) return h("span", { class: "chip lock" }, "interrupted");
+  return h("span", { class: s.error ? "chip bad" : "chip leader" }, s.error ? "failed" : "succeeded");
+}
+
+/** @param {Schedule} s @param {number} now */
+export function nextRun(s, now) {
+  if (s.paused) return h("span", { class: "chip lock" }, "paused");
+  if (!s.next) return "none";
+  const left = (Date.parse(s.next) - now) / 1000;
+  return h("span", { class: left < -5 ? "late" : undefined, title: moment(s.next) }, left >= 1 ? `in ${duration(Math.floor(left))}` : left < -5 ? `overdue by ${duration(-left)}` : "now");
+}
+
+/** @param {Schedule} s @param {number} now */
+function lastRun(s, now) {
+  if (!s.started) return "–";
+  const took = s.finished && `took ${duration((Date.parse(s.finished) - Date.parse(s.started)) / 1000)}`;
+  const facts = [s.manual && "manual", took, s.runner && `on ${s.runner.split(" ")[0]}`, (s.attempt ?? 0) > 1 && `attempt ${s.attempt}`];
+  return [h("span", { title: moment(s.started) }, `${since(s.started, now)} ago`), h("p", { class: "fine" }, facts.filter((f) => f).join(", "))];
+}
+
+/** @param {HTMLElement} page @param {Context} ctx */
+export function schedules(page, ctx) {
+  const setPaused = async (/** @type {string} */ path, /** @type {boolean} */ paused) => {
+    if (paused && !await ask(`Pause ${path}?`, [h("p", null, "A run in progress continues. The ticks until you resume are dropped.")], [{ label: "Pause", value: "yes" }])) return;
+    await attempt(call("PATCH", at(path, "schedules"), { body: JSON.stringify({ paused }) }), paused ? "Paused." : "Resumed.");
+    table.refresh();
+  };
+  const runNow = async (/** @type {string} */ path) => {
+    if (!await ask(`Run ${path} now?`, [h("p", null, "This is an extra run, and the schedule stays as it is. It waits for a run in progress.")], [{ label: "Run now", value: "yes" }])) return;
+    await attempt(call("POST", at(path, "run")), "Run requested.");
+    table.refresh();
+  };
+
+  const cells = (/** @type {string} */ path, /** @type {Schedule} */ s, /** @type {number} */ now) => [
+    h("td", null, s.schedule ?? "custom", h("p", { class: "fine" }, s.location)),
+    h("td", { "data-label": "next run" }, nextRun(s, now), s.requested && h("p", { class: "fine" }, "run requested")),
+    h("td", { "data-label": "last run" }, lastRun(s, now)),
+    h("td", { class: "wide" }, outcome(s), s.error && h("p", { class: "error" }, s.error)),
+    h("td", { "data-label": "skipped ticks" }, count(s.skipped ?? 0)),
+    h("td", { class: "actions" }, ctx.may("write") && [
+      h("button", { "data-run": true, disabled: s.requested, onclick: () => runNow(path) }, "Run now"),
+      h("button", { "data-pause": true, onclick: () => setPaused(path, !s.paused) }, s.paused ? "Resume" : "Pause"),
+    ]),
+  ];
+  const list = h("section", { "aria-live": "off" });
+  const table = pagedTable(list, ctx, {
+    route: at(decodeURIComponent(ctx.rest) || "/", "recipes"),
+    query: { kind: "schedule" },
+    columns: ["Path", "Schedule", "Next run", "Last run", "Result", "Skipped", ""],
+    summary: (/** @type {RecipePage} */ found) => total(found, "schedule"),
+    empty: "There are no scheduled jobs.",
+    rows: (found) => found.recipes.map(({ path, schedule }) => h("tr", { "data-key": path }, h("td", { class: "wrap" }, znodeLink(path)),
+      schedule ? cells(path, schedule, Date.parse(found.now)) : h("td", { colspan: 6, class: "fine" }, "Its status cannot be read."))),
+  });
+  page.append(h("div", { class: "bar" }, h("h1", null, "Schedules"), table.filter("Filter by path")), list);
+}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/remote"
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -28,9 +29,10 @@ import (
 // know that it has lost it.
 //
 // These are the differences from a member's session. Each read is a round trip,
-// and waits while there is no connection. A move ends open Views with
-// ErrViewExpired. A watch that may have missed a change during a move gets an
-// EventOverflow. Session.Member returns nil.
+// and waits while there is no connection. A move ends open Views with an error
+// that matches ErrViewExpired and ErrUnavailable; recipes then read again. A
+// watch that may have missed a change during a move gets an EventOverflow.
+// Session.Member returns nil.
 //
 // A Remote belongs to the ensemble of its first session. It skips and logs an
 // address that leads to another. Only if all addresses do, or most for a minute
@@ -47,8 +49,9 @@ type Remote struct {
 	shared  sharedSession
 	opening sync.WaitGroup // calls of NewSession
 
-	mu       sync.Mutex // guards sessions
+	mu       sync.Mutex // guards the fields below
 	sessions []*Session
+	current  *remote.Session // of the shared session
 }
 
 var _ SessionSource = (*Remote)(nil)
@@ -56,12 +59,24 @@ var _ SessionSource = (*Remote)(nil)
 // RemoteConfig says how OpenRemote reaches the members.
 type RemoteConfig struct {
 	// Servers returns the members' addresses. A session calls it again when it has
-	// tried them all.
+	// tried them all. If it fails or returns none, the last addresses are used.
 	Servers func(ctx context.Context) ([]string, error)
 
+	// ServersOnly keeps the client to the addresses of Servers. Otherwise, when
+	// they all fail, it also tries those that members have set with
+	// Member.SetClientAddr.
+	ServersOnly bool
+
 	// Dial returns a connection whose other end is passed to Member.ServeSession.
-	// If its error has a Code, a session that is not open yet fails with that.
+	// An error with a Code is a refusal, and is logged. A session that is not open
+	// yet fails with it, unless it is ErrThrottled.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
+
+	// GetAuth returns digests that can change, in addition to those of Session; nil
+	// for none. Each session calls it before each Dial, so calls can be concurrent.
+	// It must return when ctx is canceled. If it fails, a session that is open uses
+	// its last result, and for others it counts as an error of Dial.
+	GetAuth func(ctx context.Context) ([]Auth, error)
 
 	// Session describes the shared session. The others get its Auth too, and its
 	// Timeout as their default.
@@ -107,16 +122,68 @@ func (r *Remote) Session(ctx context.Context) (*Session, error) {
 func (r *Remote) openShared(ctx context.Context) (*Session, error) {
 	cfg := r.cfg.Session
 	cfg.Auth = nil // NewSession adds it
-	return r.NewSession(ctx, cfg)
+	s, err := r.NewSession(ctx, cfg)
+	if err == nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.current = s.lease.Backend.(*remote.Session)
+	}
+	return s, err
+}
+
+// RemoteStatus says how a Remote reaches its ensemble.
+type RemoteStatus struct {
+	// Server is the address that the shared session is connected to, or "" while
+	// it has no connection.
+	Server string
+
+	// Known has the addresses that the client would try, sorted: those of Servers,
+	// and up to 16 that it has learned from the ensemble.
+	Known []string
+
+	// LastError says why a connection of any session, or an attempt to make one,
+	// failed last, and LastErrorAt when. They stay after a new connection is made.
+	// A refusal matches its Code, such as ErrAuthFailed or ErrThrottled.
+	LastError   error
+	LastErrorAt time.Time
+}
+
+// Status returns what the client knows now. It does not block.
+func (r *Remote) Status() RemoteStatus {
+	found := r.home.Status()
+	st := RemoteStatus{Known: slices.Clone(found.Servers), LastError: public(found.Err), LastErrorAt: found.FailedAt}
+	if !r.cfg.ServersOnly {
+		st.Known = append(st.Known, found.Members...)
+	}
+	slices.Sort(st.Known)
+	st.Known = slices.Compact(st.Known)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.current != nil {
+		st.Server = r.current.Server()
+	}
+	return st
+}
+
+func (r *Remote) dialer() remote.Dialer {
+	d := remote.Dialer{Servers: r.cfg.Servers, Dial: r.cfg.Dial, ServersOnly: r.cfg.ServersOnly}
+	if r.cfg.GetAuth != nil {
+		d.Auth = func(ctx context.Context) ([]session.Auth, error) {
+			auth, err := r.cfg.GetAuth(ctx)
+			return internalAuth(auth), err
+		}
+	}
+	return d
 }
 
 // NewSession opens a session of its own, on a connection of its own. cfg.Auth
 // may only have digests, and External and Events must not be set. A member
 // lowers MaxEphemerals and MaxWatches to its own limits.
 //
-// Errors: ErrUnavailable if ctx is canceled first, ErrUnimplemented until all
-// members run a release that has remote sessions, ErrAuthFailed,
-// ErrBadArguments, ErrTooLarge, ErrClosed.
+// Errors: ErrUnavailable if ctx is canceled first, with ErrThrottled if the
+// member had too many connections. ErrUnimplemented until all members run a
+// release that has remote sessions. ErrAuthFailed, ErrBadArguments, ErrTooLarge,
+// ErrClosed.
 func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
 	if ctx == nil {
 		return nil, badContext("new session")
@@ -134,7 +201,7 @@ func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, e
 	defer cancel()
 	defer context.AfterFunc(r.life, cancel)()
 	cfg.Timeout, cfg.Auth = cmp.Or(cfg.Timeout, r.cfg.Session.Timeout), slices.Concat(r.cfg.Session.Auth, cfg.Auth)
-	backend, err := remote.Open(ctx, remote.Dialer{Servers: r.cfg.Servers, Dial: r.cfg.Dial}, &r.home, cfg.internal())
+	backend, err := remote.Open(ctx, r.dialer(), &r.home, cfg.internal())
 	switch {
 	case err != nil && r.life.Err() != nil:
 		return nil, &Error{Op: "new session", Code: ErrClosed}

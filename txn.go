@@ -353,6 +353,8 @@ func (s *Session) deleteTreeGuarded(ctx context.Context, path string) error {
 		switch CodeOf(err) {
 		case 0:
 			slices.Reverse(steps)
+		case ErrViewExpired: // as when a client has moved
+			continue
 		case ErrNoNode, ErrNoAuth:
 			steps = []Op{OpDelete(path, AnyVersion)} // says so, or that the guards refuse it
 		default:

@@ -19,7 +19,8 @@ import (
 // one goroutine, except that calls of Get may overlap each other.
 //
 // On a Remote the member holds the View, and reading it takes round trips. It
-// also ends with ErrViewExpired when its connection does.
+// also ends when its connection does, with an error that matches ErrViewExpired
+// and ErrUnavailable.
 type View struct {
 	source session.View
 	prefix string // of the Session, see Session.Sub

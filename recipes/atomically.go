@@ -15,9 +15,9 @@ import (
 // Atomically runs fn on a snapshot of the tree. It then applies all of fn's
 // writes if nothing that fn has read has changed, and otherwise runs fn again
 // on a newer snapshot. Committed transactions are strictly serializable. fn
-// runs on the caller's goroutine, several times if there are conflicts, so it
-// should have no side effects. An error or a panic of fn ends Atomically with
-// nothing applied.
+// runs on the caller's goroutine, several times if there are conflicts or a
+// client moves to another member, so it should have no side effects. An error or
+// a panic of fn ends Atomically with nothing applied.
 //
 // Layout: none; it works on any znodes. /atomically-lock has one wait queue for
 // each contended znode, and is reaped when it is empty.
@@ -54,6 +54,9 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 			defer func() { tx.view = nil }()
 			return fn(tx)
 		}, opt...)
+		if errors.Is(tx.failed, zk.ErrUnavailable) { // a client has moved, so fn was not too slow
+			continue
+		}
 		if tx.failed != nil {
 			err = tx.failed
 		}

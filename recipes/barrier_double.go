@@ -330,7 +330,7 @@ type barrierState struct {
 func (b *DoubleBarrier) readState(
 	ctx context.Context, s *zk.Session, self string, round zk.Token,
 ) (r barrierState, err error) {
-	err = s.View(ctx, func(v *zk.View) error {
+	err = inView(ctx, s, func(v *zk.View) error {
 		r = barrierState{zxid: v.Zxid()}
 		switch z, err := v.Get(b.ready()); {
 		case err == nil:

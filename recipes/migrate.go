@@ -128,7 +128,8 @@ func (m *migration) failed(i int, name string, err error) error {
 // check compares the records with the steps, and says how many there are.
 func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err error) {
 	var list []zk.Znode
-	err = s.View(ctx, func(v *zk.View) error {
+	err = inView(ctx, s, func(v *zk.View) error {
+		list = nil
 		return childrenOf(v, m.id, func(name string) error {
 			if path := join(m.id, name); path == m.record(len(list)) {
 				z, err := v.Get(path)

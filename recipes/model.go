@@ -179,7 +179,7 @@ func (m Model[T]) znodes(ctx context.Context, opt ...zk.ReadOption) (list []zk.Z
 	if err != nil {
 		return nil, err
 	}
-	err = s.View(ctx, func(v *zk.View) (err error) {
+	err = inView(ctx, s, func(v *zk.View) (err error) {
 		list, err = find(v, "/", names, nil)
 		return err
 	}, opt...)

@@ -4,6 +4,7 @@ package recipes_test
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -91,6 +92,36 @@ func TestClientCallsKeepTheirDeadlines(t *testing.T) {
 				must(t, err)
 				must(t, h.Release(ctx))
 			}
+		}
+	})
+}
+
+// Recipes that read through a View read again when a move ends it.
+func TestViewsOfRecipesSurviveMoves(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.MoveClients(true)
+		r := client(t, ctx, c)
+		s, err := r.Session(ctx)
+		must(t, err)
+		const users = 8
+		for range 10 {
+			must(t, recipes.Atomically(ctx, r, func(tx *recipes.Tx) error {
+				for i := range users {
+					if err := tx.Create(fmt.Sprint("/users/", i, "/name"), []byte(`"x"`), zk.Parents); err != nil {
+						return err
+					}
+				}
+				return nil
+			}))
+			found := 0
+			for _, err := range recipes.NewModel[string](r, "/users/{id}/name").All(ctx) {
+				must(t, err)
+				found++
+			}
+			if found != users {
+				t.Fatalf("%d users", found)
+			}
+			must(t, s.Guarded(nil, zk.OpCheck("/", zk.AnyVersion)).DeleteTree(ctx, "/users"))
 		}
 	})
 }

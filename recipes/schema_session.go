@@ -83,11 +83,12 @@ func (s *SchemaSession) DeleteTree(ctx context.Context, path string) error {
 	if err := checkContext(ctx, "delete tree", path); err != nil {
 		return err
 	}
-	for z, err := range s.Session.Walk(ctx, path) {
-		if err != nil {
-			return err
-		}
-		if err := s.allows(zk.OpDelete(z.Path, zk.AnyVersion)); err != nil {
+	paths, err := subtreePaths(ctx, s.Session, path)
+	if err != nil {
+		return err
+	}
+	for _, below := range paths {
+		if err := s.allows(zk.OpDelete(below, zk.AnyVersion)); err != nil {
 			return err
 		}
 	}

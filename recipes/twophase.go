@@ -255,7 +255,9 @@ func (t *TwoPhase) list(
 	ctx context.Context, s *zk.Session, site string, known map[string]zk.Token,
 ) (list []*Proposal, err error) {
 	there := map[string]bool{}
-	err = s.View(ctx, func(v *zk.View) error {
+	err = inView(ctx, s, func(v *zk.View) error {
+		list = nil
+		clear(there)
 		return childrenOf(v, t.Path, func(id string) error {
 			z, err := v.Get(join(t.Path, id))
 			if err == nil {
@@ -340,7 +342,8 @@ type poll struct {
 // read reads the poll. It is ErrBroken where the decision's znode is gone, and
 // with it all else.
 func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption) (l poll, err error) {
-	err = s.View(ctx, func(v *zk.View) error {
+	err = inView(ctx, s, func(v *zk.View) error {
+		l = poll{}
 		l.decision, err = v.Get(p.at(decisionName))
 		if noNode(err) || err == nil && zk.Token(l.decision.Stat.Czxid) != p.token {
 			return ErrBroken
@@ -364,6 +367,9 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 			site := Site{Name: name}
 			site.Voted, site.Vote, site.Err = ballot(z)
 			alive, err := v.Get(join(z.Path, aliveName))
+			if err != nil && !noNode(err) && !errors.Is(err, zk.ErrNoAuth) {
+				return err
+			}
 			site.Alive = err == nil && alive.Stat.EphemeralOwner != 0
 			l.sites = append(l.sites, site)
 			l.guards = append(l.guards, unchangedOps(z.Path, p.token, z.Stat.Version)...)
@@ -596,17 +602,17 @@ func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {
 		case l.decision.Stat.Version == 0:
 			return ErrUndecided
 		}
-		steps := []zk.Op{zk.OpCheckCreated(p.path, p.token)}
-		for z, err := range s.Walk(ctx, p.path) {
-			if noNode(err) {
-				return nil
-			}
-			if err != nil {
-				return preferContextError(ctx, err)
-			}
-			steps = append(steps, zk.OpDelete(z.Path, zk.AnyVersion))
+		paths, err := subtreePaths(ctx, s, p.path)
+		if noNode(err) {
+			return nil
 		}
-		slices.Reverse(steps[1:])
+		if err != nil {
+			return preferContextError(ctx, err)
+		}
+		steps := []zk.Op{zk.OpCheckCreated(p.path, p.token)}
+		for _, path := range slices.Backward(paths) {
+			steps = append(steps, zk.OpDelete(path, zk.AnyVersion))
+		}
 		_, err = s.Txn(ctx, steps...)
 		switch txn, ok := errors.AsType[*zk.TxnError](err); {
 		case ok && txn.Index == 0:

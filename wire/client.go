@@ -29,8 +29,14 @@ type ClientConfig struct {
 
 	// Discover finds the servers in place of Servers, for Open only. It is asked
 	// again whenever the client has tried them all. Its addresses are those of the
-	// Servers' port, such as discover.Names("app:2181").
+	// Servers' port, such as discover.Names("app:2181"). While a lookup fails,
+	// the client keeps the addresses that it had.
 	Discover zk.Discovery
+
+	// ServersOnly keeps Open to the addresses of Servers or Discover, as Dial always
+	// is. Otherwise, when they all fail, it also tries those that the members have
+	// announced. Set it if the client must go through a proxy or a tunnel.
+	ServersOnly bool
 
 	// Timeout is the session timeout to ask for, at least a millisecond. The
 	// server may change it to fit its limits. Client.Timeout then returns the new
@@ -44,6 +50,11 @@ type ClientConfig struct {
 	// Auth are identities, sent on every connection before anything else. A digest
 	// needs "user:password". Dial waits until the server has accepted them.
 	Auth []zk.Auth
+
+	// GetAuth takes the place of Auth for credentials that change, for Open only.
+	// It is called before each connection, also concurrently, and must return when
+	// ctx is canceled. If it fails, open sessions use its last result.
+	GetAuth func(ctx context.Context) ([]zk.Auth, error)
 
 	// ReadOnly accepts a server that has lost its quorum and only serves reads.
 	// The client then looks for a better one in the background, and moves there
@@ -66,7 +77,10 @@ type ClientConfig struct {
 	Password []byte
 	LastZxid zk.Zxid
 
-	// TLS makes the client connect over TLS. If ServerName is empty, it is taken from the address.
+	// TLS makes the client connect over TLS. If ServerName is empty, the server's
+	// certificate must be for the host of its address, or for the name of
+	// discover.Names that led there. At an address that the members have announced,
+	// any name in Servers or discover.Names will do.
 	TLS *tls.Config
 
 	// Dial opens the connections; nil means TCP. It returns early when ctx ends.
@@ -193,8 +207,8 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 }
 
 func newClient(cfg ClientConfig) (*Client, error) {
-	if cfg.Discover != nil {
-		return nil, errors.New("only Open takes Discover")
+	if cfg.Discover != nil || cfg.GetAuth != nil {
+		return nil, errors.New("only Open takes Discover and GetAuth")
 	}
 	if len(cfg.Servers) == 0 {
 		return nil, errors.New("no servers")

@@ -9,7 +9,10 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/zk/zk"
 )
@@ -25,12 +28,46 @@ func (cfg ClientConfig) withDefaults() (ClientConfig, error) {
 		return cfg, errors.New("negative timeout")
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			var d net.Dialer
-			return d.DialContext(ctx, "tcp", addr)
-		}
+		cfg.Dial = new(tcpDialer).dial
 	}
 	return cfg, nil
+}
+
+// maxRemembered bounds the host names whose addresses a tcpDialer keeps.
+const maxRemembered = 1024
+
+// tcpDialer remembers where each host name has led, for when the DNS is down.
+type tcpDialer struct {
+	net.Dialer
+
+	mu      sync.Mutex // guards reached
+	reached map[string]string
+}
+
+func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
+	d.mu.Lock()
+	before := d.reached[addr]
+	d.mu.Unlock()
+	byName := d.Dialer
+	if deadline, ok := ctx.Deadline(); ok && before != "" { // a lookup that hangs must leave time
+		byName.Timeout = time.Until(deadline) / 2
+	}
+	nc, err := byName.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		if _, lookup := errors.AsType[*net.DNSError](err); before != "" && (lookup || os.IsTimeout(err)) {
+			return d.DialContext(ctx, "tcp", before)
+		}
+		return nil, err
+	}
+	if at := nc.RemoteAddr().String(); at != addr {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.reached == nil || len(d.reached) >= maxRemembered {
+			d.reached = map[string]string{}
+		}
+		d.reached[addr] = at
+	}
+	return nc, nil
 }
 
 func (cfg *ClientConfig) debug(msg string, args ...any) {

@@ -7,8 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/zk/zk"
 )
@@ -17,16 +17,17 @@ import (
 // Server. The result is a zk.SessionSource, so all recipes take it. Open returns
 // once the shared session is open, and ctx limits only that.
 //
-// cfg needs Servers or Discover. Open also honours Timeout, Chroot, TLS, Dial,
-// Logger and Auth, and refuses the other fields. A Timeout of 0 means the
-// member's default. An identity in Auth has the scheme digest or sasl, and
+// cfg needs Servers or Discover. Open also honours ServersOnly, Timeout, Chroot,
+// TLS, Dial, Logger, and Auth or GetAuth, and refuses the other fields. A Timeout
+// of 0 means the member's default. An identity has the scheme digest or sasl, and
 // "user:password". The client stays with the ensemble that answers first: see
 // zk.Remote.
 //
 // Errors: ErrUnimplemented from Apache ZooKeeper, and from an ensemble with a
 // member of an earlier release; Dial works with both. ErrUnavailable if ctx is
-// canceled first, or at once if TLS fails with every server for a reason that
-// will not pass. ErrAuthFailed, ErrAuthRequired, ErrBadArguments.
+// canceled first, with ErrThrottled if the server had too many connections.
+// ErrUnavailable at once if TLS fails with every server for a reason that will
+// not pass. ErrAuthFailed, ErrAuthRequired, ErrBadArguments.
 func Open(ctx context.Context, cfg ClientConfig) (*zk.Remote, error) {
 	o, err := newOpener(cfg)
 	if ctx == nil {
@@ -38,10 +39,14 @@ func Open(ctx context.Context, cfg ClientConfig) (*zk.Remote, error) {
 	opening, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	o.giveUp = giveUp
-	r, err := zk.OpenRemote(opening, zk.RemoteConfig{
-		Servers: o.servers, Dial: o.dial, Chroot: o.cfg.Chroot, Logger: cfg.Logger,
+	remote := zk.RemoteConfig{
+		Servers: o.servers, ServersOnly: cfg.ServersOnly, Dial: o.dial, Chroot: o.cfg.Chroot, Logger: cfg.Logger,
 		Session: zk.SessionConfig{Timeout: cfg.Timeout, Auth: o.cfg.Auth},
-	})
+	}
+	if cfg.GetAuth != nil {
+		remote.GetAuth = o.getAuth
+	}
+	r, err := zk.OpenRemote(opening, remote)
 	if err != nil && ctx.Err() == nil && opening.Err() != nil {
 		err = &zk.Error{Op: "open", Code: zk.ErrUnavailable, Err: context.Cause(opening)}
 	}
@@ -50,10 +55,10 @@ func Open(ctx context.Context, cfg ClientConfig) (*zk.Remote, error) {
 
 // opener makes the connections of one Remote.
 type opener struct {
-	cfg      ClientConfig // Auth has only the digests
-	discover func(context.Context) ([]string, error)
-	login    *saslLogin              // nil without an identity of that scheme
-	giveUp   context.CancelCauseFunc // ends Open
+	cfg    ClientConfig // Auth has only the digests
+	book   *addressBook
+	login  atomic.Pointer[saslLogin] // nil without an identity of that scheme
+	giveUp context.CancelCauseFunc   // ends Open
 
 	mu       sync.Mutex    // guards the fields below
 	count    int           // of the servers discovered last
@@ -65,35 +70,52 @@ func newOpener(cfg ClientConfig) (o *opener, err error) {
 		cfg.MaxFrame|cfg.MaxReply|cfg.MaxOutstanding|cfg.MaxOutstandingBytes|cfg.WatchBuffer != 0 {
 		return nil, errors.New("ReadOnly, Legacy, Session, Password, LastZxid, WatchBuffer and Max... are for Dial")
 	}
+	if len(cfg.Auth) > 0 && cfg.GetAuth != nil {
+		return nil, errors.New("set either Auth or GetAuth")
+	}
 	o = &opener{failures: &dialFailures{found: map[string]string{}}}
-	switch servers := slices.Clone(cfg.Servers); {
-	case (len(servers) == 0) == (cfg.Discover == nil):
-		return nil, errors.New("set either Servers or Discover")
-	case cfg.Discover == nil:
-		o.discover = func(context.Context) ([]string, error) { return servers, nil }
-	default:
-		if o.discover, err = cfg.Discover.Gathering(); err != nil {
-			return nil, fmt.Errorf("ClientConfig.Discover: %w", err)
-		}
+	if o.book, err = newAddressBook(&cfg); err != nil {
+		return nil, err
 	}
 	if o.cfg, err = cfg.withDefaults(); err != nil {
 		return nil, err
 	}
-	o.cfg.Auth = nil
-	for _, a := range cfg.Auth {
-		if a.Scheme != "sasl" {
-			o.cfg.Auth = append(o.cfg.Auth, a)
-		} else if o.login != nil {
-			return nil, errors.New("more than one identity of the scheme sasl")
-		} else if o.login, err = newSASLLogin(string(a.Cred)); err != nil {
-			return nil, err
-		}
+	if o.cfg.Auth, err = o.takeLogin(cfg.Auth); err != nil {
+		return nil, err
 	}
 	return o, nil
 }
 
+// takeLogin keeps the identity of the scheme sasl for the next dials, and returns
+// the others.
+func (o *opener) takeLogin(auth []zk.Auth) (rest []zk.Auth, err error) {
+	var login *saslLogin
+	for _, a := range auth {
+		if a.Scheme != "sasl" {
+			rest = append(rest, a)
+		} else if login != nil {
+			return nil, errors.New("more than one identity of the scheme sasl")
+		} else if login, err = newSASLLogin(string(a.Cred)); err != nil {
+			return nil, err
+		}
+	}
+	o.login.Store(login)
+	return rest, nil
+}
+
+func (o *opener) getAuth(ctx context.Context) ([]zk.Auth, error) {
+	auth, err := o.cfg.GetAuth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if auth, err = o.takeLogin(auth); err != nil {
+		return nil, &refusal{zk.ErrBadArguments, err.Error()}
+	}
+	return auth, nil
+}
+
 func (o *opener) servers(ctx context.Context) ([]string, error) {
-	list, err := o.discover(ctx)
+	list, err := o.book.servers(ctx)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if err == nil && len(list) > 0 {
@@ -102,8 +124,21 @@ func (o *opener) servers(ctx context.Context) ([]string, error) {
 	return list, err
 }
 
+func (o *opener) connect(ctx context.Context, server string) (net.Conn, error) {
+	upgrade := func(nc net.Conn) error { return requestUpgrade(nc, o.login.Load()) }
+	if conf := o.cfg.TLS; conf == nil || conf.ServerName != "" || conf.InsecureSkipVerify {
+		return o.cfg.connect(ctx, server, upgrade)
+	}
+	return o.book.connectTLS(server, func(name string) (net.Conn, error) {
+		cfg := o.cfg
+		cfg.TLS = cfg.TLS.Clone()
+		cfg.TLS.ServerName = name
+		return cfg.connect(ctx, server, upgrade)
+	})
+}
+
 func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
-	nc, err := o.cfg.connect(ctx, server, func(nc net.Conn) error { return requestUpgrade(nc, o.login) })
+	nc, err := o.connect(ctx, server)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if err == nil {

@@ -138,6 +138,8 @@ func TestOpenRefusesWhatItCannotHonour(t *testing.T) {
 		{}, {Servers: servers, Discover: discover.Names("app:2181")}, {Discover: discover.Names("no port")},
 		{Servers: servers, ReadOnly: true}, {Servers: servers, Session: 7}, {Servers: servers, WatchBuffer: 7},
 		{Servers: servers, Chroot: "app"}, {Servers: servers, Timeout: -1},
+		{Servers: servers, Auth: []zk.Auth{{Scheme: "digest"}}, GetAuth: func(context.Context) ([]zk.Auth, error) { return nil, nil }},
+		{Servers: servers, GetAuth: func(context.Context) ([]zk.Auth, error) { return []zk.Auth{{Scheme: "sasl"}}, nil }},
 	} {
 		cfg.Dial = dial
 		if _, err := Open(t.Context(), cfg); !errors.Is(err, zk.ErrBadArguments) {

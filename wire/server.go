@@ -199,10 +199,12 @@ func (s *Server) serve(l net.Listener, p port) error {
 
 func (s *Server) accept(nc net.Conn, p port) {
 	addr := addressOf(nc)
-	if !s.registry.acquireSlot(addr, &s.limits) {
+	if err := s.registry.acquireSlot(addr, &s.limits); err != nil {
 		s.stats.rejected.Add(1)
 		s.clientLog.warn("connection refused: too many", addr)
-		nc.Close()
+		if !s.registry.startRefusal(&s.work, func() { newConn(s, nc, addr, p).refuse(err) }) {
+			nc.Close()
+		}
 		return
 	}
 	c := newConn(s, nc, addr, p)

@@ -169,7 +169,7 @@ func newFuzzServer(f *testing.F) *Server {
 func exchangeBytes(t *testing.T, s *Server, b []byte) []byte {
 	t.Helper()
 	client, server := net.Pipe()
-	if !s.registry.acquireSlot(netip.Addr{}, &s.limits) {
+	if s.registry.acquireSlot(netip.Addr{}, &s.limits) != nil {
 		t.Fatal("not admitted")
 	}
 	c := newConn(s, server, netip.Addr{}, portPlain)

@@ -18,7 +18,7 @@ type Limits struct {
 	Frame int
 
 	// PerAddress is how many connections one address may have; default 60. Further
-	// ones are closed at once, without a byte.
+	// ones are closed within a second. A client from Open is told why.
 	PerAddress int
 
 	// Connections is how many there may be in all; default 10,000.

@@ -3,6 +3,7 @@
 package wire
 
 import (
+	"fmt"
 	"maps"
 	"net"
 	"net/netip"
@@ -20,6 +21,7 @@ type registry struct {
 	listeners  map[net.Listener]port
 	conns      map[*conn]struct{}
 	slots      int // connections that count towards the limits
+	refusals   int // connections that are being told that they are too many
 	perAddress map[netip.Addr]int
 	drained    chan struct{} // closed when the last slot is released; nil until stop
 }
@@ -94,15 +96,38 @@ func reachable(member string, listeners map[net.Listener]port) string {
 	return net.JoinHostPort(host, strconv.Itoa(at.Port))
 }
 
-// acquireSlot counts a connection, or refuses it.
-func (r *registry) acquireSlot(addr netip.Addr, limits *Limits) bool {
+// acquireSlot counts a connection, or says why it is refused.
+func (r *registry) acquireSlot(addr netip.Addr, limits *Limits) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closing || r.slots >= limits.Connections || addr.IsValid() && r.perAddress[addr] >= limits.PerAddress {
-		return false
+	switch {
+	case r.closing:
+		return errShutdown
+	case r.slots >= limits.Connections:
+		return fmt.Errorf("too many connections: the server's Limits.Connections is %d", limits.Connections)
+	case addr.IsValid() && r.perAddress[addr] >= limits.PerAddress:
+		return fmt.Errorf("too many connections from %v: the server's Limits.PerAddress is %d", addr, limits.PerAddress)
 	}
 	r.slots++
 	r.perAddress[addr]++
+	return nil
+}
+
+// startRefusal runs refuse as part of work. It reports false after stop, and if
+// too many run.
+func (r *registry) startRefusal(work *sync.WaitGroup, refuse func()) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closing || r.refusals >= maxRefusals {
+		return false
+	}
+	r.refusals++
+	work.Go(func() {
+		refuse()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.refusals--
+	})
 	return true
 }
 

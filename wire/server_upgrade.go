@@ -3,9 +3,11 @@
 package wire
 
 import (
+	"context"
 	"encoding/binary"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkproto"
@@ -20,12 +22,13 @@ const (
 	upgradePassword = "zk remote session"
 )
 
-// The confirmation has this as the first byte of its password. Unless it is
-// saslNone, a challenge follows, and the client's next frame is its response.
+// The confirmation has this as the first byte of its password. After saslOptional
+// and saslRequired a challenge follows, and the client's next frame is its response.
 const (
 	saslNone = iota
 	saslOptional
 	saslRequired
+	overLimit // the reason follows, and the server closes the connection
 )
 
 func writeFrame(nc net.Conn, body []byte) error {
@@ -67,6 +70,35 @@ func (c *conn) serveUpgrade() {
 	s.log.Debug("connection closed", "client", c.addr, "why", err)
 }
 
+func (c *conn) answerUpgrade(password []byte) error {
+	res := zkproto.ConnectResponse{Timeout: 1, Session: upgradeSession, Password: password, HasReadOnly: true}
+	return writeFrame(c.nc, res.Append(nil))
+}
+
+// What connections beyond the limits may cost while they are told so.
+const (
+	maxRefusals  = 16
+	refusalTime  = time.Second
+	refusalFrame = 128
+)
+
+// refuse ends a connection that is beyond the limits. It tells a Remote why.
+// ZooKeeper's protocol has no way to say it (WP-70).
+func (c *conn) refuse(why error) {
+	defer c.end(why)
+	defer c.recoverPanic()
+	defer context.AfterFunc(c.ctx, func() { c.raw.Close() })()
+	c.until, c.in.limit = time.Now().Add(refusalTime), refusalFrame
+	if c.raw.SetDeadline(c.until) != nil || c.startTLS() != nil {
+		return
+	}
+	defer c.in.release()
+	var q zkproto.ConnectRequest
+	if frame, err := c.in.next(); err == nil && q.Decode(zkproto.NewFrameDecoder(frame)) == nil && isUpgrade(&q) {
+		c.answerUpgrade(append([]byte{overLimit}, why.Error()...))
+	}
+}
+
 // confirmUpgrade returns the identities that the client has proved with SASL.
 func (c *conn) confirmUpgrade() (auth []zk.Auth, ok bool) {
 	sasl, step, offer := &c.srv.SASL, &saslStep{}, []byte{saslNone}
@@ -75,8 +107,7 @@ func (c *conn) confirmUpgrade() (auth []zk.Auth, ok bool) {
 			offer[0] = saslRequired
 		}
 	}
-	res := zkproto.ConnectResponse{Timeout: 1, Session: upgradeSession, Password: offer, HasReadOnly: true}
-	if err := writeFrame(c.nc, res.Append(nil)); err != nil || offer[0] == saslNone {
+	if err := c.answerUpgrade(offer); err != nil || offer[0] == saslNone {
 		return nil, err == nil
 	}
 	token, err := c.in.next()

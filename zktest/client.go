@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/transport/memnet"
@@ -17,8 +18,9 @@ import (
 // its host on the ClientNetwork. Close closes the client too.
 func (c *Cluster) Client(ctx context.Context, name string, members ...int) (*zk.Remote, error) {
 	members = slices.Clone(members)
+	var dials atomic.Uint32
 	r, err := zk.OpenRemote(ctx, zk.RemoteConfig{
-		Logger: c.cfg.Base.Logger,
+		Logger: c.cfg.Base.Logger, ServersOnly: true,
 		Servers: func(context.Context) (names []string, _ error) {
 			for i := range c.Len() {
 				if len(members) == 0 || slices.Contains(members, i) {
@@ -33,7 +35,11 @@ func (c *Cluster) Client(ctx context.Context, name string, members ...int) (*zk.
 					c.clients.listen(c.Member(i))
 				}
 			}
-			return c.clients.net.Host(name).Dial(ctx, addr)
+			nc, err := c.clients.net.Host(name).Dial(ctx, addr)
+			if err == nil && c.clients.moving.Load() {
+				nc = newBrittleConn(nc, dials.Add(1), &c.clients.moving)
+			}
+			return nc, err
 		},
 	})
 	if err != nil {
@@ -50,10 +56,16 @@ func (c *Cluster) Client(ctx context.Context, name string, members ...int) (*zk.
 // clients until they move. Crash, Pause and Heal act on both networks.
 func (c *Cluster) ClientNetwork() *memnet.Network { return c.clients.net }
 
+// MoveClients makes the connections that clients open from now on break every few
+// round trips, so that their sessions keep attaching again. An idle client keeps
+// its connection. With false, no connection breaks that way any more.
+func (c *Cluster) MoveClients(on bool) { c.clients.moving.Store(on) }
+
 // clients has the clients of a Cluster, and the members' side of their network.
 type clients struct {
 	net     *memnet.Network
 	serving sync.WaitGroup
+	moving  atomic.Bool
 
 	mu        sync.Mutex // guards the fields below
 	remotes   []*zk.Remote

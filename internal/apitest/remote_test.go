@@ -516,7 +516,7 @@ func TestRemoteViewsAndWatchesAreBounded(t *testing.T) {
 				return nest(depth-1, innermost)
 			})
 		}
-		wants(t, nest(1025, func(*zk.View) error { return nil }), zk.ErrThrottled)
+		wants(t, nest(1025, func(*zk.View) error { return nil }), zk.ErrThrottled) // no room will come
 		create(t, ctx, s, "/a", 0)
 		wants(t, nest(1024, func(v *zk.View) error {
 			offline(t, ctx, c, "client", s, func() {})
@@ -676,5 +676,47 @@ func TestRemoteHasNoListener(t *testing.T) {
 		if must(t, s.Sync(ctx)); s.Member() != nil {
 			t.Error("it has a member")
 		}
+	})
+}
+
+// More callers than a member has room for wait for their turn, even if that takes
+// longer than the session's timeout (RS-10).
+func TestRemoteViewsAndSyncsWaitForRoom(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := remoteSession(t, ctx, c, "client")
+		c.Network().Latency(10*time.Millisecond, 0)
+		var callers sync.WaitGroup
+		for range 2100 {
+			callers.Go(func() {
+				err := s.Sync(ctx)
+				if err == nil {
+					err = s.View(ctx, func(*zk.View) error { time.Sleep(s.Timeout() * 2 / 3); return nil })
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		callers.Wait()
+	})
+}
+
+// Connections that keep breaking do not make a client slow to leave a member
+// that fails later (RS-4).
+func TestMovesLeaveFailoverQuick(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.MoveClients(true)
+		s := remoteSession(t, ctx, c, "client")
+		lease, began, before := s.Context(), time.Now(), s.LastZxid()
+		for range 200 {
+			must(t, s.Sync(ctx))
+		}
+		if attaches := s.LastZxid() - before; attaches < 10 || time.Since(began) > time.Second {
+			t.Fatalf("%d moves took %v", attaches, time.Since(began))
+		}
+		c.MoveClients(false)
+		c.Pause(hostOf(t, ctx, c, s))
+		time.Sleep(s.Timeout() * 3 / 2)
+		must(t, context.Cause(lease))
 	})
 }

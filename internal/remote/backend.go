@@ -64,21 +64,29 @@ func helloOf(op string, cfg *session.Config) (Hello, error) {
 		Timeout: cfg.Timeout, Name: cfg.Name,
 		MaxEphemerals: min(cfg.MaxEphemerals, math.MaxInt32), MaxWatches: min(cfg.MaxWatches, math.MaxInt32),
 	}
-	for _, a := range cfg.Auth {
-		if a.Scheme != state.SchemeDigest {
-			return Hello{}, zkerr.Reject(op, "", state.ErrAuthFailed,
-				"a client cannot claim an identity of the scheme "+a.Scheme)
-		}
-		hello.Digests = append(hello.Digests, string(a.Cred))
-	}
-	if err := cfg.Check(op); err != nil {
+	if err := hello.addDigests(op, cfg.Auth); err != nil {
 		return Hello{}, err
 	}
-	if size := len(hello.Append(nil)) + 128; size > MaxHello { // with what an attach adds
-		return Hello{}, zkerr.TooLarge(op, "", "credentials of %d bytes, at most %d are allowed", size, MaxHello)
-	}
-	return hello, nil
+	return hello, cfg.Check(op)
 }
+
+// addDigests adds identities to h, if a client may claim them.
+func (h *Hello) addDigests(op string, auth []session.Auth) error {
+	for _, a := range auth {
+		if a.Scheme != state.SchemeDigest {
+			return zkerr.Reject(op, "", state.ErrAuthFailed,
+				"a client cannot claim an identity of the scheme "+a.Scheme)
+		}
+		h.Digests = append(h.Digests, string(a.Cred))
+	}
+	if size := len((&Hello{Digests: h.Digests}).Append(nil)) + helloBytes; size > MaxHello {
+		return zkerr.TooLarge(op, "", "credentials of %d bytes, at most %d are allowed", size, MaxHello)
+	}
+	return nil
+}
+
+// helloBytes is the most that a Hello takes besides its digests.
+const helloBytes = state.MaxSessionName + 192
 
 // linkOwner is a Session as its Link sees it.
 type linkOwner Session
@@ -97,6 +105,9 @@ func (o *linkOwner) Renewed(deadline time.Time) {
 		o.Extend(deadline)
 	}
 }
+
+// Attached follows new credentials.
+func (o *linkOwner) Attached(ids []state.Identity) { o.SetIdentities(ids) }
 
 // Ended ends the watches, and then the lease.
 func (o *linkOwner) Ended(cause error) {
@@ -131,8 +142,18 @@ func (s *Session) RenewNow(hostclock.Jump) { s.link.RenewNow() }
 // ReportSuspended implements session.Backend.
 func (s *Session) ReportSuspended() {
 	if quiet, ok := s.suspended.Allow(); ok && !s.Closing() {
-		s.Log.Warn("session suspended: no member has renewed its lease in time", "session", s.ID, "more", quiet)
+		args := []any{"session", s.ID, "more", quiet}
+		if _, failure := s.link.Connection(); failure != nil {
+			args = append(args, "err", failure)
+		}
+		s.Log.Warn("session suspended: no member has renewed its lease in time", args...)
 	}
+}
+
+// Server returns the address of the member that hosts the session, or "".
+func (s *Session) Server() string {
+	server, _ := s.link.Connection()
+	return server
 }
 
 // Close implements session.Backend.

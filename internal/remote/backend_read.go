@@ -21,11 +21,12 @@ func (s *Session) Sync(ctx context.Context, at session.Target, opt session.ReadO
 		fresh, cancel = context.WithTimeout(ctx, max(time.Duration(-opt), s.Timeout/6))
 		defer cancel()
 	}
-	_, err := s.call(fresh, at, Request{Kind: KindSync, N: int64(opt)}, nil)
+	q := &Request{Kind: KindSync, Path: at.Full, N: int64(opt)}
+	_, err := s.link.callInTurn(fresh, q, &s.link.syncsTaken, s.Timeout)
 	if zkerr.Is(err, state.ErrUnavailable) && ctx.Err() == nil && fresh.Err() != nil {
 		return at.Reject(state.ErrStale, "no member answers")
 	}
-	return err
+	return s.wrap(at, err)
 }
 
 // callOne is call for a reply that must have one znode.

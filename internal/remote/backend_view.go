@@ -11,7 +11,7 @@ import (
 
 // OpenView implements session.Backend.
 func (s *Session) OpenView(ctx context.Context) (session.View, error) {
-	pinned, err := s.link.OpenView(ctx)
+	pinned, err := s.link.OpenView(ctx, s.Timeout)
 	if err != nil {
 		return nil, s.wrap(session.Target{Op: "view"}, err)
 	}

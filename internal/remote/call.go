@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
@@ -14,7 +16,14 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-var errViewLost = &zkerr.Error{Code: state.ErrViewExpired, Err: errors.New("the connection to its member was lost")}
+var errViewLost = &zkerr.Error{Code: state.ErrViewExpired, Err: connectionLost{}}
+
+// connectionLost tells a View that is worth opening again from one that was
+// open for too long.
+type connectionLost struct{}
+
+func (connectionLost) Error() string { return "the connection to its member was lost" }
+func (connectionLost) Unwrap() error { return state.ErrUnavailable }
 
 // call is a request that has no reply yet.
 type call struct {
@@ -114,10 +123,47 @@ func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (
 		defer l.mu.Unlock()
 		if l.calls[c.ID] != nil {
 			l.releaseLocked(c.ID)
-			l.completeLocked(c, nil, &zkerr.Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)})
+			l.completeLocked(c, nil, &zkerr.Error{Code: state.ErrUnavailable, Err: l.gaveUpLocked(ctx)})
 		}
 	}
 	return c, c.err
+}
+
+// gaveUpLocked returns the cause for a call whose ctx has ended, with the reason
+// why there is no connection. Only a refusal can be matched: the others, such as
+// the deadline of a dial, would be mistaken for the call's own.
+func (l *Link) gaveUpLocked(ctx context.Context) error {
+	if l.failure == nil {
+		return wait.Cause(ctx)
+	}
+	if _, refused := errors.AsType[state.Code](l.failure); refused {
+		return fmt.Errorf("%w; %w", wait.Cause(ctx), l.failure)
+	}
+	return fmt.Errorf("%w; %s", wait.Cause(ctx), l.failure.Error())
+}
+
+// callInTurn is call for a request of which a member holds a limited number, and
+// each only briefly. It waits for room while other such requests get through,
+// which taken counts. Without one for stuck, the room may never come.
+func (l *Link) callInTurn(ctx context.Context, q *Request, taken *atomic.Uint64, stuck time.Duration) (*call, error) {
+	var seen uint64
+	var since time.Time
+	for attempt := 0; ; attempt++ {
+		c, err := l.call(ctx, q, nil, nil)
+		if !zkerr.Is(err, state.ErrThrottled) {
+			taken.Add(1)
+			return c, err
+		}
+		if n := taken.Load(); attempt == 0 || n != seen {
+			seen, since = n, time.Now()
+		}
+		if time.Since(since) >= stuck {
+			return nil, err
+		}
+		if !wait.Sleep(ctx, wait.Backoff(attempt)) {
+			return nil, &zkerr.Error{Code: state.ErrUnavailable, Err: fmt.Errorf("%w; %w", wait.Cause(ctx), err)}
+		}
+	}
 }
 
 // headerBytes is the most that the numbers of a request take.
@@ -148,9 +194,9 @@ type View struct {
 	id   uint64
 }
 
-// OpenView pins the present state until Release is called.
-func (l *Link) OpenView(ctx context.Context) (*View, error) {
-	c, err := l.call(ctx, &Request{Kind: KindOpenView}, nil, nil)
+// OpenView pins the present state until Release is called. stuck is as in callInTurn.
+func (l *Link) OpenView(ctx context.Context, stuck time.Duration) (*View, error) {
+	c, err := l.callInTurn(ctx, &Request{Kind: KindOpenView}, &l.viewsTaken, stuck)
 	if err != nil {
 		return nil, err
 	}
@@ -224,7 +270,7 @@ func (l *Link) Write(
 	case <-ctx.Done():
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		gone := &zkerr.Error{Code: state.ErrUnavailable, MaybeApplied: c.sent, Err: wait.Cause(ctx)}
+		gone := &zkerr.Error{Code: state.ErrUnavailable, MaybeApplied: c.sent, Err: l.gaveUpLocked(ctx)}
 		switch {
 		case l.calls[c.ID] == nil:
 		case c.sent:
@@ -252,7 +298,7 @@ func (l *Link) startWrite(ctx context.Context, q *Request, weight int) (*call, e
 		case <-ctx.Done():
 		}
 		if l.mu.Lock(); ctx.Err() != nil {
-			return nil, &zkerr.Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)}
+			return nil, &zkerr.Error{Code: state.ErrUnavailable, Err: l.gaveUpLocked(ctx)}
 		}
 	}
 	if l.err != nil {

@@ -75,7 +75,7 @@ func FuzzWelcome(f *testing.F) {
 	}, &Welcome{
 		Reason: "r", Session: 1, Password: "p", Timeout: time.Second, Margin: 2, Lease: 3, Identities: []state.Identity{{Scheme: "ip", ID: "::1"}},
 		Limits:    session.Limits{Ephemerals: 4, Watches: 5, TxnOps: 6, ValueSize: 7, WatchBuffer: 8},
-		LastWrite: 9, Zxid: 10, Now: 11, Ensemble: Ensemble{"e", 6},
+		LastWrite: 9, Zxid: 10, Now: 11, Ensemble: Ensemble{"e", 6}, Members: []string{"a:1"},
 	}, &oldWelcome)
 }
 

@@ -16,10 +16,50 @@ import (
 type Home struct {
 	Log *slog.Logger
 
-	strayed logging.Limit // of the warning
+	strayed, refused, unprovided logging.Limit // of the warnings
 
-	mu       sync.Mutex // guards ensemble
+	mu       sync.Mutex // guards the fields below; their lists are replaced, never changed
 	ensemble Ensemble
+	status   Status
+}
+
+// Status is what the Links of a client have found out.
+type Status struct {
+	Servers  []string // as discovered last
+	Members  []string // some of the addresses that the members have announced
+	Err      error    // of the last connection or attempt that failed
+	FailedAt time.Time
+}
+
+// Status returns a copy whose lists the caller must not change.
+func (h *Home) Status() Status {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.status
+}
+
+func (h *Home) noteServers(addrs []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.status.Servers = addrs
+}
+
+// learnMembers notes what a member of e has said of the others, if anything.
+func (h *Home) learnMembers(e Ensemble, addrs []string) {
+	if len(addrs) == 0 {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ensemble.ID == e.ID {
+		h.status.Members = addrs
+	}
+}
+
+func (h *Home) noteFailure(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.status.Err, h.status.FailedAt = err, time.Now()
 }
 
 func (h *Home) get() Ensemble {
@@ -42,7 +82,7 @@ func (h *Home) move(from, to Ensemble) {
 	h.mu.Lock()
 	first := h.ensemble.ID == from.ID
 	if first {
-		h.ensemble = to
+		h.ensemble, h.status.Members = to, nil
 	}
 	h.mu.Unlock()
 	if first {
@@ -51,10 +91,9 @@ func (h *Home) move(from, to Ensemble) {
 	}
 }
 
-func (h *Home) warnStray(addr string, ours, theirs Ensemble) {
-	if quiet, ok := h.strayed.Allow(); ok {
-		h.Log.Warn("skipping an address that leads to another ensemble",
-			"server", addr, "ensemble", ours.ID, "its ensemble", theirs.ID, "more", quiet)
+func (h *Home) warn(limit *logging.Limit, msg string, args ...any) {
+	if quiet, ok := limit.Allow(); ok {
+		h.Log.Warn(msg, append(args, "more", quiet)...)
 	}
 }
 

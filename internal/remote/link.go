@@ -7,13 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
 )
 
@@ -26,6 +25,9 @@ type Owner interface {
 
 	// Renewed reports that the session cannot expire before deadline.
 	Renewed(deadline time.Time)
+
+	// Attached reports the identities that the session has on a new connection.
+	Attached(ids []state.Identity)
 
 	// Ended reports that the session is over. Calls fail only after that. cause
 	// is an ErrOtherHistory, or nil for any other end.
@@ -49,12 +51,15 @@ type Link struct {
 	// These belong to the goroutine that connects.
 	members  rotation
 	hello    Hello
+	digests  []string // that Dialer.Auth gave last
 	ensemble Ensemble // of the session
-	failures int      // attempts since a member last renewed the lease
+	failures int      // attempts since a member last renewed the lease or answered a call
+	timeouts int      // attempts and connections that ran out of patience since the last renewal
 
 	mu      sync.Mutex  // guards the fields below
 	conn    *connection // nil while there is none
 	err     error       // why calls fail; nil while the session may be alive
+	failure error       // why there is no connection
 	lastID  uint64
 	calls   map[uint64]*call
 	watches map[uint64]*Watch
@@ -66,11 +71,14 @@ type Link struct {
 	stale   bool       // what the last renewal said of its member
 
 	newestEvent state.Zxid
+
+	viewsTaken, syncsTaken atomic.Uint64 // count those that a member had room for
 }
 
 // connection is the Link's state on one Conn.
 type connection struct {
 	*Conn
+	server    string
 	lastWrite uint64        // of the Welcome
 	patience  time.Duration // for a renewal
 	old       bool          // the member speaks only oldVersion
@@ -80,12 +88,13 @@ type connection struct {
 	renewal  uint64      // the ID of the one that is under way, or 0
 	renewing time.Time   // when it was sent
 	arrived  bool        // the member has it, and waits for the leader
+	silent   bool        // it was not answered in time
 }
 
 // NewLink returns a Link that has no session yet.
 func NewLink(d Dialer, home *Home, owner Owner) *Link {
 	l := &Link{
-		members: rotation{Dialer: d}, home: home, owner: owner, stopped: make(chan struct{}),
+		members: rotation{Dialer: d, home: home}, home: home, owner: owner, stopped: make(chan struct{}),
 		calls: map[uint64]*call{}, watches: map[uint64]*Watch{},
 	}
 	l.life, l.stop = context.WithCancel(context.Background())
@@ -111,11 +120,17 @@ func (l *Link) Open(ctx context.Context, hello Hello, opened func(w *Welcome, le
 func (l *Link) run(cn *connection) {
 	defer close(l.stopped)
 	for {
-		ended := l.read(cn)
+		err := l.read(cn)
+		ended := err == nil
 		if ended {
 			l.owner.Ended(nil)
 			cn.Send(&Request{Kind: KindClose}) // a restore need not wait for this lease
 			cn.Flush()
+		} else if l.life.Err() == nil {
+			if errors.Is(err, errSilent) {
+				l.timeouts++
+			}
+			l.failed(fmt.Errorf("lost the connection to %s: %w", cn.server, err))
 		}
 		l.drop(cn)
 		if ended {
@@ -133,171 +148,22 @@ func (l *Link) run(cn *connection) {
 			l.end(cause, func(c *call) bool { return c.sent })
 			return
 		}
+		l.owner.Attached(w.Identities)
 		cn = l.adopt(c, &w)
 		l.owner.Renewed(sent.Add(w.Lease))
 	}
 }
 
-// connect tries until a member sends a Welcome. It returns when it sent the Hello.
-func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
-	var last error
-	strays, opening := &l.members.strays, l.hello.Session == 0
-	for refusals := 0; wait.Sleep(ctx, l.pause()); l.failures++ {
-		c, w, sent, err = l.greet(ctx)
-		if err == nil && l.ensemble.disowns(&w) {
-			c.Close()
-			last = fmt.Errorf("%s: %w", l.members.last, errStray)
-			if l.skipStray(w.Ensemble) && !opening {
-				return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: errReplaced}
-			}
-			continue
-		}
-		strays.remove(l.members.last)
-		switch code, refused := errors.AsType[state.Code](err); {
-		case refused && opening:
-			// Dial names no ensemble, so the refusal may be a stray address's.
-			if refusals++; l.ensemble.ID == "" || refusals >= len(l.members.servers) {
-				return nil, w, sent, &zkerr.Error{Code: code, Err: err}
-			}
-		case err != nil && (ctx.Err() == nil || last == nil):
-			last = err
-		case err != nil:
-		case w.Code == 0:
-			if clear(strays.byAddr); opening || !w.Old {
-				l.ensemble = w.Ensemble
-				l.home.learn(w.Ensemble)
-			}
-			return c, w, sent, nil
-		case w.Code == state.ErrOtherHistory:
-			c.Close()
-			l.home.Log.Warn("the ensemble was put back to an older copy, so the session ends",
-				"session", l.hello.Session, "seen", l.hello.Seen)
-			return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: state.NotOurs(l.hello.Seen)}
-		case opening, w.Code == state.ErrSessionExpired:
-			c.Close()
-			return nil, w, sent, &zkerr.Error{Code: w.Code, Err: zkerr.Reason(w.Reason)}
-		default: // the session may live on, and another member may take it
-			c.Close()
-		}
-	}
-	why := wait.Cause(ctx)
-	if last != nil && !errors.Is(why, last) && !errors.Is(last, ctx.Err()) {
-		why = fmt.Errorf("%w; %w", why, last)
-	}
-	return nil, w, sent, &zkerr.Error{Code: state.ErrUnavailable, Err: why}
-}
-
-var errStray = errors.New("the address leads to another ensemble")
-
-const errReplaced = state.OtherHistory("the addresses lead to another ensemble now")
-
-// skipStray notes that the last address leads to theirs. It reports whether the
-// Link's own ensemble is gone. It then belongs to the successor.
-func (l *Link) skipStray(theirs Ensemble) (replaced bool) {
-	m := &l.members
-	l.home.warnStray(m.last, l.ensemble, theirs)
-	m.strays.add(m.last, theirs)
-	next, replaced := m.strays.successor(m.servers)
-	if replaced {
-		l.home.move(l.ensemble, next)
-		l.ensemble, m.strays = next, strays{}
-	}
-	return replaced
-}
-
-// eagerAttempts is how often the Link dials without a pause, because most
-// ensembles have another member that answers at once.
-const eagerAttempts = 3
-
-// pause returns how long to wait before the next attempt. The jitter keeps the
-// clients of a lost member from coming back all at once.
-func (l *Link) pause() time.Duration {
-	if l.failures <= eagerAttempts {
-		return 0
-	}
-	d := min(10*time.Millisecond<<min(l.failures-eagerAttempts, 7), time.Second, l.interval())
-	if l.members.strays.all(l.members.servers) { // the few answers that decide it need not take long
-		d = min(d, 50*time.Millisecond)
-	}
-	return d/2 + rand.N(d/2+1)
-}
-
-// interval is the time between renewals. The lease survives one that is lost,
-// and the move to another member after that.
-func (l *Link) interval() time.Duration {
-	if l.hello.Session == 0 {
-		return time.Second
-	}
-	return l.hello.Timeout / 6
-}
-
-// patience is how long a member may take to answer. It grows with each round
-// of failures, so that a slow network works in the end.
-func (l *Link) patience() time.Duration {
-	return max(l.interval(), 100*time.Millisecond) << min(l.failures/eagerAttempts, 2)
-}
-
-// greet makes one attempt to reach the next member. It asks a member of an
-// earlier release again in the old version, if the ensemble can have one.
-func (l *Link) greet(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
-	discover, cancel := context.WithTimeoutCause(ctx, l.patience(), errSilent)
-	defer cancel()
-	if err := l.members.advance(discover); err != nil {
-		return nil, w, sent, err
-	}
-	l.mu.Lock()
-	l.hello.Ensemble, l.hello.Seen = l.ensemble.ID, max(l.zxid, l.newestEvent)
-	l.mu.Unlock()
-	hello := l.hello
-	c, w, sent, err = l.sendHello(ctx, hello)
-	if err != nil || !w.Old || l.ensemble.upgraded() {
-		return c, w, sent, err
-	}
-	c.Close()
-	hello.Old = true
-	return l.sendHello(ctx, hello)
-}
-
-func (l *Link) sendHello(ctx context.Context, hello Hello) (c *Conn, w Welcome, sent time.Time, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, l.patience(), errSilent)
-	defer cancel()
-	nc, err := l.members.Dial(ctx, l.members.last)
-	if err != nil {
-		return nil, w, sent, fmt.Errorf("%s: %w", l.members.last, err)
-	}
-	c = NewConn(nc)
-	keep := context.AfterFunc(ctx, c.Abort)
-	if l.hello.Session != 0 {
-		l.owner.Renewing()
-	}
-	sent = time.Now()
-	c.Send(&hello)
-	b, err := c.Read(MaxHello)
-	if err == nil {
-		w, err = ReadWelcome(b)
-	}
-	if !keep() {
-		err = context.Cause(ctx)
-	}
-	if err != nil {
-		c.Close()
-		return nil, w, sent, fmt.Errorf("%s gave no session: %w", l.members.last, err)
-	}
-	return c, w, sent, nil
-}
-
-var errSilent = errors.New("the member does not answer")
-
 // adopt makes c the connection that requests go to.
 func (l *Link) adopt(c *Conn, w *Welcome) *connection {
-	cn := &connection{Conn: c, lastWrite: w.LastWrite, patience: l.patience(), old: w.Old}
+	cn := &connection{Conn: c, server: l.members.last, lastWrite: w.LastWrite, patience: l.patience(), old: w.Old}
 	interval := l.interval()
 	if !w.Old {
 		c.Pace(w.Timeout)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.conn = cn
+	l.conn, l.failure = cn, nil
 	l.noteLocked(w.Zxid, w.Now)
 	cn.timer = time.AfterFunc(interval, func() { l.renew(cn, interval) })
 	for _, id := range slices.Sorted(maps.Keys(l.watches)) {
@@ -349,7 +215,7 @@ func (l *Link) renew(cn *connection, interval time.Duration) {
 			waited = min(waited, cn.Silence())
 		}
 		overdue := waited >= cn.patience
-		if !overdue {
+		if cn.silent = overdue; !overdue {
 			cn.timer.Reset(min(cn.patience-waited, interval))
 		}
 		l.mu.Unlock()
@@ -382,27 +248,32 @@ func (l *Link) RenewNow() {
 	}
 }
 
-// read handles what the member sends until the connection fails. It reports
-// whether the member has said that the session is over.
-func (l *Link) read(cn *connection) (ended bool) {
+// read handles what the member sends until the connection fails. It returns nil
+// if the member has said that the session is over.
+func (l *Link) read(cn *connection) error {
 	for {
 		b, err := cn.Read(MaxReply)
 		if err != nil {
-			return false
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			if cn.silent {
+				return errSilent
+			}
+			return err
 		}
 		m, err := ReadResponse(b)
 		if err != nil {
-			return false
+			return err
 		}
 		switch m := m.(type) {
 		case *Event:
 			l.handleEvent(m)
 		case *Reply:
 			if !l.handleReply(cn, m) {
-				return false
+				return zkerr.Reject("set a watch again", "", m.Code, m.Reason)
 			}
 		case End:
-			return true
+			return nil
 		}
 	}
 }
@@ -432,6 +303,7 @@ func (l *Link) handleReply(cn *connection, p *Reply) bool {
 		delete(l.watches, p.ID)
 	}
 	if c != nil {
+		l.failures = 0
 		l.completeLocked(c, p, nil)
 	}
 	l.mu.Unlock()
@@ -443,9 +315,11 @@ func (l *Link) handleReply(cn *connection, p *Reply) bool {
 
 // renewed handles the answer to the renewal that was asked for at sent.
 func (l *Link) renewed(cn *connection, sent time.Time, p *Reply) {
+	l.failures = 0
 	if cn.Drained() && !cn.Receiving() { // else the patience must grow until a long message gets through
-		l.failures = 0
+		l.timeouts = 0
 	}
+	l.home.learnMembers(l.ensemble, p.Names)
 	// The member measured after sent, so this lease ends before its own.
 	l.owner.Renewed(sent.Add(time.Duration(p.N)))
 	l.mu.Lock()
@@ -495,6 +369,17 @@ func (l *Link) Now() time.Time {
 	defer l.mu.Unlock()
 	l.shown = max(l.shown, l.now+time.Since(l.heard).Milliseconds())
 	return time.UnixMilli(l.shown)
+}
+
+// Connection returns the address of the member that hosts the session. Without
+// one it returns why.
+func (l *Link) Connection() (server string, failure error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.conn == nil {
+		return "", l.failure
+	}
+	return l.conn.server, nil
 }
 
 // Zxid returns the newest zxid that a member has shown.

@@ -92,7 +92,7 @@ type Ensemble struct {
 // Welcome answers a Hello. If Code is not 0, only the first four fields have a
 // meaning.
 type Welcome struct {
-	Old      bool // it is in oldVersion, without Ensemble
+	Old      bool // it is in oldVersion, without Ensemble and Members
 	Ensemble Ensemble
 	Code     state.Code
 	Reason   string
@@ -102,6 +102,7 @@ type Welcome struct {
 	Timeout, Margin time.Duration
 	Lease           time.Duration // left on the member's own lease
 	Identities      []state.Identity
+	Members         []string // where clients reach some of them
 
 	session.Limits // that the session has on this member
 
@@ -117,6 +118,7 @@ type Welcome struct {
 func (w *Welcome) Append(b []byte) []byte {
 	if !w.Old {
 		b = codec.AppendUvarint(codec.AppendString(append(b, Version), w.Ensemble.ID), w.Ensemble.Format)
+		b = appendStrings(b, w.Members)
 	}
 	b = codec.AppendString(appendInts(b, int64(w.Code)), w.Reason)
 	b = appendInts(b, int64(w.Session), int64(w.Timeout), int64(w.Margin), int64(w.Lease),
@@ -132,13 +134,15 @@ const maxWatchBuffer = 1 << 20
 func ReadWelcome(b []byte) (Welcome, error) {
 	r := codec.NewReader(b)
 	var e Ensemble
+	var members []string
 	old := len(b) == 0 || b[0] != Version // that would be the code 1, and no code is positive
 	if !old {
 		r.Byte()
-		e = Ensemble{r.String(), r.Uvarint()}
+		e, members = Ensemble{r.String(), r.Uvarint()}, readStrings(&r)
 	}
 	w := Welcome{
-		Old: old, Ensemble: e, Code: state.Code(r.Int32()), Reason: r.String(), Session: state.SessionID(r.Varint()),
+		Old: old, Ensemble: e, Members: members,
+		Code: state.Code(r.Int32()), Reason: r.String(), Session: state.SessionID(r.Varint()),
 		Timeout: time.Duration(r.Varint()), Margin: time.Duration(r.Varint()), Lease: time.Duration(r.Varint()),
 		Limits: session.Limits{
 			Ephemerals: readLimit(&r), Watches: readLimit(&r), TxnOps: readLimit(&r), ValueSize: readLimit(&r),
@@ -162,7 +166,7 @@ type Kind uint8
 // The kinds of request. Each comment names the fields that the request uses,
 // and then those of its reply.
 const (
-	KindRenew     Kind = iota + 1 // N is the lease that is left, Stale; with More, another reply follows
+	KindRenew     Kind = iota + 1 // the lease in N, Stale, new members in Names; More if it is not the last
 	KindClose                     // the member answers with End
 	KindRelease                   // ends the watch, view or wait that ID began; no reply
 	KindWrite                     // Ops, of which N are guards, Acked; Outcome

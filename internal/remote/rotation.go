@@ -11,42 +11,98 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+
+	"github.com/zk/zk/internal/session"
 )
 
-// Dialer says where the members are, and how to reach one.
+// Dialer says where the members are, and how to reach one. It has the fields of
+// zk.RemoteConfig, where Auth is GetAuth.
 type Dialer struct {
-	Servers func(ctx context.Context) ([]string, error)
-	Dial    func(ctx context.Context, addr string) (net.Conn, error)
+	Servers     func(ctx context.Context) ([]string, error)
+	Dial        func(ctx context.Context, addr string) (net.Conn, error)
+	Auth        func(ctx context.Context) ([]session.Auth, error) // may be nil
+	ServersOnly bool
 }
 
-// rotation dials the members in turn.
+// rotation dials the servers in turn. When they have all failed, it tries one of
+// the addresses that the members have announced, and then the servers again. No
+// more than one, because a client behind a proxy may reach none of those (RS-15).
 type rotation struct {
 	Dialer
+	home    *Home
 	servers []string // as discovered last
 	next    int
-	last    string
 	strays  strays
+
+	last    string
+	learned bool // last is not one of servers
+	tried   int  // servers since the last connection or learned address
+	spares  int  // learned addresses that were tried
 }
 
-// advance moves last on to the next server. It discovers them again after each
-// round, and shuffles them so that clients spread over the members.
+// advance moves last on to the next address.
 func (r *rotation) advance(ctx context.Context) error {
+	if r.learned = r.tried >= len(r.servers) && r.advanceToLearned(); r.learned {
+		r.tried = 0
+		return nil
+	}
 	if r.next == len(r.servers) {
-		found, err := r.Servers(ctx)
-		if err == nil && len(found) > 0 {
-			r.servers = slices.Clone(found)
-			maps.DeleteFunc(r.strays.byAddr, func(addr string, _ stray) bool { return !slices.Contains(found, addr) })
-		} else if len(r.servers) == 0 { // else the old list is better than none
-			return fmt.Errorf("discover: %w", cmp.Or(err, errors.New("no servers")))
+		if err := r.discover(ctx); err != nil {
+			return err
 		}
-		list := r.servers
-		rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
-		if end := len(list) - 1; list[0] == r.last { // it has just failed
-			list[0], list[end] = list[end], list[0]
-		}
-		r.next = 0
 	}
 	r.last = r.servers[r.next]
 	r.next++
+	r.tried++
 	return nil
+}
+
+func (r *rotation) advanceToLearned() bool {
+	// If the servers lead to another ensemble, that is where the client is meant to go.
+	if r.ServersOnly || len(r.servers) == 0 || r.strays.all(r.servers) {
+		return false
+	}
+	members := r.home.Status().Members
+	for range members {
+		r.spares++
+		if addr := members[r.spares%len(members)]; addr != r.last && !slices.Contains(r.servers, addr) {
+			r.last = addr
+			return true
+		}
+	}
+	return false
+}
+
+// discover begins a round. It shuffles the servers, so that clients spread over
+// the members.
+func (r *rotation) discover(ctx context.Context) error {
+	found, err := r.Servers(ctx)
+	if err == nil && len(found) > 0 {
+		r.home.noteServers(slices.Clone(found))
+	} else if found = r.home.Status().Servers; len(found) == 0 { // else the old list is better than none
+		return fmt.Errorf("discover: %w", cmp.Or(err, errors.New("no servers")))
+	}
+	list := slices.Clone(found)
+	maps.DeleteFunc(r.strays.byAddr, func(addr string, _ stray) bool { return !slices.Contains(list, addr) })
+	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	if end := len(list) - 1; list[0] == r.last { // it has just failed
+		list[0], list[end] = list[end], list[0]
+	}
+	r.servers, r.next = list, 0
+	return nil
+}
+
+// notStray notes that last has not answered as another ensemble.
+func (r *rotation) notStray() {
+	if !r.learned {
+		r.strays.remove(r.last)
+	}
+}
+
+// reached notes that last has taken the session.
+func (r *rotation) reached() {
+	clear(r.strays.byAddr)
+	if r.tried = 0; r.learned { // the servers may be gone, so the next move begins with a learned address too
+		r.tried = len(r.servers)
+	}
 }

@@ -61,6 +61,8 @@ type server struct {
 	work    sync.WaitGroup // the goroutines of waits
 	idle    chan struct{}  // capacity 1: no write is in progress
 
+	replica    *hosted.Replica
+	config     string      // of the ensemble, when the client was last told of the members
 	old        bool        // the client speaks oldVersion
 	confirming atomic.Bool // a renewal waits for the leader
 
@@ -129,10 +131,9 @@ func (c *server) serve() error {
 		case q.Kind == KindWrite:
 			c.write(&q, len(b))
 		case q.Kind == KindSync || q.Kind == KindChanges:
-			c.startWait(q.ID, &c.waits, maxWaits, func(ctx context.Context, p *Reply) error { return c.await(ctx, &q, p) })
+			c.startWait(&q, &c.waits, maxWaits)
 		case q.Kind == KindTurn: // each waiter is an ephemeral
-			c.startWait(q.ID, &c.turns, maxWaits+c.s.Limits.Ephemerals,
-				func(ctx context.Context, p *Reply) error { return c.await(ctx, &q, p) })
+			c.startWait(&q, &c.turns, maxWaits+c.s.Limits.Ephemerals)
 		default:
 			p := &Reply{ID: q.ID}
 			c.reply(p, c.read(&q, p))
@@ -251,8 +252,8 @@ func (c *server) release(id uint64) {
 
 // startWait answers a request on a goroutine of its own, unless limit of them run.
 // running is the field of c that counts them.
-func (c *server) startWait(id uint64, running *int, limit int, fn func(context.Context, *Reply) error) {
-	p := &Reply{ID: id}
+func (c *server) startWait(q *Request, running *int, limit int) {
+	p := &Reply{ID: q.ID}
 	c.mu.Lock()
 	full := *running >= limit
 	if !full {
@@ -260,16 +261,17 @@ func (c *server) startWait(id uint64, running *int, limit int, fn func(context.C
 	}
 	c.mu.Unlock()
 	if full {
-		c.reply(p, refuse(state.ErrThrottled, zkerr.AtMost("syncs and feeds, or turns, that one client waits for", limit)))
+		why := zkerr.AtMost("syncs and feeds, or turns, that one client waits for", limit)
+		c.reply(p, refuse(state.ErrThrottled, why))
 		return
 	}
 	ctx, cancel := context.WithCancel(c.ctx)
-	c.hold(id, openRequest{wait: cancel})
+	c.hold(q.ID, openRequest{wait: cancel})
 	c.work.Go(func() {
 		defer cancel()
-		err := fn(ctx, p)
+		err := c.await(ctx, q, p)
 		c.conn.AwaitRoom()
-		c.forget(id)
+		c.forget(q.ID)
 		c.mu.Lock()
 		*running--
 		c.mu.Unlock()

@@ -39,7 +39,7 @@ func (c *server) handshake(m *hosted.Manager, known session.Config) error {
 	ours.ID, ours.Format = m.Replica.Ensemble()
 	if err != nil {
 		code := state.CodeOf(err)
-		if code == state.ErrSessionExpired || !needsFailover(code) && code != state.ErrThrottled {
+		if code == state.ErrSessionExpired || !needsFailover(code) && (code != state.ErrThrottled || !hello.Old) {
 			c.conn.Reply(&Welcome{Old: hello.Old, Ensemble: ours, Code: code, Reason: reasonText(err)})
 		}
 		return err
@@ -48,14 +48,15 @@ func (c *server) handshake(m *hosted.Manager, known session.Config) error {
 	if c.history, current = s.WriteHistory(); !current {
 		return state.ErrSessionMoved
 	}
+	c.replica, c.old = m.Replica, hello.Old
 	c.conn.SetTimeout(s.Timeout)
 	c.conn.Reply(&Welcome{
-		Old: hello.Old, Ensemble: ours,
+		Old: hello.Old, Ensemble: ours, Members: c.changedMembers(),
 		Session: s.ID, Password: s.Password(), Timeout: s.Timeout, Margin: s.Margin, Lease: c.lease(),
 		Identities: s.Identities(), Limits: s.Limits,
 		LastWrite: c.history.Last, Zxid: s.LastZxid(), Now: s.Now().UnixMilli(),
 	})
-	if c.old = hello.Old; !c.old {
+	if !c.old {
 		c.conn.Pace(s.Timeout)
 	}
 	return nil

@@ -3,6 +3,7 @@
 package remote
 
 import (
+	"math/rand/v2"
 	"time"
 
 	"github.com/zk/zk/internal/session"
@@ -22,7 +23,7 @@ func (c *server) lease() time.Duration {
 func (c *server) renew(id uint64) {
 	c.s.Touch()
 	if left := c.lease(); left >= (c.s.Timeout-c.s.Margin)/2 {
-		c.answerRenewal(&Reply{ID: id, N: int64(left)}, nil)
+		c.answerRenewal(&Reply{ID: id, N: int64(left), Names: c.changedMembers()}, nil)
 		return
 	}
 	if c.confirming.Swap(true) {
@@ -52,4 +53,29 @@ func (c *server) answerRenewal(p *Reply, err error) {
 		p.Zxid = 0
 	}
 	c.conn.SendAhead(p)
+}
+
+// maxMembers is how many addresses a client is told. In a large ensemble each
+// client gets others.
+const maxMembers = 16
+
+// changedMembers returns where clients reach the members, unless the client
+// knows that already or may not read it.
+func (c *server) changedMembers() (addrs []string) {
+	if c.old {
+		return nil
+	}
+	c.replica.Read(func(t *state.State) {
+		n, code := t.Get(state.ConfigPath, c.s.Identities())
+		if code != 0 || n.Data() == c.config {
+			return
+		}
+		c.config = n.Data()
+		for _, i := range rand.Perm(len(t.Servers)) {
+			if m := t.Member(t.Servers[i].ID); m != nil && m.Client != "" && len(addrs) < maxMembers {
+				addrs = append(addrs, m.Client)
+			}
+		}
+	})
+	return addrs
 }

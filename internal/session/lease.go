@@ -92,6 +92,9 @@ func (l *Lease) AddIdentities(ids []state.Identity) {
 	l.ids.Store(&all)
 }
 
+// SetIdentities replaces the session's identities.
+func (l *Lease) SetIdentities(ids []state.Identity) { l.ids.Store(&ids) }
+
 // NewWatcher returns the session as a watch.Table sees it.
 func (l *Lease) NewWatcher() watch.Watcher { return watch.NewWatcher(l.ID, l.Limits.Watches, &l.ids) }
 

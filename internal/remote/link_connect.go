@@ -1,0 +1,244 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// connect tries until a member sends a Welcome. It returns when it sent the Hello.
+func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
+	var last error
+	m, opening := &l.members, l.hello.Session == 0
+	for refusals := 0; wait.Sleep(ctx, l.pause()); l.failures++ {
+		c, w, sent, err = l.greet(ctx)
+		stray := err == nil && l.ensemble.disowns(&w)
+		if !stray {
+			m.notStray()
+		}
+		if err == nil && (stray || w.Code != 0) {
+			c.Close()
+		}
+		switch code, refused := errors.AsType[state.Code](err); {
+		case stray:
+			if err = fmt.Errorf("%s: %w", m.last, errStray); l.skipStray(w.Ensemble) && !opening {
+				return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: errReplaced}
+			}
+		case refused && opening && code != state.ErrThrottled && !m.learned:
+			// Dial names no ensemble, so the refusal may be a stray address's.
+			if refusals++; l.ensemble.ID == "" || refusals >= len(m.servers) {
+				l.home.noteFailure(err)
+				return nil, w, sent, &zkerr.Error{Code: code, Err: err}
+			}
+		case err != nil:
+		case w.Code == 0:
+			l.welcomed(&w)
+			return c, w, sent, nil
+		case w.Code == state.ErrOtherHistory:
+			l.home.Log.Warn("the ensemble was put back to an older copy, so the session ends",
+				"session", l.hello.Session, "seen", l.hello.Seen)
+			return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: state.NotOurs(l.hello.Seen)}
+		case opening && w.Code != state.ErrThrottled, w.Code == state.ErrSessionExpired:
+			return nil, w, sent, &zkerr.Error{Code: w.Code, Err: zkerr.Reason(w.Reason)}
+		default: // the session may live on, and another member may take it
+			err = zkerr.Reject("connect to", m.last, w.Code, w.Reason)
+		}
+		if ctx.Err() == nil {
+			l.failed(err)
+		}
+		if ctx.Err() == nil || last == nil {
+			last = err
+		}
+	}
+	why := wait.Cause(ctx)
+	if last != nil && !errors.Is(why, last) && !errors.Is(last, ctx.Err()) {
+		why = fmt.Errorf("%w; %w", why, last)
+	}
+	return nil, w, sent, &zkerr.Error{Code: state.ErrUnavailable, Err: why}
+}
+
+// welcomed notes what a member that has taken the session says of its ensemble.
+func (l *Link) welcomed(w *Welcome) {
+	l.members.reached()
+	if l.hello.Session == 0 || !w.Old {
+		l.ensemble = w.Ensemble
+		l.home.learn(w.Ensemble)
+	}
+	l.home.learnMembers(l.ensemble, w.Members)
+}
+
+// failed notes why the Link has no connection. It logs a refusal, because that
+// does not pass by itself as other failures do.
+func (l *Link) failed(err error) {
+	l.mu.Lock()
+	l.failure = err
+	l.mu.Unlock()
+	l.home.noteFailure(err)
+	if _, refused := errors.AsType[state.Code](err); refused {
+		l.home.warn(&l.home.refused, "a member refuses this client", "err", err)
+	}
+}
+
+var errStray = errors.New("the address leads to another ensemble")
+
+const errReplaced = state.OtherHistory("the addresses lead to another ensemble now")
+
+// skipStray notes that the last address leads to theirs. It reports whether the
+// Link's own ensemble is gone. It then belongs to the successor.
+func (l *Link) skipStray(theirs Ensemble) (replaced bool) {
+	m := &l.members
+	l.home.warn(&l.home.strayed, "skipping an address that leads to another ensemble",
+		"server", m.last, "ensemble", l.ensemble.ID, "its ensemble", theirs.ID)
+	if m.learned { // only the configured addresses say where the client belongs
+		return false
+	}
+	m.strays.add(m.last, theirs)
+	next, replaced := m.strays.successor(m.servers)
+	if replaced {
+		l.home.move(l.ensemble, next)
+		l.ensemble, m.strays = next, strays{}
+	}
+	return replaced
+}
+
+// eagerAttempts is how often the Link dials without a pause, because most
+// ensembles have another member that answers at once.
+const eagerAttempts = 3
+
+// pause returns how long to wait before the next attempt. The jitter keeps the
+// clients of a lost member from coming back all at once.
+func (l *Link) pause() time.Duration {
+	if l.failures <= eagerAttempts {
+		return 0
+	}
+	d := min(10*time.Millisecond<<min(l.failures-eagerAttempts, 7), time.Second, l.interval())
+	if l.members.strays.all(l.members.servers) { // the few answers that decide it need not take long
+		d = min(d, 50*time.Millisecond)
+	}
+	return d/2 + rand.N(d/2+1)
+}
+
+// interval is the time between renewals. The lease survives one that is lost,
+// and the move to another member after that.
+func (l *Link) interval() time.Duration {
+	if l.hello.Session == 0 {
+		return time.Second
+	}
+	return l.hello.Timeout / 6
+}
+
+// patience is how long a member may take to answer. It grows with each round
+// of timeouts, so that a slow network works in the end.
+func (l *Link) patience() time.Duration {
+	return max(l.interval(), 100*time.Millisecond) << min(l.timeouts/eagerAttempts, 2)
+}
+
+// withPatience returns the context of one step of an attempt, and a function
+// that ends the step and counts it if it took too long.
+func (l *Link) withPatience(ctx context.Context, d time.Duration) (_ context.Context, done func()) {
+	began := time.Now()
+	ctx, cancel := context.WithTimeoutCause(ctx, d, errSilent)
+	return ctx, func() {
+		if cancel(); time.Since(began) >= d { // a dial can notice its deadline before ctx does
+			l.timeouts++
+		}
+	}
+}
+
+// greet makes one attempt to reach the next member. It asks a member of an
+// earlier release again in the old version, if the ensemble can have one.
+func (l *Link) greet(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
+	if err := l.prepare(ctx); err != nil {
+		return nil, w, sent, err
+	}
+	l.mu.Lock()
+	l.hello.Ensemble, l.hello.Seen = l.ensemble.ID, max(l.zxid, l.newestEvent)
+	l.mu.Unlock()
+	hello := l.hello
+	hello.Digests = slices.Concat(hello.Digests, l.digests)
+	c, w, sent, err = l.sendHello(ctx, hello)
+	if err != nil || !w.Old || l.ensemble.upgraded() {
+		return c, w, sent, err
+	}
+	c.Close()
+	hello.Old = true
+	return l.sendHello(ctx, hello)
+}
+
+// prepare finds the address and the credentials of the next attempt. A session
+// has both from earlier, so at first it does not wait long for newer ones.
+func (l *Link) prepare(ctx context.Context) error {
+	patience := l.patience()
+	if l.hello.Session != 0 && l.failures <= eagerAttempts {
+		patience /= 4
+	}
+	discovering, done := l.withPatience(ctx, patience)
+	err := l.members.advance(discovering)
+	if done(); err != nil || l.members.Auth == nil {
+		return err
+	}
+	asking, done := l.withPatience(ctx, patience)
+	defer done()
+	digests, err := l.freshDigests(asking)
+	switch {
+	case err == nil:
+		l.digests = digests
+	case l.hello.Session == 0:
+		return fmt.Errorf("get credentials: %w", err)
+	case ctx.Err() == nil:
+		l.home.warn(&l.home.unprovided, "cannot get new credentials, so the last ones are used", "err", err)
+	}
+	return nil
+}
+
+func (l *Link) freshDigests(ctx context.Context) ([]string, error) {
+	auth, err := l.members.Auth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	hello := l.hello
+	hello.Digests = slices.Clone(hello.Digests)
+	if err := hello.addDigests("", auth); err != nil {
+		return nil, err
+	}
+	return hello.Digests[len(l.hello.Digests):], nil
+}
+
+func (l *Link) sendHello(ctx context.Context, hello Hello) (c *Conn, w Welcome, sent time.Time, err error) {
+	ctx, done := l.withPatience(ctx, l.patience())
+	defer done()
+	nc, err := l.members.Dial(ctx, l.members.last)
+	if err != nil {
+		return nil, w, sent, fmt.Errorf("%s: %w", l.members.last, err)
+	}
+	c = NewConn(nc)
+	keep := context.AfterFunc(ctx, c.Abort)
+	if l.hello.Session != 0 {
+		l.owner.Renewing()
+	}
+	sent = time.Now()
+	c.Send(&hello)
+	b, err := c.Read(MaxHello)
+	if err == nil {
+		w, err = ReadWelcome(b)
+	}
+	if !keep() {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		c.Close()
+		return nil, w, sent, fmt.Errorf("%s gave no session: %w", l.members.last, err)
+	}
+	return c, w, sent, nil
+}
+
+var errSilent = errors.New("the member does not answer")

@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wire
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/zk/zk/discover"
+)
+
+// addressBook finds the servers of one Remote, and knows by which names their
+// certificates may go.
+type addressBook struct {
+	sources []source
+
+	mu        sync.Mutex // guards byAddress, and found of each source
+	byAddress bool       // certificates have turned out to be for the hosts of addresses
+}
+
+// source is one entry of Servers or of discover.Names, or another Discovery.
+type source struct {
+	name   string // "" for another Discovery
+	lookUp func(context.Context) ([]string, error)
+	found  []string // by the last lookup that worked
+}
+
+func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
+	if (len(cfg.Servers) == 0) == (cfg.Discover == nil) {
+		return nil, errors.New("set either Servers or Discover")
+	}
+	b := &addressBook{}
+	for _, addr := range cfg.Servers {
+		b.sources = append(b.sources, source{name: addr, found: []string{addr}})
+	}
+	if cfg.Discover == nil {
+		return b, nil
+	}
+	lookUp, err := cfg.Discover.Gathering()
+	if err != nil {
+		return nil, fmt.Errorf("ClientConfig.Discover: %w", err)
+	}
+	names, ok := cfg.Discover.(discover.Names)
+	if !ok {
+		b.sources = []source{{lookUp: lookUp}}
+	}
+	for name := range strings.FieldsSeq(string(names)) {
+		if lookUp, err = discover.Names(name).Gathering(); err != nil {
+			return nil, fmt.Errorf("ClientConfig.Discover: %w", err)
+		}
+		b.sources = append(b.sources, source{name: name, lookUp: lookUp, found: []string{name}})
+	}
+	return b, nil
+}
+
+// servers looks all sources up. A name that cannot be looked up comes back as
+// itself, and then keeps the addresses that it had.
+func (b *addressBook) servers(ctx context.Context) (addrs []string, _ error) {
+	for i := range b.sources {
+		s := &b.sources[i]
+		var found []string
+		if s.lookUp != nil {
+			var err error
+			if found, err = s.lookUp(ctx); err != nil {
+				return nil, err
+			}
+		}
+		b.mu.Lock()
+		if len(found) > 0 && !slices.Equal(found, []string{s.name}) {
+			s.found = slices.Clone(found)
+		}
+		addrs = append(addrs, s.found...)
+		b.mu.Unlock()
+	}
+	return addrs, nil
+}
+
+// certificateNames returns the names of which the certificate at addr must have
+// one, the likeliest first.
+func (b *addressBook) certificateNames(addr string) (names []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	learned := !slices.ContainsFunc(b.sources, func(s source) bool { return slices.Contains(s.found, addr) })
+	for _, s := range b.sources {
+		if host, _, err := net.SplitHostPort(s.name); err == nil && (learned || slices.Contains(s.found, addr)) {
+			names = append(names, host)
+		}
+	}
+	if host, _, err := net.SplitHostPort(addr); err == nil && b.byAddress {
+		names = slices.Insert(names, 0, host)
+	} else if err == nil {
+		names = append(names, host)
+	}
+	return names
+}
+
+// connectTLS calls connect with the name that the certificate at addr has. It
+// learns that from a first attempt, and leaves all checks to package tls.
+func (b *addressBook) connectTLS(addr string, connect func(name string) (net.Conn, error)) (net.Conn, error) {
+	names := b.certificateNames(addr)
+	if len(names) == 0 {
+		return connect("")
+	}
+	nc, err := connect(names[0])
+	wrong, ok := errors.AsType[x509.HostnameError](err)
+	if !ok {
+		return nc, err
+	}
+	for _, name := range names[1:] {
+		if wrong.Certificate.VerifyHostname(name) == nil {
+			host, _, _ := net.SplitHostPort(addr)
+			b.mu.Lock()
+			b.byAddress = name == host
+			b.mu.Unlock()
+			return connect(name)
+		}
+	}
+	return nil, err
+}

@@ -51,51 +51,49 @@ func running(pids ...int) bool {
 func TestLostLockStopsTree(t *testing.T) { onEachServer(t, testLostLock) }
 
 func testLostLock(t *testing.T, server testServer) {
-	for _, how := range []string{"znode-deleted", "session-killed", "killed", "stopped", "supervisor-killed"} {
-		t.Run(how, func(t *testing.T) {
-			if how == "session-killed" && server.console == "" {
-				t.Skip("only a console can kill a session")
-			}
-			t.Parallel()
-			path := "/" + how
-			holder := start(t, "--timeout", "4s", "lock", path, "sh", "-c", processTree)
-			supervisor := pidLine(t, holder)
-			pids := []int{pidLine(t, holder), pidLine(t, holder), pidLine(t, holder), pidLine(t, holder)}
-			znode := path + "/" + strings.TrimSpace(zkctl(t, "", "ls", path).out)
-			switch how {
-			case "znode-deleted":
-				zkctl(t, "", "delete", znode).want(t, 0, "")
-				eventually(t, "the command stops", func() bool { return !running(pids...) })
-			case "session-killed":
-				_, owner, _ := strings.Cut(zkctl(t, "", "stat", znode).out, "ephemeralOwner = ")
-				url := "http://" + strings.Trim(strings.TrimPrefix(server.console, "http://"), "/") + "/api/v1/sessions/"
-				r, err := http.NewRequest("DELETE", url+strings.Fields(owner)[0], nil)
-				must(t, err)
-				r.Close = true
-				answer, err := http.DefaultClient.Do(r)
-				must(t, err)
-				answer.Body.Close()
-			case "killed":
-				must(t, holder.Signal(os.Kill))
-			case "stopped":
-				must(t, holder.Signal(syscall.SIGSTOP))
-			case "supervisor-killed":
-				must(t, syscall.Kill(supervisor, syscall.SIGKILL))
-			}
-			// The next holder prints the processes that it still finds alive.
-			check := "for p in " + strings.Trim(fmt.Sprint(pids), "[]") + "; do grep -s ') [^Z]' /proc/$p/stat; done; :"
-			zkctl(t, "", "lock", path, "sh", "-c", check).want(t, 0, "")
-			holder.Signal(syscall.SIGCONT)
-			holder.Wait(t)
-			want := map[string]int{"killed": -1, "supervisor-killed": exit.Internal}[how]
-			if want == 0 {
-				want = exit.Expired
-			}
-			if code := holder.ExitCode(); code != want {
-				t.Errorf("exit code %d, want %d", code, want)
-			}
-		})
-	}
+	ways := []string{"znode-deleted", "session-killed", "killed", "stopped", "supervisor-killed"}
+	runAtOnce(t, ways, func(t *testing.T, how string) {
+		if how == "session-killed" && server.console == "" {
+			t.Skip("only a console can kill a session")
+		}
+		path := "/" + how
+		holder := start(t, "lock", lockTimeout, path, "sh", "-c", processTree)
+		supervisor := pidLine(t, holder)
+		pids := []int{pidLine(t, holder), pidLine(t, holder), pidLine(t, holder), pidLine(t, holder)}
+		znode := path + "/" + strings.TrimSpace(zkctl(t, "", "ls", path).out)
+		switch how {
+		case "znode-deleted":
+			zkctl(t, "", "delete", znode).want(t, 0, "")
+			eventually(t, "the command stops", func() bool { return !running(pids...) })
+		case "session-killed":
+			_, owner, _ := strings.Cut(zkctl(t, "", "stat", znode).out, "ephemeralOwner = ")
+			url := "http://" + strings.Trim(strings.TrimPrefix(server.console, "http://"), "/") + "/api/v1/sessions/"
+			r, err := http.NewRequest("DELETE", url+strings.Fields(owner)[0], nil)
+			must(t, err)
+			r.Close = true
+			answer, err := http.DefaultClient.Do(r)
+			must(t, err)
+			answer.Body.Close()
+		case "killed":
+			must(t, holder.Signal(os.Kill))
+		case "stopped":
+			must(t, holder.Signal(syscall.SIGSTOP))
+		case "supervisor-killed":
+			must(t, syscall.Kill(supervisor, syscall.SIGKILL))
+		}
+		// The next holder prints the processes that it still finds alive.
+		check := "for p in " + strings.Trim(fmt.Sprint(pids), "[]") + "; do grep -s ') [^Z]' /proc/$p/stat; done; :"
+		zkctl(t, "", "lock", lockTimeout, path, "sh", "-c", check).want(t, 0, "")
+		holder.Signal(syscall.SIGCONT)
+		holder.Wait(t)
+		want := map[string]int{"killed": -1, "supervisor-killed": exit.Internal}[how]
+		if want == 0 {
+			want = exit.Expired
+		}
+		if code := holder.ExitCode(); code != want {
+			t.Errorf("exit code %d, want %d", code, want)
+		}
+	})
 }
 
 // The lock outlasts a command's background processes, but not its daemons.

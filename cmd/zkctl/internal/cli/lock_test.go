@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -23,6 +24,10 @@ import (
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )
+
+// lockTimeout is the session timeout of the commands that hold a lock. A busy
+// machine may stall them for a third of it before they lose the lock.
+const lockTimeout = "--timeout=20s"
 
 // testServer is the server of a test and its subtests.
 type testServer struct {
@@ -45,8 +50,7 @@ func startServer(t *testing.T, kind string) testServer {
 		useServers(t, s.Addr)
 		return testServer{kill: stop}
 	}
-	p := start(t, "serve", "--client-addr", "127.0.0.1:0", "--tick", "200ms",
-		"--admin-addr", "127.0.0.1:0", "--admin-access", "operate")
+	p := start(t, "serve", "--client-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0", "--admin-access", "operate")
 	line := p.line()
 	addr := field(t, line, "client")
 	if kind == "older-member" {
@@ -60,12 +64,33 @@ func startServer(t *testing.T, kind string) testServer {
 // fallback.
 func onEachServer(t *testing.T, test func(*testing.T, testServer)) {
 	t.Parallel()
-	for _, kind := range []string{"member", "older-member", "apache"} {
-		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			test(t, startServer(t, kind))
-		})
+	runAtOnce(t, []string{"member", "older-member", "apache"}, func(t *testing.T, kind string) {
+		test(t, startServer(t, kind))
+	})
+}
+
+// runAtOnce runs a subtest for each name. They mostly wait for sessions to
+// expire, so they need no processor each, as t.Parallel would assume.
+func runAtOnce(t *testing.T, names []string, test func(t *testing.T, name string)) {
+	var running sync.WaitGroup
+	for _, name := range names {
+		running.Go(func() { t.Run(name, func(t *testing.T) { test(t, name) }) })
 	}
+	running.Wait()
+}
+
+// awaitContenders waits until exactly these processes hold a lock or wait for it,
+// in this order. One that has exited may stay until its session expires.
+func awaitContenders(t *testing.T, path string, want ...*process) (line []lock.Contender) {
+	t.Helper()
+	eventually(t, "the contenders for "+path, func() bool {
+		line = nil
+		err := json.Unmarshal([]byte(zkctl(t, "", "lock", "-o", "json", path).out), &line)
+		return err == nil && slices.EqualFunc(line, want, func(c lock.Contender, p *process) bool {
+			return strings.HasSuffix(c.Data, " "+strconv.Itoa(p.Pid()))
+		})
+	})
+	return line
 }
 
 // zkctl lock runs commands one at a time, and stops one that has lost its lock.
@@ -85,6 +110,7 @@ func testLockTurns(t *testing.T, server testServer) {
 		}
 		return n
 	}
+	zkctl(t, "", "create", "-p", "/locks/a").want(t, 0, "/locks/a\n") // an empty container could go at any time
 	first := token(zkctl(t, "", "lock", "/locks/a", "sh", "-c", "echo $ZK_TOKEN"))
 	if next := token(zkctl(t, "", "lock", "/locks/a", "--", "sh", "-c", "echo $ZK_TOKEN")); next <= first {
 		t.Errorf("token %d after %d", next, first)
@@ -92,6 +118,7 @@ func testLockTurns(t *testing.T, server testServer) {
 	zkctl(t, "", "lock", "/locks/a", "sh", "-c", "exit 42").want(t, 42, "")
 	zkctl(t, "", "lock", "/locks/a", "no-such-program").want(t, exit.Usage, "")
 	zkctl(t, "", "lock", "/locks/a", "--").want(t, exit.Usage, "")
+	awaitContenders(t, "/locks/a")
 	if r := zkctl(t, "", "lock", "/locks/a"); r.code != 0 || r.out != "" || !strings.Contains(r.err, "the lock is free") {
 		t.Errorf("a lock that is free: %+v", r)
 	}
@@ -109,17 +136,14 @@ func testLockTurns(t *testing.T, server testServer) {
 	}
 
 	end := filepath.Join(t.TempDir(), "end")
-	holder := start(t, "lock", "--timeout", "4s", "/locks/a", "sh", "-c", "echo in; while [ ! -e "+end+" ]; do sleep 0.01; done; echo out")
+	holder := start(t, "lock", lockTimeout, "/locks/a", "sh", "-c", "echo in; while [ ! -e "+end+" ]; do sleep 0.1; done; echo out")
 	if l := holder.line(); l != "in" {
 		t.Fatal(l)
 	}
 	zkctl(t, "", "lock", "--try", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
 	zkctl(t, "", "lock", "--wait", "100ms", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
-	waiter := start(t, "lock", "--timeout", "4s", "/locks/a", "sh", "-c", "cat "+end+"; echo mine; exec sleep 1000")
-	eventually(t, "two contenders", func() bool { return strings.Count(zkctl(t, "", "ls", "/locks/a").out, "-lock-") == 2 })
-	var line []lock.Contender
-	must(t, json.Unmarshal([]byte(zkctl(t, "", "lock", "-o", "json", "/locks/a").out), &line))
-	if len(line) != 2 || !line[0].Holds || line[1].Holds || line[0].Session == line[1].Session || !strings.HasSuffix(line[0].Data, " "+strconv.Itoa(holder.Pid())) {
+	waiter := start(t, "lock", lockTimeout, "/locks/a", "sh", "-c", "cat "+end+"; echo mine; exec sleep 1000")
+	if line := awaitContenders(t, "/locks/a", holder, waiter); !line[0].Holds || line[1].Holds || line[0].Session == line[1].Session {
 		t.Errorf("%+v", line)
 	}
 	must(t, os.WriteFile(end, []byte("after it\n"), 0o600))
@@ -191,6 +215,7 @@ func testLockExcludes(t *testing.T) {
 	}
 
 	// A waiter whose znode was deleted does not get the lock.
+	awaitContenders(t, "/l")
 	holder := start(t, "create", "-e", "-s", "/l/lock-")
 	holder.line()
 	waiter := start(t, "lock", "/l", "echo", "no")

@@ -136,7 +136,7 @@ var eventually = testkit.Poll(10*time.Millisecond, waitTimeout)
 
 // word sends a four-letter word, and returns "" if there is no response.
 func word(addr, w string) string {
-	nc, err := net.DialTimeout("tcp", addr, time.Second)
+	nc, err := net.DialTimeout("tcp", addr, waitTimeout)
 	if err != nil {
 		return ""
 	}

@@ -99,7 +99,7 @@ func TestServeStopsCleanlyAndKeepsState(t *testing.T) {
 	p, addr := serve(t, "--id", "a", "--dir", dir, "--client-addr", freeAddrs(t, 1)[0]) // for the restart
 	useServers(t, addr)
 	zkctl(t, "", "create", "/kept", "x").want(t, 0, "/kept\n")
-	w := start(t, "watch", "--timeout", "4s", "/")
+	w := start(t, "watch", "/")
 	w.awaitStderr("watching") // a connected client does not delay it
 	if code := p.end(sigterm); code != 0 || p.Stderr() != "" {
 		t.Errorf("code %d, the log says\n%s", code, p.Stderr())

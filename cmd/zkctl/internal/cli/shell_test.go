@@ -103,7 +103,7 @@ func (p *terminal) prompt() {
 
 func (p *terminal) screen(ok func(string) bool) {
 	p.t.Helper()
-	for end := time.Now().Add(waitTimeout / 4); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(10 * time.Millisecond) {
 		p.mu.Lock()
 		screen := p.out.String()
 		p.mu.Unlock()

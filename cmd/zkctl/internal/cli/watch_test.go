@@ -106,11 +106,11 @@ func TestWatchReplaysAfterZxid(t *testing.T) {
 // even if its session has expired.
 func TestWatchResumesAfterDisconnect(t *testing.T) {
 	t.Parallel()
-	_, addr := serve(t, "--tick", "100ms", "--words", "mntr")
+	_, addr := serve(t, "--max-session-timeout", "8s", "--words", "mntr")
 	useServers(t, addr)
 	var cut atomic.Bool
 	proxy := filterFrames(t, addr, func([]byte, bool) bool { return !cut.Load() })
-	w := start(t, "--server", proxy, "--timeout", "1m", "watch", "/a") // the server grants 2 s
+	w := start(t, "--server", proxy, "--timeout", "1m", "watch", "/a") // the server grants 8 s
 	w.awaitStderr("watching")
 	cut.Store(true)
 	w.awaitStderr("no contact with a leader")

@@ -23,7 +23,7 @@ func TestBindingsGuideRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	e := open(t)
-	row := inProcessSuite{t, newRow("the programs of [client-bindings.md](client-bindings.md): Java, C, Python, Perl, Node, two in Go")}
+	row := inProcessSuite{t, newRow(t, 7, "the programs of [client-bindings.md](client-bindings.md): Java, C, Python, Perl, Node, two in Go")}
 	row.row.client, row.row.version = "all bindings", "as above"
 	dir := t.TempDir()
 	programs := map[string][]string{}

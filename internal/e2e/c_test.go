@@ -18,5 +18,5 @@ func TestCClient(t *testing.T) {
 		t.Fatalf("gcc: %v\n%s", err, out)
 	}
 	e := open(t)
-	suite(t, e, "synchronous and asynchronous calls, watches, multi, ACLs, sessions taken over, kill of the leader", program, e.connect())
+	suite(t, e, 17, "synchronous and asynchronous calls, watches, multi, ACLs, sessions taken over, kill of the leader", program, e.connect())
 }

@@ -156,12 +156,12 @@ func (e *ensemble) killLeader(ctx context.Context) (string, error) {
 
 // word sends a four-letter word.
 func (s *server) word(word string) string {
-	c, err := net.DialTimeout("tcp", s.addr, time.Second)
+	c, err := net.DialTimeout("tcp", s.addr, bound)
 	if err != nil {
 		return ""
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(5 * time.Second))
+	c.SetDeadline(time.Now().Add(bound))
 	if _, err := io.WriteString(c, word); err != nil {
 		return ""
 	}

@@ -153,7 +153,7 @@ func (s inProcessSuite) run(name string, f func(*testing.T)) {
 
 func TestGoZookeeperClient(t *testing.T) {
 	e := open(t)
-	s := inProcessSuite{t, newRow("every call of the API, watches, multi, its Lock, kill of the leader")}
+	s := inProcessSuite{t, newRow(t, 9, "every call of the API, watches, multi, its Lock, kill of the leader")}
 	s.row.client, s.row.version = "go-zookeeper/zk", goVersion(t)
 	everyone := gozk.WorldACL(gozk.PermAll)
 

@@ -43,7 +43,7 @@ func TestJavaClient(t *testing.T) {
 	t.Parallel()
 	cmd := java(t, "ZooKeeperSuite", javaClasses(t), "java/Suite.java", "java/ZooKeeperSuite.java")
 	e := open(t)
-	suite(t, e, "every call of the API, all kinds of watches, multi and multiRead, ACLs, sessions, kill of the leader", cmd[0], append(cmd[1:], e.connect())...)
+	suite(t, e, 23, "every call of the API, all kinds of watches, multi and multiRead, ACLs, sessions, kill of the leader", cmd[0], append(cmd[1:], e.connect())...)
 }
 
 // curatorPath is the class path of programs that use Curator, and Curator's version.
@@ -63,5 +63,5 @@ func TestCuratorClient(t *testing.T) {
 	path, version := curatorPath(t)
 	cmd := java(t, "CuratorSuite", path, "java/Suite.java", "java/CuratorSuite.java")
 	e := open(t)
-	suite(t, e, "framework and all recipes, service discovery, kill of the leader", cmd[0], append(cmd[1:], e.connect(), version)...)
+	suite(t, e, 32, "framework and all recipes, service discovery, kill of the leader", cmd[0], append(cmd[1:], e.connect(), version)...)
 }

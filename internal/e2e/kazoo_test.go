@@ -26,5 +26,5 @@ func TestKazooClient(t *testing.T) {
 	t.Parallel()
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
 	e := open(t)
-	suite(t, e, "every kind of call, watches, transactions, ACLs, all recipes, kill of the leader", debianPython, "-B", "kazoo/suite.py", e.connect())
+	suite(t, e, 37, "every kind of call, watches, transactions, ACLs, all recipes, kill of the leader", debianPython, "-B", "kazoo/suite.py", e.connect())
 }

@@ -19,7 +19,7 @@ import (
 func TestThreeLanguagesShareLock(t *testing.T) {
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
 	path, _ := curatorPath(t)
-	row := inProcessSuite{t, newRow("the three programs of examples/languages, which share a lock")}
+	row := inProcessSuite{t, newRow(t, 1, "the three programs of examples/languages, which share a lock")}
 	row.row.client, row.row.version = "Go, Python, Java", "as above"
 	row.run("count", func(t *testing.T) {
 		program := testproc.Build(t, "../../examples/languages")

@@ -216,7 +216,7 @@ func TestLockExcludesAcrossLibraries(t *testing.T) {
 		observer = observe(t, e)
 	}
 	owner := goConnect(t, e)
-	fleets := inProcessSuite{t, newRow("Curator's InterProcessMutex, go-zookeeper's Lock, kazoo's Lock and recipes.Lock on one path, kill of the leader")}
+	fleets := inProcessSuite{t, newRow(t, 3, "Curator's InterProcessMutex, go-zookeeper's Lock, kazoo's Lock and recipes.Lock on one path, kill of the leader")}
 	fleets.row.client, fleets.row.version = "mixed fleet", "as above"
 
 	curator := func(t *testing.T, lock string, s section) {

@@ -25,5 +25,5 @@ func TestNodeClient(t *testing.T) {
 	needFiles(t, "node", filepath.Join(modules, "node-zookeeper-client"))
 	t.Setenv("NODE_PATH", modules)
 	e := open(t)
-	suite(t, e, "every call of the API, watches, transactions, ACLs, sessions, kill of the leader", "node", "node/suite.js", e.connect())
+	suite(t, e, 13, "every call of the API, watches, transactions, ACLs, sessions, kill of the leader", "node", "node/suite.js", e.connect())
 }

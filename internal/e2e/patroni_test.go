@@ -40,7 +40,7 @@ restapi: {listen: "%[8]s:%[2]d", connect_address: "%[8]s:%[2]d"}
 zookeeper: {hosts: [%[3]s]}
 bootstrap:
   dcs:
-    {ttl: 8, loop_wait: 1, retry_timeout: 3, maximum_lag_on_failover: 1048576, postgresql: {use_pg_rewind: true, use_slots: true}}
+    {ttl: 20, loop_wait: 1, retry_timeout: 9, maximum_lag_on_failover: 1048576, postgresql: {use_pg_rewind: true, use_slots: true}}
   initdb: [encoding: UTF8, locale: C, auth: trust, no-sync]
   pg_hba: [local all all trust, host all all 127.0.0.0/8 trust, host replication all 127.0.0.0/8 trust]
 postgresql:
@@ -149,7 +149,7 @@ func (p *patroni) is(role string) error {
 }
 
 func (p *patroni) sql(query string) (string, error) {
-	ctx, cancel := context.WithTimeout(p.t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(p.t.Context(), bound)
 	defer cancel()
 	b, err := p.command(ctx, filepath.Join(p.bin, "psql"), "-XAtq", "-v", "ON_ERROR_STOP=1", "-h", host, "-p", strconv.Itoa(p.port), "-U", "admin", "-c", query, "postgres").CombinedOutput()
 	if err != nil {
@@ -184,7 +184,7 @@ func TestPatroniFailsOver(t *testing.T) {
 	e := open(t)
 	watcher := goConnect(t, e)
 	a, b := newPatroni(t, e, "pg1", dir, bin, account), newPatroni(t, e, "pg2", dir, bin, account)
-	s := inProcessSuite{t, newRow("a PostgreSQL cluster of two: its leader's key, kill of zk's leader, failover, rejoin, switchover")}
+	s := inProcessSuite{t, newRow(t, 6, "a PostgreSQL cluster of two: its leader's key, kill of zk's leader, failover, rejoin, switchover")}
 	s.row.client, s.row.version = "patroni", strings.TrimPrefix(strings.TrimSpace(string(version)), "patroni ")+", PostgreSQL "+filepath.Base(filepath.Dir(bin))
 	// leads waits until a patroni leads and the ensemble says so, and returns the session of its key.
 	leads := func(t *testing.T, p *patroni) (owner int64) {

@@ -36,7 +36,7 @@ func TestPerlClient(t *testing.T) {
 		t.Fatalf("%s has no tests: %v", dir, err)
 	}
 	e := open(t)
-	row := inProcessSuite{t, newRow("its own tests: calls, ACLs, watches, threads")}
+	row := inProcessSuite{t, newRow(t, 11, "its own tests: calls, ACLs, watches, threads")}
 	row.row.client, row.row.version = "Net::ZooKeeper", "3.8.0"
 	for _, file := range files {
 		if filepath.Base(file) == "35_log.t" {

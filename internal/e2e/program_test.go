@@ -7,6 +7,7 @@ package e2e
 import (
 	"cmp"
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -24,9 +25,9 @@ import (
 const programBound = 4 * time.Minute
 
 // suite runs a program that is one row of the table.
-func suite(t *testing.T, e *ensemble, what, name string, args ...string) {
+func suite(t *testing.T, e *ensemble, cases int, what, name string, args ...string) {
 	t.Helper()
-	program(t, e, newRow(what), name, args...)
+	program(t, e, newRow(t, cases, what), name, args...)
 }
 
 // program runs a program as doc.go describes, and records its results in row.
@@ -113,8 +114,17 @@ var table struct {
 	rows []*row
 }
 
-func newRow(what string) *row {
+// newRow adds a row for a suite of so many cases. Its test fails if another
+// number ran, because a suite that stops early has no case that fails.
+func newRow(t *testing.T, cases int, what string) *row {
 	r := &row{client: "?", version: "?", what: what}
+	t.Cleanup(func() {
+		selected := strings.Contains(flag.Lookup("test.run").Value.String(), "/") || flag.Lookup("test.skip").Value.String() != ""
+		whole := *against == "zk" && !selected && r.skipped == 0 && !t.Skipped() && !t.Failed()
+		if whole && r.passed != cases {
+			t.Errorf("%s ran %d cases, want %d", r.client, r.passed, cases)
+		}
+	})
 	table.mu.Lock()
 	defer table.mu.Unlock()
 	table.rows = append(table.rows, r)

@@ -20,7 +20,7 @@ func TestSchemasWorkWithCurator(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
 	ctx, m, p := shared(t, java(t, "SchemaPeer", path, "java/SchemaPeer.java")...)
-	row := inProcessSuite{t, newRow("schemas and modeled values, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow(t, 2, "schemas and modeled values, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 	raw, err := m.Session(ctx)
 	if err != nil {

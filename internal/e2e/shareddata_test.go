@@ -72,7 +72,7 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 	path, version := curatorPath(t)
 	g := startInterop(t, java(t, "DataPeer", path, "java/Peer.java", "java/DataPeer.java")...)
 	ctx, m := g.ctx, g.m
-	row := inProcessSuite{t, newRow("barriers, counters, values and caches, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow(t, 5, "barriers, counters, values and caches, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 
 	g.run(row, "barrier", func(t *testing.T) { g.barrier(t, "") })
@@ -318,7 +318,7 @@ func TestDataRecipesWorkWithKazoo(t *testing.T) {
 	t.Parallel()
 	g := startKazooInterop(t)
 	ctx, m := g.ctx, g.m
-	row := inProcessSuite{t, newRow("barriers, counters and timed leases, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow(t, 4, "barriers, counters and timed leases, beside ours on the same paths")}
 	row.row.client, row.row.version = "kazoo", g.does("x", "version")
 
 	g.run(row, "barrier", func(t *testing.T) { g.barrier(t, "True") })
@@ -441,16 +441,24 @@ func TestDataRecipesWorkWithKazoo(t *testing.T) {
 		_, err = us.Try(ctx)
 		g.busy(err) // TL-S1
 
+		// Each side gets a short lease of the other, but not before its end. kazoo
+		// rounds the end down to a second.
+		theirs := time.Now()
 		had("nobody, for a while", "True", "lease", "/short", "kazoo", 2)
 		us = lease("/short", "us", time.Second)
-		_, err = us.Try(ctx)
-		g.busy(err)
+		var ours time.Time
 		becomes(t, "the lease after kazoo's time", "<nil>", func() string {
+			ours = time.Now()
 			_, err := us.Try(ctx)
 			return fmt.Sprint(err)
 		})
-		had("ours", "False", "lease", "/short", "kazoo", 3600)
+		if lasted := time.Since(theirs); lasted < time.Second {
+			t.Errorf("kazoo's lease lasted %v", lasted)
+		}
 		becomes(t, "the lease after our time", "True", func() string { return g.does("k", "lease", "/short", "kazoo", 3600) })
+		if lasted := time.Since(ours); lasted < time.Second {
+			t.Errorf("our lease lasted %v", lasted)
+		}
 
 		slots := func(holder string) *recipes.TimedLease {
 			l := lease("/slots", holder, time.Hour)

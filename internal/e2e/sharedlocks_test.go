@@ -215,7 +215,7 @@ func TestLocksWorkWithCurator(t *testing.T) {
 	path, version := curatorPath(t)
 	g := startInterop(t, java(t, "RightsPeer", path, "java/Peer.java", "java/RightsPeer.java")...)
 	ctx, m := g.ctx, g.m
-	row := inProcessSuite{t, newRow("read-write locks, semaphores, locks on several paths, revocation and elections, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow(t, 9, "read-write locks, semaphores, locks on several paths, revocation and elections, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 
 	g.run(row, "read_write_lock", func(t *testing.T) {
@@ -432,7 +432,7 @@ func TestLocksWorkWithKazoo(t *testing.T) {
 	t.Parallel()
 	g := startKazooInterop(t)
 	ctx, m := g.ctx, g.m
-	row := inProcessSuite{t, newRow("read-write locks and elections, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow(t, 3, "read-write locks and elections, beside ours on the same paths")}
 	row.row.client, row.row.version = "kazoo", g.does("x", "version")
 
 	g.run(row, "read_write_lock", func(t *testing.T) {

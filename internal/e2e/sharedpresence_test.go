@@ -61,7 +61,7 @@ func TestPresenceRecipesWorkWithCurator(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
 	ctx, m, p := shared(t, java(t, "PresencePeer", path, "java/PresencePeer.java")...)
-	row := inProcessSuite{t, newRow("groups, persistent znodes, service discovery, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow(t, 5, "groups, persistent znodes, service discovery, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 	s, err := m.Session(ctx)
 	done(t, err)
@@ -212,7 +212,7 @@ func TestPresenceRecipesWorkWithKazoo(t *testing.T) {
 	t.Parallel()
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
 	ctx, m, p := shared(t, debianPython, "-B", "kazoo/presence_peer.py")
-	row := inProcessSuite{t, newRow("parties and SetPartitioner, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow(t, 3, "parties and SetPartitioner, beside ours on the same paths")}
 	row.row.client, row.row.version = "kazoo", kazooVersion(t)
 	for verb, layout := range map[string]recipes.Layout{"party": recipes.Kazoo, "shallow": recipes.Shallow} {
 		p.run(row, verb, func(t *testing.T) {

@@ -159,7 +159,7 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
 	ctx, m, p := shared(t, java(t, "QueuePeer", path, "java/QueuePeer.java")...)
-	row := inProcessSuite{t, newRow("queues, by priority, by time, by id and in shards, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow(t, 5, "queues, by priority, by time, by id and in shards, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 	queue := func(path string, layout recipes.Layout) *recipes.Queue[string] {
 		return &recipes.Queue[string]{Session: m, Path: path, Layout: layout, Codec: text{}}
@@ -281,7 +281,7 @@ func TestQueuesWorkWithKazoo(t *testing.T) {
 	t.Parallel()
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
 	ctx, m, p := shared(t, debianPython, "-B", "kazoo/queue_peer.py")
-	row := inProcessSuite{t, newRow("LockingQueue, beside ours on the same path")}
+	row := inProcessSuite{t, newRow(t, 2, "LockingQueue, beside ours on the same path")}
 	row.row.client, row.row.version = "kazoo", kazooVersion(t)
 	q := recipes.NewQueue[string](m, "/queue")
 	q.Codec = text{}

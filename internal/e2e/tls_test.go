@@ -79,7 +79,7 @@ func TestClientsConnectOverTLS(t *testing.T) {
 	e := openServers(t, members, peers)
 	t.Run("kazoo", func(t *testing.T) {
 		t.Setenv("ZK_E2E_TLS", dir)
-		suite(t, e, "over TLS with a certificate: calls, watches, kill of the leader", debianPython, "-B", "kazoo/suite.py", e.connect(),
+		suite(t, e, 6, "over TLS with a certificate: calls, watches, kill of the leader", debianPython, "-B", "kazoo/suite.py", e.connect(),
 			"create_get_set_delete", "x509_identity", "pipelining_keeps_order", "data_of_every_size", "watchers", "leader_kill")
 	})
 	t.Run("java", func(t *testing.T) {
@@ -88,6 +88,6 @@ func TestClientsConnectOverTLS(t *testing.T) {
 			"-Dzookeeper.ssl.keyStore.location=" + filepath.Join(dir, "both.pem"), "-Dzookeeper.ssl.trustStore.location=" + filepath.Join(dir, "ca.pem"),
 		}
 		args := append(append(flags, cmd[1:]...), e.connect(), "create_get_set_delete", "asynchronous_calls_in_order", "large_data", "recursive_watch", "x509_identity", "leader_kill")
-		suite(t, e, "over TLS with a certificate: calls, watches, kill of the leader", cmd[0], args...)
+		suite(t, e, 6, "over TLS with a certificate: calls, watches, kill of the leader", cmd[0], args...)
 	})
 }

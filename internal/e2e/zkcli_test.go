@@ -98,7 +98,7 @@ func TestZkCliCommands(t *testing.T) {
 	t.Parallel()
 	needFiles(t, zkCliScript, "java")
 	e := open(t)
-	s := inProcessSuite{t, newRow("its commands through standard input, kill of the leader")}
+	s := inProcessSuite{t, newRow(t, 4, "its commands through standard input, kill of the leader")}
 	s.row.client, s.row.version = "zkCli.sh", "?"
 	s.run("commands", func(t *testing.T) {
 		c := openCli(t, e)

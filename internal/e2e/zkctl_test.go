@@ -45,7 +45,7 @@ func TestZkctlEnsembleSurvivesLeaderKill(t *testing.T) {
 	}
 	program := testproc.Build(t, "../../cmd/zkctl")
 	e := openServers(t, zkctlServers(t, program), nil)
-	s := inProcessSuite{t, newRow("zkctl serve as three processes, its one-shot commands, a Go client across the kill of the leader")}
+	s := inProcessSuite{t, newRow(t, 2, "zkctl serve as three processes, its one-shot commands, a Go client across the kill of the leader")}
 	s.row.client, s.row.version = "zkctl", "this one"
 	run := func(t *testing.T, args ...string) string {
 		t.Helper()

@@ -562,7 +562,7 @@ static int dead_client_expires(void) {
 	clientid_t id;
 	struct Stat st;
 	RC(ZOK, make(w, p("")));
-	DO(orphan(p("/e"), 2000, &id));
+	DO(orphan(p("/e"), 10000, &id));
 	gate g;
 	gate_init(&g);
 	RC(ZOK, zoo_async(w->zh, p(""), on_string, &g));
@@ -570,7 +570,7 @@ static int dead_client_expires(void) {
 	RC(ZOK, zoo_wexists(w->zh, p("/e"), watcher, w, &st));
 	DO(await_events(w, 1));
 	CHECK(saw(w, 0, ZOO_DELETED_EVENT, p("/e")));
-	client *late = open_with(2000, &id);
+	client *late = open_with(10000, &id);
 	return await_state(late, ZOO_EXPIRED_SESSION_STATE, 0);
 }
 

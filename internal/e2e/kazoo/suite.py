@@ -432,7 +432,7 @@ def wrong_password_is_refused(clients, base):
 def dead_client_expires(clients, base):
     w = clients()
     w.ensure_path(base)
-    number, _ = orphan(base + "/e", 2)
+    number, _ = orphan(base + "/e", 10)
     gone = threading.Event()
     w.sync(base)
     equal(w.exists(base + "/e", watch=lambda e: gone.set()).ephemeralOwner, number)

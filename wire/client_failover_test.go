@@ -182,7 +182,7 @@ func TestClientKeepsSessionAfterFailover(t *testing.T) {
 // A client of the leader keeps its session when the leader crashes.
 func TestClientSurvivesLeaderCrash(t *testing.T) {
 	p := newTCPEnsemble(t, 3, zk.Config{})
-	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*waitLimit) // for several waits
 	defer cancel()
 	leader, err := p.Leader(ctx)
 	must(t, err)

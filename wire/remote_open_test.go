@@ -176,7 +176,7 @@ func TestOpenFollowsDiscovery(t *testing.T) {
 			leave()
 			eventually(t, "the session has not moved", func() bool {
 				list, err := e.Member(i + 1).Sessions(e.ctx)
-				return err == nil && list[0].Member == zktest.Name(i+1) && strings.HasPrefix(list[0].Name, "client")
+				return err == nil && len(list) > 0 && list[0].Member == zktest.Name(i+1) && strings.HasPrefix(list[0].Name, "client")
 			})
 			if took := time.Since(began); took > s.Timeout()/3 || lease.Err() != nil {
 				t.Errorf("move %d took %v, and the lease: %v", i, took, lease.Err())

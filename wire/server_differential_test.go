@@ -145,7 +145,7 @@ func (s *side) do(st step, root string) (o observation, err error) {
 			o.reply(st.op, p.Rest(), s.name)
 		}
 		if err == nil && o.header.Code != 0 && st.mayClose() { // ZooKeeper closes some time after the answer
-			for until := time.Now().Add(2 * time.Second); !o.closed && time.Now().Before(until); {
+			for until := time.Now().Add(waitLimit); !o.closed && time.Now().Before(until); {
 				more, err := c.tryPing()
 				own = append(own, more...)
 				o.closed = err != nil

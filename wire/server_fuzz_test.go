@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
+	"flag"
 	"io"
 	"log/slog"
 	"net"
@@ -143,8 +144,12 @@ func FuzzMulti(f *testing.F) {
 // newFuzzServer is a server for whole connections.
 func newFuzzServer(f *testing.F) *Server {
 	f.Helper()
+	timeout := waitLimit
+	if flag.Lookup("test.fuzz").Value.String() != "" {
+		timeout = time.Second // or abandoned sessions would pile up
+	}
 	m, err := zk.Open(context.Background(), zk.Config{
-		SessionTimeout: time.Second, MaxTimeout: time.Second, Logger: slog.New(slog.DiscardHandler),
+		SessionTimeout: timeout, MaxTimeout: timeout, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		f.Fatal(err)
@@ -207,7 +212,7 @@ func checkStillServes(t *testing.T, s *Server) {
 		c.serve()
 	}()
 	r := newRawClient(t, client)
-	if !r.connect(zkproto.ConnectRequest{Timeout: 1000, HasReadOnly: true}) || r.session == 0 {
+	if !r.connect(zkproto.ConnectRequest{Timeout: int32(waitLimit.Milliseconds()), HasReadOnly: true}) || r.session == 0 {
 		t.Fatal("no session")
 	}
 	r.want(0, zkproto.OpExists, pathWatch("/", false))

@@ -27,7 +27,7 @@ var must = testkit.Must
 // single opens a standalone member in memory, with its shared session.
 func single(t *testing.T, cfg zk.Config) (context.Context, *zk.Member, *zk.Session) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)

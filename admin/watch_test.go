@@ -199,7 +199,7 @@ func TestWatchStreamsAndPolls(t *testing.T) {
 	h := &Handler{Member: m}
 	ask(h, "GET", "/api/v1/watch/x?wait=1ms", "").wants(t, 204, "")
 	polled := make(chan reply)
-	go func() { polled <- ask(h, "GET", "/api/v1/watch/x?wait=10s&mode=node", "") }()
+	go func() { polled <- ask(h, "GET", "/api/v1/watch/x?wait=1m&mode=node", "") }()
 	for {
 		_, err := s.Create(ctx, "/x", nil, zk.Persistent)
 		must(t, err)

@@ -59,7 +59,7 @@ func TestBindingsGuideRuns(t *testing.T) {
 	}{
 		{"java", func(t *testing.T) string {
 			path := javaClasses(t)
-			return run(t, "java", "-Xmx128m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", path, file(t, "java", 0, "Hello.java"))
+			return run(t, "java", "-Xmx128m", quickJIT, "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", path, file(t, "java", 0, "Hello.java"))
 		}},
 		{"c", func(t *testing.T) string {
 			needFiles(t, "gcc", "/usr/include/zookeeper/zookeeper.h")

@@ -14,6 +14,9 @@ import (
 // jarDir is where Debian's packages put jars.
 const jarDir = "/usr/share/java"
 
+// quickJIT turns off Java's second compiler, which costs a short run more than it saves.
+const quickJIT = "-XX:TieredStopAtLevel=1"
+
 // javaClasses is the class path of ZooKeeper's client, its logging, and further jars.
 func javaClasses(t *testing.T, jars ...string) string {
 	t.Helper()
@@ -31,11 +34,11 @@ func javaClasses(t *testing.T, jars ...string) string {
 func java(t *testing.T, class string, path string, sources ...string) []string {
 	t.Helper()
 	dir := t.TempDir()
-	args := append([]string{"-proc:none", "-Xlint:-options", "-d", dir, "-cp", path}, sources...)
+	args := append([]string{"-J" + quickJIT, "-J-XX:+UseSerialGC", "-proc:none", "-Xlint:-options", "-d", dir, "-cp", path}, sources...)
 	if out, err := exec.Command("javac", args...).CombinedOutput(); err != nil {
 		t.Fatalf("javac: %v\n%s", err, out)
 	}
-	return []string{"java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
+	return []string{"java", "-Xmx256m", quickJIT, "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
 		"-cp", dir + ":" + path, class}
 }
 

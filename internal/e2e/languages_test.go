@@ -29,7 +29,7 @@ func TestThreeLanguagesShareLock(t *testing.T) {
 		var others sync.WaitGroup
 		for _, args := range [][]string{
 			{debianPython, "-B", "../../examples/languages/count.py"},
-			{"java", "-Xmx128m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", path, "../../examples/languages/Count.java"},
+			{"java", "-Xmx128m", quickJIT, "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", path, "../../examples/languages/Count.java"},
 		} {
 			others.Go(func() {
 				if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil {

@@ -34,26 +34,14 @@ func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, 
 func quietBubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()
 	skipOnClients(t)
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Hour)
-		t.Cleanup(cancel) // after what the test has to clean up itself, and after Close
-		if cfg.Base.Logger == nil {
-			cfg.Base.Logger = slog.New(slog.DiscardHandler)
-		}
-		if cfg.Base.ReapInterval == 0 {
-			cfg.Base.ReapInterval = time.Second // residue waits for it
-		}
-		c, err := zktest.Open(ctx, members, cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx = context.WithValue(ctx, clusterKey{}, c)
-		t.Cleanup(func() {
-			if err := c.Close(); err != nil {
-				t.Error(err)
-			}
-		})
-		fn(t, ctx, c)
+	if cfg.Base.Logger == nil {
+		cfg.Base.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Base.ReapInterval == 0 {
+		cfg.Base.ReapInterval = time.Second // residue waits for it
+	}
+	zktest.Run(t, members, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		fn(t, context.WithValue(ctx, clusterKey{}, c), c)
 	})
 }
 

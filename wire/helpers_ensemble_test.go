@@ -42,11 +42,7 @@ func (l memListener) Addr() net.Addr { return memAddr(l.Host.Addr()) }
 // bubble runs fn on an ensemble; change sets what differs from a Server's defaults.
 func bubble(t *testing.T, members int, cfg zktest.Config, change func(*Server), fn func(t *testing.T, e *ensemble)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		defer cancel()
-		cl, err := zktest.Open(ctx, members, cfg)
-		must(t, err)
+	zktest.Run(t, members, cfg, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		e := &ensemble{Cluster: cl, t: t, ctx: ctx, net: memnet.New(1)}
 		ended := make(chan error, members)
 		defer func() {
@@ -59,9 +55,6 @@ func bubble(t *testing.T, members int, cfg zktest.Config, change func(*Server), 
 					!errors.Is(err, zk.ErrNotMember) {
 					t.Errorf("Serve: %v", err)
 				}
-			}
-			if err := cl.Close(); err != nil {
-				t.Error(err)
 			}
 		}()
 		for i := range members {

@@ -26,7 +26,7 @@ func write(t *testing.T, ctx context.Context, m *zk.Member, path string) {
 
 // A write waits for the disks of a quorum.
 func TestWriteWaitsForQuorumOfDisks(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l, err := c.Leader(ctx)
 		if err != nil {
 			t.Fatal(err)
@@ -52,7 +52,7 @@ func TestWriteWaitsForQuorumOfDisks(t *testing.T) {
 // The log and snapshots count against the capacity. A member whose disk filled
 // up opens again once there is space.
 func TestFullDiskStopsMemberUntilResized(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, err := c.Member(0).Session(ctx)
 		if err == nil {
 			_, err = s.Create(ctx, "/a", make([]byte, 100_000), zk.Persistent)
@@ -85,7 +85,7 @@ func TestFullDiskStopsMemberUntilResized(t *testing.T) {
 
 // A member that starts from a copy of its disk has none of the later writes.
 func TestCopiedDiskLacksLaterWrites(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		write(t, ctx, c.Member(0), "/old")
 		restore, err := c.CopyDisk(0)
 		if err != nil {
@@ -126,7 +126,7 @@ func TestCopiedDiskLacksLaterWrites(t *testing.T) {
 
 // Members start as configured. One that lists only itself runs alone.
 func TestMembersStartAsConfigured(t *testing.T) {
-	bubble(t, 0, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+	zktest.Run(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var peers []zk.Peer
 		for i := range 2 {
 			peers = append(peers, zk.Peer{ID: zktest.Name(i), Addr: zktest.Name(i), Voter: true})

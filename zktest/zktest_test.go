@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -17,25 +16,6 @@ import (
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// bubble runs fn on an ensemble in virtual time.
-func bubble(t *testing.T, members int, cfg zktest.Config, fn func(ctx context.Context, c *zktest.Cluster)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
-		defer cancel()
-		c, err := zktest.Open(ctx, members, cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() {
-			if err := c.Close(); err != nil {
-				t.Error(err)
-			}
-		}()
-		fn(ctx, c)
-	})
-}
 
 // Configure is called for each start of each member, after Base and the
 // cluster's own settings have been applied.
@@ -51,7 +31,7 @@ func TestConfigureAppliesToEveryStart(t *testing.T) {
 		}
 		cfg.Now = func() time.Time { return time.Now().Add(time.Hour) }
 	}}
-	bubble(t, 3, cfg, func(ctx context.Context, c *zktest.Cluster) {
+	zktest.Run(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		if err := c.Crash(1); err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +56,7 @@ func TestConfigureAppliesToEveryStart(t *testing.T) {
 
 // A removed member is stopped, cannot restart, and is not waited for.
 func TestRemovedMemberStaysDown(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		o, err := c.Add(ctx, false)
 		if err != nil {
 			t.Fatal(err)
@@ -121,7 +101,7 @@ func TestRemovedMemberStaysDown(t *testing.T) {
 // Quiesce names the members that are down and why they stopped, unless they are
 // not in the ensemble.
 func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
-	bubble(t, 5, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+	zktest.Run(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		wants := func(names ...string) error {
 			t.Helper()
 			err := c.Quiesce(ctx)
@@ -182,7 +162,7 @@ func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 // however long that takes.
 func TestPausedMemberResumes(t *testing.T) {
 	for _, members := range []int{1, 3} {
-		bubble(t, members, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+		zktest.Run(t, members, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			must := func(err error) {
 				t.Helper()
 				if err != nil {
@@ -215,7 +195,7 @@ func TestPausedMemberResumes(t *testing.T) {
 // A paused member with a store call in flight can be crashed and restarted.
 func TestPausedMemberCanCrashAndRestart(t *testing.T) {
 	for range 4 { // the order in which Close finds things is random
-		bubble(t, 3, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+		zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			i, err := c.Leader(ctx)
 			if err != nil {
 				t.Fatal(err)

@@ -8,7 +8,6 @@ import (
 	"flag"
 	"runtime/debug"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -28,18 +27,9 @@ func TestMain(m *testing.M) {
 func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()
 	testsize.SampleRows(t)
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	zktest.Run(t, members, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 		defer cancel()
-		c, err := zktest.Open(ctx, members, cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() {
-			if err := c.Close(); err != nil {
-				t.Error(err)
-			}
-		}()
 		time.Sleep(time.Second) // members make themselves known to the first leader, which takes zxids
 		fn(t, ctx, c)
 	})

@@ -17,3 +17,16 @@ func TestReplayAppliesEpochsAndLeavesNoEffects(t *testing.T) {
 		t.Error("an empty command is accepted")
 	}
 }
+
+// Callers hold back openings, and prepare restores, without decoding a batch.
+func TestOpensAndRestoresKnowARequestByItsBytes(t *testing.T) {
+	for _, kind := range []RequestKind{ReqOpen, ReqClose, ReqPart, ReqRestore} {
+		raw := AppendRequest(nil, &Request{Kind: kind})
+		if Opens(raw) != (kind == ReqOpen) || Restores(raw) != (kind == ReqRestore) {
+			t.Errorf("kind %d: opens %v, restores %v", kind, Opens(raw), Restores(raw))
+		}
+	}
+	if Opens(nil) || Restores(nil) {
+		t.Error("an empty request has a kind")
+	}
+}

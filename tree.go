@@ -172,9 +172,11 @@ const (
 // timeout if that is longer.
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
-// beginRead checks a read, and waits until the backend is as fresh as opts
-// demand.
+// beginRead maps and checks the path of a read, and waits until the backend is
+// as fresh as opts demand. It sets at.Full in place, because copying a Target
+// that was just built costs a local read several percent.
 func (s *Session) beginRead(ctx context.Context, at *session.Target, opts []ReadOption) error {
+	at.Full = state.AddPrefix(s.prefix, at.Path)
 	if err := at.Check(); err != nil {
 		return public(err)
 	}
@@ -211,7 +213,7 @@ func (s *Session) Get(ctx context.Context, path string, opt ...ReadOption) ([]by
 }
 
 func (s *Session) get(ctx context.Context, path string, opts []ReadOption, r *watch.Receiver) ([]byte, Stat, error) {
-	at := s.target("get", path)
+	at := session.Target{Op: "get", Path: path}
 	if err := s.beginRead(ctx, &at, opts); err != nil {
 		return nil, Stat{}, err
 	}
@@ -224,7 +226,7 @@ func (s *Session) get(ctx context.Context, path string, opts []ReadOption, r *wa
 
 // GetString is Get without the copy.
 func (s *Session) GetString(ctx context.Context, path string, opt ...ReadOption) (string, Stat, error) {
-	at := s.target("get", path)
+	at := session.Target{Op: "get", Path: path}
 	if err := s.beginRead(ctx, &at, opt); err != nil {
 		return "", Stat{}, err
 	}
@@ -242,7 +244,7 @@ func (s *Session) Exists(ctx context.Context, path string, opt ...ReadOption) (S
 }
 
 func (s *Session) exists(ctx context.Context, path string, opts []ReadOption, r *watch.Receiver) (Stat, bool, error) {
-	at := s.target("exists", path)
+	at := session.Target{Op: "exists", Path: path}
 	if err := s.beginRead(ctx, &at, opts); err != nil {
 		return Stat{}, false, err
 	}
@@ -263,7 +265,7 @@ func (s *Session) Children(ctx context.Context, path string, opt ...ReadOption) 
 func (s *Session) children(
 	ctx context.Context, path string, opts []ReadOption, r *watch.Receiver,
 ) ([]string, Stat, error) {
-	at := s.target("children", path)
+	at := session.Target{Op: "children", Path: path}
 	if err := s.beginRead(ctx, &at, opts); err != nil {
 		return nil, Stat{}, err
 	}
@@ -373,23 +375,7 @@ func (s *Session) Preceding(
 // fail with ErrViewExpired.
 func (s *Session) Walk(ctx context.Context, root string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
-		stopped := false
-		err := s.View(ctx, func(v *View) error {
-			for z, err := range v.Walk(root) {
-				if err == nil && ctx.Err() != nil {
-					err = canceled(ctx, "walk", root)
-				}
-				if err != nil {
-					return err
-				}
-				if !yield(z, nil) {
-					stopped = true
-					return nil
-				}
-			}
-			return nil
-		}, opt...)
-		if err != nil && !stopped {
+		if err := s.View(ctx, func(v *View) error { return v.walk(ctx, root, yield) }, opt...); err != nil {
 			yield(Znode{}, err)
 		}
 	}

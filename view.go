@@ -130,24 +130,34 @@ func (v *View) Prev(path, name string) (prev string, ok bool, err error) {
 // znode, it leaves out that znode and everything below it.
 func (v *View) Walk(root string) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
-		for w := v.source.Walk(v.target("walk", root)); ; {
-			if err := v.checkOpen("walk", root); err != nil {
-				yield(Znode{}, err)
-				return
+		if err := v.walk(context.Background(), root, yield); err != nil {
+			yield(Znode{}, err)
+		}
+	}
+}
+
+// walk yields the znodes of Walk until ctx is canceled. It returns an error
+// instead of yielding it.
+func (v *View) walk(ctx context.Context, root string, yield func(Znode, error) bool) error {
+	w := v.source.Walk(v.target("walk", root))
+	for {
+		if err := v.checkOpen("walk", root); err != nil {
+			return err
+		}
+		nodes, more, err := w.Next()
+		if err != nil {
+			return public(err)
+		}
+		for i := range nodes {
+			if ctx.Err() != nil {
+				return canceled(ctx, "walk", root)
 			}
-			nodes, more, err := w.Next()
-			if err != nil {
-				yield(Znode{}, public(err))
-				return
+			if !yield(publicZnode(v.prefix, &nodes[i]), nil) {
+				return nil
 			}
-			for i := range nodes {
-				if !yield(publicZnode(v.prefix, &nodes[i]), nil) {
-					return
-				}
-			}
-			if !more {
-				return
-			}
+		}
+		if !more {
+			return nil
 		}
 	}
 }

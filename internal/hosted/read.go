@@ -31,10 +31,7 @@ func (s *Session) Read(ctx context.Context, op, path string, fn func(*state.Stat
 	if err := s.m.AwaitReadable(ctx, op, path); err != nil {
 		return err
 	}
-	var code state.Code
-	s.m.Replica.Read(func(t *state.State) { code = fn(t) })
-	s.m.Replica.countRead()
-	if code != 0 {
+	if code := s.m.Replica.serveRead(fn); code != 0 {
 		return s.RejectRead(op, path, code)
 	}
 	return nil

@@ -46,6 +46,14 @@ func (r *Replica) Read(fn func(*state.State)) {
 	fn(r.st)
 }
 
+// serveRead is Read for a session's read, which is counted and has a code.
+func (r *Replica) serveRead(fn func(*state.State) state.Code) state.Code {
+	r.countRead()
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return fn(r.st)
+}
+
 // Update calls fn under the write lock. A panic in fn releases the lock.
 func (r *Replica) Update(fn func(Locked)) {
 	r.mu.Lock()

@@ -6,7 +6,6 @@ run:
 linters:
   default: none
   enable:
-    - goheader
     - govet
     - ineffassign
     - lll
@@ -14,21 +13,20 @@ linters:
     - staticcheck
     - unused
   settings:
-    goheader:
-      template: "SPDX-License-Identifier: Apache-2.0"
     lll:
       line-length: 120
       tab-width: 4
-    revive:
+    revive: # no rule that needs types: revive would load them again, with a go command for each import
       rules:
         - name: blank-imports
         - name: context-as-argument
           arguments: [{allow-types-before: "*testing.T,*testing.B,*testing.F,testing.TB,*rapid.T"}]
         - name: dot-imports
         - name: error-naming
-        - name: errorf
         - name: exported
           arguments: [disable-stuttering-check]
+        - name: file-header # and not the linter goheader, which runs git for every file
+          arguments: ["^ SPDX-License-Identifier: Apache-2.0$"]
         - name: increment-decrement
         - name: package-comments
         - name: range

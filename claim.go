@@ -40,5 +40,8 @@ func (s *Session) AwaitTurn(ctx context.Context, waiter string) error {
 	if err := cmp.Or(s.lease.Check(ctx, at.Op, waiter), at.Check()); err != nil {
 		return public(err)
 	}
-	return public(s.lease.Backend.AwaitTurn(ctx, at))
+	if err := s.lease.Backend.AwaitTurn(ctx, at); err != nil {
+		return public(err)
+	}
+	return public(s.lease.Check(context.Background(), at.Op, waiter)) // the session's end deletes the waiter too
 }

@@ -29,12 +29,12 @@ func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(context.WithoutCancel(ctx), cleanupTimeout, contextError(ctx))
 }
 
-// outlastContext returns a context that is canceled cleanupTimeout after ctx.
-func outlastContext(ctx context.Context) (context.Context, context.CancelFunc) {
+// outlastContext returns a context that is canceled d after ctx.
+func outlastContext(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
 		select {
-		case <-time.After(cleanupTimeout):
+		case <-time.After(d):
 			cancel(contextError(ctx))
 		case <-later.Done():
 		}

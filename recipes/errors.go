@@ -39,6 +39,10 @@ var (
 	// that it is safe to send it again. See Partitioner.Route.
 	ErrNotOwner = errors.New("recipes: not the owner of the key")
 
+	// ErrGiveUp makes Queue.Work fail a job at once, without retries, if the error
+	// of its function wraps it.
+	ErrGiveUp = errors.New("recipes: job given up")
+
 	// ErrOverflow means that a counter's encoding has no room for the value. Nothing has changed.
 	ErrOverflow = errors.New("recipes: counter overflow")
 )

@@ -170,7 +170,7 @@ func TestIdleRecipesCostNothing(t *testing.T) {
 			})
 			eventually(i.t, "it has not got all", func() bool { return len(p.Owned()) == 3 })
 		}},
-		{"Queue", 3 * 2, 0, consumer(recipes.Kazoo)},
+		{"Queue", 0, 0, consumer(recipes.Kazoo)},
 		{"Queue, Curator", 3 * 2, 0, consumer(recipes.Curator)},
 		{"Queue, CuratorDelay", 3 * 2, 0, consumer(recipes.CuratorDelay)},
 		{"Queue, a message", 1, 0, func(i idler) {

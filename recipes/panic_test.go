@@ -91,13 +91,19 @@ func TestWorkCodecPanicIsADecodeError(t *testing.T) {
 		if left := listJobs(t, ctx, plain); len(left) != 1 || left[0].Value != "poison" {
 			t.Fatalf("jobs left: %v", left)
 		}
-		got := workUntil(t, ctx, dead, 1, func(ctx context.Context) error {
-			return jobs.Work(ctx, 1, recipes.Retry[string]{Times: 3, Failed: dead}, func(context.Context, *textMessage) error {
-				t.Error("an undecodable job runs")
-				return nil
-			})
-		})
-		wantDeadLetter(t, got[0], `"poison"`, "poisonedCodec.Decode", 1)
+		jobs = &textQueue{Session: jobs.Session, Path: jobs.Path, Layout: jobs.Layout, Codec: poisonedCodec{}}
+		ran := make(chan string, 1)
+		defer startWork(t, ctx, jobs, 1, recipes.Retry[string]{Times: 3, Failed: dead}, func(_ context.Context, m *textMessage) error {
+			ran <- m.Value
+			return nil
+		})()
+		must(t, plain.Put(ctx, "next"))
+		if got := soon(t, "it blocks the queue", ran); got != "next" || len(listJobs(t, ctx, dead)) > 0 {
+			t.Errorf("%q runs, or the job is a dead letter at once", got)
+		}
+		must(t, c.Advance(ctx, time.Hour))
+		eventually(t, "it never becomes a dead letter", func() bool { return len(listJobs(t, ctx, dead)) > 0 })
+		wantDeadLetter(t, listJobs(t, ctx, dead)[0], `"poison"`, "poisonedCodec.Decode", 1)
 	})
 }
 

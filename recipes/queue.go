@@ -24,13 +24,14 @@ import (
 // claims, and the jobs are received again. So Receive delivers at least once.
 // Take removes a job before it returns it, so it delivers at most once.
 //
-// Most programs need only Enqueue and Work, which add deduplication, retries
-// and a dead-letter queue. Jobs, Stats, Redrive and Delete are for operators.
+// Most programs need only Enqueue and Work, which add ids, order by key, retries
+// and a dead-letter queue. Job and Cancel act on one job. Jobs, Stats, SetLimit,
+// SetPaused, Redrive and Delete are for operators.
 //
 // Layout Kazoo, the default, is that of kazoo's LockingQueue:
 // PATH/entries/entry-PPP-SEQ, persistent, and for each claim PATH/taken/ with
 // the same name, ephemeral. Programs that use that recipe can take part. They
-// do not know delays and ids, and expect the two directories to stay once they
+// do not know delays, ids, order keys and limits, and expect the two directories to stay once they
 // have seen them. Ours are containers, which go when they have been empty for a
 // while. So if you share a queue with kazoo, create both beforehand as
 // persistent znodes, as kazoo does.
@@ -48,15 +49,21 @@ import (
 //
 // Deduplication keys are in PATH/keys/, and the errors of dead letters in
 // PATH/errors/. In Curator's layouts they are in PATH-keys/ and PATH-errors/.
-// An entry's data is always the job alone, so other consumers need neither.
+// Layout Kazoo also has PATH/ids/, PATH/outcomes/, PATH/claim-limit, and an
+// ephemeral in PATH/waiting/ for each idle consumer. An entry's data is always the
+// job alone, so other consumers need none of them.
 //
-// Cost: one write to put, two to receive and acknowledge, one to take. No list
-// is read, however long the queue is. In Curator's layouts the first claim
-// costs two more writes: it is refused, and then the directory for it is made.
-// If others have claimed many jobs, two more watches, which stay for a minute
-// after the last call, save it from looking at those again. Share one Queue
-// among the consumers of a process: while they are idle, one of them watches
-// for all, so a new job wakes one goroutine on each member.
+// Cost: in layout Kazoo the ensemble chooses the job (zk.OpClaim), so no cost
+// grows with the backlog or with the number of consumers. A put is one write.
+// Work needs one write for each job of a backlog, and two for a job that finds it
+// idle. Receive and Ack are one write each, and one more if Receive has to wait.
+// Take is one write; for a minute after it has lost a race it is Receive and Ack.
+//
+// In Curator's layouts, and until all members are upgraded, consumers race: each
+// job costs a write for every process that tries to claim it. So do consumers
+// that may not create a waiter, or that have to skip a job which they cannot
+// decode. Share one Queue among the consumers of a process, so that they do not
+// race each other.
 type Queue[T any] struct {
 	_ noCopy
 
@@ -68,7 +75,7 @@ type Queue[T any] struct {
 	MaxItems int
 	Layout   Layout // default Kazoo
 
-	idle  idleConsumers // the consumers that wait
+	idle  idleConsumers // the consumers that wait to race
 	space ctxMutex      // serializes the producers that find the queue full
 	shard *shard        // nil unless it is part of a ShardedQueue
 
@@ -77,9 +84,11 @@ type Queue[T any] struct {
 	scanning ctxMutex
 	skip     atomic.Pointer[skipCache] // entries that need not be looked at; nil while there are few
 
-	mu     sync.Mutex // guards the fields below
+	choice choice
+	bad    badZnodes
+
+	mu     sync.Mutex // guards marked
 	marked map[string]bool
-	bad    map[string]zk.Zxid // entries that could not be decoded, and as of when
 }
 
 // NewQueue returns a queue at path.
@@ -109,6 +118,8 @@ func (q *Queue[T]) names() queueLayout {
 	}
 	return nil
 }
+
+func (q *Queue[T]) isKazoo() bool { return q.Layout == 0 || q.Layout == Kazoo }
 
 // session is the first step of every call.
 func (q *Queue[T]) session(ctx context.Context, op string) (*zk.Session, error) {
@@ -200,7 +211,8 @@ func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error 
 }
 
 // PutID is Put for a job that Remove can find by its id, which has 1 to 512
-// bytes. Ids need not be unique. Error: zk.ErrBadArguments in layout
+// bytes. Ids need not be unique. In layout Kazoo, prefer EnqueueOptions.ID.
+// Error: zk.ErrBadArguments in layout
 // CuratorDelay, which has no ids.
 func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 	if id == "" || len(id) > maxIDBytes {
@@ -359,7 +371,7 @@ func (q *Queue[T]) Len(ctx context.Context) (int, error) {
 // Peek returns the job that would be received next, as far as this member
 // knows, without receiving it. It is false if no job is free and due. Another
 // consumer may have the job by the time Peek returns. It only takes local
-// reads. Errors: *DecodeError, as for Receive, and those of every read.
+// reads, and disregards order keys, the limit and a pause. Errors: *DecodeError, as for Receive, and those of every read.
 func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 	s, err := q.session(ctx, "peek")
 	if err != nil {
@@ -378,8 +390,8 @@ func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 	}
 }
 
-// Remove deletes the entries that have this id and are not claimed, and returns
-// how many there were. Entries that were returned with a delay are looked for
+// Remove deletes the entries that PutID gave this id and that are not claimed,
+// and returns how many there were. Entries that were returned with a delay are looked for
 // one by one, among all that are not due. It is one write for each entry, and
 // not one for all. If it fails, removed entries are gone, and perhaps one more
 // if zk.MaybeApplied is true. It finds the entries that this member knows.

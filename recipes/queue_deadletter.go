@@ -33,11 +33,12 @@ type failureRecord struct {
 
 	// Source is relative to the dead-letter queue, so that it holds for
 	// sessions with any prefix.
-	Source   string `json:"source"`
-	Layout   Layout `json:"layout,omitempty"`
-	MaxItems int    `json:"maxItems,omitempty"`
-	Priority *int   `json:"priority,omitempty"`
-	ID       string `json:"id,omitempty"` // escaped, as in a name
+	Source   string        `json:"source"`
+	Layout   Layout        `json:"layout,omitempty"`
+	MaxItems int           `json:"maxItems,omitempty"`
+	Priority *int          `json:"priority,omitempty"`
+	ID       string        `json:"id,omitempty"` // escaped, as in a name
+	Keep     time.Duration `json:"keep,omitempty"`
 
 	// Original is the job as the source stored it, if the dead-letter queue has
 	// another codec.
@@ -113,11 +114,17 @@ func recode[T any](from, to *Queue[T], item []byte) (data []byte, recoded bool, 
 	return data, true, err
 }
 
+// errorText returns an error as it is stored.
+func errorText(err error) string {
+	text := err.Error()
+	return strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "\uFFFD")
+}
+
 // addDeadLetter acknowledges m and adds it to q, in one transaction.
 func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error, attempts int) error {
-	from, text := m.queue, cause.Error()
+	from := m.queue
 	r := failureRecord{
-		Error:    strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "\uFFFD"),
+		Error:    errorText(cause),
 		Attempts: attempts,
 		Source:   relativePath(q.Path, from.Path),
 		Layout:   from.Layout,
@@ -127,6 +134,10 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 	if m.entry.prio != noPriority {
 		r.Priority = &m.entry.prio
 	}
+	if m.stored.record != nil {
+		r.Keep = m.stored.record.Keep
+	}
+	end := outcome{Status: JobFailed, Attempts: attempts, Error: r.Error}
 	var data []byte
 	var recoded bool
 	err := catchPanic(func() (err error) {
@@ -155,13 +166,14 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 		}
 		e, _ := q.names().parse(prefix + firstSequence)
 		steps := q.createOps(prefix, zk.Parents, data)
-		err = m.AckWith(ctx, append(steps, zk.OpCreate(q.failurePath(e), record, zk.Parents))...)
+		_, err = m.end(ctx, end, false, append(steps, zk.OpCreate(q.failurePath(e), record, zk.Parents))...)
 		txn, ok := errors.AsType[*zk.TxnError](err)
 		switch {
 		case !ok || txn.Index != len(steps):
 			return err
 		case errors.Is(err, zk.ErrNoAuth): // the job matters more than its record
-			return m.AckWith(ctx, steps...)
+			_, err = m.end(ctx, end, false, steps...)
+			return err
 		case p.id != "" || !errors.Is(err, zk.ErrNodeExists):
 			return err
 		} // another dead letter has this millisecond as its mark

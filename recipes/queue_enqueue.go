@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// EnqueueOptions are the options of Queue.Enqueue. The zero value adds the job
-// at once, without deduplication.
+// EnqueueOptions are the options of Queue.Enqueue. They all combine. The zero
+// value adds the job at once, without deduplication. Only layout Kazoo has ID,
+// Keep, OrderKey and Priority.
 type EnqueueOptions struct {
 	// Key deduplicates: the job is dropped if another one was enqueued with this
 	// key and its Window has not passed. It has at most 512 bytes.
@@ -25,6 +26,23 @@ type EnqueueOptions struct {
 	// Delay is how long the job waits before it can be received. Layout Curator
 	// has no delays.
 	Delay time.Duration
+
+	// ID names the job for Queue.Job and Queue.Cancel, in at most 512 bytes. It
+	// also deduplicates: the job is dropped while another one with this ID is
+	// waiting, running or being retried.
+	ID string
+	// Keep is how long Queue.Job reports the status, error and result of a job
+	// that has ended. It needs ID, and is between a millisecond and a year; 0
+	// keeps nothing. A new job with the same ID replaces what was kept.
+	Keep time.Duration
+	// OrderKey makes the jobs that share it run one at a time, in the order in
+	// which they were enqueued. A job that is delayed or retried holds up the later
+	// ones, whatever their priority. It has at most 512 bytes. kazoo and consumers
+	// of earlier releases ignore it.
+	OrderKey string
+	// Priority is added to the default of 100, and is from -100 to 899. Lower
+	// ones go first.
+	Priority int
 }
 
 const (
@@ -32,7 +50,7 @@ const (
 	maxKeyWindow     = 366 * 24 * time.Hour
 )
 
-func (o EnqueueOptions) check(path string) error {
+func (o EnqueueOptions) check(path string, kazoo bool) error {
 	why := ""
 	switch {
 	case len(o.Key) > maxIDBytes:
@@ -43,50 +61,97 @@ func (o EnqueueOptions) check(path string) error {
 		why = "a deduplication window is between a millisecond and a year"
 	case o.Delay < 0:
 		why = "the delay cannot be negative"
+	case !kazoo && (o.ID != "" || o.OrderKey != "" || o.Priority != 0):
+		why = "only layout Kazoo has ID, OrderKey and Priority"
+	case max(len(o.ID), len(o.OrderKey)) > maxIDBytes:
+		why = fmt.Sprintf("an id and an order key have at most %d bytes", maxIDBytes)
+	case o.Keep != 0 && o.ID == "":
+		why = "keeping a job's outcome needs an id"
+	case o.Keep != 0 && (o.Keep < time.Millisecond || o.Keep > maxKeyWindow):
+		why = "an outcome is kept for between a millisecond and a year"
+	case o.Priority < -defaultPriority || o.Priority > maxPriority-defaultPriority:
+		why = fmt.Sprintf("the priority is from %d to %d", -defaultPriority, maxPriority-defaultPriority)
 	default:
 		return nil
 	}
 	return badArgument("enqueue", path, why)
 }
 
+func (o EnqueueOptions) placement(now time.Time) placement {
+	p := placement{prio: noPriority}
+	if o.Priority != 0 {
+		p.prio = defaultPriority + o.Priority
+	}
+	if o.Delay > 0 {
+		p.due = now.Add(o.Delay)
+	}
+	if o.ID != "" || o.OrderKey != "" {
+		p.id = kazooNames{}.id(o.OrderKey) + "," + kazooNames{}.id(o.ID)
+	}
+	return p
+}
+
 // Enqueue is Put with options. It reports false, and adds nothing, if the job
-// is a duplicate by its key. The key and the job are stored in one transaction.
-// So with a key it is safe to call Enqueue again when zk.MaybeApplied says that
-// the outcome is unknown.
+// is a duplicate by its Key or its ID. Those and the job are stored in one
+// transaction. So with a Key it is safe to call Enqueue again when
+// zk.MaybeApplied says that the outcome is unknown. An ID alone does not make
+// that safe, because the job may have ended meanwhile.
 //
-// Cost: one write, or none for a duplicate. Each key is a TTL znode until its
-// window has passed. Errors: those of Put; zk.ErrUnimplemented for a key if the
-// ensemble has zk.Config.RefuseTTL; and *DecodeError if another program has
-// overwritten the key's znode.
+// Cost: one write, or none for a duplicate by Key; two if the ID has a kept
+// outcome. Each Key is a TTL znode until its window has passed. Errors: those of
+// Put; zk.ErrUnimplemented for Key or Keep if the ensemble has
+// zk.Config.RefuseTTL, and for OrderKey until all members are upgraded; and
+// *DecodeError if another program has overwritten the key's znode.
 func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
 	s, err := q.session(ctx, "enqueue")
 	if err != nil {
 		return false, err
 	}
-	if err := opt.check(q.Path); err != nil {
+	if err := opt.check(q.Path, q.isKazoo()); err != nil {
 		return false, err
 	}
-	p := placement{prio: noPriority}
-	if opt.Delay > 0 {
-		p.due = s.Now().Add(opt.Delay)
+	prefix, err := q.names().prefix(opt.placement(s.Now()), s.Now())
+	if err != nil {
+		return false, badArgument("enqueue", q.Path, err.Error())
 	}
-	ops, err := q.placeOps(s, p, item)
+	ops, err := q.steps(prefix, q.names().missing(), []T{item})
 	if err != nil {
 		return false, err
 	}
 	err = onSession(ctx, q.Session, "enqueue", q.Path, func(s *zk.Session) error {
-		for {
-			reserve, duplicate, err := q.reserveKeyOps(ctx, s, opt)
-			if duplicate || err != nil {
-				return err
-			}
-			if err = q.insert(ctx, s, reserve, ops, 1); !isConflict(err) {
-				added = err == nil
+		if opt.OrderKey != "" {
+			if err := q.needClaims(ctx, s, "enqueue"); err != nil {
 				return err
 			}
 		}
+		added, err = q.insertUnique(ctx, s, opt, prefix, ops)
+		return err
 	})
 	return added, err
+}
+
+// insertUnique runs ops, which create an entry with that prefix, unless the job
+// is a duplicate.
+func (q *Queue[T]) insertUnique(
+	ctx context.Context, s *zk.Session, opt EnqueueOptions, prefix string, ops []zk.Op,
+) (added bool, err error) {
+	for first := true; ; first = false {
+		var record []zk.Op
+		key, duplicate, err := q.reserveKeyOps(ctx, s, opt)
+		if opt.ID != "" && !duplicate && err == nil {
+			record, duplicate, err = q.reserveIDOps(ctx, s, q.names().id(opt.ID), prefix, opt.Keep, first)
+		}
+		if duplicate || err != nil {
+			return false, err
+		}
+		if err = q.insert(ctx, s, append(key, record...), ops, 1); isConflict(err) {
+			continue
+		}
+		if err == nil && opt.ID != "" {
+			q.sweepRecords(ctx, s)
+		}
+		return err == nil, err
+	}
 }
 
 // reserveKeyOps returns the operations that store a key, and that conflict if

@@ -5,6 +5,8 @@ package recipes
 import (
 	"context"
 	"math"
+	"net/url"
+	"strings"
 	"time"
 
 	"github.com/zk/zk"
@@ -17,6 +19,23 @@ type entry struct {
 	seq  int64
 	due  int64  // ms of the ensemble's time; 0: at once
 	id   string // escaped, as in the name
+}
+
+// keyAndID returns the order key and the id that Enqueue has given a job, still
+// escaped. In a name they are KEY,ID. An id of PutID has no comma.
+func (e entry) keyAndID() (key, id string) {
+	if key, id, ok := strings.Cut(e.id, ","); ok && strings.HasPrefix(e.name, entryPrefix) {
+		return key, id
+	}
+	return "", ""
+}
+
+// unescape reverses kazooNames.id.
+func unescape(id string) string {
+	if plain, err := url.PathUnescape(id); err == nil {
+		return plain
+	}
+	return id
 }
 
 // noPriority is the priority of what was put without one.

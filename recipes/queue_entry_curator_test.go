@@ -13,8 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk"
 	"pgregory.net/rapid"
+
+	"github.com/zk/zk"
 )
 
 // Names as Curator 5 makes them: DistributedQueue, DistributedPriorityQueue (5,

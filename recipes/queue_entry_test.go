@@ -13,8 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk"
 	"pgregory.net/rapid"
+
+	"github.com/zk/zk"
 )
 
 var oddIDs = []string{"a", "=", "==", "-", "@", "a-b", "a=-", "%", "%3D", "0000000000", "-0000000000", "@0000000000001-", "/", ".", "..", "é\U0001F600", " ", "\x00\xff", "entry-100-"}

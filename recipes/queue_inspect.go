@@ -90,6 +90,13 @@ type Job[T any] struct {
 	Value T      // the zero value if Data cannot be decoded
 	Data  []byte // as stored
 
+	// These are the job's EnqueueOptions.
+	ID, OrderKey string
+	Priority     int
+
+	Status JobStatus
+	Result []byte // Message.Result of a job that is done
+
 	Created time.Time // when it was enqueued, last retried with a delay, or dead-lettered
 	Due     time.Time // when a delayed job can be received; zero without a delay
 	Claimed bool      // a consumer has it
@@ -97,14 +104,14 @@ type Job[T any] struct {
 	// Attempts counts the attempts so far, including a running one. For a dead
 	// letter it counts those in its source queue.
 	Attempts int
-	// Error is the last error of a dead letter, cut to 4 KiB, and Source the
-	// path of the queue that it came from. Both are empty for other jobs.
+	// Error is the last error of a dead letter or of a job with an ID, cut to
+	// 4 KiB. Source is the path of the queue that a dead letter came from.
 	Error, Source string
 }
 
 // Jobs yields the jobs whose names sort after after, in that order; "" starts
 // with the first. That is not always the order of delivery. It claims nothing,
-// and takes up to four reads a job. Jobs that come or go meanwhile may or may
+// and takes up to five reads a job. Jobs that come or go meanwhile may or may
 // not be listed.
 //
 // A job that cannot be decoded is yielded together with a *DecodeError, and the
@@ -148,7 +155,14 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	if z, err = q.load(ctx, s, e); err != nil {
 		return job, z, err
 	}
-	job = Job[T]{Name: e.name, Created: z.Stat.Ctime, Attempts: attemptsOf(z.Stat)}
+	job = Job[T]{Name: e.name, Status: JobWaiting, Created: z.Stat.Ctime, Attempts: attemptsOf(z.Stat)}
+	key, id := e.keyAndID()
+	if job.OrderKey, job.ID = unescape(key), unescape(id); q.isKazoo() {
+		job.Priority = e.prio - defaultPriority
+	}
+	if z.record != nil {
+		job.Error = z.record.Error
+	}
 	if e.due != 0 {
 		job.Due = time.UnixMilli(e.due)
 	}
@@ -157,7 +171,13 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	}
 	r, err := readFailure(ctx, s, q, e, z)
 	if r != nil {
-		job.Attempts, job.Error, job.Source = r.Attempts, r.Error, r.sourcePath(q.Path)
+		job.Status, job.Attempts, job.Error, job.Source = JobFailed, r.Attempts, r.Error, r.sourcePath(q.Path)
+	}
+	switch {
+	case job.Claimed:
+		job.Status = JobRunning
+	case r == nil && job.Due.After(s.Now()):
+		job.Status = JobDelayed
 	}
 	return job, z, err
 }
@@ -168,6 +188,10 @@ type QueueStats struct {
 	Jobs        int // all, including claimed and delayed ones
 	Claimed     int
 	DeadLetters int // jobs that were moved into this queue with an error
+	StrayClaims int // claims that no session owns: they hold their jobs until you delete them
+
+	Limit  int // of SetLimit; 0: none
+	Paused bool
 
 	// Age is how long the oldest waiting job has been due, or 0 if none waits.
 	// It looks at the next job to be received and at the 1,000 oldest.
@@ -194,12 +218,30 @@ func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 		}
 		counts[i] = st.NumChildren
 	}
-	age, err := q.age(ctx, s)
+	stats := QueueStats{Jobs: counts[0], Claimed: min(counts[1], counts[0]), DeadLetters: min(counts[2], counts[0])}
+	if stats.Age, err = q.age(ctx, s); err == nil && counts[1] > 0 {
+		stats.StrayClaims, err = q.strayClaims(ctx, s)
+	}
+	if err == nil && q.isKazoo() {
+		var z zk.Znode
+		z, err = peek(ctx, s, q.limitPath())
+		c, _ := parseControls(z) // what is not understood is a pause
+		stats.Limit, stats.Paused = c.limit, c.paused
+	}
 	if err != nil {
 		return QueueStats{}, preferContextError(ctx, err)
 	}
-	jobs := counts[0]
-	return QueueStats{Jobs: jobs, Claimed: min(counts[1], jobs), DeadLetters: min(counts[2], jobs), Age: age}, nil
+	return stats, nil
+}
+
+func (q *Queue[T]) strayClaims(ctx context.Context, s *zk.Session) (n int, err error) {
+	err = forEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
+		if isStray(z) {
+			n++
+		}
+		return true
+	})
+	return n, err
 }
 
 func (q *Queue[T]) age(ctx context.Context, s *zk.Session) (age time.Duration, err error) {
@@ -291,7 +333,8 @@ func (q *Queue[T]) removeEntry(
 			return fmt.Errorf("%w: job %s is claimed", ErrNotAcquired, z.Path)
 		}
 		z.rest = nil
-		removal := append([]zk.Op{zk.OpCheckAbsent(q.claimPath(e))}, z.removal(z.Stat.Version)...)
+		end := outcome{Status: JobCanceled, Attempts: attemptsOf(z.Stat)}
+		removal := append([]zk.Op{zk.OpCheckAbsent(q.claimPath(e))}, z.endOps(z.Stat.Version, end)...)
 		err = commit(z, removal)
 		txn, ok := errors.AsType[*zk.TxnError](err)
 		if !ok || txn.Index >= len(removal) || !isConflict(err) && !noNode(err) {

@@ -3,6 +3,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,14 +34,19 @@ import (
 // the same time, one counts.
 type Message[T any] struct {
 	Value T
+	// Result is stored by the Ack, if the job was enqueued with Keep. Queue.Job
+	// returns it. It may take about 3/4 of zk.Config.MaxValueSize.
+	Result []byte
 	*Held
 
 	queue      *Queue[T]
 	entry      entry
 	stored     storedEntry
 	deliveries int
-	attempts   int  // the deliveries that were not refunded
-	inWork     bool // Work has passed it to its function
+	attempts   int    // the deliveries that were not refunded
+	chosen     bool   // by the ensemble
+	inWork     bool   // Work has passed it to its function
+	failure    string // of this attempt, for the job's record
 
 	mu      sync.Mutex
 	pending *ack // an Ack whose outcome is still unknown, or nil
@@ -50,6 +56,12 @@ type Message[T any] struct {
 type ack struct {
 	done chan struct{}
 	err  error
+}
+
+// ID returns the job's EnqueueOptions.ID, or "" if it has none.
+func (m *Message[T]) ID() string {
+	_, id := m.entry.keyAndID()
+	return unescape(id)
 }
 
 // Redelivered reports whether the job was claimed before by a consumer that did
@@ -65,8 +77,8 @@ func (m *Message[T]) Redelivered() bool { return m.deliveries > 1 }
 func (m *Message[T]) Deliveries() int { return m.deliveries }
 
 // Ack removes the job permanently. Errors: ErrLost if the claim was lost, so
-// that the job will be received again, or has been; ErrBroken if another client
-// has deleted the entry; and ctx's, with zk.MaybeApplied set if the outcome is
+// that the job will be received again, or has been; ErrBroken if the job was
+// canceled, or another client has deleted its entry; and ctx's, with zk.MaybeApplied set if the outcome is
 // unknown: call Ack again to find out. If ctx is already done, as during
 // shutdown, Ack still tries for one second.
 func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
@@ -79,53 +91,78 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if ctx == nil {
 		return badArgument("ack", m.Path(), "nil context")
 	}
+	_, err := m.end(ctx, m.succeeded(), false, steps...)
+	return err
+}
+
+func (m *Message[T]) succeeded() outcome {
+	return outcome{Status: JobDone, Attempts: m.attempts, Result: m.Result}
+}
+
+// end removes the job and its claim, together with steps. With next, the same
+// transaction asks for another job, and returns that ticket.
+func (m *Message[T]) end(ctx context.Context, end outcome, next bool, steps ...zk.Op) (ticket, error) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	m.mu.Lock()
-	pending := m.pending
-	m.mu.Unlock()
-	if pending != nil {
-		select {
-		case <-pending.done:
-		case <-ctx.Done():
-			return unknownOutcome(ctx, "ack", m.Path())
-		}
-		m.mu.Lock()
-		m.pending = nil
-		m.mu.Unlock()
-		if pending.err == nil {
-			return nil
-		}
+	if done, err := m.awaitPending(ctx); done {
+		return ticket{}, err
 	}
 	if err := m.Err(); err != nil {
-		return err
+		return ticket{}, err
 	}
 	r := m.grant
-	own := append([]zk.Op{r.guard()}, m.stored.removal(zk.AnyVersion)...)
+	own := append([]zk.Op{r.guard()}, m.stored.endOps(zk.AnyVersion, end)...)
 	own = append(own, zk.OpDelete(r.path, zk.AnyVersion))
+	if next {
+		steps = append(steps, zk.OpClaim(m.queue.Path, labelOf(r.s)))
+	}
 	late := &ack{done: make(chan struct{})}
 	r.acking.Store(true)
-	_, err := r.s.TxnLate(ctx, func(_ []zk.Result, err error) {
+	results, err := r.s.TxnLate(ctx, func(results []zk.Result, err error) {
 		if err != nil {
 			r.acking.Store(false)
 		} else {
 			r.free()
 		}
 		late.err = err
-		close(late.done)
+		if close(late.done); err == nil && next {
+			m.queue.discard(ticketOf(r.s, results))
+		}
 	}, append(own, steps...)...)
 	switch {
 	case err == nil:
-		r.free() // the claim is deleted, but its watches remain
-		return nil
+		if r.free(); next {
+			return ticketOf(r.s, results), nil
+		}
+		return ticket{}, nil
 	case zk.MaybeApplied(err) && ctx.Err() != nil:
 		m.mu.Lock()
 		m.pending = late
 		m.mu.Unlock()
-		return err
+		return ticket{}, err
 	}
 	r.acking.Store(false)
-	return m.ackError(err, len(own))
+	return ticket{}, m.ackError(err, len(own))
+}
+
+// awaitPending waits for an earlier acknowledgement whose outcome is unknown. It
+// reports false if there is none, or if that has failed.
+func (m *Message[T]) awaitPending(ctx context.Context) (done bool, err error) {
+	m.mu.Lock()
+	pending := m.pending
+	m.mu.Unlock()
+	if pending == nil {
+		return false, nil
+	}
+	select {
+	case <-pending.done:
+	case <-ctx.Done():
+		return true, unknownOutcome(ctx, "ack", m.Path())
+	}
+	m.mu.Lock()
+	m.pending = nil
+	m.mu.Unlock()
+	return pending.err == nil, nil
 }
 
 // ackError turns the error of a failed acknowledgement into the one for the
@@ -142,7 +179,7 @@ func (m *Message[T]) ackError(err error, own int) error {
 		return err
 	case txn.Index == 0:
 		return fmt.Errorf("%w: %w", ErrLost, zk.ErrNoNode)
-	case txn.Index < own && (errors.Is(err, zk.ErrGuard) || noNode(err)):
+	case txn.Index < own && (isConflict(err) || noNode(err)):
 		m.grant.free()
 		return ErrBroken
 	case txn.Index < own:
@@ -208,6 +245,10 @@ func (m *Message[T]) delayOps(after time.Duration, attempts int) ([]zk.Op, error
 		z.failure = ""
 	}
 	steps = append(steps, z.removal(zk.AnyVersion)...)
+	if z.record != nil {
+		moved := jobRecord{Entry: prefix, Keep: z.record.Keep, Error: cmp.Or(m.failure, z.record.Error)}
+		steps = append(steps, zk.OpSet(z.record.path, moved.encode(), zk.AnyVersion))
+	}
 	data := q.names().pack(z.item)
 	if z.invalid != nil {
 		data = z.item

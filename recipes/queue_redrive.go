@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,8 +15,9 @@ import (
 )
 
 // Redrive moves dead letters from this queue back to the queues that they came
-// from, and returns how many it has moved. Each keeps its priority and id, and
-// starts again with no attempts. If to is not nil, they go there instead, as
+// from, and returns how many it has moved. Each keeps its priority, order key and
+// id, and starts again with no attempts. It loses its id if a newer job has that
+// now. If to is not nil, they go there instead, as
 // new jobs. That also works for jobs that have no Job.Source. The Path of to is
 // taken in this queue's session.
 //
@@ -110,13 +112,39 @@ func (q *Queue[T]) redriveEntry(
 				items[i] = []byte(item)
 			}
 		}
-		creates := dest.createOps(prefix, dest.names().missing(), items...)
-		if err = dest.insert(ctx, s, removal, creates, len(items)); err == nil {
+		if err = dest.reinsert(ctx, s, removal, prefix, r, items); err == nil {
 			moved = len(items)
 		}
 		return err
 	})
 	return moved, err
+}
+
+// reinsert adds the jobs of a dead letter with its removal. r may be nil unless
+// prefix has an id.
+func (q *Queue[T]) reinsert(
+	ctx context.Context, s *zk.Session, removal []zk.Op, prefix string, r *failureRecord, items [][]byte,
+) error {
+	e, _ := q.names().parse(prefix + firstSequence)
+	key, id := e.keyAndID()
+	for {
+		var record []zk.Op
+		if id != "" {
+			var taken bool
+			var err error
+			if record, taken, err = q.reserveIDOps(ctx, s, id, prefix, r.Keep, false); err != nil {
+				return err
+			}
+			if taken {
+				prefix, id = namePrefix(e.prio, "="+key+",=-"), ""
+			}
+		}
+		creates := q.createOps(prefix, q.names().missing(), items...)
+		err := q.insert(ctx, s, slices.Concat(removal, record), creates, len(items))
+		if !isConflict(err) || failedAt(err, len(removal)) || id == "" {
+			return err
+		}
+	}
 }
 
 // redriveTarget returns the queue that a dead letter is redriven to, and the

@@ -83,12 +83,12 @@ func (q *ShardedQueue[T]) Put(ctx context.Context, item T) error {
 }
 
 // Enqueue is Queue.Enqueue for one of the shards. A key deduplicates across all
-// shards. A Delay is zk.ErrBadArguments.
+// shards. The options other than Key and Window are zk.ErrBadArguments.
 func (q *ShardedQueue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
 	if opt.Delay != 0 {
 		return false, badArgument("enqueue", q.Path, "a sharded queue has no delays")
 	}
-	if err := opt.check(q.Path); err != nil {
+	if err := opt.check(q.Path, false); err != nil {
 		return false, err
 	}
 	err = q.onShard(ctx, func(shard *Queue[T]) (err error) {

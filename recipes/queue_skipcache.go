@@ -94,11 +94,12 @@ func (p *skipCache) aheadOfScan(name string) bool {
 	return name > p.last && seq > p.count
 }
 
-// beginScan prepares a scan. It reports false if the cache is no longer usable.
-func (p *skipCache) beginScan(s *zk.Session) bool {
+// beginScan prepares a scan. It reports false if the cache is no longer usable,
+// which stale forces.
+func (p *skipCache) beginScan(s *zk.Session, stale bool) bool {
 	p.mu.Lock()
 	p.last = "~" // after all entries
-	stale := p.missed || len(p.dirty) >= maxDirty
+	stale = stale || p.missed || len(p.dirty) >= maxDirty
 	p.mu.Unlock()
 	if p.s != s || stale {
 		p.timer.Reset(0)

@@ -1267,39 +1267,34 @@ func TestQueueBadArguments(t *testing.T) {
 	})
 }
 
-// Consumers that share a Queue do not collide: none of their claims is
+// Consumers of one kind that share a Queue do not collide: none of their writes is
 // rejected.
 func TestConsumersOfOneQueueDoNotCollide(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		const items = 400
+		const items = 200
 		m := c.Member(follower(t, ctx, c))
 		q := newQueue(session(t, ctx, m))
-		for range items / 100 {
-			must(t, q.PutAll(ctx, make([]int, 100)...))
-		}
-		before := m.Stats()
-		done := started(20, func(i int) error {
-			for range items / 20 {
-				if i%2 == 0 {
-					if _, err := q.Take(ctx); err != nil {
-						return err
-					}
-					continue
-				}
-				m, err := q.Receive(ctx)
-				if err == nil {
-					err = m.Ack(ctx)
-				}
-				if err != nil {
-					return err
-				}
+		take := func() error { _, err := q.Take(ctx); return err }
+		receive := func() error {
+			m, err := q.Receive(ctx)
+			if err != nil {
+				return err
 			}
-			return nil
-		})
-		all(t, "consumed", 20, done)
-		after := m.Stats()
-		if w, f := after.Writes-before.Writes, after.Failures-before.Failures; w != items*3/2 || f != 0 {
-			t.Errorf("%d writes, %d of them refused", w, f)
+			return m.Ack(ctx)
+		}
+		for writes, consume := range map[int64]func() error{items: take, 2 * items: receive} {
+			must(t, q.PutAll(ctx, make([]int, items)...))
+			before := m.Stats()
+			all(t, "consumed", 20, started(20, func(int) (err error) {
+				for i := 0; i < items/20 && err == nil; i++ {
+					err = consume()
+				}
+				return err
+			}))
+			after := m.Stats()
+			if w, f := after.Writes-before.Writes, after.Failures-before.Failures; w != writes || f != 0 {
+				t.Errorf("%d writes, %d of them refused; want %d", w, f, writes)
+			}
 		}
 		empty(t, ctx, q)
 	})

@@ -5,18 +5,19 @@ package recipes
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/zk/zk"
 )
 
-// Retry says what happens to a job that fails in Queue.Work. The zero value
-// retries forever, the first time after a second.
+// Retry says how long a job may take in Queue.Work, and what happens if it fails.
+// The zero value sets no time limit and retries forever, the first time after a
+// second.
 type Retry[T any] struct {
 	// After is the delay before the first retry; 0 means a second. It doubles
-	// with each attempt, up to an hour.
+	// with each attempt, up to an hour. A jitter of up to 10% is added, so that
+	// jobs which fail together are not retried together.
 	After time.Duration
 	// Times is the maximum number of attempts before a job moves to Failed; 0
 	// means no limit. A number above 100 counts as 100.
@@ -24,6 +25,13 @@ type Retry[T any] struct {
 	// Failed is the dead-letter queue, which Times requires. Its Path is taken
 	// in the session of the queue that Work is called on.
 	Failed *Queue[T]
+
+	// Timeout is the deadline of each attempt's context; 0 means none. Work still
+	// waits for the function, and goes by its error.
+	Timeout time.Duration
+	// Grace is how long running jobs have to finish once Work is stopping. Their
+	// contexts are canceled only then. No job starts meanwhile.
+	Grace time.Duration
 }
 
 // maxRetryDelay bounds the delay before a retry.
@@ -34,7 +42,8 @@ func (r *Retry[T]) after(attempts int) time.Duration {
 	if first == 0 {
 		first = time.Second
 	}
-	return Backoff{Base: first, Max: maxRetryDelay}.bound(max(attempts-1, 0))
+	delay := Backoff{Base: first, Max: maxRetryDelay}.bound(max(attempts-1, 0))
+	return max(delay, delay+jitter(delay/10+1)) // which may overflow
 }
 
 // attemptsLeft returns how many attempts may follow the current one. It is
@@ -52,32 +61,37 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // do may acknowledge the job itself with Message.AckWith, so that its effect is
 // stored if, and only if, the job is gone.
 //
-// do's context is canceled when ctx is, or when the claim is lost. If do returns
-// any error once ctx is done, as in a graceful shutdown, the job is released at
-// once, and that delivery does not count as an attempt. Nor does it count if do
-// puts the job off with Message.Nack. Every other delivery counts, also one
-// that ends because the process crashes or loses its session. So a job that
-// crashes its worker runs at most retry.Times times. A crash uses up an attempt
-// of every job that the process was running.
+// do's context is canceled when ctx is, after retry.Grace; when the claim is lost;
+// when retry.Timeout has passed; and by Cancel. If do returns any error once the
+// first has happened, as in a graceful shutdown, the job is released at once, and
+// that delivery does not count as an attempt. Nor does it count if do snoozes the
+// job with Message.Nack. Every other delivery counts, also one that ends because
+// the process crashes or loses its session. So a job that crashes its worker runs
+// at most retry.Times times. A crash uses up an attempt of every job that the
+// process was running.
 //
 // If do panics or calls runtime.Goexit, the attempt has failed. That is logged
 // with do's stack, and Work continues.
 //
 // A job without attempts left moves to retry.Failed in one transaction, with
-// its last error and its number of attempts: see Jobs and Redrive. A job that
-// cannot be decoded, or on which the codec panics, moves there at once,
-// unchanged. Without retry.Failed it is logged and stays in the queue. If the
-// move fails, as when retry.Failed is full, that is logged and the job is
-// retried.
+// its last error and its number of attempts: see Jobs and Redrive. So does a job
+// whose error wraps ErrGiveUp; without retry.Failed it is deleted. If the move
+// fails, as when retry.Failed is full, that is logged and the job is retried.
+//
+// A job that cannot be decoded, or on which the codec panics, may come from a
+// newer release of your program. So it is logged and left to other workers, and
+// uses no attempt. It moves to retry.Failed, unchanged, if none has decoded it
+// after about an hour, or at once if the JSON codec finds no JSON in it.
 //
 // If Session is a *zk.Member, Work resumes after a session has ended. It
 // returns ctx's error when ctx is done, which Ended recognises. It also returns
 // an error that would only recur, such as zk.ErrNoAuth. By then all calls of do
 // have returned. Work logs the errors of do, and does not return them.
 //
-// Cost: that of Receive and Ack, n goroutines, and one more for each running
-// job. Layout Curator has no delays. So there a failed job stays claimed until
-// its retry, and takes up one of the n.
+// Cost: n goroutines, one more for each running job, and an ephemeral for each of
+// the n. One write acknowledges a job and claims the next; see Queue. Layout
+// Curator has no delays. So there a failed job stays claimed until its retry, and
+// takes up one of the n.
 func (q *Queue[T]) Work(
 	ctx context.Context, n int, retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
 ) error {
@@ -96,8 +110,9 @@ type worker[T any] struct {
 	retry   Retry[T]
 	do      func(context.Context, *Message[T]) error
 
-	mode pickMode
-	log  *slog.Logger
+	mode    pickMode
+	log     *slog.Logger
+	running context.Context // of the jobs; it ends retry.Grace after that of the loops
 }
 
 func (w *worker[T]) check(n int) error {
@@ -107,8 +122,8 @@ func (w *worker[T]) check(n int) error {
 		why = "the number of workers must be at least 1"
 	case w.do == nil:
 		why = "nil function"
-	case r.After < 0 || r.Times < 0:
-		why = "Retry.After and Retry.Times cannot be negative"
+	case min(r.After, r.Timeout, r.Grace) < 0 || r.Times < 0:
+		why = "Retry.After, Times, Timeout and Grace cannot be negative"
 	case r.Times > 0 != (r.Failed != nil):
 		why = "Retry.Times and Retry.Failed must be set together"
 	case r.Failed != nil && (r.Failed.names() == nil || zk.ValidPath(r.Failed.Path) != nil):
@@ -132,6 +147,11 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	}
 	some, stop := context.WithCancel(ctx)
 	defer stop()
+	if w.running = some; w.retry.Grace > 0 {
+		var cancel context.CancelFunc
+		w.running, cancel = outlastContext(some, w.retry.Grace)
+		defer cancel()
+	}
 	ends := make(chan error, n)
 	for range n {
 		go runAndReport(func() error { return Again(some, w.loop) }, func(err error) { ends <- err })
@@ -146,14 +166,16 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 
 // loop handles one job after another.
 func (w *worker[T]) loop(ctx context.Context) error {
+	var last attempt[T]
 	for {
-		m, err := w.receive(ctx, w.mode)
+		m, err := w.next(ctx, &last)
+		last = attempt[T]{worker: w, m: m}
 		if _, bad := errors.AsType[*DecodeError](err); bad {
 			w.log.Error("job cannot be decoded and stays in the queue", "err", err)
 			continue
 		}
 		if err == nil {
-			err = w.handle(ctx, m)
+			err = last.handle(ctx)
 		}
 		if err != nil {
 			return err
@@ -161,124 +183,13 @@ func (w *worker[T]) loop(ctx context.Context) error {
 	}
 }
 
-// Why a job has no attempts left when it is claimed.
-var (
-	errUnfinished = errors.New("the last attempt did not finish: its worker crashed, lost its session or released it")
-	errPutOff     = errors.New("the job was put off after its last attempt")
-)
-
-// handle runs one job, and then acknowledges, retries or dead-letters it. A
-// lost claim is not an error, because another worker gets the job.
-func (w *worker[T]) handle(ctx context.Context, m *Message[T]) error {
-	defer func() {
-		if m.Valid() { // after an error that another worker may not get
-			m.Close()
-		}
-	}()
-	err := w.attempt(ctx, m)
-	if m.Err() != nil || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrUnavailable) {
-		return nil
-	}
-	return err
-}
-
-func (w *worker[T]) attempt(ctx context.Context, m *Message[T]) error {
-	if ctx.Err() != nil {
-		return w.release(m, 0, true)
-	}
-	left := w.retry.attemptsLeft(m)
-	if left < 0 { // checked before decoding, because that may be what crashes
-		cause := errUnfinished
-		if st := m.stored.Stat; st.Pzxid == st.Czxid { // a Nack has created the entry, with its counts
-			cause = errPutOff
-		}
-		return w.deadLetter(ctx, m, cause, m.attempts-1)
-	}
-	if w.mode == pickAny {
-		var err error
-		if m.Value, err = m.queue.decode(m.stored, 0, w.mode); err != nil {
-			return w.deadLetter(ctx, m, fmt.Errorf("cannot decode the job: %w", errors.Unwrap(err)), m.attempts)
+// next receives a job, with the ticket of the last attempt if that got one.
+func (w *worker[T]) next(ctx context.Context, last *attempt[T]) (*Message[T], error) {
+	if last.ticket.s != nil {
+		m, err := last.m.queue.redeem(ctx, last.ticket, w.mode)
+		if m != nil || err != nil && !errors.Is(err, errRace) && !sessionOver(err) {
+			return m, err
 		}
 	}
-	under, cancel := m.Context(ctx)
-	defer cancel()
-	m.inWork = true
-	failure := runJob(ctx, m.Session(), jobRun, w.path, func() error { return w.do(under, m) })
-	w.logFailure(ctx, m, failure)
-	switch {
-	case m.released.Load():
-		return nil
-	case failure == nil:
-		return withTimeout(m.Session().Timeout(), m.Ack)
-	case failedByShutdown(ctx, failure):
-		return w.release(m, 0, true)
-	case left == 0:
-		return w.deadLetter(ctx, m, failure, m.attempts)
-	}
-	return w.retryLater(ctx, m, false)
-}
-
-// logFailure logs why a run has not succeeded, unless it has only obeyed a
-// shutdown.
-func (w *worker[T]) logFailure(ctx context.Context, m *Message[T], failure error) {
-	level, msg := slog.LevelWarn, "job failed"
-	_, panicked := errors.AsType[*panicError](failure)
-	switch lost := m.Err(); {
-	case panicked:
-		level, msg = slog.LevelError, "job panicked"
-	case errors.Is(lost, ErrLost):
-		msg, failure = "job interrupted: claim lost", errors.Join(failure, lost)
-	case failure == nil || Ended(ctx, failure):
-		return
-	case failedByShutdown(ctx, failure):
-		level, msg = slog.LevelInfo, "job interrupted by shutdown"
-	}
-	w.log.Log(ctx, level, msg, "job", m.entry.name, "attempt", m.attempts, "err", failure)
-}
-
-// deadLetter moves a job to the dead-letter queue. If that fails, the delivery
-// is refunded, so that the next one comes to the same decision with the same
-// error.
-func (w *worker[T]) deadLetter(ctx context.Context, m *Message[T], cause error, attempts int) error {
-	err := w.moveToFailed(m, cause, attempts)
-	if err == nil || m.Err() != nil || zk.MaybeApplied(err) {
-		return err
-	}
-	w.log.Error("job cannot be moved to dead-letter queue", "dlq", w.retry.Failed.Path, "err", err)
-	return w.retryLater(ctx, m, true)
-}
-
-func (w *worker[T]) moveToFailed(m *Message[T], cause error, attempts int) error {
-	return withTimeout(m.Session().Timeout(), func(ctx context.Context) error {
-		if err := w.retry.Failed.addDeadLetter(ctx, m, cause, attempts); err != nil {
-			return err
-		}
-		w.log.Warn("job moved to dead-letter queue", "dlq", w.retry.Failed.Path, "attempts", attempts, "err", cause)
-		w.retry.Failed.sweepFailures(ctx, m.Session())
-		return nil
-	})
-}
-
-// retryLater lets the job be received again after the retry delay.
-func (w *worker[T]) retryLater(ctx context.Context, m *Message[T], refund bool) error {
-	wait := w.retry.after(m.attempts)
-	if refund { // the attempts do not grow, but the delay must
-		wait = w.retry.after(m.Deliveries())
-	}
-	if m.queue.Layout != Curator && m.stored.rest == nil {
-		return w.release(m, wait, refund)
-	}
-	due, stop := alarmAfter(m.Session(), wait)
-	defer stop()
-	select {
-	case <-due:
-	case <-ctx.Done():
-	case <-m.Lost():
-	}
-	return w.release(m, 0, refund)
-}
-
-// release returns the job to the queue, even while Work is stopping.
-func (w *worker[T]) release(m *Message[T], after time.Duration, refund bool) error {
-	return withTimeout(m.Session().Timeout(), func(ctx context.Context) error { return m.nack(ctx, after, refund) })
+	return w.receive(ctx, w.mode)
 }

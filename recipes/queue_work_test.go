@@ -90,7 +90,7 @@ func TestWorkRetries(t *testing.T) {
 				began := time.Now()
 				go func() {
 					done <- jobs.Work(some, 1, recipes.Retry[string]{After: time.Second, Times: 4, Failed: failed}, func(_ context.Context, m *recipes.Message[string]) error {
-						at, counts = append(at, time.Since(began).Round(time.Second)), append(counts, m.Deliveries())
+						at, counts = append(at, time.Since(began).Truncate(time.Second)), append(counts, m.Deliveries())
 						return errors.New("no")
 					})
 				}()

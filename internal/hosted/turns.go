@@ -38,7 +38,7 @@ type turns struct {
 // waitQueue is what a member knows about the waiters of one queue.
 type waitQueue struct {
 	path    string
-	local   map[string]chan struct{}   // by waiter; closed at its turn
+	local   map[string]*turn           // by waiter
 	called  map[string]time.Time       // the waiters of all members that have their turn, and since when
 	overdue map[state.SessionID]string // the sessions to pass over, while that waiter of theirs exists
 	spare   int                        // further waiters to call, since the last ones did not respond
@@ -46,28 +46,34 @@ type waitQueue struct {
 	dirty   bool
 }
 
+// turn is what the callers of AwaitTurn for one waiter share.
+type turn struct {
+	come    chan struct{} // closed when it has
+	callers int
+}
+
 // AwaitTurn implements session.Backend.
 func (s *Session) AwaitTurn(ctx context.Context, at session.Target) error {
 	if err := s.m.AwaitReadable(ctx, at.Op, at.Path); err != nil {
 		return err
 	}
-	var turn <-chan struct{}
+	var mine *turn
 	var err error
 	s.m.Replica.Update(func(l Locked) {
 		if err = s.checkWaiter(l.State(), at); err == nil {
-			turn = l.joinWaiters(at.Full)
+			mine = l.joinWaiters(at.Full)
 		}
 	})
 	if err != nil {
 		return err
 	}
 	select {
-	case <-turn:
+	case <-mine.come:
 		return nil
 	case <-ctx.Done():
 	case <-s.Done():
 	}
-	s.m.Replica.Update(func(l Locked) { l.leaveWaiters(at.Full) })
+	s.m.Replica.Update(func(l Locked) { l.leaveWaiters(at.Full, mine) })
 	return s.Check(ctx, at.Op, at.Path)
 }
 
@@ -88,34 +94,34 @@ func (s *Session) checkWaiter(t *state.State, at session.Target) error {
 	return nil
 }
 
-// joinWaiters returns a channel that is closed when it is the waiter's turn.
-func (l Locked) joinWaiters(waiter string) <-chan struct{} {
+func (l Locked) joinWaiters(waiter string) *turn {
 	t, path := &l.r.turns, state.WaitsFor(waiter)
 	q := t.queues[path]
 	if q == nil {
-		q = &waitQueue{path: path, local: map[string]chan struct{}{}, overdue: map[state.SessionID]string{}}
+		q = &waitQueue{path: path, local: map[string]*turn{}, overdue: map[state.SessionID]string{}}
 		t.queues[path] = q
 	}
-	turn := q.local[waiter]
-	if turn == nil {
-		turn = make(chan struct{})
-		q.local[waiter] = turn
+	mine := q.local[waiter]
+	if mine == nil {
+		mine = &turn{come: make(chan struct{})}
+		q.local[waiter] = mine
 	}
+	mine.callers++
 	l.callWaiters(q)
-	return turn
+	return mine
 }
 
-// leaveWaiters also wakes other callers that wait for the same waiter.
-func (l Locked) leaveWaiters(waiter string) {
-	if q := l.r.turns.queues[state.WaitsFor(waiter)]; q != nil {
-		q.wake(waiter)
+func (l Locked) leaveWaiters(waiter string, mine *turn) {
+	q := l.r.turns.queues[state.WaitsFor(waiter)]
+	if mine.callers--; mine.callers == 0 && q != nil && q.local[waiter] == mine {
+		delete(q.local, waiter)
 		l.callWaiters(q)
 	}
 }
 
 func (q *waitQueue) wake(waiter string) {
-	if turn := q.local[waiter]; turn != nil {
-		close(turn)
+	if t := q.local[waiter]; t != nil {
+		close(t.come)
 		delete(q.local, waiter)
 	}
 }
@@ -218,11 +224,11 @@ func (l Locked) callWaiters(q *waitQueue) {
 // call gives the first waiters their turn, one for each job. It returns the
 // time until one of them is overdue, or 0.
 func (q *waitQueue) call(st *state.State, jobs int, now time.Time) (wait time.Duration) {
-	before := q.called
-	if q.called = nil; jobs == 0 {
+	if jobs == 0 {
 		q.spare = 0
 		return 0
 	}
+	before := q.called
 	q.called = make(map[string]time.Time, len(before))
 	st.EachWaiter(q.path, func(waiter string, owner state.SessionID) bool {
 		q.wake(waiter)
@@ -231,11 +237,10 @@ func (q *waitQueue) call(st *state.State, jobs int, now time.Time) (wait time.Du
 			since = now
 		}
 		switch left := turnPatience - now.Sub(since); {
-		case q.overdue[owner] != "":
 		case left <= 0: // many may have failed together, so each round calls twice as many
 			q.overdue[owner] = waiter
 			q.spare++
-		default:
+		case q.overdue[owner] == "":
 			q.called[waiter], wait = since, min(cmp.Or(wait, left), left)
 		}
 		return len(q.called) < min(jobs+max(q.spare-1, 0), maxTurns) && len(q.local) > 0

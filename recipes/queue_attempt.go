@@ -1,0 +1,224 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// attempt is one delivery of a job to Work.
+type attempt[T any] struct {
+	*worker[T]
+	m      *Message[T]
+	ticket ticket // for the next job, if the acknowledgement has asked for one
+}
+
+// Why a job has no attempts left when it is claimed.
+var (
+	errUnfinished = errors.New("the last attempt did not finish: its worker crashed, lost its session or released it")
+	errPutOff     = errors.New("the last attempt did not finish, or the job was put off after it")
+)
+
+// handle runs the job, and then acknowledges, retries or dead-letters it. A
+// lost claim is not an error, because another worker gets the job.
+func (a *attempt[T]) handle(ctx context.Context) error {
+	defer func() {
+		if a.m.Valid() { // after an error that another worker may not get
+			a.m.Close()
+		}
+	}()
+	err := a.decide(ctx)
+	if a.m.Err() != nil || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrUnavailable) {
+		return nil
+	}
+	return err
+}
+
+func (a *attempt[T]) decide(ctx context.Context) error {
+	m := a.m
+	if ctx.Err() != nil {
+		return a.release(0, true)
+	}
+	left := a.retry.attemptsLeft(m)
+	if left < 0 { // checked before decoding, because that may be what crashes
+		cause := errUnfinished
+		if m.entry.due != 0 { // a Nack may have created the entry, with its counts
+			cause = errPutOff
+		}
+		return a.fail(ctx, cause, m.attempts-1)
+	}
+	if a.mode == pickAny {
+		var err error
+		if m.Value, err = m.queue.decode(m.stored, 0, a.mode); err != nil {
+			return a.undecodable(ctx, errors.Unwrap(err))
+		}
+	}
+	failure, canceled := a.call()
+	if canceled {
+		a.log.Info("job canceled", "job", m.entry.name, "attempt", m.attempts)
+		return nil
+	}
+	a.logFailure(failure)
+	switch {
+	case m.released.Load():
+		return nil
+	case failure == nil:
+		return a.acknowledge(ctx)
+	case errors.Is(failure, ErrGiveUp):
+		return a.fail(ctx, failure, m.attempts)
+	case failedByShutdown(a.running, failure):
+		return a.release(0, true)
+	case left == 0:
+		return a.fail(ctx, failure, m.attempts)
+	}
+	m.failure = errorText(failure)
+	return a.retryLater(ctx, a.retry.after(m.attempts), false)
+}
+
+// call runs the job's function, unless the job is canceled already.
+func (a *attempt[T]) call() (failure error, canceled bool) {
+	m := a.m
+	ctx, cancel := m.Context(a.running)
+	defer cancel()
+	if a.retry.Timeout > 0 {
+		ctx, cancel = context.WithTimeout(ctx, a.retry.Timeout)
+		defer cancel()
+	}
+	deleted := func() bool { return false }
+	if z := m.stored; z.record != nil {
+		exists, free, err := m.Session().ContextWhile(ctx, z.Path, zk.Token(z.Stat.Czxid))
+		if err != nil {
+			return err, noNode(err)
+		}
+		defer free()
+		deleted = func() bool { return noNode(context.Cause(exists)) && m.Valid() }
+		var end context.CancelCauseFunc
+		ctx, end = context.WithCancelCause(ctx)
+		defer end(nil)
+		defer context.AfterFunc(exists, func() {
+			if deleted() {
+				end(ErrBroken)
+			}
+		})()
+	}
+	m.inWork = true
+	failure = runJob(a.running, m.Session(), jobRun, a.path, func() error { return a.do(ctx, m) })
+	_, panicked := errors.AsType[*panicError](failure)
+	return failure, !panicked && deleted()
+}
+
+// acknowledge removes a job that has succeeded, and asks for the next in the same
+// transaction. If either that or the job's result is refused, it does without.
+func (a *attempt[T]) acknowledge(ctx context.Context) error {
+	m := a.m
+	end, next := m.succeeded(), m.chosen && ctx.Err() == nil
+	return withTimeout(m.Session().Timeout(), func(ctx context.Context) (err error) {
+		for {
+			switch a.ticket, err = m.end(ctx, end, next); {
+			case err == nil || zk.MaybeApplied(err) || m.Err() != nil:
+				return err
+			case next:
+				next = false
+			case end.Result != nil:
+				a.log.Error("job's result cannot be stored", "job", m.entry.name, "err", err)
+				end.Result, end.Error = nil, errorText(fmt.Errorf("the result was not stored: %w", err))
+			default:
+				return err
+			}
+		}
+	})
+}
+
+// logFailure logs why a run has not succeeded, unless it has only obeyed a
+// shutdown.
+func (a *attempt[T]) logFailure(failure error) {
+	level, msg := slog.LevelWarn, "job failed"
+	_, panicked := errors.AsType[*panicError](failure)
+	switch lost := a.m.Err(); {
+	case panicked:
+		level, msg = slog.LevelError, "job panicked"
+	case errors.Is(lost, ErrLost):
+		msg, failure = "job interrupted: claim lost", errors.Join(failure, lost)
+	case failure == nil || Ended(a.running, failure):
+		return
+	case failedByShutdown(a.running, failure):
+		level, msg = slog.LevelInfo, "job interrupted by shutdown"
+	}
+	a.log.Log(a.running, level, msg, "job", a.m.entry.name, "attempt", a.m.attempts, "err", failure)
+}
+
+// undecodable leaves a job to workers of another release. It fails it after an
+// hour, and at once if it is damaged.
+func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
+	m := a.m
+	_, damaged := errors.AsType[*json.SyntaxError](cause)
+	cause = fmt.Errorf("cannot decode the job: %w", cause)
+	delay := m.postponement()
+	over := delay == maxPostponement
+	if q := m.queue; !m.canDelay() || !q.choice.controlled.Load() && q.bad.hasRoom(m.stored.Path) {
+		delay, over = 0, !q.bad.setAside(m.stored.Znode, m.Session().Now()) // which does not delay the others
+	}
+	if over || damaged || m.stored.invalid != nil {
+		return a.fail(ctx, cause, m.attempts)
+	}
+	a.log.Warn("job cannot be decoded and is left to other workers", "job", m.entry.name, "err", cause)
+	m.failure = errorText(cause)
+	return a.release(delay, true)
+}
+
+// canDelay reports whether Work can return the job with a delay.
+func (m *Message[T]) canDelay() bool { return m.queue.Layout != Curator && m.stored.rest == nil }
+
+// fail moves the job to the dead-letter queue, or deletes it if there is none. If
+// that is refused, the delivery is refunded, so that the next one comes to the
+// same decision with the same error.
+func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error {
+	m, dead := a.m, a.retry.Failed
+	if dead == nil {
+		return withTimeout(m.Session().Timeout(), func(ctx context.Context) error {
+			_, err := m.end(ctx, outcome{Status: JobFailed, Attempts: attempts, Error: errorText(cause)}, false)
+			return err
+		})
+	}
+	err := withTimeout(m.Session().Timeout(), func(ctx context.Context) error {
+		if err := dead.addDeadLetter(ctx, m, cause, attempts); err != nil {
+			return err
+		}
+		a.log.Warn("job moved to dead-letter queue", "dlq", dead.Path, "attempts", attempts, "err", cause)
+		dead.sweepFailures(ctx, m.Session())
+		return nil
+	})
+	if err == nil || m.Err() != nil || zk.MaybeApplied(err) {
+		return err
+	}
+	a.log.Error("job cannot be moved to dead-letter queue", "dlq", dead.Path, "err", err)
+	return a.retryLater(ctx, a.retry.after(m.Deliveries()), true) // the attempts do not grow, but the delay must
+}
+
+// retryLater lets the job be received again after a delay.
+func (a *attempt[T]) retryLater(ctx context.Context, delay time.Duration, refund bool) error {
+	m := a.m
+	if m.canDelay() {
+		return a.release(delay, refund)
+	}
+	due, stop := alarmAfter(m.Session(), delay)
+	defer stop()
+	select {
+	case <-due:
+	case <-ctx.Done():
+	case <-m.Lost():
+	}
+	return a.release(0, refund)
+}
+
+// release returns the job to the queue, even while Work is stopping.
+func (a *attempt[T]) release(after time.Duration, refund bool) error {
+	return withTimeout(a.m.Session().Timeout(), func(ctx context.Context) error { return a.m.nack(ctx, after, refund) })
+}

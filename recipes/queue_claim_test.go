@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// writesOf returns the writes of all members so far.
+func writesOf(c *zktest.Cluster) (n int64) {
+	for i := range c.Len() {
+		n += c.Member(i).Stats().Writes
+	}
+	return n
+}
+
+// idleWorkers starts workers on each member, which report when they run a job.
+func idleWorkers(t *testing.T, ctx context.Context, c *zktest.Cluster, each int) <-chan time.Time {
+	ran := make(chan time.Time, 1000)
+	for i := range c.Len() {
+		t.Cleanup(startWork(t, ctx, recipes.NewQueue[int](session(t, ctx, c.Member(i)), "/q"), each, recipes.Retry[int]{},
+			func(context.Context, *recipes.Message[int]) error { ran <- time.Now(); return nil }))
+	}
+	time.Sleep(time.Second)
+	return ran
+}
+
+// Q-L5
+func TestJobCostsTheSameInAnyFleet(t *testing.T) {
+	bubble(t, testsize.Pick(5, 10, 50), zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		q := recipes.NewQueue[int](session(t, ctx, c.Member(0)), "/q")
+		ran := idleWorkers(t, ctx, c, 2)
+		cost := func(jobs int, put func()) float64 {
+			before := writesOf(c)
+			put()
+			for range jobs {
+				soon(t, "a job", ran)
+			}
+			time.Sleep(200 * time.Millisecond)
+			return float64(writesOf(c)-before) / float64(jobs)
+		}
+		for i := range 4 {
+			delay := time.Duration(i%2) * 100 * time.Millisecond
+			if got := cost(1, func() { must(t, q.PutAfter(ctx, 0, delay)) }); got > 4 { // one may be a reap
+				t.Errorf("%v writes for a lone job, want 3", got)
+			}
+		}
+		if got := cost(1000, func() { must(t, q.PutAll(ctx, make([]int, 1000)...)) }); got > 1.15 {
+			t.Errorf("%v writes for each job of a backlog", got)
+		}
+	})
+}
+
+// DM-134
+func TestWaitersThatDoNotRespondArePassedOver(t *testing.T) {
+	for dead, within := range map[int]time.Duration{1: 150 * time.Millisecond, 60: time.Second} {
+		t.Run(fmt.Sprint(dead), func(t *testing.T) {
+			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				for i := range dead {
+					s, err := c.Member(i%3).NewSession(ctx, zk.SessionConfig{})
+					must(t, err)
+					_, err = s.Txn(ctx, zk.OpClaim("/q", nil), zk.OpClaim("/q", nil), zk.OpClaim("/q", nil))
+					must(t, err)
+				}
+				ran, q := idleWorkers(t, ctx, c, 2), recipes.NewQueue[int](c.Member(0), "/q")
+				for i := range 5 {
+					if i == 3 {
+						within = 50 * time.Millisecond // by now they are all known
+					}
+					began := time.Now()
+					must(t, q.Put(ctx, 0))
+					if took := soon(t, "a job", ran).Sub(began); took > within {
+						t.Errorf("the job waits for %v", took)
+					}
+					time.Sleep(time.Second)
+				}
+			})
+		})
+	}
+}
+
+func TestWorkOutlivesTheDeletionOfItsQueue(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		ran, s := idleWorkers(t, ctx, c, 1), session(t, ctx, c.Member(0))
+		for _, path := range []string{"/q/waiting/" + names(t, ctx, s, "/q/waiting")[0], "/q"} {
+			must(t, s.DeleteTree(ctx, path))
+			must(t, recipes.NewQueue[int](s, "/q").Put(ctx, 0))
+			soon(t, "a job after deleting "+path, ran)
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+// A queue whose ACLs were made for entries and taken alone keeps working.
+func TestConsumerThatMayNotWaitRaces(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		_, err := s.Txn(ctx, zk.OpCreate("/q", nil, 0), zk.OpCreate("/q/entries", nil, 0), zk.OpCreate("/q/taken", nil, 0),
+			zk.OpSetACL("/q", zk.ReadACL(), zk.AnyVersion))
+		must(t, err)
+		ran := idleWorkers(t, ctx, c, 2)
+		for range 3 {
+			must(t, recipes.NewQueue[int](s, "/q").Put(ctx, 0))
+			soon(t, "a job", ran)
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestMoreIdleWorkersThanAClientHasWaits(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		client, err := c.Client(ctx, "worker")
+		must(t, err)
+		ran, q := make(chan struct{}), recipes.NewQueue[int](client, "/q")
+		must(t, q.SetLimit(ctx, 5)) // so that they cannot race instead
+		defer startWork(t, ctx, q, 1100, recipes.Retry[int]{},
+			func(context.Context, *recipes.Message[int]) error { close(ran); return nil })()
+		time.Sleep(time.Second)
+		must(t, q.Put(ctx, 0))
+		soon(t, "a job", ran)
+	})
+}
+
+func TestTakersStopRacing(t *testing.T) {
+	bubble(t, 8, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		taking, stop := context.WithCancel(ctx)
+		defer stop()
+		for i := range c.Len() {
+			q := recipes.NewQueue[int](session(t, ctx, c.Member(i)), "/q")
+			go func() {
+				for taking.Err() == nil {
+					q.Take(taking)
+				}
+			}()
+		}
+		q, before := recipes.NewQueue[int](c.Member(0), "/q"), int64(0)
+		for i := range 20 {
+			if i == 10 {
+				before = writesOf(c)
+			}
+			must(t, q.Put(ctx, 0))
+			time.Sleep(50 * time.Millisecond)
+		}
+		if n := writesOf(c) - before; n > 45 || len(listJobs(t, ctx, q)) > 0 {
+			t.Errorf("%d writes for 10 items, or some are left", n)
+		}
+	})
+}
+
+func TestStatsCountStrayClaims(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, _ *textQueue) {
+		must(t, jobs.PutAll(ctx, "held", "stuck"))
+		m, err := jobs.Receive(ctx)
+		must(t, err)
+		defer m.Close()
+		_, err = sc.s[0].Create(ctx, jobs.Path+"/taken/"+listJobs(t, ctx, jobs)[1].Name, nil, zk.Persistent)
+		must(t, err)
+		if st, err := jobs.Stats(ctx); st.Claimed != 2 || st.StrayClaims != 1 || err != nil {
+			t.Errorf("%+v, %v", st, err)
+		}
+	})
+}
+
+func TestAwaitTurnRefusesWhatIsNotItsWaiter(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, _, _ *textQueue) {
+		s := sc.s[0].Sub("/app")
+		waiter, err := s.Do(ctx, zk.OpClaim("/q", nil))
+		must(t, err)
+		must(t, sc.s[1].Sync(ctx))
+		wants(t, sc.s[1].AwaitTurn(ctx, "/app"+waiter.Path), zk.ErrBadArguments)
+		wants(t, s.AwaitTurn(ctx, "/q"), zk.ErrBadArguments)
+		wants(t, s.AwaitTurn(ctx, "q"), zk.ErrBadArguments)
+		wants(t, s.AwaitTurn(ctx, waiter.Path+"7"), zk.ErrNoNode)
+		waiting, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		wants(t, s.AwaitTurn(waiting, waiter.Path), context.DeadlineExceeded)
+		turn := started(1, func(int) error { return s.AwaitTurn(ctx, waiter.Path) })
+		must(t, s.Close())
+		wants(t, soon(t, "the end of the session", turn), zk.ErrClosed)
+	})
+}

@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/zk/zk"
+)
+
+// controls are the limit and the pause of a queue. They are stored in
+// PATH/claim-limit as "LIMIT", or as "0 LIMIT" during a pause, because the
+// ensemble reads only the first number. Without either there is no znode.
+type controls struct {
+	limit  int // 0: none
+	paused bool
+}
+
+func (q *Queue[T]) limitPath() string { return join(q.Path, "claim-limit") }
+
+func parseControls(z zk.Znode) (c controls, err error) {
+	if z.Stat.Czxid == 0 {
+		return c, nil
+	}
+	text, paused := strings.CutPrefix(z.Data, "0 ")
+	limit, err := strconv.ParseUint(text, 10, 31)
+	if err != nil {
+		return controls{paused: true}, &DecodeError{z.Path, z.Stat.Mzxid, err}
+	}
+	return controls{int(limit), paused || limit == 0}, nil
+}
+
+func (c controls) encode() []byte {
+	if c.paused {
+		return fmt.Append(nil, "0 ", c.limit)
+	}
+	return fmt.Append(nil, c.limit)
+}
+
+// SetLimit limits the jobs that are claimed at the same time, by all consumers
+// together; 0 removes the limit. Jobs that are running go on. The limit is stored
+// with the queue. kazoo and consumers of earlier releases ignore it.
+//
+// It is one write. Errors: zk.ErrBadArguments unless the layout is Kazoo and n is
+// from 0 to 2^31-1; zk.ErrUnimplemented until all members are upgraded; and those
+// of every write.
+func (q *Queue[T]) SetLimit(ctx context.Context, n int) error {
+	if n < 0 || n > math.MaxInt32 {
+		return badArgument("set limit", q.Path, "the limit is from 0 to 2147483647")
+	}
+	return q.changeControls(ctx, "set limit", func(c *controls) { c.limit = n })
+}
+
+// SetPaused pauses or resumes the queue. During a pause no job is claimed or
+// taken. Jobs that are running go on, and producers can add more. The limit
+// stays. Otherwise it is like SetLimit.
+func (q *Queue[T]) SetPaused(ctx context.Context, paused bool) error {
+	return q.changeControls(ctx, "set paused", func(c *controls) { c.paused = paused })
+}
+
+func (q *Queue[T]) changeControls(ctx context.Context, op string, edit func(*controls)) error {
+	return q.onSession(ctx, op, func(s *zk.Session) error {
+		if !q.isKazoo() {
+			return badArgument(op, q.Path, "only layout Kazoo has a limit and a pause")
+		}
+		for {
+			z, err := peek(ctx, s, q.limitPath(), zk.Linearizable)
+			if err = cmp.Or(err, q.needClaims(ctx, s, op)); err != nil {
+				return preferContextError(ctx, err)
+			}
+			c, _ := parseControls(z) // what is not understood is a pause, which this can end
+			switch edit(&c); {
+			case c != controls{}:
+				_, err = replace(ctx, s, z, c.encode())
+			case z.Stat.Czxid != 0:
+				_, err = s.Txn(ctx, deleteOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version)...)
+			}
+			if !isConflict(err) {
+				return err
+			}
+		}
+	})
+}
+
+// needClaims fails with zk.ErrUnimplemented unless the ensemble chooses jobs. It
+// asks for the turn of a waiter that does not exist, which costs no write.
+func (q *Queue[T]) needClaims(ctx context.Context, s *zk.Session, op string) error {
+	if q.choice.controlled.Load() {
+		return nil
+	}
+	nobody := join(q.Path, "waiting/none-"+firstSequence)
+	err := s.AwaitTurn(ctx, nobody)
+	if errors.Is(err, zk.ErrUnimplemented) && s.Sync(ctx) == nil { // this member may be behind
+		err = s.AwaitTurn(ctx, nobody)
+	}
+	if e, ok := errors.AsType[*zk.Error](err); ok && e.Code == zk.ErrUnimplemented {
+		return &zk.Error{Op: op, Path: q.Path, Code: e.Code, Err: e.Err}
+	}
+	if noNode(err) {
+		q.choice.controlled.Store(true)
+		return nil
+	}
+	return preferContextError(ctx, err)
+}

@@ -1,0 +1,194 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// jobRecord is PATH/ids/id-ID, which exists as long as the job with that id. The
+// job's last transaction deletes it. kazoo and earlier releases leave it behind,
+// so a record without an entry counts as none.
+type jobRecord struct {
+	Entry string        `json:"entry"` // the name of the job's entry, without its number
+	Keep  time.Duration `json:"keep,omitempty"`
+	Error string        `json:"error,omitempty"` // of the last attempt
+
+	path, outcomePath string
+	stat              zk.Stat
+}
+
+// outcome is PATH/outcomes/id-ID, a TTL znode that says how a job has ended.
+type outcome struct {
+	Status   JobStatus     `json:"status"`
+	Attempts int           `json:"attempts,omitempty"`
+	Error    string        `json:"error,omitempty"`
+	Result   []byte        `json:"result,omitempty"`
+	Keep     time.Duration `json:"keep"` // the ensemble reaps expired znodes late
+}
+
+const recordPrefix = "id-"
+
+// newRecord returns a record that is not stored yet. Here and below, id is escaped
+// as in a name.
+func (q *Queue[T]) newRecord(id string) *jobRecord {
+	return &jobRecord{
+		path: join(q.sideDir("ids"), recordPrefix+id), outcomePath: join(q.sideDir("outcomes"), recordPrefix+id),
+	}
+}
+
+// readRecord returns nil if there is no record. One that cannot be decoded names
+// no entry, and still goes with its job.
+func (q *Queue[T]) readRecord(ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption) (*jobRecord, error) {
+	r := q.newRecord(id)
+	z, err := peek(ctx, s, r.path, opt...)
+	if err != nil || z.Stat.Czxid == 0 {
+		return nil, preferContextError(ctx, err)
+	}
+	if r.stat = z.Stat; json.Unmarshal([]byte(z.Data), r) != nil || r.Keep < time.Millisecond || r.Keep > maxKeyWindow {
+		r.Keep = 0
+	}
+	return r, nil
+}
+
+func (r *jobRecord) encode() []byte {
+	data, _ := json.Marshal(r) // its fields cannot fail
+	return data
+}
+
+func (r *jobRecord) deleteOps() []zk.Op {
+	return deleteOps(r.path, zk.Token(r.stat.Czxid), r.stat.Version)
+}
+
+// endOps returns the operations that replace the record by the job's outcome, if
+// that is to be kept.
+func (r *jobRecord) endOps(end outcome) []zk.Op {
+	if r.Keep == 0 {
+		return r.deleteOps()
+	}
+	end.Keep, end.Error = r.Keep, cmp.Or(end.Error, r.Error)
+	data, _ := json.Marshal(end) // its fields cannot fail
+	return append(r.deleteOps(), zk.OpCreate(r.outcomePath, data, zk.Parents).WithTTL(r.Keep))
+}
+
+// findJob returns the record of an id, and the entry of its job. The entry has no
+// name if there is no such job, whether or not there is a record.
+func (q *Queue[T]) findJob(
+	ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption,
+) (r *jobRecord, e entry, err error) {
+	h := q.dir(s)
+	for last := zk.Zxid(0); ; opt = nil {
+		if r, err = q.readRecord(ctx, s, id, opt...); r == nil {
+			return nil, e, err
+		}
+		named, ok := h.names.parse(r.Entry + firstSequence)
+		if !ok {
+			return r, e, nil
+		}
+		if r.stat.Mzxid == last { // it is not just behind: an earlier release may have retried the job
+			found, err := h.names.withID(ctx, h, named.id)
+			if len(found) > 0 {
+				e = found[0]
+			}
+			return r, e, preferContextError(ctx, err)
+		}
+		err = h.from(ctx, r.Entry, func(next entry) bool {
+			if next.id == named.id {
+				e = next
+			}
+			return false
+		})
+		if err != nil || e.name != "" {
+			return r, e, preferContextError(ctx, err)
+		}
+		last = r.stat.Mzxid
+	}
+}
+
+// reserveIDOps returns the operations that store the record of a new job, and
+// that conflict if the id is in use. The first try reads nothing. Later ones come
+// after such a conflict, so their reads are current.
+func (q *Queue[T]) reserveIDOps(
+	ctx context.Context, s *zk.Session, id, entryPrefix string, keep time.Duration, first bool,
+) (ops []zk.Op, duplicate bool, err error) {
+	r := q.newRecord(id)
+	r.Entry, r.Keep = entryPrefix, keep
+	if !first {
+		orphan, e, err := q.findJob(ctx, s, id)
+		if err != nil || e.name != "" {
+			return nil, err == nil, err
+		}
+		if orphan != nil {
+			ops = orphan.deleteOps()
+		}
+		st, kept, err := s.Exists(ctx, r.outcomePath)
+		if err != nil {
+			return nil, false, preferContextError(ctx, err)
+		}
+		if kept {
+			ops = append(ops, deleteOps(r.outcomePath, zk.Token(st.Czxid), zk.AnyVersion)...)
+		}
+	}
+	if keep > 0 { // if the outcome would be refused, the producer should get that error
+		ops = append(ops, zk.OpCreate(r.outcomePath, nil, zk.Parents).WithTTL(keep), zk.OpDelete(r.outcomePath, zk.AnyVersion))
+	} else {
+		ops = append(ops, zk.OpCheckAbsent(r.outcomePath))
+	}
+	return append(ops, zk.OpCreate(r.path, r.encode(), zk.Parents)), false, nil
+}
+
+// sweepSlack is how many records may lack a job before a sweep is worth its scan.
+// About one producer in as many checks that.
+const sweepSlack = 64
+
+// sweepRecords deletes the records that have no job, once they are most. It
+// ignores errors, because a later job sweeps again.
+func (q *Queue[T]) sweepRecords(ctx context.Context, s *zk.Session) {
+	if rand.N(sweepSlack) != 0 {
+		return
+	}
+	records, _, _ := s.Exists(ctx, q.sideDir("ids"))
+	if entries, _, err := s.Exists(ctx, q.entries()); err != nil || records.NumChildren < 2*entries.NumChildren+sweepSlack {
+		return
+	}
+	var orphans []zk.Op
+	s.View(ctx, func(v *zk.View) (err error) {
+		orphans, err = q.orphanOps(v)
+		return err
+	})
+	for ops := range slices.Chunk(orphans, 2*sweepSlack) {
+		if _, err := s.Txn(ctx, ops...); err != nil && !isConflict(err) {
+			return
+		}
+	}
+}
+
+// orphanOps returns two operations for each record without a job, which delete it.
+func (q *Queue[T]) orphanOps(v *zk.View) (ops []zk.Op, err error) {
+	live := map[string]bool{}
+	for name, err := range v.Children(q.entries()) {
+		if err != nil && !noNode(err) {
+			return nil, err
+		}
+		e, _ := q.names().parse(name)
+		_, id := e.keyAndID()
+		live[id] = true
+	}
+	for z, err := range v.Walk(q.sideDir("ids")) {
+		if err != nil {
+			return nil, err
+		}
+		if id, ok := strings.CutPrefix(base(z.Path), recordPrefix); ok && !live[id] {
+			ops = append(ops, deleteOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version)...)
+		}
+	}
+	return ops, nil
+}

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"errors"
+
+	"github.com/zk/zk"
+)
+
+// storedEntry is an entry as it was read, with one of its items selected.
+type storedEntry struct {
+	zk.Znode
+	items   []string   // all items, or the whole data if its framing is invalid
+	invalid error      // why the framing is invalid, or nil
+	failure string     // the path of a dead letter's failure record, or ""
+	record  *jobRecord // of a job with an id, or nil
+
+	item []byte // the selected item
+	rest []byte // the other items as an entry; nil if there are none
+}
+
+// selectItem returns the entry with item i selected.
+func (e storedEntry) selectItem(names queueLayout, i int) storedEntry {
+	e.item, e.rest = []byte(e.items[i]), nil
+	if len(e.items) > 1 {
+		var rest [][]byte
+		for j, raw := range e.items {
+			if j != i {
+				rest = append(rest, []byte(raw))
+			}
+		}
+		e.rest = names.pack(rest...)
+	}
+	return e
+}
+
+// removal returns the operations that remove the selected item if the entry has
+// that version. They leave the job's record as it is.
+func (e storedEntry) removal(version int32) []zk.Op {
+	steps := deleteOps(e.Path, zk.Token(e.Stat.Czxid), version)
+	if e.rest != nil { // a new znode wakes consumers and resets Redelivered
+		return append(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
+	}
+	if e.failure != "" {
+		steps = append(steps, zk.OpDelete(e.failure, zk.AnyVersion))
+	}
+	return steps
+}
+
+// endOps is removal for a job that is over.
+func (e storedEntry) endOps(version int32, end outcome) []zk.Op {
+	if e.record == nil {
+		return e.removal(version)
+	}
+	return append(e.removal(version), e.record.endOps(end)...)
+}
+
+// refundOps returns the operations that keep the current delivery from counting
+// as an attempt. They raise the entry's Version and leave its data as it is,
+// which no other consumer minds.
+func (e storedEntry) refundOps() []zk.Op {
+	return []zk.Op{
+		zk.OpCheckCreated(e.Path, zk.Token(e.Stat.Czxid)), zk.OpSet(e.Path, []byte(e.Data), e.Stat.Version),
+	}
+}
+
+// attemptsOf returns how many of an entry's deliveries count as attempts.
+func attemptsOf(st zk.Stat) int { return max(int(st.Cversion/2-st.Version), 0) }
+
+// load reads an entry without decoding it, and selects its first item.
+func (q *Queue[T]) load(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
+	z.Path = q.entryPath(e)
+	if z.Data, z.Stat, err = s.GetString(ctx, z.Path); err != nil {
+		return z, preferContextError(ctx, err)
+	}
+	if z.items, z.invalid = q.names().unpack(z.Data); z.invalid != nil {
+		z.items = []string{z.Data}
+	}
+	if path := q.failurePath(e); path != "" {
+		_, found, err := s.Exists(ctx, path)
+		if err != nil && !errors.Is(err, zk.ErrNoAuth) {
+			return z, preferContextError(ctx, err)
+		}
+		if found {
+			z.failure = path
+		}
+	}
+	if _, id := e.keyAndID(); id != "" {
+		if z.record, err = q.readRecord(ctx, s, id); err != nil {
+			return z, err
+		}
+	}
+	return z.selectItem(q.names(), 0), nil
+}
+
+// decode decodes item i of an entry. The error is a *DecodeError. In Work, so
+// is a panic of the codec; other callers get the panic.
+func (q *Queue[T]) decode(z storedEntry, i int, mode pickMode) (item T, err error) {
+	switch {
+	case z.invalid != nil:
+		err = z.invalid
+	case mode.inWork():
+		item, err = decodeSafely(q.codec(), []byte(z.items[i]))
+	default:
+		item, err = q.codec().Decode([]byte(z.items[i]))
+	}
+	if err != nil {
+		var zero T
+		return zero, &DecodeError{z.Path, z.Stat.Mzxid, err}
+	}
+	return item, nil
+}
+
+// read loads an entry and decodes it.
+func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry, mode pickMode) (item T, z storedEntry, err error) {
+	if z, err = q.load(ctx, s, e); err != nil {
+		return item, z, err
+	}
+	return q.decodeFirst(z, mode)
+}
+
+// decodeFirst returns the first item of an entry that decodes, so that a bad
+// item does not block the others that Curator has put beside it. An entry
+// without one stays in the tree (Q-S7). It is reported once, and after that it
+// is zk.ErrNoNode.
+func (q *Queue[T]) decodeFirst(z storedEntry, mode pickMode) (item T, _ storedEntry, err error) {
+	for i := range z.items {
+		one, failed := q.decode(z, i, mode)
+		switch {
+		case failed == nil && i == 0:
+			return one, z, nil
+		case failed == nil:
+			return one, z.selectItem(q.names(), i), nil
+		case err == nil:
+			err = failed
+		}
+	}
+	if !q.bad.note(z.Znode) {
+		err = noJob("receive", z.Path)
+	}
+	return item, z, err
+}

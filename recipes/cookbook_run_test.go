@@ -437,6 +437,18 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("%d are left, %v", n, err)
 		}
 	},
+	"followJob, limitQueue": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
+		must(t, limitQueue(ctx, m))
+		var shown recipes.JobStatus
+		must(t, followJob(ctx, other, func(status recipes.JobStatus, _ string, _ []byte) { shown = status }))
+		jobs := recipes.NewQueue[string](m, "/app/jobs")
+		if job, err := jobs.Job(ctx, "export-42"); shown != recipes.JobWaiting || job.Status != recipes.JobCanceled {
+			t.Errorf("%s, and then %+v, %v", shown, job, err)
+		}
+		if st, err := jobs.Stats(ctx); st.Limit != 10 || !st.Paused {
+			t.Errorf("%+v, %v", st, err)
+		}
+	},
 	"thumbnails": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		must(t, thumbnails(ctx, m, []byte("\xff")))
 		got, err := (&recipes.Queue[[]byte]{Session: m, Path: "/app/thumbnails", Codec: recipes.Raw{}}).Take(ctx)

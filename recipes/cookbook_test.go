@@ -326,7 +326,11 @@ func produce(ctx context.Context, m *zk.Member) error {
 
 func consume(ctx context.Context, m *zk.Member, work func(ctx context.Context, job string) error) error {
 	jobs, dead := recipes.NewQueue[string](m, "/app/jobs"), recipes.NewQueue[string](m, "/app/dead")
-	retry := recipes.Retry[string]{Times: 5, Failed: dead} // max attempts, and the dead-letter queue
+	retry := recipes.Retry[string]{
+		Times: 5, Failed: dead, // max attempts, and the dead-letter queue
+		Timeout: time.Minute, // for each attempt
+		Grace:   time.Second, // to finish once ctx is done
+	}
 	return jobs.Work(ctx, 8, retry, func(ctx context.Context, job *recipes.Message[string]) error {
 		return work(ctx, job.Value) // nil acknowledges the job; an error retries it
 	})
@@ -342,6 +346,29 @@ func redrive(ctx context.Context, m *zk.Member, show func(name string, attempts 
 	}
 	_, err := dead.Redrive(ctx, nil) // all of them, each back to the queue it came from
 	return err
+}
+
+func followJob(ctx context.Context, m *zk.Member, show func(recipes.JobStatus, string, []byte)) error {
+	jobs := recipes.NewQueue[string](m, "/app/jobs")
+	_, err := jobs.Enqueue(ctx, "export", recipes.EnqueueOptions{ID: "export-42", Keep: 24 * time.Hour})
+	if err != nil {
+		return err
+	}
+	job, err := jobs.Job(ctx, "export-42") // on any instance
+	if err != nil {
+		return err
+	}
+	show(job.Status, job.Error, job.Result)
+	_, err = jobs.Cancel(ctx, "export-42")
+	return err
+}
+
+func limitQueue(ctx context.Context, m *zk.Member) error {
+	jobs := recipes.NewQueue[string](m, "/app/jobs")
+	if err := jobs.SetLimit(ctx, 10); err != nil { // at most 10 jobs run, on all instances together
+		return err
+	}
+	return jobs.SetPaused(ctx, true) // running jobs finish, and no other starts
 }
 
 func resultsOnce(ctx context.Context, m *zk.Member, work func(job string) (result []byte, err error)) error {

@@ -31,13 +31,13 @@ const (
 	jobKinds
 )
 
-// jobCodec refuses to decode some of the jobs that it encodes.
+// jobCodec finds some of the jobs that it encodes damaged.
 type jobCodec struct{ recipes.JSON[int] }
 
 func (c jobCodec) Decode(b []byte) (int, error) {
 	job, err := c.JSON.Decode(b)
 	if job%jobKinds == jobUndecodable {
-		return 0, errors.New("unknown kind of job")
+		return c.JSON.Decode(append(b, '{'))
 	}
 	return job, err
 }

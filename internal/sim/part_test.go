@@ -65,6 +65,7 @@ func (r *run) kinds() []part {
 		r.cronPart(),
 		r.jobsPart(),
 		r.freshPart(),
+		r.orderedPart(),
 	}
 }
 

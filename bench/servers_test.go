@@ -42,7 +42,8 @@ func openEtcd(tb testing.TB) (clients []*clientv3.Client) {
 	return clients
 }
 
-// openZooKeeper starts n real ZooKeepers with fsync on. config adds lines to
+// openZooKeeper starts n real ZooKeepers, with fsync on for a benchmark. A test
+// measures no time, and gets servers that start faster. config adds lines to
 // their zoo.cfg.
 func openZooKeeper(tb testing.TB, n int, config ...string) []*zookeeper.Server {
 	tb.Helper()
@@ -51,7 +52,8 @@ func openZooKeeper(tb testing.TB, n int, config ...string) []*zookeeper.Server {
 	}
 	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute)
 	defer cancel()
-	servers, err := zookeeper.StartEnsemble(ctx, n, zookeeper.Options{Sync: true, Config: config})
+	_, timed := tb.(*testing.B)
+	servers, err := zookeeper.StartEnsemble(ctx, n, zookeeper.Options{Sync: timed, Config: config})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -84,8 +86,9 @@ func curator(tb testing.TB, class string) []string {
 		tb.Skip("SKIPPED: ", err)
 	}
 	dir, classes := tb.TempDir(), strings.Join(path, ":")
-	run(tb, []string{"javac", "-proc:none", "-d", dir, "-cp", classes, "java/Recipes.java", "java/Programs.java"})
-	return []string{"java", "-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", dir + ":" + classes, class}
+	const quickJIT = "-XX:TieredStopAtLevel=1" // no time is measured, and the runs are short
+	run(tb, []string{"javac", "-J" + quickJIT, "-proc:none", "-d", dir, "-cp", classes, "java/Recipes.java", "java/Programs.java"})
+	return []string{"java", "-Xmx512m", quickJIT, "-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", dir + ":" + classes, class}
 }
 
 // run runs a program of another client and returns what it printed.

@@ -18,6 +18,9 @@ import (
 // that the ensemble forgets the first ones. Those then come back and write
 // again. No write is applied twice, and none is stuck (P3).
 func TestForgottenMembersComeBackAndWriteOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a thousand members join and leave, and the race detector sees the same code in a few")
+	}
 	t.Parallel()
 	runMembers(t, *first, (*memberRun).churn)
 }

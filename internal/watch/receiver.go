@@ -30,6 +30,9 @@ type Receiver struct {
 	many    map[key]*entry
 	serial  uint64 // of the last change it got: one change, one event (WT-13)
 	missed  uint64 // the last batch it dropped; a read after the marker shows all of that batch
+
+	life         *lifetime // of the context that ends it; may be nil
+	older, newer *Receiver // in life
 }
 
 // Receive takes one event, and reports whether it had to send the overflow

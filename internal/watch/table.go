@@ -3,7 +3,6 @@
 package watch
 
 import (
-	"context"
 	"crypto/sha256"
 	"maps"
 	"slices"
@@ -28,6 +27,7 @@ type Table struct {
 	child     *list      // children changed, deleted
 	subtree   *list      // at or below the path
 	dirs      watchedDirs
+	lifetimes map[<-chan struct{}]*lifetime
 	serial    uint64 // counts changes
 	batch     uint64 // counts the changes that become visible together as one
 	count     int
@@ -40,6 +40,7 @@ type Table struct {
 // reports false if it cannot.
 func NewTable(overflowed func(path string, id state.SessionID), spawn func(func()) bool) *Table {
 	t := &Table{overflowed: overflowed, spawn: spawn, dirs: watchedDirs{paths: map[string]int{}}}
+	t.lifetimes = map[<-chan struct{}]*lifetime{}
 	newList := func() *list { return &list{at: map[string]*chain{}, dirs: &t.dirs} }
 	t.data, t.child, t.subtree = newList(), newList(), newList()
 	return t
@@ -145,17 +146,6 @@ func (t *Table) End(r *Receiver) {
 	t.endLocked(r, nil)
 }
 
-// EndWith ends r when ctx is canceled. No goroutine waits for that.
-func (t *Table) EndWith(ctx context.Context, r *Receiver) {
-	if ctx.Done() == nil {
-		return
-	}
-	detach := context.AfterFunc(ctx, func() { t.End(r) })
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	r.OnEnd(detach)
-}
-
 // Ended is Receiver.Ended under the Table's lock.
 func (t *Table) Ended(r *Receiver) (ended, lost bool) {
 	t.mu.Lock()
@@ -177,6 +167,7 @@ func (t *Table) endLocked(r *Receiver, last *Event) {
 	if r.watcher != nil {
 		delete(r.watcher.receivers, r)
 	}
+	t.leaveLocked(r)
 	r.Finish(last)
 }
 

@@ -6,10 +6,10 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk"
 )
@@ -21,16 +21,17 @@ import (
 // Layout: none; it works on any znodes.
 //
 // Cost: no message and no write. It has one local watch, which zk.Stats counts
-// as two if Depth is 1. It takes one local read for each change. It reads
-// everything again at the start, after a change of session, and if changes come
-// faster than it can follow. The copy shares its data with this member's tree,
-// and takes some 250 bytes more for each znode. A consumer of Changes that does
-// not keep up keeps one old version of the copy alive.
+// as two if Depth is 1. It takes one local read for each change; a client reads
+// up to 256 changed znodes in one round trip. It reads everything again at the
+// start, after a change of session, and if changes come faster than it can
+// follow. The copy shares its data with this member's tree, and takes some 250
+// bytes more for each znode. A consumer of Changes that does not keep up keeps
+// one old version of the copy alive.
 //
 // The copy is a moment behind the member, also for the caller's own writes:
-// compare Zxid. It does not follow a change that affects only an access control
-// list. If the session may not read a znode, that znode and everything below it
-// are left out.
+// compare Zxid. Stale says when it may be further behind. It does not follow a
+// change that affects only an access control list. If the session may not read
+// a znode, that znode and everything below it are left out.
 type Cache struct {
 	_ noCopy
 
@@ -41,7 +42,8 @@ type Cache struct {
 	// Filter, if not nil, says which znodes are shown. It is called on the reader's goroutine.
 	Filter func(path string) bool
 
-	now atomic.Pointer[cacheSnapshot]
+	now   atomic.Pointer[cacheSnapshot]
+	fresh freshness
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
@@ -167,6 +169,12 @@ func (c *Cache) Err() error {
 	}
 	return nil
 }
+
+// Stale reports whether the copy may be out of date: the cache is not filled or
+// has stopped, its session is stale (zk.Session.Stale), or it has been reading a
+// change for more than 3 s. It takes no I/O. A stale cache can still be read, and
+// catches up by itself unless it has stopped.
+func (c *Cache) Stale() bool { return c.fresh.stale() }
 
 // tree is the copy as it is now.
 func (c *Cache) tree() *treap {
@@ -308,9 +316,11 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 		return err
 	}
 	defer w.Close()
+	defer c.fresh.stop()
 	todo := &backlog{events: w.Events(), whole: true}
 	for attempt := 0; ; {
 		todo.drain()
+		c.fresh.lacks(todo.since)
 		late := &backlog{events: w.Events()}
 		err := s.View(ctx, func(v *zk.View) error {
 			// The channel now has every event up to v. The late paths are read
@@ -321,7 +331,7 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 			if todo.ended || late.ended {
 				return nil
 			}
-			return c.update(v, todo, late)
+			return c.update(s, v, todo, late)
 		})
 		switch {
 		case errors.Is(err, zk.ErrViewExpired):
@@ -348,8 +358,9 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 type backlog struct {
 	events <-chan zk.Event
 	paths  map[string]struct{}
-	whole  bool // read the whole tree again
-	ended  bool // the watch has ended
+	whole  bool      // read the whole tree again
+	ended  bool      // the watch has ended
+	since  time.Time // of the first event
 }
 
 // maxBacklog bounds the paths of a backlog. Beyond it, a full walk costs little
@@ -377,6 +388,9 @@ func (b *backlog) drain() {
 }
 
 func (b *backlog) record(ev zk.Event, ok bool) {
+	if b.since.IsZero() {
+		b.since = time.Now()
+	}
 	switch {
 	case !ok || ev.Type == zk.EventSession:
 		b.ended = true
@@ -412,94 +426,20 @@ func (b *backlog) add(o *backlog) {
 
 // update publishes a snapshot that matches v. It keeps draining events into
 // late, so that the watch does not overflow.
-func (c *Cache) update(v *zk.View, todo, late *backlog) error {
+func (c *Cache) update(s *zk.Session, v *zk.View, todo, late *backlog) error {
 	all := &backlog{}
 	all.add(todo)
 	all.add(late)
-	visited := 0
-	pause := func() {
-		if visited++; visited%64 == 0 {
-			late.drain()
-		}
-	}
-	if all.whole {
-		tree, err := c.walk(v, pause)
-		if err == nil {
-			c.publish(cacheSnapshot{tree: tree, zxid: v.Zxid(), walks: 1})
-		}
-		return err
-	}
-	paths := make([]string, 0, len(all.paths))
-	for path := range all.paths {
-		if c.covers(path) {
-			paths = append(paths, path)
-		}
-	}
-	slices.SortFunc(paths, comparePaths) // parents first
-	tree := c.tree()
-	for _, path := range paths {
-		pause()
-		old, had := tree.get(path)
-		z, err := v.Get(path)
-		dir, _ := split(path)
-		_, reachable := tree.get(dir)
-		switch {
-		case noNode(err) || errors.Is(err, zk.ErrNoAuth) || err == nil && path != c.Root && !reachable:
-			tree = tree.remove(path)
-		case err != nil:
-			return err
-		case !had || z != old:
-			tree = tree.put(z)
-		}
-	}
-	c.publish(cacheSnapshot{tree: tree, zxid: v.Zxid()})
-	return nil
-}
-
-// covers reports whether a path belongs into the cache.
-func (c *Cache) covers(path string) bool {
-	if !within(c.Root, path) {
-		return false
-	}
-	return c.Depth == 0 ||
-		strings.Count(strings.TrimSuffix(path, "/"), "/")-strings.Count(strings.TrimSuffix(c.Root, "/"), "/") < c.Depth
-}
-
-// walk reads what belongs into the cache.
-func (c *Cache) walk(v *zk.View, pause func()) (*treap, error) {
-	var list []zk.Znode
-	var err error
-	if c.Depth == 0 {
-		for z, failed := range v.Walk(c.Root) {
-			if err = failed; err != nil {
-				break
-			}
-			list = append(list, z)
-			pause()
-		}
-	} else {
-		err = c.descend(v, c.Root, c.Depth, func(z zk.Znode) {
-			list = append(list, z)
-			pause()
-		})
-	}
-	if err != nil && !noNode(err) && !errors.Is(err, zk.ErrNoAuth) {
-		return nil, err
-	}
-	return grow(list), nil
-}
-
-// descend is a walk that goes no deeper than it must.
-func (c *Cache) descend(v *zk.View, path string, depth int, fn func(zk.Znode)) error {
-	z, err := v.Get(path)
-	if errors.Is(err, zk.ErrNoAuth) {
-		return nil
-	}
+	r := subtreeReader{root: c.Root, depth: c.Depth, view: v, remote: s.Member() == nil, pause: late.drain}
+	tree, err := r.refresh(c.tree(), all)
 	if err != nil {
 		return err
 	}
-	if fn(z); depth == 1 {
-		return nil
+	next := cacheSnapshot{tree: tree, zxid: v.Zxid()}
+	if all.whole {
+		next.walks = 1
 	}
-	return childrenOf(v, path, func(name string) error { return c.descend(v, join(path, name), depth-1, fn) })
+	c.fresh.follows(s, late.since)
+	c.publish(next)
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/zk/zk"
 )
@@ -20,6 +21,16 @@ type combiner struct {
 	waiting  []*combinedCall
 	inflight int                // callers that still wait for the current write
 	cancel   context.CancelFunc // cancels that write, once no caller waits
+}
+
+// lazyCombiner is a combiner that keeps the struct around it comparable.
+type lazyCombiner struct{ p atomic.Pointer[combiner] }
+
+func (l *lazyCombiner) get() *combiner {
+	if l.p.Load() == nil {
+		l.p.CompareAndSwap(nil, new(combiner))
+	}
+	return l.p.Load()
 }
 
 // combinedCall is one caller's update in a batch.

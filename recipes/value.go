@@ -38,17 +38,17 @@ type Value[T any] struct {
 	// the parent of others. Each caller gets a copy.
 	Default T
 
-	// Pointers keep Value comparable.
-	updates atomic.Pointer[combiner]
-	check   atomic.Pointer[func(T) error]
-}
+	// MergeDefault lays the stored value over Default, so that a field which a
+	// new release adds has its default until somebody stores it. Objects, both
+	// structs and maps, are merged field by field. Whatever else is stored wins,
+	// also zero, null and a whole array. It needs the codec JSON.
+	//
+	// A write that lacks a field of Default would read back with it, so it fails
+	// with zk.ErrBadArguments. Do not tag such a field omitempty or omitzero.
+	MergeDefault bool
 
-// combiner returns the one that all updates of this Value share.
-func (v *Value[T]) combiner() *combiner {
-	if v.updates.Load() == nil {
-		v.updates.CompareAndSwap(nil, new(combiner))
-	}
-	return v.updates.Load()
+	updates lazyCombiner
+	check   atomic.Pointer[func(T) error] // a pointer keeps Value comparable
 }
 
 // NewValue returns the value at path.
@@ -124,7 +124,11 @@ func (v *Value[T]) encode(x T) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("recipes: encoding the value of %s: %w", v.Path, err)
 	}
-	return data, nil
+	_, taken, err := v.overDefault(data)
+	if len(taken) > 0 {
+		err = badArgument("set value", v.Path, "the value lacks "+taken[0]+", so MergeDefault would read the default")
+	}
+	return data, err
 }
 
 // decode returns the value of z if it is valid.
@@ -140,8 +144,12 @@ func (v *Value[T]) decode(z zk.Znode) (T, error) {
 }
 
 func (v *Value[T]) decodeUnchecked(z zk.Znode) (x T, err error) {
+	data, _, err := v.overDefault([]byte(z.Data))
+	if err != nil {
+		return x, err
+	}
 	if !unwritten(z.Stat) {
-		if x, err = v.codec().Decode([]byte(z.Data)); err == nil {
+		if x, err = v.codec().Decode(data); err == nil {
 			return x, nil
 		}
 		if z.Stat.Version > 0 || z.Data != "" { // otherwise it was created empty, so it has no value yet
@@ -211,7 +219,7 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 	if fn == nil {
 		return x, badArgument("update value", v.Path, "nil function")
 	}
-	err = v.combiner().change(ctx, v.Session, "update value", v.Path, func(z zk.Znode) ([]byte, bool, error) {
+	err = v.updates.get().change(ctx, v.Session, "update value", v.Path, func(z zk.Znode) ([]byte, bool, error) {
 		old, err := v.decodeUnchecked(z)
 		if err != nil {
 			return nil, false, err
@@ -237,39 +245,11 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 
 // Watch yields the value as it is now, and again after it has changed. You only
 // get the newest: a slow consumer skips values, and never falls behind. It
-// yields Default while the znode does not exist. If the stored data cannot be
-// decoded, it yields a *DecodeError and continues. It ends with ctx, and with
-// an error of reading. It ends with the session only if the value was made with
-// a *zk.Session; a *zk.Member opens another one.
+// yields Default while the znode does not exist, and logs a warning when a
+// deletion brings Default back. If the stored data cannot be decoded, it yields
+// a *DecodeError and continues. It ends with ctx, and with an error of reading.
+// It ends with the session only if the value was made with a *zk.Session; a
+// *zk.Member opens another one.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[T, error] {
-	return watchDecoded(ctx, v.Session, "watch value", v.Path, v.decode)
-}
-
-// watchDecoded yields what decode makes of a znode each time it has changed, as
-// Value.Watch says.
-func watchDecoded[T any](
-	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
-) iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
-		stopped, first := false, true
-		var last zk.Znode
-		err := eachSession(ctx, src, op, path, func(s *zk.Session) error {
-			for z, err := range s.WatchValue(ctx, path) {
-				if err != nil {
-					return err
-				}
-				if !first && z.Stat.Mzxid == last.Stat.Mzxid && z.Data == last.Data {
-					continue // another session has found the same
-				}
-				first, last = false, z
-				if stopped = !yield(decode(z)); stopped {
-					return nil
-				}
-			}
-			return nil
-		})
-		if !stopped {
-			yield(*new(T), err)
-		}
-	}
+	return func(yield func(T, error) bool) { (&valueWatch[T]{value: v}).all(ctx, v.decode, yield) }
 }

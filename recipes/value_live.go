@@ -16,7 +16,8 @@ import (
 type Live[T any] struct {
 	_ noCopy
 
-	now atomic.Pointer[liveSnapshot[T]]
+	now   atomic.Pointer[liveSnapshot[T]]
+	watch valueWatch[T]
 }
 
 type liveSnapshot[T any] struct {
@@ -29,7 +30,8 @@ type liveSnapshot[T any] struct {
 // its own. After that the last value stays, and Live.Err says that it is no
 // longer followed. If the stored value cannot be decoded or is invalid (see
 // ValidateWith), the log says so, and the last good value stays. The same holds
-// if the codec or the check panics on it.
+// if the codec or the check panics on it. If the znode is deleted, a valid
+// Default comes back, and the log says so too.
 //
 // The error is that of the first read. If it is a *DecodeError, you also get a
 // Live, which has Default until a good value is written. The last good value is
@@ -42,7 +44,7 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 	if err != nil {
 		return nil, err
 	}
-	l, log := &Live[T]{}, s.Logger().With("path", v.Path)
+	l, log := &Live[T]{watch: valueWatch[T]{value: v}}, s.Logger().With("path", v.Path)
 	first := make(chan error, 1)
 	go func() {
 		err := Again(ctx, func(ctx context.Context) error { return l.follow(ctx, v, log, first) })
@@ -66,7 +68,8 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 // follow publishes each new value, and sends the result of the first read to
 // first.
 func (l *Live[T]) follow(ctx context.Context, v *Value[T], log *slog.Logger, first chan error) error {
-	for x, err := range watchDecoded(ctx, v.Session, "watch value", v.Path, v.decodeIsolated) {
+	values := func(yield func(T, error) bool) { l.watch.all(ctx, v.decodeIsolated, yield) }
+	for x, err := range values {
 		now := l.now.Load()
 		_, bad := errors.AsType[*DecodeError](err)
 		switch {
@@ -115,6 +118,11 @@ func (l *Live[T]) Get() T { return deepCopy(l.now.Load().value) }
 // Otherwise Get may return an old value, and Err says why: a *DecodeError, or
 // what has ended the following, such as the context's error.
 func (l *Live[T]) Err() error { return l.now.Load().err }
+
+// Stale reports whether the value may be out of date: it is no longer followed,
+// its session is stale (zk.Session.Stale), or a change has been on its way for
+// more than 3 s. It takes no I/O. Changed does not report it.
+func (l *Live[T]) Stale() bool { return l.watch.fresh.stale() }
 
 // Changed returns a channel that is closed when there is another value, or
 // another Err. Call it before Get, so that you miss nothing.

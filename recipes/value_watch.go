@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// valueWatch follows a Value, for Watch and for Live.
+type valueWatch[T any] struct {
+	value  *Value[T]
+	fresh  freshness
+	stored bool // the last good value was not Default for lack of a znode
+}
+
+// all yields what decode makes of each state of the znode.
+func (w *valueWatch[T]) all(ctx context.Context, decode func(zk.Znode) (T, error), yield func(T, error) bool) {
+	v := w.value
+	err := watchZnode(ctx, v.Session, "watch value", v.Path, &w.fresh, func(s *zk.Session, z zk.Znode) bool {
+		x, err := decode(z)
+		if err == nil {
+			if w.stored && unwritten(z.Stat) {
+				s.Logger().Warn("stored value was deleted; using the default", "path", v.Path)
+			}
+			w.stored = !unwritten(z.Stat)
+		}
+		return yield(x, err)
+	})
+	if err != nil {
+		yield(*new(T), err)
+	}
+}
+
+// watchDecoded yields what decode makes of a znode each time it has changed, as
+// Value.Watch says.
+func watchDecoded[T any](
+	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
+) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		err := watchZnode(ctx, src, op, path, new(freshness), func(_ *zk.Session, z zk.Znode) bool {
+			return yield(decode(z))
+		})
+		if err != nil {
+			yield(*new(T), err)
+		}
+	}
+}
+
+// watchZnode calls fn with the newest state of a znode whenever that is another,
+// across sessions. It returns nil only if fn has returned false. Unlike
+// zk.Session.WatchValue, it knows how long a change has been on its way.
+func watchZnode(
+	ctx context.Context, src zk.SessionSource, op, path string, fresh *freshness, fn func(*zk.Session, zk.Znode) bool,
+) error {
+	var last zk.Znode
+	return eachSession(ctx, src, op, path, func(s *zk.Session) error {
+		w, err := s.Watch(ctx, path, zk.WatchNode)
+		if err != nil {
+			return err
+		}
+		defer w.Close()
+		defer fresh.stop()
+		for {
+			data, st, err := s.GetString(ctx, path)
+			if err != nil && !noNode(err) {
+				return err
+			}
+			fresh.follows(s, time.Time{})
+			if last.Path == "" || st.Mzxid != last.Stat.Mzxid || data != last.Data {
+				if last = (zk.Znode{Path: path, Data: data, Stat: st}); !fn(s, last) {
+					return nil
+				}
+			}
+			if !awaitData(w.Events()) {
+				return w.Err()
+			}
+			fresh.lacks(time.Now())
+		}
+	})
+}
+
+// awaitData waits for an event that may concern a znode's data, and takes all
+// that have piled up. It reports false if the watch has ended.
+func awaitData(events <-chan zk.Event) bool {
+	for found := false; !found || len(events) > 0; {
+		ev, ok := <-events
+		if !ok || ev.Type == zk.EventSession {
+			return false
+		}
+		found = found || ev.Type != zk.EventChildren
+	}
+	return true
+}

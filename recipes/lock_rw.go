@@ -29,8 +29,8 @@ import (
 // Cost: one write to acquire, to release and to downgrade. Reads cost what they
 // do for a Lock. A waiter has two watches. A writer's release wakes the readers
 // up to the next writer, who may all go in. Every other release wakes one
-// contender at most. A reader skips the readers before it one by one, in
-// memory.
+// contender at most. A reader's cost does not grow with the number of readers,
+// unless those are Curator's, kazoo's or of an earlier release.
 //
 // A read lock cannot become a write lock, because two readers who both wanted
 // that would wait for each other forever. Release the read lock, acquire the
@@ -96,12 +96,16 @@ func (l *RWLock) waitQueue(k kind) waitQueue {
 	return waitQueue{
 		blocks:    func(name string) bool { return l.mixed.contends(name, kinds...) },
 		afterScan: l.mixed.warnIfMixed,
+		reader:    k == readKind,
 	}
 }
 
 func (l *RWLock) createOp(s *zk.Session, k kind) zk.Op {
-	return zk.OpCreate(join(l.Path, k.prefix(l.Layout)), contenderData(s, l.Data),
-		zk.Ephemeral|zk.Sequential|zk.Parents)
+	prefix := writeKind.prefix
+	if k == readKind {
+		prefix = readerPrefix
+	}
+	return zk.OpCreate(join(l.Path, prefix(l.Layout)), contenderData(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
 func (l *RWLock) acquire(ctx context.Context, op string, k kind) (_ *Held, err error) {
@@ -158,7 +162,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	w := write.grant
 	number := strings.TrimPrefix(w.path, strings.TrimRight(w.path, "0123456789"))
 	steps := append(w.deleteOps(),
-		zk.OpCreate(join(l.Path, readKind.prefix(l.Layout)+number), contenderData(w.s, l.Data), zk.Ephemeral))
+		zk.OpCreate(join(l.Path, readerPrefix(l.Layout)+number), contenderData(w.s, l.Data), zk.Ephemeral))
 	var read *contender
 	var failure error // both are set once w.gone is closed
 	alone := write.releaseWith(func() error {

@@ -102,6 +102,13 @@ func isUUID(s string) bool {
 	return isHex(s[:8]+s[9:13]+s[14:18]+s[19:23]+s[24:], 32)
 }
 
+// Other libraries, and newUUID, make UUIDs of version 4. Version 8 is for custom
+// formats, and marks the names whose UUID says something.
+const (
+	uuidVersionAt  = 14
+	ownUUIDVersion = '8'
+)
+
 // newUUID returns a random UUID, version 4.
 func newUUID() string {
 	var b [16]byte

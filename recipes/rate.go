@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
@@ -17,8 +18,10 @@ import (
 // are reserved, in microseconds of the ensemble's time.
 //
 // Cost: one write for each call of Wait or Take that is let through, however
-// many events it asks for. Callers that have to wait sleep. If you need more
-// than a few hundred events a second, ask for several at once.
+// many events it asks for. Calls on one Rate at the same time are one write, so
+// share a Rate among the goroutines of a process. Callers that have to wait
+// sleep. All instances together make a few hundred of these writes a second. If
+// few callers need more events than that, let each ask for several at once.
 //
 // In any period, it lets through at most Events for each Per, and Burst more.
 // Events that were let through and not used are lost.
@@ -30,6 +33,12 @@ type Rate struct {
 	Events  int           // in each Per, at least 1; all users give the same
 	Per     time.Duration // more than 0
 	Burst   int           // how many events may happen at once after a quiet time; 0 means Events
+
+	calls lazyCombiner
+
+	// exact is the last reservation in nanoseconds. Without it each call of a
+	// batch would lose a part of a microsecond, which adds up at high rates.
+	exact atomic.Int64
 }
 
 // NewRate returns a limit of events in each per.
@@ -82,7 +91,7 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 		burst = r.Events
 	}
 	each := func(n int) time.Duration { return time.Duration(float64(r.Per) / float64(r.Events) * float64(n)) }
-	s, err = changeOn(ctx, r.Session, op, r.Path, func(z zk.Znode) ([]byte, bool, error) {
+	err = r.calls.get().change(ctx, r.Session, op, r.Path, func(z zk.Znode) ([]byte, bool, error) {
 		now := s.Now()
 		given := now
 		if !unwritten(z.Stat) && z.Data != "" {
@@ -90,7 +99,11 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 			if err != nil {
 				return nil, false, &DecodeError{z.Path, z.Stat.Mzxid, err}
 			}
-			if until := time.UnixMicro(micros); until.After(now) {
+			until := time.UnixMicro(micros)
+			if exact := time.Unix(0, r.exact.Load()); exact.UnixMicro() == micros {
+				until = exact
+			}
+			if until.After(now) {
 				given = until
 			}
 		}
@@ -101,6 +114,7 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 			at = time.Time{}
 			return nil, false, nil
 		}
+		r.exact.Store(given.UnixNano())
 		return strconv.AppendInt(nil, given.UnixMicro(), 10), true, nil
 	})
 	if err == nil && later && at.IsZero() {

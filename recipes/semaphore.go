@@ -19,7 +19,8 @@ import (
 // Semaphore limits concurrency across instances to Limit holders. The limit is
 // exact: the ensemble checks it whenever a lease is created. So there are never
 // more leases than the limit was when the last one came. Waiters share one
-// queue, and none overtakes, not even for fewer units.
+// queue, and none takes the room of an earlier one, not even for fewer units.
+// Those for whom there is room go in together.
 //
 // Layout: PATH/leases/_c_UUID-lease-SEQ, ephemeral, for each unit that is held,
 // and PATH/locks/_c_UUID-lock-SEQ, ephemeral, for each contender that waits, as
@@ -34,8 +35,8 @@ import (
 // Cost: one write to acquire if there is room and no waiter, two if you have to
 // wait, and one to release. Reads cost what they do for a Lock. A waiter has
 // two watches, and the first waiter has three. A release wakes only the first
-// waiter. When that one goes in, the next becomes the first, and is woken for
-// it. A TryAcquire without success costs one round trip and no write.
+// waiter. The write with which that one goes in also wakes the next waiters that
+// fit. A TryAcquire without success costs one round trip and no write.
 type Semaphore struct {
 	_ noCopy
 
@@ -100,14 +101,14 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 		if err != nil && !isConflict(err) {
 			return nil, err
 		}
-		c, err = createContender(ctx, s, slices.Concat(t.steps, []zk.Op{m.waiterOp(s)})...)
+		c, err = createContender(ctx, s, slices.Concat(t.steps, []zk.Op{m.waiterOp(s, n)})...)
 		if isConflict(err) {
 			continue // the limit was changed meanwhile
 		}
 		if err != nil {
 			return nil, err
 		}
-		return m.wait(ctx, c, n)
+		return (&semaphoreWaiter{m: m, c: c, n: n}).wait(ctx)
 	}
 }
 
@@ -150,13 +151,13 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 // tryQueued is TryAcquire for when PATH/locks has children, which may not be
 // waiters.
 func (m *Semaphore) tryQueued(ctx context.Context, s *zk.Session) (*Held, error) {
-	c, err := m.waitQueue().tryJoin(ctx, s, m.locks(), m.waiterOp(s))
+	c, err := m.waitQueue().tryJoin(ctx, s, m.locks(), m.waiterOp(s, 1))
 	if err != nil {
 		return nil, err
 	}
 	t, err := m.readState(ctx, s)
 	if err == nil {
-		lease, err := m.enterFirst(ctx, c, t, 1)
+		lease, err := m.enterQueued(ctx, c, t, 1)
 		if err == nil && lease != nil {
 			r, err := lease.awaitGrant(ctx)
 			return lease.held(r, err)
@@ -185,15 +186,16 @@ func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, e
 	return s, nil
 }
 
-// waiterOp returns the operation that joins the wait queue.
-func (m *Semaphore) waiterOp(s *zk.Session) zk.Op {
-	return zk.OpCreate(join(m.locks(), lockKind.prefix(Curator)), contenderData(s, m.Data),
+// waiterOp returns the operation that joins the wait queue, for n units.
+func (m *Semaphore) waiterOp(s *zk.Session, n int) zk.Op {
+	return zk.OpCreate(join(m.locks(), waiterPrefix(n)), contenderData(s, m.Data),
 		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
 // semaphoreState is a semaphore as this member sees it.
 type semaphoreState struct {
 	limit   int
+	stored  zk.Zxid // when PATH was last written
 	steps   []zk.Op // fail if the limit has changed; store it if there is none
 	leases  int
 	waiting int // children of PATH/locks
@@ -201,6 +203,26 @@ type semaphoreState struct {
 
 // readState reads the limit and counts the leases and the waiters.
 func (m *Semaphore) readState(ctx context.Context, s *zk.Session) (t semaphoreState, err error) {
+	if t, err = m.readRoom(ctx, s); err != nil {
+		return t, err
+	}
+	waiters, _, err := s.Exists(ctx, m.locks())
+	t.waiting = waiters.NumChildren
+	return t, err
+}
+
+// readRoom is readState without the waiters.
+func (m *Semaphore) readRoom(ctx context.Context, s *zk.Session) (t semaphoreState, err error) {
+	if t, err = m.readLimit(ctx, s); err != nil {
+		return t, err
+	}
+	leases, _, err := s.Exists(ctx, m.leases())
+	t.leases = leases.NumChildren
+	return t, err
+}
+
+// readLimit is readRoom without the leases.
+func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreState, err error) {
 	data, st, err := s.GetString(ctx, m.Path)
 	absent := noNode(err)
 	if err != nil && !absent {
@@ -227,14 +249,8 @@ func (m *Semaphore) readState(ctx context.Context, s *zk.Session) (t semaphoreSt
 		}
 		t.steps = unchangedOps(m.Path, zk.Token(st.Czxid), st.Version)
 	}
-	t.limit = min(t.limit, math.MaxInt32)
-	room, _, err := s.Exists(ctx, m.leases())
-	if err != nil {
-		return t, err
-	}
-	waiters, _, err := s.Exists(ctx, m.locks())
-	t.leases, t.waiting = room.NumChildren, waiters.NumChildren
-	return t, err
+	t.limit, t.stored = min(t.limit, math.MaxInt32), st.Mzxid
+	return t, nil
 }
 
 func (m *Semaphore) mode() zk.CreateMode {
@@ -267,9 +283,9 @@ func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreSta
 	}))
 }
 
-// enterFirst replaces c, the first waiter, by n leases if there is room.
-// Otherwise it returns nil, nil.
-func (m *Semaphore) enterFirst(ctx context.Context, c *contender, t semaphoreState, n int) (*contender, error) {
+// enterQueued replaces c, a waiter whose turn it is, by n leases if there is
+// room. Otherwise it returns nil, nil.
+func (m *Semaphore) enterQueued(ctx context.Context, c *contender, t semaphoreState, n int) (*contender, error) {
 	if t.leases > t.limit-n {
 		return nil, nil
 	}
@@ -289,52 +305,6 @@ func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.
 				zk.Ephemeral|zk.Sequential|zk.Parents))
 	}
 	return createContenderN(ctx, s, n, steps...)
-}
-
-// wait waits until c is the first waiter and there is room, and then takes n
-// units. The first waiter watches everything that can make its transaction
-// fail: the leases, the limit and its own znode.
-func (m *Semaphore) wait(ctx context.Context, c *contender, n int) (*Held, error) {
-	var lease *contender
-	var due time.Time // when to check for stray leases; zero after that, until a change
-	err := c.awaitCondition(ctx, func(watching context.Context) (bool, wakeup, error) {
-		blocked, w, err := m.waitQueue().watchPredecessor(watching, c)
-		if blocked || err != nil {
-			return false, w, err
-		}
-		_, _, changed, err := c.s.ExistsW(watching, m.Path)
-		if err != nil {
-			return false, wakeup{}, err
-		}
-		leases, err := c.s.Watch(watching, m.leases(), zk.WatchChildSet)
-		if err != nil {
-			return false, wakeup{}, err
-		}
-		t, err := m.readState(ctx, c.s)
-		if err != nil {
-			return false, wakeup{}, err
-		}
-		lease, err = m.enterFirst(ctx, c, t, n)
-		if isConflict(err) {
-			err = nil // a watch will report the change
-		}
-		w.changed = [2]<-chan zk.Event{changed, leases.Events()}
-		switch now := time.Now(); {
-		case lease != nil || err != nil:
-		case due.IsZero() || now.Before(due):
-			w.after = time.Second
-			due = now.Add(w.after)
-		default:
-			due, err = time.Time{}, m.checkStrays(watching, c.s, t, n)
-		}
-		return lease != nil, w, err
-	})
-	if err != nil {
-		c.removeAsync()
-		return nil, err
-	}
-	r, err := lease.awaitGrant(ctx)
-	return lease.held(r, err)
 }
 
 // checkStrays returns an error if there would be no room for n even after all

@@ -22,6 +22,17 @@ type waitQueue struct {
 
 	// timeout, if not 0, is the age after which a predecessor no longer blocks.
 	timeout time.Duration
+
+	// reader says that the contender is a reader, which other readers do not block.
+	reader bool
+}
+
+// preceding returns the nearest znode before path that blocks.
+func (l waitQueue) preceding(ctx context.Context, s *zk.Session, path string) (zk.Znode, bool, error) {
+	if l.reader {
+		return l.precedingWriter(ctx, s, path)
+	}
+	return s.Preceding(ctx, path, l.blocks)
 }
 
 // watchPredecessor finds and watches the nearest earlier znode that blocks c,
@@ -29,7 +40,7 @@ type waitQueue struct {
 // created earlier in the log, so it is either visible here or deleted.
 func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blocked bool, w wakeup, err error) {
 	for {
-		nearest, blocked, err := c.s.Preceding(watching, c.path, l.blocks)
+		nearest, blocked, err := l.preceding(watching, c.s, c.path)
 		if l.afterScan != nil {
 			l.afterScan(c.s.Logger())
 		}
@@ -97,8 +108,15 @@ func (l waitQueue) scanDir(ctx context.Context, s *zk.Session, dir string) (busy
 }
 
 // scanContenders reports whether dir has a contender that blocks, and whether
-// it has any sequential child.
+// it has seen any sequential child.
 func (l waitQueue) scanContenders(ctx context.Context, s *zk.Session, dir string) (busy, seen bool, err error) {
+	if l.reader {
+		z, busy, err := l.firstWriter(ctx, s, dir)
+		if busy && z.Stat.Czxid != 0 && z.Stat.EphemeralOwner == 0 {
+			err = strayError(z.Path)
+		}
+		return busy, busy, err
+	}
 	var failed error
 	err = forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
 		seen = true
@@ -121,7 +139,7 @@ func (l waitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) 
 	if err != nil {
 		return nil, err
 	}
-	_, blocked, err := s.Preceding(ctx, c.path, l.blocks)
+	_, blocked, err := l.preceding(ctx, s, c.path)
 	if err == nil && !blocked {
 		return c, nil
 	}

@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// callsIn counts the calls of use that callers complete in a period, after as
+// long a time to warm up.
+func callsIn(t *testing.T, ctx context.Context, period time.Duration, callers int, use func(ctx context.Context, i int) error) int64 {
+	ctx, stop := context.WithCancel(ctx)
+	var done atomic.Int64
+	var all sync.WaitGroup
+	for i := range callers {
+		all.Go(func() {
+			for {
+				if err := use(ctx, i); err != nil {
+					if ctx.Err() == nil {
+						t.Error(err)
+					}
+					return
+				}
+				done.Add(1)
+			}
+		})
+	}
+	time.Sleep(period)
+	before := done.Load()
+	time.Sleep(period)
+	n := done.Load() - before
+	stop()
+	all.Wait()
+	return n
+}
+
+// A tenth more callers than units do not idle the units (SEM-L3).
+func TestSemaphoreKeepsItsRateWithWaiters(t *testing.T) {
+	for _, clients := range []int{0, testsize.Pick(5, 50, 50)} {
+		t.Run(fmt.Sprint("clients=", clients), func(t *testing.T) {
+			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				c.Network().Latency(400*time.Microsecond, 600*time.Microsecond)
+				c.ClientNetwork().Latency(400*time.Microsecond, 600*time.Microsecond)
+				sources := []zk.SessionSource{c.Member(0), c.Member(1), c.Member(2)}
+				if clients > 0 {
+					sources = nil
+				}
+				for i := range clients {
+					r, err := c.Client(ctx, fmt.Sprint("c", i), i%3)
+					must(t, err)
+					sources = append(sources, r)
+				}
+				rate := func(callers int) int64 {
+					return callsIn(t, ctx, 200*time.Millisecond, callers, func(ctx context.Context, i int) error {
+						sem := recipes.NewSemaphore(sources[i%len(sources)], fmt.Sprint("/s", callers), 50)
+						return recipes.Do(ctx, sem.Acquire, func(context.Context, *recipes.Held) error {
+							time.Sleep(50 * time.Millisecond)
+							return nil
+						})
+					})
+				}
+				full, over := rate(50), rate(55)
+				t.Logf("%d uses by 50 callers, %d by 55", full, over)
+				if over < full*6/10 {
+					t.Fail()
+				}
+			})
+		})
+	}
+}
+
+// Waiters go in together only as far as they fit in the order of the queue, and
+// never past one that cannot be invited (SEM-L1).
+func TestSemaphoreInvitesInOrder(t *testing.T) {
+	const path = "/app/lock/sem"
+	foreign := zk.OpCreate(path+"/locks/_c_"+someUUID+"-lock-", nil, zk.Ephemeral|zk.Sequential|zk.Parents)
+	for name, k := range map[string]struct {
+		obstacle zk.Op // a waiter of another program; if zero, one that needs too many units
+		maxOps   int
+	}{
+		"too many units":     {},
+		"small transactions": {maxOps: 16},
+		"Curator's waiter":   {obstacle: foreign},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onScene(t, zktest.Config{Base: zk.Config{MaxTxnOps: k.maxOps}}, func(t *testing.T, ctx context.Context, sc *scene) {
+				const limit, ahead = 20, 18
+				sem := func(i int) *recipes.Semaphore {
+					return &recipes.Semaphore{Session: sc.s[i%3], Path: path, SharedLimit: true}
+				}
+				must(t, sem(0).SetLimit(ctx, 0))
+				var line []<-chan attempt
+				for i := range ahead {
+					line = append(line, sc.joins(t, ctx, i%3, 1, sem(i).Acquire))
+				}
+				other, err := sc.c.Member(0).NewSession(ctx, zk.SessionConfig{})
+				must(t, err)
+				if k.obstacle == (zk.Op{}) {
+					sc.joins(t, ctx, 0, 1, func(ctx context.Context) (*recipes.Held, error) {
+						return (&recipes.Semaphore{Session: other, Path: path, SharedLimit: true}).AcquireN(ctx, 3)
+					})
+				} else {
+					_, err := other.Do(ctx, k.obstacle)
+					must(t, err)
+				}
+				last := sc.joins(t, ctx, 1, 1, sem(1).Acquire)
+				sc.c.Network().Latency(time.Millisecond, 0)
+				began := time.Now()
+				must(t, sem(0).SetLimit(ctx, limit))
+				var in []*recipes.Held
+				for _, next := range line {
+					in = append(in, granted(t, next))
+				}
+				if took := time.Since(began); took > ahead*2*time.Millisecond { // a write takes at least 2 ms
+					t.Errorf("they went in one by one, in %v", took)
+				}
+				time.Sleep(time.Second)
+				if list, err := sem(0).Holders(ctx); err != nil || len(list) != ahead {
+					t.Errorf("%d holders, %v", len(list), err)
+				}
+				must(t, other.Close())
+				for _, h := range in {
+					must(t, h.Release(ctx))
+				}
+				must(t, granted(t, last).Release(ctx))
+				must(t, sc.s[1].DeleteTree(ctx, path))
+			})
+		})
+	}
+}
+
+// Waiters that leave while they are being invited fail no other.
+func TestSemaphoreInvitesWaitersThatLeave(t *testing.T) {
+	onScene(t, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 16}}, func(t *testing.T, ctx context.Context, sc *scene) {
+		watching, stop := context.WithCancel(ctx)
+		defer stop()
+		measure(t, watching, sc.s[2], "/app/lock/sem", 10)
+		sc.c.Network().Latency(0, time.Millisecond)
+		uses := callsIn(t, ctx, 150*time.Millisecond, 30, func(ctx context.Context, i int) error {
+			patient, cancel := context.WithTimeout(ctx, time.Duration(4+3*i)*time.Millisecond)
+			defer cancel()
+			h, err := semaphore(sc.s[i%3], 10).AcquireN(patient, 1+i%2)
+			if err == nil {
+				return h.Release(context.WithoutCancel(ctx))
+			}
+			if patient.Err() != nil {
+				return ctx.Err()
+			}
+			return err
+		})
+		if uses == 0 {
+			t.Error("nobody got in")
+		}
+	})
+}
+
+// A reader's cost does not grow with the readers, and it finds the nearest writer
+// among them (RW-L1, RW-L3).
+func TestRWLockAmongManyReaders(t *testing.T) {
+	for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
+		t.Run(layout.String(), func(t *testing.T) {
+			onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
+				l := rwLock(sc.s[0])
+				l.Layout = layout
+				var in []*recipes.Held
+				for range 300 {
+					in = append(in, granted(t, start(ctx, l.RLock)))
+				}
+				for _, lock := range []call{l.RLock, l.TryRLock} {
+					if p := spendOn(sc.c.Member(0), func() { in = append(in, granted(t, start(ctx, lock))) }); p.scanned > 50 {
+						t.Errorf("a reader among 300 costs %+v", p)
+					}
+				}
+				var writers [2]<-chan attempt
+				var readers [2][]<-chan attempt
+				for i := range writers {
+					writers[i] = sc.joins(t, ctx, 0, 1, l.Lock)
+					for range 10 {
+						readers[i] = append(readers[i], sc.joins(t, ctx, 0, 1, l.RLock))
+					}
+				}
+				_, err := l.TryRLock(ctx)
+				wants(t, err, recipes.ErrNotAcquired)
+				for i := range writers {
+					for _, h := range in {
+						must(t, h.Release(ctx))
+					}
+					w := granted(t, writers[i])
+					waiting(t, readers[i][9])
+					must(t, w.Release(ctx))
+					in = nil
+					for _, r := range readers[i] {
+						in = append(in, granted(t, r))
+					}
+				}
+				for _, h := range in {
+					must(t, h.Release(ctx))
+				}
+			})
+		})
+	}
+}
+
+// Callers of one Rate share their writes, and the limit still holds exactly.
+func TestRateCombinesItsCallers(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Network().Latency(400*time.Microsecond, 600*time.Microsecond)
+		const events, period = 15_000, 300 * time.Millisecond // one takes no whole number of microseconds
+		var rates [3]*recipes.Rate
+		for i := range rates {
+			rates[i] = &recipes.Rate{Session: c.Member(i), Path: "/rate", Events: events, Per: time.Second, Burst: 1}
+		}
+		n := callsIn(t, ctx, period, 600, func(ctx context.Context, i int) error { return rates[i%3].Wait(ctx, 1) })
+		t.Logf("%d events in %v", n, period)
+		if most := int64(events*period.Seconds()) + 25; n < most*8/10 || n > most {
+			t.Fail()
+		}
+	})
+}

@@ -1,0 +1,197 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// If waiters went in one at a time, a semaphore would grant one unit for each
+// write's latency, however many were free. So the first waiter invites the next
+// ones that fit, by setting their znodes to this.
+const invitation = "__ENTER__"
+
+// maxInvitations bounds the waiters that one transaction invites.
+const maxInvitations = 256
+
+// unitsAt is where the last eight digits of a UUID begin.
+const unitsAt = 28
+
+// waiterPrefix returns the name, up to the sequence number, of a waiter that
+// understands invitations. Its UUID ends with the number of units.
+func waiterPrefix(units int) string {
+	id := []byte(newUUID())
+	id[uuidVersionAt] = ownUUIDVersion
+	return fmt.Sprintf("%s%s%08x%s", protected, id[:unitsAt], min(units, math.MaxInt32), lockKind.curator)
+}
+
+// unitsOf reads a name from waiterPrefix. It reports false for the waiters of
+// Curator and of earlier releases.
+func unitsOf(name string) (units int, ok bool) {
+	id, _, _ := strings.Cut(strings.TrimPrefix(name, protected), lockKind.curator)
+	if !isUUID(id) || id[uuidVersionAt] != ownUUIDVersion {
+		return 0, false
+	}
+	n, err := strconv.ParseInt(id[unitsAt:], 16, 32)
+	return int(n), err == nil && n > 0
+}
+
+// semaphoreWaiter is a call that waits for units.
+type semaphoreWaiter struct {
+	m *Semaphore
+	c *contender // in the wait queue
+	n int
+
+	lease    *contender // set once it is in
+	first    bool       // no waiter is before it
+	answered zk.Zxid    // the last invitation that it has tried
+	due      time.Time  // when to check for stray leases; zero after that, until a change
+}
+
+// wait takes the units once the waiter is invited, or is first and has room.
+func (w *semaphoreWaiter) wait(ctx context.Context) (*Held, error) {
+	for w.lease == nil {
+		if err := w.step(ctx); err != nil {
+			w.c.removeAsync()
+			return nil, w.c.notAcquired(ctx, err)
+		}
+	}
+	r, err := w.lease.awaitGrant(ctx)
+	return w.lease.held(r, err)
+}
+
+// step goes in, or waits until something has changed.
+func (w *semaphoreWaiter) step(ctx context.Context) error {
+	watching, cancel := context.WithCancel(ctx)
+	defer cancel()
+	data, st, own, err := w.c.s.GetW(watching, w.c.path)
+	if err == nil {
+		err = w.c.check(st)
+	}
+	if err == nil && st.Version > 0 && string(data) == invitation && st.Mzxid != w.answered {
+		w.answered = st.Mzxid
+		err = w.accept(ctx)
+	}
+	if err != nil || w.lease != nil {
+		return err
+	}
+	blocked, next, err := w.m.waitQueue().watchPredecessor(watching, w.c)
+	if err == nil && !blocked {
+		next, err = w.lead(ctx, watching)
+	}
+	if err != nil || w.lease != nil {
+		return err
+	}
+	return awaitWakeup(ctx, next, own)
+}
+
+// accept goes in on an invitation. The room is kept for those who are invited,
+// because nobody behind them is first until they have all left the queue. A
+// shared limit that is newer than the invitation voids it.
+func (w *semaphoreWaiter) accept(ctx context.Context) (err error) {
+	t := semaphoreState{limit: min(w.m.Limit, math.MaxInt32)}
+	if w.m.SharedLimit {
+		if t, err = w.m.readLimit(ctx, w.c.s); err != nil || t.stored > w.answered {
+			return err
+		}
+	}
+	if w.lease, err = w.m.enterQueued(ctx, w.c, t, w.n); isConflict(err) {
+		return nil // it waits until it is first
+	}
+	return err
+}
+
+// lead is the step of the first waiter. It watches everything that can make its
+// transaction fail: the leases and the limit, besides its own znode.
+func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next wakeup, err error) {
+	m, s := w.m, w.c.s
+	if !w.first { // all others wait meanwhile, and each watch costs a client a round trip
+		w.first = true
+		if _, err := w.enterIfRoom(ctx); err != nil || w.lease != nil {
+			return next, err
+		}
+	}
+	if _, _, next.changed[0], err = s.ExistsW(watching, m.Path); err != nil {
+		return next, err
+	}
+	leases, err := s.Watch(watching, m.leases(), zk.WatchChildSet)
+	if err != nil {
+		return next, err
+	}
+	next.changed[1] = leases.Events()
+	t, err := w.enterIfRoom(ctx)
+	switch now := time.Now(); {
+	case w.lease != nil || err != nil:
+	case w.due.IsZero() || now.Before(w.due):
+		next.after = time.Second
+		w.due = now.Add(next.after)
+	default:
+		w.due, err = time.Time{}, m.checkStrays(watching, s, t, w.n)
+	}
+	return next, err
+}
+
+// enterIfRoom is the attempt of the first waiter. A conflict is no error: what
+// has changed is read again, or reported by a watch.
+func (w *semaphoreWaiter) enterIfRoom(ctx context.Context) (semaphoreState, error) {
+	t, err := w.m.readRoom(ctx, w.c.s)
+	if err == nil {
+		err = w.enterWithOthers(ctx, t)
+	}
+	if isConflict(err) {
+		err = nil
+	}
+	return t, err
+}
+
+// enterWithOthers goes in if there is room, and invites those who fit as well.
+func (w *semaphoreWaiter) enterWithOthers(ctx context.Context, t semaphoreState) error {
+	m := w.m
+	guests, units, err := w.guests(ctx, t.limit-t.leases-w.n)
+	if err != nil {
+		return err
+	}
+	own := slices.Concat(t.steps, []zk.Op{m.capacity(t, w.n+units)}, w.c.deleteOps())
+	for len(guests) > 0 {
+		w.lease, err = m.enter(ctx, w.c.s, w.n, slices.Concat(own, guests))
+		switch txn, failed := errors.AsType[*zk.TxnError](err); {
+		case failed && txn.Index >= len(own) && txn.Index < len(own)+len(guests):
+			guests = guests[:txn.Index-len(own)] // that one has left, or is not ours to write
+		case errors.Is(err, zk.ErrTooLarge):
+			guests = guests[:len(guests)/2]
+		default:
+			return err
+		}
+	}
+	w.lease, err = m.enterQueued(ctx, w.c, t, w.n)
+	return err
+}
+
+// guests returns the invitations of the next waiters that fit into room, and
+// their units. It stops at a waiter that would not understand.
+func (w *semaphoreWaiter) guests(ctx context.Context, room int) (guests []zk.Op, units int, err error) {
+	if room <= 0 {
+		return nil, 0, nil
+	}
+	err = forEachSequentialAfter(ctx, w.c.s, w.m.locks(), base(w.c.path), func(z zk.Znode) bool {
+		if !lockKind.contends(base(z.Path)) {
+			return true
+		}
+		n, ok := unitsOf(base(z.Path))
+		if !ok || n > room-units {
+			return false
+		}
+		guests, units = append(guests, zk.OpSet(z.Path, []byte(invitation), zk.AnyVersion)), units+n
+		return units < room && len(guests) < maxInvitations
+	})
+	return guests, units, err
+}

@@ -220,6 +220,7 @@ func TestIdleRecipesCostNothing(t *testing.T) {
 			p := r.Provider("s", recipes.RoundRobin[struct{}]())
 			_, err = p.Pick(i.ctx)
 			must(i.t, err)
+			time.Sleep(time.Minute) // until it gives up its own
 			i.waits(func(ctx context.Context) error {
 				<-ctx.Done()
 				p.Close()

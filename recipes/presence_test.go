@@ -569,7 +569,10 @@ func TestPresenceCosts(t *testing.T) {
 		costs("services", 0, 1, func() { _, err := r.Services(ctx); must(t, err) })
 		costs("instances", 0, 1, func() { _, err := r.Instances(ctx, "here"); must(t, err) })
 		provider := r.Provider("here", nil)
-		costs("pick", 0, 1, func() { _, err := provider.Pick(ctx); wants(t, err, recipes.ErrNoInstance) })
+		costs("the first pick", 0, 2, func() { _, err := provider.Pick(ctx); wants(t, err, recipes.ErrNoInstance) })
+		costs("another pick", 0, 0, func() { _, err := provider.Pick(ctx); wants(t, err, recipes.ErrNoInstance) })
+		provider.Close()
+		synctest.Wait()
 		some, cancel := context.WithCancel(ctx)
 		yields, done := make(chan int, 100), make(chan struct{})
 		go func() {

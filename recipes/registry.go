@@ -4,9 +4,7 @@ package recipes
 
 import (
 	"context"
-	"iter"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -25,8 +23,8 @@ import (
 // directories are containers.
 //
 // Cost: one write to register, to update and to deregister, as for a Presence.
-// Services and Instances take local reads. Watch takes one local watch, one
-// local read for each change, and a goroutine until it returns.
+// Services and Instances take local reads. Watch and Changes take one local
+// watch, one local read for each change, and a goroutine until they return.
 //
 // A listed instance has a live session, but may still not answer: see
 // Provider.NoteError. A znode that is no instance never keeps the others from
@@ -322,43 +320,4 @@ func (r *Registry[T]) decode(z zk.Znode) (in Instance[T], err error) {
 		return in, &DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: err}
 	}
 	return in, nil
-}
-
-// Watch yields the instances of a service, and yields them again after one has
-// come, gone or changed. You only get the newest state. For a znode that is no
-// instance it yields a *DecodeError, once for each time that it was written,
-// and continues without it. It stops when ctx is done, or on a read error. It
-// stops with the session only if the registry was made with a *zk.Session.
-func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Instance[T], error] {
-	return func(yield func([]Instance[T], error) bool) {
-		dir, err := r.serviceDir(service)
-		if err != nil {
-			yield(nil, err)
-			return
-		}
-		var reported []zk.Znode // znodes already reported as undecodable
-		for list, err := range watchDirectory(ctx, r.Session, "watch service", dir) {
-			if err != nil {
-				yield(nil, err)
-				return
-			}
-			var all []Instance[T]
-			var bad []zk.Znode
-			for _, z := range list {
-				in, err := r.decode(z)
-				if err == nil {
-					all = append(all, in)
-					continue
-				}
-				bad = append(bad, z)
-				same := func(o zk.Znode) bool { return o.Path == z.Path && o.Stat.Mzxid == z.Stat.Mzxid }
-				if !slices.ContainsFunc(reported, same) && !yield(nil, err) {
-					return
-				}
-			}
-			if reported = bad; !yield(all, nil) {
-				return
-			}
-		}
-	}
 }

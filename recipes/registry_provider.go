@@ -22,13 +22,16 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // Provider is a client-side load balancer. It picks an instance of a service
 // for each call, and skips those that keep failing.
 //
-// Layout: that of its Registry. Cost: Pick takes local reads of as many znodes
-// as there are instances, and decodes each only once. There is no goroutine,
-// watch or message.
+// Layout: that of its Registry. Cost: while nothing changes, Pick reads nothing
+// and takes constant time, also on a client. After a change it reads and decodes
+// only that, and copies the list for its Strategy. There is one watch, which ends
+// with Close or after a minute without a Pick, and no goroutine.
 //
-// It uses what this member of the ensemble knows now. It may pick an instance
-// that has crashed until the session of that one has expired, unless you report
-// the error with NoteError.
+// It uses what this member of the ensemble knows now, but does not follow a
+// change that affects only an access control list. A client without a connection
+// picks from what it knew last. It may pick an instance that has crashed until
+// the session of that one has expired, unless you report the error with
+// NoteError.
 type Provider[T any] struct {
 	_ noCopy
 
@@ -41,19 +44,26 @@ type Provider[T any] struct {
 	registry *Registry[T]
 	service  string
 	pick     Strategy[T]
+	mirror   mirror
 
-	mu     sync.Mutex // guards the fields below
-	closed bool
-	known  map[string]decoded[T]       // by path
-	errs   map[incarnation][]time.Time // the newest, at most Threshold
+	mu      sync.Mutex // guards the fields below
+	closed  bool
+	known   instanceList[T]
+	errs    map[incarnation][]time.Time // the newest, at most Threshold
+	version uint64                      // counts the changes of what Pick may return
+	pardon  time.Time                   // when errors next stop counting; zero if none is skipped
+	spare   []*pickList[T]
 }
 
-// decoded is an instance as of one write.
-type decoded[T any] struct {
-	at  zk.Zxid
-	in  Instance[T]
-	err error
+// pickList is what Pick may return, as of one version. Each call borrows one, so
+// that a strategy which sorts it disturbs no other.
+type pickList[T any] struct {
+	version   uint64
+	instances []Instance[T]
 }
+
+// maxSpareLists bounds the lists that a Provider keeps for concurrent calls.
+const maxSpareLists = 16
 
 // incarnation names an instance since it was registered: one that was restarted
 // has no errors yet.
@@ -105,22 +115,24 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 	if err != nil {
 		return in, err
 	}
-	list, err := readChildren(ctx, s, dir)
+	if !p.mirror.closed.Load() {
+		if err := p.mirror.catchUp(ctx, s, dir, func(tree *treap) { p.advance(dir, tree) }); err != nil {
+			return in, err
+		}
+	}
+	fit, err := p.borrow()
 	if err != nil {
 		return in, err
 	}
-	fit, err := p.eligible(list)
-	if err != nil {
-		return in, err
-	}
-	if len(fit) == 0 {
+	defer p.giveBack(fit)
+	if len(fit.instances) == 0 {
 		return in, ErrNoInstance
 	}
-	i := p.pick(fit) // not under the lock: it may call NoteError
-	if i < 0 || i >= len(fit) {
+	i := p.pick(fit.instances) // not under the lock: it may call NoteError
+	if i < 0 || i >= len(fit.instances) {
 		return in, badArgument("pick", dir, "the strategy picked an instance that does not exist")
 	}
-	return fit[i].own(), nil
+	return fit.instances[i].own(), nil
 }
 
 // Do picks an instance, calls fn with it, and notes fn's error, so you need not
@@ -141,33 +153,72 @@ func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in In
 	return err
 }
 
-// eligible returns the instances that Pick may return.
-func (p *Provider[T]) eligible(list []zk.Znode) (fit []Instance[T], err error) {
+// advance moves to another version of the service's directory.
+func (p *Provider[T]) advance(dir string, tree *treap) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return
+	}
+	if changed, _ := p.known.advance(p.registry, dir, tree); changed {
+		p.version++
+	}
+}
+
+// borrow returns the instances that Pick may return.
+func (p *Provider[T]) borrow() (*pickList[T], error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return nil, opError("pick", p.registry.Base, zk.ErrClosed)
 	}
-	known := make(map[string]decoded[T], len(list)) // those that are gone are forgotten
-	for _, z := range list {
-		d, ok := p.known[z.Path]
-		if !ok || d.at != z.Stat.Mzxid {
-			d.at = z.Stat.Mzxid
-			d.in, d.err = p.registry.decode(z)
-		}
-		known[z.Path] = d
-		if d.err == nil && d.in.Enabled && !p.failing(incarnationOf(d.in)) {
-			fit = append(fit, d.in)
-		}
+	if !p.pardon.IsZero() && !time.Now().Before(p.pardon) {
+		p.version++
 	}
-	p.known = known
-	return fit, nil
+	c := &pickList[T]{}
+	if last := len(p.spare) - 1; last >= 0 {
+		c = p.spare[last]
+		p.spare = slices.Delete(p.spare, last, last+1)
+	}
+	// A strategy that filters with package slices leaves zeros at the end.
+	if n := len(c.instances); c.version != p.version || n > 0 && !c.instances[n-1].Enabled {
+		p.fill(c)
+	}
+	return c, nil
 }
 
-// failing reports whether an instance has had too many errors lately.
-func (p *Provider[T]) failing(i incarnation) bool {
-	errs := p.errs[i]
-	return len(errs) >= p.threshold() && time.Since(errs[0]) < p.window()
+// fill brings c up to date. The caller holds mu.
+func (p *Provider[T]) fill(c *pickList[T]) {
+	clear(c.instances)
+	c.version, c.instances, p.pardon = p.version, slices.Grow(c.instances[:0], len(p.known.entries)), time.Time{}
+	now := time.Now()
+	for _, e := range p.known.entries {
+		if !e.valid || !e.in.Enabled {
+			continue
+		}
+		if until := p.skippedUntil(incarnationOf(e.in)); !until.After(now) {
+			c.instances = append(c.instances, e.in)
+		} else if p.pardon.IsZero() || until.Before(p.pardon) {
+			p.pardon = until
+		}
+	}
+}
+
+func (p *Provider[T]) giveBack(c *pickList[T]) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.closed && len(p.spare) < maxSpareLists {
+		p.spare = append(p.spare, c)
+	}
+}
+
+// skippedUntil returns when an instance no longer has too many recent errors. It
+// is zero if it has too few.
+func (p *Provider[T]) skippedUntil(i incarnation) time.Time {
+	if errs := p.errs[i]; len(errs) >= p.threshold() {
+		return errs[0].Add(p.window())
+	}
+	return time.Time{}
 }
 
 // NoteError reports that an instance has failed. It costs nothing, and counts
@@ -188,25 +239,32 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 		p.errs = map[incarnation][]time.Time{}
 	}
 	i := incarnationOf(in)
-	errs := append(p.errs[i], time.Now())
+	now := time.Now()
+	skipped := p.skippedUntil(i).After(now)
+	errs := append(p.errs[i], now)
 	p.errs[i] = errs[max(0, len(errs)-p.threshold()):]
+	if !skipped && p.skippedUntil(i).After(now) {
+		p.version++
+	}
 }
 
-// Close frees what the provider remembers. After that Pick fails with
-// zk.ErrClosed. It is idempotent.
+// Close ends the watch, and frees the instances and errors that the provider
+// remembers. After that Pick fails with zk.ErrClosed. It is idempotent.
 func (p *Provider[T]) Close() {
+	p.mirror.close()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.closed, p.known, p.errs = true, nil, nil
+	p.closed, p.known, p.errs, p.spare = true, instanceList[T]{}, nil, nil
 }
 
 // Strategy chooses one of several instances, and returns its index. There is at
 // least one. Pick returns zk.ErrBadArguments if the index is out of range. The
 // instances are in the order of their znodes, without those that Pick cannot
-// return. They may be others each time, so do not keep an index. Each Pick
-// calls the strategy on its caller's goroutine, so it must be safe for
-// concurrent use. Whatever it remembers is only in this process, so use it for
-// one Provider only.
+// return. They may be others each time, so do not keep an index. Later calls
+// reuse the slice, so do not keep it or overwrite instances; if you sort it, it
+// may stay sorted. Each Pick calls the strategy on its caller's goroutine, so it
+// must be safe for concurrent use. Whatever it remembers is only in this process,
+// so use it for one Provider only.
 type Strategy[T any] func(instances []Instance[T]) int
 
 // RoundRobin picks the instances in turn. As long as they do not change, each
@@ -232,24 +290,28 @@ func Random[T any]() Strategy[T] {
 // Sticky picks the same instance as the last time, by its ID, as long as that
 // can be picked. If it has had too many errors (Provider.NoteError), or is no
 // longer enabled, inner picks another one, and Sticky stays with that. Its only
-// state is that ID, and inner's. It looks through the instances, which takes
-// time in proportion to their number. It calls inner under its own lock, so it
-// is safe for concurrent use even if inner is not, and inner must not call it.
+// state is that ID, and inner's. It looks through the instances only after
+// they have changed. It calls inner under its own lock, so it is safe for
+// concurrent use even if inner is not, and inner must not call it.
 func Sticky[T any](inner Strategy[T]) Strategy[T] {
 	var mu sync.Mutex // guards what follows
 	var last string
-	taken := false
+	at := -1 // where last was; negative before the first pick
 	return func(instances []Instance[T]) int {
 		mu.Lock()
 		defer mu.Unlock()
-		if taken {
+		if at >= 0 {
+			if at < len(instances) && instances[at].ID == last {
+				return at
+			}
 			if i := slices.IndexFunc(instances, func(in Instance[T]) bool { return in.ID == last }); i >= 0 {
+				at = i
 				return i
 			}
 		}
 		i := inner(instances)
 		if i >= 0 && i < len(instances) {
-			taken, last = true, instances[i].ID
+			at, last = i, instances[i].ID
 		}
 		return i
 	}

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"iter"
+	"slices"
+)
+
+// Watch yields the instances of a service, and yields them again after one has
+// come, gone or changed. You only get the newest state. For a znode that is no
+// instance it yields a *DecodeError, once for each time that it was written,
+// and continues without it. It stops when ctx is done, or on a read error. It
+// stops with the session only if the registry was made with a *zk.Session.
+//
+// It decodes only what has changed, but each list is a copy. To follow a large
+// service, use Changes.
+func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Instance[T], error] {
+	return func(yield func([]Instance[T], error) bool) {
+		d, err := r.openService(ctx, service)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		defer d.close()
+		var list instanceList[T]
+		for first := true; err == nil; first = false {
+			changed, bad := list.advance(r, d.cache.Root, d.now.tree)
+			for _, err := range bad {
+				if !yield(nil, err) {
+					return
+				}
+			}
+			if (changed || first) && !yield(list.copies(), nil) {
+				return
+			}
+			select {
+			case <-d.changed():
+				err = d.advance()
+			case <-ctx.Done():
+				err = contextError(ctx)
+			}
+		}
+		yield(nil, err)
+	}
+}
+
+func (r *Registry[T]) openService(ctx context.Context, service string) (*directory, error) {
+	dir, err := r.serviceDir(service)
+	if err == nil {
+		_, err = session(ctx, r.Session, "watch service", dir)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return openDirectory(ctx, r.Session, dir)
+}
+
+// InstanceChange says that an instance has come, changed or gone.
+type InstanceChange[T any] struct {
+	Kind     ChangeKind  // Added, Updated or Removed
+	Path     string      // of its znode, which tells apart instances with one ID
+	Old, New Instance[T] // Old is zero for Added, and New for Removed
+}
+
+// Changes first yields the instances of a service as Added, and then each
+// change, as Cache.Changes does. A change costs the same however many instances
+// there are. An instance that is overwritten with something else is Removed.
+// Errors, and when it stops, are as for Watch.
+func (r *Registry[T]) Changes(ctx context.Context, service string) iter.Seq2[InstanceChange[T], error] {
+	return func(yield func(InstanceChange[T], error) bool) {
+		d, err := r.openService(ctx, service)
+		if err != nil {
+			yield(InstanceChange[T]{}, err)
+			return
+		}
+		defer d.close()
+		for c, err := range d.cache.Changes(ctx) {
+			var change InstanceChange[T]
+			if err == nil && c.Kind != Reset && c.Path != d.cache.Root {
+				change, err = r.decodeChange(c)
+			}
+			if change.Kind != 0 && !yield(change, nil) || err != nil && !yield(InstanceChange[T]{}, err) {
+				return
+			}
+		}
+	}
+}
+
+// decodeChange returns a change without a Kind if the znode was no instance and
+// is none now. The error is that of its new data.
+func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err error) {
+	change.Path = c.Path
+	if c.Kind != Added {
+		if old, err := r.decode(c.Old); err == nil {
+			change.Kind, change.Old = Removed, old
+		}
+	}
+	if c.Kind == Removed {
+		return change, nil
+	}
+	in, err := r.decode(c.New)
+	switch {
+	case err != nil:
+	case change.Kind == Removed:
+		change.Kind, change.New = Updated, in
+	default:
+		change.Kind, change.New = Added, in
+	}
+	return change, err
+}
+
+// instanceList has the decoded children of a service's directory. The zero value
+// is empty.
+type instanceList[T any] struct {
+	tree    *treap               // that they are from
+	entries []*listedInstance[T] // in the order of their paths
+}
+
+type listedInstance[T any] struct {
+	path  string
+	in    Instance[T]
+	valid bool
+}
+
+// advance moves to another version of dir, and decodes only what differs. bad has
+// the errors of that.
+func (l *instanceList[T]) advance(r *Registry[T], dir string, tree *treap) (changed bool, bad []error) {
+	for _, c := range changes(l.tree, tree) {
+		if c.Path == dir {
+			continue
+		}
+		changed = true
+		i, found := slices.BinarySearchFunc(l.entries, c.Path, func(e *listedInstance[T], path string) int {
+			return comparePaths(e.path, path)
+		})
+		end := i
+		if found {
+			end++
+		}
+		if c.Kind == Removed {
+			l.entries = slices.Delete(l.entries, i, end)
+			continue
+		}
+		in, err := r.decode(c.New)
+		if err != nil {
+			bad = append(bad, err)
+		}
+		l.entries = slices.Replace(l.entries, i, end, &listedInstance[T]{c.Path, in, err == nil})
+	}
+	l.tree = tree
+	return changed, bad
+}
+
+// copies returns the instances for a caller to keep.
+func (l *instanceList[T]) copies() (all []Instance[T]) {
+	for _, e := range l.entries {
+		if e.valid {
+			if all == nil {
+				all = make([]Instance[T], 0, len(l.entries))
+			}
+			all = append(all, e.in.own())
+		}
+	}
+	return all
+}

@@ -70,6 +70,13 @@ type Change struct {
 	Znode
 }
 
+// Gone reports whether a copy of the tree must drop the znode: it was deleted,
+// or the session may no longer read it. A feed reports no further changes of such
+// a znode, not even its deletion, until an EventACL makes it readable again.
+func (c Change) Gone() bool {
+	return c.Type == EventDeleted || c.Type == EventACL && c.Stat == Stat{}
+}
+
 // Feed is a stream of the changes in a subtree. It delivers each transaction
 // once and in order, or ends with an error. It is safe for concurrent use.
 type Feed struct {
@@ -84,7 +91,7 @@ type Feed struct {
 // Feed streams the changes at and below path, which need not exist. Unlike a
 // Watch it carries data, and can resume from a cursor on any member or client.
 // A member that is behind the cursor catches up first. The feed ends with ctx,
-// with Close, or with the session.
+// with Close, or with the session. recipes.Follow continues across sessions.
 //
 // A change is left out unless the znode's ACL at that time lets the session
 // read it. So is all of /zookeeper. A slow consumer delays no write, but the

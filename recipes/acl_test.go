@@ -30,6 +30,12 @@ func uses() map[string]func(ctx context.Context, s *zk.Session, p string) error 
 		"Atomically": func(ctx context.Context, s *zk.Session, p string) error {
 			return recipes.Atomically(ctx, s, func(tx *recipes.Tx) error { _, _, err := tx.Get(p); return err })
 		},
+		"Follow": func(ctx context.Context, s *zk.Session, p string) (err error) {
+			for _, err = range recipes.Follow(ctx, s, p, zk.FeedOptions{Snapshot: true}) {
+				break
+			}
+			return err
+		},
 		"LockAll": func(ctx context.Context, s *zk.Session, p string) error {
 			return releases(ctx)(recipes.LockAll(ctx, s, p+"/a", p+"/b"))
 		},

@@ -21,7 +21,8 @@
 //   - A scheduled job, once for each tick across all instances: [Cron].
 //   - Waiting for each other: [Barrier], [DoubleBarrier], [Latch].
 //   - Shared data: [Counter], [Value], [Cache], [Tree]; transactions that read
-//     before they write: [Atomically]; at most N times a second: [Rate].
+//     before they write: [Atomically]; at most N times a second: [Rate]; every
+//     change, resumable: [Follow].
 //   - Membership: [Presence], [TTLPresence], [Group]; service discovery:
 //     [Registry], [Provider].
 //   - Job queues: [Queue], [ShardedQueue]; shards, and routing requests to

@@ -18,7 +18,7 @@ import (
 // fails soon with ErrLost, and is not retried as a conflict. Reads still work
 // (HELD-S6).
 func TestFencedRecipesFailAfterLoss(t *testing.T) {
-	reads := map[string]bool{"OpenQueue": true, "Atomically": true, "NewCache": true, "NewValue": true, "Migrate": true, "NewLatch": true} // the latter two the second time
+	reads := map[string]bool{"OpenQueue": true, "Atomically": true, "NewCache": true, "Follow": true, "NewValue": true, "Migrate": true, "NewLatch": true} // the latter two the second time
 	for _, how := range []struct {
 		name  string
 		cause error

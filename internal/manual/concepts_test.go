@@ -112,12 +112,8 @@ func TestConceptsGuideRuns(t *testing.T) {
 	})
 }
 
-func mirrorTree(ctx context.Context, s *zk.Session, cursor zk.Zxid, mirror map[string]string, save func(zk.Zxid)) error {
-	feed, err := s.Feed(ctx, "/app", zk.FeedOptions{After: cursor, Snapshot: true})
-	if err != nil {
-		return err
-	}
-	for update, err := range feed.All() {
+func mirrorTree(ctx context.Context, m *zk.Member, cursor zk.Zxid, mirror map[string]string, save func(zk.Zxid)) error {
+	for update, err := range recipes.Follow(ctx, m, "/app", zk.FeedOptions{After: cursor, Snapshot: true}) {
 		if err != nil {
 			return err
 		}
@@ -125,7 +121,7 @@ func mirrorTree(ctx context.Context, s *zk.Session, cursor zk.Zxid, mirror map[s
 			clear(mirror)
 		}
 		for _, c := range update.Changes {
-			if c.Type == zk.EventDeleted {
+			if c.Gone() { // deleted, or no longer readable
 				delete(mirror, c.Path)
 			} else {
 				mirror[c.Path] = c.Data
@@ -140,6 +136,8 @@ func TestMirrorResumes(t *testing.T) {
 	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, err := c.Member(0).Session(ctx)
 		must(t, err)
+		writeOnly := zk.OpenACL()
+		writeOnly[0].Perm &^= zk.PermRead
 		var cursor zk.Zxid
 		mirror := map[string]string{}
 		for _, step := range []struct {
@@ -151,11 +149,13 @@ func TestMirrorResumes(t *testing.T) {
 				[]zk.Op{zk.OpCreate("/app/b", []byte("2"), zk.Persistent), zk.OpDelete("/app/a", 0)},
 				map[string]string{"/app": "", "/app/b": "2"},
 			},
+			{[]zk.Op{zk.OpSetACL("/app/b", writeOnly, zk.AnyVersion)}, map[string]string{"/app": ""}},
+			{[]zk.Op{zk.OpSetACL("/app/b", zk.OpenACL(), zk.AnyVersion)}, map[string]string{"/app": "", "/app/b": "2"}},
 		} {
 			_, err := s.Txn(ctx, step.ops...)
 			must(t, err)
 			following, stop := context.WithCancel(ctx)
-			err = mirrorTree(following, s, cursor, mirror, func(z zk.Zxid) { cursor = z; stop() })
+			err = mirrorTree(following, c.Member(0), cursor, mirror, func(z zk.Zxid) { cursor = z; stop() })
 			if !recipes.Ended(following, err) || !maps.Equal(mirror, step.want) {
 				t.Errorf("%v, the mirror is %q", err, mirror)
 			}

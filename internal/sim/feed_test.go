@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
 )
 
 // replica is a copy of the tree that is kept by a feed alone. A transaction
@@ -97,13 +98,18 @@ func (r *run) feedPart() part {
 				continue
 			}
 			r.did("Feed")
-			ctx, cancel := context.WithTimeout(r.ctx, millis(random.IntN(5000)))
-			if f, err := s.Feed(ctx, "/", zk.FeedOptions{After: p.cursor, Snapshot: true}); err == nil {
-				for u := range f.Updates() {
-					if err := fc.take(p, u); err != nil {
-						r.t.Errorf("feed reader %d: %v", client, err)
-						cancel()
-					}
+			src, stay := zk.SessionSource(s), random.IntN(5000)
+			if m := s.Member(); m != nil && random.IntN(3) == 0 { // long enough to meet an expiry (FOLLOW-S1)
+				src, stay = m, 5*stay
+			}
+			ctx, cancel := context.WithTimeout(r.ctx, millis(stay))
+			for u, err := range recipes.Follow(ctx, src, "/", zk.FeedOptions{After: p.cursor, Snapshot: true}) {
+				if err != nil {
+					break
+				}
+				if err := fc.take(p, u); err != nil {
+					r.t.Errorf("feed reader %d: %v", client, err)
+					break
 				}
 			}
 			cancel()

@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// Each transaction arrives once, also if it happens between two sessions, and
+// after the member has dropped the changes that followed the last one (FOLLOW-S1).
+func TestFollowOutlivesSessions(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{FeedBytes: 64 << 10}}
+	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		client, err := c.Client(ctx, "far")
+		must(t, err)
+		for i, src := range []zk.SessionSource{c.Member(0), client} {
+			dir := fmt.Sprint("/d", i)
+			following, stop := context.WithCancel(ctx)
+			f := follow(t, recipes.Follow(following, src, dir, zk.FeedOptions{}))
+			time.Sleep(time.Second)
+			for round := range 3 {
+				for range 20 { // elsewhere
+					must(t, recipes.NewValue[[]byte](s, "/other").Set(ctx, make([]byte, 10_000)))
+					time.Sleep(time.Millisecond)
+				}
+				time.Sleep(10 * time.Second)
+				f.quiet()
+				shared, err := src.Session(ctx)
+				must(t, err)
+				must(t, c.Expire(ctx, shared))
+				if u := f.next(); !u.Stale || len(u.Changes) > 0 {
+					t.Fatalf("between sessions: %+v", u)
+				}
+				z, err := s.Create(ctx, fmt.Sprint(dir, "/", round), nil, zk.Parents)
+				must(t, err)
+				u := f.next()
+				if len(u.Changes) == 0 && !u.Stale {
+					u = f.next()
+				}
+				if u.Zxid != z.Stat.Czxid || u.Stale || u.Changes[len(u.Changes)-1].Path != z.Path {
+					t.Fatalf("round %d: %+v", round, u)
+				}
+			}
+			stop()
+			f.end(context.Canceled)
+		}
+	})
+}
+
+// A transaction that comes when there is no session is not lost, even before the
+// first update.
+func TestFollowKeepsItsStart(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		time.AfterFunc(time.Second, func() { expire(t, ctx, c, 0) })
+		var made zk.Znode
+		for u, err := range recipes.Follow(ctx, c.Member(0), "/d", zk.FeedOptions{}) {
+			must(t, err)
+			if !u.Stale {
+				if u.Zxid != made.Stat.Czxid || len(u.Changes) != 1 {
+					t.Errorf("%+v", u)
+				}
+				break
+			}
+			made, err = s.Create(ctx, "/d", nil, zk.Persistent)
+			must(t, err)
+		}
+	})
+}
+
+func TestFollowEnds(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		follow(t, recipes.Follow(nil, s, "/d", zk.FeedOptions{})).end(zk.ErrBadArguments)
+		follow(t, recipes.Follow(ctx, nil, "/d", zk.FeedOptions{})).end(zk.ErrBadArguments)
+		follow(t, recipes.Follow(ctx, s, "/d", zk.FeedOptions{After: -1})).end(zk.ErrBadArguments)
+		bound := follow(t, recipes.Follow(ctx, s, "/d", zk.FeedOptions{Snapshot: true}))
+		free := follow(t, recipes.Follow(ctx, c.Member(0), "/d", zk.FeedOptions{Progress: true}))
+		if u := bound.next(); !u.Snapshot {
+			t.Errorf("%+v", u)
+		}
+		free.next()
+		must(t, c.Expire(ctx, s))
+		bound.end(zk.ErrSessionExpired)
+		must(t, c.Crash(0))
+		free.end(zk.ErrClosed)
+	})
+}

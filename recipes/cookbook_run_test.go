@@ -340,6 +340,15 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("%q, want %q", seen, want)
 		}
 	},
+	"followChanges": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		given(t, ctx, m, "/app/routes/a", "1")
+		wants(t, followChanges(ctx, m, 0, func(u zk.Update) error {
+			if !u.Snapshot || len(u.Changes) != 2 {
+				t.Errorf("%+v", u)
+			}
+			return errEnough
+		}), errEnough)
+	},
 	"beThere, whoIsThere": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		working, stop := context.WithCancel(ctx)
 		defer stop()

@@ -212,7 +212,7 @@ func liveConfig(ctx context.Context, m *zk.Member) (workers func() int, err erro
 		}
 		return nil
 	})
-	conf.Default = config{Workers: 4}
+	conf.Default, conf.MergeDefault = config{Workers: 4}, true
 	live, err := conf.Live(ctx) // follows the value until ctx is canceled
 	if err != nil {
 		return nil, err
@@ -242,6 +242,19 @@ func followSubtree(ctx context.Context, m *zk.Member, changed func(recipes.Chang
 			return err
 		}
 		if err := changed(change); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func followChanges(ctx context.Context, m *zk.Member, cursor zk.Zxid, apply func(zk.Update) error) error {
+	opt := zk.FeedOptions{After: cursor, Snapshot: true}
+	for update, err := range recipes.Follow(ctx, m, "/app/routes", opt) {
+		if err != nil {
+			return err
+		}
+		if err := apply(update); err != nil { // store update.Zxid as the next cursor
 			return err
 		}
 	}

@@ -6,7 +6,9 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"net/http"
 	"strings"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
@@ -18,18 +20,48 @@ func outbox(s zk.SessionSource) *recipes.Queue[mail] {
 	return recipes.NewQueue[mail](s, "/service/mail")
 }
 
-// runMail sends mail, four at a time. One that fails three times, or crashes
-// its instance as often, becomes a dead letter. List and redrive those in the
-// console.
+// runMail sends mail, four at a time on each instance. One that fails three
+// times, or crashes its instance as often, becomes a dead letter. Redrive those
+// in the console, where you can also pause the queue and limit it.
 func runMail(ctx context.Context, m *zk.Member, j jobs) error {
-	dead := recipes.NewQueue[mail](m, "/service/mail-dead")
-	return outbox(m).Work(ctx, 4, recipes.Retry[mail]{Times: 3, Failed: dead}, j.send)
+	return outbox(m).Work(ctx, 4, recipes.Retry[mail]{
+		Times:   3,
+		Failed:  recipes.NewQueue[mail](m, "/service/mail-dead"),
+		Timeout: time.Minute,      // for each attempt
+		Grace:   10 * time.Second, // to finish at shutdown
+	}, j.send)
 }
 
 func send(_ context.Context, job *recipes.Message[mail]) error {
-	if !strings.Contains(job.Value.To, "@") {
-		return fmt.Errorf("%q is not an address", job.Value.To)
+	if !strings.Contains(job.Value.To, "@") { // no retry would help
+		return fmt.Errorf("%w: %q is not an address", recipes.ErrGiveUp, job.Value.To)
 	}
 	log.Printf("mail to %q: %q", job.Value.To, job.Value.Text)
+	job.Result = []byte("sent to " + job.Value.To)
 	return nil
+}
+
+// mailer answers the requests about mail.
+type mailer struct{ outbox *recipes.Queue[mail] }
+
+// queue enqueues a mail. Those to one address are sent in order.
+func (o mailer) queue(r *http.Request) (string, error) {
+	welcome := mail{To: r.FormValue("to"), Text: "Welcome"}
+	opt := recipes.EnqueueOptions{OrderKey: welcome.To}
+	if key := r.FormValue("key"); key != "" {
+		opt.Key = key                     // a repeated request adds nothing, even once the mail is sent
+		opt.ID, opt.Keep = key, time.Hour // for status and cancel
+	}
+	added, err := o.outbox.Enqueue(r.Context(), welcome, opt)
+	return fmt.Sprintln("queued:", added), err
+}
+
+func (o mailer) status(r *http.Request) (string, error) {
+	job, err := o.outbox.Job(r.Context(), r.PathValue("key"))
+	return fmt.Sprintf("status: %s\nerror: %s\nresult: %s\n", job.Status, job.Error, job.Result), err
+}
+
+func (o mailer) cancel(r *http.Request) (string, error) {
+	canceled, err := o.outbox.Cancel(r.Context(), r.PathValue("key"))
+	return fmt.Sprintln("canceled:", canceled), err
 }

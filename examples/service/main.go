@@ -4,7 +4,7 @@
 // other server, and together they
 //
 //   - run a scheduled job once per tick (report.go),
-//   - share a job queue with deduplication and dead letters (mail.go),
+//   - share a job queue with ids, order by key and dead letters (mail.go),
 //   - route each user's requests to the owner of its shard (shards.go),
 //   - follow validated settings that change while they run (settings.go),
 //   - serve metrics, a console and a REST API below /zk/ (web.go).
@@ -24,7 +24,9 @@
 //	curl '127.0.0.1:8001/hello?user=ada'
 //	curl -X PUT 127.0.0.1:8001/settings -d '{"Greeting": "Hi", "Shards": 64}'
 //	curl -X POST '127.0.0.1:8001/mail?to=ada@example.com&key=welcome-ada'
-//	curl -X POST '127.0.0.1:8001/mail?to=nobody'  # becomes a dead letter
+//	curl 127.0.0.1:8001/mail/welcome-ada            # its status; DELETE cancels it
+//	curl -X POST '127.0.0.1:8001/mail?to=nobody'    # becomes a dead letter
+//	curl -X POST 127.0.0.1:8001/zk/api/v1/run/service/report
 //	curl 127.0.0.1:8001/zk/metrics
 //
 // Stop one with an interrupt, or kill it, and see what the others do.

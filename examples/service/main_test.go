@@ -118,7 +118,10 @@ func TestJobsAreRetriedAfterKill(t *testing.T) {
 	}
 	f.awaitLine(`mail to ops@example.com attempt \d+`)
 
-	f.mustCall(f.instances[0], "POST", "/mail?to=slow@example.com", "")
+	f.await("the mail to be queued", func() bool { // order keys work once the leader has heard from all members
+		_, err := f.call(f.instances[0], "POST", "/mail?to=slow@example.com&key=slow", "")
+		return err == nil
+	})
 	kill(f.awaitLine(`mail to slow@example.com attempt 1`).by)
 	f.awaitLine(`mail to slow@example.com attempt [23]`)
 
@@ -160,7 +163,17 @@ func TestServiceRunsStandalone(t *testing.T) {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
-	f.awaitLine(`mail to ada@example.com attempt 1`)
+	f.awaitPage(in, "/mail/ada", "(?s)^status: done.*result: sent to ada@example.com")
+	f.mustCall(in, "POST", "/mail?to=nobody&key=bad", "")
+	f.awaitPage(in, "/mail/bad", "(?s)^status: failed.*is not an address")
+	if n := len(f.printed(`mail to nobody attempt \d+`)); n > 1 {
+		t.Errorf("a bad address was tried %d times", n)
+	}
+	f.mustCall(in, "POST", "/mail?to=slow@example.com&key=slow", "")
+	f.awaitPage(in, "/mail/slow", "^status: running")
+	f.mustCall(in, "DELETE", "/mail/slow", "")
+	f.awaitPage(in, "/mail/slow", "^status: canceled")
+	f.mustCall(in, "POST", "/zk/api/v1/run/service/report", "")
 	f.awaitPage(in, "/zk/metrics", `zk_cron_duration_seconds_count\{[^}]*"/service/report"[^}]*\} [1-9]`)
 	f.awaitPage(in, "/zk/metrics", `zk_job_duration_seconds_count\{[^}]*"/service/mail"[^}]*\} [1-9]`)
 	if code := in.process().Stop(t, syscall.SIGTERM); code != 0 {

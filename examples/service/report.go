@@ -12,7 +12,7 @@ import (
 
 // runReports makes a report for each tick, on one of the instances. If that one
 // crashes, another makes the report again. The tick is the mail's key, so it is
-// queued once all the same.
+// queued once all the same. In the console you can pause the job, or run it now.
 func runReports(ctx context.Context, m *zk.Member, j jobs) error {
 	reports := recipes.NewCron(m, "/service/report", j.schedule)
 	return reports.Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {

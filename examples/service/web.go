@@ -13,7 +13,6 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
-	"github.com/zk/zk/recipes"
 )
 
 // requestTimeout leaves time for the failover after a crash.
@@ -32,11 +31,10 @@ func handler(m *zk.Member, users shards) http.Handler {
 		}
 		return "changed\n", storedSettings(m).Set(r.Context(), s)
 	}))
-	mux.Handle("POST /mail", text(func(r *http.Request) (string, error) {
-		welcome := mail{To: r.FormValue("to"), Text: "Welcome"}
-		added, err := outbox(m).Enqueue(r.Context(), welcome, recipes.EnqueueOptions{Key: r.FormValue("key")})
-		return fmt.Sprintln("queued:", added), err
-	}))
+	mails := mailer{outbox(m)}
+	mux.Handle("POST /mail", text(mails.queue))
+	mux.Handle("GET /mail/{key}", text(mails.status))
+	mux.Handle("DELETE /mail/{key}", text(mails.cancel))
 	return http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(mux, 1<<16))
 }
 
@@ -49,6 +47,8 @@ func (fn text) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch answer, err := fn(r.WithContext(ctx)); {
 	case errors.Is(err, zk.ErrBadArguments):
 		http.Error(w, err.Error(), http.StatusBadRequest)
+	case errors.Is(err, zk.ErrNoNode):
+		http.Error(w, err.Error(), http.StatusNotFound)
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	default:

@@ -19,7 +19,7 @@ import (
 
 // Recipes do not register anywhere, so the finder recognizes them by the names
 // of their znodes. Those in use are found through their ephemerals, however
-// large the tree is. The others, such as a queue without a busy worker, need a
+// large the tree is. The others, such as a queue without a worker, need a
 // scan of the tree.
 
 // The bounds of a search.
@@ -116,7 +116,7 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[str
 				return dirs, false
 			}
 			part, dir := recipes.PartOf(nameOf(p)), path.Dir(p)
-			if part == recipes.PartNone {
+			if part == recipes.PartNone && nameOf(dir) != "waiting" {
 				continue
 			}
 			if internalDirs[nameOf(dir)] != "" {
@@ -124,7 +124,7 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[str
 			}
 			if part == recipes.PartItem {
 				dirs[strings.TrimSuffix(dir, "-locks")] = true
-			} else if locks {
+			} else if locks && part != recipes.PartNone {
 				dirs[dir] = true
 			}
 		}
@@ -136,6 +136,7 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[str
 // with the kind of its recipe.
 var internalDirs = map[string]string{
 	"entries": kindQueue, "taken": kindQueue, "keys": kindQueue, "errors": kindQueue,
+	"waiting": kindQueue, "ids": kindQueue, "outcomes": kindQueue,
 	"leases": kindSemaphore, "locks": kindSemaphore,
 	"runners": kindSchedule,
 }
@@ -225,7 +226,7 @@ func (f *finder) classify(dir string) (string, error) {
 		if z, err := f.v.Get(join(dir, parts[recipes.PartItem])); err != nil || z.Stat.EphemeralOwner == 0 {
 			kind = kindQueue
 		}
-	case names["entries"] && (names["taken"] || f.hasPart(join(dir, "entries"), recipes.PartItem)):
+	case f.isQueue(dir, names):
 		kind = kindQueue
 	case names["leases"] && f.hasPart(join(dir, "leases"), recipes.PartUnit):
 		kind = kindSemaphore
@@ -234,6 +235,32 @@ func (f *finder) classify(dir string) (string, error) {
 	}
 	f.kinds[dir] = kind
 	return kind, nil
+}
+
+// isQueue reports whether a directory with those children is a queue in kazoo's
+// layout. One without jobs may have only its controls, its idle workers, or the
+// outcomes that it keeps.
+func (f *finder) isQueue(dir string, names map[string]bool) bool {
+	isWaiter := func(z zk.Znode) bool { return z.Stat.EphemeralOwner != 0 && strings.HasPrefix(nameOf(z.Path), "w-") }
+	isOutcome := func(z zk.Znode) bool {
+		return strings.HasPrefix(z.Data, `{"status":`) && strings.HasPrefix(nameOf(z.Path), "id-")
+	}
+	return names["claim-limit"] ||
+		names["entries"] && (names["taken"] || f.hasPart(join(dir, "entries"), recipes.PartItem)) ||
+		names["waiting"] && isWaiter(f.firstChild(join(dir, "waiting"))) ||
+		names["outcomes"] && isOutcome(f.firstChild(join(dir, "outcomes")))
+}
+
+// firstChild returns the first child of a directory; the zero value if there is
+// none that the caller may read.
+func (f *finder) firstChild(dir string) (z zk.Znode) {
+	for name, err := range f.v.Children(dir) {
+		if err == nil {
+			z, _ = f.v.Get(join(dir, name))
+		}
+		break
+	}
+	return z
 }
 
 // hasPart reports whether the first child of a directory is such a part.

@@ -3,9 +3,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/zk/zk"
@@ -19,18 +21,9 @@ type queueJSON struct {
 	Taken       int     `json:"taken,omitempty"` // claimed by a consumer
 	DeadLetters int     `json:"deadLetters,omitempty"`
 	Age         float64 `json:"ageSeconds,omitempty"`
-}
-
-type jobJSON struct {
-	Name     string    `json:"name"`
-	Data     *string   `json:"data"`
-	Encoding string    `json:"encoding"`
-	Created  time.Time `json:"created"`
-	Due      time.Time `json:"due,omitzero"`
-	Claimed  bool      `json:"claimed"`
-	Attempts int       `json:"attempts"`
-	Error    string    `json:"error,omitempty"`
-	Source   string    `json:"source,omitempty"`
+	StrayClaims int     `json:"strayClaims,omitempty"`
+	Limit       int     `json:"limit,omitempty"`
+	Paused      bool    `json:"paused,omitempty"`
 }
 
 // rawQueue is a queue whose jobs are the stored bytes.
@@ -44,7 +37,7 @@ func showQueue(ctx context.Context, q *rawQueue) (queueJSON, error) {
 	st, err := q.Stats(ctx)
 	return queueJSON{
 		Layout: layoutNames[q.Layout], Items: st.Jobs, Taken: st.Claimed, DeadLetters: st.DeadLetters,
-		Age: st.Age.Seconds(),
+		Age: st.Age.Seconds(), StrayClaims: st.StrayClaims, Limit: st.Limit, Paused: st.Paused,
 	}, err
 }
 
@@ -120,25 +113,33 @@ func listJobs(c *call) error {
 			break
 		}
 		last, size = job.Name, size+len(job.Data)
-		data, encoding := showData(string(job.Data), "")
-		page.Jobs = append(page.Jobs, jobJSON{
-			Name: job.Name, Data: data, Encoding: encoding, Created: job.Created.UTC(), Due: job.Due.UTC(),
-			Claimed: job.Claimed, Attempts: job.Attempts, Error: job.Error, Source: job.Source,
-		})
+		page.Jobs = append(page.Jobs, showJob(job))
 	}
 	return c.writeJSON(http.StatusOK, page)
 }
 
-// enqueueJob adds the body as a job.
-func enqueueJob(c *call) (err error) {
-	opt := recipes.EnqueueOptions{Key: c.query.Get("key")}
+func readEnqueueOptions(c *call) (opt recipes.EnqueueOptions, err error) {
+	opt = recipes.EnqueueOptions{ID: c.query.Get("id"), OrderKey: c.query.Get("orderKey"), Key: c.query.Get("key")}
 	if opt.Window, err = c.duration("window", 0); err != nil {
-		return err
+		return opt, err
 	}
 	if c.query.Has("window") && opt.Window == 0 {
-		return badRequest("window must be longer than 0")
+		return opt, badRequest("window must be longer than 0")
 	}
 	if opt.Delay, err = c.duration("delay", 0); err != nil {
+		return opt, err
+	}
+	if opt.Priority, err = strconv.Atoi(cmp.Or(c.query.Get("priority"), "0")); err != nil {
+		return opt, badRequest("priority is a whole number, and lower ones go first")
+	}
+	opt.Keep, err = c.duration("keep", 0)
+	return opt, err
+}
+
+// enqueueJob adds the body as a job.
+func enqueueJob(c *call) error {
+	opt, err := readEnqueueOptions(c)
+	if err != nil {
 		return err
 	}
 	q, err := openQueue(c)
@@ -158,6 +159,28 @@ func enqueueJob(c *call) (err error) {
 		status = http.StatusCreated
 	}
 	return c.writeJSON(status, map[string]bool{"added": added})
+}
+
+// patchQueue sets the limit of a queue, or pauses or resumes it. Those are two
+// writes, so one request cannot do both.
+func patchQueue(c *call) error {
+	q, err := openQueue(c)
+	if err != nil {
+		return err
+	}
+	var body struct {
+		Limit  *int  `json:"limit"`
+		Paused *bool `json:"paused"`
+	}
+	switch err := c.decodeBody(&body); {
+	case err != nil:
+		return err
+	case (body.Limit == nil) == (body.Paused == nil):
+		return badRequest(`the body needs either "limit" or "paused"`)
+	case body.Limit != nil:
+		return c.writeNoContent(q.SetLimit(c.r.Context(), *body.Limit))
+	}
+	return c.writeNoContent(q.SetPaused(c.r.Context(), *body.Paused))
 }
 
 func deleteJob(c *call) error {

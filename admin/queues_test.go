@@ -131,6 +131,13 @@ func TestQueueRequestsAreChecked(t *testing.T) {
 			{"POST", "redrive/mail", `{}`, 400}, {"POST", "redrive/mail", `{"jobs": []}`, 400},
 			{"POST", "redrive/mail", `{"all": true, "jobs": ["x"]}`, 400}, {"POST", "redrive/mail", `{"all": true, "to": ""}`, 400},
 			{"POST", "redrive/mail?wait=0", `{"all": true}`, 400}, {"GET", "recipes/?kind=lock,", "", 400},
+			{"POST", "queues/mail?keep=1h", "1", 400}, {"POST", "queues/mail?priority=high", "1", 400},
+			{"POST", "queues/mail?priority=900", "1", 400}, {"POST", "queues/mail?orderkey=a", "1", 400},
+			{"POST", "queues/new?layout=curator&id=a", "1", 400}, {"PATCH", "queues/", `{"paused": true}`, 400},
+			{"PATCH", "queues/mail", `{}`, 400}, {"PATCH", "queues/mail", `{"limit": 1, "paused": true}`, 400},
+			{"PATCH", "queues/mail", `{"limit": -1}`, 400}, {"PATCH", "queues/mail", `{"limit": 1.5}`, 400},
+			{"GET", "jobs/mail", "", 400}, {"DELETE", "jobs/mail?id=", "", 400}, {"DELETE", "jobs/mail?id=a", "", 404},
+			{"PATCH", "queues/secret", `{"paused": true}`, 403}, {"GET", "jobs/secret?id=a", "", 403},
 			{"GET", "queues/secret", "", 403}, {"POST", "queues/secret", "1", 403},
 		} {
 			if r := ask(h, c.method, "/api/v1/"+c.target, c.body); r.StatusCode != c.status {
@@ -138,6 +145,8 @@ func TestQueueRequestsAreChecked(t *testing.T) {
 			}
 		}
 		ask(&Handler{Member: h.Member}, "POST", "/api/v1/queues/mail", "1").wants(t, 403, "ReadOnly")
+		ask(&Handler{Member: h.Member}, "PATCH", "/api/v1/queues/mail", `{"paused": true}`).wants(t, 403, "ReadOnly")
+		ask(&Handler{Member: h.Member}, "DELETE", "/api/v1/jobs/mail?id=a", "").wants(t, 403, "ReadOnly")
 		if h.Member.Applied() != before {
 			t.Error("a refused request has written")
 		}

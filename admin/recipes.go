@@ -21,9 +21,9 @@ type recipe struct {
 	Path    string      `json:"path"`
 	Kind    string      `json:"kind"` // lock, readWriteLock, election, semaphore, timedLease, queue or schedule
 	Holders []contender `json:"holders"`
-	Waiting []contender `json:"waiting"` // the head of the wait queue
-	Line    int         `json:"line"`    // how many wait in all
-	Limit   int         `json:"limit,omitempty"`
+	Waiting []contender `json:"waiting"`         // the head of the wait queue
+	Line    int         `json:"line"`            // how many wait in all
+	Limit   int         `json:"limit,omitempty"` // of a semaphore or a queue; it hides that of queueJSON
 
 	queueJSON
 	Schedule *scheduleJSON `json:"schedule,omitempty"`
@@ -289,6 +289,7 @@ func (f *finder) readQueue(ctx context.Context, r *recipe) {
 	q, err := recipes.OpenQueue(ctx, f.s, r.Path, 0)
 	if err == nil {
 		r.queueJSON, _ = showQueue(ctx, q)
+		r.Limit = r.queueJSON.Limit
 	} else if z, err := f.v.Get(r.Path); err == nil { // kazoo's plain Queue, which has no layout here
 		r.Items = z.Stat.NumChildren
 	}

@@ -2,6 +2,7 @@
 // The list of queues, and the jobs or dead letters of one.
 import { at, call } from "./api.js";
 import { ask, attempt, count, duration, h, href, many, moment, say, since, znodeLink } from "./dom.js";
+import { cancel, enqueue, jobFinder, options, pathInput, state } from "./jobs.js";
 import { pagedTable, total } from "./table.js";
 
 /** @typedef {import("./app.js").Context} Context */
@@ -13,7 +14,6 @@ import { pagedTable, total } from "./table.js";
 const shownData = 300;
 
 const queueLink = (/** @type {string} */ path) => h("a", { class: "path", href: href("queues", path) }, path);
-const pathInput = (/** @type {object} */ props) => h("input", { pattern: "/.*[^\\/]", placeholder: "/app/jobs", ...props });
 
 /** @param {HTMLElement} page @param {Context} ctx */
 export function queues(page, ctx) {
@@ -25,9 +25,9 @@ export function queues(page, ctx) {
     query: { kind: "queue" },
     columns: ["Queue", "Jobs", "Claimed", "Oldest waiting", "Dead letters"],
     summary: (/** @type {RecipePage} */ found) => total(found, "queue"),
-    empty: "No queue has jobs.",
+    empty: "No queue is in use.",
     rows: (found) => found.recipes.map((r) => h("tr", { "data-key": r.path },
-      h("td", { class: "wrap" }, r.layout ? queueLink(r.path) : znodeLink(r.path)),
+      h("td", { class: "wrap" }, r.layout ? queueLink(r.path) : znodeLink(r.path), controls(r)),
       h("td", { "data-label": "jobs" }, count(r.items ?? 0)), h("td", { "data-label": "claimed" }, count(r.taken ?? 0)),
       h("td", { "data-label": "oldest" }, r.ageSeconds ? duration(r.ageSeconds) : "–"),
       h("td", { "data-label": "dead letters" }, r.deadLetters ? h("span", { class: "chip bad" }, count(r.deadLetters)) : "0"))),
@@ -40,40 +40,27 @@ export function queues(page, ctx) {
     h("button", { "data-enqueue": true, hidden: !ctx.may("write"), onclick: add }, "Enqueue")), list);
 }
 
-/**
- * Asks for a job and enqueues it. After an error it asks again, with what was typed.
- * @param {string} path the queue, or "" to ask for that too
- * @returns {Promise<string>} the queue; "" if the dialog was canceled
- */
-async function enqueue(path) {
-  const to = pathInput({ name: "queue", required: true, value: path });
-  const data = h("textarea", { name: "job", rows: 6, spellcheck: "false" }), json = h("input", { type: "checkbox", checked: true });
-  const key = h("input", { name: "key" }), delay = h("input", { name: "delay", placeholder: "30s" });
-  for (let problem = ""; ; ) {
-    const yes = await ask(path ? `Enqueue a job in ${path}` : "Enqueue a job", [
-      !path && h("label", null, "Queue", to), h("label", null, "Job", data), h("label", { class: "check" }, json, "Must be valid JSON"),
-      h("label", null, "Deduplication key (optional, remembered for an hour)", key), h("label", null, "Delay (optional)", delay),
-      problem && h("p", { class: "note bad", role: "alert" }, problem),
-    ], [{ label: "Enqueue", value: "yes" }]);
-    if (!yes) return "";
-    try {
-      if (json.checked) JSON.parse(data.value);
-      const query = new URLSearchParams({ ...(key.value && { key: key.value }), ...(delay.value && { delay: delay.value }) });
-      const { added } = await call("POST", `${at(to.value, "queues")}?${query}`, { body: data.value });
-      say(added ? "Job enqueued." : "Not enqueued: a job with this key was enqueued before.");
-      return to.value;
-    } catch (e) {
-      problem = /** @type {Error} */ (e).message;
-    }
-  }
-}
+/** What holds a queue back. @param {import("./api.js").QueueState} q */
+const controls = (q) => [
+  q.paused && h("span", { class: "chip lock" }, "paused"),
+  !!q.limit && h("span", { class: "chip" }, `limit ${count(q.limit)}`),
+  !!q.strayClaims && h("span", { class: "chip bad", title: "No session owns them, so they hold their jobs until you delete them below taken." }, many(q.strayClaims, "stray claim")),
+];
 
-/** @param {Job} job @param {number} now */
-function state(job, now) {
-  if (job.claimed) return h("span", { class: "chip queue" }, "claimed");
-  if (job.source) return h("span", { class: "chip bad" }, "dead letter");
-  if (job.due && Date.parse(job.due) > now) return h("span", { class: "chip", title: moment(job.due) }, `due in ${duration((Date.parse(job.due) - now) / 1000)}`);
-  return h("span", { class: "chip" }, "waiting");
+/** The buttons that pause a queue and set its limit. @param {JobPage} q @param {string} path @param {() => void} refresh */
+function controlButtons(q, path, refresh) {
+  const patch = (/** @type {object} */ change, /** @type {string} */ done) => attempt(call("PATCH", at(path, "queues"), { body: JSON.stringify(change) }), done).then(refresh);
+  const pause = async () => {
+    if (await ask(`Pause ${path}?`, [h("p", null, "No job starts until you resume. Running jobs continue, and new ones can be enqueued.")], [{ label: "Pause", value: "yes" }])) patch({ paused: true }, "Paused.");
+  };
+  const limit = async () => {
+    const n = h("input", { name: "limit", type: "number", min: 0, required: true, value: q.limit ?? 0 });
+    if (await ask(`Limit ${path}`, [h("label", null, "Jobs that may run at a time, on all workers together (0 for no limit)", n)], [{ label: "Set limit", value: "yes" }])) patch({ limit: Number(n.value) }, "Limit set.");
+  };
+  return [
+    h("button", { "data-pause": true, onclick: q.paused ? () => patch({ paused: false }, "Resumed.") : pause }, q.paused ? "Resume" : "Pause"),
+    h("button", { "data-limit": true, onclick: limit }, "Set limit"),
+  ];
 }
 
 /** The jobs of one queue. @param {HTMLElement} page @param {Context} ctx @param {string} path */
@@ -104,28 +91,32 @@ function queue(page, ctx, path) {
     const now = Date.parse(of.now), znode = `${path}${of.layout === "kazoo" ? "/entries" : ""}/${job.name}`;
     return h("tr", { "data-key": job.name },
       h("td", { class: "wide" }, h("code", { class: "job" }, job.data.length > shownData ? `${job.data.slice(0, shownData)}…` : job.data),
-        job.encoding === "base64" && h("span", { class: "chip" }, "base64"), h("p", { class: "fine" }, znodeLink(znode, job.name))),
+        job.encoding === "base64" && h("span", { class: "chip" }, "base64"), h("p", { class: "fine" }, options(job).join(", ")), h("p", { class: "fine" }, znodeLink(znode, job.name))),
       h("td", null, state(job, now)), h("td", { "data-label": "age", title: moment(job.created), class: "nowrap" }, since(job.created, now)),
       h("td", { "data-label": "attempts" }, count(job.attempts)),
       h("td", { class: "wide" }, job.error && h("p", { class: "error" }, job.error), job.source && h("p", { class: "fine" }, "source ", queueLink(job.source))),
-      h("td", { class: "actions" }, ctx.may("write") && !job.claimed && [
+      h("td", { class: "actions" }, ctx.may("write") && (job.claimed ? job.id && h("button", { class: "quiet danger", "data-cancel": true, onclick: () => cancel(path, job).then(table.refresh) }, "Cancel") : [
         job.source && h("button", { "data-redrive": true, onclick: () => redrive(job) }, "Redrive"),
         h("button", { class: "quiet danger", onclick: () => remove(job) }, "Delete"),
-      ]));
+      ])));
   };
   const list = h("section", { "aria-live": "off" });
+  /** @type {ReturnType<typeof pagedTable>} */
   const table = pagedTable(list, ctx, {
     route: at(path, "queues"),
     columns: ["Job", "State", "Age", "Attempts", "Error", ""],
     summary: (/** @type {JobPage} */ q) => [
       h("p", { class: "fine" }, `${many(q.items ?? 0, "job")}, ${count(q.taken ?? 0)} claimed, ${many(q.deadLetters ?? 0, "dead letter")}`),
+      h("span", { class: "buttons" }, controls(q)),
+      h("span", { class: "buttons" }, ctx.may("write") && q.layout === "kazoo" && controlButtons(q, path, table.refresh)),
       ctx.may("write") && !!q.deadLetters && h("button", { "data-redrive-all": true, onclick: () => redrive(null) }, "Redrive all"),
     ],
     empty: "This queue is empty.",
     rows: (q) => q.jobs.map((job) => row(job, q)),
   });
+  const finder = jobFinder(ctx, path, table.refresh);
   page.append(h("p", null, h("a", { href: "#/queues" }, "← Queues")),
-    h("div", { class: "bar" }, h("h1", { title: path }, path), h("span", { class: "space" }),
+    h("div", { class: "bar" }, h("h1", { title: path }, path), finder.form,
       h("button", { "data-enqueue": true, hidden: !ctx.may("write"), onclick: () => enqueue(path).then(table.refresh) }, "Enqueue")),
-    list);
+    finder.card, list);
 }

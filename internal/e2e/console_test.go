@@ -300,6 +300,67 @@ func TestConsoleWorksInBrowser(t *testing.T) {
 	}
 }
 
+// controlQueue pauses and limits a queue, enqueues with all options, follows a
+// job to its result, and cancels one that runs.
+func controlQueue(b *browser, m *zk.Member) {
+	const id = "<b>7</b> & co"
+	q := recipes.NewQueue[string](m, "/shop/bills")
+	working, stop := context.WithCancel(b.Context())
+	var worker sync.WaitGroup
+	defer worker.Wait()
+	defer stop()
+	worker.Go(func() {
+		q.Work(working, 2, recipes.Retry[string]{After: time.Millisecond}, func(ctx context.Context, job *recipes.Message[string]) error {
+			if job.Value == "hang" {
+				<-ctx.Done()
+			} else if job.Deliveries() == 1 {
+				return errors.New("the bank is <i>closed</i>")
+			}
+			job.Result = []byte("paid <i>in full</i>")
+			return ctx.Err()
+		})
+	})
+	b.open("/write/#/queues")
+	b.click("a[href$='bills']") // it has only idle workers
+	b.click("[data-pause]")
+	b.click("dialog button.main")
+	b.shows(".summary .chip", "paused")
+	b.click("[data-limit]")
+	b.do(chromedp.SetValue("[name=limit]", "3"))
+	b.click("dialog button.main")
+	b.shows(".summary .chip", "limit 3")
+
+	b.click("[data-enqueue]")
+	for name, value := range map[string]string{"job": `"pay"`, "id": id, "keep": "1h", "orderKey": "ada", "priority": "-5", "key": "k", "window": "1m", "delay": "1ms"} {
+		b.do(chromedp.SetValue("dialog [name="+name+"]", value))
+	}
+	b.screenshot("enqueue-options")
+	b.click("dialog button.main")
+	b.shows("tbody", "id "+id+", order key ada, priority -5")
+	b.do(chromedp.SendKeys("input[type=search]", id+kb.Enter))
+	b.shows(".found .chip", "waiting")
+	b.screenshot("job")
+	b.click("[data-pause]")
+	b.shows(".found", "paid <i>in full</i>")
+	b.shows(".found", "the bank is <i>closed</i>")
+
+	if _, err := q.Enqueue(b.Context(), "hang", recipes.EnqueueOptions{ID: "stuck", Keep: time.Hour}); err != nil {
+		b.Fatal(err)
+	}
+	b.click("tbody [data-cancel]")
+	b.click("dialog button.danger")
+	b.shows(".toast", "canceled")
+	if job, err := q.Job(b.Context(), "stuck"); err != nil || job.Status != recipes.JobCanceled {
+		b.Errorf("%+v, %v", job, err)
+	}
+	if st, err := q.Stats(b.Context()); err != nil || st.Limit != 3 || st.Paused {
+		b.Errorf("%+v, %v", st, err)
+	}
+	b.expects("404")
+	b.do(chromedp.SendKeys("input[type=search]", "?"+kb.Enter))
+	b.shows(".found", "No job has this id")
+}
+
 // click clicks an element that a refresh may replace at any time.
 func (b *browser) click(selector string) {
 	b.Helper()
@@ -325,8 +386,8 @@ func operateSchedule(b *browser, job *recipes.Cron) {
 	b.shows("tbody .chip", "failed")
 }
 
-// An operator pages through 1,000 locks, enqueues a job, redrives dead letters,
-// and operates a scheduled job that fails.
+// An operator pages through 1,000 locks, operates a scheduled job that fails,
+// redrives dead letters, and controls a queue.
 func TestConsoleOperatesRecipes(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -456,4 +517,5 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	if n, err := recipes.NewQueue[int](m, "/shop/new ?").Len(ctx); n != 1 || err != nil {
 		t.Errorf("%d jobs were enqueued, %v", n, err)
 	}
+	controlQueue(b, m)
 }

@@ -4,7 +4,6 @@ package cli
 
 import (
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"math"
@@ -36,18 +35,25 @@ var queueLayouts = map[string]recipes.Layout{
 
 func (g *queueCommands) command() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "queue list|stats|enqueue|redrive|delete PATH ...",
-		Short: "List, enqueue and redrive the jobs of a queue",
+		Use:   "queue list|stats|enqueue|job|cancel|limit|pause|resume|redrive|delete PATH ...",
+		Short: "Operate a job queue and its jobs",
 		Long: "Operate a job queue or a dead-letter queue of package recipes, kazoo or Curator. " +
 			"For a sharded queue,\n" +
 			"PATH is one of its shards. It needs servers that embed zk.",
 		Example: `  zkctl queue enqueue /app/mail '{"to": "ada@example.com"}' --dedup-key welcome/ada` + "\n" +
+			`  zkctl queue enqueue /app/mail '{"to": "bob@example.com"}' --id invoice-7 --keep 24h` + "\n" +
+			"  zkctl queue job /app/mail invoice-7\n" +
 			"  zkctl queue list /app/mail-dead\n" +
 			"  zkctl queue redrive /app/mail-dead --all",
 		Args: arguments(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error { return exit.Usagef("usage: zkctl %s", cmd.Use) },
 	}
-	cmd.AddCommand(g.listCommand(), g.statsCommand(), g.enqueueCommand(), g.redriveCommand(), g.deleteCommand())
+	cmd.AddCommand(
+		g.listCommand(), g.statsCommand(), g.enqueueCommand(), g.jobCommand(), g.cancelCommand(), g.limitCommand(),
+		g.pauseCommand("pause", "Start no more jobs; running ones continue", true),
+		g.pauseCommand("resume", "End a pause", false),
+		g.redriveCommand(), g.deleteCommand(),
+	)
 	return cmd
 }
 
@@ -85,19 +91,6 @@ func (g *queueCommands) onQueue(
 	return cmd
 }
 
-// jsonJob is a job as --output json prints it.
-type jsonJob struct {
-	Name     string    `json:"name"`
-	Data     string    `json:"data"`
-	Encoding string    `json:"encoding,omitempty"` // base64 where the data is not text
-	Created  time.Time `json:"created"`
-	Due      time.Time `json:"due,omitzero"`
-	Claimed  bool      `json:"claimed"`
-	Attempts int       `json:"attempts"`
-	Error    string    `json:"error,omitempty"`
-	Source   string    `json:"source,omitempty"`
-}
-
 func (g *queueCommands) listCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list [--limit N] [--after NAME] PATH",
@@ -129,35 +122,31 @@ func (g *queueCommands) printJobs(jobs []recipes.Job[[]byte]) error {
 	if g.out.format == "json" {
 		list := []jsonJob{}
 		for _, job := range jobs {
-			j := jsonJob{
-				Name: job.Name, Data: string(job.Data), Created: job.Created.UTC(), Due: job.Due.UTC(),
-				Claimed: job.Claimed, Attempts: job.Attempts, Error: job.Error, Source: job.Source,
-			}
-			if !utf8.Valid(job.Data) {
-				j.Encoding, j.Data = "base64", base64.StdEncoding.EncodeToString(job.Data)
-			}
-			list = append(list, j)
+			list = append(list, toJSONJob(job))
 		}
 		return g.out.printJSON(list)
 	}
-	return g.out.table("NAME\tSTATE\tATTEMPTS\tSOURCE\tDATA\tERROR", func(w *tabwriter.Writer) {
+	return g.out.table("NAME\tSTATE\tATTEMPTS\tSOURCE\tDATA\tERROR\tID", func(w *tabwriter.Writer) {
 		for _, job := range jobs {
-			fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", oneLine(job.Name), jobState(job), job.Attempts,
+			fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s", oneLine(job.Name), jobState(job), job.Attempts,
 				oneLine(job.Source), oneLine(abbreviate(string(job.Data))), oneLine(job.Error))
+			if job.ID != "" {
+				fmt.Fprintf(w, "\t%s", oneLine(job.ID))
+			}
+			fmt.Fprintln(w)
 		}
 	})
 }
 
+// jobState is the status in the words that scripts know from queue list.
 func jobState(job recipes.Job[[]byte]) string {
-	switch {
-	case job.Claimed:
+	switch job.Status {
+	case recipes.JobRunning:
 		return "claimed"
-	case job.Source != "":
+	case recipes.JobFailed:
 		return "dead"
-	case job.Due.After(time.Now()):
-		return "delayed"
 	}
-	return "waiting"
+	return string(job.Status)
 }
 
 // abbreviate keeps a large job from widening the whole table.
@@ -187,22 +176,34 @@ func (g *queueCommands) statsCommand() *cobra.Command {
 		if g.out.format == "json" {
 			return g.out.printJSON(map[string]any{
 				"jobs": st.Jobs, "claimed": st.Claimed, "deadLetters": st.DeadLetters, "ageSeconds": st.Age.Seconds(),
+				"strayClaims": st.StrayClaims, "limit": st.Limit, "paused": st.Paused,
 			})
 		}
-		return g.out.print(fmt.Sprintf("jobs = %d\nclaimed = %d\ndeadLetters = %d\nage = %v\n",
-			st.Jobs, st.Claimed, st.DeadLetters, st.Age.Round(time.Millisecond)))
+		return g.out.print(factsText(
+			fact{"jobs", st.Jobs, true},
+			fact{"claimed", st.Claimed, true},
+			fact{"deadLetters", st.DeadLetters, true},
+			fact{"age", st.Age.Round(time.Millisecond), true},
+			fact{"strayClaims", st.StrayClaims, st.StrayClaims > 0},
+			fact{"limit", st.Limit, st.Limit > 0},
+			fact{"paused", st.Paused, st.Paused},
+		))
 	})
 }
 
 func (g *queueCommands) enqueueCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "enqueue [--dedup-key KEY [--window DURATION]] [--delay DURATION] PATH DATA",
+		Use:   "enqueue [FLAGS] PATH DATA",
 		Short: "Add a job to a queue",
 		Long: "Add a job to a queue. DATA is given as for create, and stored as it is. Workers in Go expect JSON\n" +
-			"unless they have another codec. It prints added, or duplicate if the key is already known.",
+			"unless they have another codec. It prints added, or duplicate if the key or the id is in use.",
 		Args: arguments(2, 2),
 	}
 	var opt recipes.EnqueueOptions
+	cmd.Flags().StringVar(&opt.ID, "id", "", "name the job, and drop it if a job with this `id` has not ended")
+	cmd.Flags().DurationVar(&opt.Keep, "keep", 0, "how long the outcome of a job with an id is kept")
+	cmd.Flags().StringVar(&opt.OrderKey, "order-key", "", "jobs that share this `key` run one at a time, in order")
+	cmd.Flags().IntVar(&opt.Priority, "priority", 0, "a `number` from -100 to 899; lower ones go first")
 	cmd.Flags().StringVar(&opt.Key, "dedup-key", "", "drop the job if this `key` was used within its window")
 	cmd.Flags().DurationVar(&opt.Window, "window", 0, "how long the key is remembered (default 1h)")
 	cmd.Flags().DurationVar(&opt.Delay, "delay", 0, "how long the job waits before it can be received")
@@ -225,6 +226,26 @@ func (g *queueCommands) enqueueCommand() *cobra.Command {
 		}
 		return g.out.print("duplicate\n")
 	})
+}
+
+func (g *queueCommands) limitCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "limit PATH N",
+		Short: "Limit the jobs that run at a time, on all workers together; 0 removes the limit",
+		Args:  arguments(2, 2),
+	}
+	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, args []string) error {
+		n, err := strconv.Atoi(args[0])
+		if err != nil {
+			return exit.Usagef("limit %q: expected a whole number", args[0])
+		}
+		return q.SetLimit(ctx, n)
+	})
+}
+
+func (g *queueCommands) pauseCommand(name, short string, paused bool) *cobra.Command {
+	cmd := &cobra.Command{Use: name + " PATH", Short: short, Args: arguments(1, 1)}
+	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, _ []string) error { return q.SetPaused(ctx, paused) })
 }
 
 func (g *queueCommands) redriveCommand() *cobra.Command {

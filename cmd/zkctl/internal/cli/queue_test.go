@@ -47,7 +47,7 @@ func TestQueueSubcommands(t *testing.T) {
 		})
 	var dead []jsonJob
 	must(t, json.Unmarshal([]byte(queue("list", "/dead", "-o", "json").out), &dead))
-	if len(dead) != 2 || dead[0].Data != "/w==" || dead[0].Encoding != "base64" {
+	if len(dead) != 2 || *dead[0].Data != "/w==" || dead[0].Encoding != "base64" {
 		t.Fatalf("%+v", dead)
 	}
 	queue("list", "/dead", "--after", dead[0].Name).want(t, 0, dead[1].Name+`  dead  1  /mail  "a"  "smtp\n\x1b[2J"`+"\n")
@@ -65,9 +65,49 @@ func TestQueueSubcommands(t *testing.T) {
 		"", "lst /other", "redrive /dead", "redrive /dead --all name", "redrive /other --all", "list /other --limit 0",
 		"enqueue /other 1 --layout curator", "enqueue /other 1 --layout x", "enqueue /other 1 --window 1h",
 		"enqueue /other 1 --dedup-key=", "enqueue /other 1 --dedup-key k --window 0", "delete /other x",
+		"enqueue /other 1 --keep 1h", "enqueue /other 1 --priority 900", "limit /other many", "limit /other -- -1",
+		"pause /new --layout curator", "job /other", "cancel /other",
 	} {
 		if r := queue(strings.Fields(args)...); r.code != exit.Usage {
 			t.Errorf("queue %s: code %d: %s", args, r.code, r.err)
 		}
 	}
+}
+
+func TestQueueControls(t *testing.T) {
+	t.Parallel()
+	_, addr := serve(t)
+	useServers(t, addr)
+	queue := func(args string) result { return zkctl(t, "", strings.Fields("queue "+args)...) }
+	queue("limit /mail 2").want(t, 0, "")
+	queue("pause /mail").want(t, 0, "")
+	queue("stats /mail").want(t, 0, "jobs = 0\nclaimed = 0\ndeadLetters = 0\nage = 0s\nlimit = 2\npaused = true\n")
+	queue("resume /mail").want(t, 0, "")
+	queue("limit /mail 0").want(t, 0, "")
+	queue("stats /mail -o json").want(t, 0, `{"ageSeconds":0,"claimed":0,"deadLetters":0,"jobs":0,"limit":0,"paused":false,"strayClaims":0}`+"\n")
+
+	queue("enqueue /mail 1 --id a --keep 1h").want(t, 0, "added\n")
+	queue("enqueue /mail 1 --id a").want(t, 0, "duplicate\n")
+	queue("enqueue /mail 2 --id b --keep 1h --order-key ada --priority -5 --dedup-key k").want(t, 0, "added\n")
+	queue("job /mail b").want(t, 0, "status = waiting\nattempts = 0\norderKey = ada\npriority = -5\ndata = 2\n")
+	if out := queue("list /mail --limit 1").out; !strings.HasSuffix(out, "  2  -  b\n") {
+		t.Errorf("the list does not end with the id: %q", out)
+	}
+
+	src, err := wire.Open(t.Context(), wire.ClientConfig{Servers: []string{addr}, Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	defer src.Close()
+	mail := recipes.NewQueue[int](src, "/mail")
+	m, err := mail.Receive(t.Context())
+	must(t, err)
+	m.Result = []byte("sent\x1b")
+	must(t, m.Ack(t.Context()))
+	queue("job /mail b").want(t, 0, "status = done\nattempts = 1\n"+`result = "sent\x1b"`+"\n")
+	m, err = mail.Receive(t.Context())
+	must(t, err)
+	defer m.Close()
+	queue("cancel /mail a").want(t, 0, "")
+	queue("job /mail a -o json").want(t, 0, `{"id":"a","status":"canceled","claimed":false,"attempts":1}`+"\n")
+	queue("cancel /mail a").want(t, exit.NoNode, "")
+	queue("job /mail c").want(t, exit.NoNode, "")
 }

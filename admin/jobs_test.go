@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// work runs a worker on /mail for a while. A job's value says what it does.
+func work(ctx context.Context, s *zk.Session, d time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	recipes.NewQueue[string](s, "/mail").Work(ctx, 2, recipes.Retry[string]{After: time.Hour},
+		func(ctx context.Context, m *recipes.Message[string]) error {
+			switch m.Value {
+			case "fail":
+				return errors.New("smtp is down")
+			case "hang":
+				<-ctx.Done()
+			}
+			m.Result = []byte("\xff")
+			return ctx.Err()
+		})
+}
+
+func TestJobByIDOverHTTP(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		route := func(id string) string { return "/api/v1/jobs/mail?id=" + url.QueryEscape(id) }
+		job := func(id string) jobJSON { return as[jobJSON](t, ask(h, "GET", route(id), "").wants(t, 200, "")) }
+		const odd = "a/b, 100%"
+		all := "/api/v1/queues/mail?key=k&window=1m&delay=1s&keep=1h&orderKey=ada&priority=-5&id=" + url.QueryEscape(odd)
+		ask(h, "POST", all, `"ok"`).wants(t, 201, "")
+		ask(h, "POST", "/api/v1/queues/mail?id=f", `"fail"`).wants(t, 201, "")
+		ask(h, "POST", "/api/v1/queues/mail?id=f", `"fail"`).wants(t, 200, "")
+		ask(h, "POST", "/api/v1/queues/mail?id=h&keep=1h", `"hang"`).wants(t, 201, "")
+		if j := job(odd); j.ID != odd || j.Status != "delayed" || j.OrderKey != "ada" || j.Priority != -5 || *j.Data != `"ok"` {
+			t.Errorf("%+v", j)
+		}
+
+		done := make(chan struct{})
+		go func() { defer close(done); work(ctx, s, 10*time.Second) }()
+		defer func() { <-done }()
+		time.Sleep(5 * time.Second)
+		if j := job(odd); j.Status != "done" || j.Result == nil || *j.Result != "/w==" || j.ResultEncoding != "base64" || j.Data != nil {
+			t.Errorf("%+v", j)
+		}
+		if j := job("f"); j.Status != "delayed" || j.Error != "smtp is down" || j.Attempts != 1 {
+			t.Errorf("%+v", j)
+		}
+		if j := job("h"); j.Status != "running" {
+			t.Errorf("%+v", j)
+		}
+		ask(h, "DELETE", route("h"), "").wants(t, 204, "")
+		ask(h, "DELETE", route("h"), "").wants(t, 404, "NoNode")
+		if j := job("h"); j.Status != "canceled" {
+			t.Errorf("%+v", j)
+		}
+		ask(h, "DELETE", route("f"), "").wants(t, 204, "")
+		ask(h, "GET", route("f"), "").wants(t, 404, "NoNode")
+	})
+}
+
+// Looking up a job needs the leader, so it must not wait for one forever.
+func TestJobLookupTimesOut(t *testing.T) {
+	zktest.Run(t, 3, quiet, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
+		c.Isolate(0)
+		time.Sleep(5 * time.Second)
+		ask(&Handler{Member: c.Member(0)}, "GET", "/api/v1/jobs/mail?id=a", "").wants(t, 504, "Timeout")
+	})
+}
+
+func TestQueueControlsOverHTTP(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		page := func() jobPage { return as[jobPage](t, ask(h, "GET", "/api/v1/queues/mail", "").wants(t, 200, "")) }
+		ask(h, "PATCH", "/api/v1/queues/mail", `{"limit": 3}`).wants(t, 204, "")
+		ask(h, "PATCH", "/api/v1/queues/mail", `{"paused": true}`).wants(t, 204, "")
+		ask(h, "POST", "/api/v1/queues/mail", `"ok"`).wants(t, 201, "")
+		work(ctx, s, time.Second)
+		if p := page(); p.Items != 1 || p.Limit != 3 || !p.Paused {
+			t.Errorf("paused: %+v", p)
+		}
+		if list := as[recipePage](t, ask(h, "GET", "/api/v1/recipes/", "")).Recipes; len(list) != 1 || list[0].Limit != 3 || !list[0].Paused {
+			t.Errorf("%+v", list)
+		}
+		for _, want := range []string{`zk_queue_paused{queue="/mail"} 1`, `zk_queue_limit{queue="/mail"} 3`} {
+			if !strings.Contains(ask(h, "GET", "/metrics", "").body, want) {
+				t.Errorf("the metrics lack %s", want)
+			}
+		}
+		ask(h, "PATCH", "/api/v1/queues/mail", `{"paused": false}`).wants(t, 204, "")
+		ask(h, "PATCH", "/api/v1/queues/mail", `{"limit": 0}`).wants(t, 204, "")
+		work(ctx, s, time.Second)
+		if p := page(); p.Items != 0 || p.Limit != 0 || p.Paused {
+			t.Errorf("resumed: %+v", p)
+		}
+	})
+}
+
+// A queue without jobs is found by its idle workers, its controls or its kept
+// outcomes. Directories that only have the same names are no queues.
+func TestEmptyQueuesAreFound(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		must(t, recipes.NewQueue[string](s, "/paused").SetPaused(ctx, true))
+		kept := recipes.NewQueue[string](s, "/kept")
+		_, err := kept.Enqueue(ctx, "a", recipes.EnqueueOptions{ID: "a", Keep: time.Hour})
+		must(t, err)
+		_, err = kept.Cancel(ctx, "a")
+		must(t, err)
+		var crowd []zk.Op // more than a scan looks at
+		for i := range maxBranch + 1 {
+			if crowd = append(crowd, zk.OpCreate(fmt.Sprint("/crowd/", i), nil, zk.Parents)); len(crowd) == 1000 || i == maxBranch {
+				_, err = s.Txn(ctx, crowd...)
+				must(t, err)
+				crowd = nil
+			}
+		}
+		for _, path := range []string{"/other/outcomes/id-1", "/other/waiting/list", "/other/ids/id-1"} {
+			_, err = s.Create(ctx, path, []byte("{}"), zk.Parents)
+			must(t, err)
+		}
+		waiting, stop := context.WithCancel(ctx)
+		defer stop()
+		go recipes.NewQueue[string](s, "/crowd/idle").Receive(waiting)
+		time.Sleep(3 * time.Minute) // until the empty directories are gone
+		var paths []string
+		for _, r := range as[recipePage](t, ask(h, "GET", "/api/v1/recipes/", "")).Recipes {
+			paths = append(paths, r.Path+" "+r.Kind+" "+r.Layout)
+		}
+		if got := strings.Join(paths, ", "); got != "/crowd/idle queue kazoo, /kept queue kazoo, /paused queue kazoo" {
+			t.Error(got)
+		}
+	})
+}

@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+// One job of a queue: enqueueing it, finding it by its id, and canceling it.
+import { at, call, get } from "./api.js";
+import { ask, attempt, count, duration, h, moment, render, say } from "./dom.js";
+import { failed } from "./table.js";
+
+/** @typedef {import("./app.js").Context} Context */
+/** @typedef {import("./api.js").JobState} JobState */
+
+export const pathInput = (/** @type {object} */ props) => h("input", { pattern: "/.*[^\\/]", placeholder: "/app/jobs", ...props });
+
+const jobRoute = (/** @type {string} */ path, /** @type {string} */ id) => `${at(path, "jobs")}?${new URLSearchParams({ id })}`;
+
+/** The options of a new job: the parameter, its label, and an example. */
+const enqueueOptions = [
+  ["id", "Id", ""], ["keep", "Keep its outcome for", "24h"],
+  ["orderKey", "Order key", ""], ["priority", "Priority (lower goes first)", "0"],
+  ["key", "Deduplication key", ""], ["window", "Remember that key for", "1h"],
+  ["delay", "Delay", "30s"],
+];
+
+/**
+ * Asks for a job and enqueues it. After an error it asks again, with what was typed.
+ * @param {string} path the queue, or "" to ask for that too
+ * @returns {Promise<string>} the queue; "" if the dialog was canceled
+ */
+export async function enqueue(path) {
+  const to = pathInput({ name: "queue", required: true, value: path });
+  const data = h("textarea", { name: "job", rows: 4, spellcheck: "false" }), json = h("input", { type: "checkbox", checked: true });
+  const inputs = enqueueOptions.map(([name, , example]) => h("input", { name, placeholder: example && `such as ${example}` }));
+  for (let problem = ""; ; ) {
+    const yes = await ask(path ? `Enqueue a job in ${path}` : "Enqueue a job", [
+      !path && h("label", null, "Queue", to), h("label", null, "Job", data), h("label", { class: "check" }, json, "Must be valid JSON"),
+      h("div", { class: "options", role: "group", "aria-label": "Options" }, inputs.map((input, i) => h("label", null, enqueueOptions[i][1], input))),
+      problem && h("p", { class: "note bad", role: "alert" }, problem),
+    ], [{ label: "Enqueue", value: "yes" }]);
+    if (!yes) return "";
+    try {
+      if (json.checked) JSON.parse(data.value);
+      const query = new URLSearchParams(inputs.filter((input) => input.value).map((input) => [input.name, input.value]));
+      const { added } = await call("POST", `${at(to.value, "queues")}?${query}`, { body: data.value });
+      say(added ? "Job enqueued." : "Not enqueued: its id or its deduplication key is in use.");
+      return to.value;
+    } catch (e) {
+      problem = /** @type {Error} */ (e).message;
+    }
+  }
+}
+
+/** @param {string} path @param {JobState} job one with an id */
+export async function cancel(path, { id = "" }) {
+  const yes = await ask("Cancel this job?", [h("p", null, "It is not retried. If it is running, its worker is told to stop."), h("code", { class: "error" }, id)], [{ label: "Cancel the job", value: "yes", kind: "danger" }]);
+  if (yes) await attempt(call("DELETE", jobRoute(path, id)), "Job canceled.");
+}
+
+/** @type {{[status: string]: string}} */
+const chips = { running: "chip queue", done: "chip leader", failed: "chip bad" };
+
+/** @param {JobState} job @param {number} now */
+export function state(job, now) {
+  if (job.status === "delayed" && job.due) return h("span", { class: "chip", title: moment(job.due) }, `due in ${duration((Date.parse(job.due) - now) / 1000)}`);
+  return h("span", { class: chips[job.status] ?? "chip" }, job.source && !job.claimed ? "dead letter" : job.status);
+}
+
+/** What a job was enqueued with. @param {JobState} job */
+export const options = (job) => [job.id && `id ${job.id}`, job.orderKey && `order key ${job.orderKey}`, job.priority && `priority ${job.priority}`].filter((o) => o);
+
+/** @param {JobState} job */
+function facts(job) {
+  const bytes = (/** @type {string | undefined} */ text, /** @type {string | undefined} */ encoding) => text && [h("code", null, text), encoding === "base64" && h("span", { class: "chip" }, "base64")];
+  /** @type {[string, any][]} */
+  const all = [
+    ["Attempts", count(job.attempts)], ["Order key", job.orderKey], ["Priority", job.priority], ["Job", bytes(job.data, job.encoding)],
+    ["Last error", job.error && h("p", { class: "error" }, job.error)], ["Result", bytes(job.result, job.resultEncoding)],
+  ];
+  return h("dl", { class: "facts" }, all.flatMap(([name, value]) => (value ? [h("dt", null, name), h("dd", null, value)] : [])));
+}
+
+/**
+ * A search box for an id, and a card that follows that job.
+ * @param {Context} ctx
+ * @param {string} path the queue
+ * @param {() => void} changed is called when the job was canceled
+ */
+export function jobFinder(ctx, path, changed) {
+  let id = "";
+  const card = h("section", null), input = h("input", { type: "search", placeholder: "Find a job by its id", "aria-label": "Job id" });
+  const frame = (/** @type {any[]} */ ...content) => h("article", { class: "card found" }, ...content);
+  const show = (/** @type {JobState} */ job) => frame(
+    h("header", null, h("h2", null, job.id), state(job, Date.parse(ctx.status()?.now ?? "")), h("span", { class: "space" }),
+      ctx.may("write") && job.data !== undefined && h("button", { class: "quiet danger", "data-cancel": true, onclick: () => cancel(path, job).then(refresh).then(changed) }, "Cancel")),
+    facts(job));
+  const refresh = ctx.every(2000, async () => {
+    const asked = id;
+    const view = asked && await get(jobRoute(path, asked), ctx.signal).then(show, (e) =>
+      (e.code === "NoNode" ? frame(h("p", null, "No job has this id. One that has ended is known only if its outcome is kept.")) : failed(e, ctx)));
+    if (asked === id) render(card, view);
+  });
+  const find = (/** @type {Event} */ ev) => {
+    ev.preventDefault();
+    id = input.value;
+    refresh();
+  };
+  input.oninput = (/** @type {Event} */ ev) => input.value || find(ev);
+  return { form: h("form", { role: "search", onsubmit: find }, input), card };
+}

@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/recipes"
+	"github.com/spf13/cobra"
+)
+
+// jsonJob is a job as --output json prints it. One that has ended has no name,
+// data or times.
+type jsonJob struct {
+	Name     string            `json:"name,omitempty"`
+	ID       string            `json:"id,omitempty"`
+	Status   recipes.JobStatus `json:"status"`
+	OrderKey string            `json:"orderKey,omitempty"`
+	Priority int               `json:"priority,omitempty"`
+	Data     *string           `json:"data,omitempty"`
+	Encoding string            `json:"encoding,omitempty"` // base64 where the data is not text
+	Created  time.Time         `json:"created,omitzero"`
+	Due      time.Time         `json:"due,omitzero"`
+	Claimed  bool              `json:"claimed"`
+	Attempts int               `json:"attempts"`
+	Error    string            `json:"error,omitempty"`
+	Source   string            `json:"source,omitempty"`
+
+	Result         *string `json:"result,omitempty"`
+	ResultEncoding string  `json:"resultEncoding,omitempty"`
+}
+
+func toJSONJob(job recipes.Job[[]byte]) jsonJob {
+	j := jsonJob{
+		Name: job.Name, ID: job.ID, Status: job.Status, OrderKey: job.OrderKey, Priority: job.Priority,
+		Created: job.Created.UTC(), Due: job.Due.UTC(),
+		Claimed: job.Claimed, Attempts: job.Attempts, Error: job.Error, Source: job.Source,
+	}
+	if job.Name != "" {
+		j.Data, j.Encoding = jsonData(string(job.Data))
+	}
+	if len(job.Result) > 0 {
+		j.Result, j.ResultEncoding = jsonData(string(job.Result))
+	}
+	return j
+}
+
+// fact is a line of output that is left out unless it is set.
+type fact struct {
+	name  string
+	value any
+	set   bool
+}
+
+func factsText(facts ...fact) string {
+	var b strings.Builder
+	for _, f := range facts {
+		if f.set {
+			fmt.Fprintf(&b, "%s = %s\n", f.name, oneLine(fmt.Sprint(f.value)))
+		}
+	}
+	return b.String()
+}
+
+func (g *queueCommands) jobCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "job PATH ID",
+		Short: "Print the status, last error and result of a job",
+		Long: "Print the status, last error and result of the job that was enqueued with this id. A job that has\n" +
+			"ended is known only for as long as its --keep says.",
+		Args: arguments(2, 2),
+	}
+	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, args []string) error {
+		job, err := q.Job(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		if g.out.format == "json" {
+			return g.out.printJSON(toJSONJob(job))
+		}
+		return g.out.print(factsText(
+			fact{"status", job.Status, true},
+			fact{"attempts", job.Attempts, true},
+			fact{"orderKey", job.OrderKey, job.OrderKey != ""},
+			fact{"priority", job.Priority, job.Priority != 0},
+			fact{"due", tickText(job.Due), job.Status == recipes.JobDelayed},
+			fact{"data", string(job.Data), job.Name != ""},
+			fact{"error", job.Error, job.Error != ""},
+			fact{"result", string(job.Result), len(job.Result) > 0},
+		))
+	})
+}
+
+func (g *queueCommands) cancelCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "cancel PATH ID", Short: "Cancel a job, also while it runs", Args: arguments(2, 2)}
+	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, args []string) error {
+		canceled, err := q.Cancel(ctx, args[0])
+		if err == nil && !canceled {
+			return exit.WithCode(fmt.Errorf("%s has no unfinished job with the id %q", q.Path, args[0]), zk.ErrNoNode)
+		}
+		return err
+	})
+}

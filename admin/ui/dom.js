@@ -129,7 +129,7 @@ export function ask(title, body, buttons) {
     h("form", { method: "dialog" },
       h("h2", null, title), ...body,
       h("div", { class: "buttons" },
-        h("button", { value: "", formnovalidate: true }, "Cancel"),
+        h("button", { type: "button", onclick: () => box.close("") }, "Cancel"), // Enter in a field presses the first that submits
         buttons.map((b) => h("button", { value: b.value, class: b.kind ?? "main" }, b.label)))));
   document.body.append(box);
   box.showModal();

@@ -326,8 +326,10 @@ func controlQueue(b *browser, m *zk.Member) {
 	b.click("dialog button.main")
 	b.shows(".summary .chip", "paused")
 	b.click("[data-limit]")
-	b.do(chromedp.SetValue("[name=limit]", "3"))
-	b.click("dialog button.main")
+	b.click("dialog [type=button]") // it is canceled
+	b.do(chromedp.Poll(`!document.querySelector("dialog")`, nil))
+	b.click("[data-limit]")
+	b.do(chromedp.SetValue("[name=limit]", "3"), chromedp.SendKeys("[name=limit]", kb.Enter))
 	b.shows(".summary .chip", "limit 3")
 
 	b.click("[data-enqueue]")

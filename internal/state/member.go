@@ -183,7 +183,7 @@ func (s *State) writeConfigNode() {
 	if len(s.Servers) < 2 && n.Data() == "" {
 		return
 	}
-	text := ""
+	var text strings.Builder
 	for _, v := range s.Servers {
 		role, addr, client := "observer", "", ""
 		if v.Voter {
@@ -195,14 +195,13 @@ func (s *State) writeConfigNode() {
 		if i := strings.LastIndexByte(addr, ':'); i >= 0 {
 			addr += addr[i:] // ZooKeeper has two ports for what members do on one
 		}
-		text += "server." + v.ID + "=" + addr + ":" + role
 		if client != "" {
-			text += ";" + client
+			client = ";" + client
 		}
-		text += "\n"
+		text.WriteString("server." + v.ID + "=" + addr + ":" + role + client + "\n")
 	}
-	text += "version=" + strconv.FormatInt(int64(s.Zxid), 16)
-	s.set(n, text, false, s.Zxid, s.Now)
+	text.WriteString("version=" + strconv.FormatInt(int64(s.Zxid), 16))
+	s.set(n, text.String(), false, s.Zxid, s.Now)
 	s.update(n, func() { n.Version = -1 })
 	s.Changes = append(s.Changes, Change{Kind: Changed, Path: ConfigPath, ACL: n.ACL()})
 }

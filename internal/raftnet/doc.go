@@ -23,6 +23,9 @@
 // snapshot, which has a stream of its own. Any error closes the stream it
 // happened on, and nothing else.
 //
+// An instance that is no member yet is called by its address. Repeated calls
+// share a stream too: see [Net.Poll].
+//
 // A member that cannot be dialled can offer connections: it dials them, and the
 // other end opens streams on them as if it had. See [Net.Offer].
 //

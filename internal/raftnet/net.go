@@ -39,7 +39,7 @@ const (
 	// streams of its previous incarnation still linger.
 	maxPoolStreams = 16
 
-	maxInbound        = 1024 // accepted streams
+	maxInbound        = 4096 // accepted streams: several for each member of the largest ensemble
 	maxInboundPerPeer = 64   // accepted streams of one member
 	maxOpening        = 256  // accepted streams whose handshake is not done
 )
@@ -239,6 +239,7 @@ type Net struct {
 	raftIn    map[peerIncarnation]int // of those, for raft
 	lastAddrs map[string]string       // where members have answered last, by id
 	offers    map[string][]*offer     // connections that members have offered, by id
+	polled    map[string]pollStream   // idle streams of Poll, by address
 	leader    peerIncarnation         // the latest leader
 	ledTerm   uint64                  // in which term
 	heard     time.Time               // when its last request arrived
@@ -307,6 +308,7 @@ func New(cfg Config) *Net {
 		raftIn:    make(map[peerIncarnation]int),
 		lastAddrs: make(map[string]string),
 		offers:    make(map[string][]*offer),
+		polled:    make(map[string]pollStream),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.inbox = newInbox(n.ctx, cfg, n.spawn)

@@ -114,19 +114,20 @@ func (b *bootstrapper) status() bootstrap.Status {
 	return s
 }
 
-// handleProbe responds to the instance at an address.
-func (b *bootstrapper) handleProbe(from string) []byte {
+// handleProbe responds to the instance at an address. outnumbered says that this
+// ensemble has met a larger one.
+func (b *bootstrapper) handleProbe(from string, outnumbered bool) []byte {
 	body := appendStatus(nil, b.status())
 	if b.discovery != nil {
-		body = b.discovery.appendEndorsement(body, from)
+		body = appendReport(b.discovery.appendEndorsement(body, from), b.discovery.report(outnumbered))
 	}
 	return response(nil, body)
 }
 
-// eachPeer calls fn for all other members of Peers at once, and waits for them.
-func (b *bootstrapper) eachPeer(fn func(id string)) {
+// eachPeer calls fn for all others among peers at once, and waits for them.
+func (b *bootstrapper) eachPeer(peers []Peer, fn func(id string)) {
 	var all sync.WaitGroup
-	for _, p := range b.node.cfg.Peers {
+	for _, p := range peers {
 		if p.ID != b.node.cfg.ID {
 			all.Go(func() { fn(p.ID) })
 		}
@@ -134,13 +135,13 @@ func (b *bootstrapper) eachPeer(fn func(id string)) {
 	all.Wait()
 }
 
-// probePeers returns the statuses of the first members that answer in a second.
-func (b *bootstrapper) probePeers() map[string]bootstrap.Status {
+// probePeers returns the statuses of those among peers that answer in a second.
+func (b *bootstrapper) probePeers(peers []Peer) map[string]bootstrap.Status {
 	ctx, cancel := context.WithTimeout(b.node.life.ctx, time.Second)
 	defer cancel()
 	answers := map[string]bootstrap.Status{b.node.cfg.ID: b.status()}
 	var mu sync.Mutex
-	b.eachPeer(func(id string) {
+	b.eachPeer(peers, func(id string) {
 		if s, err := b.probePeer(ctx, id); err == nil {
 			mu.Lock()
 			defer mu.Unlock()
@@ -170,7 +171,7 @@ func (b *bootstrapper) runWithPeers() {
 	since, present, invited := began, 0, false
 	var joinErr error // a member that has asked to join goes on until it has its vote
 	for attempt := 0; n.raft.LastIndex() == 0 || joinErr != nil && !n.isVoter(cfg.ID); attempt++ {
-		t := bootstrap.Count(cfg.Peers, b.probePeers())
+		t := bootstrap.Count(cfg.Peers, b.probePeers(bootstrap.ToProbe(cfg.Peers, cfg.ID, time.Since(began))))
 		if len(t.Present) != present {
 			present, since = len(t.Present), time.Now()
 		}
@@ -227,7 +228,7 @@ func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 	defer cancel()
 	var mu sync.Mutex
 	members := map[string][]string{} // by ensemble
-	b.eachPeer(func(id string) {
+	b.eachPeer(cfg.Peers, func(id string) {
 		who, _ := b.peers.net.Probe(ctx, id) // who is known even if it refuses
 		mu.Lock()
 		defer mu.Unlock()

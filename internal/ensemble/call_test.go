@@ -168,21 +168,21 @@ func TestCallToLeaderEndsWithItsLeadership(t *testing.T) {
 			}
 		}
 		was := time.Now().Add(-time.Hour)
-		if at := b.Leases.TryRenew(session, 100*time.Millisecond, was); at != was {
+		if at, _ := b.Leases.tryRenew(session, 100*time.Millisecond, was); at != was {
 			t.Errorf("no leader responded, and the session is renewed at %v", at)
 		}
 		network.Release("c")
-		if at := b.Leases.TryRenew(session, 100*time.Millisecond, was); at != time.Now() {
+		if at, _ := b.Leases.tryRenew(session, 100*time.Millisecond, was); at != time.Now() {
 			t.Errorf("the session was renewed %v ago", time.Since(at))
 		}
-		if at := b.Leases.TryRenew(12345, 100*time.Millisecond, was); at != was {
+		if at, _ := b.Leases.tryRenew(12345, 100*time.Millisecond, was); at != was {
 			t.Errorf("an unknown session is renewed at %v", at)
 		}
 
 		// Renew retries until a leader responds.
 		began = time.Now()
 		network.Isolate("c")
-		if at := b.Leases.TryRenew(session, 10*time.Second, was); !at.After(began) || at != time.Now() {
+		if at, _ := b.Leases.tryRenew(session, 10*time.Second, was); !at.After(began) || at != time.Now() {
 			t.Errorf("the next leader renewed it %v after the last one was lost", at.Sub(began))
 		}
 		network.Isolate("b")
@@ -274,7 +274,7 @@ func TestCallsToSilentPeerTimeOut(t *testing.T) {
 			ask  func() bool // whether there was an answer
 		}{
 			"survey":    {time.Second, func() bool { answers, _ := a.health.poll(ctx); return len(answers) > 0 }},
-			"consult":   {time.Second, func() bool { return len(a.bootstrapper.probePeers()) > 1 }}, // it asks itself as well
+			"consult":   {time.Second, func() bool { return len(a.bootstrapper.probePeers(a.cfg.Peers)) > 1 }}, // it asks itself as well
 			"reach":     {time.Second, func() bool { _, err := a.health.probe(ctx, "b"); return err == nil }},
 			"spare":     {time.Second, func() bool { return a.pilot.changes.checkQuorumWithout(ctx, "c") == nil }},
 			"outnumber": {a.cfg.Election / 2, func() bool { return a.bootstrapper.checkNotOutnumbered(ctx) != nil }},

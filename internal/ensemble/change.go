@@ -24,6 +24,10 @@ import (
 // visible a moment before it ends, and a caller may have waited to see it.
 const changeGrace = 100 * time.Millisecond
 
+// maxRunningMembers bounds an ensemble. The leader sends each entry to every member,
+// and accepts only so many streams.
+const maxRunningMembers = 500
+
 // changer changes the configuration, on the leader.
 //
 // Invariant: one change runs at a time, and none removes a vote that the quorum
@@ -34,6 +38,8 @@ type changer struct {
 	health    *health
 	writes    *Writer
 	transfers *transferer
+
+	maxRunning int // maxRunningMembers, except in tests
 }
 
 // changeState is the changer's part of a leadership.
@@ -182,6 +188,10 @@ func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter 
 		}
 		return nil
 	}
+	if err := c.checkFleetSize(l, m.ID); err != nil {
+		return err
+	}
+	defer c.peers.net.HangUp(m.Addr)
 	storage, replaces, err := c.inspect(ctx, m)
 	if err == nil {
 		err = c.checkRoom(state.Member{ID: m.ID, Storage: storage})
@@ -230,7 +240,8 @@ func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter 
 func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, replaces bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	b, who, err := c.peers.net.CallAddr(ctx, m.Addr, kindBootstrap, nil)
+	c.peers.net.HangUp(m.Addr)
+	b, who, err := c.peers.net.Poll(ctx, m.Addr, kindBootstrap, nil) // checkFormat uses the stream too
 	if err != nil {
 		code := cmp.Or(refusalCode(err), state.ErrNoQuorumForConfig)
 		return "", false, fmt.Errorf("%w: %q at %s: %w", code, m.ID, m.Addr, err)
@@ -262,7 +273,7 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 // checkFormat rejects a new member that would stop at the first entry, because it
 // does not know the ensemble's format, or minFormat.
 func (c *changer) checkFormat(ctx context.Context, l *leadership, m state.Member, minFormat uint64) error {
-	b, _, err := c.peers.net.CallAddr(ctx, m.Addr, kindHealth, nil)
+	b, _, err := c.peers.net.Poll(ctx, m.Addr, kindHealth, nil)
 	if err != nil {
 		return fmt.Errorf("%w: %q at %s: %w", state.ErrUnavailable, m.ID, m.Addr, err)
 	}
@@ -319,6 +330,25 @@ func (c *changer) newAddress(m state.Member) raft.ServerAddress {
 		return raft.ServerAddress(m.Storage)
 	}
 	return raft.ServerAddress(m.ID)
+}
+
+// checkFleetSize rejects a new member if maxRunning others are running. Those that
+// have crashed stay listed for an hour, and must not keep out their replacements.
+func (c *changer) checkFleetSize(l *leadership, id string) error {
+	running := 0
+	for _, s := range c.node.servers() {
+		if string(s.ID) == id {
+			return nil
+		}
+		if last, polled := l.contacts.LastContact(string(s.ID)); !polled || time.Since(last) < autopilot.StableAfter {
+			running++
+		}
+	}
+	if running >= c.maxRunning {
+		return fmt.Errorf("%w: no room for %q: an ensemble has at most %d running members, so connect it as a client",
+			state.ErrTooLarge, id, c.maxRunning)
+	}
+	return nil
 }
 
 // checkRoom rejects a member that the configuration has no room for. Followers

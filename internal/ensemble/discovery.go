@@ -3,8 +3,7 @@
 package ensemble
 
 import (
-	"context"
-	"errors"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"strings"
@@ -22,6 +21,7 @@ import (
 
 const (
 	probeEvery     = time.Second            // by an instance that has waited for long
+	restPerAddr    = time.Millisecond       // between rounds in a fleet, which all call one instance
 	callerTTL      = 5 * time.Second        // how long a caller's address is probed too
 	firstLogWithin = 100 * time.Millisecond // a new ensemble has sent its log to its first voters
 	electedWithin  = 5 * time.Second        // a bootstrapper is elected, if ever; no instance gives it up sooner
@@ -38,25 +38,33 @@ type discovery struct {
 
 	newCaller        chan struct{}
 	warnedSplitBrain logging.Limit
+	order            maphash.Seed // of the addresses in a round
 
 	// These belong to run.
 	began        time.Time
-	silentSince  time.Time // when the endorsed instance was last heard of
-	lastTicket   string    // the endorsement, and whether that instance answered,
-	lastAnswered bool      // in the round before
-	foundAt      time.Time // when it met an ensemble; zero if there is none
-	lastEndorsed string    // storage of the instance that it has left to endorse itself
+	silentSince  time.Time       // when the endorsed instance was last heard of
+	lastTicket   string          // the endorsement, and whether that instance answered,
+	lastAnswered bool            // in the round before
+	foundAt      time.Time       // when it met an ensemble; zero if there is none
+	lastEndorsed string          // storage of the instance that it has left to endorse itself
+	covered      []string        // what the endorsed instance has last reported to probe
+	answered     map[string]bool // addresses, since this member has lost its leader
+	lead         string          // the instance to ask first, after the endorsed one has stepped back
+	searches     int             // picks the next address
 
-	mu        sync.Mutex // guards the fields below; run reads own without it
+	mu        sync.Mutex // guards the fields below; run writes own and covers, and reads them without it
 	own       bootstrap.Endorsement
 	abandoned []string             // storages that it has endorsed, and others since
 	callers   map[string]time.Time // addresses learned from peers, which Discover may not return
+	covers    []string             // the addresses of its present round
+	reason    string               // why it waits
 }
 
 func newDiscovery(b *bootstrapper) *discovery {
 	return &discovery{
 		node: b.node, peers: b.peers, boot: b,
 		newCaller: make(chan struct{}, 1), callers: map[string]time.Time{},
+		order: maphash.MakeSeed(), answered: map[string]bool{},
 	}
 }
 
@@ -68,22 +76,28 @@ func (d *discovery) run() {
 	waitingSince := d.began // for a leader, with a log
 	for attempt := 0; ; attempt++ {
 		pause, wake := min(5*time.Millisecond<<min(attempt, 10), probeEvery), d.newCaller
-		if d.boot.roles.Role().Leader != "" {
+		switch last := d.node.lastIndex(); {
+		case d.boot.roles.Role().Leader != "":
 			waitingSince, pause, wake = time.Now(), probeEvery, nil
-		} else {
-			probes, err := d.probeAll()
-			one, last := d.checkOneEnsemble(probes), d.node.lastIndex()
-			switch {
-			case last == 0:
-				if waitingSince = time.Now(); one {
-					if next, acted := d.step(bootstrap.Observe(d.own, probes), err); acted {
-						attempt, pause = 0, next
-					}
+			clear(d.answered)
+		case last == 0:
+			probes, err := d.probeRound()
+			if waitingSince = time.Now(); d.checkOneEnsemble(probes) && d.node.lastIndex() == 0 {
+				if next, acted := d.step(bootstrap.Observe(d.own, probes), err); acted {
+					attempt, pause = 0, next
 				}
-			case time.Since(waitingSince) > electedWithin && d.bootstrapFailed(last, probes) && d.abortBootstrap(last):
+			}
+			if pause > 0 && len(d.covers) > bootstrap.Few {
+				wait.Sleep(d.node.life.ctx, time.Duration(len(d.covers))*restPerAddr)
+			}
+		default:
+			overdue := d.peers.cluster() == "" && time.Since(waitingSince) > electedWithin
+			probes := d.search(overdue)
+			if d.checkOneEnsemble(probes); overdue && d.bootstrapFailed(last, probes) && d.abortBootstrap(last) {
 				d.endorseSelf()
 				attempt, pause = 0, 0
 			}
+			wake = nil // a caller has said where it is, and waking would pass the call on
 		}
 		if pause == 0 {
 			continue
@@ -101,16 +115,19 @@ func (d *discovery) run() {
 // step acts on one view. If it has changed something, it returns when to probe next.
 func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration, acted bool) {
 	cfg := d.node.cfg
-	self := strings.HasSuffix(d.own.Ticket, d.node.store.StorageID)
+	if d.lead = ""; v.EndorsedStands {
+		d.covered = v.EndorsedReport.Covers
+	}
 	if len(v.Established) == 0 {
 		d.foundAt = time.Time{}
 	}
-	switch v.Decide(d.own, self, d.endorsedSilence(v.EndorsedAnswers) >= bootstrap.Timeout, cfg.Voters) {
+	switch v.Decide(d.own, d.endorsesSelf(), d.endorsedSilence(v.EndorsedAnswers) >= bootstrap.Timeout, cfg.Voters) {
 	case bootstrap.EndorseOldest:
 		d.endorse(bootstrap.Endorsement{Ticket: v.Oldest.Ticket, Addr: v.Oldest.Addr, MayVote: d.own.MayVote})
+		d.covered = v.OldestReport.Covers
 		return 0, true
 	case bootstrap.EndorseSelf:
-		d.lastEndorsed = d.own.Storage()
+		d.lastEndorsed, d.lead = d.own.Storage(), v.Oldest.Addr
 		d.endorseSelf()
 		return 0, true
 	case bootstrap.Bootstrap:
@@ -124,7 +141,7 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 			return firstLogWithin, true // it may be one of the first voters
 		}
 		if time.Since(d.foundAt) >= firstLogWithin {
-			d.join(v.Established)
+			d.join(v)
 		}
 		if lookUpErr == nil {
 			return 0, false // join reports what is in its way
@@ -134,6 +151,9 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 	if lookUpErr != nil {
 		why = "the other instances cannot be looked up: " + lookUpErr.Error()
 	}
+	d.mu.Lock()
+	d.reason = why
+	d.mu.Unlock()
 	attrs := []any{"why", why}
 	if len(v.Established) == 0 {
 		attrs = append(attrs, "advice", standaloneAdvice)
@@ -154,6 +174,11 @@ func (d *discovery) endorsedSilence(answered bool) time.Duration {
 		d.silentSince = called
 	}
 	return time.Since(d.silentSince)
+}
+
+// endorsesSelf is for run, and for holders of the lock.
+func (d *discovery) endorsesSelf() bool {
+	return strings.HasSuffix(d.own.Ticket, d.node.store.StorageID)
 }
 
 func (d *discovery) setEndorsement(e bootstrap.Endorsement) {
@@ -201,62 +226,6 @@ func (d *discovery) dropOldCallersLocked() {
 	maps.DeleteFunc(d.callers, func(_ string, at time.Time) bool { return time.Since(at) > callerTTL })
 }
 
-// probe calls whichever instance is at an address.
-func (p *peers) probe(ctx context.Context, addr string) bootstrap.Probe {
-	b, who, err := p.net.CallAddr(ctx, addr, kindBootstrap, nil)
-	result := bootstrap.Probe{Addr: addr, Err: err}
-	result.Instance = bootstrap.Instance{ID: who.ID, Storage: who.Storage, Addr: who.Addr, Cluster: who.Cluster}
-	if err != nil {
-		return result
-	}
-	r, err := readResponse(b)
-	if result.Status, result.Err = readStatus(&r, err); result.Err == nil && r.Len() > 0 { // not from one with Peers
-		result.Endorses = bootstrap.Endorsement{Ticket: r.String(), Addr: r.String(), MayVote: r.Bool()}
-		result.Err = r.Err()
-	}
-	return result
-}
-
-// probeAll probes all known addresses at once, each for at most a second. The error
-// says that the result may be incomplete or stale.
-func (d *discovery) probeAll() ([]bootstrap.Probe, error) {
-	n := d.node
-	ctx, cancel := context.WithTimeout(n.life.ctx, 5*time.Second)
-	defer cancel()
-	discovered, err := n.cfg.Discover(ctx)
-	d.mu.Lock()
-	d.dropOldCallersLocked()
-	addrs := slices.Concat([]string{d.own.Addr}, discovered, slices.Collect(maps.Keys(d.callers)))
-	d.mu.Unlock()
-	probed := map[string]bool{"": true, n.cfg.Advertise: true}
-	addrs = slices.DeleteFunc(addrs, func(addr string) (again bool) {
-		again, probed[addr] = probed[addr], true
-		return again
-	})
-
-	began := time.Now()
-	ctx, cancel = context.WithTimeout(n.life.ctx, time.Second)
-	defer cancel()
-	probes := make([]bootstrap.Probe, len(addrs))
-	var all sync.WaitGroup
-	for i, addr := range addrs {
-		all.Go(func() { probes[i] = d.peers.probe(ctx, addr) })
-	}
-	all.Wait()
-	if time.Since(began) > electedWithin {
-		err = errors.New("this process was paused, so their responses are stale")
-	}
-
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, p := range probes {
-		if p.Err == nil && !probed[p.Endorses.Addr] {
-			d.callers[p.Endorses.Addr] = time.Now()
-		}
-	}
-	return bootstrap.Deduplicate(bootstrap.Instance{ID: n.cfg.ID, Storage: n.store.StorageID}, probes, discovered), err
-}
-
 // checkOneEnsemble logs it, and returns false, if the instances are of several.
 func (d *discovery) checkOneEnsemble(probes []bootstrap.Probe) bool {
 	members := bootstrap.Ensembles(probes)
@@ -269,16 +238,16 @@ func (d *discovery) checkOneEnsemble(probes []bootstrap.Probe) bool {
 	return len(members) <= 1
 }
 
-// join has the members at these addresses add this instance.
-func (d *discovery) join(members []string) {
-	d.setEndorsement(bootstrap.Endorsement{Addr: members[0]}) // leads others to the ensemble too
+// join has the established members add this instance.
+func (d *discovery) join(v bootstrap.View) {
+	d.setEndorsement(bootstrap.Endorsement{Addr: v.Established[0]}) // leads others to the ensemble too
 	probed := time.Now()
 	d.boot.join(func() []string {
 		if time.Since(probed) > callerTTL {
-			probes, _ := d.probeAll()
-			members, probed = bootstrap.Observe(d.own, probes).Established, time.Now()
+			probes, _ := d.probeRound()
+			v, probed = bootstrap.Observe(d.own, probes), time.Now()
 		}
-		return members[:min(len(members), 3)] // each of them forwards to the leader
+		return v.JoinThrough()
 	})
 	d.endorseSelf()
 }

@@ -27,6 +27,14 @@ func discovers(addrs ...string) func(context.Context) ([]string, error) {
 	return func(context.Context) ([]string, error) { return addrs, nil }
 }
 
+// names returns the addresses of n instances.
+func names(n int) (all []string) {
+	for i := range n {
+		all = append(all, fmt.Sprintf("m%02d", i))
+	}
+	return all
+}
+
 // openDiscovering opens an instance that finds the others with a lookup.
 func openDiscovering(t *testing.T, network *memnet.Network, id string, log *lines, find func(context.Context) ([]string, error)) *member {
 	t.Helper()
@@ -356,22 +364,22 @@ func TestLoneBootstrapperAbortsAndJoins(t *testing.T) {
 	})
 }
 
-// Responses from before a long pause of the process are too stale to bootstrap
-// on.
-func TestProbesAgainAfterAPause(t *testing.T) {
+// The responses of a round that has taken long, as one does that spans a pause
+// of the process, are too stale to bootstrap on.
+func TestSlowRoundIsStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := open(t, plan{Config: Config{ID: "a", Discover: discovers("b"), Voters: 3, Transport: paused{memnet.New(1).Host("a")}}})
-		if _, err := newDiscovery(m.bootstrapper).probeAll(); err == nil || !strings.Contains(err.Error(), "paused") {
+		m := open(t, plan{Config: Config{ID: "a", Discover: discovers(names(700)...), Voters: 3, Transport: hanging{memnet.New(1).Host("a")}}})
+		if _, err := newDiscovery(m.bootstrapper).probeRound(); err == nil || !strings.Contains(err.Error(), "paused") {
 			t.Errorf("it relies on stale responses: %v", err)
 		}
 	})
 }
 
-// paused is the network of a process that is paused whenever it dials.
-type paused struct{ raftnet.Transport }
+// hanging is a network in which no dial ends.
+type hanging struct{ raftnet.Transport }
 
-func (p paused) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	time.Sleep(bootstrap.Timeout)
+func (hanging) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	<-ctx.Done()
 	return nil, context.Cause(ctx)
 }
 
@@ -421,10 +429,7 @@ func TestProbeCarriesEndorsement(t *testing.T) {
 func TestManyInstancesJoinQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, began := memnet.New(1), time.Now()
-		var all []string
-		for i := range 30 {
-			all = append(all, fmt.Sprintf("m%02d", i))
-		}
+		all := names(30)
 		var members []*member
 		for _, id := range all {
 			members = append(members, openDiscovering(t, network, id, new(lines), discovers(all...)))

@@ -9,7 +9,7 @@
 // owns its fields and its lock, and holds just the parts that it needs:
 //
 //	Lifecycle     goroutines, and why the member stops       lifecycle.go
-//	node          raft, the store and the configuration      node.go, transport.go
+//	node          raft, the store and the configuration      node.go, transport.go, sendsnapshot.go
 //	peers         who the others are, and calls to them      peers.go, admit.go, call.go, offer.go, logsummary.go
 //	RoleTracker   the member's role and its leader           role.go, elections.go
 //	leadership    one term as the leader                     leadership.go
@@ -22,11 +22,12 @@
 //	DiskSpace     the size limit                             space.go, admission.go
 //	health        health polls                               health.go, clockpoll.go, latency.go
 //	transferer    transfers of leadership                    transfer.go
-//	Membership    requests for changes, on any member        membership.go
+//	Membership    requests for changes, on any member        membership.go, joinqueue.go
 //	changer       changes of the configuration, as leader    change.go, remove.go
 //	pilot         votes, formats, clocks and split brains    pilot.go, splitbrain.go, autopilot/
 //	failover      quick elections                            failover.go, silence.go
-//	bootstrapper  bootstrapping, discovery and joining       bootstrapper.go, discovery.go, join.go, bootstrap/
+//	bootstrapper  bootstrapping and joining                  bootstrapper.go, join.go, bootstrap/
+//	discovery     the same with Discover                     discovery.go, probe.go
 //
 // A member calls [New], opens its store, and calls Start. From then on the
 // exported methods are safe for concurrent use. Not every error is a

@@ -118,7 +118,9 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 		node: n, peers: p, roles: e.Roles, reads: e.Reads, writes: e.Writes, health: e.health, stats: stats,
 	}
 	transfers := &transferer{node: n, peers: p, roles: e.Roles, health: e.health}
-	changes := &changer{node: n, peers: p, health: e.health, writes: e.Writes, transfers: transfers}
+	changes := &changer{
+		node: n, peers: p, health: e.health, writes: e.Writes, transfers: transfers, maxRunning: maxRunningMembers,
+	}
 	e.Membership = &Membership{node: n, peers: p, roles: e.Roles, health: e.health, changes: changes}
 	e.pilot = &pilot{node: n, peers: p, health: e.health, changes: changes, transfers: transfers}
 	e.failover = newFailover(n, p, e.health)
@@ -160,7 +162,7 @@ func (e *Ensemble) boot(ctx context.Context) error {
 		}
 	}
 	began := time.Now()
-	if err := n.startRaft(e.applier, &transport{*e.peers.net.Raft(), n, e.stats}); err != nil {
+	if err := n.startRaft(e.applier, newTransport(n, e.peers.net, e.stats)); err != nil {
 		return err
 	}
 	applied := n.raft.AppliedIndex()

@@ -39,7 +39,7 @@ func (e *Ensemble) follow() {
 			e.peers.net.Retain(e.peers.needs)
 			e.failover.retain(e.peers.needs)
 			if n.leader() == "" {
-				e.peers.offerToVoters()
+				e.peers.offerInOutage(time.Since(lastLed))
 				e.bootstrapper.checkMembership(round)
 				e.Roles.explainOutage(time.Since(lastLed))
 			} else {

@@ -45,7 +45,7 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	case kindSpace:
 		return e.Space.handlePoll(from.ID == e.Roles.Role().Leader, &r)
 	case kindBootstrap:
-		return e.bootstrapper.handleProbe(from.Addr)
+		return e.bootstrapper.handleProbe(from.Addr, e.health.splitBrainReason() != "")
 	case kindRegressed:
 		e.Life.fail(&zkerr.Error{Op: "member", Code: state.ErrWiped, Err: errOlderCopy(e.node.cfg.ID)})
 		return response(nil, nil)

@@ -101,8 +101,8 @@ func (h *heldSnapshots) acquire(id string) *snapshot {
 	return s
 }
 
-// Open encodes a held snapshot twice: first to measure it, because raft
-// announces its size, and again while it is read.
+// Open encodes a held snapshot while it is read. The first call encodes it once
+// more to measure it, because raft announces its size.
 func (h *heldSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s := h.acquire(id)
 	if s == nil {
@@ -111,7 +111,7 @@ func (h *heldSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	meta, empty, err := h.SnapshotStore.Open(id)
 	if err == nil {
 		empty.Close()
-		err = raftstore.Protect(func() (err error) { meta.Size, err = s.encode(io.Discard); return err })
+		meta.Size, err = s.size()
 	}
 	if err != nil {
 		s.Release()

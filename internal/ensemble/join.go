@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/state"
@@ -28,11 +29,13 @@ func (b *bootstrapper) join(addrs func() []string) {
 		list := addrs()
 		for _, addr := range list {
 			stagger, responded := context.WithTimeout(ctx, joinStagger)
+			var busy atomic.Bool
 			if !life.Spawn(func() {
 				defer responded()
 				if err := b.joinAt(ctx, addr, !b.node.cfg.NonVoter); err == nil {
 					added()
 				} else if ctx.Err() == nil {
+					busy.Store(state.CodeOf(err) == state.ErrReconfigInProgress)
 					b.roles.reportWaiting(began, "not added to the ensemble yet", "asked", addr, "err", err)
 				}
 			}) {
@@ -41,6 +44,9 @@ func (b *bootstrapper) join(addrs func() []string) {
 			}
 			if <-stagger.Done(); ctx.Err() != nil {
 				return
+			}
+			if busy.Load() {
+				break // the others would only ask the same leader
 			}
 		}
 		if len(list) == 0 || !wait.Sleep(ctx, wait.Backoff(attempt)) {
@@ -54,13 +60,17 @@ func (b *bootstrapper) join(addrs func() []string) {
 func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	body, _, err := b.peers.net.CallAddr(ctx, addr, kindAdmin, joinRequest(b.node.self(), voter))
+	body, _, err := b.peers.net.Poll(ctx, addr, kindAdmin, joinRequest(b.node.self(), voter))
 	if err == nil {
 		_, err = readResponse(body)
 	}
+	if err == nil {
+		b.peers.net.HangUp(addr)
+	}
 	switch code := state.CodeOf(err); code {
 	case state.ErrUnimplemented, // it does not know the ensemble's format, which never goes back
-		state.ErrWiped: // another storage has its id
+		state.ErrTooLarge, // the ensemble is full
+		state.ErrWiped:    // another storage has its id
 		b.node.life.fail(&zkerr.Error{Op: "join", Code: code, Err: err})
 	}
 	b.node.log.Debug("join", "addr", addr, "err", err)

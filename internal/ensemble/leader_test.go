@@ -102,7 +102,7 @@ func TestHeartbeatsRenewSessions(t *testing.T) {
 		if there(live) {
 			t.Error("the session did not expire")
 		}
-		if at := c.Leases.TryRenew(live, time.Second, time.Time{}); !at.IsZero() {
+		if at, _ := c.Leases.tryRenew(live, time.Second, time.Time{}); !at.IsZero() {
 			t.Error("the leader renews a session that has ended")
 		}
 	})

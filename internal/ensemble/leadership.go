@@ -40,13 +40,14 @@ type leadership struct {
 	contacts *autopilot.Health                      // of health
 	lastPoll atomic.Pointer[map[string]serverStats] // of pilot; nil before the first
 	changes  changeState                            // of changer
+	joins    *joinQueue                             // of Membership
 	transfer transferState                          // of transferer
 }
 
 func newLeadership(n *node, c *clock, term uint64, absent map[string]time.Time) *leadership {
 	l := &leadership{
 		node: n, clock: c, term: term, began: time.Now(), ended: make(chan struct{}),
-		leases: lease.NewTable(), contacts: autopilot.NewHealth(absent),
+		leases: lease.NewTable(), contacts: autopilot.NewHealth(absent), joins: newJoinQueue(),
 	}
 	l.ctx, l.cancel = context.WithCancel(n.life.ctx)
 	l.format.Store(1)

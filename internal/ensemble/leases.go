@@ -22,6 +22,10 @@ const reapBatch = 1000
 // and members refuse a call of more than 4 MiB.
 const maxHeartbeat = 400_000
 
+// maxReopens bounds how often Begin replaces a session that has expired. A member
+// may be so slow that each one does.
+const maxReopens = 3
+
 // Leases carries the heartbeats of sessions to the leader. On the leader it ends
 // the sessions and znodes whose time is over.
 //
@@ -46,9 +50,31 @@ func (s *Leases) Withheld() error {
 	return nil
 }
 
-// Begin submits a request that opens or attaches a session, and returns when it
-// sent it: the first lease counts from then. It waits while no lease may begin.
+// Begin submits a request that opens or attaches a session, and returns the time
+// from which its first lease counts. It waits while no lease may begin.
+//
+// A member that is far behind, as one is that waits for a snapshot, may learn of its
+// new session only after that has expired. Begin then opens another.
 func (s *Leases) Begin(ctx context.Context, op string, q *state.Request) (state.Outcome, time.Time, error) {
+	third := time.Duration(q.Timeout) * time.Millisecond / 3
+	for reopened := 0; ; reopened++ {
+		out, sent, err := s.submit(ctx, op, q)
+		if err != nil || time.Since(sent) <= third {
+			return out, sent, err
+		}
+		opens, id := q.Kind == state.ReqOpen, q.Session
+		if opens {
+			id = out.ID
+		}
+		sent, expired := s.tryRenew(id, third, sent)
+		if !expired || !opens || reopened == maxReopens {
+			return out, sent, nil
+		}
+	}
+}
+
+// submit is one attempt of Begin. It returns when it sent the request.
+func (s *Leases) submit(ctx context.Context, op string, q *state.Request) (state.Outcome, time.Time, error) {
 	opens := q.Kind == state.ReqOpen
 	for {
 		if err := s.awaitBegin(ctx, op, opens); err != nil {
@@ -135,20 +161,20 @@ func (s *Leases) Heartbeat(ids []state.SessionID, interval time.Duration) (rejec
 	return append(rejected, some...), err
 }
 
-// TryRenew renews one session within limit, and returns when it sent the heartbeat.
-// If that fails it returns last.
-func (s *Leases) TryRenew(id state.SessionID, limit time.Duration, last time.Time) time.Time {
+// tryRenew renews one session within limit, and returns when it sent the heartbeat.
+// If that fails it returns last, and whether the leader has rejected the session.
+func (s *Leases) tryRenew(id state.SessionID, limit time.Duration, last time.Time) (_ time.Time, expired bool) {
 	for began := time.Now(); time.Since(began) < limit; {
 		sent := time.Now()
 		rejected, err := s.Heartbeat([]state.SessionID{id}, limit)
 		switch {
 		case err == nil && len(rejected) == 0:
-			return sent
+			return sent, false
 		case err == nil || !wait.Sleep(s.node.life.ctx, retryEvery): // a new leader may not respond yet
-			return last
+			return last, err == nil
 		}
 	}
-	return last
+	return last, false
 }
 
 // Renew renews one session, and tries until a leader responds or ctx is canceled.

@@ -220,7 +220,13 @@ func (m *Membership) request(ctx context.Context, op string, body []byte, applie
 func (m *Membership) handleAdmin(ctx context.Context, from raftnet.Identity, r *codec.Reader) []byte {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	if m.node.leading() {
+	if l := m.node.leadership.Load(); l != nil {
+		if isOwnJoin(kindAdmin, *r, from) { // one that was forwarded would hold up a stream of the forwarder
+			if err := l.joins.enter(ctx); err != nil {
+				return response(err, nil)
+			}
+			defer l.joins.leave()
+		}
 		return response(m.changes.execute(ctx, r), nil)
 	}
 	leader := m.node.leader()

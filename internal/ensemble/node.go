@@ -81,7 +81,7 @@ func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 		c.TrailingLogs = 1 << 62 // the Snapshotter trims the log
 	}
 	err := n.store.Guard(func() (err error) {
-		r, err = raft.NewRaft(c, fsm, n.store.Store, n.store.Store, n.store.Snapshots, t)
+		r, err = raft.NewRaft(c, fsm, n.store.Store, n.store.Store, sendableSnapshots{n.store.Snapshots, n}, t)
 		return err
 	})
 	if err != nil {

@@ -33,6 +33,15 @@ func (p *peers) offerToVoters() {
 	}
 }
 
+// offerInOutage is offerToVoters for a member that has had no leader for so long.
+// The observers of a large fleet first leave the voters time for their election.
+func (p *peers) offerInOutage(length time.Duration) {
+	const perMember, atMost = 30 * time.Millisecond, 3 * time.Second
+	if n := p.node; n.isVoter(n.cfg.ID) || length >= min(time.Duration(len(p.others()))*perMember, atMost) {
+		p.offerToVoters()
+	}
+}
+
 // offerWhile calls offerToVoters at intervals, for as long as needed is true.
 func (p *peers) offerWhile(needed func() bool) {
 	for wait.Sleep(p.node.life.ctx, offerAfter) && needed() {

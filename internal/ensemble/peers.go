@@ -77,14 +77,15 @@ func (p *peers) lastHandshake(id string) raftnet.Identity {
 // have left it. It forgets those, because another storage may come under their ids.
 func (p *peers) setMembers(servers []state.Server) (left []string) {
 	var others []string
+	listed := make(map[string]bool, len(servers))
 	for _, s := range servers {
 		if s.ID != p.node.cfg.ID {
-			others = append(others, s.ID)
+			others, listed[s.ID] = append(others, s.ID), true
 		}
 	}
 	p.mu.Lock()
 	for _, id := range p.members {
-		if !slices.Contains(others, id) {
+		if !listed[id] {
 			delete(p.known, id)
 			delete(p.replaced, id)
 			left = append(left, id)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -206,6 +207,7 @@ func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
 		return nil, err
 	}
 	frozen := &snapshot{owner: s, frozen: s.node.machine.Freeze()}
+	frozen.size = sync.OnceValues(frozen.measure)
 	frozen.users.Add(1)
 	return frozen, nil
 }
@@ -214,7 +216,8 @@ func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
 type snapshot struct {
 	owner  *Snapshotter
 	frozen *state.Frozen
-	users  atomic.Int32 // raft, and for a held one its store and its readers
+	users  atomic.Int32          // raft, and for a held one its store and its readers
+	size   func() (int64, error) // of its encoding
 }
 
 // Persist writes the snapshot, or holds it. An error leaves none behind.
@@ -240,6 +243,11 @@ func (s *snapshot) encode(w io.Writer) (bytes int64, err error) {
 	n := s.owner.node
 	locked := func(fn func()) { n.machine.Read(func(*state.State) { fn() }) }
 	return s.frozen.Write(&stoppable{w, n.life.done()}, locked)
+}
+
+func (s *snapshot) measure() (bytes int64, err error) {
+	err = raftstore.Protect(func() (err error) { bytes, err = s.encode(io.Discard); return err })
+	return bytes, err
 }
 
 // Release frees the old content that was kept for the snapshot, once its last

@@ -3,8 +3,8 @@
 package ensemble
 
 import (
-	"io"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -17,6 +17,11 @@ type transport struct {
 	raftnet.RaftTransport
 	node  *node
 	stats *Counters
+	turns chan struct{} // holds a token for each snapshot that has its turn
+}
+
+func newTransport(n *node, net *raftnet.Net, stats *Counters) *transport {
+	return &transport{RaftTransport: *net.Raft(), node: n, stats: stats, turns: make(chan struct{}, maxSnapshotSends)}
 }
 
 var _ raft.WithPreVote = (*transport)(nil) // raft would silently do without
@@ -25,9 +30,30 @@ var _ raft.WithPreVote = (*transport)(nil) // raft would silently do without
 func (t *transport) AppendEntries(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	t.batchDuringJoins(string(id), args)
 	t.addEntries(args)
 	t.withholdConfig(string(id), args)
 	return t.RaftTransport.AppendEntries(id, addr, args, resp)
+}
+
+// joinBatchDelay is how long the leader collects entries for an observer while
+// many instances are joining.
+const joinBatchDelay = 100 * time.Millisecond
+
+// batchDuringJoins delays entries for an observer that is up to date, while many
+// instances are joining. Raft adds one member at a time, and each takes several
+// entries. Sent one by one, n joins would cost the leader a multiple of n² requests.
+func (t *transport) batchDuringJoins(id string, args *raft.AppendEntriesRequest) {
+	n, l := t.node, t.node.leadership.Load()
+	if l == nil || !l.joins.long() || len(args.Entries) == 0 {
+		return
+	}
+	if n.isVoter(id) || args.PrevLogEntry+maxLag < n.raft.LastIndex() || !wait.Sleep(l.ctx, joinBatchDelay) {
+		return
+	}
+	if commit := n.raft.CommitIndex(); n.store.Term() == args.Term { // or it may be another leader's
+		args.LeaderCommitIndex = commit
+	}
 }
 
 // addEntries makes a request carry the whole of a round, once that has begun, and
@@ -70,16 +96,4 @@ func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 	if i = slices.IndexFunc(args.Entries, uncommitted); i >= 0 {
 		args.Entries = args.Entries[:i]
 	}
-}
-
-// InstallSnapshot counts the snapshots that were sent.
-func (t *transport) InstallSnapshot(
-	id raft.ServerID, addr raft.ServerAddress,
-	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
-) error {
-	err := t.RaftTransport.InstallSnapshot(id, addr, args, resp, data)
-	if err == nil && resp.Success {
-		t.stats.SnapshotsSent.Add(1)
-	}
-	return err
 }

@@ -165,9 +165,6 @@ func (m *Manager) negotiate(op string, cfg session.Config) (session.Config, []st
 func (m *Manager) host(
 	op string, who credentials, attachZxid state.Zxid, cfg session.Config, sent time.Time,
 ) (*Session, error) {
-	if third := cfg.Timeout / 3; time.Since(sent) > third { // the request waited for a leader, so the lease may be over
-		sent = m.Ensemble.Leases.TryRenew(who.id, third, sent)
-	}
 	s := m.newSession(who, attachZxid, cfg, sent)
 	var why state.Code
 	m.Replica.Update(func(l Locked) {

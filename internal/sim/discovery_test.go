@@ -77,6 +77,9 @@ func bootstrapByDiscovery(t *testing.T, seed uint64) {
 		}
 	}
 	size := 3 + random.IntN(4)
+	if seed%6 == 5 {
+		size += 6 // so many leave probes to each other
+	}
 	pace := 1 + random.Int64N(int64(10*time.Second))
 	for i := range size {
 		mu.Lock()

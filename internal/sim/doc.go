@@ -44,6 +44,11 @@
 // full disks. It checks one ensemble, acknowledged writes, one holder, growing
 // tokens, and recovery.
 //
+// TestLargeFleet makes the same checks on 50 pods that start together, lose their
+// leader and their quorum, grow and shrink. It also counts their dials.
+//
+//	go test ./internal/sim -run LargeFleet -sim.pods 300 -v
+//
 // A seed fixes the faults and the work, but not how goroutines interleave, nor
 // raft's own jitter. So a seed is worth running many times. Diagnose a failure
 // from the log and the histories that it saves, in the directory that it names

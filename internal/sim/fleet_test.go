@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -56,6 +57,10 @@ type fleet struct {
 	c        *zktest.Cluster
 	h        *history
 
+	writeEvery  time.Duration // on each pod
+	lookUpTakes time.Duration
+	dials       atomic.Int64 // of all pods
+
 	mu     sync.Mutex // guards the fields below, and those of the pods
 	pods   []*pod
 	writes []string // acknowledged since the data was last lost
@@ -63,12 +68,12 @@ type fleet struct {
 }
 
 func newFleet(t *testing.T, seed uint64, w workload) *fleet {
-	f := &fleet{t: t, seed: seed, workload: w, h: newHistory()}
+	f := &fleet{t: t, seed: seed, workload: w, h: newHistory(), writeEvery: 500 * time.Millisecond}
 	var err error
 	f.c, err = zktest.Open(t.Context(), 0, zktest.Config{Seed: seed, Base: zk.Config{
 		Discover: discover.Func(f.lookUp), SnapshotBytes: 64 << 10, SessionTimeout: 4 * time.Second,
 		Logger: slog.New(slog.NewTextHandler(recordWriter{f.h}, nil)),
-	}})
+	}, Configure: func(_ int, cfg *zk.Config) { cfg.Transport = countedDials{cfg.Transport, &f.dials} }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,6 +94,7 @@ func (f *fleet) close() {
 
 // lookUp is the DNS of a headless service. It drops a pod a little late.
 func (f *fleet) lookUp(context.Context) (addrs []string, _ error) {
+	time.Sleep(f.lookUpTakes)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range f.pods {
@@ -205,7 +211,7 @@ func (f *fleet) runApp(p *pod) {
 }
 
 func (f *fleet) write(ctx context.Context, m *zk.Member) {
-	for ; ctx.Err() == nil; sleep(ctx, 500*time.Millisecond) {
+	for ; ctx.Err() == nil; sleep(ctx, f.writeEvery) {
 		s, err := m.Session(ctx)
 		if err != nil {
 			continue

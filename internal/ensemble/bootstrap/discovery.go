@@ -3,15 +3,16 @@
 package bootstrap
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 )
 
-// An instance without a list probes every address that it discovers. If it finds
-// an ensemble, it joins. Otherwise the instance that has waited longest
-// bootstraps one (D42).
+// An instance without a list probes the addresses that it discovers (round.go).
+// If it finds an ensemble, it joins. Otherwise the instance that has waited
+// longest bootstraps one (D42).
 //
 // Each instance endorses one bootstrapper at a time, at first itself. It turns
 // to another only if that one has stepped back or has been silent for Timeout,
@@ -54,6 +55,7 @@ type Instance struct {
 type Probe struct {
 	Addr string
 	Status
+	Report
 	Instance  Instance // known even if it has then refused the stream
 	Endorses  Endorsement
 	Duplicate bool // another instance has its id
@@ -111,6 +113,9 @@ type View struct {
 
 	EndorsedAnswers bool // the instance that this one endorses has answered,
 	EndorsedStands  bool // and still endorses itself
+
+	OldestReport, EndorsedReport Report
+	Leader                       string // an address, if an established member knows it
 }
 
 // Observe builds the view of an instance that gives this endorsement.
@@ -119,8 +124,8 @@ func Observe(own Endorsement, probes []Probe) (v View) {
 		p := &probes[i]
 		agrees := p.Err == nil && p.Endorses.Ticket == own.Ticket
 		switch {
-		case p.LastIndex > 1 || p.Instance.Cluster != "":
-			v.Established = append(v.Established, p.Addr)
+		case p.LastIndex > 1 || p.Instance.Cluster != "" || p.Prevails:
+			v.Established, v.Leader = append(v.Established, p.Addr), cmp.Or(v.Leader, p.Leader)
 		case p.Err != nil && !p.Duplicate:
 			v.Silent = append(v.Silent, p)
 		case !agrees || p.LastIndex > 0 || p.Duplicate:
@@ -129,10 +134,10 @@ func Observe(own Endorsement, probes []Probe) (v View) {
 			v.Agreeing = append(v.Agreeing, Peer{ID: p.Instance.ID, Addr: p.Addr, Voter: true})
 		}
 		if p.endorsesItself() && p.LastIndex == 0 && (v.Oldest.Ticket == "" || p.Endorses.Ticket < v.Oldest.Ticket) {
-			v.Oldest = Endorsement{Ticket: p.Endorses.Ticket, Addr: p.Instance.Addr}
+			v.Oldest, v.OldestReport = Endorsement{Ticket: p.Endorses.Ticket, Addr: p.Instance.Addr}, p.Report
 		}
 		if p.Instance.Addr == own.Addr && p.Err == nil {
-			v.EndorsedAnswers, v.EndorsedStands = true, agrees && p.endorsesItself()
+			v.EndorsedAnswers, v.EndorsedStands, v.EndorsedReport = true, agrees && p.endorsesItself(), p.Report
 		}
 	}
 	return v
@@ -167,13 +172,38 @@ func (v *View) Decide(own Endorsement, self, timedOut bool, voters int) Step {
 	return Wait
 }
 
-// Reason says why an instance still waits.
+// JoinThrough returns a few addresses of established members, the leader's first.
+// The others forward to it.
+func (v *View) JoinThrough() (addrs []string) {
+	for _, addr := range slices.Concat([]string{v.Leader}, v.Established) {
+		if addr != "" && len(addrs) < 3 && !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs
+}
+
+// maxObstacles is how many instances a Reason names.
+const maxObstacles = 10
+
+// Reason says why an instance still waits. The endorsed instance knows best,
+// because it probes all the others.
 func (v *View) Reason(voters int) string {
-	why := fmt.Sprintf("%d of %d instances are ready", len(v.Agreeing)+1, voters)
+	if v.EndorsedStands && v.EndorsedReport.Reason != "" {
+		return v.EndorsedReport.Reason
+	}
+	why := fmt.Sprintf("%d of %d instances are ready", min(len(v.Agreeing)+1, voters), voters)
 	if len(v.Silent) > 0 {
 		why += "; an unreachable address may belong to an ensemble, so start its instance or remove the address"
 	}
-	for _, p := range slices.Concat(v.Silent, v.Dissenting) {
+	byAddr := func(a, b *Probe) int { return cmp.Compare(a.Addr, b.Addr) }
+	slices.SortFunc(v.Silent, byAddr)
+	slices.SortFunc(v.Dissenting, byAddr)
+	obstacles := slices.Concat(v.Silent, v.Dissenting)
+	for i, p := range obstacles {
+		if i == maxObstacles {
+			return fmt.Sprintf("%s; and %d more", why, len(obstacles)-i)
+		}
 		why += "; " + p.Obstacle()
 	}
 	return why

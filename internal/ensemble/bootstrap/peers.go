@@ -52,6 +52,22 @@ func List(peers []Peer) string {
 	return strings.Join(names, ", ")
 }
 
+// ToProbe returns whom self probes after it has waited for so long. A voter probes
+// all. An observer never bootstraps, and only looks for an ensemble. So it probes the
+// voters, and the Few observers whose turn it is in this second.
+func ToProbe(peers []Peer, self string, waited time.Duration) []Peer {
+	voters := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return !p.Voter })
+	observers := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return p.Voter })
+	at := slices.IndexFunc(observers, func(p Peer) bool { return p.ID == self })
+	if at < 0 || len(observers) <= Few {
+		return peers
+	}
+	for i := range Few {
+		voters = append(voters, observers[(at+1+Few*int(waited/time.Second)+i)%len(observers)])
+	}
+	return voters
+}
+
 // Tally sorts the members of a fixed list by their answers.
 type Tally struct {
 	Present, Silent []string // voters that have answered, and those that have not

@@ -1,0 +1,203 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"hash/maphash"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
+)
+
+// This is whom discovery probes, and how. The probes of a whole fleet must grow
+// with its size, not with the square of it.
+
+const (
+	// probeTimeout is when an address counts as silent.
+	probeTimeout = time.Second
+
+	// fleetProbeTimeout is the same among many addresses. A fleet that starts is
+	// short of processors, and each silent address leads to more probes.
+	fleetProbeTimeout = 4 * time.Second
+)
+
+// probe calls whichever instance is at an address.
+func (p *peers) probe(ctx context.Context, addr string) bootstrap.Probe {
+	result := p.probeOnce(ctx, addr)
+	if result.LastIndex > 1 && result.Instance.Cluster == "" { // an earlier release tells it only in a handshake
+		p.net.HangUp(addr)
+		if again := p.probeOnce(ctx, addr); again.Err == nil || again.Instance.Cluster != "" {
+			return again
+		}
+	}
+	return result
+}
+
+func (p *peers) probeOnce(ctx context.Context, addr string) bootstrap.Probe {
+	b, who, err := p.net.Poll(ctx, addr, kindBootstrap, nil)
+	result := bootstrap.Probe{Addr: addr, Err: err}
+	result.Instance = bootstrap.Instance{ID: who.ID, Storage: who.Storage, Addr: who.Addr, Cluster: who.Cluster}
+	if err != nil {
+		return result
+	}
+	r, err := readResponse(b)
+	if result.Status, result.Err = readStatus(&r, err); result.Err != nil || r.Len() == 0 { // one with Peers
+		return result
+	}
+	result.Endorses = bootstrap.Endorsement{Ticket: r.String(), Addr: r.String(), MayVote: r.Bool()}
+	if r.Len() > 0 {
+		result.Report = readReport(&r)
+		result.Instance.Cluster = cmp.Or(who.Cluster, result.Ensemble)
+	}
+	result.Err = r.Err()
+	return result
+}
+
+func appendReport(b []byte, r bootstrap.Report) []byte {
+	b = codec.AppendString(codec.AppendBool(codec.AppendString(b, r.Ensemble), r.Prevails), r.Leader)
+	b = codec.AppendUvarint(codec.AppendString(b, r.Reason), uint64(len(r.Covers)))
+	for _, addr := range r.Covers {
+		b = codec.AppendString(b, addr)
+	}
+	return b
+}
+
+func readReport(r *codec.Reader) bootstrap.Report {
+	report := bootstrap.Report{Ensemble: r.String(), Prevails: r.Bool(), Leader: r.String(), Reason: r.String()}
+	for range r.Count(1) {
+		report.Covers = append(report.Covers, r.String())
+	}
+	if r.Err() != nil {
+		return bootstrap.Report{}
+	}
+	return report
+}
+
+// report is what this instance tells those that probe it.
+func (d *discovery) report(outnumbered bool) (r bootstrap.Report) {
+	if d.node.lastIndex() > 1 {
+		r.Ensemble, r.Prevails = d.peers.cluster(), !outnumbered
+		if leader := d.node.leader(); leader != "" {
+			r.Leader = d.peers.lastAddr(leader)
+		}
+		return r
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.endorsesSelf() {
+		r.Covers, r.Reason = d.covers, d.reason
+	}
+	return r
+}
+
+// lookUp returns the addresses that Discover finds, and all that are worth a
+// probe. The endorsed instance comes first, or the next one to endorse. The order
+// of the rest is random but lasts, so that one round can use the streams of the last.
+func (d *discovery) lookUp() (discovered, addrs []string, err error) {
+	n := d.node
+	ctx, cancel := context.WithTimeout(n.life.ctx, 5*time.Second)
+	defer cancel()
+	discovered, err = n.cfg.Discover(ctx)
+	d.mu.Lock()
+	d.dropOldCallersLocked()
+	addrs = slices.AppendSeq(slices.Clone(discovered), maps.Keys(d.callers))
+	d.mu.Unlock()
+	slices.SortFunc(addrs, func(a, b string) int {
+		return cmp.Compare(maphash.String(d.order, a), maphash.String(d.order, b))
+	})
+	listed := map[string]bool{"": true, n.cfg.Advertise: true}
+	return discovered, slices.DeleteFunc(slices.Insert(addrs, 0, d.own.Addr, d.lead), func(addr string) (again bool) {
+		again, listed[addr] = listed[addr], true
+		return again
+	}), err
+}
+
+// probeWave probes addresses at once. known is how many there are in all.
+func (d *discovery) probeWave(addrs []string, known int) []bootstrap.Probe {
+	timeout, fleet := probeTimeout, known > bootstrap.Few
+	if fleet {
+		timeout = fleetProbeTimeout
+	}
+	ctx, cancel := context.WithTimeout(d.node.life.ctx, timeout)
+	defer cancel()
+	probes := make([]bootstrap.Probe, len(addrs))
+	var all sync.WaitGroup
+	var found sync.Once
+	for i, addr := range addrs {
+		all.Go(func() {
+			if probes[i] = d.peers.probe(ctx, addr); fleet && probes[i].Prevails {
+				found.Do(func() { time.AfterFunc(probeTimeout, cancel) }) // silent addresses must not hold up a join
+			}
+		})
+	}
+	all.Wait()
+	return probes
+}
+
+// probeRound is one round of an instance without a log. The error says that the
+// result may be incomplete or stale.
+func (d *discovery) probeRound() (probes []bootstrap.Probe, err error) {
+	discovered, addrs, err := d.lookUp()
+	d.mu.Lock()
+	d.covers = addrs
+	d.mu.Unlock()
+	round := bootstrap.Round{Own: d.own, Self: d.endorsesSelf(), Pending: slices.Clone(addrs), Covered: d.covered}
+	began := time.Now()
+	for wave := round.Next(nil); len(wave) > 0; wave = round.Next(probes) {
+		probes = append(probes, d.probeWave(wave, len(addrs))...)
+	}
+	if time.Since(began) > electedWithin {
+		err = errors.New("their responses are stale: this process was paused, or they took too long")
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, p := range probes {
+		named := p.Endorses.Addr
+		if p.Err == nil && named != "" && named != d.node.cfg.Advertise && !slices.Contains(addrs, named) {
+			d.callers[named] = time.Now()
+		}
+	}
+	return d.deduplicate(probes, discovered), err
+}
+
+func (d *discovery) deduplicate(probes []bootstrap.Probe, discovered []string) []bootstrap.Probe {
+	self := bootstrap.Instance{ID: d.node.cfg.ID, Storage: d.node.store.StorageID}
+	return bootstrap.Deduplicate(self, probes, discovered)
+}
+
+// search is one round of a member that has a log and no leader. A handshake tells
+// both ends where the other is now.
+//
+// An election needs only the voters, so these try each address until it has
+// answered once. Apart from that a member probes one address after the other, and
+// the leader if it hears of one. With all, it probes every address.
+func (d *discovery) search(all bool) []bootstrap.Probe {
+	discovered, addrs, _ := d.lookUp() // if it fails, the next round tries again
+	known := len(addrs)
+	if !all && known > bootstrap.Few {
+		d.searches++
+		next, votes := addrs[d.searches%len(addrs)], d.node.isVoter(d.node.cfg.ID) && d.peers.cluster() != ""
+		maps.DeleteFunc(d.answered, func(addr string, _ bool) bool { return !slices.Contains(addrs, addr) })
+		addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr != next && (!votes || d.answered[addr]) })
+	}
+	for _, addr := range addrs {
+		d.peers.net.HangUp(addr)
+	}
+	probes := d.probeWave(addrs, known)
+	leader := ""
+	for _, p := range probes {
+		d.answered[p.Addr], leader = p.Instance.ID != "", cmp.Or(p.Leader, leader)
+	}
+	if leader != "" && leader != d.node.cfg.Advertise && !slices.Contains(addrs, leader) {
+		probes = append(probes, d.probeWave([]string{leader}, known)...)
+	}
+	return d.deduplicate(probes, discovered)
+}

@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Raft sends a snapshot to all members that need one at once. When a fleet grows,
+// they would fill the leader's link and processors, and all arrive late. So
+// observers take turns (D57). Voters do not wait, since a quorum may need them.
+
+const (
+	// maxSnapshotSends is how many observers get a snapshot at a time.
+	maxSnapshotSends = 2
+
+	// minSendRate is how many bytes an observer must take in a second to keep its
+	// turn. A slower one gets the rest without a turn: it costs the leader little,
+	// and would hold up the others.
+	minSendRate = 1 << 20
+)
+
+var errNotOpened = errors.New("the snapshot is read before its turn")
+
+// sendableSnapshots is the store of snapshots as raft sees it. A leader opens a
+// snapshot only to send it, and that is put off until the receiver's turn. By then
+// there may be a newer one, and the log may no longer continue the older.
+type sendableSnapshots struct {
+	raft.SnapshotStore
+	node *node
+}
+
+// Open returns a deferredSnapshot on a leader.
+func (s sendableSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	if s.node.life.booting() || s.node.raft.State() != raft.Leader {
+		return s.SnapshotStore.Open(id)
+	}
+	d := &deferredSnapshot{store: s.SnapshotStore}
+	return &d.meta, d, nil
+}
+
+// deferredSnapshot stands for whichever snapshot is the newest when open is called.
+type deferredSnapshot struct {
+	store raft.SnapshotStore
+	meta  raft.SnapshotMeta // raft reads from it what was sent
+	data  io.ReadCloser     // nil before open
+}
+
+// open opens the newest snapshot, and makes args describe it.
+func (d *deferredSnapshot) open(args *raft.InstallSnapshotRequest) error {
+	stored, err := d.store.List()
+	if err != nil || len(stored) == 0 {
+		return errors.Join(errors.New("no snapshot to send"), err)
+	}
+	meta, data, err := d.store.Open(stored[0].ID)
+	if err != nil {
+		return err
+	}
+	d.meta, d.data = *meta, data
+	args.SnapshotVersion, args.Size = meta.Version, meta.Size
+	args.LastLogIndex, args.LastLogTerm = meta.Index, meta.Term
+	args.Configuration, args.ConfigurationIndex = raft.EncodeConfiguration(meta.Configuration), meta.ConfigurationIndex
+	return nil
+}
+
+func (d *deferredSnapshot) Read(p []byte) (int, error) {
+	if d.data == nil {
+		return 0, errNotOpened
+	}
+	return d.data.Read(p)
+}
+
+func (d *deferredSnapshot) Close() error {
+	if d.data == nil {
+		return nil
+	}
+	return d.data.Close()
+}
+
+// InstallSnapshot sends a snapshot once the member has its turn.
+func (t *transport) InstallSnapshot(
+	id raft.ServerID, addr raft.ServerAddress,
+	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
+	deferred, ok := data.(*deferredSnapshot)
+	if !ok {
+		return errNotLeader // any more, when raft opened it
+	}
+	endTurn, err := t.awaitTurn(string(id), args.Term)
+	if err != nil {
+		return err
+	}
+	defer endTurn()
+	if err := deferred.open(args); err != nil {
+		return err
+	}
+	if t.node.store.Term() != args.Term { // the snapshot may be another leader's
+		return errNotLeader
+	}
+	paced := &pacedReader{r: deferred, tooSlow: time.AfterFunc(time.Second, endTurn)}
+	defer paced.tooSlow.Stop()
+	if err = t.RaftTransport.InstallSnapshot(id, addr, args, resp, paced); err == nil && resp.Success {
+		t.stats.SnapshotsSent.Add(1)
+	}
+	return err
+}
+
+// awaitTurn waits for as long as id is an observer that this member leads in term.
+// end may be called more than once.
+func (t *transport) awaitTurn(id string, term uint64) (end func(), _ error) {
+	n := t.node
+	for !n.isVoter(id) {
+		select {
+		case t.turns <- struct{}{}:
+			return sync.OnceFunc(func() { <-t.turns }), nil
+		case <-time.After(time.Second):
+		case <-n.life.done():
+			return nil, errNotLeader
+		}
+		if !n.leads(id, term) {
+			return nil, errNotLeader
+		}
+	}
+	return func() {}, nil
+}
+
+// pacedReader puts off a timer by a second for each minSendRate bytes that are read.
+type pacedReader struct {
+	r       io.Reader
+	tooSlow *time.Timer
+	read    int // since the timer was last set
+}
+
+func (p *pacedReader) Read(b []byte) (int, error) {
+	k, err := p.r.Read(b)
+	if p.read += k; p.read >= minSendRate {
+		p.read = 0
+		p.tooSlow.Reset(time.Second)
+	}
+	return k, err
+}

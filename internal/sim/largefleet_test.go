@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"cmp"
+	"context"
+	"flag"
+	"math/rand/v2"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/zktest"
+)
+
+var largeFleet = flag.Int("sim.pods", 0, "pods of TestLargeFleet; 0 lets the size of the run decide")
+
+// countedDials is a pod's network, which counts its dials.
+type countedDials struct {
+	zk.Transport
+	dials *atomic.Int64
+}
+
+func (c countedDials) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c.dials.Add(1)
+	return c.Transport.Dial(ctx, addr)
+}
+
+// TestLargeFleet takes a Deployment of 50 pods through its life. After each step it
+// makes the checks of TestOrchestrator. A pod's dials must not grow with the fleet,
+// because each is a TLS handshake.
+func TestLargeFleet(t *testing.T) {
+	t.Parallel()
+	pods := cmp.Or(*largeFleet, testsize.Pick(12, 50, 50))
+	synctest.Test(t, func(t *testing.T) {
+		o := &orchestrator{fleet: newFleet(t, *first, deployment), rand: rand.New(rand.NewPCG(*first, 8)), replicas: pods}
+		defer o.close()
+		o.writeEvery, o.lookUpTakes = time.Duration(pods)*200*time.Millisecond, time.Millisecond
+		o.c.Network().Latency(100*time.Microsecond, time.Millisecond)
+		for _, step := range []struct {
+			name     string
+			maxDials int // for each pod
+			play     func()
+		}{
+			{"all start together", 60, func() {}},
+			{"the leader crashes while an observer is slow", 60, func() {
+				voters := o.voters()
+				slow := zktest.Name(without(o.running(), voters...)[0].slot)
+				for _, v := range voters {
+					o.c.Network().Slow(slow, zktest.Name(v.slot), 300*time.Millisecond)
+				}
+				o.destroy(voters[0])
+				o.reconcile()
+				time.Sleep(3 * time.Second)
+			}},
+			{"a fifth more start during ten seconds without a quorum", 150, func() {
+				for _, p := range o.voters()[:2] {
+					o.isolate(p)
+				}
+				time.Sleep(time.Second)
+				o.replicas += pods / 5
+				o.reconcile()
+				time.Sleep(9 * time.Second)
+			}},
+			{"a fifth stop, and an update begins", 60, func() {
+				o.replicas = pods
+				o.terminate(without(o.shuffled(), o.voters()...)[:pods/5]...)
+				o.rollingUpdate(o.voters(), false, func() {})
+			}},
+		} {
+			began := time.Now()
+			step.play()
+			o.check()
+			dials := int(o.dials.Swap(0)) / pods
+			if t.Logf("%s: %v, %d dials for each pod", step.name, time.Since(began), dials); dials > step.maxDials {
+				t.Errorf("%s: want at most %d dials for each pod", step.name, step.maxDials)
+			}
+		}
+	})
+}

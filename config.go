@@ -91,6 +91,7 @@ type Config struct {
 	// an observer that is up to date, and is an observer when it comes back. An
 	// observer that has been unreachable for an hour is removed until it comes
 	// back. AddMember and RemoveMember still work. Use an odd number, at most 15.
+	// In a large fleet use 5, because instances often crash together.
 	//
 	// With Voters all instances can have the same Config but for ID: one that
 	// Peers does not list joins through those that it does.
@@ -429,7 +430,7 @@ func (c *Config) forEnsemble(log *slog.Logger) ensemble.Config {
 		MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes,
 		SnapshotBytes: c.SnapshotBytes, MaxDataBytes: c.MaxDataBytes,
 		ReapInterval: c.ReapInterval, EnforceQuota: c.EnforceQuota, RefuseTTL: c.RefuseTTL,
-		Now: c.Now, Margin: c.marginOf, Log: log, Hooks: c.Hooks.forEnsemble(),
+		MaxTimeout: c.MaxTimeout, Now: c.Now, Margin: c.marginOf, Log: log, Hooks: c.Hooks.forEnsemble(),
 	}
 	if c.Transport != nil { // a nil Transport is no nil raftnet.Transport
 		a.Transport = c.Transport

@@ -124,7 +124,8 @@ const (
 	// was in it.
 	ErrNotMember Code = -1006
 	// ErrWiped means that another member runs with this one's id, or that this
-	// one's directory is an older copy or was replaced. The error says what to do.
+	// one's directory is an older copy, was replaced, or was left out by
+	// Member.RecoverQuorum. The error says what to do.
 	ErrWiped Code = -1007
 	// ErrViewExpired means that a View was open for so long that the member no
 	// longer keeps its old content, or that a client has lost its connection.
@@ -149,10 +150,13 @@ const (
 	// FeedOptions.Snapshot.
 	ErrCompacted Code = -1014
 	// ErrOtherHistory means that a zxid or a session is from another ensemble,
-	// or from writes that this one lost when it was put back to an older copy.
-	// Discard what you have read. A session's error also matches
-	// ErrSessionExpired, and a feed's ErrCompacted; CodeOf returns those.
+	// or from writes that this one lost when it was put back to an older copy or
+	// recovered its quorum. Discard what you have read. A session's error also
+	// matches ErrSessionExpired, and a feed's ErrCompacted; CodeOf returns those.
 	ErrOtherHistory Code = -1015
+	// ErrHasQuorum means that Member.RecoverQuorum has changed nothing, because the
+	// ensemble has a leader, or enough voters to elect one.
+	ErrHasQuorum Code = -1016
 )
 
 // Error is the error of a call that has failed. errors.Is finds its Code and

@@ -48,6 +48,7 @@ func (f *fsm) Lead(e state.Epoch, stamp state.Stamp) {
 	f.Update(func(l hosted.Locked) {
 		st := l.State()
 		first := st.Zxid == 0
+		st.Journal.On = f.feed != nil // a recovery deletes ephemerals
 		st.OpenEpoch(e, stamp)
 		if first { // an older cursor is from an earlier ensemble
 			f.resetFeed(st)

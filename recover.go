@@ -43,6 +43,8 @@ type Recovered struct {
 // survivor, unless you give another. Logger and Now are used too, and nothing
 // else.
 //
+// While survivors still run, Member.RecoverQuorum does without a restart.
+//
 // The others come back with empty directories, under their old ids if you like,
 // with the same Peers or through Join. Sessions and ephemerals do not come
 // back. New fencing tokens are above all that were given out, as after

@@ -142,6 +142,7 @@ var routes = []route{
 	{"POST", "api/v1/members", Operate, addMember},
 	{"DELETE", "api/v1/members/*", Operate, removeMember},
 	{"POST", "api/v1/leader", Operate, transferLeadership},
+	{"POST", "api/v1/recover-quorum", Operate, recoverQuorum},
 	{"POST", "api/v1/snapshots", Operate, takeSnapshot},
 	{"GET", "api/v1/backup", Operate, getBackup},
 	{"POST", "api/v1/restore", Operate, restoreBackup},

@@ -52,6 +52,7 @@ var statuses = map[zk.Code]struct {
 	zk.ErrNoChildrenForEphemerals: {409, "NoChildrenForEphemerals"},
 	zk.ErrReconfigInProgress:      {409, "ReconfigInProgress"},
 	zk.ErrNoQuorumForConfig:       {409, "NoQuorumForConfig"},
+	zk.ErrHasQuorum:               {409, "HasQuorum"},
 	zk.ErrClusterMismatch:         {409, "ClusterMismatch"},
 	zk.ErrOtherHistory:            {409, "OtherHistory"},
 	zk.ErrWiped:                   {409, "Wiped"},

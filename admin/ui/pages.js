@@ -3,6 +3,7 @@
 import { call, get } from "./api.js";
 import { draw } from "./charts.js";
 import { ask, attempt, bytes, count, duration, h, href, many, moment, render, since, znodeLink } from "./dom.js";
+import { recoverQuorum } from "./recovery.js";
 import { failed, pagedTable } from "./table.js";
 
 /** @typedef {import("./app.js").Context} Context */
@@ -139,12 +140,14 @@ export function members(page, ctx) {
     const yes = await ask(`Remove ${m.id}?`, [h("p", null, "Its id cannot be used again.")], [{ label: "Remove", value: "yes", kind: "danger" }]);
     if (yes) attempt(call("DELETE", `members/${encodeURIComponent(m.id)}`), `${m.id} was removed.`);
   };
-  page.append(h("div", { class: "bar" }, h("h1", null, "Members"), h("span", { class: "space" }),
+  const recover = h("button", { class: "danger", hidden: true, onclick: recoverQuorum }, "Recover the quorum");
+  page.append(h("div", { class: "bar" }, h("h1", null, "Members"), h("span", { class: "space" }), recover,
     ctx.may("operate") && h("a", { class: "button", href: "api/v1/backup", title: "Download a snapshot of all znodes" }, "Back up"), h("button", { hidden: !ctx.may("operate"), onclick: add }, "Add a member")), list);
   ctx.every(1000, async () => {
     try {
       /** @type {Member[]} */
       const all = (await get("members", ctx.signal)).members;
+      recover.hidden = !ctx.may("operate") || ctx.status()?.leader !== "";
       const bad = worries(all, null), here = ctx.status()?.member;
       const voters = all.filter((m) => m.voter).length, spare = Math.ceil(voters / 2) - 1;
       render(list,

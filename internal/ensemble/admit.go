@@ -196,6 +196,9 @@ func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
 		err = fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
 	}
 	if err == nil {
+		err = n.admitGeneration(rpc)
+	}
+	if err == nil {
 		err = p.adoptCluster(remote, rpc)
 	}
 	if a, ok := rpc.(*raft.AppendEntriesRequest); ok && err == nil && a.LeaderCommitIndex > n.leaderCommit.Load() {

@@ -29,6 +29,8 @@ type applier struct {
 	onConfig  func([]state.Server)
 	onEpoch   func(term uint64)
 
+	onRecovery func(r *state.Recovery, index uint64) // before the state applies it
+
 	failed error
 	unsent *raft.Log // the newest committed entry, until the others have its commit notice
 }
@@ -129,6 +131,9 @@ func (a *applier) applyCommand(l *raft.Log) error {
 	epoch, err := state.ReadEpoch(l.Data)
 	if err != nil {
 		return err
+	}
+	if epoch.Recovery != nil {
+		a.onRecovery(epoch.Recovery, l.Index)
 	}
 	a.node.machine.Lead(epoch, stamp)
 	a.onEpoch(stamp.Term)

@@ -31,6 +31,10 @@ const (
 	kindRegressed             // you have lost acknowledged entries
 
 	kindSpace = 32 // the voters' budget of disk space, and your own
+
+	kindSurvey  = 48 // what you have, for a recovery
+	kindPromise = 49 // enter this generation
+	kindRecover = 50 // a recovery, to the survivor with the newest log
 )
 
 // The first byte of every response.

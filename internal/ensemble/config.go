@@ -28,6 +28,7 @@ type Config struct {
 	Transport               raftnet.Transport // nil for none
 	Resolve                 func(ctx context.Context, id string) (string, error)
 	Heartbeat, Election     time.Duration
+	MaxTimeout              time.Duration
 	MaxQueuedWrites         int
 	MaxQueuedBytes          int
 	SnapshotBytes           int64 // 0 lets the snapshotter choose

@@ -31,6 +31,7 @@ type Ensemble struct {
 	Reads      *ReadIndex
 	Leases     *Leases
 	Membership *Membership
+	Recovery   *Recoverer
 	Snapshots  *Snapshotter
 	Space      *DiskSpace
 
@@ -95,6 +96,7 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	}
 	e.Life.run(e.Reads.keepFresh)
 	if cfg.Transport != nil {
+		e.Life.run(e.bootstrapper.checkNotLeftBehind)
 		e.Life.run(e.pilot.watchLoad)
 		e.Life.run(e.failover.watchLeader)
 	}
@@ -123,11 +125,12 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	}
 	e.Membership = &Membership{node: n, peers: p, roles: e.Roles, health: e.health, changes: changes}
 	e.pilot = &pilot{node: n, peers: p, health: e.health, changes: changes, transfers: transfers}
+	e.Recovery = &Recoverer{node: n, peers: p, health: e.health}
 	e.failover = newFailover(n, p, e.health)
 	e.bootstrapper = newBootstrapper(n, p, e.Roles, e.configApplied)
 	e.applier = &applier{
 		node: n, peers: p, writes: e.Writes, reads: e.Reads, snapshots: e.Snapshots, stats: stats,
-		onConfig: e.configApplied, onEpoch: e.epochApplied,
+		onConfig: e.configApplied, onEpoch: e.epochApplied, onRecovery: e.Recovery.applying,
 	}
 }
 
@@ -162,7 +165,7 @@ func (e *Ensemble) boot(ctx context.Context) error {
 		}
 	}
 	began := time.Now()
-	if err := n.startRaft(e.applier, newTransport(n, e.peers.net, e.stats)); err != nil {
+	if err := n.startRaft(e.applier, fencedTransport{newTransport(n, e.peers.net, e.stats)}); err != nil {
 		return err
 	}
 	applied := n.raft.AppliedIndex()

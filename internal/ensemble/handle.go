@@ -16,6 +16,9 @@ import (
 // runs on the goroutine of that member's stream.
 func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte, request []byte) []byte {
 	if kind == kindHello {
+		if e.peers.isLeftBehind(request) {
+			return response(errOtherGeneration, nil)
+		}
 		return e.peers.handleHello(from)
 	}
 	if e.Life.booting() || e.Life.Running("") != nil {
@@ -41,16 +44,28 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	case kindStatus:
 		return response(nil, e.Membership.appendStatus(nil))
 	case kindHealth:
-		return e.health.handlePoll(from.ID == e.Roles.Role().Leader, &r)
+		return e.health.handlePoll(e.isLeader(from), &r)
 	case kindSpace:
-		return e.Space.handlePoll(from.ID == e.Roles.Role().Leader, &r)
+		return e.Space.handlePoll(e.isLeader(from), &r)
 	case kindBootstrap:
 		return e.bootstrapper.handleProbe(from.Addr, e.health.splitBrainReason() != "")
+	case kindSurvey:
+		return response(nil, appendSurvivor(nil, e.Recovery.own()))
+	case kindPromise:
+		return e.Recovery.handlePromise(ctx, from.ID, &r)
+	case kindRecover:
+		return e.Recovery.handleRecover(ctx, &r)
 	case kindRegressed:
 		e.Life.fail(&zkerr.Error{Op: "member", Code: state.ErrWiped, Err: errOlderCopy(e.node.cfg.ID)})
 		return response(nil, nil)
 	}
 	return response(state.ErrUnimplemented, nil)
+}
+
+// isLeader reports whether a peer leads this member. A leader that a recovery has
+// left behind may have the same id.
+func (e *Ensemble) isLeader(from raftnet.Identity) bool {
+	return from.ID == e.Roles.Role().Leader && e.peers.checkStorage(from) == nil
 }
 
 // isOwnJoin reports whether an unknown peer asks to become a member itself.

@@ -29,6 +29,8 @@ type health struct {
 	// The leader sends these with each poll.
 	unreachable atomic.Pointer[unreachableSince]
 	splitBrain  atomic.Pointer[string] // describes a larger ensemble that it has met
+
+	superseded atomic.Bool // a poll has met a later generation
 }
 
 // serverStats is what a member says of itself in a poll.
@@ -43,6 +45,8 @@ type serverStats struct {
 
 	cannotDial bool // it has failed to dial its leader
 
+	generation uint64 // the newest that it knows to have had a leader
+
 	received time.Time
 }
 
@@ -52,7 +56,7 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = codec.AppendVarint(b, int64(s.write))
 	b = codec.AppendString(codec.AppendBool(b, s.eligible), s.zone)
 	b = codec.AppendVarint(codec.AppendBool(b, s.stopping), int64(s.delay))
-	return codec.AppendBool(b, s.cannotDial)
+	return codec.AppendUvarint(codec.AppendBool(b, s.cannotDial), s.generation)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -77,6 +81,9 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 	}
 	if r.Len() > 0 {
 		s.cannotDial = r.Bool()
+	}
+	if r.Len() > 0 {
+		s.generation = r.Uvarint()
 	}
 	return s, r.Err()
 }
@@ -132,6 +139,9 @@ func (h *health) inherit(now time.Time) map[string]time.Time {
 
 // splitBrainReason says why this ensemble yields to another, or is "".
 func (h *health) splitBrainReason() string {
+	if h.superseded.Load() {
+		return supersededEnsemble
+	}
 	if text := h.splitBrain.Load(); text != nil {
 		return *text
 	}
@@ -144,6 +154,7 @@ func (h *health) own() serverStats {
 		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.latency.median(), zone: cfg.Zone,
 		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping,
 		delay: time.Duration(h.delay.Load()), cannotDial: h.peers.net.CannotDial(h.node.leader()),
+		generation: h.node.committedGeneration(),
 	}
 }
 
@@ -167,7 +178,11 @@ func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
 	if len(absent) > 0 || splitBrain != "" { // the receiver ignores these unless this member leads
 		body = codec.AppendString(appendUnreachable(nil, absent, time.Now()), splitBrain)
 	}
-	return readStats(h.peers.call(ctx, id, kindHealth, body))
+	stats, err := readStats(h.peers.call(ctx, id, kindHealth, body))
+	if err == nil && stats.generation > h.node.generation() {
+		h.supersede()
+	}
+	return stats, err
 }
 
 // poll probes all other members at once. It returns the stats of those that have

@@ -145,9 +145,9 @@ func (b *bootstrapper) askMembership(pick int, lookUp func(context.Context) ([]s
 			return
 		}
 		addr := addrs[pick%len(addrs)]
-		body, _, err := b.peers.net.CallAddr(ctx, addr, kindHello, nil)
-		if err == nil {
-			_, err = readResponse(body)
+		_, err := b.peers.hello(ctx, addr)
+		if errors.Is(err, state.ErrOtherHistory) {
+			b.node.stopLeftBehind()
 		}
 		if r, ok := errors.AsType[*remoteError](err); !ok || r.code != state.ErrNotMember {
 			return

@@ -30,7 +30,7 @@ const (
 	drainRounds = 2
 )
 
-var errRestoring = errors.New("a restore waits for the leases of the sessions that it ends")
+var errRestoring = errors.New("a restore waits for the leases of the sessions that it ends, or a recovery does")
 
 // restore is one backup on its way into the state.
 type restore struct {

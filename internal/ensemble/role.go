@@ -238,7 +238,11 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 	}
 	voters := t.node.voters()
 	attrs := []any{"voters", voters, "unreached", t.peers.net.Unreached()}
-	if text := diagnoseQuorum(voters, t.peers.replacedAmong(voters), length); text != "" {
+	text := diagnoseQuorum(voters, t.peers.replacedAmong(voters), length)
+	if t.node.awaitsRecovery() {
+		text = interruptedRecovery
+	}
+	if text != "" {
 		t.diagnosis.Store(&text)
 		attrs = append(attrs, "advice", text)
 	}
@@ -251,7 +255,7 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 // diagnoseQuorum says what to do about an outage that may be permanent. It is ""
 // while an election may still end it.
 func diagnoseQuorum(voters, replaced []string, length time.Duration) string {
-	const wayOut = "create a new ensemble from a survivor, with Recover (zkctl recover), or with Backup and Restore"
+	const wayOut = "form a new quorum from the survivors, with RecoverQuorum (zkctl recover-quorum, or the console)"
 	switch {
 	case len(replaced) > (len(voters)-1)/2:
 		return fmt.Sprintf("quorum lost: of the voters %q, %q run with a new data directory and cannot vote; "+

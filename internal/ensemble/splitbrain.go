@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -83,7 +85,10 @@ func (p *pilot) probeEnsembles(l *leadership) map[string][]string {
 			continue
 		}
 		all.Go(func() {
-			_, who, _ := p.peers.net.CallAddr(ctx, addr, kindHello, nil) // who is known even if it refuses
+			who, err := p.peers.hello(ctx, addr)
+			if errors.Is(err, state.ErrOtherHistory) {
+				p.health.supersede()
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			if who.Cluster != "" && !seen[who.Storage] {

@@ -65,6 +65,14 @@ var situations = map[string]situation{
 		startAs(t, ctx, c, "m1")
 		startAs(t, ctx, c, "m2")
 	}),
+	"the quorum was recovered without": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		must(t, c.Crash(1))
+		must(t, c.Crash(2))
+		time.Sleep(5 * time.Second) // the survivor gives up on its leader
+		_, err := c.Member(0).RecoverQuorum(ctx, zk.QuorumOptions{Lost: []string{"m1", "m2"}})
+		must(t, err)
+		must(t, c.Restart(ctx, 1))
+	}),
 	"shutting down while still a voter": inEnsemble(4, 1, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Isolate(1)
 		if c.Member(1).Shutdown(ctx) == nil {

@@ -49,6 +49,10 @@
 //
 //	go test ./internal/sim -run LargeFleet -sim.pods 300 -v
 //
+// TestQuorumRecovery and its neighbours lose a majority of the voters, and form a
+// new quorum from the survivors. Meanwhile members crash, return or are
+// partitioned, and two operators call at once.
+//
 // A seed fixes the faults and the work, but not how goroutines interleave, nor
 // raft's own jitter. So a seed is worth running many times. Diagnose a failure
 // from the log and the histories that it saves, in the directory that it names

@@ -52,6 +52,7 @@ const (
 	ErrNoSpace                 Code = -1013
 	ErrCompacted               Code = -1014
 	ErrOtherHistory            Code = -1015
+	ErrHasQuorum               Code = -1016
 )
 
 var codeText = map[Code]string{
@@ -70,6 +71,7 @@ var codeText = map[Code]string{
 	-1007: "member came back without its storage", -1008: "view expired", -1009: "store call does not return",
 	-1010: "directory is in use", -1011: "no leader heard from recently", -1012: "reader or writer failed",
 	-1013: "no space", -1014: "changes no longer available", -1015: "another history",
+	-1016: "the ensemble has a quorum",
 }
 
 // Error returns the code's text.

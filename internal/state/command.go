@@ -196,8 +196,9 @@ func ReadMember(r *codec.Reader) Member {
 
 // Epoch opens a leadership. The first one ever fixes the ensemble's id and its members' storages.
 type Epoch struct {
-	Cluster string
-	Members []Member
+	Cluster  string
+	Members  []Member
+	Recovery *Recovery // nil unless survivors begin a new generation with it
 }
 
 // AppendEpoch encodes an epoch.
@@ -208,7 +209,7 @@ func AppendEpoch(b []byte, e *Epoch) []byte {
 	for _, m := range e.Members {
 		b = AppendMember(b, m)
 	}
-	return b
+	return e.Recovery.append(b)
 }
 
 // ReadEpoch decodes one.
@@ -222,6 +223,7 @@ func ReadEpoch(b []byte) (e Epoch, err error) {
 	for range cap(e.Members) {
 		e.Members = append(e.Members, ReadMember(&r))
 	}
+	e.Recovery = readRecovery(&r)
 	return e, r.Done()
 }
 

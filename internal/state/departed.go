@@ -112,19 +112,12 @@ func appendDeparted(b []byte, ids []string, format uint64) []byte {
 	if format < formatForgetting {
 		return b
 	}
-	b = codec.AppendUvarint(b, uint64(len(ids)))
-	for _, id := range ids {
-		b = codec.AppendString(b, id)
-	}
-	return b
+	return AppendIDs(b, ids)
 }
 
-func readDeparted(r *codec.Reader, format uint64) (ids []string) {
+func readDeparted(r *codec.Reader, format uint64) []string {
 	if format < formatForgetting {
 		return nil
 	}
-	for range r.Count(1) {
-		ids = append(ids, r.String())
-	}
-	return ids
+	return ReadIDs(r)
 }

@@ -43,7 +43,7 @@ func (OtherHistory) Unwrap() error { return ErrOtherHistory }
 // NotOurs is the error for a zxid that the ensemble has not used.
 func NotOurs(z Zxid) error {
 	return OtherHistory("zxid " + z.String() +
-		" is from another ensemble, or was lost when this one was put back to an older copy")
+		" is from another ensemble, or was lost when this one was put back to an older copy or recovered")
 }
 
 // Skipped reports whether the ensemble has gone past z without using it.

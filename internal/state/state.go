@@ -34,7 +34,7 @@ type Session struct {
 type State struct {
 	*tree
 	sessions *btree.BTreeG[*Session]
-	lapsing  *btree.BTreeG[*Session] // those that a restore has ended, until their leases are over
+	lapsing  *btree.BTreeG[*Session] // those that a restore or a recovery has ended, until their leases are over
 	origins  []origin                // by member
 	members  []Member                // by id
 	departed []string                // the ids in those two that are not in Servers, the oldest first
@@ -183,6 +183,9 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 		if s.Member(m.ID) == nil {
 			s.recordMember(m)
 		}
+	}
+	if e.Recovery != nil {
+		s.resume(e.Recovery)
 	}
 }
 
@@ -362,8 +365,7 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	id, attachZxid := q.Session, Zxid(0)
 	switch {
 	case id == 0:
-		s.lastID = max(s.lastID+1, SessionID(1<<56|s.Now&(1<<40-1)<<16))
-		id, attachZxid = s.lastID, s.Zxid
+		id, attachZxid = s.nextSessionID(), s.Zxid
 	case id>>56 != LocalID>>56 || s.Session(id) != nil:
 		return ErrBadArguments, 0
 	}
@@ -372,6 +374,11 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 		AttachZxid: attachZxid, Member: from, Created: s.Now, limit: q.Limit, Holder: q.Holder,
 	})
 	return 0, id
+}
+
+func (s *State) nextSessionID() SessionID {
+	s.lastID = max(s.lastID+1, SessionID(1<<56|s.Now&(1<<40-1)<<16))
+	return s.lastID
 }
 
 // close ends a session and deletes its ephemerals, in the order of their paths,

@@ -206,7 +206,7 @@ func (a *app) commands() *cobra.Command {
 	} else {
 		add("Run a member",
 			local.serveCommand(), local.secretCommand(), local.digestCommand(), local.inspectCommand(),
-			local.recoverCommand(),
+			local.recoverCommand(), ensemble.recoverQuorumCommand(a.stdin),
 		)
 	}
 	root.AddCommand(a.versionCommand())

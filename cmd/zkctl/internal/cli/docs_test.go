@@ -145,7 +145,7 @@ func TestHelpExamplesRun(t *testing.T) {
 	}
 	elsewhere := map[string]string{
 		"zkctl": "TestDocumentedOutputMatches", "serve": "TestServe of internal/manual", "members": "TestDocumentedTasksWork", "add": "TestMembersReplacesMember", "reconfig": "TestMembersReplacesMember", "status": "TestStatusShowsServersAndClients",
-		"migrate": "TestMigrateCopiesUnderWrites", "recover": "TestRecoverServesFromOneMember", "inspect": "TestInspectShowsDirectoryAndLog", "watch": "TestWatchPrintsChanges", "setquota": "TestCommands: there is none below a chroot",
+		"migrate": "TestMigrateCopiesUnderWrites", "recover": "TestRecoverServesFromOneMember", "recover-quorum": "TestRecoverQuorumKeepsSurvivorRunning", "inspect": "TestInspectShowsDirectoryAndLog", "watch": "TestWatchPrintsChanges", "setquota": "TestCommands: there is none below a chroot",
 	}
 	ran := 0
 	var all func(cmd *cobra.Command)

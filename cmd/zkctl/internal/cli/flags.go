@@ -110,6 +110,8 @@ var inputRules = map[string]inputRule{
 	"status":   {globals: monitorFlags, json: true, harmless: true},
 	"top":      {globals: monitorFlags, harmless: true},
 
+	"recover-quorum": {globals: []string{"auth", "ca", "cert", "key"}, json: true},
+
 	"completion": {harmless: true},
 	"digest":     {harmless: true},
 	"help":       {harmless: true, json: true},

@@ -21,7 +21,7 @@ func (g *localCommands) recoverCommand() *cobra.Command {
 		Long: "Start a new ensemble when most voters of the old one are permanently lost. " +
 			"FROM is the directory of a member\n" +
 			"that has stopped, or a backup. Its data is kept. DIR becomes the directory of a new\n" +
-			"member, which forms an ensemble of one.\n" +
+			"member, which forms an ensemble of one. If members still run, use zkctl recover-quorum instead.\n" +
 			"\n" +
 			"If several members are left, zkctl inspect shows the last entry of each. Take the one with the highest\n" +
 			"term, and of these the one with the highest index.",

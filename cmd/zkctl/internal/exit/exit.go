@@ -84,7 +84,7 @@ func Code(err error) int {
 		return Auth
 	case zk.ErrSessionExpired, zk.ErrSessionMoved, zk.ErrClosed:
 		return Expired
-	case zk.ErrNotReadOnly, zk.ErrNoQuorumForConfig:
+	case zk.ErrNotReadOnly, zk.ErrNoQuorumForConfig, zk.ErrHasQuorum:
 		return NoQuorum
 	case zk.ErrUnavailable, zk.ErrTimeout:
 		return Unreachable

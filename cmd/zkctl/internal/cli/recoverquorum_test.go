@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/admin"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+)
+
+// The last of three processes serves again without a restart.
+func TestRecoverQuorumKeepsSurvivorRunning(t *testing.T) {
+	t.Parallel()
+	ids, addrs := []string{"a", "b", "c"}, freeAddrs(t, 3)
+	var members []*process
+	for _, id := range ids {
+		args := []string{
+			"serve", "--id", id, "--dir", filepath.Join(t.TempDir(), id), "--client-addr", "127.0.0.1:0",
+			"--admin-addr", "127.0.0.1:0", "--admin-access", "operate",
+		}
+		for i, addr := range addrs {
+			args = append(args, "--member", ids[i]+"="+addr)
+		}
+		members = append(members, start(t, args...))
+	}
+	members[0].line()
+	members[1].line()
+	line := members[2].line()
+	client, console := field(t, line, "client"), field(t, line, "admin")
+	zkctl(t, "", "--server", client, "--timeout", "30s", "create", "/kept", "data").want(t, exit.OK, "/kept\n")
+	if r := zkctl(t, "", "recover-quorum", "--lost", "a,b", console); r.code != exit.NoQuorum {
+		t.Fatalf("with a quorum: %v", r)
+	}
+	members[0].end(os.Kill)
+	members[1].end(os.Kill)
+
+	var r result
+	eventually(t, "the survivor gives up on its leader", func() bool {
+		r = zkctl(t, "", "recover-quorum", "--dry-run", "-o", "json", console)
+		return r.code != exit.NoQuorum
+	})
+	var plan recovery
+	if err := json.Unmarshal([]byte(r.out), &plan); err != nil || !slices.Equal(plan.Lost, ids[:2]) {
+		t.Fatal(r, err)
+	}
+	if r = zkctl(t, "y\n", "recover-quorum", console); r.code != exit.Usage || !strings.Contains(r.err, "use --lost a,b") {
+		t.Fatalf("without a terminal: %v", r)
+	}
+	r = zkctl(t, "", "recover-quorum", "--lost", "a,b", "--max-timeout", "1s", console)
+	if r.code != exit.OK || !strings.Contains(r.out, "those after zxid 0x") || !strings.Contains(r.out, "at least 1s") {
+		t.Fatal(r)
+	}
+	eventually(t, "sessions open again", func() bool { return zkctl(t, "", "--server", client, "get", "/kept").out == "data\n" })
+}
+
+func TestRecoverQuorumRefusesBadInput(t *testing.T) {
+	t.Parallel()
+	m, err := zk.Open(t.Context(), zk.Config{})
+	must(t, err)
+	defer m.Close()
+	must(t, m.Ready(t.Context()))
+	mux := http.NewServeMux()
+	mux.Handle("/zk/", &admin.Handler{Member: m, Auth: admin.Password("root", "a:b", admin.Caller{Access: admin.Operate})})
+	server := httptest.NewServer(mux)
+	defer server.Close()
+	console, host := server.URL+"/zk", server.Listener.Addr().String()
+	for _, c := range []struct {
+		args string
+		code int
+		says string
+	}{
+		{"--auth basic:root:a:b " + console, exit.NoQuorum, "has a quorum"},
+		{"--auth basic:root:wrong " + console, exit.Auth, "password"},
+		{"--auth digest:root:a:b " + console, exit.Usage, "basic:USER:PASSWORD"},
+		{"--max-timeout 0 " + console, exit.Usage, "between 1ms and 24h"},
+		{"--ca ca.pem " + console, exit.Usage, "https"},
+		{"--server " + host + " " + console, exit.Usage, "does not use --server"},
+		{"http://root:a@" + host, exit.Usage, "--auth"},
+		{host, exit.Usage, "expected the URL"},
+		{server.URL, exit.Internal, "no member's console"},
+	} {
+		r := zkctl(t, "", append([]string{"recover-quorum"}, strings.Fields(c.args)...)...)
+		if r.code != c.code || !strings.Contains(r.err, c.says) {
+			t.Errorf("%s: %v, want code %d and %q", c.args, r, c.code, c.says)
+		}
+	}
+}

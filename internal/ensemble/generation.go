@@ -1,0 +1,186 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// A recovery forks the log, and the voters that it leaves behind may return with
+// a quorum of their own. Raft would let whichever side has the higher term
+// overwrite the other. So the upper half of a term is its generation, and raft
+// sees no request and no response of another one (D55). The term is on disk before
+// anything of that term, so no crash opens this fence.
+
+const (
+	generationShift = 32
+
+	// generationSteps bounds the random step to the next generation. Recoveries
+	// that do not know of each other thus end up in different ones.
+	generationSteps = 1 << 12
+
+	// firstAsks is how many peers a voter that starts asks at once whether it was
+	// left behind.
+	firstAsks = 8
+)
+
+const (
+	leftBehind = "the quorum was recovered without this member, whose log may differ: " +
+		"empty its directory, and start it again"
+	supersededEnsemble = "the quorum was recovered without these members: " +
+		"stop them, empty their directories, and start them again"
+	interruptedRecovery = "a recovery of the quorum has not finished here: " +
+		"call RecoverQuorum (zkctl recover-quorum) again, or, if the others have a leader, " +
+		"start this member again with an empty directory"
+)
+
+var errOtherGeneration = fmt.Errorf("%w: a recovery of the quorum has separated the two members",
+	state.ErrOtherHistory)
+
+func generationOf(term uint64) uint64 { return term >> generationShift }
+
+// generation returns the only one whose raft messages this member takes.
+func (n *node) generation() uint64 { return generationOf(n.store.Term()) }
+
+// committedGeneration returns the newest one that this member knows to have had a
+// leader.
+func (n *node) committedGeneration() (g uint64) {
+	n.machine.Read(func(st *state.State) { g = generationOf(st.Term) })
+	return g
+}
+
+// awaitsRecovery reports whether this member has entered a generation, and has no
+// entry of it.
+func (n *node) awaitsRecovery() bool {
+	_, term := n.store.Last()
+	return generationOf(term) < n.generation()
+}
+
+func (n *node) stopLeftBehind() {
+	n.life.fail(&zkerr.Error{Op: "member", Code: state.ErrWiped, Err: errors.New(leftBehind)})
+}
+
+// admitGeneration keeps the requests of other generations from raft. A member
+// without a log has nothing to lose, and follows any leader.
+func (n *node) admitGeneration(rpc any) error {
+	var term uint64
+	switch rpc := rpc.(type) {
+	case *raft.AppendEntriesRequest:
+		term = rpc.Term
+	case *raft.InstallSnapshotRequest:
+		term = rpc.Term
+	case *raft.RequestVoteRequest:
+		term = rpc.Term
+	case *raft.RequestPreVoteRequest:
+		term = rpc.Term
+	default: // TimeoutNow has no term, and only starts an election
+		return nil
+	}
+	if generationOf(term) != n.generation() && n.lastIndex() > 0 {
+		return errOtherGeneration
+	}
+	return nil
+}
+
+// fencedTransport keeps the responses of later generations from raft, which would
+// adopt their terms. A peer may enter one after it has admitted the request.
+type fencedTransport struct{ *transport }
+
+func checkResponse(err error, asked, answered uint64) error {
+	if err == nil && generationOf(answered) > generationOf(asked) {
+		return errOtherGeneration
+	}
+	return err
+}
+
+func (t fencedTransport) AppendEntries(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
+	err := t.transport.AppendEntries(id, addr, args, resp)
+	return checkResponse(err, args.Term, resp.Term)
+}
+
+func (t fencedTransport) InstallSnapshot(
+	id raft.ServerID, addr raft.ServerAddress,
+	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
+	err := t.transport.InstallSnapshot(id, addr, args, resp, data)
+	return checkResponse(err, args.Term, resp.Term)
+}
+
+func (t fencedTransport) RequestVote(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
+	err := t.transport.RequestVote(id, addr, args, resp)
+	return checkResponse(err, args.Term, resp.Term)
+}
+
+func (t fencedTransport) RequestPreVote(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
+	err := t.transport.RequestPreVote(id, addr, args, resp)
+	return checkResponse(err, args.Term, resp.Term)
+}
+
+// hello asks the instance at an address whether this member still belongs to its
+// ensemble. The error matches ErrOtherHistory if a recovery has left it behind.
+// who is known even if the instance refuses.
+func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _ error) {
+	var request []byte
+	hasLog := p.node.lastIndex() > 0 // first, because a member has a leader's term before its entries
+	generation := p.node.generation()
+	if hasLog {
+		request = codec.AppendUvarint(nil, generation)
+	}
+	body, who, err := p.net.CallAddr(ctx, addr, kindHello, request)
+	if err == nil {
+		_, err = readResponse(body)
+	}
+	if errors.Is(err, state.ErrOtherHistory) && p.node.generation() != generation {
+		return who, nil // it has promised while the call was under way
+	}
+	return who, err
+}
+
+// isLeftBehind reports whether a hello comes from before a recovery.
+func (p *peers) isLeftBehind(request []byte) bool {
+	r := codec.NewReader(request)
+	generation := r.Uvarint()
+	return r.Err() == nil && generation < p.node.committedGeneration()
+}
+
+// supersede makes an ensemble that still has a leader yield to a later generation.
+// Its members do not stop, because they may have acknowledged writes that an
+// operator wants to save.
+func (h *health) supersede() {
+	if !h.superseded.Swap(true) {
+		h.node.log.Error(supersededEnsemble)
+		h.node.cfg.Hooks.Led()
+	}
+}
+
+// checkNotLeftBehind keeps old voters that restart together from electing a leader.
+// A voter that has heard of none asks some peers, before raft campaigns.
+func (b *bootstrapper) checkNotLeftBehind() {
+	n := b.node
+	running := wait.Sleep(n.life.ctx, n.cfg.Heartbeat/2)
+	if !running || n.leader() != "" || !n.isVoter(n.cfg.ID) || b.peers.cluster() == "" {
+		return
+	}
+	others := b.peers.others()
+	for i := 0; i < len(others); i += 1 + len(others)/firstAsks {
+		id := others[i]
+		b.askMembership(0, func(ctx context.Context) ([]string, error) { return b.peers.resolve(ctx, id) })
+	}
+}

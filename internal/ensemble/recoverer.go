@@ -1,0 +1,357 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+const (
+	// answerTimeout is how long a member has to answer a survey, or to promise.
+	answerTimeout = 3 * time.Second
+
+	// promiseTime is how long a promise keeps other recoveries out. By then its own
+	// has a leader, or has given up.
+	promiseTime = 10 * time.Second
+
+	// recoverTimeout bounds a recovery, with its surveys and its election.
+	recoverTimeout = 30 * time.Second
+)
+
+// Recoverer forms a new quorum from the members that still run (D55). A request
+// goes to the survivor with the newest log. That one has all survivors promise to
+// follow only a new generation, which freezes their logs. It then appends the new
+// configuration to its own log, and campaigns.
+//
+// Invariant: nothing is appended before every survivor has promised, and has shown
+// a log that is no newer.
+type Recoverer struct {
+	node   *node
+	peers  *peers
+	health *health
+
+	running atomic.Bool  // a request that is no dry run is under way here
+	kept    atomic.Int64 // the last zxid before the newest recovery that was applied
+
+	mu      sync.Mutex // guards promise, and is held while one is made
+	promise promise    // the newest since this member started
+}
+
+type promise struct {
+	to   string // the member that carries out the recovery
+	term uint64
+	at   time.Time
+}
+
+// Recover carries out a request, or only plans it.
+func (r *Recoverer) Recover(ctx context.Context, op string, q RecoveryRequest) (RecoveryPlan, error) {
+	plan, err := r.serve(ctx, q)
+	if err == nil {
+		return plan, nil
+	}
+	code := state.CodeOf(err)
+	if code == state.ErrSystem { // of the network, or of ctx
+		code = state.ErrUnavailable
+	}
+	_, unknown := errors.AsType[unknownOutcome](err)
+	return RecoveryPlan{}, &zkerr.Error{Op: op, Code: code, MaybeApplied: unknown, Err: err}
+}
+
+// unknownOutcome is the error of a recovery that may still succeed.
+type unknownOutcome struct{ error }
+
+func (e unknownOutcome) Unwrap() error { return e.error }
+
+// serve lets one request at a time change something. It returns when ctx ends, but
+// promises that are under way go on.
+func (r *Recoverer) serve(ctx context.Context, q RecoveryRequest) (RecoveryPlan, error) {
+	if q.DryRun || ctx.Err() != nil { // it gets no further than the survey
+		return r.route(ctx, q)
+	}
+	if r.running.Swap(true) {
+		return RecoveryPlan{}, errRecovering(r.node.cfg.ID)
+	}
+	var plan RecoveryPlan
+	done := make(chan error, 1)
+	if !r.node.life.Spawn(func() {
+		var err error
+		plan, err = r.route(ctx, q)
+		r.running.Store(false)
+		done <- err
+	}) {
+		return RecoveryPlan{}, state.ErrClosed
+	}
+	select {
+	case err := <-done:
+		return plan, err
+	case <-ctx.Done():
+		return RecoveryPlan{}, unknownOutcome{wait.Cause(ctx)}
+	}
+}
+
+// route takes a request to the survivor with the newest log. Only that one knows
+// who the members are. Each step leads to a newer log, so there is no loop.
+func (r *Recoverer) route(ctx context.Context, q RecoveryRequest) (RecoveryPlan, error) {
+	ctx, cancel := context.WithTimeout(ctx, recoverTimeout)
+	defer cancel()
+	if r.node.lastIndex() == 0 {
+		return RecoveryPlan{}, refusal(state.ErrNotMember, "this instance has no data: ask a member that was ready")
+	}
+	v, err := r.survey(ctx)
+	if err == nil {
+		err = v.checkQuorumLost()
+	}
+	if err != nil {
+		return RecoveryPlan{}, err
+	}
+	if newest := v.survivors[0].id; newest != r.node.cfg.ID {
+		return r.forward(ctx, newest, q)
+	}
+	plan, err := r.plan(v, q)
+	if err != nil || q.DryRun {
+		return plan, err
+	}
+	if err := r.carryOut(ctx, v, plan); err != nil {
+		return RecoveryPlan{}, err
+	}
+	plan.Zxid = state.Zxid(r.kept.Load())
+	return plan, nil
+}
+
+func (r *Recoverer) forward(ctx context.Context, id string, q RecoveryRequest) (RecoveryPlan, error) {
+	body, err := r.peers.call(ctx, id, kindRecover, appendRecoveryRequest(nil, q))
+	if err == nil {
+		return readRecoveryPlan(&body)
+	}
+	switch state.CodeOf(err) {
+	case state.ErrSystem, state.ErrUnavailable, state.ErrClosed:
+		if err = refusal(state.ErrUnavailable, "%q, which has the newest log: %v", id, err); !q.DryRun {
+			err = unknownOutcome{err}
+		}
+	}
+	return RecoveryPlan{}, err
+}
+
+func (r *Recoverer) handleRecover(ctx context.Context, body *codec.Reader) []byte {
+	q := readRecoveryRequest(body)
+	if body.Done() != nil || q.MaxTimeout < 0 {
+		return response(state.ErrMarshalling, nil)
+	}
+	plan, err := r.serve(ctx, q)
+	return response(err, appendRecoveryPlan(nil, plan))
+}
+
+func (r *Recoverer) own() survivor {
+	n, stats := r.node, r.health.own()
+	s := survivor{
+		id: n.cfg.ID, leader: n.leader(), generation: n.generation(), voters: n.voters(), applied: n.zxid(),
+		zone: stats.zone, clock: stats.clock, maxTimeout: n.cfg.MaxTimeout.Milliseconds(),
+	}
+	if n.lastIndex() > 0 {
+		s.index, s.lastTerm = n.store.Last()
+		s.mayVote = !n.cfg.NonVoter && !stats.stopping
+	}
+	return s
+}
+
+// ask makes a call that a survivor responds to, of several members at once.
+func (r *Recoverer) ask(
+	ctx context.Context, ids []string, kind byte, request []byte,
+) (answers []survivor, errs []error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	answers, errs = make([]survivor, len(ids)), make([]error, len(ids))
+	var all sync.WaitGroup
+	for i, id := range ids {
+		all.Go(func() {
+			body, err := r.peers.call(ctx, id, kind, request)
+			if errs[i] = err; err == nil {
+				answers[i], errs[i] = readSurvivor(&body, id)
+			}
+		})
+	}
+	all.Wait()
+	return answers, errs
+}
+
+// survey asks all members of the newest configuration. An instance with a member's
+// id but another storage counts as silent.
+func (r *Recoverer) survey(ctx context.Context) (*survey, error) {
+	n := r.node
+	if leader := n.leader(); leader != "" {
+		return nil, errLed(n.cfg.ID, leader)
+	}
+	var others, old []string
+	for _, s := range n.servers() {
+		if id := string(s.ID); id != n.cfg.ID {
+			others = append(others, id)
+		}
+	}
+	answers, errs := r.ask(ctx, others, kindSurvey, nil)
+	if err := cmp.Or(n.life.Running(""), wait.Cause(ctx)); err != nil { // so silence says nothing
+		return nil, err
+	}
+	v := &survey{survivors: []survivor{r.own()}}
+	for i, id := range others {
+		switch _, runs := errors.AsType[*remoteError](errs[i]); {
+		case errs[i] == nil:
+			v.survivors = append(v.survivors, answers[i])
+		case !runs:
+			v.silent = append(v.silent, id)
+		case errors.Is(errs[i], state.ErrUnimplemented):
+			old = append(old, id)
+		default:
+			return nil, refusal(state.ErrNoQuorumForConfig, "%q is starting or stopping, so try again: %v", id, errs[i])
+		}
+	}
+	if len(old) > 0 {
+		return nil, refusal(state.ErrUnimplemented, "%q run an earlier release: %s", old, offlineAdvice)
+	}
+	v.sort()
+	return v, nil
+}
+
+// carryOut returns once the new quorum has committed its configuration.
+func (r *Recoverer) carryOut(ctx context.Context, v *survey, plan RecoveryPlan) error {
+	term := v.nextTerm(Nonce())
+	if err := r.begin(v, plan, term); err != nil {
+		return err
+	}
+	if err := r.node.await(ctx, func(st *state.State) bool { return st.Term > term }); err != nil {
+		return unknownOutcome{refusal(state.ErrUnavailable, "the voters %q have no leader yet: %v", plan.Voters, err)}
+	}
+	return nil
+}
+
+func errRecovering(id string) error {
+	return refusal(state.ErrReconfigInProgress, "%q is recovering the quorum, or was a moment ago", id)
+}
+
+// begin takes all survivors into the generation of a term, and starts its first
+// election. It takes no caller's context, which could leave it half done.
+func (r *Recoverer) begin(v *survey, plan RecoveryPlan, term uint64) error {
+	n, self := r.node, v.survivors[0]
+	ctx, cancel := context.WithTimeout(n.life.ctx, 2*answerTimeout)
+	defer cancel()
+	if err := r.collectPromises(ctx, v, term); err != nil {
+		return err
+	}
+	unchanged := func() bool {
+		index, lastTerm := n.store.Last()
+		return n.store.Term() == term && index == self.index && lastTerm == self.lastTerm
+	}
+	err := r.peers.net.Extend(ctx, unchanged, term, self.lastTerm, r.entries(plan, v.clock(), self.index+1, term)...)
+	if err != nil {
+		return unknownOutcome{refusal(state.ErrUnavailable, "appending the new configuration: %v", err)}
+	}
+	r.peers.net.TimeoutNow(ctx, nil) // if this fails, raft campaigns by itself
+	return nil
+}
+
+// collectPromises begins with this member, so that no other has promised if this
+// one cannot.
+func (r *Recoverer) collectPromises(ctx context.Context, v *survey, term uint64) error {
+	self := v.survivors[0]
+	if err := r.makePromise(ctx, self.id, term); err != nil {
+		return err
+	}
+	var others []string
+	for _, s := range v.survivors[1:] {
+		others = append(others, s.id)
+	}
+	answers, errs := r.ask(ctx, others, kindPromise, codec.AppendUvarint(nil, term))
+	for i, id := range others {
+		if errs[i] == nil && compareLogs(answers[i], self) > 0 {
+			errs[i] = errors.New("its log has grown")
+		}
+		if errs[i] != nil {
+			return refusal(state.ErrNoQuorumForConfig, "%q has dropped out, so try again: %v", id, errs[i])
+		}
+	}
+	return nil
+}
+
+// makePromise takes this member into the generation of a term, permanently.
+func (r *Recoverer) makePromise(ctx context.Context, to string, term uint64) error {
+	n := r.node
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch last, leader := r.promise, n.leader(); {
+	case last.to == to && last.term == term: // a call may arrive twice
+		return nil
+	case leader != "":
+		return errLed(n.cfg.ID, leader)
+	case last.to != to && time.Since(last.at) < promiseTime:
+		return errRecovering(last.to)
+	case n.generation() >= generationOf(term):
+		return refusal(state.ErrReconfigInProgress, "%q has taken part in a later recovery", n.cfg.ID)
+	}
+	if err := r.peers.net.Append(ctx, func() bool { return n.leader() == "" }, term); err != nil {
+		return refusal(state.ErrNoQuorumForConfig, "%q is busy, or has a leader again: %v", n.cfg.ID, err)
+	}
+	r.promise = promise{to, term, time.Now()}
+	return nil
+}
+
+func (r *Recoverer) handlePromise(ctx context.Context, from string, body *codec.Reader) []byte {
+	term := body.Uvarint()
+	if body.Done() != nil {
+		return response(state.ErrMarshalling, nil)
+	}
+	err := r.makePromise(ctx, from, term)
+	return response(err, appendSurvivor(nil, r.own()))
+}
+
+// entries returns the first two entries of a generation. The epoch comes first, so
+// that no log has the new voters without it.
+func (r *Recoverer) entries(plan RecoveryPlan, clock int64, index, term uint64) []*raft.Log {
+	var config raft.Configuration
+	for _, s := range r.node.servers() {
+		if s.Suffrage = raft.Nonvoter; slices.Contains(plan.Voters, string(s.ID)) {
+			s.Suffrage = raft.Voter
+		}
+		if !slices.Contains(plan.Lost, string(s.ID)) {
+			config.Servers = append(config.Servers, s)
+		}
+	}
+	epoch := state.Epoch{Recovery: &state.Recovery{Clock: clock, Lease: plan.Wait.Milliseconds(), Lost: plan.Lost}}
+	// The next leader moves the time on, so that the outage ages no znode (D19).
+	stamp := state.Stamp{Now: r.node.newestStamp(), Feature: state.FormatRecovery}
+	return []*raft.Log{
+		{
+			Index: index, Term: term, Type: raft.LogCommand,
+			Data: state.AppendEpoch(nil, &epoch), Extensions: state.AppendStamp(nil, stamp),
+		},
+		{Index: index + 1, Term: term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(config)},
+	}
+}
+
+// applying runs before the state applies a recovery, which is in the entry at index.
+func (r *Recoverer) applying(recovery *state.Recovery, index uint64) {
+	n := r.node
+	n.machine.Read(func(st *state.State) {
+		// An attempt that never had a leader has left its epoch in the log. The lost
+		// writes are before the zxid that this has taken.
+		if interrupted := st.Term == generationOf(st.Term)<<generationShift; !interrupted || r.kept.Load() == 0 {
+			r.kept.Store(int64(st.Zxid))
+		}
+	})
+	if index > n.lastAtStart {
+		n.log.Warn("quorum recovered: all sessions end, and later writes of the lost voters are gone",
+			"zxid", state.Zxid(r.kept.Load()), "lost", recovery.Lost,
+			"wait", time.Duration(recovery.Lease)*time.Millisecond)
+	}
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/state"
+)
+
+const offlineAdvice = "create a new ensemble from a survivor, with Recover (zkctl recover), or with Backup and Restore"
+
+// RecoveryRequest has the fields of zk.QuorumOptions.
+type RecoveryRequest struct {
+	Lost       []string
+	MaxTimeout time.Duration
+	DryRun     bool
+}
+
+// RecoveryPlan has the fields of zk.RecoveredQuorum.
+type RecoveryPlan struct {
+	Source                  string
+	Survivors, Voters, Lost []string
+	Zxid                    state.Zxid
+	Time                    time.Time
+	Wait                    time.Duration
+}
+
+func appendRecoveryRequest(b []byte, q RecoveryRequest) []byte {
+	return codec.AppendBool(codec.AppendVarint(state.AppendIDs(b, q.Lost), int64(q.MaxTimeout)), q.DryRun)
+}
+
+func readRecoveryRequest(r *codec.Reader) RecoveryRequest {
+	return RecoveryRequest{state.ReadIDs(r), time.Duration(r.Varint()), r.Bool()}
+}
+
+func appendRecoveryPlan(b []byte, p RecoveryPlan) []byte {
+	b = codec.AppendString(b, p.Source)
+	b = state.AppendIDs(state.AppendIDs(state.AppendIDs(b, p.Survivors), p.Voters), p.Lost)
+	for _, v := range [...]int64{int64(p.Zxid), p.Time.UnixMilli(), int64(p.Wait)} {
+		b = codec.AppendVarint(b, v)
+	}
+	return b
+}
+
+func readRecoveryPlan(r *codec.Reader) (RecoveryPlan, error) {
+	p := RecoveryPlan{
+		Source: r.String(), Survivors: state.ReadIDs(r), Voters: state.ReadIDs(r), Lost: state.ReadIDs(r),
+		Zxid: state.Zxid(r.Varint()), Time: time.UnixMilli(r.Varint()), Wait: time.Duration(r.Varint()),
+	}
+	return p, r.Err()
+}
+
+// plan says what a recovery does, on the survivor with the newest log.
+func (r *Recoverer) plan(v *survey, q RecoveryRequest) (RecoveryPlan, error) {
+	n := r.node
+	if !n.hasFormat(state.FormatRecovery) {
+		return RecoveryPlan{}, refusal(state.ErrUnimplemented,
+			"not all members had been upgraded when the quorum was lost: %s", offlineAdvice)
+	}
+	if named := slices.Compact(slices.Sorted(slices.Values(q.Lost))); !slices.Equal(named, v.silent) &&
+		(!q.DryRun || len(named) > 0) {
+		return RecoveryPlan{}, refusal(state.ErrBadArguments,
+			"the members that do not answer are %q, but %q were named as lost", v.silent, named)
+	}
+	p := RecoveryPlan{
+		Source: n.cfg.ID, Voters: v.pickVoters(cmp.Or(n.cfg.Voters, len(n.voters()))), Lost: v.silent,
+		Time: time.UnixMilli(n.newestStamp()),
+	}
+	for stamp := range n.stamps() { // after a restart the survivors have applied only their snapshots
+		if p.Zxid = stamp.Check.Zxid; p.Zxid > 0 {
+			break
+		}
+	}
+	for _, s := range v.survivors {
+		p.Survivors, p.Zxid = append(p.Survivors, s.id), max(p.Zxid, s.applied)
+		p.Wait = max(p.Wait, time.Duration(s.maxTimeout)*time.Millisecond)
+	}
+	slices.Sort(p.Survivors)
+	p.Wait = cmp.Or(q.MaxTimeout, p.Wait)
+	return p, nil
+}
+
+// hasFormat reports whether a leader has found that all members know a format.
+func (n *node) hasFormat(format uint64) (has bool) {
+	if n.machine.Read(func(st *state.State) { has = st.Feature >= format }); has {
+		return true
+	}
+	for stamp := range n.stamps() {
+		if stamp.Feature >= format {
+			return true
+		}
+	}
+	return false
+}
+
+// stamps yields those of the log, the newest first.
+func (n *node) stamps() iter.Seq[state.Stamp] {
+	return func(yield func(state.Stamp) bool) {
+		last, _ := n.store.LastIndex()
+		var l raft.Log
+		for ; n.store.ReadLog(n.store.LastCommand(last), &l) == nil; last = l.Index - 1 { // there is no entry 0
+			if stamp, err := state.ReadStamp(l.Extensions); err != nil || !yield(stamp) {
+				return
+			}
+		}
+	}
+}

@@ -25,7 +25,9 @@
 // recipe. Each checker has a test that feeds it invalid histories.
 //
 // On even seeds, half of the sessions belong to processes that are not members.
-// Their connections break, stall and lose replies too.
+// Their connections break, stall and lose replies too. One is far away, and one
+// has a narrow link. TestClientsOnPoorLinks adds values that take such links
+// longer than a lease lasts.
 //
 // TestMembershipChangesLoseNoWrite simulates the members themselves. They
 // bootstrap an ensemble and join it with correct and incorrect settings. They

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/zktest"
@@ -58,11 +59,16 @@ func (r *run) origin(s *zk.Session) zk.SessionSource {
 }
 
 // disturbRemotes injects faults into the network of the remote processes until
-// the faults end. The nemesis heals it.
+// the faults end. The nemesis heals it. Besides, the second process is far away,
+// and the third has a narrow link.
 func (r *run) disturbRemotes(random *rand.Rand) {
 	net := r.c.ClientNetwork()
 	net.Latency(0, millis(3))
 	for len(r.outside.list) > 0 && r.idle(random, 1500) {
+		for i := range r.c.Len() { // again and again, because Heal ends the delay and members are added
+			net.Slow(remoteName(1), zktest.Name(i), 10*time.Millisecond)
+			net.Narrow(remoteName(2), zktest.Name(i), 100_000)
+		}
 		a, b := remoteName(random.IntN(len(r.outside.list))), zktest.Name(random.IntN(r.c.Len()))
 		switch random.IntN(8) {
 		case 0, 1, 2:

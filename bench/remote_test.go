@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os/exec"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )
@@ -111,17 +113,85 @@ func BenchmarkIdleClients(b *testing.B) {
 	}
 }
 
+// BenchmarkClientsThroughCrash kills the leader of three processes under 5,000 clients, of which each has an ephemeral. All
+// then write at once. It reports how long the writes took from the kill, and how many leases lapsed.
+func BenchmarkClientsThroughCrash(b *testing.B) {
+	setups := newSetups(b, "zk", members)
+	all, addrs := startKillable(b, setups), setups[0].Clients
+	ctx := b.Context()
+	sessions, leases := make([]*zk.Session, idleConnections), make([]context.Context, idleConnections)
+	clients := make([]*zk.Remote, idleConnections)
+	each := func(together int, fn func(i int) error) {
+		var callers sync.WaitGroup
+		for first := range together {
+			callers.Go(func() {
+				for i := first; i < len(clients); i += together {
+					if err := fn(i); err != nil {
+						b.Error(err)
+					}
+				}
+			})
+		}
+		if callers.Wait(); b.Failed() {
+			b.FailNow()
+		}
+	}
+	each(50, func(i int) (err error) {
+		if clients[i], err = wire.Open(ctx, wire.ClientConfig{Servers: addrs}); err != nil {
+			return err
+		}
+		if sessions[i], err = clients[i].Session(ctx); err == nil {
+			leases[i] = sessions[i].Context()
+			_, err = sessions[i].Create(ctx, fmt.Sprint("/live/", i), nil, zk.Ephemeral|zk.Parents)
+		}
+		return err
+	})
+	defer each(500, func(i int) error { return clients[i].Close() })
+	time.Sleep(sessions[0].Timeout() / 2)
+
+	leader, took := leaderOf(b, addrs), make([]time.Duration, len(clients))
+	killed := time.Now()
+	all[leader].Kill()
+	each(len(clients), func(i int) error {
+		_, err := sessions[i].Set(ctx, fmt.Sprint("/live/", i), nil, 0)
+		took[i] = time.Since(killed)
+		return err
+	})
+	time.Sleep(sessions[0].Timeout() * 3 / 2)
+	slices.Sort(took)
+	b.ReportMetric(took[len(took)/2].Seconds(), "median-s")
+	b.ReportMetric(took[len(took)-1].Seconds(), "last-s")
+	lapsed := slices.DeleteFunc(leases, func(lease context.Context) bool { return lease.Err() == nil })
+	b.ReportMetric(float64(len(lapsed)), "leases-lapsed")
+}
+
+// startKillable starts processes that need not end in good order.
+func startKillable(tb testing.TB, setups []setup) (running []*testproc.Process) {
+	for _, s := range setups {
+		running = append(running, testproc.Start(tb, jobsCommand(s)))
+	}
+	for _, p := range running {
+		awaitReady(tb, p)
+	}
+	return running
+}
+
+// leaderOf asks the members' client ports which of them leads.
+func leaderOf(b *testing.B, addrs []string) int {
+	for i, addr := range addrs {
+		if text, _ := (&zookeeper.Server{Addr: addr}).Word("srvr"); strings.Contains(text, "Mode: leader") {
+			return i
+		}
+	}
+	b.Fatal("no member leads")
+	return 0
+}
+
 // TestMembersKilledUnderClients kills each member's process in turn, while clients in another process take a lock and
 // count under it. No call fails, no lock is lost or held twice, and each acknowledged write took effect once.
 func TestMembersKilledUnderClients(t *testing.T) {
 	setups := newSetups(t, "zk", members)
-	running := make([]*testproc.Process, members)
-	for i, s := range setups {
-		running[i] = testproc.Start(t, jobsCommand(s))
-	}
-	for _, p := range running {
-		awaitReady(t, p)
-	}
+	running := startKillable(t, setups)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var count, holders atomic.Int64

@@ -40,8 +40,7 @@ type barrierObserver struct {
 
 func watchOver(t *testing.T, ctx context.Context, s *zk.Session, dir string, size int, late bool) *barrierObserver {
 	t.Helper()
-	w, err := s.Watch(ctx, dir, zk.WatchSubtree)
-	must(t, err)
+	w := everyEvent(t, ctx, s, dir)
 	u := &barrierObserver{t: t, dir: dir, size: size, late: late, watch: w, done: make(chan struct{}), present: map[string]bool{}, invited: map[string]bool{}}
 	go func() {
 		defer close(u.done)

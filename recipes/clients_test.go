@@ -14,7 +14,7 @@ import (
 )
 
 // The tests run a second time on the sessions of processes that are not
-// members:
+// members, and whose connections keep breaking (see movesClients):
 //
 //	go test ./recipes -recipes.clients
 var onClients = flag.Bool("recipes.clients", false, "give the tests sessions of processes that are not members")
@@ -27,7 +27,7 @@ var onMembersOnly = map[string]*regexp.Regexp{
 			`member_closes|/the_member_dies|^TestGrantReactions/.*whole_ensemble_restarts`),
 	"it counts what a member does, and a client reads in pages and attaches": regexp.MustCompile(
 		`^Test(AtomicallyCost|TwoPhaseCost|ElectionManyCandidates|LockManyWaiters|SemaphoreManyWaiters|RWLockWakeups|` +
-			`TTLPresenceOfALeaderThatIsBehind)$`),
+			`TTLPresenceOfALeaderThatIsBehind|IdleRecipesCostNothing/Lock)$`),
 	"a member learns outcomes after the session has ended, and a client calls them unknown": regexp.MustCompile(
 		`^TestValueIsWrittenOnceWhenReplyIsLost/the_session_`),
 	"it uses only the members' shared sessions, so this run would be the same": regexp.MustCompile(
@@ -45,6 +45,29 @@ func skipOnClients(t *testing.T) {
 			t.Skip(why)
 		}
 	}
+}
+
+// graceWatches returns how many more watches than a member a client has that is
+// next in the wait queue of n locks: it watches the record of each one's grace.
+func graceWatches(n int64) int64 {
+	if *onClients {
+		return n
+	}
+	return 0
+}
+
+// everyEvent watches a subtree for a checker that must miss nothing. For a client
+// it does so on its member, because a move replaces events with an overflow.
+func everyEvent(t *testing.T, ctx context.Context, s *zk.Session, dir string) *zk.Watch {
+	t.Helper()
+	if s.Member() == nil {
+		var err error
+		s, err = memberOf(ctx, s).Session(ctx)
+		must(t, err)
+	}
+	w, err := s.Watch(ctx, dir, zk.WatchSubtree)
+	must(t, err)
+	return w
 }
 
 // clusterKey finds a bubble's cluster in its context.

@@ -141,6 +141,7 @@ func (c *contender) check(st zk.Stat) error {
 type wakeup struct {
 	changed [2]<-chan zk.Event // unused entries are nil
 	after   time.Duration      // 0: no timer
+	deleted func()             // called if changed[0] reports a deletion; may be nil
 }
 
 // awaitCondition calls check until it reports done, and again whenever c's
@@ -202,7 +203,10 @@ func awaitWakeup[T any](ctx context.Context, w wakeup, own <-chan T) error {
 	}
 	select {
 	case <-own:
-	case <-w.changed[0]:
+	case ev := <-w.changed[0]:
+		if ev.Type == zk.EventDeleted && w.deleted != nil {
+			w.deleted()
+		}
 	case <-w.changed[1]:
 	case <-due:
 	case <-ctx.Done():

@@ -41,6 +41,7 @@ func quietBubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testin
 		cfg.Base.ReapInterval = time.Second // residue waits for it
 	}
 	zktest.Run(t, members, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.MoveClients(movesClients(t))
 		fn(t, context.WithValue(ctx, clusterKey{}, c), c)
 	})
 }

@@ -23,6 +23,7 @@ import (
 //
 // Cost: one write to acquire and one to release. Reads are local on a member;
 // on a client each is a round trip. A waiter has two watches and is woken once.
+// On a client it is woken twice, and needs no round trip when its turn comes.
 // A TryAcquire of a busy lock costs one round trip and no write.
 //
 // It is not reentrant: a second Acquire waits for the first, even on the same
@@ -102,13 +103,20 @@ func (l *Lock) turnCondition(
 	ctx context.Context, c *contender, releaseOps *[]zk.Op,
 ) func(watching context.Context) (bool, wakeup, error) {
 	var g grace
+	h := &handoff{queue: l.waitQueue(), gracePath: l.Path + graceSuffix}
+	watch := h.queue.watchPredecessor
+	if c.s.Member() == nil {
+		watch = h.watch
+	}
 	return func(watching context.Context) (done bool, w wakeup, err error) {
-		blocked, w, err := l.waitQueue().watchPredecessor(watching, c)
+		blocked, w, err := watch(watching, c)
 		if blocked || err != nil {
 			return false, w, err
 		}
 		for {
-			if g, err = l.readGrace(watching, c.s, g); err != nil {
+			if h.noGrace {
+				h.noGrace = false // another attempt must read it
+			} else if g, err = l.readGrace(watching, c.s, g); err != nil {
 				return false, wakeup{}, err
 			}
 			if left := g.remaining(c.s); left > 0 {

@@ -409,9 +409,9 @@ func TestLockCosts(t *testing.T) {
 		var next <-chan attempt
 		costs("joining the wait queue", 1, 0, 10, func() {
 			next = start(ctx, sc.locks[1].Acquire)
-			eventually(t, "not in the wait queue", func() bool { return sc.c.Member(sc.at[1]).Stats().Watches == 2 })
+			eventually(t, "not in the wait queue", func() bool { return sc.c.Member(sc.at[1]).Stats().Watches == 2+graceWatches(1) })
 		})
-		if n := sc.total().Watches; n != 3 { // the holder's, and two of the waiter
+		if n := sc.total().Watches; n != 3+graceWatches(1) { // the holder's, and two of the waiter
 			t.Errorf("%d watches", n)
 		}
 		own := listContenders(t, ctx, sc.locks[1])[1].Path
@@ -422,7 +422,7 @@ func TestLockCosts(t *testing.T) {
 				synctest.Wait()
 			}
 		})
-		if n := sc.total().Watches; n != 3 { // they do not pile up
+		if n := sc.total().Watches; n != 3+graceWatches(1) { // they do not pile up
 			t.Errorf("%d watches", n)
 		}
 		costs("hand-over", 1, 0, 4, func() {

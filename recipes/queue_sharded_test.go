@@ -122,8 +122,7 @@ func TestShardedQueueGrows(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 14}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const limit, producers, each = 4, 12, 20
 		s := session(t, ctx, c.Member(0))
-		w, err := s.Watch(ctx, "/s", zk.WatchSubtree)
-		must(t, err)
+		w := everyEvent(t, ctx, s, "/s")
 		done := started(producers, func(i int) error {
 			q := newSharded(c.Member(i%3), 15, limit)
 			for n := range each {

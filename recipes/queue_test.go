@@ -262,8 +262,7 @@ func TestQueueRemoveUnknown(t *testing.T) {
 // counter follows the number of entries through every change.
 func counter(t *testing.T, ctx context.Context, s *zk.Session, dir string, check func(n int, ev zk.Event)) (end func()) {
 	t.Helper()
-	w, err := s.Watch(ctx, dir, zk.WatchSubtree)
-	must(t, err)
+	w := everyEvent(t, ctx, s, dir)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

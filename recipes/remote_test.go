@@ -125,3 +125,66 @@ func TestViewsOfRecipesSurviveMoves(t *testing.T) {
 		}
 	})
 }
+
+// A client that is next in the wait queue gets the lock with the event of the
+// release, and needs no round trip for it.
+func TestLockReachesClientWithoutRoundTrip(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.MoveClients(false)
+		const oneWay, waiters = 10 * time.Millisecond, 4
+		h, err := recipes.NewLock(c.Member(0), "/lock").Acquire(ctx)
+		must(t, err)
+		c.ClientNetwork().Latency(oneWay, 0)
+		granted := make(chan *recipes.Held)
+		for range waiters {
+			lock := recipes.NewLock(client(t, ctx, c), "/lock")
+			go func() {
+				h, err := lock.Acquire(ctx)
+				if err != nil {
+					t.Error(err)
+				}
+				granted <- h
+			}()
+		}
+		for i := range waiters {
+			time.Sleep(time.Second)
+			began, token := time.Now(), h.Token()
+			go h.Release(ctx)
+			if h = <-granted; time.Since(began) >= 3*oneWay || h.Token() <= token {
+				t.Errorf("handoff %d took %v, from token %d to %d", i, time.Since(began), token, h.Token())
+			}
+		}
+	})
+}
+
+// A client that has looked ahead still waits for the holder when a waiter between
+// them gives up, and for a grace that the holder recorded later.
+func TestClientLooksAheadSafely(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		const grace = time.Minute
+		m, r := c.Member(0), client(t, ctx, c)
+		first, err := recipes.NewLock(m, "/lock").Acquire(ctx)
+		must(t, err)
+		impatient, giveUp := context.WithCancel(ctx)
+		go recipes.NewLock(m, "/lock").Acquire(impatient)
+		time.Sleep(time.Second)
+		granted := make(chan error, 1)
+		go func() {
+			granted <- recipes.NewLock(r, "/lock").Do(ctx, func(context.Context, *recipes.Held) error { return nil })
+		}()
+		time.Sleep(time.Second)
+		giveUp()
+		if time.Sleep(time.Second); len(granted) > 0 {
+			t.Fatal("two holders")
+		}
+		s, err := m.Session(ctx)
+		must(t, err)
+		record := fmt.Appendf(nil, `{"holder":%d,"millis":%d}`, first.Token(), grace.Milliseconds())
+		_, err = s.Txn(ctx, zk.OpCreate("/lock-grace", record, 0), zk.OpDelete(first.Path(), zk.AnyVersion))
+		must(t, err)
+		began := time.Now()
+		if must(t, <-granted); time.Since(began) < grace-time.Second {
+			t.Errorf("the grace lasted %v", time.Since(began))
+		}
+	})
+}

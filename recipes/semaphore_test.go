@@ -33,8 +33,7 @@ type gauge struct {
 func measure(t *testing.T, ctx context.Context, s *zk.Session, path string, limit int) *gauge {
 	t.Helper()
 	g := &gauge{}
-	w, err := s.Watch(ctx, path+"/leases", zk.WatchSubtree)
-	must(t, err)
+	w := everyEvent(t, ctx, s, path+"/leases")
 	go func() {
 		for ev := range w.Events() {
 			g.mu.Lock()

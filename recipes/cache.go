@@ -337,7 +337,7 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 		case errors.Is(err, zk.ErrViewExpired):
 			todo.add(late)
 			todo.whole = true
-			if err = conflictBackoff.Wait(ctx, attempt); err != nil {
+			if err = awaitNextView(ctx, err, attempt); err != nil {
 				return err
 			}
 			attempt++

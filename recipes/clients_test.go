@@ -27,7 +27,7 @@ var onMembersOnly = map[string]*regexp.Regexp{
 			`member_closes|/the_member_dies|^TestGrantReactions/.*whole_ensemble_restarts`),
 	"it counts what a member does, and a client reads in pages and attaches": regexp.MustCompile(
 		`^Test(AtomicallyCost|TwoPhaseCost|ElectionManyCandidates|LockManyWaiters|SemaphoreManyWaiters|RWLockWakeups|` +
-			`TTLPresenceOfALeaderThatIsBehind|IdleRecipesCostNothing/Lock)$`),
+			`TTLPresenceOfALeaderThatIsBehind)$`),
 	"a member learns outcomes after the session has ended, and a client calls them unknown": regexp.MustCompile(
 		`^TestValueIsWrittenOnceWhenReplyIsLost/the_session_`),
 	"it uses only the members' shared sessions, so this run would be the same": regexp.MustCompile(

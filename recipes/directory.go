@@ -81,26 +81,19 @@ func checkStrays(
 // order, as of one zxid; none where there is no directory. Those that the
 // session may not read are left out.
 func readChildren(ctx context.Context, s *zk.Session, dir string) (list []zk.Znode, err error) {
-	for attempt := 0; ; attempt++ {
+	err = inView(ctx, s, func(v *zk.View) error {
 		list = nil
-		err := s.View(ctx, func(v *zk.View) error {
-			return childrenOf(v, dir, func(name string) error {
-				z, err := v.Get(join(dir, name))
-				if err == nil {
-					list = append(list, z)
-				} else if errors.Is(err, zk.ErrNoAuth) {
-					return nil
-				}
-				return err
-			})
+		return childrenOf(v, dir, func(name string) error {
+			z, err := v.Get(join(dir, name))
+			if err == nil {
+				list = append(list, z)
+			} else if errors.Is(err, zk.ErrNoAuth) {
+				return nil
+			}
+			return err
 		})
-		if !errors.Is(err, zk.ErrViewExpired) {
-			return list, preferContextError(ctx, err)
-		}
-		if err := conflictBackoff.Wait(ctx, attempt); err != nil {
-			return nil, err
-		}
-	}
+	})
+	return list, preferContextError(ctx, err)
 }
 
 // directory follows the children of a directory and their data, from one

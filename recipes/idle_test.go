@@ -77,7 +77,7 @@ func TestIdleRecipesCostNothing(t *testing.T) {
 		entries int64 // in a minute
 		start   func(i idler)
 	}{
-		{"Lock", 1 + 2, 0, func(i idler) {
+		{"Lock", 1 + 2 + graceWatches(1), 0, func(i idler) {
 			held(i, recipes.NewLock(i.s, "/l").Acquire)
 			i.waits(func(ctx context.Context) error { _, err := recipes.NewLock(i.s, "/l").Acquire(ctx); return err })
 		}},

@@ -112,16 +112,20 @@ func sequenceName(prefix string, n int64) string {
 // false where the name does not end in at least ten digits.
 func Sequence(path string) (seq int64, ok bool) {
 	i := len(path)
-	for i > 0 && path[i-1] >= '0' && path[i-1] <= '9' {
+	for unit := int64(1); i > 0 && path[i-1] >= '0' && path[i-1] <= '9'; unit *= 10 {
 		i--
+		seq += unit * int64(path[i]-'0') // only used if it has ten digits
 	}
-	if len(path)-i < 10 {
+	switch digits := len(path) - i; {
+	case digits < 10:
 		return 0, false
+	case digits == 10: // the usual case, in every comparison of two sequential znodes
+		return seq, true
 	}
 	// A digit of the prefix may stand before the counter; only names past ten
 	// digits are longer, and those do not start with a zero.
 	digits := path[i:]
-	if len(digits) > 10 && digits[0] == '0' {
+	if digits[0] == '0' {
 		digits = digits[len(digits)-10:]
 	}
 	seq, err := strconv.ParseInt(digits, 10, 64)

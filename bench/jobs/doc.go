@@ -1,0 +1,10 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package jobs compares zk's job queue with NATS JetStream and River, in one run:
+//
+//	cd bench/jobs && go test -run '^$' -bench Jobs -benchtime 1x -postgres 'host=/tmp dbname=bench'
+//
+// Without -postgres it skips River. With it, it creates the schema zk_bench in
+// that database, and drops it afterwards. The package is a module of its own,
+// because nothing else needs NATS or River.
+package jobs

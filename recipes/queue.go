@@ -371,7 +371,8 @@ func (q *Queue[T]) Len(ctx context.Context) (int, error) {
 // Peek returns the job that would be received next, as far as this member
 // knows, without receiving it. It is false if no job is free and due. Another
 // consumer may have the job by the time Peek returns. It only takes local
-// reads, and disregards order keys, the limit and a pause. Errors: *DecodeError, as for Receive, and those of every read.
+// reads, and disregards order keys, the limit and a pause. Errors: *DecodeError,
+// as for Receive, and those of every read.
 func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 	s, err := q.session(ctx, "peek")
 	if err != nil {

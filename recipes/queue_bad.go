@@ -136,5 +136,5 @@ const maxPostponement = time.Hour
 func (m *Message[T]) postponement() time.Duration {
 	refunds := max(m.deliveries-m.attempts, 0)
 	waited := m.Session().Now().Sub(m.stored.Stat.Ctime)
-	return max(time.Second, min(2*waited, Backoff{Base: time.Second, Max: maxPostponement}.bound(refunds), maxPostponement))
+	return max(time.Second, min(2*waited, Backoff{Base: time.Second, Max: maxPostponement}.bound(refunds)))
 }

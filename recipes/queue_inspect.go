@@ -333,8 +333,7 @@ func (q *Queue[T]) removeEntry(
 			return fmt.Errorf("%w: job %s is claimed", ErrNotAcquired, z.Path)
 		}
 		z.rest = nil
-		end := outcome{Status: JobCanceled, Attempts: attemptsOf(z.Stat)}
-		removal := append([]zk.Op{zk.OpCheckAbsent(q.claimPath(e))}, z.endOps(z.Stat.Version, end)...)
+		removal := append([]zk.Op{zk.OpCheckAbsent(q.claimPath(e))}, z.cancelOps(z.Stat.Version)...)
 		err = commit(z, removal)
 		txn, ok := errors.AsType[*zk.TxnError](err)
 		if !ok || txn.Index >= len(removal) || !isConflict(err) && !noNode(err) {

@@ -169,7 +169,8 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickM
 		return nil, err
 	}
 	z := m.stored
-	steps := slices.Concat(guards, unchangedOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version), countDeliveryOps(z.Path))
+	steps := slices.Concat(guards, unchangedOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version))
+	steps = append(steps, countDeliveryOps(z.Path)...)
 	steps = append(steps, zk.OpCreate(q.claimPath(e), labelOf(s), zk.Ephemeral|q.names().missing()))
 	refund := z.refundOps() // a claim that never reaches the caller is not an attempt
 	c, err := createContenderUndo(ctx, s, 1, refund, steps...)

@@ -138,7 +138,8 @@ func (q *Queue[T]) reserveIDOps(
 		}
 	}
 	if keep > 0 { // if the outcome would be refused, the producer should get that error
-		ops = append(ops, zk.OpCreate(r.outcomePath, nil, zk.Parents).WithTTL(keep), zk.OpDelete(r.outcomePath, zk.AnyVersion))
+		ops = append(ops, zk.OpCreate(r.outcomePath, nil, zk.Parents).WithTTL(keep),
+			zk.OpDelete(r.outcomePath, zk.AnyVersion))
 	} else {
 		ops = append(ops, zk.OpCheckAbsent(r.outcomePath))
 	}
@@ -156,7 +157,8 @@ func (q *Queue[T]) sweepRecords(ctx context.Context, s *zk.Session) {
 		return
 	}
 	records, _, _ := s.Exists(ctx, q.sideDir("ids"))
-	if entries, _, err := s.Exists(ctx, q.entries()); err != nil || records.NumChildren < 2*entries.NumChildren+sweepSlack {
+	entries, _, err := s.Exists(ctx, q.entries())
+	if err != nil || records.NumChildren < 2*entries.NumChildren+sweepSlack {
 		return
 	}
 	var orphans []zk.Op

@@ -83,7 +83,8 @@ func (q *Queue[T]) endedJob(ctx context.Context, s *zk.Session, id string) (job 
 	if z.Stat.Czxid == 0 || !s.Now().Before(z.Stat.Ctime.Add(end.Keep)) {
 		return job, noJob("get job", q.newRecord(id).path)
 	}
-	return Job[T]{ID: unescape(id), Status: end.Status, Attempts: end.Attempts, Error: end.Error, Result: end.Result}, nil
+	job = Job[T]{ID: unescape(id), Status: end.Status, Attempts: end.Attempts, Error: end.Error, Result: end.Result}
+	return job, nil
 }
 
 // Cancel ends the job that was enqueued with EnqueueOptions.ID, and reports false
@@ -102,9 +103,10 @@ func (q *Queue[T]) Cancel(ctx context.Context, id string) (canceled bool, err er
 			}
 			z, err := q.load(ctx, s, e)
 			if err == nil {
-				_, err = s.Txn(ctx, z.endOps(zk.AnyVersion, outcome{Status: JobCanceled, Attempts: attemptsOf(z.Stat)})...)
+				_, err = s.Txn(ctx, z.cancelOps(zk.AnyVersion)...)
 			}
-			if canceled = err == nil; !errors.Is(err, zk.ErrGuard) && !errors.Is(err, zk.ErrBadVersion) && !noNode(err) {
+			canceled = err == nil
+			if !errors.Is(err, zk.ErrGuard) && !errors.Is(err, zk.ErrBadVersion) && !noNode(err) {
 				return err
 			}
 		}

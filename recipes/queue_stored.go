@@ -57,6 +57,11 @@ func (e storedEntry) endOps(version int32, end outcome) []zk.Op {
 	return append(e.removal(version), e.record.endOps(end)...)
 }
 
+// cancelOps is endOps for a job that an operator removes.
+func (e storedEntry) cancelOps(version int32) []zk.Op {
+	return e.endOps(version, outcome{Status: JobCanceled, Attempts: attemptsOf(e.Stat)})
+}
+
 // refundOps returns the operations that keep the current delivery from counting
 // as an attempt. They raise the entry's Version and leave its data as it is,
 // which no other consumer minds.

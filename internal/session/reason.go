@@ -85,7 +85,7 @@ var neededPermission = [...]string{
 	state.CheckChildren: "it needs PermRead",
 	state.SetACL:        "it needs PermAdmin",
 	state.DeleteTree:    "it needs PermDelete on the parent of each znode",
-	state.Claim:         "it needs PermRead on entries, PermCreate and PermDelete on the job, and PermCreate for its znode",
+	state.Claim:         "it needs PermRead on entries, PermDelete on the job, and PermCreate there and for its znode",
 }
 
 // aclProblem says which entry of a list is refused, and why. It does not show

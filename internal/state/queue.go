@@ -99,8 +99,13 @@ type freeEntry struct {
 }
 
 func lessFree(a, b freeEntry) bool {
-	if c := cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(a.since, b.since), cmp.Compare(a.seq, b.seq)); c != 0 {
-		return c < 0
+	switch {
+	case a.priority != b.priority:
+		return a.priority < b.priority
+	case a.since != b.since:
+		return a.since < b.since
+	case a.seq != b.seq:
+		return a.seq < b.seq
 	}
 	return a.node != b.node && lessNode(a.node, b.node)
 }

@@ -48,7 +48,7 @@ type discovery struct {
 	foundAt      time.Time       // when it met an ensemble; zero if there is none
 	lastEndorsed string          // storage of the instance that it has left to endorse itself
 	covered      []string        // what the endorsed instance has last reported to probe
-	answered     map[string]bool // addresses, since this member has lost its leader
+	answered     map[string]bool // addresses, while this member has no leader
 	lead         string          // the instance to ask first, after the endorsed one has stepped back
 	searches     int             // picks the next address
 
@@ -90,6 +90,8 @@ func (d *discovery) run() {
 			if pause > 0 && len(d.covers) > bootstrap.Few {
 				wait.Sleep(d.node.life.ctx, time.Duration(len(d.covers))*restPerAddr)
 			}
+		case d.node.hadLeader.Load() && d.peers.holdsBack(): // it has not moved, so the next leader finds it
+			wake = nil
 		default:
 			overdue := d.peers.cluster() == "" && time.Since(waitingSince) > electedWithin
 			probes := d.search(overdue)

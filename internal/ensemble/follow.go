@@ -39,8 +39,10 @@ func (e *Ensemble) follow() {
 			e.peers.net.Retain(e.peers.needs)
 			e.failover.retain(e.peers.needs)
 			if n.leader() == "" {
-				e.peers.offerInOutage(time.Since(lastLed))
-				e.bootstrapper.checkMembership(round)
+				if !e.peers.holdsBack() {
+					e.peers.offerInOutage()
+					e.bootstrapper.checkMembership(round)
+				}
 				e.Roles.explainOutage(time.Since(lastLed))
 			} else {
 				e.failover.unstickCandidate()

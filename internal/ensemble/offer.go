@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"context"
 	"time"
 
 	"github.com/zk/zk/internal/wait"
@@ -33,13 +34,22 @@ func (p *peers) offerToVoters() {
 	}
 }
 
-// offerInOutage is offerToVoters for a member that has had no leader for so long.
-// The observers of a large fleet first leave the voters time for their election.
-func (p *peers) offerInOutage(length time.Duration) {
-	const perMember, atMost = 30 * time.Millisecond, 3 * time.Second
-	if n := p.node; n.isVoter(n.cfg.ID) || length >= min(time.Duration(len(p.others()))*perMember, atMost) {
+// offerInOutage is offerToVoters for a member without a leader. The offers of a whole
+// fleet would keep the voters from their election. So one of a crowd makes them only
+// if its own address refuses it.
+func (p *peers) offerInOutage() {
+	if !p.inCrowd() {
 		p.offerToVoters()
+		return
 	}
+	n := p.node
+	n.life.run(func() {
+		ctx, cancel := context.WithTimeout(n.life.ctx, followTick)
+		defer cancel()
+		if _, _, err := p.net.CallAddr(ctx, n.cfg.Advertise, kindHello, nil); err != nil && ctx.Err() == nil {
+			p.offerToVoters()
+		}
+	})
 }
 
 // offerWhile calls offerToVoters at intervals, for as long as needed is true.

@@ -176,17 +176,19 @@ func (d *discovery) deduplicate(probes []bootstrap.Probe, discovered []string) [
 // search is one round of a member that has a log and no leader. A handshake tells
 // both ends where the other is now.
 //
-// An election needs only the voters, so these try each address until it has
-// answered once. Apart from that a member probes one address after the other, and
-// the leader if it hears of one. With all, it probes every address.
+// An election needs only the voters. One that has just started may have moved, so it
+// tries each address until that has answered. Apart from that a member probes one
+// address after the other, and the leader if it hears of one. With all, it probes
+// every address.
 func (d *discovery) search(all bool) []bootstrap.Probe {
 	discovered, addrs, _ := d.lookUp() // if it fails, the next round tries again
 	known := len(addrs)
 	if !all && known > bootstrap.Few {
 		d.searches++
-		next, votes := addrs[d.searches%len(addrs)], d.node.isVoter(d.node.cfg.ID) && d.peers.cluster() != ""
+		n, next := d.node, addrs[d.searches%len(addrs)]
+		eager := n.isVoter(n.cfg.ID) && !n.hadLeader.Load() && d.peers.cluster() != ""
 		maps.DeleteFunc(d.answered, func(addr string, _ bool) bool { return !slices.Contains(addrs, addr) })
-		addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr != next && (!votes || d.answered[addr]) })
+		addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr != next && (!eager || d.answered[addr]) })
 	}
 	for _, addr := range addrs {
 		d.peers.net.HangUp(addr)

@@ -58,7 +58,7 @@ func TestLargeFleet(t *testing.T) {
 				o.reconcile()
 				time.Sleep(3 * time.Second)
 			}},
-			{"a fifth more start during ten seconds without a quorum", 45, func() {
+			{"a fifth more start during ten seconds without a quorum", 50, func() {
 				for _, p := range o.voters()[:2] {
 					o.isolate(p)
 				}

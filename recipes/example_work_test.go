@@ -142,3 +142,31 @@ func ExampleQueue_Redrive() {
 	// "welcome Ada" from /mail, attempt 1: smtp is down
 	// redriven: 1 <nil>
 }
+
+// A job with an id can be followed from any instance, and keeps its result.
+func ExampleQueue_Job() {
+	ctx := context.Background()
+	m, err := zk.Open(ctx, zk.Config{}) // one member, in memory
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer m.Close()
+	jobs := recipes.NewQueue[string](m, "/jobs")
+	if _, err := jobs.Enqueue(ctx, "cat.jpg", recipes.EnqueueOptions{ID: "upload-7", Keep: time.Hour}); err != nil {
+		log.Fatal(err)
+	}
+	job, err := jobs.Job(ctx, "upload-7")
+	fmt.Println(job.Status, err)
+
+	working, stop := context.WithCancel(ctx)
+	jobs.Work(working, 1, recipes.Retry[string]{}, func(_ context.Context, job *recipes.Message[string]) error {
+		job.Result = []byte("small-" + job.Value)
+		stop()
+		return nil
+	})
+	job, err = jobs.Job(ctx, "upload-7")
+	fmt.Println(job.Status, string(job.Result), err)
+	// Output:
+	// waiting <nil>
+	// done small-cat.jpg <nil>
+}

@@ -57,7 +57,7 @@ const (
 	// checked (SECURITY.md).
 	trusted = `Member.AddMember Member.Addr Member.Applied Member.Backup Member.CheckZxid Member.Close Member.ClusterID Member.Compact Member.Digest
 		Member.Digests Member.Done Member.Ephemerals Member.Err Member.ExpectMember Member.Health Member.ID Member.KillSession Member.Leader Member.Leave Member.Listed Member.Members Member.OfferClientAddr
-		Member.Ready Member.RemoveMember Member.Restore Member.Role Member.RoleInfo Member.Roles Member.SessionTimeouts Member.Sessions
+		Member.Ready Member.RecoverQuorum Member.RemoveMember Member.Restore Member.Role Member.RoleInfo Member.Roles Member.SessionTimeouts Member.Sessions
 		Member.SetClientAddr Member.Shutdown Member.Stats Member.TransferLeadership Member.View Member.WaitZxid Member.Watches
 		Member.WriteTimes Member.ServeSession`
 
@@ -66,7 +66,7 @@ const (
 		Session.Member Session.Now Session.Session Session.State Session.States Session.Sync Session.Timeout View.Zxid Watch.Close Watch.Err
 		Watch.From Listener.Audit Listener.Detach Listener.Ended Listener.Ephemerals Listener.Identities Listener.Password
 		Listener.Renew Listener.Touch Listener.Upgrade Remote.Close Remote.NewSession Remote.Session Session.Logger
-		Feed.All Feed.Close Feed.Err Feed.From Feed.Updates`
+		Session.AwaitTurn Session.Stale Remote.Status Feed.All Feed.Close Feed.Err Feed.From Feed.Updates`
 )
 
 // accessPaths returns every API call by which a session reaches a znode, each
@@ -212,6 +212,12 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 				return err
 			}
 			return nil
+		}},
+		"OpClaim": {needs: zk.PermCreate, try: func(v *visitor, p string) error { // for a waiter; internal/state tests the rest
+			if _, err := v.Do(ctx, zk.OpClaim(p, nil)); err != nil {
+				return err
+			}
+			return owner.DeleteTree(ctx, p+"/waiting")
 		}},
 
 		// The names and the number of its descendants.

@@ -28,6 +28,9 @@ type firstRelease struct {
 }
 
 func (t firstRelease) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	// Virtual time passes only once all members have started. An ensemble that forms
+	// without the old one would begin in the newest format.
+	time.Sleep(time.Microsecond)
 	c, err := t.Transport.Dial(ctx, addr)
 	if old := t.old.Load(); err == nil && old != nil && *old == addr {
 		return noSurveyConn{c}, nil

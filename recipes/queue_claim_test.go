@@ -61,7 +61,7 @@ func TestJobCostsTheSameInAnyFleet(t *testing.T) {
 
 // DM-134
 func TestWaitersThatDoNotRespondArePassedOver(t *testing.T) {
-	for dead, within := range map[int]time.Duration{1: 150 * time.Millisecond, 60: time.Second} {
+	for dead, within := range map[int]time.Duration{1: 150 * time.Millisecond, 60: 5 * time.Second} {
 		t.Run(fmt.Sprint(dead), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				for i := range dead {

@@ -5,6 +5,7 @@ package hosted
 import (
 	"cmp"
 	"context"
+	"math/bits"
 	"time"
 
 	"github.com/zk/zk/internal/session"
@@ -228,7 +229,9 @@ func (q *waitQueue) call(st *state.State, jobs int, now time.Time) (wait time.Du
 		q.spare = 0
 		return 0
 	}
-	before := q.called
+	// Many may have failed together, so each round calls twice as many. They may
+	// also be overloaded, so it waits longer too.
+	before, patience := q.called, turnPatience*time.Duration(bits.Len(uint(q.spare)+1))
 	q.called = make(map[string]time.Time, len(before))
 	st.EachWaiter(q.path, func(waiter string, owner state.SessionID) bool {
 		q.wake(waiter)
@@ -236,8 +239,8 @@ func (q *waitQueue) call(st *state.State, jobs int, now time.Time) (wait time.Du
 		if !ok {
 			since = now
 		}
-		switch left := turnPatience - now.Sub(since); {
-		case left <= 0: // many may have failed together, so each round calls twice as many
+		switch left := patience - now.Sub(since); {
+		case left <= 0:
 			q.overdue[owner] = waiter
 			q.spare++
 		case q.overdue[owner] == "":

@@ -48,7 +48,7 @@ func (s sendableSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 type deferredSnapshot struct {
 	store raft.SnapshotStore
 	meta  raft.SnapshotMeta // raft reads from it what was sent
-	data  io.ReadCloser     // nil before open
+	data  io.ReadCloser     // nil unless it is open
 }
 
 // open opens the newest snapshot, and makes args describe it.
@@ -75,11 +75,13 @@ func (d *deferredSnapshot) Read(p []byte) (int, error) {
 	return d.data.Read(p)
 }
 
+// Close may be called twice.
 func (d *deferredSnapshot) Close() error {
-	if d.data == nil {
+	data := d.data
+	if d.data = nil; data == nil {
 		return nil
 	}
-	return d.data.Close()
+	return data.Close()
 }
 
 // InstallSnapshot sends a snapshot once the member has its turn.
@@ -99,6 +101,7 @@ func (t *transport) InstallSnapshot(
 	if err := deferred.open(args); err != nil {
 		return err
 	}
+	defer deferred.Close() // raft would do so only after the next member has its turn
 	if t.node.store.Term() != args.Term { // the snapshot may be another leader's
 		return errNotLeader
 	}

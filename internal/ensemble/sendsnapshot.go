@@ -101,7 +101,7 @@ func (t *transport) InstallSnapshot(
 	if err := deferred.open(args); err != nil {
 		return err
 	}
-	defer deferred.Close() // raft would do so only after the next member has its turn
+	defer deferred.Close()                // raft would do so only after the next member has its turn
 	if t.node.store.Term() != args.Term { // the snapshot may be another leader's
 		return errNotLeader
 	}

@@ -76,10 +76,10 @@ func lines(code string) string {
 	return regexp.MustCompile(`(?m)^\s+`).ReplaceAllString(code, "")
 }
 
-// A test runs every code block of the guides. By default the block appears
-// verbatim in this package.
-func TestPagesAreRun(t *testing.T) {
-	sources, err := filepath.Glob("*_test.go")
+// codeOf returns the lines of the files that match pattern.
+func codeOf(t *testing.T, pattern string) string {
+	t.Helper()
+	sources, err := filepath.Glob(pattern)
 	must(t, err)
 	var code strings.Builder
 	for _, name := range sources {
@@ -87,6 +87,14 @@ func TestPagesAreRun(t *testing.T) {
 		must(t, err)
 		code.WriteString(lines(string(text)))
 	}
+	return code.String()
+}
+
+// A test runs every code block of the guides. By default the block appears
+// verbatim in this package.
+func TestPagesAreRun(t *testing.T) {
+	code := codeOf(t, "*_test.go")
+	adapters := codeOf(t, "../../integrations/*/example_test.go") + codeOf(t, "../../integrations/*/*/example_test.go")
 	for _, b := range blocks(t) {
 		first, _, _ := strings.Cut(b.text, "\n")
 		switch {
@@ -96,7 +104,11 @@ func TestPagesAreRun(t *testing.T) {
 		case b.language != "go":
 			t.Errorf("%s: no test runs this %s:\n%s", b.page, b.language, b.text)
 		case strings.HasPrefix(b.text, "package main\n"): // see programs_test.go
-		case !strings.Contains(code.String(), lines(b.text)):
+		case b.page == "docs/integrations.md":
+			if !strings.Contains(adapters, lines(b.text)) {
+				t.Errorf("%s: no example_test.go below integrations has\n%s", b.page, b.text)
+			}
+		case !strings.Contains(code, lines(b.text)):
 			t.Errorf("%s: no test of this package has\n%s", b.page, b.text)
 		}
 	}

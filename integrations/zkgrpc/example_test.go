@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zkgrpc_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"net"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/integrations/zkgrpc"
+	"github.com/zk/zk/recipes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/health/grpc_health_v1"
+)
+
+func Example() {
+	ctx, stop := context.WithCancel(context.Background())
+	m, err := zk.Open(ctx, zk.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer m.Close()
+	services := recipes.NewRegistry[struct{}](m, "/services")
+
+	server := grpc.NewServer()
+	grpc_health_v1.RegisterHealthServer(server, health.NewServer())
+	served := make(chan error)
+	go func() { served <- serve(ctx, services, server, "127.0.0.1:0") }()
+
+	creds := insecure.NewCredentials()
+	conn, err := zkgrpc.NewClient(services, "search", grpc.WithTransportCredentials(creds))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer conn.Close()
+	reply, err := grpc_health_v1.NewHealthClient(conn).Check(ctx, nil, grpc.WaitForReady(true))
+	fmt.Println(reply.GetStatus(), err)
+
+	stop()
+	fmt.Println(<-served)
+	// Output:
+	// SERVING <nil>
+	// <nil>
+}
+
+func serve(ctx context.Context, services *recipes.Registry[struct{}], server *grpc.Server, addr string) error {
+	ln, err := net.Listen("tcp", addr)
+	if err != nil {
+		return err
+	}
+	return zkgrpc.Serve(ctx, server, ln, services, "search", ln.Addr().String(), struct{}{})
+}

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zkgrpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"google.golang.org/grpc"
+)
+
+// Serve runs server on ln, and keeps it registered as an instance of service,
+// also after a session's expiry. addr is the "host:port" that clients dial. The
+// server answers at once, even while the registration waits for a quorum.
+//
+// When ctx is done, Serve deregisters the instance and then stops the server
+// gracefully, so that clients move to other instances without a failed call. It
+// waits for the calls under way; server.Stop ends them. It also deregisters and
+// returns if the server stops for another reason. ln is closed in any case.
+//
+// It returns nil after a clean stop. Errors: the server's, those of
+// recipes.Registry.Offer, zk.ErrBadArguments for a wildcard address, and that of
+// the deregistration, which gives up after 10 s without a quorum.
+func Serve[T any](
+	ctx context.Context, server *grpc.Server, ln net.Listener, r *recipes.Registry[T], service, addr string, payload T,
+) error {
+	defer ln.Close()
+	if host, _, _ := net.SplitHostPort(addr); net.ParseIP(host).IsUnspecified() {
+		return fmt.Errorf("zkgrpc: %w: other hosts cannot dial %s: give this host's address", zk.ErrBadArguments, addr)
+	}
+	serving, stop := context.WithCancel(ctx)
+	served := make(chan error)
+	go func() {
+		err := server.Serve(ln)
+		if errors.Is(err, grpc.ErrServerStopped) && serving.Err() != nil {
+			err = nil // we have stopped it before it began
+		}
+		stop()
+		served <- err
+	}()
+	here, err := r.Offer(serving, service, addr, payload)
+	if err == nil {
+		<-serving.Done()
+		err = here.Close()
+	} else if recipes.Ended(serving, err) {
+		err = nil
+	}
+	stop()
+	server.GracefulStop()
+	return errors.Join(<-served, err)
+}

@@ -4,6 +4,7 @@
 
 test:
 	go test ./...
+	for mod in $$(find admin integrations -name go.mod); do go -C "$${mod%/*}" test ./... || exit; done
 
 lint cross race:
 	.ci/run $@

@@ -66,7 +66,7 @@ func TestAPI(t *testing.T) {
 // public reports whether programs elsewhere can import the package in dir.
 func public(m *module, dir string) bool {
 	files := m.own(func(f *file) bool { return f.dir == dir && !f.test })
-	return !slices.Contains(strings.Split(dir, "/"), "internal") && !slices.ContainsFunc(files, (*file).isMain)
+	return !isInternal(dir) && !slices.ContainsFunc(files, (*file).isMain)
 }
 
 // exported lists what a package exports, sorted: a line for each constant with its value, variable, function and type,

@@ -17,8 +17,10 @@ import (
 func godoc(t *testing.T, m *module, dir string) (*doc.Package, []*ast.File) {
 	t.Helper()
 	var files []*ast.File
-	for _, f := range m.own(func(f *file) bool { return f.dir == dir && !f.test }) {
-		files = append(files, reparse(t, m, f)) // package doc removes what is not exported
+	for _, f := range m.files {
+		if f.dir == dir && !f.test {
+			files = append(files, reparse(t, m, f)) // package doc removes what is not exported
+		}
 	}
 	p, err := doc.NewFromFiles(m.fset, files, path.Join(m.path, dir), doc.PreserveAST)
 	if err != nil {
@@ -86,9 +88,15 @@ var decisionNumber = regexp.MustCompile(`\bD\d+\b`)
 func TestExportedCommentsCiteNoRules(t *testing.T) {
 	m := source(t)
 	defined := rules(t, m)
-	for _, dir := range []string{
+	dirs := []string{
 		".", "admin", "admin/zkotel", "admin/zkprom", "discover", "recipes", "transport", "transport/memnet", "wire", "zktest",
-	} {
+	}
+	for _, f := range m.files {
+		if under(f.dir, "integrations") && !isInternal(f.dir) && !slices.Contains(dirs, f.dir) {
+			dirs = append(dirs, f.dir)
+		}
+	}
+	for _, dir := range dirs {
 		for _, c := range exportedComments(godoc(t, m, dir)) {
 			cited := slices.DeleteFunc(cites(c.Text), func(rule string) bool { return defined[rule] == "" })
 			if cited = append(cited, decisionNumber.FindAllString(c.Text, -1)...); len(cited) > 0 {

@@ -109,7 +109,7 @@ func TestImports(t *testing.T) {
 		of      func(*file) bool
 		imports func(string) bool
 	}{
-		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples")},
+		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples", "integrations")},
 		{"the root knows nothing of HTTP", root, func(p string) bool { return under(p, "net/http") }},
 		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/zkerr", "internal/watch", "internal/audit", "internal/session", "internal/hosted", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
 			dir, ok := m.local(p)
@@ -170,6 +170,22 @@ func TestImports(t *testing.T) {
 			}
 			if under(p, "testing") && !in("internal/sim", "internal/testkit", "internal/testproc", "internal/testsize", "internal/zookeeper", "zktest")(f) {
 				t.Errorf("%s imports %s: the product does not know that it is tested", f.name, p)
+			}
+		}
+	}
+}
+
+// An adapter shows that the public API is enough, also in a module of its own,
+// which the compiler would let import zk's internal packages.
+func TestAdaptersSeeOnlyThePublicAPI(t *testing.T) {
+	m := source(t)
+	for _, f := range m.files {
+		if f.test || !under(f.dir, "integrations") || isInternal(f.dir) {
+			continue
+		}
+		for _, p := range f.imports() {
+			if dir, ours := m.local(p); ours && isInternal(dir) {
+				t.Errorf("%s imports %s: add what the adapter needs to the public API", f.name, p)
 			}
 		}
 	}

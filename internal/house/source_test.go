@@ -53,6 +53,9 @@ func (f *file) isMain() bool { return f.ast.Name.Name == "main" }
 // under reports whether p is dir or below it.
 func under(p, dir string) bool { return p == dir || strings.HasPrefix(p, dir+"/") }
 
+// isInternal reports whether programs elsewhere cannot import from dir.
+func isInternal(dir string) bool { return slices.Contains(strings.Split(dir, "/"), "internal") }
+
 // module is the repository as it lies on disk.
 type module struct {
 	root  string // directory

@@ -43,7 +43,7 @@ func TestPropertiesAreSeeded(t *testing.T) {
 func TestExamples(t *testing.T) {
 	shown := map[string]bool{}
 	for _, f := range source(t).files {
-		if f.nested || f.isMain() || under(f.dir, "internal") || under(f.dir, "cmd") {
+		if f.nested && !under(f.dir, "integrations") || f.isMain() || isInternal(f.dir) || under(f.dir, "cmd") {
 			continue
 		}
 		shown[f.dir] = shown[f.dir] || f.test && strings.Contains(string(f.src), "// Output:") && len(doc.Examples(f.ast)) > 0

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
 )
@@ -250,8 +251,11 @@ func (w *Writer) awaitApplied(ctx context.Context, future raft.ApplyFuture) erro
 	return err
 }
 
-// batchOrigin returns the member that an entry is from, and whether that is busy.
-func batchOrigin(l *raft.Log) (member string, busy bool) {
+// batchOrigin describes an entry for the leader's group commit.
+func batchOrigin(l *raft.Log) raftstore.Origin {
 	b, err := state.ReadBatch(l.Data)
-	return b.Origin, err == nil && len(b.Requests) >= proposer.BusyCalls
+	if err != nil {
+		return raftstore.Origin{}
+	}
+	return raftstore.Origin{Member: b.Origin, Busy: len(b.Requests) >= proposer.BusyCalls, Lone: len(b.Requests) == 1}
 }

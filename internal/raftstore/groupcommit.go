@@ -21,6 +21,8 @@ import (
 // rounds of its own. So the leader holds new entries back until the busy members
 // of the last round have sent their next ones. From then on they share rounds.
 //
+// A lone write may also wait for a second one from another member: see wait.Pairing.
+//
 // Holding only delays an entry. What counts as committed does not depend on it.
 
 const (
@@ -36,34 +38,44 @@ const (
 	fullRound = 32 << 10
 )
 
+// Origin is what Rounds knows of an entry.
+type Origin struct {
+	Member string
+	Busy   bool // the member will probably send another entry as soon as this one is applied
+	Lone   bool // the entry has a single write
+}
+
 // Rounds decides when the leader's next round begins. The zero value holds nothing
 // back. Its lock may be taken inside the store's.
 //
 // Invariant: while entries are held, the timer is set.
 type Rounds struct {
-	mu     sync.Mutex // guards the fields below
-	origin func(*raft.Log) (member string, busy bool)
-	gather wait.Optional
-	timer  *time.Timer
+	mu      sync.Mutex // guards the fields below
+	origin  func(*raft.Log) Origin
+	gather  wait.Optional
+	pairing wait.Pairing
+	timer   *time.Timer
 
 	// Of the last round.
 	began    time.Time
-	end      uint64    // its last entry; 0 once that is applied
-	awaited  []string  // its busy members that have not sent another entry
-	deadline time.Time // for them
+	end      uint64        // its last entry; 0 once that is applied
+	awaited  []string      // its busy members that have not sent another entry
+	deadline time.Time     // for them, or for a second write
+	alone    bool          // it was lone, is not applied, and no entry has come since
+	took     time.Duration // of the last round that was applied
 
 	// Of the next round.
 	first, last uint64 // its entries; first is 0 if it has none
 	bytes       int64
 	busy        []string
+	lone        bool          // it has a single write, which came after the last round was applied
+	pairs       bool          // its first write waits for a second one
 	begun       chan struct{} // closed when it begins; nil until it has to wait
 }
 
-// Gather has the leader hold entries back for busy members. origin names the
-// member that an entry is from, and reports whether that will probably send another
-// one as soon as this one is applied. From then on the caller must call Await
-// before it replicates entries.
-func (r *Rounds) Gather(origin func(*raft.Log) (member string, busy bool)) {
+// Gather has the leader hold entries back by their origin. From then on the caller
+// must call Await before it replicates entries.
+func (r *Rounds) Gather(origin func(*raft.Log) Origin) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.origin = origin
@@ -99,13 +111,19 @@ func (r *Rounds) add(logs []*raft.Log) {
 	if r.origin == nil {
 		return
 	}
+	r.endAloneLocked()
 	for _, l := range logs {
-		member, busy := r.origin(l)
-		r.awaited = slices.DeleteFunc(r.awaited, func(m string) bool { return m == member })
-		if busy {
-			r.busy = append(r.busy, member)
+		o := r.origin(l)
+		r.awaited = slices.DeleteFunc(r.awaited, func(m string) bool { return m == o.Member })
+		if o.Busy {
+			r.busy = append(r.busy, o.Member)
 		}
+		r.lone = o.Lone && r.first == 0 && r.end == 0
 		r.first, r.last, r.bytes = cmp.Or(r.first, l.Index), l.Index, r.bytes+metaOf(l).size()
+	}
+	if r.lone && len(r.awaited) == 0 {
+		patience := r.pairing.Patience()
+		r.pairs, r.deadline = patience > 0, time.Now().Add(patience)
 	}
 	r.scheduleLocked()
 }
@@ -114,10 +132,21 @@ func (r *Rounds) add(logs []*raft.Log) {
 func (r *Rounds) applied(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.end > 0 && index >= r.end {
-		now := time.Now()
-		r.end, r.deadline = 0, now.Add(min(2*now.Sub(r.began), maxGather))
-		r.scheduleLocked()
+	if r.end == 0 || index < r.end {
+		return
+	}
+	now := time.Now()
+	r.took = now.Sub(r.began)
+	r.endAloneLocked()
+	r.end, r.deadline = 0, now.Add(min(2*r.took, maxGather))
+	r.scheduleLocked()
+}
+
+// endAloneLocked notes how long a lone write has stayed alone.
+func (r *Rounds) endAloneLocked() {
+	if r.alone {
+		r.alone = false
+		r.pairing.WentAlone(r.took, time.Since(r.began))
 	}
 }
 
@@ -132,9 +161,10 @@ func (r *Rounds) release(index uint64) {
 
 // scheduleLocked begins the next round if it is due, and otherwise sets the timer.
 func (r *Rounds) scheduleLocked() {
+	complete := len(r.awaited) == 0 && (!r.pairs || !r.lone)
 	switch left := time.Until(r.deadline); {
 	case r.first == 0:
-	case left <= 0 || len(r.awaited) == 0 || r.bytes >= fullRound:
+	case left <= 0 || complete || r.bytes >= fullRound:
 		r.beginLocked()
 	default:
 		if r.begun == nil {
@@ -149,12 +179,17 @@ func (r *Rounds) beginLocked() {
 	if r.begun != nil {
 		close(r.begun)
 		r.timer.Stop()
-		r.gather.Record(now.Before(r.deadline))
+		if r.pairs {
+			r.pairing.Waited(!r.lone)
+		} else {
+			r.gather.Record(now.Before(r.deadline))
+		}
 	}
 	r.awaited, r.busy = r.busy, r.awaited[:0]
 	if r.bytes >= fullRound || r.gather.Skip() {
 		r.awaited = r.awaited[:0]
 	}
 	r.began, r.end, r.deadline = now, r.last, now.Add(maxHold)
+	r.alone, r.lone, r.pairs = r.lone, false, false
 	r.first, r.bytes, r.begun = 0, 0, nil
 }

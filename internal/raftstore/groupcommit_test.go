@@ -12,7 +12,7 @@ import (
 )
 
 // groupLeader is a leader with group commit. An entry's data is the name of its
-// member, in upper case if that is busy.
+// member, in upper case if that is busy, and followed by 1 if it has one write.
 type groupLeader struct {
 	*testing.T
 	s    *Store
@@ -28,7 +28,9 @@ func newGroupLeader(t *testing.T, name string, test func(g *groupLeader)) {
 			s, _ := opened(t, d)
 			g := &groupLeader{t, s, d, &role{raft.Leader, serversOf("a", "b", "c")}, 9}
 			s.Lead("a", g.r)
-			s.Rounds.Gather(func(l *raft.Log) (string, bool) { return strings.ToLower(string(l.Data[:1])), l.Data[0] < 'a' })
+			s.Rounds.Gather(func(l *raft.Log) Origin {
+				return Origin{Member: strings.ToLower(string(l.Data[:1])), Busy: l.Data[0] < 'a', Lone: string(l.Data[1:]) == "1"}
+			})
 			test(g)
 			if err := s.Close(); err != nil {
 				t.Error(err)
@@ -147,4 +149,69 @@ func TestGroupCommit(t *testing.T) {
 		}
 	})
 	newGroupLeader(t, "Close flushes what is held", func(g *groupLeader) { g.append("A", "b") })
+}
+
+// commit lets the entries so far take a round of 2 ms.
+func (g *groupLeader) commit() {
+	time.Sleep(2 * time.Millisecond)
+	g.s.Applied(g.last)
+}
+
+// pair appends two lone writes, the second after a gap, and commits them. It
+// reports whether the first was still held when the second came.
+func (g *groupLeader) pair(gap time.Duration) (shared bool) {
+	g.append("a1")
+	time.Sleep(gap)
+	synctest.Wait()
+	shared = g.s.Rounds.Await(0) < g.last
+	g.append("b1")
+	g.released("the second write has come", g.last)
+	g.commit()
+	return shared
+}
+
+func TestGroupCommitPairs(t *testing.T) {
+	const soon, late = 100 * time.Microsecond, 600 * time.Microsecond
+	newGroupLeader(t, "writes that come in pairs share a round", func(g *groupLeader) {
+		for i := range 10 {
+			if shared := g.pair(soon); shared != (i >= 2) { // one round to measure, and one to notice
+				g.Errorf("pair %d: shared %v", i, shared)
+			}
+		}
+	})
+	newGroupLeader(t, "a write does not wait for one that comes late", func(g *groupLeader) {
+		for i := range 10 {
+			g.append("a1")
+			g.released("the first write", g.last)
+			time.Sleep(late)
+			g.append("b1")
+			g.commit()
+			if g.Failed() {
+				g.Fatal("pair", i)
+			}
+		}
+	})
+	newGroupLeader(t, "when the pairs end, one write waits in vain", func(g *groupLeader) {
+		for range 5 {
+			g.pair(soon)
+		}
+		var waits []time.Duration
+		for range 100 {
+			g.append("a1")
+			if waited := g.waited(); waited > 0 {
+				waits = append(waits, waited)
+			}
+			g.commit()
+		}
+		if len(waits) != 1 || waits[0] != 500*time.Microsecond {
+			g.Errorf("it waits for %v", waits)
+		}
+	})
+	newGroupLeader(t, "an entry with two writes does not wait", func(g *groupLeader) {
+		for range 5 {
+			g.pair(soon)
+		}
+		g.append("a")
+		g.released("two writes", g.last)
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
@@ -82,7 +83,8 @@ type Inflight struct {
 	Data []byte // the encoded Batch
 
 	calls       []*Call
-	behind      int // how many calls were queued when it was applied
+	followed    time.Time // when a call first waited behind it
+	behind      int       // how many calls were queued when it was applied
 	sent        bool
 	sawSnapshot bool // a snapshot has replaced the state since it was sent
 	done        chan struct{}
@@ -116,6 +118,9 @@ func (p *Proposer) Enqueue(ctx context.Context, c *Call, block bool) error {
 			return p.closed
 		}
 		if len(p.queue) == 0 || len(p.queue) < p.cfg.MaxCalls && p.bytes+len(c.Raw) <= p.cfg.MaxBytes {
+			if b := p.inflight; b != nil && b.followed.IsZero() {
+				b.followed = time.Now()
+			}
 			p.queue = append(p.queue, c)
 			p.bytes += len(c.Raw)
 			p.mu.Unlock()

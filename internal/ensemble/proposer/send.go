@@ -26,20 +26,45 @@ const (
 
 // Run proposes batches until the member stops.
 func (p *Proposer) Run() {
-	for {
-		select {
-		case <-p.wake:
-		case <-p.life.Done():
-			return
-		}
-		for b := p.Next(); b != nil; b = p.Next() {
-			began := time.Now()
-			if !p.drive(b) {
+	// A call that ends a pause and one that has waited behind a batch come from
+	// different patterns of writes, so what holds for one says little of the other.
+	var afterPause, afterBatch wait.Pairing
+	for p.awaitQueued(1, nil) {
+		pairing := &afterPause
+		for p.queued(1) && p.life.Err() == nil {
+			if !p.propose(pairing) {
 				return
 			}
-			p.linger(b, time.Since(began)/2)
+			pairing = &afterBatch
 		}
 	}
+}
+
+// propose packs a batch and drives it. It returns false if the member stops first.
+func (p *Proposer) propose(pairing *wait.Pairing) bool {
+	if !p.queued(2) {
+		if patience := pairing.Patience(); patience > 0 {
+			pairing.Waited(p.awaitQueued(2, time.After(patience)))
+		}
+	}
+	b := p.Next()
+	if b == nil { // its calls were withdrawn or rejected
+		return true
+	}
+	began := time.Now()
+	if !p.drive(b) {
+		return false
+	}
+	took := time.Since(began)
+	if len(b.calls) == 1 {
+		gap := took
+		if !b.followed.IsZero() {
+			gap = b.followed.Sub(began)
+		}
+		pairing.WentAlone(took, gap)
+	}
+	p.linger(b, took/2)
+	return true
 }
 
 // EpochBegan reports that this member has applied the first entry of a term. A
@@ -120,18 +145,25 @@ func (p *Proposer) linger(b *Inflight, limit time.Duration) {
 	if p.lingering.Skip() || all < BusyCalls {
 		return
 	}
-	timer := time.NewTimer(min(limit, maxLinger))
-	defer timer.Stop()
-	for late := false; !late && !p.queued(all); {
+	p.awaitQueued(all, time.After(min(limit, maxLinger)))
+	p.lingering.Record(p.queued(all - len(b.calls)/2))
+}
+
+// awaitQueued waits until so many calls are queued, the deadline has come or the
+// member stops. It reports whether they are there, and false if the member stops.
+func (p *Proposer) awaitQueued(calls int, deadline <-chan time.Time) bool {
+	for p.life.Err() == nil {
+		if p.queued(calls) {
+			return true
+		}
 		select {
 		case <-p.wake:
-		case <-timer.C:
-			late = true
+		case <-deadline:
+			return p.queued(calls)
 		case <-p.life.Done():
-			return
 		}
 	}
-	p.lingering.Record(p.queued(all - len(b.calls)/2))
+	return false
 }
 
 // queued reports whether so many calls wait, or enough bytes to fill a batch.

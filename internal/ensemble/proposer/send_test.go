@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package proposer
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+)
+
+const (
+	round = 2 * time.Millisecond   // from the sending of a batch until it is applied
+	soon  = 100 * time.Microsecond // a client's way there and back
+)
+
+// withProposer runs a test in simulated time. write returns when a call is applied.
+func withProposer(t *testing.T, test func(t *testing.T, write func(), stats *Stats)) {
+	synctest.Test(t, func(t *testing.T) {
+		life, stop := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		var p *Proposer
+		p = New(life, Config{
+			Origin: "m", MaxCalls: 10, MaxBytes: 100, Stats: new(Stats), Go: running.Go,
+			Term: func() uint64 { return 1 },
+			Send: func(data []byte) error {
+				b, err := state.ReadBatch(data)
+				time.Sleep(round)
+				p.Applied(b.Number, 0, make([]state.Outcome, len(b.Requests)), nil, true)
+				return err
+			},
+		})
+		p.Joined(1)
+		running.Go(p.Run)
+		defer running.Wait()
+		defer stop()
+		test(t, func() {
+			c := NewCall([]byte("x"))
+			if err := p.Enqueue(life, c, false); err != nil {
+				t.Error(err)
+				return
+			}
+			<-c.Done
+		}, p.cfg.Stats)
+	})
+}
+
+func TestLoneCallerNeverWaits(t *testing.T) {
+	withProposer(t, func(t *testing.T, write func(), _ *Stats) {
+		for i := range 100 {
+			began := time.Now()
+			if write(); time.Since(began) != round {
+				t.Fatalf("write %d takes %v", i, time.Since(began))
+			}
+			time.Sleep(soon)
+		}
+	})
+}
+
+func TestTwoCallersShareBatches(t *testing.T) {
+	withProposer(t, func(t *testing.T, write func(), stats *Stats) {
+		var callers sync.WaitGroup
+		for i := range time.Duration(2) {
+			callers.Go(func() {
+				for range 100 {
+					time.Sleep((1 + i) * soon)
+					write()
+				}
+			})
+		}
+		callers.Wait()
+		if got := stats.Frames.Load(); got > 105 {
+			t.Errorf("200 writes take %d batches", got)
+		}
+	})
+}
+
+// Each release prompts two writes: the old holder joins again, and a little later
+// the new one releases.
+func TestLockHandoffTakesOneBatch(t *testing.T) {
+	withProposer(t, func(t *testing.T, write func(), stats *Stats) {
+		var joins sync.WaitGroup
+		for range 100 {
+			time.Sleep(soon)
+			joins.Go(write)
+			time.Sleep(soon)
+			write()
+		}
+		joins.Wait()
+		if got := stats.Frames.Load(); got > 105 {
+			t.Errorf("100 handoffs take %d batches", got)
+		}
+
+		began := time.Now()
+		for range 100 {
+			time.Sleep(soon)
+			write()
+		}
+		if lost := time.Since(began) - 100*(soon+round); lost > round/2 {
+			t.Errorf("after the pairs, a lone caller waits for %v in all", lost)
+		}
+	})
+}

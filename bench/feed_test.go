@@ -95,7 +95,7 @@ func readFeeds(b *testing.B, s *zk.Session, path string, n int) (stop func()) {
 // processor time per write.
 func writeTurn(b *testing.B, s *zk.Session) (rate, cost float64) {
 	var written atomic.Int64
-	before, began := processorTime(b), time.Now()
+	before, began := processorTime(), time.Now()
 	err := repeat(64, func(int) bool { return time.Since(began) < feedTurn }, func(c, _ int) error {
 		defer written.Add(1)
 		_, err := s.Set(b.Context(), fmt.Sprint("/busy/", c), make([]byte, valueSize), zk.AnyVersion)
@@ -105,5 +105,5 @@ func writeTurn(b *testing.B, s *zk.Session) (rate, cost float64) {
 		b.Fatal(err)
 	}
 	n := float64(written.Load())
-	return n / time.Since(began).Seconds(), float64(processorTime(b)-before) / n
+	return n / time.Since(began).Seconds(), float64(processorTime()-before) / n
 }

@@ -69,16 +69,16 @@ func BenchmarkObservers(b *testing.B) {
 				b.Fatal(err)
 			}
 		}
-		began, before := time.Now(), processorTime(b)
+		began, before := time.Now(), processorTime()
 		time.Sleep(2 * time.Second)
-		idle := 100 * float64(processorTime(b)-before) / float64(time.Since(began))
+		idle := 100 * float64(processorTime()-before) / float64(time.Since(began))
 		b.Run(fmt.Sprintf("observers=%d", observers), func(b *testing.B) {
-			before := processorTime(b)
+			before := processorTime()
 			drive(b, 64, "writes/s", func(c, _ int) error {
 				_, err := s.Set(ctx, fmt.Sprintf("/%d/%d", observers, c), value, zk.AnyVersion)
 				return err
 			})
-			b.ReportMetric(float64((processorTime(b)-before).Microseconds())/float64(b.N), "µs-of-voters/write")
+			b.ReportMetric(float64((processorTime()-before).Microseconds())/float64(b.N), "µs-of-voters/write")
 			b.ReportMetric(idle, "idle-%-of-a-core")
 		})
 	}

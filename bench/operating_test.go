@@ -112,7 +112,7 @@ func BenchmarkOperating(b *testing.B) {
 		var operator sync.WaitGroup
 		under, end := context.WithTimeout(ctx, operatingTurn)
 		defer end()
-		before, began := processorTime(b), time.Now()
+		before, began := processorTime(), time.Now()
 		if operate != nil {
 			operator.Go(func() { operate(under) })
 		}
@@ -126,7 +126,7 @@ func BenchmarkOperating(b *testing.B) {
 		}
 		rate = float64(written.Load()) / time.Since(began).Seconds()
 		operator.Wait()
-		return rate, float64(processorTime(b)-before) / float64(written.Load())
+		return rate, float64(processorTime()-before) / float64(written.Load())
 	}
 	for range 4 { // warm up
 		turn(nil)
@@ -170,10 +170,8 @@ func median(list []float64) (m, low, high float64) {
 }
 
 // processorTime is what this process has used, in user mode and in the kernel.
-func processorTime(b *testing.B) time.Duration {
+func processorTime() time.Duration {
 	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		b.Fatal(err)
-	}
+	syscall.Getrusage(syscall.RUSAGE_SELF, &u) // it fails only for bad arguments
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

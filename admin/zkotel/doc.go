@@ -25,6 +25,10 @@
 // So the trace survives retries, the dead-letter queue and a redrive, in every
 // layout. Workers that do not know the field ignore it.
 //
+// A failed span has the attribute error.type: "panic", "context.Canceled",
+// "context.DeadlineExceeded", or else the result of the error's method
+// ErrorType() string, or its Go type.
+//
 // It is a module of its own, so that other programs do not depend on
 // OpenTelemetry.
 package zkotel

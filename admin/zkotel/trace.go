@@ -4,11 +4,13 @@ package zkotel
 
 import (
 	"context"
+	"errors"
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/propagation"
+	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 )
 
@@ -31,13 +33,17 @@ func Enqueue(ctx context.Context, queue string, put func(context.Context, Carrie
 }
 
 // Process calls do in a consumer span named "process QUEUE", and returns its
-// error. The span is a child of the one that enqueued the job. If c is empty or
-// invalid, the span starts a new trace.
+// error. The span is a child of the one that enqueued the job, and links to it.
+// If c is empty or invalid, the span starts a new trace.
 func Process(ctx context.Context, queue string, c Carrier, do func(context.Context) error) error {
 	ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{}) // the worker's own span may last for days
 	fields := propagation.MapCarrier{"traceparent": c.Parent, "tracestate": c.State}
 	ctx = propagation.TraceContext{}.Extract(ctx, fields)
-	return inSpan(ctx, "process "+queue, do, trace.WithSpanKind(trace.SpanKindConsumer), messaging(queue, "process"))
+	opts := []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindConsumer), messaging(queue, "process")}
+	if enqueue := trace.LinkFromContext(ctx); enqueue.SpanContext.IsValid() {
+		opts = append(opts, trace.WithLinks(enqueue))
+	}
+	return inSpan(ctx, "process "+queue, do, opts...)
 }
 
 // Cron wraps a job for recipes.Cron.Run. Each run starts a new trace, with a
@@ -86,6 +92,7 @@ func inSpan(ctx context.Context, name string, fn func(context.Context) error, op
 	returned := false
 	defer func() {
 		if !returned {
+			span.SetAttributes(semconv.ErrorTypeKey.String("panic"))
 			span.SetStatus(codes.Error, "panic")
 		}
 	}()
@@ -93,7 +100,20 @@ func inSpan(ctx context.Context, name string, fn func(context.Context) error, op
 	returned = true
 	if err != nil {
 		span.RecordError(err)
+		span.SetAttributes(errorType(err))
 		span.SetStatus(codes.Error, err.Error())
 	}
 	return err
+}
+
+// errorType names the class of err. The type of a context's error says nothing,
+// and a dashboard must tell a shutdown from a timeout.
+func errorType(err error) attribute.KeyValue {
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return semconv.ErrorTypeKey.String("context.DeadlineExceeded")
+	case errors.Is(err, context.Canceled):
+		return semconv.ErrorTypeKey.String("context.Canceled")
+	}
+	return semconv.ErrorType(err)
 }

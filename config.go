@@ -187,6 +187,11 @@ type Config struct {
 	// leader's setting counts.
 	RefuseTTL bool
 
+	// Auth has the identities of the shared session, as in SessionConfig, so that
+	// recipes can use znodes that an ACL closes. Other sessions do not get them. If
+	// one is invalid, Member.Session fails with ErrAuthFailed.
+	Auth []Auth
+
 	// SuperDigest makes a session with this digest identity a super user. It is
 	// "user:base64hash", as DigestID returns it. With anything else, such as the
 	// password itself, there is no super user, and Open warns of it.
@@ -290,6 +295,7 @@ func (c Config) withDefaults() (Config, error) {
 	orDefault(&c.MaxEphemerals, defaultEphemerals)
 	orDefault(&c.FeedBytes, 16<<20)
 	orDefault(&c.ReapInterval, time.Minute)
+	c.Auth = cloneAuth(c.Auth)
 	if c.Now == nil {
 		c.Now = time.Now
 	}

@@ -99,10 +99,7 @@ func OpenRemote(ctx context.Context, cfg RemoteConfig) (*Remote, error) {
 	if why := state.BadPath(cmp.Or(cfg.Chroot, "/")); why != "" {
 		return nil, reject("open", cfg.Chroot, ErrBadArguments, why)
 	}
-	cfg.Session.Auth = slices.Clone(cfg.Session.Auth)
-	for i := range cfg.Session.Auth {
-		cfg.Session.Auth[i].Cred = slices.Clone(cfg.Session.Auth[i].Cred)
-	}
+	cfg.Session.Auth = cloneAuth(cfg.Session.Auth)
 	cfg.Logger = logging.Quiet(cfg.Logger)
 	r := &Remote{cfg: cfg, home: remote.Home{Log: cfg.Logger}}
 	r.life, r.stop = context.WithCancelCause(context.Background())

@@ -7,6 +7,7 @@ import (
 	"context"
 	"iter"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -103,6 +104,11 @@ func (c *SessionConfig) internal() session.Config {
 type Auth struct {
 	Scheme string
 	Cred   []byte
+}
+
+// cloneAuth copies credentials that are kept for later sessions.
+func cloneAuth(list []Auth) []Auth {
+	return convert(list, func(a Auth) Auth { return Auth{a.Scheme, slices.Clone(a.Cred)} })
 }
 
 func internalAuth(list []Auth) []session.Auth {

@@ -225,7 +225,7 @@ func (m *Member) Session(ctx context.Context) (*Session, error) {
 }
 
 func (m *Member) openShared(ctx context.Context) (*Session, error) {
-	s, err := m.NewSession(ctx, SessionConfig{Name: sharedName})
+	s, err := m.NewSession(ctx, SessionConfig{Name: sharedName, Auth: m.cfg.Auth})
 	if err == nil {
 		m.sessions.CloseOrphans(ctx, sharedName)
 	}

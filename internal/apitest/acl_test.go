@@ -262,3 +262,28 @@ func TestPlainPasswordIsNoSuperDigest(t *testing.T) {
 		}
 	}
 }
+
+// Config.Auth counts for every shared session, and for no other.
+func TestSharedSessionsHaveConfiguredIdentities(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{Auth: []zk.Auth{auth("digest", "app:secret")}}}
+	zktest.Run(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		clear(cfg.Base.Auth[0].Cred) // Open has made a copy
+		m := c.Member(0)
+		first, err := m.Session(ctx)
+		must(t, err)
+		_, err = first.Do(ctx, zk.OpCreate("/closed", nil, zk.Persistent).WithACL(zk.CreatorACL()...))
+		must(t, err)
+		must(t, c.Expire(ctx, first))
+		client, err := c.Client(ctx, "client")
+		must(t, err)
+		for src, want := range map[zk.SessionSource]error{
+			m: nil, as(t, ctx, m, auth("digest", "app:secret")): nil, as(t, ctx, m): zk.ErrNoAuth, client: zk.ErrNoAuth,
+		} {
+			s, err := src.Session(ctx)
+			must(t, err)
+			if _, _, err := s.Get(ctx, "/closed"); !errors.Is(err, want) {
+				t.Errorf("a session of %T: %v, want %v", src, err, want)
+			}
+		}
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/zk/zk"
 )
@@ -125,6 +126,13 @@ func (d *directory) advance() error {
 	return d.now.err
 }
 
+// step is advance, and returns how the children have changed.
+func (d *directory) step() ([]Change, error) {
+	before := d.now.tree
+	err := d.advance()
+	return slices.DeleteFunc(changes(before, d.now.tree), func(c Change) bool { return c.Path == d.cache.Root }), err
+}
+
 // entries returns what readChildren would return, as of this state.
 func (d *directory) entries() (list []zk.Znode) {
 	d.now.tree.ascend(func(z zk.Znode) bool {
@@ -136,48 +144,13 @@ func (d *directory) entries() (list []zk.Znode) {
 	return list
 }
 
-// watchDirectory yields the children of a directory, and yields the newest
-// state again whenever a child or its data has changed. It ends with ctx or a
-// read error, and with the session only if src has no other.
-func watchDirectory(ctx context.Context, src zk.SessionSource, op, path string) iter.Seq2[[]zk.Znode, error] {
-	return func(yield func([]zk.Znode, error) bool) {
-		if _, err := session(ctx, src, op, path); err != nil {
-			yield(nil, err)
-			return
-		}
-		d, err := openDirectory(ctx, src, path)
-		if err != nil {
-			yield(nil, err)
-			return
-		}
-		defer d.close()
-		for yielded := (*cacheSnapshot)(nil); ; {
-			if yielded == nil || differs(yielded.tree, d.now.tree, path) {
-				if !yield(d.entries(), nil) {
-					return
-				}
-			}
-			yielded = d.now
-			select {
-			case <-d.changed():
-				err = d.advance()
-			case <-ctx.Done():
-				err = contextError(ctx)
-			}
-			if err != nil {
-				yield(nil, err)
+// changes is Cache.Changes for the children alone, and without Reset.
+func (d *directory) changes(ctx context.Context) iter.Seq2[Change, error] {
+	return func(yield func(Change, error) bool) {
+		for c, err := range d.cache.Changes(ctx) {
+			if c.Kind != Reset && c.Path != d.cache.Root && !yield(c, err) {
 				return
 			}
 		}
 	}
-}
-
-// differs reports whether the children, or their data, are not the same.
-func differs(a, b *treap, dir string) bool {
-	for _, c := range changes(a, b) {
-		if c.Path != dir {
-			return true
-		}
-	}
-	return false
 }

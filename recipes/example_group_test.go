@@ -85,3 +85,36 @@ func ExampleRendezvous() {
 	// from ann
 	// from ann
 }
+
+// Changes yields one member at a time, so it suits a large group.
+func ExampleGroup_Changes() {
+	ctx := context.Background()
+	m, err := zk.Open(ctx, zk.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer m.Close()
+
+	crew := recipes.NewGroup(m, "/app/crew")
+	ann, err := crew.Join(ctx, "ann", nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	for change, err := range crew.Changes(ctx) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		if change.Kind == recipes.Removed {
+			fmt.Println(change.Old.ID, "has left")
+			break
+		}
+		fmt.Println(change.New.ID, "is here")
+		if err := ann.Stop(ctx); err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	// Output:
+	// ann is here
+	// ann has left
+}

@@ -27,8 +27,8 @@ const Shallow Layout = 65
 // not members. PATH is a container.
 //
 // Cost: one write to join, to change the data and to leave, as for a Presence.
-// Members takes local reads. Watch and Settled take one local watch, one local
-// read for each change, and a goroutine until they return.
+// Members takes local reads. Watch, Changes and Settled take one local watch, one
+// local read for each change, and a goroutine until they return.
 //
 // A member that has crashed is listed until its session times out. One that
 // comes back may be seen to go and come. You see what this member of the
@@ -95,11 +95,21 @@ func (g *Group) id(name, data string) (id string, ok bool) {
 	return name, g.layout() == Curator
 }
 
+// member reads a child of the directory. Whether that is a member does not change
+// while it exists.
+func (g *Group) member(z zk.Znode) (m Member, ok bool) {
+	id, ok := g.id(base(z.Path), z.Data)
+	if !ok || z.Stat.EphemeralOwner == 0 {
+		return m, false
+	}
+	return Member{ID: id, Data: []byte(z.Data), Token: zk.Token(z.Stat.Czxid)}, true
+}
+
 // members are those of a directory, by id.
 func (g *Group) members(list []zk.Znode) (all []Member) {
 	for _, z := range list {
-		if id, ok := g.id(base(z.Path), z.Data); ok && z.Stat.EphemeralOwner != 0 {
-			all = append(all, Member{ID: id, Data: []byte(z.Data), Token: zk.Token(z.Stat.Czxid)})
+		if m, ok := g.member(z); ok {
+			all = append(all, m)
 		}
 	}
 	slices.SortFunc(all, func(a, b Member) int {
@@ -132,7 +142,7 @@ func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, er
 // is what this member of the ensemble knows, which may be stale. It leaves out
 // members whose znode the session may not read. If there is no directory, the
 // group is empty. It costs no message, but time and memory grow with the group.
-// To follow a large group, use Watch. Errors: those of every read.
+// To follow a large group, use Changes. Errors: those of every read.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	s, err := session(ctx, g.Session, "members", g.Path)
 	if err != nil {
@@ -146,14 +156,70 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 // joined, left or changed its data. You only get the newest state. It stops
 // when ctx is done, or on a read error. It stops with the session only if the
 // group was made with a *zk.Session.
+//
+// Each list is a copy. To follow a large group, use Changes.
 func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	return func(yield func([]Member, error) bool) {
-		for list, err := range watchDirectory(ctx, g.Session, "watch group", g.Path) {
-			if !yield(g.members(list), err) {
+		d, err := g.open(ctx, "watch group")
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		defer d.close()
+		for changed := true; err == nil; {
+			if changed && !yield(g.members(d.entries()), nil) {
+				return
+			}
+			select {
+			case <-d.changed():
+				var list []Change
+				list, err = d.step()
+				changed = len(list) > 0
+			case <-ctx.Done():
+				err = contextError(ctx)
+			}
+		}
+		yield(nil, err)
+	}
+}
+
+// MemberChange says that a member has joined, changed its data or left.
+type MemberChange struct {
+	Kind     ChangeKind // Added, Updated or Removed
+	Old, New Member     // Old is zero for Added, and New for Removed
+}
+
+// Changes first yields the group's members as Added, and then each change, as
+// Cache.Changes does. A change costs the same however many members there are.
+// Errors, and when it stops, are as for Watch.
+func (g *Group) Changes(ctx context.Context) iter.Seq2[MemberChange, error] {
+	return func(yield func(MemberChange, error) bool) {
+		d, err := g.open(ctx, "watch group")
+		if err != nil {
+			yield(MemberChange{}, err)
+			return
+		}
+		defer d.close()
+		for c, err := range d.changes(ctx) {
+			if change, ok := g.memberChange(c); (ok || err != nil) && !yield(change, err) {
 				return
 			}
 		}
 	}
+}
+
+// memberChange reports false if the znode is no member.
+func (g *Group) memberChange(c Change) (MemberChange, bool) {
+	old, was := g.member(c.Old)
+	now, is := g.member(c.New)
+	return MemberChange{c.Kind, old, now}, was || is
+}
+
+func (g *Group) open(ctx context.Context, op string) (*directory, error) {
+	if _, err := session(ctx, g.Session, op, g.Path); err != nil {
+		return nil, err
+	}
+	return openDirectory(ctx, g.Session, g.Path)
 }
 
 // Settled waits until no member has joined or left for the time quiet, by the
@@ -163,31 +229,32 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 // costs no message, but one local watch, and a goroutine while it waits.
 // Errors: ctx's, and those of every read.
 func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, error) {
-	if _, err := session(ctx, g.Session, "settled", g.Path); err != nil {
-		return nil, err
-	}
-	d, err := openDirectory(ctx, g.Session, g.Path)
+	d, err := g.open(ctx, "settled")
 	if err != nil {
 		return nil, err
 	}
 	defer d.close()
 	still := time.NewTimer(quiet)
 	defer still.Stop()
-	for now := g.members(d.entries()); ; {
+	for {
 		select {
 		case <-d.changed():
-			if err := d.advance(); err != nil {
+			list, err := d.step()
+			if err != nil {
 				return nil, err
 			}
-			next := g.members(d.entries())
-			if !slices.EqualFunc(now, next, func(a, b Member) bool { return a.Token == b.Token }) {
+			if slices.ContainsFunc(list, g.joinsOrLeaves) {
 				still.Reset(quiet)
 			}
-			now = next
 		case <-still.C:
-			return now, nil
+			return g.members(d.entries()), nil
 		case <-ctx.Done():
 			return nil, contextError(ctx)
 		}
 	}
+}
+
+func (g *Group) joinsOrLeaves(c Change) bool {
+	_, member := g.memberChange(c)
+	return member && c.Kind != Updated
 }

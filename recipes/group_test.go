@@ -266,3 +266,31 @@ func TestGroupWatchCostWithManyMembers(t *testing.T) {
 		residue(t, ctx, c, "/")
 	})
 }
+
+func TestGroupChanges(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		follow(t, recipes.NewGroup(s, "g").Changes(ctx)).end(zk.ErrBadArguments)
+		g := recipes.NewGroup(s, "/g")
+		a := join(t, ctx, g, "a", "1")
+		following, stop := context.WithCancel(ctx)
+		f := follow(t, g.Changes(following))
+		next := func(want string) {
+			t.Helper()
+			c := f.next()
+			if got := fmt.Sprintf("%v %s%s>%s%s", c.Kind, c.Old.ID, c.Old.Data, c.New.ID, c.New.Data); got != want {
+				t.Fatalf("%s, want %s", got, want)
+			}
+		}
+		next("added >a1")
+		_, err := s.Txn(ctx, zk.OpCreate("/g/settings", nil, zk.Persistent), zk.OpSet("/g", []byte("x"), zk.AnyVersion))
+		must(t, err)
+		must(t, a.Set(ctx, []byte("2")))
+		next("updated a1>a2")
+		must(t, a.Stop(ctx))
+		next("removed a2>")
+		f.quiet()
+		stop()
+		f.end(context.Canceled)
+	})
+}

@@ -24,8 +24,9 @@ var ErrNoInstance = errors.New("recipes: no instance")
 //
 // Layout: that of its Registry. Cost: while nothing changes, Pick reads nothing
 // and takes constant time, also on a client. After a change it reads and decodes
-// only that, and copies the list for its Strategy. There is one watch, which ends
-// with Close or after a minute without a Pick, and no goroutine.
+// only that. A Strategy takes the whole list, so the next Pick then also copies
+// that: give a large service none. There is one watch, which ends with Close or
+// after a minute without a Pick, and no goroutine.
 //
 // It uses what this member of the ensemble knows now, but does not follow a
 // change that affects only an access control list. A client without a connection
@@ -43,20 +44,18 @@ type Provider[T any] struct {
 
 	registry *Registry[T]
 	service  string
-	pick     Strategy[T]
+	pick     Strategy[T] // nil: in turn
 	mirror   mirror
 
-	mu      sync.Mutex // guards the fields below
-	closed  bool
-	known   instanceList[T]
-	errs    map[incarnation][]time.Time // the newest, at most Threshold
-	version uint64                      // counts the changes of what Pick may return
-	pardon  time.Time                   // when errors next stop counting; zero if none is skipped
-	spare   []*pickList[T]
+	mu     sync.Mutex // guards the fields below
+	closed bool
+	pool   instancePool[T]
+	turn   uint64 // counts the picks without a strategy
+	spare  []*pickList[T]
 }
 
-// pickList is what Pick may return, as of one version. Each call borrows one, so
-// that a strategy which sorts it disturbs no other.
+// pickList is what a strategy chooses from, as of one version of the pool. Each
+// call borrows one, so that a strategy which sorts it disturbs no other.
 type pickList[T any] struct {
 	version   uint64
 	instances []Instance[T]
@@ -65,23 +64,10 @@ type pickList[T any] struct {
 // maxSpareLists bounds the lists that a Provider keeps for concurrent calls.
 const maxSpareLists = 16
 
-// incarnation names an instance since it was registered: one that was restarted
-// has no errors yet.
-type incarnation struct {
-	id         string
-	registered int64
-}
-
-func incarnationOf[T any](in Instance[T]) incarnation {
-	return incarnation{in.ID, in.Registered.UnixMilli()}
-}
-
-// Provider returns a provider for a service. pick chooses among the instances,
-// and nil means RoundRobin.
+// Provider returns a provider for a service. pick chooses among the instances.
+// nil takes them in turn, like RoundRobin, but needs no copy of the list after a
+// change, so its cost does not grow with the service.
 func (r *Registry[T]) Provider(service string, pick Strategy[T]) *Provider[T] {
-	if pick == nil {
-		pick = RoundRobin[T]()
-	}
 	return &Provider[T]{registry: r, service: service, pick: pick}
 }
 
@@ -120,19 +106,36 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 			return in, err
 		}
 	}
-	fit, err := p.borrow()
+	if p.pick == nil {
+		in, err = p.pickInTurn()
+	} else {
+		in, err = p.pickByStrategy(dir)
+	}
+	return in.own(), err
+}
+
+func (p *Provider[T]) pickInTurn() (Instance[T], error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	fit, err := p.fit()
 	if err != nil {
-		return in, err
+		return Instance[T]{}, err
 	}
-	defer p.giveBack(fit)
-	if len(fit.instances) == 0 {
-		return in, ErrNoInstance
+	p.turn++
+	return fit[(p.turn-1)%uint64(len(fit))].in, nil
+}
+
+func (p *Provider[T]) pickByStrategy(dir string) (Instance[T], error) {
+	c, err := p.borrow()
+	if err != nil {
+		return Instance[T]{}, err
 	}
-	i := p.pick(fit.instances) // not under the lock: it may call NoteError
-	if i < 0 || i >= len(fit.instances) {
-		return in, badArgument("pick", dir, "the strategy picked an instance that does not exist")
+	defer p.giveBack(c)
+	i := p.pick(c.instances) // not under the lock: it may call NoteError
+	if i < 0 || i >= len(c.instances) {
+		return Instance[T]{}, badArgument("pick", dir, "the strategy picked an instance that does not exist")
 	}
-	return fit.instances[i].own(), nil
+	return c.instances[i], nil
 }
 
 // Do picks an instance, calls fn with it, and notes fn's error, so you need not
@@ -157,23 +160,29 @@ func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in In
 func (p *Provider[T]) advance(dir string, tree *treap) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed {
-		return
-	}
-	if changed, _ := p.known.advance(p.registry, dir, tree); changed {
-		p.version++
+	if !p.closed {
+		p.pool.advance(p.registry, dir, tree)
 	}
 }
 
-// borrow returns the instances that Pick may return.
-func (p *Provider[T]) borrow() (*pickList[T], error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// fit returns the instances that Pick may return, at least one. The caller holds mu.
+func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	if p.closed {
 		return nil, opError("pick", p.registry.Base, zk.ErrClosed)
 	}
-	if !p.pardon.IsZero() && !time.Now().Before(p.pardon) {
-		p.version++
+	if p.pool.pardon(p.window()); len(p.pool.fit) == 0 {
+		return nil, ErrNoInstance
+	}
+	return p.pool.fit, nil
+}
+
+// borrow returns a copy of fit.
+func (p *Provider[T]) borrow() (*pickList[T], error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	fit, err := p.fit()
+	if err != nil {
+		return nil, err
 	}
 	c := &pickList[T]{}
 	if last := len(p.spare) - 1; last >= 0 {
@@ -181,27 +190,14 @@ func (p *Provider[T]) borrow() (*pickList[T], error) {
 		p.spare = slices.Delete(p.spare, last, last+1)
 	}
 	// A strategy that filters with package slices leaves zeros at the end.
-	if n := len(c.instances); c.version != p.version || n > 0 && !c.instances[n-1].Enabled {
-		p.fill(c)
+	if c.version != p.pool.version || !c.instances[len(c.instances)-1].Enabled {
+		clear(c.instances)
+		c.version, c.instances = p.pool.version, slices.Grow(c.instances[:0], len(fit))
+		for _, e := range fit {
+			c.instances = append(c.instances, e.in)
+		}
 	}
 	return c, nil
-}
-
-// fill brings c up to date. The caller holds mu.
-func (p *Provider[T]) fill(c *pickList[T]) {
-	clear(c.instances)
-	c.version, c.instances, p.pardon = p.version, slices.Grow(c.instances[:0], len(p.known.entries)), time.Time{}
-	now := time.Now()
-	for _, e := range p.known.entries {
-		if !e.valid || !e.in.Enabled {
-			continue
-		}
-		if until := p.skippedUntil(incarnationOf(e.in)); !until.After(now) {
-			c.instances = append(c.instances, e.in)
-		} else if p.pardon.IsZero() || until.Before(p.pardon) {
-			p.pardon = until
-		}
-	}
 }
 
 func (p *Provider[T]) giveBack(c *pickList[T]) {
@@ -212,39 +208,15 @@ func (p *Provider[T]) giveBack(c *pickList[T]) {
 	}
 }
 
-// skippedUntil returns when an instance no longer has too many recent errors. It
-// is zero if it has too few.
-func (p *Provider[T]) skippedUntil(i incarnation) time.Time {
-	if errs := p.errs[i]; len(errs) >= p.threshold() {
-		return errs[0].Add(p.window())
-	}
-	return time.Time{}
-}
-
 // NoteError reports that an instance has failed. It costs nothing, and counts
 // only for this Provider. It also counts only for this registration of the
 // instance (ID and Registered), so an instance that was restarted begins anew.
 func (p *Provider[T]) NoteError(in Instance[T]) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed {
-		return
-	}
-	for i, errs := range p.errs {
-		if time.Since(errs[len(errs)-1]) >= p.window() {
-			delete(p.errs, i)
-		}
-	}
-	if p.errs == nil {
-		p.errs = map[incarnation][]time.Time{}
-	}
-	i := incarnationOf(in)
-	now := time.Now()
-	skipped := p.skippedUntil(i).After(now)
-	errs := append(p.errs[i], now)
-	p.errs[i] = errs[max(0, len(errs)-p.threshold()):]
-	if !skipped && p.skippedUntil(i).After(now) {
-		p.version++
+	if !p.closed {
+		p.pool.pardon(p.window())
+		p.pool.noteError(incarnationOf(in), p.threshold())
 	}
 }
 
@@ -254,7 +226,7 @@ func (p *Provider[T]) Close() {
 	p.mirror.close()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.closed, p.known, p.errs, p.spare = true, instanceList[T]{}, nil, nil
+	p.closed, p.pool, p.spare = true, instancePool[T]{}, nil
 }
 
 // Strategy chooses one of several instances, and returns its index. There is at

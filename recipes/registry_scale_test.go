@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"math/rand/v2"
 	"runtime"
 	"slices"
 	"strings"
@@ -113,6 +115,87 @@ func TestRegistryCostsDoNotGrowWithInstances(t *testing.T) {
 	if manyPicks > 2*fewPicks+100_000 || manyChanges > 3*fewChanges {
 		t.Error("they grow with the instances")
 	}
+}
+
+// GRP-L2.
+func TestGroupCostsDoNotGrowWithMembers(t *testing.T) {
+	measure := func(n int) (bytes uint64) {
+		quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			s := session(t, ctx, c.Member(0))
+			var joins []zk.Op
+			for i := range n + 50 {
+				joins = append(joins, zk.OpCreate(fmt.Sprint("/g/", i), nil, zk.Ephemeral|zk.Parents))
+			}
+			for some := range slices.Chunk(joins[:n], 200) {
+				_, err := s.Txn(ctx, some...)
+				must(t, err)
+			}
+			following, stop := context.WithCancel(ctx)
+			defer stop()
+			g := recipes.NewGroup(s, "/g")
+			go g.Settled(following, time.Minute)
+			f := follow(t, g.Changes(following))
+			for range n {
+				f.next()
+			}
+			synctest.Wait()
+			bytes = allocatedBy(func() {
+				for _, join := range joins[n:] {
+					_, err := s.Do(ctx, join)
+					must(t, err)
+					f.next()
+					synctest.Wait()
+				}
+			})
+		})
+		return bytes / 50
+	}
+	if few, many := measure(100), measure(2000); many > 3*few {
+		t.Errorf("a change takes %d bytes among 100 members, and %d among 2,000", few, many)
+	}
+}
+
+// Through changes, errors and time, a provider picks from exactly the instances
+// that are enabled and have too few recent errors, with a strategy and without.
+func TestProviderModel(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		r, _ := webRegistry(t, ctx, s, 1)
+		providers := []*recipes.Provider[string]{r.Provider("web", nil), r.Provider("web", recipes.RoundRobin[string]())}
+		ids, errs := map[string]string{"0000": "0000"}, map[string][]time.Time{} // by znode; by id
+		random := rand.New(rand.NewPCG(1, 2))
+		for step := range 300 {
+			name, id := fmt.Sprint(random.IntN(6)), fmt.Sprint("id", random.IntN(4)) // some share an id
+			op := zk.OpCreate("/r/web/"+name, []byte("web\n"+id+"\n"), 0)
+			switch _, there := ids[name]; {
+			case random.IntN(2) == 0:
+				time.Sleep(time.Duration(random.IntN(7)) * time.Second)
+				errs[id] = append(errs[id], time.Now())
+				for _, p := range providers {
+					p.NoteError(recipes.Instance[string]{ID: id})
+				}
+				op = zk.OpSet("/r/web", nil, zk.AnyVersion)
+			case !there:
+				ids[name] = id
+			case random.IntN(2) == 0:
+				op, ids[name] = zk.OpSet("/r/web/"+name, []byte("web\n"+id+"\n"), zk.AnyVersion), id
+			default:
+				op = zk.OpDelete("/r/web/"+name, zk.AnyVersion)
+				delete(ids, name)
+			}
+			_, err := s.Do(ctx, op)
+			must(t, err)
+			want := slices.DeleteFunc(slices.Compact(slices.Sorted(maps.Values(ids))), func(id string) bool {
+				n := len(errs[id])
+				return n >= 2 && time.Since(errs[id][n-2]) < 30*time.Second
+			})
+			for i, p := range providers {
+				if got := pickable(t, ctx, p); got != strings.Join(want, " ") {
+					t.Fatalf("step %d: provider %d picks %s, want %s", step, i, got, want)
+				}
+			}
+		}
+	})
 }
 
 func TestRegistryChanges(t *testing.T) {

@@ -76,9 +76,9 @@ func (r *Registry[T]) Changes(ctx context.Context, service string) iter.Seq2[Ins
 			return
 		}
 		defer d.close()
-		for c, err := range d.cache.Changes(ctx) {
+		for c, err := range d.changes(ctx) {
 			var change InstanceChange[T]
-			if err == nil && c.Kind != Reset && c.Path != d.cache.Root {
+			if err == nil {
 				change, err = r.decodeChange(c)
 			}
 			if change.Kind != 0 && !yield(change, nil) || err != nil && !yield(InstanceChange[T]{}, err) {
@@ -111,7 +111,7 @@ func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err erro
 	return change, err
 }
 
-// instanceList has the decoded children of a service's directory. The zero value
+// instanceList has the instances in a service's directory. The zero value
 // is empty.
 type instanceList[T any] struct {
 	tree    *treap               // that they are from
@@ -119,9 +119,15 @@ type instanceList[T any] struct {
 }
 
 type listedInstance[T any] struct {
-	path  string
-	in    Instance[T]
-	valid bool
+	path string
+	in   Instance[T]
+}
+
+// findInstance is slices.BinarySearch by path.
+func findInstance[T any](list []*listedInstance[T], path string) (at int, found bool) {
+	return slices.BinarySearchFunc(list, path, func(e *listedInstance[T], path string) int {
+		return comparePaths(e.path, path)
+	})
 }
 
 // advance moves to another version of dir, and decodes only what differs. bad has
@@ -132,22 +138,18 @@ func (l *instanceList[T]) advance(r *Registry[T], dir string, tree *treap) (chan
 			continue
 		}
 		changed = true
-		i, found := slices.BinarySearchFunc(l.entries, c.Path, func(e *listedInstance[T], path string) int {
-			return comparePaths(e.path, path)
-		})
-		end := i
+		at, found := findInstance(l.entries, c.Path)
 		if found {
-			end++
+			l.entries = slices.Delete(l.entries, at, at+1)
 		}
 		if c.Kind == Removed {
-			l.entries = slices.Delete(l.entries, i, end)
 			continue
 		}
-		in, err := r.decode(c.New)
-		if err != nil {
+		if in, err := r.decode(c.New); err != nil {
 			bad = append(bad, err)
+		} else {
+			l.entries = slices.Insert(l.entries, at, &listedInstance[T]{c.Path, in})
 		}
-		l.entries = slices.Replace(l.entries, i, end, &listedInstance[T]{c.Path, in, err == nil})
 	}
 	l.tree = tree
 	return changed, bad
@@ -155,13 +157,9 @@ func (l *instanceList[T]) advance(r *Registry[T], dir string, tree *treap) (chan
 
 // copies returns the instances for a caller to keep.
 func (l *instanceList[T]) copies() (all []Instance[T]) {
+	all = slices.Grow(all, len(l.entries))
 	for _, e := range l.entries {
-		if e.valid {
-			if all == nil {
-				all = make([]Instance[T], 0, len(l.entries))
-			}
-			all = append(all, e.in.own())
-		}
+		all = append(all, e.in.own())
 	}
 	return all
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -482,6 +483,48 @@ func TestSlowRemoteGetsAnOverflow(t *testing.T) {
 		must(t, s.Sync(ctx))
 		if len(got) == 0 || len(got) >= writes || got[len(got)-1] != zk.EventOverflow {
 			t.Errorf("%d events, the last of them %v", len(got), got[max(len(got)-1, 0):])
+		}
+	})
+}
+
+// waitedForContext counts the functions that wait for it.
+type waitedForContext struct {
+	context.Context
+	waiting atomic.Int32
+}
+
+func (*waitedForContext) Value(any) any { return nil } // or package context would bypass AfterFunc
+
+func (c *waitedForContext) AfterFunc(f func()) func() bool {
+	c.waiting.Add(1)
+	stop := context.AfterFunc(c.Context, f)
+	return func() bool {
+		c.waiting.Add(-1)
+		return stop()
+	}
+}
+
+// Each function that waits for a context becomes a goroutine, so a client's
+// watches share one, as a member's do (WT-44).
+func TestRemoteWatchesOfOneContextEndTogether(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		r, err := c.Client(ctx, "client")
+		must(t, err)
+		s, err := r.Session(ctx)
+		must(t, err)
+		inner, cancel := context.WithCancel(ctx)
+		watching := &waitedForContext{Context: inner}
+		for i := range 300 {
+			_, err := s.Watch(watching, fmt.Sprint("/", i), zk.WatchNode)
+			must(t, err)
+		}
+		if n := watching.waiting.Load(); n != 1 {
+			t.Errorf("%d functions wait", n)
+		}
+		cancel()
+		synctest.Wait()
+		if n := c.Member(0).Stats().Watches; n != 0 {
+			t.Errorf("%d watches are left", n)
 		}
 	})
 }

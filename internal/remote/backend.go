@@ -26,8 +26,9 @@ type Session struct {
 
 	suspended, overflowed logging.Limit // of the warnings
 
-	watchMu sync.Mutex                 // guards watches, and the receivers in it
-	watches map[*watch.Receiver]*Watch // nil once the session is over
+	watchMu   sync.Mutex                 // guards watches, and the receivers in it
+	watches   map[*watch.Receiver]*Watch // nil once the session is over
+	lifetimes *watch.Lifetimes
 }
 
 var _ session.Backend = (*Session)(nil)
@@ -40,6 +41,7 @@ func Open(ctx context.Context, d Dialer, home *Home, cfg session.Config) (*Sessi
 		return nil, err
 	}
 	s := &Session{watches: map[*watch.Receiver]*Watch{}}
+	s.lifetimes = watch.NewLifetimes(&s.watchMu, s.unwatchLocked)
 	s.link = NewLink(d, home, (*linkOwner)(s))
 	s.clock.Start(time.Now)
 	err = s.link.Open(ctx, hello, func(w *Welcome, lease time.Time) {

@@ -32,11 +32,8 @@ func (s *Session) call(ctx context.Context, at session.Target, q Request, r *wat
 		s.Unwatch(r)
 		return nil, s.wrap(at, err)
 	}
-	if ctx.Done() != nil && q.Watch != WatchCreated {
-		detach := context.AfterFunc(ctx, func() { s.Unwatch(r) })
-		s.watchMu.Lock()
-		defer s.watchMu.Unlock()
-		r.OnEnd(detach)
+	if q.Watch != WatchCreated {
+		s.lifetimes.EndWith(ctx, r)
 	}
 	return p, nil
 }
@@ -79,6 +76,10 @@ func (s *Session) WatchCreated(ctx context.Context, at session.Target, t state.T
 func (s *Session) Unwatch(r *watch.Receiver) {
 	s.watchMu.Lock()
 	defer s.watchMu.Unlock()
+	s.unwatchLocked(r)
+}
+
+func (s *Session) unwatchLocked(r *watch.Receiver) {
 	if w := s.watches[r]; w != nil {
 		delete(s.watches, r)
 		r.Finish(nil)

@@ -4,49 +4,64 @@ package watch
 
 import (
 	"context"
+	"sync"
 
 	"github.com/zk/zk/internal/state"
 )
 
-// lifetime has the receivers that end with one context. They share one
+// Lifetimes ends receivers with their contexts. Those of one context share one
 // context.AfterFunc, because each of those starts a goroutine, and thousands of
-// them would queue for the Table's lock ahead of the next write. The Table's
-// lock guards it.
+// them would queue for the receivers' lock ahead of the next write or event.
+type Lifetimes struct {
+	end func(*Receiver)
+
+	mu     *sync.Mutex // guards the field below, the lifetimes and the receivers
+	byDone map[<-chan struct{}]*lifetime
+}
+
+// NewLifetimes returns the Lifetimes of the receivers that mu guards. end is
+// called with mu held, and must finish the receiver.
+func NewLifetimes(mu *sync.Mutex, end func(*Receiver)) *Lifetimes {
+	return &Lifetimes{end: end, mu: mu, byDone: map[<-chan struct{}]*lifetime{}}
+}
+
+// lifetime has the receivers that end with one context.
 type lifetime struct {
+	of     *Lifetimes
 	done   <-chan struct{}
 	newest *Receiver
 	detach func() bool // from the context; nil until that is known
 }
 
 // EndWith ends r when ctx is canceled. No goroutine waits for that.
-func (t *Table) EndWith(ctx context.Context, r *Receiver) {
+func (ls *Lifetimes) EndWith(ctx context.Context, r *Receiver) {
 	done := ctx.Done()
 	if done == nil {
 		return
 	}
-	l := t.join(done, r)
+	l := ls.join(done, r)
 	if l == nil {
 		return
 	}
-	detach := context.AfterFunc(ctx, func() { t.endLifetime(l) }) // not under the lock: ctx may be the program's code
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	detach := context.AfterFunc(ctx, l.end) // not under the lock: ctx may be the program's code
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
 	if l.detach = detach; l.newest == nil {
 		detach()
 	}
 }
 
 // join adds r to a lifetime, and returns that if it is new.
-func (t *Table) join(done <-chan struct{}, r *Receiver) (created *lifetime) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (ls *Lifetimes) join(done <-chan struct{}, r *Receiver) (created *lifetime) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
 	if r.ended {
 		return nil
 	}
-	l := t.lifetimes[done]
+	l := ls.byDone[done]
 	if l == nil {
-		l = &lifetime{done: done}
-		t.lifetimes[done], created = l, l
+		l = &lifetime{of: ls, done: done}
+		ls.byDone[done], created = l, l
 	} else {
 		l.newest.newer = r
 	}
@@ -54,12 +69,8 @@ func (t *Table) join(done <-chan struct{}, r *Receiver) (created *lifetime) {
 	return created
 }
 
-// leaveLocked takes r out of its lifetime, which ends with its last receiver.
-func (t *Table) leaveLocked(r *Receiver) {
-	l := r.life
-	if l == nil {
-		return
-	}
+// leaveLocked takes r out of l, which ends with its last receiver.
+func (l *lifetime) leaveLocked(r *Receiver) {
 	if r.older != nil {
 		r.older.newer = r.newer
 	}
@@ -70,21 +81,21 @@ func (t *Table) leaveLocked(r *Receiver) {
 	}
 	r.life, r.older, r.newer = nil, nil, nil
 	if l.newest == nil {
-		delete(t.lifetimes, l.done)
+		delete(l.of.byDone, l.done)
 		if l.detach != nil {
 			l.detach()
 		}
 	}
 }
 
-// endLifetime ends the receivers of l, a few at a time.
-func (t *Table) endLifetime(l *lifetime) {
+// end ends the receivers of l, a few at a time.
+func (l *lifetime) end() {
 	for more := true; more; {
-		t.mu.Lock()
+		l.of.mu.Lock()
 		for n := 0; n < state.Chunk && l.newest != nil; n++ {
-			t.endLocked(l.newest, nil)
+			l.of.end(l.newest)
 		}
 		more = l.newest != nil
-		t.mu.Unlock()
+		l.of.mu.Unlock()
 	}
 }

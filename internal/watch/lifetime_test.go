@@ -46,7 +46,7 @@ func TestWatchesOfOneContextEndTogether(t *testing.T) {
 		for _, i := range []int{1, 2, 0} {
 			table.End(three[i])
 		}
-		if ctx.waiting != 0 || len(table.lifetimes) != 0 {
+		if ctx.waiting != 0 || len(table.byDone) != 0 {
 			t.Fatalf("%d functions wait without a watch", ctx.waiting)
 		}
 		table.End(watch(ctx, 1000)[500])
@@ -58,8 +58,8 @@ func TestWatchesOfOneContextEndTogether(t *testing.T) {
 		synctest.Wait()
 		watch(inner, 1)
 		synctest.Wait()
-		if n, _ := table.Counts(); n != 1 || len(table.lifetimes) != 1 {
-			t.Errorf("%d watches and %d lifetimes are left", n, len(table.lifetimes))
+		if n, _ := table.Counts(); n != 1 || len(table.byDone) != 1 {
+			t.Errorf("%d watches and %d lifetimes are left", n, len(table.byDone))
 		}
 	})
 }

@@ -20,9 +20,11 @@ type Receiver struct {
 
 	dropping bool // since an overflow marker was sent
 	ended    bool
-	lost     bool        // it ended with its session
-	detach   func() bool // from the context that ends it
-	last     Event       // sent to a Channel
+	lost     bool  // it ended with its session
+	last     Event // sent to a Channel
+
+	life         *lifetime // of the context that ends it; may be nil
+	older, newer *Receiver // in life
 
 	// These belong to the Table.
 	watcher *Watcher
@@ -30,9 +32,6 @@ type Receiver struct {
 	many    map[key]*entry
 	serial  uint64 // of the last change it got: one change, one event (WT-13)
 	missed  uint64 // the last batch it dropped; a read after the marker shows all of that batch
-
-	life         *lifetime // of the context that ends it; may be nil
-	older, newer *Receiver // in life
 }
 
 // Receive takes one event, and reports whether it had to send the overflow
@@ -71,22 +70,14 @@ func (r *Receiver) Finish(last *Event) {
 	if ch, ok := r.Sink.(Channel); ok {
 		ch.Close()
 	}
-	if r.detach != nil {
-		r.detach()
+	if r.life != nil {
+		r.life.leaveLocked(r)
 	}
 }
 
 // Ended reports whether the receiver has ended, and whether the end of its
 // session was the reason.
 func (r *Receiver) Ended() (ended, lost bool) { return r.ended, r.lost }
-
-// OnEnd calls detach when the receiver ends, or now if it has. detach is the
-// result of a context.AfterFunc that ends the receiver.
-func (r *Receiver) OnEnd(detach func() bool) {
-	if r.detach = detach; r.ended {
-		detach()
-	}
-}
 
 // wantsSubtreeChildren reports whether a Subtree watch gets the EventChildren
 // that stands for children which a snapshot has hidden. Clients of the

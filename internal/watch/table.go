@@ -19,6 +19,7 @@ const stepSize = 16 * state.Chunk
 // Table has the watches of one member's sessions. It is safe for concurrent
 // use. Take the state's lock before calling it, never inside a Sink.
 type Table struct {
+	*Lifetimes
 	overflowed func(path string, id state.SessionID)
 	spawn      func(func()) bool
 
@@ -27,7 +28,6 @@ type Table struct {
 	child     *list      // children changed, deleted
 	subtree   *list      // at or below the path
 	dirs      watchedDirs
-	lifetimes map[<-chan struct{}]*lifetime
 	serial    uint64 // counts changes
 	batch     uint64 // counts the changes that become visible together as one
 	count     int
@@ -40,7 +40,7 @@ type Table struct {
 // reports false if it cannot.
 func NewTable(overflowed func(path string, id state.SessionID), spawn func(func()) bool) *Table {
 	t := &Table{overflowed: overflowed, spawn: spawn, dirs: watchedDirs{paths: map[string]int{}}}
-	t.lifetimes = map[<-chan struct{}]*lifetime{}
+	t.Lifetimes = NewLifetimes(&t.mu, func(r *Receiver) { t.endLocked(r, nil) })
 	newList := func() *list { return &list{at: map[string]*chain{}, dirs: &t.dirs} }
 	t.data, t.child, t.subtree = newList(), newList(), newList()
 	return t
@@ -167,7 +167,6 @@ func (t *Table) endLocked(r *Receiver, last *Event) {
 	if r.watcher != nil {
 		delete(r.watcher.receivers, r)
 	}
-	t.leaveLocked(r)
 	r.Finish(last)
 }
 

@@ -15,7 +15,6 @@ import (
 	"testing"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"golang.org/x/sys/unix"
 )
 
 // processTree prints the pids of its supervisor, a child, an orphan, a daemon,
@@ -124,16 +123,7 @@ func TestLockWaitsForTree(t *testing.T) {
 func TestLockedCommandKeepsTerminal(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
-	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
-	if err != nil {
-		t.Skip(err)
-	}
-	defer master.Close()
-	must(t, unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0))
-	n, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
-	must(t, err)
-	terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_RDWR|syscall.O_NOCTTY, 0)
-	must(t, err)
+	master, terminal := openTerminal(t)
 	extra, err := os.Create(filepath.Join(t.TempDir(), "extra"))
 	must(t, err)
 	defer extra.Close()

@@ -6,45 +6,14 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 )
 
-// jobJSON is a job. One that has ended has no name, data or times.
-type jobJSON struct {
-	Name     string            `json:"name,omitempty"`
-	ID       string            `json:"id,omitempty"`
-	Status   recipes.JobStatus `json:"status"`
-	OrderKey string            `json:"orderKey,omitempty"`
-	Priority int               `json:"priority,omitempty"`
-	Data     *string           `json:"data,omitempty"`
-	Encoding string            `json:"encoding,omitempty"`
-	Created  time.Time         `json:"created,omitzero"`
-	Due      time.Time         `json:"due,omitzero"`
-	Claimed  bool              `json:"claimed"`
-	Attempts int               `json:"attempts"`
-	Error    string            `json:"error,omitempty"`
-	Source   string            `json:"source,omitempty"`
-
-	Result         *string `json:"result,omitempty"`
-	ResultEncoding string  `json:"resultEncoding,omitempty"`
-}
-
-func showJob(job recipes.Job[[]byte]) jobJSON {
-	j := jobJSON{
-		Name: job.Name, ID: job.ID, Status: job.Status, OrderKey: job.OrderKey, Priority: job.Priority,
-		Created: job.Created.UTC(), Due: job.Due.UTC(),
-		Claimed: job.Claimed, Attempts: job.Attempts, Error: job.Error, Source: job.Source,
-	}
-	if job.Name != "" {
-		j.Data, j.Encoding = showData(string(job.Data), "")
-	}
-	if len(job.Result) > 0 {
-		j.Result, j.ResultEncoding = showData(string(job.Result), "")
-	}
-	return j
+func showJob(job recipes.Job[[]byte]) jobjson.Job {
+	return jobjson.Of(job, func(data string) (*string, string) { return showData(data, "") })
 }
 
 // openJob returns the queue and the id that the request is about.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -36,7 +37,7 @@ func work(ctx context.Context, s *zk.Session, d time.Duration) {
 func TestJobByIDOverHTTP(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
 		route := func(id string) string { return "/api/v1/jobs/mail?id=" + url.QueryEscape(id) }
-		job := func(id string) jobJSON { return as[jobJSON](t, ask(h, "GET", route(id), "").wants(t, 200, "")) }
+		job := func(id string) jobjson.Job { return as[jobjson.Job](t, ask(h, "GET", route(id), "").wants(t, 200, "")) }
 		const odd = "a/b, 100%"
 		all := "/api/v1/queues/mail?key=k&window=1m&delay=1s&keep=1h&orderKey=ada&priority=-5&id=" + url.QueryEscape(odd)
 		ask(h, "POST", all, `"ok"`).wants(t, 201, "")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 )
 
@@ -96,10 +97,10 @@ func listJobs(c *call) error {
 	page := struct {
 		Path string `json:"path"`
 		queueJSON
-		Jobs []jobJSON `json:"jobs"`
-		Next string    `json:"next,omitempty"`
-		Now  time.Time `json:"now"`
-	}{Path: q.Path, Jobs: []jobJSON{}, Now: s.Now().UTC()}
+		Jobs []jobjson.Job `json:"jobs"`
+		Next string        `json:"next,omitempty"`
+		Now  time.Time     `json:"now"`
+	}{Path: q.Path, Jobs: []jobjson.Job{}, Now: s.Now().UTC()}
 	if page.queueJSON, err = showQueue(ctx, q); err != nil {
 		return err
 	}

@@ -12,13 +12,14 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
 
 type jobPage struct {
 	queueJSON
-	Jobs []jobJSON
+	Jobs []jobjson.Job
 	Next string
 }
 

@@ -125,13 +125,14 @@ func TestImports(t *testing.T) {
 			return ours && dir != "transport"
 		}},
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
-			return local("internal")(p) && !local("internal/zkproto", "internal/backup", "internal/logging")(p) // no state of a member
+			return local("internal")(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson")(p) // no state of a member
 		}},
 		{"only wire shares a member's default logger",
 			in("recipes", "admin", "examples", "zktest", "cmd"), local("internal/logging")},
 		{"only members and zkctl read backups",
 			in("recipes", "wire", "admin", "examples", "zktest"), local("internal/backup")},
-		{"ZooKeeper's messages see the public API alone", in("internal/zkproto"), local("internal")},
+		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},
+		{"ZooKeeper's messages and a job's JSON see the public API alone", in("internal/zkproto", "internal/jobjson"), local("internal")},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},
 		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {
 			return under(p, "github.com/spf13") || under(p, "github.com/peterh")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 	"github.com/spf13/cobra"
 )
@@ -120,9 +121,9 @@ func (g *queueCommands) listCommand() *cobra.Command {
 
 func (g *queueCommands) printJobs(jobs []recipes.Job[[]byte]) error {
 	if g.out.format == "json" {
-		list := []jsonJob{}
+		list := []jobjson.Job{}
 		for _, job := range jobs {
-			list = append(list, toJSONJob(job))
+			list = append(list, jobjson.Of(job, jsonData))
 		}
 		return g.out.printJSON(list)
 	}

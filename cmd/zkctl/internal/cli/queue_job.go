@@ -6,49 +6,13 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 	"github.com/spf13/cobra"
 )
-
-// jsonJob is a job as --output json prints it. One that has ended has no name,
-// data or times.
-type jsonJob struct {
-	Name     string            `json:"name,omitempty"`
-	ID       string            `json:"id,omitempty"`
-	Status   recipes.JobStatus `json:"status"`
-	OrderKey string            `json:"orderKey,omitempty"`
-	Priority int               `json:"priority,omitempty"`
-	Data     *string           `json:"data,omitempty"`
-	Encoding string            `json:"encoding,omitempty"` // base64 where the data is not text
-	Created  time.Time         `json:"created,omitzero"`
-	Due      time.Time         `json:"due,omitzero"`
-	Claimed  bool              `json:"claimed"`
-	Attempts int               `json:"attempts"`
-	Error    string            `json:"error,omitempty"`
-	Source   string            `json:"source,omitempty"`
-
-	Result         *string `json:"result,omitempty"`
-	ResultEncoding string  `json:"resultEncoding,omitempty"`
-}
-
-func toJSONJob(job recipes.Job[[]byte]) jsonJob {
-	j := jsonJob{
-		Name: job.Name, ID: job.ID, Status: job.Status, OrderKey: job.OrderKey, Priority: job.Priority,
-		Created: job.Created.UTC(), Due: job.Due.UTC(),
-		Claimed: job.Claimed, Attempts: job.Attempts, Error: job.Error, Source: job.Source,
-	}
-	if job.Name != "" {
-		j.Data, j.Encoding = jsonData(string(job.Data))
-	}
-	if len(job.Result) > 0 {
-		j.Result, j.ResultEncoding = jsonData(string(job.Result))
-	}
-	return j
-}
 
 // fact is a line of output that is left out unless it is set.
 type fact struct {
@@ -81,7 +45,7 @@ func (g *queueCommands) jobCommand() *cobra.Command {
 			return err
 		}
 		if g.out.format == "json" {
-			return g.out.printJSON(toJSONJob(job))
+			return g.out.printJSON(jobjson.Of(job, jsonData))
 		}
 		return g.out.print(factsText(
 			fact{"status", job.Status, true},

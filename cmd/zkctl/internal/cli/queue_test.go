@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )
@@ -45,7 +46,7 @@ func TestQueueSubcommands(t *testing.T) {
 			}
 			return errors.New("smtp\n\x1b[2J")
 		})
-	var dead []jsonJob
+	var dead []jobjson.Job
 	must(t, json.Unmarshal([]byte(queue("list", "/dead", "-o", "json").out), &dead))
 	if len(dead) != 2 || *dead[0].Data != "/w==" || dead[0].Encoding != "base64" {
 		t.Fatalf("%+v", dead)

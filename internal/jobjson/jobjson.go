@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package jobjson is a queue's job as the REST API and zkctl show it.
+package jobjson
+
+import (
+	"time"
+
+	"github.com/zk/zk/recipes"
+)
+
+// Job is a job. One that has ended has no name, data or times.
+type Job struct {
+	Name     string            `json:"name,omitempty"`
+	ID       string            `json:"id,omitempty"`
+	Status   recipes.JobStatus `json:"status"`
+	OrderKey string            `json:"orderKey,omitempty"`
+	Priority int               `json:"priority,omitempty"`
+	Data     *string           `json:"data,omitempty"`
+	Encoding string            `json:"encoding,omitempty"`
+	Created  time.Time         `json:"created,omitzero"`
+	Due      time.Time         `json:"due,omitzero"`
+	Claimed  bool              `json:"claimed"`
+	Attempts int               `json:"attempts"`
+	Error    string            `json:"error,omitempty"`
+	Source   string            `json:"source,omitempty"`
+
+	Result         *string `json:"result,omitempty"`
+	ResultEncoding string  `json:"resultEncoding,omitempty"`
+}
+
+// Of converts a job. show returns the text of its data or result, and the name
+// of that text's encoding.
+func Of(job recipes.Job[[]byte], show func(data string) (text *string, encoding string)) Job {
+	j := Job{
+		Name: job.Name, ID: job.ID, Status: job.Status, OrderKey: job.OrderKey, Priority: job.Priority,
+		Created: job.Created.UTC(), Due: job.Due.UTC(),
+		Claimed: job.Claimed, Attempts: job.Attempts, Error: job.Error, Source: job.Source,
+	}
+	if job.Name != "" {
+		j.Data, j.Encoding = show(string(job.Data))
+	}
+	if len(job.Result) > 0 {
+		j.Result, j.ResultEncoding = show(string(job.Result))
+	}
+	return j
+}

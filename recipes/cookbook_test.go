@@ -490,7 +490,7 @@ func offerService(ctx context.Context, m *zk.Member) error {
 }
 
 func useService(ctx context.Context, m *zk.Member, call func(addr string) error) error {
-	search := recipes.NewRegistry[struct{}](m, "/services").Provider("search", recipes.RoundRobin[struct{}]())
+	search := recipes.NewRegistry[struct{}](m, "/services").Provider("search", nil) // round robin
 	defer search.Close()
 	return search.Do(ctx, func(ctx context.Context, in recipes.Instance[struct{}]) error { // picks from local memory
 		return call(in.HostPort()) // an instance that keeps failing is skipped for a while

@@ -14,6 +14,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
@@ -47,8 +48,10 @@ type ClientConfig struct {
 	// path that comes back. "" means none.
 	Chroot string
 
-	// Auth are identities, sent on every connection before anything else. A digest
-	// needs "user:password". Dial waits until the server has accepted them.
+	// Auth are identities, sent on every connection before anything else. The
+	// schemes digest and sasl need "user:password". At most one has the scheme
+	// sasl, which logs in with DIGEST-MD5. Dial waits until the server has accepted
+	// them.
 	Auth []zk.Auth
 
 	// GetAuth takes the place of Auth for credentials that change, for Open only.
@@ -135,6 +138,8 @@ type Client struct {
 	cancel  context.CancelFunc
 	over    chan struct{} // closed in a final state
 	stopped chan struct{} // closed when the last goroutine is gone
+
+	login atomic.Pointer[saslLogin] // nil without an identity of that scheme
 
 	mu        sync.Mutex // guards everything below
 	state     zk.State
@@ -229,6 +234,10 @@ func newClient(cfg ClientConfig) (*Client, error) {
 	if cfg.WatchBuffer > maxWatchBuffer {
 		return nil, fmt.Errorf("WatchBuffer %d is more than %d", cfg.WatchBuffer, maxWatchBuffer)
 	}
+	login, auth, err := splitLogin(cfg.Auth)
+	if err != nil {
+		return nil, err
+	}
 	if cfg.Timeout == 0 {
 		cfg.Timeout = defaultClientTimeout
 	}
@@ -247,7 +256,8 @@ func newClient(cfg ClientConfig) (*Client, error) {
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}
-	for _, a := range cfg.Auth {
+	c.login.Store(login)
+	for _, a := range auth {
 		c.auth = append(c.auth, zk.Auth{Scheme: a.Scheme, Cred: bytes.Clone(a.Cred)})
 	}
 	c.watches.init()

@@ -160,11 +160,7 @@ func (c *Client) connect(server string) (*clientConn, error) {
 
 	ctx, cancel := context.WithTimeout(c.ctx, patience)
 	defer cancel()
-	var r zkproto.ConnectResponse
-	nc, err := c.cfg.connect(ctx, server, func(nc net.Conn) (err error) {
-		r, err = clientHandshake(nc, &q)
-		return err
-	})
+	nc, r, err := c.handshake(ctx, server, &q)
 	if err != nil {
 		return nil, err
 	}
@@ -200,6 +196,24 @@ func (c *Client) connect(server string) (*clientConn, error) {
 				"maxSessionTimeout")
 	}
 	return cn, nil
+}
+
+// handshake opens a connection, asks for the session, and logs in with SASL. A
+// refused login ends the client, because it would be refused again.
+func (c *Client) handshake(
+	ctx context.Context, server string, q *zkproto.ConnectRequest,
+) (nc net.Conn, r zkproto.ConnectResponse, err error) {
+	nc, err = c.cfg.connect(ctx, server, func(nc net.Conn) (err error) {
+		r, err = clientHandshake(nc, q)
+		if login := c.login.Load(); err == nil && login != nil && r.Session != 0 && r.Timeout > 0 {
+			err = login.begin(nc)
+		}
+		return err
+	})
+	if errors.Is(err, zk.ErrAuthFailed) {
+		c.finish(zk.StateClosed, zk.ErrAuthFailed, fmt.Errorf("%s: %w", server, err))
+	}
+	return nc, r, err
 }
 
 var errNoSession = errors.New("the server opens no session")

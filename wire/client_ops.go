@@ -263,9 +263,16 @@ func (c *Client) Ping(ctx context.Context) error {
 
 // AddAuth adds identities to the session, on this connection and all later
 // ones. If the server refuses one, the session ends for this client with
-// ErrAuthFailed.
+// ErrAuthFailed. The scheme sasl logs in, as in ClientConfig.Auth. A refused
+// login is ErrAuthFailed too, but the session goes on without it.
 func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	for _, a := range auth {
+		if a.Scheme == "sasl" {
+			if err := c.addLogin(ctx, string(a.Cred)); err != nil {
+				return err
+			}
+			continue
+		}
 		a.Cred = bytes.Clone(a.Cred)
 		q := clientRequest{
 			op: zkproto.OpAuth, name: "auth", size: len(a.Scheme) + len(a.Cred), read: true, body: authBody(a),

@@ -88,19 +88,12 @@ func newOpener(cfg ClientConfig) (o *opener, err error) {
 
 // takeLogin keeps the identity of the scheme sasl for the next dials, and returns
 // the others.
-func (o *opener) takeLogin(auth []zk.Auth) (rest []zk.Auth, err error) {
-	var login *saslLogin
-	for _, a := range auth {
-		if a.Scheme != "sasl" {
-			rest = append(rest, a)
-		} else if login != nil {
-			return nil, errors.New("more than one identity of the scheme sasl")
-		} else if login, err = newSASLLogin(string(a.Cred)); err != nil {
-			return nil, err
-		}
+func (o *opener) takeLogin(auth []zk.Auth) ([]zk.Auth, error) {
+	login, rest, err := splitLogin(auth)
+	if err == nil {
+		o.login.Store(login)
 	}
-	o.login.Store(login)
-	return rest, nil
+	return rest, err
 }
 
 func (o *opener) getAuth(ctx context.Context) ([]zk.Auth, error) {

@@ -67,7 +67,7 @@ func report(err error) int {
 		return code
 	}
 	if err != nil && code != exit.Interrupted {
-		fmt.Fprintf(os.Stderr, "zkctl: %v\n", err)
+		fmt.Fprintf(os.Stderr, "zkctl: %v%s\n", err, loginAdvice(err))
 	}
 	return code
 }
@@ -151,7 +151,8 @@ func (a *app) commands() *cobra.Command {
 		root.Flags().StringVarP(&a.shell.file, "file", "f", "", "run the commands in this `file`")
 		flags.DurationVar(&a.conn.timeout, "timeout", 10*time.Second,
 			"how long a command may take, and the session timeout to ask for")
-		flags.StringArrayVar(&a.conn.auth, "auth", nil, "identity to use, `digest:user:password`; can be repeated")
+		flags.StringArrayVar(&a.conn.auth, "auth", nil, "`identity` to use: digest:user:password, "+
+			"sasl:user:password, or @FILE with one of them on each line; can be repeated")
 		flags.StringVarP(&a.out.format, "output", "o", "text", "output `format`: text, json or raw")
 		flags.StringVar(&a.conn.tls.CA, "ca", "", "connect over TLS, and trust the CAs in this PEM `file`")
 		flags.StringVar(&a.conn.tls.Cert, "cert", "", "client certificate, a PEM `file`; needs --key")

@@ -204,11 +204,11 @@ func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
 		}
 		cfg.Servers = append(cfg.Servers, s)
 	}
+	if err := readIdentities("--auth", &cn.auth); err != nil {
+		return cfg, err
+	}
 	for _, text := range cn.auth {
-		scheme, cred, ok := strings.Cut(text, ":")
-		if !ok || scheme == "" {
-			return cfg, exit.Usagef("--auth: expected scheme:credential, such as digest:user:password")
-		}
+		scheme, cred, _ := strings.Cut(text, ":")
 		cfg.Auth = append(cfg.Auth, zk.Auth{Scheme: scheme, Cred: []byte(cred)})
 	}
 	cfg.Timeout, cfg.WatchBuffer = cn.timeout, cn.watchBuffer

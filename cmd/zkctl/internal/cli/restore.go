@@ -5,6 +5,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
@@ -242,6 +243,11 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 			"  zkctl --server new:2181 migrate --from-dir /var/lib/zookeeper",
 		Args: arguments(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if slices.Equal(auth, []string{"none"}) {
+				auth = []string{}
+			} else if err := readIdentities("--from-auth", &auth); err != nil {
+				return err
+			}
 			m := &transfer.Migration{
 				Source: from, SourceAuth: auth, Dest: g.conn.servers, Root: "/",
 				Prune: prune, Following: follow, VerifyOnly: verify,
@@ -280,7 +286,7 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	flags.StringArrayVar(&dirs, "from-dir", nil,
 		"data `directory` of an Apache ZooKeeper to copy from; repeat it for dataLogDir, if there is one")
 	flags.StringArrayVar(&auth, "from-auth", nil,
-		"identity to use at --from, `digest:user:password` (default: those of --auth)")
+		"`identity` to use at --from, as for --auth, or none (default: those of --auth)")
 	flags.BoolVar(&follow, "follow", false, "keep copying changes, until interrupted")
 	flags.BoolVar(&verify, "verify", false, "copy nothing: only print what is missing or differs")
 	flags.BoolVar(&prune, "delete", false, "delete znodes that --from does not have, except ephemeral ones")

@@ -232,6 +232,9 @@ func sampleLog(version int) (entries []raft.Log) {
 		frame("m1", 1, nil, txn(OpCreate("/q/entries/entry-100-=k,=-", nil, Sequential|Parents)),
 			txn(OpCreate("/q/entries/entry-050-@1700000098000-", nil, Sequential)), txn(OpClaim("/q", nil)))
 	}
+	for version >= state.FormatAdvance && len(entries) < 116 { // refused until the format is raised
+		frame("m1", 1, nil, txn(OpAdvanceSequence("/q", int64(1000*len(entries))), OpCreate("/q/n-", nil, Sequential)))
+	}
 	add(raft.LogCommand, state.AppendEpoch(nil, &state.Epoch{}), nil)
 	return entries
 }

@@ -88,6 +88,19 @@ func OpSetACL(path string, acl []ACL, version int32) Op {
 	return Op{&state.Op{Kind: state.SetACL, Path: path, Version: version, ACL: storedACL(acl)}}
 }
 
+// OpAdvanceSequence gives the next sequential child of a znode at least the
+// number next, which is from 0 to 10,000,000,000. It is for copies of a tree, so
+// that no number is used twice. It never lowers the counter, and fires no watch.
+// Cversion rises by two for each number that is skipped.
+//
+// It needs PermCreate on the znode. Errors: ErrNoNode,
+// ErrNoChildrenForEphemerals, ErrBadArguments also for /zookeeper and below, and
+// ErrUnimplemented until all members know format 8. A client of a member that
+// does not know it gets ErrMarshalling.
+func OpAdvanceSequence(path string, next int64) Op {
+	return Op{&state.Op{Kind: state.Advance, Path: path, N: next}}
+}
+
 // WithTTL gives a create a time to live. The znode is deleted once it has no
 // children and has not been Set for d, which is between one millisecond and 34
 // years. It works only with Persistent and Sequential.
@@ -108,8 +121,8 @@ func (o Op) WithACL(acl ...ACL) Op {
 func (o Op) Path() string { return o.step().Path }
 
 // Name says what the step does: "create", "set", "delete", "check", "check
-// created", "check absent", "check children", "set acl" or "claim"; "op" for
-// the zero Op.
+// created", "check absent", "check children", "set acl", "claim" or "advance
+// sequence"; "op" for the zero Op.
 func (o Op) Name() string { return o.step().Kind.String() }
 
 // Mode returns the mode of a create.
@@ -153,6 +166,8 @@ func (o Op) AppendText(b []byte) ([]byte, error) {
 		b = strconv.AppendInt(append(b, ' '), int64(step.Token), 10)
 	case state.CheckChildren:
 		b = append(append(b, ' '), step.Cmp.String()...)
+		b = strconv.AppendInt(append(b, ' '), step.N, 10)
+	case state.Advance:
 		b = strconv.AppendInt(append(b, ' '), step.N, 10)
 	}
 	if step.ACL != nil {

@@ -25,6 +25,7 @@ type Op struct {
 	hasTTL  bool
 	acl     []zk.ACL
 	version int32
+	next    int64
 }
 
 // OpCreate creates a znode. Data is copied; nil is stored as null. The default
@@ -46,6 +47,13 @@ func OpDelete(path string, version int32) Op {
 // OpCheck fails the transaction unless the znode exists with that version, or zk.AnyVersion.
 func OpCheck(path string, version int32) Op {
 	return Op{op: zkproto.OpCheck, path: path, version: version}
+}
+
+// OpAdvanceSequence is zk.OpAdvanceSequence. It is not part of ZooKeeper's
+// protocol: Apache ZooKeeper and earlier releases refuse the whole transaction
+// with ErrMarshalling.
+func OpAdvanceSequence(path string, next int64) Op {
+	return Op{op: zkproto.OpAdvanceSequence, path: path, next: next}
 }
 
 // WithACL gives a create its access control list.
@@ -74,6 +82,8 @@ func (o *Op) name() string {
 		return "delete"
 	case zkproto.OpCheck:
 		return "check"
+	case zkproto.OpAdvanceSequence:
+		return "advance sequence"
 	}
 	return "op"
 }
@@ -136,6 +146,10 @@ func (c *Client) prepare(o *Op) (zkproto.Opcode, func([]byte) []byte, int, error
 		return o.op, func(b []byte) []byte {
 			return zkproto.AppendInt(zkproto.AppendString(b, full), o.version)
 		}, size, nil
+	case zkproto.OpAdvanceSequence:
+		return o.op, func(b []byte) []byte {
+			return zkproto.AppendLong(zkproto.AppendString(b, full), o.next)
+		}, size, nil
 	}
 	return 0, nil, 0, errors.New("a zero Op")
 }
@@ -156,7 +170,7 @@ func (c *Client) result(d *zkproto.Decoder, op zkproto.Opcode) (r zk.Result) {
 
 // Do performs a single step.
 func (c *Client) Do(ctx context.Context, op Op) (zk.Result, error) {
-	if op.op == zkproto.OpCheck { // the protocol has no such request but in a transaction
+	if op.op == zkproto.OpCheck || op.op == zkproto.OpAdvanceSequence { // these exist only in a transaction
 		results, err := c.Txn(ctx, op)
 		if err != nil {
 			return zk.Result{}, err

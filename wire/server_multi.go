@@ -35,6 +35,9 @@ func decodeMulti(d *zkproto.Decoder, r *request) {
 		case zkproto.OpCheck:
 			path, version := d.Text(), d.Int()
 			r.ops = append(r.ops, zk.OpCheck(path, version))
+		case zkproto.OpAdvanceSequence:
+			path, next := d.Text(), d.Long()
+			r.ops = append(r.ops, zk.OpAdvanceSequence(path, next))
 		default:
 			d.Fail()
 		}

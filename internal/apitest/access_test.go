@@ -213,6 +213,7 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			}
 			return nil
 		}},
+		"OpAdvanceSequence": {needs: zk.PermCreate, try: do(func(p string) zk.Op { return zk.OpAdvanceSequence(p, 1) })},
 		"OpClaim": {needs: zk.PermCreate, try: func(v *visitor, p string) error { // for a waiter; internal/state tests the rest
 			if _, err := v.Do(ctx, zk.OpClaim(p, nil)); err != nil {
 				return err

@@ -45,6 +45,8 @@ func stepAttrs(o *state.Op, path string) []slog.Attr {
 		attrs = append(attrs, slog.String("mode", o.Mode.String()))
 	case o.Kind == state.SetACL:
 		attrs = append(attrs, slog.String("acl", formatACL(o.ACL)))
+	case o.Kind == state.Advance:
+		attrs = append(attrs, slog.Int64("next", o.N))
 	}
 	return attrs
 }

@@ -62,6 +62,11 @@ func (s *Session) encode(t *session.Txn) ([]byte, error) {
 			return nil, session.RejectClaim(t.Op, t.Path)
 		}
 	}
+	if state.HasAdvance(t.Steps) {
+		if _, format := s.m.Replica.Ensemble(); format < state.FormatAdvance {
+			return nil, session.RejectAdvance(t.Op, t.Path)
+		}
+	}
 	q := state.Request{Kind: state.ReqTxn, Session: s.ID, AttachZxid: s.attachZxid, Ops: t.Steps}
 	switch {
 	case t.Number != 0:

@@ -15,7 +15,7 @@ import (
 
 // The reasons spell out these limits, so a change of one must not compile.
 var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|
-	(state.MaxACL^1024)|(state.MaxACLBytes^65536)|(state.MaxSessionName^256)]
+	(state.MaxACL^1024)|(state.MaxACLBytes^65536)|(state.MaxSessionName^256)|(state.MaxAdvance^10_000_000_000)]
 
 // RejectReadOnly returns the error of a call that needs a leader, on a read-only
 // session.
@@ -27,6 +27,12 @@ func RejectReadOnly(op, path string) error {
 // earlier format.
 func RejectClaim(op, path string) error {
 	return zkerr.Reject(op, path, state.ErrUnimplemented, "claims need format 7: upgrade all members")
+}
+
+// RejectAdvance returns the error of a call that needs state.FormatAdvance, in
+// an earlier format.
+func RejectAdvance(op, path string) error {
+	return zkerr.Reject(op, path, state.ErrUnimplemented, "advancing a sequence needs format 8: upgrade all members")
 }
 
 // RejectRead returns the error of a read or a watch, and names the limit if one
@@ -86,6 +92,7 @@ var neededPermission = [...]string{
 	state.SetACL:        "it needs PermAdmin",
 	state.DeleteTree:    "it needs PermDelete on the parent of each znode",
 	state.Claim:         "it needs PermRead on entries, PermDelete on the job, and PermCreate there and for its znode",
+	state.Advance:       "it needs PermCreate",
 }
 
 // aclProblem says which entry of a list is refused, and why. It does not show
@@ -118,6 +125,8 @@ func stepProblem(o *state.Op) string {
 	switch {
 	case o.Kind == state.Claim:
 		return "the path of its znode is too long"
+	case o.Kind == state.Advance:
+		return "the number must be from 0 to 10000000000, and the znode outside /zookeeper"
 	case o.Kind != state.Create:
 		return "this znode cannot be deleted"
 	case o.HasTTL:

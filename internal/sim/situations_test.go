@@ -38,6 +38,7 @@ var situations = []situation{
 	}},
 	{"the leader's host vanishes", (*memberRun).loseLeaderHosts},
 	{"members are lost while all are busy", (*memberRun).loseBusyMembers},
+	{"sequence counters are advanced", (*memberRun).advanceSequences},
 	{"containers with data", func(e *memberRun) error {
 		sleep(e.whole, 20*time.Second)
 		return nil

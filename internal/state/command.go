@@ -23,7 +23,7 @@ const (
 	// meets a newer one stops, because skipping what the others apply would
 	// make it diverge. Members write the state's current format, which all of
 	// them know (D35).
-	NewestFormat = 7
+	NewestFormat = 8
 
 	// commandVersion is the format of stamps and commands themselves, which all formats share.
 	commandVersion = 1
@@ -48,6 +48,10 @@ const (
 	// FormatClaims is the first format in which the state chooses the jobs of a
 	// queue.
 	FormatClaims = 7
+
+	// FormatAdvance is the first format in which one operation raises a znode's
+	// sequence counter.
+	FormatAdvance = 8
 )
 
 // Bounds on one log entry (docs/design.md, D9).

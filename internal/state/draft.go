@@ -97,6 +97,8 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 		return s.checkDeleteTree(o, sess)
 	case Claim:
 		return s.checkClaim(d, o, sess, st, zxid, owned)
+	case Advance:
+		return s.checkAdvance(d, o, sess)
 	}
 	return step{}, ErrMarshalling
 }

@@ -97,6 +97,9 @@ func sampleCommands(t *testing.T, version int) {
 	if version >= FormatClaims {
 		ops = append(ops, OpClaim("/q"), Op{Kind: Claim, Path: "/q", Null: true, ACL: ReadACL()})
 	}
+	if version >= FormatAdvance {
+		ops = append(ops, opAdvance("/q", 300_000_000))
+	}
 	for _, o := range ops {
 		line("step-"+strings.ReplaceAll(o.Kind.String(), " ", "-"), appendOp(nil, &o))
 	}

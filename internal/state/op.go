@@ -110,7 +110,7 @@ func (c Cmp) holds(a, b int64) bool {
 type OpKind uint8
 
 // The kinds of operations (DM-40 to DM-44). CheckCreated, CheckAbsent,
-// CheckChildren, DeleteTree and Claim are extensions of ZooKeeper's.
+// CheckChildren, DeleteTree, Claim and Advance are extensions of ZooKeeper's.
 const (
 	Create OpKind = iota + 1
 	Set
@@ -122,11 +122,12 @@ const (
 	SetACL
 	DeleteTree
 	Claim
+	Advance
 )
 
 // String says what the step does; "op" for no kind.
 func (k OpKind) String() string {
-	if k > Claim {
+	if k > Advance {
 		k = 0
 	}
 	return [...]string{
@@ -141,6 +142,7 @@ func (k OpKind) String() string {
 		"set acl",
 		"delete tree",
 		"claim",
+		"advance sequence",
 	}[k]
 }
 
@@ -155,7 +157,7 @@ type Op struct {
 	Path    string
 	Data    string
 	Token   Token
-	N       int64 // children, or the time to live in milliseconds
+	N       int64 // children, the time to live in milliseconds, or a sequence number
 	ACL     []ACL
 }
 
@@ -186,6 +188,8 @@ func appendOp(b []byte, o *Op) []byte {
 	case SetACL:
 		b = codec.AppendVarint(b, int64(o.Version))
 		b = AppendACL(b, o.ACL)
+	case Advance:
+		b = codec.AppendVarint(b, o.N)
 	}
 	return b
 }
@@ -236,6 +240,8 @@ func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 	case SetACL:
 		o.Version = r.Int32()
 		o.ACL = DecodeACL(r)
+	case Advance:
+		o.N = r.Varint()
 	default:
 		return false
 	}

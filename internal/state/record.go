@@ -65,9 +65,7 @@ func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 		s.tree.create(n, s.nodes.get(ParentPath(n.Path())), zxid, now)
 	}
 	for _, r := range list {
-		if n := s.nodes.get(r.Path); r.Creates > n.extra().creates {
-			s.update(n, func() { n.ownExtra().creates = r.Creates })
-		}
+		s.advance(s.nodes.get(r.Path), r.Creates)
 	}
 	return s, nil
 }

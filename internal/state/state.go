@@ -195,7 +195,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.takeZxid()
 	q, ok := readRequest(raw, s.op[:])
 	if !ok || q.Kind == ReqNumbered && s.Feature < FormatClients ||
-		s.Feature < FormatClaims && HasClaim(q.Ops) { // as earlier releases answer
+		s.Feature < FormatClaims && HasClaim(q.Ops) ||
+		s.Feature < FormatAdvance && HasAdvance(q.Ops) { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
 	}
 	out := Outcome{Zxid: s.Zxid}
@@ -573,6 +574,8 @@ func (s *State) perform(p *step, sess *Session) Result {
 		s.delete(s.nodes.get(p.path))
 	case DeleteTree:
 		s.deleteTree(s.nodes.get(p.path), p.deleteCount)
+	case Advance:
+		s.advance(s.nodes.get(p.path), p.op.N)
 	}
 	return r
 }

@@ -44,6 +44,10 @@ const (
 	OpWhoAmI          Opcode = 107
 	OpCreateSession   Opcode = -10 // in the word cons alone: clients connect without a header
 	OpCloseSession    Opcode = -11
+
+	// OpAdvanceSequence is zk's own, and only a step of a multi. Other servers
+	// refuse an unknown step without closing the connection (WP-35).
+	OpAdvanceSequence Opcode = 1000
 )
 
 // The reserved xids (WP-22).

@@ -68,13 +68,33 @@ func (p *printer) printJSON(v any) error {
 // Progress shows how far a long command is, in one line of a terminal; "" takes
 // it away.
 func (p *printer) Progress(text string) {
-	if p.err != os.Stderr || !isTerminalFile(os.Stderr) || text != "" && time.Since(p.shown) < 200*time.Millisecond {
+	if p.err != os.Stderr || !isTerminalFile(os.Stderr) {
+		p.logProgress(text)
+		return
+	}
+	if text != "" && time.Since(p.shown) < 200*time.Millisecond {
 		return
 	}
 	if text != "" || !p.shown.IsZero() {
 		fmt.Fprintf(p.err, "\r\x1b[K%s", text)
 	}
 	p.shown = time.Now()
+}
+
+// progressInterval is the time between lines of progress without a terminal.
+const progressInterval = 5 * time.Second
+
+// logProgress prints a line now and then. A step that ends sooner prints none.
+func (p *printer) logProgress(text string) {
+	switch {
+	case text == "":
+		p.shown = time.Time{}
+	case p.shown.IsZero():
+		p.shown = time.Now()
+	case time.Since(p.shown) >= progressInterval:
+		p.Notef("%s", text)
+		p.shown = time.Now()
+	}
 }
 
 func statText(st zk.Stat) string {

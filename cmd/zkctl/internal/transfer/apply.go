@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
@@ -212,51 +211,4 @@ func (a *applier) send(ctx context.Context, ops []operation) (failed int, err er
 		failed = e.Index
 	}
 	return failed, err
-}
-
-// skipSequenceNumbers ensures that no sequence number is used twice. A server
-// takes it from the count of children that a znode ever had, which no request
-// can set. So this creates and deletes children until the count is high enough.
-// It removes from the plan's skips what it has done.
-func (a *applier) skipSequenceNumbers(ctx context.Context) error {
-	paths := slices.Sorted(maps.Keys(a.plan.skips))
-	child := "/zkctl-" + tree.UUID()
-	for len(paths) > 0 {
-		// One transaction serves as many parents as fit.
-		var ops []operation
-		skipped, size := map[string]int64{}, 0
-		for _, path := range paths {
-			name := strings.TrimSuffix(path, "/") + child
-			each := 2 * (opOverhead + len(a.C.Chroot) + len(name))
-			n := min(a.plan.skips[path], int64(tree.TxnBatch-len(ops))/2, int64((tree.BatchBytes-size)/each))
-			if n == 0 {
-				break
-			}
-			for range n {
-				ops = append(ops, operation{op: wire.OpCreate(name, nil, zk.Persistent), guard: path},
-					operation{op: wire.OpDelete(name, zk.AnyVersion), guard: path})
-			}
-			skipped[path], size = n, size+int(n)*each
-		}
-		a.Report.Progress(fmt.Sprintf("%s: %d sequence numbers to skip", paths[0], a.plan.skips[paths[0]]))
-		failed, err := a.commit(ctx, ops)
-		switch path := ops[failed].guard; zk.CodeOf(err) {
-		case 0:
-			for path, n := range skipped {
-				if a.plan.skips[path] -= n; a.plan.skips[path] == 0 {
-					delete(a.plan.skips, path)
-					paths = paths[1:] // only the last one can be unfinished
-				}
-			}
-		case zk.ErrNoNode: // it was reaped
-			delete(a.plan.skips, path)
-			paths = slices.DeleteFunc(paths, func(p string) bool { return p == path })
-		case zk.ErrNoAuth, zk.ErrQuotaExceeded, zk.ErrBadArguments:
-			a.Report.Notef("sequential znodes below %s may get numbers that were used before: %v", path, zk.CodeOf(err))
-			paths = slices.DeleteFunc(paths, func(p string) bool { return p == path })
-		default:
-			return err
-		}
-	}
-	return nil
 }

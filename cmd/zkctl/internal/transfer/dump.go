@@ -208,7 +208,7 @@ func collectEvents(events <-chan zk.Event, paths map[string]bool, until <-chan s
 // moment.
 func (p *Dump) readAll(ctx context.Context) error {
 	p.znodes = map[string]*Record{}
-	paths, err := p.c.ListUserZnodes(ctx, p.root, p.limiter)
+	paths, err := p.c.ListUserZnodes(ctx, p.root, p.limiter, p.report.Progress)
 	if err != nil {
 		return err
 	}
@@ -333,7 +333,7 @@ func (p *Dump) sorted() []*Record {
 
 // Reporter shows the user how a long operation is doing.
 type Reporter interface {
-	// Progress replaces the line that shows how far it is. "" removes the line.
+	// Progress says how far a step is, and may be called often. "" ends the step.
 	Progress(text string)
 	// Notef prints a line that stays.
 	Notef(format string, args ...any)

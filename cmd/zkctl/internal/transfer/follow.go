@@ -140,7 +140,7 @@ func (f *follower) copyChanges(ctx context.Context, all bool) error {
 // has deleted come first, children before parents, so that each deletion
 // succeeds.
 func (m *Migration) listCandidates(ctx context.Context) ([]string, error) {
-	paths, err := m.from.ListUserZnodes(ctx, m.Root, nil)
+	paths, err := m.from.ListUserZnodes(ctx, m.Root, nil, m.Report.Progress)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return nil, fmt.Errorf("--from: %w", err)
 	}

@@ -227,7 +227,7 @@ func (m *Migration) verify(ctx context.Context) error {
 	if err == nil && !m.VerifyOnly {
 		// Children that came and went meanwhile have raised the source's counters.
 		todo.forgetReaped()
-		err = m.target().Apply(ctx, &Plan{records: todo.records, skips: todo.skips})
+		err = m.target().Apply(ctx, &Plan{records: todo.records, counters: todo.counters, skips: todo.skips})
 	}
 	if err != nil {
 		return err

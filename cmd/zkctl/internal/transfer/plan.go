@@ -29,6 +29,8 @@ type Plan struct {
 	records map[string]*Record // what the tree is to have, by path
 	parents map[string]bool    // the paths that have records below them
 
+	counters map[string]int64 // by parent, the least number of its next sequential child
+
 	// These are applied in order. ACLs come last, since they may take away the
 	// permission for the rest.
 	changes []change
@@ -141,7 +143,7 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 		return nil, err
 	}
 	p := &Plan{records: map[string]*Record{}, skips: map[string]int64{}, deletes: map[string]bool{}}
-	p.parents = map[string]bool{}
+	p.parents, p.counters = map[string]bool{}, counters
 	for _, r := range list {
 		p.records[r.Path] = r
 	}
@@ -268,7 +270,7 @@ func (t Target) checkRecords(ctx context.Context, list []*Record) error {
 
 // planPrune plans to delete the znodes at root and below that have no record.
 func (t Target) planPrune(ctx context.Context, p *Plan, root string) error {
-	paths, err := t.C.ListUserZnodes(ctx, root, nil)
+	paths, err := t.C.ListUserZnodes(ctx, root, nil, t.Report.Progress)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return err
 	}

@@ -236,3 +236,42 @@ func TestVerifyComparesBothWays(t *testing.T) {
 		t.Errorf("%v: %s", err, out)
 	}
 }
+
+// Every copy takes as many writes for a high counter as for a low one.
+func TestHighCounterCostsNoMoreWrites(t *testing.T) {
+	t.Parallel()
+	for name, copy := range map[string]func(source, e *ensemble) error{
+		"migrate": func(source, e *ensemble) error { _, err := e.migrate(source, Migration{}); return err },
+		"restore": func(source, e *ensemble) error { return e.restore(source.memberBackup(), "/", "") },
+		"import": func(source, e *ensemble) error {
+			_, exported := source.dump("/", false)
+			return e.importText(string(exported))
+		},
+	} {
+		writes := func(next int64) zk.Zxid {
+			source, e := newEnsemble(t), newEnsemble(t)
+			source.do(create("/q", ""), zk.OpAdvanceSequence("/q", next-1), zk.OpCreate("/q/", nil, zk.Sequential))
+			before := e.m.Applied()
+			must(t, copy(source, e))
+			used := e.m.Applied() - before
+			z, err := e.super.Create(t.Context(), "/q/", nil, zk.Sequential)
+			if want := fmt.Sprintf("/q/%010d", next); z.Path != want {
+				t.Errorf("%s: the next one is %q, not %s: %v", name, z.Path, want, err)
+			}
+			return used
+		}
+		if low, high := writes(10), writes(2_000_000_000); high != low {
+			t.Errorf("%s: %d writes for a high counter, %d for a low one", name, high, low)
+		}
+	}
+}
+
+func TestCountersAreCountedUpWhereTheyCannotBeSet(t *testing.T) {
+	t.Parallel()
+	source, e := newEnsemble(t), newEnsemble(t)
+	source.do(create("/a", ""), create("/b", ""), zk.OpAdvanceSequence("/a", 600), zk.OpAdvanceSequence("/b", 3))
+	e.c.CountsUp = true
+	_, err := e.migrate(source, Migration{})
+	must(t, err)
+	e.wantZnodes(source.znodes(), kept{counters: true})
+}

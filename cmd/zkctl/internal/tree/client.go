@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -23,6 +24,7 @@ type Client struct {
 	RequestTimeout time.Duration // bounds each request of a long command
 	Legacy         bool          // the server may know only the requests of ZooKeeper 3.4
 	Chroot         string        // of the session, or ""
+	CountsUp       bool          // the server has refused to set a sequence counter
 }
 
 // IsReserved reports whether path belongs to the servers. Below a chroot, a
@@ -84,17 +86,21 @@ func ForEachBatch[T any](list []T, size int, fn func(part []T) error) error {
 // ListSubtree lists root and everything below it, in the order of Compare. A
 // znode that is deleted meanwhile may or may not be listed.
 func (c *Client) ListSubtree(ctx context.Context, root string) ([]string, error) {
-	return c.listSubtree(ctx, root, nil, func(string) bool { return false })
+	return c.listSubtree(ctx, root, nil, func(string) bool { return false }, func(string) {})
 }
 
 // ListUserZnodes is ListSubtree under a rate limit. It does not enter the
-// servers' own subtree, which may be unreadable.
-func (c *Client) ListUserZnodes(ctx context.Context, root string, limit *Limiter) ([]string, error) {
-	return c.listSubtree(ctx, root, limit, c.IsReserved)
+// servers' own subtree, which may be unreadable. It tells progress how far it
+// is, one call at a time, and "" at the end.
+func (c *Client) ListUserZnodes(
+	ctx context.Context, root string, limit *Limiter, progress func(text string),
+) ([]string, error) {
+	defer progress("")
+	return c.listSubtree(ctx, root, limit, c.IsReserved, progress)
 }
 
 func (c *Client) listSubtree(
-	ctx context.Context, root string, limit *Limiter, skip func(path string) bool,
+	ctx context.Context, root string, limit *Limiter, skip func(path string) bool, progress func(text string),
 ) ([]string, error) {
 	if _, ok, err := c.Exists(ctx, root); err != nil {
 		return nil, err
@@ -131,6 +137,7 @@ func (c *Client) listSubtree(
 					return &zk.Error{Op: "list", Path: batch[i], Code: r.Code}
 				}
 			}
+			progress(fmt.Sprintf("%d znodes listed", len(paths)+len(below)))
 			return err
 		})
 		if err != nil {

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestLongStepsReportProgressWithoutATerminal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		p := &printer{err: &log}
+		for _, seconds := range []int{3, 3, 12} {
+			for i := range seconds {
+				p.Progress(fmt.Sprint(i, " of ", seconds))
+				time.Sleep(time.Second)
+			}
+			p.Progress("")
+		}
+		if got := log.String(); got != "zkctl: 5 of 12\nzkctl: 10 of 12\n" {
+			t.Errorf("it printed %q", got)
+		}
+	})
+}

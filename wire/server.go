@@ -70,6 +70,11 @@ type Server struct {
 	// ReadOnly lets clients that ask for it read what the member has while there is no leader.
 	ReadOnly bool
 
+	// Hold, unless it is nil, keeps the server from serving until it is closed.
+	// Until then the server turns all clients away, also read-only ones, and answers
+	// four-letter words as it does without a leader. Use it while you fill the tree.
+	Hold <-chan struct{}
+
 	// LocalSessions makes every new session a local one, which only this member
 	// knows. Opening, renewing, expiring and closing it costs the ensemble
 	// nothing, but it cannot move to another member. Use it for many clients

@@ -111,6 +111,13 @@ func (s *Server) trackLeader() {
 		s.registry.stop()
 		s.registry.endConns(errNoLeader)
 	})
+	if s.Hold != nil {
+		select {
+		case <-s.Hold:
+		case <-s.Member.Done():
+		case <-s.life.Done():
+		}
+	}
 	ready := make(chan error, 1)
 	asking := false
 	without := time.NewTimer(max(grace, 0)) // since there was no leader: first nothing is served, then reads are

@@ -11,6 +11,8 @@ import (
 	"io"
 	"time"
 	"unicode/utf8"
+
+	"github.com/zk/zk/internal/state"
 )
 
 // format is the version of zkctl's backups. Earlier releases skip the fields
@@ -97,6 +99,17 @@ func Write(w io.Writer, h Header, list []*Record) error {
 		return err
 	}
 	return out.Flush()
+}
+
+// WriteSnapshot writes a whole tree as a member's kind of backup. reserved has
+// the znodes within Reserved, parents first. All znodes get the given zxid and
+// time.
+func WriteSnapshot(w io.Writer, list []*Record, reserved []state.Record, zxid state.Zxid, at time.Time) error {
+	st, err := (&Backup{Root: "/", Zxid: zxid, Time: at, records: list}).buildState(reserved, at.UnixMilli())
+	if err == nil {
+		_, err = st.Freeze().Write(w, func(read func()) { read() })
+	}
+	return err
 }
 
 // Export writes the records alone. People compare exports, so it leaves out the

@@ -12,6 +12,10 @@ type Record struct {
 	Container bool
 	TTL       int64 // milliseconds
 	Creates   int64 // the number that the next sequential child gets
+
+	// Version is for FromRecords, and only of a znode that every tree has. Without
+	// it that znode has the version 1.
+	Version int32
 }
 
 // Records returns the znodes at root and below, parents first, without the
@@ -48,6 +52,7 @@ func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 			n := s.nodes.get(r.Path)
 			s.set(n, string(r.Data), r.Data == nil, zxid, now)
 			s.setACL(n, r.ACL)
+			s.update(n, func() { n.Version = max(n.Version, r.Version) })
 			continue
 		}
 		n := newZnode(r.Path, string(r.Data), r.Data == nil, nodePersistent, s.shareACL(r.ACL))

@@ -5,13 +5,11 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
-	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 	"github.com/spf13/cobra"
 )
 
@@ -217,83 +215,6 @@ func (g *jobCommands) restore(cmd *cobra.Command, r transfer.Restoration, p *res
 	}
 	g.out.Notef("%d znodes, %d changes", len(r.Records), todo.Len())
 	return todo.Blocked()
-}
-
-func (g *jobCommands) migrateCommand() *cobra.Command {
-	var from string
-	var auth, dirs []string
-	var follow, verify, prune, yes bool
-	var rate func() (*tree.Limiter, error)
-	cmd := &cobra.Command{
-		Use:   "migrate --from SERVERS|--from-dir DIR [--follow] [--verify] [--delete] [--rate N] [--yes] [PATH]",
-		Short: "Copy znodes from another ensemble",
-		Long: "Copy all znodes, or those below PATH, from another ensemble to the one in --server, " +
-			"and compare the two\n" +
-			"at the end. The exit code is 11 if they differ.\n" +
-			"\n" +
-			"It copies data, access control lists, quotas, and the next numbers of sequential znodes. " +
-			"It does not copy\n" +
-			"ephemeral znodes: the clients create those again. You can run it as often as you like, since it only\n" +
-			"copies what has changed.\n" +
-			"\n" +
-			"With --from-dir it reads the files of an Apache ZooKeeper instead. " +
-			"Only then does it copy containers and\n" +
-			"TTLs, because servers do not report which znodes have them.",
-		Example: "  zkctl --server new:2181 migrate --from old:2181 --follow\n" +
-			"  zkctl --server new:2181 migrate --from-dir /var/lib/zookeeper",
-		Args: arguments(0, 1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if slices.Equal(auth, []string{"none"}) {
-				auth = []string{}
-			} else if err := readIdentities("--from-auth", &auth); err != nil {
-				return err
-			}
-			m := &transfer.Migration{
-				Source: from, SourceAuth: auth, Dest: g.conn.servers, Root: "/",
-				Prune: prune, Following: follow, VerifyOnly: verify,
-				Dialer: g.conn, Report: g.out, Out: g.out.out,
-				Confirm: g.stdin.confirmUnless(yes), OnInterrupt: g.releaseInterrupts,
-			}
-			if len(args) > 0 {
-				m.Root = args[0]
-			}
-			if (from == "") == (dirs == nil) || follow && (verify || dirs != nil) {
-				return exit.Usagef("usage: zkctl %s", cmd.Use)
-			}
-			if dirs != nil {
-				t, err := zkdata.Load(dirs, g.out)
-				if err != nil {
-					return fmt.Errorf("--from-dir: %w", err)
-				}
-				if m.Records, err = t.Records(m.Root); err != nil {
-					return fmt.Errorf("--from-dir: %w", err)
-				}
-				m.Limits = t.Limits(m.Root)
-			}
-			if follow && g.conn.legacy {
-				return exit.Usagef("--legacy: servers before ZooKeeper 3.6 cannot report changes")
-			}
-			var err error
-			if m.Limiter, err = rate(); err != nil {
-				return err
-			}
-			g.conn.watchBuffer = transferWatchBuffer
-			return m.Run(cmd.Context())
-		},
-	}
-	flags := cmd.Flags()
-	flags.StringVar(&from, "from", "", "`servers` to copy from, host:port,...[/chroot]")
-	flags.StringArrayVar(&dirs, "from-dir", nil,
-		"data `directory` of an Apache ZooKeeper to copy from; repeat it for dataLogDir, if there is one")
-	flags.StringArrayVar(&auth, "from-auth", nil,
-		"`identity` to use at --from, as for --auth, or none (default: those of --auth)")
-	flags.BoolVar(&follow, "follow", false, "keep copying changes, until interrupted")
-	flags.BoolVar(&verify, "verify", false, "copy nothing: only print what is missing or differs")
-	flags.BoolVar(&prune, "delete", false, "delete znodes that --from does not have, except ephemeral ones")
-	flags.BoolVarP(&yes, "yes", "y", false, "do not ask before changing or deleting znodes")
-	rate = rateFlag(cmd, " at --from")
-	fromConfigFlag(cmd, &dirs, g.out)
-	return cmd
 }
 
 // rateFlag adds the flag that says how fast a command reads. The function that

@@ -46,6 +46,8 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags.StringVar(&f.ZooCfg, "config", "", "ZooKeeper's zoo.cfg, a `file` to take settings from. Flags override it")
 	flags.StringVar(&f.ID, "id", "", "`name` of this member, which never changes")
 	flags.StringVar(&f.Dir, "dir", "", "`directory` for its data; without one, everything stays in memory")
+	flags.StringArrayVar(&f.FromDirs, "from-dir", nil, "data `directory` of the stopped Apache ZooKeeper to take "+
+		"over from, before any client is served; repeat it for dataLogDir (default: those of --config)")
 	flags.StringVar(&f.PeerAddr, "peer-addr", "",
 		"`host:port` to listen on for other members (default: its own in --member)")
 	flags.StringVar(&f.ClientAddr, "client-addr", "127.0.0.1:2181",

@@ -35,9 +35,9 @@ func (f *Config) openConsole(s *instance, log *slog.Logger) (*console, error) {
 		return nil, err
 	}
 	c := &console{listen: l, ended: make(chan error, 1), http: &http.Server{
-		Handler: &admin.Handler{
+		Handler: f.hold.guard(&admin.Handler{
 			Member: s.member, ZooKeeper: s.server, Auth: admin.Local(adminAccess[f.AdminAccess]),
-		},
+		}),
 		ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}}

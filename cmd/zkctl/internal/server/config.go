@@ -24,6 +24,7 @@ type Config struct {
 	ZooCfg                              string
 	ID, Dir                             string
 	PeerAddr, ClientAddr                string
+	FromDirs                            []string
 	Members, Join                       []string
 	Discover, Zone                      string
 	Observer                            bool
@@ -56,11 +57,13 @@ type Config struct {
 	secureAddr     string          // a second client port, with TLS; ClientAddr then has none
 	maxConnections int
 	jaasSection    string
+	zooClientAddr  string // ZooKeeper's, if --client-addr overrides it
 
 	warnings []string // from Check, for Serve to log
 	peers    []zk.Peer
 	level    slog.Level
 	certs    certs.Reloader
+	hold     hold
 }
 
 // CheckAddr checks an address. A missing host is fine.
@@ -172,7 +175,10 @@ func (f *Config) checkValues(given func(string) bool) error {
 	if err := f.readUsers(); err != nil {
 		return err
 	}
-	return f.checkDir()
+	if err := f.checkDir(); err != nil {
+		return err
+	}
+	return f.planHold()
 }
 
 func isDigest(text string) bool {

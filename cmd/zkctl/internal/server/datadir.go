@@ -18,24 +18,27 @@ func (f *Config) checkDir() error {
 	if f.Dir == "" {
 		return nil
 	}
-	migrate := "zkctl migrate --from-dir " + f.Dir
+	start, migrate := "a new --dir and --from-dir "+f.Dir, "zkctl migrate --from-dir "+f.Dir
 	if slices.ContainsFunc(f.zooDirs, zoocfg.HasData) {
-		migrate = "zkctl migrate --from-config " + f.ZooCfg
+		start, migrate = "a new --dir", "zkctl migrate --from-config "+f.ZooCfg
 	}
-	// With dataLogDir, ZooKeeper may have written nothing to dataDir yet.
-	taken := zoocfg.HasData(f.Dir) ||
-		len(f.zooDirs) > 1 && filepath.Clean(f.Dir) == filepath.Clean(f.zooDirs[0]) && zoocfg.HasData(f.zooDirs[1])
-	switch isNew := !f.hasMemberData(); {
-	case taken && isNew:
+	switch {
+	case !f.sharesDirWithZooKeeper():
+	case !f.hasMemberData():
 		return exit.Usagef("%s belongs to an Apache ZooKeeper, whose files a member cannot serve: "+
-			"start with a new --dir, and then copy the znodes with %s", f.Dir, migrate)
-	case taken:
+			"start with %s, which takes over its znodes; %s copies them into a running ensemble", f.Dir, start, migrate)
+	default:
 		f.warnings = append(f.warnings,
 			fmt.Sprintf("the files of Apache ZooKeeper in %s are not served: %s copies their znodes", f.Dir, migrate))
-	case isNew && slices.ContainsFunc(f.zooDirs, zoocfg.HasData):
-		f.warnings = append(f.warnings, "this member starts without ZooKeeper's znodes: "+migrate+" copies them")
 	}
 	return nil
+}
+
+// sharesDirWithZooKeeper reports whether --dir is a ZooKeeper's directory. With
+// dataLogDir, ZooKeeper may have written nothing to dataDir yet.
+func (f *Config) sharesDirWithZooKeeper() bool {
+	return zoocfg.HasData(f.Dir) ||
+		len(f.zooDirs) > 1 && filepath.Clean(f.Dir) == filepath.Clean(f.zooDirs[0]) && zoocfg.HasData(f.zooDirs[1])
 }
 
 // hasMemberData reports whether a member has run on --dir. Every release keeps

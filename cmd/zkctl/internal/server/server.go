@@ -59,7 +59,7 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 	}
 	s.server = &wire.Server{
 		Member: s.member, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick,
-		ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger,
+		ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger, Hold: f.hold.over,
 		LocalSessions: f.LocalSessions, UpgradeLocalSessions: f.UpgradeLocalSessions,
 		Limits: wire.Limits{PerAddress: f.PerAddress, Connections: f.maxConnections}, SASL: f.SASL,
 	}
@@ -119,6 +119,9 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	for _, warning := range f.warnings {
 		log.Warn(warning)
 	}
+	if err := f.hold.begin(); err != nil {
+		return err
+	}
 	f.certs.Start(log)
 	idle := time.NewTicker(certs.IdleCheckInterval)
 	defer idle.Stop()
@@ -162,7 +165,10 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	defer cancel()
 	go func() {
 		for _, s := range list {
-			err := s.advertise(waiting)
+			err := f.hold.await(waiting, s, log)
+			if err == nil {
+				err = s.advertise(waiting)
+			}
 			if s.member.Err() != nil { // the member has stopped, and its port reports why
 				return
 			}
@@ -203,6 +209,11 @@ func (s *instance) advertise(ctx context.Context) error {
 	if err := s.server.Ready(ctx); err != nil {
 		return err
 	}
+	return s.announce(ctx)
+}
+
+// announce publishes the instance's client address.
+func (s *instance) announce(ctx context.Context) error {
 	addr := s.client.Addr().(*net.TCPAddr)
 	host := addr.IP.String()
 	if addr.IP.IsUnspecified() { // no place to dial: take the host that other members dial

@@ -97,7 +97,7 @@ func (r *zooReader) readDirs(dirs []zoocfg.Setting) {
 	if r.f.Dir == "" {
 		r.f.Dir = dirs[0].Value
 	} else if r.f.Dir != dirs[0].Value {
-		r.ignore(dirs[0], "--dir overrides it, except for myid")
+		r.ignore(dirs[0], "--dir overrides it, except for myid and ZooKeeper's own files")
 	}
 	if len(dirs) > 1 && dirs[1].Value != r.f.Dir {
 		r.ignore(dirs[1], "the log is kept in "+r.f.Dir)
@@ -206,6 +206,7 @@ func (r *zooReader) readClientPorts(self zoocfg.Server) {
 	case addr == "":
 	case r.given("client-addr"):
 		r.ignore(s, "--client-addr overrides this client port")
+		f.zooClientAddr = addr
 	default:
 		f.ClientAddr = addr
 	}

@@ -34,6 +34,14 @@ func parseName(path, kind string) (storedFile, bool) {
 	return storedFile{path, zxid}, ok && err == nil
 }
 
+// versionDir returns the subdirectory version-2, or dir if it has none.
+func versionDir(dir string) string {
+	if _, err := os.Stat(filepath.Join(dir, "version-2")); err == nil {
+		return filepath.Join(dir, "version-2")
+	}
+	return dir
+}
+
 // listFiles lists the files of one kind in dirs or their version-2
 // subdirectories, oldest first.
 func listFiles(dirs []string, kind string) (list []storedFile, err error) {
@@ -41,9 +49,7 @@ func listFiles(dirs []string, kind string) (list []storedFile, err error) {
 		if dir == "" {
 			return nil, exit.Usagef("the directory name is empty")
 		}
-		if _, err := os.Stat(filepath.Join(dir, "version-2")); err == nil {
-			dir = filepath.Join(dir, "version-2")
-		}
+		dir = versionDir(dir)
 		entries, err := os.ReadDir(dir)
 		if err != nil {
 			return nil, exit.AsUsage(err)
@@ -133,6 +139,9 @@ func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 		report.Progress(fmt.Sprintf("%d znodes read, up to zxid 0x%x", len(t.nodes), t.zxid))
 	}
 	report.Progress("")
+	if t.epoch, err = readEpoch(dirs); err != nil {
+		return nil, err
+	}
 	if len(snapshots) == 0 {
 		return t, nil
 	}

@@ -30,12 +30,15 @@ type Tree struct {
 	nodes map[string]*storedNode    // the root is ""
 	owned map[int64]map[string]bool // the ephemerals of each session
 	zxid  int64                     // of the last entry that is in it
+	time  int64                     // of that entry, if it was read from the log
 
-	logged int64 // the highest zxid that was seen in the log
+	timeouts map[int64]int32 // of the sessions, in milliseconds
+	epoch    int64           // the last that the server has followed; 0 if it ran alone
+	logged   int64           // the highest zxid that was seen in the log
 }
 
 func newStoredTree() *Tree {
-	return &Tree{nodes: map[string]*storedNode{}, owned: map[int64]map[string]bool{}}
+	return &Tree{nodes: map[string]*storedNode{}, owned: map[int64]map[string]bool{}, timeouts: map[int64]int32{}}
 }
 
 type storedNode struct {
@@ -43,6 +46,7 @@ type storedNode struct {
 	acl     []zk.ACL
 	owner   int64
 	creates int32 // how many children were ever created
+	birth   Birth
 }
 
 // Owners of znodes that no session owns.
@@ -97,8 +101,8 @@ func readSnapshot(b []byte) (*Tree, error) {
 	}
 	t, lists := newStoredTree(), map[int64][]zk.ACL{-1: zk.OpenACL()}
 	for n := j.Int(); n > 0 && j.Err() == nil; n-- { // sessions
-		j.Long()
-		j.Int()
+		session := j.Long()
+		t.timeouts[session] = j.Int()
 	}
 	for n := j.Int(); n > 0 && j.Err() == nil; n-- {
 		key := j.Long()
@@ -112,7 +116,10 @@ func readSnapshot(b []byte) (*Tree, error) {
 		n := &storedNode{data: j.Buffer()}
 		acl, known := lists[j.Long()]
 		n.acl = acl
-		j.Take(8 + 8 + 8 + 8 + 4) // czxid, mzxid, ctime, mtime, version
+		n.birth.Zxid = j.Long()
+		j.Long() // mzxid
+		n.birth.Time = j.Long()
+		j.Take(8 + 4) // mtime, version
 		n.creates = j.Int()
 		j.Int() // aversion
 		n.owner = j.Long()
@@ -198,7 +205,7 @@ func (t *Tree) apply(kind int32, session int64, j *zkproto.Decoder) error {
 	switch kind {
 	case txnCreate, txnCreate2, txnCreateContainer, txnCreateTTL:
 		path := j.NullableText()
-		n := &storedNode{data: j.Buffer(), acl: j.ACL()}
+		n := &storedNode{data: j.Buffer(), acl: j.ACL(), birth: Birth{t.zxid, t.time}}
 		if kind == txnCreate || kind == txnCreate2 {
 			if j.Bool() {
 				n.owner = session
@@ -234,9 +241,12 @@ func (t *Tree) apply(kind int32, session int64, j *zkproto.Decoder) error {
 			delete(t.nodes, path)
 		}
 		delete(t.owned, session)
+		delete(t.timeouts, session)
+	case txnCreateSession:
+		t.timeouts[session] = j.Int()
 	case txnMulti:
 		return t.applyMulti(session, j)
-	case txnError, txnCheck, txnCreateSession:
+	case txnError, txnCheck:
 	default:
 		return fmt.Errorf("it has an entry of an unknown kind, %d", kind)
 	}
@@ -299,8 +309,7 @@ func (t *Tree) readLog(b []byte) error {
 		}
 		e := zkproto.NewDecoder(entry, errTruncated)
 		session, _, zxid := e.Long(), e.Int(), e.Long()
-		e.Long() // time
-		kind := e.Int()
+		millis, kind := e.Long(), e.Int()
 		if t.logged = max(t.logged, zxid); e.Err() == nil && zxid <= t.zxid {
 			continue
 		}
@@ -310,7 +319,7 @@ func (t *Tree) readLog(b []byte) error {
 		}
 		err := e.Err()
 		if err == nil {
-			t.zxid = zxid
+			t.zxid, t.time = zxid, millis
 			err = t.apply(kind, session, e)
 		}
 		if err != nil {

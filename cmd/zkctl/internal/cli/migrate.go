@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/takeover"
+	"github.com/zk/zk/cmd/zkctl/internal/transfer"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
+	"github.com/spf13/cobra"
+)
+
+type migrateFlags struct {
+	from                       string
+	auth, dirs                 []string
+	follow, verify, prune, yes bool
+	rate                       func() (*tree.Limiter, error)
+}
+
+func (g *jobCommands) migrateCommand() *cobra.Command {
+	f := &migrateFlags{}
+	cmd := &cobra.Command{
+		Use:   "migrate --from SERVERS|--from-dir DIR [--follow] [--verify] [--delete] [--rate N] [--yes] [PATH]",
+		Short: "Copy znodes from another ensemble",
+		Long: "Copy all znodes, or those below PATH, from another ensemble to the one in --server, " +
+			"and compare the two\n" +
+			"at the end. The exit code is 11 if they differ.\n" +
+			"\n" +
+			"It copies data, access control lists, quotas, and the next numbers of sequential znodes. " +
+			"It does not copy\n" +
+			"ephemeral znodes: the clients create those again. You can run it as often as you like, since it only\n" +
+			"copies what has changed.\n" +
+			"\n" +
+			"With --from-dir it reads the files of an Apache ZooKeeper instead. " +
+			"Only then does it copy containers and\n" +
+			"TTLs, because servers do not report which znodes have them.",
+		Example: "  zkctl --server new:2181 migrate --from old:2181 --follow\n" +
+			"  zkctl --server new:2181 migrate --from-dir /var/lib/zookeeper",
+		Args: arguments(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if (f.from == "") == (f.dirs == nil) || f.follow && (f.verify || f.dirs != nil) {
+				return exit.Usagef("usage: zkctl %s", cmd.Use)
+			}
+			m, err := g.newMigration(f, args)
+			if err != nil {
+				return err
+			}
+			return g.migrate(cmd.Context(), m, f.dirs)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.from, "from", "", "`servers` to copy from, host:port,...[/chroot]")
+	flags.StringArrayVar(&f.dirs, "from-dir", nil,
+		"data `directory` of an Apache ZooKeeper to copy from; repeat it for dataLogDir, if there is one")
+	flags.StringArrayVar(&f.auth, "from-auth", nil,
+		"`identity` to use at --from, as for --auth, or none (default: those of --auth)")
+	flags.BoolVar(&f.follow, "follow", false, "keep copying changes, until interrupted")
+	flags.BoolVar(&f.verify, "verify", false, "copy nothing: only print what is missing or differs")
+	flags.BoolVar(&f.prune, "delete", false, "delete znodes that --from does not have, except ephemeral ones")
+	flags.BoolVarP(&f.yes, "yes", "y", false, "do not ask before changing or deleting znodes")
+	f.rate = rateFlag(cmd, " at --from")
+	fromConfigFlag(cmd, &f.dirs, g.out)
+	return cmd
+}
+
+func (g *jobCommands) newMigration(f *migrateFlags, args []string) (m *transfer.Migration, err error) {
+	if f.follow && g.conn.legacy {
+		return nil, exit.Usagef("--legacy: servers before ZooKeeper 3.6 cannot report changes")
+	}
+	if slices.Equal(f.auth, []string{"none"}) {
+		f.auth = []string{}
+	} else if err := readIdentities("--from-auth", &f.auth); err != nil {
+		return nil, err
+	}
+	m = &transfer.Migration{
+		Source: f.from, SourceAuth: f.auth, Dest: g.conn.servers, Root: "/",
+		Prune: f.prune, Following: f.follow, VerifyOnly: f.verify,
+		Dialer: g.conn, Report: g.out, Out: g.out.out,
+		Confirm: g.stdin.confirmUnless(f.yes), OnInterrupt: g.releaseInterrupts,
+	}
+	if len(args) > 0 {
+		m.Root = args[0]
+	}
+	m.Limiter, err = f.rate()
+	return m, err
+}
+
+// migrate runs m, from ZooKeeper's files if dirs names some.
+func (g *jobCommands) migrate(ctx context.Context, m *transfer.Migration, dirs []string) error {
+	g.conn.watchBuffer = transferWatchBuffer
+	if dirs != nil {
+		files, err := zkdata.Load(dirs, g.out)
+		if err == nil {
+			m.Records, err = files.Records(m.Root)
+		}
+		if err != nil {
+			return fmt.Errorf("--from-dir: %w", err)
+		}
+		m.Limits = files.Limits(m.Root)
+		if needed, err := g.needsFiles(ctx, m, files); !needed {
+			return err
+		}
+	}
+	if err := m.Run(ctx); err != nil || m.VerifyOnly || m.Root != "/" {
+		return err
+	}
+	ctx = context.WithoutCancel(ctx) // an interrupt is how --follow ends
+	c, err := g.conn.Session(ctx)
+	if err != nil {
+		return err
+	}
+	return takeover.Finish(ctx, c)
+}
+
+// needsFiles keeps migrate from undoing what clients have written since
+// zkctl serve took over the same ZooKeeper.
+func (g *jobCommands) needsFiles(ctx context.Context, m *transfer.Migration, files *zkdata.Tree) (bool, error) {
+	c, err := g.conn.Session(ctx)
+	if err != nil {
+		return false, err
+	}
+	upTo, copied, err := takeover.Copied(ctx, c, files)
+	if err != nil || !copied || m.VerifyOnly {
+		return err == nil, err
+	}
+	if files.Position().Zxid <= upTo {
+		g.out.Notef("nothing to do: zkctl serve has already copied and verified these znodes, up to zxid %v", upTo)
+		return false, nil
+	}
+	err = m.Confirm(fmt.Sprintf("zkctl serve has taken over this ZooKeeper at zxid %v. "+
+		"These files are newer, but copying them undoes what clients have written since. Continue?", upTo))
+	return err == nil, err
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"archive/zip"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/wire"
+)
+
+// stoppedZooKeeper returns a zoo.cfg whose dataDir has the sample's files.
+func stoppedZooKeeper(t *testing.T, myid, text string) string {
+	sample, err := zip.OpenReader(storedSample)
+	must(t, err)
+	defer sample.Close()
+	file := saveZooCfg(t, myid, text)
+	must(t, os.CopyFS(filepath.Dir(file), sample))
+	return file
+}
+
+func httpStatus(url string) int {
+	r, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Get(url)
+	if err != nil {
+		return 0
+	}
+	r.Body.Close()
+	return r.StatusCode
+}
+
+// Members have a quorum, but too few of ZooKeeper's files. Every door stays
+// closed, also after a crash (OP-80).
+func TestNoDoorOpensBeforeTheTakeoverIsDone(t *testing.T) {
+	t.Parallel()
+	addrs := freeAddrs(t, 7)
+	text := fmt.Sprintf("server.1=%s:1\nserver.2=%s:1\nserver.3=%s:1\nreadonlymode.enabled=true\n", addrs[0], addrs[1], addrs[2])
+	clients, consoles := addrs[3:5], addrs[5:7]
+	files := []string{stoppedZooKeeper(t, "1", text), saveZooCfg(t, "2", text)}
+	dirs := []string{t.TempDir(), t.TempDir()}
+	begin := func(i int) *process {
+		return start(t, "serve", "--config", files[i], "--dir", dirs[i], "--client-addr", clients[i], "--admin-addr", consoles[i])
+	}
+	last := []string{"serve", "--config", stoppedZooKeeper(t, "3", text), "--dir", t.TempDir(), "--client-addr", "127.0.0.1:0"}
+	third := start(t, append(last, "--from-dir", t.TempDir())...) // the wrong directory
+	members := []*process{begin(0), begin(1)}
+	if code := third.Wait(t); code != exit.Usage || !strings.Contains(third.Stderr(), "no complete ZooKeeper snapshot") {
+		t.Fatalf("code %d\n%s", code, third.Stderr())
+	}
+	for i := range members {
+		eventually(t, "the member opens", func() bool { return httpStatus("http://"+consoles[i]+"/livez") == 200 })
+		members[i].end(os.Kill)
+	}
+	zkctl(t, "", "serve", "--id", "1", "--dir", dirs[0], "--member", "1="+addrs[0]).want(t, exit.Usage, "")
+	members = []*process{begin(0), begin(1)}
+	members[0].awaitStderr("waiting for ZooKeeper's files of a majority; none from: 2, 3")
+	for i, console := range consoles {
+		for path, want := range map[string]int{
+			"livez": 200, "startupz": 200, "api/v1/status": 200, "readyz": 503, "healthz": 503,
+			"api/v1/znodes/": 503, "znodes/v1/": 503, "api/v1/backup": 503,
+		} {
+			if got := httpStatus("http://" + console + "/" + path); got != want {
+				t.Errorf("member %d answers %s with %d", i+1, path, got)
+			}
+		}
+		if got := word(clients[i], "srvr"); !strings.Contains(got, "not currently serving") {
+			t.Errorf("member %d says %q", i+1, got)
+		}
+		zkctl(t, "", "--server", clients[i], "--timeout", "300ms", "--read-only", "ls", "/").want(t, exit.Unreachable, "")
+	}
+
+	start(t, last...)
+	for i, p := range members {
+		p.line()
+		if got := export(t, clients[i]); got != read(t, filepath.Join(filepath.Dir(files[0]), "export")) {
+			t.Errorf("member %d serves\n%s", i+1, got)
+		}
+		if got := httpStatus("http://" + consoles[i] + "/api/v1/znodes/d1"); got != 200 {
+			t.Errorf("member %d answers with %d", i+1, got)
+		}
+	}
+}
+
+// Neither a restart nor the migrate of an older runbook brings back what clients
+// have deleted (OP-85).
+func TestFilesAreTakenOverOnlyOnce(t *testing.T) {
+	t.Parallel()
+	file, dir := stoppedZooKeeper(t, "", "clientPort=0"), t.TempDir()
+	p, addr := serve(t, "--dir", dir, "--from-dir", filepath.Dir(file))
+	useServers(t, addr)
+	zkctl(t, "", "deleteall", "--yes", "/d1", "--auth", "digest:ann:1").want(t, 0, "")
+	zkctl(t, "", "migrate", "--yes", "--from-config", file, "--auth", "digest:ann:1").want(t, 0, "")
+	p.end(sigterm)
+	_, addr = serve(t, "--dir", dir, "--config", file)
+	zkctl(t, "", "--server", addr, "stat", "/d1").want(t, exit.NoNode, "")
+}
+
+// A client keeps running while zkctl takes the place of a real ZooKeeper. The
+// member was first tried beside it.
+func TestServeTakesThePlaceOfZooKeeper(t *testing.T) {
+	t.Parallel()
+	zookeeper.Require(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
+	defer cancel()
+	dir := t.TempDir()
+	old, err := zookeeper.Start(ctx, zookeeper.Options{Dir: dir, Properties: []string{"zookeeper.preAllocSize=16"}})
+	must(t, err)
+	defer old.Stop()
+	args := []string{"--config", filepath.Join(dir, "zoo.cfg"), "--dir", t.TempDir()}
+	beside, _ := serve(t, args...)
+	beside.awaitStderr("ZooKeeper still runs")
+	beside.end(sigterm)
+
+	_, other := serve(t)
+	zkctl(t, "create /turns\ncreate -s /turns/\ndelete /turns/0000000000\ncreate /invoice 41", "--server", other).
+		want(t, 0, "/turns\n/turns/0000000000\n/invoice\n")
+	zkctl(t, "", "--server", old.Addr, "migrate", "--from", other).want(t, 0, "") // ZooKeeper cannot set a counter
+	zkctl(t, "", "--server", old.Addr, "setquota", "-N", "2", "/turns").want(t, 0, "")
+	app, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{old.Addr}})
+	must(t, err)
+	defer app.Close()
+	old.Stop()
+	start(t, append([]string{"serve", "--enforce-quota"}, args...)...)
+	if _, _, err := app.Get(ctx, "/invoice"); !errors.Is(err, zk.ErrSessionExpired) {
+		t.Errorf("the old session: %v", err)
+	}
+	zkctl(t, "get /invoice\ncreate -s /turns/", "--server", old.Addr).want(t, 0, "41\n/turns/0000000001\n")
+	zkctl(t, "", "--server", old.Addr, "create", "/turns/more").want(t, exit.NoSpace, "")
+}

@@ -1,0 +1,221 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/admin"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/takeover"
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
+	"github.com/zk/zk/internal/raftstore"
+)
+
+// holdFile, in --dir, carries a hold over a restart. Once a member has served,
+// it is never held again, so that it can start without a quorum.
+const holdFile = "takeover"
+
+// What holdFile may contain. A member without files removes it in the end.
+const (
+	heldWithFiles = "waiting, with ZooKeeper's files\n"
+	heldWithout   = "waiting\n"
+	tookOver      = "done\n"
+)
+
+// hold keeps a member from serving until it has passed its takeover.Gate. The
+// zero value holds nothing.
+type hold struct {
+	over chan struct{} // closed when the member may serve
+	file string        // "" without --dir
+	dirs []string      // ZooKeeper's, if it has files there
+	ask  bool          // other members may have files
+}
+
+// planHold decides whether the member is held: if it has ZooKeeper's files to
+// take over, or is new and may meet members that have.
+func (f *Config) planHold() error {
+	h, was := hold{ask: len(f.zooDirs) > 0}, ""
+	isNew := f.Dir == "" || !f.hasMemberData()
+	if f.Dir != "" {
+		h.file = filepath.Join(f.Dir, holdFile)
+	}
+	if !isNew {
+		text, err := os.ReadFile(h.file)
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+		was = string(text)
+	}
+	if was == tookOver {
+		return nil
+	}
+	var err error
+	if h.dirs, err = f.filesToTakeOver(); err != nil {
+		return err
+	}
+	switch {
+	case h.dirs == nil && was == heldWithFiles:
+		return exit.Usagef("%s has begun to take over from a stopped ZooKeeper: "+
+			"give the same --config or --from-dir, or start with a new --dir", f.Dir)
+	case h.dirs != nil, was != "", isNew && (f.PeerAddr != "" || len(f.peers) > 0):
+		h.over = make(chan struct{})
+		f.hold = h
+	}
+	return nil
+}
+
+// filesToTakeOver returns the directories of the ZooKeeper server that this
+// member replaces, or nil.
+func (f *Config) filesToTakeOver() ([]string, error) {
+	if f.FromDirs != nil {
+		if f.DevCluster > 0 {
+			return nil, exit.Usagef("--dev-cluster does not use --from-dir: run zkctl migrate --from-dir")
+		}
+		for _, dir := range f.FromDirs {
+			if _, err := os.Stat(dir); err != nil {
+				return nil, exit.Usagef("--from-dir: %w", err)
+			}
+		}
+		return f.FromDirs, nil
+	}
+	switch {
+	case !slices.ContainsFunc(f.zooDirs, zoocfg.HasData) || f.sharesDirWithZooKeeper():
+		return nil, nil
+	case f.runsBesideZooKeeper():
+		f.warnings = append(f.warnings, "ZooKeeper still runs, so its files are not taken over: "+
+			"zkctl migrate --from "+f.zooClientAddr+" --follow copies its znodes")
+		return nil, nil
+	}
+	f.warnings = append(f.warnings, "a new ensemble takes over ZooKeeper's znodes before it serves: "+
+		"zkctl migrate --from-config "+f.ZooCfg+" is not needed")
+	return f.zooDirs, nil
+}
+
+// runsBesideZooKeeper reports whether --client-addr has moved this member to
+// another port than that of zoo.cfg, where ZooKeeper still listens.
+func (f *Config) runsBesideZooKeeper() bool {
+	host, port, err := net.SplitHostPort(f.zooClientAddr)
+	if _, ours, _ := net.SplitHostPort(f.ClientAddr); err != nil || port == ours {
+		return false
+	}
+	f.zooClientAddr = net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port)
+	conn, err := net.DialTimeout("tcp", f.zooClientAddr, time.Second)
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil
+}
+
+// begin records the hold, before the member writes its first file.
+func (h *hold) begin() error {
+	if h.dirs == nil {
+		return h.write(heldWithout)
+	}
+	return h.write(heldWithFiles)
+}
+
+// write replaces the file durably.
+func (h *hold) write(text string) error {
+	if h.file == "" {
+		return nil
+	}
+	dir := filepath.Dir(h.file)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	next, err := os.Create(h.file + ".new")
+	if err != nil {
+		return err
+	}
+	_, err = next.WriteString(text)
+	if err = errors.Join(err, next.Sync(), next.Close()); err == nil {
+		err = os.Rename(next.Name(), h.file)
+	}
+	return errors.Join(err, raftstore.SyncDir(dir))
+}
+
+// await returns once the member may serve, and lets it.
+func (h *hold) await(ctx context.Context, s *instance, log *slog.Logger) error {
+	if h.over == nil {
+		return nil
+	}
+	gate := &takeover.Gate{Member: s.member, Dirs: h.dirs, Log: log}
+	if h.ask {
+		gate.Announce = s.announce
+	}
+	err := gate.Pass(ctx)
+	switch {
+	case err != nil:
+	case h.dirs != nil:
+		err = h.write(tookOver)
+	case h.file != "":
+		err = os.Remove(h.file)
+	}
+	if err == nil {
+		close(h.over)
+	}
+	return err
+}
+
+// isOver reports whether the member may serve.
+func (h *hold) isOver() bool {
+	select {
+	case <-h.over:
+		return true
+	default:
+		return h.over == nil
+	}
+}
+
+// shownWhileHeld are the console's paths that show no znodes.
+var shownWhileHeld = regexp.MustCompile(
+	`^/(|livez|startupz|metrics|ui/.*|commands.*|api/v1/(status|members|recover-quorum))$`)
+
+// guard answers the console's other requests with 503 while the member is held,
+// as before it has started.
+func (h *hold) guard(console *admin.Handler) http.Handler {
+	closed := &admin.Handler{}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch path := r.URL.Path; {
+		case h.isOver() || shownWhileHeld.MatchString(path):
+			console.ServeHTTP(w, r)
+		case path == "/readyz" || path == "/healthz": // the member's own reason comes first
+			failure := &failureOnly{ResponseWriter: w}
+			if console.ServeHTTP(failure, r); failure.dropped {
+				closed.ServeHTTP(w, r)
+			}
+		default:
+			closed.ServeHTTP(w, r)
+		}
+	})
+}
+
+// failureOnly drops a response that has the status 200.
+type failureOnly struct {
+	http.ResponseWriter
+	dropped bool
+}
+
+func (w *failureOnly) WriteHeader(status int) {
+	if w.dropped = status == http.StatusOK; !w.dropped {
+		w.ResponseWriter.WriteHeader(status)
+	}
+}
+
+func (w *failureOnly) Write(b []byte) (int, error) {
+	if w.dropped {
+		return len(b), nil
+	}
+	return w.ResponseWriter.Write(b)
+}

@@ -1,0 +1,10 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package takeover lets a new ensemble take the place of an Apache ZooKeeper,
+// without showing any client a tree that is empty or incomplete (D59).
+//
+// A member serves nobody until it has passed its Gate. The members that have
+// ZooKeeper's files say how new those are. The one with the newest restores
+// them, verifies the result, and then lets all members pass. They agree on this
+// through the data of the znode /zookeeper.
+package takeover

@@ -1,0 +1,223 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package takeover
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
+	"github.com/zk/zk/internal/wait"
+)
+
+const (
+	// pollInterval is how often a member that waits looks at the record.
+	pollInterval = 100 * time.Millisecond
+
+	// patience is how long a member without files waits for the last voters,
+	// once a majority has none either.
+	patience = 5 * time.Second
+)
+
+// Gate decides when a member may begin to serve. It is used once.
+type Gate struct {
+	Member *zk.Member
+	Dirs   []string // with the files of the ZooKeeper server that it replaces; nil if there are none
+	Log    *slog.Logger
+
+	// Announce publishes the member's client address, which tells the others
+	// that it has no files. Set it if others may have some. The member then waits
+	// until they have either announced an address or begun a takeover.
+	Announce func(context.Context) error
+
+	report    *reporter
+	position  *zkdata.Position // of the files, once they were read
+	offered   bool             // the record has had this process's offer
+	verified  *zkdata.Birth    // of the oldest znode, once this process has finished its copy
+	announced bool
+	majority  time.Time // since when most voters are known to have no files
+	unopposed bool      // no voter is expected to have any
+}
+
+// Pass returns nil once the member may serve. It waits through outages. It
+// fails if the files cannot be read or restored, and with exit.ErrDiffers if the
+// copy does not match them. The other members then keep waiting.
+func (g *Gate) Pass(ctx context.Context) error {
+	g.report = &reporter{log: g.Log, last: time.Now()}
+	for {
+		s, err := g.look(ctx)
+		if err == nil && g.isOpen(s) {
+			return nil
+		}
+		awaited := ""
+		if err == nil {
+			awaited, err = g.step(ctx, s)
+		}
+		switch zk.CodeOf(err) {
+		case 0, zk.ErrBadVersion: // another member has changed the record first
+		case zk.ErrUnavailable, zk.ErrTimeout, zk.ErrThrottled, zk.ErrSessionExpired:
+			awaited = err.Error()
+		default:
+			return err
+		}
+		if awaited != "" {
+			g.report.Progress(awaited)
+			wait.Sleep(ctx, pollInterval)
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+}
+
+// look gives up now and then if the member has files, to say that it lacks a
+// leader.
+func (g *Gate) look(ctx context.Context) (sight, error) {
+	if g.Dirs != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, reportInterval)
+		defer cancel()
+	}
+	return look(ctx, g.Member)
+}
+
+func (g *Gate) isOpen(s sight) bool {
+	switch {
+	case s.Phase != "":
+		return s.Phase == done
+	case !s.pristine && g.Dirs != nil:
+		g.Log.Warn("ZooKeeper's files are not copied, because the ensemble already has znodes", "dirs", g.Dirs)
+		return true
+	}
+	return !s.pristine || g.Dirs == nil && (g.Announce == nil || g.unopposed)
+}
+
+// step does what is next for this member, or says what it waits for.
+func (g *Gate) step(ctx context.Context, s sight) (awaited string, err error) {
+	id := g.Member.ID()
+	_, listed := s.Offers[id]
+	switch {
+	case s.Phase == "" && g.Dirs == nil:
+		return g.awaitOthers(ctx)
+	case s.Phase == "" || s.Phase == copying && s.From == id && (!g.offered || g.Dirs == nil):
+		// After a restart the offers begin anew, because ZooKeeper may have run again.
+		s.Phase, s.Offers = offering, nil
+		return "", s.store(ctx, g.Member)
+	case s.Phase == copying && s.From == id && g.verified != nil:
+		// It never copies again: if this write's outcome is unknown, others may serve.
+		s.Phase, s.Oldest = done, *g.verified
+		return "", s.store(ctx, g.Member)
+	case s.Phase == copying && s.From == id:
+		return "", g.copy(ctx, s)
+	case s.Phase == copying:
+		return "member " + s.From + " has the newest files of ZooKeeper, and has not finished copying them", nil
+	case !listed || !g.offered:
+		return "", g.offer(ctx, s)
+	case !s.pristine && s.From == "":
+		return "clients write through a member that does not wait: finish with zkctl migrate --from-dir there", nil
+	}
+	return g.choose(ctx, s)
+}
+
+func (g *Gate) voters(ctx context.Context) ([]zk.MemberInfo, error) {
+	members, err := g.Member.Members(ctx)
+	return slices.DeleteFunc(members, func(m zk.MemberInfo) bool { return !m.Voter }), err
+}
+
+// awaitOthers keeps a member without files from serving before one with files
+// has begun the takeover.
+func (g *Gate) awaitOthers(ctx context.Context) (awaited string, err error) {
+	if !g.announced {
+		if err := g.Announce(ctx); err != nil {
+			return "", err
+		}
+		g.announced = true
+	}
+	voters, err := g.voters(ctx)
+	if err != nil {
+		return "", err
+	}
+	silent := idsOf(voters, func(v zk.MemberInfo) bool { return v.ClientAddr == "" && v.ID != g.Member.ID() })
+	if 2*len(silent) < len(voters) && g.majority.IsZero() {
+		g.majority = time.Now()
+	}
+	if len(silent) > 0 && (g.majority.IsZero() || time.Since(g.majority) < patience) {
+		return "waiting to hear whether these members have ZooKeeper's files: " + strings.Join(silent, ", "), nil
+	}
+	g.unopposed = true
+	return "", nil
+}
+
+// offer tells the others how new this member's files are.
+func (g *Gate) offer(ctx context.Context, s sight) error {
+	if g.Dirs != nil && g.position == nil {
+		files, err := zkdata.Load(g.Dirs, g.report)
+		if err != nil {
+			return fmt.Errorf("ZooKeeper's files: %w", err)
+		}
+		g.position = new(files.Position())
+	}
+	if s.Offers == nil {
+		s.Offers = map[string]*zkdata.Position{}
+	}
+	s.Offers[g.Member.ID()] = g.position
+	err := s.store(ctx, g.Member)
+	g.offered = g.offered || err == nil
+	return err
+}
+
+// choose begins the copy if this member has the newest files.
+func (g *Gate) choose(ctx context.Context, s sight) (awaited string, err error) {
+	if g.Dirs == nil {
+		return "waiting for the members that have ZooKeeper's files", nil
+	}
+	voters, err := g.voters(ctx)
+	if err != nil {
+		return "", err
+	}
+	switch id := s.newest(voters); id {
+	case "":
+		missing := idsOf(voters, func(v zk.MemberInfo) bool { return s.Offers[v.ID] == nil })
+		return "waiting for ZooKeeper's files of a majority; none from: " + strings.Join(missing, ", "), nil
+	case g.Member.ID():
+		s.Phase, s.From = copying, id
+		return "", s.store(ctx, g.Member)
+	default:
+		return "member " + id + " has the newest files of ZooKeeper, and has not begun to copy them", nil
+	}
+}
+
+func idsOf(members []zk.MemberInfo, match func(zk.MemberInfo) bool) (ids []string) {
+	for _, m := range members {
+		if match(m) {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// reportInterval is how often a member says why it does not serve yet.
+const reportInterval = 5 * time.Second
+
+// reporter logs at the level that zkctl serve shows by default, because an
+// operator is waiting.
+type reporter struct {
+	log  *slog.Logger
+	last time.Time // of the last line, or of the start
+}
+
+func (r *reporter) Notef(format string, args ...any) {
+	r.log.Warn(fmt.Sprintf(format, args...))
+	r.last = time.Now()
+}
+
+func (r *reporter) Progress(text string) {
+	if text != "" && time.Since(r.last) >= reportInterval {
+		r.Notef("not serving yet: %s", text)
+	}
+}

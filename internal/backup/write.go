@@ -101,10 +101,12 @@ func Write(w io.Writer, h Header, list []*Record) error {
 	return out.Flush()
 }
 
-// WriteSnapshot writes a whole tree as a member's kind of backup. reserved has
-// the znodes within Reserved, parents first. All znodes get the given zxid and
-// time.
-func WriteSnapshot(w io.Writer, list []*Record, reserved []state.Record, zxid state.Zxid, at time.Time) error {
+// ReservedRecord is a znode within Reserved.
+type ReservedRecord = state.Record
+
+// WriteSnapshot writes a whole tree as a member's kind of backup. In both lists
+// parents come first. All znodes get the given zxid and time.
+func WriteSnapshot(w io.Writer, list []*Record, reserved []ReservedRecord, zxid state.Zxid, at time.Time) error {
 	st, err := (&Backup{Root: "/", Zxid: zxid, Time: at, records: list}).buildState(reserved, at.UnixMilli())
 	if err == nil {
 		_, err = st.Freeze().Write(w, func(read func()) { read() })

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -18,8 +19,8 @@ import (
 	"github.com/zk/zk/admin"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/takeover"
+	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
-	"github.com/zk/zk/internal/raftstore"
 )
 
 // holdFile, in --dir, carries a hold over a restart. Once a member has served,
@@ -130,19 +131,13 @@ func (h *hold) write(text string) error {
 	if h.file == "" {
 		return nil
 	}
-	dir := filepath.Dir(h.file)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(h.file), 0o700); err != nil {
 		return err
 	}
-	next, err := os.Create(h.file + ".new")
-	if err != nil {
+	return transfer.WriteFile(h.file, nil, func(w io.Writer) error {
+		_, err := io.WriteString(w, text)
 		return err
-	}
-	_, err = next.WriteString(text)
-	if err = errors.Join(err, next.Sync(), next.Close()); err == nil {
-		err = os.Rename(next.Name(), h.file)
-	}
-	return errors.Join(err, raftstore.SyncDir(dir))
+	})
 }
 
 // await returns once the member may serve, and lets it.

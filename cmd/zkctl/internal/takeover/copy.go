@@ -16,8 +16,6 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/quota"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 	"github.com/zk/zk/internal/backup"
-	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
 )
 
 // copy replaces the tree by ZooKeeper's, and verifies it. Nobody serves yet, so
@@ -39,7 +37,7 @@ func (g *Gate) copy(ctx context.Context, s sight) error {
 	if left := files.Lease() - time.Since(began); left > 0 {
 		g.report.Notef("serving in %v, when the sessions that have ephemeral znodes in ZooKeeper have expired",
 			left.Round(time.Second))
-		if !wait.Sleep(ctx, left) {
+		if sleep(ctx, left); ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
@@ -68,7 +66,7 @@ func (g *Gate) restore(ctx context.Context, s sight) error {
 		return err
 	}
 	// The version must not go back, or a slow member's offer could replace the record.
-	own := state.Record{Path: recordPath, Data: s.bytes(), Version: s.stat.Version}
+	own := backup.ReservedRecord{Path: recordPath, Data: s.bytes(), Version: s.stat.Version}
 	reserved := append(quotaRecords(files.Limits("/")), own)
 	var snapshot bytes.Buffer
 	// The time is the ensemble's, because this host's clock may be wrong.
@@ -80,18 +78,18 @@ func (g *Gate) restore(ctx context.Context, s sight) error {
 }
 
 // quotaRecords returns the znodes of the quotas, parents first.
-func quotaRecords(limits map[string]string) (list []state.Record) {
+func quotaRecords(limits map[string]string) (list []backup.ReservedRecord) {
 	made := map[string]bool{}
 	for _, path := range slices.Sorted(maps.Keys(limits)) {
 		at := quota.Root + path
 		for i := len(quota.Root) + 1; i <= len(at); i++ {
 			if (i == len(at) || at[i] == '/') && !made[at[:i]] {
 				made[at[:i]] = true
-				list = append(list, state.Record{Path: at[:i]})
+				list = append(list, backup.ReservedRecord{Path: at[:i]})
 			}
 		}
-		list = append(list, state.Record{Path: at + "/zookeeper_limits", Data: []byte(limits[path])},
-			state.Record{Path: at + "/zookeeper_stats", Data: []byte("count=0,bytes=0")})
+		list = append(list, backup.ReservedRecord{Path: at + "/zookeeper_limits", Data: []byte(limits[path])},
+			backup.ReservedRecord{Path: at + "/zookeeper_stats", Data: []byte("count=0,bytes=0")})
 	}
 	return list
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
-	"github.com/zk/zk/internal/wait"
 )
 
 const (
@@ -67,7 +66,7 @@ func (g *Gate) Pass(ctx context.Context) error {
 		}
 		if awaited != "" {
 			g.report.Progress(awaited)
-			wait.Sleep(ctx, pollInterval)
+			sleep(ctx, pollInterval)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -199,6 +198,13 @@ func idsOf(members []zk.MemberInfo, match func(zk.MemberInfo) bool) (ids []strin
 		}
 	}
 	return ids
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
 }
 
 // reportInterval is how often a member says why it does not serve yet.

@@ -32,6 +32,7 @@ type publication struct {
 
 	// Only the goroutine of run uses these.
 	created      bool      // the znode was created here
+	maybeCreated bool      // a later, persistent one may have been: that outcome is unknown
 	written      zk.Zxid   // our last write that is known to be applied
 	began        time.Time // when that write was sent
 	blockedSince time.Time // since when another session's znode is at path, or zero
@@ -91,7 +92,7 @@ func (p *publication) retire() error {
 	ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
 	defer cancel()
 	return eachSession(ctx, p.src, p.op, p.path, func(s *zk.Session) error {
-		return (&contender{s: s, path: p.own.path, token: p.own.token}).remove(ctx)
+		return repeatable((&contender{s: s, path: p.own.path, token: p.own.token}).remove(ctx))
 	})
 }
 
@@ -163,10 +164,11 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	w.changed[0] = changed
 	ours := p.own != nil && there && zk.Token(st.Czxid) == p.own.token &&
 		(p.mode&zk.Ephemeral == 0 || st.EphemeralOwner == s.ID())
+	left := p.maybeCreated || p.mode&zk.Ephemeral == 0 && p.own == nil && !p.replace
 	switch {
-	case ours, there && st.EphemeralOwner == 0 && (p.ttl > 0 || p.mode&zk.Ephemeral == 0 && p.own == nil && !p.replace):
+	case ours, there && st.EphemeralOwner == 0 && (p.ttl > 0 || left):
 		// A znode with a TTL is shared by all who keep it, and a persistent one
-		// was left by this process before a restart.
+		// was left by this process, before a restart or by its last session.
 		return p.maintain(s, path, st, w)
 	case !there:
 		p.setPublished(false)
@@ -260,13 +262,19 @@ func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ..
 	case isConflict(err) || noNode(err):
 		return nil
 	case sessionOver(err) || zk.MaybeApplied(err):
-		return err
+		if own.token == 0 && p.mode&zk.Ephemeral == 0 && zk.MaybeApplied(err) {
+			if p.mode&zk.Sequential != 0 {
+				return err // the znode could not be found again, and would stay forever
+			}
+			p.maybeCreated = true
+		}
+		return repeatable(err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
 		r := results[len(results)-1]
-		p.created = p.created || own.token == 0
+		p.created, p.maybeCreated = p.created || own.token == 0, false
 		own.path, own.token = r.Path, zk.Token(r.Stat.Czxid)
 		p.own, p.written, p.began = own, r.Stat.Mzxid, began
 	}

@@ -147,7 +147,7 @@ func (q *Queue[T]) ask(ctx context.Context, s *zk.Session, waiter ticket, mode p
 	if ctx.Err() != nil && !sessionOver(err) { // not MaybeApplied, because a late ticket is discarded
 		return ticket{}, checkContext(ctx, "receive", q.Path)
 	}
-	return ticket{}, q.choice.refusal(ctx, err)
+	return ticket{}, repeatable(q.choice.refusal(ctx, err))
 }
 
 // discard deletes a ticket that no caller gets. Its claim is not an attempt.

@@ -47,7 +47,7 @@ func (q *Queue[T]) receive(ctx context.Context, mode pickMode) (m *Message[T], e
 			}
 			err = q.choice.noteControls(err)
 		}
-		return err
+		return repeatable(err) // a claim ends with its session
 	})
 	return m, err
 }

@@ -233,7 +233,7 @@ func (q *ShardedQueue[T]) receive(ctx context.Context, mode pickMode) (*Message[
 				m, err = shard.claimMarked(ctx, s, e, mode, &q.idle)
 			}
 			if err != nil {
-				return err
+				return repeatable(err) // a claim ends with its session
 			}
 		}
 		return nil

@@ -19,12 +19,13 @@ func eachSession(ctx context.Context, src zk.SessionSource, op, path string, fn 
 }
 
 // onSession calls fn with a session of src. If that session ends and fn's write
-// was not applied, it calls fn again with the next one: a *zk.Member opens one,
-// a *zk.Session does not. It returns fn's last error.
+// was not applied or is repeatable, it calls fn again with the next one: a
+// *zk.Member opens one, a *zk.Session does not. It returns fn's last error.
 func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	s, err := session(ctx, src, op, path)
 	for err == nil {
-		if err = fn(s); !sessionOver(err) || zk.MaybeApplied(err) {
+		err = fn(s)
+		if _, again := errors.AsType[repeatableError](err); !again && (!sessionOver(err) || zk.MaybeApplied(err)) {
 			return err
 		}
 		next, gone := src.Session(ctx)
@@ -38,6 +39,21 @@ func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn fu
 	}
 	return err
 }
+
+// repeatable marks the error of a write that may be made again on the next
+// session, whether or not it was applied: its effect ends with the session, or
+// the next attempt finds it. A client never learns the outcome of a write that was
+// under way when its session expired, and that must not end what outlives sessions.
+func repeatable(err error) error {
+	if sessionOver(err) && zk.MaybeApplied(err) {
+		return repeatableError{err}
+	}
+	return err
+}
+
+type repeatableError struct{ error }
+
+func (e repeatableError) Unwrap() error { return e.error }
 
 // session is the first step of every call.
 func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Session, error) {

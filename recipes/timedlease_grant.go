@@ -49,7 +49,7 @@ func (t *TimedLease) newTimedGrant(
 		ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
 		defer cancel()
 		return eachSession(ctx, t.Session, "release", c.path, func(s *zk.Session) error {
-			return (&contender{s: s, path: c.path, token: c.token}).remove(ctx)
+			return repeatable((&contender{s: s, path: c.path, token: c.token}).remove(ctx))
 		})
 	}
 	g.held = &Held{grant: r}

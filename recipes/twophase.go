@@ -225,7 +225,7 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 				}
 				for _, p := range list {
 					if err := p.markAlive(ctx, s); err != nil {
-						return err
+						return repeatable(err)
 					}
 					if known[p.id] = p.token; yielded[p.id] == p.token {
 						continue
@@ -522,7 +522,7 @@ func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 			left := p.Deadline().Add(after).Sub(s.Now())
 			if first || left <= 0 {
 				if err := p.decide(ctx, s, left <= 0); err != nil {
-					return err
+					return repeatable(err)
 				}
 			}
 			decided, err := p.awaitDecision(ctx, s, left, &committed)

@@ -36,8 +36,8 @@ func nextIncarnation(last uint64) uint64 {
 
 // Boot reads the identity, or makes one in an empty store, and counts one more
 // start. It is called once, before raft begins. An empty id means the one that
-// is stored, or a generated one; another one than is stored is an
-// *IdentityError.
+// is stored, or a generated one. Another one than is stored is an
+// *IdentityError, unless the member can be renamed.
 func (s *Store) Boot(id string) (Identity, error) {
 	ident, err := s.identity()
 	switch {
@@ -51,7 +51,10 @@ func (s *Store) Boot(id string) (Identity, error) {
 	case err != nil:
 		return Identity{}, err
 	case id != "" && id != ident.ID:
-		return Identity{}, &IdentityError{Have: ident.ID, Want: id}
+		if err := s.rename(ident, id); err != nil {
+			return Identity{}, err
+		}
+		ident.ID = id
 	}
 	if s.ensemble, err = s.readEnsemble(); err != nil {
 		return Identity{}, err

@@ -4,8 +4,11 @@ package raftstore
 
 import (
 	"bytes"
+	"errors"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft"
 )
 
 // The identity is created once, another id is refused, and each start is
@@ -49,6 +52,38 @@ func TestGeneratedIDIsKeptAndUnique(t *testing.T) {
 		s, _ = opened(t, d)
 		if again, err := s.Boot(""); again.ID != who.ID || again.Storage != who.Storage || err != nil {
 			t.Errorf("%+v, %v; was %+v", again, err, who)
+		}
+	}
+}
+
+// A member with a generated id takes another one only if it is alone. A crash
+// between the two writes of that leaves a store that takes it again.
+func TestOnlyALoneMemberIsRenamed(t *testing.T) {
+	for name, c := range map[string]struct {
+		servers func(who Identity) []raft.Server
+		entries uint64 // afterwards; 0 if it is refused
+	}{
+		"alone": {func(who Identity) []raft.Server { return []raft.Server{{ID: raft.ServerID(who.ID)}} }, 2},
+		"after a crash": {func(who Identity) []raft.Server {
+			return []raft.Server{{ID: "a", Address: raft.ServerAddress(who.Storage)}}
+		}, 1},
+		"with another": {func(who Identity) []raft.Server { return []raft.Server{{ID: raft.ServerID(who.ID)}, {ID: "b"}} }, 0},
+		"joining a":    {func(Identity) []raft.Server { return []raft.Server{{ID: "a", Address: "a"}} }, 0},
+	} {
+		d := newDisk()
+		s, _ := opened(t, d)
+		who, err := s.Boot("")
+		data := raft.EncodeConfiguration(raft.Configuration{Servers: c.servers(who)})
+		if err := errors.Join(err, s.SetUint64(keyTerm, 1),
+			s.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: data})); err != nil {
+			t.Fatal(err)
+		}
+		s, _ = opened(t, d)
+		now, err := s.Boot("a")
+		last, _ := s.LastIndex()
+		if is[*IdentityError](err) != (c.entries == 0) || last != max(c.entries, 1) ||
+			err == nil && (now.ID != "a" || now.Storage != who.Storage) {
+			t.Errorf("%s: %+v, %v, with %d entries", name, now, err, last)
 		}
 	}
 }

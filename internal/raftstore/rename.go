@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package raftstore
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// isGenerated reports whether an id has the form of randomName.
+func isGenerated(id string) bool {
+	return len(id) == len(randomName()) && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz234567") == ""
+}
+
+// rename gives a member with a generated id the one that it is asked for, if it
+// is alone in its ensemble. So a member that has begun without a name can grow
+// into a list of names. Its own disk is a quorum, so it appends the configuration
+// itself. Boot stores the id afterwards, and repeats that after a crash.
+func (s *Store) rename(ident Identity, id string) error {
+	refusal := &IdentityError{Have: ident.ID, Want: id}
+	if !isGenerated(ident.ID) {
+		return refusal
+	}
+	renamed := raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(ident.Storage)}
+	switch servers, err := s.newestServers(); {
+	case err != nil:
+		return errors.Join(refusal, err)
+	case len(servers) == 1 && servers[0] == renamed:
+		return nil
+	case len(servers) != 1 || string(servers[0].ID) != ident.ID && servers[0].Address != renamed.Address:
+		return refusal
+	}
+	index, term := s.Last()
+	return s.append([]*raft.Log{{
+		Index: index + 1, Term: term, Type: raft.LogConfiguration,
+		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{renamed}}),
+	}})
+}
+
+// newestServers returns the configuration that raft would start with.
+func (s *Store) newestServers() (servers []raft.Server, err error) {
+	err = s.Guard(func() error { // raft panics if it cannot decode a configuration
+		for first, i := s.bounds(); i >= max(first, 1); i-- {
+			var l raft.Log
+			if err := s.ReadLog(i, &l); err != nil {
+				return err
+			}
+			if l.Type == raft.LogConfiguration {
+				servers = raft.DecodeConfiguration(l.Data).Servers
+				return nil
+			}
+		}
+		if s.snapshots == nil {
+			return nil
+		}
+		metas, err := s.snapshots.List()
+		if len(metas) > 0 {
+			servers = metas[0].Configuration.Servers
+		}
+		return err
+	})
+	return servers, err
+}

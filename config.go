@@ -30,6 +30,9 @@ type Config struct {
 	// the list names them. With Join or Discover a generated one will do, unless
 	// certificates of your own name the members. It has at most 128 bytes, and no
 	// spaces, control characters or =.
+	//
+	// A member that has a generated name, and is the only one of its ensemble,
+	// takes the first ID that you give it. So it can grow with Peers.
 	ID string
 
 	// Dir is the directory where the member keeps its state. With "" it keeps it
@@ -68,7 +71,7 @@ type Config struct {
 	// Peers are the first members of a new ensemble, including this one. Give all
 	// of them the same list. They bootstrap the ensemble once all its voters have
 	// answered, or a majority has waited 10 s for the others. Later the list only
-	// helps to find them.
+	// helps to find them, unless FollowPeers is set.
 	//
 	// If some of them already belong to an ensemble, and have the same Peers, they
 	// add this member. So an ensemble can grow from one to three. The one that has
@@ -77,6 +80,16 @@ type Config struct {
 	// Discover there is no such limit. If they have other Peers, this member waits
 	// until AddMember adds it.
 	Peers []Peer
+
+	// FollowPeers lets you change the members as in ZooKeeper: edit Peers, and
+	// restart the members in turn. A list counts once every running member on it
+	// has it, and those are a majority of its voters. The leader then gives and
+	// takes votes as it says, so the old voters must still have a quorum.
+	//
+	// A member that you take off the list observes while it runs, and is removed
+	// 10 s after it has stopped. It may return with its Dir. One that was never on
+	// the list stays as it is. Set FollowPeers on all members. It excludes Voters.
+	FollowPeers bool
 
 	// Join are addresses of members of a running ensemble. A new member asks them
 	// to add it. Later they only help to find the others. The member gets a vote
@@ -113,8 +126,8 @@ type Config struct {
 	// Standalone runs this member alone, so that a program that is configured for
 	// several instances also runs on a laptop or in a test. The member is an
 	// ensemble of one and opens no socket: Addr, Secret, Advertise, Peers, Join,
-	// Discover, Voters and NonVoter are ignored. Its state is still kept in Dir.
-	// Open refuses a Dir that belongs to a larger ensemble.
+	// Discover, FollowPeers, Voters and NonVoter are ignored. Its state is still
+	// kept in Dir. Open refuses a Dir that belongs to a larger ensemble.
 	//
 	// Never set it on an instance of a service that has several: each would grant
 	// the same locks.
@@ -300,7 +313,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Now = time.Now
 	}
 	if c.Standalone {
-		c.Addr, c.Secret, c.Advertise = "", nil, ""
+		c.Addr, c.Secret, c.Advertise, c.FollowPeers = "", nil, "", false
 		c.Peers, c.Join, c.Discover, c.Voters, c.NonVoter = nil, nil, nil, 0, false
 	}
 	if c.Discover != nil {
@@ -375,6 +388,8 @@ func (c *Config) validate() error {
 		return bad("Config.Secret needs Config.Addr, and cannot be set together with Config.Transport")
 	case len(c.Peers) > 0 && c.ID == "":
 		return bad("Peers needs an ID")
+	case c.FollowPeers && (len(c.Peers) == 0 || c.Voters > 0):
+		return bad("FollowPeers needs Peers, and cannot be set together with Voters")
 	case len(c.Join) > 0 && len(c.Peers) > 0 || c.Discover != nil && len(c.Join)+len(c.Peers) > 0:
 		return bad("only one of Peers, Join and Discover can be set")
 	case (len(c.Join) > 0 || len(c.Peers) > 1 || c.Discover != nil) && c.Addr == "" && c.Transport == nil:
@@ -431,7 +446,7 @@ func (c *Config) forSessions() hosted.Config {
 func (c *Config) forEnsemble(log *slog.Logger) ensemble.Config {
 	a := ensemble.Config{
 		ID: c.ID, Dir: c.Dir, Advertise: c.Advertise, Join: c.Join, Resolve: c.Resolve,
-		NonVoter: c.NonVoter, Standalone: c.Standalone, Voters: c.Voters, Zone: c.Zone,
+		NonVoter: c.NonVoter, Standalone: c.Standalone, FollowPeers: c.FollowPeers, Voters: c.Voters, Zone: c.Zone,
 		Heartbeat: c.Heartbeat, Election: c.Election, DisableCommitNotice: c.DisableCommitNotice,
 		MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes,
 		SnapshotBytes: c.SnapshotBytes, MaxDataBytes: c.MaxDataBytes,

@@ -3,6 +3,7 @@
 package zk
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -28,8 +29,7 @@ var _ = [1]struct{}{}[maxIDBytes^128]
 // list of members is full, ErrUnavailable.
 func (m *Member) AddMember(ctx context.Context, p Peer) error {
 	const op = "add member"
-	problem := unless(p.valid(), "a member needs an ID of at most 128 bytes and an Addr")
-	return m.adminCall(ctx, op, problem, func() error {
+	return m.adminCall(ctx, op, unless(p.valid(), badPeer), func() error {
 		return m.ensemble.Membership.Add(ctx, op, ensemble.Peer(p))
 	}, slog.String("member", p.ID))
 }
@@ -46,6 +46,33 @@ func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 		return m.ensemble.Membership.Expect(ctx, op, ensemble.Peer(p))
 	}, slog.String("member", p.ID))
 }
+
+// SetMember makes a member what p says, as a server's line does in ZooKeeper's
+// reconfig. It is AddMember, but also makes a voter an observer, and an observer
+// need not run yet. Without Config.Voters or Config.FollowPeers the role lasts,
+// unless the member restarts with Config.Join and without Config.NonVoter.
+//
+// clientAddr is where a new member serves clients, as "host:port", or "". It is
+// shown until the member announces its own. It is ignored for an id that the
+// ensemble has had before. Errors: those of AddMember, and ErrUnimplemented from
+// a leader of an earlier release.
+func (m *Member) SetMember(ctx context.Context, p Peer, clientAddr string) error {
+	problem := cmp.Or(unless(p.valid(), badPeer), unless(state.ValidClients(clientAddr), badClientAddr))
+	var votes bool
+	m.replica.Read(func(t *state.State) { votes, _ = t.Server(p.ID) })
+	if votes && !p.Voter {
+		const op = "demote member"
+		return m.adminCall(ctx, op, problem, func() error {
+			return m.ensemble.Membership.Demote(ctx, op, p.ID)
+		}, slog.String("member", p.ID))
+	}
+	const op = "add member"
+	return m.adminCall(ctx, op, problem, func() error {
+		return m.ensemble.Membership.AddOrExpect(ctx, op, ensemble.Peer(p), clientAddr)
+	}, slog.String("member", p.ID))
+}
+
+const badPeer = "a member needs an ID of at most 128 bytes and an Addr"
 
 func (p Peer) valid() bool { return p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" }
 

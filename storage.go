@@ -80,7 +80,7 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 		}
 	}
 	s, err := raftstore.Open(raftstore.Config{
-		Log: parts.Log, Stable: parts.Stable, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read,
+		Log: parts.Log, Stable: parts.Stable, Dir: cfg.Dir, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read,
 		Release: opened.release, Logger: cfg.Logger,
 	})
 	if err != nil {

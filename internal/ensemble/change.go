@@ -108,6 +108,9 @@ func (c *changer) execute(ctx context.Context, r *codec.Reader) error {
 	case adminRemove:
 		id := r.String()
 		change = func() error { return c.substituteAndRemove(ctx, l, id) }
+	case adminDemote:
+		id := r.String()
+		change = func() error { return c.withdrawVote(ctx, l, id) }
 	default:
 		return state.ErrUnimplemented
 	}

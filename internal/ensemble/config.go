@@ -23,6 +23,7 @@ type Config struct {
 	Peers                   []Peer
 	Join                    []string
 	NonVoter, Standalone    bool
+	FollowPeers             bool
 	Voters                  int
 	Discover                Gathering         // nil if Peers and Join name the others
 	Transport               raftnet.Transport // nil for none

@@ -177,6 +177,9 @@ func (e *Ensemble) boot(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := e.health.loadList(); err != nil {
+		return err
+	}
 	if err := e.Life.finishBoot(); err != nil {
 		return err
 	}

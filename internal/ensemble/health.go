@@ -21,6 +21,7 @@ type health struct {
 	node    *node
 	peers   *peers
 	latency *diskLatency
+	list    *autopilot.List // nil without Config.FollowPeers; set during the boot
 
 	stopping atomic.Bool  // this member shuts down
 	delay    atomic.Int64 // how long a runnable goroutine has last waited
@@ -47,6 +48,8 @@ type serverStats struct {
 
 	generation uint64 // the newest that it knows to have had a leader
 
+	list *autopilot.List // its Peers, if the ensemble is to follow them
+
 	received time.Time
 }
 
@@ -56,7 +59,8 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = codec.AppendVarint(b, int64(s.write))
 	b = codec.AppendString(codec.AppendBool(b, s.eligible), s.zone)
 	b = codec.AppendVarint(codec.AppendBool(b, s.stopping), int64(s.delay))
-	return codec.AppendUvarint(codec.AppendBool(b, s.cannotDial), s.generation)
+	b = codec.AppendUvarint(codec.AppendBool(b, s.cannotDial), s.generation)
+	return appendList(b, s.list)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -84,6 +88,9 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 	}
 	if r.Len() > 0 {
 		s.generation = r.Uvarint()
+	}
+	if r.Len() > 0 {
+		s.list = readList(&r)
 	}
 	return s, r.Err()
 }
@@ -154,7 +161,7 @@ func (h *health) own() serverStats {
 		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.latency.median(), zone: cfg.Zone,
 		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping,
 		delay: time.Duration(h.delay.Load()), cannotDial: h.peers.net.CannotDial(h.node.leader()),
-		generation: h.node.committedGeneration(),
+		generation: h.node.committedGeneration(), list: h.list,
 	}
 }
 

@@ -25,6 +25,7 @@ const (
 	adminTransfer
 	adminExpect
 	adminDepart
+	adminDemote
 )
 
 // adminTimeout bounds one attempt at a change, with the time for catching up.
@@ -49,20 +50,46 @@ func joinRequest(m state.Member, voter bool) []byte {
 // Add adds a member that runs. It gets a vote, if p asks for one, once it has
 // caught up.
 func (m *Membership) Add(ctx context.Context, op string, p Peer) error {
-	return m.request(ctx, op, joinRequest(state.Member{ID: p.ID, Addr: p.Addr}, p.Voter), func(s *state.State) bool {
-		voter, listed := s.Server(p.ID)
-		r := s.Member(p.ID)
-		return listed && (voter || !p.Voter) || r != nil && r.Removed
+	return m.add(ctx, op, state.Member{ID: p.ID, Addr: p.Addr}, p.Voter)
+}
+
+func (m *Membership) add(ctx context.Context, op string, who state.Member, votes bool) error {
+	return m.request(ctx, op, joinRequest(who, votes), func(s *state.State) bool {
+		voter, listed := s.Server(who.ID)
+		r := s.Member(who.ID)
+		return listed && (voter || !votes) || r != nil && r.Removed
 	})
 }
 
 // Expect adds an observer that may not run yet.
 func (m *Membership) Expect(ctx context.Context, op string, p Peer) error {
-	body := state.AppendMember([]byte{adminExpect}, state.Member{ID: p.ID, Addr: p.Addr})
-	return m.request(ctx, op, body, func(s *state.State) bool {
-		r := s.Member(p.ID)
-		return s.IsServer(p.ID) || r != nil && r.Removed
+	return m.expect(ctx, op, state.Member{ID: p.ID, Addr: p.Addr})
+}
+
+func (m *Membership) expect(ctx context.Context, op string, who state.Member) error {
+	return m.request(ctx, op, state.AppendMember([]byte{adminExpect}, who), func(s *state.State) bool {
+		r := s.Member(who.ID)
+		return s.IsServer(who.ID) || r != nil && r.Removed
 	})
+}
+
+// Demote makes a voter an observer.
+func (m *Membership) Demote(ctx context.Context, op, id string) error {
+	return m.request(ctx, op, codec.AppendString([]byte{adminDemote}, id), func(s *state.State) bool {
+		voter, _ := s.Server(id)
+		return !voter
+	})
+}
+
+// AddOrExpect is Add, or Expect for an observer that does not answer. The state
+// keeps the client address of a new id, until that member announces its own.
+func (m *Membership) AddOrExpect(ctx context.Context, op string, p Peer, clientAddr string) error {
+	who := state.Member{ID: p.ID, Addr: p.Addr, Client: clientAddr}
+	err := m.add(ctx, op, who, p.Voter)
+	if !p.Voter && state.CodeOf(err) == state.ErrNoQuorumForConfig {
+		return m.expect(ctx, op, who)
+	}
+	return err
 }
 
 // Transfer makes another voter the leader, the best one if id is "".

@@ -110,16 +110,21 @@ func (p *pilot) steerClock(l *leadership, answers map[string]serverStats) {
 	}
 }
 
-// reconcile makes the next change towards Config.Voters voters that answer.
+// reconcile makes the next change towards Config.Voters voters that answer, or
+// else towards the members' lists.
 func (p *pilot) reconcile(l *leadership, answers map[string]serverStats) {
 	n, config := p.node, p.node.configIndex()
 	servers := p.health.observe(l, answers)
 	for _, s := range servers {
 		p.peers.net.Observes(s.ID, !s.Voter)
 	}
+	if n.cfg.Voters == 0 {
+		p.followLists(l, config, servers, answers)
+		return
+	}
 	// A new leader first checks what it has inherited. One that stops leaves
 	// changes to the next.
-	if n.cfg.Voters == 0 || time.Since(l.began) < autopilot.StableAfter || p.health.stopping.Load() {
+	if time.Since(l.began) < autopilot.StableAfter || p.health.stopping.Load() {
 		return
 	}
 	a := autopilot.Plan(servers, n.cfg.Voters)

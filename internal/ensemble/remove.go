@@ -113,6 +113,22 @@ func (c *changer) remove(ctx context.Context, l *leadership, id string) error {
 	return nil
 }
 
+// withdrawVote makes a voter an observer.
+func (c *changer) withdrawVote(ctx context.Context, l *leadership, id string) error {
+	switch n := c.node; {
+	case !n.isVoter(id):
+		return nil
+	case len(n.voters()) == 1:
+		return fmt.Errorf("%w: %q is the last voter", state.ErrNoQuorumForConfig, id)
+	case id == n.cfg.ID:
+		return c.transfers.stepDown(ctx, l)
+	}
+	if err := c.checkQuorumWithout(ctx, id); err != nil {
+		return err
+	}
+	return c.demote(ctx, l, id)
+}
+
 // checkQuorumWithout fails unless a majority of the other voters answers.
 func (c *changer) checkQuorumWithout(ctx context.Context, id string) error {
 	answers, _ := c.health.poll(ctx)

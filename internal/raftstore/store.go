@@ -39,6 +39,7 @@ const (
 type Config struct {
 	Log    raft.LogStore
 	Stable raft.StableStore
+	Dir    string // the member's directory, or ""
 
 	// Fail is called once, with the first error after Open, from whatever
 	// goroutine finds it. It must not block. It may be called before the code
@@ -76,6 +77,7 @@ type Store struct {
 
 	log     raft.LogStore
 	stable  raft.StableStore
+	dir     *directory // nil without Config.Dir
 	onFail  func(error)
 	stall   time.Duration
 	logger  *slog.Logger
@@ -171,6 +173,9 @@ func Open(cfg Config) (*Store, error) {
 		grown:   make(chan struct{}, 1),
 	}
 	s.progress.L = &s.mu
+	if cfg.Dir != "" {
+		s.dir = &directory{cfg.Dir}
+	}
 	if s.stall == 0 {
 		s.stall = defaultStall
 	}

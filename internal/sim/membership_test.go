@@ -72,14 +72,15 @@ type memberRun struct {
 	whole   context.Context                             // ends with the run
 	work    sync.WaitGroup
 
-	mu     sync.Mutex
-	ids    []int        // who belongs to it
-	rolled map[int]bool // members started from an older copy, which may refuse to run
-	mute   map[int]bool // members without a vote
-	spared map[int]bool // members that lost leadership to a slow disk, which does not recur soon
-	seats  int          // Config.Voters of who starts now
-	told   bool         // each member that starts is given the present list of Peers
-	bare   map[int]bool // members that lose their disk at each start
+	mu      sync.Mutex
+	ids     []int        // who belongs to it
+	rolled  map[int]bool // members started from an older copy, which may refuse to run
+	mute    map[int]bool // members without a vote
+	spared  map[int]bool // members that lost leadership to a slow disk, which does not recur soon
+	seats   int          // Config.Voters of who starts now
+	told    bool         // each member that starts is given the present list of Peers
+	follows bool         // and the ensemble follows that list
+	bare    map[int]bool // members that lose their disk at each start
 }
 
 // runMembers bootstraps an ensemble of three in a bubble, runs play on it, and
@@ -150,7 +151,7 @@ func (e *memberRun) configure(i int, cfg *zk.Config) {
 		cfg.Storage.Snapshots = e.newer(cfg.Storage.Snapshots)
 	}
 	if e.told && e.belongs(i) {
-		cfg.Join, cfg.Peers = nil, e.peers(e.members()...)
+		cfg.Join, cfg.Peers, cfg.FollowPeers = nil, e.peers(e.members()...), e.follows
 	}
 }
 

@@ -65,6 +65,7 @@ var situations = []situation{
 var longSituations = []situation{
 	{"voters are lost one after the other", (*memberRun).loseVoters},
 	{"a voter is lost while leaders change", (*memberRun).loseVoterAmidElections},
+	{"members are replaced by edits to Peers", (*memberRun).editPeers},
 }
 
 // TestEnsembleSurvivesKnownSituations puts an ensemble into each of them. Some

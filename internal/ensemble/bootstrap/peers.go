@@ -72,7 +72,7 @@ func ToProbe(peers []Peer, self string, waited time.Duration) []Peer {
 type Tally struct {
 	Present, Silent []string // voters that have answered, and those that have not
 	Established     []string // members that belong to an ensemble
-	Inviting        int      // how many of those have the same list
+	Inviting        int      // how many of those have the same list, as Peers or as members
 	Differing       []string // members that were given another list, with that list
 }
 
@@ -84,7 +84,7 @@ func Count(peers []Peer, answers map[string]Status) (t Tally) {
 		switch {
 		case s.LastIndex > 1:
 			t.Established = append(t.Established, p.ID)
-			if s.Peers == list {
+			if s.Peers == list || s.Members == list {
 				t.Inviting++
 			}
 		case s.Members != "" && s.Members != list:

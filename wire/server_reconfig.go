@@ -50,8 +50,8 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 		return false, z, err
 	case c.readOnly:
 		return false, z, zk.ErrNotReadOnly
-	case len(data) == 0:
-		return false, z, zk.ErrUnimplemented // a single member
+	case len(data) == 0 && c.srv.Member.Addr() == "":
+		return false, z, zk.ErrUnimplemented // standalone: no other member could reach it
 	case q.version != -1 && q.version != int64(st.Mzxid):
 		return false, z, zk.ErrBadVersion
 	}
@@ -66,10 +66,10 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 			err = m.RemoveMember(ctx, id)
 		}
 	}
-	for _, p := range join {
-		if err == nil {
-			if err = m.AddMember(ctx, p); zk.CodeOf(err) == zk.ErrNoQuorumForConfig && !p.Voter { // it need not run yet
-				err = m.ExpectMember(ctx, p)
+	for _, voters := range [...]bool{true, false} { // votes are given before any is taken
+		for _, s := range join {
+			if err == nil && s.Voter == voters {
+				err = m.SetMember(ctx, s.Peer, s.client)
 			}
 		}
 	}
@@ -79,9 +79,9 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	return self, 0, err
 }
 
-// changes is whom to add and whom to remove: what is asked for, or, given a
-// full list, what leads to it (OP-43).
-func (q *reconfigRequest) changes(have []configEntry) (join []zk.Peer, leave []string, err error) {
+// changes is whom to add or change, and whom to remove: what is asked for, or,
+// given a full list, what leads to it (OP-43).
+func (q *reconfigRequest) changes(have []configEntry) (join []serverLine, leave []string, err error) {
 	separated := func(s string) []string {
 		return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == '\n' })
 	}
@@ -101,12 +101,14 @@ func (q *reconfigRequest) changes(have []configEntry) (join []zk.Peer, leave []s
 		}
 		p, ok := parseServer(text)
 		p.ID = idOf(have, p.ID)
-		// A voter does not become an observer.
-		if !ok || !p.Voter && slices.ContainsFunc(have, func(s configEntry) bool { return s.id == p.ID && s.voter }) {
+		if !ok {
 			return nil, nil, zk.ErrBadArguments
 		}
 		named[p.ID] = true
-		join = append(join, p)
+		same := func(s configEntry) bool { return p.Peer == zk.Peer{ID: s.id, Addr: s.addr, Voter: s.voter} }
+		if q.members == "" || !slices.ContainsFunc(have, same) { // one that stays as it is need not run
+			join = append(join, p)
+		}
 	}
 	if q.members != "" {
 		for _, s := range have {
@@ -118,15 +120,42 @@ func (q *reconfigRequest) changes(have []configEntry) (join []zk.Peer, leave []s
 	return join, leave, nil
 }
 
-// parseServer reads "server.ID=HOST:PORT:PORT:ROLE;CLIENT", of which "server.",
-// the role and what follows the semicolon may be missing. Members announce by
-// themselves where they serve clients.
-func parseServer(text string) (p zk.Peer, ok bool) {
+// serverLine is a server as a client names it.
+type serverLine struct {
+	zk.Peer
+	client string // host:port, or ""
+}
+
+// parseServer reads "server.ID=HOST:PORT:PORT:ROLE;[HOST:]PORT", of which "server.",
+// the role and what follows the semicolon may be missing.
+func parseServer(text string) (s serverLine, ok bool) {
+	text, client, _ := strings.Cut(text, ";")
+	client, _, _ = strings.Cut(client, ";") // a port for TLS may follow
+	if s.Peer, ok = parsePeer(text); !ok || strings.TrimSpace(client) == "" {
+		return s, ok
+	}
+	if !strings.Contains(client, ":") {
+		client = ":" + client
+	}
+	host, port, _ := net.SplitHostPort(strings.TrimSpace(client))
+	if host == "" || net.ParseIP(host).IsUnspecified() { // no place to dial
+		host, _, _ = net.SplitHostPort(s.Addr)
+	}
+	s.client = net.JoinHostPort(host, port)
+	return s, isPort(port)
+}
+
+func isPort(text string) bool {
+	n, err := strconv.ParseUint(text, 10, 16)
+	return err == nil && n > 0
+}
+
+// parsePeer reads a server's line up to the semicolon.
+func parsePeer(text string) (p zk.Peer, ok bool) {
 	id, rest, ok := strings.Cut(strings.TrimPrefix(strings.TrimSpace(text), "server."), "=")
 	if !ok || id == "" {
 		return p, false
 	}
-	rest, _, _ = strings.Cut(rest, ";")
 	rest, _, _ = strings.Cut(rest, "|")
 	host := ""
 	if end := strings.IndexByte(rest, ']'); strings.HasPrefix(rest, "[") && end > 0 {
@@ -136,7 +165,7 @@ func parseServer(text string) (p zk.Peer, ok bool) {
 	}
 	fields := strings.Split(rest, ":")
 	for _, f := range fields[:min(2, len(fields))] {
-		if n, err := strconv.ParseUint(f, 10, 16); err != nil || n == 0 {
+		if !isPort(f) {
 			return p, false
 		}
 	}

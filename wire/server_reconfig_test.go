@@ -45,11 +45,13 @@ func TestReconfigChangesMembers(t *testing.T) {
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
 		c.want(zk.ErrBadVersion, zkproto.OpReconfig, reconfigBody("", gone, "", version+1))
 		c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("nonsense", "", "", -1))
-		c.want(zk.ErrBadArguments, zkproto.OpReconfig,
-			reconfigBody("server."+gone+"=127.0.0.1:1:1:observer", "", "", -1))
-		c.want(zk.ErrBadArguments, zkproto.OpReconfig,
-			reconfigBody("server."+name+"=127.0.0.1:1:1:observer", "", "", -1))
-		p := c.want(0, zkproto.OpReconfig, reconfigBody("", gone, "", version))
+		p := c.want(0, zkproto.OpReconfig, reconfigBody("server."+gone+"="+name+":1:1:observer", "", "", version))
+		if text := string(p.Buffer()); !strings.Contains(text, "server."+gone+"="+name+":0:1:observer\n") {
+			t.Errorf("config %q", text)
+		}
+		c.takeEvents()
+		c.want(0, zkproto.OpGetData, pathWatch("/zookeeper/config", true))
+		p = c.want(0, zkproto.OpReconfig, reconfigBody("", gone, "", -1))
 		text = string(p.Buffer())
 		if st := p.Stat(); int64(st.Mzxid) <= version || st.Version != -1 ||
 			strings.Contains(text, "server."+gone+"=") || strings.Count(text, ":participant") != 2 {
@@ -63,7 +65,7 @@ func TestReconfigChangesMembers(t *testing.T) {
 			reconfigBody("server.7=nowhere:1:2:participant", "", "", -1))
 		// which starts later
 		p = c.want(0, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:observer;2181", "", "", -1))
-		if text := string(p.Buffer()); !strings.Contains(text, "server.7=nowhere:1:2:observer\n") {
+		if text := string(p.Buffer()); !strings.Contains(text, "server.7=nowhere:1:2:observer;nowhere:2181\n") {
 			t.Errorf("config %q", text)
 		}
 	})
@@ -77,6 +79,20 @@ func TestReconfigChangesMembers(t *testing.T) {
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
 		c.want(tc.want, zkproto.OpReconfig, reconfigBody("", "1", "", -1))
 	}
+}
+
+// A single member that others can reach grows by reconfig, as ZooKeeper does with
+// standaloneEnabled=false (OP-42).
+func TestReconfigGrowsASingleMember(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{SuperDigest: zk.DigestID("super:secret")}}
+	bubble(t, 1, cfg, func(s *Server) { s.Reconfig = true }, func(t *testing.T, e *ensemble) {
+		c := e.open(0)
+		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
+		p := c.want(0, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:observer", "", "", -1))
+		if text := string(p.Buffer()); strings.Count(text, "server.") != 2 {
+			t.Errorf("config %q", text)
+		}
+	})
 }
 
 // A member replies with the new configuration even if it removes itself, and
@@ -109,13 +125,14 @@ func TestReconfigCanRemoveItsOwnServer(t *testing.T) {
 // (OP-43).
 func TestReconfigParsesZooKeepersServerSyntax(t *testing.T) {
 	for text, want := range map[string]string{
-		"server.1=a:2888:3888:participant;0.0.0.0:2181": "{1 a:2888 true}",
-		"server.1=a:2888:3888:observer;2181":            "{1 a:2888 false}",
-		"2=a.example:2888:3888;2181":                    "{2 a.example:2888 true}",
-		"m0=127.0.0.1:1:1":                              "{m0 127.0.0.1:1 true}",
-		"server.3=[::1]:2888:3888:observer;[::1]:2181":  "{3 [::1]:2888 false}",
-		"server.1=a:2888:3888|b:1:2;2181":               "{1 a:2888 true}",
-		"server.1=a:2888":                               "", "server.1=": "", "server.=a:1:1": "", "": "", "=": "",
+		"server.1=a:2888:3888:participant;0.0.0.0:2181": "{{1 a:2888 true} a:2181}",
+		"server.1=a:2888:3888:observer;2181;2281":       "{{1 a:2888 false} a:2181}",
+		"2=a.example:2888:3888;b:2181":                  "{{2 a.example:2888 true} b:2181}",
+		"m0=127.0.0.1:1:1":                              "{{m0 127.0.0.1:1 true} }",
+		"server.3=[::1]:2888:3888:observer;[::]:2181":   "{{3 [::1]:2888 false} [::1]:2181}",
+		"server.1=a:2888:3888|b:1:2;2181":               "{{1 a:2888 true} a:2181}",
+		"1=a:1:2;x":                                     "", "1=a:1:2;b:c:1": "",
+		"server.1=a:2888": "", "server.1=": "", "server.=a:1:1": "", "": "", "=": "",
 		"1=:1:1": "", "1=a:x:1": "", "1=a:1:70000": "", "1=a:1:0": "",
 		"1=a:1:1:learner": "", "1=a:1:1:observer:x": "", "version=100": "", "1=[::1:1:1": "",
 	} {
@@ -136,15 +153,15 @@ func TestReconfigParsesZooKeepersServerSyntax(t *testing.T) {
 	}{
 		{reconfigRequest{}, "[] [] <nil>"},
 		{reconfigRequest{leaving: "1,9,server.2,2363233923,x"}, "[] [1 9 2 x x] <nil>"},
-		{reconfigRequest{joining: "server.2363233923=f:2:3:participant"}, "[{x f:2 true}] [] <nil>"},
-		{reconfigRequest{members: forClients("server.1=a:1:1:participant;b:1\nserver.x=f:1:1:observer\nversion=100")},
-			"[{1 a:1 true} {x f:1 false}] [2 3] <nil>"},
+		{reconfigRequest{joining: "server.2363233923=f:2:3:participant"}, "[{{x f:2 true} }] [] <nil>"},
+		{reconfigRequest{members: forClients("server.1=a:1:1:participant;b:1\nserver.x=f:1:1:participant\nversion=100")},
+			"[{{x f:1 true} }] [2 3] <nil>"},
 		{reconfigRequest{joining: "4=a:1:1;1,5=b:2:2:observer;1", leaving: "1"},
-			"[{4 a:1 true} {5 b:2 false}] [1] <nil>"},
-		{reconfigRequest{joining: "3=a:1:1"}, "[{3 a:1 true}] [] <nil>"},
-		{reconfigRequest{joining: "1=a:1:1:observer"}, "[] [] bad arguments"},
+			"[{{4 a:1 true} a:1} {{5 b:2 false} b:1}] [1] <nil>"},
+		{reconfigRequest{joining: "3=a:1:1"}, "[{{3 a:1 true} }] [] <nil>"},
+		{reconfigRequest{joining: "1=a:1:1:observer"}, "[{{1 a:1 false} }] [] <nil>"},
 		{reconfigRequest{members: "server.1=a:1:1\nserver.4=b:1:1:observer\nversion=5", joining: "ignored",
-			leaving: "1"}, "[{1 a:1 true} {4 b:1 false}] [2 3 x] <nil>"},
+			leaving: "1"}, "[{{4 b:1 false} }] [2 3 x] <nil>"},
 	} {
 		join, leave, err := tc.q.changes(have)
 		if got := fmt.Sprint(join, leave, err); got != tc.want {
@@ -178,14 +195,14 @@ func TestReconfigChecksInZooKeepersOrder(t *testing.T) {
 			}
 			before := read()
 			gone := zktest.Name((l + 1) % 3)
-			observer := "server." + gone + "=127.0.0.1:1:1:observer"
+			badClient := "server." + gone + "=127.0.0.1:1:1;x"
 			if !on {
 				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody(nonsense, "", "", stale)) // OP-42
 				c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
 				// OP-42: even for the super user
 				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody("", gone, "", -1))
 			} else {
-				for _, text := range []string{nonsense, observer} {
+				for _, text := range []string{nonsense, badClient} {
 					c.want(zk.ErrBadVersion, zkproto.OpReconfig, reconfigBody(text, "", "", stale)) // OP-42
 					c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody(text, "", "", -1))  // OP-42
 				}

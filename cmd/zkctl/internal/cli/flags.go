@@ -67,6 +67,7 @@ var inputRules = map[string]inputRule{
 	"ls":                   sessionRule([2]string{"recursive", "stat"}, [2]string{"recursive", "watch"}),
 	"members":              sessionRule(),
 	"members add":          sessionRule(),
+	"members demote":       sessionRule(),
 	"members promote":      sessionRule(),
 	"members remove":       sessionRule(),
 	"printwatches":         sessionRule(),

@@ -4,6 +4,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"regexp"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
@@ -202,7 +204,9 @@ func (g *ensembleCommands) reconfigure(
 	ctx context.Context, c *tree.Client, add, remove, members []string, from int64, withStat bool,
 ) error {
 	text, st, err := c.Reconfig(ctx, add, remove, members, from)
-	if err != nil {
+	if errors.Is(err, zk.ErrNoQuorumForConfig) && len(add)+len(members) > 0 {
+		return fmt.Errorf("%w: a new voter, or one that moves, must already run at its new address", err)
+	} else if err != nil {
 		return err
 	}
 	if g.out.format == "json" {
@@ -223,7 +227,7 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 	}
 	cmd := &cobra.Command{
 		Use:   "members",
-		Short: "List, add, remove or promote members",
+		Short: "List, add, remove, promote or demote members",
 		Long: "List the members of the ensemble, one per line.\n" +
 			"\n" +
 			"To change them, you need permission to write /zookeeper/config, and servers that allow it: start them\n" +
@@ -325,6 +329,13 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 				return exit.Usagef("%s is already a voter", m.ID)
 			}
 			return g.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil,
+				-1, false)
+		}),
+		change("demote", "Make a voter an observer", func(ctx context.Context, c *tree.Client, m configMember) error {
+			if m.Role == "observer" {
+				return exit.Usagef("%s is already an observer", m.ID)
+			}
+			return g.reconfigure(ctx, c, []string{strings.Replace(m.line, ":participant", ":observer", 1)}, nil, nil,
 				-1, false)
 		}))
 	return cmd

@@ -48,6 +48,9 @@ func TestMembersReplacesMember(t *testing.T) {
 	if r := zkctl(t, "", "members", "promote", "m4", "--auth", "digest:super:secret"); r.code != 0 || !strings.Contains(r.out, ":participant;"+client) {
 		t.Errorf("promote: %+v", r)
 	}
+	if r := zkctl(t, "", "members", "demote", "m3", "--auth", "digest:super:secret"); r.code != 0 || strings.Count(r.out, ":observer") != 1 {
+		t.Errorf("demote: %+v", r)
+	}
 	if r := zkctl(t, "", "members", "remove", "m3", "--auth", "digest:super:secret"); r.code != 0 {
 		t.Errorf("remove: %+v", r)
 	}

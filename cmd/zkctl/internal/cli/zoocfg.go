@@ -24,7 +24,7 @@ func fromConfigFlag(cmd *cobra.Command, dirs *[]string, out *printer) {
 		if err != nil {
 			return err
 		}
-		list, err := cfg.TakeDirs()
+		list, err := cfg.TakeDirs("")
 		if err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/certs"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/wire"
 )
@@ -54,7 +55,9 @@ type Config struct {
 	// Only a zoo.cfg sets these.
 	zooDirs        []string        // dataDir, and dataLogDir if there is one
 	observers      map[string]bool // by id
-	secureAddr     string          // a second client port, with TLS; ClientAddr then has none
+	serversFile    string          // the file with server.N, if those name the members
+	otherVoters    []zoocfg.Server
+	secureAddr     string // a second client port, with TLS; ClientAddr then has none
 	maxConnections int
 	jaasSection    string
 	zooClientAddr  string // ZooKeeper's, if --client-addr overrides it

@@ -70,7 +70,7 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 }
 
 // openInstances opens what the flags describe.
-func (f *Config) openInstances(ctx context.Context, log *slog.Logger) (list []*instance, err error) {
+func (f *Config) openInstances(ctx context.Context, hooks zk.Hooks, log *slog.Logger) (list []*instance, err error) {
 	defer func() {
 		if err != nil {
 			for _, s := range list {
@@ -84,7 +84,7 @@ func (f *Config) openInstances(ctx context.Context, log *slog.Logger) (list []*i
 		return f.openDevCluster(ctx, log)
 	}
 	cfg := zk.Config{ID: f.ID, Dir: f.Dir, Peers: f.peers, Join: f.Join, NonVoter: f.Observer, Zone: f.Zone,
-		Logger: log}
+		FollowPeers: f.followsList(), Hooks: hooks, Logger: log}
 	if f.Discover != "" {
 		cfg.Discover = discover.Names(f.Discover)
 	}
@@ -102,8 +102,11 @@ func (f *Config) openInstances(ctx context.Context, log *slog.Logger) (list []*i
 			return nil, err
 		}
 	}
+	cfg.Standalone = listen == "" // it could reach no other member
 	s, err := f.open(ctx, cfg, f.ClientAddr)
-	if err != nil {
+	if err != nil && cfg.Standalone {
+		return nil, f.explainAlone(ctx, err)
+	} else if err != nil {
 		return nil, err
 	}
 	return []*instance{s}, nil
@@ -125,7 +128,11 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	f.certs.Start(log)
 	idle := time.NewTicker(certs.IdleCheckInterval)
 	defer idle.Stop()
-	list, err := f.openInstances(ctx, log)
+	if !f.awaitStandalone(ctx, log) {
+		return nil
+	}
+	hooks, changed := memberChanges()
+	list, err := f.openInstances(ctx, hooks, log)
 	if err != nil {
 		return err
 	}
@@ -163,6 +170,7 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	ready := make(chan error, 1)
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
+	go f.watchList(waiting, list[0].member, changed, log)
 	go func() {
 		for _, s := range list {
 			err := f.hold.await(waiting, s, log)
@@ -193,6 +201,9 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 			// A member of a dev cluster was removed.
 			if running--; running > 0 && f.DevCluster > 0 && errors.Is(err, zk.ErrNotMember) {
 				continue
+			}
+			if errors.Is(err, zk.ErrNotMember) {
+				err = fmt.Errorf("%w; to add it again, start it with an empty directory", err)
 			}
 			return fmt.Errorf("the client port stopped: %w", err)
 		case <-idle.C:

@@ -36,7 +36,7 @@ func (f *Config) readZooCfg(given func(string) bool) error {
 		return err
 	}
 	r := &zooReader{Config: cfg, f: f, given: given}
-	dirs, err := r.TakeDirs()
+	dirs, err := r.TakeDirs(f.Dir)
 	if err != nil {
 		return err
 	}
@@ -146,9 +146,12 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 	case self.ID == "":
 		r.fail(exit.Usagef("%s has no server.%s, which myid or --id says this is", servers[0].File, f.ID))
 	case !alone:
-		f.observers = map[string]bool{}
+		f.observers, f.serversFile = map[string]bool{}, self.File
 		for _, s := range servers {
 			f.Members, f.observers[s.ID] = append(f.Members, s.ID+"="+s.Addr), s.Observer
+			if s.ID != f.ID && !s.Observer {
+				f.otherVoters = append(f.otherVoters, s)
+			}
 			if s.MoreAddrs {
 				r.ignore(s.Setting, "of its addresses, only the first is used")
 			}
@@ -312,6 +315,7 @@ var alwaysSo = map[string]string{
 	"forceSync":                              "yes",
 	"leaderServes":                           "yes",
 	"skipACL":                                "no",
+	"ssl.quorum.clientAuth":                  "need",
 	"syncEnabled":                            "true",
 }
 

@@ -64,6 +64,7 @@ skipACL=no
 oraclePath=x
 digest.enabled=false
 initLimit=10
+java.security.auth.login.config=jaas
 `)
 	f := &Config{ZooCfg: "zoo.cfg", JAASFile: "jaas", Tick: time.Second, PerAddress: 60}
 	warnings, err := check(f, "tick")
@@ -76,6 +77,7 @@ initLimit=10
 	named := []string{
 		"zoo.cfg, line 2: dataLogDir", "line 4: tickTime", "line 6: maxSessionTimeout", "line 20: oraclePath",
 		"line 21: digest.enabled", "line 22: initLimit", "dynamic, line 4: weight.1",
+		"line 23: java.security.auth.login.config",
 	}
 	for _, name := range named {
 		if !strings.Contains(warnings, name+" is not honoured") || len(f.warnings) != len(named) {
@@ -90,7 +92,7 @@ func TestBadZooCfgPreventsStart(t *testing.T) {
 		"ssl.clientAuth=need", "ssl.ciphersuites=a", "sslQuorum=true", "quorum.auth.enableSasl=true", "skipACL=yes",
 		"client.portUnification=true", "authProvider.1=com.example.Ldap", "superUser=ann", "audit.enable=true",
 		"authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider", "enforce.auth.enabled=true",
-		"sessionRequireClientSASLAuth=true", "requireClientAuthScheme=sasl", "kerberos.removeHostFromPrincipal=true",
+		"sessionRequireClientSASLAuth=true", "ssl.clientHostnameVerification=true", "kerberos.removeHostFromPrincipal=true",
 		"zookeeper.sessionRequireClientSASLAuth=true", "DigestAuthenticationProvider.superDigest=hunter2",
 		"DigestAuthenticationProvider.digestAlg=SHA256", "admin.forceHttps=true", "clientportaddress=10.0.0.1",
 
@@ -105,6 +107,33 @@ func TestBadZooCfgPreventsStart(t *testing.T) {
 			strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v", line, err)
 		}
+	}
+}
+
+// These lines protect nothing in ZooKeeper, or loosen nothing here.
+func TestHarmlessSecuritySettingsAreAccepted(t *testing.T) {
+	for line, says := range map[string]string{
+		"requireClientAuthScheme=sasl":          "clients get in without SASL",
+		"ssl.quorum.hostnameVerification=false": "must always name its id",
+		"ssl.quorum.clientAuth=NEED":            "",
+		"ssl.hostnameVerification=false":        "",
+	} {
+		inDirWith(t, "zoo.cfg", "dataDir=data\nclientPort=1\nclientPortAddress=::1\n"+line)
+		f := &Config{ZooCfg: "zoo.cfg"}
+		if warnings, err := check(f); err != nil || !strings.Contains(warnings, says) || f.SASL.Required {
+			t.Errorf("%s: %v\n%s", line, err, warnings)
+		}
+	}
+}
+
+func TestDirStandsInForDataDir(t *testing.T) {
+	inDirWith(t, "data/myid", "2", "zoo.cfg", "server.1=a:1:2;3\nserver.2=b:1:2;3")
+	f := &Config{ZooCfg: "zoo.cfg", Dir: "data"}
+	if warnings, err := check(f, "dir"); err != nil || f.ID != "2" || strings.Contains(warnings, "dataDir") {
+		t.Errorf("id %q: %v\n%s", f.ID, err, warnings)
+	}
+	if _, err := check(&Config{ZooCfg: "zoo.cfg"}); exit.Code(err) != exit.Usage {
+		t.Errorf("without --dir: %v", err)
 	}
 }
 

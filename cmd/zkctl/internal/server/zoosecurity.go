@@ -76,6 +76,19 @@ func (r *zooReader) readTLS() {
 	}
 	between = append(between, r.TakePrefix("quorum.auth.")...)
 	r.replaceByFlags(between, f.SecretFile != "" || f.PeerCA != "" || f.TLS.CA != "", "--secret-file or --peer-ca")
+	r.readHostnameChecks()
+}
+
+// readHostnameChecks handles whether certificates must name their hosts. Members
+// always check that a peer's names its id instead, so the setting loosens nothing.
+// The one for clients is of no effect on ZooKeeper's servers.
+func (r *zooReader) readHostnameChecks() {
+	for _, key := range [...]string{"ssl.quorum.hostnameVerification", "ssl.quorum.clientHostnameVerification"} {
+		if s, _ := r.takeBool(key, ""); s.Key != "" {
+			r.ignore(s, "with --peer-ca, a member's certificate must always name its id, and need not name its host")
+		}
+	}
+	r.takeBool("ssl.hostnameVerification", "")
 }
 
 // readAuth handles how clients authenticate, and who is a super user.
@@ -106,11 +119,13 @@ func (r *zooReader) readAuth() {
 	} else if on {
 		f.SASL.Required, needUsers = true, append(needUsers, enforce)
 	}
-	// Many guides have this line. To honour it might lock out clients that work
-	// today, and to ignore it would leave open what the user thinks is closed.
-	if s, ok := r.Take("requireClientAuthScheme"); ok && (s.Value != "sasl" || !f.SASL.Required) {
-		r.fail(s.Errorf("ZooKeeper ignores it, and lets every client in: " +
-			"remove it, or require SASL with sessionRequireClientSASLAuth=true"))
+	// Many guides have this line. To honour it would lock out clients that work
+	// today, so the user is told that it closes nothing.
+	if s, ok := r.Take("requireClientAuthScheme"); ok && !f.SASL.Required {
+		r.ignore(s, "ZooKeeper has no such setting either, so clients get in without SASL; "+
+			"sessionRequireClientSASLAuth=true requires it")
+	} else if ok && s.Value != "sasl" {
+		r.ignore(s, "ZooKeeper has no such setting either")
 	}
 	supers := r.TakePrefix("superUser.")
 	if s, ok := r.Take("superUser"); ok {
@@ -126,6 +141,7 @@ func (r *zooReader) readAuth() {
 	if s, ok := r.Take("sasl.serverconfig"); ok {
 		f.jaasSection, needUsers = s.Value, append(needUsers, s)
 	}
+	r.replaceByFlags(r.TakePrefix("java.security.auth.login.config"), f.JAASFile != "", "--jaas-file")
 	if f.JAASFile == "" {
 		for _, s := range needUsers {
 			r.fail(s.Errorf("it needs --jaas-file, with the file of java.security.auth.login.config"))

@@ -74,12 +74,15 @@ func (c *Config) TakePrefix(prefix string) (list []Setting) {
 }
 
 // TakeDirs takes dataDir, and then dataLogDir if there is one. As in ZooKeeper,
-// a relative path starts at the working directory.
-func (c *Config) TakeDirs() (dirs []Setting, err error) {
+// a relative path starts at the working directory. standIn, unless it is "", takes
+// the place of a missing dataDir.
+func (c *Config) TakeDirs(standIn string) (dirs []Setting, err error) {
 	for _, key := range [...]string{"dataDir", "dataLogDir"} {
 		s, ok := c.Take(key)
 		miscased := slices.IndexFunc(c.rest, func(s Setting) bool { return strings.EqualFold(s.Key, key) })
 		switch {
+		case !ok && dirs == nil && standIn != "":
+			dirs = append(dirs, Setting{Key: key, Value: standIn})
 		case !ok && dirs == nil && miscased >= 0:
 			return nil, c.rest[miscased].Errorf("it is spelled %s", key)
 		case !ok && dirs == nil:

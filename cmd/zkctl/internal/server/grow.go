@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package server
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/zk/zk/cmd/zkctl/internal/monitor"
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
+)
+
+// Before it starts, a new member asks other servers so often, and for so long.
+const (
+	askEvery   = 200 * time.Millisecond
+	askTimeout = time.Second
+)
+
+// awaitStandalone holds a new member back while a listed server runs standalone.
+// That one has the data, and no port for members until it is restarted. The new
+// members would bootstrap an empty ensemble without it. It returns false if ctx is
+// canceled.
+func (f *Config) awaitStandalone(ctx context.Context, log *slog.Logger) bool {
+	if f.hasMemberData() {
+		return true
+	}
+	ask := monitor.Client{Timeout: askTimeout}
+	var asked []zoocfg.Server
+	for _, s := range f.otherVoters {
+		if addr := f.clientAddrOf(s); addr != "" {
+			ask.Addrs, asked = append(ask.Addrs, addr), append(asked, s)
+		}
+	}
+	statuses, _ := ask.Statuses(ctx) // most do not run yet
+	dialer := net.Dialer{Timeout: askTimeout}
+	for i, s := range asked {
+		for attempt := 0; statuses[i].Mode == "standalone"; attempt++ {
+			if conn, err := dialer.DialContext(ctx, "tcp", s.Addr); err == nil {
+				conn.Close()
+				break
+			}
+			if attempt == 0 {
+				log.Warn("waiting for "+s.Key+", which runs standalone and has the data: "+
+					"restart it with the same server.N lines", "clients", ask.Addrs[i], "members", s.Addr)
+			}
+			if !sleep(ctx, askEvery) {
+				return false
+			}
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// clientAddrOf returns where another server serves clients, or "" if that is
+// unknown. Without a port in its line it has this one's, as it would with the same
+// zoo.cfg.
+func (f *Config) clientAddrOf(s zoocfg.Server) string {
+	host, port, _ := net.SplitHostPort(s.ClientAddr)
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host, _, _ = net.SplitHostPort(s.Addr)
+	}
+	if port == "" {
+		_, port, _ = net.SplitHostPort(f.ClientAddr)
+	}
+	if port == "0" {
+		return ""
+	}
+	return net.JoinHostPort(host, port)
+}

@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+)
+
+// listSettles is how long the members may differ from the list before that is
+// logged. It outlasts an election and the leader's next poll.
+const listSettles = 4 * time.Second
+
+// followsList reports whether edits to server.N or --member change the members.
+// As in ZooKeeper, they do not where clients may change them.
+func (f *Config) followsList() bool { return len(f.peers) > 0 && !f.Reconfig && f.Voters == 0 }
+
+// memberChanges returns hooks that signal each new configuration on a channel.
+func memberChanges() (zk.Hooks, <-chan struct{}) {
+	changed := make(chan struct{}, 1)
+	return zk.Hooks{MembersChanged: func([]zk.Peer) {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	}}, changed
+}
+
+// watchList logs how the members differ from this member's list, and what to do,
+// until ctx is canceled. changed signals a new configuration.
+func (f *Config) watchList(ctx context.Context, m *zk.Member, changed <-chan struct{}, log *slog.Logger) {
+	if len(f.peers) == 0 || f.Voters > 0 { // then the members need not be listed
+		return
+	}
+	source := "--member"
+	if f.serversFile != "" {
+		source = f.serversFile
+	}
+	for said := ""; ; {
+		if said == "" { // otherwise the advice may change, when a leader comes or goes
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return
+			}
+		}
+		if !sleep(ctx, listSettles) {
+			return
+		}
+		members, err := m.Members(ctx)
+		if err != nil || len(members) == 0 {
+			continue
+		}
+		if f.followsList() { // a dropped member observes until it stops
+			members = slices.DeleteFunc(members, func(m zk.MemberInfo) bool {
+				return !m.Voter && !slices.ContainsFunc(f.peers, func(p zk.Peer) bool { return p.ID == m.ID })
+			})
+		}
+		_, led := m.Leader()
+		switch differences, advice := compareList(f.peers, members), f.listAdvice(led); {
+		case differences == "" && said != "":
+			log.Warn("the members are now those of " + source)
+			said = ""
+		case differences != "" && said != differences+advice:
+			log.Warn("the members are not those of "+source, "differences", differences, "advice", advice)
+			said = differences + advice
+		}
+	}
+}
+
+// sleep waits for d. It returns false if ctx is canceled first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// compareList describes how the members differ from a list. It is "" if they do
+// not. Addresses do not count, because members announce their own.
+func compareList(list []zk.Peer, members []zk.MemberInfo) string {
+	role := map[bool]string{true: "a voter", false: "an observer"}
+	var differences []string
+	for _, m := range members {
+		switch i := slices.IndexFunc(list, func(p zk.Peer) bool { return p.ID == m.ID }); {
+		case i < 0:
+			differences = append(differences, fmt.Sprintf("%s is %s, and is not listed", m.ID, role[m.Voter]))
+		case list[i].Voter != m.Voter:
+			differences = append(differences,
+				fmt.Sprintf("%s is %s, and is listed as %s", m.ID, role[m.Voter], role[!m.Voter]))
+		}
+	}
+	for _, p := range list {
+		if !slices.ContainsFunc(members, func(m zk.MemberInfo) bool { return m.ID == p.ID }) {
+			differences = append(differences, p.ID+" is listed, and is not a member")
+		}
+	}
+	return strings.Join(differences, "; ")
+}
+
+// listAdvice says how the members become those of the list.
+func (f *Config) listAdvice(led bool) string {
+	switch {
+	case !led:
+		return "a change needs a majority of the present voters, so start them, with their old list if need be; " +
+			"if they are lost, run zkctl recover-quorum"
+	case f.followsList():
+		return "restart every listed server with the same list, and stop the others once they are observers; " +
+			"one that has joined without being listed stays until zkctl members remove, which needs --reconfig"
+	case f.serversFile != "":
+		return "with reconfigEnabled, edits change nothing: run zkctl reconfig --file " + f.serversFile +
+			", or copy what zkctl config prints into the file"
+	}
+	return "with --reconfig, edits change nothing: run zkctl members add, remove, promote or demote, " +
+		"or correct the flags"
+}
+
+// explainAlone adds the way out to an error of zk.Open, if a member that was to
+// run alone has refused the directory of a larger ensemble. ZooKeeper would serve
+// it, although the others may have later writes, and may go on without it.
+func (f *Config) explainAlone(ctx context.Context, err error) error {
+	if !errors.Is(err, zk.ErrBadArguments) {
+		return err
+	}
+	in, _ := zk.Inspect(ctx, f.Dir, nil) // if it fails, it has no Peers
+	var voters []string
+	for _, p := range in.Peers {
+		if p.Voter && p.ID != in.Member {
+			voters = append(voters, p.ID)
+		}
+	}
+	if len(voters) == 0 {
+		return err
+	}
+	alone := "start it once with itself as the only --member, and without --reconfig"
+	if f.ZooCfg != "" {
+		alone = "start it once with only its line server." + in.Member +
+			", standaloneEnabled=false and no reconfigEnabled"
+	}
+	return exit.Usagef("the member in %s cannot run alone, because %s may have later writes: while they run, "+
+		"%s, until they have lost their votes; if they are lost, run zkctl recover %[1]s NEWDIR, and serve NEWDIR",
+		f.Dir, strings.Join(voters, " and "), alone)
+}

@@ -123,6 +123,8 @@ var procedures = []struct {
 			o.operate("reconfig", "--file", file)
 			o.awaitVoters("12")
 			o.stop("3")
+		} else {
+			o.awaitVoters("123")
 		}
 	}},
 	{name: "replace", reconfig: true, play: func(o *operator) {
@@ -189,6 +191,13 @@ type listedServer struct {
 
 	stop    func()   // nil while it does not run
 	process *process // of zkctl
+}
+
+// ask sends a four-letter word. It gives up soon, because a ZooKeeper that is
+// starting may never answer.
+func (s *listedServer) ask(word string) string {
+	answer, _ := (&zookeeper.Server{Addr: s.client}).Word(word)
+	return answer
 }
 
 // patiently is eventually for a condition that starts a process, or waits for
@@ -288,13 +297,19 @@ func (o *operator) begin(list string) {
 	o.checkWrites()
 }
 
-// roll restarts servers in turn, with a list.
+// roll restarts servers in turn, with a list. One of ZooKeeper may have to wait for
+// the next, because it follows no leader that its list does not have as a voter.
 func (o *operator) roll(ids, list string) {
 	for _, id := range ids {
 		o.stop(string(id))
 		o.launch(string(id), list)
-		o.awaitServing(string(id))
+		if o.apache && !o.reconfig {
+			patiently(o.t, "it answers", func() bool { return o.servers[id].ask("srvr") != "" })
+		} else {
+			o.awaitServing(string(id))
+		}
 	}
+	o.awaitServing(ids)
 }
 
 func (o *operator) wipe() {
@@ -316,18 +331,23 @@ func (o *operator) awaitServing(ids string) {
 				default:
 				}
 			}
-			return strings.Contains(word(o.servers[id].client, "srvr"), "Mode: ")
+			return strings.Contains(o.servers[id].ask("srvr"), "Mode: ")
 		})
 	}
 }
 
 // awaitVoters waits until the first of these servers knows that they are the
-// voters. The configuration of a single one may be empty.
+// voters. After an edit, ZooKeeper's config znode may still have the old ones.
 func (o *operator) awaitVoters(ids string) {
 	o.awaitServing(ids)
 	patiently(o.t, "the voters are "+ids, func() bool {
-		r := zkctl(o.t, "", "--server", o.servers[rune(ids[0])].client, "config")
-		list, _ := parseConfig(r.out)
+		s, text := o.servers[rune(ids[0])], ""
+		if o.apache && !o.reconfig {
+			text = s.ask("conf")
+		} else {
+			text = zkctl(o.t, "", "--server", s.client, "config").out
+		}
+		list, _ := parseConfig(text)
 		voters := ""
 		for _, m := range list {
 			if m.Role == "participant" {

@@ -15,12 +15,20 @@ import (
 // never closed leaves nothing behind.
 const mirrorIdle = time.Minute
 
+// mirrorPatience is how long a client's read may hold up the readers of a mirror
+// that has an older state.
+const mirrorPatience = time.Second
+
 // mirror is a copy of a directory that its readers bring up to date. Unlike a
-// Cache it has no goroutine, and is never behind its session. The zero value is
-// ready for use.
+// Cache it needs no goroutine to follow, and is not behind its session. The zero
+// value is ready for use.
 type mirror struct {
 	watch  atomic.Pointer[mirrorWatch]
 	closed atomic.Bool
+	primed atomic.Bool // a state has been published
+
+	mu       sync.Mutex // guards the field below
+	detached *detachedRead
 
 	readMu   ctxMutex // guards the fields below
 	tree     *treap
@@ -41,16 +49,82 @@ type mirrorWatch struct {
 	todo backlog
 }
 
+// detachedRead is a catchUp that continues when its callers stop waiting.
+type detachedRead struct {
+	session zk.SessionID
+	began   time.Time
+	cancel  context.CancelFunc
+	done    chan struct{}
+	err     error
+}
+
+// current reports whether the last state has all changes that s has heard of.
+func (m *mirror) current(s *zk.Session) bool {
+	w := m.watch.Load()
+	if w == nil || w.session != s.ID() {
+		return false
+	}
+	w.idle.Reset(mirrorIdle)
+	return w.heard.Load() <= w.shown.Load()
+}
+
+// catchUpSoon is catchUp, except that it leaves the last state in use while a
+// client's read takes long. Without a quorum that read waits indefinitely.
+func (m *mirror) catchUpSoon(ctx context.Context, s *zk.Session, dir string, publish func(*treap)) error {
+	if s.Member() != nil || !m.primed.Load() {
+		return m.catchUp(ctx, s, dir, publish)
+	}
+	// A read that has begun before this call may lack changes. The next one has them.
+	for first := true; ; first = false {
+		r, began := m.detach(s, dir, publish)
+		if r == nil || s.State() == zk.StateSuspended {
+			return nil
+		}
+		select {
+		case <-r.done:
+		case <-time.After(mirrorPatience - time.Since(r.began)):
+			return nil
+		case <-ctx.Done():
+			return contextError(ctx)
+		}
+		if m.closed.Load() {
+			return nil
+		}
+		if began || !first && r.session == s.ID() {
+			return r.err
+		}
+	}
+}
+
+// detach returns the read that is under way, or begins one. It returns nil after
+// close.
+func (m *mirror) detach(s *zk.Session, dir string, publish func(*treap)) (_ *detachedRead, began bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.detached != nil || m.closed.Load() {
+		return m.detached, false
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	r := &detachedRead{session: s.ID(), began: time.Now(), cancel: cancel, done: make(chan struct{})}
+	m.detached = r
+	go func() {
+		defer close(r.done)
+		defer cancel()
+		r.err = m.catchUp(ctx, s, dir, publish)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.detached = nil
+	}()
+	return r, true
+}
+
 // catchUp returns once publish has been given a state of dir that has all
 // changes which s could read before the call. Calls of publish do not overlap.
 func (m *mirror) catchUp(ctx context.Context, s *zk.Session, dir string, publish func(*treap)) error {
 	// A watch that is set later is read later too, so its first state will do.
 	first, wanted := m.watch.Load(), uint64(1)
 	if first != nil && first.session == s.ID() {
-		first.idle.Reset(mirrorIdle)
-		if wanted = first.heard.Load(); first.shown.Load() >= wanted {
-			return nil
-		}
+		wanted = first.heard.Load()
 	}
 	if err := m.readMu.lock(ctx); err != nil {
 		return err
@@ -112,6 +186,7 @@ func (m *mirror) read(ctx context.Context, s *zk.Session, w *mirrorWatch, dir st
 			return err
 		}
 		publish(m.tree)
+		m.primed.Store(true)
 		if done = true; !todo.ended { // otherwise the next reader must set another watch
 			w.shown.Store(heard)
 		}
@@ -152,9 +227,16 @@ func (m *mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *backlog) e
 	return nil
 }
 
-// close ends the watch.
+// close ends the watch, and waits for the end of a detached read.
 func (m *mirror) close() {
 	m.closed.Store(true)
+	m.mu.Lock()
+	r := m.detached
+	m.mu.Unlock()
+	if r != nil {
+		r.cancel()
+		<-r.done
+	}
 	m.watch.Load().close()
 }
 

@@ -26,11 +26,13 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // and takes constant time, also on a client. After a change it reads and decodes
 // only that. A Strategy takes the whole list, so the next Pick then also copies
 // that: give a large service none. There is one watch, which ends with Close or
-// after a minute without a Pick, and no goroutine.
+// after a minute without a Pick. There is no goroutine, except while a client
+// reads a change.
 //
 // It uses what this member of the ensemble knows now, but does not follow a
-// change that affects only an access control list. A client without a connection
-// picks from what it knew last. It may pick an instance that has crashed until
+// change that affects only an access control list. A client that cannot read a
+// change within a second, because it has no connection or a slow one, picks from
+// what it knew last until it has. It may pick an instance that has crashed until
 // the session of that one has expired, unless you report the error with
 // NoteError.
 type Provider[T any] struct {
@@ -49,6 +51,7 @@ type Provider[T any] struct {
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
+	tree   *treap // the mirror's newest; callers decode it, because a Codec may panic
 	pool   instancePool[T]
 	turn   uint64 // counts the picks without a strategy
 	spare  []*pickList[T]
@@ -86,30 +89,18 @@ func (p *Provider[T]) window() time.Duration {
 }
 
 // Pick returns an instance for one use: one that is enabled, and does not keep
-// failing. It does not wait. If there is none now, the error is ErrNoInstance.
-// Other errors: those of every read, zk.ErrClosed after Close, and
-// zk.ErrBadArguments if the strategy's answer is out of range.
+// failing. It does not wait for one. If there is none now, the error is
+// ErrNoInstance. After an expiry it waits for the next session. Other errors:
+// those of every read, zk.ErrClosed after Close, and zk.ErrBadArguments if the
+// strategy's answer is out of range.
 func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
-	s, err := session(ctx, p.registry.Session, "pick", p.registry.Base)
-	if err != nil {
+	if err := p.catchUp(ctx); err != nil {
 		return in, err
-	}
-	dir, err := p.registry.serviceDir(p.service)
-	if err == nil && (p.Threshold < 0 || p.Window < 0) {
-		err = badArgument("pick", dir, "Threshold or Window is negative")
-	}
-	if err != nil {
-		return in, err
-	}
-	if !p.mirror.closed.Load() {
-		if err := p.mirror.catchUp(ctx, s, dir, func(tree *treap) { p.advance(dir, tree) }); err != nil {
-			return in, err
-		}
 	}
 	if p.pick == nil {
 		in, err = p.pickInTurn()
 	} else {
-		in, err = p.pickByStrategy(dir)
+		in, err = p.pickByStrategy()
 	}
 	return in.own(), err
 }
@@ -125,17 +116,24 @@ func (p *Provider[T]) pickInTurn() (Instance[T], error) {
 	return fit[(p.turn-1)%uint64(len(fit))].in, nil
 }
 
-func (p *Provider[T]) pickByStrategy(dir string) (Instance[T], error) {
+func (p *Provider[T]) pickByStrategy() (Instance[T], error) {
 	c, err := p.borrow()
 	if err != nil {
 		return Instance[T]{}, err
 	}
 	defer p.giveBack(c)
-	i := p.pick(c.instances) // not under the lock: it may call NoteError
-	if i < 0 || i >= len(c.instances) {
-		return Instance[T]{}, badArgument("pick", dir, "the strategy picked an instance that does not exist")
+	return p.choose(p.pick, c.instances)
+}
+
+// choose calls a strategy. The caller must not hold mu, because a strategy may
+// call NoteError.
+func (p *Provider[T]) choose(pick Strategy[T], instances []Instance[T]) (Instance[T], error) {
+	i := pick(instances)
+	if i < 0 || i >= len(instances) || !instances[i].Enabled { // the last is a zero that a filter has left
+		return Instance[T]{}, badArgument("pick", join(p.registry.Base, p.service),
+			"the strategy picked an instance that does not exist")
 	}
-	return c.instances[i], nil
+	return instances[i], nil
 }
 
 // Do picks an instance, calls fn with it, and notes fn's error, so you need not
@@ -156,12 +154,28 @@ func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in In
 	return err
 }
 
-// advance moves to another version of the service's directory.
-func (p *Provider[T]) advance(dir string, tree *treap) {
+// catchUp reads what has changed, on the next session if this one ends meanwhile.
+func (p *Provider[T]) catchUp(ctx context.Context) error {
+	return onSession(ctx, p.registry.Session, "pick", p.registry.Base, func(s *zk.Session) error {
+		dir, err := p.registry.serviceDir(p.service)
+		switch {
+		case err != nil:
+			return err
+		case p.Threshold < 0 || p.Window < 0:
+			return badArgument("pick", dir, "Threshold or Window is negative")
+		case p.mirror.closed.Load() || p.mirror.current(s):
+			return nil
+		}
+		return p.mirror.catchUpSoon(ctx, s, dir, p.setTree)
+	})
+}
+
+// setTree moves to another version of the service's directory.
+func (p *Provider[T]) setTree(tree *treap) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.closed {
-		p.pool.advance(p.registry, dir, tree)
+		p.tree = tree
 	}
 }
 
@@ -169,6 +183,9 @@ func (p *Provider[T]) advance(dir string, tree *treap) {
 func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	if p.closed {
 		return nil, opError("pick", p.registry.Base, zk.ErrClosed)
+	}
+	if p.pool.tree != p.tree {
+		p.pool.advance(p.registry, join(p.registry.Base, p.service), p.tree)
 	}
 	if p.pool.pardon(p.window()); len(p.pool.fit) == 0 {
 		return nil, ErrNoInstance
@@ -223,10 +240,10 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 // Close ends the watch, and frees the instances and errors that the provider
 // remembers. After that Pick fails with zk.ErrClosed. It is idempotent.
 func (p *Provider[T]) Close() {
-	p.mirror.close()
+	defer p.mirror.close() // without mu, which a read that it waits for takes
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.closed, p.pool, p.spare = true, instancePool[T]{}, nil
+	p.closed, p.tree, p.pool, p.spare = true, nil, instancePool[T]{}, nil
 }
 
 // Strategy chooses one of several instances, and returns its index. There is at

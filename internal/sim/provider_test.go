@@ -75,6 +75,32 @@ func (d *trackedProvider) fit(all []recipes.Instance[int]) (ids []string) {
 	return ids
 }
 
+// tryAll returns the ids that Picks yields.
+func (d *trackedProvider) tryAll(ctx context.Context) (ids []string, _ error) {
+	for in, err := range d.Picks(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		ids, d.before = append(ids, in.ID), in.ID
+	}
+	return ids, nil
+}
+
+// checkOrder checks that order has each enabled instance once, the fit ones first.
+func checkOrder(all []recipes.Instance[int], fit, order []string) error {
+	var enabled []string
+	for _, in := range all {
+		if in.Enabled {
+			enabled = append(enabled, in.ID)
+		}
+	}
+	sorted := func(ids []string) []string { return slices.Sorted(slices.Values(ids)) }
+	if !slices.Equal(sorted(order), sorted(enabled)) || !slices.Equal(sorted(order[:len(fit)]), sorted(fit)) {
+		return fmt.Errorf("%q were tried of %q, of which %q are fit", order, enabled, fit)
+	}
+	return nil
+}
+
 type providerCheck struct {
 	r *run
 
@@ -162,10 +188,17 @@ func (c *providerCheck) pick(ctx context.Context, m *zk.Member, d *trackedProvid
 			}
 			picks, last, d.before = append(picks, in.ID), in, in.ID
 		}
+		order, err := d.tryAll(ctx)
+		if err != nil && !errors.Is(err, recipes.ErrNoInstance) {
+			return
+		}
 		if s.LastZxid() != zxid || !time.Now().Equal(began) {
 			continue
 		}
 		if err := checkPicks(d.strategy, fit, picks, before); err != nil {
+			c.r.t.Errorf("member %s: %v", m.ID(), err)
+		}
+		if err := checkOrder(all, fit, order); err != nil {
 			c.r.t.Errorf("member %s: %v", m.ID(), err)
 		}
 		if len(picks) > 0 && random.IntN(2) == 0 {

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zkhttp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/zk/zk/recipes"
+)
+
+// maxSends bounds the instances that get one request, since it may be what has
+// made them fail.
+const maxSends = 3
+
+// Transport is an http.RoundTripper that balances requests over the instances
+// of one service. Make it with NewTransport, and set its fields before the first
+// request. It is safe for concurrent use.
+//
+// If an instance cannot be dialed, the request goes to the next one. If it fails
+// later, without a response, it is sent again only if that is safe by the rules
+// of net/http: its method is GET, HEAD, OPTIONS or TRACE, or it has an
+// Idempotency-Key header, and it has no body or a GetBody. It is sent to at most
+// three instances. A response is returned whatever its status.
+//
+// An instance that keeps failing or timing out is tried last for a while.
+// Without a quorum, the instances that were known last stay in use.
+type Transport[T any] struct {
+	// Provider picks the instances. Replace it for a strategy other than
+	// recipes.RoundRobin.
+	Provider *recipes.Provider[T]
+
+	// Base sends the requests. If it is nil, instances are dialed without a proxy,
+	// for at most 5 s each, and other hosts are left to http.DefaultTransport.
+	Base http.RoundTripper
+
+	service string
+	direct  *http.Transport
+}
+
+// NewTransport returns a transport for the URLs whose host is service, without
+// a port. It sends other requests, such as redirects to other hosts, unchanged.
+func NewTransport[T any](r *recipes.Registry[T], service string) *Transport[T] {
+	return &Transport[T]{Provider: r.Provider(service, nil), service: service, direct: &http.Transport{
+		DialContext:           (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
+		ForceAttemptHTTP2:     true,
+		TLSHandshakeTimeout:   10 * time.Second,
+		ExpectContinueTimeout: time.Second,
+		IdleConnTimeout:       90 * time.Second,
+		MaxIdleConnsPerHost:   64,
+	}}
+}
+
+// RoundTrip implements http.RoundTripper. The Host header stays the request's,
+// and the response's Request has the URL of the instance. For https it uses the
+// instance's TLS port if it has one. Errors: that of the last instance that was
+// tried, or those of recipes.Provider.Picks, such as recipes.ErrNoInstance.
+func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.URL == nil || req.URL.Host != t.service {
+		return t.baseOr(http.DefaultTransport).RoundTrip(req)
+	}
+	body := &bodySource{req: req}
+	defer body.release()
+	var failure error
+	sends := 0
+	for in, err := range t.Provider.Picks(req.Context()) {
+		out := addressedTo(in, req)
+		if err == nil {
+			out.Body, err = body.next()
+		}
+		if err != nil {
+			return nil, fmt.Errorf("service %s: %w", t.service, errors.Join(err, failure))
+		}
+		resp, err := t.baseOr(t.direct).RoundTrip(out)
+		if err == nil {
+			return resp, nil
+		}
+		failure = fmt.Errorf("instance %s: %w", out.URL.Host, err)
+		if op, ok := errors.AsType[*net.OpError](err); !ok || op.Op != "dial" {
+			sends++
+		}
+		if !errors.Is(req.Context().Err(), context.Canceled) && !body.failed() {
+			t.Provider.NoteError(in)
+		}
+		if req.Context().Err() != nil || sends > 0 && !repeatable(req) || sends == maxSends || !body.rewind() {
+			break
+		}
+	}
+	return nil, failure
+}
+
+func (t *Transport[T]) baseOr(fallback http.RoundTripper) http.RoundTripper {
+	if t.Base != nil {
+		return t.Base
+	}
+	return fallback
+}
+
+// addressedTo returns a copy of req for an instance.
+func addressedTo[T any](in recipes.Instance[T], req *http.Request) *http.Request {
+	out, url := *req, *req.URL
+	if url.Scheme == "https" && in.TLS != 0 {
+		in.Port = in.TLS
+	}
+	if out.Host == "" {
+		out.Host = url.Host
+	}
+	out.URL, url.Host = &url, in.HostPort()
+	return &out
+}
+
+// repeatable reports whether req does no harm if two instances handle it.
+func repeatable(req *http.Request) bool {
+	switch req.Method {
+	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		return true
+	}
+	_, key := req.Header["Idempotency-Key"]
+	_, oldKey := req.Header["X-Idempotency-Key"]
+	return key || oldKey
+}
+
+// Close closes the Provider, and the idle connections unless they are Base's.
+// Later requests for the service fail with zk.ErrClosed. It is idempotent.
+func (t *Transport[T]) Close() {
+	t.Provider.Close()
+	t.direct.CloseIdleConnections()
+}

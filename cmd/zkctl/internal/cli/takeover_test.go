@@ -100,8 +100,22 @@ func TestFilesAreTakenOverOnlyOnce(t *testing.T) {
 	zkctl(t, "", "deleteall", "--yes", "/d1", "--auth", "digest:ann:1").want(t, 0, "")
 	zkctl(t, "", "migrate", "--yes", "--from-config", file, "--auth", "digest:ann:1").want(t, 0, "")
 	p.end(sigterm)
-	_, addr = serve(t, "--dir", dir, "--config", file)
-	zkctl(t, "", "--server", addr, "stat", "/d1").want(t, exit.NoNode, "")
+	restart := func() {
+		p, addr := serve(t, "--dir", dir, "--config", file)
+		zkctl(t, "", "--server", addr, "stat", "/d1").want(t, exit.NoNode, "")
+		p.end(sigterm)
+	}
+	restart()
+
+	// The operator has gone back to ZooKeeper for a while.
+	must(t, os.WriteFile(filepath.Join(filepath.Dir(file), "version-2", "log.1000"), nil, 0o600))
+	r := zkctl(t, "", "serve", "--dir", dir, "--config", file)
+	if hold := filepath.Join(dir, "takeover"); r.code != exit.Usage || !strings.Contains(r.err, "or delete "+hold) {
+		t.Fatalf("%+v", r)
+	}
+	must(t, os.Remove(filepath.Join(dir, "takeover")))
+	restart()
+	restart()
 }
 
 // A client keeps running while zkctl takes the place of a real ZooKeeper. The

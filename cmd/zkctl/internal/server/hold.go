@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -14,12 +15,14 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/zk/zk/admin"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/takeover"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
+	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
 
@@ -31,7 +34,7 @@ const holdFile = "takeover"
 const (
 	heldWithFiles = "waiting, with ZooKeeper's files\n"
 	heldWithout   = "waiting\n"
-	tookOver      = "done\n"
+	tookOver      = "done, after ZooKeeper's log.%x\n"
 )
 
 // hold keeps a member from serving until it has passed its takeover.Gate. The
@@ -58,8 +61,8 @@ func (f *Config) planHold() error {
 		}
 		was = string(text)
 	}
-	if was == tookOver {
-		return nil
+	if lastLog := int64(0); scans(was, tookOver, &lastLog) {
+		return f.checkNotResumed(lastLog, h.file)
 	}
 	var err error
 	if h.dirs, err = f.filesToTakeOver(); err != nil {
@@ -74,6 +77,26 @@ func (f *Config) planHold() error {
 		f.hold = h
 	}
 	return nil
+}
+
+func scans(text, format string, n *int64) bool {
+	_, err := fmt.Sscanf(text, format, n)
+	return err == nil
+}
+
+// checkNotResumed refuses to serve an old copy if ZooKeeper has accepted writes
+// again since the takeover. It begins a new log file for them.
+func (f *Config) checkNotResumed(lastLog int64, file string) error {
+	dirs := f.FromDirs
+	if dirs == nil {
+		dirs = f.zooDirs
+	}
+	if zkdata.NewestLog(dirs) <= lastLog {
+		return nil
+	}
+	return exit.Usagef("ZooKeeper has written to %s since this member took over from it: "+
+		"start all members with a new --dir to take over again, or delete %s to serve without those writes",
+		strings.Join(dirs, ", "), file)
 }
 
 // filesToTakeOver returns the directories of the ZooKeeper server that this
@@ -153,7 +176,7 @@ func (h *hold) await(ctx context.Context, s *instance, log *slog.Logger) error {
 	switch {
 	case err != nil:
 	case h.dirs != nil:
-		err = h.write(tookOver)
+		err = h.write(fmt.Sprintf(tookOver, zkdata.NewestLog(h.dirs)))
 	case h.file != "":
 		err = os.Remove(h.file)
 	}

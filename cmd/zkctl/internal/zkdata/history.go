@@ -50,6 +50,16 @@ func readEpoch(dirs []string) (int64, error) {
 	return 0, nil
 }
 
+// NewestLog returns the zxid in the name of the newest log file, or 0 if none
+// can be found. It reads no file.
+func NewestLog(dirs []string) int64 {
+	logs, _ := listFiles(dirs, "log")
+	if len(logs) == 0 {
+		return 0
+	}
+	return logs[len(logs)-1].zxid
+}
+
 // Birth is when a znode was created. ZooKeeper's ensembles have no id, but only
 // the servers of one have znodes of the same birth.
 type Birth struct {

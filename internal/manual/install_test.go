@@ -63,7 +63,7 @@ func importedModules(t *testing.T, root string) (dirs []string) {
 // gitRepository returns a repository whose only branch has the checkout's
 // history since oldestRequired, and on top of it the Go files of the working tree.
 func gitRepository(t *testing.T, root string) string {
-	git := shell{t, root, []string{"GIT_CONFIG_GLOBAL=" + os.DevNull}}
+	git := shell{t: t, dir: root} // with the user's settings, which may be what lets git trust the checkout
 	history := exec.Command("git", "merge-base", "--is-ancestor", oldestRequired, "HEAD")
 	history.Dir = root
 	if history.Run() != nil {
@@ -75,9 +75,9 @@ func gitRepository(t *testing.T, root string) string {
 	git.run("git", "init", "--bare", "--initial-branch=main", repo)
 	must(t, os.WriteFile(filepath.Join(repo, "objects", "info", "alternates"), []byte(objects+"\n"), 0o600))
 	must(t, os.WriteFile(filepath.Join(repo, "shallow"), []byte(oldestRequired+"\n"), 0o600))
-	git.env = append(git.env, "GIT_DIR="+repo, "GIT_WORK_TREE="+root)
+	git.env = []string{"GIT_DIR=" + repo, "GIT_WORK_TREE=" + root, "GIT_CONFIG_GLOBAL=" + os.DevNull}
 	git.run("git", "config", "pack.window", "0") // a search for deltas would take a second
-	git.run("git", "reset", "--quiet", "--no-refresh", head)
+	git.run("git", "reset", "--quiet", head)
 	git.run("git", "add", "--all", "*.go", "*go.mod", "*go.sum")
 	git.run("git", "-c", "user.name=test", "-c", "user.email=test@example.com", "commit", "--allow-empty", "-m", "work")
 	return repo

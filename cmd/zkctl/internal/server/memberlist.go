@@ -118,10 +118,10 @@ func (f *Config) listAdvice(led bool) string {
 		return "restart every listed server with the same list, and stop the others once they are observers; " +
 			"one that has joined without being listed stays until zkctl members remove, which needs --reconfig"
 	case f.serversFile != "":
-		return "with reconfigEnabled, edits change nothing: run zkctl reconfig --file " + f.serversFile +
+		return "with reconfigEnabled, an edit is not enough: run zkctl reconfig --file " + f.serversFile +
 			", or copy what zkctl config prints into the file"
 	}
-	return "with --reconfig, edits change nothing: run zkctl members add, remove, promote or demote, " +
+	return "with --reconfig, an edit is not enough: run zkctl members add, remove, promote or demote, " +
 		"or correct the flags"
 }
 

@@ -380,6 +380,7 @@ func TestAtomicallyFailsAfterLockIsLost(t *testing.T) {
 		h := acquire(t, ctx, sc.locks[0])
 		must(t, write(h, func() {}))
 		must(t, s.Delete(ctx, "/out", zk.AnyVersion))
+		holdClients(sc.c)
 		z := s.LastZxid()
 		must(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error { tx.Guard(h); return nil }))
 		if s.LastZxid() != z+1 {
@@ -456,12 +457,14 @@ func TestAtomicallyEvents(t *testing.T) {
 			l := leader(t, ctx, c)
 			done := make(chan error, 1)
 			must(t, c.Quiesce(ctx))
+			holdClients(c)
 			c.DropForwards(at, 3)
 			z := c.Member(3 - l - at).Applied()
 			go func() { done <- recipes.Atomically(ctx, s, bump) }()
 			eventually(t, "not committed", func() bool { return c.Member(3-l-at).Applied() > z })
-			must(t, c.Crash(l))
+			must(t, crashMember(c, l))
 			c.DropForwards(at, 0)
+			moveClients(c)
 			must(t, soon(t, "no reply", done))
 			if got := value(t, ctx, s); got != "6" {
 				t.Errorf("%s after 6", got)
@@ -474,7 +477,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: time.Minute})
 			must(t, err)
 			atomically(t, ctx, s, bump)
-			c.Isolate(at)
+			isolateMember(c, at)
 			some, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
 			err = recipes.Atomically(some, s, bump)
@@ -482,7 +485,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			if !zk.MaybeApplied(err) {
 				t.Errorf("its outcome is unknown, but %v", err)
 			}
-			c.Heal()
+			healCluster(c)
 			if got := value(t, ctx, s); got != "2" && got != "1" {
 				t.Errorf("%s", got)
 			}
@@ -512,7 +515,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			other := session(t, ctx, c.Member((at+1)%3))
 			atomically(t, ctx, other, bump)
 			must(t, c.Quiesce(ctx))
-			c.Isolate(at)
+			isolateMember(c, at)
 			atomically(t, ctx, other, bump)
 			read := func(opt ...zk.ReadOption) (got string, err error) {
 				some, cancel := context.WithTimeout(ctx, time.Second)
@@ -533,7 +536,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			done := make(chan error, 1)
 			go func() { done <- recipes.Atomically(ctx, s, bump) }()
 			time.Sleep(5 * time.Second)
-			c.Heal()
+			healCluster(c)
 			must(t, soon(t, "no reply", done))
 			if got, err := read(zk.Linearizable); got != "3" || err != nil {
 				t.Errorf("%s, %v", got, err)

@@ -22,6 +22,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		s := session(t, ctx, m)
 		none := func(context.Context, *recipes.Leadership) error { return nil }
 		own := func(context.Context, string, *recipes.Held) error { return nil }
+		holdClients(c)
 		before := m.Applied()
 		for name, call := range map[string]func() error{
 			"Queue.MaxItems":         func() error { return (&recipes.Queue[int]{Session: s, Path: "/a", MaxItems: -1}).Put(ctx, 1) },

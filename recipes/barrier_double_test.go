@@ -188,7 +188,7 @@ func TestDoubleBarrierEntersAndLeavesTogether(t *testing.T) {
 			for _, ch := range []<-chan error{first, second, last} {
 				all(t, "all have left", 1, ch)
 			}
-			if n := writes() - before; n > 2*3+3 { // n+1 to enter and n to leave, if only one tried to begin and to end
+			if n := writes() - before; n > 2*3+3 && !movesClients(t) { // n+1 to enter and n to leave, if only one tried to begin and to end
 				t.Errorf("%d writes for a round", n)
 			}
 			for _, m := range m {
@@ -212,7 +212,7 @@ func TestDoubleBarrierEntersAndLeavesTogether(t *testing.T) {
 // Do leaves whatever fn does, and joins the errors.
 func TestDoubleBarrierDo(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		b := recipes.NewDoubleBarrier(c.Member(0), "/db", 2)
+		b := recipes.NewDoubleBarrier(source(ctx, c.Member(0)), "/db", 2)
 		wrong := errors.New("wrong")
 		done := started(2, func(i int) error {
 			return b.Do(ctx, func(ctx context.Context) error {
@@ -473,13 +473,13 @@ func TestDoubleBarrierEvents(t *testing.T) {
 		},
 		"ctx ends in Leave, the member is partitioned": func(t *room) {
 			m := full(t)
-			t.c.Isolate(t.far)
+			isolateMember(t.c, t.far)
 			some, cancel := context.WithTimeout(t.ctx, 100*time.Millisecond)
 			defer cancel()
 			wants(t.T, m[2].Leave(some), context.DeadlineExceeded)
 			again := leaving(t.ctx, m[2])
 			a, b := leaving(t.ctx, m[0]), leaving(t.ctx, m[1])
-			t.c.Heal()
+			healCluster(t.c)
 			end(t, "all have left", again, a, b) // DB-L3
 		},
 		"all give up leaving": func(t *room) {
@@ -503,7 +503,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 		},
 		"process dies before ready": func(t *room) {
 			a, gone := t.come(0), t.come(2)
-			must(t.T, t.c.Crash(t.far))
+			must(t.T, crashMember(t.c, t.far))
 			if soon(t.T, "closed", gone).err == nil {
 				t.Error("it entered")
 			}
@@ -521,7 +521,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 		"process dies after ready": func(t *room) {
 			m := full(t)
 			a, b := leaving(t.ctx, m[0]), leaving(t.ctx, m[1])
-			must(t.T, t.c.Crash(t.far))
+			must(t.T, crashMember(t.c, t.far))
 			end(t, "the dead one has left", a, b) // DB-L3
 		},
 		"all of the round die": func(t *room) {
@@ -534,7 +534,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			}
 			next := []<-chan enterResult{t.come(0), t.come(1), entering(t.ctx, recipes.NewDoubleBarrier(t.s[0], "/db", 3))}
 			still(t.T, "a round is under way", next[0]) // DB-S3
-			must(t.T, t.c.Crash(t.far))
+			must(t.T, crashMember(t.c, t.far))
 			for _, ch := range next { // DB-L3
 				admitted(t.T, ch)
 			}
@@ -591,10 +591,10 @@ func TestDoubleBarrierEvents(t *testing.T) {
 		},
 		"suspended while it waits": func(t *room) {
 			a, b := t.come(2), t.come(0)
-			t.c.Isolate(t.far)
+			isolateMember(t.c, t.far)
 			time.Sleep(t.s[2].Timeout() * 95 / 100)
 			third := t.come(1)
-			t.c.Heal()
+			healCluster(t.c)
 			for _, ch := range []<-chan enterResult{b, third, a} {
 				if m := admitted(t.T, ch); !m.Valid() {
 					t.Error(m.Err())
@@ -664,7 +664,7 @@ func TestDoubleBarrierWakeups(t *testing.T) {
 			before := m.Stats().Reads
 			begun := make(chan *recipes.Membership, size)
 			done := started(size, func(int) error {
-				in, err := recipes.NewDoubleBarrier(m, "/db", size).Enter(ctx)
+				in, err := recipes.NewDoubleBarrier(source(ctx, m), "/db", size).Enter(ctx)
 				if err == nil {
 					begun <- in
 				}
@@ -695,6 +695,7 @@ func TestDoubleBarrierChecksAgain(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l, f := leader(t, ctx, c), follower(t, ctx, c)
 		s, far := session(t, ctx, c.Member(l)), session(t, ctx, c.Member(f))
+		holdClients(c)
 		slow := func() { c.Network().Slow(zktest.Name(f), zktest.Name(l), 200*time.Millisecond) }
 		// One leaves when the last one has come and is about to begin.
 		some, cancel := context.WithCancel(ctx)
@@ -708,7 +709,7 @@ func TestDoubleBarrierChecksAgain(t *testing.T) {
 		wants(t, soon(t, "ended", a).err, context.Canceled)
 		still(t, "two are there", b) // DB-S1
 		still(t, "two are there", last)
-		c.Heal()
+		healCluster(c)
 		d := entering(ctx, recipes.NewDoubleBarrier(s, "/db", 3))
 		for _, ch := range []<-chan enterResult{b, last, d} {
 			admitted(t, ch)
@@ -740,6 +741,7 @@ func TestDoubleBarrierStartsWithoutLastMember(t *testing.T) {
 		s, far := session(t, ctx, c.Member(l)), session(t, ctx, c.Member(f))
 		first := entering(ctx, recipes.NewDoubleBarrier(s, "/db", 2))
 		must(t, far.Sync(ctx))
+		holdClients(c)
 		c.Network().Slow(zktest.Name(f), zktest.Name(l), 200*time.Millisecond)
 		busy := started(1, func(int) error { _, err := far.Set(ctx, "/", nil, zk.AnyVersion); return err })
 		// Both writes wait for that one and share a batch, so the entering
@@ -748,7 +750,7 @@ func TestDoubleBarrierStartsWithoutLastMember(t *testing.T) {
 		silent := started(1, func(int) error { _, err := far.Create(ctx, "/db/zz", nil, zk.Ephemeral); return err })
 		all(t, "written", 1, busy)
 		all(t, "the silent one is there", 1, silent)
-		c.Heal()
+		healCluster(c)
 		still(t, "the last one has not begun", first)
 		still(t, "the last one has not begun", second)
 		must(t, far.Delete(ctx, "/db/zz", zk.AnyVersion))

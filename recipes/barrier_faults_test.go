@@ -30,7 +30,7 @@ func TestBarrierIgnoresUnrelatedWrites(t *testing.T) {
 			must(t, s.DeleteTree(ctx, "/x"))
 		}
 		churn()
-		done := started(9, func(i int) error { return recipes.NewBarrier(c.Member(i%3), "/b").Wait(ctx) })
+		done := started(9, func(i int) error { return recipes.NewBarrier(source(ctx, c.Member(i%3)), "/b").Wait(ctx) })
 		churn()
 		_, err := s.Set(ctx, "/b", []byte("touched"), zk.AnyVersion)
 		must(t, err)
@@ -46,8 +46,8 @@ func TestDoubleBarrierIgnoresSpuriousWakeup(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		u := watchOver(t, ctx, s, "/db", 3, false)
-		a := entering(ctx, recipes.NewDoubleBarrier(c.Member(1), "/db", 3))
-		b := entering(ctx, recipes.NewDoubleBarrier(c.Member(2), "/db", 3))
+		a := entering(ctx, recipes.NewDoubleBarrier(source(ctx, c.Member(1)), "/db", 3))
+		b := entering(ctx, recipes.NewDoubleBarrier(source(ctx, c.Member(2)), "/db", 3))
 		still(t, "two of three", a)
 		names, _, err := s.Children(ctx, "/db", zk.Linearizable)
 		must(t, err)
@@ -58,7 +58,7 @@ func TestDoubleBarrierIgnoresSpuriousWakeup(t *testing.T) {
 		still(t, "two of three", a) // PEER-43
 		for range 5 {               // one comes for a larger round, and gives up
 			some, cancel := context.WithCancel(ctx)
-			ch := entering(some, recipes.NewDoubleBarrier(c.Member(0), "/db", 4))
+			ch := entering(some, recipes.NewDoubleBarrier(source(ctx, c.Member(0)), "/db", 4))
 			cancel()
 			wants(t, soon(t, "ended", ch).err, context.Canceled)
 			still(t, "two of three", a) // PEER-43
@@ -79,14 +79,14 @@ func TestCanceledEnterLeavesNoMember(t *testing.T) {
 		for i := range 40 {
 			some, cancel := context.WithTimeout(ctx, time.Duration(i*i)*10*time.Microsecond)
 			if i%4 == 3 {
-				c.Isolate(f)
+				isolateMember(c, f)
 			} else {
 				c.DropForwards(f, i%3)
 			}
 			_, err := b.Enter(some)
 			cancel()
 			wants(t, err, context.DeadlineExceeded)
-			c.Heal()
+			healCluster(c)
 			_, err = s.Create(ctx, "/after", nil, zk.Sequential) // comes after whatever is still under way
 			must(t, err)
 			must(t, c.Quiesce(ctx))                                 // so that nobody looks before it was there
@@ -121,11 +121,12 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 			}()
 			synctest.Wait()
 			if i%2 == 0 { // the deletion takes a while
+				holdClients(c)
 				c.Network().Slow(zktest.Name(f), zktest.Name(l), 200*time.Millisecond)
 			}
 			cancel()
 			still(t, "one alone", again)
-			c.Heal()
+			healCluster(c)
 			still(t, "one alone", again) // PEER-44, DB-S1
 			theirs := entering(ctx, recipes.NewDoubleBarrier(other, "/db", 2))
 			x, y := admitted(t, again), admitted(t, theirs)
@@ -134,7 +135,7 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 			all(t, "all have left", 1, done)
 		}
 		// While partitioned it enters many times, and none of that counts.
-		c.Isolate(f)
+		isolateMember(c, f)
 		synctest.Wait() // it has seen all go
 		u.crowd()
 		for range 300 {
@@ -143,7 +144,7 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 			cancel()
 			wants(t, err, context.DeadlineExceeded)
 		}
-		c.Heal()
+		healCluster(c)
 		again := entering(ctx, b)
 		still(t, "one alone", again)
 		if n := u.crowd(); n != 1 {
@@ -167,6 +168,7 @@ func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 			m[i] = admitted(t, entering(ctx, b))
 		}
 		m[0] = admitted(t, first)
+		holdClients(c)
 		before, began := c.Member(0).Stats().Reads, time.Now()
 		some, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
@@ -214,7 +216,9 @@ func TestReadyZnodeIsNotAMember(t *testing.T) {
 // A member that enters while others leave neither wakes nor delays them.
 func TestEnterDoesNotDisturbLeave(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		two := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(c.Member(i), "/db", 2) }
+		two := func(i int) *recipes.DoubleBarrier {
+			return recipes.NewDoubleBarrier(source(ctx, c.Member(i)), "/db", 2)
+		}
 		for _, inside := range []bool{true, false} {
 			x, y := entering(ctx, two(0)), entering(ctx, two(0))
 			a, b := admitted(t, x), admitted(t, y)
@@ -256,7 +260,7 @@ func TestBarrierWithoutQuorum(t *testing.T) {
 		done := started(6, func(i int) error { return recipes.NewBarrier(s[i%3], "/b").Wait(ctx) })
 		still(t, "it is up", done)
 		for range 3 {
-			c.Partition([]int{0}, []int{1}, []int{2})
+			partitionMembers(c, []int{0}, []int{1}, []int{2})
 			time.Sleep(30 * time.Second)
 			for i := range s {
 				if s[i].State() != zk.StateSuspended {
@@ -264,7 +268,7 @@ func TestBarrierWithoutQuorum(t *testing.T) {
 				}
 			}
 			still(t, "it is up", done) // BAR-S1
-			c.Heal()
+			healCluster(c)
 			eventually(t, "not active", func() bool {
 				return !slices.ContainsFunc(s[:], func(s *zk.Session) bool { return s.State() != zk.StateActive })
 			})
@@ -304,12 +308,12 @@ func TestDoubleBarrierSuspendedInside(t *testing.T) {
 				default:
 				}
 				if returns {
-					sc.c.Heal()
+					healCluster(sc.c)
 					sc.active(t, 0)
 					isLost(t, m[0].Held, zk.ErrSuspended) // permanently
 				}
 				all(t, "the others have left", 2, done) // DB-L3
-				sc.c.Heal()
+				healCluster(sc.c)
 				wants(t, m[0].Leave(ctx), recipes.ErrLost, zk.ErrSuspended)
 				eventually(t, "something is left", func() bool {
 					n, ready := inside(t, ctx, sc.s[1], "/app/lock/db")
@@ -319,7 +323,7 @@ func TestDoubleBarrierSuspendedInside(t *testing.T) {
 				if !returns {
 					soon(t, "its session is not over", sc.s[0].Done())
 					wants(t, sc.s[0].Err(), zk.ErrSessionExpired)
-					src = sc.c.Member(sc.at[0])
+					src = source(ctx, sc.c.Member(sc.at[0]))
 				}
 				again := entering(ctx, recipes.NewDoubleBarrier(src, "/app/lock/db", 3)) // DB-L4
 				still(t, "one alone", again)

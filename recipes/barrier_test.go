@@ -22,13 +22,13 @@ func TestBarrierBlocksUntilLifted(t *testing.T) {
 		must(t, here.Lift(ctx))
 		must(t, here.Set(ctx))
 		must(t, here.Set(ctx))
-		done := started(3, func(i int) error { return recipes.NewBarrier(c.Member(i), "/gates/one").Wait(ctx) })
+		done := started(3, func(i int) error { return recipes.NewBarrier(source(ctx, c.Member(i)), "/gates/one").Wait(ctx) })
 		still(t, "it is set", done) // BAR-S1
 		must(t, here.Lift(ctx))
 		must(t, here.Lift(ctx))
 		all(t, "it is lifted", 3, done)
 		must(t, here.Wait(ctx))
-		wants(t, recipes.NewBarrier(c.Member(0), "gates").Wait(ctx), zk.ErrBadArguments)
+		wants(t, recipes.NewBarrier(source(ctx, c.Member(0)), "gates").Wait(ctx), zk.ErrBadArguments)
 		wants(t, recipes.NewBarrier(nil, "/gates").Set(ctx), zk.ErrBadArguments)
 		wants(t, here.Wait(nil), zk.ErrBadArguments)
 		residue(t, ctx, c, "/gates")
@@ -40,11 +40,11 @@ func TestBarrierOnMemberThatLags(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l, f := leader(t, ctx, c), follower(t, ctx, c)
 		setter, s := recipes.NewBarrier(session(t, ctx, c.Member(l)), "/b"), session(t, ctx, c.Member(f))
-		c.Isolate(f)
+		isolateMember(c, f)
 		must(t, setter.Set(ctx))
 		done := started(5, func(int) error { return recipes.NewBarrier(s, "/b").Wait(ctx) })
 		still(t, "it was set before the call", done) // BAR-S1
-		c.Heal()
+		healCluster(c)
 		still(t, "it is still set", done) // BAR-S1
 		must(t, setter.Lift(ctx))
 		all(t, "it is lifted", 5, done)
@@ -59,7 +59,7 @@ func TestBarrierLiftIsSeenAfterSetAgain(t *testing.T) {
 		b := recipes.NewBarrier(s, "/b")
 		must(t, b.Set(ctx))
 		for range 5 {
-			done := started(30, func(i int) error { return recipes.NewBarrier(c.Member(i%3), "/b").Wait(ctx) })
+			done := started(30, func(i int) error { return recipes.NewBarrier(source(ctx, c.Member(i%3)), "/b").Wait(ctx) })
 			_, err := s.Txn(ctx, zk.OpDelete("/b", zk.AnyVersion), zk.OpCreate("/b", nil, zk.Persistent))
 			must(t, err)
 			all(t, "lifted and set in one transaction", 30, done) // BAR-S2
@@ -72,7 +72,7 @@ func TestBarrierLiftIsSeenAfterSetAgain(t *testing.T) {
 			must(t, recipes.NewBarrier(s, "/b").Lift(ctx))
 			must(t, recipes.NewBarrier(s, "/b").Set(ctx))
 		})
-		c.Heal()
+		healCluster(c)
 		all(t, "lifted and set while the member was away", 5, done) // BAR-S2
 	})
 }
@@ -88,7 +88,7 @@ func TestBarrierReleasesAll(t *testing.T) {
 		var lots [3]<-chan error
 		before := c.Member(0).Stats().Reads
 		for i := range lots {
-			lots[i] = started(each, func(int) error { return recipes.NewBarrier(c.Member(i), "/b").Wait(ctx) })
+			lots[i] = started(each, func(int) error { return recipes.NewBarrier(source(ctx, c.Member(i)), "/b").Wait(ctx) })
 		}
 		for len(lots[0]) == 0 && c.Member(0).Stats().Watches < each {
 			time.Sleep(time.Millisecond)
@@ -111,7 +111,7 @@ func TestBarrierReleasesAll(t *testing.T) {
 		if took := time.Since(began); took > 200*time.Millisecond { // BAR-L1
 			t.Errorf("the last one returned after %v", took)
 		}
-		if n := c.Member(0).Stats().Reads - before; n > each+5 {
+		if n := c.Member(0).Stats().Reads - before; n > each+5 && !movesClients(t) {
 			t.Errorf("%d reads for %d waiters", n, each)
 		}
 	})
@@ -152,16 +152,16 @@ func TestBarrierEvents(t *testing.T) {
 			all(t.T, "it is lifted", 3, done)
 		}},
 		"setter's process dies": {false, func(t scene, done <-chan error) {
-			must(t.T, t.c.Crash(t.l))
+			must(t.T, crashMember(t.c, t.l))
 			time.Sleep(time.Minute)
 			still(t.T, "a persistent barrier stays", done)
 		}},
 		"setter's process dies, ephemeral": {true, func(t scene, done <-chan error) {
-			must(t.T, t.c.Crash(t.l))
+			must(t.T, crashMember(t.c, t.l))
 			all(t.T, "an ephemeral barrier goes with its session", 3, done)
 		}},
 		"waiter's process dies": {false, func(t scene, done <-chan error) {
-			must(t.T, t.c.Crash(t.f))
+			must(t.T, crashMember(t.c, t.f))
 			for range 3 {
 				if err := soon(t.T, "closed", done); err == nil {
 					t.Error("it was not lifted") // BAR-S1
@@ -173,9 +173,9 @@ func TestBarrierEvents(t *testing.T) {
 			all(t.T, "it is gone", 3, done)
 		}},
 		"waiter is suspended": {false, func(t scene, done <-chan error) {
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			time.Sleep(t.s.Timeout() * 95 / 100)
-			t.c.Heal()
+			healCluster(t.c)
 			still(t.T, "nothing was lifted", done)
 			must(t.T, t.b.Lift(t.ctx))
 			all(t.T, "it is lifted", 3, done)

@@ -44,6 +44,7 @@ func TestCacheHandlesLargeDirectory(t *testing.T) {
 		if got := children(); got != n { // CACHE-L3, PEER-57
 			t.Errorf("%d children", got)
 		}
+		holdClients(c)
 		reads := c.Member(0).Stats().Reads
 		for i := range 100 {
 			must(t, s.Delete(ctx, fmt.Sprintf("/big/%06d", i), zk.AnyVersion))
@@ -91,6 +92,7 @@ func TestClosedCachesLeakNothing(t *testing.T) {
 		// The runtime's own, which come and go with its cleanups, are counted as well.
 		eventually(t, "goroutines are left", func() bool { return runtime.NumGoroutine() <= goroutines })
 		k := cached(t, ctx, s, "/absent", 0)
+		holdClients(c)
 		reads := c.Member(0).Stats().Reads
 		time.Sleep(10 * time.Minute)
 		if n := c.Member(0).Stats().Reads - reads; n > 0 { // CACHE-L2
@@ -162,7 +164,9 @@ func TestCacheReportsEachChangeOnce(t *testing.T) {
 						wants(t, err, zk.ErrClosed)
 						return
 					}
-					log[i] = append(log[i], change.Kind.String()+" "+change.Path)
+					if change.Kind != recipes.Reset || !movesClients(t) {
+						log[i] = append(log[i], change.Kind.String()+" "+change.Path)
+					}
 				}
 			})
 		}

@@ -120,9 +120,9 @@ func TestCacheAndLiveSayWhenStale(t *testing.T) {
 			}
 		}
 		after(0, "at the start", false, false)
-		c.Isolate(at)
+		isolateMember(c, at)
 		after(15*time.Second, "the member is partitioned", true, true)
-		c.Heal()
+		healCluster(c)
 		after(25*time.Second, "it is back", false, false)
 
 		c.ClientNetwork().Latency(2*time.Second, 0)
@@ -131,7 +131,9 @@ func TestCacheAndLiveSayWhenStale(t *testing.T) {
 		c.ClientNetwork().Latency(0, 0)
 		after(10*time.Second, "it has arrived", false, false)
 
-		expire(t, ctx, c, at)
+		own, err := c.Member(at).Session(ctx)
+		must(t, err)
+		must(t, c.Expire(ctx, own))
 		must(t, far.Close())
 		after(5*time.Second, "only the member has another session", false, true)
 		stop()

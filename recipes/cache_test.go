@@ -94,7 +94,7 @@ func TestCacheShowsItsSubtree(t *testing.T) {
 		tree, dir, node, root := cached(t, ctx, s, "/a", 0), cached(t, ctx, s, "/a", 2), cached(t, ctx, s, "/a", 1), cached(t, ctx, s, "/", 2)
 		for _, c := range []*recipes.Cache{tree, dir, node, root} {
 			settled(t, ctx, m, c)
-			if c.Zxid() != m.Applied() || c.Err() != nil {
+			if c.Zxid() != m.Applied() && !movesClients(t) || c.Err() != nil { // a move takes a zxid
 				t.Errorf("as of %v, %v", c.Zxid(), c.Err())
 			}
 		}
@@ -286,7 +286,7 @@ func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 				var all, writers sync.WaitGroup
 				for _, root := range []string{"/r", "/r/a", "/"} {
 					for depth := range 4 {
-						k := cached(t, ctx, m, root, depth)
+						k := cached(t, ctx, source(ctx, m), root, depth)
 						caches = append(caches, k)
 						mir := &mirrorOf{view: map[string]zk.Znode{}}
 						mirrors = append(mirrors, mir)
@@ -405,13 +405,13 @@ func TestCacheEvents(t *testing.T) {
 	t.Run("the session expires", func(t *testing.T) {
 		bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			shared, err := c.Member(at).Session(ctx)
+			shared, err := source(ctx, c.Member(at)).Session(ctx)
 			must(t, err)
 			s := session(t, ctx, c.Member((at+1)%3))
 			_, err = s.Create(ctx, "/d/x", nil, zk.Parents)
 			must(t, err)
 			must(t, c.Quiesce(ctx))
-			bound, free := cached(t, ctx, shared, "/d", 0), cached(t, ctx, c.Member(at), "/d", 0)
+			bound, free := cached(t, ctx, shared, "/d", 0), cached(t, ctx, source(ctx, c.Member(at)), "/d", 0)
 			var all sync.WaitGroup
 			mirrors := []*mirrorOf{{view: map[string]zk.Znode{}}, {view: map[string]zk.Znode{}}}
 			for i, k := range []*recipes.Cache{bound, free} {
@@ -463,10 +463,10 @@ func TestCacheEvents(t *testing.T) {
 				if round%2 == 0 {
 					leaveBehind(t, ctx, c, at, s, change)
 				} else {
-					c.Isolate(at)
+					isolateMember(c, at)
 					change()
 				}
-				c.Heal()
+				healCluster(c)
 				must(t, c.Quiesce(ctx))
 				settled(t, ctx, c.Member(at), k)
 				mir.agrees(t, content(k))
@@ -480,7 +480,7 @@ func TestCacheEvents(t *testing.T) {
 		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			why := errors.New("why")
 			some, cancel := context.WithCancelCause(ctx)
-			k := cached(t, some, c.Member(0), "/d", 0)
+			k := cached(t, some, source(ctx, c.Member(0)), "/d", 0)
 			mir := &mirrorOf{view: map[string]zk.Znode{}}
 			var all sync.WaitGroup
 			all.Go(func() { mir.follow(t, some, k, 0) })
@@ -498,13 +498,13 @@ func TestCacheEvents(t *testing.T) {
 	t.Run("Start's ctx is canceled first", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			c.Isolate(at)
+			isolateMember(c, at)
 			some, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			k := recipes.NewCache(c.Member(at), "/") // there is no session yet, and none can be had
+			k := recipes.NewCache(source(ctx, c.Member(at)), "/") // there is no session yet, and none can be had
 			wants(t, k.Start(some), context.DeadlineExceeded)
-			late := recipes.NewCache(c.Member(at), "/")
-			must(t, func() error { c.Heal(); return nil }())
+			late := recipes.NewCache(source(ctx, c.Member(at)), "/")
+			must(t, func() error { healCluster(c); return nil }())
 			must(t, late.Start(ctx))
 			late.Close()
 			k.Close()
@@ -512,8 +512,8 @@ func TestCacheEvents(t *testing.T) {
 	})
 	t.Run("the member closes", func(t *testing.T) {
 		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-			k := cached(t, ctx, c.Member(0), "/", 0)
-			must(t, c.Crash(0))
+			k := cached(t, ctx, source(ctx, c.Member(0)), "/", 0)
+			must(t, crashMember(c, 0))
 			eventually(t, "it continues", func() bool { return k.Err() != nil })
 			wants(t, k.Err(), zk.ErrClosed)
 			wants(t, k.Start(ctx), zk.ErrClosed)
@@ -522,7 +522,7 @@ func TestCacheEvents(t *testing.T) {
 	})
 	t.Run("the consumer uses the cache, and closes it", func(t *testing.T) {
 		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-			k := cached(t, ctx, c.Member(0), "/", 0) // PEER-18
+			k := cached(t, ctx, source(ctx, c.Member(0)), "/", 0) // PEER-18
 			k.Filter = func(string) bool { k.Zxid(); return true }
 			for change, err := range k.Changes(ctx) {
 				if err != nil {
@@ -665,7 +665,7 @@ func TestCacheCatchesUpFromSnapshot(t *testing.T) {
 			must(t, err)
 		}
 		must(t, c.Quiesce(ctx))
-		cache := recipes.NewCache(c.Member(i), "/")
+		cache := recipes.NewCache(source(ctx, c.Member(i)), "/")
 		must(t, cache.Start(ctx))
 		defer cache.Close()
 		leaveBehind(t, ctx, c, i, far, func() {
@@ -673,7 +673,7 @@ func TestCacheCatchesUpFromSnapshot(t *testing.T) {
 			must(t, err)
 			must(t, far.Delete(ctx, "/dir/comes", zk.AnyVersion))
 		})
-		c.Heal()
+		healCluster(c)
 		must(t, c.Quiesce(ctx))
 		st, _, err := near.Exists(ctx, "/dir")
 		must(t, err)

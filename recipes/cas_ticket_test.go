@@ -82,7 +82,7 @@ func TestConcurrentUpdatesAreFair(t *testing.T) {
 		one := c.Member(0)
 		for name, change := range changes {
 			for where, sources := range map[string][]zk.SessionSource{
-				"three members": {c.Member(0), c.Member(1), c.Member(2)}, "one member": {one, one, one},
+				"three members": {source(ctx, c.Member(0)), source(ctx, c.Member(1)), source(ctx, c.Member(2))}, "one member": {source(ctx, one), source(ctx, one), source(ctx, one)},
 			} {
 				n := busy(t, ctx, sources, change)
 				if t.Logf("%s on %s: %v", name, where, n); slices.Min(n) < 5 || slices.Min(n) < slices.Max(n)/3 {

@@ -24,15 +24,15 @@ var onClients = flag.Bool("recipes.clients", false, "give the tests sessions of 
 var onMembersOnly = map[string]*regexp.Regexp{
 	"the session ends with its member, and a client's does not": regexp.MustCompile(
 		`^TestBarrierEvents/waiter's_process_dies|^TestDoubleBarrierEvents/process_dies_before|^TestLockHolderCrashes|` +
-			`member_closes|/the_member_dies|^TestGrantReactions/.*whole_ensemble_restarts`),
+			`member_closes|/the_member_dies|^TestGrantReactions/.*whole_ensemble_restarts|` +
+			`^TestPresenceReactions/.*/process_(dies|ends)$`),
+	"it uses only members, so this run would be the same": regexp.MustCompile(
+		`^Test(CookbookSnippetsRun|TimingsRecordOutcomes)(/|$)`),
 	"it counts what a member does, and a client reads in pages and attaches": regexp.MustCompile(
 		`^Test(AtomicallyCost|TwoPhaseCost|ElectionManyCandidates|LockManyWaiters|SemaphoreManyWaiters|RWLockWakeups|` +
 			`TTLPresenceOfALeaderThatIsBehind)$`),
 	"a member learns outcomes after the session has ended, and a client calls them unknown": regexp.MustCompile(
 		`^TestValueIsWrittenOnceWhenReplyIsLost/the_session_`),
-	"it uses only the members' shared sessions, so this run would be the same": regexp.MustCompile(
-		`^Test(LockIsExclusiveOnBadNetwork|PartitionedHolderLosesLockBeforeNextGrant|FailedTriesLeaveNothing|` +
-			`CounterAddsOnceUnderFaults|TwoPhaseFaults)(/|$)`),
 	"it needs Session.Listener": regexp.MustCompile(
 		`^Test(CacheStaysConsistentWhenSessionEnds|PresenceOfAMovedSession|CanceledWaitCleansUpWhenThrottled)(/|$)`),
 	"it depends on when the member renews a lease or sends a write": regexp.MustCompile(
@@ -80,11 +80,7 @@ func newSession(ctx context.Context, m *zk.Member, cfg zk.SessionConfig) (*zk.Se
 	if !ok || !*onClients {
 		return m.NewSession(ctx, cfg)
 	}
-	at := 0
-	for zktest.Name(at) != m.ID() {
-		at++
-	}
-	r, err := c.Client(ctx, "client of "+m.ID(), at)
+	r, err := clientOf(ctx, c, m)
 	if err != nil {
 		return nil, err
 	}
@@ -96,6 +92,15 @@ func newSession(ctx context.Context, m *zk.Member, cfg zk.SessionConfig) (*zk.Se
 		return nil, err
 	}
 	return r.NewSession(ctx, cfg)
+}
+
+// clientOf opens a client that knows only m.
+func clientOf(ctx context.Context, c *zktest.Cluster, m *zk.Member) (*zk.Remote, error) {
+	at := 0
+	for zktest.Name(at) != m.ID() {
+		at++
+	}
+	return c.Client(ctx, "client of "+m.ID(), at)
 }
 
 // memberOf returns the member that hosts a session, or the first one if the

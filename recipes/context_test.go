@@ -171,6 +171,7 @@ func TestCanceledCallsChangeNothing(t *testing.T) {
 		why := errors.New("enough")
 		over, cancel := context.WithCancelCause(ctx)
 		cancel(why)
+		holdClients(c)
 		for name, call := range calls {
 			before := c.Member(0).Stats().Applied
 			for range 20 {
@@ -193,7 +194,7 @@ func TestCanceledCallsChangeNothing(t *testing.T) {
 func TestLossIsNoCancellation(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		real := errors.New("real")
-		lock := recipes.NewLock(c.Member(0), "/app/job")
+		lock := recipes.NewLock(source(ctx, c.Member(0)), "/app/job")
 		err := lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
 			must(t, lock.Break(ctx, listContenders(t, ctx, lock)[0]))
 			<-ctx.Done()
@@ -211,7 +212,7 @@ func TestLossIsNoCancellation(t *testing.T) {
 func TestCleanupWorksWithCanceledContext(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
-		jobs, gate := recipes.NewQueue[string](c.Member(at), "/app/jobs"), recipes.NewBarrier(c.Member(at), "/app/gate")
+		jobs, gate := recipes.NewQueue[string](source(ctx, c.Member(at)), "/app/jobs"), recipes.NewBarrier(source(ctx, c.Member(at)), "/app/gate")
 		must(t, jobs.PutAll(ctx, "a", "b"))
 		must(t, gate.Set(ctx))
 		a, err := jobs.Receive(ctx)
@@ -223,13 +224,13 @@ func TestCleanupWorksWithCanceledContext(t *testing.T) {
 		must(t, a.Ack(stopped))
 		must(t, gate.Lift(stopped))
 		must(t, gate.Wait(ctx))
-		c.Isolate(at)
+		isolateMember(c, at)
 		began := time.Now()
 		err = b.Ack(stopped)
 		if took := time.Since(began); !recipes.Ended(stopped, err) || !zk.MaybeApplied(err) || took > 2*time.Second {
 			t.Errorf("%v, after %v", err, took)
 		}
-		c.Heal()
+		healCluster(c)
 		must(t, b.Ack(ctx)) // tells
 		if n, err := jobs.Len(ctx); n != 0 || err != nil {
 			t.Errorf("%d are left, %v", n, err)
@@ -241,12 +242,12 @@ func TestCleanupWorksWithCanceledContext(t *testing.T) {
 func TestCloseNeedsNoContext(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		h, err := recipes.NewLock(m, "/app/lock").Acquire(ctx)
+		h, err := recipes.NewLock(source(ctx, m), "/app/lock").Acquire(ctx)
 		must(t, err)
-		here, kept := recipes.NewPresence(m, "/app/here", nil), recipes.NewTTLPresence(m, "/app/kept", time.Minute)
+		here, kept := recipes.NewPresence(source(ctx, m), "/app/here", nil), recipes.NewTTLPresence(source(ctx, m), "/app/kept", time.Minute)
 		must(t, here.Start(ctx))
 		must(t, kept.Start(ctx))
-		web, err := recipes.NewRegistry[string](m, "/app/services").Offer(ctx, "web", "[::1]:80", "")
+		web, err := recipes.NewRegistry[string](source(ctx, m), "/app/services").Offer(ctx, "web", "[::1]:80", "")
 		must(t, err)
 		for range 2 {
 			for _, end := range []func() error{h.Close, here.Close, kept.Close, web.Close} {
@@ -265,7 +266,7 @@ func TestCloseNeedsNoContext(t *testing.T) {
 func TestEndedRecognisesOnlyCancellation(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		h, err := recipes.NewLock(m, "/app/lock").Acquire(ctx)
+		h, err := recipes.NewLock(source(ctx, m), "/app/lock").Acquire(ctx)
 		must(t, err)
 		defer h.Release(ctx)
 		real := errors.New("real")
@@ -273,12 +274,12 @@ func TestEndedRecognisesOnlyCancellation(t *testing.T) {
 		live, cancel := context.WithCancel(ctx)
 		defer cancel()
 		waits := make(chan error, 1)
-		go func() { _, err := recipes.NewLock(m, "/app/lock").Acquire(stopped); waits <- err }()
+		go func() { _, err := recipes.NewLock(source(ctx, m), "/app/lock").Acquire(stopped); waits <- err }()
 		time.Sleep(time.Second)
 		stop(errors.New("told to stop"))
 		waited := soon(t, "it waits", waits)
 		wants(t, waited, recipes.ErrNotAcquired, context.Canceled) // somebody else had it all the time
-		_, late := recipes.NewLock(m, "/app/lock").Acquire(stopped)
+		_, late := recipes.NewLock(source(ctx, m), "/app/lock").Acquire(stopped)
 		for _, tc := range []struct {
 			ctx  context.Context
 			err  error

@@ -28,6 +28,8 @@ type price struct {
 // spend returns what fn costs all members, including its immediate effects.
 func spend(t *testing.T, ctx context.Context, c *zktest.Cluster, fn func()) price {
 	t.Helper()
+	holdClients(c)
+	defer moveClients(c)
 	total := func() (p price) {
 		must(t, c.Quiesce(ctx))
 		synctest.Wait()

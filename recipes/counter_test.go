@@ -313,7 +313,7 @@ func TestCounterBlocksDoNotOverlap(t *testing.T) {
 		}
 		var all sync.WaitGroup
 		for m := range 3 {
-			n := recipes.NewCounter(c.Member(m), "/ids")
+			n := recipes.NewCounter(source(ctx, c.Member(m)), "/ids")
 			for range 4 {
 				all.Go(func() {
 					b, err := n.Block(ctx, 50)
@@ -366,7 +366,7 @@ func TestCounterCancelAffectsOneCaller(t *testing.T) {
 		why := errors.New("why")
 		some, cancel := context.WithCancelCause(ctx)
 		others, cancelOthers := context.WithCancelCause(ctx)
-		c.Isolate(at)
+		isolateMember(c, at)
 		type result struct {
 			interval
 			err error
@@ -403,7 +403,7 @@ func TestCounterCancelAffectsOneCaller(t *testing.T) {
 		if time.Now() != began { // PEER-17
 			t.Errorf("ended after %v", time.Since(began))
 		}
-		c.Heal()
+		healCluster(c)
 		r = soon(t, "it waits", staying)
 		must(t, r.err)
 		must(t, c.Quiesce(ctx))
@@ -423,9 +423,9 @@ func TestCounterEvents(t *testing.T) {
 	t.Run("the session expires", func(t *testing.T) {
 		bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			s, err := c.Member(at).Session(ctx)
+			s, err := source(ctx, c.Member(at)).Session(ctx)
 			must(t, err)
-			bound, free := recipes.NewCounter(s, "/c"), recipes.NewCounter(c.Member(at), "/c")
+			bound, free := recipes.NewCounter(s, "/c"), recipes.NewCounter(source(ctx, c.Member(at)), "/c")
 			must(t, free.Set(ctx, 3))
 			must(t, c.Expire(ctx, s))
 			_, _, err = bound.Add(ctx, 1)
@@ -445,11 +445,12 @@ func TestCounterEvents(t *testing.T) {
 				l := leader(t, ctx, c)
 				at, third := (l+1)%3, (l+2)%3
 				must(t, c.Quiesce(ctx))
-				counter := recipes.NewCounter(c.Member(at), "/c")
-				if _, err := c.Member(at).Session(ctx); err != nil {
+				counter := recipes.NewCounter(source(ctx, c.Member(at)), "/c")
+				if _, err := source(ctx, c.Member(at)).Session(ctx); err != nil {
 					t.Fatal(err)
 				}
 				must(t, c.Quiesce(ctx))
+				holdClients(c)
 				z := c.Member(third).Applied()
 				c.DropForwards(at, 3)
 				done := make(chan error, 1)
@@ -461,7 +462,7 @@ func TestCounterEvents(t *testing.T) {
 					done <- err
 				}()
 				eventually(t, "not committed", func() bool { return c.Member(third).Applied() > z })
-				must(t, c.Crash(l))
+				must(t, crashMember(c, l))
 				c.DropForwards(at, 0)
 				must(t, soon(t, "no reply", done))
 				n++
@@ -514,10 +515,10 @@ func TestCounterEvents(t *testing.T) {
 			at := follower(t, ctx, c)
 			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: 2 * time.Minute})
 			must(t, err)
-			n, other := recipes.NewCounter(s, "/c"), recipes.NewCounter(c.Member((at+1)%3), "/c")
+			n, other := recipes.NewCounter(s, "/c"), recipes.NewCounter(source(ctx, c.Member((at+1)%3)), "/c")
 			must(t, n.Set(ctx, 1))
 			must(t, c.Quiesce(ctx))
-			c.Isolate(at)
+			isolateMember(c, at)
 			done := make(chan error, 1)
 			go func() {
 				ok, err := n.CompareAndSwap(ctx, 1, 50)
@@ -533,7 +534,7 @@ func TestCounterEvents(t *testing.T) {
 			if v := count(t, ctx, n); v != 1 {
 				t.Errorf("%d", v)
 			}
-			c.Heal()
+			healCluster(c)
 			must(t, soon(t, "no reply", done))
 			if v := count(t, ctx, n); v != 2 {
 				t.Errorf("%d", v)
@@ -563,7 +564,7 @@ func TestCounterAddsOnceUnderFaults(t *testing.T) {
 				var all sync.WaitGroup
 				for i := range 6 {
 					r := rand.New(rand.NewPCG(uint64(seed), uint64(100+i)))
-					n := recipes.NewCounter(c.Member(i%3), "/n")
+					n := recipes.NewCounter(source(ctx, c.Member(i%3)), "/n")
 					all.Go(func() {
 						for some.Err() == nil {
 							ctx, cancel := context.WithTimeout(ctx, time.Duration(1+r.IntN(2000))*time.Millisecond)
@@ -588,23 +589,23 @@ func TestCounterAddsOnceUnderFaults(t *testing.T) {
 					case 0, 1:
 						c.DropForwards(i, 1+r.IntN(4))
 					case 2:
-						c.Isolate(i)
+						isolateMember(c, i)
 						time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 					case 3:
 						c.Member(leader(t, ctx, c)).TransferLeadership(some, "")
 					}
-					c.Heal()
+					healCluster(c)
 					time.Sleep(time.Duration(r.IntN(2000)) * time.Millisecond)
 				}
 				all.Wait()
-				c.Heal()
+				healCluster(c)
 				must(t, c.Quiesce(ctx))
 				for i := range 3 {
 					if !c.Up(i) {
 						t.Errorf("member %d has stopped: %v", i, c.Member(i).Err())
 					}
 				}
-				total := count(t, ctx, recipes.NewCounter(c.Member(0), "/n"))
+				total := count(t, ctx, recipes.NewCounter(source(ctx, c.Member(0)), "/n"))
 				seen := map[int64]done{}
 				for _, d := range sure {
 					if o, twice := seen[d.before]; twice || d.after != d.before+1 || d.after > total { // CNT-S1, CNT-S2

@@ -89,10 +89,10 @@ func TestCronPauseStopsStaleLeader(t *testing.T) {
 		first := jobs.next()
 		first.result <- nil
 		time.Sleep(cronPeriod - 200*time.Millisecond)
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		must(t, cronTool(sc.s[1]).SetPaused(ctx, true))
 		time.Sleep(400 * time.Millisecond)
-		sc.c.Heal()
+		healCluster(sc.c)
 		jobs.none(cronPeriod)
 	})
 }
@@ -166,7 +166,7 @@ func TestCronPauseOverSlowLink(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		running, stop := context.WithCancel(ctx)
 		done := started(1, func(int) error {
-			return recipes.NewCron(c.Member(0), cronPath, recipes.Every(50*time.Millisecond)).
+			return recipes.NewCron(source(ctx, c.Member(0)), cronPath, recipes.Every(50*time.Millisecond)).
 				Run(running, func(context.Context, *recipes.Tick) error { return nil })
 		})
 		tool := cronTool(client(t, ctx, c))

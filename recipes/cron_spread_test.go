@@ -108,9 +108,9 @@ func TestCronSettlesAmongManyInstances(t *testing.T) {
 		const instances = 50
 		f, m := newCronFleet(t, ctx, 1), c.Member(0)
 		for i := range instances {
-			f.start(i, m)
+			f.start(i, source(ctx, m))
 		}
-		election := recipes.NewElection(m, "/jobs/0/runners")
+		election := recipes.NewElection(source(ctx, m), "/jobs/0/runners")
 		time.Sleep(6 * cronPeriod)
 		before, err := election.Candidates(ctx)
 		must(t, err)

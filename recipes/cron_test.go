@@ -146,7 +146,7 @@ func TestCronRetryAfterCrash(t *testing.T) {
 			bubble(t, 3, short, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 				jobs := newCronJobs(t, ctx)
 				start := func(i int) {
-					cron := recipes.NewCron(cl.Member(i), cronPath, recipes.Every(6*cronPeriod))
+					cron := recipes.NewCron(source(ctx, cl.Member(i)), cronPath, recipes.Every(6*cronPeriod))
 					cron.MaxAttempts = c.max
 					jobs.start(i, cron)
 				}
@@ -155,7 +155,7 @@ func TestCronRetryAfterCrash(t *testing.T) {
 				}
 				first := jobs.next()
 				for run, attempt := first, 1; ; attempt++ {
-					must(t, cl.Crash(run.instance))
+					must(t, crashMember(cl, run.instance))
 					must(t, cl.Restart(ctx, run.instance))
 					start(run.instance)
 					if attempt == c.attempts {
@@ -163,7 +163,7 @@ func TestCronRetryAfterCrash(t *testing.T) {
 					}
 					run = jobs.expect(first, 0, attempt+1)
 				}
-				if st := awaitStatus(t, ctx, cl.Member(0), hasFinished(first)); !strings.Contains(st.Error, "interrupted") {
+				if st := awaitStatus(t, ctx, source(ctx, cl.Member(0)), hasFinished(first)); !strings.Contains(st.Error, "interrupted") {
 					t.Errorf("%+v", st)
 				}
 				jobs.expect(first, 6, 1)
@@ -188,7 +188,7 @@ func TestCronPartition(t *testing.T) {
 		if again := jobs.expect(first, 0, 2); again.Token() <= first.Token() {
 			t.Errorf("token %v after %v", again.Token(), first.Token())
 		}
-		sc.c.Heal()
+		healCluster(sc.c)
 		if _, err := first.Fenced().Create(ctx, "/late", nil, zk.Persistent); err == nil {
 			t.Error("the first attempt can still write")
 		}
@@ -357,11 +357,11 @@ func TestCronNewScheduleKeepsDueTick(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 				jobs, m := newCronJobs(t, ctx), cl.Member(0)
-				stop := jobs.start(0, recipes.NewCron(m, cronPath, recipes.Daily(2, 30)))
-				old := awaitStatus(t, ctx, m, func(recipes.CronStatus) bool { return true })
+				stop := jobs.start(0, recipes.NewCron(source(ctx, m), cronPath, recipes.Daily(2, 30)))
+				old := awaitStatus(t, ctx, source(ctx, m), func(recipes.CronStatus) bool { return true })
 				stop()
 				must(t, cl.Advance(ctx, time.Until(old.Next)+30*time.Minute))
-				cron := recipes.NewCron(m, cronPath, c.schedule)
+				cron := recipes.NewCron(source(ctx, m), cronPath, c.schedule)
 				cron.CatchUp, cron.MaxDelay = c.catchUp, c.maxDelay
 				defer jobs.start(0, cron)()
 				for _, want := range c.want {
@@ -370,7 +370,7 @@ func TestCronNewScheduleKeepsDueTick(t *testing.T) {
 						t.Errorf("tick %v, want %s", run.Time, want)
 					}
 				}
-				st := awaitStatus(t, ctx, m, func(st recipes.CronStatus) bool { return st.Next.Day() != old.Next.Day() || st.Next.IsZero() })
+				st := awaitStatus(t, ctx, source(ctx, m), func(st recipes.CronStatus) bool { return st.Next.Day() != old.Next.Day() || st.Next.IsZero() })
 				if st.Skipped != c.skipped || len(jobs.runs) > 0 {
 					t.Errorf("%d more runs, %+v", len(jobs.runs), st)
 				}
@@ -386,8 +386,8 @@ func TestCronClocksStep(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{Now: func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }}}
 	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		jobs := newCronJobs(t, ctx)
-		jobs.start(0, recipes.NewCron(c.Member(0), cronPath, recipes.Daily(12, 0)))
-		st := awaitStatus(t, ctx, c.Member(0), func(recipes.CronStatus) bool { return true })
+		jobs.start(0, recipes.NewCron(source(ctx, c.Member(0)), cronPath, recipes.Daily(12, 0)))
+		st := awaitStatus(t, ctx, source(ctx, c.Member(0)), func(recipes.CronStatus) bool { return true })
 		ahead.Store(int64(time.Until(st.Next)))
 		if run := jobs.next(); !run.Time.Equal(st.Next) {
 			t.Errorf("tick %v, want %v", run.Time, st.Next)

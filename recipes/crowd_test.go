@@ -51,7 +51,7 @@ func TestSemaphoreKeepsItsRateWithWaiters(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				c.Network().Latency(400*time.Microsecond, 600*time.Microsecond)
 				c.ClientNetwork().Latency(400*time.Microsecond, 600*time.Microsecond)
-				sources := []zk.SessionSource{c.Member(0), c.Member(1), c.Member(2)}
+				sources := []zk.SessionSource{source(ctx, c.Member(0)), source(ctx, c.Member(1)), source(ctx, c.Member(2))}
 				if clients > 0 {
 					sources = nil
 				}
@@ -114,6 +114,7 @@ func TestSemaphoreInvitesInOrder(t *testing.T) {
 					must(t, err)
 				}
 				last := sc.joins(t, ctx, 1, 1, sem(1).Acquire)
+				holdClients(sc.c)
 				sc.c.Network().Latency(time.Millisecond, 0)
 				began := time.Now()
 				must(t, sem(0).SetLimit(ctx, limit))
@@ -124,6 +125,7 @@ func TestSemaphoreInvitesInOrder(t *testing.T) {
 				if took := time.Since(began); took > ahead*2*time.Millisecond { // a write takes at least 2 ms
 					t.Errorf("they went in one by one, in %v", took)
 				}
+				moveClients(sc.c)
 				time.Sleep(time.Second)
 				if list, err := sem(0).Holders(ctx); err != nil || len(list) != ahead {
 					t.Errorf("%d holders, %v", len(list), err)
@@ -218,7 +220,7 @@ func TestRateCombinesItsCallers(t *testing.T) {
 		const events, period = 15_000, 300 * time.Millisecond // one takes no whole number of microseconds
 		var rates [3]*recipes.Rate
 		for i := range rates {
-			rates[i] = &recipes.Rate{Session: c.Member(i), Path: "/rate", Events: events, Per: time.Second, Burst: 1}
+			rates[i] = &recipes.Rate{Session: source(ctx, c.Member(i)), Path: "/rate", Events: events, Per: time.Second, Burst: 1}
 		}
 		n := callsIn(t, ctx, period, 600, func(ctx context.Context, i int) error { return rates[i%3].Wait(ctx, 1) })
 		t.Logf("%d events in %v", n, period)

@@ -74,28 +74,28 @@ func TestElectionNeverHasTwoLeaders(t *testing.T) {
 				var all sync.WaitGroup
 				for i := range 6 {
 					hold := time.Duration(1+r.IntN(4)) * time.Second
-					all.Go(func() { g.run(t, some, recipes.NewElection(c.Member(i%3), "/e"), hold) })
+					all.Go(func() { g.run(t, some, recipes.NewElection(source(ctx, c.Member(i%3)), "/e"), hold) })
 				}
 				for range 12 {
 					i := r.IntN(3)
 					switch r.IntN(4) {
 					case 0: // offline, longer than the timeout
-						c.Isolate(i)
+						isolateMember(c, i)
 						time.Sleep(time.Duration(r.IntN(6000)) * time.Millisecond)
 					case 1: // nobody has a quorum
-						c.Partition([]int{0}, []int{1}, []int{2})
+						partitionMembers(c, []int{0}, []int{1}, []int{2})
 						time.Sleep(time.Duration(r.IntN(6000)) * time.Millisecond)
 					case 2:
 						c.DropForwards(i, 1+r.IntN(3))
 					case 3:
-						s, err := c.Member(i).Session(ctx)
+						s, err := source(ctx, c.Member(i)).Session(ctx)
 						must(t, err)
 						must(t, c.Expire(ctx, s))
 					}
-					c.Heal()
+					healCluster(c)
 					time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 				}
-				c.Heal()
+				healCluster(c)
 				n := g.len()
 				time.Sleep(20 * time.Second)
 				if g.len() == n { // ELEC-L1, PEER-41
@@ -120,7 +120,7 @@ func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range 3 {
 			if i != l {
-				all.Go(func() { g.run(t, some, recipes.NewElection(c.Member(i), "/e"), time.Hour) })
+				all.Go(func() { g.run(t, some, recipes.NewElection(source(ctx, c.Member(i)), "/e"), time.Hour) })
 			}
 		}
 		observer := session(t, ctx, c.Member(l))
@@ -132,11 +132,11 @@ func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 			for i := range 3 {
 				if i != l {
 					c.Network().Reset(zktest.Name(i), zktest.Name(l))
-					c.Isolate(i)
+					isolateMember(c, i)
 				}
 			}
 			time.Sleep(300 * time.Millisecond)
-			c.Heal()
+			healCluster(c)
 			time.Sleep(time.Second)
 		}
 		must(t, c.Quiesce(ctx))
@@ -144,7 +144,7 @@ func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 		if len(now) != 2 || now[0].Token != first[0].Token || now[1].Token != first[1].Token || g.len() != 1 { // ELEC-L3, ELEC-L2
 			t.Errorf("%d terms, candidates %+v, were %+v", g.len(), now, first)
 		}
-		if n := observer.LastZxid() - zxid; n > 4 { // PEER-35
+		if n := observer.LastZxid() - zxid; n > 4 && !movesClients(t) { // PEER-35
 			t.Errorf("%d log entries for %d reconnects", n, rounds)
 		}
 		stop()
@@ -163,7 +163,7 @@ func TestLeadershipKeepsTokenWhenPartitioned(t *testing.T) {
 		if !ok || l.Token() != zk.Token(st.Czxid) { // PEER-37
 			t.Errorf("token %v, created at %v", l.Token(), st.Czxid)
 		}
-		h.c.Isolate(h.at[0])
+		isolateMember(h.c, h.at[0])
 		soon(t, "not lost", l.Lost())
 		if l.Token() != zk.Token(st.Czxid) || l.Path() != path {
 			t.Errorf("token %v, path %s", l.Token(), l.Path())
@@ -180,7 +180,7 @@ func TestLeaderQueryDuringChurn(t *testing.T) {
 		var all sync.WaitGroup
 		g := &terms{}
 		for i := range 6 {
-			all.Go(func() { g.run(t, some, recipes.NewElection(c.Member(i%3), "/e"), 3*time.Millisecond) })
+			all.Go(func() { g.run(t, some, recipes.NewElection(source(ctx, c.Member(i%3)), "/e"), 3*time.Millisecond) })
 		}
 		asked, led := 0, 0
 		for i := range 3 {
@@ -287,22 +287,22 @@ func TestElectionRecoversAfterAllAreSuspended(t *testing.T) {
 		g := &terms{}
 		var all sync.WaitGroup
 		for i := range 3 {
-			all.Go(func() { g.run(t, some, recipes.NewElection(c.Member(i), "/e"), time.Hour) })
+			all.Go(func() { g.run(t, some, recipes.NewElection(source(ctx, c.Member(i)), "/e"), time.Hour) })
 		}
 		eventually(t, "nobody leads", func() bool { return g.len() == 1 })
 		for range 5 {
 			n := g.len()
 			var sessions []*zk.Session
 			for i := range 3 {
-				s, err := c.Member(i).Session(ctx)
+				s, err := source(ctx, c.Member(i)).Session(ctx)
 				must(t, err)
 				sessions = append(sessions, s)
 			}
-			c.Partition([]int{0}, []int{1}, []int{2})
+			partitionMembers(c, []int{0}, []int{1}, []int{2})
 			eventually(t, "they are not suspended", func() bool {
 				return !slices.ContainsFunc(sessions, func(s *zk.Session) bool { return s.State() == zk.StateActive })
 			})
-			c.Heal()
+			healCluster(c)
 			eventually(t, "nobody leads", func() bool { return g.len() > n }) // PEER-41
 		}
 		stop()
@@ -335,16 +335,17 @@ func TestElectionWritesOnceWhenLeaderDies(t *testing.T) {
 				}
 			}
 			third := 3 - at - ensemble
-			src, err := c.Member(at).Session(ctx)
+			src, err := source(ctx, c.Member(at)).Session(ctx)
 			must(t, err)
 			e := recipes.NewElection(src, "/e")
 			must(t, c.Quiesce(ctx))
+			holdClients(c)
 			z := c.Member(third).Applied()
 			c.DropForwards(at, 3)
 			done := make(chan error, 1)
 			go func() { done <- write(e) }()
 			eventually(t, "not committed", func() bool { return c.Member(third).Applied() > z })
-			must(t, c.Crash(ensemble))
+			must(t, crashMember(c, ensemble))
 			c.DropForwards(at, 0)
 			must(t, soon(t, fmt.Sprint("step ", step, ": no reply"), done))
 			must(t, c.Restart(ctx, ensemble))

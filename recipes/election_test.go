@@ -83,7 +83,7 @@ func onElectionScene(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx 
 			h.e[i] = recipes.NewElection(s, "/app/leader")
 		}
 		fn(t, ctx, h)
-		c.Heal()
+		healCluster(c)
 		residue(t, ctx, c, "/app/leader")
 	})
 }
@@ -141,7 +141,7 @@ func TestElectionHasOneLeader(t *testing.T) {
 
 func TestElectionArguments(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		e := recipes.NewElection(c.Member(0), "/e")
+		e := recipes.NewElection(source(ctx, c.Member(0)), "/e")
 		nothing := func(context.Context, *recipes.Leadership) error { return nil }
 		for _, value := range []string{"__REVOKE__", "unlock"} {
 			_, err := e.Campaign(ctx, []byte(value))
@@ -155,7 +155,7 @@ func TestElectionArguments(t *testing.T) {
 		wants(t, e.Run(nil, nil, nothing), zk.ErrBadArguments)
 		_, err := e.Campaign(nil, nil)
 		wants(t, err, zk.ErrBadArguments)
-		for _, bad := range []*recipes.Election{recipes.NewElection(nil, "/e"), recipes.NewElection(c.Member(0), "e")} {
+		for _, bad := range []*recipes.Election{recipes.NewElection(nil, "/e"), recipes.NewElection(source(ctx, c.Member(0)), "e")} {
 			_, err := bad.Campaign(ctx, nil)
 			wants(t, err, zk.ErrBadArguments)
 			_, err = bad.Leader(ctx)
@@ -381,13 +381,13 @@ func TestObserveResumesAfterExpiry(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		e := recipes.NewElection(session(t, ctx, c.Member((at+1)%3)), "/e")
-		shared, err := c.Member(at).Session(ctx)
+		shared, err := source(ctx, c.Member(at)).Session(ctx)
 		must(t, err)
 		some, stop := context.WithCancel(ctx)
 		defer stop()
 		over, ends := make(chan error, 2), 0
 		seen := make(chan recipes.Leader, 10)
-		for i, src := range []zk.SessionSource{shared, c.Member(at)} {
+		for i, src := range []zk.SessionSource{shared, source(ctx, c.Member(at))} {
 			go func() {
 				for l, err := range recipes.NewElection(src, "/e").Observe(some) {
 					if err != nil {
@@ -467,7 +467,7 @@ func TestElectionEvents(t *testing.T) {
 	for name, row := range map[string]func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult){
 		"the leader is suspended": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			lost := stopwatch(l.Lost())
-			h.c.Isolate(h.at[0])
+			isolateMember(h.c, h.at[0])
 			b := soon(t, "not elected", next)
 			must(t, b.err)
 			if at := lost(); !at.Before(b.at) { // ELEC-S1, HELD-L1, PEER-34
@@ -475,7 +475,7 @@ func TestElectionEvents(t *testing.T) {
 			}
 			isLost(t, l.Held, zk.ErrSuspended)
 			wants(t, l.Proclaim(ctx, []byte("late")), recipes.ErrLost)
-			h.c.Heal()
+			healCluster(h.c)
 			must(t, b.l.Resign(ctx))
 		},
 		"the leader's session expires": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
@@ -497,7 +497,7 @@ func TestElectionEvents(t *testing.T) {
 		},
 		"the leader's process dies": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			began := time.Now()
-			must(t, h.c.Crash(h.at[0]))
+			must(t, crashMember(h.c, h.at[0]))
 			n := elected(t, next)
 			if took, most := time.Since(began), h.s[0].Timeout()+5*time.Second; took > most { // ELEC-L1
 				t.Errorf("elected after %v", took)
@@ -533,9 +533,9 @@ func TestElectionEvents(t *testing.T) {
 			must(t, elected(t, next).Resign(ctx))
 		},
 		"a partition shorter than the lease": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
-			h.c.Isolate(h.at[0])
+			isolateMember(h.c, h.at[0])
 			time.Sleep(h.s[0].Timeout() / 2)
-			h.c.Heal()
+			healCluster(h.c)
 			still(t, "it lost the leadership", next) // ELEC-L2
 			isHeld(t, l.Held)
 			must(t, l.Resign(ctx))
@@ -554,13 +554,13 @@ func TestElectionEvents(t *testing.T) {
 			must(t, l.Resign(ctx))
 		},
 		"quorum is lost for longer than the lease": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
-			h.c.Partition([]int{0}, []int{1}, []int{2})
+			partitionMembers(h.c, []int{0}, []int{1}, []int{2})
 			soon(t, "not lost", l.Lost())
 			time.Sleep(time.Minute)
 			if len(next) != 0 { // ELEC-S1
 				t.Error("elected without a quorum")
 			}
-			h.c.Heal()
+			healCluster(h.c)
 			must(t, elected(t, next).Resign(ctx))
 		},
 	} {
@@ -600,7 +600,7 @@ func TestElectionEvents(t *testing.T) {
 func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
-		e := recipes.NewElection(c.Member(at), "/e")
+		e := recipes.NewElection(source(ctx, c.Member(at)), "/e")
 		some, stop := context.WithCancelCause(ctx)
 		terms := make(chan *recipes.Leadership)
 		done := make(chan error, 1)
@@ -632,15 +632,15 @@ func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 			func() { must(t, first.Delete(ctx, l.Path(), zk.AnyVersion)) },
 			func() { must(t, c.Expire(ctx, first)) },
 			func() {
-				s, err := c.Member((at + 1) % 3).Session(ctx)
+				s, err := source(ctx, c.Member((at+1)%3)).Session(ctx)
 				must(t, err)
 				must(t, s.DeleteTree(ctx, "/e"))
 			},
 			func() {
-				c.Isolate(at)
+				isolateMember(c, at)
 				<-l.Lost()
 				time.Sleep(time.Minute)
-				c.Heal()
+				healCluster(c)
 			},
 		} {
 			before := l.Token()
@@ -769,7 +769,7 @@ func TestElectionRunDoesNotSpin(t *testing.T) {
 		some, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		n := 0
-		wants(t, recipes.NewElection(c.Member(0), "/job").Run(some, nil, func(context.Context, *recipes.Leadership) error { n++; return nil }), context.DeadlineExceeded)
+		wants(t, recipes.NewElection(source(ctx, c.Member(0)), "/job").Run(some, nil, func(context.Context, *recipes.Leadership) error { n++; return nil }), context.DeadlineExceeded)
 		if n > 100 || n < 50 {
 			t.Errorf("%d elections in 10 s", n)
 		}

@@ -137,7 +137,7 @@ func TestRecipesOutliveExpiryDuringWrite(t *testing.T) {
 					time.Sleep(time.Duration(step)*oneWay + oneWay/2)
 					c.ClientNetwork().Isolate("client")
 					time.Sleep(2*s.Timeout() + time.Second)
-					c.Heal()
+					healCluster(c)
 					soon(t, "the session lives on", s.Done())
 					before := did.Load()
 					eventually(t, "it does nothing any more", func() bool { return did.Load() > before+1 || len(done) > 0 })

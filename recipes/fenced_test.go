@@ -138,7 +138,7 @@ func TestNestedFencesNeedBothLocks(t *testing.T) {
 func TestFencedWorkStopsAfterLoss(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		h := acquire(t, ctx, recipes.NewLock(m, "/right"))
+		h := acquire(t, ctx, recipes.NewLock(source(ctx, m), "/right"))
 		presence := recipes.NewPresence(h.Fenced(), "/here", nil)
 		must(t, presence.Start(ctx))
 		queue := recipes.NewQueue[int](h.Fenced(), "/q")
@@ -152,12 +152,12 @@ func TestFencedWorkStopsAfterLoss(t *testing.T) {
 			})
 		}()
 		soon(t, "nobody works", begun)
-		must(t, recipes.NewLock(c.Member(1), "/right").Break(ctx, recipes.Contender{Path: h.Path(), Token: h.Token()}))
+		must(t, recipes.NewLock(source(ctx, c.Member(1)), "/right").Break(ctx, recipes.Contender{Path: h.Path(), Token: h.Token()}))
 		close(finish)
-		must(t, recipes.NewQueue[int](c.Member(1), "/q").Put(ctx, 2)) // which wakes the other one
+		must(t, recipes.NewQueue[int](source(ctx, c.Member(1)), "/q").Put(ctx, 2)) // which wakes the other one
 		wants(t, soon(t, "they work without the grant", done), recipes.ErrLost)
 		for want := range 2 {
-			item, err := recipes.NewQueue[int](c.Member(2), "/q").Take(ctx)
+			item, err := recipes.NewQueue[int](source(ctx, c.Member(2)), "/q").Take(ctx)
 			if must(t, err); item != want+1 {
 				t.Errorf("received %d", item)
 			}

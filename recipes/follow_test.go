@@ -21,7 +21,7 @@ func TestFollowOutlivesSessions(t *testing.T) {
 		s := session(t, ctx, c.Member(0))
 		client, err := c.Client(ctx, "far")
 		must(t, err)
-		for i, src := range []zk.SessionSource{c.Member(0), client} {
+		for i, src := range []zk.SessionSource{source(ctx, c.Member(0)), client} {
 			dir := fmt.Sprint("/d", i)
 			following, stop := context.WithCancel(ctx)
 			f := follow(t, recipes.Follow(following, src, dir, zk.FeedOptions{}))
@@ -62,7 +62,7 @@ func TestFollowKeepsItsStart(t *testing.T) {
 		s := session(t, ctx, c.Member(0))
 		time.AfterFunc(time.Second, func() { expire(t, ctx, c, 0) })
 		var made zk.Znode
-		for u, err := range recipes.Follow(ctx, c.Member(0), "/d", zk.FeedOptions{}) {
+		for u, err := range recipes.Follow(ctx, source(ctx, c.Member(0)), "/d", zk.FeedOptions{}) {
 			must(t, err)
 			if !u.Stale {
 				if u.Zxid != made.Stat.Czxid || len(u.Changes) != 1 {
@@ -83,14 +83,14 @@ func TestFollowEnds(t *testing.T) {
 		follow(t, recipes.Follow(ctx, nil, "/d", zk.FeedOptions{})).end(zk.ErrBadArguments)
 		follow(t, recipes.Follow(ctx, s, "/d", zk.FeedOptions{After: -1})).end(zk.ErrBadArguments)
 		bound := follow(t, recipes.Follow(ctx, s, "/d", zk.FeedOptions{Snapshot: true}))
-		free := follow(t, recipes.Follow(ctx, c.Member(0), "/d", zk.FeedOptions{Progress: true}))
+		free := follow(t, recipes.Follow(ctx, source(ctx, c.Member(0)), "/d", zk.FeedOptions{Progress: true}))
 		if u := bound.next(); !u.Snapshot {
 			t.Errorf("%+v", u)
 		}
 		free.next()
 		must(t, c.Expire(ctx, s))
 		bound.end(zk.ErrSessionExpired)
-		must(t, c.Crash(0))
+		must(t, crashMember(c, 0))
 		free.end(zk.ErrClosed)
 	})
 }

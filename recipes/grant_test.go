@@ -164,7 +164,7 @@ var grantReactions = []struct {
 		place := sc.znodes(t, ctx, 0)
 		sc.suspend(t, 0)
 		waiting(t, next)
-		sc.c.Heal()
+		healCluster(sc.c)
 		sc.active(t, 0)
 		waiting(t, next)
 		if now := sc.znodes(t, ctx, 0); len(now) != len(place) || now[0].Path != place[0].Path {
@@ -180,11 +180,12 @@ var grantReactions = []struct {
 		if sc.c.Member(sc.at[2]).Role() == zk.RoleLeader {
 			l = sc.at[2]
 		}
+		holdClients(sc.c)
 		sc.c.Network().Cut(zktest.Name(sc.at[0]), zktest.Name(l)) // its heartbeats do not arrive, what is committed does
 		eventually(t, "not suspended", func() bool { return sc.s[0].State() == zk.StateSuspended })
 		must(t, h.Release(ctx))
 		waiting(t, next)
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, granted(t, next).Release(ctx))
 	}},
 	{"session suspended", "holds", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
@@ -193,7 +194,7 @@ var grantReactions = []struct {
 		sc.suspend(t, 0)
 		isLost(t, h, zk.ErrSuspended)
 		waiting(t, next)
-		sc.c.Heal()
+		healCluster(sc.c)
 		sc.active(t, 0)
 		must(t, sc.s[0].Err())
 		isLost(t, h, zk.ErrSuspended) // permanently
@@ -252,7 +253,7 @@ var grantReactions = []struct {
 		must(t, err)
 		h := granted(t, start(ctx, x.holds(s)))
 		l := leader(t, ctx, sc.c)
-		must(t, sc.c.Crash(l))
+		must(t, crashMember(sc.c, l))
 		if leader(t, ctx, sc.c) == l {
 			t.Fatal("the same leader")
 		}
@@ -266,13 +267,13 @@ var grantReactions = []struct {
 	{"no quorum", "waits", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
 		h := granted(t, start(ctx, x.holds(sc.s[1])))
 		next := sc.joins(t, ctx, 0, x.znodes[1], x.waits(sc.s[0]))
-		sc.c.Partition([]int{0}, []int{1}, []int{2})
+		partitionMembers(sc.c, []int{0}, []int{1}, []int{2})
 		time.Sleep(30 * time.Second)
 		if sc.s[0].State() != zk.StateSuspended {
 			t.Fatal(sc.s[0].State())
 		}
 		waiting(t, next)
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, h.Release(ctx))
 		must(t, granted(t, next).Release(ctx)) // PEER-13
 	}},
@@ -280,7 +281,7 @@ var grantReactions = []struct {
 		h := granted(t, start(ctx, x.holds(sc.s[0])))
 		next := sc.joins(t, ctx, 1, x.znodes[1], x.waits(sc.s[1]))
 		deadline := sc.s[0].Deadline()
-		sc.c.Partition([]int{0}, []int{1}, []int{2})
+		partitionMembers(sc.c, []int{0}, []int{1}, []int{2})
 		soon(t, "not lost", h.Lost())
 		if time.Now().After(deadline.Add(sc.s[0].Timeout())) { // HELD-L1; a renewal may have been in flight
 			t.Errorf("lost %v after the lease it had when the quorum was lost", time.Since(deadline))
@@ -290,7 +291,7 @@ var grantReactions = []struct {
 		if n := sc.c.Member(sc.at[1]).Stats().Ephemerals; n != x.znodes[0]+x.znodes[1] {
 			t.Errorf("%d znodes: some were deleted without a quorum", n)
 		}
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, granted(t, next).Release(ctx))
 	}},
 	{"ctx is canceled", "waits", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
@@ -300,7 +301,7 @@ var grantReactions = []struct {
 			next := sc.joins(t, some, 0, x.znodes[1], x.waits(sc.s[0]))
 			after := sc.joins(t, ctx, 2, x.znodes[1], x.waits(sc.s[2]))
 			if cut {
-				sc.c.Isolate(sc.at[0])
+				isolateMember(sc.c, sc.at[0])
 			}
 			cancel(zk.ErrNotMember)
 			began := time.Now()
@@ -316,7 +317,7 @@ var grantReactions = []struct {
 				if !x.waitersShare {
 					waiting(t, after) // the canceled waiter cannot delete its znode yet
 				}
-				sc.c.Heal()
+				healCluster(sc.c)
 			}
 			must(t, granted(t, after).Release(ctx)) // PEER-07, PEER-29: it has left nothing that blocks
 			sc.none(t, ctx, 0)
@@ -337,7 +338,7 @@ var grantReactions = []struct {
 		granted(t, start(ctx, x.holds(sc.s[0])))
 		next := sc.joins(t, ctx, 1, x.znodes[1], x.waits(sc.s[1]))
 		began := time.Now()
-		must(t, sc.c.Crash(sc.at[0]))
+		must(t, crashMember(sc.c, sc.at[0]))
 		h := granted(t, next)
 		if took := time.Since(began); took < sc.s[0].Timeout()/2 || took > 3*sc.s[0].Timeout() {
 			t.Errorf("granted after %v, its timeout is %v", took, sc.s[0].Timeout())
@@ -348,7 +349,7 @@ var grantReactions = []struct {
 		h := granted(t, start(ctx, x.holds(sc.s[1])))
 		sc.joins(t, ctx, 0, x.znodes[1], x.waits(sc.s[0]))
 		after := sc.joins(t, ctx, 2, x.znodes[1], x.waits(sc.s[2]))
-		must(t, sc.c.Crash(sc.at[0]))
+		must(t, crashMember(sc.c, sc.at[0]))
 		must(t, h.Release(ctx))
 		must(t, granted(t, after).Release(ctx))
 	}},
@@ -450,7 +451,7 @@ var grantReactions = []struct {
 		h := granted(t, start(ctx, x.holds(sc.s[1])))
 		next := sc.joins(t, ctx, 0, x.znodes[1], x.waits(sc.s[0]))
 		leaveBehind(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, h.Release(ctx)) })
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, granted(t, next).Release(ctx)) // E8: it was the release that the snapshot brought
 	}},
 	{"restored from a backup", "both", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
@@ -467,7 +468,7 @@ var grantReactions = []struct {
 		for _, s := range sc.s {
 			wants(t, soon(t, "still alive", start(ctx, x.waits(s))).err, zk.ErrSessionExpired)
 		}
-		s, err := sc.c.Member(sc.at[1]).Session(ctx)
+		s, err := source(ctx, sc.c.Member(sc.at[1])).Session(ctx)
 		must(t, err)
 		n := granted(t, start(ctx, x.holds(s))) // the backup's ephemerals do not come back: nobody is in the way
 		if n.Token() <= before.Token() {        // HELD-S2
@@ -483,7 +484,7 @@ var grantReactions = []struct {
 		granted(t, start(ctx, x.holds(sc.s[0])))
 		sc.joins(t, ctx, 1, x.znodes[1], x.waits(sc.s[1]))
 		for _, m := range sc.at {
-			must(t, sc.c.Crash(m))
+			must(t, crashMember(sc.c, m))
 		}
 		for _, m := range sc.at {
 			must(t, sc.c.Restart(ctx, m))
@@ -501,12 +502,14 @@ var grantReactions = []struct {
 		for range 2 {
 			h := granted(t, start(ctx, x.holds(sc.s[1])))
 			must(t, sc.c.Quiesce(ctx))
+			holdClients(sc.c)
 			writes := sc.c.Member(sc.at[0]).Stats().Writes
 			_, err := x.tries(sc.s[0])(ctx)
 			wants(t, err, recipes.ErrNotAcquired)
 			if n := sc.c.Member(sc.at[0]).Stats().Writes - writes; n != 0 { // LOCK-S3, PEER-06: nothing to leave behind
 				t.Errorf("%d writes", n)
 			}
+			moveClients(sc.c)
 			must(t, h.Release(ctx))
 			h = granted(t, start(ctx, x.tries(sc.s[0])))
 			must(t, h.Release(ctx))
@@ -571,7 +574,7 @@ func TestGrantCanceledAtEachStep(t *testing.T) {
 							}
 							outcomes[err == nil]++
 						}
-						sc.c.Heal()
+						healCluster(sc.c)
 						if outcomes[false] == 0 || !busy && outcomes[true] == 0 {
 							t.Errorf("outcomes %v", outcomes)
 						}
@@ -620,23 +623,23 @@ func TestGrantSurvivesLostReplies(t *testing.T) {
 // victim, and the third one's member leads. nil cancels the call.
 var lockFaults = map[string]func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand){
 	"suspend": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		sc.c.Partition([]int{0}, []int{1}, []int{2})
+		partitionMembers(sc.c, []int{0}, []int{1}, []int{2})
 		for sc.s[0].State() == zk.StateActive {
 			time.Sleep(10 * time.Millisecond)
 		}
 	},
 	"isolate": func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand) {
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		time.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
 	},
 	"isolate until it is expired": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		time.Sleep(3 * sc.s[0].Timeout())
 	},
 	"expire": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) { must(t, sc.c.Expire(ctx, sc.s[0])) },
 	"crash the leader": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
 		l := sc.at[2]
-		must(t, sc.c.Crash(l))
+		must(t, crashMember(sc.c, l))
 		leader(t, ctx, sc.c)
 		must(t, sc.c.Restart(ctx, l))
 		must(t, sc.c.Member(l).Ready(ctx))
@@ -660,7 +663,7 @@ var lockFaults = map[string]func(t *testing.T, ctx context.Context, sc *scene, r
 		}
 	},
 	"snapshot": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		forceSnapshot(t, ctx, sc.c, sc.at[0], sc.s[1])
 	},
 }
@@ -727,7 +730,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 						} else {
 							fault(t, ctx, sc, r)
 						}
-						c.Heal()
+						healCluster(c)
 						if competitor != nil {
 							must(t, competitor.Release(ctx))
 						}
@@ -970,6 +973,7 @@ func TestGrantRejectsBadArguments(t *testing.T) {
 		write, err := recipes.NewRWLock(s, "/w").Lock(ctx)
 		must(t, err)
 		kept := write.Retain()
+		holdClients(c)
 		before := c.Member(0).Stats().Writes
 		down := func(l *recipes.RWLock, ctx context.Context, h *recipes.Held) error {
 			_, err := l.Downgrade(ctx, h)
@@ -1066,7 +1070,7 @@ func paths(list []zk.Znode) func(yield func(string) bool) {
 func TestDoReleasesEveryGrant(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		jobs := recipes.NewQueue[string](m, "/app/jobs")
+		jobs := recipes.NewQueue[string](source(ctx, m), "/app/jobs")
 		must(t, jobs.Put(ctx, "job"))
 		held := func(acquire func(context.Context) (*recipes.Held, error)) func(ctx context.Context, fn func(context.Context) error) error {
 			return func(ctx context.Context, fn func(context.Context) error) error {
@@ -1078,20 +1082,20 @@ func TestDoReleasesEveryGrant(t *testing.T) {
 				})
 			}
 		}
-		rw := recipes.NewRWLock(m, "/app/rw")
-		gate := recipes.NewBarrier(m, "/app/gate")
+		rw := recipes.NewRWLock(source(ctx, m), "/app/rw")
+		gate := recipes.NewBarrier(source(ctx, m), "/app/gate")
 		for name, do := range map[string]func(ctx context.Context, fn func(context.Context) error) error{
-			"Lock":      held(recipes.NewLock(m, "/app/lock").Acquire),
+			"Lock":      held(recipes.NewLock(source(ctx, m), "/app/lock").Acquire),
 			"write":     held(rw.Lock),
 			"read":      held(rw.TryRLock),
-			"Semaphore": held(recipes.NewSemaphore(m, "/app/sem", 1).Acquire),
+			"Semaphore": held(recipes.NewSemaphore(source(ctx, m), "/app/sem", 1).Acquire),
 			"LockAll": held(func(ctx context.Context) (*recipes.Held, error) {
-				return recipes.LockAll(ctx, m, "/app/a", "/app/b")
+				return recipes.LockAll(ctx, source(ctx, m), "/app/a", "/app/b")
 			}),
-			"TimedLease": held(recipes.NewTimedLease(m, "/app/lease", "me", time.Hour).Try),
+			"TimedLease": held(recipes.NewTimedLease(source(ctx, m), "/app/lease", "me", time.Hour).Try),
 			"Election": func(ctx context.Context, fn func(context.Context) error) error {
 				campaign := func(ctx context.Context) (*recipes.Leadership, error) {
-					return recipes.NewElection(m, "/app/election").Campaign(ctx, []byte("me"))
+					return recipes.NewElection(source(ctx, m), "/app/election").Campaign(ctx, []byte("me"))
 				}
 				return recipes.Do(ctx, campaign, func(ctx context.Context, l *recipes.Leadership) error {
 					return errors.Join(l.Proclaim(ctx, nil), fn(ctx))

@@ -41,9 +41,9 @@ func TestGroupReadsAllLayouts(t *testing.T) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
 		group := func(layout recipes.Layout) *recipes.Group {
-			return &recipes.Group{Session: m, Path: "/g", Layout: layout}
+			return &recipes.Group{Session: source(ctx, m), Path: "/g", Layout: layout}
 		}
-		list, err := recipes.NewGroup(m, "/g").Members(ctx)
+		list, err := recipes.NewGroup(source(ctx, m), "/g").Members(ctx)
 		if err != nil || len(list) != 0 {
 			t.Fatalf("%+v, %v", list, err)
 		}
@@ -52,7 +52,7 @@ func TestGroupReadsAllLayouts(t *testing.T) {
 		if list := w.next(); len(list) != 0 {
 			t.Fatalf("%+v", list)
 		}
-		b := join(t, ctx, recipes.NewGroup(m, "/g"), "b", "data")
+		b := join(t, ctx, recipes.NewGroup(source(ctx, m), "/g"), "b", "data")
 		if list := w.next(); len(list) != 1 || list[0].ID != "b" || string(list[0].Data) != "data" || list[0].Token == 0 { // GRP-S1
 			t.Fatalf("%+v", list)
 		}
@@ -158,8 +158,8 @@ func TestGroupListingIsConsistent(t *testing.T) {
 // count.
 func TestGroupSettled(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		g := recipes.NewGroup(c.Member(0), "/g")
-		_, err := c.Member(0).Session(ctx)
+		g := recipes.NewGroup(source(ctx, c.Member(0)), "/g")
+		_, err := source(ctx, c.Member(0)).Session(ctx)
 		must(t, err)
 		type result struct {
 			list []recipes.Member
@@ -202,14 +202,14 @@ func TestGroupWatchResumesAfterExpiry(t *testing.T) {
 		own := session(t, ctx, m)
 		other := recipes.NewGroup(sc.s[1], "/app/here")
 		watching, stop := context.WithCancel(ctx)
-		long, short := follow(t, recipes.NewGroup(m, "/app/here").Watch(watching)), follow(t, recipes.NewGroup(own, "/app/here").Watch(ctx))
+		long, short := follow(t, recipes.NewGroup(source(ctx, m), "/app/here").Watch(watching)), follow(t, recipes.NewGroup(own, "/app/here").Watch(ctx))
 		long.next()
 		short.next()
 		p := join(t, ctx, other, "p", "")
 		if list := long.next(); len(list) != 1 {
 			t.Errorf("%q", ids(list))
 		}
-		shared, err := m.Session(ctx)
+		shared, err := source(ctx, m).Session(ctx)
 		must(t, err)
 		must(t, sc.c.Expire(ctx, own))
 		short.end(zk.ErrSessionExpired)
@@ -224,7 +224,7 @@ func TestGroupWatchResumesAfterExpiry(t *testing.T) {
 		p = join(t, ctx, other, "p", "theirs")
 		must(t, sc.c.Quiesce(ctx))
 		some, cancel := context.WithTimeout(ctx, time.Second)
-		_, err = recipes.NewGroup(m, "/app/here").Join(some, "p", nil)
+		_, err = recipes.NewGroup(source(ctx, m), "/app/here").Join(some, "p", nil)
 		cancel()
 		wants(t, err, context.DeadlineExceeded)
 		if list, err := other.Members(ctx); err != nil || len(list) != 1 || string(list[0].Data) != "theirs" { // not self before it is there

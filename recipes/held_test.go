@@ -32,7 +32,7 @@ var reactions = []reaction{
 		sc.suspend(t, 0)
 		try := start(ctx, sc.locks[0].TryAcquire)
 		waiting(t, try)
-		sc.c.Heal()
+		healCluster(sc.c)
 		wants(t, soon(t, "no reply", try).err, recipes.ErrNotAcquired)
 		must(t, h.Release(ctx))
 	}},
@@ -64,27 +64,27 @@ var reactions = []reaction{
 		must(t, granted(t, try).Release(ctx))
 	}},
 	{"no quorum", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
-		sc.c.Partition([]int{0}, []int{1}, []int{2})
+		partitionMembers(sc.c, []int{0}, []int{1}, []int{2})
 		try := start(ctx, sc.locks[0].TryAcquire)
 		time.Sleep(30 * time.Second)
 		waiting(t, try)
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, granted(t, try).Release(ctx))
 	}},
 	{"ctx is canceled", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		must(t, sc.c.Quiesce(ctx))
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		some, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		defer cancel()
 		_, err := sc.locks[0].TryAcquire(some)
 		wants(t, err, context.DeadlineExceeded)
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, h.Release(ctx))
 	}},
 	{"holder's process dies", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		acquire(t, ctx, sc.locks[0])
-		must(t, sc.c.Crash(sc.at[0]))
+		must(t, crashMember(sc.c, sc.at[0]))
 		_, err := sc.locks[1].TryAcquire(ctx)
 		wants(t, err, recipes.ErrNotAcquired)
 		time.Sleep(3 * sc.s[0].Timeout())
@@ -158,10 +158,10 @@ func TestLockReactions(t *testing.T) {
 // network does (HELD-L1).
 func TestLostByTimer(t *testing.T) {
 	for name, cut := range map[string]func(sc *scene){
-		"isolated":   func(sc *scene) { sc.c.Isolate(sc.at[0]) },
-		"all lost":   func(sc *scene) { sc.c.Network().Drop(1) },
+		"isolated":   func(sc *scene) { isolateMember(sc.c, sc.at[0]) },
+		"all lost":   func(sc *scene) { holdClients(sc.c); sc.c.Network().Drop(1) },
 		"paused":     func(sc *scene) { sc.c.Pause(sc.at[0]) },
-		"others die": func(sc *scene) { sc.c.Crash(sc.at[1]); sc.c.Crash(sc.at[2]) },
+		"others die": func(sc *scene) { crashMember(sc.c, sc.at[1]); crashMember(sc.c, sc.at[2]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -180,7 +180,7 @@ func TestLostByTimer(t *testing.T) {
 				for _, m := range sc.at {
 					must(t, sc.c.Restart(ctx, m))
 				}
-				sc.c.Heal()
+				healCluster(sc.c)
 				for _, m := range sc.at { // a restarted member refuses reads until then
 					must(t, sc.c.Member(m).Ready(ctx))
 				}
@@ -195,7 +195,7 @@ func TestInvalidAtDeadline(t *testing.T) {
 	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for range 20 {
 			h := acquire(t, ctx, sc.locks[0])
-			sc.c.Isolate(sc.at[0])
+			isolateMember(sc.c, sc.at[0])
 			time.Sleep(100 * time.Millisecond) // what was on its way has arrived
 			deadline := sc.s[0].Deadline()
 			time.Sleep(time.Until(deadline) - time.Nanosecond)
@@ -207,7 +207,7 @@ func TestInvalidAtDeadline(t *testing.T) {
 			if err := h.Err(); !errors.Is(err, recipes.ErrLost) || !errors.Is(err, zk.ErrSuspended) {
 				t.Fatalf("%v", err)
 			}
-			sc.c.Heal()
+			healCluster(sc.c)
 			sc.active(t, 0)
 			isLost(t, h, zk.ErrSuspended)
 			must(t, h.Release(ctx))
@@ -223,7 +223,7 @@ func TestHeldEndsLocallyBeforeRelease(t *testing.T) {
 			h := acquire(t, ctx, sc.locks[0])
 			must(t, sc.c.Quiesce(ctx))
 			next := queue(t, ctx, sc.locks[1])
-			sc.c.Isolate(sc.at[0])
+			isolateMember(sc.c, sc.at[0])
 			done := make(chan error, 1)
 			go func() {
 				if how == "release" {
@@ -242,7 +242,7 @@ func TestHeldEndsLocallyBeforeRelease(t *testing.T) {
 				t.Errorf("%s: not lost", how)
 			}
 			waiting(t, next)
-			sc.c.Heal()
+			healCluster(sc.c)
 			must(t, soon(t, "no reply", done))
 			must(t, granted(t, next).Release(ctx))
 		}
@@ -277,12 +277,12 @@ func TestGuardFailsAfterLoss(t *testing.T) {
 		// granted.
 		h = acquire(t, ctx, sc.locks[0])
 		next := queue(t, ctx, sc.locks[1])
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		late := make(chan error, 1)
 		go func() { late <- write(sc.s[0], h) }()
 		n := granted(t, next)
 		must(t, write(sc.s[1], n))
-		sc.c.Heal()
+		healCluster(sc.c)
 		if err := soon(t, "no reply", late); err == nil {
 			t.Fatal("a write under a lost right was committed")
 		}
@@ -297,6 +297,7 @@ func TestVerifyAsksTheLeader(t *testing.T) {
 		must(t, h.Verify(ctx))
 		must(t, sc.c.Quiesce(ctx))
 		l := leader(t, ctx, sc.c)
+		holdClients(sc.c)
 		sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[0]), 300*time.Millisecond)
 		by := sc.s[1]
 		if sc.at[1] != l {
@@ -305,9 +306,9 @@ func TestVerifyAsksTheLeader(t *testing.T) {
 		must(t, by.Delete(ctx, h.Path(), zk.AnyVersion))
 		isHeld(t, h) // as far as this member knows
 		wants(t, h.Verify(ctx), recipes.ErrLost, zk.ErrNoNode)
-		sc.c.Heal()
+		healCluster(sc.c)
 		h = acquire(t, ctx, sc.locks[0])
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		wants(t, h.Verify(some), context.DeadlineExceeded)
@@ -316,7 +317,7 @@ func TestVerifyAsksTheLeader(t *testing.T) {
 		some, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		wants(t, h.Verify(some), recipes.ErrLost, zk.ErrSuspended)
-		sc.c.Heal()
+		healCluster(sc.c)
 	})
 }
 
@@ -350,10 +351,10 @@ func TestHeldContext(t *testing.T) {
 		h = acquire(t, ctx, sc.locks[0])
 		under, cancel := h.Context(ctx)
 		defer cancel()
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		<-under.Done()
 		wants(t, context.Cause(under), recipes.ErrLost, zk.ErrSuspended) // PEER-14
-		sc.c.Heal()
+		healCluster(sc.c)
 	})
 }
 
@@ -364,7 +365,7 @@ func TestReleaseIsIdempotent(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		next := queue(t, ctx, sc.locks[1])
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		gone, cancel := context.WithCancel(ctx)
 		cancel()
 		err := h.Release(gone)
@@ -380,9 +381,10 @@ func TestReleaseIsIdempotent(t *testing.T) {
 			t.Fatal("it does not wait for the deletion")
 		default:
 		}
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, soon(t, "no reply", again))
 		n := granted(t, next)
+		holdClients(sc.c)
 		writes := sc.c.Member(sc.at[0]).Stats().Writes
 		for range 3 {
 			must(t, h.Release(ctx)) // HELD-S4
@@ -470,6 +472,6 @@ func TestLossReachesAllHandles(t *testing.T) {
 		isLost(t, h, zk.ErrNoNode)
 		isLost(t, again, zk.ErrNoNode)
 		sc.suspend(t, 0)
-		sc.c.Heal()
+		healCluster(sc.c)
 	})
 }

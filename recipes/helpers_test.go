@@ -41,7 +41,10 @@ func quietBubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testin
 		cfg.Base.ReapInterval = time.Second // residue waits for it
 	}
 	zktest.Run(t, members, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		c.MoveClients(movesClients(t))
+		if *onClients {
+			startMoves(t, c)
+			ctx = withSources(t, ctx, c)
+		}
 		fn(t, context.WithValue(ctx, clusterKey{}, c), c)
 	})
 }
@@ -71,7 +74,7 @@ func follower(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 // is on another member.
 func leaveBehind(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session, meanwhile func()) {
 	t.Helper()
-	c.Isolate(at)
+	isolateMember(c, at)
 	first(t, ctx, far)
 	meanwhile()
 	forceSnapshot(t, ctx, c, at, far)
@@ -238,7 +241,7 @@ func all(t *testing.T, what string, n int, ch <-chan error) {
 func crashLeader(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	t.Helper()
 	l := leader(t, ctx, c)
-	must(t, c.Crash(l))
+	must(t, crashMember(c, l))
 	leader(t, ctx, c)
 	return l
 }
@@ -280,7 +283,7 @@ func logTo(w io.Writer) zktest.Config {
 // expire ends a member's shared session, as a long partition would.
 func expire(t *testing.T, ctx context.Context, c *zktest.Cluster, i int) {
 	t.Helper()
-	s, err := c.Member(i).Session(ctx)
+	s, err := source(ctx, c.Member(i)).Session(ctx)
 	must(t, err)
 	must(t, c.Expire(ctx, s))
 }
@@ -290,7 +293,7 @@ func expire(t *testing.T, ctx context.Context, c *zktest.Cluster, i int) {
 func bySnapshot(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session, meanwhile func()) {
 	t.Helper()
 	leaveBehind(t, ctx, c, at, far, meanwhile)
-	c.Heal()
+	healCluster(c)
 	must(t, c.Quiesce(ctx))
 	synctest.Wait()
 }
@@ -315,10 +318,12 @@ func onThreeSessions(t *testing.T, fn func(t *testing.T, ctx context.Context, c 
 // on member 0, and before it replies.
 func leaderDiesAfterCommit(t *testing.T, ctx context.Context, c *zktest.Cluster, what string, call func() error) {
 	t.Helper()
+	holdClients(c)
+	defer moveClients(c)
 	if leader(t, ctx, c) == 0 {
 		must(t, c.Member(0).TransferLeadership(ctx, ""))
 	}
-	s, err := c.Member(0).Session(ctx)
+	s, err := source(ctx, c.Member(0)).Session(ctx)
 	must(t, err)
 	_, err = s.Txn(ctx) // by the stream that is to be cut
 	must(t, err)
@@ -329,8 +334,8 @@ func leaderDiesAfterCommit(t *testing.T, ctx context.Context, c *zktest.Cluster,
 	c.Network().Cut(zktest.Name(lead), zktest.Name(0))
 	done := started(1, func(int) error { return call() })
 	eventually(t, what+" was not committed", func() bool { return c.Member(3-lead).Applied() > z })
-	must(t, c.Crash(lead))
-	c.Heal()
+	must(t, crashMember(c, lead))
+	healCluster(c)
 	if err := soon(t, what+": no reply", done); err != nil {
 		t.Fatalf("%s: %v", what, err)
 	}

@@ -19,13 +19,13 @@ import (
 func TestLatchOpensAtItsCount(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const count, waiters = 30, 12
-		done := started(waiters, func(i int) error { return recipes.NewLatch(c.Member(i%3), "/latch", count).Wait(ctx) })
+		done := started(waiters, func(i int) error { return recipes.NewLatch(source(ctx, c.Member(i%3)), "/latch", count).Wait(ctx) })
 		var mu sync.Mutex
 		left := map[int]bool{}
 		var counting sync.WaitGroup
 		for i := range count {
 			counting.Go(func() {
-				n, err := recipes.NewLatch(c.Member(i%3), "/latch", count).CountDown(ctx)
+				n, err := recipes.NewLatch(source(ctx, c.Member(i%3)), "/latch", count).CountDown(ctx)
 				mu.Lock()
 				defer mu.Unlock()
 				if left[n] || err != nil { // LATCH-S1
@@ -44,16 +44,16 @@ func TestLatchOpensAtItsCount(t *testing.T) {
 			}
 		}
 		all(t, "it is open", waiters, done)
-		l := recipes.NewLatch(c.Member(0), "/latch", count)
+		l := recipes.NewLatch(source(ctx, c.Member(0)), "/latch", count)
 		if n, err := l.CountDown(ctx); n != 0 || err != nil { // LATCH-S1
 			t.Errorf("%d, %v", n, err)
 		}
 		must(t, l.Wait(ctx))
-		wants(t, recipes.NewLatch(c.Member(0), "/latch", -1).Wait(ctx), zk.ErrBadArguments)
-		wants(t, recipes.NewLatch(c.Member(0), "latch", 1).Wait(ctx), zk.ErrBadArguments)
+		wants(t, recipes.NewLatch(source(ctx, c.Member(0)), "/latch", -1).Wait(ctx), zk.ErrBadArguments)
+		wants(t, recipes.NewLatch(source(ctx, c.Member(0)), "latch", 1).Wait(ctx), zk.ErrBadArguments)
 		wants(t, l.Wait(nil), zk.ErrBadArguments)
-		must(t, recipes.NewLatch(c.Member(0), "/zero", 0).Wait(ctx))
-		if n, err := recipes.NewLatch(c.Member(0), "/one", 2).CountDown(ctx); n != 1 || err != nil {
+		must(t, recipes.NewLatch(source(ctx, c.Member(0)), "/zero", 0).Wait(ctx))
+		if n, err := recipes.NewLatch(source(ctx, c.Member(0)), "/one", 2).CountDown(ctx); n != 1 || err != nil {
 			t.Errorf("%d, %v", n, err)
 		}
 	})
@@ -96,7 +96,7 @@ func TestLatchEvents(t *testing.T) {
 		"the waiter's session expires": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
 			must(t, c.Expire(ctx, s))
 			wants(t, soon(t, "it waits", done), zk.ErrSessionExpired)
-			if n, err := recipes.NewLatch(c.Member(at), "/latch", 3).CountDown(ctx); n != 1 || err != nil { // no znode goes with a session
+			if n, err := recipes.NewLatch(source(ctx, c.Member(at)), "/latch", 3).CountDown(ctx); n != 1 || err != nil { // no znode goes with a session
 				t.Errorf("%d, %v", n, err)
 			}
 		},
@@ -119,21 +119,21 @@ func TestLatchEvents(t *testing.T) {
 			wants(t, soon(t, "it waits", done), recipes.ErrBroken)
 		},
 		"a partition": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
-			c.Isolate(at)
-			other := recipes.NewLatch(c.Member((at+1)%3), "/latch", 3)
+			isolateMember(c, at)
+			other := recipes.NewLatch(source(ctx, c.Member((at+1)%3)), "/latch", 3)
 			for range 2 {
 				_, err := other.CountDown(ctx)
 				must(t, err)
 			}
 			still(t, "it is open, but not here", done)
-			c.Heal()
+			healCluster(c)
 			must(t, soon(t, "it is open", done))
 		},
 		"who counts dies": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
 			i := (at + 1) % 3
-			_, err := recipes.NewLatch(c.Member(i), "/latch", 3).CountDown(ctx)
+			_, err := recipes.NewLatch(source(ctx, c.Member(i)), "/latch", 3).CountDown(ctx)
 			must(t, err)
-			must(t, c.Crash(i))
+			must(t, crashMember(c, i))
 			time.Sleep(time.Minute)
 			still(t, "one is left", done) // what was counted stays
 			_, err = recipes.NewLatch(s, "/latch", 3).CountDown(ctx)
@@ -151,7 +151,7 @@ func TestLatchEvents(t *testing.T) {
 				done := started(1, func(int) error { return recipes.NewLatch(s, "/latch", 3).Wait(ctx) })
 				still(t, "two are left", done)
 				row(t, ctx, c, at, s, done)
-				c.Heal()
+				healCluster(c)
 			})
 		})
 	}
@@ -159,7 +159,7 @@ func TestLatchEvents(t *testing.T) {
 		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			why := errors.New("why")
 			some, cancel := context.WithCancelCause(ctx)
-			done := started(10, func(int) error { return recipes.NewLatch(c.Member(0), "/latch", 1).Wait(some) })
+			done := started(10, func(int) error { return recipes.NewLatch(source(ctx, c.Member(0)), "/latch", 1).Wait(some) })
 			still(t, "nobody has counted", done)
 			began := time.Now()
 			cancel(why)
@@ -244,7 +244,7 @@ func TestLatchSuspended(t *testing.T) {
 		done := started(3, func(int) error { return here.Wait(ctx) })
 		must(t, c.Quiesce(ctx))
 		for left := 3; left > 0; left-- {
-			c.Isolate(at)
+			isolateMember(c, at)
 			eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
 			var counts <-chan error
 			if left == 2 { // the partitioned member is the one that counts
@@ -257,7 +257,7 @@ func TestLatchSuspended(t *testing.T) {
 				t.Fatalf("%d are left: %v", left, err)
 			default:
 			}
-			c.Heal()
+			healCluster(c)
 			if counts != nil {
 				all(t, "not counted", 1, counts)
 			}
@@ -267,12 +267,12 @@ func TestLatchSuspended(t *testing.T) {
 				t.Fatalf("%s are left, want %d", data, left)
 			}
 		}
-		c.Isolate(at)
+		isolateMember(c, at)
 		eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
 		if n, err := there.CountDown(ctx); n != 0 || err != nil {
 			t.Fatalf("%d, %v", n, err)
 		}
-		c.Heal()
+		healCluster(c)
 		all(t, "it is open", 3, done)
 		must(t, s.Err())
 	})

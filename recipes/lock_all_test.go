@@ -35,12 +35,14 @@ func TestLockAllIsAtomic(t *testing.T) {
 		_, err = sc.s[1].Txn(ctx, append(h.Guards(), zk.OpCreate("/app/lock/done", nil, zk.Persistent))...)
 		must(t, err)
 		must(t, sc.s[1].Delete(ctx, "/app/lock/done", zk.AnyVersion))
+		holdClients(sc.c)
 		before, err := sc.c.Member(sc.at[1]).Applied(), h.Release(ctx)
 		must(t, err)
 		must(t, sc.c.Quiesce(ctx))
 		if n := sc.c.Member(sc.at[1]).Applied() - before; n != 1 { // all at one zxid
 			t.Errorf("%d log entries to release", n)
 		}
+		moveClients(sc.c)
 		// One that is held elsewhere is waited for while the others are kept.
 		b := acquire(t, ctx, lock(1, "b"))
 		all := sc.joins(t, ctx, 0, 3, lockAll(sc.s[0], "/app/lock/a", "/app/lock/b", "/app/lock/c"))
@@ -108,7 +110,7 @@ func TestLockAllNoDeadlock(t *testing.T) {
 			})
 		}
 		all.Wait()
-		sc.c.Heal()
+		healCluster(sc.c)
 	})
 }
 
@@ -139,7 +141,7 @@ func TestLockAllGrace(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.graceful(0))
 		next := sc.joins(t, ctx, 1, 2, lockAll(sc.s[1], "/app/lock", "/app/other"))
-		must(t, sc.c.Crash(sc.at[0]))
+		must(t, crashMember(sc.c, sc.at[0]))
 		began := sc.vacancy(t, 1, h)
 		n := granted(t, next)
 		lasts(t, began, n.Session().Now())

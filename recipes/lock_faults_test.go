@@ -102,12 +102,12 @@ func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 				for seed := from; seed < min(from+each, seeds); seed++ {
 					r := rand.New(rand.NewPCG(uint64(seed), 1))
 					at := r.IntN(3) // leader or not
-					l, other := recipes.NewLock(c.Member(at), "/l"), recipes.NewLock(c.Member((at+1)%3), "/l")
+					l, other := recipes.NewLock(source(ctx, c.Member(at)), "/l"), recipes.NewLock(source(ctx, c.Member((at+1)%3)), "/l")
 					h := acquire(t, ctx, l)
 					next := queue(t, ctx, other)
 					lost := stopwatch(h.Lost())
 					time.Sleep(time.Duration(r.Int64N(int64(3 * time.Second))))
-					c.Isolate(at)
+					isolateMember(c, at)
 					a := soon(t, "not granted", next)
 					must(t, a.err)
 					if h.Valid() { // PEER-01, HELD-S1, E2
@@ -117,7 +117,7 @@ func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 						t.Fatalf("seed %d: lost at %v, the next was granted at %v", seed, at, a.at)
 					}
 					isLost(t, h, zk.ErrSuspended)
-					c.Heal()
+					healCluster(c)
 					must(t, a.h.Release(ctx))
 					must(t, h.Release(ctx))
 					must(t, c.Quiesce(ctx))
@@ -133,6 +133,7 @@ func TestHolderNoticesSilenceWithinLease(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		time.Sleep(time.Minute)
+		holdClients(sc.c)
 		sc.c.Network().Drop(1)
 		began := time.Now()
 		soon(t, "not lost", h.Lost())
@@ -147,7 +148,7 @@ func TestHolderNoticesSilenceWithinLease(t *testing.T) {
 func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
-		l := recipes.NewLock(c.Member(at), "/l")
+		l := recipes.NewLock(source(ctx, c.Member(at)), "/l")
 		competitor := recipes.NewLock(session(t, ctx, c.Member((at+1)%3)), "/l")
 		for _, waits := range []bool{false, true} {
 			var first <-chan attempt
@@ -159,7 +160,7 @@ func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 			} else {
 				h = acquire(t, ctx, l)
 			}
-			old, err := c.Member(at).Session(ctx)
+			old, err := source(ctx, c.Member(at)).Session(ctx)
 			must(t, err)
 			dying := make(chan error, 1)
 			go func() { dying <- c.Expire(ctx, old) }()
@@ -228,23 +229,24 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			}
 			third := 3 - at - lead
 			must(t, c.Quiesce(ctx))
-			src, err := c.Member(at).Session(ctx)
+			src, err := source(ctx, c.Member(at)).Session(ctx)
 			must(t, err)
 			l := recipes.NewLock(src, "/l")
 			var before zk.Stat
-			s, err := c.Member(third).Session(ctx)
+			s, err := source(ctx, c.Member(third)).Session(ctx)
 			must(t, err)
 			must(t, c.Quiesce(ctx))
 			before, _, err = s.Exists(ctx, "/l")
 			must(t, err)
 			synctest.Wait() // until the stream that is to be cut has its reply
+			holdClients(c)
 			z := c.Member(third).Applied()
 			c.Network().Cut(zktest.Name(lead), zktest.Name(at))
 			done := make(chan error, 1)
 			go func() { done <- write.call(l) }()
 			eventually(t, write.name+" was not committed", func() bool { return c.Member(third).Applied() > z })
-			must(t, c.Crash(lead))
-			c.Heal()
+			must(t, crashMember(c, lead))
+			healCluster(c)
 			must(t, soon(t, write.name+": no reply", done))
 			must(t, c.Restart(ctx, lead))
 			must(t, c.Member(lead).Ready(ctx))
@@ -278,7 +280,7 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 			r := rand.New(rand.NewPCG(uint64(w), 6))
 			all.Go(func() {
 				for range n / 10 {
-					l := recipes.NewLock(c.Member(r.IntN(3)), "/l")
+					l := recipes.NewLock(source(ctx, c.Member(r.IntN(3))), "/l")
 					some, cancel := context.WithTimeout(ctx, time.Duration(r.IntN(60))*time.Millisecond)
 					h, err := l.TryAcquire(some)
 					cancel()
@@ -307,7 +309,7 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 					c.Member(at).TransferLeadership(chaos, "")
 				}
 				time.Sleep(time.Duration(r.IntN(200)) * time.Millisecond)
-				c.Heal()
+				healCluster(c)
 				c.Network().Latency(0, 3*time.Millisecond)
 				time.Sleep(50 * time.Millisecond)
 			}
@@ -318,7 +320,7 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 		if len(g.grants) == 0 {
 			t.Error("no try had success")
 		}
-		c.Heal()
+		healCluster(c)
 		residue(t, ctx, c, "/") // PEER-06
 	})
 }
@@ -332,7 +334,7 @@ func TestCanceledWaitCleansUpWhenThrottled(t *testing.T) {
 		must(t, sc.c.Quiesce(ctx))
 		some, cancel := context.WithCancel(ctx)
 		gone := queue(t, some, sc.locks[0])
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		l := sc.s[0].Listener()
 		done := make(chan *zk.Call, 100)
 		for range 100 {
@@ -344,7 +346,7 @@ func TestCanceledWaitCleansUpWhenThrottled(t *testing.T) {
 		cancel()
 		wants(t, soon(t, "still waiting", gone).err, context.Canceled)
 		synctest.Wait()
-		sc.c.Heal()
+		healCluster(sc.c)
 		for range 100 {
 			<-done
 		}
@@ -378,12 +380,12 @@ func TestExpiredWaiterIsNotGranted(t *testing.T) {
 				case "snapshot":
 					leaveBehind(t, ctx, sc.c, sc.at[0], sc.s[1], expire)
 				default:
-					sc.c.Isolate(sc.at[0])
+					isolateMember(sc.c, sc.at[0])
 					expire()
 				}
 				must(t, h.Release(ctx))
 				waiting(t, next)
-				sc.c.Heal()
+				healCluster(sc.c)
 				a := soon(t, "still waiting", next)
 				if how == "suspended" {
 					must(t, a.err)
@@ -445,7 +447,7 @@ func TestDoCanceledAtEachStep(t *testing.T) {
 				}
 				outcomes[ran]++
 			}
-			sc.c.Heal()
+			healCluster(sc.c)
 			if outcomes[false] == 0 || (outcomes[true] == 0) != busy {
 				t.Errorf("outcomes %v", outcomes)
 			}
@@ -461,7 +463,8 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 		h := acquire(t, ctx, sc.locks[0])
 		must(t, sc.c.Quiesce(ctx))
 		next := queue(t, ctx, sc.locks[1])
-		synctest.Wait()                                           // until the stream that is to be cut has its reply
+		synctest.Wait() // until the stream that is to be cut has its reply
+		holdClients(sc.c)
 		sc.c.Network().Cut(zktest.Name(l), zktest.Name(sc.at[0])) // the reply does not arrive
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
@@ -470,7 +473,7 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 		late := make(chan error, 1)
 		go func() { late <- h.Release(ctx) }()
 		synctest.Wait()
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, soon(t, "no reply", late))
 		must(t, h.Release(ctx))
 		must(t, n.Verify(ctx)) // PEER-11, HELD-S4
@@ -485,6 +488,7 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 		// deletes the incarnation that it holds.
 		h = acquire(t, ctx, sc.locks[0])
 		must(t, sc.c.Quiesce(ctx))
+		holdClients(sc.c)
 		sc.c.Network().Isolate(zktest.Name(sc.at[0]))
 		short, stop := context.WithTimeout(ctx, 500*time.Millisecond)
 		defer stop()
@@ -492,7 +496,7 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 		must(t, sc.s[1].Delete(ctx, h.Path(), zk.AnyVersion))
 		_, err := sc.s[1].Create(ctx, h.Path(), nil, zk.Ephemeral)
 		must(t, err)
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, h.Release(ctx))
 		if st, ok, err := sc.s[1].Exists(ctx, h.Path()); !ok || st.EphemeralOwner != sc.s[1].ID() { // PEER-11, HELD-S4
 			t.Errorf("a late release deleted a newer znode: %+v, %v", st, err)
@@ -509,9 +513,9 @@ func TestFailedReleaseIsRetried(t *testing.T) {
 		for _, again := range []bool{true, false} {
 			h := acquire(t, ctx, sc.locks[0])
 			next := queue(t, ctx, sc.locks[1])
-			sc.c.Isolate(sc.at[0])
+			isolateMember(sc.c, sc.at[0])
 			wants(t, h.Release(gone), context.Canceled)
-			sc.c.Heal()
+			healCluster(sc.c)
 			if again {
 				must(t, h.Release(ctx)) // PEER-12, HELD-L2
 				if n := len(listContenders(t, ctx, sc.locks[0])); n != 1 {
@@ -542,9 +546,9 @@ func TestAcquireSurvivesSuspensionAtEachStep(t *testing.T) {
 			sc.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
 			next := start(ctx, acquire)
 			time.Sleep(time.Duration(i) * 500 * time.Microsecond)
-			sc.c.Partition([]int{0}, []int{1}, []int{2}) // nobody can expire it
+			partitionMembers(sc.c, []int{0}, []int{1}, []int{2}) // nobody can expire it
 			eventually(t, "not suspended", func() bool { return sc.s[0].State() == zk.StateSuspended })
-			sc.c.Heal()
+			healCluster(sc.c)
 			sc.active(t, 0)
 			if h != nil {
 				must(t, h.Release(ctx))
@@ -616,7 +620,7 @@ func TestLockCallsObeyContext(t *testing.T) {
 			"release": h.Release, // the last one
 		}
 		names := []string{"acquire", "acquire far", "try", "do", "break", "revoke", "verify", "backoff", "release"}
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		cause := errors.New("enough")
 		// A context that has ended before is seen by all of them.
 		gone, cancel := context.WithCancelCause(ctx)
@@ -708,11 +712,11 @@ func TestLockJoinsAllErrors(t *testing.T) {
 		})
 		wants(t, err, mine, recipes.ErrLost, zk.ErrNoNode) // PEER-19
 		err = sc.locks[0].Do(ctx, func(under context.Context, h *recipes.Held) error {
-			sc.c.Isolate(sc.at[0])
+			isolateMember(sc.c, sc.at[0])
 			return mine
 		})
 		wants(t, err, mine, context.DeadlineExceeded, zk.ErrUnavailable) // PEER-19: the release's own
-		sc.c.Heal()
+		healCluster(sc.c)
 		some, cancel := context.WithCancelCause(ctx)
 		h := acquire(t, ctx, sc.locks[1])
 		next := queue(t, some, sc.locks[0])
@@ -731,7 +735,7 @@ func TestLockSurvivesReapedParent(t *testing.T) {
 		g := &grantLog{}
 		for i := range 120 {
 			r := rand.New(rand.NewPCG(uint64(i), 20))
-			l := recipes.NewLock(c.Member(i%3), "/a/b/l")
+			l := recipes.NewLock(source(ctx, c.Member(i%3)), "/a/b/l")
 			acquire := l.Acquire
 			if i%2 == 0 {
 				acquire = l.TryAcquire
@@ -752,7 +756,7 @@ func TestLockSurvivesReapedParent(t *testing.T) {
 		if reaped == 0 {
 			t.Error("nothing was ever reaped")
 		}
-		c.Heal()
+		healCluster(c)
 		residue(t, ctx, c, "/") // PEER-21
 	})
 }
@@ -762,7 +766,7 @@ func TestLocksLeaveNoDirectories(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		before := c.Member(0).Stats()
 		for i := range 60 {
-			l := recipes.NewLock(c.Member(i%3), fmt.Sprintf("/locks/%d/deep", i))
+			l := recipes.NewLock(source(ctx, c.Member(i%3)), fmt.Sprintf("/locks/%d/deep", i))
 			l.Grace = time.Duration(i%2) * time.Second
 			h, err := l.TryAcquire(ctx)
 			must(t, err)
@@ -795,7 +799,7 @@ func TestLocksSurviveLeaderChanges(t *testing.T) {
 			if i%2 == 0 || l == home {
 				must(t, c.Member(home).TransferLeadership(ctx, ""))
 			} else {
-				must(t, c.Crash(l))
+				must(t, crashMember(c, l))
 				leader(t, ctx, c)
 				must(t, c.Restart(ctx, l))
 				must(t, c.Member(l).Ready(ctx))
@@ -825,7 +829,9 @@ func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
 				working, stop := context.WithCancel(ctx)
 				var all sync.WaitGroup
 				for i := range 6 {
-					all.Go(func() { g.work(t, working, recipes.NewLock(c.Member(i%3), "/l"), i == 5, 30*time.Millisecond) })
+					all.Go(func() {
+						g.work(t, working, recipes.NewLock(source(ctx, c.Member(i%3)), "/l"), i == 5, 30*time.Millisecond)
+					})
 				}
 				r := rand.New(rand.NewPCG(uint64(seed), 23))
 				for range rounds {
@@ -834,7 +840,7 @@ func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
 					case 0:
 						c.Network().Drop(.05)
 					case 1:
-						c.Isolate(at)
+						isolateMember(c, at)
 					case 2:
 						c.Network().Cut(zktest.Name(at), zktest.Name((at+1+r.IntN(2))%3))
 					case 3:
@@ -847,10 +853,10 @@ func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
 						c.DropForwards(at, 2)
 					}
 					time.Sleep(time.Duration(r.IntN(4000)) * time.Millisecond)
-					c.Heal()
+					healCluster(c)
 					time.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
 				}
-				c.Heal()
+				healCluster(c)
 				time.Sleep(10 * time.Second)
 				n := g.len()
 				time.Sleep(time.Second)
@@ -945,7 +951,7 @@ func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 						} else {
 							fault(t, ctx, sc, r)
 						}
-						c.Heal()
+						healCluster(c)
 						if competitor != nil {
 							must(t, competitor.Release(ctx))
 						}

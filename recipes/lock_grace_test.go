@@ -57,7 +57,7 @@ func TestGraceAfterCrash(t *testing.T) {
 				}
 				next := queue(t, ctx, l)
 				after := queue(t, ctx, sc.locks[2])
-				must(t, sc.c.Crash(sc.at[0]))
+				must(t, crashMember(sc.c, sc.at[0]))
 				began := sc.vacancy(t, 1, h)
 				n := granted(t, next)
 				lasts(t, began, n.Session().Now())
@@ -136,7 +136,7 @@ func TestGraceTryAcquire(t *testing.T) {
 				h, err := sc.graceful(0).TryAcquire(ctx)
 				must(t, err)
 				must(t, sc.c.Quiesce(ctx))
-				must(t, sc.c.Crash(sc.at[0]))
+				must(t, crashMember(sc.c, sc.at[0]))
 				sc.vacancy(t, 1, h)
 				time.Sleep(time.Minute) // nobody has seen the vacancy: nothing has begun
 				began := sc.s[1].Now()
@@ -172,7 +172,7 @@ func TestGraceIsSeenOnce(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.graceful(0))
 		next := queue(t, ctx, sc.locks[1])
-		must(t, sc.c.Crash(sc.at[0]))
+		must(t, crashMember(sc.c, sc.at[0]))
 		began := sc.vacancy(t, 1, h)
 		var rest []<-chan attempt
 		for range 4 {
@@ -200,7 +200,7 @@ func TestGraceWaitEnds(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.graceful(0))
 		must(t, sc.c.Quiesce(ctx))
-		must(t, sc.c.Crash(sc.at[0]))
+		must(t, crashMember(sc.c, sc.at[0]))
 		sc.vacancy(t, 1, h)
 		some, cancel := context.WithCancel(ctx)
 		next := queue(t, some, sc.locks[1])
@@ -232,7 +232,7 @@ func TestGraceAfterLoss(t *testing.T) {
 		next := queue(t, ctx, sc.locks[1])
 		sc.suspend(t, 0)
 		isLost(t, h, zk.ErrSuspended)
-		sc.c.Heal()
+		healCluster(sc.c)
 		began := sc.vacancy(t, 1, h)
 		must(t, h.Release(ctx)) // too late
 		n := granted(t, next)
@@ -298,12 +298,13 @@ func TestGraceRecordSuspended(t *testing.T) {
 		h := acquire(t, ctx, sc.locks[1])
 		next := queue(t, ctx, sc.graceful(0))
 		l := leader(t, ctx, sc.c)
+		holdClients(sc.c)
 		sc.c.Network().Cut(zktest.Name(sc.at[0]), zktest.Name(l))
 		must(t, h.Release(ctx))
 		poll(t, "not suspended", 10*time.Millisecond, func() bool { return sc.s[0].State() == zk.StateSuspended })
 		synctest.Wait()
 		waiting(t, next)
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, granted(t, next).Release(ctx))
 	})
 }
@@ -314,7 +315,7 @@ func TestGraceOutlivesDirectory(t *testing.T) {
 	onScene(t, zktest.Config{Base: zk.Config{ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, sc *scene) {
 		acquire(t, ctx, sc.graceful(0))
 		must(t, sc.c.Quiesce(ctx))
-		must(t, sc.c.Crash(sc.at[0]))
+		must(t, crashMember(sc.c, sc.at[0]))
 		poll(t, "not reaped", 10*time.Millisecond, func() bool {
 			_, ok, err := sc.s[1].Exists(ctx, "/app/lock")
 			must(t, err)

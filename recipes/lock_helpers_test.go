@@ -129,7 +129,7 @@ type scene struct {
 // suspend cuts member i off until its session is suspended.
 func (sc *scene) suspend(t *testing.T, i int) {
 	t.Helper()
-	sc.c.Isolate(sc.at[i])
+	isolateMember(sc.c, sc.at[i])
 	eventually(t, "not suspended", func() bool { return sc.s[i].State() == zk.StateSuspended })
 }
 
@@ -174,7 +174,7 @@ func withScene(fn func(t *testing.T, ctx context.Context, sc *scene)) func(*test
 	return func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		sc := newScene(t, ctx, c)
 		fn(t, ctx, sc)
-		c.Heal()
+		healCluster(c)
 		residue(t, ctx, c, "/app/lock")
 	}
 }

@@ -423,7 +423,7 @@ func TestDowngradeFaults(t *testing.T) {
 	for name, fault := range map[string]func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand, cancel func()){
 		"cancel": func(t *testing.T, _ context.Context, _ *scene, _ *rand.Rand, cancel func()) { cancel() },
 		"cancel, partitioned": func(t *testing.T, _ context.Context, sc *scene, _ *rand.Rand, cancel func()) {
-			sc.c.Isolate(sc.at[0])
+			isolateMember(sc.c, sc.at[0])
 			time.Sleep(time.Second)
 			cancel()
 		},
@@ -434,7 +434,7 @@ func TestDowngradeFaults(t *testing.T) {
 			sc.c.Member(sc.at[0]).TransferLeadership(ctx, "")
 		},
 		"suspend": func(t *testing.T, _ context.Context, sc *scene, _ *rand.Rand, _ func()) {
-			sc.c.Partition([]int{0}, []int{1}, []int{2})
+			partitionMembers(sc.c, []int{0}, []int{1}, []int{2})
 			eventually(t, "not suspended", func() bool { return sc.s[0].State() == zk.StateSuspended })
 		},
 		"expire": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand, _ func()) {
@@ -463,7 +463,7 @@ func TestDowngradeFaults(t *testing.T) {
 						done := start(some, func(ctx context.Context) (*recipes.Held, error) { return rwLock(sc.s[0]).Downgrade(ctx, w) })
 						time.Sleep(time.Duration(r.IntN(9000)) * time.Microsecond)
 						fault(t, ctx, sc, r, cancel)
-						sc.c.Heal()
+						healCluster(sc.c)
 						a := soon(t, "it hangs", done)
 						if (a.h == nil) == (a.err == nil) { // PEER-10
 							t.Fatalf("%v and %v", a.h, a.err)

@@ -119,7 +119,7 @@ func TestLockHolderCrashes(t *testing.T) {
 				a, b := session(t, ctx, c.Member(at)), session(t, ctx, c.Member(other))
 				h := acquire(t, ctx, recipes.NewLock(a, "/l"))
 				next := queue(t, ctx, recipes.NewLock(b, "/l"))
-				must(t, c.Crash(at))
+				must(t, crashMember(c, at))
 				isLost(t, h, zk.ErrClosed)
 				began := time.Now()
 				n := granted(t, next)
@@ -141,7 +141,7 @@ func TestLockHolderCrashes(t *testing.T) {
 func TestLockOnMemberSurvivesExpiry(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		l := recipes.NewLock(m, "/l")
+		l := recipes.NewLock(source(ctx, m), "/l")
 		h := acquire(t, ctx, l)
 		bound := recipes.NewLock(h.Session(), "/l")
 		must(t, c.Expire(ctx, h.Session()))
@@ -192,6 +192,7 @@ func TestLockArguments(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		h := acquire(t, ctx, recipes.NewLock(s, "/l"))
+		holdClients(c)
 		before := c.Member(0).Stats().Writes
 		fine := listContenders(t, ctx, recipes.NewLock(s, "/l"))[0]
 		nothing := func(context.Context, *recipes.Held) error { return nil }
@@ -309,6 +310,7 @@ func TestTryAcquireIsCurrent(t *testing.T) {
 			return h
 		}
 		h := hold()
+		holdClients(sc.c)
 		sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[lagging]), 300*time.Millisecond)
 		must(t, h.Release(ctx))
 		if len(localContenders(t, ctx, sc.locks[lagging])) != 1 {
@@ -326,7 +328,7 @@ func TestTryAcquireIsCurrent(t *testing.T) {
 		must(t, err)
 		_, err = sc.locks[lagging].TryAcquire(ctx)
 		wants(t, err, recipes.ErrNotAcquired)
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, sc.c.Quiesce(ctx))
 		if after, _, err := sc.s[0].Exists(ctx, "/app/lock"); err != nil || after.Cversion != before.Cversion { // LOCK-S3
 			t.Errorf("the wait queue was changed: %+v, %v", after, err)
@@ -544,7 +546,7 @@ func TestBreakFailsWhenSessionEnds(t *testing.T) {
 		h := acquire(t, ctx, sc.locks[1])
 		must(t, sc.c.Quiesce(ctx))
 		list := listContenders(t, ctx, sc.locks[0])
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		done := make(chan error, 1)
 		go func() {
 			time.Sleep(100 * time.Millisecond)
@@ -556,7 +558,7 @@ func TestBreakFailsWhenSessionEnds(t *testing.T) {
 			must(t, err)
 			return !slices.ContainsFunc(all, func(i zk.SessionInfo) bool { return i.ID == sc.s[0].ID() })
 		})
-		sc.c.Heal()
+		healCluster(sc.c)
 		wants(t, soon(t, "no reply", done), zk.ErrSessionExpired)
 		isHeld(t, h)
 		must(t, h.Release(ctx))
@@ -665,13 +667,13 @@ func TestDoAlwaysReleases(t *testing.T) {
 		// A loss cancels fn's context, and is returned with fn's error
 		// (PEER-19, PEER-14).
 		sc.suspend(t, 0)
-		sc.c.Heal()
+		healCluster(sc.c)
 		sc.active(t, 0)
 		err = l.Do(ctx, func(under context.Context, h *recipes.Held) error {
-			sc.c.Isolate(sc.at[0])
+			isolateMember(sc.c, sc.at[0])
 			<-under.Done()
 			wants(t, context.Cause(under), recipes.ErrLost, zk.ErrSuspended)
-			sc.c.Heal()
+			healCluster(sc.c)
 			return failed
 		})
 		wants(t, err, failed, recipes.ErrLost, zk.ErrSuspended)
@@ -684,7 +686,7 @@ func TestDoBoundsItsRelease(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		var began time.Time
 		err := sc.locks[0].Do(ctx, func(context.Context, *recipes.Held) error {
-			sc.c.Isolate(sc.at[0])
+			isolateMember(sc.c, sc.at[0])
 			began = time.Now()
 			return nil
 		})
@@ -694,6 +696,6 @@ func TestDoBoundsItsRelease(t *testing.T) {
 		if err == nil || !zk.MaybeApplied(err) {
 			t.Errorf("error %v", err)
 		}
-		sc.c.Heal()
+		healCluster(sc.c)
 	})
 }

@@ -86,7 +86,7 @@ func TestMigrateAppliesPendingSteps(t *testing.T) {
 		taken(t, ctx, s, 1)
 		must(t, migrate(steps...))
 		must(t, migrate(steps...)) // MIG-S1
-		must(t, recipes.Migrate(ctx, c.Member(1), migrations, steps...))
+		must(t, recipes.Migrate(ctx, source(ctx, c.Member(1)), migrations, steps...))
 		taken(t, ctx, s, 3)
 
 		// An applied step cannot be changed, left out, moved or dropped
@@ -169,10 +169,10 @@ func TestConcurrentMigrationsApplyOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 3*time.Millisecond)
 		all(t, "it hangs", 12, started(12, func(i int) error {
-			err := recipes.Migrate(ctx, c.Member(i%3), migrations, plan(5)...)
+			err := recipes.Migrate(ctx, source(ctx, c.Member(i%3)), migrations, plan(5)...)
 			if err == nil {
 				var s *zk.Session
-				if s, err = c.Member(i % 3).Session(ctx); err == nil {
+				if s, err = source(ctx, c.Member(i%3)).Session(ctx); err == nil {
 					taken(t, ctx, s, 5)
 				}
 			}
@@ -198,7 +198,7 @@ func TestMigrateRunsExternalStepOnce(t *testing.T) {
 			}
 			return nil, nil
 		}}
-		done := started(6, func(i int) error { return recipes.Migrate(ctx, c.Member(i%3), migrations, step) })
+		done := started(6, func(i int) error { return recipes.Migrate(ctx, source(ctx, c.Member(i%3)), migrations, step) })
 		failed := 0
 		for range 6 {
 			if err := soon(t, "it hangs", done); err != nil {
@@ -206,10 +206,10 @@ func TestMigrateRunsExternalStepOnce(t *testing.T) {
 				failed++
 			}
 		}
-		must(t, recipes.Migrate(ctx, c.Member(0), migrations, step))
+		must(t, recipes.Migrate(ctx, source(ctx, c.Member(0)), migrations, step))
 		same(t, "failures and calls", []int{failed, int(calls.Load())}, 1, 2)
 		step.Name = "other tables"
-		disagrees(t, recipes.Migrate(ctx, c.Member(0), migrations, step), 0, recipes.ErrMismatch)
+		disagrees(t, recipes.Migrate(ctx, source(ctx, c.Member(0)), migrations, step), 0, recipes.ErrMismatch)
 	})
 }
 
@@ -227,6 +227,7 @@ func TestMigrateLockLost(t *testing.T) {
 		cut := make(chan struct{})
 		cuts := slices.Clone(steps)
 		cuts[2] = increments("add 1", func(context.Context, *zk.Session) {
+			c.MoveClients(false)
 			c.Isolate(at)
 			close(cut)
 		})
@@ -237,7 +238,7 @@ func TestMigrateLockLost(t *testing.T) {
 			must(t, next.Delete(ctx, path, -1))
 		}
 		must(t, recipes.Migrate(ctx, next, migrations, steps...))
-		c.Heal()
+		healCluster(c)
 		disagrees(t, soon(t, "it hangs", done), 2, recipes.ErrLost)
 		must(t, c.Quiesce(ctx))
 		taken(t, ctx, next, 2)
@@ -256,7 +257,7 @@ func TestMigrateFaults(t *testing.T) {
 				done := started(3, func(i int) error {
 					for {
 						some, cancel := context.WithTimeout(ctx, time.Duration(100+i*1000)*time.Millisecond)
-						err := recipes.Migrate(some, c.Member(i), migrations, steps...)
+						err := recipes.Migrate(some, source(ctx, c.Member(i)), migrations, steps...)
 						cancel()
 						if err == nil {
 							return nil
@@ -271,7 +272,7 @@ func TestMigrateFaults(t *testing.T) {
 					i := r.IntN(3)
 					switch r.IntN(4) {
 					case 0:
-						c.Isolate(i)
+						isolateMember(c, i)
 						time.Sleep(time.Duration(r.IntN(5000)) * time.Millisecond)
 					case 1:
 						c.DropForwards(i, 1+r.IntN(3))
@@ -280,7 +281,7 @@ func TestMigrateFaults(t *testing.T) {
 					case 3:
 						c.Member(i).TransferLeadership(ctx, "")
 					}
-					c.Heal()
+					healCluster(c)
 				}
 				all(t, "it hangs", 3, done)
 				taken(t, ctx, session(t, ctx, c.Member(0)), 10)
@@ -383,7 +384,7 @@ func TestMigrateLeaderDiesAfterCommit(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		steps := plan(3)
 		for i := range steps { // whichever write comes first: the lock, the step or the release
-			leaderDiesAfterCommit(t, ctx, c, steps[i].Name, func() error { return recipes.Migrate(ctx, c.Member(0), migrations, steps[:i+1]...) })
+			leaderDiesAfterCommit(t, ctx, c, steps[i].Name, func() error { return recipes.Migrate(ctx, source(ctx, c.Member(0)), migrations, steps[:i+1]...) })
 		}
 		taken(t, ctx, session(t, ctx, c.Member(0)), 3)
 	})
@@ -392,13 +393,13 @@ func TestMigrateLeaderDiesAfterCommit(t *testing.T) {
 // A restore takes steps back with their records: they are taken again.
 func TestMigrateRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-		must(t, recipes.Migrate(ctx, c.Member(0), migrations, plan(1)...))
+		must(t, recipes.Migrate(ctx, source(ctx, c.Member(0)), migrations, plan(1)...))
 		backup()
-		must(t, recipes.Migrate(ctx, c.Member(1), migrations, plan(3)...))
+		must(t, recipes.Migrate(ctx, source(ctx, c.Member(1)), migrations, plan(3)...))
 		restore()
 		s := session(t, ctx, c.Member(2))
 		taken(t, ctx, s, 1)
-		must(t, recipes.Migrate(ctx, c.Member(0), migrations, plan(3)...))
+		must(t, recipes.Migrate(ctx, source(ctx, c.Member(0)), migrations, plan(3)...))
 		taken(t, ctx, s, 3)
 	})
 }

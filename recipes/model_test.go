@@ -71,7 +71,7 @@ func TestModelStoresTypedValues(t *testing.T) {
 		wants(t, err, zk.ErrBadArguments)
 		wants(t, m.Put(nil, path, x), zk.ErrBadArguments)
 		must(t, s.DeleteTree(ctx, "/app"))
-		anywhere := recipes.Model[string]{Session: c.Member(1)}
+		anywhere := recipes.Model[string]{Session: source(ctx, c.Member(1))}
 		must(t, anywhere.Put(ctx, "/a/b/c", "plain"))
 		if x, _, err := anywhere.Get(ctx, "/a/b/c"); x != "plain" || err != nil {
 			t.Error(x, err)
@@ -170,19 +170,19 @@ func TestModelCost(t *testing.T) {
 // On a member it resumes with the next session.
 func TestModelReactions(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		m := recipes.NewModel[int](c.Member(0), "/app/{a}")
+		m := recipes.NewModel[int](source(ctx, c.Member(0)), "/app/{a}")
 		leaderDiesAfterCommit(t, ctx, c, "the first put", func() error { return m.Put(ctx, "/app/a", 1) })
 		leaderDiesAfterCommit(t, ctx, c, "put", func() error { return m.Put(ctx, "/app/a", 2) })
 		if x, st, err := m.Get(ctx, "/app/a"); x != 2 || st.Version != 1 || err != nil {
 			t.Errorf("%d, version %d, %v", x, st.Version, err)
 		}
-		s, err := c.Member(0).Session(ctx)
+		s, err := source(ctx, c.Member(0)).Session(ctx)
 		must(t, err)
 		bound := recipes.NewModel[int](s, "/app/{a}")
 		must(t, c.Expire(ctx, s))
 		wants(t, bound.Put(ctx, "/app/a", 3), zk.ErrSessionExpired)
 		must(t, m.Put(ctx, "/app/a", 3))
-		c.Isolate(0)
+		isolateMember(c, 0)
 		some, cancel := context.WithCancel(ctx)
 		done := started(1, func(int) error { return m.Put(some, "/app/a", 4) })
 		synctest.Wait()
@@ -194,6 +194,6 @@ func TestModelReactions(t *testing.T) {
 		if wants(t, err, context.Canceled); !zk.MaybeApplied(err) { // PEER-10
 			t.Errorf("%v: it may be written", err)
 		}
-		c.Heal()
+		healCluster(c)
 	})
 }

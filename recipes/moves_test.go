@@ -3,108 +3,92 @@
 package recipes_test
 
 import (
-	"go/ast"
-	"go/parser"
-	"go/token"
-	"path/filepath"
 	"regexp"
-	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+
+	"github.com/zk/zk/zktest"
 )
 
-// exactWork matches the fields and methods by which a test counts work or time, or
-// strikes with a fault at a chosen moment. A move adds work, and shifts that
-// moment. The simulator has moves and faults together.
-var exactWork = regexp.MustCompile(`^(Applied|Writes|Frames|Reads|LinearReads|Scanned|ReadMemStats|AllocsPerRun|` +
-	`Since|Sub|Crash|Pause|Isolate|Partition|Cut|Stall|Hold|Drop|Slow)$`)
-
-// onSteadyClients has the other tests that a move would mislead, and says why.
+// With -recipes.clients the connections of all clients keep breaking, except in
+// these tests. Each key says why. A test that counts only in passing belongs not
+// here, but calls holdClients.
 var onSteadyClients = map[string]*regexp.Regexp{
-	"it checks each read of a View, or how often a function runs": regexp.MustCompile(
-		`^TestAtomically(CommitsAllOrNothing|KeepsInvariants|Model|ObeysPrefixAndACLs|RetriesOnlyAfterConflict)$`),
-	"it expects each change of a cache by itself and at once": regexp.MustCompile(
-		`^TestCache(OmitsUnreadableZnodes|ReportsEachChangeOnce)$`),
-	"its table has faults": regexp.MustCompile(`Survives?(Faults|LostReplies)$|(Faults|Reactions|Events|AtEachStep)$`),
+	"it counts log entries or reads, and a move adds to both": regexp.MustCompile(
+		`^Test(\w*Cost\w*|DoubleBarrierWakeups|CounterCombines|RWLockAmongManyReaders|CacheOnClientSkipsWhatIsTooDeep|` +
+			`TakersStopRacing|QueueWakesOne|QueueBacklog|ConsumersOfOneQueueDoNotCollide|` +
+			`DueBacklogBeforeAnIDIsScannedOnce|WaitingWriterDoesNotSpin|EnterDoesNotDisturbLeave)(/|$)`),
+	"it counts round trips": regexp.MustCompile(
+		`^Test(ProviderServesManyCallersDuringChanges|CacheAndLiveKeepUpOnDistantClient|LockReachesClientWithoutRoundTrip)(/|$)`),
+	"it checks each read of a View or counts the runs, and a move ends the View and adds a run": regexp.MustCompile(
+		`^TestAtomically(CommitsAllOrNothing|Model|ObeysPrefixAndACLs|RetriesOnlyAfterConflict)(/|$)`),
 }
 
-// movesClients reports whether the connections of t's clients keep breaking.
+// movesClients reports whether t has clients whose connections keep breaking.
 func movesClients(t *testing.T) bool {
-	if !*onClients {
-		return false
-	}
-	test, _, _ := strings.Cut(t.Name(), "/")
 	for _, tests := range onSteadyClients {
-		if tests.MatchString(test) {
+		if tests.MatchString(t.Name()) {
 			return false
 		}
 	}
-	uses, err := namesInTests()
-	must(t, err)
-	return !isExact(test, uses, map[string]bool{})
+	return *onClients
 }
 
-// isExact reports whether the declaration called name leads to exactWork.
-func isExact(name string, uses map[string][]string, seen map[string]bool) bool {
-	if seen[name] {
-		return false
+// moving has the clusters of the running tests whose clients move.
+var moving sync.Map
+
+func startMoves(t *testing.T, c *zktest.Cluster) {
+	if movesClients(t) {
+		moving.Store(c, true)
+		t.Cleanup(func() { moving.Delete(c) })
+		c.MoveClients(true)
 	}
-	seen[name] = true
-	for _, used := range uses[name] {
-		if exactWork.MatchString(used) || !token.IsExported(used) && isExact(used, uses, seen) {
-			return true
-		}
-	}
-	return false
 }
 
-// namesInTests returns, for each function, method and variable of the tests, what
-// it calls, the tables that it ranges over, and the exported fields that it uses.
-var namesInTests = sync.OnceValues(func() (map[string][]string, error) {
-	uses := map[string][]string{}
-	files, _ := filepath.Glob("*_test.go")
-	for _, name := range files {
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
-		if err != nil {
-			return nil, err
-		}
-		ast.Inspect(file, func(n ast.Node) bool {
-			switch n := n.(type) {
-			case *ast.FuncDecl:
-				uses[n.Name.Name] = append(uses[n.Name.Name], namesIn(n)...)
-			case *ast.ValueSpec:
-				uses[n.Names[0].Name] = append(uses[n.Names[0].Name], namesIn(n)...)
-			default:
-				return true
-			}
-			return false
-		})
+// holdClients keeps the connections until moveClients, for a part of a test that
+// counts, or that stages a fault. Call it on the test's own goroutine.
+func holdClients(c *zktest.Cluster) {
+	if _, ok := moving.Load(c); ok {
+		c.MoveClients(false)
+		synctest.Wait() // for a move that has begun
 	}
-	return uses, nil
-})
+}
 
-func namesIn(decl ast.Node) (names []string) {
-	ast.Inspect(decl, func(n ast.Node) bool {
-		switch n := n.(type) {
-		case *ast.SelectorExpr:
-			if pkg, ok := n.X.(*ast.Ident); n.Sel.IsExported() && !(ok && pkg.Name == "strings") { // which has a Cut too
-				names = append(names, n.Sel.Name)
-			}
-		case *ast.CallExpr:
-			switch fun := n.Fun.(type) {
-			case *ast.Ident:
-				names = append(names, fun.Name)
-			case *ast.SelectorExpr:
-				if !fun.Sel.IsExported() {
-					names = append(names, fun.Sel.Name)
-				}
-			}
-		case *ast.RangeStmt:
-			if table, ok := n.X.(*ast.Ident); ok {
-				names = append(names, table.Name)
-			}
+func moveClients(c *zktest.Cluster) {
+	if _, ok := moving.Load(c); ok {
+		c.MoveClients(true)
+	}
+}
+
+// A client of these tests knows only one member, and cannot attach again while
+// that has no quorum. A break would then change the fault that the test has staged.
+// So tests use the functions below, which hold the clients until healCluster.
+
+func isolateMember(c *zktest.Cluster, i int) {
+	holdClients(c)
+	c.Isolate(i)
+}
+
+func partitionMembers(c *zktest.Cluster, groups ...[]int) {
+	holdClients(c)
+	c.Partition(groups...)
+}
+
+func crashMember(c *zktest.Cluster, i int) error {
+	left := 0
+	for other := range c.Len() {
+		if other != i && c.Up(other) {
+			left++
 		}
-		return true
-	})
-	return names
+	}
+	if 0 < left && left <= c.Len()/2 {
+		holdClients(c)
+	}
+	return c.Crash(i)
+}
+
+func healCluster(c *zktest.Cluster) {
+	c.Heal()
+	moveClients(c)
 }

@@ -114,13 +114,13 @@ func TestCronContinuesAfterPanic(t *testing.T) {
 				running, stop := context.WithCancel(ctx)
 				defer stop()
 				done := started(1, func(int) error {
-					return newCron(c.Member(0)).Run(running, func(context.Context, *recipes.Tick) error { return bug() })
+					return newCron(source(ctx, c.Member(0))).Run(running, func(context.Context, *recipes.Tick) error { return bug() })
 				})
-				failed := awaitStatus(t, ctx, c.Member(0), func(st recipes.CronStatus) bool { return st.Error != "" })
+				failed := awaitStatus(t, ctx, source(ctx, c.Member(0)), func(st recipes.CronStatus) bool { return st.Error != "" })
 				if !strings.Contains(failed.Error, cause) || failed.Attempt != 1 {
 					t.Errorf("%+v", failed)
 				}
-				awaitStatus(t, ctx, c.Member(0), func(st recipes.CronStatus) bool { return st.Last.After(failed.Last) })
+				awaitStatus(t, ctx, source(ctx, c.Member(0)), func(st recipes.CronStatus) bool { return st.Last.After(failed.Last) })
 				stop()
 				wants(t, soon(t, "Run does not return", done), context.Canceled)
 			})
@@ -131,7 +131,7 @@ func TestCronContinuesAfterPanic(t *testing.T) {
 // VAL-S3.
 func TestLiveKeepsLastGoodAfterPanic(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		v := &recipes.Value[string]{Session: c.Member(0), Path: "/v", Codec: poisonedCodec{}, Default: "first"}
+		v := &recipes.Value[string]{Session: source(ctx, c.Member(0)), Path: "/v", Codec: poisonedCodec{}, Default: "first"}
 		following, stop := context.WithCancel(ctx)
 		defer stop()
 		live, err := v.Live(following)

@@ -91,7 +91,7 @@ func TestPartitionerWithDifferentShardLists(t *testing.T) {
 		at := map[string]int{}
 		done := make(chan error, 4)
 		for i, items := range [][]string{{"a", "b", "c", "d"}, {"a", "b", "c", "d"}, {"c", "d", "e", "f", "g", "h"}, {"c", "d", "e", "f", "g", "h"}} {
-			p := recipes.NewPartitioner(c.Member(0), "/shards", fmt.Sprint(i), items)
+			p := recipes.NewPartitioner(source(ctx, c.Member(0)), "/shards", fmt.Sprint(i), items)
 			go func() {
 				done <- p.Run(some, func(ctx context.Context, item string, _ *recipes.Held) error {
 					mu.Lock()

@@ -57,7 +57,7 @@ func ownerOf(t *testing.T, ctx context.Context, p *recipes.Partitioner, key stri
 // same shards in every release (PART-S5).
 func TestPartitionerKeys(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		ten, eleven := routable(c.Member(0), "a", itemNames(10)), routable(c.Member(0), "b", itemNames(11))
+		ten, eleven := routable(source(ctx, c.Member(0)), "a", itemNames(10)), routable(source(ctx, c.Member(0)), "b", itemNames(11))
 		for key, want := range map[string]string{"shard-3": "shard-3", "": "shard-3", "alice": "shard-4", "a/ü\x00": "shard-1"} {
 			if got := ownerOf(t, ctx, ten, key); got != (recipes.Owner{Item: want}) {
 				t.Errorf("%q: %+v, want %s", key, got, want)
@@ -76,7 +76,7 @@ func TestPartitionerKeys(t *testing.T) {
 				t.Errorf("%s has %d keys", item, keys[item])
 			}
 		}
-		if o := ownerOf(t, ctx, routable(c.Member(0), "c", nil), "alice"); o != (recipes.Owner{}) {
+		if o := ownerOf(t, ctx, routable(source(ctx, c.Member(0)), "c", nil), "alice"); o != (recipes.Owner{}) {
 			t.Errorf("without items: %+v", o)
 		}
 	})

@@ -141,7 +141,7 @@ func onShardFleet(t *testing.T, items int, fn func(t *testing.T, ctx context.Con
 	t.Helper()
 	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		fn(t, ctx, newShardFleet(t, sc, items))
-		sc.c.Heal()
+		healCluster(sc.c)
 		residue(t, ctx, sc.c, "/app")
 	})
 }
@@ -162,7 +162,7 @@ func TestPartitionerGivesEachShardOneOwner(t *testing.T) {
 		if n := moved(one, two); n == 0 || n > len(f.items) {
 			t.Errorf("%d moved", n)
 		}
-		c := f.hire(ctx, f.c.Member(f.at[0]), "c")
+		c := f.hire(ctx, source(ctx, f.c.Member(f.at[0])), "c")
 		eventually(t, "c gets nothing", func() bool { return maps.Equal(f.shared(a, b, c), f.want("a", "b", "c")) })
 		three := f.shared(a, b, c)
 		begun := f.count()
@@ -268,33 +268,34 @@ func TestPartitionerDebouncesChurn(t *testing.T) {
 func TestPartitionerReactions(t *testing.T) {
 	for event, fn := range map[string]func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker){
 		"session expired": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
-			s, err := m.Session(ctx)
+			s, err := source(ctx, m).Session(ctx)
 			must(t, err)
 			must(t, f.c.Expire(ctx, s))
 		},
 		"session suspended": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
-			s, err := m.Session(ctx)
+			s, err := source(ctx, m).Session(ctx)
 			must(t, err)
+			holdClients(f.c)
 			f.c.Network().Cut(zktest.Name(f.at[0]), zktest.Name(leader(t, ctx, f.c)))
 			eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
 			synctest.Wait()
 			if left := a.p.Owned(); len(left) > 0 { // exclusion is pessimistic
 				t.Errorf("suspended and works on %q", left)
 			}
-			f.c.Heal()
+			healCluster(f.c)
 		},
 		"partitioned": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
-			f.c.Isolate(f.at[0])
+			isolateMember(f.c, f.at[0])
 			f.shared(b) // it has all, because a has none
 			if left := a.p.Owned(); len(left) > 0 {
 				t.Errorf("partitioned and works on %q", left)
 			}
-			f.c.Heal()
+			healCluster(f.c)
 		},
 		"no quorum": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
-			f.c.Partition([]int{0}, []int{1}, []int{2})
+			partitionMembers(f.c, []int{0}, []int{1}, []int{2})
 			eventually(t, "a continues", func() bool { return len(a.p.Owned()) == 0 })
-			f.c.Heal()
+			healCluster(f.c)
 		},
 		"leader changes": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			before := f.count()
@@ -347,7 +348,7 @@ func TestPartitionerReactions(t *testing.T) {
 			g := &recipes.Group{Session: f.s[2], Path: "/app/shards/party", Layout: recipes.Shallow}
 			var p *recipes.Presence
 			leaveBehind(t, ctx, f.c, f.at[0], f.s[1], func() { p = join(t, ctx, g, "z", "") })
-			f.c.Heal()
+			healCluster(f.c)
 			must(t, f.s[0].Sync(ctx))
 			must(t, p.Stop(ctx))
 		},
@@ -355,7 +356,7 @@ func TestPartitionerReactions(t *testing.T) {
 		t.Run(event, func(t *testing.T) {
 			onShardFleet(t, 8, func(t *testing.T, ctx context.Context, f *shardFleet) {
 				m := f.c.Member(f.at[0])
-				a := f.hire(ctx, m, "a")
+				a := f.hire(ctx, source(ctx, m), "a")
 				b := f.hire(ctx, f.s[1], "b")
 				settled := func() {
 					t.Helper()
@@ -371,9 +372,9 @@ func TestPartitionerReactions(t *testing.T) {
 	}
 	t.Run("process dies", func(t *testing.T) {
 		onShardFleet(t, 8, func(t *testing.T, ctx context.Context, f *shardFleet) {
-			a, b := f.hire(ctx, f.c.Member(f.at[0]), "a"), f.hire(ctx, f.s[1], "b")
+			a, b := f.hire(ctx, source(ctx, f.c.Member(f.at[0])), "a"), f.hire(ctx, f.s[1], "b")
 			eventually(t, "not settled", func() bool { return maps.Equal(f.shared(a, b), f.want("a", "b")) })
-			must(t, f.c.Crash(f.at[0]))
+			must(t, crashMember(f.c, f.at[0]))
 			wants(t, soon(t, "Run does not return", a.done), zk.ErrClosed)
 			f.shared(b)
 			b.retire()
@@ -392,7 +393,7 @@ func TestPartitionerReactions(t *testing.T) {
 	t.Run("backup restored", func(t *testing.T) {
 		onShardFleet(t, 8, func(t *testing.T, ctx context.Context, f *shardFleet) {
 			m0, m1 := f.c.Member(f.at[0]), f.c.Member(f.at[1])
-			a, b := f.hire(ctx, m0, "a"), f.hire(ctx, m1, "b")
+			a, b := f.hire(ctx, source(ctx, m0), "a"), f.hire(ctx, source(ctx, m1), "b")
 			settled := func() {
 				t.Helper()
 				eventually(t, "not settled", func() bool { return maps.Equal(f.shared(a, b), f.want("a", "b")) })

@@ -22,11 +22,11 @@ func TestPresenceRepublishesNewestData(t *testing.T) {
 		t.Run(fmt.Sprint(d), func(t *testing.T) {
 			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				m := sc.c.Member(sc.at[0])
-				p := recipes.NewPresence(m, "/app/here/p", []byte("old"))
+				p := recipes.NewPresence(source(ctx, m), "/app/here/p", []byte("old"))
 				must(t, p.Start(ctx))
-				s, err := m.Session(ctx)
+				s, err := source(ctx, m).Session(ctx)
 				must(t, err)
-				sc.c.Isolate(sc.at[0])
+				isolateMember(sc.c, sc.at[0])
 				time.Sleep(d)
 				set := make(chan error, 1)
 				go func() { set <- p.Set(ctx, []byte("new")) }()
@@ -34,7 +34,7 @@ func TestPresenceRepublishesNewestData(t *testing.T) {
 					_, err := sc.c.Member(sc.at[1]).Ephemerals(ctx, s.ID())
 					return err != nil
 				})
-				sc.c.Heal()
+				healCluster(sc.c)
 				must(t, soon(t, "not set", set))
 				for range 3 { // PEER-62: CURATOR-146, CURATOR-181
 					z := sc.only(t, ctx, "new", zk.Znode{})
@@ -58,7 +58,7 @@ func TestPresenceDoesNotAdoptOldZnode(t *testing.T) {
 		former := session(t, ctx, sc.c.Member(sc.at[0]))
 		_, err := former.Create(ctx, "/app/here/p", []byte("former"), zk.Ephemeral|zk.Parents)
 		must(t, err)
-		p := recipes.NewPresence(sc.c.Member(sc.at[0]), "/app/here/p", []byte("now"))
+		p := recipes.NewPresence(source(ctx, sc.c.Member(sc.at[0])), "/app/here/p", []byte("now"))
 		started := make(chan error, 1)
 		go func() { started <- p.Start(ctx) }()
 		synctest.Wait()
@@ -68,7 +68,7 @@ func TestPresenceDoesNotAdoptOldZnode(t *testing.T) {
 		must(t, former.Close())
 		must(t, soon(t, "not started", started))
 		z := sc.only(t, ctx, "now", zk.Znode{})
-		if s, err := sc.c.Member(sc.at[0]).Session(ctx); err != nil || z.Stat.EphemeralOwner != s.ID() {
+		if s, err := source(ctx, sc.c.Member(sc.at[0])).Session(ctx); err != nil || z.Stat.EphemeralOwner != s.ID() {
 			t.Errorf("%+v, %v", z, err)
 		}
 		must(t, p.Stop(ctx))
@@ -81,7 +81,7 @@ func TestPresenceDoesNotAdoptOldZnode(t *testing.T) {
 func TestPresenceSurvivesReapedParent(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{ReapInterval: time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		g, r := recipes.NewGroup(m, "/a/b/group"), recipes.NewRegistry[string](m, "/a/b/services")
+		g, r := recipes.NewGroup(source(ctx, m), "/a/b/group"), recipes.NewRegistry[string](source(ctx, m), "/a/b/services")
 		for i := range 200 { // PEER-20
 			p, err := g.Join(ctx, "p", nil)
 			must(t, err)

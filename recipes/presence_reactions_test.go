@@ -22,16 +22,17 @@ var presenceReactions = []struct {
 	fn    func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member)
 }{
 	{"session suspended", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
 		z := sc.only(t, ctx, "a", zk.Znode{})
-		s, err := m.Session(ctx)
+		s, err := source(ctx, m).Session(ctx)
 		must(t, err)
 		l := leader(t, ctx, sc.c)
+		holdClients(sc.c)
 		sc.c.Network().Cut(zktest.Name(sc.at[0]), zktest.Name(l))
 		eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
 		must(t, p.err()) // optimistic: it may still be there
-		sc.c.Heal()
+		healCluster(sc.c)
 		eventually(t, "not active", func() bool { return s.State() == zk.StateActive })
 		must(t, p.set(ctx, "b"))
 		if now := sc.only(t, ctx, "b", zk.Znode{}); now.Stat.Czxid != z.Stat.Czxid {
@@ -40,12 +41,12 @@ var presenceReactions = []struct {
 		must(t, p.stop(ctx))
 	}},
 	{"session expired", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
 		must(t, p.set(ctx, "b"))
 		z := sc.only(t, ctx, "b", zk.Znode{})
 		for range 3 { // REG-L1, REG-S3, PEER-62: again and again, with what was set last
-			s, err := m.Session(ctx)
+			s, err := source(ctx, m).Session(ctx)
 			must(t, err)
 			must(t, sc.c.Expire(ctx, s))
 			after := z
@@ -53,7 +54,7 @@ var presenceReactions = []struct {
 				after = zk.Znode{}
 			}
 			z = sc.only(t, ctx, "b", after)
-			if now, err := m.Session(ctx); err != nil || !k.stays && z.Stat.EphemeralOwner != now.ID() {
+			if now, err := source(ctx, m).Session(ctx); err != nil || !k.stays && z.Stat.EphemeralOwner != now.ID() {
 				t.Fatalf("%+v, the session is %v, %v", z, now.ID(), err)
 			}
 			synctest.Wait()
@@ -80,7 +81,7 @@ var presenceReactions = []struct {
 		}
 	}},
 	{"leader changes", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
 		z := sc.only(t, ctx, "a", zk.Znode{})
 		for range 3 {
@@ -94,9 +95,9 @@ var presenceReactions = []struct {
 		must(t, p.stop(ctx))
 	}},
 	{"no quorum", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
-		sc.c.Partition([]int{0}, []int{1}, []int{2})
+		partitionMembers(sc.c, []int{0}, []int{1}, []int{2})
 		some, cancel := context.WithTimeout(ctx, 30*time.Second)
 		err := p.set(some, "b")
 		cancel()
@@ -104,19 +105,19 @@ var presenceReactions = []struct {
 		if !zk.MaybeApplied(err) {
 			t.Errorf("%v does not say that it may be written", err)
 		}
-		sc.c.Heal()
+		healCluster(sc.c)
 		sc.only(t, ctx, "b", zk.Znode{})
 		must(t, p.stop(ctx))
 	}},
 	{"partitioned", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
 		z := sc.only(t, ctx, "a", zk.Znode{})
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		if !k.stays {
 			eventually(t, "it is still there", func() bool { return len(sc.here(t, ctx)) == 0 })
 		}
-		sc.c.Heal()
+		healCluster(sc.c)
 		if k.stays {
 			z = zk.Znode{}
 		}
@@ -124,13 +125,13 @@ var presenceReactions = []struct {
 		must(t, p.stop(ctx))
 	}},
 	{"ctx is canceled", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		_, err := m.Session(ctx)
+		_, err := source(ctx, m).Session(ctx)
 		must(t, err)
 		sc.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
 		outcomes := map[bool]int{}
 		for d := time.Duration(0); d < 40*time.Millisecond; d += time.Millisecond {
 			some, cancel := context.WithTimeout(ctx, d)
-			p := k.make(m, "a")
+			p := k.make(source(ctx, m), "a")
 			began := time.Now()
 			err := p.start(some)
 			cancel()
@@ -153,25 +154,25 @@ var presenceReactions = []struct {
 		sc.nobody(t, ctx, "left by one who gave up")
 	}},
 	{"ctx is canceled while partitioned", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		_, err := m.Session(ctx)
+		_, err := source(ctx, m).Session(ctx)
 		must(t, err)
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		some, cancel := context.WithTimeout(ctx, time.Second)
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		err = p.start(some)
 		cancel()
 		wants(t, err, context.DeadlineExceeded)
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, p.stop(ctx))
 		sc.nobody(t, ctx, "left by one who gave up")
 	}},
 	{"process dies", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
-		s, err := m.Session(ctx)
+		s, err := source(ctx, m).Session(ctx)
 		must(t, err)
 		began := time.Now()
-		must(t, sc.c.Crash(sc.at[0]))
+		must(t, crashMember(sc.c, sc.at[0]))
 		synctest.Wait()
 		wants(t, p.err(), zk.ErrClosed)
 		switch {
@@ -192,7 +193,7 @@ var presenceReactions = []struct {
 		p.stop(ctx)
 	}},
 	{"process ends", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
 		must(t, m.Shutdown(ctx))
 		synctest.Wait()
@@ -205,7 +206,7 @@ var presenceReactions = []struct {
 		p.stop(ctx)
 	}},
 	{"operator deletes the znode", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
 		must(t, p.set(ctx, "b"))
 		z := sc.only(t, ctx, "b", zk.Znode{})
@@ -220,7 +221,7 @@ var presenceReactions = []struct {
 		must(t, p.stop(ctx))
 	}},
 	{"operator deletes the tree", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
 		z := sc.only(t, ctx, "a", zk.Znode{})
 		for range 3 {
@@ -230,7 +231,7 @@ var presenceReactions = []struct {
 		must(t, p.stop(ctx))
 	}},
 	{"operator changes the data", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
 		z := sc.only(t, ctx, "a", zk.Znode{})
 		_, err := sc.s[1].Set(ctx, z.Path, []byte("operator"), zk.AnyVersion)
@@ -246,7 +247,7 @@ var presenceReactions = []struct {
 		must(t, p.start(ctx))
 		z := sc.only(t, ctx, "a", zk.Znode{})
 		leaveBehind(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, sc.s[1].Delete(ctx, z.Path, zk.AnyVersion)) })
-		sc.c.Heal()
+		healCluster(sc.c)
 		sc.only(t, ctx, "a", z) // E8: the snapshot has brought the deletion
 		must(t, p.stop(ctx))
 	}},
@@ -254,7 +255,7 @@ var presenceReactions = []struct {
 		var before, with bytes.Buffer
 		_, err := sc.c.Member(sc.at[1]).Backup(ctx, &before)
 		must(t, err)
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
 		z := sc.only(t, ctx, "a", zk.Znode{})
 		_, err = sc.c.Member(sc.at[1]).Backup(ctx, &with)
@@ -273,10 +274,10 @@ var presenceReactions = []struct {
 		must(t, p.stop(ctx))
 	}},
 	{"answers lost", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		_, err := m.Session(ctx)
+		_, err := source(ctx, m).Session(ctx)
 		must(t, err)
 		for n := range 4 {
-			p := k.make(m, "a")
+			p := k.make(source(ctx, m), "a")
 			sc.c.DropForwards(sc.at[0], n)
 			must(t, p.start(ctx)) // PEER-04: one, and it is known
 			z := sc.only(t, ctx, "a", zk.Znode{})
@@ -293,9 +294,9 @@ var presenceReactions = []struct {
 		}
 	}},
 	{"stopped while partitioned", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		p := k.make(m, "a")
+		p := k.make(source(ctx, m), "a")
 		must(t, p.start(ctx))
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		if !k.stays {
 			eventually(t, "it is still there", func() bool { return len(sc.here(t, ctx)) == 0 })
 		}
@@ -305,7 +306,7 @@ var presenceReactions = []struct {
 		if !k.ttl { // there is nothing to remove
 			wants(t, err, context.DeadlineExceeded)
 		}
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, p.stop(ctx)) // waits
 		if k.ttl {
 			must(t, sc.s[1].Delete(ctx, "/app/here/p", zk.AnyVersion))
@@ -313,11 +314,11 @@ var presenceReactions = []struct {
 		sc.nobody(t, ctx, "after Stop") // PEER-62: a phantom
 	}},
 	{"stopped while it is re-created", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
-		_, err := m.Session(ctx)
+		_, err := source(ctx, m).Session(ctx)
 		must(t, err)
 		sc.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
 		for d := time.Duration(0); d < 25*time.Millisecond; d += testsize.Pick[time.Duration](5, 5, 1) * time.Millisecond {
-			p := k.make(m, "a")
+			p := k.make(source(ctx, m), "a")
 			must(t, p.start(ctx))
 			must(t, sc.s[1].Delete(ctx, sc.only(t, ctx, "a", zk.Znode{}).Path, zk.AnyVersion))
 			time.Sleep(d)
@@ -340,7 +341,7 @@ var presenceReactions = []struct {
 		_, err := sc.s[2].Create(ctx, "/app/here/p", []byte("other"), zk.Ephemeral|zk.Parents)
 		must(t, err)
 		must(t, sc.c.Quiesce(ctx))
-		p := k.make(m, "mine")
+		p := k.make(source(ctx, m), "mine")
 		started := make(chan error, 1)
 		go func() { started <- p.start(ctx) }()
 		if k.busy || k.ttl {
@@ -368,7 +369,7 @@ func TestPresenceReactions(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/%s", k.name, r.event), func(t *testing.T) {
 				onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 					r.fn(t, ctx, sc, k, sc.c.Member(sc.at[0]))
-					sc.c.Heal()
+					healCluster(sc.c)
 					residue(t, ctx, sc.c, "/app")
 				})
 			})

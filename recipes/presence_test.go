@@ -254,6 +254,7 @@ func TestPresenceReplace(t *testing.T) {
 		first, second := recipes.NewPresence(a, "/p", []byte("first")), recipes.NewPresence(b, "/p", []byte("second"))
 		first.Replace, second.Replace = true, true
 		must(t, first.Start(ctx))
+		holdClients(c)
 		at := c.Member(0).Applied()
 		w, err := watcher.Watch(ctx, "/p", zk.WatchNode)
 		must(t, err)
@@ -312,7 +313,7 @@ func TestPresenceRefused(t *testing.T) {
 		writes := c.Member(0).Stats().Writes
 		time.Sleep(10 * time.Minute)
 		wants(t, p.Err(), zk.ErrNoAuth)
-		if n := c.Member(0).Stats().Writes - writes; n > 500 {
+		if n := c.Member(0).Stats().Writes - writes; n > 500 && !movesClients(t) {
 			t.Errorf("%d writes", n)
 		}
 		_, err = own.SetACL(ctx, "/dir", zk.OpenACL(), zk.AnyVersion)
@@ -331,11 +332,12 @@ func TestTTLPresence(t *testing.T) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
 		there := func() bool { _, ok, err := s.Exists(ctx, "/p"); must(t, err); return ok }
-		a, b := recipes.NewTTLPresence(m, "/p", ttl), recipes.NewTTLPresence(s, "/p", ttl)
+		a, b := recipes.NewTTLPresence(source(ctx, m), "/p", ttl), recipes.NewTTLPresence(s, "/p", ttl)
 		a.Data, b.Data = []byte("a"), []byte("b")
 		must(t, a.Start(ctx))
 		st, _, err := s.Exists(ctx, "/p")
 		must(t, err)
+		holdClients(c)
 		synctest.Wait()
 		z := m.Applied()
 		time.Sleep(20*ttl + time.Second)
@@ -348,6 +350,7 @@ func TestTTLPresence(t *testing.T) {
 		if n := m.Applied() - z; n < 59 || n > 61 { // together
 			t.Errorf("%d writes", n)
 		}
+		moveClients(c)
 		must(t, a.Stop(ctx))
 		wants(t, a.Err(), zk.ErrClosed)
 		time.Sleep(10 * ttl)
@@ -410,17 +413,17 @@ func TestTTLPresenceOfALeaderThatIsBehind(t *testing.T) {
 		var sessions []*zk.Session
 		for i := 1; i < 3; i++ {
 			sessions = append(sessions, session(t, ctx, c.Member(i)))
-			p := recipes.NewTTLPresence(c.Member(i), "/p", ttl)
+			p := recipes.NewTTLPresence(source(ctx, c.Member(i)), "/p", ttl)
 			must(t, p.Start(ctx))
 			keepers = append(keepers, p)
 		}
-		c.Partition([]int{0}, []int{1}, []int{2})
+		partitionMembers(c, []int{0}, []int{1}, []int{2})
 		time.Sleep(5 * ttl)
 		for _, s := range sessions {
 			s.Now() // it never goes back
 		}
-		must(t, c.Crash(0))
-		c.Heal()
+		must(t, crashMember(c, 0))
+		healCluster(c)
 		l := c.Member(leader(t, ctx, c))
 		must(t, l.Ready(ctx))
 		z := l.Applied()
@@ -455,6 +458,7 @@ func TestPresenceArguments(t *testing.T) {
 			return p.Run(ctx, func(context.Context, string, *recipes.Held) error { return nil })
 		}
 		list := func(_ any, err error) error { return err }
+		holdClients(c)
 		before := c.Member(0).Stats().Writes
 		for what, err := range map[string]error{
 			"start without ctx":         p.Start(nil),
@@ -645,13 +649,13 @@ func TestLongWaitsAreLogged(t *testing.T) {
 		must(t, second.Stop(ctx))
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		must(t, recipes.NewBarrier(c.Member(0), "/services").Wait(some))
+		must(t, recipes.NewBarrier(source(ctx, c.Member(0)), "/services").Wait(some))
 		_, err := session(t, ctx, c.Member(0)).Create(ctx, "/services/web", nil, zk.Persistent|zk.Parents)
 		must(t, err)
-		if wants(t, recipes.NewBarrier(c.Member(0), "/services").Wait(some), context.DeadlineExceeded); !log.has("path=/services") {
+		if wants(t, recipes.NewBarrier(source(ctx, c.Member(0)), "/services").Wait(some), context.DeadlineExceeded); !log.has("path=/services") {
 			t.Error("it waits at the parent of others without a word")
 		}
-		in, err := recipes.NewRegistry[int](c.Member(0), "/services").Register(ctx, recipes.Instance[int]{Name: "web", ID: "1"})
+		in, err := recipes.NewRegistry[int](source(ctx, c.Member(0)), "/services").Register(ctx, recipes.Instance[int]{Name: "web", ID: "1"})
 		must(t, err)
 		if !log.has("/services/web/1") {
 			t.Error("an instance that nobody picks is registered without a word")

@@ -70,7 +70,8 @@ func TestWaitersThatDoNotRespondArePassedOver(t *testing.T) {
 					_, err = s.Txn(ctx, zk.OpClaim("/q", nil), zk.OpClaim("/q", nil), zk.OpClaim("/q", nil))
 					must(t, err)
 				}
-				ran, q := idleWorkers(t, ctx, c, 2), recipes.NewQueue[int](c.Member(0), "/q")
+				ran, q := idleWorkers(t, ctx, c, 2), recipes.NewQueue[int](source(ctx, c.Member(0)), "/q")
+				holdClients(c) // a worker that misses its turn in a move is passed over too
 				for i := range 5 {
 					if i == 3 {
 						within = 50 * time.Millisecond // by now they are all known
@@ -141,7 +142,7 @@ func TestTakersStopRacing(t *testing.T) {
 				}
 			}()
 		}
-		q, before := recipes.NewQueue[int](c.Member(0), "/q"), int64(0)
+		q, before := recipes.NewQueue[int](source(ctx, c.Member(0)), "/q"), int64(0)
 		for i := range 20 {
 			if i == 10 {
 				before = writesOf(c)

@@ -28,8 +28,8 @@ func eachLayout(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zkte
 	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.Curator, recipes.CuratorDelay} {
 		t.Run(layout.String(), func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				fn(t, ctx, c, &textQueue{Session: c.Member(0), Path: "/app/jobs", Layout: layout},
-					&textQueue{Session: c.Member(0), Path: "/app/dead", Layout: layout})
+				fn(t, ctx, c, &textQueue{Session: source(ctx, c.Member(0)), Path: "/app/jobs", Layout: layout},
+					&textQueue{Session: source(ctx, c.Member(0)), Path: "/app/dead", Layout: layout})
 			})
 		})
 	}
@@ -60,7 +60,16 @@ func workUntil[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T], n 
 	defer stop()
 	done := make(chan error, 1)
 	go func() { done <- work(some) }()
-	eventually(t, fmt.Sprintf("%s does not get %d jobs", q.Path, n), func() bool { return len(listJobs(t, ctx, q)) == n })
+	eventually(t, fmt.Sprintf("%s does not get %d jobs", q.Path, n), func() bool {
+		listed := 0
+		for _, err := range q.Jobs(ctx, "") {
+			if errors.Is(err, zk.ErrSessionExpired) { // work may end the session during a client's read
+				return false
+			}
+			listed++
+		}
+		return listed == n
+	})
 	stop()
 	if err := <-done; !recipes.Ended(some, err) {
 		t.Fatal(err)
@@ -146,13 +155,13 @@ func TestLateClaimIsNoAttempt(t *testing.T) {
 		at := follower(t, ctx, c)
 		q := newQueue(session(t, ctx, c.Member(at)))
 		must(t, q.Put(ctx, 1))
-		c.Isolate(at)
+		isolateMember(c, at)
 		some, stop := context.WithCancel(ctx)
 		late := receiving(some, q)
 		time.Sleep(100 * time.Millisecond)
 		stop()
 		wants(t, (<-late).err, context.Canceled)
-		c.Heal()
+		healCluster(c)
 		eventually(t, "the claim is not refunded", func() bool {
 			job := listJobs(t, ctx, q)[0]
 			return dataOf(t, ctx, c.Member(at), "/q/entries/"+job.Name).Stat.Cversion == 2 && !job.Claimed && job.Attempts == 0
@@ -182,7 +191,7 @@ func TestWorkStoppedDuringClaim(t *testing.T) {
 func TestWorkStoppedWhilePartitioned(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
 		must(t, jobs.Put(ctx, "a"))
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		some, stop := context.WithTimeout(ctx, 100*time.Millisecond)
 		defer stop()
 		began := time.Now()
@@ -197,7 +206,7 @@ func TestWorkStoppedWhilePartitioned(t *testing.T) {
 // fields.
 func TestDeadLettersKeepTheirBytes(t *testing.T) {
 	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {
-		raw, err := recipes.OpenQueue(ctx, c.Member(0), jobs.Path, jobs.Layout)
+		raw, err := recipes.OpenQueue(ctx, source(ctx, c.Member(0)), jobs.Path, jobs.Layout)
 		must(t, err)
 		stored := []string{"\xff{", ` "spaced" `, `"a"`, `"b"`, `"c"`}
 		for _, data := range stored {
@@ -217,7 +226,7 @@ func TestDeadLettersKeepTheirBytes(t *testing.T) {
 		if st, err := dead.Stats(ctx); st.DeadLetters != len(stored) || err != nil {
 			t.Errorf("%+v, %v", st, err)
 		}
-		tool, err := recipes.OpenQueue(ctx, c.Member(0), dead.Path, 0) // cannot tell CuratorDelay from Curator
+		tool, err := recipes.OpenQueue(ctx, source(ctx, c.Member(0)), dead.Path, 0) // cannot tell CuratorDelay from Curator
 		must(t, err)
 		if n, err := tool.Redrive(ctx, nil); n != len(stored) || err != nil {
 			t.Fatalf("%d redriven, %v", n, err)
@@ -464,7 +473,7 @@ func TestEnqueueDeduplicates(t *testing.T) {
 
 func TestEnqueueOptions(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{ReapInterval: time.Hour}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		q := &textQueue{Session: c.Member(0), Path: "/q", MaxItems: 2}
+		q := &textQueue{Session: source(ctx, c.Member(0)), Path: "/q", MaxItems: 2}
 		for _, opt := range []recipes.EnqueueOptions{
 			{Key: strings.Repeat("k", 513)}, {Window: time.Second}, {Key: "k", Window: -1}, {Key: "k", Window: 1e17}, {Delay: -1},
 		} {

@@ -67,7 +67,7 @@ func TestConsumerCatchesUpFromSnapshot(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				l, f := leader(t, ctx, c), follower(t, ctx, c)
 				s := session(t, ctx, c.Member(l))
-				far, q := newQueue(s), newQueue(c.Member(f))
+				far, q := newQueue(s), newQueue(source(ctx, c.Member(f)))
 				must(t, far.Put(ctx, 0))
 				same(t, "before", take(t, ctx, q, 1), 0)
 				ch := receiving(ctx, q)
@@ -75,14 +75,14 @@ func TestConsumerCatchesUpFromSnapshot(t *testing.T) {
 				if kind == "by a snapshot" {
 					leaveBehind(t, ctx, c, f, s, put)
 				} else {
-					c.Isolate(f)
+					isolateMember(c, f)
 					time.Sleep(time.Second)
 					put()
 				}
 				if kind == "healed late" {
 					time.Sleep(time.Minute)
 				}
-				c.Heal()
+				healCluster(c)
 				must(t, received(t, ch, 1).Ack(ctx)) // PEER-49, Q-L2, on the next session if healed late
 				ch = receiving(ctx, q)
 				must(t, received(t, ch, 2).Ack(ctx))
@@ -106,7 +106,7 @@ func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 			a, b := newQueue(s), newQueue(s)
 			must(t, far.PutAll(ctx, 1, 2, 3))
 			must(t, s.Sync(ctx))
-			c.Isolate(f)
+			isolateMember(c, f)
 			first := receiving(ctx, a)
 			second := started(1, func(int) error {
 				_, err := b.Take(ctx)
@@ -126,7 +126,7 @@ func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 				_, err := other.Create(ctx, entry, []byte("5"), zk.Persistent)
 				must(t, err)
 			}
-			c.Heal()
+			healCluster(c)
 			r := soon(t, "blocked", first) // PEER-50
 			must(t, r.err)
 			all(t, "blocked", 1, second) // PEER-50
@@ -182,8 +182,8 @@ func TestWaitingConsumerKeepsOrder(t *testing.T) {
 		if wants(t, r.err, zk.ErrClosed); r.m != nil { // PEER-51
 			t.Error(r.m.Value)
 		}
-		ch = receiving(ctx, newQueue(c.Member(2)))
-		must(t, c.Crash(2))
+		ch = receiving(ctx, newQueue(source(ctx, c.Member(2))))
+		must(t, crashMember(c, 2))
 		if r := soon(t, "it waits forever", ch); r.err == nil || r.m != nil { // PEER-51
 			t.Errorf("%+v", r)
 		}

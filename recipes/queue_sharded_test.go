@@ -124,7 +124,7 @@ func TestShardedQueueGrows(t *testing.T) {
 		s := session(t, ctx, c.Member(0))
 		w := everyEvent(t, ctx, s, "/s")
 		done := started(producers, func(i int) error {
-			q := newSharded(c.Member(i%3), 15, limit)
+			q := newSharded(source(ctx, c.Member(i%3)), 15, limit)
 			for n := range each {
 				if err := q.Put(ctx, i*each+n); err != nil {
 					return err
@@ -252,27 +252,27 @@ func TestShardedQueueEvents(t *testing.T) {
 		},
 		"partitioned, claimed": func(t *scene) {
 			m := claimed(t)
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			lost(t, m, zk.ErrSuspended) // Q-S1
 			ch := receiving(t.ctx, t.alt)
-			t.c.Heal()
+			healCluster(t.c)
 			must(t.T, received(t.T, ch, 1).Ack(t.ctx))
 		},
 		"partitioned, waiting": func(t *scene) {
 			ch := receiving(t.ctx, t.q)
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			time.Sleep(t.s.Timeout() * 95 / 100)
 			must(t.T, t.alt.Put(t.ctx, 1))
-			t.c.Heal()
+			healCluster(t.c)
 			must(t.T, received(t.T, ch, 1).Ack(t.ctx))
 		},
 		"partitioned, putting": func(t *scene) {
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			some, cancel := context.WithTimeout(t.ctx, time.Second)
 			defer cancel()
 			wants(t.T, t.q.Put(some, 1), context.DeadlineExceeded)
 			put := started(1, func(int) error { return t.q.Put(t.ctx, 2) })
-			t.c.Heal()
+			healCluster(t.c)
 			all(t.T, "put", 1, put)
 			some, cancel = context.WithTimeout(t.ctx, time.Minute)
 			defer cancel()
@@ -316,17 +316,17 @@ func TestShardedQueueEvents(t *testing.T) {
 		"ctx is canceled, claiming": func(t *scene) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			some, cancel := context.WithTimeout(t.ctx, time.Second)
 			defer cancel()
 			_, err := t.q.Receive(some)
 			wants(t.T, err, context.DeadlineExceeded)
-			t.c.Heal()
+			healCluster(t.c)
 			must(t.T, receives(t, t.alt, 1).Ack(t.ctx))
 		},
 		"process dies": func(t *scene) {
 			claimed(t)
-			must(t.T, t.c.Crash(t.f))
+			must(t.T, crashMember(t.c, t.f))
 			began := time.Now()
 			must(t.T, receives(t, t.alt, 1).Ack(t.ctx)) // Q-S2, Q-L1
 			if took := time.Since(began); took > t.s.Timeout()*3/2 {
@@ -355,12 +355,13 @@ func TestShardedQueueEvents(t *testing.T) {
 			must(t.T, received(t.T, ch, 2).Ack(t.ctx))
 		},
 		"operator deletes the shard that is being put into": func(t *scene) {
+			holdClients(t.c)
 			t.c.Network().Slow(zktest.Name(t.f), zktest.Name(leader(t.T, t.ctx, t.c)), 200*time.Millisecond)
 			put := started(1, func(int) error { return t.q.Put(t.ctx, 2) })
 			for _, dir := range shardNames(t.T, t.ctx, t.far) {
 				must(t.T, t.far.DeleteTree(t.ctx, dir))
 			}
-			t.c.Heal()
+			healCluster(t.c)
 			all(t.T, "put into another", 1, put)
 			must(t.T, t.far.Sync(t.ctx))
 			must(t.T, receives(t, t.alt, 2).Ack(t.ctx)) // Q-S2
@@ -378,7 +379,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			m := claimed(t)
 			ch := receiving(t.ctx, t.q)
 			leaveBehind(t.T, t.ctx, t.c, t.f, t.far, func() { must(t.T, t.alt.Put(t.ctx, 2)) })
-			t.c.Heal()
+			healCluster(t.c)
 			must(t.T, received(t.T, ch, 2).Ack(t.ctx)) // Q-L2
 			if !m.Valid() {
 				t.Error(m.Err())
@@ -430,7 +431,7 @@ func shardedQueueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 	for p := range producers {
 		makers.Go(func() {
 			for v := p * each; v < (p+1)*each; {
-				err := newSharded(c.Member(p%3), 1, 4).Put(ctx, v)
+				err := newSharded(source(ctx, c.Member(p%3)), 1, 4).Put(ctx, v)
 				if err != nil && !zk.MaybeApplied(err) {
 					time.Sleep(50 * time.Millisecond)
 					continue
@@ -451,7 +452,7 @@ func shardedQueueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			var q *sharded
 			for end.Err() == nil {
 				if now := c.Member(w % 3); now != m {
-					m, q = now, newSharded(now, 1, 4)
+					m, q = now, newSharded(source(ctx, now), 1, 4)
 				}
 				msg, err := q.Receive(end)
 				if err != nil {
@@ -474,11 +475,11 @@ func shardedQueueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		time.Sleep(300 * time.Millisecond)
 		switch l := leader(t, ctx, c); round {
 		case 0:
-			must(t, c.Crash(l))
+			must(t, crashMember(c, l))
 			time.Sleep(3 * time.Second)
 			must(t, c.Restart(ctx, l))
 		case 1:
-			c.Isolate((l + 1) % 3)
+			isolateMember(c, (l+1)%3)
 			time.Sleep(5 * time.Second)
 		case 2:
 			for i := range 20 {
@@ -486,11 +487,11 @@ func shardedQueueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				time.Sleep(30 * time.Millisecond)
 			}
 		case 3:
-			s, err := c.Member((l + 2) % 3).Session(ctx)
+			s, err := source(ctx, c.Member((l+2)%3)).Session(ctx)
 			must(t, err)
 			must(t, c.Member(l).KillSession(ctx, s.ID()))
 		}
-		c.Heal()
+		healCluster(c)
 	}
 	makers.Wait()
 	s := session(t, ctx, c.Member(leader(t, ctx, c)))

@@ -101,7 +101,7 @@ func TestQueueClaimedOrder(t *testing.T) {
 	each(t, func(t *testing.T, layout recipes.Layout, ids bool) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			theirs := claimed(t, ctx, c.Member(1), layout, ids, 300)
-			q := &recipes.Queue[int]{Session: c.Member(0), Path: "/q", Layout: layout}
+			q := &recipes.Queue[int]{Session: source(ctx, c.Member(0)), Path: "/q", Layout: layout}
 			receives := func(want ...int) {
 				t.Helper()
 				must(t, c.Quiesce(ctx))
@@ -123,7 +123,7 @@ func TestQueueClaimedOrder(t *testing.T) {
 			must(t, theirs[50].Ack(ctx))
 			receives(7, 100)
 			if layout == recipes.Kazoo {
-				must(t, recipes.NewQueue[int](c.Member(2), "/q").PutPriority(ctx, -1, 5))
+				must(t, recipes.NewQueue[int](source(ctx, c.Member(2)), "/q").PutPriority(ctx, -1, 5))
 				receives(-1)
 			}
 			m, err := q.Receive(ctx) // which is released here

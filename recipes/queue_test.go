@@ -165,7 +165,7 @@ func TestQueueDelays(t *testing.T) {
 		}
 		ch := receiving(ctx, q)
 		still(t, "nothing is due", ch)
-		must(t, newQueue(c.Member(0)).Put(ctx, 0)) // comes earlier than the one that is waited for
+		must(t, newQueue(source(ctx, c.Member(0))).Put(ctx, 0)) // comes earlier than the one that is waited for
 		must(t, received(t, ch, 0).Ack(ctx))
 		for i := 1; i <= 3; i++ {
 			m := receive(t, ctx, q, i)
@@ -243,7 +243,7 @@ func TestQueueRemoveUnknown(t *testing.T) {
 		q := newQueue(session(t, ctx, c.Member(at)))
 		must(t, q.PutID(ctx, 1, "a"))
 		must(t, q.PutID(ctx, 2, "a"))
-		c.Isolate(at)
+		isolateMember(c, at)
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		n, err := q.Remove(brief, "a")
@@ -251,7 +251,7 @@ func TestQueueRemoveUnknown(t *testing.T) {
 		if n != 0 || !zk.MaybeApplied(err) {
 			t.Errorf("%d were removed, %v", n, err)
 		}
-		c.Heal()
+		healCluster(c)
 		if n, err := q.Remove(ctx, "a"); n != 1 || err != nil { // the member went on with the other one
 			t.Errorf("%d were removed, %v", n, err)
 		}
@@ -312,7 +312,7 @@ func queueBounded(t *testing.T, ctx context.Context, c *zktest.Cluster, layout r
 	})
 	queues := [3]*intQueue{}
 	for i := range queues {
-		queues[i] = newQueue(c.Member(i))
+		queues[i] = newQueue(source(ctx, c.Member(i)))
 		queues[i].MaxItems, queues[i].Layout = limit, layout
 	}
 	put := started(producers, func(i int) error {
@@ -382,7 +382,7 @@ func TestQueuePutAll(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
 		done := started(3, func(i int) error {
-			q := newQueue(c.Member(i))
+			q := newQueue(source(ctx, c.Member(i)))
 			for range 30 {
 				if i == f {
 					c.DropForwards(i, 1)
@@ -394,7 +394,7 @@ func TestQueuePutAll(t *testing.T) {
 			return nil
 		})
 		all(t, "put", 3, done)
-		q := newQueue(c.Member(0))
+		q := newQueue(source(ctx, c.Member(0)))
 		items := take(t, ctx, q, 270)
 		for i := 0; i < len(items); i += 3 {
 			same(t, "put together", items[i:i+3], items[i], items[i]+1, items[i]+2)
@@ -491,7 +491,7 @@ func TestQueueAckAgain(t *testing.T) {
 		q := newQueue(session(t, ctx, c.Member(f)))
 		must(t, q.PutAll(ctx, 1, 2))
 		m, other := receive(t, ctx, q, 1), receive(t, ctx, q, 2)
-		c.Isolate(f)
+		isolateMember(c, f)
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		err := m.Ack(some)
@@ -505,7 +505,7 @@ func TestQueueAckAgain(t *testing.T) {
 		if err := m.Ack(some); !zk.MaybeApplied(err) {
 			t.Errorf("nobody knows: %v", err)
 		}
-		c.Heal()
+		healCluster(c)
 		all(t, "acknowledged", 1, again) // Q-S1
 		must(t, other.Ack(ctx))
 		empty(t, ctx, q)
@@ -523,14 +523,14 @@ func TestQueueTryTake(t *testing.T) {
 			empty(t, ctx, q)
 			empty(t, ctx, far)
 		}
-		c.Isolate(f)
+		isolateMember(c, f)
 		must(t, q.Put(ctx, 50))
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if v, ok, err := far.TryTake(some); err == nil {
 			t.Errorf("partitioned, it says %d, %v", v, ok)
 		}
-		c.Heal()
+		healCluster(c)
 		same(t, "healed", take(t, ctx, far, 1), 50)
 		claimed := receiving(ctx, q)
 		must(t, far.Put(ctx, 51))
@@ -663,7 +663,7 @@ func TestQueueEvents(t *testing.T) {
 	// away cuts the consumer's member off until it needs a snapshot to come back.
 	away := func(t *scene, meanwhile func()) {
 		leaveBehind(t.T, t.ctx, t.c, t.f, t.far, meanwhile)
-		t.c.Heal()
+		healCluster(t.c)
 	}
 	lost := func(t *scene, m *recipes.Message[int], cause ...error) {
 		t.Helper()
@@ -701,18 +701,18 @@ func TestQueueEvents(t *testing.T) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
 			m := receive(t.T, t.ctx, t.q, 1)
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			lost(t, m, zk.ErrSuspended) // Q-S1
 			empty(t.T, t.ctx, t.alt)    // the claim stands until the session is over, or back
-			t.c.Heal()
+			healCluster(t.c)
 			must(t.T, receive(t.T, t.ctx, t.alt, 1).Ack(t.ctx))
 		},
 		"suspended, waiting": func(t *scene) {
 			ch := receiving(t.ctx, t.q)
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			time.Sleep(t.s.Timeout() * 95 / 100)
 			must(t.T, t.alt.Put(t.ctx, 1))
-			t.c.Heal()
+			healCluster(t.c)
 			must(t.T, received(t.T, ch, 1).Ack(t.ctx))
 		},
 		"leader changes": func(t *scene) {
@@ -751,18 +751,18 @@ func TestQueueEvents(t *testing.T) {
 		"ctx is canceled, claiming": func(t *scene) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			some, cancel := context.WithTimeout(t.ctx, time.Second)
 			defer cancel()
 			_, err := t.q.Receive(some)
 			wants(t.T, err, context.DeadlineExceeded)
-			t.c.Heal()
+			healCluster(t.c)
 			must(t.T, receive(t.T, t.ctx, t.alt, 1).Ack(t.ctx))
 		},
 		"ctx is canceled, taking": func(t *scene) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			some, cancel := context.WithTimeout(t.ctx, time.Second)
 			defer cancel()
 			_, err := t.q.Take(some)
@@ -770,7 +770,7 @@ func TestQueueEvents(t *testing.T) {
 			if !zk.MaybeApplied(err) {
 				t.Errorf("it may be gone: %v", err)
 			}
-			t.c.Heal()
+			healCluster(t.c)
 			must(t.T, t.q.Put(t.ctx, 2))                             // comes after it
 			same(t.T, "at most once", take(t.T, t.ctx, t.alt, 1), 2) // Q-S3
 		},
@@ -778,7 +778,7 @@ func TestQueueEvents(t *testing.T) {
 			must(t.T, t.alt.PutAll(t.ctx, 1, 2))
 			must(t.T, t.s.Sync(t.ctx))
 			receive(t.T, t.ctx, t.q, 1)
-			must(t.T, t.c.Crash(t.f))
+			must(t.T, crashMember(t.c, t.f))
 			began := time.Now()
 			must(t.T, receive(t.T, t.ctx, t.alt, 2).Ack(t.ctx))
 			must(t.T, receive(t.T, t.ctx, t.alt, 1).Ack(t.ctx)) // Q-S2, Q-L1
@@ -804,11 +804,11 @@ func TestQueueEvents(t *testing.T) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
 			m := receive(t.T, t.ctx, t.q, 1)
-			t.c.Isolate(t.f)
+			isolateMember(t.c, t.f)
 			must(t.T, t.far.Delete(t.ctx, m.Path(), zk.AnyVersion))
 			other := receive(t.T, t.ctx, t.alt, 1)
 			late := started(1, func(int) error { return m.Ack(t.ctx) })
-			t.c.Heal()
+			healCluster(t.c)
 			wants(t.T, soon(t.T, "refused", late), recipes.ErrLost, zk.ErrNoNode) // Q-S1
 			must(t.T, other.Ack(t.ctx))
 		},
@@ -878,7 +878,7 @@ func TestCanceledConsumerLeavesJobToOthers(t *testing.T) {
 			q := newQueue(s)
 			must(t, far.Put(ctx, 1))
 			must(t, s.Sync(ctx))
-			c.Isolate(f)
+			isolateMember(c, f)
 			// A write that is under way keeps those behind it in the queue of the member.
 			busy := started(1, func(int) error { _, err := s.Create(ctx, "/busy-", nil, zk.Sequential); return err })
 			some, cancel := context.WithTimeout(ctx, time.Second)
@@ -897,7 +897,7 @@ func TestCanceledConsumerLeavesJobToOthers(t *testing.T) {
 			err := soon(t, "ended", first)
 			cancel()
 			wants(t, err, context.DeadlineExceeded)
-			c.Heal()
+			healCluster(c)
 			all(t, "healed", 1, busy)
 			if zk.MaybeApplied(err) {
 				t.Fatalf("it was to be withdrawn: %v", err)
@@ -941,7 +941,7 @@ func queueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster, layout re
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if m := c.Member(i); h.m != m {
-			h.m, h.q = m, newQueue(m)
+			h.m, h.q = m, newQueue(source(ctx, m))
 			h.q.Layout = layout
 		}
 		return h.q
@@ -995,11 +995,11 @@ func queueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster, layout re
 		time.Sleep(300 * time.Millisecond)
 		switch l := leader(t, ctx, c); round % 4 {
 		case 0:
-			must(t, c.Crash(l))
+			must(t, crashMember(c, l))
 			time.Sleep(3 * time.Second)
 			must(t, c.Restart(ctx, l))
 		case 1:
-			c.Isolate((l + 1) % 3)
+			isolateMember(c, (l+1)%3)
 			time.Sleep(5 * time.Second)
 		case 2:
 			for i := range 20 {
@@ -1007,14 +1007,14 @@ func queueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster, layout re
 				time.Sleep(30 * time.Millisecond)
 			}
 		case 3:
-			s, err := c.Member((l + 2) % 3).Session(ctx)
+			s, err := source(ctx, c.Member((l+2)%3)).Session(ctx)
 			must(t, err)
 			must(t, c.Member(l).KillSession(ctx, s.ID()))
 		}
-		c.Heal()
+		healCluster(c)
 	}
 	makers.Wait()
-	q := newQueue(c.Member(leader(t, ctx, c)))
+	q := newQueue(source(ctx, c.Member(leader(t, ctx, c))))
 	q.Layout = layout
 	eventually(t, "some are left", func() bool {
 		n, err := q.Len(ctx)
@@ -1047,7 +1047,7 @@ func TestQueueTakeOnce(t *testing.T) {
 		taken := map[int]int{}
 		l := leader(t, ctx, c)
 		done := started(12, func(i int) error {
-			q := newQueue(c.Member((l + 1 + i%2) % 3)) // not shared: they are in each other's way
+			q := newQueue(source(ctx, c.Member((l+1+i%2)%3))) // not shared: they are in each other's way
 			for {
 				v, err := q.Take(ctx)
 				if err != nil || v < 0 {
@@ -1058,10 +1058,10 @@ func TestQueueTakeOnce(t *testing.T) {
 				mu.Unlock()
 			}
 		})
-		q := newQueue(c.Member((l + 1) % 3))
+		q := newQueue(source(ctx, c.Member((l+1)%3)))
 		for i := range items {
 			if i == items/2 {
-				must(t, c.Crash(l))
+				must(t, crashMember(c, l))
 			}
 			c.DropForwards((l+2)%3, i%2)
 			must(t, q.Put(ctx, i))
@@ -1229,6 +1229,9 @@ func TestQueueLeaksNoMemory(t *testing.T) {
 				must(t, m.Ack(ctx))
 			}
 			must(t, m.Compact(ctx))
+			if movesClients(t) {
+				time.Sleep(time.Minute) // until then the timers of old connections keep them alive
+			}
 			var st runtime.MemStats
 			runtime.GC()
 			runtime.GC()
@@ -1252,15 +1255,15 @@ func TestQueueLeaksNoMemory(t *testing.T) {
 func TestQueueBadArguments(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		wants(t, newQueue(nil).Put(ctx, 1), zk.ErrBadArguments)
-		_, err := recipes.NewQueue[int](c.Member(0), "q").Receive(ctx)
+		_, err := recipes.NewQueue[int](source(ctx, c.Member(0)), "q").Receive(ctx)
 		wants(t, err, zk.ErrBadArguments)
-		_, err = newQueue(c.Member(0)).Take(nil)
+		_, err = newQueue(source(ctx, c.Member(0))).Take(nil)
 		wants(t, err, zk.ErrBadArguments)
-		err = recipes.NewQueue[float64](c.Member(0), "/q").Put(ctx, math.NaN())
+		err = recipes.NewQueue[float64](source(ctx, c.Member(0)), "/q").Put(ctx, math.NaN())
 		if err == nil {
 			t.Error("NaN is no JSON")
 		}
-		if n, err := newQueue(c.Member(0)).Len(ctx); n != 0 || err != nil {
+		if n, err := newQueue(source(ctx, c.Member(0))).Len(ctx); n != 0 || err != nil {
 			t.Errorf("%d, %v", n, err)
 		}
 	})
@@ -1302,7 +1305,7 @@ func TestConsumersOfOneQueueDoNotCollide(t *testing.T) {
 // Raw stores bytes as they are.
 func TestRawCodecStoresBytesUnchanged(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		q := &recipes.Queue[[]byte]{Session: c.Member(0), Path: "/app/raw", Codec: recipes.Raw{}}
+		q := &recipes.Queue[[]byte]{Session: source(ctx, c.Member(0)), Path: "/app/raw", Codec: recipes.Raw{}}
 		must(t, q.Put(ctx, []byte("\x00\xff")))
 		z := dataOf(t, ctx, c.Member(0), below(t, ctx, c.Member(0), "/app/raw/entries")[0])
 		got, err := q.Take(ctx)

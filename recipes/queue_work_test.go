@@ -20,7 +20,7 @@ import (
 // shutdown.
 func TestWorkResumesAfterExpiry(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		jobs := recipes.NewQueue[int](c.Member(0), "/app/jobs")
+		jobs := recipes.NewQueue[int](source(ctx, c.Member(0)), "/app/jobs")
 		some, stop := context.WithCancel(ctx)
 		var mu sync.Mutex
 		times := map[int]int{}
@@ -50,7 +50,7 @@ func TestWorkResumesAfterExpiry(t *testing.T) {
 		if again := soon(t, "it does not continue", begun); again != 1 {
 			t.Errorf("%d is worked on", again)
 		}
-		other := recipes.NewQueue[int](c.Member(1), "/app/jobs")
+		other := recipes.NewQueue[int](source(ctx, c.Member(1)), "/app/jobs")
 		must(t, other.Put(ctx, 8))
 		soon(t, "nobody works", begun)
 		time.Sleep(time.Minute)
@@ -81,7 +81,7 @@ func TestWorkRetries(t *testing.T) {
 	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.Curator, recipes.CuratorDelay} {
 		t.Run(layout.String(), func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				jobs, failed := recipes.NewQueue[string](c.Member(0), "/app/jobs"), recipes.NewQueue[string](c.Member(0), "/app/failed")
+				jobs, failed := recipes.NewQueue[string](source(ctx, c.Member(0)), "/app/jobs"), recipes.NewQueue[string](source(ctx, c.Member(0)), "/app/failed")
 				jobs.Layout = layout
 				some, stop := context.WithCancel(ctx)
 				done := make(chan error, 1)
@@ -113,7 +113,7 @@ func TestWorkRetries(t *testing.T) {
 
 func TestWorkRejectsBadArguments(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		jobs := recipes.NewQueue[string](c.Member(0), "/app/jobs")
+		jobs := recipes.NewQueue[string](source(ctx, c.Member(0)), "/app/jobs")
 		none := func(context.Context, *recipes.Message[string]) error { return nil }
 		for _, err := range []error{
 			jobs.Work(ctx, 0, recipes.Retry[string]{}, none), jobs.Work(ctx, 1, recipes.Retry[string]{}, nil),
@@ -131,7 +131,7 @@ func TestWorkRejectsBadArguments(t *testing.T) {
 func TestWorkLogsFailures(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		jobs := recipes.NewQueue[string](c.Member(0), "/app/jobs")
+		jobs := recipes.NewQueue[string](source(ctx, c.Member(0)), "/app/jobs")
 		must(t, jobs.Put(ctx, "mail"))
 		workUntil(t, ctx, jobs, 0, func(some context.Context) error {
 			return jobs.Work(some, 1, recipes.Retry[string]{}, func(_ context.Context, m *textMessage) error {
@@ -212,7 +212,7 @@ func TestRetriesWaitBehindOlderJobs(t *testing.T) {
 func TestDueBacklogBeforeAnIDIsScannedOnce(t *testing.T) {
 	const backlog = 400
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		jobs := recipes.NewQueue[string](c.Member(0), "/app/jobs")
+		jobs := recipes.NewQueue[string](source(ctx, c.Member(0)), "/app/jobs")
 		for range backlog {
 			must(t, jobs.PutAfter(ctx, "due", 0))
 		}

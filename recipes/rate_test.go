@@ -26,7 +26,7 @@ func TestRateLimitsAcrossInstances(t *testing.T) {
 		defer cancel()
 		var all sync.WaitGroup
 		for i := range 12 {
-			r := recipes.NewRate(c.Member(i%3), "/app/rate", events, per)
+			r := recipes.NewRate(source(ctx, c.Member(i%3)), "/app/rate", events, per)
 			all.Go(func() {
 				for {
 					n := 1 + rand.IntN(2)
@@ -56,18 +56,18 @@ func TestRateLimitsAcrossInstances(t *testing.T) {
 			t.Errorf("%d events in 20 s", len(at))
 		}
 		time.Sleep(2 * per)
-		r := recipes.NewRate(c.Member(0), "/app/rate", events, per)
+		r := recipes.NewRate(source(ctx, c.Member(0)), "/app/rate", events, per)
 		r.Burst = 3
 		for i := range 4 {
 			if ok, err := r.Take(ctx, 1); ok != (i < 3) || err != nil {
 				t.Errorf("the one after %d: %v, %v", i, ok, err)
 			}
 		}
-		for _, bad := range []*recipes.Rate{{Session: c.Member(0), Path: "/r", Events: 1}, {Session: c.Member(0), Path: "/r", Per: 1}} {
+		for _, bad := range []*recipes.Rate{{Session: source(ctx, c.Member(0)), Path: "/r", Events: 1}, {Session: source(ctx, c.Member(0)), Path: "/r", Per: 1}} {
 			wants(t, bad.Wait(ctx, 1), zk.ErrBadArguments)
 		}
 		wants(t, r.Wait(ctx, 0), zk.ErrBadArguments)
-		must(t, recipes.NewValue[string](c.Member(0), "/app/rate").Set(ctx, "soon"))
+		must(t, recipes.NewValue[string](source(ctx, c.Member(0)), "/app/rate").Set(ctx, "soon"))
 		_, err := r.Take(ctx, 1)
 		if _, ok := errors.AsType[*recipes.DecodeError](err); !ok {
 			t.Errorf("%v", err)

@@ -104,7 +104,7 @@ func TestProviderPicksWhileItCannotRead(t *testing.T) {
 				if fault != "slow link" {
 					time.Sleep(time.Minute)
 					pickable(t, ctx, p)
-					c.Heal()
+					healCluster(c)
 				}
 				poll(t, "the new instance is picked", time.Second, func() bool { return pickable(t, ctx, p) == "0000 new" })
 			})
@@ -124,7 +124,7 @@ func TestProviderCloseEndsAWaitingPick(t *testing.T) {
 		_, err = s.Do(ctx, instanceOp("new"))
 		must(t, err)
 		c.ClientNetwork().Isolate("far")
-		defer c.Heal()
+		defer healCluster(c)
 		began := time.Now()
 		time.AfterFunc(time.Millisecond, p.Close)
 		_, err = p.Pick(ctx)

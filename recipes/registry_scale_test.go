@@ -252,7 +252,7 @@ func TestProviderCatchesUp(t *testing.T) {
 		s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}})
 		must(t, err)
 		r, _ := webRegistry(t, ctx, s, 1)
-		r.Session = c.Member(0)
+		r.Session = source(ctx, c.Member(0))
 		p := r.Provider("web", nil)
 		after := func(want string, ops ...zk.Op) {
 			t.Helper()

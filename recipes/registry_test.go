@@ -30,7 +30,7 @@ func TestRegistryListsInstances(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
-		r := recipes.NewRegistry[meta](m, "/services")
+		r := recipes.NewRegistry[meta](source(ctx, m), "/services")
 		if names, err := r.Services(ctx); err != nil || len(names) != 0 {
 			t.Errorf("%q, %v", names, err)
 		}
@@ -213,15 +213,15 @@ func TestRegistryTakesOver(t *testing.T) {
 		w := follow(t, recipes.NewRegistry[string](sc.s[2], "/app").Watch(watching, "here"))
 		w.next()
 		m := sc.c.Member(sc.at[0])
-		r := recipes.NewRegistry[string](m, "/app")
+		r := recipes.NewRegistry[string](source(ctx, m), "/app")
 		in.Payload = "new"
 		for range 20 {
-			sc.c.Isolate(sc.at[0])
+			isolateMember(sc.c, sc.at[0])
 			some, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 			_, err = r.Register(some, in)
 			cancel()
 			wants(t, err, context.DeadlineExceeded)
-			sc.c.Heal()
+			healCluster(sc.c)
 			reg, err := r.Register(ctx, in) // PEER-62: CURATOR-617
 			must(t, err)
 			must(t, reg.Deregister(ctx))
@@ -270,10 +270,10 @@ func TestRegistrySequential(t *testing.T) {
 // what Instance says it is.
 func TestRegistrationUpdateUnknown(t *testing.T) {
 	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
-		r := recipes.NewRegistry[int](sc.c.Member(sc.at[0]), "/app")
+		r := recipes.NewRegistry[int](source(ctx, sc.c.Member(sc.at[0])), "/app")
 		reg, err := r.Register(ctx, recipes.Instance[int]{Name: "web", ID: "a", Payload: 1})
 		must(t, err)
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if err := reg.Update(some, recipes.Instance[int]{Payload: 2}); !zk.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) {
@@ -282,7 +282,7 @@ func TestRegistrationUpdateUnknown(t *testing.T) {
 		if got := reg.Instance().Payload; got != 2 {
 			t.Errorf("the payload is %d", got)
 		}
-		sc.c.Heal()
+		healCluster(sc.c)
 		far := recipes.NewRegistry[int](sc.s[1], "/app")
 		eventually(t, "not updated", func() bool {
 			list, err := far.Instances(ctx, "web")
@@ -565,7 +565,7 @@ func TestProviderIsReentrant(t *testing.T) {
 // skipped.
 func TestOfferRegistersUntilClosed(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		services := recipes.NewRegistry[string](c.Member(0), "/app/services")
+		services := recipes.NewRegistry[string](source(ctx, c.Member(0)), "/app/services")
 		want := []string{"10.0.0.7:80", "[2001:db8::1]:443", "web.example:8080"}
 		for _, addr := range want {
 			in, err := services.Offer(ctx, "web", addr, "")

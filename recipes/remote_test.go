@@ -43,7 +43,7 @@ func TestClientSeesItemReleasedWhileOffline(t *testing.T) {
 		c.ClientNetwork().Isolate("client")
 		c.ClientNetwork().Crash("client")
 		must(t, claimed[7].Release(ctx))
-		c.Heal()
+		healCluster(c)
 		if got, err := far.Take(ctx); got != 7 || err != nil {
 			t.Errorf("%d, %v", got, err)
 		}
@@ -85,7 +85,7 @@ func TestClientCallsKeepTheirDeadlines(t *testing.T) {
 			time.Sleep(cut)
 			c.ClientNetwork().Isolate("client")
 			time.Sleep(time.Second)
-			c.Heal()
+			healCluster(c)
 			calls.Wait()
 			for _, call := range []func(context.Context) (*recipes.Held, error){receive, lock.Acquire} {
 				h, err := call(ctx)
@@ -130,7 +130,6 @@ func TestViewsOfRecipesSurviveMoves(t *testing.T) {
 // release, and needs no round trip for it.
 func TestLockReachesClientWithoutRoundTrip(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		c.MoveClients(false)
 		const oneWay, waiters = 10 * time.Millisecond, 4
 		h, err := recipes.NewLock(c.Member(0), "/lock").Acquire(ctx)
 		must(t, err)

@@ -51,7 +51,7 @@ func TestElectionRestored(t *testing.T) {
 		var all sync.WaitGroup
 		all.Go(func() {
 			var last zk.Token
-			for l, err := range recipes.NewElection(c.Member(2), "/e").Observe(some) {
+			for l, err := range recipes.NewElection(source(ctx, c.Member(2)), "/e").Observe(some) {
 				if err == nil {
 					if l.Token != 0 && l.Token < last { // ELEC-S3
 						t.Errorf("token %v after %v", l.Token, last)
@@ -61,7 +61,7 @@ func TestElectionRestored(t *testing.T) {
 				}
 			}
 		})
-		all.Go(func() { g.run(t, some, recipes.NewElection(c.Member(2), "/e"), time.Hour) })
+		all.Go(func() { g.run(t, some, recipes.NewElection(source(ctx, c.Member(2)), "/e"), time.Hour) })
 		time.Sleep(time.Second)
 		restore()
 		wants(t, soon(t, "it waits", next).err, zk.ErrSessionExpired)
@@ -89,7 +89,7 @@ func TestElectionRestored(t *testing.T) {
 // rests on a read before the restore fails.
 func TestValueRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-		v, n := recipes.NewValue[string](c.Member(0), "/v"), recipes.NewCounter(c.Member(1), "/n")
+		v, n := recipes.NewValue[string](source(ctx, c.Member(0)), "/v"), recipes.NewCounter(source(ctx, c.Member(1)), "/n")
 		must(t, v.Set(ctx, "old"))
 		must(t, n.Set(ctx, 5))
 		backup()
@@ -97,16 +97,16 @@ func TestValueRestored(t *testing.T) {
 		must(t, n.Set(ctx, 10))
 		must(t, c.Quiesce(ctx))
 		some, stop := context.WithCancel(ctx)
-		got := stream(some, recipes.NewValue[string](c.Member(2), "/v"))
+		got := stream(some, recipes.NewValue[string](source(ctx, c.Member(2)), "/v"))
 		if y := soon(t, "nothing", got); y.v != "new" {
 			t.Errorf("%+v", y)
 		}
-		s, err := c.Member(1).Session(ctx)
+		s, err := source(ctx, c.Member(1)).Session(ctx)
 		must(t, err)
 		bound := recipes.NewCounter(s, "/n")
 		latch := recipes.NewLatch(session(t, ctx, c.Member(2)), "/latch", 1)
 		waits := started(1, func(int) error { return latch.Wait(ctx) })
-		k := cached(t, ctx, c.Member(2), "/", 0)
+		k := cached(t, ctx, source(ctx, c.Member(2)), "/", 0)
 		mir := &mirrorOf{view: map[string]zk.Znode{}}
 		var all sync.WaitGroup
 		runs := 0
@@ -159,7 +159,7 @@ func TestGraceRestored(t *testing.T) {
 	for _, told := range []bool{true, false} {
 		t.Run(fmt.Sprint(told), func(t *testing.T) {
 			restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-				l := &recipes.Lock{Session: c.Member(0), Path: "/l", Grace: grace}
+				l := &recipes.Lock{Session: source(ctx, c.Member(0)), Path: "/l", Grace: grace}
 				if !told {
 					backup()
 				}
@@ -172,7 +172,7 @@ func TestGraceRestored(t *testing.T) {
 				restore()
 				soon(t, "not lost", h.Lost())
 				wants(t, h.Err(), recipes.ErrLost)
-				heir := recipes.NewLock(c.Member(1), "/l")
+				heir := recipes.NewLock(source(ctx, c.Member(1)), "/l")
 				began := time.Now()
 				_, err := heir.TryAcquire(ctx)
 				if told {
@@ -219,11 +219,11 @@ func TestBarrierRestored(t *testing.T) {
 				set(cell.after)
 				var done <-chan error
 				if cell.after {
-					done = started(6, func(i int) error { return recipes.NewBarrier(c.Member(i%3), "/b").Wait(ctx) })
+					done = started(6, func(i int) error { return recipes.NewBarrier(source(ctx, c.Member(i%3)), "/b").Wait(ctx) })
 					still(t, "it is up", done)
 				}
 				restore()
-				again := recipes.NewBarrier(c.Member(1), "/b")
+				again := recipes.NewBarrier(source(ctx, c.Member(1)), "/b")
 				waits := started(1, func(int) error { return again.Wait(ctx) })
 				if cell.before && !cell.ephemeral {
 					still(t, "the backup has it", waits)
@@ -248,7 +248,9 @@ func TestDoubleBarrierRestored(t *testing.T) {
 	for _, during := range []bool{false, true} { // the backup is made during the round
 		t.Run(fmt.Sprint("during the round ", during), func(t *testing.T) {
 			restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-				two := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(c.Member(i), "/db", 2) }
+				two := func(i int) *recipes.DoubleBarrier {
+					return recipes.NewDoubleBarrier(source(ctx, c.Member(i)), "/db", 2)
+				}
 				if !during {
 					backup()
 				}
@@ -297,7 +299,7 @@ func TestQueueRestored(t *testing.T) {
 					q.Layout = layout
 					return q
 				}
-				q, far := on(session(t, ctx, c.Member(0))), on(c.Member(1))
+				q, far := on(session(t, ctx, c.Member(0))), on(source(ctx, c.Member(1)))
 				for i := 1; i <= 3; i++ {
 					must(t, far.Put(ctx, i))
 				}
@@ -315,7 +317,7 @@ func TestQueueRestored(t *testing.T) {
 				some, stop := context.WithCancel(ctx)
 				list := make(chan int, 10)
 				ended := started(1, func(int) error {
-					each := on(c.Member(2))
+					each := on(source(ctx, c.Member(2)))
 					for {
 						for m, err := range each.Messages(some) {
 							if errors.Is(err, zk.ErrSessionExpired) { // calling it again continues with the next session
@@ -358,7 +360,7 @@ func TestQueueRestored(t *testing.T) {
 // backup.
 func TestShardedQueueRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-		q, far := newSharded(session(t, ctx, c.Member(0)), 1, 2), newSharded(c.Member(1), 1, 2)
+		q, far := newSharded(session(t, ctx, c.Member(0)), 1, 2), newSharded(source(ctx, c.Member(1)), 1, 2)
 		must(t, far.Put(ctx, 1))
 		must(t, c.Quiesce(ctx))
 		shards := len(shardNames(t, ctx, session(t, ctx, c.Member(2))))
@@ -384,7 +386,7 @@ func TestShardedQueueRestored(t *testing.T) {
 		same(t, "as in the backup", drain(t, ctx, far, 1), 1) // Q-S2
 		ch := receiving(ctx, far)
 		still(t, "nothing else is there", ch)
-		must(t, newSharded(c.Member(2), 1, 2).Put(ctx, 4))
+		must(t, newSharded(source(ctx, c.Member(2)), 1, 2).Put(ctx, 4))
 		same(t, "it continues", []int{soon(t, "nothing received", ch).m.Value}, 4)
 	})
 }
@@ -396,12 +398,12 @@ func TestTimedLeaseRestored(t *testing.T) {
 		for _, known := range []string{"yes", "no", "renewed", "released", "taken"} {
 			t.Run(fmt.Sprintf("bound %v, in the backup %s", bound, known), func(t *testing.T) {
 				restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-					src := zk.SessionSource(c.Member(0))
+					src := zk.SessionSource(source(ctx, c.Member(0)))
 					if bound {
 						src = session(t, ctx, c.Member(0))
 					}
 					a := minuteLease(src, "a")
-					b, again := minuteLease(c.Member(1), "b"), minuteLease(c.Member(2), "a")
+					b, again := minuteLease(source(ctx, c.Member(1)), "b"), minuteLease(source(ctx, c.Member(2)), "a")
 					var h *recipes.Held
 					if known != "no" {
 						h = tried(t, ctx, a)
@@ -443,7 +445,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 						isHeld(t, h)
 						must(t, c.Member(0).Ready(ctx))
 					case "renewed":
-						s, err := c.Member(1).Session(ctx)
+						s, err := source(ctx, c.Member(1)).Session(ctx)
 						must(t, err)
 						_, end := stored(t, ctx, s, leaseHolder)
 						time.Sleep(end.Sub(s.Now()) - time.Second)
@@ -471,7 +473,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 // After a restore, a model and its watchers show what the backup has.
 func TestModelRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-		m := recipes.NewModel[int](c.Member(0), "/app/{a}")
+		m := recipes.NewModel[int](source(ctx, c.Member(0)), "/app/{a}")
 		for i, name := range []string{"changed", "deleted", "kept"} {
 			must(t, m.Put(ctx, "/app/"+name, i+1))
 		}
@@ -516,7 +518,7 @@ func TestModelRestored(t *testing.T) {
 // are back, and those that registered later and died are gone.
 func TestProviderRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-		r := recipes.NewRegistry[string](c.Member(0), "/r")
+		r := recipes.NewRegistry[string](source(ctx, c.Member(0)), "/r")
 		of := func(id, payload string, kind recipes.InstanceType) recipes.Instance[string] {
 			return recipes.Instance[string]{Name: "web", ID: id, Payload: payload, Type: kind, Enabled: true}
 		}
@@ -533,7 +535,7 @@ func TestProviderRestored(t *testing.T) {
 		must(t, c.Quiesce(ctx))
 		some, stop := context.WithCancel(ctx)
 		defer stop()
-		p, bound := recipes.NewRegistry[string](c.Member(2), "/r").Provider("web", nil), recipes.NewRegistry[string](s, "/r").Provider("web", nil)
+		p, bound := recipes.NewRegistry[string](source(ctx, c.Member(2)), "/r").Provider("web", nil), recipes.NewRegistry[string](s, "/r").Provider("web", nil)
 		picks := func() (list []string) {
 			for range 4 {
 				in, err := p.Pick(some)

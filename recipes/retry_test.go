@@ -19,7 +19,7 @@ import (
 func TestAgainResumesAfterLoss(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		some, stop := context.WithCancel(ctx)
-		lock := recipes.NewLock(c.Member(0), "/app/job")
+		lock := recipes.NewLock(source(ctx, c.Member(0)), "/app/job")
 		begun, done := make(chan bool, 10), make(chan error, 1)
 		go func() {
 			done <- recipes.Again(some, func(ctx context.Context) error {

@@ -128,6 +128,7 @@ func TestSchemaSession(t *testing.T) {
 			}
 			_, err := raw.Txn(ctx, zk.OpCreate("/app/secret/a/b", nil, zk.Parents), zk.OpCreate("/app/jobs/job-1", nil, zk.Parents), zk.OpCreate("/app/x/conf", nil, zk.Parents))
 			must(t, err)
+			holdClients(c)
 			stats, z := c.Member(0).Stats(), c.Member(0).Applied()
 			for what, fn := range map[string]func() error{
 				"create": func() error { _, err := s.Create(ctx, at("/app/hosts/a"), nil, zk.Parents); return err },
@@ -172,6 +173,7 @@ func TestSchemaSession(t *testing.T) {
 			if now := c.Member(0).Stats(); now.Writes != stats.Writes || c.Member(0).Applied() != z || now.Watches != stats.Watches {
 				t.Error("something was sent")
 			}
+			moveClients(c)
 
 			_, err = s.Create(ctx, at("/app/hosts/a"), nil, zk.Ephemeral|zk.Parents)
 			must(t, err)

@@ -294,6 +294,7 @@ func TestSemaphoreOnLaggingMember(t *testing.T) {
 		} {
 			h := granted(t, start(ctx, sem(other).Acquire))
 			must(t, sc.c.Quiesce(ctx))
+			holdClients(sc.c)
 			sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[lagging]), 300*time.Millisecond)
 			undo := change()
 			if n := sc.c.Member(sc.at[lagging]).Stats().Ephemerals; n != 1 {
@@ -302,7 +303,7 @@ func TestSemaphoreOnLaggingMember(t *testing.T) {
 			if _, err := sem(lagging).TryAcquire(ctx); !errors.Is(err, recipes.ErrNotAcquired) { // SEM-S1, SEM-L1
 				t.Errorf("%s: %v", what, err)
 			}
-			sc.c.Heal()
+			healCluster(sc.c)
 			undo()
 			must(t, h.Release(ctx))
 			eventually(t, "left", func() bool { return sc.c.Member(l).Stats().Ephemerals == 0 })
@@ -379,10 +380,10 @@ func TestInterruptedAcquireLeavesNoLease(t *testing.T) {
 			if i%2 == 0 {
 				cancel()
 			} else {
-				sc.c.Partition([]int{0}, []int{1}, []int{2}) // nobody can expire it
+				partitionMembers(sc.c, []int{0}, []int{1}, []int{2}) // nobody can expire it
 				eventually(t, "not suspended", func() bool { return sc.s[0].State() == zk.StateSuspended })
 			}
-			sc.c.Heal()
+			healCluster(sc.c)
 			must(t, soon(t, "not released", released).err)
 			a := soon(t, "it hangs", next)
 			if a.err == nil {
@@ -455,7 +456,7 @@ func TestSemaphoreNeverExceedsLimit(t *testing.T) {
 			})
 		}
 		all.Wait()
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, sc.c.Quiesce(ctx))
 		g.says(t, 0, limit) // PEER-30, SEM-S1: and it was used to the full
 		stop()
@@ -473,7 +474,7 @@ func TestFailedFirstWaiterDoesNotBlockOthers(t *testing.T) {
 			next := sc.joins(t, ctx, 2, 1, semaphore(sc.s[2], 1).Acquire)
 			switch how {
 			case "canceled, partitioned":
-				sc.c.Isolate(sc.at[0])
+				isolateMember(sc.c, sc.at[0])
 			case "canceled, answers lost":
 				sc.c.DropForwards(sc.at[0], 4)
 			case "suspended":
@@ -489,7 +490,7 @@ func TestFailedFirstWaiterDoesNotBlockOthers(t *testing.T) {
 				t.Fatalf("%s: %v", how, err)
 			}
 			must(t, h.Release(ctx))
-			sc.c.Heal()
+			healCluster(sc.c)
 			must(t, granted(t, next).Release(ctx)) // PEER-31, SEM-L2
 			sc.none(t, ctx, 0)
 			sc.active(t, 0)
@@ -545,14 +546,14 @@ func TestSemaphoreIsSafeForConcurrentUse(t *testing.T) {
 func TestSemaphoreFreesUnitsAfterRestart(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range 3 {
-			_, err := recipes.NewSemaphore(c.Member(i), "/sem", 3).Acquire(ctx)
+			_, err := recipes.NewSemaphore(source(ctx, c.Member(i)), "/sem", 3).Acquire(ctx)
 			must(t, err)
 		}
-		_, err := recipes.NewSemaphore(c.Member(0), "/sem", 3).TryAcquire(ctx)
+		_, err := recipes.NewSemaphore(source(ctx, c.Member(0)), "/sem", 3).TryAcquire(ctx)
 		wants(t, err, recipes.ErrNotAcquired)
 		must(t, c.Quiesce(ctx))
 		for i := range 3 {
-			must(t, c.Crash(i))
+			must(t, crashMember(c, i))
 		}
 		for i := range 3 {
 			must(t, c.Restart(ctx, i))
@@ -562,7 +563,7 @@ func TestSemaphoreFreesUnitsAfterRestart(t *testing.T) {
 		}
 		var in []*recipes.Held
 		for i := range 3 {
-			in = append(in, granted(t, start(ctx, recipes.NewSemaphore(c.Member(i), "/sem", 3).Acquire))) // PEER-33
+			in = append(in, granted(t, start(ctx, recipes.NewSemaphore(source(ctx, c.Member(i)), "/sem", 3).Acquire))) // PEER-33
 		}
 		for _, h := range in {
 			must(t, h.Release(ctx))
@@ -658,7 +659,7 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 func TestSemaphoresLeaveNoDirectories(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range 20 {
-			sem := recipes.NewSemaphore(c.Member(i%3), fmt.Sprintf("/sems/%d/deep", i), 1)
+			sem := recipes.NewSemaphore(source(ctx, c.Member(i%3)), fmt.Sprintf("/sems/%d/deep", i), 1)
 			h, err := sem.TryAcquire(ctx)
 			must(t, err)
 			next := start(ctx, sem.Acquire)
@@ -679,7 +680,7 @@ func TestSemaphoreSurvivesReapedParent(t *testing.T) {
 		reaped := 0
 		for i := range size(400, 80) {
 			r := rand.New(rand.NewPCG(uint64(i), 20))
-			sem := recipes.NewSemaphore(c.Member(i%3), "/a/b/sem", 2)
+			sem := recipes.NewSemaphore(source(ctx, c.Member(i%3)), "/a/b/sem", 2)
 			fn := sem.Acquire
 			if r.IntN(2) == 0 {
 				fn = sem.TryAcquire
@@ -696,6 +697,6 @@ func TestSemaphoreSurvivesReapedParent(t *testing.T) {
 		if reaped < 3 {
 			t.Errorf("reaped %d times", reaped)
 		}
-		c.Heal()
+		healCluster(c)
 	})
 }

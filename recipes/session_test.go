@@ -116,14 +116,17 @@ func TestCallsRetryOnNextSession(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				at := follower(t, ctx, c)
-				must(t, recipes.NewQueue[int](c.Member(at), "/full").PutAll(ctx, 1, 2))
-				shared := sessionOf(t, c.Member(at))
-				c.Isolate(at)
+				must(t, recipes.NewQueue[int](source(ctx, c.Member(at)), "/full").PutAll(ctx, 1, 2))
+				shared := sessionOf(t, source(ctx, c.Member(at)))
+				isolateMember(c, at)
 				done := make(chan error, 1)
-				go func() { done <- call(ctx, c.Member(at)) }()
+				go func() { done <- call(ctx, source(ctx, c.Member(at))) }()
 				time.Sleep(3 * shared.Timeout())
-				c.Heal()
-				must(t, soon(t, "it waits", done))
+				healCluster(c)
+				// A client does not learn the outcome of a write whose session has expired.
+				if err := soon(t, "it waits", done); !*onClients || !zk.MaybeApplied(err) {
+					must(t, err)
+				}
 				wants(t, shared.Err(), zk.ErrSessionExpired)
 			})
 		})
@@ -134,9 +137,9 @@ func TestCallsRetryOnNextSession(t *testing.T) {
 func TestTreeReportsUnknownOutcome(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
-		app := recipes.NewTree(c.Member(at), "/app")
+		app := recipes.NewTree(source(ctx, c.Member(at)), "/app")
 		must(t, app.Put(ctx, "/a", nil))
-		c.Isolate(at)
+		isolateMember(c, at)
 		some, enough := context.WithTimeout(ctx, time.Second)
 		defer enough()
 		_, err := app.Create(some, "/b-", nil, zk.Sequential)
@@ -153,39 +156,39 @@ func TestCancelBetweenSessionsIsGraceful(t *testing.T) {
 	idle := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	runs := map[string]func(t *testing.T, ctx context.Context, m *zk.Member) error{
 		"Election.Run, leading": func(_ *testing.T, ctx context.Context, m *zk.Member) error {
-			return recipes.NewElection(m, "/free").Run(ctx, nil, func(ctx context.Context, _ *recipes.Leadership) error { return idle(ctx) })
+			return recipes.NewElection(source(ctx, m), "/free").Run(ctx, nil, func(ctx context.Context, _ *recipes.Leadership) error { return idle(ctx) })
 		},
 		"Election.Run, waiting": func(_ *testing.T, ctx context.Context, m *zk.Member) error {
-			return recipes.NewElection(m, "/taken").Run(ctx, nil, func(ctx context.Context, _ *recipes.Leadership) error { return idle(ctx) })
+			return recipes.NewElection(source(ctx, m), "/taken").Run(ctx, nil, func(ctx context.Context, _ *recipes.Leadership) error { return idle(ctx) })
 		},
 		"Partitioner.Run, working": func(_ *testing.T, ctx context.Context, m *zk.Member) error {
-			return recipes.NewPartitioner(m, "/parts", "a", []string{"free"}).Run(ctx, func(ctx context.Context, _ string, _ *recipes.Held) error { return idle(ctx) })
+			return recipes.NewPartitioner(source(ctx, m), "/parts", "a", []string{"free"}).Run(ctx, func(ctx context.Context, _ string, _ *recipes.Held) error { return idle(ctx) })
 		},
 		"Partitioner.Run, waiting": func(_ *testing.T, ctx context.Context, m *zk.Member) error {
-			return recipes.NewPartitioner(m, "/parts", "a", []string{"taken"}).Run(ctx, func(ctx context.Context, _ string, _ *recipes.Held) error { return idle(ctx) })
+			return recipes.NewPartitioner(source(ctx, m), "/parts", "a", []string{"taken"}).Run(ctx, func(ctx context.Context, _ string, _ *recipes.Held) error { return idle(ctx) })
 		},
 		"Queue.Work": func(_ *testing.T, ctx context.Context, m *zk.Member) error {
-			return recipes.NewQueue[int](m, "/q").Work(ctx, 2, recipes.Retry[int]{}, func(context.Context, *recipes.Message[int]) error { return nil })
+			return recipes.NewQueue[int](source(ctx, m), "/q").Work(ctx, 2, recipes.Retry[int]{}, func(context.Context, *recipes.Message[int]) error { return nil })
 		},
 		"Again": func(_ *testing.T, ctx context.Context, m *zk.Member) error {
 			return recipes.Again(ctx, func(ctx context.Context) error {
-				return recipes.NewLock(m, "/lock").Do(ctx, func(ctx context.Context, _ *recipes.Held) error { return idle(ctx) })
+				return recipes.NewLock(source(ctx, m), "/lock").Do(ctx, func(ctx context.Context, _ *recipes.Held) error { return idle(ctx) })
 			})
 		},
 		"Again, waiting": func(_ *testing.T, ctx context.Context, m *zk.Member) error {
 			return recipes.Again(ctx, func(ctx context.Context) error {
-				_, err := recipes.NewLock(m, "/taken").Acquire(ctx)
+				_, err := recipes.NewLock(source(ctx, m), "/taken").Acquire(ctx)
 				return err
 			})
 		},
 		"Barrier.Wait": func(_ *testing.T, ctx context.Context, m *zk.Member) error {
-			return recipes.NewBarrier(m, "/taken").Wait(ctx)
+			return recipes.NewBarrier(source(ctx, m), "/taken").Wait(ctx)
 		},
 	}
 	for _, stream := range streams {
 		if stream.source {
 			runs[stream.name] = func(t *testing.T, ctx context.Context, m *zk.Member) error {
-				seq, _ := stream.start(t, ctx, m)
+				seq, _ := stream.start(t, ctx, source(ctx, m))
 				return (<-ending(seq))[0]
 			}
 		}
@@ -204,11 +207,11 @@ func TestCancelBetweenSessionsIsGraceful(t *testing.T) {
 				done := make(chan error, 1)
 				go func() { done <- run(t, some, c.Member(at)) }()
 				time.Sleep(3 * time.Second)
-				shared := sessionOf(t, c.Member(at))
+				shared := sessionOf(t, source(ctx, c.Member(at)))
 				must(t, c.Expire(ctx, shared))
 				for range shared.States(ctx) {
 				}
-				c.Isolate(at)
+				isolateMember(c, at)
 				time.Sleep(time.Second)
 				cancel()
 				if err := soon(t, "it does not stop", done); !recipes.Ended(some, err) {
@@ -224,17 +227,17 @@ func TestCancelBetweenSessionsIsGraceful(t *testing.T) {
 func TestRestartTakesOver(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for range 3 {
-			h, err := recipes.NewLock(c.Member(0), "/app/lock").Acquire(ctx)
+			h, err := recipes.NewLock(source(ctx, c.Member(0)), "/app/lock").Acquire(ctx)
 			must(t, err)
-			must(t, recipes.NewPresence(c.Member(0), "/app/here", nil).Start(ctx))
+			must(t, recipes.NewPresence(source(ctx, c.Member(0)), "/app/here", nil).Start(ctx))
 			own := session(t, ctx, c.Member(0)) // of a client that may come back
-			must(t, c.Crash(0))
+			must(t, crashMember(c, 0))
 			must(t, c.Restart(ctx, 0))
 			must(t, c.Member(0).Ready(ctx))
 			began := time.Now()
-			again, err := recipes.NewLock(c.Member(0), "/app/lock").Acquire(ctx)
+			again, err := recipes.NewLock(source(ctx, c.Member(0)), "/app/lock").Acquire(ctx)
 			must(t, err)
-			here := recipes.NewPresence(c.Member(0), "/app/here", nil)
+			here := recipes.NewPresence(source(ctx, c.Member(0)), "/app/here", nil)
 			must(t, here.Start(ctx))
 			if took := time.Since(began); took > time.Second || again.Token() <= h.Token() {
 				t.Errorf("it took %v", took)

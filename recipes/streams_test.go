@@ -137,7 +137,7 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 		{"ctx is canceled", false, false, func(_ *testing.T, _ context.Context, l life) { l.cancel(why) }, []error{context.Canceled, why}},
 		{"ctx is canceled, of a member", true, false, func(_ *testing.T, _ context.Context, l life) { l.cancel(why) }, []error{context.Canceled, why}},
 		{"ctx ends without a quorum", false, false, func(_ *testing.T, _ context.Context, l life) {
-			l.c.Isolate(l.at)
+			isolateMember(l.c, l.at)
 			l.cancel(why)
 		}, []error{context.Canceled, why}},
 		{"session expires", false, false, func(t *testing.T, ctx context.Context, l life) { must(t, l.c.Expire(ctx, l.s)) }, []error{zk.ErrSessionExpired}},
@@ -147,14 +147,14 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 		{"member is shut down, of a member", true, false, func(t *testing.T, ctx context.Context, l life) {
 			must(t, l.c.Member(l.at).Shutdown(ctx))
 		}, []error{zk.ErrClosed}},
-		{"process dies", true, false, func(t *testing.T, _ context.Context, l life) { must(t, l.c.Crash(l.at)) }, []error{zk.ErrClosed}},
+		{"process dies", true, false, func(t *testing.T, _ context.Context, l life) { must(t, crashMember(l.c, l.at)) }, []error{zk.ErrClosed}},
 		{"its own end", false, true, nil, []error{zk.ErrClosed}},
 	} {
 		for _, stream := range streams {
 			t.Run(end.name+"/"+stream.name, func(t *testing.T) {
 				bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					l := life{c: c, at: follower(t, ctx, c)}
-					src := zk.SessionSource(c.Member(l.at))
+					src := zk.SessionSource(source(ctx, c.Member(l.at)))
 					l.s = sessionOf(t, src)
 					if !end.member {
 						l.s = session(t, ctx, c.Member(l.at))
@@ -193,9 +193,9 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 		t.Run("session expires, of a member/"+stream.name, func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				some, cancel := context.WithCancelCause(ctx)
-				seq, _ := stream.start(t, some, c.Member(0))
+				seq, _ := stream.start(t, some, source(ctx, c.Member(0)))
 				ended := ending(seq)
-				must(t, c.Expire(ctx, sessionOf(t, c.Member(0))))
+				must(t, c.Expire(ctx, sessionOf(t, source(ctx, c.Member(0)))))
 				if stream.source {
 					still(t, "it has ended", ended)
 					cancel(why)

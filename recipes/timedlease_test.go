@@ -124,7 +124,7 @@ func TestTimedLeaseOutlivesSession(t *testing.T) {
 			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				first := zk.SessionSource(sc.s[0])
 				if how == "member is partitioned" {
-					first = sc.c.Member(sc.at[0]) // its next session sees what has become of it
+					first = source(ctx, sc.c.Member(sc.at[0])) // its next session sees what has become of it
 				}
 				h := tried(t, ctx, timedLease(first, "a"))
 				must(t, sc.c.Quiesce(ctx))
@@ -137,13 +137,13 @@ func TestTimedLeaseOutlivesSession(t *testing.T) {
 					must(t, sc.c.Expire(ctx, sc.s[0]))
 					isHeld(t, h)
 				case "process dies":
-					must(t, sc.c.Crash(sc.at[0]))
+					must(t, crashMember(sc.c, sc.at[0]))
 				case "member is partitioned":
 					sc.suspend(t, 0)
 					isHeld(t, h)
 				case "ensemble restarts":
 					for _, m := range sc.at {
-						must(t, sc.c.Crash(m))
+						must(t, crashMember(sc.c, m))
 					}
 					for _, m := range sc.at {
 						must(t, sc.c.Restart(ctx, m))
@@ -151,7 +151,7 @@ func TestTimedLeaseOutlivesSession(t *testing.T) {
 					for _, m := range sc.at {
 						must(t, sc.c.Member(m).Ready(ctx))
 					}
-					src = sc.c.Member(sc.at[1])
+					src = source(ctx, sc.c.Member(sc.at[1]))
 				}
 				time.Sleep(time.Minute)
 				refusedLease(t, ctx, timedLease(src, "b")) // TL-S2
@@ -159,7 +159,7 @@ func TestTimedLeaseOutlivesSession(t *testing.T) {
 				if n.Token() <= h.Token() {                // HELD-S2
 					t.Errorf("token %v after %v", n.Token(), h.Token())
 				}
-				sc.c.Heal()
+				healCluster(sc.c)
 				if how == "member is partitioned" {
 					began := time.Now()
 					soon(t, "two have it", h.Lost())
@@ -179,7 +179,7 @@ func TestTimedLeaseOutlivesSession(t *testing.T) {
 func TestTimedLeaseRenewal(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-		a, b := timedLease(sc.c.Member(sc.at[0]), "a"), timedLease(sc.s[1], "b")
+		a, b := timedLease(source(ctx, sc.c.Member(sc.at[0])), "a"), timedLease(sc.s[1], "b")
 		a.For, b.For = time.Minute, time.Minute
 		h := tried(t, ctx, a)
 		under, cancel := h.Context(ctx)
@@ -210,7 +210,7 @@ func TestTimedLeaseRenewal(t *testing.T) {
 			t.Errorf("token %v after %v", m.Token(), n.Token())
 		}
 		// It can be released after its session has ended.
-		s, err := sc.c.Member(sc.at[0]).Session(ctx)
+		s, err := source(ctx, sc.c.Member(sc.at[0])).Session(ctx)
 		must(t, err)
 		must(t, sc.c.Expire(ctx, s))
 		isHeld(t, m)
@@ -341,6 +341,7 @@ func TestTimedLeaseSharesPathWithKazoo(t *testing.T) {
 		must(t, h.Release(ctx))
 		for _, swapped := range []bool{false, true} {
 			must(t, sc.c.Quiesce(ctx))
+			holdClients(sc.c)
 			sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[0]), 300*time.Millisecond)
 			looks, err = sc.s[by].Create(ctx, leasePath+"/"+someHex+"__lock__", nil, zk.Ephemeral|zk.Sequential)
 			must(t, err)
@@ -351,7 +352,7 @@ func TestTimedLeaseSharesPathWithKazoo(t *testing.T) {
 				t.Fatal("it has heard of it")
 			}
 			refusedLease(t, ctx, lease)
-			sc.c.Heal()
+			healCluster(sc.c)
 			must(t, sc.s[by].Delete(ctx, looks.Path, zk.AnyVersion))
 		}
 
@@ -404,7 +405,7 @@ func TestTimedLeaseFaults(t *testing.T) {
 			must(t, h.Release(ctx))
 			sc.c.DropForwards(sc.at[0], 0)
 		}
-		sc.c.Heal()
+		healCluster(sc.c)
 		if !covered() {
 			t.Errorf("outcomes %v, where nobody was told %v", outcomes, unknown)
 		}
@@ -436,7 +437,7 @@ func TestTimedLeaseManyGoroutines(t *testing.T) {
 		must(t, first.Release(ctx))
 		// A call that waits for another call on the same value obeys its
 		// context.
-		sc.c.Isolate(sc.at[0])
+		isolateMember(sc.c, sc.at[0])
 		slow := start(ctx, a.Try)
 		synctest.Wait()
 		some, cancel := context.WithCancelCause(ctx)
@@ -444,7 +445,7 @@ func TestTimedLeaseManyGoroutines(t *testing.T) {
 		synctest.Wait()
 		cancel(zk.ErrNotMember)
 		wants(t, soon(t, "still waiting", next).err, context.Canceled, zk.ErrNotMember)
-		sc.c.Heal()
+		healCluster(sc.c)
 		must(t, granted(t, slow).Release(ctx))
 	})
 }
@@ -504,8 +505,8 @@ func TestTimedLeaseClockFallsBehind(t *testing.T) {
 		session(t, ctx, c.Member(1))
 		b := timedLease(session(t, ctx, c.Member(2)), "b")
 		must(t, c.Quiesce(ctx))
-		must(t, c.Crash(0))
-		must(t, c.Crash(1))
+		must(t, crashMember(c, 0))
+		must(t, crashMember(c, 1))
 		began := b.Session.(*zk.Session).Now()
 		time.Sleep(time.Minute)
 		if early := b.Session.(*zk.Session).Now(); early.Sub(began) < time.Minute { // Now never goes back

@@ -16,7 +16,7 @@ import (
 // A Tree has no session to manage, and recipes treat it as one that never ends.
 func TestTreeSurvivesExpiry(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		app := recipes.NewTree(c.Member(0), "/app")
+		app := recipes.NewTree(source(ctx, c.Member(0)), "/app")
 		some, stop := context.WithCancel(ctx)
 		seen := make(chan string, 100)
 		go func() {

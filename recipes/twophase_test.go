@@ -66,7 +66,7 @@ func asked(t *testing.T, ctx context.Context, p *recipes.TwoPhase, site string, 
 
 func TestTwoPhaseCommitsOnlyIfAllAgree(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		coordinator := recipes.NewTwoPhase(c.Member(0), "/app/2pc")
+		coordinator := recipes.NewTwoPhase(source(ctx, c.Member(0)), "/app/2pc")
 		for round, votes := range []struct{ votes, decision string }{
 			{"commit commit commit", "commit"},
 			{"commit abort commit", "abort"}, // 2PC-S1
@@ -81,7 +81,7 @@ func TestTwoPhaseCommitsOnlyIfAllAgree(t *testing.T) {
 			list := []<-chan decisionResult{deciding(ctx, p)}
 			for i, vote := range strings.Fields(votes.votes) {
 				site := string(rune('a' + i))
-				own := asked(t, ctx, recipes.NewTwoPhase(c.Member(i), "/app/2pc"), site, round+1)[round] // those before are told again
+				own := asked(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(i)), "/app/2pc"), site, round+1)[round] // those before are told again
 				if own.ID() != id || string(own.Request()) != "request of "+id {
 					t.Fatalf("%s, %s", own.ID(), own.Request())
 				}
@@ -128,13 +128,13 @@ func TestTwoPhaseConcurrentVotes(t *testing.T) {
 				sites = append(sites, fmt.Sprint("site", i))
 			}
 			id := fmt.Sprint(round)
-			p := propose(t, ctx, recipes.NewTwoPhase(c.Member(round%3), "/2pc"), id, sites...)
+			p := propose(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(round%3)), "/2pc"), id, sites...)
 			must(t, c.Quiesce(ctx))
 			began := time.Now()
 			done := deciding(ctx, p)
 			list := make([]<-chan decisionResult, len(sites))
 			all(t, "a vote hangs", len(sites), started(len(sites), func(i int) error {
-				for own, err := range recipes.NewTwoPhase(c.Member(i%3), "/2pc").Proposals(ctx, sites[i]) {
+				for own, err := range recipes.NewTwoPhase(source(ctx, c.Member(i%3)), "/2pc").Proposals(ctx, sites[i]) {
 					if err != nil {
 						return err
 					}
@@ -161,15 +161,15 @@ func TestTwoPhaseDeadline(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		gone := (leader(t, ctx, c) + 2) % 3
-		there := recipes.NewTwoPhase(c.Member(at), "/2pc")
+		there := recipes.NewTwoPhase(source(ctx, c.Member(at)), "/2pc")
 		there.Timeout = 20 * time.Second
-		coordinator := recipes.NewTwoPhase(c.Member(gone), "/2pc")
+		coordinator := recipes.NewTwoPhase(source(ctx, c.Member(gone)), "/2pc")
 		propose(t, ctx, coordinator, "t", "a", "b")
 		began := time.Now()
 		own := asked(t, ctx, there, "a", 1)[0]
 		must(t, own.Vote(ctx, true))
 		list := []<-chan decisionResult{deciding(ctx, own), deciding(ctx, own)}
-		must(t, c.Crash(gone)) // it would have decided, where sites only wait
+		must(t, crashMember(c, gone)) // it would have decided, where sites only wait
 		for _, ch := range list {
 			v := soon(t, "it waits for the coordinator", ch)
 			if took := v.at.Sub(began); v.err != nil || v.commit || took < 19*time.Second || took > 22*time.Second {
@@ -177,7 +177,7 @@ func TestTwoPhaseDeadline(t *testing.T) {
 			}
 		}
 		must(t, c.Restart(ctx, gone))
-		late := asked(t, ctx, recipes.NewTwoPhase(c.Member(gone), "/2pc"), "b", 1)[0]
+		late := asked(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(gone)), "/2pc"), "b", 1)[0]
 		wants(t, late.Vote(ctx, true), recipes.ErrDecided)
 		decided(t, false, deciding(ctx, late))
 		// All have voted, and the site that should write the decision dies
@@ -215,7 +215,7 @@ func TestTwoPhaseDeadline(t *testing.T) {
 // proposal again.
 func TestTwoPhaseSites(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		p := propose(t, ctx, recipes.NewTwoPhase(c.Member(0), "/2pc"), "t", "b", "a", "c")
+		p := propose(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(0)), "/2pc"), "t", "b", "a", "c")
 		show := func() (s string) {
 			must(t, c.Quiesce(ctx))
 			list, err := p.Sites(ctx)
@@ -246,12 +246,12 @@ func TestTwoPhaseSites(t *testing.T) {
 		// On a Member it resumes with the next session and announces itself
 		// again, but repeats no proposal.
 		some, stop := context.WithCancel(ctx)
-		next, end := iter.Pull2(recipes.NewTwoPhase(m, "/2pc").Proposals(some, "a"))
+		next, end := iter.Pull2(recipes.NewTwoPhase(source(ctx, m), "/2pc").Proposals(some, "a"))
 		own, err, _ := next()
 		must(t, err)
 		must(t, own.Vote(ctx, true))
 		wants(t, own.Vote(ctx, false), recipes.ErrVoted)
-		shared, err := m.Session(ctx)
+		shared, err := source(ctx, m).Session(ctx)
 		must(t, err)
 		ch := make(chan *recipes.Proposal, 1)
 		go func() {
@@ -260,7 +260,7 @@ func TestTwoPhaseSites(t *testing.T) {
 		}()
 		must(t, c.Expire(ctx, shared))
 		eventually(t, "it is not there again", func() bool { return strings.HasPrefix(show(), "a true true true;") })
-		second := propose(t, ctx, recipes.NewTwoPhase(c.Member(2), "/2pc"), "another", "x", "a")
+		second := propose(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(2)), "/2pc"), "another", "x", "a")
 		if p := soon(t, "not told", ch); p == nil || p.ID() != "another" {
 			t.Fatalf("%v", p)
 		}
@@ -270,18 +270,18 @@ func TestTwoPhaseSites(t *testing.T) {
 		}
 		end()
 		for _, p := range []*recipes.Proposal{p, second} {
-			x := asked(t, ctx, recipes.NewTwoPhase(c.Member(2), "/2pc"), map[string]string{"t": "b", "another": "x"}[p.ID()], 1)[0]
+			x := asked(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(2)), "/2pc"), map[string]string{"t": "b", "another": "x"}[p.ID()], 1)[0]
 			must(t, x.Vote(ctx, false))
 			must(t, p.Forget(ctx))
 		}
 		// The same id again is another proposal, of which nothing is left.
-		p2 := propose(t, ctx, recipes.NewTwoPhase(c.Member(0), "/2pc"), "t", "a")
+		p2 := propose(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(0)), "/2pc"), "t", "a")
 		must(t, c.Quiesce(ctx))
 		wants(t, own.Vote(ctx, true), recipes.ErrBroken)
 		_, err = own.Decision(ctx)
 		wants(t, err, recipes.ErrBroken)
 		must(t, p.Forget(ctx)) // the first one is gone: nothing of the second is touched
-		x := asked(t, ctx, recipes.NewTwoPhase(m, "/2pc"), "a", 1)[0]
+		x := asked(t, ctx, recipes.NewTwoPhase(source(ctx, m), "/2pc"), "a", 1)[0]
 		must(t, x.Vote(ctx, true))
 		decided(t, true, deciding(ctx, p2))
 		must(t, p2.Forget(ctx))
@@ -297,7 +297,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 	}{
 		{"session expires", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
 			must(t, own.Vote(ctx, true))
-			s, err := m.Session(ctx)
+			s, err := source(ctx, m).Session(ctx)
 			must(t, err)
 			ch := deciding(ctx, own)
 			synctest.Wait()
@@ -339,26 +339,26 @@ func TestTwoPhaseReactions(t *testing.T) {
 			decided(t, false, deciding(ctx, own))
 		}},
 		{"partitioned while it votes", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
-			c.Isolate(follower(t, ctx, c))
+			isolateMember(c, follower(t, ctx, c))
 			some, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
 			err := own.Vote(some, true)
 			wants(t, err, context.DeadlineExceeded)
-			if !zk.MaybeApplied(err) {
+			if !zk.MaybeApplied(err) && !*onClients { // which may not get beyond its reads
 				t.Errorf("%v: it may stand", err)
 			}
-			c.Heal()
+			healCluster(c)
 			must(t, own.Vote(ctx, true)) // whether it did or not
 			others(true)
 			decided(t, true, deciding(ctx, own))
 		}},
 		{"decided while partitioned", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
-			c.Isolate(follower(t, ctx, c))
+			isolateMember(c, follower(t, ctx, c))
 			synctest.Wait()
 			ch := started(1, func(int) error { return own.Vote(ctx, true) }) // it knows of no decision, and of no vote
 			synctest.Wait()
 			others(false)
-			c.Heal()
+			healCluster(c)
 			wants(t, soon(t, "it votes on", ch), recipes.ErrDecided)
 			decided(t, false, deciding(ctx, own))
 		}},
@@ -367,11 +367,11 @@ func TestTwoPhaseReactions(t *testing.T) {
 			must(t, c.Quiesce(ctx))
 			i := follower(t, ctx, c)
 			s := session(t, ctx, c.Member((i+1)%3))
-			c.Isolate(i)
+			isolateMember(c, i)
 			ch := started(1, func(int) error { return own.Vote(ctx, true) }) // the last one, as far as it knows
 			synctest.Wait()
 			must(t, s.DeleteTree(ctx, "/2pc/t/b"))
-			c.Heal()
+			healCluster(c)
 			must(t, soon(t, "it votes on", ch))
 			decided(t, false, deciding(ctx, own)) // 2PC-S1
 		}},
@@ -379,19 +379,19 @@ func TestTwoPhaseReactions(t *testing.T) {
 			must(t, own.Vote(ctx, true))
 			ch := deciding(ctx, own)
 			synctest.Wait()
-			c.Partition([]int{0}, []int{1}, []int{2})
+			partitionMembers(c, []int{0}, []int{1}, []int{2})
 			time.Sleep(3 * time.Minute)
 			still(t, "decided", ch)
-			c.Heal()
+			healCluster(c)
 			decided(t, false, ch)
 		}},
 		{"process dies", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
 			i := follower(t, ctx, c)
 			must(t, own.Vote(ctx, true))
-			must(t, c.Crash(i))
+			must(t, crashMember(c, i))
 			others(true)
 			must(t, c.Restart(ctx, i))
-			again := asked(t, ctx, recipes.NewTwoPhase(c.Member(i), "/2pc"), "a", 1)[0]
+			again := asked(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(i)), "/2pc"), "a", 1)[0]
 			must(t, again.Vote(ctx, true))
 			wants(t, again.Vote(ctx, false), recipes.ErrVoted) // 2PC-S2
 			decided(t, true, deciding(ctx, again))
@@ -451,18 +451,18 @@ func TestTwoPhaseReactions(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				i := follower(t, ctx, c)
 				m := c.Member(i)
-				p := propose(t, ctx, recipes.NewTwoPhase(c.Member(leader(t, ctx, c)), "/2pc"), "t", "a", "b", "c")
-				own := asked(t, ctx, recipes.NewTwoPhase(m, "/2pc"), "a", 1)[0]
+				p := propose(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(leader(t, ctx, c))), "/2pc"), "t", "a", "b", "c")
+				own := asked(t, ctx, recipes.NewTwoPhase(source(ctx, m), "/2pc"), "a", 1)[0]
 				r.fn(t, ctx, c, m, own, func(commit bool) {
 					t.Helper()
 					for j, site := range []string{"b", "c"} {
-						other := asked(t, ctx, recipes.NewTwoPhase(c.Member((i+1+j)%3), "/2pc"), site, 1)[0]
+						other := asked(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member((i+1+j)%3)), "/2pc"), site, 1)[0]
 						if err := other.Vote(ctx, commit); !errors.Is(err, recipes.ErrDecided) || commit {
 							must(t, err)
 						}
 					}
 				})
-				c.Heal()
+				healCluster(c)
 				must(t, p.Forget(ctx))
 				residue(t, ctx, c, "/2pc")
 			})
@@ -474,7 +474,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 // reply (PEER-04, PEER-05, E1).
 func TestTwoPhaseLeaderDiesAfterCommit(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		tp := recipes.NewTwoPhase(c.Member(0), "/2pc")
+		tp := recipes.NewTwoPhase(source(ctx, c.Member(0)), "/2pc")
 		var p *recipes.Proposal
 		var own []*recipes.Proposal
 		leaderDiesAfterCommit(t, ctx, c, "propose", func() (err error) {
@@ -509,17 +509,17 @@ func TestTwoPhaseLeaderDiesAfterCommit(t *testing.T) {
 // then decided again.
 func TestTwoPhaseRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-		p := propose(t, ctx, recipes.NewTwoPhase(c.Member(0), "/2pc"), "t", "a", "b")
-		a := asked(t, ctx, recipes.NewTwoPhase(c.Member(1), "/2pc"), "a", 1)[0]
+		p := propose(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(0)), "/2pc"), "t", "a", "b")
+		a := asked(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(1)), "/2pc"), "a", 1)[0]
 		must(t, a.Vote(ctx, true))
 		backup()
-		later := propose(t, ctx, recipes.NewTwoPhase(c.Member(2), "/2pc"), "later", "b")
+		later := propose(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(2)), "/2pc"), "later", "b")
 		list := []<-chan decisionResult{deciding(ctx, p), deciding(ctx, a)}
 		gone := deciding(ctx, later)
 		synctest.Wait()
 		restore()
 		wants(t, soon(t, "it waits for what is gone", gone).err, recipes.ErrBroken)
-		b := asked(t, ctx, recipes.NewTwoPhase(c.Member(2), "/2pc"), "b", 1)[0]
+		b := asked(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(2)), "/2pc"), "b", 1)[0]
 		must(t, b.Vote(ctx, true))
 		decided(t, true, list...)
 		must(t, p.Forget(ctx))
@@ -598,7 +598,7 @@ func TestTwoPhaseFaults(t *testing.T) {
 				r := rand.New(rand.NewPCG(seed, 7))
 				sites := []string{"a", "b", "c", "d", "e"}
 				two := func(i int) *recipes.TwoPhase {
-					x := recipes.NewTwoPhase(c.Member(i), "/2pc")
+					x := recipes.NewTwoPhase(source(ctx, c.Member(i)), "/2pc")
 					x.Timeout = 8 * time.Second
 					return x
 				}
@@ -648,7 +648,7 @@ func TestTwoPhaseFaults(t *testing.T) {
 						i := r.IntN(3)
 						switch r.IntN(4) {
 						case 0:
-							c.Isolate(i)
+							isolateMember(c, i)
 						case 1:
 							c.DropForwards(i, 1+r.IntN(3))
 						case 2:
@@ -657,7 +657,7 @@ func TestTwoPhaseFaults(t *testing.T) {
 							c.Member(i).TransferLeadership(t.Context(), "")
 						}
 						time.Sleep(time.Duration(r.IntN(4000)) * time.Millisecond)
-						c.Heal()
+						healCluster(c)
 					}
 					work.Wait()
 					if len(known) != 1 || known[true] > 0 && votes[true] < len(sites) {

@@ -74,7 +74,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 	}{
 		{"one reply", 1, nil, func(*testing.T, context.Context, lost) {}},
 		{"three replies", 3, nil, func(*testing.T, context.Context, lost) {}},
-		{"the leader dies", 0, nil, func(t *testing.T, ctx context.Context, x lost) { must(t, x.c.Crash(x.lead)) }},
+		{"the leader dies", 0, nil, func(t *testing.T, ctx context.Context, x lost) { must(t, crashMember(x.c, x.lead)) }},
 		{"the leader hands over", 0, nil, func(t *testing.T, ctx context.Context, x lost) {
 			must(t, x.c.Member(x.lead).TransferLeadership(ctx, zktest.Name(x.third)))
 		}},
@@ -87,7 +87,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 			must(t, x.c.Member(x.third).KillSession(ctx, x.s.ID()))
 			time.Sleep(2 * x.s.Timeout())
 			forceSnapshot(t, ctx, x.c, x.at, session(t, ctx, x.c.Member(x.lead)))
-			x.c.Heal()
+			healCluster(x.c)
 		}},
 		{"a snapshot tells", 0, nil, func(t *testing.T, ctx context.Context, x lost) {
 			forceSnapshot(t, ctx, x.c, x.at, session(t, ctx, x.c.Member(x.lead)))
@@ -96,7 +96,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 		{"the session is closed", 0, nil, func(t *testing.T, _ context.Context, x lost) {
 			wants(t, x.s.Close(), zk.ErrUnavailable)
 		}},
-		{"the member dies", 0, zk.ErrClosed, func(t *testing.T, _ context.Context, x lost) { must(t, x.c.Crash(x.at)) }},
+		{"the member dies", 0, zk.ErrClosed, func(t *testing.T, _ context.Context, x lost) { must(t, crashMember(x.c, x.at)) }},
 	} {
 		for _, w := range valueWrites {
 			t.Run(fault.name+"/"+w.name, func(t *testing.T) {
@@ -116,6 +116,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 					must(t, c.Quiesce(ctx))
 					synctest.Wait() // until that has its reply
 					if c.DropForwards(x.at, fault.drop); fault.drop == 0 {
+						holdClients(c)
 						c.Network().Cut(zktest.Name(x.lead), zktest.Name(x.at))
 						first(t, ctx, session(t, ctx, c.Member(x.lead)))
 					}
@@ -127,14 +128,14 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 					eventually(t, "not committed", func() bool { return dataOf(t, ctx, c.Member(x.third), v.Path).Data == "01" })
 					fault.do(t, ctx, x)
 					if fault.target == nil {
-						c.Heal()
+						healCluster(c)
 						must(t, soon(t, "no reply", done))
 					} else {
 						err := soon(t, "no reply", done)
 						if wants(t, err, fault.target); !zk.MaybeApplied(err) { // PEER-05
 							t.Errorf("it failed with %v", err)
 						}
-						c.Heal()
+						healCluster(c)
 					}
 					for i := range 3 {
 						if !c.Up(i) {
@@ -159,8 +160,8 @@ func TestValueIsSafeForConcurrentUse(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, time.Millisecond)
 		m := c.Member(0)
-		n, v, k := recipes.NewCounter(m, "/n"), recipes.NewValue[[]int](m, "/v"), recipes.NewCache(m, "/")
-		e, l := recipes.NewElection(m, "/e"), recipes.NewLatch(m, "/l", 1000)
+		n, v, k := recipes.NewCounter(source(ctx, m), "/n"), recipes.NewValue[[]int](source(ctx, m), "/v"), recipes.NewCache(source(ctx, m), "/")
+		e, l := recipes.NewElection(source(ctx, m), "/e"), recipes.NewLatch(source(ctx, m), "/l", 1000)
 		must(t, k.Start(ctx))
 		some, stop := context.WithCancel(ctx)
 		var watchers, all sync.WaitGroup
@@ -217,21 +218,21 @@ func TestValueIsSafeForConcurrentUse(t *testing.T) {
 func TestWatchSeesChangeDuringSuspension(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
-		own, err := c.Member(at).Session(ctx)
+		own, err := source(ctx, c.Member(at)).Session(ctx)
 		must(t, err)
 		some, stop := context.WithCancel(ctx)
-		got := stream(some, recipes.NewValue[int](c.Member(at), "/v"))
+		got := stream(some, recipes.NewValue[int](source(ctx, c.Member(at)), "/v"))
 		soon(t, "nothing", got)
 		s, err := newSession(ctx, c.Member((at+1)%3), zk.SessionConfig{Timeout: 2 * time.Minute})
 		must(t, err)
 		v := recipes.NewValue[int](s, "/v")
 		must(t, v.Set(ctx, 1))
 		soon(t, "nothing", got)
-		c.Isolate(at)
+		isolateMember(c, at)
 		eventually(t, "not suspended", func() bool { return own.State() == zk.StateSuspended })
 		must(t, s.Delete(ctx, "/v", zk.AnyVersion))
 		must(t, v.Set(ctx, 2)) // in version 0, as before
-		c.Heal()
+		healCluster(c)
 		for y := soon(t, "nothing", got); y.v != 2; y = soon(t, "nothing", got) { // PEER-55
 			if y.err != nil || y.v == 1 {
 				t.Fatalf("%+v", y)

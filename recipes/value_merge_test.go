@@ -101,7 +101,7 @@ func TestValueMergesDefault(t *testing.T) {
 func TestLiveLogsThatDefaultIsBack(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, err := c.Member(0).Session(ctx)
+		s, err := source(ctx, c.Member(0)).Session(ctx)
 		must(t, err)
 		v := recipes.NewValue[int](s, "/conf")
 		v.Default = 4

@@ -187,7 +187,7 @@ func TestValueUpdate(t *testing.T) {
 		const each = 10
 		var all sync.WaitGroup
 		for i := range 9 {
-			v := recipes.NewValue[[]int](c.Member(i%3), "/list")
+			v := recipes.NewValue[[]int](source(ctx, c.Member(i%3)), "/list")
 			all.Go(func() {
 				for n := range each {
 					list, err := v.Update(ctx, func(list []int) ([]int, error) { return append(list, i*each+n), nil })
@@ -199,7 +199,7 @@ func TestValueUpdate(t *testing.T) {
 		}
 		all.Wait()
 		must(t, c.Quiesce(ctx))
-		list, st, err := recipes.NewValue[[]int](c.Member(0), "/list").Get(ctx)
+		list, st, err := recipes.NewValue[[]int](source(ctx, c.Member(0)), "/list").Get(ctx)
 		must(t, err)
 		last := map[int]int{}
 		for _, x := range list {
@@ -219,12 +219,12 @@ func TestValueUpdate(t *testing.T) {
 func TestValueWatch(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
-		writer := recipes.NewValue[int](c.Member(leader(t, ctx, c)), "/v")
+		writer := recipes.NewValue[int](source(ctx, c.Member(leader(t, ctx, c))), "/v")
 		writer.Default = -1
 		some, stop := context.WithCancel(ctx)
 		var all sync.WaitGroup
 		for i := range 6 {
-			v := recipes.NewValue[int](c.Member(at), "/v")
+			v := recipes.NewValue[int](source(ctx, c.Member(at)), "/v")
 			v.Default = -1
 			all.Go(func() {
 				last := -2
@@ -251,7 +251,7 @@ func TestValueWatch(t *testing.T) {
 			if i == 50 {
 				crashed := crashLeader(t, ctx, c)
 				must(t, c.Restart(ctx, crashed))
-				writer.Session = c.Member(at)
+				writer.Session = source(ctx, c.Member(at))
 			}
 		}
 		time.Sleep(time.Second)
@@ -271,13 +271,13 @@ func TestValueEvents(t *testing.T) {
 	t.Run("the session expires", func(t *testing.T) {
 		bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			shared, err := c.Member(at).Session(ctx)
+			shared, err := source(ctx, c.Member(at)).Session(ctx)
 			must(t, err)
 			some, stop := context.WithCancel(ctx)
-			bound, free := stream(some, recipes.NewValue[int](shared, "/v")), stream(some, recipes.NewValue[int](c.Member(at), "/v"))
+			bound, free := stream(some, recipes.NewValue[int](shared, "/v")), stream(some, recipes.NewValue[int](source(ctx, c.Member(at)), "/v"))
 			soon(t, "nothing", bound)
 			soon(t, "nothing", free)
-			other := recipes.NewValue[int](c.Member((at+1)%3), "/v")
+			other := recipes.NewValue[int](source(ctx, c.Member((at+1)%3)), "/v")
 			must(t, other.Set(ctx, 1))
 			soon(t, "nothing", bound)
 			soon(t, "nothing", free)
@@ -335,7 +335,7 @@ func TestValueEvents(t *testing.T) {
 					must(t, v.Set(ctx, i))
 				}
 			})
-			c.Heal()
+			healCluster(c)
 			if y := soon(t, "nothing", got); y.v != 199 || y.err != nil { // VAL-L1, PEER-55
 				t.Errorf("%+v", y)
 			}
@@ -357,7 +357,7 @@ func TestValueEvents(t *testing.T) {
 					return err
 				},
 			} {
-				c.Isolate(at)
+				isolateMember(c, at)
 				some, cancel := context.WithTimeout(ctx, time.Second)
 				err := write(some)
 				cancel()
@@ -365,7 +365,7 @@ func TestValueEvents(t *testing.T) {
 				if !zk.MaybeApplied(err) {
 					t.Errorf("%s: its outcome is unknown, but %v", name, err)
 				}
-				c.Heal()
+				healCluster(c)
 				must(t, s.Sync(ctx))
 				if x, _, err := v.Get(ctx); x != "new" && x != "old" || err != nil {
 					t.Errorf("%q, %v", x, err)
@@ -422,7 +422,7 @@ func TestValueRefusalUnconfirmed(t *testing.T) {
 		s := session(t, ctx, c.Member(f))
 		v := recipes.NewValue[int](s, "/v")
 		must(t, v.Set(ctx, 1))
-		c.Isolate(f)
+		isolateMember(c, f)
 		refused, asked := errors.New("refused"), make(chan int, 1000)
 		ended := make(chan error, 2)
 		for range 2 {
@@ -435,7 +435,7 @@ func TestValueRefusalUnconfirmed(t *testing.T) {
 			t.Errorf("it was asked of %d", old)
 		}
 		synctest.Wait()
-		must(t, c.Crash(f))
+		must(t, crashMember(c, f))
 		for range 2 {
 			if err := <-ended; err == nil || errors.Is(err, refused) {
 				t.Errorf("the update ended with %v", err)
@@ -453,7 +453,7 @@ func TestReturnedValuesAreCopies(t *testing.T) {
 			Any  any
 			Next *node
 		}
-		v := recipes.NewValue[*node](m, "/value")
+		v := recipes.NewValue[*node](source(ctx, m), "/value")
 		v.Default = &node{Tags: map[string][]string{"a": {"b"}}, Any: []any{map[string]any{"n": 1}}}
 		v.Default.Next = v.Default // a custom codec may store that
 		for range 2 {
@@ -468,7 +468,7 @@ func TestReturnedValuesAreCopies(t *testing.T) {
 		if len(v.Default.Tags) != 1 {
 			t.Errorf("the default is %v", v.Default.Tags)
 		}
-		services := recipes.NewRegistry[map[string]string](m, "/services")
+		services := recipes.NewRegistry[map[string]string](source(ctx, m), "/services")
 		in := recipes.Instance[map[string]string]{Name: "web", ID: "1", Enabled: true, Payload: map[string]string{"zone": "a"}}
 		registered, err := services.Register(ctx, in)
 		must(t, err)
@@ -587,7 +587,7 @@ func TestUpdateKeepsUnknownFields(t *testing.T) {
 // decoded.
 func TestLiveFollowsValue(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		v, far := recipes.NewValue[settings](c.Member(0), "/app/conf"), recipes.NewValue[settings](c.Member(1), "/app/conf")
+		v, far := recipes.NewValue[settings](source(ctx, c.Member(0)), "/app/conf"), recipes.NewValue[settings](source(ctx, c.Member(1)), "/app/conf")
 		v.Default = settings{Workers: 4, Hosts: []string{"a"}}
 		some, stop := context.WithCancel(ctx)
 		live, err := v.Live(some)

@@ -176,6 +176,7 @@ func TestWorkStoppedDuringClaim(t *testing.T) {
 		must(t, jobs.Put(ctx, "a"))
 		some, stop := context.WithCancel(ctx)
 		defer stop()
+		holdClients(sc.c)
 		must(t, sc.s[0].WatchFunc(some, "/app/jobs/taken", zk.WatchSubtree, func(zk.Event) { stop() }))
 		err := jobs.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(ctx context.Context, _ *textMessage) error {
 			<-ctx.Done()

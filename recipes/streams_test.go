@@ -233,6 +233,7 @@ func TestChannelsCloseAfterLastValue(t *testing.T) {
 						states <- st
 					}
 				}()
+				holdClients(c) // a move may end a watch with an overflow
 				_, _, get, err := s.GetW(ctx, "/z")
 				must(t, err)
 				_, _, exists, err := s.ExistsW(ctx, "/absent")
@@ -279,6 +280,7 @@ func TestChannelsCloseAfterLastValue(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		some, cancel := context.WithCancel(ctx)
+		holdClients(c)
 		_, _, ch, err := s.GetW(some, "/")
 		must(t, err)
 		roles := make(chan zk.RoleInfo, 100)

@@ -239,43 +239,63 @@ func (c *Cache) Zxid() zk.Zxid {
 // cache.
 func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
-		c.mu.Lock()
-		primed := c.primed
-		c.mu.Unlock()
-		if ctx == nil || primed == nil {
-			yield(Change{}, badArgument("changes", c.Root, "nil context, or a cache that was not started"))
-			return
-		}
-		select {
-		case <-primed:
-		case <-ctx.Done():
-			yield(Change{}, contextError(ctx))
-			return
-		}
-		at := c.now.Load()
+		var last *cacheSnapshot
 		var yielded *treap
-		for walks := at.walks; ; {
-			if at.walks != walks && !yield(Change{Kind: Reset}, nil) {
-				return
+		err := c.eachSnapshot(ctx, "changes", func(at *cacheSnapshot) bool {
+			if last != nil && at.walks != last.walks && !yield(Change{Kind: Reset}, nil) {
+				return false
 			}
 			for _, change := range changes(yielded, at.tree) {
 				if c.shows(change.Path) && !yield(change, nil) {
-					return
+					return false
 				}
 			}
-			yielded, walks = at.tree, at.walks
-			if at.err != nil {
-				yield(Change{}, at.err)
-				return
-			}
-			select {
-			case <-at.replaced:
-				at = c.now.Load()
-			case <-ctx.Done():
-				yield(Change{}, contextError(ctx))
-				return
-			}
+			last, yielded = at, at.tree
+			return true
+		})
+		if err != nil {
+			yield(Change{}, err)
 		}
+	}
+}
+
+// Refreshes yields the cache's Zxid at once, and again whenever the cache has read
+// from the tree, even if it found nothing new. Use it in place of Changes if you
+// read the cache itself each time, as with All. A transaction is then one step, and
+// whatever you have read, a step follows if it is outdated. A slow consumer gets
+// only the newest. It ends as Changes does.
+func (c *Cache) Refreshes(ctx context.Context) iter.Seq2[zk.Zxid, error] {
+	return func(yield func(zk.Zxid, error) bool) {
+		err := c.eachSnapshot(ctx, "refreshes", func(at *cacheSnapshot) bool { return yield(at.zxid, nil) })
+		if err != nil {
+			yield(0, err)
+		}
+	}
+}
+
+// eachSnapshot calls fn with the current snapshot, and then with the newest
+// whenever there is another. It returns nil only if fn has returned false.
+func (c *Cache) eachSnapshot(ctx context.Context, op string, fn func(*cacheSnapshot) bool) error {
+	c.mu.Lock()
+	next := c.primed
+	c.mu.Unlock()
+	if ctx == nil || next == nil {
+		return badArgument(op, c.Root, "nil context, or a cache that was not started")
+	}
+	for {
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return contextError(ctx)
+		}
+		at := c.now.Load()
+		if !fn(at) {
+			return nil
+		}
+		if at.err != nil {
+			return at.err
+		}
+		next = at.replaced
 	}
 }
 

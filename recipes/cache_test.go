@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"math/rand/v2"
 	"runtime"
@@ -681,5 +682,31 @@ func TestCacheCatchesUpFromSnapshot(t *testing.T) {
 			z, _ := cache.Get("/dir")
 			return z.Stat == st
 		})
+	})
+}
+
+// CACHE-L6
+func TestCacheRefreshesFollowEveryVersion(t *testing.T) {
+	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		tree := recipes.NewTree(c.Member(0), "/")
+		cache := cached(t, ctx, tree, "/config", 0)
+		defer cache.Close()
+		next, stop := iter.Pull2(cache.Refreshes(ctx))
+		defer stop()
+		step := func(want error) {
+			t.Helper()
+			synctest.Wait()
+			if zxid, err, _ := next(); !errors.Is(err, want) || err == nil && zxid != cache.Zxid() {
+				t.Fatalf("zxid %v, %v; want %v, %v", zxid, err, cache.Zxid(), want)
+			}
+		}
+		step(nil) // even of an empty cache
+		must(t, tree.Put(ctx, "/config", nil))
+		synctest.Wait()
+		must(t, tree.Delete(ctx, "/config", zk.AnyVersion))
+		step(nil) // Changes has nothing to say
+		cache.Close()
+		step(nil)
+		step(zk.ErrClosed)
 	})
 }

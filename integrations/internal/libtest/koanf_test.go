@@ -1,0 +1,198 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package libtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/knadh/koanf/parsers/toml/v2"
+	"github.com/knadh/koanf/v2"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/integrations/zkkoanf"
+	"github.com/zk/zk/recipes"
+)
+
+// load returns the flat keys, or the error's code.
+func load(p *zkkoanf.Provider, parser koanf.Parser) string {
+	k := koanf.New(".")
+	if err := k.Load(p, parser); err != nil {
+		return zk.CodeOf(err).Error()
+	}
+	return fmt.Sprint(k.All())
+}
+
+// watch returns a function that checks what has arrived within 20 s.
+func watch(t *testing.T, p *zkkoanf.Provider, parser koanf.Parser) (want func(...string)) {
+	arrived := make(chan string, 100)
+	must(t, p.Watch(func(_ any, err error) {
+		if err != nil {
+			arrived <- "watch: " + zk.CodeOf(err).Error()
+		} else {
+			arrived <- load(p, parser)
+		}
+	}))
+	return func(want ...string) {
+		t.Helper()
+		time.Sleep(20 * time.Second)
+		var got []string
+		for len(arrived) > 0 {
+			got = append(got, <-arrived)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%q arrived, want %q", got, want)
+		}
+	}
+}
+
+func TestSubtreeChangeArrivesOnce(t *testing.T) {
+	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
+		tree := recipes.NewTree(e.instances[1], "/config")
+		p, err := zkkoanf.Subtree(ctx, e.instances[0], "/config")
+		must(t, err)
+		defer p.Close()
+		if got := load(p, nil); got != "map[]" {
+			t.Errorf("a missing subtree is %s", got)
+		}
+		must(t, tree.Put(ctx, "/db/host", []byte("a")))
+		time.Sleep(time.Second)
+		want := watch(t, p, nil)
+		want("map[db.host:a]") // from between Load and Watch
+
+		_, err = tree.Txn(ctx, zk.OpSet("/db/host", []byte("b"), zk.AnyVersion), zk.OpCreate("/db/port", []byte("1"), 0), zk.OpCreate("/note", nil, 0))
+		must(t, err)
+		want("map[db.host:b db.port:1 note:]")
+
+		must(t, tree.Put(ctx, "/db/host", []byte("b")))
+		must(t, e.Expire(ctx, e.session(t, ctx, 0)))
+		want()
+
+		old := e.session(t, ctx, 0)
+		e.Isolate(0)
+		must(t, tree.Put(ctx, "/db/host", []byte("c")))
+		must(t, tree.Delete(ctx, "/note", zk.AnyVersion))
+		want()
+		if got := load(p, nil); got != "map[db.host:b db.port:1 note:]" {
+			t.Errorf("without a quorum: %s", got)
+		}
+		e.Heal()
+		want("map[db.host:c db.port:1]")
+		wantErr(t, "the partitioned session", old.Err(), zk.ErrSessionExpired)
+
+		_, err = tree.Txn(ctx, zk.OpDelete("/db/host", zk.AnyVersion), zk.OpDelete("/db/port", zk.AnyVersion))
+		must(t, err)
+		want("map[]")
+		must(t, e.session(t, ctx, 1).DeleteTree(ctx, "/config"))
+		want()
+
+		e.instances[0].(io.Closer).Close()
+		want("watch: " + zk.ErrClosed.Error())
+	})
+}
+
+func TestZnodeChangeArrivesOnce(t *testing.T) {
+	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
+		tree := recipes.NewTree(e.instances[1], "/")
+		p, err := zkkoanf.Znode(ctx, e.instances[0], "/config")
+		must(t, err)
+		defer p.Close()
+		wantErr(t, "missing znode", koanf.New(".").Load(p, toml.Parser()), fs.ErrNotExist)
+		want := watch(t, p, toml.Parser())
+
+		must(t, tree.Put(ctx, "/config", []byte("db.port = 1")))
+		want("map[db.port:1]")
+		must(t, tree.Put(ctx, "/config/child", []byte("x")))
+		must(t, e.Expire(ctx, e.session(t, ctx, 0)))
+		want()
+		must(t, tree.Put(ctx, "/config", []byte("db.port = 2")))
+		want("map[db.port:2]")
+		must(t, e.session(t, ctx, 1).DeleteTree(ctx, "/config"))
+		want(zk.ErrNoNode.Error())
+
+		p.Close()
+		must(t, tree.Put(ctx, "/config", []byte("db.port = 3")))
+		want()
+		wantErr(t, "watch after Close", p.Watch(func(any, error) {}), zk.ErrClosed)
+	})
+}
+
+func TestWatchOutlastsSlowAndPanickingFunction(t *testing.T) {
+	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
+		tree := recipes.NewTree(e.instances[1], "/config")
+		p, err := zkkoanf.Subtree(ctx, e.instances[0], "/config")
+		must(t, err)
+		var got []string
+		must(t, p.Watch(func(any, error) {
+			got = append(got, load(p, nil))
+			time.Sleep(10 * time.Second)
+			panic("bug")
+		}))
+		for _, n := range []string{"1", "2", "3"} {
+			must(t, tree.Put(ctx, "/n", []byte(n)))
+			time.Sleep(time.Second)
+		}
+		time.Sleep(30 * time.Second)
+		if p.Close(); !slices.Equal(got, []string{"map[n:1]", "map[n:3]"}) {
+			t.Errorf("%q arrived", got)
+		}
+	})
+}
+
+func TestProviderRefusesWhatItCannotRead(t *testing.T) {
+	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
+		s := e.session(t, ctx, 0)
+		_, err := s.Txn(ctx, zk.OpCreate("/a/db", []byte("x"), zk.Parents), zk.OpCreate("/a/db/host", nil, 0),
+			zk.OpCreate("/closed", nil, 0).WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("a:b")}))
+		must(t, err)
+		for _, root := range []string{"/a", "/a/db"} {
+			p, err := zkkoanf.Subtree(ctx, s, root)
+			must(t, err)
+			defer p.Close()
+			if bad, ok := errors.AsType[*recipes.DecodeError](koanf.New(".").Load(p, nil)); !ok || bad.Path != "/a/db" {
+				t.Errorf("%s: data beside children: %v", root, bad)
+			}
+			wantErr(t, "subtree with a parser", koanf.New(".").Load(p, toml.Parser()), zk.ErrBadArguments)
+			wantErr(t, "nil function", p.Watch(nil), zk.ErrBadArguments)
+		}
+		p, err := zkkoanf.Znode(ctx, s, "/a/db")
+		must(t, err)
+		defer p.Close()
+		wantErr(t, "znode without a parser", koanf.New(".").Load(p, nil), zk.ErrBadArguments)
+		_, err = zkkoanf.Subtree(ctx, s, "/closed")
+		wantErr(t, "ACL", err, zk.ErrNoAuth)
+		_, err = zkkoanf.Znode(ctx, s, "relative")
+		wantErr(t, "path", err, zk.ErrBadArguments)
+		_, err = zkkoanf.Znode(ctx, nil, "/a")
+		wantErr(t, "nil source", err, zk.ErrBadArguments)
+	})
+}
+
+// The tree is as the watch saw it last, but the program has loaded something else.
+func TestChangeThatIsUndoneAfterLoadArrives(t *testing.T) {
+	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
+		tree := recipes.NewTree(e.instances[1], "/")
+		p, err := zkkoanf.Znode(ctx, e.instances[0], "/config")
+		must(t, err)
+		var got []string
+		must(t, p.Watch(func(any, error) {
+			time.Sleep(2 * time.Second)
+			got = append(got, load(p, toml.Parser()))
+			time.Sleep(2 * time.Second)
+		}))
+		for i, document := range []string{"n = 1", "n = 2", "n = 1"} {
+			must(t, tree.Put(ctx, "/config", []byte(document)))
+			time.Sleep(time.Duration(i+1) * time.Second)
+		}
+		time.Sleep(10 * time.Second)
+		if p.Close(); !slices.Equal(got, []string{"map[n:2]", "map[n:1]"}) {
+			t.Errorf("%q arrived", got)
+		}
+	})
+}

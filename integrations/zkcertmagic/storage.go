@@ -1,0 +1,227 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package zkcertmagic stores the certificates, accounts and locks of
+// github.com/caddyserver/certmagic in zk, so that instances share them.
+//
+//	auth := []zk.Auth{{Scheme: "digest", Cred: []byte("certs:" + password)}}
+//	m, err := zk.Open(ctx, zk.Config{Auth: auth})
+//	...
+//	certmagic.Default.Storage = zkcertmagic.New(m, "/app/certs")
+//
+// An ACL closes private keys to other sessions. It does not encrypt them: they
+// are in the memory and Dir of every member, and in every backup.
+//
+// It is a module of its own, so that other programs do not depend on CertMagic.
+package zkcertmagic
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/caddyserver/certmagic"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+)
+
+// Storage is a certmagic.Storage. It is safe for concurrent use, and has nothing
+// to close.
+//
+// Layout: PATH/key-KEY, with the key escaped as by url.PathEscape, so that any
+// key is valid up to the length of a path. PATH/lock-NAME.lock is a recipes.Lock.
+// These znodes, and PATH unless it exists already, get zk.CreatorACL.
+//
+// Reads are linearizable. A call waits for a quorum until its context is
+// canceled, and continues on the next session after an expiry.
+type Storage struct {
+	tree *recipes.Tree
+	path string
+
+	mu    sync.Mutex // guards locks and their fields
+	locks map[string]*lock
+}
+
+var _ interface {
+	certmagic.Storage
+	certmagic.TryLocker
+	certmagic.LockLeaseRenewer
+} = (*Storage)(nil)
+
+// New returns the storage at path, which nothing else should use. The sessions of
+// all instances need a common identity, from zk.Config.Auth or
+// wire.ClientConfig.Auth. Without any, writes fail with zk.ErrInvalidACL. With
+// another one, calls fail with zk.ErrNoAuth.
+func New(src zk.SessionSource, path string) *Storage {
+	return &Storage{tree: recipes.NewTree(src, "/"), path: path, locks: map[string]*lock{}}
+}
+
+// String names the storage in CertMagic's logs.
+func (s *Storage) String() string { return "zk:" + s.path }
+
+// Store writes a value of at most zk.Config.MaxValueSize bytes.
+func (s *Storage) Store(ctx context.Context, key string, value []byte) error {
+	return s.write(ctx, key, func(session *zk.Session) error {
+		at := s.keyPath(key)
+		protect := zk.OpSetACL(at, zk.CreatorACL(), zk.AnyVersion) // someone else may have made the znode
+		for {
+			_, err := session.Txn(ctx, zk.OpSet(at, value, zk.AnyVersion), protect)
+			if errors.Is(err, zk.ErrNoNode) {
+				err = s.create(ctx, session, zk.OpCreate(at, value, zk.Persistent))
+			}
+			if !errors.Is(err, zk.ErrNodeExists) {
+				return err
+			}
+		}
+	})
+}
+
+// create makes a child of the storage's znode, and that too if it is missing.
+func (s *Storage) create(ctx context.Context, session *zk.Session, op zk.Op) error {
+	op = op.WithACL(zk.CreatorACL()...)
+	_, err := session.Do(ctx, op)
+	if errors.Is(err, zk.ErrNoNode) {
+		if err = s.createRoot(ctx, session); err == nil || errors.Is(err, zk.ErrNodeExists) {
+			_, err = session.Do(ctx, op)
+		}
+	}
+	if errors.Is(err, zk.ErrInvalidACL) {
+		return fmt.Errorf("%w: private keys need an identity: set Auth in zk.Config or wire.ClientConfig", err)
+	}
+	return err
+}
+
+// createRoot first makes the parents, which would otherwise get its ACL.
+func (s *Storage) createRoot(ctx context.Context, session *zk.Session) error {
+	if dir := path.Dir(s.path); dir != "/" {
+		_, err := session.Create(ctx, dir, nil, zk.Parents)
+		if err != nil && !errors.Is(err, zk.ErrNodeExists) && !errors.Is(err, zk.ErrNoAuth) {
+			return err
+		}
+	}
+	_, err := session.Do(ctx, zk.OpCreate(s.path, nil, zk.Parents).WithACL(zk.CreatorACL()...))
+	return err
+}
+
+// Load returns a value. The error for a missing key matches fs.ErrNotExist.
+func (s *Storage) Load(ctx context.Context, key string) (value []byte, err error) {
+	err = s.do(ctx, func(session *zk.Session) (err error) {
+		value, _, err = session.Get(ctx, s.keyPath(key), zk.Linearizable)
+		return err
+	})
+	return value, err
+}
+
+// Delete deletes a key and those below it, one by one. They need not exist.
+func (s *Storage) Delete(ctx context.Context, key string) error {
+	below, err := s.below(ctx, key)
+	if err != nil {
+		return err
+	}
+	for _, key := range append(below, key) {
+		err := s.write(ctx, key, func(session *zk.Session) error {
+			return session.Delete(ctx, s.keyPath(key), zk.AnyVersion)
+		})
+		if err != nil && !errors.Is(err, zk.ErrNoNode) {
+			return err
+		}
+	}
+	return nil
+}
+
+// Exists reports whether Stat succeeds.
+func (s *Storage) Exists(ctx context.Context, key string) bool {
+	_, err := s.Stat(ctx, key)
+	return err == nil
+}
+
+// Stat describes a key, or a directory, which exists while it has keys. The error
+// for neither matches fs.ErrNotExist.
+func (s *Storage) Stat(ctx context.Context, key string) (certmagic.KeyInfo, error) {
+	var st zk.Stat
+	var found bool
+	err := s.do(ctx, func(session *zk.Session) (err error) {
+		st, found, err = session.Exists(ctx, s.keyPath(key), zk.Linearizable)
+		return err
+	})
+	if err == nil && !found {
+		_, err = s.List(ctx, key, false)
+		return certmagic.KeyInfo{Key: key}, err
+	}
+	return certmagic.KeyInfo{Key: key, Modified: st.Mtime, Size: int64(st.DataLength), IsTerminal: found}, err
+}
+
+// List returns the keys and directories in dir, sorted. "" is the top. If there
+// are none, the error matches fs.ErrNotExist.
+func (s *Storage) List(ctx context.Context, dir string, recursive bool) ([]string, error) {
+	below, err := s.below(ctx, dir)
+	if err == nil && len(below) == 0 {
+		err = &fs.PathError{Op: "list", Path: dir, Err: fs.ErrNotExist}
+	}
+	var list []string
+	for _, key := range below {
+		end := len(prefixOf(dir))
+		for name := range strings.SplitSeq(key[end:], "/") {
+			list, end = append(list, key[:end+len(name)]), end+len(name)+1
+			if !recursive {
+				break
+			}
+		}
+	}
+	slices.Sort(list)
+	return slices.Compact(list), err
+}
+
+// below returns the keys at any depth in dir. Their znodes are neighbours.
+func (s *Storage) below(ctx context.Context, dir string) (keys []string, err error) {
+	prefix := keyName(prefixOf(dir))
+	err = s.do(ctx, func(session *zk.Session) error {
+		keys = nil
+		for name, err := range session.ChildrenSeq(ctx, s.path, prefix, zk.Linearizable) {
+			if err != nil || !strings.HasPrefix(name, prefix) {
+				return err
+			}
+			key, err := url.PathUnescape(strings.TrimPrefix(name, keyName("")))
+			if err != nil {
+				return &recipes.DecodeError{Path: path.Join(s.path, name), Err: err}
+			}
+			keys = append(keys, key)
+		}
+		return nil
+	})
+	if errors.Is(err, zk.ErrNoNode) {
+		return nil, nil
+	}
+	return keys, err
+}
+
+// do calls fn, which is idempotent, and again if its session expires.
+func (s *Storage) do(ctx context.Context, fn func(*zk.Session) error) error {
+	if err := zk.ValidPath(s.path); err != nil {
+		return err
+	}
+	return recipes.Again(ctx, func(ctx context.Context) error {
+		session, err := s.tree.Session(ctx)
+		if err != nil {
+			return err
+		}
+		return fn(session)
+	})
+}
+
+func prefixOf(dir string) string {
+	if dir == "" {
+		return ""
+	}
+	return dir + "/"
+}
+
+func keyName(key string) string { return "key-" + url.PathEscape(key) }
+
+func (s *Storage) keyPath(key string) string { return path.Join(s.path, keyName(key)) }

@@ -167,6 +167,11 @@ type Stats struct {
 	SizeLimitBytes int64 // the smallest limit of this member and the voters; -1 if there is none
 	DiskFreeBytes  int64 // of this member's volume; -1 if that is unknown
 	NoSpaceWrites  int64 // writes that this member refused with ErrNoSpace
+
+	// SpaceWarning says why writes that grow the tree are refused, or soon will be:
+	// it takes 80 % of its limit or more, or a voter's disk is nearly full. It names
+	// the member and the limit. It is empty while there is enough space.
+	SpaceWarning string
 }
 
 // Stats returns the member's counters.
@@ -183,6 +188,7 @@ func (m *Member) Stats() Stats {
 	})
 	st.Reads, st.Scanned = m.replica.ReadCounts()
 	st.SizeBytes, st.SizeLimitBytes, st.DiskFreeBytes = m.ensemble.Space.Usage()
+	st.SpaceWarning = m.ensemble.Space.Warning()
 	st.addWatches(m.watches)
 	st.addCounters(&m.stats)
 	return st

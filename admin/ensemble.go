@@ -53,6 +53,10 @@ type statusJSON struct {
 	Commits        sumJSON `json:"commits"`
 	Applies        sumJSON `json:"applies"`
 	LogWrites      sumJSON `json:"logWrites"`
+
+	SizeBytes      int64  `json:"sizeBytes"`
+	SizeLimitBytes int64  `json:"sizeLimitBytes"` // -1 if there is none
+	SpaceWarning   string `json:"spaceWarning"`
 }
 
 func getStatus(c *call) error {
@@ -67,6 +71,7 @@ func getStatus(c *call) error {
 		Failures: st.Failures, LeaderLosses: st.LeaderLosses, WatchOverflows: st.WatchOverflows,
 		Writes: showTimes(m.WriteTimes()), Commits: showTimes(st.Commits), Applies: showTimes(st.Applies),
 		LogWrites: showTimes(st.LogWrites),
+		SizeBytes: st.SizeBytes, SizeLimitBytes: st.SizeLimitBytes, SpaceWarning: st.SpaceWarning,
 	}
 	if h.Live != nil {
 		answer.Live = h.Live.Error()

@@ -136,6 +136,9 @@ func (m *monitor) summary(ctx context.Context) string {
 		last, lowest, highest := proposalSizes(&ms)
 		text += fmt.Sprintf("Proposal sizes last/min/max: %d/%d/%d\n", last, lowest, highest)
 	}
+	if ms.SpaceWarning != "" { // last, where tools that know only ZooKeeper's lines do not look
+		text += "Space warning: " + ms.SpaceWarning + "\n"
+	}
 	return text
 }
 

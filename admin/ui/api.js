@@ -4,7 +4,7 @@
 /** @typedef {{czxid: string, mzxid: string, pzxid: string, ctime: string, mtime: string, version: number, cversion: number, aversion: number, ephemeralOwner?: string, dataLength: number, numChildren: number}} Stat */
 /** @typedef {{path: string, data: string, encoding: "utf8" | "base64", stat: Stat, etag: string}} Znode */
 /** @typedef {{path: string, children: string[], stats: (Stat | null)[], offset: number, total: number, stat: Stat}} Page */
-/** @typedef {{path: string, session: string, name?: string, member?: string, data: string, since: string, token: string, writes?: boolean, until?: string}} Contender */
+/** @typedef {{path: string, session: string, name?: string, member?: string, data: string, since: string, token: string, fencingToken: number, writes?: boolean, until?: string}} Contender */
 /** @typedef {{layout?: string, items?: number, taken?: number, deadLetters?: number, ageSeconds?: number, strayClaims?: number, limit?: number, paused?: boolean}} QueueState */
 /** @typedef {{schedule?: string, location: string, next?: string, paused: boolean, requested: boolean, manual?: boolean, attempt?: number, runner?: string, started?: string, finished?: string, error?: string, running: boolean, failures?: number, skipped?: number}} Schedule */
 /** @typedef {{path: string, kind: string, holders: Contender[], waiting: Contender[], line: number, limit?: number, schedule?: Schedule} & QueueState} Recipe */
@@ -15,7 +15,7 @@
 /** @typedef {{id: string, name: string, member: string, timeoutMs: number, created: string, ephemerals: number, ending?: boolean}} Session */
 /** @typedef {{id: string, addr: string, voter: boolean, role: string, answers: boolean, lag: number, clientAddr?: string}} Member */
 /** @typedef {{count: number, sum: number, p99: number}} Times */
-/** @typedef {{now: string, member: string, ensemble: string, version: string, role: string, leader: string, term: number, zxid: string, live: string, ready: string, caller: string, access: string, znodes: number, ephemerals: number, sessions: number, watches: number, dataBytes: number, logBytes: number, reads: number, failures: number, leaderLosses: number, watchOverflows: number, writes: Times, commits: Times, applies: Times, logWrites: Times}} Status */
+/** @typedef {{now: string, member: string, ensemble: string, version: string, role: string, leader: string, term: number, zxid: string, live: string, ready: string, caller: string, access: string, znodes: number, ephemerals: number, sessions: number, watches: number, dataBytes: number, logBytes: number, sizeBytes: number, sizeLimitBytes: number, spaceWarning: string, reads: number, failures: number, leaderLosses: number, watchOverflows: number, writes: Times, commits: Times, applies: Times, logWrites: Times}} Status */
 
 /** What went wrong, with the code that the server gave it. */
 export class Problem extends Error {

@@ -12,7 +12,7 @@ import { failed, pagedTable } from "./table.js";
 
 /** What needs an operator's attention. @param {Member[]} list @param {import("./api.js").Status | null} st */
 function worries(list, st) {
-  const all = [st?.live, st?.ready].filter((w) => w);
+  const all = [st?.live, st?.ready, st?.spaceWarning].filter((w) => w);
   const voters = list.filter((m) => m.voter), silent = list.filter((m) => !m.answers);
   for (const m of silent) all.push(`${m.id} is unreachable`);
   for (const m of list) if (m.answers && m.lag > 1000) all.push(`${m.id} is ${many(m.lag, "write")} behind`);
@@ -71,6 +71,7 @@ export function overview(page, ctx) {
     if (!st) return;
     /** @type {[string, string][]} */
     const tiles = [["Znodes", count(st.znodes)], ["Data", bytes(st.dataBytes)], ["Log on disk", bytes(st.logBytes)], ["Sessions", count(st.sessions)], ["Ephemerals", count(st.ephemerals)], ["Watches here", count(st.watches)]];
+    if (st.sizeLimitBytes >= 0) tiles.splice(2, 0, [`Size limit ${bytes(st.sizeLimitBytes)}`, `${Math.floor(100 * st.sizeBytes / Math.max(st.sizeLimitBytes, 1))} % used`]);
     render(below,
       h("dl", { class: "tiles" }, tiles.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value)))),
       h("p", { class: "fine" }, `term ${st.term} · zxid ${st.zxid} · ensemble ${st.ensemble || "not bootstrapped yet"} · zk ${st.version}`));

@@ -3,7 +3,7 @@
 package ensemble
 
 import (
-	"fmt"
+	"errors"
 	"time"
 
 	"github.com/zk/zk/internal/logging"
@@ -41,29 +41,33 @@ const (
 // allowance is a budget that writes are charged to, one after the other.
 type allowance struct {
 	budget
-	size int64 // of the state
+	size    int64 // of the state
+	unknown bool  // the member has just started, so both may be wrong
 }
 
-func (a *allowance) ample() bool { return min(a.limit, a.room)-a.size >= ampleBytes }
+func (a *allowance) ample() bool { return !a.unknown && min(a.limit, a.room)-a.size >= ampleBytes }
 
 // charge admits a request, or returns why not. If wait is true the request may
-// fit once a compaction is done; with a nil error it may also go at once.
+// fit once a compaction is done, or the budget is known; with a nil error it may
+// also go at once.
 func (a *allowance) charge(st *state.State, raw []byte) (wait bool, err error) {
 	q, _ := state.ReadRequest(raw) // the state refuses what cannot be read
 	g, bytes := st.GrowthOf(&q), int64(len(raw))
+	if a.unknown && g.Stores {
+		return true, nil
+	}
 	small := bytes <= smallWrite
 	if after := a.size + g.Bytes; g.Bytes > 0 && after > a.limit {
 		few := after <= a.limit+min(a.limit/32, maxLeaseMargin) || st.Size().Ephemerals < fewEphemerals
 		if g.Lasting || !small || !few {
-			return false, fmt.Errorf("the tree takes %d bytes, and %s allows %d: delete znodes, or raise that limit",
-				a.size, a.why, a.limit)
+			return false, errors.New(a.atLimit(a.size))
 		}
 	}
 	logged := bytes * int64(min(max(len(st.Servers), 1), maxWriters))
 	if need := a.size + g.Bytes + logged; need > a.room {
 		wait = need <= a.soon && (g.Stores || !small)
 		if g.Stores && (g.Lasting || !small || logged > a.spare) {
-			return wait, fmt.Errorf("the disk of %q is nearly full: delete znodes, or free space on it", a.member)
+			return wait, errors.New(a.diskFull())
 		}
 	}
 	a.budget, a.size = a.spend(bytes), a.size+g.Bytes
@@ -83,7 +87,8 @@ type admission struct {
 
 // Ample implements proposer.Gate.
 func (g *admission) Ample() bool {
-	if g.left = (allowance{g.space.budget(true), g.space.size()}); !g.left.ample() {
+	unknown := !g.space.hasLearned() // before the two that it vouches for
+	if g.left = (allowance{g.space.budget(true), g.space.size(), unknown}); !g.left.ample() {
 		return false
 	}
 	g.stalled = time.Time{}
@@ -97,6 +102,7 @@ func (g *admission) Admit(calls []*Call) (n int, err error) {
 	if !g.stalled.IsZero() {
 		timeout -= time.Since(g.stalled)
 	}
+	a.unknown = a.unknown && timeout > 0
 	fits := a.size+int64(maxWriters*len(calls[0].Raw)) <= a.room
 	var wait bool
 	for ; n < len(calls); n++ {

@@ -19,7 +19,7 @@
 //	ReadIndex     linearizable reads, and bounded staleness  readindex.go, freshness.go
 //	Leases        heartbeats, expiry, reaping and restores   leases.go, restore.go, lease/
 //	Snapshotter   compaction                                 snapshotter.go, heldsnapshots.go
-//	DiskSpace     the size limit                             space.go, admission.go
+//	DiskSpace     the size limit                             space*.go, admission.go
 //	health        health polls                               health.go, clockpoll.go, latency.go
 //	transferer    transfers of leadership                    transfer.go
 //	Membership    requests for changes, on any member        membership.go, joinqueue.go

@@ -95,6 +95,7 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 		e.Life.run(loop)
 	}
 	e.Life.run(e.Reads.keepFresh)
+	e.Life.run(func() { e.Space.learn(e.Reads) })
 	if cfg.Transport != nil {
 		e.Life.run(e.bootstrapper.checkNotLeftBehind)
 		e.Life.run(e.pilot.watchLoad)

@@ -46,7 +46,7 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	case kindHealth:
 		return e.health.handlePoll(e.isLeader(from), &r)
 	case kindSpace:
-		return e.Space.handlePoll(e.isLeader(from), &r)
+		return e.Space.handleExchange(ctx, from.ID, e.isLeader(from), &r)
 	case kindBootstrap:
 		return e.bootstrapper.handleProbe(from.Addr, e.health.splitBrainReason() != "")
 	case kindSurvey:

@@ -108,6 +108,23 @@ func (r *ReadIndex) Ready(ctx context.Context) error {
 // Current reports whether this member has been up to date since it started.
 func (r *ReadIndex) Current() bool { return r.current.Load() }
 
+// awaitCurrent returns once this member has been up to date, or false once ctx is
+// done. It is not counted as a read, and asks nothing while there is no leader.
+func (r *ReadIndex) awaitCurrent(ctx context.Context) bool {
+	for attempt := 0; !r.Current() && ctx.Err() == nil; {
+		if info, changed := r.roles.Watch(); info.Leader == "" {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+		} else if r.tryBarrier(ctx) != nil {
+			wait.Sleep(ctx, wait.Backoff(attempt))
+			attempt++
+		}
+	}
+	return r.Current()
+}
+
 func (r *ReadIndex) markCurrent() {
 	if !r.current.Load() { // every read loads it, so leave its cache line alone
 		r.current.Store(true)

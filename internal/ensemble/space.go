@@ -3,7 +3,6 @@
 package ensemble
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"sync"
@@ -32,6 +31,13 @@ const (
 	spaceBusyEvery = 100 * time.Millisecond // between measurements while the log grows
 	budgetTTL      = 5 * time.Second        // of a budget that is not renewed
 
+	// limitTTL is how long the size limit of a silent voter still counts. That
+	// covers a restart, and yet a dead voter does not hold up the others for long.
+	limitTTL = time.Minute
+
+	// warnPercent of the limit is where operators are warned.
+	warnPercent = 80
+
 	// scarceBytes is more than the log grows between two polls at the idle
 	// pace. With less room the leader polls at the busy pace.
 	scarceBytes = 512 << 20
@@ -39,8 +45,9 @@ const (
 
 // budget is what a member can still take, in bytes.
 type budget struct {
-	limit int64  // of the state's size
-	why   string // what sets limit
+	limit   int64  // of the state's size
+	why     string // what sets limit
+	limiter string // the member whose limit it is; earlier releases do not say
 
 	member string // the one with the least room
 	room   int64  // for more log and the next snapshot together
@@ -57,10 +64,26 @@ func (b budget) spend(bytes int64) budget {
 	return b
 }
 
+// onlyLimit returns what stays true of a budget while its member is silent.
+func (b budget) onlyLimit() budget {
+	b.room, b.soon, b.spare = unlimited, unlimited, unlimited
+	return b
+}
+
+// atLimit and diskFull say what is short, and what to do about it.
+func (b budget) atLimit(size int64) string {
+	return fmt.Sprintf("the tree takes %d bytes, and its size limit is %d, set by %s: "+
+		"delete znodes, or raise that limit", size, b.limit, b.why)
+}
+
+func (b budget) diskFull() string {
+	return fmt.Sprintf("the disk of %q is nearly full: delete znodes, or free space on it", b.member)
+}
+
 // restrict returns what both budgets allow.
 func (b budget) restrict(o budget) budget {
 	if o.limit < b.limit {
-		b.limit, b.why = o.limit, o.why
+		b.limit, b.why, b.limiter = o.limit, o.why, o.limiter
 	}
 	if o.room < b.room {
 		b.room, b.member = o.room, o.member
@@ -76,7 +99,7 @@ func appendBudget(to []byte, b budget, index uint64) []byte {
 	for _, v := range [...]int64{b.limit, b.room, b.soon, b.spare} {
 		to = codec.AppendVarint(to, v)
 	}
-	return codec.AppendString(codec.AppendString(to, b.why), b.member)
+	return codec.AppendString(codec.AppendString(codec.AppendString(to, b.why), b.member), b.limiter)
 }
 
 func readBudget(r *codec.Reader) (b budget, index uint64, err error) {
@@ -84,7 +107,9 @@ func readBudget(r *codec.Reader) (b budget, index uint64, err error) {
 	for _, v := range [...]*int64{&b.limit, &b.room, &b.soon, &b.spare} {
 		*v = min(max(r.Varint(), -unlimited), unlimited)
 	}
-	b.why, b.member = r.String(), r.String()
+	if b.why, b.member = r.String(), r.String(); r.Len() > 0 {
+		b.limiter = r.String()
+	}
 	return b, index, r.Err()
 }
 
@@ -114,6 +139,7 @@ type DiskSpace struct {
 
 	due     chan struct{} // capacity 1: the disk needs a snapshot
 	changed chan struct{} // capacity 1: a budget was renewed
+	learned chan struct{} // closed once the member knows the tree's size and limit
 
 	compacting chanMutex // held from the check for room until the snapshot is done
 
@@ -126,16 +152,16 @@ type DiskSpace struct {
 
 	mu      sync.Mutex // guards the fields below
 	own     heldBudget
-	others  map[string]heldBudget // by member, or fromLeader
-	polling map[string]bool       // members whose answer the leader waits for
+	others  map[string]heldBudget    // by member, or fromLeader
+	polling map[string]chan struct{} // by member; closed when the leader waits no more for its answer
 }
 
 func newDiskSpace(n *node, p *peers) *DiskSpace {
 	s := &DiskSpace{
 		node: n, peers: p,
-		due: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		due: make(chan struct{}, 1), changed: make(chan struct{}, 1), learned: make(chan struct{}),
 		compacting: make(chanMutex, 1), measuring: make(chanMutex, 1),
-		own: heldBudget{budget: noBudget}, others: map[string]heldBudget{}, polling: map[string]bool{},
+		own: heldBudget{budget: noBudget}, others: map[string]heldBudget{}, polling: map[string]chan struct{}{},
 	}
 	s.free.Store(-1)
 	return s
@@ -215,10 +241,10 @@ func (s *DiskSpace) measure() (v volume, known bool) {
 	s.measuring.Lock()
 	defer s.measuring.Unlock()
 	own := heldBudget{budget: noBudget, appended: s.node.store.AppendedBytes()}
-	own.member = s.node.cfg.ID
+	own.member, own.limiter = s.node.cfg.ID, s.node.cfg.ID
 	if s.node.cfg.MaxDataBytes > 0 {
 		own.limit = min(s.node.cfg.MaxDataBytes, unlimited)
-		own.why = fmt.Sprintf("Config.MaxDataBytes of %q", s.node.cfg.ID)
+		own.why = fmt.Sprintf("Config.MaxDataBytes (--max-data-bytes) of %q", s.node.cfg.ID)
 	}
 	size := s.size()
 	if v, known = s.measureVolume(size); known {
@@ -253,9 +279,13 @@ func (s *DiskSpace) budget(relayed bool) budget {
 	defer s.mu.Unlock()
 	b := s.own.spend(appended - s.own.appended)
 	for id, o := range s.others {
-		if time.Since(o.at) > budgetTTL {
+		switch age := time.Since(o.at); {
+		case age > limitTTL:
 			delete(s.others, id)
-		} else if relayed || id != fromLeader {
+		case id == fromLeader && !relayed:
+		case age > budgetTTL:
+			b = b.restrict(o.onlyLimit())
+		default:
 			b = b.restrict(o.spend(appended - o.appended))
 		}
 	}
@@ -271,7 +301,7 @@ func (s *DiskSpace) monitor() {
 		scarce := b.room-s.size() < scarceBytes
 		if s.node.leading() && (scarce || time.Since(polled) >= pollEvery) {
 			polled = time.Now()
-			s.poll(b)
+			s.poll()
 		}
 		// One more round passes on what this one brings in.
 		if grew || b.soon > b.room {
@@ -287,69 +317,6 @@ func (s *DiskSpace) monitor() {
 	}
 }
 
-// poll sends the voters' budget to every other member, and notes those of
-// the voters as they answer. An observer that runs out of space stops alone.
-func (s *DiskSpace) poll(b budget) {
-	last, _ := s.node.store.LastIndex()
-	request := appendBudget(nil, b, last)
-	others := s.peers.others()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, id := range others {
-		if s.polling[id] {
-			continue
-		}
-		s.polling[id] = true
-		s.node.life.run(func() {
-			ctx, cancel := context.WithTimeout(s.node.life.ctx, time.Second)
-			defer cancel()
-			var held heldBudget
-			r, err := s.peers.call(ctx, id, kindSpace, request)
-			if err == nil {
-				held, err = s.holdBudget(&r)
-			}
-			counts := err == nil && s.node.isVoter(id)
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			delete(s.polling, id)
-			delete(s.others, id)
-			if counts {
-				s.others[id] = held
-				delete(s.others, fromLeader)
-			}
-			wait.Signal(s.changed)
-		})
-	}
-}
-
-// holdBudget reads another member's budget. Whatever this member's log has
-// beyond that member's will be charged to it.
-func (s *DiskSpace) holdBudget(r *codec.Reader) (heldBudget, error) {
-	b, index, err := readBudget(r)
-	if err != nil {
-		return heldBudget{}, fmt.Errorf("%w: %w", state.ErrMarshalling, err)
-	}
-	return heldBudget{b, s.node.store.AppendedAt(index), time.Now()}, nil
-}
-
-// handlePoll notes the leader's budget, and answers with this member's own.
-func (s *DiskSpace) handlePoll(fromTheLeader bool, r *codec.Reader) []byte {
-	held, err := s.holdBudget(r)
-	if err != nil {
-		return response(err, nil)
-	}
-	last, _ := s.node.store.LastIndex()
-	appended := s.node.store.AppendedBytes()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if fromTheLeader {
-		clear(s.others)
-		s.others[fromLeader] = held
-		wait.Signal(s.changed)
-	}
-	return response(nil, appendBudget(nil, s.own.spend(appended-s.own.appended), last))
-}
-
 // Usage returns the size of the state, its limit, and the free bytes of this
 // member's disk. The last two are -1 if there is no limit, or it is unknown.
 func (s *DiskSpace) Usage() (size, limit, free int64) {
@@ -357,4 +324,16 @@ func (s *DiskSpace) Usage() (size, limit, free int64) {
 		limit = -1
 	}
 	return s.size(), limit, s.free.Load()
+}
+
+// Warning says why writes that grow the tree are refused, or soon will be. It is
+// empty while there is enough space.
+func (s *DiskSpace) Warning() string {
+	switch b, size := s.budget(true), s.size(); {
+	case size >= b.limit/100*warnPercent:
+		return b.atLimit(size)
+	case size > max(b.room, b.soon):
+		return b.diskFull()
+	}
+	return ""
 }

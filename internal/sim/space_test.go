@@ -250,3 +250,50 @@ func TestLogIsCutOverRestarts(t *testing.T) {
 		}
 	})
 }
+
+// The limit of one voter holds on every member while any of them restarts, and in
+// the first moment after that. It lapses once that voter has been gone for long
+// (P21).
+func TestSizeLimitHoldsThroughRestarts(t *testing.T) {
+	for small := range 3 {
+		cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) {
+			if i == small {
+				cfg.MaxDataBytes = 10 * spaceValue
+			}
+		}}
+		runOnSmallDisks(t, cfg, func(r spaceRun) {
+			r.fill(r.session(small))
+			full := func(when string, members ...int) {
+				r.Helper()
+				for _, i := range members {
+					if paths, _ := r.fill(r.session(i)); len(paths) > 0 {
+						r.Fatalf("%s, member %d has let %d znodes past the limit of %d", when, i%3, len(paths), small)
+					}
+					if said := r.c.Member(i % 3).Stats().SpaceWarning; !strings.Contains(said, zktest.Name(small)) {
+						r.Errorf("%s, member %d warns %q", when, i%3, said)
+					}
+				}
+			}
+			for i := range 3 {
+				r.must(r.c.Crash(i))
+				time.Sleep(20 * time.Second)
+				full("during a restart", i+1, i+2)
+				r.must(r.c.Restart(r.ctx, i))
+				full("after a restart", i, i+1, i+2)
+			}
+			for i := range 3 {
+				r.must(r.c.Crash(i))
+			}
+			for i := range 3 {
+				r.must(r.c.Restart(r.ctx, i))
+			}
+			full("after all have restarted", 0, 1, 2)
+
+			r.must(r.c.Crash(small))
+			time.Sleep(3 * time.Minute)
+			_, err := r.session(small+1).Create(r.ctx, "/more", make([]byte, spaceValue), zk.Persistent)
+			r.must(err)
+			r.must(r.c.Restart(r.ctx, small))
+		})
+	}
+}

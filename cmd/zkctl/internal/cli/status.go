@@ -64,6 +64,7 @@ func (g *ensembleCommands) statusCommand() *cobra.Command {
 		Use:   "status",
 		Short: "Show how each server is doing",
 		Long: "Print a line for each server in --server: its mode, zxid, znodes, connections, latency and version.\n" +
+			"A warning follows if the tree is near its size limit, or a disk is nearly full.\n" +
 			"\n" +
 			"The exit code is 0 if all of them serve, 10 if one has lost its quorum, and 3 if one cannot be\n" +
 			"reached.",
@@ -90,8 +91,20 @@ func (g *ensembleCommands) statusCommand() *cobra.Command {
 					}
 				})
 			}
+			g.out.warnOfSpace(list)
 			return errors.Join(append([]error{err}, errs...)...)
 		},
+	}
+}
+
+// warnOfSpace passes on the first server's warning that has one. The others
+// share its tree and its limit.
+func (p *printer) warnOfSpace(list []monitor.Status) {
+	for _, s := range list {
+		if s.SpaceWarning != "" {
+			p.Notef("space is short: %s", oneLine(s.SpaceWarning))
+			return
+		}
 	}
 }
 
@@ -155,6 +168,7 @@ func (p *printer) printRates(list, before []monitor.Status, seconds float64) err
 		}
 		return strconv.FormatFloat(float64(n-m)/seconds, 'f', 0, 64)
 	}
+	defer p.warnOfSpace(list)
 	const heading = "SERVER\tMODE\tREQUESTS/s\tWRITES/s\tWAITING\tCONNECTIONS\tZNODES\tLATENCY ms"
 	return p.table(heading, func(w *tabwriter.Writer) {
 		for i, s := range list {

@@ -88,6 +88,8 @@ type Status struct {
 	Latency     string `json:"latency,omitempty"`  // of requests in ms: least/average/most
 	Version     string `json:"version,omitempty"`
 	Error       string `json:"error,omitempty"`
+
+	SpaceWarning string `json:"spaceWarning,omitempty"` // as in zk.Stats
 }
 
 // Statuses asks each server of --server how it is. Each error names its server.
@@ -109,6 +111,8 @@ func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
 			key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 			if f := fields[key]; f != nil {
 				*f, _, _ = strings.Cut(value, ",")
+			} else if key == "Space warning" {
+				s.SpaceWarning = value
 			}
 		}
 	}

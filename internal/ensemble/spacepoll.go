@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// Members exchange the budgets of space.go in one call, kindSpace. The leader
+// makes it regularly, and every other member once, when it has started.
+
+// exchangeTimeout bounds that call.
+const exchangeTimeout = time.Second
+
+// learn finds out the tree's size and limit. A member that has just started knows
+// neither: it has applied only its snapshot, and has heard no other's budget.
+func (s *DiskSpace) learn(reads *ReadIndex) {
+	defer wait.Signal(s.changed)
+	defer close(s.learned)
+	life := s.node.life
+	if !reads.awaitCurrent(life.ctx) {
+		return
+	}
+	if !s.node.leading() {
+		s.askLeader()
+		return
+	}
+	for _, answered := range s.poll() {
+		select {
+		case <-answered:
+		case <-life.done():
+		}
+	}
+}
+
+// hasLearned reports whether learn has returned.
+func (s *DiskSpace) hasLearned() bool {
+	select {
+	case <-s.learned:
+		return true
+	default:
+		return false
+	}
+}
+
+// askLeader tells the leader this member's budget, and notes the voters'. If that
+// fails, the leader's next poll does both.
+func (s *DiskSpace) askLeader() {
+	leader := s.node.leader()
+	if leader == "" || leader == s.node.cfg.ID {
+		return
+	}
+	if held, err := s.exchange(leader, s.encode(s.ownBudget())); err == nil {
+		s.noteLeader(held)
+	}
+}
+
+// poll sends the voters' budget to every other member, and notes those of
+// the voters as they answer. An observer that runs out of space stops alone. It
+// returns a channel for each voter, which is closed when its call has ended.
+func (s *DiskSpace) poll() (answered []chan struct{}) {
+	others, voters := s.peers.others(), s.node.voters()
+	s.keepVoters(voters)
+	request := s.encode(s.budget(false))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range others {
+		if s.polling[id] == nil {
+			done := make(chan struct{})
+			s.polling[id] = done
+			s.node.life.run(func() {
+				defer close(done)
+				s.pollMember(id, request)
+			})
+		}
+		if slices.Contains(voters, id) {
+			answered = append(answered, s.polling[id])
+		}
+	}
+	return answered
+}
+
+// keepVoters forgets the budgets of all other members. A new leader also takes
+// over the limit that the last one has sent, because its voter may be restarting.
+func (s *DiskSpace) keepVoters(voters []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if last, ok := s.others[fromLeader]; ok && last.limiter != s.node.cfg.ID {
+		if _, known := s.others[last.limiter]; !known {
+			last.budget = last.onlyLimit()
+			s.others[last.limiter] = last
+		}
+	}
+	maps.DeleteFunc(s.others, func(id string, _ heldBudget) bool {
+		return id != fromLeader && !slices.Contains(voters, id)
+	})
+}
+
+func (s *DiskSpace) pollMember(id string, request []byte) {
+	held, err := s.exchange(id, request)
+	if err == nil {
+		s.noteVoter(id, held)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.polling, id)
+	if last, ok := s.others[id]; ok && err != nil {
+		last.budget = last.onlyLimit()
+		s.others[id] = last
+		wait.Signal(s.changed)
+	}
+}
+
+// noteVoter is how the leader takes the budget of a member, if that has a vote.
+func (s *DiskSpace) noteVoter(id string, held heldBudget) {
+	voters := s.node.voters()
+	if !slices.Contains(voters, id) {
+		return
+	}
+	s.keepVoters(voters)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.others[id] = held
+	delete(s.others, fromLeader)
+	wait.Signal(s.changed)
+}
+
+// noteLeader takes the budget of all voters.
+func (s *DiskSpace) noteLeader(held heldBudget) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.others)
+	s.others[fromLeader] = held
+	wait.Signal(s.changed)
+}
+
+func (s *DiskSpace) exchange(id string, request []byte) (heldBudget, error) {
+	ctx, cancel := context.WithTimeout(s.node.life.ctx, exchangeTimeout)
+	defer cancel()
+	r, err := s.peers.call(ctx, id, kindSpace, request)
+	if err != nil {
+		return heldBudget{}, err
+	}
+	return s.holdBudget(&r)
+}
+
+// handleExchange notes another member's budget. The leader answers with that of
+// all voters, and every other member with its own.
+func (s *DiskSpace) handleExchange(ctx context.Context, from string, fromTheLeader bool, r *codec.Reader) []byte {
+	held, err := s.holdBudget(r)
+	switch {
+	case err != nil:
+		return response(err, nil)
+	case fromTheLeader:
+		s.noteLeader(held)
+	case s.node.leading() && held.limiter == from: // a deposed leader may pass on another's limit
+		s.noteVoter(from, held)
+		select {
+		case <-s.learned:
+		case <-ctx.Done():
+		}
+		return response(nil, s.encode(s.budget(false)))
+	}
+	return response(nil, s.encode(s.ownBudget()))
+}
+
+// ownBudget returns what this member alone can take now.
+func (s *DiskSpace) ownBudget() budget {
+	appended := s.node.store.AppendedBytes()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.own.spend(appended - s.own.appended)
+}
+
+func (s *DiskSpace) encode(b budget) []byte {
+	last, _ := s.node.store.LastIndex()
+	return appendBudget(nil, b, last)
+}
+
+// holdBudget reads another member's budget. Whatever this member's log has
+// beyond that member's will be charged to it.
+func (s *DiskSpace) holdBudget(r *codec.Reader) (heldBudget, error) {
+	b, index, err := readBudget(r)
+	if err != nil {
+		return heldBudget{}, fmt.Errorf("%w: %w", state.ErrMarshalling, err)
+	}
+	return heldBudget{b, s.node.store.AppendedAt(index), time.Now()}, nil
+}

@@ -20,10 +20,23 @@ import (
 
 // grantJSON is the response to a caller that holds a lock or leads.
 type grantJSON struct {
-	Path  string `json:"path"`
-	Token string `json:"token"`          // for fencing: it strictly increases from holder to holder
+	Path string `json:"path"`
+	tokenJSON
 	Lock  string `json:"lock,omitempty"` // the secret that proves who holds it, for the header Zk-Lock
 	TTLMs int64  `json:"ttlMs"`          // the leader keeps it for so long without a renewal
+}
+
+// tokenJSON is a fencing token, which strictly increases from holder to holder.
+type tokenJSON struct {
+	Fencing zk.Token `json:"fencingToken,omitempty"` // in decimal, as Go prints it and $ZK_TOKEN has it
+	Token   string   `json:"token,omitempty"`        // the same as a zxid, in hex
+}
+
+func showToken(t zk.Token) tokenJSON {
+	if t == 0 {
+		return tokenJSON{}
+	}
+	return tokenJSON{t, zk.Zxid(t).String()}
 }
 
 // grantKind is the recipe behind a route.
@@ -131,7 +144,7 @@ func acquireGrant(c *call, kind grantKind) error {
 		return heldError(c, kind, path)
 	}
 	return c.writeJSON(http.StatusOK, grantJSON{
-		path, zk.Zxid(held.Token()).String(), secret, s.Timeout().Milliseconds(),
+		path, showToken(held.Token()), secret, s.Timeout().Milliseconds(),
 	})
 }
 
@@ -183,23 +196,23 @@ func findGrant(c *call, attach attachFunc) (s *zk.Session, grant grantJSON, err 
 		return nil, grant, err
 	}
 	grant.TTLMs = s.Timeout().Milliseconds()
-	grant.Token, err = fencingToken(c.r.Context(), s, grant.Path)
+	grant.tokenJSON, err = fencingToken(c.r.Context(), s, grant.Path)
 	return s, grant, err
 }
 
 // fencingToken returns the session's token if the recipe at path has it as its
 // holder. A secret works on the routes of both kinds.
-func fencingToken(ctx context.Context, s *zk.Session, path string) (string, error) {
+func fencingToken(ctx context.Context, s *zk.Session, path string) (tokenJSON, error) {
 	for _, kind := range [...]grantKind{lockGrant, electionGrant} {
 		list, err := kind.contenders(ctx, s, path)
 		if err != nil {
-			return "", err
+			return tokenJSON{}, err
 		}
 		if len(list) > 0 && list[0].Session == s.ID() {
-			return zk.Zxid(list[0].Token).String(), nil
+			return showToken(list[0].Token), nil
 		}
 	}
-	return "", reject(http.StatusGone, "Lost", "somebody has taken it away")
+	return tokenJSON{}, reject(http.StatusGone, "Lost", "somebody has taken it away")
 }
 
 // renewGrant renews the caller's lock or leadership.

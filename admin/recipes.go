@@ -50,9 +50,9 @@ type contender struct {
 	Member  string    `json:"member,omitempty"`
 	Data    string    `json:"data"` // what it says of itself
 	Since   time.Time `json:"since"`
-	Token   string    `json:"token"`
-	Writes  bool      `json:"writes,omitempty"` // has or wants the write lock
-	Until   string    `json:"until,omitempty"`  // when a timed lease ends
+	tokenJSON
+	Writes bool   `json:"writes,omitempty"` // has or wants the write lock
+	Until  string `json:"until,omitempty"`  // when a timed lease ends
 }
 
 // The bounds of an answer.
@@ -233,8 +233,8 @@ func (f *finder) readContender(path string) (p contender, ok bool) {
 	data := strings.ToValidUTF8(z.Data[:min(len(z.Data), maxContenderData)], "\uFFFD")
 	return contender{
 		Path: path, Session: z.Stat.EphemeralOwner.String(), Name: info.Name, Member: info.Member, Data: data,
-		Since: z.Stat.Ctime.UTC(),
-		Token: z.Stat.Czxid.String(), Writes: recipes.PartOf(nameOf(path)) == recipes.PartWriter,
+		Since:     z.Stat.Ctime.UTC(),
+		tokenJSON: showToken(zk.Token(z.Stat.Czxid)), Writes: recipes.PartOf(nameOf(path)) == recipes.PartWriter,
 	}, true
 }
 

@@ -12,18 +12,15 @@ import (
 // scheduleJSON is the status of a scheduled job.
 type scheduleJSON struct {
 	recipes.CronStatus
-	Token     string `json:"token,omitempty"` // in hex, like every token
-	Running   bool   `json:"running"`
-	Paused    bool   `json:"paused"`
-	Requested bool   `json:"requested"`
+	Token     string   `json:"token,omitempty"` // as in tokenJSON; it hides the status's own
+	Fencing   zk.Token `json:"fencingToken,omitempty"`
+	Running   bool     `json:"running"`
+	Paused    bool     `json:"paused"`
+	Requested bool     `json:"requested"`
 }
 
 func showSchedule(st recipes.CronStatus) *scheduleJSON {
-	s := &scheduleJSON{CronStatus: st, Running: st.Running, Paused: st.Paused, Requested: st.Requested}
-	if st.Token != 0 {
-		s.Token = zk.Zxid(st.Token).String()
-	}
-	return s
+	return &scheduleJSON{st, showToken(st.Token).Token, st.Token, st.Running, st.Paused, st.Requested}
 }
 
 // openSchedule returns the scheduled job that the request is about.

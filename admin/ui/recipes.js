@@ -24,7 +24,7 @@ const contender = (p, now) =>
     h("span", { class: "said" }, p.data || p.name || p.session),
     p.writes !== undefined && h("span", { class: "chip" }, "writer"),
     h("span", { class: "since", title: moment(p.since) }, since(p.since, now)),
-    h("span", { class: "fine" }, p.until ? `until ${p.until} UTC` : h("a", { href: `#/sessions/${p.session}` }, `${p.name || "session"}${p.member ? ` on ${p.member}` : ""}`), ` · token ${p.token}`));
+    h("span", { class: "fine" }, p.until ? `until ${p.until} UTC` : h("a", { href: `#/sessions/${p.session}` }, `${p.name || "session"}${p.member ? ` on ${p.member}` : ""}`), ` · token ${p.fencingToken}`));
 
 /** @param {Recipe} r @param {number} now @param {number} [max] */
 const holders = (r, now, max = Infinity) => [

@@ -76,10 +76,11 @@ func (g *scheduleCommands) control(name, short string, do func(context.Context, 
 type jsonSchedule struct {
 	Path string `json:"path"`
 	recipes.CronStatus
-	Token     string `json:"token,omitempty"` // in hex, like every token
-	Running   bool   `json:"running"`
-	Paused    bool   `json:"paused"`
-	Requested bool   `json:"requested"`
+	Token     string   `json:"token,omitempty"`        // as a zxid, in hex
+	Fencing   zk.Token `json:"fencingToken,omitempty"` // the same in decimal, like $ZK_TOKEN
+	Running   bool     `json:"running"`
+	Paused    bool     `json:"paused"`
+	Requested bool     `json:"requested"`
 }
 
 // list has to read the whole subtree, because schedules do not register anywhere.
@@ -97,7 +98,9 @@ func (g *scheduleCommands) list(ctx context.Context, s *zk.Session, root string)
 		if _, bad := errors.AsType[*recipes.DecodeError](err); bad || errors.Is(err, zk.ErrNoAuth) {
 			g.out.Notef("%s", oneLine(err.Error()))
 		} else if err == nil {
-			list = append(list, jsonSchedule{dir, st, zxidText(zk.Zxid(st.Token)), st.Running, st.Paused, st.Requested})
+			list = append(list, jsonSchedule{
+				dir, st, zxidText(zk.Zxid(st.Token)), st.Token, st.Running, st.Paused, st.Requested,
+			})
 		} else if !errors.Is(err, zk.ErrNoNode) {
 			return err
 		}

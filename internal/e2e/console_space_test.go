@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build linux
+
+package e2e
+
+import (
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/admin"
+	"github.com/zk/zk/recipes"
+)
+
+// The overview names the size limit while the tree is near it. A lock shows its
+// token as a program prints it.
+func TestConsoleShowsSizeLimitAndDecimalTokens(t *testing.T) {
+	t.Parallel()
+	m := must(zk.Open(t.Context(), zk.Config{MaxDataBytes: 100_000, Logger: slog.New(slog.DiscardHandler)}))(t)
+	t.Cleanup(func() { m.Close() })
+	server := httptest.NewServer(&admin.Handler{Member: m, Auth: admin.Local(admin.Read)})
+	t.Cleanup(server.Close)
+	s := must(m.Session(t.Context()))(t)
+	held := must(recipes.NewLock(s, "/lock").Acquire(t.Context()))(t)
+	must(s.Set(t.Context(), "/", make([]byte, 90_000), zk.AnyVersion))(t)
+
+	b := browse(t, server.URL+"/")
+	b.open("#/")
+	b.shows(".hero.bad", "its size limit is 100000, set by Config.MaxDataBytes")
+	b.shows(".tiles", "91 % used")
+	b.screenshot("full")
+	must(s.Set(t.Context(), "/", nil, zk.AnyVersion))(t)
+	b.shows(".hero", "Healthy")
+	b.open("#/locks")
+	b.shows(".holders", fmt.Sprint("token ", held.Token()))
+}

@@ -14,7 +14,7 @@ import (
 // Code is a result code and an error. You can compare it, and use it with
 // errors.Is. Values from -1 to -999 are ZooKeeper's own (see the table in
 // docs/spec/data-model.md, section 13). Values of -1000 and below are ours, and
-// never leave through the ZooKeeper port.
+// never reach ZooKeeper's clients.
 //
 // Its methods are:
 //
@@ -99,7 +99,8 @@ const (
 	ErrAuthRequired Code = -124
 	// ErrQuotaExceeded means that a hard quota would be exceeded.
 	ErrQuotaExceeded Code = -125
-	// ErrThrottled means that a queue is full, or a limit reached.
+	// ErrThrottled means that a queue is full, or a limit reached. It passes,
+	// unless the error also matches ErrLimitReached.
 	ErrThrottled Code = -127
 )
 
@@ -142,8 +143,8 @@ const (
 	ErrStream Code = -1012
 	// ErrNoSpace means that a write was refused, and has changed nothing,
 	// because the tree is at its size limit or a voter's disk is nearly full.
-	// See Config.MaxDataBytes. Clients of the ZooKeeper port get
-	// ErrQuotaExceeded.
+	// See Config.MaxDataBytes. From a wire.Client the error also matches
+	// ErrQuotaExceeded, which CodeOf returns.
 	ErrNoSpace Code = -1013
 	// ErrCompacted means that a Feed cannot continue from its cursor, because
 	// the member no longer has all changes after it. Start again with
@@ -157,6 +158,11 @@ const (
 	// ErrHasQuorum means that Member.RecoverQuorum has changed nothing, because the
 	// ensemble has a leader, or enough voters to elect one.
 	ErrHasQuorum Code = -1016
+	// ErrLimitReached means that the session has as many watches, feeds or
+	// ephemeral znodes as it may. Trying again does not help until it has fewer.
+	// The error names the limit. It also matches ErrThrottled, which CodeOf
+	// returns.
+	ErrLimitReached Code = -1017
 )
 
 // Error is the error of a call that has failed. errors.Is finds its Code and

@@ -101,7 +101,7 @@ type Feed struct {
 // ErrOtherHistory if the cursor is from another ensemble, or from writes that
 // this one has lost. ErrBadArguments for a path in /zookeeper, ErrNoAuth if the
 // session may not read the root of a snapshot, ErrUnimplemented if the member
-// keeps no feed.
+// keeps no feed, ErrLimitReached if a client's session has 1,024 feeds.
 func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed, error) {
 	r := &feedReader{s: s, at: s.target("feed", path), opt: opt, cursor: opt.After}
 	if err := s.beginRead(ctx, &r.at, nil); err != nil {
@@ -113,8 +113,12 @@ func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed
 	case state.Reserved(r.at.Full):
 		return nil, reject("feed", path, ErrBadArguments, "/zookeeper has no feed: use a watch")
 	}
+	if err := s.lease.AddFeed("feed", path); err != nil {
+		return nil, public(err)
+	}
 	from, first, err := r.start(ctx)
 	if err != nil {
+		s.lease.RemoveFeed()
 		return nil, err
 	}
 	ctx, stop := context.WithCancelCause(ctx)
@@ -122,6 +126,7 @@ func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed
 	go func() {
 		defer close(f.updates)
 		defer close(f.done)
+		defer s.lease.RemoveFeed()
 		defer stop(nil)
 		if f.err = r.run(ctx, first, f.updates); context.Cause(ctx) == errFeedClosed {
 			f.err = &Error{Op: "feed", Path: path, Code: ErrClosed}

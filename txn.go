@@ -275,6 +275,9 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, explain bool) 
 // txnError returns the error of a transaction that the state has refused.
 func (s *Session) txnError(op string, ops []Op, out *state.Outcome, explain bool) error {
 	stepError := func(op string, o Op) error {
+		if out.Code == ErrThrottled && len(out.Steps) > 0 { // without steps, too many writes are under way
+			return public(s.lease.RejectEphemeral(op, o.Path()))
+		}
 		why := ""
 		if explain {
 			why = s.lease.ExplainStep(s.prefix, o.step(), out)

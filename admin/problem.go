@@ -131,7 +131,9 @@ func (c *call) writeError(err error) {
 	case http.StatusUnauthorized:
 		head.Set("WWW-Authenticate", challenge)
 	case http.StatusServiceUnavailable, http.StatusTooManyRequests:
-		head.Set("Retry-After", "1")
+		if !errors.Is(err, zk.ErrLimitReached) {
+			head.Set("Retry-After", "1")
+		}
 	}
 	if c.h.Member != nil {
 		p.Zxid = c.h.Member.Applied().String()

@@ -46,7 +46,7 @@ func Open(ctx context.Context, d Dialer, home *Home, cfg session.Config) (*Sessi
 	s.clock.Start(time.Now)
 	err = s.link.Open(ctx, hello, func(w *Welcome, lease time.Time) {
 		s.Grant(session.Terms{
-			ID: w.Session, Timeout: w.Timeout, Margin: w.Margin, Limits: w.Limits,
+			ID: w.Session, Timeout: w.Timeout, Margin: w.Margin, Limits: w.Limits, MaxFeeds: maxWaits,
 			Backend: s, Clock: &s.clock, Log: home.Log,
 		}, w.Identities, lease)
 		s.StartTimer()

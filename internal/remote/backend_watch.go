@@ -29,7 +29,9 @@ func (s *Session) call(ctx context.Context, at session.Target, q Request, r *wat
 	s.watchMu.Unlock()
 	p, err := s.link.Watch(ctx, &q, w)
 	if err != nil {
-		s.Unwatch(r)
+		if s.Unwatch(r); zkerr.Is(err, state.ErrThrottled) {
+			return nil, s.RejectWatch(at.Op, at.Path)
+		}
 		return nil, s.wrap(at, err)
 	}
 	if q.Watch != WatchCreated {
@@ -115,9 +117,13 @@ func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) 
 	if q.After != feed.Now && !q.Stale {
 		defer context.AfterFunc(s.Context(), cancel)()
 	}
-	p, err := s.call(leased, at, Request{Kind: KindChanges, Since: q.After, N: flags}, nil)
+	// The member may still count a feed that was just closed.
+	next := &Request{Kind: KindChanges, Path: at.Full, Since: q.After, N: flags}
+	c, err := s.link.callInTurn(leased, next, &s.link.pagesTaken, s.Timeout)
+	err = s.wrap(at, err)
 	switch lapsed := ctx.Err() == nil && zkerr.Is(err, state.ErrUnavailable); {
 	case err == nil:
+		p := c.reply
 		p.Stale = p.Stale || s.State() == session.Suspended // the reply may have waited out a pause
 		return feed.Page{Changes: p.Changes, Through: state.Zxid(p.N), More: p.More, Stale: p.Stale}, nil
 	case lapsed && s.State() == session.Suspended:

@@ -72,7 +72,7 @@ type Link struct {
 
 	newestEvent state.Zxid
 
-	viewsTaken, syncsTaken atomic.Uint64 // count those that a member had room for
+	viewsTaken, syncsTaken, pagesTaken atomic.Uint64 // count those that a member had room for
 }
 
 // connection is the Link's state on one Conn.

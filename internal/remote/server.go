@@ -20,7 +20,7 @@ import (
 // Limits on what one client can cost its member.
 const (
 	maxViews      = 1024
-	maxWaits      = 1024 // syncs and feeds
+	maxWaits      = 1024 // syncs, and as many feeds
 	maxWrites     = state.MaxKeptWrites
 	maxWriteBytes = 2 * state.MaxEntryBytes
 )
@@ -66,10 +66,10 @@ type server struct {
 	old        bool        // the client speaks oldVersion
 	confirming atomic.Bool // a renewal waits for the leader
 
-	mu                  sync.Mutex // guards the fields below; never held while taking another lock
-	open                map[uint64]openRequest
-	views, waits, turns int
-	writes, writeBytes  int
+	mu                         sync.Mutex // guards the fields below; never held while taking another lock
+	open                       map[uint64]openRequest
+	views, syncs, feeds, turns int
+	writes, writeBytes         int
 }
 
 // openRequest is what a request has begun. One field is set.
@@ -130,8 +130,10 @@ func (c *server) serve() error {
 			c.renew(q.ID)
 		case q.Kind == KindWrite:
 			c.write(&q, len(b))
-		case q.Kind == KindSync || q.Kind == KindChanges:
-			c.startWait(&q, &c.waits, maxWaits)
+		case q.Kind == KindSync:
+			c.startWait(&q, &c.syncs, maxWaits)
+		case q.Kind == KindChanges:
+			c.startWait(&q, &c.feeds, maxWaits)
 		case q.Kind == KindTurn: // each waiter is an ephemeral
 			c.startWait(&q, &c.turns, maxWaits+c.s.Limits.Ephemerals)
 		default:
@@ -261,7 +263,7 @@ func (c *server) startWait(q *Request, running *int, limit int) {
 	}
 	c.mu.Unlock()
 	if full {
-		why := zkerr.AtMost("syncs and feeds, or turns, that one client waits for", limit)
+		why := zkerr.AtMost("syncs, feeds or turns that one client waits for", limit)
 		c.reply(p, refuse(state.ErrThrottled, why))
 		return
 	}

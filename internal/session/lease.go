@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk/internal/audit"
 	"github.com/zk/zk/internal/hostclock"
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/watch"
 	"github.com/zk/zk/internal/zkerr"
@@ -35,6 +36,7 @@ type Terms struct {
 	Timeout  time.Duration
 	Margin   time.Duration // by which the lease is shorter than the timeout
 	Limits   Limits
+	MaxFeeds int  // 0 for any number
 	ReadOnly bool // it has no writes, and is never suspended
 
 	Backend Backend
@@ -52,6 +54,9 @@ type Lease struct {
 	closing atomic.Bool
 	ended   atomic.Bool // set under mu; every call checks it, and need not lock before then
 	done    chan struct{}
+
+	feeds     atomic.Int64  // that are open
+	overLimit logging.Limit // of the warning
 
 	mu       sync.Mutex // guards the fields below
 	state    State

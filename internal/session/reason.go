@@ -38,14 +38,13 @@ func RejectAdvance(op, path string) error {
 // RejectRead returns the error of a read or a watch, and names the limit if one
 // caused it.
 func (l *Lease) RejectRead(op, path string, code state.Code) error {
-	why := ""
 	switch code {
 	case state.ErrThrottled:
-		why = zkerr.AtMost("watches of one session (SessionConfig.MaxWatches)", l.Limits.Watches)
+		return l.RejectWatch(op, path)
 	case state.ErrBadArguments:
-		why = state.BadPath(path)
+		return zkerr.Reject(op, path, code, state.BadPath(path))
 	}
-	return zkerr.Reject(op, path, code, why)
+	return zkerr.Reject(op, path, code, "")
 }
 
 // ExplainStep returns why a step, whose path is below prefix, has failed, or ""
@@ -68,9 +67,6 @@ func (l *Lease) ExplainStep(prefix string, o *state.Op, out *state.Outcome) stri
 		}
 	case state.ErrUnimplemented:
 		return "the leader does not accept TTL znodes (Config.RefuseTTL)"
-	case state.ErrThrottled:
-		return zkerr.AtMost("ephemerals of one session (SessionConfig.MaxEphemerals, Config.MaxEphemerals)",
-			l.Limits.Ephemerals)
 	case state.ErrTooLarge:
 		if o.Kind == state.DeleteTree {
 			return "more than 100000 znodes"

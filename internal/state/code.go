@@ -53,6 +53,7 @@ const (
 	ErrCompacted               Code = -1014
 	ErrOtherHistory            Code = -1015
 	ErrHasQuorum               Code = -1016
+	ErrLimitReached            Code = -1017
 )
 
 var codeText = map[Code]string{
@@ -71,7 +72,7 @@ var codeText = map[Code]string{
 	-1007: "member came back without its storage", -1008: "view expired", -1009: "store call does not return",
 	-1010: "directory is in use", -1011: "no leader heard from recently", -1012: "reader or writer failed",
 	-1013: "no space", -1014: "changes no longer available", -1015: "another history",
-	-1016: "the ensemble has a quorum",
+	-1016: "the ensemble has a quorum", -1017: "limit reached",
 }
 
 // Error returns the code's text.

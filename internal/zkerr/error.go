@@ -43,7 +43,7 @@ func (e *Error) Error() string {
 	// none, Err says so.
 	canceled := errors.Is(e.Err, context.Canceled) || errors.Is(e.Err, context.DeadlineExceeded)
 	gaveUp := e.Code == state.ErrUnavailable && canceled
-	if code := ": " + e.Code.Error(); !strings.HasPrefix(why, code) && !gaveUp {
+	if code := ": " + e.exactCode().Error(); !strings.HasPrefix(why, code) && !gaveUp {
 		s += code
 	}
 	s += why
@@ -51,6 +51,18 @@ func (e *Error) Error() string {
 		s += " (outcome unknown)"
 	}
 	return s
+}
+
+// exactCode returns Code, unless that is only there for programs that do not know
+// the code of the cause.
+func (e *Error) exactCode() state.Code {
+	switch {
+	case e.Code == state.ErrThrottled && errors.Is(e.Err, state.ErrLimitReached):
+		return state.ErrLimitReached
+	case e.Code == state.ErrQuotaExceeded && errors.Is(e.Err, state.ErrNoSpace):
+		return state.ErrNoSpace
+	}
+	return e.Code
 }
 
 // Unwrap returns the code and the cause.
@@ -73,6 +85,16 @@ func Reason(text string) error {
 	}
 	return reason(text)
 }
+
+// LimitReached is the cause of an ErrThrottled that does not pass by itself. Its
+// text names the limit.
+type LimitReached string
+
+// Error returns the text.
+func (e LimitReached) Error() string { return string(e) }
+
+// Unwrap returns ErrLimitReached.
+func (LimitReached) Unwrap() error { return state.ErrLimitReached }
 
 // Reject returns an Error with the reason why, which may be empty.
 func Reject(op, path string, code state.Code, why string) error {

@@ -55,6 +55,23 @@ type clientCall struct {
 	code zk.Code
 	zxid zk.Zxid
 	err  error // wraps errLost, or says what was wrong with the reply
+
+	refusal *zkproto.Refusal // what the server says besides code; or nil
+}
+
+// refusedError is the error of a request, or of a step of a multi, that a server
+// has answered with code. Its Code is always one of ZooKeeper's. why may be nil.
+func refusedError(op, path string, code zk.Code, why *zkproto.Refusal) *zk.Error {
+	if why == nil {
+		return &zk.Error{Op: op, Path: path, Code: code}
+	}
+	e := &zk.Error{Op: op, Path: path, Code: zooKeeperCode(why.Code)}
+	if why.Reason != "" {
+		e.Err = &refusal{why.Code, why.Reason}
+	} else if why.Code != e.Code {
+		e.Err = why.Code
+	}
+	return e
 }
 
 func (k *clientCall) finish() {
@@ -108,8 +125,8 @@ func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error)
 		case call.err == nil && call.code == 0:
 			return call.zxid, nil
 		case call.err == nil:
-			e := &zk.Error{Op: q.name, Path: q.path, Code: call.code}
-			if q.scheme != "" {
+			e := refusedError(q.name, q.path, call.code, call.refusal)
+			if q.scheme != "" && e.Err == nil {
 				e.Err = fmt.Errorf("scheme %q", q.scheme)
 			}
 			return call.zxid, e

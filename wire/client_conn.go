@@ -428,6 +428,11 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 			call.err = d.Err()
 		}
 	}
+	if h.Code != 0 {
+		if call.refusal = zkproto.FindRefusal(d.Rest()); call.refusal != nil {
+			call.code = zooKeeperCode(call.refusal.Code)
+		}
+	}
 	c.mu.Lock()
 	if call.zxid > c.seen {
 		c.seen = call.zxid
@@ -440,7 +445,7 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 	case h.Code != 0 && call.op == zkproto.OpAuth:
 		return c.handleAuthFailure(cn, call)
 	case h.Code != 0 && (call.op == zkproto.OpSetWatches || call.op == zkproto.OpSetWatches2):
-		return fmt.Errorf("watches cannot be set again: %w", h.Code) // better none than a watch that never hears
+		return fmt.Errorf("watches cannot be set again: %w", call.code) // better none than a watch that never hears
 	}
 	return nil
 }

@@ -279,14 +279,18 @@ func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 		return zkproto.MultiEnd.Append(b)
 	}
 	var steps []clientStep
-	q.decode = func(d *zkproto.Decoder) { steps = c.steps(d, len(ops)) }
+	var why *zkproto.Refusal
+	q.decode = func(d *zkproto.Decoder) {
+		steps = c.steps(d, len(ops))
+		why = zkproto.FindRefusal(d.Rest())
+	}
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
 	results := make([]zk.Result, len(ops))
 	for i := range steps {
 		if steps[i].code != 0 {
-			return nil, txnError(ops, steps)
+			return nil, txnError(ops, steps, why)
 		}
 		if results[i] = steps[i].Result; results[i].Path == "" {
 			results[i].Path = ops[i].path
@@ -296,7 +300,7 @@ func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 }
 
 // txnError tells which step failed: the first whose code is not 0 (DM-58).
-func txnError(ops []Op, steps []clientStep) error {
+func txnError(ops []Op, steps []clientStep, why *zkproto.Refusal) error {
 	e := &zk.Error{Op: "txn"}
 	t := &zk.TxnError{Steps: make([]error, len(ops))}
 	for i := range steps {
@@ -305,8 +309,8 @@ func txnError(ops []Op, steps []clientStep) error {
 			t.Steps[i] = zk.ErrRolledBack
 			continue
 		}
-		e.Path, e.Code, t.Index = ops[i].path, code, i
-		t.Steps[i] = &zk.Error{Op: ops[i].name(), Path: ops[i].path, Code: code}
+		step := refusedError(ops[i].name(), ops[i].path, code, why)
+		e.Path, e.Code, t.Index, t.Steps[i] = step.Path, step.Code, i, step
 	}
 	if e.Code == 0 { // no server says so, but what failed did not happen
 		e.Code, t.Steps[0] = zk.ErrInconsistent, zk.ErrInconsistent

@@ -9,7 +9,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// refusal is a server's definite answer that it gives this client no session.
+// refusal is a server's definite answer that it gives this client no session,
+// or does not do what a request asks.
 type refusal struct {
 	code zk.Code
 	why  string

@@ -78,8 +78,8 @@ type Server struct {
 	// LocalSessions makes every new session a local one, which only this member
 	// knows. Opening, renewing, expiring and closing it costs the ensemble
 	// nothing, but it cannot move to another member. Use it for many clients
-	// without ephemerals, which are refused with -120, unless UpgradeLocalSessions
-	// is set too.
+	// without ephemerals, which are refused unless UpgradeLocalSessions is set
+	// too.
 	LocalSessions bool
 
 	// UpgradeLocalSessions makes a local session an ordinary one when it creates
@@ -89,6 +89,13 @@ type Server struct {
 	// Reconfig lets clients with the permission to write /zookeeper/config change
 	// the ensemble's members.
 	Reconfig bool
+
+	// ExactCodes sends the codes -120, -123, -124, -125 and -127 to all clients, so
+	// that Java's throws QuotaExceededException, for example. Set it only if no
+	// client is kazoo or node-zookeeper-client, which hang or crash on them. By
+	// default clients get an older code instead, and the log has the reason.
+	// Clients from Dial and Open get exact errors either way.
+	ExactCodes bool
 
 	// Logger gets the log, at most a few lines a second. If it is nil, warnings
 	// and errors go to slog.Default, and the rest is dropped.

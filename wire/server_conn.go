@@ -56,6 +56,7 @@ type conn struct {
 
 	armed          time.Time    // when the read deadline was last set; of the first goroutine
 	closeRequested bool         // the last request was to close the session; of the first goroutine
+	exactCodes     bool         // see request; of the first goroutine
 	sasl           saslExchange // of the first goroutine
 	until          time.Time    // if set, the deadline of the handshake
 
@@ -201,7 +202,8 @@ func (c *conn) read() error {
 			return errBadFrame
 		}
 		r := decodeRequest(frame)
-		r.at = time.Now()
+		c.exactCodes = c.exactCodes || c.srv.ExactCodes || r.showsRecentClient()
+		r.at, r.exactCodes = time.Now(), c.exactCodes
 		// The session may be one that could write.
 		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == zkproto.OpSync) {
 			r.kind, r.code = kindPlain, zk.ErrNotReadOnly

@@ -131,11 +131,9 @@ func FuzzMulti(f *testing.F) {
 				t.Fatalf("%d steps of %d kinds", len(r.ops), len(kinds))
 			}
 			// Both success and failure can be encoded.
-			call := &zk.Call{Results: make([]zk.Result, len(r.ops)), Codes: make([]zk.Code, len(r.ops))}
 			if op == zkproto.OpMulti {
-				appendMulti(nil, &r, call)
-				call.Error = zk.ErrNoNode
-				appendMulti(nil, &r, call)
+				appendMulti(nil, &r, make([]zk.Result, len(r.ops)))
+				appendFailedMulti(nil, &r, make([]zk.Code, len(r.ops)))
 			}
 		}
 	})

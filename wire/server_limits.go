@@ -50,7 +50,7 @@ type Limits struct {
 
 	// Watches is how many watches one connection may have; default 250,000. Each
 	// counts once more for every 512 bytes of its path. A request that would set
-	// more is answered with -127.
+	// more is refused with zk.ErrLimitReached.
 	Watches int
 }
 

@@ -18,6 +18,7 @@ import (
 func localSessions(upgrade bool) func(*Server) {
 	return func(s *Server) {
 		s.LocalSessions, s.UpgradeLocalSessions, s.ReadOnly, s.Words = true, upgrade, true, []string{"*"}
+		s.ExactCodes = true
 	}
 }
 

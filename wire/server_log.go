@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime/debug"
+	"strings"
 	"sync"
 	"time"
 
@@ -51,7 +52,13 @@ func (n *throttledLog) warn(what string, from netip.Addr) {
 }
 
 func describeViolation(r *request, code zk.Code) string {
-	return fmt.Sprintf("request of type %d: %v", r.op, clientVisibleCode(code))
+	return fmt.Sprintf("request of type %d: %v", r.op, zooKeeperCode(code))
+}
+
+// describeStandIn tells the operator what the client cannot be told.
+func describeStandIn(r *request, why *zkproto.Refusal) string {
+	return fmt.Sprintf("request of type %d refused with code %d: %v", r.op, r.visible(why.Code),
+		strings.TrimSuffix(why.Code.Error()+": "+why.Reason, ": "))
 }
 
 // recoverPanic keeps a panic of this package within its connection.

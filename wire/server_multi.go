@@ -63,17 +63,18 @@ func stepOpcode(op zkproto.Opcode, flags int32) zkproto.Opcode {
 	return op
 }
 
-// appendMulti appends the results of a multi: of one that failed an error for
-// each step (DM-58, WP-31, WP-32).
-func appendMulti(b []byte, r *request, call *zk.Call) []byte {
-	if call.Error != nil {
-		for _, code := range call.Codes {
-			b = appendStepError(b, clientVisibleCode(code))
-		}
-		return zkproto.MultiEnd.Append(b)
+// appendFailedMulti appends an error for each step (DM-58, WP-32).
+func appendFailedMulti(b []byte, r *request, codes []zk.Code) []byte {
+	for _, code := range codes {
+		b = appendStepError(b, r.visible(code))
 	}
+	return zkproto.MultiEnd.Append(b)
+}
+
+// appendMulti appends the results of a multi that was applied (WP-31).
+func appendMulti(b []byte, r *request, results []zk.Result) []byte {
 	for i, op := range r.body.([]zkproto.Opcode) {
-		res := &call.Results[i]
+		res := &results[i]
 		switch op {
 		case zkproto.OpCreate:
 			b = zkproto.AppendString(zkproto.MultiHeader{Op: op}.Append(b), res.Path)

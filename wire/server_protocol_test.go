@@ -454,12 +454,12 @@ func TestFailedMultiHasCodeForEachOperation(t *testing.T) {
 // zk's own error codes are mapped to ZooKeeper's (D25).
 func TestClientsSeeOnlyZooKeepersCodes(t *testing.T) {
 	for code := zk.Code(-2000); code <= 0; code++ {
-		got := clientVisibleCode(code)
+		got := zooKeeperCode(code)
 		if got <= -1000 || code > -1000 && got != code {
 			t.Errorf("code %d is shown as %d", int32(code), int32(got))
 		}
 	}
-	if clientVisibleCode(zk.ErrTooLarge) != zk.ErrBadArguments {
+	if zooKeeperCode(zk.ErrTooLarge) != zk.ErrBadArguments {
 		t.Error("ErrTooLarge is not shown as ErrBadArguments")
 	}
 }

@@ -26,17 +26,30 @@ func closesSilently(code zk.Code) bool {
 	return false
 }
 
-// clientVisibleCode turns a code into one that clients know: they never see zk's own (D25).
-func clientVisibleCode(code zk.Code) zk.Code {
+// appendBody runs a request unless it is a write, and appends what follows the
+// header of its answer. code is for the header.
+func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk.Code) {
+	o, start := operations[r.op], len(b)
+	var err error
 	switch {
-	case code == zk.ErrTooLarge:
-		return zk.ErrBadArguments
-	case code == zk.ErrNoSpace:
-		return zk.ErrQuotaExceeded
-	case code <= -1000:
-		return zk.ErrSystem
+	case r.code != 0:
+		err = r.code
+	case r.kind != kindWrite:
+		b, zxid, err = o.read(c, r, b)
+	case r.op == zkproto.OpMulti && len(r.call.Codes) > 0 && r.call.Error != nil:
+		return c.appendRefusal(appendFailedMulti(b, r, r.call.Codes), r, r.call.Error, false), r.call.Zxid, 0
+	default:
+		if zxid, err = r.call.Zxid, r.call.Error; err == nil && o.wrote != nil {
+			b = o.wrote(b, r, r.call.Results)
+		}
 	}
-	return code
+	if err == nil {
+		return b, zxid, 0
+	}
+	if r.op != zkproto.OpSASL {
+		b = b[:start] // an error has no body (WP-20)
+	}
+	return c.appendRefusal(b, r, err, true), zxid, zk.CodeOf(err)
 }
 
 // reply appends the answer to a request whose turn has come, and the events
@@ -44,38 +57,19 @@ func clientVisibleCode(code zk.Code) zk.Code {
 // change before it can read it, and never of a later one before an earlier
 // answer (WT-20, CG-9). It reports whether the connection goes on.
 func (c *conn) reply(r *request) bool {
-	o := operations[r.op]
-	if o != nil && o.slow && !c.flush() {
+	if o := operations[r.op]; o != nil && o.slow && !c.flush() {
 		return false
 	}
 	c.buffer()
 	start := len(c.out)
 	c.out = append(c.out, make([]byte, 4+zkproto.ReplyHeaderSize)...)
-	body := len(c.out)
-	code, zxid := r.code, zk.Zxid(0)
-	switch {
-	case code != 0:
-	case r.kind == kindWrite:
-		zxid, code = r.call.Zxid, zk.CodeOf(r.call.Error)
-		switch {
-		case r.op == zkproto.OpMulti && (code == 0 || len(r.call.Codes) > 0):
-			c.out, code = appendMulti(c.out, r, r.call), 0
-		case code == 0 && o.wrote != nil:
-			c.out = o.wrote(c.out, r, r.call.Results)
-		}
-	default:
-		var err error
-		c.out, zxid, err = o.read(c, r, c.out)
-		code = zk.CodeOf(err)
-	}
-	if closesSilently(code) {
+	var zxid zk.Zxid
+	var code zk.Code
+	if c.out, zxid, code = c.appendBody(c.out, r); closesSilently(code) {
 		c.out = c.out[:start]
 		c.flush()
 		c.end(errOver)
 		return false
-	}
-	if code != 0 && r.op != zkproto.OpSASL {
-		c.out = c.out[:body] // an error has no body (WP-20)
 	}
 	if zxid == 0 {
 		zxid = c.applied()
@@ -95,7 +89,7 @@ func (c *conn) reply(r *request) bool {
 		shown = 0
 	}
 	binary.BigEndian.PutUint32(c.out[start:], uint32(len(c.out)-start-4))
-	header := zkproto.ReplyHeader{Xid: r.xid, Zxid: int64(shown), Code: clientVisibleCode(code)}
+	header := zkproto.ReplyHeader{Xid: r.xid, Zxid: int64(shown), Code: r.visible(code)}
 	header.Append(c.out[start+4 : start+4 : start+4+zkproto.ReplyHeaderSize])
 	c.countReply(r, code, zxid, len(c.out)-start)
 

@@ -34,6 +34,8 @@ type request struct {
 	ops  []zk.Op  // of a write
 	call *zk.Call // of a write that was handed over
 
+	exactCodes bool // its client knows all of ZooKeeper's codes
+
 	path   string
 	number int32 // a version, a type of watch, a mode
 	watch  bool
@@ -68,7 +70,7 @@ var operations = map[zkproto.Opcode]*operation{
 	zkproto.OpDelete:          {name: "DELE", kind: kindWrite, decode: decodeDelete},
 	zkproto.OpSetData:         {name: "SETD", kind: kindWrite, decode: decodeSetData, wrote: appendResultStat},
 	zkproto.OpSetACL:          {name: "SETA", kind: kindWrite, decode: decodeSetACL, wrote: appendResultStat},
-	zkproto.OpMulti:           {name: "MULT", kind: kindWrite, decode: decodeMulti},
+	zkproto.OpMulti:           {name: "MULT", kind: kindWrite, decode: decodeMulti, wrote: appendMulti},
 	zkproto.OpExists:          {name: "EXIS", kind: kindRead, decode: decodePathWatch, read: handleExists},
 	zkproto.OpGetData:         {name: "GETD", kind: kindRead, decode: decodePathWatch, read: handleGetData},
 	zkproto.OpGetACL:          {name: "GETA", kind: kindRead, decode: decodePath, read: handleGetACL},

@@ -284,7 +284,7 @@ func (r *rawClient) want(code zk.Code, op zkproto.Opcode, body []byte) reply {
 	if p.Code != code {
 		r.t.Fatalf("request of type %d: code %d, want %d", op, int32(p.Code), int32(code))
 	}
-	if code != 0 && len(p.Rest()) > 0 && zkproto.FindRefusal(p.Rest()) == nil { // WP-20, WP-29
+	if code != 0 && len(p.Rest()) > 0 && op != zkproto.OpMulti && zkproto.FindRefusal(p.Rest()) == nil { // WP-20, WP-29
 		r.t.Fatalf("request of type %d: an error with a body: %x", op, p.raw)
 	}
 	return p

@@ -63,6 +63,7 @@ func (r *request) explain(err error) *zkproto.Refusal {
 	switch shown := r.visible(code); {
 	case errors.Is(err, zk.ErrLimitReached):
 		code = zk.ErrLimitReached
+	case code == zk.ErrThrottled: // it does not say which queue is full
 	case shown == code, shown == zk.ErrSystem: // the cause of a fault may name files of the host
 		return nil
 	}
@@ -76,16 +77,9 @@ func (r *request) explain(err error) *zkproto.Refusal {
 	return why
 }
 
-// appendRefusal ends the answer to a request that has failed with err. whole
-// says that the header has the code, and that there is no body so far.
-func (c *conn) appendRefusal(b []byte, r *request, err error, whole bool) []byte {
+// appendRefusal ends the answer to a request that has failed with err.
+func (c *conn) appendRefusal(b []byte, r *request, err error) []byte {
 	why := r.explain(err)
-	if why == nil && zk.CodeOf(err) != zk.ErrThrottled {
-		return b
-	}
-	if whole && r.op == zkproto.OpMulti { // the C client reads the results whatever the header says
-		b = appendFailedMulti(b, r, slices.Repeat([]zk.Code{zk.CodeOf(err)}, len(r.ops)))
-	}
 	if why == nil {
 		return b
 	}

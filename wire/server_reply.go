@@ -37,7 +37,7 @@ func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk
 	case r.kind != kindWrite:
 		b, zxid, err = o.read(c, r, b)
 	case r.op == zkproto.OpMulti && len(r.call.Codes) > 0 && r.call.Error != nil:
-		return c.appendRefusal(appendFailedMulti(b, r, r.call.Codes), r, r.call.Error, false), r.call.Zxid, 0
+		return c.appendRefusal(appendFailedMulti(b, r, r.call.Codes), r, r.call.Error), r.call.Zxid, 0
 	default:
 		if zxid, err = r.call.Zxid, r.call.Error; err == nil && o.wrote != nil {
 			b = o.wrote(b, r, r.call.Results)
@@ -46,10 +46,13 @@ func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk
 	if err == nil {
 		return b, zxid, 0
 	}
-	if r.op != zkproto.OpSASL {
+	switch code = zk.CodeOf(err); {
+	case r.op == zkproto.OpMulti && len(r.ops) > 0: // the C client aborts without results, whatever the header says
+		b = appendFailedMulti(b, r, slices.Repeat([]zk.Code{code}, len(r.ops)))
+	case r.op != zkproto.OpSASL:
 		b = b[:start] // an error has no body (WP-20)
 	}
-	return c.appendRefusal(b, r, err, true), zxid, zk.CodeOf(err)
+	return c.appendRefusal(b, r, err), zxid, code
 }
 
 // reply appends the answer to a request whose turn has come, and the events

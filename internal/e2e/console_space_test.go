@@ -30,7 +30,7 @@ func TestConsoleShowsSizeLimitAndDecimalTokens(t *testing.T) {
 	b := browse(t, server.URL+"/")
 	b.open("#/")
 	b.shows(".hero.bad", "its size limit is 100000, set by Config.MaxDataBytes")
-	b.shows(".tiles", "Size limit 9")
+	b.shows(".tiles", "Size limit 100 kB")
 	b.screenshot("full")
 	must(s.Set(t.Context(), "/", nil, zk.AnyVersion))(t)
 	b.shows(".hero", "Healthy")

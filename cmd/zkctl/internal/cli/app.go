@@ -158,6 +158,8 @@ func (a *app) commands() *cobra.Command {
 		flags.StringVar(&a.conn.tls.Cert, "cert", "", "client certificate, a PEM `file`; needs --key")
 		flags.BoolVar(&a.conn.readOnly, "read-only", false,
 			"accept a server that has lost its quorum and only serves reads")
+		flags.Var(&a.conn.maxRequest, "max-request-bytes",
+			"size of the largest request to send, if the servers accept more than the usual 1048575")
 		flags.BoolVar(&a.conn.legacy, "legacy", false, "use only ZooKeeper 3.4 features, for servers older than 3.6")
 		flags.StringVar(&a.conn.tls.Key, "key", "", "private key of --cert, a PEM `file`")
 		root.Flags().StringVar(&a.shell.syntax, "syntax", syntaxAuto,

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/bytesize"
 	"github.com/zk/zk/cmd/zkctl/internal/certs"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/monitor"
@@ -33,6 +34,7 @@ type connector struct {
 	auth        []string
 	readOnly    bool
 	legacy      bool
+	maxRequest  bytesize.Size // 0 for the default
 	tls         certs.Files
 	watchBuffer int // of the next session; 0 for the default
 
@@ -102,7 +104,7 @@ func (cn *connector) recipeSession(ctx context.Context) (*zk.Session, error) {
 			const why = "not possible with --legacy, --read-only, or an --auth other than digest and sasl"
 			return nil, exit.WithCode(errors.New(why), zk.ErrUnimplemented)
 		}
-		cfg.WatchBuffer, cfg.Logger = 0, slog.New(slog.DiscardHandler)
+		cfg.WatchBuffer, cfg.MaxFrame, cfg.Logger = 0, 0, slog.New(slog.DiscardHandler)
 		if cn.source, err = failFast(ctx, cn.wait, cfg, wire.Open); err != nil {
 			return nil, err
 		}
@@ -142,7 +144,9 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.
 	if err != nil {
 		return nil, err
 	}
-	return &tree.Client{Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy, Chroot: cfg.Chroot}, nil
+	return &tree.Client{
+		Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy, Chroot: cfg.Chroot, MaxFrame: cfg.MaxFrame,
+	}, nil
 }
 
 // failFast calls open. Unless wait is set, it gives up once no server is there.
@@ -213,7 +217,7 @@ func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
 	}
 	cfg.Timeout, cfg.WatchBuffer = cn.timeout, cn.watchBuffer
 	cfg.ReadOnly = cn.readOnly
-	cfg.Legacy = cn.legacy
+	cfg.Legacy, cfg.MaxFrame = cn.legacy, int(cn.maxRequest)
 	cfg.TLS, err = cn.tls.ClientConfig()
 	return cfg, err
 }

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"math"
 	"slices"
 	"strings"
 
@@ -14,7 +15,7 @@ import (
 // The global flags, grouped by what reads them.
 var (
 	monitorFlags = []string{"server", "timeout", "ca", "cert", "key"}
-	sessionFlags = append([]string{"auth", "wait-for-server", "read-only", "legacy"}, monitorFlags...)
+	sessionFlags = append([]string{"auth", "wait-for-server", "read-only", "legacy", "max-request-bytes"}, monitorFlags...)
 )
 
 // inputRule says which input a command understands. The zero value understands
@@ -210,6 +211,9 @@ func (a *app) checkGlobalFlags() error {
 	}
 	if a.conn.timeout <= 0 {
 		return exit.Usagef("--timeout %v: it must be positive", a.conn.timeout)
+	}
+	if a.conn.maxRequest < 0 || a.conn.maxRequest > math.MaxInt32 {
+		return exit.Usagef("--max-request-bytes %d: it must be from 0 to %d", a.conn.maxRequest, math.MaxInt32)
 	}
 	if (a.conn.tls.Cert == "") != (a.conn.tls.Key == "") {
 		return exit.Usagef("--cert and --key must be used together")

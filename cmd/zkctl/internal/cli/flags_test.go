@@ -78,7 +78,7 @@ func TestGlobalFlagsAreReadOrNamed(t *testing.T) {
 		if !inputRules[""].reads(f.Name) {
 			t.Errorf("no group of flags has --%s", f.Name)
 		}
-		value := map[string]string{"bool": "true", "duration": "1s"}[f.Value.Type()]
+		value := map[string]string{"bool": "true", "duration": "1s", "size": "2MiB"}[f.Value.Type()]
 		flags := []string{"--" + f.Name + "=" + value}
 		if value == "" {
 			flags[0] += "json"
@@ -92,7 +92,7 @@ func TestGlobalFlagsAreReadOrNamed(t *testing.T) {
 			name, _, _ := strings.Cut(flags[0], "=")
 			var ok bool
 			switch {
-			case rule.reads(f.Name):
+			case rule.reads(f.Name), path == "serve" && f.Name == "max-request-bytes": // serve has its own
 				ok = err == nil && notes == ""
 			case rule.harmless && f.Name != "output":
 				ok = err == nil && strings.Contains(notes, name)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/bytesize"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/quota"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
@@ -40,7 +41,11 @@ func (g *znodeCommands) setQuotaCommand() *cobra.Command {
 		ValidArgsFunction: g.conn.complete,
 	}
 	for i, l := range quota.Limits {
-		cmd.Flags().Int64VarP(&values[i], l.Name, l.Flag, -1, l.Help)
+		if values[i] = -1; strings.HasPrefix(l.Name, "byte") {
+			cmd.Flags().VarP((*bytesize.Size)(&values[i]), l.Name, l.Flag, l.Help+", such as 10MiB")
+		} else {
+			cmd.Flags().Int64VarP(&values[i], l.Name, l.Flag, -1, l.Help)
+		}
 	}
 	cmd.RunE = g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 		if err := g.checkQuotaPath(args[0]); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/server"
 	"github.com/zk/zk/transport"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // localCommands run a member or work on its files. They need no session.
@@ -71,12 +72,9 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags.StringVar(&f.SuperDigest, "super-digest", "",
 		"`user:base64hash` of the super user, who may do everything; see zkctl digest")
 	flags.BoolVar(&f.EnforceQuota, "enforce-quota", false, "refuse writes that go over a hard quota")
-	flags.Int64Var(&f.MaxDataBytes, "max-data-bytes", 0,
-		"refuse writes that would grow the tree beyond this many `bytes`; with 0, only the disk limits it")
+	limitFlags(flags, f)
 	flags.DurationVar(&f.ReapInterval, "container-check-interval", time.Minute,
 		"how often to look for empty containers and expired TTL znodes")
-	flags.IntVar(&f.PerAddress, "max-connections-per-address", 60,
-		"how many connections to accept from one address; 0 means any number")
 	flags.StringSliceVar(&f.Words, "words", nil, "four-letter words to answer, or * for all (default srvr, "+
 		"isro with --read-only-mode, and all with --dev-cluster)")
 	flags.BoolVar(&f.ReadOnly, "read-only-mode", false,
@@ -111,6 +109,24 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags.IntVar(&f.DevCluster, "dev-cluster", 0,
 		"run a whole ensemble of `N` members in this process, to try things out")
 	return cmd
+}
+
+// limitFlags adds the flags that limit the tree and its clients.
+func limitFlags(flags *pflag.FlagSet, f *server.Config) {
+	l := &f.Limits
+	flags.Var(&l.DataBytes, "max-data-bytes",
+		"refuse writes that would grow the tree beyond this size, such as 2GiB; with 0, only the disk limits it")
+	flags.Var(&l.RequestBytes, "max-request-bytes",
+		"size of the largest request, ZooKeeper's jute.maxbuffer; a value has at most 1.5MiB (default 1048575)")
+	flags.Var(&l.QueuedBytes, "max-queued-bytes",
+		"size of the events that a client may leave unread, and of its pending requests (default 4MiB)")
+	flags.IntVar(&l.Ephemerals, "max-ephemerals", 0, "how many ephemeral znodes a session may have; 0 means any number")
+	flags.IntVar(&l.Watches, "max-watches", 0, "how many watches a connection may have; 0 means any number")
+	flags.IntVar(&l.Connections, "max-connections", 10_000, "how many connections to accept; 0 means any number")
+	flags.IntVar(&l.PerAddress, "max-connections-per-address", 60,
+		"how many connections to accept from one address; 0 means any number")
+	flags.BoolVar(&f.ExactCodes, "exact-codes", false, "send ZooKeeper's newer error codes, such as that of a "+
+		"hard quota. They hang kazoo 2.8, and crash node-zookeeper-client")
 }
 
 // secretCommand makes what --secret-file wants.

@@ -35,9 +35,9 @@ type Config struct {
 	MaxTimeout                          time.Duration
 	SuperDigest                         string
 	EnforceQuota                        bool
-	MaxDataBytes                        int64
+	Limits                              Limits
+	ExactCodes                          bool
 	ReapInterval                        time.Duration
-	PerAddress                          int
 	Words                               []string
 	ReadOnly                            bool
 	LocalSessions, UpgradeLocalSessions bool
@@ -53,14 +53,13 @@ type Config struct {
 	AdminAccess                         string
 
 	// Only a zoo.cfg sets these.
-	zooDirs        []string        // dataDir, and dataLogDir if there is one
-	observers      map[string]bool // by id
-	serversFile    string          // the file with server.N, if those name the members
-	otherVoters    []zoocfg.Server
-	secureAddr     string // a second client port, with TLS; ClientAddr then has none
-	maxConnections int
-	jaasSection    string
-	zooClientAddr  string // ZooKeeper's, if --client-addr overrides it
+	zooDirs       []string        // dataDir, and dataLogDir if there is one
+	observers     map[string]bool // by id
+	serversFile   string          // the file with server.N, if those name the members
+	otherVoters   []zoocfg.Server
+	secureAddr    string // a second client port, with TLS; ClientAddr then has none
+	jaasSection   string
+	zooClientAddr string // ZooKeeper's, if --client-addr overrides it
 
 	warnings []string // from Check, for Serve to log
 	peers    []zk.Peer
@@ -147,11 +146,8 @@ func (f *Config) checkValues(given func(string) bool) error {
 		return exit.Usagef("--min-session-timeout %v is longer than --max-session-timeout %v", f.MinTimeout,
 			f.MaxTimeout)
 	}
-	if f.MaxDataBytes < 0 {
-		return exit.Usagef("--max-data-bytes %d: it must not be negative", f.MaxDataBytes)
-	}
-	if f.PerAddress < 0 {
-		return exit.Usagef("--max-connections-per-address %d: it must not be negative", f.PerAddress)
+	if err := f.checkLimits(); err != nil {
+		return err
 	}
 	for _, w := range f.Words {
 		if w != "*" && len(w) != 4 {

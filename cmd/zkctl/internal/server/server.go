@@ -51,7 +51,8 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 	}
 	cfg.MinTimeout, cfg.MaxTimeout = f.MinTimeout, f.MaxTimeout
 	cfg.SessionTimeout = min(max(10*time.Second, f.MinTimeout), f.MaxTimeout)
-	cfg.Voters, cfg.MaxDataBytes = f.Voters, f.MaxDataBytes
+	cfg.Voters = f.Voters
+	f.Limits.limitMember(&cfg)
 	cfg.SuperDigest, cfg.EnforceQuota, cfg.ReapInterval = f.SuperDigest, f.EnforceQuota, f.ReapInterval
 	if s.member, err = zk.Open(ctx, cfg); err != nil {
 		s.closePorts()
@@ -61,10 +62,7 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 		Member: s.member, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick,
 		ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger, Hold: f.hold.over,
 		LocalSessions: f.LocalSessions, UpgradeLocalSessions: f.UpgradeLocalSessions,
-		Limits: wire.Limits{PerAddress: f.PerAddress, Connections: f.maxConnections}, SASL: f.SASL,
-	}
-	if f.PerAddress == 0 {
-		s.server.Limits.PerAddress = -1
+		Limits: f.Limits.forPort(), ExactCodes: f.ExactCodes, SASL: f.SASL,
 	}
 	return s, nil
 }

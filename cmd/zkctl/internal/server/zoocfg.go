@@ -3,7 +3,6 @@
 package server
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -281,12 +280,7 @@ func (r *zooReader) readOptions() {
 	if _, on := r.takeBool("localSessionsUpgradingEnabled", "upgrade-local-sessions"); on {
 		f.UpgradeLocalSessions = f.LocalSessions // as in ZooKeeper, it means nothing alone
 	}
-	if n, ok := r.takeInt("maxClientCnxns", "max-connections-per-address", 0); ok {
-		f.PerAddress = n
-	}
-	if n, ok := r.takeInt("maxCnxns", "", 0); ok {
-		f.maxConnections = cmp.Or(n, -1)
-	}
+	r.readLimits()
 	if s, ok := r.takeFor("4lw.commands.whitelist", "words"); ok {
 		f.Words = []string{"srvr"} // ZooKeeper answers these whatever the list says
 		if f.ReadOnly {

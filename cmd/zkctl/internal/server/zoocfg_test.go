@@ -66,9 +66,9 @@ digest.enabled=false
 initLimit=10
 java.security.auth.login.config=jaas
 `)
-	f := &Config{ZooCfg: "zoo.cfg", JAASFile: "jaas", Tick: time.Second, PerAddress: 60}
+	f := &Config{ZooCfg: "zoo.cfg", JAASFile: "jaas", Tick: time.Second, Limits: Limits{PerAddress: 60}}
 	warnings, err := check(f, "tick")
-	got := fmt.Sprintln(f.ID, f.Dir, f.peers, f.ClientAddr, f.MinTimeout, f.MaxTimeout, f.PerAddress, f.maxConnections,
+	got := fmt.Sprintln(f.ID, f.Dir, f.peers, f.ClientAddr, f.MinTimeout, f.MaxTimeout, f.Limits.PerAddress, f.Limits.Connections,
 		f.Words, f.Reconfig, f.SASL.Users, f.SASL.SuperUsers, f.SASL.Required)
 	want := "2 data [{1 a:1 true} {2 [::1]:3 false}] 0.0.0.0:8 2s 9s 0 5 [srvr ruok mntr] true map[ann:1] [ann] true\n"
 	if err != nil || got != want {

@@ -25,6 +25,7 @@ type Client struct {
 	Legacy         bool          // the server may know only the requests of ZooKeeper 3.4
 	Chroot         string        // of the session, or ""
 	CountsUp       bool          // the server has refused to set a sequence counter
+	MaxFrame       int           // the size of the longest request; 0 means MaxRequest
 }
 
 // IsReserved reports whether path belongs to the servers. Below a chroot, a

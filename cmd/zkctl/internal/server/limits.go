@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package server
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/bytesize"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/wire"
+)
+
+// Limits holds the flags that limit the tree and its clients. For a count, 0
+// means any number.
+type Limits struct {
+	DataBytes                 bytesize.Size // 0 leaves it to the disk
+	RequestBytes, QueuedBytes bytesize.Size // 0 means wire's default
+	Ephemerals, Watches       int
+	Connections, PerAddress   int
+}
+
+const (
+	// anyNumber is more than fits into memory, and leaves room for sums in an int.
+	anyNumber = 1 << 30
+
+	// The default of zk.Config.MaxValueSize, and the most that it may be.
+	usualValue, largestValue = 1 << 20, 3 << 19
+
+	// queuedWrites is what ZooKeeper lets wait: 1,000 requests of the largest size.
+	queuedWrites = 1000 << 20
+)
+
+func (f *Config) checkLimits() error {
+	l := &f.Limits
+	for _, o := range [...]struct {
+		name        string
+		value, most int64
+	}{
+		{"max-data-bytes", int64(l.DataBytes), math.MaxInt64},
+		{"max-request-bytes", int64(l.RequestBytes), math.MaxInt32},
+		{"max-queued-bytes", int64(l.QueuedBytes), math.MaxInt},
+		{"max-ephemerals", int64(l.Ephemerals), anyNumber},
+		{"max-watches", int64(l.Watches), anyNumber},
+		{"max-connections", int64(l.Connections), math.MaxInt},
+		{"max-connections-per-address", int64(l.PerAddress), math.MaxInt},
+	} {
+		if o.value < 0 {
+			return exit.Usagef("--%s %d: it must not be negative", o.name, o.value)
+		} else if o.value > o.most {
+			return exit.Usagef("--%s %d: it must be at most %d", o.name, o.value, o.most)
+		}
+	}
+	if l.RequestBytes > largestValue {
+		f.warnings = append(f.warnings, fmt.Sprintf("requests may have %d bytes (--max-request-bytes, jute.maxbuffer), "+
+			"but a value or a transaction of more than 1.5 MiB is refused", l.RequestBytes))
+	}
+	return nil
+}
+
+// limitMember sets the limits that the member enforces.
+func (l *Limits) limitMember(cfg *zk.Config) {
+	cfg.MaxDataBytes, cfg.MaxQueuedBytes = int64(l.DataBytes), queuedWrites
+	cfg.MaxEphemerals = cmp.Or(l.Ephemerals, anyNumber)
+	cfg.MaxValueSize = int(min(max(l.RequestBytes, usualValue), largestValue))
+}
+
+// forPort returns the limits that the client port enforces.
+func (l *Limits) forPort() wire.Limits {
+	return wire.Limits{
+		Frame: int(l.RequestBytes), Queued: int(l.QueuedBytes), Watches: cmp.Or(l.Watches, anyNumber),
+		Connections: cmp.Or(l.Connections, -1), PerAddress: cmp.Or(l.PerAddress, -1),
+	}
+}
+
+// readLimits takes the limits that a zoo.cfg can have.
+func (r *zooReader) readLimits() {
+	l := &r.f.Limits
+	if n, ok := r.takeInt("maxClientCnxns", "max-connections-per-address", 0); ok {
+		l.PerAddress = n
+	}
+	if n, ok := r.takeInt("maxCnxns", "max-connections", 0); ok {
+		l.Connections = n
+	}
+	if s, ok := r.takeFor("jute.maxbuffer", "max-request-bytes"); ok {
+		if err := l.RequestBytes.Set(s.Value); err != nil {
+			r.fail(s.Errorf("%v", err))
+		} else if l.RequestBytes <= 0 || l.RequestBytes > math.MaxInt32 {
+			r.fail(s.Errorf("it must be from 1 to %d", math.MaxInt32))
+		}
+	}
+}

@@ -56,6 +56,7 @@ func newApplierTest(t *testing.T) *applierTest {
 	m := unstarted(t)
 	x := &applierTest{member: m, fsm: m.applier, machine: &faulty{plainMachine: m.plainMachine}}
 	m.node.machine = x.machine
+	close(m.Space.learned) // or its writes would wait for the size limit
 	x.fsm.ApplyBatch([]*raft.Log{
 		{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(firstConfiguration([]Peer{{ID: "m", Voter: true}, {ID: "n", Voter: true}}))},
 		x.entry(state.AppendEpoch(nil, &state.Epoch{Cluster: "c"})),

@@ -15,7 +15,8 @@ import (
 // The global flags, grouped by what reads them.
 var (
 	monitorFlags = []string{"server", "timeout", "ca", "cert", "key"}
-	sessionFlags = append([]string{"auth", "wait-for-server", "read-only", "legacy", "max-request-bytes"}, monitorFlags...)
+	sessionFlags = append([]string{"auth", "wait-for-server", "read-only", "legacy", "max-request-bytes"},
+		monitorFlags...)
 )
 
 // inputRule says which input a command understands. The zero value understands

@@ -54,8 +54,8 @@ func (f *Config) checkLimits() error {
 		}
 	}
 	if l.RequestBytes > largestValue {
-		f.warnings = append(f.warnings, fmt.Sprintf("requests may have %d bytes (--max-request-bytes, jute.maxbuffer), "+
-			"but a value or a transaction of more than 1.5 MiB is refused", l.RequestBytes))
+		f.warnings = append(f.warnings, fmt.Sprintf("requests may have %d bytes (--max-request-bytes, "+
+			"jute.maxbuffer), but a value or a transaction of more than 1.5 MiB is refused", l.RequestBytes))
 	}
 	return nil
 }

@@ -247,9 +247,10 @@ func (t Target) checkRecords(ctx context.Context, list []*Record) error {
 		if t.C.IsReserved(r.Path) {
 			return exit.Usagef("%s belongs to the servers, and cannot be written", r.Path)
 		}
-		if size := setOverhead + len(t.C.Chroot) + len(r.Path) + len(r.Data); size > cmp.Or(t.C.MaxFrame, tree.MaxRequest) {
-			return exit.WithCode(fmt.Errorf("%s has %d bytes, more than a request to the ZooKeeper port can carry; "+
-				"Member.Restore and the REST API can restore a whole backup", r.Path, len(r.Data)), zk.ErrTooLarge)
+		if setOverhead+len(t.C.Chroot)+len(r.Path)+len(r.Data) > cmp.Or(t.C.MaxFrame, tree.MaxRequest) {
+			return exit.WithCode(fmt.Errorf("%s has %d bytes, more than a request to the ZooKeeper port can carry: "+
+				"see --max-request-bytes; Member.Restore and the REST API can restore a whole backup",
+				r.Path, len(r.Data)), zk.ErrTooLarge)
 		}
 		if t.C.Legacy && (r.Container || r.TTL > 0) {
 			return exit.Usagef("%s is a container or has a TTL, which --legacy cannot create", r.Path)

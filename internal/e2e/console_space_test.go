@@ -34,6 +34,6 @@ func TestConsoleShowsSizeLimitAndDecimalTokens(t *testing.T) {
 	b.screenshot("full")
 	must(s.Set(t.Context(), "/", nil, zk.AnyVersion))(t)
 	b.shows(".hero", "Healthy")
-	b.open("#/locks")
+	b.open("#/recipes")
 	b.shows(".holders", fmt.Sprint("token ", held.Token()))
 }

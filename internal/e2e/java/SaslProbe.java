@@ -27,7 +27,7 @@ public class SaslProbe {
                 zk.getData("/private", false, null);
             } catch (KeeperException.NoAuthException e) {
                 result = "denied";
-            } catch (KeeperException.SessionClosedRequireAuthException e) {
+            } catch (KeeperException.AuthFailedException e) {
                 return "rejected";
             }
             return result + (zk.whoAmI().stream().anyMatch(id -> id.getAuthScheme().equals("sasl")) ? " with sasl" : "");

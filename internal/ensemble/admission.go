@@ -87,7 +87,7 @@ type admission struct {
 
 // Ample implements proposer.Gate.
 func (g *admission) Ample() bool {
-	unknown := !g.space.hasLearned() // before the two that it vouches for
+	unknown := !g.space.knowsEnough() // before the two that it vouches for
 	if g.left = (allowance{g.space.budget(true), g.space.size(), unknown}); !g.left.ample() {
 		return false
 	}

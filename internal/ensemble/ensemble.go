@@ -95,7 +95,7 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 		e.Life.run(loop)
 	}
 	e.Life.run(e.Reads.keepFresh)
-	e.Life.run(func() { e.Space.learn(e.Reads) })
+	e.Life.run(e.Space.learn)
 	if cfg.Transport != nil {
 		e.Life.run(e.bootstrapper.checkNotLeftBehind)
 		e.Life.run(e.pilot.watchLoad)
@@ -112,9 +112,9 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	p := newPeers(n, e.logged)
 	e.node, e.peers = n, p
 	e.Roles = newRoleTracker(n, p, &stats.Elections)
-	e.Space = newDiskSpace(n, p)
-	e.Writes = newWriter(n, p, e.Roles, e.Space, stats)
 	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats, started: time.Now()}
+	e.Space = newDiskSpace(n, p, e.Reads)
+	e.Writes = newWriter(n, p, e.Roles, e.Space, stats)
 	e.Snapshots = newSnapshotter(n, e.Writes, e.Space, stats)
 	e.health = &health{node: n, peers: p, latency: e.latency}
 	e.Leases = &Leases{

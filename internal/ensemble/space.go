@@ -136,10 +136,13 @@ func (m chanMutex) Unlock() { <-m }
 type DiskSpace struct {
 	node  *node
 	peers *peers
+	reads *ReadIndex
 
 	due     chan struct{} // capacity 1: the disk needs a snapshot
 	changed chan struct{} // capacity 1: a budget was renewed
-	learned chan struct{} // closed once the member knows the tree's size and limit
+	learned chan struct{} // closed when learn returns
+
+	beganEmpty atomic.Bool // the tree had no znodes when the member was first up to date
 
 	compacting chanMutex // held from the check for room until the snapshot is done
 
@@ -156,9 +159,9 @@ type DiskSpace struct {
 	polling map[string]chan struct{} // by member; closed when the leader waits no more for its answer
 }
 
-func newDiskSpace(n *node, p *peers) *DiskSpace {
+func newDiskSpace(n *node, p *peers, reads *ReadIndex) *DiskSpace {
 	s := &DiskSpace{
-		node: n, peers: p,
+		node: n, peers: p, reads: reads,
 		due: make(chan struct{}, 1), changed: make(chan struct{}, 1), learned: make(chan struct{}),
 		compacting: make(chanMutex, 1), measuring: make(chanMutex, 1),
 		own: heldBudget{budget: noBudget}, others: map[string]heldBudget{}, polling: map[string]chan struct{}{},

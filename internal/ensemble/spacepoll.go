@@ -17,38 +17,50 @@ import (
 // Members exchange the budgets of space.go in one call, kindSpace. The leader
 // makes it regularly, and every other member once, when it has started.
 
-// exchangeTimeout bounds that call.
-const exchangeTimeout = time.Second
+const (
+	// exchangeTimeout bounds that call.
+	exchangeTimeout = time.Second
+
+	// maxVoterWait is how long a leader that has just started holds up writes for
+	// a voter that does not answer.
+	maxVoterWait = 200 * time.Millisecond
+)
 
 // learn finds out the tree's size and limit. A member that has just started knows
 // neither: it has applied only its snapshot, and has heard no other's budget.
-func (s *DiskSpace) learn(reads *ReadIndex) {
+func (s *DiskSpace) learn() {
 	defer wait.Signal(s.changed)
 	defer close(s.learned)
-	life := s.node.life
-	if !reads.awaitCurrent(life.ctx) {
+	if !s.reads.awaitCurrent(s.node.life.ctx) {
 		return
 	}
 	if !s.node.leading() {
 		s.askLeader()
 		return
 	}
+	ctx, cancel := context.WithTimeout(s.node.life.ctx, maxVoterWait)
+	defer cancel()
 	for _, answered := range s.poll() {
 		select {
 		case <-answered:
-		case <-life.done():
+		case <-ctx.Done():
 		}
 	}
 }
 
-// hasLearned reports whether learn has returned.
-func (s *DiskSpace) hasLearned() bool {
+// knowsEnough reports whether writes can be checked. An empty tree is not at its
+// limit, so a new ensemble need not wait for learn.
+func (s *DiskSpace) knowsEnough() bool {
 	select {
 	case <-s.learned:
 		return true
 	default:
-		return false
 	}
+	if !s.beganEmpty.Load() && s.reads.Current() {
+		empty := state.New().Size().Znodes
+		s.node.machine.Read(func(st *state.State) { s.beganEmpty.Store(st.Size().Znodes == empty) })
+	}
+	return s.beganEmpty.Load()
 }
 
 // askLeader tells the leader this member's budget, and notes the voters'. If that

@@ -283,19 +283,26 @@ func (s *pods) ready(t *testing.T) {
 	}
 }
 
-// checkMembers checks the ensemble's final membership.
+// checkMembers checks the ensemble's final membership. The pod that it asks may
+// apply the last departure a little after the pod that has left.
 func (s *pods) checkMembers(t *testing.T) {
 	t.Helper()
-	_, body := s.get(s.up()[0], "/api/v1/members")
-	var list struct{ Members []struct{ Voter bool } }
-	must(t, json.Unmarshal([]byte(body), &list))
-	votes := 0
-	for _, m := range list.Members {
-		if m.Voter {
-			votes++
+	for n := 0; ; n++ {
+		_, body := s.get(s.up()[0], "/api/v1/members")
+		var list struct{ Members []struct{ Voter bool } }
+		must(t, json.Unmarshal([]byte(body), &list))
+		votes := 0
+		for _, m := range list.Members {
+			if m.Voter {
+				votes++
+			}
 		}
-	}
-	if len(list.Members) != s.replicas || votes != 3 {
-		t.Errorf("after the update %d of %d members have a vote: %s", votes, len(list.Members), body)
+		if len(list.Members) == s.replicas && votes == 3 {
+			return
+		}
+		if n == 50 {
+			t.Fatalf("after the update %d of %d members have a vote: %s", votes, len(list.Members), body)
+		}
+		time.Sleep(100 * time.Millisecond)
 	}
 }

@@ -881,6 +881,7 @@ func TestCanceledConsumerLeavesJobToOthers(t *testing.T) {
 			isolateMember(c, f)
 			// A write that is under way keeps those behind it in the queue of the member.
 			busy := started(1, func(int) error { _, err := s.Create(ctx, "/busy-", nil, zk.Sequential); return err })
+			time.Sleep(100 * time.Millisecond) // it may first wait for a second write to go with
 			some, cancel := context.WithTimeout(ctx, time.Second)
 			first := started(1, func(int) (err error) {
 				switch kind {

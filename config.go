@@ -32,7 +32,7 @@ type Config struct {
 	// spaces, control characters or =.
 	//
 	// A member that has a generated name, and is the only one of its ensemble,
-	// takes the first ID that you give it. So it can grow with Peers.
+	// takes the first ID that you give it together with Peers. So it can grow.
 	ID string
 
 	// Dir is the directory where the member keeps its state. With "" it keeps it

@@ -51,6 +51,7 @@ type storeConfig struct {
 	Dir       string
 	Storage   Storage
 	Discovers bool // the member was given no list of the others
+	Listed    bool // Config.Peers names the member
 	Logger    *slog.Logger
 	Fail      func(error)         // called once, with the first error after openStore
 	Wrote     func(time.Duration) // called with what each write to log or stable took
@@ -81,7 +82,7 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	}
 	s, err := raftstore.Open(raftstore.Config{
 		Log: parts.Log, Stable: parts.Stable, Dir: cfg.Dir, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read,
-		Release: opened.release, Logger: cfg.Logger,
+		Release: opened.release, Logger: cfg.Logger, Rename: cfg.Listed,
 	})
 	if err != nil {
 		return nil, err

@@ -77,7 +77,8 @@ func Open(ctx context.Context, cfg Config) (*Member, error) {
 func (m *Member) open(ctx context.Context) (err error) {
 	e, began := m.ensemble, time.Now()
 	if m.store, err = openStore(storeConfig{
-		ID: m.cfg.ID, Dir: m.cfg.Dir, Storage: m.cfg.Storage, Discovers: m.cfg.Discover != nil, Logger: m.log,
+		ID: m.cfg.ID, Dir: m.cfg.Dir, Storage: m.cfg.Storage, Logger: m.log,
+		Discovers: m.cfg.Discover != nil, Listed: len(m.cfg.Peers) > 0,
 		Fail: e.StoreFailed, Wrote: e.Wrote, Read: e.ScanEntry,
 	}); err != nil {
 		return err

@@ -79,6 +79,7 @@ func TestOnlyALoneMemberIsRenamed(t *testing.T) {
 			t.Fatal(err)
 		}
 		s, _ = opened(t, d)
+		s.renames = true
 		now, err := s.Boot("a")
 		last, _ := s.LastIndex()
 		if is[*IdentityError](err) != (c.entries == 0) || last != max(c.entries, 1) ||

@@ -20,7 +20,7 @@ func isGenerated(id string) bool {
 // itself. Boot stores the id afterwards, and repeats that after a crash.
 func (s *Store) rename(ident Identity, id string) error {
 	refusal := &IdentityError{Have: ident.ID, Want: id}
-	if !isGenerated(ident.ID) {
+	if !s.renames || !isGenerated(ident.ID) {
 		return refusal
 	}
 	renamed := raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(ident.Storage)}

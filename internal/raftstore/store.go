@@ -40,6 +40,7 @@ type Config struct {
 	Log    raft.LogStore
 	Stable raft.StableStore
 	Dir    string // the member's directory, or ""
+	Rename bool   // Boot may replace a generated id
 
 	// Fail is called once, with the first error after Open, from whatever
 	// goroutine finds it. It must not block. It may be called before the code
@@ -78,6 +79,7 @@ type Store struct {
 	log     raft.LogStore
 	stable  raft.StableStore
 	dir     *directory // nil without Config.Dir
+	renames bool
 	onFail  func(error)
 	stall   time.Duration
 	logger  *slog.Logger
@@ -171,6 +173,7 @@ func Open(cfg Config) (*Store, error) {
 		cache:   cache{limit: cfg.CacheBytes},
 		appends: make(chan struct{}, 1),
 		grown:   make(chan struct{}, 1),
+		renames: cfg.Rename,
 	}
 	s.progress.L = &s.mu
 	if cfg.Dir != "" {

@@ -95,7 +95,7 @@ func TestMntrCountsRequests(t *testing.T) {
 		t.Skip("SKIPPED: this system does not report how many files are open")
 	}
 	m := member(t, zk.Config{EnforceQuota: true})
-	s := &Server{Member: m, Words: []string{"mntr"}, Limits: Limits{Frame: 5000}, ExactCodes: true}
+	s := &Server{Member: m, Words: []string{"mntr"}, Limits: Limits{Frame: 5000}, ErrorCodes: ExactCodes}
 	addr := serve(t, s)
 	c := open(t, addr)
 	quiet := func() mntrValues {

@@ -90,12 +90,8 @@ type Server struct {
 	// the ensemble's members.
 	Reconfig bool
 
-	// ExactCodes sends the codes -120, -123, -124, -125 and -127 to all clients, so
-	// that Java's throws QuotaExceededException, for example. Set it only if no
-	// client is kazoo or node-zookeeper-client, which hang or crash on them. By
-	// default clients get an older code instead, and the log has the reason.
-	// Clients from Dial and Open get exact errors either way.
-	ExactCodes bool
+	// ErrorCodes says which codes ZooKeeper's clients get for a refusal.
+	ErrorCodes ErrorCodes
 
 	// Logger gets the log, at most a few lines a second. If it is nil, warnings
 	// and errors go to slog.Default, and the rest is dropped.

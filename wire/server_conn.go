@@ -56,7 +56,7 @@ type conn struct {
 
 	armed          time.Time    // when the read deadline was last set; of the first goroutine
 	closeRequested bool         // the last request was to close the session; of the first goroutine
-	exactCodes     bool         // see request; of the first goroutine
+	codes          ErrorCodes   // that its client gets; of the first goroutine
 	sasl           saslExchange // of the first goroutine
 	until          time.Time    // if set, the deadline of the handshake
 
@@ -92,7 +92,7 @@ const maxInflight = 256
 func newConn(s *Server, nc net.Conn, addr netip.Addr, p port) *conn {
 	c := &conn{
 		srv: s, nc: nc, raw: nc, addr: addr, port: p, wake: make(chan struct{}, 1), room: make(chan struct{}, 1),
-		began: time.Now(),
+		began: time.Now(), codes: s.ErrorCodes,
 	}
 	c.ctx, c.cancel = context.WithCancelCause(s.life)
 	c.until = c.began.Add(s.limits.Handshake)
@@ -202,8 +202,10 @@ func (c *conn) read() error {
 			return errBadFrame
 		}
 		r := decodeRequest(frame)
-		c.exactCodes = c.exactCodes || c.srv.ExactCodes || r.showsRecentClient()
-		r.at, r.exactCodes = time.Now(), c.exactCodes
+		if r.showsRecentClient() {
+			c.codes = ExactCodes
+		}
+		r.at, r.codes = time.Now(), c.codes
 		// The session may be one that could write.
 		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == zkproto.OpSync) {
 			r.kind, r.code = kindPlain, zk.ErrNotReadOnly

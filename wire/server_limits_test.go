@@ -172,7 +172,7 @@ func backpressure(t *testing.T, limits Limits) {
 // watch. Reads without a watch, and other connections, still work (WT-46).
 func TestClientWatchesAreBounded(t *testing.T) {
 	m := member(t, zk.Config{})
-	addr := serve(t, &Server{Member: m, Limits: Limits{Watches: 5}, ExactCodes: true})
+	addr := serve(t, &Server{Member: m, Limits: Limits{Watches: 5}, ErrorCodes: ExactCodes})
 	c, o := open(t, addr), open(t, addr)
 	for i := range 5 {
 		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch(fmt.Sprint("/", i), true))
@@ -193,7 +193,7 @@ func TestClientWatchesAreBounded(t *testing.T) {
 	c.want(0, zkproto.OpExists, pathWatch("/5", true)) // an event has made room
 
 	// Many at once. A repeated path counts each time, although it sets one watch.
-	c = open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: 25_000}, ExactCodes: true}))
+	c = open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: 25_000}, ErrorCodes: ExactCodes}))
 	const made, named = 8000, 17_000
 	paths := slices.Repeat([]string{"/x"}, made)
 	for i := range made - 1 {
@@ -282,7 +282,7 @@ func TestWatchesOnInvalidPathsAreBounded(t *testing.T) {
 	const size = 1_000_000
 	n := testsize.Pick(16, 32, 32)
 	m := member(t, zk.Config{})
-	c := open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: n}, ExactCodes: true}))
+	c := open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: n}, ErrorCodes: ExactCodes}))
 	before := heapInUse()
 	for i := range n {
 		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch(fmt.Sprint("/", strings.Repeat("x", size), i), true))

@@ -18,7 +18,6 @@ import (
 func localSessions(upgrade bool) func(*Server) {
 	return func(s *Server) {
 		s.LocalSessions, s.UpgradeLocalSessions, s.ReadOnly, s.Words = true, upgrade, true, []string{"*"}
-		s.ExactCodes = true
 	}
 }
 
@@ -308,13 +307,13 @@ func TestLocalSessionUpgradeWaitsForLeader(t *testing.T) {
 		throttled := 0
 		for k := range int32(n + 1) {
 			p := o.reply()
-			if p.Xid != k || p.Code != 0 && p.Code != zk.ErrThrottled {
+			if p.Xid != k || p.Code != 0 && p.Code != zk.ErrBadArguments {
 				t.Errorf("answer %d: %x", k, p.raw)
 			}
-			if p.Code == zk.ErrThrottled {
+			if p.Code == zk.ErrBadArguments {
 				throttled++
 			}
-			if k == n && p.Code != zk.ErrThrottled {
+			if k == n && p.Code != zk.ErrBadArguments {
 				t.Errorf("the ephemeral: %v", p.Code)
 			}
 		}

@@ -109,7 +109,7 @@ func TestLocalSessionsMatchZooKeeper(t *testing.T) {
 			l, err := c.Leader(ctx)
 			must(t, err)
 			port := func(i int) string {
-				s := &Server{Member: c.Member(i % 3), ExactCodes: true}
+				s := &Server{Member: c.Member(i % 3)}
 				localSessions(upgrade)(s)
 				return serve(t, s)
 			}

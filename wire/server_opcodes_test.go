@@ -55,7 +55,7 @@ func reconfigBody(joining, leaving, members string, version int64) []byte {
 // docs/spec/wire-protocol.md) (WP-24, WP-25, DM-40 to DM-53).
 func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 	m := member(t, zk.Config{SuperDigest: zk.DigestID("super:secret")})
-	addr := serve(t, &Server{Member: m, ExactCodes: true})
+	addr := serve(t, &Server{Member: m})
 	c := open(t, addr)
 	same := func(what string, got, want any) {
 		t.Helper()

@@ -75,7 +75,7 @@ func TestReconfigChangesMembers(t *testing.T) {
 		on   bool
 		want zk.Code
 	}{{false, zk.ErrReconfigDisabled}, {true, zk.ErrUnimplemented}} {
-		c := open(t, serve(t, &Server{Member: m, Reconfig: tc.on, ExactCodes: true}))
+		c := open(t, serve(t, &Server{Member: m, Reconfig: tc.on}))
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
 		c.want(tc.want, zkproto.OpReconfig, reconfigBody("", "1", "", -1))
 	}
@@ -179,13 +179,13 @@ func TestReconfigChecksInZooKeepersOrder(t *testing.T) {
 		on   bool
 		want zk.Code
 	}{{false, zk.ErrReconfigDisabled}, {true, zk.ErrUnimplemented}} {
-		c := open(t, serve(t, &Server{Member: member(t, zk.Config{}), Reconfig: tc.on, ExactCodes: true}))
+		c := open(t, serve(t, &Server{Member: member(t, zk.Config{}), Reconfig: tc.on}))
 		c.want(tc.want, zkproto.OpReconfig, reconfigBody(nonsense, "", "", stale)) // OP-42
 	}
 	super := zk.DigestID("super:secret")
 	for _, on := range []bool{false, true} {
 		bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) {
-			s.Reconfig, s.ExactCodes = on, true
+			s.Reconfig = on
 		}, func(t *testing.T, e *ensemble) {
 			l := e.leader()
 			c := e.open(l)

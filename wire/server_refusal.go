@@ -10,13 +10,31 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// A code that a client does not know ends kazoo's thread, and the whole process
-// of node-zookeeper-client. Neither can be told from Java's client by what it
-// sends. So a refusal gets a code that all of them know, and the exact one
-// follows the answer, where only Client looks for it (WP-29).
+// ErrorCodes says which codes ZooKeeper's clients get for a refusal. kazoo 2.8
+// hangs on -120, -123, -124, -125 and -127, and node-zookeeper-client crashes.
+// Java's client knows them, but a server cannot tell it from those two.
+//
+// If a client gets an older code instead, the log has the reason. Clients from
+// Dial and Open always get the exact error: it follows the answer, where others
+// do not look.
+type ErrorCodes int
+
+const (
+	// ZooKeeperCodes answers as ZooKeeper does where that refuses too, such as with
+	// -125 at a hard quota. A limit that only zk has is -8, which every client knows.
+	ZooKeeperCodes ErrorCodes = iota
+
+	// OldCodes sends only codes that every client knows. So kazoo survives a hard
+	// quota, but Java's client throws no QuotaExceededException.
+	OldCodes
+
+	// ExactCodes is ZooKeeperCodes, but a full tree is -125 and a full queue or
+	// session is -127. Choose it only if all clients know these codes.
+	ExactCodes
+)
 
 // standIns has the code that every client knows, for each of ZooKeeper's that
-// some do not. The other recent codes only answer requests that such clients
+// some do not (WP-29). The other recent codes only answer requests that such clients
 // never send.
 var standIns = map[zk.Code]zk.Code{
 	zk.ErrEphemeralOnLocalSession: zk.ErrBadArguments,
@@ -50,8 +68,9 @@ func (r *request) showsRecentClient() bool {
 
 // visible returns what the answer to r has in place of code.
 func (r *request) visible(code zk.Code) zk.Code {
+	ownLimit := code == zk.ErrNoSpace || code == zk.ErrThrottled || code == zk.ErrLimitReached
 	code = zooKeeperCode(code)
-	if standIn, ok := standIns[code]; ok && !r.exactCodes {
+	if standIn, ok := standIns[code]; ok && (r.codes == OldCodes || r.codes == ZooKeeperCodes && ownLimit) {
 		return standIn
 	}
 	return code

@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Whatever code a request fails with, a client of ZooKeeper 3.3's time gets one
-// that is in its table (WP-29).
+// With OldCodes, a client of ZooKeeper 3.3's time gets a code that is in its table,
+// whatever a request fails with (WP-29).
 func TestEveryCodeHasAStandInThatAllClientsKnow(t *testing.T) {
 	known := []zk.Code{-1, -2, -3, -4, -5, -6, -7, -8, -100, -101, -102, -103, -108, -110, -111, -112, -114, -115}
 	// These answer only reconfig, a read-only client, or a request about watches that
@@ -25,7 +25,7 @@ func TestEveryCodeHasAStandInThatAllClientsKnow(t *testing.T) {
 		if strings.HasPrefix(code.Error(), "code ") || closesSilently(code) || slices.Contains(byRequest, code) {
 			continue
 		}
-		if shown := new(request).visible(code); !slices.Contains(known, shown) {
+		if shown := (&request{codes: OldCodes}).visible(code); !slices.Contains(known, shown) {
 			t.Errorf("%v is sent as %d", code, shown)
 		}
 	}
@@ -40,9 +40,9 @@ func limited(t *testing.T, s *Server) string {
 
 // Client has the exact error and its reason, whichever code the others get.
 func TestClientGetsExactRefusals(t *testing.T) {
-	for _, exact := range []bool{false, true} {
+	for _, codes := range []ErrorCodes{ZooKeeperCodes, OldCodes, ExactCodes} {
 		ctx := t.Context()
-		c, err := Dial(ctx, ClientConfig{Servers: []string{limited(t, &Server{ExactCodes: exact})}})
+		c, err := Dial(ctx, ClientConfig{Servers: []string{limited(t, &Server{ErrorCodes: codes})}})
 		must(t, err)
 		defer c.Close()
 		want := func(err error, code, cause zk.Code, text string) {

@@ -34,7 +34,7 @@ type request struct {
 	ops  []zk.Op  // of a write
 	call *zk.Call // of a write that was handed over
 
-	exactCodes bool // its client knows all of ZooKeeper's codes
+	codes ErrorCodes // that its client gets
 
 	path   string
 	number int32 // a version, a type of watch, a mode

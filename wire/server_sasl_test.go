@@ -110,7 +110,7 @@ func TestSASLAuthenticatesOnlyKnownUsers(t *testing.T) {
 
 // WP-48, DM-113
 func TestRequiredSASLRejectsAnonymousClients(t *testing.T) {
-	change := func(s *Server) { s.SASL = SASL{Users: saslUsers, Required: true}; s.ExactCodes = true }
+	change := func(s *Server) { s.SASL = SASL{Users: saslUsers, Required: true} }
 	bubble(t, 1, zktest.Config{}, change, func(t *testing.T, e *ensemble) {
 		for op := range operations {
 			if op != zkproto.OpAuth && op != zkproto.OpSASL {

@@ -60,21 +60,24 @@ func refusalSteps(t *testing.T) []probeStep {
 		{"ephemeral", "/alive", 0, 0},
 		{"create", "/full", 60_000, refused}, {"set", "/", 60_000, refused}, {"multi-create", "/full", 60_000, refused},
 		{"create", "/large", 200_000, refused}, {"multi-create", "/large", 200_000, refused},
-		{"create", "/quota/a", 10, refused}, {"multi-create", "/quota/a", 10, refused},
+		{"create", "/quota/a", 10, zk.ErrQuotaExceeded}, {"multi-create", "/quota/a", 10, zk.ErrQuotaExceeded},
 		{"ephemeral", "/second", 0, refused}, {"multi-ephemeral", "/second", 0, refused},
 		{"watch", "/", 0, 0}, {"watch", "/quota", 0, refused},
-		{"reconfig", "/", 0, zk.ErrUnimplemented},
 		{"set", "/alive", 1, 0},
 
-		connect(&wire.Server{LocalSessions: true}),
+		connect(&wire.Server{ErrorCodes: wire.OldCodes, LocalSessions: true}),
+		{"create", "/quota/a", 10, refused}, {"multi-create", "/quota/a", 10, refused},
 		{"ephemeral", "/local", 0, refused}, {"multi-ephemeral", "/local", 0, refused},
+		{"reconfig", "/", 0, zk.ErrUnimplemented},
 		{"create", "/local", 0, 0},
 
-		connect(&wire.Server{SASL: wire.SASL{Users: map[string]string{"a": "b"}, Required: true}}),
+		connect(&wire.Server{
+			ErrorCodes: wire.OldCodes, SASL: wire.SASL{Users: map[string]string{"a": "b"}, Required: true},
+		}),
 		{"create", "/stranger", 0, zk.ErrAuthFailed},
 
-		connect(&wire.Server{ExactCodes: true}),
-		{"create", "/full", 60_000, zk.ErrQuotaExceeded}, {"multi-create", "/quota/a", 10, zk.ErrQuotaExceeded},
+		connect(&wire.Server{ErrorCodes: wire.ExactCodes}),
+		{"create", "/full", 60_000, zk.ErrQuotaExceeded},
 	}
 }
 

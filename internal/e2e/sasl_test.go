@@ -69,7 +69,9 @@ func TestClientsAuthenticateWithSASL(t *testing.T) {
 			jaas += fmt.Sprintf("%s { %s username=%q password=%q; };\n", section, module, row.user, row.password)
 		}
 		javaArgs, javaWant = append(javaArgs, row.addr, section), javaWant+row.want+"\n"
-		kazooArgs, kazooWant = append(kazooArgs, row.addr, row.user, row.password), kazooWant+row.want+"\n"
+		if row.addr != required || row.want != "rejected" { // kazoo 2.8 does not know the code -124, and its thread dies
+			kazooArgs, kazooWant = append(kazooArgs, row.addr, row.user, row.password), kazooWant+row.want+"\n"
+		}
 	}
 	run := func(t *testing.T, want, name string, args ...string) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*bound)

@@ -27,7 +27,7 @@ public class SaslProbe {
                 zk.getData("/private", false, null);
             } catch (KeeperException.NoAuthException e) {
                 result = "denied";
-            } catch (KeeperException.AuthFailedException e) {
+            } catch (KeeperException.SessionClosedRequireAuthException e) {
                 return "rejected";
             }
             return result + (zk.whoAmI().stream().anyMatch(id -> id.getAuthScheme().equals("sasl")) ? " with sasl" : "");

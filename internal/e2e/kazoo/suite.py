@@ -473,7 +473,7 @@ def four_letter_words(clients, base):
 
 @case
 def config_node(clients, base):
-    # kazoo 2.8 cannot decode ZooKeeper's answer to a refused reconfig, so that call is left out.
+    # kazoo 2.8 cannot decode the answer to a refused reconfig, so that call is left out.
     data, stat = clients().get("/zookeeper/config")
     assert data is not None and stat is not None
 

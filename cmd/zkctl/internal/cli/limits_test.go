@@ -71,3 +71,17 @@ func TestServeAcceptsWhatZooKeeperDoes(t *testing.T) {
 	_, err = c.Txn(t.Context(), ops...)
 	must(t, err)
 }
+
+// The server logs a refusal whose code it has replaced.
+func TestServeChoosesErrorCodes(t *testing.T) {
+	t.Parallel()
+	zkctl(t, "", "serve", "--client-addr", "127.0.0.1:0", "--error-codes", "new").want(t, exit.Usage, "")
+	p, addr := serve(t, "--error-codes", "old")
+	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{addr}})
+	must(t, err)
+	defer c.Close()
+	if _, _, err := c.Reconfig(t.Context(), nil, []string{"1"}, nil, -1); zk.CodeOf(err) != zk.ErrReconfigDisabled {
+		t.Errorf("reconfig: %v", err)
+	}
+	p.awaitStderr("refused with code -6")
+}

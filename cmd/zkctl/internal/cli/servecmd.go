@@ -125,8 +125,8 @@ func limitFlags(flags *pflag.FlagSet, f *server.Config) {
 	flags.IntVar(&l.Connections, "max-connections", 10_000, "how many connections to accept; 0 means any number")
 	flags.IntVar(&l.PerAddress, "max-connections-per-address", 60,
 		"how many connections to accept from one address; 0 means any number")
-	flags.BoolVar(&f.ExactCodes, "exact-codes", false, "send ZooKeeper's newer error codes, such as that of a "+
-		"hard quota. They hang kazoo 2.8, and crash node-zookeeper-client")
+	flags.StringVar(&f.ErrorCodes, "error-codes", "zookeeper", "which `codes` refused clients get: zookeeper; "+
+		"old, which kazoo 2.8 survives even at a hard quota; or exact, with ZooKeeper's newer codes for zk's own limits")
 }
 
 // secretCommand makes what --secret-file wants.

@@ -36,7 +36,7 @@ type Config struct {
 	SuperDigest                         string
 	EnforceQuota                        bool
 	Limits                              Limits
-	ExactCodes                          bool
+	ErrorCodes                          string
 	ReapInterval                        time.Duration
 	Words                               []string
 	ReadOnly                            bool
@@ -66,6 +66,11 @@ type Config struct {
 	level    slog.Level
 	certs    certs.Reloader
 	hold     hold
+}
+
+// errorCodes has the values of --error-codes.
+var errorCodes = map[string]wire.ErrorCodes{
+	"zookeeper": wire.ZooKeeperCodes, "old": wire.OldCodes, "exact": wire.ExactCodes,
 }
 
 // CheckAddr checks an address. A missing host is fine.
@@ -116,6 +121,9 @@ func (f *Config) checkValues(given func(string) bool) error {
 		if err := CheckAddr(f.AdminAddr); err != nil {
 			return exit.Usagef("--admin-addr: %w", err)
 		}
+	}
+	if _, ok := errorCodes[f.ErrorCodes]; !ok && given("error-codes") {
+		return exit.Usagef("--error-codes %s: expected zookeeper, old or exact", f.ErrorCodes)
 	}
 	if _, ok := adminAccess[f.AdminAccess]; !ok {
 		return exit.Usagef("--admin-access %s: expected read, write or operate", f.AdminAccess)

@@ -62,7 +62,7 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 		Member: s.member, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick,
 		ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger, Hold: f.hold.over,
 		LocalSessions: f.LocalSessions, UpgradeLocalSessions: f.UpgradeLocalSessions,
-		Limits: f.Limits.forPort(), ExactCodes: f.ExactCodes, SASL: f.SASL,
+		Limits: f.Limits.forPort(), ErrorCodes: errorCodes[f.ErrorCodes], SASL: f.SASL,
 	}
 	return s, nil
 }

@@ -29,6 +29,8 @@ func TestServeCommandsStart(t *testing.T) {
 		return cmd
 	}
 	digest := strings.TrimSpace(testproc.Output(t, shell("zkctl digest super:PASSWORD")))
+	config := filepath.Join(home, "zoo.cfg") // never the host's own
+	must(t, os.WriteFile(config, []byte("dataDir="+t.TempDir()+"\nclientPort=2181\nclientPortAddress="+net+"1\n"), 0o600))
 
 	served := 0
 	serve := func(commands ...string) (stop func()) {
@@ -54,7 +56,8 @@ func TestServeCommandsStart(t *testing.T) {
 		if !strings.HasPrefix(b.text, "zkctl serve") {
 			continue
 		}
-		text := strings.NewReplacer("\\\n", "", "10.0.0.", net+"1", " :8080", " "+net+"1:8080", "127.0.0.1:", net+"1:").Replace(b.text)
+		text := strings.NewReplacer("\\\n", "", "10.0.0.", net+"1", " :8080", " "+net+"1:8080", "127.0.0.1:", net+"1:",
+			"/etc/zookeeper/conf/zoo.cfg", config).Replace(b.text)
 		command, then, _ := strings.Cut(strings.TrimSpace(text), "\n")
 		command, _, _ = strings.Cut(command, "#")
 		switch {
@@ -74,7 +77,7 @@ func TestServeCommandsStart(t *testing.T) {
 			testproc.Output(t, shell(then))
 		}
 	}
-	if served != 7 {
+	if served != 8 {
 		t.Errorf("%d members have served", served)
 	}
 }

@@ -750,6 +750,10 @@ func TestGrantSurvivesFaults(t *testing.T) {
 							t.Error("released and valid")
 						}
 						must(t, c.Quiesce(ctx))
+						if a.h != nil && a.h.Valid() { // a client that moves hears of a deletion after its member
+							must(t, a.h.Session().Sync(ctx))
+							synctest.Wait()
+						}
 						if a.h != nil && a.h.Valid() {
 							must(t, a.h.Verify(ctx))
 						}

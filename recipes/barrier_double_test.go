@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -281,6 +282,7 @@ func doubleBarrierRounds(t *testing.T, ctx context.Context, c *zktest.Cluster, s
 		return u.rounds >= rounds
 	}
 	var crowd sync.WaitGroup
+	var deleting, deleted atomic.Int64 // count an operator's deletions of ready
 	end, stop := context.WithCancel(ctx)
 	for i := range people {
 		r := rand.New(rand.NewPCG(seed, uint64(i)))
@@ -296,6 +298,7 @@ func doubleBarrierRounds(t *testing.T, ctx context.Context, c *zktest.Cluster, s
 				if r.IntN(4) == 0 {
 					once, cancel = context.WithTimeout(end, time.Duration(r.IntN(40))*time.Millisecond)
 				}
+				before := deleted.Load()
 				m, err := b.Enter(once)
 				cancel()
 				if err != nil {
@@ -311,6 +314,7 @@ func doubleBarrierRounds(t *testing.T, ctx context.Context, c *zktest.Cluster, s
 				if err != nil {
 					t.Error(err)
 				}
+				ready = ready && deleting.Load() == before // otherwise it may be the next round's
 				pause()
 				switch r.IntN(20) {
 				case 0: // dies inside
@@ -318,7 +322,9 @@ func doubleBarrierRounds(t *testing.T, ctx context.Context, c *zktest.Cluster, s
 					continue
 				case 1:
 					if !late { // an operator; what is begun anew meanwhile is another round
+						deleting.Add(1)
 						observer.Delete(ctx, "/db/ready", zk.AnyVersion)
+						deleted.Add(1)
 					}
 				}
 				once, cancel = context.WithTimeout(ctx, time.Minute)

@@ -256,8 +256,12 @@ func TestProviderCatchesUp(t *testing.T) {
 		p := r.Provider("web", nil)
 		after := func(want string, ops ...zk.Op) {
 			t.Helper()
+			holdClients(c)
 			_, err := s.Txn(ctx, ops...)
 			must(t, err)
+			if *onClients { // they hear of another session's write after their member
+				synctest.Wait()
+			}
 			if got := pickable(t, ctx, p); got != want {
 				t.Fatalf("it picks %s, want %s", got, want)
 			}

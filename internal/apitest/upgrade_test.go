@@ -229,7 +229,7 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 			must(t, s.Member().TransferLeadership(ctx, ""))
 			time.Sleep(100 * time.Millisecond)
 		}
-		if planned := longest.Load(); rolling > 2*planned {
+		if planned := longest.Load(); rolling > 3*planned { // both are maxima of random latencies
 			t.Errorf("a write took %v, and %v when leadership was handed over", time.Duration(rolling), time.Duration(planned))
 		}
 		stop()

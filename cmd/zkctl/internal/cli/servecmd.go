@@ -126,7 +126,7 @@ func limitFlags(flags *pflag.FlagSet, f *server.Config) {
 	flags.IntVar(&l.PerAddress, "max-connections-per-address", 60,
 		"how many connections to accept from one address; 0 means any number")
 	flags.StringVar(&f.ErrorCodes, "error-codes", "zookeeper", "which `codes` refused clients get: zookeeper; "+
-		"old, which kazoo 2.8 survives even at a hard quota; or exact, with ZooKeeper's newer codes for zk's own limits")
+		"old, which kazoo 2.8 survives even at a hard quota; or exact, with newer codes for zk's own limits too")
 }
 
 // secretCommand makes what --secret-file wants.

@@ -150,7 +150,10 @@ type Config struct {
 	Heartbeat time.Duration // raft's heartbeat timeout; default 1 s, at least 500 ms
 	Election  time.Duration // raft's election timeout; default 1 s, at least Heartbeat
 
-	MaxValueSize    int // bytes; default 1 MiB, at most 1.5 MiB
+	// MaxValueSize is in bytes; default 1 MiB, at most 32 MiB. Until all members
+	// support format 8, a write of 2 MiB or more fails with ErrTooLarge.
+	MaxValueSize int
+
 	MaxTxnOps       int // operations of a transaction, except on the ZooKeeper port; default 1024, at most 65,536
 	MaxQueuedWrites int // requests that wait on this member; default 65,536
 	MaxQueuedBytes  int // bytes of these requests; default 64 MiB, at least twice MaxValueSize
@@ -186,7 +189,8 @@ type Config struct {
 	// Session.Feed. A change takes its path, its data and about 150 bytes. A
 	// transaction that takes more than half of it, such as the deletion of a
 	// large tree, ends the feeds of that subtree with ErrCompacted. Default
-	// 16 MiB, at least 64 KiB; -1 turns the feed off.
+	// 16 MiB, or four times MaxValueSize if that is more. At least 64 KiB; -1
+	// turns the feed off.
 	FeedBytes int64
 
 	// ReapInterval is how often the leader looks for empty containers and overdue
@@ -283,7 +287,6 @@ type Transport interface {
 const (
 	defaultEphemerals = 10_000
 	maxIDBytes        = state.MaxMemberID
-	maxSafeValue      = 3 << 19
 )
 
 func orDefault[T comparable](v *T, d T) {
@@ -306,7 +309,7 @@ func (c Config) withDefaults() (Config, error) {
 	orDefault(&c.MaxQueuedBytes, 64<<20)
 	orDefault(&c.WatchBuffer, 128)
 	orDefault(&c.MaxEphemerals, defaultEphemerals)
-	orDefault(&c.FeedBytes, 16<<20)
+	orDefault(&c.FeedBytes, max(16<<20, 4*int64(c.MaxValueSize)))
 	orDefault(&c.ReapInterval, time.Minute)
 	c.Auth = cloneAuth(c.Auth)
 	if c.Now == nil {
@@ -358,7 +361,7 @@ func (c *Config) validate() error {
 		name                string
 		value, lower, upper int64
 	}{
-		{"MaxValueSize", int64(c.MaxValueSize), 1, maxSafeValue},
+		{"MaxValueSize", int64(c.MaxValueSize), 1, state.MaxValue},
 		{"MaxTxnOps", int64(c.MaxTxnOps), 1, 1 << 16},
 		{"MaxQueuedWrites", int64(c.MaxQueuedWrites), 1, math.MaxInt64},
 		{"MaxQueuedBytes", int64(c.MaxQueuedBytes), 2 * int64(c.MaxValueSize), math.MaxInt64},
@@ -448,7 +451,7 @@ func (c *Config) forEnsemble(log *slog.Logger) ensemble.Config {
 		ID: c.ID, Dir: c.Dir, Advertise: c.Advertise, Join: c.Join, Resolve: c.Resolve,
 		NonVoter: c.NonVoter, Standalone: c.Standalone, FollowPeers: c.FollowPeers, Voters: c.Voters, Zone: c.Zone,
 		Heartbeat: c.Heartbeat, Election: c.Election, DisableCommitNotice: c.DisableCommitNotice,
-		MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes,
+		MaxValueSize: c.MaxValueSize, MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes,
 		SnapshotBytes: c.SnapshotBytes, MaxDataBytes: c.MaxDataBytes,
 		ReapInterval: c.ReapInterval, EnforceQuota: c.EnforceQuota, RefuseTTL: c.RefuseTTL,
 		MaxTimeout: c.MaxTimeout, Now: c.Now, Margin: c.marginOf, Log: log, Hooks: c.Hooks.forEnsemble(),

@@ -18,7 +18,9 @@ import (
 const (
 	// ampleBytes is more than a batch adds to the state and the log, parents
 	// included. With so much left the proposer does not look at the requests.
-	ampleBytes = 32 << 20
+	// Where values are large, it takes room for ampleValues of them.
+	ampleBytes  = 32 << 20
+	ampleValues = 2 * (1 + maxWriters)
 
 	// smallWrite is the largest request that is taken for a lease: a lock's
 	// znode, or the renewal of a record.
@@ -45,7 +47,9 @@ type allowance struct {
 	unknown bool  // the member has just started, so both may be wrong
 }
 
-func (a *allowance) ample() bool { return !a.unknown && min(a.limit, a.room)-a.size >= ampleBytes }
+func (a *allowance) ample(maxValue int) bool {
+	return !a.unknown && min(a.limit, a.room)-a.size >= max(ampleBytes, ampleValues*int64(maxValue))
+}
 
 // charge admits a request, or returns why not. If wait is true the request may
 // fit once a compaction is done, or the budget is known; with a nil error it may
@@ -88,7 +92,7 @@ type admission struct {
 // Ample implements proposer.Gate.
 func (g *admission) Ample() bool {
 	unknown := !g.space.knowsEnough() // before the two that it vouches for
-	if g.left = (allowance{g.space.budget(true), g.space.size(), unknown}); !g.left.ample() {
+	if g.left = (allowance{g.space.budget(true), g.space.size(), unknown}); !g.left.ample(g.node.cfg.MaxValueSize) {
 		return false
 	}
 	g.stalled = time.Time{}

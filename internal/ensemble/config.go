@@ -30,6 +30,7 @@ type Config struct {
 	Resolve                 func(ctx context.Context, id string) (string, error)
 	Heartbeat, Election     time.Duration
 	MaxTimeout              time.Duration
+	MaxValueSize            int
 	MaxQueuedWrites         int
 	MaxQueuedBytes          int
 	SnapshotBytes           int64 // 0 lets the snapshotter choose

@@ -139,7 +139,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 func (e *Ensemble) connect() {
 	n, p := e.node, e.peers
 	p.net = raftnet.New(raftnet.Config{
-		Transport: n.cfg.Transport, Logger: n.log,
+		Transport: n.cfg.Transport, Logger: n.log, MaxFrame: state.MaxLargeEntryBytes,
 
 		Local: p.identity, Resolve: p.resolve, Admit: p.admit, CheckPeer: p.checkStorage, AdmitRaft: p.admitRaft,
 		Refused: p.streamRefused, Regressed: p.notifyRegressed,

@@ -19,7 +19,10 @@ import (
 
 const (
 	// maxAppendEntries is how many entries raft reads at a time, of any size.
+	// Where values are large it reads fewer, to stay near appendBytes.
 	maxAppendEntries = 16
+	minAppendEntries = 4
+	appendBytes      = 64 << 20
 
 	// trailingLogs stay after a snapshot, for followers that are a little behind.
 	trailingLogs = 128
@@ -64,7 +67,7 @@ func (n *node) raftConfig() *raft.Config {
 	c.LocalID = raft.ServerID(n.cfg.ID)
 	c.HeartbeatTimeout, c.ElectionTimeout = n.cfg.Heartbeat, n.cfg.Election
 	c.LeaderLeaseTimeout = n.cfg.Heartbeat - nudge
-	c.MaxAppendEntries = maxAppendEntries
+	c.MaxAppendEntries = min(max(appendBytes/max(n.cfg.MaxValueSize, 1), minAppendEntries), maxAppendEntries)
 	c.ShutdownOnRemove = false
 	c.SnapshotThreshold = 1 << 62 // the Snapshotter decides, by bytes
 	c.SnapshotInterval = 24 * time.Hour

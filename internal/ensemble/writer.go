@@ -17,8 +17,11 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// maxRequestBytes leaves room for the header of a batch.
-const maxRequestBytes = state.MaxEntryBytes - 4<<10
+// These leave room for the header of a batch.
+const (
+	maxRequestBytes = state.MaxEntryBytes - 4<<10
+	maxTxnBytes     = state.MaxLargeEntryBytes - 4<<10
+)
 
 // Call is one request that waits for its outcome.
 type Call = proposer.Call
@@ -52,13 +55,29 @@ func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *C
 // Enqueue appends a call to the queue. If that is full it waits, provided that
 // block is set and ctx can be canceled. Otherwise it fails with ErrThrottled.
 func (w *Writer) Enqueue(ctx context.Context, c *Call, block bool) error {
-	if len(c.Raw) > maxRequestBytes { // no leader would take the batch
-		err := fmt.Errorf("bytes of one request: at most %d", maxRequestBytes)
+	if err := w.checkSize(c.Raw); err != nil {
 		return &zkerr.Error{Code: state.ErrTooLarge, Err: err}
 	}
 	err := w.proposer.Enqueue(ctx, c, block)
 	if errors.Is(err, proposer.ErrFull) {
 		return &zkerr.Error{Code: state.ErrThrottled, Err: err}
+	}
+	return err
+}
+
+// checkSize rejects a request that some leader would not take.
+func (w *Writer) checkSize(raw []byte) (err error) {
+	limit := maxRequestBytes
+	if len(raw) > limit && state.IsTxn(raw) {
+		w.node.machine.Read(func(st *state.State) {
+			if limit = maxTxnBytes; st.Feature < state.FormatLarge {
+				err = fmt.Errorf("a transaction of more than %d bytes needs format %d: upgrade all members",
+					maxRequestBytes, state.FormatLarge)
+			}
+		})
+	}
+	if len(raw) > limit {
+		return fmt.Errorf("bytes of one request: at most %d", limit)
 	}
 	return err
 }
@@ -193,9 +212,9 @@ func (w *Writer) configApplied() {
 // send hands a batch of this member to the leader.
 func (w *Writer) send(batch []byte) error {
 	if l := w.node.leadership.Load(); l != nil {
-		return w.awaitApplied(l.ctx, w.appendBatch(l, batch))
+		return w.awaitApplied(l.ctx, w.appendBatch(l, batch), len(batch))
 	}
-	ctx, cancel := context.WithTimeout(w.node.life.ctx, 2*proposer.ResendAfter)
+	ctx, cancel := context.WithTimeout(w.node.life.ctx, 2*proposer.Patience(len(batch)))
 	defer cancel()
 	w.stats.Forwards.Add(1)
 	_, err := w.peers.callLeader(ctx, kindForward, batch)
@@ -209,11 +228,12 @@ func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data 
 	if l == nil {
 		return errNotLeader
 	}
-	if len(data) > state.MaxEntryBytes {
-		return state.ErrMarshalling
-	}
 	f, err := state.ReadBatch(data)
-	if err != nil {
+	limit := state.MaxEntryBytes
+	if len(f.Requests) == 1 && state.IsTxn(f.Requests[0]) { // its sender has checked the format
+		limit = state.MaxLargeEntryBytes
+	}
+	if err != nil || len(data) > limit {
 		return state.ErrMarshalling
 	}
 	if f.Origin != from.ID || f.Incarnation != from.Incarnation {
@@ -231,7 +251,7 @@ func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data 
 	if err != nil {
 		return err
 	}
-	return w.awaitApplied(ctx, future)
+	return w.awaitApplied(ctx, future, len(data))
 }
 
 func (w *Writer) appendBatch(l *leadership, data []byte) raft.ApplyFuture {
@@ -239,9 +259,9 @@ func (w *Writer) appendBatch(l *leadership, data []byte) raft.ApplyFuture {
 	return l.append(data)
 }
 
-// awaitApplied waits until raft has applied a batch or rejected it.
-func (w *Writer) awaitApplied(ctx context.Context, future raft.ApplyFuture) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*proposer.ResendAfter)
+// awaitApplied waits until raft has applied a batch of size bytes, or rejected it.
+func (w *Writer) awaitApplied(ctx context.Context, future raft.ApplyFuture, size int) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*proposer.Patience(size))
 	defer cancel()
 	began := time.Now()
 	err := awaitFuture(ctx, future)

@@ -28,6 +28,7 @@ func (connectionLost) Unwrap() error { return state.ErrUnavailable }
 // call is a request that has no reply yet.
 type call struct {
 	Request
+	size int           // of a write, in bytes
 	done chan struct{} // closed when reply or err is set
 
 	// Guarded by the Link's mutex.
@@ -40,9 +41,9 @@ type call struct {
 }
 
 // startLocked gives a request its ID, and sends it if there is a connection.
-func (l *Link) startLocked(q *Request) *call {
+func (l *Link) startLocked(q *Request, size int) *call {
 	l.lastID++
-	c := &call{Request: *q, done: make(chan struct{})}
+	c := &call{Request: *q, size: size, done: make(chan struct{})}
 	c.ID = l.lastID
 	l.calls[c.ID] = c
 	if q.Kind == KindWrite {
@@ -58,6 +59,13 @@ func (l *Link) sendLocked(c *call) {
 	}
 	if l.conn.old && (c.Kind == KindTurn || !c.sent && state.HasClaim(c.Ops)) {
 		l.completeLocked(c, nil, session.RejectClaim("", ""))
+		return
+	}
+	if err := checkSize(c.size, l.maxRequest); err != nil { // the member before took more
+		if c.sent && c.ID <= l.conn.lastWrite {
+			err = &zkerr.Error{Code: state.ErrUnavailable, MaybeApplied: true, Err: errors.New(reasonText(err))}
+		}
+		l.completeLocked(c, nil, err)
 		return
 	}
 	if c.Kind == KindWrite {
@@ -99,7 +107,7 @@ func (l *Link) Call(ctx context.Context, q *Request) (*Reply, error) {
 // call sets the watch w, unless it is nil. Unless on is nil, the request is only
 // valid on that connection.
 func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (*call, error) {
-	if err := checkSize(len(q.Path) + len(q.After) + headerBytes); err != nil {
+	if err := checkSize(len(q.Path)+len(q.After)+headerBytes, MaxRequest); err != nil {
 		return nil, err
 	}
 	l.mu.Lock()
@@ -110,7 +118,7 @@ func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (
 		}
 		return nil, err
 	}
-	c := l.startLocked(q)
+	c := l.startLocked(q, 0)
 	if w != nil {
 		w.id, w.kind, w.path, w.token = c.ID, q.Watch, q.Path, q.N
 		l.watches[c.ID] = w
@@ -169,12 +177,12 @@ func (l *Link) callInTurn(ctx context.Context, q *Request, taken *atomic.Uint64,
 // headerBytes is the most that the numbers of a request take.
 const headerBytes = 64
 
-// checkSize rejects a request for which every member would end the connection.
-func checkSize(size int) error {
-	if size <= MaxRequest {
+// checkSize rejects a request for which a member would end the connection.
+func checkSize(size, limit int) error {
+	if size <= limit {
 		return nil
 	}
-	why := fmt.Errorf("request of %d bytes, at most %d are allowed", size, MaxRequest)
+	why := fmt.Errorf("request of %d bytes, at most %d are allowed", size, limit)
 	return &zkerr.Error{Code: state.ErrTooLarge, Err: why}
 }
 
@@ -257,11 +265,7 @@ func (l *Link) Write(
 	ctx context.Context, ops []state.Op, guards int, late func(state.Outcome, error),
 ) (state.Outcome, error) {
 	q := Request{Kind: KindWrite, Ops: ops, N: int64(guards)}
-	size := len(q.Append(nil)) + headerBytes
-	if err := checkSize(size); err != nil {
-		return state.Outcome{}, err
-	}
-	c, err := l.startWrite(ctx, &q, size+stepBytes*len(ops))
+	c, err := l.startWrite(ctx, &q, len(q.Append(nil))+headerBytes)
 	if err != nil {
 		return state.Outcome{}, err
 	}
@@ -284,9 +288,13 @@ func (l *Link) Write(
 }
 
 // startWrite waits for room in the window.
-func (l *Link) startWrite(ctx context.Context, q *Request, weight int) (*call, error) {
+func (l *Link) startWrite(ctx context.Context, q *Request, size int) (*call, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if err := checkSize(size, l.maxRequest); err != nil {
+		return nil, err
+	}
+	weight := size + stepBytes*len(q.Ops)
 	for l.err == nil && !l.window.fits(weight) {
 		if l.window.room == nil {
 			l.window.room = make(chan struct{})
@@ -304,7 +312,7 @@ func (l *Link) startWrite(ctx context.Context, q *Request, weight int) (*call, e
 	if l.err != nil {
 		return nil, l.err
 	}
-	c := l.startLocked(q)
+	c := l.startLocked(q, size)
 	if c.err == nil {
 		c.weight = weight
 		l.window.bytes += weight

@@ -17,9 +17,6 @@ const (
 	// a member has thousands of idle ones.
 	idleBuffer = 1 << 10
 
-	// backlog is how many unsent bytes make requests wait and SendEvent overflow.
-	backlog = 4 << 20
-
 	// maxAhead is how many bytes may wait to overtake. Only a client that reads
 	// nothing at all gets there.
 	maxAhead = 64 << 10
@@ -34,6 +31,7 @@ type Conn struct {
 	mu      sync.Mutex    // guards the fields below
 	timeout time.Duration // only the reader changes it
 	paced   bool          // the same; the other end knows all kinds of frame
+	longest int           // the same; bytes of a request
 	pacer   pacer
 	written sync.Cond // a write has returned
 	ahead   []byte    // frames that go before queued
@@ -47,7 +45,7 @@ type Conn struct {
 // NewConn returns a Conn without a timeout, which sends messages whole and in order.
 func NewConn(nc net.Conn) *Conn {
 	c := &Conn{nc: nc, reader: reader{in: bufio.NewReaderSize(nc, idleBuffer), began: time.Now()}}
-	c.written.L = &c.mu
+	c.written.L, c.longest = &c.mu, MaxRequest
 	return c
 }
 
@@ -57,6 +55,17 @@ func (c *Conn) SetTimeout(d time.Duration) {
 	defer c.mu.Unlock()
 	c.timeout = d
 }
+
+// setRequestLimit lets requests have n bytes. Only the reader may call it.
+func (c *Conn) setRequestLimit(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.longest = n
+}
+
+// fullLocked reports whether so many bytes are unsent that requests wait and
+// SendEvent overflows. One large value is not enough for that.
+func (c *Conn) fullLocked() bool { return len(c.queued) > 2*c.longest }
 
 // Pace lets SendAhead overtake, and holds other messages back so that they delay
 // it by little of the session's timeout. Only the reader may call it, and it
@@ -105,7 +114,7 @@ func (c *Conn) SendEvent(ev *Event, marked *uint64) {
 	if c.total-uint64(len(c.queued)) < *marked {
 		return
 	}
-	full := len(c.queued) > backlog
+	full := c.fullLocked()
 	if full {
 		ev.Type = watch.EventOverflow
 	}
@@ -158,7 +167,7 @@ func (c *Conn) backlogged() bool {
 	for len(c.ahead) > maxAhead {
 		c.written.Wait()
 	}
-	return len(c.queued) > backlog
+	return c.fullLocked()
 }
 
 // AwaitRoom blocks while the other end does not take what is queued. After Pace
@@ -166,7 +175,7 @@ func (c *Conn) backlogged() bool {
 func (c *Conn) AwaitRoom() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for len(c.queued) > backlog {
+	for c.fullLocked() {
 		c.written.Wait()
 	}
 }

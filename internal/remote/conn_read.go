@@ -13,8 +13,9 @@ import (
 	"time"
 )
 
-// maxHeld is more than a client can send without an acknowledgement.
-const maxHeld = 2*maxFlight + MaxRequest
+// maxHeld is more than a client can send without an acknowledgement, besides one
+// request.
+const maxHeld = 2 * maxFlight
 
 // reader is the part of a Conn that belongs to the goroutine that reads.
 type reader struct {
@@ -50,7 +51,7 @@ func (c *Conn) Read(limit int) ([]byte, error) {
 func (c *Conn) NextRequest() ([]byte, error) {
 	if !c.paced {
 		c.AwaitRoom()
-		return c.Read(MaxRequest)
+		return c.Read(c.longest)
 	}
 	for {
 		full := c.backlogged()
@@ -61,10 +62,10 @@ func (c *Conn) NextRequest() ([]byte, error) {
 			c.held[0], c.held, c.heldBytes = nil, c.held[1:], c.heldBytes-headBytes-len(b)
 			return b, nil
 		}
-		switch kind, b, err := c.readFrame(MaxRequest); {
+		switch kind, b, err := c.readFrame(c.longest); {
 		case err != nil, kind == frameMessage && !full, kind == frameAhead && len(b) > 0 && Kind(b[0]) == KindRenew:
 			return b, err
-		case kind == frameAhead, c.heldBytes > maxHeld:
+		case kind == frameAhead, c.heldBytes > maxHeld+c.longest:
 			return nil, fmt.Errorf("%w: the client does not wait for its turn", ErrMalformed)
 		case kind == frameMessage:
 			c.held, c.heldBytes = append(c.held, bytes.Clone(b)), c.heldBytes+headBytes+len(b)
@@ -146,7 +147,7 @@ func (c *Conn) AwaitClose() bool {
 	c.interrupted.Store(false)
 	c.nc.SetReadDeadline(time.Now().Add(c.timeout))
 	for {
-		b, err := c.Read(MaxRequest)
+		b, err := c.Read(c.longest)
 		if err != nil {
 			return false
 		}

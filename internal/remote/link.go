@@ -71,6 +71,7 @@ type Link struct {
 	stale   bool       // what the last renewal said of its member
 
 	newestEvent state.Zxid
+	maxRequest  int // bytes that the last member took
 
 	viewsTaken, syncsTaken, pagesTaken atomic.Uint64 // count those that a member had room for
 }
@@ -95,7 +96,7 @@ type connection struct {
 func NewLink(d Dialer, home *Home, owner Owner) *Link {
 	l := &Link{
 		members: rotation{Dialer: d, home: home}, home: home, owner: owner, stopped: make(chan struct{}),
-		calls: map[uint64]*call{}, watches: map[uint64]*Watch{},
+		calls: map[uint64]*call{}, watches: map[uint64]*Watch{}, maxRequest: MaxRequest,
 	}
 	l.life, l.stop = context.WithCancel(context.Background())
 	return l
@@ -163,7 +164,7 @@ func (l *Link) adopt(c *Conn, w *Welcome) *connection {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.conn, l.failure = cn, nil
+	l.conn, l.failure, l.maxRequest = cn, nil, requestLimit(w.Limits)
 	l.noteLocked(w.Zxid, w.Now)
 	cn.timer = time.AfterFunc(interval, func() { l.renew(cn, interval) })
 	for _, id := range slices.Sorted(maps.Keys(l.watches)) {

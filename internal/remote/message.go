@@ -25,9 +25,15 @@ const (
 // Limits on the length of a message, in bytes.
 const (
 	MaxHello   = 2 * state.MaxIdentityBytes
-	MaxRequest = state.MaxEntryBytes
+	MaxRequest = state.MaxEntryBytes // on every member; see requestLimit
 	MaxReply   = 64 << 20
 )
+
+// requestLimit returns the length of the longest request to a member whose
+// Welcome has these limits. For earlier releases that is always MaxRequest.
+func requestLimit(l session.Limits) int {
+	return max(min(l.ValueSize, state.MaxValue)+512<<10, MaxRequest)
+}
 
 // Message is anything that a Conn sends.
 type Message interface{ Append(b []byte) []byte }

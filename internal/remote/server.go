@@ -19,10 +19,9 @@ import (
 
 // Limits on what one client can cost its member.
 const (
-	maxViews      = 1024
-	maxWaits      = 1024 // syncs, and as many feeds
-	maxWrites     = state.MaxKeptWrites
-	maxWriteBytes = 2 * state.MaxEntryBytes
+	maxViews  = 1024
+	maxWaits  = 1024 // syncs, and as many feeds
+	maxWrites = state.MaxKeptWrites
 )
 
 // Serve implements zk.Member.ServeSession.

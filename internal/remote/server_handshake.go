@@ -50,6 +50,7 @@ func (c *server) handshake(m *hosted.Manager, known session.Config) error {
 	}
 	c.replica, c.old = m.Replica, hello.Old
 	c.conn.SetTimeout(s.Timeout)
+	c.conn.setRequestLimit(requestLimit(s.Limits))
 	c.conn.Reply(&Welcome{
 		Old: hello.Old, Ensemble: ours, Members: c.changedMembers(),
 		Session: s.ID, Password: s.Password(), Timeout: s.Timeout, Margin: s.Margin, Lease: c.lease(),

@@ -72,7 +72,7 @@ func (c *server) countWrite(n, size int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// A client may send the next write before its reply is counted here.
-	if n > 0 && (c.writes > maxWrites || c.writeBytes > maxWriteBytes) {
+	if n > 0 && (c.writes > maxWrites || c.writeBytes > 2*requestLimit(c.s.Limits)) {
 		return false
 	}
 	if c.writes, c.writeBytes = c.writes+n, c.writeBytes+size; c.writes == 0 {

@@ -52,6 +52,10 @@ const (
 	// FormatAdvance is the first format in which one operation raises a znode's
 	// sequence counter.
 	FormatAdvance = 8
+
+	// FormatLarge is the first format in which a log entry may be larger than
+	// MaxEntryBytes.
+	FormatLarge = 8
 )
 
 // Bounds on one log entry (docs/design.md, D9).
@@ -61,7 +65,26 @@ const (
 	MaxEntryBytes    = 2 << 20
 	MaxSessionName   = 256
 	MaxMemberID      = 128
+
+	// From FormatLarge on, an entry with a single transaction may have
+	// MaxLargeEntryBytes. Clients of every release take a reply of twice MaxValue.
+	MaxValue           = 32 << 20
+	MaxLargeEntryBytes = MaxValue + 1<<20
 )
+
+// IsTxn reports whether a request is a transaction.
+func IsTxn(raw []byte) bool {
+	kind := kindOf(raw)
+	return kind == ReqTxn || kind == ReqLocal || kind == ReqNumbered
+}
+
+// kindOf returns the kind of an encoded request, or 0 if it is empty.
+func kindOf(raw []byte) RequestKind {
+	if len(raw) == 0 {
+		return 0
+	}
+	return RequestKind(raw[0])
+}
 
 // ErrFormat is wrapped by the errors about data that a newer release has
 // written.

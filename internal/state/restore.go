@@ -80,10 +80,10 @@ func (s *State) Draining(now int64) string {
 }
 
 // Opens reports whether a request opens a session.
-func Opens(raw []byte) bool { return len(raw) > 0 && RequestKind(raw[0]) == ReqOpen }
+func Opens(raw []byte) bool { return kindOf(raw) == ReqOpen }
 
 // Restores reports whether a request is a restore.
-func Restores(raw []byte) bool { return len(raw) > 0 && RequestKind(raw[0]) == ReqRestore }
+func Restores(raw []byte) bool { return kindOf(raw) == ReqRestore }
 
 // Prepare reads the backup that is staged, so that the request that wants it
 // need not. A format that this build does not know is an error: other members

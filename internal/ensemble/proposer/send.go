@@ -24,6 +24,12 @@ const (
 	maxLinger = 500 * time.Microsecond
 )
 
+// Patience is ResendAfter for a batch of size bytes. It grows with a large one,
+// which would otherwise never get through a slow link, or be logged many times.
+func Patience(size int) time.Duration {
+	return ResendAfter * time.Duration(1+size/state.MaxEntryBytes)
+}
+
 // Run proposes batches until the member stops.
 func (p *Proposer) Run() {
 	// A call that ends a pause and one that has waited behind a batch come from
@@ -81,7 +87,7 @@ func (p *Proposer) LeaderChanged() { wait.Signal(p.newLeader) }
 // first.
 //
 // It sends again when the leader has rejected the batch, when a later term has
-// begun without it, and after ResendAfter. Several copies may be under way then.
+// begun without it, and after its Patience. Several copies may be under way then.
 // The state applies only the first.
 func (p *Proposer) drive(b *Inflight) bool {
 	stop := p.life.Done()
@@ -102,7 +108,7 @@ func (p *Proposer) drive(b *Inflight) bool {
 				sent <- p.cfg.Send(p.sending(b))
 			}
 		})
-		timer := time.NewTimer(ResendAfter)
+		timer := time.NewTimer(Patience(len(b.calls[0].Raw))) // a large call is alone
 		for waiting, backingOff := true, false; waiting; {
 			select {
 			case <-b.done:

@@ -140,6 +140,7 @@ func (cn *connector) monitor() (*monitor.Client, error) {
 
 // connect opens a session.
 func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.Client, error) {
+	cfg.MaxReply = tree.MaxReply
 	c, err := failFast(ctx, cn.wait, cfg, wire.Dial)
 	if err != nil {
 		return nil, err

@@ -47,17 +47,20 @@ func TestServeAcceptsWhatZooKeeperDoes(t *testing.T) {
 	dir := t.TempDir()
 	config, file := filepath.Join(dir, "zoo.cfg"), filepath.Join(dir, "backup")
 	must(t, os.WriteFile(config, []byte("clientPort=0\njute.maxbuffer=0x400000\ndataDir="+filepath.ToSlash(dir)), 0o600))
-	p, addr := serve(t, "--config", config)
-	p.awaitStderr("more than 1.5 MiB is refused")
+	_, addr := serve(t, "--config", config)
 	useServers(t, addr)
 
-	value := strings.Repeat("x", 1_400_000)
+	value := strings.Repeat("x", 3_000_000)
 	zkctl(t, value, "create", "/large", "-").want(t, exit.Usage, "")
 	zkctl(t, value, "--max-request-bytes", "4MiB", "create", "/large", "-").want(t, 0, "/large\n")
 	zkctl(t, value+value, "--max-request-bytes", "4MiB", "set", "/large", "-").want(t, exit.Usage, "")
 	zkctl(t, "", "backup", file).want(t, 0, "")
 	zkctl(t, "", "--max-request-bytes", "4MiB", "restore", "--to", "/copy", file).want(t, 0, "")
-	if r := zkctl(t, "", "get", "-o", "raw", "/copy/large"); r.out != value {
+	_, other := serve(t, "--max-request-bytes", "4MiB")
+	if r := zkctl(t, "", "--server", other, "--max-request-bytes", "4MiB", "migrate", "--from", addr, "/copy"); r.code != 0 {
+		t.Errorf("%+v", r)
+	}
+	if r := zkctl(t, "", "--server", other, "get", "-o", "raw", "/copy/large"); r.out != value {
 		t.Errorf("the copy has %d bytes: %s", len(r.out), r.err)
 	}
 

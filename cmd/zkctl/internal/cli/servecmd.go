@@ -117,7 +117,7 @@ func limitFlags(flags *pflag.FlagSet, f *server.Config) {
 	flags.Var(&l.DataBytes, "max-data-bytes",
 		"refuse writes that would grow the tree beyond this size, such as 2GiB; with 0, only the disk limits it")
 	flags.Var(&l.RequestBytes, "max-request-bytes",
-		"size of the largest request, ZooKeeper's jute.maxbuffer; a value has at most 1.5MiB (default 1048575)")
+		"size of the largest request, ZooKeeper's jute.maxbuffer; a value has at most 32MiB (default 1048575)")
 	flags.Var(&l.QueuedBytes, "max-queued-bytes",
 		"size of the events that a client may leave unread, and of its pending requests (default 4MiB)")
 	flags.IntVar(&l.Ephemerals, "max-ephemerals", 0, "how many ephemeral znodes a session may have; 0 means any number")

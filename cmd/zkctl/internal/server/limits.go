@@ -27,7 +27,7 @@ const (
 	anyNumber = 1 << 30
 
 	// The default of zk.Config.MaxValueSize, and the most that it may be.
-	usualValue, largestValue = 1 << 20, 3 << 19
+	usualValue, largestValue = 1 << 20, 32 << 20
 
 	// queuedWrites is what ZooKeeper lets wait: 1,000 requests of the largest size.
 	queuedWrites = 1000 << 20
@@ -55,7 +55,7 @@ func (f *Config) checkLimits() error {
 	}
 	if l.RequestBytes > largestValue {
 		f.warnings = append(f.warnings, fmt.Sprintf("requests may have %d bytes (--max-request-bytes, "+
-			"jute.maxbuffer), but a value or a transaction of more than 1.5 MiB is refused", l.RequestBytes))
+			"jute.maxbuffer), but a value or a transaction of more than 32 MiB is refused", l.RequestBytes))
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
@@ -36,6 +37,9 @@ type Dump struct {
 	Consistent bool // it is of one moment
 	noACL      bool // without access control lists
 	limiter    *tree.Limiter
+
+	// split means that a batch of the last read was too large for one request.
+	split atomic.Bool
 
 	// ephemerals, if not nil, collects the ephemeral znodes that are left out.
 	ephemerals map[string]bool
@@ -150,7 +154,7 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		// changed by then, all is as it was at that moment.
 		p.Consistent = oneRequest && lost == nil
 		for path := range later {
-			p.Consistent = p.Consistent && dirty[path]
+			p.Consistent = p.Consistent && dirty[path] && !p.split.Load()
 		}
 		if len(dirty)+len(later) > maxUnthrottled {
 			clear(dirty)
@@ -221,11 +225,12 @@ func (p *Dump) read(ctx context.Context, paths []string) error {
 	slices.Sort(paths)
 	defer p.report.Progress("")
 	done := 0
+	p.split.Store(false)
 	return tree.ForEachBatch(paths, p.batchSize(slices.Values(paths)), func(batch []string) error {
 		if err := p.limiter.Wait(ctx, len(batch)); err != nil {
 			return err
 		}
-		err := p.readBatch(ctx, batch)
+		err := p.readInHalves(ctx, batch)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		done += len(batch)
@@ -237,18 +242,31 @@ func (p *Dump) read(ctx context.Context, paths []string) error {
 // batchSize returns how many of the znodes one request reads. It is all of them
 // if they are few and were small, because only a single request is atomic.
 func (p *Dump) batchSize(paths iter.Seq[string]) int {
-	n, large, pathBytes := 0, 0, 0
+	n, large, pathBytes, few := 0, 0, 0, p.c.ValuesPerRead()
 	for path := range paths {
 		z := p.znodes[path]
 		if z == nil || len(z.Data) > 1024 {
 			large++
 		}
 		pathBytes += len(p.c.Chroot) + len(path)
-		if n++; n > maxUnthrottled || large > tree.DataBatch || pathBytes > tree.BatchBytes {
-			return tree.DataBatch
+		if n++; n > maxUnthrottled || large > few || pathBytes > tree.BatchBytes {
+			return few
 		}
 	}
-	return max(n, tree.DataBatch)
+	return max(n, few)
+}
+
+// readInHalves is readBatch, with more requests if the paths or the values are
+// too large for one.
+func (p *Dump) readInHalves(ctx context.Context, batch []string) error {
+	err := p.readBatch(ctx, batch)
+	if half := len(batch) / 2; half > 0 && errors.Is(err, zk.ErrTooLarge) {
+		p.split.Store(true)
+		if err = p.readInHalves(ctx, batch[:half]); err == nil {
+			err = p.readInHalves(ctx, batch[half:])
+		}
+	}
+	return err
 }
 
 func (p *Dump) readBatch(ctx context.Context, batch []string) error {

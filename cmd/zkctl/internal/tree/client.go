@@ -40,8 +40,18 @@ func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error
 }
 
 // DataBatch is how many znodes one request reads. With 1 MiB in each, the
-// response still fits the client's limit.
+// response still fits a zk server's limit.
 const DataBatch = 32
+
+// MaxReply has room for a DataBatch of the largest values, which ZooKeeper sends
+// without asking.
+const MaxReply = DataBatch * 33 << 20
+
+// ValuesPerRead is DataBatch, or fewer if MaxFrame says that values are large. A
+// server builds each response in memory.
+func (c *Client) ValuesPerRead() int {
+	return max(DataBatch*MaxRequest/max(c.MaxFrame, MaxRequest), 1)
+}
 
 // childrenBatch is how many lists of children one request asks for.
 const childrenBatch = 128

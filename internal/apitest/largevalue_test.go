@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"bytes"
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/zktest"
+)
+
+// largeValue returns size bytes in which a shift would show.
+func largeValue(size int) []byte { return bytes.Repeat(pattern(1009), size/1009+1)[:size] }
+
+func wantsValue(t *testing.T, ctx context.Context, s *zk.Session, path string, want []byte) {
+	t.Helper()
+	must(t, s.Sync(ctx))
+	if got, _, err := s.Get(ctx, path); err != nil || !bytes.Equal(got, want) {
+		t.Fatalf("%s has %d bytes instead of %d, or others: %v", path, len(got), len(want), err)
+	}
+}
+
+// The largest value goes from a client through a follower into the log, a feed,
+// snapshots, a new member and a backup.
+func TestLargestValueIsKept(t *testing.T) {
+	most := testsize.Pick(3<<20, 5<<20, 9<<20)
+	cfg := zktest.Config{Base: zk.Config{MaxValueSize: most}}
+	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		follower, data := 1-leader(t, ctx, c), largeValue(most+1)
+		s := remoteSession(t, ctx, c, "client", follower)
+		_, err := s.Create(ctx, "/v", data, 0)
+		wants(t, err, zk.ErrTooLarge)
+		data = data[:most]
+		_, err = s.Txn(ctx, zk.OpCreate("/v", data, 0), zk.OpCreate("/w", data[:1<<20], 0))
+		wants(t, err, zk.ErrTooLarge)
+		feed, err := s.Feed(ctx, "/v", zk.FeedOptions{})
+		must(t, err)
+		must(t, second(s.Create(ctx, "/v", data, 0)))
+		create(t, ctx, s, "/after", zk.Persistent)
+		if u := <-feed.Updates(); len(u.Changes) != 1 || string(u.Changes[0].Data) != string(data) {
+			t.Errorf("the feed lacks the value: %v", feed.Err())
+		}
+
+		must(t, c.Crash(follower))
+		must(t, c.Restart(ctx, follower))
+		wantsValue(t, ctx, s, "/v", data)
+
+		var backup bytes.Buffer
+		must(t, second(c.Member(follower).Backup(ctx, &backup)))
+		must(t, s.Delete(ctx, "/v", zk.AnyVersion))
+		must(t, c.Member(follower).Restore(ctx, &backup))
+		added, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Join, cfg.MaxValueSize = []string{zktest.Name(0)}, 0 })
+		must(t, err)
+		wantsValue(t, ctx, session(t, ctx, c.Member(added)), "/v", data)
+	})
+}
+
+// Every message on the way has room for the highest MaxValueSize.
+func TestValueOf32MiB(t *testing.T) {
+	testsize.LongOnly(t, "it has one size")
+	_, err := zk.Open(t.Context(), zk.Config{MaxValueSize: 32<<20 + 1, MaxQueuedBytes: 1 << 30})
+	wants(t, err, zk.ErrBadArguments)
+	bubble(t, 2, zktest.Config{Base: zk.Config{MaxValueSize: 32 << 20}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, data := remoteSession(t, ctx, c, "client", 1-leader(t, ctx, c)), largeValue(32<<20)
+		must(t, second(s.Create(ctx, "/v", data, 0)))
+		wantsValue(t, ctx, s, "/v", data)
+	})
+}
+
+// A large write gets through links that need longer for it than a write is
+// usually given. It is sent once, and costs no lease and no leadership.
+func TestLargeValueOnNarrowLinks(t *testing.T) {
+	const size = 9 << 20
+	bubble(t, 2, zktest.Config{Base: zk.Config{MaxValueSize: size}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		first, data := leader(t, ctx, c), largeValue(size)
+		s := remoteSession(t, ctx, c, "client", 1-first)
+		c.Network().Narrow(zktest.Name(0), zktest.Name(1), 2<<20)
+		c.ClientNetwork().Narrow("client", zktest.Name(1-first), 500_000)
+		lease, before := s.Context(), c.Member(1-first).Stats()
+		must(t, second(s.Create(ctx, "/v", data, 0)))
+		wantsValue(t, ctx, s, "/v", data)
+		must(t, context.Cause(lease))
+		if again := c.Member(1-first).Stats().Redrives - before.Redrives; again != 0 || leader(t, ctx, c) != first {
+			t.Errorf("it was sent again %d times, or the leader has changed", again)
+		}
+	})
+}
+
+// A client that moves to a member with a lower limit gets an error, and keeps its
+// session. That member would end the connection again and again.
+func TestLargeWriteMeetsMemberWithLowerLimit(t *testing.T) {
+	cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) {
+		if i == 0 {
+			cfg.MaxValueSize = 3 << 20
+		}
+	}}
+	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.ClientNetwork().Cut("client", zktest.Name(1))
+		s := remoteSession(t, ctx, c, "client", 0, 1)
+		c.ClientNetwork().Heal()
+		c.ClientNetwork().Narrow("client", zktest.Name(0), 100_000)
+		failed := make(chan error)
+		go func() { failed <- second(s.Create(ctx, "/v", make([]byte, 3<<20), 0)) }()
+		time.Sleep(time.Second)
+		must(t, c.Crash(0))
+		err := <-failed
+		if wants(t, err, zk.ErrTooLarge); zk.MaybeApplied(err) {
+			t.Error("its outcome is unknown")
+		}
+		create(t, ctx, s, "/v", zk.Persistent)
+	})
+}
+
+// A member of an earlier release never gets a log entry that it would refuse.
+func TestLargeValuesNeedTheUpgrade(t *testing.T) {
+	var old atomic.Pointer[string]
+	old.Store(new("m1"))
+	cfg := zktest.Config{
+		NonVoters: 1, Base: zk.Config{MaxValueSize: 3 << 20},
+		Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} },
+	}
+	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, data := session(t, ctx, c.Member(0)), make([]byte, 2<<20)
+		_, err := s.Create(ctx, "/v", data, 0)
+		if wants(t, err, zk.ErrTooLarge); zk.MaybeApplied(err) || !strings.Contains(err.Error(), "upgrade all members") {
+			t.Error(err)
+		}
+		old.Store(nil)
+		must(t, c.Crash(1))
+		must(t, c.Restart(ctx, 1))
+		eventually(t, "the format stays", func() bool {
+			create(t, ctx, s, "/write-", zk.Sequential)
+			return second(s.Create(ctx, "/v", data, 0)) == nil
+		})
+	})
+}

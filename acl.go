@@ -53,6 +53,25 @@ func ReadACL() []ACL { return []ACL{{PermRead, state.SchemeWorld, "anyone"}} }
 // DigestID returns the identity for "user:password" as ZooKeeper computes it.
 func DigestID(userPassword string) string { return state.DigestID(userPassword) }
 
+// WithACL returns a Session with the same id, paths and checks, which gives acl
+// instead of OpenACL to the znodes that it creates, and to their missing parents.
+// That includes those of recipes on it. An Op with an ACL of its own keeps that,
+// and existing znodes keep theirs. If acl is empty or invalid, creates fail with
+// ErrInvalidACL. Closing the Session closes s.
+func (s *Session) WithACL(acl ...ACL) *Session {
+	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: s.guard, acl: new(storedACL(acl))}
+}
+
+// withDefaultACL returns step, or a copy with the list of WithACL if it needs one.
+func (s *Session) withDefaultACL(step *state.Op) *state.Op {
+	if s.acl == nil || step.ACL != nil || step.Kind != state.Create && step.Kind != state.Claim {
+		return step
+	}
+	closed := *step
+	closed.ACL = *s.acl
+	return &closed
+}
+
 // GetACL returns a znode's access control list. Without PermAdmin the hashes of
 // digest identities are hidden. Errors: ErrNoNode, ErrNoAuth.
 func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {

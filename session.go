@@ -197,10 +197,11 @@ func (ss *sharedSession) opened(s *Session, err error) (*Session, error) {
 // moment, whose Config sets its limits. The session outlives that member.
 type Session struct {
 	_      noCopy
-	lease  *session.Lease // shared with the Sessions that Sub and Guarded derive
+	lease  *session.Lease // shared with the Sessions that Sub, Guarded and WithACL derive
 	member *Member        // only for Session.Member: all calls go to the lease's backend
 	prefix string         // of Sub; "" for the whole tree
 	guard  *session.Guard // of Guarded; nil for most
+	acl    *[]state.ACL   // of WithACL, or nil; a pointer keeps the type comparable
 }
 
 // Session returns s itself, or an error once it is over. So a Session is a
@@ -362,7 +363,7 @@ func (s *Session) Sub(prefix string) *Session {
 	if prefix == "/" {
 		prefix = ""
 	}
-	return &Session{lease: s.lease, member: s.member, prefix: s.prefix + prefix, guard: s.guard}
+	return &Session{lease: s.lease, member: s.member, prefix: s.prefix + prefix, guard: s.guard, acl: s.acl}
 }
 
 // target maps a path of this Session to the tree's.

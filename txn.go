@@ -26,7 +26,7 @@ func (o Op) step() *state.Op {
 }
 
 // OpCreate creates a znode. Data is copied; nil is stored as null. The default
-// ACL is OpenACL.
+// ACL is OpenACL, or that of Session.WithACL.
 func OpCreate(path string, data []byte, mode CreateMode) Op {
 	return Op{&state.Op{Kind: state.Create, Path: path, Data: string(data), Null: data == nil, Mode: mode}}
 }
@@ -248,7 +248,7 @@ func (s *Session) write(ctx context.Context, w *session.Write, ops []Op) ([]Resu
 
 func (s *Session) submit(ctx context.Context, w *session.Write, ops []Op) (state.Outcome, error) {
 	w.Prefix, w.Guard = s.prefix, s.guard
-	return s.lease.Write(ctx, w, len(ops), func(i int) *state.Op { return ops[i].step() })
+	return s.lease.Write(ctx, w, len(ops), func(i int) *state.Op { return s.withDefaultACL(ops[i].step()) })
 }
 
 // results turns an outcome into what the caller sees. With explain, the error
@@ -280,7 +280,7 @@ func (s *Session) txnError(op string, ops []Op, out *state.Outcome, explain bool
 		}
 		why := ""
 		if explain {
-			why = s.lease.ExplainStep(s.prefix, o.step(), out)
+			why = s.lease.ExplainStep(s.prefix, s.withDefaultACL(o.step()), out)
 		}
 		return reject(op, o.Path(), out.Code, why)
 	}
@@ -344,14 +344,14 @@ func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 		}
 		g.Checks = append(g.Checks, o)
 	}
-	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: g}
+	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: g, acl: s.acl}
 }
 
 // Unguarded returns a Session with the same id and for the same paths,
 // without the checks of Guarded. Use it to release something after the checks
 // have stopped holding.
 func (s *Session) Unguarded() *Session {
-	return &Session{lease: s.lease, member: s.member, prefix: s.prefix}
+	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, acl: s.acl}
 }
 
 // deleteTreeGuarded deletes each znode by a step of its own, because the state

@@ -15,12 +15,13 @@ import (
 
 // Client returns what wire.Open gives a process that is not a member. It
 // connects to the given members, or to any member if there are none. name is
-// its host on the ClientNetwork. Close closes the client too.
+// its host on the ClientNetwork. It has the identities of Config.Base.Auth, as
+// the members do. Close closes the client too.
 func (c *Cluster) Client(ctx context.Context, name string, members ...int) (*zk.Remote, error) {
 	members = slices.Clone(members)
 	var dials atomic.Uint32
 	r, err := zk.OpenRemote(ctx, zk.RemoteConfig{
-		Logger: c.cfg.Base.Logger, ServersOnly: true,
+		Logger: c.cfg.Base.Logger, ServersOnly: true, Session: zk.SessionConfig{Auth: c.cfg.Base.Auth},
 		Servers: func(context.Context) (names []string, _ error) {
 			for i := range c.Len() {
 				if len(members) == 0 || slices.Contains(members, i) {

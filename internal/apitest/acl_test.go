@@ -3,6 +3,7 @@
 package apitest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -283,6 +284,61 @@ func TestSharedSessionsHaveConfiguredIdentities(t *testing.T) {
 			must(t, err)
 			if _, _, err := s.Get(ctx, "/closed"); !errors.Is(err, want) {
 				t.Errorf("a session of %T: %v, want %v", src, err, want)
+			}
+		}
+	})
+}
+
+// DM-100
+func TestSessionGivesItsACLToNewZnodes(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{Auth: []zk.Auth{auth("digest", "app:secret")}}}
+	zktest.Run(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		client, err := c.Client(ctx, "client")
+		must(t, err)
+		own := []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("app:secret")}}
+		for dir, src := range map[string]zk.SessionSource{"/member": c.Member(0), "/client": client} {
+			whole, err := src.Session(ctx)
+			must(t, err)
+			create(t, ctx, whole, dir, zk.Persistent)
+			plain, acl := whole.Sub(dir), zk.CreatorACL()
+			s := plain.WithACL(acl...)
+			clear(acl) // it has made a copy
+			reused := zk.OpCreate("/reused-", nil, zk.Sequential)
+			for i, row := range []struct {
+				s    *zk.Session
+				op   zk.Op
+				want []zk.ACL
+			}{
+				{s, reused, own},
+				{plain, reused, zk.OpenACL()},
+				{s, reused.WithACL(zk.OpenACL()...), zk.OpenACL()},
+				{s.WithACL(zk.OpenACL()...), reused, zk.OpenACL()},
+				{s.Sub("/"), reused, own},
+				{s.Guarded(nil), reused, own},
+				{s.Guarded(nil).Unguarded(), reused, own},
+				{s, zk.OpSet("/", nil, zk.AnyVersion), zk.OpenACL()},
+				{s, zk.OpCreate("/parent/child", nil, zk.Parents), own},
+				{s, zk.OpCheck("/parent", zk.AnyVersion), own},
+				{s, zk.OpClaim("/queue", nil), own},
+			} {
+				r, err := row.s.Do(ctx, row.op)
+				must(t, err)
+				if got, _, err := plain.GetACL(ctx, cmp.Or(r.Path, row.op.Path())); !slices.Equal(got, row.want) {
+					t.Errorf("%s, row %d: %v, %v", dir, i, got, err)
+				}
+			}
+			for _, refused := range []struct {
+				s    *zk.Session
+				want error
+				says string
+			}{
+				{plain.WithACL(), zk.ErrInvalidACL, "no entries"},
+				{as(t, ctx, c.Member(0)).WithACL(zk.CreatorACL()...), zk.ErrInvalidACL, "identities, and it has none"},
+				{plain.Guarded(nil, zk.OpCheckAbsent("/")).WithACL(own...), zk.ErrRolledBack, ""},
+			} {
+				if _, err := refused.s.Do(ctx, reused); !errors.Is(err, refused.want) || !strings.Contains(err.Error(), refused.says) {
+					t.Errorf("%s: %v, want %v", dir, err, refused.want)
+				}
 			}
 		}
 	})

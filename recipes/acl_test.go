@@ -5,8 +5,11 @@ package recipes_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"regexp"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -94,6 +97,13 @@ func uses() map[string]func(ctx context.Context, s *zk.Session, p string) error 
 				return err
 			}
 			return m.Stop(ctx)
+		},
+		"NewKeyedLock": func(ctx context.Context, s *zk.Session, p string) error {
+			locks := recipes.NewKeyedLock(s, p+"/it")
+			if err := locks.Lock(ctx, "key"); err != nil {
+				return err
+			}
+			return locks.Unlock("key")
 		},
 		"NewLatch": func(ctx context.Context, s *zk.Session, p string) error {
 			_, err := recipes.NewLatch(s, p+"/it", 1).CountDown(ctx)
@@ -200,4 +210,58 @@ func TestRecipesObeyACLs(t *testing.T) {
 			t.Errorf("%s takes a session, and nobody has looked whom it lets in", f[1])
 		}
 	}
+}
+
+// No recipe drops the ACL of a Tree, and the znodes above the tree stay open.
+func TestRecipesCreateZnodesWithACLOfTree(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("app:secret")}}, ReapInterval: time.Hour}}
+	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		tree := recipes.NewTree(source(ctx, c.Member(0)), "/shared/apps/closed").WithACL(zk.CreatorACL()...)
+		s, err := tree.Session(ctx)
+		must(t, err)
+		for name, use := range uses() {
+			must(t, tree.Put(ctx, "/"+name, []byte(`"x"`)))
+			if err := use(ctx, s, "/"+name); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		stranger, err := c.Member(0).NewSession(ctx, zk.SessionConfig{})
+		must(t, err)
+		for _, path := range below(t, ctx, c.Member(0), "/") {
+			_, found, err := stranger.Exists(ctx, path)
+			if inside := strings.HasPrefix(path, "/shared/apps/closed"); found == inside {
+				t.Errorf("a stranger finds %s: %t, %v", path, found, err)
+			}
+		}
+	})
+}
+
+func TestTreeWithACLCreatesItsZnodeOnEachSession(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("app:secret")}}}}
+	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		closed := func(src zk.SessionSource) *recipes.Tree {
+			return recipes.NewTree(src, "/apps/closed").WithACL(zk.CreatorACL()...)
+		}
+		stranger, err := c.Member(0).NewSession(ctx, zk.SessionConfig{})
+		must(t, err)
+		wants(t, closed(stranger).Put(ctx, "/key", nil), zk.ErrInvalidACL)
+		if left := below(t, ctx, c.Member(0), "/"); len(left) > 0 {
+			t.Errorf("a refused call has left %q", left)
+		}
+		trees := []*recipes.Tree{closed(source(ctx, c.Member(0))), closed(source(ctx, c.Member(1)))}
+		for range 2 {
+			all(t, "put", 10, started(10, func(i int) error { return trees[i%2].Put(ctx, fmt.Sprint("/", i), nil) }))
+			must(t, stranger.Sync(ctx))
+			_, _, err := closed(stranger).Get(ctx, "/0")
+			wants(t, err, zk.ErrNoAuth)
+			if got := names(t, ctx, stranger, "/apps"); !slices.Equal(got, []string{"closed"}) {
+				t.Errorf("a stranger lists %q", got)
+			}
+			owner, err := c.Member(2).Session(ctx)
+			must(t, err)
+			must(t, owner.DeleteTree(ctx, "/apps"))
+			expire(t, ctx, c, 0)
+			expire(t, ctx, c, 1)
+		}
+	})
 }

@@ -253,6 +253,14 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, severalLocks(ctx, m, zk.OpSet("/balance", []byte("5"), zk.AnyVersion)))
 		holds(t, ctx, s, "/balance", "5")
 	},
+	"lockByName": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
+		files := recipes.NewKeyedLock(other, "/app/files")
+		must(t, lockByName(ctx, m, "a/b", func() error {
+			wantTryLock(t, ctx, files, "a/b", false)
+			return nil
+		}))
+		wantTryLock(t, ctx, files, "a/b", true)
+	},
 	"atMostThree": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		three, err := recipes.NewSemaphore(other, "/app/downloads", 3).AcquireN(ctx, 3)
 		must(t, err)
@@ -486,6 +494,15 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		s, err := m.Session(ctx)
 		must(t, err)
 		holds(t, ctx, s, "/billing/state", "open")
+	},
+	"closedTree": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		s, err := m.Session(ctx)
+		must(t, err)
+		must(t, s.Listener().AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("app:secret")}))
+		must(t, closedTree(ctx, m, []byte("key")))
+		holds(t, ctx, s, "/app/secrets/signing-key", "key")
+		_, _, err = session(t, ctx, m).Get(ctx, "/app/secrets/signing-key")
+		wants(t, err, zk.ErrNoAuth)
 	},
 	"goesOn": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		wants(t, goesOn(ctx, m, func(context.Context) error { return errEnough }), errEnough)

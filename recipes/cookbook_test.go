@@ -152,6 +152,15 @@ func severalLocks(ctx context.Context, m *zk.Member, transfer zk.Op) error {
 	return errors.Join(err, h.Release(ctx))
 }
 
+func lockByName(ctx context.Context, m *zk.Member, name string, rebuild func() error) error {
+	files := recipes.NewKeyedLock(m, "/app/files") // one for the whole process
+	if err := files.Lock(ctx, name); err != nil {  // any string
+		return err
+	}
+	defer files.Unlock(name)
+	return rebuild()
+}
+
 func atMostThree(ctx context.Context, m *zk.Member, download func(context.Context) error) error {
 	downloads := recipes.NewSemaphore(m, "/app/downloads", 3)
 	return recipes.Do(ctx, downloads.Acquire, func(ctx context.Context, h *recipes.Held) error {
@@ -600,6 +609,11 @@ func treeOfOurOwn(ctx context.Context, m *zk.Member) error {
 	return recipes.NewLock(billing, "/lock").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
 		return ctx.Err()
 	})
+}
+
+func closedTree(ctx context.Context, m *zk.Member, key []byte) error {
+	secrets := recipes.NewTree(m, "/app/secrets").WithACL(zk.CreatorACL()...) // the identities of Config.Auth
+	return secrets.Put(ctx, "/signing-key", key)
 }
 
 func fromInterProcessMutex(ctx context.Context, m *zk.Member, report func(context.Context) error) error {

@@ -16,7 +16,8 @@
 // [Ended] before you log an error. These are all recipes:
 //
 //   - Only one at a time, or at most N: [Lock], [RWLock], [LockAll],
-//     [Semaphore]; for a fixed time: [TimedLease].
+//     [Semaphore]; released by name: [KeyedLock]; for a fixed time:
+//     [TimedLease].
 //   - One leader, and who it is: [Election].
 //   - A scheduled job, once for each tick across all instances: [Cron].
 //   - Waiting for each other: [Barrier], [DoubleBarrier], [Latch].

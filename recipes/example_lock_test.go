@@ -82,6 +82,29 @@ func ExampleLockAll() {
 	// transfer: <nil>
 }
 
+// A KeyedLock locks and unlocks by name, so there is no Held to pass on.
+func ExampleKeyedLock() {
+	ctx := context.Background()
+	m, err := zk.Open(ctx, zk.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer m.Close()
+
+	files := recipes.NewKeyedLock(m, "/app/files")
+	if err := files.Lock(ctx, "reports/May 2026.pdf"); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(files.TryLock(ctx, "reports/May 2026.pdf"))
+	fmt.Println(files.Unlock("reports/May 2026.pdf"))
+	fmt.Println(files.TryLock(ctx, "reports/May 2026.pdf"))
+
+	// Output:
+	// false <nil>
+	// <nil>
+	// true <nil>
+}
+
 // At most three downloads run at a time, in all processes together.
 func ExampleSemaphore() {
 	ctx := context.Background()

@@ -76,6 +76,13 @@ var lastingRecipes = map[string]lasting{
 		return recipes.NewQueue[int](client, "/q").Work(ctx, 1, recipes.Retry[int]{},
 			func(context.Context, *recipes.Message[int]) error { did(); return nil })
 	},
+	"KeyedLock in a Tree with an ACL": func(ctx context.Context, client zk.SessionSource, _ *zk.Session, did func()) error {
+		locks := recipes.NewKeyedLock(recipes.NewTree(client, "/a/b").WithACL(zk.OpenACL()...), "/locks")
+		return repeatedly(did, func(int) error {
+			defer locks.Unlock("key")
+			return locks.Lock(ctx, "key")
+		})
+	},
 	"Election.Run": func(ctx context.Context, client zk.SessionSource, _ *zk.Session, did func()) error {
 		e := &recipes.Election{Session: client, Path: "/e", Rest: time.Second}
 		return e.Run(ctx, nil, func(context.Context, *recipes.Leadership) error { did(); return nil })

@@ -4,7 +4,9 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"iter"
+	"slices"
 	"sync"
 
 	"github.com/zk/zk"
@@ -27,6 +29,7 @@ type Tree struct {
 
 	src  zk.SessionSource
 	path string
+	acl  *[]zk.ACL // of WithACL, or nil; a pointer keeps the type comparable
 
 	mu    sync.Mutex // guards the fields below
 	whole *zk.Session
@@ -36,19 +39,71 @@ type Tree struct {
 // NewTree returns the tree below path, or all of it for "/".
 func NewTree(s zk.SessionSource, path string) *Tree { return &Tree{src: s, path: path} }
 
+// WithACL returns a Tree for the same paths, which gives acl to all znodes that are
+// created through it, also by recipes, as zk.Session.WithACL does. Existing znodes
+// keep theirs. If the tree's own znode is missing, the first call on each session
+// creates it with acl, so even a read can fail as a write does. The znodes above
+// it do not get acl, because other programs may share them.
+func (t *Tree) WithACL(acl ...zk.ACL) *Tree {
+	return &Tree{src: t.src, path: t.path, acl: new(slices.Clone(acl))}
+}
+
 // Session returns the present session, with paths that start below the tree's
 // own. Recipes call it.
 func (t *Tree) Session(ctx context.Context) (*zk.Session, error) {
-	s, err := session(ctx, t.src, "session", t.path)
-	if err != nil {
-		return nil, err
+	var below *zk.Session
+	err := onSession(ctx, t.src, "session", t.path, func(s *zk.Session) (err error) {
+		below, err = t.derive(ctx, s)
+		return repeatable(err)
+	})
+	return below, err
+}
+
+// derive returns the tree's form of s. It is the same for every call, because
+// recipes compare sessions.
+func (t *Tree) derive(ctx context.Context, s *zk.Session) (*zk.Session, error) {
+	t.mu.Lock()
+	whole, below := t.whole, t.below
+	t.mu.Unlock()
+	if whole == s {
+		return below, nil
+	}
+	below = s.Sub(t.path)
+	if t.acl != nil {
+		if err := t.createRoot(ctx, s); err != nil {
+			return nil, preferContextError(ctx, err)
+		}
+		below = below.WithACL(*t.acl...)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.whole != s {
-		t.whole, t.below = s, s.Sub(t.path)
+		t.whole, t.below = s, below
 	}
 	return t.below, nil
+}
+
+// createRoot creates the tree's own znode, unless it exists. Otherwise the
+// first create with zk.Parents would give the ACL to the znodes above it too.
+func (t *Tree) createRoot(ctx context.Context, s *zk.Session) error {
+	dir, _ := split(t.path)
+	create := zk.OpCreate(t.path, nil, zk.Persistent).WithACL(*t.acl...)
+	for t.path != "/" {
+		_, found, err := s.Exists(ctx, t.path)
+		if found || errors.Is(err, zk.ErrNoAuth) {
+			break
+		}
+		if err == nil {
+			_, err = s.Do(ctx, create)
+		}
+		if noNode(err) {
+			_, err = s.Txn(ctx, zk.OpCreate(dir, nil, zk.Parents), create)
+		}
+		if !errors.Is(err, zk.ErrNodeExists) {
+			return err
+		}
+	}
+	return nil
 }
 
 // Get returns a znode's data and its Stat, as zk.Session.Get does.

@@ -126,7 +126,7 @@ const lockPaths = 2
 
 // lock returns lock n. The second has a grace period, so it writes more.
 func (r *run) lock(n int, src zk.SessionSource) *recipes.Lock {
-	l := recipes.NewLock(src, fmt.Sprint("/lock/", n))
+	l := recipes.NewLock(src, fmt.Sprint("/lock/", n, ".lock")) // as a KeyedLock names it
 	if n > 0 {
 		l.Grace = 300 * time.Millisecond
 	}
@@ -140,7 +140,8 @@ func (r *run) lockClient(client int, random *rand.Rand) {
 			continue
 		}
 		r.did("Lock")
-		lock := r.lock(random.IntN(lockPaths), s)
+		n := random.IntN(lockPaths)
+		lock := r.lock(n, s)
 		paths := []string{lock.Path}
 		ctx, cancel := context.WithTimeout(r.ctx, millis(1+random.IntN(8000)))
 		call := r.locks.h.now()
@@ -151,6 +152,8 @@ func (r *run) lockClient(client int, random *rand.Rand) {
 		case 2:
 			paths = []string{r.lock(0, s).Path, r.lock(1, s).Path}
 			acquire = func(ctx context.Context) (*recipes.Held, error) { return recipes.LockAll(ctx, s, paths...) }
+		case 3:
+			acquire = func(ctx context.Context) (*recipes.Held, error) { return lockByKey(ctx, s, fmt.Sprint(n)) }
 		}
 		held, err := acquire(ctx)
 		cancel()
@@ -176,6 +179,20 @@ func (r *run) lockClient(client int, random *rand.Rand) {
 			r.fenced(client, paths, held)
 		}
 	}
+}
+
+// lockByKey returns a handle that keeps a key's lock after the key is unlocked.
+func lockByKey(ctx context.Context, src zk.SessionSource, key string) (*recipes.Held, error) {
+	locks := recipes.NewKeyedLock(src, "/lock")
+	if err := locks.Lock(ctx, key); err != nil {
+		return nil, err
+	}
+	defer locks.Unlock(key)
+	if _, err := locks.Relock(ctx, key); err != nil {
+		return nil, err
+	}
+	held, _ := locks.Held(key)
+	return held.Retain(), nil
 }
 
 // fenced writes with the preconditions of a grant, or through the session that

@@ -1,0 +1,249 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"sync"
+
+	"github.com/zk/zk"
+)
+
+// KeyedLock has a Lock for each key, which you lock and unlock by that key. Use
+// it where you cannot pass a Held on, as behind another library's interface with
+// Lock(name) and Unlock(name). Any string is a key, up to the length of a path.
+//
+// A key stays locked in this KeyedLock until Unlock, even if its lock is lost,
+// for example with the session. Other instances can then have it, but other
+// callers of this KeyedLock still wait. So a late Unlock never releases the lock
+// of the next caller. Held tells you of a loss, and fences your writes. Relock
+// gets the lock back.
+//
+// Layout: the Lock at PATH/KEY.lock, with the key escaped as by url.PathEscape.
+//
+// Cost: that of a Lock. Callers of one KeyedLock wait for each other locally, so
+// it has one place in a key's wait queue. A key that nobody has locked or waits
+// for takes no memory, and its znode is reaped. It is not reentrant. All methods
+// are safe for concurrent use, and any goroutine may unlock a key.
+type KeyedLock struct {
+	_ noCopy
+
+	Session zk.SessionSource
+	Path    string
+
+	mu   sync.Mutex // guards keys, and what keyTurn and keyHold say
+	keys map[string]*keyTurn
+}
+
+// keyTurn admits the local callers for one key, one at a time.
+type keyTurn struct {
+	taken   chan struct{} // full from before the lock is acquired until after its release
+	callers int           // that have the turn or wait for it; guarded
+	hold    *keyHold      // nil unless the key is locked; guarded
+}
+
+// keyHold lasts from a Lock to its Unlock.
+type keyHold struct {
+	held      *Held         // the latest; guarded
+	relocking chan struct{} // full during a Relock, so that another does not queue behind it
+}
+
+// NewKeyedLock returns the locks below path.
+func NewKeyedLock(s zk.SessionSource, path string) *KeyedLock {
+	return &KeyedLock{Session: s, Path: path}
+}
+
+// Lock waits for the lock of a key. If the session expires meanwhile, it waits
+// again on the next one. Otherwise its errors are those of Lock.Acquire. On any
+// error, the key is not locked.
+func (k *KeyedLock) Lock(ctx context.Context, key string) error {
+	if err := k.check(ctx, "lock", key); err != nil {
+		return err
+	}
+	turn := k.join(key)
+	select {
+	case turn.taken <- struct{}{}:
+		return k.lock(ctx, key, turn, k.lockOf(key).Acquire)
+	case <-ctx.Done():
+		k.leave(key, turn)
+		return fmt.Errorf("%w: %w", ErrNotAcquired, contextError(ctx))
+	}
+}
+
+// TryLock is Lock without waiting for a holder. It returns false and no error if
+// another caller has the key, or waits for it.
+func (k *KeyedLock) TryLock(ctx context.Context, key string) (bool, error) {
+	if err := k.check(ctx, "try lock", key); err != nil {
+		return false, err
+	}
+	turn := k.join(key)
+	select {
+	case turn.taken <- struct{}{}:
+	default:
+		k.leave(key, turn)
+		return false, nil
+	}
+	err := k.lock(ctx, key, turn, k.lockOf(key).TryAcquire)
+	if errors.Is(err, ErrNotAcquired) && ctx.Err() == nil {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// Unlock releases the lock of a key, as Held.Close does: it waits for at most the
+// session's timeout, and the release then continues in the background. The key is
+// unlocked whatever the error. A lost lock is no error. A key that is not locked
+// is ErrReleased.
+func (k *KeyedLock) Unlock(key string) error {
+	k.mu.Lock()
+	turn := k.keys[key]
+	if turn == nil || turn.hold == nil {
+		k.mu.Unlock()
+		return notLocked(key)
+	}
+	held := turn.hold.held
+	turn.hold = nil
+	k.mu.Unlock()
+	defer k.pass(key, turn)
+	return held.Close()
+}
+
+// Held returns the lock of a key that is locked here, valid or lost, for its
+// Fenced, Token and Context. It is false for other keys. Call Unlock, and not the
+// Held's Release. It takes no I/O.
+func (k *KeyedLock) Held(key string) (*Held, bool) {
+	hold, held := k.holdOf(key)
+	return held, hold != nil
+}
+
+// Relock waits for the lock of a locked key again, if that was lost. It then
+// reports true: others may have had the lock meanwhile, so read again what it
+// protects. Held returns the new lock. While the lock is valid, Relock takes no
+// I/O. Errors: those of Lock, after which the key is still locked and its lock
+// still lost, and ErrReleased if the key is not locked or was unlocked meanwhile.
+func (k *KeyedLock) Relock(ctx context.Context, key string) (wasLost bool, err error) {
+	if err := k.check(ctx, "relock", key); err != nil {
+		return false, err
+	}
+	hold, held := k.holdOf(key)
+	if hold == nil {
+		return false, notLocked(key)
+	}
+	if held.Valid() {
+		return false, nil
+	}
+	select {
+	case hold.relocking <- struct{}{}:
+		defer func() { <-hold.relocking }()
+		return true, k.regain(ctx, key, hold)
+	case <-ctx.Done():
+		return true, fmt.Errorf("%w: %w", ErrNotAcquired, contextError(ctx))
+	}
+}
+
+// regain gives hold a valid lock, unless another Relock has done that.
+func (k *KeyedLock) regain(ctx context.Context, key string, hold *keyHold) error {
+	if now, held := k.holdOf(key); now != hold {
+		return notLocked(key)
+	} else if held.Valid() {
+		return nil
+	}
+	held, err := acquireAgain(ctx, k.lockOf(key).Acquire)
+	if err != nil {
+		return err
+	}
+	k.mu.Lock()
+	turn := k.keys[key]
+	locked := turn != nil && turn.hold == hold
+	hold.held = held
+	k.mu.Unlock()
+	if !locked {
+		return errors.Join(notLocked(key), held.Close())
+	}
+	return nil
+}
+
+// lock acquires the lock for the caller that has the turn, or else passes that on.
+func (k *KeyedLock) lock(
+	ctx context.Context, key string, turn *keyTurn, acquire func(context.Context) (*Held, error),
+) error {
+	held, err := acquireAgain(ctx, acquire)
+	if err != nil {
+		k.pass(key, turn)
+		return err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	turn.hold = &keyHold{held: held, relocking: make(chan struct{}, 1)}
+	return nil
+}
+
+// acquireAgain calls acquire, and again after a loss.
+func acquireAgain(ctx context.Context, acquire func(context.Context) (*Held, error)) (held *Held, err error) {
+	err = Again(ctx, func(ctx context.Context) (err error) {
+		held, err = acquire(ctx)
+		return err
+	})
+	return held, err
+}
+
+// check rejects a call before it waits for anybody.
+func (k *KeyedLock) check(ctx context.Context, op, key string) error {
+	if err := checkContext(ctx, op, k.Path); err != nil {
+		return err
+	}
+	if err := zk.ValidPath(k.Path); err != nil {
+		return err
+	}
+	return zk.ValidPath(k.lockOf(key).Path)
+}
+
+// lockOf has a suffix, so that "", "." and ".." are keys, and no key's lock is the
+// grace record of another.
+func (k *KeyedLock) lockOf(key string) *Lock {
+	return NewLock(k.Session, join(k.Path, url.PathEscape(key)+".lock"))
+}
+
+func (k *KeyedLock) holdOf(key string) (*keyHold, *Held) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if turn := k.keys[key]; turn != nil && turn.hold != nil {
+		return turn.hold, turn.hold.held
+	}
+	return nil, nil
+}
+
+// join counts a caller for a key, until leave or pass.
+func (k *KeyedLock) join(key string) *keyTurn {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	turn := k.keys[key]
+	if turn == nil {
+		if k.keys == nil {
+			k.keys = map[string]*keyTurn{}
+		}
+		turn = &keyTurn{taken: make(chan struct{}, 1)}
+		k.keys[key] = turn
+	}
+	turn.callers++
+	return turn
+}
+
+// pass is leave for the caller that has the turn.
+func (k *KeyedLock) pass(key string, turn *keyTurn) {
+	<-turn.taken
+	k.leave(key, turn)
+}
+
+func (k *KeyedLock) leave(key string, turn *keyTurn) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if turn.callers--; turn.callers == 0 {
+		delete(k.keys, key)
+	}
+}
+
+func notLocked(key string) error { return fmt.Errorf("%w: key %q is not locked", ErrReleased, key) }

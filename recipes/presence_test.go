@@ -426,13 +426,18 @@ func TestTTLPresenceOfALeaderThatIsBehind(t *testing.T) {
 		healCluster(c)
 		l := c.Member(leader(t, ctx, c))
 		must(t, l.Ready(ctx))
-		z := l.Applied()
+		s := session(t, ctx, l)
+		_, before, err := s.Get(ctx, "/p")
+		must(t, err)
 		time.Sleep(2 * ttl)
-		if n := l.Applied() - z; n > 2*6+2 { // each for itself, at worst
+		_, after, err := s.Get(ctx, "/p")
+		must(t, err)
+		// Zxids would not do: a leadership's first request skips some.
+		if n := after.Version - before.Version; n > 2*6+2 { // each for itself, at worst
 			t.Errorf("%d writes", n)
 		}
-		if _, ok, err := session(t, ctx, l).Exists(ctx, "/p"); !ok || err != nil {
-			t.Errorf("it is gone: %v", err)
+		if after.Czxid != before.Czxid {
+			t.Error("it has expired meanwhile")
 		}
 		for _, p := range keepers {
 			must(t, p.Stop(ctx))

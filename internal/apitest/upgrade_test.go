@@ -190,7 +190,8 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
 	bubble(t, 10, zktest.Config{NonVoters: 7, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		c.Network().Latency(100*time.Microsecond, time.Millisecond)
+		// With a wide spread, the longest waits would measure luck, not round trips.
+		c.Network().Latency(450*time.Microsecond, 550*time.Microsecond)
 		replace := func(i int) (next int) {
 			t.Helper()
 			next, err := c.Add(ctx, true)
@@ -229,7 +230,7 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 			must(t, s.Member().TransferLeadership(ctx, ""))
 			time.Sleep(100 * time.Millisecond)
 		}
-		if planned := longest.Load(); rolling > 3*planned { // both are maxima of random latencies
+		if planned := longest.Load(); rolling > 2*planned {
 			t.Errorf("a write took %v, and %v when leadership was handed over", time.Duration(rolling), time.Duration(planned))
 		}
 		stop()

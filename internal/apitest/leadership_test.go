@@ -194,6 +194,26 @@ func TestConcurrentTransfersSucceed(t *testing.T) {
 	})
 }
 
+// The member that asked often hears of the new leader before the old one has
+// answered. It must not ask the new one too.
+func TestTransferMovesLeadershipOnceWhoeverAsks(t *testing.T) {
+	bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Network().Latency(time.Millisecond, time.Millisecond)
+		for i := range 3 * c.Len() {
+			asker := c.Member(i % c.Len())
+			before := c.Member(settled(t, ctx, c)).RoleInfo()
+			brief, cancel := context.WithTimeout(ctx, 10*time.Second)
+			must(t, asker.TransferLeadership(brief, ""))
+			cancel()
+			now := c.Member(settled(t, ctx, c)).RoleInfo()
+			if now.Leader == before.Leader || now.Term != before.Term+1 {
+				t.Errorf("asked of %s, it went from %+v to %+v", asker.ID(), before, now)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
 // Leadership leaves a slow disk by itself, and no session is lost. It does not
 // keep moving if the disks are slow by turns, and it stays if all are slow
 // (P20).

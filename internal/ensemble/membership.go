@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,7 +95,16 @@ func (m *Membership) AddOrExpect(ctx context.Context, op string, p Peer, clientA
 
 // Transfer makes another voter the leader, the best one if id is "".
 func (m *Membership) Transfer(ctx context.Context, op, id string) error {
-	return m.request(ctx, op, codec.AppendString([]byte{adminTransfer}, id), nil)
+	body, first := codec.AppendString([]byte{adminTransfer}, id), ""
+	return m.retry(ctx, op, func() error {
+		// News of the next leader often overtakes the response. Asking that one
+		// would move leadership again, and again.
+		leader := m.node.leader()
+		if first = cmp.Or(first, leader); id == "" && leader != "" && leader != first {
+			return nil
+		}
+		return m.ask(ctx, body)
+	})
 }
 
 // Remove removes a member. If that is this one, it keeps running until the caller
@@ -209,21 +219,31 @@ func (m *Membership) Outnumbered() string { return m.health.splitBrainReason() }
 // request has the leader make a change. It then waits until applied is true of this
 // member's state, so that a read sees the change. applied may be nil.
 func (m *Membership) request(ctx context.Context, op string, body []byte, applied func(*state.State) bool) error {
+	return m.retry(ctx, op, func() error {
+		if err := m.ask(ctx, body); err != nil || applied == nil {
+			return err
+		}
+		return m.node.await(ctx, applied)
+	})
+}
+
+// ask gives a change to the leader, once.
+func (m *Membership) ask(ctx context.Context, body []byte) error {
+	if m.node.leading() {
+		r := codec.NewReader(body)
+		return m.changes.execute(ctx, &r)
+	}
+	return m.roles.whileSameLeader(ctx, func(ctx context.Context) error {
+		_, err := m.peers.callLeader(ctx, kindAdmin, body)
+		return err
+	})
+}
+
+// retry calls try until it succeeds, is refused, or ctx is done.
+func (m *Membership) retry(ctx context.Context, op string, try func() error) error {
 	var why error // the last response, which says more than a timeout
 	for attempt := 0; ; attempt++ {
-		var err error
-		if m.node.leading() {
-			r := codec.NewReader(body)
-			err = m.changes.execute(ctx, &r)
-		} else {
-			err = m.roles.whileSameLeader(ctx, func(ctx context.Context) error {
-				_, err := m.peers.callLeader(ctx, kindAdmin, body)
-				return err
-			})
-		}
-		if err == nil && applied != nil {
-			err = m.node.await(ctx, applied)
-		}
+		err := try()
 		switch code := state.CodeOf(err); code {
 		case 0:
 			return nil

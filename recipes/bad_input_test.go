@@ -42,6 +42,8 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 				return recipes.Migrate(ctx, s, "/a", recipes.Step{Name: "s\xff", Ops: func(context.Context, *zk.Session) ([]zk.Op, error) { return nil, nil }})
 			},
 			"a nil member":  func() error { _, err := recipes.NewLock((*zk.Member)(nil), "/a").Acquire(ctx); return err },
+			"a nil remote":  func() error { _, err := recipes.NewLock((*zk.Remote)(nil), "/a").Acquire(ctx); return err },
+			"a nil tree":    func() error { _, err := recipes.NewLock((*recipes.Tree)(nil), "/a").Acquire(ctx); return err },
 			"a nil session": func() error { return recipes.NewQueue[int]((*zk.Session)(nil), "/a").Put(ctx, 1) },
 		} {
 			if err := call(); zk.CodeOf(err) != zk.ErrBadArguments {

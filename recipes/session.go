@@ -60,7 +60,8 @@ func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Se
 	if err := checkContext(ctx, op, path); err != nil {
 		return nil, err
 	}
-	if m, ok := src.(*zk.Member); src == nil || ok && m == nil || src == zk.SessionSource((*zk.Session)(nil)) {
+	switch src {
+	case nil, (*zk.Member)(nil), (*zk.Remote)(nil), (*zk.Session)(nil), (*Tree)(nil):
 		return nil, badArgument(op, path, "nil session source")
 	}
 	if err := zk.ValidPath(path); err != nil {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkhttp"
+	"github.com/zk/zk/internal/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
 )
 
@@ -35,7 +36,7 @@ func TestRequestsAreBalanced(t *testing.T) {
 			names = append(names, fmt.Sprint("s", i))
 		}
 		f.start(names...)
-		f.spread(names...)
+		f.Spread(names...)
 		f.transport.Close()
 		if _, err := f.client.Get("http://search/"); !errors.Is(err, zk.ErrClosed) {
 			t.Errorf("after Close: %v", err)
@@ -56,7 +57,7 @@ func (f *fleet) load() (stop func()) {
 			for ; !stopped.Load(); time.Sleep(20 * time.Millisecond) {
 				got, err := text(client.Post("http://"+to, "text/plain", strings.NewReader(" order")))
 				if err != nil || !strings.HasSuffix(got, " order") {
-					f.t.Errorf("%s answered %q, %v", to, got, err)
+					f.T.Errorf("%s answered %q, %v", to, got, err)
 					return
 				}
 			}
@@ -70,11 +71,11 @@ func (f *fleet) load() (stop func()) {
 
 func TestRollingRestartFailsNoRequest(t *testing.T) {
 	onMemberAndClient(t, 3, func(t *testing.T, f *fleet) {
-		f.c.ClientNetwork().Latency(20*time.Millisecond, 40*time.Millisecond)
+		f.ClientNetwork().Latency(20*time.Millisecond, 40*time.Millisecond)
 		run := func(name string) (stop func()) {
-			ctx, cancel := context.WithCancel(f.ctx)
+			ctx, cancel := context.WithCancel(f.Ctx)
 			server, done := f.listen(name, echo(name)), make(chan error)
-			go func() { done <- offerUntilDone(ctx, f.servers, server, name+":80") }()
+			go func() { done <- offerUntilDone(ctx, f.Servers, server, name+":80") }()
 			time.Sleep(time.Second)
 			return func() {
 				cancel()
@@ -88,7 +89,7 @@ func TestRollingRestartFailsNoRequest(t *testing.T) {
 			stops[i] = run(name)
 		}
 		stopLoad()
-		f.spread("a", "d", "e")
+		f.Spread("a", "d", "e")
 		for _, stop := range stops {
 			stop()
 		}
@@ -98,47 +99,25 @@ func TestRollingRestartFailsNoRequest(t *testing.T) {
 func TestLastAddressesStayWithoutAQuorum(t *testing.T) {
 	onMemberAndClient(t, 3, func(t *testing.T, f *fleet) {
 		f.start("a", "b")
-		f.spread("a", "b")
+		f.Spread("a", "b")
 		f.offer("gone").Close() // a change that the caller has not read yet
 		time.Sleep(time.Second)
-		must(t, f.c.Crash(1))
-		must(t, f.c.Crash(2))
+		must(t, f.Crash(1))
+		must(t, f.Crash(2))
 		for _, pause := range []time.Duration{5 * time.Second, 10 * time.Second, 70 * time.Second} {
 			time.Sleep(pause)
-			f.spread("a", "b")
+			f.Spread("a", "b")
 		}
-		must(t, f.c.Restart(f.ctx, 1))
+		must(t, f.Restart(f.Ctx, 1))
 		f.start("c")
 		time.Sleep(15 * time.Second)
-		f.spread("a", "b", "c")
+		f.Spread("a", "b", "c")
 	})
 }
 
-func TestSessionsExpire(t *testing.T) {
-	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
-		f.start("a", "b")
-		other := f.servers
-		f.servers = recipes.NewRegistry[struct{}](f.ownSession(), "/services")
-		f.start("steady")
-		f.servers = other
-		stopLoad := f.load()
-		for _, r := range []*recipes.Registry[struct{}]{f.callers, f.servers} {
-			s, err := r.Session.Session(f.ctx)
-			must(t, err)
-			must(t, f.c.Expire(f.ctx, s))
-		}
-		f.start("c")
-		time.Sleep(time.Second)
-		stopLoad()
-		f.spread("a", "b", "c", "steady")
-	})
-}
+func TestSessionsExpire(t *testing.T) { adaptertest.CheckExpiry(t, adapt) }
 
-func (f *fleet) ownSession() *zk.Session {
-	s, err := f.c.Member(0).NewSession(f.ctx, zk.SessionConfig{})
-	must(f.t, err)
-	return s
-}
+func TestFleetWithAServerThatFlaps(t *testing.T) { adaptertest.CheckFleet(t, adapt) }
 
 // stream is a body that can be read only once.
 type stream struct {
@@ -248,16 +227,16 @@ func TestUnsentRequestsMoveOn(t *testing.T) {
 func TestOnlyAnInstancesOwnFaultsCount(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
 		f.start("a", "b")
-		f.spread("a", "b")
+		f.Spread("a", "b")
 		for range 3 { // two for one instance, which would then be skipped
 			broken := iotest.ErrReader(io.ErrUnexpectedEOF)
 			if _, err := f.client.Post("http://search/", "text/plain", broken); err == nil {
 				t.Error("a broken upload succeeded")
 			}
 		}
-		f.spread("a", "b")
+		f.Spread("a", "b")
 		for range 3 {
-			ctx, cancel := context.WithCancel(f.ctx)
+			ctx, cancel := context.WithCancel(f.Ctx)
 			time.AfterFunc(time.Millisecond, cancel)
 			req, err := http.NewRequestWithContext(ctx, "GET", "http://search/", nil)
 			must(t, err)
@@ -265,12 +244,12 @@ func TestOnlyAnInstancesOwnFaultsCount(t *testing.T) {
 				t.Errorf("a canceled request: %v", err)
 			}
 		}
-		f.spread("a", "b")
+		f.Spread("a", "b")
 		f.net.Stall("caller", "b:80")
 		for range 4 {
 			text(f.client.Post("http://search/", "text/plain", nil))
 		}
-		f.spread("a")
+		f.Spread("a")
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkgocron"
+	"github.com/zk/zk/internal/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
 )
 
@@ -81,6 +82,21 @@ func TestOneSchedulerRunsTheJobs(t *testing.T) {
 	})
 }
 
+// The first leader flaps, and the next one is on a slow link. No run is repeated.
+func TestOneSchedulerOfAFleetRunsTheJobs(t *testing.T) {
+	adaptertest.RunFleet(t, func(f *adaptertest.Fleet) {
+		var r runs
+		for i, instance := range f.Instances {
+			r.schedule(f.T, f.Ctx, instance, i)
+		}
+		r.want(f.T, 29, adaptertest.Flapping)
+		f.Flap()
+		r.want(f.T, 29, adaptertest.Slow)
+		f.Flap() // a candidate that flaps does not disturb the leader
+		r.want(f.T, 60, adaptertest.Slow)
+	})
+}
+
 func TestElectorsThatStartTogetherHaveOneLeaderAtOnce(t *testing.T) {
 	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
 		leaders := make(chan int, 50)
@@ -114,13 +130,13 @@ func TestElectorOutlastsRefusal(t *testing.T) {
 		elector, err := zkgocron.Start(ctx, e.instances[0], election)
 		must(t, err)
 		defer elector.Close()
-		operator := e.session(t, ctx, 1)
+		operator := e.SessionOf(e.instances[1])
 		_, err = operator.SetACL(ctx, election, []zk.ACL{{Perm: zk.PermRead | zk.PermAdmin, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
 		must(t, err)
 		_, err = zkgocron.Start(ctx, e.instances[2], election)
 		wantErr(t, "start beside a leader", err, zk.ErrNoAuth)
 
-		must(t, e.Expire(ctx, e.session(t, ctx, 0)))
+		e.ExpireSessions(e.instances[0])
 		time.Sleep(10 * time.Second)
 		wantErr(t, "refused", elector.IsLeader(ctx), zkgocron.ErrNotLeader)
 		_, err = zkgocron.Start(ctx, e.instances[2], election)
@@ -142,7 +158,7 @@ func TestElectorThatCannotStartLeavesNothing(t *testing.T) {
 		_, err = zkgocron.Start(ctx, e.instances[0], "relative")
 		wantErr(t, "path", err, zk.ErrBadArguments)
 
-		e.session(t, ctx, 0)
+		e.SessionOf(e.instances[0])
 		e.Isolate(0)
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()

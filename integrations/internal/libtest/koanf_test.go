@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkkoanf"
+	"github.com/zk/zk/internal/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
 )
 
@@ -71,10 +73,10 @@ func TestSubtreeChangeArrivesOnce(t *testing.T) {
 		want("map[db.host:b db.port:1 note:]")
 
 		must(t, tree.Put(ctx, "/db/host", []byte("b")))
-		must(t, e.Expire(ctx, e.session(t, ctx, 0)))
+		e.ExpireSessions(e.instances[0])
 		want()
 
-		old := e.session(t, ctx, 0)
+		old := e.SessionOf(e.instances[0])
 		e.Isolate(0)
 		must(t, tree.Put(ctx, "/db/host", []byte("c")))
 		must(t, tree.Delete(ctx, "/note", zk.AnyVersion))
@@ -89,7 +91,7 @@ func TestSubtreeChangeArrivesOnce(t *testing.T) {
 		_, err = tree.Txn(ctx, zk.OpDelete("/db/host", zk.AnyVersion), zk.OpDelete("/db/port", zk.AnyVersion))
 		must(t, err)
 		want("map[]")
-		must(t, e.session(t, ctx, 1).DeleteTree(ctx, "/config"))
+		must(t, e.SessionOf(e.instances[1]).DeleteTree(ctx, "/config"))
 		want()
 
 		e.instances[0].(io.Closer).Close()
@@ -109,17 +111,59 @@ func TestZnodeChangeArrivesOnce(t *testing.T) {
 		must(t, tree.Put(ctx, "/config", []byte("db.port = 1")))
 		want("map[db.port:1]")
 		must(t, tree.Put(ctx, "/config/child", []byte("x")))
-		must(t, e.Expire(ctx, e.session(t, ctx, 0)))
+		e.ExpireSessions(e.instances[0])
 		want()
 		must(t, tree.Put(ctx, "/config", []byte("db.port = 2")))
 		want("map[db.port:2]")
-		must(t, e.session(t, ctx, 1).DeleteTree(ctx, "/config"))
+		must(t, e.SessionOf(e.instances[1]).DeleteTree(ctx, "/config"))
 		want(zk.ErrNoNode.Error())
 
 		p.Close()
 		must(t, tree.Put(ctx, "/config", []byte("db.port = 3")))
 		want()
 		wantErr(t, "watch after Close", p.Watch(func(any, error) {}), zk.ErrClosed)
+	})
+}
+
+// Healthy instances get each change. One that flaps or has a slow link may skip
+// some, but never sees one twice, an older one, or half of one.
+func TestChangesReachAFleet(t *testing.T) {
+	const changes = 20
+	adaptertest.RunFleet(t, func(f *adaptertest.Fleet) {
+		t, tree := f.T, recipes.NewTree(f.Member(0), "/config")
+		must(t, errors.Join(tree.Put(f.Ctx, "/a", nil), tree.Put(f.Ctx, "/b", nil), tree.Put(f.Ctx, "/large", make([]byte, 100<<10))))
+		time.Sleep(time.Second) // until all members have it
+		var seen [len(f.Instances)][]int
+		var providers []*zkkoanf.Provider
+		for i, instance := range f.Instances {
+			p, err := zkkoanf.Subtree(f.Ctx, instance, "/config")
+			must(t, err)
+			providers = append(providers, p)
+			must(t, p.Watch(func(_ any, err error) {
+				k := koanf.New(".")
+				if err = errors.Join(err, k.Load(p, nil)); err != nil || k.Int("a") != k.Int("b") {
+					t.Errorf("instance %d has %d and %d, %v", i, k.Int("a"), k.Int("b"), err)
+				}
+				seen[i] = append(seen[i], k.Int("a"))
+			}))
+		}
+		var flapping sync.WaitGroup
+		flapping.Go(f.Flap)
+		for n := 1; n <= changes; n++ {
+			_, err := tree.Txn(f.Ctx, zk.OpSet("/a", fmt.Append(nil, n), zk.AnyVersion), zk.OpSet("/b", fmt.Append(nil, n), zk.AnyVersion))
+			must(t, err)
+			time.Sleep(time.Second)
+		}
+		flapping.Wait()
+		time.Sleep(20 * time.Second)
+		for i, p := range providers {
+			p.Close()
+			got := seen[i]
+			if !slices.IsSorted(got) || len(slices.Compact(slices.Clone(got))) != len(got) || !slices.Contains(got, changes) ||
+				i >= adaptertest.Healthy && len(got) != changes {
+				t.Errorf("instance %d has seen %v", i, got)
+			}
+		}
 	})
 }
 
@@ -147,7 +191,7 @@ func TestWatchOutlastsSlowAndPanickingFunction(t *testing.T) {
 
 func TestProviderRefusesWhatItCannotRead(t *testing.T) {
 	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
-		s := e.session(t, ctx, 0)
+		s := e.SessionOf(e.instances[0])
 		_, err := s.Txn(ctx, zk.OpCreate("/a/db", []byte("x"), zk.Parents), zk.OpCreate("/a/db/host", nil, 0),
 			zk.OpCreate("/closed", nil, 0).WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("a:b")}))
 		must(t, err)

@@ -113,6 +113,9 @@ func OpenRemote(ctx context.Context, cfg RemoteConfig) (*Remote, error) {
 // Session returns the session that all parts of the program share. If the last
 // one has ended, it opens a new one. Do not close it.
 func (r *Remote) Session(ctx context.Context) (*Session, error) {
+	if r == nil {
+		return nil, reject("session", "", ErrBadArguments, "nil Remote")
+	}
 	return r.shared.get(ctx, r.life.Done(), r.openShared)
 }
 

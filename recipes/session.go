@@ -61,7 +61,9 @@ func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Se
 		return nil, err
 	}
 	switch src {
-	case nil, (*zk.Member)(nil), (*zk.Remote)(nil), (*zk.Session)(nil), (*Tree)(nil):
+	// A nil *zk.Remote says so itself. To name it here would link the client into
+	// programs that have none.
+	case nil, (*zk.Member)(nil), (*zk.Session)(nil), (*Tree)(nil):
 		return nil, badArgument(op, path, "nil session source")
 	}
 	if err := zk.ValidPath(path); err != nil {

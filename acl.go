@@ -99,10 +99,16 @@ func (s *Session) SetACL(ctx context.Context, path string, acl []ACL, version in
 func (m *Member) Listed(path string) bool {
 	listed := strings.HasPrefix(path, "/")
 	m.replica.Read(func(t *state.State) {
-		for listed && path != "/" {
-			path = state.ParentPath(path)
-			n := t.Find(path)
-			listed = n == nil || n.ACL().Allows(PermRead, nil)
+		// From the top, so that the missing part of a deep path costs nothing.
+		for i := 0; listed && i < len(path) && path != "/"; i++ {
+			if path[i] != '/' {
+				continue
+			}
+			n := t.Find(path[:max(i, 1)])
+			if n == nil {
+				return
+			}
+			listed = n.ACL().Allows(PermRead, nil)
 		}
 	})
 	return listed

@@ -138,6 +138,9 @@ func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) 
 	if err != nil {
 		return nil, public(zkerr.Unreadable("restore", err))
 	}
+	if path := st.LongPath(); path != "" && feature < state.FormatLarge {
+		return nil, reject("restore", path, ErrUnimplemented, "so long a path needs format 8: upgrade all members")
+	}
 	if st.Feature > feature {
 		st.ToFormat(feature)
 	} else if b.Verbatim {

@@ -204,6 +204,12 @@ type Config struct {
 	// leader's setting counts.
 	RefuseTTL bool
 
+	// ZooKeeperLimits lets the clients of this member's ZooKeeper port do what
+	// ZooKeeper allows by default, once all members support format 8. A path may
+	// then have 1 MiB and 4,096 levels, an ACL 1 MiB, and a session 4,096
+	// identities. A Session keeps its limits, so it cannot name such a path.
+	ZooKeeperLimits bool
+
 	// Auth has the identities of the shared session, as in SessionConfig, so that
 	// recipes can use znodes that an ACL closes. Other sessions do not get them. If
 	// one is invalid, Member.Session fails with ErrAuthFailed.
@@ -437,6 +443,7 @@ func (c *Config) forSessions() hosted.Config {
 	return hosted.Config{
 		ID: c.ID, SessionTimeout: c.SessionTimeout, MinTimeout: c.MinTimeout, MaxTimeout: c.MaxTimeout,
 		Heartbeat: c.Heartbeat, SuperDigest: c.SuperDigest, Now: c.Now, Margin: c.marginOf,
+		ZooKeeperLimits: c.ZooKeeperLimits,
 		Limits: session.Limits{
 			Ephemerals: c.MaxEphemerals, Watches: session.DefaultWatches,
 			TxnOps: c.MaxTxnOps, ValueSize: c.MaxValueSize, WatchBuffer: c.WatchBuffer,

@@ -166,7 +166,7 @@ type pendingCall struct {
 // checked.
 //
 // As in ZooKeeper, only its size limits a transaction. Config.MaxTxnOps does
-// not apply.
+// not apply. Config.ZooKeeperLimits allows longer paths and ACLs.
 func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 	if done == nil {
 		done = make(chan *Call, 1)
@@ -176,6 +176,9 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 		c.op = ops[0].Name()
 	}
 	w := session.Write{Op: c.op, ZooKeeperOrder: true, Async: true, Late: c.complete, Refused: l.checkHosted(c.op)}
+	if l.h != nil {
+		w.Bounds = l.h.ListenerBounds()
+	}
 	if _, err := l.s.submit(ctx, &w, ops); err != nil {
 		c.complete(state.Outcome{}, err)
 	}

@@ -5,12 +5,22 @@ package wire
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/internal/zkproto"
 )
+
+// validPath is zk.ValidPath with the bounds that ZooKeeper has.
+func validPath(path string) error {
+	if why := zkpath.Bad(path); why != "" {
+		return &zk.Error{Op: "path", Path: path, Code: zk.ErrBadArguments, Err: errors.New(why)}
+	}
+	return nil
+}
 
 // full puts the chroot before a path.
 func (c *Client) full(path string) string {
@@ -38,7 +48,7 @@ func (c *Client) local(full string) string {
 // anything is sent (DM-10).
 func (c *Client) newPathRequest(op zkproto.Opcode, name, path string) (clientRequest, error) {
 	q := clientRequest{op: op, name: name, path: path, size: len(c.chroot) + len(path)}
-	if err := zk.ValidPath(path); err != nil {
+	if err := validPath(path); err != nil {
 		return q, &zk.Error{Op: name, Path: path, Code: zk.ErrBadArguments, Err: err}
 	}
 	return q, nil

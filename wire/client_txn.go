@@ -120,7 +120,7 @@ func (c *Client) prepare(o *Op) (zkproto.Opcode, func([]byte) []byte, int, error
 	if o.op == zkproto.OpCreate2 && o.mode&zk.Sequential != 0 {
 		path += "0" // the name may end in a slash (DM-9)
 	}
-	if err := zk.ValidPath(path); err != nil {
+	if err := validPath(path); err != nil {
 		return 0, nil, 0, err
 	}
 	full, size := c.full(o.path), 32+len(c.chroot)+len(o.path)+len(o.data)
@@ -324,7 +324,7 @@ func (c *Client) MultiRead(ctx context.Context, reads ...zk.ReadRequest) ([]zk.R
 	q := clientRequest{op: zkproto.OpMultiRead, name: "multi read", read: true}
 	reads = slices.Clone(reads)
 	for _, r := range reads {
-		if err := zk.ValidPath(r.Path); err != nil {
+		if err := validPath(r.Path); err != nil {
 			return nil, &zk.Error{Op: q.name, Path: r.Path, Code: zk.ErrBadArguments, Err: err}
 		}
 		q.size += 16 + len(c.chroot) + len(r.Path)

@@ -245,7 +245,7 @@ const maxTTL = (1<<40 - 1) * time.Millisecond
 // decodeRecord checks the values. With an error it returns the field's name.
 func decodeRecord(j jsonRecord) (r *Record, name string, err error) {
 	r = &Record{Path: j.Path, Container: j.Container, Creates: j.Creates}
-	if why := state.BadPath(j.Path); why != "" {
+	if why := state.Wide.BadPath(j.Path); why != "" {
 		return nil, "path", fmt.Errorf("%q: %s", j.Path, why)
 	}
 	for _, e := range [...][2]string{{"encoding", j.Encoding}, {"aclEncoding", j.ACLEncoding}} {

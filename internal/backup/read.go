@@ -235,7 +235,7 @@ func (b *Backup) buildState(reserved []state.Record, now int64) (*state.State, e
 		var problem string
 		if state.Within(Reserved, r.Path) {
 			problem = "belongs to the servers"
-		} else if r.ACL != nil && !IsStandardACL(r.ACL) {
+		} else if r.ACL != nil && !acceptsACL(r.ACL, state.Wide) {
 			problem = fmt.Sprintf("has an ACL that zk does not accept: %q", FormatACL(r.ACL))
 		}
 		if problem != "" {

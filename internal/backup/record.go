@@ -114,10 +114,13 @@ func ParseACLEntry(text string) (e ACL, err error) {
 
 // IsStandardACL reports whether every server accepts the ACL from every
 // session. Apache ZooKeeper may know more schemes, through plugins.
-func IsStandardACL(acl []ACL) bool {
+func IsStandardACL(acl []ACL) bool { return acceptsACL(acl, state.Usual) }
+
+func acceptsACL(acl []ACL, bounds state.Bounds) bool {
+	most, mostBytes := bounds.ACL()
 	_, code := state.FixACL(acl, nil, state.NewestFormat)
 	count, size := state.MeasureACL(acl, nil)
-	return code == 0 && count <= state.MaxACL && size <= state.MaxACLBytes
+	return code == 0 && count <= most && size <= mostBytes
 }
 
 // ParseTTL reads a duration, or milliseconds, as ZooKeeper's own command line

@@ -34,6 +34,7 @@ type Ring struct {
 	segments []segment // oldest first
 	bytes    int64     // of all segments
 	waiting  map[string]*Waiter
+	lengths  state.Lengths // of waiting
 }
 
 // segment holds whole transactions. Edits are only appended to it, so a reader

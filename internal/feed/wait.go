@@ -28,6 +28,7 @@ func (r *Ring) Wait(path string, after state.Zxid) *Waiter {
 	if w == nil {
 		w = &Waiter{path: path, woken: make(chan struct{})}
 		r.waiting[path] = w
+		r.lengths.Add(path, 1)
 	}
 	w.readers++
 	return w
@@ -45,7 +46,7 @@ func (r *Ring) Leave(w *Waiter) state.Zxid {
 		return w.quiet
 	}
 	if w.readers--; w.readers == 0 {
-		delete(r.waiting, w.path)
+		r.removeLocked(w)
 	}
 	return r.head
 }
@@ -60,8 +61,8 @@ func (r *Ring) wakeLocked(e *state.Edit) {
 		}
 	}
 	for path := e.Path; ; path = state.ParentPath(path) {
-		if w := r.waiting[path]; w != nil {
-			r.releaseLocked(w)
+		if r.lengths.MayHave(path) && r.waiting[path] != nil {
+			r.releaseLocked(r.waiting[path])
 		}
 		if path == "/" {
 			return
@@ -72,5 +73,10 @@ func (r *Ring) wakeLocked(e *state.Edit) {
 func (r *Ring) releaseLocked(w *Waiter) {
 	w.quiet = r.head
 	close(w.woken)
+	r.removeLocked(w)
+}
+
+func (r *Ring) removeLocked(w *Waiter) {
 	delete(r.waiting, w.path)
+	r.lengths.Add(w.path, -1)
 }

@@ -54,17 +54,15 @@ func (m *Manager) identities(auth []session.Auth) ([]state.Identity, error) {
 	return ids, nil
 }
 
-// The error below spells out these limits, so a change of one must not compile.
-var _ = [1]struct{}{}[(state.MaxIdentities^256)|(state.MaxIdentityBytes^65536)]
-
 // checkIdentities rejects more identities than a session may have. The state
 // would reject them too, but only after every member has logged them.
-func checkIdentities(op string, ids []state.Identity) error {
-	if state.Fit(ids) {
+func checkIdentities(op string, ids []state.Identity, bounds state.Bounds) error {
+	if bounds.Fit(ids) {
 		return nil
 	}
-	return zkerr.TooLarge(op, "", "%d identities of %d bytes, at most 256 of 65536 are allowed",
-		len(ids), state.IdentityBytes(ids))
+	most, mostBytes := bounds.Identities()
+	return zkerr.TooLarge(op, "", "%d identities of %d bytes, at most %d of %d are allowed",
+		len(ids), state.IdentityBytes(ids), most, mostBytes)
 }
 
 func joinSchemes(auth []session.Auth) string {
@@ -87,8 +85,9 @@ func (s *Session) AddAuth(ctx context.Context, auth []session.Auth) error {
 }
 
 func (s *Session) addIdentities(ctx context.Context, ids []state.Identity) (out state.Outcome, err error) {
+	bounds := s.ListenerBounds()
 	release := s.lockOrder()
-	err = checkIdentities("auth", state.Joined(s.Identities(), ids))
+	err = checkIdentities("auth", bounds.Joined(s.Identities(), ids), bounds)
 	local := s.ReadOnly || s.isLocal()
 	if err == nil && local {
 		s.AddIdentities(ids)
@@ -98,7 +97,7 @@ func (s *Session) addIdentities(ctx context.Context, ids []state.Identity) (out 
 		return out, err
 	}
 	out, err = s.m.Ensemble.Writes.Request(ctx, "auth", &state.Request{
-		Kind: state.ReqAuth, Session: s.ID, AttachZxid: s.attachZxid, IDs: ids,
+		Kind: state.ReqAuth, Bounds: bounds, Session: s.ID, AttachZxid: s.attachZxid, IDs: ids,
 	})
 	if err == nil {
 		s.AddIdentities(ids)

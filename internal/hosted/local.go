@@ -242,6 +242,7 @@ func (s *Session) Upgrade(ctx context.Context) error {
 	q := state.Request{
 		Kind: state.ReqOpen, Session: s.ID, Timeout: s.Timeout.Milliseconds(), Password: s.password, Name: s.name,
 		IDs: s.Identities(), Limit: int64(s.Limits.Ephemerals), Holder: state.HolderClient,
+		Bounds: s.ListenerBounds(),
 	}
 	sent := time.Now()
 	c := ensemble.NewCall(state.AppendRequest(nil, &q))

@@ -29,6 +29,7 @@ type Config struct {
 	Heartbeat                              time.Duration
 	Limits                                 session.Limits // Ephemerals and Watches are defaults
 	SuperDigest                            string
+	ZooKeeperLimits                        bool
 	Now                                    func() time.Time
 
 	// Margin returns how long before a session's timeout its lease ends.
@@ -55,6 +56,7 @@ type Manager struct {
 	cfg         Config
 	clock       hostclock.Clock
 	heartbeater heartbeater
+	wide        atomic.Bool // the ensemble was seen at state.FormatLarge
 	leaving     atomic.Bool // Shutdown or Leave is under way, so no session may be opened
 
 	suspended, tooShort, tooLong logging.Limit // of the warnings
@@ -156,7 +158,7 @@ func (m *Manager) negotiate(op string, cfg session.Config) (session.Config, []st
 	}
 	cfg.Timeout = cfg.Timeout.Truncate(time.Millisecond)
 	if err == nil {
-		err = checkIdentities(op, ids)
+		err = checkIdentities(op, ids, state.Usual)
 	}
 	return cfg, ids, err
 }

@@ -74,7 +74,7 @@ func (s *Session) Exists(
 		case code == state.ErrNoAuth:
 			return code
 		case r != nil && r == s.events: // a listener does not validate its client's paths
-			path = watch.Path(path)
+			path = s.watcher.Path(path)
 		}
 		return s.watchOnce(r, path, watch.OnceData)
 	})

@@ -52,6 +52,9 @@ func (m *Manager) newSession(who credentials, attachZxid state.Zxid, cfg session
 	terms.Limits.Ephemerals, terms.Limits.Watches = cfg.MaxEphemerals, cfg.MaxWatches
 	s.Grant(terms, who.ids, sent.Add(terms.Timeout-terms.Margin))
 	s.watcher = s.NewWatcher()
+	if m.cfg.ZooKeeperLimits { // in any format, because a watch may outlast an upgrade
+		s.watcher.Bounds = state.Wide
+	}
 	if cfg.Events != nil {
 		s.events = &watch.Receiver{Sink: cfg.Events}
 		s.watcher.Adopt(s.events)

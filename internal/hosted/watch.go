@@ -82,7 +82,7 @@ func (s *Session) WatchEnded(r *watch.Receiver) (ended, lost bool) { return s.m.
 // AddWatch implements zk.Listener.AddWatch, for a session that has Events.
 func (s *Session) AddWatch(path string, kind watch.Kind) error {
 	var code state.Code
-	s.m.Replica.Read(func(*state.State) { code = s.Register(s.events, watch.Path(path), kind) })
+	s.m.Replica.Read(func(*state.State) { code = s.Register(s.events, s.watcher.Path(path), kind) })
 	if code != 0 {
 		return s.RejectRead("add watch", path, code)
 	}
@@ -91,12 +91,12 @@ func (s *Session) AddWatch(path string, kind watch.Kind) error {
 
 // HasWatch reports whether a listener has set a watch.
 func (s *Session) HasWatch(path string, kind watch.Kind) bool {
-	return s.events != nil && s.m.Watches.Has(s.events, watch.Path(path), kind)
+	return s.events != nil && s.m.Watches.Has(s.events, s.watcher.Path(path), kind)
 }
 
 // RemoveWatch removes a listener's watch, and reports whether there was one.
 func (s *Session) RemoveWatch(path string, kind watch.Kind) bool {
-	return s.events != nil && s.m.Watches.Remove(s.events, watch.Path(path), kind)
+	return s.events != nil && s.m.Watches.Remove(s.events, s.watcher.Path(path), kind)
 }
 
 // SetWatches implements zk.Listener.SetWatches, for a session that has Events.

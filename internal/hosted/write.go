@@ -18,6 +18,20 @@ const (
 	maxRequestExtra = 64 << 10 // for paths and lists around one large value
 )
 
+// ListenerBounds returns the bounds of the requests that a listener makes.
+func (s *Session) ListenerBounds() state.Bounds {
+	if !s.m.cfg.ZooKeeperLimits {
+		return state.Usual
+	}
+	if !s.m.wide.Load() { // the format never goes back, so writes need not wait for the state's lock
+		if _, format := s.m.Replica.Ensemble(); format < state.FormatLarge {
+			return state.Usual
+		}
+		s.m.wide.Store(true)
+	}
+	return state.Wide
+}
+
 // Submit implements session.Backend.
 func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Outcome, error)) (state.Outcome, error) {
 	if t.Async {
@@ -74,6 +88,7 @@ func (s *Session) encode(t *session.Txn) ([]byte, error) {
 	case s.isLocal():
 		q = state.Request{Kind: state.ReqLocal, IDs: s.Identities(), Ops: t.Steps}
 	}
+	q.Bounds = t.Bounds
 	size, limit := t.Size, max(maxRequestBytes, s.Limits.ValueSize+maxRequestExtra)
 	if size <= limit { // else it would be copied in vain
 		raw := state.AppendRequest(make([]byte, 0, size+32*len(t.Steps)+64), &q)

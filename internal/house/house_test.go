@@ -15,6 +15,7 @@ import (
 
 // pureFiles hold what must come out the same on every member, for ever. A name that ends in / is a directory.
 var pureFiles = map[string]string{
+	"internal/zkpath/":              "the state decides by it which paths are valid",
 	"internal/state/":               "the replicated state and its transition",
 	"internal/ensemble/timeline.go": "the steering of the stamps",
 }
@@ -111,7 +112,7 @@ func TestImports(t *testing.T) {
 	}{
 		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples", "integrations")},
 		{"the root knows nothing of HTTP", root, func(p string) bool { return under(p, "net/http") }},
-		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/zkerr", "internal/watch", "internal/audit", "internal/session", "internal/hosted", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
+		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/zkpath", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/zkerr", "internal/watch", "internal/audit", "internal/session", "internal/hosted", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
 			dir, ok := m.local(p)
 			return ok && !under(dir, "internal")
 		}},
@@ -125,7 +126,7 @@ func TestImports(t *testing.T) {
 			return ours && dir != "transport"
 		}},
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
-			return local("internal")(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson")(p) // no state of a member
+			return local("internal")(p) && !local("internal/zkproto", "internal/zkpath", "internal/backup", "internal/logging", "internal/jobjson")(p) // no state of a member
 		}},
 		{"only wire shares a member's default logger",
 			in("recipes", "admin", "examples", "zktest", "cmd"), local("internal/logging")},
@@ -134,6 +135,8 @@ func TestImports(t *testing.T) {
 		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},
 		{"ZooKeeper's messages and a job's JSON see the public API alone", in("internal/zkproto", "internal/jobjson"), local("internal")},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},
+		{"only the clients of ZooKeeper's protocol take its longer paths",
+			in("recipes", "admin", "examples", "zktest"), local("internal/zkpath")},
 		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {
 			return under(p, "github.com/spf13") || under(p, "github.com/peterh")
 		}},
@@ -205,8 +208,8 @@ func TestPureImports(t *testing.T) {
 					t.Errorf("%s imports %s: a pure file depends on its input alone, on every member and for ever", f.name, p)
 				}
 			}
-			if dir, ok := m.local(p); ok && dir != "internal/codec" {
-				t.Errorf("%s imports %s: of ours a pure file may import internal/codec alone", f.name, p)
+			if dir, ok := m.local(p); ok && dir != "internal/codec" && dir != "internal/zkpath" {
+				t.Errorf("%s imports %s: of ours a pure file may import internal/codec and internal/zkpath alone", f.name, p)
 			}
 		}
 	}

@@ -102,7 +102,7 @@ func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 		g.walkBelow(v, q.Path, c, "")
 	default:
 		_, last := v.Get(q.After)
-		if last == nil || state.BadPath(q.After) != "" || !state.Within(q.Path, q.After) {
+		if last == nil || state.Wide.BadPath(q.After) != "" || !state.Within(q.Path, q.After) {
 			return state.ErrBadArguments
 		}
 		room := g.walkBelow(v, q.After, last, "")

@@ -93,7 +93,7 @@ func (l *Lease) Identities() []state.Identity { return *l.ids.Load() }
 func (l *Lease) AddIdentities(ids []state.Identity) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all := state.Joined(l.Identities(), ids)
+	all := state.Wide.Joined(l.Identities(), ids)
 	l.ids.Store(&all)
 }
 

@@ -15,7 +15,7 @@ import (
 
 // The reasons spell out these limits, so a change of one must not compile.
 var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|
-	(state.MaxACL^1024)|(state.MaxACLBytes^65536)|(state.MaxSessionName^256)|(state.MaxAdvance^10_000_000_000)]
+	(state.MaxSessionName^256)|(state.MaxAdvance^10_000_000_000)]
 
 // RejectReadOnly returns the error of a call that needs a leader, on a read-only
 // session.

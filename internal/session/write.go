@@ -20,6 +20,9 @@ type Write struct {
 	// which checks them in ZooKeeper's order.
 	ZooKeeperOrder bool
 
+	// Bounds may be state.Wide only with ZooKeeperOrder.
+	Bounds state.Bounds
+
 	// Number and Acked are those of a client's write: see state.ReqNumbered.
 	Number, Acked uint64
 
@@ -45,6 +48,7 @@ type Txn struct {
 	Size          int        // bytes of the paths, data and ACLs of the caller's steps
 	Number, Acked uint64
 	Async         bool
+	Bounds        state.Bounds
 }
 
 // Write validates a transaction of n steps, submits it and audits it. Every write
@@ -99,13 +103,14 @@ func (l *Lease) validate(ctx context.Context, w *Write, n int, step func(int) *s
 	}
 	t := Txn{
 		Op: w.Op, Path: w.Path, Steps: absolute(w.Prefix, n, step), Number: w.Number, Acked: w.Acked, Async: w.Async,
+		Bounds: w.Bounds,
 	}
 	aclBytes := int64(0)
 	for i := range t.Steps {
 		o, path := &t.Steps[i], step(i).Path
 		err := l.checkStep(w, o, path, n == 1)
 		if err == nil && o.ACL != nil {
-			err = l.checkACL(w.Op, path, o.ACL, &aclBytes)
+			err = l.checkACL(w, path, o.ACL, &aclBytes)
 		}
 		if err != nil {
 			return Txn{}, err
@@ -162,15 +167,16 @@ func (l *Lease) checkStep(w *Write, o *state.Op, path string, alone bool) error 
 
 // checkACL checks one list of a transaction, and adds its size to total. The
 // scheme auth expands, so the request's size does not bound what its lists take.
-func (l *Lease) checkACL(op, path string, acl []state.ACL, total *int64) error {
+func (l *Lease) checkACL(w *Write, path string, acl []state.ACL, total *int64) error {
 	count, size := state.MeasureACL(acl, l.Identities())
-	if count > state.MaxACL || size > state.MaxACLBytes {
-		return zkerr.TooLarge(op, path,
-			"ACL of %d entries, whose schemes and ids have %d bytes, at most 1024 of 65536 are allowed", count, size)
+	if most, mostBytes := w.Bounds.ACL(); count > most || size > mostBytes {
+		return zkerr.TooLarge(w.Op, path,
+			"ACL of %d entries, whose schemes and ids have %d bytes, at most %d of %d are allowed",
+			count, size, most, mostBytes)
 	}
 	*total += int64(max(size, count*(state.MaxACLBytes/state.MaxACL)))
 	if limit := max(l.Limits.TxnOps, 1024); *total > int64(limit)*state.MaxACLBytes {
-		return zkerr.TooLarge(op, "", "ACLs as long as %d of the longest, at most %d are allowed",
+		return zkerr.TooLarge(w.Op, "", "ACLs as long as %d of the longest, at most %d are allowed",
 			int(*total/state.MaxACLBytes)+1, limit)
 	}
 	return nil

@@ -90,9 +90,9 @@ type AccessList struct {
 	key     string // the list's bytes
 	sum     uint32 // of key
 	refs    int
-	sorted  []ACL // the entries by scheme and id, to look them up: a long list costs little more than a short one
-	ranges  []ipRange
-	alone   extras // of the znodes that have no others
+	sorted  []ACL     // one entry for each scheme and id, in order: a long list costs little more than a short one
+	ranges  []ipRange // the same for the scheme ip, by length and address
+	alone   extras    // of the znodes that have no others
 }
 
 type ipRange struct {
@@ -106,15 +106,37 @@ func newACLList(entries []ACL) *AccessList {
 	for _, a := range entries {
 		if a.Scheme == SchemeIP {
 			if r, ok := parseIPRange(a.ID); ok {
-				l.ranges = append(l.ranges, ipRange{r, a.Perm})
+				l.ranges = append(l.ranges, ipRange{r.Masked(), a.Perm})
 			}
 		}
 	}
 	if len(entries) > 1 {
 		l.sorted = append([]ACL{}, entries...)
 		slices.SortFunc(l.sorted, func(a, b ACL) int { return compareGrantee(a, Identity{b.Scheme, b.ID}) })
+		l.sorted = mergePerms(l.sorted, func(a *ACL) (Identity, *Perm) { return Identity{a.Scheme, a.ID}, &a.Perm })
+		slices.SortFunc(l.ranges, func(a, b ipRange) int { return compareRange(a, b.of) })
+		l.ranges = mergePerms(l.ranges, func(r *ipRange) (netip.Prefix, *Perm) { return r.of, &r.perm })
 	}
 	return l
+}
+
+// mergePerms turns neighbours with the same key into one entry with all their
+// permissions.
+func mergePerms[E any, K comparable](list []E, parts func(*E) (K, *Perm)) []E {
+	out := list[:min(len(list), 1)]
+	for i := 1; i < len(list); i++ {
+		last, sum := parts(&out[len(out)-1])
+		if key, perm := parts(&list[i]); key == last {
+			*sum |= *perm
+		} else {
+			out = append(out, list[i])
+		}
+	}
+	return out
+}
+
+func compareRange(r ipRange, p netip.Prefix) int {
+	return cmp.Or(cmp.Compare(r.of.Bits(), p.Bits()), r.of.Addr().Compare(p.Addr()))
 }
 
 // memory estimates the bytes of a stored list. It has each entry twice, and
@@ -149,22 +171,25 @@ func (l *AccessList) Allows(want Perm, ids []Identity) bool {
 func (l *AccessList) grants(want Perm, id Identity) bool {
 	if id.Scheme == SchemeIP {
 		addr, err := netip.ParseAddr(id.ID)
-		addr = addr.Unmap().WithZone("")
-		for _, r := range l.ranges {
-			if err == nil && r.perm&want != 0 && r.of.Contains(addr) {
-				return true
-			}
-		}
-		return false
+		return err == nil && l.grantsAddress(want, addr.Unmap().WithZone(""))
 	}
-	first, _ := slices.BinarySearchFunc(l.sorted, id, compareGrantee)
-	for _, e := range l.sorted[first:] {
-		if e.Scheme != id.Scheme || e.ID != id.ID {
+	i, found := slices.BinarySearchFunc(l.sorted, id, compareGrantee)
+	return found && l.sorted[i].Perm&want != 0
+}
+
+// grantsAddress makes one search for each length that a range has.
+func (l *AccessList) grantsAddress(want Perm, addr netip.Addr) bool {
+	for rest := l.ranges; len(rest) > 0; {
+		bits := rest[0].of.Bits()
+		own, err := addr.Prefix(bits)
+		if err != nil { // the rest are longer than the address
 			return false
 		}
-		if e.Perm&want != 0 {
+		if i, found := slices.BinarySearchFunc(rest, own, compareRange); found && rest[i].perm&want != 0 {
 			return true
 		}
+		longer, _ := slices.BinarySearchFunc(rest, bits+1, func(r ipRange, bits int) int { return r.of.Bits() - bits })
+		rest = rest[longer:]
 	}
 	return false
 }
@@ -187,8 +212,8 @@ func parseIPRange(s string) (netip.Prefix, bool) {
 	return p, true
 }
 
-// Limits on one list, after auth is expanded. Each change of a znode, and each
-// permission check on it, costs time in proportion to its list.
+// The usual limits on one list, after auth is expanded. A snapshot has the list
+// once for each of its znodes.
 const (
 	MaxACL      = 1024
 	MaxACLBytes = 64 << 10 // of the schemes and ids
@@ -198,6 +223,9 @@ const (
 // with these identities, and how many bytes their schemes and ids have. It does
 // not look for duplicates.
 func MeasureACL(list []ACL, ids []Identity) (count, size int) {
+	if !slices.ContainsFunc(list, func(a ACL) bool { return a.Scheme == SchemeAuth }) {
+		ids = nil // there may be thousands
+	}
 	selves, selvesSize := 0, 0
 	for _, id := range ids {
 		if id.authenticated() {

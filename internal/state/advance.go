@@ -20,7 +20,7 @@ func HasAdvance(ops []Op) bool {
 // checkAdvance requires the permission that raises the counter one child at a
 // time (DM-135).
 func (s *State) checkAdvance(d *draft, o *Op, sess *Session) (step, Code) {
-	if BadPath(o.Path) != "" || Reserved(o.Path) || o.N < 0 || o.N > MaxAdvance {
+	if d.bounds.BadPath(o.Path) != "" || Reserved(o.Path) || o.N < 0 || o.N > MaxAdvance {
 		return step{}, ErrBadArguments
 	}
 	n, ok := d.get(o.Path)

@@ -35,7 +35,7 @@ func (t *tree) claimLimit(queue string) int64 {
 // checkClaim chooses the entry to claim, and checks the ordinary operations
 // that the claim stands for (DM-131). They need a draft with an overlay.
 func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
-	if BadPath(o.Path) != "" {
+	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
 	}
 	if dir, ok := d.get(joinPath(o.Path, entriesName)); ok && !dir.acl.Allows(PermRead, sess.IDs) {

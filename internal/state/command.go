@@ -54,7 +54,7 @@ const (
 	FormatAdvance = 8
 
 	// FormatLarge is the first format in which a log entry may be larger than
-	// MaxEntryBytes.
+	// MaxEntryBytes, and a request may have Wide bounds.
 	FormatLarge = 8
 )
 
@@ -83,7 +83,7 @@ func kindOf(raw []byte) RequestKind {
 	if len(raw) == 0 {
 		return 0
 	}
-	return RequestKind(raw[0])
+	return RequestKind(raw[0] &^ byte(Wide))
 }
 
 // ErrFormat is wrapped by the errors about data that a newer release has
@@ -280,6 +280,7 @@ const (
 // Request is one write: a transaction, or a change to a session or to the list of members.
 type Request struct {
 	Kind       RequestKind
+	Bounds     Bounds
 	Session    SessionID // ReqOpen: the id of a local session, or 0 for a new one
 	AttachZxid Zxid      // the session's, as the sender knows it
 
@@ -307,7 +308,7 @@ type Request struct {
 
 // AppendRequest encodes a request.
 func AppendRequest(b []byte, q *Request) []byte {
-	b = codec.AppendByte(b, byte(q.Kind))
+	b = codec.AppendByte(b, byte(q.Kind)|byte(q.Bounds))
 	b = codec.AppendUvarint(b, uint64(q.Session))
 	if q.Kind == ReqOpen || q.Kind == ReqAttach { // earlier formats ignore this field of theirs
 		b = codec.AppendUvarint(b, uint64(q.Holder))
@@ -384,7 +385,8 @@ func ReadRequest(b []byte) (Request, bool) { return readRequest(b, []Op{}) }
 
 func readRequest(b []byte, room []Op) (q Request, ok bool) {
 	r := codec.NewReader(b)
-	q.Kind, q.Session, q.AttachZxid = RequestKind(r.Byte()), SessionID(r.Uvarint()), Zxid(r.Uvarint())
+	q.Kind = kindOf(b)
+	q.Bounds, q.Session, q.AttachZxid = Bounds(r.Byte())&Wide, SessionID(r.Uvarint()), Zxid(r.Uvarint())
 	switch q.Kind {
 	case ReqTxn, ReqLocal, ReqNumbered:
 		switch q.Kind {

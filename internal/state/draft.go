@@ -7,6 +7,7 @@ package state
 // nothing is ever rolled back (DM-57).
 type draft struct {
 	tree         *tree
+	bounds       Bounds
 	overlay      map[string]*draftNode // changes of earlier operations; nil for a single one
 	parentWeight int                   // total Weight of the implicit parents
 }
@@ -78,7 +79,7 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 	case SetACL:
 		return s.checkSetACL(d, o, sess)
 	case Check: // existence, permission, then version (DM-44)
-		if BadPath(o.Path) != "" {
+		if d.bounds.BadPath(o.Path) != "" {
 			return step{}, ErrBadArguments
 		}
 		n, ok := d.get(o.Path)
@@ -94,7 +95,7 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 	case CheckCreated, CheckAbsent, CheckChildren:
 		return s.checkGuard(d, o, sess)
 	case DeleteTree:
-		return s.checkDeleteTree(o, sess)
+		return s.checkDeleteTree(d, o, sess)
 	case Claim:
 		return s.checkClaim(d, o, sess, st, zxid, owned)
 	case Advance:
@@ -122,7 +123,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	if o.Mode&Ephemeral != 0 && sess.ID == 0 { // ID 0 is a local session
 		return step{}, ErrEphemeralOnLocalSession
 	}
-	if !plausiblePath(o.Path) {
+	if !d.bounds.plausiblePath(o.Path) {
 		return step{}, ErrBadArguments
 	}
 	out := step{op: o}
@@ -148,7 +149,9 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		if o.Mode&Parents == 0 {
 			return step{}, ErrNoNode
 		}
-		if out.parents == nil && BadPath(anchor) != "" { // its ancestors are prefixes, so one check is enough
+		// Its ancestors are prefixes, so one check is enough. The usual bounds keep
+		// this loop short.
+		if out.parents == nil && BadPath(anchor) != "" {
 			return step{}, ErrBadArguments
 		}
 		out.parents = append(out.parents, anchor)
@@ -170,7 +173,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	if o.Mode&Sequential != 0 {
 		out.path = sequenceName(o.Path, creates)
 	}
-	if BadPath(out.path) != "" {
+	if d.bounds.BadPath(out.path) != "" {
 		return step{}, ErrBadArguments
 	}
 	if _, exists := d.get(out.path); exists {
@@ -224,7 +227,7 @@ func isReserved(path string) bool {
 
 // checkDelete checks a delete, in ZooKeeper's order of errors (DM-41).
 func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step, Code) {
-	if !plausiblePath(o.Path) || isReserved(o.Path) {
+	if !d.bounds.plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
 	}
 	parent, ok := d.get(ParentPath(o.Path))
@@ -257,7 +260,7 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 // checkSet checks a set. As in ZooKeeper, the quota comes before the version
 // (DM-42).
 func (s *State) checkSet(d *draft, o *Op, sess *Session, st Stamp) (step, Code) {
-	if BadPath(o.Path) != "" {
+	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
 	}
 	n, ok := d.get(o.Path)
@@ -280,7 +283,7 @@ func (s *State) checkSet(d *draft, o *Op, sess *Session, st Stamp) (step, Code) 
 
 // checkSetACL checks a setACL, in ZooKeeper's order of errors (DM-43).
 func (s *State) checkSetACL(d *draft, o *Op, sess *Session) (step, Code) {
-	if BadPath(o.Path) != "" {
+	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
 	}
 	fixed, code := FixACL(o.ACL, sess.IDs, s.Feature)
@@ -306,7 +309,7 @@ func (s *State) checkSetACL(d *draft, o *Op, sess *Session) (step, Code) {
 // checkGuard evaluates the guards that extend ZooKeeper's check. They need read
 // permission, because they reveal something about the znode.
 func (s *State) checkGuard(d *draft, o *Op, sess *Session) (step, Code) {
-	if BadPath(o.Path) != "" {
+	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
 	}
 	n, ok := d.get(o.Path)
@@ -332,9 +335,9 @@ func (s *State) checkGuard(d *draft, o *Op, sess *Session) (step, Code) {
 const MaxDeleteTree = 100_000
 
 // checkDeleteTree requires DELETE on the parent of every deleted znode. The
-// operation is always alone in its transaction, so it needs no draft.
-func (s *State) checkDeleteTree(o *Op, sess *Session) (step, Code) {
-	if !plausiblePath(o.Path) || isReserved(o.Path) {
+// operation is always alone in its transaction, so it reads the tree itself.
+func (s *State) checkDeleteTree(d *draft, o *Op, sess *Session) (step, Code) {
+	if !d.bounds.plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
 	}
 	parent := s.nodes.get(ParentPath(o.Path))

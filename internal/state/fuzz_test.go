@@ -356,7 +356,7 @@ func FuzzPath(f *testing.F) {
 		if got := BadPath(p) == ""; got != want {
 			t.Fatalf("%q: %v, want %v", p, got, want)
 		}
-		if want && (!plausiblePath(p) || p != "/" && joinPath(ParentPath(p), BaseName(p)) != p || !Within(ParentPath(p), p)) {
+		if want && (!Usual.plausiblePath(p) || p != "/" && joinPath(ParentPath(p), BaseName(p)) != p || !Within(ParentPath(p), p)) {
 			t.Fatalf("%q: parent %q, name %q", p, ParentPath(p), BaseName(p))
 		}
 		if n, ok := Sequence(p); ok && (n < 0 || !strings.HasSuffix(p, fmt.Sprint(n))) {

@@ -3,14 +3,12 @@
 package state
 
 import (
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 )
 
-// Limits on what a path may be. They bound what one request can cost on every member.
+// The usual limits on a path. They bound what one request can cost on every member.
 const (
 	maxPathBytes = 16 << 10
 	maxPathDepth = 512
@@ -20,60 +18,14 @@ const (
 // each 512 bytes, so that the same limit bounds memory too.
 func Weight(path string) int { return 1 + len(path)/512 }
 
-// BadPath says what is wrong with path, or nothing.
-func BadPath(path string) string {
-	switch {
-	case path == "":
-		return "path is empty"
-	case path[0] != '/':
-		return "path does not start with /"
-	case path == "/":
-		return ""
-	case path[len(path)-1] == '/':
-		return "path ends with /"
-	case len(path) > maxPathBytes:
-		return "path is longer than " + strconv.Itoa(maxPathBytes) + " bytes"
-	}
-	depth, start := 0, 1
-	for i := 1; i <= len(path); {
-		for i < len(path) && path[i] > '/' && path[i] < 0x7f { // most characters
-			i++
-		}
-		if i == len(path) || path[i] == '/' {
-			switch path[start:i] {
-			case "":
-				return "path has an empty segment"
-			case ".", "..":
-				return "path has a relative segment"
-			}
-			if depth++; depth > maxPathDepth {
-				return "path is deeper than " + strconv.Itoa(maxPathDepth)
-			}
-			i++
-			start = i
-			continue
-		}
-		r, n := rune(path[i]), 1
-		if r >= utf8.RuneSelf {
-			r, n = utf8.DecodeRuneInString(path[i:])
-		}
-		if r == utf8.RuneError && n == 1 {
-			return "path is not valid UTF-8"
-		}
-		// ZooKeeper tests UTF-16 units, so it also rejects every character that
-		// needs surrogates (DM-4).
-		if r < 0x20 || r >= 0x7f && r <= 0x9f || r >= 0xd800 && r <= 0xf8ff || r >= 0xfff0 {
-			return fmt.Sprintf("%U is not allowed in a path", r)
-		}
-		i += n
-	}
-	return ""
-}
+// BadPath says what is wrong with path within the usual bounds, or nothing.
+func BadPath(path string) string { return Usual.BadPath(path) }
 
 // plausiblePath is the weak check that create and delete make first, so that
 // their errors come in ZooKeeper's order (DM-6).
-func plausiblePath(path string) bool {
-	return strings.IndexByte(path, '/') >= 0 && strings.IndexByte(path, 0) < 0 && len(path) <= maxPathBytes
+func (b Bounds) plausiblePath(path string) bool {
+	most, _ := b.path()
+	return strings.IndexByte(path, '/') >= 0 && strings.IndexByte(path, 0) < 0 && len(path) <= most
 }
 
 // ParentPath returns everything before the last slash; the root's children have parent "/".
@@ -131,6 +83,30 @@ func Sequence(path string) (seq int64, ok bool) {
 	seq, err := strconv.ParseInt(digits, 10, 64)
 	return seq, err == nil
 }
+
+// Lengths counts the long paths of a set by their length. Looking up every
+// ancestor of a deep path would hash quadratically many bytes, and MayHave rules
+// out nearly all of them. The zero value is an empty set.
+type Lengths struct{ counts map[int]int }
+
+// shortPath is the length up to which a lookup costs too little to avoid.
+const shortPath = 256
+
+// Add notes that the set has gained a path, or lost it if by is -1.
+func (l *Lengths) Add(path string, by int) {
+	if len(path) <= shortPath {
+		return
+	}
+	if l.counts == nil {
+		l.counts = map[int]int{}
+	}
+	if l.counts[len(path)] += by; l.counts[len(path)] == 0 {
+		delete(l.counts, len(path))
+	}
+}
+
+// MayHave is false only for a path that is not in the set.
+func (l *Lengths) MayHave(path string) bool { return len(path) <= shortPath || l.counts[len(path)] > 0 }
 
 // Trail caches which ancestors of the last path, and the path itself, are in a
 // set. Large requests visit the tree in order, so each directory is looked up

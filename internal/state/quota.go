@@ -81,17 +81,24 @@ func (t *tree) quotaOf(path string) (root string, ok bool) {
 	if len(t.quotas) == 0 || Within(QuotaPath, path) {
 		return "", false
 	}
-	if in := t.covered.Follow(path, func(path string) bool { return t.quotas[path] }); len(in) > 0 {
+	if in := t.covered.Follow(path, t.hasQuota); len(in) > 0 {
 		return path[:in[len(in)-1]], true
 	}
 	return "", false
 }
 
+func (t *tree) hasQuota(path string) bool { return t.lengths.MayHave(path) && t.quotas[path] }
+
 // setQuota notes whether there is a quota on a path.
 func (t *tree) setQuota(path string, limited bool) {
-	if t.covered = (Trail{}); limited {
+	if t.covered = (Trail{}); limited == t.quotas[path] {
+		return
+	}
+	if limited {
+		t.lengths.Add(path, 1)
 		t.quotas[path] = true
 	} else {
+		t.lengths.Add(path, -1)
 		delete(t.quotas, path)
 	}
 }

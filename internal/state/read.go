@@ -49,7 +49,7 @@ func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 
 // Limits returns the deepest path at or above path that has a quota, and what that says.
 func (t *tree) Limits(path string) (root, text string) {
-	for !t.quotas[path] && path != "/" { // quotaOf updates a cache, so readers cannot use it
+	for !t.hasQuota(path) && path != "/" { // quotaOf updates a cache, so readers cannot use it
 		path = ParentPath(path)
 	}
 	if n := t.nodes.get(QuotaPath + path + "/" + LimitsName); n != nil {

@@ -133,7 +133,8 @@ func (s *State) restore(q *Request) Code {
 	}
 	s.staged = nil
 	b, err := g.state()
-	if err != nil || b.oversize && s.Feature < formatForgetting { // as earlier releases answer
+	if err != nil || b.oversize && s.Feature < formatForgetting ||
+		b.longPath != "" && s.Feature < FormatLarge { // as earlier releases answer
 		return ErrDataInconsistency
 	}
 	if b.Feature > s.Feature { // some member may not know that format yet
@@ -184,7 +185,7 @@ func (s *State) adopt(b *State) {
 		b.close(sess)
 	}
 	b.writeConfigNode()
-	b.Changes, b.Ended, b.OverSoft = nil, nil, ""
+	b.Changes, b.Ended, b.OverSoft, b.longPath = nil, nil, "", ""
 	b.Replaced = &old
 	*s = *b
 }

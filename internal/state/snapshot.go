@@ -498,6 +498,10 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 // before format 6 refuse as too large.
 func (s *State) Oversize() bool { return s.oversize }
 
+// LongPath returns a path that was read into the state, and that releases before
+// FormatLarge refuse. It is "" if there was none.
+func (s *State) LongPath() string { return s.longPath }
+
 // ReadBackup is ReadSnapshot for a stream that has nothing else.
 func ReadBackup(r io.Reader) (*State, error) {
 	s, err := ReadSnapshot(r)
@@ -511,10 +515,13 @@ func ReadBackup(r io.Reader) (*State, error) {
 }
 
 // canLink returns why a znode from a snapshot cannot be put into the tree, or
-// "".
+// "". It notes a path that needs FormatLarge.
 func (s *State) canLink(n *Znode) string {
-	if why := BadPath(n.Path()); why != "" {
-		return why
+	if BadPath(n.Path()) != "" {
+		if why := Wide.BadPath(n.Path()); why != "" {
+			return why
+		}
+		s.longPath = n.Path()
 	}
 	switch {
 	case s.nodes.get(n.Path()) != nil:

@@ -48,6 +48,7 @@ type State struct {
 	Feature  uint64   // the format it is at: it never goes back
 	staged   *staging // a backup on its way; nil otherwise, and whenever a snapshot is taken
 	oversize bool     // it was read from a snapshot that earlier releases refuse
+	longPath string   // one beyond the usual bounds, in the snapshot or records that it was read from
 	sought   Session  // Apply's key in sessions; Session allocates one for each call
 	op       [1]Op    // where Apply decodes a request of one operation
 
@@ -196,6 +197,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	q, ok := readRequest(raw, s.op[:])
 	if !ok || q.Kind == ReqNumbered && s.Feature < FormatClients ||
 		s.Feature < FormatClaims && HasClaim(q.Ops) ||
+		s.Feature < FormatLarge && q.Bounds == Wide ||
 		s.Feature < FormatAdvance && HasAdvance(q.Ops) { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
 	}
@@ -204,8 +206,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	case ReqOpen:
 		out.Code, out.ID = s.open(&q, from)
 	case ReqLocal:
-		if out.Code = ErrTooLarge; Fit(q.IDs) {
-			out.Steps, out.Code = s.txn(q.Ops, &Session{IDs: q.IDs}, st)
+		if out.Code = ErrTooLarge; q.Bounds.Fit(q.IDs) {
+			out.Steps, out.Code = s.txn(q.Ops, q.Bounds, &Session{IDs: q.IDs}, st)
 		}
 	case ReqMember:
 		if out.Code = s.recordMember(q.Member); out.Code == 0 {
@@ -241,7 +243,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		}
 		switch q.Kind {
 		case ReqTxn:
-			out.Steps, out.Code = s.txn(q.Ops, sess, st)
+			out.Steps, out.Code = s.txn(q.Ops, q.Bounds, sess, st)
 		case ReqNumbered:
 			out.Steps, out.Code = sess.numberedTxn(s, &q, st)
 		case ReqClose:
@@ -262,7 +264,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 			changed.Killed = true
 			s.sessions.ReplaceOrInsert(&changed)
 		case ReqAttach:
-			if !Fit(q.IDs) {
+			if !q.Bounds.Fit(q.IDs) {
 				out.Code = ErrTooLarge
 				break
 			}
@@ -287,8 +289,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 			out.ID = sess.ID
 		case ReqAuth:
 			changed := *sess
-			changed.IDs = Joined(sess.IDs, q.IDs)
-			if !Fit(changed.IDs) {
+			changed.IDs = q.Bounds.Joined(sess.IDs, q.IDs)
+			if !q.Bounds.Fit(changed.IDs) {
 				out.Code = ErrTooLarge
 				break
 			}
@@ -311,16 +313,11 @@ func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	return q.AttachZxid == sess.AttachZxid && (q.AttachZxid != 0 || from == sess.Member)
 }
 
-// Limits on a session's identities, so that its record stays small.
+// The usual limits on a session's identities, so that its record stays small.
 const (
 	MaxIdentities    = 256
 	MaxIdentityBytes = 64 << 10 // of all of them
 )
-
-// Fit reports whether a session may have so many identities.
-func Fit(ids []Identity) bool {
-	return len(ids) <= MaxIdentities && IdentityBytes(ids) <= MaxIdentityBytes
-}
 
 // IdentityBytes is what identities count towards their limit.
 func IdentityBytes(ids []Identity) (size int) {
@@ -332,10 +329,11 @@ func IdentityBytes(ids []Identity) (size int) {
 
 // Joined returns have with the new identities of more added. It stops once
 // there are too many to fit, and changes neither list.
-func Joined(have, more []Identity) []Identity {
+func (b Bounds) Joined(have, more []Identity) []Identity {
+	most, _ := b.Identities()
 	have = slices.Clip(have)
 	for _, id := range more {
-		if len(have) > MaxIdentities {
+		if len(have) > most {
 			break
 		}
 		if !slices.Contains(have, id) {
@@ -354,7 +352,7 @@ const LocalID SessionID = 2 << 56
 // and its AttachZxid of 0, so the requests that its member has already sent stay
 // valid (SS-23, SS-24).
 func (s *State) open(q *Request, from string) (Code, SessionID) {
-	if !Fit(q.IDs) {
+	if !q.Bounds.Fit(q.IDs) {
 		return ErrTooLarge, 0
 	}
 	if s.Lapsing() > 0 {
@@ -491,8 +489,8 @@ func (s *State) unlinkBelow(p *Znode) {
 }
 
 // txn performs all steps or none.
-func (s *State) txn(ops []Op, sess *Session, st Stamp) ([]Result, Code) {
-	d := draft{tree: s.tree}
+func (s *State) txn(ops []Op, bounds Bounds, sess *Session, st Stamp) ([]Result, Code) {
+	d := draft{tree: s.tree, bounds: bounds}
 	if len(ops) > 1 || HasClaim(ops) {
 		d.overlay = make(map[string]*draftNode, len(ops))
 	}

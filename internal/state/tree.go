@@ -28,6 +28,7 @@ type tree struct {
 	owned    map[SessionID]*btree.BTreeG[*Znode] // the ephemerals of each session, by path
 	reapable *btree.BTreeG[*Znode]               // what may be reaped, by path
 	quotas   map[string]bool                     // paths with a limits znode (DM-72)
+	lengths  Lengths                             // of quotas
 	covered  Trail                               // of quotas
 	acls     map[string]*AccessList              // equal lists are shared
 

@@ -29,9 +29,10 @@ type entry struct {
 
 // list maps paths to the entries on them, the oldest first.
 type list struct {
-	at    map[string]*chain
-	above state.Trail // of at
-	dirs  *watchedDirs
+	at      map[string]*chain
+	lengths state.Lengths // of at
+	above   state.Trail   // of at
+	dirs    *watchedDirs
 }
 
 // chain has the entries of one path.
@@ -46,6 +47,7 @@ func (l *list) add(e *entry) {
 		c = &chain{}
 		l.at[e.path] = c
 		l.above = state.Trail{}
+		l.lengths.Add(e.path, 1)
 		l.dirs.changed(e.path, 1)
 	}
 	e.list, e.prev = l, c.last
@@ -72,6 +74,7 @@ func (l *list) remove(e *entry) {
 	if c.first == nil {
 		delete(l.at, e.path)
 		l.above = state.Trail{}
+		l.lengths.Add(e.path, -1)
 		l.dirs.changed(e.path, -1)
 	}
 	e.list, e.prev, e.next = nil, nil, nil
@@ -82,7 +85,7 @@ func (l *list) trail(path string) []int {
 	if len(l.at) == 0 {
 		return nil
 	}
-	return l.above.Follow(path, func(path string) bool { return l.at[path] != nil })
+	return l.above.Follow(path, func(path string) bool { return l.lengths.MayHave(path) && l.at[path] != nil })
 }
 
 // watchedDirs knows in which directories something is watched. When a large

@@ -115,6 +115,8 @@ func (r *Receiver) remove(e *entry) {
 
 // Watcher is a session as the Table sees it. The Table's lock guards it.
 type Watcher struct {
+	Bounds state.Bounds // of the paths that can fire; set before the Watcher is in use
+
 	id    state.SessionID
 	limit int
 	ids   *atomic.Pointer[[]state.Identity]

@@ -86,7 +86,7 @@ func (t *Table) Resume(
 			if more = ok; missed != 0 {
 				r.Sink.Send(Event{Type: missed, Path: path, Zxid: -1})
 			} else if ok {
-				t.addLocked(w, r, Path(path), kind)
+				t.addLocked(w, r, w.Path(path), kind)
 			}
 		}
 	}

@@ -53,8 +53,8 @@ const neverFires = "!"
 // accepts a watch on any text (WT-5). On an invalid path it can never fire, but
 // the client may check or remove it. A hash is enough for that, and stays small
 // if the path has a megabyte.
-func Path(path string) string {
-	if state.BadPath(path) == "" {
+func (w *Watcher) Path(path string) string {
+	if w.Bounds.BadPath(path) == "" {
 		return path
 	}
 	sum := sha256.Sum256([]byte(path))

@@ -101,9 +101,9 @@ func Reject(op, path string, code state.Code, why string) error {
 	return &Error{Op: op, Path: path, Code: code, Err: Reason(why)}
 }
 
-// TooLarge returns an ErrTooLarge whose reason has a size and its limit.
-func TooLarge(op, path, format string, size, limit int) error {
-	return Reject(op, path, state.ErrTooLarge, fmt.Sprintf(format, size, limit))
+// TooLarge returns an ErrTooLarge whose reason has sizes and their limits.
+func TooLarge(op, path, format string, numbers ...any) error {
+	return Reject(op, path, state.ErrTooLarge, fmt.Sprintf(format, numbers...))
 }
 
 // AtMost returns the reason for a limit that was reached.

@@ -8,9 +8,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/wire"
 )
 
@@ -87,4 +91,73 @@ func TestServeChoosesErrorCodes(t *testing.T) {
 		t.Errorf("reconfig: %v", err)
 	}
 	p.awaitStderr("refused with code -6")
+}
+
+// Long and deep paths, long ACLs and many identities need no flag. Such a tree
+// is migrated, also from ZooKeeper and with a value of its jute.maxbuffer.
+func TestServeTakesZooKeepersLargestTrees(t *testing.T) {
+	t.Parallel()
+	_, source := serve(t, "--max-request-bytes", "4MiB")
+	want := fillWithLargest(t, source)
+	if testsize.Long() && zookeeper.Installed() == nil {
+		s, err := zookeeper.Start(t.Context(), zookeeper.Options{Properties: []string{"jute.maxbuffer=4194304"}})
+		must(t, err)
+		defer s.Stop()
+		source = s.Addr
+		fillWithLargest(t, source)
+	}
+	_, target := serve(t, "--max-request-bytes", "4MiB")
+	if r := zkctl(t, "", "--server", target, "--timeout", "30s", "--max-request-bytes", "4MiB", "migrate", "--from", source); r.code != 0 {
+		t.Fatalf("%d: %.500s", r.code, r.err)
+	}
+	saved := zkctl(t, "", "--server", target, "--timeout", "30s", "backup", "-") // its paths do not fit into one request
+	b, err := backup.Read(strings.NewReader(saved.out))
+	if err != nil {
+		t.Fatalf("%.500v: %.500s", err, saved.err)
+	}
+	got := 0
+	for _, r := range b.Records()[1:] { // after the root
+		got += len(r.Path) + len(r.Data) + len(r.ACL)
+	}
+	if got != want {
+		t.Errorf("the copy has the size %d, want %d", got, want)
+	}
+}
+
+// fillWithLargest exceeds a library's default limits. It returns the sum of the
+// lengths of all paths, data and ACLs.
+func fillWithLargest(t *testing.T, addr string) (size int) {
+	cfg := wire.ClientConfig{Servers: []string{addr}, Timeout: 30 * time.Second, MaxFrame: 4 << 20}
+	for i := range 300 {
+		cfg.Auth = append(cfg.Auth, zk.Auth{Scheme: "digest", Cred: fmt.Append(nil, "user", i, ":secret")})
+	}
+	c, err := wire.Dial(t.Context(), cfg)
+	must(t, err)
+	defer c.Close()
+	var ops []wire.Op
+	add := func(path string, data int, acl []zk.ACL) {
+		ops, size = append(ops, wire.OpCreate(path, make([]byte, data), zk.Persistent).WithACL(acl...)), size+len(path)+data+len(acl)
+	}
+	acl := zk.OpenACL()
+	for i := range 5000 {
+		acl = append(acl, zk.ACL{Perm: zk.PermRead, Scheme: "ip", ID: fmt.Sprintf("10.0.%d.%d", i>>8, i&255)})
+	}
+	add("/acl", 0, acl)
+	add("/value", 2<<20, zk.OpenACL())
+	for depth := range 520 {
+		add(strings.Repeat("/x", depth+1), 0, zk.OpenACL())
+	}
+	long := strings.Repeat("x", 600_000)
+	add("/a"+long, 0, zk.OpenACL())
+	add("/b"+long, 0, zk.OpenACL())
+	_, _, created, err := c.ExistsW(t.Context(), "/b"+long)
+	must(t, err)
+	_, err = c.Txn(t.Context(), ops...)
+	must(t, err)
+	select {
+	case <-created:
+	case <-time.After(waitTimeout):
+		t.Error("the watch on a long path does not fire")
+	}
+	return size
 }

@@ -65,6 +65,7 @@ func (l *Limits) limitMember(cfg *zk.Config) {
 	cfg.MaxDataBytes, cfg.MaxQueuedBytes = int64(l.DataBytes), queuedWrites
 	cfg.MaxEphemerals = cmp.Or(l.Ephemerals, anyNumber)
 	cfg.MaxValueSize = int(min(max(l.RequestBytes, usualValue), largestValue))
+	cfg.ZooKeeperLimits = true
 }
 
 // forPort returns the limits that the client port enforces.

@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+func listenerDo(ctx context.Context, l *zk.Listener, ops ...zk.Op) error {
+	return (<-l.Go(ctx, nil, ops...).Done).Error
+}
+
+func saslList(entries int) []zk.ACL {
+	list := []zk.ACL{world(zk.PermAll)}
+	for len(list) < entries {
+		list = append(list, zk.ACL{Perm: zk.PermRead, Scheme: "sasl", ID: fmt.Sprint(len(list))})
+	}
+	return list
+}
+
+// With the setting a listener has ZooKeeper's limits, and a Session keeps its
+// own. Members without the setting apply the same (DM-136).
+func TestZooKeeperLimitsHoldForListeners(t *testing.T) {
+	cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) { cfg.ZooKeeperLimits = i == 0 }}
+	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
+		long := "/" + strings.Repeat("x", 1<<20-1)
+		must(t, listenerDo(ctx, s.Listener(), node(long)))
+		must(t, listenerDo(ctx, s.Listener(), node("/acl").WithACL(saslList(1<<16)...)))
+		must(t, s.Listener().AddAuth(ctx, users(4096)...))
+
+		wants(t, listenerDo(ctx, s.Listener(), node(long+"x")), zk.ErrBadArguments)
+		wants(t, listenerDo(ctx, s.Listener(), node("/more").WithACL(saslList(1<<16+1)...)), zk.ErrTooLarge)
+		wants(t, s.Listener().AddAuth(ctx, auth("sasl", "more")), zk.ErrTooLarge)
+		wants(t, s.Delete(ctx, long, zk.AnyVersion), zk.ErrBadArguments)
+		wants(t, second(s.SetACL(ctx, "/acl", saslList(1025), zk.AnyVersion)), zk.ErrTooLarge)
+		wants(t, listenerDo(ctx, other.Listener(), zk.OpDelete(long, zk.AnyVersion)), zk.ErrBadArguments)
+		wants(t, other.Listener().AddAuth(ctx, users(257)...), zk.ErrTooLarge)
+
+		var backup bytes.Buffer
+		must(t, second(c.Member(1).Backup(ctx, &backup)))
+		must(t, listenerDo(ctx, s.Listener(), zk.OpDelete(long, zk.AnyVersion)))
+		must(t, c.Member(1).Restore(ctx, &backup))
+		must(t, c.Crash(1))
+		must(t, c.Restart(ctx, 1))
+		other = session(t, ctx, c.Member(1))
+		if _, found, _, err := other.Listener().Stat(ctx, long, false); !found {
+			t.Errorf("the long path is gone: %v", err)
+		}
+		if list, _, err := other.GetACL(ctx, "/acl"); len(list) != 1<<16 {
+			t.Errorf("%d entries, %v", len(list), err)
+		}
+	})
+}
+
+// A local session keeps its many identities when it is upgraded.
+func TestZooKeeperLimitsHoldForLocalSessions(t *testing.T) {
+	ctx, m, _ := single(t, zk.Config{ZooKeeperLimits: true})
+	s, err := m.LocalSession(zk.SessionConfig{})
+	must(t, err)
+	must(t, s.Listener().AddAuth(ctx, users(300)...))
+	must(t, listenerDo(ctx, s.Listener(), node("/local")))
+	must(t, s.Listener().Upgrade(ctx))
+	must(t, listenerDo(ctx, s.Listener(), zk.OpCreate("/upgraded", nil, zk.Ephemeral)))
+}
+
+// A member of an earlier release could not read a snapshot with a long path, so
+// neither a write nor a restore makes one.
+func TestZooKeeperLimitsNeedTheUpgrade(t *testing.T) {
+	long := "/" + strings.Repeat("x", 16<<10)
+	var backup bytes.Buffer
+	ctx, m, s := single(t, zk.Config{ZooKeeperLimits: true})
+	must(t, listenerDo(ctx, s.Listener(), node(long)))
+	must(t, second(m.Backup(ctx, &backup)))
+
+	var old atomic.Pointer[string]
+	old.Store(new("m1"))
+	cfg := zktest.Config{
+		NonVoters: 1, Base: zk.Config{ZooKeeperLimits: true},
+		Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} },
+	}
+	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := session(t, ctx, c.Member(0)).Listener()
+		wants(t, listenerDo(ctx, l, node(long)), zk.ErrBadArguments)
+		wants(t, l.AddAuth(ctx, users(257)...), zk.ErrTooLarge)
+		wants(t, c.Member(0).Restore(ctx, &backup), zk.ErrUnimplemented)
+		old.Store(nil)
+		must(t, c.Crash(1))
+		must(t, c.Restart(ctx, 1))
+		eventually(t, "the format stays", func() bool { return listenerDo(ctx, l, node(long)) == nil })
+	})
+}

@@ -220,11 +220,6 @@ func (g *ensembleCommands) reconfigure(
 }
 
 func (g *ensembleCommands) membersCommand() *cobra.Command {
-	list := func(ctx context.Context, c *tree.Client) ([]configMember, error) {
-		text, _, err := c.Config(ctx)
-		list, _ := parseConfig(text)
-		return list, err
-	}
 	cmd := &cobra.Command{
 		Use:   "members",
 		Short: "List, add, remove, promote or demote members",
@@ -235,26 +230,42 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		Example: "  zkctl members\n" +
 			"  zkctl members remove c --auth digest:super:secret",
 		Args: arguments(0, 0),
-		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
-			members, err := list(ctx, c)
-			if err != nil {
-				return err
-			}
-			if g.out.format == "json" {
-				return g.out.printJSON(append([]configMember{}, members...))
-			}
-			if len(members) == 0 {
-				g.out.Notef("a standalone server has no member list")
-			}
-			return g.out.table("ID\tROLE\tMEMBERS AT\tCLIENTS AT", func(w *tabwriter.Writer) {
-				for _, m := range members {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.ID, m.Role, m.Addr, orDash(m.Clients))
-				}
-			})
-		}),
+		RunE: g.conn.connected(g.printMembers),
 	}
+	cmd.AddCommand(g.addMemberCommand(),
+		g.changeMemberCommand("remove", "Remove a member", g.remove),
+		g.changeMemberCommand("promote", "Promote an observer", g.promote),
+		g.changeMemberCommand("demote", "Make a voter an observer", g.demote))
+	return cmd
+}
+
+func listMembers(ctx context.Context, c *tree.Client) ([]configMember, error) {
+	text, _, err := c.Config(ctx)
+	list, _ := parseConfig(text)
+	return list, err
+}
+
+func (g *ensembleCommands) printMembers(ctx context.Context, c *tree.Client, _ []string) error {
+	members, err := listMembers(ctx, c)
+	if err != nil {
+		return err
+	}
+	if g.out.format == "json" {
+		return g.out.printJSON(append([]configMember{}, members...))
+	}
+	if len(members) == 0 {
+		g.out.Notef("a standalone server has no member list")
+	}
+	return g.out.table("ID\tROLE\tMEMBERS AT\tCLIENTS AT", func(w *tabwriter.Writer) {
+		for _, m := range members {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.ID, m.Role, m.Addr, orDash(m.Clients))
+		}
+	})
+}
+
+func (g *ensembleCommands) addMemberCommand() *cobra.Command {
 	var observer bool
-	add := &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "add [--observer] ID=HOST:PORT",
 		Short: "Add a member",
 		Long: "Add a member at the address where the others reach it. It must be running, " +
@@ -264,79 +275,101 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 			"  zkctl members add --observer e=10.0.0.5:7001",
 		Args: arguments(1, 1),
 		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
-			id, addr, ok := strings.Cut(args[0], "=")
-			addr, client, _ := strings.Cut(addr, ";")
-			// One port, as zk's members have.
-			if host, port, err := net.SplitHostPort(addr); err == nil && ok && host != "" {
-				n, err := strconv.ParseUint(port, 10, 16)
-				if err != nil || n == 0 {
-					return exit.Usagef("%s has no port between 1 and 65535", addr)
-				}
-				addr += ":" + strconv.Itoa(int(n%65535)+1)
+			line, err := serverLine(args[0], observer)
+			if err != nil {
+				return err
 			}
-			if !ok || id == "" || strings.Count(addr, ":") < 2 {
-				return exit.Usagef("%q is not ID=HOST:PORT", args[0])
-			}
-			role := "participant"
-			if observer {
-				role = "observer"
-			}
-			line := "server." + id + "=" + addr + ":" + role
-			if client != "" {
-				line += ";" + client
-			}
-			return g.reconfigure(ctx, c, []string{line}, nil, nil, -1, false)
+			return g.setServer(ctx, c, line)
 		}),
 	}
-	add.Flags().BoolVar(&observer, "observer", false, "add it as an observer, without a vote")
-	change := func(use, short string,
-		do func(ctx context.Context, c *tree.Client, m configMember) error) *cobra.Command {
-		return &cobra.Command{
-			Use: use + " ID", Short: short, Args: arguments(1, 1),
-			RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
-				members, err := list(ctx, c)
-				if err != nil {
-					return err
+	cmd.Flags().BoolVar(&observer, "observer", false, "add it as an observer, without a vote")
+	return cmd
+}
+
+// serverLine turns the argument of members add into a line of the configuration.
+func serverLine(arg string, observer bool) (string, error) {
+	id, addr, ok := strings.Cut(arg, "=")
+	addr, client, _ := strings.Cut(addr, ";")
+	// One port, as zk's members have.
+	if host, port, err := net.SplitHostPort(addr); err == nil && ok && host != "" {
+		n, err := strconv.ParseUint(port, 10, 16)
+		if err != nil || n == 0 {
+			return "", exit.Usagef("%s has no port between 1 and 65535", addr)
+		}
+		addr += ":" + strconv.Itoa(int(n%65535)+1)
+	}
+	if !ok || id == "" || strings.Count(addr, ":") < 2 {
+		return "", exit.Usagef("%q is not ID=HOST:PORT", arg)
+	}
+	role := "participant"
+	if observer {
+		role = "observer"
+	}
+	line := "server." + id + "=" + addr + ":" + role
+	if client != "" {
+		line += ";" + client
+	}
+	return line, nil
+}
+
+// setServer adds the server of a line, or changes the one that has its id.
+func (g *ensembleCommands) setServer(ctx context.Context, c *tree.Client, line string) error {
+	return g.reconfigure(ctx, c, []string{line}, nil, nil, -1, false)
+}
+
+// changeMemberCommand makes a command whose argument names a present member.
+func (g *ensembleCommands) changeMemberCommand(
+	use, short string, change func(context.Context, *tree.Client, configMember) error,
+) *cobra.Command {
+	return &cobra.Command{
+		Use: use + " ID", Short: short, Args: arguments(1, 1),
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
+			members, err := listMembers(ctx, c)
+			if err != nil {
+				return err
+			}
+			for _, m := range members {
+				if m.ID == args[0] || m.Number == args[0] {
+					return change(ctx, c, m)
 				}
-				for _, m := range members {
-					if m.ID == args[0] || m.Number == args[0] {
-						return do(ctx, c, m)
-					}
-				}
-				return exit.Usagef("there is no member %q", args[0])
-			}),
-			ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) ([]string,
-				cobra.ShellCompDirective) {
-				var ids []string
-				ctx, cancel, c, err := g.conn.dial(contextOf(cmd))
-				if err == nil && len(args) == 0 {
-					defer cancel()
-					members, _ := list(ctx, c)
-					for _, m := range members {
-						ids = append(ids, m.ID)
-					}
-				}
-				return ids, cobra.ShellCompDirectiveNoFileComp
-			},
+			}
+			return exit.Usagef("there is no member %q", args[0])
+		}),
+		ValidArgsFunction: g.completeMember,
+	}
+}
+
+func (g *ensembleCommands) completeMember(
+	cmd *cobra.Command, args []string, _ string,
+) (ids []string, _ cobra.ShellCompDirective) {
+	ctx, cancel, c, err := g.conn.dial(contextOf(cmd))
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	defer cancel()
+	if len(args) == 0 {
+		members, _ := listMembers(ctx, c)
+		for _, m := range members {
+			ids = append(ids, m.ID)
 		}
 	}
-	cmd.AddCommand(add,
-		change("remove", "Remove a member", func(ctx context.Context, c *tree.Client, m configMember) error {
-			return g.reconfigure(ctx, c, nil, []string{m.Number}, nil, -1, false)
-		}),
-		change("promote", "Promote an observer", func(ctx context.Context, c *tree.Client, m configMember) error {
-			if m.Role != "observer" {
-				return exit.Usagef("%s is already a voter", m.ID)
-			}
-			return g.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil,
-				-1, false)
-		}),
-		change("demote", "Make a voter an observer", func(ctx context.Context, c *tree.Client, m configMember) error {
-			if m.Role == "observer" {
-				return exit.Usagef("%s is already an observer", m.ID)
-			}
-			return g.reconfigure(ctx, c, []string{strings.Replace(m.line, ":participant", ":observer", 1)}, nil, nil,
-				-1, false)
-		}))
-	return cmd
+	return ids, cobra.ShellCompDirectiveNoFileComp
+}
+
+func (g *ensembleCommands) remove(ctx context.Context, c *tree.Client, m configMember) error {
+	return g.reconfigure(ctx, c, nil, []string{m.Number}, nil, -1, false)
+}
+
+func (g *ensembleCommands) promote(ctx context.Context, c *tree.Client, m configMember) error {
+	if m.Role != "observer" {
+		return exit.Usagef("%s is already a voter", m.ID)
+	}
+	return g.setServer(ctx, c, strings.Replace(m.line, ":observer", ":participant", 1))
+}
+
+func (g *ensembleCommands) demote(ctx context.Context, c *tree.Client, m configMember) error {
+	if m.Role == "observer" {
+		return exit.Usagef("%s is already an observer", m.ID)
+	}
+	return g.setServer(ctx, c, strings.Replace(m.line, ":participant", ":observer", 1))
 }

@@ -124,8 +124,6 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 		return err
 	}
 	f.certs.Start(log)
-	idle := time.NewTicker(certs.IdleCheckInterval)
-	defer idle.Stop()
 	if !f.awaitStandalone(ctx, log) {
 		return nil
 	}
@@ -134,26 +132,8 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	failed := make(chan error, 2*len(list))
-	running := len(list)
-	for _, s := range list {
-		serve := s.server.Serve
-		if s.secure != nil {
-			running++
-			go func() { failed <- s.server.ServeTLS(s.secure) }()
-		} else if s.server.TLS != nil && !f.PlainToo {
-			serve = s.server.ServeTLS
-		}
-		go func() { failed <- serve(s.client) }()
-	}
-	defer func() {
-		err = errors.Join(err, shutdown(list))
-		for range running {
-			if e := <-failed; !errors.Is(e, wire.ErrServerClosed) && !errors.Is(e, zk.ErrClosed) {
-				err = errors.Join(err, e)
-			}
-		}
-	}()
+	ports := servePorts(list)
+	defer func() { err = errors.Join(err, shutdown(list), ports.wait()) }()
 
 	page := ""
 	if f.AdminAddr != "" {
@@ -165,17 +145,24 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 		page = " admin=http://" + c.listen.Addr().String() + "/"
 	}
 
-	ready := make(chan error, 1)
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go f.watchList(waiting, list[0].member, changed, log)
+	ready := f.whenReady(waiting, list, log)
+	return f.supervise(ctx, ports, ready, func() { fmt.Fprintln(out, f.readyLine(list)+page) })
+}
+
+// whenReady returns a channel that gets nil once all instances serve, or the reason
+// why one cannot. It gets nothing if a member stops, because its port reports why.
+func (f *Config) whenReady(ctx context.Context, list []*instance, log *slog.Logger) <-chan error {
+	ready := make(chan error, 1)
 	go func() {
 		for _, s := range list {
-			err := f.hold.await(waiting, s, log)
+			err := f.hold.await(ctx, s, log)
 			if err == nil {
-				err = s.advertise(waiting)
+				err = s.advertise(ctx)
 			}
-			if s.member.Err() != nil { // the member has stopped, and its port reports why
+			if s.member.Err() != nil {
 				return
 			}
 			if err != nil {
@@ -185,6 +172,13 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 		}
 		ready <- nil
 	}()
+	return ready
+}
+
+// supervise returns when ctx is canceled, a port stops, or ready has an error.
+func (f *Config) supervise(ctx context.Context, ports *clientPorts, ready <-chan error, onReady func()) error {
+	idle := time.NewTicker(certs.IdleCheckInterval)
+	defer idle.Stop()
 	for {
 		select {
 		case err := <-ready:
@@ -194,10 +188,10 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 			case err != nil:
 				return err
 			}
-			fmt.Fprintln(out, f.readyLine(list)+page)
-		case err := <-failed:
+			onReady()
+		case err := <-ports.stopped:
 			// A member of a dev cluster was removed.
-			if running--; running > 0 && f.DevCluster > 0 && errors.Is(err, zk.ErrNotMember) {
+			if ports.running--; ports.running > 0 && f.DevCluster > 0 && errors.Is(err, zk.ErrNotMember) {
 				continue
 			}
 			if errors.Is(err, zk.ErrNotMember) {
@@ -210,6 +204,42 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 			return nil
 		}
 	}
+}
+
+// clientPorts are the goroutines that accept clients.
+type clientPorts struct {
+	stopped chan error // gets the result of each
+	running int        // how many results have not been received
+}
+
+func servePorts(list []*instance) *clientPorts {
+	p := &clientPorts{stopped: make(chan error, 2*len(list)), running: len(list)}
+	for _, s := range list {
+		if s.secure != nil {
+			p.running++
+			go func() { p.stopped <- s.server.ServeTLS(s.secure) }()
+		}
+		go func() { p.stopped <- s.serve(s.server, s.client) }()
+	}
+	return p
+}
+
+// serve accepts clients on l, with TLS if the client port requires that.
+func (s *instance) serve(server *wire.Server, l net.Listener) error {
+	if s.secure == nil && server.TLS != nil && !server.OnePort {
+		return server.ServeTLS(l)
+	}
+	return server.Serve(l)
+}
+
+// wait returns the failures of the ports that still ran at the shutdown.
+func (p *clientPorts) wait() (err error) {
+	for range p.running {
+		if e := <-p.stopped; !errors.Is(e, wire.ErrServerClosed) && !errors.Is(e, zk.ErrClosed) {
+			err = errors.Join(err, e)
+		}
+	}
+	return err
 }
 
 // advertise waits until the instance is ready, and then publishes its client

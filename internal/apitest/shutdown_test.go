@@ -52,3 +52,31 @@ func TestShutdownReportsALostVote(t *testing.T) {
 		}
 	})
 }
+
+// An observer without a disk waits for the end of an election, so that it is not
+// left in the list. It does not wait for voters that are gone.
+func TestShutdownLeavesDuringAnElection(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{Voters: 3}, NonVoters: 2}
+	cfg.Configure = func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
+	bubble(t, 5, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		must(t, c.Quiesce(ctx))
+		for i := range 3 { // the voters reach only the observers
+			c.Network().Cut(zktest.Name(i), zktest.Name((i+1)%3))
+			c.Network().Cut(zktest.Name((i+1)%3), zktest.Name(i))
+		}
+		time.AfterFunc(10*time.Second, c.Heal)
+		must(t, c.Member(3).Shutdown(ctx))
+		must(t, c.Member(0).Ready(ctx))
+		if list, err := c.Member(0).Members(ctx); err != nil || len(list) != 4 {
+			t.Errorf("%+v, %v", list, err)
+		}
+
+		must(t, c.Crash(0))
+		must(t, c.Crash(1))
+		began := time.Now()
+		must(t, c.Member(4).Shutdown(ctx))
+		if took := time.Since(began); took > 10*time.Second {
+			t.Errorf("without a quorum it takes %v to stop", took)
+		}
+	})
+}

@@ -153,7 +153,15 @@ func (m *Membership) SetStopping(stopping bool) {
 func (m *Membership) Depart(ctx context.Context, durable bool) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	n, d := m.node, autopilot.Departure{ID: m.node.cfg.ID, Durable: durable}
+	err := m.handOverVote(ctx, autopilot.Departure{ID: m.node.cfg.ID, Durable: durable})
+	if err == nil && !durable {
+		m.leaveThroughElections(ctx)
+	}
+	return err
+}
+
+func (m *Membership) handOverVote(ctx context.Context, d autopilot.Departure) error {
+	n := m.node
 	var why error
 	for attempt := 0; n.lastIndex() > 0; attempt++ {
 		err := m.tryDepart(ctx, d)
@@ -184,18 +192,36 @@ func (m *Membership) tryDepart(ctx context.Context, d autopilot.Departure) error
 		return nil // it cannot demote on request
 	case oldLeader:
 		return m.Leave(ctx)
-	case err == nil && !d.Durable:
-		m.Leave(ctx) // if this fails, the leader removes the observer an hour later
 	}
 	return err
+}
+
+// leaveThroughElections removes this member, which will not come back. It waits
+// for a leader while the voters that stay can elect one. If it fails, the leader
+// removes the observer an hour later.
+func (m *Membership) leaveThroughElections(ctx context.Context) {
+	n := m.node
+	for n.isServer(n.cfg.ID) && !n.life.wasRemoved() && ctx.Err() == nil {
+		if m.roles.Role().Leader == "" && !autopilot.CanElect(m.pollServers(ctx)) {
+			return
+		}
+		led, stop := m.roles.WhileLeaderKnown(ctx)
+		err := m.Leave(led)
+		stop()
+		if state.CodeOf(err) != state.ErrUnavailable {
+			return
+		}
+	}
 }
 
 // mayKeepVote decides without a leader whether one is worth waiting for. It is not
 // when the whole ensemble stops.
 func (m *Membership) mayKeepVote(ctx context.Context, d autopilot.Departure) bool {
-	if !m.node.isVoter(d.ID) {
-		return true
-	}
+	return !m.node.isVoter(d.ID) || !d.NeedsLeader(m.pollServers(ctx))
+}
+
+// pollServers describes the members without the help of a leader.
+func (m *Membership) pollServers(ctx context.Context) []autopilot.Server {
 	answers, failures := m.health.poll(ctx)
 	servers := m.health.describe(time.Now(), autopilot.NewHealth(m.health.lastUnreachable()), answers)
 	for i, s := range servers {
@@ -203,7 +229,7 @@ func (m *Membership) mayKeepVote(ctx context.Context, d autopilot.Departure) boo
 			servers[i].Silent = autopilot.DemoteAfter
 		}
 	}
-	return !d.NeedsLeader(servers)
+	return servers
 }
 
 // OnlyVoter reports whether no other member has a vote.

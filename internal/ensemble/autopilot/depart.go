@@ -66,6 +66,12 @@ func (d Departure) NeedsLeader(servers []Server) bool {
 	return !d.mayKeepVote(servers) || remains(true) && remains(false)
 }
 
+// CanElect reports whether a majority of the voters answers, and is not stopping.
+func CanElect(servers []Server) bool {
+	return 2*count(servers, func(s Server) bool { return s.Voter && s.staying() }) >
+		count(servers, func(s Server) bool { return s.Voter })
+}
+
 // mayKeepVote reports whether too few members remain for the vote to be worth
 // handing over.
 func (d Departure) mayKeepVote(servers []Server) bool {

@@ -83,6 +83,22 @@ var procedures = []struct {
 		o.written = nil // ZooKeeper has dropped what the standalone server had
 		zkctl(o.t, "", "--server", o.servers['1'].client, "get", "/n0").want(o.t, exit.NoNode, "")
 	}},
+	{name: "grow while the standalone server is down", always: true, play: func(o *operator) {
+		o.launch("1", "")
+		o.write()
+		o.stop("1")
+		o.launch("23", "123")
+		o.awaitServing("23")
+		zkctl(o.t, "", "--server", o.servers['2'].client, "get", "/n0").want(o.t, exit.NoNode, "")
+		o.launch("1", "123")
+		if o.refused("23", "serving an empty tree") {
+			o.replaceNewEnsemble()
+			return
+		}
+		o.awaitServing("1")
+		o.written = nil // ZooKeeper has dropped what the standalone server had
+		zkctl(o.t, "", "--server", o.servers['1'].client, "get", "/n0").want(o.t, exit.NoNode, "")
+	}},
 	{name: "back to standalone", always: true, play: func(o *operator) {
 		o.begin("123")
 		o.stop("1")
@@ -188,6 +204,7 @@ type operator struct {
 
 type listedServer struct {
 	dir, peer, election, client, admin string
+	flags                              []string // more for zkctl
 
 	stop    func()   // nil while it does not run
 	process *process // of zkctl
@@ -268,7 +285,7 @@ func (o *operator) launchZkctl(s *listedServer, myid int, lines []string) {
 	_, port, _ := strings.Cut(s.client, ":")
 	text := fmt.Sprintf("dataDir=%s\nclientPort=%s\ntickTime=500\n%s", filepath.ToSlash(data), port, strings.Join(lines, "\n"))
 	must(o.t, os.WriteFile(file, []byte(text), 0o600))
-	s.process = start(o.t, "serve", "--config", file, "--admin-addr", s.admin, "--admin-access", "operate")
+	s.process = start(o.t, append([]string{"serve", "--config", file, "--admin-addr", s.admin, "--admin-access", "operate"}, s.flags...)...)
 	s.stop = s.process.Kill
 }
 
@@ -318,6 +335,28 @@ func (o *operator) wipe() {
 	must(o.t, os.RemoveAll(filepath.Join(o.servers['3'].dir, "data")))
 	o.roll("3", "123")
 	o.awaitVoters("123")
+	o.stop("1")
+}
+
+// replaceNewEnsemble does what server 1 says, when 2 and 3 have begun without it.
+func (o *operator) replaceNewEnsemble() {
+	first := o.servers['1']
+	patiently(o.t, "server 1 names the command", func() bool {
+		said := first.process.Stderr()
+		if strings.Contains(said, "there are two ensembles") { // the others were slow to answer at its start
+			o.stop("1")
+			o.launch("1", "123")
+		}
+		return strings.Contains(said, "zkctl serve --config "+filepath.Join(first.dir, "zoo.cfg")+" --dir NEWDIR")
+	})
+	o.stop("123")
+	o.roll("1", "123")
+	for _, id := range "23" {
+		o.servers[id].flags = []string{"--dir", o.t.TempDir()}
+	}
+	o.launch("23", "123")
+	o.awaitVoters("123")
+	o.checkWrites()
 	o.stop("1")
 }
 

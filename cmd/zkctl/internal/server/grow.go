@@ -4,10 +4,13 @@ package server
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"time"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/monitor"
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
@@ -68,4 +71,23 @@ func (f *Config) clientAddrOf(s zoocfg.Server) string {
 		return ""
 	}
 	return net.JoinHostPort(host, port)
+}
+
+// explainOtherEnsemble adds the way out to an error that says that the other
+// listed servers belong to another ensemble. New servers form one if the server
+// with the data is down. The number of znodes tells the operator which to keep.
+func (f *Config) explainOtherEnsemble(ctx context.Context, err error) error {
+	if !errors.Is(err, zk.ErrClusterMismatch) || len(f.peers) == 0 {
+		return err
+	}
+	in, unread := zk.Inspect(ctx, f.Dir, nil)
+	if unread != nil {
+		return err
+	}
+	command := "zkctl serve --dir NEWDIR, and their other flags"
+	if f.ZooCfg != "" {
+		command = "zkctl serve --config " + f.ZooCfg + " --dir NEWDIR"
+	}
+	return fmt.Errorf("%w\nThis member's %d znodes are intact in %s. To serve them: stop the other ensemble's servers, "+
+		"start this one again, and then start those with %s", err, in.Znodes, f.Dir, command)
 }

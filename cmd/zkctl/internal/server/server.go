@@ -130,10 +130,10 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	hooks, changed := memberChanges()
 	list, err := f.openInstances(ctx, hooks, log)
 	if err != nil {
-		return err
+		return f.explainOtherEnsemble(ctx, err)
 	}
 	ports := servePorts(list)
-	defer func() { err = errors.Join(err, shutdown(list), ports.wait()) }()
+	defer func() { err = f.explainOtherEnsemble(ctx, errors.Join(err, shutdown(list), ports.wait())) }()
 
 	page := ""
 	if f.AdminAddr != "" {

@@ -148,6 +148,10 @@ func (g *Gate) awaitOthers(ctx context.Context) (awaited string, err error) {
 	if len(silent) > 0 && (g.majority.IsZero() || time.Since(g.majority) < patience) {
 		return "waiting to hear whether these members have ZooKeeper's files: " + strings.Join(silent, ", "), nil
 	}
+	if len(silent) > 0 {
+		g.Log.Warn("serving an empty tree, although some voters have not answered: if one has the data, "+
+			"stop the new servers, start that one first, and then these with a new --dir", "silent", silent)
+	}
 	g.unopposed = true
 	return "", nil
 }

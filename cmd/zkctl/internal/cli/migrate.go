@@ -36,6 +36,9 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 			"ephemeral znodes: the clients create those again. You can run it as often as you like, since it only\n" +
 			"copies what has changed.\n" +
 			"\n" +
+			"To keep clients from seeing a partial copy, start the new members with zkctl serve --migrate-addr, and\n" +
+			"give that address to --server. They serve no client until the whole tree is copied and verified.\n" +
+			"\n" +
 			"With --from-dir it reads the files of an Apache ZooKeeper instead. " +
 			"Only then does it copy containers and\n" +
 			"TTLs, because servers do not report which znodes have them.",
@@ -106,15 +109,45 @@ func (g *jobCommands) migrate(ctx context.Context, m *transfer.Migration, dirs [
 			return err
 		}
 	}
-	if err := m.Run(ctx); err != nil || m.VerifyOnly || m.Root != "/" {
-		return err
+	if m.VerifyOnly {
+		return m.Run(ctx)
 	}
-	ctx = context.WithoutCancel(ctx) // an interrupt is how --follow ends
+	return g.copyAndFinish(ctx, m)
+}
+
+// copyAndFinish runs m, and then lets the members serve that have waited for it.
+func (g *jobCommands) copyAndFinish(ctx context.Context, m *transfer.Migration) error {
 	c, err := g.conn.Session(ctx)
 	if err != nil {
 		return err
 	}
-	return takeover.Finish(ctx, c)
+	awaited, err := takeover.AwaitsMigration(ctx, c)
+	if err != nil {
+		return err
+	}
+	// Files may be older than the ZooKeeper that the members wait for.
+	complete := m.Root == "/" && (!awaited || m.Source != "")
+	if awaited && complete {
+		m.Prune = true // an earlier run may have copied what the source has deleted since
+	}
+	if err := m.Run(ctx); err != nil {
+		return err
+	}
+	if !complete {
+		if awaited {
+			g.out.Notef("the destination serves no client yet: run migrate --from without a PATH, "+
+				"or serve it as it is with: zkctl --server %s %s", m.Dest, takeover.FinishByHand())
+		}
+		return nil
+	}
+	ctx = context.WithoutCancel(ctx) // an interrupt is how --follow ends
+	if c, err = g.conn.Session(ctx); err == nil {
+		err = takeover.Finish(ctx, c)
+	}
+	if err == nil && awaited {
+		g.out.Notef("the destination now serves clients, and closes its --migrate-addr")
+	}
+	return err
 }
 
 // needsFiles keeps migrate from undoing what clients have written since

@@ -49,6 +49,8 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags.StringVar(&f.Dir, "dir", "", "`directory` for its data; without one, everything stays in memory")
 	flags.StringArrayVar(&f.FromDirs, "from-dir", nil, "data `directory` of the stopped Apache ZooKeeper to take "+
 		"over from, before any client is served; repeat it for dataLogDir (default: those of --config)")
+	flags.StringVar(&f.MigrateAddr, "migrate-addr", "", "`host:port` to listen on for zkctl migrate --from. "+
+		"A new ensemble then serves no client until that has verified its copy")
 	flags.StringVar(&f.PeerAddr, "peer-addr", "",
 		"`host:port` to listen on for other members (default: its own in --member)")
 	flags.StringVar(&f.ClientAddr, "client-addr", "127.0.0.1:2181",

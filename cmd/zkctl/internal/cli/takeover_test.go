@@ -150,3 +150,90 @@ func TestServeTakesThePlaceOfZooKeeper(t *testing.T) {
 	zkctl(t, "get /invoice\ncreate -s /turns/", "--server", old.Addr).want(t, 0, "41\n/turns/0000000001\n")
 	zkctl(t, "", "--server", old.Addr, "create", "/turns/more").want(t, exit.NoSpace, "")
 }
+
+// The copy is killed, and then all members. No client gets in before a second
+// copy has verified the tree, without what the source has deleted (OP-87, OP-88).
+func TestNoDoorOpensBeforeALiveMigrationIsVerified(t *testing.T) {
+	t.Parallel()
+	_, old := serve(t)
+	zkctl(t, "create /invoice 41\ncreate /gone", "--server", old).want(t, 0, "/invoice\n/gone\n")
+	addrs := freeAddrs(t, 8)
+	peers, clients, consoles, doors := addrs[0:2], addrs[2:4], addrs[4:6], addrs[6:8]
+	dirs := []string{t.TempDir(), t.TempDir()}
+	begin := func(i int, more ...string) *process {
+		return start(t, append([]string{
+			"serve", "--id", fmt.Sprint(i), "--dir", dirs[i], "--member", "0=" + peers[0], "--member", "1=" + peers[1],
+			"--client-addr", clients[i], "--admin-addr", consoles[i], "--read-only-mode",
+		}, more...)...)
+	}
+	wantClosed := func() {
+		t.Helper()
+		for i := range clients {
+			eventually(t, "the member opens", func() bool { return httpStatus("http://"+consoles[i]+"/livez") == 200 })
+			zkctl(t, "", "--server", clients[i], "--timeout", "300ms", "--read-only", "ls", "/").want(t, exit.Unreachable, "")
+			for _, path := range []string{"/readyz", "/api/v1/znodes/"} {
+				if got := httpStatus("http://" + consoles[i] + path); got != 503 {
+					t.Errorf("member %d answers %s with %d", i, path, got)
+				}
+			}
+		}
+	}
+	follow := func() *process {
+		p := start(t, "--server", doors[0], "--timeout", "40s", "migrate", "--from", old, "--follow", "--yes")
+		p.awaitStderr("following")
+		return p
+	}
+	members := []*process{begin(0, "--migrate-addr", doors[0]), begin(1, "--migrate-addr", doors[1])}
+	members[0].awaitStderr("zkctl --server " + doors[0] + " migrate --from")
+	follower := follow()
+	wantClosed()
+	for _, p := range append(members, follower) {
+		p.end(os.Kill)
+	}
+	zkctl(t, "set /invoice 42\ndelete /gone", "--server", old).want(t, 0, "")
+
+	members = []*process{begin(0, "--migrate-addr", doors[0]), begin(1)}
+	members[0].awaitStderr("zkctl --server " + doors[0] + " migrate --from")
+	follower = follow()
+	wantClosed()
+	if code := follower.end(os.Interrupt); code != 0 || !strings.Contains(follower.Stderr(), "now serves clients") {
+		t.Fatalf("code %d\n%s", code, follower.Stderr())
+	}
+	for i, p := range members {
+		p.line()
+		zkctl(t, "ls /\nget /invoice", "--server", clients[i]).want(t, 0, "invoice\nzookeeper\n42\n")
+	}
+	zkctl(t, "", "--server", doors[0], "ls", "/").want(t, exit.Unreachable, "")
+}
+
+// Neither files nor a subtree end the wait, but the command that migrate names
+// does. The same flags serve for later starts (OP-88).
+func TestPartialMigrationIsServedOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	_, old := serve(t)
+	zkctl(t, "", "--server", old, "create", "/invoice", "41").want(t, 0, "/invoice\n")
+	file, addrs := stoppedZooKeeper(t, "", "clientPort=0"), freeAddrs(t, 2)
+	client, door := addrs[0], addrs[1]
+	args := []string{"serve", "--config", file, "--dir", t.TempDir(), "--client-addr", client, "--migrate-addr", door}
+	for _, wrong := range [][]string{{"--from-dir", filepath.Dir(file)}, {"--dev-cluster", "1"}, {"--migrate-addr", "2182"}} {
+		zkctl(t, "", append([]string{"serve", "--migrate-addr", door}, wrong...)...).want(t, exit.Usage, "")
+	}
+	p := start(t, args...)
+	p.awaitStderr("serving no client")
+	zkctl(t, "", "--server", door, "ls", "/").want(t, 0, "zookeeper\n")
+	var advice string
+	for _, from := range [][]string{{"--from-config", file}, {"--from", old, "/invoice"}} {
+		r := zkctl(t, "", append([]string{"--server", door, "--auth", "digest:ann:1", "migrate", "--yes"}, from...)...)
+		if _, advice, _ = strings.Cut(r.err, "as it is with: zkctl --server "+door); r.code != 0 || advice == "" {
+			t.Fatalf("%+v", r)
+		}
+		zkctl(t, "", "--server", client, "--timeout", "300ms", "ls", "/").want(t, exit.Unreachable, "")
+	}
+	zkctl(t, advice, "--server", door).want(t, 0, "")
+	p.line()
+	p.end(sigterm)
+	p = start(t, args...)
+	p.line()
+	p.awaitStderr("--migrate-addr stays closed")
+	zkctl(t, "", "--server", client, "get", "/invoice").want(t, 0, "41\n")
+}

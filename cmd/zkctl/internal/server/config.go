@@ -26,6 +26,7 @@ type Config struct {
 	ID, Dir                             string
 	PeerAddr, ClientAddr                string
 	FromDirs                            []string
+	MigrateAddr                         string
 	Members, Join                       []string
 	Discover, Zone                      string
 	Observer                            bool
@@ -183,6 +184,9 @@ func (f *Config) checkValues(given func(string) bool) error {
 		return err
 	}
 	if err := f.checkDir(); err != nil {
+		return err
+	}
+	if err := f.checkMigrateAddr(); err != nil {
 		return err
 	}
 	return f.planHold()

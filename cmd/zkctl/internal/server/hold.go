@@ -44,12 +44,14 @@ type hold struct {
 	file string        // "" without --dir
 	dirs []string      // ZooKeeper's, if it has files there
 	ask  bool          // other members may have files
+
+	migrateAddr string // where zkctl migrate fills the tree; "" if it does not
 }
 
 // planHold decides whether the member is held: if it has ZooKeeper's files to
-// take over, or is new and may meet members that have.
+// take over, or is new and awaits a migration or may meet members that have files.
 func (f *Config) planHold() error {
-	h, was := hold{ask: len(f.zooDirs) > 0}, ""
+	h, was := hold{ask: len(f.zooDirs) > 0, migrateAddr: f.MigrateAddr}, ""
 	isNew := f.Dir == "" || !f.hasMemberData()
 	if f.Dir != "" {
 		h.file = filepath.Join(f.Dir, holdFile)
@@ -60,6 +62,9 @@ func (f *Config) planHold() error {
 			return err
 		}
 		was = string(text)
+	}
+	if f.MigrateAddr != "" && !isNew && was != heldWithout && was != heldWithFiles {
+		f.warnings = append(f.warnings, "--migrate-addr stays closed, because this member has already served clients")
 	}
 	if lastLog := int64(0); scans(was, tookOver, &lastLog) {
 		return f.checkNotResumed(lastLog, h.file)
@@ -72,7 +77,7 @@ func (f *Config) planHold() error {
 	case h.dirs == nil && was == heldWithFiles:
 		return exit.Usagef("%s has begun to take over from a stopped ZooKeeper: "+
 			"give the same --config or --from-dir, or start with a new --dir", f.Dir)
-	case h.dirs != nil, was != "", isNew && (f.PeerAddr != "" || len(f.peers) > 0):
+	case h.dirs != nil, was != "", isNew && (f.MigrateAddr != "" || f.PeerAddr != "" || len(f.peers) > 0):
 		h.over = make(chan struct{})
 		f.hold = h
 	}
@@ -114,11 +119,12 @@ func (f *Config) filesToTakeOver() ([]string, error) {
 		return f.FromDirs, nil
 	}
 	switch {
-	case !slices.ContainsFunc(f.zooDirs, zoocfg.HasData) || f.sharesDirWithZooKeeper():
+	case f.MigrateAddr != "" || !slices.ContainsFunc(f.zooDirs, zoocfg.HasData) || f.sharesDirWithZooKeeper():
 		return nil, nil
 	case f.runsBesideZooKeeper():
 		f.warnings = append(f.warnings, "ZooKeeper still runs, so its files are not taken over: "+
-			"zkctl migrate --from "+f.zooClientAddr+" --follow copies its znodes")
+			"zkctl migrate --from "+f.zooClientAddr+" --follow copies its znodes; "+
+			"to serve no client before that, start with a new --dir and --migrate-addr")
 		return nil, nil
 	}
 	f.warnings = append(f.warnings, "a new ensemble takes over ZooKeeper's znodes before it serves: "+
@@ -171,6 +177,14 @@ func (h *hold) await(ctx context.Context, s *instance, log *slog.Logger) error {
 	gate := &takeover.Gate{Member: s.member, Dirs: h.dirs, Log: log}
 	if h.ask {
 		gate.Announce = s.announce
+	}
+	if h.migrateAddr != "" {
+		port, err := s.openMigrationPort(h.migrateAddr, log)
+		if err != nil {
+			return err
+		}
+		defer port.close()
+		gate.Admit = port.admit
 	}
 	err := gate.Pass(ctx)
 	switch {

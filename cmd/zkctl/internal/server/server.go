@@ -25,6 +25,9 @@ type instance struct {
 	server *wire.Server
 	client net.Listener
 	secure net.Listener // nil unless a zoo.cfg asks for two client ports
+
+	// newServer returns a server with the settings of the flags, which waits for hold.
+	newServer func(hold <-chan struct{}) *wire.Server
 }
 
 func (s *instance) closePorts() {
@@ -58,12 +61,15 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 		s.closePorts()
 		return nil, err
 	}
-	s.server = &wire.Server{
-		Member: s.member, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick,
-		ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger, Hold: f.hold.over,
-		LocalSessions: f.LocalSessions, UpgradeLocalSessions: f.UpgradeLocalSessions,
-		Limits: f.Limits.forPort(), ErrorCodes: errorCodes[f.ErrorCodes], SASL: f.SASL,
+	s.newServer = func(hold <-chan struct{}) *wire.Server {
+		return &wire.Server{
+			Member: s.member, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick,
+			ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger, Hold: hold,
+			LocalSessions: f.LocalSessions, UpgradeLocalSessions: f.UpgradeLocalSessions,
+			Limits: f.Limits.forPort(), ErrorCodes: errorCodes[f.ErrorCodes], SASL: f.SASL,
+		}
 	}
+	s.server = s.newServer(f.hold.over)
 	return s, nil
 }
 
@@ -235,11 +241,16 @@ func (s *instance) serve(server *wire.Server, l net.Listener) error {
 // wait returns the failures of the ports that still ran at the shutdown.
 func (p *clientPorts) wait() (err error) {
 	for range p.running {
-		if e := <-p.stopped; !errors.Is(e, wire.ErrServerClosed) && !errors.Is(e, zk.ErrClosed) {
+		if e := <-p.stopped; !isClosed(e) {
 			err = errors.Join(err, e)
 		}
 	}
 	return err
+}
+
+// isClosed reports whether a port has stopped because its server or member has.
+func isClosed(err error) bool {
+	return errors.Is(err, wire.ErrServerClosed) || errors.Is(err, zk.ErrClosed)
 }
 
 // advertise waits until the instance is ready, and then publishes its client

@@ -7,4 +7,7 @@
 // ZooKeeper's files say how new those are. The one with the newest restores
 // them, verifies the result, and then lets all members pass. They agree on this
 // through the data of the znode /zookeeper.
+//
+// If ZooKeeper still runs, the members wait for zkctl migrate instead. It copies
+// through a port of its own, and lets them pass once it has verified the copy.
 package takeover

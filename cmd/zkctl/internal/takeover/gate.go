@@ -34,11 +34,16 @@ type Gate struct {
 	// until they have either announced an address or begun a takeover.
 	Announce func(context.Context) error
 
+	// Admit lets zkctl migrate in. Set it if that is to fill a new ensemble. It is
+	// called once all members that look will wait, and again only if it fails.
+	Admit func(context.Context) error
+
 	report    *reporter
 	position  *zkdata.Position // of the files, once they were read
 	offered   bool             // the record has had this process's offer
 	verified  *zkdata.Birth    // of the oldest znode, once this process has finished its copy
 	announced bool
+	admitted  bool
 	majority  time.Time // since when most voters are known to have no files
 	unopposed bool      // no voter is expected to have any
 }
@@ -92,8 +97,11 @@ func (g *Gate) isOpen(s sight) bool {
 	case !s.pristine && g.Dirs != nil:
 		g.Log.Warn("ZooKeeper's files are not copied, because the ensemble already has znodes", "dirs", g.Dirs)
 		return true
+	case !s.pristine && g.Admit != nil:
+		g.Log.Warn("not waiting for zkctl migrate, because the ensemble already has znodes")
+		return true
 	}
-	return !s.pristine || g.Dirs == nil && (g.Announce == nil || g.unopposed)
+	return !s.pristine || g.Dirs == nil && g.Admit == nil && (g.Announce == nil || g.unopposed)
 }
 
 // step does what is next for this member, or says what it waits for.
@@ -101,6 +109,11 @@ func (g *Gate) step(ctx context.Context, s sight) (awaited string, err error) {
 	id := g.Member.ID()
 	_, listed := s.Offers[id]
 	switch {
+	case s.Phase == "" && g.Admit != nil:
+		s.Phase = migrating
+		return "", s.store(ctx, g.Member)
+	case s.Phase == migrating:
+		return g.awaitMigration(ctx)
 	case s.Phase == "" && g.Dirs == nil:
 		return g.awaitOthers(ctx)
 	case s.Phase == "" || s.Phase == copying && s.From == id && (!g.offered || g.Dirs == nil):
@@ -126,6 +139,18 @@ func (g *Gate) step(ctx context.Context, s sight) (awaited string, err error) {
 func (g *Gate) voters(ctx context.Context) ([]zk.MemberInfo, error) {
 	members, err := g.Member.Members(ctx)
 	return slices.DeleteFunc(members, func(m zk.MemberInfo) bool { return !m.Voter }), err
+}
+
+// awaitMigration admits zkctl migrate only now. Its first write would otherwise
+// make the ensemble look like one that is in use.
+func (g *Gate) awaitMigration(ctx context.Context) (awaited string, err error) {
+	if g.Admit != nil && !g.admitted {
+		if err := g.Admit(ctx); err != nil {
+			return "", err
+		}
+		g.admitted = true
+	}
+	return "waiting until zkctl migrate --from has verified its copy, through a member's --migrate-addr", nil
 }
 
 // awaitOthers keeps a member without files from serving before one with files
@@ -211,14 +236,20 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// reportInterval is how often a member says why it does not serve yet.
-const reportInterval = 5 * time.Second
+const (
+	// reportInterval is how often a member says why it does not serve yet.
+	reportInterval = 5 * time.Second
+
+	// repeatInterval is how often it gives the same reason, which may last for hours.
+	repeatInterval = time.Minute
+)
 
 // reporter logs at the level that zkctl serve shows by default, because an
 // operator is waiting.
 type reporter struct {
-	log  *slog.Logger
-	last time.Time // of the last line, or of the start
+	log    *slog.Logger
+	last   time.Time // of the last line, or of the start
+	reason string    // the last one that was logged
 }
 
 func (r *reporter) Notef(format string, args ...any) {
@@ -227,7 +258,9 @@ func (r *reporter) Notef(format string, args ...any) {
 }
 
 func (r *reporter) Progress(text string) {
-	if text != "" && time.Since(r.last) >= reportInterval {
+	quiet := time.Since(r.last)
+	if text != "" && (quiet >= repeatInterval || quiet >= reportInterval && text != r.reason) {
+		r.reason = text
 		r.Notef("not serving yet: %s", text)
 	}
 }

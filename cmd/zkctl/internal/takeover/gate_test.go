@@ -210,3 +210,49 @@ func TestVerificationFindsEveryKindOfDifference(t *testing.T) {
 		}
 	}
 }
+
+// The members wait for zkctl migrate through crashes, although the tree has
+// znodes. So does one that was not told of the migration (OP-87).
+func TestMembersWaitForAMigration(t *testing.T) {
+	run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		const why = "waiting until zkctl migrate"
+		copyInvoice := func(g *Gate) {
+			g.Admit = func(ctx context.Context) error {
+				s, err := g.Member.Session(ctx)
+				if err == nil {
+					_, err = s.Create(ctx, "/invoice", []byte("41"), 0)
+				}
+				return err
+			}
+		}
+		first := startGate(t, ctx, c.Member(0), nil, copyInvoice)
+		first.wantHeld(why)
+		attempts := []*attempt{first, start(t, ctx, c.Member(1), nil, nil), start(t, ctx, c.Member(2), newZooKeeper(t, 40), nil)}
+		first.stop()
+		must(t, c.Crash(0))
+		must(t, c.Restart(ctx, 0))
+		attempts[0] = start(t, ctx, c.Member(0), nil, nil)
+		for _, a := range attempts {
+			a.wantHeld(why)
+		}
+		s, err := look(ctx, c.Member(1))
+		must(t, err)
+		s.Phase = done
+		must(t, s.store(ctx, c.Member(1)))
+		for _, a := range attempts {
+			a.wantInvoice("41")
+		}
+	})
+}
+
+func TestEnsembleInUseAwaitsNoMigration(t *testing.T) {
+	run(t, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		_, err = s.Create(ctx, "/invoice", []byte("7"), 0)
+		must(t, err)
+		startGate(t, ctx, c.Member(0), nil, func(g *Gate) {
+			g.Admit = func(context.Context) error { return errors.New("admitted") }
+		}).wantInvoice("7")
+	})
+}

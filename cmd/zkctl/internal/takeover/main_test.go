@@ -87,13 +87,19 @@ func (a *attempt) Write(line []byte) (int, error) {
 // start runs the gate of a member, which replaces z unless that is nil. onLine
 // is called by the gate, with each line of its log.
 func start(t *testing.T, ctx context.Context, m *zk.Member, z *zooKeeper, onLine func(string)) *attempt {
+	return startGate(t, ctx, m, onLine, func(g *Gate) {
+		if z != nil {
+			g.Dirs = []string{z.dir}
+		}
+	})
+}
+
+func startGate(t *testing.T, ctx context.Context, m *zk.Member, onLine func(string), configure func(*Gate)) *attempt {
 	a := &attempt{t: t, member: m, ended: make(chan struct{}), onLine: onLine}
 	g := &Gate{Member: m, Log: slog.New(slog.NewTextHandler(a, nil)), Announce: func(ctx context.Context) error {
 		return m.SetClientAddr(ctx, m.ID()+":2181")
 	}}
-	if z != nil {
-		g.Dirs = []string{z.dir}
-	}
+	configure(g)
 	ctx, a.cancel = context.WithTimeout(ctx, 5*time.Minute)
 	go func() {
 		defer close(a.ended)

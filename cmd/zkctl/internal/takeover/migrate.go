@@ -5,6 +5,7 @@ package takeover
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
@@ -37,12 +38,24 @@ func Copied(ctx context.Context, c *tree.Client, files *zkdata.Tree) (upTo zk.Zx
 	return 0, false, err
 }
 
-// Finish lets members pass that still wait for offers. Call it once a migration
-// of the whole tree through another member is verified.
+// AwaitsMigration reports whether c's ensemble serves no client until Finish is
+// called for a copy from a running ZooKeeper.
+func AwaitsMigration(ctx context.Context, c *tree.Client) (bool, error) {
+	s, err := fetch(ctx, c)
+	return s.Phase == migrating, err
+}
+
+// FinishByHand returns the arguments of zkctl that do what Finish does.
+func FinishByHand() string {
+	return fmt.Sprintf("set %s '%s'", recordPath, record{Phase: done}.bytes())
+}
+
+// Finish lets members pass that wait for a migration, or still for offers. Call
+// it once a migration of the whole tree is verified.
 func Finish(ctx context.Context, c *tree.Client) error {
 	for {
 		s, err := fetch(ctx, c)
-		if err != nil || s.Phase != offering {
+		if err != nil || s.Phase != offering && s.Phase != migrating {
 			return err
 		}
 		err = c.WithTimeout(ctx, func(ctx context.Context) error {

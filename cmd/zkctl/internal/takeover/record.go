@@ -18,9 +18,10 @@ const recordPath = backup.Reserved
 
 // The phases of a takeover.
 const (
-	offering = "offering" // members say which files they have
-	copying  = "copying"  // only the member From may change the record
-	done     = "done"
+	offering  = "offering"  // members say which files they have
+	copying   = "copying"   // only the member From may change the record
+	migrating = "migrating" // in place of those two: zkctl migrate copies from a running ZooKeeper
+	done      = "done"
 )
 
 // record is the state of a takeover. Members of later releases read it too.
@@ -40,7 +41,7 @@ type record struct {
 
 // parseRecord returns the zero record for data that is none.
 func parseRecord(data []byte) (r record) {
-	if json.Unmarshal(data, &r) != nil || !slices.Contains([]string{offering, copying, done}, r.Phase) {
+	if json.Unmarshal(data, &r) != nil || !slices.Contains([]string{offering, copying, migrating, done}, r.Phase) {
 		return record{}
 	}
 	return r

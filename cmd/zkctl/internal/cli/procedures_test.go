@@ -347,10 +347,13 @@ func (o *operator) replaceNewEnsemble() {
 			o.stop("1")
 			o.launch("1", "123")
 		}
-		return strings.Contains(said, "zkctl serve --config "+filepath.Join(first.dir, "zoo.cfg")+" --dir NEWDIR")
+		return strings.Contains(said, "(znodes: 1). To serve it") && strings.Contains(said, "zkctl serve --config "+filepath.Join(first.dir, "zoo.cfg")+" --dir NEWDIR")
 	})
 	o.stop("123")
 	o.roll("1", "123")
+	o.launch("2", "123") // with the directory that it had
+	o.refused("2", "tree is empty. To join the others")
+	o.stop("2")
 	for _, id := range "23" {
 		o.servers[id].flags = []string{"--dir", o.t.TempDir()}
 	}

@@ -73,9 +73,12 @@ func (f *Config) clientAddrOf(s zoocfg.Server) string {
 	return net.JoinHostPort(host, port)
 }
 
-// explainOtherEnsemble adds the way out to an error that says that the other
-// listed servers belong to another ensemble. New servers form one if the server
-// with the data is down. The number of znodes tells the operator which to keep.
+// builtInZnodes are those of an empty tree: /, /zookeeper, and its config and quota.
+const builtInZnodes = 4
+
+// explainOtherEnsemble adds the way out to an error that says that other listed
+// servers belong to another ensemble. New servers form one if the server with the
+// data is down. Either side may get the error, and the advice deletes nothing.
 func (f *Config) explainOtherEnsemble(ctx context.Context, err error) error {
 	if !errors.Is(err, zk.ErrClusterMismatch) || len(f.peers) == 0 {
 		return err
@@ -84,10 +87,13 @@ func (f *Config) explainOtherEnsemble(ctx context.Context, err error) error {
 	if unread != nil {
 		return err
 	}
-	command := "zkctl serve --dir NEWDIR, and their other flags"
+	anew := "the same zkctl serve and a new --dir"
 	if f.ZooCfg != "" {
-		command = "zkctl serve --config " + f.ZooCfg + " --dir NEWDIR"
+		anew = "zkctl serve --config " + f.ZooCfg + " --dir NEWDIR"
 	}
-	return fmt.Errorf("%w\nThis member's %d znodes are intact in %s. To serve them: stop the other ensemble's servers, "+
-		"start this one again, and then start those with %s", err, in.Znodes, f.Dir, command)
+	if in.Znodes <= builtInZnodes {
+		return fmt.Errorf("%w\nThis member's tree is empty. To join the others, start it with %s", err, anew)
+	}
+	return fmt.Errorf("%w\nThis member's data is intact in %s (znodes: %d). To serve it, stop the other ensemble's "+
+		"servers, start this one again, and then start those with %s", err, f.Dir, in.Znodes-builtInZnodes, anew)
 }

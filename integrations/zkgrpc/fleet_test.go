@@ -4,7 +4,6 @@ package zkgrpc_test
 
 import (
 	"context"
-	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -12,11 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkgrpc"
 	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/recipes"
-	"github.com/zk/zk/zktest"
+	"github.com/zk/zk/internal/testkit/adaptertest"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
@@ -28,37 +25,27 @@ var must = testkit.Must
 
 // fleet is the service "search" and its caller, in simulated time.
 type fleet struct {
-	t                *testing.T
-	ctx              context.Context
-	c                *zktest.Cluster
-	servers, callers *recipes.Registry[struct{}]
-	conn             *grpc.ClientConn
-	listeners        sync.Map // *bufconn.Listener by address
+	adaptertest.Service
+	conn      *grpc.ClientConn
+	listeners sync.Map // *bufconn.Listener by address
 }
+
+func newFleet(s adaptertest.Service) *fleet {
+	f := &fleet{Service: s}
+	var err error
+	f.conn, err = zkgrpc.NewClient(f.Callers, "search", plaintext, grpc.WithContextDialer(f.dial))
+	must(f.T, err)
+	f.T.Cleanup(func() { f.conn.Close() })
+	f.Start, f.Load = func(name string) { f.start(name) }, f.load
+	f.Call = func() (string, error) { return call(f.Ctx, f.conn) }
+	return f
+}
+
+func adapt(s adaptertest.Service) *adaptertest.Service { return &newFleet(s).Service }
 
 // onMemberAndClient runs fn with registries of member 0, and of clients.
 func onMemberAndClient(t *testing.T, members int, fn func(t *testing.T, f *fleet)) {
-	for _, kind := range []string{"member", "client"} {
-		t.Run(kind, func(t *testing.T) {
-			cfg := zktest.Config{Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}
-			zktest.Run(t, members, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				registry := func(name string) *recipes.Registry[struct{}] {
-					if kind == "member" {
-						return recipes.NewRegistry[struct{}](c.Member(0), "/services")
-					}
-					client, err := c.Client(ctx, name)
-					must(t, err)
-					return recipes.NewRegistry[struct{}](client, "/services")
-				}
-				f := &fleet{t: t, ctx: ctx, c: c, servers: registry("servers"), callers: registry("callers")}
-				var err error
-				f.conn, err = zkgrpc.NewClient(f.callers, "search", plaintext, grpc.WithContextDialer(f.dial))
-				must(t, err)
-				defer f.conn.Close()
-				fn(t, f)
-			})
-		})
-	}
+	adaptertest.Run(t, members, func(e *adaptertest.Ensemble) { fn(e.T, newFleet(adaptertest.NewService(e))) })
 }
 
 var plaintext = grpc.WithTransportCredentials(insecure.NewCredentials())
@@ -86,21 +73,21 @@ func (f *fleet) listen(name string) (*grpc.Server, net.Listener) {
 	server, ln := grpc.NewServer(), bufconn.Listen(1<<12)
 	grpc_health_v1.RegisterHealthServer(server, named{name: name})
 	f.listeners.Store(name+":80", ln)
-	f.t.Cleanup(server.Stop)
+	f.T.Cleanup(server.Stop)
 	return server, ln
 }
 
 // start serves name:80 until stop, which returns the error of Serve.
 func (f *fleet) start(name string) (stop func() error) {
-	ctx, cancel := context.WithCancel(f.ctx)
+	ctx, cancel := context.WithCancel(f.Ctx)
 	server, ln := f.listen(name)
-	r, done := f.servers, make(chan error, 1)
+	r, done := f.Servers, make(chan error, 1)
 	go func() { done <- zkgrpc.Serve(ctx, server, ln, r, "search", name+":80", struct{}{}) }()
 	stop = sync.OnceValue(func() error {
 		cancel()
 		return <-done
 	})
-	f.t.Cleanup(func() { stop() })
+	f.T.Cleanup(func() { stop() })
 	time.Sleep(500 * time.Millisecond) // the caller hears of it, and less than gRPC's backoff
 	return stop
 }
@@ -116,24 +103,6 @@ func call(ctx context.Context, conn *grpc.ClientConn) (string, error) {
 	return header.Get("name")[0], nil
 }
 
-// spread checks that calls go to the named servers, and equally often.
-func (f *fleet) spread(names ...string) {
-	f.t.Helper()
-	_, err := call(f.ctx, f.conn) // the first call connects
-	must(f.t, err)
-	got := map[string]int{}
-	for range 4 * len(names) {
-		name, err := call(f.ctx, f.conn)
-		must(f.t, err)
-		got[name]++
-	}
-	for _, name := range names {
-		if got[name] != 4 {
-			f.t.Fatalf("the calls went to %v, want 4 each for %v", got, names)
-		}
-	}
-}
-
 // load makes calls until stop is called. None may fail.
 func (f *fleet) load() (stop func()) {
 	var stopped atomic.Bool
@@ -141,8 +110,8 @@ func (f *fleet) load() (stop func()) {
 	for range 4 {
 		callers.Go(func() {
 			for !stopped.Load() {
-				if _, err := call(f.ctx, f.conn); err != nil {
-					f.t.Error(err)
+				if _, err := call(f.Ctx, f.conn); err != nil {
+					f.T.Error(err)
 					return
 				}
 			}
@@ -156,7 +125,7 @@ func (f *fleet) load() (stop func()) {
 
 // listed returns how many instances are registered.
 func (f *fleet) listed() int {
-	all, err := f.servers.Instances(f.ctx, "search")
-	must(f.t, err)
+	all, err := f.Servers.Instances(f.Ctx, "search")
+	must(f.T, err)
 	return len(all)
 }

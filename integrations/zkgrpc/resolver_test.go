@@ -15,6 +15,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkgrpc"
+	"github.com/zk/zk/internal/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -31,20 +32,20 @@ func unavailable(t *testing.T, err error, says string) {
 
 func TestCallsAreBalanced(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
-		_, err := call(f.ctx, f.conn)
+		_, err := call(f.Ctx, f.conn)
 		unavailable(t, err, "service search: recipes: no instance")
 		var names []string
 		for i := range 50 {
 			names = append(names, fmt.Sprint("s", i))
 			f.start(names[i])
 		}
-		f.spread(names...)
+		f.Spread(names...)
 	})
 }
 
 func TestRollingRestartFailsNoCall(t *testing.T) {
 	onMemberAndClient(t, 3, func(t *testing.T, f *fleet) {
-		f.c.ClientNetwork().Latency(10*time.Millisecond, 20*time.Millisecond)
+		f.ClientNetwork().Latency(10*time.Millisecond, 20*time.Millisecond)
 		stops := []func() error{f.start("a"), f.start("b"), f.start("c")}
 		stopLoad := f.load()
 		for _, names := range [][]string{{"a", "b", "c"}, {"d", "e", "f"}} { // at the same addresses, and at new ones
@@ -54,7 +55,7 @@ func TestRollingRestartFailsNoCall(t *testing.T) {
 			}
 		}
 		stopLoad()
-		f.spread("d", "e", "f")
+		f.Spread("d", "e", "f")
 	})
 }
 
@@ -62,92 +63,76 @@ func TestLastAddressesStayWithoutAQuorum(t *testing.T) {
 	onMemberAndClient(t, 3, func(t *testing.T, f *fleet) {
 		f.start("a")
 		stopB := f.start("b")
-		f.spread("a", "b")
-		must(t, f.c.Crash(1))
-		must(t, f.c.Crash(2))
+		f.Spread("a", "b")
+		must(t, f.Crash(1))
+		must(t, f.Crash(2))
 		time.Sleep(31 * time.Minute) // gRPC's idle timeout
-		f.spread("a", "b")
+		f.Spread("a", "b")
 
 		if err := stopB(); !zk.MaybeApplied(err) {
 			t.Errorf("a stop without a quorum returned %v", err)
 		}
-		f.spread("a")
+		f.Spread("a")
 		f.start("b") // it serves before it is registered
 		time.Sleep(10 * time.Second)
-		f.spread("a", "b")
+		f.Spread("a", "b")
 
-		must(t, f.c.Restart(f.ctx, 1))
+		must(t, f.Restart(f.Ctx, 1))
 		f.start("c")
 		time.Sleep(30 * time.Second)
-		f.spread("a", "b", "c")
+		f.Spread("a", "b", "c")
 	})
 }
 
-func TestSessionsExpire(t *testing.T) {
-	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
-		f.start("a")
-		expiring := f.servers
-		own, err := f.c.Member(0).NewSession(f.ctx, zk.SessionConfig{})
-		must(t, err)
-		f.servers = recipes.NewRegistry[struct{}](own, "/services")
-		f.start("steady")
-		stopLoad := f.load()
-		for _, r := range []*recipes.Registry[struct{}]{f.callers, expiring} {
-			s, err := r.Session.Session(f.ctx)
-			must(t, err)
-			must(t, f.c.Expire(f.ctx, s))
-		}
-		f.start("new")
-		stopLoad()
-		f.spread("a", "steady", "new")
-	})
-}
+func TestSessionsExpire(t *testing.T) { adaptertest.CheckExpiry(t, adapt) }
+
+func TestFleetWithAServerThatFlaps(t *testing.T) { adaptertest.CheckFleet(t, adapt) }
 
 // The registration of a crashed server stays until its session expires.
 func TestRestartedServerIsDialedAtOnce(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
 		f.start("a")
-		_, err := f.servers.Offer(f.ctx, "search", "b:80", struct{}{})
+		_, err := f.Servers.Offer(f.Ctx, "search", "b:80", struct{}{})
 		must(t, err)
-		f.spread("a")
+		f.Spread("a")
 		time.Sleep(time.Minute) // gRPC's backoff grows
 		f.start("b")
-		f.spread("a", "b")
+		f.Spread("a", "b")
 	})
 }
 
 func TestOnlyEnabledInstancesAreCalled(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
-		s, err := f.servers.Session.Session(f.ctx)
+		s, err := f.Servers.Session.Session(f.Ctx)
 		must(t, err)
-		_, err = s.Create(f.ctx, "/services/search/stray", []byte("no instance"), zk.Parents)
+		_, err = s.Create(f.Ctx, "/services/search/stray", []byte("no instance"), zk.Parents)
 		must(t, err)
 		server, ln := f.listen("a")
 		go server.Serve(ln)
-		here, err := f.servers.Offer(f.ctx, "search", "a:80", struct{}{})
+		here, err := f.Servers.Offer(f.Ctx, "search", "a:80", struct{}{})
 		must(t, err)
-		f.spread("a")
-		must(t, here.Update(f.ctx, recipes.Instance[struct{}]{Address: "a", Port: 80}))
+		f.Spread("a")
+		must(t, here.Update(f.Ctx, recipes.Instance[struct{}]{Address: "a", Port: 80}))
 		time.Sleep(time.Second)
-		_, err = call(f.ctx, f.conn)
+		_, err = call(f.Ctx, f.conn)
 		unavailable(t, err, "")
 		f.start("b")
-		f.spread("b")
+		f.Spread("b")
 	})
 }
 
 func TestTLSUsesTheTLSPort(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
-		_, err := f.servers.Register(f.ctx, recipes.Instance[struct{}]{Name: "search", Address: "::1", Port: 80, TLS: 443, Enabled: true})
+		_, err := f.Servers.Register(f.Ctx, recipes.Instance[struct{}]{Name: "search", Address: "::1", Port: 80, TLS: 443, Enabled: true})
 		must(t, err)
 		refuse := grpc.WithContextDialer(func(_ context.Context, addr string) (net.Conn, error) {
 			return nil, fmt.Errorf("%s: %w", addr, syscall.ECONNREFUSED)
 		})
 		secure := grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{}))
 		for want, creds := range map[string]grpc.DialOption{"[::1]:80": plaintext, "[::1]:443": secure} {
-			conn, err := zkgrpc.NewClient(f.callers, "search", creds, refuse)
+			conn, err := zkgrpc.NewClient(f.Callers, "search", creds, refuse)
 			must(t, err)
-			_, err = call(f.ctx, conn)
+			_, err = call(f.Ctx, conn)
 			unavailable(t, err, want)
 			conn.Close()
 		}
@@ -157,7 +142,7 @@ func TestTLSUsesTheTLSPort(t *testing.T) {
 func TestBadTargetsAreRefused(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
 		for _, service := range []string{"", "a/b", "..", "a\x00"} {
-			if _, err := zkgrpc.NewClient(f.callers, service, plaintext); !errors.Is(err, zk.ErrBadArguments) {
+			if _, err := zkgrpc.NewClient(f.Callers, service, plaintext); !errors.Is(err, zk.ErrBadArguments) {
 				t.Errorf("%q: %v", service, err)
 			}
 		}
@@ -166,10 +151,10 @@ func TestBadTargetsAreRefused(t *testing.T) {
 			{"/services", "zk:///a/b", "not the name of a service"},
 			{"services", "zk:///search", "bad arguments"},
 		} {
-			r := recipes.NewRegistry[struct{}](f.callers.Session, row.base)
+			r := recipes.NewRegistry[struct{}](f.Callers.Session, row.base)
 			conn, err := grpc.NewClient(row.target, plaintext, grpc.WithResolvers(zkgrpc.Resolver(r)))
 			must(t, err)
-			_, err = call(f.ctx, conn)
+			_, err = call(f.Ctx, conn)
 			unavailable(t, err, row.says)
 			conn.Close()
 		}

@@ -17,7 +17,7 @@ import (
 func TestServerIsRegisteredUntilItStops(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
 		for _, how := range []string{"context", "Stop", "GracefulStop", "listener"} {
-			ctx, cancel := context.WithCancel(f.ctx)
+			ctx, cancel := context.WithCancel(f.Ctx)
 			defer cancel()
 			server, ln := f.listen("a")
 			stop := map[string]func(){
@@ -29,7 +29,7 @@ func TestServerIsRegisteredUntilItStops(t *testing.T) {
 				}
 				stop()
 			})
-			err := zkgrpc.Serve(ctx, server, ln, f.servers, "search", "a:80", struct{}{})
+			err := zkgrpc.Serve(ctx, server, ln, f.Servers, "search", "a:80", struct{}{})
 			if (err != nil) != (how == "listener") || f.listed() != 0 {
 				t.Errorf("%s: %v, and %d instances are left", how, err, f.listed())
 			}
@@ -39,11 +39,11 @@ func TestServerIsRegisteredUntilItStops(t *testing.T) {
 
 func TestServeThatCannotStartLeavesNothing(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
-		done, cancel := context.WithCancel(f.ctx)
+		done, cancel := context.WithCancel(f.Ctx)
 		cancel()
 		check := func(ctx context.Context, server *grpc.Server, ln net.Listener, service, addr string, want error) {
 			t.Helper()
-			err := zkgrpc.Serve(ctx, server, ln, f.servers, service, addr, struct{}{})
+			err := zkgrpc.Serve(ctx, server, ln, f.Servers, service, addr, struct{}{})
 			time.Sleep(time.Second)
 			if _, closed := ln.Accept(); !errors.Is(err, want) || closed == nil || f.listed() != 0 {
 				t.Errorf("%s at %s: %v, and %d instances are left", service, addr, err, f.listed())
@@ -51,11 +51,11 @@ func TestServeThatCannotStartLeavesNothing(t *testing.T) {
 		}
 		for _, bad := range [][2]string{{"search", "[::]:80"}, {"search", "0.0.0.0:80"}, {"search", ":80"}, {"a/b", "a:80"}} {
 			server, ln := f.listen("a")
-			check(f.ctx, server, ln, bad[0], bad[1], zk.ErrBadArguments)
+			check(f.Ctx, server, ln, bad[0], bad[1], zk.ErrBadArguments)
 		}
 		server, ln := f.listen("a")
 		check(done, server, ln, "search", "a:80", nil)
 		_, ln = f.listen("a")
-		check(f.ctx, server, ln, "search", "a:80", grpc.ErrServerStopped)
+		check(f.Ctx, server, ln, "search", "a:80", grpc.ErrServerStopped)
 	})
 }

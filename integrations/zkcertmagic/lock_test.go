@@ -74,7 +74,7 @@ func TestWaiterOutlastsExpiry(t *testing.T) {
 		locked := make(chan error, 1)
 		go func() { locked <- p.a.Lock(ctx, "a") }()
 		time.Sleep(time.Second)
-		p.expire(t, ctx)
+		p.ExpireSessions(p.src)
 		must(t, p.b.Unlock(ctx, "a"))
 		must(t, <-locked)
 		wantTry(t, ctx, p.b, "a", false)
@@ -85,7 +85,7 @@ func TestWaiterOutlastsExpiry(t *testing.T) {
 func TestLostLockIsNotPassedOnWithinProcess(t *testing.T) {
 	withPair(t, func(t *testing.T, ctx context.Context, p pair) {
 		must(t, p.a.Lock(ctx, "a"))
-		p.expire(t, ctx)
+		p.ExpireSessions(p.src)
 		wantTry(t, ctx, p.a, "a", false)
 		locked := make(chan error, 1)
 		go func() { locked <- p.a.Lock(ctx, "a") }()
@@ -138,7 +138,7 @@ func TestHolderThatLostItsLockStoresNoCertificate(t *testing.T) {
 				if issued++; issued > 1 {
 					return
 				}
-				p.expire(t, ctx)
+				p.ExpireSessions(p.src)
 				must(t, next.ObtainCertSync(ctx, domain))
 				var err error
 				stored, err = next.CacheManagedCertificate(ctx, domain)
@@ -164,7 +164,7 @@ func TestBackgroundAttemptRegainsLostLock(t *testing.T) {
 		cfg := localConfig(t, p.a, func() {
 			wantTry(t, ctx, p.b, "issue_cert_a.test", false)
 			if issued++; issued == 1 {
-				p.expire(t, ctx)
+				p.ExpireSessions(p.src)
 			}
 		})
 		must(t, cfg.ObtainCertAsync(ctx, "a.test"))

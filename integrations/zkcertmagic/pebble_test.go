@@ -27,6 +27,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkcertmagic"
+	"github.com/zk/zk/internal/testkit/adaptertest"
 	"github.com/zk/zk/internal/testproc"
 )
 
@@ -116,7 +117,7 @@ func (s announced) Lock(ctx context.Context, name string) error {
 var instanceCommand = testproc.Role("instance", func(in instance) error {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{
-		ID: in.Self.ID, Addr: in.Self.Addr, Peers: in.Peers, Dir: in.Dir, SessionTimeout: in.Timeout, Auth: auth,
+		ID: in.Self.ID, Addr: in.Self.Addr, Peers: in.Peers, Dir: in.Dir, SessionTimeout: in.Timeout, Auth: adaptertest.Auth(),
 	})
 	if err != nil {
 		return err

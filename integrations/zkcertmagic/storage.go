@@ -23,7 +23,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/caddyserver/certmagic"
 
@@ -35,17 +34,15 @@ import (
 // to close.
 //
 // Layout: PATH/key-KEY, with the key escaped as by url.PathEscape, so that any
-// key is valid up to the length of a path. PATH/lock-NAME.lock is a recipes.Lock.
+// key is valid up to the length of a path. PATH/locks is a recipes.KeyedLock.
 // These znodes, and PATH unless it exists already, get zk.CreatorACL.
 //
 // Reads are linearizable. A call waits for a quorum until its context is
 // canceled, and continues on the next session after an expiry.
 type Storage struct {
-	tree *recipes.Tree
-	path string
-
-	mu    sync.Mutex // guards locks and their fields
-	locks map[string]*lock
+	tree  *recipes.Tree
+	locks *recipes.KeyedLock
+	path  string
 }
 
 var _ interface {
@@ -56,10 +53,11 @@ var _ interface {
 
 // New returns the storage at path, which nothing else should use. The sessions of
 // all instances need a common identity, from zk.Config.Auth or
-// wire.ClientConfig.Auth. Without any, writes fail with zk.ErrInvalidACL. With
-// another one, calls fail with zk.ErrNoAuth.
+// wire.ClientConfig.Auth. Without any, calls fail with zk.ErrInvalidACL or
+// zk.ErrNoAuth. With another one, they fail with zk.ErrNoAuth.
 func New(src zk.SessionSource, path string) *Storage {
-	return &Storage{tree: recipes.NewTree(src, "/"), path: path, locks: map[string]*lock{}}
+	tree := recipes.NewTree(src, path).WithACL(zk.CreatorACL()...)
+	return &Storage{tree: tree, locks: recipes.NewKeyedLock(tree, "/locks"), path: path}
 }
 
 // String names the storage in CertMagic's logs.
@@ -68,12 +66,12 @@ func (s *Storage) String() string { return "zk:" + s.path }
 // Store writes a value of at most zk.Config.MaxValueSize bytes.
 func (s *Storage) Store(ctx context.Context, key string, value []byte) error {
 	return s.write(ctx, key, func(session *zk.Session) error {
-		at := s.keyPath(key)
+		at := keyPath(key)
 		protect := zk.OpSetACL(at, zk.CreatorACL(), zk.AnyVersion) // someone else may have made the znode
 		for {
 			_, err := session.Txn(ctx, zk.OpSet(at, value, zk.AnyVersion), protect)
 			if errors.Is(err, zk.ErrNoNode) {
-				err = s.create(ctx, session, zk.OpCreate(at, value, zk.Persistent))
+				_, err = session.Create(ctx, at, value, zk.Parents)
 			}
 			if !errors.Is(err, zk.ErrNodeExists) {
 				return err
@@ -82,37 +80,10 @@ func (s *Storage) Store(ctx context.Context, key string, value []byte) error {
 	})
 }
 
-// create makes a child of the storage's znode, and that too if it is missing.
-func (s *Storage) create(ctx context.Context, session *zk.Session, op zk.Op) error {
-	op = op.WithACL(zk.CreatorACL()...)
-	_, err := session.Do(ctx, op)
-	if errors.Is(err, zk.ErrNoNode) {
-		if err = s.createRoot(ctx, session); err == nil || errors.Is(err, zk.ErrNodeExists) {
-			_, err = session.Do(ctx, op)
-		}
-	}
-	if errors.Is(err, zk.ErrInvalidACL) {
-		return fmt.Errorf("%w: private keys need an identity: set Auth in zk.Config or wire.ClientConfig", err)
-	}
-	return err
-}
-
-// createRoot first makes the parents, which would otherwise get its ACL.
-func (s *Storage) createRoot(ctx context.Context, session *zk.Session) error {
-	if dir := path.Dir(s.path); dir != "/" {
-		_, err := session.Create(ctx, dir, nil, zk.Parents)
-		if err != nil && !errors.Is(err, zk.ErrNodeExists) && !errors.Is(err, zk.ErrNoAuth) {
-			return err
-		}
-	}
-	_, err := session.Do(ctx, zk.OpCreate(s.path, nil, zk.Parents).WithACL(zk.CreatorACL()...))
-	return err
-}
-
 // Load returns a value. The error for a missing key matches fs.ErrNotExist.
 func (s *Storage) Load(ctx context.Context, key string) (value []byte, err error) {
 	err = s.do(ctx, func(session *zk.Session) (err error) {
-		value, _, err = session.Get(ctx, s.keyPath(key), zk.Linearizable)
+		value, _, err = session.Get(ctx, keyPath(key), zk.Linearizable)
 		return err
 	})
 	return value, err
@@ -126,7 +97,7 @@ func (s *Storage) Delete(ctx context.Context, key string) error {
 	}
 	for _, key := range append(below, key) {
 		err := s.write(ctx, key, func(session *zk.Session) error {
-			return session.Delete(ctx, s.keyPath(key), zk.AnyVersion)
+			return session.Delete(ctx, keyPath(key), zk.AnyVersion)
 		})
 		if err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return err
@@ -147,7 +118,7 @@ func (s *Storage) Stat(ctx context.Context, key string) (certmagic.KeyInfo, erro
 	var st zk.Stat
 	var found bool
 	err := s.do(ctx, func(session *zk.Session) (err error) {
-		st, found, err = session.Exists(ctx, s.keyPath(key), zk.Linearizable)
+		st, found, err = session.Exists(ctx, keyPath(key), zk.Linearizable)
 		return err
 	})
 	if err == nil && !found {
@@ -183,7 +154,7 @@ func (s *Storage) below(ctx context.Context, dir string) (keys []string, err err
 	prefix := keyName(prefixOf(dir))
 	err = s.do(ctx, func(session *zk.Session) error {
 		keys = nil
-		for name, err := range session.ChildrenSeq(ctx, s.path, prefix, zk.Linearizable) {
+		for name, err := range session.ChildrenSeq(ctx, "/", prefix, zk.Linearizable) {
 			if err != nil || !strings.HasPrefix(name, prefix) {
 				return err
 			}
@@ -203,16 +174,17 @@ func (s *Storage) below(ctx context.Context, dir string) (keys []string, err err
 
 // do calls fn, which is idempotent, and again if its session expires.
 func (s *Storage) do(ctx context.Context, fn func(*zk.Session) error) error {
-	if err := zk.ValidPath(s.path); err != nil {
-		return err
-	}
-	return recipes.Again(ctx, func(ctx context.Context) error {
+	err := recipes.Again(ctx, func(ctx context.Context) error {
 		session, err := s.tree.Session(ctx)
 		if err != nil {
 			return err
 		}
 		return fn(session)
 	})
+	if errors.Is(err, zk.ErrInvalidACL) {
+		return fmt.Errorf("%w: private keys need an identity: set Auth in zk.Config or wire.ClientConfig", err)
+	}
+	return err
 }
 
 func prefixOf(dir string) string {
@@ -224,4 +196,4 @@ func prefixOf(dir string) string {
 
 func keyName(key string) string { return "key-" + url.PathEscape(key) }
 
-func (s *Storage) keyPath(key string) string { return path.Join(s.path, keyName(key)) }
+func keyPath(key string) string { return "/" + keyName(key) }

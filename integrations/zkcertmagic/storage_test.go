@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -21,20 +19,16 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkcertmagic"
 	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/zktest"
+	"github.com/zk/zk/internal/testkit/adaptertest"
 )
 
 const root = "/app/certs"
 
-var (
-	must  = testkit.Must
-	auth  = []zk.Auth{{Scheme: "digest", Cred: []byte("certs:secret")}}
-	quiet = slog.New(slog.DiscardHandler)
-)
+var must, wantErr = testkit.Must, adaptertest.WantErr
 
 // pair is two instances that share a storage.
 type pair struct {
-	*zktest.Cluster
+	*adaptertest.Ensemble
 	src  zk.SessionSource // of a
 	a, b *zkcertmagic.Storage
 }
@@ -42,54 +36,16 @@ type pair struct {
 // withPair runs fn with a on member 0, and then with a on a client of it. b is on
 // member 1.
 func withPair(t *testing.T, fn func(t *testing.T, ctx context.Context, p pair)) {
-	cfg := zktest.Config{Base: zk.Config{Auth: auth, Logger: quiet}}
-	for _, kind := range []string{"member", "client"} {
-		t.Run(kind, func(t *testing.T) {
-			zktest.Run(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				var src zk.SessionSource = c.Member(0)
-				if kind == "client" {
-					src = client(t, ctx, c.Member(0))
-				}
-				fn(t, ctx, pair{c, src, zkcertmagic.New(src, root), zkcertmagic.New(c.Member(1), root)})
-			})
-		})
-	}
-}
-
-// client is zktest.Cluster.Client with an identity.
-func client(t *testing.T, ctx context.Context, m *zk.Member) *zk.Remote {
-	r, err := zk.OpenRemote(ctx, zk.RemoteConfig{
-		Session: zk.SessionConfig{Auth: auth}, Logger: quiet,
-		Servers: func(context.Context) ([]string, error) { return []string{"member"}, nil },
-		Dial: func(context.Context, string) (net.Conn, error) {
-			near, far := net.Pipe()
-			go m.ServeSession(ctx, far, zk.SessionConfig{})
-			return near, nil
-		},
+	adaptertest.Run(t, 3, func(e *adaptertest.Ensemble) {
+		src := e.Instance("a", 0)
+		fn(e.T, e.Ctx, pair{e, src, zkcertmagic.New(src, root), zkcertmagic.New(e.Member(1), root)})
 	})
-	must(t, err)
-	t.Cleanup(func() { r.Close() })
-	return r
-}
-
-// expire ends the session of a.
-func (p pair) expire(t *testing.T, ctx context.Context) {
-	s, err := p.src.Session(ctx)
-	must(t, err)
-	must(t, p.Expire(ctx, s))
-}
-
-func wantErr(t *testing.T, what string, err, want error) {
-	t.Helper()
-	if !errors.Is(err, want) {
-		t.Errorf("%s: %v, want %v", what, err, want)
-	}
 }
 
 func TestAnyKeyRoundTrips(t *testing.T) {
 	keys := []string{
 		".", "..", "../up", "a", "a/b", "a//b", "a/", "/a", "A", "a%2Fb", "a%", "a b", "a+b", "*.example.com", "😀/bücher",
-		"\x00\n\xff", "zookeeper/quota", "lock-a.lock", "key-a", strings.Repeat("long/", 1000) + "key",
+		"\x00\n\xff", "zookeeper/quota", "locks", "key-a", strings.Repeat("long/", 1000) + "key",
 	}
 	for b := range 256 {
 		keys = append(keys, "bytes/"+string([]byte{byte(b), '!'}))
@@ -200,7 +156,7 @@ func TestOtherSessionsAreShutOut(t *testing.T) {
 			_, err = s.Create(ctx, root+"/key-other.key", nil, zk.Persistent)
 			wantErr(t, "create", err, zk.ErrNoAuth)
 			wantErr(t, "delete", s.DeleteTree(ctx, "/app"), zk.ErrNoAuth)
-			wantErr(t, "delete lock", s.DeleteTree(ctx, root+"/lock-first.lock"), zk.ErrNoAuth)
+			wantErr(t, "delete lock", s.DeleteTree(ctx, root+"/locks/first.lock"), zk.ErrNoAuth)
 			_, err = zkcertmagic.New(s, root).Load(ctx, "site.key")
 			wantErr(t, "load", err, zk.ErrNoAuth)
 			_, err = s.Create(ctx, "/app/beside-", nil, zk.Sequential)
@@ -219,7 +175,10 @@ func TestNoKeyIsStoredWithoutACL(t *testing.T) {
 		anonymous, err := p.Member(2).NewSession(ctx, zk.SessionConfig{})
 		must(t, err)
 		open := zkcertmagic.New(anonymous, root)
-		wantErr(t, "store", open.Store(ctx, "site.key", []byte("private")), zk.ErrInvalidACL)
+		err = open.Store(ctx, "site.key", []byte("private"))
+		if !errors.Is(err, zk.ErrInvalidACL) || !strings.Contains(err.Error(), "set Auth") {
+			t.Errorf("store: %v", err)
+		}
 		wantErr(t, "lock", open.Lock(ctx, "a"), zk.ErrInvalidACL)
 
 		_, err = anonymous.Create(ctx, root+"/key-site.key", nil, zk.Parents)

@@ -81,6 +81,24 @@ func (p *printer) Progress(text string) {
 	p.shown = time.Now()
 }
 
+// during runs a step that cannot say how far it is, and shows how long it has taken.
+func (p *printer) during(what string, step func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		step()
+	}()
+	defer p.Progress("")
+	for began := time.Now(); ; {
+		p.Progress(fmt.Sprintf("%s: %v so far", what, time.Since(began).Round(time.Second)))
+		select {
+		case <-done:
+			return
+		case <-time.After(time.Second):
+		}
+	}
+}
+
 // progressInterval is the time between lines of progress without a terminal.
 const progressInterval = 5 * time.Second
 

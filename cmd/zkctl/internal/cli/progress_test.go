@@ -26,3 +26,15 @@ func TestLongStepsReportProgressWithoutATerminal(t *testing.T) {
 		}
 	})
 }
+
+func TestStepsWithoutACountReportTheirTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		p := &printer{err: &log}
+		p.during("short", func() { time.Sleep(4 * time.Second) })
+		p.during("long", func() { time.Sleep(12 * time.Second) })
+		if got := log.String(); got != "zkctl: long: 5s so far\nzkctl: long: 10s so far\n" {
+			t.Errorf("it printed %q", got)
+		}
+	})
+}

@@ -29,7 +29,11 @@ func (g *localCommands) recoverCommand() *cobra.Command {
 		Args:    arguments(2, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			log := slog.New(slog.NewTextHandler(g.out.err, &slog.HandlerOptions{Level: slog.LevelError}))
-			found, err := zk.Recover(cmd.Context(), args[0], zk.Config{ID: id, Dir: args[1], Logger: log})
+			var found zk.Recovered
+			var err error
+			g.out.during("copying the data, and waiting until the old sessions have timed out", func() {
+				found, err = zk.Recover(cmd.Context(), args[0], zk.Config{ID: id, Dir: args[1], Logger: log})
+			})
 			if err != nil {
 				return err
 			}

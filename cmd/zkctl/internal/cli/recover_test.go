@@ -26,6 +26,7 @@ func TestRecoverServesFromOneMember(t *testing.T) {
 	}
 	p.end(os.Interrupt)
 	r := zkctl(t, "", "recover", filepath.Join(dir, "m2"), filepath.Join(dir, "new"))
+	r.err = regexp.MustCompile(`zkctl: .* so far\n`).ReplaceAllString(r.err, "") // a busy machine may take that long
 	if r.code != exit.OK || r.err != "" || !regexp.MustCompile(`^recovered \d+ znodes, last written \S+Z, zxid \S+, term \d+, index \d+\n$`).MatchString(r.out) {
 		t.Fatal(r)
 	}

@@ -86,7 +86,7 @@ func (g *ensembleCommands) recoverQuorum(ctx context.Context, c *rest.Client, q 
 	post := func(q recoveryRequest) (r recovery, err error) {
 		ctx, cancel := context.WithTimeout(ctx, recoverTimeout)
 		defer cancel()
-		err = c.Post(ctx, "recover-quorum", q, &r)
+		g.out.during("waiting for the survivors", func() { err = c.Post(ctx, "recover-quorum", q, &r) })
 		return r, err
 	}
 	if !q.DryRun && q.Lost == nil {

@@ -226,7 +226,7 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		rolling := longest.Swap(0)
-		for range 6 { // latencies are random, so one transfer may be lucky
+		for range 20 { // latencies are random, so some transfers are lucky
 			must(t, s.Member().TransferLeadership(ctx, ""))
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -252,6 +252,32 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 		if _, ok, err := last.Exists(ctx, "/here"); !ok || err != nil || len(names) != written {
 			t.Errorf("%d of %d znodes are left, and the ephemeral: %v, %v", len(names), written, ok, err)
 		}
+	})
+}
+
+// Observers get no entry behind a configuration until that is committed. Their
+// writes must wait for that commit, and not for a timer.
+func TestMembershipChangeBarelyDelaysAnObserver(t *testing.T) {
+	bubble(t, 5, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
+		s := session(t, ctx, c.Member(3))
+		create(t, ctx, s, "/a", zk.Persistent)
+		longestWrite := func() (longest time.Duration) {
+			for range 20 {
+				began := time.Now()
+				_, err := s.Set(ctx, "/a", nil, zk.AnyVersion)
+				must(t, err)
+				longest = max(longest, time.Since(began))
+			}
+			return longest
+		}
+		usual := longestWrite()
+		removed := make(chan error)
+		go func() { removed <- c.Member(0).RemoveMember(ctx, zktest.Name(4)) }()
+		if during := longestWrite(); during > 5*usual {
+			t.Errorf("a write took %v, and %v before the change", during, usual)
+		}
+		must(t, <-removed)
 	})
 }
 

@@ -3,12 +3,14 @@
 package ensemble
 
 import (
+	"context"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -91,7 +93,9 @@ func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 		return
 	}
 	if i == 0 { // raft would call again at once
-		wait.Sleep(n.life.ctx, retryEvery)
+		ctx, cancel := context.WithTimeout(n.life.ctx, retryEvery)
+		defer cancel()
+		n.await(ctx, func(*state.State) bool { return !uncommitted(args.Entries[0]) })
 	}
 	if i = slices.IndexFunc(args.Entries, uncommitted); i >= 0 {
 		args.Entries = args.Entries[:i]

@@ -359,6 +359,9 @@ func TestSmallerEnsembleGrantsNoLocks(t *testing.T) {
 				must(t, err)
 			}
 		}
+		for i := range 3 { // the first ensemble is only larger once all have joined it
+			must(t, c.Member(i).Ready(ctx))
+		}
 		larger := takeLock(t, ctx, c.Member(0))
 		var sources []zk.SessionSource
 		for _, i := range []int{3, 4} { // a leader and a follower

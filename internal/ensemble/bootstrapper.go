@@ -64,7 +64,8 @@ func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
 		n.life.run(func() { b.join(func() []string { return cfg.Join }) })
 	case b.discovery != nil:
 		n.life.run(b.discovery.run)
-	case n.raft.LastIndex() == 0:
+	case n.raft.LastIndex() == 0 || fresh && len(voters) == 0:
+		// The first entry may have arrived since the voters were read.
 		n.life.run(b.runWithPeers)
 	}
 	return nil

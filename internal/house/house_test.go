@@ -39,7 +39,7 @@ var diskFiles = map[string]string{
 
 // btreeFiles are all that mention google/btree.
 var btreeFiles = map[string]string{
-	"internal/state/": "znodes and sessions in order",
+	"internal/state/sorted.go": "znodes and sessions in order",
 }
 
 const (

@@ -4,16 +4,21 @@ package house
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
-// TestSize measures how much a service grows when it embeds zk. The limit is an
-// alarm for a heavy dependency, not a budget to shape code by. The compiler's
-// flags are those of go build ./..., so nothing is compiled for this test alone.
+// TestSize reports how much a service grows when it embeds zk. It sets no limit:
+// TestLinkedModules is the alarm for a heavy dependency. The compiler's flags are
+// those of go build ./..., so nothing is compiled for this test alone.
 func TestSize(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it links several programs")
+	if !testing.Verbose() {
+		testsize.LongOnly(t, "it links four programs, and only -v shows their sizes")
 	}
 	m := source(t)
 	weigh := func(tags string) float64 {
@@ -28,14 +33,34 @@ func TestSize(t *testing.T) {
 	}
 	plain := weigh("")
 	t.Logf("a service on net/http and log/slog: %.2f MB (linux/amd64, -ldflags='-s -w')", plain)
-	const limit = 6 // MB
-	grown := weigh("ensemble") - plain
-	t.Logf("with zk, every recipe and TCP between members: %.2f MB more", grown)
-	if grown > limit {
-		t.Errorf("a service grows by %.2f MB, more than %d: see go tool nm -size", grown, limit)
+	previous := plain
+	for _, part := range []struct{ tags, name string }{
+		{"ensemble", "zk, every recipe and TCP between members"},
+		{"ensemble,port,secure", "the ZooKeeper port and TLS too"},
+		{"ensemble,port,secure,console", "the console, REST and metrics too"},
+	} {
+		size := weigh(part.tags)
+		t.Logf("with %s: %.2f MB more", part.name, size-plain)
+		if size <= previous {
+			t.Errorf("the tags %s give %.2f MB, want more than %.2f: they link nothing", part.tags, size, previous)
+		}
+		previous = size
 	}
-	if testing.Verbose() { // the other figures of the docs
-		t.Logf("with the ZooKeeper port and TLS too: %.2f MB more", weigh("ensemble,port,secure")-plain)
-		t.Logf("with the console, REST and metrics too: %.2f MB more", weigh("ensemble,port,secure,console")-plain)
+}
+
+// A package that mentions a Member does not compile the b-tree's generic methods
+// again. They would more than double its time to compile.
+func TestImportersCompileNoBtree(t *testing.T) {
+	m := source(t)
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-gcflags=-S", "./internal/house/testdata/mention")
+	cmd.Dir, cmd.Env = m.root, append(os.Environ(), "GOWORK=off")
+	assembly, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(assembly), "mention.ID STEXT") {
+		t.Fatalf("want the package's assembly, got %v\n%.2000s", err, assembly)
+	}
+	compiled := regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(btreePath)+`\..* STEXT`).FindAll(assembly, -1)
+	if len(compiled) > 0 {
+		t.Errorf("it compiles %d functions such as %s, want none: use the types of internal/state/sorted.go",
+			len(compiled), compiled[0])
 	}
 }

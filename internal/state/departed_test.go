@@ -97,7 +97,7 @@ func TestRemovedStorageStaysOutWhileRemembered(t *testing.T) {
 	m := Member{ID: "x", Storage: "s", Addr: strings.Repeat("a", maxDepartedAddr)}
 	w.add(m)
 	w.deliver(t, w.batch("x", 1, 1))
-	w.sessions.ReplaceOrInsert(&Session{ID: 5, Timeout: 1000, Member: "x"})
+	btreeOf(w.sessions).ReplaceOrInsert(&Session{ID: 5, Timeout: 1000, Member: "x"})
 	w.unlist("x", false)
 	if w.Member("x").Addr != m.Addr || w.Origin("x").Kept != nil {
 		t.Errorf("it needs its address to be told, and no results: %+v, %+v", w.Member("x"), w.Origin("x"))

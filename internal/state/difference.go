@@ -57,10 +57,10 @@ func sameNames(a, b *Znode) bool {
 	if a.children() == nil || b.children() == nil {
 		return a.children() == b.children()
 	}
-	same := a.children().Len() == b.children().Len()
+	same := btreeOf(a.children()).Len() == btreeOf(b.children()).Len()
 	if same {
-		a.children().Ascend(func(c *Znode) bool {
-			same = b.children().Has(c)
+		btreeOf(a.children()).Ascend(func(c *Znode) bool {
+			same = btreeOf(b.children()).Has(c)
 			return same
 		})
 	}
@@ -70,18 +70,18 @@ func sameNames(a, b *Znode) bool {
 // children walks the children of two znodes side by side.
 func (d *comparison) children(a, b *Znode) {
 	if a != nil && a.children() != nil {
-		a.children().Ascend(func(c *Znode) bool {
+		btreeOf(a.children()).Ascend(func(c *Znode) bool {
 			var other *Znode
 			if b != nil && b.children() != nil {
-				other, _ = b.children().Get(c)
+				other, _ = btreeOf(b.children()).Get(c)
 			}
 			d.znode(c.Path(), c, other)
 			return true
 		})
 	}
 	if b != nil && b.children() != nil {
-		b.children().Ascend(func(c *Znode) bool {
-			if a == nil || a.children() == nil || !a.children().Has(c) {
+		btreeOf(b.children()).Ascend(func(c *Znode) bool {
+			if a == nil || a.children() == nil || !btreeOf(a.children()).Has(c) {
 				d.znode(c.Path(), nil, c)
 			}
 			return true

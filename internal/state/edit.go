@@ -78,7 +78,7 @@ func eachDeleted(dir *Znode, root string, e *Edit, fn func(*Edit)) {
 	if dir.children() == nil || !Within(root, dir.Path()) && !Within(dir.Path(), root) {
 		return
 	}
-	dir.children().Ascend(func(n *Znode) bool {
+	btreeOf(dir.children()).Ascend(func(n *Znode) bool {
 		eachDeleted(n, root, e, fn)
 		if Within(root, n.Path()) {
 			e.Path, e.Data, e.Stat, e.ACL, e.Other = n.Path(), n.Data(), n.Stat(), n.ACL(), dir.ACL()

@@ -144,7 +144,7 @@ func readCommands(t *testing.T, name string, b []byte) {
 }
 
 func (s *State) sessionsByID() (list []*Session) {
-	s.sessions.Ascend(func(sess *Session) bool {
+	btreeOf(s.sessions).Ascend(func(sess *Session) bool {
 		list = append(list, sess)
 		return true
 	})

@@ -206,12 +206,12 @@ func FuzzApply(f *testing.F) {
 
 // some picks an existing session at random; 0 if there is none.
 func (w *world) some(id SessionID) (found SessionID) {
-	n := w.sessions.Len()
+	n := btreeOf(w.sessions).Len()
 	if n == 0 {
 		return 0
 	}
 	skip := int(uint64(id) % uint64(n))
-	w.sessions.Ascend(func(s *Session) bool {
+	btreeOf(w.sessions).Ascend(func(s *Session) bool {
 		found = s.ID
 		skip--
 		return skip >= 0

@@ -14,7 +14,7 @@ const (
 
 // Footprint returns about how many bytes a snapshot takes.
 func (s *State) Footprint() int64 {
-	return s.bytes + s.aclBytes + znodeOverhead*int64(s.nodes.count) + sessionOverhead*int64(s.sessions.Len())
+	return s.bytes + s.aclBytes + znodeOverhead*int64(s.nodes.count) + sessionOverhead*int64(btreeOf(s.sessions).Len())
 }
 
 // Growth is what a request would add to the state.

@@ -2,8 +2,6 @@
 
 package state
 
-import "github.com/google/btree"
-
 // The owner of a session relies on its lease, and may be cut off. So what it
 // holds passes to others only when it has confirmed the end of its lease, or the
 // leader has waited for that (D28). The state knows which leases may outlive
@@ -31,8 +29,8 @@ const (
 // confirmed. No request has that zxid, so the leader waits for their leases.
 const severalFormer Zxid = -1
 
-func newSessionSet() *btree.BTreeG[*Session] {
-	return btree.NewG(btreeDegree, func(a, b *Session) bool { return a.ID < b.ID })
+func newSessionSet() *sorted[*Session] {
+	return newSorted(func(a, b *Session) bool { return a.ID < b.ID }, newFreeList[*Session](smallFreeList))
 }
 
 // OutwaitsLeases reports whether a restore waits for leases by itself.
@@ -40,18 +38,18 @@ func (s *State) OutwaitsLeases() bool { return s.Feature >= formatLeases }
 
 // Lapsing counts the sessions that a restore has ended, and whose leases may
 // still run.
-func (s *State) Lapsing() int { return s.lapsing.Len() }
+func (s *State) Lapsing() int { return btreeOf(s.lapsing).Len() }
 
 // EachLease calls fn for the sessions that the leader is to expire, until fn
 // returns false: those that live, and those that are lapsing.
 func (s *State) EachLease(fn func(*Session) bool) {
 	more := true
-	s.sessions.Ascend(func(sess *Session) bool {
+	btreeOf(s.sessions).Ascend(func(sess *Session) bool {
 		more = fn(sess)
 		return more
 	})
 	if more {
-		s.lapsing.Ascend(fn)
+		btreeOf(s.lapsing).Ascend(fn)
 	}
 }
 
@@ -77,7 +75,7 @@ func (s *State) leaseOf(id SessionID) (sess *Session, lapsing bool) {
 	if sess := s.Session(id); sess != nil {
 		return sess, false
 	}
-	return s.lapsing.Get(&Session{ID: id})
+	return btreeOf(s.lapsing).Get(&Session{ID: id})
 }
 
 // AwaitsRelease reports whether a ReqRelease of the owner that attached at
@@ -125,13 +123,13 @@ func (s *State) release(q *Request, from string) Code {
 	}
 	switch over := changed.Holder == holderClosed && changed.Former == 0; {
 	case over && lapsing:
-		s.lapsing.Delete(sess)
+		btreeOf(s.lapsing).Delete(sess)
 	case over:
 		s.close(sess)
 	case lapsing:
-		s.lapsing.ReplaceOrInsert(&changed)
+		btreeOf(s.lapsing).ReplaceOrInsert(&changed)
 	default:
-		s.sessions.ReplaceOrInsert(&changed)
+		btreeOf(s.sessions).ReplaceOrInsert(&changed)
 	}
 	return 0
 }
@@ -144,17 +142,17 @@ func (s *State) applyToEnded(q *Request, from string) Code {
 	case q.Kind == ReqClose:
 		s.release(q, from)
 	case q.Kind == ReqExpire && q.Term == s.Term && sess.acceptsRequest(q, from):
-		s.lapsing.Delete(sess)
+		btreeOf(s.lapsing).Delete(sess)
 	}
 	return ErrSessionExpired
 }
 
 // lapseAll returns the leases that may run once a restore has ended all sessions.
-func (s *State) lapseAll() *btree.BTreeG[*Session] {
+func (s *State) lapseAll() *sorted[*Session] {
 	lapsing := newSessionSet()
 	if s.OutwaitsLeases() {
 		s.EachLease(func(sess *Session) bool {
-			lapsing.ReplaceOrInsert(&Session{
+			btreeOf(lapsing).ReplaceOrInsert(&Session{
 				ID: sess.ID, Timeout: sess.Timeout, AttachZxid: sess.AttachZxid, Member: sess.Member,
 				Holder: sess.Holder, Former: sess.Former,
 			})

@@ -84,7 +84,7 @@ func (s *State) disown(id string) {
 		*o = origin{member: id}
 	}
 	var held []*Session
-	s.sessions.Ascend(func(sess *Session) bool {
+	btreeOf(s.sessions).Ascend(func(sess *Session) bool {
 		if sess.Member == id {
 			changed := *sess
 			changed.Member = ""
@@ -93,7 +93,7 @@ func (s *State) disown(id string) {
 		return true
 	})
 	for _, sess := range held {
-		s.sessions.ReplaceOrInsert(sess)
+		btreeOf(s.sessions).ReplaceOrInsert(sess)
 	}
 }
 

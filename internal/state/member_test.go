@@ -43,7 +43,7 @@ func TestNewStorageReplacesADepartedMember(t *testing.T) {
 		if !w.Begin(&Batch{Origin: "m2", Incarnation: 7 << 32, Number: 1}) {
 			t.Fatal("its batch is refused")
 		}
-		w.sessions.ReplaceOrInsert(&Session{ID: 5, Timeout: 1000, Member: "m2"})
+		btreeOf(w.sessions).ReplaceOrInsert(&Session{ID: 5, Timeout: 1000, Member: "m2"})
 		if code := record("new", "a"); code != ErrWiped {
 			t.Errorf("format %d: it is in the configuration, and another one gets its place: %v", format, code)
 		}

@@ -90,7 +90,7 @@ func (sess *Session) numberedTxn(s *State, q *Request, st Stamp) ([]Result, Code
 	steps, code := s.txn(q.Ops, q.Bounds, sess, st)
 	h.Last = q.Number
 	h.add(keptWrite{q.Number, Outcome{Zxid: s.Zxid, Code: code, Steps: steps}})
-	s.sessions.ReplaceOrInsert(&changed)
+	btreeOf(s.sessions).ReplaceOrInsert(&changed)
 	return steps, code
 }
 

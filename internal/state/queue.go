@@ -7,8 +7,6 @@ import (
 	"math"
 	"strconv"
 	"strings"
-
-	"github.com/google/btree"
 )
 
 // The children of a job queue that the state knows (DM-130).
@@ -86,8 +84,8 @@ func allDigits(s string) bool {
 // that key, and no claim may have that key.
 type queueIndex struct {
 	size    int // entries and claims
-	free    *btree.BTreeG[freeEntry]
-	keyed   *btree.BTreeG[keyedEntry]
+	free    *sorted[freeEntry]
+	keyed   *sorted[keyedEntry]
 	claimed map[string]int // the claims by key, or by name if they have none
 }
 
@@ -141,7 +139,7 @@ func (t *tree) indexJob(n *Znode, delta int) {
 	}
 	x := t.queues[queue]
 	if x == nil {
-		x = &queueIndex{free: btree.NewWithFreeListG(btreeDegree, lessFree, t.freeEntries)}
+		x = &queueIndex{free: newSorted(lessFree, t.freeEntries)}
 		t.queues[strings.Clone(queue)] = x
 	}
 	switch {
@@ -162,9 +160,9 @@ func (t *tree) indexJob(n *Znode, delta int) {
 
 func (x *queueIndex) setFree(e freeEntry, free bool) {
 	if free {
-		x.free.ReplaceOrInsert(e)
+		btreeOf(x.free).ReplaceOrInsert(e)
 	} else {
-		x.free.Delete(e)
+		btreeOf(x.free).Delete(e)
 	}
 }
 
@@ -180,7 +178,7 @@ func (x *queueIndex) countClaim(of string, delta int) {
 // changeKeyed adds or removes an entry or a claim that has a key.
 func (x *queueIndex) changeKeyed(n *Znode, e entryName, claim bool, delta int) {
 	if x.keyed == nil {
-		x.keyed = btree.NewG(btreeDegree, lessKeyed)
+		x.keyed = newSorted(lessKeyed, newFreeList[keyedEntry](smallFreeList))
 	}
 	claims := "=" + e.key // no entry has this name
 	x.setFirstFree(e.key, false)
@@ -188,9 +186,9 @@ func (x *queueIndex) changeKeyed(n *Znode, e entryName, claim bool, delta int) {
 	case claim:
 		x.countClaim(claims, delta)
 	case delta > 0:
-		x.keyed.ReplaceOrInsert(keyedEntry{e.key, e.seq, n})
+		btreeOf(x.keyed).ReplaceOrInsert(keyedEntry{e.key, e.seq, n})
 	default:
-		x.keyed.Delete(keyedEntry{e.key, e.seq, n})
+		btreeOf(x.keyed).Delete(keyedEntry{e.key, e.seq, n})
 	}
 	if x.claimed[claims] == 0 {
 		x.setFirstFree(e.key, true)
@@ -199,7 +197,7 @@ func (x *queueIndex) changeKeyed(n *Znode, e entryName, claim bool, delta int) {
 
 // setFirstFree is setFree for the first entry of a key, if there is one.
 func (x *queueIndex) setFirstFree(key string, free bool) {
-	x.keyed.AscendGreaterOrEqual(keyedEntry{key: key, seq: -1}, func(first keyedEntry) bool {
+	btreeOf(x.keyed).AscendGreaterOrEqual(keyedEntry{key: key, seq: -1}, func(first keyedEntry) bool {
 		if first.key == key {
 			e, _ := parseEntryName(BaseName(first.node.Path()))
 			x.setFree(freeEntryOf(first.node, e), free)
@@ -214,7 +212,7 @@ func (x *queueIndex) setFirstFree(key string, free bool) {
 func (x *queueIndex) eachDue(now int64, fn func(*Znode) bool) (next int64) {
 	for from, more := (freeEntry{since: math.MinInt64, seq: -1}), x != nil; more; {
 		more = false
-		x.free.AscendGreaterOrEqual(from, func(e freeEntry) bool {
+		btreeOf(x.free).AscendGreaterOrEqual(from, func(e freeEntry) bool {
 			if e.since <= now {
 				return fn(e.node)
 			}

@@ -41,9 +41,11 @@ func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 	switch {
 	case n.extra().sequence == nil:
 	case after == nil:
-		n.extra().sequence.Ascend(fn)
+		btreeOf(n.extra().sequence).Ascend(fn)
 	default:
-		n.extra().sequence.AscendGreaterOrEqual(after, func(c *Znode) bool { return c.Path() == after.Path() || fn(c) })
+		btreeOf(n.extra().sequence).AscendGreaterOrEqual(after, func(c *Znode) bool {
+			return c.Path() == after.Path() || fn(c)
+		})
 	}
 }
 
@@ -67,11 +69,11 @@ type size struct {
 
 // Size returns how much there is.
 func (s *State) Size() size {
-	return size{s.nodes.count, s.ephemerals, s.sessions.Len(), s.bytes, s.vers.bytes}
+	return size{s.nodes.count, s.ephemerals, btreeOf(s.sessions).Len(), s.bytes, s.vers.bytes}
 }
 
 // EachSession calls fn for the sessions in the order of their ids, until it returns false.
-func (s *State) EachSession(fn func(*Session) bool) { s.sessions.Ascend(fn) }
+func (s *State) EachSession(fn func(*Session) bool) { btreeOf(s.sessions).Ascend(fn) }
 
 // Overdue is a container or a TTL znode whose time is over.
 type Overdue struct {
@@ -86,7 +88,7 @@ type Overdue struct {
 // mtime.
 func (s *State) Overdues(after string, limit int, now func(mtime int64) int64) (list []Overdue, next string) {
 	seen := 0
-	s.reapable.AscendGreaterOrEqual(Named(after), func(n *Znode) bool {
+	btreeOf(s.reapable).AscendGreaterOrEqual(Named(after), func(n *Znode) bool {
 		if n.Path() == after {
 			return true
 		}

@@ -57,11 +57,11 @@ func (s *State) resume(r *Recovery) {
 	s.Zxid = first + 1
 
 	s.lapsing = s.lapseAll()
-	for sess, ok := s.sessions.Min(); ok; sess, ok = s.sessions.Min() {
+	for sess, ok := btreeOf(s.sessions).Min(); ok; sess, ok = btreeOf(s.sessions).Min() {
 		s.close(sess)
 	}
 	// One lease that no owner can release stands for those of the lost sessions.
-	s.lapsing.ReplaceOrInsert(&Session{ID: s.nextSessionID(), Timeout: r.Lease, AttachZxid: s.Zxid})
+	btreeOf(s.lapsing).ReplaceOrInsert(&Session{ID: s.nextSessionID(), Timeout: r.Lease, AttachZxid: s.Zxid})
 
 	// Without an address they do not count as removed. Two sides of a partition
 	// that had removed each other would both stop when they meet.

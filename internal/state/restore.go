@@ -152,7 +152,7 @@ func (s *State) ToFormat(format uint64) {
 	if format >= formatParents {
 		return
 	}
-	s.reapable.Ascend(func(n *Znode) bool {
+	btreeOf(s.reapable).Ascend(func(n *Znode) bool {
 		if n.kind == nodeParent {
 			s.update(n, func() { n.kind = nodeContainer })
 		}
@@ -177,7 +177,7 @@ func (s *State) adopt(b *State) {
 	b.origins, b.members, b.departed, b.Servers = s.origins, s.members, s.departed, s.Servers
 	b.lapsing = s.lapseAll()
 	var gone []*Session
-	b.sessions.Ascend(func(sess *Session) bool {
+	btreeOf(b.sessions).Ascend(func(sess *Session) bool {
 		gone = append(gone, sess)
 		return true
 	})

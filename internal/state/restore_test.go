@@ -103,9 +103,9 @@ func TestRestoreReplacesOnlyZnodes(t *testing.T) {
 				t.Errorf("the ensemble is at format %d", w.Feature)
 			}
 			if w.Cluster != before.Cluster || w.Term != before.Term || w.Now != max(before.Now, from.Now) || fmt.Sprint(w.Servers) != fmt.Sprint(before.Servers) ||
-				fmt.Sprint(w.members) != fmt.Sprint(before.members) || w.lastID != from.lastID || w.sessions.Len() != 0 || w.ephemerals != 0 || w.staged != nil {
+				fmt.Sprint(w.members) != fmt.Sprint(before.members) || w.lastID != from.lastID || btreeOf(w.sessions).Len() != 0 || w.ephemerals != 0 || w.staged != nil {
 				t.Errorf("cluster %q term %d now %d servers %v members %v last %v, %d sessions, %d ephemerals",
-					w.Cluster, w.Term, w.Now, w.Servers, w.members, w.lastID, w.sessions.Len(), w.ephemerals)
+					w.Cluster, w.Term, w.Now, w.Servers, w.members, w.lastID, btreeOf(w.sessions).Len(), w.ephemerals)
 			}
 			if text := w.nodes.get(ConfigPath).Data(); !strings.HasPrefix(text, "server.m1=a1:participant\nserver.m2=:participant\n") {
 				t.Errorf("config shows %q", text)
@@ -135,7 +135,7 @@ func TestRestoreReplacesOnlyZnodes(t *testing.T) {
 			if a, b := w.Digest(), other.Digest(); a != b {
 				t.Errorf("digests %x and %x", a, b)
 			}
-			w.lapsing.Clear(false)
+			btreeOf(w.lapsing).Clear(false)
 			if next := w.open(); next <= from.lastID {
 				t.Errorf("session id %v again", next)
 			}

@@ -7,13 +7,11 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"github.com/zk/zk/internal/codec"
 	"hash/crc32"
 	"io"
 	"math"
 	"slices"
-
-	"github.com/google/btree"
-	"github.com/zk/zk/internal/codec"
 )
 
 // A snapshot is a header, then blocks. Each block is its kind, its length, a
@@ -42,8 +40,8 @@ const (
 // Frozen is a snapshot of the whole state at one zxid, ready to be written.
 type Frozen struct {
 	View     *View
-	sessions *btree.BTreeG[*Session]
-	lapsing  *btree.BTreeG[*Session]
+	sessions *sorted[*Session]
+	lapsing  *sorted[*Session]
 	origins  []origin
 	members  []Member
 	departed []string
@@ -63,8 +61,8 @@ type Frozen struct {
 func (s *State) Freeze() *Frozen {
 	f := &Frozen{
 		View:     s.OpenView(s.Zxid, s.Now, true),
-		sessions: s.sessions.Clone(),
-		lapsing:  s.lapsing.Clone(),
+		sessions: cloneSorted(s.sessions),
+		lapsing:  cloneSorted(s.lapsing),
 		members:  slices.Clone(s.members),
 		departed: slices.Clone(s.departed),
 		servers:  s.Servers,
@@ -97,14 +95,14 @@ func (f *Frozen) Retained(s *State) int64 {
 // ForgetSecrets leaves of each session what its ephemerals need.
 func (f *Frozen) ForgetSecrets() {
 	var bare []*Session
-	f.sessions.Ascend(func(s *Session) bool {
+	btreeOf(f.sessions).Ascend(func(s *Session) bool {
 		b := *s
 		b.password, b.IDs, b.Writes = "", nil, WriteHistory{}
 		bare = append(bare, &b)
 		return true
 	})
 	for _, s := range bare {
-		f.sessions.ReplaceOrInsert(s)
+		btreeOf(f.sessions).ReplaceOrInsert(s)
 	}
 }
 
@@ -168,9 +166,9 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	}
 	b.buf = appendDeparted(b.buf, f.departed, f.feature)
 	b.buf = codec.AppendUvarint(b.buf, uint64(len(f.origins)))
-	b.buf = codec.AppendUvarint(b.buf, uint64(f.sessions.Len()))
+	b.buf = codec.AppendUvarint(b.buf, uint64(btreeOf(f.sessions).Len()))
 	if f.feature >= formatLeases {
-		b.buf = codec.AppendUvarint(b.buf, uint64(f.lapsing.Len()))
+		b.buf = codec.AppendUvarint(b.buf, uint64(btreeOf(f.lapsing).Len()))
 	}
 	b.buf = codec.AppendUvarint(b.buf, uint64(f.nodes))
 	if err := b.flush(); err != nil {
@@ -188,8 +186,8 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 		err = b.flushIfFull()
 		return err == nil
 	}
-	if f.sessions.Ascend(writeSession); err == nil && f.feature >= formatLeases {
-		f.lapsing.Ascend(writeSession)
+	if btreeOf(f.sessions).Ascend(writeSession); err == nil && f.feature >= formatLeases {
+		btreeOf(f.lapsing).Ascend(writeSession)
 	}
 	if err == nil {
 		err = b.flush()
@@ -455,13 +453,13 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 		if err := b.more('s'); err != nil {
 			return nil, err
 		}
-		s.sessions.ReplaceOrInsert(readSession(&b.Reader, s.Feature))
+		btreeOf(s.sessions).ReplaceOrInsert(readSession(&b.Reader, s.Feature))
 	}
 	for range lapsing {
 		if err := b.more('s'); err != nil {
 			return nil, err
 		}
-		s.lapsing.ReplaceOrInsert(readSession(&b.Reader, s.Feature))
+		btreeOf(s.lapsing).ReplaceOrInsert(readSession(&b.Reader, s.Feature))
 	}
 	s.tree = emptyTree()
 	for range nodes {
@@ -642,11 +640,11 @@ func (l *level) fill(c *Content) {
 		l.batch = append(l.batch, n)
 		return true
 	}
-	l.batch = make([]*Znode, 0, min(Chunk, c.children().Len()))
+	l.batch = make([]*Znode, 0, min(Chunk, btreeOf(c.children()).Len()))
 	if l.after == "" {
-		c.children().Ascend(take)
+		btreeOf(c.children()).Ascend(take)
 	} else {
-		c.children().AscendGreaterOrEqual(Named(l.after), take)
+		btreeOf(c.children()).AscendGreaterOrEqual(Named(l.after), take)
 	}
 	if l.done = len(l.batch) < Chunk; !l.done {
 		l.after = l.batch[len(l.batch)-1].Path()

@@ -4,8 +4,6 @@ package state
 
 import (
 	"slices"
-
-	"github.com/google/btree"
 )
 
 // Session is the replicated part of a session. A record never changes, it is
@@ -33,12 +31,12 @@ type Session struct {
 // and the command alone.
 type State struct {
 	*tree
-	sessions *btree.BTreeG[*Session]
-	lapsing  *btree.BTreeG[*Session] // those that a restore or a recovery has ended, until their leases are over
-	origins  []origin                // by member
-	members  []Member                // by id
-	departed []string                // the ids in those two that are not in Servers, the oldest first
-	Servers  []Server                // the ensemble's configuration, by id
+	sessions *sorted[*Session]
+	lapsing  *sorted[*Session] // those that a restore or a recovery has ended, until their leases are over
+	origins  []origin          // by member
+	members  []Member          // by id
+	departed []string          // the ids in those two that are not in Servers, the oldest first
+	Servers  []Server          // the ensemble's configuration, by id
 	Cluster  string
 	Zxid     Zxid
 	history  history
@@ -100,7 +98,7 @@ func eachBelow(p *Znode, fn func(Change)) {
 	if p.children() == nil {
 		return
 	}
-	p.children().Ascend(func(n *Znode) bool {
+	btreeOf(p.children()).Ascend(func(n *Znode) bool {
 		eachBelow(n, fn)
 		fn(Change{Kind: Deleted, Path: n.Path(), ACL: n.ACL(), Dir: p.Path()})
 		fn(Change{Kind: Children, Path: p.Path(), ACL: p.ACL()})
@@ -122,14 +120,14 @@ func (s *State) Checkpoint() Checkpoint {
 
 // Session finds a session, nil if there is none. The caller must not change it.
 func (s *State) Session(id SessionID) *Session {
-	sess, _ := s.sessions.Get(&Session{ID: id})
+	sess, _ := btreeOf(s.sessions).Get(&Session{ID: id})
 	return sess
 }
 
 // OwnedBy counts the ephemerals of a session.
 func (s *State) OwnedBy(id SessionID) int64 {
 	if set := s.owned[id]; set != nil {
-		return int64(set.Len())
+		return int64(btreeOf(set).Len())
 	}
 	return 0
 }
@@ -137,7 +135,7 @@ func (s *State) OwnedBy(id SessionID) int64 {
 // EphemeralsOf calls fn for the ephemerals of a session, in the order of their paths.
 func (s *State) EphemeralsOf(id SessionID, fn func(path string)) {
 	if set := s.owned[id]; set != nil {
-		set.Ascend(func(n *Znode) bool {
+		btreeOf(set).Ascend(func(n *Znode) bool {
 			fn(n.Path())
 			return true
 		})
@@ -232,7 +230,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		}
 	default:
 		s.sought.ID = q.Session
-		sess, _ := s.sessions.Get(&s.sought)
+		sess, _ := btreeOf(s.sessions).Get(&s.sought)
 		if sess == nil {
 			out.Code = s.applyToEnded(&q, from)
 			break
@@ -262,7 +260,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		case ReqKill:
 			changed := *sess
 			changed.Killed = true
-			s.sessions.ReplaceOrInsert(&changed)
+			btreeOf(s.sessions).ReplaceOrInsert(&changed)
 		case ReqAttach:
 			if !q.Bounds.Fit(q.IDs) {
 				out.Code = ErrTooLarge
@@ -284,7 +282,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 			if s.OutwaitsLeases() {
 				changed.inheritLease(sess, q.Holder)
 			}
-			s.sessions.ReplaceOrInsert(&changed)
+			btreeOf(s.sessions).ReplaceOrInsert(&changed)
 			s.Ended = append(s.Ended, sess.ID)
 			out.ID = sess.ID
 		case ReqAuth:
@@ -294,7 +292,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 				out.Code = ErrTooLarge
 				break
 			}
-			s.sessions.ReplaceOrInsert(&changed)
+			btreeOf(s.sessions).ReplaceOrInsert(&changed)
 		}
 	}
 	return out
@@ -368,7 +366,7 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	case id>>56 != LocalID>>56 || s.Session(id) != nil:
 		return ErrBadArguments, 0
 	}
-	s.sessions.ReplaceOrInsert(&Session{
+	btreeOf(s.sessions).ReplaceOrInsert(&Session{
 		ID: id, Timeout: q.Timeout, password: q.Password, Name: q.Name, IDs: q.IDs,
 		AttachZxid: attachZxid, Member: from, Created: s.Now, limit: q.Limit, Holder: q.Holder,
 	})
@@ -383,11 +381,11 @@ func (s *State) nextSessionID() SessionID {
 // close ends a session and deletes its ephemerals, in the order of their paths,
 // under one zxid (DM-33, P12).
 func (s *State) close(sess *Session) {
-	s.sessions.Delete(sess)
+	btreeOf(s.sessions).Delete(sess)
 	s.Ended = append(s.Ended, sess.ID)
 	if set := s.owned[sess.ID]; set != nil {
-		gone := make([]*Znode, 0, set.Len())
-		set.Ascend(func(n *Znode) bool {
+		gone := make([]*Znode, 0, btreeOf(set).Len())
+		btreeOf(set).Ascend(func(n *Znode) bool {
 			gone = append(gone, n)
 			return true
 		})
@@ -467,7 +465,7 @@ func (s *State) unlinkBelow(p *Znode) {
 	}
 	above, _ := s.quotaOf(p.Path())
 	quota, gone, limits := "", usage{}, Within(QuotaPath, p.Path())
-	p.children().Ascend(func(n *Znode) bool {
+	btreeOf(p.children()).Ascend(func(n *Znode) bool {
 		s.unlinkBelow(n)
 		if limits {
 			s.dropQuota(n)

@@ -4,8 +4,6 @@ package state
 
 import (
 	"hash/maphash"
-
-	"github.com/google/btree"
 )
 
 func lessNode(a, b *Znode) bool { return a.Path() < b.Path() }
@@ -21,19 +19,19 @@ func lessSequence(a, b *Znode) bool {
 type tree struct {
 	root  *Znode
 	nodes index
-	free  *btree.FreeListG[*Znode] // shared by all directories
+	free  *freeList[*Znode] // shared by all directories
 
 	OverSoft string // the last quota whose soft limit was exceeded; the caller resets it
 
-	owned    map[SessionID]*btree.BTreeG[*Znode] // the ephemerals of each session, by path
-	reapable *btree.BTreeG[*Znode]               // what may be reaped, by path
-	quotas   map[string]bool                     // paths with a limits znode (DM-72)
-	lengths  Lengths                             // of quotas
-	covered  Trail                               // of quotas
-	acls     map[string]*AccessList              // equal lists are shared
+	owned    map[SessionID]*sorted[*Znode] // the ephemerals of each session, by path
+	reapable *sorted[*Znode]               // what may be reaped, by path
+	quotas   map[string]bool               // paths with a limits znode (DM-72)
+	lengths  Lengths                       // of quotas
+	covered  Trail                         // of quotas
+	acls     map[string]*AccessList        // equal lists are shared
 
-	queues      map[string]*queueIndex      // by path
-	freeEntries *btree.FreeListG[freeEntry] // shared by all queues
+	queues      map[string]*queueIndex // by path
+	freeEntries *freeList[freeEntry]   // shared by all queues
 
 	bytes      int64 // of paths and data (DM-123)
 	aclBytes   int64 // of the ACLs of all znodes, each counted by itself
@@ -48,8 +46,6 @@ type tree struct {
 }
 
 const (
-	btreeDegree = 16
-
 	// ViewBytesMax bounds the memory kept for open views. Beyond it, the oldest
 	// view expires.
 	ViewBytesMax = 256 << 20
@@ -64,16 +60,16 @@ const (
 )
 
 func emptyTree() *tree {
-	free := btree.NewFreeListG[*Znode](1024)
+	free := newFreeList[*Znode](1024)
 	return &tree{
 		nodes:       index{seed: maphash.MakeSeed()},
 		free:        free,
-		owned:       map[SessionID]*btree.BTreeG[*Znode]{},
-		reapable:    btree.NewWithFreeListG(btreeDegree, lessNode, free),
+		owned:       map[SessionID]*sorted[*Znode]{},
+		reapable:    newSorted(lessNode, free),
 		quotas:      map[string]bool{},
 		acls:        map[string]*AccessList{},
 		queues:      map[string]*queueIndex{},
-		freeEntries: btree.NewFreeListG[freeEntry](btree.DefaultFreeListSize),
+		freeEntries: newFreeList[freeEntry](smallFreeList),
 		vers:        versions{epoch: 1, limit: ViewBytesMax},
 	}
 }
@@ -104,14 +100,14 @@ func (t *tree) link(n, p *Znode) {
 	} else {
 		dir := p.ownExtra()
 		if dir.children == nil {
-			dir.children = btree.NewWithFreeListG(btreeDegree, lessNode, t.free)
+			dir.children = newSorted(lessNode, t.free)
 		}
-		dir.children.ReplaceOrInsert(n)
+		btreeOf(dir.children).ReplaceOrInsert(n)
 		if _, ok := Sequence(n.Path()); ok {
 			if dir.sequence == nil {
-				dir.sequence = btree.NewWithFreeListG(btreeDegree, lessSequence, t.free)
+				dir.sequence = newSorted(lessSequence, t.free)
 			}
-			dir.sequence.ReplaceOrInsert(n)
+			btreeOf(dir.sequence).ReplaceOrInsert(n)
 			t.indexJob(n, 1)
 		}
 	}
@@ -119,13 +115,13 @@ func (t *tree) link(n, p *Znode) {
 	case nodeEphemeral:
 		set := t.owned[n.extra().owner]
 		if set == nil {
-			set = btree.NewWithFreeListG(btreeDegree, lessNode, t.free)
+			set = newSorted(lessNode, t.free)
 			t.owned[n.extra().owner] = set
 		}
-		set.ReplaceOrInsert(n)
+		btreeOf(set).ReplaceOrInsert(n)
 		t.ephemerals++
 	case nodeContainer, nodeTTL, nodeParent:
-		t.reapable.ReplaceOrInsert(n)
+		btreeOf(t.reapable).ReplaceOrInsert(n)
 	}
 	if root, ok := quotaRoot(n.Path(), LimitsName); ok {
 		t.setQuota(root, true)
@@ -224,7 +220,7 @@ func (t *tree) set(n *Znode, data string, null bool, zxid Zxid, now int64) {
 func (t *tree) makePersistent(n *Znode) {
 	if n.kind == nodeParent {
 		n.kind = nodePersistent
-		t.reapable.Delete(n)
+		btreeOf(t.reapable).Delete(n)
 	}
 }
 
@@ -233,7 +229,7 @@ func (t *tree) makePersistent(n *Znode) {
 // parent becomes one, and becomes persistent if it was written to.
 func (t *tree) markImplicitParents() {
 	var parents []*Znode
-	t.reapable.Ascend(func(n *Znode) bool {
+	btreeOf(t.reapable).Ascend(func(n *Znode) bool {
 		if n.kind == nodeContainer && (n.written() || n.Data() == "" && !n.Null) {
 			parents = append(parents, n)
 		}
@@ -267,13 +263,13 @@ func (t *tree) remove(n *Znode, zxid Zxid) {
 	p := t.nodes.get(ParentPath(n.Path()))
 	t.update(p, func() {
 		dir := p.ownExtra()
-		if _, ok := dir.children.Delete(n); !ok {
+		if _, ok := btreeOf(dir.children).Delete(n); !ok {
 			panic("zk: " + n.Path() + " is not among its parent's children")
 		}
-		if dir.children.Len() == 0 {
+		if btreeOf(dir.children).Len() == 0 {
 			dir.children, dir.sequence = nil, nil
 		} else if dir.sequence != nil {
-			dir.sequence.Delete(n)
+			btreeOf(dir.sequence).Delete(n)
 		}
 		p.childrenChanged(zxid)
 	})
@@ -292,13 +288,13 @@ func (t *tree) unlink(n *Znode) {
 	switch n.kind {
 	case nodeEphemeral:
 		set := t.owned[n.extra().owner]
-		set.Delete(n)
-		if set.Len() == 0 {
+		btreeOf(set).Delete(n)
+		if btreeOf(set).Len() == 0 {
 			delete(t.owned, n.extra().owner)
 		}
 		t.ephemerals--
 	case nodeContainer, nodeTTL, nodeParent:
-		t.reapable.Delete(n)
+		btreeOf(t.reapable).Delete(n)
 	}
 	t.dropACL(n.ACL())
 	t.vers.deleted(n)
@@ -311,11 +307,11 @@ func ChildrenAfter(c *Content, dir, name string, fn func(*Znode) bool) {
 		return
 	}
 	if name == "" {
-		c.children().Ascend(fn)
+		btreeOf(c.children()).Ascend(fn)
 		return
 	}
 	pivot := Named(joinPath(dir, name))
-	c.children().AscendGreaterOrEqual(pivot, func(n *Znode) bool { return n.Path() == pivot.Path() || fn(n) })
+	btreeOf(c.children()).AscendGreaterOrEqual(pivot, func(n *Znode) bool { return n.Path() == pivot.Path() || fn(n) })
 }
 
 // ChildBefore returns the child of c that precedes name.
@@ -324,7 +320,7 @@ func ChildBefore(c *Content, dir, name string) (found *Znode) {
 		return nil
 	}
 	pivot := Named(joinPath(dir, name))
-	c.children().DescendLessOrEqual(pivot, func(n *Znode) bool {
+	btreeOf(c.children()).DescendLessOrEqual(pivot, func(n *Znode) bool {
 		if n.Path() == pivot.Path() {
 			return true
 		}
@@ -340,7 +336,7 @@ func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
 	if p.extra().sequence == nil {
 		return nil
 	}
-	p.extra().sequence.DescendLessOrEqual(n, func(o *Znode) bool {
+	btreeOf(p.extra().sequence).DescendLessOrEqual(n, func(o *Znode) bool {
 		if o != n && match(BaseName(o.Path())) {
 			found = o
 		}
@@ -354,7 +350,7 @@ func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
 func Descendants(n *Znode, fn func(*Znode) bool) (ok bool) {
 	ok = true
 	if n.children() != nil {
-		n.children().Ascend(func(c *Znode) bool {
+		btreeOf(n.children()).Ascend(func(c *Znode) bool {
 			ok = Descendants(c, fn) && fn(c)
 			return ok
 		})

@@ -11,8 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/google/btree"
 )
 
 // check verifies the invariants of a state (DM-120, DM-123), independently of
@@ -167,9 +165,9 @@ func invariants(s *State) error {
 	return nil
 }
 
-func inOrder(b *btree.BTreeG[*Znode]) (paths []string) {
+func inOrder(b *sorted[*Znode]) (paths []string) {
 	if b != nil {
-		b.Ascend(func(n *Znode) bool {
+		btreeOf(b).Ascend(func(n *Znode) bool {
 			paths = append(paths, n.Path())
 			return true
 		})
@@ -247,7 +245,7 @@ func TestCounterNeverWraps(t *testing.T) {
 		}
 	}
 	last := ""
-	n.extra().sequence.Ascend(func(n *Znode) bool {
+	btreeOf(n.extra().sequence).Ascend(func(n *Znode) bool {
 		last = n.Path()
 		return true
 	})

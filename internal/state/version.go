@@ -236,7 +236,7 @@ func (v *View) Get(path string) (*Znode, *Content) {
 		if c.children() == nil {
 			return nil, nil
 		}
-		child, ok := c.children().Get(Named(path[:end]))
+		child, ok := btreeOf(c.children()).Get(Named(path[:end]))
 		if !ok {
 			return nil, nil
 		}

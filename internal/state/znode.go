@@ -7,8 +7,6 @@ import (
 	"math/bits"
 	"strings"
 	"unsafe"
-
-	"github.com/google/btree"
 )
 
 type nodeKind uint8
@@ -46,11 +44,11 @@ type Content struct {
 // extras are the fields that most znodes do not need. Znodes that need only an
 // ACL share the extras in that list.
 type extras struct {
-	acl      *AccessList           // nil: the open ACL
-	children *btree.BTreeG[*Znode] // by name; nil: none
-	sequence *btree.BTreeG[*Znode] // sequential children by number; not for views
-	data     string                // if it is not in text
-	dataSum  uint32                // of data, so a child's change need not read it
+	acl      *AccessList     // nil: the open ACL
+	children *sorted[*Znode] // by name; nil: none
+	sequence *sorted[*Znode] // sequential children by number; not for views
+	data     string          // if it is not in text
+	dataSum  uint32          // of data, so a child's change need not read it
 	aversion int32
 	pzxid    Zxid      // relative to Czxid
 	creates  int64     // of children, ever: sequence numbers come from it (DM-25)
@@ -139,7 +137,7 @@ func (c *Content) frozen() Content {
 	if c.ownsExtra() {
 		x := *c.more
 		if x.sequence = nil; x.children != nil {
-			x.children = x.children.Clone()
+			x.children = cloneSorted(x.children)
 		}
 		old.more = &x
 	}
@@ -149,18 +147,18 @@ func (c *Content) frozen() Content {
 // Detached returns a copy of c's current children, which later changes do not
 // affect. Calls for the same znode must not run concurrently.
 func (c *Content) Detached() *Content {
-	return &Content{more: &extras{children: c.more.children.Clone()}}
+	return &Content{more: &extras{children: cloneSorted(c.more.children)}}
 }
 
 // children returns them by name, nil if there are none.
-func (c *Content) children() *btree.BTreeG[*Znode] { return c.extra().children }
+func (c *Content) children() *sorted[*Znode] { return c.extra().children }
 
 // NumChildren counts them.
 func (c *Content) NumChildren() int {
 	if c.children() == nil {
 		return 0
 	}
-	return c.children().Len()
+	return btreeOf(c.children()).Len()
 }
 
 // Stat shows a content as clients see it. cversion counts creates plus deletes

@@ -44,6 +44,8 @@ type failover struct {
 
 	silence    silence
 	campaigned atomic.Uint64 // the last term that this member has tried to end
+	ahead      atomic.Uint64 // the last term in which the other follower of three had a shorter log
+	wake       chan struct{} // tells awaitDelay that ahead has changed
 
 	mu        sync.Mutex        // guards the fields below
 	lost      map[string]uint64 // the newest incarnation of each member whose streams broke
@@ -51,7 +53,7 @@ type failover struct {
 }
 
 func newFailover(n *node, p *peers, h *health) *failover {
-	f := &failover{node: n, peers: p, health: h, lost: map[string]uint64{}}
+	f := &failover{node: n, peers: p, health: h, lost: map[string]uint64{}, wake: make(chan struct{}, 1)}
 	f.silence.every = n.cfg.Heartbeat / 4
 	return f
 }
@@ -135,7 +137,7 @@ func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 	follows := func() bool { return f.follows(leader, term) }
 	for n.raft.State() == raft.Follower && follows() && !net.HasStreamFrom(leader, incarnation) {
 		if f.processEnded(ctx, leader, incarnation) && !net.Installing() {
-			if !wait.Sleep(ctx, delay) {
+			if !f.awaitDelay(ctx, delay, term) {
 				return
 			}
 			delay = 0
@@ -154,6 +156,23 @@ func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 func (f *failover) campaignDelay(id, leader string) (delay time.Duration, votes bool) {
 	rank := slices.Index(slices.DeleteFunc(f.node.voters(), func(v string) bool { return v == leader }), id)
 	return time.Duration(rank) * campaignSpacing, rank >= 0
+}
+
+// awaitDelay lets the voters before this one try first. It stops waiting once this
+// is known to be the only voter that can win, and returns false if ctx ends.
+func (f *failover) awaitDelay(ctx context.Context, delay time.Duration, term uint64) bool {
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	for f.ahead.Load() != term {
+		select {
+		case <-f.wake:
+		case <-timer.C:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
 }
 
 // campaign starts the election that ends a term, if precondition is still true
@@ -214,12 +233,24 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 	canVote := func() bool { // a campaign changes the term only once that is on disk
 		return f.follows(leader, term) && f.campaigned.Load() != term && !f.peers.net.Installing()
 	}
-	ownIndex, ownTerm := f.node.store.Last()
-	yes := (ownTerm < lastTerm || ownTerm == lastTerm && ownIndex <= lastIndex) && canVote()
+	longer := func() bool { // this log grows until the leader's streams have been read to their end
+		ownIndex, ownTerm := f.node.store.Last()
+		return ownTerm > lastTerm || ownTerm == lastTerm && ownIndex > lastIndex
+	}
+	yes := !longer() && canVote()
 	for yes && !f.silentFor(caller, leader) && !f.processEnded(ctx, leader, incarnation) {
 		yes = wait.Sleep(ctx, retryEvery) // this member may be about to notice it too
 	}
-	return response(nil, codec.AppendBool(nil, yes && canVote()))
+	if !longer() {
+		return response(nil, codec.AppendBool(nil, yes && canVote()))
+	}
+	// Under load the leader's last entry often reaches only one follower. Among
+	// more than three voters the caller may still win, or several may be ahead of it.
+	if len(f.node.voters()) == 3 && f.follows(leader, term) {
+		f.ahead.Store(term)
+		wait.Signal(f.wake)
+	}
+	return response(nil, codec.AppendBool(nil, false))
 }
 
 // regainLeadership has a leader campaign at once that raft has deposed after a

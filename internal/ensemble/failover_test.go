@@ -121,7 +121,7 @@ func TestObserverDoesNotCampaign(t *testing.T) {
 }
 
 // A voter with a shorter log does not campaign. It could not win, and would
-// only delay the voter that can, which campaigns in its turn (D17).
+// only delay the voter that can, which does not wait for it (D17).
 func TestLaggingVoterDoesNotCampaign(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		term := a.store.Term()
@@ -136,8 +136,8 @@ func TestLaggingVoterDoesNotCampaign(t *testing.T) {
 		if err := b.write(ctx, "/y"); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(began); took < 150*time.Millisecond || took > 250*time.Millisecond || !c.Roles.Leading() || c.store.Term() != term+1 {
-			t.Errorf("after %v %s leads in term %d", took, b.Roles.Role().Leader, c.store.Term())
+		if took := time.Since(began); took > 60*time.Millisecond || !c.Roles.Leading() || c.store.Term() != term+1 {
+			t.Errorf("after %v %s leads in term %d, want c in term %d within 60ms", took, b.Roles.Role().Leader, c.store.Term(), term+1)
 		}
 	})
 }
@@ -250,6 +250,37 @@ func TestConfirmsLeaderDownOnlyForOwnLeader(t *testing.T) {
 		asks("from a longer log of an earlier term", leader, run, term, lastTerm-1, lastIndex+1, false, 0)
 		asks("of another term", leader, run, term+1, lastTerm, lastIndex, false, 0)
 		asks("another's leader", "c", run, term, lastTerm, lastIndex, false, 0)
+	})
+}
+
+// A voter does not confirm if the leader's last entry reaches it after the
+// question. It would refuse its vote, and the next election would take over a
+// second (D17).
+func TestLateEntryWithdrawsConfirmation(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		leader, run, term := b.peers.net.Leader()
+		for _, m := range []*member{b, c} { // so that they do not campaign themselves
+			m.failover.mu.Lock()
+			m.failover.suspected = term
+			m.failover.mu.Unlock()
+		}
+		synctest.Wait()
+		lastIndex, lastTerm := b.store.Last()
+		confirmed := make(chan bool)
+		go func() {
+			q := leaderDownRequest(leader, run, term, lastTerm, lastIndex)
+			r, err := readResponse(b.handle(ctx, c.peers.identity(), kindLeaderDown, q))
+			confirmed <- err != nil || r.Bool()
+		}()
+		synctest.Wait() // b waits to see whether the leader is down
+		if err := b.write(ctx, "/late"); err != nil {
+			t.Fatal(err)
+		}
+		network.Crash("a")
+		a.Close()
+		if <-confirmed {
+			t.Error("b confirms or fails, want a refusal: its log is longer than the caller's now")
+		}
 	})
 }
 

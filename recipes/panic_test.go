@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io/fs"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -201,8 +202,11 @@ func TestJobSurvivesCodecPanicInReceive(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			must(t, tc.put(ctx, "job"))
-			if a, b := soon(t, name+" does not return", got), soon(t, name+" has lost the item", got); a != "panic" || b != "job" {
-				t.Errorf("%s: %s, %s", name, a, b)
+			// The job is released before the panic reaches its caller, so either may come first.
+			both := []string{soon(t, name+" does not return", got), soon(t, name+" has lost the item", got)}
+			slices.Sort(both)
+			if want := []string{"job", "panic"}; !slices.Equal(both, want) {
+				t.Errorf("%s: the two callers got %q, want %q", name, both, want)
 			}
 		}
 	})

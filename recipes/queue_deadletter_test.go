@@ -61,14 +61,10 @@ func workUntil[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T], n 
 	done := make(chan error, 1)
 	go func() { done <- work(some) }()
 	eventually(t, fmt.Sprintf("%s does not get %d jobs", q.Path, n), func() bool {
-		listed := 0
-		for _, err := range q.Jobs(ctx, "") {
-			if errors.Is(err, zk.ErrSessionExpired) { // work may end the session during a client's read
-				return false
-			}
-			listed++
-		}
-		return listed == n
+		// Not Jobs, which misses a job that a retry renames meanwhile. Len fails
+		// if work ends the session during a client's read.
+		length, err := q.Len(ctx)
+		return err == nil && length == n
 	})
 	stop()
 	if err := <-done; !recipes.Ended(some, err) {

@@ -24,6 +24,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/testsize"
 	"go.etcd.io/bbolt"
 )
 
@@ -340,9 +341,7 @@ func checkDamageIsDetected(t *testing.T, old bool, damages map[string]func(dir s
 
 // The log's files take no more space than it needs.
 func TestLogFilesAreBounded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it writes 400 MB")
-	}
+	testsize.LongOnly(t, "it writes 400 MB")
 	dir := t.TempDir()
 	size := func() (sum int64) {
 		for _, pattern := range []string{boltName, logName + "/*"} {

@@ -70,7 +70,7 @@ func picture(t *testing.T, v *View) seen {
 // zxid, against a model of every zxid.
 func TestViewsMatchTheModelAtTheirZxid(t *testing.T) {
 	ctx, m, s := alone(t, Config{})
-	rounds := testsize.Pick(300, 300, 700)
+	rounds := testsize.Pick(300, 700)
 	if *full {
 		rounds = 50_000
 	}

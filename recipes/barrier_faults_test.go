@@ -109,7 +109,7 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 		s, other := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(l))
 		b := recipes.NewDoubleBarrier(s, "/db", 2)
 		u := watchOver(t, ctx, other, "/db", 2, false)
-		for i := range testsize.Pick(6, 10, 60) {
+		for i := range testsize.Pick(6, 60) {
 			some, cancel := context.WithCancel(ctx)
 			again := make(chan enterResult, 1)
 			go func() {

@@ -52,7 +52,7 @@ func TestCacheAndLiveKeepUpOnDistantClient(t *testing.T) {
 				live, err := recipes.NewValue[int](client, "/n").Live(following)
 				must(t, err)
 				var written []zk.Zxid
-				for i := range testsize.Pick(300, 800, 800) { // a thousand a second
+				for i := range testsize.Pick(300, 800) { // a thousand a second
 					must(t, recipes.NewValue[int](s, "/n").Set(ctx, i))
 					st, err := s.Set(ctx, fmt.Sprint("/hosts/", i%hosts), []byte("up"), zk.AnyVersion)
 					must(t, err)

@@ -108,7 +108,7 @@ func ticksAround(e expression, hourly bool, change time.Time, span time.Duration
 // from whichever moment the calendar is asked (CRON-S4).
 func TestCalendarInEveryZone(t *testing.T) {
 	const span = 36 * time.Hour
-	changes := clockChanges(t, testsize.Pick(2027, 2027, 2022), 2027)
+	changes := clockChanges(t, testsize.Pick(2027, 2022), 2027)
 	if len(changes) < 40 {
 		t.Fatalf("only %d changes", len(changes))
 	}

@@ -46,7 +46,7 @@ func callsIn(t *testing.T, ctx context.Context, period time.Duration, callers in
 
 // A tenth more callers than units do not idle the units (SEM-L3).
 func TestSemaphoreKeepsItsRateWithWaiters(t *testing.T) {
-	for _, clients := range []int{0, testsize.Pick(5, 50, 50)} {
+	for _, clients := range []int{0, testsize.Pick(5, 50)} {
 		t.Run(fmt.Sprint("clients=", clients), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				c.Network().Latency(400*time.Microsecond, 600*time.Microsecond)

@@ -220,7 +220,7 @@ func TestElectionCost(t *testing.T) {
 // However many candidates there are, a hand-over wakes one, lists nothing and
 // takes one log entry.
 func TestElectionManyCandidates(t *testing.T) {
-	n := testsize.Pick(200, 1000, 1000)
+	n := testsize.Pick(200, 1000)
 	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		reads := func() (calls, scanned int64) {
 			synctest.Wait()

@@ -130,7 +130,7 @@ func TestRecipesOutliveExpiryDuringWrite(t *testing.T) {
 				defer time.Sleep(4 * time.Second) // until the goroutines on the member have ended
 				r := client(t, ctx, c)
 				c.ClientNetwork().Latency(oneWay, 0)
-				for step := range testsize.Pick(6, 20, 20) {
+				for step := range testsize.Pick(6, 20) {
 					dir := fmt.Sprint("/", step)
 					_, err := member.Create(ctx, dir, nil, zk.Persistent)
 					must(t, err)

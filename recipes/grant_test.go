@@ -518,10 +518,9 @@ var grantReactions = []struct {
 }
 
 // some thins out a table of recipes by events. Each event runs with one recipe
-// under -short, with Lock and every second one by default, and with all in the
-// long form.
+// by default, and with all in the long form.
 func some(recipe, event int) bool {
-	return *full || recipe == 0 && !testing.Short() || (recipe+event)%testsize.Pick(len(exclusions), 2, 1) == 0
+	return *full || (recipe+event)%testsize.Pick(len(exclusions), 1) == 0
 }
 
 func TestGrantReactions(t *testing.T) {
@@ -542,10 +541,7 @@ func TestGrantReactions(t *testing.T) {
 // Wherever ctx is canceled, the call returns a grant or an error, and an error
 // leaves no znode (PEER-10, PEER-29).
 func TestGrantCanceledAtEachStep(t *testing.T) {
-	step := 1500 * time.Microsecond
-	if testing.Short() {
-		step *= 5
-	}
+	step := testsize.Pick[time.Duration](7500, 1500) * time.Microsecond
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
 			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -690,9 +686,6 @@ func faultScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
 // (PEER-05, PEER-10, PEER-29).
 func TestGrantSurvivesFaults(t *testing.T) {
 	rounds := size(20, 1)
-	if testing.Short() {
-		rounds = 1
-	}
 	for i, x := range exclusions {
 		for j, name := range slices.Sorted(maps.Keys(lockFaults)) {
 			fault := lockFaults[name]

@@ -91,10 +91,7 @@ func (g *grantLog) work(t *testing.T, ctx context.Context, l *recipes.Lock, try 
 
 // A partitioned holder loses the lock before another is granted it.
 func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
-	seeds := size(1000, 40)
-	if testing.Short() {
-		seeds = 10
-	}
+	seeds := size(1000, testsize.Pick(10, 40))
 	const each = 100 // in one ensemble
 	for from := 0; from < seeds; from += each {
 		t.Run(fmt.Sprint(from), func(t *testing.T) {
@@ -268,10 +265,7 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 
 // Failed tries leave nothing, however many there are and however they fail.
 func TestFailedTriesLeaveNothing(t *testing.T) {
-	n := size(10_000, 2000)
-	if testing.Short() {
-		n = 300
-	}
+	n := size(10_000, testsize.Pick(300, 2000))
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 3 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 3*time.Millisecond)
 		var all, faults sync.WaitGroup
@@ -529,10 +523,7 @@ func TestFailedReleaseIsRetried(t *testing.T) {
 
 // An acquire survives a suspension at any step.
 func TestAcquireSurvivesSuspensionAtEachStep(t *testing.T) {
-	steps := 24
-	if testing.Short() {
-		steps = 8
-	}
+	steps := testsize.Pick(8, 24)
 	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for i := range steps {
 			acquire := sc.locks[0].Acquire
@@ -821,7 +812,7 @@ func TestLocksSurviveLeaderChanges(t *testing.T) {
 
 // On a bad network at most one holds it at any time, and tokens increase.
 func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
-	seeds, rounds := size(100, testsize.Pick(2, 1, 3)), size(25, testsize.Pick(10, 10, 25))
+	seeds, rounds := size(100, testsize.Pick(2, 3)), size(25, testsize.Pick(10, 25))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Seed: uint64(seed), Base: zk.Config{SessionTimeout: 2 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -904,11 +895,11 @@ func TestOnlyHandlesAreReentrant(t *testing.T) {
 // TestGrantSurvivesFaults for the calls that it lacks: TryAcquire, and Acquire
 // with a grace period. There is never a second holder, and no znode is left.
 func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
-	rounds := size(12, testsize.Pick(1, 1, 4))
+	rounds := size(12, testsize.Pick(1, 4))
 	for n, name := range slices.Sorted(maps.Keys(lockFaults)) {
 		fault := lockFaults[name]
 		for k, what := range []string{"try", "try busy", "grace"} {
-			if testing.Short() && (n+k)%3 > 0 { // each fault once
+			if !testsize.Long() && (n+k)%3 > 0 { // each fault once
 				continue
 			}
 			t.Run(name+" during "+what, func(t *testing.T) {

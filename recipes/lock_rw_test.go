@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -447,10 +448,7 @@ func TestDowngradeFaults(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rounds := size(40, 8)
-			if testing.Short() {
-				rounds = 2
-			}
+			rounds := size(40, testsize.Pick(2, 8))
 			for round := range rounds {
 				t.Run(fmt.Sprint(round), func(t *testing.T) {
 					onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {

@@ -444,7 +444,7 @@ func TestLockCosts(t *testing.T) {
 // With any number of waiters, a release wakes one. Waking lists nothing, and
 // waiting writes nothing.
 func TestLockManyWaiters(t *testing.T) {
-	n := testsize.Pick(200, 1000, 1000)
+	n := testsize.Pick(200, 1000)
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() (calls, scanned int64) {
 			synctest.Wait()

@@ -317,7 +317,7 @@ var presenceReactions = []struct {
 		_, err := source(ctx, m).Session(ctx)
 		must(t, err)
 		sc.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
-		for d := time.Duration(0); d < 25*time.Millisecond; d += testsize.Pick[time.Duration](5, 5, 1) * time.Millisecond {
+		for d := time.Duration(0); d < 25*time.Millisecond; d += testsize.Pick[time.Duration](5, 1) * time.Millisecond {
 			p := k.make(source(ctx, m), "a")
 			must(t, p.start(ctx))
 			must(t, sc.s[1].Delete(ctx, sc.only(t, ctx, "a", zk.Znode{}).Path, zk.AnyVersion))

@@ -4,6 +4,7 @@ package recipes_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -35,7 +36,7 @@ func idleWorkers(t *testing.T, ctx context.Context, c *zktest.Cluster, each int)
 
 // Q-L5
 func TestJobCostsTheSameInAnyFleet(t *testing.T) {
-	bubble(t, testsize.Pick(5, 10, 50), zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	bubble(t, testsize.Pick(5, 50), zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		q := recipes.NewQueue[int](session(t, ctx, c.Member(0)), "/q")
 		ran := idleWorkers(t, ctx, c, 2)
 		cost := func(jobs int, put func()) float64 {
@@ -112,6 +113,30 @@ func TestConsumerThatMayNotWaitRaces(t *testing.T) {
 			must(t, recipes.NewQueue[int](s, "/q").Put(ctx, 0))
 			soon(t, "a job", ran)
 			time.Sleep(time.Second)
+		}
+	})
+}
+
+// A race would disregard the limit. So the consumer gets the refusal, and does not
+// ask again and again.
+func TestConsumerThatMayNotWaitIsRefusedAtTheLimit(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Network().Latency(time.Millisecond, time.Millisecond) // so that time passes if it keeps asking
+		s := session(t, ctx, c.Member(0))
+		q := recipes.NewQueue[int](s, "/q")
+		must(t, q.SetLimit(ctx, 1))
+		must(t, q.Put(ctx, 1))
+		must(t, q.Put(ctx, 2))
+		first, err := q.Receive(ctx)
+		must(t, err)
+		defer first.Close()
+		_, err = s.Do(ctx, zk.OpSetACL("/q", zk.ReadACL(), zk.AnyVersion))
+		must(t, err)
+
+		limited, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		if _, err := q.Receive(limited); !errors.Is(err, zk.ErrNoAuth) {
+			t.Errorf("got %v, want ErrNoAuth", err)
 		}
 	})
 }

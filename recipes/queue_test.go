@@ -303,7 +303,7 @@ func TestQueueBounded(t *testing.T) {
 
 func queueBounded(t *testing.T, ctx context.Context, c *zktest.Cluster, layout recipes.Layout, dir string) {
 	const limit, producers = 5, 18
-	each := testsize.Pick(5, 5, 20)
+	each := testsize.Pick(5, 20)
 	most := 0
 	end := counter(t, ctx, session(t, ctx, c.Member(0)), dir, func(n int, ev zk.Event) {
 		if most = max(most, n); n > limit { // Q-S5
@@ -1153,10 +1153,7 @@ func TestQueueWakesOne(t *testing.T) {
 
 // The cost of dequeuing does not depend on the backlog.
 func TestQueueBacklog(t *testing.T) {
-	backlog := size(1_000_000, 100_000)
-	if testing.Short() {
-		backlog = 20_000
-	}
+	backlog := size(1_000_000, testsize.Pick(20_000, 100_000))
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
@@ -1208,9 +1205,7 @@ func TestQueueBacklog(t *testing.T) {
 
 // Putting and taking leaves nothing in memory.
 func TestQueueLeaksNoMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("the race detector needs memory of its own")
-	}
+	testsize.LongOnly(t, "it takes thousands of jobs, and the race detector needs memory of its own")
 	quietBubble(t, 1, zktest.Config{Base: zk.Config{FeedBytes: 64 << 10}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		q := newQueue(session(t, ctx, m))

@@ -575,7 +575,7 @@ func TestSemaphoreFreesUnitsAfterRestart(t *testing.T) {
 // With any number of waiters, a release wakes the first, which then wakes the
 // next. Nobody lists the wait queue.
 func TestSemaphoreManyWaiters(t *testing.T) {
-	n := testsize.Pick(200, 1000, 1000)
+	n := testsize.Pick(200, 1000)
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() (calls, scanned int64) {
 			must(t, sc.c.Quiesce(ctx))

@@ -238,7 +238,7 @@ func TestTimedLeaseSlots(t *testing.T) {
 			return l
 		}
 		sc.c.Network().Latency(0, 2*time.Millisecond)
-		rounds := size(20, testsize.Pick(1, 1, 4))
+		rounds := size(20, testsize.Pick(1, 4))
 		for round := range rounds {
 			var mu sync.Mutex
 			var got []*recipes.Held

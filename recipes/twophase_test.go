@@ -591,7 +591,7 @@ func TestTwoPhaseCost(t *testing.T) {
 // Whatever fails, all participants learn the same decision, and it matches the
 // votes (2PC-S1, 2PC-S2).
 func TestTwoPhaseFaults(t *testing.T) {
-	for seed := range uint64(size(40, testsize.Pick(6, 2, 6))) {
+	for seed := range uint64(size(40, testsize.Pick(6, 6))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Seed: seed, Base: zk.Config{SessionTimeout: 3 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				c.Network().Latency(0, 5*time.Millisecond)

@@ -399,9 +399,6 @@ func ourServer(t *testing.T) string {
 // docs/compatibility.md lists.
 func TestRepliesMatchZooKeeper(t *testing.T) {
 	theirs, ours := realZooKeeper(t), ourServer(t)
-	if testing.Short() {
-		*seeds = min(*seeds, 20)
-	}
 	var (
 		work   sync.WaitGroup
 		mu     sync.Mutex

@@ -280,7 +280,7 @@ func heapInUse() int64 {
 // keep the path (WT-5, WT-46).
 func TestWatchesOnInvalidPathsAreBounded(t *testing.T) {
 	const size = 1_000_000
-	n := testsize.Pick(16, 32, 32)
+	n := testsize.Pick(16, 32)
 	m := member(t, zk.Config{})
 	c := open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: n}, ErrorCodes: ExactCodes}))
 	before := heapInUse()
@@ -334,7 +334,7 @@ func TestMultiReadIsBounded(t *testing.T) {
 	_, err := c.Create(ctx, "/v", make([]byte, 1_000_000), zk.Persistent)
 	must(t, err)
 	reads := slices.Repeat([]zk.ReadRequest{{Path: "/v"}}, 20_000)
-	if !testing.Short() { // it transfers 67 MB
+	if testsize.Long() { // it transfers 67 MB
 		results, err := c.MultiRead(ctx, reads[:67]...)
 		if must(t, err); len(results) != 67 || len(results[66].Data) != 1_000_000 {
 			t.Errorf("%d results", len(results))
@@ -389,7 +389,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 		read, write = time.Hour, time.Hour
 		for try := 0; try < 5 || try < 100 && (read > mostRead || write > mostWrite); try++ {
 			var reads, writes []time.Duration
-			for range testsize.Pick(40, 200, 200) {
+			for range testsize.Pick(40, 200) {
 				began := time.Now()
 				c.want(0, zkproto.OpSetData, setBody("/x", "", -1))
 				wrote := time.Now()

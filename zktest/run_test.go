@@ -14,7 +14,7 @@ import (
 
 // Run gives one test an ensemble in simulated time, and closes it afterwards.
 func TestRunOpensAndClosesEnsemble(t *testing.T) {
-	began, wait := time.Now(), testsize.Pick(time.Minute, time.Minute, 30*time.Minute)
+	began, wait := time.Now(), testsize.Pick(time.Minute, 30*time.Minute)
 	var m *zk.Member
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m = c.Member(0)

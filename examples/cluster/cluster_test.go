@@ -25,9 +25,7 @@ import (
 // its own temporary directory.
 func compiled(t *testing.T) func(args ...string) (cmd *exec.Cmd, temp string) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts processes")
-	}
+	testsize.LongOnly(t, "it builds the program, and starts processes")
 	binary := testproc.Build(t, ".")
 	return func(args ...string) (*exec.Cmd, string) {
 		temp := t.TempDir()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -525,7 +526,7 @@ func (k steppedSink) Close() error {
 // lost (P1).
 func TestMemberCatchesUpWhenAReplyToASnapshotIsLost(t *testing.T) {
 	deaths := []time.Duration{-1, 0, time.Second}
-	if testing.Short() { // for the race detector: the others run the same code
+	if !testsize.Long() {
 		deaths = deaths[1:2]
 	}
 	for at := 1; at <= 6; at++ {

@@ -29,7 +29,7 @@ func wantsValue(t *testing.T, ctx context.Context, s *zk.Session, path string, w
 // The largest value goes from a client through a follower into the log, a feed,
 // snapshots, a new member and a backup.
 func TestLargestValueIsKept(t *testing.T) {
-	most := testsize.Pick(3<<20, 5<<20, 9<<20)
+	most := testsize.Pick(3<<20, 9<<20)
 	cfg := zktest.Config{Base: zk.Config{MaxValueSize: most}}
 	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		follower, data := 1-leader(t, ctx, c), largeValue(most+1)

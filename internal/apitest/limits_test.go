@@ -614,5 +614,6 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	if !strings.Contains(err.Error(), fmt.Sprintf("to restore take %d bytes", backup.Len())) {
 		t.Errorf("a backup of %d bytes: %v", backup.Len(), err)
 	}
+	must(t, client.Close()) // or the restore would wait for its session to time out
 	must(t, m.Restore(ctx, &backup))
 }

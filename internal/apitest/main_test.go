@@ -92,14 +92,11 @@ const hangTimeout = 5 * time.Minute
 
 var full = flag.Bool("zk.full", false, "run large tests at their full size; give -timeout too")
 
-// size is how large a large test is: with -short, by default, and with
+// size is how large a large test is: by default, in the long form, and with
 // -zk.full.
-func size(short, usual, most int) int {
-	switch {
-	case *full:
+func size(quick, long, most int) int {
+	if *full {
 		return most
-	case testing.Short():
-		return short
 	}
-	return usual
+	return testsize.Pick(quick, long)
 }

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/raftstore"
@@ -53,6 +54,10 @@ func bloat(t *testing.T, dir string) []byte {
 // Releases before format 6 write snapshots and backups that they refuse to
 // read.
 func TestOversizeSnapshotOpens(t *testing.T) {
+	synctest.Test(t, openOversizeSnapshot) // a recovery waits for a session's timeout
+}
+
+func openOversizeSnapshot(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	network, dir, quiet := memnet.New(1), t.TempDir(), slog.New(slog.DiscardHandler)

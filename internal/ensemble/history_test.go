@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -132,11 +133,7 @@ func (h *history) injectFault(t *testing.T, ctx context.Context, network *memnet
 // outcome is reported later if the member survives. A linearizable read sees
 // all earlier acknowledged writes (P1 to P5, D11, D15).
 func TestWritesSurviveFaults(t *testing.T) {
-	seeds := uint64(3)
-	if testing.Short() { // for the race detector: all seeds run the same code
-		seeds = 1
-	}
-	for seed := range seeds {
+	for seed := range testsize.Pick[uint64](1, 3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

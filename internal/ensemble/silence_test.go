@@ -29,7 +29,7 @@ import (
 func TestVanishedLeaderIsReplacedQuickly(t *testing.T) {
 	for _, voters := range []string{"a b c", "a b c d e"} {
 		var waits []time.Duration
-		for seed := range uint64(testsize.Pick(21, 21, 41)) {
+		for seed := range uint64(testsize.Pick(21, 41)) {
 			synctest.Test(t, func(t *testing.T) { waits = append(waits, loseLeaderHost(t, voters, seed)) })
 		}
 		slices.Sort(waits)

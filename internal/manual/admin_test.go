@@ -17,6 +17,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )
@@ -74,6 +75,7 @@ func TestAdminGuideRuns(t *testing.T) {
 
 // Every command in docs/admin.md succeeds.
 func TestCurlCommandsSucceed(t *testing.T) {
+	testsize.LongOnly(t, "it starts many processes")
 	for _, tool := range []string{"sh", "curl", "jq"} {
 		if _, err := exec.LookPath(tool); err != nil && os.Getenv("CI") == "" {
 			t.Skip(err)

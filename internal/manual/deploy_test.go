@@ -17,6 +17,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/transport/httpport"
 	"github.com/zk/zk/wire"
@@ -273,6 +274,7 @@ func (s *logBuffer) lacks(texts []string) string {
 // that its row describes. A row's quotes are log messages, unless they begin
 // with a capital letter, as fields and methods do.
 func TestDocumentedMessagesAreLogged(t *testing.T) {
+	testsize.LongOnly(t, "each message takes an ensemble and a fault")
 	page, err := os.ReadFile("../../docs/deploy.md")
 	must(t, err)
 	rows := 0

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -41,11 +42,12 @@ func promised(t *testing.T, row string, column int) (most, usual time.Duration) 
 	return most, usual
 }
 
-// seeds is how often each fault is tried.
-const seeds = 9
+// seeds returns how often a fault is tried.
+func seeds() uint64 { return testsize.Pick[uint64](2, 9) }
 
 // Writes on the other members wait no longer than the page says.
 func TestWritesResumeInDocumentedTime(t *testing.T) {
+	const tries = 9 // at every size, because it takes several to tell what is usual
 	for row, fault := range map[string]func(c *zktest.Cluster, leader int) error{
 		"a follower's process, host or network":           func(c *zktest.Cluster, leader int) error { c.Isolate((leader + 2) % 3); return nil },
 		"the leader's process":                            func(c *zktest.Cluster, leader int) error { return c.Crash(leader) },
@@ -55,7 +57,7 @@ func TestWritesResumeInDocumentedTime(t *testing.T) {
 	} {
 		most, usual := promised(t, row, 0)
 		slow := 0
-		for seed := range uint64(seeds) {
+		for seed := range uint64(tries) {
 			zktest.Run(t, 3, zktest.Config{Seed: seed}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				l, err := c.Leader(ctx)
 				must(t, err)
@@ -79,8 +81,8 @@ func TestWritesResumeInDocumentedTime(t *testing.T) {
 				c.Resume(l)
 			})
 		}
-		if slow > seeds/2 {
-			t.Errorf("%s: a write usually took more than %v, %d times of %d", row, usual, slow, seeds)
+		if slow > tries/2 {
+			t.Errorf("%s: a write usually took more than %v, %d times of %d", row, usual, slow, tries)
 		}
 	}
 }
@@ -92,7 +94,7 @@ func TestLocksFailOverInDocumentedTime(t *testing.T) {
 		"the holder's process or host dies":         func(c *zktest.Cluster) error { return c.Crash(0) },
 		"the holder is partitioned from the others": func(c *zktest.Cluster) error { c.Isolate(0); return nil },
 	} {
-		for seed := range uint64(seeds) {
+		for seed := range seeds() {
 			zktest.Run(t, 3, zktest.Config{Seed: seed}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				h, err := recipes.NewLock(c.Member(0), "/lock").Acquire(ctx)
 				must(t, err)
@@ -127,7 +129,7 @@ func TestLocksFailOverInDocumentedTime(t *testing.T) {
 func TestLocksNeedMajority(t *testing.T) {
 	const row = "two of three instances"
 	most, _ := promised(t, row, 0)
-	for seed := range uint64(seeds) {
+	for seed := range seeds() {
 		zktest.Run(t, 3, zktest.Config{Seed: seed}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			h, err := recipes.NewLock(c.Member(0), "/lock").Acquire(ctx)
 			must(t, err)
@@ -157,7 +159,7 @@ func TestLocksNeedMajority(t *testing.T) {
 // Leadership leaves a slow disk as soon as the page says.
 func TestLeadershipLeavesSlowDisk(t *testing.T) {
 	most, _ := promised(t, "the leader's disk is slow", 0)
-	for seed := range uint64(seeds) {
+	for seed := range seeds() {
 		zktest.Run(t, 3, zktest.Config{Seed: seed}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			l, err := c.Leader(ctx)
 			must(t, err)
@@ -183,7 +185,7 @@ func TestLeadershipLeavesSlowDisk(t *testing.T) {
 // as the page says.
 func TestLostDiskIsReplaced(t *testing.T) {
 	most, _ := promised(t, "a disk is lost", 0)
-	for seed := range uint64(seeds) {
+	for seed := range seeds() {
 		var lost atomic.Bool
 		empty := func(i int, cfg *zk.Config) {
 			if i == 2 && lost.Load() {

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // This test does with processes what Kubernetes does with the pods of
@@ -33,9 +34,7 @@ func TestKubernetesManifestsSurviveRollout(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux routes all of 127.0.0.0/8 by default")
 	}
-	if testing.Short() {
-		t.Skip("many processes")
-	}
+	testsize.LongOnly(t, "it starts many processes")
 	t.Parallel()
 	// Each pod has its own address and name server, and all use the same ports.
 	program := build(t, "docs/kubernetes.md", "admin.Handler", `"0.0.0.0:`, `os.Getenv("POD_IP")+":`, `"net/http"`, "\"net\"\n\t\"net/http\"", "func main() {", `func init() {

@@ -56,9 +56,7 @@ func TestReadmeJobFailsOver(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux routes all of 127.0.0.0/8 by default")
 	}
-	if testing.Short() {
-		t.Skip("three processes")
-	}
+	testsize.LongOnly(t, "it starts three processes")
 	t.Parallel()
 	own := ownNet + "1:"
 	program := build(t, "README.md", "recipes.NewLock", "127.0.0.1:", own)

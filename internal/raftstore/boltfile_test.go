@@ -126,7 +126,7 @@ func everyBit(t *testing.T, file []byte) {
 	if err != nil || len(want.Logs) != 18 || want.VoteTerm != 2 {
 		t.Fatalf("%v, %v", want, err)
 	}
-	step := testsize.Pick(59, 59, 11)
+	step := testsize.Pick(59, 11)
 	unused, found := 0, 0
 	for bit := 0; bit < 8*len(file); bit += step {
 		file[bit/8] ^= 1 << (bit % 8)

@@ -19,6 +19,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 var configuration = raft.Configuration{Servers: []raft.Server{
@@ -75,6 +77,7 @@ var quiet = slog.New(slog.DiscardHandler)
 // Snapshots are read back as they were written, and listed newest first. The
 // two newest are kept, in memory and on disk across restarts.
 func TestFilesKeepTwoNewestSnapshots(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes large files")
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	disk, err := OpenFiles(dir, quiet)
 	if err != nil {

@@ -20,8 +20,9 @@ import (
 // of a bootstrap, most often the bootstrapper. In the end all are in one
 // ensemble.
 func TestBootstrapSurvivesAFailureAtEveryStep(t *testing.T) {
+	testsize.SkipByDefault(t, "it bootstraps hundreds of ensembles")
 	t.Parallel()
-	sizes, step := []int{4}, testsize.Pick[time.Duration](20, 20, 5)*time.Millisecond
+	sizes, step := []int{4}, testsize.Pick[time.Duration](20, 5)*time.Millisecond
 	if *bootstrapSeeds > 100 {
 		sizes = []int{3, 4, 6}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -18,9 +19,7 @@ import (
 // that the ensemble forgets the first ones. Those then come back and write
 // again. No write is applied twice, and none is stuck (P3).
 func TestForgottenMembersComeBackAndWriteOnce(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a thousand members join and leave, and the race detector sees the same code in a few")
-	}
+	testsize.LongOnly(t, "a thousand members join and leave")
 	t.Parallel()
 	runMembers(t, *first, (*memberRun).churn)
 }

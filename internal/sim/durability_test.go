@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -20,10 +21,7 @@ import (
 // each disk takes (P19, CG-5).
 func TestAcknowledgedWritesSurviveACrashOfAllMembers(t *testing.T) {
 	const step = 500 * time.Microsecond
-	steps := 60
-	if testing.Short() {
-		steps = 12
-	}
+	steps := testsize.Pick(12, 60)
 	disks := [][3]time.Duration{{20 * time.Millisecond, 0, 50 * time.Millisecond}, {50 * time.Millisecond, 3 * time.Millisecond, 3 * time.Millisecond}, {0, 9 * time.Millisecond, 30 * time.Millisecond}}
 	answered := 0
 	for n := range steps {

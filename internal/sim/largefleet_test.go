@@ -36,7 +36,7 @@ func (c countedDials) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // because each is a TLS handshake.
 func TestLargeFleet(t *testing.T) {
 	t.Parallel()
-	pods := cmp.Or(*largeFleet, testsize.Pick(20, 50, 50))
+	pods := cmp.Or(*largeFleet, testsize.Pick(20, 50))
 	synctest.Test(t, func(t *testing.T) {
 		o := &orchestrator{fleet: newFleet(t, *first, deployment), rand: rand.New(rand.NewPCG(*first, 8)), replicas: pods}
 		defer o.close()

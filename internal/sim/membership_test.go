@@ -34,8 +34,9 @@ var (
 // join, and are replaced, moved and restored, with slow disks and wrong clocks,
 // one event after the other.
 func TestMembershipChangesLoseNoWrite(t *testing.T) {
+	testsize.SkipByDefault(t, "each ensemble runs for minutes of simulated time")
 	t.Parallel()
-	n := cmp.Or(*memberSeeds, testsize.Pick(3, 3, 9))
+	n := cmp.Or(*memberSeeds, testsize.Pick(3, 9))
 	t.Cleanup(func() { t.Logf("%d ensembles ran for %v", n, time.Duration(simulatedTime.Load())) })
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

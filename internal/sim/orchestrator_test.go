@@ -31,7 +31,7 @@ var (
 // them at the same time (P1, P13, P20).
 func TestOrchestrator(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*fleets, testsize.Pick(3, 3, 12)) // three seeds have every workload
+	n := cmp.Or(*fleets, testsize.Pick(3, 12)) // three seeds have every workload
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
@@ -48,6 +48,7 @@ func TestOrchestrator(t *testing.T) {
 // TestOrchestratorRegressions replays sequences that have broken an ensemble,
 // so that they do not depend on the luck of a seed.
 func TestOrchestratorRegressions(t *testing.T) {
+	testsize.SkipByDefault(t, "each sequence takes minutes of simulated time")
 	t.Parallel()
 	for name, story := range map[string]struct {
 		workload workload

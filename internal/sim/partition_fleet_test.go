@@ -108,12 +108,12 @@ func (f *shardFleet) send(ctx context.Context, o recipes.Owner) error {
 // clients stop and freeze. All other shards are served (PART-L5 to PART-L8).
 func TestNoInstanceStallsTheShards(t *testing.T) {
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 1, 2))); seed++ {
+	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 2))); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			cfg := zktest.Config{Seed: seed, Base: zk.Config{SessionTimeout: 4 * time.Second, Logger: slog.New(slog.DiscardHandler)}}
 			zktest.Run(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				disturbShards(t, ctx, c, testsize.Pick(8, 12, 50), rand.New(rand.NewPCG(seed, 0)))
+				disturbShards(t, ctx, c, testsize.Pick(8, 50), rand.New(rand.NewPCG(seed, 0)))
 			})
 		})
 	}

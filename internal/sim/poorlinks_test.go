@@ -26,7 +26,7 @@ import (
 // applied twice, and the lock has one holder.
 func TestClientsOnPoorLinks(t *testing.T) {
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 1, 2))); seed++ {
+	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 2))); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			cfg := zktest.Config{Seed: seed, Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}
@@ -38,7 +38,7 @@ func TestClientsOnPoorLinks(t *testing.T) {
 }
 
 func runPoorLinks(t *testing.T, ctx context.Context, c *zktest.Cluster, random *rand.Rand) {
-	clients := testsize.Pick(3, 6, 10)
+	clients := testsize.Pick(3, 10)
 	var holders atomic.Int64
 	var work sync.WaitGroup
 	defer work.Wait()

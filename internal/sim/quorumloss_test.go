@@ -411,7 +411,7 @@ func (o *outage) loseAgain() {
 // random moment. They then call until it works. The lost voters return at the end.
 func TestInterruptedQuorumRecovery(t *testing.T) {
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(3, 6, 18))); seed++ {
+	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(3, 18))); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			inOutage(t, seed, 6, 3, func(o *outage) {
@@ -490,7 +490,7 @@ func (o *outage) isListed(by, i int) bool {
 // Fifty members lose three of five voters and an observer. One survivor is slow.
 func TestQuorumRecoveryOfFifty(t *testing.T) {
 	t.Parallel()
-	size := testsize.Pick(12, 50, 50)
+	size := testsize.Pick(12, 50)
 	inOutage(t, *first, size, 5, func(o *outage) {
 		var left []int
 		for i := 4; i < size-1; i++ {

@@ -24,7 +24,7 @@ import (
 // give up. No lock ever has two valid holders (P11, HELD-S1, HELD-S2).
 func TestRestoreNeverGivesALockTwoHolders(t *testing.T) {
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 2, 8))); seed++ {
+	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 8))); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { restoreAmongHolders(t, seed) })

@@ -43,7 +43,7 @@ type rollbacks struct {
 // (DM-39, RS-12, WT-49, P13).
 func TestCachesAndFeedsRecoverFromRollbacks(t *testing.T) {
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 3, 18))); seed++ {
+	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 18))); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			clocks := newClocks(seed, 10*time.Millisecond)

@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	t.Cleanup(func() { t.Log(&total) })
-	n := cmp.Or(*seeds, testsize.Pick(2, 5, 9)) // five seeds have every shape
+	n := cmp.Or(*seeds, testsize.Pick(2, 9)) // five seeds have every shape
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
@@ -73,7 +73,7 @@ type shape struct {
 }
 
 func shaped(seed uint64) shape {
-	faults := time.Duration(cmp.Or(*seconds, testsize.Pick(60, 20, 60))) * time.Second
+	faults := time.Duration(cmp.Or(*seconds, testsize.Pick(20, 60))) * time.Second
 	s := shape{seed: seed, members: 3, reshape: seed%3 == 0, faults: faults, timeout: 4 * time.Second}
 	if *five || seed%5 == 0 {
 		s.members = 5

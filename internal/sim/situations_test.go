@@ -71,10 +71,11 @@ var longSituations = []situation{
 // TestEnsembleSurvivesKnownSituations puts an ensemble into each of them. Some
 // known faults show with only one of the two seeds, so the long form runs both.
 func TestEnsembleSurvivesKnownSituations(t *testing.T) {
+	testsize.SkipByDefault(t, "each situation takes minutes of simulated time")
 	t.Parallel()
 	seeds, all := []uint64{*first, *first + 3}, slices.Concat(situations, longSituations)
-	seeds = seeds[:testsize.Pick(1, 1, 2)]
-	if testing.Short() {
+	seeds = seeds[:testsize.Pick(1, 2)]
+	if !testsize.Long() {
 		all = situations
 	}
 	for _, s := range all {

@@ -167,6 +167,25 @@ func TestClaimAtTheLimit(t *testing.T) {
 	}
 }
 
+// A member wakes its waiters when the next job is due, whatever its priority.
+func TestClaimableNamesTheEarliestDueTime(t *testing.T) {
+	const earliest = 9_000_000_000_000
+	for soonest := range 3 {
+		var names []string
+		for priority := range 3 {
+			due := int64(earliest + 1000 + priority)
+			if priority == soonest {
+				due = earliest
+			}
+			names = append(names, fmt.Sprintf("entry-%03d-@%d-%010d", priority, due, priority))
+		}
+		w, _ := queueWith(t, NewestFormat, names...)
+		if n, next := w.Claimable("/q", w.Now, 1); n != 0 || next != earliest {
+			t.Errorf("%q: got %d jobs and the next at %d, want none and %d", names, n, next, int64(earliest))
+		}
+	}
+}
+
 func TestClaimIgnoresOtherNames(t *testing.T) {
 	w, id := queueWith(t, NewestFormat, "entry-10-0000000001", "entry-1x0-0000000001", "entry-100-1", "entry-100-x0000000001",
 		"entry-100-@5-0000000001", "entry-100-@0000000000000-0000000001", "entry-100-==-0000000001", "entry-100-=a-0000000001",

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 // backedUp is a backup of w, in parts of some bytes.
@@ -41,10 +43,7 @@ func (w *world) restoreCode(id, number uint64) (Code, Zxid) {
 func TestLargeSnapshotRestoresTheSameState(t *testing.T) {
 	w := newWorld()
 	id := w.open()
-	size := 200
-	if testing.Short() {
-		size = 20
-	}
+	size := testsize.Pick(20, 200)
 	for i := range size {
 		ops := []Op{OpCreate(fmt.Sprint("/d", i), nil, Persistent)}
 		for range 99 { // a directory is read in more than one step

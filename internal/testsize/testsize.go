@@ -9,42 +9,51 @@ import (
 	"testing"
 )
 
-// Long reports whether ZK_TEST_LONG is set to anything but "" or "0".
-//
-// Call it from a test, not from an initializer: go test repeats a cached test
-// only if a variable has changed that was read while the tests ran.
-func Long() bool {
+// asked reports whether ZK_TEST_LONG is set to anything but "" or "0".
+func asked() bool {
 	v := os.Getenv("ZK_TEST_LONG")
 	return v != "" && v != "0"
 }
 
-// Pick returns the value for the size of this run. -short wins over [Long].
-func Pick[T any](short, usual, long T) T {
-	switch {
-	case testing.Short():
-		return short
-	case Long():
+// Long reports whether this run has the long sizes. -short turns them off.
+//
+// Call it from a test, not from an initializer: go test repeats a cached test
+// only if a variable has changed that was read while the tests ran.
+func Long() bool { return asked() && !testing.Short() }
+
+// Pick returns the value for the size of this run.
+func Pick[T any](quick, long T) T {
+	if Long() {
 		return long
 	}
-	return usual
+	return quick
 }
 
-// LongOnly skips a test unless this run has the long form. why says what makes
+// LongOnly skips a test unless this run has the long sizes. why says what makes
 // the test slow.
 func LongOnly(t testing.TB, why string) {
 	t.Helper()
-	if !Pick(false, false, true) {
+	if !Long() {
+		t.Skip("only with ZK_TEST_LONG=1, and without -short: ", why)
+	}
+}
+
+// SkipByDefault skips a test unless ZK_TEST_LONG is set. Unlike [LongOnly] it lets
+// the test run with -short, so that the race detector sees it.
+func SkipByDefault(t testing.TB, why string) {
+	t.Helper()
+	if !asked() {
 		t.Skip("only with ZK_TEST_LONG=1: ", why)
 	}
 }
 
-// SampleRows skips three in four rows of a table with -short. That is for the
-// race detector, which sees the same code in each row.
+// SampleRows skips three in four rows of a table, unless this run has the long
+// sizes. The name of a row decides, so every run has the same rows.
 func SampleRows(t testing.TB) {
 	t.Helper()
 	h := fnv.New32a()
 	h.Write([]byte(t.Name()))
-	if testing.Short() && strings.Contains(t.Name(), "/") && h.Sum32()%4 != 0 {
-		t.Skip("one in four with -short")
+	if !Long() && strings.Contains(t.Name(), "/") && h.Sum32()%4 != 0 {
+		t.Skip("only with ZK_TEST_LONG=1: one row in four runs without it")
 	}
 }

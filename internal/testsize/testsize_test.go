@@ -3,6 +3,8 @@
 package testsize
 
 import (
+	"flag"
+	"fmt"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -10,14 +12,49 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestPick(t *testing.T) {
-	for value, want := range map[string]string{"": "usual", "0": "usual", "1": "long"} {
-		t.Setenv("ZK_TEST_LONG", value)
-		if testing.Short() {
-			want = "short"
+// row is a test that only records whether it was skipped.
+type row struct {
+	testing.TB
+	name    string
+	skipped bool
+}
+
+func (r *row) Name() string { return r.name }
+func (r *row) Skip(...any)  { r.skipped = true }
+
+func TestSizes(t *testing.T) {
+	type outcome struct {
+		size                   string
+		longOnly, notByDefault bool // whether such a test runs
+		rows                   int  // of 100
+	}
+	defer flag.Set("test.short", fmt.Sprint(testing.Short()))
+	for _, c := range []struct {
+		variable string
+		short    bool
+		want     outcome
+	}{
+		{"", false, outcome{"quick", false, false, 25}},
+		{"0", false, outcome{"quick", false, false, 25}},
+		{"", true, outcome{"quick", false, false, 25}},
+		{"1", true, outcome{"quick", false, true, 25}},
+		{"1", false, outcome{"long", true, true, 100}},
+	} {
+		t.Setenv("ZK_TEST_LONG", c.variable)
+		flag.Set("test.short", fmt.Sprint(c.short))
+		longOnly, notByDefault := &row{TB: t}, &row{TB: t}
+		LongOnly(longOnly, "")
+		SkipByDefault(notByDefault, "")
+		got := outcome{Pick("quick", "long"), !longOnly.skipped, !notByDefault.skipped, 0}
+		for i := range 100 {
+			r := &row{TB: t, name: fmt.Sprintf("TestTable/%02d", i)}
+			SampleRows(r)
+			if !r.skipped {
+				got.rows++
+			}
 		}
-		if got := Pick("short", "usual", "long"); got != want {
-			t.Errorf("ZK_TEST_LONG=%s: got %s, want %s", value, got, want)
+		if got != c.want {
+			t.Errorf("ZK_TEST_LONG=%q, -short=%v: got %+v, want %+v", c.variable, c.short, got, c.want)
 		}
 	}
 }

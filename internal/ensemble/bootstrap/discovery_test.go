@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // This model checks discovery exhaustively. It tries every order in which
@@ -301,8 +302,8 @@ func TestDiscoveryModel(t *testing.T) {
 		"two halves that are apart":          {discoveryModel{discovered: []string{"b", "a", "d", "c"}, voters: 2}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && m.voters < len(m.discovered) && !m.two && m.again == 0 {
-				t.Skip("explores several hundred thousand states")
+			if m.voters < len(m.discovered) && !m.two && m.again == 0 {
+				testsize.LongOnly(t, "it explores several hundred thousand states")
 			}
 			if m.again == 0 {
 				m.again = int8(*restarts)

@@ -96,6 +96,7 @@ func TestServeChoosesErrorCodes(t *testing.T) {
 // Long and deep paths, long ACLs and many identities need no flag. Such a tree
 // is migrated, also from ZooKeeper and with a value of its jute.maxbuffer.
 func TestServeTakesZooKeepersLargestTrees(t *testing.T) {
+	testsize.LongOnly(t, "it writes large trees")
 	t.Parallel()
 	_, source := serve(t, "--max-request-bytes", "4MiB")
 	want := fillWithLargest(t, source)

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // processTree prints the pids of its supervisor, a child, an orphan, a daemon,
@@ -47,7 +48,10 @@ func running(pids ...int) bool {
 }
 
 // However a lock is lost, every process of its command stops.
-func TestLostLockStopsTree(t *testing.T) { onEachServer(t, testLostLock) }
+func TestLostLockStopsTree(t *testing.T) {
+	testsize.LongOnly(t, "it waits for sessions to expire in real time")
+	onEachServer(t, testLostLock)
+}
 
 func testLostLock(t *testing.T, server testServer) {
 	ways := []string{"znode-deleted", "session-killed", "killed", "stopped", "supervisor-killed"}

@@ -92,6 +92,7 @@ func awaitContenders(t *testing.T, path string, want ...*process) (line []lock.C
 
 // zkctl lock runs commands one at a time, and stops one that has lost its lock.
 func TestLockRunsOneCommandAtATime(t *testing.T) {
+	testsize.LongOnly(t, "it waits for sessions to expire in real time")
 	onEachServer(t, func(t *testing.T, server testServer) {
 		testLockExcludes(t)
 		testLockTurns(t, server)

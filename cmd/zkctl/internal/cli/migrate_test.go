@@ -157,6 +157,7 @@ func TestMigrateToleratesReapingInTarget(t *testing.T) {
 // Changes and deletions that happen while the connection or the session to the
 // source is lost are copied afterwards.
 func TestMigrateCatchesUpAfterDisconnect(t *testing.T) {
+	testsize.LongOnly(t, "it reconnects in real time")
 	t.Parallel()
 	server := start(t, "serve", "--client-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0", "--admin-access", "operate")
 	line := server.line()

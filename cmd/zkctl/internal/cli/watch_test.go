@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // prints reads lines that begin with the given texts, and returns the last one.
@@ -105,6 +106,7 @@ func TestWatchReplaysAfterZxid(t *testing.T) {
 // Changes that happen while a watcher is disconnected are printed afterwards,
 // even if its session has expired.
 func TestWatchResumesAfterDisconnect(t *testing.T) {
+	testsize.LongOnly(t, "it starts many processes")
 	t.Parallel()
 	_, addr := serve(t, "--max-session-timeout", "8s", "--words", "mntr")
 	useServers(t, addr)

@@ -154,7 +154,7 @@ func TestOldLocksHaveExpiredBeforeAnyMemberServes(t *testing.T) {
 // Whenever members crash or are partitioned, none serves anything but the whole
 // tree (OP-80).
 func TestTakeoverSurvivesFaults(t *testing.T) {
-	for seed := range uint64(testsize.Pick(3, 10, 30)) {
+	for seed := range uint64(testsize.Pick(3, 30)) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				random := rand.New(rand.NewPCG(seed, 0))

@@ -3,7 +3,7 @@ module github.com/zk/zk/integrations/zkgrpc
 go 1.26.0
 
 require (
-	github.com/zk/zk v0.0.0-20261226193108-6083bbaf0590
+	github.com/zk/zk v0.0.0-20261226235349-dc771e3af830
 	google.golang.org/grpc v1.83.2
 )
 

@@ -23,8 +23,9 @@ import (
 	"github.com/zk/zk/internal/testsize"
 )
 
-// oldestRequired is the oldest commit of zk that a module may require.
-const oldestRequired = "44d054f3b2328f08cdcac544036cbc4d64291787"
+// oldestRequired is the oldest commit of zk that a module may require. It is a
+// release. Some earlier commits announce format 8, and lack a part of it.
+const oldestRequired = "dc771e3af8303c68db11cce2c5b569d4599b4162"
 
 // shell runs programs in a directory, with more variables.
 type shell struct {
@@ -63,12 +64,8 @@ func importedModules(t *testing.T, root string) (dirs []string) {
 // gitRepository returns a repository whose only branch has the checkout's
 // history since oldestRequired, and on top of it the Go files of the working tree.
 func gitRepository(t *testing.T, root string) string {
+	needHistory(t, root)
 	git := shell{t: t, dir: root} // with the user's settings, which may be what lets git trust the checkout
-	history := exec.Command("git", "merge-base", "--is-ancestor", oldestRequired, "HEAD")
-	history.Dir = root
-	if history.Run() != nil {
-		t.Skip("it needs git and the checkout's history, because modules require a commit of zk")
-	}
 	head := git.run("git", "rev-parse", "HEAD")
 	objects := git.run("git", "rev-parse", "--path-format=absolute", "--git-path", "objects")
 	repo := t.TempDir()

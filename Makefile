@@ -1,12 +1,12 @@
-# Shortcuts for the commands of docs/CONTRIBUTING.md. CI runs `make ci vuln`.
+# Shortcuts for the commands of docs/CONTRIBUTING.md. CI runs `make ci vuln`, and `make long` every night.
 
-.PHONY: test lint cross race ci vuln
+.PHONY: test lint cross race long ci vuln
 
 test:
 	go test ./...
 	for mod in $$(find admin integrations -name go.mod); do go -C "$${mod%/*}" test ./... || exit; done
 
-lint cross race:
+lint cross race long:
 	.ci/run $@
 
 ci:

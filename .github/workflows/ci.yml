@@ -4,6 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 3 * * *" # the long form, every night
+  workflow_dispatch: # the long form, before a release
 
 permissions:
   contents: read
@@ -12,12 +15,25 @@ jobs:
   ci:
     runs-on: ubuntu-latest
     container: golang:1.26-bookworm # the end-to-end tests install Debian 12's ZooKeeper and its clients
-    timeout-minutes: 45
+    timeout-minutes: 90
+    env:
+      FORM: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'long' || 'ci' }}
+      GOCACHE: /var/cache/zk/build
+      GOMODCACHE: /var/cache/zk/modules
+      GOLANGCI_LINT_CACHE: /var/cache/zk/lint
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the modules in integrations require a commit of the history
-      - run: make ci
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # or the tests that read the history skip
+      - uses: actions/cache@v4
+        with:
+          path: /var/cache/zk
+          key: go-${{ env.FORM }}-${{ github.sha }} # a key is written only once, so each commit has its own
+          restore-keys: |
+            go-${{ env.FORM }}-
+            go-
+      - run: make "$FORM"
 
   vuln:
     runs-on: ubuntu-latest

@@ -73,7 +73,10 @@ type shape struct {
 }
 
 func shaped(seed uint64) shape {
-	faults := time.Duration(cmp.Or(*seconds, testsize.Pick(20, 60))) * time.Second
+	faults := time.Duration(cmp.Or(*seconds, 60)) * time.Second
+	if *seconds == 0 && testsize.Default() {
+		faults = 20 * time.Second
+	}
 	s := shape{seed: seed, members: 3, reshape: seed%3 == 0, faults: faults, timeout: 4 * time.Second}
 	if *five || seed%5 == 0 {
 		s.members = 5

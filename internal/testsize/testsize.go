@@ -9,17 +9,18 @@ import (
 	"testing"
 )
 
-// asked reports whether ZK_TEST_LONG is set to anything but "" or "0".
-func asked() bool {
+// Default reports whether this is an everyday run: ZK_TEST_LONG is "" or "0".
+//
+// Call it, like the other functions, from a test and not from an initializer: go
+// test repeats a cached test only if a variable has changed that was read while
+// the tests ran.
+func Default() bool {
 	v := os.Getenv("ZK_TEST_LONG")
-	return v != "" && v != "0"
+	return v == "" || v == "0"
 }
 
 // Long reports whether this run has the long sizes. -short turns them off.
-//
-// Call it from a test, not from an initializer: go test repeats a cached test
-// only if a variable has changed that was read while the tests ran.
-func Long() bool { return asked() && !testing.Short() }
+func Long() bool { return !Default() && !testing.Short() }
 
 // Pick returns the value for the size of this run.
 func Pick[T any](quick, long T) T {
@@ -42,7 +43,7 @@ func LongOnly(t testing.TB, why string) {
 // the test run with -short, so that the race detector sees it.
 func SkipByDefault(t testing.TB, why string) {
 	t.Helper()
-	if !asked() {
+	if Default() {
 		t.Skip("only with ZK_TEST_LONG=1: ", why)
 	}
 }

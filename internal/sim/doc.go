@@ -4,7 +4,7 @@
 // faults and seeded work, and checks what happened. One seed also runs on real
 // files in real time.
 //
-//	go test ./internal/sim -sim.seeds 1000 -sim.seconds 300
+//	ZK_TEST_LONG=1 go test ./internal/sim -sim.seeds 1000 -sim.seconds 300
 //
 // Members crash, pause, are partitioned, lose replies, and have wrong clocks
 // that jump. On some seeds they join and leave, or have no vote. Meanwhile
@@ -36,7 +36,7 @@
 // and every member must have every write. Whole trees are compared at equal
 // zxids and at the end.
 //
-//	go test ./internal/sim -run MembershipChanges -sim.members 500 -sim.events 10
+//	ZK_TEST_LONG=1 go test ./internal/sim -run MembershipChanges -sim.members 500 -sim.events 10
 //
 // TestDiscoveryBootstrapsOneEnsemble starts instances that know only what
 // discovery returns.

@@ -9,7 +9,7 @@
 // owns its fields and its lock, and holds just the parts that it needs:
 //
 //	Lifecycle     goroutines, and why the member stops       lifecycle.go
-//	node          raft, the store and the configuration      node.go, transport.go, sendsnapshot.go
+//	node          raft, the store and the configuration      node.go, notes.go, transport.go, sendsnapshot.go
 //	peers         who the others are, and calls to them      peers.go, admit.go, call.go, offer.go, logsummary.go
 //	RoleTracker   the member's role and its leader           role.go, elections.go
 //	leadership    one term as the leader                     leadership.go

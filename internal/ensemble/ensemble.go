@@ -85,6 +85,9 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	e.Life.work.Add(1) // a store that fails now stops the member, which must wait for Start
 	defer e.Life.work.Done()
 	e.build(&cfg, store, machine)
+	if err := e.node.loadNotes(); err != nil {
+		return err
+	}
 	e.connect()
 	if err := e.boot(ctx); err != nil {
 		return err

@@ -35,7 +35,7 @@ const (
 )
 
 // node is this member as a Raft node: raft, its store, and the state. It answers
-// questions about them, and has no lock and no goroutine.
+// questions about them, and has no goroutine.
 //
 // Invariant: raft is set before Lifecycle.booting turns false, and not changed
 // afterwards.
@@ -46,6 +46,7 @@ type node struct {
 	store   *Store
 	machine Machine
 	raft    *raft.Raft
+	notes   notes
 
 	lastAtStart uint64 // the log's last index when the member started
 

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// notes are the facts outside the log that decide whether a member may serve. A
+// restart must not make it forget them (D27).
+type notes struct {
+	met note // members of an ensemble that it has met while it had no log
+
+	unfinished note // the generation of a recovery that it has not seen succeed, and the members before it
+
+	superseded note // the newest generation that has left it behind
+
+	leftOut note // addresses of the members that recoveries have left out
+
+	outnumbered note // why its ensemble yields to a larger one
+}
+
+// loadNotes reads them from the store. Call it before other members can call.
+func (n *node) loadNotes() error {
+	// A note about a log is void beside another one, as in a directory that was
+	// only partly emptied.
+	storage := n.store.StorageID
+	for _, x := range [...]struct {
+		note        *note
+		name, owner string
+	}{
+		{&n.notes.met, "met", ""}, // an instance without a log may get a new storage id at each start
+		{&n.notes.unfinished, "unfinished", storage},
+		{&n.notes.superseded, "superseded", storage},
+		{&n.notes.leftOut, "left-out", storage},
+		{&n.notes.outnumbered, "outnumbered", storage},
+	} {
+		x.note.node, x.note.name, x.note.owner = n, x.name, x.owner
+		stored, err := n.store.Note(x.name)
+		if err != nil {
+			err = fmt.Errorf("reading %q: %w", x.name, err)
+			return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
+		}
+		if len(stored) > 0 && stored[0] == x.owner {
+			x.note.values.Store(new(stored[1:]))
+		}
+	}
+	return nil
+}
+
+// note is a list of strings in the store.
+//
+// Invariant: get returns only what is on disk.
+type note struct {
+	node        *node
+	name, owner string
+
+	mu     sync.Mutex // is held during a change
+	values atomic.Pointer[[]string]
+}
+
+// get never blocks. The caller must not change the list.
+func (x *note) get() []string {
+	if values := x.values.Load(); values != nil {
+		return *values
+	}
+	return nil
+}
+
+// update replaces the list by what change makes of a copy, and reports whether that
+// differs. If the store fails, it stops the member and returns false.
+func (x *note) update(change func([]string) []string) (changed bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	values := change(slices.Clone(x.get()))
+	if slices.Equal(values, x.get()) {
+		return false
+	}
+	if err := x.node.store.SetNote(x.name, append([]string{x.owner}, values...)); err != nil {
+		err = fmt.Errorf("writing %q: %w", x.name, err)
+		x.node.life.fail(&zkerr.Error{Op: "store", Code: state.ErrSystem, Err: err})
+		return false
+	}
+	x.values.Store(&values)
+	return true
+}
+
+// union returns the strings of all lists, sorted, and each once.
+func union(lists ...[]string) []string {
+	all := slices.Concat(lists...)
+	slices.Sort(all)
+	return slices.Compact(all)
+}

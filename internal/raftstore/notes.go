@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package raftstore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/zk/zk/internal/codec"
+)
+
+// A note is a list of strings that a member keeps outside its log. It is a value in
+// Config.Stable, or a file in Config.Dir, because earlier releases refuse a file of
+// votes with a new key.
+
+// Note returns what SetNote has stored under a name, or nil.
+func (s *Store) Note(name string) (values []string, err error) {
+	key := []byte(name)
+	var b []byte
+	if s.dir == nil {
+		b, err = s.get(key, s.direct)
+	} else if b, err = os.ReadFile(s.dir.path(name)); err == nil {
+		b, err = verifyValue(key, b)
+	}
+	if err == errNotFound || errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	r := codec.NewReader(b)
+	for r.Len() > 0 && r.Err() == nil {
+		values = append(values, r.String())
+	}
+	if err = cmp.Or(err, r.Err()); err != nil {
+		return nil, err
+	}
+	return values, nil
+}
+
+// SetNote replaces a note durably. Calls for one name must not overlap.
+func (s *Store) SetNote(name string, values []string) error {
+	key := []byte(name)
+	var b []byte
+	for _, v := range values {
+		b = codec.AppendString(b, v)
+	}
+	if s.dir == nil {
+		return s.set(key, b, func() {})
+	}
+	tmp := name + ".tmp"
+	if err := os.WriteFile(s.dir.path(tmp), checksumValue(key, b), 0o600); err != nil {
+		return err
+	}
+	return adopt(s.dir, tmp, name)
+}
+
+const listedName = "listed"
+
+// Listed returns the ids that SetListed has stored, or nil.
+func (s *Store) Listed() ([]string, error) {
+	ids, err := s.Note(listedName)
+	if err != nil {
+		return nil, fmt.Errorf("reading %q, which you may delete: %w", listedName, err)
+	}
+	return ids, nil
+}
+
+// SetListed stores the ids that have been on this member's list of peers.
+func (s *Store) SetListed(ids []string) error { return s.SetNote(listedName, ids) }

@@ -111,9 +111,24 @@ func (b *bootstrapper) status() bootstrap.Status {
 			members = append(members, Peer{ID: string(m.ID), Voter: hasVote(m)})
 		}
 		s.Members = bootstrap.List(members)
+	} else if b.discovery == nil && len(b.node.notes.met.get()) > 0 {
+		return bootstrap.Waiting(b.node.cfg.Peers)
 	}
 	return s
 }
+
+// noteEnsemble remembers the members of an ensemble that the others' answers show.
+func (b *bootstrapper) noteEnsemble(answers map[string]bootstrap.Status) {
+	n := b.node
+	if n.lastIndex() == 0 {
+		answers[n.cfg.ID] = bootstrap.Status{}
+		n.notes.met.update(func(before []string) []string { return bootstrap.Met(before, answers) })
+	}
+}
+
+// awaitsEnsemble says why an instance that has met an ensemble does not bootstrap.
+const awaitsEnsemble = "an ensemble exists, and its members do not answer: start them; " +
+	"if all their data is lost, restart the instances that have met it with empty directories, which hold no data yet"
 
 // handleProbe responds to the instance at an address. outnumbered says that this
 // ensemble has met a larger one.
@@ -136,19 +151,25 @@ func (b *bootstrapper) eachPeer(peers []Peer, fn func(id string)) {
 	all.Wait()
 }
 
-// probePeers returns the statuses of those among peers that answer in a second.
+// probePeers returns the statuses of those among peers that answer in a second, and
+// notes an ensemble that it meets.
 func (b *bootstrapper) probePeers(peers []Peer) map[string]bootstrap.Status {
 	ctx, cancel := context.WithTimeout(b.node.life.ctx, time.Second)
 	defer cancel()
-	answers := map[string]bootstrap.Status{b.node.cfg.ID: b.status()}
+	answers, met := map[string]bootstrap.Status{}, map[string]bootstrap.Status{}
 	var mu sync.Mutex
 	b.eachPeer(peers, func(id string) {
-		if s, err := b.probePeer(ctx, id); err == nil {
-			mu.Lock()
-			defer mu.Unlock()
-			answers[id] = s
+		s, err := b.probePeer(ctx, id)
+		mu.Lock()
+		defer mu.Unlock()
+		if err == nil {
+			answers[id], met[id] = s, s
+		} else if b.peers.lastHandshake(id).Cluster != "" { // a member that loads its data says no more
+			met[id] = bootstrap.Status{LastIndex: 2}
 		}
 	})
+	b.noteEnsemble(met)
+	answers[b.node.cfg.ID] = b.status()
 	return answers
 }
 
@@ -169,12 +190,13 @@ func (b *bootstrapper) probePeer(ctx context.Context, id string) (bootstrap.Stat
 func (b *bootstrapper) runWithPeers() {
 	n, cfg := b.node, b.node.cfg
 	began := time.Now()
-	since, present, invited := began, 0, false
+	since, invited := began, false
+	var present []string
 	var joinErr error // a member that has asked to join goes on until it has its vote
 	for attempt := 0; n.raft.LastIndex() == 0 || joinErr != nil && !n.isVoter(cfg.ID); attempt++ {
 		t := bootstrap.Count(cfg.Peers, b.probePeers(bootstrap.ToProbe(cfg.Peers, cfg.ID, time.Since(began))))
-		if len(t.Present) != present {
-			present, since = len(t.Present), time.Now()
+		if !slices.Equal(t.Present, present) || t.Blocked() {
+			present, since = t.Present, time.Now()
 		}
 		timedOut := time.Since(since) >= bootstrap.Timeout
 		// Raft refuses if it has voted for another bootstrapper, which then
@@ -207,6 +229,8 @@ const standaloneAdvice = "to run alone, as on a laptop, set Config.Standalone " 
 func (b *bootstrapper) reportTally(since time.Time, t *bootstrap.Tally, joinErr error) {
 	report, peers := b.roles.reportWaiting, b.node.cfg.Peers
 	switch {
+	case len(t.Waiting) > 0 && len(t.Established) == 0:
+		report(since, "waiting to join: "+awaitsEnsemble, "members", b.node.notes.met.get(), "met by", t.Waiting)
 	case joinErr != nil:
 		report(since, "not added to the ensemble yet", "members", t.Established, "err", joinErr)
 	case len(t.Established) > 0:

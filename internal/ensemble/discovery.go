@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"fmt"
 	"hash/maphash"
 	"maps"
 	"slices"
@@ -122,6 +123,10 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 	}
 	if len(v.Established) == 0 {
 		d.foundAt = time.Time{}
+		if met := d.node.notes.met.get(); len(met) > 0 {
+			d.awaitEnsemble(met)
+			return 0, false
+		}
 	}
 	switch v.Decide(d.own, d.endorsesSelf(), d.endorsedSilence(v.EndorsedAnswers) >= bootstrap.Timeout, cfg.Voters) {
 	case bootstrap.EndorseOldest:
@@ -153,15 +158,29 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 	if lookUpErr != nil {
 		why = "the other instances cannot be looked up: " + lookUpErr.Error()
 	}
-	d.mu.Lock()
-	d.reason = why
-	d.mu.Unlock()
+	d.setReason(why)
 	attrs := []any{"why", why}
 	if len(v.Established) == 0 {
 		attrs = append(attrs, "advice", standaloneAdvice)
 	}
 	d.boot.roles.reportWaiting(d.began, "waiting to bootstrap", attrs...)
 	return 0, false
+}
+
+// awaitEnsemble is the step of an instance that has met an ensemble, and finds none
+// now. It endorses no other, so none that discovers it can bootstrap.
+func (d *discovery) awaitEnsemble(members []string) {
+	if !d.endorsesSelf() {
+		d.endorseSelf()
+	}
+	d.setReason(fmt.Sprintf("%s; %q has met %q", awaitsEnsemble, d.node.cfg.ID, members))
+	d.boot.roles.reportWaiting(d.began, "waiting to join: "+awaitsEnsemble, "members", members)
+}
+
+func (d *discovery) setReason(why string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.reason = why
 }
 
 // endorsedSilence returns how long nothing has changed about the endorsed instance.

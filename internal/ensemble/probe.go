@@ -157,6 +157,8 @@ func (d *discovery) probeRound() (probes []bootstrap.Probe, err error) {
 		err = errors.New("their responses are stale: this process was paused, or they took too long")
 	}
 
+	d.boot.noteEnsemble(bootstrap.Answers(probes))
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, p := range probes {

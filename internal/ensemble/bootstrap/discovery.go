@@ -225,8 +225,7 @@ func Ensembles(probes []Probe) map[string][]string {
 func Abandoned(self string, voters []string, probes []Probe) bool {
 	lacking := 0
 	for _, p := range probes {
-		members := strings.Split(strings.ReplaceAll(p.Members, observerSuffix, ""), ", ")
-		elsewhere := p.Instance.Cluster != "" && !slices.Contains(members, self)
+		elsewhere := p.Instance.Cluster != "" && !slices.Contains(p.ids(), self)
 		if p.Err == nil && slices.Contains(voters, p.Instance.ID) && (p.LastIndex == 0 || elsewhere) {
 			lacking++
 		}

@@ -9,5 +9,5 @@
 //
 // There are two protocols, and members of earlier releases speak both. peers.go
 // is for a fixed list of first members, and discovery.go for instances that know
-// only addresses.
+// only addresses. met.go holds for both.
 package bootstrap

@@ -73,6 +73,7 @@ type Tally struct {
 	Present, Silent []string // voters that have answered, and those that have not
 	Established     []string // members that belong to an ensemble
 	Inviting        int      // how many of those have the same list, as Peers or as members
+	Waiting         []string // members without a log that have met an ensemble
 	Differing       []string // members that were given another list, with that list
 }
 
@@ -87,6 +88,8 @@ func Count(peers []Peer, answers map[string]Status) (t Tally) {
 			if s.Peers == list || s.Members == list {
 				t.Inviting++
 			}
+		case strings.HasSuffix(s.Members, waitsSuffix):
+			t.Waiting = append(t.Waiting, p.ID)
 		case s.Members != "" && s.Members != list:
 			t.Differing = append(t.Differing, p.ID+": "+s.Members)
 		case ok && p.Voter:
@@ -99,8 +102,11 @@ func Count(peers []Peer, answers map[string]Status) (t Tally) {
 }
 
 // MayBootstrap reports whether the voters are to bootstrap. timedOut says that
-// the same number of them has been present for Timeout.
+// the same ones have been present for Timeout, with nothing in their way.
 func (t *Tally) MayBootstrap(timedOut bool) bool {
 	enough := len(t.Silent) == 0 || timedOut && len(t.Present) > len(t.Silent)
-	return enough && len(t.Established)+len(t.Differing) == 0
+	return enough && !t.Blocked()
 }
+
+// Blocked reports whether an answer forbids a bootstrap.
+func (t *Tally) Blocked() bool { return len(t.Established)+len(t.Waiting)+len(t.Differing) > 0 }

@@ -78,7 +78,8 @@ const maxLeaseWait = 24 * time.Hour
 // another recovery, ErrNotMember on an instance without data, and
 // ErrUnimplemented unless all members had been upgraded to a release that has
 // RecoverQuorum. After ErrNoQuorumForConfig or ErrUnavailable, call it again: the
-// survivors may already have turned away from the old voters.
+// survivors may already have turned away from the old voters. A recovery that none
+// of them has seen succeed does not finish by itself later.
 func (m *Member) RecoverQuorum(ctx context.Context, opts QuorumOptions) (RecoveredQuorum, error) {
 	const op = "recover quorum"
 	var problem string

@@ -209,6 +209,7 @@ func (e *Ensemble) configApplied(servers []state.Server) {
 
 // epochApplied runs when the first entry of a leadership is applied.
 func (e *Ensemble) epochApplied(term uint64) {
+	e.node.noteLeader(term)
 	e.stats.Elections.begun(term)
 	e.Writes.announce()
 	e.Writes.proposer.EpochBegan(term)

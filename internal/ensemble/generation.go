@@ -40,9 +40,6 @@ const (
 		"empty its directory, and start it again"
 	supersededEnsemble = "the quorum was recovered without these members: " +
 		"stop them, empty their directories, and start them again"
-	interruptedRecovery = "a recovery of the quorum has not finished here: " +
-		"call RecoverQuorum (zkctl recover-quorum) again, or, if the others have a leader, " +
-		"start this member again with an empty directory"
 )
 
 var errOtherGeneration = fmt.Errorf("%w: a recovery of the quorum has separated the two members",
@@ -50,21 +47,24 @@ var errOtherGeneration = fmt.Errorf("%w: a recovery of the quorum has separated 
 
 func generationOf(term uint64) uint64 { return term >> generationShift }
 
+// firstTermOf returns the term of a generation's promises and its first two entries.
+func firstTermOf(generation uint64) uint64 { return generation << generationShift }
+
+// isElected reports whether a term can have a leader.
+func isElected(term uint64) bool { return term > firstTermOf(generationOf(term)) }
+
 // generation returns the only one whose raft messages this member takes.
 func (n *node) generation() uint64 { return generationOf(n.store.Term()) }
 
-// committedGeneration returns the newest one that this member knows to have had a
-// leader.
-func (n *node) committedGeneration() (g uint64) {
-	n.machine.Read(func(st *state.State) { g = generationOf(st.Term) })
-	return g
-}
-
-// awaitsRecovery reports whether this member has entered a generation, and has no
-// entry of it.
-func (n *node) awaitsRecovery() bool {
-	_, term := n.store.Last()
-	return generationOf(term) < n.generation()
+// committedGeneration returns that of the state, or 0 until this member has seen its
+// recovery succeed. Only then do the members that it has left out have to yield.
+func (n *node) committedGeneration() uint64 {
+	var term uint64
+	n.machine.Read(func(st *state.State) { term = st.Term })
+	if !isElected(term) || generationOf(term) == generationIn(n.notes.unfinished.get()) {
+		return 0
+	}
+	return generationOf(term)
 }
 
 func (n *node) stopLeftBehind() {
@@ -95,6 +95,7 @@ func (n *node) admitGeneration(rpc any) error {
 
 // fencedTransport keeps the responses of later generations from raft, which would
 // adopt their terms. A peer may enter one after it has admitted the request.
+// It also asks for no vote while this member may not campaign.
 type fencedTransport struct{ *transport }
 
 func checkResponse(err error, asked, answered uint64) error {
@@ -122,6 +123,9 @@ func (t fencedTransport) InstallSnapshot(
 func (t fencedTransport) RequestVote(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
+	if !t.node.mayCampaign() {
+		return errUnfinished
+	}
 	err := t.transport.RequestVote(id, addr, args, resp)
 	return checkResponse(err, args.Term, resp.Term)
 }
@@ -129,6 +133,9 @@ func (t fencedTransport) RequestVote(
 func (t fencedTransport) RequestPreVote(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
+	if !t.node.mayCampaign() {
+		return errUnfinished
+	}
 	err := t.transport.RequestPreVote(id, addr, args, resp)
 	return checkResponse(err, args.Term, resp.Term)
 }

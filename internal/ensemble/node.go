@@ -55,6 +55,7 @@ type node struct {
 	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
 	leaderCommit atomic.Uint64                 // the highest commit index that a leader has sent
 	hadLeader    atomic.Bool                   // since the member started
+	attempt      atomic.Pointer[attempt]       // the newest recovery that it has carried out; nil before the first
 }
 
 // appliedConfig describes the newest configuration entry that was applied.
@@ -85,7 +86,8 @@ func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 		c.TrailingLogs = 1 << 62 // the Snapshotter trims the log
 	}
 	err := n.store.Guard(func() (err error) {
-		r, err = raft.NewRaft(c, fsm, n.store.Store, n.store.Store, sendableSnapshots{n.store.Snapshots, n}, t)
+		votes := guardedVotes{n.store.Store, n}
+		r, err = raft.NewRaft(c, fsm, n.store.Store, votes, sendableSnapshots{n.store.Snapshots, n}, t)
 		return err
 	})
 	if err != nil {

@@ -157,8 +157,11 @@ func (r *Recoverer) handleRecover(ctx context.Context, body *codec.Reader) []byt
 func (r *Recoverer) own() survivor {
 	n, stats := r.node, r.health.own()
 	s := survivor{
-		id: n.cfg.ID, leader: n.leader(), generation: n.generation(), voters: n.voters(), applied: n.zxid(),
+		id: n.cfg.ID, leader: n.leader(), generation: n.generation(), applied: n.zxid(),
 		zone: stats.zone, clock: stats.clock, maxTimeout: n.cfg.MaxTimeout.Milliseconds(),
+	}
+	if n.mayCampaign() {
+		s.voters = n.voters()
 	}
 	if n.lastIndex() > 0 {
 		s.index, s.lastTerm = n.store.Last()
@@ -200,11 +203,15 @@ func (r *Recoverer) survey(ctx context.Context) (*survey, error) {
 			others = append(others, id)
 		}
 	}
-	answers, errs := r.ask(ctx, others, kindSurvey, nil)
+	former := n.formerMembers()
+	answers, errs := r.ask(ctx, slices.Concat(others, former), kindSurvey, nil)
 	if err := cmp.Or(n.life.Running(""), wait.Cause(ctx)); err != nil { // so silence says nothing
 		return nil, err
 	}
-	v := &survey{survivors: []survivor{r.own()}}
+	if err := checkStillLost(former, answers[len(others):], errs[len(others):]); err != nil {
+		return nil, err
+	}
+	v := &survey{survivors: []survivor{r.own()}, gone: former}
 	for i, id := range others {
 		switch _, runs := errors.AsType[*remoteError](errs[i]); {
 		case errs[i] == nil:
@@ -224,13 +231,36 @@ func (r *Recoverer) survey(ctx context.Context) (*survey, error) {
 	return v, nil
 }
 
-// carryOut returns once the new quorum has committed its configuration.
+// checkStillLost fails if a member is back that an unfinished recovery has left out.
+// It may have acknowledged writes since, although its log looks older.
+func checkStillLost(ids []string, answers []survivor, errs []error) error {
+	var back []string
+	for i, id := range ids {
+		if answers[i].leader != "" {
+			return errLed(id, answers[i].leader)
+		}
+		if _, runs := errors.AsType[*remoteError](errs[i]); runs || answers[i].index > 0 {
+			back = append(back, id)
+		}
+	}
+	if len(back) > 0 {
+		return refusal(state.ErrBadArguments, "%q were lost in a recovery that has not finished, but run again, "+
+			"and may have later writes: stop the survivors of that recovery to go on from these, "+
+			"or stop these to give their writes up", back)
+	}
+	return nil
+}
+
+// carryOut returns once the new quorum has committed its configuration. ctx has a
+// deadline.
 func (r *Recoverer) carryOut(ctx context.Context, v *survey, plan RecoveryPlan) error {
 	term := v.nextTerm(Nonce())
-	if err := r.begin(v, plan, term); err != nil {
+	deadline, _ := ctx.Deadline()
+	if err := r.begin(v, plan, term, deadline); err != nil {
 		return err
 	}
-	if err := r.node.await(ctx, func(st *state.State) bool { return st.Term > term }); err != nil {
+	finished := func(st *state.State) bool { return st.Term > term && !r.node.awaitsRecovery() }
+	if err := r.node.await(ctx, finished); err != nil {
 		return unknownOutcome{refusal(state.ErrUnavailable, "the voters %q have no leader yet: %v", plan.Voters, err)}
 	}
 	return nil
@@ -241,22 +271,26 @@ func errRecovering(id string) error {
 }
 
 // begin takes all survivors into the generation of a term, and starts its first
-// election. It takes no caller's context, which could leave it half done.
-func (r *Recoverer) begin(v *survey, plan RecoveryPlan, term uint64) error {
+// election, which may go on until deadline. It takes no caller's context, which could
+// leave it half done.
+func (r *Recoverer) begin(v *survey, plan RecoveryPlan, term uint64, deadline time.Time) error {
 	n, self := r.node, v.survivors[0]
 	ctx, cancel := context.WithTimeout(n.life.ctx, 2*answerTimeout)
 	defer cancel()
 	if err := r.collectPromises(ctx, v, term); err != nil {
 		return err
 	}
+	now := n.store.Term() // a lone voter of an earlier attempt goes on to new terms in vain
 	unchanged := func() bool {
 		index, lastTerm := n.store.Last()
-		return n.store.Term() == term && index == self.index && lastTerm == self.lastTerm
+		inTerm := n.store.Term() == now && generationOf(now) == generationOf(term)
+		return inTerm && index == self.index && lastTerm == self.lastTerm
 	}
-	err := r.peers.net.Extend(ctx, unchanged, term, self.lastTerm, r.entries(plan, v.clock(), self.index+1, term)...)
+	err := r.peers.net.Extend(ctx, unchanged, now, self.lastTerm, r.entries(plan, v.clock(), self.index+1, term)...)
 	if err != nil {
 		return unknownOutcome{refusal(state.ErrUnavailable, "appending the new configuration: %v", err)}
 	}
+	n.attempt.Store(&attempt{generationOf(term), deadline})
 	r.peers.net.TimeoutNow(ctx, nil) // if this fails, raft campaigns by itself
 	return nil
 }
@@ -302,6 +336,9 @@ func (r *Recoverer) makePromise(ctx context.Context, to string, term uint64) err
 	if err := r.peers.net.Append(ctx, func() bool { return n.leader() == "" }, term); err != nil {
 		return refusal(state.ErrNoQuorumForConfig, "%q is busy, or has a leader again: %v", n.cfg.ID, err)
 	}
+	if !n.noteRecoveryBegun(generationOf(term)) {
+		return state.ErrClosed
+	}
 	r.promise = promise{to, term, time.Now()}
 	return nil
 }
@@ -345,7 +382,7 @@ func (r *Recoverer) applying(recovery *state.Recovery, index uint64) {
 	n.machine.Read(func(st *state.State) {
 		// An attempt that never had a leader has left its epoch in the log. The lost
 		// writes are before the zxid that this has taken.
-		if interrupted := st.Term == generationOf(st.Term)<<generationShift; !interrupted || r.kept.Load() == 0 {
+		if isElected(st.Term) || r.kept.Load() == 0 {
 			r.kept.Store(int64(st.Zxid))
 		}
 	})

@@ -64,8 +64,8 @@ func (r *Recoverer) plan(v *survey, q RecoveryRequest) (RecoveryPlan, error) {
 		return RecoveryPlan{}, refusal(state.ErrUnimplemented,
 			"not all members had been upgraded when the quorum was lost: %s", offlineAdvice)
 	}
-	if named := slices.Compact(slices.Sorted(slices.Values(q.Lost))); !slices.Equal(named, v.silent) &&
-		(!q.DryRun || len(named) > 0) {
+	named := slices.DeleteFunc(union(q.Lost), func(id string) bool { return slices.Contains(v.gone, id) })
+	if !slices.Equal(named, v.silent) && (!q.DryRun || len(q.Lost) > 0) {
 		return RecoveryPlan{}, refusal(state.ErrBadArguments,
 			"the members that do not answer are %q, but %q were named as lost", v.silent, named)
 	}

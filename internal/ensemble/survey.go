@@ -17,7 +17,7 @@ type survivor struct {
 	leader          string
 	generation      uint64
 	index, lastTerm uint64   // of its last entry
-	voters          []string // as it knows them
+	voters          []string // as it knows them; none if it would not campaign
 	applied         state.Zxid
 	mayVote         bool
 	zone            string
@@ -54,6 +54,7 @@ func compareLogs(a, b survivor) int {
 type survey struct {
 	survivors []survivor // the newest log first
 	silent    []string   // sorted
+	gone      []string   // silent too, and already left out by an unfinished recovery
 }
 
 // sort gives all members the same idea of who comes first. Of equal logs that is
@@ -137,5 +138,5 @@ func (v *survey) clock() int64 {
 // nextTerm returns the first term of a generation after those of all survivors.
 func (v *survey) nextTerm(random uint64) uint64 {
 	newest := slices.MaxFunc(v.survivors, func(a, b survivor) int { return cmp.Compare(a.generation, b.generation) })
-	return (newest.generation + 1 + random%generationSteps) << generationShift
+	return firstTermOf(newest.generation + 1 + random%generationSteps)
 }

@@ -45,6 +45,8 @@ const (
 var errOtherGeneration = fmt.Errorf("%w: a recovery of the quorum has separated the two members",
 	state.ErrOtherHistory)
 
+var errLeftBehind = errors.New(supersededEnsemble)
+
 func generationOf(term uint64) uint64 { return term >> generationShift }
 
 // firstTermOf returns the term of a generation's promises and its first two entries.
@@ -171,11 +173,14 @@ func (p *peers) isLeftBehind(request []byte) bool {
 // Its members do not stop, because they may have acknowledged writes that an
 // operator wants to save.
 func (h *health) supersede() {
-	if !h.superseded.Swap(true) {
+	if !h.node.isSuperseded.Swap(true) {
 		h.node.log.Error(supersededEnsemble)
 		h.node.cfg.Hooks.Led()
 	}
 }
+
+// superseded reports whether this member knows that a recovery has left it behind.
+func (n *node) superseded() bool { return n.isSuperseded.Load() }
 
 // checkNotLeftBehind keeps old voters that restart together from electing a leader.
 // A voter that has heard of none asks some peers, before raft campaigns.

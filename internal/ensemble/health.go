@@ -30,8 +30,6 @@ type health struct {
 	// The leader sends these with each poll.
 	unreachable atomic.Pointer[unreachableSince]
 	splitBrain  atomic.Pointer[string] // describes a larger ensemble that it has met
-
-	superseded atomic.Bool // a poll has met a later generation
 }
 
 // serverStats is what a member says of itself in a poll.
@@ -146,7 +144,7 @@ func (h *health) inherit(now time.Time) map[string]time.Time {
 
 // splitBrainReason says why this ensemble yields to another, or is "".
 func (h *health) splitBrainReason() string {
-	if h.superseded.Load() {
+	if h.node.superseded() {
 		return supersededEnsemble
 	}
 	if text := h.splitBrain.Load(); text != nil {

@@ -118,6 +118,9 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats) {
 	for _, s := range servers {
 		p.peers.net.Observes(s.ID, !s.Voter)
 	}
+	if n.superseded() { // each change begins with a write
+		return
+	}
 	if n.cfg.Voters == 0 {
 		p.followLists(l, config, servers, answers)
 		return

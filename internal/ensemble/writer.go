@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +33,8 @@ func NewCall(raw []byte) *Call { return proposer.NewCall(raw) }
 // Writer takes the writes of this member to the leader, and on the leader those
 // of all members into the log.
 //
-// Invariant: an error says truly whether the write may have been applied.
+// Invariant: an error says truly whether the write may have been applied. A member
+// that knows that a recovery has left it behind acknowledges none.
 type Writer struct {
 	node     *node
 	peers    *peers
@@ -55,6 +57,9 @@ func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *C
 // Enqueue appends a call to the queue. If that is full it waits, provided that
 // block is set and ctx can be canceled. Otherwise it fails with ErrThrottled.
 func (w *Writer) Enqueue(ctx context.Context, c *Call, block bool) error {
+	if err := w.checkHistory(); err != nil {
+		return err
+	}
 	if err := w.checkSize(c.Raw); err != nil {
 		return &zkerr.Error{Code: state.ErrTooLarge, Err: err}
 	}
@@ -63,6 +68,14 @@ func (w *Writer) Enqueue(ctx context.Context, c *Call, block bool) error {
 		return &zkerr.Error{Code: state.ErrThrottled, Err: err}
 	}
 	return err
+}
+
+// checkHistory fails if what this member writes is going to be thrown away.
+func (w *Writer) checkHistory() error {
+	if w.node.superseded() {
+		return &zkerr.Error{Code: state.ErrClusterMismatch, Err: errLeftBehind}
+	}
+	return nil
 }
 
 // checkSize rejects a request that some leader would not take.
@@ -116,8 +129,8 @@ func (w *Writer) Submit(
 		}
 		<-c.Done
 	}
-	if c.Err != nil {
-		return fail(state.CodeOf(c.Err), c.MaybeApplied(), zkerr.UnlessCode(c.Err))
+	if err := cmp.Or(c.Err, w.checkHistory()); err != nil {
+		return fail(state.CodeOf(err), c.MaybeApplied(), zkerr.UnlessCode(err))
 	}
 	w.record(op, len(c.Raw), time.Since(began), c.Out.Code)
 	return c.Out, nil
@@ -129,7 +142,7 @@ func (w *Writer) Submit(
 func (w *Writer) Start(ctx context.Context, op string, c *Call, done func(state.Outcome, error)) error {
 	began := time.Now()
 	c.After = func(out state.Outcome, err error) {
-		if err != nil {
+		if err = cmp.Or(err, w.checkHistory()); err != nil {
 			err = &zkerr.Error{
 				Op: op, Code: state.CodeOf(err), MaybeApplied: c.MaybeApplied(), Err: zkerr.UnlessCode(err),
 			}
@@ -211,6 +224,9 @@ func (w *Writer) configApplied() {
 
 // send hands a batch of this member to the leader.
 func (w *Writer) send(batch []byte) error {
+	if err := w.checkHistory(); err != nil {
+		return err
+	}
 	if l := w.node.leadership.Load(); l != nil {
 		return w.awaitApplied(l.ctx, w.appendBatch(l, batch), len(batch))
 	}
@@ -227,6 +243,9 @@ func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data 
 	l := w.node.leadership.Load()
 	if l == nil {
 		return errNotLeader
+	}
+	if err := w.checkHistory(); err != nil { // the sender may not know yet, or be of an earlier release
+		return err
 	}
 	f, err := state.ReadBatch(data)
 	limit := state.MaxEntryBytes

@@ -70,7 +70,9 @@ const maxLeaseWait = 24 * time.Hour
 // A lost member that returns with its data stops with ErrWiped. It can join again
 // with an empty directory. If a majority of the old voters is running somewhere,
 // it grants the same locks until it reaches a survivor. From then on it is not
-// ready, grants none, and fails writes with ErrClusterMismatch.
+// ready, grants none, and fails writes with ErrClusterMismatch, also after a
+// restart. To undo a mistaken recovery, stop the recovered members, and call
+// RecoverQuorum on one that was left behind, even if that has a leader.
 //
 // These errors change nothing: ErrHasQuorum while a survivor knows a leader or
 // enough voters answer, ErrBadArguments if Lost is not who is silent or

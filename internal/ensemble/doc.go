@@ -26,7 +26,7 @@
 //	changer       changes of the configuration, as leader    change.go, remove.go
 //	pilot         votes, formats, clocks and split brains    pilot.go, peerlist.go, splitbrain.go, autopilot/
 //	Recoverer     a new quorum from the survivors            recoverer.go, recoveryplan.go, survey.go, generation.go,
-//	                                                         unfinished.go
+//	                                                         unfinished.go, superseded.go
 //	failover      quick elections                            failover.go, silence.go
 //	bootstrapper  bootstrapping and joining                  bootstrapper.go, join.go, bootstrap/
 //	discovery     the same with Discover                     discovery.go, probe.go

@@ -3,18 +3,12 @@
 package ensemble
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"io"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
-	"github.com/zk/zk/internal/zkerr"
 )
 
 // A recovery forks the log, and the voters that it leaves behind may return with
@@ -29,23 +23,10 @@ const (
 	// generationSteps bounds the random step to the next generation. Recoveries
 	// that do not know of each other thus end up in different ones.
 	generationSteps = 1 << 12
-
-	// firstAsks is how many peers a voter that starts asks at once whether it was
-	// left behind.
-	firstAsks = 8
-)
-
-const (
-	leftBehind = "the quorum was recovered without this member, whose log may differ: " +
-		"empty its directory, and start it again"
-	supersededEnsemble = "the quorum was recovered without these members: " +
-		"stop them, empty their directories, and start them again"
 )
 
 var errOtherGeneration = fmt.Errorf("%w: a recovery of the quorum has separated the two members",
 	state.ErrOtherHistory)
-
-var errLeftBehind = errors.New(supersededEnsemble)
 
 func generationOf(term uint64) uint64 { return term >> generationShift }
 
@@ -67,10 +48,6 @@ func (n *node) committedGeneration() uint64 {
 		return 0
 	}
 	return generationOf(term)
-}
-
-func (n *node) stopLeftBehind() {
-	n.life.fail(&zkerr.Error{Op: "member", Code: state.ErrWiped, Err: errors.New(leftBehind)})
 }
 
 // admitGeneration keeps the requests of other generations from raft. A member
@@ -140,59 +117,4 @@ func (t fencedTransport) RequestPreVote(
 	}
 	err := t.transport.RequestPreVote(id, addr, args, resp)
 	return checkResponse(err, args.Term, resp.Term)
-}
-
-// hello asks the instance at an address whether this member still belongs to its
-// ensemble. The error matches ErrOtherHistory if a recovery has left it behind.
-// who is known even if the instance refuses.
-func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _ error) {
-	var request []byte
-	hasLog := p.node.lastIndex() > 0 // first, because a member has a leader's term before its entries
-	generation := p.node.generation()
-	if hasLog {
-		request = codec.AppendUvarint(nil, generation)
-	}
-	body, who, err := p.net.CallAddr(ctx, addr, kindHello, request)
-	if err == nil {
-		_, err = readResponse(body)
-	}
-	if errors.Is(err, state.ErrOtherHistory) && p.node.generation() != generation {
-		return who, nil // it has promised while the call was under way
-	}
-	return who, err
-}
-
-// isLeftBehind reports whether a hello comes from before a recovery.
-func (p *peers) isLeftBehind(request []byte) bool {
-	r := codec.NewReader(request)
-	generation := r.Uvarint()
-	return r.Err() == nil && generation < p.node.committedGeneration()
-}
-
-// supersede makes an ensemble that still has a leader yield to a later generation.
-// Its members do not stop, because they may have acknowledged writes that an
-// operator wants to save.
-func (h *health) supersede() {
-	if !h.node.isSuperseded.Swap(true) {
-		h.node.log.Error(supersededEnsemble)
-		h.node.cfg.Hooks.Led()
-	}
-}
-
-// superseded reports whether this member knows that a recovery has left it behind.
-func (n *node) superseded() bool { return n.isSuperseded.Load() }
-
-// checkNotLeftBehind keeps old voters that restart together from electing a leader.
-// A voter that has heard of none asks some peers, before raft campaigns.
-func (b *bootstrapper) checkNotLeftBehind() {
-	n := b.node
-	running := wait.Sleep(n.life.ctx, n.cfg.Heartbeat/2)
-	if !running || n.leader() != "" || !n.isVoter(n.cfg.ID) || b.peers.cluster() == "" {
-		return
-	}
-	others := b.peers.others()
-	for i := 0; i < len(others); i += 1 + len(others)/firstAsks {
-		id := others[i]
-		b.askMembership(0, func(ctx context.Context) ([]string, error) { return b.peers.resolve(ctx, id) })
-	}
 }

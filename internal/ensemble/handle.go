@@ -16,7 +16,7 @@ import (
 // runs on the goroutine of that member's stream.
 func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte, request []byte) []byte {
 	if kind == kindHello {
-		if e.peers.isLeftBehind(request) {
+		if e.peers.compareGenerations(from, request) {
 			return response(errOtherGeneration, nil)
 		}
 		return e.peers.handleHello(from)

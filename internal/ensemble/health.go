@@ -44,7 +44,7 @@ type serverStats struct {
 
 	cannotDial bool // it has failed to dial its leader
 
-	generation uint64 // the newest that it knows to have had a leader
+	generation uint64 // the newest whose recovery it knows to have succeeded
 
 	list *autopilot.List // its Peers, if the ensemble is to follow them
 
@@ -159,7 +159,7 @@ func (h *health) own() serverStats {
 		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.latency.median(), zone: cfg.Zone,
 		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping,
 		delay: time.Duration(h.delay.Load()), cannotDial: h.peers.net.CannotDial(h.node.leader()),
-		generation: h.node.committedGeneration(), list: h.list,
+		generation: h.node.newestGeneration(), list: h.list,
 	}
 }
 
@@ -168,7 +168,12 @@ func (h *health) own() serverStats {
 func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 	if fromLeader {
 		h.unreachable.Store(readUnreachable(r, time.Now()))
-		h.setSplitBrain(r.String())
+		splitBrain := r.String()
+		if generation := r.Uvarint(); r.Err() == nil && generation > h.node.generation() {
+			h.peers.learnGeneration(generation) // the text says the same, for earlier releases
+		} else {
+			h.setSplitBrain(splitBrain)
+		}
 	}
 	return response(nil, appendStats(nil, h.own()))
 }
@@ -182,10 +187,11 @@ func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
 	absent, splitBrain := h.lastUnreachable(), h.splitBrainReason()
 	if len(absent) > 0 || splitBrain != "" { // the receiver ignores these unless this member leads
 		body = codec.AppendString(appendUnreachable(nil, absent, time.Now()), splitBrain)
+		body = codec.AppendUvarint(body, h.node.newestGeneration())
 	}
 	stats, err := readStats(h.peers.call(ctx, id, kindHealth, body))
-	if err == nil && stats.generation > h.node.generation() {
-		h.supersede()
+	if err == nil {
+		h.peers.learnGeneration(stats.generation)
 	}
 	return stats, err
 }

@@ -114,20 +114,21 @@ func (b *bootstrapper) checkMembership(round int) {
 		return b.peers.resolve(ctx, others[round%len(others)]) // any member will do: all may have been replaced
 	})
 	if round >= seedsAfter {
-		b.askMembership(round, b.seeds)
+		b.askMembership(round, b.peers.seeds)
 	}
 }
 
 // seeds returns the addresses through which a new member joins.
-func (b *bootstrapper) seeds(ctx context.Context) ([]string, error) {
-	cfg := b.node.cfg
+func (p *peers) seeds(ctx context.Context) ([]string, error) {
+	cfg := p.node.cfg
 	if cfg.Discover != nil {
-		return cfg.Discover(ctx)
+		addrs, err := cfg.Discover(ctx)
+		return slices.Clone(addrs), err
 	}
 	addrs := slices.Clone(cfg.Join)
-	for _, p := range cfg.Peers {
-		if p.ID != cfg.ID && !slices.Contains(b.peers.others(), p.ID) {
-			addrs = append(addrs, p.Addr)
+	for _, peer := range cfg.Peers {
+		if peer.ID != cfg.ID && !slices.Contains(p.others(), peer.ID) {
+			addrs = append(addrs, peer.Addr)
 		}
 	}
 	return addrs, nil

@@ -55,7 +55,6 @@ type node struct {
 	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
 	leaderCommit atomic.Uint64                 // the highest commit index that a leader has sent
 	hadLeader    atomic.Bool                   // since the member started
-	isSuperseded atomic.Bool                   // a poll has met a later generation
 	attempt      atomic.Pointer[attempt]       // the newest recovery that it has carried out; nil before the first
 }
 

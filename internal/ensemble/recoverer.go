@@ -157,10 +157,11 @@ func (r *Recoverer) handleRecover(ctx context.Context, body *codec.Reader) []byt
 func (r *Recoverer) own() survivor {
 	n, stats := r.node, r.health.own()
 	s := survivor{
-		id: n.cfg.ID, leader: n.leader(), generation: n.generation(), applied: n.zxid(),
-		zone: stats.zone, clock: stats.clock, maxTimeout: n.cfg.MaxTimeout.Milliseconds(),
+		id: n.cfg.ID, leader: n.servingLeader(), applied: n.zxid(),
+		generation: max(n.generation(), n.newestGeneration()),
+		zone:       stats.zone, clock: stats.clock, maxTimeout: n.cfg.MaxTimeout.Milliseconds(),
 	}
-	if n.mayCampaign() {
+	if n.mayCampaign() && !n.superseded() {
 		s.voters = n.voters()
 	}
 	if n.lastIndex() > 0 {
@@ -194,8 +195,11 @@ func (r *Recoverer) ask(
 // id but another storage counts as silent.
 func (r *Recoverer) survey(ctx context.Context) (*survey, error) {
 	n := r.node
-	if leader := n.leader(); leader != "" {
+	if leader := n.servingLeader(); leader != "" {
 		return nil, errLed(n.cfg.ID, leader)
+	}
+	if err := r.checkSuccessorsStopped(ctx); err != nil {
+		return nil, err
 	}
 	var others, old []string
 	for _, s := range n.servers() {
@@ -229,6 +233,21 @@ func (r *Recoverer) survey(ctx context.Context) (*survey, error) {
 	}
 	v.sort()
 	return v, nil
+}
+
+// checkSuccessorsStopped refuses to undo a recovery whose members still run. They
+// need not be in this member's configuration.
+func (r *Recoverer) checkSuccessorsStopped(ctx context.Context) error {
+	if !r.node.superseded() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	if found := r.peers.findSuccessors(ctx, r.peers.knownAddrs(ctx)); len(found) > 0 {
+		return refusal(state.ErrHasQuorum, "the quorum was recovered without %q, and its members run at %q: "+
+			"to undo that and give up their writes, stop them first", r.node.cfg.ID, found)
+	}
+	return nil
 }
 
 // checkStillLost fails if a member is back that an unfinished recovery has left out.
@@ -323,7 +342,7 @@ func (r *Recoverer) makePromise(ctx context.Context, to string, term uint64) err
 	n := r.node
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch last, leader := r.promise, n.leader(); {
+	switch last, leader := r.promise, n.servingLeader(); {
 	case last.to == to && last.term == term: // a call may arrive twice
 		return nil
 	case leader != "":
@@ -333,7 +352,7 @@ func (r *Recoverer) makePromise(ctx context.Context, to string, term uint64) err
 	case n.generation() >= generationOf(term):
 		return refusal(state.ErrReconfigInProgress, "%q has taken part in a later recovery", n.cfg.ID)
 	}
-	if err := r.peers.net.Append(ctx, func() bool { return n.leader() == "" }, term); err != nil {
+	if err := r.peers.net.Append(ctx, func() bool { return n.servingLeader() == "" }, term); err != nil {
 		return refusal(state.ErrNoQuorumForConfig, "%q is busy, or has a leader again: %v", n.cfg.ID, err)
 	}
 	if !n.noteRecoveryBegun(generationOf(term)) {

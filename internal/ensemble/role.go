@@ -239,7 +239,9 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 	voters := t.node.voters()
 	attrs := []any{"voters", voters, "unreached", t.peers.net.Unreached()}
 	text := diagnoseQuorum(voters, t.peers.replacedAmong(voters), length)
-	if t.node.awaitsRecovery() {
+	if t.node.superseded() {
+		text = supersededEnsemble
+	} else if t.node.awaitsRecovery() {
 		text = interruptedRecovery
 	}
 	if text != "" {

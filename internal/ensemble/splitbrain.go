@@ -4,7 +4,6 @@ package ensemble
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/logging"
-	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -85,10 +83,7 @@ func (p *pilot) probeEnsembles(l *leadership) map[string][]string {
 			continue
 		}
 		all.Go(func() {
-			who, err := p.peers.hello(ctx, addr)
-			if errors.Is(err, state.ErrOtherHistory) {
-				p.health.supersede()
-			}
+			who, _ := p.peers.hello(ctx, addr) // it also finds a later generation
 			mu.Lock()
 			defer mu.Unlock()
 			if who.Cluster != "" && !seen[who.Storage] {

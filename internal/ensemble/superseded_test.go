@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk/internal/state"
@@ -45,4 +46,58 @@ func TestLeftBehindMembersAcknowledgeNoWrite(t *testing.T) {
 			t.Errorf("the tree is at %v, want %v as before", got, before)
 		}
 	})
+}
+
+func TestLeftBehindMembersRememberIt(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		recoverByMistake(t, ctx, network, a, c)
+		synctest.Wait() // a tells b
+		network.Isolate("c")
+		a, b = a.crash(t, network, 0), b.crash(t, network, 0)
+		for _, m := range []*member{a, b} {
+			if err := m.Reads.Barrier(ctx); err != nil {
+				t.Fatal(err)
+			}
+			if err := m.Leases.Withheld(); !errors.Is(err, state.ErrClusterMismatch) {
+				t.Errorf("%s after its restart: got %v, want it to withhold leases", m.cfg.ID, err)
+			}
+		}
+	})
+}
+
+func TestMistakenRecoveryIsUndoneByAnother(t *testing.T) {
+	for name, restart := range map[string]bool{"while they run": false, "after their restart": true} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+				recoverByMistake(t, ctx, network, a, c)
+				synctest.Wait() // a tells b
+				undo := RecoveryRequest{Lost: []string{"c"}}
+				if _, err := b.Recovery.Recover(ctx, "", undo); !errors.Is(err, state.ErrHasQuorum) {
+					t.Fatalf("while the recovered member runs: got %v, want ErrHasQuorum", err)
+				}
+				mistaken, kept := c.generation(), a.zxid()
+				c.Close()
+				if restart {
+					a, b = a.crash(t, network, 0), b.crash(t, network, 0)
+					time.Sleep(4 * time.Second)
+				}
+				if done, err := b.Recovery.Recover(ctx, "", undo); err != nil || done.Zxid != kept {
+					t.Fatalf("got %+v, %v; want it to keep zxid %v", done, err, kept)
+				}
+				if got := a.generation(); got <= mistaken {
+					t.Errorf("the generation is %d, want one after %d", got, mistaken)
+				}
+				c = c.crash(t, network, 0)
+				time.Sleep(3 * time.Second)
+				for _, m := range []*member{a, b} {
+					if err := errors.Join(m.Leases.Withheld(), m.write(ctx, "/"+m.cfg.ID)); err != nil {
+						t.Errorf("%s: got %v, want it to serve", m.cfg.ID, err)
+					}
+				}
+				if c.Leases.Withheld() == nil {
+					t.Error("the member of the mistaken recovery gives leases, want it to yield")
+				}
+			})
+		})
+	}
 }

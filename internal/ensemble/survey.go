@@ -15,9 +15,9 @@ import (
 type survivor struct {
 	id              string // not encoded
 	leader          string
-	generation      uint64
+	generation      uint64   // its own, or a later one that has left it behind
 	index, lastTerm uint64   // of its last entry
-	voters          []string // as it knows them; none if it would not campaign
+	voters          []string // as it knows them; none if it could not lead and serve
 	applied         state.Zxid
 	mayVote         bool
 	zone            string

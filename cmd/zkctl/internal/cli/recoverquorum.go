@@ -55,7 +55,9 @@ func (g *ensembleCommands) recoverQuorumCommand(stdin *input) *cobra.Command {
 			"password, give --auth basic:USER:PASSWORD.\n" +
 			"\n" +
 			"It shows which members do not answer and which writes may be lost, and asks you to confirm that. Make\n" +
-			"sure first that those members have stopped. In a script, confirm by naming them with --lost.",
+			"sure first that those members have stopped. In a script, confirm by naming them with --lost.\n" +
+			"\n" +
+			"To undo a mistaken recovery, stop the recovered members, and run it on one that was left behind.",
 		Example: "  zkctl recover-quorum --dry-run http://127.0.0.1:8080\n" +
 			"  zkctl recover-quorum --lost a,b http://127.0.0.1:8080",
 		Args: arguments(1, 1),

@@ -89,6 +89,7 @@ func (p *pilot) run(l *leadership) {
 		answers, _ := p.health.poll(l.ctx)
 		if l.lastPoll.Swap(&answers) == nil {
 			p.node.life.Spawn(func() { p.watchSplitBrain(l) })
+			p.node.life.Spawn(func() { p.watchGenerations(l) })
 		}
 		p.raiseFormat(l, answers)
 		p.steerClock(l, answers)

@@ -405,6 +405,7 @@ func (r *Recoverer) applying(recovery *state.Recovery, index uint64) {
 			r.kept.Store(int64(st.Zxid))
 		}
 	})
+	r.peers.noteLeftOut(recovery.Lost)
 	if index > n.lastAtStart {
 		n.log.Warn("quorum recovered: all sessions end, and later writes of the lost voters are gone",
 			"zxid", state.Zxid(r.kept.Load()), "lost", recovery.Lost,

@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"github.com/zk/zk/internal/codec"
@@ -173,7 +174,40 @@ func (p *peers) knownAddrs(ctx context.Context) []string {
 	for _, id := range p.others() {
 		addrs = append(addrs, p.addrOf(ctx, id))
 	}
-	return addrs
+	return append(addrs, p.node.notes.leftOut.get()...)
+}
+
+// noteLeftOut stores the addresses of the members that a recovery leaves out, before
+// the state drops them. Those may have recovered too, and would then call no one here.
+func (p *peers) noteLeftOut(ids []string) {
+	p.node.notes.leftOut.update(func(addrs []string) []string {
+		for _, id := range ids {
+			if addr := p.lastAddr(id); Reachable(addr) && !slices.Contains(addrs, addr) {
+				addrs = append(addrs, addr)
+			}
+		}
+		return addrs[max(len(addrs)-maxKnown, 0):]
+	})
+}
+
+// watchGenerations compares generations with members that are not in the
+// configuration, until the leadership ends. The earlier of two learns that it is.
+// watchSplitBrain does the same at the addresses of Peers and Discover.
+func (p *pilot) watchGenerations(l *leadership) {
+	n := p.node
+	for n.generation() > 0 {
+		addrs := slices.Concat(n.notes.leftOut.get(), n.cfg.Join)
+		for id := range *l.lastPoll.Load() {
+			polled := p.peers.lastAddr(id)
+			addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == polled })
+		}
+		ctx, cancel := context.WithTimeout(l.ctx, answerTimeout)
+		p.peers.findSuccessors(ctx, addrs)
+		cancel()
+		if !wait.Sleep(l.ctx, splitBrainEvery) {
+			return
+		}
+	}
 }
 
 // checkNotLeftBehind keeps old voters that restart together from electing a leader.

@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/zk/zk/transport/memnet"
+)
+
+// recoverBothSides has b and c each recover the quorum alone, and restart without a
+// list of the others. It returns the one with the earlier generation first.
+func recoverBothSides(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) (earlier, later *member) {
+	t.Helper()
+	a.Close()
+	network.Isolate("c")
+	time.Sleep(3 * time.Second)
+	_, errB := b.Recovery.Recover(ctx, "", RecoveryRequest{Lost: []string{"a", "c"}})
+	_, errC := c.Recovery.Recover(ctx, "", RecoveryRequest{Lost: []string{"a", "b"}})
+	if err := errors.Join(errB, errC, b.Snapshots.Take(), c.Snapshots.Take()); err != nil {
+		t.Fatal(err)
+	}
+	if b.generation() == c.generation() {
+		t.Skip("both have picked the same generation, as happens once in 4,096 times")
+	}
+	b.plan.Peers, c.plan.Peers = nil, nil
+	b, c = b.crash(t, network, 0), c.crash(t, network, 0)
+	time.Sleep(2 * time.Second)
+	if b.generation() < c.generation() {
+		return b, c
+	}
+	return c, b
+}
+
+func TestTwoRecoveredSidesFindEachOther(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		earlier, later := recoverBothSides(t, ctx, network, a, b, c)
+		network.Heal()
+		time.Sleep(splitBrainEvery + answerTimeout)
+		if earlier.Leases.Withheld() == nil {
+			t.Error("the earlier generation gives leases, want it to yield")
+		}
+		if err := later.Leases.Withheld(); err != nil {
+			t.Errorf("the later generation: got %v, want it to serve", err)
+		}
+	})
+}

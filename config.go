@@ -83,8 +83,9 @@ type Config struct {
 
 	// FollowPeers lets you change the members as in ZooKeeper: edit Peers, and
 	// restart the members in turn. A list counts once every running member on it
-	// has it, and those are a majority of its voters. The leader then gives and
-	// takes votes as it says, so the old voters must still have a quorum.
+	// has it, and those are a majority of its voters and of the present ones. The
+	// leader then gives and takes votes as it says. To drop half of the voters or
+	// more, first list them as observers, in their own Peers too.
 	//
 	// A member that you take off the list observes while it runs, and is removed
 	// 10 s after it has stopped. It may return with its Dir. One that was never on

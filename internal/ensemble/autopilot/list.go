@@ -23,9 +23,10 @@ func has(sorted []string, id string) bool {
 // Follow returns the next change that brings the ensemble to the list that its
 // members agree on (D58). lists has those of the members that answer, by id.
 //
-// It promotes first, then demotes those that do not answer, and the leader last.
-// So the voters that answer keep a quorum. A dropped member observes for as long
-// as it runs. One that was never on a list has joined in another way, and stays.
+// It promotes first. Then it demotes those that do not answer, so that the voters that
+// answer keep a quorum. Those with another list come next, so that the list keeps its
+// majority. Among equals the leader comes last. A dropped member observes for as long as it
+// runs. One that was never on a list has joined in another way, and stays.
 func Follow(servers []Server, lists map[string]*List) Action {
 	want := agreed(servers, lists)
 	if want == nil {
@@ -39,7 +40,7 @@ func Follow(servers []Server, lists map[string]*List) Action {
 			}
 		}
 	}
-	var silent, running, leader, gone string
+	var silent, dissenting, dissentingLeader, running, leader, gone string
 	behind := false
 	for _, s := range servers {
 		switch {
@@ -49,8 +50,12 @@ func Follow(servers []Server, lists map[string]*List) Action {
 			}
 			behind = behind || !s.Voter && s.Responsive
 		case !dropped[s.ID] && !has(want.Observers, s.ID):
+		case s.Leader && !want.equal(lists[s.ID]):
+			dissentingLeader = s.ID
 		case s.Leader:
 			leader = s.ID
+		case s.Voter && s.staying() && !want.equal(lists[s.ID]):
+			dissenting = s.ID
 		case s.Voter && s.staying():
 			running = s.ID
 		case s.Voter:
@@ -59,7 +64,7 @@ func Follow(servers []Server, lists map[string]*List) Action {
 			gone = s.ID
 		}
 	}
-	for _, id := range [...]string{silent, running, leader} {
+	for _, id := range [...]string{silent, dissenting, dissentingLeader, running, leader} {
 		if id != "" && !behind {
 			return Action{Demote, id}
 		}
@@ -71,8 +76,10 @@ func Follow(servers []Server, lists map[string]*List) Action {
 }
 
 // agreed returns the list that counts, or nil. Every member on it that answers
-// has it, and those are a majority of its voters. Two such lists cancel out.
-func agreed(servers []Server, lists map[string]*List) (found *List) {
+// has it. Those are a majority of its voters, and of the present ones, or a single
+// file that lists only its own member would outvote all others.
+func agreed(servers []Server, lists map[string]*List) *List {
+	voters := count(servers, func(s Server) bool { return s.Voter })
 	var tried []*List
 	for _, l := range lists {
 		if l == nil || slices.ContainsFunc(tried, l.equal) {
@@ -83,13 +90,10 @@ func agreed(servers []Server, lists map[string]*List) (found *List) {
 			return s.Responsive && (has(l.Voters, s.ID) || has(l.Observers, s.ID)) && !l.equal(lists[s.ID])
 		})
 		votes := count(servers, func(s Server) bool { return s.staying() && has(l.Voters, s.ID) })
-		if against > 0 || votes <= len(l.Voters)/2 {
-			continue
+		present := count(servers, func(s Server) bool { return s.Voter && l.equal(lists[s.ID]) })
+		if against == 0 && votes > len(l.Voters)/2 && present > voters/2 {
+			return l
 		}
-		if found != nil {
-			return nil
-		}
-		found = l
 	}
-	return found
+	return nil
 }

@@ -103,8 +103,8 @@ var procedures = []struct {
 		o.begin("123")
 		o.stop("1")
 		o.launch("1", "")
-		if o.refused("1", "only its line server.1, standaloneEnabled=false") {
-			o.roll("1", "1")
+		if o.refused("1", ":observer in every line but server.1") {
+			o.roll("123", "12o3o")
 			o.awaitVoters("1")
 			o.stop("123")
 			o.launch("1", "")

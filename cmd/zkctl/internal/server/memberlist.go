@@ -116,6 +116,8 @@ func (f *Config) listAdvice(led bool) string {
 			"if they are lost, run zkctl recover-quorum"
 	case f.followsList():
 		return "restart every listed server with the same list, and stop the others once they are observers; " +
+			"a majority of the present voters must have that list, so to drop half of them or more, " +
+			"first give those :observer in zoo.cfg, or use --reconfig; " +
 			"one that has joined without being listed stays until zkctl members remove, which needs --reconfig"
 	case f.serversFile != "":
 		return "with reconfigEnabled, an edit is not enough: run zkctl reconfig --file " + f.serversFile +
@@ -142,10 +144,9 @@ func (f *Config) explainAlone(ctx context.Context, err error) error {
 	if len(voters) == 0 {
 		return err
 	}
-	alone := "start it once with itself as the only --member, and without --reconfig"
+	alone := "restart all servers with --reconfig, and run zkctl members remove for the others"
 	if f.ZooCfg != "" {
-		alone = "start it once with only its line server." + in.Member +
-			", standaloneEnabled=false and no reconfigEnabled"
+		alone = "restart all servers with :observer in every line but server." + in.Member + ", and no reconfigEnabled"
 	}
 	return exit.Usagef("the member in %s cannot run alone, because %s may have later writes: while they run, "+
 		"%s, until they have lost their votes; if they are lost, run zkctl recover %[1]s NEWDIR, and serve NEWDIR",

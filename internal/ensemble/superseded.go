@@ -210,6 +210,21 @@ func (p *pilot) watchGenerations(l *leadership) {
 	}
 }
 
+// checkNotReplaced runs before a leader serves. One that was elected right after its
+// start may have missed a recovery while it was down. checkNotLeftBehind comes too
+// late for a lone voter, and does not ask those that its own recovery has left out.
+func (p *pilot) checkNotReplaced(l *leadership) {
+	n := p.node
+	lone := len(n.voters()) == 1 && len(p.peers.others()) > 0
+	if n.cfg.Transport == nil || n.applied.Load() > n.lastAtStart || !lone && n.generation() == 0 {
+		return
+	}
+	n.hadLeader.Store(true) // so another ensemble at one of the addresses does not stop it
+	ctx, cancel := context.WithTimeout(l.ctx, n.cfg.Election/2)
+	defer cancel()
+	p.peers.findSuccessors(ctx, p.peers.knownAddrs(ctx))
+}
+
 // checkNotLeftBehind keeps old voters that restart together from electing a leader.
 // A voter that has heard of none asks some peers, before raft campaigns.
 func (b *bootstrapper) checkNotLeftBehind() {

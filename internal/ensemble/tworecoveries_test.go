@@ -48,3 +48,19 @@ func TestTwoRecoveredSidesFindEachOther(t *testing.T) {
 		}
 	})
 }
+
+// A lone voter needs nobody for its election, and could serve before its first poll.
+func TestRestartedLeaderAsksBeforeItServes(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		earlier, _ := recoverBothSides(t, ctx, network, a, b, c)
+		earlier.Close()
+		network.Heal()
+		network.Latency(20*time.Millisecond, 20*time.Millisecond)
+		earlier = earlier.crash(t, network, 0)
+		soon, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		if err := earlier.write(soon, "/lost"); err == nil {
+			t.Error("the earlier generation has acknowledged a write, want an error")
+		}
+	})
+}

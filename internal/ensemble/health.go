@@ -27,9 +27,7 @@ type health struct {
 	delay    atomic.Int64 // how long a runnable goroutine has last waited
 	busy     atomic.Bool  // that was long, several times in a row
 
-	// The leader sends these with each poll.
-	unreachable atomic.Pointer[unreachableSince]
-	splitBrain  atomic.Pointer[string] // describes a larger ensemble that it has met
+	unreachable atomic.Pointer[unreachableSince] // the leader sends it with each poll
 }
 
 // serverStats is what a member says of itself in a poll.
@@ -147,8 +145,8 @@ func (h *health) splitBrainReason() string {
 	if h.node.superseded() {
 		return supersededEnsemble
 	}
-	if text := h.splitBrain.Load(); text != nil {
-		return *text
+	if why := h.node.notes.outnumbered.get(); len(why) > 0 {
+		return why[0]
 	}
 	return ""
 }

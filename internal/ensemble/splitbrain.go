@@ -38,7 +38,7 @@ func (p *pilot) watchSplitBrain(l *leadership) {
 		if len(members) > 1 {
 			logSplitBrain(p.node.log, &p.warnedSplitBrain, members)
 			if larger := bootstrap.Largest(members); larger != p.peers.cluster() {
-				text = fmt.Sprintf("%s; the other one is at %q", twoEnsembles, members[larger])
+				text = fmt.Sprintf("%s; the other one is at %q", twoEnsembles, union(members[larger]))
 			}
 		}
 		p.health.setSplitBrain(text)
@@ -50,10 +50,15 @@ func (p *pilot) watchSplitBrain(l *leadership) {
 
 // setSplitBrain notes why this ensemble yields to another, or "" if it does
 // not. A change makes all sessions due, so that their leases end or resume at
-// once.
+// once. After a restart it holds until the leader has looked again.
 func (h *health) setSplitBrain(why string) {
-	changed := why != h.splitBrainReason()
-	if h.splitBrain.Store(&why); changed {
+	changed := h.node.notes.outnumbered.update(func([]string) []string {
+		if why == "" {
+			return nil
+		}
+		return []string{why}
+	})
+	if changed {
 		h.node.cfg.Hooks.Led()
 	}
 }

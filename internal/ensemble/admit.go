@@ -107,7 +107,8 @@ func errEarlierRun(id string) error {
 }
 
 func (p *peers) errOtherCluster(remote raftnet.Identity) error {
-	return fmt.Errorf("%w: %q has the log of %s and %q that of %s: switching ensembles needs an empty directory",
+	return fmt.Errorf("%w: %q has the log of %s and %q that of %s: switching ensembles needs an empty directory, "+
+		"but keep the old one, which may have the only copy of its data",
 		state.ErrClusterMismatch, p.node.cfg.ID, p.cluster(), remote.ID, remote.Cluster)
 }
 

@@ -262,8 +262,9 @@ func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 	for cluster, ids := range members {
 		if cluster != "" && cluster != b.peers.cluster() && len(ids) > len(cfg.Peers)/2 {
 			slices.Sort(ids)
-			err := fmt.Errorf("%q bootstrapped another ensemble while this member was down: decide which to keep, "+
-				"empty the directories of the other one, and start its members again", ids)
+			err := fmt.Errorf("%q bootstrapped another ensemble while this member was down, and lack its data: "+
+				"decide which to keep; to keep this member's, back them up and stop them, start this member, "+
+				"and then start them with empty directories; to keep theirs, start it with a new directory", ids)
 			return &zkerr.Error{Op: "open", Path: cfg.Dir, Code: state.ErrClusterMismatch, Err: err}
 		}
 	}

@@ -267,7 +267,8 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 				"empty this one's directory, and start it again", state.ErrWiped, m.ID)
 		case status.LastIndex > 0:
 			return "", false, fmt.Errorf("%w: %q has bootstrapped its own ensemble: "+
-				"empty its directory, and start it again", state.ErrClusterMismatch, m.ID)
+				"to add it, start it with an empty directory, and keep the old one if you need its data",
+				state.ErrClusterMismatch, m.ID)
 		}
 	}
 	return who.Storage, differs && listed, nil

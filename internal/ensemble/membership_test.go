@@ -449,7 +449,7 @@ func TestFailedChangeSaysWhy(t *testing.T) {
 		firstRelease(t, network, "x", false)
 		open(t, plan{Config: Config{ID: "d", Peers: peersOf("d x"), Transport: network.Host("d")}})
 		time.Sleep(time.Second)
-		fails("a member that has bootstrapped with others", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d"}), state.ErrClusterMismatch, false, `"d" has bootstrapped its own ensemble: empty its directory, and start it again`)
+		fails("a member that has bootstrapped with others", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d"}), state.ErrClusterMismatch, false, `"d" has bootstrapped its own ensemble: to add it, start it with an empty directory, and keep the old one if you need its data`)
 
 		// Without a leader, the call waits until its context is canceled.
 		network.Partition([]string{"a"}, []string{"b"}, []string{"c"})

@@ -27,6 +27,11 @@ const splitBrainEvery = 10 * time.Second
 const twoEnsembles = "there are two ensembles: stop the members of the one to discard, " +
 	"empty their directories, and start them again"
 
+// whichToKeep warns of the obvious choice. New servers that bootstrap without the
+// old one outnumber it.
+const whichToKeep = "each has writes that the other lacks, and the smaller one may have the data that you want, " +
+	"so back up both first"
+
 // watchSplitBrain looks for other ensembles until the leadership ends.
 func (p *pilot) watchSplitBrain(l *leadership) {
 	for {
@@ -38,7 +43,7 @@ func (p *pilot) watchSplitBrain(l *leadership) {
 		if len(members) > 1 {
 			logSplitBrain(p.node.log, &p.warnedSplitBrain, members)
 			if larger := bootstrap.Largest(members); larger != p.peers.cluster() {
-				text = fmt.Sprintf("%s; the other one is at %q", twoEnsembles, union(members[larger]))
+				text = fmt.Sprintf("%s; the other one is at %q; %s", twoEnsembles, union(members[larger]), whichToKeep)
 			}
 		}
 		p.health.setSplitBrain(text)
@@ -102,6 +107,6 @@ func (p *pilot) probeEnsembles(l *leadership) map[string][]string {
 
 func logSplitBrain(log *slog.Logger, limit *logging.Limit, members map[string][]string) {
 	if more, ok := limit.Allow(); ok {
-		log.Error(twoEnsembles, "members", members, "more", more)
+		log.Error(twoEnsembles, "members", members, "advice", whichToKeep, "more", more)
 	}
 }

@@ -77,8 +77,8 @@ type Config struct {
 	// add this member. So an ensemble can grow from one to three. The one that has
 	// the data must start within 10 s of the others: otherwise two new ones
 	// bootstrap an ensemble without it, and it does not start alongside them. With
-	// Discover there is no such limit. If they have other Peers, this member waits
-	// until AddMember adds it.
+	// Discover there is no such limit, nor once they have reached it. If they have
+	// other Peers, this member waits until AddMember adds it.
 	Peers []Peer
 
 	// FollowPeers lets you change the members as in ZooKeeper: edit Peers, and

@@ -110,7 +110,8 @@ const (
 	// recover.
 	ErrSuspended Code = -1001
 	// ErrClusterMismatch means that a peer belongs to another ensemble, or that
-	// this ensemble has met a larger one (Member.Health).
+	// this ensemble has met a larger one (Member.Health). A write gets it on a
+	// member that Member.RecoverQuorum has left behind.
 	ErrClusterMismatch Code = -1002
 	// ErrTooLarge means that a value, path or transaction exceeds its limit.
 	ErrTooLarge Code = -1003

@@ -218,16 +218,17 @@ func TestTallyDecidesBootstrap(t *testing.T) {
 	fresh, other := Status{Members: list, Peers: list}, Status{Members: "a, b", Peers: "a, b"}
 	for name, c := range map[string]struct {
 		answers    map[string]Status
-		want       string // present, silent, established, inviting and differing
+		want       string // present, silent, established, inviting, waiting and differing
 		bootstraps string
 	}{
-		"all are there":                    {map[string]Status{"a": fresh, "b": {LastIndex: 1, Members: list}, "c": {}, "d": fresh}, "{[b a c d] [] [] 0 []}", "at once"},
-		"one is silent":                    {map[string]Status{"a": fresh, "b": fresh, "c": fresh, "o": fresh}, "{[b a c] [d] [] 0 []}", "later"},
-		"half of them are":                 {map[string]Status{"a": fresh, "b": fresh}, "{[b a] [c d] [] 0 []}", "never"},
-		"one was given another list":       {map[string]Status{"a": fresh, "b": fresh, "c": other, "d": fresh}, "{[b a d] [] [] 0 [c: a, b]}", "never"},
-		"an observer was":                  {map[string]Status{"a": fresh, "b": fresh, "c": fresh, "d": fresh, "o": other}, "{[b a c d] [] [] 0 [o: a, b]}", "never"},
-		"one has bootstrapped with others": {map[string]Status{"a": fresh, "b": fresh, "c": {LastIndex: 1, Members: "c, x", Peers: list}, "d": fresh}, "{[b a d] [] [] 0 [c: c, x]}", "never"},
-		"there is an ensemble already":     {map[string]Status{"a": fresh, "b": fresh, "c": {LastIndex: 2, Members: "c"}, "d": {LastIndex: 9, Members: "d", Peers: list}}, "{[b a] [] [c d] 1 []}", "never"},
+		"all are there":                    {map[string]Status{"a": fresh, "b": {LastIndex: 1, Members: list}, "c": {}, "d": fresh}, "{[b a c d] [] [] 0 [] []}", "at once"},
+		"one is silent":                    {map[string]Status{"a": fresh, "b": fresh, "c": fresh, "o": fresh}, "{[b a c] [d] [] 0 [] []}", "later"},
+		"half of them are":                 {map[string]Status{"a": fresh, "b": fresh}, "{[b a] [c d] [] 0 [] []}", "never"},
+		"one was given another list":       {map[string]Status{"a": fresh, "b": fresh, "c": other, "d": fresh}, "{[b a d] [] [] 0 [] [c: a, b]}", "never"},
+		"an observer was":                  {map[string]Status{"a": fresh, "b": fresh, "c": fresh, "d": fresh, "o": other}, "{[b a c d] [] [] 0 [] [o: a, b]}", "never"},
+		"one has bootstrapped with others": {map[string]Status{"a": fresh, "b": fresh, "c": {LastIndex: 1, Members: "c, x", Peers: list}, "d": fresh}, "{[b a d] [] [] 0 [] [c: c, x]}", "never"},
+		"one has met an ensemble":          {map[string]Status{"a": fresh, "b": fresh, "c": fresh, "d": Waiting(nil)}, "{[b a c] [] [] 0 [d] []}", "never"},
+		"there is an ensemble already":     {map[string]Status{"a": fresh, "b": fresh, "c": {LastIndex: 2, Members: "c"}, "d": {LastIndex: 9, Members: "d", Peers: list}}, "{[b a] [] [c d] 1 [] []}", "never"},
 	} {
 		got := Count([]Peer{{"b", "", true}, {"a", "", true}, {"c", "", true}, {"d", "", true}, {"o", "", false}}, c.answers)
 		bootstraps := "never"

@@ -279,7 +279,8 @@ func (b *bootstrapper) bootstrap(members []Peer) error {
 		b.node.life.fail(&zkerr.Error{Op: "bootstrap", Code: state.ErrTooLarge, Err: err})
 		return err
 	}
-	return b.node.raft.BootstrapCluster(first).Error()
+	// A store that fails ends raft, which then never answers.
+	return awaitFuture(b.node.life.ctx, b.node.raft.BootstrapCluster(first))
 }
 
 // bootstrapAlone writes the first entry of an ensemble of one, before raft starts.

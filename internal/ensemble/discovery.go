@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"errors"
 	"fmt"
 	"hash/maphash"
 	"maps"
@@ -280,7 +281,7 @@ func (d *discovery) bootstrapWith(others []Peer) {
 	d.peers.addHints(others)
 	voters := append([]Peer{{ID: cfg.ID, Voter: true}}, others...)
 	err := d.boot.bootstrap(voters)
-	if err == raft.ErrCantBootstrap {
+	if errors.Is(err, raft.ErrCantBootstrap) {
 		err = d.bootstrapAgain(voters)
 	}
 	if err == nil { // or an ensemble has found this instance

@@ -112,6 +112,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	life, stats := e.Life, e.stats
 	life.log, life.onFail = cfg.Log, cfg.Hooks.Stop
 	n := &node{cfg: cfg, log: cfg.Log, life: life, store: store, machine: machine}
+	n.notes = newNotes(n)
 	p := newPeers(n, e.logged)
 	e.node, e.peers = n, p
 	e.Roles = newRoleTracker(n, p, &stats.Elections)
@@ -129,7 +130,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	}
 	e.Membership = &Membership{node: n, peers: p, roles: e.Roles, health: e.health, changes: changes}
 	e.pilot = &pilot{node: n, peers: p, health: e.health, changes: changes, transfers: transfers}
-	e.Recovery = &Recoverer{node: n, peers: p, health: e.health}
+	e.Recovery = &Recoverer{node: n, peers: p, health: e.health, mu: newDiskLock()}
 	e.failover = newFailover(n, p, e.health)
 	e.bootstrapper = newBootstrapper(n, p, e.Roles, e.configApplied)
 	e.applier = &applier{

@@ -5,7 +5,6 @@ package ensemble
 import (
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/zk/zk/internal/state"
@@ -15,40 +14,44 @@ import (
 // notes are the facts outside the log that decide whether a member may serve. A
 // restart must not make it forget them (D27).
 type notes struct {
-	met note // members of an ensemble that it has met while it had no log
+	met *note // members of an ensemble that it has met while it had no log
 
-	unfinished note // the generation of a recovery that it has not seen succeed, and the members before it
+	unfinished *note // the generation of a recovery that it has not seen succeed, and the members before it
 
-	superseded note // the newest generation that has left it behind
+	superseded *note // the newest generation that has left it behind
 
-	leftOut note // addresses of the members that recoveries have left out
+	leftOut *note // addresses of the members that recoveries have left out
 
-	outnumbered note // why its ensemble yields to a larger one
+	outnumbered *note // why its ensemble yields to a larger one
+}
+
+func newNotes(n *node) notes {
+	named := func(name, owner string) *note {
+		return &note{node: n, name: name, owner: owner, changing: newDiskLock()}
+	}
+	// A note about a log is void beside another one, as in a directory that was
+	// only partly emptied.
+	storage := n.store.StorageID
+	return notes{
+		met:         named("met", ""), // an instance without a log may get a new storage id at each start
+		unfinished:  named("unfinished", storage),
+		superseded:  named("superseded", storage),
+		leftOut:     named("left-out", storage),
+		outnumbered: named("outnumbered", storage),
+	}
 }
 
 // loadNotes reads them from the store. Call it before other members can call.
 func (n *node) loadNotes() error {
-	// A note about a log is void beside another one, as in a directory that was
-	// only partly emptied.
-	storage := n.store.StorageID
-	for _, x := range [...]struct {
-		note        *note
-		name, owner string
-	}{
-		{&n.notes.met, "met", ""}, // an instance without a log may get a new storage id at each start
-		{&n.notes.unfinished, "unfinished", storage},
-		{&n.notes.superseded, "superseded", storage},
-		{&n.notes.leftOut, "left-out", storage},
-		{&n.notes.outnumbered, "outnumbered", storage},
-	} {
-		x.note.node, x.note.name, x.note.owner = n, x.name, x.owner
+	all := n.notes
+	for _, x := range [...]*note{all.met, all.unfinished, all.superseded, all.leftOut, all.outnumbered} {
 		stored, err := n.store.Note(x.name)
 		if err != nil {
 			err = fmt.Errorf("reading %q: %w", x.name, err)
 			return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
 		}
 		if len(stored) > 0 && stored[0] == x.owner {
-			x.note.values.Store(new(stored[1:]))
+			x.values.Store(new(stored[1:]))
 		}
 	}
 	return nil
@@ -61,8 +64,8 @@ type note struct {
 	node        *node
 	name, owner string
 
-	mu     sync.Mutex // is held during a change
-	values atomic.Pointer[[]string]
+	changing diskLock
+	values   atomic.Pointer[[]string]
 }
 
 // get never blocks. The caller must not change the list.
@@ -76,8 +79,8 @@ func (x *note) get() []string {
 // update replaces the list by what change makes of a copy, and reports whether that
 // differs. If the store fails, it stops the member and returns false.
 func (x *note) update(change func([]string) []string) (changed bool) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
+	x.changing.lock()
+	defer x.changing.unlock()
 	values := change(slices.Clone(x.get()))
 	if slices.Equal(values, x.get()) {
 		return false
@@ -90,6 +93,15 @@ func (x *note) update(change func([]string) []string) (changed bool) {
 	x.values.Store(&values)
 	return true
 }
+
+// diskLock is a mutex that may be held during a write to the store. Simulated time
+// stands still while a goroutine waits for a sync.Mutex, so a slow write would never end.
+type diskLock chan struct{}
+
+func newDiskLock() diskLock { return make(diskLock, 1) }
+
+func (l diskLock) lock()   { l <- struct{}{} }
+func (l diskLock) unlock() { <-l }
 
 // union returns the strings of all lists, sorted, and each once.
 func union(lists ...[]string) []string {

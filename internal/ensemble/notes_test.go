@@ -14,11 +14,12 @@ func TestNotesAboutALogBelongToItsStorage(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{"7"}
-	for _, x := range []*note{&m.notes.met, &m.notes.superseded} {
+	for _, x := range []*note{m.notes.met, m.notes.superseded} {
 		x.update(func([]string) []string { return want })
 	}
 	m.store.StorageID = "another"
 	restarted := &node{cfg: m.cfg, store: m.store}
+	restarted.notes = newNotes(restarted)
 	if err := restarted.loadNotes(); err != nil {
 		t.Fatal(err)
 	}

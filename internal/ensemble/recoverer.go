@@ -46,8 +46,8 @@ type Recoverer struct {
 	running atomic.Bool  // a request that is no dry run is under way here
 	kept    atomic.Int64 // the last zxid before the newest recovery that was applied
 
-	mu      sync.Mutex // guards promise, and is held while one is made
-	promise promise    // the newest since this member started
+	mu      diskLock // guards promise, and is held while one is made
+	promise promise  // the newest since this member started
 }
 
 type promise struct {
@@ -340,8 +340,8 @@ func (r *Recoverer) collectPromises(ctx context.Context, v *survey, term uint64)
 // makePromise takes this member into the generation of a term, permanently.
 func (r *Recoverer) makePromise(ctx context.Context, to string, term uint64) error {
 	n := r.node
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.mu.lock()
+	defer r.mu.unlock()
 	switch last, leader := r.promise, n.servingLeader(); {
 	case last.to == to && last.term == term: // a call may arrive twice
 		return nil

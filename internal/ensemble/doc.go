@@ -24,7 +24,8 @@
 //	transferer    transfers of leadership                    transfer.go
 //	Membership    requests for changes, on any member        membership.go, joinqueue.go
 //	changer       changes of the configuration, as leader    change.go, remove.go
-//	pilot         votes, formats, clocks and split brains    pilot.go, peerlist.go, splitbrain.go, autopilot/
+//	pilot         votes, formats, clocks and split brains    pilot.go, peerlist.go, splitbrain.go, rivals.go,
+//	                                                         autopilot/
 //	Recoverer     a new quorum from the survivors            recoverer.go, recoveryplan.go, survey.go, generation.go,
 //	                                                         unfinished.go, superseded.go
 //	failover      quick elections                            failover.go, silence.go

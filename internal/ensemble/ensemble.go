@@ -129,7 +129,9 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 		node: n, peers: p, health: e.health, writes: e.Writes, transfers: transfers, maxRunning: maxRunningMembers,
 	}
 	e.Membership = &Membership{node: n, peers: p, roles: e.Roles, health: e.health, changes: changes}
-	e.pilot = &pilot{node: n, peers: p, health: e.health, changes: changes, transfers: transfers}
+	e.pilot = &pilot{
+		node: n, peers: p, health: e.health, changes: changes, transfers: transfers, strangers: newStrangers(),
+	}
 	e.Recovery = &Recoverer{node: n, peers: p, health: e.health, mu: newDiskLock()}
 	e.failover = newFailover(n, p, e.health)
 	e.bootstrapper = newBootstrapper(n, p, e.Roles, e.configApplied)
@@ -145,8 +147,8 @@ func (e *Ensemble) connect() {
 	p.net = raftnet.New(raftnet.Config{
 		Transport: n.cfg.Transport, Logger: n.log, MaxFrame: state.MaxLargeEntryBytes,
 
-		Local: p.identity, Resolve: p.resolve, Admit: p.admit, CheckPeer: p.checkStorage, AdmitRaft: p.admitRaft,
-		Refused: p.streamRefused, Regressed: p.notifyRegressed,
+		Local: p.identity, Resolve: p.resolve, Admit: e.pilot.admit, CheckPeer: p.checkStorage,
+		AdmitRaft: p.admitRaft, Refused: p.streamRefused, Regressed: p.notifyRegressed,
 		Causes: []error{state.ErrNotMember, state.ErrWiped, state.ErrClusterMismatch},
 
 		Handle: e.handle, StreamLost: e.failover.streamLost, Leads: n.leads,
@@ -164,7 +166,7 @@ func (e *Ensemble) boot(ctx context.Context) error {
 		return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
 	}
 	n.lastAtStart, _ = n.store.LastIndex()
-	if fresh && len(n.cfg.Join) == 0 && len(n.cfg.Peers) <= 1 && n.cfg.Discover == nil {
+	if fresh && n.cfg.bootstrapsAlone() {
 		if err := b.bootstrapAlone(); err != nil {
 			return err
 		}

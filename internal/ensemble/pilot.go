@@ -35,6 +35,7 @@ type pilot struct {
 	changes   *changer
 	transfers *transferer
 
+	strangers        *strangers
 	warnedSplitBrain logging.Limit
 
 	mu       sync.Mutex // the loop of one leadership may overlap with the next

@@ -12,7 +12,6 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/logging"
-	"github.com/zk/zk/internal/wait"
 )
 
 // Instances that could not discover each other may have bootstrapped two
@@ -35,19 +34,22 @@ const whichToKeep = "each has writes that the other lacks, and the smaller one m
 // watchSplitBrain looks for other ensembles until the leadership ends.
 func (p *pilot) watchSplitBrain(l *leadership) {
 	for {
-		members := p.probeEnsembles(l)
+		members, sizes := p.probeEnsembles(l)
 		if l.ctx.Err() != nil {
 			return
 		}
 		text := ""
 		if len(members) > 1 {
 			logSplitBrain(p.node.log, &p.warnedSplitBrain, members)
-			if larger := bootstrap.Largest(members); larger != p.peers.cluster() {
+			if larger := bootstrap.Largest(members, sizes); larger != p.peers.cluster() {
 				text = fmt.Sprintf("%s; the other one is at %q; %s", twoEnsembles, union(members[larger]), whichToKeep)
 			}
 		}
 		p.health.setSplitBrain(text)
-		if !wait.Sleep(l.ctx, splitBrainEvery) {
+		select {
+		case <-time.After(splitBrainEvery):
+		case <-p.strangers.arrived:
+		case <-l.ctx.Done():
 			return
 		}
 	}
@@ -69,40 +71,52 @@ func (h *health) setSplitBrain(why string) {
 }
 
 // probeEnsembles returns the addresses of the running members of each ensemble. It
-// calls only the addresses that the last health poll has not reached.
-func (p *pilot) probeEnsembles(l *leadership) map[string][]string {
+// calls only the addresses that the last health poll has not reached. sizes has what
+// an ensemble says of itself, if one of the two lists a member of the other.
+func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int) {
 	ctx, cancel := context.WithTimeout(l.ctx, 5*time.Second)
 	defer cancel()
 	cfg := p.node.cfg
-	var addrs []string
+	var given []string // by the operator, so whatever runs there counts
 	if cfg.Discover != nil {
-		addrs, _ = cfg.Discover(ctx) // if it fails, the next round tries again
+		given, _ = cfg.Discover(ctx) // if it fails, the next round tries again
 	}
 	for _, peer := range cfg.Peers {
-		addrs = append(addrs, peer.Addr)
+		given = append(given, peer.Addr)
+	}
+	addrs := slices.Concat(given, p.strangers.addrs())
+	if cfg.Discover == nil { // which finds a member that has bootstrapped anew, if it runs
+		for _, id := range p.peers.others() {
+			addrs = append(addrs, p.peers.lastAddr(id))
+		}
 	}
 	own, seen := []string{cfg.Advertise}, map[string]bool{p.node.store.StorageID: true}
 	for id := range *l.lastPoll.Load() {
 		own, seen[p.peers.storageOf(id)] = append(own, p.peers.lastAddr(id)), true
 	}
-	members := map[string][]string{p.peers.cluster(): slices.Clone(own)}
+	members, sizes = map[string][]string{p.peers.cluster(): slices.Clone(own)}, map[string]int{}
 	var mu sync.Mutex
 	var all sync.WaitGroup
-	for _, addr := range addrs {
-		if slices.Contains(own, addr) {
+	for _, addr := range union(addrs) {
+		if addr == "" || slices.Contains(own, addr) {
 			continue
 		}
 		all.Go(func() {
-			who, _ := p.peers.hello(ctx, addr) // it also finds a later generation
+			who, err := p.peers.hello(ctx, addr) // it also finds a later generation
+			rival := readRival(err)
+			related := rival.listsCaller || p.node.isServer(who.ID)
 			mu.Lock()
 			defer mu.Unlock()
-			if who.Cluster != "" && !seen[who.Storage] {
+			if related {
+				sizes[who.Cluster] = max(sizes[who.Cluster], rival.running)
+			}
+			if who.Cluster != "" && !seen[who.Storage] && (related || slices.Contains(given, addr)) {
 				members[who.Cluster], seen[who.Storage] = append(members[who.Cluster], addr), true
 			}
 		})
 	}
 	all.Wait()
-	return members
+	return members, sizes
 }
 
 func logSplitBrain(log *slog.Logger, limit *logging.Limit, members map[string][]string) {

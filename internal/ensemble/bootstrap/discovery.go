@@ -234,10 +234,11 @@ func Abandoned(self string, voters []string, probes []Probe) bool {
 }
 
 // Largest returns the ensemble with the most members. It breaks a tie by the ids,
-// so that both sides pick the same.
-func Largest(members map[string][]string) (largest string) {
-	for id, addrs := range members {
-		if n := len(members[largest]); len(addrs) > n || len(addrs) == n && id < largest {
+// so that both sides pick the same. reported has what some say of their own size.
+func Largest(members map[string][]string, reported map[string]int) (largest string) {
+	size := func(id string) int { return max(len(members[id]), reported[id]) }
+	for id := range members {
+		if n := size(largest); size(id) > n || size(id) == n && id < largest {
 			largest = id
 		}
 	}

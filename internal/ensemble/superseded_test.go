@@ -24,7 +24,8 @@ func recoverByMistake(t *testing.T, ctx context.Context, network *memnet.Network
 	}
 	network.Heal()
 	for a.Leases.Withheld() == nil {
-		if time.Sleep(50 * time.Millisecond); ctx.Err() != nil {
+		time.Sleep(50 * time.Millisecond)
+		if ctx.Err() != nil {
 			t.Fatal("the old leader has not learned of the recovery")
 		}
 	}

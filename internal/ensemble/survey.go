@@ -136,7 +136,18 @@ func (v *survey) clock() int64 {
 }
 
 // nextTerm returns the first term of a generation after those of all survivors.
+//
+// Two sides of a partition that both recover must not pick the same one, or neither
+// would yield. So the members share the numbers out by their rank, and chance is only
+// needed where the sides know different members.
 func (v *survey) nextTerm(random uint64) uint64 {
 	newest := slices.MaxFunc(v.survivors, func(a, b survivor) int { return cmp.Compare(a.generation, b.generation) })
-	return firstTermOf(newest.generation + 1 + random%generationSteps)
+	ids := slices.Concat(v.silent, v.gone)
+	for _, s := range v.survivors {
+		ids = append(ids, s.id)
+	}
+	slices.Sort(ids)
+	members, rank := uint64(len(ids)), uint64(slices.Index(ids, v.survivors[0].id))
+	least := newest.generation + 1 + random%generationSteps
+	return firstTermOf(least + (rank+members-least%members)%members)
 }

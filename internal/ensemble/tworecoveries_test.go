@@ -23,9 +23,6 @@ func recoverBothSides(t *testing.T, ctx context.Context, network *memnet.Network
 	if err := errors.Join(errB, errC, b.Snapshots.Take(), c.Snapshots.Take()); err != nil {
 		t.Fatal(err)
 	}
-	if b.generation() == c.generation() {
-		t.Skip("both have picked the same generation, as happens once in 4,096 times")
-	}
 	b.plan.Peers, c.plan.Peers = nil, nil
 	b, c = b.crash(t, network, 0), c.crash(t, network, 0)
 	time.Sleep(2 * time.Second)
@@ -33,6 +30,20 @@ func recoverBothSides(t *testing.T, ctx context.Context, network *memnet.Network
 		return b, c
 	}
 	return c, b
+}
+
+func TestTwoSidesPickDifferentGenerations(t *testing.T) {
+	left := survey{survivors: []survivor{{id: "b", generation: 7}, {id: "a"}}, silent: []string{"c", "d", "e"}}
+	right := survey{survivors: []survivor{{id: "e", generation: 7}}, silent: []string{"a", "b", "c", "d"}}
+	picked := map[uint64]bool{}
+	for random := range uint64(generationSteps) {
+		picked[generationOf(left.nextTerm(random))] = true
+	}
+	for random := range uint64(generationSteps) {
+		if got := generationOf(right.nextTerm(random)); picked[got] || got <= 7 {
+			t.Fatalf("got generation %d, want one after 7 that the other side never picks", got)
+		}
+	}
 }
 
 func TestTwoRecoveredSidesFindEachOther(t *testing.T) {

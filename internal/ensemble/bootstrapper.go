@@ -128,7 +128,8 @@ func (b *bootstrapper) noteEnsemble(answers map[string]bootstrap.Status) {
 
 // awaitsEnsemble says why an instance that has met an ensemble does not bootstrap.
 const awaitsEnsemble = "an ensemble exists, and its members do not answer: start them; " +
-	"if all their data is lost, restart the instances that have met it with empty directories, which hold no data yet"
+	"if all their data is lost, or a wrong list has led to them, " +
+	"restart the instances that have met it with empty directories: theirs hold no data yet"
 
 // handleProbe responds to the instance at an address. outnumbered says that this
 // ensemble has met a larger one.

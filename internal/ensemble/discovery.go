@@ -161,7 +161,7 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 	}
 	d.setReason(why)
 	attrs := []any{"why", why}
-	if len(v.Established) == 0 {
+	if len(v.Established) == 0 && !strings.Contains(why, awaitsEnsemble) { // alone it would serve a second tree
 		attrs = append(attrs, "advice", standaloneAdvice)
 	}
 	d.boot.roles.reportWaiting(d.began, "waiting to bootstrap", attrs...)

@@ -92,6 +92,9 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	if err := e.boot(ctx); err != nil {
 		return err
 	}
+	if e.node.superseded() {
+		cfg.Log.Error(supersededEnsemble)
+	}
 	e.Roles.refresh() // no caller is to see it without a role
 	e.Space.measure() // before the first write
 	for _, loop := range []func(){e.Space.monitor, e.Writes.proposer.Run, e.follow, e.Snapshots.run, background} {

@@ -36,6 +36,11 @@ func wantNoBootstrap(t *testing.T, members ...*member) {
 			t.Fatalf("%s has a log with the voters %q, want it to wait for the ensemble", m.cfg.ID, m.voters())
 		}
 	}
+	for _, m := range members {
+		if why := m.Roles.Leaderless(); strings.Contains(why, awaitsEnsemble) && strings.Contains(why, standaloneAdvice) {
+			t.Errorf("%s says %q, want no advice to run alone beside an ensemble", m.cfg.ID, why)
+		}
+	}
 	if why := members[0].Roles.Leaderless(); !strings.Contains(why, awaitsEnsemble) {
 		t.Errorf("%s says %q, want that it waits for the ensemble", members[0].cfg.ID, why)
 	}

@@ -4,6 +4,7 @@ package cli
 
 import (
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // The last of three processes serves again without a restart.
@@ -60,6 +62,67 @@ func TestRecoverQuorumKeepsSurvivorRunning(t *testing.T) {
 		t.Fatal(r)
 	}
 	eventually(t, "sessions open again", func() bool { return zkctl(t, "", "--server", client, "get", "/kept").out == "data\n" })
+}
+
+// The steps of "Undo a mistaken recovery" in docs/failures.md.
+func TestRecoverQuorumUndoesAMistakenRecovery(t *testing.T) {
+	testsize.LongOnly(t, "it waits for elections in real time")
+	t.Parallel()
+	ids, addrs, dir := []string{"a", "b", "c"}, freeAddrs(t, 9), t.TempDir()
+	peers, clients, consoles := addrs[:3], addrs[3:6], addrs[6:]
+	run := func(i int) *process {
+		args := []string{
+			"serve", "--id", ids[i], "--dir", filepath.Join(dir, ids[i]), "--client-addr", clients[i],
+			"--admin-addr", consoles[i], "--admin-access", "operate",
+		}
+		for i, addr := range peers {
+			args = append(args, "--member", ids[i]+"="+addr)
+		}
+		return start(t, args...)
+	}
+	recoverOn := func(i int, lost string) {
+		t.Helper()
+		eventually(t, "a recovery on "+ids[i], func() bool {
+			return zkctl(t, "", "recover-quorum", "--lost", lost, "--max-timeout", "1s", "http://"+consoles[i]).code == exit.OK
+		})
+	}
+	a, b, c := run(0), run(1), run(2)
+	a.line()
+	b.line()
+	c.line()
+	zkctl(t, "", "--server", clients[0], "--timeout", "30s", "create", "/tree", "wanted").want(t, exit.OK, "/tree\n")
+	a.end(os.Kill)
+	b.end(os.Kill)
+	recoverOn(2, "a,b")
+	eventually(t, "a write after the recovery", func() bool {
+		return zkctl(t, "", "--server", clients[2], "set", "/tree", "mistaken").code == exit.OK
+	})
+	for i := range 2 {
+		p := run(i)
+		p.Wait(t)
+		if !strings.Contains(p.Stderr(), "the quorum was recovered without this member") {
+			t.Fatalf("%s beside the recovered member: got %v, want it to stop as left behind", ids[i], p)
+		}
+	}
+
+	c.end(os.Kill)
+	a, b = run(0), run(1)
+	a.awaitStderr("the quorum was recovered without these members")
+	eventually(t, "the members that were left behind elect a leader", func() bool {
+		answer, err := http.Get("http://" + consoles[0] + "/metrics")
+		if err != nil {
+			return false
+		}
+		defer answer.Body.Close()
+		text, _ := io.ReadAll(answer.Body)
+		return strings.Contains(string(text), "\nzk_has_leader 1\n")
+	})
+	recoverOn(0, "c")
+	a.line()
+	b.line()
+	eventually(t, "the old tree is served", func() bool {
+		return zkctl(t, "", "--server", clients[1], "get", "/tree").out == "wanted\n"
+	})
 }
 
 func TestRecoverQuorumRefusesBadInput(t *testing.T) {

@@ -255,11 +255,23 @@ func isClosed(err error) bool {
 
 // advertise waits until the instance is ready, and then publishes its client
 // address, which may have changed since the last start.
+//
+// A member that a recovery has left behind takes no write. It keeps running, because
+// the operator needs its console to undo that recovery, or to make a backup.
 func (s *instance) advertise(ctx context.Context) error {
-	if err := s.server.Ready(ctx); err != nil {
-		return err
+	for {
+		if err := s.server.Ready(ctx); err != nil {
+			return err
+		}
+		if err := s.announce(ctx); zk.CodeOf(err) != zk.ErrClusterMismatch {
+			return err
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
-	return s.announce(ctx)
 }
 
 // announce publishes the instance's client address.

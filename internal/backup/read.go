@@ -243,7 +243,7 @@ func (b *Backup) buildState(reserved []state.Record, now int64) (*state.State, e
 		}
 		list = append(list, state.Record{
 			Path: r.Path, Data: r.Data, ACL: r.ACL, Creates: max(r.Creates, next[r.Path]),
-			Container: r.Container, TTL: r.TTL.Milliseconds(),
+			Container: r.Container, TTL: r.TTL.Milliseconds(), Past: r.Past,
 		})
 	}
 	return state.FromRecords(append(list, reserved...), b.Zxid, max(min(b.Time.UnixMilli(), now), 0))

@@ -29,7 +29,13 @@ type Record struct {
 	// Creates counts the children that were ever created, and so is the number
 	// of the next sequential one. It is 0 if the file does not say.
 	Creates int64
+
+	// Past is known only from ZooKeeper's files, and only WriteSnapshot keeps it.
+	Past *Past
 }
+
+// Past has the zxids, times and versions of a znode.
+type Past = state.Past
 
 // maxGuess is the highest number that a name alone passes off as a sequence
 // number. Dates and Unix times of ten digits are all higher.

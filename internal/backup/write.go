@@ -105,7 +105,7 @@ func Write(w io.Writer, h Header, list []*Record) error {
 type ReservedRecord = state.Record
 
 // WriteSnapshot writes a whole tree as a member's kind of backup. In both lists
-// parents come first. All znodes get the given zxid and time.
+// parents come first. Znodes without a Past get the given zxid and time.
 func WriteSnapshot(w io.Writer, list []*Record, reserved []ReservedRecord, zxid state.Zxid, at time.Time) error {
 	st, err := (&Backup{Root: "/", Zxid: zxid, Time: at, records: list}).buildState(reserved, at.UnixMilli())
 	if err == nil {

@@ -4,7 +4,7 @@ package state
 
 import "fmt"
 
-// Record is what a copy keeps of a znode: no zxids, versions or times.
+// Record is what a copy keeps of a znode.
 type Record struct {
 	Path      string
 	Data      []byte // nil is null
@@ -16,6 +16,17 @@ type Record struct {
 	// Version is for FromRecords, and only of a znode that every tree has. Without
 	// it that znode has the version 1.
 	Version int32
+
+	// Past is for FromRecords too. If it is nil, the znode starts anew.
+	Past *Past
+}
+
+// Past has the zxids, times and versions of a znode. Its cversion follows from
+// Creates.
+type Past struct {
+	Czxid, Mzxid, Pzxid Zxid
+	Ctime, Mtime        int64 // milliseconds
+	Version, Aversion   int32
 }
 
 // Records returns the znodes at root and below, parents first, without the
@@ -41,9 +52,9 @@ func (s *State) Records(root string) (list []Record) {
 	return list
 }
 
-// FromRecords builds a state of the first format, which every ensemble can
-// restore. Its znodes were all created at zxid and now. Parents come before
-// their children in the list, and a quota after the znodes that it counts.
+// FromRecords builds a state of the earliest format that can hold the records.
+// Znodes without a Past were created at zxid and now. Parents come before their
+// children in the list, and a quota after the znodes that it counts.
 func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 	s := New()
 	s.Zxid, s.Now, s.Feature = zxid, now, 1
@@ -70,7 +81,25 @@ func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 		s.tree.create(n, s.nodes.get(ParentPath(n.Path())), zxid, now)
 	}
 	for _, r := range list {
-		s.advance(s.nodes.get(r.Path), r.Creates)
+		n := s.nodes.get(r.Path)
+		s.advance(n, r.Creates)
+		if r.Past != nil {
+			s.setPast(n, r.Past)
+			// An upgrade from the first format makes a container with a version persistent.
+			s.Feature = formatParents
+		}
 	}
 	return s, nil
+}
+
+func (t *tree) setPast(n *Znode, p *Past) {
+	t.update(n, func() {
+		n.Czxid, n.Mzxid = p.Czxid, p.Mzxid
+		n.ctime, n.mtime = p.Ctime, p.Mtime
+		n.Version = p.Version
+		if n.Pzxid() != p.Pzxid || n.extra().aversion != p.Aversion { // most leaves need no extras
+			x := n.ownExtra()
+			x.pzxid, x.aversion = p.Pzxid-p.Czxid, p.Aversion
+		}
+	})
 }

@@ -108,6 +108,11 @@ func verify(ctx context.Context, m *zk.Member, want []*backup.Record, limits map
 		return fmt.Errorf("%w: at %s", exit.ErrDiffers, path)
 	}
 	return m.View(ctx, func(v *zk.View) error {
+		for _, r := range want {
+			if z, err := v.Get(r.Path); err == nil && !hasPast(z.Stat, r.Past) {
+				return fmt.Errorf("%w: at the versions, times or zxids of %s", exit.ErrDiffers, r.Path)
+			}
+		}
 		for path, text := range limits {
 			if z, _ := v.Get(quota.Root + path + "/zookeeper_limits"); z.Data != text {
 				return fmt.Errorf("%w: at the quota of %s", exit.ErrDiffers, path)
@@ -142,4 +147,11 @@ func firstDifference(want, have []*backup.Record) string {
 func isCopy(c, r *backup.Record) bool {
 	return bytes.Equal(c.Data, r.Data) && (c.Data == nil) == (r.Data == nil) && slices.Equal(c.ACL, r.ACL) &&
 		c.Container == r.Container && c.TTL == r.TTL && c.Creates >= r.Creates
+}
+
+// hasPast allows for a later pzxid, because the leader may have reaped a child.
+func hasPast(st zk.Stat, p *backup.Past) bool {
+	return st.Czxid == p.Czxid && st.Mzxid == p.Mzxid && st.Pzxid >= p.Pzxid &&
+		st.Ctime.UnixMilli() == p.Ctime && st.Mtime.UnixMilli() == p.Mtime &&
+		st.Version == p.Version && st.Aversion == p.Aversion
 }

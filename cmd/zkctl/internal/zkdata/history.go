@@ -71,8 +71,8 @@ type Birth struct {
 // the zero Birth if there is none.
 func (t *Tree) Oldest() (oldest Birth) {
 	for _, n := range t.nodes {
-		if n.birth.Zxid != 0 && (oldest.Zxid == 0 || n.birth.Zxid < oldest.Zxid) {
-			oldest = n.birth
+		if b := n.birth(); b.Zxid != 0 && (oldest.Zxid == 0 || b.Zxid < oldest.Zxid) {
+			oldest = b
 		}
 	}
 	return oldest
@@ -81,7 +81,7 @@ func (t *Tree) Oldest() (oldest Birth) {
 // Has reports whether a client has created one of the znodes at b.
 func (t *Tree) Has(b Birth) bool {
 	for _, n := range t.nodes {
-		if n.birth == b && b.Zxid != 0 {
+		if n.birth() == b && b.Zxid != 0 {
 			return true
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/quota"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -46,8 +47,10 @@ type storedNode struct {
 	acl     []zk.ACL
 	owner   int64
 	creates int32 // how many children were ever created
-	birth   Birth
+	past    backup.Past
 }
+
+func (n *storedNode) birth() Birth { return Birth{int64(n.past.Czxid), n.past.Ctime} }
 
 // Owners of znodes that no session owns.
 const (
@@ -116,14 +119,11 @@ func readSnapshot(b []byte) (*Tree, error) {
 		n := &storedNode{data: j.Buffer()}
 		acl, known := lists[j.Long()]
 		n.acl = acl
-		n.birth.Zxid = j.Long()
-		j.Long() // mzxid
-		n.birth.Time = j.Long()
-		j.Take(8 + 4) // mtime, version
-		n.creates = j.Int()
-		j.Int() // aversion
+		n.past.Czxid, n.past.Mzxid = zk.Zxid(j.Long()), zk.Zxid(j.Long())
+		n.past.Ctime, n.past.Mtime = j.Long(), j.Long()
+		n.past.Version, n.creates, n.past.Aversion = j.Int(), j.Int(), j.Int()
 		n.owner = j.Long()
-		j.Long() // pzxid
+		n.past.Pzxid = zk.Zxid(j.Long())
 		switch {
 		case j.Err() != nil:
 		case !known:
@@ -157,7 +157,16 @@ func (t *Tree) put(path string, n *storedNode) {
 	}
 }
 
+// childChanged raises the pzxid of the parent of path. A snapshot may have the
+// parent from before a change, and the child from after it.
+func (t *Tree) childChanged(path string) {
+	if parent := t.nodes[tree.Parent(path)]; parent != nil {
+		parent.past.Pzxid = max(parent.past.Pzxid, zk.Zxid(t.zxid))
+	}
+}
+
 func (t *Tree) remove(path string) {
+	t.childChanged(path)
 	if n := t.nodes[path]; n != nil {
 		delete(t.nodes, path)
 		delete(t.owned[n.owner], path)
@@ -175,6 +184,7 @@ func (t *Tree) create(path string, n *storedNode, creates int32) {
 		creates = parent.creates + 1
 	}
 	parent.creates = max(parent.creates, creates)
+	t.childChanged(path)
 	if old := t.nodes[path]; old != nil {
 		old.acl = n.acl
 		return
@@ -202,19 +212,18 @@ const (
 
 // apply makes the change of one entry.
 func (t *Tree) apply(kind int32, session int64, j *zkproto.Decoder) error {
+	zxid := zk.Zxid(t.zxid)
 	switch kind {
 	case txnCreate, txnCreate2, txnCreateContainer, txnCreateTTL:
 		path := j.NullableText()
-		n := &storedNode{data: j.Buffer(), acl: j.ACL(), birth: Birth{t.zxid, t.time}}
+		n := &storedNode{data: j.Buffer(), acl: j.ACL()}
+		n.past = backup.Past{Czxid: zxid, Mzxid: zxid, Pzxid: zxid, Ctime: t.time, Mtime: t.time}
 		if kind == txnCreate || kind == txnCreate2 {
 			if j.Bool() {
 				n.owner = session
 			}
 		}
-		creates := int32(-1)
-		if len(j.Rest()) >= 4 {
-			creates = j.Int()
-		}
+		creates := intOr(j, -1)
 		switch kind {
 		case txnCreateContainer:
 			n.owner = ownerContainer
@@ -229,16 +238,20 @@ func (t *Tree) apply(kind int32, session int64, j *zkproto.Decoder) error {
 	case txnSet, txnReconfig:
 		path, data := strings.TrimSuffix(j.NullableText(), "/"), j.Buffer()
 		if n := t.nodes[path]; n != nil && j.Err() == nil {
-			n.data = data
+			n.data, n.past.Version = data, intOr(j, n.past.Version+1)
+			n.past.Mzxid, n.past.Mtime = zxid, t.time
 		}
 	case txnSetACL:
 		path, acl := strings.TrimSuffix(j.NullableText(), "/"), j.ACL()
 		if n := t.nodes[path]; n != nil && j.Err() == nil {
-			n.acl = acl
+			n.acl, n.past.Aversion = acl, intOr(j, n.past.Aversion+1)
 		}
 	case txnCloseSession:
 		for path := range t.owned[session] {
-			delete(t.nodes, path)
+			t.remove(path)
+		}
+		for _, path := range closedPaths(j.Rest()) {
+			t.childChanged(path)
 		}
 		delete(t.owned, session)
 		delete(t.timeouts, session)
@@ -251,6 +264,27 @@ func (t *Tree) apply(kind int32, session int64, j *zkproto.Decoder) error {
 		return fmt.Errorf("it has an entry of an unknown kind, %d", kind)
 	}
 	return j.Err()
+}
+
+// intOr reads a number at the end of an entry, if it is there.
+func intOr(j *zkproto.Decoder, missing int32) int32 {
+	if len(j.Rest()) < 4 {
+		return missing
+	}
+	return j.Int()
+}
+
+// closedPaths returns the ephemeral znodes that the end of a session has deleted.
+// Servers list them from 3.6 on, unless that is turned off.
+func closedPaths(entry []byte) (paths []string) {
+	j := zkproto.NewDecoder(entry, errTruncated)
+	for n := j.Int(); n > 0 && j.Err() == nil; n-- {
+		paths = append(paths, j.NullableText())
+	}
+	if j.Err() != nil {
+		return nil
+	}
+	return paths
 }
 
 // applyMulti applies a transaction. The log also has rejected ones, which
@@ -342,7 +376,7 @@ func (t *Tree) Records(root string) (list []*transfer.Record, err error) {
 		}
 		list = append(list, &transfer.Record{
 			Path: path, Data: n.data, ACL: tree.RecordACL(n.acl),
-			Container: container, TTL: ttl, Creates: int64(n.creates),
+			Container: container, TTL: ttl, Creates: int64(n.creates), Past: &n.past,
 		})
 	}
 	if len(list) == 0 {

@@ -47,7 +47,7 @@ func (g *Gate) copy(ctx context.Context, s sight) error {
 
 // read reads the files, which must be as this member has offered them.
 func (g *Gate) read() (*zkdata.Tree, []*backup.Record, error) {
-	files, err := zkdata.Load(g.Dirs, g.report)
+	files, _, err := g.load()
 	if err != nil {
 		return nil, nil, err
 	}

@@ -40,6 +40,7 @@ type Gate struct {
 
 	report    *reporter
 	position  *zkdata.Position // of the files, once they were read
+	unlogged  error            // why they may lack writes; nil if they have their log
 	offered   bool             // the record has had this process's offer
 	verified  *zkdata.Birth    // of the oldest znode, once this process has finished its copy
 	announced bool
@@ -129,7 +130,7 @@ func (g *Gate) step(ctx context.Context, s sight) (awaited string, err error) {
 	case s.Phase == copying:
 		return "member " + s.From + " has the newest files of ZooKeeper, and has not finished copying them", nil
 	case !listed || !g.offered:
-		return "", g.offer(ctx, s)
+		return g.offer(ctx, s)
 	case !s.pristine && s.From == "":
 		return "clients write through a member that does not wait: finish with zkctl migrate --from-dir there", nil
 	}
@@ -179,24 +180,6 @@ func (g *Gate) awaitOthers(ctx context.Context) (awaited string, err error) {
 	}
 	g.unopposed = true
 	return "", nil
-}
-
-// offer tells the others how new this member's files are.
-func (g *Gate) offer(ctx context.Context, s sight) error {
-	if g.Dirs != nil && g.position == nil {
-		files, err := zkdata.Load(g.Dirs, g.report)
-		if err != nil {
-			return fmt.Errorf("ZooKeeper's files: %w", err)
-		}
-		g.position = new(files.Position())
-	}
-	if s.Offers == nil {
-		s.Offers = map[string]*zkdata.Position{}
-	}
-	s.Offers[g.Member.ID()] = g.position
-	err := s.store(ctx, g.Member)
-	g.offered = g.offered || err == nil
-	return err
 }
 
 // choose begins the copy if this member has the newest files.

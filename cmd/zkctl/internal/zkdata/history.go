@@ -28,6 +28,14 @@ func (p Position) Compare(q Position) int {
 	return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Zxid, q.Zxid))
 }
 
+// HasTreeOf reports whether a server at p has the same writes as a snapshot at q.
+func (p Position) HasTreeOf(q Position) bool {
+	if epoch := int64(q.Zxid >> 32); uint32(q.Zxid) == 0 { // it begins an epoch, and no log has it
+		return p.Epoch == epoch && p.Zxid <= q.Zxid
+	}
+	return p.Zxid == q.Zxid
+}
+
 // Position returns how far the server had come.
 func (t *Tree) Position() Position { return Position{max(t.epoch, t.zxid>>32), zk.Zxid(t.zxid)} }
 

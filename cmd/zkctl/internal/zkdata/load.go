@@ -83,6 +83,17 @@ func (f storedFile) read() ([]byte, error) {
 	return b, nil
 }
 
+// UnloggedError is the error of Load for a server of an ensemble whose log ends
+// before its newest snapshot. That is normal for a follower that has caught up by
+// a snapshot, but it looks the same if the user has left out dataLogDir.
+type UnloggedError struct {
+	error
+	Tree *Tree // of the snapshot
+}
+
+// Unwrap returns the error that says what to do.
+func (e *UnloggedError) Unwrap() error { return e.error }
+
 // Load reads the tree from a server's directories. If a snapshot is damaged, it
 // reports that and uses an older one, with more of the log.
 //
@@ -154,8 +165,12 @@ func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 		}
 		problem = fmt.Sprintf("the transaction log ends at zxid 0x%x, before the newest snapshot", t.logged)
 	}
-	return nil, exit.Usagef("%s: %s, so writes may be missing: name the server's dataLogDir with a second "+
+	err = exit.Usagef("%s: %s, so writes may be missing: name the server's dataLogDir with a second "+
 		"--from-dir, or copy the snapshot alone with --from-dir %s", strings.Join(dirs, ", "), problem, newest.path)
+	if t.epoch > 0 && t.zxid == newest.zxid {
+		return nil, &UnloggedError{err, t}
+	}
+	return nil, err
 }
 
 func (f storedFile) readSnapshot() (*Tree, error) {

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package takeover
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"hash/adler32"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk/internal/zkproto"
+	"github.com/zk/zk/zktest"
+)
+
+// writeSnapshot stores a snapshot in which /invoice is the only znode of a client.
+func writeSnapshot(t *testing.T, dir string, zxid int64, invoice string) {
+	b := zkproto.AppendLong(zkproto.AppendInt([]byte("ZKSN"), 2), -1)
+	b = zkproto.AppendInt(zkproto.AppendInt(b, 0), 0) // no sessions, no ACLs
+	b = zkproto.AppendLong(zkproto.AppendString(zkproto.AppendString(b, ""), ""), -1)
+	b = append(b, make([]byte, 60)...) // the root's Stat
+	b = zkproto.AppendLong(zkproto.AppendString(zkproto.AppendString(b, "/invoice"), invoice), -1)
+	b = append(zkproto.AppendLong(zkproto.AppendLong(b, 1), zxid), make([]byte, 44)...)
+	b = zkproto.AppendString(b, "/")
+	b = binary.BigEndian.AppendUint64(b, uint64(adler32.Checksum(b)))
+	must(t, os.WriteFile(filepath.Join(dir, fmt.Sprintf("snapshot.%x", zxid)), b, 0o600))
+}
+
+// inEpoch makes z a server of an ensemble.
+func (z *zooKeeper) inEpoch(epoch int64) *zooKeeper {
+	must(z.t, os.WriteFile(filepath.Join(z.dir, "currentEpoch"), fmt.Append(nil, epoch), 0o600))
+	return z
+}
+
+// syncedFollower returns a server that has only a snapshot.
+func syncedFollower(t *testing.T, zxid int64, invoice string) *zooKeeper {
+	z := &zooKeeper{t: t, dir: t.TempDir()}
+	writeSnapshot(t, z.dir, zxid, invoice)
+	return z.inEpoch(1)
+}
+
+// OP-81
+func TestFollowerWithOnlyASnapshotCounts(t *testing.T) {
+	for name, zxid := range map[string]int64{"after a write": 42, "at the start of the epoch": 1 << 32} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				follower := start(t, ctx, c.Member(0), syncedFollower(t, zxid, "41"), nil)
+				start(t, ctx, c.Member(1), newZooKeeper(t, 41).inEpoch(1), nil).wantInvoice("41")
+				follower.wantInvoice("41")
+			})
+		})
+	}
+}
+
+// The log that the operator has not named may have writes that m1 lacks (OP-81).
+func TestSnapshotThatMayLackItsLogDoesNotCount(t *testing.T) {
+	run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		unnamed := start(t, ctx, c.Member(0), syncedFollower(t, 11, "10"), nil)
+		start(t, ctx, c.Member(1), newZooKeeper(t, 40).inEpoch(1), nil).wantHeld("none from: m0, m2")
+		unnamed.wantHeld("name the server's dataLogDir")
+		start(t, ctx, c.Member(2), newZooKeeper(t, 41).inEpoch(1), nil)
+		unnamed.wantInvoice("41")
+	})
+}
+
+func TestOnlyVoterRefusesASnapshotWithoutItsLog(t *testing.T) {
+	run(t, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		start(t, ctx, c.Member(0), syncedFollower(t, 42, "41"), nil).wantRefusal("there is no transaction log")
+	})
+}
+
+// wantRefusal waits until the member has given up, and checks its reason.
+func (a *attempt) wantRefusal(why string) {
+	a.t.Helper()
+	<-a.ended
+	if a.err == nil || !strings.Contains(a.err.Error(), why) {
+		a.t.Errorf("%s: got %v, want an error with %q", a.member.ID(), a.err, why)
+	}
+}

@@ -55,6 +55,7 @@ type Config struct {
 
 	// Only a zoo.cfg sets these.
 	zooDirs       []string        // dataDir, and dataLogDir if there is one
+	zooQuorum     zoocfg.Quorum   // ZooKeeper's, by the ids of the members
 	observers     map[string]bool // by id
 	serversFile   string          // the file with server.N, if those name the members
 	otherVoters   []zoocfg.Server

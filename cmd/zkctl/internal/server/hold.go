@@ -45,13 +45,14 @@ type hold struct {
 	dirs []string      // ZooKeeper's, if it has files there
 	ask  bool          // other members may have files
 
-	migrateAddr string // where zkctl migrate fills the tree; "" if it does not
+	quorum      zoocfg.Quorum // ZooKeeper's, if a zoo.cfg describes it
+	migrateAddr string        // where zkctl migrate fills the tree; "" if it does not
 }
 
 // planHold decides whether the member is held: if it has ZooKeeper's files to
 // take over, or is new and awaits a migration or may meet members that have files.
 func (f *Config) planHold() error {
-	h, was := hold{ask: len(f.zooDirs) > 0, migrateAddr: f.MigrateAddr}, ""
+	h, was := hold{ask: len(f.zooDirs) > 0, quorum: f.zooQuorum, migrateAddr: f.MigrateAddr}, ""
 	isNew := f.Dir == "" || !f.hasMemberData()
 	if f.Dir != "" {
 		h.file = filepath.Join(f.Dir, holdFile)
@@ -184,7 +185,7 @@ func (h *hold) await(ctx context.Context, s *instance, log *slog.Logger) error {
 	if h.over == nil {
 		return nil
 	}
-	gate := &takeover.Gate{Member: s.member, Dirs: h.dirs, Log: log}
+	gate := &takeover.Gate{Member: s.member, Dirs: h.dirs, Quorum: h.quorum, Log: log}
 	if h.ask {
 		gate.Announce = s.announce
 	}

@@ -134,6 +134,11 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 	if i := slices.IndexFunc(servers, func(s zoocfg.Server) bool { return s.ID == f.ID }); i >= 0 {
 		self = servers[i]
 	}
+	quorum, err := r.ReadQuorum(servers)
+	r.fail(err)
+	if self.ID != "" || !quorum.IsMajority() { // with other ids, the members count their own majority
+		f.zooQuorum = quorum
+	}
 	if hasPeerType && strings.EqualFold(peerType.Value, "observer") != self.Observer {
 		r.ignore(peerType, "the role in server.N takes precedence")
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
 
 const (
@@ -28,6 +29,10 @@ type Gate struct {
 	Member *zk.Member
 	Dirs   []string // with the files of the ZooKeeper server that it replaces; nil if there are none
 	Log    *slog.Logger
+
+	// Quorum is that of ZooKeeper, if it is known. A majority of the members need
+	// not have the writes of a ZooKeeper with weights, or with more servers.
+	Quorum zoocfg.Quorum
 
 	// Announce publishes the member's client address, which tells the others
 	// that it has no files. Set it if others may have some. The member then waits
@@ -191,16 +196,35 @@ func (g *Gate) choose(ctx context.Context, s sight) (awaited string, err error) 
 	if err != nil {
 		return "", err
 	}
-	switch id := s.newest(voters); id {
-	case "":
-		missing := idsOf(voters, func(v zk.MemberInfo) bool { return s.Offers[v.ID] == nil })
-		return "waiting for ZooKeeper's files of a majority; none from: " + strings.Join(missing, ", "), nil
-	case g.Member.ID():
-		s.Phase, s.From = copying, id
-		return "", s.store(ctx, g.Member)
-	default:
+	missing := strings.Join(idsOf(voters, func(v zk.MemberInfo) bool { return s.lacksFiles(v.ID) }), ", ")
+	switch id, all := s.newest(), s.allOffered(voters); {
+	case !all && !s.hasMajority(voters):
+		return "waiting for ZooKeeper's files of a majority; none from: " + missing, nil
+	case !all && s.missesQuorum(g.Quorum):
+		return "waiting for ZooKeeper's files from: " + missing + ". By zoo.cfg, the missing servers could " +
+			"acknowledge writes without the others. Start their members; if they are lost, remove the " +
+			"group and weight lines on every server and restart, which gives up the writes that only they had", nil
+	case id != g.Member.ID():
 		return "member " + id + " has the newest files of ZooKeeper, and has not begun to copy them", nil
 	}
+	if g.mayLackWrites(s, voters) {
+		g.Log.Warn("the copy may lack writes, because too few of ZooKeeper's servers have their files here: " +
+			"if the others still have theirs, take over again with a member on each, and a new --dir")
+	}
+	s.Phase, s.From = copying, g.Member.ID()
+	return "", s.store(ctx, g.Member)
+}
+
+// mayLackWrites reports whether servers that no member speaks for may have been a
+// quorum of ZooKeeper's.
+func (g *Gate) mayLackWrites(s sight, voters []zk.MemberInfo) bool {
+	switch {
+	case g.position.Epoch == 0: // it ran alone
+		return false
+	case g.Quorum != nil:
+		return s.missesQuorum(g.Quorum)
+	}
+	return len(voters) == 1 || !s.hasMajority(voters)
 }
 
 func idsOf(members []zk.MemberInfo, match func(zk.MemberInfo) bool) (ids []string) {

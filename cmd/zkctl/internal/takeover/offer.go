@@ -33,12 +33,19 @@ func (g *Gate) offer(ctx context.Context, s sight) (awaited string, err error) {
 		return g.abstain(ctx, g.unlogged)
 	}
 	if s.Offers == nil {
-		s.Offers = map[string]*zkdata.Position{}
+		s.Offers = map[string]*offer{}
 	}
-	s.Offers[g.Member.ID()] = g.position
+	s.Offers[g.Member.ID()] = g.ownOffer()
 	err = s.store(ctx, g.Member)
 	g.offered = g.offered || err == nil
 	return "", err
+}
+
+func (g *Gate) ownOffer() *offer {
+	if g.position == nil {
+		return nil
+	}
+	return &offer{*g.position, g.Quorum}
 }
 
 // lacksWitness reports whether the files have no log, and no other server has come

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
@@ -70,6 +71,47 @@ func TestOnlyVoterRefusesASnapshotWithoutItsLog(t *testing.T) {
 	run(t, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		start(t, ctx, c.Member(0), syncedFollower(t, 42, "41"), nil).wantRefusal("there is no transaction log")
 	})
+}
+
+// Only m2 has weight, so it has gone on without the others. The member with the
+// newest of the other files has a zoo.cfg from before the weights (OP-81).
+func TestMembersWaitForAServerThatWasAQuorumAlone(t *testing.T) {
+	run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		begin := func(i, last int, q zoocfg.Quorum) *attempt {
+			z := newZooKeeper(t, last).inEpoch(1)
+			return startGate(t, ctx, c.Member(i), nil, func(g *Gate) { g.Dirs, g.Quorum = []string{z.dir}, q })
+		}
+		weighted := zoocfg.Quorum{{"m2": 1}}
+		begin(0, 40, weighted)
+		outdated := begin(1, 41, zoocfg.Quorum{{"m0": 1, "m1": 1, "m2": 1}})
+		outdated.wantHeld("waiting for ZooKeeper's files from: m2")
+		begin(2, 42, weighted)
+		outdated.wantInvoice("42")
+	})
+}
+
+func TestCopyFromTooFewServersIsAnnounced(t *testing.T) {
+	for name, row := range map[string]struct {
+		epoch  int64
+		quorum zoocfg.Quorum
+		warns  bool
+	}{
+		"standalone":        {0, nil, false},
+		"ensemble of one":   {1, zoocfg.Quorum{{"m0": 1}}, false},
+		"one of three":      {1, zoocfg.Quorum{{"m0": 1, "m1": 1, "m2": 1}}, true},
+		"without a zoo.cfg": {1, nil, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				z := newZooKeeper(t, 1).inEpoch(row.epoch)
+				a := startGate(t, ctx, c.Member(0), nil, func(g *Gate) { g.Dirs, g.Quorum = []string{z.dir}, row.quorum })
+				a.wantInvoice("1")
+				if got := strings.Contains(a.log.String(), "may lack writes"); got != row.warns {
+					t.Errorf("it warns: %v, want %v\n%s", got, row.warns, &a.log)
+				}
+			})
+		})
+	}
 }
 
 // wantRefusal waits until the member has given up, and checks its reason.

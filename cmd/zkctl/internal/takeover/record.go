@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 	"github.com/zk/zk/internal/backup"
 )
 
@@ -29,7 +30,7 @@ type record struct {
 	Phase string `json:"takeover"` // "" if there was none
 
 	// Offers has, by member, how new its files are; nil if it has none.
-	Offers map[string]*zkdata.Position `json:"offers,omitempty"`
+	Offers map[string]*offer `json:"offers,omitempty"`
 
 	// From is the member that was chosen last. Once there is one, the tree may
 	// hold an unverified copy.
@@ -37,6 +38,14 @@ type record struct {
 
 	// Oldest identifies the ZooKeeper ensemble that was copied.
 	Oldest zkdata.Birth `json:"oldest,omitzero"`
+}
+
+// offer describes the files of one ZooKeeper server.
+type offer struct {
+	zkdata.Position
+
+	// Quorum is that of the server's zoo.cfg. The others may have an older file.
+	Quorum zoocfg.Quorum `json:"quorum,omitempty"`
 }
 
 // parseRecord returns the zero record for data that is none.
@@ -52,23 +61,37 @@ func (r record) bytes() []byte {
 	return data
 }
 
-// newest returns the member whose files have every write that ZooKeeper has
-// acknowledged, or "" if too few voters have made an offer. If most voters have
-// no files, it takes the offers of all.
-func (r record) newest(voters []zk.MemberInfo) (id string) {
-	offers, withFiles := 0, 0
-	for _, v := range voters {
-		if p, ok := r.Offers[v.ID]; p != nil {
-			offers, withFiles = offers+1, withFiles+1
-		} else if ok {
-			offers++
+func (r record) lacksFiles(id string) bool { return r.Offers[id] == nil }
+
+// hasMajority reports whether most voters have offered files.
+func (r record) hasMajority(voters []zk.MemberInfo) bool {
+	return 2*len(idsOf(voters, func(v zk.MemberInfo) bool { return r.lacksFiles(v.ID) })) < len(voters)
+}
+
+// missesQuorum reports whether the servers whose files were not offered could have
+// acknowledged a write by themselves. own is the caller's idea of the quorum,
+// which a member of an earlier release may have dropped from the offers.
+func (r record) missesQuorum(own zoocfg.Quorum) bool {
+	for _, o := range r.Offers {
+		if o != nil && o.Quorum.Among(r.lacksFiles) {
+			return true
 		}
 	}
-	if withFiles <= len(voters)/2 && offers < len(voters) {
-		return ""
-	}
+	return own.Among(r.lacksFiles)
+}
+
+// allOffered reports whether waiting would bring no further files.
+func (r record) allOffered(voters []zk.MemberInfo) bool {
+	return !slices.ContainsFunc(voters, func(v zk.MemberInfo) bool {
+		_, listed := r.Offers[v.ID]
+		return !listed
+	})
+}
+
+// newest returns the member that has offered the newest files, or "".
+func (r record) newest() (id string) {
 	for _, other := range slices.Sorted(maps.Keys(r.Offers)) {
-		if p := r.Offers[other]; p != nil && (id == "" || p.Compare(*r.Offers[id]) > 0) {
+		if o := r.Offers[other]; o != nil && (id == "" || o.Compare(r.Offers[id].Position) > 0) {
 			id = other
 		}
 	}

@@ -6,42 +6,25 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/zk/zk/admin"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/takeover"
-	"github.com/zk/zk/cmd/zkctl/internal/transfer"
-	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
-)
-
-// holdFile, in --dir, carries a hold over a restart. Once a member has served,
-// it is never held again, so that it can start without a quorum.
-const holdFile = "takeover"
-
-// What holdFile may contain. A member without files removes it in the end.
-const (
-	heldWithFiles = "waiting, with ZooKeeper's files\n"
-	heldWithout   = "waiting\n"
-	tookOver      = "done, after ZooKeeper's log.%x\n"
 )
 
 // hold keeps a member from serving until it has passed its takeover.Gate. The
 // zero value holds nothing.
 type hold struct {
 	over chan struct{} // closed when the member may serve
-	file string        // "" without --dir
+	memo takeover.Memo // zero without --dir
 	dirs []string      // ZooKeeper's, if it has files there
 	ask  bool          // other members may have files
 
@@ -52,57 +35,36 @@ type hold struct {
 // planHold decides whether the member is held: if it has ZooKeeper's files to
 // take over, or is new and awaits a migration or may meet members that have files.
 func (f *Config) planHold() error {
-	h, was := hold{ask: len(f.zooDirs) > 0, quorum: f.zooQuorum, migrateAddr: f.MigrateAddr}, ""
+	h := hold{ask: len(f.zooDirs) > 0, quorum: f.zooQuorum, migrateAddr: f.MigrateAddr}
 	isNew := f.Dir == "" || !f.hasMemberData()
+	var err error
 	if f.Dir != "" {
-		h.file = filepath.Join(f.Dir, holdFile)
-	}
-	if !isNew {
-		text, err := os.ReadFile(h.file)
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
+		if h.memo, err = takeover.ReadMemo(f.Dir, isNew); err != nil {
 			return err
 		}
-		was = string(text)
 	}
-	if f.MigrateAddr != "" && !isNew && was != heldWithout && was != heldWithFiles {
+	if f.MigrateAddr != "" && !isNew && !h.memo.Waiting() {
 		f.warnings = append(f.warnings, "--migrate-addr stays closed, because this member has already served clients")
 	}
-	if lastLog := int64(0); scans(was, tookOver, &lastLog) {
-		return f.checkNotResumed(lastLog, h.file)
+	named := f.FromDirs
+	if named == nil {
+		named = f.zooDirs
 	}
-	var err error
+	if err := h.memo.Check(named); err != nil || h.memo.Served() {
+		return err
+	}
 	if h.dirs, err = f.filesToTakeOver(); err != nil {
 		return err
 	}
 	switch {
-	case h.dirs == nil && was == heldWithFiles:
+	case h.dirs == nil && h.memo.NeedsFiles():
 		return exit.Usagef("%s has begun to take over from a stopped ZooKeeper: "+
 			"give the same --config or --from-dir, or start with a new --dir", f.Dir)
-	case h.dirs != nil, was != "", isNew && (f.MigrateAddr != "" || f.PeerAddr != "" || len(f.peers) > 0):
+	case h.dirs != nil, h.memo.Waiting(), isNew && (f.MigrateAddr != "" || f.PeerAddr != "" || len(f.peers) > 0):
 		h.over = make(chan struct{})
 		f.hold = h
 	}
 	return nil
-}
-
-func scans(text, format string, n *int64) bool {
-	_, err := fmt.Sscanf(text, format, n)
-	return err == nil
-}
-
-// checkNotResumed refuses to serve an old copy if ZooKeeper has accepted writes
-// again since the takeover. It begins a new log file for them.
-func (f *Config) checkNotResumed(lastLog int64, file string) error {
-	dirs := f.FromDirs
-	if dirs == nil {
-		dirs = f.zooDirs
-	}
-	if zkdata.NewestLog(dirs) <= lastLog {
-		return nil
-	}
-	return exit.Usagef("ZooKeeper has written to %s since this member took over from it: "+
-		"start all members with a new --dir to take over again, or delete %s to serve without those writes",
-		strings.Join(dirs, ", "), file)
 }
 
 // filesToTakeOver returns the directories of the ZooKeeper server that this
@@ -159,33 +121,14 @@ func (f *Config) runsBesideZooKeeper() bool {
 }
 
 // begin records the hold, before the member writes its first file.
-func (h *hold) begin() error {
-	if h.dirs == nil {
-		return h.write(heldWithout)
-	}
-	return h.write(heldWithFiles)
-}
-
-// write replaces the file durably.
-func (h *hold) write(text string) error {
-	if h.file == "" {
-		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(h.file), 0o700); err != nil {
-		return err
-	}
-	return transfer.WriteFile(h.file, nil, func(w io.Writer) error {
-		_, err := io.WriteString(w, text)
-		return err
-	})
-}
+func (h *hold) begin() error { return h.memo.Begin(h.dirs) }
 
 // await returns once the member may serve, and lets it.
 func (h *hold) await(ctx context.Context, s *instance, log *slog.Logger) error {
 	if h.over == nil {
 		return nil
 	}
-	gate := &takeover.Gate{Member: s.member, Dirs: h.dirs, Quorum: h.quorum, Log: log}
+	gate := &takeover.Gate{Member: s.member, Dirs: h.dirs, Memo: h.memo, Quorum: h.quorum, Log: log}
 	if h.ask {
 		gate.Announce = s.announce
 	}
@@ -198,13 +141,6 @@ func (h *hold) await(ctx context.Context, s *instance, log *slog.Logger) error {
 		gate.Admit = port.admit
 	}
 	err := gate.Pass(ctx)
-	switch {
-	case err != nil:
-	case h.dirs != nil:
-		err = h.write(fmt.Sprintf(tookOver, zkdata.NewestLog(h.dirs)))
-	case h.file != "":
-		err = os.Remove(h.file)
-	}
 	if err == nil {
 		close(h.over)
 	}

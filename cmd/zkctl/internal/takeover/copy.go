@@ -26,7 +26,11 @@ func (g *Gate) copy(ctx context.Context, s sight) error {
 	if err := g.restore(ctx, s); err != nil {
 		return fmt.Errorf("copying ZooKeeper's znodes: %w", err)
 	}
-	files, list, err := g.read() // again, to notice a ZooKeeper that still writes
+	files, err := g.read() // again, to notice a ZooKeeper that still writes
+	var list []*backup.Record
+	if err == nil {
+		list, err = files.Records("/")
+	}
 	if err == nil {
 		err = verify(ctx, g.Member, list, files.Limits("/"))
 	}
@@ -46,22 +50,25 @@ func (g *Gate) copy(ctx context.Context, s sight) error {
 }
 
 // read reads the files, which must be as this member has offered them.
-func (g *Gate) read() (*zkdata.Tree, []*backup.Record, error) {
+func (g *Gate) read() (*zkdata.Tree, error) {
 	files, _, err := g.load()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if now := files.Position(); now != *g.position {
-		return nil, nil, fmt.Errorf("%w: the files have gone from zxid %v to %v: stop ZooKeeper, and start again",
+		return nil, fmt.Errorf("%w: the files have gone from zxid %v to %v: stop ZooKeeper, and start again",
 			exit.ErrDiffers, g.position.Zxid, now.Zxid)
 	}
-	list, err := files.Records("/")
-	return files, list, err
+	return files, nil
 }
 
 // restore puts the znodes, the quotas and the record in place at once.
 func (g *Gate) restore(ctx context.Context, s sight) error {
-	files, list, err := g.read()
+	files, err := g.read()
+	if err != nil {
+		return err
+	}
+	list, err := files.Records("/")
 	if err != nil {
 		return err
 	}

@@ -5,8 +5,9 @@
 //
 // A member serves nobody until it has passed its Gate. The members that have
 // ZooKeeper's files say how new those are. The one with the newest restores
-// them, verifies the result, and then lets all members pass. They agree on this
-// through the data of the znode /zookeeper.
+// them and verifies the result. All say again how new their files are, and if the
+// copy is still the newest, they pass. They agree on this through the data of the
+// znode /zookeeper, and each has a Memo of what it has said.
 //
 // If ZooKeeper still runs, the members wait for zkctl migrate instead. It copies
 // through a port of its own, and lets them pass once it has verified the copy.

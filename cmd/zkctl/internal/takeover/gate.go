@@ -28,6 +28,7 @@ const (
 type Gate struct {
 	Member *zk.Member
 	Dirs   []string // with the files of the ZooKeeper server that it replaces; nil if there are none
+	Memo   Memo     // after its Check and Begin
 	Log    *slog.Logger
 
 	// Quorum is that of ZooKeeper, if it is known. A majority of the members need
@@ -45,7 +46,9 @@ type Gate struct {
 
 	report    *reporter
 	position  *zkdata.Position // of the files, once they were read
+	lastLog   int64            // their newest log file at that time
 	unlogged  error            // why they may lack writes; nil if they have their log
+	contended bool             // the last step has failed only because another member wrote first
 	offered   bool             // the record has had this process's offer
 	verified  *zkdata.Birth    // of the oldest znode, once this process has finished its copy
 	announced bool
@@ -56,20 +59,22 @@ type Gate struct {
 
 // Pass returns nil once the member may serve. It waits through outages. It
 // fails if the files cannot be read or restored, and with exit.ErrDiffers if the
-// copy does not match them. The other members then keep waiting.
+// copy does not match them. The other members then keep waiting. It also fails if
+// ZooKeeper has written to them since the others began to serve.
 func (g *Gate) Pass(ctx context.Context) error {
 	g.report = &reporter{log: g.Log, last: time.Now()}
 	for {
 		s, err := g.look(ctx)
 		if err == nil && g.isOpen(s) {
-			return nil
+			return g.leave(s)
 		}
 		awaited := ""
 		if err == nil {
 			awaited, err = g.step(ctx, s)
 		}
+		g.contended = zk.CodeOf(err) == zk.ErrBadVersion
 		switch zk.CodeOf(err) {
-		case 0, zk.ErrBadVersion: // another member has changed the record first
+		case 0, zk.ErrBadVersion:
 		case zk.ErrUnavailable, zk.ErrTimeout, zk.ErrThrottled, zk.ErrSessionExpired:
 			awaited = err.Error()
 		default:
@@ -127,9 +132,7 @@ func (g *Gate) step(ctx context.Context, s sight) (awaited string, err error) {
 		s.Phase, s.Offers = offering, nil
 		return "", s.store(ctx, g.Member)
 	case s.Phase == copying && s.From == id && g.verified != nil:
-		// It never copies again: if this write's outcome is unknown, others may serve.
-		s.Phase, s.Oldest = done, *g.verified
-		return "", s.store(ctx, g.Member)
+		return "", g.askAgain(ctx, s)
 	case s.Phase == copying && s.From == id:
 		return "", g.copy(ctx, s)
 	case s.Phase == copying:
@@ -185,46 +188,6 @@ func (g *Gate) awaitOthers(ctx context.Context) (awaited string, err error) {
 	}
 	g.unopposed = true
 	return "", nil
-}
-
-// choose begins the copy if this member has the newest files.
-func (g *Gate) choose(ctx context.Context, s sight) (awaited string, err error) {
-	if g.Dirs == nil {
-		return "waiting for the members that have ZooKeeper's files", nil
-	}
-	voters, err := g.voters(ctx)
-	if err != nil {
-		return "", err
-	}
-	missing := strings.Join(idsOf(voters, func(v zk.MemberInfo) bool { return s.lacksFiles(v.ID) }), ", ")
-	switch id, all := s.newest(), s.allOffered(voters); {
-	case !all && !s.hasMajority(voters):
-		return "waiting for ZooKeeper's files of a majority; none from: " + missing, nil
-	case !all && s.missesQuorum(g.Quorum):
-		return "waiting for ZooKeeper's files from: " + missing + ". By zoo.cfg, the missing servers could " +
-			"acknowledge writes without the others. Start their members; if they are lost, remove the " +
-			"group and weight lines on every server and restart, which gives up the writes that only they had", nil
-	case id != g.Member.ID():
-		return "member " + id + " has the newest files of ZooKeeper, and has not begun to copy them", nil
-	}
-	if g.mayLackWrites(s, voters) {
-		g.Log.Warn("the copy may lack writes, because too few of ZooKeeper's servers have their files here: " +
-			"if the others still have theirs, take over again with a member on each, and a new --dir")
-	}
-	s.Phase, s.From = copying, g.Member.ID()
-	return "", s.store(ctx, g.Member)
-}
-
-// mayLackWrites reports whether servers that no member speaks for may have been a
-// quorum of ZooKeeper's.
-func (g *Gate) mayLackWrites(s sight, voters []zk.MemberInfo) bool {
-	switch {
-	case g.position.Epoch == 0: // it ran alone
-		return false
-	case g.Quorum != nil:
-		return s.missesQuorum(g.Quorum)
-	}
-	return len(voters) == 1 || !s.hasMajority(voters)
 }
 
 func idsOf(members []zk.MemberInfo, match func(zk.MemberInfo) bool) (ids []string) {

@@ -33,11 +33,16 @@ type zooKeeper struct {
 	dir  string
 	log  []byte
 	zxid int64
+
+	first int64 // the zxid in the name of the log file
 }
+
+// logHeader is the size of what precedes the entries of a log file.
+const logHeader = 16
 
 // newZooKeeper returns a server that has counted /invoice up to last.
 func newZooKeeper(t *testing.T, last int) *zooKeeper {
-	z := &zooKeeper{t: t, dir: t.TempDir(), log: zkproto.AppendLong(zkproto.AppendInt([]byte("ZKLG"), 2), 0)}
+	z := &zooKeeper{t: t, dir: t.TempDir(), first: 1, log: zkproto.AppendLong(zkproto.AppendInt([]byte("ZKLG"), 2), 0)}
 	z.create("/invoice", false)
 	for i := range last {
 		z.set("/invoice", fmt.Sprint(i+1))
@@ -50,7 +55,7 @@ func (z *zooKeeper) append(op zkproto.Opcode, body []byte) {
 	e := zkproto.AppendInt(zkproto.AppendLong(nil, 1), 0) // session and xid
 	e = append(zkproto.AppendInt(zkproto.AppendLong(zkproto.AppendLong(e, z.zxid), 1000+z.zxid), int32(op)), body...)
 	z.log = append(zkproto.AppendBuffer(binary.BigEndian.AppendUint64(z.log, uint64(adler32.Checksum(e))), e), 'B')
-	must(z.t, os.WriteFile(filepath.Join(z.dir, "log.1"), z.log, 0o600))
+	must(z.t, os.WriteFile(filepath.Join(z.dir, fmt.Sprintf("log.%x", z.first)), z.log, 0o600))
 }
 
 func (z *zooKeeper) create(path string, ephemeral bool) {

@@ -6,7 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 )
 
@@ -22,7 +24,9 @@ func (g *Gate) load() (files *zkdata.Tree, unlogged, err error) {
 
 // offer tells the others how new this member's files are.
 func (g *Gate) offer(ctx context.Context, s sight) (awaited string, err error) {
-	if g.Dirs != nil && g.position == nil {
+	// The files are read for every offer, but not for every poll or lost race.
+	if g.Dirs != nil && (g.position == nil || !g.contended && !g.lacksWitness(s)) {
+		g.lastLog = zkdata.NewestLog(g.Dirs)
 		files, unlogged, err := g.load()
 		if err != nil {
 			return "", fmt.Errorf("ZooKeeper's files: %w", err)
@@ -31,6 +35,11 @@ func (g *Gate) offer(ctx context.Context, s sight) (awaited string, err error) {
 	}
 	if g.lacksWitness(s) {
 		return g.abstain(ctx, g.unlogged)
+	}
+	if s.Copied && g.Dirs != nil {
+		if err := g.promise(vouched, g.lastLog); err != nil {
+			return "", err
+		}
 	}
 	if s.Offers == nil {
 		s.Offers = map[string]*offer{}
@@ -74,4 +83,48 @@ func (g *Gate) abstain(ctx context.Context, reason error) (awaited string, err e
 		return "", fmt.Errorf("ZooKeeper's files: %w", reason)
 	}
 	return "waiting for the other members, because ZooKeeper's files here do not count: " + reason.Error(), nil
+}
+
+// choose begins the copy if this member has the newest files, or ends the takeover
+// if it has copied them.
+func (g *Gate) choose(ctx context.Context, s sight) (awaited string, err error) {
+	if g.Dirs == nil {
+		return "waiting for the members that have ZooKeeper's files", nil
+	}
+	voters, err := g.voters(ctx)
+	if err != nil {
+		return "", err
+	}
+	missing := strings.Join(idsOf(voters, func(v zk.MemberInfo) bool { return s.lacksFiles(v.ID) }), ", ")
+	switch id, all := s.newest(), s.allOffered(voters); {
+	case !all && !s.hasMajority(voters):
+		return "waiting for ZooKeeper's files of a majority; none from: " + missing, nil
+	case !all && s.missesQuorum(g.Quorum):
+		return "waiting for ZooKeeper's files from: " + missing + ". By zoo.cfg, the missing servers could " +
+			"acknowledge writes without the others. Start their members; if they are lost, remove the " +
+			"group and weight lines on every server and restart, which gives up the writes that only they had", nil
+	case id != g.Member.ID():
+		return "member " + id + " has the newest files of ZooKeeper, and has not finished copying them", nil
+	case s.From == id && g.verified != nil:
+		return "", g.finish(ctx, s)
+	}
+	if g.mayLackWrites(s, voters) {
+		g.Log.Warn("the copy may lack writes, because too few of ZooKeeper's servers have their files here: " +
+			"if the others still have theirs, take over again with a member on each, and a new --dir")
+	}
+	s.Phase, s.From, s.Copied = copying, g.Member.ID(), false
+	g.verified = nil // another member has copied since
+	return "", s.store(ctx, g.Member)
+}
+
+// mayLackWrites reports whether servers that no member speaks for may have been a
+// quorum of ZooKeeper's.
+func (g *Gate) mayLackWrites(s sight, voters []zk.MemberInfo) bool {
+	switch {
+	case g.position.Epoch == 0: // it ran alone
+		return false
+	case g.Quorum != nil:
+		return s.missesQuorum(g.Quorum)
+	}
+	return len(voters) == 1 || !s.hasMajority(voters)
 }

@@ -19,7 +19,7 @@ const recordPath = backup.Reserved
 
 // The phases of a takeover.
 const (
-	offering  = "offering"  // members say which files they have
+	offering  = "offering"  // members say which files they have, before a copy and after it
 	copying   = "copying"   // only the member From may change the record
 	migrating = "migrating" // in place of those two: zkctl migrate copies from a running ZooKeeper
 	done      = "done"
@@ -35,6 +35,10 @@ type record struct {
 	// From is the member that was chosen last. Once there is one, the tree may
 	// hold an unverified copy.
 	From string `json:"from,omitempty"`
+
+	// Copied means that From has verified its copy, and has asked for these offers
+	// to learn whether it is still the newest.
+	Copied bool `json:"copied,omitempty"`
 
 	// Oldest identifies the ZooKeeper ensemble that was copied.
 	Oldest zkdata.Birth `json:"oldest,omitzero"`
@@ -88,8 +92,12 @@ func (r record) allOffered(voters []zk.MemberInfo) bool {
 	})
 }
 
-// newest returns the member that has offered the newest files, or "".
+// newest returns the member that has offered the newest files, or "". Among equals,
+// that is the one whose copy is finished.
 func (r record) newest() (id string) {
+	if r.Copied && !r.lacksFiles(r.From) {
+		id = r.From
+	}
 	for _, other := range slices.Sorted(maps.Keys(r.Offers)) {
 		if o := r.Offers[other]; o != nil && (id == "" || o.Compare(r.Offers[id].Position) > 0) {
 			id = other

@@ -39,8 +39,8 @@ func (p Position) HasTreeOf(q Position) bool {
 // Position returns how far the server had come.
 func (t *Tree) Position() Position { return Position{max(t.epoch, t.zxid>>32), zk.Zxid(t.zxid)} }
 
-// readEpoch reads the file currentEpoch, which only servers of an ensemble have.
-func readEpoch(dirs []string) (int64, error) {
+// ReadEpoch reads the file currentEpoch, which only servers of an ensemble have.
+func ReadEpoch(dirs []string) (int64, error) {
 	for _, dir := range dirs {
 		name := filepath.Join(versionDir(dir), "currentEpoch")
 		text, err := os.ReadFile(name)

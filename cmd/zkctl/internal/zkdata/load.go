@@ -150,7 +150,7 @@ func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 		report.Progress(fmt.Sprintf("%d znodes read, up to zxid 0x%x", len(t.nodes), t.zxid))
 	}
 	report.Progress("")
-	if t.epoch, err = readEpoch(dirs); err != nil {
+	if t.epoch, err = ReadEpoch(dirs); err != nil {
 		return nil, err
 	}
 	if len(snapshots) == 0 {

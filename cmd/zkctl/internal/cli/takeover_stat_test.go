@@ -4,6 +4,8 @@ package cli
 
 import (
 	"context"
+	"maps"
+	"os"
 	"path"
 	"path/filepath"
 	"testing"
@@ -34,7 +36,8 @@ func statsOf(t *testing.T, ctx context.Context, addr string) map[string]zk.Stat 
 	return stats
 }
 
-// The real ZooKeeper takes snapshots while it is written to (OP-83).
+// The real ZooKeeper takes snapshots while it is written to (OP-83). It starts
+// again beside the marker (OP-90).
 func TestTakeoverKeepsEveryStatOfZooKeeper(t *testing.T) {
 	t.Parallel()
 	zookeeper.Require(t)
@@ -48,11 +51,21 @@ func TestTakeoverKeepsEveryStatOfZooKeeper(t *testing.T) {
 	want := statsOf(t, ctx, old.Addr)
 	old.Stop()
 
-	_, addr := serve(t, "--dir", t.TempDir(), "--from-dir", filepath.Join(options.Dir, "data"))
+	p, addr := serve(t, "--dir", t.TempDir(), "--from-dir", filepath.Join(options.Dir, "data"))
 	got := statsOf(t, ctx, addr)
 	for path := range want {
 		if got[path] != want[path] {
 			t.Errorf("%s has %+v\nwant %+v", path, got[path], want[path])
 		}
+	}
+	p.end(sigterm)
+
+	_, err = os.Stat(filepath.Join(options.Dir, "data", "version-2", "zkctl-took-over"))
+	must(t, err)
+	again, err := zookeeper.Start(ctx, options)
+	must(t, err)
+	defer again.Stop()
+	if got := statsOf(t, ctx, again.Addr); !maps.Equal(got, want) {
+		t.Errorf("ZooKeeper comes back with %v\nwant %v", got, want)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -50,11 +51,22 @@ func (f *Config) planHold() error {
 	if named == nil {
 		named = f.zooDirs
 	}
-	if err := h.memo.Check(named); err != nil || h.memo.Served() {
+	if err := h.memo.Check(named); err != nil {
 		return err
+	}
+	if h.memo.Served() {
+		if err := h.memo.Mark(named); err != nil { // earlier releases have left no marker
+			f.warnings = append(f.warnings, err.Error())
+		}
+		return nil
 	}
 	if h.dirs, err = f.filesToTakeOver(); err != nil {
 		return err
+	}
+	if isNew && f.PeerAddr == "" && len(f.peers) == 0 { // no other member can have the data, so leave --dir empty
+		if err := h.memo.CheckMarker(h.dirs); err != nil {
+			return fmt.Errorf("ZooKeeper's files: %w", err)
+		}
 	}
 	switch {
 	case h.dirs == nil && h.memo.NeedsFiles():

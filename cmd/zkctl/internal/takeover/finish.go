@@ -36,7 +36,13 @@ func (g *Gate) finish(ctx context.Context, s sight) error {
 // promise notes durably that the ensemble serves in place of the files, which end
 // with lastLog. format is that of the memo.
 func (g *Gate) promise(format string, lastLog int64) error {
-	return g.Memo.write(fmt.Sprintf(format, lastLog))
+	if err := g.Memo.write(fmt.Sprintf(format, lastLog)); err != nil {
+		return err
+	}
+	if err := g.Memo.Mark(g.Dirs); err != nil {
+		g.Log.Warn(err.Error())
+	}
+	return nil
 }
 
 // leave is the last step of a member that may serve.

@@ -24,6 +24,9 @@ func (g *Gate) load() (files *zkdata.Tree, unlogged, err error) {
 
 // offer tells the others how new this member's files are.
 func (g *Gate) offer(ctx context.Context, s sight) (awaited string, err error) {
+	if err := g.Memo.CheckMarker(g.Dirs); err != nil {
+		return g.abstain(ctx, err)
+	}
 	// The files are read for every offer, but not for every poll or lost race.
 	if g.Dirs != nil && (g.position == nil || !g.contended && !g.lacksWitness(s)) {
 		g.lastLog = zkdata.NewestLog(g.Dirs)

@@ -68,6 +68,22 @@ func NewestLog(dirs []string) int64 {
 	return logs[len(logs)-1].zxid
 }
 
+// DataDirs returns the directories that hold the snapshots and logs which Load would
+// read for dirs. It reads no file.
+func DataDirs(dirs []string) (list []string) {
+	for _, dir := range dirs {
+		if _, isSnapshot := parseName(dir, "snapshot"); isSnapshot {
+			dir = filepath.Dir(dir)
+		}
+		snapshots, _ := listFiles([]string{dir}, "snapshot")
+		logs, _ := listFiles([]string{dir}, "log")
+		if len(snapshots)+len(logs) > 0 {
+			list = append(list, versionDir(dir))
+		}
+	}
+	return list
+}
+
 // Birth is when a znode was created. ZooKeeper's ensembles have no id, but only
 // the servers of one have znodes of the same birth.
 type Birth struct {

@@ -64,12 +64,16 @@ func (s *Session) WithACL(acl ...ACL) *Session {
 
 // withDefaultACL returns step, or a copy with the list of WithACL if it needs one.
 func (s *Session) withDefaultACL(step *state.Op) *state.Op {
-	if s.acl == nil || step.ACL != nil || step.Kind != state.Create && step.Kind != state.Claim {
+	if s.acl == nil || s.acl == parentACL || !createsWithoutACL(step) {
 		return step
 	}
 	closed := *step
 	closed.ACL = *s.acl
 	return &closed
+}
+
+func createsWithoutACL(step *state.Op) bool {
+	return step.ACL == nil && (step.Kind == state.Create || step.Kind == state.Claim)
 }
 
 // GetACL returns a znode's access control list. Without PermAdmin the hashes of

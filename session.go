@@ -201,7 +201,7 @@ type Session struct {
 	member *Member        // only for Session.Member: all calls go to the lease's backend
 	prefix string         // of Sub; "" for the whole tree
 	guard  *session.Guard // of Guarded; nil for most
-	acl    *[]state.ACL   // of WithACL, or nil; a pointer keeps the type comparable
+	acl    *[]state.ACL   // of WithACL, parentACL or nil; a pointer keeps the type comparable
 }
 
 // Session returns s itself, or an error once it is over. So a Session is a

@@ -26,7 +26,7 @@ func (o Op) step() *state.Op {
 }
 
 // OpCreate creates a znode. Data is copied; nil is stored as null. The default
-// ACL is OpenACL, or that of Session.WithACL.
+// ACL is OpenACL, or that of Session.WithACL or Session.WithParentACL.
 func OpCreate(path string, data []byte, mode CreateMode) Op {
 	return Op{&state.Op{Kind: state.Create, Path: path, Data: string(data), Null: data == nil, Mode: mode}}
 }
@@ -239,6 +239,12 @@ func onlyPath(ops []Op) string {
 
 // write performs a transaction, and waits for its results.
 func (s *Session) write(ctx context.Context, w *session.Write, ops []Op) ([]Result, error) {
+	if s.acl == parentACL {
+		var err error
+		if ops, err = s.inheritACLs(ctx, w.Op, ops); err != nil {
+			return nil, err
+		}
+	}
 	out, err := s.submit(ctx, w, ops)
 	if err != nil {
 		return nil, public(err)

@@ -61,7 +61,7 @@ func openQueue(c *call) (*rawQueue, error) {
 	if path == "/" { // most likely a variable that a script has not set
 		return nil, badRequest("the path of the queue is missing")
 	}
-	q, err := recipes.OpenQueue(c.r.Context(), s, path, layout)
+	q, err := recipes.OpenQueue(c.r.Context(), s.WithParentACL(), path, layout)
 	return q, queueProblem(err)
 }
 

@@ -26,7 +26,10 @@ func showSchedule(st recipes.CronStatus) *scheduleJSON {
 // openSchedule returns the scheduled job that the request is about.
 func openSchedule(c *call) (*recipes.Cron, error) {
 	path, s, err := c.pathAndSession()
-	return recipes.NewCron(s, path, nil), err
+	if err != nil {
+		return nil, err
+	}
+	return recipes.NewCron(s.WithParentACL(), path, nil), nil
 }
 
 func getSchedule(c *call) error {

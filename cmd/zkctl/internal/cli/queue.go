@@ -77,7 +77,7 @@ func (g *queueCommands) onQueue(
 		if err != nil {
 			return err
 		}
-		q, err := recipes.OpenQueue(ctx, s, args[0], layout)
+		q, err := recipes.OpenQueue(ctx, s.WithParentACL(), args[0], layout)
 		if err == nil {
 			err = run(ctx, q, args[1:])
 		}

@@ -68,7 +68,7 @@ func (g *scheduleCommands) subcommand(
 
 func (g *scheduleCommands) control(name, short string, do func(context.Context, *recipes.Cron) error) *cobra.Command {
 	return g.subcommand(name+" PATH", short, 1, func(ctx context.Context, s *zk.Session, path string) error {
-		return do(ctx, recipes.NewCron(s, path, nil))
+		return do(ctx, recipes.NewCron(s.WithParentACL(), path, nil))
 	})
 }
 

@@ -6,10 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
 
 // load reads the files. If they have a snapshot without its log, it returns that,
@@ -57,7 +60,20 @@ func (g *Gate) ownOffer() *offer {
 	if g.position == nil {
 		return nil
 	}
-	return &offer{*g.position, g.Quorum}
+	return &offer{Position: *g.position, Server: serverOf(g.Dirs), Quorum: g.Quorum}
+}
+
+// serverOf returns the number of the server whose directories these are, or "".
+func serverOf(dirs []string) string {
+	for _, dir := range dirs {
+		if filepath.Base(dir) == "version-2" {
+			dir = filepath.Join(dir, "..")
+		}
+		if id, err := zoocfg.ReadMyID(dir); err == nil {
+			return id
+		}
+	}
+	return ""
 }
 
 // lacksWitness reports whether the files have no log, and no other server has come
@@ -98,7 +114,11 @@ func (g *Gate) choose(ctx context.Context, s sight) (awaited string, err error) 
 	if err != nil {
 		return "", err
 	}
-	missing := strings.Join(idsOf(voters, func(v zk.MemberInfo) bool { return s.lacksFiles(v.ID) }), ", ")
+	without := s.withoutFiles(voters)
+	missing := strings.Join(without, ", ")
+	if slices.ContainsFunc(without, func(id string) bool { return s.Offers[id] != nil }) {
+		missing += " (members with the same myid beside their files count once)"
+	}
 	switch id, all := s.newest(), s.allOffered(voters); {
 	case !all && !s.hasMajority(voters):
 		return "waiting for ZooKeeper's files of a majority; none from: " + missing, nil

@@ -11,20 +11,30 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
-// writeSnapshot stores a snapshot in which /invoice is the only znode of a client.
-func writeSnapshot(t *testing.T, dir string, zxid int64, invoice string) {
+// writeSnapshot stores a snapshot with /invoice, whose version is its number. With
+// a timeout, a session holds /lock.
+func writeSnapshot(t *testing.T, dir string, zxid int64, invoice int, timeout time.Duration) {
 	b := zkproto.AppendLong(zkproto.AppendInt([]byte("ZKSN"), 2), -1)
-	b = zkproto.AppendInt(zkproto.AppendInt(b, 0), 0) // no sessions, no ACLs
-	b = zkproto.AppendLong(zkproto.AppendString(zkproto.AppendString(b, ""), ""), -1)
-	b = append(b, make([]byte, 60)...) // the root's Stat
-	b = zkproto.AppendLong(zkproto.AppendString(zkproto.AppendString(b, "/invoice"), invoice), -1)
-	b = append(zkproto.AppendLong(zkproto.AppendLong(b, 1), zxid), make([]byte, 44)...)
+	b = zkproto.AppendInt(zkproto.AppendLong(zkproto.AppendInt(b, 1), 1), int32(timeout.Milliseconds())) // one session
+	b = zkproto.AppendInt(b, 0)                                                                          // no ACLs
+	znode := func(path, data string, czxid int64, version int, owner int64) {
+		b = zkproto.AppendLong(zkproto.AppendString(zkproto.AppendString(b, path), data), -1)
+		b = append(zkproto.AppendLong(zkproto.AppendLong(b, czxid), czxid), make([]byte, 16)...) // the times
+		b = append(zkproto.AppendInt(b, int32(version)), make([]byte, 8)...)                     // cversion and aversion
+		b = zkproto.AppendLong(zkproto.AppendLong(b, owner), czxid)
+	}
+	znode("", "", 0, 0, 0)
+	znode("/invoice", fmt.Sprint(invoice), 1, invoice, 0)
+	if timeout > 0 {
+		znode("/lock", "", 1, 0, 1)
+	}
 	b = zkproto.AppendString(b, "/")
 	b = binary.BigEndian.AppendUint64(b, uint64(adler32.Checksum(b)))
 	must(t, os.WriteFile(filepath.Join(dir, fmt.Sprintf("snapshot.%x", zxid)), b, 0o600))
@@ -37,9 +47,9 @@ func (z *zooKeeper) inEpoch(epoch int64) *zooKeeper {
 }
 
 // syncedFollower returns a server that has only a snapshot.
-func syncedFollower(t *testing.T, zxid int64, invoice string) *zooKeeper {
+func syncedFollower(t *testing.T, zxid int64, invoice int) *zooKeeper {
 	z := &zooKeeper{t: t, dir: t.TempDir()}
-	writeSnapshot(t, z.dir, zxid, invoice)
+	writeSnapshot(t, z.dir, zxid, invoice, 0)
 	return z.inEpoch(1)
 }
 
@@ -48,7 +58,7 @@ func TestFollowerWithOnlyASnapshotCounts(t *testing.T) {
 	for name, zxid := range map[string]int64{"after a write": 42, "at the start of the epoch": 1 << 32} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				follower := start(t, ctx, c.Member(0), syncedFollower(t, zxid, "41"), nil)
+				follower := start(t, ctx, c.Member(0), syncedFollower(t, zxid, 41), nil)
 				start(t, ctx, c.Member(1), newZooKeeper(t, 41).inEpoch(1), nil).wantInvoice("41")
 				follower.wantInvoice("41")
 			})
@@ -59,7 +69,7 @@ func TestFollowerWithOnlyASnapshotCounts(t *testing.T) {
 // The log that the operator has not named may have writes that m1 lacks (OP-81).
 func TestSnapshotThatMayLackItsLogDoesNotCount(t *testing.T) {
 	run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		unnamed := start(t, ctx, c.Member(0), syncedFollower(t, 11, "10"), nil)
+		unnamed := start(t, ctx, c.Member(0), syncedFollower(t, 11, 10), nil)
 		start(t, ctx, c.Member(1), newZooKeeper(t, 40).inEpoch(1), nil).wantHeld("none from: m0, m2")
 		unnamed.wantHeld("name the server's dataLogDir")
 		start(t, ctx, c.Member(2), newZooKeeper(t, 41).inEpoch(1), nil)
@@ -69,7 +79,7 @@ func TestSnapshotThatMayLackItsLogDoesNotCount(t *testing.T) {
 
 func TestOnlyVoterRefusesASnapshotWithoutItsLog(t *testing.T) {
 	run(t, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		start(t, ctx, c.Member(0), syncedFollower(t, 42, "41"), nil).wantRefusal("there is no transaction log")
+		start(t, ctx, c.Member(0), syncedFollower(t, 42, 41), nil).wantRefusal("there is no transaction log")
 	})
 }
 
@@ -87,6 +97,19 @@ func TestMembersWaitForAServerThatWasAQuorumAlone(t *testing.T) {
 		outdated.wantHeld("waiting for ZooKeeper's files from: m2")
 		begin(2, 42, weighted)
 		outdated.wantInvoice("42")
+	})
+}
+
+// By mistake m1 was given the directory of m0's server, which has missed a write
+// (OP-81).
+func TestFilesOfOneServerCountOnce(t *testing.T) {
+	run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		stale := newZooKeeper(t, 40).inEpoch(1)
+		must(t, os.WriteFile(filepath.Join(stale.dir, "myid"), []byte("1\n"), 0o600))
+		first := start(t, ctx, c.Member(0), stale, nil)
+		start(t, ctx, c.Member(1), stale, nil).wantHeld("none from: m1, m2 (members with the same myid")
+		start(t, ctx, c.Member(2), newZooKeeper(t, 41).inEpoch(1), nil)
+		first.wantInvoice("41")
 	})
 }
 

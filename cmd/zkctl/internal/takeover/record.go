@@ -3,6 +3,7 @@
 package takeover
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -48,6 +49,9 @@ type record struct {
 type offer struct {
 	zkdata.Position
 
+	// Server is the number in myid, or "" if there is no such file.
+	Server string `json:"server,omitempty"`
+
 	// Quorum is that of the server's zoo.cfg. The others may have an older file.
 	Quorum zoocfg.Quorum `json:"quorum,omitempty"`
 }
@@ -65,23 +69,42 @@ func (r record) bytes() []byte {
 	return data
 }
 
-func (r record) lacksFiles(id string) bool { return r.Offers[id] == nil }
+// speakerFor returns the first member that has offered the files of a server, or "".
+// Without a myid, a member speaks for the server of its own name.
+func (r record) speakerFor(server string) string {
+	for _, id := range slices.Sorted(maps.Keys(r.Offers)) {
+		if o := r.Offers[id]; o != nil && cmp.Or(o.Server, id) == server {
+			return id
+		}
+	}
+	return ""
+}
+
+// withoutFiles returns the voters that have offered none, or only those of a server
+// that another member speaks for.
+func (r record) withoutFiles(voters []zk.MemberInfo) []string {
+	return idsOf(voters, func(v zk.MemberInfo) bool {
+		o := r.Offers[v.ID]
+		return o == nil || r.speakerFor(cmp.Or(o.Server, v.ID)) != v.ID
+	})
+}
 
 // hasMajority reports whether most voters have offered files.
 func (r record) hasMajority(voters []zk.MemberInfo) bool {
-	return 2*len(idsOf(voters, func(v zk.MemberInfo) bool { return r.lacksFiles(v.ID) })) < len(voters)
+	return 2*len(r.withoutFiles(voters)) < len(voters)
 }
 
 // missesQuorum reports whether the servers whose files were not offered could have
 // acknowledged a write by themselves. own is the caller's idea of the quorum,
 // which a member of an earlier release may have dropped from the offers.
 func (r record) missesQuorum(own zoocfg.Quorum) bool {
+	missing := func(server string) bool { return r.speakerFor(server) == "" }
 	for _, o := range r.Offers {
-		if o != nil && o.Quorum.Among(r.lacksFiles) {
+		if o != nil && o.Quorum.Among(missing) {
 			return true
 		}
 	}
-	return own.Among(r.lacksFiles)
+	return own.Among(missing)
 }
 
 // allOffered reports whether waiting would bring no further files.
@@ -95,7 +118,7 @@ func (r record) allOffered(voters []zk.MemberInfo) bool {
 // newest returns the member that has offered the newest files, or "". Among equals,
 // that is the one whose copy is finished.
 func (r record) newest() (id string) {
-	if r.Copied && !r.lacksFiles(r.From) {
+	if r.Copied && r.Offers[r.From] != nil {
 		id = r.From
 	}
 	for _, other := range slices.Sorted(maps.Keys(r.Offers)) {

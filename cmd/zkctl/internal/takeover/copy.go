@@ -5,6 +5,7 @@ package takeover
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -81,7 +82,12 @@ func (g *Gate) restore(ctx context.Context, s sight) error {
 		return err
 	}
 	g.report.Progress(fmt.Sprintf("restoring %d znodes", len(list)))
-	return g.Member.Restore(ctx, &snapshot)
+	err = g.Member.Restore(ctx, &snapshot)
+	if errors.Is(err, zk.ErrThrottled) {
+		sleep(ctx, reportInterval) // each attempt reads all files
+		return fmt.Errorf("the ensemble takes up to a minute to drop a copy that was interrupted: %w", err)
+	}
+	return err
 }
 
 // quotaRecords returns the znodes of the quotas, parents first.

@@ -48,3 +48,20 @@ func TestCopyKeepsVersionsTimesAndZxids(t *testing.T) {
 		}
 	})
 }
+
+// The first part of a restore is in the log, and keeps the next restore out.
+func TestMemberSaysWhyItWaitsAfterAnInterruptedCopy(t *testing.T) {
+	run(t, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		z, copying := newZooKeeper(t, 41), make(chan struct{}, 1)
+		c.SlowDisk(0, 100*time.Millisecond)
+		first := start(t, ctx, c.Member(0), z, func(string) { copying <- struct{}{} })
+		<-copying
+		time.Sleep(150 * time.Millisecond)
+		must(t, c.Crash(0))
+		first.stop()
+		must(t, c.Restart(ctx, 0))
+		second := start(t, ctx, c.Member(0), z, nil)
+		second.wantHeld("a copy that was interrupted")
+		second.wantInvoice("41")
+	})
+}

@@ -136,7 +136,7 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 	}
 	quorum, err := r.ReadQuorum(servers)
 	r.fail(err)
-	if self.ID != "" || !quorum.IsMajority() { // with other ids, the members count their own majority
+	if !alone && (self.ID != "" || !quorum.IsMajority()) { // with other ids, the members count their own majority
 		f.zooQuorum = quorum
 	}
 	if hasPeerType && strings.EqualFold(peerType.Value, "observer") != self.Observer {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -115,6 +116,7 @@ func onlyMessage(_ []string, a slog.Attr) slog.Attr {
 
 func (h *host) kill() {
 	if h.stop != nil {
+		synctest.Wait() // raft never answers a bootstrap whose disk fails under it
 		h.stop()
 		h.stop = nil
 	}

@@ -142,11 +142,22 @@ func (s *schedule) act() {
 	}
 	switch {
 	case s.old.led:
-		pick(s, swap, swap, swapRest, swapRest, swapRest, kill, empty, s.mixUp)()
+		pick(s, swap, swap, swapRest, swapRest, swapRest, kill, empty, s.mixUp, s.lag)()
 	case slices.ContainsFunc(s.hosts, s.isHeld):
 		pick(s, s.goBack, s.goBack, s.goBack, swap, swapRest, kill, empty, remount, s.mixUp, s.isolate)()
 	default:
 		pick(s, s.goBack, s.goBack, swap, swapRest, kill, empty, empty, remount, s.mixUp, s.isolate)()
+	}
+}
+
+// lag lets a server of ZooKeeper miss a write, and catch up.
+func (s *schedule) lag() {
+	i := s.anyHost()
+	if s.old.servers[i].running {
+		s.tell("restart ZooKeeper on " + zktest.Name(i))
+		s.old.setRunning(i, false)
+		s.writeToZooKeeper()
+		s.old.setRunning(i, true)
 	}
 }
 
@@ -239,7 +250,7 @@ func (s *schedule) goBack() {
 	for _, i := range back {
 		s.stop(i)
 	}
-	if weighted := len(s.old.quorum[0]) < len(s.hosts); s.promised && (weighted || s.mixedUp) {
+	if s.promised && (s.old.isWeighted() || s.mixedUp) {
 		// Members notice only what their own files show, so the manual says to use every host.
 		back = s.random.Perm(len(s.hosts))
 	}
@@ -251,6 +262,9 @@ func (s *schedule) goBack() {
 	if s.old.led {
 		s.required = nil // the manual says to copy them back first
 		s.wentBack = s.promised
+	}
+	// Without a write, members cannot tell that a session has lived on. The manual says so.
+	if s.wentBack && s.old.timeout > 0 || s.random.IntN(4) > 0 {
 		s.writeToZooKeeper()
 	}
 }

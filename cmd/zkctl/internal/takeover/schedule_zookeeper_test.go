@@ -67,6 +67,8 @@ func newOldEnsemble(t *testing.T, random *rand.Rand, n int, quorum zoocfg.Quorum
 	return e
 }
 
+func (e *oldEnsemble) isWeighted() bool { return len(e.quorum[0]) < len(e.servers) }
+
 // setRunning starts or stops a server.
 func (e *oldEnsemble) setRunning(i int, running bool) {
 	if s := e.servers[i]; s.running != running {
@@ -96,7 +98,8 @@ func (e *oldEnsemble) elect() {
 			continue
 		}
 		s.inEpoch(e.epoch)
-		if s.has < len(e.log) && e.random.IntN(2) == 0 {
+		// With weights, most servers could end up without a log, which needs the operator.
+		if s.has < len(e.log) && !e.isWeighted() && e.random.IntN(4) > 0 {
 			writeSnapshot(e.t, s.dir, e.log[len(e.log)-1].zxid, e.invoice, e.timeout)
 			s.has, s.rolls = len(e.log), true
 		}

@@ -71,3 +71,10 @@ func TestMemberWithoutADirectoryLeavesNoMarker(t *testing.T) {
 	})
 	takeOver(t, "41", z)
 }
+
+// The marker of the first must not keep the others from their second offer.
+func TestMembersMayShareOneDirectory(t *testing.T) {
+	z := newZooKeeper(t, 41)
+	must(t, os.WriteFile(filepath.Join(z.dir, "myid"), []byte("1"), 0o600))
+	takeOver(t, "41", z, z, z)
+}

@@ -27,8 +27,10 @@ func (g *Gate) load() (files *zkdata.Tree, unlogged, err error) {
 
 // offer tells the others how new this member's files are.
 func (g *Gate) offer(ctx context.Context, s sight) (awaited string, err error) {
-	if err := g.Memo.CheckMarker(g.Dirs); err != nil {
-		return g.abstain(ctx, err)
+	if !g.offered { // a later marker is from a member of this ensemble that shares the directory
+		if err := g.Memo.CheckMarker(g.Dirs); err != nil {
+			return g.abstain(ctx, err)
+		}
 	}
 	// The files are read for every offer, but not for every poll or lost race.
 	if g.Dirs != nil && (g.position == nil || !g.contended && !g.lacksWitness(s)) {

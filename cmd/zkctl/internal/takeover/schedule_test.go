@@ -38,6 +38,9 @@ func TestOperatorsMistakesLoseNoWrite(t *testing.T) {
 			zktest.Run(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				s := newSchedule(t, ctx, c, seed)
 				defer s.forAll(func(i int) { s.hosts[i].kill() })
+				if s.old.isWeighted() && seed%2 == 0 {
+					s.swapWeightless()
+				}
 				for range 5 + s.random.IntN(6) {
 					s.act()
 					s.wait()
@@ -148,6 +151,18 @@ func (s *schedule) act() {
 	default:
 		pick(s, s.goBack, s.goBack, swap, swapRest, kill, empty, empty, remount, s.mixUp, s.isolate)()
 	}
+}
+
+// swapWeightless begins with the servers that ZooKeeper can do without, and gives
+// their members time to bootstrap and to copy.
+func (s *schedule) swapWeightless() {
+	s.forAll(func(i int) {
+		if s.old.quorum[0][fmt.Sprint(i)] == 0 {
+			s.swap(i)
+		}
+	})
+	time.Sleep(18 * time.Second)
+	s.check()
 }
 
 // lag lets a server of ZooKeeper miss a write, and catch up.

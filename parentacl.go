@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -16,77 +17,63 @@ var parentACL = new([]state.ACL)
 
 // WithParentACL is like WithACL, but gives each new znode the list of its parent,
 // or of the nearest ancestor that exists. It is for tools that add to the znodes
-// of a program whose lists they do not know.
+// of a program whose lists they do not know. If that list lets nobody delete, the
+// copy allows it to those that may create: nothing below could ever be removed.
 //
 // Each write that creates znodes first reads those lists, with one linearizable
-// read. It fails with ErrNoAuth if the session may not read one, or if GetACL would
-// hide the hash of another user in it.
+// read. If the session may not see one in full, its member fills it in. A member of
+// an earlier release cannot, and the write then fails with ErrNoAuth.
 func (s *Session) WithParentACL() *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: s.guard, acl: parentACL}
 }
 
-// inheritACLs returns ops with the lists of WithParentACL.
-func (s *Session) inheritACLs(ctx context.Context, op string, ops []Op) ([]Op, error) {
+// submitInheriting is submit for a Session of WithParentACL.
+func (s *Session) submitInheriting(ctx context.Context, w *session.Write, ops []Op) (state.Outcome, error) {
 	ops = slices.Clone(ops)
-	lists := map[string][]ACL{}
+	lists := map[string][]state.ACL{}
 	fresh := []ReadOption{Linearizable} // the operator may just have closed the parent on another member
+	hidden := false
 	for i, o := range ops {
-		step := o.step()
-		if !createsWithoutACL(step) || !strings.HasPrefix(step.Path, "/") {
+		step := *o.step()
+		if !createsWithoutACL(&step) || !strings.HasPrefix(step.Path, "/") {
 			continue
 		}
-		dir := state.AddPrefix(s.prefix, step.Path)
-		if step.Kind == state.Create { // a claim names its queue
-			dir = state.ParentPath(dir)
-		}
-		if lists[dir] == nil {
-			acl, err := s.nearestACL(ctx, dir, fresh)
-			if errors.Is(err, ErrNoAuth) {
-				return nil, reject(op, o.Path(), ErrNoAuth, "it is to get the ACL of its parent, "+
-					"which this session may not read in full: use an identity that has PermAdmin there")
-			} else if err != nil {
-				return nil, err
+		dir := session.ParentOf(step.Kind, state.AddPrefix(s.prefix, step.Path))
+		acl, known := lists[dir]
+		if !known {
+			var err error
+			if acl, err = s.inheritedACL(ctx, dir, fresh); err != nil {
+				return state.Outcome{}, err
 			}
 			lists[dir], fresh = acl, nil
 		}
-		if !slices.Equal(lists[dir], OpenACL()) {
-			ops[i] = o.WithACL(lists[dir]...)
-		}
+		step.ACL, hidden = acl, hidden || session.AsksForParentACL(acl)
+		ops[i] = Op{&step}
 	}
-	return ops, nil
+	out, err := s.submit(ctx, w, ops)
+	if hidden && out.Code == ErrInvalidACL {
+		return state.Outcome{}, reject(w.Op, w.Path, ErrNoAuth, "it is to get the ACL of its parent, "+
+			"which this session may not read in full: upgrade the servers, or use an identity that has PermAdmin there")
+	}
+	return out, err
 }
 
-// nearestACL returns the list of dir, which is a path of the whole tree, or of its
-// nearest ancestor that exists.
-func (s *Session) nearestACL(ctx context.Context, dir string, opt []ReadOption) ([]ACL, error) {
+// inheritedACL returns the list for a new znode in dir, which is a path of the whole
+// tree. It is nil for the open list.
+func (s *Session) inheritedACL(ctx context.Context, dir string, opt []ReadOption) ([]state.ACL, error) {
 	whole := &Session{lease: s.lease, member: s.member}
 	acl, _, err := whole.GetACL(ctx, dir, opt...)
 	for errors.Is(err, ErrNoNode) && dir != "/" {
 		dir = state.ParentPath(dir)
 		acl, _, err = whole.GetACL(ctx, dir)
 	}
-	if err != nil {
+	switch {
+	case errors.Is(err, ErrNoAuth) || slices.ContainsFunc(acl, hidesHash):
+		return session.ParentACL(), nil
+	case err != nil || slices.Equal(acl, OpenACL()):
 		return nil, err
 	}
-	return unmask(acl, s.lease.Identities())
+	return session.Inherit(storedACL(acl)), nil
 }
 
-// unmask puts the session's own hash back where GetACL has hidden it. A hidden hash
-// must not be copied, because its user would be locked out.
-func unmask(acl []ACL, ids []state.Identity) ([]ACL, error) {
-	seen := map[string]bool{}
-	for i, a := range acl {
-		user, hidden := strings.CutSuffix(a.ID, ":x")
-		if a.Scheme != state.SchemeDigest || !hidden {
-			continue
-		}
-		own := slices.DeleteFunc(slices.Clone(ids), func(id state.Identity) bool {
-			return id.Scheme != state.SchemeDigest || !strings.HasPrefix(id.ID, user+":")
-		})
-		if len(own) != 1 || seen[user] { // with two passwords of a user, it cannot tell which is which
-			return nil, ErrNoAuth
-		}
-		acl[i].ID, seen[user] = own[0].ID, true
-	}
-	return acl, nil
-}
+func hidesHash(a ACL) bool { return a.Scheme == state.SchemeDigest && strings.HasSuffix(a.ID, ":x") }

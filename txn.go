@@ -239,13 +239,13 @@ func onlyPath(ops []Op) string {
 
 // write performs a transaction, and waits for its results.
 func (s *Session) write(ctx context.Context, w *session.Write, ops []Op) ([]Result, error) {
+	var out state.Outcome
+	var err error
 	if s.acl == parentACL {
-		var err error
-		if ops, err = s.inheritACLs(ctx, w.Op, ops); err != nil {
-			return nil, err
-		}
+		out, err = s.submitInheriting(ctx, w, ops)
+	} else {
+		out, err = s.submit(ctx, w, ops)
 	}
-	out, err := s.submit(ctx, w, ops)
 	if err != nil {
 		return nil, public(err)
 	}

@@ -19,16 +19,26 @@ func TestNewZnodesGetTheACLOfTheirParent(t *testing.T) {
 		return zk.ACL{Perm: perm, Scheme: "digest", ID: zk.DigestID(user)}
 	}
 	const noAdmin = zk.PermAll &^ zk.PermAdmin
+	anyone := func(perm zk.Perm) zk.ACL { return zk.ACL{Perm: perm, Scheme: "world", ID: "anyone"} }
+	const noDelete = zk.PermAll &^ zk.PermDelete
 	rows := map[string]struct {
-		acl  []zk.ACL
-		want error
+		acl, child []zk.ACL // child is nil if it is the same
+		want       error
 	}{
-		"/open":            {zk.OpenACL(), nil},
-		"/shared":          {[]zk.ACL{digest(zk.PermAll, "ann:1"), digest(zk.PermRead, "bob:1")}, nil},
-		"/own hash hidden": {[]zk.ACL{digest(noAdmin, "ann:1"), {Perm: zk.PermRead, Scheme: "ip", ID: "10.0.0.1"}}, nil},
-		"/other hidden":    {[]zk.ACL{digest(noAdmin, "ann:1"), digest(zk.PermAll, "bob:1")}, zk.ErrNoAuth},
-		"/two passwords":   {[]zk.ACL{digest(noAdmin, "ann:1"), digest(zk.PermAll, "ann:2")}, zk.ErrNoAuth},
-		"/unreadable":      {[]zk.ACL{digest(zk.PermCreate, "ann:1")}, zk.ErrNoAuth},
+		"/open":           {acl: zk.OpenACL()},
+		"/shared":         {acl: []zk.ACL{digest(zk.PermAll, "ann:1"), digest(zk.PermRead, "bob:1")}},
+		"/hashes hidden":  {acl: []zk.ACL{digest(noAdmin, "ann:1"), digest(zk.PermAll, "bob:1")}},
+		"/wrong password": {acl: []zk.ACL{anyone(zk.PermCreate | zk.PermRead), digest(zk.PermAll, "ann:2")}},
+		"/unreadable":     {acl: []zk.ACL{digest(zk.PermCreate, "ann:1"), digest(zk.PermAll, "bob:1")}},
+		"/closed":         {acl: []zk.ACL{digest(zk.PermAll, "bob:1")}, want: zk.ErrNoAuth},
+		"/nobody deletes": {
+			acl:   []zk.ACL{digest(noDelete, "ann:1"), anyone(zk.PermRead)},
+			child: []zk.ACL{digest(zk.PermAll, "ann:1"), anyone(zk.PermRead)},
+		},
+		"/nobody deletes, hidden": {
+			acl:   []zk.ACL{digest(zk.PermCreate, "ann:1")},
+			child: []zk.ACL{digest(zk.PermCreate|zk.PermDelete, "ann:1")},
+		},
 	}
 	base := zk.Config{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("ann:1")}}, SuperDigest: zk.DigestID("super:1")}
 	zktest.Run(t, 1, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -47,7 +57,11 @@ func TestNewZnodesGetTheACLOfTheirParent(t *testing.T) {
 				if !errors.Is(err, row.want) {
 					t.Errorf("%s%s: got %v, want %v", dir, name, err, row.want)
 				}
-				for path, want := range map[string][]zk.ACL{"": row.acl, "/a": row.acl, "/a/b": row.acl, "/own": zk.ReadACL()} {
+				child := row.child
+				if child == nil {
+					child = row.acl
+				}
+				for path, want := range map[string][]zk.ACL{"": child, "/a": child, "/a/b": child, "/own": zk.ReadACL()} {
 					if row.want != nil {
 						want = nil
 					}
@@ -57,5 +71,17 @@ func TestNewZnodesGetTheACLOfTheirParent(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// ZooKeeper's clients cannot ask for the list of the parent, and neither can a change
+// of an ACL (DM-100).
+func TestPlaceholderOfTheParentsACLIsNoScheme(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, placeholder := session(t, ctx, c.Member(0)), zk.ACL{Scheme: "acl of the parent"}
+		call := <-s.Listener().Go(ctx, nil, zk.OpCreate("/a", nil, 0).WithACL(placeholder)).Done
+		wants(t, call.Error, zk.ErrInvalidACL)
+		_, err := s.SetACL(ctx, "/", []zk.ACL{placeholder}, zk.AnyVersion)
+		wants(t, err, zk.ErrInvalidACL)
 	})
 }

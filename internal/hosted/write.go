@@ -34,6 +34,9 @@ func (s *Session) ListenerBounds() state.Bounds {
 
 // Submit implements session.Backend.
 func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Outcome, error)) (state.Outcome, error) {
+	if listener := t.Async && t.Number == 0; !listener { // ZooKeeper refuses a scheme that it does not know
+		s.fillInParentACLs(t.Steps)
+	}
 	if t.Async {
 		return state.Outcome{}, s.enqueue(ctx, &t, late)
 	}
@@ -50,6 +53,23 @@ func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Out
 	}
 	out, err := s.m.Ensemble.Writes.Submit(ctx, t.Op, t.Path, ensemble.NewCall(raw), explained)
 	return s.Explain(steps, guards, out), err
+}
+
+// fillInParentACLs replaces each session.ParentACL by the list that it asks for.
+func (s *Session) fillInParentACLs(steps []state.Op) {
+	for i := range steps {
+		o := &steps[i]
+		if !session.AsksForParentACL(o.ACL) || o.Kind == state.SetACL {
+			continue
+		}
+		s.m.Replica.Read(func(t *state.State) {
+			dir := session.ParentOf(o.Kind, o.Path)
+			for t.Find(dir) == nil {
+				dir = state.ParentPath(dir)
+			}
+			o.ACL = session.Inherit(t.Find(dir).ACL().Entries())
+		})
+	}
 }
 
 // enqueue queues a transaction without waiting, and calls done with its outcome

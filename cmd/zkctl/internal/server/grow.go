@@ -95,5 +95,6 @@ func (f *Config) explainOtherEnsemble(ctx context.Context, err error) error {
 		return fmt.Errorf("%w\nThis member's tree is empty. To join the others, start it with %s", err, anew)
 	}
 	return fmt.Errorf("%w\nThis member's data is intact in %s (znodes: %d). To serve it, stop the other ensemble's "+
-		"servers, start this one again, and then start those with %s", err, f.Dir, in.Znodes-builtInZnodes, anew)
+		"servers, and start this one again. Then start those with their old directories if they have them, "+
+		"and otherwise with %s", err, f.Dir, in.Znodes-builtInZnodes, anew)
 }

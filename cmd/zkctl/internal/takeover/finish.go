@@ -39,7 +39,7 @@ func (g *Gate) promise(format string, lastLog int64) error {
 	if err := g.Memo.write(fmt.Sprintf(format, lastLog)); err != nil {
 		return err
 	}
-	if err := g.Memo.Mark(g.Dirs); err != nil {
+	if err := g.Memo.mark(g.Dirs, g.position); err != nil {
 		g.Log.Warn(err.Error())
 	}
 	return nil

@@ -40,6 +40,14 @@ func TestFilesAreNotTakenOverTwice(t *testing.T) {
 	takeOver(t, "42", z)
 }
 
+// ZooKeeper has kept running beside a rehearsal, and writes on to the same log (OP-90).
+func TestMarkerOfARehearsalExpires(t *testing.T) {
+	z := newZooKeeper(t, 41)
+	takeOver(t, "41", z)
+	z.set("/invoice", "42")
+	takeOver(t, "42", z)
+}
+
 // Those without files must not serve an empty tree either (OP-90).
 func TestEnsembleWithoutItsDirectoriesWaits(t *testing.T) {
 	z := newZooKeeper(t, 41)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -361,14 +362,14 @@ func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 		}
 		x := serverStats{format: 2, clock: 3, write: 4, eligible: true, zone: "z"}
 		whole := appendStats(nil, x)
-		for _, b := range [][]byte{whole, append(slices.Clone(whole), 7, 7), whole[:len(whole)-1], whole[:len(whole)-2], whole[:len(whole)-3], whole[:len(whole)-5], whole[:len(whole)-7], whole[:len(whole)-8], whole[:1]} { // from this release, a later one, six earlier ones, and truncated
+		for _, b := range [][]byte{whole, append(slices.Clone(whole), 7, 7), whole[:len(whole)-1], whole[:len(whole)-2], whole[:len(whole)-3], whole[:len(whole)-4], whole[:len(whole)-6], whole[:len(whole)-8], whole[:len(whole)-9], whole[:1]} { // from this release, a later one, seven earlier ones, and truncated
 			r, want := response(nil, b), x
 			got, err := readStats(readResponse(r))
-			want.received, want.eligible = got.received, len(b) >= len(whole)-7
-			if len(b) < len(whole)-5 {
+			want.received, want.eligible = got.received, len(b) >= len(whole)-8
+			if len(b) < len(whole)-6 {
 				want.zone = ""
 			}
-			if (err != nil) != (len(b) == 1) || err == nil && got != want {
+			if (err != nil) != (len(b) == 1) || err == nil && !reflect.DeepEqual(got, want) {
 				t.Errorf("%v is %+v, %v", b, got, err)
 			}
 		}

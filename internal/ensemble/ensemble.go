@@ -123,7 +123,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	e.Space = newDiskSpace(n, p, e.Reads)
 	e.Writes = newWriter(n, p, e.Roles, e.Space, stats)
 	e.Snapshots = newSnapshotter(n, e.Writes, e.Space, stats)
-	e.health = &health{node: n, peers: p, latency: e.latency}
+	e.health = &health{node: n, peers: p, latency: e.latency, strangers: newRecent()}
 	e.Leases = &Leases{
 		node: n, peers: p, roles: e.Roles, reads: e.Reads, writes: e.Writes, health: e.health, stats: stats,
 	}
@@ -133,7 +133,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	}
 	e.Membership = &Membership{node: n, peers: p, roles: e.Roles, health: e.health, changes: changes}
 	e.pilot = &pilot{
-		node: n, peers: p, health: e.health, changes: changes, transfers: transfers, strangers: newStrangers(),
+		node: n, peers: p, health: e.health, changes: changes, transfers: transfers, rivals: newRecent(),
 	}
 	e.Recovery = &Recoverer{node: n, peers: p, health: e.health, mu: newDiskLock()}
 	e.failover = newFailover(n, p, e.health)
@@ -169,7 +169,7 @@ func (e *Ensemble) boot(ctx context.Context) error {
 		return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
 	}
 	n.lastAtStart, _ = n.store.LastIndex()
-	if fresh && n.cfg.bootstrapsAlone() {
+	if fresh && len(n.cfg.Join) == 0 && len(n.cfg.Peers) <= 1 && n.cfg.Discover == nil {
 		if err := b.bootstrapAlone(); err != nil {
 			return err
 		}

@@ -18,10 +18,11 @@ import (
 // Invariant: a member reads what it knows of a poll or a response, and ignores
 // what a later release has appended.
 type health struct {
-	node    *node
-	peers   *peers
-	latency *diskLatency
-	list    *autopilot.List // nil without Config.FollowPeers; set during the boot
+	node      *node
+	peers     *peers
+	latency   *diskLatency
+	strangers *recent         // addresses of members of other ensembles that have called this one
+	list      *autopilot.List // nil without Config.FollowPeers; set during the boot
 
 	stopping atomic.Bool  // this member shuts down
 	delay    atomic.Int64 // how long a runnable goroutine has last waited
@@ -46,6 +47,8 @@ type serverStats struct {
 
 	list *autopilot.List // its Peers, if the ensemble is to follow them
 
+	strangers []string // as in health
+
 	received time.Time
 }
 
@@ -56,7 +59,7 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = codec.AppendString(codec.AppendBool(b, s.eligible), s.zone)
 	b = codec.AppendVarint(codec.AppendBool(b, s.stopping), int64(s.delay))
 	b = codec.AppendUvarint(codec.AppendBool(b, s.cannotDial), s.generation)
-	return appendList(b, s.list)
+	return state.AppendIDs(appendList(b, s.list), s.strangers)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -87,6 +90,9 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 	}
 	if r.Len() > 0 {
 		s.list = readList(&r)
+	}
+	if r.Len() > 0 {
+		s.strangers = state.ReadIDs(&r)
 	}
 	return s, r.Err()
 }
@@ -157,7 +163,7 @@ func (h *health) own() serverStats {
 		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.latency.median(), zone: cfg.Zone,
 		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping,
 		delay: time.Duration(h.delay.Load()), cannotDial: h.peers.net.CannotDial(h.node.leader()),
-		generation: h.node.newestGeneration(), list: h.list,
+		generation: h.node.newestGeneration(), list: h.list, strangers: h.strangers.list(),
 	}
 }
 
@@ -205,6 +211,9 @@ func (h *health) poll(ctx context.Context) (answers map[string]serverStats, fail
 			s, err := h.probe(ctx, id)
 			if s.cannotDial && h.node.leading() {
 				h.peers.net.Offer(id)
+			}
+			for _, addr := range s.strangers {
+				h.strangers.add(addr)
 			}
 			mu.Lock()
 			defer mu.Unlock()

@@ -35,7 +35,7 @@ type pilot struct {
 	changes   *changer
 	transfers *transferer
 
-	strangers        *strangers
+	rivals           *recent // other ensembles that it has found where a member should be
 	warnedSplitBrain logging.Limit
 
 	mu       sync.Mutex // the loop of one leadership may overlap with the next

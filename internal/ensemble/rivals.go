@@ -19,55 +19,57 @@ import (
 
 // A member that was given no list of the others bootstraps an ensemble of its own if
 // its directory is emptied. It knows no address at which to find the old one, but that
-// one still calls it. So it calls back (D42).
+// one still calls it. So its leader calls back, and hears in the health poll who has
+// called the others (D42).
 //
 // Members of two ensembles get no further than the handshake. The text of the refusal
-// therefore says how large an ensemble is, and whether it lists the caller. Without
-// the latter it may be unrelated, and only have had a member at this address once.
+// therefore says how large an ensemble is, and whether it lists the caller or another
+// member on the caller's side. Without the latter it may be unrelated, and only have had
+// a member at this address once.
 
 const (
-	// maxStrangers bounds how many callers of other ensembles are remembered.
-	maxStrangers = 16
+	// maxRecent bounds how many other ensembles, or callers from them, are remembered.
+	maxRecent = 16
 
-	// strangerTTL is how long after its last call such a caller is called back.
-	strangerTTL = 3 * splitBrainEvery
+	// recentFor is how long they are remembered after they were last seen.
+	recentFor = 3 * splitBrainEvery
 )
 
-// strangers are the members of other ensembles that have called this one.
-type strangers struct {
-	arrived chan struct{} // there is a new one
+// recent is a set that forgets what is not added again.
+type recent struct {
+	arrived chan struct{} // there is a new element
 
-	mu       sync.Mutex           // guards lastCall
-	lastCall map[string]time.Time // by address
+	mu      sync.Mutex // guards addedAt
+	addedAt map[string]time.Time
 }
 
-func newStrangers() *strangers {
-	return &strangers{arrived: make(chan struct{}, 1), lastCall: map[string]time.Time{}}
+func newRecent() *recent {
+	return &recent{arrived: make(chan struct{}, 1), addedAt: map[string]time.Time{}}
 }
 
-func (s *strangers) add(addr string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_, known := s.lastCall[addr]
-	if !known && (len(s.lastCall) >= maxStrangers || !Reachable(addr)) {
+func (r *recent) add(element string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireLocked()
+	_, known := r.addedAt[element]
+	if !known && len(r.addedAt) >= maxRecent {
 		return
 	}
-	s.lastCall[addr] = time.Now()
+	r.addedAt[element] = time.Now()
 	if !known {
-		wait.Signal(s.arrived)
+		wait.Signal(r.arrived)
 	}
 }
 
-func (s *strangers) addrs() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	maps.DeleteFunc(s.lastCall, func(_ string, at time.Time) bool { return time.Since(at) > strangerTTL })
-	return slices.Collect(maps.Keys(s.lastCall))
+func (r *recent) list() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireLocked()
+	return slices.Collect(maps.Keys(r.addedAt))
 }
 
-// bootstrapsAlone reports whether a member with an empty directory asks no other.
-func (c *Config) bootstrapsAlone() bool {
-	return len(c.Join) == 0 && len(c.Peers) <= 1 && c.Discover == nil
+func (r *recent) expireLocked() {
+	maps.DeleteFunc(r.addedAt, func(_ string, at time.Time) bool { return time.Since(at) > recentFor })
 }
 
 // rival is what the refusal of another ensemble's member says of that ensemble.
@@ -89,18 +91,23 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 	if !errors.Is(err, state.ErrClusterMismatch) {
 		return err
 	}
-	if n.cfg.bootstrapsAlone() {
-		p.strangers.add(remote.Addr)
+	if n.cfg.Discover == nil && Reachable(remote.Addr) { // a fleet's addresses pass from one service to the next
+		p.health.strangers.add(remote.Addr)
 	}
 	if n.life.booting() || n.leader() == "" {
 		return err
 	}
 	running := max(len(n.servers())-len(p.health.lastUnreachable()), 1)
 	err = fmt.Errorf("%w%s%d", err, runningText, running)
-	if n.isServer(remote.ID) || slices.ContainsFunc(n.cfg.Peers, func(p Peer) bool { return p.ID == remote.ID }) {
+	if p.lists(remote.ID) || slices.Contains(p.rivals.list(), remote.Cluster) {
 		err = fmt.Errorf("%w%s", err, listsCallerText)
 	}
 	return err
+}
+
+// lists reports whether an id is that of a member, or in Peers.
+func (p *pilot) lists(id string) bool {
+	return p.node.isServer(id) || slices.ContainsFunc(p.node.cfg.Peers, func(peer Peer) bool { return peer.ID == id })
 }
 
 // readRival decodes the error of a call.

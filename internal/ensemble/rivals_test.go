@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk/internal/state"
@@ -30,6 +31,77 @@ func TestEmptiedFounderYieldsToItsEnsemble(t *testing.T) {
 					}
 				}
 			})
+		})
+	}
+}
+
+// joining opens a member that joins through the given addresses, or runs alone.
+func joining(t *testing.T, network *memnet.Network, id string, join ...string) *member {
+	return open(t, plan{Config: Config{ID: id, Join: join, Transport: network.Host(id)}})
+}
+
+func checkYields(t *testing.T, smaller, larger *member) {
+	t.Helper()
+	if err := smaller.Leases.Withheld(); !errors.Is(err, state.ErrClusterMismatch) {
+		t.Errorf("the smaller ensemble: got %v, want %v", err, state.ErrClusterMismatch)
+	}
+	if err := larger.Leases.Withheld(); err != nil {
+		t.Errorf("the larger ensemble: got %v, want it to serve", err)
+	}
+}
+
+// The founder is no longer a member, as after a recovery, but is still in Join.
+func TestEmptiedFounderYieldsToThoseThatJoinedIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		a := joining(t, network, "a")
+		joining(t, network, "b", "a", "founder")
+		time.Sleep(5 * time.Second)
+		a.plan.Join = []string{"founder"}
+		a = a.crash(t, network, 0)
+		time.Sleep(5 * time.Second)
+		founder := joining(t, network, "founder")
+		time.Sleep(splitBrainEvery + 2*time.Second)
+		checkYields(t, founder, a)
+	})
+}
+
+// rivalOfThree puts a new ensemble of two beside a, b and d. Only its follower has
+// an address that they know, that of c. It returns the leader.
+func rivalOfThree(t *testing.T, network *memnet.Network, c *member) *member {
+	joining(t, network, "d", "a")
+	time.Sleep(5 * time.Second)
+	network.Crash("c")
+	c.Close()
+	network.Partition([]string{"c", "founder"})
+	founder := joining(t, network, "founder")
+	joining(t, network, "c", "founder")
+	time.Sleep(5 * time.Second)
+	network.Heal()
+	time.Sleep(2 * splitBrainEvery)
+	return founder
+}
+
+func TestLeaderHearsOfAnEnsembleThatCallsItsFollower(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ context.Context, network *memnet.Network, a, _, c *member) {
+		checkYields(t, rivalOfThree(t, network, c), a)
+	})
+}
+
+// The two look at different times, so either may be the first to see the change.
+func TestEnsembleThatBecomesLargerWaitsForTheOther(t *testing.T) {
+	for delay := time.Duration(0); delay < splitBrainEvery; delay += splitBrainEvery / 2 {
+		inBubble(t, func(t *testing.T, _ context.Context, network *memnet.Network, a, _, c *member) {
+			founder := rivalOfThree(t, network, c)
+			time.Sleep(delay)
+			joining(t, network, "e", "founder")
+			joining(t, network, "f", "founder")
+			for began := time.Now(); time.Since(began) < resumeAfter+2*splitBrainEvery; time.Sleep(100 * time.Millisecond) {
+				if founder.Leases.Withheld() == nil && a.Leases.Withheld() == nil {
+					t.Fatalf("after %v both ensembles give leases, want at most one", time.Since(began))
+				}
+			}
+			checkYields(t, a, founder)
 		})
 	}
 }

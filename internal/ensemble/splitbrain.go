@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Instances that could not discover each other may have bootstrapped two
@@ -23,6 +24,16 @@ import (
 // splitBrainEvery is how often a leader looks for another ensemble.
 const splitBrainEvery = 10 * time.Second
 
+const (
+	// resumeAfter is how long an ensemble goes on yielding once it has become the larger
+	// one. The other grants locks until its next look, which may come two periods later
+	// than this one's last.
+	resumeAfter = 3 * splitBrainEvery
+
+	// callBackAfter gives a caller the time to read that it has reached another ensemble.
+	callBackAfter = 100 * time.Millisecond
+)
+
 const twoEnsembles = "there are two ensembles: stop the members of the one to discard, " +
 	"empty their directories, and start them again"
 
@@ -33,6 +44,7 @@ const whichToKeep = "each has writes that the other lacks, and the smaller one m
 
 // watchSplitBrain looks for other ensembles until the leadership ends.
 func (p *pilot) watchSplitBrain(l *leadership) {
+	outnumberedAt := time.Now() // an earlier leader may have found that just now
 	for {
 		members, sizes := p.probeEnsembles(l)
 		if l.ctx.Err() != nil {
@@ -43,12 +55,16 @@ func (p *pilot) watchSplitBrain(l *leadership) {
 			logSplitBrain(p.node.log, &p.warnedSplitBrain, members)
 			if larger := bootstrap.Largest(members, sizes); larger != p.peers.cluster() {
 				text = fmt.Sprintf("%s; the other one is at %q; %s", twoEnsembles, union(members[larger]), whichToKeep)
+				outnumberedAt = time.Now()
 			}
 		}
-		p.health.setSplitBrain(text)
+		if text != "" || len(members) == 1 || time.Since(outnumberedAt) > resumeAfter {
+			p.health.setSplitBrain(text)
+		}
 		select {
 		case <-time.After(splitBrainEvery):
-		case <-p.strangers.arrived:
+		case <-p.health.strangers.arrived:
+			wait.Sleep(l.ctx, callBackAfter)
 		case <-l.ctx.Done():
 			return
 		}
@@ -84,7 +100,8 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	for _, peer := range cfg.Peers {
 		given = append(given, peer.Addr)
 	}
-	addrs := slices.Concat(given, p.strangers.addrs())
+	given = slices.Concat(given, cfg.Join)
+	addrs := slices.Concat(given, p.health.strangers.list())
 	if cfg.Discover == nil { // which finds a member that has bootstrapped anew, if it runs
 		for _, id := range p.peers.others() {
 			addrs = append(addrs, p.peers.lastAddr(id))
@@ -104,7 +121,11 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 		all.Go(func() {
 			who, err := p.peers.hello(ctx, addr) // it also finds a later generation
 			rival := readRival(err)
-			related := rival.listsCaller || p.node.isServer(who.ID)
+			listed := p.lists(who.ID) || slices.Contains(cfg.Join, addr)
+			if listed && who.Cluster != "" {
+				p.rivals.add(who.Cluster)
+			}
+			related := listed || rival.listsCaller
 			mu.Lock()
 			defer mu.Unlock()
 			if related {

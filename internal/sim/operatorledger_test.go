@@ -104,7 +104,7 @@ func (r *referee) roleChanged(m *machine, info zk.RoleInfo) {
 	generation := info.Term >> 32
 	leader, known := r.site.named(info.Leader), r.recoveries[generation]
 	if known != nil && m == leader && m.dir.generation != generation && !slices.Contains(known.survivors, m.dir) {
-		r.site.t.Log("two recoveries have drawn the same generation, which happens once in 4,096 times")
+		r.site.t.Log("two recoveries that knew different members have drawn the same generation, which is rare")
 		r.abstains = true
 	}
 	m.dir.generation = generation

@@ -168,6 +168,9 @@ func (e *Ensemble) boot(ctx context.Context) error {
 	if err != nil {
 		return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
 	}
+	if fresh {
+		n.notes.forgetLog()
+	}
 	n.lastAtStart, _ = n.store.LastIndex()
 	if fresh && len(n.cfg.Join) == 0 && len(n.cfg.Peers) <= 1 && n.cfg.Discover == nil {
 		if err := b.bootstrapAlone(); err != nil {

@@ -26,43 +26,48 @@ type notes struct {
 }
 
 func newNotes(n *node) notes {
-	named := func(name, owner string) *note {
-		return &note{node: n, name: name, owner: owner, changing: newDiskLock()}
-	}
-	// A note about a log is void beside another one, as in a directory that was
-	// only partly emptied.
-	storage := n.store.StorageID
+	named := func(name string) *note { return &note{node: n, name: name, changing: newDiskLock()} }
 	return notes{
-		met:         named("met", ""), // an instance without a log may get a new storage id at each start
-		unfinished:  named("unfinished", storage),
-		superseded:  named("superseded", storage),
-		leftOut:     named("left-out", storage),
-		outnumbered: named("outnumbered", storage),
+		met:         named("met"),
+		unfinished:  named("unfinished"),
+		superseded:  named("superseded"),
+		leftOut:     named("left-out"),
+		outnumbered: named("outnumbered"),
 	}
+}
+
+func (all notes) aboutLog() []*note {
+	return []*note{all.unfinished, all.superseded, all.leftOut, all.outnumbered}
 }
 
 // loadNotes reads them from the store. Call it before other members can call.
 func (n *node) loadNotes() error {
-	all := n.notes
-	for _, x := range [...]*note{all.met, all.unfinished, all.superseded, all.leftOut, all.outnumbered} {
+	for _, x := range append([]*note{n.notes.met}, n.notes.aboutLog()...) {
 		stored, err := n.store.Note(x.name)
 		if err != nil {
 			err = fmt.Errorf("reading %q: %w", x.name, err)
 			return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
 		}
-		if len(stored) > 0 && stored[0] == x.owner {
-			x.values.Store(new(stored[1:]))
-		}
+		x.values.Store(&stored)
 	}
 	return nil
+}
+
+// forgetLog drops the notes about a log that is gone, as in a directory that was only
+// partly emptied. The storage id would not tell: with Discover, a log of only a first
+// entry gets a new one at each start.
+func (all notes) forgetLog() {
+	for _, x := range all.aboutLog() {
+		x.update(func([]string) []string { return nil })
+	}
 }
 
 // note is a list of strings in the store.
 //
 // Invariant: get returns only what is on disk.
 type note struct {
-	node        *node
-	name, owner string
+	node *node
+	name string
 
 	changing diskLock
 	values   atomic.Pointer[[]string]
@@ -85,7 +90,7 @@ func (x *note) update(change func([]string) []string) (changed bool) {
 	if slices.Equal(values, x.get()) {
 		return false
 	}
-	if err := x.node.store.SetNote(x.name, append([]string{x.owner}, values...)); err != nil {
+	if err := x.node.store.SetNote(x.name, values); err != nil {
 		err = fmt.Errorf("writing %q: %w", x.name, err)
 		x.node.life.fail(&zkerr.Error{Op: "store", Code: state.ErrSystem, Err: err})
 		return false

@@ -7,26 +7,31 @@ import (
 	"testing"
 )
 
-// A directory that is only partly emptied gets a new storage id, and keeps its notes.
-func TestNotesAboutALogBelongToItsStorage(t *testing.T) {
+// Notes outlast a new storage id, which an instance with only a first entry gets at
+// each start. Those about a log end with it.
+func TestNotesLastAsLongAsTheLog(t *testing.T) {
 	m := unstarted(t)
-	if err := m.loadNotes(); err != nil {
-		t.Fatal(err)
-	}
 	want := []string{"7"}
 	for _, x := range []*note{m.notes.met, m.notes.superseded} {
 		x.update(func([]string) []string { return want })
 	}
+	restart := func() notes {
+		n := &node{cfg: m.cfg, store: m.store}
+		n.notes = newNotes(n)
+		if err := n.loadNotes(); err != nil {
+			t.Fatal(err)
+		}
+		return n.notes
+	}
 	m.store.StorageID = "another"
-	restarted := &node{cfg: m.cfg, store: m.store}
-	restarted.notes = newNotes(restarted)
-	if err := restarted.loadNotes(); err != nil {
-		t.Fatal(err)
+	if got := restart().superseded.get(); !slices.Equal(got, want) {
+		t.Errorf("with a new storage id it was left behind by %q, want %q", got, want)
 	}
-	if got := restarted.notes.superseded.get(); got != nil {
-		t.Errorf("the new storage was left behind by %q, want by none", got)
+	restart().forgetLog()
+	if got := restart().superseded.get(); got != nil {
+		t.Errorf("without its log it was left behind by %q, want by none", got)
 	}
-	if got := restarted.notes.met.get(); !slices.Equal(got, want) {
+	if got := restart().met.get(); !slices.Equal(got, want) {
 		t.Errorf("it has met %q, want %q", got, want)
 	}
 }

@@ -64,6 +64,12 @@ func (r *Recoverer) plan(v *survey, q RecoveryRequest) (RecoveryPlan, error) {
 		return RecoveryPlan{}, refusal(state.ErrUnimplemented,
 			"not all members had been upgraded when the quorum was lost: %s", offlineAdvice)
 	}
+	// The others could still finish the bootstrap under another id, and would then
+	// not know that this recovery has left them behind.
+	if r.peers.cluster() == "" {
+		return RecoveryPlan{}, refusal(state.ErrNotMember, "no survivor has seen the bootstrap finish, so they have "+
+			"no data: start the other members, or if those are lost, bootstrap anew with empty directories")
+	}
 	named := slices.DeleteFunc(union(q.Lost), func(id string) bool { return slices.Contains(v.gone, id) })
 	if !slices.Equal(named, v.silent) && (!q.DryRun || len(q.Lost) > 0) {
 		return RecoveryPlan{}, refusal(state.ErrBadArguments,

@@ -55,6 +55,10 @@
 // new quorum from the survivors. Meanwhile members crash, return or are
 // partitioned, and two operators call at once.
 //
+// TestOperatorMistakes bootstraps ensembles, changes their lists and recovers their
+// quorums, for an operator who repeats and abandons steps, empties directories and
+// uses old lists. It checks the holders of a lock and the acknowledged writes.
+//
 // A seed fixes the faults and the work, but not how goroutines interleave, nor
 // raft's own jitter. So a seed is worth running many times. Diagnose a failure
 // from the log and the histories that it saves, in the directory that it names

@@ -25,8 +25,15 @@ var operators = flag.Int("sim.operators", 0, "seeds of TestOperatorMistakes; 0 l
 // procedure, or be followed by a mishap. The referee says what must hold anyway.
 func TestOperatorMistakes(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*operators, testsize.Pick(2, 32)) // four seeds have every style
-	for seed := *first; seed < *first+uint64(n); seed++ {
+	n := cmp.Or(*operators, testsize.Pick(1, 48)) // four seeds have every style
+	var seeds []uint64
+	if *operators == 0 {
+		seeds = append(seeds, 559) // it recovers the quorum of a bootstrap that has not finished
+	}
+	for i := range uint64(n) {
+		seeds = append(seeds, *first+i)
+	}
+	for _, seed := range seeds {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

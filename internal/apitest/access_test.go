@@ -128,6 +128,10 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			_, err := v.Guarded(nil).Set(ctx, p, nil, zk.AnyVersion)
 			return err
 		}},
+		"Session.WithParentACL": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
+			_, err := v.WithParentACL().Set(ctx, p, nil, zk.AnyVersion)
+			return err
+		}},
 		"Session.WithACL": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
 			_, err := v.WithACL(zk.OpenACL()...).Set(ctx, p, nil, zk.AnyVersion)
 			return err

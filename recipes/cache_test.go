@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -594,6 +595,7 @@ func TestCacheOmitsUnreadableZnodes(t *testing.T) {
 // current. This test runs in real time, because it needs parallel goroutines.
 // On a busy machine it has fewer rounds.
 func TestCacheIsConsistentUnderConcurrentWrites(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes for seconds")
 	ctx := t.Context()
 	m, err := zk.Open(ctx, zk.Config{})
 	must(t, err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -74,6 +75,7 @@ func busy(t *testing.T, ctx context.Context, sources []zk.SessionSource, change 
 // Every writer of the same data gets a turn, however far it is from the leader
 // (CNT-L1).
 func TestConcurrentUpdatesAreFair(t *testing.T) {
+	testsize.SkipByDefault(t, "it takes thousands of updates")
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 2*time.Millisecond)
 		_, err := session(t, ctx, c.Member(0)).Create(ctx, "/app", nil, zk.Persistent)

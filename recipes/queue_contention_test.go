@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -23,6 +24,7 @@ type crowd struct {
 // A job wakes one consumer on each member, however many wait. The reads and
 // writes per job are bounded, and nothing is listed.
 func TestQueueCostWithManyConsumers(t *testing.T) {
+	testsize.SkipByDefault(t, "it has many consumers")
 	const items = 40
 	type price struct{ reads, scanned, writes, watches int64 } // for all jobs
 	// cost puts jobs one by one, waits for each to be received and

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -58,6 +59,7 @@ func claimed(t *testing.T, ctx context.Context, m *zk.Member, layout recipes.Lay
 // A receive scans as few entries with many claimed jobs as with none (Q-L3). So
 // claiming all jobs takes linear time.
 func TestQueueClaimedCost(t *testing.T) {
+	testsize.SkipByDefault(t, "it takes thousands of jobs")
 	each(t, func(t *testing.T, layout recipes.Layout, ids bool) {
 		const items = 50
 		cost := func(n int) (claiming, receiving price) {

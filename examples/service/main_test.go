@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 func needsSIGTERM(t *testing.T) {
@@ -22,6 +24,7 @@ func needsSIGTERM(t *testing.T) {
 // Three instances with 1,000 shards are restarted one after the other, and then
 // one is killed. No routed request fails, and no report is made twice.
 func TestRollingRestartLosesNoRequest(t *testing.T) {
+	testsize.SkipByDefault(t, "it restarts real processes under load")
 	needsSIGTERM(t)
 	t.Parallel()
 	f := startFleet(t, 3, false)

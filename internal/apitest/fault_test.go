@@ -1011,6 +1011,7 @@ func TestGoroutinesAreBounded(t *testing.T) {
 // The log is bounded by what is written between two snapshots, however much is
 // written in total (P21).
 func TestLogIsBounded(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes a long log")
 	const each = 10_000
 	bubble(t, 3, zktest.Config{Base: zk.Config{SnapshotBytes: 50 * each}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

@@ -22,6 +22,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/wire"
 	"github.com/zk/zk/zktest"
 )
@@ -40,6 +41,7 @@ type limit struct {
 // The refusal takes no more memory and time than an accepted request, and
 // changes nothing: the next write has the next zxid.
 func TestRequestsOverALimitAreRefusedCheaply(t *testing.T) {
+	testsize.SkipByDefault(t, "it builds very large requests")
 	ctx, m, s := single(t, zk.Config{})
 	doAll(t, ctx, s, node("/v"), node("/acl"))
 	txn := func(ops ...zk.Op) func() error {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -725,6 +726,7 @@ func TestRemoteHasNoListener(t *testing.T) {
 // More callers than a member has room for wait for their turn, even if that takes
 // longer than the session's timeout (RS-10).
 func TestRemoteViewsAndSyncsWaitForRoom(t *testing.T) {
+	testsize.SkipByDefault(t, "it fills the limits of a client")
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := remoteSession(t, ctx, c, "client")
 		c.Network().Latency(10*time.Millisecond, 0)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -29,6 +30,7 @@ func saslList(entries int) []zk.ACL {
 // With the setting a listener has ZooKeeper's limits, and a Session keeps its
 // own. Members without the setting apply the same (DM-136).
 func TestZooKeeperLimitsHoldForListeners(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes very large values")
 	cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) { cfg.ZooKeeperLimits = i == 0 }}
 	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))

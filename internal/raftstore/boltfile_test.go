@@ -115,6 +115,7 @@ func foundIn(t *testing.T, file []byte, page int) (c contents, err error) {
 // (P19, P22). No vote or acknowledged entry is lost, and bbolt never sees what
 // would make it panic.
 func TestBoltBitFlipsAreDetected(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens a file for each flipped bit")
 	everyBit(t, boltFileOf(t, 1024, fillStore))
 	everyBit(t, boltFileOf(t, 1024, fillStore, listFree))
 }
@@ -233,6 +234,7 @@ func (b broken) ReadAt(p []byte, off int64) (int, error) {
 // Whatever file bbolt makes of a long series of operations, the check accepts
 // it.
 func TestCheckBoltIsNotTooStrict(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes many files")
 	dir := t.TempDir()
 	files := 0
 	rapid.Check(t, func(t *rapid.T) {

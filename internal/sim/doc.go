@@ -49,7 +49,7 @@
 // TestLargeFleet makes the same checks on 50 pods that start together, lose their
 // leader and their quorum, grow and shrink. It also counts their dials.
 //
-//	go test ./internal/sim -run LargeFleet -sim.pods 300 -v
+//	ZK_TEST_LONG=1 go test ./internal/sim -run LargeFleet -sim.pods 300 -v
 //
 // TestQuorumRecovery and its neighbours lose a majority of the voters, and form a
 // new quorum from the survivors. Meanwhile members crash, return or are

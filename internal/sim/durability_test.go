@@ -20,6 +20,7 @@ import (
 // members crash, any two of them have every acknowledged write, however long
 // each disk takes (P19, CG-5).
 func TestAcknowledgedWritesSurviveACrashOfAllMembers(t *testing.T) {
+	testsize.SkipByDefault(t, "it crashes dozens of ensembles")
 	const step = 500 * time.Microsecond
 	steps := testsize.Pick(12, 60)
 	disks := [][3]time.Duration{{20 * time.Millisecond, 0, 50 * time.Millisecond}, {50 * time.Millisecond, 3 * time.Millisecond, 3 * time.Millisecond}, {0, 9 * time.Millisecond, 30 * time.Millisecond}}

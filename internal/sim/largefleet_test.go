@@ -35,6 +35,7 @@ func (c countedDials) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // makes the checks of TestOrchestrator. A pod's dials must not grow with the fleet,
 // because each is a TLS handshake.
 func TestLargeFleet(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs many members")
 	t.Parallel()
 	pods := cmp.Or(*largeFleet, testsize.Pick(20, 50))
 	synctest.Test(t, func(t *testing.T) {

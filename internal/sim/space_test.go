@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -98,6 +99,7 @@ func (r spaceRun) lock() {
 // one of them is down for a time. Only one disk is small. No member runs out of
 // space, and deleting makes room again (P21).
 func TestTreeCannotOutgrowTheSmallestDisk(t *testing.T) {
+	testsize.SkipByDefault(t, "it fills the disks")
 	for seed := range uint64(3) {
 		runOnSmallDisks(t, zktest.Config{Seed: seed}, func(r spaceRun) {
 			small := (r.leader + int(seed)) % 3
@@ -255,6 +257,7 @@ func TestLogIsCutOverRestarts(t *testing.T) {
 // the first moment after that. It lapses once that voter has been gone for long
 // (P21).
 func TestSizeLimitHoldsThroughRestarts(t *testing.T) {
+	testsize.SkipByDefault(t, "it fills the tree")
 	for small := range 3 {
 		cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) {
 			if i == small {

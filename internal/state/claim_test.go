@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 func OpClaim(queue string) Op { return Op{Kind: Claim, Path: queue, Data: "me"} }
@@ -227,6 +229,7 @@ func TestClaimIsRefused(t *testing.T) {
 
 // Q-L3
 func TestClaimCostsTheSameBehindABacklog(t *testing.T) {
+	testsize.LongOnly(t, "it builds large backlogs")
 	const backlog = 20_000
 	cost := func(prefix string, n int) float64 {
 		w, id := queueWith(t, NewestFormat)

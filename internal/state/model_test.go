@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 // naive is a slow and obvious model of the tree: whole paths in a map, scanned
@@ -835,6 +837,7 @@ func TestTxnEqualsItsOpsOneByOne(t *testing.T) {
 // A snapshot that is written while the tree changes has the tree of its start,
 // byte for byte.
 func TestSnapshotIgnoresConcurrentWrites(t *testing.T) {
+	testsize.LongOnly(t, "it takes many snapshots of a large tree")
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld()
 		id := w.open()

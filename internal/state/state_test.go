@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 // tester is what a testing.TB and a rapid.T have in common.
@@ -505,6 +507,7 @@ func TestReapIsCheckedAgainWhenApplied(t *testing.T) {
 // One atomic deletion removes at most 100,000 znodes, because it holds the
 // lock. Refusing more is quicker than that.
 func TestDeleteTreeIsBounded(t *testing.T) {
+	testsize.LongOnly(t, "it builds a large tree")
 	w := newWorld()
 	id := w.open()
 	w.must(t, id, OpCreate("/t/d", nil, Parents), OpCreate("/t/e", nil, Persistent))

@@ -26,6 +26,7 @@ import (
 // A tree moves from Apache ZooKeeper to zk and back again, while clients keep
 // writing (MIG-1, MIG-2, MIG-4).
 func TestMigrateCopiesUnderWrites(t *testing.T) {
+	testsize.LongOnly(t, "it writes for as long as a migration takes")
 	t.Parallel()
 	_, ours := serve(t)
 	theirs := ""

@@ -18,6 +18,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
@@ -185,6 +186,7 @@ func TestRateFlagSetsLimiter(t *testing.T) {
 // A rate-limited backup is complete and consistent, despite many writes and
 // broken connections.
 func TestRateLimitedBackupIsConsistent(t *testing.T) {
+	testsize.LongOnly(t, "it writes for as long as a slow backup takes")
 	_, addr := serve(t)
 	between := relay(t, addr)
 	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{addr}})

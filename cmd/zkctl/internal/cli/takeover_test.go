@@ -15,6 +15,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/wire"
 )
@@ -41,6 +42,7 @@ func httpStatus(url string) int {
 // Members have a quorum, but too few of ZooKeeper's files. Every door stays
 // closed, also after a crash (OP-80).
 func TestNoDoorOpensBeforeTheTakeoverIsDone(t *testing.T) {
+	testsize.LongOnly(t, "it waits for a session of ZooKeeper in real time")
 	t.Parallel()
 	addrs := freeAddrs(t, 7)
 	text := fmt.Sprintf("server.1=%s:1\nserver.2=%s:1\nserver.3=%s:1\nreadonlymode.enabled=true\n", addrs[0], addrs[1], addrs[2])

@@ -4,6 +4,7 @@ package manual
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"net/http"
@@ -39,6 +40,26 @@ var situations = map[string]situation{
 	}),
 	"waiting to join: an ensemble already exists": inEnsemble(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startWith(t, ctx, c, "m0", "m1", "m2")
+	}),
+	"an ensemble exists, and its members do not answer": inEnsemble(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		startWith(t, ctx, c, "m0", "m1", "m2")
+		time.Sleep(time.Second) // it meets m0
+		must(t, c.Crash(0))
+	}),
+	"a recovery of the quorum has not finished here": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		must(t, c.Quiesce(ctx))
+		must(t, errors.Join(c.Crash(0), c.Crash(1)))
+		time.Sleep(5 * time.Second) // m2 gives up on its leader
+		// Its promise takes the first write, and it crashes before it has a leader.
+		c.SlowDisk(2, time.Second)
+		var call sync.WaitGroup
+		survivor := c.Member(2)
+		call.Go(func() { survivor.RecoverQuorum(ctx, zk.QuorumOptions{Lost: []string{"m0", "m1"}}) })
+		time.Sleep(1500 * time.Millisecond)
+		must(t, c.Crash(2))
+		call.Wait()
+		c.SlowDisk(2, 0)
+		must(t, c.Restart(ctx, 2))
 	}),
 	"waiting to bootstrap": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startDiscovering(t, ctx, c, func() []string { return []string{"m0", "m1", "m2"} })

@@ -400,6 +400,9 @@ func (n *Net) serveSnapshot(ctx context.Context, s *stream, req []byte) error {
 	for {
 		select {
 		case got := <-done:
+			if errors.Is(got.Error, ErrClosed) { // raft has not responded, and may still be reading
+				return got.Error
+			}
 			if _, err := io.Copy(io.Discard, contents); err != nil { // in case raft left something
 				return err
 			}

@@ -128,7 +128,8 @@ func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed
 		defer close(f.done)
 		defer s.lease.RemoveFeed()
 		defer stop(nil)
-		if f.err = r.run(ctx, first, f.updates); context.Cause(ctx) == errFeedClosed {
+		f.err = r.run(ctx, first, f.updates)
+		if context.Cause(ctx) == errFeedClosed {
 			f.err = &Error{Op: "feed", Path: path, Code: ErrClosed}
 		}
 	}()

@@ -166,7 +166,8 @@ func (f *fsm) applyEffects(l hosted.Locked, zxid Zxid) {
 		f.watches.Fire(st.Changes, zxid)
 		l.NoteChanges(st.Changes)
 	}
-	if clear(st.Changes); cap(st.Changes) > changesKept {
+	clear(st.Changes)
+	if cap(st.Changes) > changesKept {
 		st.Changes = nil
 	}
 	st.Changes = st.Changes[:0]

@@ -137,11 +137,13 @@ func (in *Inspection) member(ctx context.Context, dir string, visit func(*ensemb
 	if lost == nil {
 		parts.Stable = votes
 	}
-	if in.Layout = 2; old != nil {
+	in.Layout = 2
+	if old != nil {
 		in.Layout, parts.Log = 1, old
 	} else {
 		log, err := raftstore.CopySegments(filepath.Join(dir, logName))
-		if parts.Log = log; err != nil {
+		parts.Log = log
+		if err != nil {
 			return errors.Join(append(errs, lost, err, in.newest(snapshots))...)
 		}
 	}
@@ -200,7 +202,8 @@ func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, vis
 	in.Last, _ = s.LastIndex()
 	if votes {
 		who, err := s.Boot("") // counts one more start of the copy
-		if in.Member = who.ID; err != nil {
+		in.Member = who.ID
+		if err != nil {
 			return err
 		}
 		if parts.Snapshots, err = s.GuardSnapshots(parts.Snapshots); err != nil {
@@ -305,7 +308,8 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 	for i, raw := range e.Batch.Requests {
 		one := r
 		q, ok := state.ReadRequest(raw)
-		if one.What = "unknown"; ok {
+		one.What = "unknown"
+		if ok {
 			one.What = [...]string{
 				state.ReqTxn: "txn", state.ReqLocal: "txn", state.ReqNumbered: "txn",
 				state.ReqOpen:  "open session",

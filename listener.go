@@ -186,7 +186,8 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 }
 
 func (c *pendingCall) complete(out state.Outcome, err error) {
-	if c.Error = public(err); err == nil {
+	c.Error = public(err)
+	if err == nil {
 		c.Zxid = out.Zxid
 		if len(out.Steps) > 0 {
 			c.Codes = slices.Grow(c.codes[:0], len(out.Steps))

@@ -482,7 +482,8 @@ func TestStorageFailureIsReturnedAsAnError(t *testing.T) {
 			if err == nil {
 				_, err = s.Create(t.Context(), "/a", nil, Persistent)
 			}
-			if f.mu.Lock(); f.left >= 0 {
+			f.mu.Lock()
+			if f.left >= 0 {
 				more = false
 			}
 			f.mu.Unlock()

@@ -148,7 +148,8 @@ func (o Op) AppendText(b []byte) ([]byte, error) {
 	b = strconv.AppendQuoteToASCII(append(b, ' '), step.Path)
 	switch step.Kind {
 	case state.Create, state.Set, state.Claim:
-		if b = append(b, ' '); step.Null {
+		b = append(b, ' ')
+		if step.Null {
 			b = append(b, "null"...)
 		} else {
 			b = strconv.AppendQuoteToASCII(b, step.Data)

@@ -314,7 +314,8 @@ func subscribe[T any](
 			if now != last && !yield(v, nil) {
 				return
 			}
-			if last = now; !w.awaitEvent(skip) {
+			last = now
+			if !w.awaitEvent(skip) {
 				yield(zero, w.Err())
 				return
 			}

@@ -47,7 +47,8 @@ func writeElements(c *call, status int, root string, list ...element) error {
 			}
 			inner := ""
 			for _, t := range texts {
-				if t = xmlText(t); many {
+				t = xmlText(t)
+				if many {
 					t = "<child>" + t + "</child>"
 				}
 				inner += t
@@ -259,7 +260,8 @@ func gatewayCreate(c *call) error {
 		mode |= zk.Sequential
 	}
 	if c.has("ephemeral") {
-		if mode |= zk.Ephemeral; q.Get("session") == "" {
+		mode |= zk.Ephemeral
+		if q.Get("session") == "" {
 			return badRequest("an ephemeral znode needs the parameter session")
 		}
 	}

@@ -115,7 +115,8 @@ func (s *responseCache) begin(
 func (s *responseCache) end(a *response, keep bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if a.ResponseWriter = nil; keep {
+	a.ResponseWriter = nil
+	if keep {
 		a.until = time.Now().Add(responseTTL)
 		s.given = append(s.given, a)
 		s.bytes += a.size()

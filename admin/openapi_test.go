@@ -66,7 +66,8 @@ func TestOpenAPIListsEveryParameter(t *testing.T) {
 				}
 			}
 			route := strings.ToUpper(method) + " api/v1" + strings.NewReplacer("{path}", "*", "{id}", "*").Replace(path)
-			if slices.Sort(names); !slices.Equal(names, slices.Sorted(slices.Values(parameters[route]))) {
+			slices.Sort(names)
+			if !slices.Equal(names, slices.Sorted(slices.Values(parameters[route]))) {
 				t.Errorf("%s: the file has %v, the handler %v", route, names, parameters[route])
 			}
 		}

@@ -117,7 +117,8 @@ func getRecipes(c *call) error {
 			if !f.matches(ctx, p, match) {
 				continue
 			}
-			if page.Total++; p.path <= after {
+			page.Total++
+			if p.path <= after {
 				continue
 			}
 			if len(page.Recipes) == limit {

@@ -38,7 +38,8 @@ func TestQuorumIsRecoveredOnConfirmation(t *testing.T) {
 		ask(h, "GET", "/readyz", "").wants(t, 503, "")
 
 		done := as[recoveryJSON](t, ask(h, "POST", route, `{"lost":["m1","m0"],"maxTimeoutMs":86400000}`).wants(t, 200, ""))
-		if plan.WaitMs = 86_400_000; fmt.Sprint(done) != fmt.Sprint(plan) {
+		plan.WaitMs = 86_400_000
+		if fmt.Sprint(done) != fmt.Sprint(plan) {
 			t.Errorf("planned %+v, and done %+v", plan, done)
 		}
 		ask(h, "GET", "/api/v1/znodes/kept?consistency=linearizable", "").wants(t, 200, "")

@@ -113,7 +113,8 @@ func TestChildrenArePaged(t *testing.T) {
 	for i := range 1203 {
 		z, err := s.Create(ctx, "/d/n-", []byte("x"), zk.Sequential)
 		must(t, err)
-		if want = append(want, nameOf(z.Path)); i == 7 {
+		want = append(want, nameOf(z.Path))
+		if i == 7 {
 			_, err = s.SetACL(ctx, z.Path, []zk.ACL{{Perm: zk.PermAll, Scheme: "sasl", ID: "alice"}}, zk.AnyVersion)
 			must(t, err)
 		}

@@ -148,7 +148,8 @@ func compare(b *testing.B, workloads []workload, rounds int, systems []*contesta
 		base, medians := 0.0, make([]float64, len(systems))
 		for i, r := range systems {
 			slices.Sort(rates[i])
-			if medians[i] = (rates[i][(rounds-1)/2] + rates[i][rounds/2]) / 2; r.name == "ZooKeeper" {
+			medians[i] = (rates[i][(rounds-1)/2] + rates[i][rounds/2]) / 2
+			if r.name == "ZooKeeper" {
 				base = medians[i]
 			}
 		}

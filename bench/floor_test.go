@@ -69,7 +69,8 @@ func (f *floor) submit(batch []byte, share bool, done chan struct{}) {
 func (f *floor) gather(batch []byte, share bool) {
 	f.gathering.Lock()
 	defer f.gathering.Unlock()
-	if f.origins |= 1 << batch[0]; f.entry == nil {
+	f.origins |= 1 << batch[0]
+	if f.entry == nil {
 		f.entry = batch
 	} else {
 		f.entry = append(f.entry, batch...)

@@ -90,7 +90,8 @@ func BenchmarkIdleClients(b *testing.B) {
 			}
 		})
 	}
-	if opening.Wait(); b.Failed() {
+	opening.Wait()
+	if b.Failed() {
 		return
 	}
 	s, err := client.Session(ctx)
@@ -132,7 +133,8 @@ func BenchmarkClientsThroughCrash(b *testing.B) {
 				}
 			})
 		}
-		if callers.Wait(); b.Failed() {
+		callers.Wait()
+		if b.Failed() {
 			b.FailNow()
 		}
 	}

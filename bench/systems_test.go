@@ -210,7 +210,8 @@ func (s *client) queue(path string) (put, take func() error) {
 			if err != nil {
 				return err
 			}
-			if seen = names; len(names) == 0 {
+			seen = names
+			if len(names) == 0 {
 				if e := <-changed; e.Err != nil {
 					return e.Err
 				}

@@ -96,7 +96,8 @@ func (tx *Tx) awaitTurn(ctx context.Context, t *casTicket) (waited bool, err err
 	}
 	conflicts := 0
 	if !hasWaiters(ctx, tx.session, atomicallyLockDir) {
-		if conflicts = -1; !anyWriterGroup() {
+		conflicts = -1
+		if !anyWriterGroup() {
 			return false, nil
 		}
 	}

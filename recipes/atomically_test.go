@@ -653,7 +653,8 @@ func TestAtomicallyModel(t *testing.T) {
 						}
 					case 1:
 						err = tx.Set(path, []byte(data))
-						if want = zk.ErrNoNode; exists {
+						want = zk.ErrNoNode
+						if exists {
 							want, next[path] = nil, data
 						}
 					case 2:
@@ -669,7 +670,8 @@ func TestAtomicallyModel(t *testing.T) {
 					case 3:
 						var got []byte
 						got, _, err = tx.Get(path)
-						if want = zk.ErrNoNode; exists {
+						want = zk.ErrNoNode
+						if exists {
 							want = nil
 						}
 						if string(got) != next[path] {
@@ -678,7 +680,8 @@ func TestAtomicallyModel(t *testing.T) {
 					case 4:
 						var got []string
 						got, err = tx.Children(path)
-						if want = zk.ErrNoNode; exists {
+						want = zk.ErrNoNode
+						if exists {
 							want = nil
 							if !slices.Equal(got, kids(path)) {
 								t.Errorf("%s has %q, want %q", path, got, kids(path))

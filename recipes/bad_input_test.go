@@ -268,7 +268,8 @@ func TestPersistentStraysAreReported(t *testing.T) {
 		}
 		for _, want := range []int{2, 1} {
 			m, err := q.Receive(ctx)
-			if must(t, err); m.Value != want {
+			must(t, err)
+			if m.Value != want {
 				t.Errorf("received %d, want %d", m.Value, want)
 			}
 			if want == 2 {

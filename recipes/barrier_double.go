@@ -366,7 +366,8 @@ func (b *DoubleBarrier) readState(
 			if path == self || of == 0 || !late && came > of {
 				return nil
 			}
-			if r.others++; r.lowest == "" {
+			r.others++
+			if r.lowest == "" {
 				r.lowest = path
 			}
 			r.highest = path

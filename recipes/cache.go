@@ -432,7 +432,8 @@ func (b *backlog) touch(path string) {
 	if b.paths == nil {
 		b.paths = map[string]struct{}{}
 	}
-	if b.paths[path] = struct{}{}; len(b.paths) > maxBacklog {
+	b.paths[path] = struct{}{}
+	if len(b.paths) > maxBacklog {
 		b.whole, b.paths = true, nil
 	}
 }

@@ -127,7 +127,8 @@ func (r *subtreeReader) descend(list []zk.Znode, siblings []string, depth int) (
 		if z.Path == "" {
 			continue
 		}
-		if list = append(list, z); depth == 1 || z.Stat.NumChildren == 0 {
+		list = append(list, z)
+		if depth == 1 || z.Stat.NumChildren == 0 {
 			continue
 		}
 		var children []string

@@ -181,7 +181,8 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 			end = r.err
 		}
 		c.mu.Lock()
-		if r.done <- end; !r.abandoned {
+		r.done <- end
+		if !r.abandoned {
 			c.inflight--
 		}
 		c.mu.Unlock()
@@ -206,7 +207,8 @@ func applyCalls(calls []*combinedCall, z zk.Znode) (data []byte, write bool, err
 			continue
 		}
 		result := <-r.output
-		if r.err = result.err; result.err != nil || !result.write {
+		r.err = result.err
+		if result.err != nil || !result.write {
 			continue
 		}
 		data, write = result.data, true

@@ -38,7 +38,8 @@ func TestDataInImplicitParentIsNotReaped(t *testing.T) {
 			}
 		}
 		_, next, err := recipes.NewCounter(s, "/orders").Add(ctx, 1)
-		if must(t, err); next != 2001 {
+		must(t, err)
+		if next != 2001 {
 			t.Errorf("the number after 2000 is %d", next)
 		}
 		if st, _, err := s.Exists(ctx, "/maintenance"); err != nil || st.Version != 1 {

@@ -208,7 +208,8 @@ func (t *casTicket) recordWrite() {
 	if t.group == nil {
 		return
 	}
-	if t.group.changed = time.Now(); t.leaves {
+	t.group.changed = time.Now()
+	if t.leaves {
 		t.group.place = nil
 	}
 }

@@ -87,7 +87,8 @@ func TestConcurrentUpdatesAreFair(t *testing.T) {
 				"three members": {source(ctx, c.Member(0)), source(ctx, c.Member(1)), source(ctx, c.Member(2))}, "one member": {source(ctx, one), source(ctx, one), source(ctx, one)},
 			} {
 				n := busy(t, ctx, sources, change)
-				if t.Logf("%s on %s: %v", name, where, n); slices.Min(n) < 5 || slices.Min(n) < slices.Max(n)/3 {
+				t.Logf("%s on %s: %v", name, where, n)
+				if slices.Min(n) < 5 || slices.Min(n) < slices.Max(n)/3 {
 					t.Errorf("%s on %s: %v", name, where, n)
 				}
 			}

@@ -243,7 +243,8 @@ func (c *contender) awaitTurn(
 			r.begin()
 			return r, nil
 		}
-		if r.free(); err != nil {
+		r.free()
+		if err != nil {
 			return nil, c.notAcquired(ctx, err)
 		}
 	}

@@ -310,7 +310,8 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		defer sigterm()
 		go func() {
 			second <- leadsAlone(working, other, func(ctx context.Context, round int) error {
-				if rounds = append(rounds, round); round == 5 {
+				rounds = append(rounds, round)
+				if round == 5 {
 					sigterm()
 				}
 				return ctx.Err()
@@ -327,7 +328,8 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			data, _, err := s.Get(ctx, "/app/rounds")
 			must(t, err)
 			n, err := strconv.Atoi(string(data))
-			if must(t, err); n < 5 {
+			must(t, err)
+			if n < 5 {
 				t.Fatalf("it has gone back to %d", n)
 			}
 			return n > 5
@@ -768,7 +770,8 @@ func runNightly(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 	stopped := make(chan error, 1)
 	go func() {
 		stopped <- nightly(running, c.Member(0), zone, func(_ context.Context, due time.Time) error {
-			if stop(); due.UTC().Format("15:04") != "01:30" {
+			stop()
+			if due.UTC().Format("15:04") != "01:30" {
 				t.Errorf("the tick is %v", due)
 			}
 			return nil

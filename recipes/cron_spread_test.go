@@ -161,7 +161,8 @@ func TestCronTakeover(t *testing.T) {
 				l := weakLeader(t, ctx, sc.s[1], c.value)
 				defer l.Close()
 				defer jobs.start(0, cron)()
-				if time.Sleep(cronPeriod); l.Valid() == c.deposed {
+				time.Sleep(cronPeriod)
+				if l.Valid() == c.deposed {
 					t.Errorf("its leadership: %v", l.Err())
 				}
 			})
@@ -179,7 +180,8 @@ func TestCronProbation(t *testing.T) {
 		c.ClientNetwork().Isolate(zktest.Name(0))
 		l := weakLeader(t, ctx, c.Member(0), lowestRank)
 		c.ClientNetwork().Heal()
-		if time.Sleep(4 * time.Minute); !l.Valid() {
+		time.Sleep(4 * time.Minute)
+		if !l.Valid() {
 			t.Error("it has taken the job back at once")
 		}
 		soon(t, "it never takes the job back", l.Lost())

@@ -366,7 +366,8 @@ func TestCronNewScheduleKeepsDueTick(t *testing.T) {
 				defer jobs.start(0, cron)()
 				for _, want := range c.want {
 					run := jobs.next()
-					if run.result <- nil; run.Time.Format("15:04") != want || run.Time.Day() != old.Next.Day() {
+					run.result <- nil
+					if run.Time.Format("15:04") != want || run.Time.Day() != old.Next.Day() {
 						t.Errorf("tick %v, want %s", run.Time, want)
 					}
 				}
@@ -415,7 +416,8 @@ func TestCronScheduleEnds(t *testing.T) {
 			t.Errorf("%+v", st)
 		}
 		time.Sleep(cronPeriod)
-		if wants(t, stop(), context.Canceled); len(jobs.runs) > 0 {
+		wants(t, stop(), context.Canceled)
+		if len(jobs.runs) > 0 {
 			t.Error("it ran again")
 		}
 	})

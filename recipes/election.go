@@ -193,7 +193,8 @@ func (e *Election) runTerm(
 	rest := minTerm
 	began := time.Now()
 	lost, err := l.serve(ctx, func(under context.Context) error { return lead(under, l) })
-	if rest -= time.Since(began); e.Rest > 0 {
+	rest -= time.Since(began)
+	if e.Rest > 0 {
 		rest = e.Rest + jitter(e.Rest/2+1)
 	}
 	switch {

@@ -188,8 +188,10 @@ func TestLeaderQueryDuringChurn(t *testing.T) {
 			e := recipes.NewElection(s, "/e")
 			for range 300 {
 				who, err := e.Leader(ctx)
-				if asked++; err == nil {
-					if led++; who.Token == 0 || who.Session == 0 {
+				asked++
+				if err == nil {
+					led++
+					if who.Token == 0 || who.Session == 0 {
 						t.Errorf("leader is %+v", who)
 					}
 				} else { // PEER-38

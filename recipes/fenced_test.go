@@ -89,7 +89,8 @@ func TestFencedWriteDetectsLoss(t *testing.T) {
 		}
 		must(t, far.Sync(ctx))
 		n, err := recipes.NewCounter(far, "/n").Get(ctx)
-		if must(t, err); n != written {
+		must(t, err)
+		if n != written {
 			t.Errorf("%d were counted, and %d are there", written, n)
 		}
 	})
@@ -158,7 +159,8 @@ func TestFencedWorkStopsAfterLoss(t *testing.T) {
 		wants(t, soon(t, "they work without the grant", done), recipes.ErrLost)
 		for want := range 2 {
 			item, err := recipes.NewQueue[int](source(ctx, c.Member(2)), "/q").Take(ctx)
-			if must(t, err); item != want+1 {
+			must(t, err)
+			if item != want+1 {
 				t.Errorf("received %d", item)
 			}
 		}

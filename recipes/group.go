@@ -69,7 +69,8 @@ func (g *Group) name(id string, data []byte) (string, []byte, error) {
 		}
 		name, data = strings.ReplaceAll(newUUID(), "-", "")+partyMark, []byte(id)
 	case Shallow:
-		if name = strings.ReplaceAll(newUUID(), "-", "") + "-" + id; data == nil {
+		name = strings.ReplaceAll(newUUID(), "-", "") + "-" + id
+		if data == nil {
 			data = []byte(id)
 		}
 	default:

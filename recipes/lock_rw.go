@@ -223,7 +223,8 @@ func (l *RWLock) Contenders(ctx context.Context) ([]Contender, error) {
 		if i > 0 && !readKind.contends(base(list[i].Path)) {
 			break
 		}
-		if list[i].Holding = true; writeKind.contends(base(list[i].Path)) {
+		list[i].Holding = true
+		if writeKind.contends(base(list[i].Path)) {
 			break
 		}
 	}

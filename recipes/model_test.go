@@ -191,7 +191,8 @@ func TestModelReactions(t *testing.T) {
 		}
 		cancel()
 		err = soon(t, "it waits", done)
-		if wants(t, err, context.Canceled); !zk.MaybeApplied(err) { // PEER-10
+		wants(t, err, context.Canceled)
+		if !zk.MaybeApplied(err) { // PEER-10
 			t.Errorf("%v: it may be written", err)
 		}
 		healCluster(c)

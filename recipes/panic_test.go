@@ -36,7 +36,8 @@ func TestWorkPanicIsAFailedAttempt(t *testing.T) {
 				got := workUntil(t, ctx, dead, 1, func(ctx context.Context) error {
 					retry := recipes.Retry[string]{Times: 3, Failed: dead}
 					return jobs.Work(ctx, 1, retry, func(ctx context.Context, m *textMessage) error {
-						if runs[m.Value]++; m.Value == "poison" {
+						runs[m.Value]++
+						if m.Value == "poison" {
 							return bug()
 						}
 						return nil

@@ -68,7 +68,8 @@ func (b *balancer) setMembers(members []Member) {
 	}
 	if twin := b.roster.oldestTwin(); twin != b.twin {
 		b.twinStays.Stop()
-		if b.twin = twin; twin != 0 {
+		b.twin = twin
+		if twin != 0 {
 			b.twinStays.Reset(b.twinTimeout)
 		}
 	}

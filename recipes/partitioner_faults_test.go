@@ -57,7 +57,8 @@ func (w *shardWorld) seat(s *zk.Session, id string) *recipes.Presence {
 // owns checks how many shards p has after a while.
 func (w *shardWorld) owns(p *recipes.Partitioner, after time.Duration, want int) {
 	w.t.Helper()
-	if time.Sleep(after); len(p.Owned()) != want {
+	time.Sleep(after)
+	if len(p.Owned()) != want {
 		w.t.Errorf("%s owns %q, want %d shards", p.ID, p.Owned(), want)
 	}
 }
@@ -95,7 +96,8 @@ func TestPartitionerSlowShardDelaysOnlyItself(t *testing.T) {
 				})
 				defer runShards(t, ctx, b, keepItem)()
 				w.owns(a, 2*time.Second, len(mine))
-				if close(fail); how == "shutdown" {
+				close(fail)
+				if how == "shutdown" {
 					shutdown()
 				}
 				w.owns(b, 1200*time.Millisecond, 11)
@@ -134,7 +136,8 @@ func TestPartitionerAssignsWhileAnInstanceFlaps(t *testing.T) {
 							id = fmt.Sprint("c", n)
 						}
 						seat := w.seat(s, id)
-						if time.Sleep(flap.up); flap.crashes {
+						time.Sleep(flap.up)
+						if flap.crashes {
 							flapping.Go(func() { time.Sleep(shardTimeout); seat.Close() })
 						} else {
 							seat.Close()
@@ -229,7 +232,8 @@ func TestPartitionerRouteAwaitsALateAnswer(t *testing.T) {
 				defer stop()
 				var kept context.Context
 				must(t, b.Route(ctx, key, func(sending context.Context, _ recipes.Owner) error {
-					switch kept = sending; how {
+					kept = sending
+					switch how {
 					case "handover":
 						defer runShards(t, ctx, b, keepItem)()
 						time.Sleep(10 * time.Second)
@@ -271,11 +275,13 @@ func TestPartitionerLogsAStuckHandover(t *testing.T) {
 					own = keepItem
 				}
 				defer runShards(t, ctx, a, own)()
-				if w.owns(a, time.Minute, 12); what == "Do" {
+				w.owns(a, time.Minute, 12)
+				if what == "Do" {
 					go a.Do(ctx, moving[0], hang)
 				}
 				defer runShards(t, ctx, b, keepItem)()
-				if time.Sleep(shardTimeout); w.log.has("shard=") {
+				time.Sleep(shardTimeout)
+				if w.log.has("shard=") {
 					t.Error("it warns early")
 				}
 				w.owns(b, 3*shardTimeout, len(moving)-1)
@@ -315,7 +321,8 @@ func TestPartitionerRetriesAFailingShard(t *testing.T) {
 						others.Add(1)
 						return nil
 					}
-					if attempts.Add(1); mended.Load() {
+					attempts.Add(1)
+					if mended.Load() {
 						select {
 						case <-relapse:
 						case <-ctx.Done(): // failing at the shutdown does not fail Run either
@@ -366,11 +373,13 @@ func TestPartitionerWarnsOfASharedID(t *testing.T) {
 		defer runShards(t, ctx, w.instance("a"), keepItem)()
 		time.Sleep(shardTimeout)
 		must(t, crashed.Close())
-		if time.Sleep(time.Minute); w.log.has("share an id") {
+		time.Sleep(time.Minute)
+		if w.log.has("share an id") {
 			t.Error("it warns after a crash")
 		}
 		defer runShards(t, ctx, w.instance("a"), keepItem)()
-		if time.Sleep(2*shardTimeout + time.Second); !w.log.has("share an id") || !w.log.has("id=a") {
+		time.Sleep(2*shardTimeout + time.Second)
+		if !w.log.has("share an id") || !w.log.has("id=a") {
 			t.Error("it does not warn")
 		}
 	})

@@ -66,7 +66,8 @@ func warnIfStuck(log *slog.Logger, item string, limit time.Duration) (ended func
 		log.Warn("shard's handover is stuck: its function or a call of Do has not returned", "shard", item)
 	})
 	return func() {
-		if stop(); warned {
+		stop()
+		if warned {
 			log.Info("shard's handover has ended", "shard", item, "took", time.Since(began))
 		}
 	}

@@ -42,7 +42,8 @@ func (r *roster) observe(members []Member, now time.Time) {
 	for _, m := range members {
 		newest[m.ID] = m.Token
 	}
-	if r.members = members; r.stays == nil {
+	r.members = members
+	if r.stays == nil {
 		r.stays = map[string]*stay{}
 		for id, token := range newest {
 			// It may have been here for long, so this stay will not count as short.

@@ -67,7 +67,8 @@ func TestPartitionerKeys(t *testing.T) {
 		for i := range 5500 {
 			key := fmt.Sprint("user-", i)
 			before, after := ownerOf(t, ctx, ten, key).Item, ownerOf(t, ctx, eleven, key).Item
-			if keys[after]++; before != after && after != "shard-10" {
+			keys[after]++
+			if before != after && after != "shard-10" {
 				t.Fatalf("%s has moved from %s to %s", key, before, after)
 			}
 		}
@@ -148,7 +149,8 @@ func TestPartitionerDo(t *testing.T) {
 					}
 				case "lost":
 					must(t, sc.s[0].DeleteTree(ctx, "/shards/locks"))
-					if synctest.Wait(); request.Err() == nil {
+					synctest.Wait()
+					if request.Err() == nil {
 						t.Error("the call continues without the lock")
 					}
 					want = recipes.ErrLost
@@ -215,7 +217,8 @@ func TestPartitionerRollingRestart(t *testing.T) {
 						p, _ := members.Load(o.Addr)
 						return p.(*recipes.Partitioner).Do(ctx, key, serve)
 					})
-					if cancel(); err != nil {
+					cancel()
+					if err != nil {
 						t.Errorf("%s: %v", key, err)
 						return
 					}
@@ -261,7 +264,8 @@ func TestPartitionerSetItems(t *testing.T) {
 		time.Sleep(500 * time.Millisecond) // less than Quiet
 		must(t, b.SetItems(itemNames(15)[5:]))
 		await(itemNames(15)[5:])
-		if time.Sleep(3 * time.Second); starts.Load() != 15 {
+		time.Sleep(3 * time.Second)
+		if starts.Load() != 15 {
 			t.Errorf("%d starts for 15 items", starts.Load())
 		}
 		for n := 16; !slices.Contains(owned(), "shard-15"); n++ {

@@ -25,7 +25,8 @@ func TestRouteContextsOutliveTheirRequests(t *testing.T) {
 
 		third, _ := routes.context(parent, successor)
 		gone := errors.New("gone")
-		if cancel(gone); context.Cause(first) != gone || third.Err() != nil {
+		cancel(gone)
+		if context.Cause(first) != gone || third.Err() != nil {
 			t.Errorf("the departed owner's request has %v, and its successor's %v", context.Cause(first), third.Err())
 		}
 

@@ -96,7 +96,8 @@ func (f *workers) repeat(ctx context.Context, item string) error {
 		switch {
 		case err == nil:
 			began := time.Now()
-			if err = f.hold(ctx, item, h); time.Since(began) >= healthyRun {
+			err = f.hold(ctx, item, h)
+			if time.Since(began) >= healthyRun {
 				failures = 0
 			}
 		case ctx.Err() != nil:
@@ -149,7 +150,8 @@ func runAfter(ctx context.Context, d time.Duration, fn func(ctx context.Context)
 		fn(ctx)
 	})
 	return func() {
-		if cancel(); !t.Stop() {
+		cancel()
+		if !t.Stop() {
 			<-done
 		}
 	}

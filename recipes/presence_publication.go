@@ -104,7 +104,8 @@ func (p *publication) runSession(s *zk.Session) error {
 		if err != nil {
 			return err
 		}
-		if attempt++; !refused {
+		attempt++
+		if !refused {
 			attempt = 0
 		}
 	}
@@ -214,7 +215,8 @@ func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup)
 		// at once.
 		age := min(s.Now().Sub(st.Mtime), time.Since(p.began))
 		// If another process wrote last, let it renew first.
-		if w.after = p.ttl/3 - max(age, 0); st.Mzxid != p.written {
+		w.after = p.ttl/3 - max(age, 0)
+		if st.Mzxid != p.written {
 			w.after += jitter(p.ttl / 6)
 		}
 		stale = stale || w.after <= 0
@@ -284,7 +286,8 @@ func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ..
 	if p.pending == req {
 		p.pending = nil
 	}
-	if req.err = err; err == nil {
+	req.err = err
+	if err == nil {
 		p.data = req.data
 	}
 	close(req.done)
@@ -302,7 +305,8 @@ func (p *publication) setPublished(there bool) {
 	if there == p.published {
 		return
 	}
-	if p.published = there; !p.everPublished {
+	p.published = there
+	if !p.everPublished {
 		p.everPublished = true
 		close(p.first)
 	}
@@ -385,7 +389,8 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 			if p.wasPublished() {
 				return nil
 			}
-			if <-p.done; mine {
+			<-p.done
+			if mine {
 				return p.lastError()
 			} // its starter may have given up, so start another
 		case <-ctx.Done():

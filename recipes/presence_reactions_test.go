@@ -135,7 +135,8 @@ var presenceReactions = []struct {
 			began := time.Now()
 			err := p.start(some)
 			cancel()
-			if outcomes[err == nil]++; err == nil {
+			outcomes[err == nil]++
+			if err == nil {
 				must(t, p.stop(ctx))
 			} else {
 				wants(t, err, context.DeadlineExceeded)   // PEER-10

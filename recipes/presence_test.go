@@ -657,7 +657,8 @@ func TestLongWaitsAreLogged(t *testing.T) {
 		must(t, recipes.NewBarrier(source(ctx, c.Member(0)), "/services").Wait(some))
 		_, err := session(t, ctx, c.Member(0)).Create(ctx, "/services/web", nil, zk.Persistent|zk.Parents)
 		must(t, err)
-		if wants(t, recipes.NewBarrier(source(ctx, c.Member(0)), "/services").Wait(some), context.DeadlineExceeded); !log.has("path=/services") {
+		wants(t, recipes.NewBarrier(source(ctx, c.Member(0)), "/services").Wait(some), context.DeadlineExceeded)
+		if !log.has("path=/services") {
 			t.Error("it waits at the parent of others without a word")
 		}
 		in, err := recipes.NewRegistry[int](source(ctx, c.Member(0)), "/services").Register(ctx, recipes.Instance[int]{Name: "web", ID: "1"})

@@ -224,7 +224,8 @@ func (m *Message[T]) loadAndWatch(ctx context.Context, claim contender) (r *gran
 		load()
 	}
 	r, err = watchContender(ctx, claim)
-	if loading.Wait(); err == nil && unread != nil {
+	loading.Wait()
+	if err == nil && unread != nil {
 		r.free()
 		return nil, unread
 	}

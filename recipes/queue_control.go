@@ -75,7 +75,8 @@ func (q *Queue[T]) changeControls(ctx context.Context, op string, edit func(*con
 				return preferContextError(ctx, err)
 			}
 			c, _ := parseControls(z) // what is not understood is a pause, which this can end
-			switch edit(&c); {
+			edit(&c)
+			switch {
 			case c != controls{}:
 				_, err = replace(ctx, s, z, c.encode())
 			case z.Stat.Czxid != 0:

@@ -36,7 +36,8 @@ func TestOrderKeyHoldsThroughRetries(t *testing.T) {
 				func(_ context.Context, m *textMessage) error {
 					note(m, "("+m.Value[1:])
 					time.Sleep(10 * time.Millisecond)
-					if note(m, ")"); m.Value == "a2" && m.Deliveries() < 3 {
+					note(m, ")")
+					if m.Value == "a2" && m.Deliveries() < 3 {
 						return errors.New("not yet")
 					}
 					return nil
@@ -194,7 +195,8 @@ func TestJobTimesOut(t *testing.T) {
 			return jobs.Work(ctx, 1, recipes.Retry[string]{Times: 2, Failed: dead, Timeout: 3 * time.Second},
 				func(ctx context.Context, _ *textMessage) error {
 					began := time.Now()
-					if <-ctx.Done(); time.Since(began) != 3*time.Second {
+					<-ctx.Done()
+					if time.Since(began) != 3*time.Second {
 						t.Errorf("canceled after %v", time.Since(began))
 					}
 					return ctx.Err()
@@ -220,7 +222,8 @@ func TestJobsFinishWithinGrace(t *testing.T) {
 		soon(t, "one", began)
 		soon(t, "two", began)
 		stopping := time.Now()
-		if stop(); time.Since(stopping).Truncate(time.Second) != 5*time.Second || len(began) > 0 {
+		stop()
+		if time.Since(stopping).Truncate(time.Second) != 5*time.Second || len(began) > 0 {
 			t.Errorf("it stops after %v, and has started %d more", time.Since(stopping), len(began))
 		}
 		if left := listJobs(t, ctx, jobs); len(left) != 2 || left[0].Value != "1h" || left[0].Attempts != 0 || left[0].Claimed {
@@ -238,7 +241,8 @@ func TestRetriesHaveJitter(t *testing.T) {
 		seconds := map[time.Duration]bool{}
 		for _, job := range listJobs(t, ctx, jobs) {
 			delay := job.Due.Sub(job.Created).Round(time.Second)
-			if seconds[delay] = true; delay < 1000*time.Second || delay > 1100*time.Second {
+			seconds[delay] = true
+			if delay < 1000*time.Second || delay > 1100*time.Second {
 				t.Errorf("a delay of %v", delay)
 			}
 		}

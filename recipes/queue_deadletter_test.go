@@ -127,10 +127,12 @@ func TestWorkShutdownIsNoAttempt(t *testing.T) {
 		for range 4 {
 			some, stop := context.WithCancel(ctx)
 			jobs.Work(some, 1, retry, func(ctx context.Context, m *textMessage) error {
-				if deliveries = append(deliveries, m.Deliveries()); m.Deliveries() == 3 {
+				deliveries = append(deliveries, m.Deliveries())
+				if m.Deliveries() == 3 {
 					return errors.New("no")
 				}
-				if stop(); m.Deliveries()%2 == 0 {
+				stop()
+				if m.Deliveries()%2 == 0 {
 					return errors.New("signal: killed")
 				}
 				return ctx.Err()
@@ -230,11 +232,13 @@ func TestDeadLettersKeepTheirBytes(t *testing.T) {
 		}
 		var back []string
 		for _, job := range listJobs(t, ctx, jobs) {
-			if back = append(back, string(job.Data)); job.Attempts != 0 || job.Error != "" {
+			back = append(back, string(job.Data))
+			if job.Attempts != 0 || job.Error != "" {
 				t.Errorf("%+v", job)
 			}
 		}
-		if slices.Sort(back); !slices.Equal(back, slices.Sorted(slices.Values(stored))) {
+		slices.Sort(back)
+		if !slices.Equal(back, slices.Sorted(slices.Values(stored))) {
 			t.Errorf("redriven: %q", back)
 		}
 		wantNoRecords(t, ctx, c.Member(0))
@@ -308,7 +312,8 @@ func TestRedriveConcurrently(t *testing.T) {
 		for _, s := range sc.s {
 			all.Go(func() {
 				n, err := recipes.NewQueue[string](s, dead.Path).Redrive(ctx, nil)
-				if moved.Add(int64(n)); err != nil {
+				moved.Add(int64(n))
+				if err != nil {
 					t.Error(err)
 				}
 			})
@@ -352,7 +357,8 @@ func TestRedriveAndDeleteErrors(t *testing.T) {
 		}
 		must(t, dead.Delete(ctx, got[1].Name))
 		n, err := dead.Redrive(ctx, nil)
-		if wants(t, err, recipes.ErrMismatch); n != 1 {
+		wants(t, err, recipes.ErrMismatch)
+		if n != 1 {
 			t.Errorf("%d redriven past the job without a source", n)
 		}
 		if n, err = dead.Redrive(ctx, jobs, got[0].Name); n != 1 || err != nil || len(listJobs(t, ctx, jobs)) != 2 {
@@ -426,7 +432,8 @@ func TestDeadLetterQueueIsFull(t *testing.T) {
 			})
 		})
 		got := listJobs(t, ctx, dead)[0]
-		if wantDeadLetter(t, got, `"a"`, "é", 1); len(got.Error) != 4096 {
+		wantDeadLetter(t, got, `"a"`, "é", 1)
+		if len(got.Error) != 4096 {
 			t.Errorf("the error has %d bytes", len(got.Error))
 		}
 	})
@@ -451,7 +458,8 @@ func TestEnqueueDeduplicates(t *testing.T) {
 					}
 				})
 			}
-			if all.Wait(); added.Load() != want {
+			all.Wait()
+			if added.Load() != want {
 				t.Fatalf("added %d times, want %d", added.Load(), want)
 			}
 			for range want {
@@ -508,7 +516,8 @@ func TestQueueStats(t *testing.T) {
 		must(t, jobs.PutPriority(ctx, "next", 0))
 		time.Sleep(time.Second)
 		st, err := jobs.Stats(ctx)
-		if st.Age = st.Age.Round(time.Second); st != (recipes.QueueStats{Jobs: 4, Claimed: 1, Age: 3 * time.Second}) || err != nil {
+		st.Age = st.Age.Round(time.Second)
+		if st != (recipes.QueueStats{Jobs: 4, Claimed: 1, Age: 3 * time.Second}) || err != nil {
 			t.Errorf("%+v, %v", st, err)
 		}
 		all := listJobs(t, ctx, jobs)

@@ -154,7 +154,8 @@ func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free fu
 			if !there || sooner && !free(e) {
 				continue
 			}
-			if h.skip.recordChange(e.name, true); sooner {
+			h.skip.recordChange(e.name, true)
+			if sooner {
 				best = e
 			}
 			return best, nil

@@ -112,7 +112,8 @@ func FuzzParseEntry(f *testing.F) {
 			t.Fatalf("%q: %d", name, seq)
 		}
 		again, ok := parseEntry(fmt.Sprintf("%s%010d", lo, e.seq))
-		if again.name = name; !ok || again != e {
+		again.name = name
+		if !ok || again != e {
 			t.Fatalf("%q: %+v, then %+v", name, e, again)
 		}
 	})

@@ -179,7 +179,8 @@ func TestWaitingConsumerKeepsOrder(t *testing.T) {
 		ch := receiving(ctx, q)
 		must(t, s.Close())
 		r := soon(t, "it waits forever", ch)
-		if wants(t, r.err, zk.ErrClosed); r.m != nil { // PEER-51
+		wants(t, r.err, zk.ErrClosed)
+		if r.m != nil { // PEER-51
 			t.Error(r.m.Value)
 		}
 		ch = receiving(ctx, newQueue(source(ctx, c.Member(2))))

@@ -129,7 +129,8 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 			if noNode(err) {
 				return true
 			}
-			if failed = err; err != nil {
+			failed = err
+			if err != nil {
 				return false
 			}
 			for i, item := range z.items {
@@ -157,7 +158,8 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	}
 	job = Job[T]{Name: e.name, Status: JobWaiting, Created: z.Stat.Ctime, Attempts: attemptsOf(z.Stat)}
 	key, id := e.keyAndID()
-	if job.OrderKey, job.ID = unescape(key), unescape(id); q.isKazoo() {
+	job.OrderKey, job.ID = unescape(key), unescape(id)
+	if q.isKazoo() {
 		job.Priority = e.prio - defaultPriority
 	}
 	if z.record != nil {
@@ -258,7 +260,8 @@ func (q *Queue[T]) age(ctx context.Context, s *zk.Session) (age time.Duration, e
 			return false
 		}
 		st, found, readErr := s.Exists(ctx, q.entryPath(e))
-		if failed = errors.Join(failed, err, readErr); found {
+		failed = errors.Join(failed, err, readErr)
+		if found {
 			age = max(age, min(now.Sub(st.Ctime), now.Sub(time.UnixMilli(e.due))))
 		}
 		return found || failed != nil

@@ -125,13 +125,15 @@ func (m *Message[T]) end(ctx context.Context, end outcome, next bool, steps ...z
 			r.free()
 		}
 		late.err = err
-		if close(late.done); err == nil && next {
+		close(late.done)
+		if err == nil && next {
 			m.queue.discard(ticketOf(r.s, results))
 		}
 	}, append(own, steps...)...)
 	switch {
 	case err == nil:
-		if r.free(); next {
+		r.free()
+		if next {
 			return ticketOf(r.s, results), nil
 		}
 		return ticket{}, nil

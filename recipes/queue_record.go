@@ -53,7 +53,8 @@ func (q *Queue[T]) readRecord(ctx context.Context, s *zk.Session, id string, opt
 	if err != nil || z.Stat.Czxid == 0 {
 		return nil, preferContextError(ctx, err)
 	}
-	if r.stat = z.Stat; json.Unmarshal([]byte(z.Data), r) != nil || r.Keep < time.Millisecond || r.Keep > maxKeyWindow {
+	r.stat = z.Stat
+	if json.Unmarshal([]byte(z.Data), r) != nil || r.Keep < time.Millisecond || r.Keep > maxKeyWindow {
 		r.Keep = 0
 	}
 	return r, nil

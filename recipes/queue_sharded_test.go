@@ -186,7 +186,8 @@ func TestShardedQueueSharesPathWithCurator(t *testing.T) {
 		for len(got) < 4 {
 			r := soon(t, "nothing received", receiving(ctx, q))
 			if damaged, ok := errors.AsType[*recipes.DecodeError](r.err); ok { // Q-S7
-				if reports++; damaged.Path != bad.Path || damaged.Zxid != bad.Stat.Mzxid {
+				reports++
+				if damaged.Path != bad.Path || damaged.Zxid != bad.Stat.Mzxid {
 					t.Errorf("%+v", damaged)
 				}
 				continue
@@ -195,7 +196,8 @@ func TestShardedQueueSharesPathWithCurator(t *testing.T) {
 			got = append(got, r.m.Value)
 			must(t, r.m.Ack(ctx))
 		}
-		if slices.Sort(got); !slices.Equal(got, []int{0, 1, 2, 3}) || reports > 1 {
+		slices.Sort(got)
+		if !slices.Equal(got, []int{0, 1, 2, 3}) || reports > 1 {
 			t.Errorf("%v, %d reports", got, reports)
 		}
 		// No child of the directory is a lock: Curator would take it for a shard.

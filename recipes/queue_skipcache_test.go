@@ -48,7 +48,8 @@ func claimed(t *testing.T, ctx context.Context, m *zk.Member, layout recipes.Lay
 	}
 	for i := range n {
 		msg, err := q.Receive(ctx)
-		if must(t, err); msg.Value != i {
+		must(t, err)
+		if msg.Value != i {
 			t.Fatalf("%d instead of %d", msg.Value, i)
 		}
 		theirs = append(theirs, msg)
@@ -109,7 +110,8 @@ func TestQueueClaimedOrder(t *testing.T) {
 				must(t, c.Quiesce(ctx))
 				for _, want := range want {
 					m, err := q.Receive(ctx)
-					if must(t, err); m.Value != want {
+					must(t, err)
+					if m.Value != want {
 						t.Fatalf("received %d, want %d", m.Value, want)
 					}
 					must(t, m.Ack(ctx))
@@ -129,7 +131,8 @@ func TestQueueClaimedOrder(t *testing.T) {
 				receives(-1)
 			}
 			m, err := q.Receive(ctx) // which is released here
-			if must(t, err); m.Value != 200 {
+			must(t, err)
+			if m.Value != 200 {
 				t.Fatalf("received %d", m.Value)
 			}
 			must(t, m.Release(ctx))

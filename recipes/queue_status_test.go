@@ -148,7 +148,8 @@ func TestCancelStopsARunningJob(t *testing.T) {
 		enqueue(t, ctx, jobs, "second", recipes.EnqueueOptions{OrderKey: "k"}, true)
 		began, causes, finish := make(chan string, 3), make(chan error, 1), make(chan struct{})
 		defer startWork(t, ctx, jobs, 2, recipes.Retry[string]{Times: 1, Failed: dead}, func(ctx context.Context, m *textMessage) error {
-			if began <- m.Value; m.Value == "first" {
+			began <- m.Value
+			if m.Value == "first" {
 				<-ctx.Done()
 				causes <- context.Cause(ctx)
 				<-finish

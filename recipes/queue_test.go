@@ -306,7 +306,8 @@ func queueBounded(t *testing.T, ctx context.Context, c *zktest.Cluster, layout r
 	each := testsize.Pick(5, 20)
 	most := 0
 	end := counter(t, ctx, session(t, ctx, c.Member(0)), dir, func(n int, ev zk.Event) {
-		if most = max(most, n); n > limit { // Q-S5
+		most = max(most, n)
+		if n > limit { // Q-S5
 			t.Errorf("zxid %v: %d entries", ev.Zxid, n)
 		}
 	})
@@ -558,7 +559,8 @@ func TestQueueDecodeError(t *testing.T) {
 			decode, ok := errors.AsType[*recipes.DecodeError](err)
 			switch {
 			case ok: // Q-S7
-				if bad++; decode.Path != z.Path || decode.Zxid != z.Stat.Mzxid || decode.Unwrap() == nil || m != nil {
+				bad++
+				if decode.Path != z.Path || decode.Zxid != z.Stat.Mzxid || decode.Unwrap() == nil || m != nil {
 					t.Errorf("error %+v", decode)
 				}
 			case err != nil:
@@ -607,7 +609,8 @@ func TestQueueMessages(t *testing.T) {
 		same(t, "entries and claims", []int{len(names(t, ctx, s, "/q/entries")), len(names(t, ctx, s, "/q/taken"))}, 2, 1)
 		must(t, c.Expire(ctx, s))
 		for m, err := range q.Messages(ctx) {
-			if wants(t, err, zk.ErrSessionExpired); m != nil {
+			wants(t, err, zk.ErrSessionExpired)
+			if m != nil {
 				t.Error(m.Value)
 			}
 		}

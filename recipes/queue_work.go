@@ -147,7 +147,8 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	}
 	some, stop := context.WithCancel(ctx)
 	defer stop()
-	if w.running = some; w.retry.Grace > 0 {
+	w.running = some
+	if w.retry.Grace > 0 {
 		var cancel context.CancelFunc
 		w.running, cancel = outlastContext(some, w.retry.Grace)
 		defer cancel()

@@ -187,7 +187,8 @@ func (m *mirror) read(ctx context.Context, s *zk.Session, w *mirrorWatch, dir st
 		}
 		publish(m.tree)
 		m.primed.Store(true)
-		if done = true; !todo.ended { // otherwise the next reader must set another watch
+		done = true
+		if !todo.ended { // otherwise the next reader must set another watch
 			w.shown.Store(heard)
 		}
 		return nil

@@ -25,7 +25,8 @@ func TestPicksYieldsEachInstanceOnce(t *testing.T) {
 			var got []string
 			var failure error
 			for in, err := range p.Picks(ctx) {
-				if failure = err; err == nil {
+				failure = err
+				if err == nil {
 					got = append(got, in.ID)
 				}
 			}
@@ -128,7 +129,8 @@ func TestProviderCloseEndsAWaitingPick(t *testing.T) {
 		began := time.Now()
 		time.AfterFunc(time.Millisecond, p.Close)
 		_, err = p.Pick(ctx)
-		if wants(t, err, zk.ErrClosed); time.Since(began) != time.Millisecond {
+		wants(t, err, zk.ErrClosed)
+		if time.Since(began) != time.Millisecond {
 			t.Errorf("it took %v", time.Since(began))
 		}
 	})

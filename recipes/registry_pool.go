@@ -125,7 +125,8 @@ func (p *instancePool[T]) skip(i incarnation, skip bool) {
 	if p.skipped[i] == skip {
 		return
 	}
-	if p.skipped[i] = skip; !skip {
+	p.skipped[i] = skip
+	if !skip {
 		delete(p.skipped, i)
 	}
 	for _, e := range p.byIncarnation[i] {

@@ -187,7 +187,8 @@ func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	if p.pool.tree != p.tree {
 		p.pool.advance(p.registry, join(p.registry.Base, p.service), p.tree)
 	}
-	if p.pool.pardon(p.window()); len(p.pool.fit) == 0 {
+	p.pool.pardon(p.window())
+	if len(p.pool.fit) == 0 {
 		return nil, ErrNoInstance
 	}
 	return p.pool.fit, nil

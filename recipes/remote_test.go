@@ -173,7 +173,8 @@ func TestClientLooksAheadSafely(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		giveUp()
-		if time.Sleep(time.Second); len(granted) > 0 {
+		time.Sleep(time.Second)
+		if len(granted) > 0 {
 			t.Fatal("two holders")
 		}
 		s, err := m.Session(ctx)
@@ -182,7 +183,8 @@ func TestClientLooksAheadSafely(t *testing.T) {
 		_, err = s.Txn(ctx, zk.OpCreate("/lock-grace", record, 0), zk.OpDelete(first.Path(), zk.AnyVersion))
 		must(t, err)
 		began := time.Now()
-		if must(t, <-granted); time.Since(began) < grace-time.Second {
+		must(t, <-granted)
+		if time.Since(began) < grace-time.Second {
 			t.Errorf("the grace lasted %v", time.Since(began))
 		}
 	})

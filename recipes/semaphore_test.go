@@ -45,7 +45,8 @@ func measure(t *testing.T, ctx context.Context, s *zk.Session, path string, limi
 			case leaf && ev.Type == zk.EventDeleted:
 				g.now--
 			}
-			if g.most = max(g.most, g.now); g.now > limit && limit > 0 { // SEM-S1
+			g.most = max(g.most, g.now)
+			if g.now > limit && limit > 0 { // SEM-S1
 				t.Errorf("%d leases of %d at %v", g.now, limit, ev.Zxid)
 			}
 			g.mu.Unlock()

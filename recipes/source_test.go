@@ -68,7 +68,8 @@ func (mc *memberClient) Session(ctx context.Context) (*zk.Session, error) {
 		mc.remote, err = mc.open(ctx)
 	}
 	r := mc.remote
-	if <-mc.turn; err != nil {
+	<-mc.turn
+	if err != nil {
 		return nil, err
 	}
 	return r.Session(ctx)

@@ -394,7 +394,8 @@ func TestTimedLeaseFaults(t *testing.T) {
 				wants(t, err, context.DeadlineExceeded)
 				must(t, sc.c.Quiesce(ctx))
 				_, got, missed := sc.s[0].Exists(ctx, leaseHolder)
-				if must(t, missed); got && !zk.MaybeApplied(err) {
+				must(t, missed)
+				if got && !zk.MaybeApplied(err) {
 					t.Errorf("it was got, and the error says that it was not: %v", err)
 				}
 				unknown[got]++

@@ -227,7 +227,8 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 					if err := p.markAlive(ctx, s); err != nil {
 						return repeatable(err)
 					}
-					if known[p.id] = p.token; yielded[p.id] == p.token {
+					known[p.id] = p.token
+					if yielded[p.id] == p.token {
 						continue
 					}
 					yielded[p.id] = p.token
@@ -261,7 +262,8 @@ func (t *TwoPhase) list(
 		return childrenOf(v, t.Path, func(id string) error {
 			z, err := v.Get(join(t.Path, id))
 			if err == nil {
-				if there[id] = true; known[id] == zk.Token(z.Stat.Czxid) {
+				there[id] = true
+				if known[id] == zk.Token(z.Stat.Czxid) {
 					return nil
 				}
 				var own zk.Znode

@@ -633,7 +633,8 @@ func TestTwoPhaseFaults(t *testing.T) {
 								err := own.Vote(some, !against)
 								cancel()
 								mu.Lock()
-								if votes[!against]++; err != nil && !zk.MaybeApplied(err) {
+								votes[!against]++
+								if err != nil && !zk.MaybeApplied(err) {
 									votes[!against]--
 								}
 								mu.Unlock()

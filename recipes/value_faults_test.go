@@ -115,7 +115,8 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 					must(t, err)
 					must(t, c.Quiesce(ctx))
 					synctest.Wait() // until that has its reply
-					if c.DropForwards(x.at, fault.drop); fault.drop == 0 {
+					c.DropForwards(x.at, fault.drop)
+					if fault.drop == 0 {
 						holdClients(c)
 						c.Network().Cut(zktest.Name(x.lead), zktest.Name(x.at))
 						first(t, ctx, session(t, ctx, c.Member(x.lead)))
@@ -132,7 +133,8 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 						must(t, soon(t, "no reply", done))
 					} else {
 						err := soon(t, "no reply", done)
-						if wants(t, err, fault.target); !zk.MaybeApplied(err) { // PEER-05
+						wants(t, err, fault.target)
+						if !zk.MaybeApplied(err) { // PEER-05
 							t.Errorf("it failed with %v", err)
 						}
 						healCluster(c)

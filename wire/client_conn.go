@@ -97,7 +97,8 @@ func (c *Client) run() {
 			c.finish(zk.StateClosed, zk.ErrUnavailable, c.lastFailure())
 			return
 		}
-		if failed++; cn != nil && time.Since(began) > time.Second {
+		failed++
+		if cn != nil && time.Since(began) > time.Second {
 			failed = 0 // but a server that accepts and drops at once is not asked again at once
 		}
 		if failed < len(c.cfg.Servers) {
@@ -424,7 +425,8 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 
 	call.code, call.zxid = h.Code, zk.Zxid(h.Zxid)
 	if h.Code == 0 && call.decode != nil {
-		if call.decode(d); d.Err() != nil {
+		call.decode(d)
+		if d.Err() != nil {
 			call.err = d.Err()
 		}
 	}

@@ -50,7 +50,8 @@ func (p *tcpEnsemble) memberAt(addr string) int {
 func awaitSuspended(t *testing.T, ctx context.Context, c *Client) {
 	t.Helper()
 	for st, err := range c.States(ctx) {
-		if must(t, err); st == zk.StateSuspended {
+		must(t, err)
+		if st == zk.StateSuspended {
 			return
 		}
 	}

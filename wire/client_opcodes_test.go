@@ -69,7 +69,8 @@ func opcodesOf(frame []byte) []zkproto.Opcode {
 	}
 	for {
 		var step zkproto.MultiHeader
-		if step.Decode(d); d.Err() != nil || step.Done {
+		step.Decode(d)
+		if d.Err() != nil || step.Done {
 			return ops
 		}
 		ops = append(ops, step.Op)
@@ -176,7 +177,8 @@ func everyOpcode(t *testing.T, servers []string) {
 		{nil, legacy, func(c *Client) error { // no opcode that an old server lacks
 			none := func(err error) {
 				t.Helper()
-				if want(t, err, zk.ErrUnimplemented); zk.MaybeApplied(err) {
+				want(t, err, zk.ErrUnimplemented)
+				if zk.MaybeApplied(err) {
 					t.Errorf("it was never sent: %v", err)
 				}
 			}

@@ -171,7 +171,8 @@ func (c *Client) children(ctx context.Context, path string, watch bool) ([]strin
 	}
 	q.read, q.body = true, pathWatchBody(c.full(path), watch)
 	q.decode = func(d *zkproto.Decoder) {
-		if r.names = d.Texts(); op == zkproto.OpGetChildren2 {
+		r.names = d.Texts()
+		if op == zkproto.OpGetChildren2 {
 			r.st = d.Stat()
 		}
 	}

@@ -137,7 +137,8 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 	}{
 		{"create", func(t *testing.T, c *Client) error {
 			z, err := c.Create(ctx, "/g", []byte("v"), zk.Sequential)
-			if same(t, z.Stat); z.Path != "/g0000000000" {
+			same(t, z.Stat)
+			if z.Path != "/g0000000000" {
 				t.Errorf("path %s", z.Path)
 			}
 			return err
@@ -160,14 +161,16 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			"00000002 00000002 2f67 00000003", "", 0},
 		{"exists", func(t *testing.T, c *Client) error {
 			st, ok, _, err := c.ExistsW(ctx, "/g")
-			if same(t, st); !ok {
+			same(t, st)
+			if !ok {
 				t.Error("not there")
 			}
 			return err
 		}, "00000003 00000002 2f67 01", stat, 0},
 		{"get", func(t *testing.T, c *Client) error {
 			data, st, err := c.Get(ctx, "/g")
-			if same(t, st); string(data) != "v" {
+			same(t, st)
+			if string(data) != "v" {
 				t.Errorf("data %q", data)
 			}
 			return err
@@ -183,7 +186,8 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 		}, "00000005 00000002 2f67 00000001 7a ffffffff", stat, 0},
 		{"get acl", func(t *testing.T, c *Client) error {
 			list, st, err := c.GetACL(ctx, "/g")
-			if same(t, st); len(list) != 1 || list[0] != zk.OpenACL()[0] {
+			same(t, st)
+			if len(list) != 1 || list[0] != zk.OpenACL()[0] {
 				t.Errorf("acl %+v", list)
 			}
 			return err
@@ -195,7 +199,8 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 		}, "00000007 00000002 2f67 " + acl + " 00000004", stat, 0},
 		{"children", func(t *testing.T, c *Client) error {
 			names, st, _, err := c.ChildrenW(ctx, "/zookeeper")
-			if same(t, st); len(names) != 2 || names[0] != "config" || names[1] != "quota" {
+			same(t, st)
+			if len(names) != 2 || names[0] != "config" || names[1] != "quota" {
 				t.Errorf("children %q", names)
 			}
 			return err
@@ -232,14 +237,16 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 		}, "00000066 00000001 74", "ffffffff", 0},
 		{"config", func(t *testing.T, c *Client) error {
 			text, st, err := c.Config(ctx)
-			if same(t, st); text != "version=0" {
+			same(t, st)
+			if text != "version=0" {
 				t.Errorf("config %q", text)
 			}
 			return err
 		}, "00000004 00000011 2f7a6f6f6b65657065722f636f6e666967 00", "00000009 76657273696f6e3d30 " + stat, 0},
 		{"reconfig", func(t *testing.T, c *Client) error {
 			text, st, err := c.Reconfig(ctx, []string{"a", "b"}, []string{"c"}, nil, 9)
-			if same(t, st); text != "x" {
+			same(t, st)
+			if text != "x" {
 				t.Errorf("config %q", text)
 			}
 			return err
@@ -388,14 +395,16 @@ func TestClientRetriesOnlyReadsAfterDisconnect(t *testing.T) {
 		r.expect("00000002 00000004 00000002 2f67 00")
 		r.nc.Close()
 		err := result(t, write)
-		if want(t, err, zk.ErrUnavailable); !zk.MaybeApplied(err) {
+		want(t, err, zk.ErrUnavailable)
+		if !zk.MaybeApplied(err) {
 			t.Errorf("the outcome is unknown: %v", err)
 		}
 		// Without a connection nothing is sent, so the outcome is known.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		err = c.Delete(ctx, "/g", -1)
-		if want(t, err, context.DeadlineExceeded); zk.MaybeApplied(err) || !errors.Is(err, zk.ErrTimeout) {
+		want(t, err, context.DeadlineExceeded)
+		if zk.MaybeApplied(err) || !errors.Is(err, zk.ErrTimeout) {
 			t.Errorf("it was never sent: %v", err)
 		}
 		r, _ = f.accept(hour)
@@ -416,7 +425,8 @@ func TestCanceledRequestKeepsRepliesInOrder(t *testing.T) {
 		why := errors.New("enough")
 		cancel(why)
 		err := result(t, write)
-		if want(t, err, context.Canceled); !zk.MaybeApplied(err) || !errors.Is(err, why) {
+		want(t, err, context.Canceled)
+		if !zk.MaybeApplied(err) || !errors.Is(err, why) {
 			t.Errorf("error %v", err)
 		}
 		second := async(func() error { return c.Delete(t.Context(), "/h", -1) })
@@ -426,7 +436,8 @@ func TestCanceledRequestKeepsRepliesInOrder(t *testing.T) {
 		ctx, cancel2 := context.WithTimeout(t.Context(), time.Second)
 		defer cancel2()
 		err = c.Delete(ctx, "/i", -1)
-		if want(t, err, context.DeadlineExceeded); zk.MaybeApplied(err) {
+		want(t, err, context.DeadlineExceeded)
+		if zk.MaybeApplied(err) {
 			t.Errorf("it was never sent: %v", err)
 		}
 		third := async(func() error { return c.Delete(t.Context(), "/j", -1) })
@@ -509,7 +520,8 @@ func TestClientReconnectsAfterInvalidReply(t *testing.T) {
 			// two results for one operation
 			r.answer(2, 1, 0, unhex(t, "00000002 00 00000000 00000002 00 00000000 ffffffff 01 ffffffff")...)
 			err := result(t, write)
-			if want(t, err, zk.ErrMarshalling); !zk.MaybeApplied(err) {
+			want(t, err, zk.ErrMarshalling)
+			if !zk.MaybeApplied(err) {
 				t.Errorf("error %v", err)
 			}
 			c.Detach()
@@ -608,7 +620,8 @@ func TestClientReportsRejectedAuth(t *testing.T) {
 		default:
 		}
 		r.answer(zkproto.XidAuth, 0, zk.ErrAuthFailed)
-		if says(result(t, done), zk.ErrAuthFailed, "fake:1", `"nonsense"`); time.Since(began) != 0 {
+		says(result(t, done), zk.ErrAuthFailed, "fake:1", `"nonsense"`)
+		if time.Since(began) != 0 {
 			t.Errorf("it took %v", time.Since(began))
 		}
 
@@ -632,7 +645,8 @@ func TestClientReportsRejectedAuth(t *testing.T) {
 			r.answer(zkproto.XidAuth, 0, code)
 			return result(t, done)
 		}
-		if says(add("digest", zk.ErrBadArguments), zk.ErrBadArguments, `"digest"`); c.Err() != nil {
+		says(add("digest", zk.ErrBadArguments), zk.ErrBadArguments, `"digest"`)
+		if c.Err() != nil {
 			t.Errorf("the session is over: %v", c.Err())
 		}
 		says(add("nonsense", zk.ErrAuthFailed), zk.ErrAuthFailed, `"nonsense"`)

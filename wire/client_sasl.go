@@ -100,7 +100,8 @@ func (l *saslLogin) begin(nc net.Conn) error {
 		}
 		var h zkproto.ReplyHeader
 		d := zkproto.NewFrameDecoder(frame)
-		if h.Decode(d); h.Code != 0 {
+		h.Decode(d)
+		if h.Code != 0 {
 			return nil, h.Code
 		}
 		token = d.Buffer()

@@ -96,7 +96,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		_, err = c.Set(ctx, "/znodes", nil, 0)
 		want(t, err, zk.ErrBadVersion)
 		_, ok, err := c.Exists(ctx, "/znodes/none")
-		if must(t, err); ok {
+		must(t, err)
+		if ok {
 			t.Error("a znode exists that was never created")
 		}
 		_, _, err = c.Get(ctx, "/znodes/none")
@@ -114,7 +115,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 			t.Errorf("%d descendants, %v", n, err)
 		}
 		data, _, err = c.Get(ctx, "/znodes/a")
-		if must(t, err); data != nil {
+		must(t, err)
+		if data != nil {
 			t.Errorf("null came back as %q", data) // DM-24
 		}
 		want(t, c.Delete(ctx, "/znodes", zk.AnyVersion), zk.ErrNotEmpty)
@@ -157,7 +159,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		_, err = c.Do(ctx, OpCreate("/modes/ttl", nil, zk.Persistent).WithTTL(time.Hour))
 		must(t, err)
 		r, err := c.Do(ctx, OpCreate("/modes/ttl-", nil, zk.Sequential).WithTTL(time.Hour))
-		if must(t, err); r.Path != "/modes/ttl-0000000005" {
+		must(t, err)
+		if r.Path != "/modes/ttl-0000000005" {
 			t.Errorf("a sequential znode with a TTL is called %s", r.Path)
 		}
 		_, err = c.Do(ctx, OpCreate("/modes/never", nil, zk.Persistent).WithTTL(1<<40*time.Millisecond))
@@ -222,7 +225,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		_, _, err = other.Get(ctx, "/acl")
 		must(t, err)
 		st, err = other.SetACL(ctx, "/acl", append(zk.ReadACL(), acl...), st.Aversion)
-		if must(t, err); st.Aversion != 1 {
+		must(t, err)
+		if st.Aversion != 1 {
 			t.Errorf("aversion %d", st.Aversion)
 		}
 		_, err = other.SetACL(ctx, "/acl", nil, zk.AnyVersion)
@@ -247,7 +251,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		ctx, c := dial(t, nil)
 		_, w := dial(t, nil)
 		_, ok, born, err := w.ExistsW(ctx, "/once")
-		if must(t, err); ok {
+		must(t, err)
+		if ok {
 			t.Fatal("the znode exists")
 		}
 		_, _, _, err = w.GetW(ctx, "/once")
@@ -430,11 +435,13 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 			t.Errorf("ephemerals %q, %v", paths, err)
 		}
 		results, err := sub.Txn(ctx, OpCreate("/b", nil, zk.Persistent))
-		if must(t, err); results[0].Path != "/b" {
+		must(t, err)
+		if results[0].Path != "/b" {
 			t.Errorf("created %s", results[0].Path)
 		}
 		_, ok, err := c.Exists(ctx, "/chroot/b")
-		if must(t, err); !ok {
+		must(t, err)
+		if !ok {
 			t.Error("/chroot/b is not there")
 		}
 	})
@@ -472,7 +479,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		_, err = c.Create(ctx, "/large", make([]byte, 1<<20-200), zk.Persistent)
 		must(t, err)
 		data, _, err := c.Get(ctx, "/large")
-		if must(t, err); len(data) != 1<<20-200 {
+		must(t, err)
+		if len(data) != 1<<20-200 {
 			t.Errorf("%d bytes came back", len(data))
 		}
 	})

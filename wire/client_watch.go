@@ -75,7 +75,8 @@ func (t *clientWatches) add(w *clientWatcher) {
 
 func (t *clientWatches) remove(w *clientWatcher) {
 	at := t.tables[w.table][w.path]
-	if delete(at, w); len(at) == 0 {
+	delete(at, w)
+	if len(at) == 0 {
 		delete(t.tables[w.table], w.path)
 	}
 }

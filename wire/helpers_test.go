@@ -219,14 +219,16 @@ func (r *rawClient) tryReply() (p reply, events []rawEvent, err error) {
 			return reply{}, events, err
 		}
 		p = reply{raw: b, Decoder: zkproto.NewFrameDecoder(b)}
-		if p.ReplyHeader.Decode(p.Decoder); p.Xid != zkproto.XidEvent {
+		p.ReplyHeader.Decode(p.Decoder)
+		if p.Xid != zkproto.XidEvent {
 			if p.Zxid > 0 {
 				r.zxid = p.Zxid
 			}
 			return p, events, p.Err()
 		}
 		e := rawEvent{code: p.Code}
-		if e.Decode(p.Decoder); p.Err() != nil {
+		e.Decode(p.Decoder)
+		if p.Err() != nil {
 			return p, events, p.Err()
 		}
 		events = append(events, e)

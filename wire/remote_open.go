@@ -140,7 +140,8 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 		return nc, nil
 	}
 	if o.failures != nil { // only Open itself dials so far, so the lock delays nobody
-		if err = o.failures.diagnose(ctx, &o.cfg, server, err); o.failures.allPermanent(o.count) {
+		err = o.failures.diagnose(ctx, &o.cfg, server, err)
+		if o.failures.allPermanent(o.count) {
 			o.giveUp(fmt.Errorf("%s: %w", server, err))
 		}
 	}

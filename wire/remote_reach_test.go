@@ -154,7 +154,8 @@ func TestClientOverALimitIsTold(t *testing.T) {
 		for _, cfg.TLS = range []*tls.Config{nil, {InsecureSkipVerify: true}} {
 			brief, cancel := context.WithTimeout(e.ctx, 100*time.Millisecond)
 			_, err := Open(brief, cfg)
-			if cancel(); !errors.Is(err, zk.ErrThrottled) || !strings.Contains(err.Error(), "Limits.Connections is 1") {
+			cancel()
+			if !errors.Is(err, zk.ErrThrottled) || !strings.Contains(err.Error(), "Limits.Connections is 1") {
 				t.Errorf("%v", err)
 			}
 		}
@@ -168,10 +169,12 @@ func TestClientOverALimitIsTold(t *testing.T) {
 			silent[i] = e.dial(0)
 		}
 		began := time.Now()
-		if silent[maxRefusals].wantClosed(); time.Since(began) > 0 {
+		silent[maxRefusals].wantClosed()
+		if time.Since(began) > 0 {
 			t.Error("the last one had to wait")
 		}
-		if silent[0].wantClosed(); time.Since(began) != refusalTime {
+		silent[0].wantClosed()
+		if time.Since(began) != refusalTime {
 			t.Errorf("the first one was closed after %v", time.Since(began))
 		}
 
@@ -231,7 +234,8 @@ func TestDialerOutlastsTheDNS(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		nc, err := d.dial(ctx, "app.test.:"+port)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			t.Fatalf("the DNS %s: %v", now, err)
 		}
 		nc.Close()

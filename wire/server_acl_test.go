@@ -76,7 +76,8 @@ func TestEveryRequestChecksACLs(t *testing.T) {
 			code := answer.Code
 			if w.op == zkproto.OpMulti || w.op == zkproto.OpMultiRead { // the result of its only operation
 				var h zkproto.MultiHeader
-				if h.Decode(answer.Decoder); h.Op == zkproto.OpError {
+				h.Decode(answer.Decoder)
+				if h.Op == zkproto.OpError {
 					code = h.Code
 				}
 			}

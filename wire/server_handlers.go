@@ -41,7 +41,8 @@ func handleGetACL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 
 func handleGetChildren(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	names, st, z, err := c.listener.List(c.ctx, r.path, r.watch)
-	if b = zkproto.AppendStrings(b, names); r.op == zkproto.OpGetChildren2 {
+	b = zkproto.AppendStrings(b, names)
+	if r.op == zkproto.OpGetChildren2 {
 		b = zkproto.AppendStat(b, c.clientStat(r.path, st))
 	}
 	return b, z, err

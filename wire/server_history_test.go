@@ -146,7 +146,8 @@ func TestClientOfOtherHistoryIsRefusedUntilItsTimeout(t *testing.T) {
 		if r := e.dial(0); !r.connect(q) || r.session != 0 {
 			t.Fatalf("no expiry, but the session %x", r.session)
 		}
-		if q.LastZxid++; e.dial(0).connect(q) {
+		q.LastZxid++
+		if e.dial(0).connect(q) {
 			t.Fatal("got a reply although the client's zxid has advanced")
 		}
 		q.Session = 0

@@ -39,7 +39,8 @@ func ParseJAAS(file []byte, section string) (users map[string]string, err error)
 			p.fail(line, "there are two sections %q", section)
 		}
 		users = map[string]string{}
-		if p.parseSection(users); len(users) == 0 {
+		p.parseSection(users)
+		if len(users) == 0 {
 			p.fail(line, "the section %q has no option user_NAME", section)
 		}
 	}
@@ -107,7 +108,8 @@ func (p *jaasParser) parseSection(users map[string]string) {
 			p.expect(';', `";" after the last option`)
 		}
 	}
-	if p.expect('}', "}"); p.kind == ';' {
+	p.expect('}', "}")
+	if p.kind == ';' {
 		p.advance()
 	}
 }
@@ -141,7 +143,8 @@ func (p *jaasParser) parseOption(users map[string]string) {
 // advance makes the next token the current one.
 func (p *jaasParser) advance() {
 	p.skipSpace()
-	switch p.text = ""; {
+	p.text = ""
+	switch {
 	case p.rest == "":
 		p.kind = jaasEnd
 	case strings.Contains(jaasPunctuation, p.rest[:1]):

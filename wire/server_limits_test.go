@@ -336,7 +336,8 @@ func TestMultiReadIsBounded(t *testing.T) {
 	reads := slices.Repeat([]zk.ReadRequest{{Path: "/v"}}, 20_000)
 	if testsize.Long() { // it transfers 67 MB
 		results, err := c.MultiRead(ctx, reads[:67]...)
-		if must(t, err); len(results) != 67 || len(results[66].Data) != 1_000_000 {
+		must(t, err)
+		if len(results) != 67 || len(results[66].Data) != 1_000_000 {
 			t.Errorf("%d results", len(results))
 		}
 	}

@@ -222,7 +222,8 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 			if p.Xid != int32(i) || p.Code != 0 || p.Zxid < last {
 				t.Fatalf("answer %d: %x", i, p.raw)
 			}
-			if last = p.Zxid; i == 5 {
+			last = p.Zxid
+			if i == 5 {
 				if got := strings.Join(p.Texts(), " "); got != "/e /w/s0000000002" {
 					t.Errorf("ephemerals %q", got)
 				}

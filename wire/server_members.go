@@ -106,7 +106,8 @@ func forClients(config string) string {
 		if s.client != "" {
 			b.WriteString(";" + s.client)
 		}
-		if b.WriteByte('\n'); number != s.id {
+		b.WriteByte('\n')
+		if number != s.id {
 			b.WriteString("#name." + number + "=" + s.id + "\n")
 		}
 	}

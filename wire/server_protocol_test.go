@@ -373,7 +373,8 @@ func TestPipelinedRequestsRunInOrder(t *testing.T) {
 				t.Fatalf("answer %d: not the version of set %d", i, sets)
 			}
 		case 2:
-			if p.Buffer(); p.Stat().Version != sets {
+			p.Buffer()
+			if p.Stat().Version != sets {
 				t.Fatalf("answer %d: a read after %d sets shows another", i, sets)
 			}
 		}

@@ -46,7 +46,8 @@ func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk
 	if err == nil {
 		return b, zxid, 0
 	}
-	switch code = zk.CodeOf(err); {
+	code = zk.CodeOf(err)
+	switch {
 	case r.op == zkproto.OpMulti && len(r.ops) > 0: // the C client aborts without results, whatever the header says
 		b = appendFailedMulti(b, r, slices.Repeat([]zk.Code{code}, len(r.ops)))
 	case r.op != zkproto.OpSASL:

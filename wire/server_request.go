@@ -176,7 +176,8 @@ func decodePrefix(d *zkproto.Decoder, r *request) {
 }
 
 func decodeAddWatch(d *zkproto.Decoder, r *request) {
-	if decodePathNumber(d, r); r.number != 0 && r.number != 1 { // WT-5
+	decodePathNumber(d, r)
+	if r.number != 0 && r.number != 1 { // WT-5
 		d.Fail()
 	}
 }
@@ -204,14 +205,16 @@ func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 			mode = zk.Container
 		}
 	case zkproto.FlagPersistentTTL, zkproto.FlagPersistentSequentialTTL:
-		if mode = zk.Persistent; q.Flags == zkproto.FlagPersistentSequentialTTL {
+		mode = zk.Persistent
+		if q.Flags == zkproto.FlagPersistentSequentialTTL {
 			mode = zk.Sequential
 		}
 		ttl = 0 // no TTL, where one is needed
 	}
 	switch {
 	case op == zkproto.OpCreateContainer:
-		if mode = unknownMode; q.Flags == zkproto.FlagPersistent || q.Flags == zkproto.FlagContainer {
+		mode = unknownMode
+		if q.Flags == zkproto.FlagPersistent || q.Flags == zkproto.FlagContainer {
 			mode = zk.Container
 		}
 		ttl = -1
@@ -268,7 +271,8 @@ func plainAddresses(acl []zk.ACL) []zk.ACL {
 			parts[k] = strconv.Itoa(n)
 		}
 		if ok {
-			if acl[i].ID = strings.Join(parts[:4], "."); ranged {
+			acl[i].ID = strings.Join(parts[:4], ".")
+			if ranged {
 				acl[i].ID += "/" + parts[4]
 			}
 		}

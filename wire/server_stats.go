@@ -99,7 +99,8 @@ func (l *latency) avg() time.Duration {
 type sizes struct{ last, min, max int }
 
 func (s *sizes) add(n int) {
-	if s.last = n; s.min < 0 || n < s.min {
+	s.last = n
+	if s.min < 0 || n < s.min {
 		s.min = n
 	}
 	s.max = max(s.max, n)

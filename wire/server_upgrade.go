@@ -103,7 +103,8 @@ func (c *conn) refuse(why error) {
 func (c *conn) confirmUpgrade() (auth []zk.Auth, ok bool) {
 	sasl, step, offer := &c.srv.SASL, &saslStep{}, []byte{saslNone}
 	if c.sasl.advance(sasl.Users, step) == nil {
-		if offer = append([]byte{saslOptional}, step.response...); sasl.Required {
+		offer = append([]byte{saslOptional}, step.response...)
+		if sasl.Required {
 			offer[0] = saslRequired
 		}
 	}

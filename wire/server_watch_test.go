@@ -146,7 +146,8 @@ func TestWatchTracesMatchTheSpec(t *testing.T) {
 	}
 	s = open(t, addr)
 	s.want(0, zkproto.OpSetWatches2, watchesBody(0, nil, nil, nil, []string{"/x", "/np"}, []string{"/x/k"}))
-	if c.do("+/np", "=/x/k"); s.takeEvents() != "1:/np 3:/x/k" {
+	c.do("+/np", "=/x/k")
+	if s.takeEvents() != "1:/np 3:/x/k" {
 		t.Error("TR-17")
 	}
 	// TR-18.
@@ -186,7 +187,8 @@ func TestIdleClientGetsEventAtOnce(t *testing.T) {
 			t.Errorf("xid %d", xid)
 		}
 		d.Take(12)
-		if e.Decode(d); e.Path != "/x" || d.Err() != nil {
+		e.Decode(d)
+		if e.Path != "/x" || d.Err() != nil {
 			t.Errorf("%+v", e)
 		}
 	}
@@ -278,7 +280,8 @@ func eventOrder(t *testing.T, window int) {
 		last = p.Zxid
 		if p.Xid == zkproto.XidEvent {
 			var e zkproto.WatcherEvent
-			if e.Decode(p.Decoder); e.Path == "/r" {
+			e.Decode(p.Decoder)
+			if e.Path == "/r" {
 				events++
 			}
 			heard = p.Zxid

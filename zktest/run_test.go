@@ -25,7 +25,8 @@ func TestRunOpensAndClosesEnsemble(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if time.Sleep(wait); s.State() != zk.StateExpired || ctx.Err() != nil || c.Len() != 3 {
+		time.Sleep(wait)
+		if s.State() != zk.StateExpired || ctx.Err() != nil || c.Len() != 3 {
 			t.Errorf("the session is %v, ctx: %v, %d members", s.State(), ctx.Err(), c.Len())
 		}
 	})

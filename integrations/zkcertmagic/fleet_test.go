@@ -44,7 +44,8 @@ func TestFleetSharesOneCertificate(t *testing.T) {
 					}
 					obtained := cfg.ObtainCertAsync(f.Ctx, row.domain)
 					cert, err := cfg.CacheManagedCertificate(f.Ctx, row.domain) // fails unless the private key matches
-					if hashes[i] = cert.Hash(); obtained != nil || err != nil {
+					hashes[i] = cert.Hash()
+					if obtained != nil || err != nil {
 						f.T.Errorf("%s, instance %d: %v, %v", row.domain, i, obtained, err)
 					}
 				})

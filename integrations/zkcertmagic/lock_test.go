@@ -46,7 +46,8 @@ func TestLockExcludesInstancesAndGoroutines(t *testing.T) {
 				}
 			})
 		}
-		if all.Wait(); turns.Load() != 50 {
+		all.Wait()
+		if turns.Load() != 50 {
 			t.Errorf("%d turns", turns.Load())
 		}
 	})
@@ -89,7 +90,8 @@ func TestLostLockIsNotPassedOnWithinProcess(t *testing.T) {
 		wantTry(t, ctx, p.a, "a", false)
 		locked := make(chan error, 1)
 		go func() { locked <- p.a.Lock(ctx, "a") }()
-		if time.Sleep(time.Second); len(locked) > 0 {
+		time.Sleep(time.Second)
+		if len(locked) > 0 {
 			t.Fatal("locked before the first holder has unlocked")
 		}
 		must(t, p.a.Unlock(ctx, "a"))

@@ -189,7 +189,8 @@ func TestThreeInstancesGetOneCertificateOnce(t *testing.T) {
 		processes[i], manage[i] = instances[i].start(t)
 	}
 	for i, p := range processes {
-		if manage[i](); p.Line(t) != "locking" {
+		manage[i]()
+		if p.Line(t) != "locking" {
 			t.Fatalf("instance %d takes no lock: %v", i, p)
 		}
 		select {

@@ -69,7 +69,8 @@ func (l *loan) settle(keep bool) (kept bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.settled {
-		if l.settled, l.kept = true, keep; keep && l.closed {
+		l.settled, l.kept = true, keep
+		if keep && l.closed {
 			l.body.Close()
 		}
 	}

@@ -198,7 +198,8 @@ func TestUnsentRequestsMoveOn(t *testing.T) {
 		post := func() (string, error) {
 			body := &stream{Reader: strings.NewReader(" order")}
 			got, err := text(f.client.Post("http://search/", "text/plain", body))
-			if time.Sleep(time.Millisecond); body.closes.Load() != 1 {
+			time.Sleep(time.Millisecond)
+			if body.closes.Load() != 1 {
 				t.Errorf("the body was closed %d times: %v", body.closes.Load(), err)
 			}
 			return got, err

@@ -102,7 +102,8 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			w, err := v.Watch(ctx, at(p), kind)
 			must(t, err)
 			defer w.Close()
-			if change(p); kind == zk.WatchChildSet {
+			change(p)
+			if kind == zk.WatchChildSet {
 				must(t, owner.Delete(ctx, create(t, ctx, owner, p+"/more", zk.Persistent).Path, zk.AnyVersion))
 			}
 			return seen(len(w.Events()) > 0)
@@ -193,7 +194,8 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 		}},
 		"Session.Preceding a sibling": {needs: zk.PermRead, try: func(v *visitor, p string) error {
 			z, ok, err := v.Preceding(ctx, sibling(p), func(name string) bool { return name == path.Base(p) })
-			if must(t, err); !ok || z.Path != p { // its name is protected by its parent's ACL
+			must(t, err)
+			if !ok || z.Path != p { // its name is protected by its parent's ACL
 				t.Errorf("%+v, %v", z, ok)
 			}
 			return seen(z.Stat.Czxid != 0 || z.Data != "")

@@ -547,11 +547,13 @@ func TestInspectReadsADirectoryWithoutChangingIt(t *testing.T) {
 		in, err := zk.Inspect(ctx, dir, func(r zk.LoggedRequest) error {
 			line := fmt.Sprintf("%s %d", r.What, r.Code)
 			for i, o := range r.Ops {
-				if line += " " + o.Name() + " " + o.Path(); r.Paths != nil {
+				line += " " + o.Name() + " " + o.Path()
+				if r.Paths != nil {
 					line += " " + r.Paths[i]
 				}
 			}
-			if asked = append(asked, line); r.Index == 0 || r.Term == 0 || len(r.Ops) > 0 && (r.Zxid == 0 || r.Session == 0 || r.Member != "a" || time.Since(r.Time) > time.Hour) {
+			asked = append(asked, line)
+			if r.Index == 0 || r.Term == 0 || len(r.Ops) > 0 && (r.Zxid == 0 || r.Session == 0 || r.Member != "a" || time.Since(r.Time) > time.Hour) {
 				t.Errorf("%+v", r)
 			}
 			return nil
@@ -805,7 +807,8 @@ func TestRefusedRecoverChangesNothing(t *testing.T) {
 		"no time":            {stopped, "backup", "new", zk.ErrUnavailable},
 	} {
 		_, err := zk.Recover(x.ctx, at(x.from), zk.Config{Dir: at(x.to)})
-		if wants(t, err, x.want); zk.CodeOf(err) != x.want {
+		wants(t, err, x.want)
+		if zk.CodeOf(err) != x.want {
 			t.Errorf("%s: %v", name, err)
 		}
 		if entries, _ := os.ReadDir(at("new")); len(entries) > 0 {

@@ -668,7 +668,8 @@ func TestInvalidDiscoverIsRefused(t *testing.T) {
 		if err == nil {
 			m.Close()
 		}
-		if wants(t, err, zk.ErrBadArguments); err != nil && !strings.Contains(err.Error(), x.says) {
+		wants(t, err, zk.ErrBadArguments)
+		if err != nil && !strings.Contains(err.Error(), x.says) {
 			t.Errorf("%v, without %q", err, x.says)
 		}
 	}

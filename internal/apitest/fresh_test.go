@@ -26,7 +26,8 @@ func TestFreshHoldsForAnyBoundOnAHealthyMember(t *testing.T) {
 			time.Sleep(2700 * time.Millisecond)
 			began := time.Now()
 			_, _, err := s.Get(ctx, "/", zk.Fresh(1500*time.Millisecond))
-			if must(t, err); s.Member() != nil && time.Since(began) > 0 {
+			must(t, err)
+			if s.Member() != nil && time.Since(began) > 0 {
 				t.Errorf("a read with a bound above the heartbeat waited for %v", time.Since(began))
 			}
 			for _, bound := range []time.Duration{100 * time.Millisecond, 0} {

@@ -340,7 +340,8 @@ func TestLaggardWaitsBeforeItJudgesAZxid(t *testing.T) {
 		c.DropForwards(l, 0)
 		must(t, c.Member(l).CheckZxid(ctx, ahead))
 		for u, err := range good.All() {
-			if must(t, err); len(u.Changes) > 0 {
+			must(t, err)
+			if len(u.Changes) > 0 {
 				if u.Zxid != last {
 					t.Errorf("%+v, want %v", u, last)
 				}

@@ -110,7 +110,8 @@ func TestLargeWriteMeetsMemberWithLowerLimit(t *testing.T) {
 		time.Sleep(time.Second)
 		must(t, c.Crash(0))
 		err := <-failed
-		if wants(t, err, zk.ErrTooLarge); zk.MaybeApplied(err) {
+		wants(t, err, zk.ErrTooLarge)
+		if zk.MaybeApplied(err) {
 			t.Error("its outcome is unknown")
 		}
 		create(t, ctx, s, "/v", zk.Persistent)
@@ -128,7 +129,8 @@ func TestLargeValuesNeedTheUpgrade(t *testing.T) {
 	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, data := session(t, ctx, c.Member(0)), make([]byte, 2<<20)
 		_, err := s.Create(ctx, "/v", data, 0)
-		if wants(t, err, zk.ErrTooLarge); zk.MaybeApplied(err) || !strings.Contains(err.Error(), "upgrade all members") {
+		wants(t, err, zk.ErrTooLarge)
+		if zk.MaybeApplied(err) || !strings.Contains(err.Error(), "upgrade all members") {
 			t.Error(err)
 		}
 		old.Store(nil)

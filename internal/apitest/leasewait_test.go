@@ -153,7 +153,8 @@ func TestEverySessionEndWaitsOutTheLease(t *testing.T) {
 						src = remoteSession(t, ctx, c, "r", e.host)
 					}
 					first := takeLock(t, ctx, src)
-					if e.s = first.Session(); holder == ofClient {
+					e.s = first.Session()
+					if holder == ofClient {
 						c.ClientNetwork().Isolate("r")
 					} else {
 						c.Isolate(e.host)
@@ -284,7 +285,8 @@ func TestRestoreOfConfirmedSessionsIsPrompt(t *testing.T) {
 		for _, s := range sessions {
 			wants(t, s.Err(), zk.ErrSessionExpired)
 		}
-		if session(t, ctx, c.Member(1)); time.Since(began) > time.Second {
+		session(t, ctx, c.Member(1))
+		if time.Since(began) > time.Second {
 			t.Errorf("it took %v", time.Since(began))
 		}
 	})

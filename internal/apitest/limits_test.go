@@ -254,7 +254,8 @@ func TestWatchesAreBounded(t *testing.T) {
 	}
 	refused := func(what string, err error) {
 		t.Helper()
-		if wants(t, err, zk.ErrThrottled); m.Stats().Watches != 9 {
+		wants(t, err, zk.ErrThrottled)
+		if m.Stats().Watches != 9 {
 			t.Errorf("%s: %d watches", what, m.Stats().Watches)
 		}
 	}

@@ -45,7 +45,8 @@ func (r *listedRun) configure(i int, cfg *zk.Config) {
 func (r *listedRun) start(members, list string) {
 	for _, letter := range members {
 		i := indexOf(letter)
-		if r.lists[i] = list; i == r.c.Len() {
+		r.lists[i] = list
+		if i == r.c.Len() {
 			_, err := r.c.Start(r.ctx, func(*zk.Config) {})
 			must(r.t, err)
 			continue

@@ -193,7 +193,8 @@ func TestRemoteWritesExactlyOnce(t *testing.T) {
 			for i := range paths {
 				writers.Go(func() {
 					z, err := s.Create(ctx, "/q/n-", nil, zk.Sequential)
-					if paths[i] = z.Path; err != nil {
+					paths[i] = z.Path
+					if err != nil {
 						t.Error(err)
 					}
 				})
@@ -214,7 +215,8 @@ func TestRemoteWritesExactlyOnce(t *testing.T) {
 			must(t, err)
 			got = append(got, z.Path)
 		}
-		if slices.Sort(want); !slices.Equal(got, want) {
+		slices.Sort(want)
+		if !slices.Equal(got, want) {
 			t.Errorf("the tree has %d znodes for %d acknowledged creates", len(got), len(want))
 		}
 	})
@@ -318,7 +320,8 @@ func TestRemoteLeaseEndsBeforeItsEphemerals(t *testing.T) {
 						t.Fatal("the ephemeral went first")
 					}
 					lost := time.Now()
-					if next(t, gone); time.Since(lost) < s.Timeout()/10 || context.Cause(held) != zk.ErrSuspended {
+					next(t, gone)
+					if time.Since(lost) < s.Timeout()/10 || context.Cause(held) != zk.ErrSuspended {
 						t.Errorf("the holder knew %v ahead, with %v", time.Since(lost), context.Cause(held))
 					}
 					c.Heal()
@@ -345,7 +348,8 @@ func TestRemoteSessionIsKilled(t *testing.T) {
 			}
 			<-s.Done()
 			_, there, err := other.Exists(ctx, "/e", zk.Linearizable)
-			if must(t, err); there || context.Cause(lease) != zk.ErrSuspended || s.State() != zk.StateExpired {
+			must(t, err)
+			if there || context.Cause(lease) != zk.ErrSuspended || s.State() != zk.StateExpired {
 				t.Errorf("reconnects is %v: the ephemeral is there: %v; %v, %v", reconnects, there, context.Cause(lease), s.State())
 			}
 		}
@@ -717,7 +721,8 @@ func TestRemoteHasNoListener(t *testing.T) {
 				t.Errorf("call %d: %v", i, err)
 			}
 		}
-		if must(t, s.Sync(ctx)); s.Member() != nil {
+		must(t, s.Sync(ctx))
+		if s.Member() != nil {
 			t.Error("it has a member")
 		}
 	})

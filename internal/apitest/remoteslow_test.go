@@ -44,7 +44,8 @@ func TestLargeMessagesOnNarrowLinkKeepTheLease(t *testing.T) {
 					_, err := s.Create(ctx, "/slow", data, 0)
 					must(t, err)
 					got, _, err := s.Get(ctx, "/slow")
-					if must(t, err); !bytes.Equal(got, data) {
+					must(t, err)
+					if !bytes.Equal(got, data) {
 						t.Error("the data has changed")
 					}
 					_, err = v.Get("/")

@@ -30,7 +30,8 @@ func TestStatsCountElections(t *testing.T) {
 		for i := range before {
 			eventually(t, "a member has not caught up", func() bool { return c.Member(i).Stats().Outages.Count > 0 })
 			st := c.Member(i).Stats()
-			if before[i] = st; st.LeaderLosses != 1 || st.Elections.Count != 1 || st.Outages.Count != 1 || st.LeaderSince.IsZero() != (i != l) {
+			before[i] = st
+			if st.LeaderLosses != 1 || st.Elections.Count != 1 || st.Outages.Count != 1 || st.LeaderSince.IsZero() != (i != l) {
 				t.Errorf("member %d counts %+v", i, st)
 			}
 			if leads, follows := st.LeaderOutages.Count, st.CatchUps.Count; leads+follows != 1 || (leads == 1) != (i == l) {
@@ -538,7 +539,8 @@ func TestAdjustedTimeoutLogsAWarning(t *testing.T) {
 		opens := func(asked, given time.Duration, external bool, warnings int, says string) {
 			t.Helper()
 			s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Timeout: asked, External: external})
-			if must(t, err); s.Timeout() != given {
+			must(t, err)
+			if s.Timeout() != given {
 				t.Errorf("%v asked, %v given, want %v", asked, s.Timeout(), given)
 			}
 			if n := log.count("session timeout"); n != warnings || log.count(says) == 0 {
@@ -630,7 +632,8 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	}
 
 	err = do(s, zk.OpSet("/hidden", nil, 7))
-	if wants(t, err, zk.ErrBadVersion); strings.Contains(err.Error(), "it is") {
+	wants(t, err, zk.ErrBadVersion)
+	if strings.Contains(err.Error(), "it is") {
 		t.Errorf("a session without READ learns the version: %v", err)
 	}
 	_, err = s.Txn(ctx, zk.OpSet("/a", nil, 0), zk.OpCheck("/a", 0), zk.OpSetACL("/a", nil, 0))

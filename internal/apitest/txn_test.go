@@ -467,7 +467,8 @@ func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 		}
 	}
 	_, ok, err := s.Exists(ctx, "/b")
-	if must(t, err); ok {
+	must(t, err)
+	if ok {
 		t.Error("the tree was not deleted")
 	}
 

@@ -167,7 +167,8 @@ func TestAppendToBytesLeavesInputAlone(t *testing.T) {
 	if p[0] != 'b' {
 		t.Error("Bytes copied")
 	}
-	if _ = append(p, 'x'); in[2] != 9 {
+	_ = append(p, 'x')
+	if in[2] != 9 {
 		t.Error("appending to the result reached the input")
 	}
 }

@@ -68,7 +68,8 @@ func TestTracingGuideRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := workTraced(ctx, jobs, recipes.Retry[Email]{}, func(_ context.Context, e Email) error {
-		if stop(); e.To != "ada" {
+		stop()
+		if e.To != "ada" {
 			t.Errorf("the job is %+v", e)
 		}
 		return nil

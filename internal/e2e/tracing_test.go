@@ -72,7 +72,8 @@ func TestTraceSpansCronQueueAndLock(t *testing.T) {
 	})
 	var names []string
 	for i, s := range spans.Started() {
-		if names = append(names, s.Name()); i > 0 && s.Parent().SpanID() != spans.Started()[i-1].SpanContext().SpanID() {
+		names = append(names, s.Name())
+		if i > 0 && s.Parent().SpanID() != spans.Started()[i-1].SpanContext().SpanID() {
 			t.Errorf("%s is not a child of %s", s.Name(), names[i-1])
 		}
 	}

@@ -153,12 +153,14 @@ func TestAnnouncesAddressAndIncarnation(t *testing.T) {
 			t.Error("b overwrites the record of its replacement")
 		}
 		b.plainMachine.change(func() { b.plainMachine.st.Member("b").Storage = b.store.StorageID })
-		if time.Sleep(2 * followTick); b.store.Ensemble() != a.peers.cluster() || a.peers.cluster() == "" {
+		time.Sleep(2 * followTick)
+		if b.store.Ensemble() != a.peers.cluster() || a.peers.cluster() == "" {
 			t.Errorf("b has stored the ensemble id %q", b.store.Ensemble())
 		}
 		early := alone(t, Config{}) // which the first release may open again
 		early.plainMachine.change(func() { early.plainMachine.st.Feature = 1 })
-		if time.Sleep(2 * followTick); early.store.Ensemble() != "" {
+		time.Sleep(2 * followTick)
+		if early.store.Ensemble() != "" {
 			t.Errorf("in the first format the ensemble id %q was stored", early.store.Ensemble())
 		}
 		c.plainMachine.change(func() { c.plainMachine.st.Origin("c").Incarnation += 1 << 32 })
@@ -384,7 +386,8 @@ func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 			{map[string]serverStats{"b": {format: 9}, "c": {format: 9}}, true, 1}, {map[string]serverStats{"b": {format: 9}, "c": {format: 9}}, false, state.NewestFormat}, {nil, false, state.NewestFormat},
 		} {
 			l.changes.running = step.changing
-			if a.pilot.raiseFormat(l, step.answers); l.format.Load() != step.want {
+			a.pilot.raiseFormat(l, step.answers)
+			if l.format.Load() != step.want {
 				t.Errorf("step %d: format %d, want %d", i, l.format.Load(), step.want)
 			}
 		}

@@ -65,7 +65,8 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 // this member has won, so it stays true if leadership is lost meanwhile.
 func (a *applier) sendCommitNotice(origin string) {
 	last, l := a.unsent, a.node.leadership.Load()
-	if a.unsent = nil; last == nil || l == nil || a.node.cfg.DisableCommitNotice {
+	a.unsent = nil
+	if last == nil || l == nil || a.node.cfg.DisableCommitNotice {
 		return
 	}
 	others := a.peers.others()

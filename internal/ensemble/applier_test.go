@@ -254,7 +254,8 @@ func TestSnapshotFreezesState(t *testing.T) {
 	if i := x.Snapshots.latest.Load(); i.Zxid != at || i.Bytes != int64(good.Len()) || x.stats.Snapshots.Summary().Count != 1 {
 		t.Errorf("the hook got %+v of %d bytes at %v", i, good.Len(), at)
 	}
-	if p.Release(); x.machine.thawed != 1 {
+	p.Release()
+	if x.machine.thawed != 1 {
 		t.Error("the view was not released")
 	}
 	if st, err := state.ReadSnapshot(&good.Buffer); err != nil || st.Find("/early") == nil || st.Find("/late") != nil {

@@ -110,7 +110,8 @@ func TestUndecodableRequestFailsAlone(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			if codes = append(codes, out.Code); i == 3 {
+			codes = append(codes, out.Code)
+			if i == 3 {
 				close(done)
 			}
 		}

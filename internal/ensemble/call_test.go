@@ -68,12 +68,14 @@ func TestClusterMismatchStopsLeaderlessMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other := &raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch}
 		m := unstarted(t)
-		if m.peers.streamRefused(other); m.Life.Failure() != nil {
+		m.peers.streamRefused(other)
+		if m.Life.Failure() != nil {
 			t.Errorf("while it boots it stops because of %v", m.Life.Failure())
 		}
 		m = open(t, plan{Config: Config{ID: "m"}})
 		m.peers.streamRefused(other)
-		if synctest.Wait(); m.Life.Failure() != nil {
+		synctest.Wait()
+		if m.Life.Failure() != nil {
 			t.Errorf("it leads itself, and stops because of %v", m.Life.Failure())
 		}
 		m = openUnlisted(t, memnet.New(1), "m")
@@ -91,7 +93,8 @@ func TestClusterMismatchIsIgnoredAfterLeader(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		for _, m := range []*member{a, b} {
 			m.peers.streamRefused(&raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch})
-			if synctest.Wait(); m.Life.Failure() != nil {
+			synctest.Wait()
+			if m.Life.Failure() != nil {
 				t.Errorf("%s stops because of %v", m.cfg.ID, m.Life.Failure())
 			}
 		}
@@ -395,7 +398,8 @@ func TestFirstReleaseIsToldOfLostEntriesOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.peers.notifyRegressed("old", 7)
-		if time.Sleep(time.Minute); len(told) != 1 || <-told != kindRegressed {
+		time.Sleep(time.Minute)
+		if len(told) != 1 || <-told != kindRegressed {
 			t.Errorf("it is told %d times more", len(told))
 		}
 	})
@@ -474,7 +478,8 @@ func TestRemovedWhileAwayStopsOnReturn(t *testing.T) {
 					if err := a.Membership.Remove(ctx, "op", id); err != nil {
 						t.Fatal(err)
 					}
-					if time.Sleep(away); gone.Life.Failure() != nil {
+					time.Sleep(away)
+					if gone.Life.Failure() != nil {
 						t.Error("it stopped before any peer could tell it")
 					}
 					network.Heal()

@@ -44,7 +44,8 @@ func TestDiscoveryForgetsCallers(t *testing.T) {
 		d := &discovery{callers: map[string]time.Time{}}
 		d.appendEndorsement(nil, "pod-1")
 		time.Sleep(callerTTL + 1)
-		if d.appendEndorsement(nil, "pod-2"); len(d.callers) != 1 {
+		d.appendEndorsement(nil, "pod-2")
+		if len(d.callers) != 1 {
 			t.Errorf("%v", d.callers)
 		}
 	})

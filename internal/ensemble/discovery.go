@@ -84,7 +84,8 @@ func (d *discovery) run() {
 			clear(d.answered)
 		case last == 0:
 			probes, err := d.probeRound()
-			if waitingSince = time.Now(); d.checkOneEnsemble(probes) && d.node.lastIndex() == 0 {
+			waitingSince = time.Now()
+			if d.checkOneEnsemble(probes) && d.node.lastIndex() == 0 {
 				if next, acted := d.step(bootstrap.Observe(d.own, probes), err); acted {
 					attempt, pause = 0, next
 				}
@@ -97,7 +98,8 @@ func (d *discovery) run() {
 		default:
 			overdue := d.peers.cluster() == "" && time.Since(waitingSince) > electedWithin
 			probes := d.search(overdue)
-			if d.checkOneEnsemble(probes); overdue && d.bootstrapFailed(last, probes) && d.abortBootstrap(last) {
+			d.checkOneEnsemble(probes)
+			if overdue && d.bootstrapFailed(last, probes) && d.abortBootstrap(last) {
 				d.endorseSelf()
 				attempt, pause = 0, 0
 			}
@@ -119,7 +121,8 @@ func (d *discovery) run() {
 // step acts on one view. If it has changed something, it returns when to probe next.
 func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration, acted bool) {
 	cfg := d.node.cfg
-	if d.lead = ""; v.EndorsedStands {
+	d.lead = ""
+	if v.EndorsedStands {
 		d.covered = v.EndorsedReport.Covers
 	}
 	if len(v.Established) == 0 {

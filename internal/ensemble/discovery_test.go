@@ -455,17 +455,20 @@ func TestProbingBootstrapperIsNotAbandoned(t *testing.T) {
 		g.step(bootstrap.View{EndorsedAnswers: true, EndorsedStands: true}, nil)
 		for range 20 {
 			g.appendEndorsement(nil, "x")
-			if g.step(bootstrap.View{}, nil); g.own != bootstrapper {
+			g.step(bootstrap.View{}, nil)
+			if g.own != bootstrapper {
 				t.Fatalf("it endorses %+v, and may have told x so", g.own)
 			}
 			time.Sleep(probeEvery)
 		}
 		time.Sleep(bootstrap.Timeout - probeEvery - 1)
-		if g.step(bootstrap.View{}, nil); g.own != bootstrapper {
+		g.step(bootstrap.View{}, nil)
+		if g.own != bootstrapper {
 			t.Error("it does not wait for long enough")
 		}
 		time.Sleep(time.Nanosecond)
-		if g.step(bootstrap.View{}, nil); g.own == bootstrapper {
+		g.step(bootstrap.View{}, nil)
+		if g.own == bootstrapper {
 			t.Error("it waits for ever")
 		}
 	})
@@ -504,7 +507,8 @@ func TestEndorsingAgainRevokesAbandonment(t *testing.T) {
 	if !slices.Contains(g.abandoned, "x") || slices.Contains(g.abandoned, "y") {
 		t.Errorf("it has abandoned %q", g.abandoned)
 	}
-	if g.endorse(gone); slices.Contains(g.abandoned, "x") {
+	g.endorse(gone)
+	if slices.Contains(g.abandoned, "x") {
 		t.Errorf("it endorses x again, and has abandoned %q", g.abandoned)
 	}
 }

@@ -211,7 +211,8 @@ func TestRoleBeforeJoining(t *testing.T) {
 		} {
 			cfg.ID, cfg.Transport, cfg.Log = "m", network.Host("m"), text.logger()
 			m := open(t, plan{Config: cfg})
-			if time.Sleep(20 * time.Second); m.Roles.Role() != (RoleInfo{Role: want}) || m.sinceLeaderContact() != 1<<62 || m.Reads.Current() {
+			time.Sleep(20 * time.Second)
+			if m.Roles.Role() != (RoleInfo{Role: want}) || m.sinceLeaderContact() != 1<<62 || m.Reads.Current() {
 				t.Errorf("%+v, which has heard of a leader %v ago", m.Roles.Role(), m.sinceLeaderContact())
 			}
 			m.Close()
@@ -229,7 +230,8 @@ func TestAwaitLeaderlessAllowsOneElection(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		began := time.Now()
-		if b.Roles.awaitLeaderless(brief); time.Since(began) != time.Minute {
+		b.Roles.awaitLeaderless(brief)
+		if time.Since(began) != time.Minute {
 			t.Errorf("there is a leader, and it returns after %v", time.Since(began))
 		}
 		lost := make(chan time.Time, 1)

@@ -161,7 +161,8 @@ func TestPausedLeaderRegainsLeadership(t *testing.T) {
 			if err := b.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
-			if outages += time.Since(began); leader.Roles.Leading() {
+			outages += time.Since(began)
+			if leader.Roles.Leading() {
 				again++
 			}
 		}
@@ -197,7 +198,8 @@ func TestProcessEndedNeedsRefusalOrNewIncarnation(t *testing.T) {
 		network.Isolate("x")
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if peer(t, network, "x", ""); m.failover.processEnded(brief, "x", 7) {
+		peer(t, network, "x", "")
+		if m.failover.processEnded(brief, "x", 7) {
 			t.Error("an unreachable process counts as ended")
 		}
 	})

@@ -128,7 +128,8 @@ func TestJoinsShareRequests(t *testing.T) {
 			alone(t, Config{ID: "a", Transport: countingTransport{network.Host("a"), writes}})
 			var members []*member
 			for _, id := range names(24) {
-				if members = append(members, openObserver(t, network, id)); !together {
+				members = append(members, openObserver(t, network, id))
+				if !together {
 					requireCurrent(t, members[len(members)-1])
 				}
 			}
@@ -222,7 +223,8 @@ func TestSnapshotsAreSentInTurns(t *testing.T) {
 			fill("/old", 12<<10)
 			var members []*member
 			for i, id := range names(8) {
-				if network.Narrow("a", id, 4<<20); i < slow {
+				network.Narrow("a", id, 4<<20)
+				if i < slow {
 					network.Narrow("a", id, 10<<10)
 				}
 				members = append(members, openObserver(t, network, id))

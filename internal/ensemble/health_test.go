@@ -35,7 +35,8 @@ func TestNextLeaderInheritsUnreachableMembers(t *testing.T) {
 		if now := a.health.unreachable.Load(); now != was && !now.lastContact["b"].IsZero() {
 			t.Error("a report from a follower was accepted")
 		}
-		if a.handle(ctx, b.peers.identity(), kindHealth, []byte{200, 1}); a.health.unreachable.Load() != nil {
+		a.handle(ctx, b.peers.identity(), kindHealth, []byte{200, 1})
+		if a.health.unreachable.Load() != nil {
 			t.Error("a truncated report was accepted")
 		}
 	})

@@ -42,7 +42,8 @@ func (b *bootstrapper) join(addrs func() []string) {
 				responded()
 				return
 			}
-			if <-stagger.Done(); ctx.Err() != nil {
+			<-stagger.Done()
+			if ctx.Err() != nil {
 				return
 			}
 			if busy.Load() {

@@ -268,7 +268,8 @@ func (s *Leases) expire(l *leadership) {
 		}
 		now := time.Now()
 		s.expireSessions(l, last, now)
-		if last = now; now.After(nextReap) {
+		last = now
+		if now.After(nextReap) {
 			if reapAfter = s.reap(l, reapAfter); reapAfter == "" {
 				nextReap = now.Add(s.node.cfg.ReapInterval)
 			}

@@ -109,7 +109,8 @@ func TestSameTermRemembersExpiries(t *testing.T) {
 		if len(m.renew(next, []state.SessionID{id}, time.Now())) != 0 {
 			t.Error("the next leadership remembers expiries of an earlier term")
 		}
-		if <-next.ended; m.Roles.Leading() || next.ctx.Err() == nil {
+		<-next.ended
+		if m.Roles.Leading() || next.ctx.Err() == nil {
 			t.Error("it leads in a term that is not there")
 		}
 	})
@@ -206,7 +207,8 @@ func TestReapsAtIntervals(t *testing.T) {
 		}
 		var count atomic.Int64
 		m.Leases.propose(m.leadership.Load(), state.Request{Kind: state.ReqExpire, Session: 12345, Term: m.store.Term()}, &count)
-		if synctest.Wait(); count.Load() != 0 {
+		synctest.Wait()
+		if count.Load() != 0 {
 			t.Error("a failed reap is counted")
 		}
 	})
@@ -222,7 +224,8 @@ func TestSessionIDsRoundTrip(t *testing.T) {
 			t.Errorf("%v are read as %v", ids, got)
 		}
 		r = codec.NewReader(b[:len(b)-1])
-		if readSessionIDs(&r); r.Done() == nil {
+		readSessionIDs(&r)
+		if r.Done() == nil {
 			t.Errorf("%v are decoded although truncated", ids)
 		}
 	}

@@ -101,7 +101,8 @@ func TestRequestedRemovalDelaysStop(t *testing.T) {
 			if c.then != nil {
 				m.Life.fail(c.then)
 			}
-			if <-m.done; time.Since(began) != c.after || m.Life.Failure() == nil || (m.stats.Faults.Load() == 0) != (c.then == nil) {
+			<-m.done
+			if time.Since(began) != c.after || m.Life.Failure() == nil || (m.stats.Faults.Load() == 0) != (c.then == nil) {
 				t.Errorf("%s: it stops after %v because of %v", name, time.Since(began), m.Life.Failure())
 			}
 		})

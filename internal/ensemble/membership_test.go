@@ -176,7 +176,8 @@ func TestAutopilotKeepsVoterCount(t *testing.T) {
 		}
 		votes("no observer could take over", "a", "c")
 	}, func(p *plan) {
-		if p.Voters = 3; p.ID == "a" {
+		p.Voters = 3
+		if p.ID == "a" {
 			p.Log, p.Hooks.MembersChanged = said.logger(), func(list []Peer) { told.Store(list) }
 		}
 	})
@@ -579,7 +580,8 @@ func TestNoVoteUntilCaughtUp(t *testing.T) {
 		if err := a.Membership.Remove(ctx, "op", "mute"); err != nil {
 			t.Error(err)
 		}
-		if time.Sleep(2 * pollEvery); !a.isVoter("away") {
+		time.Sleep(2 * pollEvery)
+		if !a.isVoter("away") {
 			t.Error("a member was demoted although Config.Voters is not set")
 		}
 

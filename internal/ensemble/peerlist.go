@@ -28,7 +28,8 @@ func (h *health) loadList() error {
 	for _, p := range slices.SortedFunc(slices.Values(n.cfg.Peers), func(a, b Peer) int {
 		return strings.Compare(a.ID, b.ID)
 	}) {
-		if listed = append(listed, p.ID); p.Voter {
+		listed = append(listed, p.ID)
+		if p.Voter {
 			list.Voters = append(list.Voters, p.ID)
 		} else {
 			list.Observers = append(list.Observers, p.ID)
@@ -53,7 +54,8 @@ func (h *health) loadList() error {
 }
 
 func appendList(b []byte, l *autopilot.List) []byte {
-	if b = codec.AppendBool(b, l != nil); l == nil {
+	b = codec.AppendBool(b, l != nil)
+	if l == nil {
 		return b
 	}
 	for _, ids := range [...][]string{l.Voters, l.Observers, l.Dropped} {

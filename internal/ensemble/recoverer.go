@@ -138,7 +138,8 @@ func (r *Recoverer) forward(ctx context.Context, id string, q RecoveryRequest) (
 	}
 	switch state.CodeOf(err) {
 	case state.ErrSystem, state.ErrUnavailable, state.ErrClosed:
-		if err = refusal(state.ErrUnavailable, "%q, which has the newest log: %v", id, err); !q.DryRun {
+		err = refusal(state.ErrUnavailable, "%q, which has the newest log: %v", id, err)
+		if !q.DryRun {
 			err = unknownOutcome{err}
 		}
 	}
@@ -182,7 +183,8 @@ func (r *Recoverer) ask(
 	for i, id := range ids {
 		all.Go(func() {
 			body, err := r.peers.call(ctx, id, kind, request)
-			if errs[i] = err; err == nil {
+			errs[i] = err
+			if err == nil {
 				answers[i], errs[i] = readSurvivor(&body, id)
 			}
 		})
@@ -376,7 +378,8 @@ func (r *Recoverer) handlePromise(ctx context.Context, from string, body *codec.
 func (r *Recoverer) entries(plan RecoveryPlan, clock int64, index, term uint64) []*raft.Log {
 	var config raft.Configuration
 	for _, s := range r.node.servers() {
-		if s.Suffrage = raft.Nonvoter; slices.Contains(plan.Voters, string(s.ID)) {
+		s.Suffrage = raft.Nonvoter
+		if slices.Contains(plan.Voters, string(s.ID)) {
 			s.Suffrage = raft.Voter
 		}
 		if !slices.Contains(plan.Lost, string(s.ID)) {

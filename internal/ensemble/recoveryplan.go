@@ -95,7 +95,8 @@ func (r *Recoverer) plan(v *survey, q RecoveryRequest) (RecoveryPlan, error) {
 
 // hasFormat reports whether a leader has found that all members know a format.
 func (n *node) hasFormat(format uint64) (has bool) {
-	if n.machine.Read(func(st *state.State) { has = st.Feature >= format }); has {
+	n.machine.Read(func(st *state.State) { has = st.Feature >= format })
+	if has {
 		return true
 	}
 	for stamp := range n.stamps() {

@@ -222,17 +222,21 @@ func TestCompactsAfterRestarts(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 		}
-		if grow(b); len(told) != 0 {
+		grow(b)
+		if len(told) != 0 {
 			t.Errorf("%d snapshots", len(told))
 		}
 		b = b.crash(t, network, 0)
-		if grow(b); len(told) != 1 {
+		grow(b)
+		if len(told) != 1 {
 			t.Errorf("%d snapshots after a restart", len(told))
 		}
-		if grow(b); len(told) != 1 {
+		grow(b)
+		if len(told) != 1 {
 			t.Errorf("%d snapshots soon after the first", len(told))
 		}
-		if grow(b); len(told) != 2 {
+		grow(b)
+		if len(told) != 2 {
 			t.Errorf("%d snapshots in the end", len(told))
 		}
 	}, func(p *plan) {

@@ -35,7 +35,8 @@ func TestLeaderHoldsBackSessionsDuringDrain(t *testing.T) {
 			t.Errorf("a session has opened: %v", err)
 		}
 		restorer.Writes.AbandonRestore(r.id)
-		if <-open.Done; open.Err != nil || open.Out.Code != 0 {
+		<-open.Done
+		if open.Err != nil || open.Out.Code != 0 {
 			t.Errorf("%v, %v", open.Err, open.Out.Code)
 		}
 	})

@@ -87,7 +87,8 @@ func (t *RoleTracker) refresh() {
 	case raft.Shutdown:
 		info.Role = RoleStopped
 	default:
-		if info.Role = RoleFollower; !t.votes() {
+		info.Role = RoleFollower
+		if !t.votes() {
 			info.Role = RoleNonVoter
 		}
 	}

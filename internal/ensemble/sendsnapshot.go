@@ -78,7 +78,8 @@ func (d *deferredSnapshot) Read(p []byte) (int, error) {
 // Close may be called twice.
 func (d *deferredSnapshot) Close() error {
 	data := d.data
-	if d.data = nil; data == nil {
+	d.data = nil
+	if data == nil {
 		return nil
 	}
 	return data.Close()

@@ -76,7 +76,8 @@ func TestSilenceAfterRejectedPreVote(t *testing.T) {
 		began := time.Now()
 		time.Sleep(c.cfg.Heartbeat)
 		c.checkHeartbeatTimeout()
-		if synctest.Wait(); c.raft.State() == raft.Follower {
+		synctest.Wait()
+		if c.raft.State() == raft.Follower {
 			t.Fatal("raft's timeout has not come")
 		}
 		if err := b.write(ctx, "/y"); err != nil {
@@ -129,7 +130,8 @@ func TestSilenceIsConfirmedOnlyInTurn(t *testing.T) {
 		if confirms("observer") {
 			t.Error("it confirms for a member without a vote")
 		}
-		if e.failover.campaigned.Store(term); confirms("b") {
+		e.failover.campaigned.Store(term)
+		if confirms("b") {
 			t.Error("it confirms although it campaigns")
 		}
 	})
@@ -177,7 +179,8 @@ func (c throttledConn) Write(p []byte) (written int, _ error) {
 	for packet := range slices.Chunk(p, 4<<10) {
 		time.Sleep(time.Duration(int64(len(packet)) * c.perByte.Load()))
 		n, err := c.Conn.Write(packet)
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			return written, err
 		}
 	}
@@ -313,7 +316,8 @@ func TestTransferIsNoSilence(t *testing.T) {
 			if err := a.Membership.Transfer(ctx, "op", to.cfg.ID); err != nil {
 				t.Fatal(err)
 			}
-			if time.Sleep(3 * time.Second); !to.Roles.Leading() || a.store.Term() != term+1 {
+			time.Sleep(3 * time.Second)
+			if !to.Roles.Leading() || a.store.Term() != term+1 {
 				t.Errorf("after term %d: %+v", term, a.Roles.Role())
 			}
 		}

@@ -107,7 +107,8 @@ func readBudget(r *codec.Reader) (b budget, index uint64, err error) {
 	for _, v := range [...]*int64{&b.limit, &b.room, &b.soon, &b.spare} {
 		*v = min(max(r.Varint(), -unlimited), unlimited)
 	}
-	if b.why, b.member = r.String(), r.String(); r.Len() > 0 {
+	b.why, b.member = r.String(), r.String()
+	if r.Len() > 0 {
 		b.limiter = r.String()
 	}
 	return b, index, r.Err()

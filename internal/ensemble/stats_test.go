@@ -164,7 +164,8 @@ func TestCallsReleaseTheirContexts(t *testing.T) {
 func TestCommittedZxidNeverDecreases(t *testing.T) {
 	var c Counters
 	for _, step := range [][2]int64{{5, 5}, {3, 5}, {5, 5}, {9, 9}, {4, 9}} {
-		if c.knowCommitted(state.Zxid(step[0])); c.Committed.Load() != step[1] {
+		c.knowCommitted(state.Zxid(step[0]))
+		if c.Committed.Load() != step[1] {
 			t.Errorf("after %d %d is known", step[0], c.Committed.Load())
 		}
 	}

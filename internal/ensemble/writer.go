@@ -83,7 +83,8 @@ func (w *Writer) checkSize(raw []byte) (err error) {
 	limit := maxRequestBytes
 	if len(raw) > limit && state.IsTxn(raw) {
 		w.node.machine.Read(func(st *state.State) {
-			if limit = maxTxnBytes; st.Feature < state.FormatLarge {
+			limit = maxTxnBytes
+			if st.Feature < state.FormatLarge {
 				err = fmt.Errorf("a transaction of more than %d bytes needs format %d: upgrade all members",
 					maxRequestBytes, state.FormatLarge)
 			}

@@ -79,7 +79,8 @@ func (s *Session) checkCursor(ctx context.Context, at session.Target, cursor sta
 		return false, &zkerr.Error{Op: at.Op, Path: at.Path, Code: state.ErrCompacted, Err: state.NotOurs(cursor)}
 	}
 	var forgotten bool
-	if s.m.Replica.Read(func(t *state.State) { forgotten = t.Forgotten(cursor) }); forgotten {
+	s.m.Replica.Read(func(t *state.State) { forgotten = t.Forgotten(cursor) })
+	if forgotten {
 		return false, at.Reject(state.ErrCompacted, "zxid "+cursor.String()+" is too many leaders ago")
 	}
 	return err == nil, nil

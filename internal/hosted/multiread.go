@@ -34,7 +34,8 @@ func (s *Session) MultiRead(ctx context.Context, queries []Query) (z state.Zxid,
 			q := &queries[i]
 			n, code := s.find(t, q.Path)
 			few = i < 4*state.Chunk && (code != 0 || !q.Children || m.names+n.NumChildren() <= stepSize)
-			if q.Code = code; few && code == 0 {
+			q.Code = code
+			if few && code == 0 {
 				m.answer(q, &n.Content, stepSize)
 			}
 			if !few || m.tooLarge() {
@@ -94,7 +95,8 @@ func (m *multiRead) step(v *View, rest []Query) []Query {
 		if code == state.ErrBadArguments {
 			code = state.ErrNoNode // nothing can be there
 		}
-		if q.Code = code; code == 0 {
+		q.Code = code
+		if code == 0 {
 			before := m.names
 			if !m.answer(q, c, 4*state.Chunk) {
 				break
@@ -109,7 +111,8 @@ func (m *multiRead) step(v *View, rest []Query) []Query {
 // answer adds at most limit names to q's result, and reports whether that is
 // complete.
 func (m *multiRead) answer(q *Query, c *state.Content, limit int) (complete bool) {
-	if q.Node = nodeOf(q.Path, c); !q.Children {
+	q.Node = nodeOf(q.Path, c)
+	if !q.Children {
 		m.size += len(q.Node.Data)
 		return true
 	}

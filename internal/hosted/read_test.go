@@ -32,7 +32,8 @@ func TestLargeDirectoryIsListedInSteps(t *testing.T) {
 	l := begin()
 	write(state.Op{Kind: state.Delete, Path: "/d/00000", Version: -1}, state.Op{Kind: state.Create, Path: "/d/new"})
 	step := l
-	if step.step(l.rest); len(l.names) != 0 || len(step.names) != stepSize {
+	step.step(l.rest)
+	if len(l.names) != 0 || len(step.names) != stepSize {
 		t.Errorf("%d names at first, and %d in one step", len(l.names), len(step.names))
 	}
 	expect := func(l lister, first, last string) {

@@ -260,7 +260,8 @@ func (s *Session) requestClose(ctx context.Context) error {
 		}
 	}
 	out, err := s.m.Ensemble.Writes.Submit(ctx, opClose, "", c, known)
-	if known(out, err); err != nil {
+	known(out, err)
+	if err != nil {
 		s.Audit.Call(s.Caller(), opClose, out, err)
 	}
 	if out.Code == state.ErrUnavailable { // the session ends with the lease of the owner that it was taken from

@@ -206,7 +206,8 @@ func (l Locked) callWaiters(q *waitQueue) {
 	if len(q.local) > 0 {
 		now := st.Now + local.Sub(l.r.stamped).Milliseconds()
 		jobs, due := st.Claimable(q.path, now, maxTurns)
-		if wait = q.call(st, jobs, local); due != 0 {
+		wait = q.call(st, jobs, local)
+		if due != 0 {
 			untilDue := time.Duration(min(due-now, time.Hour.Milliseconds())) * time.Millisecond
 			wait = min(cmp.Or(wait, untilDue), untilDue)
 		}

@@ -89,7 +89,8 @@ func TestDocsLogLines(t *testing.T) {
 				cell, _, _ := strings.Cut(row, " |")
 				for i, says := range strings.Split(cell, "`") {
 					if i%2 == 1 {
-						if lines++; !strings.Contains(code.String(), says) {
+						lines++
+						if !strings.Contains(code.String(), says) {
 							t.Errorf("%s: nobody logs %q", name, says)
 						}
 					}

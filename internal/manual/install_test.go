@@ -169,7 +169,8 @@ func (c typeChecker) check(t *testing.T, listed string) {
 		if err != nil {
 			t.Fatalf("%v\nif the module uses new API of zk, require a later commit in its go.mod", err)
 		}
-		if checked[p.ImportPath] = pkg; p.Standard {
+		checked[p.ImportPath] = pkg
+		if p.Standard {
 			c.standard[p.ImportPath] = pkg
 		}
 	}

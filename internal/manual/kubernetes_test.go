@@ -188,7 +188,8 @@ func (s *pods) loseVoters(t *testing.T) {
 		must(t, err)
 		resp, err := s.client.Do(req)
 		must(t, err)
-		if resp.Body.Close(); resp.StatusCode >= 300 {
+		resp.Body.Close()
+		if resp.StatusCode >= 300 {
 			t.Fatalf("%s %s: %s", method, path, resp.Status)
 		}
 	}

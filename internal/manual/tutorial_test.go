@@ -111,7 +111,8 @@ func TestTutorialBarrierWaitsForAll(t *testing.T) {
 					err = enter(ctx, s, "/barrier", zktest.Name(i), 3)
 				}
 				mu.Lock()
-				if inside++; time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)) < 2*time.Minute {
+				inside++
+				if time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)) < 2*time.Minute {
 					t.Errorf("%d entered before the last one came", i)
 				}
 				mu.Unlock()
@@ -173,7 +174,8 @@ func TestTutorialQueueDeliversJobs(t *testing.T) {
 			must(t, put(ctx, s, "/queue", []byte(item)))
 		}
 		all.Wait()
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			t.Errorf("took %q", got)
 		}
 

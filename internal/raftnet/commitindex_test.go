@@ -80,7 +80,8 @@ func TestReceiverCapsCommitIndex(t *testing.T) {
 		}
 		const at = 4 // of the commit index; the numbers before it take one byte each
 		for _, c := range []struct{ sent, want uint64 }{{2, 2}, {end, end}, {end + 1, end}, {100, end}} {
-			if b[at] = byte(c.sent); c.sent > 127 {
+			b[at] = byte(c.sent)
+			if c.sent > 127 {
 				t.Fatal("not one byte")
 			}
 			got, err := decodeRequest(kindAppendEntries, b, "a")

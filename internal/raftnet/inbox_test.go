@@ -60,7 +60,8 @@ func TestBusyRaftsHeartbeatsAreAnswered(t *testing.T) {
 			t.Error("the Net answers although the store has failed")
 		}
 		stalled.Store(false)
-		if sent.Wait(); beats(a, "a", 5) {
+		sent.Wait()
+		if beats(a, "a", 5) {
 			t.Error("the Net keeps answering for ever")
 		}
 		rpc.Respond(&raft.AppendEntriesResponse{Term: 5, Success: true}, nil)

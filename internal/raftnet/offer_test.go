@@ -35,7 +35,8 @@ func TestOfferedConnectionsReplaceDials(t *testing.T) {
 		for range 2 * maxOffers {
 			b.Offer("a")
 		}
-		if synctest.Wait(); port.dials() != maxOffers {
+		synctest.Wait()
+		if port.dials() != maxOffers {
 			t.Errorf("%d connections were offered", port.dials())
 		}
 		for range 2 * maxOffers { // each one that is used is replaced

@@ -134,7 +134,8 @@ func everyBit(t *testing.T, file []byte) {
 		err := check(bytes.NewReader(file), len(file))
 		file[bit/8] ^= 1 << (bit % 8)
 		if err != nil {
-			if found++; !is[*CorruptError](err) {
+			found++
+			if !is[*CorruptError](err) {
 				t.Fatalf("bit %d of byte %d: %v", bit%8, bit/8, err)
 			}
 			continue

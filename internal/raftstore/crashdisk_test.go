@@ -321,7 +321,8 @@ func (p *process) bolt(path string) (Votes, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.Votes = s; len(b.file.node.data) > 0 {
+	b.Votes = s
+	if len(b.file.node.data) > 0 {
 		b.page = int(native.Uint32(b.file.node.data[boltPageHeader+8:]))
 	}
 	if err := b.commit(); err != nil {

@@ -77,7 +77,8 @@ func TestSparesMakeRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ need, files int }{{1 << 30, 7}, {1<<30 + 1, 2}} {
-		if g.MakeRoom(int64(c.need)); len(disk.files()) != c.files {
+		g.MakeRoom(int64(c.need))
+		if len(disk.files()) != c.files {
 			t.Errorf("with a need of %d bytes there are %d files, want %d", c.need, len(disk.files()), c.files)
 		}
 	}

@@ -288,7 +288,8 @@ func crashAtEveryStep(t *testing.T, free uint64) {
 			if err != nil {
 				break
 			}
-			if after = c.log; c.do(g) != nil {
+			after = c.log
+			if c.do(g) != nil {
 				err = errDisk
 				break
 			}
@@ -368,7 +369,8 @@ func TestSegmentBitFlipsAreDetected(t *testing.T) {
 				g, err := openSegments(put(files), smallSegment, false)
 				data[bit/8] ^= 1 << (bit % 8)
 				if err != nil {
-					if found++; !is[*CorruptError](err) {
+					found++
+					if !is[*CorruptError](err) {
 						t.Fatalf("%s, bit %d of byte %d: %v", name, bit%8, bit/8, err)
 					}
 					continue
@@ -411,7 +413,8 @@ func TestLostPartsOfSegmentsAreDetected(t *testing.T) {
 	}
 	with := func(name string, data []byte) map[string][]byte {
 		other := maps.Clone(files)
-		if other[name] = data; data == nil {
+		other[name] = data
+		if data == nil {
 			delete(other, name)
 		}
 		return other
@@ -725,7 +728,8 @@ func TestSegmentsInUse(t *testing.T) {
 		if g, err = openSegments(disk.platter, smallSegment, false); err != nil {
 			t.Fatal(err)
 		}
-		if g.Close(); disk.files()[held[0]] != nil {
+		g.Close()
+		if disk.files()[held[0]] != nil {
 			t.Errorf("%s stays after its release", held[0])
 		}
 	}
@@ -747,7 +751,8 @@ func TestSegmentsShrinkOnFullVolume(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if g.Close(); len(disk.files()["1.segment"]) != want {
+		g.Close()
+		if len(disk.files()["1.segment"]) != want {
 			t.Errorf("with %d bytes free a segment has %d", free, len(disk.files()["1.segment"]))
 		}
 	}

@@ -91,7 +91,8 @@ func TestLogContinuesNewestSnapshot(t *testing.T) {
 					must(s.DeleteRange(log.first(), log.last()))
 					if have.Index > 0 { // raft finds the end that it believes in
 						var got raft.Log
-						if must(s.GetLog(log.last(), &got)); got.Term != log[len(log)-1].Term {
+						must(s.GetLog(log.last(), &got))
+						if got.Term != log[len(log)-1].Term {
 							t.Fatalf("entry %d is %+v", log.last(), got)
 						}
 					}

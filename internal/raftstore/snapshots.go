@@ -109,7 +109,8 @@ func (s *Store) recordSnapshot(end position) {
 	if end.index <= s.covered.index {
 		return
 	}
-	if s.covered = end; s.last == 0 {
+	s.covered = end
+	if s.last == 0 {
 		s.before = end
 	}
 }

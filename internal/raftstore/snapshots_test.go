@@ -162,7 +162,8 @@ func TestSnapshotAndLogDisagree(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if files = NewMemory(quiet); c.snapshot > 0 {
+		files = NewMemory(quiet)
+		if c.snapshot > 0 {
 			mustSave(t, files, c.snapshot, 2, "")
 		}
 		if _, err := s.GuardSnapshots(files); (err == nil) != c.fine || err != nil && !is[*CorruptError](err) {
@@ -296,7 +297,8 @@ func TestSnapshotStoreFails(t *testing.T) {
 				broken := &brokenSnapshots{Files: NewMemory(quiet)}
 				id := mustSave(t, broken, 3, 2, "older")
 				snaps := guarded(t, s, broken)
-				if broken.at = op; hangs {
+				broken.at = op
+				if hangs {
 					broken.hang = make(chan struct{})
 					defer close(broken.hang)
 				}

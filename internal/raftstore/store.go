@@ -479,7 +479,8 @@ func (s *Store) DeleteRange(from, to uint64) error {
 		if err := s.ReadLog(to, &l); err != nil {
 			return err
 		}
-		switch before = (position{to, l.Term}); {
+		before = (position{to, l.Term})
+		switch {
 		case to == end.index && l.Term != end.term:
 			to--
 		case to == last:

@@ -29,7 +29,8 @@ func (s *Session) call(ctx context.Context, at session.Target, q Request, r *wat
 	s.watchMu.Unlock()
 	p, err := s.link.Watch(ctx, &q, w)
 	if err != nil {
-		if s.Unwatch(r); zkerr.Is(err, state.ErrThrottled) {
+		s.Unwatch(r)
+		if zkerr.Is(err, state.ErrThrottled) {
 			return nil, s.RejectWatch(at.Op, at.Path)
 		}
 		return nil, s.wrap(at, err)

@@ -305,7 +305,8 @@ func (l *Link) startWrite(ctx context.Context, q *Request, size int) (*call, err
 		case <-room:
 		case <-ctx.Done():
 		}
-		if l.mu.Lock(); ctx.Err() != nil {
+		l.mu.Lock()
+		if ctx.Err() != nil {
 			return nil, &zkerr.Error{Code: state.ErrUnavailable, Err: l.gaveUpLocked(ctx)}
 		}
 	}
@@ -326,7 +327,8 @@ func (c *call) outcome() (state.Outcome, error) {
 		return state.Outcome{}, c.err
 	}
 	out := c.reply.Outcome
-	if out.Reason = c.reply.Reason; len(out.Steps) != len(c.Ops) && (out.Code == 0 || len(out.Steps) > 0) {
+	out.Reason = c.reply.Reason
+	if len(out.Steps) != len(c.Ops) && (out.Code == 0 || len(out.Steps) > 0) {
 		return state.Outcome{}, &zkerr.Error{Code: state.ErrMarshalling, MaybeApplied: true, Err: ErrMalformed}
 	}
 	return out, nil

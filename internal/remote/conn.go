@@ -118,7 +118,8 @@ func (c *Conn) SendEvent(ev *Event, marked *uint64) {
 	if full {
 		ev.Type = watch.EventOverflow
 	}
-	if c.queueLocked(ev); full {
+	c.queueLocked(ev)
+	if full {
 		*marked = c.total
 	}
 	c.startLocked()
@@ -129,7 +130,8 @@ func (c *Conn) SendEvent(ev *Event, marked *uint64) {
 func (c *Conn) Reply(m Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.queueLocked(m); c.writing || c.in.Buffered() > 0 || c.paced && len(c.queued) > minFlight {
+	c.queueLocked(m)
+	if c.writing || c.in.Buffered() > 0 || c.paced && len(c.queued) > minFlight {
 		c.startLocked()
 		return
 	}
@@ -223,7 +225,8 @@ func (c *Conn) writeLocked() {
 		if err != nil {
 			c.Abort()
 		}
-		if c.mu.Lock(); err != nil {
+		c.mu.Lock()
+		if err != nil {
 			c.failLocked()
 		}
 		c.spare = emptied(b)

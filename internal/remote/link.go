@@ -187,7 +187,8 @@ func (l *Link) drop(cn *connection) {
 	l.conn = nil
 	cn.timer.Stop()
 	for _, w := range l.watches {
-		if w.early = nil; w.live {
+		w.early = nil
+		if w.live {
 			w.live, w.since = false, l.zxid
 		}
 	}
@@ -216,7 +217,8 @@ func (l *Link) renew(cn *connection, interval time.Duration) {
 			waited = min(waited, cn.Silence())
 		}
 		overdue := waited >= cn.patience
-		if cn.silent = overdue; !overdue {
+		cn.silent = overdue
+		if !overdue {
 			cn.timer.Reset(min(cn.patience-waited, interval))
 		}
 		l.mu.Unlock()
@@ -286,7 +288,8 @@ func (l *Link) handleReply(cn *connection, p *Reply) bool {
 	if p.ID == cn.renewal {
 		sent := cn.renewing
 		cn.arrived, l.stale = true, p.Stale
-		if l.mu.Unlock(); !p.More {
+		l.mu.Unlock()
+		if !p.More {
 			l.renewed(cn, sent, p)
 		}
 		return true

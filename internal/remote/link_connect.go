@@ -30,7 +30,8 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 		}
 		switch code, refused := errors.AsType[state.Code](err); {
 		case stray:
-			if err = fmt.Errorf("%s: %w", m.last, errStray); l.skipStray(w.Ensemble) && !opening {
+			err = fmt.Errorf("%s: %w", m.last, errStray)
+			if l.skipStray(w.Ensemble) && !opening {
 				return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: errReplaced}
 			}
 		case refused && opening && code != state.ErrThrottled && !m.learned:
@@ -148,7 +149,8 @@ func (l *Link) withPatience(ctx context.Context, d time.Duration) (_ context.Con
 	began := time.Now()
 	ctx, cancel := context.WithTimeoutCause(ctx, d, errSilent)
 	return ctx, func() {
-		if cancel(); time.Since(began) >= d { // a dial can notice its deadline before ctx does
+		cancel()
+		if time.Since(began) >= d { // a dial can notice its deadline before ctx does
 			l.timeouts++
 		}
 	}
@@ -183,7 +185,8 @@ func (l *Link) prepare(ctx context.Context) error {
 	}
 	discovering, done := l.withPatience(ctx, patience)
 	err := l.members.advance(discovering)
-	if done(); err != nil || l.members.Auth == nil {
+	done()
+	if err != nil || l.members.Auth == nil {
 		return err
 	}
 	asking, done := l.withPatience(ctx, patience)

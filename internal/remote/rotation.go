@@ -102,7 +102,8 @@ func (r *rotation) notStray() {
 // reached notes that last has taken the session.
 func (r *rotation) reached() {
 	clear(r.strays.byAddr)
-	if r.tried = 0; r.learned { // the servers may be gone, so the next move begins with a learned address too
+	r.tried = 0
+	if r.learned { // the servers may be gone, so the next move begins with a learned address too
 		r.tried = len(r.servers)
 	}
 }

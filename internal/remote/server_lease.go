@@ -49,7 +49,8 @@ func (c *server) answerRenewal(p *Reply, err error) {
 	if !c.complete(p, err) {
 		return
 	}
-	if p.Stale = c.s.Stale(); !c.old && !c.conn.Drained() { // it may overtake events
+	p.Stale = c.s.Stale()
+	if !c.old && !c.conn.Drained() { // it may overtake events
 		p.Zxid = 0
 	}
 	c.conn.SendAhead(p)

@@ -83,7 +83,8 @@ func (c *server) readWatched(q *Request, p *Reply, r *watch.Receiver) error {
 		return err
 	case KindChildren:
 		names, st, _, err := c.s.Children(c.ctx, at, r)
-		if p.Names, p.Nodes = names, []Node{{Stat: st}}; !p.Fits() {
+		p.Names, p.Nodes = names, []Node{{Stat: st}}
+		if !p.Fits() {
 			return refuse(state.ErrTooLarge, "the names have more than 64 MiB: use ChildrenSeq")
 		}
 		return err
@@ -111,7 +112,8 @@ var tableKinds = [watchKinds]watch.Kind{
 func (c *server) resume(q *Request, r *watch.Receiver) error {
 	return c.s.Read(c.ctx, "", "", func(t *state.State) state.Code {
 		if missed := Missed(t, q, c.s.Identities()); missed != 0 {
-			if r.Sink.Send(watch.Event{Type: missed, Path: q.Path, Zxid: t.Zxid}); r.Once {
+			r.Sink.Send(watch.Event{Type: missed, Path: q.Path, Zxid: t.Zxid})
+			if r.Once {
 				return 0
 			}
 		}

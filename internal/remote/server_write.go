@@ -52,7 +52,8 @@ func (c *server) propose(q *Request, p *Reply, size int) error {
 		if err == nil && needsFailover(out.Code) {
 			err = out.Code
 		}
-		if c.setOutcome(q, p, out); c.complete(p, err) {
+		c.setOutcome(q, p, out)
+		if c.complete(p, err) {
 			c.conn.Send(p)
 		}
 	}

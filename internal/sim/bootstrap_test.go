@@ -78,7 +78,8 @@ func failDuringBootstrap(t *testing.T, size, who int, at time.Duration, fails fu
 		t.Fatal(err)
 	}
 	defer func() {
-		if c.Close(); t.Failed() {
+		c.Close()
+		if t.Failed() {
 			t.Log(h.text())
 		}
 	}()

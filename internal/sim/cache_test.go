@@ -193,7 +193,8 @@ func (p *cacheCopy) differs(want []zk.Znode) error {
 	n := 0
 	for _, z := range want {
 		if covers(p.shape, z.Path) {
-			if n++; !sameZnode(p.znodes[z.Path], z) {
+			n++
+			if !sameZnode(p.znodes[z.Path], z) {
 				return fmt.Errorf("member %d: %s is %+v, by the changes it is %+v", p.member, z.Path, z, p.znodes[z.Path])
 			}
 			if got, _ := p.cache.Get(z.Path); got != z { // CACHE-L1

@@ -139,7 +139,8 @@ func (c *cronCheck) runSteady(ctx context.Context, src zk.SessionSource) {
 			c.steady[n] = -1
 		}
 		c.mu.Unlock()
-		if sleep(ctx, steadyPeriod/4); errors.Is(tick.Err(), zk.ErrNoNode) { // CRON-S8
+		sleep(ctx, steadyPeriod/4)
+		if errors.Is(tick.Err(), zk.ErrNoNode) { // CRON-S8
 			c.r.t.Errorf("a takeover has interrupted the run of %v", tick.Time)
 		}
 		return nil

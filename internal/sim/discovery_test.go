@@ -58,7 +58,8 @@ func bootstrapByDiscovery(t *testing.T, seed uint64) {
 		t.Fatal(err)
 	}
 	defer func() {
-		if c.Close(); t.Failed() {
+		c.Close()
+		if t.Failed() {
 			t.Log(h.text())
 		}
 	}()
@@ -94,7 +95,8 @@ func bootstrapByDiscovery(t *testing.T, seed uint64) {
 			switch j := random.IntN(i + 1); random.IntN(5) {
 			case 0:
 				h.note("kill m%d", j)
-				if c.Crash(j); random.IntN(2) == 0 {
+				c.Crash(j)
+				if random.IntN(2) == 0 {
 					time.Sleep(time.Duration(random.Int64N(int64(15 * time.Second))))
 				}
 				if err := c.Restart(ctx, j); err != nil {

@@ -47,7 +47,8 @@ func (p *replica) apply(u zk.Update) error {
 		if !fits {
 			return fmt.Errorf("at %v, %+v does not follow %+v", u.Zxid, c, old)
 		}
-		if p.znodes[c.Path] = c.Znode; c.Type == zk.EventDeleted {
+		p.znodes[c.Path] = c.Znode
+		if c.Type == zk.EventDeleted {
 			delete(p.znodes, c.Path)
 		}
 	}

@@ -86,7 +86,8 @@ func (f *fleet) close() {
 	for _, p := range f.running() {
 		f.kill(p)
 	}
-	if f.c.Close(); f.t.Failed() {
+	f.c.Close()
+	if f.t.Failed() {
 		path := filepath.Join(artifactDir(f.t, f.seed), "record.txt")
 		f.t.Log("what happened is in", path, os.WriteFile(path, []byte(f.h.text()), 0o644))
 	}
@@ -177,7 +178,8 @@ func (f *fleet) start() {
 	var err error
 	if fresh {
 		_, err = f.c.Start(f.t.Context(), func(cfg *zk.Config) {
-			if cfg.ID = p.id; f.workload == deployment {
+			cfg.ID = p.id
+			if f.workload == deployment {
 				cfg.Storage = zk.Storage{}
 			}
 		})

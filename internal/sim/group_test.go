@@ -220,7 +220,8 @@ func (r *run) setUntil(t *presenceRun, data string, random *rand.Rand) bool {
 		ctx, cancel := context.WithTimeout(r.ctx, millis(1+random.IntN(4000)))
 		err := t.Set(ctx, []byte(data))
 		cancel()
-		if t.wrote(data, err); err == nil || !r.runs(t.member) {
+		t.wrote(data, err)
+		if err == nil || !r.runs(t.member) {
 			return err == nil || r.ctx.Err() == nil
 		}
 	}

@@ -32,7 +32,8 @@ func (e *memberRun) loseLeaderHosts() error {
 		}
 		sleep(e.whole, e.upTo(time.Second))
 	}
-	if slices.Sort(waits); waits[len(waits)/2] > 1400*time.Millisecond {
+	slices.Sort(waits)
+	if waits[len(waits)/2] > 1400*time.Millisecond {
 		return fmt.Errorf("writes waited for %v", waits)
 	}
 	return nil

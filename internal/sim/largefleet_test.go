@@ -78,7 +78,8 @@ func TestLargeFleet(t *testing.T) {
 			step.play()
 			o.check()
 			dials := int(o.dials.Swap(0)) / pods
-			if t.Logf("%s: %v, %d dials for each pod", step.name, time.Since(began), dials); dials > step.maxDials {
+			t.Logf("%s: %v, %d dials for each pod", step.name, time.Since(began), dials)
+			if dials > step.maxDials {
 				t.Errorf("%s: want at most %d dials for each pod", step.name, step.maxDials)
 			}
 		}

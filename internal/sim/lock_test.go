@@ -53,7 +53,8 @@ var lockModel = porcupine.Model{
 		switch in.step {
 		case lockGranted, lockGlimpsed:
 			ok := s.holder == 0 && in.token > s.last && in.token > s.gone // HELD-S1, HELD-S2, LOCK-S1
-			if s.last = in.token; in.step == lockGranted {
+			s.last = in.token
+			if in.step == lockGranted {
 				s.holder = in.token
 			}
 			return ok, s

@@ -125,7 +125,8 @@ func (c *migrationCheck) migrate(ctx context.Context, s *zk.Session, steps int) 
 	case errors.Is(err, zk.ErrNodeExists), errors.Is(err, zk.ErrBadVersion):
 		c.r.t.Errorf("a program of %d steps took one that somebody else took: %v", steps, err)
 	case errors.Is(err, recipes.ErrMismatch): // MIG-S2
-		if c.older++; steps == mostSteps {
+		c.older++
+		if steps == mostSteps {
 			c.r.t.Errorf("the newest program: %v", err)
 		}
 	}
@@ -142,7 +143,8 @@ func (c *migrationCheck) look(ctx context.Context, s *zk.Session, least int) err
 	var data string
 	err := s.View(ctx, func(v *zk.View) error {
 		z, err := v.Get(migrated)
-		if data = z.Data; err != nil {
+		data = z.Data
+		if err != nil {
 			return err
 		}
 		for name, err := range v.Children(migrated) {

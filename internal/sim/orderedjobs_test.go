@@ -103,7 +103,8 @@ func (c *orderedCheck) work(ctx context.Context, q *recipes.Queue[int]) {
 		claims, _, _ := m.Session().Children(ctx, orderedPath+"/taken")
 		sameKey := strings.Count(strings.Join(claims, " "), fmt.Sprintf("=%d,", m.Value%orderedKeys))
 		c.note(func() {
-			if c.claims = append(c.claims, m.Token()); len(claims) > orderedLimit || sameKey > 1 {
+			c.claims = append(c.claims, m.Token())
+			if len(claims) > orderedLimit || sameKey > 1 {
 				c.wrong = fmt.Errorf("claims at the same time: %q", claims)
 			}
 		})
@@ -152,7 +153,8 @@ func (c *orderedCheck) finish(ctx context.Context, s *zk.Session) error {
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		c.work(some, q)
 		cancel()
-		if left, _ = q.Len(ctx); err != nil || ctx.Err() != nil {
+		left, _ = q.Len(ctx)
+		if err != nil || ctx.Err() != nil {
 			return fmt.Errorf("the queue does not become empty: %w", errors.Join(err, ctx.Err()))
 		}
 	}
@@ -176,7 +178,8 @@ func (c *orderedCheck) checkOutcomes(ctx context.Context, s *zk.Session, q *reci
 			break
 		}
 		job, _ := strconv.Atoi(z.Data)
-		if runs[job]++; err != nil || c.stored[job] && job < last[job%orderedKeys] {
+		runs[job]++
+		if err != nil || c.stored[job] && job < last[job%orderedKeys] {
 			return fmt.Errorf("job %d ran after job %d: %w", job, last[job%orderedKeys], err)
 		}
 		if c.stored[job] { // the others may have been enqueued late

@@ -52,7 +52,8 @@ func (f *shardFleet) start(whole context.Context, src zk.SessionSource, id strin
 			if item == failingShard {
 				return failShard(int(h.Token() % 2))
 			}
-			if <-own.Done(); item == stuckShard && ctx.Err() != nil {
+			<-own.Done()
+			if item == stuckShard && ctx.Err() != nil {
 				<-whole.Done()
 			}
 			return nil

@@ -69,7 +69,8 @@ func (r *run) partitionClient(client int, random *rand.Rand) {
 			r.ownShard(ctx, client, "/part/locks/"+item, began, held, random)
 			mu.Lock()
 			defer mu.Unlock()
-			if busy[item] = false; fails {
+			busy[item] = false
+			if fails {
 				return failShard(random.IntN(2))
 			}
 			return nil

@@ -207,7 +207,8 @@ func (c *providerCheck) pick(ctx context.Context, m *zk.Member, d *trackedProvid
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.picks += len(picks); len(fit) < len(all) {
+		c.picks += len(picks)
+		if len(fit) < len(all) {
 			c.ejected++
 		}
 		return

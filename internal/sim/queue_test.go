@@ -260,7 +260,8 @@ func (c *queueCheck) receive(t *testing.T, client, n int, receive func() (*recip
 	work()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	if call = h.now(); msg.Valid() {
+	call = h.now()
+	if msg.Valid() {
 		valid = call
 	}
 	if back {
@@ -281,7 +282,8 @@ func (c *queueCheck) receive(t *testing.T, client, n int, receive func() (*recip
 	}
 	c.mu.Unlock()
 	in.step = queueReturned
-	if msg.Release(ctx); err == nil {
+	msg.Release(ctx)
+	if err == nil {
 		h.add(client, valid, in, queueOut{}, h.now())
 	} else {
 		h.add(client, valid, in, queueOut{}, forever)

@@ -305,7 +305,8 @@ func (o *outage) restartOldVoters() {
 	o.write(3)
 	began := time.Now()
 	o.restart(0, 1, 5)
-	if o.awaitStop(0, 1); time.Since(began) >= time.Second {
+	o.awaitStop(0, 1)
+	if time.Since(began) >= time.Second {
 		o.t.Errorf("the old voters have run for %v, in which raft may elect one", time.Since(began))
 	}
 	o.awaitStop(5)
@@ -344,7 +345,8 @@ func (o *outage) checkYields(members ...int) {
 	o.t.Helper()
 	for _, i := range members {
 		err := o.c.Member(i).Health(o.ctx).Ready
-		if o.fails(err, zk.ErrClusterMismatch); !strings.Contains(err.Error(), "recovered without") {
+		o.fails(err, zk.ErrClusterMismatch)
+		if !strings.Contains(err.Error(), "recovered without") {
 			o.t.Errorf("m%d does not say why: %v", i, err)
 		}
 		_, err = o.c.Member(i).Backup(o.ctx, io.Discard)
@@ -401,7 +403,8 @@ func (o *outage) loseAgain() {
 		time.Sleep(time.Second)
 	}
 	again := time.Now()
-	if o.check(5); time.Since(again) < longestTimeout {
+	o.check(5)
+	if time.Since(again) < longestTimeout {
 		o.t.Errorf("a session has opened %v after the first recovery, and %v after the second",
 			time.Since(began), time.Since(again))
 	}
@@ -458,7 +461,8 @@ func (o *outage) interrupt(fault uint64) (victim int) {
 		o.must(o.c.Crash(victim))
 		o.restart(victim)
 	}
-	if all.Wait(); errs[0] == nil && errs[1] == nil {
+	all.Wait()
+	if errs[0] == nil && errs[1] == nil {
 		o.must(errors.New("both recoveries have succeeded"))
 	}
 	return victim
@@ -500,7 +504,8 @@ func TestQuorumRecoveryOfFifty(t *testing.T) {
 		o.crash(0, 1, 2)
 		o.c.Isolate(3)
 		done, err := o.c.Member(7).RecoverQuorum(o.ctx, zk.QuorumOptions{Lost: idsOf(0, 1, 2, 3), MaxTimeout: time.Second})
-		if o.must(err); len(done.Voters) != 5 || len(done.Survivors) != size-4 {
+		o.must(err)
+		if len(done.Voters) != 5 || len(done.Survivors) != size-4 {
 			o.t.Errorf("%+v", done)
 		}
 		o.c.Heal()
@@ -540,7 +545,8 @@ func TestOrchestratorRecoversQuorum(t *testing.T) {
 					o.t.Fatal(err)
 				}
 				grants := len(o.allGrants())
-				if time.Sleep(10 * time.Second); len(o.allGrants()) == grants {
+				time.Sleep(10 * time.Second)
+				if len(o.allGrants()) == grants {
 					o.t.Error("the lock is not granted again")
 				}
 			})

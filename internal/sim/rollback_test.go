@@ -193,11 +193,13 @@ func (r *rollbacks) compare() {
 			r.mirror = map[string]string{}
 		}
 		for _, c := range u.Changes {
-			if r.mirror[c.Path] = c.Data; c.Type == zk.EventDeleted {
+			r.mirror[c.Path] = c.Data
+			if c.Type == zk.EventDeleted {
 				delete(r.mirror, c.Path)
 			}
 		}
-		if r.cursor = u.Zxid; len(u.Changes) == 0 {
+		r.cursor = u.Zxid
+		if len(u.Changes) == 0 {
 			break
 		}
 	}

@@ -167,7 +167,8 @@ func (c *shardedCheck) left(ctx context.Context, s *zk.Session, n int) (entries 
 	shards, _, err := s.Children(ctx, shardedPath(n), zk.Linearizable)
 	for _, shard := range shards {
 		st, _, failed := s.Exists(ctx, path.Join(shardedPath(n), shard))
-		if entries += st.NumChildren; failed != nil {
+		entries += st.NumChildren
+		if failed != nil {
 			return entries, failed
 		}
 	}

@@ -155,7 +155,8 @@ func (r *run) followKept(ctx context.Context, c *ttlCheck, m *zk.Member) {
 			c.mu.Lock()
 			c.ends = append(c.ends, ttlEnd{last.Stat, by, at})
 			c.mu.Unlock()
-			if by = ""; z.Stat.Version == 0 {
+			by = ""
+			if z.Stat.Version == 0 {
 				by = idOf(z.Data)
 			}
 		}

@@ -104,7 +104,8 @@ func TestClaimsFollowTheModel(t *testing.T) {
 			}
 		}
 		check(t, w.State)
-		if w.must(t, id, Op{Kind: DeleteTree, Path: "/q"}); len(w.queues) > 0 {
+		w.must(t, id, Op{Kind: DeleteTree, Path: "/q"})
+		if len(w.queues) > 0 {
 			t.Errorf("seed %d: the index outlives its queue", seed)
 		}
 	}

@@ -115,7 +115,8 @@ func TestRemovedStorageStaysOutWhileRemembered(t *testing.T) {
 	}
 
 	w.add(Member{ID: "long", Addr: m.Addr + "a"})
-	if w.unlist("long", false); w.Member("long").Addr != "" || !w.Member("long").Removed {
+	w.unlist("long", false)
+	if w.Member("long").Addr != "" || !w.Member("long").Removed {
 		t.Errorf("an address that no member can have: %+v", w.Member("long"))
 	}
 }
@@ -223,7 +224,8 @@ func TestOversizeSnapshotOfFormat5IsRead(t *testing.T) {
 	if err != nil || got.Digest() != w.Digest() || !got.Oversize() {
 		t.Fatalf("it is not read whole: %v", err)
 	}
-	if got.ForgetMembers(); restored(t, got).Oversize() || got.Member("m1") == nil {
+	got.ForgetMembers()
+	if restored(t, got).Oversize() || got.Member("m1") == nil {
 		t.Error("former members have stayed, or present ones have not")
 	}
 

@@ -29,7 +29,8 @@ type Journal struct {
 
 // Clear empties the journal. It keeps room for at most keep edits.
 func (j *Journal) Clear(keep int) {
-	if clear(j.Edits); cap(j.Edits) > keep {
+	clear(j.Edits)
+	if cap(j.Edits) > keep {
 		j.Edits = nil
 	}
 	j.Edits, j.Bytes = j.Edits[:0], 0

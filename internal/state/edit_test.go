@@ -45,7 +45,8 @@ func TestJournalHasEveryEdit(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%v: %q, want %q", c.op, got, c.want)
 		}
-		if w.Journal.Clear(2); len(w.Journal.Edits) != 0 || cap(w.Journal.Edits) > 2 || w.Journal.Bytes != 0 {
+		w.Journal.Clear(2)
+		if len(w.Journal.Edits) != 0 || cap(w.Journal.Edits) > 2 || w.Journal.Bytes != 0 {
 			t.Errorf("cleared: %+v", w.Journal)
 		}
 	}
@@ -70,7 +71,8 @@ func TestJournalCountsADeletedTree(t *testing.T) {
 	s := w.open()
 	w.must(t, s, OpCreate("/a/b", make([]byte, 100_000), Parents))
 	w.Journal.On = true
-	if w.must(t, s, Op{Kind: DeleteTree, Path: "/a"}); w.Journal.Bytes < 100_000 {
+	w.must(t, s, Op{Kind: DeleteTree, Path: "/a"})
+	if w.Journal.Bytes < 100_000 {
 		t.Errorf("%d bytes", w.Journal.Bytes)
 	}
 }

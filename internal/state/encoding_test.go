@@ -121,7 +121,8 @@ func TestSnapshotEndsAtTheFirstFailedWrite(t *testing.T) {
 func TestWalkerTakesChildrenInChunks(t *testing.T) {
 	walk := NewWalker(wideWorld(t).Freeze().View, "/")
 	walk.Next()
-	if walk.Next(); len(walk.stack[0].batch) != Chunk-1 {
+	walk.Next()
+	if len(walk.stack[0].batch) != Chunk-1 {
 		t.Errorf("it holds %d children", len(walk.stack[0].batch))
 	}
 }

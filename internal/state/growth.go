@@ -83,7 +83,8 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 		after := before
 		switch o.Kind {
 		case Create:
-			if g.Stores = true; before.exists {
+			g.Stores = true
+			if before.exists {
 				continue // the caller is to get ErrNodeExists
 			}
 			if o.Mode&Ephemeral != 0 {

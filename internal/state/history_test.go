@@ -73,7 +73,8 @@ func TestRollbacksUseNoZxidTwice(t *testing.T) {
 func TestRangeBeginsWithARequestInFormat6(t *testing.T) {
 	w := newWorldOf(FormatRanges - 1)
 	before := w.write()
-	if w.elect(10); w.write() != before+1 {
+	w.elect(10)
+	if w.write() != before+1 {
 		t.Fatalf("format 5 went from %v to %v, and its members would not", before, w.Zxid)
 	}
 	w.stamp.Feature = FormatRanges
@@ -81,7 +82,8 @@ func TestRangeBeginsWithARequestInFormat6(t *testing.T) {
 		t.Fatalf("%v after the upgrade, with %+v", z, w.history)
 	}
 	before = w.Zxid
-	if w.elect(10); w.Zxid != before || len(w.history.past) != 1 {
+	w.elect(10)
+	if w.Zxid != before || len(w.history.past) != 1 {
 		t.Fatalf("an election went from %v to %v, with %+v", before, w.Zxid, w.history)
 	}
 	w.Zxid += 1 << 32 // as after the restore of a backup from the future

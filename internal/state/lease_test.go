@@ -18,7 +18,8 @@ func (w *world) from(t *testing.T, member string, q Request) Outcome {
 	out := w.Apply(AppendRequest(nil, &q), member, w.stamp)
 	w.settle()
 	before := w.Digest()
-	if w.State = restored(t, w.State); w.Digest() != before {
+	w.State = restored(t, w.State)
+	if w.Digest() != before {
 		t.Fatalf("a snapshot loses what %+v has done", q)
 	}
 	return out

@@ -20,7 +20,8 @@ func TestLongACLInAnOldLogTakesLinearTime(t *testing.T) {
 		seen := map[ACL]bool{}
 		for i := range n {
 			a := ACL{Perm(i / (n / 5) % 2), SchemeSASL, fmt.Sprint("user-", i%(n/5))} // two for each user, and then again
-			if all = append(all, a); !seen[a] {
+			all = append(all, a)
+			if !seen[a] {
 				seen[a] = true
 				want = append(want, a)
 			}

@@ -674,7 +674,8 @@ func TestStateMatchesTheModel(t *testing.T) {
 					break
 				}
 				_, code, want := m.txn([]Op{o}, id, w.stamp)
-				if events = want; code != out.Code {
+				events = want
+				if code != out.Code {
 					t.Fatalf("delete tree %s: %v, want %v", o.Path, out.Code, code)
 				}
 			default:

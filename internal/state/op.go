@@ -197,7 +197,8 @@ func appendOp(b []byte, o *Op) []byte {
 // readOp decodes an operation, and has toString convert what the state does not
 // keep: its data, and the path of a set.
 func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
-	if *o = (Op{Kind: OpKind(r.Byte())}); o.Kind == Set {
+	*o = (Op{Kind: OpKind(r.Byte())})
+	if o.Kind == Set {
 		o.Path = toString(r.Bytes())
 	} else {
 		o.Path = r.String()
@@ -219,7 +220,8 @@ func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 		}
 	case Claim:
 		data, null := readData(r)
-		if o.Data, o.Null = toString(data), null; r.Bool() {
+		o.Data, o.Null = toString(data), null
+		if r.Bool() {
 			o.ACL = DecodeACL(r)
 		}
 	case Set:
@@ -249,7 +251,8 @@ func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 }
 
 func appendOptionalACL(b []byte, acl []ACL) []byte {
-	if b = codec.AppendBool(b, acl != nil); acl != nil {
+	b = codec.AppendBool(b, acl != nil)
+	if acl != nil {
 		return AppendACL(b, acl)
 	}
 	return b

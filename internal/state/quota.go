@@ -91,7 +91,8 @@ func (t *tree) hasQuota(path string) bool { return t.lengths.MayHave(path) && t.
 
 // setQuota notes whether there is a quota on a path.
 func (t *tree) setQuota(path string, limited bool) {
-	if t.covered = (Trail{}); limited == t.quotas[path] {
+	t.covered = (Trail{})
+	if limited == t.quotas[path] {
 		return
 	}
 	if limited {

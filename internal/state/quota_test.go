@@ -39,7 +39,8 @@ func TestSoftQuotaReportsOnlyExcess(t *testing.T) {
 		{OpSet("/a/b", []byte("123456"), AnyVersion), true}, {OpSet("/a/b", []byte("12345"), AnyVersion), false}, {OpCreate("/b", nil, Persistent), false},
 	} {
 		w.OverSoft = ""
-		if w.must(t, id, c.op); (w.OverSoft == "/a") != c.over || w.OverSoft != "" && w.OverSoft != "/a" {
+		w.must(t, id, c.op)
+		if (w.OverSoft == "/a") != c.over || w.OverSoft != "" && w.OverSoft != "/a" {
 			t.Errorf("%d: over %q", i, w.OverSoft)
 		}
 	}

@@ -63,7 +63,8 @@ func (s *State) stage(q *Request, from string) Code {
 		return ErrTooLarge
 	}
 	g.parts, g.size, g.at = append(g.parts, q.Data), g.size+int64(len(q.Data)), s.Now
-	if s.staged = g; q.Data == "" {
+	s.staged = g
+	if q.Data == "" {
 		g.drainer = from
 	}
 	return 0

@@ -177,10 +177,12 @@ func TestInconsistentRestoreChangesNothing(t *testing.T) {
 	wantCode("too few parts", code, ErrUnavailable)
 	code, _ = w.restoreCode(2, 1)
 	wantCode("of another", code, ErrUnavailable)
-	if w.do(Request{Kind: ReqAbandon, Restore: 2}); w.staged == nil {
+	w.do(Request{Kind: ReqAbandon, Restore: 2})
+	if w.staged == nil {
 		t.Error("another restore's parts were dropped")
 	}
-	if w.do(Request{Kind: ReqAbandon, Restore: 1}); w.staged != nil {
+	w.do(Request{Kind: ReqAbandon, Restore: 1})
+	if w.staged != nil {
 		t.Error("parts are left")
 	}
 	wantCode("damaged", whole(3, parts[0], parts[1]+"x", strings.Join(parts[2:], "")), ErrDataInconsistency)
@@ -209,7 +211,8 @@ func TestZxidsFollowTheClock(t *testing.T) {
 		w := newWorldOf(tc.format)
 		parts := backedUp(t, w.State, 1<<20)
 		w.stamp.Now = 9000
-		if w.Advance(w.stamp); w.Zxid != tc.first {
+		w.Advance(w.stamp)
+		if w.Zxid != tc.first {
 			t.Errorf("format %d begins at %v", tc.format, w.Zxid)
 		}
 		w.part(5, 0, parts[0])

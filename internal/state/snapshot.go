@@ -186,7 +186,8 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 		err = b.flushIfFull()
 		return err == nil
 	}
-	if btreeOf(f.sessions).Ascend(writeSession); err == nil && f.feature >= formatLeases {
+	btreeOf(f.sessions).Ascend(writeSession)
+	if err == nil && f.feature >= formatLeases {
 		btreeOf(f.lapsing).Ascend(writeSession)
 	}
 	if err == nil {
@@ -308,7 +309,8 @@ func appendNode(b []byte, c *Content) []byte {
 func readNode(r *codec.Reader, t *tree) *Znode {
 	n, x, path := new(Znode), extras{}, r.Bytes()
 	data, null := readData(r)
-	if n.Null = null; len(path)+len(data) <= maxText {
+	n.Null = null
+	if len(path)+len(data) <= maxText {
 		n.text, n.inline = string(path)+string(data), uint16(len(data))
 	} else {
 		n.text, x.data = string(path), string(data)

@@ -204,7 +204,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	case ReqOpen:
 		out.Code, out.ID = s.open(&q, from)
 	case ReqLocal:
-		if out.Code = ErrTooLarge; q.Bounds.Fit(q.IDs) {
+		out.Code = ErrTooLarge
+		if q.Bounds.Fit(q.IDs) {
 			out.Steps, out.Code = s.txn(q.Ops, q.Bounds, &Session{IDs: q.IDs}, st)
 		}
 	case ReqMember:
@@ -214,7 +215,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	case ReqClients:
 		out.Code = s.recordClients(from, q.Addr)
 	case ReqRelease:
-		if out.Code = ErrMarshalling; s.OutwaitsLeases() { // as earlier releases answer
+		out.Code = ErrMarshalling
+		if s.OutwaitsLeases() { // as earlier releases answer
 			out.Code = s.release(&q, from)
 		}
 	case ReqReap:

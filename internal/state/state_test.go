@@ -459,7 +459,8 @@ func TestTimeNeverGoesBack(t *testing.T) {
 	if w.Now != 5000 || w.Term != 3 {
 		t.Errorf("now %d, term %d", w.Now, w.Term)
 	}
-	if w.OpenEpoch(Epoch{Cluster: "other"}, Stamp{Term: 2}); w.Term != 3 || w.Cluster != "c" {
+	w.OpenEpoch(Epoch{Cluster: "other"}, Stamp{Term: 2})
+	if w.Term != 3 || w.Cluster != "c" {
 		t.Errorf("term %d, cluster %q", w.Term, w.Cluster)
 	}
 }

@@ -136,7 +136,8 @@ func (c *Content) frozen() Content {
 	old := *c
 	if c.ownsExtra() {
 		x := *c.more
-		if x.sequence = nil; x.children != nil {
+		x.sequence = nil
+		if x.children != nil {
 			x.children = cloneSorted(x.children)
 		}
 		old.more = &x

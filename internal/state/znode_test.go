@@ -28,7 +28,8 @@ func TestZnodeTakesTwoObjects(t *testing.T) {
 		now := heap()
 		size := (float64(now.HeapAlloc) - float64(before.HeapAlloc)) / count
 		objects := (float64(now.HeapObjects) - float64(before.HeapObjects)) / count
-		if t.Logf("%s: %.0f bytes in %.2f objects for each znode", what, size, objects); size > maxBytes || objects > maxObjects {
+		t.Logf("%s: %.0f bytes in %.2f objects for each znode", what, size, objects)
+		if size > maxBytes || objects > maxObjects {
 			t.Errorf("that is more than %v in %v", maxBytes, maxObjects)
 		}
 	}

@@ -33,7 +33,8 @@ func BuildIn(dir, source string) (program string, err error) {
 	if filepath.Ext(source) == ".go" {
 		workDir, target, name = "", source, filepath.Base(filepath.Dir(source))
 	}
-	if program = filepath.Join(dir, name); runtime.GOOS == "windows" {
+	program = filepath.Join(dir, name)
+	if runtime.GOOS == "windows" {
 		program += ".exe"
 	}
 	// Linking is much quicker without symbol tables.

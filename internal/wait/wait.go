@@ -56,7 +56,8 @@ func (o *Optional) Skip() bool {
 
 // Record notes whether a wait has paid off.
 func (o *Optional) Record(paid bool) {
-	if o.backoff = min(2*o.backoff+1, 63); paid {
+	o.backoff = min(2*o.backoff+1, 63)
+	if paid {
 		o.backoff = 0
 	}
 	o.skips = o.backoff

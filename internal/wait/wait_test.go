@@ -56,7 +56,8 @@ func TestOptionalSkipsAfterFailures(t *testing.T) {
 		}
 		o.Record(false)
 	}
-	if o.Record(true); skipped() != 0 {
+	o.Record(true)
+	if skipped() != 0 {
 		t.Error("it skips after a success")
 	}
 }

@@ -46,7 +46,8 @@ func (ls *Lifetimes) EndWith(ctx context.Context, r *Receiver) {
 	detach := context.AfterFunc(ctx, l.end) // not under the lock: ctx may be the program's code
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if l.detach = detach; l.newest == nil {
+	l.detach = detach
+	if l.newest == nil {
 		detach()
 	}
 }

@@ -83,7 +83,8 @@ func (t *Table) Resume(
 		}
 		for n := 0; n < stepSize && more && code == 0; n++ {
 			path, kind, missed, ok := set.next(st, since)
-			if more = ok; missed != 0 {
+			more = ok
+			if missed != 0 {
 				r.Sink.Send(Event{Type: missed, Path: path, Zxid: -1})
 			} else if ok {
 				t.addLocked(w, r, w.Path(path), kind)

@@ -143,7 +143,8 @@ func TestSnapshotEvents(t *testing.T) {
 					if kind == "child" && old.Find("/a") == nil {
 						continue // there is no such watch
 					}
-					if recorders[kind] = record(table, newWatcher(1), kind, "/a"); !together {
+					recorders[kind] = record(table, newWatcher(1), kind, "/a")
+					if !together {
 						table.FireDifferences(old, st.State)
 						table = newTable()
 					}

@@ -128,7 +128,8 @@ func FuzzDecoder(f *testing.F) {
 				t.Fatalf("%s depends on what follows it", name)
 			}
 			d = NewDecoder(own[:len(own)-1], errBad)
-			if read(d); d.Err() == nil {
+			read(d)
+			if d.Err() == nil {
 				t.Fatalf("%s is read without its last byte", name)
 			}
 		}

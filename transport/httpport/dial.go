@@ -76,7 +76,8 @@ func (d Dialer) dial(ctx context.Context, addr, protocol string) (net.Conn, erro
 	}
 	s := newStream(c, "")
 	stop := context.AfterFunc(ctx, func() { s.Close() })
-	if err = requestUpgrade(s, at, protocol, d.Secret); !stop() {
+	err = requestUpgrade(s, at, protocol, d.Secret)
+	if !stop() {
 		err = ctx.Err()
 	}
 	if err != nil {

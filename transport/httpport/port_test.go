@@ -65,7 +65,8 @@ func TestMembersAndClientShareHTTPPort(t *testing.T) {
 				port, mux := &Port{Secret: secrets, ClientSecret: clientSecret, Path: "/in ternal"}, http.NewServeMux()
 				mux.Handle("/in%20ternal", port)
 				s := httptest.NewUnstartedServer(mux)
-				if s.EnableHTTP2 = true; scheme == "https" {
+				s.EnableHTTP2 = true
+				if scheme == "https" {
 					s.TLS = &tls.Config{NextProtos: []string{"h2", "http/1.1"}}
 					s.StartTLS()
 					port.TLS = s.Client().Transport.(*http.Transport).TLSClientConfig

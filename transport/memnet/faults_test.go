@@ -539,13 +539,15 @@ func TestNarrow(t *testing.T) {
 		send(t, a, piece)
 		send(t, b, piece)
 		for i, c := range []net.Conn{a, b, b, b} {
-			if receive(t, c, piece); time.Since(began) != time.Duration(max(i, 1))*time.Second {
+			receive(t, c, piece)
+			if time.Since(began) != time.Duration(max(i, 1))*time.Second {
 				t.Errorf("piece %d took %v", i, time.Since(began))
 			}
 		}
 		n.Narrow("a", "b", 0)
 		send(t, a, piece)
-		if receive(t, b, piece); time.Since(began) != 3*time.Second {
+		receive(t, b, piece)
+		if time.Since(began) != 3*time.Second {
 			t.Error("the link is still narrow")
 		}
 	})

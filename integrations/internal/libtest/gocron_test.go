@@ -105,13 +105,15 @@ func TestElectorsThatStartTogetherHaveOneLeaderAtOnce(t *testing.T) {
 			all.Go(func() {
 				brief, cancel := context.WithCancel(ctx)
 				elector, err := zkgocron.Start(brief, e.instances[i%3], election)
-				if cancel(); err != nil {
+				cancel()
+				if err != nil {
 					t.Error(err)
 					return
 				}
 				t.Cleanup(elector.Close)
 				first := elector.IsLeader(ctx)
-				if time.Sleep(time.Second); first != elector.IsLeader(ctx) {
+				time.Sleep(time.Second)
+				if first != elector.IsLeader(ctx) {
 					t.Errorf("elector %d has changed its answer from %v", i, first)
 				}
 				if first == nil {
@@ -119,7 +121,8 @@ func TestElectorsThatStartTogetherHaveOneLeaderAtOnce(t *testing.T) {
 				}
 			})
 		}
-		if all.Wait(); len(leaders) != 1 {
+		all.Wait()
+		if len(leaders) != 1 {
 			t.Errorf("%d leaders", len(leaders))
 		}
 	})

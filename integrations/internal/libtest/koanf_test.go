@@ -183,7 +183,8 @@ func TestWatchOutlastsSlowAndPanickingFunction(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		time.Sleep(30 * time.Second)
-		if p.Close(); !slices.Equal(got, []string{"map[n:1]", "map[n:3]"}) {
+		p.Close()
+		if !slices.Equal(got, []string{"map[n:1]", "map[n:3]"}) {
 			t.Errorf("%q arrived", got)
 		}
 	})
@@ -235,7 +236,8 @@ func TestChangeThatIsUndoneAfterLoadArrives(t *testing.T) {
 			time.Sleep(time.Duration(i+1) * time.Second)
 		}
 		time.Sleep(10 * time.Second)
-		if p.Close(); !slices.Equal(got, []string{"map[n:2]", "map[n:1]"}) {
+		p.Close()
+		if !slices.Equal(got, []string{"map[n:2]", "map[n:1]"}) {
 			t.Errorf("%q arrived", got)
 		}
 	})

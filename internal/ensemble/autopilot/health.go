@@ -66,7 +66,8 @@ func (h *Health) Record(now time.Time, id string, r *Report) Server {
 	case r.Stopping: // the leader need not wait a minute to know that it is gone
 		*c = contact{Report: *r, last: now.Add(-DemoteAfter)}
 	default:
-		if c.Report, c.last = *r, now; c.stable.IsZero() {
+		c.Report, c.last = *r, now
+		if c.stable.IsZero() {
 			c.stable = now
 		}
 	}

@@ -90,7 +90,8 @@ func (f *fleet) poll(want int, report func(id string) *Report) string {
 		return ""
 	}
 	i := slices.IndexFunc(f.servers, func(s Server) bool { return s.ID == a.ID })
-	if f.servers[i].Voter = a.Kind == Promote; a.Kind == Remove {
+	f.servers[i].Voter = a.Kind == Promote
+	if a.Kind == Remove {
 		f.servers = slices.Delete(f.servers, i, i+1)
 	}
 	return map[Kind]string{Promote: "+", Demote: "-", Remove: "x"}[a.Kind] + a.ID
@@ -119,7 +120,8 @@ func votes(t *testing.T, want int, voters, observers, away, zones string) string
 		if step == "" {
 			continue
 		}
-		if steps = append(steps, step); !hasQuorum(f.servers, Server.staying) {
+		steps = append(steps, step)
+		if !hasQuorum(f.servers, Server.staying) {
 			t.Errorf("%v leaves %+v", steps, f.servers)
 		}
 	}

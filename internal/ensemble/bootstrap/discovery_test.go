@@ -166,7 +166,8 @@ func (m *discoveryModel) next(w worldState, to func(w worldState, i int, does st
 					continue
 				}
 				v := m.probe(&w, i, k, k == j, self && heard&(1<<k) != 0)
-				if probes = append(probes, v); k == j {
+				probes = append(probes, v)
+				if k == j {
 					heard &^= 1 << k
 					if self && v.LastIndex == 0 && w.endorses[k] == w.endorses[i] {
 						heard |= 1 << k

@@ -54,7 +54,8 @@ type Round struct {
 // instance knows enough.
 func (r *Round) Next(probes []Probe) []string {
 	if r.size == 0 {
-		if r.size = firstWave; len(r.Pending) <= Few {
+		r.size = firstWave
+		if len(r.Pending) <= Few {
 			r.size = Few
 		}
 		return r.take()

@@ -73,7 +73,8 @@ func TestQueueModel(t *testing.T) {
 					}
 					n++
 				}
-				if f = p.Next(); n == 0 {
+				f = p.Next()
+				if n == 0 {
 					if f != nil {
 						t.Fatal("an empty batch")
 					}
@@ -102,7 +103,8 @@ func TestQueueModel(t *testing.T) {
 				if want[n-1].Out.Zxid != 7 || !slices.Equal(want[0].Gone, []string{"/gone"}) || n > 1 && want[1].Gone != nil {
 					t.Fatal("a call has another's outcome")
 				}
-				if first += n; last {
+				first += n
+				if last {
 					<-f.done
 					f = nil
 				}
@@ -162,7 +164,8 @@ func TestCallerWaitsForRoom(t *testing.T) {
 			t.Fatal(err)
 		}
 		go func() { result <- p.Enqueue(t.Context(), NewCall(nil), true) }()
-		if synctest.Wait(); len(result) > 0 {
+		synctest.Wait()
+		if len(result) > 0 {
 			t.Fatal("a caller does not wait at a full queue: ", <-result)
 		}
 		p.Withdraw(first)

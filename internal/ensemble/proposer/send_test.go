@@ -52,7 +52,8 @@ func TestLoneCallerNeverWaits(t *testing.T) {
 	withProposer(t, func(t *testing.T, write func(), _ *Stats) {
 		for i := range 100 {
 			began := time.Now()
-			if write(); time.Since(began) != round {
+			write()
+			if time.Since(began) != round {
 				t.Fatalf("write %d takes %v", i, time.Since(began))
 			}
 			time.Sleep(soon)

@@ -37,7 +37,8 @@ func (p *Proposer) Joined(at state.Zxid) {
 	} else if b != nil {
 		p.number++
 		b.Joined, b.Number, b.Acked = at, p.number, 0
-		if b.Data = state.AppendBatch(nil, &b.Batch); b.sent {
+		b.Data = state.AppendBatch(nil, &b.Batch)
+		if b.sent {
 			wait.Signal(p.rejoined)
 		}
 	}

@@ -57,14 +57,16 @@ func TestBatchIsResentInNewStayOnlyIfUnapplied(t *testing.T) {
 			if snapshot {
 				p.Skipped(0)
 			}
-			if p.Joined(9); !snapshot {
+			p.Joined(9)
+			if !snapshot {
 				sends("b in stay 9 as 1 after 0")
 				p.Applied(1, 0, make([]state.Outcome, 1), nil, true)
 				write("c")
 				sends("c in stay 9 as 2 after 1")
 				return
 			}
-			if sends(""); !errors.Is(b.Err, state.ErrUnavailable) || !b.MaybeApplied() {
+			sends("")
+			if !errors.Is(b.Err, state.ErrUnavailable) || !b.MaybeApplied() {
 				t.Errorf("a batch that the snapshot may have: %v", b.Err)
 			}
 			write("c")

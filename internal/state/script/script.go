@@ -49,7 +49,8 @@ func Play(text string, w Watching, each func(*state.State) error) (now string, e
 		for i++; lines[from] == "txn" && lines[i-1] != "end"; i++ {
 		}
 		g.line = lines[from]
-		if out = append(out, lines[from:i]...); g.line != "" && g.line[0] != '#' {
+		out = append(out, lines[from:i]...)
+		if g.line != "" && g.line[0] != '#' {
 			g.out = nil
 			g.run(lines[from:i])
 			out = append(out, g.out...)

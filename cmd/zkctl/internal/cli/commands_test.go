@@ -154,7 +154,8 @@ func testCommands(t *testing.T, addr string) {
 	} {
 		t.Run(step.args, func(t *testing.T) {
 			r := zkctl(t, step.stdin, strings.Fields(step.args)...)
-			if r.want(t, step.code, step.out); (r.err == "") != (step.code == 0) {
+			r.want(t, step.code, step.out)
+			if (r.err == "") != (step.code == 0) {
 				t.Errorf("the standard error has %q", r.err)
 			}
 		})
@@ -247,7 +248,8 @@ func TestCommandsWorkWithOldServers(t *testing.T) {
 		{"", "ls /a", 0, "s-0000000001\n"},
 	} {
 		r := zkctl(t, step.stdin, append([]string{"--legacy"}, strings.Fields(step.args)...)...)
-		if r.want(t, step.code, step.out); (r.err == "") != (step.code == 0) {
+		r.want(t, step.code, step.out)
+		if (r.err == "") != (step.code == 0) {
 			t.Errorf("%s: the standard error has %q", step.args, r.err)
 		}
 	}

@@ -118,7 +118,8 @@ func (cn *connector) DialOther(ctx context.Context, servers string, auth []strin
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
 	defer cancel()
 	other := *cn
-	if other.servers = servers; auth != nil {
+	other.servers = servers
+	if auth != nil {
 		other.auth = auth
 	}
 	cfg, err := other.clientConfig()
@@ -181,7 +182,8 @@ func failFastDialer(servers int, giveUp context.CancelCauseFunc) func(context.Co
 			delete(dead, addr)
 			return nc, err
 		}
-		if dead[addr] = err; len(dead) == servers {
+		dead[addr] = err
+		if len(dead) == servers {
 			list := []error{}
 			for _, addr := range slices.Sorted(maps.Keys(dead)) {
 				list = append(list, dead[addr])

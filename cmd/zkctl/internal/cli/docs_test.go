@@ -56,7 +56,8 @@ func TestDocumentedTasksWork(t *testing.T) {
 			cmd := exec.Command("sh", "-c", words)
 			cmd.Dir = dir
 			out, err := cmd.CombinedOutput()
-			if printed = string(out); err != nil {
+			printed = string(out)
+			if err != nil {
 				t.Fatalf("%s: %v\n%s", words, err, out)
 			}
 		}

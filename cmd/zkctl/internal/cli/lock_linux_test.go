@@ -117,7 +117,8 @@ func TestLockWaitsForTree(t *testing.T) {
 	// SIGTERM also stops the script's current step.
 	holder = start(t, "lock", "/l", "sh", "-c", `sh -c 'echo $$; exec sleep 100 >&- 2>&-'; echo never`)
 	step := pidLine(t, holder)
-	if holder.end(sigterm); running(step) {
+	holder.end(sigterm)
+	if running(step) {
 		t.Error("the step is still running")
 	}
 }

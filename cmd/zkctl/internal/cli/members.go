@@ -254,7 +254,8 @@ func (g *ensembleCommands) reconfigure(
 	if g.out.format == "json" {
 		return g.out.printJSON(list)
 	}
-	if text += "\n"; withStat {
+	text += "\n"
+	if withStat {
 		text += statText(st)
 	}
 	return g.out.print(text)

@@ -220,7 +220,8 @@ func closeOtherSessions(t *testing.T, page string, but zk.SessionID) {
 		must(t, err)
 		answer, err := http.DefaultClient.Do(r)
 		must(t, err)
-		if answer.Body.Close(); answer.StatusCode >= 300 {
+		answer.Body.Close()
+		if answer.StatusCode >= 300 {
 			t.Errorf("session %s: %s", s.ID, answer.Status)
 		}
 	}

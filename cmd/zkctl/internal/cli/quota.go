@@ -40,7 +40,8 @@ func (g *znodeCommands) setQuotaCommand() *cobra.Command {
 		ValidArgsFunction: g.conn.complete,
 	}
 	for i, l := range quota.Limits {
-		if values[i] = -1; strings.HasPrefix(l.Name, "byte") {
+		values[i] = -1
+		if strings.HasPrefix(l.Name, "byte") {
 			cmd.Flags().VarP((*bytesize.Size)(&values[i]), l.Name, l.Flag, l.Help+", such as 10MiB")
 		} else {
 			cmd.Flags().Int64VarP(&values[i], l.Name, l.Flag, -1, l.Help)
@@ -53,7 +54,8 @@ func (g *znodeCommands) setQuotaCommand() *cobra.Command {
 		given := map[string]int64{}
 		for i, l := range quota.Limits {
 			if cmd.Flags().Changed(l.Name) {
-				if given[l.Name] = values[i]; values[i] < 0 {
+				given[l.Name] = values[i]
+				if values[i] < 0 {
 					return exit.Usagef("-%s %d: it must not be negative; delquota removes a limit", l.Flag,
 						values[i])
 				}

@@ -97,7 +97,8 @@ func (g *ensembleCommands) recoverQuorum(ctx context.Context, c *rest.Client, q 
 			return err
 		}
 		fmt.Fprint(stdin.prompts, plan.text())
-		if q.Lost = plan.Lost; isTerminal(stdin.in) {
+		q.Lost = plan.Lost
+		if isTerminal(stdin.in) {
 			err = stdin.confirm("Have the lost members stopped, and may those writes be lost?")
 		} else if len(q.Lost) > 0 { // after an interrupted recovery there may be none to name
 			err = exit.Usagef("no terminal to confirm on: use --lost %s", strings.Join(q.Lost, ","))

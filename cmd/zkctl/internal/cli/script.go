@@ -61,7 +61,8 @@ func (s *shell) openScript() (text string, stream io.Reader, err error) {
 		return "", in, nil
 	}
 	b, err := io.ReadAll(in)
-	if text = string(b); err == nil && isUTF16 {
+	text = string(b)
+	if err == nil && isUTF16 {
 		text, err = textfile.Decode("the standard input", b)
 	}
 	return text, nil, err

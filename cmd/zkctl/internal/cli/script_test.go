@@ -75,7 +75,8 @@ func TestScriptFileIsCheckedBeforeItRuns(t *testing.T) {
 	}
 	for _, bad := range []string{`create /b {"a":1}`, "creat /b", "create --nope /b", "set /b", "ls -R -w /"} {
 		r := run("create /a\r\n\r\n" + bad + "\r\n")
-		if r.want(t, exit.Usage, ""); !strings.Contains(r.err, "line 3: ") {
+		r.want(t, exit.Usage, "")
+		if !strings.Contains(r.err, "line 3: ") {
 			t.Errorf("%s: the error is %q", bad, r.err)
 		}
 	}
@@ -88,7 +89,8 @@ func TestScriptFileIsCheckedBeforeItRuns(t *testing.T) {
 		t.Errorf("from a redirected file: %+v", r)
 	}
 	r := run("\xff\xfea\x00\n\x00\x00\xd8b\x00")
-	if r.want(t, exit.Usage, ""); !strings.Contains(r.err, "line 2 ") {
+	r.want(t, exit.Usage, "")
+	if !strings.Contains(r.err, "line 2 ") {
 		t.Errorf("half a character: the error is %q", r.err)
 	}
 	run("create /a 'Z\xfc\ufeff\r.'\nget /a\nquit\nnonsense\n").want(t, 0, "/a\nZ\xfc\ufeff\r.\n")

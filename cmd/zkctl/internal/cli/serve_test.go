@@ -82,7 +82,8 @@ func TestServeRefusesBadFlags(t *testing.T) {
 	} {
 		t.Run(args, func(t *testing.T) {
 			r := zkctl(t, "", append([]string{"serve", "--client-addr", "127.0.0.1:0"}, strings.Fields(args)...)...)
-			if r.want(t, exit.Usage, ""); !strings.Contains(r.err, want) {
+			r.want(t, exit.Usage, "")
+			if !strings.Contains(r.err, want) {
 				t.Errorf("it says %q, without %q", r.err, want)
 			}
 		})
@@ -449,7 +450,8 @@ func TestServeSpeaksTLS(t *testing.T) {
 	failsAtOnce := func(want string, args ...string) { // it fails at once
 		t.Helper()
 		r := zkctl(t, "", append([]string{"ls", "--server", addr, "--timeout", "1h", "/"}, args...)...)
-		if r.want(t, exit.Unreachable, ""); !strings.Contains(r.err, want) {
+		r.want(t, exit.Unreachable, "")
+		if !strings.Contains(r.err, want) {
 			t.Errorf("it says %q, without %q", r.err, want)
 		}
 	}

@@ -35,7 +35,8 @@ func TestSplitWords(t *testing.T) {
 		"ls\t/a\r":                    {"ls", "/a"},
 	} {
 		got, err := splitWords(line)
-		if must(t, err); !slices.Equal(got, want) {
+		must(t, err)
+		if !slices.Equal(got, want) {
 			t.Errorf("%q: %q, want %q", line, got, want)
 		}
 	}
@@ -53,7 +54,8 @@ func TestScriptRunsInOneSession(t *testing.T) {
 	useServers(t, addr)
 	zkctl(t, "create /a 'two words'\n\nget /a # why\ncreate -e /mine\nls /\nquit\nls /never\n").want(t, 0, "/a\ntwo words\n/mine\na\nmine\nzookeeper\n")
 	r := zkctl(t, "get /a\nget /none\nget /a\n")
-	if r.want(t, exit.NoNode, "two words\n"); !strings.Contains(r.err, "line 2") {
+	r.want(t, exit.NoNode, "two words\n")
+	if !strings.Contains(r.err, "line 2") {
 		t.Errorf("the error is %q", r.err)
 	}
 	zkctl(t, "addauth digest ann:1\ncreate /ann x auth::cdrwa\nget /ann\n").want(t, 0, "/ann\nx\n")

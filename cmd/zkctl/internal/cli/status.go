@@ -44,7 +44,8 @@ func (g *ensembleCommands) wordCommand() *cobra.Command {
 					errs[i] = fmt.Errorf("%s: %w", addr, errs[i])
 					continue
 				}
-				if list = append(list, answer{addr, answers[i]}); len(addrs) > 1 {
+				list = append(list, answer{addr, answers[i]})
+				if len(addrs) > 1 {
 					text += addr + ":\n"
 				}
 				text += strings.TrimSuffix(answers[i], "\n") + "\n"

@@ -72,7 +72,8 @@ func scanWords(line string) (words []string, doubt string, err error) {
 		if word, line, wordDoubt, err = scanWord(rest); err != nil {
 			return nil, "", err
 		}
-		if words = append(words, word); doubt == "" {
+		words = append(words, word)
+		if doubt == "" {
 			doubt = wordDoubt
 		}
 	}

@@ -74,12 +74,14 @@ func TestServeAdviceReplacesZooKeeper(t *testing.T) {
 	}
 
 	r := zkctl(t, "", "serve", "--config", file)
-	if r.want(t, exit.Usage, ""); !strings.Contains(r.err, "migrate --from-config "+file) {
+	r.want(t, exit.Usage, "")
+	if !strings.Contains(r.err, "migrate --from-config "+file) {
 		t.Errorf("the error is %q", r.err)
 	}
 	addr := field(t, start(t, "serve", "--config", file, "--dir", t.TempDir()).line(), "client")
 	r = zkctl(t, "", "--server", addr, "--auth", "digest:ann:1", "migrate", "--from-config", file)
-	if r.want(t, 0, ""); !strings.Contains(r.err, "does not carry over clientPort;") {
+	r.want(t, 0, "")
+	if !strings.Contains(r.err, "does not carry over clientPort;") {
 		t.Errorf("it says %q", r.err)
 	}
 	zkctl(t, "", "--server", addr, "--auth", "digest:ann:1", "migrate", "--verify", "--delete",
@@ -98,7 +100,8 @@ func TestServeCanRequireSASL(t *testing.T) {
 
 func TestMembersFileTakesOnlyServerLines(t *testing.T) {
 	got, err := readMembers(saveZooCfg(t, "", "server.1 = a:1:2;3\nserver.2=b\\:1\\:2\nclientPortAddress=1:2:3::4\n"))
-	if must(t, err); got != "server.1=a:1:2;3,server.2=b:1:2" {
+	must(t, err)
+	if got != "server.1=a:1:2;3,server.2=b:1:2" {
 		t.Errorf("the members are %q", got)
 	}
 	for _, line := range []string{"sever.2=b:1:2", "b:1:2", "weight.1=2"} {

@@ -183,7 +183,8 @@ func (h *hold) guard(console *admin.Handler) http.Handler {
 			console.ServeHTTP(w, r)
 		case path == "/readyz" || path == "/healthz": // the member's own reason comes first
 			failure := &failureOnly{ResponseWriter: w}
-			if console.ServeHTTP(failure, r); failure.dropped {
+			console.ServeHTTP(failure, r)
+			if failure.dropped {
 				closed.ServeHTTP(w, r)
 			}
 		default:

@@ -97,7 +97,8 @@ func (f *Config) openInstances(ctx context.Context, hooks zk.Hooks, log *slog.Lo
 		if p.ID != f.ID {
 			continue
 		}
-		if cfg.Advertise = p.Addr; listen == "" {
+		cfg.Advertise = p.Addr
+		if listen == "" {
 			listen = p.Addr
 		}
 	}

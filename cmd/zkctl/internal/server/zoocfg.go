@@ -114,7 +114,8 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 	alone := len(servers) == 1 && (on || standalone.Key == "")
 	everywhere, listenEverywhere := r.takeBool("quorumListenOnAllIPs", "peer-addr")
 	peerType, hasPeerType := r.Take("peerType")
-	if r.fail(err); len(servers) == 0 {
+	r.fail(err)
+	if len(servers) == 0 {
 		if listenEverywhere && err == nil {
 			r.ignore(everywhere, "there is no server.N")
 		}

@@ -113,7 +113,8 @@ func (r *zooReader) readHostnameChecks() {
 func (r *zooReader) readAuth() {
 	f := r.f
 	if s, ok := r.takeFor("DigestAuthenticationProvider.superDigest", "super-digest"); ok {
-		if f.SuperDigest = s.Value; !isDigest(s.Value) {
+		f.SuperDigest = s.Value
+		if !isDigest(s.Value) {
 			r.fail(s.Errorf("expected user:base64hash, as zkctl digest prints it"))
 		}
 	}

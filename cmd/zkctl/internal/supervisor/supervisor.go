@@ -189,7 +189,8 @@ func enforceLease(tree *processTree, child *os.Process, current Lease, messages 
 		case code = <-exited:
 			exited = nil
 		case <-poll:
-			if pause = min(2*pause, time.Second); !notified {
+			pause = min(2*pause, time.Second)
+			if !notified {
 				notified = true
 				// A full pipe must not hold up the end of the lease.
 				go fmt.Fprintln(os.Stderr, "zkctl: keeping the lock until the command's background processes end")

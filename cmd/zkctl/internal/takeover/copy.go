@@ -42,7 +42,8 @@ func (g *Gate) copy(ctx context.Context, s sight) error {
 	if left := files.Lease() - time.Since(began); left > 0 {
 		g.report.Notef("serving in %v, when the sessions that have ephemeral znodes in ZooKeeper have expired",
 			left.Round(time.Second))
-		if sleep(ctx, left); ctx.Err() != nil {
+		sleep(ctx, left)
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}

@@ -105,7 +105,8 @@ func TestFailedVerificationKeepsAllMembersClosed(t *testing.T) {
 				time.AfterFunc(time.Millisecond, func() { running.set("/invoice", "42") }) // during the restore
 			}
 		})
-		if <-failed.ended; !errors.Is(failed.err, exit.ErrDiffers) || !strings.Contains(failed.err.Error(), "verifying") {
+		<-failed.ended
+		if !errors.Is(failed.err, exit.ErrDiffers) || !strings.Contains(failed.err.Error(), "verifying") {
 			t.Fatalf("%v\n%.2000s", failed.err, &failed.log)
 		}
 		other.wantHeld("member m0 has the newest files")
@@ -173,7 +174,8 @@ func TestTakeoverSurvivesFaults(t *testing.T) {
 						c.Heal()
 						continue
 					}
-					if attempts[i].stop(); attempts[i].err == nil {
+					attempts[i].stop()
+					if attempts[i].err == nil {
 						attempts[i].wantInvoice("4")
 					}
 					must(t, c.Crash(i))

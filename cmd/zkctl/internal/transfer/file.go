@@ -118,7 +118,8 @@ func followLinks(name string) (string, error) {
 		if err != nil {
 			return name, nil // it is no link
 		}
-		if name = target; !filepath.IsAbs(target) {
+		name = target
+		if !filepath.IsAbs(target) {
 			name = dir + string(filepath.Separator) + target
 		}
 	}

@@ -47,7 +47,8 @@ func (m *Migration) follow(ctx context.Context, f *follower) error {
 			}
 		case slices.Contains([]zk.Code{zk.ErrUnavailable, zk.ErrTimeout, zk.ErrSessionExpired}, code) && !ended:
 			// An outage may be long, so there is no deadline.
-			if pause = time.Second; failing.IsZero() {
+			pause = time.Second
+			if failing.IsZero() {
 				failing = time.Now()
 				m.Report.Notef("%v; trying again", err)
 			}
@@ -80,7 +81,8 @@ func (f *follower) noteLoss(why error) error {
 	if why == nil {
 		return nil
 	}
-	if f.missed = true; f.m.from.Err() == nil {
+	f.missed = true
+	if f.m.from.Err() == nil {
 		return nil
 	}
 	f.w = nil
@@ -130,7 +132,8 @@ func (f *follower) copyChanges(ctx context.Context, all bool) error {
 		if err := m.catchUp(ctx, f.dirty); err != nil {
 			return err
 		}
-		if clear(f.dirty); !all || len(f.unchecked) == 0 {
+		clear(f.dirty)
+		if !all || len(f.unchecked) == 0 {
 			return nil
 		}
 	}

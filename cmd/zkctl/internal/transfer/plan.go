@@ -151,7 +151,8 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 	for _, r := range list {
 		for path := r.Path; path != "/" && !p.parents[parentOf(path)]; {
 			path = parentOf(path)
-			if p.parents[path] = true; p.records[path] == nil {
+			p.parents[path] = true
+			if p.records[path] == nil {
 				above = append(above, path)
 			}
 		}

@@ -32,7 +32,8 @@ func (r *Restoration) Select(path string) error {
 	if len(r.Records) == 0 {
 		return &zk.Error{Op: "restore", Path: path, Code: zk.ErrNoNode, Err: errors.New("the file has nothing there")}
 	}
-	if r.Base = path; tree.Within(path, r.Root) {
+	r.Base = path
+	if tree.Within(path, r.Root) {
 		r.Root = path
 	}
 	return nil

@@ -72,7 +72,8 @@ func (e *ensemble) fill(r *rand.Rand) {
 		}
 		result, err := e.super.Do(e.t.Context(), op)
 		must(e.t, err)
-		if made[result.Path] = true; r.IntN(8) == 0 {
+		made[result.Path] = true
+		if r.IntN(8) == 0 {
 			e.do(zk.OpDelete(result.Path, zk.AnyVersion))
 		} else if mode&zk.Ephemeral == 0 {
 			dirs = append(dirs, result.Path)

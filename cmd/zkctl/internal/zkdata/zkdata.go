@@ -344,7 +344,8 @@ func (t *Tree) readLog(b []byte) error {
 		e := zkproto.NewDecoder(entry, errTruncated)
 		session, _, zxid := e.Long(), e.Int(), e.Long()
 		millis, kind := e.Long(), e.Int()
-		if t.logged = max(t.logged, zxid); e.Err() == nil && zxid <= t.zxid {
+		t.logged = max(t.logged, zxid)
+		if e.Err() == nil && zxid <= t.zxid {
 			continue
 		}
 		if epoch, last := zxid>>32, t.zxid>>32; e.Err() == nil &&

@@ -25,7 +25,7 @@ import (
 const firstElectionSpacing = 300 * time.Millisecond
 
 // bootstrapper brings a member into an ensemble. It runs the protocol for Peers
-// here, that for Discover in discovery.go, and joins in join.go.
+// here, that for Discover in discovery.go, and joins in bootstrapper_join.go.
 //
 // Invariant: it writes a first entry only when package bootstrap says so.
 type bootstrapper struct {

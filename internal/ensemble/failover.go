@@ -33,7 +33,7 @@ const (
 // failover starts an election without waiting for raft's timeout (D17). A voter
 // notices that the leader's process has ended: its streams break, and its address
 // refuses connections. Or it notices that the leader has fallen silent
-// (silence.go). The voter asks the others whether they see the same.
+// (failover_silence.go). The voter asks the others whether they see the same.
 //
 // Invariant: a member campaigns early only if a quorum agrees, so it never deposes
 // a healthy leader.

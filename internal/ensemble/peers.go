@@ -19,7 +19,7 @@ import (
 const maxKnown = 1024
 
 // peers knows who the other members are, and where. It admits their streams
-// (admit.go) and calls them (call.go).
+// (peers_admit.go) and calls them (peers_call.go).
 //
 // Invariant: raft sees only members of this ensemble that remember their votes.
 type peers struct {

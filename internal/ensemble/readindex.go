@@ -45,7 +45,7 @@ type ReadIndex struct {
 	current       atomic.Bool // it has been up to date since it started
 
 	currentMu sync.RWMutex // guards currentAt
-	currentAt instant      // when the member's newest successful barrier began; see freshness.go
+	currentAt instant      // when the member's newest successful barrier began; see readindex_freshness.go
 
 	mu      sync.Mutex // guards the fields below
 	next    *round

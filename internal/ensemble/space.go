@@ -21,7 +21,7 @@ import (
 // A volume has to hold the newest snapshot, the next one, the log between them
 // and a reserve. From that each member derives a budget. The leader collects
 // the budgets of the voters and sends every member the smallest. A member
-// checks its own writes against it before it proposes them (see admission.go),
+// checks its own writes against it before it proposes them (space_admission.go),
 // so the state machine knows nothing of all this.
 
 const (

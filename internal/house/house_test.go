@@ -17,7 +17,7 @@ import (
 var pureFiles = map[string]string{
 	"internal/zkpath/":              "the state decides by it which paths are valid",
 	"internal/state/":               "the replicated state and its transition",
-	"internal/ensemble/timeline.go": "the steering of the stamps",
+	"internal/ensemble/clock_timeline.go": "the steering of the stamps",
 }
 
 func isPure(f *file) bool { return !f.test && (pureFiles[f.name] != "" || pureFiles[f.dir+"/"] != "") }

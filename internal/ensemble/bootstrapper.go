@@ -318,3 +318,22 @@ func (b *bootstrapper) electFirstLeader(voters []string) {
 		n.checkHeartbeatTimeout()
 	}
 }
+
+// firstAsks is how many peers a voter that starts asks at once whether it was left
+// behind.
+const firstAsks = 8
+
+// checkNotLeftBehind keeps old voters that restart together from electing a leader.
+// A voter that has heard of none asks some peers, before raft campaigns.
+func (b *bootstrapper) checkNotLeftBehind() {
+	n := b.node
+	running := wait.Sleep(n.life.ctx, n.cfg.Heartbeat/2)
+	if !running || n.leader() != "" || !n.isVoter(n.cfg.ID) || b.peers.cluster() == "" {
+		return
+	}
+	others := b.peers.others()
+	for i := 0; i < len(others); i += 1 + len(others)/firstAsks {
+		id := others[i]
+		b.askMembership(0, func(ctx context.Context) ([]string, error) { return b.peers.resolve(ctx, id) })
+	}
+}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -117,22 +116,6 @@ func (b *bootstrapper) checkMembership(round int) {
 	if round >= seedsAfter {
 		b.askMembership(round, b.peers.seeds)
 	}
-}
-
-// seeds returns the addresses through which a new member joins.
-func (p *peers) seeds(ctx context.Context) ([]string, error) {
-	cfg := p.node.cfg
-	if cfg.Discover != nil {
-		addrs, err := cfg.Discover(ctx)
-		return slices.Clone(addrs), err
-	}
-	addrs := slices.Clone(cfg.Join)
-	for _, peer := range cfg.Peers {
-		if peer.ID != cfg.ID && !slices.Contains(p.others(), peer.ID) {
-			addrs = append(addrs, peer.Addr)
-		}
-	}
-	return addrs, nil
 }
 
 // askMembership asks at one of the addresses, and joins again if this member is not

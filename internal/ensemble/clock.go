@@ -5,10 +5,6 @@ package ensemble
 import (
 	"sync"
 	"time"
-
-	"github.com/hashicorp/raft"
-
-	"github.com/zk/zk/internal/state"
 )
 
 // clock makes the leader's timestamps. It is a timeline with a lock and a
@@ -68,23 +64,4 @@ func (c *clock) effectiveNow() (of func(mtime int64) int64) {
 		of = func(mtime int64) int64 { return copied.effectiveNow(now, mtime) }
 	})
 	return of
-}
-
-// newestStamp returns the last timestamp of the log, applied or not. It is 0 in
-// a new ensemble.
-func (n *node) newestStamp() int64 {
-	newest := n.appliedStamp()
-	last, _ := n.store.LastIndex()
-	var l raft.Log
-	if n.store.ReadLog(n.store.LastCommand(last), &l) == nil { // there is no entry 0
-		if st, err := state.ReadStamp(l.Extensions); err == nil {
-			newest = max(newest, st.Now)
-		}
-	}
-	return newest
-}
-
-func (n *node) appliedStamp() (now int64) {
-	n.machine.Read(func(st *state.State) { now = st.Now })
-	return now
 }

@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -139,4 +140,9 @@ type Work struct {
 	Outcomes []state.Outcome  // of the requests applied so far
 	Gone     map[int][]string // ephemerals of the sessions that they ended, for the audit log
 	Over     bool             // nothing is left to apply
+}
+
+// isFirstVoter reports whether Peers gives this member a vote.
+func (c *Config) isFirstVoter() bool {
+	return slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.ID == c.ID && p.Voter })
 }

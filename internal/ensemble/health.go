@@ -4,6 +4,8 @@ package ensemble
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // health polls the other members, and responds to their polls.
@@ -283,4 +286,56 @@ func (h *health) commonFormat(answers map[string]serverStats, except string) uin
 		}
 	}
 	return format
+}
+
+// loadList sets the list that this member reports. The store remembers who has
+// been on it, which tells a dropped member from one that has joined in another
+// way. Call it once raft runs, and before the boot is finished.
+func (h *health) loadList() error {
+	n, list := h.node, new(autopilot.List)
+	if !n.cfg.FollowPeers {
+		return nil
+	}
+	var listed []string
+	for _, p := range slices.SortedFunc(slices.Values(n.cfg.Peers), func(a, b Peer) int {
+		return strings.Compare(a.ID, b.ID)
+	}) {
+		listed = append(listed, p.ID)
+		if p.Voter {
+			list.Voters = append(list.Voters, p.ID)
+		} else {
+			list.Observers = append(list.Observers, p.ID)
+		}
+	}
+	before, err := n.store.Listed()
+	for _, s := range n.servers() {
+		id := string(s.ID)
+		first := before == nil && string(s.Address) == id // it has bootstrapped, and so was on a list
+		if (first || slices.Contains(before, id)) && !slices.Contains(listed, id) {
+			list.Dropped = append(list.Dropped, id)
+		}
+	}
+	if now := append(listed, list.Dropped...); err == nil && !slices.Equal(now, before) {
+		err = n.store.SetListed(now)
+	}
+	if err != nil {
+		return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrSystem, Err: err}
+	}
+	h.list = list
+	return nil
+}
+
+// setSplitBrain notes why this ensemble yields to another, or "" if it does
+// not. A change makes all sessions due, so that their leases end or resume at
+// once. After a restart it holds until the leader has looked again.
+func (h *health) setSplitBrain(why string) {
+	changed := h.node.notes.outnumbered.update(func([]string) []string {
+		if why == "" {
+			return nil
+		}
+		return []string{why}
+	})
+	if changed {
+		h.node.cfg.Hooks.Led()
+	}
 }

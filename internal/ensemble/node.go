@@ -303,3 +303,8 @@ func (n *node) quorumAgrees(ctx context.Context, voters []string, agrees func(id
 	}
 	return yes > len(voters)/2
 }
+
+// instant is one moment on the monotonic clock and on the wall clock.
+type instant struct{ mono, wall time.Time }
+
+func (n *node) now() instant { return instant{time.Now(), n.cfg.Now().Round(0)} }

@@ -3,12 +3,13 @@
 package ensemble
 
 import (
+	"errors"
 	"fmt"
-	"io"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // A recovery forks the log, and the voters that it leaves behind may return with
@@ -72,49 +73,26 @@ func (n *node) admitGeneration(rpc any) error {
 	return nil
 }
 
-// fencedTransport keeps the responses of later generations from raft, which would
-// adopt their terms. A peer may enter one after it has admitted the request.
-// It also asks for no vote while this member may not campaign.
-type fencedTransport struct{ *transport }
+// superseded reports whether this member knows that a recovery has left it behind.
+func (n *node) superseded() bool {
+	values := n.notes.superseded.get()
+	return len(values) > 0 && generationIn(values) > n.generation()
+}
 
-func checkResponse(err error, asked, answered uint64) error {
-	if err == nil && generationOf(answered) > generationOf(asked) {
-		return errOtherGeneration
+// newestGeneration returns the newest one whose recovery this member knows to have
+// succeeded, with or without it.
+func (n *node) newestGeneration() uint64 {
+	return max(n.committedGeneration(), generationIn(n.notes.superseded.get()))
+}
+
+// servingLeader is leader, but a leader that was left behind does not count.
+func (n *node) servingLeader() string {
+	if n.superseded() {
+		return ""
 	}
-	return err
+	return n.leader()
 }
 
-func (t fencedTransport) AppendEntries(
-	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
-) error {
-	err := t.transport.AppendEntries(id, addr, args, resp)
-	return checkResponse(err, args.Term, resp.Term)
-}
-
-func (t fencedTransport) InstallSnapshot(
-	id raft.ServerID, addr raft.ServerAddress,
-	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
-) error {
-	err := t.transport.InstallSnapshot(id, addr, args, resp, data)
-	return checkResponse(err, args.Term, resp.Term)
-}
-
-func (t fencedTransport) RequestVote(
-	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
-) error {
-	if !t.node.mayCampaign() {
-		return errUnfinished
-	}
-	err := t.transport.RequestVote(id, addr, args, resp)
-	return checkResponse(err, args.Term, resp.Term)
-}
-
-func (t fencedTransport) RequestPreVote(
-	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
-) error {
-	if !t.node.mayCampaign() {
-		return errUnfinished
-	}
-	err := t.transport.RequestPreVote(id, addr, args, resp)
-	return checkResponse(err, args.Term, resp.Term)
+func (n *node) stopLeftBehind() {
+	n.life.fail(&zkerr.Error{Op: "member", Code: state.ErrWiped, Err: errors.New(leftBehind)})
 }

@@ -242,3 +242,19 @@ func Reachable(addr string) bool {
 	ip := net.ParseIP(host)
 	return addr != "" && (err != nil || host != "" && (ip == nil || !ip.IsUnspecified()))
 }
+
+// seeds returns the addresses through which a new member joins.
+func (p *peers) seeds(ctx context.Context) ([]string, error) {
+	cfg := p.node.cfg
+	if cfg.Discover != nil {
+		addrs, err := cfg.Discover(ctx)
+		return slices.Clone(addrs), err
+	}
+	addrs := slices.Clone(cfg.Join)
+	for _, peer := range cfg.Peers {
+		if peer.ID != cfg.ID && !slices.Contains(p.others(), peer.ID) {
+			addrs = append(addrs, peer.Addr)
+		}
+	}
+	return addrs, nil
+}

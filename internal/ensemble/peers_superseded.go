@@ -11,18 +11,12 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
-	"github.com/zk/zk/internal/zkerr"
 )
 
 // A member that a recovery has left behind stores that as soon as it learns of it,
 // and tells the others. It then gives no lease and takes no write, but keeps its data,
 // and may even have a leader. Only a recovery into a still later generation ends this,
 // which is how an operator undoes a mistaken one (D55).
-
-// firstAsks is how many peers a voter that starts asks at once whether it was left
-// behind.
-const firstAsks = 8
 
 const (
 	leftBehind = "the quorum was recovered without this member, which may have writes that the others lack: " +
@@ -35,30 +29,6 @@ const (
 )
 
 var errLeftBehind = errors.New(supersededEnsemble)
-
-// superseded reports whether this member knows that a recovery has left it behind.
-func (n *node) superseded() bool {
-	values := n.notes.superseded.get()
-	return len(values) > 0 && generationIn(values) > n.generation()
-}
-
-// newestGeneration returns the newest one whose recovery this member knows to have
-// succeeded, with or without it.
-func (n *node) newestGeneration() uint64 {
-	return max(n.committedGeneration(), generationIn(n.notes.superseded.get()))
-}
-
-// servingLeader is leader, but a leader that was left behind does not count.
-func (n *node) servingLeader() string {
-	if n.superseded() {
-		return ""
-	}
-	return n.leader()
-}
-
-func (n *node) stopLeftBehind() {
-	n.life.fail(&zkerr.Error{Op: "member", Code: state.ErrWiped, Err: errors.New(leftBehind)})
-}
 
 // learnGeneration takes one of this ensemble whose recovery has succeeded.
 func (p *peers) learnGeneration(generation uint64) {
@@ -188,54 +158,4 @@ func (p *peers) noteLeftOut(ids []string) {
 		}
 		return addrs[max(len(addrs)-maxKnown, 0):]
 	})
-}
-
-// watchGenerations compares generations with members that are not in the
-// configuration, until the leadership ends. The earlier of two learns that it is.
-// watchSplitBrain does the same at the addresses of Peers and Discover.
-func (p *pilot) watchGenerations(l *leadership) {
-	n := p.node
-	for n.generation() > 0 {
-		addrs := slices.Concat(n.notes.leftOut.get(), n.cfg.Join)
-		for id := range *l.lastPoll.Load() {
-			polled := p.peers.lastAddr(id)
-			addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == polled })
-		}
-		ctx, cancel := context.WithTimeout(l.ctx, answerTimeout)
-		p.peers.findSuccessors(ctx, addrs)
-		cancel()
-		if !wait.Sleep(l.ctx, splitBrainEvery) {
-			return
-		}
-	}
-}
-
-// checkNotReplaced runs before a leader serves. One that was elected right after its
-// start may have missed a recovery while it was down. checkNotLeftBehind comes too
-// late for a lone voter, and does not ask those that its own recovery has left out.
-func (p *pilot) checkNotReplaced(l *leadership) {
-	n := p.node
-	lone := len(n.voters()) == 1 && len(p.peers.others()) > 0
-	if n.cfg.Transport == nil || n.applied.Load() > n.lastAtStart || !lone && n.generation() == 0 {
-		return
-	}
-	n.hadLeader.Store(true) // so another ensemble at one of the addresses does not stop it
-	ctx, cancel := context.WithTimeout(l.ctx, n.cfg.Election/2)
-	defer cancel()
-	p.peers.findSuccessors(ctx, p.peers.knownAddrs(ctx))
-}
-
-// checkNotLeftBehind keeps old voters that restart together from electing a leader.
-// A voter that has heard of none asks some peers, before raft campaigns.
-func (b *bootstrapper) checkNotLeftBehind() {
-	n := b.node
-	running := wait.Sleep(n.life.ctx, n.cfg.Heartbeat/2)
-	if !running || n.leader() != "" || !n.isVoter(n.cfg.ID) || b.peers.cluster() == "" {
-		return
-	}
-	others := b.peers.others()
-	for i := 0; i < len(others); i += 1 + len(others)/firstAsks {
-		id := others[i]
-		b.askMembership(0, func(ctx context.Context) ([]string, error) { return b.peers.resolve(ctx, id) })
-	}
 }

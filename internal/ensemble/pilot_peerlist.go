@@ -4,54 +4,13 @@ package ensemble
 
 import (
 	"errors"
-	"slices"
-	"strings"
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/autopilot"
-	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/zkerr"
 )
 
 // With Config.FollowPeers each member reports its Peers in the health poll, and
 // the leader changes the configuration to the list that they agree on (D58).
-
-// loadList sets the list that this member reports. The store remembers who has
-// been on it, which tells a dropped member from one that has joined in another
-// way. Call it once raft runs, and before the boot is finished.
-func (h *health) loadList() error {
-	n, list := h.node, new(autopilot.List)
-	if !n.cfg.FollowPeers {
-		return nil
-	}
-	var listed []string
-	for _, p := range slices.SortedFunc(slices.Values(n.cfg.Peers), func(a, b Peer) int {
-		return strings.Compare(a.ID, b.ID)
-	}) {
-		listed = append(listed, p.ID)
-		if p.Voter {
-			list.Voters = append(list.Voters, p.ID)
-		} else {
-			list.Observers = append(list.Observers, p.ID)
-		}
-	}
-	before, err := n.store.Listed()
-	for _, s := range n.servers() {
-		id := string(s.ID)
-		first := before == nil && string(s.Address) == id // it has bootstrapped, and so was on a list
-		if (first || slices.Contains(before, id)) && !slices.Contains(listed, id) {
-			list.Dropped = append(list.Dropped, id)
-		}
-	}
-	if now := append(listed, list.Dropped...); err == nil && !slices.Equal(now, before) {
-		err = n.store.SetListed(now)
-	}
-	if err != nil {
-		return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrSystem, Err: err}
-	}
-	h.list = list
-	return nil
-}
 
 func appendList(b []byte, l *autopilot.List) []byte {
 	b = codec.AppendBool(b, l != nil)

@@ -71,21 +71,6 @@ func (p *pilot) watchSplitBrain(l *leadership) {
 	}
 }
 
-// setSplitBrain notes why this ensemble yields to another, or "" if it does
-// not. A change makes all sessions due, so that their leases end or resume at
-// once. After a restart it holds until the leader has looked again.
-func (h *health) setSplitBrain(why string) {
-	changed := h.node.notes.outnumbered.update(func([]string) []string {
-		if why == "" {
-			return nil
-		}
-		return []string{why}
-	})
-	if changed {
-		h.node.cfg.Hooks.Led()
-	}
-}
-
 // probeEnsembles returns the addresses of the running members of each ensemble. It
 // calls only the addresses that the last health poll has not reached. sizes has what
 // an ensemble says of itself, if one of the two lists a member of the other.

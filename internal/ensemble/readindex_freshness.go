@@ -15,11 +15,6 @@ import (
 // nothing. The leader may be deposed, its message may have waited in a
 // buffer, and the member may not have applied what it has received.
 
-// instant is one moment on the monotonic clock and on the wall clock.
-type instant struct{ mono, wall time.Time }
-
-func (n *node) now() instant { return instant{time.Now(), n.cfg.Now().Round(0)} }
-
 // recordCurrentAt notes the beginning of a barrier that has succeeded, or of a
 // write that this member has applied.
 func (r *ReadIndex) recordCurrentAt(began instant) {

@@ -4,11 +4,8 @@ package ensemble
 
 import (
 	"cmp"
-	"iter"
 	"slices"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/state"
@@ -91,31 +88,4 @@ func (r *Recoverer) plan(v *survey, q RecoveryRequest) (RecoveryPlan, error) {
 	slices.Sort(p.Survivors)
 	p.Wait = cmp.Or(q.MaxTimeout, p.Wait)
 	return p, nil
-}
-
-// hasFormat reports whether a leader has found that all members know a format.
-func (n *node) hasFormat(format uint64) (has bool) {
-	n.machine.Read(func(st *state.State) { has = st.Feature >= format })
-	if has {
-		return true
-	}
-	for stamp := range n.stamps() {
-		if stamp.Feature >= format {
-			return true
-		}
-	}
-	return false
-}
-
-// stamps yields those of the log, the newest first.
-func (n *node) stamps() iter.Seq[state.Stamp] {
-	return func(yield func(state.Stamp) bool) {
-		last, _ := n.store.LastIndex()
-		var l raft.Log
-		for ; n.store.ReadLog(n.store.LastCommand(last), &l) == nil; last = l.Index - 1 { // there is no entry 0
-			if stamp, err := state.ReadStamp(l.Extensions); err != nil || !yield(stamp) {
-				return
-			}
-		}
-	}
 }

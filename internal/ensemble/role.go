@@ -5,7 +5,6 @@ package ensemble
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -132,11 +131,6 @@ func (t *RoleTracker) votes() bool {
 		return n.isVoter(n.cfg.ID)
 	}
 	return len(n.cfg.Join) == 0 && n.cfg.isFirstVoter()
-}
-
-// isFirstVoter reports whether Peers gives this member a vote.
-func (c *Config) isFirstVoter() bool {
-	return slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.ID == c.ID && p.Voter })
 }
 
 // WhileLeaderKnown returns a context that is canceled when this member has known

@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/zk/zk/internal/ensemble/bootstrap"
+)
+
+// probe calls whichever instance is at an address.
+func (p *peers) probe(ctx context.Context, addr string) bootstrap.Probe {
+	result := p.probeOnce(ctx, addr)
+	if result.LastIndex > 1 && result.Instance.Cluster == "" { // an earlier release tells it only in a handshake
+		p.net.HangUp(addr)
+		if again := p.probeOnce(ctx, addr); again.Err == nil || again.Instance.Cluster != "" {
+			return again
+		}
+	}
+	return result
+}
+
+func (p *peers) probeOnce(ctx context.Context, addr string) bootstrap.Probe {
+	b, who, err := p.net.Poll(ctx, addr, kindBootstrap, nil)
+	result := bootstrap.Probe{Addr: addr, Err: err}
+	result.Instance = bootstrap.Instance{ID: who.ID, Storage: who.Storage, Addr: who.Addr, Cluster: who.Cluster}
+	if err != nil {
+		return result
+	}
+	r, err := readResponse(b)
+	if result.Status, result.Err = readStatus(&r, err); result.Err != nil || r.Len() == 0 { // one with Peers
+		return result
+	}
+	result.Endorses = bootstrap.Endorsement{Ticket: r.String(), Addr: r.String(), MayVote: r.Bool()}
+	if r.Len() > 0 {
+		result.Report = readReport(&r)
+		result.Instance.Cluster = cmp.Or(who.Cluster, result.Ensemble)
+	}
+	result.Err = r.Err()
+	return result
+}

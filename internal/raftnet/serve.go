@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math"
 	"sync/atomic"
 	"time"
 
@@ -496,58 +495,4 @@ func (c *snapshotReader) Read(p []byte) (int, error) {
 	c.left.Add(int64(-k))
 	c.err = unexpectedEOF(err)
 	return k, c.err
-}
-
-// TimeoutNow makes this member's own raft campaign, as a leadership transfer
-// would, if precondition is still true. precondition is called after raft has
-// answered all earlier requests, because it may have voted for another
-// candidate meanwhile. TimeoutNow returns once raft has taken the request, or
-// it was dropped.
-func (n *Net) TimeoutNow(ctx context.Context, precondition func() bool) error {
-	_, err := n.deliverLocal(ctx, precondition, &raft.TimeoutNowRequest{RPCHeader: localHeader})
-	return err
-}
-
-// AbandonPreVote makes this member's own raft a follower again, if it is waiting
-// for pre-votes in term and precondition is still true. Raft ignores TimeoutNow
-// until then.
-//
-// Any AppendEntries of that term has this effect. This one fits no log, so raft
-// rejects it, and does not count it as contact with a leader.
-func (n *Net) AbandonPreVote(ctx context.Context, precondition func() bool, term uint64) error {
-	unfit := &raft.AppendEntriesRequest{RPCHeader: localHeader, Term: term, PrevLogEntry: math.MaxInt64}
-	_, err := n.deliverLocal(ctx, precondition, unfit)
-	return err
-}
-
-// Append makes this member's own raft append entries from the first index on,
-// as if the leader of term had sent them, if precondition is still true.
-func (n *Net) Append(ctx context.Context, precondition func() bool, term uint64, entries ...*raft.Log) error {
-	got, err := n.deliverLocal(ctx, precondition, &raft.AppendEntriesRequest{
-		RPCHeader: localHeader,
-		Term:      term,
-		Entries:   entries,
-	})
-	if err == nil && !got.(*raft.AppendEntriesResponse).Success {
-		return errAbandoned // raft has seen a newer term
-	}
-	return err
-}
-
-var localHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
-
-// deliverLocal gives this member's own raft a request.
-func (n *Net) deliverLocal(ctx context.Context, precondition func() bool, cmd any) (any, error) {
-	if n.cfg.Stalled() {
-		return nil, ErrStalled
-	}
-	both, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(n.ctx, cancel)
-	got, err := n.inbox.deliver(both, raftRequest{precondition: precondition}, cmd)
-	stop()
-	cancel()
-	if err != nil {
-		return nil, n.preferCause(ctx, err)
-	}
-	return got.Response, got.Error
 }

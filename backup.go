@@ -130,19 +130,19 @@ func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) 
 	case err != nil:
 		return nil, public(zkerr.Unreadable("restore", err))
 	}
-	var feature uint64
+	var format uint64
 	var now int64
 	var reserved []state.Record
-	m.replica.Read(func(t *state.State) { feature, now, reserved = t.Feature, t.Now, t.Records(backup.Reserved) })
+	m.replica.Read(func(t *state.State) { format, now, reserved = t.Format, t.Now, t.Records(backup.Reserved) })
 	st, err := b.Replacement(reserved, now)
 	if err != nil {
 		return nil, public(zkerr.Unreadable("restore", err))
 	}
-	if path := st.LongPath(); path != "" && feature < state.FormatLarge {
+	if path := st.LongPath(); path != "" && format < state.FormatLarge {
 		return nil, reject("restore", path, ErrUnimplemented, "so long a path needs format 8: upgrade all members")
 	}
-	if st.Feature > feature {
-		st.ToFormat(feature)
+	if st.Format > format {
+		st.ToFormat(format)
 	} else if b.Verbatim {
 		return src.parts, nil
 	}

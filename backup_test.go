@@ -14,15 +14,15 @@ import (
 // backup of the first format had written to are kept from then on. A backup of
 // a newer format is never sent to members that may not know it.
 func TestBackupIsRestoredIntoAnotherFormat(t *testing.T) {
-	backup := func(feature uint64) []byte {
-		w := newBareState(feature)
+	backup := func(format uint64) []byte {
+		w := newBareState(format)
 		w.txn(w.open(), OpCreate("/written/child", nil, Parents), OpCreate("/bare/child", nil, Parents), OpSet("/written", []byte("1000"), AnyVersion))
 		return written(t, w.State)
 	}
 	for _, from := range []uint64{1, 2, 3} {
 		for _, to := range []uint64{1, 2, 3} {
 			ctx, m, _ := alone(t, Config{})
-			tamper(m, func(st *state.State) { st.Feature = to }) // until the next write
+			tamper(m, func(st *state.State) { st.Format = to }) // until the next write
 			parts, err := m.readBackup(ctx, bytes.NewReader(backup(from)))
 			if err != nil {
 				t.Fatal(err)
@@ -40,8 +40,8 @@ func TestBackupIsRestoredIntoAnotherFormat(t *testing.T) {
 			}
 			w.do(state.Request{Kind: state.ReqRestore, Restore: 1, Number: uint64(len(parts))})
 			checkSnapshot(t, w.State)
-			if w.Feature != to || w.Session(old) != nil {
-				t.Errorf("from %d to %d: it is at format %d", from, to, w.Feature)
+			if w.Format != to || w.Session(old) != nil {
+				t.Errorf("from %d to %d: it is at format %d", from, to, w.Format)
 			}
 			w.txn(w.open(), OpDelete("/written/child", AnyVersion), OpDelete("/bare/child", AnyVersion))
 			due, _ := w.Overdues("", 10, func(mtime int64) int64 { return mtime })

@@ -153,7 +153,7 @@ func sampleEpoch() *state.Epoch {
 // configuration.
 func sampleLog(version int) (entries []raft.Log) {
 	add := func(typ raft.LogType, data []byte, change func(*state.Stamp)) {
-		s := state.Stamp{Now: 1_700_000_000_000 + int64(len(entries))*1000, Feature: min(uint64(version), 1+uint64(len(entries)/16))} // the last step is taken on the way
+		s := state.Stamp{Now: 1_700_000_000_000 + int64(len(entries))*1000, Format: min(uint64(version), 1+uint64(len(entries)/16))} // the last step is taken on the way
 		if change != nil {
 			change(&s)
 		}
@@ -365,7 +365,7 @@ var newerSnapshots = map[string]func(t *testing.T, b []byte) []byte{
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.Feature = state.NewestFormat + 1
+		s.Format = state.NewestFormat + 1
 		return written(t, s)
 	},
 }
@@ -460,7 +460,7 @@ func TestNewerSnapshotStopsTheMember(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		tamper(m, func(st *state.State) { st.Feature = state.NewestFormat + 1 })
+		tamper(m, func(st *state.State) { st.Format = state.NewestFormat + 1 })
 		if err := m.ensemble.Snapshots.Take(); err != nil {
 			t.Fatal(err)
 		}

@@ -272,7 +272,7 @@ func (in *Inspection) file(path string) error {
 // describe notes what a state has.
 func (in *Inspection) describe(st *state.State) {
 	size := st.Size()
-	in.Ensemble, in.Format, in.Zxid, in.Time = st.Cluster, int(max(1, st.Feature)), st.Zxid, time.UnixMilli(st.Now)
+	in.Ensemble, in.Format, in.Zxid, in.Time = st.Cluster, int(max(1, st.Format)), st.Zxid, time.UnixMilli(st.Now)
 	in.Znodes, in.Ephemerals, in.Bytes, in.Sessions = size.Znodes, size.Ephemerals, size.Bytes, sessionsOf(st)
 	for _, s := range st.Servers {
 		p := Peer{ID: s.ID, Voter: s.Voter}

@@ -140,7 +140,7 @@ type bareState struct {
 }
 
 func newBareState(format uint64) *bareState {
-	s := &bareState{state.New(), state.Stamp{Now: 1000, Feature: format, Term: 1}}
+	s := &bareState{state.New(), state.Stamp{Now: 1000, Format: format, Term: 1}}
 	s.OpenEpoch(state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m1", Storage: "s1", Addr: "a1"}}}, s.stamp)
 	s.Configure([]state.Server{{ID: "m1", Voter: true}})
 	return s

@@ -67,7 +67,7 @@ func newApplierTest(t *testing.T) *applierTest {
 // entry returns the next entry of the log.
 func (x *applierTest) entry(data []byte) *raft.Log {
 	x.index = max(x.index, 1) + 1
-	return &raft.Log{Index: x.index, Term: 1, Data: data, Extensions: state.AppendStamp(nil, state.Stamp{Now: 1000, Feature: state.NewestFormat})}
+	return &raft.Log{Index: x.index, Term: 1, Data: data, Extensions: state.AppendStamp(nil, state.Stamp{Now: 1000, Format: state.NewestFormat})}
 }
 
 // batch returns an entry in which one incarnation of a member creates znodes.

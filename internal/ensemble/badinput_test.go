@@ -49,7 +49,7 @@ func TestBadEntryStopsOnlyTheMember(t *testing.T) {
 			return raft.Log{Data: batchOf(m), Extensions: []byte{state.NewestFormat + 1}}
 		}, state.ErrUnimplemented, "newer release"},
 		"newer feature": {func(m *member) raft.Log {
-			return raft.Log{Data: batchOf(m), Extensions: good(m, func(s *state.Stamp) { s.Feature++ })}
+			return raft.Log{Data: batchOf(m), Extensions: good(m, func(s *state.Stamp) { s.Format++ })}
 		}, state.ErrUnimplemented, "newer release"},
 		"damaged batch": {func(m *member) raft.Log {
 			return raft.Log{Data: batchOf(m, []byte{1, 2, 3})[:9], Extensions: good(m, asIs)}

@@ -24,7 +24,7 @@ func TestNewestStampIncludesUnappliedEntries(t *testing.T) {
 		t.Errorf("newest timestamp of an empty log: %d", at)
 	}
 	entry := func(index uint64, kind raft.LogType, now int64) *raft.Log {
-		return &raft.Log{Index: index, Term: 1, Type: kind, Data: []byte{1}, Extensions: state.AppendStamp(nil, state.Stamp{Now: now, Feature: 1})}
+		return &raft.Log{Index: index, Term: 1, Type: kind, Data: []byte{1}, Extensions: state.AppendStamp(nil, state.Stamp{Now: now, Format: 1})}
 	}
 	if err := m.store.StoreLogs([]*raft.Log{entry(1, raft.LogCommand, 500), entry(2, raft.LogCommand, 700), entry(3, raft.LogNoop, 900)}); err != nil {
 		t.Fatal(err)

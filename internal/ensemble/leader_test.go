@@ -364,12 +364,12 @@ func TestFormatIsAgreedOn(t *testing.T) {
 		if err := m.write(t.Context(), "/x"); err != nil {
 			t.Fatal(err)
 		}
-		feature := func() (f uint64) {
-			m.plainMachine.Read(func(st *state.State) { f = st.Feature })
+		format := func() (f uint64) {
+			m.plainMachine.Read(func(st *state.State) { f = st.Format })
 			return f
 		}
-		if feature() != state.NewestFormat {
-			t.Errorf("alone it is at format %d", feature())
+		if format() != state.NewestFormat {
+			t.Errorf("alone it is at format %d", format())
 		}
 		// A peer that responds like this knows only the first format.
 		old := raftnet.New(raftnet.Config{
@@ -395,8 +395,8 @@ func TestFormatIsAgreedOn(t *testing.T) {
 			m = open(t, plan{Config: Config{ID: id, Peers: peersOf("a b x"), Transport: network.Host(id)}})
 		}
 		time.Sleep(3 * pollEvery)
-		if err := m.Membership.Add(t.Context(), "op", Peer{ID: "y", Addr: "y"}); err != nil || feature() != 1 {
-			t.Errorf("in format %d: %v", feature(), err)
+		if err := m.Membership.Add(t.Context(), "op", Peer{ID: "y", Addr: "y"}); err != nil || format() != 1 {
+			t.Errorf("in format %d: %v", format(), err)
 		}
 	})
 }

@@ -113,7 +113,7 @@ func (l *leadership) stamp() state.Stamp {
 	n := l.node
 	return state.Stamp{
 		Now: l.clock.now(), Quota: n.cfg.EnforceQuota, NoTTL: n.cfg.RefuseTTL,
-		Feature: l.format.Load(), Check: n.machine.Checkpoint(),
+		Format: l.format.Load(), Check: n.machine.Checkpoint(),
 	}
 }
 

@@ -286,7 +286,7 @@ func (c *changer) checkFormat(ctx context.Context, l *leadership, m state.Member
 		return err
 	}
 	format := max(minFormat, l.format.Load())
-	c.node.machine.Read(func(st *state.State) { format = max(format, st.Feature) })
+	c.node.machine.Read(func(st *state.State) { format = max(format, st.Format) })
 	if stats.format < format {
 		return fmt.Errorf("%w: the ensemble has format %d, and %q supports %d: %w",
 			state.ErrUnimplemented, format, m.ID, stats.format, state.ErrFormat)

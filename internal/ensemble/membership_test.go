@@ -105,7 +105,7 @@ func TestAbsentObserverIsForgotten(t *testing.T) {
 		time.Sleep(autopilot.StableAfter) // a new leader looks first
 		for _, format := range []uint64{state.FormatSuccessors - 1, state.FormatSuccessors} {
 			l.format.Store(format)
-			a.plainMachine.change(func() { a.plainMachine.st.Feature = format })
+			a.plainMachine.change(func() { a.plainMachine.st.Format = format })
 			l.contacts.Forget("o")
 			l.contacts.Record(time.Now().Add(-autopilot.RemoveAfter), "o", nil)
 			a.pilot.reconcile(l, map[string]serverStats{"b": {}, "c": {}})

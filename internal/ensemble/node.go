@@ -264,7 +264,7 @@ func (n *node) wasRemoved(servers []state.Server) bool {
 
 // canReplace reports whether the format lets a new storage take a member's place.
 func (n *node) canReplace() (can bool) {
-	n.machine.Read(func(st *state.State) { can = st.Feature >= state.FormatSuccessors })
+	n.machine.Read(func(st *state.State) { can = st.Format >= state.FormatSuccessors })
 	return can
 }
 

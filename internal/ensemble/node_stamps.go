@@ -31,12 +31,12 @@ func (n *node) appliedStamp() (now int64) {
 
 // hasFormat reports whether a leader has found that all members know a format.
 func (n *node) hasFormat(format uint64) (has bool) {
-	n.machine.Read(func(st *state.State) { has = st.Feature >= format })
+	n.machine.Read(func(st *state.State) { has = st.Format >= format })
 	if has {
 		return true
 	}
 	for stamp := range n.stamps() {
-		if stamp.Feature >= format {
+		if stamp.Format >= format {
 			return true
 		}
 	}

@@ -94,7 +94,7 @@ func sampleBatch() *state.Batch {
 
 // FuzzEntry feeds whole log entries to the state machine. It never panics: an entry that cannot be applied is an error.
 func FuzzEntry(f *testing.F) {
-	st := state.AppendStamp(nil, state.Stamp{Now: 5, Feature: state.NewestFormat})
+	st := state.AppendStamp(nil, state.Stamp{Now: 5, Format: state.NewestFormat})
 	f.Add(st, state.AppendBatch(nil, sampleBatch()))
 	f.Add(st, state.AppendEpoch(nil, &state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m", Storage: "s", Addr: "a"}}}))
 	f.Add([]byte{}, []byte{state.CommandEpoch})

@@ -183,7 +183,7 @@ func (p *peers) persistCluster() {
 	}
 	var id string
 	p.node.machine.Read(func(st *state.State) {
-		if st.Feature > 1 {
+		if st.Format > 1 {
 			id = st.Cluster
 		}
 	})

@@ -81,7 +81,7 @@ func TestOtherStorageIsNotTheMember(t *testing.T) {
 			t.Errorf("a dials b and reaches another storage: %v", err)
 		}
 		for format, want := range map[uint64]bool{state.FormatSuccessors - 1: false, state.FormatSuccessors: true} {
-			a.plainMachine.change(func() { a.plainMachine.st.Feature = format })
+			a.plainMachine.change(func() { a.plainMachine.st.Format = format })
 			if a.peers.mustRejoin(other) != want || a.peers.mustRejoin(b.peers.identity()) {
 				t.Errorf("in format %d a new storage may replace b: %t", format, !want)
 			}
@@ -158,7 +158,7 @@ func TestAnnouncesAddressAndIncarnation(t *testing.T) {
 			t.Errorf("b has stored the ensemble id %q", b.store.Ensemble())
 		}
 		early := alone(t, Config{}) // which the first release may open again
-		early.plainMachine.change(func() { early.plainMachine.st.Feature = 1 })
+		early.plainMachine.change(func() { early.plainMachine.st.Format = 1 })
 		time.Sleep(2 * followTick)
 		if early.store.Ensemble() != "" {
 			t.Errorf("in the first format the ensemble id %q was stored", early.store.Ensemble())
@@ -300,14 +300,14 @@ func TestStorageIDSourcesAreRanked(t *testing.T) {
 // provably committed, and the newest address of each member.
 func TestLogSummaryBeforeElection(t *testing.T) {
 	epoch := func(name string, members ...state.Member) raft.Log {
-		return raft.Log{Type: raft.LogCommand, Data: state.AppendEpoch(nil, &state.Epoch{Cluster: name, Members: members}), Extensions: state.AppendStamp(nil, state.Stamp{Feature: 1})}
+		return raft.Log{Type: raft.LogCommand, Data: state.AppendEpoch(nil, &state.Epoch{Cluster: name, Members: members}), Extensions: state.AppendStamp(nil, state.Stamp{Format: 1})}
 	}
 	batch := func(zxid state.Zxid, members ...state.Member) raft.Log {
 		f := &state.Batch{Origin: "a", Requests: [][]byte{{}, {99}, state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: 5})}}
 		for _, m := range members {
 			f.Requests = append(f.Requests, state.AppendRequest(nil, &state.Request{Kind: state.ReqMember, Member: m}))
 		}
-		return raft.Log{Type: raft.LogCommand, Data: state.AppendBatch(nil, f), Extensions: state.AppendStamp(nil, state.Stamp{Feature: 1, Check: state.Checkpoint{Zxid: zxid}})}
+		return raft.Log{Type: raft.LogCommand, Data: state.AppendBatch(nil, f), Extensions: state.AppendStamp(nil, state.Stamp{Format: 1, Check: state.Checkpoint{Zxid: zxid}})}
 	}
 	bootstrapping := raft.Log{Type: raft.LogConfiguration}
 	at := func(id, addr string) state.Member { return state.Member{ID: id, Addr: addr} }
@@ -352,8 +352,8 @@ func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.plainMachine.Read(func(st *state.State) {
-			if st.Feature != state.NewestFormat {
-				t.Errorf("all know format %d, and it stays at %d", state.NewestFormat, st.Feature)
+			if st.Format != state.NewestFormat {
+				t.Errorf("all know format %d, and it stays at %d", state.NewestFormat, st.Format)
 			}
 		})
 		network.Isolate("c")

@@ -388,7 +388,7 @@ func (r *Recoverer) entries(plan RecoveryPlan, clock int64, index, term uint64) 
 	}
 	epoch := state.Epoch{Recovery: &state.Recovery{Clock: clock, Lease: plan.Wait.Milliseconds(), Lost: plan.Lost}}
 	// The next leader moves the time on, so that the outage ages no znode (D19).
-	stamp := state.Stamp{Now: r.node.newestStamp(), Feature: state.FormatRecovery}
+	stamp := state.Stamp{Now: r.node.newestStamp(), Format: state.FormatRecovery}
 	return []*raft.Log{
 		{
 			Index: index, Term: term, Type: raft.LogCommand,

@@ -84,7 +84,7 @@ func (w *Writer) checkSize(raw []byte) (err error) {
 	if len(raw) > limit && state.IsTxn(raw) {
 		w.node.machine.Read(func(st *state.State) {
 			limit = maxTxnBytes
-			if st.Feature < state.FormatLarge {
+			if st.Format < state.FormatLarge {
 				err = fmt.Errorf("a transaction of more than %d bytes needs format %d: upgrade all members",
 					maxRequestBytes, state.FormatLarge)
 			}

@@ -133,7 +133,7 @@ func (r *Replica) Applied() state.Zxid {
 func (r *Replica) Ensemble() (id string, format uint64) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.st.Cluster, r.st.Feature
+	return r.st.Cluster, r.st.Format
 }
 
 // Skipped reports whether the ensemble has gone past z without using it.

@@ -79,7 +79,7 @@ func (s *Session) AwaitTurn(ctx context.Context, at session.Target) error {
 }
 
 func (s *Session) checkWaiter(t *state.State, at session.Target) error {
-	if t.Feature < state.FormatClaims {
+	if t.Format < state.FormatClaims {
 		return session.RejectClaim(at.Op, at.Path)
 	}
 	if state.WaitsFor(at.Full) == "" {

@@ -33,7 +33,7 @@ func TestAdvanceIsRefused(t *testing.T) {
 	if code := w.code(id, opAdvance("/s", 1)); code != ErrMarshalling {
 		t.Errorf("in an earlier format: %v", code)
 	}
-	w.stamp.Feature = FormatAdvance
+	w.stamp.Format = FormatAdvance
 	for _, row := range []struct {
 		path string
 		next int64

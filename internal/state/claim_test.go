@@ -217,7 +217,7 @@ func TestClaimIsRefused(t *testing.T) {
 	if code := w.code(id, OpClaim("/q")); code != ErrMarshalling {
 		t.Errorf("in an earlier format: %v", code)
 	}
-	w.stamp.Feature = FormatClaims
+	w.stamp.Format = FormatClaims
 	for _, path := range []string{"", "q", "/q/", "/q/.."} {
 		if code := w.code(id, OpClaim(path)); code != ErrBadArguments {
 			t.Errorf("%q: %v", path, code)

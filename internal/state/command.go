@@ -19,43 +19,9 @@ const (
 	commandBatch = 1
 	CommandEpoch = 2
 
-	// NewestFormat is the newest format that this build knows. A member that
-	// meets a newer one stops, because skipping what the others apply would
-	// make it diverge. Members write the state's current format, which all of
-	// them know (D35).
-	NewestFormat = 8
-
-	// commandVersion is the format of stamps and commands themselves, which all formats share.
+	// commandVersion is the format of stamps and commands themselves, which all
+	// formats share.
 	commandVersion = 1
-
-	// formatParents is the first format that tells parents made on the way from
-	// containers that were asked for.
-	formatParents = 2
-
-	// FormatSuccessors is the first format in which a new storage can replace a
-	// member's, and in which an ACL keeps the duplicates that expanding auth
-	// makes.
-	FormatSuccessors = 3
-
-	// formatClockZxids is the first format in which zxids begin at the clock's
-	// reading, so that a new ensemble gives out higher ones than its predecessor.
-	formatClockZxids = 4
-
-	// FormatClients is the first format with numbered writes, which clients
-	// that are not members need.
-	FormatClients = 5
-
-	// FormatClaims is the first format in which the state chooses the jobs of a
-	// queue.
-	FormatClaims = 7
-
-	// FormatAdvance is the first format in which one operation raises a znode's
-	// sequence counter.
-	FormatAdvance = 8
-
-	// FormatLarge is the first format in which a log entry may be larger than
-	// MaxEntryBytes, and a request may have Wide bounds.
-	FormatLarge = 8
 )
 
 // Bounds on one log entry (docs/design.md, D9).
@@ -92,11 +58,11 @@ var ErrFormat = errors.New("unknown format: a newer release of this module is ne
 
 // Stamp is what the leader adds to a command when it proposes it; it rides in raft's Extensions.
 type Stamp struct {
-	Now     int64      // milliseconds
-	Quota   bool       // hard quotas are enforced (DM-74)
-	NoTTL   bool       // TTL znodes are refused (DM-20)
-	Feature uint64     // the newest format that all members know
-	Check   Checkpoint // the leader's newest: members with another digest at that zxid stop
+	Now    int64      // milliseconds
+	Quota  bool       // hard quotas are enforced (DM-74)
+	NoTTL  bool       // TTL znodes are refused (DM-20)
+	Format uint64     // the newest format that all members know
+	Check  Checkpoint // the leader's newest: members with another digest at that zxid stop
 
 	Term uint64 // of the log entry; not encoded
 }
@@ -124,7 +90,7 @@ func AppendStamp(b []byte, s Stamp) []byte {
 	b = codec.AppendByte(b, commandVersion)
 	b = codec.AppendVarint(b, s.Now)
 	b = codec.AppendByte(b, flags)
-	b = codec.AppendUvarint(b, s.Feature)
+	b = codec.AppendUvarint(b, s.Format)
 	b = codec.AppendVarint(b, int64(s.Check.Zxid))
 	return codec.AppendUint64(b, s.Check.Sum)
 }
@@ -138,9 +104,9 @@ func ReadStamp(b []byte) (s Stamp, err error) {
 	s.Now = r.Varint()
 	flags := r.Byte()
 	s.Quota, s.NoTTL = flags&stampQuota != 0, flags&stampNoTTL != 0
-	s.Feature = r.Uvarint()
+	s.Format = r.Uvarint()
 	s.Check = Checkpoint{Zxid(r.Varint()), r.Uint64()}
-	if s.Feature > NewestFormat {
+	if s.Format > NewestFormat {
 		return s, ErrFormat
 	}
 	return s, r.Done()

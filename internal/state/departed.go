@@ -16,9 +16,6 @@ import (
 // that it was made for (see origin.Joined).
 
 const (
-	// formatForgetting is the first format that forgets departed members.
-	formatForgetting = 6
-
 	// MaxDeparted is how many ids outside the configuration are remembered.
 	MaxDeparted = 1024
 

@@ -181,7 +181,7 @@ func TestBacklogIsDropped(t *testing.T) {
 	if len(w.members) != MaxDeparted+13 || len(w.departed) != 0 {
 		t.Fatalf("an earlier format has forgotten: %d records", len(w.members))
 	}
-	w.stamp.Feature = formatForgetting
+	w.stamp.Format = formatForgetting
 	w.Advance(w.stamp)
 	if len(w.members) != MaxDeparted+2 || len(w.origins) != MaxDeparted+1 || len(w.departed) != MaxDeparted ||
 		w.departed[0] != podID(0) || w.departed[MaxDeparted-1] != podID(MaxDeparted-1) {

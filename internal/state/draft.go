@@ -15,10 +15,7 @@ type draft struct {
 // MaxMade bounds the implicit parents of one transaction, from formatLimits on,
 // because an operation of a few bytes may create hundreds. A single create
 // always fits.
-const (
-	MaxMade      = 20_000
-	formatLimits = 2
-)
+const MaxMade = 20_000
 
 type draftNode struct {
 	exists   bool
@@ -128,7 +125,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	}
 	out := step{op: o}
 	if o.ACL != nil {
-		fixed, code := FixACL(o.ACL, sess.IDs, s.Feature)
+		fixed, code := FixACL(o.ACL, sess.IDs, s.Format)
 		if code != 0 {
 			return step{}, code
 		}
@@ -159,7 +156,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		anchor = ParentPath(anchor)
 		parent, ok = d.get(anchor)
 	}
-	if d.parentWeight > MaxMade && s.Feature >= formatLimits {
+	if d.parentWeight > MaxMade && s.Format >= formatLimits {
 		return step{}, ErrTooLarge
 	}
 	if !parent.acl.Allows(PermCreate, sess.IDs) {
@@ -286,7 +283,7 @@ func (s *State) checkSetACL(d *draft, o *Op, sess *Session) (step, Code) {
 	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
 	}
-	fixed, code := FixACL(o.ACL, sess.IDs, s.Feature)
+	fixed, code := FixACL(o.ACL, sess.IDs, s.Format)
 	if code != 0 {
 		return step{}, code
 	}

@@ -52,7 +52,7 @@ func TestSnapshotSaysWhyItCannotBeRead(t *testing.T) {
 		}
 	}
 	for feature, want := range map[uint64]Code{NewestFormat + 1: ErrUnimplemented, NewestFormat - 1: ErrDataInconsistency} {
-		w.Feature = feature
+		w.Format = feature
 		b := written(t, w.State)
 		b[len(snapshotMagic)] = NewestFormat
 		if _, err := ReadSnapshot(bytes.NewReader(b)); !errors.Is(err, want) {
@@ -129,7 +129,7 @@ func TestWalkerTakesChildrenInChunks(t *testing.T) {
 
 // Decoding returns what was encoded, to the last field.
 func TestEncodingsRoundTrip(t *testing.T) {
-	st := Stamp{Now: 1 << 41, Quota: true, NoTTL: true, Feature: 2, Check: Checkpoint{5, 77}}
+	st := Stamp{Now: 1 << 41, Quota: true, NoTTL: true, Format: 2, Check: Checkpoint{5, 77}}
 	if got, err := ReadStamp(AppendStamp(nil, st)); err != nil || got != st {
 		t.Errorf("%+v, %v", got, err)
 	}

@@ -76,7 +76,7 @@ func TestCommandsOfAllFormatsMatchTheirSamples(t *testing.T) {
 func sampleCommands(t *testing.T, version int) {
 	var b strings.Builder
 	line := func(name string, bytes []byte) { fmt.Fprintf(&b, "%s %x\n", name, bytes) }
-	line("stamp", AppendStamp(nil, Stamp{Now: 1_700_000_000_000, Quota: true, NoTTL: true, Feature: uint64(version), Check: Checkpoint{300, 1 << 63}}))
+	line("stamp", AppendStamp(nil, Stamp{Now: 1_700_000_000_000, Quota: true, NoTTL: true, Format: uint64(version), Check: Checkpoint{300, 1 << 63}}))
 	line("epoch", AppendEpoch(nil, sampleEpoch()))
 	line("frame", AppendBatch(nil, sampleBatch()))
 	for _, q := range sampleRequests() {
@@ -191,7 +191,7 @@ func TestSnapshotsOfAllFormatsMatchTheirSamples(t *testing.T) {
 		for i, v := range s.Servers {
 			fmt.Fprintf(&b, "%s{id:%s voter:%v}", [...]string{"", " "}[min(i, 1)], v.ID, v.Voter)
 		}
-		fmt.Fprintf(&b, "]\ncluster %q zxid %d now %d term %d last %v feature %d digest %016x\n", s.Cluster, int64(s.Zxid), s.Now, s.Term, s.lastID, s.Feature, s.Digest())
+		fmt.Fprintf(&b, "]\ncluster %q zxid %d now %d term %d last %v feature %d digest %016x\n", s.Cluster, int64(s.Zxid), s.Now, s.Term, s.lastID, s.Format, s.Digest())
 		return b.Bytes()
 	}
 	for v := range NewestFormat {

@@ -60,8 +60,8 @@ func sampleEpoch() *Epoch {
 func sampleWorld() *world { return sampleWorldOf(NewestFormat) }
 
 // sampleWorldOf is sampleWorld after the members have agreed on a format.
-func sampleWorldOf(feature uint64) *world {
-	w := newWorldOf(feature)
+func sampleWorldOf(format uint64) *world {
+	w := newWorldOf(format)
 	w.Configure([]Server{{"m1", true}, {"m2", false}, {"m3", true}})
 	w.settle()
 	a, b := w.open(Identity{SchemeDigest, "u:h"}, Identity{SchemeIP, "10.0.0.1"}), w.open()
@@ -71,16 +71,16 @@ func sampleWorldOf(feature uint64) *world {
 	w.txn(a, OpCreate("/t", nil, Persistent).WithTTL(77).WithACL(ACL{PermAll, SchemeAuth, ""}, ACL{PermRead, SchemeWorld, "anyone"}), OpSet("/p", []byte("more"), 0), Op{Kind: SetACL, Path: "/p", ACL: ReadACL(), Version: 0})
 	w.txn(b, OpCreate("/zookeeper/quota/q/zookeeper_limits", []byte("countHardLimit=9"), Parents), OpCreate("/zookeeper/quota/q/zookeeper_stats", nil, Persistent), OpCreate("/q/"+strings.Repeat("é", 40), nil, Parents))
 	w.do(Request{Kind: ReqKill, Session: b})
-	if feature >= FormatClients {
+	if format >= FormatClients {
 		w.numbered(a, 1, 0, OpCreate("/n-", nil, Sequential))
 		w.numbered(a, 3, 1, OpCreate("/n-", nil, Sequential))
 		w.numbered(a, 4, 1, OpDelete("/p", AnyVersion))
 	}
-	if feature >= FormatRanges {
+	if format >= FormatRanges {
 		w.elect(1000)
 		w.write()
 	}
-	if feature >= formatForgetting {
+	if format >= formatForgetting {
 		w.do(Request{Kind: ReqMember, Member: Member{ID: "never-added", Addr: "a4"}})
 	}
 	f := Batch{Origin: "m3", Incarnation: 2, Number: 1}
@@ -92,7 +92,7 @@ func sampleWorldOf(feature uint64) *world {
 }
 
 func FuzzStamp(f *testing.F) {
-	f.Add(AppendStamp(nil, Stamp{Now: 1 << 41, Quota: true, Feature: 1, Check: Checkpoint{5, 77}}))
+	f.Add(AppendStamp(nil, Stamp{Now: 1 << 41, Quota: true, Format: 1, Check: Checkpoint{5, 77}}))
 	f.Add(AppendStamp(nil, Stamp{Now: -1, NoTTL: true}))
 	f.Add([]byte{NewestFormat + 1})
 	f.Fuzz(func(t *testing.T, b []byte) {

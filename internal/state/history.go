@@ -10,10 +10,6 @@ import (
 )
 
 const (
-	// FormatRanges is the first format in which each leadership takes its zxids
-	// from a range of its own.
-	FormatRanges = 6
-
 	// maxRanges bounds the ranges that the state remembers. The two oldest merge.
 	maxRanges = 1024
 )
@@ -64,7 +60,7 @@ func (s *State) Forgotten(z Zxid) bool {
 
 // beginHistory leaves all earlier zxids to the predecessors of a new ensemble.
 func (s *State) beginHistory() {
-	if s.Feature >= FormatRanges {
+	if s.Format >= FormatRanges {
 		s.history = history{first: s.Zxid, term: s.Term}
 	}
 }
@@ -72,7 +68,7 @@ func (s *State) beginHistory() {
 // takeZxid moves on to the zxid of the next request. A range begins only with a
 // request, so elections alone use up no ranges.
 func (s *State) takeZxid() {
-	if h := &s.history; h.term != s.Term && s.Feature >= FormatRanges {
+	if h := &s.history; h.term != s.Term && s.Format >= FormatRanges {
 		h.term = s.Term
 		if first := zxidAt(s.Now); first > s.Zxid {
 			h.past, h.first, s.Zxid = joinRanges(s.ranges()), first, first
@@ -89,7 +85,7 @@ func (s *State) ranges() []zxidRange {
 // historyWith returns the history once the backup b is restored at zxid first.
 // Clients have seen the zxids of s, and the znodes have those of b.
 func (s *State) historyWith(b *State, first Zxid) history {
-	if s.Feature < FormatRanges {
+	if s.Format < FormatRanges {
 		return history{}
 	}
 	return history{joinRanges(append(s.ranges(), b.ranges()...)), first, s.Term}

@@ -77,7 +77,7 @@ func TestRangeBeginsWithARequestInFormat6(t *testing.T) {
 	if w.write() != before+1 {
 		t.Fatalf("format 5 went from %v to %v, and its members would not", before, w.Zxid)
 	}
-	w.stamp.Feature = FormatRanges
+	w.stamp.Format = FormatRanges
 	if z := w.write(); z != zxidAt(w.Now)+1 || !w.used(before) || w.used(before+2) {
 		t.Fatalf("%v after the upgrade, with %+v", z, w.history)
 	}
@@ -118,7 +118,7 @@ func TestRestoreKeepsBothHistories(t *testing.T) {
 	theirs := from.write()
 	backup := written(t, from.State)
 	afterBackup := from.write()
-	w := &world{State: New(), stamp: Stamp{Now: 5000, Feature: NewestFormat, Term: 1}}
+	w := &world{State: New(), stamp: Stamp{Now: 5000, Format: NewestFormat, Term: 1}}
 	w.OpenEpoch(Epoch{Cluster: "other"}, w.stamp)
 	ours := w.write()
 	w.stamp.Now += 5000

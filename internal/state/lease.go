@@ -12,9 +12,6 @@ package state
 //   - An attach takes a session from a program that may not know of it. Until it
 //     does, a close only kills the session.
 
-// formatLeases is the first format that keeps track of such leases.
-const formatLeases = 6
-
 // Holder says who relies on the lease of a session.
 type Holder uint8
 
@@ -34,7 +31,7 @@ func newSessionSet() *sorted[*Session] {
 }
 
 // OutwaitsLeases reports whether a restore waits for leases by itself.
-func (s *State) OutwaitsLeases() bool { return s.Feature >= formatLeases }
+func (s *State) OutwaitsLeases() bool { return s.Format >= formatLeases }
 
 // Lapsing counts the sessions that a restore has ended, and whose leases may
 // still run.

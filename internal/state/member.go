@@ -48,7 +48,7 @@ func (s *State) IsServer(id string) bool {
 // new storage may replace one that has left the configuration. A storage that
 // was removed cannot come back, for as long as it is remembered.
 func (s *State) recordMember(m Member) Code {
-	outside := s.Feature >= formatForgetting && !s.IsServer(m.ID)
+	outside := s.Format >= formatForgetting && !s.IsServer(m.ID)
 	if i, ok := s.findMember(m.ID); !ok {
 		if outside { // a storage that is forgotten may have had the id
 			s.disown(m.ID)
@@ -57,7 +57,7 @@ func (s *State) recordMember(m Member) Code {
 	} else {
 		have := &s.members[i]
 		switch {
-		case s.Feature >= FormatSuccessors && m.Storage != have.Storage && !s.IsServer(m.ID):
+		case s.Format >= FormatSuccessors && m.Storage != have.Storage && !s.IsServer(m.ID):
 			s.disown(m.ID)
 			have.Client = ""
 		case have.Removed:
@@ -78,7 +78,7 @@ func (s *State) recordMember(m Member) Code {
 // live on for a while and holds them until they end. It also resets the count
 // of that member's batches.
 func (s *State) disown(id string) {
-	if s.Feature >= formatForgetting {
+	if s.Format >= formatForgetting {
 		s.dropOrigin(id)
 	} else if o := s.Origin(id); o != nil {
 		*o = origin{member: id}
@@ -154,7 +154,7 @@ func hasServer(sorted []Server, id string) bool {
 
 // entered begins a member's stay, unless the state remembers its last one.
 func (s *State) entered(id string) {
-	if s.Feature < formatForgetting {
+	if s.Format < formatForgetting {
 		return
 	}
 	s.departed = without(s.departed, id)
@@ -165,9 +165,9 @@ func (s *State) entered(id string) {
 
 func (s *State) left(id string) {
 	if m := s.Member(id); m != nil {
-		m.Removed = m.Addr != "" || s.Feature < FormatSuccessors
+		m.Removed = m.Addr != "" || s.Format < FormatSuccessors
 	}
-	if s.Feature >= formatForgetting {
+	if s.Format >= formatForgetting {
 		s.shed(id)
 		s.depart(id)
 	}

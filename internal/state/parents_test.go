@@ -72,7 +72,7 @@ func TestUpgradeToFormat2ClassifiesContainers(t *testing.T) {
 		t.Fatalf("a snapshot of format %d", before[len(snapshotMagic)])
 	}
 
-	w.stamp.Feature = 2
+	w.stamp.Format = 2
 	w.must(t, id, OpSet("/later", nil, AnyVersion))
 	w.must(t, id, OpSet("/null", nil, AnyVersion)) // a parent has empty data, so this one was created explicitly
 	check(t, w.State)
@@ -81,17 +81,17 @@ func TestUpgradeToFormat2ClassifiesContainers(t *testing.T) {
 		t.Errorf("the picture from before has changed: %v", err)
 	}
 	again := restored(t, w.State)
-	if again.Digest() != w.Digest() || again.Feature != 2 || written(t, w.State)[len(snapshotMagic)] != 2 {
-		t.Errorf("a snapshot has format %d", again.Feature)
+	if again.Digest() != w.Digest() || again.Format != 2 || written(t, w.State)[len(snapshotMagic)] != 2 {
+		t.Errorf("a snapshot has format %d", again.Format)
 	}
-	w.stamp.Feature = 1 // by a leader that has not asked yet
+	w.stamp.Format = 1 // by a leader that has not asked yet
 	for dir, goes := range map[string]bool{"/bare": true, "/written": false, "/listed": false, "/later": false, "/asked": true, "/null": true} {
 		if w.isReaped(t, id, dir) != goes {
 			t.Errorf("%s: reaped is %v", dir, !goes)
 		}
 	}
-	if w.Feature != 2 {
-		t.Errorf("it is back at format %d", w.Feature)
+	if w.Format != 2 {
+		t.Errorf("it is back at format %d", w.Format)
 	}
 }
 

@@ -24,10 +24,6 @@ func isUsage(path string) bool {
 	return ok
 }
 
-// formatQuotas is the first format in which changing a quota needs ADMIN on the
-// limited znode (DM-79).
-const formatQuotas = 2
-
 // mayChangeQuota reports whether ids may perform an otherwise valid operation
 // on quotas. Creating, changing or deleting one needs ADMIN on the znode that
 // it limits, so that no client can limit another's data (DM-79).

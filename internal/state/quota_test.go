@@ -10,14 +10,14 @@ import (
 // their states would differ (DM-79, D35).
 func TestQuotasNeedNoPermissionBeforeFormat2(t *testing.T) {
 	for _, tc := range []struct {
-		feature uint64
-		want    Code
+		format uint64
+		want   Code
 	}{{1, 0}, {2, ErrNoAuth}} {
-		w := newWorldOf(tc.feature)
+		w := newWorldOf(tc.format)
 		w.must(t, w.open(Identity{SchemeDigest, "owner:h"}), OpCreate("/a", nil, Persistent).WithACL(CreatorACL()...))
 		limit := OpCreate("/zookeeper/quota/a/zookeeper_limits", nil, Parents)
 		if code := w.code(w.open(), limit); code != tc.want {
-			t.Errorf("in format %d: %v", tc.feature, code)
+			t.Errorf("in format %d: %v", tc.format, code)
 		}
 	}
 }

@@ -97,7 +97,7 @@ func (s *State) Overdues(after string, limit int, now func(mtime int64) int64) (
 		}
 		next = n.Path()
 		if n.children() == nil && n.due(now(n.mtime)) &&
-			(s.Feature >= formatParents || n.kind != nodeContainer || !n.written()) {
+			(s.Format >= formatParents || n.kind != nodeContainer || !n.written()) {
 			list = append(list, Overdue{n.Path(), Token(n.Czxid), n.kind == nodeTTL})
 		}
 		return true

@@ -57,7 +57,7 @@ func (s *State) Records(root string) (list []Record) {
 // children in the list, and a quota after the znodes that it counts.
 func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 	s := New()
-	s.Zxid, s.Now, s.Feature = zxid, now, 1
+	s.Zxid, s.Now, s.Format = zxid, now, 1
 	for _, r := range list {
 		if isReserved(r.Path) {
 			n := s.nodes.get(r.Path)
@@ -86,7 +86,7 @@ func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 		if r.Past != nil {
 			s.setPast(n, r.Past)
 			// An upgrade from the first format makes a container with a version persistent.
-			s.Feature = formatParents
+			s.Format = formatParents
 		}
 	}
 	return s, nil

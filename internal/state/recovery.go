@@ -4,9 +4,6 @@ package state
 
 import "github.com/zk/zk/internal/codec"
 
-// FormatRecovery is the first format in which survivors can form a new quorum.
-const FormatRecovery = 7
-
 // Recovery is in the epoch with which survivors continue a log that has lost its
 // quorum (D55). The lost voters may have acknowledged more than the log has, so
 // the state trusts no session, and uses none of the zxids that come next.

@@ -5,7 +5,7 @@ package state
 import "testing"
 
 func TestReplayAppliesEpochsAndLeavesNoEffects(t *testing.T) {
-	s, stamp := New(), Stamp{Now: 1000, Feature: NewestFormat, Term: 3}
+	s, stamp := New(), Stamp{Now: 1000, Format: NewestFormat, Term: 3}
 	s.Configure([]Server{{"m1", true}, {"m2", true}}) // which changes the config znode
 	if _, err := s.Replay(AppendEpoch(nil, &Epoch{Cluster: "c"}), stamp); err != nil {
 		t.Fatal(err)

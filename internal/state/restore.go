@@ -134,11 +134,11 @@ func (s *State) restore(q *Request) Code {
 	}
 	s.staged = nil
 	b, err := g.state()
-	if err != nil || b.oversize && s.Feature < formatForgetting ||
-		b.longPath != "" && s.Feature < FormatLarge { // as earlier releases answer
+	if err != nil || b.oversize && s.Format < formatForgetting ||
+		b.longPath != "" && s.Format < FormatLarge { // as earlier releases answer
 		return ErrDataInconsistency
 	}
-	if b.Feature > s.Feature { // some member may not know that format yet
+	if b.Format > s.Format { // some member may not know that format yet
 		return ErrUnimplemented
 	}
 	s.adopt(b)
@@ -149,7 +149,7 @@ func (s *State) restore(q *Request) Code {
 // container that was never written to becomes an implicit parent again when the
 // format is raised.
 func (s *State) ToFormat(format uint64) {
-	s.Feature = format
+	s.Format = format
 	if format >= formatParents {
 		return
 	}
@@ -167,11 +167,11 @@ func (s *State) ToFormat(format uint64) {
 func (s *State) adopt(b *State) {
 	old := *s
 	zxid := max(s.Zxid, b.Zxid) + restoreLeap
-	if now := zxidAt(s.Now); s.Feature >= formatClockZxids && now > b.Zxid {
+	if now := zxidAt(s.Now); s.Format >= formatClockZxids && now > b.Zxid {
 		zxid = max(s.Zxid, now) + 1 // a leap would overtake a later ensemble's clock-based zxids
 	}
 	b.Term, b.Cluster, b.history = s.Term, s.Cluster, s.historyWith(b, zxid)
-	b.raiseFormat(s.Feature)
+	b.raiseFormat(s.Format)
 	b.Zxid = zxid
 	b.Taken = b.Now
 	b.Now, b.lastID = max(s.Now, b.Now), max(s.lastID, b.lastID)

@@ -98,8 +98,8 @@ func TestRestoreReplacesOnlyZnodes(t *testing.T) {
 				t.Fatalf("%v at %v, now %v, want %v", code, zxid, w.Zxid, want)
 			}
 			check(t, w.State)
-			if w.Feature != NewestFormat {
-				t.Errorf("the ensemble is at format %d", w.Feature)
+			if w.Format != NewestFormat {
+				t.Errorf("the ensemble is at format %d", w.Format)
 			}
 			if w.Cluster != before.Cluster || w.Term != before.Term || w.Now != max(before.Now, from.Now) || fmt.Sprint(w.Servers) != fmt.Sprint(before.Servers) ||
 				fmt.Sprint(w.members) != fmt.Sprint(before.members) || w.lastID != from.lastID || btreeOf(w.sessions).Len() != 0 || w.ephemerals != 0 || w.staged != nil {

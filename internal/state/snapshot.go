@@ -52,7 +52,7 @@ type Frozen struct {
 	now      int64
 	term     uint64
 	lastID   SessionID
-	feature  uint64
+	format   uint64
 	nodes    int
 	sum      uint64
 }
@@ -72,7 +72,7 @@ func (s *State) Freeze() *Frozen {
 		now:      s.Now,
 		term:     s.Term,
 		lastID:   s.lastID,
-		feature:  s.Feature,
+		format:   s.Format,
 		nodes:    s.nodes.count,
 		sum:      s.sum,
 	}
@@ -145,7 +145,7 @@ func (b *blockWriter) flushIfFull() error {
 // a function while the tree cannot change; it is called once for every chunk of
 // znodes.
 func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
-	if _, err := w.Write(append([]byte(snapshotMagic), byte(max(1, f.feature)))); err != nil {
+	if _, err := w.Write(append([]byte(snapshotMagic), byte(max(1, f.format)))); err != nil {
 		return 0, err
 	}
 	b := &blockWriter{w: w, kind: 's', bytes: int64(len(snapshotMagic) + 1)}
@@ -153,9 +153,9 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	b.buf = codec.AppendVarint(b.buf, f.now)
 	b.buf = codec.AppendUvarint(b.buf, f.term)
 	b.buf = codec.AppendVarint(b.buf, int64(f.lastID))
-	b.buf = codec.AppendUvarint(b.buf, f.feature)
+	b.buf = codec.AppendUvarint(b.buf, f.format)
 	b.buf = codec.AppendString(b.buf, f.cluster)
-	b.buf = f.history.append(b.buf, f.feature)
+	b.buf = f.history.append(b.buf, f.format)
 	b.buf = codec.AppendUvarint(b.buf, uint64(len(f.servers)))
 	for _, v := range f.servers {
 		b.buf = codec.AppendBool(codec.AppendString(b.buf, v.ID), v.Voter)
@@ -164,10 +164,10 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	for _, m := range f.members {
 		b.buf = AppendMember(b.buf, m)
 	}
-	b.buf = appendDeparted(b.buf, f.departed, f.feature)
+	b.buf = appendDeparted(b.buf, f.departed, f.format)
 	b.buf = codec.AppendUvarint(b.buf, uint64(len(f.origins)))
 	b.buf = codec.AppendUvarint(b.buf, uint64(btreeOf(f.sessions).Len()))
-	if f.feature >= formatLeases {
+	if f.format >= formatLeases {
 		b.buf = codec.AppendUvarint(b.buf, uint64(btreeOf(f.lapsing).Len()))
 	}
 	b.buf = codec.AppendUvarint(b.buf, uint64(f.nodes))
@@ -175,19 +175,19 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 		return b.bytes, err
 	}
 	for i := range f.origins {
-		b.buf = appendOrigin(b.buf, &f.origins[i], f.feature)
+		b.buf = appendOrigin(b.buf, &f.origins[i], f.format)
 		if err := b.flushIfFull(); err != nil {
 			return b.bytes, err
 		}
 	}
 	var err error
 	writeSession := func(s *Session) bool {
-		b.buf = appendSession(b.buf, s, f.feature)
+		b.buf = appendSession(b.buf, s, f.format)
 		err = b.flushIfFull()
 		return err == nil
 	}
 	btreeOf(f.sessions).Ascend(writeSession)
-	if err == nil && f.feature >= formatLeases {
+	if err == nil && f.format >= formatLeases {
 		btreeOf(f.lapsing).Ascend(writeSession)
 	}
 	if err == nil {
@@ -420,8 +420,8 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	}
 	s := New()
 	s.Zxid, s.Now, s.Term = Zxid(b.Varint()), b.Varint(), b.Uvarint()
-	s.lastID, s.Feature, s.Cluster = SessionID(b.Varint()), b.Uvarint(), b.String()
-	s.history.read(&b.Reader, s.Feature)
+	s.lastID, s.Format, s.Cluster = SessionID(b.Varint()), b.Uvarint(), b.String()
+	s.history.read(&b.Reader, s.Format)
 	s.Servers = make([]Server, 0, b.Count(2))
 	for range cap(s.Servers) {
 		s.Servers = append(s.Servers, Server{b.String(), b.Bool()})
@@ -430,38 +430,38 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	for range cap(s.members) {
 		s.members = append(s.members, ReadMember(&b.Reader))
 	}
-	s.departed = readDeparted(&b.Reader, s.Feature)
+	s.departed = readDeparted(&b.Reader, s.Format)
 	origins, sessions, lapsing := b.Uvarint(), b.Uvarint(), uint64(0)
-	if s.Feature >= formatLeases {
+	if s.Format >= formatLeases {
 		lapsing = b.Uvarint()
 	}
 	nodes := b.Uvarint()
 	if b.Err() != nil {
 		return nil, damaged("%w", b.Err())
 	}
-	if s.Feature > NewestFormat {
-		return nil, newerSnapshot(s.Feature)
+	if s.Format > NewestFormat {
+		return nil, newerSnapshot(s.Format)
 	}
-	if format != max(1, s.Feature) {
-		return nil, damaged("format %d, and in it %d", format, s.Feature)
+	if format != max(1, s.Format) {
+		return nil, damaged("format %d, and in it %d", format, s.Format)
 	}
 	for range origins {
 		if err := b.more('s'); err != nil {
 			return nil, err
 		}
-		s.origins = append(s.origins, readOrigin(&b.Reader, s.Feature))
+		s.origins = append(s.origins, readOrigin(&b.Reader, s.Format))
 	}
 	for range sessions {
 		if err := b.more('s'); err != nil {
 			return nil, err
 		}
-		btreeOf(s.sessions).ReplaceOrInsert(readSession(&b.Reader, s.Feature))
+		btreeOf(s.sessions).ReplaceOrInsert(readSession(&b.Reader, s.Format))
 	}
 	for range lapsing {
 		if err := b.more('s'); err != nil {
 			return nil, err
 		}
-		btreeOf(s.lapsing).ReplaceOrInsert(readSession(&b.Reader, s.Feature))
+		btreeOf(s.lapsing).ReplaceOrInsert(readSession(&b.Reader, s.Format))
 	}
 	s.tree = emptyTree()
 	for range nodes {
@@ -530,7 +530,7 @@ func (s *State) canLink(n *Znode) string {
 		return "has no parent"
 	case n.Path() != "/" && s.nodes.get(ParentPath(n.Path())).kind == nodeEphemeral:
 		return "has an ephemeral parent"
-	case n.kind > nodeParent, n.kind == nodeParent && s.Feature < formatParents:
+	case n.kind > nodeParent, n.kind == nodeParent && s.Format < formatParents:
 		return "is of an unknown kind"
 	case n.kind == nodeEphemeral && s.Session(n.extra().owner) == nil:
 		return "belongs to no session"
@@ -559,21 +559,21 @@ func (s *State) Digest() uint64 {
 	b = codec.AppendVarint(b, s.Now)
 	b = codec.AppendVarint(b, int64(s.lastID))
 	b = codec.AppendUvarint(b, s.Term)
-	b = codec.AppendUvarint(b, s.Feature)
+	b = codec.AppendUvarint(b, s.Format)
 	b = codec.AppendString(b, s.Cluster)
-	b = s.history.append(b, s.Feature)
+	b = s.history.append(b, s.Format)
 	for _, m := range s.members {
 		b = AppendMember(b, m)
 	}
 	for _, v := range s.Servers {
 		b = codec.AppendBool(codec.AppendString(b, v.ID), v.Voter)
 	}
-	b = appendDeparted(b, s.departed, s.Feature)
+	b = appendDeparted(b, s.departed, s.Format)
 	for i := range s.origins {
-		b = appendOrigin(b, &s.origins[i], s.Feature)
+		b = appendOrigin(b, &s.origins[i], s.Format)
 	}
 	s.EachLease(func(sess *Session) bool {
-		b = appendSession(b, sess, s.Feature)
+		b = appendSession(b, sess, s.Format)
 		return true
 	})
 	return mix(uint64(crc32.Checksum(b, castagnoli))<<32 ^ s.sum ^ uint64(len(b)))

@@ -43,7 +43,7 @@ type State struct {
 	Now      int64  // of the last command, never decreasing
 	Term     uint64 // of the last epoch
 	lastID   SessionID
-	Feature  uint64   // the format it is at: it never goes back
+	Format   uint64   // the format it is at: it never goes back
 	staged   *staging // a backup on its way; nil otherwise, and whenever a snapshot is taken
 	oversize bool     // it was read from a snapshot that earlier releases refuse
 	longPath string   // one beyond the usual bounds, in the snapshot or records that it was read from
@@ -145,24 +145,24 @@ func (s *State) EphemeralsOf(id SessionID, fn func(path string)) {
 // Advance takes over the leader's stamp. Time never goes back.
 func (s *State) Advance(st Stamp) {
 	s.Now = max(s.Now, st.Now)
-	s.raiseFormat(st.Feature)
+	s.raiseFormat(st.Format)
 	if s.staged != nil && s.Now-s.staged.at > restoreTimeout {
 		s.staged = nil // its sender has given up
 	}
 }
 
 // raiseFormat takes the state to a newer format, now that all members know it.
-func (s *State) raiseFormat(feature uint64) {
-	if s.Feature < formatParents && feature >= formatParents {
+func (s *State) raiseFormat(format uint64) {
+	if s.Format < formatParents && format >= formatParents {
 		s.markImplicitParents()
 	}
-	if s.Feature < formatClockZxids && feature >= formatClockZxids {
+	if s.Format < formatClockZxids && format >= formatClockZxids {
 		s.Zxid = max(s.Zxid, zxidAt(s.Now))
 	}
-	if s.Feature < formatForgetting && feature >= formatForgetting {
+	if s.Format < formatForgetting && format >= formatForgetting {
 		s.forgetBacklog()
 	}
-	s.Feature = max(s.Feature, feature)
+	s.Format = max(s.Format, format)
 }
 
 // zxidAt turns a stamp into a zxid: microseconds since 1970. No ensemble writes
@@ -193,10 +193,10 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.takeZxid()
 	q, ok := readRequest(raw, s.op[:])
-	if !ok || q.Kind == ReqNumbered && s.Feature < FormatClients ||
-		s.Feature < FormatClaims && HasClaim(q.Ops) ||
-		s.Feature < FormatLarge && q.Bounds == Wide ||
-		s.Feature < FormatAdvance && HasAdvance(q.Ops) { // as earlier releases answer
+	if !ok || q.Kind == ReqNumbered && s.Format < FormatClients ||
+		s.Format < FormatClaims && HasClaim(q.Ops) ||
+		s.Format < FormatLarge && q.Bounds == Wide ||
+		s.Format < FormatAdvance && HasAdvance(q.Ops) { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
 	}
 	out := Outcome{Zxid: s.Zxid}
@@ -505,7 +505,7 @@ func (s *State) txn(ops []Op, bounds Bounds, sess *Session, st Stamp) ([]Result,
 		} else {
 			steps[i], code = s.check(&d, &ops[i], sess, st, s.Zxid, &owned)
 		}
-		if code == 0 && s.Feature >= formatQuotas && !s.mayChangeQuota(&d, &steps[i], sess.IDs) {
+		if code == 0 && s.Format >= formatQuotas && !s.mayChangeQuota(&d, &steps[i], sess.IDs) {
 			code = ErrNoAuth
 		}
 		if code != 0 {
@@ -531,7 +531,7 @@ func (s *State) perform(p *step, sess *Session) Result {
 	switch p.op.Kind {
 	case Create:
 		kind := nodeContainer
-		if s.Feature >= formatParents {
+		if s.Format >= formatParents {
 			kind = nodeParent
 		}
 		acl := s.shareACL(p.acl)

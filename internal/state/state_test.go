@@ -36,9 +36,9 @@ type logEntry struct {
 
 func newWorld() *world { return newWorldOf(NewestFormat) }
 
-func newWorldOf(feature uint64) *world {
+func newWorldOf(format uint64) *world {
 	w := &world{State: New()}
-	w.stamp = Stamp{Now: 1000, Feature: feature, Term: 1}
+	w.stamp = Stamp{Now: 1000, Format: format, Term: 1}
 	w.OpenEpoch(Epoch{Cluster: "c", Members: []Member{{ID: "m1", Storage: "s1", Addr: "a1"}}}, w.stamp)
 	w.Configure([]Server{{"m1", true}})
 	w.settle()
@@ -443,7 +443,7 @@ func TestBatchesApplyOnceInOrder(t *testing.T) {
 	}
 }
 
-// E9, DM-35: time comes from commands and never goes back. Nor does the feature
+// E9, DM-35: time comes from commands and never goes back. Nor does the format
 // level.
 func TestTimeNeverGoesBack(t *testing.T) {
 	w := newWorld()
@@ -602,9 +602,9 @@ func TestReplayGivesTheSameState(t *testing.T) {
 	if again.Digest() != w.Digest() {
 		t.Error("digests differ")
 	}
-	w.Feature++
+	w.Format++
 	if again.Digest() == w.Digest() {
-		t.Error("the digest does not cover the feature level")
+		t.Error("the digest does not cover the format")
 	}
 }
 

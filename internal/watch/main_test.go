@@ -64,7 +64,7 @@ type tree struct {
 }
 
 func newTree() *tree {
-	t := &tree{State: state.New(), stamp: state.Stamp{Now: 1000, Feature: state.NewestFormat, Term: 1}}
+	t := &tree{State: state.New(), stamp: state.Stamp{Now: 1000, Format: state.NewestFormat, Term: 1}}
 	t.OpenEpoch(state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m1", Storage: "s1", Addr: "a1"}}}, t.stamp)
 	t.Configure([]state.Server{{ID: "m1", Voter: true}})
 	t.session = t.apply(state.Request{Kind: state.ReqOpen, Timeout: 10_000, Password: "pw"}).ID

@@ -37,8 +37,8 @@ func Play(text string, w Watching, each func(*state.State) error) (now string, e
 		sessions: map[string]state.SessionID{},
 		locals:   map[string][]state.Identity{},
 	}
-	g.stamp = state.Stamp{Now: 1000, Feature: state.NewestFormat, Term: 1}
-	g.Feature = g.stamp.Feature // so that zxids count from 0, and not from the clock
+	g.stamp = state.Stamp{Now: 1000, Format: state.NewestFormat, Term: 1}
+	g.Format = g.stamp.Format // so that zxids count from 0, and not from the clock
 	g.OpenEpoch(state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m1", Storage: "s1", Addr: "a1"}}}, g.stamp)
 	g.Configure([]state.Server{{ID: "m1", Voter: true}})
 	g.settle()

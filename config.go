@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/hostaddr"
 	"github.com/zk/zk/internal/hosted"
+	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/transport"
@@ -149,7 +150,13 @@ type Config struct {
 	LeaseMargin time.Duration
 
 	Heartbeat time.Duration // raft's heartbeat timeout; default 1 s, at least 500 ms
-	Election  time.Duration // raft's election timeout; default 1 s, at least Heartbeat
+	Election  time.Duration // raft's election timeout; default 1 s or Heartbeat, and at least Heartbeat
+
+	// DiskTimeout is how long one call of the disk may hang before the member
+	// stops; default 2 min, at least 1 s. From 5 s on the member is stalled: it is
+	// not ready, and leads only if no other voter can. That ends when the call
+	// returns. An error of the disk stops the member at once.
+	DiskTimeout time.Duration
 
 	// MaxValueSize is in bytes; default 1 MiB, at most 32 MiB. Until all members
 	// support format 8, a write of 2 MiB or more fails with ErrTooLarge.
@@ -168,8 +175,8 @@ type Config struct {
 	// SnapshotBytes is how much log is written between snapshots. The default is
 	// 64 MiB, or as much as a snapshot takes if that is more. The last 128 entries
 	// before a snapshot stay in the log, for followers that are a little behind.
-	// Where the disk is short of space, snapshots come sooner and fewer entries
-	// stay.
+	// The leader keeps more for a member that is catching up. Where the disk is
+	// short of space, snapshots come sooner and fewer entries stay.
 	//
 	// Without Dir and Storage a snapshot shares the tree's memory and costs
 	// little. Then this is the memory that the log takes between snapshots, 4 MiB
@@ -309,7 +316,8 @@ func (c Config) withDefaults() (Config, error) {
 	orDefault(&c.MinTimeout, min(time.Second, c.SessionTimeout))
 	orDefault(&c.MaxTimeout, max(2*time.Minute, c.SessionTimeout))
 	orDefault(&c.Heartbeat, time.Second)
-	orDefault(&c.Election, time.Second)
+	orDefault(&c.Election, max(time.Second, c.Heartbeat))
+	orDefault(&c.DiskTimeout, raftstore.DefaultTimeout)
 	orDefault(&c.MaxValueSize, 1<<20)
 	orDefault(&c.MaxTxnOps, 1024)
 	orDefault(&c.MaxQueuedWrites, 1<<16)
@@ -394,6 +402,8 @@ func (c *Config) validate() error {
 		return bad("FeedBytes %d is neither -1 nor at least 65536", c.FeedBytes)
 	case c.Heartbeat < 500*time.Millisecond || c.Election < c.Heartbeat:
 		return bad("Heartbeat %v must be at least 500ms and Election %v at least as long", c.Heartbeat, c.Election)
+	case c.DiskTimeout < time.Second:
+		return bad("DiskTimeout %v must be at least 1s", c.DiskTimeout)
 	case c.Secret != nil && (c.Transport != nil || c.Addr == ""):
 		return bad("Config.Secret needs Config.Addr, and cannot be set together with Config.Transport")
 	case len(c.Peers) > 0 && c.ID == "":

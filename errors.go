@@ -132,7 +132,7 @@ const (
 	// ErrViewExpired means that a View was open for so long that the member no
 	// longer keeps its old content, or that a client has lost its connection.
 	ErrViewExpired Code = -1008
-	// ErrStalled means that a system call on the store did not return.
+	// ErrStalled means that a system call on the store has not returned.
 	ErrStalled Code = -1009
 	// ErrLocked means that another process, or this one, has the directory open,
 	// or that a member runs on a copy of it.

@@ -185,6 +185,10 @@ type MemberInfo struct {
 	LastSeen time.Time // zero if it did not answer
 
 	ClientAddr string // where it serves clients, as Member.SetClientAddr said; "" if it does not
+
+	// ShutDown is true of an observer that does not answer because it has called
+	// Shutdown. The members forget that if all of them restart at once.
+	ShutDown bool
 }
 
 // Members lists the members that this one knows, with what each of them
@@ -199,6 +203,7 @@ func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
 	for _, i := range known {
 		list = append(list, MemberInfo{
 			Peer: Peer(i.Peer), Role: Role(i.Role), Applied: i.Applied, LastSeen: i.LastSeen, ClientAddr: i.Client,
+			ShutDown: i.ShutDown,
 		})
 	}
 	return list, public(err)

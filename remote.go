@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"github.com/zk/zk/internal/remote"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Remote gives sessions to a process that is not a member: a command-line tool,
@@ -116,7 +118,16 @@ func (r *Remote) Session(ctx context.Context) (*Session, error) {
 	if r == nil {
 		return nil, reject("session", "", ErrBadArguments, "nil Remote")
 	}
-	return r.shared.get(ctx, r.life.Done(), r.openShared)
+	return r.shared.get(ctx, r.life.Done(), r.openShared, r.explainWait)
+}
+
+// explainWait says why another call has not opened the shared session yet. The
+// reason is only text, because the caller's error is that of its context.
+func (r *Remote) explainWait(ctx context.Context) error {
+	if why := r.home.Status().Err; why != nil {
+		return fmt.Errorf("%w; the last attempt to connect: %s", wait.Cause(ctx), why.Error())
+	}
+	return wait.Cause(ctx)
 }
 
 func (r *Remote) openShared(ctx context.Context) (*Session, error) {

@@ -147,9 +147,11 @@ type sharedSession struct {
 }
 
 // get returns the session, and calls open if there is none or it has ended.
-// Concurrent callers wait for that call, unless stop is closed first.
+// Concurrent callers wait for that call, unless stop is closed first. If their
+// context ends, explain says what the call was waiting for.
 func (ss *sharedSession) get(
-	ctx context.Context, stop <-chan struct{}, open func(context.Context) (*Session, error),
+	ctx context.Context, stop <-chan struct{},
+	open func(context.Context) (*Session, error), explain func(context.Context) error,
 ) (*Session, error) {
 	if ctx == nil {
 		return nil, badContext("session")
@@ -170,7 +172,7 @@ func (ss *sharedSession) get(
 		select {
 		case <-opening:
 		case <-ctx.Done():
-			return nil, canceled(ctx, "session", "")
+			return nil, &Error{Op: "session", Code: ErrUnavailable, Err: public(explain(ctx))}
 		case <-stop:
 			return nil, &Error{Op: "session", Code: ErrClosed}
 		}

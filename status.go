@@ -44,7 +44,8 @@ const healthTime = time.Second
 // Health returns the member's liveness and readiness. It is not live if it has
 // stopped by itself, for example because of a disk error. A member that was
 // closed or removed is live. It is ready if it knows a leader, was current
-// within three times Config.Heartbeat (see Fresh), and is not shutting down.
+// within three times Config.Heartbeat (see Fresh), and is not shutting down. It
+// is not ready while its disk is stalled: ErrStalled (see Config.DiskTimeout).
 // Health sends no message while the member is known to be that current.
 // Otherwise it asks the leader, for at most a second.
 //
@@ -66,6 +67,9 @@ func (m *Member) checkReady(ctx context.Context) error {
 		return public(err)
 	}
 	e := m.ensemble
+	if why := e.Stalled(); why != "" {
+		return reject("health", "", ErrStalled, why)
+	}
 	ctx, cancel := context.WithTimeout(ctx, healthTime)
 	defer cancel()
 	if !e.Reads.Current() {
@@ -83,6 +87,28 @@ func (m *Member) checkReady(ctx context.Context) error {
 		return reject("health", "", ErrClusterMismatch, why)
 	}
 	return nil
+}
+
+// SlowMember says that a member's disk or link is slow, or does not respond.
+type SlowMember struct {
+	ID     string
+	Part   string // "disk" or "link"
+	Detail string // for people; it names the member, the part, and what was measured
+}
+
+// SlowMembers returns the slow disks and links of the ensemble, as far as this
+// member knows them. A disk is slow from 100 ms for a write. A link is slow from
+// 200 ms for a round trip, if it is cut while others reach both ends, or if a
+// member catches up over it at less than 1 MiB a second. A member that is simply
+// down is not in the list: see Members.
+//
+// It does not block. The leader measures every 2 s, and reports up to 16 findings
+// to the others.
+func (m *Member) SlowMembers() (list []SlowMember) {
+	for _, s := range m.ensemble.SlowMembers() {
+		list = append(list, SlowMember(s))
+	}
+	return list
 }
 
 // Digest returns the digest of the replicated state, and the zxid that it

@@ -22,7 +22,7 @@ import (
 // crash.
 //
 // The first error ends the member. So does a call of Log or Stable, or of a
-// snapshot's sink, that takes longer than 5 s.
+// snapshot's sink, that takes longer than Config.DiskTimeout.
 type Storage struct {
 	// Log keeps log entries. It may take their bytes as they are and must not
 	// change them.
@@ -50,8 +50,9 @@ type storeConfig struct {
 	ID        string
 	Dir       string
 	Storage   Storage
-	Discovers bool // the member was given no list of the others
-	Listed    bool // Config.Peers names the member
+	Timeout   time.Duration // of one call
+	Discovers bool          // the member was given no list of the others
+	Listed    bool          // Config.Peers names the member
 	Logger    *slog.Logger
 	Fail      func(error)         // called once, with the first error after openStore
 	Wrote     func(time.Duration) // called with what each write to log or stable took
@@ -82,7 +83,7 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	}
 	s, err := raftstore.Open(raftstore.Config{
 		Log: parts.Log, Stable: parts.Stable, Dir: cfg.Dir, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read,
-		Release: opened.release, Logger: cfg.Logger, Rename: cfg.Listed,
+		Release: opened.release, Logger: cfg.Logger, Rename: cfg.Listed, Timeout: cfg.Timeout,
 	})
 	if err != nil {
 		return nil, err

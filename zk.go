@@ -77,7 +77,7 @@ func Open(ctx context.Context, cfg Config) (*Member, error) {
 func (m *Member) open(ctx context.Context) (err error) {
 	e, began := m.ensemble, time.Now()
 	if m.store, err = openStore(storeConfig{
-		ID: m.cfg.ID, Dir: m.cfg.Dir, Storage: m.cfg.Storage, Logger: m.log,
+		ID: m.cfg.ID, Dir: m.cfg.Dir, Storage: m.cfg.Storage, Timeout: m.cfg.DiskTimeout, Logger: m.log,
 		Discovers: m.cfg.Discover != nil, Listed: len(m.cfg.Peers) > 0,
 		Fail: e.StoreFailed, Wrote: e.Wrote, Read: e.ScanEntry,
 	}); err != nil {
@@ -222,7 +222,7 @@ const sharedName = "shared"
 // Session returns the session that all parts of the program share. If there is
 // none yet, or the last one has ended, it opens a new one. Do not close it.
 func (m *Member) Session(ctx context.Context) (*Session, error) {
-	return m.shared.get(ctx, m.ensemble.Life.Context().Done(), m.openShared)
+	return m.shared.get(ctx, m.ensemble.Life.Context().Done(), m.openShared, m.ensemble.Leases.ExplainWait)
 }
 
 func (m *Member) openShared(ctx context.Context) (*Session, error) {
@@ -358,6 +358,7 @@ func (m *Member) Shutdown(ctx context.Context) error {
 	if m.cfg.Voters > 0 {
 		err = public(m.ensemble.Membership.Depart(ctx, m.cfg.Dir != "" || m.cfg.Storage.Log != nil))
 	}
+	m.ensemble.Membership.SayGoodbye(ctx)
 	return cmp.Or(m.Close(), err)
 }
 

@@ -57,6 +57,26 @@ type statusJSON struct {
 	SizeBytes      int64  `json:"sizeBytes"`
 	SizeLimitBytes int64  `json:"sizeLimitBytes"` // -1 if there is none
 	SpaceWarning   string `json:"spaceWarning"`
+
+	Slow []slowJSON `json:"slow"`
+}
+
+type slowJSON struct {
+	Member string `json:"member"`
+	Part   string `json:"part"`
+	Detail string `json:"detail"`
+}
+
+// showSlow returns the slow disks and links. m may be nil.
+func showSlow(m *zk.Member) []slowJSON {
+	list := []slowJSON{}
+	if m == nil {
+		return list
+	}
+	for _, s := range m.SlowMembers() {
+		list = append(list, slowJSON{s.ID, s.Part, s.Detail})
+	}
+	return list
 }
 
 func getStatus(c *call) error {
@@ -72,6 +92,7 @@ func getStatus(c *call) error {
 		Writes: showTimes(m.WriteTimes()), Commits: showTimes(st.Commits), Applies: showTimes(st.Applies),
 		LogWrites: showTimes(st.LogWrites),
 		SizeBytes: st.SizeBytes, SizeLimitBytes: st.SizeLimitBytes, SpaceWarning: st.SpaceWarning,
+		Slow: showSlow(m),
 	}
 	if h.Live != nil {
 		answer.Live = h.Live.Error()
@@ -88,6 +109,7 @@ type memberJSON struct {
 	Voter      bool       `json:"voter"`
 	Role       zk.Role    `json:"role"`
 	Answers    bool       `json:"answers"`
+	ShutDown   bool       `json:"shutDown,omitempty"`
 	Applied    string     `json:"applied,omitempty"`
 	Lag        zk.Zxid    `json:"lag"` // requests that it has still to apply, as far as this member knows
 	LastSeen   *time.Time `json:"lastSeen,omitempty"`
@@ -108,7 +130,7 @@ func listMembers(c *call) error {
 	for _, i := range list {
 		one := memberJSON{
 			ID: i.ID, Addr: i.Addr, Voter: i.Voter, Role: i.Role, Answers: !i.LastSeen.IsZero(),
-			ClientAddr: i.ClientAddr,
+			ShutDown: i.ShutDown, ClientAddr: i.ClientAddr,
 		}
 		if one.Answers {
 			at := i.LastSeen.UTC()

@@ -30,16 +30,16 @@ func newCheck(name string, err error) check {
 
 func serveLivez(c *call) error {
 	if c.h.Member == nil {
-		return writeHealth(c, newCheck("live", nil)) // to be started is startupz's affair
+		return writeHealth(c, nil, newCheck("live", nil)) // to be started is startupz's affair
 	}
-	return writeHealth(c, newCheck("live", c.h.Member.Health(c.r.Context()).Live))
+	return writeHealth(c, nil, newCheck("live", c.h.Member.Health(c.r.Context()).Live))
 }
 
 func serveStartupz(c *call) error {
 	if c.h.Member == nil {
-		return writeHealth(c, newCheck("started", errNotStarted))
+		return writeHealth(c, nil, newCheck("started", errNotStarted))
 	}
-	return writeHealth(c, newCheck("started", nil)) // zk.Open returns when log and snapshot were read
+	return writeHealth(c, nil, newCheck("started", nil)) // zk.Open returns when log and snapshot were read
 }
 
 // linearTime bounds how long readyz waits for the leader's word.
@@ -48,7 +48,7 @@ const linearTime = time.Second
 func serveReadyz(c *call) error {
 	m := c.h.Member
 	if m == nil {
-		return writeHealth(c, newCheck("started", errNotStarted))
+		return writeHealth(c, nil, newCheck("started", errNotStarted))
 	}
 	h := m.Health(c.r.Context())
 	checks := []check{newCheck("started", nil), newCheck("live", h.Live), newCheck("ready", h.Ready)}
@@ -57,11 +57,12 @@ func serveReadyz(c *call) error {
 		defer cancel()
 		checks = append(checks, newCheck("linearizable", m.Ready(ctx)))
 	}
-	return writeHealth(c, checks...)
+	return writeHealth(c, showSlow(m), checks...)
 }
 
-// writeHealth answers in a word, in lines, or in JSON.
-func writeHealth(c *call, checks ...check) error {
+// writeHealth answers in a word, in lines, or in JSON. Slow members do not change
+// the status: an ensemble with one slow disk must not lose all its traffic.
+func writeHealth(c *call, slow []slowJSON, checks ...check) error {
 	status, word := http.StatusOK, "ok"
 	text := strings.Builder{}
 	for _, k := range checks {
@@ -72,13 +73,17 @@ func writeHealth(c *call, checks ...check) error {
 		fmt.Fprintf(&text, "[-]%s failed: %s\n", k.Name, k.Reason)
 		status, word = http.StatusServiceUnavailable, "failed"
 	}
+	for _, s := range slow {
+		fmt.Fprintf(&text, "[!]slow %s: %s\n", s.Part, s.Detail)
+	}
 	if c.accepts("application/json") {
 		about := struct {
-			Status    string  `json:"status"`
-			Role      zk.Role `json:"role"`
-			HasLeader bool    `json:"hasLeader"`
-			Checks    []check `json:"checks"`
-		}{Status: word, Role: zk.RoleUnknown, Checks: checks}
+			Status    string     `json:"status"`
+			Role      zk.Role    `json:"role"`
+			HasLeader bool       `json:"hasLeader"`
+			Checks    []check    `json:"checks"`
+			Slow      []slowJSON `json:"slow,omitempty"`
+		}{Status: word, Role: zk.RoleUnknown, Checks: checks, Slow: slow}
 		if c.h.Member != nil {
 			info := c.h.Member.RoleInfo()
 			about.Role, about.HasLeader = info.Role, info.Leader != ""

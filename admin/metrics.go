@@ -86,6 +86,10 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	gauge("zk_watches", "Watches on this member.", float64(st.Watches))
 	gauge("zk_waiting_reads", "Linearizable reads and calls of Sync that wait for the leader.",
 		float64(st.Waiting))
+	for _, s := range m.SlowMembers() {
+		gauge("zk_member_slow", "1 for each member whose disk or link is slow.", 1,
+			label{"peer", s.ID}, label{"part", s.Part})
+	}
 
 	counter("zk_reads_total", "Reads of this member.", st.Reads)
 	counter("zk_linearizable_reads_total", "Reads and syncs that asked the leader.", st.LinearReads)
@@ -136,14 +140,15 @@ func summarize[T ~int64](to metric, s zk.Summary[T], unit float64) metric {
 	return to
 }
 
-// peerMetrics describes the other members, if this one is the leader.
+// peerMetrics describes the other members, if this one is the leader. It leaves
+// out observers that have shut down, so that a scale-down raises no alert.
 func peerMetrics(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []metric) {
 	if m.Role() != zk.RoleLeader {
 		return nil
 	}
 	members, _ := m.Members(ctx)
 	for _, p := range members {
-		if p.ID == m.ID() {
+		if p.ID == m.ID() || p.ShutDown {
 			continue
 		}
 		peer := []label{{"peer", p.ID}}

@@ -22,6 +22,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "Member {{ $labels.peer }} has {{ $value }} requests still to apply."}
+      - alert: ZkMemberSlow
+        expr: max by (peer, part) (zk_member_slow) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The {{ $labels.part }} of member {{ $labels.peer }} is slow or does not respond: readyz?verbose says how slow."}
       - alert: ZkLeaderChangesOften
         expr: increase(zk_raft_leader_changes_total[15m]) > 3
         labels: {severity: warning}

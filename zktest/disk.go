@@ -28,6 +28,8 @@ type disk struct {
 	incarnation int           // of the incarnation that may write
 	paused      chan struct{} // not nil while paused; closed by resume
 	slow        time.Duration // what each write takes
+	stallUntil  time.Time     // no write ends before
+	changed     chan struct{} // closed and replaced when stallUntil or incarnation changes
 	size        int64         // capacity in bytes; 0 for no limit
 }
 
@@ -60,7 +62,7 @@ type snapshot struct {
 }
 
 func newDisk() *disk {
-	return &disk{stored: content{log: raft.NewInmemStore(), values: map[string][]byte{}}}
+	return &disk{stored: content{log: raft.NewInmemStore(), values: map[string][]byte{}}, changed: make(chan struct{})}
 }
 
 // copy copies what may change: entries, values and snapshots never do.
@@ -107,6 +109,18 @@ func (d *disk) slowDown(by time.Duration) {
 	d.slow = by
 }
 
+func (d *disk) stall(length time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.stallUntil = time.Now().Add(length)
+	d.wakeLocked()
+}
+
+func (d *disk) wakeLocked() {
+	close(d.changed)
+	d.changed = make(chan struct{})
+}
+
 func (d *disk) resize(bytes int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -142,6 +156,7 @@ func (d *disk) crash() {
 	defer d.mu.Unlock()
 	d.incarnation++
 	d.resumeLocked()
+	d.wakeLocked()
 }
 
 func (d *disk) pause() {
@@ -200,13 +215,27 @@ func (m *mount) do(fn func(*content) error) error {
 // write is do for what changes the disk. A crash before its end leaves nothing
 // of it.
 func (m *mount) write(fn func(*content) error) error {
-	m.disk.mu.Lock()
-	slow := m.disk.slow
-	m.disk.mu.Unlock()
-	if slow > 0 {
-		time.Sleep(slow)
-	}
+	m.awaitWrite()
 	return m.do(fn)
+}
+
+// awaitWrite waits for as long as the disk is slow or stalled, or until a crash.
+func (m *mount) awaitWrite() {
+	d := m.disk
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for done := time.Now().Add(d.slow); d.incarnation == m.incarnation; {
+		left, changed := max(time.Until(done), time.Until(d.stallUntil)), d.changed
+		if left <= 0 {
+			return
+		}
+		d.mu.Unlock()
+		select {
+		case <-time.After(left):
+		case <-changed:
+		}
+		d.mu.Lock()
+	}
 }
 
 func (m *mount) FirstIndex() (i uint64, err error) {

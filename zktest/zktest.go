@@ -293,6 +293,10 @@ func (c *Cluster) Remove(ctx context.Context, i int) error {
 // Isolate partitions member i from all others.
 func (c *Cluster) Isolate(i int) { c.net.Isolate(Name(i)) }
 
+// CutLink cuts the link between members i and j, which both still reach the others.
+// That is a partial partition. Network has slow links, and links cut in one direction.
+func (c *Cluster) CutLink(i, j int) { c.net.Stall(Name(i), Name(j)) }
+
 // Partition lets members talk only to those in the same group.
 func (c *Cluster) Partition(groups ...[]int) {
 	var names [][]string
@@ -318,7 +322,7 @@ func (c *Cluster) Heal() {
 // go on. For a complete stop use SIGSTOP on a real process.
 //
 // The member survives a pause of any length. But if Configure has wrapped its
-// Storage.Log, a store call that hangs for 5 s stops it, as with SlowDisk.
+// Storage.Log, a store call that hangs counts as it does with StallDisk.
 func (c *Cluster) Pause(i int) {
 	c.slot(i).disk.pause()
 	c.net.Hold(Name(i))
@@ -336,6 +340,11 @@ func (c *Cluster) Resume(i int) {
 // call it again with 0. It slows down appends to the log, votes, and each part
 // of a snapshot. With OnDisk it does nothing.
 func (c *Cluster) SlowDisk(i int, each time.Duration) { c.slot(i).disk.slowDown(each) }
+
+// StallDisk holds all writes of member i to its disk for that long from now on, as
+// a cloud volume may. 0 ends a stall. The member is not ready once a write has
+// waited for 5 s, and stops after Config.DiskTimeout. With OnDisk it does nothing.
+func (c *Cluster) StallDisk(i int, length time.Duration) { c.slot(i).disk.stall(length) }
 
 // ResizeDisk sets the capacity of member i's disk in bytes; 0 means no limit,
 // as at first. The log and the snapshots count against it, and a write that
@@ -469,6 +478,7 @@ func (c *Cluster) Close() error {
 	errs := make([]error, len(c.slots))
 	for i, s := range c.slots {
 		s.disk.resume()
+		s.disk.stall(0)
 		if s.member != nil && !s.down {
 			s.down = true
 			all.Go(func() { errs[i] = c.close(s.member) })

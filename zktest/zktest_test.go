@@ -135,7 +135,7 @@ func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 		must(err)
 		s, err := c.Member(l).Session(ctx)
 		must(err)
-		c.SlowDisk(l, 10*time.Second)
+		c.StallDisk(l, time.Hour)
 		s.Create(ctx, "/a", nil, zk.Persistent) // the member abandons this call, and then its store
 		<-c.Member(l).Done()
 		other := (l + 1) % 3
@@ -144,8 +144,7 @@ func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 		if err := wants(zktest.Name(l)); !errors.Is(err, zk.ErrSystem) {
 			t.Errorf("it does not say why: %v", err)
 		}
-		c.SlowDisk(l, 0)
-		time.Sleep(10 * time.Second) // simulated: the write that hangs returns
+		c.StallDisk(l, 0)
 		must(c.Crash(l))
 		must(c.Restart(ctx, l))
 		wants()

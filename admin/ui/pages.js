@@ -10,10 +10,14 @@ import { failed, pagedTable } from "./table.js";
 /** @typedef {import("./api.js").Member} Member */
 /** @typedef {import("./api.js").Session} Session */
 
-/** What needs an operator's attention. @param {Member[]} list @param {import("./api.js").Status | null} st */
-function worries(list, st) {
+/**
+ * What needs an operator's attention.
+ * @param {Member[]} list @param {import("./api.js").Slow[]} slow @param {import("./api.js").Status | null} st
+ */
+function worries(list, slow, st) {
   const all = [st?.live, st?.ready, st?.spaceWarning].filter((w) => w);
-  const voters = list.filter((m) => m.voter), silent = list.filter((m) => !m.answers);
+  const voters = list.filter((m) => m.voter), silent = list.filter((m) => !m.answers && !m.shutDown);
+  for (const s of slow) all.push(s.detail);
   for (const m of silent) all.push(`${m.id} is unreachable`);
   for (const m of list) if (m.answers && m.lag > 1000) all.push(`${m.id} is ${many(m.lag, "write")} behind`);
   const spare = voters.filter((m) => m.answers).length - Math.floor(voters.length / 2) - 1;
@@ -62,11 +66,12 @@ export function overview(page, ctx) {
       value.textContent = last === undefined || last === null ? "–" : s.write(last);
       draw(plot, s);
     }
-    const bad = [...worries(list, st), ...(jobs ? jobProblems(jobs) : [])];
+    const bad = [...worries(list, st?.slow ?? [], st), ...(jobs ? jobProblems(jobs) : [])];
+    const running = list.filter((m) => !m.shutDown).length;
     render(top,
       h("div", { class: bad.length ? "hero bad" : "hero" },
         h("h1", null, bad.length ? "Needs attention" : st?.leader === st?.member ? "Healthy: this member is the leader" : `Healthy: ${st?.leader} is the leader`),
-        bad.length ? h("ul", null, bad.map((w) => h("li", null, w))) : h("p", null, list.length < 2 ? "This is the only member." : `${many(list.length, "member")} are reachable.`),
+        bad.length ? h("ul", null, bad.map((w) => h("li", null, w))) : h("p", null, running < 2 ? "This is the only member." : `${many(running, "member")} are reachable.`),
         jobs?.next && h("p", { class: "fine" }, `Only the first ${count(checkedRecipes)} queues and schedules are checked here.`)));
     if (!st) return;
     /** @type {[string, string][]} */
@@ -149,12 +154,12 @@ export function members(page, ctx) {
       /** @type {Member[]} */
       const all = (await get("members", ctx.signal)).members;
       recover.hidden = !ctx.may("operate") || ctx.status()?.leader !== "";
-      const bad = worries(all, null), here = ctx.status()?.member;
+      const bad = worries(all, ctx.status()?.slow ?? [], null), here = ctx.status()?.member;
       const voters = all.filter((m) => m.voter).length, spare = Math.ceil(voters / 2) - 1;
       render(list,
         !bad.length && h("p", { class: "fine" }, voters > 1 ? `The quorum is ${Math.floor(voters / 2) + 1} of ${voters} voters, which tolerates ${many(spare, "failure")}.` : "One voter, which tolerates no failure."),
-        bad.length > 0 && h("ul", { class: "note bad" }, bad.map((w) => h("li", null, w))), all.map((m) => h("article", { class: m.answers ? "card member" : "card member gone", "data-key": m.id },
-        h("header", null, h("i", { class: "dot" }), h("h2", null, m.id), m.id === here && h("span", { class: "fine" }, "this member"), h("span", { class: "space" }), h("span", { class: `chip ${m.role}` }, m.answers ? (m.voter ? m.role : "observer") : "unreachable")),
+        bad.length > 0 && h("ul", { class: "note bad" }, bad.map((w) => h("li", null, w))), all.map((m) => h("article", { class: m.answers ? "card member" : m.shutDown ? "card member stopped" : "card member gone", "data-key": m.id },
+        h("header", null, h("i", { class: "dot" }), h("h2", null, m.id), m.id === here && h("span", { class: "fine" }, "this member"), h("span", { class: "space" }), h("span", { class: `chip ${m.role}` }, m.answers ? (m.voter ? m.role : "observer") : m.shutDown ? "shut down" : "unreachable")),
         h("dl", null,
           h("dt", null, "Address"), h("dd", null, m.addr || "none"),
           h("dt", null, "Voter"), h("dd", null, m.voter ? "yes" : "no"),

@@ -315,7 +315,7 @@ func (b *bootstrapper) electFirstLeader(voters []string) {
 	n := b.node
 	rank := time.Duration(slices.Index(voters, n.cfg.ID))
 	if wait.Sleep(n.life.ctx, rank*firstElectionSpacing) && n.leader() == "" && n.store.Term() <= 1 {
-		n.checkHeartbeatTimeout()
+		n.timer.wake()
 	}
 }
 

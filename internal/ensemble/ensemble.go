@@ -115,15 +115,15 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	life, stats := e.Life, e.stats
 	life.log, life.onFail = cfg.Log, cfg.Hooks.Stop
 	n := &node{cfg: cfg, log: cfg.Log, life: life, store: store, machine: machine}
-	n.notes = newNotes(n)
+	n.notes, n.timer = newNotes(n), &electionTimer{node: n}
 	p := newPeers(n, e.logged)
 	e.node, e.peers = n, p
-	e.Roles = newRoleTracker(n, p, &stats.Elections)
+	e.health = newHealth(n, p, e.latency)
+	e.Roles = newRoleTracker(n, p, e.health, &stats.Elections)
 	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats, started: time.Now()}
 	e.Space = newDiskSpace(n, p, e.Reads)
 	e.Writes = newWriter(n, p, e.Roles, e.Space, stats)
 	e.Snapshots = newSnapshotter(n, e.Writes, e.Space, stats)
-	e.health = &health{node: n, peers: p, latency: e.latency, strangers: newRecent()}
 	e.Leases = &Leases{
 		node: n, peers: p, roles: e.Roles, reads: e.Reads, writes: e.Writes, health: e.health, stats: stats,
 	}
@@ -156,7 +156,8 @@ func (e *Ensemble) connect() {
 
 		Handle: e.handle, StreamLost: e.failover.streamLost, Leads: n.leads,
 
-		Stalled: n.store.Stalled, Stored: n.store.Stored, Flushed: n.store.Flushed,
+		Stalled: n.standsAside, Writing: func() bool { return n.store.Writing() > 0 }, Electing: n.timer.waitsForDisk,
+		Stored: n.store.Stored, Flushed: n.store.Flushed,
 		Applied: func() uint64 { return n.raft.AppliedIndex() }, // admitRaft waits until raft is there
 	})
 }
@@ -178,7 +179,7 @@ func (e *Ensemble) boot(ctx context.Context) error {
 		}
 	}
 	began := time.Now()
-	if err := n.startRaft(e.applier, fencedTransport{newTransport(n, e.peers.net, e.stats)}); err != nil {
+	if err := n.startRaft(e.applier, fencedTransport{newTransport(n, e.peers.net, e.health, e.stats)}); err != nil {
 		return err
 	}
 	applied := n.raft.AppliedIndex()
@@ -234,6 +235,17 @@ func (e *Ensemble) leaderChanged() {
 // certificate.
 func (e *Ensemble) Refusals() int64 { return e.peers.net.Refusals() }
 
+// Stalled says why this member's disk keeps it from being ready, or is "".
+func (e *Ensemble) Stalled() string {
+	if !e.node.store.Stalled() {
+		return ""
+	}
+	return stalledDisk(e.node.cfg.ID).Detail
+}
+
+// SlowMembers returns the slow disks and links that this member knows of.
+func (e *Ensemble) SlowMembers() []Slow { return e.health.slowMembers() }
+
 // End cancels all that is under way. first is false if it was called before.
 func (e *Ensemble) End() (cause error, first bool) {
 	cause, first = e.Life.beginClose()
@@ -247,6 +259,9 @@ func (e *Ensemble) End() (cause error, first bool) {
 // never called, and the transport is therefore still open.
 func (e *Ensemble) Halt() (started bool) {
 	e.Life.cancel()
+	if e.node != nil {
+		e.node.store.BeginClose()
+	}
 	if started = e.peers != nil && e.peers.net != nil; started {
 		e.peers.net.Close()
 	}

@@ -31,7 +31,7 @@ func (e *Ensemble) follow() {
 	for round := 0; ; round++ {
 		if n.leader() != "" {
 			lastLed = time.Now()
-			e.Roles.diagnosis.Store(nil)
+			e.Roles.endOutage()
 		}
 		select {
 		case <-tick.C:
@@ -60,6 +60,7 @@ func (e *Ensemble) follow() {
 		case <-e.Life.done():
 			return
 		}
+		n.timer.refresh()
 		e.Roles.refresh()
 		e.failover.suspectLeader()
 		e.leaderChanged()
@@ -68,11 +69,14 @@ func (e *Ensemble) follow() {
 
 // startLeading begins a leadership. last is the one before, or nil.
 func (e *Ensemble) startLeading(term uint64, last *leadership) *leadership {
+	e.node.timer.refresh()
+	e.node.laggards.reset()
 	l := newLeadership(e.node, e.clock, term, e.health.inherit(time.Now()))
 	if last != nil && last.term == term {
 		l.leases = last.leases.Restart()
 	}
 	e.pilot.raiseFormat(l, nil)
+	e.pilot.noteLeadership()
 	e.Life.run(func() {
 		defer close(l.ended)
 		defer l.cancel()

@@ -45,6 +45,10 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		return response(nil, e.Membership.appendStatus(nil))
 	case kindHealth:
 		return e.health.handlePoll(e.isLeader(from), &r)
+	case kindReach:
+		return e.pilot.handleReach(ctx, e.isLeader(from), &r)
+	case kindGoodbye:
+		return e.health.handleGoodbye(from.ID)
 	case kindSpace:
 		return e.Space.handleExchange(ctx, from.ID, e.isLeader(from), &r)
 	case kindBootstrap:

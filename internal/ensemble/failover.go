@@ -128,12 +128,12 @@ func (f *failover) processEnded(ctx context.Context, id string, incarnation uint
 // up when the leader is back, or another term begins.
 func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 	n, net := f.node, f.peers.net
-	ctx, cancel := context.WithTimeout(n.life.ctx, 4*leaderDownTimeout)
-	defer cancel()
 	delay, votes := f.campaignDelay(n.cfg.ID, leader)
-	if !votes {
+	if !votes || !f.yieldToFasterDisks() {
 		return
 	}
+	ctx, cancel := context.WithTimeout(n.life.ctx, 4*leaderDownTimeout)
+	defer cancel()
 	follows := func() bool { return f.follows(leader, term) }
 	for n.raft.State() == raft.Follower && follows() && !net.HasStreamFrom(leader, incarnation) {
 		if f.processEnded(ctx, leader, incarnation) && !net.Installing() {
@@ -156,6 +156,19 @@ func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 func (f *failover) campaignDelay(id, leader string) (delay time.Duration, votes bool) {
 	rank := slices.Index(slices.DeleteFunc(f.node.voters(), func(v string) bool { return v == leader }), id)
 	return time.Duration(rank) * campaignSpacing, rank >= 0
+}
+
+// yieldToFasterDisks has a voter with a slow disk campaign last. As the winner it
+// would only hand over again. It first waits for its pending writes: a campaign
+// needs them anyway, and they may be the first to show that the disk is slow. It
+// returns false if the member stops.
+func (f *failover) yieldToFasterDisks() bool {
+	n := f.node
+	last, _ := n.store.LastIndex()
+	if n.store.Flushed(last) != nil {
+		return false
+	}
+	return f.health.writeTime() < slowWrite || wait.Sleep(n.life.ctx, time.Duration(len(n.voters())-1)*campaignSpacing)
 }
 
 // awaitDelay lets the voters before this one try first. It stops waiting once this
@@ -255,12 +268,12 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 
 // regainLeadership has a leader campaign at once that raft has deposed after a
 // pause or a partition. The others may still follow it, and vote for no other
-// member meanwhile. A busy host would only hand over again.
+// member meanwhile. A busy host or a stalled disk would only hand over again.
 func (f *failover) regainLeadership(term uint64) {
 	n := f.node
 	leaderless := func() bool { return f.follows("", term) }
 	for n.raft.State() == raft.Follower && leaderless() && n.isVoter(n.cfg.ID) {
-		if !f.health.busy.Load() && f.winsPreVote(term) {
+		if !f.health.busy.Load() && !n.store.Stalled() && f.winsPreVote(term) {
 			if f.campaign(n.life.ctx, term, leaderless) {
 				n.log.Info("paused leader is campaigning again", "term", term)
 			}

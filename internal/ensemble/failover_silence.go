@@ -86,6 +86,9 @@ func (f *failover) watchLeader() {
 func (f *failover) replaceSilentLeader(leader string, incarnation, term uint64) {
 	n, net := f.node, f.peers.net
 	silent := func() bool { return f.follows(leader, term) && !net.Installing() && f.silentFor(n.cfg.ID, leader) }
+	if !f.yieldToFasterDisks() {
+		return
+	}
 	if silent() && f.confirmLeaderDown(n.life.ctx, leader, incarnation, term) && f.campaign(n.life.ctx, term, silent) {
 		n.log.Info("the leader is silent", "leader", leader, "term", term)
 	}

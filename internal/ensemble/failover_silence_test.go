@@ -75,7 +75,7 @@ func TestSilenceAfterRejectedPreVote(t *testing.T) {
 		network.Isolate("a")
 		began := time.Now()
 		time.Sleep(c.cfg.Heartbeat)
-		c.checkHeartbeatTimeout()
+		c.timer.wake()
 		synctest.Wait()
 		if c.raft.State() == raft.Follower {
 			t.Fatal("raft's timeout has not come")

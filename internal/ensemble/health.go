@@ -32,6 +32,13 @@ type health struct {
 	busy     atomic.Bool  // that was long, several times in a row
 
 	unreachable atomic.Pointer[unreachableSince] // the leader sends it with each poll
+	departed    departed                         // and this
+	slow        atomic.Pointer[slowReport]       // and this; without a leader the member makes its own
+	cut         cutLinks
+}
+
+func newHealth(n *node, p *peers, latency *diskLatency) *health {
+	return &health{node: n, peers: p, latency: latency, strangers: newRecent()}
 }
 
 // serverStats is what a member says of itself in a poll.
@@ -52,7 +59,14 @@ type serverStats struct {
 
 	strangers []string // as in health
 
-	received time.Time
+	stalled         bool     // its disk does not respond
+	snapshotStalled bool     // the same for a snapshot, which holds up nothing else
+	leader          string   // whom it follows; "" if it knows no leader
+	cut             []string // members that it cannot reach, although others can
+
+	// The caller measures these.
+	received  time.Time
+	roundTrip time.Duration
 }
 
 func appendStats(b []byte, s serverStats) []byte {
@@ -62,7 +76,9 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = codec.AppendString(codec.AppendBool(b, s.eligible), s.zone)
 	b = codec.AppendVarint(codec.AppendBool(b, s.stopping), int64(s.delay))
 	b = codec.AppendUvarint(codec.AppendBool(b, s.cannotDial), s.generation)
-	return state.AppendIDs(appendList(b, s.list), s.strangers)
+	b = state.AppendIDs(appendList(b, s.list), s.strangers)
+	b = codec.AppendBool(codec.AppendBool(b, s.stalled), s.snapshotStalled)
+	return state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -97,11 +113,14 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 	if r.Len() > 0 {
 		s.strangers = state.ReadIDs(&r)
 	}
+	if r.Len() > 0 {
+		s.stalled, s.snapshotStalled, s.leader, s.cut = r.Bool(), r.Bool(), r.String(), state.ReadIDs(&r)
+	}
 	return s, r.Err()
 }
 
 // idle reports whether a member would make a good leader.
-func (s serverStats) idle() bool { return !s.stopping && s.delay < autopilot.BusyDelay }
+func (s serverStats) idle() bool { return !s.stopping && !s.stalled && s.delay < autopilot.BusyDelay }
 
 // unreachableSince has the last contact of each member that missed the leader's
 // last poll. Every member learns of them, so that the next leader keeps
@@ -163,10 +182,12 @@ func (h *health) splitBrainReason() string {
 func (h *health) own() serverStats {
 	cfg, stopping := h.node.cfg, h.stopping.Load()
 	return serverStats{
-		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.latency.median(), zone: cfg.Zone,
+		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.writeTime(), zone: cfg.Zone,
 		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping,
 		delay: time.Duration(h.delay.Load()), cannotDial: h.peers.net.CannotDial(h.node.leader()),
 		generation: h.node.newestGeneration(), list: h.list, strangers: h.strangers.list(),
+		stalled: h.node.store.Stalled(), snapshotStalled: h.node.store.SnapshotStalled(),
+		leader: h.node.leader(), cut: h.cut.list(),
 	}
 }
 
@@ -181,35 +202,55 @@ func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 		} else {
 			h.setSplitBrain(splitBrain)
 		}
+		h.departed.follow(state.ReadIDs(r))
+		h.reportSlow(readSlow(r))
 	}
 	return response(nil, appendStats(nil, h.own()))
 }
 
-// probe polls one member. It waits for a second, and longer on a busy host, where
-// the response may lie unread.
+// pollTimeout is how long a probe waits on an idle host.
+const pollTimeout = time.Second
+
+// probe polls one member. It waits longer on a busy host, where the response may
+// lie unread.
 func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second+4*min(time.Duration(h.delay.Load()), time.Second))
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout+4*min(time.Duration(h.delay.Load()), time.Second))
 	defer cancel()
-	var body []byte
-	absent, splitBrain := h.lastUnreachable(), h.splitBrainReason()
-	if len(absent) > 0 || splitBrain != "" { // the receiver ignores these unless this member leads
-		body = codec.AppendString(appendUnreachable(nil, absent, time.Now()), splitBrain)
-		body = codec.AppendUvarint(body, h.node.newestGeneration())
-	}
-	stats, err := readStats(h.peers.call(ctx, id, kindHealth, body))
+	began := time.Now()
+	stats, err := readStats(h.peers.call(ctx, id, kindHealth, h.pollBody()))
+	stats.roundTrip = time.Since(began)
 	if err == nil {
 		h.peers.learnGeneration(stats.generation)
 	}
 	return stats, err
 }
 
-// poll probes all other members at once. It returns the stats of those that have
-// answered, and the errors of the rest.
+// pollBody returns what a poll tells its receiver, which ignores it unless this
+// member leads.
+func (h *health) pollBody() []byte {
+	absent, splitBrain, departed, slow := h.lastUnreachable(), h.splitBrainReason(), h.departed.list(), h.reportedSlow()
+	if len(absent)+len(splitBrain)+len(departed)+len(slow) == 0 {
+		return nil
+	}
+	b := codec.AppendString(appendUnreachable(nil, absent, time.Now()), splitBrain)
+	b = codec.AppendUvarint(b, h.node.newestGeneration())
+	return appendSlow(state.AppendIDs(b, departed), slow)
+}
+
+// poll probes all other members.
 func (h *health) poll(ctx context.Context) (answers map[string]serverStats, failures map[string]error) {
+	return h.probeAll(ctx, h.peers.others())
+}
+
+// probeAll probes members at once. It returns the stats of those that have
+// answered, and the errors of the rest.
+func (h *health) probeAll(
+	ctx context.Context, ids []string,
+) (answers map[string]serverStats, failures map[string]error) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	answers, failures = map[string]serverStats{}, map[string]error{}
-	for _, id := range h.peers.others() {
+	for _, id := range ids {
 		all.Go(func() {
 			s, err := h.probe(ctx, id)
 			if s.cannotDial && h.node.leading() {
@@ -236,6 +277,7 @@ func (h *health) observe(l *leadership, answers map[string]serverStats) []autopi
 	now := time.Now()
 	servers := h.describe(now, l.contacts, answers)
 	l.contacts.Retain(servers)
+	h.departed.observe(h.peers.others(), answers)
 	h.unreachable.Store(&unreachableSince{asOf: now, lastContact: l.contacts.Absent(now)})
 	return servers
 }

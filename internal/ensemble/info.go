@@ -39,6 +39,7 @@ type MemberInfo struct {
 	Applied  state.Zxid
 	LastSeen time.Time // zero if it did not answer
 	Client   string    // where it serves clients
+	ShutDown bool      // an observer that does not answer, because it has shut down gracefully
 }
 
 // OpInfo describes one write.

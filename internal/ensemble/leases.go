@@ -104,6 +104,15 @@ func (s *Leases) CheckOpen() (why error) {
 	return why
 }
 
+// ExplainWait is the error of a call whose context was canceled while it waited
+// for a session that another call is opening.
+func (s *Leases) ExplainWait(ctx context.Context) error {
+	if why := s.CheckOpen(); why != nil {
+		return fmt.Errorf("%w; %w", s.roles.explainWait(ctx), why)
+	}
+	return s.roles.explainWait(ctx)
+}
+
 // obstacle returns why no lease may begin. A restore holds up only new sessions.
 func (s *Leases) obstacle(st *state.State, now int64, opens bool) error {
 	if opens && (st.Lapsing() > 0 || st.Draining(now) != "") {
@@ -207,11 +216,16 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 	if err := s.Withheld(); err != nil {
 		return nil, err
 	}
-	if l := s.node.leadership.Load(); l != nil {
+	call := s.peers.callLeader
+	if id := s.peers.nextLeader(); id != "" {
+		call = func(ctx context.Context, kind byte, body []byte) (codec.Reader, error) {
+			return s.peers.call(ctx, id, kind, body)
+		}
+	} else if l := s.node.leadership.Load(); l != nil {
 		return s.acknowledge(ctx, l, ids)
 	}
 	err = s.roles.whileSameLeader(ctx, func(ctx context.Context) error {
-		r, err := s.peers.callLeader(ctx, kindHeartbeat, appendSessionIDs(nil, ids))
+		r, err := call(ctx, kindHeartbeat, appendSessionIDs(nil, ids))
 		if err != nil {
 			return err
 		}

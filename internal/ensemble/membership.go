@@ -146,6 +146,9 @@ func (m *Membership) SetStopping(stopping bool) {
 	}
 }
 
+// SayGoodbye tells the others that this member is about to stop, if it is an observer.
+func (m *Membership) SayGoodbye(ctx context.Context) { m.health.sayGoodbye(ctx) }
+
 // Depart hands this member's vote to the others, where the autopilot wants that
 // (D44). A member that is not durable leaves too. Depart tries until ctx is
 // canceled, or for adminTimeout. An error means that the member still votes, and
@@ -341,6 +344,9 @@ func (m *Membership) List(ctx context.Context) ([]MemberInfo, error) {
 		}
 	}
 	all.Wait()
+	for i, info := range list {
+		list[i].ShutDown = !info.Voter && info.LastSeen.IsZero() && m.health.departed.has(info.ID)
+	}
 	return list, nil
 }
 

@@ -29,9 +29,6 @@ const (
 
 	// maxLag is how many entries a member may lack and still count as caught up.
 	maxLag = 64
-
-	// nudge is what the heartbeat timeout is shortened by to make raft check it.
-	nudge = time.Nanosecond
 )
 
 // node is this member as a Raft node: raft, its store, and the state. It answers
@@ -40,13 +37,15 @@ const (
 // Invariant: raft is set before Lifecycle.booting turns false, and not changed
 // afterwards.
 type node struct {
-	cfg     *Config
-	log     *slog.Logger
-	life    *Lifecycle
-	store   *Store
-	machine Machine
-	raft    *raft.Raft
-	notes   notes
+	cfg      *Config
+	log      *slog.Logger
+	life     *Lifecycle
+	store    *Store
+	machine  Machine
+	raft     *raft.Raft
+	notes    notes
+	timer    *electionTimer
+	laggards laggards // while this member leads
 
 	lastAtStart uint64 // the log's last index when the member started
 
@@ -73,7 +72,7 @@ func (n *node) raftConfig() *raft.Config {
 	c.ShutdownOnRemove = false
 	c.SnapshotThreshold = 1 << 62 // the Snapshotter decides, by bytes
 	c.SnapshotInterval = 24 * time.Hour
-	c.TrailingLogs = trailingLogs
+	c.TrailingLogs = 1 << 62 // the Snapshotter trims the log
 	c.Logger = logging.ForRaft(n.log)
 	return c
 }
@@ -82,11 +81,8 @@ func (n *node) raftConfig() *raft.Config {
 func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 	var r *raft.Raft
 	c := n.raftConfig()
-	if n.store.InMemory {
-		c.TrailingLogs = 1 << 62 // the Snapshotter trims the log
-	}
 	err := n.store.Guard(func() (err error) {
-		votes := guardedVotes{n.store.Store, n}
+		votes := guardedVotes{timedVotes{n.store.Store, n.timer}, n}
 		r, err = raft.NewRaft(c, fsm, n.store.Store, votes, sendableSnapshots{n.store.Snapshots, n}, t)
 		return err
 	})
@@ -105,19 +101,6 @@ func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 	return nil
 }
 
-// checkHeartbeatTimeout makes a follower's raft check at once whether it has heard
-// from a leader, and campaign after a pre-vote if it has not. A member that loses
-// then follows the winner. After TimeoutNow it would stay a candidate until its
-// election has timed out.
-func (n *node) checkHeartbeatTimeout() {
-	c := n.raft.ReloadableConfig()
-	for _, c.HeartbeatTimeout = range [...]time.Duration{n.cfg.Heartbeat, n.cfg.Heartbeat - nudge} {
-		if err := n.raft.ReloadConfig(c); err != nil {
-			n.log.Warn("could not start an election; waiting for raft's timeout", "err", err)
-		}
-	}
-}
-
 // leader returns the id of the leader that raft knows, or "".
 func (n *node) leader() string {
 	_, id := n.raft.LeaderWithID()
@@ -125,6 +108,23 @@ func (n *node) leader() string {
 }
 
 func (n *node) leading() bool { return n.leadership.Load() != nil }
+
+// campaigning reports whether raft is a candidate that knows of no winner.
+func (n *node) campaigning() bool {
+	return !n.life.booting() && n.raft.State() == raft.Candidate && n.leader() == ""
+}
+
+// standsAside reports whether this member's disk is a reason to fall silent, so
+// that the others elect a leader. A stalled leader may be unable to transfer
+// leadership, because raft waits for the disk. But if no other voter could do
+// better, it goes on: it needs no disk to renew leases (D61).
+func (n *node) standsAside() bool {
+	if n.store.Failed() {
+		return true
+	}
+	l := n.leadership.Load()
+	return l != nil && n.store.Stalled() && l.replaceable.Load()
+}
 
 // leads tells the network whether replication to a member is worth waiting for.
 // It is not for a transferee, because raft wants to hear soon whether that one

@@ -283,7 +283,7 @@ func refusalCode(err error) state.Code {
 		text string
 	}{
 		{state.ErrNotMember, state.ErrNotMember.Error()},
-		{state.ErrWiped, state.ErrWiped.Error()},
+		{state.ErrWiped, "member came back without its storage"},
 		{state.ErrClusterMismatch, state.ErrClusterMismatch.Error()},
 		{state.ErrWiped, "an earlier incarnation of"},
 	} {

@@ -29,6 +29,8 @@ const (
 	kindHealth                // your serverStats
 	kindBootstrap             // your bootstrap.Status
 	kindRegressed             // you have lost acknowledged entries
+	kindReach                 // your round trips to these members, for the leader
+	kindGoodbye               // this observer is shutting down
 
 	kindSpace = 32 // the voters' budget of disk space, and your own
 
@@ -115,6 +117,21 @@ func (p *peers) callLeader(ctx context.Context, kind byte, body []byte) (codec.R
 	default:
 		return p.call(ctx, id, kind, body)
 	}
+}
+
+// nextLeader returns a leader that raft does not know yet, because it is waiting
+// for the disk to store that leader's term or a vote. Otherwise it is "". Leases
+// need no disk, so they must not wait for that.
+func (p *peers) nextLeader() string {
+	n := p.node
+	if n.store.Writing() == 0 {
+		return ""
+	}
+	id, _, term := p.net.Leader()
+	if stored := n.store.Term(); term > stored || term == stored && n.leader() == "" {
+		return id
+	}
+	return ""
 }
 
 // Nonce returns a random number that ties a response to its request.

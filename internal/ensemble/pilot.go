@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/autopilot"
@@ -38,8 +39,11 @@ type pilot struct {
 	rivals           *recent // other ensembles that it has found where a member should be
 	warnedSplitBrain logging.Limit
 
-	mu       sync.Mutex // the loop of one leadership may overlap with the next
-	slowDisk autopilot.SlowDisk
+	weighed atomic.Pointer[time.Time] // when a leader has last compared this member's links with its own
+
+	mu            sync.Mutex // the loop of one leadership may overlap with the next
+	slowDisk      autopilot.SlowDisk
+	linkTransfers autopilot.LinkTransfers
 }
 
 // startClock begins the timestamps of a leadership. They continue from the last
@@ -86,15 +90,19 @@ func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 
 // run polls and acts until the leadership ends.
 func (p *pilot) run(l *leadership) {
+	var slow slowWatch
 	for pause := pollSoon; l.ctx.Err() == nil; pause = min(2*pause, pollEvery) {
 		answers, _ := p.health.poll(l.ctx)
 		if l.lastPoll.Swap(&answers) == nil {
 			p.node.life.Spawn(func() { p.watchSplitBrain(l) })
 			p.node.life.Spawn(func() { p.watchGenerations(l) })
+			if p.node.cfg.Transport != nil {
+				p.node.life.Spawn(func() { p.watchLinks(l) })
+			}
 		}
 		p.raiseFormat(l, answers)
 		p.steerClock(l, answers)
-		p.leaveSlowDisk(l, answers)
+		p.handleSlow(l, &slow, answers)
 		p.reconcile(l, answers)
 		wait.Sleep(l.ctx, pause)
 	}
@@ -173,28 +181,6 @@ func (p *pilot) mayForget(l *leadership, servers []autopilot.Server, answers map
 		return remains && !s.Leader && answers[s.ID].format < state.FormatSuccessors
 	}
 	return p.node.canReplace() || l.format.Load() >= state.FormatSuccessors || !slices.ContainsFunc(servers, tooOld)
-}
-
-// leaveSlowDisk transfers leadership if another voter's disk is much faster.
-func (p *pilot) leaveSlowDisk(l *leadership, answers map[string]serverStats) {
-	own, others := p.health.latency.median(), map[string]time.Duration{}
-	for _, id := range p.node.voters() {
-		if s, ok := answers[id]; ok && s.idle() && p.peers.caughtUp(id) {
-			others[id] = s.write
-		}
-	}
-	p.mu.Lock()
-	id := p.slowDisk.Transferee(time.Now(), own, others)
-	p.mu.Unlock()
-	if id == "" {
-		return
-	}
-	log := p.node.log
-	log.Warn("slow disk: transferring leadership to a member with a faster one",
-		"write", own, "to", id, "its write", others[id])
-	if err := p.transfers.transfer(l.ctx, l, id); err != nil && l.ctx.Err() == nil {
-		log.Warn("slow disk: leadership transfer failed", "err", err)
-	}
 }
 
 // watchLoad samples how long a runnable goroutine waits, on every member and until

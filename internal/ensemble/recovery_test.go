@@ -102,7 +102,7 @@ func TestRaftSeesNoOtherGeneration(t *testing.T) {
 		const later = 5 << generationShift
 		self := []byte("a")
 		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}
-		fenced := fencedTransport{newTransport(a.node, a.peers.net, a.stats)}
+		fenced := fencedTransport{newTransport(a.node, a.peers.net, a.health, a.stats)}
 		err := fenced.AppendEntries("b", "b", &raft.AppendEntriesRequest{RPCHeader: header, Term: later}, new(raft.AppendEntriesResponse))
 		if err == nil || b.generation() != 0 {
 			t.Errorf("%v, and b is in generation %d", err, b.generation())

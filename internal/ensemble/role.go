@@ -31,12 +31,13 @@ const (
 type RoleTracker struct {
 	node      *node
 	peers     *peers
+	health    *health
 	elections *Elections
 
 	reconfigured chan struct{} // a configuration was applied, so the role may differ
 
 	waitingFor    atomic.Pointer[string] // before it belongs to an ensemble; nil if it never waited
-	diagnosis     atomic.Pointer[string] // of an outage; nil while there is a leader
+	outage        outage
 	warnedWaiting logging.Limit
 	warnedOutage  logging.Limit
 
@@ -47,9 +48,9 @@ type RoleTracker struct {
 	leaderChanged context.CancelFunc
 }
 
-func newRoleTracker(n *node, p *peers, e *Elections) *RoleTracker {
+func newRoleTracker(n *node, p *peers, h *health, e *Elections) *RoleTracker {
 	t := &RoleTracker{
-		node: n, peers: p, elections: e,
+		node: n, peers: p, health: h, elections: e,
 		reconfigured: make(chan struct{}, 1), changed: make(chan struct{}),
 	}
 	t.sameLeader, t.leaderChanged = context.WithCancel(context.Background())
@@ -192,7 +193,10 @@ func (t *RoleTracker) Leaderless() string {
 	if text := t.peers.net.Unreached(); text != "" {
 		why += "; " + text
 	}
-	if text := t.diagnosis.Load(); text != nil {
+	if slow := t.health.slowMembers(); len(slow) > 0 {
+		why += "; " + describeSlow(slow)
+	}
+	if text := t.outage.advice.Load(); text != nil && *text != "" {
 		why += "; " + *text
 	}
 	return why
@@ -201,14 +205,17 @@ func (t *RoleTracker) Leaderless() string {
 // explainWait is the error of a call whose context was canceled while it waited
 // for the ensemble.
 func (t *RoleTracker) explainWait(ctx context.Context) error {
-	cause := wait.Cause(ctx)
+	err := wait.Cause(ctx)
 	if why := t.Leaderless(); why != "" {
-		return fmt.Errorf("%w; %s", cause, why)
+		return fmt.Errorf("%w; %s", err, why)
 	}
 	if has, all := t.node.applied.Load(), t.node.leaderCommit.Load(); has+maxLag < all {
-		return fmt.Errorf("%w; this member is catching up: it has applied %d of %d entries of the log", cause, has, all)
+		err = fmt.Errorf("%w; this member is catching up: it has applied %d of %d entries of the log", err, has, all)
 	}
-	return cause
+	if slow := t.health.slowMembers(); len(slow) > 0 {
+		err = fmt.Errorf("%w; %s", err, describeSlow(slow))
+	}
+	return err
 }
 
 // reportWaiting records what a member without an ensemble waits for. Callers that
@@ -224,42 +231,4 @@ func (t *RoleTracker) reportWaiting(since time.Time, what string, attrs ...any) 
 			t.node.log.Warn(what, append(attrs, "more", more)...)
 		}
 	}
-}
-
-// explainOutage logs that a member of an ensemble has had no leader for so long.
-func (t *RoleTracker) explainOutage(length time.Duration) {
-	if length < warnAfter || t.node.lastIndex() == 0 {
-		return
-	}
-	voters := t.node.voters()
-	attrs := []any{"voters", voters, "unreached", t.peers.net.Unreached()}
-	text := diagnoseQuorum(voters, t.peers.replacedAmong(voters), length)
-	if t.node.superseded() {
-		text = supersededEnsemble
-	} else if t.node.awaitsRecovery() {
-		text = interruptedRecovery
-	}
-	if text != "" {
-		t.diagnosis.Store(&text)
-		attrs = append(attrs, "advice", text)
-	}
-	if more, ok := t.warnedOutage.Allow(); ok {
-		t.node.log.Warn("no leader is known, so calls wait: "+
-			"a majority of the voters must be running and able to reach each other", append(attrs, "more", more)...)
-	}
-}
-
-// diagnoseQuorum says what to do about an outage that may be permanent. It is ""
-// while an election may still end it.
-func diagnoseQuorum(voters, replaced []string, length time.Duration) string {
-	const wayOut = "form a new quorum from the survivors, with RecoverQuorum (zkctl recover-quorum, or the console)"
-	switch {
-	case len(replaced) > (len(voters)-1)/2:
-		return fmt.Sprintf("quorum lost: of the voters %q, %q run with a new data directory and cannot vote; "+
-			"start them with their old directories, or %s", voters, replaced, wayOut)
-	case length >= quorumLostAfter:
-		return fmt.Sprintf("a quorum needs %d of the voters %q; if too many are permanently lost, %s",
-			len(voters)/2+1, voters, wayOut)
-	}
-	return ""
 }

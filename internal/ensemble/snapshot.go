@@ -94,7 +94,24 @@ func (s *Snapshotter) write() error {
 		return s.held.trim(busyTrailingBytes, s.lagBytes())
 	}
 	s.space.correctEstimate(estimate, s.latest.Load().Bytes)
+	if err := s.compactLog(); err != nil {
+		return err
+	}
 	return s.trimLog()
+}
+
+// compactLog deletes the entries that the newest snapshot covers, with two
+// exceptions. The trailing ones stay for followers that are a little behind. And
+// a leader keeps up to lagBytes for the members that are catching up.
+func (s *Snapshotter) compactLog() error {
+	n := s.node
+	last, _ := n.store.LastIndex()
+	to := min(n.store.Covered(), last-min(last, trailingLogs))
+	if has := n.laggards.lowest(n.isServer); has <= to && n.leading() {
+		// Raft also reads the entry before those that it sends.
+		to = min(to, raftstore.Retention{Store: n.store.Store}.Tail(max(has, 1), s.lagBytes())-1)
+	}
+	return n.store.DeleteRange(0, to)
 }
 
 // trimLog deletes as much of the log before the snapshot as the disk needs.
@@ -271,4 +288,10 @@ func (s *stoppable) Write(p []byte) (int, error) {
 	default:
 		return s.w.Write(p)
 	}
+}
+
+// lagBytes returns how much log a leader keeps for members that are behind.
+// Beyond that it is cheaper to send them a snapshot.
+func (s *Snapshotter) lagBytes() int64 {
+	return max(minLogBytes, s.space.size(), s.node.cfg.SnapshotBytes)
 }

@@ -200,9 +200,3 @@ func (s *Snapshotter) runHeld() {
 		s.space.compacting.Unlock()
 	}
 }
-
-// lagBytes returns how much log a leader without a disk keeps for members that
-// are behind. Beyond that it is cheaper to send them a snapshot.
-func (s *Snapshotter) lagBytes() int64 {
-	return max(minLogBytes, s.space.size(), s.node.cfg.SnapshotBytes)
-}

@@ -17,13 +17,17 @@ import (
 // transport is how raft reaches the others. It adjusts what raft sends.
 type transport struct {
 	raftnet.RaftTransport
-	node  *node
-	stats *Counters
-	turns chan struct{} // holds a token for each snapshot that has its turn
+	node    *node
+	health  *health
+	stats   *Counters
+	ballots ballots
+	turns   chan struct{} // holds a token for each snapshot that has its turn
 }
 
-func newTransport(n *node, net *raftnet.Net, stats *Counters) *transport {
-	return &transport{RaftTransport: *net.Raft(), node: n, stats: stats, turns: make(chan struct{}, maxSnapshotSends)}
+func newTransport(n *node, net *raftnet.Net, h *health, stats *Counters) *transport {
+	return &transport{
+		RaftTransport: *net.Raft(), node: n, health: h, stats: stats, turns: make(chan struct{}, maxSnapshotSends),
+	}
 }
 
 var _ raft.WithPreVote = (*transport)(nil) // raft would silently do without
@@ -35,7 +39,9 @@ func (t *transport) AppendEntries(
 	t.batchDuringJoins(string(id), args)
 	t.addEntries(args)
 	t.withholdConfig(string(id), args)
-	return t.RaftTransport.AppendEntries(id, addr, args, resp)
+	err := t.RaftTransport.AppendEntries(id, addr, args, resp)
+	t.noteProgress(string(id), args, err, resp.Success)
+	return err
 }
 
 // joinBatchDelay is how long the leader collects entries for an observer while

@@ -99,6 +99,13 @@ func (t *transport) InstallSnapshot(
 		return err
 	}
 	defer endTurn()
+	laggards := &t.node.laggards
+	laggards.advance(string(id), t.node.store.Covered(), 0)
+	defer func() {
+		if !resp.Success {
+			laggards.drop(string(id))
+		}
+	}()
 	if err := deferred.open(args); err != nil {
 		return err
 	}
@@ -107,6 +114,7 @@ func (t *transport) InstallSnapshot(
 		return errNotLeader
 	}
 	paced := &pacedReader{r: deferred, tooSlow: time.AfterFunc(time.Second, endTurn)}
+	paced.sent = func(bytes int) { laggards.advance(string(id), args.LastLogIndex, int64(bytes)) }
 	defer paced.tooSlow.Stop()
 	if err = t.RaftTransport.InstallSnapshot(id, addr, args, resp, paced); err == nil && resp.Success {
 		t.stats.SnapshotsSent.Add(1)
@@ -136,12 +144,14 @@ func (t *transport) awaitTurn(id string, term uint64) (end func(), _ error) {
 // pacedReader puts off a timer by a second for each minSendRate bytes that are read.
 type pacedReader struct {
 	r       io.Reader
+	sent    func(bytes int)
 	tooSlow *time.Timer
 	read    int // since the timer was last set
 }
 
 func (p *pacedReader) Read(b []byte) (int, error) {
 	k, err := p.r.Read(b)
+	p.sent(k)
 	if p.read += k; p.read >= minSendRate {
 		p.read = 0
 		p.tooSlow.Reset(time.Second)

@@ -26,6 +26,7 @@ type inbox struct {
 	// These are from Config.
 	callTimeout time.Duration
 	stalled     func() bool
+	writing     func() bool
 	applied     func() uint64
 	flushed     func(index uint64) error
 
@@ -43,6 +44,7 @@ func newInbox(ctx context.Context, cfg Config, spawn func(func()) bool) *inbox {
 		spawn:       spawn,
 		callTimeout: cfg.CallTimeout,
 		stalled:     cfg.Stalled,
+		writing:     cfg.Writing,
 		applied:     cfg.Applied,
 		flushed:     cfg.Flushed,
 		consumer:    make(chan raft.RPC),
@@ -166,17 +168,17 @@ func (in *inbox) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEnt
 }
 
 // busyFor reports whether raft is handling a request from the same leader and
-// term. After CallTimeout raft counts as stuck, since the store would have
-// timed out before. A snapshot may take any time, because the store and
-// snapshotReader time each of its steps.
+// term. After CallTimeout raft counts as stuck, unless it waits for the disk or
+// for a snapshot. The store and snapshotReader have timeouts for those.
 func (in *inbox) busyFor(w raftRequest) bool {
 	if in.stalled() {
 		return false
 	}
+	writing := in.writing()
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.current.from == w.from && in.current.term == w.term &&
-		(in.current.install != nil || time.Since(in.current.since) < in.callTimeout)
+		(writing || in.current.install != nil || time.Since(in.current.since) < in.callTimeout)
 }
 
 // install makes raft install a snapshot, unless it has that state. It closes

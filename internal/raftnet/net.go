@@ -55,6 +55,9 @@ var (
 	// disk must not send.
 	ErrStalled = errors.New("raftnet: storage stalled")
 
+	// errElecting is the answer to a pre-vote while Config.Electing is true.
+	errElecting = errors.New("raftnet: an election is waiting for a slow disk")
+
 	// errInstalling is returned for votes while raft installs a snapshot.
 	errInstalling = errors.New("raftnet: a snapshot is being installed")
 
@@ -209,11 +212,19 @@ type Config struct {
 	// sent, none for the contents of a snapshot.
 	MaxFrame int
 
-	// Stalled reports that the disk does not respond. Meanwhile the Net sends
-	// no AppendEntries or snapshot, neither requests nor grants votes, and
-	// rejects TimeoutNow, so that the others elect a member that can write. Nil
-	// means never.
+	// Stalled reports that the disk does not respond, and that this member is to
+	// stand aside. Meanwhile the Net sends no AppendEntries or snapshot, neither
+	// requests nor grants votes, and rejects TimeoutNow, so that the others elect
+	// a member that can write. Nil means never.
 	Stalled func() bool
+
+	// Writing reports that a write to the disk is under way, which raft may be
+	// waiting for. Nil means never.
+	Writing func() bool
+
+	// Electing reports that an election waits for a slow disk. Meanwhile the Net
+	// grants no pre-vote, which would begin another. Nil means never.
+	Electing func() bool
 }
 
 // Net is a member's end of the network.
@@ -297,6 +308,12 @@ func New(cfg Config) *Net {
 	}
 	if cfg.Stalled == nil {
 		cfg.Stalled = func() bool { return false }
+	}
+	if cfg.Writing == nil {
+		cfg.Writing = func() bool { return false }
+	}
+	if cfg.Electing == nil {
+		cfg.Electing = func() bool { return false }
 	}
 	n := &Net{
 		cfg:       cfg,

@@ -377,6 +377,20 @@ func (n *Net) Matched(id string) uint64 {
 	return p.progress.matchedIn(n.sentTerm.Load())
 }
 
+// Heard returns when a member has last accepted an AppendEntries of this one, or
+// zero. A heartbeat counts too.
+func (n *Net) Heard(id string) time.Time {
+	n.mu.Lock()
+	p := n.peers[id]
+	n.mu.Unlock()
+	if p == nil {
+		return time.Time{}
+	}
+	p.progress.mu.Lock()
+	defer p.progress.mu.Unlock()
+	return p.progress.lastSuccess
+}
+
 // Notify sends a commit notice, so that a follower need not wait for raft's
 // next request. A notice is an AppendEntries without entries whose previous
 // entry is the committed one. The leader of term, leaderID, calls it once per

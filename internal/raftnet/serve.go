@@ -294,9 +294,8 @@ func (n *Net) handleRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 	if err != nil {
 		return 0, nil, err
 	}
-	election := kind == kindRequestVote || kind == kindRequestPreVote || kind == kindTimeoutNow
-	if election && n.cfg.Stalled() {
-		return statusError, []byte(ErrStalled.Error()), nil
+	if err := n.checkElection(kind); err != nil {
+		return statusError, errorText(err), nil
 	}
 	if err := n.cfg.AdmitRaft(s.remote, cmd); err != nil {
 		return statusError, errorText(err), nil
@@ -324,10 +323,24 @@ func (n *Net) handleRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 	if err != nil {
 		return 0, nil, err
 	}
-	if election && n.cfg.Stalled() { // the stall may have begun meanwhile
-		return statusError, []byte(ErrStalled.Error()), nil
+	if err := n.checkElection(kind); err != nil { // the request may have waited behind a slow write
+		return statusError, errorText(err), nil
 	}
 	return encodeResponse(got)
+}
+
+// checkElection returns why this member takes no part in an election now. It is
+// nil for the other kinds of requests.
+func (n *Net) checkElection(kind byte) error {
+	switch {
+	case kind != kindRequestVote && kind != kindRequestPreVote && kind != kindTimeoutNow:
+		return nil
+	case n.cfg.Stalled():
+		return ErrStalled
+	case kind == kindRequestPreVote && n.cfg.Electing():
+		return errElecting
+	}
+	return nil
 }
 
 func encodeResponse(got raft.RPCResponse) (byte, []byte, error) {

@@ -84,7 +84,7 @@ func newAsyncTest(t *testing.T, name string, test func(b *asyncTest)) {
 				close(d.wake)
 			}
 			synctest.Wait()
-			if err := s.Close(); err != nil && !s.Stalled() {
+			if err := s.Close(); err != nil && !s.Failed() {
 				t.Error(err)
 			}
 		})

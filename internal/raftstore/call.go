@@ -24,43 +24,10 @@ func spawn(f func() error) <-chan error {
 	return done
 }
 
-// await returns what comes out of done, or a StallError once that takes longer
-// than limit. Time does not count while paused reports true.
-func await(done <-chan error, op string, limit time.Duration, paused func() bool) error {
-	if limit < 0 {
-		return <-done
-	}
-	return awaitTicks(done, op, limit, stallTicks, paused)
-}
-
-// awaitTicks is await with only so many of limit's ticks left.
-func awaitTicks(done <-chan error, op string, limit time.Duration, ticks int, paused func() bool) error {
-	tick := time.NewTicker(max(limit/stallTicks, 1))
-	defer tick.Stop()
-	for ticks > 0 {
-		select {
-		case err := <-done:
-			return err
-		case <-tick.C:
-			if !paused() {
-				ticks--
-			}
-		}
-	}
-	return &StallError{op, limit}
-}
-
-// paused reports whether the log stands for a process that a test has stopped.
-// A process that is really stopped sees no ticks, and blames no disk.
-func (s *Store) paused() bool {
-	log, ok := s.log.(interface{ Paused() bool })
-	return ok && log.Paused()
-}
-
-// call runs f, which uses log, stable or snapshots, and waits for at most
-// limit. After a timeout f keeps running, so it must not touch what the caller
-// may then change.
-func (s *Store) call(op string, limit time.Duration, f func() error) error {
+// call runs f, which uses log, stable or snapshots, and waits for it.
+// After a timeout f keeps running, so it must not touch what the caller may then
+// change.
+func (s *Store) call(op string, p patience, f func() error) error {
 	s.mu.Lock()
 	err := s.err
 	if s.closed {
@@ -72,10 +39,10 @@ func (s *Store) call(op string, limit time.Duration, f func() error) error {
 	}
 	s.calls++
 	s.mu.Unlock()
-	return await(spawn(func() error {
+	return s.await(spawn(func() error {
 		defer s.endCall()
 		return f()
-	}), op, limit, s.paused)
+	}), op, p, 0)
 }
 
 // endCall notes the end of a call.
@@ -88,8 +55,8 @@ func (s *Store) endCall() {
 }
 
 // callOrFail is call, but an error fails the store.
-func (s *Store) callOrFail(op string, limit time.Duration, f func() error) error {
-	err := s.call(op, limit, f)
+func (s *Store) callOrFail(op string, p patience, f func() error) error {
+	err := s.call(op, p, f)
 	if err == nil || err == ErrClosed {
 		return err
 	}
@@ -102,11 +69,11 @@ func (s *Store) callOrFail(op string, limit time.Duration, f func() error) error
 // callHere is callOrFail for a goroutine that may hang with the disk, because
 // nothing waits for it. That saves handing f to another one.
 func (s *Store) callHere(op string, f func() error) (err error) {
-	if limit := s.stall; limit >= 0 {
+	if s.timeout >= 0 {
 		done := make(chan error)
 		defer close(done)
-		defer time.AfterFunc(limit/stallTicks, func() {
-			if stalled := awaitTicks(done, op, limit, stallTicks-1, s.paused); stalled != nil {
+		defer time.AfterFunc(s.tick(), func() {
+			if stalled := s.await(done, op, stalls, 1); stalled != nil {
 				s.fail(stalled)
 			}
 		}).Stop()
@@ -122,7 +89,7 @@ func (s *Store) callHere(op string, f func() error) (err error) {
 
 // write is callOrFail for changes of log or stable.
 func (s *Store) write(op string, f func() error) error {
-	return s.writes.do(op, func() error { return s.callOrFail(op, s.stall, f) })
+	return s.writes.do(op, func() error { return s.callOrFail(op, stalls, f) })
 }
 
 // fail makes err the store's failure if it is the first, and returns the first.
@@ -166,9 +133,9 @@ func (s *Store) Guard(f func() error) error {
 	return err
 }
 
-// Stalled reports that the store has failed. The member must neither send what
+// Failed reports that the store has failed. The member must neither send what
 // it may not have written nor vote: that way the others elect one that can.
-func (s *Store) Stalled() bool {
+func (s *Store) Failed() bool {
 	select {
 	case <-s.dead:
 		return true
@@ -178,11 +145,11 @@ func (s *Store) Stalled() bool {
 }
 
 // Close flushes pending appends, rejects further calls, waits for running ones,
-// and releases the underlying stores. It waits no longer than Config.Stall, and
-// not at all for a call that has already stalled. It then returns a
-// *StallError, and the release follows when the call returns, if ever. Closing
-// twice is fine.
+// and releases the underlying stores. It waits until a call stalls, and not at
+// all for one that has already timed out. It then returns a *StallError, and the
+// release follows when the call returns, if ever. Closing twice is fine.
 func (s *Store) Close() error {
+	s.BeginClose()
 	s.Flushed(wholeLog) // a failure loses nothing acknowledged: see Stored
 	s.mu.Lock()
 	again := s.closed
@@ -209,7 +176,7 @@ func (s *Store) Close() error {
 	if hung {
 		s.closeErr = stalled
 	} else {
-		s.closeErr = await(done, "closing the store", s.stall, s.paused)
+		s.closeErr = s.await(done, "closing the store", givesUp, 0)
 	}
 	return s.closeErr
 }

@@ -317,7 +317,7 @@ func TestCrashAtEveryCall(t *testing.T) {
 			if f <= failsHalf && !errors.Is(cause, errDisk) {
 				t.Errorf("call %d %v: Fail got %v", n, f, cause)
 			}
-			if !s.Stalled() {
+			if !s.Failed() {
 				t.Error("the store does not report that it has stalled")
 			}
 			for _, st := range steps[done:] { // nothing reaches the disk any more

@@ -202,7 +202,7 @@ func alone(t *testing.T, n *node) error {
 // work applies entries and takes a snapshot, until something fails. It returns
 // what was acknowledged.
 func (n *node) work(name string) (confirmed []string, err error) {
-	for n.raft.State() != raft.Leader && !n.store.Stalled() {
+	for n.raft.State() != raft.Leader && !n.store.Failed() {
 		time.Sleep(time.Second) // in a bubble
 	}
 	for i := range 6 {

@@ -24,11 +24,11 @@ func (d *slowDisk) StoreLogs(l []*raft.Log) error {
 	return d.InmemStore.StoreLogs(l)
 }
 
-// A write that takes longer than a second logs a warning, at most every 10 s.
+// A write that takes a second logs a warning, at most every 10 s.
 func TestSlowDiskLogsWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		d := &slowDisk{raft.NewInmemStore(), time.Second}
+		d := &slowDisk{raft.NewInmemStore(), 900 * time.Millisecond}
 		s, err := Open(Config{Log: d, Stable: d, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if err != nil {
 			t.Fatal(err)

@@ -117,7 +117,7 @@ func (s *Store) recordSnapshot(end position) {
 
 // list lists all snapshots, and notes their sizes.
 func (s *snapshots) list() (metas []*raft.SnapshotMeta, err error) {
-	err = s.store.callOrFail("listing the snapshots", -1, func() (err error) {
+	err = s.store.callOrFail("listing the snapshots", unlimited, func() (err error) {
 		metas, err = s.under.List()
 		return err
 	})
@@ -170,7 +170,7 @@ func (s *Store) covers(newer, older *raft.SnapshotMeta) bool {
 // error does not fail the store, so raft tries that one. A snapshot in a newer
 // format is intact, and is never replaced.
 func (s *snapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser, err error) {
-	err = s.store.call("opening a snapshot", -1, func() (err error) { meta, data, err = s.under.Open(id); return err })
+	err = s.store.call("opening a snapshot", unlimited, func() (err error) { meta, data, err = s.under.Open(id); return err })
 	if err == nil {
 		return meta, data, nil
 	}
@@ -200,7 +200,7 @@ func (s *snapshots) Create(
 	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, t raft.Transport,
 ) (raft.SnapshotSink, error) {
 	var k raft.SnapshotSink
-	err := s.store.callOrFail("beginning a snapshot", s.store.stall, func() (err error) {
+	err := s.store.callOrFail("beginning a snapshot", timesOut, func() (err error) {
 		k, err = s.under.Create(v, index, term, c, cIndex, t)
 		return err
 	})
@@ -222,7 +222,7 @@ type guardedSink struct {
 func (k *guardedSink) ID() string { return k.under.ID() }
 
 func (k *guardedSink) callOrFail(op string, f func() error) error {
-	return k.store.callOrFail(op, k.store.stall, f)
+	return k.store.callOrFail(op, timesOut, f)
 }
 
 // Write appends a copy of p: a call that is given up on may still read it.

@@ -21,7 +21,7 @@ func (s *Store) Usage() (u Usage, ok bool) {
 	if !is {
 		return u, false
 	}
-	err := s.call("asking for free space", s.stall, func() error {
+	err := s.call("asking for free space", givesUp, func() error {
 		free, known := volume.Free()
 		k.mu.Lock()
 		defer k.mu.Unlock()
@@ -41,7 +41,7 @@ func (s *Store) Usage() (u Usage, ok bool) {
 func (s *Store) MakeRoom(need int64) {
 	if log, ok := s.log.(interface{ MakeRoom(need int64) }); ok {
 		// The spares are only an economy, and a broken disk fails the next write.
-		s.call("removing spare files", s.stall, func() error { log.MakeRoom(need); return nil })
+		s.call("removing spare files", givesUp, func() error { log.MakeRoom(need); return nil })
 	}
 }
 
@@ -60,7 +60,7 @@ func (s *Store) Prune() error {
 	if err != nil || len(metas) < 2 || k.isDamaged(metas[0].ID) {
 		return err
 	}
-	if err := s.callOrFail("removing old snapshots", -1, p.Prune); err != nil {
+	if err := s.callOrFail("removing old snapshots", unlimited, p.Prune); err != nil {
 		return err
 	}
 	_, err = k.list()

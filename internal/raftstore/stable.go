@@ -20,7 +20,7 @@ var (
 // Store.direct.
 type callFunc func(op string, f func() error) error
 
-func (s *Store) guarded(op string, f func() error) error { return s.call(op, s.stall, f) }
+func (s *Store) guarded(op string, f func() error) error { return s.call(op, stalls, f) }
 
 // direct runs f without a time limit. It is for the time before raft starts,
 // when errors are simply returned.

@@ -3,6 +3,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,18 +18,9 @@ import (
 )
 
 const (
-	// defaultStall is far above what a healthy disk takes and below what
-	// people take for an outage.
-	defaultStall = 5 * time.Second
-
 	// defaultCache holds every entry that replication and apply still read
 	// while members keep up: 128 entries of the largest common size.
 	defaultCache = 32 << 20
-
-	// stallTicks is how many times a call is seen running before it counts as
-	// stalled. Many, because a process that was stopped for an hour finds all
-	// its timers due: that is one tick, and no reason to blame the disk.
-	stallTicks = 5
 
 	// deleteChunk is how many entries compaction deletes at once. In between,
 	// appends get their turn.
@@ -55,9 +47,9 @@ type Config struct {
 	// in order. It must not keep the entry.
 	Read func(*raft.Log)
 
-	// Stall is how long one call of Log or Stable, or of a snapshot's sink, may
-	// take; longer is an error. Zero means 5 s, less than zero no limit.
-	Stall time.Duration
+	// Timeout is how long one call of Log or Stable, or of a snapshot's sink, may
+	// take; longer is an error. Zero means DefaultTimeout, less than zero no limit.
+	Timeout time.Duration
 
 	// Release is called once, after Close, when nothing uses Log and Stable any
 	// more. Nil means that there is nothing to release.
@@ -81,16 +73,18 @@ type Store struct {
 	dir     *directory // nil without Config.Dir
 	renames bool
 	onFail  func(error)
-	stall   time.Duration
+	timeout time.Duration
 	logger  *slog.Logger
 	release func() error
 	writes  writeLock
-	dead    chan struct{} // closed by the first failure
-	idle    chan struct{} // closed after Close, once no call runs
-	applied atomic.Uint64 // index up to which the state machine has the log
-	ended   chan struct{} // closed when Close has closeErr
-	appends chan struct{} // capacity 1: the log has grown
-	grown   chan struct{} // the same, by growthStep
+	dead    chan struct{}              // closed by the first failure
+	idle    chan struct{}              // closed after Close, once no call runs
+	applied atomic.Uint64              // index up to which the state machine has the log
+	overdue [timesOut + 1]atomic.Int32 // calls that have run for 5 s and not returned, by patience
+	closing atomic.Bool                // see BeginClose
+	ended   chan struct{}              // closed when Close has closeErr
+	appends chan struct{}              // capacity 1: the log has grown
+	grown   chan struct{}              // the same, by growthStep
 
 	snapshots *snapshots // set by GuardSnapshots
 	closeErr  error
@@ -164,7 +158,7 @@ func Open(cfg Config) (*Store, error) {
 		log:     cfg.Log,
 		stable:  cfg.Stable,
 		onFail:  cfg.Fail,
-		stall:   cfg.Stall,
+		timeout: cmp.Or(cfg.Timeout, DefaultTimeout),
 		logger:  cfg.Logger,
 		release: cfg.Release,
 		dead:    make(chan struct{}),
@@ -179,9 +173,6 @@ func Open(cfg Config) (*Store, error) {
 	if cfg.Dir != "" {
 		s.dir = &directory{cfg.Dir}
 	}
-	if s.stall == 0 {
-		s.stall = defaultStall
-	}
 	if s.cache.limit == 0 {
 		s.cache.limit = defaultCache
 	}
@@ -193,6 +184,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s.writes = writeLock{
 		dead: s.dead, failure: s.failure, wrote: cfg.Wrote, logger: s.logger, token: make(chan struct{}, 1),
+		opened: time.Now(),
 	}
 	if err := s.direct("", func() error { return s.scan(cfg.Read) }); err != nil {
 		return nil, err
@@ -344,7 +336,7 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 			return nil
 		}
 		var l raft.Log
-		err := s.call("reading the log", s.stall, func() error { return s.log.GetLog(index, &l) })
+		err := s.call("reading the log", stalls, func() error { return s.log.GetLog(index, &l) })
 		if err == nil {
 			if l, err = verifyEntry(index, &l); err == nil {
 				*out = l

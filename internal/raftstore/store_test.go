@@ -401,7 +401,7 @@ func TestReadDuringCompaction(t *testing.T) {
 	told.only(t)
 }
 
-// A call that does not return stops the member after Stall. No further call is
+// A call that does not return stops the member after Timeout. No further call is
 // made, and Close does not wait for it again. The underlying stores are
 // released only once the call has returned.
 func TestStalledCallFailsStore(t *testing.T) {
@@ -417,7 +417,7 @@ func TestStalledCallFailsStore(t *testing.T) {
 			told := &failures{}
 			var released atomic.Int32
 			s, err := Open(Config{
-				Log: d, Stable: d, Fail: told.note, CacheBytes: -1, Stall: time.Second,
+				Log: d, Stable: d, Fail: told.note, CacheBytes: -1, Timeout: time.Second,
 				Release: func() error { released.Add(1); return nil },
 			})
 			if err != nil {
@@ -429,7 +429,7 @@ func TestStalledCallFailsStore(t *testing.T) {
 			if took := time.Since(began); took < time.Second || took > 2*time.Second {
 				t.Errorf("%s: given up after %v", op, took)
 			}
-			if !is[*StallError](told.only(t)) || !s.Stalled() {
+			if !is[*StallError](told.only(t)) || !s.Failed() {
 				t.Errorf("%s: %v, Fail got %v", op, err, told.errs)
 			}
 			ends(func() error { return s.StoreLog(entry(10, 4, "")) })
@@ -474,7 +474,7 @@ func TestCloseWaitsForSlowCall(t *testing.T) {
 			go func() { closed <- s.Close() }()
 		}
 		time.Sleep(defaultStall - time.Second)
-		if len(closed) > 0 || released || s.Stalled() {
+		if len(closed) > 0 || released || s.Failed() {
 			t.Error("it does not wait")
 		}
 		close(d.wake)
@@ -573,7 +573,7 @@ func TestGuardTurnsGoexitIntoError(t *testing.T) {
 // A store without Fail, Release and Logger works.
 func TestMinimalConfigWorks(t *testing.T) {
 	d := newDisk()
-	s, err := Open(Config{Log: d, Stable: d, Stall: -1})
+	s, err := Open(Config{Log: d, Stable: d, Timeout: -1})
 	if err != nil {
 		t.Fatal(err)
 	}

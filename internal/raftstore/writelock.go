@@ -4,6 +4,7 @@ package raftstore
 
 import (
 	"log/slog"
+	"sync/atomic"
 	"time"
 )
 
@@ -21,6 +22,9 @@ type writeLock struct {
 	wrote   func(time.Duration)
 	logger  *slog.Logger
 
+	opened time.Time
+	began  atomic.Int64 // of the running write, in nanoseconds since opened, plus 1; 0 if none runs
+
 	token  chan struct{} // its holder may write
 	warned time.Time     // of a slow write; guarded by token
 }
@@ -35,10 +39,12 @@ func (w *writeLock) do(op string, write func() error) error {
 		return err
 	}
 	began := time.Now()
+	w.began.Store(int64(began.Sub(w.opened)) + 1)
 	err := write()
+	w.began.Store(0)
 	if took := time.Since(began); err == nil {
 		w.wrote(took)
-		if took > slowWrite && began.Sub(w.warned) > warnEvery {
+		if took >= slowWrite && began.Sub(w.warned) > warnEvery {
 			w.warned = began
 			w.logger.Warn("slow disk", "op", op, "took", took)
 		}
@@ -49,4 +55,13 @@ func (w *writeLock) do(op string, write func() error) error {
 		<-w.token
 	}
 	return err
+}
+
+// running returns for how long the present write has been running, or 0.
+func (w *writeLock) running() time.Duration {
+	began := w.began.Load()
+	if began == 0 {
+		return 0
+	}
+	return max(time.Since(w.opened)-time.Duration(began-1), 1)
 }

@@ -59,7 +59,7 @@ func (n *nemesis) strike(ctx context.Context) error {
 		i, j = leader, i
 	}
 	a, b := zktest.Name(i), zktest.Name(j)
-	switch k := n.rand.IntN(20); k {
+	switch k := n.rand.IntN(24); k {
 	case 0, 1:
 		n.r.struck("crash", "%s", a)
 		return n.c.Crash(i)
@@ -122,7 +122,7 @@ func (n *nemesis) strike(ctx context.Context) error {
 	case 16:
 		n.kill(ctx, i)
 	case 17:
-		each := min(millis(20+n.rand.IntN(5000)>>n.rand.IntN(8)), 4900*time.Millisecond) // after 5 s a member treats its disk as broken
+		each := millis(20 + n.rand.IntN(8000)>>n.rand.IntN(8))
 		n.r.struck("slow disk", "of %s: %v for each write", a, each)
 		n.c.SlowDisk(i, each)
 	case 18:
@@ -141,6 +141,29 @@ func (n *nemesis) strike(ctx context.Context) error {
 				n.c.Network().Reset(a, zktest.Name(j))
 			}
 		})
+	case 20:
+		d := millis(1000 + n.rand.IntN(14000))
+		n.r.struck("stall a disk", "of %s: %v", a, d)
+		n.c.StallDisk(i, d)
+	case 21:
+		d := millis(1000 + n.rand.IntN(9000))
+		n.r.struck("stall all disks", "%v", d)
+		for _, i := range ids {
+			n.c.StallDisk(i, d)
+		}
+	case 22:
+		each := millis(100 + n.rand.IntN(1400))
+		n.r.struck("slow down all disks", "%v for each write", each)
+		for _, i := range ids {
+			n.c.SlowDisk(i, each)
+		}
+	case 23:
+		n.r.struck("partial partition", "%s reaches only %s", a, b)
+		for _, other := range ids {
+			if other != i && other != j {
+				n.c.CutLink(i, other)
+			}
+		}
 	}
 	if n.rand.IntN(3) == 0 {
 		return n.heal(context.WithoutCancel(ctx))
@@ -206,6 +229,7 @@ func (n *nemesis) heal(ctx context.Context) error {
 	clear(n.paused)
 	for i := range n.c.Len() {
 		n.c.SlowDisk(i, 0)
+		n.c.StallDisk(i, 0)
 	}
 	n.c.Heal()
 	for _, i := range n.r.members() { // a member that was paused for too long has stopped by itself

@@ -98,3 +98,16 @@ func (c *cooldown) begin(now time.Time, shortest, longest time.Duration) {
 	}
 	c.began = now
 }
+
+// CanReplace reports whether the other voters could form a quorum with disks that
+// are much faster than a stalled leader's. It takes the write latencies of the
+// leader, and of the voters that answer and are not stalled.
+func CanReplace(own time.Duration, others map[string]time.Duration, voters int) bool {
+	good := 0
+	for _, took := range others {
+		if took < max(time.Second, own/slowFactor) {
+			good++
+		}
+	}
+	return good > voters/2
+}

@@ -71,6 +71,12 @@ func (g *localCommands) serveCommand() *cobra.Command {
 		"ZooKeeper's tickTime, on which the bounds of session timeouts depend")
 	flags.DurationVar(&f.MinTimeout, "min-session-timeout", 0, "shortest session timeout (default 2 ticks)")
 	flags.DurationVar(&f.MaxTimeout, "max-session-timeout", 0, "longest session timeout (default 20 ticks)")
+	flags.DurationVar(&f.Heartbeat, "heartbeat", time.Second,
+		"how long the leader may be silent before the voters replace it; at least 500ms")
+	flags.DurationVar(&f.Election, "election-timeout", 0,
+		"how long a candidate waits for votes; at least --heartbeat (default 1s, or --heartbeat if that is longer)")
+	flags.DurationVar(&f.DiskTimeout, "disk-timeout", 2*time.Minute,
+		"how long a call of the disk may hang before the member stops; at least 1s")
 	flags.StringVar(&f.SuperDigest, "super-digest", "",
 		"`user:base64hash` of the super user, who may do everything; see zkctl digest")
 	flags.BoolVar(&f.EnforceQuota, "enforce-quota", false, "refuse writes that go over a hard quota")

@@ -32,6 +32,7 @@ type Config struct {
 	Observer                            bool
 	Voters                              int
 	Tick                                time.Duration
+	Heartbeat, Election, DiskTimeout    time.Duration
 	MinTimeout                          time.Duration
 	MaxTimeout                          time.Duration
 	SuperDigest                         string
@@ -144,6 +145,18 @@ func (f *Config) checkValues(given func(string) bool) error {
 	} {
 		if *d < 0 || *d == 0 && given(name) || *d > 0 && *d < time.Millisecond {
 			return exit.Usagef("--%s %v: it must be at least a millisecond", name, *d)
+		}
+	}
+	for _, t := range []struct {
+		name         string
+		value, least time.Duration
+	}{
+		{"heartbeat", f.Heartbeat, 500 * time.Millisecond},
+		{"election-timeout", f.Election, f.Heartbeat},
+		{"disk-timeout", f.DiskTimeout, time.Second},
+	} {
+		if given(t.name) && t.value < t.least {
+			return exit.Usagef("--%s %v: it must be at least %v", t.name, t.value, t.least)
 		}
 	}
 	if f.MinTimeout == 0 {

@@ -55,6 +55,7 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 	cfg.MinTimeout, cfg.MaxTimeout = f.MinTimeout, f.MaxTimeout
 	cfg.SessionTimeout = min(max(10*time.Second, f.MinTimeout), f.MaxTimeout)
 	cfg.Voters = f.Voters
+	cfg.Heartbeat, cfg.Election, cfg.DiskTimeout = f.Heartbeat, f.Election, f.DiskTimeout
 	f.Limits.limitMember(&cfg)
 	cfg.SuperDigest, cfg.EnforceQuota, cfg.ReapInterval = f.SuperDigest, f.EnforceQuota, f.ReapInterval
 	if s.member, err = zk.Open(ctx, cfg); err != nil {

@@ -1,0 +1,230 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// A leader whose links are cut or slow asks the other voters about theirs, and
+// hands over to one that is better placed (D62). A voter of an earlier release does
+// not know the question, and is not chosen.
+
+const (
+	// reachTimeout bounds a kindReach call, in which the voter probes twice.
+	reachTimeout = 4 * time.Second
+
+	// maxAskPause is how long the leader waits at most before it asks again about
+	// the same trouble. Usually the members that it misses are simply down.
+	maxAskPause = 30 * time.Second
+
+	// maxLostAsked is how many of those it asks about, the latest first.
+	maxLostAsked = 8
+
+	// takeOverWithin is how soon after such a question a new leadership counts as
+	// its result.
+	takeOverWithin = 10 * time.Second
+)
+
+// watchLinks looks for members that only the leader cannot reach, until the
+// leadership ends. The polls are too slow for that: a lease may have 5 s left.
+func (p *pilot) watchLinks(l *leadership) {
+	var asked []string
+	var next time.Time
+	pause := pollEvery
+	for wait.Sleep(l.ctx, p.node.cfg.Heartbeat/2) {
+		lost := p.lostMembers(l)
+		if len(without(lost, asked)) > 0 {
+			next, pause = time.Time{}, pollEvery
+		}
+		asked = lost
+		if len(lost) > 0 && time.Now().After(next) {
+			p.leaveCutLinks(l, lost)
+			next = time.Now().Add(pause)
+			pause = min(2*pause, maxAskPause)
+		}
+	}
+}
+
+// lostMembers returns those that have accepted no heartbeat for long, the latest
+// first. A member that is catching up may only have a full link.
+func (p *pilot) lostMembers(l *leadership) []string {
+	limit, heard := 2*p.node.cfg.Heartbeat, p.peers.net.Heard
+	if time.Since(l.began) < limit {
+		return nil
+	}
+	lost := slices.DeleteFunc(slices.Clone(p.peers.others()), func(id string) bool {
+		if time.Since(heard(id)) < limit {
+			return true
+		}
+		_, lags := p.node.laggards.get(id)
+		return lags || p.health.departed.has(id)
+	})
+	slices.SortFunc(lost, func(a, b string) int { return heard(b).Compare(heard(a)) })
+	return lost
+}
+
+// leaveCutLinks transfers leadership to a voter that reaches more members.
+func (p *pilot) leaveCutLinks(l *leadership, lost []string) {
+	suspects := lost[:min(len(lost), maxLostAsked)]
+	reached := p.askVoters(l, without(p.transfers.candidates(), lost), suspects)
+	maps.DeleteFunc(reached, func(_ string, t autopilot.Trips) bool { return len(t) == 0 })
+	var elsewhere []string
+	for _, trips := range reached {
+		elsewhere = slices.AppendSeq(elsewhere, maps.Keys(trips))
+	}
+	// The leader tries last, because a partition may just have ended.
+	_, failures := p.health.probeAll(l.ctx, union(elsewhere))
+	cut := slices.DeleteFunc(p.lostMembers(l), func(id string) bool { return failures[id] == nil })
+	if l.ctx.Err() != nil {
+		return
+	}
+	p.health.noteCut(suspects, cut)
+	if len(cut) == 0 {
+		return
+	}
+	own := autopilot.Trips{}
+	for _, id := range without(p.peers.others(), lost) {
+		own[id] = 0
+	}
+	// Both sides leave out the members that no voter is known to reach.
+	members := append(slices.Concat(slices.Collect(maps.Keys(own)), cut), p.node.cfg.ID)
+	p.transferForLinks(l, "cut link: transferring leadership to a voter that reaches more members",
+		slices.Collect(maps.Keys(reached)), members, func(t autopilot.Trips, voters []string) bool {
+			return t.ReachesMore(own, voters)
+		}, "unreached", cut)
+}
+
+// leaveSlowLinks transfers leadership to a voter that is much closer to a quorum.
+// It reports whether it has looked for one.
+func (p *pilot) leaveSlowLinks(l *leadership, own autopilot.Trips) (looked bool) {
+	if !own.FarFromQuorum(p.node.voters()) {
+		return false
+	}
+	trip, _ := own.ToQuorum(p.node.voters())
+	members := append(slices.Collect(maps.Keys(own)), p.node.cfg.ID)
+	p.transferForLinks(l, "slow link: transferring leadership to a voter that is closer to the others",
+		p.transfers.candidates(), members, func(t autopilot.Trips, voters []string) bool {
+			return t.MuchCloser(own, voters)
+		}, "round trip", trip)
+	return true
+}
+
+// transferForLinks asks candidates for their round trips to members, and hands over
+// to the first for which better is true. It logs why.
+func (p *pilot) transferForLinks(
+	l *leadership, why string, candidates, members []string,
+	better func(t autopilot.Trips, voters []string) bool, attrs ...any,
+) {
+	n := p.node
+	p.mu.Lock()
+	allowed := p.linkTransfers.Allowed(time.Now())
+	p.mu.Unlock()
+	if !allowed {
+		return
+	}
+	trips := p.askVoters(l, candidates, members)
+	for _, id := range p.transfers.candidates() {
+		t, answered := trips[id]
+		if !answered || !better(t, n.voters()) {
+			continue
+		}
+		if stats, err := p.transfers.checkReady(l.ctx, id, 0); err != nil || !stats.idle() {
+			continue
+		}
+		n.log.Warn(why, append(attrs, "to", id)...)
+		err := p.transfers.transfer(l.ctx, l, id)
+		if err != nil && l.ctx.Err() == nil {
+			n.log.Warn("leadership transfer failed", "to", id, "err", err)
+			return
+		}
+		p.noteLinkTransfer()
+		return
+	}
+}
+
+func (p *pilot) noteLinkTransfer() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.linkTransfers.Happened(time.Now())
+}
+
+// noteLeadership has a new leader wait as its predecessor does, if that one has
+// handed over because of its links.
+func (p *pilot) noteLeadership() {
+	if at := p.weighed.Swap(nil); at != nil && time.Since(*at) < takeOverWithin {
+		p.noteLinkTransfer()
+	}
+}
+
+// missesMembers reports whether a voter is known to reach fewer members than the
+// leader has in a poll.
+func (p *pilot) missesMembers(l *leadership, id string, own autopilot.Trips) bool {
+	members := append(slices.Collect(maps.Keys(own)), p.node.cfg.ID)
+	trips, answered := p.askVoters(l, []string{id}, members)[id]
+	return answered && !trips.ReachesAsMany(own, p.node.voters())
+}
+
+// askVoters returns the round trips from each voter that answers to members.
+func (p *pilot) askVoters(l *leadership, voters, members []string) map[string]autopilot.Trips {
+	ctx, cancel := context.WithTimeout(l.ctx, reachTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	answers := map[string]autopilot.Trips{}
+	for _, id := range voters {
+		all.Go(func() {
+			r, err := p.peers.call(ctx, id, kindReach, state.AppendIDs(nil, members))
+			trips := autopilot.Trips{}
+			for range r.Count(2) {
+				member := r.String()
+				trips[member] = time.Duration(r.Varint())
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if err == nil && r.Err() == nil {
+				answers[id] = trips
+			}
+		})
+	}
+	all.Wait()
+	return answers
+}
+
+// handleReach is a voter's side of askVoters.
+func (p *pilot) handleReach(ctx context.Context, fromLeader bool, r *codec.Reader) []byte {
+	asked := state.ReadIDs(r)
+	switch {
+	case r.Err() != nil:
+		return response(state.ErrMarshalling, nil)
+	case !fromLeader:
+		return response(state.ErrUnavailable, nil)
+	}
+	if slices.Contains(asked, p.node.cfg.ID) { // the leader compares, and may hand over
+		now := time.Now()
+		p.weighed.Store(&now)
+	}
+	members := slices.DeleteFunc(slices.Clone(p.peers.others()), func(id string) bool {
+		return !slices.Contains(asked, id)
+	})
+	first, _ := p.health.probeAll(ctx, members)
+	again, _ := p.health.probeAll(ctx, slices.Collect(maps.Keys(first))) // the first may have dialed
+	body := codec.AppendUvarint(nil, uint64(len(first)))
+	for id, stats := range first {
+		trip := stats.roundTrip
+		if second, ok := again[id]; ok {
+			trip = min(trip, second.roundTrip)
+		}
+		body = codec.AppendVarint(codec.AppendString(body, id), int64(trip))
+	}
+	return response(nil, body)
+}

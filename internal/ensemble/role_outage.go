@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// outage is what a member without a leader has found out. follow alone sets next.
+type outage struct {
+	next   time.Time                  // when it may poll the voters again
+	voters atomic.Pointer[votersPoll] // nil before the first poll
+	advice atomic.Pointer[string]     // nil if there is none
+}
+
+// votersPoll is the result of one poll of the voters.
+type votersPoll struct {
+	answered int    // this member too, if it votes
+	leader   string // whom one of them follows; "" if none does
+}
+
+// endOutage forgets what was found out, because a leader is known.
+func (t *RoleTracker) endOutage() {
+	t.outage.voters.Store(nil)
+	t.outage.advice.Store(nil)
+	t.outage.next = time.Time{}
+}
+
+// explainOutage finds out why a member of an ensemble has had no leader for so
+// long, and logs it.
+func (t *RoleTracker) explainOutage(length time.Duration) {
+	n := t.node
+	if n.lastIndex() == 0 {
+		return
+	}
+	t.pollInOutage(length)
+	if length < warnAfter {
+		return
+	}
+	voters := n.voters()
+	attrs := []any{"voters", voters, "unreached", t.peers.net.Unreached()}
+	if slow := t.health.slowMembers(); len(slow) > 0 {
+		attrs = append(attrs, "slow", describeSlow(slow))
+	}
+	text := diagnoseQuorum(voters, t.peers.replacedAmong(voters), t.outage.voters.Load(), length)
+	if n.superseded() {
+		text = supersededEnsemble
+	} else if n.awaitsRecovery() {
+		text = interruptedRecovery
+	}
+	t.outage.advice.Store(&text)
+	if text != "" {
+		attrs = append(attrs, "advice", text)
+	}
+	if more, ok := t.warnedOutage.Allow(); ok {
+		n.log.Warn("no leader is known, so calls wait: "+
+			"a majority of the voters must be running and able to reach each other", append(attrs, "more", more)...)
+	}
+}
+
+// pollInOutage polls the voters if that is due. In a large fleet the observers
+// seldom do, because their dials could keep the voters from their election.
+func (t *RoleTracker) pollInOutage(length time.Duration) {
+	first, every := pollEvery, pollEvery
+	if t.peers.inCrowd() {
+		first, every = quorumLostAfter, maxAskPause
+	}
+	if length >= first && !time.Now().Before(t.outage.next) {
+		t.outage.next = time.Now().Add(every)
+		t.node.life.run(t.pollVoters)
+	}
+}
+
+func (t *RoleTracker) pollVoters() {
+	n, voters := t.node, t.node.voters()
+	others := without(voters, []string{n.cfg.ID})
+	answers, failures := t.health.probeAll(n.life.ctx, others)
+	poll := votersPoll{answered: len(voters) - len(others)}
+	var slow []Slow
+	for _, id := range without(slices.Sorted(maps.Keys(answers)), t.peers.replacedAmong(others)) {
+		stats := answers[id]
+		poll.answered++
+		slow = append(slow, stats.findings(id)...)
+		if failures[stats.leader] != nil {
+			poll.leader = stats.leader
+			slow = append(slow, cutLink(n.cfg.ID, stats.leader))
+		}
+	}
+	if n.leader() == "" {
+		t.outage.voters.Store(&poll)
+		t.health.reportSlow(slow)
+	}
+}
+
+// diagnoseQuorum says what to do about an outage, or is "". A recovery may lose
+// writes, so it names that only if a poll has shown that no quorum answers.
+func diagnoseQuorum(voters, replaced []string, poll *votersPoll, length time.Duration) string {
+	const wayOut = "form a new quorum from the survivors, with RecoverQuorum (zkctl recover-quorum, or the console)"
+	switch {
+	case len(replaced) > (len(voters)-1)/2:
+		return fmt.Sprintf("quorum lost: of the voters %q, %q run with a new data directory and cannot vote; "+
+			"start them with their old directories, or %s", voters, replaced, wayOut)
+	case poll == nil:
+	case poll.leader != "":
+		return fmt.Sprintf("other voters follow %q, which this member cannot reach: check that link", poll.leader)
+	case poll.answered > len(voters)/2:
+		return "a quorum of the voters answers, so nothing is lost: check their disks and links"
+	case length >= quorumLostAfter:
+		return fmt.Sprintf("a quorum needs %d of the voters %q; if too many are permanently lost, %s",
+			len(voters)/2+1, voters, wayOut)
+	}
+	return ""
+}

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/wait"
+)
+
+// A voter flushes its log, and stores a term and a vote, before it responds. A
+// candidate waits for that as long as the voter's disk is working on it (D60).
+
+// writesPerVote is how many writes a vote may take, with one to spare.
+const writesPerVote = 4
+
+// RequestPreVote holds the election timer once the pre-vote may succeed. Raft sets
+// that timer before it stores its own term and vote, and looks at it only afterwards.
+func (t *transport) RequestPreVote(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
+	if t.node.store.Stalled() {
+		return raftnet.ErrStalled
+	}
+	err := t.RaftTransport.RequestPreVote(id, addr, args, resp)
+	if err == nil && resp.Granted {
+		release := t.node.timer.hold()
+		release()
+	}
+	return err
+}
+
+// RequestVote asks again for as long as the voter is worth waiting for. A voter
+// that has stored its vote meanwhile grants the repeated request too.
+func (t *transport) RequestVote(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
+	ctx, cancel := context.WithCancel(t.node.life.ctx)
+	defer cancel()
+	var awaited atomic.Bool
+	t.node.life.Spawn(func() { t.awaitSlowVoter(ctx, string(id), args.Term, &awaited) })
+	for {
+		err := t.RaftTransport.RequestVote(id, addr, args, resp)
+		if err == nil {
+			t.ballots.add(args.Term)
+		}
+		if err == nil || !awaited.Load() || !wait.Sleep(ctx, retryEvery) {
+			return err
+		}
+	}
+}
+
+// awaitSlowVoter holds the election timer while a voter's disk is slow, and sets
+// awaited meanwhile. It returns when ctx is canceled or the campaign is over.
+func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64, awaited *atomic.Bool) {
+	n, began := t.node, time.Now()
+	release := func() {}
+	defer func() { release() }()
+	defer awaited.Store(false)
+	for wait.Sleep(ctx, n.cfg.Election/4) && n.campaigning() && n.store.Term() == term {
+		stats, err := t.health.probe(n.life.ctx, id) // a canceled call costs its stream
+		// If a quorum has responded, the vote is split, and another election can
+		// do without this voter. Then it gets only as long as this member's disk
+		// would need.
+		needed := 1+t.ballots.count(term) <= len(n.voters())/2
+		inTime := time.Since(began) < writesPerVote*t.health.writeTime()
+		awaited.Store(err == nil && stats.write >= slowWrite && (needed || inTime))
+		releaseLast := release
+		release = func() {}
+		if awaited.Load() {
+			release = n.timer.hold()
+		}
+		releaseLast()
+	}
+}
+
+// ballots counts the voters that have responded in this member's newest election,
+// with or without a vote. The zero value is ready to use.
+type ballots struct {
+	mu   sync.Mutex // guards the fields below
+	term uint64
+	cast int
+}
+
+func (b *ballots) add(term uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if term > b.term {
+		b.term, b.cast = term, 0
+	}
+	if term == b.term {
+		b.cast++
+	}
+}
+
+func (b *ballots) count(term uint64) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if term != b.term {
+		return 0
+	}
+	return b.cast
+}

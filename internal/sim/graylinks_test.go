@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/zktest"
+)
+
+// The session of a member cannot move, so leadership does (P23).
+func TestLeaderLeavesCutLink(t *testing.T) {
+	both := func(g *grayRun, i int) { g.CutLink(g.leader, i) }
+	for name, row := range map[string]struct {
+		shape grayShape
+		cut   func(g *grayRun, i int)
+	}{
+		"a follower":      {grayShape{}, both},
+		"five voters":     {grayShape{voters: 5}, both},
+		"an observer":     {grayShape{observers: testsize.Pick(2, 47), every: time.Second}, both},
+		"it cannot hear":  {grayShape{}, func(g *grayRun, i int) { g.Network().Cut(zktest.Name(g.leader), zktest.Name(i)) }},
+		"it is not heard": {grayShape{}, func(g *grayRun, i int) { g.Network().Cut(zktest.Name(i), zktest.Name(g.leader)) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, row.shape, func(g *grayRun) {
+				cut := g.follower
+				if row.shape.observers > 0 {
+					cut = g.Len() - 1
+				}
+				row.cut(g, cut)
+				g.wantWrites(5*time.Second+row.shape.every, cut)
+				g.wantLocks(g.all()...)
+				g.wantNamed(g.other, cut, "link")
+				if terms := g.terms(cut); terms != 1 {
+					g.t.Errorf("%d elections, want 1", terms)
+				}
+				g.Heal()
+				sleep(g.ctx, 8*time.Second)
+				if slow := g.Member(cut).SlowMembers(); slow != nil {
+					g.t.Errorf("the link works again, and %v is still reported", slow)
+				}
+			})
+		})
+	}
+}
+
+// No voter reaches more members than the leader does.
+func TestLeaderStaysIfNoVoterIsBetter(t *testing.T) {
+	for name, fault := range map[string]func(g *grayRun){
+		"a follower is down":     func(g *grayRun) { g.must(g.Crash(g.follower)) },
+		"a follower is isolated": func(g *grayRun) { g.Isolate(g.follower) },
+		"each voter misses one": func(g *grayRun) {
+			g.CutLink(g.leader, 3)
+			g.CutLink(g.follower, 4)
+			g.CutLink(g.other, 4)
+		},
+		"all links are slow": func(g *grayRun) { g.Network().Latency(150*time.Millisecond, 150*time.Millisecond) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, grayShape{observers: 2, every: time.Second}, func(g *grayRun) {
+				fault(g)
+				sleep(g.ctx, 15*time.Second)
+				if terms := g.terms(g.other); terms != 0 {
+					g.t.Errorf("%d elections, want none", terms)
+				}
+			})
+		})
+	}
+}
+
+func TestFlappingLinkDoesNotPassLeadershipRound(t *testing.T) {
+	for name, row := range map[string]struct {
+		fault func(g *grayRun)
+		most  uint64 // elections in 100 s
+	}{
+		"one link":     {func(g *grayRun) { g.CutLink(g.leader, g.follower) }, 1},
+		"a whole host": {func(g *grayRun) { g.Isolate(g.follower) }, 0},
+		"the link to whoever leads": {func(g *grayRun) {
+			if l := g.leads(); l != g.follower {
+				g.CutLink(l, g.follower)
+			}
+		}, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, grayShape{every: 2 * time.Second}, func(g *grayRun) {
+				stop := g.flap(5*time.Second, 1300*time.Millisecond, func() { row.fault(g) }, g.Heal)
+				sleep(g.ctx, testsize.Pick(30*time.Second, 100*time.Second))
+				stop()
+				if terms := g.terms(g.other); terms > row.most {
+					g.t.Errorf("%d elections, want at most %d", terms, row.most)
+				}
+			})
+		})
+	}
+}
+
+func TestLeaderLeavesSlowLinks(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.links(g.leader, func(a, b string) { g.Network().Slow(a, b, 200*time.Millisecond) })
+		sleep(g.ctx, 22*time.Second)
+		if median, _ := g.watch(3*time.Second, g.follower, g.other); median == 0 || median > 10*time.Millisecond {
+			g.t.Errorf("a write takes %v, want under 10 ms", median)
+		}
+		g.wantNamed(g.follower, g.leader, "link")
+		g.wantLocks(g.all()...)
+	})
+}
+
+func TestSlowFollowerLinkIsNamed(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.links(g.follower, func(a, b string) { g.Network().Slow(a, b, 200*time.Millisecond) })
+		sleep(g.ctx, 16*time.Second)
+		g.wantNamed(g.other, g.follower, "link")
+		if slow, terms := g.Member(g.other).SlowMembers(), g.terms(g.other); len(slow) != 1 || terms != 0 {
+			g.t.Errorf("%v is reported after %d elections, want only the follower and none", slow, terms)
+		}
+	})
+}
+
+// The leader keeps the log that follows the snapshot (D31).
+func TestFollowerCatchesUpOverNarrowLink(t *testing.T) {
+	shape := grayShape{every: time.Minute, configure: func(_ int, cfg *zk.Config) { cfg.SnapshotBytes = 256 << 10 }}
+	runGray(t, shape, func(g *grayRun) {
+		s, err := g.Member(g.leader).Session(g.ctx)
+		g.must(err)
+		g.must(g.Crash(g.follower))
+		for n := range 10 {
+			_, err := s.Create(g.ctx, fmt.Sprint("/big", n), make([]byte, 100<<10), zk.Persistent)
+			g.must(err)
+		}
+		write := func() { s.Set(g.ctx, "/", make([]byte, 2<<10), -1) }
+		defer g.flap(40*time.Millisecond, 0, write, func() {})()
+		sleep(g.ctx, 10*time.Second)
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 72<<10)
+		g.must(g.Restart(g.ctx, g.follower))
+		sleep(g.ctx, 12*time.Second)
+		g.wantNamed(g.other, g.follower, "link")
+		for began := time.Now(); g.Member(g.follower).Health(g.ctx).Ready != nil; sleep(g.ctx, time.Second) {
+			if time.Since(began) > 2*time.Minute {
+				g.t.Fatalf("the follower is not ready after %d snapshots", g.Member(g.leader).Stats().SnapshotsSent)
+			}
+		}
+		sleep(g.ctx, 20*time.Second)
+		if st := g.Member(g.leader).Stats(); st.SnapshotsSent != 1 || st.LogBytes > 1<<20 {
+			g.t.Errorf("%d snapshots were sent, and the log keeps %d bytes, want one and at most 1 MiB", st.SnapshotsSent, st.LogBytes)
+		}
+	})
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // parentACL takes the place of a list in a Session of WithParentACL.
@@ -64,7 +65,7 @@ func (s *Session) inheritedACL(ctx context.Context, dir string, opt []ReadOption
 	whole := &Session{lease: s.lease, member: s.member}
 	acl, _, err := whole.GetACL(ctx, dir, opt...)
 	for errors.Is(err, ErrNoNode) && dir != "/" {
-		dir = state.ParentPath(dir)
+		dir = zkpath.Parent(dir)
 		acl, _, err = whole.GetACL(ctx, dir)
 	}
 	switch {

@@ -10,6 +10,7 @@ import (
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Znode is a znode as a read or a write has left it.
@@ -101,7 +102,7 @@ func ValidPath(path string) error {
 
 // Sequence returns the number at the end of a sequential znode's name. It is
 // false if the name does not end in at least ten digits.
-func Sequence(path string) (seq int64, ok bool) { return state.Sequence(path) }
+func Sequence(path string) (seq int64, ok bool) { return zkpath.Sequence(path) }
 
 // Create creates a znode and returns it. Its path includes the sequence number,
 // if you asked for one. Data is copied, and nil is stored as null. The ACL is
@@ -338,7 +339,7 @@ func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt .
 			if p.Room() > 0 {
 				return
 			}
-			after, opt, buf = state.BaseName(nodes[len(nodes)-1].Path), nil, p.NextBuffer(state.Chunk)
+			after, opt, buf = zkpath.Base(nodes[len(nodes)-1].Path), nil, p.NextBuffer(state.Chunk)
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // seen is a copy of the tree: what a View, or the model, has at each path.
@@ -37,7 +38,7 @@ func picture(t *testing.T, v *View) seen {
 			t.Error(err)
 			return nil
 		}
-		if z.Path <= last && !state.Within(state.ParentPath(last), z.Path) {
+		if z.Path <= last && !zkpath.Within(z.Path, zkpath.Parent(last)) {
 			t.Errorf("%s after %s", z.Path, last)
 		}
 		last = z.Path
@@ -124,9 +125,9 @@ func TestViewsMatchTheModelAtTheirZxid(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	l := s.Listener()
 	grow := func(path string) { // the parent's count follows
-		p := model[state.ParentPath(path)]
+		p := model[zkpath.Parent(path)]
 		p.Stat.NumChildren++
-		model[state.ParentPath(path)] = p
+		model[zkpath.Parent(path)] = p
 	}
 	for i := range rounds {
 		var ops []Op
@@ -142,7 +143,7 @@ func TestViewsMatchTheModelAtTheirZxid(t *testing.T) {
 				if err := s.DeleteTree(ctx, dir); err != nil {
 					t.Fatal(err)
 				}
-				maps.DeleteFunc(model, func(p string, _ Znode) bool { return state.Within(dir, p) })
+				maps.DeleteFunc(model, func(p string, _ Znode) bool { return zkpath.Within(p, dir) })
 				p := model["/d"]
 				p.Stat.NumChildren--
 				model["/d"] = p

@@ -7,13 +7,13 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
 )
 
@@ -84,9 +84,8 @@ func (f *finder) search(
 			dirs[p.path] = true
 		}
 	}
-	below := strings.TrimSuffix(root, "/") + "/"
 	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
-		if dir != root && !strings.HasPrefix(dir, below) {
+		if !zkpath.Within(dir, root) {
 			continue
 		}
 		kind, err := f.classify(dir)
@@ -115,12 +114,12 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[str
 			if left--; left < 0 {
 				return dirs, false
 			}
-			part, dir := recipes.PartOf(nameOf(p)), path.Dir(p)
-			if part == recipes.PartNone && nameOf(dir) != "waiting" {
+			part, dir := recipes.PartOf(zkpath.Base(p)), zkpath.Parent(p)
+			if part == recipes.PartNone && zkpath.Base(dir) != "waiting" {
 				continue
 			}
-			if internalDirs[nameOf(dir)] != "" {
-				dirs[path.Dir(dir)] = true
+			if internalDirs[zkpath.Base(dir)] != "" {
+				dirs[zkpath.Parent(dir)] = true
 			}
 			if part == recipes.PartItem {
 				dirs[strings.TrimSuffix(dir, "-locks")] = true
@@ -143,11 +142,11 @@ var internalDirs = map[string]string{
 
 // isInternal reports whether a directory is a part of its parent's recipe.
 func (f *finder) isInternal(dir string) bool {
-	owner := internalDirs[nameOf(dir)]
+	owner := internalDirs[zkpath.Base(dir)]
 	if owner == "" {
 		return false
 	}
-	kind, _ := f.classify(path.Dir(dir))
+	kind, _ := f.classify(zkpath.Parent(dir))
 	return kind == owner
 }
 
@@ -187,7 +186,7 @@ func (f *finder) scan(root string) (scanResult, error) {
 				break
 			}
 			f.visited++
-			if z, err := f.v.Get(join(dir, name)); err == nil && z.Stat.NumChildren > 0 {
+			if z, err := f.v.Get(zkpath.Join(dir, name)); err == nil && z.Stat.NumChildren > 0 {
 				left = append(left, z.Path)
 			}
 		}
@@ -223,12 +222,12 @@ func (f *finder) classify(dir string) (string, error) {
 		kind = kindTimedLease
 	case parts[recipes.PartItem] != "":
 		// Claims have the names of their entries, but are ephemeral.
-		if z, err := f.v.Get(join(dir, parts[recipes.PartItem])); err != nil || z.Stat.EphemeralOwner == 0 {
+		if z, err := f.v.Get(zkpath.Join(dir, parts[recipes.PartItem])); err != nil || z.Stat.EphemeralOwner == 0 {
 			kind = kindQueue
 		}
 	case f.isQueue(dir, names):
 		kind = kindQueue
-	case names["leases"] && f.hasPart(join(dir, "leases"), recipes.PartUnit):
+	case names["leases"] && f.hasPart(zkpath.Join(dir, "leases"), recipes.PartUnit):
 		kind = kindSemaphore
 	case names["cron-status"]:
 		kind = kindSchedule
@@ -241,14 +240,16 @@ func (f *finder) classify(dir string) (string, error) {
 // layout. One without jobs may have only its controls, its idle workers, or the
 // outcomes that it keeps.
 func (f *finder) isQueue(dir string, names map[string]bool) bool {
-	isWaiter := func(z zk.Znode) bool { return z.Stat.EphemeralOwner != 0 && strings.HasPrefix(nameOf(z.Path), "w-") }
+	isWaiter := func(z zk.Znode) bool {
+		return z.Stat.EphemeralOwner != 0 && strings.HasPrefix(zkpath.Base(z.Path), "w-")
+	}
 	isOutcome := func(z zk.Znode) bool {
-		return strings.HasPrefix(z.Data, `{"status":`) && strings.HasPrefix(nameOf(z.Path), "id-")
+		return strings.HasPrefix(z.Data, `{"status":`) && strings.HasPrefix(zkpath.Base(z.Path), "id-")
 	}
 	return names["claim-limit"] ||
-		names["entries"] && (names["taken"] || f.hasPart(join(dir, "entries"), recipes.PartItem)) ||
-		names["waiting"] && isWaiter(f.firstChild(join(dir, "waiting"))) ||
-		names["outcomes"] && isOutcome(f.firstChild(join(dir, "outcomes")))
+		names["entries"] && (names["taken"] || f.hasPart(zkpath.Join(dir, "entries"), recipes.PartItem)) ||
+		names["waiting"] && isWaiter(f.firstChild(zkpath.Join(dir, "waiting"))) ||
+		names["outcomes"] && isOutcome(f.firstChild(zkpath.Join(dir, "outcomes")))
 }
 
 // firstChild returns the first child of a directory; the zero value if there is
@@ -256,7 +257,7 @@ func (f *finder) isQueue(dir string, names map[string]bool) bool {
 func (f *finder) firstChild(dir string) (z zk.Znode) {
 	for name, err := range f.v.Children(dir) {
 		if err == nil {
-			z, _ = f.v.Get(join(dir, name))
+			z, _ = f.v.Get(zkpath.Join(dir, name))
 		}
 		break
 	}

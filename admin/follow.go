@@ -5,10 +5,10 @@ package admin
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // eventJSON is an event of a stream or a long poll.
@@ -44,7 +44,7 @@ type follower struct {
 // open starts after a cursor, or now if that is 0. If it cannot resume, it
 // starts now and reports that changes were missed.
 func (f *follower) open(ctx context.Context, after zk.Zxid) (missed bool, err error) {
-	if !strings.HasPrefix(f.path+"/", reservedPath+"/") {
+	if !zkpath.Within(f.path, reservedPath) {
 		missed, err = f.openFeed(ctx, after)
 		if err == nil && f.path == "/" && f.kind == zk.WatchSubtree {
 			f.watch, err = f.s.Watch(ctx, reservedPath, f.kind)

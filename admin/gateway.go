@@ -16,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // The REST gateway of ZooKeeper's contrib folder, specification 2, so that its
@@ -265,12 +266,12 @@ func gatewayCreate(c *call) error {
 			return badRequest("an ephemeral znode needs the parameter session")
 		}
 	}
-	create := zk.OpCreate(join(o.path, q.Get("name")), o.data, mode)
+	create := zk.OpCreate(zkpath.Join(o.path, q.Get("name")), o.data, mode)
 	made, err := c.conditions.applyIf(c.r.Context(), o.s, o.path, subjectOther, func(int32) zk.Op { return create })
 	if err != nil {
 		return err
 	}
-	c.w.Header().Set("Location", selfURL(c.r)+"/"+url.PathEscape(nameOf(made.Path)))
+	c.w.Header().Set("Location", selfURL(c.r)+"/"+url.PathEscape(zkpath.Base(made.Path)))
 	if c.accepts("application/octet-stream") {
 		c.w.Header().Set("Content-Type", "application/octet-stream")
 		c.w.WriteHeader(http.StatusCreated)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/jobjson"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -72,7 +73,7 @@ func TestQueueOverHTTP(t *testing.T) {
 		ask(h, "POST", "/api/v1/redrive/dead", one).wants(t, 404, "NoNode")
 		m, err := mail.Receive(ctx)
 		must(t, err)
-		ask(h, "DELETE", "/api/v1/queues/mail?job="+nameOf(m.Path()), "").wants(t, 409, "Claimed")
+		ask(h, "DELETE", "/api/v1/queues/mail?job="+zkpath.Base(m.Path()), "").wants(t, 409, "Claimed")
 		ask(h, "DELETE", "/api/v1/queues/dead?job="+url.QueryEscape(bad.Name), "").wants(t, 204, "")
 
 		ask(h, "POST", "/api/v1/queues/dead", `"no source"`).wants(t, 201, "")

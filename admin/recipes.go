@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
 )
 
@@ -235,7 +236,7 @@ func (f *finder) readContender(path string) (p contender, ok bool) {
 	return contender{
 		Path: path, Session: z.Stat.EphemeralOwner.String(), Name: info.Name, Member: info.Member, Data: data,
 		Since:     z.Stat.Ctime.UTC(),
-		tokenJSON: showToken(zk.Token(z.Stat.Czxid)), Writes: recipes.PartOf(nameOf(path)) == recipes.PartWriter,
+		tokenJSON: showToken(zk.Token(z.Stat.Czxid)), Writes: recipes.PartOf(zkpath.Base(path)) == recipes.PartWriter,
 	}, true
 }
 
@@ -252,7 +253,7 @@ func (f *finder) readWaitQueue(r *recipe) error {
 	holding := min(max(shared, 1), len(names))
 	r.Line = len(names) - holding
 	for i, name := range names {
-		p, ok := f.readContender(join(r.Path, name))
+		p, ok := f.readContender(zkpath.Join(r.Path, name))
 		switch {
 		case !ok: // the caller may not read it
 		case i < holding && len(r.Holders) < maxShown:
@@ -272,9 +273,9 @@ func (f *finder) readSemaphore(r *recipe) {
 		r.Limit, _ = strconv.Atoi(z.Data)
 	}
 	for _, dir := range [...]string{"leases", "locks"} {
-		names, _ := f.contenders(join(r.Path, dir))
+		names, _ := f.contenders(zkpath.Join(r.Path, dir))
 		for _, name := range names[:min(len(names), maxShown)] {
-			if p, ok := f.readContender(join(join(r.Path, dir), name)); ok && dir == "leases" {
+			if p, ok := f.readContender(zkpath.Join(zkpath.Join(r.Path, dir), name)); ok && dir == "leases" {
 				r.Holders = append(r.Holders, p)
 			} else if ok {
 				r.Waiting = append(r.Waiting, p)
@@ -298,7 +299,7 @@ func (f *finder) readQueue(ctx context.Context, r *recipe) {
 
 // readTimedLease reads the holder of a timed lease, in kazoo's format.
 func (f *finder) readTimedLease(r *recipe) {
-	p, ok := f.readContender(join(r.Path, "lease_holder"))
+	p, ok := f.readContender(zkpath.Join(r.Path, "lease_holder"))
 	if !ok {
 		return
 	}

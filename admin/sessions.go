@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // sessionJSON is a session as callers see it.
@@ -138,7 +139,7 @@ func canSee(c *call, s *zk.Session, path string) bool {
 		return true
 	}
 	for path != "/" {
-		path = path[:max(strings.LastIndexByte(path, '/'), 1)]
+		path = zkpath.Parent(path)
 		if err := s.Listener().Allowed(c.r.Context(), path, zk.PermRead); err != nil && zk.CodeOf(err) != zk.ErrNoNode {
 			return false
 		}

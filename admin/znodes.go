@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // statJSON is a Stat. Numbers that may have more digits than JavaScript's are
@@ -143,7 +144,7 @@ func getData(c *call, s *zk.Session, path, encoding string) error {
 	head := c.w.Header()
 	head.Set("Content-Type", "application/octet-stream")
 	head.Set("Content-Length", strconv.Itoa(len(data)))
-	head.Set("Content-Disposition", "attachment; filename*=UTF-8''"+url.PathEscape(nameOf(path)))
+	head.Set("Content-Disposition", "attachment; filename*=UTF-8''"+url.PathEscape(zkpath.Base(path)))
 	head.Set("Zk-Version", strconv.Itoa(int(st.Version)))
 	head.Set("Zk-Czxid", st.Czxid.String())
 	head.Set("Zk-Mzxid", st.Mzxid.String())
@@ -151,12 +152,6 @@ func getData(c *call, s *zk.Session, path, encoding string) error {
 	fmt.Fprint(c.w, data)
 	return nil
 }
-
-// nameOf is the last name of a path.
-func nameOf(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
-
-// join returns the path of a child.
-func join(dir, name string) string { return strings.TrimSuffix(dir, "/") + "/" + name }
 
 // maxPage bounds how many children one answer has.
 const maxPage = 10_000
@@ -221,7 +216,7 @@ func listChildren(c *call, s *zk.Session, path string) error {
 		err = s.View(c.r.Context(), func(v *zk.View) error {
 			for _, name := range answer.Children {
 				var stat *statJSON
-				if z, err := v.Get(join(path, name)); err == nil {
+				if z, err := v.Get(zkpath.Join(path, name)); err == nil {
 					stat = showStat(z.Stat)
 				}
 				answer.Stats = append(answer.Stats, stat)
@@ -396,7 +391,7 @@ func postZnode(c *call) error {
 		return err
 	}
 	c.w.Header().Set("ETag", dataValidator(done.Stat, string(data)).jsonETag(done.Stat))
-	c.w.Header().Set("Location", "./"+url.PathEscape(nameOf(done.Path)))
+	c.w.Header().Set("Location", "./"+url.PathEscape(zkpath.Base(done.Path)))
 	return c.writeJSON(http.StatusCreated, znodeJSON{Path: done.Path, Stat: showStat(done.Stat)})
 }
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Data can be read back as text, as base64 and raw, under any valid znode name.
@@ -24,7 +25,7 @@ func TestZnodesRoundTripInEveryEncoding(t *testing.T) {
 	} {
 		at := "/api/v1/znodes" + (&url.URL{Path: row.path}).EscapedPath()
 		made := ask(h, "POST", at+"?parents", row.data).wants(t, 201, "")
-		if to := made.Header.Get("Location"); to != "./"+url.PathEscape(nameOf(row.path)) {
+		if to := made.Header.Get("Location"); to != "./"+url.PathEscape(zkpath.Base(row.path)) {
 			t.Errorf("Location: %s", to)
 		}
 		ask(h, "POST", at, "again").wants(t, 409, "NodeExists")
@@ -113,7 +114,7 @@ func TestChildrenArePaged(t *testing.T) {
 	for i := range 1203 {
 		z, err := s.Create(ctx, "/d/n-", []byte("x"), zk.Sequential)
 		must(t, err)
-		want = append(want, nameOf(z.Path))
+		want = append(want, zkpath.Base(z.Path))
 		if i == 7 {
 			_, err = s.SetACL(ctx, z.Path, []zk.ACL{{Perm: zk.PermAll, Scheme: "sasl", ID: "alice"}}, zk.AnyVersion)
 			must(t, err)

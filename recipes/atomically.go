@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Atomically runs fn on a snapshot of the tree. It then applies all of fn's
@@ -85,7 +86,7 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 const atomicallyLockDir = "/atomically-lock"
 
 func conflictQueuePath(path string) string {
-	return join(atomicallyLockDir, strings.ReplaceAll(path, "/", ":"))
+	return zkpath.Join(atomicallyLockDir, strings.ReplaceAll(path, "/", ":"))
 }
 
 // awaitTurn waits for a turn if other writers are queued for a znode that the
@@ -198,7 +199,7 @@ func (tx *Tx) listChildren(op string, n *txNode) error {
 	n.names = nil
 	err := childrenOf(tx.view, n.path, func(name string) error {
 		n.names = append(n.names, name)
-		_, err := tx.lookupNode(op, join(n.path, name))
+		_, err := tx.lookupNode(op, zkpath.Join(n.path, name))
 		return err
 	})
 	n.listed = err == nil
@@ -259,7 +260,7 @@ func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 	if err := zk.ValidPath(at); err != nil {
 		return err
 	}
-	dir, name := split(at)
+	dir, name := zkpath.Split(at)
 	if name == "" {
 		return opError("create", path, zk.ErrNodeExists)
 	}
@@ -301,7 +302,7 @@ func (tx *Tx) parent(dir string, missing bool) (*txNode, error) {
 	case !missing:
 		return nil, opError("create", dir, zk.ErrNoNode)
 	}
-	if up, name := split(dir); name != "" {
+	if up, name := zkpath.Split(dir); name != "" {
 		above, err := tx.parent(up, true)
 		if err != nil {
 			return nil, err
@@ -344,7 +345,7 @@ func (tx *Tx) Delete(path string) error {
 	if len(n.children()) > 0 || n.unnamed > 0 {
 		return opError("delete", path, zk.ErrNotEmpty)
 	}
-	dir, name := split(path)
+	dir, name := zkpath.Split(path)
 	if name == "" {
 		return opError("delete", path, zk.ErrBadArguments) // the root stays
 	}

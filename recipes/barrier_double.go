@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // DoubleBarrier lets its members start and finish together, in rounds.
@@ -88,7 +89,7 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 	if data == nil {
 		data = labelOf(s)
 	}
-	path := join(b.Path, newUUID())
+	path := zkpath.Join(b.Path, newUUID())
 	c, err := b.createMember(ctx, s, path, data)
 	if err != nil {
 		return nil, err
@@ -169,7 +170,7 @@ func (b *DoubleBarrier) awaitDeletion(ctx context.Context, s *zk.Session, path s
 	}
 }
 
-func (b *DoubleBarrier) ready() string { return join(b.Path, "ready") }
+func (b *DoubleBarrier) ready() string { return zkpath.Join(b.Path, "ready") }
 
 // awaitRound waits for the round to begin. The last member to arrive begins it,
 // so no member has to watch the others arrive: once its own znode is applied
@@ -345,7 +346,7 @@ func (b *DoubleBarrier) readState(
 		late := b.AllowLate && of == r.round
 		hash := fnv.New64a()
 		err = childrenOf(v, b.Path, func(name string) error {
-			path := join(b.Path, name)
+			path := zkpath.Join(b.Path, name)
 			if path == b.ready() {
 				return nil
 			}

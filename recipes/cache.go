@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Cache is a copy of one znode, of a directory, or of a whole subtree, which
@@ -417,7 +418,7 @@ func (b *backlog) record(ev zk.Event, ok bool) {
 	case ev.Type == zk.EventOverflow:
 		b.whole = true
 	case ev.Type == zk.EventCreated || ev.Type == zk.EventDeleted:
-		dir, _ := split(ev.Path) // its Stat has changed, and no event says so
+		dir := zkpath.Parent(ev.Path) // its Stat has changed, and no event says so
 		b.touch(dir)
 		b.touch(ev.Path)
 	default:

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // readsAtOnce is how many znodes a client asks for in one round trip. Read one
@@ -39,7 +40,7 @@ func (r *subtreeReader) refresh(tree *treap, todo *backlog) (*treap, error) {
 			paths = append(paths, path)
 		}
 	}
-	slices.SortFunc(paths, comparePaths) // parents first
+	slices.SortFunc(paths, zkpath.Compare) // parents first
 	for some := range slices.Chunk(paths, readsAtOnce) {
 		znodes, err := r.get(some)
 		if err != nil {
@@ -47,7 +48,7 @@ func (r *subtreeReader) refresh(tree *treap, todo *backlog) (*treap, error) {
 		}
 		for i, z := range znodes {
 			old, _ := tree.get(some[i])
-			dir, _ := split(some[i])
+			dir := zkpath.Parent(some[i])
 			switch _, reachable := tree.get(dir); {
 			case z.Path == "" || z.Path != r.root && !reachable:
 				tree = tree.remove(some[i])
@@ -65,7 +66,7 @@ func unreadable(err error) bool { return noNode(err) || errors.Is(err, zk.ErrNoA
 // covers reports whether a path belongs into the copy.
 func (r *subtreeReader) covers(path string) bool {
 	level := func(path string) int { return strings.Count(strings.TrimSuffix(path, "/"), "/") }
-	return within(r.root, path) && (r.depth == 0 || level(path)-level(r.root) < r.depth)
+	return zkpath.Within(path, r.root) && (r.depth == 0 || level(path)-level(r.root) < r.depth)
 }
 
 // get reads znodes, on a client all at once. Those that are unreadable are zero.
@@ -133,7 +134,7 @@ func (r *subtreeReader) descend(list []zk.Znode, siblings []string, depth int) (
 		}
 		var children []string
 		err := childrenOf(r.view, z.Path, func(name string) (err error) {
-			if children = append(children, join(z.Path, name)); len(children) == readsAtOnce {
+			if children = append(children, zkpath.Join(z.Path, name)); len(children) == readsAtOnce {
 				list, err = r.descend(list, children, depth-1)
 				children = children[:0]
 			}

@@ -3,12 +3,11 @@
 package recipes
 
 import (
-	"cmp"
 	"hash/maphash"
 	"slices"
-	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // treap is an immutable map of znodes by path, parents before their children,
@@ -24,29 +23,13 @@ type treap struct {
 
 var rankSeed = maphash.MakeSeed()
 
-// comparePaths orders paths as a walk meets them.
-func comparePaths(a, b string) int {
-	for i := range min(len(a), len(b)) {
-		switch {
-		case a[i] == b[i]:
-		case a[i] == '/':
-			return -1
-		case b[i] == '/':
-			return 1
-		default:
-			return cmp.Compare(a[i], b[i])
-		}
-	}
-	return cmp.Compare(len(a), len(b))
-}
-
 // beyondPath returns a bound that sorts after path and its descendants, and
 // before every later path. No path has this character (DM-2).
 func beyondPath(path string) string { return path + "\x01" }
 
 // above tells which of two nodes is nearer to the root of a treap.
 func (t *treap) above(o *treap) bool {
-	return t.rank > o.rank || t.rank == o.rank && comparePaths(t.z.Path, o.z.Path) < 0
+	return t.rank > o.rank || t.rank == o.rank && zkpath.Compare(t.z.Path, o.z.Path) < 0
 }
 
 func newTreap(z zk.Znode) *treap {
@@ -76,7 +59,7 @@ func grow(sorted []zk.Znode) *treap {
 // get finds a znode.
 func (t *treap) get(path string) (zk.Znode, bool) {
 	for t != nil {
-		switch c := comparePaths(path, t.z.Path); {
+		switch c := zkpath.Compare(path, t.z.Path); {
 		case c == 0:
 			return t.z, true
 		case c < 0:
@@ -91,7 +74,7 @@ func (t *treap) get(path string) (zk.Znode, bool) {
 // ceiling finds the first znode at or after a bound.
 func (t *treap) ceiling(bound string) (z zk.Znode, ok bool) {
 	for t != nil {
-		if comparePaths(t.z.Path, bound) < 0 {
+		if zkpath.Compare(t.z.Path, bound) < 0 {
 			t = t.right
 		} else {
 			z, ok, t = t.z, true, t.left
@@ -110,7 +93,7 @@ func (t *treap) split(path string) (before, at, after *treap) {
 	if t == nil {
 		return nil, nil, nil
 	}
-	switch c := comparePaths(path, t.z.Path); {
+	switch c := zkpath.Compare(path, t.z.Path); {
 	case c == 0:
 		return t.left, t, t.right
 	case c < 0:
@@ -146,7 +129,7 @@ func (t *treap) insert(n *treap) *treap {
 		n.left, _, n.right = t.split(n.z.Path)
 		return n
 	}
-	switch c := comparePaths(n.z.Path, t.z.Path); {
+	switch c := zkpath.Compare(n.z.Path, t.z.Path); {
 	case c == 0:
 		n.left, n.right = t.left, t.right
 		return n
@@ -218,9 +201,4 @@ func changes(a, b *treap) []Change {
 	})
 	slices.Reverse(list)
 	return append(list, rest...)
-}
-
-// within reports whether path is root or below it.
-func within(root, path string) bool {
-	return path == root || root == "/" || strings.HasPrefix(path, root) && path[len(root)] == '/'
 }

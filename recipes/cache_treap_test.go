@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // listed returns the znodes of a treap, in order.
@@ -30,7 +31,7 @@ func (t *treap) sound() error {
 		return true
 	})
 	for i := range list {
-		if i > 0 && comparePaths(list[i-1].Path, list[i].Path) >= 0 {
+		if i > 0 && zkpath.Compare(list[i-1].Path, list[i].Path) >= 0 {
 			return fmt.Errorf("%s before %s", list[i-1].Path, list[i].Path)
 		}
 	}
@@ -52,15 +53,8 @@ func znodes(paths ...string) (list []zk.Znode) {
 }
 
 // Paths sort in walk order: a parent, its subtree, then its next sibling.
-func TestComparePaths(t *testing.T) {
+func TestTreeHasWalkOrder(t *testing.T) {
 	inOrder := []string{"/", "/a", "/a/b", "/a/b/c", "/a/c", "/a ", "/a!", "/a-b", "/a-b/c", "/a.", "/aa", "/b", "/é"}
-	for i, a := range inOrder {
-		for j, b := range inOrder {
-			if got := comparePaths(a, b); got < 0 != (i < j) || got == 0 != (i == j) {
-				t.Errorf("%q, %q: %d", a, b, got)
-			}
-		}
-	}
 	tree := grow(znodes(inOrder...))
 	if got := tree.listed(); !slices.Equal(got, inOrder) {
 		t.Errorf("%q", got)
@@ -70,7 +64,7 @@ func TestComparePaths(t *testing.T) {
 			continue // nothing is beyond it
 		}
 		z, ok := tree.ceiling(beyondPath(p))
-		after := slices.IndexFunc(inOrder[i:], func(q string) bool { return !within(p, q) })
+		after := slices.IndexFunc(inOrder[i:], func(q string) bool { return !zkpath.Within(q, p) })
 		if ok != (after >= 0) || ok && z.Path != inOrder[i+after] {
 			t.Errorf("beyond %q: %q, %v", p, z.Path, ok)
 		}
@@ -119,7 +113,7 @@ func TestTreapMatchesMap(t *testing.T) {
 		if err := v.tree.sound(); err != nil {
 			t.Fatalf("version %d: %v", i, err)
 		}
-		if got, want := v.tree.listed(), slices.SortedFunc(maps.Keys(v.model), comparePaths); !slices.Equal(got, want) {
+		if got, want := v.tree.listed(), slices.SortedFunc(maps.Keys(v.model), zkpath.Compare); !slices.Equal(got, want) {
 			t.Fatalf("version %d: %q, want %q", i, got, want)
 		}
 		for path, z := range v.model {

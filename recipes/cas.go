@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // lockSuffix turns a znode's path into that of its writers' wait queue.
@@ -128,7 +129,7 @@ func unchangedOps(path string, created zk.Token, version int32) []zk.Op {
 // countDeliveryOps returns operations whose only effect is to raise a znode's
 // Cversion by two.
 func countDeliveryOps(path string) []zk.Op {
-	mark := join(path, "claimed")
+	mark := zkpath.Join(path, "claimed")
 	return []zk.Op{zk.OpCreate(mark, nil, zk.Persistent), zk.OpDelete(mark, zk.AnyVersion)}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Cron runs a job once for each tick of a schedule, across all instances that
@@ -153,4 +154,6 @@ func (c *Cron) Run(ctx context.Context, job func(ctx context.Context, tick *Tick
 	})
 }
 
-func (c *Cron) election() *Election { return NewElection(c.Session, join(c.Path, cronRunnersName)) }
+func (c *Cron) election() *Election {
+	return NewElection(c.Session, zkpath.Join(c.Path, cronRunnersName))
+}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // cronControl is the data of PATH/cron-control: what operators have asked for.
@@ -35,7 +36,7 @@ func decodeCronControl(z zk.Znode) (cronControl, error) {
 }
 
 func readCronControl(ctx context.Context, s *zk.Session, path string) (cronControl, error) {
-	z, err := peek(ctx, s, join(path, cronControlName))
+	z, err := peek(ctx, s, zkpath.Join(path, cronControlName))
 	if err != nil {
 		return cronControl{}, err
 	}
@@ -96,7 +97,7 @@ func (c *Cron) RunNow(ctx context.Context) error {
 // refused unless all instances obey it.
 func (c *Cron) changeControl(ctx context.Context, op string, needsAll bool, edit func(*cronControl, time.Time)) error {
 	return eachSession(ctx, c.Session, op, c.Path, func(s *zk.Session) error {
-		_, err := change(ctx, s, join(c.Path, cronControlName), func(z zk.Znode) ([]byte, bool, error) {
+		_, err := change(ctx, s, zkpath.Join(c.Path, cronControlName), func(z zk.Znode) ([]byte, bool, error) {
 			stored, err := decodeCronControl(z)
 			if err == nil {
 				err = c.checkControllable(ctx, s, op, needsAll)
@@ -114,7 +115,7 @@ func (c *Cron) changeControl(ctx context.Context, op string, needsAll bool, edit
 }
 
 func (c *Cron) checkControllable(ctx context.Context, s *zk.Session, op string, needsAll bool) error {
-	_, found, err := s.Exists(ctx, join(c.Path, cronStatusName))
+	_, found, err := s.Exists(ctx, zkpath.Join(c.Path, cronStatusName))
 	switch {
 	case err != nil:
 		return err
@@ -136,5 +137,5 @@ func (c *Cron) checkControllable(ctx context.Context, s *zk.Session, op string, 
 
 // runners lists the instances that run the job, the leader first.
 func (c *Cron) runners(ctx context.Context, s *zk.Session) ([]Contender, error) {
-	return NewElection(s, join(c.Path, cronRunnersName)).Candidates(ctx)
+	return NewElection(s, zkpath.Join(c.Path, cronRunnersName)).Candidates(ctx)
 }

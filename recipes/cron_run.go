@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 const (
@@ -70,7 +71,7 @@ func (r *cronRunner) obey(ctx context.Context, h *Held) error {
 	s := h.Session()
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
-	_, _, events, err := s.ExistsW(watching, join(r.cron.Path, cronControlName))
+	_, _, events, err := s.ExistsW(watching, zkpath.Join(r.cron.Path, cronControlName))
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 const (
@@ -114,7 +115,7 @@ func (c *cronChallenger) challenge(ctx context.Context, s *zk.Session) error {
 
 // awaitIdle returns the znode of the status once the job is between two runs.
 func (c *cronChallenger) awaitIdle(ctx context.Context, s *zk.Session) (zk.Znode, error) {
-	w, err := s.Watch(ctx, join(c.cron.Path, cronStatusName), zk.WatchNode)
+	w, err := s.Watch(ctx, zkpath.Join(c.cron.Path, cronStatusName), zk.WatchNode)
 	if err != nil {
 		return zk.Znode{}, err
 	}

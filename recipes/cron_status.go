@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // The children of a Cron's Path.
@@ -72,7 +73,7 @@ type cronRecord struct {
 // readCronRecord returns the record of the job at path and its znode. Both are
 // zero if there is none.
 func readCronRecord(ctx context.Context, s *zk.Session, path string) (r cronRecord, z zk.Znode, err error) {
-	z, err = peek(ctx, s, join(path, cronStatusName))
+	z, err = peek(ctx, s, zkpath.Join(path, cronStatusName))
 	if err != nil || z.Stat.Czxid == 0 {
 		return r, z, err
 	}

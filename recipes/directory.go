@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // childrenOf calls fn with the names of a znode's children in a view, in byte
@@ -85,7 +86,7 @@ func readChildren(ctx context.Context, s *zk.Session, dir string) (list []zk.Zno
 	err = inView(ctx, s, func(v *zk.View) error {
 		list = nil
 		return childrenOf(v, dir, func(name string) error {
-			z, err := v.Get(join(dir, name))
+			z, err := v.Get(zkpath.Join(dir, name))
 			if err == nil {
 				list = append(list, z)
 			} else if errors.Is(err, zk.ErrNoAuth) {

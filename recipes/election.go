@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Election provides leader election: the earliest candidate leads until it
@@ -104,7 +105,7 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 		return nil, badArgument("campaign", e.Path, "the value is reserved as the revocation marker")
 	}
 	c, err := createContender(ctx, s,
-		zk.OpCreate(join(e.Path, e.prefix()), value, zk.Ephemeral|zk.Sequential|zk.Parents))
+		zk.OpCreate(zkpath.Join(e.Path, e.prefix()), value, zk.Ephemeral|zk.Sequential|zk.Parents))
 	if err != nil {
 		return nil, err
 	}
@@ -306,7 +307,7 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 // there is none.
 func (e *Election) first(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
 	err = forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
-		_, ok := candidateLayout(base(z.Path))
+		_, ok := candidateLayout(zkpath.Base(z.Path))
 		if ok {
 			first = z
 		}

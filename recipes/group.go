@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Shallow writes the names of kazoo's ShallowParty. It is for groups only, and
@@ -79,7 +80,7 @@ func (g *Group) name(id string, data []byte) (string, []byte, error) {
 	if got, ok := g.id(name, string(data)); !ok || got != id || id == "" || strings.Contains(name, "/") {
 		return "", nil, badArgument("join", g.Path, "invalid member id for layout "+g.layout().String())
 	}
-	return name, data, zk.ValidPath(join(g.Path, name))
+	return name, data, zk.ValidPath(zkpath.Join(g.Path, name))
 }
 
 // id reads the id of a member from its znode.
@@ -99,7 +100,7 @@ func (g *Group) id(name, data string) (id string, ok bool) {
 // member reads a child of the directory. Whether that is a member does not change
 // while it exists.
 func (g *Group) member(z zk.Znode) (m Member, ok bool) {
-	id, ok := g.id(base(z.Path), z.Data)
+	id, ok := g.id(zkpath.Base(z.Path), z.Data)
 	if !ok || z.Stat.EphemeralOwner == 0 {
 		return m, false
 	}
@@ -132,7 +133,7 @@ func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, er
 	if err != nil {
 		return nil, err
 	}
-	p := NewPresence(g.Session, join(g.Path, name), data)
+	p := NewPresence(g.Session, zkpath.Join(g.Path, name), data)
 	if err := p.Start(ctx); err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Lock is a distributed mutual exclusion lock on a path. It is fair: contenders
@@ -83,7 +84,7 @@ func (l *Lock) session(ctx context.Context, op string) (*zk.Session, error) {
 
 // createOp returns the operation that joins the wait queue.
 func (l *Lock) createOp(s *zk.Session) zk.Op {
-	return zk.OpCreate(join(l.Path, lockKind.prefix(l.Layout)), contenderData(s, l.Data),
+	return zk.OpCreate(zkpath.Join(l.Path, lockKind.prefix(l.Layout)), contenderData(s, l.Data),
 		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 

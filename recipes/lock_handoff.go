@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // handoff is how a client waits for a Lock. Once woken, a waiter must know that
@@ -33,12 +34,12 @@ func (h *handoff) watch(watching context.Context, c *contender) (blocked bool, w
 			return blocks
 		})
 		h.queue.afterScan(c.s.Logger())
-		switch dir, _ := split(c.path); {
+		switch dir := zkpath.Parent(c.path); {
 		case err != nil:
 		case found:
 			blocked, w, err = watchBlocker(watching, c.s, second.Path)
 		case nearest != "":
-			blocked, w, err = h.watchLast(watching, c.s, join(dir, nearest))
+			blocked, w, err = h.watchLast(watching, c.s, zkpath.Join(dir, nearest))
 		default:
 			h.first = true
 		}

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // KeyedLock has a Lock for each key, which you lock and unlock by that key. Use
@@ -204,7 +205,7 @@ func (k *KeyedLock) check(ctx context.Context, op, key string) error {
 // lockOf has a suffix, so that "", "." and ".." are keys, and no key's lock is the
 // grace record of another.
 func (k *KeyedLock) lockOf(key string) *Lock {
-	return NewLock(k.Session, join(k.Path, url.PathEscape(key)+".lock"))
+	return NewLock(k.Session, zkpath.Join(k.Path, url.PathEscape(key)+".lock"))
 }
 
 func (k *KeyedLock) holdOf(key string) (*keyHold, *Held) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // RWLock is a lock that one writer holds, or any number of readers. All share
@@ -105,7 +106,8 @@ func (l *RWLock) createOp(s *zk.Session, k kind) zk.Op {
 	if k == readKind {
 		prefix = readerPrefix
 	}
-	return zk.OpCreate(join(l.Path, prefix(l.Layout)), contenderData(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
+	return zk.OpCreate(zkpath.Join(l.Path, prefix(l.Layout)), contenderData(s, l.Data),
+		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
 func (l *RWLock) acquire(ctx context.Context, op string, k kind) (_ *Held, err error) {
@@ -152,7 +154,8 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		return nil, badArgument("downgrade", l.Path, "nil context")
 	case write == nil:
 		return nil, badArgument("downgrade", l.Path, "nil write lock")
-	case write.Path() != join(l.Path, base(write.Path())) || !writeKind.contends(base(write.Path())):
+	}
+	if dir, name := zkpath.Split(write.Path()); dir != l.Path || !writeKind.contends(name) {
 		return nil, badArgument("downgrade", write.Path(),
 			"it is not a write lock of "+l.Path+"; a read lock cannot be upgraded: release it and call Lock")
 	}
@@ -162,7 +165,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	w := write.grant
 	number := strings.TrimPrefix(w.path, strings.TrimRight(w.path, "0123456789"))
 	steps := append(w.deleteOps(),
-		zk.OpCreate(join(l.Path, readerPrefix(l.Layout)+number), contenderData(w.s, l.Data), zk.Ephemeral))
+		zk.OpCreate(zkpath.Join(l.Path, readerPrefix(l.Layout)+number), contenderData(w.s, l.Data), zk.Ephemeral))
 	var read *contender
 	var failure error // both are set once w.gone is closed
 	alone := write.releaseWith(func() error {
@@ -220,11 +223,11 @@ func (l *RWLock) Contenders(ctx context.Context) ([]Contender, error) {
 		return readKind.contends(name) || writeKind.contends(name)
 	})
 	for i := range list {
-		if i > 0 && !readKind.contends(base(list[i].Path)) {
+		if i > 0 && !readKind.contends(zkpath.Base(list[i].Path)) {
 			break
 		}
 		list[i].Holding = true
-		if writeKind.contends(base(list[i].Path)) {
+		if writeKind.contends(zkpath.Base(list[i].Path)) {
 			break
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // A reader must find the writers among any number of other readers. So the names
@@ -43,14 +44,15 @@ func (l waitQueue) precedingWriter(ctx context.Context, s *zk.Session, path stri
 	if err != nil || !found || writer {
 		return z, found, err
 	}
-	dir, own := split(path)
+	dir, own := zkpath.Split(path)
 	for {
 		names, err := l.writers(ctx, s, dir)
 		names = slices.DeleteFunc(names, func(name string) bool { return compareContenders(name, own) > 0 })
 		if err != nil || len(names) == 0 {
 			return zk.Znode{}, false, err
 		}
-		if z, found, err := statOf(ctx, s, join(dir, slices.MaxFunc(names, compareContenders))); found || err != nil {
+		nearest := zkpath.Join(dir, slices.MaxFunc(names, compareContenders))
+		if z, found, err := statOf(ctx, s, nearest); found || err != nil {
 			return z, found, err
 		}
 	}
@@ -63,7 +65,8 @@ func (l waitQueue) firstWriter(ctx context.Context, s *zk.Session, dir string) (
 		if err != nil || len(names) == 0 {
 			return zk.Znode{}, false, err
 		}
-		if z, found, err := statOf(ctx, s, join(dir, slices.MinFunc(names, compareContenders))); found || err != nil {
+		first := zkpath.Join(dir, slices.MinFunc(names, compareContenders))
+		if z, found, err := statOf(ctx, s, first); found || err != nil {
 			return z, found, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Step is one change of the tree that a program needs, such as a new directory,
@@ -119,7 +120,7 @@ type migration struct {
 	steps []Step
 }
 
-func (m *migration) record(i int) string { return join(m.id, fmt.Sprintf("meta-%010d", i)) }
+func (m *migration) record(i int) string { return zkpath.Join(m.id, fmt.Sprintf("meta-%010d", i)) }
 
 func (m *migration) failed(i int, name string, err error) error {
 	return &StepError{m.record(i), name, err}
@@ -131,7 +132,7 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 	err = inView(ctx, s, func(v *zk.View) error {
 		list = nil
 		return childrenOf(v, m.id, func(name string) error {
-			if path := join(m.id, name); path == m.record(len(list)) {
+			if path := zkpath.Join(m.id, name); path == m.record(len(list)) {
 				z, err := v.Get(path)
 				if err != nil {
 					return err

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Model is a family of typed znodes: all znodes whose paths fit a template such
@@ -189,10 +190,10 @@ func (m Model[T]) znodes(ctx context.Context, opt ...zk.ReadOption) (list []zk.Z
 // find appends what fits the names below path.
 func find(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode, error) {
 	if !slotName(names[0]) {
-		return visit(v, join(path, names[0]), names[1:], list)
+		return visit(v, zkpath.Join(path, names[0]), names[1:], list)
 	}
 	err := childrenOf(v, path, func(name string) (err error) {
-		list, err = visit(v, join(path, name), names[1:], list)
+		list, err = visit(v, zkpath.Join(path, name), names[1:], list)
 		return err
 	})
 	if errors.Is(err, zk.ErrNoAuth) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Partitioner shares a set of shards, which its fields call items, among the
@@ -206,7 +207,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 }
 
 func (p *Partitioner) group() *Group {
-	return &Group{Session: p.Session, Path: join(p.Path, "party"), Layout: Shallow}
+	return &Group{Session: p.Session, Path: zkpath.Join(p.Path, "party"), Layout: Shallow}
 }
 
 // begin marks p as running, and returns its shards.

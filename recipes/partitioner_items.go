@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // itemsMark separates, in a member's data, its id from a digest of its shards.
@@ -24,7 +25,7 @@ type itemList struct {
 func newItemList(path string, items []string) (*itemList, error) {
 	l, digest := &itemList{names: distinct(items)}, fnv.New64a()
 	for _, item := range l.names {
-		if strings.Contains(item, "/") || zk.ValidPath(join(path, item)) != nil {
+		if strings.Contains(item, "/") || zk.ValidPath(zkpath.Join(path, item)) != nil {
 			return nil, badArgument("partition", path, "an item that cannot be the name of a znode")
 		}
 		digest.Write(append([]byte(item), 0))

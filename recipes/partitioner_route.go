@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Owner says who works on a key, as of one moment. It is a plain value.
@@ -29,7 +30,9 @@ type ownerData struct {
 	Addr string `json:"addr,omitempty"`
 }
 
-func (p *Partitioner) lockPath(item string) string { return join(join(p.Path, "locks"), item) }
+func (p *Partitioner) lockPath(item string) string {
+	return zkpath.Join(zkpath.Join(p.Path, "locks"), item)
+}
 
 func (p *Partitioner) lockData() []byte {
 	data, _ := json.Marshal(ownerData{p.ID, p.Addr}) // strings cannot fail
@@ -62,7 +65,7 @@ func (p *Partitioner) owner(ctx context.Context, key string) (o Owner, holder zk
 		}
 		holder = zk.Znode{}
 		err = forEachSequential(ctx, s, p.lockPath(o.Item), func(z zk.Znode) bool {
-			if lockKind.contends(base(z.Path)) {
+			if lockKind.contends(zkpath.Base(z.Path)) {
 				holder = z
 			}
 			return holder.Path == ""
@@ -89,7 +92,7 @@ func (p *Partitioner) idOf(ctx context.Context, s *zk.Session, owner zk.SessionI
 	group := p.group()
 	list, err := readChildren(ctx, s, group.Path)
 	for _, z := range list {
-		if found, ok := group.id(base(z.Path), z.Data); ok && z.Stat.EphemeralOwner == owner {
+		if found, ok := group.id(zkpath.Base(z.Path), z.Data); ok && z.Stat.EphemeralOwner == owner {
 			if id != "" {
 				return "", err
 			}

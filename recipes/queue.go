@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Queue passes jobs from producers to consumers, each job to one of them. Jobs
@@ -147,7 +148,7 @@ func (q *Queue[T]) entries() string {
 
 func (q *Queue[T]) claims() string {
 	if q.shard != nil {
-		return join(q.shard.root+"-locks", base(q.Path))
+		return zkpath.Join(q.shard.root+"-locks", zkpath.Base(q.Path))
 	}
 	_, claims := q.names().dirs(q.Path)
 	return claims
@@ -162,11 +163,11 @@ func (q *Queue[T]) sideDir(name string) string {
 	case q.entries() == q.Path:
 		return q.Path + "-" + name
 	}
-	return join(q.Path, name)
+	return zkpath.Join(q.Path, name)
 }
 
-func (q *Queue[T]) entryPath(e entry) string { return join(q.entries(), e.name) }
-func (q *Queue[T]) claimPath(e entry) string { return join(q.claims(), e.name) }
+func (q *Queue[T]) entryPath(e entry) string { return zkpath.Join(q.entries(), e.name) }
+func (q *Queue[T]) claimPath(e entry) string { return zkpath.Join(q.claims(), e.name) }
 func (q *Queue[T]) dir(s *zk.Session) entryDir {
 	return entryDir{s: s, path: q.entries(), names: q.names()}
 }
@@ -274,7 +275,7 @@ func (q *Queue[T]) createOps(prefix string, missing zk.CreateMode, items ...[]by
 		ops = append(ops, zk.OpCheckChildren(q.entries(), zk.LessEq, q.MaxItems-len(items)))
 	}
 	for _, data := range items {
-		ops = append(ops, zk.OpCreate(join(q.entries(), prefix), q.names().pack(data), zk.Sequential|missing))
+		ops = append(ops, zk.OpCreate(zkpath.Join(q.entries(), prefix), q.names().pack(data), zk.Sequential|missing))
 	}
 	return ops
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // choiceMemory is how long a Queue remembers a refused claim or a lost race.
@@ -92,7 +93,7 @@ func ticketOf(s *zk.Session, results []zk.Result) ticket {
 	return ticket{contender{s: s, path: r.Path, token: zk.Token(r.Stat.Czxid)}}
 }
 
-func (t *ticket) waits() bool { return !strings.HasPrefix(base(t.path), entryPrefix) }
+func (t *ticket) waits() bool { return !strings.HasPrefix(zkpath.Base(t.path), entryPrefix) }
 
 // claimNext waits for a job that the ensemble chooses. The message is nil if the
 // consumer should try again.
@@ -154,7 +155,7 @@ func (q *Queue[T]) ask(ctx context.Context, s *zk.Session, waiter ticket, mode p
 func (q *Queue[T]) discard(t ticket) {
 	var refund []zk.Op
 	if !t.waits() {
-		if z, err := peek(context.Background(), t.s, join(q.entries(), base(t.path))); err == nil {
+		if z, err := peek(context.Background(), t.s, zkpath.Join(q.entries(), zkpath.Base(t.path))); err == nil {
 			refund = storedEntry{Znode: z}.refundOps()
 		}
 	}
@@ -181,7 +182,7 @@ func (q *Queue[T]) abandon(t ticket, mode pickMode) {
 // is gone.
 func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (_ *Message[T], err error) {
 	m := &Message[T]{queue: q, chosen: true}
-	m.entry, _ = q.names().parse(base(t.path))
+	m.entry, _ = q.names().parse(zkpath.Base(t.path))
 	r, err := m.loadAndWatch(ctx, t.contender)
 	if err != nil {
 		q.abandon(t, mode)

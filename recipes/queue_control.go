@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // controls are the limit and the pause of a queue. They are stored in
@@ -22,7 +23,7 @@ type controls struct {
 	paused bool
 }
 
-func (q *Queue[T]) limitPath() string { return join(q.Path, "claim-limit") }
+func (q *Queue[T]) limitPath() string { return zkpath.Join(q.Path, "claim-limit") }
 
 func parseControls(z zk.Znode) (c controls, err error) {
 	if z.Stat.Czxid == 0 {
@@ -95,7 +96,7 @@ func (q *Queue[T]) needClaims(ctx context.Context, s *zk.Session, op string) err
 	if q.choice.controlled.Load() {
 		return nil
 	}
-	nobody := join(q.Path, "waiting/none-"+firstSequence)
+	nobody := zkpath.Join(q.Path, "waiting/none-"+firstSequence)
 	err := s.AwaitTurn(ctx, nobody)
 	if errors.Is(err, zk.ErrUnimplemented) && s.Sync(ctx) == nil { // this member may be behind
 		err = s.AwaitTurn(ctx, nobody)

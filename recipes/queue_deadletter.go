@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // A dead letter is an ordinary entry, so that every consumer can read it. Its
@@ -49,12 +50,12 @@ type failureRecord struct {
 // its name is not that of a dead letter.
 func (q *Queue[T]) failurePath(e entry) string {
 	if q.Layout == CuratorDelay && e.due != 0 {
-		return join(q.sideDir("errors"), fmt.Sprintf("%08X", e.due))
+		return zkpath.Join(q.sideDir("errors"), fmt.Sprintf("%08X", e.due))
 	}
 	// A tool may have opened a CuratorDelay queue as Curator. A due time then
 	// looks like an id.
 	if strings.HasPrefix(e.id, deadLetterID) || q.entries() == q.Path && isHex(e.id, max(len(e.id), minDueDigits)) {
-		return join(q.sideDir("errors"), e.id)
+		return zkpath.Join(q.sideDir("errors"), e.id)
 	}
 	return ""
 }
@@ -199,7 +200,7 @@ func (q *Queue[T]) sweepFailures(ctx context.Context, s *zk.Session) {
 		if found, err := h.names.withID(ctx, h, mark); err != nil || len(found) > 0 {
 			break
 		}
-		orphans = append(orphans, zk.OpDelete(join(dir, mark), zk.AnyVersion))
+		orphans = append(orphans, zk.OpDelete(zkpath.Join(dir, mark), zk.AnyVersion))
 	}
 	if len(orphans) > 0 {
 		s.Txn(ctx, orphans...)

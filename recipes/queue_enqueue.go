@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // EnqueueOptions are the options of Queue.Enqueue. They all combine. The zero
@@ -163,7 +164,7 @@ func (q *Queue[T]) reserveKeyOps(
 	if opt.Key == "" {
 		return nil, false, nil
 	}
-	z, err := peek(ctx, s, join(q.sideDir("keys"), "key-"+url.PathEscape(opt.Key)))
+	z, err := peek(ctx, s, zkpath.Join(q.sideDir("keys"), "key-"+url.PathEscape(opt.Key)))
 	if err != nil {
 		return nil, false, preferContextError(ctx, err)
 	}

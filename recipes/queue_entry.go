@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // entry is what an entry's name says.
@@ -99,7 +100,7 @@ func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) e
 	if h.skip != nil && h.skip.upto[begin] != "" {
 		after = h.skip.upto[begin]
 		for name := h.skip.popDirty(begin, after); name != ""; name = h.skip.popDirty(begin, after) {
-			_, there, err := h.s.Exists(ctx, join(h.path, name))
+			_, there, err := h.s.Exists(ctx, zkpath.Join(h.path, name))
 			if err != nil {
 				return err
 			}
@@ -130,7 +131,7 @@ func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) e
 // called.
 func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
 	return forEachSequential(ctx, h.s, h.path, func(z zk.Znode) bool {
-		e, ok := h.names.parse(base(z.Path))
+		e, ok := h.names.parse(zkpath.Base(z.Path))
 		return !ok || fn(e)
 	})
 }
@@ -146,7 +147,7 @@ func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free fu
 	if h.skip != nil {
 		after = h.skip.ids[prio]
 		for e := h.skip.popDirtyID(h.names, prio); e.name != ""; e = h.skip.popDirtyID(h.names, prio) {
-			_, there, err := h.s.Exists(ctx, join(h.path, e.name))
+			_, there, err := h.s.Exists(ctx, zkpath.Join(h.path, e.name))
 			if err != nil {
 				return best, err
 			}
@@ -162,7 +163,7 @@ func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free fu
 		}
 	}
 	err := forEachSequentialAfter(ctx, h.s, h.path, after, func(z zk.Znode) bool {
-		name := base(z.Path)
+		name := zkpath.Base(z.Path)
 		e, ok := h.names.parse(name)
 		if prio == noPriority && e.prio != prio { // its priority may look like a part of its number
 			return true

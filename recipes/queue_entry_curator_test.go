@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
+	"pgregory.net/rapid"
 )
 
 // Names as Curator 5 makes them: DistributedQueue, DistributedPriorityQueue (5,
@@ -223,11 +223,11 @@ func TestCuratorLayoutFindsFirstEntry(t *testing.T) {
 		var names []string
 		free := map[string]bool{}
 		add := func(name string, mode zk.CreateMode) {
-			z, err := s.Create(ctx, join(h.path, name), nil, mode|zk.Parents)
+			z, err := s.Create(ctx, zkpath.Join(h.path, name), nil, mode|zk.Parents)
 			if err != nil && !errors.Is(err, zk.ErrNodeExists) {
 				t.Fatal(err)
 			} else if err == nil {
-				names = append(names, base(z.Path))
+				names = append(names, zkpath.Base(z.Path))
 			}
 		}
 		origin := int64(0x19000000000) // so that all moments have the same number of digits

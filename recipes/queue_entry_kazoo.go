@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // An entry's name is entry-PPP-SEQ, as kazoo's LockingQueue has it. Ours may
@@ -31,7 +32,7 @@ const (
 type kazooNames struct{}
 
 func (kazooNames) dirs(path string) (entries, claims string) {
-	return join(path, "entries"), join(path, "taken")
+	return zkpath.Join(path, "entries"), zkpath.Join(path, "taken")
 }
 
 func (kazooNames) missing() zk.CreateMode { return zk.Parents }
@@ -189,7 +190,7 @@ func (h entryDir) older(ctx context.Context, plain, delayed entry) (entry, error
 	}
 	var since [2]int64
 	for i, e := range [...]entry{plain, delayed} {
-		st, found, err := h.s.Exists(ctx, join(h.path, e.name))
+		st, found, err := h.s.Exists(ctx, zkpath.Join(h.path, e.name))
 		if !found || err != nil {
 			return e, err // its claim fails, and the next scan finds its successor
 		}

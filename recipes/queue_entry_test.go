@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
+	"pgregory.net/rapid"
 )
 
 var oddIDs = []string{"a", "=", "==", "-", "@", "a-b", "a=-", "%", "%3D", "0000000000", "-0000000000", "@0000000000001-", "/", ".", "..", "é\U0001F600", " ", "\x00\xff", "entry-100-"}
@@ -198,11 +198,11 @@ func TestKazooLayoutFindsFirstEntry(t *testing.T) {
 		// Jobs are due long before the others were created, or long after.
 		times := []int64{1, 2, 3, 4, 5, maxDue - 5, maxDue - 4, maxDue - 3, maxDue - 2, maxDue - 1}
 		add := func(name string, mode zk.CreateMode) {
-			z, err := s.Create(ctx, join(h.path, name), nil, mode|zk.Parents)
+			z, err := s.Create(ctx, zkpath.Join(h.path, name), nil, mode|zk.Parents)
 			if err != nil && !errors.Is(err, zk.ErrNodeExists) {
 				t.Fatal(err)
 			} else if err == nil {
-				names, created[base(z.Path)] = append(names, base(z.Path)), z.Stat.Ctime.UnixMilli()
+				names, created[zkpath.Base(z.Path)] = append(names, zkpath.Base(z.Path)), z.Stat.Ctime.UnixMilli()
 			}
 		}
 		for range rapid.IntRange(0, 12).Draw(t, "entries") {

@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"path"
 	"strings"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // OpenQueue returns the queue at path for a tool that does not know the type of
@@ -42,7 +42,7 @@ func OpenQueue(ctx context.Context, src zk.SessionSource, path string, layout La
 	case stored != 0 && (stored == Kazoo) != (layout == Kazoo):
 		return nil, fmt.Errorf("%w: queue %s has layout %v, not %v", ErrMismatch, path, stored, layout)
 	}
-	if root, name := split(path); isShardName(name) {
+	if root, name := zkpath.Split(path); isShardName(name) {
 		q.shard = &shard{root: root}
 	}
 	return q, nil
@@ -50,7 +50,7 @@ func OpenQueue(ctx context.Context, src zk.SessionSource, path string, layout La
 
 // storedLayout returns Kazoo or Curator, or 0 if no znode shows which.
 func storedLayout(ctx context.Context, s *zk.Session, queue string) (Layout, error) {
-	if isShardName(path.Base(queue)) {
+	if isShardName(zkpath.Base(queue)) {
 		return Curator, nil
 	}
 	for _, prefix := range [...]string{curatorPrefix, entryPrefix} {
@@ -63,7 +63,7 @@ func storedLayout(ctx context.Context, s *zk.Session, queue string) (Layout, err
 			}
 			if isShardName(name) {
 				return 0, fmt.Errorf("%w: %s is a sharded queue: name a shard, such as %s",
-					ErrMismatch, queue, join(queue, name))
+					ErrMismatch, queue, zkpath.Join(queue, name))
 			}
 			if _, ok := (kazooNames{}).parse(name); ok {
 				return 0, fmt.Errorf("%w: %s is a directory inside a queue, or kazoo's plain Queue", ErrMismatch, queue)

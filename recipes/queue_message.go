@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Message is a job that was received. It is claimed until Ack or Nack, or until
@@ -256,14 +257,14 @@ func (m *Message[T]) delayOps(after time.Duration, attempts int) ([]zk.Op, error
 		data = z.item
 	}
 	if z.rest != nil {
-		return append(steps, zk.OpCreate(join(q.entries(), prefix), data, zk.Sequential|q.names().missing())), nil
+		return append(steps, zk.OpCreate(zkpath.Join(q.entries(), prefix), data, zk.Sequential|q.names().missing())), nil
 	}
 	// The new znode gets the old one's counts: Cversion for the deliveries, and
 	// Version for the refunds. Only the last write carries the data.
 	deliveries := min(m.deliveries, maxDeliveries)
 	versions := make([][]byte, 1+deliveries-min(attempts, deliveries))
 	versions[len(versions)-1] = data
-	path := join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
+	path := zkpath.Join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
 	steps = append(steps, zk.OpCreate(path, versions[0], q.names().missing()))
 	for _, data := range versions[1:] {
 		steps = append(steps, zk.OpSet(path, data, zk.AnyVersion))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // jobRecord is PATH/ids/id-ID, which exists as long as the job with that id. The
@@ -41,7 +42,8 @@ const recordPrefix = "id-"
 // as in a name.
 func (q *Queue[T]) newRecord(id string) *jobRecord {
 	return &jobRecord{
-		path: join(q.sideDir("ids"), recordPrefix+id), outcomePath: join(q.sideDir("outcomes"), recordPrefix+id),
+		path:        zkpath.Join(q.sideDir("ids"), recordPrefix+id),
+		outcomePath: zkpath.Join(q.sideDir("outcomes"), recordPrefix+id),
 	}
 }
 
@@ -189,7 +191,7 @@ func (q *Queue[T]) orphanOps(v *zk.View) (ops []zk.Op, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if id, ok := strings.CutPrefix(base(z.Path), recordPrefix); ok && !live[id] {
+		if id, ok := strings.CutPrefix(zkpath.Base(z.Path), recordPrefix); ok && !live[id] {
 			ops = append(ops, deleteOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version)...)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // ShardedQueue spreads jobs over several queues, its shards. Use it only to
@@ -148,7 +149,7 @@ func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T],
 	}
 	name := curatorPrefix + newUUID()
 	_, err = s.Txn(ctx, zk.OpCheckChildren(q.Path, zk.Equal, children),
-		zk.OpCreate(join(q.Path, name), nil, zk.Persistent|zk.Parents))
+		zk.OpCreate(zkpath.Join(q.Path, name), nil, zk.Persistent|zk.Parents))
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +185,7 @@ func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 	if one == nil {
 		one = &Queue[T]{
 			Session: q.Session,
-			Path:    join(q.Path, name),
+			Path:    zkpath.Join(q.Path, name),
 			Codec:   q.Codec,
 			Layout:  Curator,
 			shard:   &shard{root: q.Path},

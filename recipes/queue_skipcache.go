@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 const (
@@ -63,7 +64,7 @@ func newSkipCache(ctx context.Context, s *zk.Session, entries, claims string) *s
 				p.mu.Lock()
 				p.missed = true
 				p.mu.Unlock()
-			} else if of, name := split(ev.Path); of == dir {
+			} else if of, name := zkpath.Split(ev.Path); of == dir {
 				p.recordChange(name, dir == claims || ev.Type != zk.EventDeleted)
 			}
 		}) != nil {

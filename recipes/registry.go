@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Registry provides service discovery. Instances register under the name of
@@ -158,7 +159,7 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 		in.Registered = s.Now()
 	}
 	in.Registered = in.Registered.Truncate(time.Millisecond) // as others see it
-	k := &Registration[T]{registry: r, path: join(join(r.Base, in.Name), in.ID), in: in.own()}
+	k := &Registration[T]{registry: r, path: zkpath.Join(zkpath.Join(r.Base, in.Name), in.ID), in: in.own()}
 	if strings.Contains(in.Name+in.ID, "/") || int(in.Type) >= len(instanceTypes) {
 		return nil, badArgument("register", k.path, "invalid instance name, id or type")
 	}
@@ -276,7 +277,7 @@ func (r *Registry[T]) Services(ctx context.Context) (names []string, err error) 
 	list, err := readChildren(ctx, s, r.Base)
 	for _, z := range list {
 		if z.Stat.NumChildren > 0 {
-			names = append(names, base(z.Path))
+			names = append(names, zkpath.Base(z.Path))
 		}
 	}
 	return names, err
@@ -287,7 +288,7 @@ func (r *Registry[T]) serviceDir(service string) (string, error) {
 	if service == "" || strings.Contains(service, "/") {
 		return "", badArgument("instances", r.Base, "invalid service name")
 	}
-	return join(r.Base, service), nil
+	return zkpath.Join(r.Base, service), nil
 }
 
 // Instances returns the instances of a service, in the order of their znodes,

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"iter"
 	"slices"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Picks yields each enabled instance once, for a call that may try several.
@@ -62,7 +64,7 @@ func (p *Provider[T]) enabled() (fit, skipped []Instance[T]) {
 	for i := range p.pool.skipped {
 		failing = append(failing, p.pool.byIncarnation[i]...)
 	}
-	slices.SortFunc(failing, func(a, b *listedInstance[T]) int { return comparePaths(a.path, b.path) })
+	slices.SortFunc(failing, func(a, b *listedInstance[T]) int { return zkpath.Compare(a.path, b.path) })
 	for _, e := range failing {
 		skipped = append(skipped, e.in)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // ErrNoInstance means that a service has no instance that could be picked: none
@@ -130,7 +131,7 @@ func (p *Provider[T]) pickByStrategy() (Instance[T], error) {
 func (p *Provider[T]) choose(pick Strategy[T], instances []Instance[T]) (Instance[T], error) {
 	i := pick(instances)
 	if i < 0 || i >= len(instances) || !instances[i].Enabled { // the last is a zero that a filter has left
-		return Instance[T]{}, badArgument("pick", join(p.registry.Base, p.service),
+		return Instance[T]{}, badArgument("pick", zkpath.Join(p.registry.Base, p.service),
 			"the strategy picked an instance that does not exist")
 	}
 	return instances[i], nil
@@ -185,7 +186,7 @@ func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 		return nil, opError("pick", p.registry.Base, zk.ErrClosed)
 	}
 	if p.pool.tree != p.tree {
-		p.pool.advance(p.registry, join(p.registry.Base, p.service), p.tree)
+		p.pool.advance(p.registry, zkpath.Join(p.registry.Base, p.service), p.tree)
 	}
 	p.pool.pardon(p.window())
 	if len(p.pool.fit) == 0 {

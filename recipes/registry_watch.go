@@ -6,6 +6,8 @@ import (
 	"context"
 	"iter"
 	"slices"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Watch yields the instances of a service, and yields them again after one has
@@ -126,7 +128,7 @@ type listedInstance[T any] struct {
 // findInstance is slices.BinarySearch by path.
 func findInstance[T any](list []*listedInstance[T], path string) (at int, found bool) {
 	return slices.BinarySearchFunc(list, path, func(e *listedInstance[T], path string) int {
-		return comparePaths(e.path, path)
+		return zkpath.Compare(e.path, path)
 	})
 }
 

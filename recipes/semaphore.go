@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Semaphore limits concurrency across instances to Limit holders. The limit is
@@ -65,9 +66,9 @@ func NewSemaphore(s zk.SessionSource, path string, limit int) *Semaphore {
 	return &Semaphore{Session: s, Path: path, Limit: limit}
 }
 
-func (m *Semaphore) locks() string { return join(m.Path, "locks") }
+func (m *Semaphore) locks() string { return zkpath.Join(m.Path, "locks") }
 
-func (m *Semaphore) leases() string { return join(m.Path, "leases") }
+func (m *Semaphore) leases() string { return zkpath.Join(m.Path, "leases") }
 
 // waitQueue makes a waiter wait for all earlier ones.
 func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: lockKind.contends} }
@@ -188,7 +189,7 @@ func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, e
 
 // waiterOp returns the operation that joins the wait queue, for n units.
 func (m *Semaphore) waiterOp(s *zk.Session, n int) zk.Op {
-	return zk.OpCreate(join(m.locks(), waiterPrefix(n)), contenderData(s, m.Data),
+	return zk.OpCreate(zkpath.Join(m.locks(), waiterPrefix(n)), contenderData(s, m.Data),
 		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
@@ -301,7 +302,7 @@ func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.Op) (*contender, error) {
 	for range n {
 		steps = append(steps,
-			zk.OpCreate(join(m.leases(), leaseKind.prefix(Curator)), contenderData(s, m.Data),
+			zk.OpCreate(zkpath.Join(m.leases(), leaseKind.prefix(Curator)), contenderData(s, m.Data),
 				zk.Ephemeral|zk.Sequential|zk.Parents))
 	}
 	return createContenderN(ctx, s, n, steps...)
@@ -314,7 +315,7 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 		return nil
 	}
 	return checkStrays(ctx, s, m.leases(), t.leases, t.limit-n, func(name string) bool {
-		st, found, err := s.Exists(ctx, join(m.leases(), name))
+		st, found, err := s.Exists(ctx, zkpath.Join(m.leases(), name))
 		return err == nil && found && st.EphemeralOwner == 0
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // If waiters went in one at a time, a semaphore would grant one unit for each
@@ -182,11 +183,11 @@ func (w *semaphoreWaiter) guests(ctx context.Context, room int) (guests []zk.Op,
 	if room <= 0 {
 		return nil, 0, nil
 	}
-	err = forEachSequentialAfter(ctx, w.c.s, w.m.locks(), base(w.c.path), func(z zk.Znode) bool {
-		if !lockKind.contends(base(z.Path)) {
+	err = forEachSequentialAfter(ctx, w.c.s, w.m.locks(), zkpath.Base(w.c.path), func(z zk.Znode) bool {
+		if !lockKind.contends(zkpath.Base(z.Path)) {
 			return true
 		}
-		n, ok := unitsOf(base(z.Path))
+		n, ok := unitsOf(zkpath.Base(z.Path))
 		if !ok || n > room-units {
 			return false
 		}

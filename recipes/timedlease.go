@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // TimedLease is a lease for a fixed time, whatever happens to its holder. Use
@@ -173,7 +174,7 @@ func (t *TimedLease) choose(ctx context.Context, s *zk.Session, now time.Time) (
 	for i := range max(t.Slots, 1) {
 		dir := t.Path
 		if t.Slots > 1 {
-			dir = join(dir, strconv.Itoa(i))
+			dir = zkpath.Join(dir, strconv.Itoa(i))
 		}
 		p, err := t.readSlot(ctx, s, dir)
 		if err != nil {
@@ -201,14 +202,14 @@ func (t *TimedLease) renews(p *slot) bool {
 
 // readSlot reads a slot.
 func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*slot, error) {
-	p := &slot{path: join(dir, leaseHolder)}
+	p := &slot{path: zkpath.Join(dir, leaseHolder)}
 	names, _, err := s.Children(ctx, dir)
 	if err != nil && !noNode(err) {
 		return nil, err
 	}
 	p.steps = []zk.Op{zk.OpCheckChildren(dir, zk.LessEq, len(names))} // no kazoo contender has arrived
 	for _, name := range names {
-		if path := join(dir, name); path != p.path {
+		if path := zkpath.Join(dir, name); path != p.path {
 			st, _, err := s.Exists(ctx, path)
 			if err != nil {
 				return nil, err

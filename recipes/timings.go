@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"path"
 	"runtime"
 	"slices"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"weak"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Timing summarizes how long the lock waits or job runs of one kind, path and
@@ -128,7 +128,7 @@ func failedByShutdown(ctx context.Context, err error) bool {
 
 // recordWait is deferred by a call that waits for the lock at a path.
 func recordWait(ctx context.Context, s *zk.Session, lock string, began time.Time, err *error) {
-	recordTiming(ctx, s, lockWait, path.Dir(lock), began, err)
+	recordTiming(ctx, s, lockWait, zkpath.Parent(lock), began, err)
 }
 
 func recordTiming(ctx context.Context, s *zk.Session, kind, path string, began time.Time, err *error) {

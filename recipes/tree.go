@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Tree reads and writes the znodes below a path on whatever session its source
@@ -86,7 +87,7 @@ func (t *Tree) derive(ctx context.Context, s *zk.Session) (*zk.Session, error) {
 // createRoot creates the tree's own znode, unless it exists. Otherwise the
 // first create with zk.Parents would give the ACL to the znodes above it too.
 func (t *Tree) createRoot(ctx context.Context, s *zk.Session) error {
-	dir, _ := split(t.path)
+	dir := zkpath.Parent(t.path)
 	create := zk.OpCreate(t.path, nil, zk.Persistent).WithACL(*t.acl...)
 	for t.path != "/" {
 		_, found, err := s.Exists(ctx, t.path)

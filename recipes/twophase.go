@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // TwoPhase is a two-phase commit: several sites do something together, or not
@@ -118,7 +119,7 @@ func (t *TwoPhase) named(op, name string) error {
 	if name == "" || name == decisionName || strings.Contains(name, "/") {
 		return badArgument(op, t.Path, fmt.Sprintf("%q is not a valid proposal or site name", name))
 	}
-	return zk.ValidPath(join(t.Path, name))
+	return zk.ValidPath(zkpath.Join(t.Path, name))
 }
 
 // Propose puts a request to at least one site and at most 500, under an id that
@@ -135,14 +136,14 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 	if err := t.named("propose", id); err != nil {
 		return nil, err
 	}
-	path := join(t.Path, id)
+	path := zkpath.Join(t.Path, id)
 	steps := []zk.Op{
 		zk.OpCreate(path, request, zk.Persistent|zk.Parents),
-		zk.OpCreate(join(path, decisionName), strconv.AppendInt(nil, int64(len(sites)), 10), zk.Persistent),
+		zk.OpCreate(zkpath.Join(path, decisionName), strconv.AppendInt(nil, int64(len(sites)), 10), zk.Persistent),
 	}
 	// The checks only pad the transaction to the size of a decision, so that a
 	// proposal too large to decide is rejected now.
-	steps = append(steps, zk.OpCheck(join(path, decisionName), 0))
+	steps = append(steps, zk.OpCheck(zkpath.Join(path, decisionName), 0))
 	for i, site := range sites {
 		if err := t.named("propose", site); err != nil {
 			return nil, err
@@ -150,7 +151,8 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 		if slices.Contains(sites[:i], site) {
 			return nil, badArgument("propose", t.Path, fmt.Sprintf("%q is named twice", site))
 		}
-		steps = append(steps, zk.OpCreate(join(path, site), []byte{}, zk.Persistent), zk.OpCheck(join(path, site), 0))
+		vote := zkpath.Join(path, site)
+		steps = append(steps, zk.OpCreate(vote, []byte{}, zk.Persistent), zk.OpCheck(vote, 0))
 	}
 	z := zk.Znode{Path: path, Data: string(request)}
 	err := onSession(ctx, t.Session, "propose", path, func(s *zk.Session) error {
@@ -188,7 +190,7 @@ func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 	if err != nil {
 		return nil, err
 	}
-	z := zk.Znode{Path: join(t.Path, id)}
+	z := zk.Znode{Path: zkpath.Join(t.Path, id)}
 	if z.Data, z.Stat, err = s.GetString(ctx, z.Path, zk.Linearizable); err != nil {
 		return nil, preferContextError(ctx, err)
 	}
@@ -260,14 +262,14 @@ func (t *TwoPhase) list(
 		list = nil
 		clear(there)
 		return childrenOf(v, t.Path, func(id string) error {
-			z, err := v.Get(join(t.Path, id))
+			z, err := v.Get(zkpath.Join(t.Path, id))
 			if err == nil {
 				there[id] = true
 				if known[id] == zk.Token(z.Stat.Czxid) {
 					return nil
 				}
 				var own zk.Znode
-				own, err = v.Get(join(z.Path, site))
+				own, err = v.Get(zkpath.Join(z.Path, site))
 				if err == nil && own.Stat.Czxid == z.Stat.Czxid {
 					list = append(list, t.proposal(id, site, z))
 				}
@@ -291,7 +293,7 @@ func (t *TwoPhase) list(
 // is decided or gone. It replaces that of an earlier session, which is about to
 // be deleted.
 func (p *Proposal) markAlive(ctx context.Context, s *zk.Session) error {
-	alive := join(p.at(p.site), aliveName)
+	alive := zkpath.Join(p.at(p.site), aliveName)
 	for {
 		z, err := peek(ctx, s, alive)
 		if err != nil || z.Stat.EphemeralOwner == s.ID() {
@@ -315,7 +317,7 @@ func (p *Proposal) markAlive(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-func (p *Proposal) at(name string) string { return join(p.path, name) }
+func (p *Proposal) at(name string) string { return zkpath.Join(p.path, name) }
 
 // ID returns the proposal's id.
 func (p *Proposal) ID() string { return p.id }
@@ -368,7 +370,7 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 			}
 			site := Site{Name: name}
 			site.Voted, site.Vote, site.Err = ballot(z)
-			alive, err := v.Get(join(z.Path, aliveName))
+			alive, err := v.Get(zkpath.Join(z.Path, aliveName))
 			if err != nil && !noNode(err) && !errors.Is(err, zk.ErrNoAuth) {
 				return err
 			}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // waitQueue defines which znodes a contender must wait for.
@@ -120,7 +121,7 @@ func (l waitQueue) scanContenders(ctx context.Context, s *zk.Session, dir string
 	var failed error
 	err = forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
 		seen = true
-		if busy = l.blocks(base(z.Path)); busy && z.Stat.EphemeralOwner == 0 {
+		if busy = l.blocks(zkpath.Base(z.Path)); busy && z.Stat.EphemeralOwner == 0 {
 			failed = strayError(z.Path)
 		}
 		return !busy
@@ -221,7 +222,7 @@ type Contender struct {
 func contenders(ctx context.Context, s *zk.Session, dir string, contends func(name string) bool) ([]Contender, error) {
 	var list []Contender
 	err := forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
-		if name := base(z.Path); contends(name) {
+		if name := zkpath.Base(z.Path); contends(name) {
 			seq, _ := zk.Sequence(name)
 			list = append(list, Contender{
 				Path:    z.Path,

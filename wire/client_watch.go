@@ -6,9 +6,9 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -147,7 +147,7 @@ func (t *clientWatches) deliver(c *Client, ev zk.Event) {
 	if ev.Type == zk.EventChildren || len(t.tables[watchRecursive]) == 0 {
 		return // it belongs to another watcher's child watch (WT-6)
 	}
-	for path := full; ; path = path[:max(strings.LastIndexByte(path, '/'), 1)] {
+	for path := full; ; path = zkpath.Parent(path) {
 		stay(watchRecursive, path)
 		if len(path) <= 1 {
 			return

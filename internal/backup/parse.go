@@ -14,10 +14,11 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // ParseRecords reads JSON objects, one after the other or in an array, and
-// returns them in the order of ComparePaths. It skips the header and footer of
+// returns them in the order of zkpath.Compare. It skips the header and footer of
 // a backup, so that an edited backup can be imported. Errors name the line.
 func ParseRecords(r io.Reader) ([]*Record, error) {
 	in, _, err := decompress(r)
@@ -54,7 +55,7 @@ func parseText(text []byte) ([]*Record, error) {
 	if err := parse(); err != nil {
 		return nil, err
 	}
-	slices.SortFunc(p.list, func(a, b *Record) int { return ComparePaths(a.Path, b.Path) })
+	slices.SortFunc(p.list, func(a, b *Record) int { return zkpath.Compare(a.Path, b.Path) })
 	return p.list, nil
 }
 

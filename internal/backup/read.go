@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Reserved is the subtree that belongs to the servers. zkctl never copies it.
@@ -165,7 +166,7 @@ func parseBackup(text []byte) (*Backup, error) {
 	if len(list) != f.Znodes {
 		return nil, damaged("the backup has %d znodes instead of %d", len(list), f.Znodes)
 	}
-	if i := slices.IndexFunc(list, func(r *Record) bool { return !state.Within(h.Root, r.Path) }); i >= 0 {
+	if i := slices.IndexFunc(list, func(r *Record) bool { return !zkpath.Within(r.Path, h.Root) }); i >= 0 {
 		return nil, damaged("%s is outside the backup's root %s", list[i].Path, h.Root)
 	}
 	return &Backup{
@@ -173,14 +174,14 @@ func parseBackup(text []byte) (*Backup, error) {
 	}, nil
 }
 
-// Records returns the znodes in the order of ComparePaths, without ephemerals
+// Records returns the znodes in the order of zkpath.Compare, without ephemerals
 // and the servers' own.
 func (b *Backup) Records() (list []*Record) {
 	if b.snapshot == nil {
 		return slices.Clone(b.records)
 	}
 	for _, r := range b.snapshot.Records("/") {
-		if !state.Within(Reserved, r.Path) {
+		if !zkpath.Within(r.Path, Reserved) {
 			list = append(list, &Record{
 				Path: r.Path, Data: r.Data, ACL: r.ACL, Creates: r.Creates,
 				Container: r.Container, TTL: time.Duration(r.TTL) * time.Millisecond,
@@ -233,7 +234,7 @@ func (b *Backup) buildState(reserved []state.Record, now int64) (*state.State, e
 	}
 	for _, r := range b.records {
 		var problem string
-		if state.Within(Reserved, r.Path) {
+		if zkpath.Within(r.Path, Reserved) {
 			problem = "belongs to the servers"
 		} else if r.ACL != nil && !acceptsACL(r.ACL, state.Wide) {
 			problem = fmt.Sprintf("has an ACL that zk does not accept: %q", FormatACL(r.ACL))

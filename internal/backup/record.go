@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // ACL is an entry of an access control list. It converts to zk.ACL.
@@ -58,8 +59,8 @@ func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 	next = map[string]int64{}
 	for _, r := range list {
 		// The prefix may end in digits too, so only the last ten count.
-		n, ok := state.Sequence(r.Path[max(len(r.Path)-10, 0):])
-		parent := state.ParentPath(r.Path)
+		n, ok := zkpath.Sequence(r.Path[max(len(r.Path)-10, 0):])
+		parent := zkpath.Parent(r.Path)
 		switch {
 		case !ok:
 		case n < cmp.Or(creates[parent], maxGuess):
@@ -69,23 +70,6 @@ func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 		}
 	}
 	return next, doubtful
-}
-
-// ComparePaths orders paths by segments, so that a subtree directly follows its
-// root.
-func ComparePaths(a, b string) int {
-	for i := range min(len(a), len(b)) {
-		switch {
-		case a[i] == b[i]:
-		case a[i] == '/':
-			return -1
-		case b[i] == '/':
-			return 1
-		default:
-			return cmp.Compare(a[i], b[i])
-		}
-	}
-	return cmp.Compare(len(a), len(b))
 }
 
 // FormatACL returns the entries as scheme:id:perms, which ParseACLEntry reads.

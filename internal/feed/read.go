@@ -2,7 +2,10 @@
 
 package feed
 
-import "github.com/zk/zk/internal/state"
+import (
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
+)
 
 // Now, as Query.After, starts behind the last request.
 const Now state.Zxid = -1
@@ -68,7 +71,7 @@ func (r *Ring) Read(path string, q Query, ids []state.Identity) (Page, state.Cod
 				return *p, 0
 			case e.Kind != lost:
 				e.Each(path, add)
-			case state.Within(path, e.Path) || state.Within(e.Path, path):
+			case zkpath.Within(e.Path, path) || zkpath.Within(path, e.Path):
 				return b.endBefore(state.ErrCompacted)
 			}
 			p.Through = e.Zxid
@@ -108,7 +111,7 @@ func (b *pageBuilder) add(e *state.Edit) {
 	}
 	if b.children && (e.Kind == state.Created || e.Kind == state.Deleted) && e.Path != b.root &&
 		e.Other.Allows(state.PermRead, b.ids) {
-		b.append(Change{Zxid: e.Zxid, Kind: state.Children, Path: state.ParentPath(e.Path)})
+		b.append(Change{Zxid: e.Zxid, Kind: state.Children, Path: zkpath.Parent(e.Path)})
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 const (
@@ -71,8 +72,8 @@ func (r *Ring) Append(zxid state.Zxid, j *state.Journal) {
 func commonRoot(edits []state.Edit) string {
 	root := edits[0].Path
 	for i := range edits {
-		for !state.Within(root, edits[i].Path) {
-			root = state.ParentPath(root)
+		for !zkpath.Within(edits[i].Path, root) {
+			root = zkpath.Parent(root)
 		}
 	}
 	return root

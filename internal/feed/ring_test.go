@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
+	"pgregory.net/rapid"
 )
 
 const testLimit = 64 << 10
@@ -58,7 +58,7 @@ func TestRingModel(t *testing.T) { // WT-47, WT-49, WT-50
 				continue
 			}
 			want := slices.DeleteFunc(slices.Clone(all), func(c Change) bool {
-				return c.Zxid <= after || c.Zxid > p.Through || !state.Within(path, c.Path)
+				return c.Zxid <= after || c.Zxid > p.Through || !zkpath.Within(c.Path, path)
 			})
 			if !slices.Equal(p.Changes, want) || p.More == (p.Through == r.Head()) {
 				t.Fatalf("after %d: %d changes through %d (more: %v), want %d", after, len(p.Changes), p.Through, p.More, len(want))

@@ -2,7 +2,10 @@
 
 package feed
 
-import "github.com/zk/zk/internal/state"
+import (
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
+)
 
 // Waiter stands for all readers that wait for a change at or below one path.
 // A write elsewhere does not wake them, and they do not fall behind by it.
@@ -55,12 +58,12 @@ func (r *Ring) Leave(w *Waiter) state.Zxid {
 func (r *Ring) wakeLocked(e *state.Edit) {
 	if e.Kind == lost || e.IsTree() {
 		for path, w := range r.waiting {
-			if state.Within(e.Path, path) {
+			if zkpath.Within(path, e.Path) {
 				r.releaseLocked(w)
 			}
 		}
 	}
-	for path := e.Path; ; path = state.ParentPath(path) {
+	for path := e.Path; ; path = zkpath.Parent(path) {
 		if r.lengths.MayHave(path) && r.waiting[path] != nil {
 			r.releaseLocked(r.waiting[path])
 		}

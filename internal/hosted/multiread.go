@@ -9,6 +9,7 @@ import (
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // maxMultiRead is how many bytes one MultiRead may answer with.
@@ -123,7 +124,7 @@ func (m *multiRead) answer(q *Query, c *state.Content, limit int) (complete bool
 		q.Names = make([]string, 0, min(c.NumChildren(), (maxMultiRead-m.size)/2))
 	}
 	state.ChildrenAfter(c, q.Path, after, func(n *state.Znode) bool {
-		q.Names = append(q.Names, state.BaseName(n.Path()))
+		q.Names = append(q.Names, zkpath.Base(n.Path()))
 		m.names++
 		m.size += len(n.Path()) - len(q.Path)
 		limit--

@@ -4,12 +4,12 @@ package hosted
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Sync implements session.Backend.
@@ -128,7 +128,7 @@ func (l *lister) step(c *state.Content) {
 		after = l.names[len(l.names)-1]
 	}
 	state.ChildrenAfter(c, l.dir, after, func(n *state.Znode) bool {
-		l.names = append(l.names, state.BaseName(n.Path()))
+		l.names = append(l.names, zkpath.Base(n.Path()))
 		return len(l.names) < end
 	})
 }
@@ -168,7 +168,7 @@ func (s *Session) ScanNames(
 			return code
 		}
 		state.ChildrenAfter(&n.Content, at.Full, after, func(c *state.Znode) bool {
-			return p.Add(state.BaseName(c.Path()))
+			return p.Add(zkpath.Base(c.Path()))
 		})
 		s.CountScanned(len(p.Items()))
 		return 0
@@ -183,7 +183,7 @@ func (s *Session) ScanNumbered(
 	p.Use(buf)
 	var from *state.Znode
 	if after != "" {
-		from = state.Named(strings.TrimSuffix(at.Full, "/") + "/" + after)
+		from = state.Named(zkpath.Join(at.Full, after))
 	}
 	err = s.Read(ctx, at.Op, at.Path, func(t *state.State) state.Code {
 		n, code := s.find(t, at.Full)
@@ -217,7 +217,7 @@ func (s *Session) Preceding(
 		if code != 0 {
 			return code
 		}
-		if _, code = s.find(t, state.ParentPath(at.Full)); code != 0 {
+		if _, code = s.find(t, zkpath.Parent(at.Full)); code != 0 {
 			return code
 		}
 		passed := 0

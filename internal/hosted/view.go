@@ -9,6 +9,7 @@ import (
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // The error of an expired View spells out this limit.
@@ -114,7 +115,7 @@ func (v *View) Get(at session.Target) (n session.Node, err error) {
 func (v *View) ScanNames(at session.Target, after string) (names [state.Chunk]string, n int, err error) {
 	err = v.readAt(at, func(c *state.Content) {
 		state.ChildrenAfter(c, at.Full, after, func(child *state.Znode) bool {
-			names[n] = state.BaseName(child.Path())
+			names[n] = zkpath.Base(child.Path())
 			n++
 			return n < len(names)
 		})
@@ -127,7 +128,7 @@ func (v *View) ScanNames(at session.Target, after string) (names [state.Chunk]st
 func (v *View) Prev(at session.Target, name string) (prev string, ok bool, err error) {
 	err = v.readAt(at, func(c *state.Content) {
 		if n := state.ChildBefore(c, at.Full, name); n != nil {
-			prev, ok = state.BaseName(n.Path()), true
+			prev, ok = zkpath.Base(n.Path()), true
 			v.replica.countScanned(1)
 		}
 	})
@@ -181,7 +182,7 @@ func (w *walker) Next() (nodes []session.Node, more bool, err error) {
 	w.page = w.page[:0]
 	more, err = w.visit(func(z *state.Znode, c *state.Content) {
 		switch {
-		case w.hidden != "" && state.Within(w.hidden, z.Path()):
+		case w.hidden != "" && zkpath.Within(z.Path(), w.hidden):
 		case !w.view.readable(c):
 			w.hidden = z.Path()
 		default:

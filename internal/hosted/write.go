@@ -11,6 +11,7 @@ import (
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 const (
@@ -65,7 +66,7 @@ func (s *Session) fillInParentACLs(steps []state.Op) {
 		s.m.Replica.Read(func(t *state.State) {
 			dir := session.ParentOf(o.Kind, o.Path)
 			for t.Find(dir) == nil {
-				dir = state.ParentPath(dir)
+				dir = zkpath.Parent(dir)
 			}
 			o.ACL = session.Inherit(t.Find(dir).ACL().Entries())
 		})

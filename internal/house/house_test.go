@@ -15,8 +15,8 @@ import (
 
 // pureFiles hold what must come out the same on every member, for ever. A name that ends in / is a directory.
 var pureFiles = map[string]string{
-	"internal/zkpath/":              "the state decides by it which paths are valid",
-	"internal/state/":               "the replicated state and its transition",
+	"internal/zkpath/":                    "the state decides by it which paths are valid",
+	"internal/state/":                     "the replicated state and its transition",
 	"internal/ensemble/clock_timeline.go": "the steering of the stamps",
 }
 
@@ -105,6 +105,8 @@ func TestImports(t *testing.T) {
 			return ok && slices.ContainsFunc(dirs, func(d string) bool { return under(dir, d) })
 		}
 	}
+	// The packages on the public API may import these, which hold no state of a member.
+	common := local("internal/zkpath")
 	for _, rule := range []struct {
 		why     string
 		of      func(*file) bool
@@ -126,7 +128,7 @@ func TestImports(t *testing.T) {
 			return ours && dir != "transport"
 		}},
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
-			return local("internal")(p) && !local("internal/zkproto", "internal/zkpath", "internal/backup", "internal/logging", "internal/jobjson")(p) // no state of a member
+			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson")(p) // no state of a member
 		}},
 		{"only wire shares a member's default logger",
 			in("recipes", "admin", "examples", "zktest", "cmd"), local("internal/logging")},
@@ -135,8 +137,7 @@ func TestImports(t *testing.T) {
 		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},
 		{"ZooKeeper's messages and a job's JSON see the public API alone", in("internal/zkproto", "internal/jobjson"), local("internal")},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},
-		{"only the clients of ZooKeeper's protocol take its longer paths",
-			in("recipes", "admin", "examples", "zktest"), local("internal/zkpath")},
+		{"examples and the test kit use the public API alone", in("examples", "zktest"), common},
 		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {
 			return under(p, "github.com/spf13") || under(p, "github.com/peterh")
 		}},
@@ -148,9 +149,9 @@ func TestImports(t *testing.T) {
 		{"it belongs to tests: import it from _test.go", product, local("cmd/zkctl/internal/certs/certstest")},
 		{"listener and console do not know each other", in("wire"), local("admin")},
 		{"listener and console do not know each other", in("admin"), local("wire")},
-		{"recipes know nothing but the root", in("recipes"), func(p string) bool {
+		{"recipes know nothing but the root and the common packages", in("recipes"), func(p string) bool {
 			dir, ours := m.local(p)
-			return ours && dir != "." && !under(dir, "recipes")
+			return ours && dir != "." && !under(dir, "recipes") && !common(p)
 		}},
 		{"it belongs to tests: import it from _test.go", product, func(p string) bool {
 			return under(p, "github.com/anishathalye/porcupine") || under(p, "pgregory.net/rapid") || under(p, "go.uber.org/goleak")

@@ -10,6 +10,7 @@ import (
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/watch"
 	"github.com/zk/zk/internal/zkerr"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Sync implements session.Backend. It counts the time without a member as time
@@ -104,7 +105,7 @@ func scan(
 		case len(p.Nodes) == 0:
 			return badReply(at)
 		}
-		q.After = state.BaseName(p.Nodes[len(p.Nodes)-1].Path)
+		q.After = zkpath.Base(p.Nodes[len(p.Nodes)-1].Path)
 	}
 }
 
@@ -118,7 +119,7 @@ func scanPage[T any](
 	return p, err
 }
 
-func nameOf(n *Node) string { return state.BaseName(n.Path) }
+func nameOf(n *Node) string { return zkpath.Base(n.Path) }
 
 func nodeOf(n *Node) session.Node {
 	return session.Node{Path: n.Path, Data: n.Data, Null: n.Null, Stat: n.Stat}

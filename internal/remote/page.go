@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // A page of znodes ends with the one that reaches either limit. So a request
@@ -45,8 +46,6 @@ func (g *Pager) add(path string, c *state.Content) bool {
 	return true
 }
 
-func childPath(dir, name string) string { return strings.TrimSuffix(dir, "/") + "/" + name }
-
 // List answers KindNames, KindNumbered and KindPreceding.
 func (g *Pager) List(t *state.State) state.Code {
 	q := g.Request
@@ -60,7 +59,7 @@ func (g *Pager) List(t *state.State) state.Code {
 	case q.Kind == KindNumbered:
 		var from *state.Znode
 		if q.After != "" {
-			from = state.Named(childPath(q.Path, q.After))
+			from = state.Named(zkpath.Join(q.Path, q.After))
 		}
 		n.Numbered(from, func(c *state.Znode) bool { return !g.readable(&c.Content) || g.add(c.Path(), &c.Content) })
 		return 0
@@ -69,15 +68,15 @@ func (g *Pager) List(t *state.State) state.Code {
 	case strings.Contains(q.After, "/"):
 		return state.ErrBadArguments
 	}
-	dir := state.ParentPath(q.Path)
+	dir := zkpath.Parent(q.Path)
 	if _, code := t.Get(dir, g.Reader); code != 0 {
 		return code
 	}
 	if q.After != "" {
-		n = state.Named(childPath(dir, q.After))
+		n = state.Named(zkpath.Join(dir, q.After))
 	}
 	t.Precedes(n, func(name string) (stop bool) {
-		sibling := t.Find(childPath(dir, name))
+		sibling := t.Find(zkpath.Join(dir, name))
 		return sibling.Path() != n.Path() && !g.add(sibling.Path(), &sibling.Content)
 	})
 	return 0
@@ -102,13 +101,13 @@ func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 		g.walkBelow(v, q.Path, c, "")
 	default:
 		_, last := v.Get(q.After)
-		if last == nil || state.Wide.BadPath(q.After) != "" || !state.Within(q.Path, q.After) {
+		if last == nil || state.Wide.BadPath(q.After) != "" || !zkpath.Within(q.After, q.Path) {
 			return state.ErrBadArguments
 		}
 		room := g.walkBelow(v, q.After, last, "")
-		for path := q.After; room && path != q.Path; path = state.ParentPath(path) {
-			dir, c := v.Get(state.ParentPath(path))
-			room = g.walkBelow(v, dir.Path(), c, state.BaseName(path))
+		for path := q.After; room && path != q.Path; path = zkpath.Parent(path) {
+			dir, c := v.Get(zkpath.Parent(path))
+			room = g.walkBelow(v, dir.Path(), c, zkpath.Base(path))
 		}
 	}
 	return 0

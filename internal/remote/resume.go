@@ -5,6 +5,7 @@ package remote
 import (
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // maxCompared bounds the descendants that Missed looks at, because writers wait
@@ -44,7 +45,7 @@ func Missed(t *state.State, q *Request, reader []state.Identity) watch.EventType
 func missedWhileAbsent(t *state.State, q *Request) watch.EventType {
 	var above *state.Znode
 	for path := q.Path; above == nil; above = t.Find(path) {
-		path = state.ParentPath(path)
+		path = zkpath.Parent(path)
 	}
 	if above.Pzxid() > q.Since {
 		return watch.EventOverflow

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // A session that may not read an ACL in full cannot copy it. So it sends a
@@ -24,7 +25,7 @@ func ParentOf(kind state.OpKind, path string) string {
 	if kind == state.Claim { // it names its queue
 		return path
 	}
-	return state.ParentPath(path)
+	return zkpath.Parent(path)
 }
 
 // Inherit returns the list for a child. An operator who lets nobody delete protects

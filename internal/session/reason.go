@@ -8,6 +8,7 @@ import (
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // The replicated state returns only a code, and so do the checks that run under
@@ -56,7 +57,7 @@ func (l *Lease) ExplainStep(prefix string, o *state.Op, out *state.Outcome) stri
 	case state.ErrBadArguments:
 		return stepProblem(o)
 	case state.ErrNoAuth:
-		if state.Within(state.QuotaPath, state.AddPrefix(prefix, o.Path)) {
+		if zkpath.Within(state.AddPrefix(prefix, o.Path), state.QuotaPath) {
 			return "a quota needs PermAdmin on the znode that it limits, as well as the usual permissions"
 		}
 		return neededPermission[o.Kind]

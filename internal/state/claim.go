@@ -6,6 +6,8 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // HasClaim reports whether one of ops is a Claim, which needs FormatClaims.
@@ -20,7 +22,7 @@ func HasClaim(ops []Op) bool {
 
 // claimLimit returns how many claims a queue may have (DM-133).
 func (t *tree) claimLimit(queue string) int64 {
-	n := t.nodes.get(joinPath(queue, limitName))
+	n := t.nodes.get(zkpath.Join(queue, limitName))
 	if n == nil {
 		return math.MaxInt64
 	}
@@ -38,13 +40,13 @@ func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, 
 	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
 	}
-	if dir, ok := d.get(joinPath(o.Path, entriesName)); ok && !dir.acl.Allows(PermRead, sess.IDs) {
+	if dir, ok := d.get(zkpath.Join(o.Path, entriesName)); ok && !dir.acl.Allows(PermRead, sess.IDs) {
 		return step{}, ErrNoAuth
 	}
 	create := &Op{Kind: Create, Mode: Ephemeral | Parents, Data: o.Data, Null: o.Null, ACL: o.ACL}
 	entry, claim := s.chooseEntry(d, o.Path)
 	if entry == "" {
-		create.Path, create.Mode = joinPath(o.Path, waitersName+"/"+waiterPrefix), create.Mode|Sequential
+		create.Path, create.Mode = zkpath.Join(o.Path, waitersName+"/"+waiterPrefix), create.Mode|Sequential
 		return s.checkCreate(d, create, sess, st, zxid, owned)
 	}
 	// A child that comes and goes raises the entry's cversion, which counts its deliveries.
@@ -67,12 +69,12 @@ func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, 
 // entry was free before the transaction, whose earlier operations have neither
 // deleted nor claimed it.
 func (s *State) chooseEntry(d *draft, queue string) (entry, claim string) {
-	claims := joinPath(queue, claimsName)
+	claims := zkpath.Join(queue, claimsName)
 	if dir, _ := d.get(claims); dir.children >= s.claimLimit(queue) {
 		return "", ""
 	}
 	s.queues[queue].eachDue(s.Now, func(n *Znode) bool {
-		path := claims + "/" + BaseName(n.Path())
+		path := claims + "/" + zkpath.Base(n.Path())
 		now, there := d.get(n.Path())
 		if _, claimed := d.get(path); there && now.czxid == n.Czxid && !claimed {
 			entry, claim = n.Path(), path
@@ -86,7 +88,7 @@ func (s *State) chooseEntry(d *draft, queue string) (entry, claim string) {
 // now, counting up to most. Unless it is 0, next is when another entry is due.
 func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) {
 	room := t.claimLimit(queue)
-	if dir := t.nodes.get(joinPath(queue, claimsName)); dir != nil {
+	if dir := t.nodes.get(zkpath.Join(queue, claimsName)); dir != nil {
 		room -= int64(dir.NumChildren())
 	}
 	if room = min(room, int64(most)); room <= 0 {
@@ -102,7 +104,7 @@ func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) 
 // EachWaiter calls fn for the waiters of a queue in order, until it returns
 // false.
 func (t *tree) EachWaiter(queue string, fn func(path string, owner SessionID) bool) {
-	if dir := t.nodes.get(joinPath(queue, waitersName)); dir != nil {
+	if dir := t.nodes.get(zkpath.Join(queue, waitersName)); dir != nil {
 		dir.Numbered(nil, func(n *Znode) bool { return n.kind != nodeEphemeral || fn(n.Path(), n.extra().owner) })
 	}
 }
@@ -110,9 +112,9 @@ func (t *tree) EachWaiter(queue string, fn func(path string, owner SessionID) bo
 // WaitsFor returns the queue of a waiter's path, or "" if no waiter has such a
 // path.
 func WaitsFor(waiter string) string {
-	dir := ParentPath(waiter)
-	if _, ok := Sequence(waiter); !ok || BaseName(dir) != waitersName {
+	dir := zkpath.Parent(waiter)
+	if _, ok := zkpath.Sequence(waiter); !ok || zkpath.Base(dir) != waitersName {
 		return ""
 	}
-	return ParentPath(dir)
+	return zkpath.Parent(dir)
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 func OpClaim(queue string) Op { return Op{Kind: Claim, Path: queue, Data: "me"} }
@@ -79,8 +80,8 @@ func TestClaimsFollowTheModel(t *testing.T) {
 				if j.key != "" || r.IntN(2) == 0 {
 					prefix += "=" + j.key + ",id=-"
 				}
-				j.name = BaseName(w.must(t, id, OpCreate(prefix, nil, Sequential|Parents)).Steps[0].Path)
-				j.seq, _ = Sequence(j.name)
+				j.name = zkpath.Base(w.must(t, id, OpCreate(prefix, nil, Sequential|Parents)).Steps[0].Path)
+				j.seq, _ = zkpath.Sequence(j.name)
 				m.jobs[j.name] = j
 			case n < 60:
 				got := w.must(t, id, OpClaim("/q")).Steps[0].Path
@@ -243,7 +244,7 @@ func TestClaimCostsTheSameBehindABacklog(t *testing.T) {
 		w.must(t, id, OpClaim("/q"))
 		return float64(leastCost(200, func() {
 			entry := w.must(t, id, OpCreate("/q/entries/entry-100-=,id=-", nil, Sequential|Parents)).Steps[0].Path
-			w.must(t, id, OpClaim("/q"), OpDelete(entry, AnyVersion), OpDelete("/q/taken/"+BaseName(entry), AnyVersion))
+			w.must(t, id, OpClaim("/q"), OpDelete(entry, AnyVersion), OpDelete("/q/taken/"+zkpath.Base(entry), AnyVersion))
 		}).time)
 	}
 	empty := cost("", 0)

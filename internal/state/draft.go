@@ -2,6 +2,8 @@
 
 package state
 
+import "github.com/zk/zk/internal/zkpath"
+
 // draft is the tree as the earlier operations of a transaction would leave it
 // (DM-56). All operations are checked against it before the tree changes, so
 // nothing is ever rolled back (DM-57).
@@ -140,7 +142,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		out.kind = nodeEphemeral
 	}
 
-	dir := ParentPath(o.Path)
+	dir := zkpath.Parent(o.Path)
 	parent, ok := d.get(dir)
 	for anchor := dir; !ok; { // find the nearest ancestor there is
 		if o.Mode&Parents == 0 {
@@ -153,7 +155,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		}
 		out.parents = append(out.parents, anchor)
 		d.parentWeight += Weight(anchor)
-		anchor = ParentPath(anchor)
+		anchor = zkpath.Parent(anchor)
 		parent, ok = d.get(anchor)
 	}
 	if d.parentWeight > MaxMade && s.Format >= formatLimits {
@@ -196,9 +198,9 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		if out.acl != nil {
 			acl = newACLList(out.acl)
 		}
-		at := ParentPath(out.path)
+		at := zkpath.Parent(out.path)
 		if out.parents != nil {
-			at = ParentPath(out.parents[0])
+			at = zkpath.Parent(out.parents[0])
 		}
 		parent.creates++
 		parent.children++
@@ -227,7 +229,7 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 	if !d.bounds.plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
 	}
-	parent, ok := d.get(ParentPath(o.Path))
+	parent, ok := d.get(zkpath.Parent(o.Path))
 	if !ok {
 		return step{}, ErrNoNode
 	}
@@ -245,7 +247,7 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 	}
 	if d.overlay != nil {
 		parent.children--
-		d.put(ParentPath(o.Path), parent)
+		d.put(zkpath.Parent(o.Path), parent)
 		d.put(o.Path, draftNode{})
 	}
 	if n.owner == sess.ID {
@@ -337,7 +339,7 @@ func (s *State) checkDeleteTree(d *draft, o *Op, sess *Session) (step, Code) {
 	if !d.bounds.plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
 	}
-	parent := s.nodes.get(ParentPath(o.Path))
+	parent := s.nodes.get(zkpath.Parent(o.Path))
 	if parent == nil {
 		return step{}, ErrNoNode
 	}

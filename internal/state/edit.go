@@ -2,6 +2,8 @@
 
 package state
 
+import "github.com/zk/zk/internal/zkpath"
+
 // Edit is what one step did to one znode, with the content that it left. The
 // change feed keeps edits, and reads them without the state's lock: all that
 // an edit refers to is immutable.
@@ -43,7 +45,7 @@ const znodeMemory = 256
 // Reserved reports whether path is /zookeeper or below it. The journal leaves
 // these out, because the configuration and the usage of quotas change without
 // a zxid of their own.
-func Reserved(path string) bool { return Within(zookeeperPath, path) }
+func Reserved(path string) bool { return zkpath.Within(path, zookeeperPath) }
 
 // record adds an edit of n to the journal.
 func (s *State) record(kind ChangeKind, n *Znode, other *AccessList) {
@@ -70,18 +72,18 @@ func (e *Edit) Each(root string, fn func(*Edit)) {
 	if e.tree != nil {
 		eachDeleted(e.tree, root, &Edit{Zxid: e.Zxid, Kind: Deleted}, fn)
 	}
-	if Within(root, e.Path) {
+	if zkpath.Within(e.Path, root) {
 		fn(e)
 	}
 }
 
 func eachDeleted(dir *Znode, root string, e *Edit, fn func(*Edit)) {
-	if dir.children() == nil || !Within(root, dir.Path()) && !Within(dir.Path(), root) {
+	if dir.children() == nil || !zkpath.Within(dir.Path(), root) && !zkpath.Within(root, dir.Path()) {
 		return
 	}
 	btreeOf(dir.children()).Ascend(func(n *Znode) bool {
 		eachDeleted(n, root, e, fn)
-		if Within(root, n.Path()) {
+		if zkpath.Within(n.Path(), root) {
 			e.Path, e.Data, e.Stat, e.ACL, e.Other = n.Path(), n.Data(), n.Stat(), n.ACL(), dir.ACL()
 			fn(e)
 		}

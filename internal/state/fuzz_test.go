@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Every decoder of this package is fuzzed here. Input from a disk or from
@@ -356,15 +357,15 @@ func FuzzPath(f *testing.F) {
 		if got := BadPath(p) == ""; got != want {
 			t.Fatalf("%q: %v, want %v", p, got, want)
 		}
-		if want && (!Usual.plausiblePath(p) || p != "/" && joinPath(ParentPath(p), BaseName(p)) != p || !Within(ParentPath(p), p)) {
-			t.Fatalf("%q: parent %q, name %q", p, ParentPath(p), BaseName(p))
+		if want && (!Usual.plausiblePath(p) || p != "/" && zkpath.Join(zkpath.Parent(p), zkpath.Base(p)) != p || !zkpath.Within(p, zkpath.Parent(p))) {
+			t.Fatalf("%q: parent %q, name %q", p, zkpath.Parent(p), zkpath.Base(p))
 		}
-		if n, ok := Sequence(p); ok && (n < 0 || !strings.HasSuffix(p, fmt.Sprint(n))) {
+		if n, ok := zkpath.Sequence(p); ok && (n < 0 || !strings.HasSuffix(p, fmt.Sprint(n))) {
 			t.Fatalf("%q has number %d", p, n)
 		}
 		if want && p != "/" {
 			for _, n := range []int64{0, 7, 9_999_999_999, 10_000_000_000} {
-				if got, ok := Sequence(sequenceName(p+"-", n)); !ok || got != n {
+				if got, ok := zkpath.Sequence(sequenceName(p+"-", n)); !ok || got != n {
 					t.Fatalf("%q with %d is read as %d, %v", p, n, got, ok)
 				}
 			}

@@ -2,6 +2,8 @@
 
 package state
 
+import "github.com/zk/zk/internal/zkpath"
+
 // What this file computes is an estimate for the member that is about to
 // propose a request. Applying a request never depends on it.
 
@@ -72,7 +74,7 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 	for i := range ops {
 		o := &ops[i]
 		if o.Kind == Claim { // a claim takes about as much as a waiter
-			o = &Op{Kind: Create, Path: joinPath(o.Path, waitersName+"/"+waiterPrefix), Data: o.Data, ACL: o.ACL,
+			o = &Op{Kind: Create, Path: zkpath.Join(o.Path, waitersName+"/"+waiterPrefix), Data: o.Data, ACL: o.ACL,
 				Mode: Ephemeral | Sequential | Parents}
 		}
 		path, sum := o.Path, &lasting
@@ -95,10 +97,10 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 				break
 			}
 			// Past MaxMade the transaction fails, so counting can end there.
-			for dir := ParentPath(path); !find(dir).exists && dir != "/" && len(changed) < len(ops)+MaxMade; {
+			for dir := zkpath.Parent(path); !find(dir).exists && dir != "/" && len(changed) < len(ops)+MaxMade; {
 				changed[dir] = extent{exists: true, acl: after.acl}
 				*sum += changed[dir].footprint(dir)
-				dir = ParentPath(dir)
+				dir = zkpath.Parent(dir)
 			}
 		case Set:
 			// A request that is under way may still create the znode.

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
 	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/zkpath"
+	"pgregory.net/rapid"
 )
 
 // naive is a slow and obvious model of the tree: whole paths in a map, scanned
@@ -505,7 +505,7 @@ func drawOp(t *rapid.T, m *naive) Op {
 		mode := rapid.SampledFrom([]CreateMode{0, 0, 0, Ephemeral, Sequential, Ephemeral | Sequential, Container, Parents, Parents | Ephemeral, Parents | Sequential}).Draw(t, "mode")
 		o := OpCreate(path, data, mode)
 		if mode&Sequential != 0 {
-			o.Path = joinPath(path, rapid.SampledFrom([]string{"", "n-", "m-"}).Draw(t, "prefix"))
+			o.Path = zkpath.Join(path, rapid.SampledFrom([]string{"", "n-", "m-"}).Draw(t, "prefix"))
 		}
 		if mode&(Ephemeral|Container) == 0 && rapid.IntRange(0, 9).Draw(t, "ttl") == 0 {
 			o = o.WithTTL(50)

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // The usual limits on a path. They bound what one request can cost on every member.
@@ -28,29 +30,6 @@ func (b Bounds) plausiblePath(path string) bool {
 	return strings.IndexByte(path, '/') >= 0 && strings.IndexByte(path, 0) < 0 && len(path) <= most
 }
 
-// ParentPath returns everything before the last slash; the root's children have parent "/".
-func ParentPath(path string) string {
-	if i := strings.LastIndexByte(path, '/'); i > 0 {
-		return path[:i]
-	}
-	return "/"
-}
-
-// BaseName returns what follows the last slash.
-func BaseName(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
-
-func joinPath(dir, name string) string {
-	if dir == "/" {
-		return "/" + name
-	}
-	return dir + "/" + name
-}
-
-// Within reports whether path is root or below it.
-func Within(root, path string) bool {
-	return root == "/" || strings.HasPrefix(path, root) && (len(path) == len(root) || path[len(root)] == '/')
-}
-
 // sequenceName appends the counter as ten digits, and more once it has outgrown them.
 func sequenceName(prefix string, n int64) string {
 	d := strconv.FormatInt(n, 10)
@@ -58,30 +37,6 @@ func sequenceName(prefix string, n int64) string {
 		d = "0000000000"[len(d):] + d
 	}
 	return prefix + d
-}
-
-// Sequence returns the counter at the end of a sequential znode's name. It is
-// false where the name does not end in at least ten digits.
-func Sequence(path string) (seq int64, ok bool) {
-	i := len(path)
-	for unit := int64(1); i > 0 && path[i-1] >= '0' && path[i-1] <= '9'; unit *= 10 {
-		i--
-		seq += unit * int64(path[i]-'0') // only used if it has ten digits
-	}
-	switch digits := len(path) - i; {
-	case digits < 10:
-		return 0, false
-	case digits == 10: // the usual case, in every comparison of two sequential znodes
-		return seq, true
-	}
-	// A digit of the prefix may stand before the counter; only names past ten
-	// digits are longer, and those do not start with a zero.
-	digits := path[i:]
-	if digits[0] == '0' {
-		digits = digits[len(digits)-10:]
-	}
-	seq, err := strconv.ParseInt(digits, 10, 64)
-	return seq, err == nil
 }
 
 // Lengths counts the long paths of a set by their length. Looking up every
@@ -124,7 +79,7 @@ func (t *Trail) Follow(path string, in func(path string) bool) []int {
 		t.in = t.in[:len(t.in)-1]
 	}
 	old := len(t.in)
-	for n := len(path); n > known; n = len(ParentPath(path[:n])) {
+	for n := len(path); n > known; n = len(zkpath.Parent(path[:n])) {
 		if in(path[:n]) {
 			t.in = append(t.in, n)
 		}

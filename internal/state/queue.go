@@ -7,6 +7,8 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // The children of a job queue that the state knows (DM-130).
@@ -22,9 +24,9 @@ const (
 
 // QueueOf returns the queue whose claims may depend on a change, or "".
 func QueueOf(c *Change) string {
-	name := BaseName(c.Path)
+	name := zkpath.Base(c.Path)
 	if name == limitName || c.Kind == Children && (name == entriesName || name == claimsName || name == waitersName) {
-		return ParentPath(c.Path)
+		return zkpath.Parent(c.Path)
 	}
 	return ""
 }
@@ -59,7 +61,7 @@ func parseEntryName(name string) (e entryName, ok bool) {
 		}
 		rest = rest[i+1:]
 	}
-	e.seq, ok = Sequence(rest)
+	e.seq, ok = zkpath.Sequence(rest)
 	return e, ok && allDigits(rest)
 }
 
@@ -127,13 +129,13 @@ func lessKeyed(a, b keyedEntry) bool {
 
 // indexJob updates the index after n was linked (delta 1) or unlinked (-1).
 func (t *tree) indexJob(n *Znode, delta int) {
-	name := BaseName(n.Path())
+	name := zkpath.Base(n.Path())
 	e, ok := parseEntryName(name)
 	if !ok {
 		return
 	}
-	dir := ParentPath(n.Path())
-	queue, kind := ParentPath(dir), BaseName(dir)
+	dir := zkpath.Parent(n.Path())
+	queue, kind := zkpath.Parent(dir), zkpath.Base(dir)
 	if kind != entriesName && kind != claimsName {
 		return
 	}
@@ -199,7 +201,7 @@ func (x *queueIndex) changeKeyed(n *Znode, e entryName, claim bool, delta int) {
 func (x *queueIndex) setFirstFree(key string, free bool) {
 	btreeOf(x.keyed).AscendGreaterOrEqual(keyedEntry{key: key, seq: -1}, func(first keyedEntry) bool {
 		if first.key == key {
-			e, _ := parseEntryName(BaseName(first.node.Path()))
+			e, _ := parseEntryName(zkpath.Base(first.node.Path()))
 			x.setFree(freeEntryOf(first.node, e), free)
 		}
 		return false

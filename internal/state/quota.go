@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // quotaRoot returns ROOT if path is /zookeeper/quota/ROOT/name (DM-70). A quota
@@ -28,7 +30,7 @@ func isUsage(path string) bool {
 // on quotas. Creating, changing or deleting one needs ADMIN on the znode that
 // it limits, so that no client can limit another's data (DM-79).
 func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
-	if !Within(QuotaPath, p.path) {
+	if !zkpath.Within(p.path, QuotaPath) {
 		return true
 	}
 	may := func(path string) bool {
@@ -67,14 +69,14 @@ func limitedBy(path string) (limited string, ok bool) {
 func (d *draft) administers(path string, ids []Identity) bool {
 	n, ok := d.get(path)
 	for ; !ok; n, ok = d.get(path) {
-		path = ParentPath(path)
+		path = zkpath.Parent(path)
 	}
 	return n.acl.Allows(PermAdmin, ids)
 }
 
 // quotaOf returns the deepest path at or above path that has a quota (DM-73).
 func (t *tree) quotaOf(path string) (root string, ok bool) {
-	if len(t.quotas) == 0 || Within(QuotaPath, path) {
+	if len(t.quotas) == 0 || zkpath.Within(path, QuotaPath) {
 		return "", false
 	}
 	if in := t.covered.Follow(path, t.hasQuota); len(in) > 0 {
@@ -139,7 +141,7 @@ func (t *tree) recount(n *Znode, root string) {
 	var use usage
 	if top := t.nodes.get(root); top != nil {
 		add := func(n *Znode) bool {
-			if !Within(QuotaPath, n.Path()) { // quota znodes count towards no quota (DM-77)
+			if !zkpath.Within(n.Path(), QuotaPath) { // quota znodes count towards no quota (DM-77)
 				use.count++
 				use.bytes += int64(len(n.Data()))
 			}

@@ -2,6 +2,8 @@
 
 package state
 
+import "github.com/zk/zk/internal/zkpath"
+
 // The callers of these reads must exclude concurrent writes.
 
 // Find returns the znode at path, nil if there is none. It asks for no permission.
@@ -52,7 +54,7 @@ func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 // Limits returns the deepest path at or above path that has a quota, and what that says.
 func (t *tree) Limits(path string) (root, text string) {
 	for !t.hasQuota(path) && path != "/" { // quotaOf updates a cache, so readers cannot use it
-		path = ParentPath(path)
+		path = zkpath.Parent(path)
 	}
 	if n := t.nodes.get(QuotaPath + path + "/" + LimitsName); n != nil {
 		return path, n.Data()

@@ -2,7 +2,11 @@
 
 package state
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/zk/zk/internal/zkpath"
+)
 
 // Record is what a copy keeps of a znode.
 type Record struct {
@@ -78,7 +82,7 @@ func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 		if why := s.canLink(n); why != "" {
 			return nil, &Fault{ErrBadArguments, fmt.Errorf("znode %q: %s", r.Path, why)}
 		}
-		s.tree.create(n, s.nodes.get(ParentPath(n.Path())), zxid, now)
+		s.tree.create(n, s.nodes.get(zkpath.Parent(n.Path())), zxid, now)
 	}
 	for _, r := range list {
 		n := s.nodes.get(r.Path)

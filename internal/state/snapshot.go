@@ -7,11 +7,13 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
-	"github.com/zk/zk/internal/codec"
 	"hash/crc32"
 	"io"
 	"math"
 	"slices"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // A snapshot is a header, then blocks. Each block is its kind, its length, a
@@ -475,7 +477,7 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 		if why := s.canLink(n); why != "" {
 			return nil, damaged("znode %q: %s", n.Path(), why)
 		}
-		s.link(n, s.nodes.get(ParentPath(n.Path())))
+		s.link(n, s.nodes.get(zkpath.Parent(n.Path())))
 	}
 	if err := b.more('e'); err != nil {
 		return nil, err
@@ -526,9 +528,9 @@ func (s *State) canLink(n *Znode) string {
 	switch {
 	case s.nodes.get(n.Path()) != nil:
 		return "is there twice"
-	case n.Path() != "/" && s.nodes.get(ParentPath(n.Path())) == nil:
+	case n.Path() != "/" && s.nodes.get(zkpath.Parent(n.Path())) == nil:
 		return "has no parent"
-	case n.Path() != "/" && s.nodes.get(ParentPath(n.Path())).kind == nodeEphemeral:
+	case n.Path() != "/" && s.nodes.get(zkpath.Parent(n.Path())).kind == nodeEphemeral:
 		return "has an ephemeral parent"
 	case n.kind > nodeParent, n.kind == nodeParent && s.Format < formatParents:
 		return "is of an unknown kind"

@@ -4,6 +4,8 @@ package state
 
 import (
 	"slices"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Session is the replicated part of a session. A record never changes, it is
@@ -448,7 +450,7 @@ func (s *State) deleteTree(n *Znode, size int) {
 }
 
 func (s *State) cut(n *Znode) {
-	dir := ParentPath(n.Path())
+	dir := zkpath.Parent(n.Path())
 	s.remove(n, s.Zxid)
 	deleted := Change{Kind: Deleted, Path: n.Path(), ACL: n.ACL()}
 	if n.children() != nil {
@@ -466,7 +468,7 @@ func (s *State) unlinkBelow(p *Znode) {
 		return
 	}
 	above, _ := s.quotaOf(p.Path())
-	quota, gone, limits := "", usage{}, Within(QuotaPath, p.Path())
+	quota, gone, limits := "", usage{}, zkpath.Within(p.Path(), QuotaPath)
 	btreeOf(p.children()).Ascend(func(n *Znode) bool {
 		s.unlinkBelow(n)
 		if limits {
@@ -474,7 +476,7 @@ func (s *State) unlinkBelow(p *Znode) {
 		}
 		s.unlink(n)
 		root := above
-		if s.quotas[n.Path()] && !Within(QuotaPath, n.Path()) {
+		if s.quotas[n.Path()] && !zkpath.Within(n.Path(), QuotaPath) {
 			root = n.Path()
 		}
 		if root != quota {
@@ -542,7 +544,7 @@ func (s *State) perform(p *step, sess *Session) Result {
 		if p.parents != nil {
 			first = p.parents[0]
 		}
-		dir := s.nodes.get(ParentPath(first))
+		dir := s.nodes.get(zkpath.Parent(first))
 		for _, path := range p.parents {
 			dir = s.add(newZnode(path, "", false, kind, acl), dir)
 		}

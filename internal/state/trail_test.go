@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // A trail finds what a walk up from the path finds, whatever it followed
@@ -31,7 +33,7 @@ func TestTrailMatchesAWalkUp(t *testing.T) {
 		for range 50 {
 			p := path()
 			var want []int
-			for up := p; ; up = ParentPath(up) {
+			for up := p; ; up = zkpath.Parent(up) {
 				if set[up] {
 					want = append(want, len(up))
 				}

@@ -4,14 +4,16 @@ package state
 
 import (
 	"hash/maphash"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 func lessNode(a, b *Znode) bool { return a.Path() < b.Path() }
 
 // lessSequence orders contenders whose names start with something random.
 func lessSequence(a, b *Znode) bool {
-	i, _ := Sequence(a.Path())
-	j, _ := Sequence(b.Path())
+	i, _ := zkpath.Sequence(a.Path())
+	j, _ := zkpath.Sequence(b.Path())
 	return i < j || i == j && a.Path() < b.Path()
 }
 
@@ -82,7 +84,7 @@ func newTree() *tree {
 		if p == ConfigPath {
 			n.more = &extras{acl: t.shareACL([]ACL{{PermRead, SchemeWorld, "anyone"}}), aversion: -1}
 		}
-		t.link(n, t.nodes.get(ParentPath(p)))
+		t.link(n, t.nodes.get(zkpath.Parent(p)))
 	}
 	t.sum = sumOf(t.root)
 	return t
@@ -103,7 +105,7 @@ func (t *tree) link(n, p *Znode) {
 			dir.children = newSorted(lessNode, t.free)
 		}
 		btreeOf(dir.children).ReplaceOrInsert(n)
-		if _, ok := Sequence(n.Path()); ok {
+		if _, ok := zkpath.Sequence(n.Path()); ok {
 			if dir.sequence == nil {
 				dir.sequence = newSorted(lessSequence, t.free)
 			}
@@ -260,7 +262,7 @@ func (t *tree) setACL(n *Znode, acl []ACL) {
 
 // remove takes a znode away. What was below it is unlinked already.
 func (t *tree) remove(n *Znode, zxid Zxid) {
-	p := t.nodes.get(ParentPath(n.Path()))
+	p := t.nodes.get(zkpath.Parent(n.Path()))
 	t.update(p, func() {
 		dir := p.ownExtra()
 		if _, ok := btreeOf(dir.children).Delete(n); !ok {
@@ -310,7 +312,7 @@ func ChildrenAfter(c *Content, dir, name string, fn func(*Znode) bool) {
 		btreeOf(c.children()).Ascend(fn)
 		return
 	}
-	pivot := Named(joinPath(dir, name))
+	pivot := Named(zkpath.Join(dir, name))
 	btreeOf(c.children()).AscendGreaterOrEqual(pivot, func(n *Znode) bool { return n.Path() == pivot.Path() || fn(n) })
 }
 
@@ -319,7 +321,7 @@ func ChildBefore(c *Content, dir, name string) (found *Znode) {
 	if c.children() == nil {
 		return nil
 	}
-	pivot := Named(joinPath(dir, name))
+	pivot := Named(zkpath.Join(dir, name))
 	btreeOf(c.children()).DescendLessOrEqual(pivot, func(n *Znode) bool {
 		if n.Path() == pivot.Path() {
 			return true
@@ -332,12 +334,12 @@ func ChildBefore(c *Content, dir, name string) (found *Znode) {
 
 // Precedes returns the nearest sibling before n in sequence order whose name matches.
 func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
-	p := t.nodes.get(ParentPath(n.Path()))
+	p := t.nodes.get(zkpath.Parent(n.Path()))
 	if p.extra().sequence == nil {
 		return nil
 	}
 	btreeOf(p.extra().sequence).DescendLessOrEqual(n, func(o *Znode) bool {
-		if o != n && match(BaseName(o.Path())) {
+		if o != n && match(zkpath.Base(o.Path())) {
 			found = o
 		}
 		return found == nil

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // check verifies the invariants of a state (DM-120, DM-123), independently of
@@ -44,7 +46,7 @@ func invariants(s *State) error {
 			return fmt.Errorf("%s: null data of %d bytes", path, len(n.Data()))
 		}
 		if path != "/" {
-			p := s.nodes.get(ParentPath(path))
+			p := s.nodes.get(zkpath.Parent(path))
 			if p == nil {
 				return fmt.Errorf("%s has no parent", path)
 			}
@@ -93,13 +95,13 @@ func invariants(s *State) error {
 		}
 		var numbered []string
 		for _, name := range names {
-			if _, ok := Sequence(name); ok {
+			if _, ok := zkpath.Sequence(name); ok {
 				numbered = append(numbered, name)
 			}
 		}
 		slices.SortStableFunc(numbered, func(a, b string) int {
-			i, _ := Sequence(a)
-			j, _ := Sequence(b)
+			i, _ := zkpath.Sequence(a)
+			j, _ := zkpath.Sequence(b)
 			switch {
 			case i < j:
 				return -1
@@ -237,7 +239,7 @@ func TestCounterNeverWraps(t *testing.T) {
 		if got := out.Steps[0].Path; got != c.name {
 			t.Errorf("counter %d: %s, want %s", c.creates, got, c.name)
 		}
-		if seq, ok := Sequence(out.Steps[0].Path); !ok || seq != c.creates {
+		if seq, ok := zkpath.Sequence(out.Steps[0].Path); !ok || seq != c.creates {
 			t.Errorf("%s is read as %d, %v", c.name, seq, ok)
 		}
 		if got, want := n.Stat().Cversion, int32(2*n.extra().creates-int64(n.NumChildren())); got != want {
@@ -267,7 +269,7 @@ func TestChildIndexMatchesASortedSlice(t *testing.T) {
 		var names []string
 		for range 200 {
 			name := fmt.Sprintf("%c%x", 'a'+rnd.IntN(26), rnd.IntN(1000))
-			if w.code(id, OpCreate(joinPath(dir, name), nil, Persistent)) == 0 {
+			if w.code(id, OpCreate(zkpath.Join(dir, name), nil, Persistent)) == 0 {
 				names = append(names, name)
 			}
 		}
@@ -291,7 +293,7 @@ func TestChildIndexMatchesASortedSlice(t *testing.T) {
 			}
 			var got []string
 			ChildrenAfter(c, dir, pivot, func(n *Znode) bool {
-				got = append(got, BaseName(n.Path()))
+				got = append(got, zkpath.Base(n.Path()))
 				return len(got) < 5
 			})
 			if want := after[:min(5, len(after))]; !slices.Equal(got, want) {
@@ -301,13 +303,13 @@ func TestChildIndexMatchesASortedSlice(t *testing.T) {
 			if i > 0 {
 				before = names[i-1]
 			}
-			if n := ChildBefore(c, dir, pivot); (n == nil) != (before == "") || n != nil && BaseName(n.Path()) != before {
+			if n := ChildBefore(c, dir, pivot); (n == nil) != (before == "") || n != nil && zkpath.Base(n.Path()) != before {
 				t.Fatalf("%s before %q: %v, want %q", dir, pivot, n, before)
 			}
 		}
 		var all []string
 		ChildrenAfter(c, dir, "", func(n *Znode) bool {
-			all = append(all, BaseName(n.Path()))
+			all = append(all, zkpath.Base(n.Path()))
 			return true
 		})
 		if !slices.Equal(all, names) {
@@ -472,7 +474,7 @@ func BenchmarkMillion(b *testing.B) {
 			count := 0
 			ChildrenAfter(&w.nodes.get(fmt.Sprintf("/d%d", rnd.IntN(n/1000))).Content, "", "", func(n *Znode) bool {
 				count++
-				return BaseName(n.Path()) != ""
+				return zkpath.Base(n.Path()) != ""
 			})
 			if count < 1000 {
 				b.Fatal(count)
@@ -528,18 +530,6 @@ func BenchmarkMillion(b *testing.B) {
 type nowhere struct{}
 
 func (nowhere) Write(p []byte) (int, error) { return len(p), nil }
-
-// A name's prefix is not part of its sequence number.
-func TestSequenceIgnoresThePrefix(t *testing.T) {
-	for path, want := range map[string]int64{
-		"/a/n-0000000019": 19, "/a/0000000000": 0, "/a/n:0000000007": 7, "/a/n/0000000007": 7, "/a/10000000000": 10_000_000_000, "/a/n20000000007": 20_000_000_007,
-		"/a/n00000000007": 7, "/a/n-000000001": -1, "/a/n-0000000001x": -1, "": -1, "/a/n-99999999999999999999": -1,
-	} {
-		if got, ok := Sequence(path); ok != (want >= 0) || ok && got != want {
-			t.Errorf("%s: %d, %v", path, got, ok)
-		}
-	}
-}
 
 func TestDescendantsComeBeforeTheirParents(t *testing.T) {
 	w := newWorld()

@@ -2,7 +2,10 @@
 
 package watch
 
-import "github.com/zk/zk/internal/state"
+import (
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
+)
 
 // key identifies an entry among those of its receiver.
 type key struct {
@@ -101,7 +104,7 @@ type watchedDirs struct {
 // changed notes that a list has gained or lost a path.
 func (d *watchedDirs) changed(path string, by int) {
 	d.last = ""
-	dir := state.ParentPath(path)
+	dir := zkpath.Parent(path)
 	if d.paths[dir] += by; d.paths[dir] == 0 {
 		delete(d.paths, dir)
 	}

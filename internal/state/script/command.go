@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // command runs one line. Each group of commands reports whether it knows the
@@ -181,7 +182,7 @@ func (g *player) readCommand(f []string) bool {
 		var names []string
 		if n := g.Find(f[1]); n != nil {
 			state.ChildrenAfter(&n.Content, f[1], "", func(c *state.Znode) bool {
-				names = append(names, printPath(state.BaseName(c.Path())))
+				names = append(names, printPath(zkpath.Base(c.Path())))
 				return true
 			})
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
-	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/spf13/cobra"
 )
 
@@ -92,7 +92,7 @@ func placeInLog(flag, text string) (func(zk.LoggedRequest) int, error) {
 
 func touches(r zk.LoggedRequest, below string) bool {
 	for _, o := range r.Ops {
-		if tree.Within(o.Path(), below) {
+		if zkpath.Within(o.Path(), below) {
 			return true
 		}
 	}

@@ -6,13 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
 	"github.com/spf13/cobra"
 )
@@ -90,10 +90,10 @@ func (g *scheduleCommands) list(ctx context.Context, s *zk.Session, root string)
 		if err != nil {
 			return err
 		}
-		if path.Base(z.Path) != "cron-status" {
+		if zkpath.Base(z.Path) != "cron-status" {
 			continue
 		}
-		dir := path.Dir(z.Path)
+		dir := zkpath.Parent(z.Path)
 		st, err := recipes.NewCron(s, dir, nil).Status(ctx)
 		if _, bad := errors.AsType[*recipes.DecodeError](err); bad || errors.Is(err, zk.ErrNoAuth) {
 			g.out.Notef("%s", oneLine(err.Error()))

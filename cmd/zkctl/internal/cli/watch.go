@@ -11,8 +11,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/spf13/cobra"
 )
 
@@ -106,7 +106,7 @@ func (w *watcher) followFeed(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	root := strings.TrimSuffix(w.conn.chroot()+w.path, "/")
-	if tree.Within(root, backup.Reserved) {
+	if zkpath.Within(root, backup.Reserved) {
 		return fmt.Errorf("%s has none: %w", backup.Reserved, zk.ErrUnimplemented)
 	}
 	s, err := w.conn.recipeSession(ctx)

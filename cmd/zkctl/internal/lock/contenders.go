@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
 )
 
@@ -27,12 +28,31 @@ type Contender struct {
 // lockNumber returns the place of a contender for a lock, from its name. It is
 // -1 for other znodes.
 func lockNumber(name string) int64 {
-	prefix := strings.TrimRight(name, "0123456789")
-	n, err := strconv.ParseInt(name[len(prefix):], 10, 64)
-	if err != nil || !strings.HasSuffix(prefix, "lock-") && recipes.PartOf(name) != recipes.PartLocker {
+	prefix, n := cutNumber(name)
+	if !strings.HasSuffix(prefix, "lock-") && recipes.PartOf(name) != recipes.PartLocker {
 		return -1
 	}
 	return n
+}
+
+// sortKey orders the list of contenders. Names with too few digits for a
+// sequence number come first.
+func sortKey(name string) int64 {
+	if _, ok := zkpath.Sequence(name); !ok {
+		return -1
+	}
+	_, n := cutNumber(name)
+	return n
+}
+
+// cutNumber splits a name before its last digits. n is -1 if they are no number.
+func cutNumber(name string) (prefix string, n int64) {
+	prefix = strings.TrimRight(name, "0123456789")
+	n, err := strconv.ParseInt(name[len(prefix):], 10, 64)
+	if err != nil {
+		return prefix, -1
+	}
+	return prefix, n
 }
 
 // Contenders returns the holders and the waiters of a lock, in their order.
@@ -45,12 +65,12 @@ func Contenders(ctx context.Context, c *tree.Client, path string) ([]Contender, 
 	names = slices.DeleteFunc(names, func(n string) bool {
 		return lockNumber(n) < 0 && !slices.Contains(others, recipes.PartOf(n))
 	})
-	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(tree.Sequence(a), tree.Sequence(b)) })
+	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(sortKey(a), sortKey(b)) })
 	list, shared := []Contender{}, true
 	for some := range slices.Chunk(names, tree.DataBatch) {
 		paths := make([]string, len(some))
 		for i, name := range some {
-			paths[i] = strings.TrimSuffix(path, "/") + "/" + name
+			paths[i] = zkpath.Join(path, name)
 		}
 		results, err := c.ReadData(ctx, paths)
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
 )
 
@@ -69,7 +70,7 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 // awaitTurn waits until me is first in the queue. It watches only its
 // predecessor, so that a release wakes one waiter.
 func awaitTurn(ctx context.Context, c *tree.Client, path, me string, try bool) error {
-	name := me[strings.LastIndexByte(me, '/')+1:]
+	name := zkpath.Base(me)
 	mine := lockNumber(name)
 	if mine < 0 { // ZooKeeper's counter has overflowed
 		return fmt.Errorf("%s has no valid sequence number: delete %s, so that the numbers start again", me, path)

@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/quota"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // copy replaces the tree by ZooKeeper's, and verifies it. Nobody serves yet, so
@@ -146,7 +147,7 @@ func firstDifference(want, have []*backup.Record) string {
 				return r.Path
 			}
 			have = have[1:]
-		case len(have) > 0 && backup.ComparePaths(have[0].Path, r.Path) < 0:
+		case len(have) > 0 && zkpath.Compare(have[0].Path, r.Path) < 0:
 			return have[0].Path
 		case !r.Container && r.TTL == 0:
 			return r.Path

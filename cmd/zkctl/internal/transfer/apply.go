@@ -13,6 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
 )
 
@@ -59,7 +60,7 @@ func createOp(r *Record, acl []backup.ACL) operation {
 	if r.TTL > 0 {
 		op = op.WithTTL(r.TTL)
 	}
-	return operation{op: op, size: requestSize(r), guard: parentOf(r.Path)}
+	return operation{op: op, size: requestSize(r), guard: zkpath.Parent(r.Path)}
 }
 
 func setOp(r *Record) operation {
@@ -136,7 +137,7 @@ func (a *applier) applyChange(ctx context.Context, c change) error {
 		return a.enqueue(ctx, setOp(r))
 	case deleteZnode:
 		return a.enqueue(ctx, operation{
-			op: wire.OpDelete(r.Path, zk.AnyVersion), size: requestSize(r), guard: parentOf(r.Path), prunes: true,
+			op: wire.OpDelete(r.Path, zk.AnyVersion), size: requestSize(r), guard: zkpath.Parent(r.Path), prunes: true,
 		})
 	}
 	if err := a.flush(ctx); err != nil {

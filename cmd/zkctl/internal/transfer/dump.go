@@ -20,6 +20,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Record is a znode that is copied.
@@ -345,7 +346,7 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 // sorted lists the records, parents before their children.
 func (p *Dump) sorted() []*Record {
 	list := slices.Collect(maps.Values(p.znodes))
-	slices.SortFunc(list, func(a, b *Record) int { return tree.Compare(a.Path, b.Path) })
+	slices.SortFunc(list, func(a, b *Record) int { return zkpath.Compare(a.Path, b.Path) })
 	return list
 }
 

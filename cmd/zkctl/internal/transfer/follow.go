@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
 )
 
@@ -151,7 +151,7 @@ func (m *Migration) listCandidates(ctx context.Context) ([]string, error) {
 	for _, path := range paths {
 		delete(gone, path)
 	}
-	deleted := slices.SortedFunc(maps.Keys(gone), func(a, b string) int { return tree.Compare(b, a) })
+	deleted := slices.SortedFunc(maps.Keys(gone), func(a, b string) int { return zkpath.Compare(b, a) })
 	return append(deleted, paths...), nil
 }
 
@@ -166,7 +166,7 @@ func (m *Migration) catchUp(ctx context.Context, dirty map[string]bool) error {
 	withParents := maps.Clone(dirty)
 	for _, path := range paths {
 		if path != m.Root {
-			withParents[parentOf(path)] = true
+			withParents[zkpath.Parent(path)] = true
 		}
 	}
 	if err := p.read(ctx, slices.Collect(maps.Keys(withParents))); err != nil {

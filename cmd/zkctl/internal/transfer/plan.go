@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Target is the ensemble that plans are made for and applied to.
@@ -127,9 +128,6 @@ func (p *Plan) forgetReaped() {
 	})
 }
 
-// parentOf is tree.Parent, but says "/" for the children of the root.
-func parentOf(path string) string { return cmp.Or(tree.Parent(path), "/") }
-
 // readZnodes reads those of the paths that exist.
 func (t Target) readZnodes(ctx context.Context, paths []string, d *Dump) (*Dump, error) {
 	d.report, d.c, d.znodes, d.ephemerals = t.Report, t.C, map[string]*Record{}, map[string]bool{}
@@ -149,8 +147,8 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 	}
 	var above []string // the parents that have no record
 	for _, r := range list {
-		for path := r.Path; path != "/" && !p.parents[parentOf(path)]; {
-			path = parentOf(path)
+		for path := r.Path; path != "/" && !p.parents[zkpath.Parent(path)]; {
+			path = zkpath.Parent(path)
 			p.parents[path] = true
 			if p.records[path] == nil {
 				above = append(above, path)
@@ -173,17 +171,17 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 	for _, path := range above {
 		list = append(list, &Record{Path: path, KeepData: true})
 	}
-	slices.SortFunc(list, func(a, b *Record) int { return tree.Compare(a.Path, b.Path) })
+	slices.SortFunc(list, func(a, b *Record) int { return zkpath.Compare(a.Path, b.Path) })
 	maps.Copy(p.skips, counters)
 	for _, r := range list {
 		switch old := there.znodes[r.Path]; {
-		case there.ephemerals[r.Path] || there.ephemerals[parentOf(r.Path)]:
+		case there.ephemerals[r.Path] || there.ephemerals[zkpath.Parent(r.Path)]:
 			there.ephemerals[r.Path] = true // for its children
 			p.occupied = append(p.occupied, r.Path)
 			delete(p.skips, r.Path)
 		case old == nil:
 			p.add(createZnode, r, 0)
-			p.skips[parentOf(r.Path)]--
+			p.skips[zkpath.Parent(r.Path)]--
 		default:
 			p.skips[r.Path] -= old.Creates
 			p.planUpdate(old, r)
@@ -288,7 +286,7 @@ func (t Target) planDeletes(ctx context.Context, p *Plan, paths []string) error 
 	}
 	inUse := map[string]bool{"/": true}
 	for path := range there.ephemerals {
-		for ; !inUse[path]; path = parentOf(path) {
+		for ; !inUse[path]; path = zkpath.Parent(path) {
 			inUse[path] = true
 		}
 	}

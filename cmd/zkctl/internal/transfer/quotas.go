@@ -14,6 +14,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/quota"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // quotas gives access to the quotas of an ensemble. They are outside any
@@ -56,7 +57,7 @@ func (q quotas) read(ctx context.Context, root string) (map[string]string, error
 		for i, r := range results {
 			switch r.Code {
 			case 0:
-				limits[tree.Parent(batch[i])[len(q.at):]] = quota.FormatLimits(quota.ParseLimits(string(r.Data)))
+				limits[zkpath.Parent(batch[i])[len(q.at):]] = quota.FormatLimits(quota.ParseLimits(string(r.Data)))
 			case zk.ErrNoNode: // it has just gone
 			default:
 				return nil, &zk.Error{Op: "read", Path: batch[i], Code: r.Code}

@@ -12,6 +12,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Restoration says which records of a file go where.
@@ -28,12 +29,12 @@ func (r *Restoration) Select(path string) error {
 	if err := tree.ValidPath(path); err != nil {
 		return err
 	}
-	r.Records = slices.DeleteFunc(r.Records, func(z *Record) bool { return !tree.Within(z.Path, path) })
+	r.Records = slices.DeleteFunc(r.Records, func(z *Record) bool { return !zkpath.Within(z.Path, path) })
 	if len(r.Records) == 0 {
 		return &zk.Error{Op: "restore", Path: path, Code: zk.ErrNoNode, Err: errors.New("the file has nothing there")}
 	}
 	r.Base = path
-	if tree.Within(path, r.Root) {
+	if zkpath.Within(path, r.Root) {
 		r.Root = path
 	}
 	return nil

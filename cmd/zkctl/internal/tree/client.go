@@ -15,6 +15,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
 )
 
@@ -30,7 +31,7 @@ type Client struct {
 
 // IsReserved reports whether path belongs to the servers. Below a chroot, a
 // znode named zookeeper is an ordinary one.
-func (c *Client) IsReserved(path string) bool { return Within(c.Chroot+path, backup.Reserved) }
+func (c *Client) IsReserved(path string) bool { return zkpath.Within(c.Chroot+path, backup.Reserved) }
 
 // WithTimeout runs one request of a long command under RequestTimeout.
 func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
@@ -161,7 +162,7 @@ func (c *Client) listSubtree(
 				switch r.Code {
 				case 0:
 					for _, name := range r.Names {
-						below = append(below, strings.TrimSuffix(batch[i], "/")+"/"+name)
+						below = append(below, zkpath.Join(batch[i], name))
 					}
 				case zk.ErrNoNode: // it has just gone
 				default:
@@ -177,7 +178,7 @@ func (c *Client) listSubtree(
 		level = slices.DeleteFunc(below, skip)
 		paths = append(paths, level...)
 	}
-	slices.SortFunc(paths, Compare)
+	slices.SortFunc(paths, zkpath.Compare)
 	return paths, nil
 }
 

@@ -6,11 +6,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -21,29 +18,6 @@ func ValidPath(path string) error {
 		return &zk.Error{Op: "path", Path: path, Code: zk.ErrBadArguments, Err: errors.New(why)}
 	}
 	return nil
-}
-
-// Within reports whether path is root or below it.
-func Within(path, root string) bool {
-	return path == root || root == "/" || strings.HasPrefix(path, root+"/")
-}
-
-// Parent returns the parent's path. It is "" for the root and its children.
-func Parent(path string) string { return path[:max(strings.LastIndexByte(path, '/'), 0)] }
-
-// Compare orders paths by segments, so that a subtree directly follows its
-// root.
-func Compare(a, b string) int { return backup.ComparePaths(a, b) }
-
-// Sequence returns the number that ends a sequential znode's name, or -1.
-func Sequence(path string) int64 {
-	name := path[strings.LastIndexByte(path, '/')+1:]
-	digits := name[len(strings.TrimRight(name, "0123456789")):]
-	n, err := strconv.ParseInt(digits, 10, 64)
-	if len(digits) < 10 || err != nil {
-		return -1
-	}
-	return n
 }
 
 // UUID returns a random UUID, in the form that Curator puts into names.

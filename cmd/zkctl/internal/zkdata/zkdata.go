@@ -18,6 +18,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -128,7 +129,7 @@ func readSnapshot(b []byte) (*Tree, error) {
 		case j.Err() != nil:
 		case !known:
 			return nil, fmt.Errorf("%q has an access control list that is not there", path)
-		case path != "" && t.nodes[tree.Parent(path)] == nil:
+		case path != "" && t.nodes[parentKey(path)] == nil:
 			return nil, fmt.Errorf("%q has no parent", path)
 		default:
 			t.put(path, n)
@@ -157,10 +158,14 @@ func (t *Tree) put(path string, n *storedNode) {
 	}
 }
 
+// parentKey is zkpath.Parent for the paths in ZooKeeper's files, where the root
+// is "".
+func parentKey(path string) string { return strings.TrimSuffix(zkpath.Parent(path), "/") }
+
 // childChanged raises the pzxid of the parent of path. A snapshot may have the
 // parent from before a change, and the child from after it.
 func (t *Tree) childChanged(path string) {
-	if parent := t.nodes[tree.Parent(path)]; parent != nil {
+	if parent := t.nodes[parentKey(path)]; parent != nil {
 		parent.past.Pzxid = max(parent.past.Pzxid, zk.Zxid(t.zxid))
 	}
 }
@@ -176,7 +181,7 @@ func (t *Tree) remove(path string) {
 // create applies a creation from the log. If the znode exists, the snapshot was
 // written later and may have newer data, which stays.
 func (t *Tree) create(path string, n *storedNode, creates int32) {
-	parent := t.nodes[tree.Parent(path)]
+	parent := t.nodes[parentKey(path)]
 	if parent == nil {
 		return // deleted later, before the snapshot came to it
 	}
@@ -372,7 +377,7 @@ func (t *Tree) readLog(b []byte) error {
 func (t *Tree) Records(root string) (list []*transfer.Record, err error) {
 	for path, n := range t.nodes {
 		container, ephemeral, ttl := n.lifetime()
-		if path = cmp.Or(path, "/"); ephemeral || !tree.Within(path, root) || tree.Within(path, "/zookeeper") {
+		if path = cmp.Or(path, "/"); ephemeral || !zkpath.Within(path, root) || zkpath.Within(path, "/zookeeper") {
 			continue
 		}
 		list = append(list, &transfer.Record{
@@ -385,7 +390,7 @@ func (t *Tree) Records(root string) (list []*transfer.Record, err error) {
 			Op: "migrate", Path: root, Code: zk.ErrNoNode, Err: errors.New("the files have nothing there"),
 		}
 	}
-	slices.SortFunc(list, func(a, b *transfer.Record) int { return tree.Compare(a.Path, b.Path) })
+	slices.SortFunc(list, func(a, b *transfer.Record) int { return zkpath.Compare(a.Path, b.Path) })
 	return list, nil
 }
 
@@ -394,7 +399,7 @@ func (t *Tree) Limits(root string) map[string]string {
 	limits := map[string]string{}
 	for at, n := range t.nodes {
 		if path, ok := strings.CutPrefix(at, quota.Root); ok && strings.HasSuffix(path, "/zookeeper_limits") {
-			if path = tree.Parent(path); tree.Within(path, root) {
+			if path = parentKey(path); zkpath.Within(path, root) {
 				limits[path] = quota.FormatLimits(quota.ParseLimits(string(n.data)))
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -63,8 +64,8 @@ type Membership struct {
 	barrier *DoubleBarrier
 	round   zk.Token // the czxid of the round's ready znode
 
-	leaveMu ctxMutex // serializes Leave
-	away    bool     // left, but still waits for the others; guarded by leaveMu
+	leaveMu wait.Mutex // serializes Leave
+	away    bool       // left, but still waits for the others; guarded by leaveMu
 }
 
 // Enter returns once Size members were there at one moment. Errors: ctx's; the
@@ -166,7 +167,7 @@ func (b *DoubleBarrier) awaitDeletion(ctx context.Context, s *zk.Session, path s
 	case <-changed:
 		return nil
 	case <-ctx.Done():
-		return contextError(ctx)
+		return wait.Cause(ctx)
 	}
 }
 
@@ -237,7 +238,7 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 		case <-last:
 			last = nil
 		case <-ctx.Done():
-			return nil, contextError(ctx)
+			return nil, wait.Cause(ctx)
 		}
 	}
 }
@@ -424,10 +425,10 @@ func (m *Membership) Leave(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("leave", m.Path(), "nil context")
 	}
-	if err := m.leaveMu.lock(ctx); err != nil {
+	if err := m.leaveMu.Lock(ctx); err != nil {
 		return err
 	}
-	defer m.leaveMu.unlock()
+	defer m.leaveMu.Unlock()
 	err := m.leaveAndWait(ctx)
 	if err != nil {
 		m.grant.free() // deletes the znode in the background, as ctx may be done
@@ -500,7 +501,7 @@ func (m *Membership) leaveAndWait(ctx context.Context) error {
 		case <-gone:
 		case <-lost:
 		case <-ctx.Done():
-			return contextError(ctx)
+			return wait.Cause(ctx)
 		}
 	}
 }

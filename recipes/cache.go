@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -140,7 +141,7 @@ func (c *Cache) Start(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	if ctx.Err() != nil {
-		return contextError(ctx)
+		return wait.Cause(ctx)
 	}
 	return c.Err()
 }
@@ -287,7 +288,7 @@ func (c *Cache) eachSnapshot(ctx context.Context, op string, fn func(*cacheSnaps
 		select {
 		case <-next:
 		case <-ctx.Done():
-			return contextError(ctx)
+			return wait.Cause(ctx)
 		}
 		at := c.now.Load()
 		if !fn(at) {

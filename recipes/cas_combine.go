@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // combiner batches the concurrent updates of one znode into one write. Each
@@ -63,7 +64,7 @@ func (c *combiner) change(
 	op, path string,
 	fn func(z zk.Znode) (data []byte, write bool, err error),
 ) error {
-	late := func() error { return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: contextError(ctx)} }
+	late := func() error { return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: wait.Cause(ctx)} }
 	r := &combinedCall{
 		input:       make(chan zk.Znode),
 		output:      make(chan changeResult, 1),
@@ -108,7 +109,7 @@ func (c *combiner) abandonCall(ctx context.Context, op, path string, r *combined
 		return err
 	default:
 	}
-	err := &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: contextError(ctx)}
+	err := &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: wait.Cause(ctx)}
 	if i := slices.Index(c.waiting, r); i >= 0 {
 		c.waiting = slices.Delete(c.waiting, i, i+1)
 	} else {

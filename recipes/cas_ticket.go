@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // casTicket makes concurrent compare-and-set loops on the same data fair.
@@ -26,7 +27,7 @@ type casTicket struct {
 // few calls wait for another member.
 type writerGroup struct {
 	writerGroupKey
-	turnMu ctxMutex // held by the call that has the turn; first come, first served
+	turnMu wait.Mutex // held by the call that has the turn; first come, first served
 
 	// Guarded by turnMu, and unused while there is no call.
 	place   *contender // nil if the group is not queued
@@ -108,7 +109,7 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 		c.removeAsync()
 	}
 	if ctx.Err() != nil {
-		return false, contextError(ctx)
+		return false, wait.Cause(ctx)
 	}
 	if sessionOver(err) {
 		return false, err
@@ -153,7 +154,7 @@ func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (wai
 		before = m.ended
 		writerGroups.Unlock()
 		some, cancel := context.WithTimeout(ctx, turnTimeout)
-		err = m.turnMu.lock(some)
+		err = m.turnMu.Lock(some)
 		cancel()
 		if err == nil {
 			t.group = m
@@ -221,7 +222,7 @@ func (t *casTicket) end() {
 		return
 	}
 	t.group = nil
-	m.turnMu.unlock()
+	m.turnMu.Unlock()
 	writerGroups.Lock()
 	defer writerGroups.Unlock()
 	m.ended++

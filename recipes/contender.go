@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // contender is our znode in a wait queue, or among the holders of a semaphore.
@@ -210,7 +211,7 @@ func awaitWakeup[T any](ctx context.Context, w wakeup, own <-chan T) error {
 	case <-w.changed[1]:
 	case <-due:
 	case <-ctx.Done():
-		return contextError(ctx)
+		return wait.Cause(ctx)
 	}
 	return nil
 }

@@ -5,6 +5,8 @@ package recipes
 import (
 	"context"
 	"time"
+
+	"github.com/zk/zk/internal/wait"
 )
 
 // closeTimeout bounds a Close that has neither a context nor a session timeout.
@@ -26,7 +28,7 @@ func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx == nil || ctx.Err() == nil {
 		return ctx, func() {}
 	}
-	return context.WithTimeoutCause(context.WithoutCancel(ctx), cleanupTimeout, contextError(ctx))
+	return context.WithTimeoutCause(context.WithoutCancel(ctx), cleanupTimeout, wait.Cause(ctx))
 }
 
 // outlastContext returns a context that is canceled d after ctx.
@@ -35,7 +37,7 @@ func outlastContext(ctx context.Context, d time.Duration) (context.Context, cont
 	stop := context.AfterFunc(ctx, func() {
 		select {
 		case <-time.After(d):
-			cancel(contextError(ctx))
+			cancel(wait.Cause(ctx))
 		case <-later.Done():
 		}
 	})

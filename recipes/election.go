@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -169,7 +170,7 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 				return err
 			}
 		case ctx != nil && ctx.Err() != nil:
-			return contextError(ctx)
+			return wait.Cause(ctx)
 		case errors.Is(err, ErrBroken):
 			err = Backoff{}.Wait(ctx, broken)
 			broken++
@@ -202,7 +203,7 @@ func (e *Election) runTerm(
 	case err != nil:
 		return err
 	case ctx.Err() != nil:
-		return contextError(ctx)
+		return wait.Cause(ctx)
 	case lost || rest <= 0:
 		return nil
 	}
@@ -212,7 +213,7 @@ func (e *Election) runTerm(
 	case <-pause.C:
 		return nil
 	case <-ctx.Done():
-		return contextError(ctx)
+		return wait.Cause(ctx)
 	}
 }
 

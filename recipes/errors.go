@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 var (
@@ -63,21 +64,11 @@ func (e *DecodeError) Error() string {
 // Unwrap returns the codec's error.
 func (e *DecodeError) Unwrap() error { return e.Err }
 
-// contextError is the error of a call whose context ended: the context's own,
-// and its cause if that says more.
-func contextError(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
-	if errors.Is(cause, err) {
-		return cause
-	}
-	return fmt.Errorf("%w: %w", err, cause)
-}
-
 // preferContextError returns ctx's error in place of err if ctx is done, unless
 // err already wraps it or says that the session is over.
 func preferContextError(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil && !sessionOver(err) && !errors.Is(err, ctx.Err()) {
-		return contextError(ctx)
+		return wait.Cause(ctx)
 	}
 	return err
 }
@@ -119,7 +110,7 @@ func opError(op, path string, code zk.Code) error { return &zk.Error{Op: op, Pat
 
 // unknownOutcome is the error of a write whose caller stopped waiting.
 func unknownOutcome(ctx context.Context, op, path string) error {
-	return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, MaybeApplied: true, Err: contextError(ctx)}
+	return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, MaybeApplied: true, Err: wait.Cause(ctx)}
 }
 
 // checkContext rejects a nil or finished context, so that such a call has no
@@ -129,7 +120,7 @@ func checkContext(ctx context.Context, op, path string) error {
 		return badArgument(op, path, "nil context")
 	}
 	if ctx.Err() != nil {
-		return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: contextError(ctx)}
+		return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: wait.Cause(ctx)}
 	}
 	return nil
 }

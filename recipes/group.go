@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -178,7 +179,7 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 				list, err = d.step()
 				changed = len(list) > 0
 			case <-ctx.Done():
-				err = contextError(ctx)
+				err = wait.Cause(ctx)
 			}
 		}
 		yield(nil, err)
@@ -251,7 +252,7 @@ func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, err
 		case <-still.C:
 			return g.members(d.entries()), nil
 		case <-ctx.Done():
-			return nil, contextError(ctx)
+			return nil, wait.Cause(ctx)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -41,15 +42,15 @@ type KeyedLock struct {
 
 // keyTurn admits the local callers for one key, one at a time.
 type keyTurn struct {
-	taken   chan struct{} // full from before the lock is acquired until after its release
-	callers int           // that have the turn or wait for it; guarded
-	hold    *keyHold      // nil unless the key is locked; guarded
+	taken   wait.Mutex // held from before the lock is acquired until after its release
+	callers int        // that have the turn or wait for it; guarded
+	hold    *keyHold   // nil unless the key is locked; guarded
 }
 
 // keyHold lasts from a Lock to its Unlock.
 type keyHold struct {
-	held      *Held         // the latest; guarded
-	relocking chan struct{} // full during a Relock, so that another does not queue behind it
+	held      *Held      // the latest; guarded
+	relocking wait.Mutex // held during a Relock, so that another does not queue behind it
 }
 
 // NewKeyedLock returns the locks below path.
@@ -65,13 +66,11 @@ func (k *KeyedLock) Lock(ctx context.Context, key string) error {
 		return err
 	}
 	turn := k.join(key)
-	select {
-	case turn.taken <- struct{}{}:
-		return k.lock(ctx, key, turn, k.lockOf(key).Acquire)
-	case <-ctx.Done():
+	if err := turn.taken.Lock(ctx); err != nil {
 		k.leave(key, turn)
-		return fmt.Errorf("%w: %w", ErrNotAcquired, contextError(ctx))
+		return fmt.Errorf("%w: %w", ErrNotAcquired, err)
 	}
+	return k.lock(ctx, key, turn, k.lockOf(key).Acquire)
 }
 
 // TryLock is Lock without waiting for a holder. It returns false and no error if
@@ -81,9 +80,7 @@ func (k *KeyedLock) TryLock(ctx context.Context, key string) (bool, error) {
 		return false, err
 	}
 	turn := k.join(key)
-	select {
-	case turn.taken <- struct{}{}:
-	default:
+	if !turn.taken.TryLock() {
 		k.leave(key, turn)
 		return false, nil
 	}
@@ -136,13 +133,11 @@ func (k *KeyedLock) Relock(ctx context.Context, key string) (wasLost bool, err e
 	if held.Valid() {
 		return false, nil
 	}
-	select {
-	case hold.relocking <- struct{}{}:
-		defer func() { <-hold.relocking }()
-		return true, k.regain(ctx, key, hold)
-	case <-ctx.Done():
-		return true, fmt.Errorf("%w: %w", ErrNotAcquired, contextError(ctx))
+	if err := hold.relocking.Lock(ctx); err != nil {
+		return true, fmt.Errorf("%w: %w", ErrNotAcquired, err)
 	}
+	defer hold.relocking.Unlock()
+	return true, k.regain(ctx, key, hold)
 }
 
 // regain gives hold a valid lock, unless another Relock has done that.
@@ -178,7 +173,7 @@ func (k *KeyedLock) lock(
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	turn.hold = &keyHold{held: held, relocking: make(chan struct{}, 1)}
+	turn.hold = &keyHold{held: held}
 	return nil
 }
 
@@ -226,7 +221,7 @@ func (k *KeyedLock) join(key string) *keyTurn {
 		if k.keys == nil {
 			k.keys = map[string]*keyTurn{}
 		}
-		turn = &keyTurn{taken: make(chan struct{}, 1)}
+		turn = &keyTurn{}
 		k.keys[key] = turn
 	}
 	turn.callers++
@@ -235,7 +230,7 @@ func (k *KeyedLock) join(key string) *keyTurn {
 
 // pass is leave for the caller that has the turn.
 func (k *KeyedLock) pass(key string, turn *keyTurn) {
-	<-turn.taken
+	turn.taken.Unlock()
 	k.leave(key, turn)
 }
 

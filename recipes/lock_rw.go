@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -192,7 +193,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 				read.removeDetached()
 			}
 		}()
-		return nil, contextError(ctx)
+		return nil, wait.Cause(ctx)
 	}
 	switch {
 	case errors.Is(failure, zk.ErrGuard):

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -258,7 +259,7 @@ func (p *Partitioner) share(
 			panicked.repanic()
 		}
 		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
-			err = errors.Join(contextError(ctx), err)
+			err = errors.Join(wait.Cause(ctx), err)
 		}
 		err = errors.Join(err, late)
 	}()
@@ -297,7 +298,7 @@ func (p *Partitioner) share(
 			}
 			f.start(ctx, gone.item)
 		case <-ctx.Done():
-			return contextError(ctx)
+			return wait.Cause(ctx)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -141,7 +142,7 @@ func (p *Partitioner) Route(ctx context.Context, key string, send func(ctx conte
 			return err
 		}
 		if routeBackoff.Wait(ctx, attempt) != nil || ctx.Err() != nil {
-			return fmt.Errorf("%w: %w", err, contextError(ctx))
+			return fmt.Errorf("%w: %w", err, wait.Cause(ctx))
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // publication keeps a znode in the tree until it is stopped, across session
@@ -27,7 +28,7 @@ type publication struct {
 	stop  context.Context // canceled when the znode is to be removed
 	halt  context.CancelFunc
 	done  chan struct{} // closed when run has returned
-	setMu ctxMutex      // serializes set
+	setMu wait.Mutex    // serializes set
 	wake  notifier      // signals that there is something to write
 
 	// Only the goroutine of run uses these.
@@ -118,7 +119,7 @@ func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err err
 	again, w, err := p.reconcile(watching, s)
 	switch {
 	case p.stop.Err() != nil:
-		return false, contextError(p.stop)
+		return false, wait.Cause(p.stop)
 	case sessionOver(err):
 		p.setPublished(false)
 		return false, err
@@ -141,7 +142,7 @@ func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err err
 	case <-p.wake.notified():
 	case <-due:
 	case <-p.stop.Done():
-		return false, contextError(p.stop)
+		return false, wait.Cause(p.stop)
 	}
 	return refused, nil
 }
@@ -332,10 +333,10 @@ func (p *publication) recordFailure(s *zk.Session, err error) bool {
 
 // set changes the data, once the znode is there.
 func (p *publication) set(ctx context.Context, data []byte) error {
-	if err := p.setMu.lock(ctx); err != nil {
+	if err := p.setMu.Lock(ctx); err != nil {
 		return err
 	}
-	defer p.setMu.unlock()
+	defer p.setMu.Unlock()
 	a := &setRequest{data: bytes.Clone(data), done: make(chan struct{})}
 	p.mu.Lock()
 	if p.ended {
@@ -381,7 +382,7 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 			case <-p.done:
 				continue
 			case <-ctx.Done():
-				return contextError(ctx)
+				return wait.Cause(ctx)
 			}
 		}
 		select {
@@ -397,7 +398,7 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 			if mine {
 				p.halt()
 			}
-			return contextError(ctx)
+			return wait.Cause(ctx)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -77,12 +78,12 @@ type Queue[T any] struct {
 	Layout   Layout // default Kazoo
 
 	idle  idleConsumers // the consumers that wait to race
-	space ctxMutex      // serializes the producers that find the queue full
+	space wait.Mutex    // serializes the producers that find the queue full
 	shard *shard        // nil unless it is part of a ShardedQueue
 
 	// One scan runs at a time. A client's scan may wait for a connection, so the
 	// other consumers must be able to give up.
-	scanning ctxMutex
+	scanning wait.Mutex
 	skip     atomic.Pointer[skipCache] // entries that need not be looked at; nil while there are few
 
 	choice choice
@@ -331,10 +332,10 @@ func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.O
 
 // waitRoom returns once there are at most limit entries.
 func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error {
-	if err := q.space.lock(ctx); err != nil {
+	if err := q.space.Lock(ctx); err != nil {
 		return err
 	}
-	defer q.space.unlock()
+	defer q.space.Unlock()
 	w, err := s.Watch(ctx, q.entries(), zk.WatchChildSet)
 	if err != nil {
 		return preferContextError(ctx, err)

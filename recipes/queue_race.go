@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Consumers race for a job where the ensemble cannot choose it: each scans for
@@ -41,10 +42,10 @@ func failedAt(err error, n int) bool {
 // entry, the other consumers of this Queue skip it until unmark. If there is
 // none, next is when a delayed entry is due, or zero.
 func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mode pickMode) (e entry, next time.Time, err error) {
-	if err := q.scanning.lock(ctx); err != nil {
+	if err := q.scanning.Lock(ctx); err != nil {
 		return entry{}, next, err
 	}
-	defer q.scanning.unlock()
+	defer q.scanning.Unlock()
 	var failed error
 	h, skipped := q.dir(s), 0
 	h.passed = &skipped
@@ -238,8 +239,8 @@ func (q *Queue[T]) take(ctx context.Context, s *zk.Session, e entry) (item T, ok
 // idleConsumers lets the waiting consumers of a queue share one pair of
 // watches. The zero value is ready for use.
 type idleConsumers struct {
-	watchMu ctxMutex // its holder watches for all
-	wake    notifier // signals a change in the tree, or an entry that was unmarked
+	watchMu wait.Mutex // its holder watches for all
+	wake    notifier   // signals a change in the tree, or an entry that was unmarked
 }
 
 // awaitEntry calls find until it succeeds: again after each change in dirs, and
@@ -256,10 +257,10 @@ func (i *idleConsumers) awaitEntry(
 	if found || err != nil {
 		return preferContextError(ctx, err)
 	}
-	if err := i.watchMu.lock(ctx); err != nil {
+	if err := i.watchMu.Lock(ctx); err != nil {
 		return err
 	}
-	defer i.watchMu.unlock()
+	defer i.watchMu.Unlock()
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for _, dir := range dirs {
@@ -290,6 +291,6 @@ func (i *idleConsumers) sleep(ctx context.Context, s *zk.Session, next time.Time
 		_, err := s.Session(ctx)
 		return preferContextError(ctx, err)
 	case <-ctx.Done():
-		return contextError(ctx)
+		return wait.Cause(ctx)
 	}
 }

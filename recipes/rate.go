@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Rate is a rate limiter that all instances share, for example for calls to an
@@ -62,7 +63,7 @@ func (r *Rate) Wait(ctx context.Context, n int) error {
 		select {
 		case <-due:
 		case <-ctx.Done():
-			return contextError(ctx)
+			return wait.Cause(ctx)
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -123,7 +124,7 @@ type Registration[T any] struct {
 	registry  *Registry[T]
 	path      string
 	publisher publisher
-	updateMu  ctxMutex // serializes Update
+	updateMu  wait.Mutex // serializes Update
 
 	mu sync.Mutex // guards the field below
 	in Instance[T]
@@ -210,10 +211,10 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 	if err := checkContext(ctx, "update", k.path); err != nil {
 		return err
 	}
-	if err := k.updateMu.lock(ctx); err != nil {
+	if err := k.updateMu.Lock(ctx); err != nil {
 		return err
 	}
-	defer k.updateMu.unlock()
+	defer k.updateMu.Unlock()
 	was := k.Instance()
 	if in.Name == "" {
 		in.Name = was.Name

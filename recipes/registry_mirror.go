@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // mirrorIdle is how long an unused mirror keeps its watch. So a Provider that is
@@ -30,7 +31,7 @@ type mirror struct {
 	mu       sync.Mutex // guards the field below
 	detached *detachedRead
 
-	readMu   ctxMutex // guards the fields below
+	readMu   wait.Mutex // guards the fields below
 	tree     *treap
 	children int // in tree
 	hidden   int // further children, which the session may not read
@@ -85,7 +86,7 @@ func (m *mirror) catchUpSoon(ctx context.Context, s *zk.Session, dir string, pub
 		case <-time.After(mirrorPatience - time.Since(r.began)):
 			return nil
 		case <-ctx.Done():
-			return contextError(ctx)
+			return wait.Cause(ctx)
 		}
 		if m.closed.Load() {
 			return nil
@@ -126,10 +127,10 @@ func (m *mirror) catchUp(ctx context.Context, s *zk.Session, dir string, publish
 	if first != nil && first.session == s.ID() {
 		wanted = first.heard.Load()
 	}
-	if err := m.readMu.lock(ctx); err != nil {
+	if err := m.readMu.Lock(ctx); err != nil {
 		return err
 	}
-	defer m.readMu.unlock()
+	defer m.readMu.Unlock()
 	w := m.watch.Load()
 	if w != first {
 		wanted = 1
@@ -156,7 +157,7 @@ func (m *mirror) rewatch(ctx context.Context, s *zk.Session, dir string) (*mirro
 	if !keep() || err != nil {
 		cancel()
 		if ctx.Err() != nil {
-			err = contextError(ctx)
+			err = wait.Cause(ctx)
 		}
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -41,7 +42,7 @@ func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Ins
 			case <-d.changed():
 				err = d.advance()
 			case <-ctx.Done():
-				err = contextError(ctx)
+				err = wait.Cause(ctx)
 			}
 		}
 		yield(nil, err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Again calls fn, and calls it again after a recoverable loss: the session has
@@ -84,14 +85,10 @@ func (b Backoff) Wait(ctx context.Context, attempt int) error {
 	if err := checkContext(ctx, "backoff", ""); err != nil {
 		return err
 	}
-	t := time.NewTimer(jitter(b.bound(attempt)))
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return contextError(ctx)
+	if !wait.Sleep(ctx, jitter(b.bound(attempt))) {
+		return wait.Cause(ctx)
 	}
+	return nil
 }
 
 func (b Backoff) bound(attempt int) time.Duration {

@@ -7,11 +7,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
-	"sync"
 	"time"
 	"unicode/utf8"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -56,9 +56,8 @@ type TimedLease struct {
 	For    time.Duration // how long, more than 0; rounded up to a second of the clock
 	Slots  int           // so many holders at a time; 0 means 1. It must be the same for all
 
-	once    sync.Once
-	busy    chan struct{} // has an element while a call is in progress
-	current *timedGrant   // the last grant; guarded by busy
+	busy    wait.Mutex  // held while a call is in progress
+	current *timedGrant // the last grant; guarded by busy
 }
 
 // NewTimedLease returns a lease on path for a time d at once.
@@ -109,13 +108,10 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		return nil, badArgument("try lease", t.Path,
 			"a timed lease needs a UTF-8 holder name, a duration, and a slot count that is not negative")
 	}
-	t.once.Do(func() { t.busy = make(chan struct{}, 1) })
-	select {
-	case t.busy <- struct{}{}:
-		defer func() { <-t.busy }()
-	case <-ctx.Done():
-		return nil, contextError(ctx)
+	if err := t.busy.Lock(ctx); err != nil {
+		return nil, err
 	}
+	defer t.busy.Unlock()
 	late := false // a renewal succeeded, but only after the grant had ended
 	failed := func(err error) error {
 		switch {

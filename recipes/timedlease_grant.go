@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // timedGrant is a grant that ends by the clock.
@@ -60,7 +61,7 @@ func (t *TimedLease) newTimedGrant(
 	select {
 	case err = <-started:
 	case <-caller.Done():
-		err = contextError(caller)
+		err = wait.Cause(caller)
 	}
 	if err == nil {
 		if time.Since(began) >= left {

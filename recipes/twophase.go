@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -562,7 +563,7 @@ func (p *Proposal) awaitDecision(
 	case <-changed:
 	case <-due:
 	case <-ctx.Done():
-		return false, contextError(ctx)
+		return false, wait.Cause(ctx)
 	}
 	return false, nil
 }

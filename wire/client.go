@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -201,7 +202,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			why := clientCause(ctx)
+			why := wait.Cause(ctx)
 			if last := c.lastFailure(); last != nil {
 				why = fmt.Errorf("%w; %w", why, last)
 			}
@@ -345,7 +346,7 @@ func (c *Client) States(ctx context.Context) iter.Seq2[zk.State, error] {
 			select {
 			case <-changed:
 			case <-ctx.Done():
-				yield(st, &zk.Error{Op: "states", Code: zk.ErrUnavailable, Err: clientCause(ctx)})
+				yield(st, &zk.Error{Op: "states", Code: zk.ErrUnavailable, Err: wait.Cause(ctx)})
 				return
 			}
 		}

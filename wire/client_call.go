@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -118,7 +119,7 @@ func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error)
 		case <-call.done:
 		case <-ctx.Done():
 			return 0, &zk.Error{
-				Op: q.name, Path: q.path, Code: zk.ErrUnavailable, Err: clientCause(ctx), MaybeApplied: !q.read,
+				Op: q.name, Path: q.path, Code: zk.ErrUnavailable, Err: wait.Cause(ctx), MaybeApplied: !q.read,
 			}
 		}
 		switch {
@@ -157,7 +158,7 @@ func (c *Client) notSentError(ctx context.Context, q clientRequest, err error) e
 	if ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
 		return &zk.Error{Op: q.name, Path: q.path, Code: clientCode(err), Err: c.why}
 	}
-	why := clientCause(ctx)
+	why := wait.Cause(ctx)
 	if c.conn == nil && c.failure != nil {
 		why = fmt.Errorf("%w; %v", why, c.failure) // not wrapped: it is not what ended the call
 	}
@@ -299,13 +300,4 @@ func clientCode(err error) zk.Code {
 		return code
 	}
 	return zk.ErrUnavailable
-}
-
-// clientCause joins the context's error and its cause, so that both can be asked for.
-func clientCause(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
-	if err == nil || cause == nil || errors.Is(cause, err) {
-		return cause
-	}
-	return fmt.Errorf("%w: %w", err, cause)
 }

@@ -8,6 +8,7 @@ import (
 	"iter"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/internal/zkproto"
 )
@@ -234,7 +235,7 @@ func (c *Client) watcher(ctx context.Context, table int, full string, only zk.Ev
 	c.watches.add(w)
 	if ctx.Done() != nil {
 		w.forget = context.AfterFunc(ctx, func() {
-			c.unwatch(w, &zk.Error{Op: "watch", Path: c.local(full), Code: zk.ErrUnavailable, Err: clientCause(ctx)})
+			c.unwatch(w, &zk.Error{Op: "watch", Path: c.local(full), Code: zk.ErrUnavailable, Err: wait.Cause(ctx)})
 		})
 	}
 	return w

@@ -106,7 +106,7 @@ func TestImports(t *testing.T) {
 		}
 	}
 	// The packages on the public API may import these, which hold no state of a member.
-	common := local("internal/zkpath")
+	common := local("internal/zkpath", "internal/wait")
 	for _, rule := range []struct {
 		why     string
 		of      func(*file) bool

@@ -13,6 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/monitor"
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Before it starts, a new member asks other servers so often, and for so long.
@@ -48,7 +49,7 @@ func (f *Config) awaitStandalone(ctx context.Context, log *slog.Logger) bool {
 				log.Warn("waiting for "+s.Key+", which runs standalone and has the data: "+
 					"restart it with the same server.N lines", "clients", ask.Addrs[i], "members", s.Addr)
 			}
-			if !sleep(ctx, askEvery) {
+			if !wait.Sleep(ctx, askEvery) {
 				return false
 			}
 		}

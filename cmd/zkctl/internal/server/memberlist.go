@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/wait"
 )
 
 // listSettles is how long the members may differ from the list before that is
@@ -52,7 +53,7 @@ func (f *Config) watchList(ctx context.Context, m *zk.Member, changed <-chan str
 				return
 			}
 		}
-		if !sleep(ctx, listSettles) {
+		if !wait.Sleep(ctx, listSettles) {
 			return
 		}
 		members, err := m.Members(ctx)
@@ -73,16 +74,6 @@ func (f *Config) watchList(ctx context.Context, m *zk.Member, changed <-chan str
 			log.Warn("the members are not those of "+source, "differences", differences, "advice", advice)
 			said = differences + advice
 		}
-	}
-}
-
-// sleep waits for d. It returns false if ctx is canceled first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/certs"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/wire"
 )
 
@@ -268,9 +269,7 @@ func (s *instance) advertise(ctx context.Context) error {
 		if err := s.announce(ctx); zk.CodeOf(err) != zk.ErrClusterMismatch {
 			return err
 		}
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, time.Second) {
 			return ctx.Err()
 		}
 	}

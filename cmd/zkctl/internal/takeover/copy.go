@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/quota"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -43,7 +44,7 @@ func (g *Gate) copy(ctx context.Context, s sight) error {
 	if left := files.Lease() - time.Since(began); left > 0 {
 		g.report.Notef("serving in %v, when the sessions that have ephemeral znodes in ZooKeeper have expired",
 			left.Round(time.Second))
-		sleep(ctx, left)
+		wait.Sleep(ctx, left)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -86,7 +87,7 @@ func (g *Gate) restore(ctx context.Context, s sight) error {
 	g.report.Progress(fmt.Sprintf("restoring %d znodes", len(list)))
 	err = g.Member.Restore(ctx, &snapshot)
 	if errors.Is(err, zk.ErrThrottled) {
-		sleep(ctx, reportInterval) // each attempt reads all files
+		wait.Sleep(ctx, reportInterval) // each attempt reads all files
 		return fmt.Errorf("the ensemble takes up to a minute to drop a copy that was interrupted: %w", err)
 	}
 	return err

@@ -13,6 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
+	"github.com/zk/zk/internal/wait"
 )
 
 const (
@@ -82,7 +83,7 @@ func (g *Gate) Pass(ctx context.Context) error {
 		}
 		if awaited != "" {
 			g.report.Progress(awaited)
-			sleep(ctx, pollInterval)
+			wait.Sleep(ctx, pollInterval)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -197,13 +198,6 @@ func idsOf(members []zk.MemberInfo, match func(zk.MemberInfo) bool) (ids []strin
 		}
 	}
 	return ids
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }
 
 const (

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
 )
@@ -115,14 +116,14 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[str
 				return dirs, false
 			}
 			part, dir := recipes.PartOf(zkpath.Base(p)), zkpath.Parent(p)
-			if part == recipes.PartNone && zkpath.Base(dir) != "waiting" {
+			if part == recipes.PartNone && zkpath.Base(dir) != layout.QueueWaiters {
 				continue
 			}
 			if internalDirs[zkpath.Base(dir)] != "" {
 				dirs[zkpath.Parent(dir)] = true
 			}
 			if part == recipes.PartItem {
-				dirs[strings.TrimSuffix(dir, "-locks")] = true
+				dirs[strings.TrimSuffix(dir, layout.CuratorClaimsSuffix)] = true
 			} else if locks && part != recipes.PartNone {
 				dirs[dir] = true
 			}
@@ -134,10 +135,16 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[str
 // internalDirs names the directories that recipes have below their path, each
 // with the kind of its recipe.
 var internalDirs = map[string]string{
-	"entries": kindQueue, "taken": kindQueue, "keys": kindQueue, "errors": kindQueue,
-	"waiting": kindQueue, "ids": kindQueue, "outcomes": kindQueue,
-	"leases": kindSemaphore, "locks": kindSemaphore,
-	"runners": kindSchedule,
+	layout.QueueEntries:     kindQueue,
+	layout.QueueClaims:      kindQueue,
+	layout.QueueWaiters:     kindQueue,
+	layout.QueueKeys:        kindQueue,
+	layout.QueueErrors:      kindQueue,
+	layout.QueueIDs:         kindQueue,
+	layout.QueueOutcomes:    kindQueue,
+	layout.SemaphoreLeases:  kindSemaphore,
+	layout.SemaphoreWaiters: kindSemaphore,
+	layout.CronRunners:      kindSchedule,
 }
 
 // isInternal reports whether a directory is a part of its parent's recipe.
@@ -227,9 +234,9 @@ func (f *finder) classify(dir string) (string, error) {
 		}
 	case f.isQueue(dir, names):
 		kind = kindQueue
-	case names["leases"] && f.hasPart(zkpath.Join(dir, "leases"), recipes.PartUnit):
+	case names[layout.SemaphoreLeases] && f.hasPart(zkpath.Join(dir, layout.SemaphoreLeases), recipes.PartUnit):
 		kind = kindSemaphore
-	case names["cron-status"]:
+	case names[layout.CronStatus]:
 		kind = kindSchedule
 	}
 	f.kinds[dir] = kind
@@ -241,15 +248,14 @@ func (f *finder) classify(dir string) (string, error) {
 // outcomes that it keeps.
 func (f *finder) isQueue(dir string, names map[string]bool) bool {
 	isWaiter := func(z zk.Znode) bool {
-		return z.Stat.EphemeralOwner != 0 && strings.HasPrefix(zkpath.Base(z.Path), "w-")
+		return z.Stat.EphemeralOwner != 0 && strings.HasPrefix(zkpath.Base(z.Path), layout.WaiterPrefix)
 	}
-	isOutcome := func(z zk.Znode) bool {
-		return strings.HasPrefix(z.Data, `{"status":`) && strings.HasPrefix(zkpath.Base(z.Path), "id-")
-	}
-	return names["claim-limit"] ||
-		names["entries"] && (names["taken"] || f.hasPart(zkpath.Join(dir, "entries"), recipes.PartItem)) ||
-		names["waiting"] && isWaiter(f.firstChild(zkpath.Join(dir, "waiting"))) ||
-		names["outcomes"] && isOutcome(f.firstChild(zkpath.Join(dir, "outcomes")))
+	isOutcome := func(z zk.Znode) bool { return layout.IsOutcome(zkpath.Base(z.Path), z.Data) }
+	return names[layout.QueueLimit] ||
+		names[layout.QueueEntries] && names[layout.QueueClaims] ||
+		names[layout.QueueEntries] && f.hasPart(zkpath.Join(dir, layout.QueueEntries), recipes.PartItem) ||
+		names[layout.QueueWaiters] && isWaiter(f.firstChild(zkpath.Join(dir, layout.QueueWaiters))) ||
+		names[layout.QueueOutcomes] && isOutcome(f.firstChild(zkpath.Join(dir, layout.QueueOutcomes)))
 }
 
 // firstChild returns the first child of a directory; the zero value if there is

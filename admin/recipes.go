@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
 )
@@ -246,11 +247,7 @@ func (f *finder) readWaitQueue(r *recipe) error {
 	if err != nil {
 		return err
 	}
-	shared := 0 // the readers that hold together
-	for shared < len(names) && recipes.PartOf(names[shared]) == recipes.PartReader {
-		shared++
-	}
-	holding := min(max(shared, 1), len(names))
+	holding := layout.Holders(names, func(name string) string { return name })
 	r.Line = len(names) - holding
 	for i, name := range names {
 		p, ok := f.readContender(zkpath.Join(r.Path, name))
@@ -272,19 +269,20 @@ func (f *finder) readSemaphore(r *recipe) {
 	if z, err := f.v.Get(r.Path); err == nil {
 		r.Limit, _ = strconv.Atoi(z.Data)
 	}
-	for _, dir := range [...]string{"leases", "locks"} {
-		names, _ := f.contenders(zkpath.Join(r.Path, dir))
-		for _, name := range names[:min(len(names), maxShown)] {
-			if p, ok := f.readContender(zkpath.Join(zkpath.Join(r.Path, dir), name)); ok && dir == "leases" {
-				r.Holders = append(r.Holders, p)
-			} else if ok {
-				r.Waiting = append(r.Waiting, p)
-			}
-		}
-		if dir == "locks" {
-			r.Line = len(names)
+	r.Holders, _ = f.readContenders(zkpath.Join(r.Path, layout.SemaphoreLeases))
+	r.Waiting, r.Line = f.readContenders(zkpath.Join(r.Path, layout.SemaphoreWaiters))
+}
+
+// readContenders returns the first contenders of a directory, and how many it has.
+func (f *finder) readContenders(dir string) (first []contender, total int) {
+	first = []contender{}
+	names, _ := f.contenders(dir)
+	for _, name := range names[:min(len(names), maxShown)] {
+		if p, ok := f.readContender(zkpath.Join(dir, name)); ok {
+			first = append(first, p)
 		}
 	}
+	return first, len(names)
 }
 
 func (f *finder) readQueue(ctx context.Context, r *recipe) {
@@ -299,7 +297,7 @@ func (f *finder) readQueue(ctx context.Context, r *recipe) {
 
 // readTimedLease reads the holder of a timed lease, in kazoo's format.
 func (f *finder) readTimedLease(r *recipe) {
-	p, ok := f.readContender(zkpath.Join(r.Path, "lease_holder"))
+	p, ok := f.readContender(zkpath.Join(r.Path, layout.TimedLeaseHolder))
 	if !ok {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -98,7 +99,7 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 	}
 	c, err := createContender(ctx, s, NewLock(s, dir).createOp(s))
 	if err == nil {
-		others := waitQueue{blocks: lockKind.contends, timeout: turnTimeout}
+		others := waitQueue{blocks: layout.Lock.Contends, timeout: turnTimeout}
 		if err = c.awaitCondition(ctx, func(watching context.Context) (bool, wakeup, error) {
 			blocked, w, err := others.watchPredecessor(watching, c)
 			return !blocked, w, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -155,5 +156,5 @@ func (c *Cron) Run(ctx context.Context, job func(ctx context.Context, tick *Tick
 }
 
 func (c *Cron) election() *Election {
-	return NewElection(c.Session, zkpath.Join(c.Path, cronRunnersName))
+	return NewElection(c.Session, zkpath.Join(c.Path, layout.CronRunners))
 }

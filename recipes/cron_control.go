@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -36,7 +37,7 @@ func decodeCronControl(z zk.Znode) (cronControl, error) {
 }
 
 func readCronControl(ctx context.Context, s *zk.Session, path string) (cronControl, error) {
-	z, err := peek(ctx, s, zkpath.Join(path, cronControlName))
+	z, err := peek(ctx, s, zkpath.Join(path, layout.CronControl))
 	if err != nil {
 		return cronControl{}, err
 	}
@@ -97,7 +98,7 @@ func (c *Cron) RunNow(ctx context.Context) error {
 // refused unless all instances obey it.
 func (c *Cron) changeControl(ctx context.Context, op string, needsAll bool, edit func(*cronControl, time.Time)) error {
 	return eachSession(ctx, c.Session, op, c.Path, func(s *zk.Session) error {
-		_, err := change(ctx, s, zkpath.Join(c.Path, cronControlName), func(z zk.Znode) ([]byte, bool, error) {
+		_, err := change(ctx, s, zkpath.Join(c.Path, layout.CronControl), func(z zk.Znode) ([]byte, bool, error) {
 			stored, err := decodeCronControl(z)
 			if err == nil {
 				err = c.checkControllable(ctx, s, op, needsAll)
@@ -115,7 +116,7 @@ func (c *Cron) changeControl(ctx context.Context, op string, needsAll bool, edit
 }
 
 func (c *Cron) checkControllable(ctx context.Context, s *zk.Session, op string, needsAll bool) error {
-	_, found, err := s.Exists(ctx, zkpath.Join(c.Path, cronStatusName))
+	_, found, err := s.Exists(ctx, zkpath.Join(c.Path, layout.CronStatus))
 	switch {
 	case err != nil:
 		return err
@@ -137,5 +138,5 @@ func (c *Cron) checkControllable(ctx context.Context, s *zk.Session, op string, 
 
 // runners lists the instances that run the job, the leader first.
 func (c *Cron) runners(ctx context.Context, s *zk.Session) ([]Contender, error) {
-	return NewElection(s, zkpath.Join(c.Path, cronRunnersName)).Candidates(ctx)
+	return NewElection(s, zkpath.Join(c.Path, layout.CronRunners)).Candidates(ctx)
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -71,7 +72,7 @@ func (r *cronRunner) obey(ctx context.Context, h *Held) error {
 	s := h.Session()
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
-	_, _, events, err := s.ExistsW(watching, zkpath.Join(r.cron.Path, cronControlName))
+	_, _, events, err := s.ExistsW(watching, zkpath.Join(r.cron.Path, layout.CronControl))
 	if err != nil {
 		return err
 	}

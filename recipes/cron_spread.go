@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -36,7 +37,7 @@ const (
 // none, and know nothing of takeovers or of cronControl.
 func isCronRank(value string) bool {
 	digits, ok := strings.CutPrefix(value, cronRankPrefix)
-	return ok && isHex(digits, 16)
+	return ok && layout.IsHex(digits, 16)
 }
 
 // cronChallenger spreads jobs over the instances. An election alone would give
@@ -115,7 +116,7 @@ func (c *cronChallenger) challenge(ctx context.Context, s *zk.Session) error {
 
 // awaitIdle returns the znode of the status once the job is between two runs.
 func (c *cronChallenger) awaitIdle(ctx context.Context, s *zk.Session) (zk.Znode, error) {
-	w, err := s.Watch(ctx, zkpath.Join(c.cron.Path, cronStatusName), zk.WatchNode)
+	w, err := s.Watch(ctx, zkpath.Join(c.cron.Path, layout.CronStatus), zk.WatchNode)
 	if err != nil {
 		return zk.Znode{}, err
 	}

@@ -9,14 +9,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
-)
-
-// The children of a Cron's Path.
-const (
-	cronStatusName  = "cron-status"
-	cronControlName = "cron-control"
-	cronRunnersName = "runners"
 )
 
 // CronStatus is what the ensemble stores about a Cron job. Its times are the
@@ -73,7 +67,7 @@ type cronRecord struct {
 // readCronRecord returns the record of the job at path and its znode. Both are
 // zero if there is none.
 func readCronRecord(ctx context.Context, s *zk.Session, path string) (r cronRecord, z zk.Znode, err error) {
-	z, err = peek(ctx, s, zkpath.Join(path, cronStatusName))
+	z, err = peek(ctx, s, zkpath.Join(path, layout.CronStatus))
 	if err != nil || z.Stat.Czxid == 0 {
 		return r, z, err
 	}

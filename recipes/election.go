@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -57,23 +58,21 @@ func NewElection(s zk.SessionSource, path string) *Election {
 	return &Election{Session: s, Path: path}
 }
 
-// latchKind is the kind of Curator's LeaderLatch. Candidates of LeaderSelector
-// and kazoo are of lockKind.
-var latchKind = kind{curator: "-latch-", kazoo: lockKind.kazoo}
-
+// prefix returns the name of a new candidate. Curator's LeaderSelector uses the
+// names of a lock.
 func (e *Election) prefix() string {
 	if e.Layout == Selector {
-		return lockKind.prefix(Curator)
+		return contenderPrefix(layout.Lock, Curator)
 	}
-	return latchKind.prefix(e.Layout)
+	return contenderPrefix(layout.Latch, e.Layout)
 }
 
 // candidateLayout reports whether a name is a candidate's, and in which layout.
 func candidateLayout(name string) (Layout, bool) {
-	if l, ok := latchKind.layout(name); ok {
+	if l, ok := contenderLayout(layout.Latch, name); ok {
 		return l, true
 	}
-	return Selector, lockKind.contends(name)
+	return Selector, layout.Lock.Contends(name)
 }
 
 // waitQueue makes a candidate wait for all earlier candidates, of any layout.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -86,7 +87,7 @@ func (g *Group) name(id string, data []byte) (string, []byte, error) {
 
 // id reads the id of a member from its znode.
 func (g *Group) id(name, data string) (id string, ok bool) {
-	if len(name) > hexDigits && isHex(name[:hexDigits], hexDigits) {
+	if len(name) > hexDigits && layout.IsHex(name[:hexDigits], hexDigits) {
 		short, rest := name[:hexDigits], name[hexDigits:]
 		if rest == partyMark {
 			return cmp.Or(data, short), true

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -84,7 +85,7 @@ func (l *Lock) session(ctx context.Context, op string) (*zk.Session, error) {
 
 // createOp returns the operation that joins the wait queue.
 func (l *Lock) createOp(s *zk.Session) zk.Op {
-	return zk.OpCreate(zkpath.Join(l.Path, lockKind.prefix(l.Layout)), contenderData(s, l.Data),
+	return zk.OpCreate(zkpath.Join(l.Path, contenderPrefix(layout.Lock, l.Layout)), contenderData(s, l.Data),
 		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
@@ -92,7 +93,7 @@ func (l *Lock) createOp(s *zk.Session) zk.Op {
 func (l *Lock) waitQueue() waitQueue {
 	l.once.Do(func() { l.mixed.what, l.mixed.path, l.mixed.layout = "Lock", l.Path, cmp.Or(l.Layout, Curator) })
 	return waitQueue{
-		blocks:    func(name string) bool { return l.mixed.contends(name, lockKind) },
+		blocks:    func(name string) bool { return l.mixed.contends(name, layout.Lock) },
 		afterScan: l.mixed.warnIfMixed,
 	}
 }
@@ -192,7 +193,7 @@ func (l *Lock) Contenders(ctx context.Context) ([]Contender, error) {
 	if err != nil {
 		return nil, err
 	}
-	return contenders(ctx, s, l.Path, lockKind.contends)
+	return contenders(ctx, s, l.Path, layout.Lock.Contends)
 }
 
 // Break is a force release, for operators. It deletes a contender's znode, and

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -52,12 +53,6 @@ type RWLock struct {
 	mixed layoutMix
 }
 
-// The kinds of contenders of an RWLock.
-var (
-	readKind  = kind{curator: "-__READ__", kazoo: "__rlock__"}
-	writeKind = kind{curator: "-__WRIT__", kazoo: "__lock__"}
-)
-
 // NewRWLock returns a read-write lock on path.
 func NewRWLock(s zk.SessionSource, path string) *RWLock { return &RWLock{Session: s, Path: path} }
 
@@ -65,53 +60,54 @@ func NewRWLock(s zk.SessionSource, path string) *RWLock { return &RWLock{Session
 // Errors are those of Lock.Acquire. On any error, nothing is left in the wait
 // queue.
 func (l *RWLock) RLock(ctx context.Context) (*Held, error) {
-	return l.acquire(ctx, "read lock", readKind)
+	return l.acquire(ctx, "read lock", layout.Read)
 }
 
 // Lock waits for the write lock, until every earlier contender has left. Errors
 // are those of Lock.Acquire. On any error, nothing is left in the wait queue.
 func (l *RWLock) Lock(ctx context.Context) (*Held, error) {
-	return l.acquire(ctx, "write lock", writeKind)
+	return l.acquire(ctx, "write lock", layout.Write)
 }
 
 // TryRLock is RLock without waiting. The error is ErrNotAcquired if there is a
 // writer, even one that is waiting itself. No znode of this call is left then,
 // now or later.
 func (l *RWLock) TryRLock(ctx context.Context) (*Held, error) {
-	return l.try(ctx, "try read lock", readKind)
+	return l.try(ctx, "try read lock", layout.Read)
 }
 
 // TryLock is Lock without waiting. The error is ErrNotAcquired if there is any
 // contender. No znode of this call is left then, now or later.
 func (l *RWLock) TryLock(ctx context.Context) (*Held, error) {
-	return l.try(ctx, "try write lock", writeKind)
+	return l.try(ctx, "try write lock", layout.Write)
 }
 
 // waitQueue makes a reader wait for earlier writers, and a writer for all
 // earlier contenders.
-func (l *RWLock) waitQueue(k kind) waitQueue {
+func (l *RWLock) waitQueue(k layout.Kind) waitQueue {
 	l.once.Do(func() { l.mixed.what, l.mixed.path, l.mixed.layout = "RWLock", l.Path, cmp.Or(l.Layout, Curator) })
-	kinds := []kind{writeKind}
-	if k == writeKind {
-		kinds = append(kinds, readKind)
+	kinds := []layout.Kind{layout.Write}
+	if k == layout.Write {
+		kinds = append(kinds, layout.Read)
 	}
 	return waitQueue{
 		blocks:    func(name string) bool { return l.mixed.contends(name, kinds...) },
 		afterScan: l.mixed.warnIfMixed,
-		reader:    k == readKind,
+		reader:    k == layout.Read,
 	}
 }
 
-func (l *RWLock) createOp(s *zk.Session, k kind) zk.Op {
-	prefix := writeKind.prefix
-	if k == readKind {
-		prefix = readerPrefix
+func (l *RWLock) createOp(s *zk.Session, k layout.Kind) zk.Op {
+	var prefix string
+	if k == layout.Read {
+		prefix = readerPrefix(l.Layout)
+	} else {
+		prefix = contenderPrefix(k, l.Layout)
 	}
-	return zk.OpCreate(zkpath.Join(l.Path, prefix(l.Layout)), contenderData(s, l.Data),
-		zk.Ephemeral|zk.Sequential|zk.Parents)
+	return zk.OpCreate(zkpath.Join(l.Path, prefix), contenderData(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
-func (l *RWLock) acquire(ctx context.Context, op string, k kind) (_ *Held, err error) {
+func (l *RWLock) acquire(ctx context.Context, op string, k layout.Kind) (_ *Held, err error) {
 	s, err := session(ctx, l.Session, op, l.Path)
 	if err != nil {
 		return nil, err
@@ -125,7 +121,7 @@ func (l *RWLock) acquire(ctx context.Context, op string, k kind) (_ *Held, err e
 	return c.held(r, err)
 }
 
-func (l *RWLock) try(ctx context.Context, op string, k kind) (*Held, error) {
+func (l *RWLock) try(ctx context.Context, op string, k layout.Kind) (*Held, error) {
 	s, err := session(ctx, l.Session, op, l.Path)
 	if err != nil {
 		return nil, err
@@ -156,7 +152,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	case write == nil:
 		return nil, badArgument("downgrade", l.Path, "nil write lock")
 	}
-	if dir, name := zkpath.Split(write.Path()); dir != l.Path || !writeKind.contends(name) {
+	if dir, name := zkpath.Split(write.Path()); dir != l.Path || !layout.Write.Contends(name) {
 		return nil, badArgument("downgrade", write.Path(),
 			"it is not a write lock of "+l.Path+"; a read lock cannot be upgraded: release it and call Lock")
 	}
@@ -220,17 +216,7 @@ func (l *RWLock) Contenders(ctx context.Context) ([]Contender, error) {
 	if err != nil {
 		return nil, err
 	}
-	list, err := contenders(ctx, s, l.Path, func(name string) bool {
-		return readKind.contends(name) || writeKind.contends(name)
+	return contenders(ctx, s, l.Path, func(name string) bool {
+		return layout.Read.Contends(name) || layout.Write.Contends(name)
 	})
-	for i := range list {
-		if i > 0 && !readKind.contends(zkpath.Base(list[i].Path)) {
-			break
-		}
-		list[i].Holding = true
-		if writeKind.contends(zkpath.Base(list[i].Path)) {
-			break
-		}
-	}
-	return list, err
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -17,7 +18,7 @@ import (
 // of our readers begin alike: in byte order they lie together, and a listing
 // jumps over them. No writer's name begins so, because of the UUID's version.
 const (
-	curatorReaders = protected + "00000000-0000-" + string(ownUUIDVersion)
+	curatorReaders = layout.Protected + "00000000-0000-" + string(ownUUIDVersion)
 	kazooReaders   = "000000000000" + string(ownUUIDVersion)
 )
 
@@ -25,13 +26,13 @@ const (
 // before it lists the writers.
 const nearbySiblings = 4
 
-// readerPrefix is readKind.prefix with the common beginning.
+// readerPrefix returns the name of a new reader, with the common beginning.
 func readerPrefix(l Layout) string {
 	common := curatorReaders
 	if l == Kazoo {
 		common = kazooReaders
 	}
-	return common + readKind.prefix(l)[len(common):]
+	return common + contenderPrefix(layout.Read, l)[len(common):]
 }
 
 // precedingWriter is zk.Session.Preceding for a reader.

@@ -4,11 +4,10 @@ package recipes
 
 import (
 	"crypto/rand"
-	"encoding/hex"
 	"slices"
-	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 )
 
 // Layout says which names a recipe writes. Recipes always understand the names
@@ -43,63 +42,23 @@ func (l Layout) String() string {
 	return "unknown"
 }
 
-// kind is a kind of contender, by what its name has between the owner's random
-// part and the sequence number.
-type kind struct{ curator, kazoo string }
-
-var lockKind = kind{curator: "-lock-", kazoo: "__lock__"}
-
-const protected = "_c_" // Curator's and go-zookeeper's mark
-
-// prefix makes the name, up to the sequence number, of a new contender.
-func (k kind) prefix(l Layout) string {
+// contenderPrefix returns the name of a new contender, without its sequence
+// number.
+func contenderPrefix(k layout.Kind, l Layout) string {
 	if l == Kazoo {
-		return strings.ReplaceAll(newUUID(), "-", "") + k.kazoo
+		return k.KazooPrefix(newUUID())
 	}
-	return protected + newUUID() + k.curator
+	return k.CuratorPrefix(newUUID())
 }
 
-// layout returns the layout of a contender's name. It reports false for other
-// names, which all contenders ignore.
-func (k kind) layout(name string) (Layout, bool) {
-	if _, ok := zk.Sequence(name); !ok {
-		return 0, false
+// contenderLayout reports whether a name is a contender of kind k, and in which
+// layout.
+func contenderLayout(k layout.Kind, name string) (Layout, bool) {
+	kazoo, ok := k.Parse(name)
+	if kazoo {
+		return Kazoo, ok
 	}
-	name = strings.TrimRight(name, "0123456789")
-	if id, ok := strings.CutSuffix(name, k.kazoo); ok && k.kazoo != "" {
-		return Kazoo, isHex(id, 32)
-	}
-	id, ok := strings.CutSuffix(name, k.curator)
-	if !ok {
-		return 0, false
-	}
-	id, ok = strings.CutPrefix(id, protected)
-	return Curator, ok && (isUUID(id) || isHex(id, 32))
-}
-
-// contends reports whether a name is a contender of this kind.
-func (k kind) contends(name string) bool {
-	_, ok := k.layout(name)
-	return ok
-}
-
-func isHex(s string, n int) bool {
-	if len(s) != n {
-		return false
-	}
-	for _, c := range []byte(s) {
-		if (c < '0' || c > '9') && (c < 'a' || c > 'f') && (c < 'A' || c > 'F') {
-			return false
-		}
-	}
-	return true
-}
-
-func isUUID(s string) bool {
-	if len(s) != 36 || s[8] != '-' || s[13] != '-' || s[18] != '-' || s[23] != '-' {
-		return false
-	}
-	return isHex(s[:8]+s[9:13]+s[14:18]+s[19:23]+s[24:], 32)
+	return Curator, ok
 }
 
 // Other libraries, and newUUID, make UUIDs of version 4. Version 8 is for custom
@@ -113,9 +72,7 @@ const (
 func newUUID() string {
 	var b [16]byte
 	rand.Read(b[:])
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
-	h := hex.EncodeToString(b[:])
-	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
+	return layout.UUID(b)
 }
 
 // distinct returns names sorted, each once.
@@ -140,23 +97,23 @@ const (
 // before it. Tools that show recipes use it. Any znode with such a name takes
 // part in the recipe.
 func PartOf(name string) Part {
-	if name == leaseHolder {
+	if name == layout.TimedLeaseHolder {
 		return PartTimed
 	}
 	if _, ok := zk.Sequence(name); !ok {
 		return PartNone
 	}
 	for _, p := range [...]struct {
-		kind kind
+		kind layout.Kind
 		part Part
 	}{
-		{lockKind, PartLocker},
-		{latchKind, PartCandidate},
-		{readKind, PartReader},
-		{writeKind, PartWriter},
-		{leaseKind, PartUnit},
+		{layout.Lock, PartLocker},
+		{layout.Latch, PartCandidate},
+		{layout.Read, PartReader},
+		{layout.Write, PartWriter},
+		{layout.Lease, PartUnit},
 	} {
-		if p.kind.contends(name) {
+		if p.kind.Contends(name) {
 			return p.part
 		}
 	}

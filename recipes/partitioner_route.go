@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -66,7 +67,7 @@ func (p *Partitioner) owner(ctx context.Context, key string) (o Owner, holder zk
 		}
 		holder = zk.Znode{}
 		err = forEachSequential(ctx, s, p.lockPath(o.Item), func(z zk.Znode) bool {
-			if lockKind.contends(zkpath.Base(z.Path)) {
+			if layout.Lock.Contends(zkpath.Base(z.Path)) {
 				holder = z
 			}
 			return holder.Path == ""

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -149,7 +150,7 @@ func (q *Queue[T]) entries() string {
 
 func (q *Queue[T]) claims() string {
 	if q.shard != nil {
-		return zkpath.Join(q.shard.root+"-locks", zkpath.Base(q.Path))
+		return zkpath.Join(q.shard.root+layout.CuratorClaimsSuffix, zkpath.Base(q.Path))
 	}
 	_, claims := q.names().dirs(q.Path)
 	return claims

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -93,7 +94,7 @@ func ticketOf(s *zk.Session, results []zk.Result) ticket {
 	return ticket{contender{s: s, path: r.Path, token: zk.Token(r.Stat.Czxid)}}
 }
 
-func (t *ticket) waits() bool { return !strings.HasPrefix(zkpath.Base(t.path), entryPrefix) }
+func (t *ticket) waits() bool { return !strings.HasPrefix(zkpath.Base(t.path), layout.EntryPrefix) }
 
 // claimNext waits for a job that the ensemble chooses. The message is nil if the
 // consumer should try again.

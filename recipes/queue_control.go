@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -23,7 +24,7 @@ type controls struct {
 	paused bool
 }
 
-func (q *Queue[T]) limitPath() string { return zkpath.Join(q.Path, "claim-limit") }
+func (q *Queue[T]) limitPath() string { return zkpath.Join(q.Path, layout.QueueLimit) }
 
 func parseControls(z zk.Znode) (c controls, err error) {
 	if z.Stat.Czxid == 0 {
@@ -96,7 +97,7 @@ func (q *Queue[T]) needClaims(ctx context.Context, s *zk.Session, op string) err
 	if q.choice.controlled.Load() {
 		return nil
 	}
-	nobody := zkpath.Join(q.Path, "waiting/none-"+firstSequence)
+	nobody := zkpath.Join(q.Path, layout.QueueWaiters+"/none-"+firstSequence)
 	err := s.AwaitTurn(ctx, nobody)
 	if errors.Is(err, zk.ErrUnimplemented) && s.Sync(ctx) == nil { // this member may be behind
 		err = s.AwaitTurn(ctx, nobody)

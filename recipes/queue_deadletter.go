@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -50,12 +51,13 @@ type failureRecord struct {
 // its name is not that of a dead letter.
 func (q *Queue[T]) failurePath(e entry) string {
 	if q.Layout == CuratorDelay && e.due != 0 {
-		return zkpath.Join(q.sideDir("errors"), fmt.Sprintf("%08X", e.due))
+		return zkpath.Join(q.sideDir(layout.QueueErrors), fmt.Sprintf("%08X", e.due))
 	}
 	// A tool may have opened a CuratorDelay queue as Curator. A due time then
 	// looks like an id.
-	if strings.HasPrefix(e.id, deadLetterID) || q.entries() == q.Path && isHex(e.id, max(len(e.id), minDueDigits)) {
-		return zkpath.Join(q.sideDir("errors"), e.id)
+	isTime := q.entries() == q.Path && layout.IsHex(e.id, max(len(e.id), minDueDigits))
+	if strings.HasPrefix(e.id, deadLetterID) || isTime {
+		return zkpath.Join(q.sideDir(layout.QueueErrors), e.id)
 	}
 	return ""
 }
@@ -188,7 +190,7 @@ const firstSequence = "0000000000"
 // gone. Consumers that do not know the records leave them behind. It ignores
 // errors, because the next dead letter sweeps again.
 func (q *Queue[T]) sweepFailures(ctx context.Context, s *zk.Session) {
-	h, dir := q.dir(s), q.sideDir("errors")
+	h, dir := q.dir(s), q.sideDir(layout.QueueErrors)
 	if q.Layout == CuratorDelay {
 		h.names = curatorNames{} // reads a due time as an id
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -87,7 +88,7 @@ func (o EnqueueOptions) placement(now time.Time) placement {
 		p.due = now.Add(o.Delay)
 	}
 	if o.ID != "" || o.OrderKey != "" {
-		p.id = kazooNames{}.id(o.OrderKey) + "," + kazooNames{}.id(o.ID)
+		p.id = layout.JoinID(kazooNames{}.id(o.OrderKey), kazooNames{}.id(o.ID))
 	}
 	return p
 }
@@ -164,7 +165,7 @@ func (q *Queue[T]) reserveKeyOps(
 	if opt.Key == "" {
 		return nil, false, nil
 	}
-	z, err := peek(ctx, s, zkpath.Join(q.sideDir("keys"), "key-"+url.PathEscape(opt.Key)))
+	z, err := peek(ctx, s, zkpath.Join(q.sideDir(layout.QueueKeys), layout.KeyPrefix+url.PathEscape(opt.Key)))
 	if err != nil {
 		return nil, false, preferContextError(ctx, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -25,10 +26,10 @@ type entry struct {
 // keyAndID returns the order key and the id that Enqueue has given a job, still
 // escaped. In a name they are KEY,ID. An id of PutID has no comma.
 func (e entry) keyAndID() (key, id string) {
-	if key, id, ok := strings.Cut(e.id, ","); ok && strings.HasPrefix(e.name, entryPrefix) {
-		return key, id
+	if !strings.HasPrefix(e.name, layout.EntryPrefix) { // in Curator's ids a comma means nothing
+		return "", ""
 	}
-	return "", ""
+	return layout.SplitID(e.id)
 }
 
 // unescape reverses kazooNames.id.
@@ -206,21 +207,11 @@ func (h entryDir) sooner(ctx context.Context, e entry, free func(entry) bool) (e
 		if o.seq >= shorter {
 			return false
 		}
-		if len(o.name) > len(stem) && o.name[:len(stem)] == stem && allDigits(o.name[len(stem):]) && free(o) {
+		if number, ok := strings.CutPrefix(o.name, stem); ok && layout.AllDigits(number) && free(o) {
 			best = o
 			return false
 		}
 		return true
 	})
 	return best, err
-}
-
-// allDigits reports whether s is a number and nothing else.
-func allDigits(s string) bool {
-	for i := range len(s) {
-		if s[i] < '0' || s[i] > '9' {
-			return false
-		}
-	}
-	return s != ""
 }

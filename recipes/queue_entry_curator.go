@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 )
 
 // CuratorDelay writes the names of Curator's DistributedDelayQueue. It is for
@@ -34,7 +35,9 @@ const (
 // curatorNames is the layout of Curator's queues.
 type curatorNames struct{ delays bool }
 
-func (curatorNames) dirs(path string) (entries, claims string) { return path, path + "-locks" }
+func (curatorNames) dirs(path string) (entries, claims string) {
+	return path, path + layout.CuratorClaimsSuffix
+}
 
 // missing is 0 because Curator creates both directories once, when it starts,
 // and counts on them from then on.
@@ -105,7 +108,7 @@ func (n curatorNames) parse(name string) (e entry, ok bool) {
 		rest = rest[priorityDigits:]
 	}
 	e.seq, ok = zk.Sequence(rest)
-	return e, ok && allDigits(rest)
+	return e, ok && layout.AllDigits(rest)
 }
 
 // first goes by name among those without bars. Those with an id stand among

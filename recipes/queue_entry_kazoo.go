@@ -5,50 +5,41 @@ package recipes
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// An entry's name is entry-PPP-SEQ, as kazoo's LockingQueue has it. Ours may
-// have something between the priority and the number: =ID= for an entry that
-// has an id, @MILLIS for one that is not due before that moment, or first the
-// moment and then the id. By name, the entries of a priority sort into three
-// runs, because a digit comes before = and that before @.
 const (
-	entryPrefix     = "entry-"
 	defaultPriority = 100
 	maxPriority     = 999
 	maxIDBytes      = 512
 	maxDue          = 9_999_999_999_999 // in the year 2286; more digits would sort wrongly
 )
 
-// kazooNames is the layout of kazoo's LockingQueue.
+// kazooNames is the layout of kazoo's LockingQueue, with our additions. See
+// layout.Entry for its names.
 type kazooNames struct{}
 
 func (kazooNames) dirs(path string) (entries, claims string) {
-	return zkpath.Join(path, "entries"), zkpath.Join(path, "taken")
+	return zkpath.Join(path, layout.QueueEntries), zkpath.Join(path, layout.QueueClaims)
 }
 
 func (kazooNames) missing() zk.CreateMode { return zk.Parents }
 
 func (kazooNames) prefix(p placement, _ time.Time) (string, error) {
+	e := layout.Entry{Priority: p.prio, ID: p.id}
 	if p.prio == noPriority {
-		p.prio = defaultPriority
+		e.Priority = defaultPriority
 	}
-	mark := ""
 	if !p.due.IsZero() {
-		mark = fmt.Sprintf("@%013d-", dueMillis(p.due))
+		e.Due = dueMillis(p.due)
 	}
-	if p.id != "" {
-		mark += "=" + p.id + "=-"
-	}
-	return namePrefix(p.prio, mark), nil
+	return e.Prefix(), nil
 }
 
 // id escapes =, which marks an id's end.
@@ -61,48 +52,13 @@ func dueMillis(due time.Time) int64 {
 	return maxDue
 }
 
-func (kazooNames) parse(name string) (e entry, ok bool) {
-	rest, ok := strings.CutPrefix(name, entryPrefix)
+func (kazooNames) parse(name string) (entry, bool) {
+	e, ok := layout.ParseEntry(name)
 	if !ok {
-		return e, false
+		return entry{}, false
 	}
-	prio, rest, ok := strings.Cut(rest, "-")
-	if !ok || len(prio) != 3 || !allDigits(prio) {
-		return e, false
-	}
-	e.name = name
-	e.prio, _ = strconv.Atoi(prio)
-	if e.seq, ok = zk.Sequence(rest); !ok {
-		return e, false
-	}
-	if rest[0] == '@' {
-		due, number, ok := strings.Cut(rest[1:], "-")
-		if !ok || len(due) != 13 || !allDigits(due) {
-			return e, false
-		}
-		if e.due, _ = strconv.ParseInt(due, 10, 64); e.due == 0 {
-			return e, false
-		}
-		rest = number
-	}
-	if strings.HasPrefix(rest, "=") {
-		i := strings.LastIndexByte(rest, '-')
-		if i < 3 || rest[i-1] != '=' {
-			return e, false
-		}
-		e.id, rest = rest[1:i-1], rest[i+1:]
-	}
-	return e, allDigits(rest)
+	return entry{name: name, prio: e.Priority, seq: e.Seq, due: e.Due, id: e.ID}, true
 }
-
-// namePrefix returns the common prefix of the entries with that priority and
-// mark.
-func namePrefix(prio int, mark string) string {
-	return fmt.Sprintf("%s%03d-%s", entryPrefix, prio, mark)
-}
-
-// afterPriority returns a name that sorts after all entries of a priority.
-func afterPriority(prio int) string { return fmt.Sprintf("%s%03d.", entryPrefix, prio) }
 
 // first orders by priority, then by the time since which an entry has waited,
 // then by number. Its cost grows with the number of claimed entries, not with
@@ -111,7 +67,7 @@ func afterPriority(prio int) string { return fmt.Sprintf("%s%03d.", entryPrefix,
 func (n kazooNames) first(
 	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
 ) (best entry, next int64, err error) {
-	for after := ""; ; after = afterPriority(best.prio) {
+	for after := ""; ; after = layout.AfterPriority(best.prio) {
 		head := entry{}
 		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
 			return entry{}, next, err
@@ -129,7 +85,7 @@ func (kazooNames) best(
 ) error {
 	prio := best.prio
 	var plain, delayed entry
-	err := h.from(ctx, namePrefix(prio, ""), func(e entry) bool {
+	err := h.from(ctx, layout.BeforePlain(prio), func(e entry) bool {
 		if e.prio != prio || e.id != "" || e.due != 0 {
 			return false
 		}
@@ -145,7 +101,7 @@ func (kazooNames) best(
 	if err != nil {
 		return err
 	}
-	err = h.from(ctx, namePrefix(prio, "@"), func(e entry) bool {
+	err = h.from(ctx, layout.BeforeDelayed(prio), func(e entry) bool {
 		switch {
 		case e.prio != prio:
 			return false
@@ -167,7 +123,7 @@ func (kazooNames) best(
 		return err
 	}
 	named := false
-	err = h.from(ctx, namePrefix(prio, "="), func(e entry) bool {
+	err = h.from(ctx, layout.BeforeIDs(prio), func(e entry) bool {
 		named = e.prio == prio && e.id != "" && e.due == 0
 		return false
 	})
@@ -209,7 +165,7 @@ func (kazooNames) withID(ctx context.Context, h entryDir, id string) (found []en
 		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
 			return found, err
 		}
-		err := h.from(ctx, namePrefix(head.prio, "="+id+"=-"), func(e entry) bool {
+		err := h.from(ctx, layout.BeforeID(head.prio, id), func(e entry) bool {
 			if e.prio != head.prio || e.id != id || e.due != 0 {
 				return false
 			}
@@ -217,7 +173,7 @@ func (kazooNames) withID(ctx context.Context, h entryDir, id string) (found []en
 			return true
 		})
 		if err == nil {
-			err = h.from(ctx, namePrefix(head.prio, "@"), func(e entry) bool {
+			err = h.from(ctx, layout.BeforeDelayed(head.prio), func(e entry) bool {
 				if e.prio == head.prio && e.id == id {
 					found = append(found, e)
 				}
@@ -227,7 +183,7 @@ func (kazooNames) withID(ctx context.Context, h entryDir, id string) (found []en
 		if err != nil {
 			return found, err
 		}
-		after = afterPriority(head.prio)
+		after = layout.AfterPriority(head.prio)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 	"pgregory.net/rapid"
 )
@@ -105,7 +106,7 @@ func FuzzParseEntry(f *testing.F) {
 				t.Fatalf("%q is plain and stands behind %q", name, hi)
 			}
 		}
-		if !strings.HasPrefix(name, lo) || name >= afterPriority(e.prio) || e.prio > 0 && name <= afterPriority(e.prio-1) {
+		if !strings.HasPrefix(name, lo) || name >= layout.AfterPriority(e.prio) || e.prio > 0 && name <= layout.AfterPriority(e.prio-1) {
 			t.Fatalf("%q: %+v is not below %q", name, e, lo)
 		}
 		if seq, ok := zk.Sequence(name); !ok || seq != e.seq {
@@ -241,3 +242,6 @@ func TestKazooLayoutFindsFirstEntry(t *testing.T) {
 		}
 	})
 }
+
+// namePrefix spells the beginning of an entry's name without the code under test.
+func namePrefix(prio int, mark string) string { return fmt.Sprintf("entry-%03d-%s", prio, mark) }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -53,7 +54,7 @@ func storedLayout(ctx context.Context, s *zk.Session, queue string) (Layout, err
 	if isShardName(zkpath.Base(queue)) {
 		return Curator, nil
 	}
-	for _, prefix := range [...]string{curatorPrefix, entryPrefix} {
+	for _, prefix := range [...]string{curatorPrefix, layout.EntryPrefix} {
 		for name, err := range s.ChildrenSeq(ctx, queue, prefix) {
 			if err != nil && !noNode(err) {
 				return 0, err
@@ -213,7 +214,7 @@ func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 		return QueueStats{}, err
 	}
 	var counts [3]int
-	for i, dir := range [...]string{q.entries(), q.claims(), q.sideDir("errors")} {
+	for i, dir := range [...]string{q.entries(), q.claims(), q.sideDir(layout.QueueErrors)} {
 		st, _, err := s.Exists(ctx, dir)
 		if err != nil {
 			return QueueStats{}, preferContextError(ctx, err)
@@ -300,9 +301,9 @@ func (q *Queue[T]) deleteEntry(ctx context.Context, s *zk.Session, op string, e 
 	})
 }
 
-func parseJobNames(layout queueLayout, op, queue string, names []string) (entries []entry, err error) {
-	for _, name := range names {
-		e, ok := layout.parse(name)
+func parseJobNames(names queueLayout, op, queue string, jobs []string) (entries []entry, err error) {
+	for _, name := range jobs {
+		e, ok := names.parse(name)
 		if !ok || strings.Contains(name, "/") {
 			return nil, badArgument(op, queue, fmt.Sprintf("%q is not the name of a job", name))
 		}

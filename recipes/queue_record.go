@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -29,21 +30,19 @@ type jobRecord struct {
 
 // outcome is PATH/outcomes/id-ID, a TTL znode that says how a job has ended.
 type outcome struct {
-	Status   JobStatus     `json:"status"`
+	Status   JobStatus     `json:"status"` // first, for layout.IsOutcome
 	Attempts int           `json:"attempts,omitempty"`
 	Error    string        `json:"error,omitempty"`
 	Result   []byte        `json:"result,omitempty"`
 	Keep     time.Duration `json:"keep"` // the ensemble reaps expired znodes late
 }
 
-const recordPrefix = "id-"
-
 // newRecord returns a record that is not stored yet. Here and below, id is escaped
 // as in a name.
 func (q *Queue[T]) newRecord(id string) *jobRecord {
 	return &jobRecord{
-		path:        zkpath.Join(q.sideDir("ids"), recordPrefix+id),
-		outcomePath: zkpath.Join(q.sideDir("outcomes"), recordPrefix+id),
+		path:        zkpath.Join(q.sideDir(layout.QueueIDs), layout.IDPrefix+id),
+		outcomePath: zkpath.Join(q.sideDir(layout.QueueOutcomes), layout.IDPrefix+id),
 	}
 }
 
@@ -120,10 +119,10 @@ func (q *Queue[T]) findJob(
 // that conflict if the id is in use. The first try reads nothing. Later ones come
 // after such a conflict, so their reads are current.
 func (q *Queue[T]) reserveIDOps(
-	ctx context.Context, s *zk.Session, id, entryPrefix string, keep time.Duration, first bool,
+	ctx context.Context, s *zk.Session, id, prefix string, keep time.Duration, first bool,
 ) (ops []zk.Op, duplicate bool, err error) {
 	r := q.newRecord(id)
-	r.Entry, r.Keep = entryPrefix, keep
+	r.Entry, r.Keep = prefix, keep
 	if !first {
 		orphan, e, err := q.findJob(ctx, s, id)
 		if err != nil || e.name != "" {
@@ -159,7 +158,7 @@ func (q *Queue[T]) sweepRecords(ctx context.Context, s *zk.Session) {
 	if rand.N(sweepSlack) != 0 {
 		return
 	}
-	records, _, _ := s.Exists(ctx, q.sideDir("ids"))
+	records, _, _ := s.Exists(ctx, q.sideDir(layout.QueueIDs))
 	entries, _, err := s.Exists(ctx, q.entries())
 	if err != nil || records.NumChildren < 2*entries.NumChildren+sweepSlack {
 		return
@@ -187,11 +186,11 @@ func (q *Queue[T]) orphanOps(v *zk.View) (ops []zk.Op, err error) {
 		_, id := e.keyAndID()
 		live[id] = true
 	}
-	for z, err := range v.Walk(q.sideDir("ids")) {
+	for z, err := range v.Walk(q.sideDir(layout.QueueIDs)) {
 		if err != nil {
 			return nil, err
 		}
-		if id, ok := strings.CutPrefix(zkpath.Base(z.Path), recordPrefix); ok && !live[id] {
+		if id, ok := strings.CutPrefix(zkpath.Base(z.Path), layout.IDPrefix); ok && !live[id] {
 			ops = append(ops, deleteOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version)...)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 )
 
 // Redrive moves dead letters from this queue back to the queues that they came
@@ -136,7 +137,7 @@ func (q *Queue[T]) reinsert(
 				return err
 			}
 			if taken {
-				prefix, id = namePrefix(e.prio, "="+key+",=-"), ""
+				prefix, id = layout.Entry{Priority: e.prio, ID: layout.JoinID(key, "")}.Prefix(), ""
 			}
 		}
 		creates := q.createOps(prefix, q.names().missing(), items...)

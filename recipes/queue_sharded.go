@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -74,7 +75,7 @@ func (q *ShardedQueue[T]) onSession(ctx context.Context, op string, fn func(s *z
 	return onSession(ctx, q.Session, op, q.Path, fn)
 }
 
-func (q *ShardedQueue[T]) locks() string { return q.Path + "-locks" }
+func (q *ShardedQueue[T]) locks() string { return q.Path + layout.CuratorClaimsSuffix }
 
 // Put puts a job at the end of a shard. Errors: the codec's, ctx's, and those
 // of every write. zk.MaybeApplied tells you whether the job may be in the
@@ -173,7 +174,7 @@ func (q *ShardedQueue[T]) list(ctx context.Context, s *zk.Session) (shards []*Qu
 
 func isShardName(name string) bool {
 	id, ok := strings.CutPrefix(name, curatorPrefix)
-	return ok && isUUID(id)
+	return ok && layout.IsUUID(id)
 }
 
 // named returns the shard with a name, the same one each time: it knows what

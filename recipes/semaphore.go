@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -58,20 +59,18 @@ type Semaphore struct {
 	Data []byte // of leases, shown by Holders; default: the member's id and the session's
 }
 
-var leaseKind = kind{curator: "-lease-"}
-
 // NewSemaphore returns a semaphore on path. All its users have to give the same
 // limit.
 func NewSemaphore(s zk.SessionSource, path string, limit int) *Semaphore {
 	return &Semaphore{Session: s, Path: path, Limit: limit}
 }
 
-func (m *Semaphore) locks() string { return zkpath.Join(m.Path, "locks") }
+func (m *Semaphore) locks() string { return zkpath.Join(m.Path, layout.SemaphoreWaiters) }
 
-func (m *Semaphore) leases() string { return zkpath.Join(m.Path, "leases") }
+func (m *Semaphore) leases() string { return zkpath.Join(m.Path, layout.SemaphoreLeases) }
 
 // waitQueue makes a waiter wait for all earlier ones.
-func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: lockKind.contends} }
+func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: layout.Lock.Contends} }
 
 // Acquire waits for one unit. Errors are those of Lock.Acquire; a *DecodeError
 // that wraps ErrMismatch if the stored data is no limit; and ErrMismatch if
@@ -302,7 +301,7 @@ func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.Op) (*contender, error) {
 	for range n {
 		steps = append(steps,
-			zk.OpCreate(zkpath.Join(m.leases(), leaseKind.prefix(Curator)), contenderData(s, m.Data),
+			zk.OpCreate(zkpath.Join(m.leases(), contenderPrefix(layout.Lease, Curator)), contenderData(s, m.Data),
 				zk.Ephemeral|zk.Sequential|zk.Parents))
 	}
 	return createContenderN(ctx, s, n, steps...)
@@ -358,7 +357,7 @@ func (m *Semaphore) Holders(ctx context.Context) ([]Contender, error) {
 	if err != nil {
 		return nil, err
 	}
-	list, err := contenders(ctx, s, m.leases(), leaseKind.contends)
+	list, err := contenders(ctx, s, m.leases(), layout.Lease.Contends)
 	for i := range list {
 		list[i].Holding = true
 	}

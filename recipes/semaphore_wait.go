@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -32,14 +33,15 @@ const unitsAt = 28
 func waiterPrefix(units int) string {
 	id := []byte(newUUID())
 	id[uuidVersionAt] = ownUUIDVersion
-	return fmt.Sprintf("%s%s%08x%s", protected, id[:unitsAt], min(units, math.MaxInt32), lockKind.curator)
+	return fmt.Sprintf("%s%s%08x%s",
+		layout.Protected, id[:unitsAt], min(units, math.MaxInt32), layout.Lock.CuratorMark())
 }
 
 // unitsOf reads a name from waiterPrefix. It reports false for the waiters of
 // Curator and of earlier releases.
 func unitsOf(name string) (units int, ok bool) {
-	id, _, _ := strings.Cut(strings.TrimPrefix(name, protected), lockKind.curator)
-	if !isUUID(id) || id[uuidVersionAt] != ownUUIDVersion {
+	id, _, _ := strings.Cut(strings.TrimPrefix(name, layout.Protected), layout.Lock.CuratorMark())
+	if !layout.IsUUID(id) || id[uuidVersionAt] != ownUUIDVersion {
 		return 0, false
 	}
 	n, err := strconv.ParseInt(id[unitsAt:], 16, 32)
@@ -184,7 +186,7 @@ func (w *semaphoreWaiter) guests(ctx context.Context, room int) (guests []zk.Op,
 		return nil, 0, nil
 	}
 	err = forEachSequentialAfter(ctx, w.c.s, w.m.locks(), zkpath.Base(w.c.path), func(z zk.Znode) bool {
-		if !lockKind.contends(zkpath.Base(z.Path)) {
+		if !layout.Lock.Contends(zkpath.Base(z.Path)) {
 			return true
 		}
 		n, ok := unitsOf(zkpath.Base(z.Path))

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -68,7 +69,6 @@ func NewTimedLease(s zk.SessionSource, path, holder string, d time.Duration) *Ti
 const (
 	leaseVersion = 1
 	leaseTime    = "2006-01-02T15:04:05"
-	leaseHolder  = "lease_holder"
 )
 
 // leaseRecord is what lease_holder holds.
@@ -198,7 +198,7 @@ func (t *TimedLease) renews(p *slot) bool {
 
 // readSlot reads a slot.
 func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*slot, error) {
-	p := &slot{path: zkpath.Join(dir, leaseHolder)}
+	p := &slot{path: zkpath.Join(dir, layout.TimedLeaseHolder)}
 	names, _, err := s.Children(ctx, dir)
 	if err != nil && !noNode(err) {
 		return nil, err
@@ -211,7 +211,7 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 				return nil, err
 			}
 			// A contender without a session would block the slot permanently.
-			p.busy = p.busy || lockKind.contends(name) && st.EphemeralOwner != 0
+			p.busy = p.busy || layout.Lock.Contends(name) && st.EphemeralOwner != 0
 			p.steps = append(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid))) // nor replaced another
 		}
 	}

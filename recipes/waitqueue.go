@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -170,12 +171,12 @@ type layoutMix struct {
 	once   sync.Once
 }
 
-// contends is kind.contends for several kinds. It also records a contender of
+// contends is Kind.Contends for several kinds. It also records a contender of
 // another layout than ours.
-func (m *layoutMix) contends(name string, kinds ...kind) bool {
+func (m *layoutMix) contends(name string, kinds ...layout.Kind) bool {
 	for _, k := range kinds {
-		if layout, ok := k.layout(name); ok {
-			if layout != m.layout {
+		if l, ok := contenderLayout(k, name); ok {
+			if l != m.layout {
 				m.found.Store(true)
 			}
 			return true
@@ -217,8 +218,7 @@ type Contender struct {
 }
 
 // contenders lists the children of dir that are contenders, in the order of
-// their numbers, as this member knows it. The first one is said to be the
-// holder.
+// their numbers, as this member knows it, and marks the holders.
 func contenders(ctx context.Context, s *zk.Session, dir string, contends func(name string) bool) ([]Contender, error) {
 	var list []Contender
 	err := forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
@@ -230,13 +230,15 @@ func contenders(ctx context.Context, s *zk.Session, dir string, contends func(na
 				Token:   zk.Token(z.Stat.Czxid),
 				Session: z.Stat.EphemeralOwner,
 				Data:    []byte(z.Data),
-				Holding: len(list) == 0,
 			})
 		}
 		return true
 	})
 	if err != nil {
 		return nil, preferContextError(ctx, err)
+	}
+	for i := range layout.Holders(list, func(c Contender) string { return zkpath.Base(c.Path) }) {
+		list[i].Holding = true
 	}
 	return list, nil
 }

@@ -16,6 +16,7 @@ import (
 // pureFiles hold what must come out the same on every member, for ever. A name that ends in / is a directory.
 var pureFiles = map[string]string{
 	"internal/zkpath/":                    "the state decides by it which paths are valid",
+	"internal/layout/":                    "the state chooses jobs by its names",
 	"internal/state/":                     "the replicated state and its transition",
 	"internal/ensemble/clock_timeline.go": "the steering of the stamps",
 }
@@ -106,7 +107,7 @@ func TestImports(t *testing.T) {
 		}
 	}
 	// The packages on the public API may import these, which hold no state of a member.
-	common := local("internal/zkpath", "internal/wait")
+	common := local("internal/layout", "internal/zkpath", "internal/wait")
 	for _, rule := range []struct {
 		why     string
 		of      func(*file) bool
@@ -114,7 +115,7 @@ func TestImports(t *testing.T) {
 	}{
 		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples", "integrations")},
 		{"the root knows nothing of HTTP", root, func(p string) bool { return under(p, "net/http") }},
-		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/zkpath", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/zkerr", "internal/watch", "internal/audit", "internal/session", "internal/hosted", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
+		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/layout", "internal/zkpath", "internal/wait", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/zkerr", "internal/watch", "internal/audit", "internal/session", "internal/hosted", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
 			dir, ok := m.local(p)
 			return ok && !under(dir, "internal")
 		}},
@@ -137,6 +138,10 @@ func TestImports(t *testing.T) {
 		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},
 		{"ZooKeeper's messages and a job's JSON see the public API alone", in("internal/zkproto", "internal/jobjson"), local("internal")},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},
+		{"the common packages bring in nothing else of ours", in("internal/layout", "internal/zkpath", "internal/wait"), func(p string) bool {
+			_, ours := m.local(p)
+			return ours && !common(p)
+		}},
 		{"examples and the test kit use the public API alone", in("examples", "zktest"), common},
 		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {
 			return under(p, "github.com/spf13") || under(p, "github.com/peterh")
@@ -209,8 +214,8 @@ func TestPureImports(t *testing.T) {
 					t.Errorf("%s imports %s: a pure file depends on its input alone, on every member and for ever", f.name, p)
 				}
 			}
-			if dir, ok := m.local(p); ok && dir != "internal/codec" && dir != "internal/zkpath" {
-				t.Errorf("%s imports %s: of ours a pure file may import internal/codec and internal/zkpath alone", f.name, p)
+			if dir, ok := m.local(p); ok && dir != "internal/codec" && dir != "internal/layout" && dir != "internal/zkpath" {
+				t.Errorf("%s imports %s: of ours a pure file may import internal/codec, layout and zkpath alone", f.name, p)
 			}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -22,7 +23,7 @@ func HasClaim(ops []Op) bool {
 
 // claimLimit returns how many claims a queue may have (DM-133).
 func (t *tree) claimLimit(queue string) int64 {
-	n := t.nodes.get(zkpath.Join(queue, limitName))
+	n := t.nodes.get(zkpath.Join(queue, layout.QueueLimit))
 	if n == nil {
 		return math.MaxInt64
 	}
@@ -34,19 +35,24 @@ func (t *tree) claimLimit(queue string) int64 {
 	return int64(limit)
 }
 
+// newWaiterPath returns the path of a queue's next waiter, without its number.
+func newWaiterPath(queue string) string {
+	return zkpath.Join(queue, layout.QueueWaiters+"/"+layout.WaiterPrefix)
+}
+
 // checkClaim chooses the entry to claim, and checks the ordinary operations
 // that the claim stands for (DM-131). They need a draft with an overlay.
 func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
 	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
 	}
-	if dir, ok := d.get(zkpath.Join(o.Path, entriesName)); ok && !dir.acl.Allows(PermRead, sess.IDs) {
+	if dir, ok := d.get(zkpath.Join(o.Path, layout.QueueEntries)); ok && !dir.acl.Allows(PermRead, sess.IDs) {
 		return step{}, ErrNoAuth
 	}
 	create := &Op{Kind: Create, Mode: Ephemeral | Parents, Data: o.Data, Null: o.Null, ACL: o.ACL}
 	entry, claim := s.chooseEntry(d, o.Path)
 	if entry == "" {
-		create.Path, create.Mode = zkpath.Join(o.Path, waitersName+"/"+waiterPrefix), create.Mode|Sequential
+		create.Path, create.Mode = newWaiterPath(o.Path), create.Mode|Sequential
 		return s.checkCreate(d, create, sess, st, zxid, owned)
 	}
 	// A child that comes and goes raises the entry's cversion, which counts its deliveries.
@@ -69,7 +75,7 @@ func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, 
 // entry was free before the transaction, whose earlier operations have neither
 // deleted nor claimed it.
 func (s *State) chooseEntry(d *draft, queue string) (entry, claim string) {
-	claims := zkpath.Join(queue, claimsName)
+	claims := zkpath.Join(queue, layout.QueueClaims)
 	if dir, _ := d.get(claims); dir.children >= s.claimLimit(queue) {
 		return "", ""
 	}
@@ -88,7 +94,7 @@ func (s *State) chooseEntry(d *draft, queue string) (entry, claim string) {
 // now, counting up to most. Unless it is 0, next is when another entry is due.
 func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) {
 	room := t.claimLimit(queue)
-	if dir := t.nodes.get(zkpath.Join(queue, claimsName)); dir != nil {
+	if dir := t.nodes.get(zkpath.Join(queue, layout.QueueClaims)); dir != nil {
 		room -= int64(dir.NumChildren())
 	}
 	if room = min(room, int64(most)); room <= 0 {
@@ -104,7 +110,7 @@ func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) 
 // EachWaiter calls fn for the waiters of a queue in order, until it returns
 // false.
 func (t *tree) EachWaiter(queue string, fn func(path string, owner SessionID) bool) {
-	if dir := t.nodes.get(zkpath.Join(queue, waitersName)); dir != nil {
+	if dir := t.nodes.get(zkpath.Join(queue, layout.QueueWaiters)); dir != nil {
 		dir.Numbered(nil, func(n *Znode) bool { return n.kind != nodeEphemeral || fn(n.Path(), n.extra().owner) })
 	}
 }
@@ -113,7 +119,7 @@ func (t *tree) EachWaiter(queue string, fn func(path string, owner SessionID) bo
 // path.
 func WaitsFor(waiter string) string {
 	dir := zkpath.Parent(waiter)
-	if _, ok := zkpath.Sequence(waiter); !ok || zkpath.Base(dir) != waitersName {
+	if _, ok := zkpath.Sequence(waiter); !ok || zkpath.Base(dir) != layout.QueueWaiters {
 		return ""
 	}
 	return zkpath.Parent(dir)

@@ -74,7 +74,7 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 	for i := range ops {
 		o := &ops[i]
 		if o.Kind == Claim { // a claim takes about as much as a waiter
-			o = &Op{Kind: Create, Path: zkpath.Join(o.Path, waitersName+"/"+waiterPrefix), Data: o.Data, ACL: o.ACL,
+			o = &Op{Kind: Create, Path: newWaiterPath(o.Path), Data: o.Data, ACL: o.ACL,
 				Mode: Ephemeral | Sequential | Parents}
 		}
 		path, sum := o.Path, &lasting

@@ -5,77 +5,23 @@ package state
 import (
 	"cmp"
 	"math"
-	"strconv"
 	"strings"
 
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
-)
-
-// The children of a job queue that the state knows (DM-130).
-const (
-	entriesName = "entries"
-	claimsName  = "taken"
-	waitersName = "waiting"
-	limitName   = "claim-limit"
-
-	entryPrefix  = "entry-"
-	waiterPrefix = "w-"
 )
 
 // QueueOf returns the queue whose claims may depend on a change, or "".
 func QueueOf(c *Change) string {
-	name := zkpath.Base(c.Path)
-	if name == limitName || c.Kind == Children && (name == entriesName || name == claimsName || name == waitersName) {
+	switch zkpath.Base(c.Path) {
+	case layout.QueueLimit:
 		return zkpath.Parent(c.Path)
+	case layout.QueueEntries, layout.QueueClaims, layout.QueueWaiters:
+		if c.Kind == Children {
+			return zkpath.Parent(c.Path)
+		}
 	}
 	return ""
-}
-
-// entryName is what the name of an entry or of its claim says:
-// entry-PRIO-[@DUE-][=[KEY,]ID=-]SEQ.
-type entryName struct {
-	priority int16
-	due, seq int64
-	key      string // "": none
-}
-
-func parseEntryName(name string) (e entryName, ok bool) {
-	rest, ok := strings.CutPrefix(name, entryPrefix)
-	priority, rest, numbered := cutNumber(rest, 3)
-	if !ok || !numbered {
-		return e, false
-	}
-	e.priority = int16(priority)
-	if due, delayed := strings.CutPrefix(rest, "@"); delayed {
-		if e.due, rest, ok = cutNumber(due, 13); !ok || e.due == 0 {
-			return e, false
-		}
-	}
-	if strings.HasPrefix(rest, "=") {
-		i := strings.LastIndexByte(rest, '-')
-		if i < 3 || rest[i-1] != '=' {
-			return e, false
-		}
-		if key, _, keyed := strings.Cut(rest[1:i-1], ","); keyed {
-			e.key = key
-		}
-		rest = rest[i+1:]
-	}
-	e.seq, ok = zkpath.Sequence(rest)
-	return e, ok && allDigits(rest)
-}
-
-// cutNumber cuts a number of so many digits and a hyphen off s.
-func cutNumber(s string, digits int) (n int64, rest string, ok bool) {
-	if len(s) <= digits || s[digits] != '-' || !allDigits(s[:digits]) {
-		return 0, s, false
-	}
-	n, err := strconv.ParseInt(s[:digits], 10, 64)
-	return n, s[digits+1:], err == nil
-}
-
-func allDigits(s string) bool {
-	return !strings.ContainsFunc(s, func(r rune) bool { return r < '0' || r > '9' })
 }
 
 // queueIndex finds the next job of a queue without a scan. It is derived from
@@ -110,8 +56,8 @@ func lessFree(a, b freeEntry) bool {
 	return a.node != b.node && lessNode(a.node, b.node)
 }
 
-func freeEntryOf(n *Znode, e entryName) freeEntry {
-	return freeEntry{e.priority, max(e.due, n.ctime), e.seq, n}
+func freeEntryOf(n *Znode, e layout.Entry) freeEntry {
+	return freeEntry{int16(e.Priority), max(e.Due, n.ctime), e.Seq, n}
 }
 
 type keyedEntry struct {
@@ -130,13 +76,13 @@ func lessKeyed(a, b keyedEntry) bool {
 // indexJob updates the index after n was linked (delta 1) or unlinked (-1).
 func (t *tree) indexJob(n *Znode, delta int) {
 	name := zkpath.Base(n.Path())
-	e, ok := parseEntryName(name)
+	e, ok := layout.ParseEntry(name)
 	if !ok {
 		return
 	}
 	dir := zkpath.Parent(n.Path())
 	queue, kind := zkpath.Parent(dir), zkpath.Base(dir)
-	if kind != entriesName && kind != claimsName {
+	if kind != layout.QueueEntries && kind != layout.QueueClaims {
 		return
 	}
 	x := t.queues[queue]
@@ -144,14 +90,15 @@ func (t *tree) indexJob(n *Znode, delta int) {
 		x = &queueIndex{free: newSorted(lessFree, t.freeEntries)}
 		t.queues[strings.Clone(queue)] = x
 	}
-	switch {
-	case e.key != "":
-		x.changeKeyed(n, e, kind == claimsName, delta)
-	case kind == entriesName:
+	switch key, _ := layout.SplitID(e.ID); {
+	case key != "":
+		x.changeKeyed(keyedEntry{key, e.Seq, n}, kind == layout.QueueClaims, delta)
+	case kind == layout.QueueEntries:
 		x.setFree(freeEntryOf(n, e), delta > 0 && x.claimed[name] == 0)
 	default:
 		x.countClaim(name, delta)
-		if entry := t.nodes.get(dir[:len(dir)-len(claimsName)] + entriesName + "/" + name); entry != nil {
+		path := dir[:len(dir)-len(layout.QueueClaims)] + layout.QueueEntries + "/" + name
+		if entry := t.nodes.get(path); entry != nil {
 			x.setFree(freeEntryOf(entry, e), delta < 0)
 		}
 	}
@@ -178,7 +125,7 @@ func (x *queueIndex) countClaim(of string, delta int) {
 }
 
 // changeKeyed adds or removes an entry or a claim that has a key.
-func (x *queueIndex) changeKeyed(n *Znode, e entryName, claim bool, delta int) {
+func (x *queueIndex) changeKeyed(e keyedEntry, claim bool, delta int) {
 	if x.keyed == nil {
 		x.keyed = newSorted(lessKeyed, newFreeList[keyedEntry](smallFreeList))
 	}
@@ -188,9 +135,9 @@ func (x *queueIndex) changeKeyed(n *Znode, e entryName, claim bool, delta int) {
 	case claim:
 		x.countClaim(claims, delta)
 	case delta > 0:
-		btreeOf(x.keyed).ReplaceOrInsert(keyedEntry{e.key, e.seq, n})
+		btreeOf(x.keyed).ReplaceOrInsert(e)
 	default:
-		btreeOf(x.keyed).Delete(keyedEntry{e.key, e.seq, n})
+		btreeOf(x.keyed).Delete(e)
 	}
 	if x.claimed[claims] == 0 {
 		x.setFirstFree(e.key, true)
@@ -201,7 +148,7 @@ func (x *queueIndex) changeKeyed(n *Znode, e entryName, claim bool, delta int) {
 func (x *queueIndex) setFirstFree(key string, free bool) {
 	btreeOf(x.keyed).AscendGreaterOrEqual(keyedEntry{key: key, seq: -1}, func(first keyedEntry) bool {
 		if first.key == key {
-			e, _ := parseEntryName(zkpath.Base(first.node.Path()))
+			e, _ := layout.ParseEntry(zkpath.Base(first.node.Path()))
 			x.setFree(freeEntryOf(first.node, e), free)
 		}
 		return false

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
 	"github.com/spf13/cobra"
@@ -90,7 +91,7 @@ func (g *scheduleCommands) list(ctx context.Context, s *zk.Session, root string)
 		if err != nil {
 			return err
 		}
-		if zkpath.Base(z.Path) != "cron-status" {
+		if zkpath.Base(z.Path) != layout.CronStatus {
 			continue
 		}
 		dir := zkpath.Parent(z.Path)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
-	"github.com/zk/zk/recipes"
 )
 
 // Contender is a session that holds a lock or waits for it.
@@ -29,7 +29,7 @@ type Contender struct {
 // -1 for other znodes.
 func lockNumber(name string) int64 {
 	prefix, n := cutNumber(name)
-	if !strings.HasSuffix(prefix, "lock-") && recipes.PartOf(name) != recipes.PartLocker {
+	if !strings.HasSuffix(prefix, "lock-") && !layout.Lock.Contends(name) {
 		return -1
 	}
 	return n
@@ -61,12 +61,11 @@ func Contenders(ctx context.Context, c *tree.Client, path string) ([]Contender, 
 	if err != nil {
 		return nil, err
 	}
-	others := []recipes.Part{recipes.PartReader, recipes.PartWriter, recipes.PartCandidate}
 	names = slices.DeleteFunc(names, func(n string) bool {
-		return lockNumber(n) < 0 && !slices.Contains(others, recipes.PartOf(n))
+		return lockNumber(n) < 0 && !layout.Read.Contends(n) && !layout.Write.Contends(n) && !layout.Latch.Contends(n)
 	})
 	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(sortKey(a), sortKey(b)) })
-	list, shared := []Contender{}, true
+	list := []Contender{}
 	for some := range slices.Chunk(names, tree.DataBatch) {
 		paths := make([]string, len(some))
 		for i, name := range some {
@@ -80,16 +79,17 @@ func Contenders(ctx context.Context, c *tree.Client, path string) ([]Contender, 
 			if r.Code == zk.ErrNoNode { // it has just gone
 				continue
 			}
-			reads := recipes.PartOf(some[i]) == recipes.PartReader
-			shared = shared && reads
 			list = append(list, Contender{
-				Holds:   (len(list) == 0 || shared) && r.Stat.EphemeralOwner != 0,
+				Holds:   r.Stat.EphemeralOwner != 0, // a stray blocks the lock, but nobody holds it
 				Since:   r.Stat.Ctime.UTC(),
 				Session: r.Stat.EphemeralOwner.String(),
 				Data:    strings.ToValidUTF8(string(r.Data), "\uFFFD"),
 				Name:    some[i],
 			})
 		}
+	}
+	for i := layout.Holders(list, func(c Contender) string { return c.Name }); i < len(list); i++ {
+		list[i].Holds = false
 	}
 	return list, nil
 }

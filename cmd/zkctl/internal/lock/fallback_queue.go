@@ -12,18 +12,15 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
 )
 
-// lockMark is between the unique part and the number of a contender's znode, as
-// Curator's InterProcessMutex and recipes.Lock have it.
-const lockMark = "-lock-"
-
 // enqueue creates this session's znode in the wait queue. If the outcome of the
 // creation is unknown, it looks for the znode by its unique name.
 func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token zk.Zxid, err error) {
-	unique := "_c_" + tree.UUID() + lockMark
+	unique := layout.Lock.CuratorPrefix(tree.UUID())
 	err = c.WithTimeout(ctx, func(ctx context.Context) error {
 		if err := tree.CreateParents(ctx, c, path); err != nil {
 			return err

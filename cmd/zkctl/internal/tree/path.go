@@ -5,9 +5,9 @@ package tree
 import (
 	"crypto/rand"
 	"errors"
-	"fmt"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -24,6 +24,5 @@ func ValidPath(path string) error {
 func UUID() string {
 	var b [16]byte
 	rand.Read(b[:])
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+	return layout.UUID(b)
 }

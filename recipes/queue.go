@@ -7,14 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
-	"github.com/zk/zk/internal/zkpath"
 )
 
 // Queue passes jobs from producers to consumers, each job to one of them. Jobs
@@ -78,30 +74,17 @@ type Queue[T any] struct {
 	MaxItems int
 	Layout   Layout // default Kazoo
 
-	idle  idleConsumers // the consumers that wait to race
-	space wait.Mutex    // serializes the producers that find the queue full
-	shard *shard        // nil unless it is part of a ShardedQueue
+	space wait.Mutex // serializes the producers that find the queue full
+	shard *shard     // nil unless it is part of a ShardedQueue
 
-	// One scan runs at a time. A client's scan may wait for a connection, so the
-	// other consumers must be able to give up.
-	scanning wait.Mutex
-	skip     atomic.Pointer[skipCache] // entries that need not be looked at; nil while there are few
-
-	choice choice
-	bad    badZnodes
-
-	mu     sync.Mutex // guards marked
-	marked map[string]bool
+	// A consumer gets a job in one of two ways.
+	claimer claimer      // the ensemble chooses it
+	scanner queueScanner // the consumer finds it, and races the others
 }
 
 // NewQueue returns a queue at path.
 func NewQueue[T any](s zk.SessionSource, path string) *Queue[T] {
 	return &Queue[T]{Session: s, Path: path}
-}
-
-// shard holds what differs for a queue that is part of a ShardedQueue.
-type shard struct {
-	root string // the ShardedQueue's path
 }
 
 func (q *Queue[T]) codec() Codec[T] {
@@ -122,7 +105,9 @@ func (q *Queue[T]) names() queueLayout {
 	return nil
 }
 
-func (q *Queue[T]) isKazoo() bool { return q.Layout == 0 || q.Layout == Kazoo }
+func (q *Queue[T]) store() queueStore {
+	return queueStore{path: q.Path, names: q.names(), maxItems: q.MaxItems, shard: q.shard}
+}
 
 // session is the first step of every call.
 func (q *Queue[T]) session(ctx context.Context, op string) (*zk.Session, error) {
@@ -141,37 +126,6 @@ func (q *Queue[T]) onSession(ctx context.Context, op string, fn func(s *zk.Sessi
 		return err
 	}
 	return onSession(ctx, q.Session, op, q.Path, fn)
-}
-
-func (q *Queue[T]) entries() string {
-	entries, _ := q.names().dirs(q.Path)
-	return entries
-}
-
-func (q *Queue[T]) claims() string {
-	if q.shard != nil {
-		return zkpath.Join(q.shard.root+layout.CuratorClaimsSuffix, zkpath.Base(q.Path))
-	}
-	_, claims := q.names().dirs(q.Path)
-	return claims
-}
-
-// sideDir returns the directory for what the queue stores besides its entries
-// and claims. Curator's consumers expect only entries below PATH.
-func (q *Queue[T]) sideDir(name string) string {
-	switch {
-	case q.shard != nil:
-		return q.shard.root + "-" + name
-	case q.entries() == q.Path:
-		return q.Path + "-" + name
-	}
-	return zkpath.Join(q.Path, name)
-}
-
-func (q *Queue[T]) entryPath(e entry) string { return zkpath.Join(q.entries(), e.name) }
-func (q *Queue[T]) claimPath(e entry) string { return zkpath.Join(q.claims(), e.name) }
-func (q *Queue[T]) dir(s *zk.Session) entryDir {
-	return entryDir{s: s, path: q.entries(), names: q.names()}
 }
 
 // Put puts a job at the end of the queue, in layout Kazoo with priority 100. If
@@ -260,7 +214,7 @@ func (q *Queue[T]) steps(prefix string, missing zk.CreateMode, items []T) ([]zk.
 			return nil, err
 		}
 	}
-	return q.createOps(prefix, missing, encoded...), nil
+	return q.store().createOps(prefix, missing, encoded...), nil
 }
 
 func (q *Queue[T]) encode(item T) ([]byte, error) {
@@ -269,17 +223,6 @@ func (q *Queue[T]) encode(item T) ([]byte, error) {
 		return nil, fmt.Errorf("recipes: encoding an item for %s: %w", q.Path, err)
 	}
 	return data, nil
-}
-
-// createOps returns the operations that add encoded jobs, if there is room.
-func (q *Queue[T]) createOps(prefix string, missing zk.CreateMode, items ...[]byte) (ops []zk.Op) {
-	if q.MaxItems > 0 {
-		ops = append(ops, zk.OpCheckChildren(q.entries(), zk.LessEq, q.MaxItems-len(items)))
-	}
-	for _, data := range items {
-		ops = append(ops, zk.OpCreate(zkpath.Join(q.entries(), prefix), q.names().pack(data), zk.Sequential|missing))
-	}
-	return ops
 }
 
 func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
@@ -321,7 +264,7 @@ func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.O
 		case errors.Is(err, zk.ErrGuard):
 			err = q.waitRoom(ctx, s, q.MaxItems-n)
 		case noNode(err) && q.shard == nil:
-			err = ensurePath(ctx, s, q.entries(), zk.Persistent)
+			err = ensurePath(ctx, s, q.store().entries(), zk.Persistent)
 		default:
 			return err
 		}
@@ -337,15 +280,15 @@ func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error
 		return err
 	}
 	defer q.space.Unlock()
-	w, err := s.Watch(ctx, q.entries(), zk.WatchChildSet)
+	w, err := s.Watch(ctx, q.store().entries(), zk.WatchChildSet)
 	if err != nil {
 		return preferContextError(ctx, err)
 	}
 	defer w.Close()
 	for {
-		st, _, err := s.Exists(ctx, q.entries())
+		st, _, err := s.Exists(ctx, q.store().entries())
 		if err == nil && st.NumChildren > limit {
-			err = checkStrays(ctx, s, q.entries(), st.NumChildren, limit, func(name string) bool {
+			err = checkStrays(ctx, s, q.store().entries(), st.NumChildren, limit, func(name string) bool {
 				_, ok := q.names().parse(name)
 				return !ok
 			})
@@ -367,7 +310,7 @@ func (q *Queue[T]) Len(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	st, _, err := s.Exists(ctx, q.entries())
+	st, _, err := s.Exists(ctx, q.store().entries())
 	return st.NumChildren, err
 }
 
@@ -382,7 +325,7 @@ func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 		return item, false, err
 	}
 	for {
-		e, _, err := q.pickEntry(ctx, s, pickPeek)
+		e, _, err := q.scanner.pick(ctx, s, q.store(), pickPeek)
 		if err != nil || e.name == "" {
 			return item, false, err
 		}
@@ -405,13 +348,13 @@ func (q *Queue[T]) Remove(ctx context.Context, id string) (removed int, err erro
 	if err != nil {
 		return 0, err
 	}
-	h := q.dir(s)
+	h := q.store().dir(s)
 	found, err := h.names.withID(ctx, h, h.names.id(id))
 	for _, e := range found {
 		if err != nil {
 			break
 		}
-		switch err = q.deleteEntry(ctx, s, "remove", e); {
+		switch err = q.store().deleteEntry(ctx, s, "remove", e); {
 		case err == nil:
 			removed++
 		case errors.Is(err, ErrNotAcquired) || noNode(err):

@@ -162,8 +162,10 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 	cause = fmt.Errorf("cannot decode the job: %w", cause)
 	delay := m.postponement()
 	over := delay == maxPostponement
-	if q := m.queue; !m.canDelay() || !q.choice.controlled.Load() && q.bad.hasRoom(m.stored.Path) {
-		delay, over = 0, !q.bad.setAside(m.stored.Znode, m.Session().Now()) // which does not delay the others
+	bad := &m.queue.scanner.bad
+	if !m.canDelay() || m.queue.claimer.mayRace() && bad.hasRoom(m.stored.Path) {
+		// Only this Queue skips the job, so other workers get it without a delay.
+		delay, over = 0, !bad.setAside(m.stored.Znode, m.Session().Now())
 	}
 	if over || damaged || m.stored.invalid != nil {
 		return a.fail(ctx, cause, m.attempts)
@@ -174,7 +176,7 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 }
 
 // canDelay reports whether Work can return the job with a delay.
-func (m *Message[T]) canDelay() bool { return m.queue.Layout != Curator && m.stored.rest == nil }
+func (m *Message[T]) canDelay() bool { return m.queue.names().hasDelays() && m.stored.rest == nil }
 
 // fail moves the job to the dead-letter queue, or deletes it if there is none. If
 // that is refused, the delivery is refunded, so that the next one comes to the
@@ -192,7 +194,7 @@ func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error 
 			return err
 		}
 		a.log.Warn("job moved to dead-letter queue", "dlq", dead.Path, "attempts", attempts, "err", cause)
-		dead.sweepFailures(ctx, m.Session())
+		dead.store().sweepFailures(ctx, m.Session())
 		return nil
 	})
 	if err == nil || m.Err() != nil || zk.MaybeApplied(err) {

@@ -33,20 +33,19 @@ func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 }
 
 func (q *Queue[T]) receive(ctx context.Context, mode pickMode) (m *Message[T], err error) {
-	err = q.onSession(ctx, "receive", func(s *zk.Session) (err error) {
-		for m == nil && err == nil {
-			err = errRace
-			if q.claimsFirst(ctx, s) {
-				m, err = q.claimNext(ctx, s, mode)
-			}
-			if errors.Is(err, errRace) {
-				var e entry
-				if e, err = q.next(ctx, s, mode); err == nil {
-					m, err = q.claimMarked(ctx, s, e, mode, &q.idle)
-				}
-			}
-			err = q.choice.noteControls(err)
+	err = q.onSession(ctx, "receive", func(s *zk.Session) error {
+		claim := func() (done bool, err error) {
+			m, err = q.claimNext(ctx, s, mode)
+			return m != nil, err
 		}
+		race := func() (done bool, err error) {
+			e, err := q.scanner.next(ctx, s, q.store(), mode)
+			if err == nil {
+				m, err = q.claimMarked(ctx, s, e, mode, &q.scanner.idle)
+			}
+			return m != nil, err
+		}
+		err := q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, callReceive, claim, race)
 		return repeatable(err) // a claim ends with its session
 	})
 	return m, err
@@ -70,24 +69,22 @@ func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 // for the error, the item may be gone: this is why Take delivers at most once.
 // Other errors are as for Receive.
 func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
-	err = q.onSession(ctx, "take", func(s *zk.Session) (err error) {
-		for ok := false; !ok && err == nil; {
-			err = errRace
-			if q.choice.contended() && q.claimsFirst(ctx, s) {
-				var m *Message[T]
-				if m, err = q.claimNext(ctx, s, pickDecodable); m != nil {
-					item, ok, err = m.take(ctx)
-				}
+	err = q.onSession(ctx, "take", func(s *zk.Session) error {
+		claim := func() (done bool, err error) {
+			m, err := q.claimNext(ctx, s, pickDecodable)
+			if m != nil {
+				item, done, err = m.take(ctx)
 			}
-			if errors.Is(err, errRace) {
-				var e entry
-				if e, err = q.next(ctx, s, pickDecodable); err == nil {
-					item, ok, err = q.take(ctx, s, e)
-				}
-			}
-			err = q.choice.noteControls(err)
+			return done, err
 		}
-		return err
+		race := func() (done bool, err error) {
+			e, err := q.scanner.next(ctx, s, q.store(), pickDecodable)
+			if err == nil {
+				item, done, err = q.raceToTake(ctx, s, e)
+			}
+			return done, err
+		}
+		return q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, callTake, claim, race)
 	})
 	return item, err
 }
@@ -95,46 +92,39 @@ func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 // TryTake is Take without waiting for an item. It is false if there is no item
 // that is due, anywhere in the ensemble.
 func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
-	err = q.onSession(ctx, "take", func(s *zk.Session) (err error) {
-		for current := false; !ok && err == nil; {
-			if q.choice.controlled.Load() {
-				item, ok, err = q.tryTakeChosen(ctx, s)
-				return err
+	err = q.onSession(ctx, "take", func(s *zk.Session) error {
+		claim := func() (done bool, err error) {
+			item = *new(T) // a race that has failed may have read one
+			t, err := q.claimer.ask(ctx, s, q.store(), ticket{}, pickDecodable)
+			if err != nil {
+				return false, err
 			}
-			var e entry
-			switch e, _, err = q.pickEntry(ctx, s, pickDecodable); {
+			if t.waits() {
+				t.removeAsync()
+				return true, nil
+			}
+			m, err := q.deliver(ctx, t, pickDecodable)
+			if m != nil {
+				item, ok, err = m.take(ctx)
+			}
+			return ok, err
+		}
+		synced := false
+		race := func() (done bool, err error) {
+			switch e, _, err := q.scanner.pick(ctx, s, q.store(), pickDecodable); {
 			case err != nil:
-				err = preferContextError(ctx, err)
+				return false, preferContextError(ctx, err)
 			case e.name != "":
-				item, ok, err = q.take(ctx, s, e)
-			case current:
-				return nil
-			default:
-				err, current = preferContextError(ctx, s.Sync(ctx)), true
+				item, ok, err = q.raceToTake(ctx, s, e)
+				return ok, err
+			case synced:
+				return true, nil
 			}
-			err = q.choice.noteControls(err)
+			synced = true // this member may be behind, so look once more
+			return false, preferContextError(ctx, s.Sync(ctx))
 		}
-		return err
+		return q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, callTryTake, claim, race)
 	})
-	return item, ok, err
-}
-
-// tryTakeChosen is TryTake for a job that the ensemble chooses.
-func (q *Queue[T]) tryTakeChosen(ctx context.Context, s *zk.Session) (item T, ok bool, err error) {
-	for !ok && err == nil {
-		var t ticket
-		if t, err = q.ask(ctx, s, ticket{}, pickDecodable); err != nil {
-			break
-		}
-		if t.waits() {
-			t.removeAsync()
-			break
-		}
-		var m *Message[T]
-		if m, err = q.deliver(ctx, t, pickDecodable); m != nil {
-			item, ok, err = m.take(ctx)
-		}
-	}
 	return item, ok, err
 }
 

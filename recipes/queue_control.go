@@ -5,15 +5,12 @@ package recipes
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"strconv"
 	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
-	"github.com/zk/zk/internal/zkpath"
 )
 
 // controls are the limit and the pause of a queue. They are stored in
@@ -23,8 +20,6 @@ type controls struct {
 	limit  int // 0: none
 	paused bool
 }
-
-func (q *Queue[T]) limitPath() string { return zkpath.Join(q.Path, layout.QueueLimit) }
 
 func parseControls(z zk.Znode) (c controls, err error) {
 	if z.Stat.Czxid == 0 {
@@ -68,12 +63,12 @@ func (q *Queue[T]) SetPaused(ctx context.Context, paused bool) error {
 
 func (q *Queue[T]) changeControls(ctx context.Context, op string, edit func(*controls)) error {
 	return q.onSession(ctx, op, func(s *zk.Session) error {
-		if !q.isKazoo() {
+		if !q.names().hasClaims() {
 			return badArgument(op, q.Path, "only layout Kazoo has a limit and a pause")
 		}
 		for {
-			z, err := peek(ctx, s, q.limitPath(), zk.Linearizable)
-			if err = cmp.Or(err, q.needClaims(ctx, s, op)); err != nil {
+			z, err := peek(ctx, s, q.store().limitPath(), zk.Linearizable)
+			if err = cmp.Or(err, q.claimer.require(ctx, s, op, q.Path)); err != nil {
 				return preferContextError(ctx, err)
 			}
 			c, _ := parseControls(z) // what is not understood is a pause, which this can end
@@ -89,25 +84,4 @@ func (q *Queue[T]) changeControls(ctx context.Context, op string, edit func(*con
 			}
 		}
 	})
-}
-
-// needClaims fails with zk.ErrUnimplemented unless the ensemble chooses jobs. It
-// asks for the turn of a waiter that does not exist, which costs no write.
-func (q *Queue[T]) needClaims(ctx context.Context, s *zk.Session, op string) error {
-	if q.choice.controlled.Load() {
-		return nil
-	}
-	nobody := zkpath.Join(q.Path, layout.QueueWaiters+"/none-"+firstSequence)
-	err := s.AwaitTurn(ctx, nobody)
-	if errors.Is(err, zk.ErrUnimplemented) && s.Sync(ctx) == nil { // this member may be behind
-		err = s.AwaitTurn(ctx, nobody)
-	}
-	if e, ok := errors.AsType[*zk.Error](err); ok && e.Code == zk.ErrUnimplemented {
-		return &zk.Error{Op: op, Path: q.Path, Code: e.Code, Err: e.Err}
-	}
-	if noNode(err) {
-		q.choice.controlled.Store(true)
-		return nil
-	}
-	return preferContextError(ctx, err)
 }

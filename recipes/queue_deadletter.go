@@ -23,7 +23,6 @@ import (
 // dead-TOKEN, or the due time in layout CuratorDelay, which has no ids.
 const (
 	deadLetterID  = "dead-"
-	minDueDigits  = 10   // of a time in hex, in layout CuratorDelay
 	maxErrorBytes = 4096 // of the error text in a failure record
 	maxSwept      = 16   // orphaned failure records that one sweep deletes
 )
@@ -49,15 +48,9 @@ type failureRecord struct {
 
 // failurePath returns where the failure record of an entry would be, or "" if
 // its name is not that of a dead letter.
-func (q *Queue[T]) failurePath(e entry) string {
-	if q.Layout == CuratorDelay && e.due != 0 {
-		return zkpath.Join(q.sideDir(layout.QueueErrors), fmt.Sprintf("%08X", e.due))
-	}
-	// A tool may have opened a CuratorDelay queue as Curator. A due time then
-	// looks like an id.
-	isTime := q.entries() == q.Path && layout.IsHex(e.id, max(len(e.id), minDueDigits))
-	if strings.HasPrefix(e.id, deadLetterID) || isTime {
-		return zkpath.Join(q.sideDir(layout.QueueErrors), e.id)
+func (q queueStore) failurePath(e entry) string {
+	if mark := q.names.deadLetterMark(e); mark != "" {
+		return zkpath.Join(q.sideDir(layout.QueueErrors), mark)
 	}
 	return ""
 }
@@ -65,8 +58,8 @@ func (q *Queue[T]) failurePath(e entry) string {
 // readFailure returns the failure record of entry e, or nil if it has none that
 // can be read. The error is zk.ErrNoNode if the entry has been removed since z
 // was loaded.
-func readFailure[T any](
-	ctx context.Context, s *zk.Session, q *Queue[T], e entry, z storedEntry,
+func (q queueStore) readFailure(
+	ctx context.Context, s *zk.Session, e entry, z storedEntry,
 ) (*failureRecord, error) {
 	if q.failurePath(e) == "" {
 		return nil, nil
@@ -157,19 +150,16 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 	if err != nil {
 		return err
 	}
-	now := m.Session().Now()
+	id, now := fmt.Sprintf("%s%016x", deadLetterID, int64(m.Token())), m.Session().Now()
 	for due := now; ; due = due.Add(-time.Millisecond) {
-		p := placement{prio: noPriority, id: fmt.Sprintf("%s%016x", deadLetterID, int64(m.Token()))}
-		if q.Layout == CuratorDelay {
-			p = placement{prio: noPriority, due: due}
-		}
+		p := q.names().placeDeadLetter(id, due)
 		prefix, err := q.names().prefix(p, now)
 		if err != nil {
 			return err
 		}
 		e, _ := q.names().parse(prefix + firstSequence)
-		steps := q.createOps(prefix, zk.Parents, data)
-		_, err = m.end(ctx, end, false, append(steps, zk.OpCreate(q.failurePath(e), record, zk.Parents))...)
+		steps := q.store().createOps(prefix, zk.Parents, data)
+		_, err = m.end(ctx, end, false, append(steps, zk.OpCreate(q.store().failurePath(e), record, zk.Parents))...)
 		txn, ok := errors.AsType[*zk.TxnError](err)
 		switch {
 		case !ok || txn.Index != len(steps):
@@ -179,7 +169,8 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 			return err
 		case p.id != "" || !errors.Is(err, zk.ErrNodeExists):
 			return err
-		} // another dead letter has this millisecond as its mark
+		}
+		// Another dead letter has this millisecond as its mark, so try an earlier one.
 	}
 }
 
@@ -189,17 +180,14 @@ const firstSequence = "0000000000"
 // sweepFailures deletes the oldest failure records if their dead letters are
 // gone. Consumers that do not know the records leave them behind. It ignores
 // errors, because the next dead letter sweeps again.
-func (q *Queue[T]) sweepFailures(ctx context.Context, s *zk.Session) {
+func (q queueStore) sweepFailures(ctx context.Context, s *zk.Session) {
 	h, dir := q.dir(s), q.sideDir(layout.QueueErrors)
-	if q.Layout == CuratorDelay {
-		h.names = curatorNames{} // reads a due time as an id
-	}
 	var orphans []zk.Op
 	for mark, err := range s.ChildrenSeq(ctx, dir, "") {
-		if err != nil || len(orphans) == maxSwept || q.failurePath(entry{id: mark}) == "" {
+		if err != nil || len(orphans) == maxSwept || q.names.deadLetterMark(entry{id: mark}) == "" {
 			break
 		}
-		if found, err := h.names.withID(ctx, h, mark); err != nil || len(found) > 0 {
+		if found, err := h.names.withMark(ctx, h, mark); err != nil || len(found) > 0 {
 			break
 		}
 		orphans = append(orphans, zk.OpDelete(zkpath.Join(dir, mark), zk.AnyVersion))

@@ -52,7 +52,7 @@ const (
 	maxKeyWindow     = 366 * 24 * time.Hour
 )
 
-func (o EnqueueOptions) check(path string, kazoo bool) error {
+func (o EnqueueOptions) check(path string, names queueLayout) error {
 	why := ""
 	switch {
 	case len(o.Key) > maxIDBytes:
@@ -63,7 +63,7 @@ func (o EnqueueOptions) check(path string, kazoo bool) error {
 		why = "a deduplication window is between a millisecond and a year"
 	case o.Delay < 0:
 		why = "the delay cannot be negative"
-	case !kazoo && (o.ID != "" || o.OrderKey != "" || o.Priority != 0):
+	case !names.hasJobOptions() && (o.ID != "" || o.OrderKey != "" || o.Priority != 0):
 		why = "only layout Kazoo has ID, OrderKey and Priority"
 	case max(len(o.ID), len(o.OrderKey)) > maxIDBytes:
 		why = fmt.Sprintf("an id and an order key have at most %d bytes", maxIDBytes)
@@ -109,7 +109,7 @@ func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (add
 	if err != nil {
 		return false, err
 	}
-	if err := opt.check(q.Path, q.isKazoo()); err != nil {
+	if err := opt.check(q.Path, q.names()); err != nil {
 		return false, err
 	}
 	prefix, err := q.names().prefix(opt.placement(s.Now()), s.Now())
@@ -122,7 +122,7 @@ func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (add
 	}
 	err = onSession(ctx, q.Session, "enqueue", q.Path, func(s *zk.Session) error {
 		if opt.OrderKey != "" {
-			if err := q.needClaims(ctx, s, "enqueue"); err != nil {
+			if err := q.claimer.require(ctx, s, "enqueue", q.Path); err != nil {
 				return err
 			}
 		}
@@ -139,9 +139,9 @@ func (q *Queue[T]) insertUnique(
 ) (added bool, err error) {
 	for first := true; ; first = false {
 		var record []zk.Op
-		key, duplicate, err := q.reserveKeyOps(ctx, s, opt)
+		key, duplicate, err := q.store().reserveKeyOps(ctx, s, opt)
 		if opt.ID != "" && !duplicate && err == nil {
-			record, duplicate, err = q.reserveIDOps(ctx, s, q.names().id(opt.ID), prefix, opt.Keep, first)
+			record, duplicate, err = q.store().reserveIDOps(ctx, s, q.names().id(opt.ID), prefix, opt.Keep, first)
 		}
 		if duplicate || err != nil {
 			return false, err
@@ -150,7 +150,7 @@ func (q *Queue[T]) insertUnique(
 			continue
 		}
 		if err == nil && opt.ID != "" {
-			q.sweepRecords(ctx, s)
+			q.store().sweepRecords(ctx, s)
 		}
 		return err == nil, err
 	}
@@ -159,7 +159,7 @@ func (q *Queue[T]) insertUnique(
 // reserveKeyOps returns the operations that store a key, and that conflict if
 // another producer stores it first. A key's data is its window. The TTL only
 // cleans up, because the ensemble reaps expired znodes late.
-func (q *Queue[T]) reserveKeyOps(
+func (q queueStore) reserveKeyOps(
 	ctx context.Context, s *zk.Session, opt EnqueueOptions,
 ) (ops []zk.Op, duplicate bool, err error) {
 	if opt.Key == "" {

@@ -56,6 +56,20 @@ type queueLayout interface {
 	// dirs returns the directories of the entries of the queue at path, and of the claims.
 	dirs(path string) (entries, claims string)
 
+	// sideDir returns the path of a further directory of the queue at path.
+	sideDir(path, name string) string
+
+	// hasClaims reports whether the ensemble can choose the jobs. A limit, a
+	// pause and order keys need that.
+	hasClaims() bool
+
+	// hasJobOptions reports whether a name can hold the ID, OrderKey and Priority
+	// of EnqueueOptions.
+	hasJobOptions() bool
+
+	// hasDelays reports whether a name can hold a due time.
+	hasDelays() bool
+
 	// missing returns the create mode for a missing directory: zk.Parents to
 	// create it with its first child, or 0 if it must be created beforehand as
 	// a persistent znode.
@@ -78,6 +92,16 @@ type queueLayout interface {
 
 	// withID returns the entries that have an id.
 	withID(ctx context.Context, h entryDir, id string) ([]entry, error)
+
+	// placeDeadLetter returns the placement of a dead letter. Its name gets a
+	// mark, which is id or else due.
+	placeDeadLetter(id string, due time.Time) placement
+
+	// deadLetterMark returns that mark, or "" if e is no dead letter.
+	deadLetterMark(e entry) string
+
+	// withMark returns the dead letters that have a mark.
+	withMark(ctx context.Context, h entryDir, mark string) ([]entry, error)
 
 	// pack makes an entry's data of items, unpack takes it apart.
 	pack(items ...[]byte) []byte

@@ -39,6 +39,14 @@ func (curatorNames) dirs(path string) (entries, claims string) {
 	return path, path + layout.CuratorClaimsSuffix
 }
 
+// sideDir is beside the queue, because Curator's consumers expect only entries
+// below it.
+func (curatorNames) sideDir(path, name string) string { return path + "-" + name }
+
+func (curatorNames) hasClaims() bool     { return false }
+func (curatorNames) hasJobOptions() bool { return false }
+func (n curatorNames) hasDelays() bool   { return n.delays }
+
 // missing is 0 because Curator creates both directories once, when it starts,
 // and counts on them from then on.
 func (curatorNames) missing() zk.CreateMode { return 0 }
@@ -173,6 +181,33 @@ func (n curatorNames) withID(ctx context.Context, h entryDir, id string) (found 
 		return true
 	})
 	return found, err
+}
+
+func (n curatorNames) placeDeadLetter(id string, due time.Time) placement {
+	if n.delays {
+		return placement{prio: noPriority, due: due}
+	}
+	return placement{prio: noPriority, id: id}
+}
+
+// minDueDigits is the least length of a due time in hex.
+const minDueDigits = 10
+
+func (n curatorNames) deadLetterMark(e entry) string {
+	if n.delays && e.due != 0 {
+		return fmt.Sprintf("%08X", e.due)
+	}
+	// A tool may have opened a CuratorDelay queue as Curator. A due time then
+	// looks like an id.
+	if strings.HasPrefix(e.id, deadLetterID) || layout.IsHex(e.id, max(len(e.id), minDueDigits)) {
+		return e.id
+	}
+	return ""
+}
+
+func (curatorNames) withMark(ctx context.Context, h entryDir, mark string) ([]entry, error) {
+	h.names = curatorNames{} // reads a due time as an id
+	return h.names.withID(ctx, h, mark)
 }
 
 // Curator frames the items of an entry: a version, for each item a mark, its

@@ -29,6 +29,12 @@ func (kazooNames) dirs(path string) (entries, claims string) {
 	return zkpath.Join(path, layout.QueueEntries), zkpath.Join(path, layout.QueueClaims)
 }
 
+func (kazooNames) sideDir(path, name string) string { return zkpath.Join(path, name) }
+
+func (kazooNames) hasClaims() bool     { return true }
+func (kazooNames) hasJobOptions() bool { return true }
+func (kazooNames) hasDelays() bool     { return true }
+
 func (kazooNames) missing() zk.CreateMode { return zk.Parents }
 
 func (kazooNames) prefix(p placement, _ time.Time) (string, error) {
@@ -185,6 +191,21 @@ func (kazooNames) withID(ctx context.Context, h entryDir, id string) (found []en
 		}
 		after = layout.AfterPriority(head.prio)
 	}
+}
+
+func (kazooNames) placeDeadLetter(id string, _ time.Time) placement {
+	return placement{prio: noPriority, id: id}
+}
+
+func (kazooNames) deadLetterMark(e entry) string {
+	if strings.HasPrefix(e.id, deadLetterID) {
+		return e.id
+	}
+	return ""
+}
+
+func (n kazooNames) withMark(ctx context.Context, h entryDir, mark string) ([]entry, error) {
+	return n.withID(ctx, h, mark)
 }
 
 // pack adds no framing: an entry is one item.

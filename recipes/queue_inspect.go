@@ -125,7 +125,7 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 			return
 		}
 		var failed error
-		err = q.dir(s).from(ctx, after, func(e entry) bool {
+		err = q.store().dir(s).from(ctx, after, func(e entry) bool {
 			job, z, err := q.describe(ctx, s, e)
 			if noNode(err) {
 				return true
@@ -154,13 +154,13 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 
 // describe returns what the jobs of an entry have in common.
 func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Job[T], z storedEntry, err error) {
-	if z, err = q.load(ctx, s, e); err != nil {
+	if z, err = q.store().load(ctx, s, e); err != nil {
 		return job, z, err
 	}
 	job = Job[T]{Name: e.name, Status: JobWaiting, Created: z.Stat.Ctime, Attempts: attemptsOf(z.Stat)}
 	key, id := e.keyAndID()
 	job.OrderKey, job.ID = unescape(key), unescape(id)
-	if q.isKazoo() {
+	if q.names().hasJobOptions() {
 		job.Priority = e.prio - defaultPriority
 	}
 	if z.record != nil {
@@ -169,10 +169,10 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	if e.due != 0 {
 		job.Due = time.UnixMilli(e.due)
 	}
-	if _, job.Claimed, err = s.Exists(ctx, q.claimPath(e)); err != nil {
+	if _, job.Claimed, err = s.Exists(ctx, q.store().claimPath(e)); err != nil {
 		return job, z, err
 	}
-	r, err := readFailure(ctx, s, q, e, z)
+	r, err := q.store().readFailure(ctx, s, e, z)
 	if r != nil {
 		job.Status, job.Attempts, job.Error, job.Source = JobFailed, r.Attempts, r.Error, r.sourcePath(q.Path)
 	}
@@ -213,8 +213,9 @@ func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 	if err != nil {
 		return QueueStats{}, err
 	}
+	store := q.store()
 	var counts [3]int
-	for i, dir := range [...]string{q.entries(), q.claims(), q.sideDir(layout.QueueErrors)} {
+	for i, dir := range [...]string{store.entries(), store.claims(), store.sideDir(layout.QueueErrors)} {
 		st, _, err := s.Exists(ctx, dir)
 		if err != nil {
 			return QueueStats{}, preferContextError(ctx, err)
@@ -222,12 +223,12 @@ func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 		counts[i] = st.NumChildren
 	}
 	stats := QueueStats{Jobs: counts[0], Claimed: min(counts[1], counts[0]), DeadLetters: min(counts[2], counts[0])}
-	if stats.Age, err = q.age(ctx, s); err == nil && counts[1] > 0 {
-		stats.StrayClaims, err = q.strayClaims(ctx, s)
+	if stats.Age, err = store.age(ctx, s); err == nil && counts[1] > 0 {
+		stats.StrayClaims, err = store.strayClaims(ctx, s)
 	}
-	if err == nil && q.isKazoo() {
+	if err == nil && store.names.hasClaims() {
 		var z zk.Znode
-		z, err = peek(ctx, s, q.limitPath())
+		z, err = peek(ctx, s, store.limitPath())
 		c, _ := parseControls(z) // what is not understood is a pause
 		stats.Limit, stats.Paused = c.limit, c.paused
 	}
@@ -237,7 +238,7 @@ func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 	return stats, nil
 }
 
-func (q *Queue[T]) strayClaims(ctx context.Context, s *zk.Session) (n int, err error) {
+func (q queueStore) strayClaims(ctx context.Context, s *zk.Session) (n int, err error) {
 	err = forEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
 		if isStray(z) {
 			n++
@@ -247,7 +248,7 @@ func (q *Queue[T]) strayClaims(ctx context.Context, s *zk.Session) (n int, err e
 	return n, err
 }
 
-func (q *Queue[T]) age(ctx context.Context, s *zk.Session) (age time.Duration, err error) {
+func (q queueStore) age(ctx context.Context, s *zk.Session) (age time.Duration, err error) {
 	h, now := q.dir(s), s.Now()
 	var failed error
 	// waiting raises age to e's if e is due and unclaimed. After an error it
@@ -290,11 +291,11 @@ func (q *Queue[T]) Delete(ctx context.Context, name string) error {
 		if err := s.Sync(ctx); err != nil {
 			return preferContextError(ctx, err)
 		}
-		return q.deleteEntry(ctx, s, "delete job", named[0])
+		return q.store().deleteEntry(ctx, s, "delete job", named[0])
 	})
 }
 
-func (q *Queue[T]) deleteEntry(ctx context.Context, s *zk.Session, op string, e entry) error {
+func (q queueStore) deleteEntry(ctx context.Context, s *zk.Session, op string, e entry) error {
 	return q.removeEntry(ctx, s, op, e, func(_ storedEntry, removal []zk.Op) error {
 		_, err := s.Txn(ctx, removal...)
 		return err
@@ -320,7 +321,7 @@ func noJob(op, path string) error {
 
 // removeEntry calls commit with the operations that remove a whole entry unless
 // it is claimed, and again if the entry has changed meanwhile.
-func (q *Queue[T]) removeEntry(
+func (q queueStore) removeEntry(
 	ctx context.Context, s *zk.Session, op string, e entry, commit func(z storedEntry, removal []zk.Op) error,
 ) error {
 	for {

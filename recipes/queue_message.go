@@ -128,7 +128,7 @@ func (m *Message[T]) end(ctx context.Context, end outcome, next bool, steps ...z
 		late.err = err
 		close(late.done)
 		if err == nil && next {
-			m.queue.discard(ticketOf(r.s, results))
+			m.queue.store().discard(ticketOf(r.s, results))
 		}
 	}, append(own, steps...)...)
 	switch {
@@ -235,14 +235,14 @@ const maxDeliveries = 100
 // delayOps returns the operations that put the job again, with a delay and that
 // many attempts.
 func (m *Message[T]) delayOps(after time.Duration, attempts int) ([]zk.Op, error) {
-	q, z, now := m.queue, m.stored, m.grant.s.Now()
-	prefix, err := q.names().prefix(placement{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)
+	q, z, now := m.queue.store(), m.stored, m.grant.s.Now()
+	prefix, err := q.names.prefix(placement{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)
 	if err != nil {
 		return nil, badArgument("nack", z.Path, err.Error())
 	}
 	var steps []zk.Op
-	if z.rest != nil && q.MaxItems > 0 { // this adds an entry
-		steps = append(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.MaxItems))
+	if z.rest != nil && q.maxItems > 0 { // this adds an entry
+		steps = append(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.maxItems))
 	}
 	if m.entry.id != "" { // a dead letter keeps its id, and so its failure record
 		z.failure = ""
@@ -252,12 +252,12 @@ func (m *Message[T]) delayOps(after time.Duration, attempts int) ([]zk.Op, error
 		moved := jobRecord{Entry: prefix, Keep: z.record.Keep, Error: cmp.Or(m.failure, z.record.Error)}
 		steps = append(steps, zk.OpSet(z.record.path, moved.encode(), zk.AnyVersion))
 	}
-	data := q.names().pack(z.item)
+	data := q.names.pack(z.item)
 	if z.invalid != nil {
 		data = z.item
 	}
 	if z.rest != nil {
-		return append(steps, zk.OpCreate(zkpath.Join(q.entries(), prefix), data, zk.Sequential|q.names().missing())), nil
+		return append(steps, zk.OpCreate(zkpath.Join(q.entries(), prefix), data, zk.Sequential|q.names.missing())), nil
 	}
 	// The new znode gets the old one's counts: Cversion for the deliveries, and
 	// Version for the refunds. Only the last write carries the data.
@@ -265,7 +265,7 @@ func (m *Message[T]) delayOps(after time.Duration, attempts int) ([]zk.Op, error
 	versions := make([][]byte, 1+deliveries-min(attempts, deliveries))
 	versions[len(versions)-1] = data
 	path := zkpath.Join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
-	steps = append(steps, zk.OpCreate(path, versions[0], q.names().missing()))
+	steps = append(steps, zk.OpCreate(path, versions[0], q.names.missing()))
 	for _, data := range versions[1:] {
 		steps = append(steps, zk.OpSet(path, data, zk.AnyVersion))
 	}

@@ -39,7 +39,7 @@ type outcome struct {
 
 // newRecord returns a record that is not stored yet. Here and below, id is escaped
 // as in a name.
-func (q *Queue[T]) newRecord(id string) *jobRecord {
+func (q queueStore) newRecord(id string) *jobRecord {
 	return &jobRecord{
 		path:        zkpath.Join(q.sideDir(layout.QueueIDs), layout.IDPrefix+id),
 		outcomePath: zkpath.Join(q.sideDir(layout.QueueOutcomes), layout.IDPrefix+id),
@@ -48,7 +48,9 @@ func (q *Queue[T]) newRecord(id string) *jobRecord {
 
 // readRecord returns nil if there is no record. One that cannot be decoded names
 // no entry, and still goes with its job.
-func (q *Queue[T]) readRecord(ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption) (*jobRecord, error) {
+func (q queueStore) readRecord(
+	ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption,
+) (*jobRecord, error) {
 	r := q.newRecord(id)
 	z, err := peek(ctx, s, r.path, opt...)
 	if err != nil || z.Stat.Czxid == 0 {
@@ -83,7 +85,7 @@ func (r *jobRecord) endOps(end outcome) []zk.Op {
 
 // findJob returns the record of an id, and the entry of its job. The entry has no
 // name if there is no such job, whether or not there is a record.
-func (q *Queue[T]) findJob(
+func (q queueStore) findJob(
 	ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption,
 ) (r *jobRecord, e entry, err error) {
 	h := q.dir(s)
@@ -118,7 +120,7 @@ func (q *Queue[T]) findJob(
 // reserveIDOps returns the operations that store the record of a new job, and
 // that conflict if the id is in use. The first try reads nothing. Later ones come
 // after such a conflict, so their reads are current.
-func (q *Queue[T]) reserveIDOps(
+func (q queueStore) reserveIDOps(
 	ctx context.Context, s *zk.Session, id, prefix string, keep time.Duration, first bool,
 ) (ops []zk.Op, duplicate bool, err error) {
 	r := q.newRecord(id)
@@ -154,7 +156,7 @@ const sweepSlack = 64
 
 // sweepRecords deletes the records that have no job, once they are most. It
 // ignores errors, because a later job sweeps again.
-func (q *Queue[T]) sweepRecords(ctx context.Context, s *zk.Session) {
+func (q queueStore) sweepRecords(ctx context.Context, s *zk.Session) {
 	if rand.N(sweepSlack) != 0 {
 		return
 	}
@@ -176,13 +178,13 @@ func (q *Queue[T]) sweepRecords(ctx context.Context, s *zk.Session) {
 }
 
 // orphanOps returns two operations for each record without a job, which delete it.
-func (q *Queue[T]) orphanOps(v *zk.View) (ops []zk.Op, err error) {
+func (q queueStore) orphanOps(v *zk.View) (ops []zk.Op, err error) {
 	live := map[string]bool{}
 	for name, err := range v.Children(q.entries()) {
 		if err != nil && !noNode(err) {
 			return nil, err
 		}
-		e, _ := q.names().parse(name)
+		e, _ := q.names.parse(name)
 		_, id := e.keyAndID()
 		live[id] = true
 	}

@@ -47,7 +47,7 @@ func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (
 	if err != nil {
 		return 0, err
 	}
-	dir, _, err := s.Exists(ctx, q.entries(), zk.Linearizable)
+	dir, _, err := s.Exists(ctx, q.store().entries(), zk.Linearizable)
 	if err != nil {
 		return 0, preferContextError(ctx, err)
 	}
@@ -65,7 +65,7 @@ func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (
 		return moved, nil
 	}
 	var skipped error
-	listed := q.dir(s).from(ctx, "", func(e entry) bool {
+	listed := q.store().dir(s).from(ctx, "", func(e entry) bool {
 		switch err = redrive(e); {
 		case errors.Is(err, errNoSource):
 			skipped, err = err, nil
@@ -85,11 +85,11 @@ var errNoSource = errors.New("its source queue is unknown, so it needs a destina
 func (q *Queue[T]) redriveEntry(
 	ctx context.Context, s *zk.Session, e entry, to *Queue[T], newest zk.Zxid,
 ) (moved int, err error) {
-	err = q.removeEntry(ctx, s, "redrive", e, func(z storedEntry, removal []zk.Op) error {
+	err = q.store().removeEntry(ctx, s, "redrive", e, func(z storedEntry, removal []zk.Op) error {
 		if z.Stat.Czxid > newest {
 			return noJob("redrive", z.Path)
 		}
-		r, err := readFailure(ctx, s, q, e, z)
+		r, err := q.store().readFailure(ctx, s, e, z)
 		if err != nil {
 			return err
 		}
@@ -133,14 +133,14 @@ func (q *Queue[T]) reinsert(
 		if id != "" {
 			var taken bool
 			var err error
-			if record, taken, err = q.reserveIDOps(ctx, s, id, prefix, r.Keep, false); err != nil {
+			if record, taken, err = q.store().reserveIDOps(ctx, s, id, prefix, r.Keep, false); err != nil {
 				return err
 			}
 			if taken {
 				prefix, id = layout.Entry{Priority: e.prio, ID: layout.JoinID(key, "")}.Prefix(), ""
 			}
 		}
-		creates := q.createOps(prefix, q.names().missing(), items...)
+		creates := q.store().createOps(prefix, q.names().missing(), items...)
 		err := q.insert(ctx, s, slices.Concat(removal, record), creates, len(items))
 		if !isConflict(err) || failedAt(err, len(removal)) || id == "" {
 			return err

@@ -90,7 +90,7 @@ func (q *ShardedQueue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOption
 	if opt.Delay != 0 {
 		return false, badArgument("enqueue", q.Path, "a sharded queue has no delays")
 	}
-	if err := opt.check(q.Path, false); err != nil {
+	if err := opt.check(q.Path, curatorNames{}); err != nil {
 		return false, err
 	}
 	err = q.onShard(ctx, func(shard *Queue[T]) (err error) {
@@ -253,7 +253,7 @@ func (q *ShardedQueue[T]) pick(ctx context.Context, s *zk.Session, mode pickMode
 	first := rand.IntN(len(shards))
 	for i := range shards {
 		shard := shards[(first+i)%len(shards)]
-		if e, _, err := shard.pickEntry(ctx, s, mode); err != nil || e.name != "" {
+		if e, _, err := shard.scanner.pick(ctx, s, shard.store(), mode); err != nil || e.name != "" {
 			return shard, e, err
 		}
 	}

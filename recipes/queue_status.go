@@ -29,7 +29,7 @@ const (
 func (q *Queue[T]) onJob(ctx context.Context, op, id string, fn func(s *zk.Session, id string) error) error {
 	return q.onSession(ctx, op, func(s *zk.Session) error {
 		switch {
-		case !q.isKazoo():
+		case !q.names().hasJobOptions():
 			return badArgument(op, q.Path, "only layout Kazoo has jobs with an ID")
 		case id == "" || len(id) > maxIDBytes:
 			return badArgument(op, q.Path, fmt.Sprintf("an id has 1 to %d bytes", maxIDBytes))
@@ -48,7 +48,7 @@ func (q *Queue[T]) onJob(ctx context.Context, op, id string, fn func(s *zk.Sessi
 func (q *Queue[T]) Job(ctx context.Context, id string) (job Job[T], err error) {
 	err = q.onJob(ctx, "get job", id, func(s *zk.Session, id string) error {
 		for {
-			_, e, err := q.findJob(ctx, s, id, zk.Linearizable)
+			_, e, err := q.store().findJob(ctx, s, id, zk.Linearizable)
 			if err != nil {
 				return err
 			}
@@ -70,7 +70,7 @@ func (q *Queue[T]) Job(ctx context.Context, id string) (job Job[T], err error) {
 }
 
 func (q *Queue[T]) endedJob(ctx context.Context, s *zk.Session, id string) (job Job[T], err error) {
-	z, err := peek(ctx, s, q.newRecord(id).outcomePath)
+	z, err := peek(ctx, s, q.store().newRecord(id).outcomePath)
 	if err != nil {
 		return job, preferContextError(ctx, err)
 	}
@@ -81,7 +81,7 @@ func (q *Queue[T]) endedJob(ctx context.Context, s *zk.Session, id string) (job 
 		}
 	}
 	if z.Stat.Czxid == 0 || !s.Now().Before(z.Stat.Ctime.Add(end.Keep)) {
-		return job, noJob("get job", q.newRecord(id).path)
+		return job, noJob("get job", q.store().newRecord(id).path)
 	}
 	job = Job[T]{ID: unescape(id), Status: end.Status, Attempts: end.Attempts, Error: end.Error, Result: end.Result}
 	return job, nil
@@ -97,11 +97,11 @@ func (q *Queue[T]) endedJob(ctx context.Context, s *zk.Session, id string) (job 
 func (q *Queue[T]) Cancel(ctx context.Context, id string) (canceled bool, err error) {
 	err = q.onJob(ctx, "cancel job", id, func(s *zk.Session, id string) error {
 		for {
-			_, e, err := q.findJob(ctx, s, id, zk.Linearizable)
+			_, e, err := q.store().findJob(ctx, s, id, zk.Linearizable)
 			if err != nil || e.name == "" {
 				return err
 			}
-			z, err := q.load(ctx, s, e)
+			z, err := q.store().load(ctx, s, e)
 			if err == nil {
 				_, err = s.Txn(ctx, z.cancelOps(zk.AnyVersion)...)
 			}

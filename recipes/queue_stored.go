@@ -75,12 +75,12 @@ func (e storedEntry) refundOps() []zk.Op {
 func attemptsOf(st zk.Stat) int { return max(int(st.Cversion/2-st.Version), 0) }
 
 // load reads an entry without decoding it, and selects its first item.
-func (q *Queue[T]) load(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
+func (q queueStore) load(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
 	z.Path = q.entryPath(e)
 	if z.Data, z.Stat, err = s.GetString(ctx, z.Path); err != nil {
 		return z, preferContextError(ctx, err)
 	}
-	if z.items, z.invalid = q.names().unpack(z.Data); z.invalid != nil {
+	if z.items, z.invalid = q.names.unpack(z.Data); z.invalid != nil {
 		z.items = []string{z.Data}
 	}
 	if path := q.failurePath(e); path != "" {
@@ -97,7 +97,7 @@ func (q *Queue[T]) load(ctx context.Context, s *zk.Session, e entry) (z storedEn
 			return z, err
 		}
 	}
-	return z.selectItem(q.names(), 0), nil
+	return z.selectItem(q.names, 0), nil
 }
 
 // decode decodes item i of an entry. The error is a *DecodeError. In Work, so
@@ -120,7 +120,7 @@ func (q *Queue[T]) decode(z storedEntry, i int, mode pickMode) (item T, err erro
 
 // read loads an entry and decodes it.
 func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry, mode pickMode) (item T, z storedEntry, err error) {
-	if z, err = q.load(ctx, s, e); err != nil {
+	if z, err = q.store().load(ctx, s, e); err != nil {
 		return item, z, err
 	}
 	return q.decodeFirst(z, mode)
@@ -142,7 +142,7 @@ func (q *Queue[T]) decodeFirst(z storedEntry, mode pickMode) (item T, _ storedEn
 			err = failed
 		}
 	}
-	if !q.bad.note(z.Znode) {
+	if !q.scanner.bad.note(z.Znode) {
 		err = noJob("receive", z.Path)
 	}
 	return item, z, err

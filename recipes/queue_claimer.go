@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/zkpath"
+)
+
+// claimer asks the ensemble for a queue's next job (D54), and decides when a
+// consumer must race for one instead. The zero value is ready for use.
+type claimer struct {
+	controlled atomic.Bool               // the queue has order keys or a limit, so its consumers never race
+	inspected  atomic.Bool               // the claimer has looked for stray claims
+	refusedAt  atomic.Pointer[time.Time] // when the ensemble last refused a claim
+	lostAt     atomic.Pointer[time.Time] // when Take last lost a race
+}
+
+// claimerMemory is how long a claimer remembers a refused claim or a lost race.
+const claimerMemory = time.Minute
+
+func recently(t *atomic.Pointer[time.Time]) bool {
+	at := t.Load()
+	return at != nil && time.Since(*at) < claimerMemory
+}
+
+// errRace means that the ensemble has not chosen, so the consumer must race.
+var errRace = errors.New("the ensemble does not choose this queue's jobs")
+
+// errControlled means that a queue has order keys or a limit, which a race would
+// not respect.
+var errControlled = errors.New("the queue has order keys or a limit")
+
+// consumerCall is the call that wants a job.
+type consumerCall uint8
+
+const (
+	callReceive consumerCall = iota
+	callTake
+	callTryTake
+)
+
+// obtain calls claim or race, whichever suits the queue at that moment, until one
+// of them is done or fails. bad has the znodes that the scanner skips.
+func (c *claimer) obtain(
+	ctx context.Context, s *zk.Session, q queueStore, bad *badZnodes, call consumerCall,
+	claim, race func() (done bool, err error),
+) error {
+	for {
+		done, err := false, errRace
+		if c.prefersClaim(ctx, s, q, bad, call) {
+			done, err = claim()
+		}
+		if errors.Is(err, errRace) {
+			done, err = race()
+		}
+		switch {
+		case errors.Is(err, errControlled):
+			c.controlled.Store(true)
+		case done || err != nil:
+			return err
+		}
+	}
+}
+
+// prefersClaim reports whether a call should ask the ensemble for its job.
+func (c *claimer) prefersClaim(
+	ctx context.Context, s *zk.Session, q queueStore, bad *badZnodes, call consumerCall,
+) bool {
+	switch {
+	case !q.names.hasClaims():
+		return false
+	case c.controlled.Load():
+		return true
+	case call == callTryTake, call == callTake && !recently(&c.lostAt):
+		// A race takes a job in one write, and a claim needs two. That pays only
+		// if other consumers would win the race.
+		return false
+	}
+	if !c.inspected.Load() {
+		noteStrayClaims(ctx, s, q, bad)
+		c.inspected.Store(true)
+	}
+	return !recently(&c.refusedAt) && !bad.remain(ctx, s) // only a race can skip a bad znode
+}
+
+// maxInspected bounds the search for stray claims, which soon are the oldest.
+const maxInspected = 8
+
+// noteStrayClaims adds to bad the oldest claims that no session owns.
+func noteStrayClaims(ctx context.Context, s *zk.Session, q queueStore, bad *badZnodes) {
+	seen := 0
+	forEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
+		if isStray(z) {
+			bad.note(zk.Znode{Path: z.Path})
+		}
+		seen++
+		return seen < maxInspected
+	})
+}
+
+// mayRace reports whether the consumers can fall back on a race, and so skip a
+// bad entry.
+func (c *claimer) mayRace() bool { return !c.controlled.Load() }
+
+// lostRace records that another consumer has taken an entry first.
+func (c *claimer) lostRace() { c.lostAt.Store(new(time.Now())) }
+
+// refusal returns errRace in place of a claim's error if a race may succeed. A
+// race works in every format, and needs no permission or quota for a waiter.
+func (c *claimer) refusal(ctx context.Context, err error) error {
+	if ctx.Err() != nil || sessionOver(err) || zk.MaybeApplied(err) || c.controlled.Load() {
+		return preferContextError(ctx, err)
+	}
+	if !errors.Is(err, zk.ErrUnimplemented) { // which costs no write, and ends with the upgrade
+		c.refusedAt.Store(new(time.Now()))
+	}
+	return errRace
+}
+
+// ask asks the ensemble for a job, and gets a claim or a waiter. The same write
+// deletes the old waiter, if there is one. After an error neither znode remains.
+func (c *claimer) ask(
+	ctx context.Context, s *zk.Session, q queueStore, waiter ticket, mode pickMode,
+) (ticket, error) {
+	var steps []zk.Op
+	if waiter.s != nil {
+		steps = waiter.deleteOps()
+	}
+	writing := ctx
+	if mode.inWork() && ctx.Err() == nil { // a worker that stops must learn of its claim, to refund it
+		var cancel context.CancelFunc
+		writing, cancel = outlastContext(ctx, cleanupTimeout)
+		defer cancel()
+	}
+	results, err := s.TxnLate(writing, func(results []zk.Result, err error) {
+		if err == nil {
+			q.discard(ticketOf(s, results))
+		}
+	}, append(steps, zk.OpClaim(q.path, labelOf(s)))...)
+	switch {
+	case err == nil:
+		return ticketOf(s, results), nil
+	case errors.Is(err, zk.ErrGuard): // another client has deleted the waiter
+		return c.ask(ctx, s, q, ticket{}, mode)
+	case waiter.s != nil:
+		q.abandon(waiter, mode)
+	}
+	if ctx.Err() != nil && !sessionOver(err) { // not MaybeApplied, because a late ticket is discarded
+		return ticket{}, checkContext(ctx, "receive", q.path)
+	}
+	return ticket{}, repeatable(c.refusal(ctx, err))
+}
+
+// awaitClaim returns t if it is a claim. If it is a waiter, it waits for its turn
+// and asks again. After an error no ticket remains.
+func (c *claimer) awaitClaim(ctx context.Context, q queueStore, t ticket, mode pickMode) (_ ticket, err error) {
+	for t.waits() {
+		if err := t.s.AwaitTurn(ctx, t.path); err != nil && !noNode(err) {
+			q.abandon(t, mode)
+			return ticket{}, c.refusal(ctx, err)
+		}
+		if t, err = c.ask(ctx, t.s, q, t, mode); err != nil {
+			return ticket{}, err
+		}
+	}
+	return t, nil
+}
+
+// require fails with zk.ErrUnimplemented unless the ensemble chooses jobs. It
+// asks for the turn of a waiter that does not exist, which costs no write. Once
+// it has succeeded, the consumers never race.
+func (c *claimer) require(ctx context.Context, s *zk.Session, op, queue string) error {
+	if c.controlled.Load() {
+		return nil
+	}
+	nobody := zkpath.Join(queue, layout.QueueWaiters+"/none-"+firstSequence)
+	err := s.AwaitTurn(ctx, nobody)
+	if errors.Is(err, zk.ErrUnimplemented) && s.Sync(ctx) == nil { // this member may be behind
+		err = s.AwaitTurn(ctx, nobody)
+	}
+	if e, ok := errors.AsType[*zk.Error](err); ok && e.Code == zk.ErrUnimplemented {
+		return &zk.Error{Op: op, Path: queue, Code: e.Code, Err: e.Err}
+	}
+	if noNode(err) {
+		c.controlled.Store(true)
+		return nil
+	}
+	return preferContextError(ctx, err)
+}

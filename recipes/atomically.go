@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // Atomically runs fn on a snapshot of the tree. It then applies all of fn's
@@ -197,7 +198,7 @@ func (tx *Tx) listChildren(op string, n *txNode) error {
 		return nil
 	}
 	n.names = nil
-	err := childrenOf(tx.view, n.path, func(name string) error {
+	err := subtree.EachChild(tx.view, n.path, func(name string) error {
 		n.names = append(n.names, name)
 		_, err := tx.lookupNode(op, zkpath.Join(n.path, name))
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // DoubleBarrier lets its members start and finish together, in rounds.
@@ -346,7 +347,7 @@ func (b *DoubleBarrier) readState(
 		}
 		late := b.AllowLate && of == r.round
 		hash := fnv.New64a()
-		err = childrenOf(v, b.Path, func(name string) error {
+		err = subtree.EachChild(v, b.Path, func(name string) error {
 			path := zkpath.Join(b.Path, name)
 			if path == b.ready() {
 				return nil

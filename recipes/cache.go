@@ -9,11 +9,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // Cache is a copy of one znode, of a directory, or of a whole subtree, which
@@ -61,7 +60,7 @@ func NewCache(s zk.SessionSource, root string) *Cache { return &Cache{Session: s
 // cacheSnapshot is the copy as of one zxid. It is immutable: the cache replaces
 // it as a whole.
 type cacheSnapshot struct {
-	tree     *treap
+	tree     *subtree.Tree
 	zxid     zk.Zxid
 	walks    int           // how often the tree was read from scratch
 	err      error         // why the cache stopped; set in the last snapshot only
@@ -108,6 +107,20 @@ type Change struct {
 	Kind     ChangeKind
 	Path     string
 	Old, New zk.Znode // zero where there is none: see the kinds
+}
+
+// changes lists what leads from one version to another, in the order of
+// Cache.Changes.
+func changes(from, to *subtree.Tree) []Change {
+	return subtree.Diff(from, to, func(old, now zk.Znode) Change {
+		switch {
+		case now.Path == "":
+			return Change{Kind: Removed, Path: old.Path, Old: old}
+		case old.Path == "":
+			return Change{Kind: Added, Path: now.Path, New: now}
+		}
+		return Change{Kind: Updated, Path: now.Path, Old: old, New: now}
+	})
 }
 
 // Start fills the cache, and returns when that is done. If the root does not
@@ -179,7 +192,7 @@ func (c *Cache) Err() error {
 func (c *Cache) Stale() bool { return c.fresh.stale() }
 
 // tree is the copy as it is now.
-func (c *Cache) tree() *treap {
+func (c *Cache) tree() *subtree.Tree {
 	if at := c.now.Load(); at != nil {
 		return at.tree
 	}
@@ -191,7 +204,7 @@ func (c *Cache) shows(path string) bool { return c.Filter == nil || c.Filter(pat
 // Get returns a znode of the cache. It is false if the cache does not have the
 // znode, for example because of Depth or Filter.
 func (c *Cache) Get(path string) (zk.Znode, bool) {
-	z, ok := c.tree().get(path)
+	z, ok := c.tree().Get(path)
 	if !ok || !c.shows(path) {
 		return zk.Znode{}, false
 	}
@@ -204,14 +217,14 @@ func (c *Cache) Children(path string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		tree, prefix := c.tree(), strings.TrimSuffix(path, "/")+"/"
 		for at := prefix + "\x01"; ; { // no name begins with less
-			z, ok := tree.ceiling(at)
+			z, ok := tree.Ceiling(at)
 			if !ok || !strings.HasPrefix(z.Path, prefix) {
 				return
 			}
 			if c.shows(z.Path) && !yield(z.Path[len(prefix):]) {
 				return
 			}
-			at = beyondPath(z.Path)
+			at = subtree.Beyond(z.Path)
 		}
 	}
 }
@@ -220,7 +233,7 @@ func (c *Cache) Children(path string) iter.Seq[string] {
 // children, with the children of each directory in byte order.
 func (c *Cache) All() iter.Seq2[string, zk.Znode] {
 	return func(yield func(string, zk.Znode) bool) {
-		c.tree().ascend(func(z zk.Znode) bool { return !c.shows(z.Path) || yield(z.Path, z) })
+		c.tree().Ascend(func(z zk.Znode) bool { return !c.shows(z.Path) || yield(z.Path, z) })
 	}
 }
 
@@ -242,7 +255,7 @@ func (c *Cache) Zxid() zk.Zxid {
 func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		var last *cacheSnapshot
-		var yielded *treap
+		var yielded *subtree.Tree
 		err := c.eachSnapshot(ctx, "changes", func(at *cacheSnapshot) bool {
 			if last != nil && at.walks != last.walks && !yield(Change{Kind: Reset}, nil) {
 				return false
@@ -339,26 +352,26 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 	}
 	defer w.Close()
 	defer c.fresh.stop()
-	todo := &backlog{events: w.Events(), whole: true}
+	todo := &subtree.Backlog{Events: w.Events(), Whole: true}
 	for attempt := 0; ; {
-		todo.drain()
-		c.fresh.lacks(todo.since)
-		late := &backlog{events: w.Events()}
+		todo.Drain()
+		c.fresh.lacks(todo.Since)
+		late := &subtree.Backlog{Events: w.Events()}
 		err := s.View(ctx, func(v *zk.View) error {
 			// The channel now has every event up to v. The late paths are read
 			// in this round and again in the next: the watch coalesces events,
 			// so a path may have changed again after v without a second event.
-			late.drain()
+			late.Drain()
 			// The watch may have ended before v, so events may be missing.
-			if todo.ended || late.ended {
+			if todo.Ended || late.Ended {
 				return nil
 			}
 			return c.update(s, v, todo, late)
 		})
 		switch {
 		case errors.Is(err, zk.ErrViewExpired):
-			todo.add(late)
-			todo.whole = true
+			todo.Add(late)
+			todo.Whole = true
 			if err = awaitNextView(ctx, err, attempt); err != nil {
 				return err
 			}
@@ -366,103 +379,32 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 			continue
 		case err != nil:
 			return err
-		case late.ended || todo.ended:
+		case late.Ended || todo.Ended:
 			return w.Err()
 		}
 		attempt, todo = 0, late
-		if !todo.pending() {
-			todo.wait()
+		if !todo.Pending() {
+			todo.Wait()
 		}
 	}
-}
-
-// backlog collects the paths that must be read again.
-type backlog struct {
-	events <-chan zk.Event
-	paths  map[string]struct{}
-	whole  bool      // read the whole tree again
-	ended  bool      // the watch has ended
-	since  time.Time // of the first event
-}
-
-// maxBacklog bounds the paths of a backlog. Beyond it, a full walk costs little
-// more.
-const maxBacklog = 1 << 16
-
-func (b *backlog) pending() bool { return b.whole || b.ended || len(b.paths) > 0 }
-
-// wait records at least one event.
-func (b *backlog) wait() {
-	ev, ok := <-b.events
-	b.record(ev, ok)
-}
-
-// drain records the pending events without blocking.
-func (b *backlog) drain() {
-	for !b.ended {
-		select {
-		case ev, ok := <-b.events:
-			b.record(ev, ok)
-		default:
-			return
-		}
-	}
-}
-
-func (b *backlog) record(ev zk.Event, ok bool) {
-	if b.since.IsZero() {
-		b.since = time.Now()
-	}
-	switch {
-	case !ok || ev.Type == zk.EventSession:
-		b.ended = true
-	case ev.Type == zk.EventOverflow:
-		b.whole = true
-	case ev.Type == zk.EventCreated || ev.Type == zk.EventDeleted:
-		dir := zkpath.Parent(ev.Path) // its Stat has changed, and no event says so
-		b.touch(dir)
-		b.touch(ev.Path)
-	default:
-		b.touch(ev.Path)
-	}
-}
-
-func (b *backlog) touch(path string) {
-	if b.whole {
-		return
-	}
-	if b.paths == nil {
-		b.paths = map[string]struct{}{}
-	}
-	b.paths[path] = struct{}{}
-	if len(b.paths) > maxBacklog {
-		b.whole, b.paths = true, nil
-	}
-}
-
-func (b *backlog) add(o *backlog) {
-	for path := range o.paths {
-		b.touch(path)
-	}
-	b.whole, b.ended = b.whole || o.whole, b.ended || o.ended
 }
 
 // update publishes a snapshot that matches v. It keeps draining events into
 // late, so that the watch does not overflow.
-func (c *Cache) update(s *zk.Session, v *zk.View, todo, late *backlog) error {
-	all := &backlog{}
-	all.add(todo)
-	all.add(late)
-	r := subtreeReader{root: c.Root, depth: c.Depth, view: v, remote: s.Member() == nil, pause: late.drain}
-	tree, err := r.refresh(c.tree(), all)
+func (c *Cache) update(s *zk.Session, v *zk.View, todo, late *subtree.Backlog) error {
+	all := &subtree.Backlog{}
+	all.Add(todo)
+	all.Add(late)
+	r := subtree.Reader{Root: c.Root, Depth: c.Depth, View: v, Remote: s.Member() == nil, Pause: late.Drain}
+	tree, err := r.Refresh(c.tree(), all)
 	if err != nil {
 		return err
 	}
 	next := cacheSnapshot{tree: tree, zxid: v.Zxid()}
-	if all.whole {
+	if all.Whole {
 		next.walks = 1
 	}
-	c.fresh.follows(s, late.since)
+	c.fresh.follows(s, late.Since)
 	c.publish(next)
 	return nil
 }

@@ -11,24 +11,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
-
-// childrenOf calls fn with the names of a znode's children in a view, in byte
-// order, until it returns an error; none where there is no such znode.
-func childrenOf(v *zk.View, dir string, fn func(name string) error) error {
-	for name, err := range v.Children(dir) {
-		if noNode(err) {
-			return nil
-		}
-		if err == nil {
-			err = fn(name)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // forEachSequential calls fn with the children of dir that have a sequence
 // number, in that order, until fn returns false. A missing dir counts as empty.
@@ -85,7 +69,7 @@ func checkStrays(
 func readChildren(ctx context.Context, s *zk.Session, dir string) (list []zk.Znode, err error) {
 	err = inView(ctx, s, func(v *zk.View) error {
 		list = nil
-		return childrenOf(v, dir, func(name string) error {
+		return subtree.EachChild(v, dir, func(name string) error {
 			z, err := v.Get(zkpath.Join(dir, name))
 			if err == nil {
 				list = append(list, z)
@@ -136,7 +120,7 @@ func (d *directory) step() ([]Change, error) {
 
 // entries returns what readChildren would return, as of this state.
 func (d *directory) entries() (list []zk.Znode) {
-	d.now.tree.ascend(func(z zk.Znode) bool {
+	d.now.tree.Ascend(func(z zk.Znode) bool {
 		if z.Path != d.cache.Root {
 			list = append(list, z)
 		}

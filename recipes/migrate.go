@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // Step is one change of the tree that a program needs, such as a new directory,
@@ -131,7 +132,7 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 	var list []zk.Znode
 	err = inView(ctx, s, func(v *zk.View) error {
 		list = nil
-		return childrenOf(v, m.id, func(name string) error {
+		return subtree.EachChild(v, m.id, func(name string) error {
 			if path := zkpath.Join(m.id, name); path == m.record(len(list)) {
 				z, err := v.Get(path)
 				if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // Model is a family of typed znodes: all znodes whose paths fit a template such
@@ -192,7 +193,7 @@ func find(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode,
 	if !slotName(names[0]) {
 		return visit(v, zkpath.Join(path, names[0]), names[1:], list)
 	}
-	err := childrenOf(v, path, func(name string) (err error) {
+	err := subtree.EachChild(v, path, func(name string) (err error) {
 		list, err = visit(v, zkpath.Join(path, name), names[1:], list)
 		return err
 	})

@@ -6,6 +6,8 @@ import (
 	"container/list"
 	"slices"
 	"time"
+
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // instancePool has the enabled instances of a service and their recent errors,
@@ -15,7 +17,7 @@ type instancePool[T any] struct {
 	fit     []*listedInstance[T] // that may be picked, in the order of their paths
 	version uint64               // counts the changes of fit
 
-	tree          *treap // that the instances are from
+	tree          *subtree.Tree // that the instances are from
 	byPath        map[string]*listedInstance[T]
 	byIncarnation map[incarnation][]*listedInstance[T] // several znodes may have one
 
@@ -41,7 +43,7 @@ type instanceError struct {
 }
 
 // advance moves to another version of dir, and decodes only what differs.
-func (p *instancePool[T]) advance(r *Registry[T], dir string, tree *treap) {
+func (p *instancePool[T]) advance(r *Registry[T], dir string, tree *subtree.Tree) {
 	for _, c := range changes(p.tree, tree) {
 		if c.Path == dir {
 			continue

@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // ErrNoInstance means that a service has no instance that could be picked: none
@@ -48,11 +49,11 @@ type Provider[T any] struct {
 	registry *Registry[T]
 	service  string
 	pick     Strategy[T] // nil: in turn
-	mirror   mirror
+	mirror   subtree.Mirror
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
-	tree   *treap // the mirror's newest; callers decode it, because a Codec may panic
+	tree   *subtree.Tree // the mirror's newest; callers decode it, because a Codec may panic
 	pool   instancePool[T]
 	turn   uint64 // counts the picks without a strategy
 	spare  []*pickList[T]
@@ -164,15 +165,16 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 			return err
 		case p.Threshold < 0 || p.Window < 0:
 			return badArgument("pick", dir, "Threshold or Window is negative")
-		case p.mirror.closed.Load() || p.mirror.current(s):
+		case p.mirror.Current(s):
 			return nil
 		}
-		return p.mirror.catchUpSoon(ctx, s, dir, p.setTree)
+		src := subtree.Source{Session: s, Dir: dir, Publish: p.setTree, AwaitNextView: awaitNextView}
+		return preferContextError(ctx, p.mirror.CatchUp(ctx, src))
 	})
 }
 
 // setTree moves to another version of the service's directory.
-func (p *Provider[T]) setTree(tree *treap) {
+func (p *Provider[T]) setTree(tree *subtree.Tree) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.closed {
@@ -242,7 +244,7 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 // Close ends the watch, and frees the instances and errors that the provider
 // remembers. After that Pick fails with zk.ErrClosed. It is idempotent.
 func (p *Provider[T]) Close() {
-	defer p.mirror.close() // without mu, which a read that it waits for takes
+	defer p.mirror.Close() // without mu, which a read that it waits for takes
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed, p.tree, p.pool, p.spare = true, nil, instancePool[T]{}, nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // Watch yields the instances of a service, and yields them again after one has
@@ -117,7 +118,7 @@ func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err erro
 // instanceList has the instances in a service's directory. The zero value
 // is empty.
 type instanceList[T any] struct {
-	tree    *treap               // that they are from
+	tree    *subtree.Tree        // that they are from
 	entries []*listedInstance[T] // in the order of their paths
 }
 
@@ -135,7 +136,7 @@ func findInstance[T any](list []*listedInstance[T], path string) (at int, found 
 
 // advance moves to another version of dir, and decodes only what differs. bad has
 // the errors of that.
-func (l *instanceList[T]) advance(r *Registry[T], dir string, tree *treap) (changed bool, bad []error) {
+func (l *instanceList[T]) advance(r *Registry[T], dir string, tree *subtree.Tree) (changed bool, bad []error) {
 	for _, c := range changes(l.tree, tree) {
 		if c.Path == dir {
 			continue

@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // TwoPhase is a two-phase commit: several sites do something together, or not
@@ -262,7 +263,7 @@ func (t *TwoPhase) list(
 	err = inView(ctx, s, func(v *zk.View) error {
 		list = nil
 		clear(there)
-		return childrenOf(v, t.Path, func(id string) error {
+		return subtree.EachChild(v, t.Path, func(id string) error {
 			z, err := v.Get(zkpath.Join(t.Path, id))
 			if err == nil {
 				there[id] = true
@@ -361,7 +362,7 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 				return &DecodeError{l.decision.Path, l.decision.Stat.Mzxid, err}
 			}
 		}
-		return childrenOf(v, p.path, func(name string) error {
+		return subtree.EachChild(v, p.path, func(name string) error {
 			z, err := v.Get(p.at(name))
 			if err != nil && !errors.Is(err, zk.ErrNoAuth) {
 				return err

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package recipes
+package subtree
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,18 +13,18 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// mirrorIdle is how long an unused mirror keeps its watch. So a Provider that is
+// mirrorIdle is how long an unused Mirror keeps its watch. So a Provider that is
 // never closed leaves nothing behind.
 const mirrorIdle = time.Minute
 
-// mirrorPatience is how long a client's read may hold up the readers of a mirror
+// mirrorPatience is how long a client's read may hold up the readers of a Mirror
 // that has an older state.
 const mirrorPatience = time.Second
 
-// mirror is a copy of a directory that its readers bring up to date. Unlike a
-// Cache it needs no goroutine to follow, and is not behind its session. The zero
-// value is ready for use.
-type mirror struct {
+// Mirror is a copy of a directory that its readers bring up to date. Unlike a
+// Cache it needs no goroutine, and is never behind its session. The zero value is
+// ready for use.
+type Mirror struct {
 	watch  atomic.Pointer[mirrorWatch]
 	closed atomic.Bool
 	primed atomic.Bool // a state has been published
@@ -32,22 +33,32 @@ type mirror struct {
 	detached *detachedRead
 
 	readMu   wait.Mutex // guards the fields below
-	tree     *treap
+	tree     *Tree
 	children int // in tree
 	hidden   int // further children, which the session may not read
 }
 
-// mirrorWatch collects what a mirror must read again. The watch and the timer
-// refer only to it, so that an abandoned mirror is garbage at once.
+// Source says what a Mirror copies, and who gets each version.
+type Source struct {
+	Session *zk.Session
+	Dir     string
+	Publish func(*Tree) // its calls do not overlap
+
+	// AwaitNextView pauses before another attempt, after a View has expired.
+	AwaitNextView func(ctx context.Context, expired error, attempt int) error
+}
+
+// mirrorWatch collects what a Mirror must read again. The watch and the timer
+// refer only to it, so that an abandoned Mirror is garbage at once.
 type mirrorWatch struct {
 	session zk.SessionID
 	cancel  context.CancelFunc
 	idle    *time.Timer
 	heard   atomic.Uint64 // counts events
-	shown   atomic.Uint64 // how many of them the mirror has read
+	shown   atomic.Uint64 // how many of them the Mirror has read
 
 	mu   sync.Mutex // guards the field below
-	todo backlog
+	todo Backlog
 }
 
 // detachedRead is a catchUp that continues when its callers stop waiting.
@@ -59,8 +70,12 @@ type detachedRead struct {
 	err     error
 }
 
-// current reports whether the last state has all changes that s has heard of.
-func (m *mirror) current(s *zk.Session) bool {
+// Current reports whether CatchUp has nothing to do: the last version has all
+// changes that s has heard of, or the Mirror is closed.
+func (m *Mirror) Current(s *zk.Session) bool {
+	if m.closed.Load() {
+		return true
+	}
 	w := m.watch.Load()
 	if w == nil || w.session != s.ID() {
 		return false
@@ -69,15 +84,17 @@ func (m *mirror) current(s *zk.Session) bool {
 	return w.heard.Load() <= w.shown.Load()
 }
 
-// catchUpSoon is catchUp, except that it leaves the last state in use while a
-// client's read takes long. Without a quorum that read waits indefinitely.
-func (m *mirror) catchUpSoon(ctx context.Context, s *zk.Session, dir string, publish func(*treap)) error {
+// CatchUp publishes a version with all changes that the session could read before
+// the call. If a client's read takes long, the last version stays in use instead,
+// because without a quorum that read waits indefinitely.
+func (m *Mirror) CatchUp(ctx context.Context, src Source) error {
+	s := src.Session
 	if s.Member() != nil || !m.primed.Load() {
-		return m.catchUp(ctx, s, dir, publish)
+		return m.catchUp(ctx, src)
 	}
 	// A read that has begun before this call may lack changes. The next one has them.
 	for first := true; ; first = false {
-		r, began := m.detach(s, dir, publish)
+		r, began := m.detach(src)
 		if r == nil || s.State() == zk.StateSuspended {
 			return nil
 		}
@@ -98,20 +115,20 @@ func (m *mirror) catchUpSoon(ctx context.Context, s *zk.Session, dir string, pub
 }
 
 // detach returns the read that is under way, or begins one. It returns nil after
-// close.
-func (m *mirror) detach(s *zk.Session, dir string, publish func(*treap)) (_ *detachedRead, began bool) {
+// Close.
+func (m *Mirror) detach(src Source) (_ *detachedRead, began bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.detached != nil || m.closed.Load() {
 		return m.detached, false
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &detachedRead{session: s.ID(), began: time.Now(), cancel: cancel, done: make(chan struct{})}
+	r := &detachedRead{session: src.Session.ID(), began: time.Now(), cancel: cancel, done: make(chan struct{})}
 	m.detached = r
 	go func() {
 		defer close(r.done)
 		defer cancel()
-		r.err = m.catchUp(ctx, s, dir, publish)
+		r.err = m.catchUp(ctx, src)
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.detached = nil
@@ -119,10 +136,11 @@ func (m *mirror) detach(s *zk.Session, dir string, publish func(*treap)) (_ *det
 	return r, true
 }
 
-// catchUp returns once publish has been given a state of dir that has all
-// changes which s could read before the call. Calls of publish do not overlap.
-func (m *mirror) catchUp(ctx context.Context, s *zk.Session, dir string, publish func(*treap)) error {
-	// A watch that is set later is read later too, so its first state will do.
+// catchUp is CatchUp that waits however long the read takes.
+func (m *Mirror) catchUp(ctx context.Context, src Source) error {
+	s := src.Session
+	// wanted counts the events that the version must include. If the watch is
+	// replaced meanwhile, the first read of the new one is recent enough.
 	first, wanted := m.watch.Load(), uint64(1)
 	if first != nil && first.session == s.ID() {
 		wanted = first.heard.Load()
@@ -138,17 +156,17 @@ func (m *mirror) catchUp(ctx context.Context, s *zk.Session, dir string, publish
 	switch {
 	case w == nil || w.session != s.ID() || w.ended():
 		var err error
-		if w, err = m.rewatch(ctx, s, dir); err != nil {
+		if w, err = m.rewatch(ctx, s, src.Dir); err != nil {
 			return err
 		}
 	case w.shown.Load() >= wanted:
 		return nil
 	}
-	return preferContextError(ctx, m.read(ctx, s, w, dir, publish))
+	return m.read(ctx, src, w)
 }
 
 // rewatch replaces the watch. ctx bounds only the call.
-func (m *mirror) rewatch(ctx context.Context, s *zk.Session, dir string) (*mirrorWatch, error) {
+func (m *Mirror) rewatch(ctx context.Context, s *zk.Session, dir string) (*mirrorWatch, error) {
 	life, cancel := context.WithCancel(context.Background())
 	w := &mirrorWatch{session: s.ID(), cancel: cancel}
 	w.record(zk.Event{Type: zk.EventOverflow})
@@ -170,58 +188,67 @@ func (m *mirror) rewatch(ctx context.Context, s *zk.Session, dir string) (*mirro
 }
 
 // read reads what w has collected.
-func (m *mirror) read(ctx context.Context, s *zk.Session, w *mirrorWatch, dir string, publish func(*treap)) error {
-	var todo backlog
+func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
+	var todo Backlog
 	var heard uint64
-	w.locked(func() { todo, w.todo, heard = w.todo, backlog{ended: w.todo.ended}, w.heard.Load() })
+	w.locked(func() { todo, w.todo, heard = w.todo, Backlog{Ended: w.todo.Ended}, w.heard.Load() })
 	done := false
 	defer func() {
 		if !done {
-			w.locked(func() { w.todo.add(&todo) })
+			w.locked(func() { w.todo.Add(&todo) })
 		}
 	}()
-	return inView(ctx, s, func(v *zk.View) error {
-		// Events since then may be older or newer than v, so they count twice.
-		w.locked(func() { todo.add(&w.todo) })
-		if err := m.refresh(s, v, dir, &todo); err != nil {
+	update := func(v *zk.View) error {
+		// Events since then may be older or newer than v, so this read and the
+		// next both cover them.
+		w.locked(func() { todo.Add(&w.todo) })
+		if err := m.refresh(src.Session, v, src.Dir, &todo); err != nil {
 			return err
 		}
-		publish(m.tree)
+		src.Publish(m.tree)
 		m.primed.Store(true)
 		done = true
-		if !todo.ended { // otherwise the next reader must set another watch
+		if !todo.Ended { // otherwise the next reader must set another watch
 			w.shown.Store(heard)
 		}
 		return nil
-	})
+	}
+	for attempt := 0; ; attempt++ {
+		err := src.Session.View(ctx, update)
+		if !errors.Is(err, zk.ErrViewExpired) {
+			return err
+		}
+		if err := src.AwaitNextView(ctx, err, attempt); err != nil {
+			return err
+		}
+	}
 }
 
 // refresh brings the tree to v. It fails if the session may not read dir.
-func (m *mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *backlog) error {
-	r := subtreeReader{root: dir, depth: 2, view: v, remote: s.Member() == nil, pause: func() {}}
-	tree, err := r.refresh(m.tree, todo)
+func (m *Mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *Backlog) error {
+	r := Reader{Root: dir, Depth: 2, View: v, Remote: s.Member() == nil, Pause: func() {}}
+	tree, err := r.Refresh(m.tree, todo)
 	if err != nil {
 		return err
 	}
-	root, found := tree.get(dir)
+	root, found := tree.Get(dir)
 	children := m.children
-	for _, c := range changes(m.tree, tree) {
+	differ(m.tree, tree, func(old, now *Tree) {
 		switch {
-		case c.Path == dir:
-		case c.Kind == Added:
+		case old == nil && now.z.Path != dir:
 			children++
-		case c.Kind == Removed:
+		case now == nil && old.z.Path != dir:
 			children--
 		}
-	}
+	})
 	// No event reports the deletion of a child whose ACL has locked us out.
 	hidden := root.Stat.NumChildren - children
-	if !todo.whole && (hidden != m.hidden || !found) {
-		todo.whole = true
+	if !todo.Whole && (hidden != m.hidden || !found) {
+		todo.Whole = true
 		return m.refresh(s, v, dir, todo)
 	}
 	if !found {
-		if _, err := v.Get(dir); !noNode(err) {
+		if _, err := v.Get(dir); !errors.Is(err, zk.ErrNoNode) {
 			return err
 		}
 	}
@@ -229,8 +256,8 @@ func (m *mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *backlog) e
 	return nil
 }
 
-// close ends the watch, and waits for the end of a detached read.
-func (m *mirror) close() {
+// Close ends the watch, and waits for the end of a detached read.
+func (m *Mirror) Close() {
 	m.closed.Store(true)
 	m.mu.Lock()
 	r := m.detached
@@ -256,7 +283,7 @@ func (w *mirrorWatch) record(ev zk.Event) {
 }
 
 func (w *mirrorWatch) ended() (ended bool) {
-	w.locked(func() { ended = w.todo.ended })
+	w.locked(func() { ended = w.todo.Ended })
 	return ended
 }
 

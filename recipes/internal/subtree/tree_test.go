@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package recipes
+package subtree
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -11,11 +12,21 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"go.uber.org/goleak"
 )
 
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// change is an element of a Diff.
+type change struct{ old, now zk.Znode }
+
+func changes(a, b *Tree) []change {
+	return Diff(a, b, func(old, now zk.Znode) change { return change{old, now} })
+}
+
 // listed returns the znodes of a treap, in order.
-func (t *treap) listed() (paths []string) {
-	t.ascend(func(z zk.Znode) bool {
+func (t *Tree) listed() (paths []string) {
+	t.Ascend(func(z zk.Znode) bool {
 		paths = append(paths, z.Path)
 		return true
 	})
@@ -24,9 +35,9 @@ func (t *treap) listed() (paths []string) {
 
 // sound checks the order, the heap property, and that the shape depends only on
 // the paths.
-func (t *treap) sound() error {
+func (t *Tree) sound() error {
 	var list []zk.Znode
-	t.ascend(func(z zk.Znode) bool {
+	t.Ascend(func(z zk.Znode) bool {
 		list = append(list, z)
 		return true
 	})
@@ -35,8 +46,8 @@ func (t *treap) sound() error {
 			return fmt.Errorf("%s before %s", list[i-1].Path, list[i].Path)
 		}
 	}
-	var same func(a, b *treap) bool
-	same = func(a, b *treap) bool {
+	var same func(a, b *Tree) bool
+	same = func(a, b *Tree) bool {
 		return a == nil && b == nil || a != nil && b != nil && a.z == b.z && same(a.left, b.left) && same(a.right, b.right)
 	}
 	if !same(t, grow(list)) {
@@ -57,13 +68,13 @@ func TestTreeHasWalkOrder(t *testing.T) {
 	inOrder := []string{"/", "/a", "/a/b", "/a/b/c", "/a/c", "/a ", "/a!", "/a-b", "/a-b/c", "/a.", "/aa", "/b", "/é"}
 	tree := grow(znodes(inOrder...))
 	if got := tree.listed(); !slices.Equal(got, inOrder) {
-		t.Errorf("%q", got)
+		t.Errorf("the tree has %q, want %q", got, inOrder)
 	}
 	for i, p := range inOrder {
 		if p == "/" {
 			continue // nothing is beyond it
 		}
-		z, ok := tree.ceiling(beyondPath(p))
+		z, ok := tree.Ceiling(Beyond(p))
 		after := slices.IndexFunc(inOrder[i:], func(q string) bool { return !zkpath.Within(q, p) })
 		if ok != (after >= 0) || ok && z.Path != inOrder[i+after] {
 			t.Errorf("beyond %q: %q, %v", p, z.Path, ok)
@@ -75,7 +86,7 @@ func TestTreeHasWalkOrder(t *testing.T) {
 // one version to another.
 func TestTreapMatchesMap(t *testing.T) {
 	type version struct {
-		tree  *treap
+		tree  *Tree
 		model map[string]zk.Znode
 	}
 	r := rand.New(rand.NewPCG(1, 12))
@@ -117,7 +128,7 @@ func TestTreapMatchesMap(t *testing.T) {
 			t.Fatalf("version %d: %q, want %q", i, got, want)
 		}
 		for path, z := range v.model {
-			if got, ok := v.tree.get(path); !ok || got != z {
+			if got, ok := v.tree.Get(path); !ok || got != z {
 				t.Fatalf("version %d: %s is %+v", i, path, got)
 			}
 		}
@@ -128,33 +139,32 @@ func TestTreapMatchesMap(t *testing.T) {
 		}
 	}
 	if changes(versions[5].tree, versions[5].tree) != nil {
-		t.Error("changes of nothing")
+		t.Error("a version differs from itself, want no changes")
 	}
 }
 
 // apply applies changes to a view and compares it with want, apart from the
 // counts of children.
-func apply(view map[string]zk.Znode, list []Change, want map[string]zk.Znode) error {
+func apply(view map[string]zk.Znode, list []change, want map[string]zk.Znode) error {
 	for _, c := range list {
-		old, had := view[c.Path]
-		switch c.Kind {
-		case Removed:
-			if !had || old.Stat.Czxid != c.Old.Stat.Czxid {
-				return fmt.Errorf("%s is removed, but was not there", c.Path)
+		path := cmp.Or(c.old.Path, c.now.Path)
+		old, had := view[path]
+		switch {
+		case c.now.Path == "":
+			if !had || old.Stat.Czxid != c.old.Stat.Czxid {
+				return fmt.Errorf("%s is removed, but was not there", path)
 			}
-			delete(view, c.Path)
-		case Added:
+			delete(view, path)
+		case c.old.Path == "":
 			if had {
-				return fmt.Errorf("%s is added, but was there", c.Path)
+				return fmt.Errorf("%s is added, but was there", path)
 			}
-			view[c.Path] = c.New
-		case Updated:
-			if !had || old.Stat.Mzxid != c.Old.Stat.Mzxid || old.Stat.Czxid != c.New.Stat.Czxid {
-				return fmt.Errorf("%s is updated from what it was not", c.Path)
-			}
-			view[c.Path] = c.New
+			view[path] = c.now
 		default:
-			return fmt.Errorf("kind %v", c.Kind)
+			if !had || old.Stat.Mzxid != c.old.Stat.Mzxid || old.Stat.Czxid != c.now.Stat.Czxid {
+				return fmt.Errorf("%s is updated from what it was not", path)
+			}
+			view[path] = c.now
 		}
 	}
 	if len(view) != len(want) {
@@ -180,11 +190,11 @@ func TestTreapDiffSkipsSharedNodes(t *testing.T) {
 		b = b.put(zk.Znode{Path: fmt.Sprintf("/%05d", 2000*i), Stat: zk.Stat{Czxid: 2}})
 	}
 	looked := 0
-	differ(a, b, func(old, now *treap) { looked++ })
+	differ(a, b, func(old, now *Tree) { looked++ })
 	if looked < 10 || looked > 1000 {
 		t.Errorf("looked at %d nodes for 10 changes", looked)
 	}
 	if n := len(changes(a, b)); n != 20 {
-		t.Errorf("%d changes", n)
+		t.Errorf("got %d changes, want 20", n)
 	}
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package recipes
+package subtree
 
 import (
 	"errors"
@@ -16,18 +16,18 @@ import (
 // by one, they could change faster than they arrive.
 const readsAtOnce = 256
 
-// subtreeReader brings a copy of a subtree to the state of a View.
-type subtreeReader struct {
-	root   string
-	depth  int // as Cache.Depth
-	view   *zk.View
-	remote bool   // each read is a round trip
-	pause  func() // called between reads
+// Reader brings a copy of a subtree to the state of a View.
+type Reader struct {
+	Root   string
+	Depth  int // as recipes.Cache.Depth
+	View   *zk.View
+	Remote bool   // each read is a round trip
+	Pause  func() // called between reads
 }
 
-// refresh returns tree with what todo names read again.
-func (r *subtreeReader) refresh(tree *treap, todo *backlog) (*treap, error) {
-	if todo.whole {
+// Refresh reads the paths of todo again, and returns the next version of tree.
+func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
+	if todo.Whole {
 		list, err := r.all()
 		if err != nil && !unreadable(err) {
 			return nil, err
@@ -47,10 +47,10 @@ func (r *subtreeReader) refresh(tree *treap, todo *backlog) (*treap, error) {
 			return nil, err
 		}
 		for i, z := range znodes {
-			old, _ := tree.get(some[i])
+			old, _ := tree.Get(some[i])
 			dir := zkpath.Parent(some[i])
-			switch _, reachable := tree.get(dir); {
-			case z.Path == "" || z.Path != r.root && !reachable:
+			switch _, reachable := tree.Get(dir); {
+			case z.Path == "" || z.Path != r.Root && !reachable:
 				tree = tree.remove(some[i])
 			case z != old:
 				tree = tree.put(z)
@@ -61,24 +61,24 @@ func (r *subtreeReader) refresh(tree *treap, todo *backlog) (*treap, error) {
 }
 
 // unreadable reports whether err says that a znode has no place in a copy.
-func unreadable(err error) bool { return noNode(err) || errors.Is(err, zk.ErrNoAuth) }
+func unreadable(err error) bool { return errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrNoAuth) }
 
 // covers reports whether a path belongs into the copy.
-func (r *subtreeReader) covers(path string) bool {
+func (r *Reader) covers(path string) bool {
 	level := func(path string) int { return strings.Count(strings.TrimSuffix(path, "/"), "/") }
-	return zkpath.Within(path, r.root) && (r.depth == 0 || level(path)-level(r.root) < r.depth)
+	return zkpath.Within(path, r.Root) && (r.Depth == 0 || level(path)-level(r.Root) < r.Depth)
 }
 
 // get reads znodes, on a client all at once. Those that are unreadable are zero.
-func (r *subtreeReader) get(paths []string) ([]zk.Znode, error) {
-	defer r.pause()
+func (r *Reader) get(paths []string) ([]zk.Znode, error) {
+	defer r.Pause()
 	znodes, errs := make([]zk.Znode, len(paths)), make([]error, len(paths))
 	var reads sync.WaitGroup
 	for i, path := range paths {
-		if r.remote {
-			reads.Go(func() { znodes[i], errs[i] = r.view.Get(path) })
+		if r.Remote {
+			reads.Go(func() { znodes[i], errs[i] = r.View.Get(path) })
 		} else {
-			znodes[i], errs[i] = r.view.Get(path)
+			znodes[i], errs[i] = r.View.Get(path)
 		}
 	}
 	reads.Wait()
@@ -91,20 +91,21 @@ func (r *subtreeReader) get(paths []string) ([]zk.Znode, error) {
 }
 
 // all reads everything that belongs into the copy, in the order of a walk.
-func (r *subtreeReader) all() ([]zk.Znode, error) {
+func (r *Reader) all() ([]zk.Znode, error) {
 	// Descending costs a client a round trip for each directory.
-	if r.depth == 0 || r.remote && r.depth > 2 {
+	if r.Depth == 0 || r.Remote && r.Depth > 2 {
 		if list, complete, err := r.walk(); complete || err != nil {
 			return list, err
 		}
 	}
-	return r.descend(nil, []string{r.root}, r.depth)
+	return r.descend(nil, []string{r.Root}, r.Depth)
 }
 
-// walk is all by a walk. It gives up if it finds mostly znodes that lie too deep.
-func (r *subtreeReader) walk() (list []zk.Znode, complete bool, err error) {
+// walk reads the subtree with View.Walk. It gives up if most of the znodes that
+// it finds lie too deep.
+func (r *Reader) walk() (list []zk.Znode, complete bool, err error) {
 	deeper := 0
-	for z, err := range r.view.Walk(r.root) {
+	for z, err := range r.View.Walk(r.Root) {
 		if err != nil {
 			return nil, false, err
 		}
@@ -113,13 +114,13 @@ func (r *subtreeReader) walk() (list []zk.Znode, complete bool, err error) {
 		} else if deeper++; deeper > 4*len(list)+readsAtOnce {
 			return nil, false, nil
 		}
-		r.pause()
+		r.Pause()
 	}
 	return list, true, nil
 }
 
 // descend appends siblings to list, each followed by its subtree down to depth.
-func (r *subtreeReader) descend(list []zk.Znode, siblings []string, depth int) ([]zk.Znode, error) {
+func (r *Reader) descend(list []zk.Znode, siblings []string, depth int) ([]zk.Znode, error) {
 	znodes, err := r.get(siblings)
 	if err != nil {
 		return nil, err
@@ -133,12 +134,12 @@ func (r *subtreeReader) descend(list []zk.Znode, siblings []string, depth int) (
 			continue
 		}
 		var children []string
-		err := childrenOf(r.view, z.Path, func(name string) (err error) {
+		err := EachChild(r.View, z.Path, func(name string) (err error) {
 			if children = append(children, zkpath.Join(z.Path, name)); len(children) == readsAtOnce {
 				list, err = r.descend(list, children, depth-1)
 				children = children[:0]
 			}
-			r.pause()
+			r.Pause()
 			return err
 		})
 		if err == nil {
@@ -149,4 +150,21 @@ func (r *subtreeReader) descend(list []zk.Znode, siblings []string, depth int) (
 		}
 	}
 	return list, nil
+}
+
+// EachChild calls fn with the names of a znode's children in a view, in byte
+// order, until it returns an error. A missing znode has no children.
+func EachChild(v *zk.View, dir string, fn func(name string) error) error {
+	for name, err := range v.Children(dir) {
+		if errors.Is(err, zk.ErrNoNode) {
+			return nil
+		}
+		if err == nil {
+			err = fn(name)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/zkpath"
+)
+
+// OpenQueue returns the queue at path for a tool that does not know the type of
+// its jobs. Jobs are the stored bytes. path may also be a shard of a
+// ShardedQueue.
+//
+// A layout of 0 means the one that the queue's znodes show, or Kazoo if there
+// are none. Znodes do not tell Curator from CuratorDelay, so name the latter.
+// The queue has no MaxItems, because that is not stored.
+//
+// It only reads. Errors: ErrMismatch if the znodes show another layout, or if
+// path is a ShardedQueue or the entries directory of a queue; and those of
+// every read.
+func OpenQueue(ctx context.Context, src zk.SessionSource, path string, layout Layout) (*Queue[[]byte], error) {
+	q := &Queue[[]byte]{Session: src, Path: path, Codec: Raw{}, Layout: layout}
+	s, err := q.session(ctx, "open queue")
+	if err != nil {
+		return nil, err
+	}
+	stored, err := storedLayout(ctx, s, path)
+	switch {
+	case err != nil:
+		return nil, preferContextError(ctx, err)
+	case layout == 0 && stored == 0:
+		q.Layout = Kazoo
+	case layout == 0:
+		q.Layout = stored
+	case stored != 0 && (stored == Kazoo) != (layout == Kazoo):
+		return nil, fmt.Errorf("%w: queue %s has layout %v, not %v", ErrMismatch, path, stored, layout)
+	}
+	if root, name := zkpath.Split(path); isShardName(name) {
+		q.shard = &shard{root: root}
+	}
+	return q, nil
+}
+
+// storedLayout returns Kazoo or Curator, or 0 if no znode shows which.
+func storedLayout(ctx context.Context, s *zk.Session, queue string) (Layout, error) {
+	if isShardName(zkpath.Base(queue)) {
+		return Curator, nil
+	}
+	for _, prefix := range [...]string{curatorPrefix, layout.EntryPrefix} {
+		for name, err := range s.ChildrenSeq(ctx, queue, prefix) {
+			if err != nil && !noNode(err) {
+				return 0, err
+			}
+			if _, ok := (curatorNames{}).parse(name); ok {
+				return Curator, nil
+			}
+			if isShardName(name) {
+				return 0, fmt.Errorf("%w: %s is a sharded queue: name a shard, such as %s",
+					ErrMismatch, queue, zkpath.Join(queue, name))
+			}
+			if _, ok := (kazooNames{}).parse(name); ok {
+				return 0, fmt.Errorf("%w: %s is a directory inside a queue, or kazoo's plain Queue", ErrMismatch, queue)
+			}
+			break
+		}
+	}
+	entries, _ := kazooNames{}.dirs(queue)
+	if _, found, err := s.Exists(ctx, entries); found || err != nil {
+		return Kazoo, err
+	}
+	_, claims := curatorNames{}.dirs(queue)
+	if _, found, err := s.Exists(ctx, claims); found || err != nil {
+		return Curator, err
+	}
+	return 0, nil
+}

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// Put puts a job at the end of the queue, in layout Kazoo with priority 100. If
+// the queue is full, it waits for room until ctx is done. Errors: the codec's,
+// ctx's, and those of every write; ErrMismatch if the queue is full of znodes
+// that are not jobs. zk.MaybeApplied tells you whether the job may be in the
+// queue.
+func (q *Queue[T]) Put(ctx context.Context, item T) error {
+	return q.put(ctx, placement{prio: noPriority}, item)
+}
+
+// PutPriority is Put with a priority from 0 to 999. Lower ones go first. Error:
+// zk.ErrBadArguments in layout CuratorDelay, which has no priorities.
+func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
+	if prio < 0 || prio > maxPriority {
+		return badArgument("put", q.Path, fmt.Sprintf("priority %d is not between 0 and %d", prio, maxPriority))
+	}
+	return q.put(ctx, placement{prio: prio}, item)
+}
+
+// PutAt is Put for a job that cannot be received before a time, by the
+// ensemble's clock (zk.Session.Now). Error: zk.ErrBadArguments in layout
+// Curator, which has no delays.
+func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error {
+	if notBefore.IsZero() {
+		notBefore = time.UnixMilli(0)
+	}
+	return q.put(ctx, placement{prio: noPriority, due: notBefore}, item)
+}
+
+// PutAfter is PutAt for a time d from now. With a d of 0 or less the job is due
+// at once, but still counts as one with a delay. Only the ensemble's clock
+// matters. Errors: those of PutAt.
+func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error {
+	s, err := q.session(ctx, "put")
+	if err != nil {
+		return err
+	}
+	return q.PutAt(ctx, item, s.Now().Add(d))
+}
+
+// PutID is Put for a job that Remove can find by its id, which has 1 to 512
+// bytes. Ids need not be unique. In layout Kazoo, prefer EnqueueOptions.ID.
+// Error: zk.ErrBadArguments in layout
+// CuratorDelay, which has no ids.
+func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
+	if id == "" || len(id) > maxIDBytes {
+		return badArgument("put", q.Path, fmt.Sprintf("an id has 1 to %d bytes", maxIDBytes))
+	}
+	p := placement{prio: noPriority}
+	if n := q.names(); n != nil {
+		p.id = n.id(id)
+	}
+	return q.put(ctx, p, item)
+}
+
+// PutAll puts jobs in one transaction, next to each other: all or none. There
+// may be as many as a transaction has room for (zk.Config.MaxTxnOps). Errors:
+// those of Put, and zk.ErrBadArguments for more jobs than MaxItems. Without
+// jobs it does nothing.
+func (q *Queue[T]) PutAll(ctx context.Context, items ...T) error {
+	return q.put(ctx, placement{prio: noPriority}, items...)
+}
+
+// PutOps returns the operations of PutAll, for a transaction of your own. If
+// MaxItems is set, the first is a guard that there is room. Then comes one
+// create for each job. In Curator's layouts it creates PATH as a container if
+// it is missing, but Curator's programs want one that stays.
+func (q *Queue[T]) PutOps(items ...T) ([]zk.Op, error) {
+	names := q.names()
+	if names == nil {
+		return nil, badArgument("put", q.Path, fmt.Sprintf("a queue has no layout %v", q.Layout))
+	}
+	prefix, err := names.prefix(placement{prio: noPriority}, time.Time{})
+	if err != nil {
+		return nil, badArgument("put", q.Path, err.Error())
+	}
+	return q.steps(prefix, zk.Parents, items)
+}
+
+func (q *Queue[T]) steps(prefix string, missing zk.CreateMode, items []T) ([]zk.Op, error) {
+	encoded := make([][]byte, len(items))
+	for i, item := range items {
+		var err error
+		if encoded[i], err = q.encode(item); err != nil {
+			return nil, err
+		}
+	}
+	return q.store().createOps(prefix, missing, encoded...), nil
+}
+
+func (q *Queue[T]) encode(item T) ([]byte, error) {
+	data, err := q.codec().Encode(item)
+	if err != nil {
+		return nil, fmt.Errorf("recipes: encoding an item for %s: %w", q.Path, err)
+	}
+	return data, nil
+}
+
+func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
+	s, err := q.session(ctx, "put")
+	if err != nil || len(items) == 0 {
+		return err
+	}
+	if q.MaxItems > 0 && len(items) > q.MaxItems {
+		return badArgument("put", q.Path, fmt.Sprintf("%d items never fit into a queue of %d", len(items), q.MaxItems))
+	}
+	ops, err := q.placeOps(s, p, items...)
+	if err != nil {
+		return err
+	}
+	return onSession(ctx, q.Session, "put", q.Path, func(s *zk.Session) error {
+		return q.insert(ctx, s, nil, ops, len(items))
+	})
+}
+
+// placeOps returns the operations for insert that add jobs at p.
+func (q *Queue[T]) placeOps(s *zk.Session, p placement, items ...T) ([]zk.Op, error) {
+	prefix, err := q.names().prefix(p, s.Now())
+	if err != nil {
+		return nil, badArgument("put", q.Path, err.Error())
+	}
+	return q.steps(prefix, q.names().missing(), items)
+}
+
+// insert runs one transaction of before and of ops, which add n entries. It
+// waits for room, and creates a missing directory. If one of before fails, it
+// returns that error.
+func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.Op, n int) error {
+	for {
+		_, err := s.Txn(ctx, slices.Concat(before, ops)...)
+		txn, ok := errors.AsType[*zk.TxnError](err)
+		switch {
+		case ok && txn.Index < len(before):
+			return err
+		case errors.Is(err, zk.ErrGuard):
+			err = q.waitRoom(ctx, s, q.MaxItems-n)
+		case noNode(err) && q.shard == nil:
+			err = ensurePath(ctx, s, q.store().entries(), zk.Persistent)
+		default:
+			return err
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// waitRoom returns once there are at most limit entries.
+func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error {
+	if err := q.space.Lock(ctx); err != nil {
+		return err
+	}
+	defer q.space.Unlock()
+	w, err := s.Watch(ctx, q.store().entries(), zk.WatchChildSet)
+	if err != nil {
+		return preferContextError(ctx, err)
+	}
+	defer w.Close()
+	for {
+		st, _, err := s.Exists(ctx, q.store().entries())
+		if err == nil && st.NumChildren > limit {
+			err = checkStrays(ctx, s, q.store().entries(), st.NumChildren, limit, func(name string) bool {
+				_, ok := q.names().parse(name)
+				return !ok
+			})
+		}
+		if err != nil || st.NumChildren <= limit {
+			return preferContextError(ctx, err)
+		}
+		if ev, ok := <-w.Events(); !ok || ev.Type == zk.EventSession {
+			return preferContextError(ctx, w.Err())
+		}
+	}
+}

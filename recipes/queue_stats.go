@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
+)
+
+// QueueStats are the depth and the age of a queue. An entry in which Curator
+// has put several jobs counts once.
+type QueueStats struct {
+	Jobs        int // all, including claimed and delayed ones
+	Claimed     int
+	DeadLetters int // jobs that were moved into this queue with an error
+	StrayClaims int // claims that no session owns: they hold their jobs until you delete them
+
+	Limit  int // of SetLimit; 0: none
+	Paused bool
+
+	// Age is how long the oldest waiting job has been due, or 0 if none waits.
+	// It looks at the next job to be received and at the 1,000 oldest.
+	Age time.Duration
+}
+
+// maxAgeScan bounds the entries that Stats looks at for the oldest waiting one.
+const maxAgeScan = 1000
+
+// Stats returns the depth and the age of the queue, as far as this member
+// knows. Its cost grows with the claimed jobs, not with the backlog. The
+// numbers are not from one instant. DeadLetters can be too high for a while if
+// kazoo or Curator consume dead letters. Errors: those of every read.
+func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
+	s, err := q.session(ctx, "queue stats")
+	if err != nil {
+		return QueueStats{}, err
+	}
+	store := q.store()
+	var counts [3]int
+	for i, dir := range [...]string{store.entries(), store.claims(), store.sideDir(layout.QueueErrors)} {
+		st, _, err := s.Exists(ctx, dir)
+		if err != nil {
+			return QueueStats{}, preferContextError(ctx, err)
+		}
+		counts[i] = st.NumChildren
+	}
+	stats := QueueStats{Jobs: counts[0], Claimed: min(counts[1], counts[0]), DeadLetters: min(counts[2], counts[0])}
+	if stats.Age, err = store.age(ctx, s); err == nil && counts[1] > 0 {
+		stats.StrayClaims, err = store.strayClaims(ctx, s)
+	}
+	if err == nil && store.names.hasClaims() {
+		var z zk.Znode
+		z, err = peek(ctx, s, store.limitPath())
+		c, _ := parseControls(z) // what is not understood is a pause
+		stats.Limit, stats.Paused = c.limit, c.paused
+	}
+	if err != nil {
+		return QueueStats{}, preferContextError(ctx, err)
+	}
+	return stats, nil
+}
+
+func (q queueStore) strayClaims(ctx context.Context, s *zk.Session) (n int, err error) {
+	err = forEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
+		if isStray(z) {
+			n++
+		}
+		return true
+	})
+	return n, err
+}
+
+func (q queueStore) age(ctx context.Context, s *zk.Session) (age time.Duration, err error) {
+	h, now := q.dir(s), s.Now()
+	var failed error
+	// waiting raises age to e's if e is due and unclaimed. After an error it
+	// reports true, which ends the scan.
+	waiting := func(e entry) bool {
+		if e.due > now.UnixMilli() {
+			return false
+		}
+		_, claimed, err := s.Exists(ctx, q.claimPath(e))
+		if claimed {
+			return false
+		}
+		st, found, readErr := s.Exists(ctx, q.entryPath(e))
+		failed = errors.Join(failed, err, readErr)
+		if found {
+			age = max(age, min(now.Sub(st.Ctime), now.Sub(time.UnixMilli(e.due))))
+		}
+		return found || failed != nil
+	}
+	if _, _, err = h.names.first(ctx, h, now, waiting); err == nil {
+		left := maxAgeScan
+		err = h.numbered(ctx, func(e entry) bool {
+			left--
+			found := waiting(e) && e.due == 0 // a later job may have been due before a delayed one
+			return !found && failed == nil && left > 0
+		})
+	}
+	return age, errors.Join(err, failed)
+}

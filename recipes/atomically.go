@@ -65,7 +65,7 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 		if err != nil {
 			return err
 		}
-		waited, err := tx.awaitTurn(ctx, &t)
+		waited, err := tx.awaitWriters(ctx, &t)
 		if err != nil {
 			return err
 		}
@@ -90,9 +90,9 @@ func conflictQueuePath(path string) string {
 	return zkpath.Join(atomicallyLockDir, strings.ReplaceAll(path, "/", ":"))
 }
 
-// awaitTurn waits for a turn if other writers are queued for a znode that the
+// awaitWriters waits for a turn if other writers are queued for a znode that the
 // transaction has read. If it waited, the transaction must run again.
-func (tx *Tx) awaitTurn(ctx context.Context, t *casTicket) (waited bool, err error) {
+func (tx *Tx) awaitWriters(ctx context.Context, t *casTicket) (waited bool, err error) {
 	if len(tx.writes) == 0 {
 		return false, nil
 	}

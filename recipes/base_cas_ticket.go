@@ -28,9 +28,9 @@ type casTicket struct {
 // few calls wait for another member.
 type writerGroup struct {
 	writerGroupKey
-	turnMu wait.Mutex // held by the call that has the turn; first come, first served
+	writeMu wait.Mutex // held by the call that has the turn; first come, first served
 
-	// Guarded by turnMu, and unused while there is no call.
+	// Guarded by writeMu, and unused while there is no call.
 	place   *contender // nil if the group is not queued
 	first   time.Time  // when it became first in the wait queue
 	changed time.Time  // when the last of its calls has changed the data; zero before the first
@@ -57,16 +57,16 @@ const (
 	// wait queue.
 	maxConflicts = 2
 
-	// maxTurn is how long a group makes changes before it goes to the end of
+	// maxStreak is how long a group makes changes before it goes to the end of
 	// the wait queue.
-	maxTurn = 20 * time.Millisecond
+	maxStreak = 20 * time.Millisecond
 
 	// groupLinger is how long an idle group keeps its place.
 	groupLinger = 2 * time.Millisecond
 
-	// turnTimeout is how long writers wait for the one ahead. It bounds what a
+	// writerTimeout is how long writers wait for the one ahead. It bounds what a
 	// crash during a change costs them.
-	turnTimeout = time.Second
+	writerTimeout = time.Second
 )
 
 // await returns when it is this call's turn: at once if it has the turn, or if
@@ -99,7 +99,7 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 	}
 	c, err := createContender(ctx, s, NewLock(s, dir).createOp(s))
 	if err == nil {
-		others := waitQueue{blocks: layout.Lock.Contends, timeout: turnTimeout}
+		others := waitQueue{blocks: layout.Lock.Contends, timeout: writerTimeout}
 		if err = c.awaitCondition(ctx, func(watching context.Context) (bool, wakeup, error) {
 			blocked, w, err := others.watchPredecessor(watching, c)
 			return !blocked, w, err
@@ -154,8 +154,8 @@ func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (wai
 	for before := -1; before != m.ended; { // without progress, the holder hangs or waits for us
 		before = m.ended
 		writerGroups.Unlock()
-		some, cancel := context.WithTimeout(ctx, turnTimeout)
-		err = m.turnMu.Lock(some)
+		some, cancel := context.WithTimeout(ctx, writerTimeout)
+		err = m.writeMu.Lock(some)
 		cancel()
 		if err == nil {
 			t.group = m
@@ -198,7 +198,7 @@ func (m *writerGroup) dissolve() {
 // first change of a group always does, so sporadic calls do not keep a place.
 func (t *casTicket) dequeueOps() []zk.Op {
 	m := t.group
-	if t.leaves = m != nil && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxTurn); !t.leaves {
+	if t.leaves = m != nil && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxStreak); !t.leaves {
 		return nil
 	}
 	return []zk.Op{zk.OpDelete(m.place.path, zk.AnyVersion)}
@@ -223,7 +223,7 @@ func (t *casTicket) end() {
 		return
 	}
 	t.group = nil
-	m.turnMu.Unlock()
+	m.writeMu.Unlock()
 	writerGroups.Lock()
 	defer writerGroups.Unlock()
 	m.ended++

@@ -216,9 +216,9 @@ func awaitWakeup[T any](ctx context.Context, w wakeup, own <-chan T) error {
 	return nil
 }
 
-// awaitTurn is awaitCondition followed by awaitGrant. It sets the grant's watch
+// awaitAndGrant is awaitCondition followed by awaitGrant. It sets the grant's watch
 // before it waits, which saves a client two round trips in each handoff.
-func (c *contender) awaitTurn(
+func (c *contender) awaitAndGrant(
 	ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error),
 ) (*grant, error) {
 	for done := false; ; { // a suspension does not take the turn away
@@ -262,7 +262,7 @@ func strayError(path string) error {
 // lease is valid. It watches c's znode and the nearest predecessor, and does
 // not poll.
 func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
-	return c.awaitTurn(ctx, func(watching context.Context) (bool, wakeup, error) {
+	return c.awaitAndGrant(ctx, func(watching context.Context) (bool, wakeup, error) {
 		blocked, w, err := l.watchPredecessor(watching, c)
 		return !blocked, w, err
 	})

@@ -98,10 +98,10 @@ func (l *Lock) waitQueue() waitQueue {
 	}
 }
 
-// turnCondition returns the check for awaitCondition that is done when c may
+// acquireCondition returns the check for awaitCondition that is done when c may
 // have the lock: c is first, and the grace of a crashed holder is over. It
 // stores in releaseOps what the release must also do.
-func (l *Lock) turnCondition(
+func (l *Lock) acquireCondition(
 	ctx context.Context, c *contender, releaseOps *[]zk.Op,
 ) func(watching context.Context) (bool, wakeup, error) {
 	var g grace
@@ -136,7 +136,7 @@ func (l *Lock) turnCondition(
 // hold waits until c has the lock.
 func (l *Lock) hold(ctx context.Context, c *contender) (*Held, error) {
 	var releaseOps []zk.Op
-	r, err := c.awaitTurn(ctx, l.turnCondition(ctx, c, &releaseOps))
+	r, err := c.awaitAndGrant(ctx, l.acquireCondition(ctx, c, &releaseOps))
 	if err != nil {
 		c.removeAsync(releaseOps...)
 		return nil, err

@@ -71,7 +71,7 @@ func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
 	for i, z := range c.znodes() {
 		all.Go(func() {
 			var releaseOps []zk.Op // nothing, because these locks have no grace of their own
-			err := z.awaitCondition(waiting, locks[i].turnCondition(waiting, &z, &releaseOps))
+			err := z.awaitCondition(waiting, locks[i].acquireCondition(waiting, &z, &releaseOps))
 			first <- err
 			if err == nil { // keep watching for a deletion while the others wait
 				first <- z.awaitCondition(waiting, func(context.Context) (bool, wakeup, error) {

@@ -36,14 +36,14 @@ type KeyedLock struct {
 	Session zk.SessionSource
 	Path    string
 
-	mu   sync.Mutex // guards keys, and what keyTurn and keyHold say
-	keys map[string]*keyTurn
+	mu   sync.Mutex // guards keys, and the guarded fields of keyGate and keyHold
+	keys map[string]*keyGate
 }
 
-// keyTurn admits the local callers for one key, one at a time.
-type keyTurn struct {
+// keyGate admits the local callers for one key, one at a time.
+type keyGate struct {
 	taken   wait.Mutex // held from before the lock is acquired until after its release
-	callers int        // that have the turn or wait for it; guarded
+	callers int        // that hold taken or wait for it; guarded
 	hold    *keyHold   // nil unless the key is locked; guarded
 }
 
@@ -65,12 +65,12 @@ func (k *KeyedLock) Lock(ctx context.Context, key string) error {
 	if err := k.check(ctx, "lock", key); err != nil {
 		return err
 	}
-	turn := k.join(key)
-	if err := turn.taken.Lock(ctx); err != nil {
-		k.leave(key, turn)
+	gate := k.join(key)
+	if err := gate.taken.Lock(ctx); err != nil {
+		k.leave(key, gate)
 		return fmt.Errorf("%w: %w", ErrNotAcquired, err)
 	}
-	return k.lock(ctx, key, turn, k.lockOf(key).Acquire)
+	return k.lock(ctx, key, gate, k.lockOf(key).Acquire)
 }
 
 // TryLock is Lock without waiting for a holder. It returns false and no error if
@@ -79,12 +79,12 @@ func (k *KeyedLock) TryLock(ctx context.Context, key string) (bool, error) {
 	if err := k.check(ctx, "try lock", key); err != nil {
 		return false, err
 	}
-	turn := k.join(key)
-	if !turn.taken.TryLock() {
-		k.leave(key, turn)
+	gate := k.join(key)
+	if !gate.taken.TryLock() {
+		k.leave(key, gate)
 		return false, nil
 	}
-	err := k.lock(ctx, key, turn, k.lockOf(key).TryAcquire)
+	err := k.lock(ctx, key, gate, k.lockOf(key).TryAcquire)
 	if errors.Is(err, ErrNotAcquired) && ctx.Err() == nil {
 		return false, nil
 	}
@@ -97,15 +97,15 @@ func (k *KeyedLock) TryLock(ctx context.Context, key string) (bool, error) {
 // is ErrReleased.
 func (k *KeyedLock) Unlock(key string) error {
 	k.mu.Lock()
-	turn := k.keys[key]
-	if turn == nil || turn.hold == nil {
+	gate := k.keys[key]
+	if gate == nil || gate.hold == nil {
 		k.mu.Unlock()
 		return notLocked(key)
 	}
-	held := turn.hold.held
-	turn.hold = nil
+	held := gate.hold.held
+	gate.hold = nil
 	k.mu.Unlock()
-	defer k.pass(key, turn)
+	defer k.pass(key, gate)
 	return held.Close()
 }
 
@@ -152,8 +152,8 @@ func (k *KeyedLock) regain(ctx context.Context, key string, hold *keyHold) error
 		return err
 	}
 	k.mu.Lock()
-	turn := k.keys[key]
-	locked := turn != nil && turn.hold == hold
+	gate := k.keys[key]
+	locked := gate != nil && gate.hold == hold
 	hold.held = held
 	k.mu.Unlock()
 	if !locked {
@@ -162,18 +162,19 @@ func (k *KeyedLock) regain(ctx context.Context, key string, hold *keyHold) error
 	return nil
 }
 
-// lock acquires the lock for the caller that has the turn, or else passes that on.
+// lock acquires the lock for the caller that holds gate.taken. If that fails, it
+// lets the next caller try.
 func (k *KeyedLock) lock(
-	ctx context.Context, key string, turn *keyTurn, acquire func(context.Context) (*Held, error),
+	ctx context.Context, key string, gate *keyGate, acquire func(context.Context) (*Held, error),
 ) error {
 	held, err := acquireAgain(ctx, acquire)
 	if err != nil {
-		k.pass(key, turn)
+		k.pass(key, gate)
 		return err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	turn.hold = &keyHold{held: held}
+	gate.hold = &keyHold{held: held}
 	return nil
 }
 
@@ -206,38 +207,38 @@ func (k *KeyedLock) lockOf(key string) *Lock {
 func (k *KeyedLock) holdOf(key string) (*keyHold, *Held) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if turn := k.keys[key]; turn != nil && turn.hold != nil {
-		return turn.hold, turn.hold.held
+	if gate := k.keys[key]; gate != nil && gate.hold != nil {
+		return gate.hold, gate.hold.held
 	}
 	return nil, nil
 }
 
 // join counts a caller for a key, until leave or pass.
-func (k *KeyedLock) join(key string) *keyTurn {
+func (k *KeyedLock) join(key string) *keyGate {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	turn := k.keys[key]
-	if turn == nil {
+	gate := k.keys[key]
+	if gate == nil {
 		if k.keys == nil {
-			k.keys = map[string]*keyTurn{}
+			k.keys = map[string]*keyGate{}
 		}
-		turn = &keyTurn{}
-		k.keys[key] = turn
+		gate = &keyGate{}
+		k.keys[key] = gate
 	}
-	turn.callers++
-	return turn
+	gate.callers++
+	return gate
 }
 
-// pass is leave for the caller that has the turn.
-func (k *KeyedLock) pass(key string, turn *keyTurn) {
-	turn.taken.Unlock()
-	k.leave(key, turn)
+// pass is leave for the caller that holds gate.taken.
+func (k *KeyedLock) pass(key string, gate *keyGate) {
+	gate.taken.Unlock()
+	k.leave(key, gate)
 }
 
-func (k *KeyedLock) leave(key string, turn *keyTurn) {
+func (k *KeyedLock) leave(key string, gate *keyGate) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if turn.callers--; turn.callers == 0 {
+	if gate.callers--; gate.callers == 0 {
 		delete(k.keys, key)
 	}
 }

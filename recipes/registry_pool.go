@@ -104,8 +104,8 @@ func (p *instancePool[T]) noteError(i incarnation, threshold int) {
 	p.skip(i, len(p.recent[i]) >= threshold)
 }
 
-// pardon forgets the errors that are no longer within window.
-func (p *instancePool[T]) pardon(window time.Duration) {
+// expireErrors forgets the errors that are no longer within window.
+func (p *instancePool[T]) expireErrors(window time.Duration) {
 	for p.errors.Len() > 0 {
 		oldest := p.errors.Front().Value.(instanceError)
 		if time.Since(oldest.at) < window {

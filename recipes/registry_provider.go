@@ -48,14 +48,14 @@ type Provider[T any] struct {
 
 	registry *Registry[T]
 	service  string
-	pick     Strategy[T] // nil: in turn
+	pick     Strategy[T] // nil: round robin
 	mirror   subtree.Mirror
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
 	tree   *subtree.Tree // the mirror's newest; callers decode it, because a Codec may panic
 	pool   instancePool[T]
-	turn   uint64 // counts the picks without a strategy
+	picks  uint64 // counts the picks without a strategy
 	spare  []*pickList[T]
 }
 
@@ -100,22 +100,22 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 		return in, err
 	}
 	if p.pick == nil {
-		in, err = p.pickInTurn()
+		in, err = p.pickRoundRobin()
 	} else {
 		in, err = p.pickByStrategy()
 	}
 	return in.own(), err
 }
 
-func (p *Provider[T]) pickInTurn() (Instance[T], error) {
+func (p *Provider[T]) pickRoundRobin() (Instance[T], error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	fit, err := p.fit()
 	if err != nil {
 		return Instance[T]{}, err
 	}
-	p.turn++
-	return fit[(p.turn-1)%uint64(len(fit))].in, nil
+	p.picks++
+	return fit[(p.picks-1)%uint64(len(fit))].in, nil
 }
 
 func (p *Provider[T]) pickByStrategy() (Instance[T], error) {
@@ -190,7 +190,7 @@ func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	if p.pool.tree != p.tree {
 		p.pool.advance(p.registry, zkpath.Join(p.registry.Base, p.service), p.tree)
 	}
-	p.pool.pardon(p.window())
+	p.pool.expireErrors(p.window())
 	if len(p.pool.fit) == 0 {
 		return nil, ErrNoInstance
 	}
@@ -236,7 +236,7 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.closed {
-		p.pool.pardon(p.window())
+		p.pool.expireErrors(p.window())
 		p.pool.noteError(incarnationOf(in), p.threshold())
 	}
 }

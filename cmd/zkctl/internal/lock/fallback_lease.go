@@ -26,7 +26,7 @@ func (j Job) RunFallback(ctx context.Context, c *tree.Client) error {
 		defer cancel()
 		c.Delete(ctx, me, zk.AnyVersion)
 	}()
-	if err := awaitTurn(waiting, c, j.Path, me, j.Try); err != nil {
+	if err := awaitFirst(waiting, c, j.Path, me, j.Try); err != nil {
 		return err
 	}
 	var first supervisor.Lease

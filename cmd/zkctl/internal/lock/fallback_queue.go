@@ -64,9 +64,9 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 	return me, token, err
 }
 
-// awaitTurn waits until me is first in the queue. It watches only its
+// awaitFirst waits until me is first in the queue. It watches only its
 // predecessor, so that a release wakes one waiter.
-func awaitTurn(ctx context.Context, c *tree.Client, path, me string, try bool) error {
+func awaitFirst(ctx context.Context, c *tree.Client, path, me string, try bool) error {
 	name := zkpath.Base(me)
 	mine := lockNumber(name)
 	if mine < 0 { // ZooKeeper's counter has overflowed

@@ -52,18 +52,18 @@ func (p *Limiter) Wait(ctx context.Context, znodes int) error {
 
 // Reserve charges so many znodes to the limit, and returns when they may be
 // read: at the start of the burst in which the earlier reservations end.
-func (p *Limiter) Reserve(znodes int) (turn time.Time) {
+func (p *Limiter) Reserve(znodes int) (at time.Time) {
 	if p == nil {
-		return turn
+		return at
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now := time.Now(); now.Sub(p.began) > p.spent { // an idle time earns no credit
 		p.began, p.spent = now, 0
 	}
-	turn = p.began.Add(p.spent.Truncate(burstInterval))
+	at = p.began.Add(p.spent.Truncate(burstInterval))
 	p.spent += time.Duration(znodes) * p.perZnode
-	return turn
+	return at
 }
 
 // Allowance returns how many of some znodes may be read within d. It is at

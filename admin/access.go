@@ -28,7 +28,7 @@ const (
 	// change members, back up and restore everything.
 	Operate
 
-	// accessPublic is what a route needs that is open to everybody.
+	// accessPublic is the access level of a route that is open to everybody.
 	accessPublic Access = 255
 )
 

@@ -16,8 +16,8 @@ import (
 	"unicode/utf8"
 )
 
-// The largest bodies: a znode's data, which the member may bound lower, and a
-// transaction in JSON.
+// The size limits of a body: for a znode's data, and for a transaction in JSON.
+// The member may have a lower limit for data.
 const (
 	maxData = 3 << 19
 	maxTxn  = 4 << 20

@@ -27,7 +27,8 @@ type ZooKeeper interface {
 var errNoCommands = reject(http.StatusNotFound, "NoCommands",
 	"ZooKeeper's commands are there when Handler.ZooKeeper is a *wire.Server, which need not serve")
 
-// listCommands is the page of links that ZooKeeper's AdminServer has.
+// listCommands sends a page with a link to each command, as ZooKeeper's
+// AdminServer does.
 func listCommands(c *call) error {
 	if c.h.ZooKeeper == nil {
 		return errNoCommands
@@ -45,7 +46,8 @@ func listCommands(c *call) error {
 	return nil
 }
 
-// wholeTree are the commands that take and give everything, in the format of Member.Backup.
+// wholeTree lists the commands that send or replace the whole tree, in the
+// format of Member.Backup.
 var wholeTree = map[string]func(*call) error{
 	"snapshot": getBackup, "snap": getBackup, "restore": restoreBackup, "rest": restoreBackup,
 }

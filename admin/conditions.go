@@ -60,7 +60,8 @@ func (v validator) etag() string {
 	return fmt.Sprintf(`"%d-%x-%s"`, v.version, int64(v.czxid), v.digest)
 }
 
-// jsonETag is the ETag of a znode in JSON, if v is that of its data.
+// jsonETag returns the ETag of a znode's JSON form. v must be the validator of
+// its data.
 func (v validator) jsonETag(st zk.Stat) string {
 	shown := fmt.Sprint(st.Pzxid, st.Cversion, st.Aversion, st.NumChildren, st.Ctime.UnixMilli(), st.Mtime.UnixMilli())
 	return strings.TrimSuffix(v.etag(), `"`) + "-" + digest(shown)[:12] + `"`
@@ -106,7 +107,7 @@ type etagList struct {
 	given  bool
 	star   bool
 	etags  []string    // in quotes, without W/
-	states []validator // of those ETags that this package can have made
+	states []validator // parsed from the ETags that have this package's form
 }
 
 // parseETags reads a header. It takes a weak ETag as a strong one, because
@@ -167,7 +168,7 @@ func (c *call) readConditions() (err error) {
 	if k.match, err = parseETags(c.r.Header, "If-Match"); err != nil {
 		return err
 	}
-	if slices.Equal(k.match.etags, []string{`"-1"`}) { // ZooKeeper's "any version" is no condition
+	if slices.Equal(k.match.etags, []string{`"-1"`}) { // -1 is ZooKeeper's "any version"
 		k.match = etagList{}
 	}
 	if k.noneMatch, err = parseETags(c.r.Header, "If-None-Match"); err != nil {
@@ -214,7 +215,7 @@ func (c *call) checkRead(etag string, states ...validator) (done bool, err error
 	c.w.Header().Set("ETag", etag)
 	c.w.Header().Set("Cache-Control", "no-cache") // a cache has to validate each time
 	same := k.noneMatch.star || slices.Contains(k.noneMatch.etags, etag)
-	if c.has("raw") { // this URL only ever has the data, so the ETag of a PUT will do too
+	if c.has("raw") { // this URL has only the data, so the ETag from a PUT is valid too
 		same = same || slices.ContainsFunc(states, func(v validator) bool {
 			return slices.Contains(k.noneMatch.states, v)
 		})
@@ -231,9 +232,9 @@ func (k *conditions) hasVersion() bool {
 		func(v validator) bool { return v.version != zk.AnyVersion })
 }
 
-// onlyVersion returns the version if the conditions ask for nothing else, and
-// for no more than that the znode exists. The write can check that by itself,
-// so its caller needs no permission to read.
+// onlyVersion returns the version if the conditions ask only that the znode
+// exists and has that version. The write can check that by itself, so its caller
+// needs no permission to read.
 func (k *conditions) onlyVersion() (version int32, ok bool) {
 	v := k.version
 	if k.match.given {
@@ -304,7 +305,8 @@ func (k *conditions) writeIf(
 			if err != nil {
 				return err
 			}
-			// A short form means the aversion here. Only a whole ETag may be of the data.
+			// For an ACL, a short form names the aversion. Only a whole ETag may refer
+			// to the data.
 			if !slices.Contains(k.match.states, states[0]) {
 				states[0] = aclValidator(st, acl)
 			}

@@ -11,16 +11,17 @@ import (
 	"strings"
 )
 
-// The console is files that a browser takes as they are.
+// The console is static files, with no build step.
 //
 //go:embed ui/index.html ui/*.js ui/style.css ui/icon.svg
 var ui embed.FS
 
-// policy lets a page load what is ours, and run nothing that stands in it.
+// policy is the Content-Security-Policy. A page may load only our files, and
+// runs no inline script.
 const policy = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; object-src 'none'"
 
-// serveConsole answers with its one page. Its links are relative: it has to be
-// asked for with a slash at the end.
+// serveConsole sends the console's only page. Its links are relative, so the URL
+// must end with a slash.
 func serveConsole(c *call) error {
 	requested, _, _ := strings.Cut(c.r.RequestURI, "?")
 	if last := path.Base(requested); !strings.HasSuffix(requested, "/") && last != "." {
@@ -31,7 +32,8 @@ func serveConsole(c *call) error {
 	return serveFile(c, "index.html")
 }
 
-// types are not taken from the system, which may have others.
+// types has the content types by extension, because the host's own table may
+// differ.
 var types = map[string]string{
 	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8",
 	".svg": "image/svg+xml",

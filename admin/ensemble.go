@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// sumJSON is the count and the sum of what was measured since the member was
-// opened, in seconds: two of them a while apart give the mean of that while.
+// sumJSON is the count and the sum, in seconds, of the measurements since the
+// member was opened. The difference of two samples gives the mean between them.
 type sumJSON struct {
 	Count int64   `json:"count"`
 	Sum   float64 `json:"sum"`
@@ -24,7 +24,7 @@ func showTimes(s zk.Summary[time.Duration]) sumJSON {
 	return sumJSON{s.Count, s.Sum.Seconds(), s.P99.Seconds()}
 }
 
-// statusJSON is the member at a glance.
+// statusJSON is a summary of the member's state.
 type statusJSON struct {
 	Now      time.Time `json:"now"`
 	Member   string    `json:"member"`
@@ -34,7 +34,7 @@ type statusJSON struct {
 	Leader   string    `json:"leader"`
 	Term     uint64    `json:"term"`
 	Zxid     string    `json:"zxid"`
-	Live     string    `json:"live"` // why not; "" if it is
+	Live     string    `json:"live"` // why the member is not live, or ""
 	Ready    string    `json:"ready"`
 	Caller   string    `json:"caller"`
 	Access   string    `json:"access"`
@@ -111,7 +111,7 @@ type memberJSON struct {
 	Answers    bool       `json:"answers"`
 	ShutDown   bool       `json:"shutDown,omitempty"`
 	Applied    string     `json:"applied,omitempty"`
-	Lag        zk.Zxid    `json:"lag"` // requests that it has still to apply, as far as this member knows
+	Lag        zk.Zxid    `json:"lag"` // the requests that it has yet to apply, as far as we know
 	LastSeen   *time.Time `json:"lastSeen,omitempty"`
 	ClientAddr string     `json:"clientAddr,omitempty"`
 }
@@ -155,7 +155,8 @@ func addMember(c *call) error {
 	}))
 }
 
-// removeMember refuses, without ?force, what would leave an ensemble that cannot write.
+// removeMember removes a member. Without ?force it refuses if the ensemble could
+// then no longer write.
 func removeMember(c *call) error {
 	if err := c.rejectBody(); err != nil {
 		return err
@@ -215,13 +216,13 @@ func getBackup(c *call) error {
 	return err
 }
 
-// throttledWriter pauses for a multiple of the time that each part took to be
-// made, so that writers hardly notice a backup of a large tree. It knows
-// whether anything was written.
+// throttledWriter slows a backup down, so that writers hardly notice it. After
+// each part it pauses for a multiple of the time that the part took to make. It
+// also records whether anything was written.
 type throttledWriter struct {
 	to    io.Writer
 	ctx   context.Context
-	last  time.Time // when the part before was sent
+	last  time.Time // when the previous part was sent
 	began bool
 }
 
@@ -231,7 +232,7 @@ const pauseFactor = 19
 
 func (g *throttledWriter) Write(b []byte) (int, error) {
 	g.began = true
-	// Others may have had the processor all that time.
+	// Cap the time, because other goroutines may have used most of it.
 	t := time.NewTimer(pauseFactor * min(time.Since(g.last), 20*time.Millisecond))
 	defer t.Stop()
 	n, err := g.to.Write(b)
@@ -243,8 +244,8 @@ func (g *throttledWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// restoreBackup replaces all znodes. The id of the ensemble has to be said, so
-// that it is not that of another.
+// restoreBackup replaces all znodes. The caller must name the ensemble's id, so
+// that it cannot restore the wrong ensemble by mistake.
 func restoreBackup(c *call) error {
 	if c.r.Method != http.MethodPost {
 		return badRequest("a restore requires POST")

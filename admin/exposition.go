@@ -41,7 +41,8 @@ func (h *Handler) WriteMetrics(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// exposition writes metrics, of which those of one name stand together.
+// exposition returns metrics in the text format. Those with the same name must
+// be adjacent.
 func exposition(list []metric) []byte {
 	var b bytes.Buffer
 	line := func(name string, labels []label, value float64) {
@@ -79,8 +80,8 @@ func exposition(list []metric) []byte {
 
 var labelText = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 
-// zooKeeperMetrics are ZooKeeper's own, as its exporter has them: times in ms,
-// and what there is of each namespace with the label key (OP-21).
+// zooKeeperMetrics returns ZooKeeper's own metrics as its exporter does. Times
+// are in ms, and a metric of a namespace has that in the label "key" (OP-21).
 func zooKeeperMetrics(ctx context.Context, z ZooKeeper) (list []metric) {
 	for name, value := range z.Figures(ctx) {
 		m := metric{name: name, kind: untyped}

@@ -25,10 +25,10 @@ import (
 
 // The bounds of a search.
 const (
-	maxEphemerals = 100_000 // that are looked at
+	maxEphemerals = 100_000 // ephemerals that a search looks at
 	maxVisited    = 50_000  // znodes that a scan looks at
 	maxBranch     = 5_000   // children of one znode that a scan looks at
-	maxSampled    = 64      // children that show what a directory is
+	maxSampled    = 64      // children that classify looks at
 )
 
 // place is a directory and the kind of recipe that it is.
@@ -66,7 +66,7 @@ func (f *finder) search(
 	ctx context.Context, cache *recipeCache, caller, root string, kinds []string,
 ) (found []place, complete bool, err error) {
 	dirs, all := f.occupiedDirs(ctx, kinds)
-	for _, t := range recipes.Timings(f.m) { // finds what this process runs where a scan does not reach
+	for _, t := range recipes.Timings(f.m) { // this process's own recipes, which a scan may miss
 		if t.Kind != "lock" {
 			dirs[t.Path] = true
 		}
@@ -185,7 +185,7 @@ func (f *finder) scan(root string) (scanResult, error) {
 		}
 		branch := 0
 		for name, err := range f.v.Children(dir) {
-			if err != nil || kind != "" && recipes.PartOf(name) != recipes.PartNone { // a long run of them may follow
+			if err != nil || kind != "" && recipes.PartOf(name) != recipes.PartNone { // skip its many contenders or jobs
 				break
 			}
 			if branch++; branch > maxBranch {
@@ -280,7 +280,7 @@ func (f *finder) hasPart(dir string, part recipes.Part) bool {
 
 // recipeCache remembers where scans have found recipes. The console and
 // Prometheus poll, and scanning a large tree each time would disturb writers.
-// What is there is always read anew, as the caller may see it.
+// The recipes themselves are always read again, with the caller's permissions.
 type recipeCache struct {
 	mu    sync.Mutex
 	scans map[[2]string]scanResult // by caller and root

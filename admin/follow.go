@@ -87,11 +87,11 @@ func (f *follower) notice(name string) eventJSON {
 	return eventJSON{Type: name, Zxid: f.cursor.String()}
 }
 
-// errTimerFired is what next returns for its timer.
+// errTimerFired is the error of next when its timer fires first.
 var errTimerFired = errors.New("the timer has fired")
 
-// next waits for news, and returns the events of at most one transaction. There
-// are none if only the follower's fields have changed.
+// next waits for a change, and returns the events of at most one transaction.
+// There are none if only the follower's fields have changed.
 func (f *follower) next(ctx context.Context, timer <-chan time.Time) ([]eventJSON, error) {
 	var updates <-chan zk.Update
 	var events <-chan zk.Event

@@ -19,10 +19,10 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// The REST gateway of ZooKeeper's contrib folder, specification 2, so that its
-// clients work: znodes/v1 and sessions/v1. New programs use api/v1, which has
-// more. Of the specification there is no callback, which would let other sites
-// read.
+// znodes/v1 and sessions/v1 are the REST gateway of ZooKeeper's contrib folder,
+// specification 2, for its existing clients. New programs use api/v1, which has
+// more. The specification's JSONP callback is left out, because it would let
+// other sites read znodes.
 
 // element is a named value of an answer: a text, a number, or a list of texts, in JSON or XML.
 type element struct {
@@ -35,7 +35,7 @@ func isGatewayPath(path string) bool {
 	return strings.HasPrefix(path, "znodes/v1") || strings.HasPrefix(path, "sessions/v1")
 }
 
-// writeElements answers in the form that was asked for.
+// writeElements answers in JSON or XML, whichever the caller accepts.
 func writeElements(c *call, status int, root string, list ...element) error {
 	if c.accepts("application/xml") {
 		c.w.Header().Set("Content-Type", "application/xml")
@@ -66,7 +66,7 @@ func writeElements(c *call, status int, root string, list ...element) error {
 	return c.writeJSON(status, all)
 }
 
-// notXML reports whether XML cannot hold a character in any way.
+// notXML reports whether XML forbids a character, even escaped.
 func notXML(r rune) bool {
 	return r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF
 }
@@ -107,7 +107,7 @@ func writeGatewayError(c *call, err error) {
 	writeElements(c, p.Status, "error", element{"request", request}, element{"message", p.Detail})
 }
 
-// selfURL is the address of what was asked for, as the client knows it.
+// selfURL returns the URL that the client has requested, without its query.
 func selfURL(r *http.Request) string {
 	scheme := "http"
 	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" {
@@ -117,12 +117,13 @@ func selfURL(r *http.Request) string {
 	return scheme + "://" + r.Host + strings.TrimSuffix(path, "/")
 }
 
-// noSession is 401 where a session is needed, and 404 where it is what was asked for.
+// noSession returns the error for an unknown session. Callers pass 401 if the
+// request needs that session, and 404 if the request is about it.
 func noSession(status int) error {
 	return reject(status, "NoSession", "no such session")
 }
 
-// gatewaySession is the one that the parameter session names, and otherwise the caller's.
+// gatewaySession returns the session that ?session= names, or else the caller's.
 func gatewaySession(c *call) (*zk.Session, error) {
 	id := c.query.Get("session")
 	if id == "" {
@@ -155,7 +156,7 @@ func readGatewayChange(c *call) (o gatewayChange, err error) {
 	return o, err
 }
 
-// readGatewayBody is the data that was sent, nil with null=true.
+// readGatewayBody returns the request's body, or nil with ?null=true.
 func readGatewayBody(c *call) ([]byte, error) {
 	if kind := c.r.Header.Get("Content-Type"); !strings.HasPrefix(kind, "application/octet-stream") {
 		return nil, reject(http.StatusUnsupportedMediaType, "MediaType",
@@ -291,8 +292,8 @@ func gatewayDelete(c *call) error {
 	return c.writeNoContent(err)
 }
 
-// gatewayOpenSession opens a session for expire seconds, which this member
-// alone can find by its UUID.
+// gatewayOpenSession opens a session with a timeout of ?expire= seconds. Only
+// this member can find it by its UUID.
 func gatewayOpenSession(c *call) error {
 	q := c.query
 	if q.Get("op") != "create" {

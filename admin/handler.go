@@ -41,7 +41,7 @@ type Handler struct {
 	// The server need not serve.
 	ZooKeeper ZooKeeper
 
-	sites       http.CrossOriginProtection // no change from another site
+	sites       http.CrossOriginProtection // refuses changes that another site's page asks for
 	sessions    sessionTable
 	recipeCache recipeCache
 	queuesSeen  queuesSeen
@@ -49,15 +49,15 @@ type Handler struct {
 	shutdowns   shutdowns
 }
 
-// call is one request and its response. It knows no subject: each route has a
-// handler function, which reads the call and writes to it.
+// call is one request and its response. Each route has a handler function, which
+// reads the call and writes to it.
 type call struct {
 	h       *Handler
 	w       http.ResponseWriter
 	r       *http.Request
 	route   *route
-	gateway bool   // it is, or would be, one of ZooKeeper's REST gateway
-	rest    string // what the route's path leaves open
+	gateway bool   // the path is in ZooKeeper's REST gateway, even if no route matches
+	rest    string // the part of the path that matches the route's star
 	caller  Caller
 
 	query      url.Values
@@ -73,8 +73,8 @@ type call struct {
 	reconfirm func(*call) error
 }
 
-// route is something that can be asked for. A star at the end of its path
-// stands for whatever follows.
+// route is a method and a path, with the function that serves them. A star at
+// the end of its path stands for whatever follows.
 type route struct {
 	method string // GET includes HEAD
 	path   string
@@ -197,14 +197,14 @@ func (c *call) authorize() error {
 	return nil
 }
 
-// catchUpTime is how long a request waits for what its caller has seen
-// elsewhere.
+// catchUpTime is how long a request waits for a zxid that its caller has seen on
+// another member.
 const catchUpTime = 5 * time.Second
 
 // catchUp waits until this member has applied the zxid in the header
-// Zk-Min-Zxid, which another member has sent in Zk-Zxid, so that callers read
-// what they have written, wherever their requests go. With
-// ?consistency=linearizable it also waits for what the leader has committed.
+// Zk-Min-Zxid. Callers copy that from an earlier response's Zk-Zxid, and so read
+// their own writes on any member. With ?consistency=linearizable it also waits
+// for what the leader has committed.
 func (c *call) catchUp() error {
 	if c.route.needs == accessPublic {
 		return nil
@@ -217,7 +217,7 @@ func (c *call) catchUp() error {
 		ctx, cancel := context.WithTimeout(c.r.Context(), catchUpTime)
 		defer cancel()
 		if err := c.h.Member.CheckZxid(ctx, zk.Zxid(z)); err != nil {
-			if errors.Is(err, zk.ErrOtherHistory) { // a caller that passes the header on gets the error once
+			if errors.Is(err, zk.ErrOtherHistory) { // send a valid zxid for the next request
 				c.w.Header().Set("Zk-Zxid", c.h.Member.Applied().String())
 			}
 			return err
@@ -263,8 +263,8 @@ func (c *call) findRoute() error {
 	return reject(http.StatusNotFound, "NoRoute", "no such route")
 }
 
-// match looks for the route of an escaped path. Where there is one for other
-// methods alone, it returns those.
+// match looks for the route of an escaped path. If the path has routes only for
+// other methods, it returns those methods.
 func (c *call) match(path string) (allowed string) {
 	for i := range routes {
 		r := &routes[i]
@@ -288,10 +288,10 @@ func (c *call) match(path string) (allowed string) {
 	return allowed
 }
 
-// unmounted takes off the path what the pattern of an http.ServeMux has
-// matched, where the handler is mounted without http.StripPrefix.
+// unmounted removes the prefix that an http.ServeMux has matched from the path.
+// So the handler works without http.StripPrefix.
 func unmounted(pattern, path string) string {
-	_, at, _ := strings.Cut(pattern, "/") // before it, a method and a host
+	_, at, _ := strings.Cut(pattern, "/") // a method and a host may come first
 	left := path
 	for want, more, ok := strings.Cut(at, "/"); ok; want, more, ok = strings.Cut(more, "/") {
 		var got string
@@ -302,18 +302,18 @@ func unmounted(pattern, path string) string {
 	return left
 }
 
-// argument is what follows the route's path, as it was before it was escaped.
+// argument returns what follows the route's path, unescaped.
 func (c *call) argument() string {
-	rest, _ := url.PathUnescape(c.rest) // net/http has seen to it that it is escaped well
+	rest, _ := url.PathUnescape(c.rest) // net/http has checked the escapes
 	return rest
 }
 
 // sessions returns the sessions of the request's caller.
 func (c *call) sessions() callerSessions { return callerSessions{&c.h.sessions, c.h.Member, c.caller} }
 
-// session is under what the caller reads and changes znodes. The ensemble does
-// not know of it, so it costs no write. With the header Zk-Session it is that
-// one.
+// session returns the session in which the caller reads and changes znodes. That
+// is the one in the header Zk-Session, or else a local session, which costs no
+// write.
 func (c *call) session() (*zk.Session, error) {
 	if token := c.r.Header.Get("Zk-Session"); token != "" {
 		return c.sessions().attach(c.r.Context(), token)
@@ -325,7 +325,7 @@ func (c *call) session() (*zk.Session, error) {
 // stream or a long wait.
 func (c *call) clearWriteDeadline() { http.NewResponseController(c.w).SetWriteDeadline(time.Time{}) }
 
-// writeBody writes what the caller has asked for.
+// writeBody writes the body of the response.
 func (c *call) writeBody(b []byte) error {
 	c.w.Write(b) // an error means that the caller has closed the connection
 	return nil

@@ -14,7 +14,7 @@ import (
 
 var errNotStarted = reject(http.StatusServiceUnavailable, "NotStarted", "the member is not open yet")
 
-// check is one thing that was looked at.
+// check is the result of one health check.
 type check struct {
 	Name   string `json:"name"`
 	Status string `json:"status"` // "ok" or "failed"
@@ -30,7 +30,7 @@ func newCheck(name string, err error) check {
 
 func serveLivez(c *call) error {
 	if c.h.Member == nil {
-		return writeHealth(c, nil, newCheck("live", nil)) // to be started is startupz's affair
+		return writeHealth(c, nil, newCheck("live", nil)) // startupz reports whether the member has started
 	}
 	return writeHealth(c, nil, newCheck("live", c.h.Member.Health(c.r.Context()).Live))
 }
@@ -42,7 +42,7 @@ func serveStartupz(c *call) error {
 	return writeHealth(c, nil, newCheck("started", nil)) // zk.Open returns when log and snapshot were read
 }
 
-// linearTime bounds how long readyz waits for the leader's word.
+// linearTime bounds how long readyz waits for the leader to answer.
 const linearTime = time.Second
 
 func serveReadyz(c *call) error {
@@ -60,8 +60,9 @@ func serveReadyz(c *call) error {
 	return writeHealth(c, showSlow(m), checks...)
 }
 
-// writeHealth answers in a word, in lines, or in JSON. Slow members do not change
-// the status: an ensemble with one slow disk must not lose all its traffic.
+// writeHealth sends the checks as one word, as a line each, or as JSON. Slow
+// members do not change the status: one slow disk must not cost an ensemble all
+// its traffic.
 func writeHealth(c *call, slow []slowJSON, checks ...check) error {
 	status, word := http.StatusOK, "ok"
 	text := strings.Builder{}

@@ -29,8 +29,8 @@ const (
 	// requests with new keys are refused.
 	maxResponseBytes = 64 << 20
 
-	// outcomeTimeout is how long a request goes on for a caller who has left,
-	// until its outcome is known.
+	// outcomeTimeout is how long a request may continue after its caller has
+	// disconnected, so that its outcome is known.
 	outcomeTimeout = time.Minute
 
 	maxKey = 255
@@ -44,8 +44,8 @@ type responseCache struct {
 	bytes int
 }
 
-// response is what a request with a key came to. It is a http.ResponseWriter
-// that keeps what it is given.
+// response is the answer to a request with a key. It is an http.ResponseWriter
+// that records what is written to it.
 type response struct {
 	http.ResponseWriter // of the first request, for its deadlines alone
 	key                 string
@@ -82,7 +82,8 @@ func (a *response) writeTo(w http.ResponseWriter) {
 	w.Write(a.body.Bytes())
 }
 
-// begin returns the answer of a key, and whether it is the caller's to fill in.
+// begin returns the response for a key, and reports whether it is new, so that
+// the caller must fill it in.
 func (s *responseCache) begin(
 	key string, hash [sha256.Size]byte, w http.ResponseWriter,
 ) (a *response, first bool, err error) {
@@ -111,7 +112,7 @@ func (s *responseCache) begin(
 	return a, true, nil
 }
 
-// end keeps an answer, unless the same request may do better later.
+// end stores a response, unless a retry of the request may succeed.
 func (s *responseCache) end(a *response, keep bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,7 +128,8 @@ func (s *responseCache) end(a *response, keep bool) {
 	close(a.done)
 }
 
-// serveOnce answers a request, and one with a key only once.
+// serveOnce serves a request. If its key is known, it replays the first response
+// instead.
 func serveOnce(c *call) error {
 	key := c.r.Header.Get("Idempotency-Key")
 	if key == "" || c.gateway || c.route.needs != Write {

@@ -120,8 +120,9 @@ func acquireGrant(c *call, kind grantKind) error {
 	})
 	c.reconfirm = func(c *call) error { return confirmHolder(c, path, secret) }
 	if err == nil {
-		// The recipe would release the grant when this member's lease ends, which
-		// is a margin before the caller's time is over. A new handle ends its say.
+		// The recipe would release the lock when this member's lease ends, a little
+		// before the caller's time is over. Attach again, so that the recipe cannot
+		// release the lock.
 		var anew *zk.Session
 		if anew, err = c.sessions().attachAnew(context.WithoutCancel(serving), secret); err == nil {
 			s = anew

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// kind is one of Prometheus' types.
+// kind is the type of a metric in Prometheus.
 type kind string
 
 const (
@@ -40,8 +40,8 @@ type metric struct {
 
 var ranks = [4]string{"0.5", "0.95", "0.99", "0.999"}
 
-// collectMetrics are those of a member, in the order of their names. The leader
-// asks the others how far they are, for a second at most.
+// collectMetrics returns a member's metrics, sorted by name. A leader also asks
+// the other members for their progress, and waits a second at most.
 func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	st := m.Stats()
 	list := []metric{
@@ -131,7 +131,7 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	return list
 }
 
-// summarize fills in a summary. unit is what counts as 1.
+// summarize fills in a summary. It divides the measurements by unit.
 func summarize[T ~int64](to metric, s zk.Summary[T], unit float64) metric {
 	to.kind, to.count, to.value = summed, s.Count, float64(s.Sum)/unit
 	for i, q := range [...]T{s.P50, s.P95, s.P99, s.P999} {
@@ -182,7 +182,7 @@ func countMembers(ctx context.Context, m *zk.Member) (voters, observers int) {
 
 const module = "github.com/zk/zk"
 
-// version is that of zk in this program.
+// version returns the version of zk that this program was built with.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

@@ -29,14 +29,15 @@ type problem struct {
 
 func (p *problem) Error() string { return p.Title + ": " + p.Detail }
 
-// reject makes an error that is not the engine's.
+// reject returns an error that has an HTTP status and no zk.Code.
 func reject(status int, code, detail string) error {
 	return &problem{Title: http.StatusText(status), Status: status, Code: code, Detail: detail}
 }
 
 func badRequest(detail string) error { return reject(http.StatusBadRequest, "BadRequest", detail) }
 
-// statuses says what each result code is over HTTP. All others are faults of ours.
+// statuses has the HTTP status of each result code. Any other code is an
+// internal error.
 var statuses = map[zk.Code]struct {
 	status int
 	name   string
@@ -83,7 +84,7 @@ var conflicts = [...]struct {
 	{recipes.ErrBroken, "Broken", "another client deleted the znode in the wait queue"},
 }
 
-// problemOf says an error in the words of HTTP.
+// problemOf converts an error to a problem with an HTTP status.
 func problemOf(err error) *problem {
 	if p, ok := errors.AsType[*problem](err); ok {
 		return new(*p) // callers change it, and requests share errors such as errShutdown

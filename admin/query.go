@@ -17,7 +17,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// What requests say besides their path, read strictly: what cannot be understood is refused.
+// This file reads query parameters and headers. It refuses what it cannot
+// understand.
 
 // booleans lists the boolean parameters by the path of their routes.
 var booleans = map[string][]string{
@@ -106,9 +107,9 @@ func (c *call) checkQuery() error {
 	return nil
 }
 
-// checkParameter rejects a parameter of REST that is empty or unknown. A read
-// may have unknown ones, as callers add to get past caches, unless they look
-// like misspellings.
+// checkParameter rejects a parameter of api/v1 that is empty or unknown. A read
+// may have unknown ones, because callers add them to get past caches. It still
+// rejects those that look like misspellings.
 func (c *call) checkParameter(name string) error {
 	if !c.gateway && !strings.HasPrefix(c.route.path, "api/v1/") {
 		return nil
@@ -168,7 +169,8 @@ func (c *call) number(name string, otherwise, highest int) (int, error) {
 	return n, nil
 }
 
-// duration is a duration such as 30s, or a number of seconds.
+// duration reads a parameter that is a duration such as 30s, or a number of
+// seconds.
 func (c *call) duration(name string, otherwise time.Duration) (time.Duration, error) {
 	text := c.query.Get(name)
 	if text == "" {
@@ -184,7 +186,8 @@ func (c *call) duration(name string, otherwise time.Duration) (time.Duration, er
 	return d, nil
 }
 
-// choice is one of several words, the first if there is none.
+// choice reads a parameter that must be one of several words. The default is the
+// first.
 func (c *call) choice(name string, words ...string) (string, error) {
 	text := c.query.Get(name)
 	if text == "" {
@@ -198,8 +201,8 @@ func (c *call) choice(name string, words ...string) (string, error) {
 	return "", badRequest(name + " is one of " + strings.Join(words, ", "))
 }
 
-// path is the znode that the request is about. What is escaped altogether,
-// slashes included, is understood too.
+// path returns the znode that the request is about. Its slashes may be escaped
+// too.
 func (c *call) path() (string, error) {
 	path := c.argument()
 	if !strings.HasPrefix(path, "/") {

@@ -24,7 +24,7 @@ type recipe struct {
 	Kind    string      `json:"kind"` // lock, readWriteLock, election, semaphore, timedLease, queue or schedule
 	Holders []contender `json:"holders"`
 	Waiting []contender `json:"waiting"`         // the head of the wait queue
-	Line    int         `json:"line"`            // how many wait in all
+	Line    int         `json:"line"`            // the number of all waiters
 	Limit   int         `json:"limit,omitempty"` // of a semaphore or a queue; it hides that of queueJSON
 
 	queueJSON
@@ -50,7 +50,7 @@ type contender struct {
 	Session string    `json:"session"`
 	Name    string    `json:"name,omitempty"` // of the session
 	Member  string    `json:"member,omitempty"`
-	Data    string    `json:"data"` // what it says of itself
+	Data    string    `json:"data"` // the data of its znode
 	Since   time.Time `json:"since"`
 	tokenJSON
 	Writes bool   `json:"writes,omitempty"` // has or wants the write lock
@@ -63,7 +63,7 @@ const (
 	maxContenderData = 400 // bytes of a contender's data
 )
 
-// recipeAt returns the recipe that a directory is, nil if it is none.
+// recipeAt returns the recipe at a path, or nil if there is none.
 func recipeAt(ctx context.Context, m *zk.Member, s *zk.Session, path string) (r *recipe, err error) {
 	err = withFinder(ctx, m, s, func(f *finder) error {
 		kind, err := f.classify(path)
@@ -79,7 +79,7 @@ func recipeAt(ctx context.Context, m *zk.Member, s *zk.Session, path string) (r 
 type recipePage struct {
 	Recipes []*recipe `json:"recipes"`
 	Total   int       `json:"total"`          // of all pages
-	Next    string    `json:"next,omitempty"` // the parameter after for the next page
+	Next    string    `json:"next,omitempty"` // the value of ?after= for the next page
 	// Complete is false if there is a next page, or if the tree is too large to
 	// search all of it.
 	Complete bool      `json:"complete"`
@@ -209,7 +209,8 @@ func (f *finder) readRecipe(ctx context.Context, p place) (*recipe, error) {
 	return r, ctx.Err()
 }
 
-// contenders lists those of a directory in the order of their numbers.
+// contenders returns the names of a directory's contenders, sorted by sequence
+// number.
 func (f *finder) contenders(path string) (names []string, err error) {
 	for name, err := range f.v.Children(path) {
 		if err != nil {

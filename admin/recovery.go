@@ -31,8 +31,8 @@ func recoverQuorum(c *call) error {
 	if err := c.decodeBody(&body); err != nil {
 		return err
 	}
-	// The call has a limit of its own. That of other changes is for a missing
-	// leader, which is the very reason for this one.
+	// Other changes time out when there is no leader, but this one is made because
+	// there is none. RecoverQuorum has its own time limit.
 	c.clearWriteDeadline()
 	q, err := c.h.Member.RecoverQuorum(context.WithoutCancel(c.r.Context()), zk.QuorumOptions{
 		Lost: body.Lost, MaxTimeout: time.Duration(body.MaxTimeoutMs) * time.Millisecond, DryRun: body.DryRun,

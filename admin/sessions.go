@@ -45,7 +45,8 @@ func listSessions(c *call) error {
 		if err != nil {
 			return err
 		}
-		// The list is sorted by id, so the place is there even if that session has ended.
+		// The list is sorted by id, so this works even if the session ?after= has
+		// ended.
 		rest = list[sort.Search(len(list), func(i int) bool { return list[i].ID > after }):]
 	}
 	match := c.query.Get("match")
@@ -132,8 +133,8 @@ func getSession(c *call) error {
 	return c.writeJSON(http.StatusOK, answer)
 }
 
-// canSee reports whether the caller may know that there is such a path: by
-// listing what is above it.
+// canSee reports whether the caller may know that a path exists. It may if it
+// can list all znodes above that path.
 func canSee(c *call, s *zk.Session, path string) bool {
 	if c.caller.Access == Operate {
 		return true
@@ -182,7 +183,8 @@ func renewOwnSession(c *call) error {
 	return c.writeJSON(http.StatusOK, map[string]any{"id": s.ID().String(), "ttlMs": s.Timeout().Milliseconds()})
 }
 
-// findOwnSession is the session of the path, which the header Zk-Session has to prove.
+// findOwnSession returns the session whose id is in the path. The header
+// Zk-Session must have its secret.
 func findOwnSession(c *call, attach attachFunc) (*zk.Session, error) {
 	id, err := readSessionID(c)
 	if err != nil {
@@ -199,8 +201,8 @@ func findOwnSession(c *call, attach attachFunc) (*zk.Session, error) {
 	return s, err
 }
 
-// endSession closes the caller's own session, or, without proof that it is,
-// kills it, which only an operator may do.
+// endSession closes the caller's own session. Without the session's secret it
+// kills the session, which only an operator may do.
 func endSession(c *call) error {
 	if c.r.Header.Get("Zk-Session") != "" {
 		s, err := findOwnSession(c, c.sessions().attach)

@@ -15,15 +15,15 @@ import (
 	"github.com/zk/zk"
 )
 
-// maxSessions bounds what callers can have opened at a time.
+// maxSessions bounds the open sessions of all callers together.
 const maxSessions = 10_000
 
 // sessionTable holds the sessions of callers. A session expires when its caller stops using it.
 type sessionTable struct {
 	mu      sync.Mutex
 	open    map[string]*zk.Session
-	opening int // how many have room there already
-	sweep   int // how many there are when those that have ended are taken out next
+	opening int // the sessions that are being opened, which count towards the limit
+	sweep   int // the size of open at which ended sessions are next removed
 }
 
 // lookup returns the live session of a key and extends its life.
@@ -38,8 +38,8 @@ func (s *sessionTable) lookup(key string) (*zk.Session, bool) {
 	return found, true
 }
 
-// add stores the session that open returns, under its key. Where there is no
-// room for it open is not called.
+// add stores the session that open returns, under its key. If the table is full,
+// it does not call open.
 func (s *sessionTable) add(open func() (key string, found *zk.Session, err error)) (*zk.Session, error) {
 	if err := s.reserve(); err != nil {
 		return nil, err
@@ -131,8 +131,8 @@ var errNoSecret = &zk.Error{
 	Op: "session", Code: zk.ErrBadArguments, Err: fmt.Errorf("the header has no session of ours"),
 }
 
-// attach returns the session that a secret is for. If another member has it, or
-// had it until it stopped, it moves here.
+// attach returns the session that has a secret. If another member has it, or had
+// it until it stopped, it moves here.
 func (cs callerSessions) attach(ctx context.Context, secret string) (*zk.Session, error) {
 	if s, ok := cs.table.lookup(cs.caller.identity() + " " + secret); ok {
 		return s, nil
@@ -140,7 +140,7 @@ func (cs callerSessions) attach(ctx context.Context, secret string) (*zk.Session
 	return cs.attachAnew(ctx, secret)
 }
 
-// attachAnew gives the session a new handle, and so ends the one that it has.
+// attachAnew attaches the session again, which ends its present *zk.Session.
 func (cs callerSessions) attachAnew(ctx context.Context, secret string) (*zk.Session, error) {
 	first, second, _ := strings.Cut(secret, "-")
 	id, err := strconv.ParseUint(first, 16, 64)

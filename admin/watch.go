@@ -66,7 +66,8 @@ func serveWatch(c *call) error {
 	})
 }
 
-// lostCursor is older than any change that a member keeps.
+// lostCursor stands for a cursor that is older than any change which a member
+// keeps.
 const lostCursor zk.Zxid = 1
 
 // readCursor returns the zxid after which the caller wants changes, or 0. The
@@ -126,14 +127,14 @@ func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait tim
 var errNoStream = reject(http.StatusNotImplemented, "NoStream",
 	"what is around this handler does not let answers be written bit by bit")
 
-// streamEvents writes until the caller has gone, or the session has. The first
-// event, sync, says that from its zxid on nothing is missed. The event resync
-// says that the caller has to read everything again. Between stale and current
-// the member has no contact with a leader.
+// streamEvents writes events until the caller disconnects or the session ends.
+// The first event, sync, says that no change after its zxid is missed. The event
+// resync says that the caller has to read everything again. Between the events
+// stale and current, the member has no contact with a leader.
 func streamEvents(ctx context.Context, c *call, f *follower, missed bool) error {
 	head, out := c.w.Header(), http.NewResponseController(c.w)
 	head.Set("Content-Type", "text/event-stream")
-	head.Set("X-Accel-Buffering", "no") // nginx
+	head.Set("X-Accel-Buffering", "no") // tells nginx not to buffer the stream
 	if c.r.Method == http.MethodHead {
 		return nil
 	}

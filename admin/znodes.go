@@ -18,7 +18,7 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// statJSON is a Stat. Numbers that may have more digits than JavaScript's are
+// statJSON is a Stat. Numbers that may be too large for JavaScript are
 // hexadecimal text, as ZooKeeper prints them.
 type statJSON struct {
 	Czxid          string    `json:"czxid"`
@@ -66,7 +66,7 @@ func showData(data, encoding string) (*string, string) {
 	return &data, encoding
 }
 
-// errNotText rejects a read that could only be answered with other bytes.
+// errNotText rejects a read that asks for text when the data is not UTF-8.
 var errNotText = reject(http.StatusNotAcceptable, "NotText",
 	"the data is not valid text in this encoding: request base64")
 
@@ -161,14 +161,14 @@ type pageJSON struct {
 	Path     string      `json:"path"`
 	Children []string    `json:"children"`
 	Stats    []*statJSON `json:"stats,omitempty"` // of the children, null where the caller may not read one
-	Offset   int         `json:"offset"`          // how many come before the first of them
-	Total    int         `json:"total"`           // how many there are, or match
+	Offset   int         `json:"offset"`          // how many children precede this page
+	Total    int         `json:"total"`           // how many children there are, or match ?match=
 	Next     string      `json:"next,omitempty"`  // what ?after= has to be for the next page
 	Stat     *statJSON   `json:"stat"`
 }
 
-// listChildren answers with a page of names in byte order: those after a name,
-// those from a name on, or those past so many.
+// listChildren answers with a page of names in byte order: after a name, from a
+// name on, or from an offset.
 func listChildren(c *call, s *zk.Session, path string) error {
 	limit, err := c.number("limit", 500, maxPage)
 	if err != nil {
@@ -241,7 +241,7 @@ func walkTree(c *call, s *zk.Session, path, encoding string) error {
 		e := json.NewEncoder(c.w)
 		for z, err := range v.Walk(path) {
 			if err != nil && began {
-				c.abortResponse() // the caller must not take a part for the whole
+				c.abortResponse() // the caller must see that the tree is incomplete
 				return nil
 			}
 			if err != nil {
@@ -264,7 +264,8 @@ func walkTree(c *call, s *zk.Session, path, encoding string) error {
 	})
 }
 
-// abortResponse ends an answer that cannot be completed, so that its reader sees that.
+// abortResponse breaks off a response, so that the caller sees that it is
+// incomplete.
 func (c *call) abortResponse() {
 	http.NewResponseController(c.w).SetWriteDeadline(time.Unix(1, 0))
 }
@@ -325,7 +326,8 @@ func putACL(c *call, s *zk.Session, path string) error {
 	if body.ACL == nil {
 		return missingField("acl")
 	}
-	// What a GET has returned may be sent to any znode, with its path and version.
+	// The body may be what a GET of any znode has returned, including its path and
+	// version.
 	if body.Version > 0 && body.Path == "" {
 		return badRequest(`the field "version" is not a precondition: use ?version= or If-Match`)
 	}

@@ -90,7 +90,7 @@ func conflictQueuePath(path string) string {
 	return zkpath.Join(atomicallyLockDir, strings.ReplaceAll(path, "/", ":"))
 }
 
-// awaitWriters waits for a turn if other writers are queued for a znode that the
+// awaitWriters waits for the other writers that are queued for a znode which the
 // transaction has read. If it waited, the transaction must run again.
 func (tx *Tx) awaitWriters(ctx context.Context, t *casTicket) (waited bool, err error) {
 	if len(tx.writes) == 0 {
@@ -120,7 +120,7 @@ type Tx struct {
 	failed  error // the snapshot has expired, so the reads cannot be trusted
 
 	read         map[string]*txNode
-	order        []*txNode // as they were read
+	order        []*txNode // in the order in which they were read
 	held         []*Held
 	writes       []zk.Op
 	conflictPath string // the znode whose guard failed
@@ -191,8 +191,8 @@ func (tx *Tx) noteViewError(err error) error {
 	return err
 }
 
-// listChildren reads the children in the snapshot. That each of them exists
-// counts as read.
+// listChildren reads the children in the snapshot. The existence of each becomes
+// part of the read set.
 func (tx *Tx) listChildren(op string, n *txNode) error {
 	if n.listed || !n.existed {
 		return nil
@@ -394,8 +394,8 @@ func (tx *Tx) guards() []zk.Op {
 	return ops
 }
 
-// commit applies what was written if what was read still holds; otherwise fn is
-// to run again.
+// commit applies the writes if nothing in the read set has changed. Otherwise it
+// reports that fn must run again.
 func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) {
 	for _, h := range tx.held {
 		if err := h.Err(); err != nil {

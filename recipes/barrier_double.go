@@ -180,7 +180,7 @@ func (b *DoubleBarrier) ready() string { return zkpath.Join(b.Path, "ready") }
 func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membership, error) {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var own, ready, older, last <-chan zk.Event // nil where none is armed
+	var own, ready, older, last <-chan zk.Event // nil while that watch is not set
 	round := zk.Token(0)                        // the czxid of the current ready znode
 	begun := zk.Token(0)                        // the czxid of a ready created since we arrived, which may be gone
 	for {
@@ -400,8 +400,8 @@ func (b *DoubleBarrier) clearOps(r barrierState) []zk.Op {
 	return steps
 }
 
-// admit arms the membership. It returns neither membership nor error if the
-// session was suspended and is active again.
+// admit returns the membership of a member whose round has begun. It returns
+// nil, nil if the session was suspended and is active again.
 func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round zk.Token) (*Membership, error) {
 	r, err := newGrant(ctx, *c)
 	if errors.Is(err, zk.ErrSuspended) {

@@ -71,7 +71,7 @@ func (l *Latch) remaining(z zk.Znode) (int, error) {
 	return n, nil
 }
 
-// text is how a count is stored.
+// text returns the data that stores a count.
 func (l *Latch) text(n int) []byte { return strconv.AppendInt([]byte("+"), int64(n), 10) }
 
 // CountDown counts once, and returns the remaining count. At zero it does

@@ -11,7 +11,8 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// lockSuffix turns a znode's path into that of its writers' wait queue.
+// lockSuffix follows a znode's path, to make the path of its writers' wait
+// queue.
 const lockSuffix = "-lock"
 
 // conflictBackoff spreads the retries of concurrent writers. A write takes a
@@ -33,9 +34,9 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 
 // change atomically replaces a znode's data by the result of next, and creates
 // the znode if it is missing. next runs on the caller's goroutine, possibly
-// several times. If it fails or declines to write, that counts only once it has
-// seen a value that was current after the call began. A write needs no such
-// read, because it is guarded.
+// several times. If next fails or declines to write, it may have seen a stale
+// value, so change makes sure that it has seen a current one. A write needs no
+// such read, because it is guarded.
 //
 // It costs one write without contention, and one round trip if nothing is
 // written. After conflicts, or if others are queued, it joins the wait queue at
@@ -145,7 +146,7 @@ func isConflict(err error) bool {
 	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || errors.Is(err, zk.ErrNodeExists)
 }
 
-// put writes data whatever is there, and creates the znode where there is none.
+// put overwrites a znode's data, and creates the znode if it is missing.
 func put(ctx context.Context, s *zk.Session, path string, data []byte) error {
 	z, err := peek(ctx, s, path)
 	if err != nil {
@@ -166,7 +167,7 @@ func put(ctx context.Context, s *zk.Session, path string, data []byte) error {
 	}
 }
 
-// putOn is put on whatever session src has.
+// putOn is put across the sessions of src.
 func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []byte) error {
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return put(ctx, s, path, data) })
 }

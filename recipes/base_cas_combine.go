@@ -56,8 +56,8 @@ var (
 	errNoChange = errors.New("recipes: no change needed") // each call has its own reason
 )
 
-// change is the function change, batched with concurrent calls. op names the
-// call in errors.
+// change does what the package's function change does, but in one write with
+// concurrent calls. op names the call in errors.
 func (c *combiner) change(
 	ctx context.Context,
 	src zk.SessionSource,
@@ -158,7 +158,7 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 		return applyCalls(calls, z)
 	})
 	if len(calls) == 0 && ctx.Err() == nil {
-		enter() // it failed before any function ran
+		enter() // the change failed before any function ran
 	}
 	// Nothing was written, so nothing proves that the value was current for the
 	// calls that came after the read. They go into the next batch.

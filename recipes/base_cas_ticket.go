@@ -16,19 +16,19 @@ import (
 // Without it, the member nearest to the leader wins nearly always. It is only a
 // hint: the compare-and-set provides the safety.
 type casTicket struct {
-	group    *writerGroup // the group whose turn the call has; nil without contention
+	group    *writerGroup // the group whose writeMu the call holds; nil without contention
 	readAt   time.Time    // when the call last read the data
 	leaves   bool         // the write also gives up the group's place
 	unqueued bool         // the session cannot queue, or the call ahead hangs
 }
 
 // writerGroup holds the calls that change the same data through one session.
-// They take turns locally, which costs no write. The group queues as a whole
-// with those of other members, and makes several changes in each turn, so that
-// few calls wait for another member.
+// They wait for each other locally, which costs no write. The group queues as a
+// whole with those of other members, and makes several changes while it is
+// first, so that few calls wait for another member.
 type writerGroup struct {
 	writerGroupKey
-	writeMu wait.Mutex // held by the call that has the turn; first come, first served
+	writeMu wait.Mutex // held by the call that may write; first come, first served
 
 	// Guarded by writeMu, and unused while there is no call.
 	place   *contender // nil if the group is not queued
@@ -37,7 +37,7 @@ type writerGroup struct {
 
 	// Guarded by writerGroups.
 	calls     int
-	ended     int // calls that had the turn
+	ended     int // counts the calls that have released writeMu
 	idleTimer *time.Timer
 }
 
@@ -69,13 +69,13 @@ const (
 	writerTimeout = time.Second
 )
 
-// await returns when it is this call's turn: at once if it has the turn, or if
-// there is no contention. conflicts counts the call's conflicts so far; a
-// negative value means that all wait queues are known to be empty. waited
-// reports that others may have changed the data meanwhile.
+// await returns once this call may write: at once if it already may, or if there
+// is no contention. conflicts counts the call's conflicts so far; a negative
+// value means that all wait queues are known to be empty. waited reports that
+// others may have changed the data meanwhile.
 func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, conflicts int) (waited bool, err error) {
 	if t.group == nil || t.group.dir != dir {
-		t.end() // holding one turn while waiting for another could deadlock
+		t.end() // holding one group's mutex while waiting for another's could deadlock
 		if !t.unqueued {
 			contended := conflicts > 0 || conflicts == 0 && hasWaiters(ctx, s, dir)
 			waited, err = t.join(ctx, writerGroupKey{s, dir}, contended)
@@ -115,7 +115,7 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 	if sessionOver(err) {
 		return false, err
 	}
-	t.unqueued = true // the turn is only a hint, so continue without it
+	t.unqueued = true // the queue is only for fairness, so continue without it
 	return waited, nil
 }
 
@@ -132,8 +132,8 @@ func hasWaiters(ctx context.Context, s *zk.Session, dir string) bool {
 	return st.NumChildren > 0
 }
 
-// join waits for the turn in a group. If there is no group, it creates one only
-// if met reports contention.
+// join waits for a group's writeMu. If there is no group, it creates one only if
+// met reports contention.
 func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (waited bool, err error) {
 	writerGroups.Lock()
 	m := writerGroups.all[key]
@@ -198,7 +198,8 @@ func (m *writerGroup) dissolve() {
 // first change of a group always does, so sporadic calls do not keep a place.
 func (t *casTicket) dequeueOps() []zk.Op {
 	m := t.group
-	if t.leaves = m != nil && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxStreak); !t.leaves {
+	t.leaves = m != nil && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxStreak)
+	if !t.leaves {
 		return nil
 	}
 	return []zk.Op{zk.OpDelete(m.place.path, zk.AnyVersion)}
@@ -216,7 +217,7 @@ func (t *casTicket) recordWrite() {
 	}
 }
 
-// end passes the turn to the next call.
+// end lets the group's next call write.
 func (t *casTicket) end() {
 	m := t.group
 	if m == nil {

@@ -128,8 +128,8 @@ func (c *contender) removeDetached(extra ...zk.Op) error {
 // stopped waiting.
 func (c *contender) removeAsync(extra ...zk.Op) { go c.removeDetached(extra...) }
 
-// check returns nil if the znode is there and ours; a name is not enough,
-// because an earlier session of this process may have made it.
+// check returns nil if the znode is there and ours; its name is not enough,
+// because an earlier session of this process may have created it.
 func (c *contender) check(st zk.Stat) error {
 	if zk.Token(st.Czxid) != c.token || st.EphemeralOwner != c.s.ID() {
 		return ErrBroken
@@ -163,7 +163,8 @@ func (c *contender) awaitCondition(
 	}
 }
 
-// notAcquired is waitError that also says why a caller has waited in vain.
+// notAcquired is waitError. If ctx has ended the wait, it adds whether a holder
+// or a suspension was in the way.
 func (c *contender) notAcquired(ctx context.Context, err error) error {
 	if err = c.waitError(ctx, err); ctx.Err() == nil || sessionOver(err) {
 		return err
@@ -221,7 +222,7 @@ func awaitWakeup[T any](ctx context.Context, w wakeup, own <-chan T) error {
 func (c *contender) awaitAndGrant(
 	ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error),
 ) (*grant, error) {
-	for done := false; ; { // a suspension does not take the turn away
+	for done := false; ; { // after a suspension it need not check again
 		r, err := watchContender(ctx, *c)
 		if errors.Is(err, zk.ErrSuspended) {
 			if err = awaitActive(ctx, c.s); err == nil {

@@ -17,7 +17,7 @@ const maxLag = 3 * time.Second
 // is.
 type freshness struct {
 	mu     sync.Mutex  // guards the fields below
-	from   *zk.Session // through which the copy was last read; nil if it is not followed
+	from   *zk.Session // the session of the last read; nil if nothing updates the copy
 	behind time.Time   // when it heard of the oldest change that it lacks; zero if there is none
 }
 

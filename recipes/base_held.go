@@ -69,7 +69,7 @@ func newGrant(waiting context.Context, c contender) (*grant, error) {
 }
 
 // watchContender is newGrant for a contender that may still have to wait. Call
-// begin when it is its turn, or else free.
+// begin once it has acquired, or else free.
 func watchContender(waiting context.Context, c contender) (*grant, error) {
 	lease := c.s.Context()
 	ctx, abort := context.WithCancel(context.Background())
@@ -101,7 +101,7 @@ func watchContender(waiting context.Context, c contender) (*grant, error) {
 	return r, nil
 }
 
-// begin makes the end of the grant delete its znodes.
+// begin starts the grant: from now on, its end deletes its znodes.
 func (r *grant) begin() { context.AfterFunc(r.ctx, r.cleanUp) }
 
 // cleanUp deletes the znodes of a grant that has ended, unless they are already

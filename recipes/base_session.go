@@ -61,8 +61,8 @@ func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Se
 		return nil, err
 	}
 	switch src {
-	// A nil *zk.Remote says so itself. To name it here would link the client into
-	// programs that have none.
+	// A nil *zk.Remote returns its own error. Naming that type here would link the
+	// client into every program.
 	case nil, (*zk.Member)(nil), (*zk.Session)(nil), (*Tree)(nil):
 		return nil, badArgument(op, path, "nil session source")
 	}

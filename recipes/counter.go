@@ -91,7 +91,7 @@ func (e Encoding) decode(data string) (int64, error) {
 	return 0, fmt.Errorf("%d bytes are not encoded as %v", len(data), e)
 }
 
-// plus adds; false where the encoding has no room for the sum.
+// plus returns the sum, or false if the encoding has no room for it.
 func (e Encoding) plus(v, delta int64) (int64, bool) {
 	if delta > 0 && v > math.MaxInt64-delta || delta < 0 && v < math.MinInt64-delta {
 		return v, false

@@ -22,7 +22,7 @@ type cronControl struct {
 	Resumed   time.Time `json:"resumed,omitzero"`    // the end of the last pause
 	Requested bool      `json:"requested,omitempty"` // by RunNow; the start of a run clears it
 
-	znode zk.Znode // that it was read from; Czxid is 0 if there is none
+	znode zk.Znode // where the control is stored; Czxid is 0 if there is none
 }
 
 func decodeCronControl(z zk.Znode) (cronControl, error) {

@@ -79,7 +79,7 @@ func (r *cronRunner) obey(ctx context.Context, h *Held) error {
 	control, err := readCronControl(ctx, s, r.cron.Path)
 	for err == nil {
 		select {
-		case <-events: // closed after its event
+		case <-events: // the control has changed
 			return nil
 		case <-ctx.Done():
 			return nil
@@ -271,7 +271,7 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 	if lost := h.Err(); lost != nil {
 		logPanic(r.log, "cron job panicked", err)
 		r.log.Warn("cron job interrupted: leadership lost", "tick", rec.Last, "attempt", rec.Attempt, "err", lost)
-		<-ctx.Done() // it follows h
+		<-ctx.Done() // the loss of h cancels ctx
 		return nil
 	}
 	if err != nil && ctx.Err() != nil && r.cron.MaxAttempts != 1 {

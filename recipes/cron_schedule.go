@@ -60,8 +60,9 @@ type calendar struct {
 // maxShift is the most by which the clocks of a zone change at once.
 const maxShift = 24 * time.Hour
 
-// ask returns the schedule's own next tick after t, by clocks with that offset.
-// An answer that is not after t ends the schedule, so that no loop spins on it.
+// ask returns the schedule's next tick after t, in a fixed zone with that
+// offset. An answer that is not after t ends the schedule, so that no loop spins
+// on it.
 func (c *calendar) ask(t time.Time, offset int) time.Time {
 	next := c.schedule.Next(t.In(time.FixedZone("", offset)))
 	if next.IsZero() {

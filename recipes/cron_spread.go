@@ -114,7 +114,8 @@ func (c *cronChallenger) challenge(ctx context.Context, s *zk.Session) error {
 	return c.takeOver(ctx, s, leader, status)
 }
 
-// awaitIdle returns the znode of the status once the job is between two runs.
+// awaitIdle waits until the job is between two runs, and returns the znode of
+// its status.
 func (c *cronChallenger) awaitIdle(ctx context.Context, s *zk.Session) (zk.Znode, error) {
 	w, err := s.Watch(ctx, zkpath.Join(c.cron.Path, layout.CronStatus), zk.WatchNode)
 	if err != nil {
@@ -132,8 +133,8 @@ func (c *cronChallenger) awaitIdle(ctx context.Context, s *zk.Session) (zk.Znode
 	}
 }
 
-// idle reports whether the job can move without delaying a run. A frequent job
-// can in the first half of its break.
+// idle reports whether the job can move to another instance without delaying a
+// run. A frequent job can move in the first half of the time between two runs.
 func (s *CronStatus) idle(now time.Time) bool {
 	margin := min(max(now.Sub(s.Finished), 0), cronMargin)
 	return !s.unfinished() && !s.due(now.Add(margin))
@@ -150,7 +151,8 @@ func (c *cronChallenger) takeOver(ctx context.Context, s *zk.Session, leader, st
 	}
 	ops := unchangedOps(status.Path, zk.Token(status.Stat.Czxid), status.Stat.Version)
 	ops = append(ops, zk.OpCheckCreated(runners[own].Path, runners[own].Token))
-	// Backwards, so that each learns of its own end before that of its predecessor.
+	// Delete the last candidate first, so that each learns of its own deletion
+	// before that of its predecessor.
 	for _, r := range slices.Backward(runners[:own]) {
 		ops = append(ops, zk.OpDelete(r.Path, zk.AnyVersion))
 	}

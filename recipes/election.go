@@ -303,8 +303,7 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	}
 }
 
-// first returns the first candidate as it is at one moment; Czxid is 0 where
-// there is none.
+// first reads the first candidate. Czxid is 0 if there is none.
 func (e *Election) first(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
 	err = forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
 		_, ok := candidateLayout(zkpath.Base(z.Path))

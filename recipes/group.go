@@ -61,7 +61,7 @@ const (
 
 func (g *Group) layout() Layout { return cmp.Or(g.Layout, Curator) }
 
-// name makes the name and the data of a member's znode.
+// name returns the name and the data of a new member's znode.
 func (g *Group) name(id string, data []byte) (string, []byte, error) {
 	name := id
 	switch g.layout() {
@@ -99,8 +99,8 @@ func (g *Group) id(name, data string) (id string, ok bool) {
 	return name, g.layout() == Curator
 }
 
-// member reads a child of the directory. Whether that is a member does not change
-// while it exists.
+// member decodes a child of the directory. A znode is a member either for all of
+// its life or never.
 func (g *Group) member(z zk.Znode) (m Member, ok bool) {
 	id, ok := g.id(zkpath.Base(z.Path), z.Data)
 	if !ok || z.Stat.EphemeralOwner == 0 {
@@ -109,7 +109,7 @@ func (g *Group) member(z zk.Znode) (m Member, ok bool) {
 	return Member{ID: id, Data: []byte(z.Data), Token: zk.Token(z.Stat.Czxid)}, true
 }
 
-// members are those of a directory, by id.
+// members returns the members among a directory's children, sorted by id.
 func (g *Group) members(list []zk.Znode) (all []Member) {
 	for _, z := range list {
 		if m, ok := g.member(z); ok {

@@ -25,7 +25,7 @@ import (
 //
 // Cost: one write to acquire and one to release. Reads are local on a member;
 // on a client each is a round trip. A waiter has two watches and is woken once.
-// On a client it is woken twice, and needs no round trip when its turn comes.
+// On a client it is woken twice, and needs no round trip when it gets the lock.
 // A TryAcquire of a busy lock costs one round trip and no write.
 //
 // It is not reentrant: a second Acquire waits for the first, even on the same

@@ -70,7 +70,7 @@ func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
 	defer cancel()
 	for i, z := range c.znodes() {
 		all.Go(func() {
-			var releaseOps []zk.Op // nothing, because these locks have no grace of their own
+			var releaseOps []zk.Op // stays empty, because these locks have no grace
 			err := z.awaitCondition(waiting, locks[i].acquireCondition(waiting, &z, &releaseOps))
 			first <- err
 			if err == nil { // keep watching for a deletion while the others wait

@@ -23,7 +23,7 @@ type grace struct {
 	Until int64 `json:"until,omitempty"`
 
 	exists  bool  // the znode exists, whatever it holds
-	version int32 // of it
+	version int32 // of the znode
 	fresh   bool  // Until is not in the tree yet
 }
 

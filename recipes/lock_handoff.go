@@ -11,8 +11,9 @@ import (
 
 // handoff is how a client waits for a Lock. Once woken, a waiter must know that
 // nobody else is ahead, and that no crashed holder has left a grace. Those reads
-// cost a client two round trips, during which nobody has the lock. So it makes
-// them one turn early: it waits for its second predecessor, and then for the last.
+// cost a client two round trips, during which nobody has the lock. So it reads
+// them one handoff early: it waits for its second predecessor, and then for the
+// last.
 type handoff struct {
 	queue     waitQueue
 	gracePath string
@@ -21,7 +22,7 @@ type handoff struct {
 	noGrace bool // there was no record of a grace when the last one went
 }
 
-// watch is waitQueue.watchPredecessor.
+// watch does for a client what waitQueue.watchPredecessor does on a member.
 func (h *handoff) watch(watching context.Context, c *contender) (blocked bool, w wakeup, err error) {
 	for !h.first && !blocked {
 		var nearest string

@@ -140,7 +140,7 @@ func (k *KeyedLock) Relock(ctx context.Context, key string) (wasLost bool, err e
 	return true, k.regain(ctx, key, hold)
 }
 
-// regain gives hold a valid lock, unless another Relock has done that.
+// regain acquires the lock again for hold, unless another Relock has done that.
 func (k *KeyedLock) regain(ctx context.Context, key string, hold *keyHold) error {
 	if now, held := k.holdOf(key); now != hold {
 		return notLocked(key)
@@ -198,8 +198,8 @@ func (k *KeyedLock) check(ctx context.Context, op, key string) error {
 	return zk.ValidPath(k.lockOf(key).Path)
 }
 
-// lockOf has a suffix, so that "", "." and ".." are keys, and no key's lock is the
-// grace record of another.
+// lockOf returns the lock of a key. Its name has a suffix, so that "", "." and
+// ".." are keys, and no key's lock is the grace record of another.
 func (k *KeyedLock) lockOf(key string) *Lock {
 	return NewLock(k.Session, zkpath.Join(k.Path, url.PathEscape(key)+".lock"))
 }

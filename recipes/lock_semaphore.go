@@ -196,7 +196,7 @@ func (m *Semaphore) waiterOp(s *zk.Session, n int) zk.Op {
 type semaphoreState struct {
 	limit   int
 	stored  zk.Zxid // when PATH was last written
-	steps   []zk.Op // fail if the limit has changed; store it if there is none
+	steps   []zk.Op // guard the limit, or store it if there is none
 	leases  int
 	waiting int // children of PATH/locks
 }
@@ -260,7 +260,7 @@ func (m *Semaphore) mode() zk.CreateMode {
 	return zk.Container | zk.Parents
 }
 
-// parse reads a limit that is stored.
+// parse decodes a stored limit.
 func (m *Semaphore) parse(data string, st zk.Stat) (limit int, err error) {
 	limit, err = strconv.Atoi(strings.TrimSpace(data))
 	if err == nil && limit < 0 {
@@ -283,8 +283,8 @@ func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreSta
 	}))
 }
 
-// enterQueued replaces c, a waiter whose turn it is, by n leases if there is
-// room. Otherwise it returns nil, nil.
+// enterQueued replaces c, a waiter that is first or invited, by n leases if
+// there is room. Otherwise it returns nil, nil.
 func (m *Semaphore) enterQueued(ctx context.Context, c *contender, t semaphoreState, n int) (*contender, error) {
 	if t.leases > t.limit-n {
 		return nil, nil

@@ -54,7 +54,7 @@ type semaphoreWaiter struct {
 	c *contender // in the wait queue
 	n int
 
-	lease    *contender // set once it is in
+	lease    *contender // nil until it has its units
 	first    bool       // no waiter is before it
 	answered zk.Zxid    // the last invitation that it has tried
 	due      time.Time  // when to check for stray leases; zero after that, until a change
@@ -72,7 +72,8 @@ func (w *semaphoreWaiter) wait(ctx context.Context) (*Held, error) {
 	return w.lease.held(r, err)
 }
 
-// step goes in, or waits until something has changed.
+// step takes the units if it can, and otherwise waits until something has
+// changed.
 func (w *semaphoreWaiter) step(ctx context.Context) error {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -97,9 +98,9 @@ func (w *semaphoreWaiter) step(ctx context.Context) error {
 	return awaitWakeup(ctx, next, own)
 }
 
-// accept goes in on an invitation. The room is kept for those who are invited,
-// because nobody behind them is first until they have all left the queue. A
-// shared limit that is newer than the invitation voids it.
+// accept takes the units after an invitation. The room is kept for those who are
+// invited, because nobody behind them is first until they have all left the
+// queue. A shared limit that is newer than the invitation voids it.
 func (w *semaphoreWaiter) accept(ctx context.Context) (err error) {
 	t := semaphoreState{limit: min(w.m.Limit, math.MaxInt32)}
 	if w.m.SharedLimit {
@@ -156,7 +157,8 @@ func (w *semaphoreWaiter) enterIfRoom(ctx context.Context) (semaphoreState, erro
 	return t, err
 }
 
-// enterWithOthers goes in if there is room, and invites those who fit as well.
+// enterWithOthers takes the units if there is room, and invites the next waiters
+// that also fit.
 func (w *semaphoreWaiter) enterWithOthers(ctx context.Context, t semaphoreState) error {
 	m := w.m
 	guests, units, err := w.guests(ctx, t.limit-t.leases-w.n)
@@ -168,7 +170,7 @@ func (w *semaphoreWaiter) enterWithOthers(ctx context.Context, t semaphoreState)
 		w.lease, err = m.enter(ctx, w.c.s, w.n, slices.Concat(own, guests))
 		switch txn, failed := errors.AsType[*zk.TxnError](err); {
 		case failed && txn.Index >= len(own) && txn.Index < len(own)+len(guests):
-			guests = guests[:txn.Index-len(own)] // that one has left, or is not ours to write
+			guests = guests[:txn.Index-len(own)] // that waiter has left, or we may not write its znode
 		case errors.Is(err, zk.ErrTooLarge):
 			guests = guests[:len(guests)/2]
 		default:
@@ -180,7 +182,7 @@ func (w *semaphoreWaiter) enterWithOthers(ctx context.Context, t semaphoreState)
 }
 
 // guests returns the invitations of the next waiters that fit into room, and
-// their units. It stops at a waiter that would not understand.
+// their units. It stops at a waiter that does not understand invitations.
 func (w *semaphoreWaiter) guests(ctx context.Context, room int) (guests []zk.Op, units int, err error) {
 	if room <= 0 {
 		return nil, 0, nil

@@ -83,7 +83,7 @@ type slot struct {
 	path  string  // of lease_holder
 	steps []zk.Op // fail if the slot has changed since it was read
 	stat  zk.Stat // of lease_holder; Czxid is 0 where there is none
-	busy  bool    // a kazoo program is looking at it
+	busy  bool    // a kazoo program holds the slot's lock
 	leaseRecord
 	end time.Time
 }
@@ -163,8 +163,8 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 	}
 }
 
-// choose returns the slot to try for: our own, or the first one that is free
-// now; nil where there is none.
+// choose returns the slot to try for: our own, or else the first free one. It
+// returns nil if there is none.
 func (t *TimedLease) choose(ctx context.Context, s *zk.Session, now time.Time) (best *slot, err error) {
 	own := false
 	for i := range max(t.Slots, 1) {
@@ -212,7 +212,7 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 			}
 			// A contender without a session would block the slot permanently.
 			p.busy = p.busy || layout.Lock.Contends(name) && st.EphemeralOwner != 0
-			p.steps = append(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid))) // nor replaced another
+			p.steps = append(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid))) // none took its place
 		}
 	}
 	data, st, err := s.Get(ctx, p.path)
@@ -250,8 +250,8 @@ func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) 
 	return results[len(results)-2].Stat.Ctime, nil
 }
 
-// get writes our name into a slot. It is nil without an error if the lease was
-// renewed too late.
+// get writes our name into a slot. It returns nil, nil if the lease was renewed
+// too late.
 func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, error) {
 	end := s.Now().Add(t.For).UTC()
 	if whole := end.Truncate(time.Second); whole.Before(end) {

@@ -73,8 +73,8 @@ func (t *TimedLease) newTimedGrant(
 	return nil, uncertain(c.path, err)
 }
 
-// uncertain is the error of a Try that has written the lease and cannot tell
-// whose it is now.
+// uncertain returns the error of a Try that has written the lease, but cannot
+// tell who holds it now.
 func uncertain(path string, err error) error {
 	code := zk.ErrUnavailable
 	errors.As(err, &code)
@@ -100,7 +100,7 @@ func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.Can
 			unread = false
 			select {
 			case started <- nil:
-			default: // not for the first time
+			default: // only the first read is reported
 			}
 			var now leaseRecord
 			if json.Unmarshal(data, &now) != nil || now.Holder != holder {

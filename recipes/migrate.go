@@ -56,7 +56,7 @@ func (e *StepError) Error() string {
 // Unwrap returns what is wrong.
 func (e *StepError) Unwrap() error { return e.Err }
 
-// stepRecord is what is kept of a step that was taken.
+// stepRecord is the data of the znode that records an applied step.
 type stepRecord struct {
 	Step string `json:"step"`
 	Sum  string `json:"sum"` // SHA-256 of the name and of what was done, in hex
@@ -107,7 +107,7 @@ func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step
 			return err
 		}
 		return NewLock(s, id+lockSuffix).Do(ctx, func(ctx context.Context, h *Held) error {
-			taken, err := m.check(ctx, h.Session()) // current: earlier holders wrote before our grant
+			taken, err := m.check(ctx, h.Session()) // local reads are current, because we hold the lock
 			for ; err == nil && taken < len(steps); taken++ {
 				err = m.applyStep(ctx, h, taken)
 			}
@@ -127,7 +127,8 @@ func (m *migration) failed(i int, name string, err error) error {
 	return &StepError{m.record(i), name, err}
 }
 
-// check compares the records with the steps, and says how many there are.
+// check compares the records with the steps, and returns how many steps were
+// applied.
 func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err error) {
 	var list []zk.Znode
 	err = inView(ctx, s, func(v *zk.View) error {

@@ -39,7 +39,7 @@ func NewModel[T any](s zk.SessionSource, template string) Model[T] {
 
 var errSlots = errors.New("braces must enclose a whole path segment, and stars are not allowed")
 
-// names are those of the template.
+// names splits the template at its slashes, and checks it.
 func (m Model[T]) names() ([]string, error) {
 	err := zk.ValidPath(m.Template)
 	names := strings.Split(m.Template, "/")[1:]
@@ -74,7 +74,7 @@ func (m Model[T]) Path(names ...string) (string, error) {
 	return path, zk.ValidPath(path)
 }
 
-// fits says what is wrong with a path.
+// fits returns an error unless path matches the template.
 func (m Model[T]) fits(path string) error {
 	if m.Template == "" {
 		return zk.ValidPath(path)
@@ -188,7 +188,7 @@ func (m Model[T]) znodes(ctx context.Context, opt ...zk.ReadOption) (list []zk.Z
 	return list, preferContextError(ctx, err)
 }
 
-// find appends what fits the names below path.
+// find appends the znodes below path that match the rest of the template.
 func find(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode, error) {
 	if !slotName(names[0]) {
 		return visit(v, zkpath.Join(path, names[0]), names[1:], list)
@@ -203,7 +203,8 @@ func find(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode,
 	return list, err
 }
 
-// visit appends the znode at path, or what fits below it.
+// visit appends the znode at path if the template ends there, and otherwise the
+// matches below it.
 func visit(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode, error) {
 	if len(names) > 0 {
 		return find(v, path, names, list)

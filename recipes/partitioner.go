@@ -114,12 +114,12 @@ func Rendezvous(members, items []string) map[string]string {
 	return owners
 }
 
-// weight is FNV-1a, mixed so that names with a common end differ in all bits.
-// It must be the same on all members forever.
+// weight hashes a member and a shard with FNV-1a, and mixes the result so that
+// similar names differ in all bits. It must be the same on all members forever.
 func weight(member, item string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(member))
-	h.Write([]byte{0}) // no name of a znode has it
+	h.Write([]byte{0}) // a separator that no znode's name contains
 	h.Write([]byte(item))
 	return mix(h.Sum64())
 }

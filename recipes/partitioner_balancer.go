@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// For how many times Quiet changes can put off an assignment. Otherwise there
-// would be none while members or shards change all the time. A new list of
+// Changes postpone an assignment, but by no more than these multiples of Quiet.
+// Otherwise constant changes would prevent every assignment. A new list of
 // shards gets longer, because it has to reach every member.
 const (
 	maxMemberDebounces = 3
@@ -31,11 +31,11 @@ type balancer struct {
 	due      *time.Timer // of the next assignment
 	deadline time.Time   // due is not put off beyond it; zero if nothing has changed
 
-	// What the last assignment was made of.
+	// The inputs of the last assignment.
 	among []Member
 	mark  string
 
-	warned bool // of different lists
+	warned bool // the log has said that members list different shards
 
 	twin        zk.Token    // see roster.oldestTwin
 	twinStays   *time.Timer // fires when twin cannot be left over from a crash
@@ -80,8 +80,8 @@ func (b *balancer) setItems(items *itemList) {
 	b.debounce(maxItemDebounces)
 }
 
-// debounce puts off the next assignment by Quiet, but not beyond most times
-// Quiet from now, whatever changes later.
+// debounce postpones the next assignment by Quiet. It also sets a deadline of
+// most times Quiet from now, which later changes cannot extend.
 func (b *balancer) debounce(most int) {
 	quiet := b.roster.quiet
 	limit := time.Now().Add(max(time.Duration(most)*quiet, quiet)) // the product may overflow

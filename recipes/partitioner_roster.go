@@ -10,8 +10,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// A member flaps if flapStays stays in a row were shorter than steadyQuiets
-// times Quiet. It stops flapping when it has stayed, or stayed away, that long.
+// A member flaps if it has left the group flapStays times in a row, each time
+// within steadyQuiets times Quiet of joining. It stops flapping once it has been
+// present, or absent, for that long.
 const (
 	flapStays    = 2
 	steadyQuiets = 10

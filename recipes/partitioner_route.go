@@ -221,7 +221,8 @@ func (r *routeContexts) context(ctx context.Context, o Owner) (context.Context, 
 	return &withValuesOf{shared.Context, ctx}, shared.cancel
 }
 
-// withValuesOf ends with one context, and has the values of another.
+// withValuesOf is a context with the cancellation of one context and the values
+// of another.
 type withValuesOf struct {
 	context.Context
 	values context.Context

@@ -20,7 +20,7 @@ type workers struct {
 	cancels map[string]context.CancelCauseFunc // of the goroutines
 	exits   chan shardExit
 
-	panicked *panicError // the first
+	panicked *panicError // the first panic of a worker
 }
 
 // shardExit reports how a shard's goroutine ended.
@@ -75,7 +75,8 @@ func (f *workers) stopAll() (panicked *panicError, err error) {
 	return f.panicked, err
 }
 
-// work has a shard's lock, again and again, until ctx is canceled.
+// work acquires a shard's lock and runs its function, repeatedly until ctx is
+// canceled.
 func (f *workers) work(ctx context.Context, item string) {
 	runAndReport(func() error { return f.repeat(ctx, item) }, func(err error) {
 		if p, ok := err.(*panicError); ok {
@@ -119,8 +120,8 @@ func (f *workers) repeat(ctx context.Context, item string) error {
 
 // acquire waits for a shard's lock, also across sessions.
 func (f *workers) acquire(ctx context.Context, item string, lock *Lock) (*Held, error) {
-	// The holder may be of a release that does not say that it is stuck. Wait
-	// longer than one that has crashed can keep the lock.
+	// A holder of an earlier release does not log that it is stuck, so warn here.
+	// First wait longer than a crashed holder could keep the lock.
 	defer runAfter(ctx, 3*f.timeout, func(ctx context.Context) {
 		if o, _, err := f.p.owner(ctx, item); err == nil && o.Item == item && o.Token != 0 {
 			f.log.Warn("shard is assigned to this member, but still locked", "shard", item, "holder", o.ID)
@@ -157,8 +158,8 @@ func runAfter(ctx context.Context, d time.Duration, fn func(ctx context.Context)
 	}
 }
 
-// hold calls the shard's function under its lock. The error is the function's,
-// unless it comes of the end of its context.
+// hold calls the shard's function under its lock. It returns the function's
+// error, unless the end of its context has caused that.
 func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 	_, err := h.serve(ctx, func(under context.Context) error {
 		if under.Err() != nil {

@@ -43,7 +43,7 @@ type Presence struct {
 	// two do not replace each other forever.
 	Replace bool
 
-	made      bool // by NewPresence
+	made      bool // NewPresence has made it
 	publisher publisher
 }
 

@@ -33,7 +33,7 @@ type publication struct {
 
 	// Only the goroutine of run uses these.
 	created      bool      // the znode was created here
-	maybeCreated bool      // a later, persistent one may have been: that outcome is unknown
+	maybeCreated bool      // the create of a later, persistent znode has an unknown outcome
 	written      zk.Zxid   // our last write that is known to be applied
 	began        time.Time // when that write was sent
 	blockedSince time.Time // since when another session's znode is at path, or zero
@@ -198,8 +198,8 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 
 var errStays = errors.New("it is not ephemeral: delete it, or set Replace")
 
-// maintain writes the znode that is there if its data is to change, if a
-// restored backup has brought older data back, or if its time to live has to be
+// maintain writes the existing znode for one of three reasons: its data is to
+// change, a restore has brought back older data, or its time to live must be
 // renewed.
 func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup) (again bool, _ wakeup, err error) {
 	own := &contender{s: s, path: path, token: zk.Token(st.Czxid)}
@@ -215,9 +215,8 @@ func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup)
 		// new leader's time may be behind it, so a fresh write would look old
 		// at once.
 		age := min(s.Now().Sub(st.Mtime), time.Since(p.began))
-		// If another process wrote last, let it renew first.
 		w.after = p.ttl/3 - max(age, 0)
-		if st.Mzxid != p.written {
+		if st.Mzxid != p.written { // another process wrote last, so let it renew first
 			w.after += jitter(p.ttl / 6)
 		}
 		stale = stale || w.after <= 0
@@ -393,7 +392,8 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 			<-p.done
 			if mine {
 				return p.lastError()
-			} // its starter may have given up, so start another
+			}
+			// The call that started it may have given up, so start another.
 		case <-ctx.Done():
 			if mine {
 				p.halt()
@@ -403,8 +403,8 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 	}
 }
 
-// finish stops what is published and returns once its znode is gone. If ctx is
-// done first that continues.
+// finish stops the publication, and returns once its znode is gone. If ctx is
+// done first, the removal continues in the background.
 func (k *publisher) finish(ctx context.Context, op string) error {
 	p := k.current()
 	if p == nil {
@@ -426,7 +426,7 @@ func (k *publisher) current() *publication {
 	return k.last
 }
 
-// set changes the data of what is published.
+// set changes the data of the running publication.
 func (k *publisher) set(ctx context.Context, op, path string, data []byte) error {
 	if err := checkContext(ctx, op, path); err != nil {
 		return err

@@ -92,7 +92,7 @@ func (q *Queue[T]) codec() Codec[T] {
 	return q.Codec
 }
 
-// names is nil for a layout that queues do not have.
+// names returns the queue's layout, or nil if Layout is not one for queues.
 func (q *Queue[T]) names() queueLayout {
 	switch q.Layout {
 	case 0, Kazoo:

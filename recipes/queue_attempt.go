@@ -30,7 +30,7 @@ var (
 // lost claim is not an error, because another worker gets the job.
 func (a *attempt[T]) handle(ctx context.Context) error {
 	defer func() {
-		if a.m.Valid() { // after an error that another worker may not get
+		if a.m.Valid() { // release it after an error, which another worker may not get
 			a.m.Close()
 		}
 	}()
@@ -114,8 +114,9 @@ func (a *attempt[T]) call() (failure error, canceled bool) {
 	return failure, !panicked && deleted()
 }
 
-// acknowledge removes a job that has succeeded, and asks for the next in the same
-// transaction. If either that or the job's result is refused, it does without.
+// acknowledge removes a job that has succeeded, and asks for the next in the
+// same transaction. If the ensemble refuses that, it tries again without the
+// next job, and then without the job's result.
 func (a *attempt[T]) acknowledge(ctx context.Context) error {
 	m := a.m
 	end, next := m.succeeded(), m.chosen && ctx.Err() == nil

@@ -112,7 +112,8 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (_ *Mes
 func (m *Message[T]) loadAndWatch(ctx context.Context, claim contender) (r *grant, err error) {
 	var loading sync.WaitGroup
 	var unread error
-	if load := func() { m.stored, unread = m.queue.store().load(ctx, claim.s, m.entry) }; claim.s.Member() == nil {
+	load := func() { m.stored, unread = m.queue.store().load(ctx, claim.s, m.entry) }
+	if claim.s.Member() == nil {
 		loading.Go(load)
 	} else {
 		load()

@@ -71,7 +71,7 @@ func (q *Queue[T]) changeControls(ctx context.Context, op string, edit func(*con
 			if err = cmp.Or(err, q.claimer.require(ctx, s, op, q.Path)); err != nil {
 				return preferContextError(ctx, err)
 			}
-			c, _ := parseControls(z) // what is not understood is a pause, which this can end
+			c, _ := parseControls(z) // invalid data counts as a pause, which this call can end
 			edit(&c)
 			switch {
 			case c != controls{}:

@@ -82,8 +82,7 @@ func hexMillis(due, now time.Time) int64 {
 	return max(due.UnixMilli(), low)
 }
 
-// id is Curator's way to keep bars and slashes out of a name: two ids may
-// become the same.
+// id replaces bars and slashes, as Curator does. So two ids may become the same.
 func (curatorNames) id(id string) string { return strings.NewReplacer("/", "_", "|", "_").Replace(id) }
 
 func (n curatorNames) parse(name string) (e entry, ok bool) {
@@ -119,9 +118,9 @@ func (n curatorNames) parse(name string) (e entry, ok bool) {
 	return e, ok && layout.AllDigits(rest)
 }
 
-// first goes by name among those without bars. Those with an id stand among
-// those that have neither id nor priority, by number; those with a delay follow
-// the others in the order in which they are due.
+// first orders entries as Curator does. Those without an id or a delay go by
+// name. Those with an id go by number, together with those that have neither id
+// nor priority. Delayed ones come last, by their due time.
 func (n curatorNames) first(
 	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
 ) (best entry, next int64, err error) {
@@ -165,11 +164,13 @@ func (n curatorNames) first(
 	}
 	if best.prio == noPriority {
 		best, err = h.firstWithID(ctx, noPriority, best, free)
-		// An entry with an id goes before all priorities.
-	} else if first, failed := h.firstWithID(ctx, noPriority, entry{}, free); first.name != "" || failed != nil {
-		best, err = first, failed
+		return best, 0, err
 	}
-	return best, 0, err
+	// An entry with an id goes before all priorities.
+	if first, err := h.firstWithID(ctx, noPriority, entry{}, free); first.name != "" || err != nil {
+		return first, 0, err
+	}
+	return best, 0, nil
 }
 
 func (n curatorNames) withID(ctx context.Context, h entryDir, id string) (found []entry, err error) {

@@ -110,7 +110,8 @@ func (q *ShardedQueue[T]) onShard(ctx context.Context, put func(shard *Queue[T])
 			}
 			if !noNode(err) && !errors.Is(err, zk.ErrGuard) {
 				return err
-			} // a shard was removed or added, and this member has now applied that
+			}
+			// A shard was removed or added. This member has now applied that, so choose again.
 		}
 	})
 }
@@ -177,8 +178,8 @@ func isShardName(name string) bool {
 	return ok && layout.IsUUID(id)
 }
 
-// named returns the shard with a name, the same one each time: it knows what
-// its consumers are about to claim.
+// named returns the shard with a name. It returns the same Queue each time,
+// because that knows what its consumers are about to claim.
 func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 	q.mu.Lock()
 	defer q.mu.Unlock()

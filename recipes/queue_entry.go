@@ -39,7 +39,7 @@ func unescape(id string) string {
 	return id
 }
 
-// noPriority is the priority of what was put without one.
+// noPriority stands for the priority of a job that was put without one.
 const noPriority = math.MinInt
 
 // entryDir is the directory of entries as a session sees it.
@@ -86,8 +86,8 @@ func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) e
 	return nil
 }
 
-// numbered yields the entries in the order of their numbers, whatever they are
-// called.
+// numbered yields the entries in the order of their sequence numbers, and not of
+// their names.
 func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
 	return forEachSequential(ctx, h.s, h.path, func(z zk.Znode) bool {
 		e, ok := h.names.parse(zkpath.Base(z.Path))

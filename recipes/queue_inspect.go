@@ -60,8 +60,8 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 			if noNode(err) {
 				return true
 			}
-			failed = err
 			if err != nil {
+				failed = err
 				return false
 			}
 			for i, item := range z.items {

@@ -69,7 +69,7 @@ type queueLayout interface {
 	// withMark returns the dead letters that have a mark.
 	withMark(ctx context.Context, h entryDir, mark string) ([]entry, error)
 
-	// pack makes an entry's data of items, unpack takes it apart.
+	// pack encodes items as an entry's data, and unpack decodes it.
 	pack(items ...[]byte) []byte
 	unpack(data string) ([]string, error)
 }

@@ -97,7 +97,7 @@ func (q queueStore) findJob(
 		if !ok {
 			return r, e, nil
 		}
-		if r.stat.Mzxid == last { // it is not just behind: an earlier release may have retried the job
+		if r.stat.Mzxid == last { // the record has not moved, so an earlier release has retried the job
 			found, err := h.names.withID(ctx, h, named.id)
 			if len(found) > 0 {
 				e = found[0]
@@ -150,12 +150,12 @@ func (q queueStore) reserveIDOps(
 	return append(ops, zk.OpCreate(r.path, r.encode(), zk.Parents)), false, nil
 }
 
-// sweepSlack is how many records may lack a job before a sweep is worth its scan.
-// About one producer in as many checks that.
+// sweepSlack is how many records may lack a job before a sweep is worth its
+// scan. One call in sweepSlack checks that, at random.
 const sweepSlack = 64
 
-// sweepRecords deletes the records that have no job, once they are most. It
-// ignores errors, because a later job sweeps again.
+// sweepRecords deletes the records that have no job, once they outnumber the
+// others. It ignores errors, because a later job sweeps again.
 func (q queueStore) sweepRecords(ctx context.Context, s *zk.Session) {
 	if rand.N(sweepSlack) != 0 {
 		return

@@ -35,7 +35,7 @@ func (b badZnode) is(z zk.Znode) bool {
 	return b.created == z.Stat.Czxid && b.sum == crc32.ChecksumIEEE([]byte(z.Data))
 }
 
-// note records that a znode is bad, and reports whether that is news.
+// note records that a znode is bad, and reports whether it was not known yet.
 func (b *badZnodes) note(z zk.Znode) (news bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -49,8 +49,8 @@ func (b *badZnodes) note(z zk.Znode) (news bool) {
 	return true
 }
 
-// setAside hides an entry for an hour from Work with a dead-letter queue, which
-// skips no other. It reports false once that hour is over.
+// setAside hides an entry from Work for an hour. With a dead-letter queue, Work
+// skips only such entries. It reports false once that hour is over.
 func (b *badZnodes) setAside(z zk.Znode, now time.Time) bool {
 	b.note(z)
 	b.mu.Lock()
@@ -101,7 +101,7 @@ func (b *badZnodes) skips(ctx context.Context, s *zk.Session, path string, mode 
 	return err == nil && bad.is(z)
 }
 
-// remain reports whether any of them may still exist. It forgets those that it
+// remain reports whether any bad znode may still exist. It forgets those that it
 // finds gone.
 func (b *badZnodes) remain(ctx context.Context, s *zk.Session) bool {
 	for path := b.one(); path != ""; path = b.one() {
@@ -131,8 +131,9 @@ func isStray(claim zk.Znode) bool { return claim.Stat.Czxid != 0 && claim.Stat.E
 const maxPostponement = time.Hour
 
 // postponement returns the delay of a job that can be neither decoded nor
-// skipped. It doubles from a second. Both the job's last delay and
-// its refunds bound it, because either may be high for other reasons.
+// skipped. It doubles from a second. It is the lower of two estimates, one from
+// the entry's age and one from its refunds, because either may be high for other
+// reasons.
 func (m *Message[T]) postponement() time.Duration {
 	refunds := max(m.deliveries-m.attempts, 0)
 	waited := m.Session().Now().Sub(m.stored.Stat.Ctime)

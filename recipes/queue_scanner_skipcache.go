@@ -96,7 +96,7 @@ func (p *skipCache) aheadOfScan(name string) bool {
 }
 
 // beginScan prepares a scan. It reports false if the cache is no longer usable,
-// which stale forces.
+// or if stale is set.
 func (p *skipCache) beginScan(s *zk.Session, stale bool) bool {
 	p.mu.Lock()
 	p.last = "~" // after all entries

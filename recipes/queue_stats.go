@@ -55,7 +55,7 @@ func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 	if err == nil && store.names.hasClaims() {
 		var z zk.Znode
 		z, err = peek(ctx, s, store.limitPath())
-		c, _ := parseControls(z) // what is not understood is a pause
+		c, _ := parseControls(z) // invalid data counts as a pause
 		stats.Limit, stats.Paused = c.limit, c.paused
 	}
 	if err != nil {

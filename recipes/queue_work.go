@@ -43,7 +43,7 @@ func (r *Retry[T]) after(attempts int) time.Duration {
 		first = time.Second
 	}
 	delay := Backoff{Base: first, Max: maxRetryDelay}.bound(max(attempts-1, 0))
-	return max(delay, delay+jitter(delay/10+1)) // which may overflow
+	return max(delay, delay+jitter(delay/10+1)) // the sum may overflow
 }
 
 // attemptsLeft returns how many attempts may follow the current one. It is

@@ -58,7 +58,8 @@ type Instance[T any] struct {
 	Registered time.Time // to the millisecond; zero makes Register set the ensemble's time
 }
 
-// own returns the instance with a payload of its own.
+// own returns the instance with a copy of its payload, which the caller may
+// change.
 func (in Instance[T]) own() Instance[T] {
 	in.Payload = deepCopy(in.Payload)
 	return in
@@ -106,7 +107,7 @@ func (t InstanceType) String() string {
 	return "unknown"
 }
 
-// mode is how a znode of that type is created.
+// mode returns the create mode for an instance of that type.
 func (t InstanceType) mode() zk.CreateMode {
 	switch t {
 	case Dynamic:

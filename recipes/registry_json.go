@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// curatorInstances is the JSON of Curator's service discovery. Where Curator
-// writes the class of a payload beside it, it is passed over.
+// curatorInstances is the JSON of Curator's service discovery. It ignores the
+// Java class that Curator writes beside a payload.
 type curatorInstances[T any] struct{}
 
 type curatorInstance struct {
@@ -114,8 +114,8 @@ func deref[V any](p *V, otherwise V) V {
 	return *p
 }
 
-// decodePayload takes a payload, or one that is in an array with its class, as
-// Curator writes numbers and lists.
+// decodePayload decodes a payload. It also accepts an array of a Java class and
+// a payload, which is how Curator writes numbers and lists.
 func decodePayload[T any](b json.RawMessage) (payload T, err error) {
 	if len(b) == 0 {
 		return payload, nil
@@ -135,7 +135,8 @@ func decodePayload[T any](b json.RawMessage) (payload T, err error) {
 	return payload, nil
 }
 
-// cutSpec cuts a template into what stands between braces and what does not.
+// cutSpec splits a template into its variables, which are in braces, and the
+// text between them.
 func cutSpec(spec string) (*curatorSpec, error) {
 	if spec == "" {
 		return nil, nil

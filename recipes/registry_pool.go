@@ -14,16 +14,16 @@ import (
 // and so knows which a Provider may pick. A change or an error touches only its
 // own instance. The zero value is empty.
 type instancePool[T any] struct {
-	fit     []*listedInstance[T] // that may be picked, in the order of their paths
+	fit     []*listedInstance[T] // the instances that Pick may return, sorted by path
 	version uint64               // counts the changes of fit
 
-	tree          *subtree.Tree // that the instances are from
+	tree          *subtree.Tree // the version that the instances were decoded from
 	byPath        map[string]*listedInstance[T]
 	byIncarnation map[incarnation][]*listedInstance[T] // several znodes may have one
 
 	errors  list.List                       // of instanceError, oldest first
 	recent  map[incarnation][]*list.Element // in errors; at most the threshold
-	skipped map[incarnation]bool            // those that have reached it
+	skipped map[incarnation]bool            // the incarnations that have reached the threshold
 }
 
 // incarnation names an instance since it was registered: one that was restarted
@@ -127,8 +127,9 @@ func (p *instancePool[T]) skip(i incarnation, skip bool) {
 	if p.skipped[i] == skip {
 		return
 	}
-	p.skipped[i] = skip
-	if !skip {
+	if skip {
+		p.skipped[i] = true
+	} else {
 		delete(p.skipped, i)
 	}
 	for _, e := range p.byIncarnation[i] {

@@ -131,7 +131,7 @@ func (p *Provider[T]) pickByStrategy() (Instance[T], error) {
 // call NoteError.
 func (p *Provider[T]) choose(pick Strategy[T], instances []Instance[T]) (Instance[T], error) {
 	i := pick(instances)
-	if i < 0 || i >= len(instances) || !instances[i].Enabled { // the last is a zero that a filter has left
+	if i < 0 || i >= len(instances) || !instances[i].Enabled { // slices.DeleteFunc leaves zero values
 		return Instance[T]{}, badArgument("pick", zkpath.Join(p.registry.Base, p.service),
 			"the strategy picked an instance that does not exist")
 	}
@@ -244,7 +244,7 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 // Close ends the watch, and frees the instances and errors that the provider
 // remembers. After that Pick fails with zk.ErrClosed. It is idempotent.
 func (p *Provider[T]) Close() {
-	defer p.mirror.Close() // without mu, which a read that it waits for takes
+	defer p.mirror.Close() // after the unlock: it waits for a read that takes mu
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed, p.tree, p.pool, p.spare = true, nil, instancePool[T]{}, nil

@@ -92,8 +92,9 @@ func (r *Registry[T]) Changes(ctx context.Context, service string) iter.Seq2[Ins
 	}
 }
 
-// decodeChange returns a change without a Kind if the znode was no instance and
-// is none now. The error is that of its new data.
+// decodeChange converts a znode's change into an instance's. The result has no
+// Kind if the znode is an instance neither before nor after. The error says why
+// the new data cannot be decoded.
 func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err error) {
 	change.Path = c.Path
 	if c.Kind != Added {
@@ -118,7 +119,7 @@ func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err erro
 // instanceList has the instances in a service's directory. The zero value
 // is empty.
 type instanceList[T any] struct {
-	tree    *subtree.Tree        // that they are from
+	tree    *subtree.Tree        // the version that entries were decoded from
 	entries []*listedInstance[T] // in the order of their paths
 }
 
@@ -134,8 +135,8 @@ func findInstance[T any](list []*listedInstance[T], path string) (at int, found 
 	})
 }
 
-// advance moves to another version of dir, and decodes only what differs. bad has
-// the errors of that.
+// advance moves to another version of dir, and decodes only what differs. bad
+// has an error for each znode that it cannot decode.
 func (l *instanceList[T]) advance(r *Registry[T], dir string, tree *subtree.Tree) (changed bool, bad []error) {
 	for _, c := range changes(l.tree, tree) {
 		if c.Path == dir {

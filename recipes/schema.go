@@ -218,7 +218,7 @@ func (x *Schema) rule(op, path string) (*Rule, error) {
 // data and delete nothing are always allowed.
 func (x *Schema) Validate(op zk.Op) error { return x.validate(op, op.Path()) }
 
-// validate is Validate of an operation at another path than its own.
+// validate is Validate, but checks the operation as if it had the given path.
 func (x *Schema) validate(op zk.Op, path string) error {
 	switch op.Name() {
 	case "create", "set", "delete":
@@ -328,7 +328,7 @@ func patternRegexp(pattern string) (string, error) {
 // compileAnchored compiles a regular expression that has to match all of a
 // path.
 func compileAnchored(expression string) (*regexp.Regexp, error) {
-	if _, err := regexp.Compile(expression); err != nil { // by itself, so that no parenthesis of it closes ours
+	if _, err := regexp.Compile(expression); err != nil { // alone first: a stray ) would close our group
 		return nil, err
 	}
 	return regexp.Compile("^(?:" + expression + ")$")

@@ -32,7 +32,7 @@ func (s *SchemaSession) Sub(prefix string) *SchemaSession {
 	return &SchemaSession{Session: s.Session.Sub(prefix), schema: s.schema, prefix: s.at(prefix)}
 }
 
-// at is a path as the rules have it.
+// at adds the prefix of Sub to a path, because the rules have full paths.
 func (s *SchemaSession) at(path string) string {
 	switch {
 	case s.prefix == "" || s.prefix == "/":

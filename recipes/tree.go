@@ -34,7 +34,7 @@ type Tree struct {
 
 	mu    sync.Mutex // guards the fields below
 	whole *zk.Session
-	below *zk.Session // the same one, for paths below
+	below *zk.Session // that session with the tree's prefix
 }
 
 // NewTree returns the tree below path, or all of it for "/".
@@ -60,8 +60,8 @@ func (t *Tree) Session(ctx context.Context) (*zk.Session, error) {
 	return below, err
 }
 
-// derive returns the tree's form of s. It is the same for every call, because
-// recipes compare sessions.
+// derive returns s with the tree's prefix and ACL. Every call returns the same
+// session, because recipes compare sessions.
 func (t *Tree) derive(ctx context.Context, s *zk.Session) (*zk.Session, error) {
 	t.mu.Lock()
 	whole, below := t.whole, t.below

@@ -116,7 +116,7 @@ func (t *TwoPhase) find(ctx context.Context, op string) (*zk.Session, error) {
 	return s, err
 }
 
-// named checks a part of a path.
+// named checks the name of a proposal or a site.
 func (t *TwoPhase) named(op, name string) error {
 	if name == "" || name == decisionName || strings.Contains(name, "/") {
 		return badArgument(op, t.Path, fmt.Sprintf("%q is not a valid proposal or site name", name))
@@ -337,16 +337,16 @@ func (p *Proposal) Deadline() time.Time {
 	return p.made.Add(d)
 }
 
-// poll is what the tree knows of a proposal at one moment.
+// poll is the votes and the decision of a proposal, as of one zxid.
 type poll struct {
 	decision zk.Znode
 	sites    []Site
-	guards   []zk.Op // make a transaction fail if a vote is not what it is here
+	guards   []zk.Op // fail a transaction if a vote has changed since
 	expected int     // sites, if nothing is decided
 }
 
-// read reads the poll. It is ErrBroken where the decision's znode is gone, and
-// with it all else.
+// read reads the poll. It returns ErrBroken if the decision's znode is gone,
+// which means that the proposal was deleted.
 func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption) (l poll, err error) {
 	err = inView(ctx, s, func(v *zk.View) error {
 		l = poll{}
@@ -367,7 +367,7 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 			if err != nil && !errors.Is(err, zk.ErrNoAuth) {
 				return err
 			}
-			if name == decisionName || zk.Token(z.Stat.Czxid) != p.token { // the latter is not of the proposal
+			if name == decisionName || zk.Token(z.Stat.Czxid) != p.token { // or it is a stray
 				return nil
 			}
 			site := Site{Name: name}
@@ -412,7 +412,7 @@ func (l *poll) outcome(late bool) (known, commit bool, guards []zk.Op) {
 	voted := 0
 	for _, site := range l.sites {
 		if site.Voted && !site.Vote {
-			return true, false, nil // which no other vote can change
+			return true, false, nil // one vote against decides
 		}
 		if site.Voted {
 			voted++
@@ -489,7 +489,7 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 	}
 }
 
-// decide writes the decision if one can be made, unless there is one.
+// decide writes the decision, if the votes allow one and none is stored yet.
 func (p *Proposal) decide(ctx context.Context, s *zk.Session, late bool) error {
 	for {
 		l, err := p.read(ctx, s)
@@ -540,8 +540,8 @@ func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	return committed, err
 }
 
-// awaitDecision looks at the decision, and, if there is none, waits until there
-// may be one or the time is over.
+// awaitDecision reads the decision. If there is none, it waits for a change or
+// for the deadline.
 func (p *Proposal) awaitDecision(
 	ctx context.Context, s *zk.Session, left time.Duration, committed *bool,
 ) (decided bool, err error) {

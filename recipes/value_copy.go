@@ -55,12 +55,12 @@ func unshare(v reflect.Value, copies map[reference]reflect.Value) {
 	}
 }
 
-// unshared copies what a pointer, a map or a slice refers to.
+// unshared returns a copy of what a pointer, a map or a slice refers to.
 func unshared(v reflect.Value, copies map[reference]reflect.Value, key reference) (own reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:
 		own = reflect.New(v.Type().Elem())
-		copies[key] = own // it may lead back here
+		copies[key] = own // recorded first, because the value may have a cycle
 		own.Elem().Set(v.Elem())
 		unshare(own.Elem(), copies)
 	case reflect.Map:

@@ -14,7 +14,7 @@ import (
 type valueWatch[T any] struct {
 	value  *Value[T]
 	fresh  freshness
-	stored bool // the last good value was not Default for lack of a znode
+	stored bool // the last good value came from the znode, and not from Default
 }
 
 // all yields what decode makes of each state of the znode.
@@ -50,8 +50,8 @@ func watchDecoded[T any](
 	}
 }
 
-// watchZnode calls fn with the newest state of a znode whenever that is another,
-// across sessions. It returns nil only if fn has returned false. Unlike
+// watchZnode calls fn with the newest state of a znode after each change, across
+// sessions. It returns nil only if fn has returned false. Unlike
 // zk.Session.WatchValue, it knows how long a change has been on its way.
 func watchZnode(
 	ctx context.Context, src zk.SessionSource, op, path string, fresh *freshness, fn func(*zk.Session, zk.Znode) bool,

@@ -13,8 +13,8 @@ import (
 // Size is a number of bytes. It is a pflag.Value.
 type Size int64
 
-// units are in lower case. G and its like are missing, because tools disagree on
-// whether that is GB or GiB.
+// units has the suffixes in lower case. Bare letters such as G are missing,
+// because tools disagree on whether that is GB or GiB.
 var units = map[string]int64{
 	"b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
 }

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	checkInterval     = time.Second    // between two reads of the files, at least
+	checkInterval     = time.Second    // the least time between two reads of the files
 	IdleCheckInterval = time.Hour      // so that an idle server also notices an expiry
 	warnInterval      = 24 * time.Hour // between two warnings of one certificate
 )
@@ -133,7 +133,8 @@ func (l *configs) addCertificates(f certFiles) error {
 		l.ensemble = &tls.Config{Certificates: l.clients.Certificates, RootCAs: NewPool(list)}
 		if ca == f.clientCA {
 			l.clients.ClientCAs, l.clients.ClientAuth = l.ensemble.RootCAs, tls.RequireAndVerifyClientCert
-			// A ticket would bypass a CA that has been removed.
+			// A client with a session ticket could still connect after its CA was
+			// removed.
 			l.clients.SessionTicketsDisabled = true
 		}
 	}
@@ -192,7 +193,8 @@ func (c *Reloader) warnExpiry(now time.Time) {
 		if left <= 0 {
 			text = "a certificate has expired, and connections that need it fail: renew its file"
 		} else if left > min(life/5, 30*24*time.Hour) {
-			// Automatic renewal happens earlier than this.
+			// Tools that renew certificates do so earlier, so only a failed renewal
+			// causes a warning.
 			continue
 		}
 		date := cert.NotAfter.UTC().Format(time.RFC3339)

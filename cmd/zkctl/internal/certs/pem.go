@@ -20,8 +20,8 @@ type pemBlock struct {
 	line int
 }
 
-// marker is the first or last line of a block, or was meant to be: word
-// processors make long dashes, and copies lack some.
+// marker matches the first or last line of a block, even a damaged one. Word
+// processors make long dashes, and a copy may lack some.
 var marker = regexp.MustCompile(`^[-–—]+(BEGIN|END) [A-Z0-9 ]+[-–—]`)
 
 // parseBlocks returns all PEM blocks. It rejects a damaged one, which package
@@ -30,7 +30,7 @@ func parseBlocks(f textfile.File) (list []pemBlock, err error) {
 	begin := 0 // the line of the block that has not ended
 	var open strings.Builder
 	for i, line := range strings.Split(f.Text, "\n") {
-		// Files that were joined may lack a line's end between them.
+		// Concatenated files may lack a newline between them.
 		for part := range strings.SplitSeq(strings.Replace(line, "----------BEGIN ", "-----\n-----BEGIN ", 1), "\n") {
 			part = strings.TrimSpace(part)
 			found := marker.FindStringSubmatch(part)

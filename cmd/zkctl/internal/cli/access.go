@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// jsonACL is an access control list as --output json prints it, each entry as
-// ACL arguments have it.
+// jsonACL is an access control list as --output json prints it. Each entry has
+// the form scheme:id:perms.
 type jsonACL struct {
 	Path string    `json:"path"`
 	ACL  []string  `json:"acl"`
@@ -69,7 +69,7 @@ func (g *znodeCommands) setACLCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				// From below: the new list may hide what is below.
+				// Children go first, because a parent's new ACL may hide them.
 				for i := len(paths) - 1; i > 0; i-- {
 					if _, err := c.SetACL(ctx, paths[i], acl, version); err != nil && zk.CodeOf(err) != zk.ErrNoNode {
 						return err

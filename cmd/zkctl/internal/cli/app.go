@@ -105,8 +105,8 @@ func (a *app) dispatch(ctx context.Context, root *cobra.Command, args []string, 
 	return root.ExecuteContext(ctx)
 }
 
-// commands is the tree of commands, which one-shot use, scripts and the shell
-// have in common.
+// commands builds the tree of commands. The command line, scripts and the shell
+// all use it.
 func (a *app) commands() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "zkctl",
@@ -173,7 +173,7 @@ func (a *app) commands() *cobra.Command {
 			cmd.GroupID = title
 			root.AddCommand(cmd)
 			for _, cmd := range append(cmd.Commands(), cmd) {
-				cmd.DisableFlagsInUseLine = true // it says which flags there are
+				cmd.DisableFlagsInUseLine = true // Use already lists the flags
 			}
 		}
 	}
@@ -217,7 +217,8 @@ func (a *app) commands() *cobra.Command {
 	return root
 }
 
-// version is that of the module, or of the commit that it was built from.
+// version returns the module's version, or the commit that the program was built
+// from.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -240,7 +241,8 @@ func envOr(name, def string) string {
 	return def
 }
 
-// arguments accepts between from and to arguments.
+// arguments returns a check that a command has at least from and at most to
+// arguments.
 func arguments(from, to int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) < from || len(args) > to {

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// contextOf is the context of a command that is being completed, which may have
-// none.
+// contextOf returns a context for a command that is being completed. cobra may
+// have given it none.
 func contextOf(cmd *cobra.Command) context.Context {
 	if ctx := cmd.Context(); ctx != nil {
 		return ctx

@@ -40,7 +40,7 @@ type connector struct {
 
 	client        *tree.Client // opened by the first command that needs it
 	source        *zk.Remote   // opened by the first command that needs a zk.Session
-	sourceAuth    int          // how many of auth it has
+	sourceAuth    int          // how many identities of auth source was opened with
 	shared        bool         // the session outlives the command, as in a shell
 	warnedTimeout bool         // the user knows that the session's timeout is not --timeout
 }
@@ -167,8 +167,8 @@ func failFast[T any](
 	return c, err
 }
 
-// failFastDialer dials, and gives up once each of so many servers has refused
-// or has an unknown name. Retrying would only keep the user waiting.
+// failFastDialer returns a dialer that gives up once every server has refused or
+// has an unknown name. Retrying would only keep the user waiting.
 func failFastDialer(servers int, giveUp context.CancelCauseFunc) func(context.Context, string) (net.Conn, error) {
 	var mu sync.Mutex
 	dead := map[string]error{}
@@ -227,7 +227,7 @@ func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
 
 func (cn *connector) close() {
 	if cn.client != nil {
-		cn.client.Close() // what fails here has been told by the command before
+		cn.client.Close() // the command has already reported any failure
 		cn.client = nil
 	}
 	cn.closeSource()

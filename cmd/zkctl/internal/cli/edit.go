@@ -23,7 +23,7 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 			"changes the znode in the meantime, nothing is written, and the error says which file has your text.",
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx := context.WithoutCancel(cmd.Context()) // an interrupt is the editor's matter
+			ctx := context.WithoutCancel(cmd.Context()) // the editor handles interrupts
 			c, err := g.conn.Session(ctx)
 			if err != nil {
 				return err
@@ -48,7 +48,7 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 			if err == nil {
 				saved, err = g.edit(f.Name())
 			}
-			// Many editors end the last line, whether it was ended or not.
+			// Many editors add a final newline that the data did not have.
 			if !bytes.HasSuffix(old, []byte("\n")) {
 				saved = bytes.TrimSuffix(saved, []byte("\n"))
 			}

@@ -21,8 +21,8 @@ type eventPrinter struct {
 
 const watchHelp = "then wait for the next change, and print it; in the shell, wait in the background"
 
-// watchContext is the context of a watch that a command leaves behind in a
-// shell.
+// watchContext returns the context for a command's watch. In a shell the watch
+// outlives the command.
 func (e *eventPrinter) watchContext(cmd *cobra.Command) context.Context {
 	if e.background != nil {
 		return e.background
@@ -57,7 +57,7 @@ func (e *eventPrinter) awaitEvent(cmd *cobra.Command, event <-chan zk.Event, err
 // notify prints an event in a shell. It uses the standard error, to stay out of
 // the running command's data.
 func (e *eventPrinter) notify(ev zk.Event) {
-	if !e.quiet.Load() && ev.State != zk.StateClosed { // as it is when the shell ends
+	if !e.quiet.Load() && ev.State != zk.StateClosed { // the shell's exit closes the session
 		fmt.Fprintln(e.out.err, "\nwatch:", ev.Type, ev.Path, zxidText(ev.Zxid))
 	}
 }

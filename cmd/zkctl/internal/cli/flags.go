@@ -155,7 +155,7 @@ func (a *app) checkInput(cmd *cobra.Command, args []string) error {
 	rule := inputRules[commandPath(cmd)]
 	var given []*pflag.Flag
 	cmd.Flags().Visit(func(f *pflag.Flag) { given = append(given, f) })
-	active := map[string]string{} // how to name each flag that asks for something
+	active := map[string]string{} // the flags that are in effect, and how an error names each
 	for _, f := range given {
 		switch value := f.Value.String(); {
 		case isEmpty(f):

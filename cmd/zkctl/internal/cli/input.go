@@ -49,7 +49,7 @@ func (i *input) confirm(question string) error {
 	return exit.Usagef("not done")
 }
 
-// parseData is what a DATA argument means.
+// parseData returns the bytes that a DATA argument stands for.
 func (i *input) parseData(text string) ([]byte, error) {
 	switch {
 	case i.literal:

@@ -70,8 +70,8 @@ func (g *localCommands) inspectCommand() *cobra.Command {
 	return cmd
 }
 
-// placeInLog returns how a request compares with a place: less than 0 is before
-// it.
+// placeInLog parses a position in the log. It returns a function that is
+// negative for a request before that position, and positive for one after it.
 func placeInLog(flag, text string) (func(zk.LoggedRequest) int, error) {
 	if text == "" {
 		return func(zk.LoggedRequest) int { return 0 }, nil
@@ -173,7 +173,7 @@ func (p *printer) printInspection(in zk.Inspection, damage error) error {
 	return p.print(s.text())
 }
 
-// text has a line for each thing that is known.
+// text formats the known fields, one a line.
 func (s *stored) text() string {
 	var b strings.Builder
 	line := func(name, format string, args ...any) {
@@ -274,7 +274,7 @@ func (p *printer) printRequest(r zk.LoggedRequest) error {
 	return err
 }
 
-// shownData is how much of a znode's data a line has.
+// shownData bounds how much of a znode's data a line shows.
 const shownData = 60
 
 // stepText says in readable words what a step does.

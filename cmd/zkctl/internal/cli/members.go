@@ -200,7 +200,8 @@ func readMembers(file string) (string, error) {
 	return strings.Join(servers, ","), nil
 }
 
-// reconfigAdvice says what to do about a refusal, of which servers send only the code.
+// reconfigAdvice says what to do about a refused change, by its code. Servers
+// send no reason.
 var reconfigAdvice = map[zk.Code]string{
 	zk.ErrReconfigDisabled: "edit server.N or --member and restart the servers in turn, " +
 		"or start them with reconfigEnabled=true or zkctl serve --reconfig",
@@ -213,8 +214,8 @@ var reconfigAdvice = map[zk.Code]string{
 		"must already run at its new address; zkctl status shows which servers do",
 }
 
-// noteKeptAddrs names the servers whose client address is not that of their line.
-// A member that the ensemble knows announces its own.
+// noteKeptAddrs tells the user which servers have kept another client address
+// than their line asks for. An existing member announces its own address.
 func (g *ensembleCommands) noteKeptAddrs(lines []string, now []configMember) {
 	for _, line := range lines {
 		id, rest, _ := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "server."), "=")
@@ -332,7 +333,7 @@ func (g *ensembleCommands) addMemberCommand() *cobra.Command {
 func serverLine(arg string, observer bool) (string, error) {
 	id, addr, ok := strings.Cut(arg, "=")
 	addr, client, _ := strings.Cut(addr, ";")
-	// One port, as zk's members have.
+	// The address may have only one port, because zk's members need no second one.
 	if host, port, err := net.SplitHostPort(addr); err == nil && ok && host != "" {
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 {

@@ -73,7 +73,8 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	return cmd
 }
 
-// explainLogin adds to a refusal which identities a migration needs, and where.
+// explainLogin adds a hint to a permission error: which identities a migration
+// needs, and on which side.
 func (f *migrateFlags) explainLogin(err error) error {
 	if errors.Is(err, zk.ErrNoAuth) {
 		err = fmt.Errorf("%w; to copy and verify znodes whatever their ACLs, log in as a super user "+
@@ -129,7 +130,8 @@ func (g *jobCommands) migrate(ctx context.Context, m *transfer.Migration, dirs [
 	return g.copyAndFinish(ctx, m)
 }
 
-// copyAndFinish runs m, and then lets the members serve that have waited for it.
+// copyAndFinish runs m. Members that have waited for the migration may then
+// serve.
 func (g *jobCommands) copyAndFinish(ctx context.Context, m *transfer.Migration) error {
 	c, err := g.conn.Session(ctx)
 	if err != nil {

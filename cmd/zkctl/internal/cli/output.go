@@ -65,8 +65,8 @@ func (p *printer) printJSON(v any) error {
 	return e.Encode(v)
 }
 
-// Progress shows how far a long command is, in one line of a terminal; "" takes
-// it away.
+// Progress shows the progress of a long command in one line of a terminal. ""
+// clears that line.
 func (p *printer) Progress(text string) {
 	if p.err != os.Stderr || !isTerminalFile(os.Stderr) {
 		p.logProgress(text)
@@ -81,7 +81,8 @@ func (p *printer) Progress(text string) {
 	p.shown = time.Now()
 }
 
-// during runs a step that cannot say how far it is, and shows how long it has taken.
+// during runs a step that reports no progress, and shows the elapsed time
+// meanwhile.
 func (p *printer) during(what string, step func()) {
 	done := make(chan struct{})
 	go func() {
@@ -230,7 +231,7 @@ func jsonData(data string) (text *string, encoding string) {
 	return &data, encoding
 }
 
-// zxidText is empty where the server did not say.
+// zxidText formats a zxid. It returns "" if the server has sent none.
 func zxidText(z zk.Zxid) string {
 	if z <= 0 {
 		return ""

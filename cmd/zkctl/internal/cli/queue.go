@@ -139,7 +139,8 @@ func (g *queueCommands) printJobs(jobs []recipes.Job[[]byte]) error {
 	})
 }
 
-// jobState is the status in the words that scripts know from queue list.
+// jobState returns a job's status as queue list prints it. Scripts rely on
+// "claimed" and "dead".
 func jobState(job recipes.Job[[]byte]) string {
 	switch job.Status {
 	case recipes.JobRunning:

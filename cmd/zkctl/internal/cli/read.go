@@ -47,7 +47,7 @@ func (g *znodeCommands) lsCommand() *cobra.Command {
 			} else {
 				names, st, err = c.Children(ctx, args[0])
 			}
-			if err == nil && withStat && g.conn.legacy { // the answer has none
+			if err == nil && withStat && g.conn.legacy { // an old server's response has no Stat
 				st, _, err = c.Exists(ctx, args[0])
 			}
 			if err != nil {
@@ -137,7 +137,7 @@ func (g *znodeCommands) statCommand() *cobra.Command {
 			switch {
 			case err != nil:
 				return err
-			case watch: // also for a znode to come
+			case watch: // this also watches for the znode's creation
 				return g.events.awaitEvent(cmd, event, nil)
 			case !ok:
 				return &zk.Error{Op: "stat", Path: args[0], Code: zk.ErrNoNode}

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// recoverCommand makes a new ensemble of what the last survivor of an old one
-// has.
+// recoverCommand makes a new ensemble from the data of an old one's last
+// survivor.
 func (g *localCommands) recoverCommand() *cobra.Command {
 	var id string
 	cmd := &cobra.Command{

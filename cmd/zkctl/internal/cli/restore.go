@@ -12,7 +12,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// jobCommands may run for long: locks, backups and migrations.
+// jobCommands are the commands that may run for a long time: locks, backups and
+// migrations.
 type jobCommands struct {
 	conn              *connector
 	out               *printer
@@ -216,8 +217,8 @@ func (g *jobCommands) restore(cmd *cobra.Command, r transfer.Restoration, p *res
 	return todo.Blocked()
 }
 
-// rateFlag adds the flag that says how fast a command reads. The function that
-// it returns is for when flags are known.
+// rateFlag adds the flag that limits how fast a command reads. Call the function
+// that it returns after the flags are parsed.
 func rateFlag(cmd *cobra.Command, from string) func() (*tree.Limiter, error) {
 	rate := cmd.Flags().Int("rate", tree.DefaultRate,
 		"how many `znodes` to read per second"+from+", so that writers hardly notice; 0 for as many as possible")

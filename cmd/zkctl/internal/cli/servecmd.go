@@ -137,7 +137,7 @@ func limitFlags(flags *pflag.FlagSet, f *server.Config) {
 		"old, which kazoo 2.8 survives even at a hard quota; or exact, with newer codes for zk's own limits too")
 }
 
-// secretCommand makes what --secret-file wants.
+// secretCommand generates a secret for --secret-file.
 func (g *localCommands) secretCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "secret",
@@ -154,7 +154,7 @@ func (g *localCommands) secretCommand() *cobra.Command {
 	}
 }
 
-// digestCommand makes what --super-digest wants, and ACLs.
+// digestCommand hashes a password, for --super-digest and for ACLs.
 func (g *localCommands) digestCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "digest [USER:PASSWORD]",

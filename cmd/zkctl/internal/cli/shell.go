@@ -27,7 +27,7 @@ type shell struct {
 	stdin  *input
 	events *eventPrinter
 
-	life              context.Context // of the program: an interrupt does not cancel it
+	life              context.Context // ends with the program, and not with an interrupt
 	releaseInterrupts func()
 	commands          func() *cobra.Command
 	execute           func(ctx context.Context, args []string) error
@@ -47,7 +47,7 @@ func (s *shell) run() error {
 	}
 	s.stdin.literal = s.syntax == syntaxZkCli
 	s.running, s.conn.shared, s.stdin.hasCommands, s.events.background = true, true, true, s.life
-	s.releaseInterrupts() // they end a command
+	s.releaseInterrupts() // an interrupt now ends only the running command
 	ctx := s.life
 	if s.file != "" || !isTerminal(s.stdin.in) {
 		return s.runScript(ctx)
@@ -90,7 +90,7 @@ func (s *shell) run() error {
 		if err == nil && len(words) == 0 {
 			continue
 		}
-		if len(words) > 0 && words[0] != "addauth" { // secrets are not kept
+		if len(words) > 0 && words[0] != "addauth" { // keep passwords out of the history
 			line.AppendHistory(text)
 			s.history = append(s.history, text)
 		}
@@ -202,7 +202,7 @@ func (s *shell) addWatchCommand() *cobra.Command {
 			if !ok {
 				return exit.Usagef("-m %s: expected PERSISTENT or PERSISTENT_RECURSIVE", mode)
 			}
-			// --timeout is about this much; the watch is for long.
+			// --timeout bounds only this ping. The watch outlives the command.
 			if err := c.Ping(ctx); err != nil {
 				return err
 			}
@@ -233,7 +233,7 @@ func (s *shell) addAuthCommand() *cobra.Command {
 			if err := c.AddAuth(ctx, zk.Auth{Scheme: args[0], Cred: []byte(args[1])}); err != nil {
 				return err
 			}
-			// For the next session, should this one expire.
+			// Remember the identity for the next session, in case this one expires.
 			s.conn.auth = append(s.conn.auth, args[0]+":"+args[1])
 			return nil
 		}),

@@ -98,8 +98,8 @@ func (g *ensembleCommands) statusCommand() *cobra.Command {
 	}
 }
 
-// warnOfSpace passes on the first server's warning that has one. The others
-// share its tree and its limit.
+// warnOfSpace prints the first warning about space. All servers have the same
+// tree and limit, so one is enough.
 func (p *printer) warnOfSpace(list []monitor.Status) {
 	for _, s := range list {
 		if s.SpaceWarning != "" {
@@ -155,8 +155,7 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 	return cmd
 }
 
-// printRates prints what servers did in the seconds since they were asked
-// before.
+// printRates prints each server's rates a second, since the previous sample.
 func (p *printer) printRates(list, before []monitor.Status, seconds float64) error {
 	rate := func(now, then string) string {
 		n, err := strconv.ParseInt(now, 0, 64)

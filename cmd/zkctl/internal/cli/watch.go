@@ -113,7 +113,7 @@ func (w *watcher) followFeed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var reserved <-chan zk.Event // what the feed leaves out
+	var reserved <-chan zk.Event // the events of /zookeeper, which has no feed
 	if root == "" && w.kind == zk.WatchSubtree {
 		watch, err := s.Watch(ctx, backup.Reserved, w.kind)
 		if err != nil {
@@ -230,7 +230,7 @@ func (w *watcher) followWatch(ctx context.Context) error {
 	}
 	w.announce()
 	for ev, err := range watch.All() {
-		if err == nil && ev.Type != zk.EventSession { // the error follows that
+		if err == nil && ev.Type != zk.EventSession { // an error follows a session event
 			err = w.printEvent(ev)
 		}
 		if err != nil {

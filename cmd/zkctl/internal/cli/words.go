@@ -26,8 +26,8 @@ var errOpenQuote = errors.New("a quote is not closed, or the line ends in a back
 const syntaxAdvice = "put the word in single quotes, or choose with --syntax zkcli or --syntax sh"
 
 // parseLine splits a line of a script or of the shell into words. differs
-// reports that the line was read as sh reads it, although the user has not
-// chosen that and zkCli would find other text in one of the words.
+// reports that it has used the syntax of sh by default, and that zkCli would
+// read one of the words differently.
 func parseLine(line, syntax string) (words []string, differs bool, err error) {
 	if syntax == syntaxZkCli {
 		words, err = splitZkCli(line)
@@ -53,9 +53,9 @@ func splitWords(line string) ([]string, error) {
 	return words, err
 }
 
-// scanWords is splitWords. It works on bytes, so that text in any encoding
-// stays as it is. doubt names something that it has dropped although sh had no
-// need of it there, and that is therefore more likely data.
+// scanWords is splitWords. It works on bytes, so that text in any encoding stays
+// as it is. doubt names a character that it has dropped although sh did not need
+// it there. Such a character was probably meant as data.
 func scanWords(line string) (words []string, doubt string, err error) {
 	for {
 		rest, err := skipBlanks(line)
@@ -131,8 +131,8 @@ func scanWord(text string) (word, rest, doubt string, err error) {
 	return b.String(), text[i:], doubt, nil
 }
 
-// mayOpenQuote reports whether a word that begins with prefix is not plain data
-// for zkCli, so that a quote after it is surely one of sh.
+// mayOpenQuote reports whether a quote after prefix is surely meant for sh. It
+// is if zkCli would not read such a word as plain data.
 func mayOpenQuote(prefix string) bool {
 	return prefix == "" || strings.IndexByte(`'"-/`, prefix[0]) >= 0 ||
 		slices.Contains([]string{"@", "text:", "base64:"}, prefix)

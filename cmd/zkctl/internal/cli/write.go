@@ -243,7 +243,7 @@ func (g *znodeCommands) deleteAllCommand() *cobra.Command {
 				if err := g.stdin.confirm(question); err != nil {
 					return err
 				}
-				cancel() // the answer took its time
+				cancel() // the user may have taken longer than --timeout to answer
 				if ctx, cancel, c, err = g.conn.dial(cmd.Context()); err != nil {
 					return err
 				}

@@ -31,7 +31,7 @@ func (j Job) RunFallback(ctx context.Context, c *tree.Client) error {
 	}
 	var first supervisor.Lease
 	err = c.WithTimeout(ctx, func(ctx context.Context) (err error) {
-		// A slow answer leaves too little of it.
+		// After a slow answer too little of the lease is left, so ask again.
 		for err == nil && time.Until(first.Term) < c.Timeout()/4 {
 			first, err = confirmLock(ctx, c, me, token)
 		}

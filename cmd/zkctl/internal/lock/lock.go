@@ -35,7 +35,8 @@ func strayError(path string) error {
 	return fmt.Errorf("%s is in the way and is not ephemeral: delete it", path)
 }
 
-// holderData is what zkctl lock shows of a contender.
+// holderData returns the data of our contender's znode: the host and the process
+// id.
 func holderData() []byte {
 	host, _ := os.Hostname()
 	return fmt.Appendf(nil, "%s %d", host, os.Getpid())
@@ -165,7 +166,7 @@ func followLease(ctx context.Context, held *recipes.Held, leases chan<- supervis
 func (j Job) supervise(
 	ctx context.Context, token zk.Zxid, first supervisor.Lease, renew func(context.Context, chan<- supervisor.Lease),
 ) error {
-	// An interrupt is the command's matter, so it must not end the renewals.
+	// The command handles an interrupt itself, so that must not end the renewals.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	leases := make(chan supervisor.Lease)
 	var renewing sync.WaitGroup

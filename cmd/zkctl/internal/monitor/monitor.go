@@ -93,7 +93,8 @@ type Status struct {
 	SpaceWarning string `json:"spaceWarning,omitempty"` // as in zk.Stats
 }
 
-// Statuses asks each server of --server how it is. Each error names its server.
+// Statuses asks each server of --server for its status. Each error names its
+// server.
 func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
 	answers, errs := m.QueryAll(ctx, "srvr")
 	list := make([]Status, len(m.Addrs))
@@ -120,7 +121,7 @@ func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
 	return list, errs
 }
 
-// Session is a session as the words cons and dump show it.
+// Session is a session as the commands cons and dump show it.
 type Session struct {
 	ID string `json:"id"`
 	// "" while it has no connection to the servers that were asked.
@@ -146,7 +147,7 @@ func parseConnections(text, server string, of func(id string) *Session) {
 			key, value, _ := strings.Cut(f, "=")
 			fields[key] = value
 		}
-		if fields["sid"] == "" || fields["sid"] == "0x0" { // this very question, for one
+		if fields["sid"] == "" || fields["sid"] == "0x0" { // a connection without a session, such as ours
 			continue
 		}
 		s := of(fields["sid"])
@@ -160,8 +161,8 @@ func parseConnections(text, server string, of func(id string) *Session) {
 	}
 }
 
-// parseDump reads the sessions of the word dump, and below each of those that
-// have some its ephemerals.
+// parseDump reads the output of the dump command: the sessions, and the
+// ephemerals of each.
 func parseDump(text string, of func(id string) *Session) {
 	_, owners, _ := strings.Cut(text, "Sessions with Ephemerals")
 	var s *Session

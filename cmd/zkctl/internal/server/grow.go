@@ -16,7 +16,8 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Before it starts, a new member asks other servers so often, and for so long.
+// How often a new member asks the other servers before it starts, and how long
+// it waits for them.
 const (
 	askEvery   = 200 * time.Millisecond
 	askTimeout = time.Second
@@ -77,9 +78,9 @@ func (f *Config) clientAddrOf(s zoocfg.Server) string {
 // builtInZnodes are those of an empty tree: /, /zookeeper, and its config and quota.
 const builtInZnodes = 4
 
-// explainOtherEnsemble adds the way out to an error that says that other listed
-// servers belong to another ensemble. New servers form one if the server with the
-// data is down. Either side may get the error, and the advice deletes nothing.
+// explainOtherEnsemble adds advice to the error that other listed servers belong
+// to another ensemble. New servers form one if the server with the data is down.
+// Either side may get the error, and the advice deletes nothing.
 func (f *Config) explainOtherEnsemble(ctx context.Context, err error) error {
 	if !errors.Is(err, zk.ErrClusterMismatch) || len(f.peers) == 0 {
 		return err

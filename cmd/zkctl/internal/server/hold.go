@@ -135,7 +135,7 @@ func (f *Config) runsBesideZooKeeper() bool {
 // begin records the hold, before the member writes its first file.
 func (h *hold) begin() error { return h.memo.Begin(h.dirs) }
 
-// await returns once the member may serve, and lets it.
+// await waits until the member has passed its gate, and then ends the hold.
 func (h *hold) await(ctx context.Context, s *instance, log *slog.Logger) error {
 	if h.over == nil {
 		return nil

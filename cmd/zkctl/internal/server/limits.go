@@ -29,7 +29,8 @@ const (
 	// The default of zk.Config.MaxValueSize, and the most that it may be.
 	usualValue, largestValue = 1 << 20, 32 << 20
 
-	// queuedWrites is what ZooKeeper lets wait: 1,000 requests of the largest size.
+	// queuedWrites is how much ZooKeeper queues: 1,000 requests of the largest
+	// size.
 	queuedWrites = 1000 << 20
 )
 

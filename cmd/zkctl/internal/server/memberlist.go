@@ -118,8 +118,8 @@ func (f *Config) listAdvice(led bool) string {
 		"or correct the flags"
 }
 
-// explainAlone adds the way out to an error of zk.Open, if a member that was to
-// run alone has refused the directory of a larger ensemble. ZooKeeper would serve
+// explainAlone adds advice to an error of zk.Open, if a member that was to run
+// alone has refused the directory of a larger ensemble. ZooKeeper would serve
 // it, although the others may have later writes, and may go on without it.
 func (f *Config) explainAlone(ctx context.Context, err error) error {
 	if !errors.Is(err, zk.ErrBadArguments) {

@@ -282,7 +282,7 @@ func (s *instance) announce(ctx context.Context) error {
 	if addr.IP.IsUnspecified() { // no place to dial: take the host that other members dial
 		var err error
 		if host, _, err = net.SplitHostPort(s.member.Addr()); err != nil {
-			return nil // a member alone, whose clients have an address already
+			return nil // the only member, whose clients already know its address
 		}
 	}
 	return s.member.SetClientAddr(ctx, net.JoinHostPort(host, strconv.Itoa(addr.Port)))

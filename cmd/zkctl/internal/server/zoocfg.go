@@ -287,7 +287,7 @@ func (r *zooReader) readOptions() {
 		}
 	}
 	if _, on := r.takeBool("localSessionsUpgradingEnabled", "upgrade-local-sessions"); on {
-		f.UpgradeLocalSessions = f.LocalSessions // as in ZooKeeper, it means nothing alone
+		f.UpgradeLocalSessions = f.LocalSessions // as in ZooKeeper, it needs local sessions
 	}
 	r.readLimits()
 	if s, ok := r.takeFor("4lw.commands.whitelist", "words"); ok {
@@ -305,8 +305,8 @@ func (r *zooReader) readOptions() {
 	}
 }
 
-// alwaysSo has the settings that are honoured with one value, because that is how
-// a member always behaves. Its other spellings follow it.
+// alwaysSo has the settings that a member honours for one value only, because it
+// always behaves that way. Other spellings of that value follow it.
 var alwaysSo = map[string]string{
 	"admin.enableServer":                     "false",
 	"admin.forceHttps":                       "false",

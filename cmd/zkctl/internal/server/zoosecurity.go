@@ -21,8 +21,8 @@ func concernsSecurity(key string) bool {
 	return securityWords.MatchString(key) && key != "digest.enabled" && key != "jaasLoginRenew"
 }
 
-// replaceByFlags handles settings that only flags can stand in for. It fails
-// unless the user has given those.
+// replaceByFlags handles settings that the user must replace by flags. It fails
+// unless those flags are given.
 func (r *zooReader) replaceByFlags(list []zoocfg.Setting, given bool, flags string) {
 	for _, s := range list {
 		if given {
@@ -98,8 +98,8 @@ func (r *zooReader) readTLS() {
 }
 
 // readHostnameChecks handles whether certificates must name their hosts. Members
-// always check that a peer's names its id instead, so the setting loosens nothing.
-// The one for clients is of no effect on ZooKeeper's servers.
+// always check instead that a peer's certificate names its id, so the setting
+// loosens nothing. The setting for clients has no effect on ZooKeeper's servers.
 func (r *zooReader) readHostnameChecks() {
 	for _, key := range [...]string{"ssl.quorum.hostnameVerification", "ssl.quorum.clientHostnameVerification"} {
 		if s, _ := r.takeBool(key, ""); s.Key != "" {

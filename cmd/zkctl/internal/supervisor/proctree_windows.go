@@ -22,7 +22,7 @@ func newProcessTree() (*processTree, error) {
 		return nil, fmt.Errorf("create a job for the command: %w", err)
 	}
 	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
-	// How a daemon leaves.
+	// This lets a daemon leave the job.
 	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_BREAKAWAY_OK
 	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,
 		uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))

@@ -119,8 +119,8 @@ func Main(pipe string, command []string) error {
 	if err != nil {
 		return exit.Usagef("%s is for zkctl lock alone", Arg)
 	}
-	// Signals for the process group are the command's matter. One that is
-	// ignored, as under nohup, stays so for the command to inherit.
+	// The command handles the signals for the process group. A signal that is
+	// ignored, as under nohup, stays ignored, so that the command inherits that.
 	for _, s := range []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE} {
 		if !signal.Ignored(s) {
 			signal.Notify(make(chan os.Signal, 1), s)
@@ -164,7 +164,7 @@ func enforceLease(tree *processTree, child *os.Process, current Lease, messages 
 		poll     <-chan time.Time
 		code     int  // of the child, once exited is nil
 		stopping bool // a signal has asked for the end, and the rest of the tree has not had it yet
-		notified bool // that the lock is kept
+		notified bool // the user has been told that the lock is kept
 		pause    = 2 * pollInterval
 	)
 	for {

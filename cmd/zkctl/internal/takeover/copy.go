@@ -44,8 +44,7 @@ func (g *Gate) copy(ctx context.Context, s sight) error {
 	if left := files.Lease() - time.Since(began); left > 0 {
 		g.report.Notef("serving in %v, when the sessions that have ephemeral znodes in ZooKeeper have expired",
 			left.Round(time.Second))
-		wait.Sleep(ctx, left)
-		if ctx.Err() != nil {
+		if !wait.Sleep(ctx, left) {
 			return ctx.Err()
 		}
 	}

@@ -33,8 +33,8 @@ func (g *Gate) finish(ctx context.Context, s sight) error {
 	return s.store(ctx, g.Member)
 }
 
-// promise notes durably that the ensemble serves in place of the files, which end
-// with lastLog. format is that of the memo.
+// promise records on disk that the ensemble serves in place of the files, which
+// end with lastLog. format is the memo's text.
 func (g *Gate) promise(format string, lastLog int64) error {
 	if err := g.Memo.write(fmt.Sprintf(format, lastLog)); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (g *Gate) leave(s sight) error {
 // shows a member which has missed the takeover that ZooKeeper has run since: more
 // of the same epoch is normal for a leader whose followers were stopped first.
 func (g *Gate) wroteAfter(epoch, lastLog int64) (bool, error) {
-	if lastLog>>32 > epoch { // this answer is quick, while the member's vote lets the others serve
+	if lastLog>>32 > epoch { // a quick answer, because our vote lets the others serve meanwhile
 		return true, nil
 	}
 	if current, _ := zkdata.ReadEpoch(g.Dirs); current <= epoch { // nobody needs these files if they are damaged

@@ -50,12 +50,12 @@ type Gate struct {
 	lastLog   int64            // their newest log file at that time
 	unlogged  error            // why they may lack writes; nil if they have their log
 	contended bool             // the last step has failed only because another member wrote first
-	offered   bool             // the record has had this process's offer
+	offered   bool             // this process has stored an offer in the record
 	verified  *zkdata.Birth    // of the oldest znode, once this process has finished its copy
 	announced bool
 	admitted  bool
 	majority  time.Time // since when most voters are known to have no files
-	unopposed bool      // no voter is expected to have any
+	unopposed bool      // no voter is expected to have files
 }
 
 // Pass returns nil once the member may serve. It waits through outages. It
@@ -91,8 +91,8 @@ func (g *Gate) Pass(ctx context.Context) error {
 	}
 }
 
-// look gives up now and then if the member has files, to say that it lacks a
-// leader.
+// look reads the state of the takeover. If the member has files, the read times
+// out, so that the caller can report that there is no leader.
 func (g *Gate) look(ctx context.Context) (sight, error) {
 	if g.Dirs != nil {
 		var cancel context.CancelFunc

@@ -22,7 +22,7 @@ const memoFile = "takeover"
 const (
 	heldWithFiles = "waiting, with ZooKeeper's files\n"
 	heldWithout   = "waiting\n"
-	vouched       = "waiting, after ZooKeeper's log.%x\n" // others may serve on this member's word
+	vouched       = "waiting, after ZooKeeper's log.%x\n" // others may serve because of this member's offer
 	tookOver      = "done, after ZooKeeper's log.%x\n"
 	overtaken     = "refused, because ZooKeeper has written since the copy\n"
 )
@@ -62,8 +62,9 @@ func (m *Memo) Waiting() bool { return m.text != "" && !m.Served() }
 // NeedsFiles reports whether the member was waiting with ZooKeeper's files.
 func (m *Memo) NeedsFiles() bool { return m.Waiting() && m.text != heldWithout }
 
-// lastLog returns the newest of ZooKeeper's log files at the time when the member
-// said that the copy has all their writes, if it has said so.
+// lastLog returns the zxid of ZooKeeper's newest log file, as of when the member
+// confirmed that the copy has all writes. It reports false if the member has not
+// confirmed that.
 func (m *Memo) lastLog() (zxid int64, ok bool) {
 	if zxid, ok = scan(m.text, vouched); ok {
 		return zxid, true

@@ -50,7 +50,7 @@ func FinishByHand() string {
 	return fmt.Sprintf("set %s '%s'", recordPath, record{Phase: done}.bytes())
 }
 
-// Finish lets members pass that wait for a migration, or still for offers. Call
+// Finish lets the members serve that wait for a migration, or for offers. Call
 // it once a migration of the whole tree is verified.
 func Finish(ctx context.Context, c *tree.Client) error {
 	for {

@@ -78,9 +78,10 @@ func serverOf(dirs []string) string {
 	return ""
 }
 
-// lacksWitness reports whether the files have no log, and no other server has come
-// exactly as far. Only that tells a follower that has just caught up from one
-// whose log is in a directory that the operator has not named.
+// lacksWitness reports whether the files have no log, and no other server is at
+// exactly the same position. Such a server would show that this follower has
+// just caught up. Without one, the log may be in a directory that the operator
+// has not named.
 func (g *Gate) lacksWitness(s sight) bool {
 	if g.unlogged == nil {
 		return false
@@ -142,8 +143,8 @@ func (g *Gate) choose(ctx context.Context, s sight) (awaited string, err error) 
 	return "", s.store(ctx, g.Member)
 }
 
-// mayLackWrites reports whether servers that no member speaks for may have been a
-// quorum of ZooKeeper's.
+// mayLackWrites reports whether the servers whose files no member has offered
+// may have been a quorum in ZooKeeper.
 func (g *Gate) mayLackWrites(s sight, voters []zk.MemberInfo) bool {
 	switch {
 	case g.position.Epoch == 0: // it ran alone

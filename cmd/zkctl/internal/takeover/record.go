@@ -22,7 +22,7 @@ const recordPath = backup.Reserved
 const (
 	offering  = "offering"  // members say which files they have, before a copy and after it
 	copying   = "copying"   // only the member From may change the record
-	migrating = "migrating" // in place of those two: zkctl migrate copies from a running ZooKeeper
+	migrating = "migrating" // instead of both: zkctl migrate copies from a running ZooKeeper
 	done      = "done"
 )
 
@@ -129,7 +129,7 @@ func (r record) newest() (id string) {
 	return id
 }
 
-// sight is what a member sees of the takeover at one moment.
+// sight is the state of the takeover, as a member has read it.
 type sight struct {
 	record
 	stat     zk.Stat // of recordPath

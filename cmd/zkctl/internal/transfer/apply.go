@@ -17,7 +17,7 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// What a request takes besides paths, data and ACLs.
+// The bytes that a request needs besides its paths, data and ACLs.
 const (
 	setOverhead = 20  // exactly, for a set that is alone in its request
 	opOverhead  = 200 // at most, for any operation
@@ -76,7 +76,7 @@ type applier struct {
 
 	fillable map[string]bool         // by ACL and permissions: this session has them
 	widened  map[string][]backup.ACL // the znodes whose ACL was widened, and the one to put back
-	grantee  backup.ACL              // names this session in a widened ACL, once it is known
+	grantee  backup.ACL              // the entry for this session in a widened ACL; zero until it is known
 }
 
 // Apply makes the changes, in as few transactions as their size allows.

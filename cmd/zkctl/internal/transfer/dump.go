@@ -26,16 +26,16 @@ import (
 // Record is a znode that is copied.
 type Record = backup.Record
 
-// Dump is a copy of a subtree at one moment. ZooKeeper's protocol has no
-// snapshot read, so a watch collects what changes during the read. Those znodes
-// are read again until a single request covers them all.
+// Dump is a consistent copy of a subtree. ZooKeeper's protocol has no snapshot
+// read, so a watch collects what changes during the read. Those znodes are read
+// again until a single request covers them all.
 type Dump struct {
 	report     Reporter
 	c          *tree.Client
 	root       string
 	mu         sync.Mutex // guards znodes, acls and the calls of Progress
 	znodes     map[string]*Record
-	Consistent bool // it is of one moment
+	Consistent bool // the records are a consistent snapshot
 	noACL      bool // without access control lists
 	limiter    *tree.Limiter
 
@@ -45,8 +45,8 @@ type Dump struct {
 	// ephemerals, if not nil, collects the ephemeral znodes that are left out.
 	ephemerals map[string]bool
 
-	// existence means that only the paths matter, so a znode that the session
-	// may not read gets an empty record.
+	// existence says that only the paths matter, so a znode that the session may
+	// not read gets an empty record.
 	existence bool
 
 	// acls are the access control lists read before, if they are to be
@@ -134,9 +134,9 @@ func (p *Dump) capture(ctx context.Context) error {
 // limit.
 const maxUnthrottled = 1000
 
-// readConsistent reads the subtree, and then what has changed, until the copy
-// is of one moment. If events were lost, it returns the reason as lost, and the
-// caller starts again.
+// readConsistent reads the subtree, and then what has changed, until the copy is
+// a consistent snapshot. If events were lost, it returns the reason as lost, and
+// the caller starts again.
 func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (lost, err error) {
 	defer func(was *tree.Limiter) { p.limiter = was }(p.limiter)
 	dirty, lost, err := collectDuring(changes, func() error { return p.readAll(ctx) })
@@ -144,15 +144,15 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		if lost = collectEvents(changes, dirty, nil); lost != nil {
 			break
 		}
-		if len(dirty) <= maxUnthrottled || len(dirty) > before/2 { // else it might never catch up
+		if len(dirty) <= maxUnthrottled || len(dirty) > before/2 { // otherwise it might never catch up
 			p.limiter = nil
 		}
 		before = len(dirty)
 		oneRequest := len(dirty) <= p.batchSize(maps.Keys(dirty))
 		var later map[string]bool
 		later, lost, err = collectDuring(changes, func() error { return p.read(ctx, slices.Collect(maps.Keys(dirty))) })
-		// One request has read all that had changed. If nothing else has
-		// changed by then, all is as it was at that moment.
+		// One request has read all that had changed. If nothing else has changed
+		// since, the copy is consistent as of that request.
 		p.Consistent = oneRequest && lost == nil
 		for path := range later {
 			p.Consistent = p.Consistent && dirty[path] && !p.split.Load()
@@ -209,8 +209,8 @@ func collectEvents(events <-chan zk.Event, paths map[string]bool, until <-chan s
 	}
 }
 
-// readAll reads the root and everything below it. The result is not yet of one
-// moment.
+// readAll reads the root and everything below it. The result is not yet a
+// consistent snapshot.
 func (p *Dump) readAll(ctx context.Context) error {
 	p.znodes = map[string]*Record{}
 	paths, err := p.c.ListUserZnodes(ctx, p.root, p.limiter, p.report.Progress)
@@ -275,7 +275,7 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 	defer cancel()
 	var all sync.WaitGroup
 	lists := make([]cachedACL, len(batch))
-	asked := make([]bool, len(batch)) // or known from before
+	asked := make([]bool, len(batch)) // the ACL was requested, or is cached
 	errs := make([]error, len(batch))
 	list := func(i int) {
 		all.Go(func() {
@@ -288,7 +288,7 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 			lists[i], errs[i] = cachedACL{st.Czxid, st.Aversion, acl}, err
 		})
 	}
-	if p.acls != nil { // these are znodes that are there: the list need not wait for the data
+	if p.acls != nil { // these znodes exist, so their ACLs need not wait for the data
 		p.mu.Lock()
 		for i, path := range batch {
 			if lists[i], asked[i] = p.acls[path]; !asked[i] {

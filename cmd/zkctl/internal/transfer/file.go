@@ -95,7 +95,7 @@ func WriteFile(name string, stdout io.Writer, write func(io.Writer) error) error
 		}
 		return cmp.Or(write(f), f.Close())
 	}
-	if err == nil || errors.Is(err, fs.ErrNotExist) { // and so no loop of links
+	if err == nil || errors.Is(err, fs.ErrNotExist) { // then the links form no loop
 		name, err = followLinks(name)
 	}
 	if err != nil {
@@ -138,8 +138,8 @@ func replaceFile(name string, write func(io.Writer) error) error {
 		os.Remove(f.Name())
 		return err
 	}
-	// Not every system lets a program open and sync a directory, so this is the
-	// best that it can do for the new name.
+	// Sync the directory, so that the new name is durable. Ignore errors, because
+	// not every system allows that.
 	if dir, err := os.Open(filepath.Dir(name)); err == nil {
 		dir.Sync()
 		dir.Close()

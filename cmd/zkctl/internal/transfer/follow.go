@@ -29,7 +29,7 @@ func (m *Migration) follow(ctx context.Context, f *follower) error {
 	for failing := (time.Time{}); ; {
 		pause, ended := linger, ctx.Err() != nil
 		if ended {
-			m.OnInterrupt() // another one ends the command at once
+			m.OnInterrupt() // a second interrupt ends the command at once
 		}
 		err := f.copyChanges(context.WithoutCancel(ctx), ended)
 		switch code := zk.CodeOf(err); {
@@ -70,7 +70,7 @@ func (m *Migration) follow(ctx context.Context, f *follower) error {
 type follower struct {
 	m         *Migration
 	w         *wire.Watch     // nil if its session is over
-	dirty     map[string]bool // what has changed there and is not copied yet
+	dirty     map[string]bool // the changed paths that are not copied yet
 	unchecked []string        // what the sweep has yet to compare
 	missed    bool            // events were lost: unchecked must be listed again
 }

@@ -140,7 +140,7 @@ func (m *Migration) copyTree(ctx context.Context) error {
 		return nil
 	}
 	var err error
-	if m.Following { // from before anything is read
+	if m.Following { // watch before anything is read
 		if f.w, err = m.from.Watch(context.WithoutCancel(ctx), m.Root, zk.WatchSubtree); err != nil {
 			return err
 		}
@@ -158,7 +158,7 @@ func (m *Migration) copyTree(ctx context.Context) error {
 		if err := m.follow(ctx, f); err != nil {
 			return err
 		}
-		// Writers are waiting for the cutover.
+		// Writers are waiting for the cutover, so finish without the rate limit.
 		ctx, m.followed, m.Limiter = context.WithoutCancel(ctx), true, nil
 		if limits, err = m.planQuotas(ctx); err != nil {
 			return err
@@ -260,8 +260,8 @@ func (m *Migration) compare(ctx context.Context) (*Plan, error) {
 }
 
 // reportSuccess compares in the other direction, once nothing is missing at the
-// destination. What it has besides is no failure, since the user has not asked
-// to delete that, but then the two are not the same.
+// destination. Extra znodes there are no failure, because the user has not asked
+// to delete them. It only tells the user that the two sides are not the same.
 func (m *Migration) reportSuccess(ctx context.Context, todo, limits *Plan) error {
 	var err error
 	if !m.Prune {

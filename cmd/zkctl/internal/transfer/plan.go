@@ -39,9 +39,9 @@ type Plan struct {
 	setACLs []string         // the existing znodes whose ACL differs
 
 	overwrites int             // changes that destroy existing data
-	occupied   []string        // paths of records that an ephemeral znode has
+	occupied   []string        // the records whose paths ephemeral znodes occupy
 	deletes    map[string]bool // the znodes that changes deletes
-	surplus    []string        // what the target has beyond the records
+	surplus    []string        // the target's znodes that have no record
 }
 
 type changeKind int
@@ -56,7 +56,7 @@ const (
 type change struct {
 	kind  changeKind
 	znode *Record
-	needs zk.Perm // of a new znode: what later changes do with it
+	needs zk.Perm // for a new znode: the permissions that later changes need on it
 
 	run  func(context.Context) error
 	text string
@@ -236,7 +236,8 @@ func (p *Plan) permissionsToFill(r *Record) (needs zk.Perm) {
 	return needs
 }
 
-// checkRecords refuses what the target would refuse halfway.
+// checkRecords rejects records that the target would refuse, before anything is
+// changed.
 func (t Target) checkRecords(ctx context.Context, list []*Record) error {
 	checked := map[string]bool{}
 	for _, r := range list {

@@ -21,7 +21,7 @@ import (
 // chroot, so they may need a session of their own.
 type quotas struct {
 	c  *tree.Client
-	at string // where those are that clients with the chroot would look for in quotaRoot
+	at string // quota.Root, followed by the chroot
 }
 
 // openQuotas uses c if servers has no chroot, and otherwise opens a session

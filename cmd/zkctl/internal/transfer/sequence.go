@@ -14,7 +14,8 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// slowCount is how many sequence numbers take seconds to use up one by one.
+// Skipping slowCount sequence numbers one by one takes seconds, so the user gets
+// a note.
 const slowCount = 100_000
 
 // skipSequenceNumbers ensures that no sequence number is used twice. It removes

@@ -40,8 +40,8 @@ func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error
 	return fn(ctx)
 }
 
-// CheckPath refuses a path that the server would. Servers differ in how long one
-// may be, so it asks about those that only some take.
+// CheckPath rejects a path that the server would reject. Servers differ in their
+// limit on a path's length, so it asks the server about a long one.
 func (c *Client) CheckPath(ctx context.Context, path string) error {
 	invalid := zk.ValidPath(c.Chroot + strings.TrimSuffix(path, "/"))
 	if invalid == nil || path == "/" {
@@ -115,8 +115,8 @@ func ForEachBatch[T any](list []T, size int, fn func(part []T) error) error {
 	return cmp.Or(errs[:]...)
 }
 
-// ListSubtree lists root and everything below it, in the order of Compare. A
-// znode that is deleted meanwhile may or may not be listed.
+// ListSubtree lists root and everything below it, in the order of
+// zkpath.Compare. A znode that is deleted meanwhile may or may not be listed.
 func (c *Client) ListSubtree(ctx context.Context, root string) ([]string, error) {
 	return c.listSubtree(ctx, root, nil, func(string) bool { return false }, func(string) {})
 }
@@ -145,7 +145,7 @@ func (c *Client) listSubtree(
 		var below []string
 		err := ForEachBatch(level, childrenBatch, func(batch []string) error {
 			cost := len(batch) / namesPerZnode
-			if c.Legacy { // each takes a request
+			if c.Legacy { // an old server needs a request for each
 				cost = len(batch)
 			}
 			if err := limit.Wait(ctx, cost); err != nil {

@@ -15,8 +15,8 @@ import (
 // (BenchmarkOperating).
 const DefaultRate = 3000
 
-// So many listed names, or bytes of data, cost as much as reading one znode
-// with its ACL.
+// Listing this many names, or reading this many bytes, costs as much as reading
+// one znode with its ACL.
 const (
 	namesPerZnode = 8
 	BytesPerZnode = 2048
@@ -32,7 +32,7 @@ type Limiter struct {
 	perZnode time.Duration // for one znode
 	mu       sync.Mutex
 	began    time.Time
-	spent    time.Duration // for what was read since then
+	spent    time.Duration // the cost of what was reserved since began
 }
 
 // Wait blocks until the caller may read so many znodes.

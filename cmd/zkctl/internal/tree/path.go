@@ -11,8 +11,8 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// ValidPath is zk.ValidPath with the bounds of the servers that take the longest
-// paths. Client.CheckPath knows those of one server.
+// ValidPath is zk.ValidPath with the highest limits that any server has.
+// Client.CheckPath applies the limits of one server.
 func ValidPath(path string) error {
 	if why := zkpath.Bad(path); why != "" {
 		return &zk.Error{Op: "path", Path: path, Code: zk.ErrBadArguments, Err: errors.New(why)}

@@ -16,8 +16,8 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// Position says how far a server has come. Of any majority of an ensemble's
-// voters, the one with the highest has every acknowledged write.
+// Position says how new a server's data is. In any majority of an ensemble's
+// voters, the one with the highest position has every acknowledged write.
 type Position struct {
 	Epoch int64   `json:"epoch"`
 	Zxid  zk.Zxid `json:"zxid"`
@@ -36,7 +36,7 @@ func (p Position) HasTreeOf(q Position) bool {
 	return p.Zxid == q.Zxid
 }
 
-// Position returns how far the server had come.
+// Position returns how new the server's data is.
 func (t *Tree) Position() Position { return Position{max(t.epoch, t.zxid>>32), zk.Zxid(t.zxid)} }
 
 // ReadEpoch reads the file currentEpoch, which only servers of an ensemble have.

@@ -29,7 +29,7 @@ type storedFile struct {
 // parseName returns the file at path, if its name is one of that kind.
 func parseName(path, kind string) (storedFile, bool) {
 	name, ok := strings.CutPrefix(filepath.Base(path), kind+".")
-	number, _, _ := strings.Cut(name, ".") // behind it, how it is compressed
+	number, _, _ := strings.Cut(name, ".") // a suffix names the compression
 	zxid, err := strconv.ParseInt(number, 16, 64)
 	return storedFile{path, zxid}, ok && err == nil
 }

@@ -22,16 +22,16 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// What a ZooKeeper server has stored is read as the server itself does when it
-// starts: the newest snapshot, and then the log from there on. A snapshot is
-// written while others write, so it has some of what follows in the log
-// already, and not all of it.
+// This package reads ZooKeeper's files as the server does when it starts: first
+// the newest snapshot, and then the log from there on. Clients write while the
+// server takes a snapshot, so a snapshot already has some of the later entries
+// of the log.
 
 // Tree is the data that a ZooKeeper server has stored.
 type Tree struct {
 	nodes map[string]*storedNode    // the root is ""
 	owned map[int64]map[string]bool // the ephemerals of each session
-	zxid  int64                     // of the last entry that is in it
+	zxid  int64                     // of the last entry that was applied
 	time  int64                     // of that entry, if it was read from the log
 
 	timeouts map[int64]int32 // of the sessions, in milliseconds
@@ -53,7 +53,8 @@ type storedNode struct {
 
 func (n *storedNode) birth() Birth { return Birth{int64(n.past.Czxid), n.past.Ctime} }
 
-// Owners of znodes that no session owns.
+// ZooKeeper marks containers and TTL znodes by special values of the owner
+// field.
 const (
 	ownerContainer = math.MinInt64
 	ownerTTL       = -1 << 56 // with the milliseconds in the last 40 bits; 3.5.3 had another mark
@@ -96,8 +97,8 @@ func readHeader(j *zkproto.Decoder, magic string) error {
 	return j.Err()
 }
 
-// readSnapshot reads a snapshot and checks its checksum. What newer servers
-// write behind that is not needed.
+// readSnapshot reads a snapshot and checks its checksum. It ignores what newer
+// servers write after that.
 func readSnapshot(b []byte) (*Tree, error) {
 	j := zkproto.NewDecoder(b, errTruncated)
 	if err := readHeader(j, zkSnapshotMagic); err != nil {
@@ -327,7 +328,7 @@ func (t *Tree) applyMulti(session int64, j *zkproto.Decoder) error {
 // acknowledged.
 func (t *Tree) readLog(b []byte) error {
 	j := zkproto.NewDecoder(b, errTruncated)
-	if len(b) == 0 { // made, and never written
+	if len(b) == 0 { // the server created the file, and never wrote to it
 		return nil
 	}
 	if err := readHeader(j, zkLogMagic); err != nil {

@@ -39,8 +39,8 @@ func (a *Authority) Issue(name string) (cert, key string) {
 	return a.IssueFor(name, time.Hour)
 }
 
-// IssueFor does so with the time that is left to the certificate, which began
-// an hour ago.
+// IssueFor is Issue for a certificate with that much time left. It has been
+// valid for an hour.
 func (a *Authority) IssueFor(name string, left time.Duration) (cert, key string) {
 	a.t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

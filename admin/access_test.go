@@ -57,7 +57,7 @@ func TestLocalAdmitsOnlyThisHost(t *testing.T) {
 		}
 		c, err := let(r)
 		if row.in != (err == nil) || row.in && c.Access != Write || !row.in && !errors.Is(err, zk.ErrNoAuth) {
-			t.Errorf("%+v: %+v, %v", row, c, err)
+			t.Errorf("%+v: got %+v, %v, want Write access if the row is let in, and ErrNoAuth otherwise", row, c, err)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestPasswordIsRequired(t *testing.T) {
 		}
 		c, err := let(r)
 		if c.Access != row.access || (row.err == nil) != (err == nil) || row.err != nil && !errors.Is(err, row.err) {
-			t.Errorf("%+v: %+v, %v", row, c, err)
+			t.Errorf("%+v: got %+v, %v, want the row's access and error", row, c, err)
 		}
 	}
 	r, err := http.NewRequest("GET", "http://localhost/", nil)

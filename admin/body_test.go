@@ -78,7 +78,7 @@ func TestUsualInputIsAccepted(t *testing.T) {
 		"Encoding":"","Version":0,"Sequential":false,"TTL":"","ACL":null}]}`).wants(t, 200, "")
 	r := ask(h, "GET", "/api/v1/znodes/a?token=secret&t=123", "", "Accept", "application/octet-stream;q=0, */*")
 	if got := *as[znodeJSON](t, r).Data; got != "😀\\ud800\ufffd" {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want the emoji, the literal escape and U+FFFD", got)
 	}
 	ask(h, "DELETE", "/api/v1/znodes/a?token=secret&dry-run", "").wants(t, 400, "BadRequest")
 }

@@ -37,7 +37,7 @@ func TestDeadlinesHoldWithoutLeader(t *testing.T) {
 					t.Errorf("%s: status %d after %v: %s", request, r.StatusCode, took, r.body)
 				}
 				if strings.Contains(request, "wait=") && as[problem](t, r).MaybeApplied {
-					t.Errorf("%s: %s", request, r.body)
+					t.Errorf("%s: got %s, want no maybeApplied", request, r.body)
 				}
 			})
 		}

@@ -19,14 +19,14 @@ func TestMemberChangesKeepQuorum(t *testing.T) {
 		}
 		for _, m := range members() {
 			if !m.Answers || !m.Voter || (m.Role == zk.RoleLeader) != (m.ID == zktest.Name(l)) {
-				t.Errorf("%+v", m)
+				t.Errorf("got %+v, want a voter that answers, and only the leader in that role", m)
 			}
 		}
 		lost, other := zktest.Name((l+1)%3), zktest.Name((l+2)%3)
 		must(t, c.Crash((l+1)%3))
 		for _, m := range members() {
 			if m.Answers != (m.ID != lost) {
-				t.Errorf("%+v", m)
+				t.Errorf("got %+v, want an answer from all but %s", m, lost)
 			}
 		}
 		ask(h, "DELETE", "/api/v1/members/"+other, "").wants(t, 409, "WouldLoseQuorum")
@@ -34,7 +34,7 @@ func TestMemberChangesKeepQuorum(t *testing.T) {
 		ask(h, "POST", "/api/v1/leader", `{"id":"`+other+`"}`).wants(t, 204, "")
 		st := as[statusJSON](t, ask(h, "GET", "/api/v1/status", "").wants(t, 200, ""))
 		if st.Leader != other || st.Member != zktest.Name(l) || st.Access != "operate" {
-			t.Errorf("%+v", st)
+			t.Errorf("got %+v, want leader %s, member %s and access operate", st, other, zktest.Name(l))
 		}
 		ask(h, "POST", "/api/v1/members", `{"id":""}`).wants(t, 400, "BadArguments")
 	})
@@ -48,7 +48,7 @@ func TestBackupRestoresIntoNamedEnsemble(t *testing.T) {
 	must(t, err)
 	made := ask(&Handler{Member: from, Auth: Local(Operate)}, "GET", "/api/v1/backup", "").wants(t, 200, "")
 	if !strings.HasPrefix(made.Header.Get("Content-Disposition"), "attachment;") {
-		t.Errorf("%v", made.Header)
+		t.Errorf("got %v, want an attachment", made.Header)
 	}
 	_, to, _ := single(t, zk.Config{})
 	h := &Handler{Member: to, Auth: Local(Operate)}
@@ -57,7 +57,7 @@ func TestBackupRestoresIntoNamedEnsemble(t *testing.T) {
 	ask(h, "GET", "/api/v1/znodes/kept", "").wants(t, 404, "NoNode")
 	ask(h, "POST", "/api/v1/restore?ensemble="+to.ClusterID(), made.body).wants(t, 204, "")
 	if z := as[znodeJSON](t, ask(h, "GET", "/api/v1/znodes/kept", "").wants(t, 200, "")); *z.Data != "data" {
-		t.Errorf("%+v", z)
+		t.Errorf(`got %+v, want "data"`, z)
 	}
 	ask(h, "POST", "/api/v1/snapshots", "").wants(t, 204, "")
 

@@ -47,7 +47,7 @@ func FuzzRequests(f *testing.F) {
 		before, w := m.WriteTimes().Count, httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if w.Code == http.StatusInternalServerError {
-			t.Errorf("%s %s: %s", method, target, w.Body)
+			t.Errorf("%s %s: got %s, want no internal error", method, target, w.Body)
 		}
 		if (method == "GET" || method == "HEAD") && m.WriteTimes().Count != before {
 			t.Errorf("%s %s has changed something", method, target)

@@ -43,35 +43,35 @@ func TestGatewayServesZooKeeperRESTClients(t *testing.T) {
 
 		g.do("GET", "/znodes/v1/", "", 200)
 		if m := g.do("GET", "/znodes/v1/dummy-node", "", 404); m["message"] == nil || m["request"] != "GET /znodes/v1/dummy-node" {
-			t.Errorf("%v", m)
+			t.Errorf("got %v, want a message and the request", m)
 		}
 		children := g.do("GET", "/znodes/v1/zookeeper?view=children", "", 200)
 		if names := children["children"].([]any); !slices.Contains(names, any("quota")) {
-			t.Errorf("%v", children)
+			t.Errorf("got %v, want a child quota", children)
 		}
 		quota := strings.Replace(children["child_uri_template"].(string), "{child}", "quota", 1)
 		if quota != "http://localhost:8080/znodes/v1/zookeeper/quota" || g.do("GET", quota, "", 200)["path"] != "/zookeeper/quota" {
-			t.Errorf("%s", quota)
+			t.Errorf("got %s, want a URL that leads to /zookeeper/quota", quota)
 		}
 		made := g.do("POST", "/znodes/v1/?op=create&name=test"+open, "some-data", 201)
 		if made["path"] != "/test" || made["uri"] != "http://localhost:8080/znodes/v1" {
-			t.Errorf("%v", made)
+			t.Errorf("got %v, want path /test and the parent's uri", made)
 		}
 		g.do("POST", "/znodes/v1/?op=create&name=test"+open, "", 409)
 		g.do("POST", "/znodes/v1/no/parent?op=create&name=test"+open, "", 409)
 		z := g.do("GET", "/znodes/v1/test", "", 200)
 		if z["data64"] != base64.StdEncoding.EncodeToString([]byte("some-data")) || z["version"] != 0. || z["ephemeralOwner"] != 0. || z["dataLength"] != 9. {
-			t.Errorf("%v", z)
+			t.Errorf("got %v, want some-data in base64, at version 0 and without an owner", z)
 		}
 		if z := g.do("GET", "/znodes/v1/test?dataformat=utf8", "", 200); z["dataUtf8"] != "some-data" {
-			t.Errorf("%v", z)
+			t.Errorf("got %v, want some-data", z)
 		}
 		g.do("PUT", "/znodes/v1/test?version=0&null=false", "new", 200)
 		g.do("PUT", "/znodes/v1/test?version=0&null=false", "older", 412)
 		g.do("DELETE", "/znodes/v1/test?version=0", "", 412)
 		g.do("PUT", "/znodes/v1/test?version=-1&null=true", "", 200)
 		if z := g.do("GET", "/znodes/v1/test", "", 200); z["data64"] != nil {
-			t.Errorf("%v", z)
+			t.Errorf("got %v, want no data", z)
 		}
 		g.do("POST", "/znodes/v1/test?op=create&name=b"+open, "", 201)
 		g.do("DELETE", "/znodes/v1/test", "", 409)
@@ -93,7 +93,7 @@ func TestGatewayServesZooKeeperRESTClients(t *testing.T) {
 		id := start("2")
 		one := g.do("POST", "/znodes/v1/?op=create&name=e-&null=true&ephemeral=true&sequence=true&session="+id, "", 201)["path"].(string)
 		if z := g.do("GET", "/znodes/v1"+one, "", 200); z["ephemeralOwner"] == 0. || one != "/e-0000000001" {
-			t.Errorf("%s: %v", one, z)
+			t.Errorf("%s: got %v, want the ephemeral /e-0000000001", one, z)
 		}
 		for range 5 {
 			time.Sleep(1500 * time.Millisecond)
@@ -121,7 +121,7 @@ func TestGatewayRespondsInBytesAndXML(t *testing.T) {
 	must(t, err)
 	at := "/znodes/v1/" + url.PathEscape(name)
 	if r := ask(h, "GET", at, "", "Accept", "application/octet-stream").wants(t, 200, ""); r.body != "]]><x>\x01\xff" {
-		t.Errorf("%q", r.body)
+		t.Errorf("got %q, want the exact bytes", r.body)
 	}
 	ask(h, "HEAD", at, "", "Accept", "application/octet-stream").wants(t, 204, "")
 	ask(h, "HEAD", at, "").wants(t, 200, "")
@@ -134,7 +134,7 @@ func TestGatewayRespondsInBytesAndXML(t *testing.T) {
 	}
 	must(t, xml.Unmarshal([]byte(ask(h, "GET", at+"?dataformat=utf8", "", "Accept", "application/xml").wants(t, 200, "").body), &stat))
 	if stat.Path != "/"+name || stat.DataUTF8 != "]]><x>\uFFFD\uFFFD" {
-		t.Errorf("%+v", stat)
+		t.Errorf("got %+v, want path /%s, and U+FFFD for what XML cannot hold", stat, name)
 	}
 	var child struct {
 		XMLName  xml.Name `xml:"child"`
@@ -142,7 +142,7 @@ func TestGatewayRespondsInBytesAndXML(t *testing.T) {
 	}
 	must(t, xml.Unmarshal([]byte(ask(h, "GET", "/znodes/v1/?view=children", "", "Accept", "application/xml").body), &child))
 	if !slices.Equal(child.Children, []string{name, "zookeeper"}) {
-		t.Errorf("%q", child.Children)
+		t.Errorf("got %q, want %q and zookeeper", child.Children, name)
 	}
 	var failure struct {
 		XMLName xml.Name `xml:"error"`

@@ -21,7 +21,7 @@ func TestPartitionedMemberIsLiveButNotReady(t *testing.T) {
 		for i := range 3 {
 			for _, probe := range []string{"livez", "readyz", "startupz", "healthz", "readyz?linearizable=true"} {
 				if got := ask(&Handler{Member: c.Member(i)}, "GET", "/"+probe, "").wants(t, 200, "").body; got != "ok\n" {
-					t.Errorf("%s: %q", probe, got)
+					t.Errorf("%s: got %q, want ok", probe, got)
 				}
 			}
 		}
@@ -45,7 +45,7 @@ func TestPartitionedMemberIsLiveButNotReady(t *testing.T) {
 			Checks       []check
 		}](t, ask(h, "GET", "/readyz", "", "Accept", "application/json").wants(t, 503, ""))
 		if about.Status != "failed" || about.HasLeader || len(about.Checks) != 3 || about.Checks[2].Status != "failed" {
-			t.Errorf("%+v", about)
+			t.Errorf("got %+v, want failed, no leader, and the third of three checks failed", about)
 		}
 		c.Heal()
 		must(t, m.Ready(ctx))
@@ -79,7 +79,7 @@ func TestOnlyFailedMemberIsNotLive(t *testing.T) {
 	<-m.Done()
 	got := ask(&Handler{Member: m}, "GET", "/livez", "").wants(t, 503, "").body
 	if !strings.HasPrefix(got, "[-]live failed: ") || !strings.Contains(got, "input/output error") || m.Health(ctx).Live == nil {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want a failed check that names the I/O error", got)
 	}
 	ask(&Handler{Member: m}, "GET", "/readyz", "").wants(t, 503, "")
 

@@ -45,7 +45,7 @@ func TestJobByIDOverHTTP(t *testing.T) {
 		ask(h, "POST", "/api/v1/queues/mail?id=f", `"fail"`).wants(t, 200, "")
 		ask(h, "POST", "/api/v1/queues/mail?id=h&keep=1h", `"hang"`).wants(t, 201, "")
 		if j := job(odd); j.ID != odd || j.Status != "delayed" || j.OrderKey != "ada" || j.Priority != -5 || *j.Data != `"ok"` {
-			t.Errorf("%+v", j)
+			t.Errorf("got %+v, want the delayed job %q with key ada and priority -5", j, odd)
 		}
 
 		done := make(chan struct{})
@@ -53,18 +53,18 @@ func TestJobByIDOverHTTP(t *testing.T) {
 		defer func() { <-done }()
 		time.Sleep(5 * time.Second)
 		if j := job(odd); j.Status != "done" || j.Result == nil || *j.Result != "/w==" || j.ResultEncoding != "base64" || j.Data != nil {
-			t.Errorf("%+v", j)
+			t.Errorf("got %+v, want done, with a result in base64 and no data", j)
 		}
 		if j := job("f"); j.Status != "delayed" || j.Error != "smtp is down" || j.Attempts != 1 {
-			t.Errorf("%+v", j)
+			t.Errorf("got %+v, want delayed, with the error of one attempt", j)
 		}
 		if j := job("h"); j.Status != "running" {
-			t.Errorf("%+v", j)
+			t.Errorf("got %+v, want running", j)
 		}
 		ask(h, "DELETE", route("h"), "").wants(t, 204, "")
 		ask(h, "DELETE", route("h"), "").wants(t, 404, "NoNode")
 		if j := job("h"); j.Status != "canceled" {
-			t.Errorf("%+v", j)
+			t.Errorf("got %+v, want canceled", j)
 		}
 		ask(h, "DELETE", route("f"), "").wants(t, 204, "")
 		ask(h, "GET", route("f"), "").wants(t, 404, "NoNode")
@@ -91,7 +91,7 @@ func TestQueueControlsOverHTTP(t *testing.T) {
 			t.Errorf("paused: %+v", p)
 		}
 		if list := as[recipePage](t, ask(h, "GET", "/api/v1/recipes/", "")).Recipes; len(list) != 1 || list[0].Limit != 3 || !list[0].Paused {
-			t.Errorf("%+v", list)
+			t.Errorf("got %+v, want one paused queue with a limit of 3", list)
 		}
 		for _, want := range []string{`zk_queue_paused{queue="/mail"} 1`, `zk_queue_limit{queue="/mail"} 3`} {
 			if !strings.Contains(ask(h, "GET", "/metrics", "").body, want) {
@@ -138,7 +138,7 @@ func TestEmptyQueuesAreFound(t *testing.T) {
 			paths = append(paths, r.Path+" "+r.Kind+" "+r.Layout)
 		}
 		if got := strings.Join(paths, ", "); got != "/crowd/idle queue kazoo, /kept queue kazoo, /paused queue kazoo" {
-			t.Error(got)
+			t.Errorf("got %v, want the kazoo queues /crowd/idle, /kept and /paused", got)
 		}
 	})
 }

@@ -75,7 +75,7 @@ func TestOversizedRequestsAreRefused(t *testing.T) {
 					before := m.Applied()
 					r := ask(h, method, "/api/v1/"+at, body).wants(t, limit.status, limit.code)
 					if !strings.Contains(r.body, strconv.Itoa(limit.most)) || len(r.body) > 1000 {
-						t.Errorf("%d: %.1000s", n, r.body)
+						t.Errorf("%d: got %.1000s, want a short error that names the limit %d", n, r.body, limit.most)
 					}
 					if now := m.Applied(); now != before {
 						t.Errorf("%d: %d zxids", n, now-before)

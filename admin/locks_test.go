@@ -37,17 +37,17 @@ func TestLockHasOneHolderWhileRenewed(t *testing.T) {
 			at := "/api/v1/" + kind + "/jobs/report"
 			first := as[grantJSON](t, ask(h[0], "POST", at+"?ttl=10s", "the first").wants(t, 200, ""))
 			if first.TTLMs != 10_000 || first.Lock == "" {
-				t.Errorf("%+v", first)
+				t.Errorf("got %+v, want a TTL of 10 s and a secret", first)
 			}
 			busy := ask(h[1], "POST", at, "").wants(t, 409, "Held")
 			if !strings.Contains(busy.body, "the first") {
-				t.Errorf("%s", busy.body)
+				t.Errorf("got %s, want the holder's name", busy.body)
 			}
 			for i := range 20 { // on any member
 				time.Sleep(5 * time.Second)
 				r := as[grantJSON](t, ask(h[i%3], "PUT", at, "", "Zk-Lock", first.Lock).wants(t, 200, ""))
 				if r.Token != first.Token {
-					t.Errorf("%+v", r)
+					t.Errorf("got %+v, want token %s", r, first.Token)
 				}
 			}
 			ask(h[1], "PUT", at, "").wants(t, 400, "BadRequest")
@@ -58,7 +58,7 @@ func TestLockHasOneHolderWhileRenewed(t *testing.T) {
 			synctest.Wait()
 			listed := as[recipe](t, ask(h[0], "GET", at, "").wants(t, 200, ""))
 			if len(listed.Holders) != 1 || listed.Holders[0].Data != "the first" || listed.Holders[0].Token != first.Token || len(listed.Waiting) != 1 || listed.Line != 1 || listed.Waiting[0].Name != "http local" || listed.Kind+"s" != kind {
-				t.Errorf("%+v", listed)
+				t.Errorf("got %+v, want the first caller as the holder, and one waiter", listed)
 			}
 			ask(h[0], "DELETE", at, "", "Zk-Lock", first.Lock).wants(t, 204, "")
 			then := as[grantJSON](t, (<-second).wants(t, 200, ""))
@@ -69,7 +69,7 @@ func TestLockHasOneHolderWhileRenewed(t *testing.T) {
 			time.Sleep(time.Minute) // no renewal
 			ask(h[2], "PUT", at, "", "Zk-Lock", then.Lock).wants(t, 410, "SessionExpired")
 			if r := as[recipe](t, ask(h[0], "GET", at, "").wants(t, 200, "")); len(r.Holders) != 0 {
-				t.Errorf("%+v", r)
+				t.Errorf("got %+v, want no holder", r)
 			}
 		}
 		// A caller that has disconnected blocks nobody.
@@ -88,7 +88,7 @@ func TestLockHasOneHolderWhileRenewed(t *testing.T) {
 		<-gone
 		must(t, held.Release(ctx))
 		if list, err := c.Member(0).Sessions(ctx); err != nil || len(list) != 1 {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("got %+v, %v, want one session", list, err)
 		}
 	})
 }
@@ -106,7 +106,7 @@ func TestFailedAcquireSaysWhy(t *testing.T) {
 			_, err := s.Create(ctx, stray, nil, zk.Persistent|zk.Parents)
 			must(t, err)
 			if p := as[problem](t, ask(h, "POST", "/api/v1/"+at+"/"+at, "").wants(t, 409, "InTheWay")); !strings.Contains(p.Detail, stray) {
-				t.Errorf("%+v", p)
+				t.Errorf("got %+v, want an error that names %s", p, stray)
 			}
 			must(t, s.Delete(ctx, stray, zk.AnyVersion))
 
@@ -121,7 +121,7 @@ func TestFailedAcquireSaysWhy(t *testing.T) {
 			answer := waits("1h")
 			line := as[recipe](t, ask(h, "GET", at, "").wants(t, 200, "")).Waiting
 			if len(line) != 1 {
-				t.Fatalf("%+v", line)
+				t.Fatalf("got %+v, want one contender", line)
 			}
 			must(t, s.Delete(ctx, line[0].Path, zk.AnyVersion))
 			(<-answer).wants(t, 409, "Broken")
@@ -154,7 +154,7 @@ func TestWaitsOutlastServerTimeouts(t *testing.T) {
 		must(t, err)
 		answer, err := server.Client().Do(r)
 		if err != nil || answer.StatusCode != want {
-			t.Errorf("%s: %+v, %v", at, answer, err)
+			t.Errorf("%s: got %+v, %v, want status %d", at, answer, err, want)
 			continue
 		}
 		answer.Body.Close()

@@ -85,7 +85,7 @@ func TestMetricsDescribeMemberAndPeers(t *testing.T) {
 	evil := "a\"} 1\nzk_up 0\\"
 	text := string(exposition([]metric{{name: "x", kind: gauged, labels: []label{{"peer", evil + "\xff"}}, value: 2}}))
 	if got := series(t, text); len(got) != 1 || got[`x{peer="a\"} 1\nzk_up 0\\`+"\uFFFD"+`"}`] != "2" {
-		t.Errorf("%q", text)
+		t.Errorf("got %q, want one series with an escaped label and the value 2", text)
 	}
 }
 
@@ -150,19 +150,19 @@ func TestZooKeeperMetricsAndCommandsAreServed(t *testing.T) {
 		}
 		answer := as[map[string]any](t, ask(h, "GET", "/commands/"+name, "").wants(t, 200, ""))
 		if changes := slices.Contains([]string{"stat_reset", "connection_stat_reset", "set_trace_mask"}, name); answer["command"] != name || changes != (answer["error"] != nil) && name != "leader" {
-			t.Errorf("%s: %v", name, answer)
+			t.Errorf("%s: got %v, want its name, and an error only if it changes something", name, answer)
 		}
 	}
 	if a := as[map[string]any](t, ask(h, "GET", "/commands/mntr", "")); a["command"] != "monitor" || a["znode_count"] != float64(m.Stats().Znodes+1) || a["server_state"] != "standalone" {
-		t.Errorf("%v", a)
+		t.Errorf("got %v, want monitor of a standalone server, with its number of znodes", a)
 	}
 	if a := as[map[string]any](t, ask(h, "GET", "/commands/%3Cb%3E", "").wants(t, 200, "")); a["error"] != "Unknown command: <b>" {
-		t.Errorf("%v", a)
+		t.Errorf("got %v, want an unknown command", a)
 	}
 	ask(h, "POST", "/commands/srst", "").wants(t, 403, "ReadOnly")
 	h.Auth = Local(Operate)
 	ask(h, "POST", "/commands/srst", "", "Sec-Fetch-Site", "cross-site").wants(t, 403, "OtherSite")
 	if a := as[map[string]any](t, ask(h, "POST", "/commands/srst", "").wants(t, 200, "")); a["error"] != nil || a["command"] != "stat_reset" {
-		t.Errorf("%v", a)
+		t.Errorf("got %v, want stat_reset without an error", a)
 	}
 }

@@ -32,13 +32,13 @@ func TestBooleansAcceptUsualSpellings(t *testing.T) {
 	for query, want := range map[string]bool{"verbose=False": false, "verbose&linearizable=True": true} {
 		if r := ask(h, "GET", "/readyz?"+query, ""); strings.Contains(r.body, "[+]") != want ||
 			strings.Contains(r.body, "linearizable") != want {
-			t.Errorf("%s: %q", query, r.body)
+			t.Errorf(`%s: got %q, want "linearizable" in it: %v`, query, r.body, want)
 		}
 	}
 	for query, want := range map[string]string{"sequence=True": "/n0", "sequence": `/n"`} {
 		r := ask(h, "POST", "/znodes/v1/?name=n&"+query, "", "Content-Type", "application/octet-stream")
 		if !strings.Contains(r.body, want) {
-			t.Errorf("%s: %s", query, r.body)
+			t.Errorf("%s: got %s, want %q in it", query, r.body, want)
 		}
 	}
 }

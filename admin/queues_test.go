@@ -45,7 +45,7 @@ func TestQueueOverHTTP(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
 		ask(h, "POST", "/api/v1/queues/mail?key=a", `"a"`).wants(t, 201, "")
 		if r := ask(h, "POST", "/api/v1/queues/mail?key=a&window=5m", `"again"`).wants(t, 200, ""); as[struct{ Added bool }](t, r).Added {
-			t.Error(r.body)
+			t.Errorf("got %v, want a duplicate that is not added", r.body)
 		}
 		ask(h, "POST", "/api/v1/queues/mail", "\xff").wants(t, 201, "")
 		ask(h, "POST", "/api/v1/queues/mail?delay=1h", `"later"`).wants(t, 201, "")
@@ -59,16 +59,16 @@ func TestQueueOverHTTP(t *testing.T) {
 		failJobs(ctx, mail)
 		dead := as[jobPage](t, ask(h, "GET", "/api/v1/queues/dead", ""))
 		if dead.DeadLetters != 2 || len(dead.Jobs) != 2 {
-			t.Fatalf("%+v", dead)
+			t.Fatalf("got %+v, want two dead letters", dead)
 		}
 		bad, failed := dead.Jobs[0], dead.Jobs[1]
 		if *bad.Data != "/w==" || bad.Encoding != "base64" || !strings.Contains(bad.Error, "cannot decode") ||
 			*failed.Data != `"a"` || failed.Error != "smtp is down" || failed.Attempts != 2 || failed.Source != "/mail" {
-			t.Errorf("%+v", dead.Jobs)
+			t.Errorf("got %+v, want job a from /mail, with the error of its second attempt", dead.Jobs)
 		}
 		one := fmt.Sprintf(`{"jobs": [%q]}`, failed.Name)
 		if r := ask(h, "POST", "/api/v1/redrive/dead", one).wants(t, 200, ""); as[struct{ Moved int }](t, r).Moved != 1 {
-			t.Error(r.body)
+			t.Errorf("got %v, want one job moved", r.body)
 		}
 		ask(h, "POST", "/api/v1/redrive/dead", one).wants(t, 404, "NoNode")
 		m, err := mail.Receive(ctx)
@@ -80,7 +80,7 @@ func TestQueueOverHTTP(t *testing.T) {
 		ask(h, "POST", "/api/v1/redrive/dead", `{"all": true}`).wants(t, 409, "Mismatch")
 		ask(h, "POST", "/api/v1/redrive/dead", `{"all": true, "to": "/other"}`).wants(t, 200, "")
 		if job, err := recipes.NewQueue[string](s, "/other").Take(ctx); job != "no source" || err != nil {
-			t.Errorf("%q, %v", job, err)
+			t.Errorf(`got %q, %v, want "no source"`, job, err)
 		}
 	})
 }
@@ -95,7 +95,7 @@ func TestRedriveTimesOut(t *testing.T) {
 		failJobs(ctx, mail)
 		r := ask(h, "POST", "/api/v1/redrive/dead?wait=5s", `{"all": true}`).wants(t, 504, "Timeout")
 		if p := as[problem](t, r); p.Moved != 1 || p.MaybeApplied {
-			t.Error(r.body)
+			t.Errorf("got %v, want one job moved, and a known outcome", r.body)
 		}
 	})
 }
@@ -111,7 +111,7 @@ func TestQueueLayoutsOverHTTP(t *testing.T) {
 		must(t, err)
 		list := as[recipePage](t, ask(h, "GET", "/api/v1/recipes/", "")).Recipes
 		if len(list) != 1 || list[0].Layout != "curator" || list[0].Items != 2 || list[0].Taken != 1 {
-			t.Errorf("%+v", list)
+			t.Errorf("got %+v, want one Curator queue with two jobs, one of them taken", list)
 		}
 	})
 }
@@ -143,7 +143,7 @@ func TestQueueRequestsAreChecked(t *testing.T) {
 			{"GET", "queues/secret", "", 403}, {"POST", "queues/secret", "1", 403},
 		} {
 			if r := ask(h, c.method, "/api/v1/"+c.target, c.body); r.StatusCode != c.status {
-				t.Errorf("%s %s %s: %s", c.method, c.target, c.body, r.body)
+				t.Errorf("%s %s %s: got %s, want status %d", c.method, c.target, c.body, r.body, c.status)
 			}
 		}
 		ask(&Handler{Member: h.Member}, "POST", "/api/v1/queues/mail", "1").wants(t, 403, "ReadOnly")

@@ -59,25 +59,25 @@ func TestRecipesAreListedByKind(t *testing.T) {
 		got[r.Path] = r
 	}
 	if r := got["/locks/report"]; r.Kind != "lock" || len(r.Holders) != 1 || r.Holders[0].Session != s.ID().String() || len(r.Waiting) != 1 || r.Waiting[0].Data != "<b>waits</b>" {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a lock with our session as the holder, and one waiter", r)
 	}
 	if r := got["/locks/shared"]; r.Kind != "readWriteLock" || len(r.Holders) != 2 || r.Line != 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a read-write lock with two holders and no waiter", r)
 	}
 	if r := got["/election"]; r.Kind != "election" || len(r.Holders) != 1 || r.Holders[0].Data != "one" {
-		t.Errorf("%+v", r)
+		t.Errorf(`got %+v, want an election that "one" leads`, r)
 	}
 	if r := got["/pool"]; r.Kind != "semaphore" || len(r.Holders) != 1 || r.Limit != 3 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a semaphore of 3 with one holder", r)
 	}
 	if r := got["/queues/mail"]; r.Kind != "queue" || r.Items != 3 || r.Taken != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a queue with three jobs, one of them taken", r)
 	}
 	if r := got["/queues/old"]; r.Kind != "queue" || r.Items != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a queue with one job", r)
 	}
 	if r := got["/hourly"]; r.Kind != "timedLease" || len(r.Holders) != 1 || r.Holders[0].Data != "me" || r.Holders[0].Until == "" {
-		t.Errorf("%+v", r)
+		t.Errorf(`got %+v, want a timed lease of "me", with its end`, r)
 	}
 	if len(got) != 7 || !all.Complete {
 		t.Errorf("%d recipes, %v", len(got), all.Complete)
@@ -90,7 +90,7 @@ func TestRecipesAreListedByKind(t *testing.T) {
 		got[r.Path] = r
 	}
 	if len(got) != 8 || got["/some/where/late"].Kind != "lock" || got["/queues/mail"].Items != 4 {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want 8 recipes, with the late lock and four jobs of mail", got)
 	}
 }
 
@@ -124,12 +124,12 @@ func TestRecipesArePaged(t *testing.T) {
 			t.Errorf("%d recipes, the last are %q", len(got), got[len(got)-3:])
 		}
 		if page := get("match=HOLDER+999."); page.Total != 1 || page.Recipes[0].Path != "/locks/0999" {
-			t.Errorf("%+v", page)
+			t.Errorf("got %+v, want only /locks/0999", page)
 		}
 		page := get("kind=queue,schedule")
 		if len(page.Recipes) != 2 || page.Recipes[0].Items != 1 || page.Recipes[1].Schedule.Error != "no disk" ||
 			!strings.HasPrefix(page.Recipes[1].Schedule.Token, "0x") {
-			t.Errorf("%+v", page)
+			t.Errorf("got %+v, want a schedule's token in hex", page)
 		}
 	})
 }

@@ -47,7 +47,7 @@ func eachLease(t *testing.T, test func(t *testing.T, c *zktest.Cluster, leader, 
 				}
 				list, err := h.Member.Sessions(t.Context())
 				if err != nil || len(list) != 1 {
-					t.Fatalf("%+v, %v", list, err)
+					t.Fatalf("got %+v, %v, want one session", list, err)
 				}
 				l.id = list[0].ID
 				test(t, c, leader, host, h, l)

@@ -61,7 +61,7 @@ func TestScheduleRequestsAreChecked(t *testing.T) {
 			{"POST", "run/old", "", 501}, {"PATCH", "schedules/old", `{"paused": true}`, 501},
 		} {
 			if r := ask(h, c.method, "/api/v1/"+c.target, c.body); r.StatusCode != c.status {
-				t.Errorf("%s %s %s: %s", c.method, c.target, c.body, r.body)
+				t.Errorf("%s %s %s: got %s, want status %d", c.method, c.target, c.body, r.body, c.status)
 			}
 		}
 		reader := &Handler{Member: h.Member}

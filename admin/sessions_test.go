@@ -33,7 +33,7 @@ func TestSessionsLiveWhileRenewed(t *testing.T) {
 			Paths    []string
 		}](t, ask(h, "GET", "/api/v1/sessions/"+mine.ID, "").wants(t, 200, ""))
 		if listed.ID != mine.ID || len(listed.Paths) != 1 || listed.Paths[0] != "/here" || listed.Name != "http local" {
-			t.Errorf("%+v", listed)
+			t.Errorf("got %+v, want our session, with the ephemeral /here", listed)
 		}
 		for range 5 {
 			time.Sleep(8 * time.Second)
@@ -56,7 +56,7 @@ func TestSessionsLiveWhileRenewed(t *testing.T) {
 			Total    int
 		}](t, ask(h, "GET", "/api/v1/sessions", "").wants(t, 200, ""))
 		if list.Total != 0 || len(list.Sessions) != 0 {
-			t.Errorf("%+v", list)
+			t.Errorf("got %+v, want no session", list)
 		}
 		ask(h, "GET", "/api/v1/sessions/0x1", "").wants(t, 404, "UnknownSession")
 		ask(h, "GET", "/api/v1/sessions/me", "").wants(t, 400, "BadRequest")

@@ -148,11 +148,11 @@ func TestPollMissesNoChange(t *testing.T) {
 		r := ask(h, "GET", "/api/v1/watch/config?wait=0s&data", "", "Last-Event-ID", cursor).wants(t, 200, "")
 		if a := as[answer](t, r); a.Type != "changed" || *a.Data != "new" || a.Stat.Version != 1 || !a.More ||
 			len(a.Rest) != 1 || *a.Rest[0].Data != "/w==" || a.Rest[0].More {
-			t.Errorf("%s", r.body)
+			t.Errorf("got %s, want one further event, the last, with data in base64", r.body)
 		}
 		r = ask(h, "GET", "/api/v1/watch/config?wait=0s&after="+r.Header.Get("Zk-Zxid"), "").wants(t, 200, "")
 		if a := as[answer](t, r); a.Type != "deleted" || a.Data != nil || a.Rest != nil {
-			t.Errorf("%s", r.body)
+			t.Errorf("got %s, want a single deletion without data", r.body)
 		}
 		r = ask(h, "GET", "/api/v1/watch/config?wait=1s&after="+r.Header.Get("Zk-Zxid"), "").wants(t, 204, "")
 		if got := r.Header.Get("Zk-Zxid"); got != m.Applied().String() {
@@ -188,7 +188,7 @@ func TestWatchStreamsAndPolls(t *testing.T) {
 		return text
 	}
 	if got := event(); !strings.HasPrefix(got, "event: sync\nid: 0x") || stream.Header.Get("Content-Type") != "text/event-stream" {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want an event stream that begins with sync", got)
 	}
 	z, err := s.Create(ctx, "/a\"b", nil, zk.Persistent)
 	must(t, err)
@@ -206,7 +206,7 @@ func TestWatchStreamsAndPolls(t *testing.T) {
 		select {
 		case r := <-polled:
 			if ev := as[eventJSON](t, r.wants(t, 200, "")); ev.Path != "/x" {
-				t.Errorf("%+v", ev)
+				t.Errorf("got %+v, want an event of /x", ev)
 			}
 			return
 		case <-time.After(time.Millisecond):

@@ -34,12 +34,12 @@ func TestZnodesRoundTripInEveryEncoding(t *testing.T) {
 			at = strings.ReplaceAll(at, "+", "%20")
 			z := as[znodeJSON](t, ask(h, "GET", at, "").wants(t, 200, ""))
 			if z.Path != row.path || *z.Data != row.text || z.Encoding != row.encoding || z.Stat.DataLength != len(row.data) {
-				t.Errorf("%+v", z)
+				t.Errorf("got %+v, want %q at %s, encoded as %q", z, row.text, row.path, row.encoding)
 			}
 		}
 		raw := ask(h, "GET", at, "", "Accept", "application/octet-stream").wants(t, 200, "")
 		if raw.body != row.data || raw.Header.Get("Zk-Version") != "0" || raw.Header.Get("Content-Type") != "application/octet-stream" {
-			t.Errorf("%q, %v", raw.body, raw.Header)
+			t.Errorf("got %q, %v, want the bytes %q at version 0", raw.body, raw.Header, row.data)
 		}
 		if got := ask(h, "HEAD", at, "").wants(t, 200, "").Header.Get("ETag"); got == "" {
 			t.Error("no ETag")
@@ -90,7 +90,7 @@ func TestIfMatchRefusesStaleETag(t *testing.T) {
 	ask(h, "PUT", at, "1").wants(t, 404, "NoNode")
 	first := ask(h, "PUT", at+"?create", "1").wants(t, 201, "").Header.Get("ETag")
 	if got := ask(h, "GET", at, "", "If-None-Match", first).wants(t, 304, ""); got.body != "" || got.Header.Get("ETag") != first {
-		t.Errorf("%q, %v", got.body, got.Header)
+		t.Errorf("got %q, %v, want no body and the ETag %s", got.body, got.Header, first)
 	}
 	second := ask(h, "PUT", at, "2", "If-Match", first).wants(t, 200, "").Header.Get("ETag")
 	ask(h, "PUT", at, "3", "If-Match", first).wants(t, 412, "BadVersion")
@@ -100,7 +100,7 @@ func TestIfMatchRefusesStaleETag(t *testing.T) {
 	ask(h, "PUT", at+"?create", "new").wants(t, 201, "")
 	ask(h, "PUT", at, "4", "If-Match", first).wants(t, 412, "Guard") // same version, different znode
 	if z := as[znodeJSON](t, ask(h, "GET", at, "")); *z.Data != "new" {
-		t.Errorf("%s", *z.Data)
+		t.Errorf("got %s, want new", *z.Data)
 	}
 	ask(h, "GET", at, "", "If-None-Match", first).wants(t, 200, "")
 }
@@ -130,7 +130,7 @@ func TestChildrenArePaged(t *testing.T) {
 	for after, more := "", true; more; {
 		p := as[page](t, ask(h, "GET", "/api/v1/znodes/d?view=children&stat&limit=500&after="+after, "").wants(t, 200, ""))
 		if p.Stat.NumChildren != len(want) || len(p.Stats) != len(p.Children) || after == "" && (p.Stats[0].DataLength != 1 || p.Stats[7] != nil) {
-			t.Errorf("%+v", p)
+			t.Errorf("got %+v, want %d children in all, and a Stat for each readable one", p, len(want))
 		}
 		got, after, more = append(got, p.Children...), p.Next, p.Next != ""
 	}
@@ -138,7 +138,7 @@ func TestChildrenArePaged(t *testing.T) {
 		t.Errorf("%d children, want %d", len(got), len(want))
 	}
 	if p := as[page](t, ask(h, "GET", "/api/v1/znodes/d?view=children&match=N-000000120", "")); len(p.Children) != 3 || p.Next != "" {
-		t.Errorf("%+v", p)
+		t.Errorf("got %+v, want three children and no next page", p)
 	}
 	lines := 0
 	for line := range strings.Lines(ask(h, "GET", "/api/v1/znodes/d?view=tree&data", "").wants(t, 200, "").body) {
@@ -175,7 +175,7 @@ func TestACLsAreEnforced(t *testing.T) {
 	}
 	acl := ask(h, "GET", "/api/v1/znodes/secret?view=acl", "", "Authorization", alice).wants(t, 200, "").body
 	if want := `{"path":"/secret","acl":[{"scheme":"sasl","id":"alice","perms":"cdrwa"}]}` + "\n"; acl != want {
-		t.Errorf("%s", acl)
+		t.Errorf("got %s, want %s", acl, want)
 	}
 	ask(h, "PUT", "/api/v1/znodes/secret?view=acl", `{"acl":[{"scheme":"world","id":"anyone","perms":"r"}]}`, "Authorization", alice).wants(t, 200, "")
 	ask(h, "PUT", "/api/v1/znodes/secret?view=acl", `{"acl":[{"scheme":"world","id":"anyone","perms":"x"}]}`, "Authorization", alice).wants(t, 400, "BadRequest")
@@ -189,16 +189,16 @@ func TestTransactionIsAtomic(t *testing.T) {
 		{"op":"checkAbsent","path":"/a"}, {"op":"create","path":"/a/b","parents":true,"data":"AP8=","encoding":"base64"},
 		{"op":"create","path":"/a/n-","sequential":true,"ttl":"1h","acl":[{"scheme":"world","id":"anyone","perms":"cdrwa"}]}, {"op":"set","path":"/a/b","data":"x","version":0}]}`).wants(t, 200, ""))
 	if len(made.Results) != 4 || made.Results[2].Path != "/a/n-0000000001" || made.Results[3].Stat.Version != 1 {
-		t.Errorf("%+v", made)
+		t.Errorf("got %+v, want four results, with /a/n-0000000001 and version 1", made)
 	}
 	r := ask(h, "POST", "/api/v1/txn", `{"ops":[{"op":"delete","path":"/a/b"},{"op":"check","path":"/a","version":9}]}`).wants(t, 412, "BadVersion")
 	if p := as[problem](t, r); *p.Step != 1 {
-		t.Errorf("%s", r.body)
+		t.Errorf("got %s, want a failure of step 1", r.body)
 	}
 	ask(h, "GET", "/api/v1/znodes/a/b", "").wants(t, 200, "")
 	r = ask(h, "POST", "/api/v1/txn", `{"ops":[{"op":"delete","path":"/a/b"},{"op":"move","path":"/a"}]}`).wants(t, 400, "BadRequest")
 	if p := as[problem](t, r); *p.Step != 1 {
-		t.Errorf("%s", r.body)
+		t.Errorf("got %s, want a failure of step 1", r.body)
 	}
 }
 
@@ -220,7 +220,7 @@ func TestMultiReadRespectsACLs(t *testing.T) {
 	}](t, r).Znodes
 	if len(got) != 4 || *got[0].Data != "/w==" || got[0].Encoding != "base64" || got[0].Stat.DataLength != 1 || got[1].Code != "NoNode" || got[1].ZK != -101 || got[1].Stat != nil ||
 		got[2].Code != "NoAuth" || got[2].Data != nil || got[3].Path != "/" || got[3].Stat == nil {
-		t.Errorf("%s", r.body)
+		t.Errorf("got %s, want NoAuth for the third path, and a Stat for the root", r.body)
 	}
 	if z := r.Header.Get("Zk-Zxid"); z != m.Applied().String() {
 		t.Errorf("zxid %s", z)

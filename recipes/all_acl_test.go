@@ -222,7 +222,7 @@ func TestRecipesCreateZnodesWithACLOfTree(t *testing.T) {
 		for name, use := range uses() {
 			must(t, tree.Put(ctx, "/"+name, []byte(`"x"`)))
 			if err := use(ctx, s, "/"+name); err != nil {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want no error", name, err)
 			}
 		}
 		stranger, err := c.Member(0).NewSession(ctx, zk.SessionConfig{})

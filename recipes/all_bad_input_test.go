@@ -47,7 +47,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 			"a nil session": func() error { return recipes.NewQueue[int]((*zk.Session)(nil), "/a").Put(ctx, 1) },
 		} {
 			if err := call(); zk.CodeOf(err) != zk.ErrBadArguments {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want ErrBadArguments", name, err)
 			}
 		}
 		if m.Applied() != before {
@@ -226,7 +226,7 @@ func TestPersistentStraysAreReported(t *testing.T) {
 					must(t, err)
 					must(t, p.Vote(ctx, true))
 					if committed, err := p.Decision(ctx); !committed || err != nil {
-						t.Errorf("%v, %v", committed, err)
+						t.Errorf("got %v, %v, want a commit", committed, err)
 					}
 					break
 				}
@@ -249,7 +249,7 @@ func TestPersistentStraysAreReported(t *testing.T) {
 			cancel()
 			if tc.want == nil {
 				if err != nil {
-					t.Errorf("%s: %v", tc.stray, err)
+					t.Errorf("%s: got %v, want no error", tc.stray, err)
 				}
 				continue
 			}
@@ -264,7 +264,7 @@ func TestPersistentStraysAreReported(t *testing.T) {
 		must(t, q.Put(ctx, 2))
 		_, err := q.Receive(ctx)
 		if bad, ok := errors.AsType[*recipes.DecodeError](err); !ok || bad.Path != "/queue/taken/entry-100-0000000000" {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want a DecodeError for the stray claim", err)
 		}
 		for _, want := range []int{2, 1} {
 			m, err := q.Receive(ctx)

@@ -258,7 +258,7 @@ func TestAtomicallyCost(t *testing.T) {
 				})
 			}
 			if p := spend(t, ctx, c, func() { must(t, with(most-k.steps)) }); p.entries != 1 {
-				t.Errorf("%s: %+v", k.what, p)
+				t.Errorf("%s: got %+v, want one log entry", k.what, p)
 			}
 			if p := spend(t, ctx, c, func() { wants(t, with(most-k.steps+1), zk.ErrTooLarge) }); p.entries != 0 {
 				t.Errorf("%s and more than there is room for: %+v", k.what, p)

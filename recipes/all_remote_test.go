@@ -37,7 +37,7 @@ func TestClientSeesItemReleasedWhileOffline(t *testing.T) {
 		}
 		for range 2 { // the first scan starts the cache, and the second fills it
 			if _, ok, err := far.TryTake(ctx); ok || err != nil {
-				t.Fatal(ok, err)
+				t.Fatalf("got %v, %v, want no job", ok, err)
 			}
 		}
 		c.ClientNetwork().Isolate("client")
@@ -45,7 +45,7 @@ func TestClientSeesItemReleasedWhileOffline(t *testing.T) {
 		must(t, claimed[7].Release(ctx))
 		healCluster(c)
 		if got, err := far.Take(ctx); got != 7 || err != nil {
-			t.Errorf("%d, %v", got, err)
+			t.Errorf("got %d, %v, want 7", got, err)
 		}
 	})
 }

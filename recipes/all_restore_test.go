@@ -99,7 +99,7 @@ func TestValueRestored(t *testing.T) {
 		some, stop := context.WithCancel(ctx)
 		got := stream(some, recipes.NewValue[string](source(ctx, c.Member(2)), "/v"))
 		if y := soon(t, "nothing", got); y.v != "new" {
-			t.Errorf("%+v", y)
+			t.Errorf("got %+v, want new", y)
 		}
 		s, err := source(ctx, c.Member(1)).Session(ctx)
 		must(t, err)
@@ -129,10 +129,10 @@ func TestValueRestored(t *testing.T) {
 		_, _, err = bound.Add(ctx, 1)
 		wants(t, err, zk.ErrSessionExpired)
 		if before, after, err := n.Add(ctx, 1); before != 5 || after != 6 || err != nil {
-			t.Errorf("%d, %d, %v", before, after, err)
+			t.Errorf("got %d, %d, %v, want 5, 6", before, after, err)
 		}
 		if y := soon(t, "nothing", got); y.v != "old" || y.err != nil {
-			t.Errorf("%+v", y)
+			t.Errorf("got %+v, want old", y)
 		}
 		must(t, c.Quiesce(ctx))
 		eventually(t, "the cache stays behind", func() bool { z, _ := k.Get("/v"); return z.Data == "old" })
@@ -140,7 +140,7 @@ func TestValueRestored(t *testing.T) {
 		all.Go(func() { mir.follow(t, ctx, k, 0) })
 		must(t, v.Set(ctx, "newer"))
 		if y := soon(t, "nothing", got); y.v != "newer" || y.err != nil {
-			t.Errorf("%+v", y)
+			t.Errorf("got %+v, want newer", y)
 		}
 		must(t, c.Quiesce(ctx))
 		settled(t, ctx, c.Member(2), k)
@@ -268,7 +268,7 @@ func TestDoubleBarrierRestored(t *testing.T) {
 				wants(t, b.Leave(ctx), recipes.ErrLost)
 				if err := soon(t, "it waits", left); err != nil { // nobody is inside any more, or its session is over
 					if !errors.Is(err, zk.ErrSessionExpired) && !errors.Is(err, recipes.ErrLost) {
-						t.Error(err)
+						t.Errorf("got %v, want an expiry or ErrLost", err)
 					}
 				}
 				must(t, c.Quiesce(ctx))
@@ -375,7 +375,7 @@ func TestShardedQueueRestored(t *testing.T) {
 		}
 		waits := receiving(ctx, newSharded(session(t, ctx, c.Member(2)), 1, 2))
 		if r := soon(t, "nothing received", waits); r.err != nil || r.m.Value == 1 {
-			t.Fatalf("%+v", r)
+			t.Fatalf("got %+v, want another job than 1", r)
 		}
 		drain(t, ctx, far, 1)
 		waits = receiving(ctx, q)
@@ -487,7 +487,7 @@ func TestModelRestored(t *testing.T) {
 		some, stop := context.WithCancel(ctx)
 		got := stream(some, v)
 		if y := soon(t, "nothing", got); y.v != 10 {
-			t.Errorf("%+v", y)
+			t.Errorf("got %+v, want 10", y)
 		}
 		restore()
 		wants(t, recipes.NewModel[int](s, "/app/{a}").Put(ctx, "/app/changed", 12), zk.ErrSessionExpired)
@@ -497,16 +497,16 @@ func TestModelRestored(t *testing.T) {
 			all += fmt.Sprintf("%s=%d;", it.Path, it.Value)
 		}
 		if all != "/app/changed=1;/app/deleted=2;/app/kept=3;" {
-			t.Errorf("%s", all)
+			t.Errorf("got %s, want the znodes of the backup", all)
 		}
 		if y := soon(t, "nothing", got); y.v != 1 || y.err != nil {
-			t.Errorf("%+v", y)
+			t.Errorf("got %+v, want 1", y)
 		}
 		_, _, err = m.Get(ctx, "/app/new")
 		wants(t, err, zk.ErrNoNode)
 		must(t, m.Put(ctx, "/app/changed", 13))
 		if y := soon(t, "nothing", got); y.v != 13 || y.err != nil { // VAL-L1
-			t.Errorf("%+v", y)
+			t.Errorf("got %+v, want 13", y)
 		}
 		stop()
 		for range got {
@@ -549,7 +549,7 @@ func TestProviderRestored(t *testing.T) {
 			return slices.Compact(list)
 		}
 		if got := fmt.Sprint(picks()); got != "[live new since dies]" {
-			t.Errorf("%s", got)
+			t.Errorf("got %s, want live, new, since and dies", got)
 		}
 		restore()
 		// REG-L1, REG-S3: with what was updated last. REG-S2 cannot hold for
@@ -557,7 +557,7 @@ func TestProviderRestored(t *testing.T) {
 		eventually(t, "not registered again", func() bool { return fmt.Sprint(picks()) == "[live new static old]" })
 		time.Sleep(time.Minute)
 		if got := fmt.Sprint(picks()); got != "[live new static old]" { // REG-S1
-			t.Errorf("%s", got)
+			t.Errorf("got %s, want live, new, static and old", got)
 		}
 		_, err = bound.Pick(ctx)
 		wants(t, err, zk.ErrSessionExpired)

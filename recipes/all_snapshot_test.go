@@ -31,7 +31,7 @@ func TestDoubleBarrierBySnapshot(t *testing.T) {
 			still(t, "one is inside", gone[0])
 		})
 		if !m[0].Valid() {
-			t.Error(m[0].Err())
+			t.Errorf("got %v, want a valid membership", m[0].Err())
 		}
 		must(t, m[0].Leave(ctx)) // waits for nobody
 		all(t, "all have left", 1, gone[0])
@@ -164,7 +164,7 @@ func TestModelBySnapshot(t *testing.T) {
 			must(t, far.Put(ctx, "/app/z", 3))
 		})
 		if y := soon(t, "nothing", got); y.v != 2 || y.err != nil { // VAL-L1, E8
-			t.Errorf("%+v", y)
+			t.Errorf("got %+v, want 2", y)
 		}
 		all := ""
 		for it, err := range m.All(ctx) { // MODEL-S1
@@ -172,7 +172,7 @@ func TestModelBySnapshot(t *testing.T) {
 			all += fmt.Sprintf("%s=%d;", it.Path, it.Value)
 		}
 		if all != "/app/x=2;/app/z=3;" {
-			t.Errorf("%s", all)
+			t.Errorf("got %s, want /app/x=2 and /app/z=3", all)
 		}
 		stop()
 		for range got {

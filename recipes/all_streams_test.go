@@ -261,7 +261,7 @@ func TestChannelsCloseAfterLastValue(t *testing.T) {
 				}
 				for _, ch := range []<-chan zk.Event{get, exists, children} {
 					if ev, ok := <-ch; !ok || ev.Type != zk.EventSession { // PEER-61
-						t.Errorf("%s: %+v, %v", how, ev, ok)
+						t.Errorf("%s: got %+v, %v, want a session event", how, ev, ok)
 					}
 					if ev, ok := <-ch; ok {
 						t.Errorf("%s: then %+v", how, ev)
@@ -299,7 +299,7 @@ func TestChannelsCloseAfterLastValue(t *testing.T) {
 		}
 		cancel()
 		if ev, ok := <-ch; ok { // PEER-61: closed without an event
-			t.Errorf("%+v", ev)
+			t.Errorf("got %+v, want a closed channel", ev)
 		}
 		var failed error
 		for _, err := range s.States(some) {
@@ -312,7 +312,7 @@ func TestChannelsCloseAfterLastValue(t *testing.T) {
 			last = r
 		}
 		if last.Role != zk.RoleStopped {
-			t.Errorf("%+v", last)
+			t.Errorf("got %+v, want RoleStopped", last)
 		}
 	})
 }

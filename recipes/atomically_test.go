@@ -63,7 +63,7 @@ func TestAtomicallyCommitsAllOrNothing(t *testing.T) {
 			must(t, tx.Create("/a/b/d", nil, zk.Ephemeral))
 			wants(t, tx.Create("/a/b/d/e", nil, zk.Persistent), zk.ErrNoChildrenForEphemerals)
 			if _, st, _ := tx.Get("/a/b/d"); st.EphemeralOwner != s.ID() {
-				t.Errorf("%+v", st)
+				t.Errorf("got %+v, want the owner %v", st, s.ID())
 			}
 			lists(tx, "/a/b", "c", "d")
 			wants(t, tx.Delete("/a/b"), zk.ErrNotEmpty)
@@ -77,7 +77,7 @@ func TestAtomicallyCommitsAllOrNothing(t *testing.T) {
 			return nil
 		})
 		if got := below(t, ctx, c.Member(0), "/"); !slices.Equal(got, []string{"/a", "/a/b", "/a/b/c", "/a/b/d", "/a/n-0000000001"}) {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want /a, /a/b with c and d, and /a/n-0000000001", got)
 		}
 		old, _, _ := s.Exists(ctx, "/a/b/c")
 		atomically(t, ctx, s, func(tx *recipes.Tx) error {
@@ -89,7 +89,7 @@ func TestAtomicallyCommitsAllOrNothing(t *testing.T) {
 			must(t, tx.Delete("/a/b/d"))
 			must(t, tx.Create("/a/b/c", []byte("anew"), zk.Persistent))
 			if _, st, _ := tx.Get("/a/b/c"); st.Czxid != 0 {
-				t.Errorf("%+v", st)
+				t.Errorf("got %+v, want no czxid", st)
 			}
 			lists(tx, "/a/b", "c")
 			must(t, tx.Delete("/a/b/c"))
@@ -102,7 +102,7 @@ func TestAtomicallyCommitsAllOrNothing(t *testing.T) {
 			return nil
 		})
 		if got := below(t, ctx, c.Member(0), "/"); !slices.Equal(got, []string{"/a", "/a/b", "/a/b/n-0000000000", "/a/n-0000000001"}) {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want /a, /a/b and a sequential child of each", got)
 		}
 		no, z := errors.New("no"), s.LastZxid()
 		wants(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error {
@@ -437,7 +437,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			})
 			wants(t, err, zk.ErrSessionExpired)
 			if got := below(t, ctx, memberOf(ctx, s), "/"); len(got) > 0 || zk.MaybeApplied(err) {
-				t.Errorf("%q, %v", got, err)
+				t.Errorf("got %q, %v, want no znode and a known outcome", got, err)
 			}
 		})
 	})
@@ -487,7 +487,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			}
 			healCluster(c)
 			if got := value(t, ctx, s); got != "2" && got != "1" {
-				t.Errorf("%s", got)
+				t.Errorf("got %s, want 1 or 2", got)
 			}
 			some, stop := context.WithCancel(ctx)
 			runs := 0
@@ -528,7 +528,7 @@ func TestAtomicallyEvents(t *testing.T) {
 				return got, err
 			}
 			if got, err := read(); got != "1" || err != nil { // local, and old
-				t.Errorf("%s, %v", got, err)
+				t.Errorf("got %s, %v, want 1", got, err)
 			}
 			if _, err := read(zk.Linearizable); err == nil {
 				t.Error("a current picture without the others")
@@ -539,7 +539,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			healCluster(c)
 			must(t, soon(t, "no reply", done))
 			if got, err := read(zk.Linearizable); got != "3" || err != nil {
-				t.Errorf("%s, %v", got, err)
+				t.Errorf("got %s, %v, want 3", got, err)
 			}
 		})
 	})
@@ -573,12 +573,12 @@ func TestAtomicallyObeysPrefixAndACLs(t *testing.T) {
 		wants(t, recipes.Atomically(ctx, sub, func(tx *recipes.Tx) error { return tx.Create("/x", nil, zk.Persistent) }), zk.ErrNoNode)
 		atomically(t, ctx, sub, func(tx *recipes.Tx) error { return tx.Create("/x", []byte("1"), zk.Parents) })
 		if data, _, err := s.GetString(ctx, "/app/x"); data != "1" || err != nil {
-			t.Errorf("%q, %v", data, err)
+			t.Errorf("got %q, %v, want 1", data, err)
 		}
 		atomically(t, ctx, sub, func(tx *recipes.Tx) error {
 			names, err := tx.Children("/")
 			if !slices.Equal(names, []string{"x"}) || err != nil {
-				t.Errorf("%q, %v", names, err)
+				t.Errorf("got %q, %v, want only x", names, err)
 			}
 			return tx.Set("/x", []byte("2"))
 		})

@@ -179,7 +179,7 @@ func TestDoubleBarrierEntersAndLeavesTogether(t *testing.T) {
 				m[i] = admitted(t, waits[i])
 				entered = append(entered, m[i].Path())
 				if !m[i].Valid() {
-					t.Error(m[i].Err())
+					t.Errorf("got %v, want a valid membership", m[i].Err())
 				}
 			}
 			first, second := leaving(ctx, m[0]), leaving(ctx, m[2])
@@ -250,7 +250,7 @@ func TestDoubleBarrierDo(t *testing.T) {
 			})
 		})
 		if a, b := soon(t, "done", done), soon(t, "done", done); (a == nil) == (b == nil) {
-			t.Errorf("%v, %v", a, b)
+			t.Errorf("got %v, %v, want exactly one error", a, b)
 		}
 		residue(t, ctx, c, "/db")
 	})
@@ -431,7 +431,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			still(t.T, "two are inside", a)
 			for _, m := range m[1:] {
 				if !m.Valid() {
-					t.Error(m.Err())
+					t.Errorf("got %v, want a valid membership", m.Err())
 				}
 			}
 			t.s[0] = t.s[1]
@@ -603,7 +603,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			healCluster(t.c)
 			for _, ch := range []<-chan enterResult{b, third, a} {
 				if m := admitted(t.T, ch); !m.Valid() {
-					t.Error(m.Err())
+					t.Errorf("got %v, want a valid membership", m.Err())
 				}
 			}
 		},

@@ -264,7 +264,7 @@ func TestBarrierWithoutQuorum(t *testing.T) {
 			time.Sleep(30 * time.Second)
 			for i := range s {
 				if s[i].State() != zk.StateSuspended {
-					t.Fatal(s[i].State())
+					t.Fatalf("got %v, want a suspended session", s[i].State())
 				}
 			}
 			still(t, "it is up", done) // BAR-S1

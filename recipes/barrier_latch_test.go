@@ -46,7 +46,7 @@ func TestLatchOpensAtItsCount(t *testing.T) {
 		all(t, "it is open", waiters, done)
 		l := recipes.NewLatch(source(ctx, c.Member(0)), "/latch", count)
 		if n, err := l.CountDown(ctx); n != 0 || err != nil { // LATCH-S1
-			t.Errorf("%d, %v", n, err)
+			t.Errorf("got %d, %v, want 0", n, err)
 		}
 		must(t, l.Wait(ctx))
 		wants(t, recipes.NewLatch(source(ctx, c.Member(0)), "/latch", -1).Wait(ctx), zk.ErrBadArguments)
@@ -54,7 +54,7 @@ func TestLatchOpensAtItsCount(t *testing.T) {
 		wants(t, l.Wait(nil), zk.ErrBadArguments)
 		must(t, recipes.NewLatch(source(ctx, c.Member(0)), "/zero", 0).Wait(ctx))
 		if n, err := recipes.NewLatch(source(ctx, c.Member(0)), "/one", 2).CountDown(ctx); n != 1 || err != nil {
-			t.Errorf("%d, %v", n, err)
+			t.Errorf("got %d, %v, want 1", n, err)
 		}
 	})
 }
@@ -72,7 +72,7 @@ func TestLatchBadBytes(t *testing.T) {
 			_, err = l.CountDown(ctx)
 			for _, err := range []error{err, l.Wait(ctx)} {
 				if decode, ok := errors.AsType[*recipes.DecodeError](err); !ok || decode.Path != "/latch" || decode.Zxid != st.Mzxid {
-					t.Errorf("%q: %v", data, err)
+					t.Errorf("%q: got %v, want a DecodeError of /latch at %v", data, err, st.Mzxid)
 				}
 			}
 			if now, _, _ := s.GetString(ctx, "/latch"); now != data {
@@ -97,7 +97,7 @@ func TestLatchEvents(t *testing.T) {
 			must(t, c.Expire(ctx, s))
 			wants(t, soon(t, "it waits", done), zk.ErrSessionExpired)
 			if n, err := recipes.NewLatch(source(ctx, c.Member(at)), "/latch", 3).CountDown(ctx); n != 1 || err != nil { // no znode goes with a session
-				t.Errorf("%d, %v", n, err)
+				t.Errorf("got %d, %v, want 1", n, err)
 			}
 		},
 		"the ensemble's leader changes": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
@@ -146,7 +146,7 @@ func TestLatchEvents(t *testing.T) {
 				at := follower(t, ctx, c)
 				s := session(t, ctx, c.Member(at))
 				if n, err := recipes.NewLatch(s, "/latch", 3).CountDown(ctx); n != 2 || err != nil {
-					t.Errorf("%d, %v", n, err)
+					t.Errorf("got %d, %v, want 2", n, err)
 				}
 				done := started(1, func(int) error { return recipes.NewLatch(s, "/latch", 3).Wait(ctx) })
 				still(t, "two are left", done)
@@ -179,7 +179,7 @@ func TestLatchEvents(t *testing.T) {
 			for i := range 10 {
 				c.DropForwards(at, i%4)
 				if n, err := l.CountDown(ctx); n != 9-i || err != nil { // LATCH-S1, E1
-					t.Errorf("%s: %v", fmt.Sprint(n, " left, not ", 9-i), err)
+					t.Errorf("got %d, %v, want %d", n, err, 9-i)
 				}
 			}
 		})
@@ -250,7 +250,7 @@ func TestLatchSuspended(t *testing.T) {
 			if left == 2 { // the partitioned member is the one that counts
 				counts = started(1, func(int) error { _, err := here.CountDown(ctx); return err })
 			} else if n, err := there.CountDown(ctx); n != left || err != nil {
-				t.Fatalf("%d, %v", n, err)
+				t.Fatalf("got %d, %v, want %d", n, err, left)
 			}
 			select {
 			case err := <-done:
@@ -270,7 +270,7 @@ func TestLatchSuspended(t *testing.T) {
 		isolateMember(c, at)
 		eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
 		if n, err := there.CountDown(ctx); n != 0 || err != nil {
-			t.Fatalf("%d, %v", n, err)
+			t.Fatalf("got %d, %v, want 0", n, err)
 		}
 		healCluster(c)
 		all(t, "it is open", 3, done)

@@ -80,7 +80,7 @@ func TestWaitsFollowTheEnsemblesTime(t *testing.T) {
 		for name, wait := range waits {
 			go func() {
 				if err := wait(ctx, sc.s[0], "/"+name); err != nil && ctx.Err() == nil {
-					t.Errorf("%s: %v", name, err)
+					t.Errorf("%s: got %v, want no error", name, err)
 				}
 				ended <- name
 			}()

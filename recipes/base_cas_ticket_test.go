@@ -148,7 +148,7 @@ func TestUpdateSurvivesDeletedQueueZnode(t *testing.T) {
 		must(t, other.Delete(ctx, first.Path, zk.AnyVersion))
 		must(t, soon(t, "it waits forever", done))
 		if data, _, err := s.GetString(ctx, "/app/value"); data != "6" || err != nil {
-			t.Errorf("%q, %v", data, err)
+			t.Errorf("got %q, %v, want 6", data, err)
 		}
 	})
 }

@@ -41,7 +41,7 @@ func TestFencedRecipesFailAfterLoss(t *testing.T) {
 					_, err := fenced.Create(ctx, "/"+name, []byte(`"x"`), zk.Persistent)
 					must(t, err)
 					if err := use(ctx, fenced, "/"+name); err != nil {
-						t.Errorf("%s: %v", name, err)
+						t.Errorf("%s: got %v, want no error", name, err)
 					}
 				}
 				how.lose(t, ctx, c, h)
@@ -55,7 +55,7 @@ func TestFencedRecipesFailAfterLoss(t *testing.T) {
 					if reads[name] && fenced.Err() == nil {
 						must(t, err)
 					} else if !errors.Is(err, how.cause) || errors.Is(err, context.DeadlineExceeded) {
-						t.Errorf("%s: %v", name, err)
+						t.Errorf("%s: got %v, want %v", name, err, how.cause)
 					}
 				}
 			})

@@ -270,7 +270,7 @@ var grantReactions = []struct {
 		partitionMembers(sc.c, []int{0}, []int{1}, []int{2})
 		time.Sleep(30 * time.Second)
 		if sc.s[0].State() != zk.StateSuspended {
-			t.Fatal(sc.s[0].State())
+			t.Fatalf("got %v, want a suspended session", sc.s[0].State())
 		}
 		waiting(t, next)
 		healCluster(sc.c)
@@ -734,7 +734,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 						}
 						if err := a.err; err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, zk.ErrSessionExpired) &&
 							!(operator && (errors.Is(err, recipes.ErrBroken) || errors.Is(err, recipes.ErrLost))) {
-							t.Errorf("%s: %v", what, err)
+							t.Errorf("%s: got %v, want no error, unless an operator has interfered", what, err)
 						}
 						if mine != nil && fault != nil && a.err != nil {
 							t.Errorf("release: %v", a.err)
@@ -1009,7 +1009,7 @@ func TestGrantRejectsBadArguments(t *testing.T) {
 			"all, one of them relative":    all(ctx, s, "/a", "b"),
 		} {
 			if !errors.Is(err, zk.ErrBadArguments) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want ErrBadArguments", what, err)
 			}
 		}
 		if err := down(rw, ctx, read); !strings.Contains(err.Error(), "cannot be upgraded") {
@@ -1112,7 +1112,7 @@ func TestDoReleasesEveryGrant(t *testing.T) {
 			some, stop := context.WithCancel(ctx)
 			err := do(some, func(ctx context.Context) error { stop(); <-ctx.Done(); return ctx.Err() })
 			if !recipes.Ended(some, err) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want the context's error", name, err)
 			}
 			quick, cancel := context.WithTimeout(ctx, time.Second)
 			if err := do(quick, func(context.Context) error { return nil }); err != nil {

@@ -205,7 +205,7 @@ func TestInvalidAtDeadline(t *testing.T) {
 				t.Fatal("valid at the lease's end")
 			}
 			if err := h.Err(); !errors.Is(err, recipes.ErrLost) || !errors.Is(err, zk.ErrSuspended) {
-				t.Fatalf("%v", err)
+				t.Fatalf("got %v, want ErrLost and ErrSuspended", err)
 			}
 			healCluster(sc.c)
 			sc.active(t, 0)

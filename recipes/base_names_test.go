@@ -75,7 +75,7 @@ func TestLockRecognisesForeignNames(t *testing.T) {
 		for i, c := range list {
 			names = append(names, strings.TrimPrefix(c.Path, "/app/lock/"))
 			if want, _ := zk.Sequence(c.Path); c.Seq != want || c.Holding != (i == 0) || string(c.Data) != names[i] || c.Session != s.ID() {
-				t.Errorf("%+v", c)
+				t.Errorf("got %+v, want %s with number %d, holding only if it is first", c, names[i], want)
 			}
 		}
 		if !slices.Equal(names, contends) { // PEER-16: by number, not by name

@@ -120,7 +120,7 @@ func TestCronContinuesAfterPanic(t *testing.T) {
 				})
 				failed := awaitStatus(t, ctx, source(ctx, c.Member(0)), func(st recipes.CronStatus) bool { return st.Error != "" })
 				if !strings.Contains(failed.Error, cause) || failed.Attempt != 1 {
-					t.Errorf("%+v", failed)
+					t.Errorf("got %+v, want %q in the error of attempt 1", failed, cause)
 				}
 				awaitStatus(t, ctx, source(ctx, c.Member(0)), func(st recipes.CronStatus) bool { return st.Last.After(failed.Last) })
 				stop()

@@ -40,7 +40,7 @@ func TestAgainResumesAfterLoss(t *testing.T) {
 		soon(t, "the job runs nowhere", begun)
 		stop()
 		if err := soon(t, "it does not stop", done); !recipes.Ended(some, err) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want the context's error", err)
 		}
 		eventually(t, "the lock is not free", func() bool { return len(listContenders(t, ctx, lock)) == 0 })
 		real, calls := errors.New("real"), 0

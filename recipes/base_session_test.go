@@ -145,7 +145,7 @@ func TestTreeReportsUnknownOutcome(t *testing.T) {
 		_, err := app.Create(some, "/b-", nil, zk.Sequential)
 		wants(t, err, context.DeadlineExceeded, zk.ErrUnavailable)
 		if !zk.MaybeApplied(err) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want an unknown outcome", err)
 		}
 	})
 }
@@ -215,7 +215,7 @@ func TestCancelBetweenSessionsIsGraceful(t *testing.T) {
 				time.Sleep(time.Second)
 				cancel()
 				if err := soon(t, "it does not stop", done); !recipes.Ended(some, err) {
-					t.Errorf("%v", err)
+					t.Errorf("got %v, want the context's error", err)
 				}
 			})
 		})

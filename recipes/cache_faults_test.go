@@ -189,10 +189,10 @@ func TestCacheReportsEachChangeOnce(t *testing.T) {
 		all.Wait()
 		want := "added /d, updated /d, added /d/c, updated /d/c, removed /d/c, updated /d, added /d/c, removed /d/c, removed /d"
 		if got := strings.Join(log[0], ", "); got != want { // PEER-60
-			t.Errorf("%s", got)
+			t.Errorf("got %s, want %s", got, want)
 		}
 		if got := strings.Join(log[1], ", "); got != "added /d, updated /d, updated /d, removed /d" {
-			t.Errorf("%s", got)
+			t.Errorf("got %s, want /d added, updated twice and removed", got)
 		}
 	})
 }

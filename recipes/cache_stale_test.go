@@ -64,7 +64,7 @@ func TestCacheAndLiveKeepUpOnDistantClient(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 				if want, _ := truth(t, ctx, c.Member(0), "/hosts", depth); !maps.Equal(content(k), want) {
-					t.Error(unlike(content(k), want))
+					t.Errorf("the cache differs from the tree: %s", unlike(content(k), want))
 				}
 			})
 		})

@@ -62,7 +62,7 @@ func settled(t *testing.T, ctx context.Context, m *zk.Member, c *recipes.Cache) 
 	synctest.Wait()
 	want, _ := truth(t, ctx, m, c.Root, c.Depth)
 	if got := content(c); !maps.Equal(got, want) {
-		t.Fatalf("%s: %s", c.Root, unlike(got, want))
+		t.Fatalf("the cache of %s differs from the tree: %s", c.Root, unlike(got, want))
 	}
 }
 
@@ -120,10 +120,10 @@ func TestCacheShowsItsSubtree(t *testing.T) {
 			break
 		}
 		if z, ok := tree.Get("/a"); !ok || z.Data != "1" {
-			t.Errorf("%+v, %v", z, ok)
+			t.Errorf("got %+v, %v, want the data 1", z, ok)
 		}
 		if z, ok := tree.Get("/a-b"); ok {
-			t.Errorf("%+v", z)
+			t.Errorf("got %+v, want no znode", z)
 		}
 		tree.Filter = func(path string) bool { return !strings.HasSuffix(path, "c") }
 		if _, ok := tree.Get("/a/b-c"); ok {
@@ -492,7 +492,7 @@ func TestCacheEvents(t *testing.T) {
 			wants(t, mir.err, context.Canceled, why)
 			wants(t, k.Start(some), context.Canceled)
 			if k.Err() != nil { // it bounds the call, not the cache
-				t.Error(k.Err())
+				t.Errorf("got %v, want a running cache", k.Err())
 			}
 			k.Close()
 		})
@@ -575,12 +575,12 @@ func TestCacheOmitsUnreadableZnodes(t *testing.T) {
 		}
 		sub := cached(t, ctx, s.Sub("/d"), "/x", 0)
 		if got := slices.Sorted(maps.Keys(content(sub))); !slices.Equal(got, []string{"/x", "/x/y"}) {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want /x and /x/y", got)
 		}
 		must(t, s.Delete(ctx, "/d/x/y", zk.AnyVersion))
 		synctest.Wait()
 		if got := slices.Sorted(maps.Keys(content(sub))); !slices.Equal(got, []string{"/x"}) {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want only /x", got)
 		}
 		sub.Close()
 		secret := cached(t, ctx, s, "/d/secret", 0)

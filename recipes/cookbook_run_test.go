@@ -155,17 +155,17 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		none := func(context.Context) error { return nil }
 		must(t, oneAtATime(ctx, other, func(context.Context) error {
 			if got := whatWentWrong(ctx, m, none); got != "the lock was busy for a minute" {
-				t.Error(got)
+				t.Errorf("got %v, want a busy lock", got)
 			}
 			some, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
 			if got := whatWentWrong(some, m, none); got != "shutting down" {
-				t.Error(got)
+				t.Errorf("got %v, want a shutdown", got)
 			}
 			return nil
 		}))
 		if got := whatWentWrong(ctx, m, none); got != "<nil> <nil>" {
-			t.Error(got)
+			t.Errorf("got %v, want no errors", got)
 		}
 	},
 	"unlessItRuns": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
@@ -354,7 +354,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		given(t, ctx, m, "/app/routes/a", "1")
 		wants(t, followChanges(ctx, m, 0, func(u zk.Update) error {
 			if !u.Snapshot || len(u.Changes) != 2 {
-				t.Errorf("%+v", u)
+				t.Errorf("got %+v, want a snapshot of two znodes", u)
 			}
 			return errEnough
 		}), errEnough)
@@ -404,7 +404,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			states <- []byte("ready")
 			states <- []byte("busy")
 			if data, _, err := s.Get(ctx, "/app/status/host-1"); string(data) != "ready" || err != nil {
-				t.Errorf("%q, %v", data, err)
+				t.Errorf("got %q, %v, want ready", data, err)
 			}
 		}()
 		must(t, keepItThere(ctx, m, states))
@@ -465,7 +465,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("%s, and then %+v, %v", shown, job, err)
 		}
 		if st, err := jobs.Stats(ctx); st.Limit != 10 || !st.Paused {
-			t.Errorf("%+v, %v", st, err)
+			t.Errorf("got %+v, %v, want a limit of 10 and a pause", st, err)
 		}
 	},
 	"thumbnails": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
@@ -473,7 +473,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		got, err := (&recipes.Queue[[]byte]{Session: m, Path: "/app/thumbnails", Codec: recipes.Raw{}}).Take(ctx)
 		must(t, err)
 		if string(got) != "\xff" {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want the byte 0xff", got)
 		}
 	},
 	"liveConfig, changeConfiguration": func(t *testing.T, ctx context.Context, m, other *zk.Member) {

@@ -60,30 +60,30 @@ func TestCounterStoresEachEncoding(t *testing.T) {
 			}
 			before, after, err := n.Add(ctx, 3)
 			if before != 7 || after != 10 || err != nil {
-				t.Errorf("%d, %d, %v", before, after, err)
+				t.Errorf("got %d, %d, %v, want 7, 10", before, after, err)
 			}
 			before, after, err = n.Add(ctx, -12)
 			if before != 10 || after != -2 || err != nil {
-				t.Errorf("%d, %d, %v", before, after, err)
+				t.Errorf("got %d, %d, %v, want 10, -2", before, after, err)
 			}
 			if data, _, err := s.Get(ctx, n.Path); string(data) != stored || err != nil {
 				t.Errorf("%v is stored as %q, %v", e, data, err)
 			}
 			if v := count(t, ctx, n); v != -2 {
-				t.Errorf("%d", v)
+				t.Errorf("got %d, want -2", v)
 			}
 			if before, after, err = n.Add(ctx, 0); before != -2 || after != -2 || err != nil {
-				t.Errorf("%d, %d, %v", before, after, err)
+				t.Errorf("got %d, %d, %v, want -2, -2", before, after, err)
 			}
 			if ok, err := n.CompareAndSwap(ctx, 5, 6); ok || err != nil {
-				t.Errorf("%v, %v", ok, err)
+				t.Errorf("got %v, %v, want no swap", ok, err)
 			}
 			if ok, err := n.CompareAndSwap(ctx, -2, 6); !ok || err != nil {
-				t.Errorf("%v, %v", ok, err)
+				t.Errorf("got %v, %v, want a swap", ok, err)
 			}
 			must(t, n.Set(ctx, 1))
 			if v := count(t, ctx, n); v != 1 {
-				t.Errorf("%d", v)
+				t.Errorf("got %d, want 1", v)
 			}
 			must(t, s.Delete(ctx, n.Path, zk.AnyVersion))
 			must(t, n.Set(ctx, 2))
@@ -91,7 +91,7 @@ func TestCounterStoresEachEncoding(t *testing.T) {
 				t.Fatal(err)
 			}
 			if before, after, err = n.Add(ctx, 1); before != 7 || after != 8 || err != nil { // of empty data
-				t.Errorf("%d, %d, %v", before, after, err)
+				t.Errorf("got %d, %d, %v, want 7, 8", before, after, err)
 			}
 			if e.String() == "unknown" {
 				t.Error("an encoding without a name")
@@ -127,7 +127,7 @@ func TestCounterOverflow(t *testing.T) {
 			_, _, err := n.Add(ctx, 2) // CNT-S4
 			wants(t, err, recipes.ErrOverflow)
 			if v := count(t, ctx, n); v != most-1 {
-				t.Errorf("%d", v)
+				t.Errorf("got %d, want %d", v, most-1)
 			}
 			var all sync.WaitGroup
 			var failed, fine int
@@ -198,7 +198,7 @@ func TestCounterBadBytes(t *testing.T) {
 			}
 			must(t, n.Set(ctx, 5))
 			if v := count(t, ctx, n); v != 5 {
-				t.Errorf("%d", v)
+				t.Errorf("got %d, want 5", v)
 			}
 		}
 	})
@@ -413,7 +413,7 @@ func TestCounterCancelAffectsOneCaller(t *testing.T) {
 		_, _, err = n.Add(some, 1)
 		wants(t, err, context.Canceled, why)
 		if zk.MaybeApplied(err) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want a known outcome", err)
 		}
 	})
 }
@@ -431,10 +431,10 @@ func TestCounterEvents(t *testing.T) {
 			_, _, err = bound.Add(ctx, 1)
 			wants(t, err, zk.ErrSessionExpired)
 			if zk.MaybeApplied(err) {
-				t.Errorf("%v", err)
+				t.Errorf("got %v, want a known outcome", err)
 			}
 			if before, _, err := free.Add(ctx, 1); before != 3 || err != nil { // the value stays
-				t.Errorf("%d, %v", before, err)
+				t.Errorf("got %d, %v, want 3", before, err)
 			}
 		})
 	})
@@ -498,10 +498,10 @@ func TestCounterEvents(t *testing.T) {
 			must(t, s.Delete(ctx, "/c", zk.AnyVersion))
 			is(100)
 			if v := count(t, ctx, n); v != 100 {
-				t.Errorf("%d", v)
+				t.Errorf("got %d, want 100", v)
 			}
 			if before, after, err := n.Add(ctx, 1); before != 100 || after != 101 || err != nil {
-				t.Errorf("%d, %d, %v", before, after, err)
+				t.Errorf("got %d, %d, %v, want 100, 101", before, after, err)
 			}
 			is(101)
 			stop()
@@ -532,12 +532,12 @@ func TestCounterEvents(t *testing.T) {
 			}
 			time.Sleep(10 * time.Second)
 			if v := count(t, ctx, n); v != 1 {
-				t.Errorf("%d", v)
+				t.Errorf("got %d, want 1", v)
 			}
 			healCluster(c)
 			must(t, soon(t, "no reply", done))
 			if v := count(t, ctx, n); v != 2 {
-				t.Errorf("%d", v)
+				t.Errorf("got %d, want 2", v)
 			}
 		})
 	})

@@ -61,7 +61,7 @@ func TestCronPause(t *testing.T) {
 			jobs.expect(first, periods, 1).result <- nil
 		}
 		if st, err := tool.Status(ctx); err != nil || st.Skipped != 0 {
-			t.Errorf("%+v, %v", st, err)
+			t.Errorf("got %+v, %v, want no skipped tick", st, err)
 		}
 	})
 }
@@ -119,7 +119,7 @@ func TestCronRunNow(t *testing.T) {
 		must(t, tool.RunNow(ctx))
 		must(t, tool.RunNow(ctx))
 		if st, err := tool.Status(ctx); err != nil || !st.Requested || !st.Running || !st.Manual {
-			t.Errorf("%+v, %v", st, err)
+			t.Errorf("got %+v, %v, want a manual run, and another requested", st, err)
 		}
 
 		stop() // the interrupted run goes first, and does not serve the request
@@ -150,7 +150,7 @@ func TestCronRunNowWhilePaused(t *testing.T) {
 		run := jobs.next()
 		jobs.none(2 * cronPeriod)
 		if !run.Manual || run.ctx.Err() != nil {
-			t.Errorf("%+v, %v", run.Tick, run.ctx.Err())
+			t.Errorf("got %+v, %v, want a manual run that is not canceled", run.Tick, run.ctx.Err())
 		}
 		run.result <- nil
 		jobs.none(2 * cronPeriod)
@@ -206,7 +206,7 @@ func TestCronControlsRefuse(t *testing.T) {
 		_, err = tool.Status(ctx)
 		for _, err := range []error{err, tool.RunNow(ctx), newCron(sc.s[1]).Run(ctx, func(context.Context, *recipes.Tick) error { return nil })} {
 			if _, ok := errors.AsType[*recipes.DecodeError](err); !ok {
-				t.Error(err)
+				t.Errorf("got %v, want a DecodeError", err)
 			}
 		}
 	})

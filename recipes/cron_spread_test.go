@@ -44,7 +44,7 @@ func (f *cronFleet) start(instance int, s zk.SessionSource) (stop func()) {
 				return nil
 			})
 			if !recipes.Ended(ctx, err) {
-				f.t.Error(err)
+				f.t.Errorf("got %v, want the context's error", err)
 			}
 		})
 	}

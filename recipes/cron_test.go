@@ -164,7 +164,7 @@ func TestCronRetryAfterCrash(t *testing.T) {
 					run = jobs.expect(first, 0, attempt+1)
 				}
 				if st := awaitStatus(t, ctx, source(ctx, cl.Member(0)), hasFinished(first)); !strings.Contains(st.Error, "interrupted") {
-					t.Errorf("%+v", st)
+					t.Errorf("got %+v, want an interrupted run", st)
 				}
 				jobs.expect(first, 6, 1)
 			})
@@ -224,7 +224,7 @@ func TestCronFinishesDuringShutdown(t *testing.T) {
 		defer stop()
 		err := newCron(sc.s[0]).Run(running, func(context.Context, *recipes.Tick) error { stop(); return nil })
 		if st, _ := newCron(sc.s[0]).Status(ctx); !recipes.Ended(running, err) || st.Succeeded.IsZero() {
-			t.Errorf("%+v, %v", st, err)
+			t.Errorf("got %+v, %v, want a successful run, and the context's error", st, err)
 		}
 	})
 }
@@ -257,7 +257,7 @@ func TestCronMissedTicks(t *testing.T) {
 					jobs.expect(first, periods, 1).result <- nil
 				}
 				if st, err := cron.Status(ctx); err != nil || st.Skipped != c.skipped {
-					t.Errorf("%+v, %v", st, err)
+					t.Errorf("got %+v, %v, want %d skipped", st, err, c.skipped)
 				}
 			})
 		})
@@ -313,7 +313,7 @@ func TestCronFailures(t *testing.T) {
 		for i, want := range []string{"smtp", "panic: a bug"} {
 			st := awaitStatus(t, ctx, sc.s[0], func(st recipes.CronStatus) bool { return strings.HasPrefix(st.Error, want) })
 			if st.Attempt != 1 || st.Failures != i+1 || !st.Succeeded.IsZero() || len(st.Error) > 1024 || !utf8.ValidString(st.Error) || !log.has(want) {
-				t.Errorf("%+v", st)
+				t.Errorf("got %+v, want %d failures of one attempt each, logged and with a short, valid error", st, i+1)
 			}
 		}
 		stop()
@@ -413,7 +413,7 @@ func TestCronScheduleEnds(t *testing.T) {
 		run := jobs.next()
 		run.result <- nil
 		if st := awaitStatus(t, ctx, sc.s[0], hasFinished(run)); !st.Next.IsZero() {
-			t.Errorf("%+v", st)
+			t.Errorf("got %+v, want no next tick", st)
 		}
 		time.Sleep(cronPeriod)
 		wants(t, stop(), context.Canceled)

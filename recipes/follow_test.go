@@ -66,7 +66,7 @@ func TestFollowKeepsItsStart(t *testing.T) {
 			must(t, err)
 			if !u.Stale {
 				if u.Zxid != made.Stat.Czxid || len(u.Changes) != 1 {
-					t.Errorf("%+v", u)
+					t.Errorf("got %+v, want one change at %v", u, made.Stat.Czxid)
 				}
 				break
 			}
@@ -85,7 +85,7 @@ func TestFollowEnds(t *testing.T) {
 		bound := follow(t, recipes.Follow(ctx, s, "/d", zk.FeedOptions{Snapshot: true}))
 		free := follow(t, recipes.Follow(ctx, source(ctx, c.Member(0)), "/d", zk.FeedOptions{Progress: true}))
 		if u := bound.next(); !u.Snapshot {
-			t.Errorf("%+v", u)
+			t.Errorf("got %+v, want a snapshot", u)
 		}
 		free.next()
 		must(t, c.Expire(ctx, s))

@@ -45,16 +45,16 @@ func TestGroupReadsAllLayouts(t *testing.T) {
 		}
 		list, err := recipes.NewGroup(source(ctx, m), "/g").Members(ctx)
 		if err != nil || len(list) != 0 {
-			t.Fatalf("%+v, %v", list, err)
+			t.Fatalf("got %+v, %v, want no member", list, err)
 		}
 		watching, stop := context.WithCancel(ctx)
 		w := follow(t, group(recipes.Curator).Watch(watching))
 		if list := w.next(); len(list) != 0 {
-			t.Fatalf("%+v", list)
+			t.Fatalf("got %+v, want no member", list)
 		}
 		b := join(t, ctx, recipes.NewGroup(source(ctx, m), "/g"), "b", "data")
 		if list := w.next(); len(list) != 1 || list[0].ID != "b" || string(list[0].Data) != "data" || list[0].Token == 0 { // GRP-S1
-			t.Fatalf("%+v", list)
+			t.Fatalf("got %+v, want only b, with its data and a token", list)
 		}
 		k := join(t, ctx, group(recipes.Kazoo), "k", "")
 		a := join(t, ctx, group(recipes.Shallow), "a-1", "")
@@ -68,7 +68,7 @@ func TestGroupReadsAllLayouts(t *testing.T) {
 		hexed(a, "-a-1")
 		for _, p := range []*recipes.Presence{k, a} {
 			if data, _, err := s.Get(ctx, p.ActualPath()); err != nil || string(data) != map[*recipes.Presence]string{k: "k", a: "a-1"}[p] { // kazoo's
-				t.Errorf("%q, %v", data, err)
+				t.Errorf("got %q, %v, want the member's id", data, err)
 			}
 		}
 		_, err = s.Create(ctx, "/g/"+strings.Repeat("0", 32)+"__party__", nil, zk.Ephemeral) // kazoo's without an identifier
@@ -94,11 +94,11 @@ func TestGroupReadsAllLayouts(t *testing.T) {
 			<-w.got
 		}
 		if list := w.next(); !slices.Equal(ids(list), want) { // conflated
-			t.Errorf("%q", ids(list))
+			t.Errorf("got %q, want %q", ids(list), want)
 		}
 		must(t, b.Set(ctx, []byte("other")))
 		if list := w.next(); string(list[2].Data) != "other" {
-			t.Errorf("%+v", list)
+			t.Errorf(`got %+v, want "other" as the third member's data`, list)
 		}
 		_, err = s.Set(ctx, "/g", []byte("the directory's own"), zk.AnyVersion)
 		must(t, err)
@@ -207,7 +207,7 @@ func TestGroupWatchResumesAfterExpiry(t *testing.T) {
 		short.next()
 		p := join(t, ctx, other, "p", "")
 		if list := long.next(); len(list) != 1 {
-			t.Errorf("%q", ids(list))
+			t.Errorf("got %q, want one member", ids(list))
 		}
 		shared, err := source(ctx, m).Session(ctx)
 		must(t, err)
@@ -216,7 +216,7 @@ func TestGroupWatchResumesAfterExpiry(t *testing.T) {
 		must(t, sc.c.Expire(ctx, shared))
 		must(t, p.Stop(ctx))
 		if list := long.next(); len(list) != 0 {
-			t.Errorf("%q", ids(list))
+			t.Errorf("got %q, want no member", ids(list))
 		}
 		stop()
 		long.end(context.Canceled)
@@ -228,7 +228,7 @@ func TestGroupWatchResumesAfterExpiry(t *testing.T) {
 		cancel()
 		wants(t, err, context.DeadlineExceeded)
 		if list, err := other.Members(ctx); err != nil || len(list) != 1 || string(list[0].Data) != "theirs" { // not self before it is there
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf(`got %+v, %v, want one member with the data "theirs"`, list, err)
 		}
 		must(t, p.Stop(ctx))
 		sc.nobody(t, ctx, "one who gave up")

@@ -221,7 +221,7 @@ func still[T any](t *testing.T, what string, ch <-chan T) {
 	synctest.Wait()
 	select {
 	case v := <-ch:
-		t.Fatalf("%s: %v", what, v)
+		t.Fatalf("%s: got %v, want nothing", what, v)
 	default:
 	}
 }
@@ -231,7 +231,7 @@ func all(t *testing.T, what string, n int, ch <-chan error) {
 	t.Helper()
 	for range n {
 		if err := soon(t, what, ch); err != nil {
-			t.Fatalf("%s: %v", what, err)
+			t.Fatalf("%s: got %v, want no error", what, err)
 		}
 	}
 }
@@ -337,7 +337,7 @@ func leaderDiesAfterCommit(t *testing.T, ctx context.Context, c *zktest.Cluster,
 	must(t, crashMember(c, lead))
 	healCluster(c)
 	if err := soon(t, what+": no reply", done); err != nil {
-		t.Fatalf("%s: %v", what, err)
+		t.Fatalf("%s: got %v, want no error", what, err)
 	}
 	must(t, c.Restart(ctx, lead))
 	must(t, c.Member(lead).Ready(ctx))

@@ -27,7 +27,7 @@ func TestLockAllIsAtomic(t *testing.T) {
 		for _, name := range []string{"a", "b", "c/deep"} {
 			list := localContenders(t, ctx, lock(1, name))
 			if len(list) != 1 || list[0].Token != h.Token() { // MULTI-S1: one znode each, of one zxid
-				t.Errorf("%s: %+v", name, list)
+				t.Errorf("%s: got %+v, want one contender with the token %v", name, list, h.Token())
 			}
 			_, err := lock(1, name).TryAcquire(ctx)
 			wants(t, err, recipes.ErrNotAcquired)

@@ -953,7 +953,7 @@ func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 							a := soon(t, "the other one is not granted", other)
 							if a.err != nil {
 								if !g.operator || !errors.Is(a.err, recipes.ErrBroken) {
-									t.Fatal(a.err)
+									t.Fatalf("got %v, want no error, or ErrBroken after an operator's deletion", a.err)
 								}
 								return
 							}

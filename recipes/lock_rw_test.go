@@ -178,24 +178,24 @@ func TestRWLockContenders(t *testing.T) {
 			return holding
 		}
 		if got := holding(); got != "" {
-			t.Error(got)
+			t.Errorf("got %v, want no contender", got)
 		}
 		a, b := granted(t, start(ctx, l.RLock)), granted(t, start(ctx, l.RLock))
 		w := sc.joins(t, ctx, 0, 1, l.Lock)
 		r := sc.joins(t, ctx, 0, 1, l.RLock)
 		if got := holding(); got != "hh--" {
-			t.Error(got)
+			t.Errorf("got %v, want hh--", got)
 		}
 		must(t, a.Release(ctx))
 		must(t, b.Release(ctx))
 		h := granted(t, w)
 		if got := holding(); got != "h-" {
-			t.Error(got)
+			t.Errorf("got %v, want h-", got)
 		}
 		must(t, h.Release(ctx))
 		h = granted(t, r)
 		if got := holding(); got != "h" {
-			t.Error(got)
+			t.Errorf("got %v, want h", got)
 		}
 		must(t, h.Release(ctx))
 	})
@@ -410,7 +410,7 @@ func TestRWLockForeignNames(t *testing.T) {
 			for i, fn := range []call{l.RLock, l.Lock} {
 				h := granted(t, start(ctx, fn))
 				if name := strings.TrimRight(h.Path(), "0123456789"); !strings.HasSuffix(name, names[i]) {
-					t.Errorf("%v: %s", layout, h.Path())
+					t.Errorf("%v: got %s, want a name with %s", layout, h.Path(), names[i])
 				}
 				must(t, h.Release(ctx))
 			}

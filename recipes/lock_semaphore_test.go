@@ -251,7 +251,7 @@ func TestSemaphoreLimitsDisagree(t *testing.T) {
 			err = try(0, 3)
 			wants(t, err, recipes.ErrMismatch)
 			if d, ok := errors.AsType[*recipes.DecodeError](err); !ok || d.Path != path || d.Zxid != z.Stat.Mzxid {
-				t.Errorf("%q: %v", data, err)
+				t.Errorf("%q: got %v, want a DecodeError of %s at %v", data, err, path, z.Stat.Mzxid)
 			}
 			must(t, sc.s[0].Delete(ctx, path, zk.AnyVersion))
 		}
@@ -302,7 +302,7 @@ func TestSemaphoreOnLaggingMember(t *testing.T) {
 				t.Fatalf("%s: it has heard of %d", what, n)
 			}
 			if _, err := sem(lagging).TryAcquire(ctx); !errors.Is(err, recipes.ErrNotAcquired) { // SEM-S1, SEM-L1
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want ErrNotAcquired", what, err)
 			}
 			healCluster(sc.c)
 			undo()
@@ -390,7 +390,7 @@ func TestInterruptedAcquireLeavesNoLease(t *testing.T) {
 			if a.err == nil {
 				must(t, a.h.Release(ctx))
 			} else if i%2 != 0 {
-				t.Error(a.err)
+				t.Errorf("got %v, want no error", a.err)
 			}
 			cancel()
 			must(t, granted(t, start(ctx, semaphore(sc.s[2], 1).Acquire)).Release(ctx)) // PEER-29
@@ -488,7 +488,7 @@ func TestFailedFirstWaiterDoesNotBlockOthers(t *testing.T) {
 			}
 			cancel()
 			if err := soon(t, "still waiting", head).err; !errors.Is(err, context.Canceled) && !errors.Is(err, zk.ErrSessionExpired) {
-				t.Fatalf("%s: %v", how, err)
+				t.Fatalf("%s: got %v, want a cancellation or an expiry", how, err)
 			}
 			must(t, h.Release(ctx))
 			healCluster(sc.c)

@@ -212,7 +212,7 @@ func TestLockArguments(t *testing.T) {
 				"slash":         call(ctx, recipes.NewLock(s, "/a/")),
 			} {
 				if !errors.Is(err, zk.ErrBadArguments) {
-					t.Errorf("%s, %s: %v", name, why, err)
+					t.Errorf("%s, %s: got %v, want ErrBadArguments", name, why, err)
 				}
 			}
 		}
@@ -230,7 +230,7 @@ func TestLockArguments(t *testing.T) {
 			"break from nowhere":  recipes.NewLock(nil, "/l").Break(ctx, fine),
 		} {
 			if !errors.Is(err, zk.ErrBadArguments) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want ErrBadArguments", what, err)
 			}
 		}
 		isHeld(t, h)
@@ -625,7 +625,7 @@ func TestDoAlwaysReleases(t *testing.T) {
 		free()
 		err := l.Do(ctx, func(context.Context, *recipes.Held) error { return failed })
 		if !errors.Is(err, failed) || errors.Is(err, recipes.ErrLost) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want the function's error, without ErrLost", err)
 		}
 		free()
 		// A panic is passed on after the release.

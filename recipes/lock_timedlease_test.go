@@ -361,7 +361,7 @@ func TestTimedLeaseSharesPathWithKazoo(t *testing.T) {
 			_, err := lease.Try(ctx)
 			wants(t, err, recipes.ErrMismatch)
 			if d, ok := errors.AsType[*recipes.DecodeError](err); !ok || d.Path != leaseHolder || d.Zxid == 0 {
-				t.Errorf("%q: %v", data, err)
+				t.Errorf("%q: got %v, want a DecodeError of %s", data, err, leaseHolder)
 			}
 		}
 		must(t, sc.s[0].DeleteTree(ctx, leasePath))

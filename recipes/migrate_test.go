@@ -138,7 +138,7 @@ func TestMigrateBadRecords(t *testing.T) {
 			err = recipes.Migrate(ctx, s, migrations, steps...)
 			disagrees(t, err, 1)
 			if e, ok := errors.AsType[*recipes.DecodeError](err); !ok || e.Path != record || e.Zxid != st.Mzxid {
-				t.Error(err)
+				t.Errorf("got %v, want a DecodeError of the record", err)
 			}
 		}
 		must(t, s.Delete(ctx, record, -1))

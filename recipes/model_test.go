@@ -20,27 +20,27 @@ func TestModelStoresTypedValues(t *testing.T) {
 		m := recipes.NewModel[settings](s, "/app/{tenant}/conf/{part}")
 		path, err := m.Path("acme", "web")
 		if path != "/app/acme/conf/web" || err != nil {
-			t.Fatal(path, err)
+			t.Fatalf("got %v, %v, want /app/acme/conf/web", path, err)
 		}
 		_, _, err = m.Get(ctx, path)
 		wants(t, err, zk.ErrNoNode)
 		must(t, m.Put(ctx, path, settings{Workers: 1}))
 		must(t, m.Put(ctx, path, settings{Workers: 2, Hosts: []string{"a"}}))
 		if data, _, err := s.GetString(ctx, path); data != `{"workers":2,"hosts":["a"]}` || err != nil { // as Jackson writes it
-			t.Errorf("%s, %v", data, err)
+			t.Errorf("got %s, %v, want the JSON that Jackson writes", data, err)
 		}
 		x, st, err := m.Get(ctx, path)
 		if x.Workers != 2 || len(x.Hosts) != 1 || st.Version != 1 || err != nil {
-			t.Errorf("%+v, %+v, %v", x, st, err)
+			t.Errorf("got %+v, %+v, %v, want 2 workers and one host, at version 1", x, st, err)
 		}
 		v, err := m.Value(path)
 		must(t, err)
 		x, err = v.Update(ctx, func(x settings) (settings, error) { x.Workers++; return x, nil })
 		if x.Workers != 3 || err != nil {
-			t.Errorf("%+v, %v", x, err)
+			t.Errorf("got %+v, %v, want 3 workers", x, err)
 		}
 		if e, ok := m.Check(path, []byte("x")), m.Check(path, []byte("{}")); e == nil || ok != nil {
-			t.Error(e, ok)
+			t.Errorf("got %v, %v, want an error only for the first", e, ok)
 		}
 		rules := &recipes.Schema{Rules: []recipes.Rule{{Pattern: m.Template, Check: m.Check}}}
 		violated(t, "model", rules.Validate(zk.OpSet(path, []byte("[]"), -1)), m.Template)
@@ -74,7 +74,7 @@ func TestModelStoresTypedValues(t *testing.T) {
 		anywhere := recipes.Model[string]{Session: source(ctx, c.Member(1))}
 		must(t, anywhere.Put(ctx, "/a/b/c", "plain"))
 		if x, _, err := anywhere.Get(ctx, "/a/b/c"); x != "plain" || err != nil {
-			t.Error(x, err)
+			t.Errorf("got %v, %v, want plain", x, err)
 		}
 		must(t, s.DeleteTree(ctx, "/a"))
 		residue(t, ctx, c, "/")
@@ -106,7 +106,7 @@ func TestModelAll(t *testing.T) {
 					fails++
 					e, ok := errors.AsType[*recipes.DecodeError](err)
 					if !ok || e.Path != "/app/y/n/1" || e.Zxid != bad || it.Path != e.Path || it.Stat != st || it.Value != 0 {
-						t.Errorf("%+v, %v", it, err)
+						t.Errorf("got %+v, %v, want a DecodeError of /app/y/n/1, with its Stat and no value", it, err)
 					}
 					continue
 				}
@@ -119,13 +119,13 @@ func TestModelAll(t *testing.T) {
 			}
 			_, st2, err := m.Get(ctx, "/app/y/n/1")
 			if e, ok := errors.AsType[*recipes.DecodeError](err); !ok || e.Zxid != bad || st2 != st {
-				t.Errorf("%v", err)
+				t.Errorf("got %v, want a DecodeError at %v, and the Stat", err, bad)
 			}
 			must(t, s.Delete(ctx, "/app/x/n/3", -1))
 		}
 		for it, err := range recipes.NewModel[int](s.Sub("/app"), "/{a}/n/{b}").All(ctx, zk.Linearizable) {
 			if err != nil || it.Path != "/x/n/1" {
-				t.Error(it, err)
+				t.Errorf("got %+v, %v, want /x/n/1", it, err)
 			}
 			break
 		}
@@ -187,7 +187,7 @@ func TestModelReactions(t *testing.T) {
 		done := started(1, func(int) error { return m.Put(some, "/app/a", 4) })
 		synctest.Wait()
 		if x, _, err := m.Get(ctx, "/app/a"); x != 3 || err != nil { // local reads continue
-			t.Error(x, err)
+			t.Errorf("got %v, %v, want 3", x, err)
 		}
 		cancel()
 		err = soon(t, "it waits", done)

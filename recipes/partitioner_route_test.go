@@ -94,14 +94,14 @@ func TestPartitionerOwner(t *testing.T) {
 		must(t, seat.Set(ctx, []byte("old items:1")))
 		eventually(t, "the new one does not wait", func() bool { return len(listContenders(t, ctx, lock)) == 2 })
 		if o := ownerOf(t, ctx, router, "key"); o != (recipes.Owner{Item: "a", ID: "old", Token: old.Token()}) {
-			t.Errorf("%+v", o)
+			t.Errorf(`got %+v, want shard a of "old", with its token`, o)
 		}
 		wants(t, p.Do(ctx, "key", keepItem), recipes.ErrNotOwner)
 		must(t, old.Release(ctx))
 		must(t, seat.Stop(ctx))
 		o := ownerOf(t, ctx, router, "key")
 		if o.ID != "new" || o.Addr != "new:80" || o.Token <= old.Token() {
-			t.Errorf("%+v", o)
+			t.Errorf(`got %+v, want "new" at new:80, with a higher token`, o)
 		}
 		must(t, recipes.Revoke(ctx, sc.s[1], listContenders(t, ctx, lock)[0]))
 		eventually(t, "Revoke has erased the address", func() bool {
@@ -219,7 +219,7 @@ func TestPartitionerRollingRestart(t *testing.T) {
 					})
 					cancel()
 					if err != nil {
-						t.Errorf("%s: %v", key, err)
+						t.Errorf("%s: got %v, want no error", key, err)
 						return
 					}
 				}

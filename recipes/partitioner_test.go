@@ -218,7 +218,7 @@ func TestRendezvousMovesFewShards(t *testing.T) {
 		t.Error("nobody owns something")
 	}
 	if got := fmt.Sprint(recipes.Deal([]string{"a", "b"}, []string{"0", "1", "2", "3", "4"})); got != "map[0:a 1:b 2:a 3:b 4:a]" {
-		t.Error(got)
+		t.Errorf("got %v, want a and b by turns", got)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestPartitionerDebouncesChurn(t *testing.T) {
 		b.Assign = func(members, items []string) map[string]string {
 			assignments.Add(1)
 			if !slices.IsSorted(members) || !slices.IsSorted(items) {
-				t.Errorf("%q, %q", members, items)
+				t.Errorf("got %q, %q, want both sorted", members, items)
 			}
 			return recipes.Rendezvous(members, items)
 		}

@@ -69,7 +69,7 @@ func TestPresenceDoesNotAdoptOldZnode(t *testing.T) {
 		must(t, soon(t, "not started", started))
 		z := sc.only(t, ctx, "now", zk.Znode{})
 		if s, err := source(ctx, sc.c.Member(sc.at[0])).Session(ctx); err != nil || z.Stat.EphemeralOwner != s.ID() {
-			t.Errorf("%+v, %v", z, err)
+			t.Errorf("got %+v, %v, want an ephemeral of the current session", z, err)
 		}
 		must(t, p.Stop(ctx))
 		residue(t, ctx, sc.c, "/app")

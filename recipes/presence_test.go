@@ -136,7 +136,7 @@ func (sc *scene) nobody(t *testing.T, ctx context.Context, what string) {
 	eventually(t, what, func() bool { return len(sc.here(t, ctx)) == 0 })
 	time.Sleep(ttl / 2) // PRES-S3: longer than any retry or renewal waits
 	if list := sc.here(t, ctx); len(list) > 0 {
-		t.Fatalf("%s: %+v", what, list)
+		t.Fatalf("%s: got %+v, want no znode", what, list)
 	}
 }
 
@@ -186,7 +186,7 @@ func TestPresenceStopDeletesItsOwn(t *testing.T) {
 		}
 		must(t, p.Stop(ctx))
 		if data, _, err := s.Get(ctx, "/dir/p"); string(data) != "foreign" || err != nil { // PRES-S2
-			t.Errorf("%q, %v", data, err)
+			t.Errorf("got %q, %v, want foreign", data, err)
 		}
 		must(t, s.Delete(ctx, "/dir/p", zk.AnyVersion))
 		must(t, p.Start(ctx))
@@ -264,16 +264,16 @@ func TestPresenceReplace(t *testing.T) {
 			t.Errorf("%d writes", n)
 		}
 		if gone, came := <-w.Events(), <-w.Events(); gone.Type != zk.EventDeleted || came.Type != zk.EventCreated || gone.Zxid != came.Zxid {
-			t.Errorf("%+v, %+v", gone, came)
+			t.Errorf("got %+v, %+v, want a deletion and a creation at one zxid", gone, came)
 		}
 		w.Close()
 		if data, _, err := watcher.Get(ctx, "/p"); string(data) != "second" || err != nil {
-			t.Errorf("%q, %v", data, err)
+			t.Errorf("got %q, %v, want second", data, err)
 		}
 		must(t, second.Stop(ctx))
 		synctest.Wait()
 		if data, _, err := watcher.Get(ctx, "/p"); string(data) != "first" || err != nil {
-			t.Errorf("%q, %v", data, err)
+			t.Errorf("got %q, %v, want first", data, err)
 		}
 		must(t, first.Stop(ctx))
 		residue(t, ctx, c, "/")
@@ -293,7 +293,7 @@ func TestPresenceRefused(t *testing.T) {
 		must(t, s.Delete(ctx, "/p", zk.AnyVersion))
 		synctest.Wait()
 		if data, _, err := s.Get(ctx, "/p"); string(data) != "a" || err != nil {
-			t.Errorf("%q, %v", data, err)
+			t.Errorf("got %q, %v, want a", data, err)
 		}
 		must(t, p.Stop(ctx))
 		_, err := s.Create(ctx, "/e", nil, zk.Ephemeral)
@@ -383,12 +383,12 @@ func TestTTLPresence(t *testing.T) {
 		must(t, err)
 		must(t, a.Start(ctx))
 		if data, _, err := s.Get(ctx, "/p"); string(data) != "a" || err != nil {
-			t.Errorf("%q, %v", data, err)
+			t.Errorf("got %q, %v, want a", data, err)
 		}
 		must(t, a.Set(ctx, []byte("new")))
 		time.Sleep(5 * ttl)
 		if data, _, err := s.Get(ctx, "/p"); string(data) != "new" || err != nil {
-			t.Errorf("%q, %v", data, err)
+			t.Errorf("got %q, %v, want new", data, err)
 		}
 		must(t, a.Stop(ctx))
 		eventually(t, "it stays forever", func() bool { return !there() })
@@ -512,7 +512,7 @@ func TestPresenceArguments(t *testing.T) {
 			"partition without ctx":     recipes.NewPartitioner(s, "/w", "a", nil).Run(nil, nil),
 		} {
 			if !errors.Is(err, zk.ErrBadArguments) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want ErrBadArguments", what, err)
 			}
 		}
 		for _, err := range g.Watch(nil) {
@@ -615,7 +615,7 @@ func TestPresenceHonorsMode(t *testing.T) {
 			must(t, p.Start(ctx))
 			z, st, err := s.GetString(ctx, "/installed/here")
 			if z != data || st.EphemeralOwner != 0 || err != nil {
-				t.Errorf("%q, %+v, %v", z, st, err)
+				t.Errorf("got %q, %+v, %v, want %q, and no owner", z, st, err, data)
 			}
 			if data == "version 2" {
 				must(t, p.Stop(ctx))
@@ -630,7 +630,7 @@ func TestPresenceHonorsMode(t *testing.T) {
 		must(t, p.Start(ctx))
 		defer p.Stop(ctx)
 		if st, _, _ := s.Exists(ctx, "/here"); st.EphemeralOwner != s.ID() {
-			t.Errorf("%+v", st)
+			t.Errorf("got %+v, want the owner %v", st, s.ID())
 		}
 	})
 }

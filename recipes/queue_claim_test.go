@@ -190,7 +190,7 @@ func TestStatsCountStrayClaims(t *testing.T) {
 		_, err = sc.s[0].Create(ctx, jobs.Path+"/taken/"+listJobs(t, ctx, jobs)[1].Name, nil, zk.Persistent)
 		must(t, err)
 		if st, err := jobs.Stats(ctx); st.Claimed != 2 || st.StrayClaims != 1 || err != nil {
-			t.Errorf("%+v, %v", st, err)
+			t.Errorf("got %+v, %v, want two claims, one of them a stray", st, err)
 		}
 	})
 }

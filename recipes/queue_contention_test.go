@@ -81,7 +81,7 @@ func TestQueueCostWithManyConsumers(t *testing.T) {
 			cancel()
 			for range consumers {
 				if err := soon(t, "ended", done); !errors.Is(err, context.Canceled) {
-					t.Error(err)
+					t.Errorf("got %v, want a cancellation", err)
 				}
 			}
 		})

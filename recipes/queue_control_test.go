@@ -47,7 +47,7 @@ func TestOrderKeyHoldsThroughRetries(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if runs['a'] != "(0)(1)(2)(2)(2)(3)(4)" || runs['b'] != "(0)(1)(2)(3)(4)" {
-			t.Errorf("%q", runs)
+			t.Errorf("got %q, want each key's jobs in order, and three runs of a's job 2", runs)
 		}
 	})
 }
@@ -76,7 +76,7 @@ func TestLimitAndPauseHoldForAllWorkers(t *testing.T) {
 			}
 			still(t, "one more job starts", began)
 			if st, err := jobs.Stats(ctx); st.Limit != limit || st.Paused != paused || err != nil {
-				t.Errorf("%+v, %v", st, err)
+				t.Errorf("got %+v, %v, want limit %d and paused %v", st, err, limit, paused)
 			}
 		}
 		expect(2, 2, false)
@@ -125,7 +125,7 @@ func TestEveryConsumerRespectsControls(t *testing.T) {
 		still(t, "Take ignores the key", taken)
 		must(t, m.Ack(ctx))
 		if got := soon(t, "Take", taken); got != "2" {
-			t.Error(got)
+			t.Errorf("got %v, want 2", got)
 		}
 		tryTake("3")
 		residue(t, ctx, sc.c, jobs.Path)
@@ -140,13 +140,13 @@ func TestUndecodableJobDoesNotBlockALimitedQueue(t *testing.T) {
 		must(t, numbers.Put(ctx, 7))
 		_, err := numbers.Receive(ctx)
 		if _, bad := errors.AsType[*recipes.DecodeError](err); !bad {
-			t.Fatal(err)
+			t.Fatalf("got %v, want a DecodeError", err)
 		}
 		if got, err := numbers.Take(ctx); got != 7 || err != nil {
-			t.Fatal(got, err)
+			t.Fatalf("got %v, %v, want 7", got, err)
 		}
 		if got, err := jobs.Take(ctx); got != "text" || err != nil {
-			t.Fatal(got, err)
+			t.Fatalf("got %v, %v, want text", got, err)
 		}
 	})
 }
@@ -178,7 +178,7 @@ func TestJobGivesUp(t *testing.T) {
 				return fmt.Errorf("no such user: %w", recipes.ErrGiveUp)
 			})
 			if job := awaitJob(t, ctx, jobs, "id", recipes.JobFailed); job.Attempts != 1 || !strings.Contains(job.Error, "no such user") {
-				t.Errorf("%+v", job)
+				t.Errorf("got %+v, want one attempt, with its error", job)
 			}
 			stop()
 		}
@@ -227,7 +227,7 @@ func TestJobsFinishWithinGrace(t *testing.T) {
 			t.Errorf("it stops after %v, and has started %d more", time.Since(stopping), len(began))
 		}
 		if left := listJobs(t, ctx, jobs); len(left) != 2 || left[0].Value != "1h" || left[0].Attempts != 0 || left[0].Claimed {
-			t.Errorf("%+v", left)
+			t.Errorf(`got %+v, want two jobs, the first "1h", unclaimed and without attempts`, left)
 		}
 	})
 }

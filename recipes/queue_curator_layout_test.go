@@ -156,10 +156,10 @@ func FuzzCuratorNames(f *testing.F) {
 		}
 		barred := e.id != "" || e.due != 0
 		if e.name != name || e.seq < 0 || e.due < 0 || e.id != "" && delays || e.due != 0 && !delays || e.prio != noPriority && barred || barred != (name[len(curatorPrefix)] == '|') {
-			t.Fatalf("%q: %+v", name, e)
+			t.Fatalf("%q: got %+v, want fields that agree with the name and the layout", name, e)
 		}
 		if seq, ok := zk.Sequence(name); (e.prio == noPriority) && (!ok || seq != e.seq) {
-			t.Fatalf("%q: %d", name, seq)
+			t.Fatalf("%q: got %d, want %d", name, seq, e.seq)
 		}
 	})
 }

@@ -98,7 +98,7 @@ func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 		slices.Sort(all)
 		for i, v := range all {
 			if v != i { // Q-S2, Q-S3
-				t.Fatalf("%v", all)
+				t.Fatalf("got %v, want the jobs in order", all)
 			}
 		}
 		// A delay is refused, and the claim stays.
@@ -153,7 +153,7 @@ func TestShardedQueueGrows(t *testing.T) {
 		slices.Sort(got)
 		for i, v := range got {
 			if v != i { // Q-S2
-				t.Fatalf("%v", got)
+				t.Fatalf("got %v, want the jobs in order", got)
 			}
 		}
 	})
@@ -188,7 +188,7 @@ func TestShardedQueueSharesPathWithCurator(t *testing.T) {
 			if damaged, ok := errors.AsType[*recipes.DecodeError](r.err); ok { // Q-S7
 				reports++
 				if damaged.Path != bad.Path || damaged.Zxid != bad.Stat.Mzxid {
-					t.Errorf("%+v", damaged)
+					t.Errorf("got %+v, want %s at %v", damaged, bad.Path, bad.Stat.Mzxid)
 				}
 				continue
 			}
@@ -296,7 +296,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			ch := receiving(t.ctx, t.q)
 			crashLeader(t.T, t.ctx, t.c)
 			if !m.Valid() {
-				t.Error(m.Err())
+				t.Errorf("got %v, want a valid claim", m.Err())
 			}
 			must(t.T, t.alt.Put(t.ctx, 3))
 			must(t.T, received(t.T, ch, 3).Ack(t.ctx)) // Q-L2
@@ -384,7 +384,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			healCluster(t.c)
 			must(t.T, received(t.T, ch, 2).Ack(t.ctx)) // Q-L2
 			if !m.Valid() {
-				t.Error(m.Err())
+				t.Errorf("got %v, want a valid claim", m.Err())
 			}
 			must(t.T, m.Ack(t.ctx))
 		},

@@ -55,7 +55,7 @@ func TestCuratorQueueWrites(t *testing.T) {
 		data, _, err := s.Get(ctx, "/q/queue-1000000050000000001")
 		must(t, err)
 		if string(data) != string(curator("11")) {
-			t.Errorf("%q", data)
+			t.Errorf("got %q, want only the item 11", data)
 		}
 		m := receive(t, ctx, q, 10)
 		st, ok, err := s.Exists(ctx, "/q-locks/queue-0000000000")
@@ -97,7 +97,7 @@ func TestCuratorQueueWrites(t *testing.T) {
 		m = receive(t, ctx, q, 1)
 		wants(t, m.Nack(ctx, time.Second), zk.ErrBadArguments)
 		if !m.Valid() {
-			t.Error(m.Err())
+			t.Errorf("got %v, want a valid claim", m.Err())
 		}
 		must(t, m.Nack(ctx, 0))
 		same(t, "given back", take(t, ctx, q, 1), 1)
@@ -304,7 +304,7 @@ func TestCuratorQueueDamaged(t *testing.T) {
 			switch {
 			case ok: // Q-S7
 				if at, ok := bad[damaged.Path]; ok && damaged.Zxid != at || !ok && damaged.Path != mixed || damaged.Unwrap() == nil {
-					t.Errorf("%+v", damaged)
+					t.Errorf("got %+v, want a damaged entry, with its zxid and a cause", damaged)
 				}
 				reports[damaged.Path]++
 			case err != nil:

@@ -68,7 +68,7 @@ func workUntil[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T], n 
 	})
 	stop()
 	if err := <-done; !recipes.Ended(some, err) {
-		t.Fatal(err)
+		t.Fatalf("got %v, want the context's error", err)
 	}
 	return listJobs(t, ctx, q)
 }
@@ -141,7 +141,7 @@ func TestWorkShutdownIsNoAttempt(t *testing.T) {
 		}
 		same(t, "deliveries", deliveries, 1, 2, 3, 4, 5)
 		if got := listJobs(t, ctx, jobs); len(got) != 1 || got[0].Attempts != 1 || got[0].Value != "slow" {
-			t.Fatalf("%+v", got)
+			t.Fatalf(`got %+v, want only "slow", with one attempt`, got)
 		}
 		wantDeadLetter(t, failAll(t, ctx, jobs, dead, 2, 1)[0], `"slow"`, "cannot send slow", 2)
 	})
@@ -181,7 +181,7 @@ func TestWorkStoppedDuringClaim(t *testing.T) {
 			return ctx.Err()
 		})
 		if job := listJobs(t, ctx, jobs)[0]; !recipes.Ended(some, err) || job.Claimed || job.Attempts != 0 {
-			t.Errorf("%+v, %v", job, err)
+			t.Errorf("got %+v, %v, want an unclaimed job without attempts, and the context's error", job, err)
 		}
 	})
 }
@@ -213,7 +213,7 @@ func TestDeadLettersKeepTheirBytes(t *testing.T) {
 		}
 		_, _, err = jobs.Peek(ctx) // reports the first job, which must not hide it from Work
 		if _, bad := errors.AsType[*recipes.DecodeError](err); !bad {
-			t.Fatal(err)
+			t.Fatalf("got %v, want a DecodeError", err)
 		}
 		for _, job := range failAll(t, ctx, jobs, dead, 2, len(stored)) {
 			if job.Value == "" {
@@ -223,7 +223,7 @@ func TestDeadLettersKeepTheirBytes(t *testing.T) {
 			}
 		}
 		if st, err := dead.Stats(ctx); st.DeadLetters != len(stored) || err != nil {
-			t.Errorf("%+v, %v", st, err)
+			t.Errorf("got %+v, %v, want %d dead letters", st, err, len(stored))
 		}
 		tool, err := recipes.OpenQueue(ctx, source(ctx, c.Member(0)), dead.Path, 0) // cannot tell CuratorDelay from Curator
 		must(t, err)
@@ -234,7 +234,7 @@ func TestDeadLettersKeepTheirBytes(t *testing.T) {
 		for _, job := range listJobs(t, ctx, jobs) {
 			back = append(back, string(job.Data))
 			if job.Attempts != 0 || job.Error != "" {
-				t.Errorf("%+v", job)
+				t.Errorf("got %+v, want no attempts and no error", job)
 			}
 		}
 		slices.Sort(back)
@@ -254,7 +254,7 @@ func TestDeadLettersOfCuratorEntries(t *testing.T) {
 			must(t, err)
 		}
 		if got := listJobs(t, ctx, jobs); len(got) != 3 || got[0].Name != got[1].Name || got[1].Value != "a" {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want three jobs, the first two in one entry", got)
 		}
 		got := failAll(t, ctx, jobs, dead, 1, 3)
 		slices.SortFunc(got, func(a, b recipes.Job[string]) int { return slices.Compare(a.Data, b.Data) })
@@ -409,7 +409,7 @@ func TestFailureRecordsAreRemoved(t *testing.T) {
 		must(t, err)
 		must(t, m.Ack(ctx))
 		if left := listJobs(t, ctx, dead); len(left) != 1 || left[0].Error != "no" {
-			t.Errorf("%+v", left)
+			t.Errorf(`got %+v, want one dead letter with the error "no"`, left)
 		}
 		_, err = dead.Take(ctx)
 		must(t, err)
@@ -487,17 +487,17 @@ func TestEnqueueOptions(t *testing.T) {
 		}
 		for i, want := range []bool{true, true, false} { // the key is not reaped; a duplicate needs no room
 			if added, err := q.Enqueue(ctx, "a", recipes.EnqueueOptions{Key: ".", Window: time.Second, Delay: 5 * time.Second}); added != want || err != nil {
-				t.Fatalf("%d: %v, %v", i, added, err)
+				t.Fatalf("%d: got %v, %v, want %v", i, added, err, want)
 			}
 			if i == 0 {
 				time.Sleep(2 * time.Second)
 			}
 		}
 		if st, err := q.Stats(ctx); st != (recipes.QueueStats{Jobs: 2}) || err != nil {
-			t.Errorf("%+v, %v", st, err)
+			t.Errorf("got %+v, %v, want two jobs and nothing else", st, err)
 		}
 		if job := listJobs(t, ctx, q)[0]; job.Due.Sub(job.Created).Round(time.Second) != 5*time.Second {
-			t.Errorf("%+v", job)
+			t.Errorf("got %+v, want a delay of 5s", job)
 		}
 	})
 }
@@ -518,11 +518,11 @@ func TestQueueStats(t *testing.T) {
 		st, err := jobs.Stats(ctx)
 		st.Age = st.Age.Round(time.Second)
 		if st != (recipes.QueueStats{Jobs: 4, Claimed: 1, Age: 3 * time.Second}) || err != nil {
-			t.Errorf("%+v, %v", st, err)
+			t.Errorf("got %+v, %v, want four jobs, one claimed, and an age of 3s", st, err)
 		}
 		all := listJobs(t, ctx, jobs)
 		if !all[1].Claimed || all[1].Attempts != 1 || all[0].Claimed {
-			t.Errorf("%+v", all)
+			t.Errorf("got %+v, want only the second claimed, with one attempt", all)
 		}
 		for job := range jobs.Jobs(ctx, all[1].Name) {
 			if job.Name != all[2].Name {
@@ -540,7 +540,7 @@ func TestShardedQueueDeadLetters(t *testing.T) {
 		q := &recipes.ShardedQueue[string]{Session: sc.s[0], Path: "/app/sharded", Threshold: 1}
 		for i, key := range []string{"a", "b", "a", "b"} {
 			if added, err := q.Enqueue(ctx, key, recipes.EnqueueOptions{Key: key}); added != (i < 2) || err != nil {
-				t.Fatalf("%d: %v, %v", i, added, err)
+				t.Fatalf("%d: got %v, %v, want %v", i, added, err, i < 2)
 			}
 		}
 		got := workUntil(t, ctx, dead, 2, func(ctx context.Context) error {
@@ -555,7 +555,7 @@ func TestShardedQueueDeadLetters(t *testing.T) {
 		shard, err := recipes.OpenQueue(ctx, sc.s[0], got[0].Source, 0)
 		must(t, err)
 		if jobs := listJobs(t, ctx, shard); len(jobs) != 1 || !jobs[0].Claimed || m.Value != got[0].Value {
-			t.Errorf("%+v", jobs)
+			t.Errorf("got %+v, want one job, claimed", jobs)
 		}
 		_, err = recipes.OpenQueue(ctx, sc.s[0], q.Path, 0)
 		wants(t, err, recipes.ErrMismatch)
@@ -572,7 +572,7 @@ func TestDeadLetterWithoutRecord(t *testing.T) {
 		must(t, err)
 		must(t, jobs.Put(ctx, "a"))
 		if got := failAll(t, ctx, jobs, dead, 1, 2)[1]; got.Value != "a" || got.Source != "" {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want job a without a source", got)
 		}
 	})
 }

@@ -181,12 +181,12 @@ func TestWaitingConsumerKeepsOrder(t *testing.T) {
 		r := soon(t, "it waits forever", ch)
 		wants(t, r.err, zk.ErrClosed)
 		if r.m != nil { // PEER-51
-			t.Error(r.m.Value)
+			t.Errorf("got %v, want no job", r.m.Value)
 		}
 		ch = receiving(ctx, newQueue(source(ctx, c.Member(2))))
 		must(t, crashMember(c, 2))
 		if r := soon(t, "it waits forever", ch); r.err == nil || r.m != nil { // PEER-51
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want an error and no job", r)
 		}
 	})
 }

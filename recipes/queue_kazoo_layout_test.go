@@ -49,7 +49,7 @@ func TestEntryIDs(t *testing.T) {
 			t.Errorf("%q: %q is %+v, %v, %v", id, name, e, ok, err)
 		}
 		if err := zk.ValidPath("/" + name); err != nil {
-			t.Errorf("%q: %v", id, err)
+			t.Errorf("%q: got %v, want a valid name", id, err)
 		}
 		for _, other := range oddIDs {
 			if other != id && strings.HasPrefix(name, idRun(100, other)) && e.id == escapeID(other) {
@@ -90,7 +90,7 @@ func FuzzParseEntry(f *testing.F) {
 			return
 		}
 		if e.name != name || e.prio < 0 || e.prio > maxPriority || e.seq < 0 || e.due < 0 {
-			t.Fatalf("%q: %+v", name, e)
+			t.Fatalf("%q: got %+v, want the name, and fields within their bounds", name, e)
 		}
 		lo := namePrefix(e.prio, "")
 		switch {
@@ -110,7 +110,7 @@ func FuzzParseEntry(f *testing.F) {
 			t.Fatalf("%q: %+v is not below %q", name, e, lo)
 		}
 		if seq, ok := zk.Sequence(name); !ok || seq != e.seq {
-			t.Fatalf("%q: %d", name, seq)
+			t.Fatalf("%q: got %d, want %d", name, seq, e.seq)
 		}
 		again, ok := parseEntry(fmt.Sprintf("%s%010d", lo, e.seq))
 		again.name = name

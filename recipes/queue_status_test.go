@@ -66,7 +66,7 @@ func TestJobReportsItsWholeLife(t *testing.T) {
 		enqueue(t, ctx, jobs, "x", opt, true)
 		job := awaitJob(t, ctx, jobs, id, recipes.JobDelayed)
 		if job.ID != id || job.OrderKey != key || job.Priority != -7 || job.Value != "x" {
-			t.Errorf("%+v", job)
+			t.Errorf("got %+v, want job x with id %q, key %q and priority -7", job, id, key)
 		}
 		awaitJob(t, ctx, jobs, id, recipes.JobWaiting)
 		verdicts := make(chan error)
@@ -78,12 +78,12 @@ func TestJobReportsItsWholeLife(t *testing.T) {
 		enqueue(t, ctx, jobs, "again", opt, false)
 		verdicts <- errors.New("no luck")
 		if job = awaitJob(t, ctx, jobs, id, recipes.JobDelayed); job.Error != "no luck" || job.Attempts != 1 || job.Priority != -7 {
-			t.Errorf("%+v", job)
+			t.Errorf("got %+v, want the error of one attempt, and priority -7", job)
 		}
 		enqueue(t, ctx, jobs, "again", opt, false)
 		verdicts <- nil
 		if job = awaitJob(t, ctx, jobs, id, recipes.JobDone); string(job.Result) != "result of "+id || job.Attempts != 2 {
-			t.Errorf("%+v", job)
+			t.Errorf("got %+v, want the result of the second attempt", job)
 		}
 		enqueue(t, ctx, jobs, "second", opt, true)
 		if job = awaitJob(t, ctx, jobs, id, recipes.JobDelayed); job.Result != nil || job.Error != "" {
@@ -168,7 +168,7 @@ func TestCancelStopsARunningJob(t *testing.T) {
 		still(t, "the key is free while the function runs", began)
 		close(finish)
 		if got := soon(t, "the second", began); got != "second" {
-			t.Error(got)
+			t.Errorf("got %v, want second", got)
 		}
 		still(t, "a canceled job is retried", began)
 		if got := listJobs(t, ctx, dead); len(got) > 0 {
@@ -184,11 +184,11 @@ func TestRedriveKeepsIDAndKey(t *testing.T) {
 		}
 		failAll(t, ctx, jobs, dead, 1, 2)
 		if job := awaitJob(t, ctx, jobs, "free", recipes.JobFailed); job.Error == "" || job.Attempts != 1 {
-			t.Errorf("%+v", job)
+			t.Errorf("got %+v, want the error of one attempt", job)
 		}
 		enqueue(t, ctx, jobs, "new", recipes.EnqueueOptions{ID: "reused"}, true)
 		if moved, err := dead.Redrive(ctx, nil); moved != 2 || err != nil {
-			t.Fatal(moved, err)
+			t.Fatalf("got %v, %v, want 2 moved", moved, err)
 		}
 		var got []string
 		for _, j := range listJobs(t, ctx, jobs) {
@@ -245,7 +245,7 @@ func TestResultThatIsTooLargeDoesNotEndWork(t *testing.T) {
 			return nil
 		})()
 		if job := awaitJob(t, ctx, jobs, "id", recipes.JobDone); job.Result != nil || !strings.Contains(job.Error, "MaxValueSize") {
-			t.Errorf("%+v", job)
+			t.Errorf("got %+v, want no result, and an error that names MaxValueSize", job)
 		}
 	})
 }
@@ -280,7 +280,7 @@ func TestBadJobOptionsChangeNothing(t *testing.T) {
 		_, err := jobs.Enqueue(ctx, "x", recipes.EnqueueOptions{ID: "x", Keep: time.Hour})
 		wants(t, err, zk.ErrUnimplemented)
 		if left := below(t, ctx, c.Member(0), "/"); len(left) > 0 {
-			t.Error(left)
+			t.Errorf("got %v, want no znode", left)
 		}
 		enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: long[1:], OrderKey: long[1:], Priority: 899}, true)
 	})

@@ -451,11 +451,11 @@ func TestQueueMessage(t *testing.T) {
 			t.Errorf("error %#v", txn)
 		}
 		if other.Err() != nil || len(names(t, ctx, s, "/q/entries")) != 2 {
-			t.Errorf("%v", other.Err())
+			t.Errorf("got %v, want a valid claim and two entries", other.Err())
 		}
 		must(t, other.AckWith(ctx, zk.OpSet("/there", []byte("done"), zk.AnyVersion)))
 		if data, _, _ := s.Get(ctx, "/there", zk.Linearizable); string(data) != "done" {
-			t.Errorf("%q", data)
+			t.Errorf("got %q, want done", data)
 		}
 		// Once released, it is the next job again, and counts as redelivered.
 		m = receive(t, ctx, q, 3)
@@ -611,7 +611,7 @@ func TestQueueMessages(t *testing.T) {
 		for m, err := range q.Messages(ctx) {
 			wants(t, err, zk.ErrSessionExpired)
 			if m != nil {
-				t.Error(m.Value)
+				t.Errorf("got %v, want no job", m.Value)
 			}
 		}
 	})
@@ -726,7 +726,7 @@ func TestQueueEvents(t *testing.T) {
 			ch := receiving(t.ctx, t.q)
 			crashLeader(t.T, t.ctx, t.c)
 			if !m.Valid() {
-				t.Error(m.Err())
+				t.Errorf("got %v, want a valid claim", m.Err())
 			}
 			must(t.T, t.alt.Put(t.ctx, 3))
 			must(t.T, received(t.T, ch, 3).Ack(t.ctx)) // Q-L2
@@ -828,7 +828,7 @@ func TestQueueEvents(t *testing.T) {
 			away(t, func() { must(t.T, t.far.Delete(t.ctx, gone.Path(), zk.AnyVersion)) })
 			lost(t, gone, zk.ErrNoNode)
 			if !m.Valid() {
-				t.Error(m.Err())
+				t.Errorf("got %v, want a valid claim", m.Err())
 			}
 			must(t.T, m.Ack(t.ctx))
 			must(t.T, receive(t.T, t.ctx, t.q, 2).Ack(t.ctx)) // Q-S2
@@ -1263,7 +1263,7 @@ func TestQueueBadArguments(t *testing.T) {
 			t.Error("NaN is no JSON")
 		}
 		if n, err := newQueue(source(ctx, c.Member(0))).Len(ctx); n != 0 || err != nil {
-			t.Errorf("%d, %v", n, err)
+			t.Errorf("got %d, %v, want 0", n, err)
 		}
 	})
 }

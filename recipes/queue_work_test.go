@@ -58,7 +58,7 @@ func TestWorkResumesAfterExpiry(t *testing.T) {
 		close(finish)
 		err := soon(t, "it does not stop", done)
 		if !recipes.Ended(some, err) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want the context's error", err)
 		}
 		must(t, c.Quiesce(ctx))
 		left, err := other.Len(ctx)
@@ -220,7 +220,7 @@ func TestDueBacklogBeforeAnIDIsScannedOnce(t *testing.T) {
 		before := c.Member(0).Stats().Scanned
 		for range backlog {
 			if got, err := jobs.Take(ctx); got != "due" || err != nil {
-				t.Fatalf("%q, %v", got, err)
+				t.Fatalf("got %q, %v, want due", got, err)
 			}
 		}
 		if n := c.Member(0).Stats().Scanned - before; n > 50*backlog {

@@ -70,7 +70,7 @@ func TestRateLimitsAcrossInstances(t *testing.T) {
 		must(t, recipes.NewValue[string](source(ctx, c.Member(0)), "/app/rate").Set(ctx, "soon"))
 		_, err := r.Take(ctx, 1)
 		if _, ok := errors.AsType[*recipes.DecodeError](err); !ok {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want a DecodeError", err)
 		}
 	})
 }

@@ -229,7 +229,7 @@ func TestRegistryChanges(t *testing.T) {
 		consumer.Wait()
 		want := "added P >, updated P >a, removed P a>, undecodable: true, added P >b, removed P b>, undecodable: false"
 		if got := strings.ReplaceAll(strings.Join(got, ", "), path, "P"); got != want {
-			t.Error(got)
+			t.Errorf("got %v, want %s", got, want)
 		}
 	})
 }

@@ -32,10 +32,10 @@ func TestRegistryListsInstances(t *testing.T) {
 		s := session(t, ctx, m)
 		r := recipes.NewRegistry[meta](source(ctx, m), "/services")
 		if names, err := r.Services(ctx); err != nil || len(names) != 0 {
-			t.Errorf("%q, %v", names, err)
+			t.Errorf("got %q, %v, want no service", names, err)
 		}
 		if list, err := r.Instances(ctx, "web"); err != nil || len(list) != 0 {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("got %+v, %v, want no instance", list, err)
 		}
 		in := recipes.Instance[meta]{
 			Name: "web", ID: "a", Address: "10.0.0.1", Port: 80, TLS: 443, Payload: meta{"east"}, URISpec: "{scheme}://{address}:{port}/x", Enabled: true,
@@ -46,7 +46,7 @@ func TestRegistryListsInstances(t *testing.T) {
 		list, err := r.Instances(ctx, "web")
 		must(t, err)
 		if len(list) != 1 || !list[0].Registered.Equal(in.Registered) {
-			t.Fatalf("%+v", list)
+			t.Fatalf("got %+v, want one instance, registered at %v", list, in.Registered)
 		}
 		list[0].Registered = in.Registered
 		if list[0] != in || reg.Instance() != in {
@@ -69,17 +69,17 @@ func TestRegistryListsInstances(t *testing.T) {
 		auto, err := r.Register(ctx, recipes.Instance[meta]{Name: "db", Type: recipes.DynamicSequential})
 		must(t, err)
 		if got := auto.Instance(); len(got.ID) != 36 || got.Registered.IsZero() {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want a UUID and a time", got)
 		}
 		if names, err := r.Services(ctx); err != nil || !slices.Equal(names, []string{"db", "web"}) {
-			t.Errorf("%q, %v", names, err)
+			t.Errorf("got %q, %v, want db and web", names, err)
 		}
 		must(t, reg.Update(ctx, recipes.Instance[meta]{Address: "10.0.0.2"}))
 		if list, err = r.Instances(ctx, "web"); err != nil || len(list) != 1 || list[0].Address != "10.0.0.2" || list[0].Enabled || !list[0].Registered.Equal(in.Registered) {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("got %+v, %v, want one disabled instance at 10.0.0.2, with its first time", list, err)
 		}
 		if got := reg.Instance(); got.Address != "10.0.0.2" || got.ID != "a" || !got.Registered.Equal(in.Registered) {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want instance a at 10.0.0.2, with its first time", got)
 		}
 		must(t, reg.Update(ctx, list[0])) // as others see it
 		fine, err := r.Register(ctx, recipes.Instance[meta]{Name: "fine", Registered: time.Unix(5, 123456789)})
@@ -95,7 +95,7 @@ func TestRegistryListsInstances(t *testing.T) {
 		wants(t, reg.Update(ctx, in), zk.ErrClosed)
 		must(t, auto.Deregister(ctx))
 		if names, err := r.Services(ctx); err != nil || len(names) != 0 { // REG-S1: a directory is no service
-			t.Errorf("%q, %v", names, err)
+			t.Errorf("got %q, %v, want no service", names, err)
 		}
 		residue(t, ctx, c, "/")
 	})
@@ -122,15 +122,15 @@ func TestRegistrySkipsForeignZnodes(t *testing.T) {
 		}
 		list, err := r.Instances(ctx, "web")
 		if err != nil || len(list) != 1 || list[0].ID != "m" { // REG-L2
-			t.Fatalf("%+v, %v", list, err)
+			t.Fatalf("got %+v, %v, want only m", list, err)
 		}
 		if in, err := r.Provider("web", nil).Pick(ctx); err != nil || in.ID != "m" {
-			t.Errorf("%+v, %v", in, err)
+			t.Errorf("got %+v, %v, want m", in, err)
 		}
 		watching, stop := context.WithCancel(ctx)
 		w := follow(t, r.Watch(watching, "web"))
 		if list := w.next(); len(list) != 1 {
-			t.Fatalf("%+v", list)
+			t.Fatalf("got %+v, want one instance", list)
 		}
 		if len(w.errs) != len(bad) {
 			t.Errorf("%d of %d were told", len(w.errs), len(bad))
@@ -139,7 +139,7 @@ func TestRegistrySkipsForeignZnodes(t *testing.T) {
 			err := <-w.errs
 			d, ok := errors.AsType[*recipes.DecodeError](err)
 			if !ok || made[d.Path] == 0 || made[d.Path] != d.Zxid {
-				t.Errorf("%v", err)
+				t.Errorf("got %v, want a DecodeError with the znode's zxid", err)
 			}
 			delete(made, d.Path)
 		}
@@ -171,18 +171,18 @@ func TestRegistryReadsCurator(t *testing.T) {
 		must(t, err)
 		want := recipes.Instance[int64]{Name: "s", ID: "i", Payload: 7, Type: recipes.Permanent, Enabled: true, Registered: time.UnixMilli(5)}
 		if list, err := recipes.NewRegistry[int64](s, "/r").Instances(ctx, "s"); err != nil || len(list) != 1 || list[0] != want {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("got %+v, %v, want only %+v", list, err, want)
 		}
 		_, err = s.Set(ctx, "/r/s/i", []byte(`{"name":"s","id":"i","payload":{"@class":"com.example.Meta","zone":"east"},"serviceType":"STATIC"}`), zk.AnyVersion)
 		must(t, err)
 		if list, err := recipes.NewRegistry[meta](s, "/r").Instances(ctx, "s"); err != nil || len(list) != 1 || list[0].Payload.Zone != "east" {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("got %+v, %v, want one instance in zone east", list, err)
 		}
 		none := recipes.NewRegistry[struct{}](s, "/r")
 		reg, err := none.Register(ctx, recipes.Instance[struct{}]{Name: "s", ID: "none"})
 		must(t, err)
 		if data, _, err := s.Get(ctx, "/r/s/none"); err != nil || !strings.Contains(string(data), `"payload":null`) || !strings.Contains(string(data), `"port":null`) {
-			t.Errorf("%s, %v", data, err)
+			t.Errorf("got %s, %v, want a null payload and a null port", data, err)
 		}
 		must(t, reg.Deregister(ctx))
 		for spec, ok := range map[string]bool{"": true, "a": true, "{a}": true, "x{a}y{b}": true, "{}": true, "{": false, "}": false, "a{": false, "{a": false, "{{a}}": false, "a}b": false} {
@@ -236,7 +236,7 @@ func TestRegistryTakesOver(t *testing.T) {
 		stop()
 		for list := range w.got {
 			if len(list) > 1 {
-				t.Errorf("%+v", list)
+				t.Errorf("got %+v, want at most one instance", list)
 			}
 		}
 		w.end(context.Canceled)
@@ -258,7 +258,7 @@ func TestRegistrySequential(t *testing.T) {
 		must(t, regs[1].Deregister(ctx))
 		list, err := r.Instances(ctx, "web")
 		if err != nil || len(list) != 2 || list[0].Payload != 0 || list[1].Payload != 2 || list[0].ID != "a" || list[1].ID != "a" {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("got %+v, %v, want two instances a, with the payloads 0 and 2", list, err)
 		}
 		must(t, regs[0].Deregister(ctx))
 		must(t, regs[2].Deregister(ctx))
@@ -512,7 +512,7 @@ func TestProviderPicksTheEnabled(t *testing.T) {
 		_, err = p.Pick(ctx)
 		wants(t, err, recipes.ErrNoInstance)
 		if list, err := r.Instances(ctx, "web"); err != nil || len(list) != 1 {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("got %+v, %v, want one instance", list, err)
 		}
 		must(t, reg.Update(ctx, recipes.Instance[meta]{Enabled: true}))
 		in, err := p.Pick(ctx)
@@ -582,7 +582,7 @@ func TestOfferRegistersUntilClosed(t *testing.T) {
 		for range 12 {
 			err := web.Do(ctx, func(_ context.Context, in recipes.Instance[string]) error {
 				if host, _, err := net.SplitHostPort(in.HostPort()); err != nil || host != in.Address {
-					t.Errorf("%q, %v", in.HostPort(), err)
+					t.Errorf("got %q, %v, want the host %s", in.HostPort(), err, in.Address)
 				}
 				if in.HostPort() == want[0] {
 					return down
@@ -599,7 +599,7 @@ func TestOfferRegistersUntilClosed(t *testing.T) {
 		}
 		slices.Sort(got)
 		if got = slices.Compact(got); !slices.Equal(got, []string{want[1], want[2]}) {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want %q", got, want[1:3])
 		}
 	})
 }
@@ -631,7 +631,7 @@ func FuzzRegistryDecode(f *testing.F) {
 		}
 		list, err := r.Instances(t.Context(), "s")
 		if err != nil || len(list) == 0 || list[0].ID != "good" { // PEER-62: CURATOR-574
-			t.Fatalf("%+v, %v", list, err)
+			t.Fatalf(`got %+v, %v, want "good" first`, list, err)
 		}
 	})
 }

@@ -82,7 +82,7 @@ func TestSchemaValidate(t *testing.T) {
 		err := schema().Validate(c.op)
 		if c.rule == none {
 			if err != nil {
-				t.Errorf("%d: %v", i, err)
+				t.Errorf("%d: got %v, want no error", i, err)
 			}
 			continue
 		}
@@ -167,7 +167,7 @@ func TestSchemaSession(t *testing.T) {
 			} {
 				err := fn()
 				if e, ok := errors.AsType[*recipes.SchemaError](err); !ok || !strings.HasPrefix(e.Path, "/app/") {
-					t.Errorf("%s: %v", what, err)
+					t.Errorf("%s: got %v, want a SchemaError below /app", what, err)
 				}
 			}
 			if now := c.Member(0).Stats(); now.Writes != stats.Writes || c.Member(0).Applied() != z || now.Watches != stats.Watches {
@@ -206,7 +206,7 @@ func TestSchemaSession(t *testing.T) {
 			w.Close()
 			for z, err := range s.WatchValue(some, at("/app/jobs/job-1")) {
 				if err != nil || z.Stat.Czxid == 0 {
-					t.Error(z, err)
+					t.Errorf("got %+v, %v, want a new znode", z, err)
 				}
 				break
 			}
@@ -243,7 +243,7 @@ func TestSchemaJSON(t *testing.T) {
 	violated(t, "b", x.Validate(zk.OpSet("/a/b/d", []byte("1"), 0)), "b")
 	must(t, x.Validate(zk.OpDelete("/a/b/d", 0)))
 	if r := x.Rules; r[0].Metadata["two"] != "2" || r[1].Doc != "words" || r[1].Validator != "even" || r[1].Watched != recipes.Cannot {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want the metadata, doc, validator and watch rule of the JSON", r)
 	}
 	data, err := codec.Encode(x)
 	must(t, err)
@@ -263,14 +263,14 @@ func TestSchemaJSON(t *testing.T) {
 	var list []map[string]any
 	must(t, json.Unmarshal(data, &list))
 	if list[0]["path"] != `/a\.b/[^/]+/c[^/]*d/.+` || list[0]["isRegex"] != true || list[1]["path"] != "/plain" || list[1]["isRegex"] != nil {
-		t.Errorf("%s", data)
+		t.Errorf("got %s, want a regular expression and the plain path /plain", data)
 	}
 	x, err = codec.Decode(data)
 	must(t, err)
 	x = &recipes.Schema{Rules: x.Rules, Closed: true}
 	for path, is := range map[string]bool{"/a.b/1/cd/2": true, "/a.b/1/cxd/2/3": true, "/axb/1/cd/2": false, "/a.b/1/cd": false, "/a.b/1/2/cd/3": false} {
 		if err := x.Validate(zk.OpCreate(path, nil, 0)); (err == nil) != is {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("%s: got %v, want valid: %v", path, err, is)
 		}
 	}
 
@@ -280,7 +280,7 @@ func TestSchemaJSON(t *testing.T) {
 		`[{"name": "a", "path": "/a", "schemaValidator": "unknown"}]`, `[{"name": "a", "path": "/a"}, {"name": "a", "path": "/b"}]`,
 	} {
 		if x, err := codec.Decode([]byte(bad)); err == nil {
-			t.Errorf("%s: %+v", bad, x)
+			t.Errorf("%s: got %+v, want an error", bad, x)
 		}
 	}
 	for _, bad := range []*recipes.Schema{nil, {Rules: []recipes.Rule{{Pattern: "/a"}}}, {Rules: []recipes.Rule{{Pattern: "a", Name: "a"}}}, schema()} {
@@ -308,7 +308,7 @@ func TestSchemaStored(t *testing.T) {
 		must(t, err)
 		_, _, err = v.Get(ctx)
 		if e, ok := errors.AsType[*recipes.DecodeError](err); !ok || e.Path != "/schema" || e.Zxid != st.Mzxid {
-			t.Error(err)
+			t.Errorf("got %v, want a DecodeError of /schema", err)
 		}
 	})
 }

@@ -34,7 +34,7 @@ func TestTreeSurvivesExpiry(t *testing.T) {
 			must(t, app.Put(ctx, "/a/b", []byte(want)))
 			data, st, err := app.Get(ctx, "/a/b")
 			if string(data) != want || err != nil {
-				t.Errorf("%q, %v", data, err)
+				t.Errorf("got %q, %v, want %q", data, err, want)
 			}
 			if got := soon(t, "the change is not shown", seen); got != want {
 				t.Errorf("%q is shown", got)
@@ -55,11 +55,11 @@ func TestTreeSurvivesExpiry(t *testing.T) {
 		_, err := app.Create(ctx, "/c", nil, zk.Ephemeral)
 		must(t, err)
 		if names, err := app.Children(ctx, "/"); !slices.Contains(names, "c") || err != nil {
-			t.Errorf("%q, %v", names, err)
+			t.Errorf("got %q, %v, want a child c", names, err)
 		}
 		must(t, app.Delete(ctx, "/c", zk.AnyVersion))
 		if _, ok, err := app.Exists(ctx, "/c"); ok || err != nil {
-			t.Errorf("%v, %v", ok, err)
+			t.Errorf("got %v, %v, want no znode", ok, err)
 		}
 		stop()
 		for range seen {

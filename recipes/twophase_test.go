@@ -76,14 +76,14 @@ func TestTwoPhaseCommitsOnlyIfAllAgree(t *testing.T) {
 			id := fmt.Sprint("t", round)
 			p := propose(t, ctx, coordinator, id, "a", "b", "c")
 			if p.ID() != id || string(p.Request()) != "request of "+id {
-				t.Errorf("%s, %s", p.ID(), p.Request())
+				t.Errorf("got %s, %s, want %s and its request", p.ID(), p.Request(), id)
 			}
 			list := []<-chan decisionResult{deciding(ctx, p)}
 			for i, vote := range strings.Fields(votes.votes) {
 				site := string(rune('a' + i))
 				own := asked(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(i)), "/app/2pc"), site, round+1)[round] // those before are told again
 				if own.ID() != id || string(own.Request()) != "request of "+id {
-					t.Fatalf("%s, %s", own.ID(), own.Request())
+					t.Fatalf("got %s, %s, want %s and its request", own.ID(), own.Request(), id)
 				}
 				list = append(list, deciding(ctx, own))
 				switch err := own.Vote(ctx, vote == "commit"); {
@@ -101,7 +101,7 @@ func TestTwoPhaseCommitsOnlyIfAllAgree(t *testing.T) {
 			decided(t, votes.decision == "commit", list...)
 			data, _, err := session(t, ctx, c.Member(1)).GetString(ctx, "/app/2pc/"+id+"/decision", zk.Linearizable)
 			if err != nil || data != votes.decision {
-				t.Errorf("%q, %v", data, err)
+				t.Errorf("got %q, %v, want %q", data, err, votes.decision)
 			}
 		}
 		for round := range 4 {
@@ -226,20 +226,20 @@ func TestTwoPhaseSites(t *testing.T) {
 			return s
 		}
 		if s := show(); s != "a false false false;b false false false;c false false false;" {
-			t.Error(s)
+			t.Errorf("got %v, want no site alive and no vote", s)
 		}
 		m := c.Member(1)
 		s := session(t, ctx, m)
 		own := asked(t, ctx, recipes.NewTwoPhase(s, "/2pc"), "a", 1)[0]
 		must(t, own.Vote(ctx, true))
 		if s := show(); s != "a true true true;b false false false;c false false false;" {
-			t.Error(s)
+			t.Errorf("got %v, want a vote only of site a, which is alive", s)
 		}
 		wants(t, p.Vote(ctx, true), zk.ErrBadArguments) // it is nobody's
 		wants(t, p.Forget(ctx), recipes.ErrUndecided)
 		must(t, s.Close())
 		if s := show(); s != "a true true false;b false false false;c false false false;" { // the vote stays
-			t.Error(s)
+			t.Errorf("got %v, want a vote only of site a, which is gone", s)
 		}
 		wants(t, own.Vote(ctx, true), zk.ErrClosed)
 
@@ -262,11 +262,11 @@ func TestTwoPhaseSites(t *testing.T) {
 		eventually(t, "it is not there again", func() bool { return strings.HasPrefix(show(), "a true true true;") })
 		second := propose(t, ctx, recipes.NewTwoPhase(source(ctx, c.Member(2)), "/2pc"), "another", "x", "a")
 		if p := soon(t, "not told", ch); p == nil || p.ID() != "another" {
-			t.Fatalf("%v", p)
+			t.Fatalf(`got %v, want the proposal "another"`, p)
 		}
 		stop()
 		if _, err, ok := next(); !ok || !errors.Is(err, context.Canceled) {
-			t.Error(err)
+			t.Errorf("got %v, want a cancellation", err)
 		}
 		end()
 		for _, p := range []*recipes.Proposal{p, second} {
@@ -434,7 +434,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			must(t, err)
 			decode, ok := errors.AsType[*recipes.DecodeError](list[1].Err)
 			if len(list) != 3 || !ok || decode.Path != "/2pc/t/b" || decode.Zxid != st.Mzxid || list[0].Err != nil || !list[0].Alive {
-				t.Errorf("%+v", list)
+				t.Errorf("got %+v, want three sites, with a DecodeError only for b", list)
 			}
 			decided(t, false, deciding(ctx, own)) // it counts as a vote against
 			d, _, err := s.Get(ctx, "/2pc/t/decision")
@@ -497,7 +497,7 @@ func TestTwoPhaseLeaderDiesAfterCommit(t *testing.T) {
 		for _, z := range below(t, ctx, c.Member(0), "/2pc") {
 			st, _, err := session(t, ctx, c.Member(0)).Exists(ctx, z)
 			if base := strings.Count(z, "/"); err != nil || base == 3 && st.Version != 1 || base != 3 && st.Version != 0 {
-				t.Errorf("%s: %+v, %v", z, st, err)
+				t.Errorf("%s: got %+v, %v, want version 1 for a child of a proposal, and 0 otherwise", z, st, err)
 			}
 		}
 		leaderDiesAfterCommit(t, ctx, c, "forget", func() error { return p.Forget(ctx) })

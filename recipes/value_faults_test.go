@@ -207,7 +207,7 @@ func TestValueIsSafeForConcurrentUse(t *testing.T) {
 		list, _, err := v.Get(ctx)
 		must(t, err)
 		if got := count(t, ctx, n); got != 320 || len(list) != 320 {
-			t.Errorf("%d, %d", got, len(list))
+			t.Errorf("got %d, %d, want 320 for both", got, len(list))
 		}
 		stop()
 		watchers.Wait()
@@ -237,7 +237,7 @@ func TestWatchSeesChangeDuringSuspension(t *testing.T) {
 		healCluster(c)
 		for y := soon(t, "nothing", got); y.v != 2; y = soon(t, "nothing", got) { // PEER-55
 			if y.err != nil || y.v == 1 {
-				t.Fatalf("%+v", y)
+				t.Fatalf("got %+v, want another value than 1", y)
 			}
 		}
 		stop()

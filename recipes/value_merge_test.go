@@ -59,13 +59,13 @@ func TestValueMergesDefault(t *testing.T) {
 			want := nextDefault()
 			change(&want)
 			if got, _, err := v.Get(ctx); err != nil || !reflect.DeepEqual(got, want) {
-				t.Errorf("%s: %+v, %v", stored, got, err)
+				t.Errorf("%s: got %+v, %v, want %+v", stored, got, err, want)
 			}
 		}
 		for _, stored := range []string{`{"Workers":`, `[]`, `{"Pool":1}`, `{"Pool":{"Max":0}}`} {
 			must(t, raw.Set(ctx, stored))
 			if _, _, err := v.Get(ctx); !errors.As(err, new(*recipes.DecodeError)) {
-				t.Errorf("%s: %v", stored, err)
+				t.Errorf("%s: got %v, want a DecodeError", stored, err)
 			}
 		}
 

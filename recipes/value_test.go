@@ -57,7 +57,7 @@ func TestValueGetSetAndSetIf(t *testing.T) {
 		v.Default = settings{Workers: 4}
 		x, st, err := v.Get(ctx)
 		if x.Workers != 4 || st != (zk.Stat{}) || err != nil {
-			t.Errorf("%+v, %+v, %v", x, st, err)
+			t.Errorf("got %+v, %+v, %v, want the default of 4 workers, and no Stat", x, st, err)
 		}
 		must(t, v.SetIf(ctx, settings{Workers: 1}, st)) // there is none
 		wants(t, v.SetIf(ctx, settings{Workers: 2}, st), zk.ErrBadVersion)
@@ -66,7 +66,7 @@ func TestValueGetSetAndSetIf(t *testing.T) {
 		}
 		x, st, err = v.Get(ctx)
 		if x.Workers != 1 || st.Version != 0 || err != nil {
-			t.Errorf("%+v, %+v, %v", x, st, err)
+			t.Errorf("got %+v, %+v, %v, want 1 worker at version 0", x, st, err)
 		}
 		must(t, v.SetIf(ctx, settings{Workers: 2}, st))
 		wants(t, v.SetIf(ctx, settings{Workers: 3}, st), zk.ErrBadVersion)
@@ -79,13 +79,13 @@ func TestValueGetSetAndSetIf(t *testing.T) {
 			return x, nil
 		})
 		if x.Workers != 7 || len(x.Hosts) != 1 || err != nil {
-			t.Errorf("%+v, %v", x, err)
+			t.Errorf("got %+v, %v, want 7 workers and one host", x, err)
 		}
 		no := errors.New("no")
 		_, st, _ = v.Get(ctx)
 		x, err = v.Update(ctx, func(settings) (settings, error) { return settings{Workers: 9}, no })
 		if x.Workers != 0 || !errors.Is(err, no) {
-			t.Errorf("%+v, %v", x, err)
+			t.Errorf("got %+v, %v, want the zero value and the function's error", x, err)
 		}
 		if _, now, _ := v.Get(ctx); now != st {
 			t.Error("a refused update has changed something")
@@ -143,7 +143,7 @@ func TestValueBadBytes(t *testing.T) {
 		for _, data := range []string{"", "x", "[1]", `{"workers":"many"}`, "\xff"} {
 			must(t, v.Set(ctx, settings{Workers: 1}))
 			if y := soon(t, "nothing", got); y.err != nil || y.v.Workers != 1 {
-				t.Errorf("%+v", y)
+				t.Errorf("got %+v, want 1 worker", y)
 			}
 			st, err := s.Set(ctx, "/v", []byte(data), zk.AnyVersion)
 			must(t, err)
@@ -153,7 +153,7 @@ func TestValueBadBytes(t *testing.T) {
 			for _, err := range []error{get, update, watch.err} {
 				decode, ok := errors.AsType[*recipes.DecodeError](err)
 				if !ok || decode.Path != "/v" || decode.Zxid != st.Mzxid {
-					t.Errorf("%q: %v", data, err)
+					t.Errorf("%q: got %v, want a DecodeError of /v at %v", data, err, st.Mzxid)
 				}
 			}
 			if x.Workers != 0 || watch.v.Workers != 0 {
@@ -161,7 +161,7 @@ func TestValueBadBytes(t *testing.T) {
 			}
 			must(t, v.SetIf(ctx, settings{Workers: 2}, at))
 			if y := soon(t, "nothing", got); y.err != nil || y.v.Workers != 2 {
-				t.Errorf("%+v", y)
+				t.Errorf("got %+v, want 2 workers", y)
 			}
 		}
 		odd := &recipes.Value[int]{Session: s, Path: "/odd", Codec: pickyCodec{}}
@@ -192,7 +192,7 @@ func TestValueUpdate(t *testing.T) {
 				for n := range each {
 					list, err := v.Update(ctx, func(list []int) ([]int, error) { return append(list, i*each+n), nil })
 					if err != nil || list[len(list)-1] != i*each+n {
-						t.Errorf("%v, %v", list, err)
+						t.Errorf("got %v, %v, want %d last", list, err, i*each+n)
 					}
 				}
 			})
@@ -288,7 +288,7 @@ func TestValueEvents(t *testing.T) {
 			}
 			must(t, other.Set(ctx, 2))
 			if y := soon(t, "nothing", free); y.v != 2 || y.err != nil { // once: 1 was yielded before
-				t.Errorf("%+v", y)
+				t.Errorf("got %+v, want 2", y)
 			}
 			stop()
 			wants(t, soon(t, "it continues", free).err, context.Canceled)
@@ -303,11 +303,11 @@ func TestValueEvents(t *testing.T) {
 			got := stream(some, v)
 			for i := range 5 {
 				if y := soon(t, "nothing", got); y.v != 100 || y.err != nil {
-					t.Errorf("%+v", y)
+					t.Errorf("got %+v, want 100", y)
 				}
 				must(t, v.Set(ctx, i)) // version 0 each time: PEER-55
 				if y := soon(t, "nothing", got); y.v != i || y.err != nil {
-					t.Errorf("%+v", y)
+					t.Errorf("got %+v, want %d", y, i)
 				}
 				must(t, s.Delete(ctx, "/v", zk.AnyVersion))
 			}
@@ -337,7 +337,7 @@ func TestValueEvents(t *testing.T) {
 			})
 			healCluster(c)
 			if y := soon(t, "nothing", got); y.v != 199 || y.err != nil { // VAL-L1, PEER-55
-				t.Errorf("%+v", y)
+				t.Errorf("got %+v, want 199", y)
 			}
 			stop()
 			wants(t, soon(t, "it continues", got).err, context.Canceled)
@@ -368,7 +368,7 @@ func TestValueEvents(t *testing.T) {
 				healCluster(c)
 				must(t, s.Sync(ctx))
 				if x, _, err := v.Get(ctx); x != "new" && x != "old" || err != nil {
-					t.Errorf("%q, %v", x, err)
+					t.Errorf("got %q, %v, want new or old", x, err)
 				}
 				must(t, v.Set(ctx, "old"))
 			}
@@ -409,7 +409,7 @@ func TestValueCost(t *testing.T) {
 			must(t, err)
 		})
 		if x, _, _ := v.Get(ctx); x != 51 {
-			t.Errorf("%d", x)
+			t.Errorf("got %d, want 51", x)
 		}
 	})
 }
@@ -460,7 +460,7 @@ func TestReturnedValuesAreCopies(t *testing.T) {
 			x, _, err := v.Get(ctx)
 			must(t, err)
 			if x == v.Default || x.Next != x || x.Tags["a"][0] != "b" || x.Any.([]any)[0].(map[string]any)["n"] != 1 {
-				t.Errorf("%+v", x)
+				t.Errorf("got %+v, want an unchanged copy of the default, with its cycle", x)
 			}
 			x.Tags["a"][0], x.Tags["c"] = "changed", nil
 			x.Any.([]any)[0].(map[string]any)["n"] = 2
@@ -480,7 +480,7 @@ func TestReturnedValuesAreCopies(t *testing.T) {
 			must(t, err)
 			for _, payload := range []map[string]string{one.Payload, registered.Instance().Payload} {
 				if payload["zone"] != "a" {
-					t.Errorf("%v", payload)
+					t.Errorf("got %v, want zone a", payload)
 				}
 				payload["zone"] = "changed"
 			}
@@ -514,7 +514,7 @@ func TestEmptyParentHasNoValue(t *testing.T) {
 		_, err := s.Create(ctx, "/gates/north", nil, zk.Persistent|zk.Parents)
 		must(t, err)
 		if n, err := recipes.NewLatch(s, "/gates", 3).CountDown(ctx); n != 2 || err != nil {
-			t.Errorf("%d, %v", n, err)
+			t.Errorf("got %d, %v, want 2", n, err)
 		}
 		text := recipes.NewValue[string](s, "/text")
 		text.Default = "default"
@@ -539,7 +539,7 @@ func TestEmptyParentHasNoValue(t *testing.T) {
 		wants(t, err, zk.ErrNoNode)
 		for item, err := range plans.All(ctx) {
 			if item.Path != "/tenants/a/plan" || err != nil {
-				t.Errorf("%+v, %v", item, err)
+				t.Errorf("got %+v, %v, want /tenants/a/plan", item, err)
 			}
 		}
 	})
@@ -610,7 +610,7 @@ func TestLiveFollowsValue(t *testing.T) {
 		is(5, true)
 		late, err := v.Live(some) // undecodable at startup: it gets an error, and may continue with the default
 		if _, bad := errors.AsType[*recipes.DecodeError](err); !bad || late.Get().Workers != 4 || late.Err() == nil {
-			t.Errorf("%+v, %v", late, err)
+			t.Errorf("got %+v, %v, want the default of 4 workers, and a DecodeError", late, err)
 		}
 		must(t, far.Set(ctx, settings{Workers: 6}))
 		is(6, false)

@@ -85,7 +85,7 @@ func TestLiveKeepsLastGood(t *testing.T) {
 			must(t, step.do())
 			soon(t, step.name+": no change", changed)
 			if got := live.Get(); got.Workers != step.workers || !errors.Is(live.Err(), step.err) {
-				t.Fatalf("%s: %v, %v", step.name, got, live.Err())
+				t.Fatalf("%s: got %v, %v, want %d workers and %v", step.name, got, live.Err(), step.workers, step.err)
 			}
 		}
 		if !log.has("keeping the last good one") || !log.has("no workers") || log.has("no longer followed") {

@@ -52,7 +52,7 @@ func TestErrorsAndPanicsMarkSpans(t *testing.T) {
 	ctx, spans := record(t)
 	failure := errors.New("no quorum")
 	if _, err := zkotel.Acquire(ctx, "/lock", func(context.Context) (int, error) { return 0, failure }); err != failure {
-		t.Error(err)
+		t.Errorf("got %v, want the function's error", err)
 	}
 	func() {
 		defer func() {

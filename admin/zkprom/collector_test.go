@@ -52,6 +52,6 @@ znode_count 7
 	failing := prometheus.NewRegistry()
 	failing.MustRegister(New(text("")))
 	if _, err := failing.Gather(); err == nil || !strings.Contains(err.Error(), "the member has stopped") {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want an error that says that the member has stopped", err)
 	}
 }

@@ -87,7 +87,7 @@ func TestBrokenFilesKeepOldCertificates(t *testing.T) {
 		renewed, renewedKey := next.Issue("a")
 		good := c.current()
 		if good.clients.ClientAuth != tls.RequireAndVerifyClientCert || good.ensemble == nil {
-			t.Errorf("%+v", good)
+			t.Errorf("got %+v, want required client certificates, and TLS between members", good)
 		}
 		was := read(t, secret)
 		for _, step := range []struct {

@@ -183,17 +183,17 @@ func testCommands(t *testing.T, addr string) {
 		var z jsonZnode
 		must(t, json.Unmarshal([]byte(zkctl(t, "", "get", "-o", "json", "/a").out), &z))
 		if z.Path != "/a" || *z.Data != "x" || z.Encoding != "" || z.Stat.Version != 6 || z.Stat.NumChildren != 1 {
-			t.Errorf("%+v %+v", z, z.Stat)
+			t.Errorf("got %+v %+v, want /a with the text x, version 6 and one child", z, z.Stat)
 		}
 		zkctl(t, "", "set", "/a", "0xff").want(t, 0, "")
 		must(t, json.Unmarshal([]byte(zkctl(t, "", "get", "-o", "json", "/a").out), &z))
 		if *z.Data != "/w==" || z.Encoding != "base64" {
-			t.Errorf("%+v", z)
+			t.Errorf("got %+v, want /w== in base64", z)
 		}
 		var s struct{ Stat jsonStat }
 		must(t, json.Unmarshal([]byte(zkctl(t, "", "stat", "-o", "json", "/a").out), &s))
 		if s.Stat.Version != 7 || !strings.HasPrefix(s.Stat.Czxid, "0x") {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want version 7 and a czxid in hex", s)
 		}
 	})
 }

@@ -58,7 +58,7 @@ func TestDocumentedTasksWork(t *testing.T) {
 			out, err := cmd.CombinedOutput()
 			printed = string(out)
 			if err != nil {
-				t.Fatalf("%s: %v\n%s", words, err, out)
+				t.Fatalf("%s: got %v, want success\n%s", words, err, out)
 			}
 		}
 		return printed
@@ -141,7 +141,7 @@ func TestHelpExamplesRun(t *testing.T) {
 		cmd := exec.Command("sh", "-c", command)
 		cmd.Dir = dir
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Errorf("%s: %v\n%s", command, err, out)
+			t.Errorf("%s: got %v, want success\n%s", command, err, out)
 		}
 	}
 	elsewhere := map[string]string{

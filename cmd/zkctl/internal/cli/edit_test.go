@@ -37,7 +37,7 @@ func TestEditWritesUnlessZnodeChanged(t *testing.T) {
 	zkctl(t, "", "get", "-o", "raw", "/a").want(t, 0, "color=blue")
 	editor("true")
 	if r := zkctl(t, "", "edit", "/a"); r.code != 0 || !strings.Contains(r.err, "nothing was changed") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want success, and a note that nothing was changed", r)
 	}
 	editor("exit 1")
 	zkctl(t, "", "edit", "/a").want(t, exit.Usage, "")
@@ -52,7 +52,7 @@ func TestEditWritesUnlessZnodeChanged(t *testing.T) {
 		t.Fatalf("it does not say where the text is: %s", r.err)
 	}
 	if text, err := os.ReadFile(kept[1]); err != nil || string(text) != "color=black\n" {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("got %q, %v, want the edited text", text, err)
 	}
 	zkctl(t, "", "get", "/a").want(t, 0, "color=green\n")
 	zkctl(t, "", "edit", "/none").want(t, exit.NoNode, "")

@@ -100,7 +100,7 @@ func TestGlobalFlagsAreReadOrNamed(t *testing.T) {
 				ok = exit.Code(err) == exit.Usage && strings.Contains(err.Error(), name)
 			}
 			if !ok {
-				t.Errorf("%s %s: %v, %q", path, flags, err, notes)
+				t.Errorf("%s %s: got %v, %q, want the flags to be read, refused or warned of", path, flags, err, notes)
 			}
 		}
 	})
@@ -117,7 +117,7 @@ func TestConnectionFlagsAreRead(t *testing.T) {
 		a := newApp(t.Context(), nil, nil, io.Discard, io.Discard)
 		err := a.execute(t.Context(), commandLine(path, cmd, "--server=no-port"))
 		if err == nil || !strings.Contains(err.Error(), "no-port") {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("%s: got %v, want an error that names no-port", path, err)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func TestEmptyFlagsAreRefused(t *testing.T) {
 			_, err := checkLine(t, commandLine(path, cmd, "--"+f.Name+"=")...)
 			refused := exit.Code(err) == exit.Usage && strings.Contains(err.Error(), "--"+f.Name)
 			if refused == slices.Contains(inputRules[path].emptyFlags, f.Name) {
-				t.Errorf("%s --%s '': %v", path, f.Name, err)
+				t.Errorf("%s --%s '': got %v, want a refusal unless the flag may be empty", path, f.Name, err)
 			}
 		})
 	}

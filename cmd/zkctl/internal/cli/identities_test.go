@@ -51,7 +51,7 @@ func TestCommandsLogInWithSASL(t *testing.T) {
 		{"lock", "/l", program, "version"},
 	} {
 		if r := zkctl(t, "", append([]string{"--auth", login}, args...)...); r.code != 0 {
-			t.Errorf("%s: %+v", args, r)
+			t.Errorf("%s: got %+v, want success", args, r)
 		}
 	}
 	zkctl(t, "addauth sasl 'ops:new: 1'\nget /a\nclose\nget /a\n").want(t, 0, "x\nx\n")
@@ -63,7 +63,7 @@ func TestBadIdentitiesAreRefusedWithoutShowingThem(t *testing.T) {
 		"@" + saveFile(t, "@other:secret"), "@" + saveFile(t, "# secret\n"), "@" + t.TempDir(),
 	} {
 		if err := readIdentities("--auth", &[]string{value}); exit.Code(err) != exit.Usage || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: %v", value, err)
+			t.Errorf("%s: got %v, want a usage error without the password", value, err)
 		}
 	}
 }

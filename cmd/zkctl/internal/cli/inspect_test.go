@@ -45,7 +45,7 @@ func TestInspectShowsDirectoryAndLog(t *testing.T) {
 	r := zkctl(t, "", "inspect", "--path", "/app", data)
 	lines := strings.Split(strings.TrimSpace(r.out), "\n")
 	if len(lines) != 3 || !strings.HasSuffix(lines[1], `create "/app/a job-0000000000" "`+strings.Repeat("é", 30)+`"... (200 bytes) sequential ttl 3600000`) || !strings.HasSuffix(lines[2], `set /app "2" version 7: version conflict`) {
-		t.Errorf("%q", lines)
+		t.Errorf("got %q, want three lines, with the create and the refused set", lines)
 	}
 	entry, rest, _ := strings.Cut(lines[2], " ")
 	zxid, rest, _ := strings.Cut(rest, " ")
@@ -56,12 +56,12 @@ func TestInspectShowsDirectoryAndLog(t *testing.T) {
 	var s stored
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "inspect", "-o", "json", data).out), &s))
 	if s.Running || s.Member != "a" || s.Znodes != 7 || s.Zxid <= zxid || s.Error != "" {
-		t.Errorf("%+v", s)
+		t.Errorf("got %+v, want the stopped member a, with 7 znodes and no damage", s)
 	}
 	var q loggedRequest
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "inspect", "-o", "json", "--from", entry, "--to", entry, data).out), &q))
 	if q.Zxid != zxid || q.Error != "version conflict" || len(q.Steps) != 1 {
-		t.Errorf("%+v", q)
+		t.Errorf("got %+v, want one step at zxid %v, with a version conflict", q, zxid)
 	}
 
 	zkctl(t, "", "inspect", "--from", "soon", data).want(t, exit.Usage, "")
@@ -72,6 +72,6 @@ func TestInspectShowsDirectoryAndLog(t *testing.T) {
 	b[200] ^= 1
 	must(t, os.WriteFile(segment, b, 0o600))
 	if r := zkctl(t, "", "inspect", data); r.code != exit.Internal || !strings.Contains(r.out, "do not hold") || !strings.Contains(r.err, "1.segment is damaged") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want an error that names the damaged segment", r)
 	}
 }

@@ -26,7 +26,7 @@ func TestFullTreeNamesItsLimit(t *testing.T) {
 		t.Helper()
 		if r.code != code || !strings.Contains(r.err, "size limit is 100000") ||
 			!strings.Contains(r.err, "--max-data-bytes") || strings.Contains(r.err, "quota") {
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want an error that names --max-data-bytes and no quota", r)
 		}
 	}
 	if r := zkctl(t, "", "status"); r.code != 0 || r.err != "" {
@@ -41,7 +41,7 @@ func TestFullTreeNamesItsLimit(t *testing.T) {
 
 	zkctl(t, "", "setquota", "-B", "2GiB", "/a").want(t, 0, "")
 	if r := zkctl(t, "", "listquota", "/a"); !strings.Contains(r.out, "bytesHardLimit = 2147483648\n") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a hard limit of 2 GiB", r)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestServeAcceptsWhatZooKeeperDoes(t *testing.T) {
 	zkctl(t, "", "--max-request-bytes", "4MiB", "restore", "--to", "/copy", file).want(t, 0, "")
 	_, other := serve(t, "--max-request-bytes", "4MiB")
 	if r := zkctl(t, "", "--server", other, "--max-request-bytes", "4MiB", "migrate", "--from", addr, "/copy"); r.code != 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want success", r)
 	}
 	if r := zkctl(t, "", "--server", other, "get", "-o", "raw", "/copy/large"); r.out != value {
 		t.Errorf("the copy has %d bytes: %s", len(r.out), r.err)
@@ -109,12 +109,12 @@ func TestServeTakesZooKeepersLargestTrees(t *testing.T) {
 	}
 	_, target := serve(t, "--max-request-bytes", "4MiB")
 	if r := zkctl(t, "", "--server", target, "--timeout", "30s", "--max-request-bytes", "4MiB", "migrate", "--from", source); r.code != 0 {
-		t.Fatalf("%d: %.500s", r.code, r.err)
+		t.Fatalf("got exit code %d, want 0: %.500s", r.code, r.err)
 	}
 	saved := zkctl(t, "", "--server", target, "--timeout", "30s", "backup", "-") // its paths do not fit into one request
 	b, err := backup.Read(strings.NewReader(saved.out))
 	if err != nil {
-		t.Fatalf("%.500v: %.500s", err, saved.err)
+		t.Fatalf("got %.500v, want no error: %.500s", err, saved.err)
 	}
 	got := 0
 	for _, r := range b.Records()[1:] { // after the root
@@ -135,14 +135,14 @@ func TestCommandsTakeLongPaths(t *testing.T) {
 		{"restore", "--to", long + "2", file, long + "/b"},
 	} {
 		if r := zkctl(t, "", append([]string{"--server", addr}, args...)...); r.code != 0 {
-			t.Fatalf("%s: %d: %.300s", args[0], r.code, r.err)
+			t.Fatalf("%s: got exit code %d, want 0: %.300s", args[0], r.code, r.err)
 		}
 	}
 	zkctl(t, "", "--server", addr, "get", "-o", "raw", long+"2").want(t, 0, "text")
 
 	_, addr = embed(t)
 	if r := zkctl(t, "", "--server", addr, "create", "-p", long); r.code != exit.Usage || !strings.Contains(r.err, "16384") {
-		t.Errorf("%d: %.300s", r.code, r.err)
+		t.Errorf("got exit code %d and %.300s, want a usage error that names 16384", r.code, r.err)
 	}
 	zkctl(t, "", "--server", addr, "ls", "/").want(t, 0, "zookeeper\n")
 }

@@ -126,7 +126,7 @@ func testLockTurns(t *testing.T, server testServer) {
 	// Otherwise it would wait forever, or report that the lock is held.
 	for _, flag := range []string{"--wait=1h", "--try"} {
 		if r := zkctl(t, "", "lock", flag, "/locks/b", "echo", "no"); r.code != exit.Internal || !strings.Contains(r.err, stray) {
-			t.Errorf("%s: %+v", flag, r)
+			t.Errorf("%s: got %+v, want an error that names %s", flag, r, stray)
 		}
 	}
 	if r := zkctl(t, "", "lock", "/locks/b"); !strings.Contains(r.out, "stray") || strings.Contains(r.out, "holds") {
@@ -136,20 +136,20 @@ func testLockTurns(t *testing.T, server testServer) {
 	end := filepath.Join(t.TempDir(), "end")
 	holder := start(t, "lock", lockTimeout, "/locks/a", "sh", "-c", "echo in; while [ ! -e "+end+" ]; do sleep 0.1; done; echo out")
 	if l := holder.line(); l != "in" {
-		t.Fatal(l)
+		t.Fatalf("got %v, want in", l)
 	}
 	zkctl(t, "", "lock", "--try", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
 	zkctl(t, "", "lock", "--wait", "100ms", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
 	waiter := start(t, "lock", lockTimeout, "/locks/a", "sh", "-c", "cat "+end+"; echo mine; exec sleep 1000")
 	if line := awaitContenders(t, "/locks/a", holder, waiter); !line[0].Holds || line[1].Holds || line[0].Session == line[1].Session {
-		t.Errorf("%+v", line)
+		t.Errorf("got %+v, want a holder and a waiter of different sessions", line)
 	}
 	must(t, os.WriteFile(end, []byte("after it\n"), 0o600))
 	if l := holder.line(); l != "out" {
-		t.Error(l)
+		t.Errorf("got %v, want out", l)
 	}
 	if l := waiter.line() + waiter.line(); l != "after itmine" {
-		t.Error(l)
+		t.Errorf(`got %v, want "after it" and "mine"`, l)
 	}
 	server.kill()
 	waiter.Wait(t)

@@ -33,7 +33,7 @@ func TestMembersReplacesMember(t *testing.T) {
 		return text
 	}
 	if got := members(); got != "m1 participant\nm2 participant\nm3 participant\n" {
-		t.Fatal(got)
+		t.Fatalf("got %v, want m1, m2 and m3 as participants", got)
 	}
 	var list []configMember
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "members", "-o", "json").out), &list))
@@ -76,24 +76,24 @@ func TestStatusShowsServersAndClients(t *testing.T) {
 	owner.line()
 	r := zkctl(t, "", "status")
 	if r.code != 0 || !strings.HasPrefix(r.out, addr+"  standalone  0x") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a standalone server at %s", r, addr)
 	}
 	var sessions []monitor.Session
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "sessions", "-o", "json").out), &sessions))
 	if len(sessions) != 1 || sessions[0].Timeout != "10s" || sessions[0].Server != addr || strings.Join(sessions[0].Ephemerals, " ") != "/mine" || !strings.HasPrefix(sessions[0].Client, "127.0.0.1:") {
-		t.Errorf("%+v", sessions)
+		t.Errorf("got %+v, want one local session of 10s at %s, with /mine", sessions, addr)
 	}
 	dead := freeAddrs(t, 1)[0]
 	r = zkctl(t, "", "status", "--server", addr+","+dead)
 	if r.code != exit.Unreachable || !strings.Contains(r.out, dead+"  down ") || !strings.Contains(r.out, "standalone") || !strings.Contains(r.err, dead) {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want %s down and the other server standalone", r, dead)
 	}
 	zkctl(t, "", "4lw", "ruok").want(t, 0, "imok\n")
 	zkctl(t, "", "4lw", "ruok", "--server", addr+","+dead).want(t, exit.Unreachable, addr+":\nimok\n")
 	zkctl(t, "", "4lw", "-o", "json", "ruok").want(t, 0, fmt.Sprintf("[{\"server\":%q,\"answer\":\"imok\"}]\n", addr))
 	zkctl(t, "", "4lw", "mntr\n").want(t, exit.Usage, "")
 	if r := zkctl(t, "", "get", "--timeout", "1m", "--server", dead, "/"); r.code != exit.Unreachable || !strings.Contains(r.err, "refused") { // at once, or the test takes a minute
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a refused connection", r)
 	}
 	top := start(t, "top", "--every", "100ms", "--count", "3")
 	for range 3 {
@@ -102,14 +102,14 @@ func TestStatusShowsServersAndClients(t *testing.T) {
 		}
 	}
 	if top.Wait(t) != 0 {
-		t.Error(top.Stderr())
+		t.Errorf("top has failed, want exit code 0: %s", top.Stderr())
 	}
 	_, quiet := serve(t)
 	if r := zkctl(t, "", "sessions", "--server", quiet); r.code != 1 || !strings.Contains(r.err, "--words") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want exit code 1 and a hint of --words", r)
 	}
 	if r := zkctl(t, "", "--version"); r.code != 0 || !strings.HasPrefix(r.out, "zkctl ") {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want a version", r)
 	}
 }
 
@@ -126,7 +126,7 @@ func TestMembersReconfiguresZooKeeper(t *testing.T) {
 	useServers(t, servers[0].Addr)
 	r := zkctl(t, "", "members")
 	if r.code != 0 || strings.Count(r.out, "  participant  127.0.0.1:") != 3 || !strings.HasPrefix(r.out, "1  ") {
-		t.Fatalf("%+v", r)
+		t.Fatalf("got %+v, want three participants", r)
 	}
 	for { // ZooKeeper may close connections during a reconfiguration, which leaves the outcome unknown
 		r := zkctl(t, "", "members", "remove", "3")
@@ -139,7 +139,7 @@ func TestMembersReconfiguresZooKeeper(t *testing.T) {
 		break
 	}
 	if r := zkctl(t, "", "members"); strings.Count(r.out, "\n") != 2 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want two members", r)
 	}
 	version, _, _ := strings.Cut(zkctl(t, "", "config", "-c").out, " ")
 	zkctl(t, "", "reconfig", "-v", "1", "-remove", "2").want(t, exit.BadVersion, "")

@@ -49,7 +49,7 @@ func TestQueueSubcommands(t *testing.T) {
 	var dead []jobjson.Job
 	must(t, json.Unmarshal([]byte(queue("list", "/dead", "-o", "json").out), &dead))
 	if len(dead) != 2 || *dead[0].Data != "/w==" || dead[0].Encoding != "base64" {
-		t.Fatalf("%+v", dead)
+		t.Fatalf("got %+v, want two dead letters, the first in base64", dead)
 	}
 	queue("list", "/dead", "--after", dead[0].Name).want(t, 0, dead[1].Name+`  dead  1  /mail  "a"  "smtp\n\x1b[2J"`+"\n")
 	queue("delete", "/dead", dead[0].Name).want(t, 0, "")

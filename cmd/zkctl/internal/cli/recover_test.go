@@ -19,7 +19,7 @@ func TestRecoverServesFromOneMember(t *testing.T) {
 	dir := t.TempDir()
 	p, addr := serve(t, "--dev-cluster", "3", "--dir", dir)
 	if r := zkctl(t, "", "--server", addr, "create", "/kept", "data"); r.code != exit.OK {
-		t.Fatal(r)
+		t.Fatalf("got %+v, want success", r)
 	}
 	if r := zkctl(t, "", "recover", filepath.Join(dir, "m2"), filepath.Join(dir, "new")); r.code == exit.OK {
 		t.Fatalf("a directory in use is read: %v", r)
@@ -28,18 +28,18 @@ func TestRecoverServesFromOneMember(t *testing.T) {
 	r := zkctl(t, "", "recover", filepath.Join(dir, "m2"), filepath.Join(dir, "new"))
 	r.err = regexp.MustCompile(`zkctl: .* so far\n`).ReplaceAllString(r.err, "") // a busy machine may take that long
 	if r.code != exit.OK || r.err != "" || !regexp.MustCompile(`^recovered \d+ znodes, last written \S+Z, zxid \S+, term \d+, index \d+\n$`).MatchString(r.out) {
-		t.Fatal(r)
+		t.Fatalf("got %+v, want a line that describes the recovered data", r)
 	}
 	_, addr = serve(t, "--dir", filepath.Join(dir, "new"))
 	if r := zkctl(t, "", "--server", addr, "get", "/kept"); r.out != "data\n" {
-		t.Fatal(r)
+		t.Fatalf(`got %+v, want "data"`, r)
 	}
 	var found zk.Recovered
 	r = zkctl(t, "", "recover", "-o", "json", "--id", "other", filepath.Join(dir, "m1"), filepath.Join(dir, "newer"))
 	if err := json.Unmarshal([]byte(r.out), &found); err != nil || found.Member != "m1" || found.Index == 0 {
-		t.Fatal(r, err)
+		t.Fatalf("got %+v, %v, want member m1 and its index", r, err)
 	}
 	if r := zkctl(t, "", "recover", filepath.Join(dir, "m1"), filepath.Join(dir, "newer")); r.code != exit.NodeExists {
-		t.Fatal(r)
+		t.Fatalf("got %+v, want exit code %d", r, exit.NodeExists)
 	}
 }

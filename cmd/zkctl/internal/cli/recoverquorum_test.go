@@ -52,14 +52,14 @@ func TestRecoverQuorumKeepsSurvivorRunning(t *testing.T) {
 	})
 	var plan recovery
 	if err := json.Unmarshal([]byte(r.out), &plan); err != nil || !slices.Equal(plan.Lost, ids[:2]) {
-		t.Fatal(r, err)
+		t.Fatalf("got %+v, %v, want %q as lost", r, err, ids[:2])
 	}
 	if r = zkctl(t, "y\n", "recover-quorum", console); r.code != exit.Usage || !strings.Contains(r.err, "use --lost a,b") {
 		t.Fatalf("without a terminal: %v", r)
 	}
 	r = zkctl(t, "", "recover-quorum", "--lost", "a,b", "--max-timeout", "1s", console)
 	if r.code != exit.OK || !strings.Contains(r.out, "those after zxid 0x") || !strings.Contains(r.out, "at least 1s") {
-		t.Fatal(r)
+		t.Fatalf("got %+v, want success, and a note of the writes that may be lost", r)
 	}
 	eventually(t, "sessions open again", func() bool { return zkctl(t, "", "--server", client, "get", "/kept").out == "data\n" })
 }

@@ -97,7 +97,7 @@ func TestImportReadsHandwrittenJSON(t *testing.T) {
 		zkctl(t, "", "get", "/a").want(t, 0, "grüß dich\n")
 		zkctl(t, "", "get", "-b", "/a/b").want(t, 0, "AP8=\n")
 		if zkctl(t, "", "deleteall", "--yes", "/a").code != 0 {
-			t.Fatal(name)
+			t.Fatalf("%s: deleteall has failed, want success", name)
 		}
 	}
 	for _, in := range []string{`{"path":"a"}`, `{"path":"/a"}{"path":"/a"}`, `{"path":"/a"`, `{"path":"/a","data":1}`, `{"path":"/a","acl":["x"]}`, `{"path":"/a","data":"?","encoding":"base64"}`,

@@ -57,7 +57,7 @@ func TestScheduleSubcommands(t *testing.T) {
 	r := schedule("list", "-o", "json")
 	must(t, json.Unmarshal([]byte(r.out), &list))
 	if len(list) != 1 || list[0].Paused || !list[0].Requested || !list[0].Manual || list[0].Next.IsZero() || !strings.Contains(r.err, "/a/cron-status") {
-		t.Errorf("%+v, %s", list, r.err)
+		t.Errorf("got %+v, %s, want one schedule with a manual run requested, and a note of /a/cron-status", list, r.err)
 	}
 
 	for args, code := range map[string]int{

@@ -58,7 +58,7 @@ func FuzzParseLine(f *testing.F) {
 			data := strings.ReplaceAll(text, "'", "")
 			words, differs, err := parseLine("set /a '"+data+"'", syntax)
 			if err != nil || differs || !slices.Equal(words, []string{"set", "/a", data}) {
-				t.Errorf("%s: %q, %v, %v", syntax, words, differs, err)
+				t.Errorf("%s: got %q, %v, %v, want set, /a and %q, with no difference", syntax, words, differs, err, data)
 			}
 		}
 	})

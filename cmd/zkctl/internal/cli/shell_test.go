@@ -42,7 +42,7 @@ func TestSplitWords(t *testing.T) {
 	}
 	for _, line := range [...]string{"ls '", `ls "/a`, `ls \`} {
 		if got, err := splitWords(line); err == nil {
-			t.Errorf("%q: %q", line, got)
+			t.Errorf("%q: got %q, want an error", line, got)
 		}
 	}
 }
@@ -182,7 +182,7 @@ func TestShellWorksOnTerminal(t *testing.T) {
 		t.Errorf("the history is\n%s", kept)
 	}
 	if info, err := os.Stat(history); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("%v, %v", info.Mode(), err)
+		t.Errorf("got %v, %v, want mode 0600", info.Mode(), err)
 	}
 	zkctl(t, "", "ls", "/").want(t, 0, "zookeeper\n")
 }

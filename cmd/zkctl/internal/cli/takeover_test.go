@@ -116,7 +116,7 @@ func TestFilesAreTakenOverOnlyOnce(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(filepath.Dir(file), "version-2", "log.1000"), nil, 0o600))
 	r := zkctl(t, "", "serve", "--dir", dir, "--config", file)
 	if hold := filepath.Join(dir, "takeover"); r.code != exit.Usage || !strings.Contains(r.err, "or delete "+hold) {
-		t.Fatalf("%+v", r)
+		t.Fatalf("got %+v, want a usage error that names %s", r, hold)
 	}
 	must(t, os.Remove(filepath.Join(dir, "takeover")))
 	restart()
@@ -230,7 +230,7 @@ func TestPartialMigrationIsServedOnlyOnRequest(t *testing.T) {
 	for _, from := range [][]string{{"--from-config", file}, {"--from", old, "/invoice"}} {
 		r := zkctl(t, "", append([]string{"--server", door, "--auth", "digest:ann:1", "migrate", "--yes"}, from...)...)
 		if _, advice, _ = strings.Cut(r.err, "as it is with: zkctl --server "+door); r.code != 0 || advice == "" {
-			t.Fatalf("%+v", r)
+			t.Fatalf("got %+v, want success, and advice on how to finish", r)
 		}
 		zkctl(t, "", "--server", client, "--timeout", "300ms", "ls", "/").want(t, exit.Unreachable, "")
 	}

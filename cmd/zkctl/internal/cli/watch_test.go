@@ -55,7 +55,7 @@ func testWatch(t *testing.T) {
 	var ev struct{ Type, Path, Zxid string }
 	must(t, json.Unmarshal([]byte(three.line()), &ev))
 	if ev.Type != "children" || ev.Path != "/" || ev.Zxid == "" {
-		t.Errorf("%+v", ev)
+		t.Errorf("got %+v, want a children event of the root, with a zxid", ev)
 	}
 	three.Wait(t)
 	if code := three.ExitCode(); code != 0 {
@@ -91,11 +91,11 @@ func TestWatchReplaysAfterZxid(t *testing.T) {
 		Stat       jsonStat
 	}
 	if json.Unmarshal([]byte(r.out), &ev) != nil || ev.Type != "acl" || ev.Data != "one\nline" || ev.Stat.Aversion != 1 {
-		t.Errorf("%+v", r)
+		t.Errorf("got %+v, want an acl event with the data and aversion 1", r)
 	}
 	for _, foreign := range []string{"0x1", "0x7fffffffffffffff"} {
 		if r := zkctl(t, "", "watch", "--after", foreign, "/"); r.code != exit.BadVersion || !strings.Contains(r.err, "another ensemble") {
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want an error that names another ensemble", r)
 		}
 	}
 	for _, bad := range []string{"12", "0x0", "0xfg"} {

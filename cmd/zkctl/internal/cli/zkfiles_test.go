@@ -88,7 +88,7 @@ func export(t *testing.T, addr string) string {
 	t.Helper()
 	r := zkctl(t, "", "--server", addr, "--auth", "digest:ann:1", "export")
 	if r.code != 0 {
-		t.Fatalf("%+v", r)
+		t.Fatalf("got %+v, want success", r)
 	}
 	return r.out
 }
@@ -143,7 +143,7 @@ func TestMigrateReadsZooKeeperFiles(t *testing.T) {
 	useServers(t, ours)
 	for range 2 { // the second time there is nothing to do
 		if r := zkctl(t, "", "migrate", "--from-dir", data, "--auth", "digest:ann:1"); r.code != 0 || !strings.Contains(r.err, "both are the same") {
-			t.Fatalf("%+v", r)
+			t.Fatalf("got %+v, want a note that both are the same", r)
 		}
 	}
 	if got := export(t, ours); got != said {

@@ -107,7 +107,7 @@ func TestMembersFileTakesOnlyServerLines(t *testing.T) {
 	for _, line := range []string{"sever.2=b:1:2", "b:1:2", "weight.1=2"} {
 		_, err := readMembers(saveZooCfg(t, "", "server.1=a:1:2\n"+line))
 		if exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), "line 3") {
-			t.Errorf("%s: %v", line, err)
+			t.Errorf("%s: got %v, want a usage error that names line 3", line, err)
 		}
 	}
 }

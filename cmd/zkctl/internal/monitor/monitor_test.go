@@ -10,7 +10,7 @@ func TestClientAddressOfConnection(t *testing.T) {
 		var s Session
 		parseConnections(" /"+client+"[1](queued=0,sid=0x1,to=10000)\n", "server", func(string) *Session { return &s })
 		if s.Client != client || s.Timeout != "10s" {
-			t.Errorf("%s: %+v", client, s)
+			t.Errorf("%s: got %+v, want that client and a timeout of 10s", client, s)
 		}
 	}
 }

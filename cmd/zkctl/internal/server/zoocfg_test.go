@@ -106,7 +106,7 @@ func TestBadZooCfgPreventsStart(t *testing.T) {
 		key, _, _ := strings.Cut(line, "=")
 		if exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), "zoo.cfg, line 4: "+key+": ") ||
 			strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("%s: %v", line, err)
+			t.Errorf("%s: got %v, want an error without the password", line, err)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func TestHarmlessSecuritySettingsAreAccepted(t *testing.T) {
 		inDirWith(t, "zoo.cfg", "dataDir=data\nclientPort=1\nclientPortAddress=::1\n"+line)
 		f := &Config{ZooCfg: "zoo.cfg"}
 		if warnings, err := check(f); err != nil || !strings.Contains(warnings, says) || f.SASL.Required {
-			t.Errorf("%s: %v\n%s", line, err, warnings)
+			t.Errorf("%s: got %v, want a warning with %q, and SASL optional\n%s", line, err, says, warnings)
 		}
 	}
 }
@@ -200,7 +200,7 @@ func TestZooKeeperDirSuggestsMigrate(t *testing.T) {
 			said = err.Error()
 		}
 		if (exit.Code(err) == exit.Usage) != c.refused || !strings.Contains(said, c.says) || c.says == "" && said != "" {
-			t.Errorf("%s %s: %v, %s", c.f.Dir, c.f.ZooCfg, err, said)
+			t.Errorf("%s %s: got %v, %s, want refused: %v, and %q", c.f.Dir, c.f.ZooCfg, err, said, c.refused, c.says)
 		}
 	}
 }
@@ -221,6 +221,6 @@ func TestMissingDataDirNamesTheFlag(t *testing.T) {
 	inDirWith(t, "zoo.cfg", "clientPort=1")
 	_, err := check(&Config{ZooCfg: "zoo.cfg"})
 	if exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), "zoo.cfg has no dataDir: add it, or give --dir") {
-		t.Error(err)
+		t.Errorf("got %v, want a usage error about dataDir", err)
 	}
 }

@@ -65,7 +65,7 @@ func TestEnsembleWithoutFilesServesAndWritesNoRecord(t *testing.T) {
 		start(t, ctx, c.Member(0), nil, nil)
 		start(t, ctx, c.Member(1), nil, nil).wantInvoice("")
 		if s, err := look(ctx, c.Member(0)); err != nil || s.stat.Version != 0 {
-			t.Errorf("%+v, %v", s, err)
+			t.Errorf("got %+v, %v, want a record that was never written", s, err)
 		}
 	})
 }
@@ -107,7 +107,7 @@ func TestFailedVerificationKeepsAllMembersClosed(t *testing.T) {
 		})
 		<-failed.ended
 		if !errors.Is(failed.err, exit.ErrDiffers) || !strings.Contains(failed.err.Error(), "verifying") {
-			t.Fatalf("%v\n%.2000s", failed.err, &failed.log)
+			t.Fatalf("got %v, want ErrDiffers from the verification\n%.2000s", failed.err, &failed.log)
 		}
 		other.wantHeld("member m0 has the newest files")
 		start(t, ctx, c.Member(0), running, nil).wantInvoice("42")

@@ -306,7 +306,7 @@ func (s *schedule) check() (served bool) {
 		// A member that has missed the takeover votes until it has seen the record.
 		time.Sleep(time.Second)
 		if !s.told(since, "exits: ZooKeeper has written") {
-			s.t.Fatalf("%s %s", zktest.Name(h.index), problem)
+			s.t.Fatalf("%s %s, want it to exit because ZooKeeper has written", zktest.Name(h.index), problem)
 		}
 	}
 	return served

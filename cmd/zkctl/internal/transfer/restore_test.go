@@ -123,7 +123,7 @@ func TestOwnACLIsNotWidened(t *testing.T) {
 	e := newEnsemble(t, "ann:1")
 	must(t, e.importText(`{"path":"/a","acl":["digest:`+zk.DigestID("ann:1")+`:cdrwa"]} {"path":"/a/b"}`))
 	if _, st, err := e.super.GetACL(t.Context(), "/a"); st.Aversion != 0 || err != nil {
-		t.Errorf("%+v, %v", st, err)
+		t.Errorf("got %+v, %v, want aversion 0", st, err)
 	}
 }
 
@@ -228,12 +228,12 @@ func TestVerifyComparesBothWays(t *testing.T) {
 	e.do(create("/ours", ""))
 	_, err := e.migrate(source, Migration{})
 	if said := e.notes.String(); err != nil || strings.Contains(said, "the same") || !strings.Contains(said, "/ours") {
-		t.Errorf("%v: %s", err, said)
+		t.Errorf("got %v and %q, want a note of /ours, and none that both are the same", err, said)
 	}
 	source.do(create("/q/job", ""), zk.OpDelete("/q/job", zk.AnyVersion), zk.OpSet("/q", nil, zk.AnyVersion))
 	out, err := e.migrate(source, Migration{VerifyOnly: true})
 	if !errors.Is(err, exit.ErrDiffers) || out != "set /q\nskip 1 sequence numbers below /q\n" {
-		t.Errorf("%v: %s", err, out)
+		t.Errorf("got %v and %q, want ErrDiffers with a set and a skip of /q", err, out)
 	}
 }
 

@@ -177,6 +177,6 @@ func TestLogIsRequired(t *testing.T) {
 	}
 	got, warnings, err := stoppedExport(filepath.Join(dir, "version-2", "snapshot.18b"))
 	if !strings.Contains(got, `"/d1"`) || !strings.Contains(warnings, "without a log") || err != nil {
-		t.Errorf("%s%s%v", got, warnings, err)
+		t.Errorf("got %s, warnings %q and %v, want /d1 and a warning of the missing log", got, warnings, err)
 	}
 }

@@ -66,10 +66,10 @@ func TestServerLines(t *testing.T) {
 		s, err := parseServer(Setting{"server.01", value, "zoo.cfg", 7})
 		if want == "" {
 			if err == nil || !strings.HasPrefix(err.Error(), "zoo.cfg, line 7: server.01: ") {
-				t.Errorf("%q: %v", value, err)
+				t.Errorf("%q: got %v, want an error that names line 7", value, err)
 			}
 		} else if got := fmt.Sprint(s.Addr, " ", s.Observer, " ", s.ClientAddr); err != nil || got != want || s.ID != "1" {
-			t.Errorf("%q: %q, %v", value, got, err)
+			t.Errorf("%q: got %q, %v, want %q", value, got, err, want)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func TestMyID(t *testing.T) {
 		"": "", "-1": "", "server.3": "", "replace this text": "",
 	} {
 		if got, err := ReadMyID(filepath.Dir(save(t, "myid", text))); got != want || (err == nil) != (want != "") {
-			t.Errorf("%q: %q, %v", text, got, err)
+			t.Errorf("%q: got %q, %v, want %q, or an error if that is empty", text, got, err, want)
 		}
 	}
 }

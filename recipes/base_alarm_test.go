@@ -26,7 +26,7 @@ func TestWaitsFollowTheEnsemblesTime(t *testing.T) {
 			some, stop := context.WithCancel(ctx)
 			defer stop()
 			q.Work(some, 1, recipes.Retry[string]{After: long}, func(_ context.Context, m *textMessage) error {
-				if !m.Redelivered() {
+				if m.Deliveries() == 1 {
 					return errors.New("no")
 				}
 				stop()
@@ -40,7 +40,7 @@ func TestWaitsFollowTheEnsemblesTime(t *testing.T) {
 		"claimed-retry": retried(recipes.Curator),
 		"delayed-job": func(ctx context.Context, s *zk.Session, path string) error {
 			q := recipes.NewQueue[string](s, path)
-			err := q.PutAfter(ctx, "job", long)
+			_, err := q.Enqueue(ctx, "job", recipes.EnqueueOptions{Delay: long})
 			if err == nil {
 				_, err = q.Take(ctx)
 			}

@@ -13,25 +13,20 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Items with a delay arrive when they are due, in whatever order they were put.
-func ExampleQueue_PutAt() {
+// Jobs with a delay arrive when they are due, in whatever order they were put.
+func ExampleQueue_Enqueue_delay() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer m.Close()
-	s, err := m.Session(ctx)
-	if err != nil {
-		log.Fatal(err)
-	}
 
 	jobs := recipes.NewQueue[string](m, "/jobs")
-	err = errors.Join(
-		jobs.PutAfter(ctx, "tomorrow", 24*time.Hour),
-		jobs.PutAt(ctx, "soon", s.Now().Add(10*time.Millisecond)), // the ensemble's time, not that of this host
-	)
-	if err != nil {
+	if _, err := jobs.Enqueue(ctx, "tomorrow", recipes.EnqueueOptions{Delay: 24 * time.Hour}); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := jobs.Enqueue(ctx, "soon", recipes.EnqueueOptions{Delay: 10 * time.Millisecond}); err != nil {
 		log.Fatal(err)
 	}
 	job, err := jobs.Take(ctx) // waits until one is due

@@ -246,7 +246,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			ch := receiving(t.ctx, t.alt)
 			must(t.T, t.c.Expire(t.ctx, t.s))
 			again := received(t.T, ch, 1) // Q-L1
-			if !again.Redelivered() {
+			if again.Deliveries() == 1 {
 				t.Error("it was claimed before")
 			}
 			must(t.T, again.Ack(t.ctx))

@@ -40,7 +40,7 @@ func (e storedEntry) selectItem(names queueLayout, i int) storedEntry {
 // that version. They leave the job's record as it is.
 func (e storedEntry) removal(version int32) []zk.Op {
 	steps := deleteOps(e.Path, zk.Token(e.Stat.Czxid), version)
-	if e.rest != nil { // a new znode wakes consumers and resets Redelivered
+	if e.rest != nil { // a new znode wakes consumers and resets Deliveries
 		return append(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
 	}
 	if e.failure != "" {

@@ -29,7 +29,7 @@ import (
 // A job may have been received before, and its work may be done already. A
 // consumer that dies, or is partitioned for longer than its lease, loses its
 // claims without knowing in time. So put effects into AckWith, or send the
-// claim's Token with them. Redelivered is a hint. A message that you neither
+// claim's Token with them. Deliveries is a hint. A message that you neither
 // acknowledge nor release stays claimed as long as the session lives. All
 // methods are safe for concurrent use. If there are several Acks and Nacks at
 // the same time, one counts.
@@ -66,15 +66,16 @@ func (m *Message[T]) ID() string {
 }
 
 // Redelivered reports whether the job was claimed before by a consumer that did
-// not acknowledge it. It is only a hint. Claims of kazoo's and Curator's
-// consumers leave no trace and are not counted, so one of those may have done
-// the work even if it is false.
+// not acknowledge it. It is only a hint, as Deliveries is.
+//
+// Deprecated: Use Deliveries, which is then above 1.
 func (m *Message[T]) Redelivered() bool { return m.deliveries > 1 }
 
-// Deliveries returns how often the job was claimed, including this time, with
-// the limits that Redelivered mentions. A Nack with a delay keeps the count,
-// except for jobs that Curator has put into one entry with others. It then
-// counts up to 100, and no further.
+// Deliveries returns how often the job was claimed, including this time. It is
+// only a hint. Claims of kazoo's and Curator's consumers leave no trace and are
+// not counted, so one of those may have done the work even if it is 1. A Nack
+// with a delay keeps the count, except for jobs that Curator has put into one
+// entry with others. It then counts up to 100, and no further.
 func (m *Message[T]) Deliveries() int { return m.deliveries }
 
 // Ack removes the job permanently. Errors: ErrLost if the claim was lost, so

@@ -21,8 +21,10 @@ func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	return q.put(ctx, placement{prio: noPriority}, item)
 }
 
-// PutPriority is Put with a priority from 0 to 999. Lower ones go first. Error:
-// zk.ErrBadArguments in layout CuratorDelay, which has no priorities.
+// PutPriority is needed only for a queue that you share with Curator. Otherwise
+// use EnqueueOptions.Priority. It is Put with a priority from 0 to 999, and lower
+// ones go first. Error: zk.ErrBadArguments in layout CuratorDelay, which has no
+// priorities.
 func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 	if prio < 0 || prio > maxPriority {
 		return badArgument("put", q.Path, fmt.Sprintf("priority %d is not between 0 and %d", prio, maxPriority))
@@ -33,6 +35,8 @@ func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 // PutAt is Put for a job that cannot be received before a time, by the
 // ensemble's clock (zk.Session.Now). Error: zk.ErrBadArguments in layout
 // Curator, which has no delays.
+//
+// Deprecated: Use Enqueue with EnqueueOptions.Delay.
 func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error {
 	if notBefore.IsZero() {
 		notBefore = time.UnixMilli(0)
@@ -43,6 +47,8 @@ func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error
 // PutAfter is PutAt for a time d from now. With a d of 0 or less the job is due
 // at once, but still counts as one with a delay. Only the ensemble's clock
 // matters. Errors: those of PutAt.
+//
+// Deprecated: Use Enqueue with EnqueueOptions.Delay.
 func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error {
 	s, err := q.session(ctx, "put")
 	if err != nil {
@@ -51,9 +57,9 @@ func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error 
 	return q.PutAt(ctx, item, s.Now().Add(d))
 }
 
-// PutID is Put for a job that Remove can find by its id, which has 1 to 512
-// bytes. Ids need not be unique. In layout Kazoo, prefer EnqueueOptions.ID.
-// Error: zk.ErrBadArguments in layout
+// PutID is needed only for a queue that you share with Curator. Otherwise use
+// EnqueueOptions.ID. It is Put for a job that Remove can find by its id, which has
+// 1 to 512 bytes. Ids need not be unique. Error: zk.ErrBadArguments in layout
 // CuratorDelay, which has no ids.
 func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 	if id == "" || len(id) > maxIDBytes {

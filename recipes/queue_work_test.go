@@ -68,8 +68,8 @@ func TestWorkResumesAfterExpiry(t *testing.T) {
 		}
 		m, err := other.Receive(ctx) // at once: no claim is left
 		must(t, err)
-		if m.Value != 1 || !m.Redelivered() {
-			t.Errorf("%d is left, redelivered: %v", m.Value, m.Redelivered())
+		if m.Value != 1 || m.Deliveries() == 1 {
+			t.Errorf("got job %d with %d deliveries, want job 1 again", m.Value, m.Deliveries())
 		}
 		must(t, m.Ack(ctx))
 	})

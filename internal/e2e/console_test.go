@@ -421,7 +421,8 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 		return errors.New("smtp refuses " + markup)
 	})
 	stop()
-	ok(mail.PutAfter(ctx, "reminder", time.Hour))
+	_, refused := mail.Enqueue(ctx, "reminder", recipes.EnqueueOptions{Delay: time.Hour})
+	ok(refused)
 	some, stop = context.WithCancel(ctx)
 	report := recipes.NewCron(m, "/shop/report #2", recipes.Every(time.Second))
 	var cron sync.WaitGroup

@@ -212,9 +212,9 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 			t.Errorf("received after %v", took)
 		}
 		now = time.Now().Truncate(time.Millisecond)
-		done(t, later.PutAfter(ctx, "y", 1500*time.Millisecond))
+		done(t, later.PutAfter(ctx, "y", 1500*time.Millisecond)) //nolint:staticcheck // Curator must read what it writes
 		// An absolute time keeps x ahead of y, however long that put took.
-		done(t, later.PutAt(ctx, "x", now.Add(700*time.Millisecond)))
+		done(t, later.PutAt(ctx, "x", now.Add(700*time.Millisecond))) //nolint:staticcheck // only PutAt takes a time
 		p.does("consume-delay", "/later")
 		same(t, "ours, when they are due", p.consumed(2), "x", "y")
 		if took := time.Since(now); took < 1500*time.Millisecond {

@@ -108,7 +108,7 @@ func (c *orderedCheck) work(ctx context.Context, q *recipes.Queue[int]) {
 				c.wrong = fmt.Errorf("claims at the same time: %q", claims)
 			}
 		})
-		if !sleep(ctx, 30*time.Millisecond) || m.Value%5 == 0 && !m.Redelivered() {
+		if !sleep(ctx, 30*time.Millisecond) || m.Value%5 == 0 && m.Deliveries() == 1 {
 			return errors.New("not this time")
 		}
 		m.Result = []byte(m.ID())

@@ -29,7 +29,7 @@ type (
 	}
 	queueOut struct {
 		unknown bool
-		again   bool // Redelivered
+		again   bool // it was delivered before
 	}
 	queueItem struct {
 		phase     queuePhase
@@ -256,7 +256,7 @@ func (c *queueCheck) receive(t *testing.T, client, n int, receive func() (*recip
 	in := queueIn{queue: n, item: msg.Value, step: queueReceived, claim: c.claims}
 	c.mu.Unlock()
 	valid := h.now() // the claim is valid at least until then
-	h.add(client, call, in, queueOut{again: msg.Redelivered()}, valid)
+	h.add(client, call, in, queueOut{again: msg.Deliveries() > 1}, valid)
 	work()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()

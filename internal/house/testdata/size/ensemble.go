@@ -111,7 +111,8 @@ func gates(ctx context.Context, _ *slog.Logger) error {
 
 func queues(ctx context.Context, log *slog.Logger) error {
 	q, sharded := recipes.NewQueue[string](member, "/queue"), recipes.NewShardedQueue[string](member, "/sharded")
-	errs := []error{q.Put(ctx, "a"), q.PutAfter(ctx, "a", time.Minute), q.PutPriority(ctx, "b", 1), sharded.Put(ctx, "c")}
+	_, delayed := q.Enqueue(ctx, "a", recipes.EnqueueOptions{Delay: time.Minute})
+	errs := []error{q.Put(ctx, "a"), delayed, q.PutPriority(ctx, "b", 1), sharded.Put(ctx, "c")}
 	_, err := q.Take(ctx)
 	errs = append(errs, err)
 	for _, receive := range []func(context.Context) (*recipes.Message[string], error){q.Receive, sharded.Receive} {

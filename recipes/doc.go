@@ -4,34 +4,98 @@
 // queues, shards, configuration and more, for goroutines of one process or of
 // all processes of an ensemble.
 //
+// Put [Again] around work that should resume after a network partition, and ask
+// [Ended] before you log an error. docs/recipes.md has a few lines of code for
+// each problem. In the code below, m is a *zk.Member.
+//
+// # Locks
+//
+// Begin with [Lock], for work that only one caller may do at a time.
+//
 //	lock := recipes.NewLock(m, "/jobs/report")
 //	err := lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
 //		return report(ctx) // ctx is canceled when the lock is lost
 //	})
 //
-// Begin with [Lock] or [Election] for work that one instance does, with [Cron]
-// for scheduled jobs, with [Queue.Work] for a job queue, with [Value.Live] for
-// configuration, and with [Registry.Offer] and [Provider.Do] for services. Put
-// [Again] around work that should resume after a network partition, and ask
-// [Ended] before you log an error. These are all recipes:
+// [RWLock] admits many readers, and [Semaphore] at most N holders. [LockAll] takes
+// several locks at once. [KeyedLock] locks and unlocks by name, and [TimedLease]
+// lasts for a fixed time.
 //
-//   - Only one at a time, or at most N: [Lock], [RWLock], [LockAll],
-//     [Semaphore]; released by name: [KeyedLock]; for a fixed time:
-//     [TimedLease].
-//   - One leader, and who it is: [Election].
-//   - A scheduled job, once for each tick across all instances: [Cron].
-//   - Waiting for each other: [Barrier], [DoubleBarrier], [Latch].
-//   - Shared data: [Counter], [Value], [Cache], [Tree]; transactions that read
-//     before they write: [Atomically]; at most N times a second: [Rate]; every
-//     change, resumable: [Follow].
-//   - Membership: [Presence], [TTLPresence], [Group]; service discovery:
-//     [Registry], [Provider].
-//   - Job queues: [Queue], [ShardedQueue]; shards, and routing requests to
-//     their owners: [Partitioner].
-//   - All or nothing, by several participants: [TwoPhase].
-//   - The shape of the tree: [Schema], [Model], [Migrate].
+// # Leader election
 //
-// docs/recipes.md has a few lines of code for each problem.
+// [Election] chooses one leader, and tells the others who it is.
+//
+//	election := recipes.NewElection(m, "/scheduler")
+//	err := election.Run(ctx, []byte(addr), func(ctx context.Context, l *recipes.Leadership) error {
+//		return schedule(ctx) // ctx is canceled when the leadership ends
+//	})
+//
+// # Job queues
+//
+// Begin with [Queue.Enqueue] and [Queue.Work]. They have delays, retries, order
+// by key and a dead-letter queue.
+//
+//	mail := recipes.NewQueue[string](m, "/mail")
+//	_, err := mail.Enqueue(ctx, "ada@example.com", recipes.EnqueueOptions{})
+//	err = mail.Work(ctx, 8, recipes.Retry[string]{}, send) // 8 jobs at a time
+//
+// # Cron
+//
+// [Cron] runs a scheduled job once for each tick, across all instances.
+//
+//	job := recipes.NewCron(m, "/report", recipes.Daily(2, 30))
+//	err := job.Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {
+//		return report(ctx, tick.Time)
+//	})
+//
+// # Shards
+//
+// [Partitioner] gives each shard to one instance, and routes requests to it.
+//
+//	p := recipes.NewPartitioner(m, "/shards", m.ID(), []string{"a", "b", "c"})
+//	err := p.Run(ctx, func(ctx context.Context, shard string, h *recipes.Held) error {
+//		return serve(ctx, shard) // ctx is canceled when the shard moves
+//	})
+//
+// # Configuration and shared data
+//
+// Begin with [Value.Live], which keeps a value up to date in memory.
+//
+//	live, err := recipes.NewValue[Config](m, "/config").Live(ctx)
+//	...
+//	config := live.Get() // takes no I/O
+//
+// [Cache] copies a whole subtree, and [Follow] delivers every change. [Counter]
+// counts, and [Rate] admits at most N events a second. [Atomically] runs a
+// transaction that reads before it writes. [Tree] confines recipes to a subtree.
+//
+// # Services and membership
+//
+// Begin with [Registry.Offer] in a server, and [Provider.Do] in its clients.
+//
+//	services := recipes.NewRegistry[struct{}](m, "/services")
+//	here, err := services.Offer(ctx, "search", "10.0.0.7:9000", struct{}{})
+//	search := services.Provider("search", nil) // round robin
+//
+// [Group] lists the processes that have joined it. [Presence] and [TTLPresence]
+// keep one znode alive.
+//
+// # Barriers
+//
+// [Barrier] holds others back while something is under way.
+//
+//	gate := recipes.NewBarrier(m, "/maintenance")
+//	err := gate.Do(ctx, maintain) // in one process
+//	err = gate.Wait(ctx)          // in the others
+//
+// [DoubleBarrier] lets a group begin and end together, and [Latch] opens after a
+// count.
+//
+// # Rarely needed
+//
+// [Migrate] applies each of a list of changes to the tree once. [Schema] and
+// [Model] describe the shape of the tree. [TwoPhase] lets several participants
+// commit together. [ShardedQueue] shares a path with Curator's QueueSharder.
 //
 // # Creating a recipe
 //

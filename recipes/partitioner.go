@@ -16,10 +16,10 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Partitioner shares a set of shards, which its fields call items, among the
-// members of a group. One member works on each shard. When a member joins or
-// leaves, only those shards move that have to. Every key belongs to a shard:
-// Route finds its owner, and there Do serves the request.
+// Partitioner shards work: it divides a set of shards, which its fields call
+// items, among the members of a group. One member works on each shard. When a
+// member joins or leaves, only those shards move that have to. Every key belongs
+// to a shard: Route finds its owner, and there Do serves the request.
 //
 // Layout, kazoo's SetPartitioner: PATH/party/HEX-ID, a Group of layout Shallow,
 // and PATH/locks/ITEM, a Lock of layout Kazoo whose data is the member's id and

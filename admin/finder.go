@@ -185,7 +185,7 @@ func (f *finder) scan(root string) (scanResult, error) {
 		}
 		branch := 0
 		for name, err := range f.v.Children(dir) {
-			if err != nil || kind != "" && recipes.PartOf(name) != recipes.PartNone { // skip its many contenders or jobs
+			if err != nil || kind != "" && recipes.PartOf(name) != recipes.PartNone { // skip its contenders or jobs
 				break
 			}
 			if branch++; branch > maxBranch {

@@ -49,7 +49,7 @@ func NewRate(s zk.SessionSource, path string, events int, per time.Duration) *Ra
 
 // Wait returns nil when n events may happen. Callers are served in arrival
 // order. Errors: context.DeadlineExceeded, at once and without using anything
-// up, if ctx would end before it is their turn; ctx's if it ends meanwhile, and
+// up, if ctx would end before they may happen; ctx's if it ends meanwhile, and
 // then the events count as happened; zk.ErrBadArguments; *DecodeError for the
 // stored data; and those of every write.
 func (r *Rate) Wait(ctx context.Context, n int) error {

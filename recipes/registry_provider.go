@@ -260,8 +260,8 @@ func (p *Provider[T]) Close() {
 // so use it for one Provider only.
 type Strategy[T any] func(instances []Instance[T]) int
 
-// RoundRobin picks the instances in turn. As long as they do not change, each
-// is picked equally often, give or take one. When one comes or goes, the turn
+// RoundRobin picks the instances in turn. As long as they do not change, each is
+// picked equally often, give or take one. When one comes or goes, the rotation
 // continues from another. Its only state is a count in this process, so several
 // processes all begin with the same instance. It takes constant time and no
 // lock, and is safe for concurrent use.

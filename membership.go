@@ -38,6 +38,8 @@ func (m *Member) AddMember(ctx context.Context, p Peer) error {
 // part as soon as it comes. It costs no quorum, but the leader cannot check
 // p.Addr. Errors: those of AddMember, and ErrUnimplemented from a leader of an
 // earlier release.
+//
+// Deprecated: Use SetMember, which also adds an observer that does not run yet.
 func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 	const op = "expect member"
 	problem := unless(p.valid() && !p.Voter,

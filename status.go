@@ -151,16 +151,21 @@ type Stats struct {
 	DataBytes                            int64 // of paths and data
 	KeptBytes                            int64 // of old versions for open Views
 	Reads, LinearReads, Writes, Failures int64
-	Scanned                              int64         // znodes that lists, walks and steps to a sibling went over
-	Frames, FramedWrites                 int64         // log entries this member made, and the writes they carried
-	Forwards, Redrives                   int64         // batches forwarded to the leader; batches sent more than once
-	WriteP50, WriteP99                   time.Duration // of this member's writes, from the call to its return
-	CommitP50, CommitP99                 time.Duration // of batches proposed as the leader, until applied here
-	ApplyP50, ApplyP99                   time.Duration // of batches, of whatever member, in the state machine
-	LogBytes                             int64
+	Scanned                              int64 // znodes that lists, walks and steps to a sibling went over
+	Frames, FramedWrites                 int64 // log entries this member made, and the writes they carried
+	Forwards, Redrives                   int64 // batches forwarded to the leader; batches sent more than once
 
-	Commits       Summary[time.Duration] // as CommitP50
-	Applies       Summary[time.Duration] // as ApplyP50
+	// Deprecated: Use Member.WriteTimes.
+	WriteP50, WriteP99 time.Duration
+	// Deprecated: Use Commits.
+	CommitP50, CommitP99 time.Duration
+	// Deprecated: Use Applies.
+	ApplyP50, ApplyP99 time.Duration
+
+	LogBytes int64
+
+	Commits       Summary[time.Duration] // of batches proposed as the leader, until applied here
+	Applies       Summary[time.Duration] // of batches, of whatever member, in the state machine
 	Propagation   Summary[time.Duration] // from the leader's timestamp until applied here, by the two wall clocks
 	Proposals     Summary[int64]         // bytes of the batches that this member handed to raft as the leader
 	LastProposal  int64                  // bytes of the newest of them; -1 before the first

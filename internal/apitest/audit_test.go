@@ -394,12 +394,20 @@ func TestStatsCountWritesAndSnapshots(t *testing.T) {
 		}
 		mu.Unlock()
 		st := c.Member(f).Stats()
-		if st.Writes-before.Writes != 40 || st.Forwards-before.Forwards < 40 || st.Committed < st.Applied || st.Applies.Count == 0 || st.ApplyP99 < st.ApplyP50 {
+		if st.Writes-before.Writes != 40 || st.Forwards-before.Forwards < 40 || st.Committed < st.Applied || st.Applies.Count == 0 || st.Applies.P99 < st.Applies.P50 {
 			t.Errorf("the follower counts %+v", st)
 		}
 		st = c.Member(l).Stats()
-		if st.Forwards != led.Forwards || st.CommitP50 < time.Millisecond || st.CommitP99 < st.CommitP50 || st.Applies.Count == 0 {
+		if st.Forwards != led.Forwards || st.Commits.P50 < time.Millisecond || st.Commits.P99 < st.Commits.P50 || st.Applies.Count == 0 {
 			t.Errorf("the leader counts %+v", st)
+		}
+		for _, m := range []*zk.Member{c.Member(l), c.Member(f)} {
+			st, writes := m.Stats(), m.WriteTimes()
+			got := [...]time.Duration{st.WriteP50, st.WriteP99, st.CommitP50, st.CommitP99, st.ApplyP50, st.ApplyP99} //nolint:staticcheck // the deprecated fields must keep working
+			want := [...]time.Duration{writes.P50, writes.P99, st.Commits.P50, st.Commits.P99, st.Applies.P50, st.Applies.P99}
+			if got != want {
+				t.Errorf("the deprecated percentiles of %s are %v, want %v", m.ID(), got, want)
+			}
 		}
 		must(t, c.Quiesce(ctx))
 		must(t, c.Member(f).Compact(ctx))

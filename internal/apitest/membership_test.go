@@ -161,9 +161,10 @@ func TestAddObserverThatDoesNotRunYet(t *testing.T) {
 		m := c.Member(0)
 		late := zktest.Name(3)
 		wants(t, m.AddMember(ctx, zk.Peer{ID: late, Addr: late}), zk.ErrNoQuorumForConfig)
-		wants(t, m.ExpectMember(ctx, zk.Peer{ID: late, Addr: late, Voter: true}), zk.ErrBadArguments)
-		must(t, m.ExpectMember(ctx, zk.Peer{ID: late, Addr: late}))
-		must(t, m.ExpectMember(ctx, zk.Peer{ID: late, Addr: late}))
+		expect := m.ExpectMember //nolint:staticcheck // the deprecated method must keep working
+		wants(t, expect(ctx, zk.Peer{ID: late, Addr: late, Voter: true}), zk.ErrBadArguments)
+		must(t, expect(ctx, zk.Peer{ID: late, Addr: late}))
+		must(t, expect(ctx, zk.Peer{ID: late, Addr: late}))
 		create(t, ctx, session(t, ctx, m), "/x", zk.Persistent)
 		i, err := c.Add(ctx, false)
 		must(t, err)

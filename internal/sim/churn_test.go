@@ -136,7 +136,7 @@ func (e *memberRun) passPods(n int) error {
 			}
 			fallthrough
 		default:
-			err = e.ask(func(ctx context.Context, m *zk.Member) error { return m.ExpectMember(ctx, zk.Peer{ID: id, Addr: id}) })
+			err = e.ask(func(ctx context.Context, m *zk.Member) error { return m.SetMember(ctx, zk.Peer{ID: id, Addr: id}, "") })
 			if err == nil {
 				err = e.drop(id)
 			}

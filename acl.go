@@ -4,7 +4,6 @@ package zk
 
 import (
 	"context"
-	"strings"
 
 	"github.com/zk/zk/internal/state"
 )
@@ -95,27 +94,6 @@ func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([
 func (s *Session) SetACL(ctx context.Context, path string, acl []ACL, version int32) (Stat, error) {
 	r, err := s.Do(ctx, OpSetACL(path, acl, version))
 	return r.Stat, err
-}
-
-// Listed reports whether a session without identities can find a path by
-// listing what is above it, because no access control list hides its name. The
-// path need not exist.
-func (m *Member) Listed(path string) bool {
-	listed := strings.HasPrefix(path, "/")
-	m.replica.Read(func(t *state.State) {
-		// From the top, so that the missing part of a deep path costs nothing.
-		for i := 0; listed && i < len(path) && path != "/"; i++ {
-			if path[i] != '/' {
-				continue
-			}
-			n := t.Find(path[:max(i, 1)])
-			if n == nil {
-				return
-			}
-			listed = n.ACL().Allows(PermRead, nil)
-		}
-	})
-	return listed
 }
 
 func storedACL(list []ACL) []state.ACL {

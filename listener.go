@@ -6,10 +6,13 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/zk/zk/internal/hosted"
+	"github.com/zk/zk/internal/remote"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/watch"
@@ -451,4 +454,145 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 		return err
 	}
 	return public(l.h.SetWatches(since, watch.Set(set)))
+}
+
+// CheckZxid returns nil once this member has applied z, a zxid that its caller
+// has seen. If the member is behind, it asks the leader and catches up. Call it
+// before you serve a client that comes from another member, or Attach its
+// session.
+//
+// Errors: ErrOtherHistory if the ensemble has not used z, ErrUnavailable if ctx
+// is canceled before the member can tell, ErrClosed.
+func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
+	if ctx == nil {
+		return badContext("check zxid")
+	}
+	return public(m.sessions.CheckZxid(ctx, "check zxid", z))
+}
+
+// Attach takes over a session that was opened anywhere in the ensemble. From
+// then on it lives on this member, with these identities. Requests through its
+// former Session fail with ErrSessionMoved, and a former Session on this member
+// is closed. A local session can only be attached on its own member, and stays
+// local.
+//
+// Attach can lengthen the timeout of a session that the ensemble knows, but
+// does not shorten it, even if it exceeds this member's MaxTimeout: the former
+// owner may be partitioned and still rely on its lease. Session.Timeout returns
+// the result. For the same reason, if the former Session is not External, Close
+// waits until its member has confirmed the move, or the session has expired.
+//
+// Errors: ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong
+// password, ErrSessionMoved if another Attach has already taken it over again.
+func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
+	return m.publicSession(m.sessions.Attach(ctx, id, password, cfg.internal()))
+}
+
+// LocalSession opens a session that only this member knows, for a listener's
+// client that needs no ephemerals. Opening, renewing, expiring and closing it
+// costs no log entry. It reads, watches and writes like every session. But
+// creating an ephemeral fails with ErrEphemeralOnLocalSession, until
+// Listener.Upgrade has made the session known to the ensemble.
+//
+// The session is External. If Listener.Touch was not called for its Timeout,
+// this member ends it, at most a third of the shortest timeout later. Until
+// then Attach returns it, but only on this member. It is suspended while no
+// leader confirms its member, and ends with its member. Errors: ErrAuthFailed,
+// ErrBadArguments, ErrTooLarge, ErrClosed.
+func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
+	return m.publicSession(m.sessions.OpenLocal(cfg.internal()))
+}
+
+// AttachLocal is Attach for a listener that serves reads without a quorum, when
+// the ensemble cannot be asked. It returns a session that only this member
+// knows. Errors: ErrSessionExpired for a local session that is not here,
+// ErrUnavailable for a session that the ensemble may have, ErrAuthFailed,
+// ErrBadArguments, ErrClosed.
+func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
+	return m.publicSession(m.sessions.AttachLocal(id, password, cfg.internal()))
+}
+
+// ReadOnlySession opens a session that only this member knows, for the clients
+// that a listener serves while there is no quorum. It has no log entry,
+// heartbeat or ephemerals. Reads and watches show what this member has, however
+// old that is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is
+// never suspended. It lives until it or its member is closed, and cannot be
+// attached elsewhere. Its Timeout is negotiated as in NewSession, and the
+// listener has to enforce it. Errors: ErrAuthFailed, ErrBadArguments,
+// ErrClosed.
+//
+// A member that has not caught up since it started does not know which of its
+// log is committed. Until it has, reads fail with ErrUnavailable.
+func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
+	return m.publicSession(m.sessions.OpenReadOnly(cfg.internal()))
+}
+
+// ServeSession hosts the session of a Remote, until the connection fails, the
+// session ends or ctx is canceled. It then closes nc. A session that has not
+// ended lives on, and its client attaches it elsewhere. Most programs use
+// wire.Server, which calls this method.
+//
+// cfg has what the listener knows of the client: Auth are the identities that
+// it has verified, and Name comes before the client's own name. MaxEphemerals
+// and MaxWatches limit what the client may ask for. The other fields are
+// ignored.
+//
+// The error is nil if the session has ended. Otherwise it says why the
+// connection has: ErrMarshalling means that the client broke the protocol.
+func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfig) error {
+	if ctx == nil || nc == nil {
+		return reject("serve session", "", ErrBadArguments, "nil context or connection")
+	}
+	return public(remote.Serve(ctx, nc, m.sessions, cfg.internal()))
+}
+
+// OfferClientAddr is SetClientAddr for a listener. A listener knows where it
+// listens, but not whether clients can reach it there. So an address that the
+// program has set with SetClientAddr, in this run or an earlier one, takes
+// precedence. OfferClientAddr only replaces an address that has the same host
+// and another port. If nothing has changed, it costs no log entry.
+func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
+	const op = "offer client address"
+	err := m.checkArguments(ctx, op, unless(state.ValidClients(addr), badClientAddr))
+	known := m.clientAddr.Load() != nil
+	m.replica.Read(func(t *state.State) {
+		r := t.Member(m.cfg.ID)
+		known = known || r != nil && r.Client != "" && (r.Client == addr || hostOf(r.Client) != hostOf(addr))
+	})
+	if err != nil || known {
+		return err
+	}
+	_, err = m.ensemble.Writes.Request(ctx, op, &state.Request{Kind: state.ReqClients, Addr: addr})
+	m.audit.Admin(op, err, slog.String("addr", addr))
+	if explicit := m.clientAddr.Load(); explicit != nil { // meanwhile, and perhaps before the offer
+		return m.SetClientAddr(ctx, *explicit)
+	}
+	return public(err)
+}
+
+// SessionTimeouts returns the limits for the timeouts of this member's
+// sessions.
+func (m *Member) SessionTimeouts() (least, most time.Duration) {
+	return m.cfg.MinTimeout, m.cfg.MaxTimeout
+}
+
+// Listed reports whether a session without identities can find a path by
+// listing what is above it, because no access control list hides its name. The
+// path need not exist.
+func (m *Member) Listed(path string) bool {
+	listed := strings.HasPrefix(path, "/")
+	m.replica.Read(func(t *state.State) {
+		// From the top, so that the missing part of a deep path costs nothing.
+		for i := 0; listed && i < len(path) && path != "/"; i++ {
+			if path[i] != '/' {
+				continue
+			}
+			n := t.Find(path[:max(i, 1)])
+			if n == nil {
+				return
+			}
+			listed = n.ACL().Allows(PermRead, nil)
+		}
+	})
+	return listed
 }

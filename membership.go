@@ -153,30 +153,6 @@ func (m *Member) SetClientAddr(ctx context.Context, addr string) error {
 	}, slog.String("addr", addr))
 }
 
-// OfferClientAddr is SetClientAddr for a listener. A listener knows where it
-// listens, but not whether clients can reach it there. So an address that the
-// program has set with SetClientAddr, in this run or an earlier one, takes
-// precedence. OfferClientAddr only replaces an address that has the same host
-// and another port. If nothing has changed, it costs no log entry.
-func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
-	const op = "offer client address"
-	err := m.checkArguments(ctx, op, unless(state.ValidClients(addr), badClientAddr))
-	known := m.clientAddr.Load() != nil
-	m.replica.Read(func(t *state.State) {
-		r := t.Member(m.cfg.ID)
-		known = known || r != nil && r.Client != "" && (r.Client == addr || hostOf(r.Client) != hostOf(addr))
-	})
-	if err != nil || known {
-		return err
-	}
-	_, err = m.ensemble.Writes.Request(ctx, op, &state.Request{Kind: state.ReqClients, Addr: addr})
-	m.audit.Admin(op, err, slog.String("addr", addr))
-	if explicit := m.clientAddr.Load(); explicit != nil { // meanwhile, and perhaps before the offer
-		return m.SetClientAddr(ctx, *explicit)
-	}
-	return public(err)
-}
-
 func hostOf(addr string) string { return addr[:max(strings.LastIndexByte(addr, ':'), 0)] }
 
 // MemberInfo is what this member knows of another.

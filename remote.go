@@ -248,22 +248,3 @@ func (r *Remote) Close() error {
 	closing.Wait()
 	return errors.Join(errs...)
 }
-
-// ServeSession hosts the session of a Remote, until the connection fails, the
-// session ends or ctx is canceled. It then closes nc. A session that has not
-// ended lives on, and its client attaches it elsewhere. Most programs use
-// wire.Server, which calls this method.
-//
-// cfg has what the listener knows of the client: Auth are the identities that
-// it has verified, and Name comes before the client's own name. MaxEphemerals
-// and MaxWatches limit what the client may ask for. The other fields are
-// ignored.
-//
-// The error is nil if the session has ended. Otherwise it says why the
-// connection has: ErrMarshalling means that the client broke the protocol.
-func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfig) error {
-	if ctx == nil || nc == nil {
-		return reject("serve session", "", ErrBadArguments, "nil context or connection")
-	}
-	return public(remote.Serve(ctx, nc, m.sessions, cfg.internal()))
-}

@@ -426,12 +426,6 @@ func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, 
 	return paths, err
 }
 
-// SessionTimeouts returns the limits for the timeouts of this member's
-// sessions.
-func (m *Member) SessionTimeouts() (least, most time.Duration) {
-	return m.cfg.MinTimeout, m.cfg.MaxTimeout
-}
-
 // KillSession ends a session from outside. Its heartbeats are no longer
 // acknowledged, so its owner is suspended, and the session expires a full
 // timeout after the last one that was. So the holder of a lock notices before

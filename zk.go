@@ -158,20 +158,6 @@ func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 	return nil
 }
 
-// CheckZxid returns nil once this member has applied z, a zxid that its caller
-// has seen. If the member is behind, it asks the leader and catches up. Call it
-// before you serve a client that comes from another member, or Attach its
-// session.
-//
-// Errors: ErrOtherHistory if the ensemble has not used z, ErrUnavailable if ctx
-// is canceled before the member can tell, ErrClosed.
-func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
-	if ctx == nil {
-		return badContext("check zxid")
-	}
-	return public(m.sessions.CheckZxid(ctx, "check zxid", z))
-}
-
 // Done is closed when the member has stopped, by Close or by itself.
 func (m *Member) Done() <-chan struct{} { return m.done }
 
@@ -239,63 +225,6 @@ func (m *Member) openShared(ctx context.Context) (*Session, error) {
 // and while this member knows of a larger ensemble (see Health).
 func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
 	return m.publicSession(m.sessions.Open(ctx, cfg.internal()))
-}
-
-// Attach takes over a session that was opened anywhere in the ensemble. From
-// then on it lives on this member, with these identities. Requests through its
-// former Session fail with ErrSessionMoved, and a former Session on this member
-// is closed. A local session can only be attached on its own member, and stays
-// local.
-//
-// Attach can lengthen the timeout of a session that the ensemble knows, but
-// does not shorten it, even if it exceeds this member's MaxTimeout: the former
-// owner may be partitioned and still rely on its lease. Session.Timeout returns
-// the result. For the same reason, if the former Session is not External, Close
-// waits until its member has confirmed the move, or the session has expired.
-//
-// Errors: ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong
-// password, ErrSessionMoved if another Attach has already taken it over again.
-func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
-	return m.publicSession(m.sessions.Attach(ctx, id, password, cfg.internal()))
-}
-
-// LocalSession opens a session that only this member knows, for a listener's
-// client that needs no ephemerals. Opening, renewing, expiring and closing it
-// costs no log entry. It reads, watches and writes like every session. But
-// creating an ephemeral fails with ErrEphemeralOnLocalSession, until
-// Listener.Upgrade has made the session known to the ensemble.
-//
-// The session is External. If Listener.Touch was not called for its Timeout,
-// this member ends it, at most a third of the shortest timeout later. Until
-// then Attach returns it, but only on this member. It is suspended while no
-// leader confirms its member, and ends with its member. Errors: ErrAuthFailed,
-// ErrBadArguments, ErrTooLarge, ErrClosed.
-func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
-	return m.publicSession(m.sessions.OpenLocal(cfg.internal()))
-}
-
-// AttachLocal is Attach for a listener that serves reads without a quorum, when
-// the ensemble cannot be asked. It returns a session that only this member
-// knows. Errors: ErrSessionExpired for a local session that is not here,
-// ErrUnavailable for a session that the ensemble may have, ErrAuthFailed,
-// ErrBadArguments, ErrClosed.
-func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
-	return m.publicSession(m.sessions.AttachLocal(id, password, cfg.internal()))
-}
-
-// ReadOnlySession opens a session that only this member knows, for the clients
-// that a listener serves while there is no quorum. It has no log entry,
-// heartbeat or ephemerals. Reads and watches show what this member has, however
-// old that is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is
-// never suspended. It lives until it or its member is closed, and cannot be
-// attached elsewhere. Its Timeout is negotiated as in NewSession, and the
-// listener has to enforce it. Errors: ErrAuthFailed, ErrBadArguments,
-// ErrClosed.
-//
-// A member that has not caught up since it started does not know which of its
-// log is committed. Until it has, reads fail with ErrUnavailable.
-func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
-	return m.publicSession(m.sessions.OpenReadOnly(cfg.internal()))
 }
 
 func (m *Member) publicSession(s *hosted.Session, err error) (*Session, error) {

@@ -456,10 +456,10 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	return public(l.h.SetWatches(since, watch.Set(set)))
 }
 
-// CheckZxid returns nil once this member has applied z, a zxid that its caller
-// has seen. If the member is behind, it asks the leader and catches up. Call it
-// before you serve a client that comes from another member, or Attach its
-// session.
+// CheckZxid is for protocol servers. It returns nil once this member has
+// applied z, a zxid that its caller has seen. If the member is behind, it asks
+// the leader and catches up. Call it before you serve a client that comes from
+// another member, or Attach its session.
 //
 // Errors: ErrOtherHistory if the ensemble has not used z, ErrUnavailable if ctx
 // is canceled before the member can tell, ErrClosed.
@@ -470,11 +470,11 @@ func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
 	return public(m.sessions.CheckZxid(ctx, "check zxid", z))
 }
 
-// Attach takes over a session that was opened anywhere in the ensemble. From
-// then on it lives on this member, with these identities. Requests through its
-// former Session fail with ErrSessionMoved, and a former Session on this member
-// is closed. A local session can only be attached on its own member, and stays
-// local.
+// Attach is for protocol servers. It takes over a session that was opened
+// anywhere in the ensemble. From then on it lives on this member, with these
+// identities. Requests through its former Session fail with ErrSessionMoved,
+// and a former Session on this member is closed. A local session can only be
+// attached on its own member, and stays local.
 //
 // Attach can lengthen the timeout of a session that the ensemble knows, but
 // does not shorten it, even if it exceeds this member's MaxTimeout: the former
@@ -488,11 +488,12 @@ func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg 
 	return m.publicSession(m.sessions.Attach(ctx, id, password, cfg.internal()))
 }
 
-// LocalSession opens a session that only this member knows, for a listener's
-// client that needs no ephemerals. Opening, renewing, expiring and closing it
-// costs no log entry. It reads, watches and writes like every session. But
-// creating an ephemeral fails with ErrEphemeralOnLocalSession, until
-// Listener.Upgrade has made the session known to the ensemble.
+// LocalSession is for protocol servers. It opens a session that only this
+// member knows, for a client that needs no ephemerals. Opening, renewing,
+// expiring and closing it costs no log entry. It reads, watches and writes like
+// every session. But creating an ephemeral fails with
+// ErrEphemeralOnLocalSession, until Listener.Upgrade has made the session known
+// to the ensemble.
 //
 // The session is External. If Listener.Touch was not called for its Timeout,
 // this member ends it, at most a third of the shortest timeout later. Until
@@ -503,23 +504,23 @@ func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
 	return m.publicSession(m.sessions.OpenLocal(cfg.internal()))
 }
 
-// AttachLocal is Attach for a listener that serves reads without a quorum, when
-// the ensemble cannot be asked. It returns a session that only this member
-// knows. Errors: ErrSessionExpired for a local session that is not here,
-// ErrUnavailable for a session that the ensemble may have, ErrAuthFailed,
+// AttachLocal is for protocol servers. It is Attach for when the server has no
+// quorum, so that it cannot ask the ensemble. It returns a session that only
+// this member knows. Errors: ErrSessionExpired for a local session that is not
+// here, ErrUnavailable for a session that the ensemble may have, ErrAuthFailed,
 // ErrBadArguments, ErrClosed.
 func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
 	return m.publicSession(m.sessions.AttachLocal(id, password, cfg.internal()))
 }
 
-// ReadOnlySession opens a session that only this member knows, for the clients
-// that a listener serves while there is no quorum. It has no log entry,
-// heartbeat or ephemerals. Reads and watches show what this member has, however
-// old that is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is
-// never suspended. It lives until it or its member is closed, and cannot be
-// attached elsewhere. Its Timeout is negotiated as in NewSession, and the
-// listener has to enforce it. Errors: ErrAuthFailed, ErrBadArguments,
-// ErrClosed.
+// ReadOnlySession is for protocol servers. It opens a session that only this
+// member knows, for the clients that a listener serves while there is no
+// quorum. It has no log entry, heartbeat or ephemerals. Reads and watches show
+// what this member has, however old that is. Writes, Sync and Linearizable fail
+// with ErrNotReadOnly. It is never suspended. It lives until it or its member
+// is closed, and cannot be attached elsewhere. Its Timeout is negotiated as in
+// NewSession, and the listener has to enforce it. Errors: ErrAuthFailed,
+// ErrBadArguments, ErrClosed.
 //
 // A member that has not caught up since it started does not know which of its
 // log is committed. Until it has, reads fail with ErrUnavailable.
@@ -527,10 +528,10 @@ func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
 	return m.publicSession(m.sessions.OpenReadOnly(cfg.internal()))
 }
 
-// ServeSession hosts the session of a Remote, until the connection fails, the
-// session ends or ctx is canceled. It then closes nc. A session that has not
-// ended lives on, and its client attaches it elsewhere. Most programs use
-// wire.Server, which calls this method.
+// ServeSession is for protocol servers. It hosts the session of a Remote, until
+// the connection fails, the session ends or ctx is canceled. It then closes nc.
+// A session that has not ended lives on, and its client attaches it elsewhere.
+// Most programs use wire.Server, which calls this method.
 //
 // cfg has what the listener knows of the client: Auth are the identities that
 // it has verified, and Name comes before the client's own name. MaxEphemerals
@@ -546,11 +547,12 @@ func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfi
 	return public(remote.Serve(ctx, nc, m.sessions, cfg.internal()))
 }
 
-// OfferClientAddr is SetClientAddr for a listener. A listener knows where it
-// listens, but not whether clients can reach it there. So an address that the
-// program has set with SetClientAddr, in this run or an earlier one, takes
-// precedence. OfferClientAddr only replaces an address that has the same host
-// and another port. If nothing has changed, it costs no log entry.
+// OfferClientAddr is for protocol servers. It is SetClientAddr for a server
+// that knows where it listens, but not whether clients can reach it there. So
+// an address that the program has set with SetClientAddr, in this run or an
+// earlier one, takes precedence. OfferClientAddr only replaces an address that
+// has the same host and another port. If nothing has changed, it costs no log
+// entry.
 func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	const op = "offer client address"
 	err := m.checkArguments(ctx, op, unless(state.ValidClients(addr), badClientAddr))
@@ -570,15 +572,15 @@ func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	return public(err)
 }
 
-// SessionTimeouts returns the limits for the timeouts of this member's
-// sessions.
+// SessionTimeouts is for protocol servers. It returns the limits for the
+// timeouts of this member's sessions.
 func (m *Member) SessionTimeouts() (least, most time.Duration) {
 	return m.cfg.MinTimeout, m.cfg.MaxTimeout
 }
 
-// Listed reports whether a session without identities can find a path by
-// listing what is above it, because no access control list hides its name. The
-// path need not exist.
+// Listed is for protocol servers. It reports whether a session without
+// identities can find a path by listing what is above it, because no access
+// control list hides its name. The path need not exist.
 func (m *Member) Listed(path string) bool {
 	listed := strings.HasPrefix(path, "/")
 	m.replica.Read(func(t *state.State) {

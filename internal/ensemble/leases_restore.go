@@ -7,8 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
@@ -18,17 +16,6 @@ import (
 // leases runs (D33). From format 6 on the state enforces that, after the
 // restore. In earlier formats the restoring member drains the ensemble before
 // it, with requests that every release knows.
-
-const (
-	// drainEvery is how often a drain tells the state that its restore is still
-	// running.
-	drainEvery = 10 * time.Second
-
-	// drainRounds is how often a drain kills all sessions. The second round takes
-	// those whose opening was under way. If the leader and other members are of an
-	// earlier release, new ones may never stop coming.
-	drainRounds = 2
-)
 
 var errRestoring = errors.New("a restore waits for the leases of the sessions that it ends, or a recovery does")
 
@@ -101,76 +88,5 @@ func (r *restore) send(ctx context.Context, kind state.RequestKind, data []byte)
 	case state.ErrUnavailable:
 		return &zkerr.Error{Code: out.Code, Err: errors.New("it stood still for a minute, and was dropped")}
 	}
-	return err
-}
-
-// drain kills all sessions, and waits until they have expired. It begins with an
-// empty part, which keeps new sessions out: see state.State.Draining.
-func (r *restore) drain(ctx context.Context) error {
-	if err := r.send(ctx, state.ReqPart, nil); err != nil {
-		return err
-	}
-	for range drainRounds {
-		ids := r.sessions()
-		for _, id := range ids {
-			kill := NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqKill, Session: id}))
-			if err := r.writes.Enqueue(ctx, kill, true); err != nil {
-				return err
-			}
-			r.killed++
-		}
-		if err := r.awaitEnd(ctx, ids); err != nil {
-			return err
-		}
-	}
-	if n := len(r.sessions()); n > 0 {
-		r.node.log.Warn("members of an earlier release keep opening sessions: the restore does not wait for them",
-			"sessions", n)
-	}
-	return nil
-}
-
-func (r *restore) sessions() (ids []state.SessionID) {
-	r.node.machine.Read(func(st *state.State) {
-		st.EachSession(func(s *state.Session) bool {
-			ids = append(ids, s.ID)
-			return true
-		})
-	})
-	return ids
-}
-
-// awaitEnd waits until the sessions are gone. It sends empty parts meanwhile,
-// because the state drops a restore that stands still.
-func (r *restore) awaitEnd(ctx context.Context, ids []state.SessionID) error {
-	gone := func(st *state.State) bool {
-		for len(ids) > 0 && st.Session(ids[0]) == nil {
-			ids = ids[1:]
-		}
-		return len(ids) == 0
-	}
-	for {
-		round, cancel := context.WithTimeout(ctx, drainEvery)
-		r.node.await(round, gone)
-		cancel()
-		if err := r.send(ctx, state.ReqPart, nil); err != nil || len(ids) == 0 {
-			return err
-		}
-	}
-}
-
-// checkDrain refuses a batch that would open a session during a drain. Members of
-// an earlier release do not hold those back, and send the batch again later. The
-// restoring member's own batches pass, or its restore would wait behind them.
-func checkDrain(m Machine, b *state.Batch) (err error) {
-	if !slices.ContainsFunc(b.Requests, state.Opens) {
-		return nil
-	}
-	now := m.Now()
-	m.Read(func(st *state.State) {
-		if by := st.Draining(now); by != "" && by != b.Origin {
-			err = &zkerr.Error{Op: "new session", Code: state.ErrUnavailable, Err: errRestoring}
-		}
-	})
 	return err
 }

@@ -262,12 +262,6 @@ func (n *node) wasRemoved(servers []state.Server) bool {
 	return !listed && r.Removed && r.Storage == n.store.StorageID
 }
 
-// canReplace reports whether the format lets a new storage take a member's place.
-func (n *node) canReplace() (can bool) {
-	n.machine.Read(func(st *state.State) { can = st.Format >= state.FormatSuccessors })
-	return can
-}
-
 // zxid returns the zxid of the last request that this member has applied.
 func (n *node) zxid() (z state.Zxid) {
 	n.machine.Read(func(st *state.State) { z = st.Zxid })

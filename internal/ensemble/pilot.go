@@ -173,16 +173,6 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats) {
 	}
 }
 
-// mayForget reports whether the members that remain know the format in which a
-// removed member can come back.
-func (p *pilot) mayForget(l *leadership, servers []autopilot.Server, answers map[string]serverStats) bool {
-	tooOld := func(s autopilot.Server) bool {
-		remains := s.Voter || s.Silent < autopilot.RemoveAfter
-		return remains && !s.Leader && answers[s.ID].format < state.FormatSuccessors
-	}
-	return p.node.canReplace() || l.format.Load() >= state.FormatSuccessors || !slices.ContainsFunc(servers, tooOld)
-}
-
 // watchLoad samples how long a runnable goroutine waits, on every member and until
 // it stops. It does not wait for a poll, because on a busy host each step is slow.
 func (p *pilot) watchLoad() {

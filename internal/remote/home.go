@@ -108,9 +108,6 @@ func (e Ensemble) disowns(w *Welcome) bool {
 	return w.Code == state.ErrClusterMismatch
 }
 
-// upgraded reports whether all members know this version of the protocol.
-func (e Ensemble) upgraded() bool { return e.Format >= state.FormatRanges }
-
 const (
 	// strayAnswers is how many answers in a row must come from other ensembles
 	// if all addresses lead there. One address may be a load balancer's, with one

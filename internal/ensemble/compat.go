@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+const (
+	// drainEvery is how often a drain tells the state that its restore is still
+	// running.
+	drainEvery = 10 * time.Second
+
+	// drainRounds is how often a drain kills all sessions. The second round takes
+	// those whose opening was under way. If the leader and other members are of an
+	// earlier release, new ones may never stop coming.
+	drainRounds = 2
+)
+
+// drain kills all sessions, and waits until they have expired. It begins with an
+// empty part, which keeps new sessions out: see state.State.Draining.
+func (r *restore) drain(ctx context.Context) error {
+	if err := r.send(ctx, state.ReqPart, nil); err != nil {
+		return err
+	}
+	for range drainRounds {
+		ids := r.sessions()
+		for _, id := range ids {
+			kill := NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqKill, Session: id}))
+			if err := r.writes.Enqueue(ctx, kill, true); err != nil {
+				return err
+			}
+			r.killed++
+		}
+		if err := r.awaitEnd(ctx, ids); err != nil {
+			return err
+		}
+	}
+	if n := len(r.sessions()); n > 0 {
+		r.node.log.Warn("members of an earlier release keep opening sessions: the restore does not wait for them",
+			"sessions", n)
+	}
+	return nil
+}
+
+func (r *restore) sessions() (ids []state.SessionID) {
+	r.node.machine.Read(func(st *state.State) {
+		st.EachSession(func(s *state.Session) bool {
+			ids = append(ids, s.ID)
+			return true
+		})
+	})
+	return ids
+}
+
+// awaitEnd waits until the sessions are gone. It sends empty parts meanwhile,
+// because the state drops a restore that stands still.
+func (r *restore) awaitEnd(ctx context.Context, ids []state.SessionID) error {
+	gone := func(st *state.State) bool {
+		for len(ids) > 0 && st.Session(ids[0]) == nil {
+			ids = ids[1:]
+		}
+		return len(ids) == 0
+	}
+	for {
+		round, cancel := context.WithTimeout(ctx, drainEvery)
+		r.node.await(round, gone)
+		cancel()
+		if err := r.send(ctx, state.ReqPart, nil); err != nil || len(ids) == 0 {
+			return err
+		}
+	}
+}
+
+// checkDrain refuses a batch that would open a session during a drain. Members of
+// an earlier release do not hold those back, and send the batch again later. The
+// restoring member's own batches pass, or its restore would wait behind them.
+func checkDrain(m Machine, b *state.Batch) (err error) {
+	if !slices.ContainsFunc(b.Requests, state.Opens) {
+		return nil
+	}
+	now := m.Now()
+	m.Read(func(st *state.State) {
+		if by := st.Draining(now); by != "" && by != b.Origin {
+			err = &zkerr.Error{Op: "new session", Code: state.ErrUnavailable, Err: errRestoring}
+		}
+	})
+	return err
+}
+
+// canReplace reports whether the format lets a new storage take a member's place.
+func (n *node) canReplace() (can bool) {
+	n.machine.Read(func(st *state.State) { can = st.Format >= state.FormatSuccessors })
+	return can
+}
+
+// mayForget reports whether the members that remain know the format in which a
+// removed member can come back.
+func (p *pilot) mayForget(l *leadership, servers []autopilot.Server, answers map[string]serverStats) bool {
+	tooOld := func(s autopilot.Server) bool {
+		remains := s.Voter || s.Silent < autopilot.RemoveAfter
+		return remains && !s.Leader && answers[s.ID].format < state.FormatSuccessors
+	}
+	return p.node.canReplace() || l.format.Load() >= state.FormatSuccessors || !slices.ContainsFunc(servers, tooOld)
+}

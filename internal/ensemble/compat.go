@@ -12,19 +12,24 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
+// This file serves only ensembles in which a member of an earlier release still
+// runs. The format stays as low as that member needs (D35).
+
 const (
 	// drainEvery is how often a drain tells the state that its restore is still
 	// running.
 	drainEvery = 10 * time.Second
 
 	// drainRounds is how often a drain kills all sessions. The second round takes
-	// those whose opening was under way. If the leader and other members are of an
-	// earlier release, new ones may never stop coming.
+	// those whose opening was under way. If the leader and other members are of a
+	// release before f698658, new ones may never stop coming.
 	drainRounds = 2
 )
 
-// drain kills all sessions, and waits until they have expired. It begins with an
-// empty part, which keeps new sessions out: see state.State.Draining.
+// drain kills all sessions, and waits until they have expired. It stands in for
+// format 6, which releases before f698658 lack, and uses only requests that
+// they know. It begins with an empty part, which keeps new sessions out: see
+// state.State.Draining.
 func (r *restore) drain(ctx context.Context) error {
 	if err := r.send(ctx, state.ReqPart, nil); err != nil {
 		return err
@@ -78,9 +83,10 @@ func (r *restore) awaitEnd(ctx context.Context, ids []state.SessionID) error {
 	}
 }
 
-// checkDrain refuses a batch that would open a session during a drain. Members of
-// an earlier release do not hold those back, and send the batch again later. The
-// restoring member's own batches pass, or its restore would wait behind them.
+// checkDrain refuses a batch that would open a session during a drain. Members
+// of a release before f698658 may not hold such a batch back, and they send it
+// again later. The restoring member's own batches pass, or its restore would
+// wait behind them.
 func checkDrain(m Machine, b *state.Batch) (err error) {
 	if !slices.ContainsFunc(b.Requests, state.Opens) {
 		return nil
@@ -94,14 +100,23 @@ func checkDrain(m Machine, b *state.Batch) (err error) {
 	return err
 }
 
-// canReplace reports whether the format lets a new storage take a member's place.
+// canReplace reports whether the format lets a new storage take a member's
+// place. That is format 3, which releases before d88a361 lack.
 func (n *node) canReplace() (can bool) {
 	n.machine.Read(func(st *state.State) { can = st.Format >= state.FormatSuccessors })
 	return can
 }
 
+// mayReplace reports whether the format lets a new storage take the place of the
+// member id, or can be raised so that it does. It cannot while another member
+// may be of a release before d88a361.
+func (c *changer) mayReplace(l *leadership, id string) bool {
+	poll := l.lastPoll.Load()
+	return c.node.canReplace() || poll != nil && c.health.commonFormat(*poll, id) >= state.FormatSuccessors
+}
+
 // mayForget reports whether the members that remain know the format in which a
-// removed member can come back.
+// removed member can come back. Those of a release before d88a361 do not.
 func (p *pilot) mayForget(l *leadership, servers []autopilot.Server, answers map[string]serverStats) bool {
 	tooOld := func(s autopilot.Server) bool {
 		remains := s.Voter || s.Silent < autopilot.RemoveAfter

@@ -15,7 +15,7 @@ import (
 // A restore ends all sessions, and no lock may be granted while one of their
 // leases runs (D33). From format 6 on the state enforces that, after the
 // restore. In earlier formats the restoring member drains the ensemble before
-// it, with requests that every release knows.
+// it: see compat.go.
 
 var errRestoring = errors.New("a restore waits for the leases of the sessions that it ends, or a recovery does")
 

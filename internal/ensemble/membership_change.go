@@ -305,8 +305,7 @@ func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m st
 		text := fmt.Sprintf("%q can be replaced once it has been unreachable for %v", m.ID, autopilot.StableAfter)
 		return &remoteError{state.ErrUnavailable, text}
 	}
-	if poll := l.lastPoll.Load(); !c.node.canReplace() &&
-		(poll == nil || c.health.commonFormat(*poll, m.ID) < state.FormatSuccessors) {
+	if !c.mayReplace(l, m.ID) {
 		text := fmt.Sprintf("%q can be replaced once all other members are running and upgraded", m.ID)
 		return &remoteError{state.ErrUnavailable, text}
 	}

@@ -57,7 +57,7 @@ func (l *Link) sendLocked(c *call) {
 	if l.conn == nil {
 		return
 	}
-	if l.conn.old && (c.Kind == KindTurn || !c.sent && state.HasClaim(c.Ops)) {
+	if l.conn.old && c.needsClaims() {
 		l.completeLocked(c, nil, session.RejectClaim("", ""))
 		return
 	}

@@ -2,7 +2,34 @@
 
 package remote
 
-import "github.com/zk/zk/internal/state"
+import (
+	"context"
+	"time"
 
-// upgraded reports whether all members know this version of the protocol.
+	"github.com/zk/zk/internal/state"
+)
+
+// oldVersion is what the clients and members of release e800c88 speak, and of
+// the others with format 5. The fields named Old or old mark where it differs:
+//
+//   - A Hello and a Welcome name no ensemble, and a Welcome begins with its code.
+//   - The member tells no addresses of other members.
+//   - Messages are not paced, and a renewal gets only one reply.
+//   - There are no claims.
+const oldVersion = 1
+
+// upgraded reports whether all members know this version of the protocol. An
+// ensemble with a member of release e800c88 stays in format 5.
 func (e Ensemble) upgraded() bool { return e.Format >= state.FormatRanges }
+
+// sendOldHello asks a member of release e800c88 again, in its version.
+func (l *Link) sendOldHello(ctx context.Context, hello Hello) (*Conn, Welcome, time.Time, error) {
+	hello.Old = true
+	return l.sendHello(ctx, hello)
+}
+
+// needsClaims reports whether c must be kept from a member of release e800c88,
+// which could not decode it.
+func (c *call) needsClaims() bool {
+	return c.Kind == KindTurn || !c.sent && state.HasClaim(c.Ops)
+}

@@ -156,8 +156,7 @@ func (l *Link) withPatience(ctx context.Context, d time.Duration) (_ context.Con
 	}
 }
 
-// greet makes one attempt to reach the next member. It asks a member of an
-// earlier release again in the old version, if the ensemble can have one.
+// greet makes one attempt to reach the next member.
 func (l *Link) greet(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
 	if err := l.prepare(ctx); err != nil {
 		return nil, w, sent, err
@@ -168,12 +167,11 @@ func (l *Link) greet(ctx context.Context) (c *Conn, w Welcome, sent time.Time, e
 	hello := l.hello
 	hello.Digests = slices.Concat(hello.Digests, l.digests)
 	c, w, sent, err = l.sendHello(ctx, hello)
-	if err != nil || !w.Old || l.ensemble.upgraded() {
-		return c, w, sent, err
+	if err == nil && w.Old && !l.ensemble.upgraded() {
+		c.Close()
+		return l.sendOldHello(ctx, hello)
 	}
-	c.Close()
-	hello.Old = true
-	return l.sendHello(ctx, hello)
+	return c, w, sent, err
 }
 
 // prepare finds the address and the credentials of the next attempt. A session

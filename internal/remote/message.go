@@ -15,12 +15,8 @@ import (
 )
 
 // Version is the version of this protocol. It is the first byte of a Hello, and
-// of a Welcome. Both ends also speak oldVersion, which names no ensemble, is not
-// paced, and whose Welcome begins with its code.
-const (
-	Version    = 2
-	oldVersion = 1
-)
+// of a Welcome. Both ends also speak oldVersion.
+const Version = 2
 
 // Limits on the length of a message, in bytes.
 const (

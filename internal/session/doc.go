@@ -6,4 +6,12 @@
 //
 // Package hosted is the Backend on a member, and package remote on a client.
 // Errors are of type zkerr.Error.
+//
+// Most of its tests use the public API, and are in internal/apitest:
+//
+//	the lease             session_test.go, lease_test.go, leasewait_test.go
+//	writes and guards     txn_test.go, fault_test.go
+//	limits                limits_test.go, largevalue_test.go, zookeeperlimits_test.go
+//	the audit log         audit_test.go
+//	the ACL of a parent   parentacl_test.go
 package session

@@ -326,7 +326,7 @@ func ExampleMember_NewSession() {
 	// false <nil>
 }
 
-// A backup has the whole tree as of one moment. It can be restored while the
+// A backup is a consistent snapshot of the tree. It can be restored while the
 // ensemble runs.
 func ExampleMember_Backup() {
 	ctx := context.Background()

@@ -23,7 +23,7 @@ import (
 // is there after a crash. A crashed incarnation cannot write to it any more,
 // and a paused one's calls do not return.
 type disk struct {
-	mu          sync.Mutex // guards all of it: a copy is of one moment
+	mu          sync.Mutex // guards all of it: a copy is a consistent snapshot
 	stored      content
 	incarnation int           // of the incarnation that may write
 	paused      chan struct{} // not nil while paused; closed by resume

@@ -81,7 +81,7 @@ func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
 			t.Errorf("reads that failed left %d watches", n-watches)
 		}
 
-		// Data, children and Stat are of one moment, on any member.
+		// Data, children and Stat are consistent with each other, on any member.
 		data, st, err := s.Get(ctx, "/a")
 		must(t, err)
 		names, st2, err := s.Children(ctx, "/a")

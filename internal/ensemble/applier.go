@@ -70,9 +70,9 @@ func (a *applier) sendCommitNotice(origin string) {
 		return
 	}
 	others := a.peers.others()
-	for _, originsTurn := range [...]bool{false, true} {
+	for _, toOrigin := range [...]bool{false, true} {
 		for _, id := range others {
-			if (id == origin) == originsTurn {
+			if (id == origin) == toOrigin {
 				a.peers.net.Notify(id, l.term, last.Index, last.Term, a.node.cfg.ID)
 			}
 		}

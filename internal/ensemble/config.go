@@ -46,7 +46,7 @@ type Config struct {
 	// Margin returns how long before a session's timeout its lease ends.
 	Margin func(timeout time.Duration) time.Duration
 
-	// Yield waits for a turn on a processor. Nil is runtime.Gosched.
+	// Yield waits until a processor is free. Nil is runtime.Gosched.
 	Yield func()
 }
 

@@ -93,7 +93,7 @@ func (d *discovery) run() {
 			if pause > 0 && len(d.covers) > bootstrap.Few {
 				wait.Sleep(d.node.life.ctx, time.Duration(len(d.covers))*restPerAddr)
 			}
-		case d.node.hadLeader.Load() && d.peers.holdsBack(): // it has not moved, so the next leader finds it
+		case d.node.hadLeader.Load() && d.peers.skipsDial(): // it has not moved, so the next leader finds it
 			wake = nil
 		default:
 			overdue := d.peers.cluster() == "" && time.Since(waitingSince) > electedWithin

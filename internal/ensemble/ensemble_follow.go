@@ -39,7 +39,7 @@ func (e *Ensemble) follow() {
 			e.peers.net.Retain(e.peers.needs)
 			e.failover.retain(e.peers.needs)
 			if n.leader() == "" {
-				if !e.peers.holdsBack() {
+				if !e.peers.skipsDial() {
 					e.peers.offerInOutage()
 					e.bootstrapper.checkMembership(round)
 				}

@@ -23,17 +23,17 @@ const (
 // joinQueue is where instances wait for a leader to add them, one at a time. If
 // they kept asking instead, a fleet would leave the leader no time to add any.
 type joinQueue struct {
-	turn   chan struct{} // full while an instance is being added
+	adding chan struct{} // full while an instance is being added
 	length atomic.Int32  // with that one
 }
 
-func newJoinQueue() *joinQueue { return &joinQueue{turn: make(chan struct{}, 1)} }
+func newJoinQueue() *joinQueue { return &joinQueue{adding: make(chan struct{}, 1)} }
 
-// enter waits for the caller's turn. Unless it fails, the caller must call leave.
+// enter waits for the joins before it. Unless it fails, the caller must call leave.
 func (q *joinQueue) enter(ctx context.Context) (err error) {
 	q.length.Add(1)
 	select {
-	case q.turn <- struct{}{}:
+	case q.adding <- struct{}{}:
 		return nil
 	case <-time.After(joinWait):
 		err = state.ErrReconfigInProgress
@@ -46,7 +46,7 @@ func (q *joinQueue) enter(ctx context.Context) (err error) {
 
 func (q *joinQueue) leave() {
 	q.length.Add(-1)
-	<-q.turn
+	<-q.adding
 }
 
 func (q *joinQueue) long() bool { return q.length.Load() >= manyJoins }

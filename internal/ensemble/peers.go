@@ -67,20 +67,22 @@ func (p *peers) others() []string {
 }
 
 const (
-	// crowd is the number of other members above which observers hold back during
-	// an outage. All their handshakes together could make it last.
-	crowd = 16
+	// largeFleet is the number of other members above which observers dial less
+	// during an outage. All their handshakes together could make it last.
+	largeFleet = 16
 
-	// crowdOdds is how many chances to dial an observer of a crowd has for each
-	// that it takes.
-	crowdOdds = 10
+	// dialOneIn says how rarely an observer in a large fleet dials then: in one of
+	// so many rounds.
+	dialOneIn = 10
 )
 
-// inCrowd reports whether this member is an observer among many.
-func (p *peers) inCrowd() bool { return len(p.others()) > crowd && !p.node.isVoter(p.node.cfg.ID) }
+// inLargeFleet reports whether this member is an observer among many.
+func (p *peers) inLargeFleet() bool {
+	return len(p.others()) > largeFleet && !p.node.isVoter(p.node.cfg.ID)
+}
 
-// holdsBack decides whether a member without a leader skips one round of dials.
-func (p *peers) holdsBack() bool { return p.inCrowd() && Nonce()%crowdOdds != 0 }
+// skipsDial decides whether a member without a leader skips one round of dials.
+func (p *peers) skipsDial() bool { return p.inLargeFleet() && Nonce()%dialOneIn != 0 }
 
 // lastHandshake returns what a peer has last said of itself.
 func (p *peers) lastHandshake(id string) raftnet.Identity {

@@ -34,11 +34,11 @@ func (p *peers) offerToVoters() {
 	}
 }
 
-// offerInOutage is offerToVoters for a member without a leader. The offers of a whole
-// fleet would keep the voters from their election. So one of a crowd makes them only
-// if its own address refuses it.
+// offerInOutage is offerToVoters for a member without a leader. The offers of a
+// whole fleet would keep the voters from their election. So an observer in a
+// large fleet makes them only if its own address refuses it.
 func (p *peers) offerInOutage() {
-	if !p.inCrowd() {
+	if !p.inLargeFleet() {
 		p.offerToVoters()
 		return
 	}

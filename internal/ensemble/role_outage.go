@@ -66,7 +66,7 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 // seldom do, because their dials could keep the voters from their election.
 func (t *RoleTracker) pollInOutage(length time.Duration) {
 	first, every := pollEvery, pollEvery
-	if t.peers.inCrowd() {
+	if t.peers.inLargeFleet() {
 		first, every = quorumLostAfter, maxAskPause
 	}
 	if length >= first && !time.Now().Before(t.outage.next) {

@@ -21,12 +21,12 @@ type transport struct {
 	health  *health
 	stats   *Counters
 	ballots ballots
-	turns   chan struct{} // holds a token for each snapshot that has its turn
+	slots   chan struct{} // holds a token for each snapshot that has a slot
 }
 
 func newTransport(n *node, net *raftnet.Net, h *health, stats *Counters) *transport {
 	return &transport{
-		RaftTransport: *net.Raft(), node: n, health: h, stats: stats, turns: make(chan struct{}, maxSnapshotSends),
+		RaftTransport: *net.Raft(), node: n, health: h, stats: stats, slots: make(chan struct{}, maxSnapshotSends),
 	}
 }
 

@@ -13,22 +13,22 @@ import (
 
 // Raft sends a snapshot to all members that need one at once. When a fleet grows,
 // they would fill the leader's link and processors, and all arrive late. So
-// observers take turns (D57). Voters do not wait, since a quorum may need them.
+// observers wait for a slot (D57). Voters do not, since a quorum may need them.
 
 const (
 	// maxSnapshotSends is how many observers get a snapshot at a time.
 	maxSnapshotSends = 2
 
 	// minSendRate is how many bytes an observer must take in a second to keep its
-	// turn. A slower one gets the rest without a turn: it costs the leader little,
+	// slot. A slower one gets the rest without a slot: it costs the leader little,
 	// and would hold up the others.
 	minSendRate = 1 << 20
 )
 
-var errNotOpened = errors.New("the snapshot is read before its turn")
+var errNotOpened = errors.New("the snapshot is read before it has a slot")
 
 // sendableSnapshots is the store of snapshots as raft sees it. A leader opens a
-// snapshot only to send it, and that is put off until the receiver's turn. By then
+// snapshot only to send it, and that is put off until the receiver has a slot. By then
 // there may be a newer one, and the log may no longer continue the older.
 type sendableSnapshots struct {
 	raft.SnapshotStore
@@ -85,7 +85,7 @@ func (d *deferredSnapshot) Close() error {
 	return data.Close()
 }
 
-// InstallSnapshot sends a snapshot once the member has its turn.
+// InstallSnapshot sends a snapshot once the member has a slot.
 func (t *transport) InstallSnapshot(
 	id raft.ServerID, addr raft.ServerAddress,
 	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
@@ -94,11 +94,11 @@ func (t *transport) InstallSnapshot(
 	if !ok {
 		return errNotLeader // any more, when raft opened it
 	}
-	endTurn, err := t.awaitTurn(string(id), args.Term)
+	freeSlot, err := t.awaitSlot(string(id), args.Term)
 	if err != nil {
 		return err
 	}
-	defer endTurn()
+	defer freeSlot()
 	laggards := &t.node.laggards
 	laggards.advance(string(id), t.node.store.Covered(), 0)
 	defer func() {
@@ -109,11 +109,11 @@ func (t *transport) InstallSnapshot(
 	if err := deferred.open(args); err != nil {
 		return err
 	}
-	defer deferred.Close()                // raft would do so only after the next member has its turn
+	defer deferred.Close()                // raft would do so only after the next member has a slot
 	if t.node.store.Term() != args.Term { // the snapshot may be another leader's
 		return errNotLeader
 	}
-	paced := &pacedReader{r: deferred, tooSlow: time.AfterFunc(time.Second, endTurn)}
+	paced := &pacedReader{r: deferred, tooSlow: time.AfterFunc(time.Second, freeSlot)}
 	paced.sent = func(bytes int) { laggards.advance(string(id), args.LastLogIndex, int64(bytes)) }
 	defer paced.tooSlow.Stop()
 	if err = t.RaftTransport.InstallSnapshot(id, addr, args, resp, paced); err == nil && resp.Success {
@@ -122,14 +122,14 @@ func (t *transport) InstallSnapshot(
 	return err
 }
 
-// awaitTurn waits for as long as id is an observer that this member leads in term.
+// awaitSlot waits for as long as id is an observer that this member leads in term.
 // end may be called more than once.
-func (t *transport) awaitTurn(id string, term uint64) (end func(), _ error) {
+func (t *transport) awaitSlot(id string, term uint64) (end func(), _ error) {
 	n := t.node
 	for !n.isVoter(id) {
 		select {
-		case t.turns <- struct{}{}:
-			return sync.OnceFunc(func() { <-t.turns }), nil
+		case t.slots <- struct{}{}:
+			return sync.OnceFunc(func() { <-t.slots }), nil
 		case <-time.After(time.Second):
 		case <-n.life.done():
 			return nil, errNotLeader

@@ -31,7 +31,7 @@ type inbox struct {
 	flushed     func(index uint64) error
 
 	consumer   chan raft.RPC // raft receives from it
-	turn       chan struct{} // its holder may submit a request to raft
+	permit     chan struct{} // its holder may submit a request to raft
 	installing atomic.Int32  // snapshots being installed
 
 	mu      sync.Mutex
@@ -48,7 +48,7 @@ func newInbox(ctx context.Context, cfg Config, spawn func(func()) bool) *inbox {
 		applied:     cfg.Applied,
 		flushed:     cfg.Flushed,
 		consumer:    make(chan raft.RPC),
-		turn:        make(chan struct{}, 1),
+		permit:      make(chan struct{}, 1),
 	}
 }
 
@@ -61,20 +61,20 @@ type raftRequest struct {
 	precondition func() bool     // if not nil, must report true just before raft gets it
 }
 
-// takeTurn waits until raft has answered all earlier requests. The caller must
-// call endTurn.
-func (in *inbox) takeTurn(ctx context.Context) error {
+// acquire waits until raft has answered all earlier requests. The caller must
+// call release.
+func (in *inbox) acquire(ctx context.Context) error {
 	select {
-	case in.turn <- struct{}{}:
+	case in.permit <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return errAbandoned
 	}
 }
 
-func (in *inbox) endTurn() {
+func (in *inbox) release() {
 	in.setCurrent(raftRequest{})
-	<-in.turn
+	<-in.permit
 }
 
 func (in *inbox) setCurrent(w raftRequest) {
@@ -84,7 +84,7 @@ func (in *inbox) setCurrent(w raftRequest) {
 }
 
 // submit gives raft a request, and returns the channel for its response. The
-// caller has the turn.
+// caller has the permit.
 func (in *inbox) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
 	response := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = response
@@ -99,28 +99,28 @@ func (in *inbox) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-cha
 }
 
 // deliver submits a request and waits for the response. If ctx ends first, the
-// turn is kept until raft responds.
+// permit is kept until raft responds.
 func (in *inbox) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCResponse, error) {
-	if err := in.takeTurn(ctx); err != nil {
+	if err := in.acquire(ctx); err != nil {
 		return raft.RPCResponse{}, err
 	}
 	if w.precondition != nil && !w.precondition() {
-		in.endTurn()
+		in.release()
 		return raft.RPCResponse{}, errAbandoned
 	}
 	response, err := in.submit(ctx, w, raft.RPC{Command: cmd})
 	if err != nil {
-		in.endTurn()
+		in.release()
 		return raft.RPCResponse{}, err
 	}
 	select {
 	case got := <-response:
-		in.endTurn()
+		in.release()
 		return got, nil
 	case <-ctx.Done():
 	}
 	in.spawn(func() {
-		defer in.endTurn()
+		defer in.release()
 		in.await(response)
 	})
 	return raft.RPCResponse{}, errAbandoned
@@ -191,7 +191,7 @@ func (in *inbox) busyFor(w raftRequest) bool {
 // that entry. The second, after the installation, makes it raft's last entry.
 // The store knows that entry and writes nothing.
 //
-// Other requests wait for their turn, so none comes in between. Raft may time
+// Other requests wait for the permit, so none comes in between. Raft may time
 // out and campaign with its old log, which is safe because that log is still
 // stored (see raftstore.Store.DeleteRange). The Net requests no vote until the
 // installation is done, so no newer term can begin.
@@ -202,10 +202,10 @@ func (in *inbox) install(
 	contents *snapshotReader,
 	begun chan<- struct{},
 ) (got raft.RPCResponse, err error) {
-	if err := in.takeTurn(ctx); err != nil {
+	if err := in.acquire(ctx); err != nil {
 		return got, err
 	}
-	defer in.endTurn()
+	defer in.release()
 	has, err := in.appendOwn(ctx, w, &raft.AppendEntriesRequest{
 		RPCHeader:    cmd.RPCHeader,
 		Term:         cmd.Term,
@@ -249,7 +249,7 @@ func (in *inbox) install(
 }
 
 // appendOwn submits an AppendEntries that the Net has made, and returns the
-// response. The caller has the turn.
+// response. The caller has the permit.
 func (in *inbox) appendOwn(
 	ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest,
 ) (*raft.AppendEntriesResponse, error) {

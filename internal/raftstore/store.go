@@ -23,7 +23,7 @@ const (
 	defaultCache = 32 << 20
 
 	// deleteChunk is how many entries compaction deletes at once. In between,
-	// appends get their turn.
+	// appends can go ahead.
 	deleteChunk = 4096
 )
 

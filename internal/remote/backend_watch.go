@@ -120,7 +120,7 @@ func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) 
 	}
 	// The member may still count a feed that was just closed.
 	next := &Request{Kind: KindChanges, Path: at.Full, Since: q.After, N: flags}
-	c, err := s.link.callInTurn(leased, next, &s.link.pagesTaken, s.Timeout)
+	c, err := s.link.callWhenRoom(leased, next, &s.link.pagesTaken, s.Timeout)
 	err = s.wrap(at, err)
 	switch lapsed := ctx.Err() == nil && zkerr.Is(err, state.ErrUnavailable); {
 	case err == nil:

@@ -150,10 +150,10 @@ func (l *Link) gaveUpLocked(ctx context.Context) error {
 	return fmt.Errorf("%w; %s", wait.Cause(ctx), l.failure.Error())
 }
 
-// callInTurn is call for a request of which a member holds a limited number, and
+// callWhenRoom is call for a request of which a member holds a limited number, and
 // each only briefly. It waits for room while other such requests get through,
 // which taken counts. Without one for stuck, the room may never come.
-func (l *Link) callInTurn(ctx context.Context, q *Request, taken *atomic.Uint64, stuck time.Duration) (*call, error) {
+func (l *Link) callWhenRoom(ctx context.Context, q *Request, taken *atomic.Uint64, stuck time.Duration) (*call, error) {
 	var seen uint64
 	var since time.Time
 	for attempt := 0; ; attempt++ {
@@ -202,9 +202,9 @@ type View struct {
 	id   uint64
 }
 
-// OpenView pins the present state until Release is called. stuck is as in callInTurn.
+// OpenView pins the present state until Release is called. stuck is as in callWhenRoom.
 func (l *Link) OpenView(ctx context.Context, stuck time.Duration) (*View, error) {
-	c, err := l.callInTurn(ctx, &Request{Kind: KindOpenView}, &l.viewsTaken, stuck)
+	c, err := l.callWhenRoom(ctx, &Request{Kind: KindOpenView}, &l.viewsTaken, stuck)
 	if err != nil {
 		return nil, err
 	}

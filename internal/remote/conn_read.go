@@ -66,7 +66,7 @@ func (c *Conn) NextRequest() ([]byte, error) {
 		case err != nil, kind == frameMessage && !full, kind == frameAhead && len(b) > 0 && Kind(b[0]) == KindRenew:
 			return b, err
 		case kind == frameAhead, c.heldBytes > maxHeld+c.longest:
-			return nil, fmt.Errorf("%w: the client does not wait for its turn", ErrMalformed)
+			return nil, fmt.Errorf("%w: the client sends more than it may", ErrMalformed)
 		case kind == frameMessage:
 			c.held, c.heldBytes = append(c.held, bytes.Clone(b)), c.heldBytes+headBytes+len(b)
 		}

@@ -50,7 +50,7 @@ func (c *server) answerRenewal(p *Reply, err error) {
 		return
 	}
 	p.Stale = c.s.Stale()
-	if !c.old && !c.conn.Drained() { // it may overtake events
+	if !c.old && !c.conn.Drained() { // the reply may overtake events
 		p.Zxid = 0
 	}
 	c.conn.SendAhead(p)

@@ -42,7 +42,7 @@ const (
 	OpSetWatches2     Opcode = 105
 	OpAddWatch        Opcode = 106
 	OpWhoAmI          Opcode = 107
-	OpCreateSession   Opcode = -10 // in the word cons alone: clients connect without a header
+	OpCreateSession   Opcode = -10 // only for the cons command: clients connect without a header
 	OpCloseSession    Opcode = -11
 
 	// OpAdvanceSequence is zk's own, and only a step of a multi. Other servers

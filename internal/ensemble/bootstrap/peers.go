@@ -54,7 +54,7 @@ func List(peers []Peer) string {
 
 // ToProbe returns whom self probes after it has waited for so long. A voter probes
 // all. An observer never bootstraps, and only looks for an ensemble. So it probes the
-// voters, and the Few observers whose turn it is in this second.
+// voters, and Few observers, which are other ones in each second.
 func ToProbe(peers []Peer, self string, waited time.Duration) []Peer {
 	voters := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return !p.Voter })
 	observers := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return p.Voter })

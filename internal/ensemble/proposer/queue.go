@@ -57,7 +57,7 @@ type Proposer struct {
 	newEpoch  chan struct{} // the batch in flight may be dead
 	newLeader chan struct{} // a failed send is worth repeating now
 	rejoined  chan struct{} // the batch in flight was encoded anew
-	listed    chan struct{} // closed by list, once the member knows of a stay
+	listed    chan struct{} // closed by list, once the member knows the zxid at which it joined
 	list      func()
 	epochTerm atomic.Uint64 // of the newest leadership that has begun
 

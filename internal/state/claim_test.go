@@ -160,7 +160,7 @@ func TestClaimAtTheLimit(t *testing.T) {
 	}
 	out := w.must(t, id, OpDelete("/q/entries/"+firstJob, AnyVersion), OpDelete("/q/taken/"+firstJob, AnyVersion), OpClaim("/q"))
 	if got := out.Steps[2].Path; got != "/q/taken/"+secondJob {
-		t.Error(got)
+		t.Errorf("got %v, want the claim of %v", got, secondJob)
 	}
 	w.must(t, id, OpDelete("/q/taken/"+secondJob, AnyVersion))
 	for _, limit := range []string{"", "x", "-1", " 5", "99999999999"} {
@@ -196,7 +196,7 @@ func TestClaimIgnoresOtherNames(t *testing.T) {
 		"item-100-0000000001", "100-0000000001")
 	w.must(t, id, OpCreate("/q/other/"+firstJob, nil, Parents))
 	if got := w.must(t, id, OpClaim("/q")).Steps[0].Path; WaitsFor(got) != "/q" || len(w.queues) > 0 {
-		t.Error(got)
+		t.Errorf("got %v, want a waiter of /q, and no index of a queue", got)
 	}
 }
 
@@ -221,7 +221,7 @@ func TestClaimIsRefused(t *testing.T) {
 	w.stamp.Format = FormatClaims
 	for _, path := range []string{"", "q", "/q/", "/q/.."} {
 		if code := w.code(id, OpClaim(path)); code != ErrBadArguments {
-			t.Errorf("%q: %v", path, code)
+			t.Errorf("%q: got %v, want ErrBadArguments", path, code)
 		}
 	}
 	if got := w.must(t, id, OpClaim("/q")).Steps[0].Path; !strings.HasSuffix(got, firstJob) {

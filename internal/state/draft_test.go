@@ -24,7 +24,7 @@ func TestBothZnodesOfAQuotaNeedAdmin(t *testing.T) {
 	w.must(t, s, OpCreate("/theirs", nil, Persistent).WithACL(ReadACL()...), OpCreate(QuotaPath+"/theirs", nil, Persistent))
 	for name, want := range map[string]Code{LimitsName: ErrNoAuth, statsName: ErrNoAuth, "other": 0} {
 		if code := w.code(s, OpCreate(QuotaPath+"/theirs/"+name, nil, Persistent)); code != want {
-			t.Errorf("%s: %v", name, code)
+			t.Errorf("%s: got %v, want %v", name, code, want)
 		}
 	}
 }

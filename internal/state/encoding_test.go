@@ -131,7 +131,7 @@ func TestWalkerTakesChildrenInChunks(t *testing.T) {
 func TestEncodingsRoundTrip(t *testing.T) {
 	st := Stamp{Now: 1 << 41, Quota: true, NoTTL: true, Format: 2, Check: Checkpoint{5, 77}}
 	if got, err := ReadStamp(AppendStamp(nil, st)); err != nil || got != st {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v, want %v", got, err, st)
 	}
 	for _, q := range sampleRequests() {
 		if got, ok := ReadRequest(AppendRequest(nil, &q)); !ok || fmt.Sprintf("%+v", got) != fmt.Sprintf("%+v", q) {
@@ -140,10 +140,10 @@ func TestEncodingsRoundTrip(t *testing.T) {
 	}
 	f, e := sampleBatch(), sampleEpoch()
 	if got, err := ReadBatch(AppendBatch(nil, f)); err != nil || fmt.Sprint(got) != fmt.Sprint(*f) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v, want %v", got, err, *f)
 	}
 	if got, err := ReadEpoch(AppendEpoch(nil, e)); err != nil || fmt.Sprint(got) != fmt.Sprint(*e) {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("got %+v, %v, want %v", got, err, *e)
 	}
 }
 
@@ -180,7 +180,7 @@ func TestSnapshotOfImpossibleTreeIsRefused(t *testing.T) {
 			text = block(text, kind, p)
 		}
 		if _, err := ReadSnapshot(bytes.NewReader(text)); !errors.Is(err, ErrDataInconsistency) || !strings.Contains(err.Error(), says) {
-			t.Errorf("%s: %v", says, err)
+			t.Errorf("%s: got %v, want ErrDataInconsistency with that text", says, err)
 		}
 	}
 }

@@ -331,7 +331,7 @@ func TestSnapshotWithWrongDigestIsRefused(t *testing.T) {
 		},
 	} {
 		if err := build(change); !errors.Is(err, ErrDataInconsistency) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrDataInconsistency", name, err)
 		}
 	}
 }
@@ -384,7 +384,7 @@ func FuzzACL(f *testing.F) {
 		ids := []Identity{{have, who}}
 		fixed, code := FixACL([]ACL{{Perm(perm), scheme, id}, {Perm(perm), scheme, id}}, ids, NewestFormat)
 		if (code == 0) == (len(fixed) != 1) || code != 0 && code != ErrInvalidACL {
-			t.Fatalf("%v, %v", fixed, code)
+			t.Fatalf("got %v, %v, want one entry, or ErrInvalidACL", fixed, code)
 		}
 		if code != 0 {
 			return
@@ -409,7 +409,7 @@ func FuzzQuotaText(f *testing.F) {
 			quotaFields(s).get(key)
 		}
 		if n := quotaFields("countHardLimit=12;" + s).get("countHardLimit"); n != 12 {
-			t.Fatalf("%d", n)
+			t.Fatalf("got %d, want 12", n)
 		}
 	})
 }

@@ -29,7 +29,7 @@ func (w *world) restoreItself(t *testing.T) {
 	t.Helper()
 	w.part(1, 0, backedUp(t, w.State, RestorePart)[0])
 	if code, _ := w.restoreCode(1, 1); code != 0 {
-		t.Fatal(code)
+		t.Fatalf("got %v, want success", code)
 	}
 }
 
@@ -58,7 +58,7 @@ func TestLapsingLeasesKeepSessionsOut(t *testing.T) {
 		w.from(t, "m2", end)
 	}
 	if code := w.from(t, "m2", open).Code; code != 0 {
-		t.Error(code)
+		t.Errorf("got %v, want success", code)
 	}
 }
 
@@ -86,7 +86,7 @@ func TestCloseWaitsForFormerOwner(t *testing.T) {
 			}
 			code := w.from(t, tc.to, Request{Kind: ReqClose, Session: first.ID, AttachZxid: second.Zxid}).Code
 			if sess := w.Session(first.ID); code != tc.want || (sess != nil && sess.Killed) != (code != 0) {
-				t.Errorf("%v: %+v", code, sess)
+				t.Errorf("got %v, %+v, want %v, and a killed session only after a failure", code, sess, tc.want)
 			}
 			code = w.from(t, "m2", Request{Kind: ReqRelease, Session: first.ID, AttachZxid: first.Zxid}).Code
 			if w.HasLease(first.ID) || (code == ErrMarshalling) == w.OutwaitsLeases() {
@@ -101,6 +101,6 @@ func TestCloseWaitsForFormerOwner(t *testing.T) {
 func TestReleaseByAStrangerIsRefused(t *testing.T) {
 	w := newWorld()
 	if out, _ := w.do(Request{Kind: ReqRelease, Session: w.open()}); out.Code != ErrSessionMoved {
-		t.Error(out.Code)
+		t.Errorf("got %v, want ErrSessionMoved", out.Code)
 	}
 }

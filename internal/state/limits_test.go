@@ -49,7 +49,7 @@ func TestLongACLInAnOldLogTakesLinearTime(t *testing.T) {
 	fastest := func(list []ACL) time.Duration {
 		return leastCost(5, func() {
 			if code := w.code(id, OpSetACL("/none", list, AnyVersion)); code != ErrNoNode {
-				t.Fatal(code)
+				t.Fatalf("got %v, want ErrNoNode", code)
 			}
 		}).time
 	}

@@ -38,7 +38,7 @@ func TestNewStorageReplacesADepartedMember(t *testing.T) {
 			return out.Code
 		}
 		if code := record("old", "a"); code != 0 {
-			t.Fatal(code)
+			t.Fatalf("got %v, want success", code)
 		}
 		if !w.Begin(&Batch{Origin: "m2", Incarnation: 7 << 32, Number: 1}) {
 			t.Fatal("its batch is refused")

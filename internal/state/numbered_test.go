@@ -27,7 +27,7 @@ func TestNumberedWritesApplyOnce(t *testing.T) {
 	create := OpCreate("/n-", nil, Sequential)
 	first, failed := w.numbered(id, 1, 0, create), w.numbered(id, 3, 0, OpDelete("/missing", AnyVersion))
 	if first.Code != 0 || failed.Code != ErrNoNode {
-		t.Fatalf("%+v, %+v", first, failed)
+		t.Fatalf("got %+v, %+v, want success, and then ErrNoNode", first, failed)
 	}
 	for number := range uint64(4) {
 		if out := w.numbered(id, number, 0, create); out.Code != ErrBadArguments {
@@ -92,6 +92,6 @@ func TestNumberedWritesAreBounded(t *testing.T) {
 func TestNumberedWritesNeedTheirFormat(t *testing.T) {
 	w := newWorldOf(FormatClients - 1)
 	if out := w.numbered(w.open(), 1, 0, OpCreate("/a", nil, Persistent)); out.Code != ErrMarshalling || w.Find("/a") != nil {
-		t.Errorf("%+v", out)
+		t.Errorf("got %+v, want ErrMarshalling and no znode", out)
 	}
 }

@@ -102,6 +102,6 @@ func TestRestoreOfNewerFormatIsRefused(t *testing.T) {
 	w := newWorldOf(1)
 	w.do(Request{Kind: ReqPart, Restore: 1, Data: string(written(t, newer.State))})
 	if out, _ := w.do(Request{Kind: ReqRestore, Restore: 1, Number: 1}); out.Code != ErrUnimplemented || w.nodes.get("/written") != nil {
-		t.Errorf("%v", out.Code)
+		t.Errorf("got %v, want ErrUnimplemented and no znode", out.Code)
 	}
 }

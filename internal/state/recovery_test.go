@@ -18,7 +18,7 @@ func TestRecoveryTrustsNoSessionAndNoLaterZxid(t *testing.T) {
 		sent := Epoch{Members: []Member{}, Recovery: &Recovery{Clock: w.Now + ahead, Lease: 7000, Lost: []string{"m1"}}}
 		e, err := ReadEpoch(AppendEpoch(nil, &sent))
 		if err != nil || !reflect.DeepEqual(e, sent) {
-			t.Fatalf("%+v, %v", e, err)
+			t.Fatalf("got %+v, %v, want %v", e, err, sent)
 		}
 		w.stamp.Term = 1 << 32
 		w.OpenEpoch(e, w.stamp)

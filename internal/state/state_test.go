@@ -84,7 +84,7 @@ func (w *world) must(t tester, id SessionID, ops ...Op) Outcome {
 	t.Helper()
 	out := w.txn(id, ops...)
 	if out.Code != 0 {
-		t.Fatalf("%v: %v", ops, out.Code)
+		t.Fatalf("%v: got %v, want success", ops, out.Code)
 	}
 	return out
 }
@@ -274,23 +274,23 @@ func TestAttachFencesOlderAttachments(t *testing.T) {
 	old := w.Session(id).AttachZxid
 	out, _ := w.do(Request{Kind: ReqAttach, Session: id, Timeout: 15_000, Password: "pw", IDs: []Identity{{"ip", "10.0.0.1"}}})
 	if out.Code != 0 || out.ID != id || w.Session(id).AttachZxid != out.Zxid || w.Session(id).Timeout != 15_000 {
-		t.Fatalf("%+v, %+v", out, w.Session(id))
+		t.Fatalf("got %+v, %+v, want the session attached at this zxid, with a timeout of 15 s", out, w.Session(id))
 	}
 	out, _ = w.do(Request{Kind: ReqTxn, Session: id, AttachZxid: old, Ops: []Op{OpCreate("/a", nil, Persistent)}})
 	if out.Code != ErrSessionMoved || w.nodes.get("/a") != nil {
-		t.Fatalf("%+v", out)
+		t.Fatalf("got %+v, want ErrSessionMoved and no znode", out)
 	}
 	out, _ = w.do(Request{Kind: ReqClose, Session: id, AttachZxid: old})
 	if out.Code != ErrSessionMoved || w.Session(id) == nil {
-		t.Fatalf("%+v", out)
+		t.Fatalf("got %+v, want ErrSessionMoved and a session that lives on", out)
 	}
 	w.must(t, id, OpCreate("/a", nil, Persistent))
 	// SS-14: a wrong password does not end the session.
 	if out, _ = w.do(Request{Kind: ReqAttach, Session: id, Timeout: 1, Password: "no"}); out.Code != ErrAuthFailed || w.Session(id).Timeout != 15_000 {
-		t.Fatalf("%+v, %+v", out, w.Session(id))
+		t.Fatalf("got %+v, %+v, want ErrAuthFailed and an unchanged timeout", out, w.Session(id))
 	}
 	if out, _ = w.do(Request{Kind: ReqAttach, Session: 1, Timeout: 1, Password: "pw"}); out.Code != ErrSessionExpired {
-		t.Fatalf("%+v", out)
+		t.Fatalf("got %+v, want ErrSessionExpired", out)
 	}
 }
 
@@ -310,7 +310,7 @@ func TestUpgradedSessionBelongsToItsMember(t *testing.T) {
 	}
 	out, _ := w.do(Request{Kind: ReqOpen, Session: id, Timeout: 1000, Password: "pw"})
 	if out.Code != 0 || out.ID != id || w.Session(id).AttachZxid != 0 || w.Session(id).Member != "m1" {
-		t.Fatalf("%+v, %+v", out, w.Session(id))
+		t.Fatalf("got %+v, %+v, want the session on m1, with attach zxid 0", out, w.Session(id))
 	}
 	if out, _ := w.do(Request{Kind: ReqOpen, Session: id, Timeout: 1000}); out.Code != ErrBadArguments || w.Session(id).password != "pw" {
 		t.Errorf("opened twice: %v", out.Code)
@@ -424,7 +424,7 @@ func TestBatchesApplyOnceInOrder(t *testing.T) {
 		{"a", 2, 4, 0, false, 1},
 	} {
 		if got := begin(c.origin, c.incarnation, c.number, c.acked); got != c.want {
-			t.Fatalf("%d: %+v: %v", i, c, got)
+			t.Fatalf("%d: %+v: got %v, want %v", i, c, got, c.want)
 		}
 		if o := s.Origin("a"); o != nil && len(o.Kept) != c.kept {
 			t.Fatalf("%d: %+v: %d batches kept", i, c, len(o.Kept))
@@ -433,13 +433,13 @@ func TestBatchesApplyOnceInOrder(t *testing.T) {
 	// The results survive a snapshot.
 	r := restored(t, s)
 	if o := r.Origin("a"); o.Incarnation != 3 || o.Last != 1 || len(o.Kept) != 1 || o.Kept[0].Outcomes[0].Zxid != 1 || r.Digest() != s.Digest() {
-		t.Errorf("%+v", o)
+		t.Errorf("got %+v, want incarnation 3 with batch 1 kept, and the same digest", o)
 	}
 	// A freeze does not see what is acknowledged later.
 	f := s.Freeze()
 	begin("a", 3, 2, 1)
 	if len(f.origins[0].Kept) != 1 || f.origins[0].Kept[0].Number != 1 {
-		t.Errorf("%+v", f.origins)
+		t.Errorf("got %+v, want batch 1 kept", f.origins)
 	}
 }
 
@@ -453,7 +453,7 @@ func TestTimeNeverGoesBack(t *testing.T) {
 	w.stamp.Now = 4000
 	w.must(t, id, OpSet("/a", nil, AnyVersion))
 	if st := w.statOf(t, "/a"); st.Ctime != 5000 || st.Mtime != 5000 {
-		t.Errorf("%s", printStat(st))
+		t.Errorf("got %s, want both times at 5000", printStat(st))
 	}
 	w.OpenEpoch(Epoch{}, Stamp{Now: 1, Term: 3})
 	if w.Now != 5000 || w.Term != 3 {
@@ -477,30 +477,30 @@ func TestReapIsCheckedAgainWhenApplied(t *testing.T) {
 	}
 	w.stamp.Now += 100
 	if code := reap(1, token); code != ErrBadVersion { // DM-82: age must exceed the ttl
-		t.Fatal(code)
+		t.Fatalf("got %v, want ErrBadVersion", code)
 	}
 	w.stamp.Now++
 	w.must(t, id, OpSet("/t", nil, AnyVersion)) // renewed
 	if code := reap(1, token); code != ErrBadVersion {
-		t.Fatal(code)
+		t.Fatalf("got %v, want ErrBadVersion", code)
 	}
 	w.stamp.Now += 101
 	w.must(t, id, OpCreate("/t/c", nil, Persistent))
 	if code := reap(1, token); code != ErrNotEmpty { // DM-83
-		t.Fatal(code)
+		t.Fatalf("got %v, want ErrNotEmpty", code)
 	}
 	w.must(t, id, OpDelete("/t/c", AnyVersion))
 	if code := reap(2, token); code != ErrUnavailable {
-		t.Fatal(code)
+		t.Fatalf("got %v, want ErrUnavailable", code)
 	}
 	if code := reap(1, token+1); code != ErrNoNode {
-		t.Fatal(code)
+		t.Fatalf("got %v, want ErrNoNode", code)
 	}
 	if code := reap(1, token); code != 0 || w.nodes.get("/t") != nil {
-		t.Fatal(code)
+		t.Fatalf("got %v, want the znode deleted", code)
 	}
 	if code := reap(1, token); code != ErrNoNode {
-		t.Fatal(code)
+		t.Fatalf("got %v, want ErrNoNode", code)
 	}
 	check(t, w.State)
 }
@@ -573,14 +573,14 @@ func TestPermissionsFollowAccumulatedIdentities(t *testing.T) {
 	auth(Identity{SchemeDigest, "u:p"}, Identity{SchemeDigest, "v:q"})
 	auth(Identity{SchemeDigest, "u:p"})
 	if got := w.Session(id).IDs; len(got) != 3 {
-		t.Fatalf("%v", got)
+		t.Fatalf("got %v, want 3 identities", got)
 	}
 	w.must(t, id, OpCreate("/a", nil, Persistent).WithACL(CreatorACL()...))
 	if got := w.nodes.get("/a").ACL().Entries(); len(got) != 2 || got[0] != (ACL{PermAll, SchemeDigest, "u:p"}) || got[1].ID != "v:q" { // DM-104
-		t.Errorf("%v", got)
+		t.Errorf("got %v, want the digests u:p and v:q", got)
 	}
 	if code := w.code(w.open(), OpSet("/a", nil, AnyVersion)); code != ErrNoAuth {
-		t.Errorf("%v", code)
+		t.Errorf("got %v, want ErrNoAuth", code)
 	}
 }
 
@@ -622,7 +622,7 @@ func TestStateNeedsSystemZnodesAndOrderedMembers(t *testing.T) {
 		w.origins = []origin{{member: "a"}, {member: "b"}}
 		spoil(w.State)
 		if err := w.verify(); (err == nil) != (says == "") || err != nil && !strings.Contains(err.Error(), says) {
-			t.Errorf("%q: %v", says, err)
+			t.Errorf("%q: got %v, want an error with that text, or none if it is empty", says, err)
 		}
 	}
 	w := newWorld()
@@ -649,7 +649,7 @@ func TestAttachDoesNotSaveAKilledSession(t *testing.T) {
 	id := w.open()
 	w.do(Request{Kind: ReqKill, Session: id})
 	if out, _ := w.do(Request{Kind: ReqAttach, Session: id, Timeout: 1, Password: "pw"}); out.Code != ErrSessionExpired {
-		t.Error(out.Code)
+		t.Errorf("got %v, want ErrSessionExpired", out.Code)
 	}
 	w.must(t, id, OpCheck("/", AnyVersion)) // until it expires
 }

@@ -398,7 +398,7 @@ func BenchmarkApply(b *testing.B) {
 			b.ResetTimer()
 			for i := range raw {
 				if out := w.Apply(raw[i], "m1", w.stamp); out.Code != 0 {
-					b.Fatal(out.Code)
+					b.Fatalf("got %v, want success", out.Code)
 				}
 				w.Changes = w.Changes[:0]
 			}
@@ -442,7 +442,7 @@ func BenchmarkMillion(b *testing.B) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	do := func(b *testing.B, op Op) {
 		if out := w.Apply(AppendRequest(nil, &Request{Kind: ReqTxn, Session: id, AttachZxid: mark, Ops: []Op{op}}), "m1", w.stamp); out.Code != 0 {
-			b.Fatal(out.Code)
+			b.Fatalf("got %v, want success", out.Code)
 		}
 		w.Changes = w.Changes[:0]
 	}
@@ -477,7 +477,7 @@ func BenchmarkMillion(b *testing.B) {
 				return zkpath.Base(n.Path()) != ""
 			})
 			if count < 1000 {
-				b.Fatal(count)
+				b.Fatalf("got %v, want at least 1000", count)
 			}
 		}
 	})
@@ -550,6 +550,6 @@ func TestDescendantsComeBeforeTheirParents(t *testing.T) {
 func TestLeadingNULIsBadArguments(t *testing.T) {
 	w := newWorld()
 	if code := w.code(w.open(), OpCreate("\x00/a", nil, Persistent)); code != ErrBadArguments {
-		t.Error(code)
+		t.Errorf("got %v, want ErrBadArguments", code)
 	}
 }

@@ -70,11 +70,11 @@ func TestCauseMatchesCauseAndContextError(t *testing.T) {
 	}
 	end(enough)
 	if err := Cause(ctx); !errors.Is(err, enough) || !errors.Is(err, context.Canceled) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want both the cause and context.Canceled", err)
 	}
 	plain, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := Cause(plain); err != context.Canceled {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want context.Canceled itself", err)
 	}
 }

@@ -63,6 +63,6 @@ func TestNewerBackupIsRefused(t *testing.T) {
 		saysNewer(t, m.Restore(ctx, bytes.NewReader(change(t, written(t, stateOf(m.fsm))))))
 	}
 	if m.Err() != nil || stateOf(m.fsm).Find("/a") == nil {
-		t.Errorf("%v, %q", m.Err(), listing(stateOf(m.fsm)))
+		t.Errorf("got %v, %q, want a running member with /a", m.Err(), listing(stateOf(m.fsm)))
 	}
 }

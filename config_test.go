@@ -45,7 +45,7 @@ func TestWildcardAddressIsNotAdvertised(t *testing.T) {
 	} {
 		cfg := Config{ID: tc.id, Peers: peers, Advertise: tc.advertise, Transport: listening{addr: tc.listens}}
 		if got := advertised(&cfg, findHost); got != tc.want {
-			t.Errorf("%+v: %s", tc, got)
+			t.Errorf("%+v: got %s, want %q", tc, got, tc.want)
 		}
 	}
 }

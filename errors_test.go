@@ -38,11 +38,11 @@ func TestEveryCodeHasATextAndMatches(t *testing.T) {
 		}
 	}
 	if got := Code(-999).Error(); got != "code -999" {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want \"code -999\"", got)
 	}
 	e := &TxnError{Index: 1, Steps: []error{ErrRolledBack, &Error{Op: "set", Code: ErrBadVersion}, ErrInconsistent}}
 	if !errors.Is(e, ErrBadVersion) || errors.Is(e, ErrRolledBack) {
-		t.Errorf("%v", e)
+		t.Errorf("got %v, want ErrBadVersion and not ErrRolledBack", e)
 	}
 }
 

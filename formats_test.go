@@ -104,7 +104,7 @@ func TestDirectoriesOfAllFormatsOpen(t *testing.T) {
 		}
 		found, err := Recover(t.Context(), dir, Config{Dir: filepath.Join(t.TempDir(), "new")})
 		if err != nil || found.Znodes < 200 {
-			t.Errorf("%s: %+v, %v", name, found, err)
+			t.Errorf("%s: got %+v, %v, want at least 200 znodes", name, found, err)
 		}
 	}
 }
@@ -297,7 +297,7 @@ func TestLogsOfAllFormatsGiveTheSameState(t *testing.T) {
 
 	files, err := filepath.Glob("testdata/formats/log-v*.txt")
 	if err != nil || len(files) != state.NewestFormat {
-		t.Fatalf("%q, %v", files, err)
+		t.Fatalf("got %q, %v, want %v files", files, err, state.NewestFormat)
 	}
 	for _, name := range files {
 		b, err := os.ReadFile(name)
@@ -375,7 +375,7 @@ var newerSnapshots = map[string]func(t *testing.T, b []byte) []byte{
 func saysNewer(t *testing.T, err error) {
 	t.Helper()
 	if CodeOf(err) != ErrUnimplemented || errors.Is(err, ErrDataInconsistency) || !strings.Contains(err.Error(), "a newer release of this module is needed") {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want ErrUnimplemented that asks for a newer release", err)
 	}
 }
 
@@ -411,7 +411,7 @@ func TestNewerDirectoryIsRefusedUnchanged(t *testing.T) {
 				}
 				list, err := files.List()
 				if err != nil || len(list) != 1 {
-					t.Fatal(list, err)
+					t.Fatalf("got %v, %v, want exactly one", list, err)
 				}
 				meta, r, err := files.Open(list[0].ID)
 				if err != nil {

@@ -79,7 +79,7 @@ func TestRefusedUpgradeEndsTheSession(t *testing.T) {
 	}
 	q := state.Request{Kind: state.ReqOpen, Session: s.ID(), Timeout: 60_000} // a session that has the same id by chance
 	if out, err := m.ensemble.Writes.Request(ctx, "open", &q); err != nil || out.Code != 0 {
-		t.Fatal(out.Code, err)
+		t.Fatalf("got %v, %v, want success", out.Code, err)
 	}
 	tamper(m, func(st *state.State) { st.Session(s.ID()).Member = "m2" })
 	l := s.Listener()
@@ -91,7 +91,7 @@ func TestRefusedUpgradeEndsTheSession(t *testing.T) {
 		t.Errorf("its write: %v", call.Error)
 	}
 	if s.State() != StateExpired || !errors.Is(s.Err(), ErrSessionExpired) { // before the reply
-		t.Errorf("%v, %v", s.State(), s.Err())
+		t.Errorf("got %v, %v, want an expired session", s.State(), s.Err())
 	}
 }
 
@@ -128,7 +128,7 @@ func TestContextWhileEndsWithTheLease(t *testing.T) {
 	defer done()
 	s.lease.Release()
 	if held.Err() == nil || child.Err() == nil || !errors.Is(context.Cause(held), ErrClosed) || !errors.Is(context.Cause(child), ErrClosed) {
-		t.Errorf("%v, %v", context.Cause(held), context.Cause(child))
+		t.Errorf("got %v, %v, want ErrClosed for both", context.Cause(held), context.Cause(child))
 	}
 	// It is also canceled with its parent.
 	if s, err = m.NewSession(t.Context(), SessionConfig{}); err != nil {
@@ -144,6 +144,6 @@ func TestContextWhileEndsWithTheLease(t *testing.T) {
 	end(why)
 	<-held.Done()
 	if !errors.Is(context.Cause(held), why) {
-		t.Errorf("%v", context.Cause(held))
+		t.Errorf("got %v, want %v", context.Cause(held), why)
 	}
 }

@@ -154,7 +154,7 @@ func TestStoreKeepsTheMembersIdentity(t *testing.T) {
 	keepsIdentity(t, storeConfig{Dir: t.TempDir(), Storage: Storage{Stable: raft.NewInmemStore()}})
 	a, b := storeOf(t, storeConfig{}), storeOf(t, storeConfig{})
 	if a.ID == b.ID || a.StorageID == b.StorageID || a.Incarnation>>32 != 1 || !fresh(t, a) {
-		t.Errorf("%+v, %+v", a, b)
+		t.Errorf("got %+v, %+v, want two new stores with different ids", a, b)
 	}
 	closeStore(t, a)
 	closeStore(t, b)
@@ -218,7 +218,7 @@ func TestStoreFilesArePrivate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := []string{"", "/LOCK", "/log", "/log/1.segment", "/raft.db", "/snapshots", "/snapshots/1-1-1.snapshot"}; !slices.Equal(names, want) {
-		t.Errorf("%q", names)
+		t.Errorf("got %q, want %q", names, want)
 	}
 }
 

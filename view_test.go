@@ -172,7 +172,7 @@ func TestViewsMatchTheModelAtTheirZxid(t *testing.T) {
 		}
 		call := <-l.Go(ctx, nil, ops...).Done
 		if call.Error != nil {
-			t.Fatal(call.Error)
+			t.Fatalf("got %v, want no error", call.Error)
 		}
 		note(call.Zxid)
 	}
@@ -220,7 +220,7 @@ func TestViewExpires(t *testing.T) {
 			"children": last(v.Children("/")),
 		} {
 			if !errors.Is(err, ErrViewExpired) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want ErrViewExpired", what, err)
 			}
 		}
 	}

@@ -171,7 +171,7 @@ func TestP99OfTallies(t *testing.T) {
 		few[i] = time.Duration(i + 1)
 	}
 	if got := p99Of([]tally{tallyOf(many), tallyOf(few)}); got < 98 || got > 100 { // call 9,999 of 10,100
-		t.Error(got)
+		t.Errorf("p99: got %v, want 98 to 100", got)
 	}
 }
 

@@ -57,7 +57,7 @@ func TestCost(t *testing.T) {
 				t.Errorf("%s: %v writes for one use, want %v", what, c.writes, writes)
 			}
 			if c.entries > c.writes || c.events > 1.2 || c.reads > 8 {
-				t.Errorf("%s: %+v", what, c)
+				t.Errorf("%s: got %+v, want no more entries than writes, and at most 1.2 events and 8 reads", what, c)
 			}
 		}
 	})

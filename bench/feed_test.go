@@ -81,7 +81,7 @@ func readFeeds(b *testing.B, s *zk.Session, path string, n int) (stop func()) {
 			for range f.Updates() {
 			}
 			if ctx.Err() == nil {
-				b.Error(f.Err())
+				b.Errorf("the feed ended early: got %v, want it to run until the end", f.Err())
 			}
 		})
 	}

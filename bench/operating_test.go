@@ -74,7 +74,7 @@ func BenchmarkOperating(b *testing.B) {
 			answer.Body.Close()
 		}
 		if ctx.Err() == nil && (err != nil || answer.StatusCode != http.StatusOK) {
-			b.Errorf("%s: %v", path, err)
+			b.Errorf("%s: got %+v, %v, want status 200", path, answer, err)
 		}
 	}
 	// Each load runs until ctx is canceled at the end of the turn.

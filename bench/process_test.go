@@ -317,6 +317,6 @@ func stop(tb testing.TB, p *testproc.Process) {
 	tb.Helper()
 	p.Stdin.Close()
 	if p.Wait(tb) != 0 {
-		tb.Error(p)
+		tb.Errorf("the process failed: got %v, want exit code 0", p)
 	}
 }

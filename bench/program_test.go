@@ -58,7 +58,7 @@ func TestPrograms(t *testing.T) {
 	t.Run("Curator", func(t *testing.T) {
 		command := curator(t, "Programs")
 		if got := run(t, command, openZooKeeper(t, 1)[0].Addr); got != "ok" {
-			t.Error(got)
+			t.Errorf("got %v, want \"ok\"", got)
 		}
 	})
 }
@@ -89,7 +89,7 @@ func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x 
 		t.Helper()
 		for ; !ok(); time.Sleep(10 * time.Millisecond) {
 			if ctx.Err() != nil {
-				t.Fatal(what)
+				t.Fatalf("timed out: %s", what)
 			}
 		}
 	}
@@ -134,7 +134,7 @@ func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x 
 	must(put(ctx, "a"))
 	must(put(ctx, "b"))
 	if done := []string{<-worked, <-worked}; !slices.Contains(done, "a") || !slices.Contains(done, "b") {
-		t.Errorf("%v", done)
+		t.Errorf("got %v, want one job each of a and b", done)
 	}
 	worker()
 

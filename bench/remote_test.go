@@ -55,7 +55,7 @@ func BenchmarkClientStart(b *testing.B) {
 		began := time.Now()
 		p := testproc.Start(b, exec.Command(program, addrs...))
 		if line := p.Line(b); line != "held" {
-			b.Fatal(p)
+			b.Fatalf("the process says %q, want \"held\": %v", line, p)
 		}
 		took = append(took, time.Since(began))
 		p.Wait(b)

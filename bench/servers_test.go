@@ -34,7 +34,7 @@ func openEtcd(tb testing.TB) (clients []*clientv3.Client) {
 	all.Wait()
 	for i, s := range servers {
 		if errs[i] != nil {
-			tb.Fatal(errs[i])
+			tb.Fatalf("got %v, want no error", errs[i])
 		}
 		tb.Cleanup(s.close)
 		clients = append(clients, s.(*etcd).c)

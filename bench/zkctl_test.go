@@ -75,7 +75,7 @@ func (c *command) run(ctx context.Context, args ...string) {
 		select {
 		case <-c.running.Done():
 			if c.running.ExitCode() != 0 {
-				c.b.Errorf("%s", c.running)
+				c.b.Errorf("the process failed: got %s, want exit code 0", c.running)
 				return
 			}
 			c.running = nil

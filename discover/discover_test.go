@@ -73,7 +73,7 @@ func TestEveryAddressOfEveryNameIsFound(t *testing.T) {
 		got := Names(names).resolveAll(t.Context(), netip.Addr.IsValid)
 		slices.Sort(got)
 		if _, bad := Names(names).Gathering(); strings.Join(got, " ") != want || bad != nil {
-			t.Errorf("%s: %q, %v", names, got, bad)
+			t.Errorf("%s: got %q, %v, want %q", names, got, bad, want)
 		}
 	}
 }

@@ -142,7 +142,7 @@ func TestTLSRefusesIncompleteConfig(t *testing.T) {
 		"no usable version":        {RootCAs: ca.pool, Certificates: mine, MaxVersion: tls.VersionTLS12},
 	} {
 		if tr, err := TLS("127.0.0.1:0", cfg); !errors.Is(err, ErrConfig) || tr != nil {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrConfig", name, err)
 		}
 	}
 	for name, cfg := range map[string]*tls.Config{
@@ -204,7 +204,7 @@ func TestTLSRefusesInvalidCertificates(t *testing.T) {
 			if err == nil {
 				wantEcho(t, c)
 			} else if _, ok := errors.AsType[*tls.CertificateVerificationError](err); !ok {
-				t.Errorf("%T %v", err, err)
+				t.Errorf("got %T %v, want a CertificateVerificationError", err, err)
 			}
 		})
 	}
@@ -329,7 +329,7 @@ func TestTLSCertificatesRotate(t *testing.T) {
 	issuedBy := func(c net.Conn, by *testCA) {
 		t.Helper()
 		if got := state(t, c).PeerCertificates[0].CheckSignatureFrom(by.cert); got != nil {
-			t.Error(got)
+			t.Errorf("got %v, want a certificate that this CA has signed", got)
 		}
 	}
 	issuedBy(talk(t, a, a.Addr()), old)
@@ -495,7 +495,7 @@ func TestWrapShowsConnectionState(t *testing.T) {
 	must(t, err)
 	for _, s := range []tls.ConnectionState{state(t, c), <-done} {
 		if !s.HandshakeComplete || len(s.PeerCertificates) == 0 || s.PeerCertificates[0].DNSNames[0] != "a" {
-			t.Errorf("%+v", s)
+			t.Errorf("got %+v, want a complete handshake with the certificate of a", s)
 		}
 	}
 	must(t, c.(interface{ HandshakeContext(context.Context) error }).HandshakeContext(t.Context()))
@@ -573,7 +573,7 @@ func TestTLSDialToSilentPeerStops(t *testing.T) {
 		}
 		began := time.Now()
 		if err := <-dial(t.Context()); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != handshakeTimeout {
-			t.Error(err, time.Since(began))
+			t.Errorf("got %v, %v, want DeadlineExceeded after %v", err, time.Since(began), handshakeTimeout)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := dial(ctx)

@@ -158,13 +158,13 @@ func TestDial(t *testing.T) {
 func TestWindowsRefusalIsECONNREFUSED(t *testing.T) {
 	err := error(&net.OpError{Op: "dial", Net: "tcp", Err: syscall.Errno(10061)})
 	if got := normalizeRefused("windows", err); !errors.Is(got, syscall.ECONNREFUSED) || !errors.Is(got, err) || got.Error() != err.Error() {
-		t.Errorf("%v", got)
+		t.Errorf("got %v, want the same error, which also matches ECONNREFUSED", got)
 	}
 	if got := normalizeRefused("windows", net.ErrClosed); got != net.ErrClosed {
-		t.Errorf("%v", got)
+		t.Errorf("got %v, want net.ErrClosed unchanged", got)
 	}
 	if got := normalizeRefused("linux", err); got != err {
-		t.Errorf("%v", got)
+		t.Errorf("got %v, want the error unchanged", got)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestWindowsRefusalIsECONNREFUSED(t *testing.T) {
 func TestReachablePlainTCPIsExposed(t *testing.T) {
 	for addr, want := range map[string]bool{"127.0.0.1:1": false, "[::1]:1": false, "0.0.0.0:1": true, "[::]:1": true, "10.0.0.1:1": true} {
 		if got := beyondLoopback(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr))); got != want {
-			t.Errorf("%s: %v", addr, got)
+			t.Errorf("%s: got %v, want %v", addr, got, want)
 		}
 	}
 	tr := newTCP(t)

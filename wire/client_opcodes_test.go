@@ -316,7 +316,7 @@ func everyOpcode(t *testing.T, servers []string) {
 	} {
 		err := tt.call(clients[tt.legacy])
 		if code := clientCode(err); err != nil && !slices.Contains(tt.codes, code) {
-			t.Errorf("%v: %v", tt.sent, err)
+			t.Errorf("%v: got %v, want one of %v", tt.sent, err, tt.codes)
 		}
 		if sent := way[tt.legacy].take(slices.Contains(tt.sent, zkproto.OpPing)); !slices.Equal(sent, tt.sent) {
 			t.Errorf("the client sent %v, want %v", sent, tt.sent)

@@ -34,7 +34,7 @@ func TestDialLogsInOnEveryConnection(t *testing.T) {
 			{[]zk.Auth{saslAuth("alice:a"), saslAuth("bob:b")}, zk.ErrBadArguments},
 		} {
 			if _, err := dial(row.auth...); !errors.Is(err, row.want) {
-				t.Errorf("%s: %v", row.auth, err)
+				t.Errorf("%s: got %v, want %v", row.auth, err, row.want)
 			}
 		}
 		first, err := dial(zk.Auth{Scheme: "digest", Cred: []byte("u:p")}, saslAuth("alice:a"))

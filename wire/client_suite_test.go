@@ -458,7 +458,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 					t.Error(err)
 				}
 				if data, _, err := c.Get(ctx, path); err != nil || string(data) != path {
-					t.Errorf("%s: %q, %v", path, data, err)
+					t.Errorf("%s: got %q, %v, want the path as its data", path, data, err)
 				}
 			})
 		}

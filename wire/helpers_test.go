@@ -242,7 +242,7 @@ func (r *rawClient) reply() reply {
 	for _, e := range events {
 		r.events = append(r.events, fmt.Sprintf("%d:%s", e.Kind, e.Path))
 		if e.code != 0 || e.State != zkproto.StateConnected {
-			r.t.Error(e)
+			r.t.Errorf("got %v, want an event of a connected session, without a code", e)
 		}
 	}
 	must(r.t, err)

@@ -235,7 +235,7 @@ func TestMntrReportsLeaderAndElections(t *testing.T) {
 			m["last_proposal_size"], m["min_proposal_size"], m["max_proposal_size"])
 		if text := e.dial(l).word("srvr"); !strings.HasSuffix(text, sizes) || m.number("max_proposal_size") < 9000 ||
 			m.number("last_proposal_size") > 1000 || m.number("min_proposal_size") < 1 {
-			t.Errorf("%s%s", text, sizes)
+			t.Errorf("got %q, want it to end with %q, and proposals from 1 to over 9000 bytes", text, sizes)
 		}
 		f := readMntr(t, e.dial(other))
 		for _, key := range leaderKeys[1:] {

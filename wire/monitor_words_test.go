@@ -66,7 +66,7 @@ func TestWordsHaveZooKeepersFormat(t *testing.T) {
 		for _, tail := range []string{"", "\n", "\r\nand more"} { // WP-60
 			gone()
 			if got := dial(t, addr).word(w + tail); !want.MatchString(got) {
-				t.Errorf("%s: %q", w, got)
+				t.Errorf("%s: got %q, want a match of %v", w, got, want)
 			}
 		}
 	}
@@ -149,7 +149,7 @@ func TestResetWordsClearTheirOwnStats(t *testing.T) {
 	alone()
 	before, was := readMntr(t, dial(t, addr)), s.Stats()
 	if was.Received < 4 || was.Sent < 4 || was.MaxLatency == 0 || before.number("max_client_response_size") < 5000 {
-		t.Errorf("%+v, %v", was, before)
+		t.Errorf("got %+v, %v, want at least 4 frames each way, a latency, and a response of 5000 bytes", was, before)
 	}
 	if got := ask("srst"); got != "Server stats reset.\n" {
 		t.Errorf("srst: %q", got)
@@ -218,7 +218,7 @@ func TestUnlistedWordsAreRefused(t *testing.T) {
 			}
 			got := dial(t, addr).word(w)
 			if refused := got == w+" is not executed because it is not in the whitelist.\n"; refused == tc.want[w] {
-				t.Errorf("%v: %s: %q", tc.s.Words, w, got)
+				t.Errorf("%v: %s: got %q, want an answer: %v", tc.s.Words, w, got, tc.want[w])
 			}
 			if w == "srvr" && tc.want[w] && !strings.HasPrefix(got, "Zookeeper version: 3.8.4-test\n") {
 				t.Errorf("srvr: %q", got)
@@ -250,7 +250,7 @@ func TestWordsReportRolesAndMembers(t *testing.T) {
 			}
 		}
 		if fmt.Sprint(modes) != "map[follower:1 leader:1 observer:1]" {
-			t.Error(modes)
+			t.Errorf("got %v, want one follower, one leader and one observer", modes)
 		}
 		text := e.dial(l).word("mntr")
 		for _, want := range []string{
@@ -324,7 +324,7 @@ func TestWordsHideUnreadablePaths(t *testing.T) {
 		}
 		if got := dial(t, addr).word(w); !strings.Contains(got, tells[w]) || strings.Contains(got, "hidden") ||
 			strings.Contains(got, "hers_quota_bytes") {
-			t.Errorf("%s: %s", w, got)
+			t.Errorf("%s: got %s, want %q and no hidden name", w, got, tells[w])
 		}
 	}
 	_, err = s.SetACL(t.Context(), "/", zk.CreatorACL(), zk.AnyVersion)

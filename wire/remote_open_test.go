@@ -80,7 +80,7 @@ func TestOpenPassesAllIdentities(t *testing.T) {
 		_, err := s.Do(t.Context(), zk.OpCreate(path, nil, 0).WithACL(zk.ACL{Perm: zk.PermRead, Scheme: "ip", ID: id}))
 		must(t, err)
 		if _, _, err = s.Get(t.Context(), path); errors.Is(err, zk.ErrNoAuth) != (path == "/far") {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("%s: got %v, want ErrNoAuth only for /far", path, err)
 		}
 	}
 	s, err = open(sasl("super:secret"))
@@ -143,7 +143,7 @@ func TestOpenRefusesWhatItCannotHonour(t *testing.T) {
 	} {
 		cfg.Dial = dial
 		if _, err := Open(t.Context(), cfg); !errors.Is(err, zk.ErrBadArguments) {
-			t.Errorf("%+v: %v", cfg, err)
+			t.Errorf("%+v: got %v, want ErrBadArguments", cfg, err)
 		}
 	}
 	if _, err := Dial(t.Context(), ClientConfig{Servers: servers, Discover: discover.Names("app:2181"),

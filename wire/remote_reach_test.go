@@ -69,7 +69,7 @@ func TestClientLearnsTheMembers(t *testing.T) {
 		time.Sleep(s.Timeout() / 2)
 		all := []string{"127.0.0.1:2180", "127.0.0.1:2181", "127.0.0.1:2182"}
 		if st := r.Status(); st.Server != all[0] || !slices.Equal(st.Known, all) || st.LastError != nil {
-			t.Errorf("%+v", st)
+			t.Errorf("got %+v, want the server %v, all of %v known, and no error", st, all[0], all)
 		}
 		lease := s.Context()
 		for _, gone := range []string{all[0], ""} {
@@ -123,7 +123,7 @@ func TestClientSaysRefusalAndTakesNewCredentials(t *testing.T) {
 		st := r.Status()
 		if !errors.Is(err, zk.ErrAuthFailed) || !errors.Is(err, context.DeadlineExceeded) || !log.has("wrong password") ||
 			st.Server != "" || !errors.Is(st.LastError, zk.ErrAuthFailed) {
-			t.Errorf("%v; %+v", err, st)
+			t.Errorf("got %v; %+v, want ErrAuthFailed at the deadline, also in the status and the log", err, st)
 		}
 		for _, now := range []string{"second", ""} {
 			password.Store(now)
@@ -156,7 +156,7 @@ func TestClientOverALimitIsTold(t *testing.T) {
 			_, err := Open(brief, cfg)
 			cancel()
 			if !errors.Is(err, zk.ErrThrottled) || !strings.Contains(err.Error(), "Limits.Connections is 1") {
-				t.Errorf("%v", err)
+				t.Errorf("got %v, want ErrThrottled that names Limits.Connections", err)
 			}
 		}
 		if !log.has("Limits.Connections is 1") {
@@ -279,7 +279,7 @@ func TestAddressBookKeepsAddressesAndNames(t *testing.T) {
 		cert := certificateFor(c.certificate)
 		_, err := b.connectTLS(c.addr, func(name string) (net.Conn, error) { return nil, cert.VerifyHostname(name) })
 		if (err == nil) != c.good {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("%+v: got %v, want success: %v", c, err, c.good)
 		}
 	}
 }

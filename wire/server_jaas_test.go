@@ -36,7 +36,7 @@ func TestParseJAASReadsUsersAndRejectsBadFiles(t *testing.T) {
 	for _, end := range []string{"\n", "\r\n"} {
 		got, err := ParseJAAS([]byte(strings.ReplaceAll(jaasFile, "\n", end)), "")
 		if err != nil || !maps.Equal(got, want) {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf("got %q, %v, want %q", got, err, want)
 		}
 	}
 	const begin = "Server {\nm required\n"

@@ -114,7 +114,7 @@ func TestSilentClientLosesItsSession(t *testing.T) {
 		silent.wantClosed()
 		if st := e.servers[0].Stats(); st.RuleBreakers != 1 || st.Dropped != 1 || st.Connections != 2 ||
 			strings.Count(log.String(), "level=WARN") != 1 {
-			t.Errorf("%+v\n%s", st, log.String())
+			t.Errorf("got %+v, want 1 rule breaker, 1 dropped, 2 connections and one warning\n%s", st, log.String())
 		}
 		if ev := o.takeEvents(); ev != "2:/silent" {
 			t.Errorf("events %q", ev)
@@ -149,7 +149,7 @@ func TestSilentClientTimesOutWithoutLeader(t *testing.T) {
 		}
 		eventually(t, "both connections are closed", func() bool { return s.Stats().Connections == 0 })
 		if st := s.Stats(); st.RuleBreakers != 1 || st.Silent != 0 || st.Dropped != 1 || st.Connects != 2 {
-			t.Errorf("%+v", st)
+			t.Errorf("got %+v, want 1 rule breaker, none silent, 1 dropped and 2 connects", st)
 		}
 	})
 }

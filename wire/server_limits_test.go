@@ -109,7 +109,7 @@ func TestSlowReaderIsDisconnected(t *testing.T) {
 			t.Errorf("%d events of %d", len(fast.events), events)
 		}
 		if st := s.Stats(); st.SlowReaders != 1 || st.RuleBreakers != 1 || st.Connections != 2 {
-			t.Errorf("%+v", st)
+			t.Errorf("got %+v, want 1 slow reader, 1 rule breaker and 2 connections", st)
 		}
 		e.attach(0, slow, 0)
 	})
@@ -343,7 +343,7 @@ func TestMultiReadIsBounded(t *testing.T) {
 	}
 	refused := func(n int) {
 		if _, err := c.MultiRead(ctx, reads[:n]...); !errors.Is(err, zk.ErrBadArguments) {
-			t.Errorf("%d: %v", n, err)
+			t.Errorf("%d: got %v, want ErrBadArguments", n, err)
 		}
 	}
 	refused(68)

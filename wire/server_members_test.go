@@ -54,7 +54,7 @@ func TestServerAnnouncesReachableAddress(t *testing.T) {
 			listeners[addrListener{at: addr}] = p
 		}
 		if got := reachable(tc.member, listeners); got != tc.want {
-			t.Errorf("%+v: %q", tc, got)
+			t.Errorf("%+v: got %q, want %q", tc, got, tc.want)
 		}
 	}
 }

@@ -78,7 +78,7 @@ func TestServerClosesConnectionsWithoutQuorum(t *testing.T) {
 			"gtmk": "306",
 		} {
 			if got := e.dial(0).word(w); got != want {
-				t.Errorf("%s: %q", w, got)
+				t.Errorf("%s: got %q, want %q", w, got, want)
 			}
 		}
 		e.Heal()

@@ -142,7 +142,7 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 			done(&p)
 			p = c.want(0, zkproto.OpCreateTTL, createTTL("/n/ttl-", 6, 1<<40-1)) // DM-19
 			if s := p.Text(); !strings.HasPrefix(s, "/n/ttl-00000") {
-				t.Error(s)
+				t.Errorf("got %v, want a sequential name below /n", s)
 			}
 			for _, ttl := range []int64{0, -1, -1 << 62, 1 << 40, 1 << 62} {
 				c.want(zk.ErrBadArguments, zkproto.OpCreateTTL, createTTL("/n/ttlx", 5, ttl))

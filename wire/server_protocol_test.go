@@ -236,7 +236,7 @@ func TestAttachNeedsThePassword(t *testing.T) {
 		d.write(append([]byte{0, 0, 0, 23}, append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpCreate}.Append(nil),
 			createBody("/never", "", 0)[:15]...)...))
 		if !d.connected() || d.session != 0 || d.timeout != 0 || !bytes.Equal(d.password, make([]byte, 16)) {
-			t.Errorf("%s: %+v", what, d)
+			t.Errorf("%s: got %+v, want the answer for an expired session", what, d)
 		}
 		d.wantClosed()
 	}
@@ -424,12 +424,12 @@ func TestFailedMultiHasCodeForEachOperation(t *testing.T) {
 				break
 			}
 			if code := zk.Code(p.Int()); h.Op != zkproto.OpError || code != h.Code {
-				t.Errorf("%x", p.raw)
+				t.Errorf("got %x, want an error step with its code twice", p.raw)
 			}
 			list = append(list, h.Code)
 		}
 		if p.Err() != nil || len(p.Rest()) > 0 {
-			t.Errorf("%x", p.raw)
+			t.Errorf("got %x, want nothing after the last step", p.raw)
 		}
 		return list
 	}

@@ -139,14 +139,14 @@ func TestReconfigParsesZooKeepersServerSyntax(t *testing.T) {
 	} {
 		p, ok := parseServer(text)
 		if got := fmt.Sprint(p); ok != (want != "") || ok && got != want {
-			t.Errorf("%q: %v, %v", text, got, ok)
+			t.Errorf("%q: got %v, %v, want %q", text, got, ok, want)
 		}
 	}
 	have, version := parseConfig("server.1=a:1:1:participant;b:1\nserver.2=c:1:1:participant\n" +
 		"server.3=d:1:1:observer;e:1\nserver.x=f:1:1:observer\nversion=100")
 	if fmt.Sprint(have) != "[{1 1 a:1 b:1 true} {2 2 c:1  true} {3 3 d:1 e:1 false} {x 2363233923 f:1  false}]" ||
 		version != "100" {
-		t.Error(have, version)
+		t.Errorf("got %v, %v, want four members at version 100", have, version)
 	}
 	for _, tc := range []struct {
 		q    reconfigRequest
@@ -166,7 +166,7 @@ func TestReconfigParsesZooKeepersServerSyntax(t *testing.T) {
 	} {
 		join, leave, err := tc.q.changes(have)
 		if got := fmt.Sprint(join, leave, err); got != tc.want {
-			t.Errorf("%+v: %s", tc.q, got)
+			t.Errorf("%+v: got %s, want %v", tc.q, got, tc.want)
 		}
 	}
 }

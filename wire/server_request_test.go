@@ -30,7 +30,7 @@ func BenchmarkDecodeRequest(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if r := decodeRequest(frame); r.code != 0 {
-					b.Fatal(r.code)
+					b.Fatalf("got %v, want success", r.code)
 				}
 			}
 		})

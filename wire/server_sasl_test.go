@@ -59,7 +59,7 @@ func TestDigestProofMatchesRFC2831(t *testing.T) {
 		"AUTHENTICATE": "d388dad90d4bbd760a152321f2143af7", "": "ea40f60335c427b5527b84dbabcdfffd",
 	} {
 		if got := digestProof("chris:elwood.innosoft.com:secret", method, fields); got != want {
-			t.Errorf("%q: %s", method, got)
+			t.Errorf("%q: got %s, want %v", method, got, want)
 		}
 	}
 }
@@ -75,7 +75,7 @@ func TestSASLAuthenticatesOnlyKnownUsers(t *testing.T) {
 		alice.want(0, zkproto.OpCreate, create.Append(nil, zkproto.OpCreate))
 		if acl := alice.want(0, zkproto.OpGetACL, path("/a")).ACL(); len(acl) != 1 ||
 			acl[0].Scheme+":"+acl[0].ID != "sasl:alice" {
-			t.Errorf("%v", acl)
+			t.Errorf("got %v, want only sasl:alice", acl)
 		}
 		read := pathWatch("/a", false)
 		e.open(0).want(zk.ErrNoAuth, zkproto.OpGetData, read)
@@ -133,7 +133,7 @@ func TestRequiredSASLRejectsAnonymousClients(t *testing.T) {
 			zkproto.AppendBuffer(nil,
 				create.Append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil), zkproto.OpCreate))...))
 		if first, second := c.reply(), c.reply(); first.Code != 0 || second.Code != 0 {
-			t.Errorf("%v, %v", first.Code, second.Code)
+			t.Errorf("got %v, %v, want both to succeed", first.Code, second.Code)
 		}
 		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/intruder", false))
 		e.attach(0, c, 0).want(zk.ErrAuthRequired, zkproto.OpExists, pathWatch("/", false))

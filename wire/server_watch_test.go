@@ -189,7 +189,7 @@ func TestIdleClientGetsEventAtOnce(t *testing.T) {
 		d.Take(12)
 		e.Decode(d)
 		if e.Path != "/x" || d.Err() != nil {
-			t.Errorf("%+v", e)
+			t.Errorf("got %+v, want an event for /x", e)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 				if rest, addr, _ := strings.Cut(answer, " at "); err == nil && strings.HasPrefix(rest, "Hello, "+user+",") {
 					owners.Store(strings.TrimSpace(addr), true)
 				} else if failed.Add(1) <= 5 {
-					t.Errorf("%s: %q, %v", user, answer, err)
+					t.Errorf("%s: got %q, %v, want the answer of the shard's owner", user, answer, err)
 				}
 			}
 		})

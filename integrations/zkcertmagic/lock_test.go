@@ -150,7 +150,7 @@ func TestHolderThatLostItsLockStoresNoCertificate(t *testing.T) {
 			if i == 0 { // the second attempt finds the other one's certificate
 				must(t, slow.ObtainCertAsync(ctx, domain))
 			} else if err := slow.ObtainCertSync(ctx, domain); !strings.Contains(fmt.Sprint(err), recipes.ErrLost.Error()) {
-				t.Errorf("%s: %v", domain, err) // CertMagic does not wrap the error
+				t.Errorf("%s: got %v, want %v", domain, err, recipes.ErrLost) // CertMagic does not wrap the error
 			}
 			cert, err := slow.CacheManagedCertificate(ctx, domain)
 			if err != nil || cert.Hash() != stored.Hash() || issued != 1 {

@@ -196,7 +196,7 @@ func TestThreeInstancesGetOneCertificateOnce(t *testing.T) {
 		select {
 		case <-acme.ordered:
 		case <-p.Done():
-			t.Fatal(p)
+			t.Fatalf("the process has ended: got %v, want it to run", p)
 		case <-time.After(testproc.Timeout):
 			t.Fatalf("no order: %v", p)
 		}

@@ -143,7 +143,7 @@ func TestBadTargetsAreRefused(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
 		for _, service := range []string{"", "a/b", "..", "a\x00"} {
 			if _, err := zkgrpc.NewClient(f.Callers, service, plaintext); !errors.Is(err, zk.ErrBadArguments) {
-				t.Errorf("%q: %v", service, err)
+				t.Errorf("%q: got %v, want ErrBadArguments", service, err)
 			}
 		}
 		for _, row := range []struct{ base, target, says string }{

@@ -196,7 +196,7 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			z, ok, err := v.Preceding(ctx, sibling(p), func(name string) bool { return name == path.Base(p) })
 			must(t, err)
 			if !ok || z.Path != p { // its name is protected by its parent's ACL
-				t.Errorf("%+v, %v", z, ok)
+				t.Errorf("got %+v, %v, want the znode %v", z, ok, p)
 			}
 			return seen(z.Stat.Czxid != 0 || z.Data != "")
 		}},
@@ -207,7 +207,7 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			got, _, err := v.Listener().MultiRead(ctx, zk.ReadRequest{Path: p}, zk.ReadRequest{Path: p, Children: true})
 			must(t, err)
 			if got[0].Code != got[1].Code || (got[0].Code == 0) != (len(got[0].Data) > 0 && len(got[1].Names) > 0 && got[1].Stat.Czxid > 0) {
-				t.Errorf("%+v", got)
+				t.Errorf("got %+v, want both reads to succeed with their contents, or to fail alike", got)
 			}
 			if got[0].Code == 0 {
 				return nil

@@ -282,7 +282,7 @@ func TestAuditRecordsUnknownOutcomes(t *testing.T) {
 			short, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
 			if err := tc.do(short); !zk.MaybeApplied(err) {
-				t.Errorf("%s: %v", tc.what, err)
+				t.Errorf("%s: got %v, want an unknown outcome", tc.what, err)
 			}
 			c.Heal()
 			time.Sleep(time.Minute)

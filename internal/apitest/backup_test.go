@@ -297,7 +297,7 @@ func TestRestoreIntoAnotherEnsemble(t *testing.T) {
 	w.s = rs
 	w.expect(t, "the difference", "4:/a")
 	if to.ClusterID() != cluster || cluster == from.ClusterID() || !slices.Equal(contents(t, ctx, to), contents(t, ctx, from)) {
-		t.Errorf("%v: %q", to.ClusterID(), contents(t, ctx, to))
+		t.Errorf("got %v, %q, want the ensemble's own id %v and the contents of the backup", to.ClusterID(), contents(t, ctx, to), cluster)
 	}
 	if text, st := readAll(t, ctx, to, "/zookeeper/config"); text != "" || st.Version != 0 && st.Version != -1 {
 		t.Errorf("config shows %q, %+v", text, st)
@@ -353,7 +353,7 @@ func TestCanceledRestoreChangesNothing(t *testing.T) {
 		}
 		sameEverywhere(t, ctx, c)
 		if got := contents(t, ctx, m); len(got) == 0 || slices.ContainsFunc(got, func(s string) bool { return strings.HasPrefix(s, "/later") }) {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want znodes, and none of /later", got)
 		}
 		must(t, c.Member(l).Compact(ctx))
 	})
@@ -554,14 +554,14 @@ func TestInspectReadsADirectoryWithoutChangingIt(t *testing.T) {
 			}
 			asked = append(asked, line)
 			if r.Index == 0 || r.Term == 0 || len(r.Ops) > 0 && (r.Zxid == 0 || r.Session == 0 || r.Member != "a" || time.Since(r.Time) > time.Hour) {
-				t.Errorf("%+v", r)
+				t.Errorf("got %+v, want an index and a term, and for a write a zxid, a session, member a and a recent time", r)
 			}
 			return nil
 		})
 		must(t, err)
 		if in.Kind != "member" || in.Running != running || in.Member != "a" || in.Layout != 2 || in.Format < 3 || in.Zxid < last.Mzxid || in.Index != in.Last || in.Znodes < 5 || in.Bytes == 0 ||
 			len(in.Peers) != 1 || in.Peers[0].ID != "a" || in.Ensemble == "" || len(in.Snapshots) != 1 || in.Snapshots[0].Err != nil || in.Snapshots[0].Bytes == 0 {
-			t.Errorf("%+v", in)
+			t.Errorf("got %+v, want the description of member a's directory", in)
 		}
 		if in.Ephemerals != 1 || len(in.Sessions) != 1 || in.Sessions[0].Ephemerals != 1 {
 			t.Errorf("%d ephemerals, sessions %+v", in.Ephemerals, in.Sessions)
@@ -581,7 +581,7 @@ func TestInspectReadsADirectoryWithoutChangingIt(t *testing.T) {
 	}
 	stop := errors.New("enough")
 	if _, err := zk.Inspect(ctx, dir, func(zk.LoggedRequest) error { return stop }); !errors.Is(err, stop) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want the callback's error", err)
 	}
 	open(t, zk.Config{ID: "a", Dir: dir})
 }
@@ -648,7 +648,7 @@ func TestInspectNamesTheDamagedPart(t *testing.T) {
 		in, err := zk.Inspect(ctx, dir, nil)
 		wants(t, err, zk.ErrDataInconsistency)
 		if name := filepath.Base(path); name == "raft.db" && in.Znodes < 20 || name == "1.segment" && (in.Znodes == 0 || in.Znodes > 20) || path == snapshots[0] && in.Znodes < 20 {
-			t.Errorf("%s: %+v, %v", name, in, err)
+			t.Errorf("%s: got %+v, %v, want the znodes that this file has", name, in, err)
 		}
 		must(t, os.WriteFile(path, whole, 0o600))
 	}
@@ -809,7 +809,7 @@ func TestRefusedRecoverChangesNothing(t *testing.T) {
 		_, err := zk.Recover(x.ctx, at(x.from), zk.Config{Dir: at(x.to)})
 		wants(t, err, x.want)
 		if zk.CodeOf(err) != x.want {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want %v", name, err, x.want)
 		}
 		if entries, _ := os.ReadDir(at("new")); len(entries) > 0 {
 			t.Fatalf("%s: %v is left", name, entries)

@@ -104,7 +104,7 @@ func TestReadsSeeWholeTransactions(t *testing.T) {
 					reads[i]++
 					r, _, err := l.MultiRead(ctx, zk.ReadRequest{Path: "/t/a"}, zk.ReadRequest{Path: "/t/b"}, zk.ReadRequest{Path: "/t", Children: true})
 					if err != nil || len(r[2].Names) != 3 {
-						t.Error(r, err)
+						t.Errorf("got %v, %v, want three names in the last result", r, err)
 						return
 					}
 					whole("multi read", r[0].Stat, r[1].Stat, r[2].Stat)
@@ -168,7 +168,7 @@ func TestReadsDoNotBlockEachOther(t *testing.T) {
 			return <-inside == nil
 		})
 		if !ok || err != nil {
-			t.Errorf("%v, %v", ok, err)
+			t.Errorf("got %v, %v, want true", ok, err)
 		}
 	})
 }

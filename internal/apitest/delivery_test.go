@@ -185,7 +185,7 @@ func TestWatchesEndWithCaller(t *testing.T) {
 				continue
 			}
 			if !errors.Is(err, context.Canceled) {
-				t.Errorf("%+v, %v", ev, err)
+				t.Errorf("got %+v, %v, want context.Canceled", ev, err)
 			}
 		}
 		w, err = s.Watch(ctx, "/x", zk.WatchNode)

@@ -310,7 +310,7 @@ func TestInvalidConfigIsRefused(t *testing.T) {
 		"queue":              {MaxQueuedBytes: 1 << 20},
 	} {
 		if m, err := zk.Open(t.Context(), cfg); !errors.Is(err, zk.ErrBadArguments) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrBadArguments", name, err)
 			if err == nil {
 				m.Close()
 			}

@@ -390,7 +390,7 @@ func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 			path string
 		}{{set, zk.EventChanged, "/set"}, {del, zk.EventDeleted, "/del"}, {again, zk.EventDeleted, "/again"}, {made, zk.EventCreated, "/new"}, {dir, zk.EventChildren, "/dir"}} {
 			if ev := next(t, want.ch); ev.Type != want.kind || ev.Path != want.path {
-				t.Errorf("%s: %+v", want.path, ev)
+				t.Errorf("%s: got %+v, want %v", want.path, ev, want.kind)
 			}
 		}
 		got := map[string]zk.EventType{}
@@ -494,7 +494,7 @@ func TestLeaderReapsContainersAndTTLZnodes(t *testing.T) {
 		must(t, err)
 		must(t, s.Delete(ctx, "/used/child", zk.AnyVersion))
 		if ev := next(t, used); ev.Type != zk.EventDeleted { // DM-85, TR-19
-			t.Fatalf("%+v", ev)
+			t.Fatalf("got %+v, want EventDeleted", ev)
 		}
 		time.Sleep(30 * time.Second)
 		_, err = s.Set(ctx, "/ttl", nil, zk.AnyVersion) // DM-82: writing renews
@@ -528,7 +528,7 @@ func TestFailedListenLeavesNothingBehind(t *testing.T) {
 	} {
 		m, err := zk.Open(t.Context(), zk.Config{ID: "a", Dir: dir, Addr: addr})
 		if e, ok := errors.AsType[*zk.Error](err); m != nil || !ok || e.Op != "open" || e.Code != zk.ErrBadArguments {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: got %v, want ErrBadArguments of the operation open", what, err)
 		}
 	}
 	m, err := zk.Open(t.Context(), zk.Config{ID: "a", Dir: dir, Addr: "127.0.0.1:0"})
@@ -546,7 +546,7 @@ func TestSecretAdmitsOnlyItsHolders(t *testing.T) {
 	stranger := open(t, zk.Config{Addr: ":0", Secret: transport.NewSecret(), Join: []string{first.Addr()}})
 	eventually(t, "both count the refusals", func() bool { return first.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
 	if list, err := first.Members(t.Context()); err != nil || len(list) != 2 {
-		t.Errorf("%v, %v", list, err)
+		t.Errorf("got %v, %v, want 2 members", list, err)
 	}
 }
 

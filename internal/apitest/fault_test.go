@@ -205,7 +205,7 @@ func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 					// keeps working.
 					for _, p := range answered {
 						if _, ok, err := there.Exists(ctx, p, zk.Linearizable); !ok {
-							t.Errorf("%s: %v", p, err)
+							t.Errorf("%s: got %v, want the znode to exist", p, err)
 						}
 					}
 					create(t, ctx, there, "/after", zk.Persistent)
@@ -406,7 +406,7 @@ func TestQueueIsBounded(t *testing.T) {
 				throttled := func(err error) {
 					t.Helper()
 					if !errors.Is(err, zk.ErrThrottled) || zk.MaybeApplied(err) || !strings.Contains(err.Error(), "throttled: the write queue is full (Config.MaxQueuedWrites") {
-						t.Errorf("%v", err)
+						t.Errorf("got %v, want ErrThrottled that names Config.MaxQueuedWrites and is not applied", err)
 					}
 				}
 				// Without a deadline it is refused at once; with one, at the
@@ -638,7 +638,7 @@ func TestTxnLateReportsTheOutcomeOnce(t *testing.T) {
 		}{{zk.OpCreate("/q/n-", nil, zk.Sequential), "/q/n-0000000001", 0}, {zk.OpCheckAbsent("/q"), "", zk.ErrGuard}} {
 			c.Isolate(f)
 			if err := late(100*time.Millisecond, k.op); !zk.MaybeApplied(err) {
-				t.Fatalf("%d: %v", i, err)
+				t.Fatalf("%d: got %v, want an unknown outcome", i, err)
 			}
 			if err := late(100*time.Millisecond, zk.OpCreate("/q/withdrawn", nil, zk.Persistent)); err == nil || zk.MaybeApplied(err) {
 				t.Fatalf("%d, queued: %v", i, err)
@@ -966,7 +966,7 @@ func TestExpiryIsNeitherEarlyNorLate(t *testing.T) {
 			must(t, c.Crash(l)) // the leader, and with it the session's member
 			died := time.Now()
 			if ev := next(t, gone); ev.Type != zk.EventDeleted {
-				t.Fatalf("%+v", ev)
+				t.Fatalf("got %+v, want EventDeleted", ev)
 			}
 			if took := time.Since(died); took < o.Timeout()-o.Timeout()/3 || took > 2*o.Timeout()+3*time.Second {
 				t.Errorf("round %d: gone after %v, the timeout is %v", round, took, o.Timeout())

@@ -265,7 +265,7 @@ func TestFeedAfterInstalledSnapshot(t *testing.T) { // WT-50, WT-51
 			u = <-mirror.Updates()
 		}
 		if !u.Snapshot || len(u.Changes) != 1 {
-			t.Errorf("%+v, %v", u, mirror.Err())
+			t.Errorf("got %+v, %v, want a snapshot with one change", u, mirror.Err())
 		}
 	})
 }

@@ -114,7 +114,7 @@ func TestAMemberThatFallsBehindIsStaleAndNotReady(t *testing.T) {
 		wants(t, m.Health(ctx).Ready, zk.ErrUnavailable)
 		c.SlowDisk(i, 0)
 		if u := <-f.Updates(); u.Stale {
-			t.Errorf("%+v", u)
+			t.Errorf("got %+v, want an update that is not stale", u)
 		}
 		must(t, m.Health(ctx).Ready)
 	})

@@ -558,7 +558,7 @@ func TestRestoreOfAllVolumes(t *testing.T) {
 		return c.Member(i).CheckZxid(ctx, kept)
 	})
 	if names, _, err := session(t, ctx, c.Member(1)).Children(ctx, "/app"); len(names) != 1 {
-		t.Errorf("%q, %v", names, err)
+		t.Errorf("got %q, %v, want one child", names, err)
 	}
 }
 

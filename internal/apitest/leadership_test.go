@@ -332,7 +332,7 @@ func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 				<-c.Member(2).Done()
 				wants(t, c.Member(2).Err(), zk.ErrWiped)
 				if text := c.Member(2).Err().Error(); !strings.Contains(text, "empty this one's directory") {
-					t.Error(text)
+					t.Errorf("got %v, want the advice to empty the directory", text)
 				}
 				must(t, c.Crash(2))
 				lost.Store(true)

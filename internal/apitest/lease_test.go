@@ -123,7 +123,7 @@ func TestSilentSessionExpiresAtItsTimeout(t *testing.T) {
 						t.Errorf("timeout %v: expired after %v", timeout, took)
 					}
 					if !errors.Is(s.Err(), zk.ErrSessionExpired) {
-						t.Error(s.Err())
+						t.Errorf("got %v, want ErrSessionExpired", s.Err())
 					}
 				})
 			}
@@ -213,7 +213,7 @@ func TestNewLeaderGrantsTimeout(t *testing.T) {
 			n := leader(t, ctx, c)
 			elected := time.Now()
 			if info := c.Member(n).RoleInfo(); n == l {
-				t.Fatalf("%+v", info)
+				t.Fatalf("got %+v, want another leader", info)
 			}
 			<-gone
 			if took := time.Since(elected); took < s.Timeout()-100*time.Millisecond || took > s.Timeout()+time.Second {
@@ -412,7 +412,7 @@ func TestAttachVoidsAnExpiryInFlight(t *testing.T) {
 		must(t, (<-busy.Done).Error)
 		time.Sleep(3 * moved.Timeout())
 		if moved.State() != zk.StateActive {
-			t.Errorf("%v, %v", moved.State(), moved.Err())
+			t.Errorf("got %v, %v, want an active session", moved.State(), moved.Err())
 		}
 	})
 }

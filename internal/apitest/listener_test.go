@@ -523,7 +523,7 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 		must(t, err)
 		for _, info := range list {
 			if info.ID == id && (info.Member != b.ID() || info.Timeout != 2*time.Minute || info.Ephemerals != 1) { // SS-15
-				t.Errorf("%+v", info)
+				t.Errorf("got %+v, want a session on %v with a timeout of 2m and one ephemeral", info, b.ID())
 			}
 		}
 		// TR-22: a write through the old Session is refused, by its lease or by
@@ -567,7 +567,7 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 		must(t, err)
 		began := time.Now()
 		if ev := next(t, gone); ev.Type != zk.EventDeleted {
-			t.Errorf("%+v", ev)
+			t.Errorf("got %+v, want EventDeleted", ev)
 		}
 		if took := time.Since(began); took < y.s.Timeout()/2 || took > 2*y.s.Timeout() {
 			t.Errorf("it went %v after the last connection", took)
@@ -618,7 +618,7 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 		for path, null := range map[string]bool{"/null": true, "/empty": false} {
 			data, st, z, err := w.l.Read(ctx, path, false)
 			if (data == nil) != null || len(data) != 0 || st.Czxid == 0 || z != w.s.LastZxid() || err != nil { // DM-24
-				t.Errorf("%s: %v %+v %v %v", path, data, st, z, err)
+				t.Errorf("%s: got %v %+v %v %v, want empty data (null: %v) and a Stat, at the session's last zxid", path, data, st, z, err, null)
 			}
 		}
 		for prefix, want := range map[string]string{"": "[/d/eph /ep /eph]", "/ep": "[/ep /eph]", "/d/": "[/d/eph]", "/x": "[]"} {
@@ -643,12 +643,12 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 
 		call := <-w.l.Go(ctx, nil, set("/d"), node("/d/3"), del("/none"), node("/d/4")).Done
 		if !slices.Equal(call.Codes, []zk.Code{0, 0, zk.ErrNoNode, zk.ErrInconsistent}) || call.Zxid != w.s.LastZxid() || call.Results != nil { // DM-58
-			t.Errorf("%+v", call)
+			t.Errorf("got %+v, want ErrNoNode at the third step, the session's last zxid and no results", call)
 		}
 		wants(t, call.Error, zk.ErrNoNode)
 		call = <-w.l.Go(ctx, nil).Done
 		if call.Error != nil || len(call.Codes) != 0 || call.Zxid != w.s.LastZxid() { // DM-60
-			t.Errorf("%+v", call)
+			t.Errorf("got %+v, want success at the session's last zxid", call)
 		}
 		results, z, err := w.l.MultiRead(ctx, zk.ReadRequest{Path: "/null"}, zk.ReadRequest{Path: "/none"}, zk.ReadRequest{Path: "/d", Children: true}, zk.ReadRequest{Path: "/empty"})
 		must(t, err)
@@ -691,7 +691,7 @@ func TestListenerWritesAtCloseAreUnknownOnlyIfSent(t *testing.T) {
 			<-tc.call.Done
 			wants(t, tc.call.Error, zk.ErrClosed)
 			if zk.MaybeApplied(tc.call.Error) != tc.maybe {
-				t.Errorf("%v: %v", tc.call.Ops, tc.call.Error)
+				t.Errorf("%v: got %v, want MaybeApplied to be %v", tc.call.Ops, tc.call.Error, tc.maybe)
 			}
 		}
 		w.expect(t, "the end", "session:closed") // WT-36

@@ -77,7 +77,7 @@ func TestListenerACLReadHidesDigests(t *testing.T) {
 	}
 	for _, p := range []string{"/none", "/mine/", "x"} {
 		if _, _, z, err := open.ACL(ctx, p); !errors.Is(err, zk.ErrNoNode) || z != m.Applied() {
-			t.Errorf("%q: %v %v", p, z, err)
+			t.Errorf("%q: got %v %v, want ErrNoNode at the applied zxid", p, z, err)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 			"linearizable": func() error { _, _, err := rs.Get(ctx, "/a", zk.Linearizable); return err },
 		} {
 			if err := fn(); !errors.Is(err, zk.ErrNotReadOnly) || zk.MaybeApplied(err) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want ErrNotReadOnly that is not applied", what, err)
 			}
 		}
 		time.Sleep(2 * rs.Timeout()) // of the bubble
@@ -226,7 +226,7 @@ func TestClientAddressesAreKnownEverywhere(t *testing.T) {
 			must(t, err)
 			for _, m := range members {
 				if want := map[string]string{"m1": "host1:2181"}[m.ID]; m.ClientAddr != want {
-					t.Errorf("%s: %+v", when, m)
+					t.Errorf("%s: got %+v, want the client address %q", when, m, want)
 				}
 			}
 		}

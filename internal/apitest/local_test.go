@@ -344,7 +344,7 @@ func TestConcurrentUpgradesAllAllowEphemerals(t *testing.T) {
 		must(t, w.Close())
 	}
 	if st := m.Stats(); st.Ephemerals != 0 || st.Sessions != 1 || st.LocalSessions != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("got %+v, want one session, which is not local, and no ephemeral", st)
 	}
 }
 

@@ -103,7 +103,7 @@ func TestLeaveEndsSessionsAndHandsOver(t *testing.T) {
 			t.Errorf("%+v after %v", ev, time.Since(began))
 		}
 		if ev := next(t, config.Events()); ev.Type != zk.EventChanged {
-			t.Errorf("%+v", ev)
+			t.Errorf("got %+v, want EventChanged", ev)
 		}
 		if text, st, err := o.GetString(ctx, "/zookeeper/config"); err != nil || strings.Contains(text, zktest.Name(l)) || strings.Count(text, "server.") != 2 || st.Version != -1 { // DM-15
 			t.Errorf("the configuration is %s, version %d, %v", text, st.Version, err)
@@ -520,7 +520,7 @@ func TestCertificatesOfAnotherCAAreRefused(t *testing.T) {
 				t.Errorf("not one warning on each side: %s%s", inside.take(), outside.take())
 			}
 			if list, err := m.Members(t.Context()); err != nil || len(list) != 1 {
-				t.Errorf("%v, %v", list, err)
+				t.Errorf("got %v, %v, want one member", list, err)
 			}
 		})
 	}

@@ -186,7 +186,7 @@ func TestInvalidPathsAreRefusedBeforeSending(t *testing.T) {
 				"held": func() error { _, _, err := s.ContextWhile(ctx, p, 1); return err },
 			} {
 				if err := call(); !errors.Is(err, zk.ErrBadArguments) {
-					t.Errorf("%s: %s %.20q: %v", kind, op, p, err)
+					t.Errorf("%s: %s %.20q: got %v, want ErrBadArguments", kind, op, p, err)
 				}
 			}
 			if now := m.Applied(); now != before {
@@ -306,7 +306,7 @@ func TestMultiReadSeesOneState(t *testing.T) {
 		}
 	}
 	if string(got[0].Data) != "x" || !slices.Equal(got[3].Names, []string{"b"}) || got[0].Stat != got[3].Stat || got[4].Data != nil {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want the data x, the child b with the same Stat, and no data in the fifth result", got)
 	}
 	if got, _, err := s.Listener().MultiRead(ctx); err != nil || len(got) != 0 {
 		t.Errorf("no question: %v, %v", got, err)
@@ -670,7 +670,7 @@ func TestReadsAfterRestartWithoutQuorum(t *testing.T) {
 		}
 		for name, read := range reads {
 			if err := read(); zk.CodeOf(err) != zk.ErrUnavailable {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want ErrUnavailable", name, err)
 			}
 		}
 		must(t, c.Restart(ctx, 1))

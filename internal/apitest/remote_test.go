@@ -172,7 +172,7 @@ func TestRemoteWritesAreAudited(t *testing.T) {
 		create(t, ctx, s.Guarded(nil, zk.OpCheckAbsent("/b")), "/a", 0)
 		want := "session=S op=create path=/a mode=persistent result=success zxid=Z\nsession=S op=attach result=success zxid=Z\n"
 		if got := log.take(); got != want {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }
@@ -247,7 +247,7 @@ func TestCanceledRemoteWriteIsUnknownOnlyIfSent(t *testing.T) {
 		c.Heal()
 		must(t, <-outcomes) // and not ErrNodeExists
 		if names, _, err := s.Children(ctx, "/"); !slices.Equal(names, []string{"sent", "zookeeper"}) || len(outcomes) > 0 {
-			t.Errorf("%q, %v", names, err)
+			t.Errorf("got %q, %v, want sent and zookeeper, and no further outcome", names, err)
 		}
 	})
 }
@@ -687,14 +687,14 @@ func TestRemoteFeedHasNoGapAcrossAMove(t *testing.T) {
 		must(t, err)
 		defer f.Close()
 		if u := <-f.Updates(); !u.Snapshot || len(u.Changes) != 1 {
-			t.Fatalf("%+v", u)
+			t.Fatalf("got %+v, want a snapshot with one change", u)
 		}
 		var z zk.Znode
 		offline(t, ctx, c, "client", s, func() {
 			z, err = other.Create(ctx, "/f/a", []byte("data"), 0)
 			must(t, err)
 			if u := <-f.Updates(); !u.Stale || s.State() != zk.StateSuspended {
-				t.Errorf("%+v", u)
+				t.Errorf("got %+v, want a stale update of a suspended session", u)
 			}
 		})
 		if u := <-f.Updates(); u.Stale || len(u.Changes) != 1 || u.Changes[0].Znode != z {

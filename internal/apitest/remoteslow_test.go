@@ -115,7 +115,7 @@ func TestOvertakenEventIsNotLost(t *testing.T) {
 		time.Sleep(s.Timeout() / 2)
 		c.ClientNetwork().Crash("client")
 		if ev := next(t, changed); ev.Type != zk.EventChanged {
-			t.Errorf("%+v", ev)
+			t.Errorf("got %+v, want EventChanged", ev)
 		}
 	})
 }

@@ -33,7 +33,7 @@ func TestPartitionedMemberSuspendsBeforeExpiry(t *testing.T) {
 		first := next(t, gone)
 		expired := time.Now()
 		if first.Type != zk.EventDeleted {
-			t.Fatalf("%+v", first)
+			t.Fatalf("got %+v, want EventDeleted", first)
 		}
 		select {
 		case suspended := <-lapsed:
@@ -347,7 +347,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 			t.Errorf("the caller that stopped waiting: %v", err)
 		}
 		if ev := next(t, gone); ev.Type != zk.EventDeleted {
-			t.Errorf("%+v", ev)
+			t.Errorf("got %+v, want EventDeleted", ev)
 		}
 		if s.Err() != nil || s.State() != zk.StateSuspended {
 			t.Errorf("while partitioned it cannot know: %v, %v", s.State(), s.Err())

@@ -68,7 +68,7 @@ func TestShutdownLeavesDuringAnElection(t *testing.T) {
 		must(t, c.Member(3).Shutdown(ctx))
 		must(t, c.Member(0).Ready(ctx))
 		if list, err := c.Member(0).Members(ctx); err != nil || len(list) != 4 {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("got %+v, %v, want 4 members", list, err)
 		}
 
 		must(t, c.Crash(0))

@@ -276,7 +276,7 @@ func TestMissingLeaderIsReported(t *testing.T) {
 			err := call(brief)
 			cancel()
 			if err == nil || !strings.Contains(err.Error(), "no leader is known; m1: ") || !strings.Contains(err.Error(), "; m2: ") {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want an error that knows no leader and names m1 and m2", name, err)
 			}
 			wants(t, err, zk.ErrTimeout)
 		}
@@ -316,7 +316,7 @@ func TestSessionThatWaitedForALeaderHasAFullLease(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if log.count("session suspended") > 0 {
-			t.Error(log.take())
+			t.Errorf("the log: got %v, want no suspended session", log.take())
 		}
 	})
 }
@@ -417,7 +417,7 @@ func TestRolesAreNamesInJSON(t *testing.T) {
 	}
 	var old struct{ Role zk.Role }
 	if err := json.Unmarshal([]byte(`{"Role":2}`), &old); err != nil || old.Role != zk.RoleLeader {
-		t.Errorf("%v, %v", old.Role, err)
+		t.Errorf("got %v, %v, want RoleLeader", old.Role, err)
 	}
 	if err := json.Unmarshal([]byte(`{"Role":"king"}`), &old); err == nil {
 		t.Error("a role that there is not")

@@ -52,7 +52,7 @@ func TestTxnReturnsAResultForEachOp(t *testing.T) {
 		}
 	}
 	if results[1].Stat.EphemeralOwner != s.ID() || results[4].Stat.NumChildren != 1 {
-		t.Errorf("%+v, %+v", results[1].Stat, results[4].Stat)
+		t.Errorf("got %+v, %+v, want an ephemeral of the session, and a parent with one child", results[1].Stat, results[4].Stat)
 	}
 }
 
@@ -65,7 +65,7 @@ func TestFailedOpRollsBackTheTxn(t *testing.T) {
 	_, err := s.Txn(ctx, ops...)
 	failed, ok := errors.AsType[*zk.TxnError](err)
 	if !ok || failed.Index != 2 || len(failed.Steps) != 4 || !errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrRolledBack) || zk.MaybeApplied(err) {
-		t.Fatalf("%v: %+v", err, failed)
+		t.Fatalf("got %v, %+v, want ErrGuard at step 2 of 4, not applied", err, failed)
 	}
 	for i, e := range failed.Steps {
 		if want := i != 2; errors.Is(e, zk.ErrRolledBack) != want {
@@ -80,16 +80,16 @@ func TestFailedOpRollsBackTheTxn(t *testing.T) {
 		t.Errorf("codes %s at %v", got, call.Zxid)
 	}
 	if data, st, err := s.Get(ctx, "/a"); err != nil || data != nil || st.Version != 0 {
-		t.Errorf("%q, %+v, %v", data, st, err)
+		t.Errorf("got %q, %+v, %v, want no data at version 0", data, st, err)
 	}
 	// A single operation that fails has its own code and no more.
 	_, err = s.Do(ctx, ops[2])
 	if failed, ok := errors.AsType[*zk.TxnError](err); ok || !errors.Is(err, zk.ErrGuard) {
-		t.Errorf("%v, %v", err, failed)
+		t.Errorf("got %v, %v, want ErrGuard without a TxnError", err, failed)
 	}
 	_, err = s.Txn(ctx, ops[2])
 	if failed, ok := errors.AsType[*zk.TxnError](err); !ok || failed.Index != 0 || !errors.Is(err, zk.ErrGuard) {
-		t.Errorf("%v, %v", err, failed)
+		t.Errorf("got %v, %v, want ErrGuard with a TxnError at step 0", err, failed)
 	}
 	// A subtree is deleted alone (DM-55); the operation is refused before
 	// anything is sent.
@@ -126,7 +126,7 @@ func TestEmptyTxnTakesAZxid(t *testing.T) {
 		err = <-done
 		wants(t, err, zk.ErrSessionExpired)
 		if zk.MaybeApplied(err) || err.Error() == "" {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want an error with a text that is not applied", err)
 		}
 	})
 }
@@ -348,7 +348,7 @@ func TestPreconditionsDecideTheWholeTxn(t *testing.T) {
 		_, err = a.Txn(ctx, zk.OpCheckAbsent("/r"), zk.OpSet("/r", nil, zk.AnyVersion))
 		wants(t, err, zk.ErrGuard)
 		if data, _, err := b.GetString(ctx, "/r", zk.Linearizable); err != nil || data != "fresh" {
-			t.Errorf("%q, %v", data, err)
+			t.Errorf("got %q, %v, want \"fresh\"", data, err)
 		}
 	})
 }
@@ -384,7 +384,7 @@ func TestOpTextIsCompleteAndStable(t *testing.T) {
 		}
 		text, err := o.op.AppendText([]byte("> "))
 		if o.op.Name() != o.name || o.op.Mode() != o.mode || data != o.data || string(text) != "> "+o.text || err != nil {
-			t.Errorf("%s, %s, %s, %v, %v", o.op.Name(), o.op.Mode(), data, string(text), err)
+			t.Errorf("got %s, %s, %s, %v, %v, want %v, %v, %v, > %v", o.op.Name(), o.op.Mode(), data, string(text), err, o.name, o.mode, o.data, o.text)
 		}
 	}
 }
@@ -531,7 +531,7 @@ func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 	}
 	for z, err := range changes {
 		if err != nil || z.Path != "/c" {
-			t.Errorf("%v, %v", z, err)
+			t.Errorf("got %v, %v, want /c", z, err)
 		}
 		break
 	}

@@ -122,7 +122,7 @@ func TestFormatRisesOnlyWhenAllMembersKnowIt(t *testing.T) {
 		<-c.Member(i).Done()
 		wants(t, c.Member(i).Err(), zk.ErrUnimplemented)
 		if text := c.Member(i).Err().Error(); !strings.Contains(text, "a newer release of this module is needed") {
-			t.Error(text)
+			t.Errorf("got %v, want that a newer release is needed", text)
 		}
 		members, err := m.Members(ctx)
 		must(t, err)
@@ -314,7 +314,7 @@ func TestOldInstancesMayStopAtOnceAfterASurge(t *testing.T) {
 		list, err := c.Member(5).Members(ctx)
 		must(t, err)
 		if len(list) != 5 {
-			t.Errorf("%+v", list)
+			t.Errorf("got %+v, want 5 of them", list)
 		}
 	})
 }

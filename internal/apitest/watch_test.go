@@ -675,7 +675,7 @@ func TestSubscriptionEndsWithItsSessionOrLoop(t *testing.T) {
 		for z, err := range s.WatchValue(ctx, "/x") {
 			must(t, err)
 			if z.Path != "/x" {
-				t.Errorf("%+v", z)
+				t.Errorf("got %+v, want /x", z)
 			}
 			break
 		}

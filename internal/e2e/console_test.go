@@ -200,7 +200,7 @@ func TestConsoleWorksInBrowser(t *testing.T) {
 	b.shows(".data pre", "mine")
 	b.expects("")
 	if data, _, err := s.GetString(ctx, "/config/mail"); err != nil || data != `{"host":"mine"}` {
-		t.Errorf("%s, %v", data, err)
+		t.Errorf("got %s, %v, want the host mine", data, err)
 	}
 	const exact = "{\"id\":9007199254740993,\r\n\"n\":1.0}\r\n" // which JavaScript and a textarea would alter
 	_, err = s.Set(ctx, "/config/mail", []byte(exact), zk.AnyVersion)
@@ -209,7 +209,7 @@ func TestConsoleWorksInBrowser(t *testing.T) {
 	b.do(chromedp.Click("[data-edit]"), chromedp.Click(".editor button.main"))
 	b.shows(".data pre", "9007199254740993")
 	if data, _, err := s.GetString(ctx, "/config/mail"); err != nil || data != exact {
-		t.Errorf("%q, %v", data, err)
+		t.Errorf("got %q, %v, want %q", data, err, exact)
 	}
 	busy, calm := context.WithCancel(ctx)
 	var writer sync.WaitGroup
@@ -353,10 +353,10 @@ func controlQueue(b *browser, m *zk.Member) {
 	b.click("dialog button.danger")
 	b.shows(".toast", "canceled")
 	if job, err := q.Job(b.Context(), "stuck"); err != nil || job.Status != recipes.JobCanceled {
-		b.Errorf("%+v, %v", job, err)
+		b.Errorf("got %+v, %v, want a canceled job", job, err)
 	}
 	if st, err := q.Stats(b.Context()); err != nil || st.Limit != 3 || st.Paused {
-		b.Errorf("%+v, %v", st, err)
+		b.Errorf("got %+v, %v, want a limit of 3 and no pause", st, err)
 	}
 	b.expects("404")
 	b.do(chromedp.SendKeys("input[type=search]", "?"+kb.Enter))
@@ -382,7 +382,7 @@ func operateSchedule(b *browser, job *recipes.Cron) {
 	b.shows("tbody", "manual")
 	b.screenshot("schedules")
 	if st, err := job.Status(b.Context()); err != nil || !st.Paused || !st.Manual {
-		b.Errorf("%+v, %v", st, err)
+		b.Errorf("got %+v, %v, want a manual pause", st, err)
 	}
 	b.click("[data-pause]")
 	b.shows("tbody .chip", "failed")

@@ -162,10 +162,10 @@ func TestGoZookeeperClient(t *testing.T) {
 		must(c.Create("/go", []byte("one"), 0, everyone))(t)
 		data, st, err := c.Get("/go")
 		if err != nil || string(data) != "one" || st.Version != 0 || st.Czxid != st.Mzxid {
-			t.Fatalf("%q, %+v, %v", data, st, err)
+			t.Fatalf("got %q, %+v, %v, want \"one\" at version 0", data, st, err)
 		}
 		if st := must(c.Set("/go", []byte("two"), 0))(t); st.Version != 1 {
-			t.Fatalf("%+v", st)
+			t.Fatalf("got %+v, want version 1", st)
 		}
 		_, err = c.Set("/go", nil, 7)
 		wantErr(t, err, gozk.ErrBadVersion)
@@ -176,7 +176,7 @@ func TestGoZookeeperClient(t *testing.T) {
 		must(c.Create("/go/kid", nil, 0, everyone))(t)
 		wantErr(t, c.Delete("/go", -1), gozk.ErrNotEmpty)
 		if ok, _, err := c.Exists("/none"); ok || err != nil {
-			t.Fatal(ok, err)
+			t.Fatalf("got %v, %v, want false", ok, err)
 		}
 		wantErr(t, c.Delete("/none", -1), gozk.ErrNoNode)
 		big := bytes.Repeat([]byte{7}, 1_000_000)
@@ -195,22 +195,22 @@ func TestGoZookeeperClient(t *testing.T) {
 			},
 		} {
 			if path := must(f())(t); path != fmt.Sprintf("/go-modes/s-%010d", i) {
-				t.Fatal(path)
+				t.Fatalf("got %v, want the sequence number %v", path, i)
 			}
 		}
 		if st := must2(c.Exists("/go-modes/s-0000000001"))(t); st.EphemeralOwner != c.SessionID() {
-			t.Fatalf("%+v", st)
+			t.Fatalf("got %+v, want an ephemeral of the session", st)
 		}
 		must(c.CreateContainer("/go-modes/container", nil, gozk.FlagContainer, everyone))(t)
 		must(c.Create("/go-modes/container too", nil, gozk.FlagContainer, everyone))(t)
 		must(c.CreateTTL("/go-modes/ttl", nil, gozk.FlagTTL, everyone, time.Minute))(t)
 		p := must(c.CreateProtectedEphemeralSequential("/go-modes/p-", nil, everyone))(t)
 		if !strings.HasPrefix(p, "/go-modes/_c_") || !strings.HasSuffix(p, "-p-0000000005") {
-			t.Fatal(p)
+			t.Fatalf("got %v, want a protected name that ends in -p-0000000005", p)
 		}
 		names, st, err := c.Children("/go-modes")
 		if err != nil || len(names) != 6 || st.NumChildren != 6 {
-			t.Fatal(names, st, err)
+			t.Fatalf("got %v, %v, %v, want 6 children", names, st, err)
 		}
 	})
 	s.run("multi", func(t *testing.T) {
@@ -218,14 +218,14 @@ func TestGoZookeeperClient(t *testing.T) {
 		r := must(c.Multi(&gozk.CreateRequest{Path: "/go-multi", Acl: everyone}, &gozk.SetDataRequest{Path: "/go-multi", Data: []byte("x"), Version: 0},
 			&gozk.CheckVersionRequest{Path: "/go-multi", Version: 1}, &gozk.CreateRequest{Path: "/go-multi/a", Acl: everyone}, &gozk.DeleteRequest{Path: "/go-multi/a", Version: 0}))(t)
 		if r[0].String != "/go-multi" || r[1].Stat.Version != 1 {
-			t.Fatalf("%+v", r)
+			t.Fatalf("got %+v, want /go-multi, and version 1", r)
 		}
 		_, err := c.Multi(&gozk.CreateRequest{Path: "/go-multi/b", Acl: everyone}, &gozk.CheckVersionRequest{Path: "/go-multi", Version: 7})
 		if err == nil {
 			t.Fatal("no error")
 		}
 		if ok, _, err := c.Exists("/go-multi/b"); ok || err != nil {
-			t.Fatal(ok, err)
+			t.Fatalf("got %v, %v, want false", ok, err)
 		}
 	})
 	s.run("acls_and_auth", func(t *testing.T) {
@@ -240,12 +240,12 @@ func TestGoZookeeperClient(t *testing.T) {
 		wantErr(t, err, gozk.ErrNoAuth)
 		got, _, err := c.GetACL("/go-acl")
 		if err != nil || !slices.Equal(got, acl) {
-			t.Fatal(got, err)
+			t.Fatalf("got %v, %v, want %v", got, err, acl)
 		}
 		must(c.SetACL("/go-acl", append(acl, gozk.WorldACL(gozk.PermRead)...), 0))(t)
 		other.settle(t, "/")
 		if data, _, err := other.Get("/go-acl"); err != nil || string(data) != "mine" {
-			t.Fatal(data, err)
+			t.Fatalf("got %v, %v, want \"mine\"", data, err)
 		}
 	})
 	s.run("watches", func(t *testing.T) {
@@ -293,7 +293,7 @@ func TestGoZookeeperClient(t *testing.T) {
 		}
 		wg.Wait()
 		if names, _, err := c.Children("/go-many"); err != nil || len(names) != 400 || failed.Load() != 0 {
-			t.Fatal(len(names), failed.Load(), err)
+			t.Fatalf("got %v, %v, %v, want 400 children and no failure", len(names), failed.Load(), err)
 		}
 	})
 	s.run("four_letter_words", func(t *testing.T) {

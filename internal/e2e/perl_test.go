@@ -50,7 +50,7 @@ func TestPerlClient(t *testing.T) {
 			cmd.Env = append(os.Environ(), "LC_ALL=C.UTF-8", "ZK_TEST_HOSTS="+e.connect(), "ZK_TEST_PATH=/")
 			out, err := cmd.CombinedOutput()
 			if err != nil || bytes.HasPrefix(out, []byte("1..0")) || bytes.Contains(out, []byte("# SKIP")) {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("got %v, want the tests to pass and none to be skipped\n%s", err, out)
 			}
 		})
 	}

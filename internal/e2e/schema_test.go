@@ -101,7 +101,7 @@ func TestSchemasWorkWithCurator(t *testing.T) {
 			}
 			cancel()
 			if violation, ok := errors.AsType[*recipes.SchemaError](err); ok != c.refused || err != nil && !ok {
-				t.Errorf("%v: %v, %v", c.do, err, violation)
+				t.Errorf("%v: got %v, %v, want a SchemaError: %v", c.do, err, violation, c.refused)
 			}
 		}
 	})
@@ -120,7 +120,7 @@ func TestSchemasWorkWithCurator(t *testing.T) {
 		}
 		p.does("write", "/tenants/a/limits", 8, "you")
 		if x, _, err := tenants.Get(ctx, "/tenants/a/limits"); x != (limits{8, "you"}) || err != nil {
-			t.Errorf("%+v, %v", x, err)
+			t.Errorf("got %+v, %v, want the limits 8 and you", x, err)
 		}
 	})
 }

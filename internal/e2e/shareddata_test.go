@@ -117,7 +117,7 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 		}
 		counts(5)
 		if before, after, err := c.Add(ctx, -1<<40); before != 5 || after != 5-1<<40 || err != nil {
-			t.Errorf("%d, %d, %v", before, after, err)
+			t.Errorf("got %d, %d, %v, want 5, and 2^40 less", before, after, err)
 		}
 		counts(5 - 1<<40)
 		done(t, c.Set(ctx, 7))
@@ -128,10 +128,10 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 			t.Errorf("Curator set 7: %s", got)
 		}
 		if ok, err := c.CompareAndSwap(ctx, 7, 9); ok || err != nil {
-			t.Errorf("%v, %v", ok, err)
+			t.Errorf("got %v, %v, want no swap", ok, err)
 		}
 		if ok, err := c.CompareAndSwap(ctx, 8, 0); !ok || err != nil {
-			t.Errorf("%v, %v", ok, err)
+			t.Errorf("got %v, %v, want a swap", ok, err)
 		}
 		var wg sync.WaitGroup
 		const each = 60
@@ -381,16 +381,16 @@ func TestDataRecipesWorkWithKazoo(t *testing.T) {
 				t.Errorf("kazoo counts %s of nothing", got)
 			}
 			if before, after, err := c.Add(ctx, 5); before != 0 || after != 5 || err != nil {
-				t.Errorf("%d, %d, %v", before, after, err)
+				t.Errorf("got %d, %d, %v, want 0 and 5", before, after, err)
 			}
 			if got := g.does("k", "count", c.Path, verb, -12); got != "-7" {
 				t.Errorf("kazoo counts %s", got)
 			}
 			if got, err := c.Get(ctx); got != -7 || err != nil {
-				t.Errorf("%d, %v", got, err)
+				t.Errorf("got %d, %v, want -7", got, err)
 			}
 			if ok, err := c.CompareAndSwap(ctx, -7, 0); !ok || err != nil {
-				t.Errorf("%v, %v", ok, err)
+				t.Errorf("got %v, %v, want a swap", ok, err)
 			}
 			var wg sync.WaitGroup
 			const each = 60

@@ -372,7 +372,7 @@ func TestLocksWorkWithCurator(t *testing.T) {
 		g.does("m1", "mutex", "/asked")
 		line, err := l.Contenders(ctx)
 		if err != nil || len(line) != 1 {
-			t.Fatalf("%v, %v", line, err)
+			t.Fatalf("got %v, %v, want one contender", line, err)
 		}
 		done(t, recipes.Revoke(ctx, m, line[0]))
 		g.gets("m1=asked")

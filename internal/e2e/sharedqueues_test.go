@@ -57,7 +57,7 @@ func (p *peer) does(words ...any) string {
 		}
 		answer, ok := strings.CutPrefix(line, "done ")
 		if !ok {
-			p.t.Fatalf("%v: %s", words, line)
+			p.t.Fatalf("%v: got %q, want a line that begins with \"done\"", words, line)
 		}
 		return answer
 	}

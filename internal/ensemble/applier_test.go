@@ -249,7 +249,7 @@ func TestSnapshotFreezesState(t *testing.T) {
 	x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 2, "/late")})
 	var good sink
 	if err := p.Persist(&good); err != nil || !good.closed || good.cancelled {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want a sink that is closed and not canceled", err)
 	}
 	if i := x.Snapshots.latest.Load(); i.Zxid != at || i.Bytes != int64(good.Len()) || x.stats.Snapshots.Summary().Count != 1 {
 		t.Errorf("the hook got %+v of %d bytes at %v", i, good.Len(), at)
@@ -321,7 +321,7 @@ func TestInstalledSnapshotCompletesCalls(t *testing.T) {
 			}
 			from := &stream{Reader: *bytes.NewReader(s.Bytes())}
 			if err := x.fsm.Restore(from); err != nil || !from.closed || !x.has("/x-0000000001") || x.zxid() != far.zxid() {
-				t.Fatalf("%v", err)
+				t.Fatalf("got %v, want a closed reader and the snapshot's state", err)
 			}
 			answered := c.run == 0 && !c.old
 			if done(call) != answered || !errors.Is(call.Err, c.want) || answered && c.want == nil && call.Out.Steps[0].Path != "/x-0000000002" {
@@ -375,6 +375,6 @@ func TestPropagationTimesOnlyNewEntries(t *testing.T) {
 	x.lastAtStart = x.index + 1
 	x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 1, "/read from the log"), x.batch("n", 1, 2, "/news")})
 	if s := x.stats.Propagation.Summary(); s.Count != 1 || s.Sum != 250*time.Millisecond {
-		t.Errorf("%+v", s)
+		t.Errorf("got %+v, want one sample of 250ms", s)
 	}
 }

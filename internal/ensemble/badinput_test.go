@@ -247,7 +247,7 @@ func TestRefusalStopsTheRefusedMember(t *testing.T) {
 			<-m.done
 		}
 		if got := m.Life.Failure(); state.CodeOf(got) != said.want {
-			t.Errorf("%q: %v", said.text, got)
+			t.Errorf("%q: got %v, want %v", said.text, got, said.want)
 		}
 	}
 }

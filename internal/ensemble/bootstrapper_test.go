@@ -194,7 +194,7 @@ func TestBootstrapsWithFirstRelease(t *testing.T) {
 			}
 			old := codec.NewReader(codec.AppendString(codec.AppendUvarint(nil, 3), "m, x")) // as an earlier release answers
 			if f, err := readStatus(&old, nil); err != nil || f != (bootstrap.Status{LastIndex: 3, Members: "m, x", Peers: ""}) {
-				t.Errorf("%+v, %v", f, err)
+				t.Errorf("got %+v, %v, want index 3, the members m and x, and no peers", f, err)
 			}
 		})
 	}
@@ -276,7 +276,7 @@ func TestOutnumberedSingleMemberStops(t *testing.T) {
 			a.plan.Peers, a.plan.Transport, a.plan.Log = peersOf(c.peers), network.Host("a"), said.logger()
 			a, err := start(t, a.plan)
 			if (err == nil) != c.starts || err != nil && (!errors.Is(err, state.ErrClusterMismatch) || !strings.Contains(err.Error(), fmt.Sprintf("%q bootstrapped another ensemble", strings.Fields(c.others)))) {
-				t.Errorf("%+v: %v", c, err)
+				t.Errorf("%+v: got %v, want a start, or else ErrClusterMismatch that names the others", c, err)
 			}
 			time.Sleep(time.Second)
 			if c.starts && (!a.Roles.Leading() || a.Life.Failure() != nil) || (said.count("there are two ensembles") == 1) != c.warns {
@@ -428,10 +428,10 @@ func TestRaftConfigFollowsConfig(t *testing.T) {
 	e.cfg = &Config{ID: "m", Heartbeat: 3 * time.Second, Election: 4 * time.Second}
 	c := e.raftConfig()
 	if err := raft.ValidateConfig(c); err != nil || c.HeartbeatTimeout != 3*time.Second || c.ElectionTimeout != 4*time.Second || c.LeaderLeaseTimeout >= c.HeartbeatTimeout || c.LeaderLeaseTimeout < 2*time.Second {
-		t.Errorf("%v: %+v", err, c)
+		t.Errorf("got %v, %+v, want a valid config with a heartbeat of 3s, an election of 4s and a lease just below the heartbeat", err, c)
 	}
 	if c.TrailingLogs != trailingLogs || c.MaxAppendEntries*state.MaxEntryBytes > 64<<20 || c.SnapshotThreshold < 1<<40 || c.SnapshotInterval < time.Hour || c.ShutdownOnRemove || c.Logger == nil {
-		t.Errorf("%+v", c)
+		t.Errorf("got %+v, want bounded requests, no snapshots by raft, no shutdown on removal, and a logger", c)
 	}
 }
 

@@ -64,7 +64,7 @@ func TestBusyLeaderStays(t *testing.T) {
 			load(delays)
 			time.Sleep(10 * time.Second)
 			if role := m[0].Roles.Role(); role.Role != RoleLeader || role.Term != term {
-				t.Errorf("%s: %+v", name, role)
+				t.Errorf("%s: got %+v, want the leader of term %v", name, role, term)
 			}
 		})
 	}

@@ -46,7 +46,7 @@ func TestDiscoveryForgetsCallers(t *testing.T) {
 		time.Sleep(callerTTL + 1)
 		d.appendEndorsement(nil, "pod-2")
 		if len(d.callers) != 1 {
-			t.Errorf("%v", d.callers)
+			t.Errorf("got %v, want one caller", d.callers)
 		}
 	})
 }

@@ -104,7 +104,7 @@ func TestDiscoveryWaitsForAllInstances(t *testing.T) {
 		b := openDiscovering(t, network, "b", new(lines), discovers("a", "b"))
 		time.Sleep(time.Minute)
 		if a.raft.LastIndex()+b.raft.LastIndex() != 0 || said.count(`or remove the address; c: connection refused; d: connection refused; e: connection refused`) < 5 {
-			t.Errorf("%d, %s", a.raft.LastIndex(), said.b.String())
+			t.Errorf("got %d, %s, want empty logs, and at least 5 warnings of the refused connections", a.raft.LastIndex(), said.b.String())
 		}
 		warned := said.count("WARN")
 		if v := a.peers.probe(t.Context(), "a"); v.Err != nil || v.Instance.Storage != a.store.StorageID || said.count("WARN") != warned {
@@ -485,7 +485,7 @@ func TestNoVoteForAbandonedBootstrapper(t *testing.T) {
 		g.mu.Unlock()
 		for who, want := range map[raftnet.Identity]error{{ID: "x", Storage: "x"}: state.ErrNotMember, {ID: "y", Storage: "y"}: nil, {ID: "x", Storage: "x", Cluster: "c"}: nil} {
 			if err := m.peers.admitRaft(who, &raft.RequestVoteRequest{}); !errors.Is(err, want) {
-				t.Errorf("%+v: %v", who, err)
+				t.Errorf("%+v: got %v, want %v", who, err, want)
 			}
 		}
 	})

@@ -48,7 +48,7 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 				heartbeat := func(id state.SessionID) time.Time {
 					t.Helper()
 					if refused, err := b.Leases.Heartbeat([]state.SessionID{id}, time.Second); err != nil || len(refused) > 0 {
-						t.Fatal(refused, err)
+						t.Fatalf("got %v, %v, want no session refused", refused, err)
 					}
 					return time.Now()
 				}

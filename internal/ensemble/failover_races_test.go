@@ -41,7 +41,7 @@ func TestLosingCandidateForgetsDeadLeader(t *testing.T) {
 					t.Helper()
 					for !ok() {
 						if ctx.Err() != nil {
-							t.Fatal(what)
+							t.Fatalf("timed out: %s", what)
 						}
 						time.Sleep(time.Millisecond)
 					}

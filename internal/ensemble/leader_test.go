@@ -44,7 +44,7 @@ func TestLeaderReapsOverdueZnodes(t *testing.T) {
 		ops = append(ops, container, state.Op{Kind: state.Delete, Path: "/c/child", Version: -1})
 		out, err := b.Writes.Request(ctx, "txn", request(ops...))
 		if err != nil || out.Code != 0 {
-			t.Fatal(out.Code, err)
+			t.Fatalf("got %v, %v, want success", out.Code, err)
 		}
 		time.Sleep(time.Minute + 5*lease.Tick)
 		b.plainMachine.Read(func(st *state.State) {
@@ -77,7 +77,7 @@ func TestHeartbeatsRenewSessions(t *testing.T) {
 		for range 4 {
 			refused, err := b.Leases.Heartbeat([]state.SessionID{live, killed}, time.Second)
 			if err != nil || !slices.Equal(refused, []state.SessionID{killed}) {
-				t.Fatalf("%v, %v", refused, err)
+				t.Fatalf("got %v, %v, want only the killed session refused", refused, err)
 			}
 			time.Sleep(timeout / 2)
 		}
@@ -85,7 +85,7 @@ func TestHeartbeatsRenewSessions(t *testing.T) {
 			t.Error("the wrong sessions have ended")
 		}
 		if refused, err := a.Leases.Heartbeat([]state.SessionID{silent, live}, time.Second); err != nil || !slices.Equal(refused, []state.SessionID{silent}) {
-			t.Errorf("%v, %v", refused, err)
+			t.Errorf("got %v, %v, want only the silent session refused", refused, err)
 		}
 		if n := a.stats.Expired.Load(); n != 2 {
 			t.Errorf("%d sessions have expired", n)
@@ -189,7 +189,7 @@ func TestCanceledSubmitReportsOutcome(t *testing.T) {
 			_, err := b.Writes.Submit(brief, "op", path, NewCall(state.AppendRequest(nil, request(create(path)))), late)
 			e, ok := errors.AsType[*zkerr.Error](err)
 			if !ok || e.Op != "op" || e.Path != path || e.Code != state.ErrUnavailable || !errors.Is(err, context.DeadlineExceeded) {
-				t.Fatalf("%v", err)
+				t.Fatalf("got %v, want ErrUnavailable with the operation, the path and the deadline", err)
 			}
 			return e
 		}
@@ -308,7 +308,7 @@ func TestTransferNeedsReachableVoter(t *testing.T) {
 func TestWildcardAddressIsNotReachable(t *testing.T) {
 	for addr, want := range map[string]bool{"": false, ":7000": false, "0.0.0.0:7000": false, "[::]:7000": false, "10.0.0.1:7000": true, "[::1]:7000": true, "a.example:7000": true, "name": true} {
 		if Reachable(addr) != want {
-			t.Errorf("%q: %t", addr, !want)
+			t.Errorf("%q: got %t, want %v", addr, !want, want)
 		}
 	}
 }
@@ -331,7 +331,7 @@ func TestMemberKnowsRoleAndLeader(t *testing.T) {
 		}
 		list, err := b.Membership.List(ctx)
 		if err != nil || len(list) != 4 || list[0].Role != RoleLeader || list[3].Voter || list[3].Role != RoleNonVoter || list[2].LastSeen.IsZero() || list[3].Applied == 0 {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("got %+v, %v, want 4 members, the leader first and an observer last", list, err)
 		}
 		network.Isolate("a")
 		for i, changed := b.Roles.Watch(); i.Leader == "" || i.Leader == "a"; i, changed = b.Roles.Watch() {
@@ -384,7 +384,7 @@ func TestFormatIsAgreedOn(t *testing.T) {
 		})
 		defer old.Close()
 		if err := m.Membership.Add(t.Context(), "op", Peer{ID: "old", Addr: "old"}); !errors.Is(err, state.ErrUnimplemented) || !strings.Contains(err.Error(), `"old" supports 1`) {
-			t.Errorf("%v", err)
+			t.Errorf("got %v, want ErrUnimplemented that names the member's format", err)
 		}
 
 		// With one member of the first release, the others stay at its format,

@@ -37,7 +37,7 @@ func TestLeaderHoldsBackSessionsDuringDrain(t *testing.T) {
 		restorer.Writes.AbandonRestore(r.id)
 		<-open.Done
 		if open.Err != nil || open.Out.Code != 0 {
-			t.Errorf("%v, %v", open.Err, open.Out.Code)
+			t.Errorf("got %v, %v, want an open session", open.Err, open.Out.Code)
 		}
 	})
 }

@@ -169,7 +169,7 @@ func TestFormerLeadershipExtendsNoLease(t *testing.T) {
 		ids := []state.SessionID{b.session(t, time.Hour)}
 		former := a.leadership.Load()
 		if refused, err := a.Leases.acknowledge(ctx, former, ids); err != nil || len(refused) != 0 {
-			t.Fatal(refused, err)
+			t.Fatalf("got %v, %v, want no session refused", refused, err)
 		}
 		if err := errors.Join(a.Membership.Transfer(ctx, "op", "b"), b.Membership.Transfer(ctx, "op", "a"), a.Reads.Barrier(ctx)); err != nil {
 			t.Fatal(err)

@@ -392,7 +392,7 @@ func TestFailedChangeSaysWhy(t *testing.T) {
 		fails := func(what string, err error, want state.Code, maybe bool, says string) {
 			t.Helper()
 			if e, ok := errors.AsType[*zkerr.Error](err); !ok || e.Op != "op" || e.Code != want || e.MaybeApplied != maybe || !strings.Contains(err.Error(), says) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want %v with %q, and MaybeApplied to be %v", what, err, want, says, maybe)
 			}
 		}
 		index := a.raft.LastIndex()
@@ -424,7 +424,7 @@ func TestFailedChangeSaysWhy(t *testing.T) {
 					_, err = readResponse(answer)
 				}
 				if state.CodeOf(err) != c.want {
-					t.Errorf("%s: %v", name, err)
+					t.Errorf("%s: got %v, want %v", name, err, c.want)
 				}
 			}
 		}

@@ -30,7 +30,7 @@ func TestAdmitChecksClusterAndIncarnation(t *testing.T) {
 		is := func(what string, who raftnet.Identity, want state.Code, says string) {
 			t.Helper()
 			if err := a.peers.admit(who); state.CodeOf(err) != want || err != nil && !strings.Contains(err.Error(), says) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want %v with %q", what, err, want, says)
 			}
 		}
 		like := func(m *member, change func(*raftnet.Identity)) raftnet.Identity {
@@ -71,7 +71,7 @@ func TestOtherStorageIsNotTheMember(t *testing.T) {
 		is := func(what string, who raftnet.Identity, want state.Code, says string) {
 			t.Helper()
 			if err := a.peers.admit(who); state.CodeOf(err) != want || err != nil && !strings.Contains(err.Error(), says) {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: got %v, want %v with %q", what, err, want, says)
 			}
 		}
 		other := b.peers.identity()

@@ -107,10 +107,10 @@ func TestLargestRequestIsApplied(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		for _, m := range []*member{a, b} {
 			if out, err := m.Writes.Submit(ctx, "op", "", NewCall(make([]byte, maxRequestBytes)), nil); err != nil || out.Code != state.ErrMarshalling {
-				t.Errorf("%s: %v, %v", m.cfg.ID, out.Code, err)
+				t.Errorf("%s: got %v, %v, want the code ErrMarshalling", m.cfg.ID, out.Code, err)
 			}
 			if _, err := m.Writes.Submit(ctx, "op", "", NewCall(make([]byte, maxRequestBytes+1)), nil); !errors.Is(err, state.ErrTooLarge) {
-				t.Errorf("%s: %v", m.cfg.ID, err)
+				t.Errorf("%s: got %v, want ErrTooLarge", m.cfg.ID, err)
 			}
 		}
 		batch := state.Batch{Origin: "c", Incarnation: 1, Number: 1, Requests: [][]byte{make([]byte, maxRequestBytes)}}

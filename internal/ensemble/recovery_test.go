@@ -62,7 +62,7 @@ func TestRecoveryNeedsEveryPromise(t *testing.T) {
 			t.Fatalf("%v; the log ends at %d, and ended at %d", err, c.lastIndex(), last)
 		}
 		if why := c.Roles.Leaderless(); !strings.Contains(why, interruptedRecovery) {
-			t.Error(why)
+			t.Errorf("got %v, want %q", why, interruptedRecovery)
 		}
 		later := (c.generation() + 1) << generationShift
 		if err := c.Recovery.makePromise(ctx, "b", later); !errors.Is(err, state.ErrReconfigInProgress) {
@@ -145,7 +145,7 @@ func TestSurveyFindsElectableVoter(t *testing.T) {
 		"an observer knows of a leader": {[]survivor{{id: "d", leader: "a"}}, true},
 	} {
 		if err := (&survey{survivors: c.survivors}).checkQuorumLost(); errors.Is(err, state.ErrHasQuorum) != c.hasQuorum {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrHasQuorum: %v", name, err, c.hasQuorum)
 		}
 	}
 }

@@ -187,6 +187,6 @@ func TestTruncatingAppliedEntryStopsMember(t *testing.T) {
 	go m.store.DeleteRange(first, last()) // the store ends the calling goroutine
 	<-m.done
 	if err := m.Life.Failure(); !errors.Is(err, state.ErrDataInconsistency) {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want ErrDataInconsistency", err)
 	}
 }

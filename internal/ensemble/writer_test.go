@@ -106,7 +106,7 @@ func TestCancelRacingWithOutcome(t *testing.T) {
 		for range 20 { // both happen at once, so select picks either
 			out, err := m.Writes.Submit(ending{t.Context(), func() { m.Writes.proposer.Applied(m.Writes.proposer.Next().Number, 0, outcomes, nil, true) }}, "op", "", NewCall(nil), late)
 			if err != nil || out.Zxid != 7 {
-				t.Fatalf("%v, %v", out, err)
+				t.Fatalf("got %v, %v, want zxid 7", out, err)
 			}
 		}
 		var f *proposer.Inflight

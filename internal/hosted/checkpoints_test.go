@@ -30,7 +30,7 @@ func TestCheckpointsDetectDivergence(t *testing.T) {
 		{state.Checkpoint{}, false},                                    // the leader has none
 	} {
 		if err := c.compare(x.leader, 1000); (err != nil) != x.differ || x.differ && !errors.Is(err, state.ErrInconsistent) {
-			t.Errorf("%v: %v", x.leader, err)
+			t.Errorf("%v: got %v, want ErrInconsistent: %v", x.leader, err, x.differ)
 		}
 	}
 }

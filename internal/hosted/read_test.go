@@ -17,7 +17,7 @@ func TestLargeDirectoryIsListedInSteps(t *testing.T) {
 		r.Update(func(l Locked) {
 			raw := state.AppendRequest(nil, &state.Request{Kind: state.ReqLocal, Ops: ops})
 			if out := l.State().Apply(raw, "m", state.Stamp{}); out.Code != 0 {
-				t.Fatal(out.Code)
+				t.Fatalf("got %v, want success", out.Code)
 			}
 		})
 	}

@@ -190,7 +190,7 @@ func (s *pods) loseVoters(t *testing.T) {
 		must(t, err)
 		resp.Body.Close()
 		if resp.StatusCode >= 300 {
-			t.Fatalf("%s %s: %s", method, path, resp.Status)
+			t.Fatalf("%s %s: got %s, want a status below 300", method, path, resp.Status)
 		}
 	}
 	const precious = "/api/v1/znodes/precious?raw"

@@ -26,7 +26,7 @@ func TestRecorderSummarizesValues(t *testing.T) {
 	all.Wait()
 	got := r.Summary()
 	if got.Count != 1000 || got.Sum != 500500 || got.Min != 1 || got.Max != 1000 {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want 1000 values from 1 to 1000", got)
 	}
 	for _, q := range []struct {
 		have time.Duration
@@ -52,7 +52,7 @@ func TestEveryValueHasBucket(t *testing.T) {
 		var r Recorder[int64]
 		r.Add(v)
 		if got := r.Summary(); got.P50 != v || got.P999 != v || got.Count != 1 {
-			t.Errorf("%d: %+v", v, got)
+			t.Errorf("%d: got %+v, want that one value in all quantiles", v, got)
 		}
 		if i := bucketOf(v); v > 0 && (bucketFloor(i) > v || i+1 < recorderBuckets && v >= 8 && bucketFloor(i+1) <= v) {
 			t.Errorf("%d is in bucket %d, from %d", v, i, bucketFloor(i))

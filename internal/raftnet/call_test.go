@@ -249,7 +249,7 @@ func TestRefusedProbeLearnsIdentity(t *testing.T) {
 		who, err := a.Probe(t.Context(), "b")
 		var refused *RefusedError
 		if !errors.As(err, &refused) || who.ID != "b" || who.Incarnation != 1 {
-			t.Errorf("%+v, %v", who, err)
+			t.Errorf("got %+v, %v, want the identity of b with a RefusedError", who, err)
 		}
 	})
 }
@@ -748,7 +748,7 @@ func TestHealthyNetLogsNothing(t *testing.T) {
 		b.Close()
 		a.Close()
 		if buf.Len() > 0 {
-			t.Error(buf.String())
+			t.Errorf("the log: got %v, want nothing", buf.String())
 		}
 	})
 }

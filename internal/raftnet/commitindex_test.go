@@ -54,7 +54,7 @@ func TestStaleEntryIsNotCommitted(t *testing.T) {
 			args := &raft.AppendEntriesRequest{RPCHeader: header("a"), Term: 4, PrevLogEntry: 2, PrevLogTerm: 2, Entries: entries, LeaderCommitIndex: 3}
 			var resp raft.AppendEntriesResponse
 			if err := a.Raft().AppendEntries("b", "b", args, &resp); err != nil || !resp.Success {
-				t.Fatal(resp, err)
+				t.Fatalf("got %v, %v, want success", resp, err)
 			}
 			synctest.Wait()
 		}

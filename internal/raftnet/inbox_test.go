@@ -171,7 +171,7 @@ func TestSnapshotReachesSlowDisk(t *testing.T) {
 		consume(t, b, slowRaft(t, size, 4900*time.Millisecond))
 		var resp raft.InstallSnapshotResponse
 		if err := a.Raft().InstallSnapshot("b", "b", snapshotOf(7, 4, size), &resp, bytes.NewReader(make([]byte, size))); err != nil || !resp.Success {
-			t.Error(resp, err)
+			t.Errorf("got %v, %v, want success", resp, err)
 		}
 	})
 }
@@ -211,7 +211,7 @@ func TestSnapshotFromOlderLeader(t *testing.T) {
 			}
 		})
 		if status := <-buffer; status != statusOngoing {
-			t.Fatal(status)
+			t.Fatalf("the status: got %v, want statusOngoing", status)
 		}
 		if _, err := s.conn.Write(make([]byte, size)); err != nil {
 			t.Fatal(err)
@@ -272,7 +272,7 @@ func TestSnapshotToOlderMember(t *testing.T) {
 		const size = 512 << 10
 		var resp raft.InstallSnapshotResponse
 		if err := a.Raft().InstallSnapshot("b", "b", snapshotOf(7, 4, size), &resp, bytes.NewReader(make([]byte, size))); err != nil || !resp.Success {
-			t.Error(resp, err)
+			t.Errorf("got %v, %v, want success", resp, err)
 		}
 		served.Wait()
 	})

@@ -27,7 +27,7 @@ func TestIdleObserversGetFewerRequests(t *testing.T) {
 			args.RPCHeader = header("a")
 			var resp raft.AppendEntriesResponse
 			if err := a.Raft().AppendEntries("b", "b", args, &resp); err != nil || !resp.Success || resp.Term != args.Term {
-				t.Errorf("%s: %+v, %v", what, resp, err)
+				t.Errorf("%s: got %+v, %v, want success in term %v", what, resp, err, args.Term)
 			}
 			if told != want {
 				t.Errorf("%s: sent %d, want %d", what, told, want)

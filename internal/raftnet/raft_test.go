@@ -168,7 +168,7 @@ func TestStalledDiskNeitherVotesNorSends(t *testing.T) {
 			return resp.Granted, err
 		}
 		if ok, err := ask(); !ok || err != nil {
-			t.Fatal(ok, err)
+			t.Fatalf("got %v, %v, want the vote", ok, err)
 		}
 		bStallsInVote.Store(true)
 		if ok, err := ask(); ok || err == nil {
@@ -359,7 +359,7 @@ func TestSnapshotTransfer(t *testing.T) {
 				start := time.Now()
 				err := a.Raft().InstallSnapshot("b", "b", &snap, &resp, c.data)
 				if c.err == "" && (err != nil || !resp.Success) {
-					t.Errorf("%+v, %v", resp, err)
+					t.Errorf("got %+v, %v, want success", resp, err)
 				}
 				if c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
 					t.Errorf("error %v, want %s", err, c.err)

@@ -220,7 +220,7 @@ func invalidAppends() map[string][]byte {
 func TestInvalidAppendsAreRejected(t *testing.T) {
 	for name, b := range invalidAppends() {
 		if got, err := decodeRequest(kindAppendEntries, b, "a"); !errors.Is(err, errViolation) {
-			t.Errorf("%s: %+v, %v", name, got, err)
+			t.Errorf("%s: got %+v, %v, want errViolation", name, got, err)
 		}
 	}
 	if allocated := testing.AllocsPerRun(10, func() {
@@ -247,7 +247,7 @@ func TestInvalidSnapshotsAreRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := decodeRequest(kindInstallSnapshot, b, "a"); !errors.Is(err, errViolation) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want errViolation", name, err)
 		}
 	}
 	old := good
@@ -313,7 +313,7 @@ func FuzzRequest(f *testing.F) {
 		if a, ok := req.(*raft.AppendEntriesRequest); ok {
 			for i, e := range a.Entries {
 				if e.Index != a.PrevLogEntry+1+uint64(i) || e.Term > a.Term || e.Type == raft.LogAddPeerDeprecated || e.Type == raft.LogRemovePeerDeprecated || e.Type > raft.LogConfiguration {
-					t.Fatalf("%+v", e)
+					t.Fatalf("got %+v, want an entry in sequence, of a known type and no later term", e)
 				}
 				if e.Type == raft.LogConfiguration {
 					raft.DecodeConfiguration(e.Data)

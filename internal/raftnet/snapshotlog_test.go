@@ -128,7 +128,7 @@ func TestLogContinuesAfterInstalledSnapshot(t *testing.T) {
 						data := strings.NewReader(state)
 						var resp raft.InstallSnapshotResponse
 						if err := a.Raft().InstallSnapshot("b", "b", snapshotOf(end, endTerm, int64(len(state))), &resp, data); err != nil || !resp.Success {
-							t.Fatal(resp, err)
+							t.Fatalf("got %v, %v, want success", resp, err)
 						}
 						if sent := data.Len() == 0; sent == has {
 							t.Errorf("the snapshot was sent %v, although the member had it %v", sent, has)
@@ -167,7 +167,7 @@ func TestLogContinuesAfterInstalledSnapshot(t *testing.T) {
 						}
 						var resp raft.AppendEntriesResponse
 						if err := a.Raft().AppendEntries("b", "b", args, &resp); err != nil || !resp.Success {
-							t.Fatal(resp, err)
+							t.Fatalf("got %v, %v, want success", resp, err)
 						}
 					}
 					synctest.Wait()

@@ -111,7 +111,7 @@ func (b *asyncTest) last(what string, f func() error, want ...string) {
 	close(b.d.wake)
 	synctest.Wait()
 	if calls := b.d.log(); !slices.Equal(calls, append([]string{"StoreLogs", "StoreLogs"}, want...)) {
-		b.Errorf("%s: %v", what, calls)
+		b.Errorf("%s: got %v, want two StoreLogs and then %v", what, calls, want)
 	}
 	if !slices.IsSorted(b.d.order) {
 		b.Errorf("%s: entries were stored in the order %v", what, b.d.order)
@@ -125,10 +125,10 @@ func TestAsyncAppendCountsOnlyWhenDurable(t *testing.T) {
 	newAsyncTest(t, "it is there", func(b *asyncTest) {
 		var l raft.Log
 		if err := b.s.GetLog(10, &l); err != nil || string(l.Data) != "ten" {
-			b.Error(l, err)
+			b.Errorf("got %v, %v, want the entry ten", l, err)
 		}
 		if last, _ := b.s.LastIndex(); last != 10 || b.s.LastCommand(10) != 10 {
-			b.Error(last)
+			b.Errorf("the last index: got %v, want 10, also as the last command", last)
 		}
 		for i := uint64(11); i < 20; i++ {
 			if err := b.s.StoreLog(entry(i, 4, "more")); err != nil {

@@ -125,7 +125,7 @@ func everyBit(t *testing.T, file []byte) {
 	const page = 1024
 	want, err := foundIn(t, file, page)
 	if err != nil || len(want.Logs) != 18 || want.VoteTerm != 2 {
-		t.Fatalf("%v, %v", want, err)
+		t.Fatalf("got %v, %v, want 18 entries and a vote in term 2", want, err)
 	}
 	step := testsize.Pick(59, 11)
 	unused, found := 0, 0
@@ -214,7 +214,7 @@ func TestCheckBoltRejectsOnlyBadFiles(t *testing.T) {
 	}
 	for name, file := range map[string][]byte{"empty": nil, "zero": make([]byte, 1<<16), "text": bytes.Repeat([]byte("text"), 1<<14)} {
 		if err := check(bytes.NewReader(file), len(file)); !is[*CorruptError](err) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a CorruptError", name, err)
 		}
 	}
 }

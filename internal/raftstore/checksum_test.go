@@ -40,7 +40,7 @@ func FuzzEntry(f *testing.F) {
 		l, err := verifyEntry(index, &stored)
 		if err != nil {
 			if !is[*CorruptError](err) || !reflect.DeepEqual(l, raft.Log{}) {
-				t.Errorf("%+v, %v", l, err)
+				t.Errorf("got %+v, %v, want a CorruptError and no entry", l, err)
 			}
 			return
 		}
@@ -62,7 +62,7 @@ func FuzzValue(f *testing.F) {
 		val, err := verifyValue(key, b)
 		if err != nil {
 			if !is[*CorruptError](err) || val != nil {
-				t.Errorf("%x, %v", val, err)
+				t.Errorf("got %x, %v, want a CorruptError and no value", val, err)
 			}
 			return
 		}

@@ -28,6 +28,6 @@ func TestDepartedFollowersAreForgotten(t *testing.T) {
 		}
 	}
 	if got := fmt.Sprint(s.async.stored); got != "map[b:7 pod-2:7]" {
-		t.Error(got)
+		t.Errorf("got %v, want only b and pod-2, at 7", got)
 	}
 }

@@ -61,7 +61,7 @@ func TestLockExcludesAllProcesses(t *testing.T) {
 	} {
 		p := testproc.Start(t, lockCommand(dir))
 		if line := p.Line(t); line != "locked" {
-			t.Fatal(line)
+			t.Fatalf("got %v, want \"locked\"", line)
 		}
 		held(t, dir, p.Pid())
 		end(p)
@@ -83,7 +83,7 @@ func TestLockWithoutPIDNamesNoHolder(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := readPID(name); got != pid {
-			t.Errorf("%q: %d", text, got)
+			t.Errorf("%q: got %d, want %v", text, got, pid)
 		}
 	}
 	if readPID(name+"x") != 0 || !strings.Contains((&LockedError{Path: "p"}).Error(), "another process") {
@@ -114,7 +114,7 @@ func TestMissingDirectoriesAreCreated(t *testing.T) {
 	}
 	for _, p := range []string{file, filepath.Join(file, "below")} {
 		if _, err := LockDir(p); !errors.Is(err, syscall.ENOTDIR) {
-			t.Errorf("%s: %v", p, err)
+			t.Errorf("%s: got %v, want ENOTDIR", p, err)
 		}
 	}
 }
@@ -132,7 +132,7 @@ func TestAncestorsFollowSymlinks(t *testing.T) {
 	}
 	got, err := osFiles{}.ancestors(link)
 	if err != nil || len(got) < 3 {
-		t.Fatal(got, err)
+		t.Fatalf("got %v, %v, want at least 3 directories", got, err)
 	}
 	for i, want := range []string{filepath.Join(dir, "a", "b"), filepath.Join(dir, "a"), dir} {
 		a, err1 := os.Stat(got[i])

@@ -85,7 +85,7 @@ func TestFilesKeepTwoNewestSnapshots(t *testing.T) {
 	}
 	for _, s := range []*Files{NewMemory(quiet), disk} {
 		if got := ids(t, s); got != nil {
-			t.Fatal(got)
+			t.Fatalf("got %v, want no snapshot", got)
 		}
 		long := strings.Repeat("0123456789", syncEvery/10+2)
 		var want []string
@@ -114,11 +114,11 @@ func TestFilesKeepTwoNewestSnapshots(t *testing.T) {
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) != keepSnapshots {
-		t.Errorf("%v, %v", entries, err)
+		t.Errorf("got %v, %v, want %v files", entries, err, keepSnapshots)
 	}
 	for _, e := range entries {
 		if info, err := e.Info(); err != nil || runtime.GOOS != "windows" && info.Mode().Perm() != 0o600 {
-			t.Errorf("%v, %v", info.Mode(), err)
+			t.Errorf("got %v, %v, want mode 0600", info.Mode(), err)
 		}
 	}
 }
@@ -139,7 +139,7 @@ func TestUnfinishedSnapshotLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := ids(t, s); got != nil {
-		t.Error(got)
+		t.Errorf("got %v, want no snapshot", got)
 	}
 	if _, _, err := s.Open(k.ID()); !errors.Is(err, fs.ErrNotExist) {
 		t.Error(err)
@@ -171,7 +171,7 @@ func TestUnfinishedSnapshotLeavesNothing(t *testing.T) {
 	}
 	names, _ := (&directory{dir}).list()
 	if len(names) != 5 { // ours are gone, the others stay
-		t.Errorf("%v", names)
+		t.Errorf("got %v, want the 5 files that are not ours", names)
 	}
 	if id := mustSave(t, s, 6, 1, ""); id == left.ID() {
 		t.Errorf("%s is used twice", id)
@@ -225,7 +225,7 @@ func TestSnapshotFormatIsStable(t *testing.T) {
 	s := NewMemory(quiet)
 	id := mustSave(t, s, 300, 2, "data")
 	if id != "2-300-1.snapshot" {
-		t.Error(id)
+		t.Errorf("got %v, want 2-300-1.snapshot", id)
 	}
 	const want = "64617461" + // data
 		"02" + "ac02" + "02" + "ab02" + // version 1, index 300, term 2, index of the configuration
@@ -379,7 +379,7 @@ func TestSnapshotWithTemporaryNameIsAdopted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, data, err := load(s, id); data != "the only copy" || err != nil {
-		t.Errorf("%q, %v", data, err)
+		t.Errorf("got %q, %v, want \"the only copy\"", data, err)
 	}
 }
 

@@ -18,7 +18,7 @@ func TestBootKeepsIdentityAndCountsStarts(t *testing.T) {
 	s, _ := opened(t, d)
 	first, err := s.Boot("a")
 	if err != nil || first.ID != "a" || first.Storage == "" || first.Incarnation>>32 != 1 {
-		t.Fatalf("%+v, %v", first, err)
+		t.Fatalf("got %+v, %v, want member a with a storage id, at its first start", first, err)
 	}
 	for i, id := range []string{"a", "", "a"} {
 		s, _ := opened(t, d)
@@ -34,7 +34,7 @@ func TestBootKeepsIdentityAndCountsStarts(t *testing.T) {
 	}
 	s, _ = opened(t, d)
 	if who, err := s.Boot("a"); who.Incarnation>>32 != 5 || err != nil { // the refused start did not count
-		t.Errorf("%+v, %v", who, err)
+		t.Errorf("got %+v, %v, want the fifth start", who, err)
 	}
 }
 
@@ -46,7 +46,7 @@ func TestGeneratedIDIsKeptAndUnique(t *testing.T) {
 		s, _ := opened(t, d)
 		who, err := s.Boot("")
 		if err != nil || who.ID == "" || seen[who.ID] || seen[who.Storage] || who.ID == who.Storage {
-			t.Fatalf("%+v, %v", who, err)
+			t.Fatalf("got %+v, %v, want ids that were never used", who, err)
 		}
 		seen[who.ID], seen[who.Storage] = true, true
 		s, _ = opened(t, d)
@@ -189,7 +189,7 @@ func FuzzIdentity(f *testing.F) {
 		who, err := readIdentity(b)
 		if err != nil {
 			if !is[*CorruptError](err) || who != (Identity{}) {
-				t.Errorf("%+v, %v", who, err)
+				t.Errorf("got %+v, %v, want a CorruptError and no identity", who, err)
 			}
 			return
 		}

@@ -24,7 +24,7 @@ func TestNewerFormatIsNotReportedAsDamage(t *testing.T) {
 	newer := func(what string, err error) {
 		t.Helper()
 		if !is[*NewerError](err) || is[*CorruptError](err) || !strings.Contains(err.Error(), "newer release") {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: got %v, want a NewerError that asks for a newer release", what, err)
 		}
 	}
 	for _, key := range [][]byte{keyTerm, keyVote, keyIdentity} {
@@ -99,13 +99,13 @@ func TestNewerSnapshotIsNotSkipped(t *testing.T) {
 	all[newest] = b
 	snaps := guarded(t, s, files)
 	if got := ids(t, snaps); !slices.Equal(got, []string{newest, older}) {
-		t.Errorf("%v", got)
+		t.Errorf("got %v, want %v and %v", got, newest, older)
 	}
 	if _, _, err := snaps.Open(newest); !is[*NewerError](err) {
 		t.Error(err)
 	}
 	if !is[*NewerError](told.only(t)) {
-		t.Error(told.errs)
+		t.Errorf("got %v, want a NewerError", told.errs)
 	}
 	if _, _, err := snaps.Open(older); !is[*NewerError](err) {
 		t.Errorf("the older one: %v", err)

@@ -201,7 +201,7 @@ func readAll(t *testing.T, g raft.LogStore) (log naive) {
 	}
 	var l raft.Log
 	if err1, err2 := g.GetLog(last+1, &l), g.GetLog(max(first, 1)-1, &l); err1 != raft.ErrLogNotFound || err2 != raft.ErrLogNotFound {
-		t.Fatal(err1, err2)
+		t.Fatalf("got %v, %v, want ErrLogNotFound after and before the log", err1, err2)
 	}
 	return log
 }
@@ -402,13 +402,13 @@ func TestLostPartsOfSegmentsAreDetected(t *testing.T) {
 				t.Errorf("%s: found %v, want %v", what, log, want)
 			}
 		} else if !is[*CorruptError](err) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: got %v, want a CorruptError", what, err)
 		}
 	}
 	refused := func(what string, damaged map[string][]byte) {
 		t.Helper()
 		if _, err := openSegments(put(damaged), smallSegment, false); !is[*CorruptError](err) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: got %v, want a CorruptError", what, err)
 		}
 	}
 	with := func(name string, data []byte) map[string][]byte {
@@ -421,7 +421,7 @@ func TestLostPartsOfSegmentsAreDetected(t *testing.T) {
 	}
 	names := slices.Sorted(maps.Keys(files))
 	if len(names) < 2 {
-		t.Fatal(names)
+		t.Fatalf("got %v, want at least 2 files", names)
 	}
 	for i, name := range names {
 		data := files[name]

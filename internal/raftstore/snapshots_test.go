@@ -45,7 +45,7 @@ func TestGuardedSnapshotRoundTrips(t *testing.T) {
 	snaps := guarded(t, s, NewMemory(quiet))
 	id := mustSave(t, snaps, 5, 2, "some state")
 	if m, data, err := load(snaps, id); data != "some state" || m.Index != 5 || err != nil {
-		t.Errorf("%+v, %q, %v", m, data, err)
+		t.Errorf("got %+v, %q, %v, want \"some state\" at index 5", m, data, err)
 	}
 	k, err := snaps.Create(1, 6, 2, configuration, 1, nil)
 	if err != nil {
@@ -90,7 +90,7 @@ func TestOlderSnapshotReplacesDamagedOne(t *testing.T) {
 		}
 		files.folder.(*memory).files[newest][0] ^= 1
 		if _, _, err := snaps.Open(newest); !is[*CorruptError](err) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a CorruptError", name, err)
 		}
 		if !c.falls {
 			if !is[*CorruptError](told.only(t)) {
@@ -100,15 +100,15 @@ func TestOlderSnapshotReplacesDamagedOne(t *testing.T) {
 		}
 		told.none(t)
 		if got := ids(t, snaps); !slices.Equal(got, []string{older}) {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: got %v, want only %v", name, got, older)
 		}
 		if _, data, err := load(snaps, older); data != "older" || err != nil {
-			t.Errorf("%s: %q, %v", name, data, err)
+			t.Errorf("%s: got %q, %v, want \"older\"", name, data, err)
 		}
 		if c.older < c.newest { // the next one takes over
 			id := mustSave(t, snaps, c.newest+5, 2, "next")
 			if got := ids(t, snaps); got[0] != id || len(got) != 1 {
-				t.Errorf("%s: %v", name, got)
+				t.Errorf("%s: got %v, want only %v", name, got, id)
 			}
 		}
 		told.none(t)
@@ -129,7 +129,7 @@ func TestTwoDamagedSnapshotsFailStore(t *testing.T) {
 		}
 	}
 	if !is[*CorruptError](told.only(t)) {
-		t.Error(told.errs)
+		t.Errorf("got %v, want a CorruptError", told.errs)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestSnapshotAndLogDisagree(t *testing.T) {
 			mustSave(t, files, c.snapshot, 2, "")
 		}
 		if _, err := s.GuardSnapshots(files); (err == nil) != c.fine || err != nil && !is[*CorruptError](err) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want success (%v) or else a CorruptError", name, err, c.fine)
 		}
 	}
 	s, told := opened(t, newDisk())
@@ -203,7 +203,7 @@ func TestInterruptedBootstrapLeavesFreshStore(t *testing.T) {
 		s, _ = opened(t, d)
 		snaps := guarded(t, s, files)
 		if has, err := raft.HasExistingState(s, s, snaps); has == c.none || err != nil {
-			t.Errorf("%s: %v, %v", name, has, err)
+			t.Errorf("%s: got %v, %v, want %v", name, has, err, !c.none)
 		}
 		if err := s.SetUint64(keyTerm, 3); err != nil {
 			t.Fatal(err)
@@ -343,7 +343,7 @@ func TestSnapshotWriteCopies(t *testing.T) {
 		}
 		p := []byte("data")
 		if n, err := k.Write(p); n != 0 || !is[*StallError](err) || !strings.Contains(fmt.Sprint(err), "writing a snapshot") {
-			t.Error(n, err)
+			t.Errorf("got %v, %v, want 0 and a StallError of writing a snapshot", n, err)
 		}
 		clear(p) // the race detector would see it
 		close(broken.hang)
@@ -365,11 +365,11 @@ func TestPruneAndTrim(t *testing.T) {
 			_, err = k.Write(make([]byte, 100*index))
 		}
 		if u, _ := s.Usage(); err != nil || u.Partial != int64(100*index) || k.Close() != nil || k.Close() != nil {
-			t.Fatalf("%+v, %v", u, err)
+			t.Fatalf("got %+v, %v, want %v partial bytes, and a sink that closes twice", u, err, 100*index)
 		}
 	}
 	if u, ok := s.Usage(); !ok || u != (Usage{Free: 5000, Log: s.LogBytes(), Newest: 800, Older: 400}) {
-		t.Errorf("%+v, %v", u, ok)
+		t.Errorf("got %+v, %v, want 5000 bytes free, and snapshots of 800 and 400", u, ok)
 	}
 	if err := errors.Join(s.Prune(), s.Trim(s.AppendedAt(8)-s.AppendedAt(6))); err != nil {
 		t.Fatal(err)

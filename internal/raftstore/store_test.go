@@ -157,7 +157,7 @@ func TestDamagedStoreFailsToOpen(t *testing.T) {
 		d := filled(t)
 		change(d.InmemStore)
 		if _, err := Open(Config{Log: d, Stable: d}); !is[*CorruptError](err) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want a CorruptError", name, err)
 		}
 	}
 	for _, k := range [][]byte{keyTerm, keyVote, keyIdentity} {
@@ -238,10 +238,10 @@ func TestMissingKeyIsNotFound(t *testing.T) {
 	s, told := opened(t, newDisk())
 	for _, k := range []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand", "other"} {
 		if _, err := s.Get([]byte(k)); err == nil || err.Error() != "not found" {
-			t.Errorf("%s: %v", k, err)
+			t.Errorf("%s: got %v, want \"not found\"", k, err)
 		}
 		if _, err := s.GetUint64([]byte(k)); err == nil || err.Error() != "not found" {
-			t.Errorf("%s: %v", k, err)
+			t.Errorf("%s: got %v, want \"not found\"", k, err)
 		}
 	}
 	d := newDisk()
@@ -270,10 +270,10 @@ func TestOtherKeysAreStored(t *testing.T) {
 	copy(val, "xxxxx")
 	s, _ = opened(t, d)
 	if v, err := s.Get([]byte("key")); string(v) != "value" || err != nil {
-		t.Errorf("%q, %v", v, err)
+		t.Errorf("got %q, %v, want \"value\"", v, err)
 	}
 	if v, err := s.GetUint64([]byte("number")); v != 7 || err != nil {
-		t.Errorf("%d, %v", v, err)
+		t.Errorf("got %d, %v, want 7", v, err)
 	}
 }
 
@@ -289,7 +289,7 @@ func TestTermNeverGoesBack(t *testing.T) {
 		}
 	}
 	if calls := d.log(); !reflect.DeepEqual(calls, []string{"Set"}) {
-		t.Error(calls)
+		t.Errorf("got %v, want one Set", calls)
 	}
 	told.none(t)
 	if _, ended := ends(func() error { return s.SetUint64(keyTerm, 2) }); !ended {
@@ -516,11 +516,11 @@ func TestCallsAfterCloseReturnErrClosed(t *testing.T) {
 		"Create":      func() error { _, err := snaps.Create(1, 1, 1, raft.Configuration{}, 1, nil); return err },
 	} {
 		if err, _ := ends(f); !errors.Is(err, ErrClosed) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ErrClosed", name, err)
 		}
 	}
 	if calls := d.log(); len(calls) > 0 {
-		t.Error(calls)
+		t.Errorf("got %v, want no call of the disk", calls)
 	}
 	told.none(t)
 }

@@ -428,7 +428,7 @@ func TestCacheChecker(t *testing.T) {
 		{"gone, and unchanged", false, []image{{1, "a", "x"}, {2, "", "x"}, {3, "a", "x"}}},
 	} {
 		if err := torn(j.images); (err == nil) != j.ok {
-			t.Errorf("%s: %v", j.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", j.name, err, j.ok)
 		}
 	}
 	z := func(path string, czxid, mzxid zk.Zxid) zk.Znode {
@@ -456,7 +456,7 @@ func TestCacheChecker(t *testing.T) {
 			err = errors.Join(err, p.apply(ch))
 		}
 		if (err == nil) != j.ok {
-			t.Errorf("%s: %v", j.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", j.name, err, j.ok)
 		}
 	}
 	p := &cacheCopy{shape: 2, cache: &recipes.Cache{}, znodes: map[string]zk.Znode{a.Path: a}}

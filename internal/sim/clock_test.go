@@ -192,7 +192,7 @@ func TestClockChecker(t *testing.T) {
 			check.see(st)
 		}
 		if err := check.check(); (err == nil) != c.ok {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", c.name, err, c.ok)
 		}
 	}
 	m, err := zk.Open(t.Context(), zk.Config{})

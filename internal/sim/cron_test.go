@@ -248,7 +248,7 @@ func TestCronChecker(t *testing.T) {
 		{"after its outcome", false, []cronStart{{1, 1, 1}, {1, 2, 2}}},
 	} {
 		if err := oncePerTick(c.starts, map[int64]int{1: 1}); (err == nil) != c.ok {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", c.name, err, c.ok)
 		}
 	}
 	if err := noTickLost(map[int64]int64{1: 5, 2: -1, 5: 7}); err != nil {

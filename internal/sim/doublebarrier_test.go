@@ -180,7 +180,7 @@ func TestDoubleBarrierChecker(t *testing.T) {
 		{"one is still inside", false, []visit{{call: 3, entered: 4, valid: 20, gone: forever}}, 2},
 	} {
 		if err := checkVisits(slices.Concat(two, c.more), c.size); (err == nil) != c.ok {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", c.name, err, c.ok)
 		}
 	}
 }

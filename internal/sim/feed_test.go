@@ -185,7 +185,7 @@ func TestFeedChecker(t *testing.T) {
 			err = errors.Join(err, p.apply(u))
 		}
 		if (err == nil) != (name == "") {
-			t.Errorf("%q: %v", name, err)
+			t.Errorf("%q: got %v, want an error for each but the unnamed case", name, err)
 		}
 	}
 }

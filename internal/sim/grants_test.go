@@ -217,7 +217,7 @@ func (r *run) semaphoreClient(_ int, random *rand.Rand) {
 		cancel()
 		if err != nil {
 			if errors.Is(err, recipes.ErrMismatch) {
-				r.t.Errorf("%s: %v", path, err)
+				r.t.Errorf("%s: got %v, want no mismatch", path, err)
 			}
 			continue
 		}
@@ -348,7 +348,7 @@ func TestGrantOverlapChecker(t *testing.T) {
 		{"too many units", false, []grantSpan{units(2, 1, 5), units(1, 2, 3), units(1, 3, 9)}},
 	} {
 		if err := checkOverlap(tc.list, func(string) int { return 3 }); (err == nil) != tc.ok {
-			t.Errorf("%s: %v", tc.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", tc.name, err, tc.ok)
 		}
 	}
 }

@@ -319,7 +319,7 @@ func TestGroupChecker(t *testing.T) {
 		{"not in the tree", false, []recipes.Member{member("x", 0, "a 5")}},
 	} {
 		if err := c.mixed(j.list); (err == nil) != j.ok {
-			t.Errorf("%s: %v", j.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", j.name, err, j.ok)
 		}
 	}
 	x := func(token zk.Token) []recipes.Member { return []recipes.Member{member("x", token, "a 5")} }

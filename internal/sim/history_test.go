@@ -159,7 +159,7 @@ func TestFailedRunSavesItsHistories(t *testing.T) {
 	}
 	for name, want := range map[string]string{"record": "crash m1", "registers": "open  client 3"} {
 		if text, err := os.ReadFile(filepath.Join(dir, name+"-7.txt")); err != nil || !strings.Contains(string(text), want) {
-			t.Errorf("%s: %q, %v", name, text, err)
+			t.Errorf("%s: got %q, %v, want %q in it", name, text, err, want)
 		}
 	}
 }

@@ -181,7 +181,7 @@ func (r *run) waitLatch(ctx context.Context, c *latchCheck, client, n int, src z
 		defer c.mu.Unlock()
 		c.broken = append(c.broken, did(call, c.h.now(), in, latchOut{}))
 	case errors.Is(err, recipes.ErrMismatch):
-		r.t.Errorf("%s: %v", in.path, err)
+		r.t.Errorf("%s: got %v, want no mismatch", in.path, err)
 	}
 	if err == nil && r.whole.Err() == nil {
 		c.mu.Lock()

@@ -484,7 +484,7 @@ func TestPresenceChecker(t *testing.T) {
 	} {
 		s := &presenceRun{id: "a", mode: zk.Ephemeral, last: "a 0", phase: stintKept}
 		if err := j.fn(s); (err == nil) != j.ok {
-			t.Errorf("%s: %v", j.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", j.name, err, j.ok)
 		}
 	}
 	if closed([]*presenceRun{{over: true}}) != nil || closed([]*presenceRun{{over: true}, {}}) == nil {

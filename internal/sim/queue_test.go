@@ -406,7 +406,7 @@ func TestQueueOrderChecker(t *testing.T) {
 		{"overtaken by one that was taken", false, []porcupine.Operation{a, b, op(5, 6, "b", queueTaken, false), op(7, 8, "a", queueReceived, false)}},
 	} {
 		if err := overtaken(c.ops); (err == nil) != c.ok {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", c.name, err, c.ok)
 		}
 	}
 }

@@ -506,7 +506,7 @@ func TestQuorumRecoveryOfFifty(t *testing.T) {
 		done, err := o.c.Member(7).RecoverQuorum(o.ctx, zk.QuorumOptions{Lost: idsOf(0, 1, 2, 3), MaxTimeout: time.Second})
 		o.must(err)
 		if len(done.Voters) != 5 || len(done.Survivors) != size-4 {
-			o.t.Errorf("%+v", done)
+			o.t.Errorf("got %+v, want 5 voters and %v survivors", done, size-4)
 		}
 		o.c.Heal()
 		o.awaitStop(3)

@@ -173,7 +173,7 @@ func TestSessionChecker(t *testing.T) {
 		{"expired early, then closed", false, sessionRecord{deadline: lease, gone: now, closing: now.Add(time.Millisecond)}},
 	} {
 		if err := early([]sessionRecord{c.life}); (err == nil) != c.ok {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", c.name, err, c.ok)
 		}
 	}
 	if checkEnded([]sessionRecord{{id: 7}}, map[zk.SessionID]bool{7: true}) == nil || checkEnded([]sessionRecord{{id: 7}}, map[zk.SessionID]bool{8: true}) != nil {

@@ -215,7 +215,7 @@ func (c *leaseCheck) try(ctx context.Context, m *zk.Member, l *recipes.TimedLeas
 		if missed == nil && zk.Token(st.Czxid) == t.token && json.Unmarshal(data, &now) == nil && now.Holder == l.Holder {
 			t.slot, t.zxid, t.at = h.Path(), st.Mzxid, st.Mtime
 			if t.end, missed = time.Parse("2006-01-02T15:04:05", now.End); missed != nil {
-				c.r.t.Errorf("%s: %q", h.Path(), data)
+				c.r.t.Errorf("%s: got %q, want an end that can be parsed", h.Path(), data)
 			}
 		}
 	}

@@ -199,7 +199,7 @@ func TestTreeCheckers(t *testing.T) {
 	} {
 		check := numberCheck{list: c.list}
 		if err := check.check(); (err == nil) != c.ok {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", c.name, err, c.ok)
 		}
 	}
 	d := newDigestCheck()

@@ -245,7 +245,7 @@ func TestTTLPresenceChecker(t *testing.T) {
 	} {
 		c := &ttlCheck{presenceCheck: presenceCheck{all: map[string]*presenceRun{"a": {phase: j.phase, final: 9}}}, ttl: time.Second, doomed: map[zk.Zxid]bool{6: true}, ends: []ttlEnd{j.end}}
 		if err := c.shortLived(); (err == nil) != j.ok {
-			t.Errorf("%s: %v", j.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", j.name, err, j.ok)
 		}
 		for _, mzxid := range []zk.Zxid{9, 10} {
 			err := c.late(zk.Znode{Data: "a 1", Stat: zk.Stat{Mzxid: mzxid}})

@@ -232,7 +232,7 @@ func TestTwoPhaseChecker(t *testing.T) {
 		c := whole()
 		j.fn(c)
 		if err := c.check(); (err == nil) != j.ok {
-			t.Errorf("%s: %v", j.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", j.name, err, j.ok)
 		}
 	}
 }

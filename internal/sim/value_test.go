@@ -317,7 +317,7 @@ func TestValueChecker(t *testing.T) {
 		{"the same", false, []string{"a", "", ""}},
 	} {
 		if err := backwards([]*valueStream{{shown: j.shown}}, written); (err == nil) != j.ok {
-			t.Errorf("%s: %v", j.name, err)
+			t.Errorf("%s: got %v, want it to pass: %v", j.name, err, j.ok)
 		}
 	}
 	c := &valueCheck{streams: []*valueStream{{member: 0, open: true, shown: []string{"a", "c"}}, {member: 1, shown: []string{"c"}}, {member: 1, open: true, shown: []string{"b"}}}}

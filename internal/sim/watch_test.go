@@ -298,7 +298,7 @@ func TestWatchChecker(t *testing.T) {
 	}
 	want := map[string]leaf{"/a": {1, 2, "x"}, "/b": {3, 3, ""}}
 	if diff := differs(want, want, nil); diff != nil {
-		t.Error(diff)
+		t.Errorf("got %v, want no difference between equal lists", diff)
 	}
 	for name, have := range map[string]map[string]leaf{
 		"missing": {"/a": want["/a"]}, "left over": {"/a": want["/a"], "/b": want["/b"], "/c": {}}, "old": {"/a": {1, 1, "x"}, "/b": want["/b"]},

@@ -197,7 +197,7 @@ func TestWriteChecker(t *testing.T) {
 		{false, []string{"/a.1-0000000001", "/a.3-0000000002"}},
 	} {
 		if err := c.check(have.paths); (err == nil) != have.ok {
-			t.Errorf("%v: %v", have.paths, err)
+			t.Errorf("%v: got %v, want it to pass: %v", have.paths, err, have.ok)
 		}
 	}
 	one, two := map[string]string{"/": "a", "/x": "b"}, map[string]string{"/": "a"}

@@ -116,7 +116,7 @@ func TestProcessDiesWithItsParent(t *testing.T) {
 	}
 	p := Start(t, parent(struct{}{}))
 	if line := p.Line(t); line != "started" {
-		t.Fatal(line)
+		t.Fatalf("got %v, want \"started\"", line)
 	}
 	// Stop returns once the child has closed the shared output too.
 	if code := p.Stop(t, os.Kill); code != -1 {
@@ -133,7 +133,7 @@ func TestBuildCompilesOrReportsErrors(t *testing.T) {
 	}
 	write(`print("built")`)
 	if got := Run(t, exec.Command(Build(t, source))); got.Stderr != "built" {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want \"built\" on stderr", got)
 	}
 	write("missing()")
 	if _, err := BuildIn(t.TempDir(), source); err == nil || !strings.Contains(err.Error(), "undefined: missing") {

@@ -129,7 +129,7 @@ func TestSnapshotEvents(t *testing.T) {
 						'!': {Kind: state.SetACL, Path: path, Version: -1, ACL: st.Find("/").ACL().Entries()},
 					}[step[0]])
 					if out.Code != 0 {
-						t.Fatalf("%s: %v", step, out.Code)
+						t.Fatalf("%s: got %v, want success", step, out.Code)
 					}
 				}
 			}

@@ -43,7 +43,7 @@ func TestUnlessCodeReturnsTheCause(t *testing.T) {
 		t.Errorf("a bare code has the cause %v", err)
 	}
 	if err := UnlessCode(&Error{Code: state.ErrThrottled, Err: errEnough}); err != errEnough {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want the cause alone", err)
 	}
 	for _, err := range []error{errEnough, &Error{Op: "set", Code: state.ErrThrottled, Err: errEnough}} {
 		if got := UnlessCode(err); got != err {
@@ -55,9 +55,9 @@ func TestUnlessCodeReturnsTheCause(t *testing.T) {
 func TestUnreadableKeepsCodeAndCause(t *testing.T) {
 	damaged := Unreadable("read", &state.Fault{Code: state.ErrDataInconsistency, Err: errEnough}).(*Error)
 	if damaged.Op != "read" || damaged.Code != state.ErrDataInconsistency || damaged.Err != errEnough {
-		t.Errorf("%#v", damaged)
+		t.Errorf("got %#v, want ErrDataInconsistency of read, with the cause", damaged)
 	}
 	if e := Unreadable("read", errEnough).(*Error); e.Code != state.ErrSystem || e.Err != errEnough {
-		t.Errorf("%#v", e)
+		t.Errorf("got %#v, want ErrSystem with the cause", e)
 	}
 }

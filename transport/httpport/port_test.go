@@ -230,7 +230,7 @@ func TestClientStreamKeepsAddressAndOutlivesServer(t *testing.T) {
 	fmt.Fprint(theirs, "last words")
 	must(t, theirs.(*stream).CloseWrite())
 	if got, err := io.ReadAll(ours); string(got) != "last words" || err != nil {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("got %q, %v, want \"last words\"", got, err)
 	}
 }
 

@@ -86,7 +86,7 @@ func bytesArrive(t *testing.T, a, b net.Conn) {
 			for len(data) > 0 {
 				k := min(len(data), 1+pieces.IntN(100_000))
 				if n, err := ends[0].Write(data[:k]); n != k || err != nil {
-					t.Error(n, err)
+					t.Errorf("got %v, %v, want %v bytes written", n, err, k)
 				}
 				clear(data[:k]) // the writer may reuse its buffer
 				data = data[k:]
@@ -153,7 +153,7 @@ func races(t *testing.T, a, b net.Conn) {
 	a.Close()
 	echo.Wait()
 	if bytes.Count(got, []byte("a")) != 400 || bytes.Count(got, []byte("b")) != 400 {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want 400 bytes of each writer", got)
 	}
 }
 
@@ -298,19 +298,19 @@ func TestStream(t *testing.T) {
 	bubble(t, "addresses", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		if a.LocalAddr().String() != "a" || a.RemoteAddr().String() != "b" || a.LocalAddr().Network() != "mem" {
-			t.Error(a.LocalAddr(), a.RemoteAddr())
+			t.Errorf("got %v, %v, want a and b, on the network mem", a.LocalAddr(), a.RemoteAddr())
 		}
 		if b.LocalAddr() != a.RemoteAddr() || b.RemoteAddr() != a.LocalAddr() {
-			t.Error(b.LocalAddr(), b.RemoteAddr())
+			t.Errorf("got %v, %v, want b and a", b.LocalAddr(), b.RemoteAddr())
 		}
 	})
 	bubble(t, "of no bytes", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		if k, err := a.Write(nil); k != 0 || err != nil {
-			t.Error(k, err)
+			t.Errorf("got %v, %v, want 0 and no error", k, err)
 		}
 		if k, err := b.Read(nil); k != 0 || err != nil {
-			t.Error(k, err)
+			t.Errorf("got %v, %v, want 0 and no error", k, err)
 		}
 	})
 	bubble(t, "a writer waits for its reader", func(t *testing.T, n *Network) {
@@ -324,7 +324,7 @@ func TestStream(t *testing.T) {
 		waits(t, writing)
 		got, err := io.ReadAll(b)
 		if err != nil || !bytes.Equal(got, big) {
-			t.Error(len(got), err)
+			t.Errorf("got %v, %v, want the %v bytes that were written", len(got), err, len(big))
 		}
 		must(t, <-writing)
 	})
@@ -353,7 +353,7 @@ func TestHost(t *testing.T) {
 	bubble(t, "is named by its address", func(t *testing.T, n *Network) {
 		h := n.Host("a")
 		if h.Addr() != "a" || n.Host("a") != h {
-			t.Error(h.Addr())
+			t.Errorf("got %v, want a, and the same host each time", h.Addr())
 		}
 	})
 	bubble(t, "nobody listens", func(t *testing.T, n *Network) {

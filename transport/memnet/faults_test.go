@@ -280,7 +280,7 @@ func TestDelay(t *testing.T) {
 		waits(t, writing)
 		must(t, b.Close())
 		if err := <-writing; !errors.Is(err, syscall.ECONNRESET) || time.Since(began) != time.Second {
-			t.Error(err, time.Since(began))
+			t.Errorf("got %v, %v, want ECONNRESET after 1s", err, time.Since(began))
 		}
 	})
 	bubble(t, "elapses during a stall", func(t *testing.T, n *Network) {

@@ -124,7 +124,7 @@ func dialError(t testing.TB, n *Network, from, to string, d time.Duration, want 
 		t.Errorf("dialling %s: %v; want %v", to, err, want)
 	}
 	if _, ok := errors.AsType[*net.OpError](err); !ok {
-		t.Errorf("%T", err)
+		t.Errorf("got %T, want a *net.OpError", err)
 	}
 	if took := time.Since(began); took != d {
 		t.Errorf("it took %v, want %v", took, d)

@@ -134,7 +134,7 @@ func TestFlappingMemberKeepsItsRole(t *testing.T) {
 	for i := range 300 {
 		answers := map[string]bool{"a": true, "b": i%20 <= 4, "c": true, "d": i%5 != 4, "e": i%5 != 4}
 		if step := f.poll(3, func(id string) *Report { return answersIf(answers[id]) }); step != "" {
-			t.Fatalf("%d: %s", i, step)
+			t.Fatalf("%d: got %s, want no step", i, step)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func TestLateResponseDoesNotPreventPromotion(t *testing.T) {
 		step := f.poll(3, func(id string) *Report { return answersIf(id != "b" && (id != "d" || i%4 != 0)) })
 		if step != "" {
 			if step != "-b" || i != 30 {
-				t.Errorf("%d: %s", i, step)
+				t.Errorf("%d: got %s, want -b at poll 30", i, step)
 			}
 			return
 		}
@@ -198,7 +198,7 @@ func TestNoPromotionWhileVoterIsSilent(t *testing.T) {
 	for i := range 20 {
 		step := f.poll(3, func(id string) *Report { return answersIf(id != "b" || i < 10 || i > 15) })
 		if want := i >= 5 && i < 10 || i > 15; (step == "+c") != want || !want && step != "" {
-			t.Errorf("%d: %q", i, step)
+			t.Errorf("%d: got %q, want +c (%v) and no other step", i, step, want)
 		}
 		f.servers[2].Voter = false
 	}

@@ -124,7 +124,7 @@ func TestReasonOfAFleet(t *testing.T) {
 	v := Observe(claimOf("a"), probes)
 	why := v.Reason(3)
 	if !strings.HasSuffix(why, "i009: silent; and 40 more") {
-		t.Error(why)
+		t.Errorf("got %v, want it to end with i009 and 40 more", why)
 	}
 	if v = Observe(claimOf("a"), []Probe{endorsing("a", "a", Report{Reason: why})}); v.Reason(3) != why {
 		t.Errorf("an endorser says %s", v.Reason(3))

@@ -21,7 +21,7 @@ func apply(t *testing.T, st *state.State, q state.Request) state.SessionID {
 	q.Timeout = timeout.Milliseconds()
 	out := st.Apply(state.AppendRequest(nil, &q), "m", state.Stamp{})
 	if out.Code != 0 {
-		t.Fatal(out.Code)
+		t.Fatalf("got %v, want success", out.Code)
 	}
 	return out.ID
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// oldVersion is what the clients and members of release e800c88 speak, and of
-// the others with format 5. The fields named Old or old mark where it differs:
+// oldVersion is what the releases with format 5 speak, which are those between
+// e800c88 and f698658. The fields named Old or old mark where it differs:
 //
 //   - A Hello and a Welcome name no ensemble, and a Welcome begins with its code.
 //   - The member tells no addresses of other members.
@@ -18,18 +18,18 @@ import (
 //   - There are no claims.
 const oldVersion = 1
 
-// upgraded reports whether all members know this version of the protocol. An
-// ensemble with a member of release e800c88 stays in format 5.
+// upgraded reports whether all members know this version of the protocol. A
+// member of a release before f698658 keeps its ensemble in format 5.
 func (e Ensemble) upgraded() bool { return e.Format >= state.FormatRanges }
 
-// sendOldHello asks a member of release e800c88 again, in its version.
+// sendOldHello asks a member of a release before f698658 again, in its version.
 func (l *Link) sendOldHello(ctx context.Context, hello Hello) (*Conn, Welcome, time.Time, error) {
 	hello.Old = true
 	return l.sendHello(ctx, hello)
 }
 
-// needsClaims reports whether c must be kept from a member of release e800c88,
-// which could not decode it.
+// needsClaims reports whether c must be kept from a member of a release before
+// f698658, which could not decode it.
 func (c *call) needsClaims() bool {
 	return c.Kind == KindTurn || !c.sent && state.HasClaim(c.Ops)
 }

@@ -137,34 +137,34 @@ type Client struct {
 	log     *slog.Logger
 	ctx     context.Context // ends with the client
 	cancel  context.CancelFunc
-	over    chan struct{} // closed in a final state
-	stopped chan struct{} // closed when the last goroutine is gone
+	over    chan struct{} // closed when the session has ended for this client
+	stopped chan struct{} // closed when the client's last goroutine has returned
 
-	login atomic.Pointer[saslLogin] // nil without an identity of that scheme
+	login atomic.Pointer[saslLogin] // nil without an identity of the scheme sasl
 
 	mu        sync.Mutex // guards everything below
 	state     zk.State
 	changed   chan struct{} // closed, and replaced, when state or conn change
-	err       error         // of a final state
-	why       error         // what led to it; nil where err says it all
+	err       error         // why the session has ended, as Err reports it
+	why       error         // the cause of err, or nil if err says enough
 	closing   bool
 	conn      *clientConn // nil while there is none
 	id        zk.SessionID
 	password  []byte
 	timeout   time.Duration
-	seen      zk.Zxid // in a reply
-	notified  zk.Zxid // in an event
-	failure   error   // of the connection tried last
-	permanent error   // the last permanentError since there was a connection
-	wasRW     bool    // the session is known to the ensemble, not to one read-only server alone
-	xid       int32
-	auth      []zk.Auth
+	seen      zk.Zxid   // the highest zxid in a reply
+	notified  zk.Zxid   // the highest zxid in an event
+	failure   error     // why the last connection or attempt failed
+	permanent error     // the last permanentError since there was a connection
+	wasRW     bool      // the ensemble knows the session, and not just a read-only server
+	xid       int32     // the number of the last request
+	auth      []zk.Auth // the identities to send on each connection
 	window    clientWindow
 	watches   clientWatches
 
-	// These belong to run.
-	warned time.Duration   // the timeout that was warned of last
-	strays map[string]bool // the servers of another history, since there was a connection
+	// Only the goroutine of run uses these.
+	warned time.Duration   // the last changed timeout that was logged
+	strays map[string]bool // servers that have denied the session's history since the last connection
 }
 
 const (
@@ -212,6 +212,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	}
 }
 
+// newClient checks cfg and fills in its defaults. It does not connect.
 func newClient(cfg ClientConfig) (*Client, error) {
 	if cfg.Discover != nil || cfg.GetAuth != nil {
 		return nil, errors.New("only Open takes Discover and GetAuth")
@@ -266,6 +267,7 @@ func newClient(cfg ClientConfig) (*Client, error) {
 	return c, nil
 }
 
+// orElse sets *v to def if it is zero.
 func orElse(v *int, def int) {
 	if *v == 0 {
 		*v = def
@@ -418,7 +420,8 @@ func (c *Client) Detach() {
 	<-c.stopped
 }
 
-// finish ends the client permanently; the first reason counts.
+// finish ends the client for good, with the state s. Only the first call has an
+// effect.
 func (c *Client) finish(s zk.State, err, why error) {
 	c.mu.Lock()
 	if c.state > zk.StateSuspended {

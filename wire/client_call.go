@@ -18,33 +18,34 @@ var (
 	errLegacy     = errors.New("not with ClientConfig.Legacy")
 )
 
-// clientRequest is what a method asks the connection for.
+// clientRequest is a request as a method of Client describes it. It outlasts a
+// connection: each attempt to send it is a clientCall.
 type clientRequest struct {
 	op   zkproto.Opcode
 	name string // of the operation, for errors
 	path string // as the caller gave it, for errors
-	size int    // roughly, of the body
-	read bool   // changes nothing: may be repeated
+	size int    // the approximate length of the body
+	read bool   // it changes nothing, so it may be repeated
 
 	body   func([]byte) []byte    // appends the body; called under the client's lock
-	decode func(*zkproto.Decoder) // reads the body of a good reply; nil if there is none
+	decode func(*zkproto.Decoder) // reads the body of a successful reply; nil if there is none
 
-	// register sets the watch that the request asked for. It is called under the
-	// client's lock, before any event that follows the reply is looked at. watch
-	// is the path of that watch.
+	// register sets the watch that the request asked for, on the path watch. The
+	// client calls it under its lock, before it handles any event that follows the
+	// reply.
 	register func(zk.Code)
 	watch    string
 
-	accepted func() // is called under the client's lock when the answer is good; nil if nothing hangs on it
-	scheme   string // of an identity that is added
+	accepted func() // if not nil, the client calls it under its lock after a successful reply
+	scheme   string // of the identity that the request adds, if any
 }
 
 // clientCall is a request under way on one connection.
 type clientCall struct {
 	op       zkproto.Opcode
 	xid      int32
-	size     int // what it takes of the window; 0 for the client's own
-	sent     bool
+	size     int  // the bytes that it takes of the window; 0 for a request that the client itself makes
+	sent     bool // the writer has taken it, so the server may have it
 	decode   func(*zkproto.Decoder)
 	register func(zk.Code)
 	watch    string
@@ -57,7 +58,7 @@ type clientCall struct {
 	zxid zk.Zxid
 	err  error // wraps errLost, or says what was wrong with the reply
 
-	refusal *zkproto.Refusal // what the server says besides code; or nil
+	refusal *zkproto.Refusal // the exact error that our server adds to code, or nil
 }
 
 // refusedError is the error of a request, or of a step of a multi, that a server
@@ -75,26 +76,29 @@ func refusedError(op, path string, code zk.Code, why *zkproto.Refusal) *zk.Error
 	return e
 }
 
+// finish wakes the caller, if there is one.
 func (k *clientCall) finish() {
 	if k.done != nil {
 		close(k.done)
 	}
 }
 
-// supportsOpcode reports whether the client may send an opcode: with Legacy
-// those of ZooKeeper 3.4 alone.
+// supportsOpcode reports whether the client may send an opcode. With Legacy it
+// sends only those of ZooKeeper 3.4.
 func (c *Client) supportsOpcode(op zkproto.Opcode) bool {
 	return !c.cfg.Legacy || op < zkproto.OpCreate2 || op == zkproto.OpAuth || op == zkproto.OpSetWatches ||
 		op == zkproto.OpSASL
 }
 
-// do sends a request and waits for its answer. A read is repeated when its
-// connection breaks; so is what never left.
+// do is exchange for a caller that does not need the zxid.
 func (c *Client) do(ctx context.Context, q clientRequest) error {
 	_, err := c.exchange(ctx, q)
 	return err
 }
 
+// exchange sends a request, waits for the reply, and returns its zxid. If the
+// connection breaks, it repeats a read, and a write that was not sent yet. Any
+// other write fails, because its outcome is unknown.
 func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error) {
 	if ctx == nil {
 		return 0, &zk.Error{Op: q.name, Path: q.path, Code: zk.ErrBadArguments, Err: errNilContext}
@@ -165,7 +169,7 @@ func (c *Client) notSentError(ctx context.Context, q clientRequest, err error) e
 	return &zk.Error{Op: q.name, Path: q.path, Code: zk.ErrUnavailable, Err: why}
 }
 
-// send hands a call to the connection, and waits for one where there is none.
+// send hands a call to the connection. If there is none, it waits for one.
 func (c *Client) send(ctx context.Context, call *clientCall, body func([]byte) []byte) error {
 	for {
 		c.mu.Lock()
@@ -216,24 +220,29 @@ func (c *Client) nextXid(op zkproto.Opcode) int32 {
 	return c.xid
 }
 
+// noBody is the body of a request that has only a header.
 func noBody(b []byte) []byte { return b }
 
-// clientWindow bounds what is under way: requests and their bytes.
+// clientWindow limits the number and the bytes of the requests that are under
+// way. The client's lock guards it.
 type clientWindow struct {
-	calls, bytes int // what is left
+	calls, bytes int // the room that is left
 	waiting      []*clientWaiter
 }
 
+// clientWaiter is a caller that waits for room in the window.
 type clientWaiter struct {
 	size  int
 	ready chan struct{}
 }
 
+// fits reports whether there is room for a request. One that is longer than the
+// whole window, max, fits once the window is empty.
 func (w *clientWindow) fits(size int, max int) bool {
-	return w.calls > 0 && (w.bytes >= size || w.bytes == max) // one that is longer than the window goes alone
+	return w.calls > 0 && (w.bytes >= size || w.bytes == max)
 }
 
-// acquire takes a place in the window; waiting callers get theirs in order.
+// acquire reserves room in the window. Callers that wait get it in order.
 func (c *Client) acquire(ctx context.Context, size int) error {
 	c.mu.Lock()
 	w := &c.window
@@ -264,10 +273,11 @@ func (c *Client) acquire(ctx context.Context, size int) error {
 			return err
 		}
 	}
-	c.releaseLocked(size) // it became ready in the same moment
+	c.releaseLocked(size) // admit gave it room just as it gave up
 	return err
 }
 
+// release gives back what acquire has reserved.
 func (c *Client) release(size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -283,6 +293,8 @@ func (c *Client) releaseLocked(size int) {
 	c.admit()
 }
 
+// admit gives room to the waiting callers, for as long as the first one fits.
+// c.mu is held.
 func (c *Client) admit() {
 	w := &c.window
 	for len(w.waiting) > 0 && w.fits(w.waiting[0].size, c.cfg.MaxOutstandingBytes) {
@@ -294,7 +306,7 @@ func (c *Client) admit() {
 	}
 }
 
-// clientCode finds the code in err.
+// clientCode returns the code in err, or ErrUnavailable if it has none.
 func clientCode(err error) zk.Code {
 	if code, ok := errors.AsType[zk.Code](err); ok {
 		return code

@@ -27,19 +27,21 @@ type clientConn struct {
 	server   string
 	readOnly bool
 	timeout  time.Duration
-	wake     chan struct{} // of the writer; holds one
+	wake     chan struct{} // capacity 1: tells the writer that out has frames
 
 	out    []byte        // frames to be written
 	unsent []*clientCall // those whose frames are in out
 
-	// What waits for an answer, in the order of sending. Auths and pings may be
-	// answered out of turn (WP-40).
+	// The calls that wait for a reply, in the order of sending. A server may answer
+	// auths and pings ahead of other requests, so they have their own lists
+	// (WP-40).
 	replies, auths, pings []*clientCall
 
-	unanswered int // of the identities that it began with
+	unanswered int // identities that attach has sent and the server has not accepted yet
 }
 
-// silenceTimeout is how long a server may be silent, or take nothing (SS-33).
+// silenceTimeout is how long a read or a write may block before the client
+// gives the connection up (SS-33).
 func (cn *clientConn) silenceTimeout() time.Duration { return max(cn.timeout*2/3, 30*time.Millisecond) }
 
 // add appends a request to what will be written and returns the length of its frame. c.mu is held.
@@ -68,6 +70,7 @@ func (cn *clientConn) withdraw(call *clientCall, n int) {
 	*q = (*q)[:len(*q)-1]
 }
 
+// queue returns the list in which the call with this xid waits for its reply.
 func (cn *clientConn) queue(xid int32) *[]*clientCall {
 	switch xid {
 	case zkproto.XidAuth:
@@ -78,7 +81,8 @@ func (cn *clientConn) queue(xid int32) *[]*clientCall {
 	return &cn.replies
 }
 
-// run keeps a connection until the client is over.
+// run connects to one server after the other, and serves each connection until
+// it breaks. It returns when the client has ended.
 func (c *Client) run() {
 	defer close(c.stopped)
 	failures := &dialFailures{found: map[string]string{}} // nil once there was a connection
@@ -99,10 +103,10 @@ func (c *Client) run() {
 		}
 		failed++
 		if cn != nil && time.Since(began) > time.Second {
-			failed = 0 // but a server that accepts and drops at once is not asked again at once
+			failed = 0 // only a connection that lasted counts, or a server that drops each would get no pause
 		}
 		if failed < len(c.cfg.Servers) {
-			continue // the others are worth a try at once
+			continue // try each server once before the first pause
 		}
 		pause := min(50*time.Millisecond<<min(failed/len(c.cfg.Servers), 6), time.Second)
 		wait := time.NewTimer(pause/2 + rand.N(pause))
@@ -114,7 +118,7 @@ func (c *Client) run() {
 	}
 }
 
-// nextServer takes the first of the list and puts it last.
+// nextServer returns the first server of the list, and moves it to the end.
 func (c *Client) nextServer() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,6 +127,8 @@ func (c *Client) nextServer() string {
 	return s
 }
 
+// disconnected records why a connection has ended or could not be opened, for
+// the errors of later calls.
 func (c *Client) disconnected(server string, err error) {
 	c.log.Debug("not connected", "server", server, "err", err)
 	c.mu.Lock()
@@ -135,7 +141,8 @@ func (c *Client) disconnected(server string, err error) {
 	}
 }
 
-// lastFailure returns why there is no connection, with another server's permanent error.
+// lastFailure returns why there is no connection. It adds the permanent error
+// of another server, if there was one.
 func (c *Client) lastFailure() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -219,7 +226,9 @@ func (c *Client) handshake(
 
 var errNoSession = errors.New("the server opens no session")
 
-// attach makes cn the connection that requests go to, after what it has to begin with (WP-80).
+// attach makes cn the connection that requests go to. It first queues the
+// identities and the watches (WP-80). It reports false if the client is
+// closing.
 func (c *Client) attach(cn *clientConn, r zkproto.ConnectResponse) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -246,11 +255,13 @@ func (c *Client) attach(cn *clientConn, r zkproto.ConnectResponse) bool {
 	return true
 }
 
+// clientHandshake sends a connect request, and reads the response.
 func clientHandshake(nc net.Conn, q *zkproto.ConnectRequest) (r zkproto.ConnectResponse, err error) {
 	frame := q.Append(zkproto.AppendInt(nil, 0))
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
 	_, lost := nc.Write(frame)
-	// Not a byte beyond the frame may be taken. Why nothing can be written may be there to be read.
+	// Read without a buffer, because the next frame is for another reader. Read
+	// even if the write has failed, because the server may have sent the reason.
 	b, _, err := readReplyFrame(nc, nil, 1<<10)
 	if err = cmp.Or(err, lost); err != nil {
 		return r, err
@@ -258,7 +269,8 @@ func clientHandshake(nc net.Conn, q *zkproto.ConnectRequest) (r zkproto.ConnectR
 	return r, r.Decode(zkproto.NewFrameDecoder(b))
 }
 
-// serve runs a connection until it breaks and fails what is still under way on it.
+// serve runs a connection until it breaks. Then it fails the calls that still
+// wait on it.
 func (c *Client) serve(cn *clientConn) error {
 	ctx, broken := context.WithCancel(c.ctx)
 	var others sync.WaitGroup
@@ -268,7 +280,7 @@ func (c *Client) serve(cn *clientConn) error {
 	}
 	err := c.readFrom(cn)
 	c.mu.Lock()
-	c.conn = nil // nothing more is put onto it
+	c.conn = nil // no further call is added to it
 	if c.state == zk.StateActive {
 		c.state = zk.StateSuspended
 	}
@@ -290,7 +302,8 @@ func (c *Client) serve(cn *clientConn) error {
 	return err
 }
 
-// complete ends a call. c.mu is held.
+// complete runs the callbacks of a call that has its reply or has failed, and
+// wakes its caller. c.mu is held.
 func (c *Client) complete(call *clientCall) {
 	if call.register != nil {
 		if c.watches.pending[call.watch]--; c.watches.pending[call.watch] == 0 {
@@ -326,7 +339,7 @@ func (c *Client) writeTo(ctx context.Context, cn *clientConn) {
 		if len(out) > 0 {
 			cn.nc.SetWriteDeadline(time.Now().Add(cn.silenceTimeout()))
 			if _, err := cn.nc.Write(out); err != nil {
-				cn.nc.Close() // the reader sees that
+				cn.nc.Close() // readFrom then fails too, and reports it
 				return
 			}
 			idle.Reset(quiet)
@@ -363,9 +376,9 @@ func (c *Client) readFrom(cn *clientConn) error {
 	}
 }
 
-// readReplyFrame reads one frame of at most limit bytes. It uses buf where that
-// is large enough and returns what to give it the next time. A length that is
-// not true costs no memory: a long frame is read as it comes.
+// readReplyFrame reads one frame of at most limit bytes. It reuses buf if that
+// is large enough, and returns the buffer for the next call. It allocates a
+// long frame as its bytes arrive, so a false length costs no memory.
 func readReplyFrame(r io.Reader, buf []byte, limit int) (frame, next []byte, err error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -416,7 +429,7 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 	q := cn.queue(h.Xid)
 	if len(*q) == 0 || (*q)[0].xid != h.Xid {
 		c.mu.Unlock()
-		return fmt.Errorf("%w: reply to %d out of turn", zkproto.ErrMalformed, h.Xid)
+		return fmt.Errorf("%w: reply to %d out of order", zkproto.ErrMalformed, h.Xid)
 	}
 	call := (*q)[0]
 	(*q)[0] = nil
@@ -447,7 +460,7 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 	case h.Code != 0 && call.op == zkproto.OpAuth:
 		return c.handleAuthFailure(cn, call)
 	case h.Code != 0 && (call.op == zkproto.OpSetWatches || call.op == zkproto.OpSetWatches2):
-		return fmt.Errorf("watches cannot be set again: %w", call.code) // better none than a watch that never hears
+		return fmt.Errorf("watches cannot be set again: %w", call.code) // or they would never fire
 	}
 	return nil
 }
@@ -460,7 +473,7 @@ func (c *Client) handleAuthFailure(cn *clientConn, call *clientCall) error {
 	case call.done != nil:
 		return nil // AddAuth returns the error, and the session is unchanged
 	case call.code == zk.ErrThrottled:
-		return err // another connection may be luckier
+		return err // the next connection may succeed
 	}
 	c.finish(zk.StateClosed, zk.ErrAuthFailed, err) // it would be refused again
 	return err
@@ -492,7 +505,7 @@ func (c *Client) seekReadWrite(ctx context.Context, cn *clientConn) {
 	}
 }
 
-// servesWrites sends a server the word isro.
+// servesWrites asks a server with the isro command whether it serves writes.
 func (c *Client) servesWrites(ctx context.Context, server string) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -505,8 +518,9 @@ func (c *Client) servesWrites(ctx context.Context, server string) bool {
 	return strings.TrimSpace(sendWord(nc, "isro")) == "rw"
 }
 
-// disowned notes that a server has called the session one of another history. It
-// ends the session only once most servers have, so one stray address cannot.
+// disowned records that a server has rejected the session because it belongs to
+// another history. The session ends only once most servers have said so. One
+// wrong address thus cannot end it.
 func (c *Client) disowned(server string) error {
 	why := &zk.Error{Op: "attach", Code: zk.ErrOtherHistory}
 	if c.strays[server] {

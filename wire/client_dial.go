@@ -36,7 +36,8 @@ func (cfg ClientConfig) withDefaults() (ClientConfig, error) {
 // maxRemembered bounds the host names whose addresses a tcpDialer keeps.
 const maxRemembered = 1024
 
-// tcpDialer remembers where each host name has led, for when the DNS is down.
+// tcpDialer is the default of ClientConfig.Dial. It remembers the address at
+// which it last reached each host name, and dials that while the DNS is down.
 type tcpDialer struct {
 	net.Dialer
 
@@ -49,7 +50,7 @@ func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	before := d.reached[addr]
 	d.mu.Unlock()
 	byName := d.Dialer
-	if deadline, ok := ctx.Deadline(); ok && before != "" { // a lookup that hangs must leave time
+	if deadline, ok := ctx.Deadline(); ok && before != "" { // leave time for the fallback
 		byName.Timeout = time.Until(deadline) / 2
 	}
 	nc, err := byName.DialContext(ctx, "tcp", addr)
@@ -70,6 +71,7 @@ func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nc, nil
 }
 
+// debug logs at level Debug, if there is a Logger.
 func (cfg *ClientConfig) debug(msg string, args ...any) {
 	if cfg.Logger != nil {
 		cfg.Logger.Debug(msg, args...)
@@ -98,8 +100,8 @@ func (cfg *ClientConfig) dial(ctx context.Context, server string) (net.Conn, err
 	return tc, nil
 }
 
-// connect opens a connection and runs a handshake on it, within ctx. An error
-// says if the configuration is at fault.
+// connect opens a connection and runs a handshake on it, within ctx. If the
+// configuration is at fault, the error is a permanentError.
 func (cfg *ClientConfig) connect(ctx context.Context, server string, handshake func(net.Conn) error) (net.Conn, error) {
 	nc, err := cfg.dial(ctx, server)
 	if err != nil {

@@ -16,21 +16,21 @@ import (
 // has to correct the configuration.
 type permanentError struct {
 	error
-	why   string // and what to do
-	guess bool   // from what the server says to others
+	why   string // what is wrong, and what to do about it
+	guess bool   // why comes from a probe, and not from the failure itself
 }
 
 func (f *permanentError) Unwrap() error { return f.error }
 
 func (f *permanentError) Error() string {
-	if f.guess { // all that it says is that the server hung up
+	if f.guess { // the failure itself says only that the server hung up
 		return f.why
 	}
 	return f.why + ": " + f.error.Error()
 }
 
-// guesses is how often a guess must hold, one time after the other: a server
-// that has too much to do hangs up as well.
+// guesses is how many times in a row each server must hang up before the client
+// believes a guess. An overloaded server hangs up too.
 const guesses = 3
 
 // possibleTLSMismatch is a failure that may be permanent: the server hung up
@@ -86,9 +86,9 @@ const (
 	withTLS = "the server speaks TLS on this port: connect with ClientConfig.TLS, or with zkctl --ca"
 )
 
-// certificateAlerts are what servers answer to a certificate, or to none, in
-// the words of package tls, which has no other way to tell alerts apart. Java's
-// servers say handshake failure where there is none.
+// certificateAlerts are the alerts with which a server rejects a client's
+// certificate, or the lack of one. Package tls shows an alert only as text.
+// Java's servers send "handshake failure" for a missing certificate.
 var certificateAlerts = map[string]bool{
 	"tls: certificate required":          true,
 	"tls: bad certificate":               true,
@@ -110,7 +110,8 @@ func alertOf(err error) string {
 	return ""
 }
 
-// hungUp reports whether the other end took the connection and closed it without a word.
+// hungUp reports whether the other end accepted the connection and then closed
+// it.
 func hungUp(err error) bool {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return false
@@ -122,9 +123,9 @@ func hungUp(err error) bool {
 
 // dialFailures tracks the failures before the first connection, so that Dial can give up early.
 type dialFailures struct {
-	permanent int // permanent errors in a row
-	guessed   bool
-	found     map[string]string // by findTLSMismatch, of servers that hung up
+	permanent int               // permanent errors in a row
+	guessed   bool              // one of them was a guess
+	found     map[string]string // the result of findTLSMismatch for each server that has hung up
 }
 
 // allPermanent reports whether every server has failed permanently.
@@ -135,7 +136,8 @@ func (h *dialFailures) allPermanent(servers int) bool {
 	return h.permanent >= servers
 }
 
-// diagnose counts a failure to connect, and returns it with what can be found out about it.
+// diagnose counts a failure to connect, and returns it. If the server has hung
+// up, diagnose probes it once for a mismatch of TLS, and returns that instead.
 func (h *dialFailures) diagnose(ctx context.Context, cfg *ClientConfig, server string, err error) error {
 	f, ok := errors.AsType[*permanentError](err)
 	if s, silent := errors.AsType[possibleTLSMismatch](err); silent {
@@ -158,13 +160,12 @@ func (h *dialFailures) diagnose(ctx context.Context, cfg *ClientConfig, server s
 	return err
 }
 
-// findTLSMismatch asks a server that hangs up whether it speaks TLS where this
-// client does not, or the other way round. It returns what to say of that, ""
-// if it is not so.
+// findTLSMismatch finds out whether only one of the server and this client
+// speaks TLS. It returns the advice for the user, or "" if they agree.
 func (cfg *ClientConfig) findTLSMismatch(ctx context.Context, server string) string {
 	plain := cfg.probe(ctx, server, func(ctx context.Context, nc net.Conn) bool {
 		answer := sendWord(nc, "isro")
-		return answer != "" && answer[0] >= 'A' // any text: it may be no more than that the word is not allowed
+		return answer != "" && answer[0] >= 'A' // any text will do, even that isro is not allowed
 	})
 	switch {
 	case cfg.TLS != nil && plain:
@@ -195,7 +196,8 @@ func (cfg *ClientConfig) probe(ctx context.Context, server string, question func
 	return question(ctx, nc)
 }
 
-// sendWord sends a four-letter word and returns how the answer begins.
+// sendWord sends a four-letter word, and returns the first 16 bytes of the
+// answer.
 func sendWord(nc net.Conn, word string) string {
 	if _, err := io.WriteString(nc, word); err != nil {
 		return ""

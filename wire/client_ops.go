@@ -14,7 +14,7 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// validPath is zk.ValidPath with the bounds that ZooKeeper has.
+// validPath is zk.ValidPath, but allows the longer paths that ZooKeeper does.
 func validPath(path string) error {
 	if why := zkpath.Bad(path); why != "" {
 		return &zk.Error{Op: "path", Path: path, Code: zk.ErrBadArguments, Err: errors.New(why)}
@@ -44,8 +44,8 @@ func (c *Client) local(full string) string {
 	return full
 }
 
-// newPathRequest starts a request on a znode, whose path it looks at before
-// anything is sent (DM-10).
+// newPathRequest begins a request about a znode. It rejects an invalid path
+// before anything is sent (DM-10).
 func (c *Client) newPathRequest(op zkproto.Opcode, name, path string) (clientRequest, error) {
 	q := clientRequest{op: op, name: name, path: path, size: len(c.chroot) + len(path)}
 	if err := validPath(path); err != nil {
@@ -54,10 +54,12 @@ func (c *Client) newPathRequest(op zkproto.Opcode, name, path string) (clientReq
 	return q, nil
 }
 
+// pathBody returns the body of a request that has only a path.
 func pathBody(full string) func([]byte) []byte {
 	return func(b []byte) []byte { return zkproto.AppendString(b, full) }
 }
 
+// pathWatchBody returns the body of a read that can set a watch.
 func pathWatchBody(full string, watch bool) func([]byte) []byte {
 	return func(b []byte) []byte { return zkproto.AppendBool(zkproto.AppendString(b, full), watch) }
 }
@@ -126,7 +128,7 @@ func (c *Client) exists(ctx context.Context, path string, watch bool) (zk.Stat, 
 	if watch {
 		c.watchOnce(ctx, &q, func(code zk.Code) int {
 			if code == zk.ErrNoNode {
-				return watchExist // it wants to hear of a creation (WT-31)
+				return watchExist // the watch waits for the znode to be created (WT-31)
 			}
 			return watchData
 		}, &r.w)
@@ -303,6 +305,7 @@ func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	return nil
 }
 
+// authBody returns the body of a request that adds an identity.
 func authBody(a zk.Auth) func([]byte) []byte {
 	return func(b []byte) []byte {
 		return zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(b, 0), a.Scheme), a.Cred)
@@ -367,7 +370,8 @@ func (c *Client) Reconfig(
 		text string
 		st   zk.Stat
 	}
-	// A list that is not there is null, which is not the same as empty.
+	// The protocol sends a missing list as null. An empty string means something
+	// else.
 	list := func(b []byte, ss []string) []byte {
 		if len(ss) == 0 {
 			return zkproto.AppendInt(b, -1)

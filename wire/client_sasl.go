@@ -24,6 +24,7 @@ var (
 	errTwoLogins     = errors.New("more than one identity of the scheme sasl")
 )
 
+// newSASLLogin parses "user:password".
 func newSASLLogin(cred string) (*saslLogin, error) {
 	user, password, _ := strings.Cut(cred, ":")
 	if user == "" || password == "" {
@@ -86,8 +87,8 @@ func (l *saslLogin) exchange(send saslRoundTrip) error {
 	return err
 }
 
-// begin logs in on a connection that has just got its session. Nothing else may
-// be sent before, because a server that requires SASL would hang up.
+// begin logs in on a connection that has just got its session. It must come
+// before any other request, or a server that requires SASL would hang up.
 func (l *saslLogin) begin(nc net.Conn) error {
 	return l.exchange(func(token []byte) ([]byte, error) {
 		request := zkproto.RequestHeader{Xid: 1, Op: zkproto.OpSASL}.Append(nil)

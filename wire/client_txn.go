@@ -72,6 +72,7 @@ func (o Op) WithTTL(d time.Duration) Op {
 // Path returns the path that the step is about.
 func (o Op) Path() string { return o.path }
 
+// name returns what errors call the step.
 func (o *Op) name() string {
 	switch o.op {
 	case zkproto.OpCreate2:
@@ -154,7 +155,7 @@ func (c *Client) prepare(o *Op) (zkproto.Opcode, func([]byte) []byte, int, error
 	return 0, nil, 0, errors.New("a zero Op")
 }
 
-// result reads the outcome of a step that went well.
+// result decodes the result of a step that has succeeded.
 func (c *Client) result(d *zkproto.Decoder, op zkproto.Opcode) (r zk.Result) {
 	switch op {
 	case zkproto.OpCreate:
@@ -299,7 +300,8 @@ func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 	return results, nil
 }
 
-// txnError tells which step failed: the first whose code is not 0 (DM-58).
+// txnError returns the error of a failed transaction. The step that failed is
+// the first whose code is not 0 (DM-58).
 func txnError(ops []Op, steps []clientStep, why *zkproto.Refusal) error {
 	e := &zk.Error{Op: "txn"}
 	t := &zk.TxnError{Steps: make([]error, len(ops))}
@@ -312,7 +314,7 @@ func txnError(ops []Op, steps []clientStep, why *zkproto.Refusal) error {
 		step := refusedError(ops[i].name(), ops[i].path, code, why)
 		e.Path, e.Code, t.Index, t.Steps[i] = step.Path, step.Code, i, step
 	}
-	if e.Code == 0 { // no server says so, but what failed did not happen
+	if e.Code == 0 { // the server has blamed no step, so blame the first
 		e.Code, t.Steps[0] = zk.ErrInconsistent, zk.ErrInconsistent
 	}
 	e.Err = t

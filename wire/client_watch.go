@@ -29,28 +29,31 @@ var watchTypes = [watchTableCount]zk.WatchType{
 	zk.WatchTypeData, zk.WatchTypeData, zk.WatchTypeChildren, zk.WatchTypePersistent, zk.WatchTypePersistentRecursive,
 }
 
-// clientWatches is what a client watches, by full path. Everything is guarded by the client's lock.
+// clientWatches has a client's watchers, by table and by full path. The
+// client's lock guards it.
 type clientWatches struct {
 	tables  [watchTableCount]map[string]map[*clientWatcher]struct{}
-	pending map[string]int // requests under way that will set a watch
+	pending map[string]int // by path: the requests under way that will set a watch
 }
 
-// clientWatcher is one receiver of events.
+// clientWatcher is the channel of one caller that watches a path. Several may
+// share one watch on the server.
 type clientWatcher struct {
 	c     *Client
 	table int
-	path  string       // full
-	only  zk.EventType // of a persistent watch that wants no other; 0 for all
-	limit int
+	path  string       // with the chroot
+	only  zk.EventType // the one type that a persistent watcher wants; 0 for all
+	limit int          // how many events a persistent watcher buffers
 	ch    chan zk.Event
 
 	// Guarded by the client's lock.
-	dropping bool // since an overflow marker was sent
+	dropping bool // it has got EventOverflow, and no event since
 	ended    bool
 	err      error
-	forget   func() bool // takes the context's callback back
+	forget   func() bool // stops the callback that ends the watcher with its context
 }
 
+// events returns w's channel, or nil if the read has set no watch.
 func (w *clientWatcher) events() <-chan zk.Event {
 	if w == nil {
 		return nil
@@ -100,7 +103,7 @@ func (t *clientWatches) endAll(s zk.State, err error) {
 	for i := range t.tables {
 		for _, at := range t.tables[i] {
 			for w := range at {
-				// There is always room.
+				// The channel keeps a place free for this event.
 				w.ch <- zk.Event{Type: zk.EventSession, Path: w.c.local(w.path), Zxid: -1, State: s}
 				t.end(w, err)
 			}
@@ -122,7 +125,7 @@ func (w *clientWatcher) send(ev zk.Event) {
 	}
 }
 
-// deliver hands an event to all that wait for it (WT-16).
+// deliver hands an event to all watchers that it concerns (WT-16).
 func (t *clientWatches) deliver(c *Client, ev zk.Event) {
 	full := ev.Path
 	ev.Path = c.local(full)
@@ -146,7 +149,7 @@ func (t *clientWatches) deliver(c *Client, ev zk.Event) {
 	}
 	stay(watchPersistent, full)
 	if ev.Type == zk.EventChildren || len(t.tables[watchRecursive]) == 0 {
-		return // it belongs to another watcher's child watch (WT-6)
+		return // recursive watchers get no EventChildren (WT-6)
 	}
 	for path := full; ; path = zkpath.Parent(path) {
 		stay(watchRecursive, path)
@@ -159,8 +162,8 @@ func (t *clientWatches) deliver(c *Client, ev zk.Event) {
 // setWatchesBatch is how many bytes of paths go into one request (WT-30).
 const setWatchesBatch = 128 << 10
 
-// restore asks a new connection for all watches. What changed since is reported
-// at once, for the one-shot ones.
+// restore sets all watches again on a new connection. The server fires at once
+// each one-shot watch whose znode has changed after the zxid since.
 func (t *clientWatches) restore(cn *clientConn, since zk.Zxid) {
 	var batch [watchTableCount][]string
 	size := 0
@@ -194,7 +197,8 @@ func (t *clientWatches) restore(cn *clientConn, since zk.Zxid) {
 	}
 }
 
-// resync tells the persistent watchers that they have missed what happened meanwhile (WT-42).
+// resync sends EventOverflow to the persistent watchers, because they have
+// missed what happened without a connection (WT-42).
 func (t *clientWatches) resync() {
 	for _, table := range [...]int{watchPersistent, watchRecursive} {
 		for _, at := range t.tables[table] {
@@ -205,8 +209,8 @@ func (t *clientWatches) resync() {
 	}
 }
 
-// watchOnce makes a read set a one-shot watch in the table that its answer
-// selects. ctx governs the watch as well.
+// watchOnce makes the read q set a one-shot watch, which ends with ctx. table
+// picks its table by the code of the reply. The watcher is stored in *to.
 func (c *Client) watchOnce(ctx context.Context, q *clientRequest, table func(zk.Code) int, to **clientWatcher) {
 	q.watch = c.full(q.path)
 	exists := q.op == zkproto.OpExists
@@ -241,7 +245,8 @@ func (c *Client) watcher(ctx context.Context, table int, full string, only zk.Ev
 	return w
 }
 
-// unwatch ends a watcher, and takes the watch from the server unless another watcher needs it.
+// unwatch ends a watcher. It also removes the watch on the server, unless
+// another watcher needs it.
 func (c *Client) unwatch(w *clientWatcher, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -250,16 +255,17 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 	}
 	c.watches.end(w, err)
 	if c.conn == nil || c.closing || c.watches.pending[w.path] > 0 || !c.supportsOpcode(zkproto.OpRemoveWatches) {
-		return // what the server keeps then goes with its first event, or with the connection
+		return // the server's watch ends with its first event, or with the connection
 	}
-	t := zk.WatchTypeAny // which servers before 3.9 know too, unlike those of persistent watches
+	t := zk.WatchTypeAny // servers before 3.9 know this type, but not those of persistent watches
 	for i := range c.watches.tables {
 		if len(c.watches.tables[i][w.path]) == 0 {
 			continue
 		}
 		if i == w.table || w.table < watchPersistent {
-			// One-shot: its event will be dropped. On ZooKeeper 3.8.0, removing it would
-			// remove a persistent watch too.
+			// Another watcher needs the watch, or it is a one-shot watch, whose event
+			// the client will drop. ZooKeeper 3.8.0 would remove a persistent watch
+			// together with a one-shot one.
 			return
 		}
 		t = watchTypes[w.table]
@@ -268,6 +274,7 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 	c.conn.add(call, c.nextXid(call.op), watchTypeBody(w.path, t))
 }
 
+// watchTypeBody returns the body of checkWatches and removeWatches.
 func watchTypeBody(full string, t zk.WatchType) func([]byte) []byte {
 	return func(b []byte) []byte { return zkproto.AppendInt(zkproto.AppendString(b, full), int32(t)) }
 }
@@ -305,7 +312,8 @@ func (c *Client) ForgetWatches(path string, t zk.WatchType) error {
 	return nil
 }
 
-// forgetWatches needs mu.
+// forgetWatches ends the watchers of a type on a path, and reports whether
+// there were any. c.mu is held.
 func (c *Client) forgetWatches(full string, t zk.WatchType) (some bool) {
 	for i := range c.watches.tables {
 		if t == zk.WatchTypeAny || t == watchTypes[i] {

@@ -54,7 +54,8 @@ type connInfo struct {
 	latency  latency
 }
 
-// sinceStart shows a time as ZooKeeper's monotonic clock does. It keeps zero.
+// sinceStart returns how long after the server's start t was, in place of
+// ZooKeeper's monotonic clock. The zero time gives 0.
 func (m *monitor) sinceStart(t time.Time) time.Duration {
 	if t.IsZero() {
 		return 0
@@ -62,10 +63,10 @@ func (m *monitor) sinceStart(t time.Time) time.Duration {
 	return t.Sub(m.began)
 }
 
-// DefaultVersion is the version that a Server tells.
+// DefaultVersion is the version that a Server reports.
 const DefaultVersion = "3.9.3-zk, built on 01/01/2026 00:00 GMT"
 
-// serverState is the member's part, in ZooKeeper's words.
+// serverState returns the member's role by the name that ZooKeeper has for it.
 func (m *monitor) serverState(ctx context.Context) string {
 	if m.mode() == servingReadOnly {
 		return "read-only"
@@ -82,8 +83,9 @@ func (m *monitor) serverState(ctx context.Context) string {
 	return "follower"
 }
 
-// watched lists the watches on znodes, not on their children (WT-39), by path
-// and session; all of them, or those on paths that everybody can find (WP-67).
+// watched lists the member's watches, sorted by path and session. It leaves out
+// watches on children (WT-39). Unless all is set, it also leaves out the paths
+// that an ACL hides (WP-67).
 func (m *monitor) watched(ctx context.Context, all bool) ([]zk.WatchInfo, error) {
 	list, err := m.member.Watches(ctx)
 	return slices.DeleteFunc(list, func(i zk.WatchInfo) bool {
@@ -95,7 +97,8 @@ func watchPath(i zk.WatchInfo) string { return i.Path }
 
 func watchSession(i zk.WatchInfo) string { return i.Session.String() }
 
-// grouped puts together what the watches of one key have, each once.
+// grouped groups the watches by key. It returns the keys in the order in which
+// they first appear, and the distinct values of each.
 func grouped(list []zk.WatchInfo, key, value func(zk.WatchInfo) string) (keys []string, values map[string][]string) {
 	values = map[string][]string{}
 	for _, i := range list {

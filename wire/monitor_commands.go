@@ -17,16 +17,17 @@ import (
 // fields is the answer to a command, for JSON.
 type fields = map[string]any
 
-// command is one of ZooKeeper's AdminServer.
+// command is a command of ZooKeeper's AdminServer.
 type command struct {
-	names   string // its own, and then shorter ones
-	always  bool   // it works while nothing is served
-	changes bool
+	names   string // its name and then its aliases, separated by spaces
+	always  bool   // it also works while the server serves no clients
+	changes bool   // it changes something, so it needs a POST
 	answer  func(m *monitor, ctx context.Context, args map[string][]string) (fields, error)
 }
 
-// commands have the fields of ZooKeeper's, in which ids of sessions are decimal
-// numbers (OP-5). Those that are not here have nothing that they could tell.
+// commands returns all commands. Their answers have the same fields as
+// ZooKeeper's, with session ids as decimal numbers (OP-5). ZooKeeper's other
+// commands are missing because zk has nothing to show for them.
 func commands() []command {
 	return []command{
 		{"configuration conf config", false, false, (*monitor).reportConfiguration},
@@ -178,11 +179,13 @@ func commandResult(name string, answer fields, failure string) fields {
 	return answer
 }
 
+// first returns the first string of list, or "".
 func first(list []string) string { return strings.Join(list[:min(len(list), 1)], "") }
 
 func decimal(id zk.SessionID) string { return strconv.FormatInt(int64(id), 10) }
 
-// pairs reads lines of the form KEY=VALUE. What is a number becomes one.
+// pairs parses lines of the form KEY=VALUE, and renames the keys. A value that
+// is an integer becomes an int64.
 func pairs(text string, rename func(string) string) fields {
 	all := fields{}
 	for line := range strings.Lines(text) {
@@ -198,7 +201,8 @@ func pairs(text string, rename func(string) string) fields {
 	return all
 }
 
-// reportConfiguration has the lines of the word conf, by names such as client_port.
+// reportConfiguration returns the lines of conf, with keys such as client_port
+// in place of clientPort.
 func (m *monitor) reportConfiguration(ctx context.Context, _ map[string][]string) (fields, error) {
 	text, _, _ := strings.Cut(m.configuration(ctx), "membership:")
 	return pairs(text, func(key string) string {
@@ -248,11 +252,13 @@ func (m *monitor) reportClients(detailed bool) fields {
 	return fields{"connections": plain, "secure_connections": secure}
 }
 
+// reportDump lists the sessions' ephemerals. On the leader it also lists when
+// the sessions expire.
 func (m *monitor) reportDump(ctx context.Context, _ map[string][]string) (fields, error) {
 	sessions, err := m.member.Sessions(ctx)
 	expiry, owned := map[string][]int64{}, map[string][]string{}
 	for _, i := range sessions {
-		if m.member.Role() == zk.RoleLeader { // the latest there can be, as dump says it
+		if m.member.Role() == zk.RoleLeader { // the latest possible expiry, as in dump
 			at := strconv.FormatInt(time.Now().Add(i.Timeout).UnixMilli(), 10)
 			expiry[at] = append(expiry[at], int64(i.ID))
 		}
@@ -265,6 +271,7 @@ func (m *monitor) reportDump(ctx context.Context, _ map[string][]string) (fields
 	return fields{"expiry_time_to_session_ids": expiry, "session_id_to_ephemeral_paths": owned}, err
 }
 
+// reportStats returns the counters of the server and of its member.
 func (m *monitor) reportStats(ctx context.Context) fields {
 	st, ms, mode := m.stats(), m.member.Stats(), m.serverState(ctx)
 	sizes := m.counters.responseSizes()
@@ -300,6 +307,8 @@ func (m *monitor) reportStats(ctx context.Context) fields {
 	return all
 }
 
+// reportObservers lists the observers that the leader has heard from. On other
+// members the list is empty.
 func (m *monitor) reportObservers(ctx context.Context, _ map[string][]string) (fields, error) {
 	list := []fields{}
 	if m.member.Role() == zk.RoleLeader {
@@ -316,7 +325,7 @@ func (m *monitor) reportObservers(ctx context.Context, _ map[string][]string) (f
 	return fields{"synced_observers": len(list), "observers": list}, nil
 }
 
-// reportVoters reads the config znode (OP-40).
+// reportVoters lists the voters, as the config znode has them (OP-40).
 func (m *monitor) reportVoters(ctx context.Context, _ map[string][]string) (fields, error) {
 	view := fields{}
 	for line := range strings.Lines(configText(ctx, m.member)) {
@@ -326,7 +335,7 @@ func (m *monitor) reportVoters(ctx context.Context, _ map[string][]string) (fiel
 		if !ok || !isVoter {
 			continue
 		}
-		if i := strings.LastIndexByte(addr, ':'); i > 0 { // the port stands there twice
+		if i := strings.LastIndexByte(addr, ':'); i > 0 { // the address ends with its port twice
 			addr = addr[:i]
 		}
 		view[id] = fields{
@@ -337,6 +346,7 @@ func (m *monitor) reportVoters(ctx context.Context, _ map[string][]string) (fiel
 	return fields{"current_config": view}, nil
 }
 
+// reportState describes the member's role in the terms of ZooKeeper's Zab.
 func (m *monitor) reportState(ctx context.Context, _ map[string][]string) (fields, error) {
 	info, mode, z := m.member.RoleInfo(), m.serverState(ctx), m.member.Applied()
 	state := "broadcast"

@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// mntr answers mntr.
+// mntr returns the answer to the mntr command: one metric on each line.
 func (m *monitor) mntr(ctx context.Context) string {
 	var b strings.Builder
 	for key, value := range m.metrics(ctx) {
@@ -46,6 +46,7 @@ func (m *monitor) metrics(ctx context.Context) iter.Seq2[string, any] {
 	}
 }
 
+// emitMetrics calls emit with each metric, under ZooKeeper's key for it.
 func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value any)) {
 	st, ms, mode := m.stats(), m.member.Stats(), m.serverState(ctx)
 	sizes := m.counters.responseSizes()
@@ -107,7 +108,8 @@ func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value a
 	}
 }
 
-// descriptors counts the files that the process has open, where the system tells.
+// descriptors returns how many files the process has open, and its limit. It
+// reports false on a system without /proc.
 func descriptors() (open, highest int, ok bool) {
 	list, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
@@ -126,8 +128,8 @@ func descriptors() (open, highest int, ok bool) {
 	return len(list), highest, err == nil
 }
 
-// emitMeasurements emits the part of mntr that is counted and measured over time
-// (OP-20). Keys that are not there, and why, are in docs/compatibility.md.
+// emitMeasurements emits the counters and summaries of mntr (OP-20).
+// docs/compatibility.md says which of ZooKeeper's keys are missing, and why.
 func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, ms *zk.Stats, emit func(string, any)) {
 	emit("quorum_ack_latency", ms.Commits)
 	emit("fsynctime", ms.LogWrites)
@@ -204,7 +206,7 @@ func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, 
 	m.quotas(ctx, emit)
 }
 
-// once is the summary of what is measured a single time.
+// once returns a summary of the single value v.
 func once[T ~int64](v T) zk.Summary[T] { return zk.Summary[T]{Count: 1, Sum: v, Min: v, Max: v} }
 
 // detailed are the summaries that have quantiles in mntr.
@@ -213,8 +215,9 @@ var detailed = map[string]bool{
 	"write_final_proc_time_ms": true,
 }
 
-// emitFlat emits a metric as mntr has it: a summary is five keys, or nine, with
-// times in ms; what there is of each namespace begins with its name.
+// emitFlat emits a metric as the plain keys of mntr. A summary becomes five
+// keys, or nine with quantiles, and times are in milliseconds. A map becomes
+// one metric for each namespace, whose name is the prefix of the key.
 func emitFlat(key string, value any, emit func(key string, value any)) {
 	switch v := value.(type) {
 	case zk.Summary[time.Duration]:
@@ -252,7 +255,8 @@ func emitMean(emit func(string, any), key string, sum float64, count int64) {
 	emit("avg_"+key, sum/float64(max(count, 1)))
 }
 
-// proposalSizes are -1 before the first.
+// proposalSizes returns the sizes of the leader's proposals, or -1 before the
+// first.
 func proposalSizes(ms *zk.Stats) (last, lowest, highest int64) {
 	if ms.Proposals.Count == 0 {
 		return -1, -1, -1
@@ -260,10 +264,11 @@ func proposalSizes(ms *zk.Stats) (last, lowest, highest int64) {
 	return ms.LastProposal, ms.Proposals.Min, ms.Proposals.Max
 }
 
+// quotaRoot is the znode below which quotas are kept.
 const quotaRoot = "/zookeeper/quota"
 
-// quotas emits limits and usage, summed up by namespace (DM-78). A hard limit
-// goes before a soft one.
+// quotas emits the limits and the usage of quotas, summed by namespace (DM-78).
+// Where a quota has a hard and a soft limit, the hard one counts.
 func (m *monitor) quotas(ctx context.Context, emit func(string, any)) {
 	sums := map[string]map[string]int64{}
 	err := m.member.View(ctx, func(v *zk.View) error {
@@ -274,7 +279,7 @@ func (m *monitor) quotas(ctx context.Context, emit func(string, any)) {
 			slash := strings.LastIndexByte(z.Path, '/')
 			name := topOf(strings.TrimPrefix(z.Path[:slash], quotaRoot))
 			if name == "" || !m.member.Listed(z.Path+"/") {
-				continue // a quota on the root counts nothing (DM-77), and not everybody may read each one (WP-67)
+				continue // a quota on the root counts nothing (DM-77), and an ACL may hide one (WP-67)
 			}
 			fields := quotaFields(z.Data)
 			add := func(key string, names ...string) {
@@ -300,7 +305,7 @@ func (m *monitor) quotas(ctx context.Context, emit func(string, any)) {
 		return nil
 	})
 	if err != nil {
-		return // better none than a part of the sum
+		return // a partial sum would mislead
 	}
 	for _, key := range slices.Sorted(maps.Keys(sums)) {
 		emit(key, sums[key])

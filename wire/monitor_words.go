@@ -22,13 +22,15 @@ import (
 const telnetInterrupt = "\xff\xf4\xff\xfd"
 
 // words are the four-letter words (section 8 of docs/spec/wire-protocol.md).
-// True: they need a server that serves.
+// Those that are true work only while the server serves clients.
 var words = map[string]bool{
 	"conf": true, "cons": true, "crst": true, "dirs": true, "dump": true, "hash": true, "mntr": true, "srst": true,
 	"srvr": true, "stat": true, "wchc": true, "wchp": true, "wchs": true,
 	"envi": false, "gtmk": false, "isro": false, "ruok": false, "stmk": false,
 }
 
+// isWord reports whether the first four bytes of a connection are a command,
+// and not the length of a frame.
 func isWord(b []byte) bool {
 	_, ok := words[string(b)]
 	return ok || string(b) == telnetInterrupt
@@ -51,12 +53,14 @@ func allowedWords(list []string, readOnly bool) map[string]bool {
 	return set
 }
 
+// notServing is ZooKeeper's text, which tools look for.
 const notServing = "This ZooKeeper instance is not currently serving requests"
 
-// wordTime bounds what a word may ask other members.
+// wordTime bounds how long a command waits for other members.
 const wordTime = time.Second
 
-// word answers a four-letter word. in still begins with it.
+// word returns the answer to the four-letter word w. The bytes of w are still
+// buffered in in.
 func (m *monitor) word(ctx context.Context, w string, in *frames) string {
 	if !m.allowed[w] {
 		return w + " is not executed because it is not in the whitelist.\n"
@@ -117,6 +121,7 @@ func (m *monitor) word(ctx context.Context, w string, in *frames) string {
 	return m.watches(ctx, w)
 }
 
+// head returns the first lines of srvr and stat.
 func (m *monitor) head() string {
 	text := "Zookeeper version: " + m.version + "\n"
 	if m.mode() == servingReadOnly {
@@ -125,6 +130,7 @@ func (m *monitor) head() string {
 	return text
 }
 
+// summary returns the counters that end srvr and stat.
 func (m *monitor) summary(ctx context.Context) string {
 	st, ms := m.stats(), m.member.Stats()
 	mode := m.serverState(ctx)
@@ -136,7 +142,7 @@ func (m *monitor) summary(ctx context.Context) string {
 		last, lowest, highest := proposalSizes(&ms)
 		text += fmt.Sprintf("Proposal sizes last/min/max: %d/%d/%d\n", last, lowest, highest)
 	}
-	if ms.SpaceWarning != "" { // last, where tools that know only ZooKeeper's lines do not look
+	if ms.SpaceWarning != "" { // last, so that it disturbs no tool that parses ZooKeeper's lines
 		text += "Space warning: " + ms.SpaceWarning + "\n"
 	}
 	return text
@@ -144,7 +150,7 @@ func (m *monitor) summary(ctx context.Context) string {
 
 func millis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// double prints a number as Java does, with four digits at most.
+// double formats a number as Java does, with one to four decimal places.
 func double(v float64) string {
 	t := strings.TrimRight(strconv.FormatFloat(v, 'f', 4, 64), "0")
 	if strings.HasSuffix(t, ".") {
@@ -153,7 +159,7 @@ func double(v float64) string {
 	return t
 }
 
-// clients lists the connections, one a line (WP-65).
+// clients lists the connections, one on each line (WP-65).
 func (m *monitor) clients(detailed bool) string {
 	lines := []string{}
 	for _, t := range m.conns() {
@@ -163,6 +169,7 @@ func (m *monitor) clients(detailed bool) string {
 	return strings.Join(lines, "")
 }
 
+// line formats a connection for stat or, if detailed is set, for cons.
 func (m *monitor) line(t *connInfo, detailed bool) string {
 	b := fmt.Sprintf(" /%v[%d](queued=%d,recved=%d,sent=%d", t.addr, t.interest, t.queued, t.recv, t.send)
 	if detailed && t.session != 0 {
@@ -178,6 +185,7 @@ func (m *monitor) line(t *connInfo, detailed bool) string {
 	return b + ")\n"
 }
 
+// environment answers envi.
 func (m *monitor) environment() string {
 	host, _ := os.Hostname()
 	return "Environment:\nzookeeper.version=" + m.version + "\nhost.name=" + host + "\ngo.version=" +
@@ -210,7 +218,8 @@ func (m *monitor) watches(ctx context.Context, w string) string {
 	return b.String() + "\n"
 }
 
-// configuration answers conf. The word asks for no password, so paths of the host are not told.
+// configuration answers conf. Anybody may send that command, so it shows no
+// paths of the host.
 func (m *monitor) configuration(ctx context.Context) string {
 	lowest, highest := m.member.SessionTimeouts()
 	st := m.member.Stats()
@@ -238,9 +247,9 @@ func (m *monitor) configuration(ctx context.Context) string {
 		"peerType=%[2]d\nmembership: \n%[3]s", peer, kind, forClients(config))
 }
 
-// dump answers with the ensemble's sessions and ephemerals, and this server's
-// connections. When a session expires the leader alone knows, so the time is
-// the latest there can be.
+// dump lists the ensemble's sessions and ephemerals, and this server's
+// connections. For a session's expiry it shows the latest possible time, a full
+// timeout from now.
 func (m *monitor) dump(ctx context.Context) string {
 	sessions, err := m.member.Sessions(ctx)
 	if err != nil {
@@ -283,6 +292,8 @@ func (m *monitor) dump(ctx context.Context) string {
 	return b.String()
 }
 
+// writeSets writes groups of lines in the order in which they expire. at
+// converts a group's key to that time.
 func writeSets(b *strings.Builder, sets map[time.Duration][]string, at func(time.Duration) time.Time) {
 	for _, d := range slices.Sorted(maps.Keys(sets)) {
 		fmt.Fprintf(b, "%d expire at %s:\n", len(sets[d]), at(d).Format(time.UnixDate))

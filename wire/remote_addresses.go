@@ -15,20 +15,20 @@ import (
 	"github.com/zk/zk/discover"
 )
 
-// addressBook finds the servers of one Remote, and knows by which names their
-// certificates may go.
+// addressBook finds the servers of one Remote. It also knows which host names
+// to expect in their certificates.
 type addressBook struct {
 	sources []source
 
 	mu        sync.Mutex // guards byAddress, and found of each source
-	byAddress bool       // certificates have turned out to be for the hosts of addresses
+	byAddress bool       // the last certificate was for the host of the address, not for a source's name
 }
 
 // source is one entry of Servers or of discover.Names, or another Discovery.
 type source struct {
 	name   string // "" for another Discovery
 	lookUp func(context.Context) ([]string, error)
-	found  []string // by the last lookup that worked
+	found  []string // the addresses from the last lookup that worked
 }
 
 func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
@@ -59,8 +59,9 @@ func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
 	return b, nil
 }
 
-// servers looks all sources up. A name that cannot be looked up comes back as
-// itself, and then keeps the addresses that it had.
+// servers looks up all sources, and returns their addresses. If a name cannot
+// be resolved, its lookup returns the name itself. That source then keeps the
+// addresses that it had.
 func (b *addressBook) servers(ctx context.Context) (addrs []string, _ error) {
 	for i := range b.sources {
 		s := &b.sources[i]
@@ -81,8 +82,9 @@ func (b *addressBook) servers(ctx context.Context) (addrs []string, _ error) {
 	return addrs, nil
 }
 
-// certificateNames returns the names of which the certificate at addr must have
-// one, the likeliest first.
+// certificateNames returns the names that the certificate at addr may have, the
+// likeliest first. An address that no source has found was announced by a
+// member, and may have the name of any source.
 func (b *addressBook) certificateNames(addr string) (names []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -100,8 +102,9 @@ func (b *addressBook) certificateNames(addr string) (names []string) {
 	return names
 }
 
-// connectTLS calls connect with the name that the certificate at addr has. It
-// learns that from a first attempt, and leaves all checks to package tls.
+// connectTLS calls connect with the likeliest name for the certificate at addr.
+// If the certificate has another acceptable name, it connects again with that
+// one. Package tls thus still does all the checks.
 func (b *addressBook) connectTLS(addr string, connect func(name string) (net.Conn, error)) (net.Conn, error) {
 	names := b.certificateNames(addr)
 	if len(names) == 0 {

@@ -57,14 +57,15 @@ func Open(ctx context.Context, cfg ClientConfig) (*zk.Remote, error) {
 type opener struct {
 	cfg    ClientConfig // Auth has only the digests
 	book   *addressBook
-	login  atomic.Pointer[saslLogin] // nil without an identity of that scheme
+	login  atomic.Pointer[saslLogin] // nil without an identity of the scheme sasl
 	giveUp context.CancelCauseFunc   // ends Open
 
 	mu       sync.Mutex    // guards the fields below
-	count    int           // of the servers discovered last
+	count    int           // how many servers the last lookup found
 	failures *dialFailures // nil once a member has answered
 }
 
+// newOpener checks cfg, and rejects the fields that only Dial uses.
 func newOpener(cfg ClientConfig) (o *opener, err error) {
 	if cfg.ReadOnly || cfg.Legacy || cfg.Session != 0 || cfg.Password != nil || cfg.LastZxid != 0 ||
 		cfg.MaxFrame|cfg.MaxReply|cfg.MaxOutstanding|cfg.MaxOutstandingBytes|cfg.WatchBuffer != 0 {
@@ -96,6 +97,8 @@ func (o *opener) takeLogin(auth []zk.Auth) ([]zk.Auth, error) {
 	return rest, err
 }
 
+// getAuth is the Remote's GetAuth. It keeps a SASL login for the opener,
+// because that happens before the Remote gets the connection.
 func (o *opener) getAuth(ctx context.Context) ([]zk.Auth, error) {
 	auth, err := o.cfg.GetAuth(ctx)
 	if err != nil {
@@ -107,6 +110,7 @@ func (o *opener) getAuth(ctx context.Context) ([]zk.Auth, error) {
 	return auth, nil
 }
 
+// servers is the Remote's Servers.
 func (o *opener) servers(ctx context.Context) ([]string, error) {
 	list, err := o.book.servers(ctx)
 	o.mu.Lock()
@@ -117,6 +121,7 @@ func (o *opener) servers(ctx context.Context) ([]string, error) {
 	return list, err
 }
 
+// connect opens a connection, and upgrades it to the protocol of a Remote.
 func (o *opener) connect(ctx context.Context, server string) (net.Conn, error) {
 	upgrade := func(nc net.Conn) error { return requestUpgrade(nc, o.login.Load()) }
 	if conf := o.cfg.TLS; conf == nil || conf.ServerName != "" || conf.InsecureSkipVerify {
@@ -130,6 +135,8 @@ func (o *opener) connect(ctx context.Context, server string) (net.Conn, error) {
 	})
 }
 
+// dial is the Remote's Dial. Until a member has answered, it ends Open as soon
+// as every server has failed permanently.
 func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 	nc, err := o.connect(ctx, server)
 	o.mu.Lock()

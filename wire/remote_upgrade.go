@@ -19,7 +19,8 @@ type refusal struct {
 func (r *refusal) Error() string { return r.why }
 func (r *refusal) Unwrap() error { return r.code }
 
-// requestUpgrade is the client's side. login may be nil.
+// requestUpgrade asks a server to hand the connection to its member, as
+// server_upgrade.go describes. It logs in with SASL unless login is nil.
 func requestUpgrade(nc net.Conn, login *saslLogin) error {
 	r, err := clientHandshake(nc, &zkproto.ConnectRequest{
 		Timeout: 1, Session: upgradeSession, Password: []byte(upgradePassword), HasReadOnly: true,

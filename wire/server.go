@@ -97,17 +97,18 @@ type Server struct {
 	// and errors go to slog.Default, and the rest is dropped.
 	Logger *slog.Logger
 
+	// start sets the fields below, once.
 	once      sync.Once
-	limits    Limits
+	limits    Limits // with the defaults
 	log       *slog.Logger
-	life      context.Context
+	life      context.Context // ends at Close
 	kill      context.CancelFunc
-	work      sync.WaitGroup // every goroutine but those of Serve's callers
+	work      sync.WaitGroup // all goroutines, except those that call Serve
 	began     time.Time
 	state     serveState
 	stats     counters
 	clientLog throttledLog
-	strangers strangers
+	strangers strangers // clients from another history
 	registry  *registry
 	monitor   *monitor
 }
@@ -161,6 +162,7 @@ func (s *Server) Serve(l net.Listener) error {
 // ServeTLS is Serve for clients that speak TLS.
 func (s *Server) ServeTLS(l net.Listener) error { return s.serve(l, portTLS) }
 
+// serve accepts clients on l, which is a port of the kind p.
 func (s *Server) serve(l net.Listener, p port) error {
 	l = &onceListener{Listener: l}
 	defer l.Close()
@@ -192,7 +194,7 @@ func (s *Server) serve(l net.Listener, p port) error {
 		if s.registry.isClosing() {
 			return s.stopError()
 		}
-		if t, ok := err.(interface{ Temporary() bool }); !ok || !t.Temporary() { // out of descriptors passes
+		if t, ok := err.(interface{ Temporary() bool }); !ok || !t.Temporary() { // such as too many open files
 			return err
 		}
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
@@ -205,6 +207,8 @@ func (s *Server) serve(l net.Listener, p port) error {
 	}
 }
 
+// accept starts a goroutine that serves nc, or refuses it if there are too many
+// connections.
 func (s *Server) accept(nc net.Conn, p port) {
 	addr := addressOf(nc)
 	if err := s.registry.acquireSlot(addr, &s.limits); err != nil {
@@ -229,7 +233,8 @@ func (s *Server) accept(nc net.Conn, p port) {
 	}()
 }
 
-// stopError is why Serve ends.
+// stopError returns the error of Serve once the server or its member has
+// stopped.
 func (s *Server) stopError() error {
 	select {
 	case <-s.Member.Done():

@@ -28,18 +28,18 @@ var (
 	errSuspended = errors.New("the leader does not confirm the session")
 )
 
-// conn is one connection of a client. Two goroutines serve it. The first reads
-// requests, puts them into the queue and hands writes to the member; the second
-// answers them in their order, and runs each read when its turn comes. Events
-// are put in by the member, under its locks.
+// conn is one connection of a client. Two goroutines serve it. The reader
+// decodes requests, queues them, and submits writes to the member. The writer
+// answers the requests in order, and runs each read when it is at the head of
+// the queue. The member adds events, under its own locks.
 //
-// A write is handed over only while no read waits before it: otherwise it might
-// be applied, and the read would see it (CG-2). So when a read's turn comes, no
-// write of this connection is under way.
+// A write is submitted only while no read waits before it. Otherwise it might
+// be applied first, and the read would see it (CG-2). So no write of this
+// connection is under way while one of its reads runs.
 type conn struct {
 	srv    *Server
 	nc     net.Conn // to read from and write to: TLS, if there is TLS
-	raw    net.Conn // what it runs over; closing it never waits
+	raw    net.Conn // the socket below nc; closing it never blocks
 	addr   netip.Addr
 	port   port
 	in     frames
@@ -47,49 +47,51 @@ type conn struct {
 	cancel context.CancelCauseFunc
 	began  time.Time
 
-	// Set by the handshake, under mu, before the second goroutine starts.
+	// The handshake sets these under mu, before the writer starts.
 	session  *zk.Session
 	listener *zk.Listener
 	readOnly bool
 	timeout  time.Duration
-	upgraded bool // the member serves it; the fields above stay zero
+	upgraded bool // it belongs to a zk.Remote, and the fields above stay zero
 
-	armed          time.Time    // when the read deadline was last set; of the first goroutine
-	closeRequested bool         // the last request was to close the session; of the first goroutine
-	codes          ErrorCodes   // that its client gets; of the first goroutine
-	sasl           saslExchange // of the first goroutine
-	until          time.Time    // if set, the deadline of the handshake
+	// Only the reader uses these.
+	armed          time.Time  // when the read deadline was last set
+	closeRequested bool       // the last request was to close the session
+	codes          ErrorCodes // which codes this client gets
+	sasl           saslExchange
+	until          time.Time // the deadline of the handshake; zero after it
 
-	// Of the second goroutine.
-	out    []byte     // to be sent
-	early  []*zk.Call // complete before their turn
-	last   zk.Zxid    // the highest that the client was told
+	// Only the writer uses these.
+	out    []byte     // frames that are not sent yet
+	early  []*zk.Call // writes that completed before an earlier one
+	last   zk.Zxid    // the highest zxid that the client was sent
 	closed bool       // the session was closed by its client
-	hungUp bool       // the client takes no answers
+	hungUp bool       // a write to the client has failed
 
-	graceful atomic.Bool // what was answered is to arrive
+	graceful atomic.Bool // all replies are sent, and closing must not discard them
 	leaving  atomic.Bool // the client has closed its session
 	secure   atomic.Bool // the client speaks TLS
 	usage    usage
 
-	// A code that not all clients know, if the client has sent nothing since it got that.
+	// The code of the last reply, if some clients do not know that code and this
+	// one has sent nothing since. Otherwise it is 0.
 	lastRecentCode atomic.Int32
 
 	wake chan struct{} // capacity 1: there are requests or events
 	room chan struct{} // capacity 1: the queue has shrunk
-	done chan *zk.Call // of writes; made with the first one
+	done chan *zk.Call // gets the completed writes; nil before the first write
 
 	mu       sync.Mutex // guards the fields below
 	queue    queue
-	inflight int  // writes handed over and not answered
-	waiting  bool // the first goroutine waits for room
+	inflight int  // writes that are submitted and not answered
+	waiting  bool // the reader waits for room in the queue
 	draining bool // no request is read any more
 
 	events eventQueue
 }
 
-// maxInflight is how many writes of one connection are under way at once: done
-// has room for as many.
+// maxInflight is how many writes of one connection are under way at once. It is
+// also the capacity of conn.done.
 const maxInflight = 256
 
 func newConn(s *Server, nc net.Conn, addr netip.Addr, p port) *conn {
@@ -109,6 +111,7 @@ func newConn(s *Server, nc net.Conn, addr netip.Addr, p port) *conn {
 	return c
 }
 
+// signal wakes the goroutine that waits on c, and never blocks.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -116,14 +119,14 @@ func signal(c chan struct{}) {
 	}
 }
 
-// end cuts the connection off. It may be called from anywhere, also by the
-// member under its locks, and again.
+// end closes the connection at once. Any goroutine may call it, any number of
+// times. So may the member, under its locks.
 func (c *conn) end(why error) {
 	c.cancel(why)
 	c.raw.Close()
 }
 
-// drain lets the requests that were read be answered, and reads no more.
+// drain stops reading requests. Those in the queue are still answered.
 func (c *conn) drain() {
 	c.mu.Lock()
 	idle := c.listener == nil
@@ -133,7 +136,7 @@ func (c *conn) drain() {
 		c.end(errShutdown)
 		return
 	}
-	c.raw.SetReadDeadline(past) // wakes the first goroutine
+	c.raw.SetReadDeadline(past) // wakes the reader
 	signal(c.wake)
 	signal(c.room)
 }
@@ -144,7 +147,8 @@ func (c *conn) isDraining() bool {
 	return c.draining
 }
 
-// serve is the first goroutine.
+// serve runs the connection from its handshake to its end. Its goroutine is the
+// reader.
 func (c *conn) serve() {
 	defer c.end(errFinished)
 	defer c.recoverPanic()
@@ -173,8 +177,8 @@ func (c *conn) serve() {
 	}
 }
 
-// armDeadline sets the deadline of the next read. It is not moved for each of
-// them: that would cost more than the read.
+// armDeadline sets the deadline of the next read. It moves the deadline at most
+// eight times in a session timeout, because that costs more than a read.
 func (c *conn) armDeadline() error {
 	if !c.until.IsZero() {
 		return c.raw.SetReadDeadline(c.until)
@@ -185,13 +189,13 @@ func (c *conn) armDeadline() error {
 			return err
 		}
 	}
-	if c.isDraining() { // asked after the deadline is set: drain sets its own after it says so
+	if c.isDraining() { // checked last, because the deadline above may have replaced that of drain
 		return errShutdown
 	}
 	return nil
 }
 
-// read takes requests in until the connection ends, or is to be ended.
+// read queues requests until the connection fails, or a request is its last.
 func (c *conn) read() error {
 	defer c.recoverPanic()
 	for {
@@ -211,7 +215,8 @@ func (c *conn) read() error {
 			c.codes = ExactCodes
 		}
 		r.at, r.codes = time.Now(), c.codes
-		// The session may be one that could write.
+		// The connection may have attached a session that can write, so the member
+		// would not refuse these.
 		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == zkproto.OpSync) {
 			r.kind, r.code = kindPlain, zk.ErrNotReadOnly
 		}
@@ -242,7 +247,8 @@ func (c *conn) push(r *request) error {
 	}
 }
 
-// tryPush is push where there is room; a write is handed over at once if no read waits before it.
+// tryPush queues a request, or reports false if there is no room. It submits a
+// write at once if no read waits before it.
 func (c *conn) tryPush(r *request) (bool, error) {
 	limits, outstanding := &c.srv.limits, &c.srv.stats.outstanding
 	c.mu.Lock()
@@ -265,7 +271,7 @@ func (c *conn) tryPush(r *request) (bool, error) {
 	return true, nil
 }
 
-// submitLocked hands over the writes before the first read in the queue.
+// submitLocked submits the writes that come before the first read in the queue.
 func (c *conn) submitLocked() {
 	for i := c.queue.unsent; i < c.queue.len() && c.inflight < maxInflight; i++ {
 		r := c.queue.at(i)
@@ -283,8 +289,8 @@ func (c *conn) submitLocked() {
 	}
 }
 
-// submit hands over a write. If it is to make ephemerals for a local session,
-// and may, the ensemble hears of the session first (SS-23).
+// submit gives a write to the member. If it creates an ephemeral, and the
+// server upgrades local sessions, submit upgrades the session first (SS-23).
 func (c *conn) submit(r *request) *zk.Call {
 	if c.srv.UpgradeLocalSessions && r.ephemeral() {
 		if err := c.listener.Upgrade(c.ctx); err != nil {
@@ -297,9 +303,9 @@ func (c *conn) submit(r *request) *zk.Call {
 	return c.listener.Go(c.ctx, c.done, r.ops...)
 }
 
-// head returns a copy of the oldest request, having handed it over if it is a
-// write. Where there is none it returns the events that are there: whatever is
-// asked for from now on comes after them.
+// head returns a copy of the oldest request. If that is a write, head makes
+// sure that it is submitted. If the queue is empty, head returns the waiting
+// events instead: they precede the reply to any later request.
 func (c *conn) head() (r request, ok bool, events []zk.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -312,7 +318,7 @@ func (c *conn) head() (r request, ok bool, events []zk.Event) {
 	return *c.queue.at(0), true, nil
 }
 
-// pop takes the oldest request off, now that it is answered, and hands over the
+// pop removes the oldest request, which has been answered. It submits the
 // writes that waited for it.
 func (c *conn) pop() {
 	c.srv.stats.outstanding.Add(-1)
@@ -333,7 +339,8 @@ func (c *conn) pop() {
 	}
 }
 
-// writeReplies is the second goroutine.
+// writeReplies is the writer. It sends replies and events until the connection
+// ends.
 func (c *conn) writeReplies() {
 	defer c.recoverPanic()
 	defer c.abandon()
@@ -368,7 +375,8 @@ func (c *conn) writeReplies() {
 	}
 }
 
-// abandon counts what will not be answered.
+// abandon drops the requests and events that the writer leaves behind, and
+// stops the reader.
 func (c *conn) abandon() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -379,7 +387,8 @@ func (c *conn) abandon() {
 	c.events.drop()
 }
 
-// await returns once a write is complete. Before it waits it sends what there is.
+// await waits until a write is complete, and reports false if the connection
+// ends first. Before it blocks, it sends the replies that are ready.
 func (c *conn) await(call *zk.Call) bool {
 	for {
 		for i, e := range c.early {
@@ -404,15 +413,15 @@ func (c *conn) await(call *zk.Call) bool {
 		if got == call {
 			return true
 		}
-		c.early = append(c.early, got) // it was refused at once
+		c.early = append(c.early, got) // the member has refused a later write at once
 	}
 }
 
-// flushAt is how many bytes of answers make up a write; fewer are sent when
-// nothing more can be answered at once.
+// flushAt is how many bytes of replies the writer collects before it sends
+// them. It sends fewer if no further reply is ready.
 const flushAt = 64 << 10
 
-// flush sends what is to be sent.
+// flush sends c.out, and reports whether the connection is still open.
 func (c *conn) flush() bool {
 	if len(c.out) == 0 {
 		return c.ctx.Err() == nil
@@ -429,6 +438,8 @@ func (c *conn) flush() bool {
 	return err == nil
 }
 
+// writeChunk is the size of the buffers in writePool. An idle connection holds
+// none of them.
 const writeChunk = 16 << 10
 
 var writePool = sync.Pool{New: func() any { return new([writeChunk]byte) }}
@@ -440,7 +451,8 @@ func (c *conn) buffer() {
 	}
 }
 
-// finish sends what there is and ends the connection so that it arrives.
+// finish sends the last replies, and ends the connection in a way that lets
+// them arrive: see linger.
 func (c *conn) finish() {
 	if c.flush() {
 		c.graceful.Store(true)
@@ -448,10 +460,11 @@ func (c *conn) finish() {
 	}
 }
 
+// past is a deadline that interrupts a blocked read.
 var past = time.Unix(1, 0)
 
-// linger waits, for a short time, until the client has hung up: closing a
-// socket with unread bytes would take back what was sent.
+// linger waits briefly for the client to hang up. Closing a socket that has
+// unread bytes resets it, and the client could lose the last replies.
 func (c *conn) linger() {
 	if t, ok := c.nc.(interface{ CloseWrite() error }); ok {
 		t.CloseWrite()

@@ -10,32 +10,33 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// usage is what the word cons tells of a connection.
+// usage is what the cons command shows of a connection.
 type usage struct {
 	mu         sync.Mutex // guards the fields below
-	recv, send int64
+	recv, send int64      // frames received and sent
 	latency    latency
 	heard      time.Time      // when a request arrived last
-	last       zkproto.Opcode // of the last answer, as the fields below; 0 before the first
+	last       zkproto.Opcode // of the last reply, as are the fields below; 0 before the first
 	xid        int64          // -1 before the first
 	zxid       zk.Zxid        // -1 before the first
 	at         time.Time
 	took       time.Duration
 }
 
-// reset clears what the word crst clears (OP-22).
+// reset clears the counters, for the crst command (OP-22).
 func (u *usage) reset() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.recv, u.send, u.latency, u.last, u.xid, u.zxid, u.at, u.took = 0, 0, latency{}, 0, -1, -1, time.Time{}, 0
 }
 
-// begin is called once, with the time of the connection.
+// begin starts the counters of a connection that was accepted at that time.
 func (u *usage) begin(at time.Time) {
 	u.heard = at
 	u.reset()
 }
 
+// received counts a request.
 func (u *usage) received() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -49,13 +50,14 @@ func (u *usage) lastContact() time.Time {
 	return u.heard
 }
 
+// sent counts an event.
 func (u *usage) sent() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.send++
 }
 
-// connected counts the answer to the request for a session, the last one that was heard.
+// connected counts the response to the connect request.
 func (u *usage) connected(z zk.Zxid) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -65,12 +67,13 @@ func (u *usage) connected(z zk.Zxid) {
 	u.latency.add(u.took)
 }
 
+// countReply counts the reply to r, which has the zxid z.
 func (u *usage) countReply(r *request, z zk.Zxid, took time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.send++
 	u.latency.add(took)
-	if r.xid >= 0 { // the last one that the client chose
+	if r.xid >= 0 { // pings and the like have fixed, negative xids
 		u.xid = int64(r.xid)
 	}
 	u.last, u.zxid, u.at, u.took = r.op, z, time.Now(), took

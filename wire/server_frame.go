@@ -11,27 +11,27 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// frames takes a stream of bytes apart into frames. An idle one holds no more
-// than its small array: a connection that waits for its next request costs
-// little.
+// frames splits a stream of bytes into frames. While it is idle it holds only
+// its small array, so a connection that waits for a request costs little.
 type frames struct {
 	from  io.Reader
-	limit int          // bytes of one frame
+	limit int          // the length of the longest frame
 	arm   func() error // called before each read that may block
 
 	small [256]byte
-	buf   []byte // small[:], one of the pool's, or one for a frame that is larger
-	r, w  int
-	burst bool // the last read filled the buffer: there is more
+	buf   []byte // small[:], a buffer from readPool, or a larger one for a long frame
+	r, w  int    // buf[r:w] is read and not consumed yet
+	burst bool   // the last read filled the buffer, so more is probably waiting
 }
 
+// readChunk is the size of the buffers in readPool.
 const readChunk = 16 << 10
 
 var readPool = sync.Pool{New: func() any { return new([readChunk]byte) }}
 
-// next returns the next frame; it is valid until the following call.
-// errFrameTooLarge is returned for a length that is negative or beyond the
-// limit, io.EOF at the end.
+// next returns the next frame, which is valid until the following call. The
+// error is zkproto.ErrFrameTooLarge for a length that is negative or above the
+// limit, and io.EOF at the end of the stream.
 func (f *frames) next() ([]byte, error) {
 	if err := f.need(4); err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (f *frames) peek(n int) ([]byte, error) {
 // buffered returns what was read and not consumed.
 func (f *frames) buffered() []byte { return f.buf[f.r:f.w] }
 
-// need reads until n bytes are there.
+// need reads until n bytes are buffered.
 func (f *frames) need(n int) error {
 	for f.w-f.r < n {
 		f.room(n)
@@ -79,8 +79,8 @@ func (f *frames) need(n int) error {
 	return nil
 }
 
-// room makes space for another read. A buffer grows with what has arrived, to
-// twice that, so that an announced length alone takes no memory.
+// room makes space for another read. It at most doubles a buffer that is full,
+// so a length that a client only announces takes no memory.
 func (f *frames) room(n int) {
 	have := f.w - f.r
 	switch {
@@ -104,6 +104,7 @@ func (f *frames) room(n int) {
 	f.burst = false
 }
 
+// replace moves the buffered bytes into buf.
 func (f *frames) replace(buf []byte) {
 	f.w = copy(buf, f.buf[f.r:f.w])
 	old := f.buf
@@ -111,13 +112,14 @@ func (f *frames) replace(buf []byte) {
 	recycle(old)
 }
 
-// release lets go of everything but the small buffer.
+// release discards the buffered bytes, and goes back to the small array.
 func (f *frames) release() {
 	old := f.buf
 	f.buf, f.r, f.w, f.burst = f.small[:], 0, 0, false
 	recycle(old)
 }
 
+// recycle returns b to readPool if it is of that size.
 func recycle(b []byte) {
 	if len(b) == readChunk {
 		readPool.Put((*[readChunk]byte)(b))

@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// The answers to requests that are not writes. Each runs when its turn comes,
-// on the second goroutine.
+// These handlers answer the requests that are not writes. The connection's
+// writer calls one when its request is at the head of the queue. A handler
+// appends the body of the reply to b: see operation.read.
 
 func handlePing(_ *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) { return b, 0, nil }
 
@@ -58,8 +59,8 @@ func handleGetEphemerals(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 	return zkproto.AppendStrings(b, paths), z, err
 }
 
-// handleSync also confirms the lease, which the answer to a ping cannot: the
-// session lasts for two thirds of its timeout from when the sync was sent.
+// handleSync also confirms the lease, which the reply to a ping cannot do. The
+// session then lasts for two thirds of its timeout from when the sync was sent.
 func handleSync(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	if time.Until(c.session.Deadline()) < c.timeout*2/3 {
 		if err := c.listener.Renew(c.ctx); err != nil {
@@ -81,7 +82,8 @@ func handleRemoveWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 	return b, 0, c.listener.RemoveWatches(r.path, watchType(r.number))
 }
 
-// watchType keeps numbers that are no type out of range (WT-27).
+// watchType converts a type from the wire. An unknown number becomes 0, which
+// the member rejects (WT-27).
 func watchType(n int32) zk.WatchType {
 	if n < 0 || n > int32(zk.WatchTypePersistentRecursive) {
 		return 0
@@ -96,8 +98,9 @@ func handleSetWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 
 var errScheme = errors.New("wire: a client may not claim this scheme")
 
-// handleAuth believes a client that knows a password, and nothing else that it
-// says about itself; its address is known already (DM-111).
+// handleAuth adds a digest identity, which a password proves. It ignores the
+// scheme ip, because the server knows the address already. It rejects all other
+// schemes, since a client could claim anything in them (DM-111).
 func handleAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	a := r.body.(*authPacket)
 	switch a.scheme {
@@ -112,7 +115,8 @@ func handleAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return b, 0, err
 }
 
-// handleWhoAmI tells who the session is; of a digest only the user, never the hash (DM-52).
+// handleWhoAmI lists the session's identities. Of a digest it shows the user,
+// and never the hash (DM-52).
 func handleWhoAmI(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	ids := c.listener.Identities()
 	b = zkproto.AppendInt(b, int32(len(ids)))
@@ -129,7 +133,7 @@ func handleWhoAmI(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 // handleClose ends the session; its ephemerals are gone before the answer is sent (WP-27).
 func handleClose(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	c.leaving.Store(true)
-	if c.session.Close() != nil { // it may live on: the client is to close it through another member
+	if c.session.Close() != nil { // the session may live on, so the client must close it on another member
 		return b, 0, zk.ErrSessionMoved
 	}
 	c.closed = true

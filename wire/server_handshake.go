@@ -14,9 +14,9 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// open is the beginning of a connection: TLS, a four-letter word, or the
-// handshake. It reports whether the client has a ZooKeeper session now. It serves
-// the session of a zk.Remote to its end.
+// open handles the beginning of a connection: TLS, and then a four-letter word
+// or a connect request. It reports whether the client now has a ZooKeeper
+// session. For a zk.Remote it returns only when the connection has ended.
 func (c *conn) open() bool {
 	err := c.startTLS()
 	var first []byte
@@ -25,7 +25,8 @@ func (c *conn) open() bool {
 	}
 	switch {
 	case err != nil:
-		// A client that hung up before it said anything broke no rule: tools probe the port so.
+		// A client that hangs up without sending anything breaks no rule. Health checks
+		// probe the port like that.
 		if !errors.Is(err, io.EOF) && c.ctx.Err() == nil {
 			c.logNoRequest("no request", err)
 		}
@@ -128,10 +129,10 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 		c.linger()
 		return false
 	}
-	return true // the response goes out with the first answers, or at once
+	return true // the writer sends the response
 }
 
-// identities are what is known of a client before it says anything: its address
+// identities returns what the connection itself proves of a client: its address
 // (DM-108) and its certificate (DM-109).
 func (c *conn) identities() (list []zk.Auth) {
 	if c.addr.IsValid() {
@@ -143,7 +144,8 @@ func (c *conn) identities() (list []zk.Auth) {
 	return list
 }
 
-// prefixed is a connection of which the beginning was read already.
+// prefixed is a connection whose first bytes were read already. Read returns
+// those again.
 type prefixed struct {
 	net.Conn
 	first []byte
@@ -158,8 +160,8 @@ func (p *prefixed) Read(b []byte) (int, error) {
 	return p.Conn.Read(b)
 }
 
-// serveWord answers a four-letter word and ends the connection. What follows
-// the word is ignored, but for the mask of stmk (WP-60).
+// serveWord answers a four-letter word, and ends the connection. It ignores
+// what follows the word, except for the mask of stmk (WP-60).
 func (c *conn) serveWord(w string) {
 	if w == telnetInterrupt {
 		return

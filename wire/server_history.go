@@ -17,26 +17,27 @@ import (
 // ZooKeeper does. A client that keeps coming back has nowhere else to go, and is
 // told that its session has expired (SS-17).
 
-// otherHistoryPassword stands in that answer where others have zeros. Only our
-// Client reads it.
+// otherHistoryPassword is the password in that response. Other responses for an
+// expired session have zeros there. Only our Client reads it.
 const otherHistoryPassword = "zk other history"
 
 const (
-	// catchUp is how long a client is kept waiting that has seen more than this
-	// member has applied, or whose member has no leader; then it is sent away
-	// (SS-17, WP-16).
+	// catchUp is how long a connecting client waits for a member that is behind it,
+	// or has no leader. Then the server hangs up (SS-17, WP-16).
 	catchUp = 200 * time.Millisecond
 
-	// strangerVisits is how often a stranger must come, over its session timeout
-	// or more. An idle client may pass by twice with the same zxid.
+	// strangerVisits is how often a client from another history must connect before
+	// its session counts as expired. Twice is not enough, because an idle client
+	// may come by twice with the same zxid.
 	strangerVisits = 3
 
 	// maxStrangers bounds the strangers that a server remembers.
 	maxStrangers = 1 << 16
 )
 
-// checkHistory returns nil if a client may go on. ErrOtherHistory ends its
-// session. After any other error it is sent away without an answer.
+// checkHistory returns nil if the member has applied the zxid that a client has
+// seen. After ErrOtherHistory the server says that the session has expired.
+// After any other error it hangs up without a response.
 func (c *conn) checkHistory(ctx context.Context, q *zkproto.ConnectRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUp)
 	defer cancel()
@@ -45,7 +46,7 @@ func (c *conn) checkHistory(ctx context.Context, q *zkproto.ConnectRequest) erro
 	if zk.CodeOf(err) != zk.ErrOtherHistory {
 		return err
 	}
-	if q.Session == 0 && seen <= s.Member.Applied() { // it starts afresh, and its zxid goes on growing
+	if q.Session == 0 && seen <= s.Member.Applied() { // a new session, and its zxids will not go back
 		return nil
 	}
 	s.clientLog.warn("client refused: it has seen zxid "+seen.String()+
@@ -62,9 +63,11 @@ type strangers struct {
 	visits map[stranger]visits
 }
 
-// stranger includes the zxid, which moves on if the client finds its ensemble.
+// stranger identifies such a client. It includes the zxid, which changes if the
+// client reaches its own ensemble in between.
 type stranger struct{ session, zxid int64 }
 
+// visits says since when a stranger has been coming, and how often.
 type visits struct {
 	first time.Time
 	count int
@@ -82,7 +85,7 @@ func (s *strangers) stranded(q *zkproto.ConnectRequest) bool {
 	v, known := s.visits[who]
 	if !known {
 		v.first = time.Now()
-		for other := range s.visits { // in random order
+		for other := range s.visits { // forget random ones if there are too many
 			if len(s.visits) < maxStrangers {
 				break
 			}

@@ -63,13 +63,14 @@ const (
 
 // jaasParser keeps its first error. After that, every token is jaasEnd.
 type jaasParser struct {
-	rest string
-	line int // of the current token
-	kind byte
-	text string
+	rest string // the text after the current token
+	line int    // of the current token
+	kind byte   // of the current token
+	text string // of the current token, if it is jaasText
 	err  error
 }
 
+// fail records an error, unless there is one already, and ends the input.
 func (p *jaasParser) fail(line int, format string, args ...any) {
 	if p.err == nil {
 		p.err = fmt.Errorf("wire: JAAS file, line %d: %s: %w", line, fmt.Sprintf(format, args...), zk.ErrBadArguments)
@@ -114,6 +115,8 @@ func (p *jaasParser) parseSection(users map[string]string) {
 	}
 }
 
+// parseOption reads name=value. If the option names a user, and users is not
+// nil, it adds that user.
 func (p *jaasParser) parseOption(users map[string]string) {
 	line := p.line
 	name := p.expect(jaasText, "an option")
@@ -159,7 +162,7 @@ func (p *jaasParser) advance() {
 			n++
 		}
 		p.kind, p.text, p.rest = jaasText, p.rest[:n], p.rest[n:]
-		// Such as the typographic quotes of a file that was copied from a page.
+		// A file that was copied from a web page may have typographic quotes.
 		typographic := func(r rune) bool { return unicode.In(r, unicode.Pi, unicode.Pf, unicode.Zs) }
 		if strings.ContainsFunc(p.text, typographic) {
 			p.fail(p.line, "typographic quotes or spaces: write plain ones")

@@ -54,6 +54,8 @@ type Limits struct {
 	Watches int
 }
 
+// withDefaults replaces zero by the default, and a negative limit by one that
+// is never reached.
 func (l Limits) withDefaults() Limits {
 	set := func(v *int, d int) {
 		switch {
@@ -81,7 +83,7 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// clients is PerAddress as ZooKeeper shows it, with 0 for no bound.
+// clients returns PerAddress as ZooKeeper shows it, with 0 for no limit.
 func (l *Limits) clients() int {
 	if l.PerAddress == math.MaxInt {
 		return 0

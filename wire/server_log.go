@@ -22,14 +22,15 @@ import (
 type throttledLog struct {
 	log *slog.Logger
 
-	mu      sync.Mutex
-	since   time.Time
-	lines   int
-	dropped int64
+	mu      sync.Mutex // guards the fields below
+	since   time.Time  // when the current second began
+	lines   int        // in that second
+	dropped int64      // lines that were left out since the last one logged
 }
 
 const linesPerSecond = 5
 
+// warn logs a line about a client, unless this second has had enough of them.
 func (n *throttledLog) warn(what string, from netip.Addr) {
 	n.mu.Lock()
 	if now := time.Now(); now.Sub(n.since) > time.Second {
@@ -51,18 +52,22 @@ func (n *throttledLog) warn(what string, from netip.Addr) {
 	n.log.Warn(what, attrs...)
 }
 
+// describeViolation returns the log message for a request that ends its
+// connection.
 func describeViolation(r *request, code zk.Code) string {
 	return fmt.Sprintf("request of type %d: %v", r.op, zooKeeperCode(code))
 }
 
-// describeStandIn tells the operator what the client cannot be told.
+// describeStandIn returns the log message for a request whose client gets an
+// older code than the exact one. Only the log then has the reason.
 func describeStandIn(r *request, why *zkproto.Refusal) string {
 	return fmt.Sprintf("request of type %d refused with code %d: %v", r.op, r.visible(why.Code),
 		strings.TrimSuffix(why.Code.Error()+": "+why.Reason, ": "))
 }
 
-// logLastRecentCode names the cure, in case that a client has left because it does
-// not know a code. Such a client cannot tell anybody why.
+// logLastRecentCode logs a hint if the connection has ended right after a code
+// that some clients do not know. Such a client hangs or crashes, and does not
+// say why.
 func (c *conn) logLastRecentCode() {
 	if code := c.lastRecentCode.Load(); code != 0 {
 		const what = "the connection ended right after code %d (%v): if the client is an older kazoo or " +
@@ -71,7 +76,7 @@ func (c *conn) logLastRecentCode() {
 	}
 }
 
-// recoverPanic keeps a panic of this package within its connection.
+// recoverPanic logs a panic, and ends only the connection on which it happened.
 func (c *conn) recoverPanic() {
 	if p := recover(); p != nil {
 		c.srv.stats.panics.Add(1)
@@ -80,14 +85,15 @@ func (c *conn) recoverPanic() {
 	}
 }
 
-// logViolation counts and logs that a client broke a rule; its connection ends.
+// logViolation counts and logs that a client has broken a rule. The caller ends
+// the connection.
 func (c *conn) logViolation(how string) {
 	c.srv.stats.violations.Add(1)
 	c.srv.clientLog.warn(how, c.addr)
 }
 
-// logNoRequest counts and logs that no request for a session came, or none that
-// can be read; the connection ends.
+// logNoRequest counts and logs that a client has sent no valid connect request.
+// The caller ends the connection.
 func (c *conn) logNoRequest(what string, err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		c.srv.stats.silent.Add(1)
@@ -95,9 +101,9 @@ func (c *conn) logNoRequest(what string, err error) {
 	c.logViolation(what + ": " + err.Error())
 }
 
-// countDisconnect counts how a connection with a session ended. A session that
-// ended because nothing was heard of its client for as long as its timeout,
-// before or after the deadline of the read, ended for a rule (WP-17, SS-10).
+// countDisconnect counts and logs why a connection with a session has ended. A
+// client that was silent for its session timeout has broken a rule, whether the
+// session expired first or the read timed out (WP-17, SS-10).
 func (c *conn) countDisconnect(why error) {
 	if !c.leaving.Load() {
 		c.srv.stats.dropped.Add(1)

@@ -14,22 +14,22 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Java's clients read in /zookeeper/config who the members are, and want what
-// ZooKeeper's servers have: a number for an id, and two ports that differ.
-// Members have names and one port. So clients are shown numbers, and may name
-// members by them.
+// Java's clients read the list of members in /zookeeper/config. They expect each
+// to have a numeric id and two different ports, as ZooKeeper's servers do. Our
+// members have a name and one port. So the server makes up the rest for clients,
+// and accepts those numbers in place of the names.
 
 // configEntry is a line of the configuration.
 type configEntry struct {
 	id           string
-	number       int64
-	addr, client string // host:port for members, and for clients; "" if it has none
+	number       int64  // the id that clients see
+	addr, client string // the host:port at which members and clients reach it; client may be ""
 	voter        bool
 }
 
-// parseConfig reads the config znode. What is no number gets one: the CRC-32 of
-// the id, so that it stays the same when other members come and go; should two
-// have the same, the later id has the next one that is free.
+// parseConfig parses the config znode. A member whose id is not a number gets
+// the CRC-32 of its id, which stays the same when other members come and go. If
+// that number is taken, it gets the next free one.
 func parseConfig(config string) (list []configEntry, version string) {
 	taken := map[int64]bool{}
 	for line := range strings.Lines(config) {
@@ -46,7 +46,7 @@ func parseConfig(config string) (list []configEntry, version string) {
 		if rest, ok = strings.CutSuffix(rest, ":observer"); !ok {
 			rest, s.voter = strings.CutSuffix(rest, ":participant")
 		}
-		// The port stands there twice.
+		// The address ends with its port twice.
 		if i := strings.LastIndexByte(rest, ':'); i > 0 && strings.HasSuffix(rest[:i], rest[i:]) {
 			rest = rest[:i]
 		}
@@ -66,7 +66,8 @@ func parseConfig(config string) (list []configEntry, version string) {
 	return list, version
 }
 
-// idOf is the id of the member that a client names, by its number or by its id.
+// idOf returns the id of the member that a client names by its number or its
+// id. It returns an unknown name unchanged.
 func idOf(list []configEntry, name string) string {
 	i := slices.IndexFunc(list, func(s configEntry) bool { return s.id == name })
 	if i < 0 {
@@ -78,8 +79,8 @@ func idOf(list []configEntry, name string) string {
 	return list[i].id
 }
 
-// forClients is the text of the config znode as clients see it (WP-91). The ids
-// that are no numbers are in comments.
+// forClients returns the text of the config znode as clients see it (WP-91). It
+// adds a comment with the id of each member whose id is not a number.
 func forClients(config string) string {
 	list, version := parseConfig(config)
 	if len(list) == 0 {
@@ -89,7 +90,7 @@ func forClients(config string) string {
 	for _, s := range list {
 		host, text, err := net.SplitHostPort(s.addr)
 		port, _ := strconv.Atoi(text)
-		if err != nil { // a network of the program's own
+		if err != nil { // a custom Transport may have addresses without a port
 			host = s.addr
 		} else if strings.Contains(host, ":") {
 			host = "[" + host + "]"
@@ -114,8 +115,8 @@ func forClients(config string) string {
 	return b.String() + "version=" + version
 }
 
-// clientStat is a znode's Stat as clients see it: what they read of the config
-// znode has another length.
+// clientStat returns a znode's Stat as clients see it. For the config znode,
+// the length is that of the text from forClients.
 func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 	if path == zkproto.ConfigPath && st.DataLength > 0 {
 		st.DataLength = len(forClients(configText(c.ctx, c.srv.Member)))
@@ -123,9 +124,9 @@ func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 	return st
 }
 
-// announce tells the ensemble where clients reach this server, so that those of
-// other members learn of it (WP-87). What the program has said with
-// Member.SetClientAddr counts instead.
+// announce tells the ensemble where clients reach this server, so that the
+// clients of other members learn of it (WP-87). An address that the program has
+// set with Member.SetClientAddr takes precedence.
 func (s *Server) announce() {
 	addr := s.registry.clientAddr(s.Member.Addr())
 	if addr == "" {
@@ -136,8 +137,8 @@ func (s *Server) announce() {
 	}
 }
 
-// configText is the config znode's text as the state has it, empty while there
-// has only been one member.
+// configText returns the config znode's text as it is stored. That is empty for
+// an ensemble that has never had a second member.
 func configText(ctx context.Context, m *zk.Member) (text string) {
 	m.View(ctx, func(v *zk.View) error {
 		z, err := v.Get(zkproto.ConfigPath)

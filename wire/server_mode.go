@@ -10,7 +10,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// serveMode is what the server can do at present.
+// serveMode says which requests the server accepts at present.
 type serveMode uint8
 
 const (
@@ -21,11 +21,11 @@ const (
 
 // serveState has the mode, and knows whether the member has a leader.
 type serveState struct {
-	mu      sync.Mutex
+	mu      sync.Mutex // guards the fields below
 	mode    serveMode
-	changed chan struct{}   // closed when mode changes; nil unless Ready waits for that
-	led     context.Context // ends soon after the member has lost its leader
-	unled   context.CancelFunc
+	changed chan struct{}      // closed when mode changes; nil unless Ready waits for that
+	led     context.Context    // ends soon after the member has lost its leader
+	unled   context.CancelFunc // cancels led
 }
 
 func (s *serveState) now() serveMode {
@@ -45,7 +45,7 @@ func (s *serveState) watch() (serveMode, <-chan struct{}) {
 	return s.mode, s.changed
 }
 
-// set reports whether the mode has changed.
+// set changes the mode, and reports whether it was another one before.
 func (s *serveState) set(mode serveMode) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,16 +86,19 @@ func (s *serveState) withLeader(ctx context.Context) (context.Context, context.C
 // readOnlyAfter is for how long there must be no leader before read-only service begins (SS-26).
 const readOnlyAfter = 2 * time.Second
 
-// watchEvery is how often sessions are looked at whose leader may not confirm them any more.
+// watchEvery is how often the server looks for suspended sessions.
 const watchEvery = 500 * time.Millisecond
 
-// trackLeader is the goroutine that knows whether there is a leader.
+// trackLeader sets the mode for as long as the server runs. The server serves
+// all requests once the member has a leader and is up to date. Without a leader
+// it goes on for LeaderGrace, and then serves nothing. With ReadOnly it serves
+// reads from readOnlyAfter on.
 func (s *Server) trackLeader() {
 	grace := s.LeaderGrace
 	if grace == 0 {
 		grace = 2 * time.Second
 	}
-	known := make(chan bool, 1) // whether there is a leader: the newest
+	known := make(chan bool, 1) // holds the latest news of whether there is a leader
 	s.work.Go(func() {
 		for info, err := range s.Member.Roles(s.life) {
 			if err != nil {
@@ -119,9 +122,9 @@ func (s *Server) trackLeader() {
 		}
 	}
 	ready := make(chan error, 1)
-	asking := false
-	without := time.NewTimer(max(grace, 0)) // since there was no leader: first nothing is served, then reads are
-	briefly := time.NewTimer(catchUp)       // leadership that is handed over comes back sooner
+	asking := false                         // a call of Member.Ready is running
+	without := time.NewTimer(max(grace, 0)) // fires when the grace ends, and again when reads may be served
+	briefly := time.NewTimer(catchUp)       // fires when an outage has outlasted a transfer of leadership
 	poll := time.NewTicker(watchEvery)
 	defer func() {
 		without.Stop()
@@ -134,7 +137,7 @@ func (s *Server) trackLeader() {
 		select {
 		case now := <-known:
 			if now == leader {
-				continue // another role or term, which are many while no leader is found
+				continue // only the role or the term has changed, as they often do in an election
 			}
 			if leader = now; leader {
 				s.state.setHasLeader(true)

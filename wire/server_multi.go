@@ -7,9 +7,9 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// decodeMulti reads the steps of a multi up to its end. A step that may not be
-// there makes the whole undecodable (DM-55, WP-33). The opcodes of the steps
-// are kept for the answer.
+// decodeMulti decodes the steps of a multi. An opcode that is not allowed in a
+// multi makes the whole request malformed (DM-55, WP-33). It keeps the steps'
+// opcodes in r.body, for the reply.
 func decodeMulti(d *zkproto.Decoder, r *request) {
 	var kinds []zkproto.Opcode
 	for {
@@ -46,9 +46,9 @@ func decodeMulti(d *zkproto.Decoder, r *request) {
 	r.body = kinds
 }
 
-// stepOpcode is what a create comes to among the steps of a multi: there
-// ZooKeeper goes by the flags first, and only createTTL brings the time to live
-// that two of them need (WP-31).
+// stepOpcode returns the opcode by which a create in a multi is handled. There
+// ZooKeeper goes by the flags first. The two flags for a time to live need
+// createTTL, and give OpError with any other opcode (WP-31).
 func stepOpcode(op zkproto.Opcode, flags int32) zkproto.Opcode {
 	switch {
 	case flags == zkproto.FlagContainer:
@@ -90,8 +90,8 @@ func appendMulti(b []byte, r *request, results []zk.Result) []byte {
 	return zkproto.MultiEnd.Append(b)
 }
 
-// appendStepError appends the result of a step that failed, or was rolled back
-// with one that did: the code twice.
+// appendStepError appends the result of a step that has failed or was rolled
+// back. The protocol has its code in both the header and the body.
 func appendStepError(b []byte, code zk.Code) []byte {
 	return zkproto.AppendInt(zkproto.MultiHeader{Op: zkproto.OpError, Code: code}.Append(b), int32(code))
 }
@@ -115,6 +115,8 @@ func decodeMultiRead(d *zkproto.Decoder, r *request) {
 	r.body = reads
 }
 
+// handleMultiRead answers all reads from one state. Each succeeds or fails by
+// itself.
 func handleMultiRead(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	reads := r.body.([]zk.ReadRequest)
 	results, z, err := c.listener.MultiRead(c.ctx, reads...)

@@ -22,27 +22,28 @@ type NamespaceStats struct {
 	QuotaExceeded int64             // writes refused by a quota
 }
 
-// maxNamespaces bounds what clients can make the counters take.
+// maxNamespaces bounds the memory that clients can make the counters use.
 const maxNamespaces = 256
 
-// namespaces has the counters of each child of the root that was asked for.
+// namespaces has the counters of each child of the root that clients have used.
 type namespaces struct {
 	mu  sync.Mutex // guards the map, and not what is in it
 	all map[string]*namespace
 }
 
+// namespace has the counters behind one NamespaceStats.
 type namespace struct {
 	read, written zk.Recorder[int64]
 	exceeded      atomic.Int64
 }
 
-// topOf is the first part of a path, "" of the root.
+// topOf returns the first element of a path, or "" for the root.
 func topOf(path string) string {
 	top, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	return top
 }
 
-// countReply counts a request and its answer of so many bytes.
+// countReply counts a request whose reply has size bytes.
 func (s *namespaces) countReply(r *request, code zk.Code, size int) {
 	switch {
 	case r.kind == kindWrite && len(r.ops) > 0 && r.call != nil:
@@ -68,8 +69,8 @@ func (s *namespaces) countReply(r *request, code zk.Code, size int) {
 	}
 }
 
-// of returns the counters of the namespace that a path is in: nil for the root,
-// and for one too many.
+// of returns the counters of the namespace that a path is in. It returns nil
+// for the root, and for a new namespace once there are maxNamespaces.
 func (s *namespaces) of(path string) *namespace {
 	top := topOf(path)
 	if top == "" {
@@ -85,7 +86,7 @@ func (s *namespaces) of(path string) *namespace {
 		s.all = map[string]*namespace{}
 	}
 	n = &namespace{}
-	s.all[strings.Clone(top)] = n // not with the rest of the path
+	s.all[strings.Clone(top)] = n // a copy, so that the map does not keep the whole path alive
 	return n
 }
 

@@ -8,12 +8,13 @@ import (
 	"github.com/zk/zk"
 )
 
-// queue has the requests of a connection that are not answered yet.
+// queue has the requests of a connection that are not answered yet. The
+// connection's lock guards it.
 type queue struct {
 	list   []request
-	first  int
-	bytes  int // the requests' weights
-	unsent int // no write before this place is still to be handed over
+	first  int // the index in list of the oldest request
+	bytes  int // the sum of the requests' weights
+	unsent int // how many requests at the head need no submitting any more
 }
 
 // stepBytes is about what a step of a multi takes in memory with its result,
@@ -25,8 +26,11 @@ func (r *request) weight() int { return r.size + stepBytes*max(len(r.ops)-1, 0) 
 
 func (q *queue) len() int { return len(q.list) - q.first }
 
+// at returns the request that has i others before it.
 func (q *queue) at(i int) *request { return &q.list[q.first+i] }
 
+// push appends a copy of r. It reuses the front of a full list before it lets
+// the list grow.
 func (q *queue) push(r *request) {
 	if q.first > len(q.list)/2 && len(q.list) == cap(q.list) {
 		n := copy(q.list, q.list[q.first:])
@@ -37,9 +41,10 @@ func (q *queue) push(r *request) {
 	q.bytes += r.weight()
 }
 
-// keepQueue is how many places an idle connection keeps.
+// keepQueue is the largest capacity that the list of an empty queue keeps.
 const keepQueue = 4
 
+// pop removes the oldest request, and returns it.
 func (q *queue) pop() request {
 	r := q.list[q.first]
 	q.list[q.first] = request{}
@@ -65,9 +70,10 @@ type eventQueue struct {
 	gone  bool // the connection has ended
 }
 
+// eventOverhead is what an event counts towards the limit, besides its path.
 const eventOverhead = 64
 
-// add reports whether the limit is kept.
+// add queues an event, and reports false if the queue is now over its limit.
 func (q *eventQueue) add(ev zk.Event) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -79,7 +85,7 @@ func (q *eventQueue) add(ev zk.Event) bool {
 	return q.bytes <= q.limit
 }
 
-// take returns the events up to a zxid, in their order.
+// take removes the events up to the zxid z, and returns them in order.
 func (q *eventQueue) take(z zk.Zxid) []zk.Event {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -95,6 +101,7 @@ func (q *eventQueue) take(z zk.Zxid) []zk.Event {
 	return list
 }
 
+// drop discards all events, and those that are added later.
 func (q *eventQueue) drop() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -17,9 +17,9 @@ import (
 // reconfigTime bounds one reconfig: a new voter has to catch up first.
 const reconfigTime = 30 * time.Second
 
-// handleReconfig changes the ensemble's members, in ZooKeeper's order of checks
-// but for the permission, which is asked for before anything is changed
-// (OP-42).
+// handleReconfig changes the ensemble's members. It checks the request in
+// ZooKeeper's order, except that it checks the permission before it changes
+// anything (OP-42).
 func handleReconfig(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, reconfigTime)
 	defer cancel()
@@ -31,14 +31,15 @@ func handleReconfig(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	data, st, z, err := c.listener.Read(ctx, zkproto.ConfigPath, false)
 	now, _ := parseConfig(string(data))
 	if self && slices.ContainsFunc(now, func(s configEntry) bool { return s.id == c.srv.Member.ID() }) {
-		err = zk.ErrUnavailable // it has heard of its removal, not of the new configuration
+		err = zk.ErrUnavailable // this member was removed before it got the new configuration
 	}
 	data = []byte(forClients(string(data)))
 	st.DataLength = len(data)
 	return zkproto.AppendStat(zkproto.AppendBuffer(b, data), st), z, err
 }
 
-// reconfigure does what is asked for, and tells whether this member was removed.
+// reconfigure checks q and carries it out. self reports whether q removes this
+// server's member.
 func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, z zk.Zxid, err error) {
 	if !c.srv.Reconfig {
 		return false, 0, zk.ErrReconfigDisabled
@@ -68,9 +69,10 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	return slices.Contains(leave, c.srv.Member.ID()), 0, changeMembers(ctx, c.srv.Member, have, join, leave)
 }
 
-// removeReplaced handles the servers that both leave and join, and returns the rest
-// of leave. One that does not answer is removed, to make room for its successor.
-// One that answers would stop then, so it is only changed.
+// removeReplaced handles the servers that both leave and join, and returns the
+// rest of leave. It removes one that does not answer, to make room for its
+// successor. It keeps one that answers, because a removal would stop it. The
+// join then changes that one.
 func removeReplaced(ctx context.Context, m *zk.Member, join []serverLine, leave []string) ([]string, error) {
 	joins := func(id string) bool { return slices.ContainsFunc(join, func(s serverLine) bool { return s.ID == id }) }
 	if !slices.ContainsFunc(leave, joins) {
@@ -85,10 +87,11 @@ func removeReplaced(ctx context.Context, m *zk.Member, join []serverLine, leave 
 	return slices.DeleteFunc(leave, joins), err
 }
 
-// changeMembers makes the changes one by one. A removal cannot be undone, so all
-// that may be refused comes before the first. m goes last: it could do nothing more.
+// changeMembers makes the changes one by one. A removal cannot be undone, so
+// all that may be refused comes before the first removal. The member m itself
+// goes last, because it can do nothing afterwards.
 func changeMembers(ctx context.Context, m *zk.Member, have []configEntry, join []serverLine, leave []string) error {
-	var losing []string // their votes, or their places
+	var losing []string // the members to demote or remove
 	demoted := map[string]serverLine{}
 	for _, s := range join {
 		if !s.Voter && slices.ContainsFunc(have, func(e configEntry) bool { return e.id == s.ID && e.voter }) {
@@ -123,8 +126,8 @@ func changeMembers(ctx context.Context, m *zk.Member, have []configEntry, join [
 	return nil
 }
 
-// orderLosses sorts the members that lose their votes or places: first those that
-// do not answer, and m last. Every step then has a quorum if the last one has. It
+// orderLosses sorts the members to demote or remove: first those that do not
+// answer, and m last. Every step then has a quorum if the last one has. It
 // fails if the last one has none. The leader checks a single loss by itself.
 func orderLosses(ctx context.Context, m *zk.Member, losing []string, join []serverLine) error {
 	if len(losing) < 2 {
@@ -147,7 +150,7 @@ func orderLosses(ctx context.Context, m *zk.Member, losing []string, join []serv
 	}
 	for _, s := range join {
 		if s.Voter {
-			voters[s.ID] = true // or it is refused, before any loss
+			voters[s.ID] = true // if it does not answer, adding it fails before any loss
 		}
 	}
 	rank[m.ID()] = 2
@@ -164,8 +167,8 @@ func orderLosses(ctx context.Context, m *zk.Member, losing []string, join []serv
 	return nil
 }
 
-// changes is whom to add or change, and whom to remove: what is asked for, or,
-// given a full list, what leads to it (OP-43).
+// changes returns the servers to add or change, and the ids to remove. If q has
+// a whole new list, they are the difference between that list and have (OP-43).
 func (q *reconfigRequest) changes(have []configEntry) (join []serverLine, leave []string, err error) {
 	separated := func(s string) []string {
 		return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == '\n' })
@@ -223,7 +226,7 @@ func parseServer(text string) (s serverLine, ok bool) {
 		client = ":" + client
 	}
 	host, port, _ := net.SplitHostPort(strings.TrimSpace(client))
-	if host == "" || net.ParseIP(host).IsUnspecified() { // no place to dial
+	if host == "" || net.ParseIP(host).IsUnspecified() { // a wildcard cannot be dialed
 		host, _, _ = net.SplitHostPort(s.Addr)
 	}
 	s.client = net.JoinHostPort(host, port)

@@ -33,9 +33,9 @@ const (
 	ExactCodes
 )
 
-// standIns has the code that every client knows, for each of ZooKeeper's that
-// some do not (WP-29). The other recent codes only answer requests that such clients
-// never send.
+// standIns maps each of ZooKeeper's codes that some clients do not know to one
+// that all know (WP-29). ZooKeeper's other recent codes need none, because they
+// answer only requests that those clients never send.
 var standIns = map[zk.Code]zk.Code{
 	zk.ErrEphemeralOnLocalSession: zk.ErrBadArguments,
 	zk.ErrReconfigDisabled:        zk.ErrUnimplemented,
@@ -66,7 +66,7 @@ func (r *request) showsRecentClient() bool {
 	return r.op == zkproto.OpMultiRead || slices.Contains(steps, zkproto.OpCreate2)
 }
 
-// visible returns what the answer to r has in place of code.
+// visible returns the code that r's client gets in place of code.
 func (r *request) visible(code zk.Code) zk.Code {
 	ownLimit := code == zk.ErrNoSpace || code == zk.ErrThrottled || code == zk.ErrLimitReached
 	code = zooKeeperCode(code)
@@ -76,13 +76,14 @@ func (r *request) visible(code zk.Code) zk.Code {
 	return code
 }
 
-// explain returns what follows the answer to r, or nil if its code says all.
+// explain returns the exact error to append to the reply to r. It returns nil
+// if the visible code is enough.
 func (r *request) explain(err error) *zkproto.Refusal {
 	code := zk.CodeOf(err)
 	switch shown := r.visible(code); {
 	case errors.Is(err, zk.ErrLimitReached):
 		code = zk.ErrLimitReached
-	case code == zk.ErrThrottled: // it does not say which queue is full
+	case code == zk.ErrThrottled: // the code alone does not say which queue is full
 	case shown == code, shown == zk.ErrSystem: // the cause of a fault may name files of the host
 		return nil
 	}
@@ -96,7 +97,9 @@ func (r *request) explain(err error) *zkproto.Refusal {
 	return why
 }
 
-// appendRefusal ends the answer to a request that has failed with err.
+// appendRefusal appends the exact error to the reply to a request that has
+// failed with err. Only our Client reads it. If other clients see a stand-in
+// code, appendRefusal logs the reason.
 func (c *conn) appendRefusal(b []byte, r *request, err error) []byte {
 	if shown := r.visible(zk.CodeOf(err)); standIns[shown] != 0 {
 		c.lastRecentCode.Store(int32(shown))

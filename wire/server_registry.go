@@ -20,10 +20,10 @@ type registry struct {
 	closing    bool
 	listeners  map[net.Listener]port
 	conns      map[*conn]struct{}
-	slots      int // connections that count towards the limits
-	refusals   int // connections that are being told that they are too many
-	perAddress map[netip.Addr]int
-	drained    chan struct{} // closed when the last slot is released; nil until stop
+	slots      int                // connections that count towards the limits
+	refusals   int                // connections beyond the limits that are being refused
+	perAddress map[netip.Addr]int // the slots of each address
+	drained    chan struct{}      // closed when the last slot is released; nil until stop
 }
 
 func newRegistry() *registry {
@@ -51,7 +51,8 @@ func (r *registry) removeListener(l net.Listener) {
 	delete(r.listeners, l)
 }
 
-// portOf is the number of a port, or -1 if there is none.
+// portOf returns the number of a TCP port of the kind p, or -1 if there is
+// none.
 func (r *registry) portOf(p port) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -70,12 +71,13 @@ func (r *registry) clientAddr(member string) string {
 	return reachable(member, r.listeners)
 }
 
-// reachable is the address of the port for clients, the plain one if there are
-// two; "" if clients could not reach it. A port on all interfaces is reached at
-// the host that other members dial.
+// reachable returns the address at which clients reach one of the listeners, or
+// "" if they cannot. It prefers a port without TLS. For a port on all
+// interfaces it takes the host from member, the address that other members
+// dial.
 func reachable(member string, listeners map[net.Listener]port) string {
 	host, _, err := net.SplitHostPort(member)
-	if err != nil { // alone, or on a network of the program's own
+	if err != nil { // the member has no address, or a custom Transport
 		return ""
 	}
 	var at *net.TCPAddr
@@ -113,8 +115,8 @@ func (r *registry) acquireSlot(addr netip.Addr, limits *Limits) error {
 	return nil
 }
 
-// startRefusal runs refuse as part of work. It reports false after stop, and if
-// too many run.
+// startRefusal runs refuse on a goroutine of work. It reports false instead
+// after stop, or if maxRefusals are running.
 func (r *registry) startRefusal(work *sync.WaitGroup, refuse func()) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -131,6 +133,8 @@ func (r *registry) startRefusal(work *sync.WaitGroup, refuse func()) bool {
 	return true
 }
 
+// releaseSlot undoes acquireSlot. The last one after stop ends the wait of
+// Shutdown.
 func (r *registry) releaseSlot(addr netip.Addr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -228,7 +232,8 @@ func (r *registry) stop() <-chan struct{} {
 	return drained
 }
 
-// addressOf is what connections are counted by; the zero address where there is none, as of a pipe.
+// addressOf returns the client's IP address, for Limits.PerAddress. It is zero
+// for a connection that is not TCP, such as a pipe.
 func addressOf(c net.Conn) netip.Addr {
 	if a, ok := c.RemoteAddr().(*net.TCPAddr); ok {
 		return a.AddrPort().Addr().Unmap().WithZone("")
@@ -236,6 +241,8 @@ func addressOf(c net.Conn) netip.Addr {
 	return netip.Addr{}
 }
 
+// onceListener closes its listener only once, although both Serve and stop call
+// Close.
 type onceListener struct {
 	net.Listener
 	once sync.Once

@@ -12,11 +12,12 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
+// maxZxid makes eventQueue.take return all events.
 const maxZxid = zk.Zxid(math.MaxInt64)
 
-// closesSilently reports whether an error ends the connection without an
-// answer: the client is to go on elsewhere, or with a new connection, and what
-// it asked for may or may not have happened (WP-28, WP-34, WP-16).
+// closesSilently reports whether an error ends the connection without a reply.
+// The client then connects again, here or elsewhere, and treats the outcome of
+// its request as unknown (WP-28, WP-34, WP-16).
 func closesSilently(code zk.Code) bool {
 	switch code {
 	case zk.ErrSessionMoved, zk.ErrClosed, zk.ErrUnavailable, zk.ErrSuspended, zk.ErrNotMember, zk.ErrWiped,
@@ -26,8 +27,8 @@ func closesSilently(code zk.Code) bool {
 	return false
 }
 
-// appendBody runs a request unless it is a write, and appends what follows the
-// header of its answer. code is for the header.
+// appendBody appends the body of the reply to r, and returns the zxid and the
+// code for its header. It runs a read now. A write is complete already.
 func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk.Code) {
 	o, start := operations[r.op], len(b)
 	var err error
@@ -56,10 +57,10 @@ func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk
 	return c.appendRefusal(b, r, err), zxid, code
 }
 
-// reply appends the answer to a request whose turn has come, and the events
-// that belong before it: those up to its zxid, so that a client hears of a
-// change before it can read it, and never of a later one before an earlier
-// answer (WT-20, CG-9). It reports whether the connection goes on.
+// reply appends the reply to the oldest request, and reports whether the
+// connection goes on. It puts the events up to the reply's zxid in front of it.
+// So a client hears of a change before it can read it, and never hears of a
+// later change before an earlier reply (WT-20, CG-9).
 func (c *conn) reply(r *request) bool {
 	if o := operations[r.op]; o != nil && o.slow && !c.flush() {
 		return false
@@ -107,10 +108,11 @@ func (c *conn) reply(r *request) bool {
 	return true
 }
 
-// applied is the zxid for an answer that has none of its own: what the member
-// has applied, and the client may know. While writes of this connection are
-// under way, events behind them are held back, and so is the zxid. None may be
-// handed over before the member has said what it has applied.
+// applied returns the zxid for a reply that has none of its own, such as that
+// to a ping. It is usually the last one that the member has applied. But while
+// writes of this connection are under way it stays the same, so that later
+// events do not overtake their replies. applied holds the lock throughout, so
+// that no write is submitted before the member has answered.
 func (c *conn) applied() zk.Zxid {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,7 +122,7 @@ func (c *conn) applied() zk.Zxid {
 	return c.srv.Member.Applied()
 }
 
-// appendEvents appends events.
+// appendEvents appends events that precede no reply to c.out.
 func (c *conn) appendEvents(events []zk.Event) {
 	if len(events) == 0 {
 		return
@@ -159,7 +161,8 @@ func (c *conn) receiveEvent(ev zk.Event) {
 	signal(c.wake)
 }
 
-// countReply counts an answer.
+// countReply counts a reply of size bytes, for the connection and for the
+// server.
 func (c *conn) countReply(r *request, code zk.Code, zxid zk.Zxid, size int) {
 	took := time.Since(r.at)
 	c.usage.countReply(r, zxid, took)

@@ -18,8 +18,8 @@ type kind uint8
 
 const (
 	kindPlain kind = iota // neither looks at the state nor changes it
-	kindRead              // runs when its turn comes; later writes wait for it
-	kindWrite             // is handed to the member ahead of its turn
+	kindRead              // runs at the head of the queue; later writes wait for it
+	kindWrite             // is submitted to the member before it reaches the head
 )
 
 // request is one request of a client, decoded.
@@ -27,40 +27,41 @@ type request struct {
 	xid  int32
 	op   zkproto.Opcode
 	kind kind
-	last bool    // nothing after it is looked at
-	code zk.Code // if not 0, the whole answer
-	size int     // of its frame
-	at   time.Time
-	ops  []zk.Op  // of a write
-	call *zk.Call // of a write that was handed over
+	last bool      // the connection ends after its reply
+	code zk.Code   // if not 0, the request is answered with this code and does not run
+	size int       // of its frame
+	at   time.Time // when it arrived
+	ops  []zk.Op   // of a write
+	call *zk.Call  // of a write that was submitted
 
-	codes ErrorCodes // that its client gets
+	codes ErrorCodes // which codes its client gets
 
 	path   string
 	number int32 // a version, a type of watch, a mode
 	watch  bool
-	body   any // what few requests have
+	body   any // the arguments of a less common request, such as *authPacket
 }
 
 // operation is what the server knows of an opcode.
 type operation struct {
-	name   string // in the word cons (WP-65)
+	name   string // what the cons command shows (WP-65)
 	kind   kind
-	last   bool
-	slow   bool // it waits for others: what can be sent is sent before
+	last   bool // the connection ends after its reply
+	slow   bool // it may block, so the writer sends earlier replies first
 	decode func(d *zkproto.Decoder, r *request)
 
-	// read runs a request and appends the body of its answer. The zxid is that of
-	// the state it looked at, 0 if it did not.
+	// read runs a request, and appends the body of its reply. It returns the zxid
+	// of the state that it has read, or 0 if it has read none.
 	read func(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 
 	// wrote appends the body of the answer to a write that was applied.
 	wrote func(b []byte, r *request, results []zk.Result) []byte
 }
 
-// operations is the table of section 4 of docs/spec/wire-protocol.md. What is
-// not in it is answered with -6, and the connection is closed: check outside of
-// multi, deleteContainer, the internal ones (WP-23, DM-44, DM-53).
+// operations is the table of section 4 of docs/spec/wire-protocol.md. The
+// server answers any other opcode with -6, and closes the connection. That
+// includes check outside a multi, deleteContainer, and ZooKeeper's internal
+// opcodes (WP-23, DM-44, DM-53).
 var operations = map[zkproto.Opcode]*operation{
 	zkproto.OpPing:            {name: "PING", read: handlePing},
 	zkproto.OpCreate:          {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPath},
@@ -92,9 +93,9 @@ var operations = map[zkproto.Opcode]*operation{
 	zkproto.OpCloseSession:    {name: "CLOS", kind: kindRead, slow: true, last: true, read: handleClose},
 }
 
-// decodeRequest reads a frame of at least 8 bytes. What it cannot make sense of
-// it answers by itself: an unknown opcode with -6, a bad body with -5 (WP-5,
-// WP-6, WP-23). Bytes after the body are ignored.
+// decodeRequest decodes a frame of at least 8 bytes. It sets the request's code
+// to -6 for an unknown opcode, and to -5 for a malformed body (WP-5, WP-6,
+// WP-23). It ignores bytes after the body.
 func decodeRequest(frame []byte) (r request) {
 	d := zkproto.NewFrameDecoder(frame)
 	var h zkproto.RequestHeader
@@ -119,8 +120,9 @@ func decodeRequest(frame []byte) (r request) {
 	return r
 }
 
-// auditRejected notes in the audit log a change that does not reach the
-// session. What is no operation at all may have been meant as one.
+// auditRejected adds a write to the audit log that the server rejects before
+// the session sees it. It also adds an unknown opcode, which may have been a
+// write.
 func (c *conn) auditRejected(r *request, why error) {
 	name := ""
 	switch r.op {
@@ -169,26 +171,30 @@ func decodePathWatch(d *zkproto.Decoder, r *request) { r.path, r.watch = d.Text(
 
 func decodePathNumber(d *zkproto.Decoder, r *request) { r.path, r.number = d.Text(), d.Int() }
 
+// decodePrefix decodes getEphemerals. A blank prefix matches all paths (DM-49).
 func decodePrefix(d *zkproto.Decoder, r *request) {
-	if r.path = d.NullableText(); strings.TrimSpace(r.path) == "" { // DM-49
+	if r.path = d.NullableText(); strings.TrimSpace(r.path) == "" {
 		r.path = ""
 	}
 }
 
+// decodeAddWatch accepts the modes 0, persistent, and 1, recursive (WT-5).
 func decodeAddWatch(d *zkproto.Decoder, r *request) {
 	decodePathNumber(d, r)
-	if r.number != 0 && r.number != 1 { // WT-5
+	if r.number != 0 && r.number != 1 {
 		d.Fail()
 	}
 }
 
-// unknownMode is a mode that the replicated state refuses first of all (DM-17).
+// unknownMode stands for an invalid combination of opcode and flags. The state
+// refuses it before it checks anything else (DM-17).
 const unknownMode = zk.CreateMode(1 << 15)
 
 // maxTTL is 2^40 ms: more than any TTL may be (DM-19).
 const maxTTL = 1 << 40
 
-// createOp makes a step of a create. Which combinations are refused, and how, is in DM-17 to DM-22.
+// createOp converts a create request to a zk.Op. It leaves an invalid request
+// for the state to refuse, with ZooKeeper's code (DM-17 to DM-22).
 func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 	mode, ttl := unknownMode, int64(-1)
 	switch q.Flags {
@@ -209,7 +215,7 @@ func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 		if q.Flags == zkproto.FlagPersistentSequentialTTL {
 			mode = zk.Sequential
 		}
-		ttl = 0 // no TTL, where one is needed
+		ttl = 0 // invalid, unless the opcode is createTTL and brings one
 	}
 	switch {
 	case op == zkproto.OpCreateContainer:
@@ -251,9 +257,9 @@ func decodeSetACL(d *zkproto.Decoder, r *request) {
 	r.ops = []zk.Op{zk.OpSetACL(path, plainAddresses(acl), version)}
 }
 
-// plainAddresses writes the IPv4 addresses of a list as everybody does:
-// ZooKeeper takes numbers with zeros or a sign before them, which elsewhere are
-// octal, or no address (DM-108).
+// plainAddresses rewrites the IPv4 addresses in acl to their usual form.
+// ZooKeeper accepts numbers with leading zeros or a sign, which Go rejects
+// (DM-108).
 func plainAddresses(acl []zk.ACL) []zk.ACL {
 	for i, e := range acl {
 		if e.Scheme != "ip" || strings.Count(e.ID, ".") != 3 {

@@ -48,18 +48,18 @@ const (
 // maxDigestResponse is the limit of RFC 2831.
 const maxDigestResponse = 4096
 
-// saslExchange is the server's side of RFC 2831 on one connection. It belongs
-// to the goroutine that reads requests, so that goroutine knows whether a write
-// may be submitted, even if the client has not waited for its last response.
+// saslExchange is the server's side of RFC 2831 on one connection. The
+// connection's reader owns it. So the reader knows whether it may submit a
+// write, even if the client has not waited for the reply to its last token.
 type saslExchange struct {
 	nonce         string // empty until the challenge was made
 	authenticated bool
 }
 
-// saslStep is the body of a sasl request, and what the exchange made of it.
+// saslStep is the token of a sasl request, and the result of checking it.
 type saslStep struct {
 	token    string // of the client
-	response []byte
+	response []byte // the server's token
 	user     string // who the client claims to be; empty before it has said so
 	err      error
 }

@@ -52,7 +52,7 @@ type Stats struct {
 	Namespaces     map[string]NamespaceStats // by their names
 }
 
-// counters are written from everywhere.
+// counters has the figures behind Stats. Any goroutine may update them.
 type counters struct {
 	outstanding, received, sent                                    atomic.Int64
 	rejected, refused, violations, slow, authFailed, large, panics atomic.Int64
@@ -69,7 +69,8 @@ type counters struct {
 	responses sizes
 }
 
-// slot is an opcode's place among the counters: the low bits tell those of requestNames apart.
+// slot returns an opcode's index in counters.requests. The opcodes in
+// requestNames all differ in their low seven bits.
 func slot(op zkproto.Opcode) int { return int(op) & 127 }
 
 // latency sums up durations.
@@ -95,7 +96,8 @@ func (l *latency) avg() time.Duration {
 	return l.sum / time.Duration(l.count)
 }
 
-// sizes sums up numbers of bytes; -1 where there was none.
+// sizes has the last, the smallest and the largest of some lengths. Each is -1
+// before the first.
 type sizes struct{ last, min, max int }
 
 func (s *sizes) add(n int) {
@@ -106,7 +108,7 @@ func (s *sizes) add(n int) {
 	s.max = max(s.max, n)
 }
 
-// countConnect counts a request for a session, new or known.
+// countConnect counts a connect request. session is 0 if it asks for a new one.
 func (k *counters) countConnect(session int64) {
 	k.connects.Add(1)
 	if session != 0 {
@@ -142,7 +144,7 @@ func (k *counters) countReply(r *request, code zk.Code, took time.Duration, size
 	return large
 }
 
-// reset clears what the words srst and crst clear (OP-22).
+// reset clears the counters that the srst command clears (OP-22).
 func (k *counters) reset() {
 	k.received.Store(0)
 	k.sent.Store(0)
@@ -165,6 +167,7 @@ func (s *Server) Stats() Stats {
 	return s.stats.snapshot(s.registry.count(), time.Since(s.began))
 }
 
+// snapshot copies the counters into a Stats.
 func (k *counters) snapshot(connections int, uptime time.Duration) Stats {
 	k.mu.Lock()
 	l := k.latency

@@ -12,7 +12,7 @@ import (
 	"slices"
 )
 
-// port is what a listener takes.
+// port says whether a listener accepts plain connections, TLS or both.
 type port uint8
 
 const (
@@ -21,13 +21,15 @@ const (
 	portBoth
 )
 
-// tlsRecord is the first byte of a TLS handshake. As the first byte of a length
-// it would exceed every limit (WP-51).
+// tlsRecord is the first byte of a TLS handshake. A plain client does not send
+// it, because a frame whose length begins with it would be far too long
+// (WP-51).
 const tlsRecord = 0x16
 
 var errHandshakes = errors.New("too many TLS handshakes at once")
 
-// startTLS shakes hands where the client speaks TLS: the port says so, or its first byte.
+// startTLS does the TLS handshake if the client speaks TLS. On a port that
+// accepts both, the first byte decides.
 func (c *conn) startTLS() error {
 	if t, ok := c.nc.(*tls.Conn); ok { // from a listener of package tls
 		return c.handshakeTLS(t)
@@ -52,6 +54,7 @@ func (c *conn) startTLS() error {
 	return c.handshakeTLS(t)
 }
 
+// handshakeTLS does the handshake, unless too many others are under way.
 func (c *conn) handshakeTLS(t *tls.Conn) error {
 	s := c.srv
 	defer s.stats.handshakes.Add(-1)
@@ -88,9 +91,9 @@ func subjectOf(nc net.Conn) string {
 	return name.String()
 }
 
-// send writes frames. Over TLS each has records of its own, as from ZooKeeper:
-// kazoo waits for its socket to be readable before it takes the next frame, and
-// does not see one that came in the same record as the last.
+// send writes frames. Over TLS it begins a new record for each, as ZooKeeper
+// does. kazoo waits for its socket to be readable before each frame, and would
+// miss one that came in the same record as the last.
 func send(nc net.Conn, frames []byte) error {
 	t, ok := nc.(*tls.Conn)
 	if !ok {

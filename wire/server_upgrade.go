@@ -31,16 +31,19 @@ const (
 	overLimit // the reason follows, and the server closes the connection
 )
 
+// writeFrame writes body with its length in front.
 func writeFrame(nc net.Conn, body []byte) error {
 	_, err := nc.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
 	return err
 }
 
+// isUpgrade reports whether a connect request comes from a zk.Remote.
 func isUpgrade(q *zkproto.ConnectRequest) bool {
 	return q.Session == upgradeSession && string(q.Password) == upgradePassword
 }
 
-// serveUpgrade is the server's side. It returns when the connection has ended.
+// serveUpgrade confirms the request of a zk.Remote, and hands the connection to
+// the member. It returns when the connection has ended.
 func (c *conn) serveUpgrade() {
 	s := c.srv
 	c.mu.Lock()
@@ -70,12 +73,14 @@ func (c *conn) serveUpgrade() {
 	s.log.Debug("connection closed", "client", c.addr, "why", err)
 }
 
+// answerUpgrade sends the connect response for a zk.Remote. Its password
+// carries the offer of SASL, or the refusal.
 func (c *conn) answerUpgrade(password []byte) error {
 	res := zkproto.ConnectResponse{Timeout: 1, Session: upgradeSession, Password: password, HasReadOnly: true}
 	return writeFrame(c.nc, res.Append(nil))
 }
 
-// What connections beyond the limits may cost while they are told so.
+// These bound the cost of refusing connections that are beyond the limits.
 const (
 	maxRefusals  = 16
 	refusalTime  = time.Second
@@ -99,7 +104,8 @@ func (c *conn) refuse(why error) {
 	}
 }
 
-// confirmUpgrade returns the identities that the client has proved with SASL.
+// confirmUpgrade answers a zk.Remote, and runs SASL if the server has users. It
+// returns the identities that the client has proved, and whether it may go on.
 func (c *conn) confirmUpgrade() (auth []zk.Auth, ok bool) {
 	sasl, step, offer := &c.srv.SASL, &saslStep{}, []byte{saslNone}
 	if c.sasl.advance(sasl.Users, step) == nil {
@@ -125,7 +131,7 @@ func (c *conn) confirmUpgrade() (auth []zk.Auth, ok bool) {
 	return sasl.identities(step.user), writeFrame(c.nc, step.response) == nil
 }
 
-// upgradedConn is the rest of a connection, for the member.
+// upgradedConn is a connection as the member gets it, after the upgrade.
 type upgradedConn struct {
 	prefixed
 	raw net.Conn

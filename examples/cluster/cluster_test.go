@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/examples/cluster/internal/harness"
 	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/internal/testsize"
 )
@@ -37,7 +38,7 @@ func compiled(t *testing.T) func(args ...string) (cmd *exec.Cmd, temp string) {
 
 func source(t *testing.T, below string) string {
 	t.Helper()
-	src, err := goSource()
+	src, err := harness.GoSource()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,17 +64,17 @@ func TestEveryFileIsCountedOnce(t *testing.T) {
 			for _, m := range regexp.MustCompile(`(?m)^ +(\S.*?) {2,}(\S+)$`).FindAllStringSubmatch(string(out), -1) {
 				rows[m[1]] = m[2]
 			}
-			files, err := list(test.args[1])
+			files, err := harness.ListFiles(test.args[1])
 			if err != nil {
 				t.Fatal(err)
 			}
-			var sum Counts
+			var sum harness.Counts
 			for _, f := range files {
-				c, err := count(test.args[1], f)
+				c, err := harness.CountFile(test.args[1], f)
 				if err != nil {
 					t.Fatal(err)
 				}
-				sum.add(c)
+				sum.Add(c)
 			}
 			for name, want := range map[string]int{
 				"files": sum.Files, "results": sum.Files, "lines": sum.Lines, "words": sum.Words, "identifiers": sum.Idents,
@@ -176,23 +177,12 @@ func TestStoppingGoRunLeavesNothingBehind(t *testing.T) {
 		}
 		text, err := io.ReadAll(stderr)
 		if err != nil || !strings.Contains(string(text), "interrupted") {
-			t.Errorf("%s: %q, %v", way, text, err)
+			t.Errorf("%s: got %q, %v, want it to say that it was interrupted", way, text, err)
 		}
 		_ = cmd.Wait() // the go command's exit status does not matter
 		left, err := filepath.Glob(filepath.Join(temp, "zk-cluster-*"))
 		if err != nil || len(left) > 0 {
 			t.Errorf("%s: %v is left, %v", way, left, err)
-		}
-	}
-}
-
-func TestBuiltByGoRun(t *testing.T) {
-	for path, want := range map[string]bool{
-		"/tmp/go-build123/b001/exe/cluster": true, "/home/me/.cache/go-build/08/08535815bfc0-d/cluster": true,
-		"/usr/local/bin/cluster": false, "/home/me/exe/cluster": false, "/srv/08/cluster-d/cluster": false,
-	} {
-		if got := builtByGoRun(filepath.FromSlash(path)); got != want {
-			t.Errorf("%s: %v", path, got)
 		}
 	}
 }
@@ -247,22 +237,6 @@ func startWorking(t *testing.T, cmd *exec.Cmd) io.ReadCloser {
 
 // discard reads to the end, because a full pipe would block the program.
 func discard(r io.Reader) { _, _ = io.Copy(io.Discard, r) }
-
-func TestCountBytes(t *testing.T) {
-	for _, test := range []struct {
-		src  string
-		want Counts
-	}{
-		{"", Counts{Files: 1}},
-		{"package a", Counts{1, 1, 2, 1}},
-		{"package a\n\nvar b, c = 1, \"d e\" // f g\n", Counts{1, 3, 12, 3}},
-		{"package \x00 'unfinished", Counts{1, 1, 3, 0}},
-	} {
-		if have := countBytes([]byte(test.src)); have != test.want {
-			t.Errorf("%q: %+v, want %+v", test.src, have, test.want)
-		}
-	}
-}
 
 func empty(t *testing.T, dir string) {
 	t.Helper()

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package main
+package harness
 
 import (
 	"context"
@@ -39,7 +39,7 @@ func (p *process) countOne(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	counts, err := count(p.Source, msg.Value.File)
+	counts, err := CountFile(p.Source, msg.Value.File)
 	if err != nil {
 		return err
 	}

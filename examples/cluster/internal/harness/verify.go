@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package main
+package harness
 
 import (
 	"context"
@@ -22,12 +22,12 @@ func (d *director) verify(ctx context.Context, took time.Duration) error {
 				return context.Cause(ctx)
 			}
 		}
-		c, err := count(d.dir, file)
+		c, err := CountFile(d.dir, file)
 		if err != nil {
 			return err
 		}
 		truth[i] = c
-		total.add(c)
+		total.Add(c)
 	}
 	recount := time.Since(began)
 
@@ -39,9 +39,9 @@ func (d *director) verify(ctx context.Context, took time.Duration) error {
 	seen := make([]bool, len(d.files))
 	for _, r := range d.results {
 		r.Files = 1
-		sum.add(r.Counts)
+		sum.Add(r.Counts)
 		line := by[r.By]
-		line.add(r.Counts)
+		line.Add(r.Counts)
 		by[r.By] = line
 		if r.Again {
 			redelivered++

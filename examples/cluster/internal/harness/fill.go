@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package main
+package harness
 
 import (
 	"context"
@@ -46,7 +46,7 @@ func (p *process) fillOn(ctx context.Context, held *recipes.Held) error {
 	if err != nil {
 		return err
 	}
-	files, err := list(p.Source)
+	files, err := ListFiles(p.Source)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package main
+package harness
 
 import (
 	"context"
@@ -76,7 +76,7 @@ func (p *process) tally(ctx context.Context, s *zk.Session) (sum Counts, err err
 		}
 		if r.By == p.ID {
 			r.Files = 1
-			sum.add(r.Counts)
+			sum.Add(r.Counts)
 		}
 	}
 	return sum, nil

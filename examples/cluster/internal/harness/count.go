@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package main
+package harness
 
 import (
 	"bytes"
@@ -18,15 +18,16 @@ type Counts struct {
 	Idents int `json:"idents"`
 }
 
-func (c *Counts) add(o Counts) {
+// Add adds o to c.
+func (c *Counts) Add(o Counts) {
 	c.Files += o.Files
 	c.Lines += o.Lines
 	c.Words += o.Words
 	c.Idents += o.Idents
 }
 
-// count reads one file below dir.
-func count(dir, file string) (Counts, error) {
+// CountFile reads one file below dir.
+func CountFile(dir, file string) (Counts, error) {
 	src, err := os.ReadFile(filepath.Join(dir, filepath.FromSlash(file)))
 	if err != nil {
 		return Counts{}, err

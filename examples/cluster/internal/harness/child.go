@@ -10,7 +10,8 @@ import (
 	"os/exec"
 )
 
-// child is a member's process as the first process sees it. Only the director's goroutine uses it.
+// child is a member's process as the director sees it. Only the director's
+// goroutine uses it.
 type child struct {
 	id          string
 	data        string
@@ -21,12 +22,12 @@ type child struct {
 	gone        bool // waited for
 	notices     chan<- childNotice
 
-	addr   string
-	role   string
-	term   uint64
-	mine   int // results recorded by this incarnation
-	before int // and reported by earlier ones
-	done   bool
+	addr    string
+	role    string
+	term    uint64
+	counted int  // files counted by this incarnation
+	before  int  // and by earlier ones
+	done    bool // it has seen a result for each file
 }
 
 // childNotice is a notice with its sender.
@@ -55,7 +56,7 @@ func (c *child) start(executable string) error {
 	c.incarnation++
 	c.cmd, c.stdin, c.running, c.gone = cmd, stdin, true, false
 	c.addr, c.role, c.term, c.done = "", "", 0, false
-	c.before, c.mine = c.before+c.mine, 0
+	c.before, c.counted = c.before+c.counted, 0
 	incarnation := c.incarnation
 	go func() {
 		dec := json.NewDecoder(stdout)

@@ -12,10 +12,10 @@ import (
 
 // Counts is what is counted in a file, or in many.
 type Counts struct {
-	Files  int `json:"files,omitempty"`
-	Lines  int `json:"lines"`
-	Words  int `json:"words"`
-	Idents int `json:"idents"`
+	Files  int
+	Lines  int
+	Words  int
+	Idents int
 }
 
 // Add adds o to c.

@@ -34,12 +34,10 @@ type director struct {
 	killed   time.Time
 	gap      time.Duration // from the kill to the next acknowledged write; 0 while there was none
 	leader   string
-	progress progress
+	stored   int // how many results there are
 	dumping  bool
 	finished bool
-	results  []result
-	report   map[string]sharedBy
-	doubled  int
+	results  []Result
 }
 
 // direct runs the whole show.
@@ -118,25 +116,19 @@ func (d *director) handleNotice(t childNotice) error {
 		c.role, c.term = t.Role, t.Term
 		d.findLeader()
 		d.maybeKill()
-	case isFilling:
-		d.screen.say("%s is filling the queue, from file %d of %d", c.id, t.Progress.Queued+1, t.Progress.Total)
 	case isProgress:
-		c.mine = t.Progress.Mine
-		if t.Progress.Results > d.progress.Results {
-			d.progress = *t.Progress
-		}
+		c.counted, c.done = t.Counted, t.Results >= len(d.files)
+		d.stored = max(d.stored, t.Results)
 		d.maybeKill()
-		if d.revive != nil && d.progress.Results*100 >= d.progress.Total*reviveAt {
+		if d.revive != nil && d.percent() >= reviveAt {
 			return d.startAgain()
 		}
 	case isWrite:
 		d.acknowledged(t.notice)
-	case isDone:
-		c.done = true
 	case isResult:
 		d.results = append(d.results, *t.Result)
 	case isEnd:
-		d.report, d.doubled, d.finished = t.Report, t.Doubled, true
+		d.finished = true
 	case isError:
 		return fmt.Errorf("%s: %s", c.id, t.Text)
 	case isGone:
@@ -149,6 +141,9 @@ func (d *director) handleNotice(t childNotice) error {
 	d.maybeDump()
 	return nil
 }
+
+// percent says how many of the files have a result.
+func (d *director) percent() int { return d.stored * 100 / len(d.files) }
 
 // open tells processes who their peers are, as soon as all addresses are known.
 // A process that was started again has a new address, which it will announce to
@@ -163,7 +158,9 @@ func (d *director) open(started *child) {
 	}
 	for _, c := range d.children {
 		if started.incarnation == 1 || c == started {
-			c.sendOrder(order{Do: doOpen, ID: c.id, Data: c.data, Source: d.dir, Workers: d.workers, Peers: peers})
+			c.sendOrder(order{
+				Do: doOpen, ID: c.id, Data: c.data, Source: d.dir, Files: d.files, Workers: d.workers, Peers: peers,
+			})
 		}
 	}
 }

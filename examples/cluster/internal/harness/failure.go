@@ -25,8 +25,7 @@ func (d *director) findLeader() {
 
 // maybeKill kills the process that hosts the leader, once, when it is time to.
 func (d *director) maybeKill() {
-	now := &d.progress
-	if !d.kill || d.victim != nil || d.leader == "" || now.Total == 0 || now.Results*100 < now.Total*killAt {
+	if !d.kill || d.victim != nil || d.leader == "" || d.percent() < killAt {
 		return
 	}
 	for _, c := range d.children {
@@ -41,7 +40,7 @@ func (d *director) maybeKill() {
 		d.screen.say("cannot kill %s: %v", d.victim.id, err)
 	}
 	d.victim.running, d.leader = false, ""
-	d.screen.say("%s, which hosts the leader, is killed after %d results", d.victim.id, now.Results)
+	d.screen.say("%s, which hosts the leader, is killed after %d results", d.victim.id, d.stored)
 }
 
 // startAgain restarts the victim with its old directory.

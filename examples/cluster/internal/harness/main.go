@@ -22,10 +22,11 @@ import (
 // childEnv makes a process one of the members.
 const childEnv = "ZK_EXAMPLE_CLUSTER_MEMBER"
 
-// Main runs the program, and exits.
-func Main() {
+// Main runs the director, or program in a process that the director has started.
+// It does not return.
+func Main(program Program) {
 	if os.Getenv(childEnv) != "" {
-		os.Exit(member(os.Stdin, os.Stdout))
+		os.Exit(member(program, os.Stdin, os.Stdout))
 	}
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
@@ -130,7 +131,23 @@ func parse(args []string, errout io.Writer) (opt options, err error) {
 	if len(opt.files) == 0 {
 		return opt, fmt.Errorf("-dir %s: no .go file below it", opt.dir)
 	}
+	if err := checkReadable(opt.dir, opt.files); err != nil {
+		return opt, fmt.Errorf("-dir: %w", err)
+	}
 	return opt, nil
+}
+
+// checkReadable rejects a file that cannot be opened, because the workers would
+// retry its job until the timeout.
+func checkReadable(dir string, files []string) error {
+	for _, file := range files {
+		f, err := os.Open(filepath.Join(dir, filepath.FromSlash(file)))
+		if err != nil {
+			return err
+		}
+		f.Close()
+	}
+	return nil
 }
 
 // GoSource finds the source of Go's standard library.

@@ -10,9 +10,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// An order is what the first process tells a member: one JSON object per line
-// of its standard input. At the end of the input the member shuts down, so that
-// members never outlive the first process.
+// An order is what the director tells a member: one JSON object on each line of
+// its standard input. At the end of the input the member shuts down, so that
+// members never outlive the director.
 type order struct {
 	Do string // one of the constants below
 
@@ -20,6 +20,7 @@ type order struct {
 	ID      string    `json:",omitempty"`
 	Data    string    `json:",omitempty"` // the member's directory
 	Source  string    `json:",omitempty"` // the directory to count
+	Files   []string  `json:",omitempty"` // below Source
 	Workers int       `json:",omitempty"`
 	Peers   []zk.Peer `json:",omitempty"`
 }
@@ -31,40 +32,35 @@ const (
 	doDump  = "dump" // tell all results
 )
 
-// A notice is what a member tells: one JSON object per line of its standard output.
+// maxOrders is how many orders a process gets at most: one of each kind.
+const maxOrders = 4
+
+// A notice is what a member tells the director: one JSON object on each line of
+// its standard output.
 type notice struct {
 	What string // one of the constants below
 
-	Addr     string              `json:",omitempty"` // of isListening
-	Role     string              `json:",omitempty"` // of isRole
-	Term     uint64              `json:",omitempty"`
-	Progress *progress           `json:",omitempty"` // of isProgress
-	Began    int64               `json:",omitempty"` // of isWrite, in Unix nanoseconds
-	Acked    int64               `json:",omitempty"`
-	Result   *result             `json:",omitempty"` // of isResult
-	Doubled  int                 `json:",omitempty"` // of isEnd
-	Report   map[string]sharedBy `json:",omitempty"`
-	Text     string              `json:",omitempty"` // of isError
+	Addr    string  `json:",omitempty"` // of isListening
+	Role    string  `json:",omitempty"` // of isRole
+	Term    uint64  `json:",omitempty"`
+	Results int     `json:",omitempty"` // of isProgress: of all processes
+	Counted int     `json:",omitempty"` // files, by this process since it was started
+	Began   int64   `json:",omitempty"` // of isWrite, in Unix nanoseconds
+	Acked   int64   `json:",omitempty"`
+	Result  *Result `json:",omitempty"` // of isResult
+	Text    string  `json:",omitempty"` // of isError and isGone
 }
 
 const (
 	isListening = "listening" // the transport has an address
 	isRole      = "role"      // the member's role has changed
-	isFilling   = "filling"   // this process has been elected to fill the queue
-	isProgress  = "progress"
-	isWrite     = "write"  // a write was acknowledged
-	isDone      = "done"   // everything has been counted and reported
-	isResult    = "result" // one of many
-	isEnd       = "end"    // of the results
-	isError     = "error"  // the process gives up
-	isGone      = "gone"   // the process has ended; made by the first process itself
+	isProgress  = "progress"  // how far the work is
+	isWrite     = "write"     // a write was acknowledged
+	isResult    = "result"    // one of the results that doDump asks for
+	isEnd       = "end"       // that was the last result
+	isError     = "error"     // the process gives up
+	isGone      = "gone"      // the process has ended; the director makes this one itself
 )
-
-// progress is how far the work is, as one member knows it.
-type progress struct {
-	Queued, Total, Results int // of all processes
-	Mine                   int // recorded by this process since it was started
-}
 
 // A notifier writes notices. It is safe for concurrent use.
 type notifier struct {

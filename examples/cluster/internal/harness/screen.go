@@ -64,11 +64,10 @@ func (s *screen) clear() {
 // status is the line that is rewritten.
 func (d *director) status() string {
 	var b strings.Builder
-	now := &d.progress
-	if now.Total == 0 {
+	if d.stored == 0 {
 		return "waiting for the first result"
 	}
-	fmt.Fprintf(&b, "%3d%%  %d/%d, %d queued", now.Results*100/now.Total, now.Results, now.Total, now.Queued)
+	fmt.Fprintf(&b, "%3d%%  %d/%d", d.percent(), d.stored, len(d.files))
 	for _, c := range d.children {
 		mark := ""
 		switch {
@@ -77,7 +76,7 @@ func (d *director) status() string {
 		case c.id == d.leader:
 			mark = " leads"
 		}
-		fmt.Fprintf(&b, "  %s %d%s", c.id, c.before+c.mine, mark)
+		fmt.Fprintf(&b, "  %s %d%s", c.id, c.before+c.counted, mark)
 	}
 	return b.String()
 }

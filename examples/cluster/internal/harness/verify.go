@@ -9,80 +9,81 @@ import (
 	"time"
 )
 
-// verify counts everything again, in this process and without zk, prints the
+// verify counts everything again, in this process and without zk. It prints the
 // table, and returns an error if anything differs.
 func (d *director) verify(ctx context.Context, took time.Duration) error {
 	began := time.Now()
-	truth := make([]Counts, len(d.files))
-	var total Counts
+	truth, err := d.recount(ctx)
+	if err != nil {
+		return err
+	}
+	t := compare(d.files, truth, d.results)
+	d.printTable(t, took, time.Since(began))
+	if len(t.faults) > 0 {
+		return wrongResults(t.faults)
+	}
+	fmt.Fprintln(d.screen.out, "The recount matches every result.")
+	return nil
+}
+
+func (d *director) recount(ctx context.Context) (map[string]Counts, error) {
+	truth := make(map[string]Counts, len(d.files))
 	for i, file := range d.files {
 		if i%100 == 0 {
 			d.screen.show(fmt.Sprintf("recounting in one process: %d of %d files", i, len(d.files)))
 			if ctx.Err() != nil {
-				return context.Cause(ctx)
+				return nil, context.Cause(ctx)
 			}
 		}
 		c, err := CountFile(d.dir, file)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		truth[i] = c
-		total.Add(c)
+		truth[file] = c
 	}
-	recount := time.Since(began)
+	return truth, nil
+}
 
-	var faults []string
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
-	var sum Counts
-	redelivered, doubled := 0, d.doubled
-	by := map[string]Counts{}
-	seen := make([]bool, len(d.files))
-	for _, r := range d.results {
-		r.Files = 1
-		sum.Add(r.Counts)
-		line := by[r.By]
-		line.Add(r.Counts)
-		by[r.By] = line
-		if r.Again {
-			redelivered++
-		}
-		switch {
-		case r.N < 0 || r.N >= len(d.files) || r.File != d.files[r.N]:
-			fault("result %d is of %s, which is not that file of the directory", r.N, r.File)
-		case seen[r.N]:
-			doubled++
-		default:
-			seen[r.N] = true
-			if r.Counts != truth[r.N] {
-				fault("%s: the result is %s, the recount is %s", r.File, r.Counts, truth[r.N])
-			}
-		}
-	}
-	lost := 0
-	for i, ok := range seen {
-		if !ok {
-			lost++
-			fault("%s: no result", d.files[i])
-		}
-	}
-	if doubled > 0 {
-		fault("%d results were recorded twice", doubled)
-	}
-	if sum != total {
-		fault("the results add up to %s, the recount is %s", sum, total)
-	}
-	for id, c := range by {
-		if d.report[id].Counts != c {
-			fault("the shared report has %s for %s, its results are %s", d.report[id].Counts, id, c)
-		}
-	}
+// tally sums up the results, and says what is wrong with them.
+type tally struct {
+	sum                           Counts
+	by                            map[string]int // results of each process
+	redelivered, duplicated, lost int
+	faults                        []string
+}
 
-	updates := 0
-	for _, line := range d.report {
-		updates += line.Updates
+// compare checks that each file has exactly one result, which matches its truth.
+func compare(files []string, truth map[string]Counts, results []Result) tally {
+	t := tally{by: map[string]int{}}
+	fault := func(format string, args ...any) { t.faults = append(t.faults, fmt.Sprintf(format, args...)) }
+	seen := map[string]bool{}
+	for _, r := range results {
+		t.sum.Add(r.Counts)
+		t.by[r.By]++
+		if r.Deliveries > 1 {
+			t.redelivered++
+		}
+		switch want, known := truth[r.File]; {
+		case !known:
+			fault("%s has a result, but is not a file of the directory", r.File)
+		case seen[r.File]:
+			t.duplicated++
+			fault("%s: a second result", r.File)
+		case r.Counts != want:
+			fault("%s: the result is %s, the recount is %s", r.File, r.Counts, want)
+		}
+		seen[r.File] = true
 	}
+	for _, file := range files {
+		if !seen[file] {
+			t.lost++
+			fault("%s: no result", file)
+		}
+	}
+	return t
+}
 
-	d.screen.clear()
+func (d *director) printTable(t tally, took, recount time.Duration) {
 	var b strings.Builder
 	row := func(name string, value any) { fmt.Fprintf(&b, "  %-46s%10v\n", name, value) }
 	row("files", len(d.files))
@@ -92,25 +93,25 @@ func (d *director) verify(ctx context.Context, took time.Duration) error {
 		if c == d.victim {
 			note = ", which was killed and restarted"
 		}
-		row("  by "+c.id+note, by[c.id].Files)
+		row("  by "+c.id+note, t.by[c.id])
 	}
-	row("lines", sum.Lines)
-	row("words", sum.Words)
-	row("identifiers", sum.Idents)
+	row("lines", t.sum.Lines)
+	row("words", t.sum.Words)
+	row("identifiers", t.sum.Idents)
 	if d.kill {
 		row("from the kill to the next acknowledged write", d.gap.Round(time.Millisecond))
 	}
-	row("redeliveries", redelivered)
-	row("results duplicated", doubled)
-	row("results lost", lost)
-	row("updates of the shared report", updates)
+	row("redeliveries", t.redelivered)
+	row("results duplicated", t.duplicated)
+	row("results lost", t.lost)
 	row("from start to end", took.Round(10*time.Millisecond))
 	row("to recount in one process", recount.Round(10*time.Millisecond))
+	d.screen.clear()
 	fmt.Fprintf(d.screen.out, "\n%s\n", b.String())
-	if len(faults) == 0 {
-		fmt.Fprintln(d.screen.out, "The recount matches every result.")
-		return nil
-	}
+}
+
+// wrongResults returns an error that lists the first few faults.
+func wrongResults(faults []string) error {
 	const maxFaults = 10
 	more := ""
 	if n := len(faults) - maxFaults; n > 0 {

@@ -170,7 +170,7 @@ func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 // this member knows. Errors: those of every write.
 func (q *Queue[T]) Remove(ctx context.Context, id string) (removed int, err error) {
 	s, err := q.session(ctx, "remove")
-	if err != nil {
+	if err != nil || id == "" { // entries without an id would match
 		return 0, err
 	}
 	h := q.store().dir(s)

@@ -1313,3 +1313,14 @@ func TestRawCodecStoresBytesUnchanged(t *testing.T) {
 		}
 	})
 }
+
+func TestRemoveOfEmptyIDDeletesNothing(t *testing.T) {
+	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
+		q := recipes.NewQueue[int](sc.s[0], "/jobs")
+		_, err := q.Enqueue(ctx, 1, recipes.EnqueueOptions{Delay: time.Hour})
+		must(t, err)
+		if n, err := q.Remove(ctx, ""); n != 0 || err != nil {
+			t.Errorf("%d were removed, %v; want none", n, err)
+		}
+	})
+}

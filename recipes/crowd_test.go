@@ -222,10 +222,26 @@ func TestRateCombinesItsCallers(t *testing.T) {
 		for i := range rates {
 			rates[i] = &recipes.Rate{Session: source(ctx, c.Member(i)), Path: "/rate", Events: events, Per: time.Second, Burst: 1}
 		}
-		n := callsIn(t, ctx, period, 600, func(ctx context.Context, i int) error { return rates[i%3].Wait(ctx, 1) })
-		t.Logf("%d events in %v", n, period)
-		if most := int64(events*period.Seconds()) + 25; n < most*8/10 || n > most {
-			t.Fail()
+		// A member knows the ensemble's time only to a few milliseconds, so events
+		// are late by that much, and a window may have some of the one before. But
+		// none is early: so the limit is exact when counted from the start.
+		began, total := time.Now(), new(atomic.Int64)
+		for i := range rates {
+			s, err := rates[i].Session.Session(ctx)
+			must(t, err)
+			if now := s.Now(); now.Before(began) {
+				began = now
+			}
+		}
+		n := callsIn(t, ctx, period, 600, func(ctx context.Context, i int) error {
+			err := rates[i%3].Wait(ctx, 1)
+			if err == nil && total.Add(1) > 1+int64(events*time.Since(began).Seconds()) {
+				return fmt.Errorf("%d events after %v, want at most %d a second", total.Load(), time.Since(began), events)
+			}
+			return err
+		})
+		if least := int64(events*period.Seconds()) * 8 / 10; n < least {
+			t.Errorf("%d events in %v, want at least %d", n, period, least)
 		}
 	})
 }

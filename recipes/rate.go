@@ -25,7 +25,8 @@ import (
 // few callers need more events than that, let each ask for several at once.
 //
 // In any period, it lets through at most Events for each Per, and Burst more.
-// Events that were let through and not used are lost.
+// That goes by the ensemble's time, which a member may learn a few milliseconds
+// late. Events that were let through and not used are lost.
 type Rate struct {
 	_ noCopy
 

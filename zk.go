@@ -86,6 +86,7 @@ func (m *Member) open(ctx context.Context) (err error) {
 	m.stats.Loading.Add(int64(time.Since(began)))
 	m.cfg.ID = m.store.ID
 	m.log = m.log.With("zk", m.cfg.ID)
+	m.store.SetLogger(m.log)
 
 	warn := &warnings{log: m.log, hooks: &m.cfg.Hooks, leading: func() bool { return e.Roles.Leading() }}
 	var ring *feed.Ring

@@ -165,8 +165,8 @@ func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 						t.Errorf("the others were served after %v", took)
 					}
 					<-members[bad].Done()
-					if took := time.Since(began); took > 20*time.Second {
-						t.Errorf("it stopped after %v", took)
+					if took := time.Since(began); fault == "hang" != (took >= 2*time.Minute) || took > 130*time.Second {
+						t.Errorf("it stopped after %v, want after DiskTimeout only if the disk hangs", took)
 					}
 					if broken.Load() > 1 {
 						t.Errorf("after the failure the file was written to %d times more", broken.Load()-1)

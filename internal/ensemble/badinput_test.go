@@ -235,7 +235,7 @@ func TestRefusalStopsTheRefusedMember(t *testing.T) {
 		{state.ErrNotMember.Error() + ` is the name of a member`, state.ErrClusterMismatch, 0},
 		// The first release sends only text.
 		{state.ErrNotMember.Error() + `: "m" was removed`, nil, state.ErrNotMember},
-		{state.ErrWiped.Error() + ": remove it", nil, state.ErrWiped},
+		{"member came back without its storage: remove it", nil, state.ErrWiped},
 		{state.ErrClusterMismatch.Error() + `: "a", "b"`, nil, 0}, // it has a leader: the other one is wrong
 		{`an earlier incarnation of "m"`, nil, state.ErrWiped},
 		{"too many streams", nil, 0},

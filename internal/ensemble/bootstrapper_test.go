@@ -430,8 +430,8 @@ func TestRaftConfigFollowsConfig(t *testing.T) {
 	if err := raft.ValidateConfig(c); err != nil || c.HeartbeatTimeout != 3*time.Second || c.ElectionTimeout != 4*time.Second || c.LeaderLeaseTimeout >= c.HeartbeatTimeout || c.LeaderLeaseTimeout < 2*time.Second {
 		t.Errorf("got %v, %+v, want a valid config with a heartbeat of 3s, an election of 4s and a lease just below the heartbeat", err, c)
 	}
-	if c.TrailingLogs != trailingLogs || c.MaxAppendEntries*state.MaxEntryBytes > 64<<20 || c.SnapshotThreshold < 1<<40 || c.SnapshotInterval < time.Hour || c.ShutdownOnRemove || c.Logger == nil {
-		t.Errorf("got %+v, want bounded requests, no snapshots by raft, no shutdown on removal, and a logger", c)
+	if c.TrailingLogs < 1<<40 || c.MaxAppendEntries*state.MaxEntryBytes > 64<<20 || c.SnapshotThreshold < 1<<40 || c.SnapshotInterval < time.Hour || c.ShutdownOnRemove || c.Logger == nil {
+		t.Errorf("got %+v, want bounded requests, no snapshots or compaction by raft, no shutdown on removal, and a logger", c)
 	}
 }
 

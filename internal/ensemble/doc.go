@@ -21,10 +21,10 @@
 //	leases        heartbeats, expiry, reaping and restores; with package lease
 //	snapshot      compaction
 //	space         the size limit
-//	health        health polls
+//	health        health polls, and who is slow or has shut down
 //	transfer      transfers of leadership
 //	membership    requests for changes, and the leader's changes of the configuration
-//	pilot         votes, formats, clocks and split brains; with package autopilot
+//	pilot         votes, formats, clocks, split brains, slow disks and links; with package autopilot
 //	recovery      a new quorum from the survivors
 //	failover      quick elections
 //	bootstrapper  bootstrapping and joining; with package bootstrap

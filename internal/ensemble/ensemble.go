@@ -157,7 +157,7 @@ func (e *Ensemble) connect() {
 		Handle: e.handle, StreamLost: e.failover.streamLost, Leads: n.leads,
 
 		Stalled: n.standsAside, Writing: func() bool { return n.store.Writing() > 0 }, Electing: n.timer.waitsForDisk,
-		Stored: n.store.Stored, Flushed: n.store.Flushed,
+		Stored: n.store.Stored, Flushed: n.store.FlushedContext,
 		Applied: func() uint64 { return n.raft.AppliedIndex() }, // admitRaft waits until raft is there
 	})
 }

@@ -164,11 +164,15 @@ func (f *failover) campaignDelay(id, leader string) (delay time.Duration, votes 
 // returns false if the member stops.
 func (f *failover) yieldToFasterDisks() bool {
 	n := f.node
+	began := time.Now()
 	last, _ := n.store.LastIndex()
-	if n.store.Flushed(last) != nil {
+	if n.store.FlushedContext(n.life.ctx, last) != nil {
 		return false
 	}
-	return f.health.writeTime() < slowWrite || wait.Sleep(n.life.ctx, time.Duration(len(n.voters())-1)*campaignSpacing)
+	if max(time.Since(began), f.health.writeTime()) < slowWrite {
+		return true
+	}
+	return wait.Sleep(n.life.ctx, time.Duration(len(n.voters())-1)*campaignSpacing)
 }
 
 // awaitDelay lets the voters before this one try first. It stops waiting once this

@@ -220,9 +220,15 @@ func (e *troubled) pause(members []*member) {
 	}
 }
 
-func (e *troubled) cutMinority(cut func(id string)) {
+// cutMinority cuts the minority's links to all voters that could take over, so
+// that the leader has no reason to hand over.
+func (e *troubled) cutMinority(cut func(id, other string)) {
 	for _, id := range e.minority {
-		cut(id)
+		for _, m := range e.members {
+			if !slices.Contains(e.minority, m.cfg.ID) {
+				cut(id, m.cfg.ID)
+			}
+		}
 	}
 	time.Sleep(5 * time.Second)
 }
@@ -232,9 +238,16 @@ func TestHealthyLeaderStays(t *testing.T) {
 	for name, trouble := range map[string]func(e *troubled){
 		"the leader pauses":       func(e *troubled) { e.pause(e.members[:1]) },
 		"all pause":               func(e *troubled) { e.pause(e.members) },
-		"a minority pauses":       func(e *troubled) { e.cutMinority(e.Isolate) },
-		"a minority is not heard": func(e *troubled) { e.cutMinority(func(id string) { e.Cut(id, "a") }) },
-		"a minority cannot hear":  func(e *troubled) { e.cutMinority(func(id string) { e.Cut("a", id) }) },
+		"a minority pauses":       func(e *troubled) { e.cutMinority(e.Stall) },
+		"a minority is not heard": func(e *troubled) { e.cutMinority(e.Cut) },
+		"a minority cannot hear":  func(e *troubled) { e.cutMinority(func(id, other string) { e.Cut(other, id) }) },
+		"a minority cannot hear the leader, which cannot hand over": func(e *troubled) {
+			e.members[0].pilot.noteLinkTransfer()
+			for _, id := range e.minority {
+				e.Cut("a", id)
+			}
+			time.Sleep(10 * time.Second)
+		},
 		"followers are partitioned in turn": func(e *troubled) {
 			for _, m := range e.members[1:] {
 				e.Stall("a", m.cfg.ID)
@@ -275,7 +288,7 @@ func TestHealthyLeaderStays(t *testing.T) {
 			for !laggard.peers.net.Installing() {
 				time.Sleep(retryEvery)
 			}
-			e.cutMinority(func(id string) { e.Cut("a", id) })
+			e.cutMinority(func(id, other string) { e.Cut(other, id) })
 		},
 	} {
 		for voters, minority := range map[string][]string{"a b c": {"b"}, "a b c d e": {"b", "c"}} {

@@ -180,15 +180,14 @@ func (h *health) splitBrainReason() string {
 }
 
 func (h *health) own() serverStats {
-	cfg, stopping := h.node.cfg, h.stopping.Load()
-	return serverStats{
-		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.writeTime(), zone: cfg.Zone,
-		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping,
-		delay: time.Duration(h.delay.Load()), cannotDial: h.peers.net.CannotDial(h.node.leader()),
-		generation: h.node.newestGeneration(), list: h.list, strangers: h.strangers.list(),
-		stalled: h.node.store.Stalled(), snapshotStalled: h.node.store.SnapshotStalled(),
-		leader: h.node.leader(), cut: h.cut.list(),
-	}
+	n, s := h.node, h.ownCondition()
+	s.format, s.clock, s.zone = state.NewestFormat, n.cfg.Now().UnixMilli(), n.cfg.Zone
+	s.stopping, s.delay = h.stopping.Load(), time.Duration(h.delay.Load())
+	s.eligible = n.cfg.Voters > 0 && !n.cfg.NonVoter && !s.stopping
+	s.leader = n.leader()
+	s.cannotDial = h.peers.net.CannotDial(s.leader)
+	s.generation, s.list, s.strangers = n.newestGeneration(), h.list, h.strangers.list()
+	return s
 }
 
 // handlePoll responds with this member's stats. The body is empty if the leader

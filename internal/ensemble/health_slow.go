@@ -115,11 +115,20 @@ func (h *health) reportedSlow() []Slow {
 	return nil
 }
 
+// ownCondition returns the part of this member's stats that findings reads. It works
+// during the boot too.
+func (h *health) ownCondition() serverStats {
+	store := h.node.store
+	return serverStats{
+		write: h.writeTime(), stalled: store.Stalled(), snapshotStalled: store.SnapshotStalled(), cut: h.cut.list(),
+	}
+}
+
 // slowMembers returns the last report, with this member's own disk as it is now.
 func (h *health) slowMembers() []Slow {
 	id := h.node.cfg.ID
 	others := slices.DeleteFunc(slices.Clone(h.reportedSlow()), func(s Slow) bool {
 		return s.ID == id && s.Part == partDisk
 	})
-	return compactSlow(append(h.own().findings(id), others...))
+	return compactSlow(append(h.ownCondition().findings(id), others...))
 }

@@ -126,11 +126,16 @@ func (n *node) standsAside() bool {
 	return l != nil && n.store.Stalled() && l.replaceable.Load()
 }
 
+// leadsIn reports whether raft is the leader of term.
+func (n *node) leadsIn(term uint64) bool {
+	return !n.life.booting() && n.store.Term() == term && n.raft.State() == raft.Leader
+}
+
 // leads tells the network whether replication to a member is worth waiting for.
 // It is not for a transferee, because raft wants to hear soon whether that one
 // can take over.
 func (n *node) leads(id string, term uint64) bool {
-	if n.life.booting() || n.store.Term() != term || n.raft.State() != raft.Leader || !n.isServer(id) {
+	if !n.leadsIn(term) || !n.isServer(id) {
 		return false
 	}
 	l := n.leadership.Load()

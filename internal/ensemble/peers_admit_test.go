@@ -363,8 +363,9 @@ func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 			t.Errorf("after %v: %+v", time.Since(began), answers)
 		}
 		x := serverStats{format: 2, clock: 3, write: 4, eligible: true, zone: "z"}
-		whole := appendStats(nil, x)
-		for _, b := range [][]byte{whole, append(slices.Clone(whole), 7, 7), whole[:len(whole)-1], whole[:len(whole)-2], whole[:len(whole)-3], whole[:len(whole)-4], whole[:len(whole)-6], whole[:len(whole)-8], whole[:len(whole)-9], whole[:1]} { // from this release, a later one, seven earlier ones, and truncated
+		newest := appendStats(nil, x)
+		whole := newest[:len(newest)-4]                                                                                                                                                                                                                      // without what is slow
+		for _, b := range [][]byte{newest, append(slices.Clone(newest), 7, 7), whole, whole[:len(whole)-1], whole[:len(whole)-2], whole[:len(whole)-3], whole[:len(whole)-4], whole[:len(whole)-6], whole[:len(whole)-8], whole[:len(whole)-9], whole[:1]} { // from this release, a later one, eight earlier ones, and truncated
 			r, want := response(nil, b), x
 			got, err := readStats(readResponse(r))
 			want.received, want.eligible = got.received, len(b) >= len(whole)-8

@@ -43,9 +43,13 @@ func TestResponsesRoundTrip(t *testing.T) {
 // A peer gives the reason for refusing a stream as a code. The first release
 // sends only text.
 func TestRefusalCodeFromCauseOrText(t *testing.T) {
-	for _, code := range []state.Code{state.ErrNotMember, state.ErrWiped, state.ErrClusterMismatch} {
+	for code, text := range map[state.Code]string{
+		state.ErrNotMember:       state.ErrNotMember.Error(),
+		state.ErrWiped:           "member came back without its storage",
+		state.ErrClusterMismatch: state.ErrClusterMismatch.Error(),
+	} {
 		for _, err := range []error{
-			&raftnet.RefusedError{Reason: "no", Cause: code}, &raftnet.RefusedError{Reason: code.Error() + ": no"}, &raftnet.RefusedError{Reason: "hello: " + code.Error()},
+			&raftnet.RefusedError{Reason: "no", Cause: code}, &raftnet.RefusedError{Reason: text + ": no"}, &raftnet.RefusedError{Reason: "hello: " + text},
 		} {
 			if got := refusalCode(fmt.Errorf("call: %w", err)); got != code {
 				t.Errorf("%v is read as %v", err, got)

@@ -106,9 +106,14 @@ func (p *pilot) leaveCutLinks(l *leadership, lost []string) {
 
 // leaveSlowLinks transfers leadership to a voter that is much closer to a quorum.
 // It reports whether it has looked for one.
-func (p *pilot) leaveSlowLinks(l *leadership, own autopilot.Trips) (looked bool) {
-	if !own.FarFromQuorum(p.node.voters()) {
+func (p *pilot) leaveSlowLinks(l *leadership, polled autopilot.Trips) (looked bool) {
+	if !polled.FarFromQuorum(p.node.voters()) {
 		return false
+	}
+	// The leader measures as the voters do. Short pauses slow down its polls too.
+	own := p.measureTrips(l.ctx, slices.Collect(maps.Keys(polled)))
+	if !own.FarFromQuorum(p.node.voters()) {
+		return true
 	}
 	trip, _ := own.ToQuorum(p.node.voters())
 	members := append(slices.Collect(maps.Keys(own)), p.node.cfg.ID)
@@ -216,15 +221,24 @@ func (p *pilot) handleReach(ctx context.Context, fromLeader bool, r *codec.Reade
 	members := slices.DeleteFunc(slices.Clone(p.peers.others()), func(id string) bool {
 		return !slices.Contains(asked, id)
 	})
-	first, _ := p.health.probeAll(ctx, members)
-	again, _ := p.health.probeAll(ctx, slices.Collect(maps.Keys(first))) // the first may have dialed
-	body := codec.AppendUvarint(nil, uint64(len(first)))
-	for id, stats := range first {
-		trip := stats.roundTrip
-		if second, ok := again[id]; ok {
-			trip = min(trip, second.roundTrip)
-		}
+	trips := p.measureTrips(ctx, members)
+	body := codec.AppendUvarint(nil, uint64(len(trips)))
+	for id, trip := range trips {
 		body = codec.AppendVarint(codec.AppendString(body, id), int64(trip))
 	}
 	return response(nil, body)
+}
+
+// measureTrips probes members twice, because the first probe may have to dial.
+func (p *pilot) measureTrips(ctx context.Context, members []string) autopilot.Trips {
+	first, _ := p.health.probeAll(ctx, members)
+	again, _ := p.health.probeAll(ctx, slices.Collect(maps.Keys(first)))
+	trips := autopilot.Trips{}
+	for id, stats := range first {
+		trips[id] = stats.roundTrip
+		if second, ok := again[id]; ok {
+			trips[id] = min(stats.roundTrip, second.roundTrip)
+		}
+	}
+	return trips
 }

@@ -54,7 +54,7 @@ func (p *pilot) roundTrips(answers map[string]serverStats) autopilot.Trips {
 
 func (p *pilot) findSlow(answers map[string]serverStats, trips autopilot.Trips) []Slow {
 	self := p.node.cfg.ID
-	list := p.health.own().findings(self)
+	list := p.health.ownCondition().findings(self)
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
 		list = append(list, answers[id].findings(id)...)
 	}
@@ -107,6 +107,9 @@ func (p *pilot) leaveSlowDisk(l *leadership, answers map[string]serverStats, tri
 		}
 	}
 	l.replaceable.Store(autopilot.CanReplace(own, working, len(voters)))
+	if len(working) <= len(voters)/2 { // every quorum needs this disk, whoever leads
+		clear(ready)
+	}
 	p.mu.Lock()
 	id := p.slowDisk.Transferee(time.Now(), own, ready)
 	p.mu.Unlock()

@@ -36,6 +36,11 @@ var _ raft.WithPreVote = (*transport)(nil) // raft would silently do without
 func (t *transport) AppendEntries(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
+	// A deposed leader's raft sends heartbeats for as long as its last request to
+	// that member waits for the disk. The member would vote for no one else.
+	if args.PrevLogEntry == 0 && len(args.Entries) == 0 && !t.node.leadsIn(args.Term) {
+		return errNotLeader
+	}
 	t.batchDuringJoins(string(id), args)
 	t.addEntries(args)
 	t.withholdConfig(string(id), args)

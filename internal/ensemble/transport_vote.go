@@ -17,8 +17,14 @@ import (
 // A voter flushes its log, and stores a term and a vote, before it responds. A
 // candidate waits for that as long as the voter's disk is working on it (D60).
 
-// writesPerVote is how many writes a vote may take, with one to spare.
-const writesPerVote = 4
+const (
+	// writesPerVote is how many writes a vote may take, with one to spare.
+	writesPerVote = 4
+
+	// headStart lets raft take up the held timer before it sees a pre-vote. If both
+	// were waiting for it, it would pick one at random.
+	headStart = time.Millisecond
+)
 
 // RequestPreVote holds the election timer once the pre-vote may succeed. Raft sets
 // that timer before it stores its own term and vote, and looks at it only afterwards.
@@ -30,8 +36,8 @@ func (t *transport) RequestPreVote(
 	}
 	err := t.RaftTransport.RequestPreVote(id, addr, args, resp)
 	if err == nil && resp.Granted {
-		release := t.node.timer.hold()
-		release()
+		defer t.node.timer.hold()()
+		wait.Sleep(t.node.life.ctx, headStart)
 	}
 	return err
 }

@@ -28,7 +28,7 @@ type inbox struct {
 	stalled     func() bool
 	writing     func() bool
 	applied     func() uint64
-	flushed     func(index uint64) error
+	flushed     func(ctx context.Context, index uint64) error
 
 	consumer   chan raft.RPC // raft receives from it
 	permit     chan struct{} // its holder may submit a request to raft
@@ -216,7 +216,7 @@ func (in *inbox) install(
 	case err != nil:
 		return got, err
 	case has.Success || has.Term > cmd.Term:
-		got.Error = in.flushed(cmd.LastLogIndex)
+		got.Error = in.flushed(ctx, cmd.LastLogIndex)
 		got.Response = &raft.InstallSnapshotResponse{RPCHeader: has.RPCHeader, Term: has.Term, Success: has.Success}
 		return got, nil
 	case in.applied() >= cmd.LastLogIndex:

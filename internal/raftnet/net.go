@@ -190,8 +190,9 @@ type Config struct {
 
 	// Flushed returns once this member's log is on disk up to index, or an
 	// error if it cannot be. The Net acknowledges no entry to a leader before
-	// that. Nil means that it always is.
-	Flushed func(index uint64) error
+	// that. It must return when ctx is canceled, so that a slow disk does not hide
+	// that the leader's stream has broken. Nil means that it always is.
+	Flushed func(ctx context.Context, index uint64) error
 
 	// Refused is called each time a peer refuses a stream. It must not block.
 	Refused func(*RefusedError)
@@ -292,7 +293,7 @@ func New(cfg Config) *Net {
 		cfg.Leads = func(string, uint64) bool { return false }
 	}
 	if cfg.Flushed == nil {
-		cfg.Flushed = func(uint64) error { return nil }
+		cfg.Flushed = func(context.Context, uint64) error { return nil }
 	}
 	if cfg.Refused == nil {
 		cfg.Refused = func(*RefusedError) {}

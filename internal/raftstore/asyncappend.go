@@ -3,6 +3,8 @@
 package raftstore
 
 import (
+	"cmp"
+	"context"
 	"maps"
 	"math"
 	"slices"
@@ -160,6 +162,26 @@ func (s *Store) writePending() {
 // Flushed returns when the disk has the log up to index, and an error if the
 // store has failed or is closed.
 func (s *Store) Flushed(index uint64) error { return s.awaitFlush(func() bool { return false }, index) }
+
+// FlushedContext is Flushed, but also fails once ctx is canceled.
+func (s *Store) FlushedContext(ctx context.Context, index uint64) error {
+	stop := func() bool { return false }
+	defer func() { stop() }()
+	watching := false
+	err := s.awaitFlush(func() bool {
+		if !watching { // most calls do not wait
+			watching, stop = true, context.AfterFunc(ctx, s.wakeWaiters)
+		}
+		return ctx.Err() != nil
+	}, index)
+	return cmp.Or(err, ctx.Err())
+}
+
+func (s *Store) wakeWaiters() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.progress.Broadcast()
+}
 
 // awaitFlush returns when enough reports true or the disk has the log up to
 // index. It fails if the store has failed or is closed.

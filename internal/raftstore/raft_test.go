@@ -179,6 +179,7 @@ func (n *node) stop(t *testing.T) {
 	t.Helper()
 	began := time.Now()
 	if n.raft != nil {
+		n.store.BeginClose()
 		if err := n.raft.Shutdown().Error(); err != nil {
 			t.Error(err)
 		}

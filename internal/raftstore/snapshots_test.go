@@ -320,7 +320,7 @@ func TestSnapshotStoreFails(t *testing.T) {
 				if ended || err == nil || hangs != is[*StallError](cause) || !hangs && !errors.Is(cause, errDisk) {
 					t.Errorf("%s: ended %v, %v; Fail got %v", op, ended, err, cause)
 				}
-				if took := time.Since(began); took > defaultStall+time.Second {
+				if took := time.Since(began); took > DefaultTimeout+time.Second {
 					t.Errorf("%s: it took %v", op, took)
 				}
 				if _, ended := ends(func() error { return s.StoreLog(entry(10, 2, "")) }); !ended {

@@ -99,6 +99,10 @@ type Store struct {
 	cache       cache
 }
 
+// SetLogger replaces Config.Logger, once the member's id is known. Call it before
+// raft starts.
+func (s *Store) SetLogger(logger *slog.Logger) { s.logger, s.writes.logger = logger, logger }
+
 // storeStatus summarizes a Store's state and contents.
 type storeStatus struct {
 	err      error  // the first failure

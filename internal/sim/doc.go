@@ -6,8 +6,9 @@
 //
 //	ZK_TEST_LONG=1 go test ./internal/sim -sim.seeds 1000 -sim.seconds 300
 //
-// Members crash, pause, are partitioned, lose replies, and have wrong clocks
-// that jump. On some seeds they join and leave, or have no vote. Meanwhile
+// Members crash, pause, are partitioned wholly or in part, and lose replies. They
+// have slow and stalled disks, and wrong clocks that jump.
+// On some seeds they join and leave, or have no vote. Meanwhile
 // clients use registers, transactions, sessions, TTL znodes, watches, feeds and
 // the recipes.
 //
@@ -37,6 +38,9 @@
 // zxids and at the end.
 //
 //	ZK_TEST_LONG=1 go test ./internal/sim -run MembershipChanges -sim.members 500 -sim.events 10
+//
+// The files gray*_test.go make one disk or link slow at a time, and measure what
+// that costs.
 //
 // TestDiscoveryBootstrapsOneEnsemble starts instances that know only what
 // discovery returns.

@@ -24,6 +24,7 @@ func TestAllDisksStall(t *testing.T) {
 		t.Run(length.String(), func(t *testing.T) {
 			runGray(t, grayShape{}, func(g *grayRun) {
 				g.stallDisks(length + 300*time.Millisecond)
+				sleep(g.ctx, 10*time.Millisecond) // for writes that are on the disks already
 				if median, _ := g.watch(length, g.all()...); median != 0 {
 					g.t.Errorf("a write took %v, want none while no disk works", median)
 				}
@@ -203,7 +204,13 @@ func TestElectionEndsOnSlowDisks(t *testing.T) {
 				}
 				ctx, cancel := context.WithTimeout(g.ctx, r.limit)
 				defer cancel()
-				if _, err := g.Member(g.leader).NewSession(ctx, zk.SessionConfig{}); err != nil {
+				for i := range g.Len() { // opening a session is a write
+					go func() {
+						_, err := g.Member(i).NewSession(ctx, zk.SessionConfig{})
+						results <- err
+					}()
+				}
+				if err := <-results; err != nil {
 					g.t.Errorf("no write within %v: %v", r.limit, err)
 				}
 			})

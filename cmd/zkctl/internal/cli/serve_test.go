@@ -35,14 +35,17 @@ func TestServeRefusesBadFlags(t *testing.T) {
 	must(t, os.WriteFile(key, []byte("nonsense"), 0o600))
 	three := "--member a=127.0.0.1:7001 --member b=127.0.0.1:7002 --member c=127.0.0.1:7003 "
 	for args, want := range map[string]string{
-		"--nonsense":                "unknown flag",
-		"extra":                     "usage: zkctl serve",
-		"--client-addr nonsense":    "--client-addr",
-		"--client-addr x:99999":     "no port between",
-		"--peer-addr nonsense":      "--peer-addr",
-		"--tick 0s":                 "--tick",
-		"--tick nonsense":           "tick",
-		"--min-session-timeout -1s": "--min-session-timeout",
+		"--nonsense":                           "unknown flag",
+		"extra":                                "usage: zkctl serve",
+		"--client-addr nonsense":               "--client-addr",
+		"--client-addr x:99999":                "no port between",
+		"--peer-addr nonsense":                 "--peer-addr",
+		"--tick 0s":                            "--tick",
+		"--heartbeat 100ms":                    "at least 500ms",
+		"--heartbeat 3s --election-timeout 2s": "--election-timeout 2s: it must be at least 3s",
+		"--disk-timeout 0s":                    "--disk-timeout",
+		"--tick nonsense":                      "tick",
+		"--min-session-timeout -1s":            "--min-session-timeout",
 		"--min-session-timeout 9s --max-session-timeout 3s": "longer than",
 		"--container-check-interval 0s":                     "--container-check-interval",
 		"--max-connections-per-address -1":                  "--max-connections-per-address",
@@ -335,6 +338,36 @@ func TestServeBootstrapsByDiscovery(t *testing.T) {
 		zkctl(t, "", "sync", "/").want(t, 0, "")
 		zkctl(t, "", "get", "/there").want(t, 0, "x\n")
 	}
+}
+
+// A member that waits for the others says so at once.
+func TestServeSaysWhatItWaitsFor(t *testing.T) {
+	t.Parallel()
+	addrs := freeAddrs(t, 6)
+	for i, row := range []struct {
+		flags []string
+		want  string
+	}{
+		{[]string{"--id", "a", "--member", "a=" + addrs[2], "--member", "b=" + addrs[4], "--member", "c=" + addrs[5]}, "waiting to bootstrap"},
+		{[]string{"--id", "d", "--peer-addr", addrs[3], "--join", addrs[4]}, addrs[4]},
+	} {
+		flags := []string{"serve", "--client-addr", "127.0.0.1:0", "--admin-addr", addrs[i], "--dir", t.TempDir(), "--heartbeat", "2s", "--disk-timeout", "1m"}
+		start(t, append(flags, row.flags...)...)
+		var got []byte
+		for began := time.Now(); !strings.Contains(string(got), row.want); {
+			if time.Since(began) > time.Minute {
+				t.Fatalf("readyz says %q, want %q", got, row.want)
+			}
+			r, err := http.Get("http://" + addrs[i] + "/readyz")
+			if err != nil { // it does not listen yet
+				<-time.After(10 * time.Millisecond)
+				continue
+			}
+			got, err = io.ReadAll(r.Body)
+			must(t, errors.Join(err, r.Body.Close()))
+		}
+	}
+	http.DefaultClient.CloseIdleConnections()
 }
 
 // All instances have the same flags except for their ID. Those beyond --voters

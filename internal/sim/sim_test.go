@@ -44,8 +44,14 @@ func TestMain(m *testing.M) {
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	t.Cleanup(func() { t.Log(&total) })
-	n := cmp.Or(*seeds, testsize.Pick(2, 9)) // five seeds have every shape
-	for seed := *first; seed < *first+uint64(n); seed++ {
+	list := []uint64{2, 15} // one has clients, and the other five members that change
+	if *seeds > 0 || *first != 1 || testsize.Long() {
+		list = nil
+		for i := range cmp.Or(*seeds, testsize.Pick(2, 9)) {
+			list = append(list, *first+uint64(i))
+		}
+	}
+	for _, seed := range list {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { simulate(t, shaped(seed)) })

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // mntr returns the answer to the mntr command: one metric on each line.
@@ -276,8 +277,8 @@ func (m *monitor) quotas(ctx context.Context, emit func(string, any)) {
 			if err != nil {
 				return err
 			}
-			slash := strings.LastIndexByte(z.Path, '/')
-			name := topOf(strings.TrimPrefix(z.Path[:slash], quotaRoot))
+			dir, base := zkpath.Split(z.Path)
+			name := topOf(strings.TrimPrefix(dir, quotaRoot))
 			if name == "" || !m.member.Listed(z.Path+"/") {
 				continue // a quota on the root counts nothing (DM-77), and an ACL may hide one (WP-67)
 			}
@@ -293,7 +294,7 @@ func (m *monitor) quotas(ctx context.Context, emit func(string, any)) {
 					}
 				}
 			}
-			switch z.Path[slash+1:] {
+			switch base {
 			case "zookeeper_limits":
 				add("quota_count_limit_per_namespace", "countHardLimit", "count")
 				add("quota_bytes_limit_per_namespace", "byteHardLimit", "bytes")

@@ -202,7 +202,7 @@ func (s countedSnapshot) Close() error {
 
 // Observers get their snapshots in turns, each the newest and only once. Those on
 // slow links hold up nobody.
-func TestSnapshotsAreSentInTurns(t *testing.T) {
+func TestFewSnapshotsAreSentAtOnce(t *testing.T) {
 	for _, slow := range []int{0, maxSnapshotSends} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, network := t.Context(), memnet.New(1)

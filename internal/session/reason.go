@@ -4,7 +4,6 @@ package session
 
 import (
 	"strconv"
-	"strings"
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
@@ -63,8 +62,7 @@ func (l *Lease) ExplainStep(prefix string, o *state.Op, out *state.Outcome) stri
 		return neededPermission[o.Kind]
 	case state.ErrNoNode:
 		if o.Kind == state.Create {
-			parent := max(o.Path[:strings.LastIndexByte(o.Path, '/')], "/")
-			return "its parent " + parent + " is missing: add zk.Parents to the mode to create it"
+			return "its parent " + zkpath.Parent(o.Path) + " is missing: add zk.Parents to the mode to create it"
 		}
 	case state.ErrUnimplemented:
 		return "the leader does not accept TTL znodes (Config.RefuseTTL)"

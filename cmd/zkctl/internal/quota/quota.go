@@ -13,6 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
 )
 
@@ -86,7 +87,7 @@ func Delete(ctx context.Context, c *tree.Client, at string, version int32) error
 		wire.OpDelete(at+"/zookeeper_stats", zk.AnyVersion)); err != nil {
 		return err
 	}
-	for ; at != Root; at = at[:strings.LastIndexByte(at, '/')] {
+	for ; at != Root; at = zkpath.Parent(at) {
 		if err := c.Delete(ctx, at, zk.AnyVersion); err != nil {
 			if errors.Is(err, zk.ErrNotEmpty) || errors.Is(err, zk.ErrNoNode) {
 				return nil

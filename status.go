@@ -103,7 +103,7 @@ type SlowMember struct {
 // down is not in the list: see Members.
 //
 // It does not block. The leader measures every 2 s, and reports up to 16 findings
-// to the others.
+// to the others, those of the voters first.
 func (m *Member) SlowMembers() (list []SlowMember) {
 	for _, s := range m.ensemble.SlowMembers() {
 		list = append(list, SlowMember(s))

@@ -80,6 +80,7 @@ func TestScaleDownRaisesNoAlert(t *testing.T) {
 						stopped = append(stopped, m.ID)
 					}
 				}
+				slices.Sort(alerts)
 				slices.Sort(stopped)
 				if !slices.Equal(alerts, unreachable) || !slices.Equal(stopped, shutDown) {
 					t.Errorf("%v are unreachable and %v shut down, want %v and %v", alerts, stopped, unreachable, shutDown)
@@ -100,6 +101,12 @@ func TestScaleDownRaisesNoAlert(t *testing.T) {
 			want(nil, []string{"m4"})
 			must(t, c.Crash(3))
 			want([]string{"m3"}, []string{"m4"})
+
+			must(t, c.Crash(4))
+			must(t, c.Restart(ctx, 4))
+			must(t, c.Member(4).Ready(ctx))
+			must(t, c.Crash(4))
+			want([]string{"m3", "m4"}, nil)
 		})
 	}
 }

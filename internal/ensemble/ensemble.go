@@ -151,7 +151,7 @@ func (e *Ensemble) connect() {
 		Transport: n.cfg.Transport, Logger: n.log, MaxFrame: state.MaxLargeEntryBytes,
 
 		Local: p.identity, Resolve: p.resolve, Admit: e.pilot.admit, CheckPeer: p.checkStorage,
-		AdmitRaft: p.admitRaft, Refused: p.streamRefused, Regressed: p.notifyRegressed,
+		AdmitRaft: e.admitRaft, Refused: p.streamRefused, Regressed: p.notifyRegressed,
 		Causes: []error{state.ErrNotMember, state.ErrWiped, state.ErrClusterMismatch},
 
 		Handle: e.handle, StreamLost: e.failover.streamLost, Leads: n.leads,

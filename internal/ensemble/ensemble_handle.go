@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
@@ -47,6 +49,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		return e.health.handlePoll(e.isLeader(from), &r)
 	case kindReach:
 		return e.pilot.handleReach(ctx, e.isLeader(from), &r)
+	case kindCheckDisk:
+		return e.pilot.handleCheckDisk(e.isLeader(from))
 	case kindGoodbye:
 		return e.health.handleGoodbye(from.ID)
 	case kindSpace:
@@ -64,6 +68,15 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		return response(nil, nil)
 	}
 	return response(state.ErrUnimplemented, nil)
+}
+
+// admitRaft decides whether a request of another member reaches raft.
+func (e *Ensemble) admitRaft(from raftnet.Identity, rpc any) error {
+	err := e.peers.admitRaft(from, rpc)
+	if q, ok := rpc.(*raft.RequestPreVoteRequest); ok && err == nil {
+		return e.failover.admitPreVote(from.ID, q)
+	}
+	return err
 }
 
 // isLeader reports whether a peer leads this member. A leader that a recovery has

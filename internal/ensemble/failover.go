@@ -43,6 +43,7 @@ type failover struct {
 	health *health
 
 	silence    silence
+	backing    backing
 	campaigned atomic.Uint64 // the last term that this member has tried to end
 	ahead      atomic.Uint64 // the last term in which the other follower of three had a shorter log
 	wake       chan struct{} // tells awaitDelay that ahead has changed

@@ -32,13 +32,13 @@ type health struct {
 	busy     atomic.Bool  // that was long, several times in a row
 
 	unreachable atomic.Pointer[unreachableSince] // the leader sends it with each poll
-	departed    departed                         // and this
+	departed    *departed                        // and this
 	slow        atomic.Pointer[slowReport]       // and this; without a leader the member makes its own
 	cut         cutLinks
 }
 
 func newHealth(n *node, p *peers, latency *diskLatency) *health {
-	return &health{node: n, peers: p, latency: latency, strangers: newRecent()}
+	return &health{node: n, peers: p, latency: latency, strangers: newRecent(), departed: newDeparted(p)}
 }
 
 // serverStats is what a member says of itself in a poll.

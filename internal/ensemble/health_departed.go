@@ -15,10 +15,24 @@ const goodbyeTimeout = time.Second
 
 // departed has the members that have shut down gracefully, and have not come back.
 // An observer stays in the configuration for an hour after that, or for good, and
-// its silence is no fault. The zero value is ready to use.
+// its silence is no fault.
 type departed struct {
-	mu    sync.Mutex           // guards since
-	since map[string]time.Time // when this member has learned of it first hand; zero if from a leader
+	incarnationOf func(id string) uint64 // by the last handshake
+
+	mu   sync.Mutex // guards byID
+	byID map[string]departure
+}
+
+type departure struct {
+	at          time.Time // when this member has learned of it first hand; zero if from a leader
+	incarnation uint64
+}
+
+func newDeparted(p *peers) *departed {
+	return &departed{
+		incarnationOf: func(id string) uint64 { return p.lastHandshake(id).Incarnation },
+		byID:          map[string]departure{},
+	}
 }
 
 func (d *departed) add(id string) {
@@ -28,33 +42,31 @@ func (d *departed) add(id string) {
 }
 
 func (d *departed) addLocked(id string, at time.Time) {
-	if d.since == nil {
-		d.since = map[string]time.Time{}
-	}
-	d.since[id] = at
+	d.byID[id] = departure{at, d.incarnationOf(id)}
 }
 
 func (d *departed) has(id string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	_, ok := d.since[id]
+	_, ok := d.byID[id]
 	return ok
 }
 
 func (d *departed) list() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Sorted(maps.Keys(d.since))
+	return slices.Sorted(maps.Keys(d.byID))
 }
 
 // observe takes a leader's poll of the members. An answer may be older than a
-// goodbye.
+// goodbye, and a member may come back and crash between two polls.
 func (d *departed) observe(members []string, answers map[string]serverStats) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.since, func(id string, at time.Time) bool {
+	maps.DeleteFunc(d.byID, func(id string, left departure) bool {
 		s, answered := answers[id]
-		return !slices.Contains(members, id) || answered && !s.stopping && s.received.Add(-s.roundTrip).After(at)
+		runs := answered && !s.stopping && s.received.Add(-s.roundTrip).After(left.at)
+		return runs || d.incarnationOf(id) != left.incarnation || !slices.Contains(members, id)
 	})
 	for id, s := range answers {
 		if s.stopping {
@@ -68,9 +80,9 @@ func (d *departed) observe(members []string, answers map[string]serverStats) {
 func (d *departed) follow(ids []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.since, func(_ string, at time.Time) bool { return time.Since(at) > 2*pollEvery })
+	maps.DeleteFunc(d.byID, func(_ string, left departure) bool { return time.Since(left.at) > 2*pollEvery })
 	for _, id := range ids {
-		if _, known := d.since[id]; !known {
+		if _, known := d.byID[id]; !known {
 			d.addLocked(id, time.Time{})
 		}
 	}

@@ -100,9 +100,15 @@ func readSlow(r *codec.Reader) (list []Slow) {
 	return list
 }
 
-// reportSlow replaces what this member knows of slow disks and links.
+// reportSlow replaces what this member knows of slow disks and links. If there are
+// too many, it keeps those of the voters.
 func (h *health) reportSlow(list []Slow) {
 	list = compactSlow(list)
+	if len(list) > maxSlow {
+		ofObserver := func(s Slow) bool { return !h.node.isVoter(s.ID) }
+		ofVoters := slices.DeleteFunc(slices.Clone(list), ofObserver)
+		list = append(ofVoters, slices.DeleteFunc(list, func(s Slow) bool { return !ofObserver(s) })...)
+	}
 	h.slow.Store(&slowReport{time.Now(), list[:min(len(list), maxSlow)]})
 }
 

@@ -36,13 +36,13 @@ type leadership struct {
 
 	format atomic.Uint64 // the newest that all members are known to know
 
-	leases      *lease.Table                           // of Leases
-	contacts    *autopilot.Health                      // of health
-	replaceable atomic.Bool                            // of pilot: the other voters could form a quorum with good disks
-	lastPoll    atomic.Pointer[map[string]serverStats] // of pilot; nil before the first
-	changes     changeState                            // of changer
-	joins       *joinQueue                             // of Membership
-	transfer    transferState                          // of transferer
+	leases   *lease.Table                           // of Leases
+	contacts *autopilot.Health                      // of health
+	givesUp  atomic.Bool                            // of pilot: its disk is stalled, and a transfer to a good voter has failed
+	lastPoll atomic.Pointer[map[string]serverStats] // of pilot; nil before the first
+	changes  changeState                            // of changer
+	joins    *joinQueue                             // of Membership
+	transfer transferState                          // of transferer
 }
 
 func newLeadership(n *node, c *clock, term uint64, absent map[string]time.Time) *leadership {

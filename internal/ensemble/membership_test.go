@@ -250,6 +250,7 @@ func TestRemovedMemberStops(t *testing.T) {
 		stopped(e, removalGrace)
 
 		network.Cut("a", "c")
+		network.Cut("b", "c") // or b would take over
 		time.AfterFunc(4*time.Second, network.Heal)
 		if err := c.Membership.Leave(ctx); err != nil {
 			t.Errorf("after a lost response: %v", err)

@@ -123,7 +123,7 @@ func (n *node) standsAside() bool {
 		return true
 	}
 	l := n.leadership.Load()
-	return l != nil && n.store.Stalled() && l.replaceable.Load()
+	return l != nil && n.store.Stalled() && l.givesUp.Load()
 }
 
 // leadsIn reports whether raft is the leader of term.

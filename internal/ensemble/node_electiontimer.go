@@ -27,14 +27,15 @@ const (
 // timeout would make every election fail.
 //
 // Invariant: raft has Config.Election unless it is a candidate and the timer is
-// held. A leader uses that timeout for transfers, and takes no write meanwhile.
+// held, or a leader with a slow link to its successor. A leader uses that timeout
+// for transfers, and takes no write meanwhile.
 type electionTimer struct {
 	node *node
 
-	mu      sync.Mutex // guards the fields below, and raft's ReloadableConfig
-	holds   int
-	since   time.Time // when the first of the holds began
-	stopped bool      // raft has heldTimeout
+	mu       sync.Mutex // guards the fields below, and raft's ReloadableConfig
+	holds    int
+	since    time.Time     // when the first of the holds began
+	transfer time.Duration // the timeout of this leadership's last transfer; 0 if it had none
 }
 
 // hold stops the timer. It starts afresh soon after the last release.
@@ -46,24 +47,40 @@ func (t *electionTimer) hold() (release func()) {
 // refresh must follow each change of raft's state.
 func (t *electionTimer) refresh() { t.add(0) }
 
+// setForTransfer sets the timeout for as long as raft leads.
+func (t *electionTimer) setForTransfer(timeout time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.transfer = timeout
+	t.applyLocked()
+}
+
 func (t *electionTimer) add(holds int) {
-	n := t.node
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.holds == 0 {
 		t.since = time.Now()
 	}
 	t.holds += holds
-	stop := t.holds > 0 && n.campaigning()
-	if stop == t.stopped {
+	if !t.node.life.booting() {
+		t.applyLocked()
+	}
+}
+
+func (t *electionTimer) applyLocked() {
+	n := t.node
+	if n.raft.State() != raft.Leader {
+		t.transfer = 0
+	}
+	timeout := max(n.cfg.Election, t.transfer)
+	if t.holds > 0 && n.campaigning() {
+		timeout = heldTimeout
+	}
+	c := n.raft.ReloadableConfig()
+	if c.ElectionTimeout == timeout {
 		return
 	}
-	t.stopped = stop
-	c := n.raft.ReloadableConfig()
-	c.ElectionTimeout = n.cfg.Election
-	if stop {
-		c.ElectionTimeout = heldTimeout
-	}
+	c.ElectionTimeout = timeout
 	t.reloadLocked(c)
 	if n.raft.State() == raft.Candidate { // a follower would campaign early
 		t.wakeLocked()

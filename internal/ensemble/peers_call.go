@@ -31,6 +31,7 @@ const (
 	kindRegressed             // you have lost acknowledged entries
 	kindReach                 // your round trips to these members, for the leader
 	kindGoodbye               // this observer is shutting down
+	kindCheckDisk             // write something, for the leader
 
 	kindSpace = 32 // the voters' budget of disk space, and your own
 

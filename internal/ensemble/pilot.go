@@ -92,17 +92,18 @@ func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 func (p *pilot) run(l *leadership) {
 	var slow slowWatch
 	for pause := pollSoon; l.ctx.Err() == nil; pause = min(2*pause, pollEvery) {
-		answers, _ := p.health.poll(l.ctx)
+		answers, failures := p.health.poll(l.ctx)
 		if l.lastPoll.Swap(&answers) == nil {
 			p.node.life.Spawn(func() { p.watchSplitBrain(l) })
 			p.node.life.Spawn(func() { p.watchGenerations(l) })
 			if p.node.cfg.Transport != nil {
 				p.node.life.Spawn(func() { p.watchLinks(l) })
+				p.node.life.Spawn(func() { p.watchDisk(l) })
 			}
 		}
 		p.raiseFormat(l, answers)
 		p.steerClock(l, answers)
-		p.handleSlow(l, &slow, answers)
+		p.handleSlow(l, &slow, answers, failures)
 		p.reconcile(l, answers)
 		wait.Sleep(l.ctx, pause)
 	}

@@ -21,7 +21,7 @@ import (
 
 const (
 	// reachTimeout bounds a kindReach call, in which the voter probes twice.
-	reachTimeout = 4 * time.Second
+	reachTimeout = 8 * time.Second
 
 	// maxAskPause is how long the leader waits at most before it asks again about
 	// the same trouble. Usually the members that it misses are simply down.
@@ -92,10 +92,7 @@ func (p *pilot) leaveCutLinks(l *leadership, lost []string) {
 	if len(cut) == 0 {
 		return
 	}
-	own := autopilot.Trips{}
-	for _, id := range without(p.peers.others(), lost) {
-		own[id] = 0
-	}
+	own := p.reached(lost)
 	// Both sides leave out the members that no voter is known to reach.
 	members := append(slices.Concat(slices.Collect(maps.Keys(own)), cut), p.node.cfg.ID)
 	p.transferForLinks(l, "cut link: transferring leadership to a voter that reaches more members",
@@ -111,7 +108,8 @@ func (p *pilot) leaveSlowLinks(l *leadership, polled autopilot.Trips) (looked bo
 		return false
 	}
 	// The leader measures as the voters do. Short pauses slow down its polls too.
-	own := p.measureTrips(l.ctx, slices.Collect(maps.Keys(polled)))
+	own := maps.Clone(polled)
+	maps.Copy(own, p.measureTrips(l.ctx, slices.Collect(maps.Keys(polled))))
 	if !own.FarFromQuorum(p.node.voters()) {
 		return true
 	}
@@ -171,12 +169,13 @@ func (p *pilot) noteLeadership() {
 	}
 }
 
-// missesMembers reports whether a voter is known to reach fewer members than the
-// leader has in a poll.
-func (p *pilot) missesMembers(l *leadership, id string, own autopilot.Trips) bool {
-	members := append(slices.Collect(maps.Keys(own)), p.node.cfg.ID)
-	trips, answered := p.askVoters(l, []string{id}, members)[id]
-	return answered && !trips.ReachesAsMany(own, p.node.voters())
+// reached returns the other members but for the lost ones, without their round trips.
+func (p *pilot) reached(lost []string) autopilot.Trips {
+	trips := autopilot.Trips{}
+	for _, id := range without(p.peers.others(), slices.Concat(lost, p.health.departed.list())) {
+		trips[id] = 0
+	}
+	return trips
 }
 
 // askVoters returns the round trips from each voter that answers to members.
@@ -193,6 +192,9 @@ func (p *pilot) askVoters(l *leadership, voters, members []string) map[string]au
 			for range r.Count(2) {
 				member := r.String()
 				trips[member] = time.Duration(r.Varint())
+			}
+			if self := p.node.cfg.ID; slices.Contains(members, self) && !trips.Reaches(self) {
+				trips[self] = pollTimeout // it has answered, so only its probe was too slow
 			}
 			mu.Lock()
 			defer mu.Unlock()

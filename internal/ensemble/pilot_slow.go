@@ -3,6 +3,8 @@
 package ensemble
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,6 +18,9 @@ const (
 	// it, and slowLogEvery how often it repeats that.
 	slowLogAfter = latencyWindow + time.Second
 	slowLogEvery = time.Minute
+
+	// slowLinkPause is how often a leader with slow links looks for a better one.
+	slowLinkPause = 10 * time.Second
 )
 
 // slowWatch is what one leadership's polls remember of slow disks and links. It
@@ -27,25 +32,25 @@ type slowWatch struct {
 }
 
 // handleSlow reports what a poll shows to be slow, and hands over if that is this
-// member's disk or link.
-func (p *pilot) handleSlow(l *leadership, w *slowWatch, answers map[string]serverStats) {
-	trips := w.trips.Add(p.roundTrips(answers))
+// member's link.
+func (p *pilot) handleSlow(l *leadership, w *slowWatch, answers map[string]serverStats, failures map[string]error) {
+	trips := w.trips.Add(p.roundTrips(answers, failures))
 	p.health.reportSlow(p.findSlow(answers, trips))
 	p.logSlow(w, p.health.reportedSlow())
-	p.leaveSlowDisk(l, answers, trips)
-	if l.ctx.Err() == nil && time.Now().After(w.nextAsk) && p.leaveSlowLinks(l, trips) {
-		w.nextAsk = time.Now().Add(maxAskPause)
+	if time.Now().After(w.nextAsk) && p.leaveSlowLinks(l, trips) {
+		w.nextAsk = time.Now().Add(slowLinkPause)
 	}
 }
 
 // roundTrips returns those of a poll, without the time that busy hosts have added.
-// A member that accepts heartbeats, but misses the poll, is too slow for its timeout.
-func (p *pilot) roundTrips(answers map[string]serverStats) autopilot.Trips {
+// A member that accepts heartbeats, but answers no poll in time, has a slow link too.
+func (p *pilot) roundTrips(answers map[string]serverStats, failures map[string]error) autopilot.Trips {
 	trips, own := autopilot.Trips{}, time.Duration(p.health.delay.Load())
 	for _, id := range p.peers.others() {
+		late := errors.Is(failures[id], context.DeadlineExceeded)
 		if s, ok := answers[id]; ok {
 			trips[id] = max(s.roundTrip-2*(own+s.delay), 0)
-		} else if time.Since(p.peers.net.Heard(id)) < p.node.cfg.Heartbeat {
+		} else if late && time.Since(p.peers.net.Heard(id)) < p.node.cfg.Heartbeat {
 			trips[id] = pollTimeout
 		}
 	}
@@ -65,12 +70,14 @@ func (p *pilot) findSlow(answers map[string]serverStats, trips autopilot.Trips) 
 	for _, id := range p.peers.others() {
 		lag, lags := p.node.laggards.get(id)
 		took := time.Since(lag.since)
-		otherCause := answers[id].write >= slowWrite || answers[id].delay >= autopilot.BusyDelay
+		// While the leader's disk is slow, that may be what a request waits for.
+		otherCause := max(answers[id].write, p.health.writeTime()) >= slowWrite ||
+			answers[id].delay >= autopilot.BusyDelay
 		if !lags || took < slowLogAfter || otherCause {
 			continue
 		}
 		if rate := float64(lag.bytes) / took.Seconds(); rate < minSendRate {
-			detail := fmt.Sprintf("the link of %q is slow: it is catching up at %.0f KiB/s", id, rate/1024)
+			detail := fmt.Sprintf("the link of %q is slow: it is behind, and gets %.0f KiB/s", id, rate/1024)
 			list = append(list, Slow{id, partLink, detail})
 		}
 	}
@@ -91,35 +98,4 @@ func (p *pilot) logSlow(w *slowWatch, list []Slow) {
 		due[key] = at
 	}
 	w.logDue = due
-}
-
-// leaveSlowDisk transfers leadership if another voter's disk is much faster.
-func (p *pilot) leaveSlowDisk(l *leadership, answers map[string]serverStats, trips autopilot.Trips) {
-	own, voters := max(p.health.latency.median(), p.health.overdueWrite()), p.node.voters()
-	working, ready := map[string]time.Duration{}, map[string]time.Duration{}
-	for _, id := range voters {
-		s, ok := answers[id]
-		if ok && !s.stalled {
-			working[id] = s.write
-		}
-		if ok && s.idle() && p.peers.caughtUp(id) {
-			ready[id] = s.write
-		}
-	}
-	l.replaceable.Store(autopilot.CanReplace(own, working, len(voters)))
-	if len(working) <= len(voters)/2 { // every quorum needs this disk, whoever leads
-		clear(ready)
-	}
-	p.mu.Lock()
-	id := p.slowDisk.Transferee(time.Now(), own, ready)
-	p.mu.Unlock()
-	if id == "" || p.missesMembers(l, id, trips) {
-		return
-	}
-	log := p.node.log
-	log.Warn("slow disk: transferring leadership to a member with a faster one",
-		"write", own, "to", id, "its write", ready[id])
-	if err := p.transfers.transfer(l.ctx, l, id); err != nil && l.ctx.Err() == nil {
-		log.Warn("slow disk: leadership transfer failed", "err", err)
-	}
 }

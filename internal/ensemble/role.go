@@ -82,6 +82,9 @@ func (t *RoleTracker) refresh() {
 	switch n.raft.State() {
 	case raft.Leader:
 		info.Role = RoleLeader
+		if n.standsAside() { // raft is waiting for the disk, and does not know of its successor
+			info.Role, info.Leader = RoleFollower, ""
+		}
 	case raft.Candidate:
 		info.Role = RoleCandidate
 	case raft.Shutdown:

@@ -49,14 +49,27 @@ func (t *transferState) to() string {
 }
 
 // begin has raft transfer leadership, unless it is doing so already. Raft tries for
-// one election timeout to send the log, and for another to get the member elected.
+// one timeout to send the log, and for another to get the member elected.
 func (t *transferer) begin(l *leadership, id string) bool {
-	last, next := l.transfer.latest.Load(), &transferee{id, time.Now().Add(2 * t.node.cfg.Election)}
+	timeout := t.timeout(l, id)
+	last, next := l.transfer.latest.Load(), &transferee{id, time.Now().Add(2 * timeout)}
 	if l.transfer.to() != "" || !l.transfer.latest.CompareAndSwap(last, next) {
 		return false
 	}
+	t.node.timer.setForTransfer(timeout)
 	t.node.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(id))
 	return true
+}
+
+// timeout returns how long raft gets for each half of a transfer. Over a slow link
+// it needs several round trips: for entries in flight, for the rest, and for the
+// request to campaign.
+func (t *transferer) timeout(l *leadership, id string) time.Duration {
+	var trip time.Duration
+	if poll := l.lastPoll.Load(); poll != nil {
+		trip = (*poll)[id].roundTrip
+	}
+	return max(t.node.cfg.Election, 4*trip)
 }
 
 // transfer makes another voter the leader, the best one if id is "". It returns
@@ -72,7 +85,7 @@ func (t *transferer) transfer(ctx context.Context, l *leadership, id string) err
 	if !t.begin(l, to) && id != "" && l.transfer.to() != id {
 		return fmt.Errorf("%w: leadership is being transferred to another member", state.ErrUnavailable)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*t.node.cfg.Election)
+	ctx, cancel := context.WithTimeout(ctx, 2*t.timeout(l, to))
 	defer cancel()
 	select {
 	case <-l.ctx.Done():

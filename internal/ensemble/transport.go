@@ -38,14 +38,18 @@ func (t *transport) AppendEntries(
 ) error {
 	// A deposed leader's raft sends heartbeats for as long as its last request to
 	// that member waits for the disk. The member would vote for no one else.
-	if args.PrevLogEntry == 0 && len(args.Entries) == 0 && !t.node.leadsIn(args.Term) {
-		return errNotLeader
+	if args.PrevLogEntry == 0 && len(args.Entries) == 0 {
+		if !t.node.leadsIn(args.Term) {
+			return errNotLeader
+		}
+		return t.RaftTransport.AppendEntries(id, addr, args, resp)
 	}
 	t.batchDuringJoins(string(id), args)
 	t.addEntries(args)
 	t.withholdConfig(string(id), args)
+	began := time.Now()
 	err := t.RaftTransport.AppendEntries(id, addr, args, resp)
-	t.noteProgress(string(id), args, err, resp.Success)
+	t.noteProgress(string(id), args, began, err, resp.Success)
 	return err
 }
 

@@ -24,13 +24,14 @@ type laggard struct {
 	bytes int64     // sent to it since then
 }
 
-// advance records that a member is behind, and that it was sent so many more bytes.
-func (ls *laggards) advance(id string, has uint64, bytes int64) {
+// advance records that a member is behind, and that it was sent so many more bytes
+// since began.
+func (ls *laggards) advance(id string, has uint64, began time.Time, bytes int64) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	l, known := ls.byID[id]
 	if !known {
-		l.since = time.Now()
+		l.since = began
 	}
 	if ls.byID == nil {
 		ls.byID = map[string]laggard{}
@@ -77,18 +78,24 @@ func (ls *laggards) lowest(isMember func(id string) bool) uint64 {
 	return index
 }
 
+// slowAppend is how long an AppendEntries takes at least whose receiver is behind,
+// however few entries it lacks. They may be large.
+const slowAppend = 500 * time.Millisecond
+
 // noteProgress records the outcome of an AppendEntries.
-func (t *transport) noteProgress(id string, args *raft.AppendEntriesRequest, err error, accepted bool) {
-	has := args.PrevLogEntry + uint64(len(args.Entries))
+func (t *transport) noteProgress(
+	id string, args *raft.AppendEntriesRequest, began time.Time, err error, accepted bool,
+) {
+	has, last := args.PrevLogEntry+uint64(len(args.Entries)), t.node.raft.LastIndex()
+	behind := has+maxLag < last || has < last && time.Since(began) >= slowAppend
 	switch {
-	case has == 0: // a heartbeat
-	case err != nil || accepted && has+maxLag >= t.node.raft.LastIndex():
+	case err != nil || accepted && !behind:
 		t.node.laggards.drop(id)
 	case accepted:
 		var bytes int64
 		for _, e := range args.Entries {
 			bytes += int64(len(e.Data))
 		}
-		t.node.laggards.advance(id, has, bytes)
+		t.node.laggards.advance(id, has, began, bytes)
 	}
 }

@@ -99,10 +99,10 @@ func (t *transport) InstallSnapshot(
 		return err
 	}
 	defer freeSlot()
-	laggards := &t.node.laggards
-	laggards.advance(string(id), t.node.store.Covered(), 0)
+	laggards, began := &t.node.laggards, time.Now()
+	laggards.advance(string(id), t.node.store.Covered(), began, 0)
 	defer func() {
-		if !resp.Success {
+		if !resp.Success || args.LastLogIndex+maxLag >= t.node.raft.LastIndex() {
 			laggards.drop(string(id))
 		}
 	}()
@@ -114,7 +114,7 @@ func (t *transport) InstallSnapshot(
 		return errNotLeader
 	}
 	paced := &pacedReader{r: deferred, tooSlow: time.AfterFunc(time.Second, freeSlot)}
-	paced.sent = func(bytes int) { laggards.advance(string(id), args.LastLogIndex, int64(bytes)) }
+	paced.sent = func(bytes int) { laggards.advance(string(id), args.LastLogIndex, began, int64(bytes)) }
 	defer paced.tooSlow.Stop()
 	if err = t.RaftTransport.InstallSnapshot(id, addr, args, resp, paced); err == nil && resp.Success {
 		t.stats.SnapshotsSent.Add(1)

@@ -158,7 +158,7 @@ func TestLocksNeedMajority(t *testing.T) {
 
 // Leadership leaves a slow disk as soon as the page says.
 func TestLeadershipLeavesSlowDisk(t *testing.T) {
-	most, _ := promised(t, "the leader's disk is slow", 0)
+	most, _ := promised(t, "the leader's disk is slow or stalled", 0)
 	for seed := range seeds() {
 		zktest.Run(t, 3, zktest.Config{Seed: seed}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			l, err := c.Leader(ctx)

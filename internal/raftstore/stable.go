@@ -114,6 +114,17 @@ func (s *Store) set(key, val []byte, after func()) error {
 	})
 }
 
+// CheckDisk stores the term again, and so shows that the disk takes writes now.
+func (s *Store) CheckDisk() error {
+	return s.write("checking the disk", func() error {
+		term := s.Term() // it changes only under the write lock
+		if term == 0 {
+			return nil
+		}
+		return s.stable.Set(bytes.Clone(keyTerm), checksumValue(keyTerm, binary.BigEndian.AppendUint64(nil, term)))
+	})
+}
+
 // Voted reports whether there is a vote.
 func (s *Store) Voted() bool { return s.currentStatus().voted }
 

@@ -56,6 +56,9 @@ func TestStalledLeaderHandsOver(t *testing.T) {
 				if l := g.Member(g.follower).RoleInfo().Leader; l == zktest.Name(g.leader) {
 					g.t.Errorf("%s still leads, want another", l)
 				}
+				if role := g.Member(g.leader).Role(); role == zk.RoleLeader {
+					g.t.Errorf("the stalled member says that it is the %v, want another role", role)
+				}
 				g.wantNamed(g.follower, g.leader, "disk")
 				sleep(g.ctx, 7*time.Second)
 				g.wantWrites(2*time.Second, g.leader)
@@ -174,7 +177,7 @@ func TestElectionEndsOnSlowDisks(t *testing.T) {
 		voters      int
 		each, limit time.Duration
 	}
-	rows := []row{{3, time.Second, 10 * time.Second}, {5, time.Second, 20 * time.Second}}
+	rows := []row{{3, time.Second, 10 * time.Second}, {5, time.Second, 15 * time.Second}}
 	if testsize.Long() {
 		rows = append(rows, row{3, 300 * time.Millisecond, 5 * time.Second}, row{3, 3 * time.Second, time.Minute},
 			row{3, 7 * time.Second, 3 * time.Minute}, row{5, 7 * time.Second, 3 * time.Minute})
@@ -267,4 +270,61 @@ func TestVerySlowLeaderHandsOver(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Voters that have nothing to write do not know that their disks have stalled too.
+func TestLeaderStaysIfIdleDisksStall(t *testing.T) {
+	for _, voters := range []int{3, 5} {
+		for _, lag := range []time.Duration{50 * time.Millisecond, 3900 * time.Millisecond} {
+			runGray(t, grayShape{voters: voters, every: time.Hour}, func(g *grayRun) {
+				s, err := g.Member(g.follower).Session(g.ctx)
+				g.must(err)
+				g.StallDisk(g.leader, 15*time.Second)
+				_, err = s.Set(g.ctx, "/", nil, -1)
+				g.must(err)
+				sleep(g.ctx, lag)
+				g.stallDisks(15 * time.Second)
+				sleep(g.ctx, 17*time.Second)
+				g.wantLocks(g.all()...)
+			})
+		}
+	}
+}
+
+func TestSlowLeaderMindsCutLinks(t *testing.T) {
+	t.Run("no other voter reaches a quorum", func(t *testing.T) {
+		runGray(t, grayShape{}, func(g *grayRun) {
+			g.CutLink(g.follower, g.other)
+			g.StallDisk(g.leader, 20*time.Second)
+			g.wantWrites(15*time.Second, g.follower)
+			g.wantLocks(g.all()...)
+		})
+	})
+	t.Run("some reach everyone", func(t *testing.T) {
+		runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+			others := g.except(g.leader)
+			g.CutLink(others[0], others[1])
+			g.StallDisk(g.leader, 20*time.Second)
+			sleep(g.ctx, 10*time.Second)
+			if got := g.Member(others[0]).RoleInfo().Leader; got != zktest.Name(others[2]) && got != zktest.Name(others[3]) {
+				g.t.Errorf("%q leads, want member %d or %d", got, others[2], others[3])
+			}
+			sleep(g.ctx, 12*time.Second)
+			g.wantLocks(g.all()...)
+		})
+	})
+}
+
+func TestLeaderThatStallsAgainHandsOverAgain(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		for round := range 3 {
+			l := g.leads()
+			g.StallDisk(l, 9*time.Second)
+			sleep(g.ctx, 11*time.Second)
+			if g.leads() == l {
+				g.t.Fatalf("in round %d member %d still leads, want another", round, l)
+			}
+		}
+		g.wantLocks(g.all()...)
+	})
 }

@@ -99,14 +99,43 @@ func TestFlappingLinkDoesNotPassLeadershipRound(t *testing.T) {
 }
 
 func TestLeaderLeavesSlowLinks(t *testing.T) {
+	for _, oneWay := range []time.Duration{200 * time.Millisecond, 400 * time.Millisecond} {
+		t.Run(oneWay.String(), func(t *testing.T) {
+			runGray(t, grayShape{}, func(g *grayRun) {
+				g.links(g.leader, func(a, b string) { g.Network().Slow(a, b, oneWay) })
+				sleep(g.ctx, 35*time.Second)
+				if median, _ := g.watch(3*time.Second, g.follower, g.other); median == 0 || median > 10*time.Millisecond {
+					g.t.Errorf("a write takes %v, want under 10 ms", median)
+				}
+				g.wantNamed(g.follower, g.leader, "link")
+				g.wantLocks(g.follower, g.other)
+			})
+		})
+	}
+}
+
+func TestShutdownBlamesNoLink(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
-		g.links(g.leader, func(a, b string) { g.Network().Slow(a, b, 200*time.Millisecond) })
-		sleep(g.ctx, 22*time.Second)
-		if median, _ := g.watch(3*time.Second, g.follower, g.other); median == 0 || median > 10*time.Millisecond {
-			g.t.Errorf("a write takes %v, want under 10 ms", median)
+		g.must(g.Member(g.leader).Shutdown(g.ctx))
+		for range 20 {
+			sleep(g.ctx, 250*time.Millisecond)
+			if slow := g.Member(g.follower).SlowMembers(); slow != nil {
+				g.t.Fatalf("%v is reported, want nothing", slow)
+			}
 		}
-		g.wantNamed(g.follower, g.leader, "link")
-		g.wantLocks(g.all()...)
+	})
+}
+
+// A few large entries are enough to be behind.
+func TestNarrowLinkIsNamed(t *testing.T) {
+	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+		s, err := g.Member(g.leader).Session(g.ctx)
+		g.must(err)
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 80<<10)
+		write := func() { s.Set(g.ctx, "/", make([]byte, 50<<10), -1) }
+		defer g.flap(500*time.Millisecond, 0, write, func() {})()
+		sleep(g.ctx, 15*time.Second)
+		g.wantNamed(g.other, g.follower, "link")
 	})
 }
 

@@ -50,6 +50,12 @@ func (h *TripHistory) Add(poll Trips) Trips {
 	return medians
 }
 
+// Reaches reports whether a member has answered.
+func (t Trips) Reaches(id string) bool {
+	_, ok := t[id]
+	return ok
+}
+
 // ToQuorum returns how long it takes to hear from enough voters for a quorum. ok is
 // false if too few are reached. voters includes the member itself.
 func (t Trips) ToQuorum(voters []string) (trip time.Duration, ok bool) {
@@ -103,7 +109,7 @@ func (t Trips) SlowLinks(leader string) Trips {
 
 func (t Trips) count(ids []string) (reached int) {
 	for _, id := range ids {
-		if _, ok := t[id]; ok {
+		if t.Reaches(id) {
 			reached++
 		}
 	}

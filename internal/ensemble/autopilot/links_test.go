@@ -43,19 +43,3 @@ func TestOneLateAnswerMakesNoLinkSlow(t *testing.T) {
 		t.Errorf("if all links are slow it blames %v, want %v", got, want)
 	}
 }
-
-func TestOnlyGoodDisksReplaceAStalledLeader(t *testing.T) {
-	for name, row := range map[string]struct {
-		others map[string]time.Duration
-		want   bool
-	}{
-		"two fast":           {map[string]time.Duration{"b": 0, "c": time.Millisecond}, true},
-		"two much faster":    {map[string]time.Duration{"b": 2 * time.Second, "c": 2 * time.Second}, true},
-		"one":                {map[string]time.Duration{"b": 0}, false},
-		"one about to stall": {map[string]time.Duration{"b": 0, "c": 4 * time.Second}, false},
-	} {
-		if got := CanReplace(9*time.Second, row.others, 3); got != row.want {
-			t.Errorf("%s: got %v, want %v", name, got, row.want)
-		}
-	}
-}

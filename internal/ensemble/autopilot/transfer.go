@@ -2,7 +2,11 @@
 
 package autopilot
 
-import "time"
+import (
+	"cmp"
+	"slices"
+	"time"
+)
 
 // Every write waits for the leader's goroutines, and for its disk if a follower
 // is away or slow. So a leader hands over when either is much slower than
@@ -28,14 +32,9 @@ type SlowDisk struct {
 // Transferee takes the write latencies of the leader and of the voters that
 // could take over, where 0 means unknown. It returns the voter that is to lead,
 // or "" for no change.
-func (s *SlowDisk) Transferee(now time.Time, own time.Duration, others map[string]time.Duration) (best string) {
-	for id, took := range others {
-		faster := took > 0 && own > slowFactor*took && own > took+slowMargin
-		if faster && (best == "" || took < others[best] || took == others[best] && id < best) {
-			best = id
-		}
-	}
-	if best == "" {
+func (s *SlowDisk) Transferee(now time.Time, own time.Duration, others map[string]time.Duration) string {
+	faster := FasterDisks(own, others)
+	if len(faster) == 0 {
 		s.since = time.Time{}
 		return ""
 	}
@@ -47,7 +46,19 @@ func (s *SlowDisk) Transferee(now time.Time, own time.Duration, others map[strin
 	}
 	s.since = time.Time{}
 	s.rest.begin(now, time.Minute, time.Hour)
-	return best
+	return faster[0]
+}
+
+// FasterDisks returns the voters whose disks are much faster than the leader's, the
+// fastest first.
+func FasterDisks(own time.Duration, others map[string]time.Duration) (ids []string) {
+	for id, took := range others {
+		if took > 0 && own > slowFactor*took && own > took+slowMargin {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, func(a, b string) int { return cmp.Or(cmp.Compare(others[a], others[b]), cmp.Compare(a, b)) })
+	return ids
 }
 
 // BusyHost decides when the leader's host is a reason to hand over. The zero
@@ -99,15 +110,11 @@ func (c *cooldown) begin(now time.Time, shortest, longest time.Duration) {
 	c.began = now
 }
 
-// CanReplace reports whether the other voters could form a quorum with disks that
-// are much faster than a stalled leader's. It takes the write latencies of the
-// leader, and of the voters that answer and are not stalled.
-func CanReplace(own time.Duration, others map[string]time.Duration, voters int) bool {
-	good := 0
-	for _, took := range others {
-		if took < max(time.Second, own/slowFactor) {
-			good++
-		}
-	}
-	return good > voters/2
+// MaxCheckTimeout is the longest CheckTimeout.
+const MaxCheckTimeout = 5 * time.Second
+
+// CheckTimeout returns how soon another disk must take a write, to count as better
+// than a leader's that takes own.
+func CheckTimeout(own time.Duration) time.Duration {
+	return min(max(own/slowFactor, time.Second), MaxCheckTimeout)
 }

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+var errBacksAnother = errors.New("this voter expects a request for its vote from another candidate")
+
+// backing is the candidate whose pre-vote a voter with a slow disk has last granted.
+// The zero value has none.
+type backing struct {
+	mu    sync.Mutex // guards the fields below
+	id    string
+	until time.Time
+}
+
+// admitPreVote has a voter with a slow disk back one candidate at a time (D60). If
+// that one's disk is as slow, it needs seconds before it asks for votes. Meanwhile
+// other voters would campaign too, and split the vote.
+func (f *failover) admitPreVote(candidate string, q *raft.RequestPreVoteRequest) error {
+	write := f.health.writeTime()
+	if write < slowWrite || f.node.leader() != "" {
+		return nil
+	}
+	index, term := f.node.store.Last()
+	if term > q.LastLogTerm || term == q.LastLogTerm && index > q.LastLogIndex {
+		return nil // raft refuses it
+	}
+	b := &f.backing
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case time.Now().After(b.until):
+		b.id, b.until = candidate, time.Now().Add(writesPerVote*write)
+	case b.id != candidate:
+		return errBacksAnother
+	}
+	return nil
+}

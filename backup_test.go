@@ -28,7 +28,7 @@ func TestBackupIsRestoredIntoAnotherFormat(t *testing.T) {
 				t.Fatal(err)
 			}
 			if format := uint64(parts[0][len("zk snapshot\n")]); format != min(from, to) {
-				t.Errorf("from %d to %d: it is sent in format %d", from, to, format)
+				t.Errorf("from %d to %d: it is sent in format %d, want %d", from, to, format, min(from, to))
 			}
 			w := newBareState(to)
 			old := w.open()
@@ -41,12 +41,12 @@ func TestBackupIsRestoredIntoAnotherFormat(t *testing.T) {
 			w.do(state.Request{Kind: state.ReqRestore, Restore: 1, Number: uint64(len(parts))})
 			checkSnapshot(t, w.State)
 			if w.Format != to || w.Session(old) != nil {
-				t.Errorf("from %d to %d: it is at format %d", from, to, w.Format)
+				t.Errorf("from %d to %d: it is at format %d, want %d and the old session gone", from, to, w.Format, to)
 			}
 			w.txn(w.open(), OpDelete("/written/child", AnyVersion), OpDelete("/bare/child", AnyVersion))
 			due, _ := w.Overdues("", 10, func(mtime int64) int64 { return mtime })
 			if len(due) != 1 || due[0].Path != "/bare" {
-				t.Errorf("from %d to %d: to be reaped are %+v", from, to, due)
+				t.Errorf("from %d to %d: to be reaped are %+v, want only /bare", from, to, due)
 			}
 		}
 	}

@@ -29,7 +29,7 @@ func TestEveryCodeHasATextAndMatches(t *testing.T) {
 	}
 	codes := regexp.MustCompile(`(?m)^const (Err\w+) \w*\.?Code = (-\d+)$`).FindAllStringSubmatch(string(api), -1)
 	if len(codes) < 40 {
-		t.Errorf("%d codes", len(codes))
+		t.Errorf("%d codes, want at least 40", len(codes))
 	}
 	for _, c := range codes {
 		n, _ := strconv.Atoi(c[2])
@@ -99,7 +99,7 @@ func TestMethodsReturnThePublicErrorType(t *testing.T) {
 	check("Close", errors.Join(r.Close(), m.Close()))
 	callAll(ctx, all...)
 	if failures < 500 {
-		t.Errorf("only %d calls have failed", failures)
+		t.Errorf("only %d calls have failed, want at least 500", failures)
 	}
 }
 

@@ -57,7 +57,7 @@ func reopenAndWrite(t *testing.T, dir string, before int) {
 				}
 			}
 			if got, _, err := s.Get(ctx, path); string(got) != want || err != nil {
-				t.Fatalf("%s is %q, %v", path, got, err)
+				t.Fatalf("%s is %q, %v, want %q", path, got, err, want)
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func TestDirectoriesOfAllFormatsOpen(t *testing.T) {
 			reopenAndWrite(t, dir, 2+n)
 		}
 		if in, err := Inspect(t.Context(), dir, nil); in.Layout != 2 || err != nil {
-			t.Errorf("%s has layout %d now, %v", name, in.Layout, err)
+			t.Errorf("%s has layout %d now, %v, want 2", name, in.Layout, err)
 		}
 		found, err := Recover(t.Context(), dir, Config{Dir: filepath.Join(t.TempDir(), "new")})
 		if err != nil || found.Znodes < 200 {
@@ -290,7 +290,7 @@ func TestLogsOfAllFormatsGiveTheSameState(t *testing.T) {
 		}
 		checkSnapshot(t, stateOf(s))
 		if stateOf(s).Find("/p") == nil || stateOf(s).Find("/c/d") == nil || stateOf(s).Find("/p/e") == nil || stateOf(s).Size().Sessions != []int{3, 3, 4}[min(v, 2)] {
-			t.Fatalf("the sample does not do what it should: %q, %d sessions", listing(stateOf(s)), stateOf(s).Size().Sessions)
+			t.Fatalf("the sample does not do what it should: %q, %d sessions, want /p, /c/d, /p/e and %d", listing(stateOf(s)), stateOf(s).Size().Sessions, []int{3, 3, 4}[min(v, 2)])
 		}
 		checkSample(t, sample("log", v+1), text(entries, s))
 	}

@@ -26,11 +26,11 @@ func TestChangesAreFreedAfterDelivery(t *testing.T) {
 	}
 	m.replica.Read(func(st *state.State) {
 		if n := cap(st.Changes); n > changesKept {
-			t.Errorf("room for %d changes is left", n)
+			t.Errorf("room for %d changes is left, want at most %d", n, changesKept)
 		}
 		for _, c := range st.Changes[:cap(st.Changes)] {
 			if c != (state.Change{}) {
-				t.Fatalf("%+v is left", c)
+				t.Fatalf("%+v is left, want a zero Change", c)
 			}
 		}
 	})
@@ -80,7 +80,7 @@ func TestDivergedMemberStopsAtOnce(t *testing.T) {
 					t.Error("the member that differs runs on")
 				}
 				if err := b.Err(); !errors.Is(err, ErrInconsistent) {
-					t.Errorf("it says %v", err)
+					t.Errorf("it says %v, want ErrInconsistent", err)
 				}
 				if err := errors.Join(a.Err(), c.Err()); err != nil {
 					t.Error(err)

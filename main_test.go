@@ -115,7 +115,7 @@ func sameListing(t testing.TB, got, want []string) {
 func nothingKept(t testing.TB, s *state.State) {
 	t.Helper()
 	if n := s.Size(); n.Kept != 0 {
-		t.Fatalf("%d bytes are kept", n.Kept)
+		t.Fatalf("%d bytes are kept, want none", n.Kept)
 	}
 }
 

@@ -54,17 +54,17 @@ func TestClockSetAheadSuspendsOnlyUnconfirmedSessions(t *testing.T) {
 		for range 2 {
 			for i, s := range all {
 				if st := s.State(); st != StateActive || leases[i].Err() != nil {
-					t.Errorf("session %d is %v, %v", i, st, context.Cause(leases[i]))
+					t.Errorf("session %d is %v, %v, want it active, and its lease alive", i, st, context.Cause(leases[i]))
 				}
 			}
 			time.Sleep(client.lease.Margin + time.Millisecond)
 		}
 		if st := killed.State(); st != StateSuspended {
-			t.Errorf("the leader does not vouch for it, and it is %v", st)
+			t.Errorf("the leader does not vouch for it, and it is %v, want %v", st, StateSuspended)
 		}
 		synctest.Wait()
 		if n := strings.Count(text.String(), "clock was set"); n != 1 {
-			t.Errorf("%d warnings: %s", n, text.String())
+			t.Errorf("%d warnings, want 1: %s", n, text.String())
 		}
 	})
 }
@@ -88,7 +88,7 @@ func TestRefusedUpgradeEndsTheSession(t *testing.T) {
 	}
 	call := <-l.Go(ctx, nil, OpCreate("/e", nil, Ephemeral)).Done
 	if !errors.Is(call.Error, ErrSessionMoved) && !errors.Is(call.Error, ErrSessionExpired) {
-		t.Errorf("its write: %v", call.Error)
+		t.Errorf("its write: %v, want ErrSessionMoved or ErrSessionExpired", call.Error)
 	}
 	if s.State() != StateExpired || !errors.Is(s.Err(), ErrSessionExpired) { // before the reply
 		t.Errorf("got %v, %v, want an expired session", s.State(), s.Err())
@@ -122,7 +122,7 @@ func TestContextWhileEndsWithTheLease(t *testing.T) {
 	defer free()
 	at, _ := ctx.Deadline()
 	if until, ok := held.Deadline(); held.Value(key{}) != "mine" || !ok || !until.Equal(at) {
-		t.Errorf("value %v, deadline %v", held.Value(key{}), until)
+		t.Errorf("value %v, deadline %v, want mine and %v", held.Value(key{}), until, at)
 	}
 	child, done := context.WithCancel(held)
 	defer done()

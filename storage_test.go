@@ -128,10 +128,10 @@ func keepsIdentity(t *testing.T, cfg storeConfig) {
 			first = s
 		}
 		if s.ID == "" || s.ID != first.ID || s.StorageID != first.StorageID || s.Incarnation>>32 != i+1 {
-			t.Errorf("start %d: %s, %s, %d; was %s, %s", i, s.ID, s.StorageID, s.Incarnation, first.ID, first.StorageID)
+			t.Errorf("start %d: %s, %s, %d; was %s, %s, want the same ids and start %d in the incarnation", i, s.ID, s.StorageID, s.Incarnation, first.ID, first.StorageID, i+1)
 		}
 		if fresh(t, s) != (i < 2) {
-			t.Errorf("start %d: fresh is %v", i, i >= 2)
+			t.Errorf("start %d: fresh is %v, want %v", i, i >= 2, i < 2)
 		}
 		if i < 2 {
 			bootstrap(t, s, int(i)+1) // the first is cut short by a crash
@@ -210,7 +210,7 @@ func TestStoreFilesArePrivate(t *testing.T) {
 		}
 		info, err := d.Info()
 		if want := map[bool]fs.FileMode{true: 0o700, false: 0o600}[d.IsDir()]; info.Mode().Perm() != want {
-			t.Errorf("%s has mode %v", path, info.Mode())
+			t.Errorf("%s has mode %v, want %v", path, info.Mode(), want)
 		}
 		names = append(names, strings.TrimPrefix(path, dir))
 		return err
@@ -228,11 +228,11 @@ func TestStoreSaysWhyItCannotOpen(t *testing.T) {
 	dir := t.TempDir()
 	s := storeOf(t, storeConfig{Dir: dir, ID: "a"})
 	if err := refused(t, storeConfig{Dir: dir, ID: "a"}, ErrLocked); !strings.Contains(err.Error(), strconv.Itoa(os.Getpid())) {
-		t.Error(err)
+		t.Errorf("got %v, want it to name process %d", err, os.Getpid())
 	}
 	closeStore(t, s)
 	if err := refused(t, storeConfig{Dir: dir, ID: "b"}, ErrBadArguments); !strings.Contains(err.Error(), `"a"`) {
-		t.Error(err)
+		t.Errorf("got %v, want it to name the member \"a\"", err)
 	}
 	file := filepath.Join(dir, "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
@@ -389,22 +389,22 @@ func TestLogFilesAreBounded(t *testing.T) {
 	fill(25)
 	snapshot()
 	if size() > peak+peak/4 {
-		t.Errorf("the file grew from %d to %d bytes", peak, size())
+		t.Errorf("the file grew from %d to %d bytes, want at most a quarter more", peak, size())
 	}
 	closeStore(t, s)
 	before, err := os.ReadFile(filepath.Join(dir, "snapshots", fmt.Sprintf("1-%d-2.snapshot", next-3)))
 	if err != nil || len(before) == 0 {
-		t.Fatal(err)
+		t.Fatalf("read %d bytes, %v, want a snapshot", len(before), err)
 	}
 	for range 2 {
 		s = storeOf(t, storeConfig{Dir: dir})
 		if size() > 40<<20 {
-			t.Errorf("%d bytes for %d", size(), s.LogBytes())
+			t.Errorf("%d bytes for %d, want at most 40 MiB", size(), s.LogBytes())
 		}
 		for i := next - 2; i < next; i++ {
 			var l raft.Log
 			if err := s.ReadLog(i, &l); err != nil || !bytes.Equal(l.Data, bytes.Repeat([]byte{byte(i)}, 1<<20)) {
-				t.Errorf("entry %d: %v", i, err)
+				t.Errorf("entry %d: %v, want 1 MiB of the byte %d", i, err, byte(i))
 			}
 		}
 		if fresh(t, s) {
@@ -473,7 +473,7 @@ func TestStorageFailureIsReturnedAsAnError(t *testing.T) {
 			}()
 			if err := <-opened; err != nil {
 				if !errors.Is(err, errFlaky) {
-					t.Errorf("call %d: open: %v", n, err)
+					t.Errorf("call %d: open: %v, want %v", n, err, errFlaky)
 				}
 				return
 			}
@@ -495,7 +495,7 @@ func TestStorageFailureIsReturnedAsAnError(t *testing.T) {
 			}
 			<-m.Done()
 			if !errors.Is(m.Err(), errFlaky) || err != nil && !errors.Is(err, ErrClosed) {
-				t.Errorf("call %d: %v, Err %v", n, err, m.Err())
+				t.Errorf("call %d: %v, Err %v, want no error or ErrClosed, and Err %v", n, err, m.Err(), errFlaky)
 			}
 		})
 	}

@@ -17,7 +17,7 @@ func TestReadsDoNotAllocate(t *testing.T) {
 		"Exists, of nothing": func() { s.Exists(ctx, "/missing") },
 	} {
 		if n := testing.AllocsPerRun(1000, read); n != 0 {
-			t.Errorf("%s allocates %v times", name, n)
+			t.Errorf("%s allocates %v times, want 0", name, n)
 		}
 	}
 }

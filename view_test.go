@@ -39,12 +39,12 @@ func picture(t *testing.T, v *View) seen {
 			return nil
 		}
 		if z.Path <= last && !zkpath.Within(z.Path, zkpath.Parent(last)) {
-			t.Errorf("%s after %s", z.Path, last)
+			t.Errorf("%s after %s, want the order of a walk", z.Path, last)
 		}
 		last = z.Path
 		all[z.Path] = lookAt(z)
 		if got, err := v.Get(z.Path); err != nil || got != z {
-			t.Errorf("%s: walked %+v, got %+v, %v", z.Path, z, got, err)
+			t.Errorf("%s: walked %+v, got %+v, %v, want the same", z.Path, z, got, err)
 		}
 		var names []string
 		before := ""
@@ -61,7 +61,7 @@ func picture(t *testing.T, v *View) seen {
 			before = name
 		}
 		if len(names) != z.Stat.NumChildren || !slices.IsSorted(names) {
-			t.Errorf("%s: children %q of %d", z.Path, names, z.Stat.NumChildren)
+			t.Errorf("%s: children %q of %d, want that many, sorted", z.Path, names, z.Stat.NumChildren)
 		}
 	}
 	return all
@@ -190,7 +190,7 @@ func TestViewsMatchTheModelAtTheirZxid(t *testing.T) {
 	t.Logf("%d Views of %d zxids", len(pictures), len(history))
 	nothingKept(t, stateOf(m.fsm))
 	if kept := m.Stats().KeptBytes; kept != 0 {
-		t.Errorf("%d bytes are kept for no View", kept)
+		t.Errorf("%d bytes are kept for no View, want none", kept)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestViewExpires(t *testing.T) {
 		defer stop()
 		name, err, ok := next()
 		if !ok || err != nil || name != "00" {
-			t.Errorf("listing: %q, %v", name, err)
+			t.Errorf("listing: %q, %v, want 00", name, err)
 		}
 		var pinned *state.View
 		old.source.(*hosted.View).Read("", "", func(v *state.View) Code {
@@ -244,7 +244,7 @@ func TestViewExpires(t *testing.T) {
 			_, err, ok = next()
 		}
 		if !errors.Is(err, ErrViewExpired) {
-			t.Errorf("the listing ends with %v", err)
+			t.Errorf("the listing ends with %v, want ErrViewExpired", err)
 		}
 		return nil
 	}); err != nil {
@@ -273,7 +273,7 @@ func TestViewExpires(t *testing.T) {
 			}
 			z, err := young.Get(path(count - 1))
 			if z.Data != string(value) {
-				t.Errorf("the young View: %d bytes", len(z.Data))
+				t.Errorf("the young View: %d bytes, want the %d that were written", len(z.Data), len(value))
 			}
 			return err
 		}); err != nil {
@@ -290,7 +290,7 @@ func TestViewExpires(t *testing.T) {
 	}
 	sameListing(t, listing(st), want)
 	if st.Zxid != z {
-		t.Errorf("backup of %v, said %v", st.Zxid, z)
+		t.Errorf("backup of %v, said %v, want the same", st.Zxid, z)
 	}
 	nothingKept(t, stateOf(m.fsm))
 }
@@ -318,23 +318,23 @@ func TestViewIsValidOnlyInsideItsFunction(t *testing.T) {
 		kept = v
 		_, err := v.Get("/missing")
 		if !errors.Is(err, ErrNoNode) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrNoNode", err)
 		}
 		if _, err := v.Get("bad"); !errors.Is(err, ErrBadArguments) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrBadArguments", err)
 		}
 		if err := last(v.Walk("/missing")); !errors.Is(err, ErrNoNode) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrNoNode", err)
 		}
 		return boom
 	}); err != boom {
-		t.Errorf("the function's error became %v", err)
+		t.Errorf("the function's error became %v, want %v", err, boom)
 	}
 	if _, err := kept.Get("/"); !errors.Is(err, ErrClosed) {
-		t.Errorf("a View was used after its function: %v", err)
+		t.Errorf("a View was used after its function: %v, want ErrClosed", err)
 	}
 	if err := last(kept.Walk("/")); !errors.Is(err, ErrClosed) {
-		t.Errorf("a View was used after its function: %v", err)
+		t.Errorf("a View was used after its function: %v, want ErrClosed", err)
 	}
 	func() { // a panic of the function also frees what was kept
 		defer func() {
@@ -348,10 +348,10 @@ func TestViewIsValidOnlyInsideItsFunction(t *testing.T) {
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
 	if err := s.View(ended, func(*View) error { return nil }); !errors.Is(err, context.Canceled) {
-		t.Errorf("with an ended context: %v", err)
+		t.Errorf("with an ended context: %v, want Canceled", err)
 	}
 	if err := last(s.Walk(ended, "/")); !errors.Is(err, context.Canceled) {
-		t.Errorf("with an ended context: %v", err)
+		t.Errorf("with an ended context: %v, want Canceled", err)
 	}
 }
 
@@ -366,10 +366,10 @@ func TestViewNeedsFunction(t *testing.T) {
 		nothingKept(t, stateOf(m.fsm))
 	}()
 	if err := m.View(ctx, nil); !errors.Is(err, ErrBadArguments) {
-		t.Errorf("Member.View: %v", err)
+		t.Errorf("Member.View: %v, want ErrBadArguments", err)
 	}
 	if err := s.View(ctx, nil); !errors.Is(err, ErrBadArguments) {
-		t.Errorf("Session.View: %v", err)
+		t.Errorf("Session.View: %v, want ErrBadArguments", err)
 	}
 }
 

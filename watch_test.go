@@ -28,7 +28,7 @@ func TestWatchErrWaitsForTheLease(t *testing.T) {
 		synctest.Wait()
 		w.lease.Finish(ErrSessionExpired, nil)
 		if err := <-got; !errors.Is(err, ErrSessionExpired) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrSessionExpired", err)
 		}
 	})
 }

@@ -27,7 +27,7 @@ func TestHandlerWorksUnderAnyPrefix(t *testing.T) {
 		ask(mux, "GET", at+"x/livez", "", "Host", strings.TrimSuffix(strings.TrimPrefix(at, "http://"), "/")).wants(t, 404, "NoRoute")
 	}
 	if got := ask(mux, "POST", "/zk/livez", "").wants(t, 405, "MethodNotAllowed").Header.Get("Allow"); got != "GET" {
-		t.Errorf("Allow: %s", got)
+		t.Errorf("Allow: %s, want GET", got)
 	}
 }
 

@@ -23,7 +23,7 @@ func TestBadInputIsRejectedByName(t *testing.T) {
 		before := m.WriteTimes().Count
 		r := ask(h, method, target, body, append(headers, "Content-Type", "application/octet-stream")...)
 		if r.StatusCode != status || !strings.Contains(r.body, name) || m.WriteTimes().Count != before {
-			t.Errorf("%s %q: status %d: %s", request, body, r.StatusCode, r.body)
+			t.Errorf("%s %q: status %d and %d writes, want %d, no write and an error that names %q: %s", request, body, r.StatusCode, m.WriteTimes().Count-before, status, name, r.body)
 		}
 	}
 	for request, name := range map[string]string{

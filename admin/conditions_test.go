@@ -51,11 +51,11 @@ func TestPreconditions(t *testing.T) {
 		method, target, _ := strings.Cut(fill.Replace(row.request), " ")
 		r := ask(h, method, target, "", row.header, fill.Replace(row.value), "Content-Type", "application/octet-stream")
 		if r.StatusCode != row.status {
-			t.Errorf("%+v: status %d: %s", row, r.StatusCode, r.body)
+			t.Errorf("%+v: status %d, want %d: %s", row, r.StatusCode, row.status, r.body)
 		}
 		after, _, _ := s.Exists(ctx, "/"+name)
 		if changed := after != st; changed != (method != "GET" && row.status < 300) {
-			t.Errorf("%+v: changed is %v", row, changed)
+			t.Errorf("%+v: changed is %v, want %v", row, changed, !changed)
 		}
 	}
 }
@@ -118,6 +118,6 @@ func TestConditionalWritesLoseNoUpdate(t *testing.T) {
 	}
 	wg.Wait()
 	if got := ask(h, "GET", at+"?raw", "").body; got != fmt.Sprint(writers*each) {
-		t.Errorf("the counter is at %s", got)
+		t.Errorf("the counter is at %s, want %d", got, writers*each)
 	}
 }

@@ -21,7 +21,7 @@ func TestConsoleIsSelfContained(t *testing.T) {
 	mux.Handle("/any/zk/", http.StripPrefix("/any/zk", &Handler{Member: m}))
 	page := ask(mux, "GET", "/any/zk/", "").wants(t, 200, "")
 	if got := page.Header.Get("Content-Security-Policy"); !strings.Contains(got, "default-src 'self'") || strings.Contains(got, "unsafe") {
-		t.Errorf("policy %q", got)
+		t.Errorf("policy %q, want default-src 'self' and nothing unsafe", got)
 	}
 	ask(mux, "GET", "/any/zk/", "", "If-None-Match", page.Header.Get("ETag")).wants(t, 304, "")
 	if regexp.MustCompile(`(?i)<script>|<style|\son\w+=|style=`).MatchString(page.body) {
@@ -58,7 +58,7 @@ func TestConsoleIsSelfContained(t *testing.T) {
 	})
 	must(t, err)
 	if size < 20_000 || size > 150_000 {
-		t.Errorf("the console has %d bytes", size)
+		t.Errorf("the console has %d bytes, want 20,000 to 150,000", size)
 	}
 	ask(mux, "GET", "/any/zk/ui/nothing.js", "").wants(t, 404, "NoRoute")
 	ask(mux, "GET", "/any/zk/ui/%2e%2e/console.go", "").wants(t, 404, "NoRoute")
@@ -67,6 +67,6 @@ func TestConsoleIsSelfContained(t *testing.T) {
 	plain := http.NewServeMux()
 	plain.Handle("/zk", http.StripPrefix("/zk", &Handler{Member: m}))
 	if got := ask(plain, "GET", "/zk?x", "").wants(t, 307, "").Header.Get("Location"); got != "./zk/" {
-		t.Errorf("Location: %s", got)
+		t.Errorf("Location: %s, want ./zk/", got)
 	}
 }

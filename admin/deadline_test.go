@@ -34,7 +34,7 @@ func TestDeadlinesHoldWithoutLeader(t *testing.T) {
 				began := time.Now()
 				r := ask(h, method, "/api/v1/"+target, body, headers...)
 				if took := time.Since(began); took > within || r.StatusCode != 503 && r.StatusCode != 504 {
-					t.Errorf("%s: status %d after %v: %s", request, r.StatusCode, took, r.body)
+					t.Errorf("%s: status %d after %v, want 503 or 504 within %v: %s", request, r.StatusCode, took, within, r.body)
 				}
 				if strings.Contains(request, "wait=") && as[problem](t, r).MaybeApplied {
 					t.Errorf("%s: got %s, want no maybeApplied", request, r.body)
@@ -119,7 +119,7 @@ func TestShutdownEndsWaits(t *testing.T) {
 		must(t, server.Shutdown(soon))
 		wg.Wait()
 		if names, _, err := s.Children(ctx, "/job"); len(names) != 1 {
-			t.Errorf("the contenders are %v, %v", names, err)
+			t.Errorf("the contenders are %v, %v, want one", names, err)
 		}
 	})
 }

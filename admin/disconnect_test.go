@@ -36,7 +36,7 @@ func TestDisconnectedClientGetsOneStatus(t *testing.T) {
 		w := &disconnectedWriter{ResponseWriter: httptest.NewRecorder()}
 		h.ServeHTTP(w, r)
 		if w.answers != 1 {
-			t.Errorf("/%s wrote a status %d times", path, w.answers)
+			t.Errorf("/%s wrote a status %d times, want once", path, w.answers)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestRollbackInvalidatesCursorsAndETags(t *testing.T) {
 		r := ask(h, "GET", "/api/v1/znodes/config", "", "Zk-Min-Zxid", cursor).wants(t, 409, "OtherHistory")
 		ask(h, "GET", "/api/v1/znodes/config", "", "Zk-Min-Zxid", r.Header.Get("Zk-Zxid")).wants(t, 200, "")
 		if ev := as[eventJSON](t, ask(h, "GET", "/api/v1/watch/config?wait=1s&after="+cursor, "")); ev.Type != "resync" {
-			t.Errorf("%+v after a lost cursor", ev)
+			t.Errorf("%+v after a lost cursor, want a resync", ev)
 		}
 		ask(h, "PUT", "/api/v1/znodes/config", "newer", "If-Match", lost.Get("ETag")).wants(t, 412, "BadVersion")
 	})

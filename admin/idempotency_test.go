@@ -29,7 +29,7 @@ func TestIdempotencyKeyReplaysResponse(t *testing.T) {
 		same := func(a, b reply) {
 			t.Helper()
 			if a.StatusCode != b.StatusCode || a.body != b.body || a.Header.Get("ETag") != b.Header.Get("ETag") || a.Header.Get("Location") != b.Header.Get("Location") || b.Header.Get("Idempotency-Replayed") != "true" {
-				t.Errorf("%v %s, and then %v %s", a.Header, a.body, b.Header, b.body)
+				t.Errorf("%v %s, and then %v %s, want the same response again, marked as replayed", a.Header, a.body, b.Header, b.body)
 			}
 		}
 		ask(h, "PUT", at+"q?create", "").wants(t, 201, "")
@@ -61,7 +61,7 @@ func TestIdempotencyKeyReplaysResponse(t *testing.T) {
 			t.Error("the response is kept forever")
 		}
 		if n := len(h.responses.given); n != 1 || len(h.responses.of) != 1 || h.responses.bytes != h.responses.given[0].size() {
-			t.Errorf("%d responses with %d bytes are kept", n, h.responses.bytes)
+			t.Errorf("%d responses under %d keys with %d bytes are kept, want one under one key, and its size", n, len(h.responses.of), h.responses.bytes)
 		}
 
 		// A caller that disconnects or does not wait gets the same response
@@ -74,7 +74,7 @@ func TestIdempotencyKeyReplaysResponse(t *testing.T) {
 		all.Wait()
 		for _, b := range bodies {
 			if b != bodies[0] {
-				t.Errorf("%s and %s", b, bodies[0])
+				t.Errorf("%s and %s, want the same body", b, bodies[0])
 			}
 		}
 		ctx, leave := context.WithCancel(t.Context())

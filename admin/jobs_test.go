@@ -88,7 +88,7 @@ func TestQueueControlsOverHTTP(t *testing.T) {
 		ask(h, "POST", "/api/v1/queues/mail", `"ok"`).wants(t, 201, "")
 		work(ctx, s, time.Second)
 		if p := page(); p.Items != 1 || p.Limit != 3 || !p.Paused {
-			t.Errorf("paused: %+v", p)
+			t.Errorf("paused: %+v, want 1 item, a limit of 3 and Paused", p)
 		}
 		if list := as[recipePage](t, ask(h, "GET", "/api/v1/recipes/", "")).Recipes; len(list) != 1 || list[0].Limit != 3 || !list[0].Paused {
 			t.Errorf("got %+v, want one paused queue with a limit of 3", list)
@@ -102,7 +102,7 @@ func TestQueueControlsOverHTTP(t *testing.T) {
 		ask(h, "PATCH", "/api/v1/queues/mail", `{"limit": 0}`).wants(t, 204, "")
 		work(ctx, s, time.Second)
 		if p := page(); p.Items != 0 || p.Limit != 0 || p.Paused {
-			t.Errorf("resumed: %+v", p)
+			t.Errorf("resumed: %+v, want no items, no limit and no pause", p)
 		}
 	})
 }

@@ -36,7 +36,7 @@ func costsNoMore(t *testing.T, refused, accepted func()) {
 		}
 	}
 	if tooCostly() {
-		t.Errorf("refused for %d bytes and %v, accepted for %d and %v", bytes[0], took[0], bytes[1], took[1])
+		t.Errorf("refused for %d bytes and %v, accepted for %d and %v, want the refusal to cost at most about four times as much", bytes[0], took[0], bytes[1], took[1])
 	}
 }
 
@@ -78,7 +78,7 @@ func TestOversizedRequestsAreRefused(t *testing.T) {
 						t.Errorf("%d: got %.1000s, want a short error that names the limit %d", n, r.body, limit.most)
 					}
 					if now := m.Applied(); now != before {
-						t.Errorf("%d: %d zxids", n, now-before)
+						t.Errorf("%d: %d zxids, want none", n, now-before)
 					}
 				}
 			}

@@ -63,7 +63,7 @@ func TestLockHasOneHolderWhileRenewed(t *testing.T) {
 			ask(h[0], "DELETE", at, "", "Zk-Lock", first.Lock).wants(t, 204, "")
 			then := as[grantJSON](t, (<-second).wants(t, 200, ""))
 			if number(t, then.Token) <= number(t, first.Token) {
-				t.Errorf("the token went from %s to %s", first.Token, then.Token)
+				t.Errorf("the token went from %s to %s, want it to grow", first.Token, then.Token)
 			}
 			ask(h[0], "DELETE", at, "", "Zk-Lock", first.Lock).wants(t, 410, "")
 			time.Sleep(time.Minute) // no renewal

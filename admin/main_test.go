@@ -104,7 +104,7 @@ func as[T any](t *testing.T, r reply) (v T) {
 	t.Helper()
 	d := json.NewDecoder(strings.NewReader(r.body))
 	if err := d.Decode(&v); err != nil {
-		t.Fatalf("%v in %s", err, r.body)
+		t.Fatalf("decoding %s: %v", r.body, err)
 	}
 	return v
 }

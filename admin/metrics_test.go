@@ -41,7 +41,7 @@ func series(t *testing.T, text string) map[string]string {
 		}
 		m := sample.FindStringSubmatch(line)
 		if m == nil || m[1] != now && m[1] != now+"_sum" && m[1] != now+"_count" {
-			t.Errorf("below %s stands %q", now, line)
+			t.Errorf("below %s stands %q, want a sample of that metric", now, line)
 			continue
 		}
 		if all[m[1]+m[2]] != "" {
@@ -71,15 +71,15 @@ func TestMetricsDescribeMemberAndPeers(t *testing.T) {
 			`zk_member_lag_writes{peer="` + zktest.Name((l+2)%3) + `"}`: "0",
 		} {
 			if got[name] != want {
-				t.Errorf("%s is %q, not %s", name, got[name], want)
+				t.Errorf("%s is %q, want %s", name, got[name], want)
 			}
 		}
 		if n, err := strconv.Atoi(got["zk_write_duration_seconds_count"]); err != nil || n < 2 { // the session and the znode
-			t.Errorf("%d writes, %v", n, err)
+			t.Errorf("%d writes, %v, want at least 2", n, err)
 		}
 		other := series(t, ask(&Handler{Member: c.Member((l + 2) % 3)}, "GET", "/metrics", "").body)
 		if other["zk_is_leader"] != "0" || other["zk_ready"] != "1" {
-			t.Errorf("a follower: %v", other)
+			t.Errorf("a follower: %v, want zk_is_leader 0 and zk_ready 1", other)
 		}
 	})
 	evil := "a\"} 1\nzk_up 0\\"
@@ -111,7 +111,7 @@ func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 		must(t, err)
 		names := regexp.MustCompile(`\bzk_[a-z_]+`).FindAllString(string(text), -1)
 		if len(names) < 10 {
-			t.Errorf("%s uses %d metrics", file, len(names))
+			t.Errorf("%s uses %d metrics, want at least 10", file, len(names))
 		}
 		for _, name := range names {
 			if !known[name] {

@@ -25,7 +25,7 @@ func TestBooleansAcceptUsualSpellings(t *testing.T) {
 				t.Errorf("recursive%s: status %d, want %d", value, r.StatusCode, status)
 			}
 			if gone := ask(h, "GET", "/api/v1/znodes/app/config", "").StatusCode == 404; gone != (status == 204) {
-				t.Errorf("recursive%s: deleted is %v", value, gone)
+				t.Errorf("recursive%s: deleted is %v, want %v", value, gone, !gone)
 			}
 		}
 	}
@@ -85,7 +85,7 @@ func TestUnknownValuesAreRefused(t *testing.T) {
 		_, name, _ := strings.Cut(target, "?")
 		r := ask(h, method, target+"=perhaps", "", "Content-Type", "application/octet-stream")
 		if r.StatusCode != 400 || !strings.Contains(r.body, name+" is ") {
-			t.Errorf("%s=perhaps: status %d: %s", request, r.StatusCode, r.body)
+			t.Errorf("%s=perhaps: status %d, want 400 and an error that names %s: %s", request, r.StatusCode, name, r.body)
 		}
 	}
 }

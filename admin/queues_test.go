@@ -52,7 +52,7 @@ func TestQueueOverHTTP(t *testing.T) {
 		first := as[jobPage](t, ask(h, "GET", "/api/v1/queues/mail?limit=2", "").wants(t, 200, ""))
 		rest := as[jobPage](t, ask(h, "GET", "/api/v1/queues/mail?after="+url.QueryEscape(first.Next), ""))
 		if first.Items != 3 || len(first.Jobs) != 2 || len(rest.Jobs) != 1 || rest.Next != "" || rest.Jobs[0].Due.IsZero() {
-			t.Fatalf("%+v, then %+v", first, rest)
+			t.Fatalf("%+v, then %+v, want 2 of 3 jobs, then a last page with one that has a due time", first, rest)
 		}
 
 		mail := recipes.NewQueue[string](s, "/mail")

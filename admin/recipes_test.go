@@ -80,7 +80,7 @@ func TestRecipesAreListedByKind(t *testing.T) {
 		t.Errorf(`got %+v, want a timed lease of "me", with its end`, r)
 	}
 	if len(got) != 7 || !all.Complete {
-		t.Errorf("%d recipes, %v", len(got), all.Complete)
+		t.Errorf("%d recipes, complete: %v, want 7 and true", len(got), all.Complete)
 	}
 	late, err := recipes.NewLock(m, "/some/where/late").Acquire(ctx) // listed at once, without another scan of the tree
 	must(t, err)
@@ -117,11 +117,11 @@ func TestRecipesArePaged(t *testing.T) {
 				got = append(got, r.Path)
 			}
 			if after = page.Next; page.Total != len(want) || page.Complete != (after == "") {
-				t.Fatalf("total %d, complete %v, next %q", page.Total, page.Complete, after)
+				t.Fatalf("total %d, complete %v, next %q, want total %d, and complete only without a next page", page.Total, page.Complete, after, len(want))
 			}
 		}
 		if !slices.Equal(got, want) {
-			t.Errorf("%d recipes, the last are %q", len(got), got[len(got)-3:])
+			t.Errorf("%d recipes, the last are %q, want %d ending in %q", len(got), got[len(got)-3:], len(want), want[max(len(want)-3, 0):])
 		}
 		if page := get("match=HOLDER+999."); page.Total != 1 || page.Recipes[0].Path != "/locks/0999" {
 			t.Errorf("got %+v, want only /locks/0999", page)
@@ -178,7 +178,7 @@ func TestRecipeMetrics(t *testing.T) {
 			}
 		}
 		if queues != maxLabeled {
-			t.Errorf("%d queues have metrics", queues)
+			t.Errorf("%d queues have metrics, want %d", queues, maxLabeled)
 		}
 	})
 }

@@ -40,7 +40,7 @@ func TestQuorumIsRecoveredOnConfirmation(t *testing.T) {
 		done := as[recoveryJSON](t, ask(h, "POST", route, `{"lost":["m1","m0"],"maxTimeoutMs":86400000}`).wants(t, 200, ""))
 		plan.WaitMs = 86_400_000
 		if fmt.Sprint(done) != fmt.Sprint(plan) {
-			t.Errorf("planned %+v, and done %+v", plan, done)
+			t.Errorf("planned %+v, and done %+v, want the same", plan, done)
 		}
 		ask(h, "GET", "/api/v1/znodes/kept?consistency=linearizable", "").wants(t, 200, "")
 		ask(h, "POST", route, `{"lost":["m0","m1"]}`).wants(t, 409, "HasQuorum")

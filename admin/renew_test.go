@@ -82,7 +82,7 @@ func TestKilledSessionIsNotRenewed(t *testing.T) {
 	eachLease(t, func(t *testing.T, c *zktest.Cluster, leader, _ int, h *Handler, l lease) {
 		must(t, c.Member(leader).KillSession(t.Context(), l.id))
 		if r := l.renew(h); r.StatusCode != 410 && r.StatusCode != 404 {
-			t.Errorf("status %d: %s", r.StatusCode, r.body)
+			t.Errorf("status %d, want 410 or 404: %s", r.StatusCode, r.body)
 		}
 	})
 }
@@ -99,7 +99,7 @@ func TestRenewalOnLaggingMember(t *testing.T) {
 		for _, h := range []*Handler{behind, ahead, behind} {
 			r := as[grantJSON](t, ask(h, "PUT", at, "", "Zk-Lock", got.Lock).wants(t, 200, ""))
 			if r.TTLMs != got.TTLMs {
-				t.Errorf("ttlMs went from %d to %d", got.TTLMs, r.TTLMs)
+				t.Errorf("ttlMs went from %d to %d, want it unchanged", got.TTLMs, r.TTLMs)
 			}
 		}
 		ask(ahead, "DELETE", "/api/v1/znodes/job?recursive", "").wants(t, 204, "")
@@ -127,7 +127,7 @@ func TestGrantIsConfirmed(t *testing.T) {
 		began := time.Now()
 		ask(other, "POST", at+"?wait=1m", "").wants(t, 200, "")
 		if took := time.Since(began); took < leaseTTL {
-			t.Errorf("the next holder had the lock after %v", took)
+			t.Errorf("the next holder had the lock after %v, want at least %v", took, leaseTTL)
 		}
 		c.Heal()
 		must(t, c.Quiesce(t.Context()))

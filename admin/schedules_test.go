@@ -24,22 +24,22 @@ func TestScheduleOverHTTP(t *testing.T) {
 		runOnce(ctx, s, "/report", nil)
 		ask(h, "POST", "/api/v1/run/report", "").wants(t, 202, "")
 		if st := status(); !st.Paused || !st.Requested || !st.Next.IsZero() || !st.Last.Equal(before.Last) {
-			t.Errorf("paused: %+v", st)
+			t.Errorf("paused: %+v, want Paused, Requested, no next tick and the last one at %v", st, before.Last)
 		}
 		for _, name := range []string{"zk_cron_paused", "zk_cron_consecutive_failures"} {
 			if !strings.Contains(ask(h, "GET", "/metrics", "").body, name+`{schedule="/report"} 1`) {
-				t.Errorf("%s is not 1", name)
+				t.Errorf("the metrics do not show %s as 1", name)
 			}
 		}
 		runOnce(ctx, s, "/report", nil)
 		if st := status(); st.Requested || !st.Manual || st.Failures != 0 {
-			t.Errorf("after the manual run: %+v", st)
+			t.Errorf("after the manual run: %+v, want Manual, no request and no failures", st)
 		}
 		ask(h, "PATCH", "/api/v1/schedules/report", `{"paused": false}`).wants(t, 204, "")
 		runOnce(ctx, s, "/report", nil)
 		list := as[recipePage](t, ask(h, "GET", "/api/v1/recipes/", "")).Recipes
 		if len(list) != 1 || list[0].Schedule.Paused || list[0].Schedule.Manual || list[0].Schedule.Next.Sub(list[0].Schedule.Last) != time.Minute {
-			t.Errorf("resumed: %+v", list[0].Schedule)
+			t.Errorf("resumed: %+v, want one schedule, neither paused nor manual, with a minute between its ticks", list[0].Schedule)
 		}
 	})
 }

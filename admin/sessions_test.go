@@ -84,7 +84,7 @@ func TestSessionsArePaged(t *testing.T) {
 		after = page.Next
 	}
 	if len(open) > 0 {
-		t.Errorf("%d sessions are on no page", len(open))
+		t.Errorf("%d sessions are on no page, want none", len(open))
 	}
 	ask(h, "GET", "/api/v1/sessions?after=last", "").wants(t, 400, "BadRequest")
 }
@@ -103,7 +103,7 @@ func TestSessionsAreBounded(t *testing.T) {
 		ask(h, "POST", "/api/v1/sessions", "").wants(t, 429, "Throttled")
 		ask(h, "GET", "/api/v1/znodes/", "").wants(t, 429, "Throttled")
 		if z, n := m.Applied(), m.Stats().LocalSessions; z != before || n != local {
-			t.Errorf("%d zxids, %d sessions of this member", z-before, n-local)
+			t.Errorf("%d more zxids and %d more sessions of this member, want none", z-before, n-local)
 		}
 	}
 	costsNoMore(t, refused, func() {

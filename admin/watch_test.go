@@ -156,10 +156,10 @@ func TestPollMissesNoChange(t *testing.T) {
 		}
 		r = ask(h, "GET", "/api/v1/watch/config?wait=1s&after="+r.Header.Get("Zk-Zxid"), "").wants(t, 204, "")
 		if got := r.Header.Get("Zk-Zxid"); got != m.Applied().String() {
-			t.Errorf("the cursor is %s, and the member at %v", got, m.Applied())
+			t.Errorf("the cursor is %s, and the member at %v, want the same", got, m.Applied())
 		}
 		if a := as[answer](t, ask(h, "GET", "/api/v1/watch/config?wait=1s&after=0x1", "")); a.Type != "resync" {
-			t.Errorf("for an old cursor: %+v", a)
+			t.Errorf("for an old cursor: %+v, want a resync", a)
 		}
 		for _, bad := range []string{"", "-1", "soon"} {
 			ask(h, "GET", "/api/v1/watch/config?wait=1s&after="+bad, "").wants(t, 400, "BadRequest")

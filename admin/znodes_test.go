@@ -26,7 +26,7 @@ func TestZnodesRoundTripInEveryEncoding(t *testing.T) {
 		at := "/api/v1/znodes" + (&url.URL{Path: row.path}).EscapedPath()
 		made := ask(h, "POST", at+"?parents", row.data).wants(t, 201, "")
 		if to := made.Header.Get("Location"); to != "./"+url.PathEscape(zkpath.Base(row.path)) {
-			t.Errorf("Location: %s", to)
+			t.Errorf("Location: %s, want ./%s", to, url.PathEscape(zkpath.Base(row.path)))
 		}
 		ask(h, "POST", at, "again").wants(t, 409, "NodeExists")
 		// Fully escaped, as client libraries do.
@@ -147,7 +147,7 @@ func TestChildrenArePaged(t *testing.T) {
 		lines++
 	}
 	if lines != len(want) { // plus /d, without the hidden one
-		t.Errorf("%d znodes", lines)
+		t.Errorf("%d znodes, want %d", lines, len(want))
 	}
 }
 
@@ -223,7 +223,7 @@ func TestMultiReadRespectsACLs(t *testing.T) {
 		t.Errorf("got %s, want NoAuth for the third path, and a Stat for the root", r.body)
 	}
 	if z := r.Header.Get("Zk-Zxid"); z != m.Applied().String() {
-		t.Errorf("zxid %s", z)
+		t.Errorf("zxid %s, want %v", z, m.Applied())
 	}
 	ask(h, "POST", "/api/v1/multiread", `{"paths":["no"]}`).wants(t, 400, "BadArguments")
 	ask(h, "POST", "/api/v1/multiread", `{"paths":"/"}`).wants(t, 400, "BadRequest")

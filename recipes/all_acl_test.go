@@ -198,7 +198,7 @@ func TestRecipesObeyACLs(t *testing.T) {
 				err := use(some, v.s, p)
 				cancel()
 				if v.s == right && err != nil || v.s != right && !errors.Is(err, zk.ErrNoAuth) {
-					t.Errorf("%s as %s: %v", name, v.who, err)
+					t.Errorf("%s as %s: %v, want success for the right one and ErrNoAuth for the others", name, v.who, err)
 				}
 			}
 		}
@@ -230,7 +230,7 @@ func TestRecipesCreateZnodesWithACLOfTree(t *testing.T) {
 		for _, path := range below(t, ctx, c.Member(0), "/") {
 			_, found, err := stranger.Exists(ctx, path)
 			if inside := strings.HasPrefix(path, "/shared/apps/closed"); found == inside {
-				t.Errorf("a stranger finds %s: %t, %v", path, found, err)
+				t.Errorf("a stranger finds %s: %t, %v, want %t", path, found, err, !inside)
 			}
 		}
 	})
@@ -246,7 +246,7 @@ func TestTreeWithACLCreatesItsZnodeOnEachSession(t *testing.T) {
 		must(t, err)
 		wants(t, closed(stranger).Put(ctx, "/key", nil), zk.ErrInvalidACL)
 		if left := below(t, ctx, c.Member(0), "/"); len(left) > 0 {
-			t.Errorf("a refused call has left %q", left)
+			t.Errorf("a refused call has left %q, want none", left)
 		}
 		trees := []*recipes.Tree{closed(source(ctx, c.Member(0))), closed(source(ctx, c.Member(1)))}
 		for range 2 {
@@ -255,7 +255,7 @@ func TestTreeWithACLCreatesItsZnodeOnEachSession(t *testing.T) {
 			_, _, err := closed(stranger).Get(ctx, "/0")
 			wants(t, err, zk.ErrNoAuth)
 			if got := names(t, ctx, stranger, "/apps"); !slices.Equal(got, []string{"closed"}) {
-				t.Errorf("a stranger lists %q", got)
+				t.Errorf("a stranger lists %q, want only closed", got)
 			}
 			owner, err := c.Member(2).Session(ctx)
 			must(t, err)

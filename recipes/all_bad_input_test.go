@@ -121,7 +121,7 @@ func TestPersistentStraysAreReported(t *testing.T) {
 				_, try := m.TryAcquire(ctx)
 				_, err = m.Acquire(ctx)
 				if try == nil || err == nil || try.Error() != err.Error() {
-					t.Errorf("TryAcquire says %v, and Acquire %v", try, err)
+					t.Errorf("TryAcquire says %v, and Acquire %v, want the same error", try, err)
 				}
 				return try
 			}, recipes.ErrMismatch},
@@ -140,7 +140,7 @@ func TestPersistentStraysAreReported(t *testing.T) {
 				e := recipes.NewElection(s, "/leader")
 				for l, err := range e.Observe(ctx) {
 					if l.Token != 0 || err != nil {
-						t.Errorf("%+v leads, %v", l, err)
+						t.Errorf("%+v leads, %v, want nobody and no error", l, err)
 					}
 					break
 				}

@@ -178,12 +178,12 @@ func TestCanceledCallsChangeNothing(t *testing.T) {
 				err := call(over)
 				synctest.Wait()
 				if !errors.Is(err, context.Canceled) || !errors.Is(err, why) || zk.MaybeApplied(err) {
-					t.Errorf("%s: error is %v", name, err)
+					t.Errorf("%s: error is %v, want Canceled with the cause %v, and not MaybeApplied", name, err, why)
 					break
 				}
 			}
 			if after := c.Member(0).Stats().Applied; after != before {
-				t.Errorf("%s wrote: %v after %v", name, after, before)
+				t.Errorf("%s wrote: the zxid is %v, want %v", name, after, before)
 			}
 		}
 	})
@@ -228,12 +228,12 @@ func TestCleanupWorksWithCanceledContext(t *testing.T) {
 		began := time.Now()
 		err = b.Ack(stopped)
 		if took := time.Since(began); !recipes.Ended(stopped, err) || !zk.MaybeApplied(err) || took > 2*time.Second {
-			t.Errorf("%v, after %v", err, took)
+			t.Errorf("%v, after %v, want the context's end, with MaybeApplied, within 2s", err, took)
 		}
 		healCluster(c)
 		must(t, b.Ack(ctx)) // tells
 		if n, err := jobs.Len(ctx); n != 0 || err != nil {
-			t.Errorf("%d are left, %v", n, err)
+			t.Errorf("%d are left, %v, want 0 and no error", n, err)
 		}
 	})
 }

@@ -162,13 +162,13 @@ func TestDoubleBarrierCost(t *testing.T) {
 						most *= n + 1 // a member that lists late also sees ready
 					}
 					if p.entries != n+1 || p.writes != n+1 || p.rounds != 0 || p.watches != n || p.reads > 6*n || p.scanned > most {
-						t.Errorf("%d enter, together %v: %+v", n, together, p)
+						t.Errorf("%d enter, together %v: %+v, want %d entries and writes, no rounds, %d watches, at most %d reads and %d scanned", n, together, p, n+1, n, 6*n, most)
 					}
 					p = spend(t, ctx, c, func() {
 						all(t, "all leave", int(n), started(int(n), func(int) error { return (<-inside).Leave(ctx) }))
 					})
 					if p.entries != n || p.writes != n || p.rounds != 0 || p.watches != -n || p.reads > 6*n {
-						t.Errorf("%d leave: %+v", n, p)
+						t.Errorf("%d leave: %+v, want %d entries and writes, no rounds, %d watches and at most %d reads", n, p, n, -n, 6*n)
 					}
 				})
 			})
@@ -261,7 +261,7 @@ func TestAtomicallyCost(t *testing.T) {
 				t.Errorf("%s: got %+v, want one log entry", k.what, p)
 			}
 			if p := spend(t, ctx, c, func() { wants(t, with(most-k.steps+1), zk.ErrTooLarge) }); p.entries != 0 {
-				t.Errorf("%s and more than there is room for: %+v", k.what, p)
+				t.Errorf("%s and more than there is room for: %+v, want no entries", k.what, p)
 			}
 		}
 	})
@@ -303,7 +303,7 @@ func TestShardedQueueCost(t *testing.T) {
 			})
 			most := int64(6+5*shards) * (p.writes - 1) // a look for each claim, another one after each that was refused
 			if p.entries != p.writes || p.writes < 2 || p.writes > 2+more || p.rounds != 0 || p.watches != 0 || p.reads > most || p.scanned > 8*most {
-				t.Errorf("receive and ack %d cost %+v", i, p)
+				t.Errorf("receive and ack %d cost %+v, want 2 to %d writes and as many entries, no rounds or watches, at most %d reads and %d scanned", i, p, 2+more, most, 8*most)
 			}
 			return p.writes - 2
 		}
@@ -339,18 +339,18 @@ func TestShardedQueueCost(t *testing.T) {
 				})
 			})
 			if p.writes != 0 || p.rounds != 0 || p.watches != 2 {
-				t.Errorf("%d consumers cost %+v", consumers, p)
+				t.Errorf("%d consumers cost %+v, want no writes, no rounds and 2 watches", consumers, p)
 			}
 			reads := int64(0)
 			for i := range 10 {
 				p = spend(t, ctx, c, func() {
 					must(t, newSharded(s, threshold, shards).Put(ctx, i))
 					if v := soon(t, "nobody received it", acked); v != i {
-						t.Errorf("item %d instead of %d", v, i)
+						t.Errorf("item %d, want %d", v, i)
 					}
 				})
 				if p.entries != 3 || p.writes != 3 || p.rounds != 0 || p.watches != 0 {
-					t.Errorf("an item for %d consumers cost %+v", consumers, p)
+					t.Errorf("an item for %d consumers cost %+v, want 3 entries and writes, no rounds and no watches", consumers, p)
 				}
 				reads += p.reads
 			}
@@ -358,7 +358,7 @@ func TestShardedQueueCost(t *testing.T) {
 				few = reads
 			}
 			if reads > few*5/4 || reads > 100*10 {
-				t.Errorf("%d reads for ten items of %d consumers, %d of two", reads, consumers, few)
+				t.Errorf("%d reads for ten items of %d consumers, %d of two, want at most a quarter more, and at most 1000", reads, consumers, few)
 			}
 			stop()
 			for range consumers {

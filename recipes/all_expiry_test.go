@@ -150,7 +150,7 @@ func TestRecipesOutliveExpiryDuringWrite(t *testing.T) {
 					eventually(t, "it does nothing any more", func() bool { return did.Load() > before+1 || len(done) > 0 })
 					stop()
 					if err := <-done; did.Load() <= before+1 {
-						t.Fatalf("cut after %d messages, it ended with %v", step, err)
+						t.Fatalf("cut after %d messages, it ended with %v, want it to go on working", step, err)
 					}
 				}
 			})

@@ -74,7 +74,7 @@ func TestClientCallsKeepTheirDeadlines(t *testing.T) {
 					defer cancel()
 					h, err := call(brief)
 					if took := time.Since(began); took > limit {
-						t.Errorf("cut after %v: call %d took %v", cut, i, took)
+						t.Errorf("cut after %v: call %d took %v, want at most %v", cut, i, took, limit)
 					}
 					if err == nil {
 						h.Release(ctx)
@@ -119,7 +119,7 @@ func TestViewsOfRecipesSurviveMoves(t *testing.T) {
 				found++
 			}
 			if found != users {
-				t.Fatalf("%d users", found)
+				t.Fatalf("%d users, want %d", found, users)
 			}
 			must(t, s.Guarded(nil, zk.OpCheck("/", zk.AnyVersion)).DeleteTree(ctx, "/users"))
 		}
@@ -150,7 +150,7 @@ func TestLockReachesClientWithoutRoundTrip(t *testing.T) {
 			began, token := time.Now(), h.Token()
 			go h.Release(ctx)
 			if h = <-granted; time.Since(began) >= 3*oneWay || h.Token() <= token {
-				t.Errorf("handoff %d took %v, from token %d to %d", i, time.Since(began), token, h.Token())
+				t.Errorf("handoff %d took %v, from token %d to %d, want less than %v and a greater token", i, time.Since(began), token, h.Token(), 3*oneWay)
 			}
 		}
 	})
@@ -175,7 +175,7 @@ func TestClientLooksAheadSafely(t *testing.T) {
 		giveUp()
 		time.Sleep(time.Second)
 		if len(granted) > 0 {
-			t.Fatal("two holders")
+			t.Fatal("there are two holders")
 		}
 		s, err := m.Session(ctx)
 		must(t, err)
@@ -185,7 +185,7 @@ func TestClientLooksAheadSafely(t *testing.T) {
 		began := time.Now()
 		must(t, <-granted)
 		if time.Since(began) < grace-time.Second {
-			t.Errorf("the grace lasted %v", time.Since(began))
+			t.Errorf("the grace lasted %v, want at least %v", time.Since(began), grace-time.Second)
 		}
 	})
 }

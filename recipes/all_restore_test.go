@@ -54,7 +54,7 @@ func TestElectionRestored(t *testing.T) {
 			for l, err := range recipes.NewElection(source(ctx, c.Member(2)), "/e").Observe(some) {
 				if err == nil {
 					if l.Token != 0 && l.Token < last { // ELEC-S3
-						t.Errorf("token %v after %v", l.Token, last)
+						t.Errorf("token %v after %v, want no smaller one", l.Token, last)
 					}
 					last = max(last, l.Token)
 					seen <- l
@@ -72,7 +72,7 @@ func TestElectionRestored(t *testing.T) {
 		n := g.grants[0]
 		g.mu.Unlock()
 		if n.Token() <= l.Token() { // HELD-S2
-			t.Errorf("token %v after %v", n.Token(), l.Token())
+			t.Errorf("token %v after %v, want a greater one", n.Token(), l.Token())
 		}
 		for o := range seen {
 			if o.Token == n.Token() {
@@ -121,7 +121,7 @@ func TestValueRestored(t *testing.T) {
 		})
 		wants(t, err, zk.ErrSessionExpired)
 		if zk.MaybeApplied(err) || runs != 1 {
-			t.Errorf("%v after %d runs", err, runs)
+			t.Errorf("%v after %d runs, want 1 run and an error that is not MaybeApplied", err, runs)
 		}
 		if err := soon(t, "it waits", waits); err == nil {
 			t.Error("the latch was opened")
@@ -273,7 +273,7 @@ func TestDoubleBarrierRestored(t *testing.T) {
 				}
 				must(t, c.Quiesce(ctx))
 				if _, ready := inside(t, ctx, session(t, ctx, c.Member(0)), "/db"); ready != during {
-					t.Errorf("ready: %v", ready)
+					t.Errorf("ready: %v, want %v", ready, during)
 				}
 				again := entering(ctx, two(2))
 				still(t, "one alone", again) // DB-S1, DB-S3: what the backup has brought back is of another round
@@ -349,7 +349,7 @@ func TestQueueRestored(t *testing.T) {
 				wants(t, soon(t, "it continues", ended), context.Canceled)
 				empty(t, ctx, far)
 				if n := c.Member(1).Stats().Ephemerals; n != 0 {
-					t.Errorf("%d claims are left", n)
+					t.Errorf("%d claims are left, want none", n)
 				}
 			})
 		})
@@ -371,7 +371,7 @@ func TestShardedQueueRestored(t *testing.T) {
 		must(t, far.Put(ctx, 3))
 		must(t, c.Quiesce(ctx))
 		if n := len(shardNames(t, ctx, session(t, ctx, c.Member(2)))); n <= shards {
-			t.Fatalf("%d shards", n)
+			t.Fatalf("%d shards, want more than %d", n, shards)
 		}
 		waits := receiving(ctx, newSharded(session(t, ctx, c.Member(2)), 1, 2))
 		if r := soon(t, "nothing received", waits); r.err != nil || r.m.Value == 1 {
@@ -415,7 +415,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 						h = tried(t, ctx, a)
 					case "renewed":
 						if tried(t, ctx, a) != h {
-							t.Fatal("another grant")
+							t.Fatal("got another grant, want the same one")
 						}
 					case "released", "taken":
 						must(t, h.Release(ctx))
@@ -431,7 +431,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 						isLost(t, h, zk.ErrNoNode) // TL-S1: nobody knows of it any more
 						n := tried(t, ctx, b)
 						if n.Token() <= h.Token() { // HELD-S2
-							t.Errorf("token %v after %v", n.Token(), h.Token())
+							t.Errorf("token %v after %v, want a greater one", n.Token(), h.Token())
 						}
 						must(t, n.Release(ctx))
 						return
@@ -461,7 +461,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 					}
 					n := tried(t, ctx, again)   // the same holder
 					if n.Token() <= h.Token() { // HELD-S2
-						t.Errorf("token %v after %v", n.Token(), h.Token())
+						t.Errorf("token %v after %v, want a greater one", n.Token(), h.Token())
 					}
 					must(t, n.Release(ctx))
 				})

@@ -108,7 +108,7 @@ func TestElectionBySnapshot(t *testing.T) {
 			for {
 				o := seen.next()
 				if o.Token > token {
-					t.Fatalf("observed %+v", o)
+					t.Fatalf("observed %+v, want a token of at most %v", o, token)
 				}
 				if o.Token == token && string(o.Value) == value { // ELEC-S3
 					return
@@ -120,7 +120,7 @@ func TestElectionBySnapshot(t *testing.T) {
 		observed(first.Token(), "still") // E8
 		select {
 		case b := <-next:
-			t.Fatalf("two lead, or %v", b.err)
+			t.Fatalf("the next campaign ended with %v, want it to wait", b.err)
 		default:
 		}
 		bySnapshot(t, ctx, c, at, s[1], func() { must(t, first.Resign(ctx)) })

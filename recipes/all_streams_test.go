@@ -181,7 +181,7 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 					}
 					list := soon(t, "it continues", ended)
 					if len(list) != 1 || list[0] == nil { // PEER-61
-						t.Fatalf("it ended with %v", list)
+						t.Fatalf("it ended with %v, want one error", list)
 					}
 					wants(t, list[0], end.want...)
 				})
@@ -203,7 +203,7 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 				list := soon(t, "it continues", ended)
 				cancel(why)
 				if len(list) != 1 || list[0] == nil { // PEER-61
-					t.Fatalf("it ended with %v", list)
+					t.Fatalf("it ended with %v, want one error", list)
 				}
 				if stream.source {
 					wants(t, list[0], context.Canceled, why)
@@ -257,14 +257,14 @@ func TestChannelsCloseAfterLastValue(t *testing.T) {
 					last = st
 				}
 				if want := map[string]zk.State{"expires": zk.StateExpired, "closes": zk.StateClosed, "member closes": zk.StateClosed}[how]; last != want {
-					t.Errorf("%s: the last state is %v", how, last)
+					t.Errorf("%s: the last state is %v, want %v", how, last, want)
 				}
 				for _, ch := range []<-chan zk.Event{get, exists, children} {
 					if ev, ok := <-ch; !ok || ev.Type != zk.EventSession { // PEER-61
 						t.Errorf("%s: got %+v, %v, want a session event", how, ev, ok)
 					}
 					if ev, ok := <-ch; ok {
-						t.Errorf("%s: then %+v", how, ev)
+						t.Errorf("%s: then %+v, want the channel closed", how, ev)
 					}
 				}
 				here := true

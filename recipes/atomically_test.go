@@ -35,14 +35,14 @@ func TestAtomicallyCommitsAllOrNothing(t *testing.T) {
 			t.Helper()
 			data, st, err := tx.Get(path)
 			if string(data) != want || st.DataLength != len(want) || err != nil {
-				t.Errorf("%s is %q, %+v, %v", path, data, st, err)
+				t.Errorf("%s is %q, %+v, %v, want %q", path, data, st, err, want)
 			}
 		}
 		lists := func(tx *recipes.Tx, path string, want ...string) {
 			t.Helper()
 			names, err := tx.Children(path)
 			if !slices.Equal(names, want) || err != nil {
-				t.Errorf("%s has %q, %v", path, names, err)
+				t.Errorf("%s has %q, %v, want %q", path, names, err, want)
 			}
 		}
 		atomically(t, ctx, s, func(tx *recipes.Tx) error {
@@ -198,7 +198,7 @@ func TestAtomicallyRetriesOnlyAfterConflict(t *testing.T) {
 					t.Errorf("it ran %d times, want %d; %s was written", runs, want, data)
 				}
 				if n := int(s.LastZxid() - z); n != 1+want {
-					t.Errorf("%d log entries", n)
+					t.Errorf("%d log entries, want %d", n, 1+want)
 				}
 			})
 		})
@@ -243,7 +243,7 @@ func TestAtomicallyIsNotTorn(t *testing.T) {
 							if i == 0 {
 								first = string(data)
 							} else if string(data) != first { // STM-S1
-								t.Errorf("%s beside %s", data, first)
+								t.Errorf("%s beside %s, want the same value", data, first)
 							}
 							if i == n/2 {
 								time.Sleep(5 * time.Millisecond)
@@ -316,7 +316,7 @@ func TestAtomicallyKeepsInvariants(t *testing.T) {
 							sum += b
 						}
 						if sum != accounts*deposit { // STM-S1
-							t.Errorf("a picture with %d", sum)
+							t.Errorf("a picture with %d, want %d", sum, accounts*deposit)
 						}
 						a, err := balance(tx, name(from))
 						if err != nil || a < amount || from == to || amount == 0 {
@@ -360,7 +360,7 @@ func TestAtomicallyKeepsInvariants(t *testing.T) {
 			}
 		}
 		if sum != accounts*deposit {
-			t.Errorf("%d in the end", sum)
+			t.Errorf("%d in the end, want %d", sum, accounts*deposit)
 		}
 		t.Logf("%d transactions took %d runs", commits, runs)
 	})
@@ -394,7 +394,7 @@ func TestAtomicallyFailsAfterLockIsLost(t *testing.T) {
 		})
 		wants(t, err, recipes.ErrLost, zk.ErrNoNode)
 		if runs != 1 {
-			t.Errorf("it ran %d times", runs)
+			t.Errorf("it ran %d times, want once", runs)
 		}
 		must(t, h.Release(ctx))
 		h = acquire(t, ctx, sc.locks[0])
@@ -450,7 +450,7 @@ func TestAtomicallyEvents(t *testing.T) {
 				c.DropForwards(at, i)
 				atomically(t, ctx, s, bump)
 				if got := value(t, ctx, s); got != strconv.Itoa(i+1) {
-					t.Errorf("%s after %d", got, i+1)
+					t.Errorf("the value is %s, want %d", got, i+1)
 				}
 				c.DropForwards(at, 0)
 			}
@@ -467,7 +467,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			moveClients(c)
 			must(t, soon(t, "no reply", done))
 			if got := value(t, ctx, s); got != "6" {
-				t.Errorf("%s after 6", got)
+				t.Errorf("the value is %s, want 6", got)
 			}
 		})
 	})
@@ -483,7 +483,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			err = recipes.Atomically(some, s, bump)
 			wants(t, err, context.DeadlineExceeded)
 			if !zk.MaybeApplied(err) {
-				t.Errorf("its outcome is unknown, but %v", err)
+				t.Errorf("got %v, want an error that says the outcome is unknown", err)
 			}
 			healCluster(c)
 			if got := value(t, ctx, s); got != "2" && got != "1" {
@@ -503,7 +503,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			})
 			wants(t, err, context.Canceled)
 			if zk.MaybeApplied(err) || runs != 5 {
-				t.Errorf("%d runs, %v", runs, err)
+				t.Errorf("%d runs, %v, want 5 and an error that is not MaybeApplied", runs, err)
 			}
 		})
 	})
@@ -549,7 +549,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			func() {
 				defer func() {
 					if v := recover(); v != "fn" { // PEER-64
-						t.Errorf("recovered %v", v)
+						t.Errorf("recovered %v, want fn", v)
 					}
 				}()
 				recipes.Atomically(ctx, s, func(tx *recipes.Tx) error {
@@ -559,7 +559,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			}()
 			atomically(t, ctx, s, bump)
 			if got := value(t, ctx, s); got != "1" || c.Member(0).Stats().KeptBytes != 0 {
-				t.Errorf("%s, %d bytes kept", got, c.Member(0).Stats().KeptBytes)
+				t.Errorf("%s, %d bytes kept, want 1 and none", got, c.Member(0).Stats().KeptBytes)
 			}
 		})
 	})

@@ -67,7 +67,7 @@ func (u *barrierObserver) see(ev zk.Event) {
 	created := ev.Type == zk.EventCreated
 	switch name, ok := strings.CutPrefix(ev.Path, u.dir+"/"); {
 	case ev.Type == zk.EventOverflow:
-		u.t.Error("too slow")
+		u.t.Error("the watch overflowed: the test reads it too slowly")
 	case !ok || ev.Type == zk.EventChanged || ev.Type == zk.EventChildren:
 	case name == "ready":
 		u.ready = created
@@ -75,7 +75,7 @@ func (u *barrierObserver) see(ev zk.Event) {
 			break
 		}
 		if len(u.present) < u.size { // DB-S1, DB-S2
-			u.t.Errorf("zxid %v: a round of %d began with %d", ev.Zxid, u.size, len(u.present))
+			u.t.Errorf("zxid %v: a round began with %d, want at least %d", ev.Zxid, len(u.present), u.size)
 		}
 		u.rounds++
 		u.openings = append(u.openings, ev.Zxid)
@@ -190,19 +190,19 @@ func TestDoubleBarrierEntersAndLeavesTogether(t *testing.T) {
 				all(t, "all have left", 1, ch)
 			}
 			if n := writes() - before; n > 2*3+3 && !movesClients(t) { // n+1 to enter and n to leave, if only one tried to begin and to end
-				t.Errorf("%d writes for a round", n)
+				t.Errorf("%d writes for a round, want at most 9", n)
 			}
 			for _, m := range m {
 				wants(t, m.Err(), recipes.ErrReleased)
 				wants(t, m.Leave(ctx), recipes.ErrReleased)
 			}
 			if n, ready := inside(t, ctx, s[0], "/db"); n != 0 || ready {
-				t.Fatalf("%d members, ready %v", n, ready)
+				t.Fatalf("%d members, ready %v, want 0 and false", n, ready)
 			}
 		}
 		u.close(ctx, s[0], entered...)
 		if u.rounds != 3 {
-			t.Errorf("%d rounds", u.rounds)
+			t.Errorf("%d rounds, want 3", u.rounds)
 		}
 		_, err := recipes.NewDoubleBarrier(s[0], "/db", 0).Enter(ctx)
 		wants(t, err, zk.ErrBadArguments)
@@ -233,7 +233,7 @@ func TestDoubleBarrierDo(t *testing.T) {
 			}
 		}
 		if failed != 1 {
-			t.Errorf("%d errors", failed)
+			t.Errorf("%d errors, want 1", failed)
 		}
 		wants(t, b.Do(ctx, nil), zk.ErrBadArguments)
 		done = started(2, func(i int) (err error) {
@@ -303,7 +303,7 @@ func doubleBarrierRounds(t *testing.T, ctx context.Context, c *zktest.Cluster, s
 				cancel()
 				if err != nil {
 					if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) {
-						t.Errorf("enter: %v", err)
+						t.Errorf("enter: %v, want DeadlineExceeded or Canceled", err)
 					}
 					continue
 				}
@@ -336,7 +336,7 @@ func doubleBarrierRounds(t *testing.T, ctx context.Context, c *zktest.Cluster, s
 				cancel()
 				switch {
 				case err != nil && !(hasty && errors.Is(err, context.DeadlineExceeded)):
-					t.Errorf("leave: %v", err)
+					t.Errorf("leave: %v, want no error, or DeadlineExceeded for a hasty one", err)
 				case err == nil && ready && !late:
 					if again, ok, _ := s.Exists(ctx, "/db/ready"); ok && again.Czxid == st.Czxid {
 						t.Error("it left, and its round continues")
@@ -453,7 +453,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			defer cancel()
 			wants(t.T, m[0].Leave(some), context.DeadlineExceeded) // DB-L2
 			if took := time.Since(began); took > 150*time.Millisecond {
-				t.Errorf("it took %v", took)
+				t.Errorf("it took %v, want at most 150ms", took)
 			}
 			wants(t.T, m[0].Err(), recipes.ErrReleased)
 			end(t, "it has left all the same", leaving(t.ctx, m[1]), leaving(t.ctx, m[2])) // DB-L3
@@ -511,7 +511,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			a, gone := t.come(0), t.come(2)
 			must(t.T, crashMember(t.c, t.far))
 			if soon(t.T, "closed", gone).err == nil {
-				t.Error("it entered")
+				t.Error("it entered, want an error")
 			}
 			eventually(t.T, "the dead one counts", func() bool {
 				n, _ := inside(t.T, t.ctx, t.s[0], "/db")
@@ -681,7 +681,7 @@ func TestDoubleBarrierWakeups(t *testing.T) {
 			done = started(size, func(int) error { return (<-begun).Leave(ctx) })
 			all(t, "all leave", size, done)
 			if n, ready := inside(t, ctx, session(t, ctx, m), "/db"); n != 0 || ready {
-				t.Errorf("%d are left, ready %v", n, ready)
+				t.Errorf("%d are left, ready %v, want 0 and false", n, ready)
 			}
 			total = m.Stats().Reads - before
 			t.Logf("%d members: %d reads to enter, %d to leave", size, entered, total-entered)
@@ -690,7 +690,7 @@ func TestDoubleBarrierWakeups(t *testing.T) {
 	}
 	for _, size := range []int{10, 100, 300} {
 		if n := reads(size); n > int64(10*size+50) {
-			t.Errorf("%d reads for %d members", n, size)
+			t.Errorf("%d reads for %d members, want at most %d", n, size, 10*size+50)
 		}
 	}
 }

@@ -148,7 +148,7 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 		again := entering(ctx, b)
 		still(t, "one alone", again)
 		if n := u.crowd(); n != 1 {
-			t.Errorf("one alone was there as %d", n)
+			t.Errorf("one alone was there as %d, want 1", n)
 		}
 		x, y := entering(ctx, recipes.NewDoubleBarrier(other, "/db", 2)), again
 		p, q := admitted(t, x), admitted(t, y)
@@ -177,10 +177,10 @@ func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 			wants(t, soon(t, "ended", done), context.DeadlineExceeded) // PEER-45, DB-L2
 		}
 		if took := time.Since(began); took != time.Minute {
-			t.Errorf("the deadline of a minute took %v", took)
+			t.Errorf("the deadline of a minute took %v, want exactly that", took)
 		}
 		if n := c.Member(0).Stats().Reads - before; n > 30 { // PEER-45: it does not spin
-			t.Errorf("%d reads in a minute of waiting", n)
+			t.Errorf("%d reads in a minute of waiting, want at most 30", n)
 		}
 		ended, cancel := context.WithCancel(ctx)
 		cancel()
@@ -235,7 +235,7 @@ func TestEnterDoesNotDisturbLeave(t *testing.T) {
 				wants(t, soon(t, "ended", waits).err, context.Canceled)
 			}
 			if n := c.Member(0).Stats().Reads - before; n > 0 { // PEER-47
-				t.Errorf("%d reads while others came and went", n)
+				t.Errorf("%d reads while others came and went, want none", n)
 			}
 			some, cancel := context.WithCancel(ctx)
 			waits := entering(some, two(1))

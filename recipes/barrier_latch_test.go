@@ -29,18 +29,18 @@ func TestLatchOpensAtItsCount(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				if left[n] || err != nil { // LATCH-S1
-					t.Errorf("%d twice, %v", n, err)
+					t.Errorf("%d are left (seen before: %v), %v, want a new number and no error", n, left[n], err)
 				}
 				left[n] = true
 				if n > 0 && len(done) > 0 {
-					t.Errorf("open with %d left", n)
+					t.Errorf("open with %d left, want it closed until none is left", n)
 				}
 			})
 		}
 		counting.Wait()
 		for n := range count {
 			if !left[n] {
-				t.Errorf("never %d", n)
+				t.Errorf("no call returned %d", n)
 			}
 		}
 		all(t, "it is open", waiters, done)
@@ -76,7 +76,7 @@ func TestLatchBadBytes(t *testing.T) {
 				}
 			}
 			if now, _, _ := s.GetString(ctx, "/latch"); now != data {
-				t.Errorf("%q was replaced by %q", data, now)
+				t.Errorf("%q was replaced by %q, want it unchanged", data, now)
 			}
 		}
 		if _, ok := errors.AsType[*recipes.DecodeError](soon(t, "it waits", waits)); !ok {
@@ -168,7 +168,7 @@ func TestLatchEvents(t *testing.T) {
 			}
 			synctest.Wait()
 			if n := c.Member(0).Stats().Watches; n != 0 || time.Now() != began {
-				t.Errorf("%d watches, %v later", n, time.Since(began))
+				t.Errorf("%d watches, %v later, want no watches and no delay", n, time.Since(began))
 			}
 		})
 	})
@@ -196,13 +196,13 @@ func TestLatchCost(t *testing.T) {
 			_, err := l.CountDown(ctx)
 			must(t, err)
 			if n := int(m.Applied() - z); n != i+1 {
-				t.Errorf("%d log entries for %d", n, i+1)
+				t.Errorf("%d log entries for %d, want %d", n, i+1, i+1)
 			}
 		}
 		before := m.Stats()
 		must(t, l.Wait(ctx))
 		if m.Applied()-z != 3 || m.Stats().LinearReads-before.LinearReads != 1 {
-			t.Errorf("waiting took %d entries and %d rounds", m.Applied()-z-3, m.Stats().LinearReads-before.LinearReads)
+			t.Errorf("waiting took %d entries and %d rounds, want 0 and 1", m.Applied()-z-3, m.Stats().LinearReads-before.LinearReads)
 		}
 	})
 }
@@ -254,7 +254,7 @@ func TestLatchSuspended(t *testing.T) {
 			}
 			select {
 			case err := <-done:
-				t.Fatalf("%d are left: %v", left, err)
+				t.Fatalf("the wait ended with %v while %d are left, want it to go on", err, left)
 			default:
 			}
 			healCluster(c)

@@ -103,16 +103,16 @@ func TestBarrierReleasesAll(t *testing.T) {
 		lifted := time.Now()
 		synctest.Wait()
 		if n := len(lots[0]); n != each || time.Now() != lifted { // BAR-L1
-			t.Errorf("%d of %d have returned", n, each)
+			t.Errorf("%d of %d have returned, want all at once", n, each)
 		}
 		for i := range lots {
 			all(t, "it is lifted", each, lots[i])
 		}
 		if took := time.Since(began); took > 200*time.Millisecond { // BAR-L1
-			t.Errorf("the last one returned after %v", took)
+			t.Errorf("the last one returned after %v, want at most 200ms", took)
 		}
 		if n := c.Member(0).Stats().Reads - before; n > each+5 && !movesClients(t) {
-			t.Errorf("%d reads for %d waiters", n, each)
+			t.Errorf("%d reads for %d waiters, want at most %d", n, each, each+5)
 		}
 	})
 }
@@ -207,7 +207,7 @@ func TestBarrierEvents(t *testing.T) {
 			}
 			wants(t, recipes.NewBarrier(s, "/b").Wait(some), context.Canceled)
 			if time.Now() != began || c.Member(0).Stats().Watches != 0 {
-				t.Errorf("%v later, %d watches", time.Since(began), c.Member(0).Stats().Watches)
+				t.Errorf("%v later, %d watches, want no watches and no delay", time.Since(began), c.Member(0).Stats().Watches)
 			}
 		})
 	})

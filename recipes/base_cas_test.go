@@ -34,16 +34,16 @@ func TestDataInImplicitParentIsNotReaped(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		for path, stays := range map[string]bool{"/orders": true, "/config": true, "/maintenance": true, "/workers": true, "/nobody": false} {
 			if _, found, err := s.Exists(ctx, path); found != stays || err != nil {
-				t.Errorf("%s is there: %v, %v", path, found, err)
+				t.Errorf("%s is there: %v, %v, want %v", path, found, err, stays)
 			}
 		}
 		_, next, err := recipes.NewCounter(s, "/orders").Add(ctx, 1)
 		must(t, err)
 		if next != 2001 {
-			t.Errorf("the number after 2000 is %d", next)
+			t.Errorf("the number after 2000 is %d, want 2001", next)
 		}
 		if st, _, err := s.Exists(ctx, "/maintenance"); err != nil || st.Version != 1 {
-			t.Errorf("a barrier that is up is written to again: version %d, %v", st.Version, err)
+			t.Errorf("a barrier that is up is written to again: version %d, %v, want version 1", st.Version, err)
 		}
 		wants(t, s.Delete(ctx, "/nobody", zk.AnyVersion), zk.ErrNoNode)
 	})

@@ -89,7 +89,7 @@ func TestConcurrentUpdatesAreFair(t *testing.T) {
 				n := busy(t, ctx, sources, change)
 				t.Logf("%s on %s: %v", name, where, n)
 				if slices.Min(n) < 5 || slices.Min(n) < slices.Max(n)/3 {
-					t.Errorf("%s on %s: %v", name, where, n)
+					t.Errorf("%s on %s: %v, want at least 5 for each, and at least a third of the most", name, where, n)
 				}
 			}
 		}
@@ -110,12 +110,12 @@ func TestCrashedUpdaterDelaysOthersBriefly(t *testing.T) {
 			must(t, changes["Value.Update"](s)(ctx))
 		}
 		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("ten changes took %v", took)
+			t.Errorf("ten changes took %v, want at most 2s", took)
 		}
 		_, err = dead.Do(ctx, zk.OpCreate("/app/counter-lock", nil, zk.Persistent).WithACL(zk.ReadACL()...))
 		must(t, err)
 		if n := busy(t, ctx, []zk.SessionSource{s, dead}, changes["Counter.Add"]); n[0]+n[1] < 10 {
-			t.Errorf("%d times counted", n)
+			t.Errorf("%d times counted, want at least 10", n)
 		}
 	})
 }

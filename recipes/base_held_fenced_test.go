@@ -50,7 +50,7 @@ func TestFencedRecipesFailAfterLoss(t *testing.T) {
 					began, err := time.Now(), error(nil)
 					cost := spend(t, ctx, c, func() { err = use(ctx, fenced, "/"+name) })
 					if took := time.Since(began); cost.writes != 0 || took > 10*time.Second {
-						t.Errorf("%s has cost %+v and %v", name, cost, took)
+						t.Errorf("%s has cost %+v and %v, want no writes and at most 10s", name, cost, took)
 					}
 					if reads[name] && fenced.Err() == nil {
 						must(t, err)
@@ -91,7 +91,7 @@ func TestFencedWriteDetectsLoss(t *testing.T) {
 		n, err := recipes.NewCounter(far, "/n").Get(ctx)
 		must(t, err)
 		if n != written {
-			t.Errorf("%d were counted, and %d are there", written, n)
+			t.Errorf("%d were counted, and %d are there, want the same", written, n)
 		}
 	})
 }
@@ -129,7 +129,7 @@ func TestNestedFencesNeedBothLocks(t *testing.T) {
 			must(t, h.Release(ctx))
 		}
 		if names := below(t, ctx, c.Member(0), "/inner"); len(names) != 0 {
-			t.Errorf("%q are left", names)
+			t.Errorf("%q are left, want none", names)
 		}
 	})
 }
@@ -161,13 +161,13 @@ func TestFencedWorkStopsAfterLoss(t *testing.T) {
 			item, err := recipes.NewQueue[int](source(ctx, c.Member(2)), "/q").Take(ctx)
 			must(t, err)
 			if item != want+1 {
-				t.Errorf("received %d", item)
+				t.Errorf("received %d, want %d", item, want+1)
 			}
 		}
 		wants(t, presence.Set(ctx, []byte("new")), recipes.ErrLost)
 		must(t, presence.Stop(ctx))
 		if names := below(t, ctx, m, "/"); slices.Contains(names, "/here") {
-			t.Errorf("there are %q", names)
+			t.Errorf("there are %q, want /here gone", names)
 		}
 	})
 }

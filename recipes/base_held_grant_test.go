@@ -168,7 +168,7 @@ var grantReactions = []struct {
 		sc.active(t, 0)
 		waiting(t, next)
 		if now := sc.znodes(t, ctx, 0); len(now) != len(place) || now[0].Path != place[0].Path {
-			t.Fatalf("in the wait queue: %+v", now)
+			t.Fatalf("in the wait queue: %+v, want %+v", now, place)
 		}
 		must(t, h.Release(ctx))
 		must(t, granted(t, next).Release(ctx))
@@ -223,11 +223,11 @@ var grantReactions = []struct {
 		a := soon(t, "not granted", next)
 		must(t, errors.Join(over, a.err))
 		if end := lostAt(); end.After(a.at) { // HELD-S1, PEER-01
-			t.Fatalf("granted at %v, lost at %v", a.at, end)
+			t.Fatalf("granted at %v, lost at %v, want the loss first", a.at, end)
 		}
 		isLost(t, h, zk.ErrSuspended)
 		if a.h.Token() <= h.Token() { // HELD-S2
-			t.Errorf("token %v after %v", a.h.Token(), h.Token())
+			t.Errorf("token %v after %v, want a greater one", a.h.Token(), h.Token())
 		}
 		must(t, h.Release(ctx)) // PEER-28: there is nothing to release, and that is no error
 		must(t, a.h.Release(ctx))
@@ -243,7 +243,7 @@ var grantReactions = []struct {
 			must(t, h.Verify(ctx))
 		}
 		if n := sc.c.Member(sc.at[0]).Stats().Watches; n != watches { // E12
-			t.Errorf("%d watches were %d", n, watches)
+			t.Errorf("%d watches, want %d as before", n, watches)
 		}
 		must(t, h.Release(ctx))
 		must(t, granted(t, next).Release(ctx))
@@ -284,12 +284,12 @@ var grantReactions = []struct {
 		partitionMembers(sc.c, []int{0}, []int{1}, []int{2})
 		soon(t, "not lost", h.Lost())
 		if time.Now().After(deadline.Add(sc.s[0].Timeout())) { // HELD-L1; a renewal may have been in flight
-			t.Errorf("lost %v after the lease it had when the quorum was lost", time.Since(deadline))
+			t.Errorf("lost %v after the lease it had when the quorum was lost, want at most %v", time.Since(deadline), sc.s[0].Timeout())
 		}
 		isLost(t, h, zk.ErrSuspended)
 		waiting(t, next)
 		if n := sc.c.Member(sc.at[1]).Stats().Ephemerals; n != x.znodes[0]+x.znodes[1] {
-			t.Errorf("%d znodes: some were deleted without a quorum", n)
+			t.Errorf("%d znodes, want %d: none is deleted without a quorum", n, x.znodes[0]+x.znodes[1])
 		}
 		healCluster(sc.c)
 		must(t, granted(t, next).Release(ctx))
@@ -341,7 +341,7 @@ var grantReactions = []struct {
 		must(t, crashMember(sc.c, sc.at[0]))
 		h := granted(t, next)
 		if took := time.Since(began); took < sc.s[0].Timeout()/2 || took > 3*sc.s[0].Timeout() {
-			t.Errorf("granted after %v, its timeout is %v", took, sc.s[0].Timeout())
+			t.Errorf("granted after %v, its timeout is %v, want half to three times that", took, sc.s[0].Timeout())
 		}
 		must(t, h.Release(ctx))
 	}},
@@ -361,7 +361,7 @@ var grantReactions = []struct {
 		isLost(t, h, zk.ErrClosed)
 		n := granted(t, next)
 		if took := time.Since(began); took > 200*time.Millisecond {
-			t.Errorf("granted after %v", took)
+			t.Errorf("granted after %v, want at most 200ms", took)
 		}
 		must(t, n.Release(ctx))
 	}},
@@ -394,7 +394,7 @@ var grantReactions = []struct {
 			wants(t, h.Verify(ctx), recipes.ErrLost)
 			n := granted(t, next)       // what is left of it was deleted too
 			if n.Token() <= h.Token() { // HELD-S2
-				t.Errorf("token %v after %v", n.Token(), h.Token())
+				t.Errorf("token %v after %v, want a greater one", n.Token(), h.Token())
 			}
 			sc.none(t, ctx, 0)
 			must(t, h.Release(ctx))
@@ -412,10 +412,10 @@ var grantReactions = []struct {
 		wants(t, soon(t, "still waiting", after).err, recipes.ErrBroken)
 		n := granted(t, start(ctx, x.holds(sc.s[0])))
 		if seq, _ := zk.Sequence(n.Path()); seq > int64(x.znodes[0]) {
-			t.Errorf("path %s", n.Path())
+			t.Errorf("path %s, want a sequence number of at most %d", n.Path(), x.znodes[0])
 		}
 		if n.Token() <= h.Token() { // HELD-S2: sequence numbers begin again, tokens do not
-			t.Errorf("token %v after %v", n.Token(), h.Token())
+			t.Errorf("token %v after %v, want a greater one", n.Token(), h.Token())
 		}
 		must(t, n.Release(ctx))
 	}},
@@ -472,7 +472,7 @@ var grantReactions = []struct {
 		must(t, err)
 		n := granted(t, start(ctx, x.holds(s))) // the backup's ephemerals do not come back: nobody is in the way
 		if n.Token() <= before.Token() {        // HELD-S2
-			t.Errorf("token %v after %v", n.Token(), before.Token())
+			t.Errorf("token %v after %v, want a greater one", n.Token(), before.Token())
 		}
 		_, err = s.Txn(ctx, before.Guards()...)
 		wants(t, err, zk.ErrGuard) // HELD-S3
@@ -507,7 +507,7 @@ var grantReactions = []struct {
 			_, err := x.tries(sc.s[0])(ctx)
 			wants(t, err, recipes.ErrNotAcquired)
 			if n := sc.c.Member(sc.at[0]).Stats().Writes - writes; n != 0 { // LOCK-S3, PEER-06: nothing to leave behind
-				t.Errorf("%d writes", n)
+				t.Errorf("%d writes, want none", n)
 			}
 			moveClients(sc.c)
 			must(t, h.Release(ctx))
@@ -558,7 +558,7 @@ func TestGrantCanceledAtEachStep(t *testing.T) {
 							got, err := get(sc.s[0])(some)
 							cancel()
 							if (got == nil) == (err == nil) { // PEER-10
-								t.Fatalf("cut after %v: %v and %v", d, got, err)
+								t.Fatalf("cut after %v: %v and %v, want either a grant or an error", d, got, err)
 							}
 							if err == nil {
 								if busy && i > 0 { // holders may share, as readers do
@@ -566,13 +566,13 @@ func TestGrantCanceledAtEachStep(t *testing.T) {
 								}
 								must(t, got.Release(ctx))
 							} else if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, recipes.ErrNotAcquired) {
-								t.Fatalf("cut after %v: %v", d, err)
+								t.Fatalf("cut after %v: %v, want DeadlineExceeded or ErrNotAcquired", d, err)
 							}
 							outcomes[err == nil]++
 						}
 						healCluster(sc.c)
 						if outcomes[false] == 0 || !busy && outcomes[true] == 0 {
-							t.Errorf("outcomes %v", outcomes)
+							t.Errorf("outcomes %v, want some failures and, unless the lock is busy, some grants", outcomes)
 						}
 						sc.none(t, ctx, 0) // PEER-29, SEM-L2: neither a place in the wait queue nor a lease
 						if busy {
@@ -600,13 +600,13 @@ func TestGrantSurvivesLostReplies(t *testing.T) {
 						must(t, sc.c.Quiesce(ctx))
 						list := sc.znodes(t, ctx, 0)
 						if len(list) != x.znodes[i] || !slices.Contains(slices.Collect(paths(list)), h.Path()) || h.Verify(ctx) != nil { // PEER-04, E1
-							t.Fatalf("%d replies lost: holds %s, znodes %+v", n, h.Path(), list)
+							t.Fatalf("%d replies lost: holds %s, znodes %+v, want %d znodes, among them that of a grant that verifies", n, h.Path(), list, x.znodes[i])
 						}
 						sc.c.DropForwards(sc.at[0], n)
 						must(t, h.Release(ctx))
 						sc.c.DropForwards(sc.at[0], 0)
 						if left := sc.znodes(t, ctx, 0); len(left) != 0 {
-							t.Fatalf("%d replies lost: left %+v", n, left)
+							t.Fatalf("%d replies lost: left %+v, want none", n, left)
 						}
 					}
 				}
@@ -655,7 +655,7 @@ var lockFaults = map[string]func(t *testing.T, ctx context.Context, sc *scene, r
 	},
 	"delete the parent": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
 		if err := sc.s[1].DeleteTree(ctx, "/app/lock"); err != nil && !errors.Is(err, zk.ErrNoNode) {
-			t.Error(err)
+			t.Errorf("got %v, want no error or ErrNoNode", err)
 		}
 	},
 	"snapshot": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
@@ -730,7 +730,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 						a := soon(t, what+" hangs", done)
 						cancel()
 						if what != "release" && (a.h == nil) == (a.err == nil) { // PEER-10
-							t.Fatalf("%v and %v", a.h, a.err)
+							t.Fatalf("got %v and %v, want either a grant or an error", a.h, a.err)
 						}
 						if err := a.err; err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, zk.ErrSessionExpired) &&
 							!(operator && (errors.Is(err, recipes.ErrBroken) || errors.Is(err, recipes.ErrLost))) {
@@ -760,7 +760,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 						last := granted(t, next) // PEER-29
 						for _, earlier := range []*recipes.Held{competitor, mine, a.h} {
 							if earlier != nil && earlier.Token() >= last.Token() { // HELD-S2
-								t.Errorf("token %v after %v", last.Token(), earlier.Token())
+								t.Errorf("token %v after %v, want a greater one", last.Token(), earlier.Token())
 							}
 						}
 						must(t, last.Release(ctx))
@@ -830,7 +830,7 @@ func TestGrantWritesOnceWhenLeaderDies(t *testing.T) {
 				t.Errorf("%s: %d ephemerals, want %d", w.name, n, w.ephemerals)
 			}
 			if st, ok, err := s.Exists(ctx, "/app/timed/lease_holder"); err != nil || w.name == "renewal" && (!ok || st.Version != 1) || w.name == "release of a lease" && ok {
-				t.Errorf("%s: version %d of the lease, there: %v, %v", w.name, st.Version, ok, err)
+				t.Errorf("%s: version %d of the lease, there: %v, %v, want version 1 after a renewal and no lease after a release", w.name, st.Version, ok, err)
 			}
 		}
 		must(t, s.Delete(ctx, shared.Path+"/leases", zk.AnyVersion))
@@ -856,10 +856,10 @@ func TestEveryGrantCanBeRevoked(t *testing.T) {
 					select {
 					case <-revoked: // REV-L1
 					default:
-						t.Fatal("not revoked")
+						t.Fatal("the grant is not revoked")
 					}
 					if took := time.Since(began); took > time.Second {
-						t.Errorf("revoked after %v", took)
+						t.Errorf("revoked after %v, want at most 1s", took)
 					}
 					time.Sleep(2 * sc.s[0].Timeout())
 					isHeld(t, h) // REV-S1
@@ -1016,7 +1016,7 @@ func TestGrantRejectsBadArguments(t *testing.T) {
 			t.Errorf("%v does not say that it cannot be upgraded", err)
 		}
 		if n := c.Member(0).Stats().Writes - before; n != 0 {
-			t.Errorf("%d writes", n)
+			t.Errorf("%d writes, want none", n)
 		}
 		for _, h := range []*recipes.Held{read, alone, lock, write, kept} {
 			isHeld(t, h)
@@ -1034,17 +1034,17 @@ func TestRetainKeepsAllZnodes(t *testing.T) {
 				h := granted(t, start(ctx, x.holds(sc.s[0])))
 				before := slices.Collect(paths(sc.znodes(t, ctx, 0)))
 				if len(before) != x.znodes[0] || len(h.Guards()) != x.znodes[0] || !slices.Contains(before, h.Path()) {
-					t.Fatalf("%q, the path is %s", before, h.Path())
+					t.Fatalf("%q, the path is %s, want %d znodes, each with a guard, and the path among them", before, h.Path(), x.znodes[0])
 				}
 				again := h.Retain()
 				must(t, h.Release(ctx))
 				isHeld(t, again)
 				if now := slices.Collect(paths(sc.znodes(t, ctx, 0))); !slices.Equal(now, before) {
-					t.Fatalf("%q were %q", now, before)
+					t.Fatalf("the znodes are %q, want %q as before", now, before)
 				}
 				must(t, again.Release(ctx))
 				if left := sc.znodes(t, ctx, 0); len(left) != 0 {
-					t.Fatalf("left: %+v", left)
+					t.Fatalf("left: %+v, want none", left)
 				}
 				wants(t, again.Err(), recipes.ErrReleased)
 			})

@@ -99,7 +99,7 @@ var reactions = []reaction{
 		must(t, sc.c.Member(sc.at[0]).Shutdown(ctx))
 		n := granted(t, next)
 		if took := time.Since(began); took > sc.s[0].Timeout()/2 {
-			t.Errorf("granted after %v", took)
+			t.Errorf("granted after %v, want at most %v", took, sc.s[0].Timeout()/2)
 		}
 		isLost(t, h, zk.ErrClosed)
 		_, err := sc.locks[0].TryAcquire(ctx)
@@ -173,7 +173,7 @@ func TestLostByTimer(t *testing.T) {
 				deadline := sc.s[0].Deadline()
 				soon(t, "not lost", h.Lost())
 				if now := time.Now(); now.After(deadline) || h.Valid() { // HELD-L1
-					t.Errorf("lost %v after the lease's end", now.Sub(deadline))
+					t.Errorf("lost %v after the lease's end, want it invalid by then", now.Sub(deadline))
 				}
 				isLost(t, h, zk.ErrSuspended)
 				sc.c.Resume(sc.at[0])
@@ -234,12 +234,12 @@ func TestHeldEndsLocallyBeforeRelease(t *testing.T) {
 			}()
 			synctest.Wait() // HELD-S5: the proposal is not committed, and the grant has ended
 			if h.Valid() {
-				t.Errorf("%s: valid", how)
+				t.Errorf("%s: the grant is still valid", how)
 			}
 			select {
 			case <-h.Lost():
 			default:
-				t.Errorf("%s: not lost", how)
+				t.Errorf("%s: the grant is not lost", how)
 			}
 			waiting(t, next)
 			healCluster(sc.c)
@@ -371,7 +371,7 @@ func TestReleaseIsIdempotent(t *testing.T) {
 		err := h.Release(gone)
 		wants(t, err, context.Canceled)
 		if !zk.MaybeApplied(err) || h.Valid() { // HELD-L2
-			t.Fatalf("error %v, valid %v", err, h.Valid())
+			t.Fatalf("error %v, valid %v, want MaybeApplied and false", err, h.Valid())
 		}
 		again := make(chan error, 1)
 		go func() { again <- h.Release(ctx) }()
@@ -390,7 +390,7 @@ func TestReleaseIsIdempotent(t *testing.T) {
 			must(t, h.Release(ctx)) // HELD-S4
 		}
 		if w := sc.c.Member(sc.at[0]).Stats().Writes; w != writes {
-			t.Errorf("%d writes to release what was released", w-writes)
+			t.Errorf("%d writes to release what was released, want none", w-writes)
 		}
 		isHeld(t, n)
 		must(t, n.Verify(ctx))
@@ -425,7 +425,7 @@ func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
 			}
 			for i, one := range handles {
 				if n := len(listContenders(t, ctx, sc.locks[0])); n != 1 { // REENT-S1
-					t.Fatalf("%d in the wait queue before release %d of %d", n, i, len(handles))
+					t.Fatalf("%d in the wait queue before release %d of %d, want 1", n, i, len(handles))
 				}
 				must(t, one.Verify(ctx))
 				must(t, one.Release(ctx))
@@ -438,10 +438,10 @@ func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
 			select {
 			case <-h.Lost():
 			default:
-				t.Error("not lost")
+				t.Error("the grant is not lost")
 			}
 			if n := len(listContenders(t, ctx, sc.locks[0])); n != 0 { // REENT-S1
-				t.Fatalf("%d in the wait queue after %d releases", n, len(handles))
+				t.Fatalf("%d in the wait queue after %d releases, want none", n, len(handles))
 			}
 			// What has ended cannot be retained.
 			dead := h.Retain()

@@ -79,7 +79,7 @@ func TestLockRecognisesForeignNames(t *testing.T) {
 			}
 		}
 		if !slices.Equal(names, contends) { // PEER-16: by number, not by name
-			t.Errorf("in the wait queue are\n%s", strings.Join(names, "\n"))
+			t.Errorf("in the wait queue are\n%s\nwant\n%s", strings.Join(names, "\n"), strings.Join(contends, "\n"))
 		}
 		// A foreign holder is waited for like one of ours.
 		_, err = sc.locks[0].TryAcquire(ctx)
@@ -131,7 +131,7 @@ func TestLockBreaksSequenceTies(t *testing.T) {
 			synctest.Wait()
 			list := listContenders(t, ctx, sc.locks[0])
 			if list[0].Seq != list[1].Seq {
-				t.Fatalf("in the wait queue: %+v", list)
+				t.Fatalf("in the wait queue: %+v, want the same number for the first two", list)
 			}
 			if list[0].Path == name {
 				waiting(t, try)
@@ -154,16 +154,16 @@ func TestLockWritesEachLayout(t *testing.T) {
 			l.Layout, l.Data = layout, []byte("me")
 			h := acquire(t, ctx, l)
 			if !regexp.MustCompile(want).MatchString(h.Path()) {
-				t.Errorf("%v: path %s", layout, h.Path())
+				t.Errorf("%v: path %s, want a match of %s", layout, h.Path(), want)
 			}
 			if list := listContenders(t, ctx, sc.locks[1]); len(list) != 1 || string(list[0].Data) != "me" {
-				t.Errorf("%v: in the wait queue %+v", layout, list)
+				t.Errorf("%v: in the wait queue %+v, want one contender with the data \"me\"", layout, list)
 			}
 			must(t, h.Release(ctx))
 		}
 		for l, want := range map[recipes.Layout]string{0: "default", recipes.Curator: "curator", recipes.Kazoo: "kazoo", 7: "unknown"} {
 			if l.String() != want {
-				t.Errorf("layout %d is called %s", l, l)
+				t.Errorf("layout %d is called %s, want %s", l, l, want)
 			}
 		}
 	})
@@ -190,7 +190,7 @@ func TestMixedLayoutsAreLogged(t *testing.T) {
 		})
 		waiting(t, stands)
 		if log.Len() > 0 {
-			t.Errorf("told of one layout: %s", &log)
+			t.Errorf("told of one layout: %s, want an empty log", &log)
 		}
 		must(t, leads.Resign(ctx))
 		must(t, granted(t, stands).Release(ctx))
@@ -210,7 +210,7 @@ func TestMixedLayoutsAreLogged(t *testing.T) {
 		must(t, h.Release(ctx))
 		synctest.Wait()
 		if n := strings.Count(log.String(), "/app/lock"); n != 2 {
-			t.Errorf("%d warnings of two locks:\n%s", n, log.String())
+			t.Errorf("%d warnings of two locks, want 2:\n%s", n, log.String())
 		}
 	}))
 }
@@ -226,7 +226,7 @@ func TestNamesAreUnique(t *testing.T) {
 			h := acquire(t, ctx, l)
 			name := strings.TrimRight(h.Path(), "0123456789")
 			if seen[name] {
-				t.Fatalf("%s again", name)
+				t.Fatalf("the name %s comes twice", name)
 			}
 			seen[name] = true
 			must(t, h.Release(ctx))

@@ -45,7 +45,7 @@ func TestWorkPanicIsAFailedAttempt(t *testing.T) {
 				})
 				wantDeadLetter(t, got[0], `"poison"`, cause, 3)
 				if runs["poison"] != 3 || runs["good"] != 1 || time.Since(began) < 3*time.Second {
-					t.Errorf("runs after %v: %v", time.Since(began), runs)
+					t.Errorf("runs after %v: %v, want 3 of poison and 1 of good, in at least 3s", time.Since(began), runs)
 				}
 			})
 		})
@@ -63,7 +63,7 @@ func TestWorkPanicDuringShutdownIsAnAttempt(t *testing.T) {
 		})
 		wants(t, err, context.Canceled)
 		if got := listJobs(t, ctx, dead); len(got) != 1 {
-			t.Errorf("dead letters: %v", got)
+			t.Errorf("dead letters: %v, want one", got)
 		}
 	})
 }
@@ -91,7 +91,7 @@ func TestWorkCodecPanicIsADecodeError(t *testing.T) {
 			return nil
 		}), context.Canceled)
 		if left := listJobs(t, ctx, plain); len(left) != 1 || left[0].Value != "poison" {
-			t.Fatalf("jobs left: %v", left)
+			t.Fatalf("jobs left: %v, want only poison", left)
 		}
 		jobs = &textQueue{Session: jobs.Session, Path: jobs.Path, Layout: jobs.Layout, Codec: poisonedCodec{}}
 		ran := make(chan string, 1)
@@ -101,7 +101,7 @@ func TestWorkCodecPanicIsADecodeError(t *testing.T) {
 		})()
 		must(t, plain.Put(ctx, "next"))
 		if got := soon(t, "it blocks the queue", ran); got != "next" || len(listJobs(t, ctx, dead)) > 0 {
-			t.Errorf("%q runs, or the job is a dead letter at once", got)
+			t.Errorf("%q runs, want \"next\" and no dead letter yet", got)
 		}
 		must(t, c.Advance(ctx, time.Hour))
 		eventually(t, "it never becomes a dead letter", func() bool { return len(listJobs(t, ctx, dead)) > 0 })
@@ -144,7 +144,7 @@ func TestLiveKeepsLastGoodAfterPanic(t *testing.T) {
 			soon(t, "no change", changed)
 			_, rejected := errors.AsType[*recipes.DecodeError](live.Err())
 			if live.Get() != step[1] || rejected != (step[0] == "poison") {
-				t.Errorf("after %s: %s, %v", step[0], live.Get(), live.Err())
+				t.Errorf("after %s: %s, %v, want %s, and a DecodeError only after poison", step[0], live.Get(), live.Err(), step[1])
 			}
 		}
 	})

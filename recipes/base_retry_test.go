@@ -52,7 +52,7 @@ func TestAgainResumesAfterLoss(t *testing.T) {
 		wants(t, recipes.Again(ctx, nil), zk.ErrBadArguments)
 		wants(t, recipes.Again(ctx, func(context.Context) error { return recipes.ErrBroken }), recipes.ErrBroken) // it is gone permanently
 		if calls != 2 {
-			t.Errorf("%d calls", calls)
+			t.Errorf("%d calls, want 2", calls)
 		}
 	})
 }
@@ -85,12 +85,12 @@ func TestBackoffDoublesUpToMax(t *testing.T) {
 				err := tc.b.Wait(some, tc.attempt)
 				cancel()
 				if err != nil && time.Since(began) < tc.bound {
-					t.Fatal(err)
+					t.Fatalf("got %v before the bound of %v, want no error", err, tc.bound)
 				}
 				most = max(most, time.Since(began))
 			}
 			if most > tc.bound || most < tc.bound/2 { // that no wait of 50 reaches half of the bound has a chance of 2^-50
-				t.Errorf("%+v, attempt %d: the longest wait was %v of %v", tc.b, tc.attempt, most, tc.bound)
+				t.Errorf("%+v, attempt %d: the longest wait was %v of %v, want at least half of that and no more than all", tc.b, tc.attempt, most, tc.bound)
 			}
 		}
 		for attempt := range 80 { // no bound is too high

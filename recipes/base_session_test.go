@@ -240,7 +240,7 @@ func TestRestartTakesOver(t *testing.T) {
 			here := recipes.NewPresence(source(ctx, c.Member(0)), "/app/here", nil)
 			must(t, here.Start(ctx))
 			if took := time.Since(began); took > time.Second || again.Token() <= h.Token() {
-				t.Errorf("it took %v", took)
+				t.Errorf("it took %v, with token %v after %v, want at most 1s and a greater token", took, again.Token(), h.Token())
 			}
 			list, err := c.Member(0).Sessions(ctx)
 			must(t, err)

@@ -50,7 +50,7 @@ func TestTimingsRecordOutcomes(t *testing.T) {
 		}
 		want := []string{"cron /app/cron ok 1 0s", "job /app/jobs error 2 0s", "lock /app canceled 1 2s", "lock /app ok 1 0s", "lock other ok 7 0s"}
 		if !slices.Equal(got, want) || len(all) != len(want)+63 {
-			t.Errorf("%d series: %q", len(all), got)
+			t.Errorf("%d series: %q, want %d: %q", len(all), got, len(want)+63, want)
 		}
 	})
 }

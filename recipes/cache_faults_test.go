@@ -42,7 +42,7 @@ func TestCacheHandlesLargeDirectory(t *testing.T) {
 			return n
 		}
 		if got := children(); got != n { // CACHE-L3, PEER-57
-			t.Errorf("%d children", got)
+			t.Errorf("%d children, want %d", got, n)
 		}
 		holdClients(c)
 		reads := c.Member(0).Stats().Reads
@@ -51,10 +51,10 @@ func TestCacheHandlesLargeDirectory(t *testing.T) {
 			synctest.Wait()
 		}
 		if r := c.Member(0).Stats().Reads - reads; r > 300 {
-			t.Errorf("%d reads for 100 changes", r)
+			t.Errorf("%d reads for 100 changes, want at most 300", r)
 		}
 		if got := children(); got != n-100 {
-			t.Errorf("%d children", got)
+			t.Errorf("%d children, want %d", got, n-100)
 		}
 		k.Close()
 	})
@@ -87,7 +87,7 @@ func TestClosedCachesLeakNothing(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := c.Member(0).Stats().Watches; n != 0 { // CACHE-L4, PEER-58
-			t.Errorf("%d watches", n)
+			t.Errorf("%d watches, want none", n)
 		}
 		// The runtime's own, which come and go with its cleanups, are counted as well.
 		eventually(t, "goroutines are left", func() bool { return runtime.NumGoroutine() <= goroutines })
@@ -96,7 +96,7 @@ func TestClosedCachesLeakNothing(t *testing.T) {
 		reads := c.Member(0).Stats().Reads
 		time.Sleep(10 * time.Minute)
 		if n := c.Member(0).Stats().Reads - reads; n > 0 { // CACHE-L2
-			t.Errorf("%d reads while nothing happened", n)
+			t.Errorf("%d reads while nothing happened, want none", n)
 		}
 		_, err = s.Create(ctx, "/absent", nil, zk.Persistent)
 		must(t, err)
@@ -135,13 +135,13 @@ func TestWatchOfDeletedZnodeLeaksNothing(t *testing.T) {
 			must(t, s.DeleteTree(ctx, "/e"))
 			synctest.Wait()
 			if w := c.Member(0).Stats().Watches; w > 7 {
-				t.Fatalf("%d watches", w)
+				t.Fatalf("%d watches, want at most 7", w)
 			}
 			stop()
 			all.Wait()
 			synctest.Wait()
 			if w := c.Member(0).Stats().Watches; w != 2 { // VAL-L2, PEER-59: those of the cache
-				t.Fatalf("%d watches in round %d", w, i)
+				t.Fatalf("%d watches in round %d, want 2", w, i)
 			}
 		}
 		k.Close()
@@ -252,7 +252,7 @@ func TestSlowConsumersBlockNobody(t *testing.T) {
 				must(t, same.Set(ctx, nil))
 				must(t, other.Set(ctx, turn))
 				if x := soon(t, "nothing heard", heard); x != turn {
-					t.Fatalf("heard %d instead of %d", x, turn)
+					t.Fatalf("heard %d, want %d", x, turn)
 				}
 			}
 			took = time.Since(began)
@@ -276,10 +276,10 @@ func TestSlowConsumersBlockNobody(t *testing.T) {
 			must(t, v.Set(ctx, data))
 		}
 		if now := heap(); now > before+16<<20 { // PEER-65: 30 MB were written
-			t.Errorf("%d MiB more", (now-before)>>20)
+			t.Errorf("%d MiB more, want at most 16", (now-before)>>20)
 		}
 		if now, n := others(); now > took || n > allocs*5/4+10 { // PEER-65: nobody waits for the slow ones, or pays for their backlog
-			t.Errorf("others take %v and %d allocations, took %v and %d", now, n, took, allocs)
+			t.Errorf("others take %v and %d allocations, took %v and %d, want no more time and at most %d allocations", now, n, took, allocs, allocs*5/4+10)
 		}
 		settled(t, ctx, c.Member(0), k)
 		close(stuck)
@@ -356,7 +356,7 @@ func TestCacheStaysConsistentWhenSessionEnds(t *testing.T) {
 						}
 					}
 					if z, _ := cache.Get(path); z.Stat.Mzxid != want {
-						t.Fatalf("as of %v %s is of %v, it was written at %v", cache.Zxid(), path, z.Stat.Mzxid, want)
+						t.Fatalf("as of %v %s is of %v, it was written at %v, want the same", cache.Zxid(), path, z.Stat.Mzxid, want)
 					}
 				}
 				cache.Close()

@@ -45,7 +45,7 @@ func TestCacheAndLiveKeepUpOnDistantClient(t *testing.T) {
 				k := cached(t, ctx, client, "/hosts", depth)
 				defer k.Close()
 				if took := time.Since(began); took > time.Second {
-					t.Errorf("filling took %v", took)
+					t.Errorf("filling took %v, want at most 1s", took)
 				}
 				following, stop := context.WithCancel(ctx)
 				defer stop()
@@ -59,7 +59,7 @@ func TestCacheAndLiveKeepUpOnDistantClient(t *testing.T) {
 					written = append(written, st.Mzxid)
 					time.Sleep(time.Millisecond)
 					if old := i - 200; old >= 0 && (k.Zxid() < written[old] || live.Get() < old || k.Stale() || live.Stale()) {
-						t.Fatalf("after %d changes: the cache is at %v of %v, the value is %d", i, k.Zxid(), st.Mzxid, live.Get())
+						t.Fatalf("after %d changes: the cache is at %v of %v, the value is %d, want both fresh and at most 200 changes behind", i, k.Zxid(), st.Mzxid, live.Get())
 					}
 				}
 				time.Sleep(time.Second)
@@ -81,7 +81,7 @@ func TestCacheOnClientSkipsWhatIsTooDeep(t *testing.T) {
 		must(t, err)
 		var k *recipes.Cache
 		if p := spendOn(c.Member(0), func() { k = cached(t, ctx, client, "/d", 3) }); p.scanned > 1200 {
-			t.Errorf("%d znodes were read", p.scanned)
+			t.Errorf("%d znodes were read, want at most 1200", p.scanned)
 		}
 		settled(t, ctx, c.Member(0), k)
 		k.Close()
@@ -115,7 +115,7 @@ func TestCacheAndLiveSayWhenStale(t *testing.T) {
 			time.Sleep(d)
 			for i, want := range stale {
 				if k, l := caches[i].Stale(), lives[i].Stale(); k != want || l != want {
-					t.Fatalf("%s, copies %d: the cache is stale: %v, the value: %v", when, i, k, l)
+					t.Fatalf("%s, copies %d: the cache is stale: %v, the value: %v, want %v for both", when, i, k, l, want)
 				}
 			}
 		}

@@ -97,7 +97,7 @@ func TestCacheShowsItsSubtree(t *testing.T) {
 		for _, c := range []*recipes.Cache{tree, dir, node, root} {
 			settled(t, ctx, m, c)
 			if c.Zxid() != m.Applied() && !movesClients(t) || c.Err() != nil { // a move takes a zxid
-				t.Errorf("as of %v, %v", c.Zxid(), c.Err())
+				t.Errorf("as of %v, %v, want %v and no error", c.Zxid(), c.Err(), m.Applied())
 			}
 		}
 		lists("all", slices.Collect(maps.Keys(content(node))), "/a")
@@ -127,7 +127,7 @@ func TestCacheShowsItsSubtree(t *testing.T) {
 		}
 		tree.Filter = func(path string) bool { return !strings.HasSuffix(path, "c") }
 		if _, ok := tree.Get("/a/b-c"); ok {
-			t.Error("not filtered")
+			t.Error("/a/b-c is not filtered out")
 		}
 		lists("filtered", slices.Sorted(maps.Keys(content(tree))), "/a", "/a/b")
 		lists("filtered", slices.Collect(tree.Children("/a")), "b")
@@ -200,17 +200,17 @@ func (m *mirrorOf) follow(t *testing.T, ctx context.Context, c *recipes.Cache, s
 		switch change.Kind {
 		case recipes.Added:
 			if had || change.New.Path != change.Path || change.New.Stat.Czxid == 0 && change.Path != "/" && !strings.HasPrefix(change.Path, "/zookeeper") {
-				t.Errorf("%s is added, was there: %v", change.Path, had)
+				t.Errorf("%s is added, was there: %v, want a new znode with that path and a Stat", change.Path, had)
 			}
 			m.view[change.Path] = change.New
 		case recipes.Updated:
 			if !had || old.Stat.Czxid != change.New.Stat.Czxid || old.Stat.Mzxid >= change.New.Stat.Mzxid || old.Data != change.Old.Data { // CACHE-S3
-				t.Errorf("%s is updated to %+v, was %+v", change.Path, change.New, old)
+				t.Errorf("%s is updated to %+v, was %+v, want a later version of the same znode, and its old data in the change", change.Path, change.New, old)
 			}
 			m.view[change.Path] = change.New
 		case recipes.Removed:
 			if !had || old.Stat.Czxid != change.Old.Stat.Czxid {
-				t.Errorf("%s is removed, was there: %v", change.Path, had)
+				t.Errorf("%s is removed, was there: %v, want the znode that was there", change.Path, had)
 			}
 			for p := range m.view {
 				if strings.HasPrefix(p, change.Path+"/") {
@@ -221,7 +221,7 @@ func (m *mirrorOf) follow(t *testing.T, ctx context.Context, c *recipes.Cache, s
 		case recipes.Reset:
 			m.resets++
 		default:
-			t.Errorf("kind %v", change.Kind)
+			t.Errorf("kind %v, want Added, Updated, Removed or Reset", change.Kind)
 		}
 		m.mu.Unlock()
 		if slow > 0 {
@@ -315,7 +315,7 @@ func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 							}
 							for p, z := range got {
 								if history[before][p] != z {
-									t.Errorf("cache %d at %v: %s is %+v, was %+v", i, before, p, z, history[before][p])
+									t.Errorf("cache %d at %v: %s is %+v, was %+v, want the same", i, before, p, z, history[before][p])
 								}
 							}
 							for p := range history[before] {
@@ -357,7 +357,7 @@ func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 				t.Logf("%d resets, %d zxids compared", resets, len(history))
 				for i := range 3 {
 					if n := c.Member(i).Stats().Watches; n != 0 { // CACHE-L4
-						t.Errorf("%d watches", n)
+						t.Errorf("%d watches, want none", n)
 					}
 				}
 			})
@@ -380,13 +380,13 @@ func TestCacheCost(t *testing.T) {
 		synctest.Wait()
 		after := m.Stats()
 		if m.Applied() != z || after.LinearReads != before.LinearReads || after.Watches-before.Watches != 1 || after.Reads-before.Reads > 3 {
-			t.Errorf("filling took %d log entries, %d rounds, %d watches, %d reads", m.Applied()-z, after.LinearReads-before.LinearReads, after.Watches-before.Watches, after.Reads-before.Reads)
+			t.Errorf("filling took %d log entries, %d rounds, %d watches, %d reads, want 0, 0, 1 and at most 3", m.Applied()-z, after.LinearReads-before.LinearReads, after.Watches-before.Watches, after.Reads-before.Reads)
 		}
 		_, err := s.Set(ctx, "/d/5", []byte("x"), zk.AnyVersion)
 		must(t, err)
 		synctest.Wait()
 		if n := m.Stats().Reads - after.Reads; n > 2 {
-			t.Errorf("one change took %d reads", n)
+			t.Errorf("one change took %d reads, want at most 2", n)
 		}
 		settled(t, ctx, m, k)
 		reads := m.Stats().Reads
@@ -396,7 +396,7 @@ func TestCacheCost(t *testing.T) {
 		for range k.All() {
 		}
 		if n := m.Stats().Reads - reads; n != 0 {
-			t.Errorf("reading the cache took %d reads", n)
+			t.Errorf("reading the cache took %d reads, want none", n)
 		}
 		k.Close()
 	})
@@ -433,7 +433,7 @@ func TestCacheEvents(t *testing.T) {
 			wants(t, mirrors[1].err, zk.ErrClosed)
 			mirrors[1].agrees(t, content(free))
 			if mirrors[1].resets == 0 {
-				t.Error("no reset")
+				t.Error("the second cache was never reset")
 			}
 		})
 	})
@@ -585,7 +585,7 @@ func TestCacheOmitsUnreadableZnodes(t *testing.T) {
 		sub.Close()
 		secret := cached(t, ctx, s, "/d/secret", 0)
 		if n := len(content(secret)); n != 0 {
-			t.Errorf("%d znodes", n)
+			t.Errorf("%d znodes, want none", n)
 		}
 		secret.Close()
 	})
@@ -636,7 +636,7 @@ func TestCacheIsConsistentUnderConcurrentWrites(t *testing.T) {
 				}
 			}
 			if len(seen) > 1 { // CACHE-S1
-				t.Fatalf("round %d: a version of several moments: %v", round, seen)
+				t.Fatalf("round %d: a version of several moments: %v, want one moment", round, seen)
 			}
 			done = last == fmt.Sprint(round)
 			runtime.Gosched() // on a busy machine the writers may have no other core
@@ -650,7 +650,7 @@ func TestCacheIsConsistentUnderConcurrentWrites(t *testing.T) {
 			}
 			if time.Now().After(hung) {
 				z, _ := k.Get("/s/0")
-				t.Fatalf("round %d: it stays at %v, the tree is at %v", round, z.Stat.Mzxid, st.Mzxid)
+				t.Fatalf("round %d: it stays at %v, the tree is at %v, want it to catch up", round, z.Stat.Mzxid, st.Mzxid)
 			}
 			runtime.Gosched()
 		}

@@ -280,7 +280,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		wants(t, oneLeads(ctx, m, func(context.Context, *recipes.Leadership) error {
 			return whoLeads(ctx, other, func(addr string) error {
 				if addr != "10.0.0.1:8080" {
-					t.Errorf("%q leads", addr)
+					t.Errorf("%q leads, want 10.0.0.1:8080", addr)
 				}
 				return errEnough
 			})
@@ -330,7 +330,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			n, err := strconv.Atoi(string(data))
 			must(t, err)
 			if n < 5 {
-				t.Fatalf("it has gone back to %d", n)
+				t.Fatalf("it has gone back to %d, want at least 5", n)
 			}
 			return n > 5
 		})
@@ -453,7 +453,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}), context.Canceled)
 		holds(t, ctx, s, "/app/result", "resize cat.jpg") // although it was told to stop by then
 		if n, err := recipes.NewQueue[string](m, "/app/jobs").Len(ctx); n != 0 || err != nil {
-			t.Errorf("%d are left, %v", n, err)
+			t.Errorf("%d are left, %v, want 0 and no error", n, err)
 		}
 	},
 	"followJob, limitQueue": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
@@ -462,7 +462,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, followJob(ctx, other, func(status recipes.JobStatus, _ string, _ []byte) { shown = status }))
 		jobs := recipes.NewQueue[string](m, "/app/jobs")
 		if job, err := jobs.Job(ctx, "export-42"); shown != recipes.JobWaiting || job.Status != recipes.JobCanceled {
-			t.Errorf("%s, and then %+v, %v", shown, job, err)
+			t.Errorf("%s, and then %+v, %v, want %s and then %s", shown, job, err, recipes.JobWaiting, recipes.JobCanceled)
 		}
 		if st, err := jobs.Stats(ctx); st.Limit != 10 || !st.Paused {
 			t.Errorf("got %+v, %v, want a limit of 10 and a pause", st, err)
@@ -538,7 +538,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, other.WaitZxid(ctx, m.Applied()))
 		must(t, shardedQueue(ctx, other, func(job string) error { // the same, and one is left
 			if job != "resize cat.jpg" {
-				t.Errorf("it is to %s", job)
+				t.Errorf("it is to %s, want resize cat.jpg", job)
 			}
 			return nil
 		}))
@@ -602,7 +602,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		eventually(t, "the service is not found", func() bool {
 			return useService(ctx, other, func(addr string) error {
 				if addr != "10.0.0.7:9000" {
-					t.Errorf("it is at %s", addr)
+					t.Errorf("it is at %s, want 10.0.0.7:9000", addr)
 				}
 				return nil
 			}) == nil
@@ -624,7 +624,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		go func() {
 			taken <- takePart(ctx, other, func(request []byte) bool { return string(request) == "5 from a to b" }, func(id string, commit bool) error {
 				if id != "transfer-17" || !commit {
-					t.Errorf("%s is committed: %v", id, commit)
+					t.Errorf("%s is committed: %v, want transfer-17 and true", id, commit)
 				}
 				return errEnough
 			})
@@ -640,7 +640,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			}
 		}()
 		if committed, err := askAllSites(ctx, m); !committed || err != nil {
-			t.Errorf("committed: %v, %v", committed, err)
+			t.Errorf("committed: %v, %v, want true and no error", committed, err)
 		}
 		wants(t, soon(t, "nobody takes part", taken), errEnough)
 	},
@@ -682,7 +682,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			})
 		}))
 		if served != "a:80 only ann" {
-			t.Errorf("served %q", served)
+			t.Errorf("served %q, want \"a:80 only ann\"", served)
 		}
 		stop()
 		wants(t, <-stopped, context.Canceled)
@@ -702,7 +702,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		s := given(t, ctx, m, "/tenants/acme/workers", "")
 		err := rulesForPaths(ctx, s)
 		if _, ok := errors.AsType[*recipes.SchemaError](err); !ok {
-			t.Errorf("error is %v", err)
+			t.Errorf("error is %v, want a SchemaError", err)
 		}
 	},
 	"ownRetries": func(t *testing.T, ctx context.Context, _, _ *zk.Member) {
@@ -772,7 +772,7 @@ func runNightly(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		stopped <- nightly(running, c.Member(0), zone, func(_ context.Context, due time.Time) error {
 			stop()
 			if due.UTC().Format("15:04") != "01:30" {
-				t.Errorf("the tick is %v", due)
+				t.Errorf("the tick is %v, want 01:30 UTC", due)
 			}
 			return nil
 		})

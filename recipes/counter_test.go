@@ -30,7 +30,7 @@ func sequential(t *testing.T, first int64, list []interval) (last int64) {
 	slices.SortFunc(list, func(a, b interval) int { return int(a.before - b.before) })
 	for _, i := range list {
 		if i.before != first {
-			t.Fatalf("an Add from %d to %d, nothing ends at %d", i.before, i.after, i.before)
+			t.Fatalf("an Add from %d to %d, want it to begin at %d", i.before, i.after, first)
 		}
 		first = i.after
 	}
@@ -53,7 +53,7 @@ func TestCounterStoresEachEncoding(t *testing.T) {
 			n := recipes.NewCounter(s, "/counters/"+e.String())
 			n.Encoding, n.Initial = e, 7
 			if v := count(t, ctx, n); v != 7 {
-				t.Errorf("initially %d", v)
+				t.Errorf("initially %d, want 7", v)
 			}
 			if _, ok, _ := s.Exists(ctx, n.Path); ok {
 				t.Error("looking has created it")
@@ -67,7 +67,7 @@ func TestCounterStoresEachEncoding(t *testing.T) {
 				t.Errorf("got %d, %d, %v, want 10, -2", before, after, err)
 			}
 			if data, _, err := s.Get(ctx, n.Path); string(data) != stored || err != nil {
-				t.Errorf("%v is stored as %q, %v", e, data, err)
+				t.Errorf("%v is stored as %q, %v, want %q", e, data, err, stored)
 			}
 			if v := count(t, ctx, n); v != -2 {
 				t.Errorf("got %d, want -2", v)
@@ -146,7 +146,7 @@ func TestCounterOverflow(t *testing.T) {
 			}
 			all.Wait()
 			if failed != 4 || fine != 1 {
-				t.Errorf("%d failed, %d did not", failed, fine)
+				t.Errorf("%d failed, %d did not, want 4 and 1", failed, fine)
 			}
 			must(t, n.Set(ctx, -most))
 			_, _, err = n.Add(ctx, -2)
@@ -189,11 +189,11 @@ func TestCounterBadBytes(t *testing.T) {
 				for _, err := range []error{get, add, swap} {
 					decode, ok := errors.AsType[*recipes.DecodeError](err)
 					if !ok || decode.Path != n.Path || decode.Zxid != st.Mzxid {
-						t.Errorf("%v of %q: %v", e, data, err)
+						t.Errorf("%v of %q: %v, want a DecodeError of %s at %v", e, data, err, n.Path, st.Mzxid)
 					}
 				}
 				if got, now, _ := s.Get(ctx, n.Path); string(got) != data || now.Version != st.Version {
-					t.Errorf("%q was replaced by %q", data, got)
+					t.Errorf("%q was replaced by %q, want it unchanged", data, got)
 				}
 			}
 			must(t, n.Set(ctx, 5))
@@ -242,14 +242,14 @@ func TestCounterCombines(t *testing.T) {
 			all.Wait()
 			spent := entries() - z
 			if last := sequential(t, 0, list); last != int64(2*goroutines*rounds*members) { // CNT-S1
-				t.Errorf("the last is %d", last)
+				t.Errorf("the last is %d, want %d", last, 2*goroutines*rounds*members)
 			}
 			t.Logf("%d processes with %d goroutines each: %d entries for %d additions", members, goroutines, spent, len(list))
 			if members == 1 && spent > 2*rounds {
-				t.Errorf("%d entries for %d additions of one process", spent, len(list))
+				t.Errorf("%d entries for %d additions of one process, want at most %d", spent, len(list), 2*rounds)
 			}
 			if spent > zk.Zxid(20*rounds*members) {
-				t.Errorf("%d entries for %d additions", spent, len(list))
+				t.Errorf("%d entries for %d additions, want at most %d", spent, len(list), 20*rounds*members)
 			}
 		}
 		s := session(t, ctx, c.Member(0))
@@ -293,7 +293,7 @@ func TestCounterCost(t *testing.T) {
 		stop()
 		synctest.Wait()
 		if w := m.Stats().Watches; w != 0 {
-			t.Errorf("%d watches are left", w)
+			t.Errorf("%d watches are left, want none", w)
 		}
 	})
 }
@@ -307,7 +307,7 @@ func TestCounterBlocksDoNotOverlap(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			if seen[v] {
-				t.Errorf("%d twice", v)
+				t.Errorf("%d was returned twice", v)
 			}
 			seen[v] = true
 		}
@@ -391,24 +391,24 @@ func TestCounterCancelAffectsOneCaller(t *testing.T) {
 			r := soon(t, "it waits", also)
 			wants(t, r.err, context.Canceled, why)
 			if zk.MaybeApplied(r.err) { // CNT-S2
-				t.Errorf("it was not even sent: %v", r.err)
+				t.Errorf("got %v, want an error that is not MaybeApplied: it was not even sent", r.err)
 			}
 		}
 		cancel(why) // once no caller waits for the first, the second is written
 		r := soon(t, "it waits", leaving)
 		wants(t, r.err, context.Canceled, why)
 		if !zk.MaybeApplied(r.err) {
-			t.Errorf("its outcome is unknown, but %v", r.err)
+			t.Errorf("got %v, want an error that says the outcome is unknown", r.err)
 		}
 		if time.Now() != began { // PEER-17
-			t.Errorf("ended after %v", time.Since(began))
+			t.Errorf("ended after %v, want at once", time.Since(began))
 		}
 		healCluster(c)
 		r = soon(t, "it waits", staying)
 		must(t, r.err)
 		must(t, c.Quiesce(ctx))
 		if v := count(t, ctx, n); v != r.after || v < 1 || v > 2 {
-			t.Errorf("%d after %+v", v, r)
+			t.Errorf("%d after %+v, want what it returned, 1 or 2", v, r)
 		}
 		_, _, err = n.Add(some, 1)
 		wants(t, err, context.Canceled, why)
@@ -609,12 +609,12 @@ func TestCounterAddsOnceUnderFaults(t *testing.T) {
 				seen := map[int64]done{}
 				for _, d := range sure {
 					if o, twice := seen[d.before]; twice || d.after != d.before+1 || d.after > total { // CNT-S1, CNT-S2
-						t.Errorf("an Add from %d to %d on member %d at %v, the total is %d; another one on member %d at %v", d.before, d.after, d.at, d.when, total, o.at, o.when)
+						t.Errorf("an Add from %d to %d on member %d at %v, the total is %d; another one on member %d at %v, want a step of 1 within the total that no other Add made", d.before, d.after, d.at, d.when, total, o.at, o.when)
 					}
 					seen[d.before] = d
 				}
 				if total < int64(len(sure)) || total > int64(len(sure)+unknown) { // PEER-54
-					t.Errorf("the total is %d, %d have counted and %d may have", total, len(sure), unknown)
+					t.Errorf("the total is %d, %d have counted and %d may have, want a total within those bounds", total, len(sure), unknown)
 				}
 				t.Logf("%d have counted, %d may have, the total is %d", len(sure), unknown, total)
 			})

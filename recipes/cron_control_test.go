@@ -21,7 +21,7 @@ func (j *cronJobs) none(d time.Duration) {
 	j.t.Helper()
 	select {
 	case run := <-j.runs:
-		j.t.Fatalf("attempt %d at %v runs", run.Attempt, run.Time)
+		j.t.Fatalf("attempt %d at %v runs, want no run", run.Attempt, run.Time)
 	case <-time.After(d):
 	}
 }
@@ -38,7 +38,7 @@ func TestCronPause(t *testing.T) {
 		must(t, tool.SetPaused(ctx, true))
 		first.result <- nil
 		if st := awaitStatus(t, ctx, sc.s[1], hasFinished(first)); !st.Paused || !st.Next.IsZero() || st.Error != "" {
-			t.Errorf("paused: %+v", st)
+			t.Errorf("paused: %+v, want Paused, no next tick and no error", st)
 		}
 		jobs.none(3 * cronPeriod / 2)
 		stop()
@@ -54,7 +54,7 @@ func TestCronPause(t *testing.T) {
 		time.Sleep(2 * cronPeriod)
 		must(t, tool.SetPaused(ctx, false)) // it is no new resume
 		if st, err := tool.Status(ctx); err != nil || st.Paused || st.Next.Sub(first.Time) < 4*cronPeriod || !st.Next.Before(sc.s[1].Now()) {
-			t.Errorf("resumed, and overdue: %+v, %v", st, err)
+			t.Errorf("resumed, and overdue: %+v, %v, want no pause, and a next tick in the past, at least four periods after the first", st, err)
 		}
 		defer jobs.start(0, cron)()
 		for periods := 5; periods <= 7; periods++ {
@@ -114,7 +114,7 @@ func TestCronRunNow(t *testing.T) {
 		must(t, tool.RunNow(ctx))
 		first := jobs.next()
 		if !first.Manual || first.Attempt != 1 || first.Time.Sub(asked).Abs() > time.Second {
-			t.Errorf("asked at %v: %+v", asked, first.Tick)
+			t.Errorf("asked at %v: %+v, want attempt 1 of a manual run within 1s of that", asked, first.Tick)
 		}
 		must(t, tool.RunNow(ctx))
 		must(t, tool.RunNow(ctx))
@@ -129,11 +129,11 @@ func TestCronRunNow(t *testing.T) {
 		second := jobs.next()
 		second.result <- nil
 		if !again.Manual || !second.Manual || !second.Time.After(first.Time) {
-			t.Errorf("%+v, then %+v", again.Tick, second.Tick)
+			t.Errorf("%+v, then %+v, want two manual runs, the second one later", again.Tick, second.Tick)
 		}
 		jobs.none(cronPeriod)
 		if st, err := tool.Status(ctx); err != nil || st.Requested || !st.Next.Equal(before.Next) {
-			t.Errorf("%+v, %v; the next tick was at %v", st, err, before.Next)
+			t.Errorf("%+v, %v, want no request, and the next tick still at %v", st, err, before.Next)
 		}
 	})
 }
@@ -156,7 +156,7 @@ func TestCronRunNowWhilePaused(t *testing.T) {
 		jobs.none(2 * cronPeriod)
 		must(t, tool.SetPaused(ctx, false))
 		if run := jobs.next(); run.Manual || !run.Time.Equal(run.Time.Truncate(cronPeriod)) {
-			t.Errorf("after the pause: %+v", run.Tick)
+			t.Errorf("after the pause: %+v, want a scheduled tick at a multiple of %v", run.Tick, cronPeriod)
 		}
 	})
 }

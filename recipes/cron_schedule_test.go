@@ -88,7 +88,7 @@ func TestCalendarOnceADay(t *testing.T) {
 			tick := time.Date(2027, 1, 1, 0, 0, 0, -1, zone)
 			for day := 1; day <= 365; day++ {
 				if tick = ticks.next(tick); tick.YearDay() != day {
-					t.Fatalf("%v in %s: tick %d is at %v", ticks.schedule, name, day, tick)
+					t.Fatalf("%v in %s: tick %d is at %v, want that day of the year", ticks.schedule, name, day, tick)
 				}
 			}
 		}
@@ -111,7 +111,7 @@ func TestCalendarLongOutage(t *testing.T) {
 		want := first.Add(time.Duration(missed-1) * time.Second)
 		last, n := (&calendar{schedule: schedule, zone: time.UTC}).through(first, want.Add(time.Second-1))
 		if !last.Equal(want) || n != min(missed, maxCountedTicks) || schedule.calls > maxCountedTicks+100 {
-			t.Errorf("%d missed: %v, %d counted, %d calls", missed, last, n, schedule.calls)
+			t.Errorf("%d missed: %v, %d counted, %d calls, want %v, %d and at most %d", missed, last, n, schedule.calls, want, min(missed, maxCountedTicks), maxCountedTicks+100)
 		}
 	}
 }

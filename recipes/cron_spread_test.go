@@ -58,7 +58,7 @@ func (f *cronFleet) ran(job, instance int, tick *recipes.Tick) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if last, ok := f.last[job]; ok && tick.Time.Sub(last) != cronPeriod || tick.Attempt != 1 || late > 2*time.Second {
-		f.t.Errorf("job %d: attempt %d at %v follows %v, and is %v late", job, tick.Attempt, tick.Time, last, late)
+		f.t.Errorf("job %d: attempt %d at %v follows %v, and is %v late, want attempt 1, %v later and at most 2s late", job, tick.Attempt, tick.Time, last, late, cronPeriod)
 	}
 	f.last[job], f.runner[job] = tick.Time, instance
 }
@@ -93,7 +93,7 @@ func TestCronSpreads(t *testing.T) {
 			}
 			time.Sleep(3 * cronPeriod)
 			if n := f.busiest(); n > 30 { // by chance, once in 10^10 runs
-				t.Errorf("round %d: one instance runs %d of %d jobs", round, n, jobs)
+				t.Errorf("round %d: one instance runs %d of %d jobs, want at most 30", round, n, jobs)
 			}
 		}
 		for _, stop := range stops {
@@ -118,10 +118,10 @@ func TestCronSettlesAmongManyInstances(t *testing.T) {
 		after, err := election.Candidates(ctx)
 		must(t, err)
 		if len(after) != instances || after[instances-1].Token != before[len(before)-1].Token {
-			t.Errorf("%d candidates, which still campaign", len(after))
+			t.Errorf("%d candidates, which still campaign, want %d, and the same one last", len(after), instances)
 		}
 		if joins := after[len(after)-1].Seq; joins > 10*instances {
-			t.Errorf("%d campaigns", joins)
+			t.Errorf("%d campaigns, want at most %d", joins, 10*instances)
 		}
 	})
 }
@@ -163,7 +163,7 @@ func TestCronTakeover(t *testing.T) {
 				defer jobs.start(0, cron)()
 				time.Sleep(cronPeriod)
 				if l.Valid() == c.deposed {
-					t.Errorf("its leadership: %v", l.Err())
+					t.Errorf("its leadership is valid: %v (%v), want %v", c.deposed, l.Err(), !c.deposed)
 				}
 			})
 		})

@@ -115,22 +115,22 @@ func TestCronOncePerTick(t *testing.T) {
 		run := jobs.next()
 		for range 3 {
 			if late := run.Session().Now().Sub(run.Time); late < 0 || late > time.Second || time.Until(run.Time) < time.Hour/2 {
-				t.Errorf("the run of %v is %v late, at local time %v", run.Time, late, time.Now())
+				t.Errorf("the run of %v is %v late, at local time %v, want 0 to 1s late, and at least half an hour ahead of local time", run.Time, late, time.Now())
 			}
 			st := awaitStatus(t, ctx, sc.s[0], func(st recipes.CronStatus) bool { return st.Running })
 			if !st.Last.Equal(run.Time) || st.Next.Sub(st.Last) != cronPeriod || st.Token != run.Token() ||
 				st.Schedule != "every 10s" || st.Location != "UTC" || st.Runner == "" || st.Skipped != 0 {
-				t.Errorf("while it runs: %+v", st)
+				t.Errorf("while it runs: %+v, want the tick %v, token %v, a runner, every 10s in UTC and nothing skipped", st, run.Time, run.Token())
 			}
 			run.result <- nil
 			if st = awaitStatus(t, ctx, sc.s[0], hasFinished(run)); st.Running || st.Error != "" || st.Succeeded != st.Finished {
-				t.Errorf("after the run: %+v", st)
+				t.Errorf("after the run: %+v, want it finished with success", st)
 			}
 			wants(t, stops[run.instance](), context.Canceled)
 			stops[run.instance] = jobs.start(run.instance, newCron(sc.s[run.instance]))
 			before := run
 			if run = jobs.expect(before, 1, 1); run.Token() <= before.Token() {
-				t.Errorf("token %v after %v", run.Token(), before.Token())
+				t.Errorf("token %v after %v, want a greater one", run.Token(), before.Token())
 			}
 		}
 		for _, stop := range stops {
@@ -182,11 +182,11 @@ func TestCronPartition(t *testing.T) {
 		sc.suspend(t, 0)
 		st := awaitStatus(t, ctx, sc.s[1], func(st recipes.CronStatus) bool { return st.Attempt == 1 && !st.Running })
 		if !st.Finished.IsZero() || first.ctx.Err() == nil {
-			t.Errorf("without an instance: %+v, %v", st, first.ctx.Err())
+			t.Errorf("without an instance: %+v, %v, want an unfinished run whose context has ended", st, first.ctx.Err())
 		}
 		defer jobs.start(1, newCron(sc.s[1]))()
 		if again := jobs.expect(first, 0, 2); again.Token() <= first.Token() {
-			t.Errorf("token %v after %v", again.Token(), first.Token())
+			t.Errorf("token %v after %v, want a greater one", again.Token(), first.Token())
 		}
 		healCluster(sc.c)
 		if _, err := first.Fenced().Create(ctx, "/late", nil, zk.Persistent); err == nil {
@@ -284,7 +284,7 @@ func TestCronOverlap(t *testing.T) {
 				first := jobs.next()
 				time.Sleep(5 * cronPeriod / 2)
 				if canceled := first.ctx.Err() != nil; canceled != (c.overlap == recipes.OverlapCancel) {
-					t.Errorf("canceled: %v", canceled)
+					t.Errorf("canceled: %v, want %v", canceled, !canceled)
 				}
 				first.result <- nil
 				for _, periods := range c.want {
@@ -333,7 +333,7 @@ func TestCronScheduleChanges(t *testing.T) {
 		cron.CatchUp, cron.Location = true, time.FixedZone("east", 3600)
 		defer jobs.start(1, cron)()
 		if run := jobs.next(); run.Time.Before(changed) || run.Time.Sub(changed) > cronPeriod || run.Time.Location() != cron.Location {
-			t.Errorf("changed at %v, first tick at %v", changed, run.Time)
+			t.Errorf("changed at %v, first tick at %v, want it within %v, in %v", changed, run.Time, cronPeriod, cron.Location)
 		}
 	})
 }
@@ -373,7 +373,7 @@ func TestCronNewScheduleKeepsDueTick(t *testing.T) {
 				}
 				st := awaitStatus(t, ctx, source(ctx, m), func(st recipes.CronStatus) bool { return st.Next.Day() != old.Next.Day() || st.Next.IsZero() })
 				if st.Skipped != c.skipped || len(jobs.runs) > 0 {
-					t.Errorf("%d more runs, %+v", len(jobs.runs), st)
+					t.Errorf("%d more runs, %+v, want none, and %d skipped", len(jobs.runs), st, c.skipped)
 				}
 			})
 		})
@@ -452,7 +452,7 @@ func TestCronBadInput(t *testing.T) {
 			_, err := newCron(s).Status(ctx)
 			for _, err := range []error{err, newCron(s).Run(ctx, job)} {
 				if _, ok := errors.AsType[*recipes.DecodeError](err); !ok {
-					t.Errorf("status %q: %v", data, err)
+					t.Errorf("status %q: %v, want a DecodeError", data, err)
 				}
 			}
 		}

@@ -110,7 +110,7 @@ func TestCalendarInEveryZone(t *testing.T) {
 	const span = 36 * time.Hour
 	changes := clockChanges(t, testsize.Pick(2027, 2022), 2027)
 	if len(changes) < 40 {
-		t.Fatalf("only %d changes", len(changes))
+		t.Fatalf("only %d changes, want at least 40", len(changes))
 	}
 	for _, change := range changes {
 		check := func(s Schedule, what any, want []time.Time) {

@@ -128,7 +128,7 @@ func TestSemaphoreInvitesInOrder(t *testing.T) {
 				moveClients(sc.c)
 				time.Sleep(time.Second)
 				if list, err := sem(0).Holders(ctx); err != nil || len(list) != ahead {
-					t.Errorf("%d holders, %v", len(list), err)
+					t.Errorf("%d holders, %v, want %d", len(list), err, ahead)
 				}
 				must(t, other.Close())
 				for _, h := range in {
@@ -180,7 +180,7 @@ func TestRWLockAmongManyReaders(t *testing.T) {
 				}
 				for _, lock := range []call{l.RLock, l.TryRLock} {
 					if p := spendOn(sc.c.Member(0), func() { in = append(in, granted(t, start(ctx, lock))) }); p.scanned > 50 {
-						t.Errorf("a reader among 300 costs %+v", p)
+						t.Errorf("a reader among 300 costs %+v, want at most 50 scanned", p)
 					}
 				}
 				var writers [2]<-chan attempt

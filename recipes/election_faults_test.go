@@ -99,7 +99,7 @@ func TestElectionNeverHasTwoLeaders(t *testing.T) {
 				n := g.len()
 				time.Sleep(20 * time.Second)
 				if g.len() == n { // ELEC-L1, PEER-41
-					t.Error("nobody leads")
+					t.Error("nobody has led for 20 s")
 				}
 				stop()
 				all.Wait()
@@ -142,10 +142,10 @@ func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 		must(t, c.Quiesce(ctx))
 		now := candidates(t, ctx, e)
 		if len(now) != 2 || now[0].Token != first[0].Token || now[1].Token != first[1].Token || g.len() != 1 { // ELEC-L3, ELEC-L2
-			t.Errorf("%d terms, candidates %+v, were %+v", g.len(), now, first)
+			t.Errorf("%d terms, candidates %+v, were %+v, want 1 term and the same two candidates", g.len(), now, first)
 		}
 		if n := observer.LastZxid() - zxid; n > 4 && !movesClients(t) { // PEER-35
-			t.Errorf("%d log entries for %d reconnects", n, rounds)
+			t.Errorf("%d log entries for %d reconnects, want at most 4", n, rounds)
 		}
 		stop()
 		all.Wait()
@@ -161,12 +161,12 @@ func TestLeadershipKeepsTokenWhenPartitioned(t *testing.T) {
 		st, ok, err := h.s[0].Exists(ctx, path)
 		must(t, err)
 		if !ok || l.Token() != zk.Token(st.Czxid) { // PEER-37
-			t.Errorf("token %v, created at %v", l.Token(), st.Czxid)
+			t.Errorf("token %v, created at %v, want the same", l.Token(), st.Czxid)
 		}
 		isolateMember(h.c, h.at[0])
 		soon(t, "not lost", l.Lost())
 		if l.Token() != zk.Token(st.Czxid) || l.Path() != path {
-			t.Errorf("token %v, path %s", l.Token(), l.Path())
+			t.Errorf("token %v, path %s, want %v and %s", l.Token(), l.Path(), zk.Token(st.Czxid), path)
 		}
 	})
 }
@@ -192,7 +192,7 @@ func TestLeaderQueryDuringChurn(t *testing.T) {
 				if err == nil {
 					led++
 					if who.Token == 0 || who.Session == 0 {
-						t.Errorf("leader is %+v", who)
+						t.Errorf("leader is %+v, want a token and a session", who)
 					}
 				} else { // PEER-38
 					wants(t, err, recipes.ErrNoLeader)
@@ -206,7 +206,7 @@ func TestLeaderQueryDuringChurn(t *testing.T) {
 		stop()
 		all.Wait()
 		if led < asked/4 {
-			t.Errorf("%d of %d times there was a leader", led, asked)
+			t.Errorf("%d of %d times there was a leader, want at least a quarter", led, asked)
 		}
 		residue(t, ctx, c, "/e")
 	})
@@ -229,7 +229,7 @@ func TestLateObserverSeesCurrentLeader(t *testing.T) {
 			}
 		}()
 		if l := soon(t, "nothing observed", seen); l.Token != 0 {
-			t.Errorf("observed %+v", l)
+			t.Errorf("observed %+v, want no leader", l)
 		}
 		a := lead(t, ctx, h.e[0], "a") // while it is held up
 		waits := stand(t, ctx, h.e[1], "b")
@@ -357,11 +357,11 @@ func TestElectionWritesOnceWhenLeaderDies(t *testing.T) {
 			switch step { // PEER-04, PEER-05
 			case 0, 1:
 				if len(list) != 1 || list[0].Token != l.Token() || string(list[0].Data) != string("ab"[step]) {
-					t.Errorf("step %d: %+v", step, list)
+					t.Errorf("step %d: %+v, want one candidate with token %v and data %q", step, list, l.Token(), "ab"[step:step+1])
 				}
 			case 2:
 				if len(list) != 0 {
-					t.Errorf("left: %+v", list)
+					t.Errorf("left: %+v, want none", list)
 				}
 			}
 		}

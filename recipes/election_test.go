@@ -55,7 +55,7 @@ func elected(t *testing.T, ch <-chan campaignResult) *recipes.Leadership {
 	b := soon(t, "not elected", ch)
 	must(t, b.err)
 	if !b.l.Valid() {
-		t.Fatalf("elected, but %v", b.l.Err())
+		t.Fatalf("elected, but %v, want a valid grant", b.l.Err())
 	}
 	return b.l
 }
@@ -100,7 +100,7 @@ func TestElectionHasOneLeader(t *testing.T) {
 			name := fmt.Sprint("candidate ", i)
 			l := lead(t, ctx, e, name)
 			if l.Token() <= last { // HELD-S2
-				t.Fatalf("token %v after %v", l.Token(), last)
+				t.Fatalf("token %v after %v, want a greater one", l.Token(), last)
 			}
 			last = l.Token()
 			isHeld(t, l.Held)
@@ -108,29 +108,29 @@ func TestElectionHasOneLeader(t *testing.T) {
 			who, err := e.Leader(ctx)
 			must(t, err)
 			if string(who.Value) != name || who.Token != l.Token() || who.Session != h.s[i].ID() {
-				t.Errorf("leader is %+v", who)
+				t.Errorf("leader is %+v, want %s with token %v and session %v", who, name, l.Token(), h.s[i].ID())
 			}
 			list := candidates(t, ctx, e)
 			if len(list) != 1 || !list[0].Holding || list[0].Token != l.Token() || string(list[0].Data) != name {
-				t.Errorf("candidates %+v", list)
+				t.Errorf("candidates %+v, want only %s, holding with token %v", list, name, l.Token())
 			}
 			must(t, l.Proclaim(ctx, []byte("changed")))
 			must(t, l.Proclaim(ctx, nil))
 			if who, err = e.Leader(ctx); err != nil || who.Value != nil || who.Token != l.Token() {
-				t.Errorf("leader is %+v, %v", who, err)
+				t.Errorf("leader is %+v, %v, want token %v and no value", who, err, l.Token())
 			}
 			next := stand(t, ctx, h.e[(i+1)%3], "next")
 			must(t, h.c.Quiesce(ctx))
 			synctest.Wait()
 			if len(next) != 0 { // ELEC-S1
-				t.Fatal("two leaders")
+				t.Fatal("there are two leaders")
 			}
 			must(t, l.Resign(ctx))
 			wants(t, l.Err(), recipes.ErrReleased)
 			wants(t, l.Proclaim(ctx, []byte("late")), recipes.ErrReleased)
 			n := elected(t, next)
 			if n.Token() <= last {
-				t.Errorf("token %v after %v", n.Token(), last)
+				t.Errorf("token %v after %v, want a greater one", n.Token(), last)
 			}
 			last = n.Token()
 			must(t, n.Resign(ctx))
@@ -201,12 +201,12 @@ func TestElectionCost(t *testing.T) {
 		<-observed
 		synctest.Wait()
 		if n := m.Stats().Watches - watches; n != 1 {
-			t.Errorf("an observer has %d watches", n)
+			t.Errorf("an observer has %d watches, want 1", n)
 		}
 		var next <-chan campaignResult
 		costs("stand", 1, 0, func() { next = stand(t, ctx, h.e[0], "c") })
 		if n := m.Stats().Watches - watches; n != 3 {
-			t.Errorf("an observer and a candidate have %d watches", n)
+			t.Errorf("an observer and a candidate have %d watches, want 3", n)
 		}
 		costs("resign", 1, 0, func() {
 			must(t, l.Resign(ctx))
@@ -246,13 +246,13 @@ func TestElectionManyCandidates(t *testing.T) {
 		eventually(t, "they do not all stand", func() bool { return h.c.Member(h.at[0]).Stats().Ephemerals == n+1 })
 		must(t, h.c.Quiesce(ctx))
 		if _, over := reads(); over-scanned > int64(2*n) { // a new waiter looks only at its predecessor
-			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/float64(n))
+			t.Errorf("%.1f siblings looked at by each that came, want at most 2", float64(over-scanned)/float64(n))
 		}
 		zxid := h.s[0].LastZxid()
 		before, scanned := reads()
 		time.Sleep(time.Minute)
 		if r, _ := reads(); h.s[0].LastZxid() != zxid || r != before { // waiting is free
-			t.Errorf("%d log entries and %d reads in an idle minute", h.s[0].LastZxid()-zxid, r-before)
+			t.Errorf("%d log entries and %d reads in an idle minute, want none", h.s[0].LastZxid()-zxid, r-before)
 		}
 		watch := h.c.Member(h.at[0]).Stats().Watches
 		for range n {
@@ -262,23 +262,23 @@ func TestElectionManyCandidates(t *testing.T) {
 				t.Fatal("one was not elected")
 			}
 			if l.Token() <= last { // HELD-S2, and the order of candidates
-				t.Fatalf("token %v after %v", l.Token(), last)
+				t.Fatalf("token %v after %v, want a greater one", l.Token(), last)
 			}
 		}
 		all.Wait()
 		// One wake-up for each: the look at the own znode, the one before, the grant.
 		r, over := reads()
 		if r -= before; r > int64(4*n) {
-			t.Errorf("%.1f local reads for a hand-over", float64(r)/float64(n))
+			t.Errorf("%.1f local reads for a hand-over, want at most 4", float64(r)/float64(n))
 		}
 		if over != scanned { // the new leader is first, so it scans nothing
-			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/float64(n))
+			t.Errorf("%.1f siblings looked at for a hand-over, want none", float64(over-scanned)/float64(n))
 		}
 		if z := h.s[0].LastZxid(); z-zxid != zk.Zxid(n) {
-			t.Errorf("%d log entries for %d hand-overs", z-zxid, n)
+			t.Errorf("%d log entries for %d hand-overs, want one each", z-zxid, n)
 		}
 		if watch < int64(2*n/3) {
-			t.Errorf("%d watches", watch)
+			t.Errorf("%d watches, want at least %d", watch, 2*n/3)
 		}
 		must(t, l.Resign(ctx))
 	})
@@ -351,7 +351,7 @@ func TestSlowObserverSkipsLeaders(t *testing.T) {
 				}
 				yields++
 				if l.Token != 0 && l.Token < last { // ELEC-S3
-					t.Errorf("token %v after %v", l.Token, last)
+					t.Errorf("token %v after %v, want no smaller one", l.Token, last)
 				}
 				last, final = max(last, l.Token), l
 				time.Sleep(100 * time.Millisecond)
@@ -369,7 +369,7 @@ func TestSlowObserverSkipsLeaders(t *testing.T) {
 		stop()
 		all.Wait()
 		if final.Token != l.Token() || yields > rounds {
-			t.Errorf("at last %+v after %d yields, the leader is %v", final, yields, l.Token())
+			t.Errorf("at last %+v after %d yields, want token %v after at most %d", final, yields, l.Token(), rounds)
 		}
 		must(t, l.Resign(ctx))
 	})
@@ -428,7 +428,7 @@ func TestElectionLayouts(t *testing.T) {
 			who, err := h.e[0].Leader(ctx)
 			must(t, err)
 			if who.Token != zk.Token(z.Stat.Czxid) || string(who.Value) != "theirs" {
-				t.Errorf("leader is %+v", who)
+				t.Errorf("leader is %+v, want \"theirs\" with token %v", who, zk.Token(z.Stat.Czxid))
 			}
 			must(t, h.s[1].Delete(ctx, z.Path, zk.AnyVersion))
 			must(t, elected(t, next).Resign(ctx))
@@ -446,7 +446,7 @@ func TestElectionLayouts(t *testing.T) {
 			e.Layout = layout
 			l := lead(t, ctx, e, "ours")
 			if !strings.Contains(l.Path(), part) {
-				t.Errorf("%v writes %s", layout, l.Path())
+				t.Errorf("%v writes %s, want %q in it", layout, l.Path(), part)
 			}
 			if layout.String() == "unknown" {
 				t.Error("a layout without a name")
@@ -471,7 +471,7 @@ func TestElectionEvents(t *testing.T) {
 			b := soon(t, "not elected", next)
 			must(t, b.err)
 			if at := lost(); !at.Before(b.at) { // ELEC-S1, HELD-L1, PEER-34
-				t.Errorf("lost at %v, the next was elected at %v", at, b.at)
+				t.Errorf("lost at %v, the next was elected at %v, want the loss first", at, b.at)
 			}
 			isLost(t, l.Held, zk.ErrSuspended)
 			wants(t, l.Proclaim(ctx, []byte("late")), recipes.ErrLost)
@@ -488,7 +488,7 @@ func TestElectionEvents(t *testing.T) {
 			must(t, h.s[0].Close())
 			n := elected(t, next)
 			if took := time.Since(began); took > time.Second {
-				t.Errorf("elected after %v", took)
+				t.Errorf("elected after %v, want at most 1s", took)
 			}
 			if l.Valid() {
 				t.Error("valid beyond its session")
@@ -500,7 +500,7 @@ func TestElectionEvents(t *testing.T) {
 			must(t, crashMember(h.c, h.at[0]))
 			n := elected(t, next)
 			if took, most := time.Since(began), h.s[0].Timeout()+5*time.Second; took > most { // ELEC-L1
-				t.Errorf("elected after %v", took)
+				t.Errorf("elected after %v, want at most %v", took, most)
 			}
 			must(t, n.Resign(ctx))
 		},
@@ -587,7 +587,7 @@ func TestElectionEvents(t *testing.T) {
 			cancel(why)
 			wants(t, soon(t, "it waits", next).err, context.Canceled, why)
 			if time.Now() != began {
-				t.Errorf("ended after %v", time.Since(began))
+				t.Errorf("ended after %v, want at once", time.Since(began))
 			}
 			eventually(t, "the candidate is left", func() bool { return len(candidates(t, ctx, h.e[1])) == 2 }) // PEER-40
 			must(t, l.Resign(ctx))
@@ -646,21 +646,21 @@ func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 			before := l.Token()
 			disturb()
 			if l = soon(t, "no term", terms); l.Token() <= before || !l.Valid() { // PEER-36, PEER-41
-				t.Fatalf("token %v after %v, %v", l.Token(), before, l.Err())
+				t.Fatalf("token %v after %v, %v, want a greater one that is valid", l.Token(), before, l.Err())
 			}
 		}
 		why := errors.New("why")
 		stop(why)
 		wants(t, soon(t, "it continues", done), context.Canceled, why)
 		if l.Valid() {
-			t.Error("still leads")
+			t.Error("it still leads")
 		}
 		// An error of lead ends Run, which can be called again (PEER-36).
 		fail = true
 		some, stop = context.WithCancelCause(ctx)
 		go func() { done <- e.Run(some, nil, func(context.Context, *recipes.Leadership) error { return broken }) }()
 		if err := soon(t, "it continues", done); !errors.Is(err, broken) {
-			t.Errorf("it ended with %v", err)
+			t.Errorf("it ended with %v, want %v", err, broken)
 		}
 		stop(nil)
 		residue(t, ctx, c, "/e")
@@ -684,11 +684,11 @@ func TestElectionRunBacksOff(t *testing.T) {
 		synctest.Wait()
 		for i, at := range starts[1:] {
 			if pause := at.Sub(starts[i]); pause < 10*time.Second || pause > 16*time.Second {
-				t.Errorf("a pause of %v", pause)
+				t.Errorf("a pause of %v, want 10s to 16s", pause)
 			}
 		}
 		if len(starts) < 7 {
-			t.Errorf("%d terms", len(starts))
+			t.Errorf("%d terms, want at least 7", len(starts))
 		}
 		well := make(chan struct{})
 		go func() {
@@ -717,7 +717,7 @@ func TestElectionRunResignsAfterPanic(t *testing.T) {
 		func() {
 			defer func() {
 				if v := recover(); v != "lead" {
-					t.Errorf("recovered %v", v)
+					t.Errorf("recovered %v, want lead", v)
 				}
 			}()
 			h.e[0].Run(ctx, nil, func(context.Context, *recipes.Leadership) error { panic("lead") })
@@ -736,7 +736,7 @@ func TestElectionCallsAreReentrant(t *testing.T) {
 			for who, err := range e.Observe(ctx) {
 				must(t, err)
 				if who.Token != l.Token() {
-					t.Errorf("observed %+v", who)
+					t.Errorf("observed %+v, want token %v", who, l.Token())
 				}
 				if _, err := e.Leader(ctx); err != nil {
 					t.Error(err)
@@ -754,10 +754,10 @@ func TestElectionCallsAreReentrant(t *testing.T) {
 			return enough
 		})
 		if !errors.Is(err, enough) {
-			t.Errorf("it ended with %v", err)
+			t.Errorf("it ended with %v, want %v", err, enough)
 		}
 		if list := candidates(t, ctx, e); len(list) != 0 {
-			t.Errorf("left: %+v", list)
+			t.Errorf("left: %+v, want none", list)
 		}
 	})
 }
@@ -771,7 +771,7 @@ func TestElectionRunDoesNotSpin(t *testing.T) {
 		n := 0
 		wants(t, recipes.NewElection(source(ctx, c.Member(0)), "/job").Run(some, nil, func(context.Context, *recipes.Leadership) error { n++; return nil }), context.DeadlineExceeded)
 		if n > 100 || n < 50 {
-			t.Errorf("%d elections in 10 s", n)
+			t.Errorf("%d elections in 10 s, want 50 to 100", n)
 		}
 	})
 }

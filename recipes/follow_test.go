@@ -37,7 +37,7 @@ func TestFollowOutlivesSessions(t *testing.T) {
 				must(t, err)
 				must(t, c.Expire(ctx, shared))
 				if u := f.next(); !u.Stale || len(u.Changes) > 0 {
-					t.Fatalf("between sessions: %+v", u)
+					t.Fatalf("between sessions: %+v, want a stale update without changes", u)
 				}
 				z, err := s.Create(ctx, fmt.Sprint(dir, "/", round), nil, zk.Parents)
 				must(t, err)
@@ -46,7 +46,7 @@ func TestFollowOutlivesSessions(t *testing.T) {
 					u = f.next()
 				}
 				if u.Zxid != z.Stat.Czxid || u.Stale || u.Changes[len(u.Changes)-1].Path != z.Path {
-					t.Fatalf("round %d: %+v", round, u)
+					t.Fatalf("round %d: %+v, want a fresh update at %v that ends with %s", round, u, z.Stat.Czxid, z.Path)
 				}
 			}
 			stop()

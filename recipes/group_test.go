@@ -61,7 +61,7 @@ func TestGroupReadsAllLayouts(t *testing.T) {
 		hexed := func(p *recipes.Presence, rest string) {
 			t.Helper()
 			if name := strings.TrimPrefix(p.ActualPath(), "/g/"); len(name) != 32+len(rest) || name[32:] != rest {
-				t.Errorf("the name is %q", name)
+				t.Errorf("the name is %q, want 32 characters and then %q", name, rest)
 			}
 		}
 		hexed(k, "__party__")
@@ -142,7 +142,7 @@ func TestGroupListingIsConsistent(t *testing.T) {
 		list, err := g.Members(ctx)
 		must(t, err)
 		if len(list) != 1 {
-			t.Fatalf("members %+v", list)
+			t.Fatalf("members %+v, want one", list)
 		}
 		select {
 		case err := <-done:
@@ -181,7 +181,7 @@ func TestGroupSettled(t *testing.T) {
 		r := soon(t, "never settled", settled)
 		must(t, r.err)
 		if took := time.Since(began); len(r.list) != 5 || took < 55*time.Second || took > 56*time.Second {
-			t.Errorf("%q after %v", ids(r.list), took)
+			t.Errorf("%q after %v, want 5 members after 55s to 56s", ids(r.list), took)
 		}
 		some, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_, err = g.Settled(some, 10*time.Second)
@@ -247,7 +247,7 @@ func TestGroupWatchCostWithManyMembers(t *testing.T) {
 		w := follow(t, g.Watch(watching))
 		w.next()
 		if watches := c.Member(0).Stats().Watches; watches != 1 {
-			t.Errorf("%d watches", watches)
+			t.Errorf("%d watches, want 1", watches)
 		}
 		var ops []zk.Op
 		ops = append(ops, zk.OpCreate("/g", nil, zk.Container))
@@ -257,7 +257,7 @@ func TestGroupWatchCostWithManyMembers(t *testing.T) {
 		_, err := s.Txn(ctx, ops...)
 		must(t, err)
 		if list := w.next(); len(list) != n {
-			t.Errorf("%d members", len(list))
+			t.Errorf("%d members, want %d", len(list), n)
 		}
 		w.quiet()
 		stop()

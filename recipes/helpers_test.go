@@ -197,7 +197,7 @@ func residue(t *testing.T, ctx context.Context, c *zktest.Cluster, path string) 
 			}
 			pause = min(2*pause, time.Second)
 			if time.Since(began) > 5*time.Minute {
-				t.Fatalf("member %d has %d watches and %q", i, watches, left)
+				t.Fatalf("member %d has %d watches and %q, want none", i, watches, left)
 			}
 		}
 	}
@@ -363,7 +363,7 @@ func (f *following[T]) quiet() {
 	select {
 	case v, ok := <-f.got:
 		if ok {
-			f.t.Fatalf("yielded %v", v)
+			f.t.Fatalf("yielded %v, want nothing", v)
 		}
 	default:
 	}

@@ -40,7 +40,7 @@ func TestLockAllIsAtomic(t *testing.T) {
 		must(t, err)
 		must(t, sc.c.Quiesce(ctx))
 		if n := sc.c.Member(sc.at[1]).Applied() - before; n != 1 { // all at one zxid
-			t.Errorf("%d log entries to release", n)
+			t.Errorf("%d log entries to release, want 1", n)
 		}
 		moveClients(sc.c)
 		// One that is held elsewhere is waited for while the others are kept.
@@ -85,14 +85,14 @@ func TestLockAllNoDeadlock(t *testing.T) {
 					cancel()
 					if err != nil {
 						if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil { // MULTI-L1
-							t.Error(err)
+							t.Errorf("got %v, want DeadlineExceeded while the test's context lives", err)
 						}
 						continue
 					}
 					mu.Lock()
 					for _, p := range mine {
 						if in[p] != nil || h.Token() <= last[p] { // MULTI-S1, HELD-S2
-							t.Errorf("%v on %d, beside %v, after %v", h.Token(), p, in[p], last[p])
+							t.Errorf("%v on %d, beside %v, after %v, want no other holder and a greater token", h.Token(), p, in[p], last[p])
 						}
 						in[p], last[p] = h, h.Token()
 					}

@@ -34,18 +34,18 @@ func (g *grantLog) enter(t *testing.T, h *recipes.Held) {
 	defer g.mu.Unlock()
 	for _, o := range g.grants {
 		if o.Token() == h.Token() {
-			t.Errorf("token %v twice", h.Token())
+			t.Errorf("token %v was granted twice", h.Token())
 		}
 		older := o
 		if o.Token() > h.Token() { // h was noted late
 			older = h
 		}
 		if !g.operator && older.Valid() { // HELD-S1
-			t.Errorf("%v and %v are valid", o.Token(), h.Token())
+			t.Errorf("%v and %v are valid, want only one", o.Token(), h.Token())
 		}
 	}
 	if n := len(g.grants); !g.operator && n > 0 && g.grants[n-1].Token() >= h.Token() { // HELD-S2
-		t.Errorf("token %v after %v", h.Token(), g.grants[n-1].Token())
+		t.Errorf("token %v after %v, want a greater one", h.Token(), g.grants[n-1].Token())
 	}
 	g.grants = append(g.grants, h)
 }
@@ -66,11 +66,11 @@ func (g *grantLog) work(t *testing.T, ctx context.Context, l *recipes.Lock, try 
 		}
 		h, err := acquire(ctx)
 		if (h == nil) == (err == nil) { // PEER-10
-			t.Errorf("%v and %v", h, err)
+			t.Errorf("got %v and %v, want either a grant or an error", h, err)
 		}
 		if err != nil {
 			if ctx.Err() == nil && !errors.Is(err, recipes.ErrNotAcquired) && !errors.Is(err, recipes.ErrBroken) && !errors.Is(err, zk.ErrSessionExpired) && !errors.Is(err, zk.ErrClosed) {
-				t.Error(err)
+				t.Errorf("got %v, want ErrNotAcquired, ErrBroken, ErrSessionExpired or ErrClosed", err)
 			}
 			if errors.Is(err, zk.ErrClosed) {
 				return
@@ -108,10 +108,10 @@ func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 					a := soon(t, "not granted", next)
 					must(t, a.err)
 					if h.Valid() { // PEER-01, HELD-S1, E2
-						t.Fatalf("seed %d: valid beside the next", seed)
+						t.Fatalf("seed %d: the grant is still valid beside the next one", seed)
 					}
 					if at := lost(); !at.Before(a.at) { // PEER-01
-						t.Fatalf("seed %d: lost at %v, the next was granted at %v", seed, at, a.at)
+						t.Fatalf("seed %d: lost at %v, the next was granted at %v, want the loss first", seed, at, a.at)
 					}
 					isLost(t, h, zk.ErrSuspended)
 					healCluster(c)
@@ -135,7 +135,7 @@ func TestHolderNoticesSilenceWithinLease(t *testing.T) {
 		began := time.Now()
 		soon(t, "not lost", h.Lost())
 		if took := time.Since(began); took > sc.s[0].Timeout() { // PEER-02
-			t.Errorf("noticed after %v", took)
+			t.Errorf("noticed after %v, want at most %v", took, sc.s[0].Timeout())
 		}
 		isLost(t, h, zk.ErrSuspended)
 	})
@@ -173,7 +173,7 @@ func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 			must(t, c.Quiesce(ctx))
 			list := listContenders(t, ctx, competitor)
 			if n.Session() == old || len(list) != 1 || list[0].Session == old.ID() || list[0].Session != n.Session().ID() || n.Token() <= h.Token() { // PEER-03, E3
-				t.Fatalf("granted to %v, in the wait queue %+v", n.Session().ID(), list)
+				t.Fatalf("granted to %v, in the wait queue %+v, want a new session, alone there and with a greater token", n.Session().ID(), list)
 			}
 			must(t, n.Release(ctx))
 		}
@@ -252,11 +252,11 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			must(t, err)
 			changes := map[string]int32{"revoke": 0}
 			if want, ok := changes[write.name]; ok && after.Cversion != before.Cversion+want || !ok && i > 0 && after.Cversion != before.Cversion+1 { // PEER-05
-				t.Errorf("%s: %d changes of the wait queue", write.name, after.Cversion-before.Cversion)
+				t.Errorf("%s: %d changes of the wait queue, want 1, or none for a revoke", write.name, after.Cversion-before.Cversion)
 			}
 			wantLine := map[string]int{"acquire": 1, "try": 1, "revoke": 1, "grace": 1}[write.name]
 			if list := listContenders(t, ctx, recipes.NewLock(s, "/l")); len(list) != wantLine { // PEER-04
-				t.Errorf("%s: in the wait queue %+v", write.name, list)
+				t.Errorf("%s: in the wait queue %+v, want %d contenders", write.name, list, wantLine)
 			}
 		}
 		residue(t, ctx, c, "/")
@@ -279,7 +279,7 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 					h, err := l.TryAcquire(some)
 					cancel()
 					if (h == nil) == (err == nil) {
-						t.Errorf("%v and %v", h, err)
+						t.Errorf("got %v and %v, want either a grant or an error", h, err)
 					}
 					if err == nil {
 						g.enter(t, h)
@@ -411,7 +411,7 @@ func TestExpiredWaitersReturnAtOnce(t *testing.T) {
 			a := soon(t, "still waiting", waiter)
 			wants(t, a.err, zk.ErrSessionExpired)
 			if a.at != at { // PEER-09
-				t.Errorf("it returned %v after the end", a.at.Sub(at))
+				t.Errorf("it returned %v after the end, want at once", a.at.Sub(at))
 			}
 		}
 		isHeld(t, h)
@@ -437,13 +437,13 @@ func TestDoCanceledAtEachStep(t *testing.T) {
 				err := sc.locks[0].Do(some, func(context.Context, *recipes.Held) error { ran = true; return nil })
 				cancel()
 				if ran != (err == nil) || !ran && !errors.Is(err, context.DeadlineExceeded) {
-					t.Fatalf("canceled after %v: ran %v, %v", d, ran, err)
+					t.Fatalf("canceled after %v: ran %v, %v, want a run and no error, or no run and DeadlineExceeded", d, ran, err)
 				}
 				outcomes[ran]++
 			}
 			healCluster(sc.c)
 			if outcomes[false] == 0 || (outcomes[true] == 0) != busy {
-				t.Errorf("outcomes %v", outcomes)
+				t.Errorf("outcomes %v, want some that did not run, and some that did unless the lock is busy", outcomes)
 			}
 			sc.none(t, ctx, 0)
 		}
@@ -513,7 +513,7 @@ func TestFailedReleaseIsRetried(t *testing.T) {
 			if again {
 				must(t, h.Release(ctx)) // PEER-12, HELD-L2
 				if n := len(listContenders(t, ctx, sc.locks[0])); n != 1 {
-					t.Errorf("%d in the wait queue", n)
+					t.Errorf("%d in the wait queue, want 1", n)
 				}
 			}
 			must(t, granted(t, next).Release(ctx)) // PEER-12: also where nobody asks again
@@ -570,16 +570,16 @@ func TestLockOrdersLargeSequenceNumbers(t *testing.T) {
 		}
 		list := listContenders(t, ctx, sc.locks[0])
 		if len(list) != len(numbers)+1 || list[0].Token != h.Token() {
-			t.Fatalf("in the wait queue: %+v", list)
+			t.Fatalf("in the wait queue: %+v, want %d contenders, and token %v first", list, len(numbers)+1, h.Token())
 		}
 		for i, c := range list[1:] {
 			if fmt.Sprintf("%010d", c.Seq) != numbers[i] || !strings.HasSuffix(c.Path, numbers[i]) { // PEER-16, E11
-				t.Errorf("%s is at %d", c.Path, i)
+				t.Errorf("%s is at %d, want the number %s there", c.Path, i, numbers[i])
 			}
 			before, ok, err := sc.s[0].Preceding(ctx, c.Path, func(string) bool { return true })
 			must(t, err)
 			if !ok || before.Path != list[i].Path { // PEER-16, E5
-				t.Errorf("before %s is %s", c.Path, before.Path)
+				t.Errorf("before %s is %s, want %s", c.Path, before.Path, list[i].Path)
 			}
 		}
 		must(t, h.Verify(ctx))
@@ -768,7 +768,7 @@ func TestLocksLeaveNoDirectories(t *testing.T) {
 		residue(t, ctx, c, "/") // PEER-21, LOCK-L3
 		must(t, c.Quiesce(ctx))
 		if after := c.Member(0).Stats(); after.Znodes != before.Znodes || after.Ephemerals != 0 || after.DataBytes != before.DataBytes {
-			t.Errorf("%d znodes of %d bytes were %d of %d", after.Znodes, after.DataBytes, before.Znodes, before.DataBytes)
+			t.Errorf("%d znodes of %d bytes and %d ephemerals, want %d of %d and none", after.Znodes, after.DataBytes, after.Ephemerals, before.Znodes, before.DataBytes)
 		}
 	})
 }
@@ -852,7 +852,7 @@ func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
 				n := g.len()
 				time.Sleep(time.Second)
 				if more := g.len() - n; more == 0 || n < 50 { // PEER-23
-					t.Errorf("%d grants, %d more in the last second", n, more)
+					t.Errorf("%d grants, %d more in the last second, want at least 50 and some more", n, more)
 				}
 				stop()
 				all.Wait()
@@ -880,12 +880,12 @@ func TestOnlyHandlesAreReentrant(t *testing.T) {
 					_, err := sc.locks[0].TryAcquire(ctx)
 					wants(t, err, recipes.ErrNotAcquired) // PEER-24
 					if took := time.Since(began); took > time.Second {
-						t.Errorf("%s: a try took %v", ops, took)
+						t.Errorf("%s: a try took %v, want at most 1s", ops, took)
 					}
 				}
 				free := len(listContenders(t, ctx, sc.locks[0])) == 0
 				if last := i == len(ops)-1; free != last { // PEER-24, REENT-S1
-					t.Fatalf("%s: free after step %d: %v", ops, i, free)
+					t.Fatalf("%s: free after step %d: %v, want %v", ops, i, free, last)
 				}
 			}
 		}
@@ -973,11 +973,11 @@ func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 							t.Fatal("both hang")
 						}
 						if (a.h == nil) == (a.err == nil) { // PEER-10
-							t.Errorf("%v and %v", a.h, a.err)
+							t.Errorf("got %v and %v, want either a grant or an error", a.h, a.err)
 						}
 						if err := a.err; err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, recipes.ErrNotAcquired) && !errors.Is(err, zk.ErrSessionExpired) &&
 							!(g.operator && errors.Is(err, recipes.ErrBroken)) {
-							t.Errorf("error %v", err)
+							t.Errorf("error %v, want Canceled, ErrNotAcquired, ErrSessionExpired or, with an operator, ErrBroken", err)
 						}
 						if a.h != nil {
 							must(t, a.h.Release(ctx))

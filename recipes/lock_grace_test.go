@@ -40,7 +40,7 @@ func (sc *scene) vacancy(t *testing.T, i int, h *recipes.Held) time.Time {
 func lasts(t *testing.T, began, over time.Time) {
 	t.Helper()
 	if took := over.Sub(began); took < grace-20*time.Millisecond || took > grace+time.Second {
-		t.Errorf("the grace took %v", took)
+		t.Errorf("the grace took %v, want about %v", took, grace)
 	}
 }
 
@@ -64,13 +64,13 @@ func TestGraceAfterCrash(t *testing.T) {
 				_, recorded, err := sc.s[1].Exists(ctx, "/app/lock-grace")
 				must(t, err)
 				if recorded != heir { // its own record, or none
-					t.Errorf("recorded: %v", recorded)
+					t.Errorf("recorded: %v, want %v", recorded, heir)
 				}
 				must(t, n.Release(ctx)) // in order: nobody waits any more
 				released := time.Now()
 				must(t, granted(t, after).Release(ctx))
 				if took := time.Since(released); took > time.Second {
-					t.Errorf("granted %v after an orderly release", took)
+					t.Errorf("granted %v after an orderly release, want at most 1s", took)
 				}
 			})
 		})
@@ -111,7 +111,7 @@ func TestNoGraceAfterRelease(t *testing.T) {
 			began := time.Now()
 			n := end(h, next)
 			if took := time.Since(began); took > time.Second {
-				t.Errorf("%d: granted after %v", i, took)
+				t.Errorf("%d: granted after %v, want at most 1s", i, took)
 			}
 			must(t, n.Release(ctx))
 			_, recorded, err := sc.s[1].Exists(ctx, "/app/lock-grace")
@@ -145,14 +145,14 @@ func TestGraceTryAcquire(t *testing.T) {
 					_, err := l.TryAcquire(ctx)
 					wants(t, err, recipes.ErrNotAcquired)
 					if n := len(listContenders(t, ctx, l)); n != 0 { // LOCK-S3
-						t.Fatalf("%d left in the wait queue", n)
+						t.Fatalf("%d left in the wait queue, want none", n)
 					}
 					time.Sleep(grace / 5 * 9 / 10)
 				}
 				poll(t, "never granted", 10*time.Millisecond, func() bool {
 					h, err = sc.locks[2].TryAcquire(ctx)
 					if err != nil && !errors.Is(err, recipes.ErrNotAcquired) {
-						t.Fatal(err)
+						t.Fatalf("got %v, want no error or ErrNotAcquired", err)
 					}
 					return err == nil
 				})
@@ -269,7 +269,7 @@ func TestGraceRecordCancelled(t *testing.T) {
 			h, err := sc.graceful(0).Acquire(some)
 			cancel()
 			if (h == nil) == (err == nil) { // PEER-10
-				t.Fatalf("%v and %v", h, err)
+				t.Fatalf("got %v and %v, want either a grant or an error", h, err)
 			}
 			if err == nil {
 				made++
@@ -281,12 +281,12 @@ func TestGraceRecordCancelled(t *testing.T) {
 			began := time.Now()
 			h = acquire(t, ctx, sc.locks[1])
 			if took := time.Since(began); took > time.Second {
-				t.Fatalf("cut after %v: the next waited for %v", d, took)
+				t.Fatalf("cut after %v: the next waited for %v, want at most 1s", d, took)
 			}
 			must(t, h.Release(ctx))
 		}
 		if failed == 0 || made == 0 {
-			t.Errorf("%d failed, %d made", failed, made)
+			t.Errorf("%d failed, %d made, want some of each", failed, made)
 		}
 	})
 }
@@ -342,10 +342,10 @@ func TestGraceIgnoresForeignRecord(t *testing.T) {
 			began := time.Now()
 			h = acquire(t, ctx, sc.locks[1])
 			if took := time.Since(began); took > time.Second {
-				t.Errorf("%s: waited %v", data, took)
+				t.Errorf("%s: waited %v, want at most 1s", data, took)
 			}
 			if _, recorded, err := sc.s[1].Exists(ctx, "/app/lock-grace"); err != nil || recorded {
-				t.Errorf("%s: left, %v", data, err)
+				t.Errorf("%s: the record is there: %v, %v, want it gone", data, recorded, err)
 			}
 			must(t, h.Release(ctx))
 		}

@@ -77,7 +77,7 @@ func granted(t *testing.T, done <-chan attempt) *recipes.Held {
 	a := soon(t, "not granted", done)
 	must(t, a.err)
 	if !a.h.Valid() {
-		t.Fatalf("granted, but %v", a.h.Err())
+		t.Fatalf("granted, but %v, want a valid grant", a.h.Err())
 	}
 	return a.h
 }
@@ -88,7 +88,7 @@ func waiting(t *testing.T, done <-chan attempt) {
 	synctest.Wait()
 	select {
 	case a := <-done:
-		t.Fatalf("it ended with %v", a.err)
+		t.Fatalf("it ended with %v, want it to wait", a.err)
 	default:
 	}
 }
@@ -99,7 +99,7 @@ func isLost(t *testing.T, h *recipes.Held, cause error) {
 	select {
 	case <-h.Lost():
 	default:
-		t.Fatal("not lost")
+		t.Fatal("the grant is not lost")
 	}
 	if h.Valid() {
 		t.Fatal("lost and valid")
@@ -111,7 +111,7 @@ func isHeld(t *testing.T, h *recipes.Held) {
 	t.Helper()
 	select {
 	case <-h.Lost():
-		t.Fatalf("lost: %v", h.Err())
+		t.Fatalf("lost: %v, want it held", h.Err())
 	default:
 	}
 	must(t, h.Err())

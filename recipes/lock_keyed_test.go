@@ -26,7 +26,7 @@ func onKeyedLocks(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zk
 func wantTryLock(t *testing.T, ctx context.Context, k *recipes.KeyedLock, key string, want bool) {
 	t.Helper()
 	if got, err := k.TryLock(ctx, key); got != want || err != nil {
-		t.Fatalf("TryLock(%q) = %t, %v", key, got, err)
+		t.Fatalf("TryLock(%q) = %t, %v, want %t", key, got, err, want)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestKeyedLockThatIsNotAcquiredLeavesNothing(t *testing.T) {
 		wants(t, a.Unlock("key"), recipes.ErrReleased)
 		residue(t, ctx, c, "/")
 		if n := a.Keys() + b.Keys(); n != 0 {
-			t.Errorf("%d keys are remembered", n)
+			t.Errorf("%d keys are remembered, want none", n)
 		}
 
 		wants(t, a.Lock(nil, "key"), zk.ErrBadArguments)
@@ -106,7 +106,7 @@ func TestRelockRegainsLostLock(t *testing.T) {
 			return func(int) error {
 				wasLost, err := a.Relock(ctx, "key")
 				if wasLost != want {
-					t.Errorf("Relock reports a loss: %t", wasLost)
+					t.Errorf("Relock reports a loss: %t, want %t", wasLost, want)
 				}
 				return err
 			}
@@ -185,7 +185,7 @@ func TestKeyedLockInAFleet(t *testing.T) {
 			return errors.Join(err, locks[i].Unlock("key"))
 		}))
 		if data, _, err := total.Get(ctx, "/total"); len(data) != instances*callers || flaps.Load() != 3+callers {
-			t.Errorf("the total is %d after %d attempts of the client that flaps, %v", len(data), flaps.Load(), err)
+			t.Errorf("the total is %d after %d attempts of the client that flaps, %v, want %d after %d", len(data), flaps.Load(), err, instances*callers, 3+callers)
 		}
 	})
 }

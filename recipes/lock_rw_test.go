@@ -47,7 +47,7 @@ func TestRWLockOrder(t *testing.T) {
 			for first := kinds[at]; at < len(line) && kinds[at] == first && (first == 'r' || len(held) == 0); at++ {
 				h := granted(t, line[at])
 				if h.Token() <= highest { // RW-S3: tokens increase in the order of the wait queue
-					t.Errorf("%d: token %v after %v", at, h.Token(), highest)
+					t.Errorf("%d: token %v after %v, want a greater one", at, h.Token(), highest)
 				}
 				held, highest = append(held, h), h.Token()
 			}
@@ -128,7 +128,7 @@ func TestRWLockConcurrentTries(t *testing.T) {
 					h, err := try(ctx)
 					if err != nil {
 						if !errors.Is(err, recipes.ErrNotAcquired) {
-							t.Error(err)
+							t.Errorf("got %v, want ErrNotAcquired", err)
 						}
 						return
 					}
@@ -143,13 +143,13 @@ func TestRWLockConcurrentTries(t *testing.T) {
 			}
 			all.Wait()
 			if len(writers) > 1 || len(writers) > 0 && len(readers) > 0 { // RW-S1
-				t.Fatalf("%d writers and %d readers", len(writers), len(readers))
+				t.Fatalf("%d writers and %d readers, want one writer alone, or only readers", len(writers), len(readers))
 			}
 			must(t, sc.c.Quiesce(ctx))
 			list, err := rwLock(sc.s[0]).Contenders(ctx)
 			must(t, err)
 			if len(list) != len(writers)+len(readers) { // LOCK-S3
-				t.Fatalf("%d in the wait queue, %d hold", len(list), len(writers)+len(readers))
+				t.Fatalf("%d in the wait queue, %d hold, want as many", len(list), len(writers)+len(readers))
 			}
 			for _, h := range append(writers, readers...) {
 				must(t, h.Release(ctx))
@@ -171,7 +171,7 @@ func TestRWLockContenders(t *testing.T) {
 			must(t, err)
 			for _, c := range list {
 				if string(c.Data) != "me" {
-					t.Errorf("data %q", c.Data)
+					t.Errorf("data %q, want \"me\"", c.Data)
 				}
 				holding += map[bool]string{true: "h", false: "-"}[c.Holding]
 			}
@@ -221,14 +221,14 @@ func TestDowngradeKeepsWritersOut(t *testing.T) {
 			isHeld(t, r)
 			must(t, r.Verify(ctx))
 			if r.Token() != w.Token() { // HELD-S2: a new one would exceed the writer's that waits
-				t.Errorf("token %v, not %v", r.Token(), w.Token())
+				t.Errorf("token %v, want %v", r.Token(), w.Token())
 			}
 			_, err = sc.s[0].Txn(ctx, w.Guard())
 			wants(t, err, zk.ErrGuard) // HELD-S3
 			_, err = sc.s[0].Txn(ctx, r.Guard())
 			must(t, err)
 			if seq := func(p string) string { return p[len(p)-10:] }; seq(r.Path()) != seq(w.Path()) {
-				t.Errorf("%s became %s", w.Path(), r.Path())
+				t.Errorf("%s became %s, want the same sequence number", w.Path(), r.Path())
 			}
 			b := granted(t, before)
 			waiting(t, writer) // PEER-25, RW-S2
@@ -241,7 +241,7 @@ func TestDowngradeKeepsWritersOut(t *testing.T) {
 			must(t, r.Release(ctx))
 			h := granted(t, writer)
 			if h.Token() <= r.Token() { // RW-S3
-				t.Errorf("token %v after %v", h.Token(), r.Token())
+				t.Errorf("token %v after %v, want a greater one", h.Token(), r.Token())
 			}
 			waiting(t, after)
 			must(t, h.Release(ctx))
@@ -285,12 +285,12 @@ func TestWaitingWriterDoesNotSpin(t *testing.T) {
 			before := reads()
 			time.Sleep(time.Minute)
 			if n := reads() - before; n != 0 {
-				t.Errorf("%d reads in an idle minute", n)
+				t.Errorf("%d reads in an idle minute, want none", n)
 			}
 			must(t, h.Release(ctx))
 			h = granted(t, next)
 			if n := reads() - before; n > 4 { // PEER-27
-				t.Errorf("%d reads for a hand-over", n)
+				t.Errorf("%d reads for a hand-over, want at most 4", n)
 			}
 		}
 		must(t, h.Release(ctx))
@@ -333,7 +333,7 @@ func TestRWLockWakeups(t *testing.T) {
 		waiting(t, writer)
 		waiting(t, behind)
 		if n := reads() - before; n > int64(each*k) { // later waiters do not wake
-			t.Errorf("%d reads to let in %d readers", n, k)
+			t.Errorf("%d reads to let in %d readers, want at most %d", n, k, each*k)
 		}
 		before = reads()
 		for range k {
@@ -341,10 +341,10 @@ func TestRWLockWakeups(t *testing.T) {
 		}
 		w := granted(t, writer)
 		if n := reads() - before; n > int64(each*k+each) {
-			t.Errorf("%d reads of a writer behind %d readers", n, k)
+			t.Errorf("%d reads of a writer behind %d readers, want at most %d", n, k, each*k+each)
 		}
 		if n := sc.s[1].LastZxid() - zxid; n != zk.Zxid(k+1) { // the releases
-			t.Errorf("%d log entries", n)
+			t.Errorf("%d log entries, want %d", n, k+1)
 		}
 		must(t, w.Release(ctx))
 		must(t, granted(t, behind).Release(ctx))
@@ -388,7 +388,7 @@ func TestRWLockForeignNames(t *testing.T) {
 			}{"a reader": {l.TryRLock, tc.readers}, "a writer": {l.TryLock, tc.alone}} {
 				h, err := try.call(ctx)
 				if (err == nil) != try.ok {
-					t.Errorf("%s beside %s: %v", what, tc.name, err)
+					t.Errorf("%s beside %s: %v, want granted: %v", what, tc.name, err, try.ok)
 				}
 				if err == nil {
 					must(t, h.Release(ctx))
@@ -464,7 +464,7 @@ func TestDowngradeFaults(t *testing.T) {
 						healCluster(sc.c)
 						a := soon(t, "it hangs", done)
 						if (a.h == nil) == (a.err == nil) { // PEER-10
-							t.Fatalf("%v and %v", a.h, a.err)
+							t.Fatalf("got %v and %v, want either a grant or an error", a.h, a.err)
 						}
 						if w.Valid() {
 							t.Error("the write lock is still valid")
@@ -507,10 +507,10 @@ func TestRWLockManyGoroutines(t *testing.T) {
 				readers++
 			}
 			if writers > 1 || writers == 1 && readers > 0 { // RW-S1
-				t.Errorf("%d writers and %d readers", writers, readers)
+				t.Errorf("%d writers and %d readers, want one writer alone, or only readers", writers, readers)
 			}
 			if write && h.Token() <= highest { // RW-S3
-				t.Errorf("a writer's token %v after %v", h.Token(), highest)
+				t.Errorf("a writer's token %v after %v, want a greater one", h.Token(), highest)
 			}
 			highest = max(highest, h.Token())
 		}

@@ -47,7 +47,7 @@ func measure(t *testing.T, ctx context.Context, s *zk.Session, path string, limi
 			}
 			g.most = max(g.most, g.now)
 			if g.now > limit && limit > 0 { // SEM-S1
-				t.Errorf("%d leases of %d at %v", g.now, limit, ev.Zxid)
+				t.Errorf("%d leases at %v, want at most %d", g.now, ev.Zxid, limit)
 			}
 			g.mu.Unlock()
 		}
@@ -91,10 +91,10 @@ func TestSemaphoreAdmitsInOrder(t *testing.T) {
 			must(t, in[2-i%3].Release(ctx))                             // not always the one that came first
 			h := granted(t, next)                                       // SEM-L1: whoever left
 			if took := time.Since(began); took > 200*time.Millisecond { // two writes
-				t.Errorf("let in after %v", took)
+				t.Errorf("let in after %v, want at most 200ms", took)
 			}
 			if h.Token() <= highest { // HELD-S2
-				t.Errorf("token %v after %v", h.Token(), highest)
+				t.Errorf("token %v after %v, want a greater one", h.Token(), highest)
 			}
 			in[2-i%3], highest = h, h.Token()
 		}
@@ -102,7 +102,7 @@ func TestSemaphoreAdmitsInOrder(t *testing.T) {
 		list, err := sem(0).Holders(ctx)
 		must(t, err)
 		if len(list) != 3 || !list[0].Holding || !list[2].Holding || list[0].Token >= list[2].Token {
-			t.Errorf("holders: %+v", list)
+			t.Errorf("holders: %+v, want 3 that hold, in the order of their tokens", list)
 		}
 		g.says(t, 3, 3)
 		for _, h := range in {
@@ -130,7 +130,7 @@ func TestSemaphoreSeveralUnits(t *testing.T) {
 		h := granted(t, all)
 		g.says(t, 4, 4)
 		if n := len(h.Guards()); n != 4 {
-			t.Errorf("%d guards", n)
+			t.Errorf("%d guards, want 4", n)
 		}
 		waiting(t, one)
 		_, err := semaphore(sc.s[1], 4).TryAcquire(ctx)
@@ -189,7 +189,7 @@ func TestSemaphoreSharedLimit(t *testing.T) {
 		data, _, err := sc.s[0].Get(ctx, "/app/shared")
 		must(t, err)
 		if string(data) != "3" {
-			t.Errorf("the limit is %q", data)
+			t.Errorf("the limit is %q, want 3", data)
 		}
 		must(t, h.Release(ctx))
 	})
@@ -216,7 +216,7 @@ func TestSemaphoreLimitsDisagree(t *testing.T) {
 			got, _, err := sc.s[0].Get(ctx, path)
 			must(t, err)
 			if string(got) != "3" {
-				t.Errorf("%q became %q", data, got)
+				t.Errorf("%q became %q, want \"3\"", data, got)
 			}
 			must(t, sc.s[0].DeleteTree(ctx, path))
 		}
@@ -299,7 +299,7 @@ func TestSemaphoreOnLaggingMember(t *testing.T) {
 			sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[lagging]), 300*time.Millisecond)
 			undo := change()
 			if n := sc.c.Member(sc.at[lagging]).Stats().Ephemerals; n != 1 {
-				t.Fatalf("%s: it has heard of %d", what, n)
+				t.Fatalf("%s: it has heard of %d, want 1", what, n)
 			}
 			if _, err := sem(lagging).TryAcquire(ctx); !errors.Is(err, recipes.ErrNotAcquired) { // SEM-S1, SEM-L1
 				t.Errorf("%s: got %v, want ErrNotAcquired", what, err)
@@ -341,7 +341,7 @@ func TestSemaphoreSharesPathWithCurator(t *testing.T) {
 		lease := curator("leases", "lease")
 		h := granted(t, start(ctx, semaphore(sc.s[0], 2).Acquire))
 		if !strings.Contains(h.Path(), path+"/leases/_c_") || !strings.Contains(h.Path(), "-lease-") {
-			t.Errorf("path %s", h.Path())
+			t.Errorf("path %s, want %s/leases/_c_ and -lease- in it", h.Path(), path)
 		}
 		next := sc.joins(t, ctx, 0, 1, semaphore(sc.s[0], 2).Acquire)
 		waiting(t, next)
@@ -414,7 +414,7 @@ func TestSemaphoreNeverExceedsLimit(t *testing.T) {
 				all.Go(func() {
 					h, err := semaphore(sc.s[w%3], limit).TryAcquire(ctx)
 					if err != nil && !errors.Is(err, recipes.ErrNotAcquired) {
-						t.Error(err)
+						t.Errorf("got %v, want no error or ErrNotAcquired", err)
 					}
 					in <- h
 				})
@@ -445,7 +445,7 @@ func TestSemaphoreNeverExceedsLimit(t *testing.T) {
 					h, err := try(ctx)
 					if err != nil {
 						if !errors.Is(err, recipes.ErrNotAcquired) {
-							t.Error(err)
+							t.Errorf("got %v, want ErrNotAcquired", err)
 						}
 						continue
 					}
@@ -538,7 +538,7 @@ func TestSemaphoreIsSafeForConcurrentUse(t *testing.T) {
 		}
 		all.Wait()
 		if most > limit || most < 2 { // PEER-32, SEM-S1
-			t.Errorf("%d in at once", most)
+			t.Errorf("%d in at once, want 2 to %d", most, limit)
 		}
 	})
 }
@@ -610,21 +610,21 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 		must(t, sc.c.Quiesce(ctx))
 		synctest.Wait()
 		if _, over := reads(); over-scanned > int64(2*n) { // a new waiter looks only at its predecessor
-			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/float64(n))
+			t.Errorf("%.1f siblings looked at by each that came, want at most 2", float64(over-scanned)/float64(n))
 		}
 		var watches int64
 		for _, m := range sc.at {
 			watches += sc.c.Member(m).Stats().Watches
 		}
 		if watches != int64(2*n+1+limit) { // two of each, one more of the first waiter, one of each holder
-			t.Errorf("%d watches of %d waiters", watches, n)
+			t.Errorf("%d watches of %d waiters, want %d", watches, n, 2*n+1+limit)
 		}
 		time.Sleep(time.Minute) // the first waiter checks once that the holders' znodes are ephemeral
 		zxid := sc.s[0].LastZxid()
 		before, scanned := reads()
 		time.Sleep(time.Minute)
 		if r, _ := reads(); sc.s[0].LastZxid() != zxid || r != before { // waiting is free
-			t.Errorf("%d log entries and %d reads in an idle minute", sc.s[0].LastZxid()-zxid, r-before)
+			t.Errorf("%d log entries and %d reads in an idle minute, want none", sc.s[0].LastZxid()-zxid, r-before)
 		}
 		for i := range n {
 			must(t, in[i%limit].Release(ctx))
@@ -633,7 +633,7 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 				t.Fatal("one was not let in")
 			}
 			if h.Token() <= highest { // HELD-S2
-				t.Fatalf("token %v after %v", h.Token(), highest)
+				t.Fatalf("token %v after %v, want a greater one", h.Token(), highest)
 			}
 			in[i%limit], highest = h, h.Token()
 		}
@@ -642,13 +642,13 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 		// room; the next one becomes the first: as many.
 		r, over := reads()
 		if r -= before; r > int64(16*n) {
-			t.Errorf("%.1f local reads for a hand-over", float64(r)/float64(n))
+			t.Errorf("%.1f local reads for a hand-over, want at most 16", float64(r)/float64(n))
 		}
 		if over != scanned { // the admitted waiter is first, so it scans nothing
-			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/float64(n))
+			t.Errorf("%.1f siblings looked at for a hand-over, want none", float64(over-scanned)/float64(n))
 		}
 		if z := sc.s[0].LastZxid(); z-zxid != zk.Zxid(2*n) { // a release and a lease each
-			t.Errorf("%d log entries for %d hand-overs", z-zxid, n)
+			t.Errorf("%d log entries for %d hand-overs, want two each", z-zxid, n)
 		}
 		for _, h := range in {
 			must(t, h.Release(ctx))
@@ -696,7 +696,7 @@ func TestSemaphoreSurvivesReapedParent(t *testing.T) {
 			time.Sleep(time.Duration(r.IntN(120)) * time.Millisecond)
 		}
 		if reaped < 3 {
-			t.Errorf("reaped %d times", reaped)
+			t.Errorf("reaped %d times, want at least 3", reaped)
 		}
 		healCluster(c)
 	})

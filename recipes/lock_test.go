@@ -28,20 +28,20 @@ func TestLockLeavesNothingAfterRelease(t *testing.T) {
 		for i, l := range sc.locks {
 			h := acquire(t, ctx, l)
 			if h.Token() <= last { // HELD-S2
-				t.Fatalf("token %v after %v", h.Token(), last)
+				t.Fatalf("token %v after %v, want a greater one", h.Token(), last)
 			}
 			last = h.Token()
 			isHeld(t, h)
 			must(t, h.Verify(ctx))
 			list := listContenders(t, ctx, l)
 			if len(list) != 1 || !list[0].Holding || list[0].Path != h.Path() || list[0].Token != h.Token() || list[0].Session != sc.s[i].ID() {
-				t.Fatalf("in the wait queue: %+v", list)
+				t.Fatalf("in the wait queue: %+v, want only %s, holding with token %v and session %v", list, h.Path(), h.Token(), sc.s[i].ID())
 			}
 			if want := fmt.Sprintf("%s %v", hostName(sc.s[i]), sc.s[i].ID()); string(list[0].Data) != want {
 				t.Errorf("data %q, want %q", list[0].Data, want)
 			}
 			if h.Session() != sc.s[i] {
-				t.Error("another session")
+				t.Error("the grant has another session than its lock")
 			}
 			must(t, h.Release(ctx))
 			wants(t, h.Err(), recipes.ErrReleased)
@@ -50,7 +50,7 @@ func TestLockLeavesNothingAfterRelease(t *testing.T) {
 				t.Error("released is not lost")
 			}
 			if list := listContenders(t, ctx, l); len(list) != 0 {
-				t.Fatalf("left in the wait queue: %+v", list)
+				t.Fatalf("left in the wait queue: %+v, want none", list)
 			}
 		}
 		eventually(t, "the container was not reaped", func() bool { // LOCK-L3
@@ -59,7 +59,7 @@ func TestLockLeavesNothingAfterRelease(t *testing.T) {
 			return !ok
 		})
 		if list := listContenders(t, ctx, sc.locks[0]); list != nil {
-			t.Fatalf("without a directory: %+v", list)
+			t.Fatalf("without a directory: %+v, want none", list)
 		}
 	})
 }
@@ -94,10 +94,10 @@ func TestLockIsGrantedInOrder(t *testing.T) {
 			must(t, h.Release(ctx))
 			h = granted(t, next)                                        // LOCK-S2
 			if took := time.Since(began); took > 100*time.Millisecond { // LOCK-L1
-				t.Errorf("granted %v after the release", took)
+				t.Errorf("granted %v after the release, want at most 100ms", took)
 			}
 			if h.Token() <= last { // HELD-S2
-				t.Errorf("token %v after %v", h.Token(), last)
+				t.Errorf("token %v after %v, want a greater one", h.Token(), last)
 			}
 		}
 		must(t, h.Release(ctx))
@@ -124,10 +124,10 @@ func TestLockHolderCrashes(t *testing.T) {
 				began := time.Now()
 				n := granted(t, next)
 				if took := time.Since(began); took > a.Timeout()+2*time.Second+3*time.Second { // LOCK-L2
-					t.Errorf("granted %v after the crash", took)
+					t.Errorf("granted %v after the crash, want at most %v", took, a.Timeout()+5*time.Second)
 				}
 				if n.Token() <= h.Token() {
-					t.Errorf("token %v after %v", n.Token(), h.Token())
+					t.Errorf("token %v after %v, want a greater one", n.Token(), h.Token())
 				}
 				must(t, n.Release(ctx))
 				residue(t, ctx, c, "/l")
@@ -175,7 +175,7 @@ func TestLockBelowPrefix(t *testing.T) {
 		_, err := recipes.NewLock(s, "/a/l").TryAcquire(ctx)
 		wants(t, err, recipes.ErrNotAcquired)
 		if !strings.HasPrefix(a.Path(), "/l/") {
-			t.Errorf("path %s", a.Path())
+			t.Errorf("path %s, want one below /l", a.Path())
 		}
 		_, err = a.Session().Txn(ctx, a.Guard(), zk.OpCreate("/done", nil, zk.Persistent))
 		must(t, err)
@@ -235,7 +235,7 @@ func TestLockArguments(t *testing.T) {
 		}
 		isHeld(t, h)
 		if n := c.Member(0).Stats().Writes - before; n != 0 {
-			t.Errorf("%d writes", n)
+			t.Errorf("%d writes, want none", n)
 		}
 		under, cancel := h.Context(nil)
 		must(t, under.Err())
@@ -252,7 +252,7 @@ func TestLockAtRoot(t *testing.T) {
 		l := recipes.NewLock(s, "/")
 		h := acquire(t, ctx, l)
 		if !regexp.MustCompile(`^/_c_[0-9a-f-]{36}-lock-\d{10}$`).MatchString(h.Path()) {
-			t.Errorf("path %s", h.Path())
+			t.Errorf("path %s, want /_c_<UUID>-lock-<number>", h.Path())
 		}
 		_, err := l.TryAcquire(ctx)
 		wants(t, err, recipes.ErrNotAcquired)
@@ -276,7 +276,7 @@ func TestTryAcquireNeverWaits(t *testing.T) {
 				wants(t, err, recipes.ErrNotAcquired)
 			}
 			if list := listContenders(t, ctx, l); len(list) != 1 { // LOCK-S3
-				t.Fatalf("in the wait queue: %+v", list)
+				t.Fatalf("in the wait queue: %+v, want one", list)
 			}
 			// A foreign child makes no difference (PEER-15).
 			_, err = sc.s[0].Create(ctx, "/app/lock/foreign", nil, zk.Ephemeral)
@@ -353,7 +353,7 @@ func TestConcurrentTriesHaveOneWinner(t *testing.T) {
 					h, err := sc.locks[i%3].TryAcquire(ctx)
 					if err != nil {
 						if !errors.Is(err, recipes.ErrNotAcquired) {
-							t.Error(err)
+							t.Errorf("got %v, want ErrNotAcquired", err)
 						}
 						return
 					}
@@ -364,14 +364,14 @@ func TestConcurrentTriesHaveOneWinner(t *testing.T) {
 			}
 			all.Wait()
 			if len(got) > 1 || !foreign && len(got) == 0 { // LOCK-S1
-				t.Fatalf("%d got it", len(got))
+				t.Fatalf("%d got it, want 1, or at most 1 beside a foreign client", len(got))
 			}
 			must(t, sc.c.Quiesce(ctx))
 			if n := len(listContenders(t, ctx, sc.locks[0])); n != len(got) { // LOCK-S3
-				t.Fatalf("%d in the wait queue, %d got it", n, len(got))
+				t.Fatalf("%d in the wait queue, %d got it, want as many", n, len(got))
 			}
 			if st, _, err := sc.s[0].Exists(ctx, "/app/lock"); err != nil || !foreign && st.Cversion != 1 { // LOCK-S3: no loser created a znode
-				t.Fatalf("%d changes of the wait queue, %v", st.Cversion, err)
+				t.Fatalf("%d changes of the wait queue, %v, want 1 unless a foreign client takes part", st.Cversion, err)
 			}
 			for _, h := range got {
 				must(t, h.Release(ctx))
@@ -414,7 +414,7 @@ func TestLockCosts(t *testing.T) {
 			eventually(t, "not in the wait queue", func() bool { return sc.c.Member(sc.at[1]).Stats().Watches == 2+graceWatches(1) })
 		})
 		if n := sc.total().Watches; n != 3+graceWatches(1) { // the holder's, and two of the waiter
-			t.Errorf("%d watches", n)
+			t.Errorf("%d watches, want %d", n, 3+graceWatches(1))
 		}
 		own := listContenders(t, ctx, sc.locks[1])[1].Path
 		costs("waking for nothing", 50, 0, 150, func() {
@@ -425,7 +425,7 @@ func TestLockCosts(t *testing.T) {
 			}
 		})
 		if n := sc.total().Watches; n != 3+graceWatches(1) { // they do not pile up
-			t.Errorf("%d watches", n)
+			t.Errorf("%d watches, want %d", n, 3+graceWatches(1))
 		}
 		costs("hand-over", 1, 0, 4, func() {
 			must(t, h.Release(ctx))
@@ -472,16 +472,16 @@ func TestLockManyWaiters(t *testing.T) {
 		})
 		must(t, sc.c.Quiesce(ctx))
 		if _, over := reads(); over-scanned > int64(2*n) { // a new waiter looks only at its predecessor
-			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/float64(n))
+			t.Errorf("%.1f siblings looked at by each that came, want at most 2", float64(over-scanned)/float64(n))
 		}
 		if w := sc.c.Member(sc.at[0]).Stats().Watches + sc.c.Member(sc.at[1]).Stats().Watches + sc.c.Member(sc.at[2]).Stats().Watches; w != int64(2*n+1) {
-			t.Errorf("%d watches of %d waiters", w, n)
+			t.Errorf("%d watches of %d waiters, want %d", w, n, 2*n+1)
 		}
 		zxid := sc.s[0].LastZxid()
 		before, scanned := reads()
 		time.Sleep(time.Minute)
 		if r, _ := reads(); sc.s[0].LastZxid() != zxid || r != before { // waiting is free
-			t.Errorf("%d log entries and %d reads in an idle minute", sc.s[0].LastZxid()-zxid, r-before)
+			t.Errorf("%d log entries and %d reads in an idle minute, want none", sc.s[0].LastZxid()-zxid, r-before)
 		}
 		for range n {
 			last := h.Token()
@@ -490,19 +490,19 @@ func TestLockManyWaiters(t *testing.T) {
 				t.Fatal("one was not granted")
 			}
 			if h.Token() <= last { // LOCK-S2: the order of creates is that of tokens
-				t.Fatalf("token %v after %v", h.Token(), last)
+				t.Fatalf("token %v after %v, want a greater one", h.Token(), last)
 			}
 		}
 		all.Wait()
 		r, over := reads()
 		if r -= before; r > int64(4*n) {
-			t.Errorf("%.1f local reads for a hand-over", float64(r)/float64(n))
+			t.Errorf("%.1f local reads for a hand-over, want at most 4", float64(r)/float64(n))
 		}
 		if over != scanned { // the new holder is first, so it scans nothing
-			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/float64(n))
+			t.Errorf("%.1f siblings looked at for a hand-over, want none", float64(over-scanned)/float64(n))
 		}
 		if z := sc.s[0].LastZxid(); z-zxid != zk.Zxid(n) { // one entry for each release
-			t.Errorf("%d log entries for %d hand-overs", z-zxid, n)
+			t.Errorf("%d log entries for %d hand-overs, want one each", z-zxid, n)
 		}
 		must(t, h.Release(ctx))
 	})
@@ -516,7 +516,7 @@ func TestBreakRemovesOneContender(t *testing.T) {
 		operator := recipes.NewLock(sc.s[1], "/app/lock")
 		list := listContenders(t, ctx, operator)
 		if len(list) != 3 || !list[0].Holding || list[1].Holding || list[2].Holding {
-			t.Fatalf("in the wait queue: %+v", list)
+			t.Fatalf("in the wait queue: %+v, want 3, of which only the first holds", list)
 		}
 		other := list[1]
 		other.Token++ // another incarnation of the name
@@ -527,7 +527,7 @@ func TestBreakRemovesOneContender(t *testing.T) {
 		must(t, operator.Break(ctx, list[0]))
 		n := granted(t, third)
 		if n.Token() <= h.Token() { // HELD-S2
-			t.Errorf("token %v after %v", n.Token(), h.Token())
+			t.Errorf("token %v after %v, want a greater one", n.Token(), h.Token())
 		}
 		eventually(t, "not lost", func() bool { return !h.Valid() })
 		isLost(t, h, zk.ErrNoNode)
@@ -615,7 +615,7 @@ func TestDoAlwaysReleases(t *testing.T) {
 		free := func() {
 			t.Helper()
 			if list := listContenders(t, ctx, l); len(list) != 0 {
-				t.Fatalf("in the wait queue: %+v", list)
+				t.Fatalf("in the wait queue: %+v, want none", list)
 			}
 		}
 		must(t, l.Do(ctx, func(under context.Context, h *recipes.Held) error {
@@ -632,7 +632,7 @@ func TestDoAlwaysReleases(t *testing.T) {
 		func() {
 			defer func() {
 				if p := recover(); p != failed {
-					t.Errorf("panic %v", p)
+					t.Errorf("panic %v, want %v", p, failed)
 				}
 				free()
 			}()
@@ -663,7 +663,7 @@ func TestDoAlwaysReleases(t *testing.T) {
 			return context.Cause(under)
 		}), failed)
 		free()
-		wants(t, l.Do(some, func(context.Context, *recipes.Held) error { t.Error("called"); return nil }), failed, context.Canceled)
+		wants(t, l.Do(some, func(context.Context, *recipes.Held) error { t.Error("fn was called"); return nil }), failed, context.Canceled)
 		// A loss cancels fn's context, and is returned with fn's error
 		// (PEER-19, PEER-14).
 		sc.suspend(t, 0)
@@ -691,10 +691,10 @@ func TestDoBoundsItsRelease(t *testing.T) {
 			return nil
 		})
 		if took := time.Since(began); took > sc.s[0].Timeout() {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want at most %v", took, sc.s[0].Timeout())
 		}
 		if err == nil || !zk.MaybeApplied(err) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v, want one that is MaybeApplied", err)
 		}
 		healCluster(sc.c)
 	})

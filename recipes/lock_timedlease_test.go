@@ -45,7 +45,7 @@ func refusedLease(t *testing.T, ctx context.Context, l *recipes.TimedLease) {
 	t.Helper()
 	h, err := l.Try(ctx)
 	if h != nil {
-		t.Fatalf("got it, until it is released or over: %v", h.Err())
+		t.Fatalf("got the lease (its error is %v), want a refusal until it is released or over", h.Err())
 	}
 	wants(t, err, recipes.ErrNotAcquired)
 }
@@ -58,7 +58,7 @@ func stored(t *testing.T, ctx context.Context, s *zk.Session, path string) (hold
 	var v map[string]any
 	must(t, json.Unmarshal(data, &v))
 	if len(v) != 3 || v["version"] != 1.0 {
-		t.Fatalf("stored: %s", data)
+		t.Fatalf("stored: %s, want 3 fields and version 1", data)
 	}
 	end, err = time.Parse("2006-01-02T15:04:05", v["end"].(string))
 	must(t, err)
@@ -77,7 +77,7 @@ func TestTimedLeaseHasOneHolderForItsTime(t *testing.T) {
 		must(t, sc.c.Quiesce(ctx))
 		holder, end := stored(t, ctx, sc.s[1], leaseHolder)
 		if over := began.Add(time.Minute); holder != "a" || end.Before(over) || end.After(over.Add(2*time.Second)) {
-			t.Errorf("%s has it until %v, from %v", holder, end, began)
+			t.Errorf("%s has it until %v, from %v, want a, for a minute and at most 2s more", holder, end, began)
 		}
 		lost := stopwatch(h.Lost())
 		for sc.s[1].Now().Before(end.Add(-time.Second)) {
@@ -101,10 +101,10 @@ func TestTimedLeaseHasOneHolderForItsTime(t *testing.T) {
 		}
 		isLost(t, h, context.DeadlineExceeded)
 		if at := lost(); time.Since(at) > time.Second {
-			t.Errorf("lost %v before it was had by the next", time.Since(at))
+			t.Errorf("lost %v before it was had by the next, want at most 1s", time.Since(at))
 		}
 		if n.Token() <= h.Token() { // HELD-S2
-			t.Errorf("token %v after %v", n.Token(), h.Token())
+			t.Errorf("token %v after %v, want a greater one", n.Token(), h.Token())
 		}
 		_, err := sc.s[0].Txn(ctx, h.Guard())
 		wants(t, err, zk.ErrGuard) // HELD-S3
@@ -157,14 +157,14 @@ func TestTimedLeaseOutlivesSession(t *testing.T) {
 				refusedLease(t, ctx, timedLease(src, "b")) // TL-S2
 				n := tried(t, ctx, timedLease(src, "a"))   // the job is started again: the same holder
 				if n.Token() <= h.Token() {                // HELD-S2
-					t.Errorf("token %v after %v", n.Token(), h.Token())
+					t.Errorf("token %v after %v, want a greater one", n.Token(), h.Token())
 				}
 				healCluster(sc.c)
 				if how == "member is partitioned" {
 					began := time.Now()
 					soon(t, "two have it", h.Lost())
 					if took := time.Since(began); took > time.Minute {
-						t.Errorf("noticed after %v", took)
+						t.Errorf("noticed after %v, want at most a minute", took)
 					}
 					isLost(t, h, zk.ErrNoNode)
 				}
@@ -189,7 +189,7 @@ func TestTimedLeaseRenewal(t *testing.T) {
 			time.Sleep(50 * time.Second)
 			refusedLease(t, ctx, b)
 			if again := tried(t, ctx, a); again != h {
-				t.Fatal("another grant")
+				t.Fatal("got another grant, want the same one")
 			}
 			must(t, under.Err())
 			_, err := sc.s[1].Txn(ctx, guard)
@@ -202,12 +202,12 @@ func TestTimedLeaseRenewal(t *testing.T) {
 		wants(t, context.Cause(under), recipes.ErrLost, context.DeadlineExceeded)
 		n := tried(t, ctx, a) // too late for a renewal: it is another one
 		if n == h || n.Token() <= h.Token() {
-			t.Errorf("token %v after %v", n.Token(), h.Token())
+			t.Errorf("token %v after %v, want a new grant with a greater one", n.Token(), h.Token())
 		}
 		must(t, n.Release(ctx))
 		m := tried(t, ctx, a)
 		if m == n || m.Token() <= n.Token() {
-			t.Errorf("token %v after %v", m.Token(), n.Token())
+			t.Errorf("token %v after %v, want a new grant with a greater one", m.Token(), n.Token())
 		}
 		// It can be released after its session has ended.
 		s, err := source(ctx, sc.c.Member(sc.at[0])).Session(ctx)
@@ -221,7 +221,7 @@ func TestTimedLeaseRenewal(t *testing.T) {
 		n = tried(t, ctx, c)
 		must(t, sc.s[0].Close())
 		if err := n.Release(ctx); err == nil || n.Valid() {
-			t.Errorf("released without a session: %v, valid: %v", err, n.Valid())
+			t.Errorf("released without a session: %v, valid: %v, want an error and false", err, n.Valid())
 		}
 		refusedLease(t, ctx, b)
 		must(t, sc.s[1].DeleteTree(ctx, leasePath))
@@ -247,7 +247,7 @@ func TestTimedLeaseSlots(t *testing.T) {
 				all.Go(func() {
 					h, err := lease(i%3, fmt.Sprint(round, i)).Try(ctx)
 					if err != nil && !errors.Is(err, recipes.ErrNotAcquired) {
-						t.Error(err)
+						t.Errorf("got %v, want no error or ErrNotAcquired", err)
 					}
 					if err == nil {
 						mu.Lock()
@@ -258,7 +258,7 @@ func TestTimedLeaseSlots(t *testing.T) {
 			}
 			all.Wait()
 			if len(got) != 3 { // TL-S1
-				t.Fatalf("%d have it", len(got))
+				t.Fatalf("%d have it, want 3", len(got))
 			}
 			must(t, sc.c.Quiesce(ctx))
 			for i := range 3 {
@@ -279,7 +279,7 @@ func TestTimedLeaseSlots(t *testing.T) {
 		b := tried(t, ctx, lease(1, "b"))
 		must(t, sc.c.Quiesce(ctx))
 		if again := tried(t, ctx, lease(2, "b")); again.Path() != b.Path() { // it has one slot, not two
-			t.Errorf("%s and %s", b.Path(), again.Path())
+			t.Errorf("%s and %s, want the same path", b.Path(), again.Path())
 		}
 		must(t, h.Release(ctx))
 		must(t, sc.s[0].DeleteTree(ctx, leasePath))
@@ -293,7 +293,7 @@ func TestTimedLeaseSharesPathWithKazoo(t *testing.T) {
 		put := func(data string) {
 			t.Helper()
 			if err := sc.s[1].Delete(ctx, leaseHolder, zk.AnyVersion); err != nil && !errors.Is(err, zk.ErrNoNode) {
-				t.Fatal(err)
+				t.Fatalf("got %v, want no error or ErrNoNode", err)
 			}
 			_, err := sc.s[1].Create(ctx, leaseHolder, []byte(data), zk.Persistent|zk.Parents)
 			must(t, err)
@@ -387,7 +387,7 @@ func TestTimedLeaseFaults(t *testing.T) {
 			h, err := a.Try(some)
 			cancel()
 			if (h == nil) == (err == nil) { // PEER-10
-				t.Fatalf("%v and %v", h, err)
+				t.Fatalf("got %v and %v, want either a grant or an error", h, err)
 			}
 			outcomes[err == nil]++
 			if err != nil {
@@ -408,7 +408,7 @@ func TestTimedLeaseFaults(t *testing.T) {
 		}
 		healCluster(sc.c)
 		if !covered() {
-			t.Errorf("outcomes %v, where nobody was told %v", outcomes, unknown)
+			t.Errorf("outcomes %v, where nobody was told %v, want every kind of outcome covered", outcomes, unknown)
 		}
 	})
 }
@@ -511,7 +511,7 @@ func TestTimedLeaseClockFallsBehind(t *testing.T) {
 		began := b.Session.(*zk.Session).Now()
 		time.Sleep(time.Minute)
 		if early := b.Session.(*zk.Session).Now(); early.Sub(began) < time.Minute { // Now never goes back
-			t.Fatalf("%v, and a minute later %v", began, early)
+			t.Fatalf("%v, and a minute later %v, want at least a minute between them", began, early)
 		}
 		mu.Lock()
 		ahead = 0
@@ -526,7 +526,7 @@ func TestTimedLeaseClockFallsBehind(t *testing.T) {
 		must(t, c.Quiesce(ctx))
 		_, end := stored(t, ctx, s, leaseHolder)
 		if early := b.Session.(*zk.Session).Now(); early.Before(end) {
-			t.Fatalf("the member knows that it is %v", early)
+			t.Fatalf("the member knows that it is %v, want a time no earlier than %v", early, end)
 		}
 		for range 8 {
 			refusedLease(t, ctx, b)
@@ -569,14 +569,14 @@ func TestTimedLeaseShortened(t *testing.T) {
 		n := tried(t, ctx, b) // TL-S1
 		isLost(t, h, context.DeadlineExceeded)
 		if took := lost().Sub(end); took > time.Second {
-			t.Errorf("lost %v after its end", took)
+			t.Errorf("lost %v after its end, want at most 1s", took)
 		}
 		must(t, n.Release(ctx))
 		must(t, sc.c.Quiesce(ctx))
 		h = tried(t, ctx, a)
 		end = write(time.Minute)
 		if tried(t, ctx, a) != h { // renewed: it has its time again
-			t.Error("another grant")
+			t.Error("got another grant, want the same one")
 		}
 		time.Sleep(end.Sub(sc.s[1].Now()) + time.Minute)
 		isHeld(t, h)
@@ -605,7 +605,7 @@ func TestTimedLeaseDeleted(t *testing.T) {
 			must(t, sc.c.Quiesce(ctx))
 			n := tried(t, ctx, timedLease(sc.s[1], "b"))
 			if n.Token() <= h.Token() { // HELD-S2
-				t.Errorf("token %v after %v", n.Token(), h.Token())
+				t.Errorf("token %v after %v, want a greater one", n.Token(), h.Token())
 			}
 			_, err := sc.s[0].Txn(ctx, h.Guard())
 			wants(t, err, zk.ErrGuard) // HELD-S3

@@ -60,7 +60,7 @@ func taken(t *testing.T, ctx context.Context, s *zk.Session, n int) {
 	}
 	names, _, err := s.Children(ctx, migrations)
 	if err != nil || len(names) != n+1 || names[n] != fmt.Sprintf("meta-%010d", n) {
-		t.Errorf("records %v, %v", names, err)
+		t.Errorf("records %v, %v, want %d, the last one meta-%010d", names, err, n+1, n)
 	}
 }
 

@@ -115,7 +115,7 @@ func TestModelAll(t *testing.T) {
 				seen = max(seen, it.Stat.Mzxid)
 			}
 			if got != "/app/x/n/1=1;/app/x/n/2=0;/app/y/n/2=6;" || fails != 1 {
-				t.Errorf("%s, %d failures", got, fails)
+				t.Errorf("%s, %d failures, want /app/x/n/1=1;/app/x/n/2=0;/app/y/n/2=6; and 1", got, fails)
 			}
 			_, st2, err := m.Get(ctx, "/app/y/n/1")
 			if e, ok := errors.AsType[*recipes.DecodeError](err); !ok || e.Zxid != bad || st2 != st {
@@ -174,7 +174,7 @@ func TestModelReactions(t *testing.T) {
 		leaderDiesAfterCommit(t, ctx, c, "the first put", func() error { return m.Put(ctx, "/app/a", 1) })
 		leaderDiesAfterCommit(t, ctx, c, "put", func() error { return m.Put(ctx, "/app/a", 2) })
 		if x, st, err := m.Get(ctx, "/app/a"); x != 2 || st.Version != 1 || err != nil {
-			t.Errorf("%d, version %d, %v", x, st.Version, err)
+			t.Errorf("%d, version %d, %v, want 2, version 1 and no error", x, st.Version, err)
 		}
 		s, err := source(ctx, c.Member(0)).Session(ctx)
 		must(t, err)
@@ -193,7 +193,7 @@ func TestModelReactions(t *testing.T) {
 		err = soon(t, "it waits", done)
 		wants(t, err, context.Canceled)
 		if !zk.MaybeApplied(err) { // PEER-10
-			t.Errorf("%v: it may be written", err)
+			t.Errorf("got %v, want an error that says it may be written", err)
 		}
 		healCluster(c)
 	})

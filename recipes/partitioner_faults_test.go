@@ -152,7 +152,7 @@ func TestPartitionerAssignsWhileAnInstanceFlaps(t *testing.T) {
 					w.owns(a, 300*time.Millisecond, 12)
 				}
 				if warned := w.log.has("is flapping"); warned == flap.newID {
-					t.Errorf("warned: %v", warned)
+					t.Errorf("warned: %v, want %v", warned, !warned)
 				}
 				over.Store(true)
 				flapping.Wait()
@@ -208,12 +208,12 @@ func TestPartitionerRouteGivesUpOnADepartedOwner(t *testing.T) {
 				began := time.Now()
 				err := soon(t, "Route waits", routed)
 				if took := time.Since(began); took > 2100*time.Millisecond {
-					t.Errorf("it took %v", took)
+					t.Errorf("it took %v, want at most 2.1s", took)
 				}
 				if name == "idempotent" {
 					must(t, err)
 				} else if !zk.MaybeApplied(err) || errors.Is(err, context.Canceled) {
-					t.Errorf("it returned %v", err)
+					t.Errorf("it returned %v, want an error that is MaybeApplied and not Canceled", err)
 				}
 				soon(t, "Run does not return", ran)
 			})
@@ -292,7 +292,7 @@ func TestPartitionerLogsAStuckHandover(t *testing.T) {
 					"shard=" + moving[1]:               false,
 				} {
 					if w.log.has(text) != want {
-						t.Errorf("%q in the log: %v", text, !want)
+						t.Errorf("%q in the log: %v, want %v", text, !want, want)
 					}
 				}
 				close(free)
@@ -333,7 +333,7 @@ func TestPartitionerRetriesAFailingShard(t *testing.T) {
 				defer stop()
 				time.Sleep(30 * time.Second)
 				if n := attempts.Load(); n < 10 || n > 40 || !w.log.has(text) || !w.log.has("shard=shard-3") {
-					t.Errorf("%d attempts, or the log lacks them", n)
+					t.Errorf("%d attempts, want 10 to 40, and %q and shard=shard-3 in the log", n, text)
 				}
 				mended.Store(true)
 				w.owns(p, 10*time.Second, 12)
@@ -342,7 +342,7 @@ func TestPartitionerRetriesAFailingShard(t *testing.T) {
 				relapse <- struct{}{}
 				w.owns(p, 100*time.Millisecond, 12) // the backoff has started over
 				if attempts.Load() != before+1 || others.Load() != 11 {
-					t.Errorf("%d attempts after %d, and %d starts of the others", attempts.Load(), before, others.Load())
+					t.Errorf("%d attempts after %d, and %d starts of the others, want one more attempt and 11 starts", attempts.Load(), before, others.Load())
 				}
 			})
 		})

@@ -41,7 +41,7 @@ func TestPartitionerAssign(t *testing.T) {
 		for _, members := range [][]string{{"me"}, {"me", "you"}} {
 			got := soon(t, "nothing is assigned", given)
 			if !slices.Equal(got[0], members) || !slices.Equal(got[1], []string{"a", "b", "c"}) {
-				t.Errorf("it was given %q", got)
+				t.Errorf("it was given %q, want %q and the items a, b and c", got, members)
 			}
 			if len(members) == 1 {
 				defer func(you *recipes.Presence) { must(t, you.Stop(ctx)) }(join(t, ctx, g, "you", ""))
@@ -49,7 +49,7 @@ func TestPartitionerAssign(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if item := soon(t, "nothing is begun", begun); item != "a" || len(begun) > 0 || !slices.Equal(p.Owned(), []string{"a"}) {
-			t.Errorf("%s and %d more are begun, %q owned", item, len(begun), p.Owned())
+			t.Errorf("%s and %d more are begun, %q owned, want only a", item, len(begun), p.Owned())
 		}
 		cancel()
 		wants(t, soon(t, "Run does not return", done), context.Canceled)

@@ -41,7 +41,7 @@ func runShards(t *testing.T, ctx context.Context, p *recipes.Partitioner, own fu
 	return sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; !recipes.Ended(ctx, err) {
-			t.Errorf("Run of %s: %v", p.ID, err)
+			t.Errorf("Run of %s: %v, want the end of its context", p.ID, err)
 		}
 	})
 }
@@ -69,16 +69,16 @@ func TestPartitionerKeys(t *testing.T) {
 			before, after := ownerOf(t, ctx, ten, key).Item, ownerOf(t, ctx, eleven, key).Item
 			keys[after]++
 			if before != after && after != "shard-10" {
-				t.Fatalf("%s has moved from %s to %s", key, before, after)
+				t.Fatalf("%s has moved from %s to %s, want moves only to shard-10", key, before, after)
 			}
 		}
 		for _, item := range itemNames(11) {
 			if keys[item] < 400 || keys[item] > 600 {
-				t.Errorf("%s has %d keys", item, keys[item])
+				t.Errorf("%s has %d keys, want 400 to 600", item, keys[item])
 			}
 		}
 		if o := ownerOf(t, ctx, routable(source(ctx, c.Member(0)), "c", nil), "alice"); o != (recipes.Owner{}) {
-			t.Errorf("without items: %+v", o)
+			t.Errorf("without items: %+v, want no owner", o)
 		}
 	})
 }
@@ -266,7 +266,7 @@ func TestPartitionerSetItems(t *testing.T) {
 		await(itemNames(15)[5:])
 		time.Sleep(3 * time.Second)
 		if starts.Load() != 15 {
-			t.Errorf("%d starts for 15 items", starts.Load())
+			t.Errorf("%d starts for 15 items, want 15", starts.Load())
 		}
 		for n := 16; !slices.Contains(owned(), "shard-15"); n++ {
 			if n > 16+30 {

@@ -68,7 +68,7 @@ func (w *worker) own(ctx context.Context, item string, h *recipes.Held) error {
 		f.t.Errorf("%s is begun by %s beside %s", item, w.p.ID, other)
 	}
 	if h.Token() <= f.last[item] {
-		f.t.Errorf("%s: token %v after %v", item, h.Token(), f.last[item])
+		f.t.Errorf("%s: token %v after %v, want a greater one", item, h.Token(), f.last[item])
 	}
 	f.owner[item], f.last[item] = w.p.ID, h.Token()
 	f.begun[item]++
@@ -114,7 +114,7 @@ func (w *worker) retire() {
 	w.quit()
 	wants(w.f.t, soon(w.f.t, "Run does not return", w.done), context.Canceled)
 	if left := w.p.Owned(); len(left) > 0 {
-		w.f.t.Errorf("%s has returned and owns %q", w.p.ID, left)
+		w.f.t.Errorf("%s has returned and owns %q, want none", w.p.ID, left)
 	}
 }
 
@@ -154,13 +154,13 @@ func TestPartitionerGivesEachShardOneOwner(t *testing.T) {
 		a := f.hire(ctx, f.s[1], "a")
 		one := f.shared(a)
 		if took := time.Since(began); took > 1500*time.Millisecond { // PART-L1: Quiet, and one lock
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want at most 1.5s", took)
 		}
 		b := f.hire(ctx, f.s[2], "b")
 		eventually(t, "b gets nothing", func() bool { return maps.Equal(f.shared(a, b), f.want("a", "b")) })
 		two := f.shared(a, b)
 		if n := moved(one, two); n == 0 || n > len(f.items) {
-			t.Errorf("%d moved", n)
+			t.Errorf("%d moved, want 1 to %d", n, len(f.items))
 		}
 		c := f.hire(ctx, source(ctx, f.c.Member(f.at[0])), "c")
 		eventually(t, "c gets nothing", func() bool { return maps.Equal(f.shared(a, b, c), f.want("a", "b", "c")) })
@@ -175,7 +175,7 @@ func TestPartitionerGivesEachShardOneOwner(t *testing.T) {
 		b.retire()
 		eventually(t, "b's go nowhere", func() bool { return maps.Equal(f.shared(a, c), f.want("a", "c")) })
 		if took := time.Since(began); took > 1500*time.Millisecond {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want at most 1.5s", took)
 		}
 		a.retire()
 		c.retire()
@@ -204,7 +204,7 @@ func TestRendezvousMovesFewShards(t *testing.T) {
 		}
 		for _, item := range items {
 			if before[item] != after[item] && after[item] != "joiner" {
-				t.Fatalf("%s moved from %s to %s", item, before[item], after[item])
+				t.Fatalf("%s moved from %s to %s, want moves only to the joiner", item, before[item], after[item])
 			}
 		}
 	}
@@ -253,11 +253,11 @@ func TestPartitionerDebouncesChurn(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := assignments.Load(); n > 1 {
-			t.Errorf("%d assignments", n)
+			t.Errorf("%d assignments, want at most 1", n)
 		}
 		eventually(t, "b gets nothing", func() bool { return maps.Equal(f.shared(a, w), f.want("a", "b")) })
 		if took := time.Since(began); took < f.linger || assignments.Load() != 1 {
-			t.Errorf("handed over after %v, by %d assignments", took, assignments.Load())
+			t.Errorf("handed over after %v, by %d assignments, want at least %v and 1", took, assignments.Load(), f.linger)
 		}
 		a.retire()
 		w.retire()
@@ -280,7 +280,7 @@ func TestPartitionerReactions(t *testing.T) {
 			eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
 			synctest.Wait()
 			if left := a.p.Owned(); len(left) > 0 { // exclusion is pessimistic
-				t.Errorf("suspended and works on %q", left)
+				t.Errorf("suspended and works on %q, want none", left)
 			}
 			healCluster(f.c)
 		},
@@ -288,7 +288,7 @@ func TestPartitionerReactions(t *testing.T) {
 			isolateMember(f.c, f.at[0])
 			f.shared(b) // it has all, because a has none
 			if left := a.p.Owned(); len(left) > 0 {
-				t.Errorf("partitioned and works on %q", left)
+				t.Errorf("partitioned and works on %q, want none", left)
 			}
 			healCluster(f.c)
 		},
@@ -304,7 +304,7 @@ func TestPartitionerReactions(t *testing.T) {
 				time.Sleep(3 * time.Second)
 			}
 			if now := f.count(); !maps.Equal(now, before) { // nothing is lost
-				t.Errorf("begun %v, before %v", now, before)
+				t.Errorf("begun %v, before %v, want the same", now, before)
 			}
 		},
 		"operator deletes an item's lock": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
@@ -327,7 +327,7 @@ func TestPartitionerReactions(t *testing.T) {
 				time.Sleep(5 * time.Second)
 			}
 			if now := f.count(); !maps.Equal(now, before) { // a short absence moves nothing
-				t.Errorf("begun %v, before %v", now, before)
+				t.Errorf("begun %v, before %v, want the same", now, before)
 			}
 		},
 		"operator deletes the tree": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
@@ -451,7 +451,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 			}
 			synctest.Wait()
 			if n := c.Member(0).Stats().Ephemerals; n != 0 {
-				t.Errorf("%d ephemerals are left", n)
+				t.Errorf("%d ephemerals are left, want none", n)
 			}
 		}
 		wants(t, run(ctx, func(context.Context) error { return failure }), failure)
@@ -459,7 +459,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 		func() {
 			defer func() {
 				if v := recover(); v != "oh" { // PEER-64: not lost in another goroutine
-					t.Errorf("panicked with %v", v)
+					t.Errorf("panicked with %v, want oh", v)
 				}
 			}()
 			run(ctx, func(context.Context) error { panic("oh") })
@@ -467,7 +467,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 		}()
 		done()
 		if err := run(ctx, func(context.Context) error { runtime.Goexit(); return nil }); err == nil || ctx.Err() != nil {
-			t.Errorf("it returned %v", err)
+			t.Errorf("it returned %v, want an error before the context ends", err)
 		}
 		done()
 		some, cancel := context.WithTimeout(ctx, time.Minute)
@@ -475,7 +475,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 		wants(t, run(some, func(context.Context) error { calls++; return nil }), context.DeadlineExceeded) // the shard stays
 		cancel()
 		if calls != 1 {
-			t.Errorf("called %d times", calls)
+			t.Errorf("called %d times, want once", calls)
 		}
 		done()
 		some, cancel = context.WithTimeout(ctx, time.Minute)
@@ -487,7 +487,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 		some, cancel = context.WithTimeout(ctx, time.Minute)
 		err := p.Run(some, func(inner context.Context, item string, h *recipes.Held) error {
 			if got := p.Owned(); !slices.Equal(got, []string{"a"}) { // PEER-18
-				t.Errorf("owned %q", got)
+				t.Errorf("owned %q, want only a", got)
 			}
 			wants(t, p.Run(ctx, func(context.Context, string, *recipes.Held) error { return nil }), zk.ErrBadArguments) // it is running
 			return nil
@@ -514,21 +514,21 @@ func TestPartitionerCost(t *testing.T) {
 		time.Sleep(time.Minute)
 		st := m.Stats()
 		if n := m.Applied() - z; n != 4 || st.LinearReads != before.LinearReads {
-			t.Errorf("%d writes, %d rounds", n, st.LinearReads-before.LinearReads)
+			t.Errorf("%d writes, %d rounds, want 4 and 0", n, st.LinearReads-before.LinearReads)
 		}
 		if st.Watches != 2+3 {
-			t.Errorf("%d watches", st.Watches)
+			t.Errorf("%d watches, want 5", st.Watches)
 		}
 		z = m.Applied()
 		time.Sleep(10 * time.Minute)
 		if n := m.Applied() - z; n != 0 {
-			t.Errorf("%d writes by doing nothing", n)
+			t.Errorf("%d writes by doing nothing, want none", n)
 		}
 		cancel()
 		wants(t, <-done, context.Canceled)
 		synctest.Wait()
 		if n := m.Applied() - z; n != 4 {
-			t.Errorf("%d writes to go", n)
+			t.Errorf("%d writes to go, want 4", n)
 		}
 		residue(t, ctx, c, "/")
 	})

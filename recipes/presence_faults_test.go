@@ -41,7 +41,7 @@ func TestPresenceRepublishesNewestData(t *testing.T) {
 					must(t, sc.s[1].Delete(ctx, z.Path, zk.AnyVersion))
 					z = sc.only(t, ctx, "new", z)
 					if z.Data != "new" {
-						t.Fatalf("published %q", z.Data)
+						t.Fatalf("published %q, want \"new\"", z.Data)
 					}
 				}
 				must(t, p.Stop(ctx))
@@ -121,10 +121,10 @@ func TestClosedPresencesLeakNothing(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := runtime.NumGoroutine(); n > goroutines+5 { // PRES-L2, PEER-63
-			t.Errorf("%d goroutines were %d", n, goroutines)
+			t.Errorf("%d goroutines, want at most 5 more than the %d before", n, goroutines)
 		}
 		if n := c.Member(0).Stats().Watches; n != watches {
-			t.Errorf("%d watches were %d", n, watches)
+			t.Errorf("%d watches, want %d as before", n, watches)
 		}
 	})
 }

@@ -36,7 +36,7 @@ var presenceReactions = []struct {
 		eventually(t, "not active", func() bool { return s.State() == zk.StateActive })
 		must(t, p.set(ctx, "b"))
 		if now := sc.only(t, ctx, "b", zk.Znode{}); now.Stat.Czxid != z.Stat.Czxid {
-			t.Errorf("%+v was %+v", now, z)
+			t.Errorf("%+v was %+v, want the same Czxid", now, z)
 		}
 		must(t, p.stop(ctx))
 	}},
@@ -55,7 +55,7 @@ var presenceReactions = []struct {
 			}
 			z = sc.only(t, ctx, "b", after)
 			if now, err := source(ctx, m).Session(ctx); err != nil || !k.stays && z.Stat.EphemeralOwner != now.ID() {
-				t.Fatalf("%+v, the session is %v, %v", z, now.ID(), err)
+				t.Fatalf("%+v, the session is %v, %v, want that session to own it, unless it stays", z, now.ID(), err)
 			}
 			synctest.Wait()
 			must(t, p.err())
@@ -90,7 +90,7 @@ var presenceReactions = []struct {
 			must(t, p.err())
 		}
 		if now := sc.only(t, ctx, "a", zk.Znode{}); now.Stat.Czxid != z.Stat.Czxid {
-			t.Errorf("%+v was %+v", now, z)
+			t.Errorf("%+v was %+v, want the same Czxid", now, z)
 		}
 		must(t, p.stop(ctx))
 	}},
@@ -141,7 +141,7 @@ var presenceReactions = []struct {
 			} else {
 				wants(t, err, context.DeadlineExceeded)   // PEER-10
 				if took := time.Since(began); took != d { // PEER-17
-					t.Errorf("cut after %v: it took %v", d, took)
+					t.Errorf("cut after %v: it took %v, want exactly that", d, took)
 				}
 			}
 			if k.ttl && err == nil {
@@ -150,7 +150,7 @@ var presenceReactions = []struct {
 			eventually(t, "something is left", func() bool { return len(sc.here(t, ctx)) == 0 })
 		}
 		if outcomes[true] == 0 || outcomes[false] == 0 {
-			t.Errorf("outcomes %v", outcomes)
+			t.Errorf("outcomes %v, want some of each", outcomes)
 		}
 		sc.nobody(t, ctx, "left by one who gave up")
 	}},
@@ -180,7 +180,7 @@ var presenceReactions = []struct {
 		case k.ttl:
 			eventually(t, "it is still there", func() bool { return len(sc.here(t, ctx)) == 0 })
 			if took := time.Since(began); took < ttl-ttl/3 {
-				t.Errorf("gone after %v", took)
+				t.Errorf("gone after %v, want at least %v", took, ttl-ttl/3)
 			}
 		case k.stays: // PEER-62: it outlives its process (REG-S4)
 			time.Sleep(3 * s.Timeout())
@@ -188,7 +188,7 @@ var presenceReactions = []struct {
 		default: // GRP-L1
 			eventually(t, "it is still there", func() bool { return len(sc.here(t, ctx)) == 0 })
 			if took := time.Since(began); took > 3*s.Timeout() {
-				t.Errorf("gone after %v", took)
+				t.Errorf("gone after %v, want at most %v", took, 3*s.Timeout())
 			}
 		}
 		p.stop(ctx)
@@ -199,7 +199,7 @@ var presenceReactions = []struct {
 		must(t, m.Shutdown(ctx))
 		synctest.Wait()
 		if list := sc.here(t, ctx); !k.stays && len(list) > 0 { // GRP-L1: at once
-			t.Errorf("it is still there: %+v", list)
+			t.Errorf("it is still there: %+v, want none", list)
 		}
 		if k.stays && !k.ttl {
 			must(t, sc.s[1].Delete(ctx, sc.only(t, ctx, "a", zk.Znode{}).Path, zk.AnyVersion))
@@ -216,7 +216,7 @@ var presenceReactions = []struct {
 			must(t, sc.s[1].Delete(ctx, z.Path, zk.AnyVersion))
 			z = sc.only(t, ctx, "b", z)
 			if took := time.Since(began); took > time.Second {
-				t.Errorf("it took %v", took)
+				t.Errorf("it took %v, want at most 1s", took)
 			}
 		}
 		must(t, p.stop(ctx))
@@ -326,11 +326,11 @@ var presenceReactions = []struct {
 			must(t, p.stop(ctx))
 			list := sc.here(t, ctx)
 			if !k.ttl && len(list) > 0 {
-				t.Fatalf("stopped after %v: %+v", d, list) // PRES-S3
+				t.Fatalf("stopped after %v: %+v, want none", d, list) // PRES-S3
 			}
 			time.Sleep(time.Second) // ten times the first retry delay
 			if now := sc.here(t, ctx); len(now) > len(list) {
-				t.Fatalf("stopped after %v: %+v", d, now)
+				t.Fatalf("stopped after %v: %+v, want at most %d znodes", d, now, len(list))
 			}
 			for _, z := range list {
 				must(t, sc.s[1].Delete(ctx, z.Path, zk.AnyVersion))

@@ -120,7 +120,7 @@ func (sc *scene) only(t *testing.T, ctx context.Context, data string, after zk.Z
 	eventually(t, "it is not there", func() bool {
 		list := sc.here(t, ctx)
 		if len(list) > 1 { // PRES-S1
-			t.Fatalf("there are %+v", list)
+			t.Fatalf("there are %+v, want at most one", list)
 		}
 		if len(list) == 0 || list[0].Stat.Czxid <= after.Stat.Czxid || !strings.Contains(list[0].Data, data) {
 			return false
@@ -224,12 +224,12 @@ func TestPresencePublished(t *testing.T) {
 		must(t, p.Start(ctx)) // it is started
 		states := p.Published()
 		if there := <-states; !there || p.ActualPath() != "/p" {
-			t.Errorf("there: %v, at %q", there, p.ActualPath())
+			t.Errorf("there: %v, at %q, want true at /p", there, p.ActualPath())
 		}
 		_, err := other.Txn(ctx, zk.OpDelete("/p", zk.AnyVersion), zk.OpCreate("/p", nil, zk.Ephemeral))
 		must(t, err)
 		if there := <-states; there {
-			t.Error("another's counts")
+			t.Error("another's znode counts as its own")
 		}
 		must(t, other.Close())
 		if there := <-states; !there {
@@ -261,7 +261,7 @@ func TestPresenceReplace(t *testing.T) {
 		must(t, second.Start(ctx))
 		time.Sleep(time.Minute)
 		if n := c.Member(0).Applied() - at; n != 1 {
-			t.Errorf("%d writes", n)
+			t.Errorf("%d writes, want 1", n)
 		}
 		if gone, came := <-w.Events(), <-w.Events(); gone.Type != zk.EventDeleted || came.Type != zk.EventCreated || gone.Zxid != came.Zxid {
 			t.Errorf("got %+v, %+v, want a deletion and a creation at one zxid", gone, came)
@@ -314,7 +314,7 @@ func TestPresenceRefused(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		wants(t, p.Err(), zk.ErrNoAuth)
 		if n := c.Member(0).Stats().Writes - writes; n > 500 && !movesClients(t) {
-			t.Errorf("%d writes", n)
+			t.Errorf("%d writes, want at most 500", n)
 		}
 		_, err = own.SetACL(ctx, "/dir", zk.OpenACL(), zk.AnyVersion)
 		must(t, err)
@@ -342,13 +342,13 @@ func TestTTLPresence(t *testing.T) {
 		z := m.Applied()
 		time.Sleep(20*ttl + time.Second)
 		if n := m.Applied() - z; n != 60 { // one write each third of it
-			t.Errorf("%d writes", n)
+			t.Errorf("%d writes, want 60", n)
 		}
 		must(t, b.Start(ctx))
 		z = m.Applied()
 		time.Sleep(20*ttl - time.Second)
 		if n := m.Applied() - z; n < 59 || n > 61 { // together
-			t.Errorf("%d writes", n)
+			t.Errorf("%d writes, want 59 to 61", n)
 		}
 		moveClients(c)
 		must(t, a.Stop(ctx))
@@ -364,7 +364,7 @@ func TestTTLPresence(t *testing.T) {
 		}
 		eventually(t, "it stays forever", func() bool { return !there() }) // PEER-63, though there never was a child
 		if took := time.Since(began); took < ttl-ttl/3 || took > ttl+5*time.Second {
-			t.Errorf("it went after %v", took)
+			t.Errorf("it went after %v, want %v to %v", took, ttl-ttl/3, ttl+5*time.Second)
 		}
 
 		// Curator keeps it by a child: with that it stays, and goes after it.
@@ -434,7 +434,7 @@ func TestTTLPresenceOfALeaderThatIsBehind(t *testing.T) {
 		must(t, err)
 		// Zxids would not do: a leadership's first request skips some.
 		if n := after.Version - before.Version; n > 2*6+2 { // each for itself, at worst
-			t.Errorf("%d writes", n)
+			t.Errorf("%d writes, want at most 14", n)
 		}
 		if after.Czxid != before.Czxid {
 			t.Error("it has expired meanwhile")
@@ -525,7 +525,7 @@ func TestPresenceArguments(t *testing.T) {
 			wants(t, err, zk.ErrBadArguments)
 		}
 		if n := c.Member(0).Stats().Writes - before; n > 2 { // the engine has refused two
-			t.Errorf("%d writes", n)
+			t.Errorf("%d writes, want at most 2", n)
 		}
 		must(t, reg.Deregister(ctx))
 		residue(t, ctx, c, "/")
@@ -591,7 +591,7 @@ func TestPresenceCosts(t *testing.T) {
 			}
 		}()
 		if n := <-yields; n != 10 {
-			t.Errorf("%d members", n)
+			t.Errorf("%d members, want 10", n)
 		}
 		watches("ten members and a watch", 11)
 		costs("a member leaves", 1, 1, func() { must(t, seats[0].Stop(ctx)); <-yields })

@@ -55,7 +55,7 @@ func TestJobCostsTheSameInAnyFleet(t *testing.T) {
 			}
 		}
 		if got := cost(1000, func() { must(t, q.PutAll(ctx, make([]int, 1000)...)) }); got > 1.15 {
-			t.Errorf("%v writes for each job of a backlog", got)
+			t.Errorf("%v writes for each job of a backlog, want at most 1.15", got)
 		}
 	})
 }
@@ -80,7 +80,7 @@ func TestWaitersThatDoNotRespondArePassedOver(t *testing.T) {
 					began := time.Now()
 					must(t, q.Put(ctx, 0))
 					if took := soon(t, "a job", ran).Sub(began); took > within {
-						t.Errorf("the job waits for %v", took)
+						t.Errorf("the job waits for %v, want at most %v", took, within)
 					}
 					time.Sleep(time.Second)
 				}
@@ -176,7 +176,7 @@ func TestTakersStopRacing(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		if n := writesOf(c) - before; n > 45 || len(listJobs(t, ctx, q)) > 0 {
-			t.Errorf("%d writes for 10 items, or some are left", n)
+			t.Errorf("%d writes for 10 items, want at most 45 and no item left", n)
 		}
 	})
 }

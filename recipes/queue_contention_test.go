@@ -71,7 +71,7 @@ func TestQueueCostWithManyConsumers(t *testing.T) {
 			for i := range items {
 				must(t, put(ctx, i))
 				if v := soon(t, "nobody received it", acked); v != i {
-					t.Errorf("item %d instead of %d", v, i)
+					t.Errorf("item %d, want %d", v, i)
 				}
 				must(t, c.Quiesce(ctx))
 				synctest.Wait()
@@ -115,13 +115,13 @@ func TestQueueCostWithManyConsumers(t *testing.T) {
 			few, many := cost(6, k), cost(1000, k)
 			t.Logf("%d items: %+v with 6 consumers, %+v with many", items, few, many)
 			if many.watches > 6 || many.watches != few.watches { // two where the others of a member wait
-				t.Errorf("%d watches", many.watches)
+				t.Errorf("%d watches, want %d as with few consumers, and at most 6", many.watches, few.watches)
 			}
 			// A refused claim, of two members that want the same job, is a
 			// write more.
 			if many.writes > 5*items || many.reads > few.reads*5/4+50 || many.reads > 120*items ||
 				many.scanned > few.scanned*5/4+50 || many.scanned > 1000*items {
-				t.Errorf("%d items cost %+v with 6 consumers, %+v with many", items, few, many)
+				t.Errorf("%d items cost %+v with 6 consumers, %+v with many, want at most 5 writes, 120 reads and 1000 scanned for each, and about as much with many", items, few, many)
 			}
 		})
 	}

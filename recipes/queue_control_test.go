@@ -165,7 +165,7 @@ func TestPostponedJobEndsAsADeadLetter(t *testing.T) {
 			must(t, c.Advance(ctx, max(0, listJobs(t, ctx, jobs)[0].Due.Sub(s.Now()))))
 		}
 		if took := s.Now().Sub(began); took < time.Hour || took > 90*time.Minute {
-			t.Errorf("a dead letter after %v", took)
+			t.Errorf("a dead letter after %v, want 60 to 90 minutes", took)
 		}
 	})
 }
@@ -183,7 +183,7 @@ func TestJobGivesUp(t *testing.T) {
 			stop()
 		}
 		if got := listJobs(t, ctx, dead); len(got) != 1 || got[0].Status != recipes.JobFailed {
-			t.Errorf("dead letters: %+v", got)
+			t.Errorf("dead letters: %+v, want one that has failed", got)
 		}
 	})
 }
@@ -197,7 +197,7 @@ func TestJobTimesOut(t *testing.T) {
 					began := time.Now()
 					<-ctx.Done()
 					if time.Since(began) != 3*time.Second {
-						t.Errorf("canceled after %v", time.Since(began))
+						t.Errorf("canceled after %v, want 3s", time.Since(began))
 					}
 					return ctx.Err()
 				})
@@ -224,7 +224,7 @@ func TestJobsFinishWithinGrace(t *testing.T) {
 		stopping := time.Now()
 		stop()
 		if time.Since(stopping).Truncate(time.Second) != 5*time.Second || len(began) > 0 {
-			t.Errorf("it stops after %v, and has started %d more", time.Since(stopping), len(began))
+			t.Errorf("it stops after %v, and has started %d more, want 5s and none", time.Since(stopping), len(began))
 		}
 		if left := listJobs(t, ctx, jobs); len(left) != 2 || left[0].Value != "1h" || left[0].Attempts != 0 || left[0].Claimed {
 			t.Errorf(`got %+v, want two jobs, the first "1h", unclaimed and without attempts`, left)
@@ -243,11 +243,11 @@ func TestRetriesHaveJitter(t *testing.T) {
 			delay := job.Due.Sub(job.Created).Round(time.Second)
 			seconds[delay] = true
 			if delay < 1000*time.Second || delay > 1100*time.Second {
-				t.Errorf("a delay of %v", delay)
+				t.Errorf("a delay of %v, want 1000s to 1100s", delay)
 			}
 		}
 		if len(seconds) < 10 {
-			t.Errorf("30 retries in %d different seconds", len(seconds))
+			t.Errorf("30 retries in %d different seconds, want at least 10", len(seconds))
 		}
 	})
 }

@@ -53,7 +53,7 @@ func TestCuratorNames(t *testing.T) {
 		"queue-|00000001|0000000007": 1, "queue-|E8D4A51000|0000000007": 1e12, "queue-|1D1A94A2000|0000000007": 2e12, "queue-0000000007": 0,
 	} {
 		if e, ok := delays.parse(name); !ok || e.due != due || e.seq != 7 || e.id != "" {
-			t.Errorf("%q is %+v, %v", name, e, ok)
+			t.Errorf("%q is %+v, %v, want due %v, number 7 and no id", name, e, ok, due)
 		}
 	}
 	for _, name := range []string{
@@ -63,13 +63,13 @@ func TestCuratorNames(t *testing.T) {
 	} {
 		for _, n := range []*curatorNames{ids, delays} {
 			if e, ok := n.parse(name); ok {
-				t.Errorf("%q is %+v", name, e)
+				t.Errorf("%q is %+v, want it refused", name, e)
 			}
 		}
 	}
 	for _, name := range []string{"queue-|x|0000000007", "queue-|00000000|0000000007", "queue-|FFFFFFFFFFFFFFFF|0000000007", "queue-|+5|0000000007"} {
 		if e, ok := delays.parse(name); ok {
-			t.Errorf("%q is %+v", name, e)
+			t.Errorf("%q is %+v, want it refused", name, e)
 		}
 	}
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -93,7 +93,7 @@ func TestCuratorNames(t *testing.T) {
 		p placement
 	}{{ids, placement{prio: noPriority, due: now}}, {delays, placement{prio: 5}}, {delays, placement{prio: noPriority, id: "x"}}} {
 		if got, err := refused.n.prefix(refused.p, now); err == nil {
-			t.Errorf("%+v is %q", refused.p, got)
+			t.Errorf("%+v is %q, want an error", refused.p, got)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestCuratorFrames(t *testing.T) {
 		"\x00\x01\x00\x01\x01\x00\x00\x00\x02a", "\x00\x01\x00\x01\x01\x00\x00\x00\x01a", "\x00\x01\x00\x01\x01\xff\xff\xff\xffa\x02", "{\"json\":1}",
 	} {
 		if items, err := n.unpack(bad); err == nil {
-			t.Errorf("%q holds %q", bad, items)
+			t.Errorf("%q holds %q, want an error", bad, items)
 		}
 	}
 }
@@ -127,7 +127,7 @@ func FuzzCuratorItems(f *testing.F) {
 		items, err := n.unpack(data)
 		if err != nil {
 			if items != nil {
-				t.Fatalf("%q and %v", items, err)
+				t.Fatalf("%q and %v, want no items with an error", items, err)
 			}
 			return
 		}
@@ -136,7 +136,7 @@ func FuzzCuratorItems(f *testing.F) {
 			raw = append(raw, []byte(item))
 		}
 		if again := n.pack(raw...); !bytes.HasPrefix([]byte(data), again) {
-			t.Fatalf("%q became %q", data, again)
+			t.Fatalf("%q became %q, want a prefix of the original", data, again)
 		}
 	})
 }
@@ -225,7 +225,7 @@ func TestCuratorLayoutFindsFirstEntry(t *testing.T) {
 		add := func(name string, mode zk.CreateMode) {
 			z, err := s.Create(ctx, zkpath.Join(h.path, name), nil, mode|zk.Parents)
 			if err != nil && !errors.Is(err, zk.ErrNodeExists) {
-				t.Fatal(err)
+				t.Fatalf("got %v, want no error or ErrNodeExists", err)
 			} else if err == nil {
 				names = append(names, zkpath.Base(z.Path))
 			}

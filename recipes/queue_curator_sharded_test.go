@@ -59,7 +59,7 @@ func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 			must(t, q.Put(ctx, i))
 		}
 		if n := len(shardNames(t, ctx, s)); n != 1 {
-			t.Fatalf("%d shards for the first items", n)
+			t.Fatalf("%d shards for the first items, want 1", n)
 		}
 		must(t, far.Sync(ctx))
 		same(t, "one shard is a queue", drain(t, ctx, other, 10), 0, 1, 2, 3, 4, 5, 6, 7, 8, 9) // Q-S4
@@ -68,13 +68,13 @@ func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 		}
 		shards := shardNames(t, ctx, s)
 		if len(shards) != 3 {
-			t.Fatalf("%d shards", len(shards))
+			t.Fatalf("%d shards, want 3", len(shards))
 		}
 		last := map[string]int{}
 		for _, dir := range shards {
 			n := len(names(t, ctx, s, dir))
 			if n < 10 || n > 40 {
-				t.Errorf("%d of 60 items in one shard of three", n)
+				t.Errorf("%d of 60 items in one shard of three, want 10 to 40", n)
 			}
 			last[dir] = -1
 		}
@@ -88,7 +88,7 @@ func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 			dir := "/s" + r.m.Path()[len("/s-locks"):]
 			dir = dir[:strings.LastIndexByte(dir, '/')]
 			if r.m.Value <= last[dir] {
-				t.Errorf("%d after %d in %s", r.m.Value, last[dir], dir)
+				t.Errorf("%d after %d in %s, want a greater one", r.m.Value, last[dir], dir)
 			}
 			last[dir] = r.m.Value
 			all = append(all, r.m.Value)
@@ -138,16 +138,16 @@ func TestShardedQueueGrows(t *testing.T) {
 		shards := 0
 		for ev := range w.Events() {
 			if ev.Type == zk.EventOverflow {
-				t.Fatal("too slow")
+				t.Fatal("the watch overflowed: the test reads it too slowly")
 			}
 			if ev.Type == zk.EventCreated && strings.Count(ev.Path, "/") == 2 {
 				if shards++; shards > limit {
-					t.Errorf("zxid %v: %d shards", ev.Zxid, shards)
+					t.Errorf("zxid %v: %d shards, want at most %d", ev.Zxid, shards, limit)
 				}
 			}
 		}
 		if shards != limit || len(shardNames(t, ctx, s)) != limit {
-			t.Errorf("%d shards of %d", shards, limit)
+			t.Errorf("%d shards were created, want %d, and as many there", shards, limit)
 		}
 		got := drain(t, ctx, newSharded(s, 15, limit), producers*each)
 		slices.Sort(got)
@@ -177,7 +177,7 @@ func TestShardedQueueSharesPathWithCurator(t *testing.T) {
 			must(t, q.Put(ctx, i))
 		}
 		if n := len(names(t, ctx, s, "/s")); n != 5 {
-			t.Errorf("%d children", n)
+			t.Errorf("%d children, want 5", n)
 		}
 		bad, err := s.Create(ctx, theirs+"/queue-", []byte("junk"), zk.Sequential)
 		must(t, err)
@@ -198,11 +198,11 @@ func TestShardedQueueSharesPathWithCurator(t *testing.T) {
 		}
 		slices.Sort(got)
 		if !slices.Equal(got, []int{0, 1, 2, 3}) || reports > 1 {
-			t.Errorf("%v, %d reports", got, reports)
+			t.Errorf("%v, %d reports, want [0 1 2 3] and at most 1", got, reports)
 		}
 		// No child of the directory is a lock: Curator would take it for a shard.
 		if n := len(names(t, ctx, s, "/s")); n != 5 {
-			t.Errorf("%d children", n)
+			t.Errorf("%d children, want 5", n)
 		}
 	})
 }
@@ -288,7 +288,7 @@ func TestShardedQueueEvents(t *testing.T) {
 				must(t.T, m.Ack(t.ctx))
 			}
 			if got[2] != 1 || got[1] > 1 { // Q-S2; nobody knows of the first one
-				t.Errorf("received %v", got)
+				t.Errorf("received %v, want item 2 once and item 1 at most once", got)
 			}
 		},
 		"leader changes": func(t *scene) {
@@ -312,7 +312,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			}
 			synctest.Wait()
 			if n := t.c.Member(t.f).Stats().Watches; n != 0 {
-				t.Errorf("%d watches", n)
+				t.Errorf("%d watches, want none", n)
 			}
 		},
 		"ctx is canceled, claiming": func(t *scene) {
@@ -332,7 +332,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			began := time.Now()
 			must(t.T, receives(t, t.alt, 1).Ack(t.ctx)) // Q-S2, Q-L1
 			if took := time.Since(began); took > t.s.Timeout()*3/2 {
-				t.Errorf("redelivered after %v", took)
+				t.Errorf("redelivered after %v, want at most %v", took, t.s.Timeout()*3/2)
 			}
 		},
 		"operator deletes the entry": func(t *scene) {
@@ -509,13 +509,13 @@ func shardedQueueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 	for v := range producers * each {
 		switch n := acked[v]; {
 		case n > 1: // Q-S1
-			t.Errorf("item %d was acknowledged %d times", v, n)
+			t.Errorf("item %d was acknowledged %d times, want at most once", v, n)
 		case n == 0 && !told[v] && sure[v]: // Q-S2
 			t.Errorf("item %d is lost", v)
 		}
 	}
 	if n := len(shardNames(t, ctx, s)); n < 2 || n > 4 {
-		t.Errorf("%d shards", n)
+		t.Errorf("%d shards, want 2 to 4", n)
 	}
 	must(t, c.Quiesce(ctx))
 }

@@ -65,7 +65,7 @@ func TestCuratorQueueWrites(t *testing.T) {
 		}
 		must(t, m.Ack(ctx))
 		if n, err := q.Remove(ctx, "a/b|c"); n != 1 || err != nil {
-			t.Errorf("%d removed, %v", n, err)
+			t.Errorf("%d removed, %v, want 1 and no error", n, err)
 		}
 		same(t, "those with a priority come last", take(t, ctx, q, 3), 13, 14, 11)
 		// Curator creates the directories when it starts, and never again.
@@ -91,7 +91,7 @@ func TestCuratorQueueWrites(t *testing.T) {
 		_, err = odd.Receive(ctx)
 		wants(t, err, zk.ErrBadArguments)
 		if n, err := q.Len(ctx); n != 0 || err != nil {
-			t.Errorf("%d entries, %v", n, err)
+			t.Errorf("%d entries, %v, want 0 and no error", n, err)
 		}
 		must(t, q.Put(ctx, 1))
 		m = receive(t, ctx, q, 1)
@@ -132,7 +132,7 @@ func TestCuratorQueueDelays(t *testing.T) {
 		for i := 1; i <= 3; i++ {
 			m := received(t, ch, i)
 			if took, want := s.Now().Sub(began), time.Duration(i)*delay; took < want || took > want+time.Second {
-				t.Errorf("item %d after %v", i, took)
+				t.Errorf("item %d after %v, want %v and at most 1s more", i, took, want)
 			}
 			must(t, m.Ack(ctx))
 			ch = receiving(ctx, q)
@@ -142,7 +142,7 @@ func TestCuratorQueueDelays(t *testing.T) {
 		empty(t, ctx, q)
 		must(t, receive(t, ctx, q, 4).Ack(ctx))
 		if n, err := q.Len(ctx); n != 1 || err != nil {
-			t.Errorf("%d entries, %v", n, err)
+			t.Errorf("%d entries, %v, want 1 and no error", n, err)
 		}
 	})
 }
@@ -243,7 +243,7 @@ func TestCuratorQueueMultiItem(t *testing.T) {
 		data, _, err := s.Get(ctx, path)
 		must(t, err)
 		if string(data) != string(curator("2", "3", "4")) {
-			t.Errorf("%q is left", data)
+			t.Errorf("%q is left, want items 2, 3 and 4", data)
 		}
 		must(t, other.Sync(ctx))
 		same(t, "the next one", take(t, ctx, far, 1), 2) // Q-S3
@@ -267,11 +267,11 @@ func TestCuratorQueueMultiItem(t *testing.T) {
 		offer(t, ctx, other, "queue-", "1", "2", "3")
 		must(t, receive(t, ctx, late, 1).Nack(ctx, time.Minute))
 		if n, _ := late.Len(ctx); n != 2 {
-			t.Errorf("%d entries", n)
+			t.Errorf("%d entries, want 2", n)
 		}
 		must(t, receive(t, ctx, late, 2).Nack(ctx, time.Minute)) // there is no room for another: it is back at once
 		if n, _ := late.Len(ctx); n != 2 {                       // Q-S5
-			t.Errorf("%d entries", n)
+			t.Errorf("%d entries, want 2", n)
 		}
 		must(t, receive(t, ctx, late, 2).Ack(ctx))
 		must(t, receive(t, ctx, late, 3).Ack(ctx))
@@ -319,20 +319,20 @@ func TestCuratorQueueDamaged(t *testing.T) {
 		}
 		same(t, "the others", got, 1, 2, 3, 4)
 		if len(reports) != len(bad)+1 {
-			t.Errorf("reported: %v", reports)
+			t.Errorf("reported: %v, want %d paths", reports, len(bad)+1)
 		}
 		for path, n := range reports {
 			if n != 1 {
-				t.Errorf("%s was reported %d times", path, n)
+				t.Errorf("%s was reported %d times, want once", path, n)
 			}
 		}
 		if n := len(names(t, ctx, s, "/q")); n != len(bad)+1 { // Q-S7
-			t.Errorf("%d entries are kept", n)
+			t.Errorf("%d entries are kept, want %d", n, len(bad)+1)
 		}
 		data, _, err := s.Get(ctx, mixed)
 		must(t, err)
 		if string(data) != string(curator("no", "neither")) {
-			t.Errorf("%q is kept", data)
+			t.Errorf("%q is kept, want the items no and neither", data)
 		}
 		_, err = s.Set(ctx, mixed, curator("5", "6"), zk.AnyVersion) // somebody mends it
 		must(t, err)
@@ -372,7 +372,7 @@ func TestCuratorQueueCost(t *testing.T) {
 				}
 				after := m.Stats()
 				if w, lin, r := after.Writes-before.Writes, after.LinearReads-before.LinearReads, after.Reads-before.Reads; w != n*step.writes || lin != 0 || r > n*step.reads { // Q-L3
-					t.Errorf("%d times %s: %d writes, %d linearizable reads, %d reads", n, step.what, w, lin, r)
+					t.Errorf("%d times %s: %d writes, %d linearizable reads, %d reads, want %d, 0 and at most %d", n, step.what, w, lin, r, n*step.writes, n*step.reads)
 				}
 			}
 		}

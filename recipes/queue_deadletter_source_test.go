@@ -20,14 +20,14 @@ func FuzzFailureSource(f *testing.F) {
 			return
 		}
 		if got := (&failureRecord{Source: source}).sourcePath(dead); got != "" && zk.ValidPath(got) != nil {
-			t.Errorf("%q from %q is %q", source, dead, got)
+			t.Errorf("%q from %q is %q, want nothing or a valid path", source, dead, got)
 		}
 		if zk.ValidPath(source) != nil {
 			return
 		}
 		r := failureRecord{Source: relativePath(dead, source)}
 		if got := r.sourcePath(dead); got != source {
-			t.Errorf("%q from %q is stored as %q and read as %q", source, dead, r.Source, got)
+			t.Errorf("%q from %q is stored as %q and read as %q, want the original", source, dead, r.Source, got)
 		}
 	})
 }

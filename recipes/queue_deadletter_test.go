@@ -113,7 +113,7 @@ func TestWorkCrashesAreCounted(t *testing.T) {
 		})
 		wantDeadLetter(t, got[0], `"poison"`, "crashed", 3)
 		if runs != 3 || got[0].Source != "/app/jobs" || len(listJobs(t, ctx, jobs)) != 0 {
-			t.Errorf("%d runs, source %q", runs, got[0].Source)
+			t.Errorf("%d runs, source %q, want 3, /app/jobs and no job left", runs, got[0].Source)
 		}
 	})
 }
@@ -196,7 +196,7 @@ func TestWorkStoppedWhilePartitioned(t *testing.T) {
 		began := time.Now()
 		err := jobs.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *textMessage) error { return nil })
 		if took := time.Since(began); !recipes.Ended(some, err) || took > 2*time.Second {
-			t.Errorf("%v, after %v", err, took)
+			t.Errorf("%v, after %v, want the context's end within 2s", err, took)
 		}
 	})
 }
@@ -228,7 +228,7 @@ func TestDeadLettersKeepTheirBytes(t *testing.T) {
 		tool, err := recipes.OpenQueue(ctx, source(ctx, c.Member(0)), dead.Path, 0) // cannot tell CuratorDelay from Curator
 		must(t, err)
 		if n, err := tool.Redrive(ctx, nil); n != len(stored) || err != nil {
-			t.Fatalf("%d redriven, %v", n, err)
+			t.Fatalf("%d redriven, %v, want %d", n, err, len(stored))
 		}
 		var back []string
 		for _, job := range listJobs(t, ctx, jobs) {
@@ -239,7 +239,7 @@ func TestDeadLettersKeepTheirBytes(t *testing.T) {
 		}
 		slices.Sort(back)
 		if !slices.Equal(back, slices.Sorted(slices.Values(stored))) {
-			t.Errorf("redriven: %q", back)
+			t.Errorf("redriven: %q, want %q in any order", back, stored)
 		}
 		wantNoRecords(t, ctx, c.Member(0))
 	})
@@ -284,16 +284,16 @@ func TestRedriveRestoresTheJob(t *testing.T) {
 		tool, err := recipes.OpenQueue(ctx, sc.s[0], "/app/dead", 0)
 		must(t, err)
 		if source := listJobs(t, ctx, tool)[0].Source; source != "/app/mail/jobs" {
-			t.Errorf("source %q", source)
+			t.Errorf("source %q, want /app/mail/jobs", source)
 		}
 		if n, err := tool.Redrive(ctx, nil); n != 2 || err != nil {
-			t.Fatalf("%d redriven, %v", n, err)
+			t.Fatalf("%d redriven, %v, want 2 and no error", n, err)
 		}
 		if first, err := jobs.Take(ctx); first != "urgent" || err != nil {
-			t.Errorf("first is %q, %v", first, err)
+			t.Errorf("first is %q, %v, want urgent", first, err)
 		}
 		if n, err := jobs.Remove(ctx, "a/b"); n != 1 || err != nil {
-			t.Errorf("%d have the id, %v", n, err)
+			t.Errorf("%d have the id, %v, want 1 and no error", n, err)
 		}
 	})
 }
@@ -322,7 +322,7 @@ func TestRedriveConcurrently(t *testing.T) {
 		for range n {
 			time.Sleep(time.Second)
 			if size, err := jobs.Len(ctx); size > 2 || err != nil {
-				t.Errorf("%d jobs in a queue of 2, %v", size, err)
+				t.Errorf("%d jobs in a queue of 2, %v, want at most 2", size, err)
 			}
 			job, err := jobs.Take(ctx)
 			must(t, err)
@@ -330,7 +330,7 @@ func TestRedriveConcurrently(t *testing.T) {
 		}
 		all.Wait()
 		if _, more, _ := jobs.TryTake(ctx); moved.Load() != n || len(seen) != n || more {
-			t.Errorf("%d moved, %d distinct, more: %v", moved.Load(), len(seen), more)
+			t.Errorf("%d moved, %d distinct, more: %v, want %d, %d and false", moved.Load(), len(seen), more, n, n)
 		}
 	})
 }
@@ -359,10 +359,10 @@ func TestRedriveAndDeleteErrors(t *testing.T) {
 		n, err := dead.Redrive(ctx, nil)
 		wants(t, err, recipes.ErrMismatch)
 		if n != 1 {
-			t.Errorf("%d redriven past the job without a source", n)
+			t.Errorf("%d redriven past the job without a source, want 1", n)
 		}
 		if n, err = dead.Redrive(ctx, jobs, got[0].Name); n != 1 || err != nil || len(listJobs(t, ctx, jobs)) != 2 {
-			t.Errorf("%d redriven, %v", n, err)
+			t.Errorf("%d redriven, %v, want 1, and then 2 jobs in the queue", n, err)
 		}
 		wantNoRecords(t, ctx, sc.c.Member(sc.at[0]))
 	})
@@ -383,7 +383,7 @@ func TestRedriveDoesNotLoop(t *testing.T) {
 			jobs.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *textMessage) error { return errors.New("no") })
 		})
 		if moved, err := dead.Redrive(ctx, nil); moved != n || err != nil {
-			t.Errorf("%d redriven, %v", moved, err)
+			t.Errorf("%d redriven, %v, want %d", moved, err, n)
 		}
 	})
 }
@@ -434,7 +434,7 @@ func TestDeadLetterQueueIsFull(t *testing.T) {
 		got := listJobs(t, ctx, dead)[0]
 		wantDeadLetter(t, got, `"a"`, "é", 1)
 		if len(got.Error) != 4096 {
-			t.Errorf("the error has %d bytes", len(got.Error))
+			t.Errorf("the error has %d bytes, want 4096", len(got.Error))
 		}
 	})
 }
@@ -526,7 +526,7 @@ func TestQueueStats(t *testing.T) {
 		}
 		for job := range jobs.Jobs(ctx, all[1].Name) {
 			if job.Name != all[2].Name {
-				t.Errorf("%s follows %s", job.Name, all[1].Name)
+				t.Errorf("%s follows %s, want %s", job.Name, all[1].Name, all[2].Name)
 			}
 			break
 		}
@@ -547,7 +547,7 @@ func TestShardedQueueDeadLetters(t *testing.T) {
 			return q.Work(ctx, 2, recipes.Retry[string]{Times: 2, Failed: dead}, func(context.Context, *textMessage) error { return errors.New("no") })
 		})
 		if n, err := dead.Redrive(ctx, nil, got[0].Name); n != 1 || err != nil {
-			t.Fatalf("%d redriven, %v", n, err)
+			t.Fatalf("%d redriven, %v, want 1 and no error", n, err)
 		}
 		m, err := q.Receive(ctx)
 		must(t, err)

@@ -40,7 +40,7 @@ func TestMixedBacklogCostsNoMoreReads(t *testing.T) {
 		few := steps()
 		fill(1000)
 		if many := steps(); many != few || many > 5*10 { // PEER-48, Q-L3
-			t.Errorf("%d reads for five takes with 4,000 entries, %d with 40", many, few)
+			t.Errorf("%d reads for five takes with 4,000 entries, %d with 40, want the same, and at most 50", many, few)
 		}
 		// Claimed entries are skipped one by one, and the scan stops after
 		// them.
@@ -51,7 +51,7 @@ func TestMixedBacklogCostsNoMoreReads(t *testing.T) {
 		before := m.Stats().Reads
 		same(t, "behind the claimed", take(t, ctx, q, 1), 2)
 		if n := m.Stats().Reads - before; n > 20+10 {
-			t.Errorf("%d reads", n)
+			t.Errorf("%d reads, want at most 30", n)
 		}
 		for _, m := range held {
 			must(t, m.Ack(ctx))
@@ -141,7 +141,7 @@ func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 				take(t, ctx, far, 1)
 			}
 			if left := names(t, ctx, other, "/q/taken"); len(left) != 0 { // PEER-50
-				t.Errorf("%s: claims %q are left", kind, left)
+				t.Errorf("%s: claims %q are left, want none", kind, left)
 			}
 		}
 		// A claim that others left without an entry stops nobody.
@@ -208,7 +208,7 @@ func TestCanceledConsumersLeakNothing(t *testing.T) {
 		}
 		synctest.Wait()
 		if st := m.Stats(); st.Watches != 0 || st.Ephemerals != 0 { // PEER-52
-			t.Errorf("%d watches, %d ephemerals", st.Watches, st.Ephemerals)
+			t.Errorf("%d watches, %d ephemerals, want none", st.Watches, st.Ephemerals)
 		}
 	})
 }

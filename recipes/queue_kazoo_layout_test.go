@@ -46,7 +46,7 @@ func TestEntryIDs(t *testing.T) {
 		name := idRun(100, id) + "0000000007"
 		e, ok := parseEntry(name)
 		if raw, err := url.PathUnescape(e.id); !ok || err != nil || raw != id || e.seq != 7 || e.prio != 100 || e.due != 0 {
-			t.Errorf("%q: %q is %+v, %v, %v", id, name, e, ok, err)
+			t.Errorf("%q: %q is %+v, %v, %v, want that id, number 7, priority 100 and no due time", id, name, e, ok, err)
 		}
 		if err := zk.ValidPath("/" + name); err != nil {
 			t.Errorf("%q: got %v, want a valid name", id, err)
@@ -67,7 +67,7 @@ func TestEntryDue(t *testing.T) {
 		name := dueRun(100, at) + "0000000001"
 		e, ok := parseEntry(name)
 		if !ok || e.due < 1 || e.seq != 1 || name < last {
-			t.Errorf("%v: %q after %q is %+v, %v", at, name, last, e, ok)
+			t.Errorf("%v: %q after %q is %+v, %v, want a due time, number 1 and no earlier name", at, name, last, e, ok)
 		}
 		last = name
 	}
@@ -115,7 +115,7 @@ func FuzzParseEntry(f *testing.F) {
 		again, ok := parseEntry(fmt.Sprintf("%s%010d", lo, e.seq))
 		again.name = name
 		if !ok || again != e {
-			t.Fatalf("%q: %+v, then %+v", name, e, again)
+			t.Fatalf("%q: %+v, then %+v, want the same", name, e, again)
 		}
 	})
 }
@@ -201,7 +201,7 @@ func TestKazooLayoutFindsFirstEntry(t *testing.T) {
 		add := func(name string, mode zk.CreateMode) {
 			z, err := s.Create(ctx, zkpath.Join(h.path, name), nil, mode|zk.Parents)
 			if err != nil && !errors.Is(err, zk.ErrNodeExists) {
-				t.Fatal(err)
+				t.Fatalf("got %v, want no error or ErrNodeExists", err)
 			} else if err == nil {
 				names, created[zkpath.Base(z.Path)] = append(names, zkpath.Base(z.Path)), z.Stat.Ctime.UnixMilli()
 			}

@@ -50,7 +50,7 @@ func claimed(t *testing.T, ctx context.Context, m *zk.Member, layout recipes.Lay
 		msg, err := q.Receive(ctx)
 		must(t, err)
 		if msg.Value != i {
-			t.Fatalf("%d instead of %d", msg.Value, i)
+			t.Fatalf("%d, want %d", msg.Value, i)
 		}
 		theirs = append(theirs, msg)
 	}
@@ -90,10 +90,10 @@ func TestQueueClaimedCost(t *testing.T) {
 		claiming, many := cost(1000)
 		t.Logf("%d items: %+v where one is claimed, %+v where 1000 are; to claim those %+v", items, none, many, claiming)
 		if many.writes != none.writes || many.reads > none.reads+items || many.scanned > none.scanned+20*items { // a page or two of names more
-			t.Errorf("%d items cost %+v, and %+v where 1000 are claimed", items, none, many)
+			t.Errorf("%d items cost %+v, and %+v where 1000 are claimed, want the same writes, and at most 1 read and 20 scanned more for each", items, none, many)
 		}
 		if claiming.reads > 25*1000 || claiming.scanned > 40*1000 {
-			t.Errorf("to claim 1000 cost %+v", claiming)
+			t.Errorf("to claim 1000 cost %+v, want at most 25 reads and 40 scanned for each", claiming)
 		}
 	})
 }
@@ -133,7 +133,7 @@ func TestQueueClaimedOrder(t *testing.T) {
 			m, err := q.Receive(ctx) // which is released here
 			must(t, err)
 			if m.Value != 200 {
-				t.Fatalf("received %d", m.Value)
+				t.Fatalf("received %d, want 200", m.Value)
 			}
 			must(t, m.Release(ctx))
 			receives(200, 302, 303)
@@ -152,7 +152,7 @@ func TestQueueClaimedOrder(t *testing.T) {
 			time.Sleep(70 * time.Second) // the skip cache expires after a minute
 			must(t, theirs[120].Release(ctx))
 			if v := soon(t, "nobody receives it", waiting); v != 120 {
-				t.Errorf("received %d", v)
+				t.Errorf("received %d, want 120", v)
 			}
 			must(t, theirs[0].Session().Close()) // and all others with it
 			for i := range 300 {
@@ -161,7 +161,7 @@ func TestQueueClaimedOrder(t *testing.T) {
 				}
 			}
 			if n, err := q.Len(ctx); n != 0 || err != nil {
-				t.Errorf("%d are left, %v", n, err)
+				t.Errorf("%d are left, %v, want 0 and no error", n, err)
 			}
 			eventually(t, "watches are left", func() bool { return c.Member(0).Stats().Watches == 0 })
 		})

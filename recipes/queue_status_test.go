@@ -28,7 +28,7 @@ func startWork[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T], n 
 	return sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; !recipes.Ended(working, err) {
-			t.Errorf("Work: %v", err)
+			t.Errorf("Work: %v, want the end of its context", err)
 		}
 	})
 }
@@ -37,7 +37,7 @@ func startWork[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T], n 
 func enqueue(t *testing.T, ctx context.Context, q *textQueue, job string, opt recipes.EnqueueOptions, want bool) {
 	t.Helper()
 	if added, err := q.Enqueue(ctx, job, opt); added != want || err != nil {
-		t.Fatalf("%s with %+v: added %v, %v", job, opt, added, err)
+		t.Fatalf("%s with %+v: added %v, %v, want %v", job, opt, added, err, want)
 	}
 }
 
@@ -136,7 +136,7 @@ func TestOneOfManyProducersAddsAnID(t *testing.T) {
 			return err
 		}))
 		if n := len(listJobs(t, ctx, jobs)); n != 1 || added.Load() != 1 {
-			t.Errorf("%d jobs, %d reported", n, added.Load())
+			t.Errorf("%d jobs, %d reported, want 1 and 1", n, added.Load())
 		}
 	})
 }
@@ -160,7 +160,7 @@ func TestCancelStopsARunningJob(t *testing.T) {
 		operator := recipes.NewQueue[string](sc.s[1], jobs.Path)
 		for _, want := range []bool{true, false} {
 			if canceled, err := operator.Cancel(ctx, "1"); canceled != want || err != nil {
-				t.Errorf("Cancel: %v, %v", canceled, err)
+				t.Errorf("Cancel: %v, %v, want %v", canceled, err, want)
 			}
 		}
 		wants(t, soon(t, "the context", causes), recipes.ErrBroken)
@@ -172,7 +172,7 @@ func TestCancelStopsARunningJob(t *testing.T) {
 		}
 		still(t, "a canceled job is retried", began)
 		if got := listJobs(t, ctx, dead); len(got) > 0 {
-			t.Errorf("dead letters: %+v", got)
+			t.Errorf("dead letters: %+v, want none", got)
 		}
 	})
 }

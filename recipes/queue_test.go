@@ -32,7 +32,7 @@ func take(t *testing.T, ctx context.Context, q *intQueue, n int) (items []int) {
 		v, ok, err := q.TryTake(ctx)
 		must(t, err)
 		if !ok {
-			t.Fatalf("empty after %v", items)
+			t.Fatalf("empty after %v, want %d items", items, n)
 		}
 		items = append(items, v)
 	}
@@ -49,7 +49,7 @@ func same(t *testing.T, what string, got []int, want ...int) {
 func empty(t *testing.T, ctx context.Context, q *intQueue) {
 	t.Helper()
 	if v, ok, err := q.TryTake(ctx); ok || err != nil {
-		t.Fatalf("there is %d, %v", v, err)
+		t.Fatalf("there is %d, %v, want an empty queue", v, err)
 	}
 }
 
@@ -161,7 +161,7 @@ func TestQueueDelays(t *testing.T) {
 		must(t, q.PutAt(ctx, 2, began.Add(2*delay)))
 		empty(t, ctx, q)
 		if _, ok, err := q.Peek(ctx); ok || err != nil {
-			t.Errorf("it is not due: %v", err)
+			t.Errorf("Peek: %v, %v, want nothing, since it is not due", ok, err)
 		}
 		ch := receiving(ctx, q)
 		still(t, "nothing is due", ch)
@@ -170,7 +170,7 @@ func TestQueueDelays(t *testing.T) {
 		for i := 1; i <= 3; i++ {
 			m := receive(t, ctx, q, i)
 			if took, want := s.Now().Sub(began), time.Duration(i)*delay; took < want || took > want+time.Second {
-				t.Errorf("item %d after %v", i, took)
+				t.Errorf("item %d after %v, want %v and at most 1s more", i, took, want)
 			}
 			must(t, m.Ack(ctx))
 		}
@@ -180,7 +180,7 @@ func TestQueueDelays(t *testing.T) {
 		same(t, "overdue", take(t, ctx, q, 2), 4, 5)
 		empty(t, ctx, q)
 		if n, err := q.Len(ctx); n != 2 || err != nil {
-			t.Errorf("%d entries, %v", n, err)
+			t.Errorf("%d entries, %v, want 2 and no error", n, err)
 		}
 	})
 }
@@ -196,7 +196,7 @@ func TestQueueIDs(t *testing.T) {
 		n, err := q.Len(ctx)
 		must(t, err)
 		if n != 2*len(ids) { // Q-S6
-			t.Errorf("%d entries", n)
+			t.Errorf("%d entries, want %d", n, 2*len(ids))
 		}
 		m := receive(t, ctx, q, 0)
 		for i, id := range ids {
@@ -209,7 +209,7 @@ func TestQueueIDs(t *testing.T) {
 		must(t, m.Nack(ctx, 0))
 		same(t, "what was claimed", take(t, ctx, q, 1), 0)
 		if n, err := q.Remove(ctx, "a"); n != 0 || err != nil {
-			t.Errorf("%d removed, %v", n, err)
+			t.Errorf("%d removed, %v, want 0 and no error", n, err)
 		}
 		// What is released with a delay keeps its id.
 		for i, id := range ids {
@@ -221,13 +221,13 @@ func TestQueueIDs(t *testing.T) {
 			n, err := q.Remove(ctx, id)
 			must(t, err)
 			if n != 1 {
-				t.Errorf("%q: %d were removed", ids[i+1], n)
+				t.Errorf("%q: %d were removed, want 1", ids[i+1], n)
 			}
 		}
 		m = receive(t, ctx, q, 0)
 		must(t, m.Nack(ctx, time.Minute)) // again
 		if n, err := q.Remove(ctx, ids[0]); n != 1 || err != nil {
-			t.Errorf("%d were removed, %v", n, err)
+			t.Errorf("%d were removed, %v, want 1 and no error", n, err)
 		}
 		wants(t, q.PutID(ctx, 1, ""), zk.ErrBadArguments)
 		wants(t, q.PutID(ctx, 1, strings.Repeat("x", 513)), zk.ErrBadArguments)
@@ -249,11 +249,11 @@ func TestQueueRemoveUnknown(t *testing.T) {
 		n, err := q.Remove(brief, "a")
 		wants(t, err, context.DeadlineExceeded)
 		if n != 0 || !zk.MaybeApplied(err) {
-			t.Errorf("%d were removed, %v", n, err)
+			t.Errorf("%d were removed, %v, want 0 and an error that is MaybeApplied", n, err)
 		}
 		healCluster(c)
 		if n, err := q.Remove(ctx, "a"); n != 1 || err != nil { // the member went on with the other one
-			t.Errorf("%d were removed, %v", n, err)
+			t.Errorf("%d were removed, %v, want 1 and no error", n, err)
 		}
 		empty(t, ctx, q)
 	})
@@ -273,7 +273,7 @@ func counter(t *testing.T, ctx context.Context, s *zk.Session, dir string, check
 			}
 			switch ev.Type {
 			case zk.EventOverflow:
-				t.Error("too slow")
+				t.Error("the watch overflowed: the test reads it too slowly")
 			case zk.EventCreated:
 				n++
 			case zk.EventDeleted:
@@ -308,7 +308,7 @@ func queueBounded(t *testing.T, ctx context.Context, c *zktest.Cluster, layout r
 	end := counter(t, ctx, session(t, ctx, c.Member(0)), dir, func(n int, ev zk.Event) {
 		most = max(most, n)
 		if n > limit { // Q-S5
-			t.Errorf("zxid %v: %d entries", ev.Zxid, n)
+			t.Errorf("zxid %v: %d entries, want at most %d", ev.Zxid, n, limit)
 		}
 	})
 	queues := [3]*intQueue{}
@@ -354,7 +354,7 @@ func queueBounded(t *testing.T, ctx context.Context, c *zktest.Cluster, layout r
 	all(t, "put", producers, put)
 	end()
 	if most != limit {
-		t.Errorf("at most %d entries of %d", most, limit)
+		t.Errorf("at most %d entries, want the limit of %d reached", most, limit)
 	}
 	empty(t, ctx, queues[1])
 	ops, err := queues[0].PutOps(1, 2, 3, 4, 5)
@@ -403,7 +403,7 @@ func TestQueuePutAll(t *testing.T) {
 		empty(t, ctx, q)
 		q.Codec = unencodable{}
 		if err := q.PutAll(ctx, 1, -1); err == nil || !strings.Contains(err.Error(), "negative") {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v, want one that says \"negative\"", err)
 		}
 		must(t, q.PutAll(ctx))
 		s := session(t, ctx, c.Member(1))
@@ -412,7 +412,7 @@ func TestQueuePutAll(t *testing.T) {
 		_, err = s.Txn(ctx, append(ops, zk.OpCheck("/missing", 0))...)
 		wants(t, err, zk.ErrNoNode)
 		if n, _ := newQueue(s).Len(ctx); n != 0 {
-			t.Errorf("%d entries of a transaction that failed", n)
+			t.Errorf("%d entries of a transaction that failed, want none", n)
 		}
 		_, err = s.Txn(ctx, append(ops, zk.OpCreate("/with", nil, zk.Persistent))...)
 		must(t, err)
@@ -428,15 +428,15 @@ func TestQueueMessage(t *testing.T) {
 		put(1, 2, 3)
 		m := receive(t, ctx, q, 1)
 		if m.Redelivered() || !m.Valid() || m.Session() != s {
-			t.Errorf("redelivered %v, valid %v", m.Redelivered(), m.Valid())
+			t.Errorf("redelivered %v, valid %v, want false, true and the consumer's session", m.Redelivered(), m.Valid())
 		}
 		must(t, session(t, ctx, c.Member(1)).Sync(ctx))
 		other := receive(t, ctx, far, 2) // not what is claimed
 		if n, err := q.Len(ctx); n != 3 || err != nil {
-			t.Errorf("%d entries, %v", n, err)
+			t.Errorf("%d entries, %v, want 3 and no error", n, err)
 		}
 		if v, ok, err := q.Peek(ctx); v != 3 || !ok || err != nil {
-			t.Errorf("peek: %d, %v, %v", v, ok, err)
+			t.Errorf("peek: %d, %v, %v, want 3, true and no error", v, ok, err)
 		}
 		must(t, m.Ack(ctx))
 		wants(t, m.Ack(ctx), recipes.ErrReleased) // Q-S1
@@ -448,7 +448,7 @@ func TestQueueMessage(t *testing.T) {
 		err = other.AckWith(ctx, zk.OpSet("/there", []byte("done"), zk.AnyVersion), zk.OpCreate("/there", nil, zk.Persistent))
 		wants(t, err, zk.ErrNodeExists)
 		if txn, ok := errors.AsType[*zk.TxnError](err); !ok || txn.Index != 1 || len(txn.Steps) != 2 {
-			t.Errorf("error %#v", txn)
+			t.Errorf("error %#v, want a TxnError at index 1 of 2 steps", txn)
 		}
 		if other.Err() != nil || len(names(t, ctx, s, "/q/entries")) != 2 {
 			t.Errorf("got %v, want a valid claim and two entries", other.Err())
@@ -476,7 +476,7 @@ func TestQueueMessage(t *testing.T) {
 		began := time.Now()
 		must(t, received(t, ch, 3).Ack(ctx))
 		if took := time.Since(began); took < 50*time.Second {
-			t.Errorf("it was back after %v", took)
+			t.Errorf("it was back after %v, want at least 50s", took)
 		}
 		wants(t, m.Ack(nil), zk.ErrBadArguments)
 		wants(t, m.Nack(nil, 0), zk.ErrBadArguments)
@@ -498,13 +498,13 @@ func TestQueueAckAgain(t *testing.T) {
 		err := m.Ack(some)
 		wants(t, err, context.DeadlineExceeded)
 		if !zk.MaybeApplied(err) {
-			t.Errorf("nobody knows: %v", err)
+			t.Errorf("got %v, want an error that says the outcome is unknown", err)
 		}
 		again := started(1, func(int) error { return m.Ack(ctx) })
 		some, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if err := m.Ack(some); !zk.MaybeApplied(err) {
-			t.Errorf("nobody knows: %v", err)
+			t.Errorf("got %v, want an error that says the outcome is unknown", err)
 		}
 		healCluster(c)
 		all(t, "acknowledged", 1, again) // Q-S1
@@ -529,7 +529,7 @@ func TestQueueTryTake(t *testing.T) {
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if v, ok, err := far.TryTake(some); err == nil {
-			t.Errorf("partitioned, it says %d, %v", v, ok)
+			t.Errorf("partitioned, it says %d, %v, want an error", v, ok)
 		}
 		healCluster(c)
 		same(t, "healed", take(t, ctx, far, 1), 50)
@@ -561,7 +561,7 @@ func TestQueueDecodeError(t *testing.T) {
 			case ok: // Q-S7
 				bad++
 				if decode.Path != z.Path || decode.Zxid != z.Stat.Mzxid || decode.Unwrap() == nil || m != nil {
-					t.Errorf("error %+v", decode)
+					t.Errorf("error %+v, want one of %s at %v with a cause, and no message", decode, z.Path, z.Stat.Mzxid)
 				}
 			case err != nil:
 				wants(t, err, context.Canceled)
@@ -575,17 +575,17 @@ func TestQueueDecodeError(t *testing.T) {
 		}
 		same(t, "the stream continues", got, 1, 2)
 		if bad != 1 {
-			t.Errorf("%d reports", bad)
+			t.Errorf("%d reports, want 1", bad)
 		}
 		same(t, "what is kept", []int{len(names(t, ctx, s, "/q/entries")), len(names(t, ctx, s, "/q/taken"))}, 1, 0) // Q-S7
 		empty(t, ctx, q)
 		_, _, err = newQueue(s).TryTake(ctx)
 		if _, ok := errors.AsType[*recipes.DecodeError](err); !ok {
-			t.Errorf("another consumer is told %v", err)
+			t.Errorf("another consumer is told %v, want a DecodeError", err)
 		}
 		_, _, err = newQueue(s).Peek(ctx)
 		if _, ok := errors.AsType[*recipes.DecodeError](err); !ok {
-			t.Errorf("another consumer is told %v", err)
+			t.Errorf("another consumer is told %v, want a DecodeError", err)
 		}
 		_, err = s.Set(ctx, z.Path, []byte("3"), zk.AnyVersion) // somebody mends it
 		must(t, err)
@@ -647,7 +647,7 @@ func TestQueueSharesPathWithKazoo(t *testing.T) {
 		wants(t, err, zk.ErrNodeExists)
 		must(t, m.Ack(ctx))
 		if n := len(names(t, ctx, s, "/q/entries")); n != 13 {
-			t.Errorf("%d foreign children", n)
+			t.Errorf("%d foreign children, want 13", n)
 		}
 	})
 }
@@ -748,7 +748,7 @@ func TestQueueEvents(t *testing.T) {
 			}
 			synctest.Wait()
 			if n := t.c.Member(t.f).Stats().Watches; n != 0 {
-				t.Errorf("%d watches", n)
+				t.Errorf("%d watches, want none", n)
 			}
 		},
 		"ctx is canceled, claiming": func(t *scene) {
@@ -771,7 +771,7 @@ func TestQueueEvents(t *testing.T) {
 			_, err := t.q.Take(some)
 			wants(t.T, err, context.DeadlineExceeded)
 			if !zk.MaybeApplied(err) {
-				t.Errorf("it may be gone: %v", err)
+				t.Errorf("got %v, want an error that says it may be gone", err)
 			}
 			healCluster(t.c)
 			must(t.T, t.q.Put(t.ctx, 2))                             // comes after it
@@ -786,7 +786,7 @@ func TestQueueEvents(t *testing.T) {
 			must(t.T, receive(t.T, t.ctx, t.alt, 2).Ack(t.ctx))
 			must(t.T, receive(t.T, t.ctx, t.alt, 1).Ack(t.ctx)) // Q-S2, Q-L1
 			if took := time.Since(began); took > t.s.Timeout()*3/2 {
-				t.Errorf("redelivered after %v", took)
+				t.Errorf("redelivered after %v, want at most %v", took, t.s.Timeout()*3/2)
 			}
 		},
 		"operator deletes the entry": func(t *scene) {
@@ -904,7 +904,7 @@ func TestCanceledConsumerLeavesJobToOthers(t *testing.T) {
 			healCluster(c)
 			all(t, "healed", 1, busy)
 			if zk.MaybeApplied(err) {
-				t.Fatalf("it was to be withdrawn: %v", err)
+				t.Fatalf("got %v, want an error that is not MaybeApplied: it was to be withdrawn", err)
 			}
 			must(t, received(t, second, 1).Ack(ctx))
 		}
@@ -1030,7 +1030,7 @@ func queueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster, layout re
 	for v := range producers * each {
 		switch n := acked[v]; {
 		case n > 1: // Q-S1
-			t.Errorf("item %d was acknowledged %d times", v, n)
+			t.Errorf("item %d was acknowledged %d times, want at most once", v, n)
 		case n+told[v] == 0 && sure[v] > 0: // Q-S2
 			t.Errorf("item %d is lost", v)
 		case n > 0 && sure[v]+unsure[v] == 0:
@@ -1076,7 +1076,7 @@ func TestQueueTakeOnce(t *testing.T) {
 		all(t, "taken", 12, done)
 		for i := range items {
 			if taken[i] != 1 { // Q-S3, Q-S2
-				t.Errorf("item %d was taken %d times", i, taken[i])
+				t.Errorf("item %d was taken %d times, want once", i, taken[i])
 			}
 		}
 	})
@@ -1110,7 +1110,7 @@ func TestQueueCost(t *testing.T) {
 			}
 			after := m.Stats()
 			if w, lin, r := after.Writes-before.Writes, after.LinearReads-before.LinearReads, after.Reads-before.Reads; w != n*step.writes || lin != 0 || r > n*step.reads {
-				t.Errorf("%d times %s: %d writes, %d linearizable reads, %d reads", n, step.what, w, lin, r)
+				t.Errorf("%d times %s: %d writes, %d linearizable reads, %d reads, want %d, 0 and at most %d", n, step.what, w, lin, r, n*step.writes, n*step.reads)
 			}
 		}
 	})
@@ -1150,7 +1150,7 @@ func TestQueueWakesOne(t *testing.T) {
 		many, watches = reads(200)
 	}
 	if many > few+5 || many > 30 || watches > 3 {
-		t.Errorf("%d reads with 200 consumers, %d with 2; %d watches", many, few, watches)
+		t.Errorf("%d reads with 200 consumers, %d with 2; %d watches, want at most 5 reads more, 30 in all, and 3 watches", many, few, watches)
 	}
 }
 
@@ -1200,7 +1200,7 @@ func TestQueueBacklog(t *testing.T) {
 		for what, fn := range steps {
 			r, s, a := cost(fn)
 			if was := small[what]; r != was.reads || r > 12 || s > was.scanned || float64(a) > 1.5*float64(was.allocs)+50 { // Q-L3, PEER-48
-				t.Errorf("%s: %d reads of %d entries and %d allocations with %d entries, %d, %d and %d with a thousand", what, r, s, a, backlog, was.reads, was.scanned, was.allocs)
+				t.Errorf("%s: %d reads of %d entries and %d allocations with %d entries, %d, %d and %d with a thousand, want the same reads (at most 12), no more entries and about as many allocations", what, r, s, a, backlog, was.reads, was.scanned, was.allocs)
 			}
 		}
 	})
@@ -1241,11 +1241,11 @@ func TestQueueLeaksNoMemory(t *testing.T) {
 		n := size(1_000_000, 5000)
 		after := cycles(n)
 		if grown := int64(after) - int64(before); grown > int64(size(1<<20, 256<<10)) { // Q-L4, PEER-52
-			t.Errorf("the heap grew by %d bytes in %d cycles", grown, n)
+			t.Errorf("the heap grew by %d bytes in %d cycles, want at most %d", grown, n, size(1<<20, 256<<10))
 		}
 		st := m.Stats()
 		if st.Watches != 0 || st.Ephemerals != 0 {
-			t.Errorf("%d watches, %d ephemerals", st.Watches, st.Ephemerals)
+			t.Errorf("%d watches, %d ephemerals, want none", st.Watches, st.Ephemerals)
 		}
 		residue(t, ctx, c, "/q")
 	})
@@ -1309,7 +1309,7 @@ func TestRawCodecStoresBytesUnchanged(t *testing.T) {
 		z := dataOf(t, ctx, c.Member(0), below(t, ctx, c.Member(0), "/app/raw/entries")[0])
 		got, err := q.Take(ctx)
 		if z.Data != "\x00\xff" || string(got) != z.Data || err != nil {
-			t.Errorf("%q, stored as %q, %v", got, z.Data, err)
+			t.Errorf("%q, stored as %q, %v, want %q for both", got, z.Data, err, "\x00\xff")
 		}
 	})
 }

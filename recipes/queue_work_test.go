@@ -48,7 +48,7 @@ func TestWorkResumesAfterExpiry(t *testing.T) {
 		soon(t, "nobody works", begun)
 		expire(t, ctx, c, 0)
 		if again := soon(t, "it does not continue", begun); again != 1 {
-			t.Errorf("%d is worked on", again)
+			t.Errorf("%d is worked on, want 1", again)
 		}
 		other := recipes.NewQueue[int](source(ctx, c.Member(1)), "/app/jobs")
 		must(t, other.Put(ctx, 8))
@@ -64,7 +64,7 @@ func TestWorkResumesAfterExpiry(t *testing.T) {
 		left, err := other.Len(ctx)
 		must(t, err)
 		if left != 1 { // 1 was released; 8 is done, although ctx had ended
-			t.Errorf("%d items are left", left)
+			t.Errorf("%d items are left, want 1", left)
 		}
 		m, err := other.Receive(ctx) // at once: no claim is left
 		must(t, err)
@@ -98,10 +98,10 @@ func TestWorkRetries(t *testing.T) {
 				m, err := failed.Receive(ctx)
 				must(t, err)
 				if m.Value != "bad" || !slices.Equal(at, []time.Duration{0, time.Second, 3 * time.Second, 7 * time.Second}) || !slices.Equal(counts, []int{1, 2, 3, 4}) {
-					t.Errorf("%q after %v, %v", m.Value, at, counts)
+					t.Errorf("%q after %v, %v, want \"bad\" after [0s 1s 3s 7s], [1 2 3 4]", m.Value, at, counts)
 				}
 				if n, err := jobs.Len(ctx); n != 0 || err != nil {
-					t.Errorf("%d are left, %v", n, err)
+					t.Errorf("%d are left, %v, want 0 and no error", n, err)
 				}
 				must(t, m.Close())
 				stop()
@@ -172,7 +172,7 @@ func TestWorkNackIsNoAttempt(t *testing.T) {
 		})
 		wantDeadLetter(t, got[0], `"busy"`, "no", 2)
 		if len(failed) != 2 || failed[1].Sub(failed[0]).Round(time.Second) != time.Second {
-			t.Errorf("attempts at %v", failed)
+			t.Errorf("attempts at %v, want two, 1s apart", failed)
 		}
 	})
 }
@@ -224,7 +224,7 @@ func TestDueBacklogBeforeAnIDIsScannedOnce(t *testing.T) {
 			}
 		}
 		if n := c.Member(0).Stats().Scanned - before; n > 50*backlog {
-			t.Errorf("%d znodes were scanned for %d jobs", n, backlog)
+			t.Errorf("%d znodes were scanned for %d jobs, want at most %d", n, backlog, 50*backlog)
 		}
 	})
 }

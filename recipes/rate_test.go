@@ -48,19 +48,19 @@ func TestRateLimitsAcrossInstances(t *testing.T) {
 		for i := range at {
 			for j := i; j < len(at); j++ {
 				if took := at[j].Sub(at[i]); j-i+1 > events+int(float64(events)*(took+100*time.Millisecond).Seconds()/per.Seconds())+1 {
-					t.Fatalf("%d events within %v", j-i+1, took)
+					t.Fatalf("%d events within %v, want no more than a burst of %d and as many for each %v", j-i+1, took, events, per)
 				}
 			}
 		}
 		if len(at) < 200 || len(at) > 221 {
-			t.Errorf("%d events in 20 s", len(at))
+			t.Errorf("%d events in 20 s, want 200 to 221", len(at))
 		}
 		time.Sleep(2 * per)
 		r := recipes.NewRate(source(ctx, c.Member(0)), "/app/rate", events, per)
 		r.Burst = 3
 		for i := range 4 {
 			if ok, err := r.Take(ctx, 1); ok != (i < 3) || err != nil {
-				t.Errorf("the one after %d: %v, %v", i, ok, err)
+				t.Errorf("the one after %d: %v, %v, want %v", i, ok, err, i < 3)
 			}
 		}
 		for _, bad := range []*recipes.Rate{{Session: source(ctx, c.Member(0)), Path: "/r", Events: 1}, {Session: source(ctx, c.Member(0)), Path: "/r", Per: 1}} {

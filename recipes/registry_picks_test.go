@@ -100,7 +100,7 @@ func TestProviderPicksWhileItCannotRead(t *testing.T) {
 				}
 				began := time.Now()
 				if got := pickable(t, ctx, p); got != "0000" || time.Since(began) > time.Second {
-					t.Fatalf("after %v it picks %s", time.Since(began), got)
+					t.Fatalf("after %v it picks %s, want 0000 within 1s", time.Since(began), got)
 				}
 				if fault != "slow link" {
 					time.Sleep(time.Minute)
@@ -131,7 +131,7 @@ func TestProviderCloseEndsAWaitingPick(t *testing.T) {
 		_, err = p.Pick(ctx)
 		wants(t, err, zk.ErrClosed)
 		if time.Since(began) != time.Millisecond {
-			t.Errorf("it took %v", time.Since(began))
+			t.Errorf("it took %v, want 1ms", time.Since(began))
 		}
 	})
 }

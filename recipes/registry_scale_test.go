@@ -86,7 +86,7 @@ func TestRegistryCostsDoNotGrowWithInstances(t *testing.T) {
 				})
 			})
 			if idle.reads != 0 {
-				t.Errorf("picks among %d cost %+v", n, idle)
+				t.Errorf("picks among %d cost %+v, want no reads", n, idle)
 			}
 			change := func(i int) {
 				_, err := s.Txn(ctx, zk.OpDelete(fmt.Sprintf("/r/web/%04d", i), zk.AnyVersion), instanceOp(fmt.Sprint("new", i)))
@@ -104,7 +104,7 @@ func TestRegistryCostsDoNotGrowWithInstances(t *testing.T) {
 			lists.next()
 			codec.decodes.Store(0)
 			if cost := spendOn(c.Member(0), func() { change(50); lists.next() }); cost.scanned > 10 || codec.decodes.Load() != 4 {
-				t.Errorf("a change among %d costs %+v and %d decodes", n, cost, codec.decodes.Load())
+				t.Errorf("a change among %d costs %+v and %d decodes, want at most 10 scanned and 4 decodes", n, cost, codec.decodes.Load())
 			}
 		})
 		return picks, changes
@@ -151,7 +151,7 @@ func TestGroupCostsDoNotGrowWithMembers(t *testing.T) {
 		return bytes / 50
 	}
 	if few, many := measure(100), measure(2000); many > 3*few {
-		t.Errorf("a change takes %d bytes among 100 members, and %d among 2,000", few, many)
+		t.Errorf("a change takes %d bytes among 100 members, and %d among 2,000, want at most three times as many", few, many)
 	}
 }
 
@@ -270,7 +270,7 @@ func TestProviderCatchesUp(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			if got := c.Member(0).Stats().Watches; got != want {
-				t.Fatalf("%d watches", got)
+				t.Fatalf("%d watches, want %d", got, want)
 			}
 		}
 		after("0000")
@@ -319,7 +319,7 @@ func TestProviderServesManyCallersDuringChanges(t *testing.T) {
 				began := time.Now()
 				in, failed := p.Pick(ctx)
 				if err != nil || failed != nil || in.ID < id || time.Since(began) > 200*time.Millisecond {
-					t.Errorf("after %s it took %v to pick %s: %v, %v", id, time.Since(began), in.ID, err, failed)
+					t.Errorf("after %s it took %v to pick %s: %v, %v, want that one or a later one within 200ms, and no errors", id, time.Since(began), in.ID, err, failed)
 				}
 			})
 		}

@@ -50,7 +50,7 @@ func TestRegistryListsInstances(t *testing.T) {
 		}
 		list[0].Registered = in.Registered
 		if list[0] != in || reg.Instance() != in {
-			t.Errorf("%+v, registered was %+v", list[0], in)
+			t.Errorf("%+v, registered was %+v, want the same", list[0], in)
 		}
 		data, _, err := s.Get(ctx, "/services/web/a")
 		must(t, err)
@@ -86,7 +86,7 @@ func TestRegistryListsInstances(t *testing.T) {
 		must(t, err)
 		list, err = r.Instances(ctx, "fine")
 		if err != nil || len(list) != 1 || !list[0].Registered.Equal(fine.Instance().Registered) {
-			t.Errorf("%+v is registered at %v, %v", list, fine.Instance().Registered, err)
+			t.Errorf("%+v is registered at %v, %v, want one instance with that time", list, fine.Instance().Registered, err)
 		}
 		must(t, fine.Update(ctx, list[0]))
 		must(t, fine.Deregister(ctx))
@@ -133,7 +133,7 @@ func TestRegistrySkipsForeignZnodes(t *testing.T) {
 			t.Fatalf("got %+v, want one instance", list)
 		}
 		if len(w.errs) != len(bad) {
-			t.Errorf("%d of %d were told", len(w.errs), len(bad))
+			t.Errorf("%d of %d were told, want all", len(w.errs), len(bad))
 		}
 		for len(w.errs) > 0 {
 			err := <-w.errs
@@ -145,13 +145,13 @@ func TestRegistrySkipsForeignZnodes(t *testing.T) {
 		}
 		must(t, good.Update(ctx, recipes.Instance[meta]{Enabled: true, Port: 5}))
 		if list := w.next(); len(list) != 1 || list[0].Port != 5 || len(w.errs) != 0 { // told once
-			t.Errorf("%+v, and %d errors", list, len(w.errs))
+			t.Errorf("%+v, and %d errors, want one instance with port 5, and no errors", list, len(w.errs))
 		}
 		_, err = s.Set(ctx, "/services/web/text", []byte("again"), zk.AnyVersion)
 		must(t, err)
 		w.next()
 		if len(w.errs) != 1 {
-			t.Errorf("%d errors", len(w.errs))
+			t.Errorf("%d errors, want 1", len(w.errs))
 		}
 		stop()
 		w.end(context.Canceled)
@@ -188,11 +188,11 @@ func TestRegistryReadsCurator(t *testing.T) {
 		for spec, ok := range map[string]bool{"": true, "a": true, "{a}": true, "x{a}y{b}": true, "{}": true, "{": false, "}": false, "a{": false, "{a": false, "{{a}}": false, "a}b": false} {
 			reg, err := none.Register(ctx, recipes.Instance[struct{}]{Name: "t", ID: "u", URISpec: spec})
 			if (err == nil) != ok {
-				t.Errorf("template %q: %v", spec, err)
+				t.Errorf("template %q: %v, want accepted: %v", spec, err, ok)
 			}
 			if err == nil {
 				if list, err := none.Instances(ctx, "t"); err != nil || len(list) != 1 || list[0].URISpec != spec && spec != "{}" {
-					t.Errorf("template %q: %+v, %v", spec, list, err)
+					t.Errorf("template %q: %+v, %v, want one instance with that template", spec, list, err)
 				}
 				must(t, reg.Deregister(ctx))
 			}
@@ -277,10 +277,10 @@ func TestRegistrationUpdateUnknown(t *testing.T) {
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if err := reg.Update(some, recipes.Instance[int]{Payload: 2}); !zk.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("partitioned: %v", err)
+			t.Fatalf("partitioned: %v, want DeadlineExceeded with MaybeApplied", err)
 		}
 		if got := reg.Instance().Payload; got != 2 {
-			t.Errorf("the payload is %d", got)
+			t.Errorf("the payload is %d, want 2", got)
 		}
 		healCluster(sc.c)
 		far := recipes.NewRegistry[int](sc.s[1], "/app")
@@ -303,7 +303,7 @@ func TestRegisteredTime(t *testing.T) {
 		reg, err := recipes.NewRegistry[int](session(t, ctx, c.Member(follower(t, ctx, c))), "/app").Register(ctx, recipes.Instance[int]{Name: "web"})
 		must(t, err)
 		if ago := time.Since(reg.Instance().Registered); ago < 59*time.Minute || ago > 61*time.Minute {
-			t.Errorf("registered %v ago", ago)
+			t.Errorf("registered %v ago, want about an hour", ago)
 		}
 		must(t, reg.Deregister(ctx))
 		residue(t, ctx, c, "/app")
@@ -348,25 +348,25 @@ func TestProviderSkipsFailingInstances(t *testing.T) {
 		}
 		turn := r.Provider("web", nil)
 		if got := picks(turn, 6); got != "abcabc" {
-			t.Errorf("in turn: %s", got)
+			t.Errorf("in turn: %s, want abcabc", got)
 		}
 		any := r.Provider("web", recipes.Random[string]())
 		if got := picks(any, 100); !strings.Contains(got, "a") || !strings.Contains(got, "b") || !strings.Contains(got, "c") {
-			t.Errorf("at random: %s", got)
+			t.Errorf("at random: %s, want each of a, b and c", got)
 		}
 		sticky := r.Provider("web", recipes.Sticky(recipes.RoundRobin[string]()))
 		if got := picks(sticky, 4); got != "aaaa" {
-			t.Errorf("sticky: %s", got)
+			t.Errorf("sticky: %s, want aaaa", got)
 		}
 		must(t, regs["a"].Deregister(ctx))
 		got := picks(sticky, 4)
 		if got != "cccc" && got != "bbbb" {
-			t.Errorf("sticky, without a: %s", got)
+			t.Errorf("sticky, without a: %s, want bbbb or cccc", got)
 		}
 		first, err := r.Register(ctx, recipes.Instance[string]{Name: "web", ID: "0"}) // comes before the others
 		must(t, err)
 		if now := picks(sticky, 4); now != got {
-			t.Errorf("sticky, with another: %s, before %s", now, got)
+			t.Errorf("sticky, with another: %s, before %s, want the same", now, got)
 		}
 		must(t, first.Deregister(ctx))
 		for _, odd := range []int{7, 2, -1} {
@@ -382,19 +382,19 @@ func TestProviderSkipsFailingInstances(t *testing.T) {
 		must(t, err)
 		turn.NoteError(in)
 		if got := picks(turn, 4); !strings.Contains(got, in.ID) {
-			t.Errorf("after one error: %s", got)
+			t.Errorf("after one error: %s, want %s among them", got, in.ID)
 		}
 		time.Sleep(20 * time.Second)
 		turn.NoteError(in)
 		if got := picks(turn, 4); strings.Contains(got, in.ID) {
-			t.Errorf("after two errors: %s", got)
+			t.Errorf("after two errors: %s, want no %s", got, in.ID)
 		}
 		if got := picks(any, 50); !strings.Contains(got, in.ID) {
-			t.Errorf("of another provider: %s", got)
+			t.Errorf("of another provider: %s, want %s among them", got, in.ID)
 		}
 		time.Sleep(11 * time.Second) // the first one is too long ago
 		if got := picks(turn, 4); !strings.Contains(got, in.ID) {
-			t.Errorf("later: %s", got)
+			t.Errorf("later: %s, want %s among them", got, in.ID)
 		}
 		turn.NoteError(in)
 		for id := range regs {
@@ -413,7 +413,7 @@ func TestProviderSkipsFailingInstances(t *testing.T) {
 		strict.NoteError(in)
 		time.Sleep(30 * time.Minute)
 		if got := picks(strict, 4); strings.Contains(got, in.ID) {
-			t.Errorf("after one error: %s", got)
+			t.Errorf("after one error: %s, want no %s", got, in.ID)
 		}
 		turn.Close()
 		turn.Close()
@@ -463,7 +463,7 @@ func TestProviderCacheIsBounded(t *testing.T) {
 			must(t, err)
 		}
 		if codec.decodes != 2 {
-			t.Errorf("%d decoded of 2", codec.decodes)
+			t.Errorf("%d decodes, want 2", codec.decodes)
 		}
 		must(t, regs[0].Deregister(ctx))
 		_, err := p.Pick(ctx)
@@ -476,7 +476,7 @@ func TestProviderCacheIsBounded(t *testing.T) {
 			}
 		}
 		if inUse != 1 {
-			t.Errorf("%d instances are remembered, one is there", inUse)
+			t.Errorf("%d instances are remembered, want only the one that is there", inUse)
 		}
 		heap := func() int64 {
 			var m runtime.MemStats
@@ -492,7 +492,7 @@ func TestProviderCacheIsBounded(t *testing.T) {
 			time.Sleep(p.Window)
 		}
 		if grown := heap() - before; grown > 10<<20 {
-			t.Errorf("%d bytes of errors are remembered", grown)
+			t.Errorf("%d bytes of errors are remembered, want at most 10 MiB", grown)
 		}
 		runtime.KeepAlive(p)
 		must(t, regs[1].Deregister(ctx))
@@ -595,7 +595,7 @@ func TestOfferRegistersUntilClosed(t *testing.T) {
 			}
 		}
 		if len(got) != 10 {
-			t.Errorf("the one that fails was asked %d times", 12-len(got))
+			t.Errorf("the one that fails was asked %d times, want twice", 12-len(got))
 		}
 		slices.Sort(got)
 		if got = slices.Compact(got); !slices.Equal(got, []string{want[1], want[2]}) {

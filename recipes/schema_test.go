@@ -253,7 +253,7 @@ func TestSchemaJSON(t *testing.T) {
 		a, b := x.Rules[i], again.Rules[i]
 		a.Check, b.Check = nil, nil
 		if !reflect.DeepEqual(a, b) {
-			t.Errorf("%+v was %+v", b, a)
+			t.Errorf("got %+v, want %+v", b, a)
 		}
 	}
 
@@ -285,7 +285,7 @@ func TestSchemaJSON(t *testing.T) {
 	}
 	for _, bad := range []*recipes.Schema{nil, {Rules: []recipes.Rule{{Pattern: "/a"}}}, {Rules: []recipes.Rule{{Pattern: "a", Name: "a"}}}, schema()} {
 		if _, err := codec.Encode(bad); err == nil {
-			t.Error("encoded")
+			t.Error("a bad value was encoded, want an error")
 		}
 	}
 	if _, err := recipes.Allowance(7).MarshalText(); err == nil || recipes.Allowance(7).String() != "unknown" {

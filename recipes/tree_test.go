@@ -37,7 +37,7 @@ func TestTreeSurvivesExpiry(t *testing.T) {
 				t.Errorf("got %q, %v, want %q", data, err, want)
 			}
 			if got := soon(t, "the change is not shown", seen); got != want {
-				t.Errorf("%q is shown", got)
+				t.Errorf("%q is shown, want %q", got, want)
 			}
 			_, err = app.Set(ctx, "/a/b", []byte("x"), st.Version)
 			must(t, err)
@@ -46,7 +46,7 @@ func TestTreeSurvivesExpiry(t *testing.T) {
 			wants(t, err, zk.ErrBadVersion)
 			must(t, recipes.NewLock(app, "/lock").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
 				if h.Path()[:6] != "/lock/" {
-					t.Errorf("%s is locked", h.Path())
+					t.Errorf("%s is locked, want a znode below /lock", h.Path())
 				}
 				return nil
 			}))

@@ -89,7 +89,7 @@ func TestTwoPhaseCommitsOnlyIfAllAgree(t *testing.T) {
 				switch err := own.Vote(ctx, vote == "commit"); {
 				case errors.Is(err, recipes.ErrDecided): // by a vote against
 					if votes.decision != "abort" || i == 0 {
-						t.Error(err)
+						t.Errorf("got %v, want ErrDecided only after a vote against", err)
 					}
 					continue
 				case err != nil:
@@ -147,7 +147,7 @@ func TestTwoPhaseConcurrentVotes(t *testing.T) {
 			}))
 			decided(t, true, append(list, done)...)
 			if took := time.Since(began); took > time.Second {
-				t.Errorf("decided after %v", took)
+				t.Errorf("decided after %v, want at most 1s", took)
 			}
 			must(t, p.Forget(ctx))
 		}
@@ -173,7 +173,7 @@ func TestTwoPhaseDeadline(t *testing.T) {
 		for _, ch := range list {
 			v := soon(t, "it waits for the coordinator", ch)
 			if took := v.at.Sub(began); v.err != nil || v.commit || took < 19*time.Second || took > 22*time.Second {
-				t.Errorf("%v, %v after %v", v.commit, v.err, took)
+				t.Errorf("%v, %v after %v, want an abort without an error after 19s to 22s", v.commit, v.err, took)
 			}
 		}
 		must(t, c.Restart(ctx, gone))
@@ -191,7 +191,7 @@ func TestTwoPhaseDeadline(t *testing.T) {
 		began = time.Now()
 		decided(t, true, deciding(ctx, p))
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("decided after %v", took)
+			t.Errorf("decided after %v, want at most 1s", took)
 		}
 		// The same, but the votes arrive after the waiters have looked.
 		p = propose(t, ctx, there, "v", "a", "b")
@@ -331,7 +331,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			v := soon(t, "it waits", ch)
 			wants(t, v.err, context.Canceled, zk.ErrNotMember) // PEER-10, PEER-17
 			if v.at != began || v.commit {
-				t.Errorf("%v later: %v", v.at.Sub(began), v.commit)
+				t.Errorf("%v later: %v, want an abort at once", v.at.Sub(began), v.commit)
 			}
 			wants(t, own.Vote(some, true), context.Canceled)
 			must(t, own.Vote(ctx, true))
@@ -345,7 +345,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			err := own.Vote(some, true)
 			wants(t, err, context.DeadlineExceeded)
 			if !zk.MaybeApplied(err) && !*onClients { // which may not get beyond its reads
-				t.Errorf("%v: it may stand", err)
+				t.Errorf("got %v, want an error that says it may stand", err)
 			}
 			healCluster(c)
 			must(t, own.Vote(ctx, true)) // whether it did or not
@@ -443,7 +443,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			must(t, err)
 			_, err = own.Decision(ctx)
 			if decode, ok := errors.AsType[*recipes.DecodeError](err); !ok || decode.Path != "/2pc/t/decision" || decode.Zxid != st.Mzxid {
-				t.Errorf("%v, was %q", err, d)
+				t.Errorf("decision %q: got %v, want a DecodeError of /2pc/t/decision at %v", d, err, st.Mzxid)
 			}
 		}},
 	} {
@@ -662,7 +662,7 @@ func TestTwoPhaseFaults(t *testing.T) {
 					}
 					work.Wait()
 					if len(known) != 1 || known[true] > 0 && votes[true] < len(sites) {
-						t.Errorf("seed %d, round %d: told %v, votes %v", seed, round, known, votes)
+						t.Errorf("seed %d, round %d: told %v, votes %v, want one decision, and a commit only if all voted for it", seed, round, known, votes)
 					}
 					for err := p.Forget(ctx); err != nil; err = p.Forget(ctx) {
 						wants(t, err, zk.ErrSessionExpired) // that of the member has, and it opens another one
@@ -727,7 +727,7 @@ func TestTwoPhaseArguments(t *testing.T) {
 		}
 		decided(t, true, deciding(ctx, p))
 		if d := p.Deadline(); time.Until(d) < 50*time.Second || time.Until(d) > time.Minute {
-			t.Errorf("the deadline is in %v", time.Until(d))
+			t.Errorf("the deadline is in %v, want 50s to a minute", time.Until(d))
 		}
 	})
 }

@@ -135,7 +135,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 						err := soon(t, "no reply", done)
 						wants(t, err, fault.target)
 						if !zk.MaybeApplied(err) { // PEER-05
-							t.Errorf("it failed with %v", err)
+							t.Errorf("it failed with %v, want an error that is MaybeApplied", err)
 						}
 						healCluster(c)
 					}
@@ -148,7 +148,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 					must(t, c.Quiesce(ctx))
 					z := dataOf(t, ctx, c.Member(x.third), v.Path)
 					if z.Data != "01" || w.on && z.Stat.Version != 1 || !w.on && z.Stat.Version != 0 { // once
-						t.Errorf("%q in version %d", z.Data, z.Stat.Version)
+						t.Errorf("%q in version %d, want \"01\", written once", z.Data, z.Stat.Version)
 					}
 				})
 			})

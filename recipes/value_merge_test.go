@@ -73,12 +73,12 @@ func TestValueMergesDefault(t *testing.T) {
 		following, stop := context.WithCancel(ctx)
 		defer stop()
 		if live, err := v.Live(following); err != nil || live.Get().Workers != 2 || live.Get().Pool.Max != 8 {
-			t.Fatalf("the new release cannot start: %v", err)
+			t.Fatalf("the new release cannot start: %v, want it live with 2 workers and a pool of at most 8", err)
 		}
 		_, err = v.Update(ctx, func(r nextRelease) (nextRelease, error) { r.Workers += r.Pool.Max; return r, nil })
 		must(t, err)
 		if got, _, _ := raw.Get(ctx); !strings.Contains(got, `"Workers":10`) || !strings.Contains(got, `"Other":1`) {
-			t.Errorf("updated: %s", got)
+			t.Errorf("updated: %s, want Workers 10 and Other 1", got)
 		}
 
 		for name, change := range map[string]func(*nextRelease){
@@ -88,7 +88,7 @@ func TestValueMergesDefault(t *testing.T) {
 			x := nextDefault()
 			change(&x)
 			if err := v.Set(ctx, x); !errors.Is(err, zk.ErrBadArguments) || !strings.Contains(err.Error(), name) {
-				t.Errorf("a value without %s: %v", name, err)
+				t.Errorf("a value without %s: %v, want ErrBadArguments that names it", name, err)
 			}
 		}
 		raw.MergeDefault = true
@@ -112,12 +112,12 @@ func TestLiveLogsThatDefaultIsBack(t *testing.T) {
 		must(t, v.Set(ctx, 5))
 		eventually(t, "not followed", func() bool { return live.Get() == 5 })
 		if log.has("using the default") {
-			t.Errorf("before the deletion: %s", &log.text)
+			t.Errorf("before the deletion: %s, want no mention of the default", &log.text)
 		}
 		must(t, s.Delete(ctx, "/conf", zk.AnyVersion))
 		eventually(t, "the default is not back", func() bool { return live.Get() == 4 })
 		if !log.has("using the default") || !log.has("path=/conf") {
-			t.Errorf("log: %s", &log.text)
+			t.Errorf("log: %s, want \"using the default\" and path=/conf", &log.text)
 		}
 	})
 }

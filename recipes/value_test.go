@@ -62,7 +62,7 @@ func TestValueGetSetAndSetIf(t *testing.T) {
 		must(t, v.SetIf(ctx, settings{Workers: 1}, st)) // there is none
 		wants(t, v.SetIf(ctx, settings{Workers: 2}, st), zk.ErrBadVersion)
 		if data, _, _ := s.Get(ctx, v.Path); string(data) != `{"workers":1,"hosts":null}` {
-			t.Errorf("stored as %s", data)
+			t.Errorf("stored as %s, want 1 worker and null for the hosts", data)
 		}
 		x, st, err = v.Get(ctx)
 		if x.Workers != 1 || st.Version != 0 || err != nil {
@@ -120,13 +120,13 @@ func TestValueStoresBytesAndStringsUnchanged(t *testing.T) {
 			must(t, err)
 			stored, _, err := s.GetString(ctx, "/text")
 			if a != data || string(b) != data || stored != data || err != nil {
-				t.Errorf("%q: %q, %q, stored as %q", data, a, b, stored)
+				t.Errorf("%q: %q, %q, stored as %q, want all the same", data, a, b, stored)
 			}
 		}
 		number := recipes.NewValue[int](s, "/number")
 		must(t, number.Set(ctx, 12))
 		if stored, _, _ := s.GetString(ctx, "/number"); stored != "12" {
-			t.Errorf("stored as %q", stored)
+			t.Errorf("stored as %q, want \"12\"", stored)
 		}
 	})
 }
@@ -148,7 +148,7 @@ func TestValueBadBytes(t *testing.T) {
 			st, err := s.Set(ctx, "/v", []byte(data), zk.AnyVersion)
 			must(t, err)
 			x, at, get := v.Get(ctx)
-			_, update := v.Update(ctx, func(x settings) (settings, error) { t.Error("called"); return x, nil })
+			_, update := v.Update(ctx, func(x settings) (settings, error) { t.Error("the function was called, want no call"); return x, nil })
 			watch := soon(t, "nothing", got)
 			for _, err := range []error{get, update, watch.err} {
 				decode, ok := errors.AsType[*recipes.DecodeError](err)
@@ -157,7 +157,7 @@ func TestValueBadBytes(t *testing.T) {
 				}
 			}
 			if x.Workers != 0 || watch.v.Workers != 0 {
-				t.Errorf("a value of %q: %+v", data, x)
+				t.Errorf("a value of %q: %+v, want no workers, from Get or from the watch", data, x)
 			}
 			must(t, v.SetIf(ctx, settings{Workers: 2}, at))
 			if y := soon(t, "nothing", got); y.err != nil || y.v.Workers != 2 {
@@ -204,12 +204,12 @@ func TestValueUpdate(t *testing.T) {
 		last := map[int]int{}
 		for _, x := range list {
 			if n := x % each; n != last[x/each] {
-				t.Errorf("%d out of order", x)
+				t.Errorf("%d out of order, want %d next from its writer", x, last[x/each])
 			}
 			last[x/each]++
 		}
 		if len(list) != 9*each || st.Version != 9*each-1 {
-			t.Errorf("%d of %d, version %d", len(list), 9*each, st.Version)
+			t.Errorf("%d of %d, version %d, want all, and version %d", len(list), 9*each, st.Version, 9*each-1)
 		}
 	})
 }
@@ -233,7 +233,7 @@ func TestValueWatch(t *testing.T) {
 						break
 					}
 					if x <= last { // VAL-S1
-						t.Errorf("%d after %d", x, last)
+						t.Errorf("%d after %d, want a greater one", x, last)
 					}
 					last = x
 					if i > 2 {
@@ -241,7 +241,7 @@ func TestValueWatch(t *testing.T) {
 					}
 				}
 				if last != 99 { // VAL-L1
-					t.Errorf("the last is %d", last)
+					t.Errorf("the last is %d, want 99", last)
 				}
 			})
 		}
@@ -260,7 +260,7 @@ func TestValueWatch(t *testing.T) {
 		synctest.Wait()
 		for i := range 3 {
 			if n := c.Member(i).Stats().Watches; n != 0 { // VAL-L2
-				t.Errorf("%d watches on member %d", n, i)
+				t.Errorf("%d watches on member %d, want none", n, i)
 			}
 		}
 	})
@@ -284,7 +284,7 @@ func TestValueEvents(t *testing.T) {
 			must(t, c.Expire(ctx, shared))
 			wants(t, soon(t, "it continues", bound).err, zk.ErrSessionExpired)
 			if _, ok := <-bound; ok {
-				t.Error("it continues")
+				t.Error("the channel is still open")
 			}
 			must(t, other.Set(ctx, 2))
 			if y := soon(t, "nothing", free); y.v != 2 || y.err != nil { // once: 1 was yielded before
@@ -316,7 +316,7 @@ func TestValueEvents(t *testing.T) {
 			wants(t, soon(t, "it continues", got).err, context.Canceled)
 			synctest.Wait()
 			if n := c.Member(0).Stats().Watches; n != 0 { // VAL-L2, PEER-59
-				t.Errorf("%d watches", n)
+				t.Errorf("%d watches, want none", n)
 			}
 		})
 	})
@@ -363,7 +363,7 @@ func TestValueEvents(t *testing.T) {
 				cancel()
 				wants(t, err, context.DeadlineExceeded)
 				if !zk.MaybeApplied(err) {
-					t.Errorf("%s: its outcome is unknown, but %v", name, err)
+					t.Errorf("%s: got %v, want an error that says the outcome is unknown", name, err)
 				}
 				healCluster(c)
 				must(t, s.Sync(ctx))
@@ -432,13 +432,13 @@ func TestValueRefusalUnconfirmed(t *testing.T) {
 			}()
 		}
 		if old := <-asked; old != 1 {
-			t.Errorf("it was asked of %d", old)
+			t.Errorf("it was asked of %d, want 1", old)
 		}
 		synctest.Wait()
 		must(t, crashMember(c, f))
 		for range 2 {
 			if err := <-ended; err == nil || errors.Is(err, refused) {
-				t.Errorf("the update ended with %v", err)
+				t.Errorf("the update ended with %v, want an error other than %v", err, refused)
 			}
 		}
 	})
@@ -466,7 +466,7 @@ func TestReturnedValuesAreCopies(t *testing.T) {
 			x.Any.([]any)[0].(map[string]any)["n"] = 2
 		}
 		if len(v.Default.Tags) != 1 {
-			t.Errorf("the default is %v", v.Default.Tags)
+			t.Errorf("the default is %v, want one tag", v.Default.Tags)
 		}
 		services := recipes.NewRegistry[map[string]string](source(ctx, m), "/services")
 		in := recipes.Instance[map[string]string]{Name: "web", ID: "1", Enabled: true, Payload: map[string]string{"zone": "a"}}
@@ -503,12 +503,12 @@ func TestEmptyParentHasNoValue(t *testing.T) {
 			x, st, err := v.Get(ctx)
 			must(t, err)
 			if x.Workers != 4 {
-				t.Errorf("%s is %+v", path, x)
+				t.Errorf("%s is %+v, want 4 workers", path, x)
 			}
 			must(t, v.SetIf(ctx, settings{Workers: 5}, st))
 			x, err = v.Update(ctx, func(x settings) (settings, error) { x.Workers++; return x, nil })
 			if x.Workers != 6 || err != nil {
-				t.Errorf("%s became %+v, %v", path, x, err)
+				t.Errorf("%s became %+v, %v, want 6 workers", path, x, err)
 			}
 		}
 		_, err := s.Create(ctx, "/gates/north", nil, zk.Persistent|zk.Parents)
@@ -527,7 +527,7 @@ func TestEmptyParentHasNoValue(t *testing.T) {
 			_, err = s.Create(ctx, "/text/below", nil, zk.Persistent)
 			must(t, err)
 			if x, _, err := text.Get(ctx); x != "" || err != nil {
-				t.Errorf("what was set to nothing is %q, %v", x, err)
+				t.Errorf("what was set to nothing is %q, %v, want an empty string", x, err)
 			}
 			must(t, s.DeleteTree(ctx, "/text"))
 		}

@@ -40,19 +40,19 @@ func TestValueValidation(t *testing.T) {
 		_, err = v.Update(ctx, func(poolSettings) (poolSettings, error) { return poolSettings{}, nil })
 		wants(t, err, zk.ErrBadArguments, errNoWorkers)
 		if got, now, err := v.Get(ctx); err != nil || got.Workers != 4 || now.Mzxid != at.Mzxid {
-			t.Fatalf("after refused writes: %v, %v", got, err)
+			t.Fatalf("after refused writes: %v, %v, want 4 workers, and no write", got, err)
 		}
 
 		_, err = sc.s[0].Set(ctx, "/pool", []byte(`{"Workers":-1,"Zone":"a"}`), zk.AnyVersion)
 		must(t, err)
 		_, _, err = v.Get(ctx)
 		if _, ok := errors.AsType[*recipes.DecodeError](err); !ok || !errors.Is(err, errNoWorkers) {
-			t.Fatalf("an invalid stored value: %v", err)
+			t.Fatalf("an invalid stored value: %v, want a DecodeError that wraps %v", err, errNoWorkers)
 		}
 		_, err = v.Update(ctx, func(p poolSettings) (poolSettings, error) { return poolSettings{-p.Workers}, nil })
 		must(t, err)
 		if got, _, err := sc.s[0].GetString(ctx, "/pool"); err != nil || got != `{"Workers":1,"Zone":"a"}` {
-			t.Errorf("repaired: %s, %v", got, err)
+			t.Errorf("repaired: %s, %v, want 1 worker in zone a", got, err)
 		}
 	})
 }
@@ -89,7 +89,7 @@ func TestLiveKeepsLastGood(t *testing.T) {
 			}
 		}
 		if !log.has("keeping the last good one") || !log.has("no workers") || log.has("no longer followed") {
-			t.Errorf("log: %s", &log.text)
+			t.Errorf("log: %s, want \"keeping the last good one\" and \"no workers\", but not \"no longer followed\"", &log.text)
 		}
 	})
 }

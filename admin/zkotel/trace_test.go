@@ -37,11 +37,11 @@ func TestJobsWithoutContextStartNewTraces(t *testing.T) {
 	}
 	zkotel.Cron("/report", func(context.Context, int) error { return nil })(ctx, 1)
 	if len(spans.Ended()) != 4 {
-		t.Fatalf("%d spans", len(spans.Ended()))
+		t.Fatalf("%d spans, want 4", len(spans.Ended()))
 	}
 	for _, s := range spans.Ended() {
 		if s.Parent().IsValid() || len(s.Links()) > 0 || s.Status().Code != codes.Unset {
-			t.Errorf("%s has parent %v, links %v and status %v", s.Name(), s.Parent(), s.Links(), s.Status())
+			t.Errorf("%s has parent %v, links %v and status %v, want none of them", s.Name(), s.Parent(), s.Links(), s.Status())
 		}
 	}
 }
@@ -57,7 +57,7 @@ func TestErrorsAndPanicsMarkSpans(t *testing.T) {
 	func() {
 		defer func() {
 			if p := recover(); p != "bug" || !bytes.Contains(debug.Stack(), []byte("buggyJob")) {
-				t.Errorf("panic: %v\n%s", p, debug.Stack())
+				t.Errorf("panic: %v, want bug, with buggyJob on the stack\n%s", p, debug.Stack())
 			}
 		}()
 		zkotel.Process(ctx, "/q", zkotel.Carrier{}, buggyJob)
@@ -68,7 +68,7 @@ func TestErrorsAndPanicsMarkSpans(t *testing.T) {
 		}
 	}
 	if got := errorTypeOf(spans.Ended()[1]); got != "panic" {
-		t.Errorf("error.type of a panic is %q", got)
+		t.Errorf("error.type of a panic is %q, want panic", got)
 	}
 }
 
@@ -97,7 +97,7 @@ func TestFailedSpansHaveErrorType(t *testing.T) {
 		zkotel.Cron("/report", func(context.Context, int) error { return failure })(ctx, 1)
 		zkotel.Acquire(ctx, "/lock", func(context.Context) (int, error) { return 0, failure })
 		if len(spans.Ended()) != 4 {
-			t.Fatalf("%d spans", len(spans.Ended()))
+			t.Fatalf("%d spans, want 4", len(spans.Ended()))
 		}
 		for _, s := range spans.Ended() {
 			if got := errorTypeOf(s); got != want {

@@ -77,7 +77,7 @@ func TestTreeHasWalkOrder(t *testing.T) {
 		z, ok := tree.Ceiling(Beyond(p))
 		after := slices.IndexFunc(inOrder[i:], func(q string) bool { return !zkpath.Within(q, p) })
 		if ok != (after >= 0) || ok && z.Path != inOrder[i+after] {
-			t.Errorf("beyond %q: %q, %v", p, z.Path, ok)
+			t.Errorf("beyond %q: %q, %v, want the first path after its subtree, if there is one", p, z.Path, ok)
 		}
 	}
 }
@@ -129,7 +129,7 @@ func TestTreapMatchesMap(t *testing.T) {
 		}
 		for path, z := range v.model {
 			if got, ok := v.tree.Get(path); !ok || got != z {
-				t.Fatalf("version %d: %s is %+v", i, path, got)
+				t.Fatalf("version %d: %s is %+v, want %+v", i, path, got, z)
 			}
 		}
 		// CACHE-S2, from some other version.
@@ -192,7 +192,7 @@ func TestTreapDiffSkipsSharedNodes(t *testing.T) {
 	looked := 0
 	differ(a, b, func(old, now *Tree) { looked++ })
 	if looked < 10 || looked > 1000 {
-		t.Errorf("looked at %d nodes for 10 changes", looked)
+		t.Errorf("looked at %d nodes for 10 changes, want 10 to 1000", looked)
 	}
 	if n := len(changes(a, b)); n != 20 {
 		t.Errorf("got %d changes, want 20", n)

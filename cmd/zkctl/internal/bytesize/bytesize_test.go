@@ -17,7 +17,7 @@ func TestSizesAreUnderstoodOrRefused(t *testing.T) {
 	for _, text := range []string{"", "GiB", "2G", "2Gi", "1.5", "1,5MiB", "-1GiB", "1e3kB", "0.5B", "8388608TiB", "9223372036854775808"} {
 		var got Size
 		if got.Set(text) == nil {
-			t.Errorf("%q is taken for %d", text, got)
+			t.Errorf("%q is taken for %d, want an error", text, got)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestExpiryIsLoggedOnceADay(t *testing.T) {
 			text := log.String()
 			log.Reset()
 			if strings.Count(text, "\n") != min(len(says), 1) {
-				t.Errorf("the log says\n%s", text)
+				t.Errorf("the log says\n%s\nwant %d lines", text, min(len(says), 1))
 			}
 			for _, s := range says {
 				if !strings.Contains(text, s) {
@@ -104,11 +104,11 @@ func TestBrokenFilesKeepOldCertificates(t *testing.T) {
 			for range 5 {
 				time.Sleep(checkInterval)
 				if c.current() != good {
-					t.Errorf("%s: it is in use", step.name)
+					t.Errorf("%s: the new one is in use, want the last good one", step.name)
 				}
 			}
 			if text := log.String(); strings.Count(text, "\n") != 1 || !strings.Contains(text, step.says) {
-				t.Errorf("%s: the log says\n%s", step.name, text)
+				t.Errorf("%s: the log says\n%s\nwant one line with %q", step.name, text, step.says)
 			}
 			log.Reset()
 		}
@@ -123,7 +123,7 @@ func TestBrokenFilesKeepOldCertificates(t *testing.T) {
 			t.Error("good files are not in use")
 		}
 		if text := log.String(); !strings.Contains(text, "are valid again") {
-			t.Errorf("the log says\n%s", text)
+			t.Errorf("the log does not say that they are valid again:\n%s", text)
 		}
 	})
 }

@@ -25,7 +25,7 @@ func TestBundleIsReadWholeOrRejected(t *testing.T) {
 	lines := strings.Count(a, "\n")
 	in := func(line int) string { return " line " + string(rune('0'+line/10)) + string(rune('0'+line%10)) }
 	if lines < 9 || lines > 40 {
-		t.Fatalf("%d lines", lines)
+		t.Fatalf("%d lines, want 9 to 40", lines)
 	}
 	const bom = "\ufeff"
 	for _, c := range []struct {
@@ -65,7 +65,7 @@ func TestBundleIsReadWholeOrRejected(t *testing.T) {
 			if err == nil {
 				list, e := parseCertificates(f)
 				if err = e; err == nil && (len(list) != 2 || !list[0].Equal(first.Cert) || !list[1].Equal(second.Cert)) {
-					t.Errorf("read %d certificates", len(list))
+					t.Errorf("read %d certificates, want the first and the second", len(list))
 				}
 			}
 			switch {

@@ -156,7 +156,7 @@ func testCommands(t *testing.T, addr string) {
 			r := zkctl(t, step.stdin, strings.Fields(step.args)...)
 			r.want(t, step.code, step.out)
 			if (r.err == "") != (step.code == 0) {
-				t.Errorf("the standard error has %q", r.err)
+				t.Errorf("the standard error has %q, want text exactly if the command fails", r.err)
 			}
 		})
 	}
@@ -164,7 +164,7 @@ func testCommands(t *testing.T, addr string) {
 	t.Run("hints", func(t *testing.T) {
 		for args, hint := range map[string]string{"creat /x": "did you mean create?", "getacl /x": "did you mean getAcl", "nonsense": "see zkctl help", "create /none/x": "-p creates it"} {
 			if r := zkctl(t, "", strings.Fields(args)...); !strings.Contains(r.err, hint) {
-				t.Errorf("%s: it says %q, not %q", args, r.err, hint)
+				t.Errorf("%s: it says %q, want %q", args, r.err, hint)
 			}
 		}
 	})
@@ -176,7 +176,7 @@ func testCommands(t *testing.T, addr string) {
 			}
 		}
 		if got := zkctl(t, "", "get", "--stat", "/a").out; got != "x\n"+r.out {
-			t.Errorf("get --stat printed\n%s", got)
+			t.Errorf("get --stat printed\n%s\nwant\nx\n%s", got, r.out)
 		}
 	})
 	t.Run("json", func(t *testing.T) {
@@ -204,15 +204,15 @@ func TestEphemeralLastsWhileCommandRuns(t *testing.T) {
 	useServers(t, addr)
 	p := start(t, "create", "-e", "/mine")
 	if l := p.line(); l != "/mine" {
-		t.Errorf("printed %q", l)
+		t.Errorf("printed %q, want /mine", l)
 	}
 	zkctl(t, "", "ls", "/").want(t, 0, "mine\nzookeeper\n")
 	if code := p.end(os.Interrupt); code != 0 {
-		t.Errorf("code %d", code)
+		t.Errorf("code %d, want 0", code)
 	}
 	zkctl(t, "", "ls", "/").want(t, 0, "zookeeper\n") // closed, not expired
 	if e := p.Stderr(); e != "" {
-		t.Errorf("it says %q", e)
+		t.Errorf("it says %q, want nothing", e)
 	}
 	p = start(t, "create", "-e", "--timeout", "1h", "/mine")
 	p.awaitStderr("the session's timeout is 40s, not 1h0m0s")
@@ -250,11 +250,11 @@ func TestCommandsWorkWithOldServers(t *testing.T) {
 		r := zkctl(t, step.stdin, append([]string{"--legacy"}, strings.Fields(step.args)...)...)
 		r.want(t, step.code, step.out)
 		if (r.err == "") != (step.code == 0) {
-			t.Errorf("%s: the standard error has %q", step.args, r.err)
+			t.Errorf("%s: the standard error has %q, want text exactly if the command fails", step.args, r.err)
 		}
 	}
 	if got, want := zkctl(t, "", "--legacy", "ls", "--stat", "/a").out, "s-0000000001\n"+zkctl(t, "", "stat", "/a").out; got != want || !strings.Contains(got, "dataVersion = 1\n") {
-		t.Errorf("ls --stat printed\n%s", got)
+		t.Errorf("ls --stat printed\n%s\nwant, with dataVersion = 1,\n%s", got, want)
 	}
 }
 

@@ -68,7 +68,7 @@ func TestDocumentedTasksWork(t *testing.T) {
 	t.Cleanup(func() { holder.end(sigterm) }) // SIGKILL would leave its command running
 	holder.line()
 	if got := run("who holds", nil); !strings.HasPrefix(got, "holds") {
-		t.Errorf("it prints %q", got)
+		t.Errorf("it prints %q, want it to begin with \"holds\"", got)
 	}
 	zkctl(t, "", "create", "-p", "/app/config", "off").want(t, 0, "/app/config\n")
 	run("change a value", func() {})
@@ -172,6 +172,6 @@ func TestHelpExamplesRun(t *testing.T) {
 	}
 	all(newApp(t.Context(), nil, nil, nil, nil).commands())
 	if ran < 20 {
-		t.Errorf("the help has %d examples to run", ran)
+		t.Errorf("the help has %d examples to run, want at least 20", ran)
 	}
 }

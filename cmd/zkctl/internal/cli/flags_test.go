@@ -167,7 +167,7 @@ func TestHelpListsOnlyFlagsThatAreRead(t *testing.T) {
 		var help strings.Builder
 		must(t, newApp(t.Context(), nil, nil, &help, nil).execute(t.Context(), []string{command, "--help"}))
 		if strings.Contains(help.String(), " --cert ") != want {
-			t.Errorf("the help of %s is\n%s", command, &help)
+			t.Errorf("the help of %s lists --cert: %v, want %v\n%s", command, !want, want, &help)
 		}
 	}
 }

@@ -31,14 +31,14 @@ func TestCommandsLogInWithSASL(t *testing.T) {
 	zkctl(t, "", "--server", old, "--auth", oldLogin, "create", "/a", "x", "sasl:ops:cdrwa").want(t, 0, "/a\n")
 
 	if r := zkctl(t, "", "ls", "/"); r.code != exit.Auth || !strings.Contains(r.err, "sasl:USER:PASSWORD") {
-		t.Errorf("without a login: %+v", r)
+		t.Errorf("without a login: %+v, want code %d and a hint at sasl:USER:PASSWORD", r, exit.Auth)
 	}
 	if r := zkctl(t, "", "--auth", login, "migrate", "--from", old); r.code != exit.Auth || !strings.Contains(r.err, "--from: ") ||
 		!strings.Contains(r.err, "--from-auth") {
-		t.Errorf("with the other side's password: %+v", r)
+		t.Errorf("with the other side's password: %+v, want code %d and an error about --from that names --from-auth", r, exit.Auth)
 	}
 	if r := zkctl(t, "", "setquota", "-n", "1", "/a"); r.code != exit.Auth || strings.Contains(r.err, "no node") {
-		t.Errorf("setquota without a login: %+v", r)
+		t.Errorf("setquota without a login: %+v, want code %d and no mention of a missing node", r, exit.Auth)
 	}
 	file := filepath.Join(t.TempDir(), "backup")
 	for _, args := range [][]string{

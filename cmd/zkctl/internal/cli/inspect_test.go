@@ -35,7 +35,7 @@ func TestInspectShowsDirectoryAndLog(t *testing.T) {
 			}
 		}
 		if r.code != 0 || r.err != "" {
-			t.Errorf("inspect %s: %v", args, r)
+			t.Errorf("inspect %s: %v, want code 0 and nothing on the standard error", args, r)
 		}
 	}
 	has(data, "running +a member is running on it, and may have written more since", "member +a", "voters +a", "znodes +7, of them 0 ephemeral, with [0-9]+ bytes", "checksums +hold")

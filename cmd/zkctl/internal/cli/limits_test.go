@@ -30,7 +30,7 @@ func TestFullTreeNamesItsLimit(t *testing.T) {
 		}
 	}
 	if r := zkctl(t, "", "status"); r.code != 0 || r.err != "" {
-		t.Errorf("with an empty tree: %+v", r)
+		t.Errorf("with an empty tree: %+v, want code 0 and nothing on the standard error", r)
 	}
 	file, value := filepath.Join(t.TempDir(), "backup"), strings.Repeat("x", 90_000)
 	zkctl(t, value, "create", "/a", "-").want(t, 0, "/a\n")
@@ -65,7 +65,7 @@ func TestServeAcceptsWhatZooKeeperDoes(t *testing.T) {
 		t.Errorf("got %+v, want success", r)
 	}
 	if r := zkctl(t, "", "--server", other, "get", "-o", "raw", "/copy/large"); r.out != value {
-		t.Errorf("the copy has %d bytes: %s", len(r.out), r.err)
+		t.Errorf("the copy has %d bytes, want the original %d: %s", len(r.out), len(value), r.err)
 	}
 
 	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{addr}})
@@ -88,7 +88,7 @@ func TestServeChoosesErrorCodes(t *testing.T) {
 	must(t, err)
 	defer c.Close()
 	if _, _, err := c.Reconfig(t.Context(), nil, []string{"1"}, nil, -1); zk.CodeOf(err) != zk.ErrReconfigDisabled {
-		t.Errorf("reconfig: %v", err)
+		t.Errorf("reconfig: %v, want ErrReconfigDisabled", err)
 	}
 	p.awaitStderr("refused with code -6")
 }

@@ -111,7 +111,7 @@ func TestLockWaitsForTree(t *testing.T) {
 	holder.awaitStderr("keeping the lock")
 	zkctl(t, "", "lock", "--try", "/l", "echo", "no").want(t, exit.NodeExists, "")
 	if code := holder.end(sigterm); code != 42 || running(background) || !running(daemon) {
-		t.Errorf("exit code %d, background process %v, daemon %v", code, running(background), running(daemon))
+		t.Errorf("exit code %d, background process %v, daemon %v, want 42, false and true", code, running(background), running(daemon))
 	}
 
 	// SIGTERM also stops the script's current step.
@@ -144,6 +144,6 @@ func TestLockedCommandKeepsTerminal(t *testing.T) {
 	fmt.Fprint(master, "\x03")
 	cmd.Wait()
 	if b, _ := os.ReadFile(extra.Name()); string(b) != "hello\n" || cmd.ProcessState.ExitCode() != 7 {
-		t.Errorf("it wrote %q, and ended with %v", b, cmd.ProcessState)
+		t.Errorf("it wrote %q, and ended with %v, want \"hello\\n\" and code 7", b, cmd.ProcessState)
 	}
 }

@@ -104,21 +104,21 @@ func testLockTurns(t *testing.T, server testServer) {
 		t.Helper()
 		n, err := strconv.Atoi(strings.TrimSpace(r.out))
 		if err != nil || r.code != 0 {
-			t.Fatalf("code %d, %q: %s", r.code, r.out, r.err)
+			t.Fatalf("code %d, %q, want 0 and a token: %s", r.code, r.out, r.err)
 		}
 		return n
 	}
 	zkctl(t, "", "create", "-p", "/locks/a").want(t, 0, "/locks/a\n") // an empty container could go at any time
 	first := token(zkctl(t, "", "lock", "/locks/a", "sh", "-c", "echo $ZK_TOKEN"))
 	if next := token(zkctl(t, "", "lock", "/locks/a", "--", "sh", "-c", "echo $ZK_TOKEN")); next <= first {
-		t.Errorf("token %d after %d", next, first)
+		t.Errorf("token %d after %d, want a greater one", next, first)
 	}
 	zkctl(t, "", "lock", "/locks/a", "sh", "-c", "exit 42").want(t, 42, "")
 	zkctl(t, "", "lock", "/locks/a", "no-such-program").want(t, exit.Usage, "")
 	zkctl(t, "", "lock", "/locks/a", "--").want(t, exit.Usage, "")
 	awaitContenders(t, "/locks/a")
 	if r := zkctl(t, "", "lock", "/locks/a"); r.code != 0 || r.out != "" || !strings.Contains(r.err, "the lock is free") {
-		t.Errorf("a lock that is free: %+v", r)
+		t.Errorf("a lock that is free: %+v, want code 0, no output and \"the lock is free\"", r)
 	}
 
 	stray := "/locks/b/_c_00000000-0000-4000-8000-000000000000-lock-0000000000"
@@ -130,7 +130,7 @@ func testLockTurns(t *testing.T, server testServer) {
 		}
 	}
 	if r := zkctl(t, "", "lock", "/locks/b"); !strings.Contains(r.out, "stray") || strings.Contains(r.out, "holds") {
-		t.Errorf("behind a znode that no session owns: %+v", r)
+		t.Errorf("behind a znode that no session owns: %+v, want it listed as stray, and no holder", r)
 	}
 
 	end := filepath.Join(t.TempDir(), "end")
@@ -154,7 +154,7 @@ func testLockTurns(t *testing.T, server testServer) {
 	server.kill()
 	waiter.Wait(t)
 	if code := waiter.ExitCode(); code != exit.Expired {
-		t.Errorf("without a server it ended with %d: %s", code, waiter.Stderr())
+		t.Errorf("without a server it ended with %d, want %d: %s", code, exit.Expired, waiter.Stderr())
 	}
 }
 
@@ -171,7 +171,7 @@ func TestLockExcludesRecipesLock(t *testing.T) {
 	eventually(t, "two contenders", func() bool { return strings.Count(zkctl(t, "", "ls", "/shared").out, "\n") == 2 })
 	must(t, held.Release(t.Context()))
 	if token, err := strconv.ParseInt(p.line(), 10, 64); err != nil || zk.Token(token) <= held.Token() {
-		t.Errorf("token %v after %v, %v", token, held.Token(), err)
+		t.Errorf("token %v after %v, %v, want a greater one", token, held.Token(), err)
 	}
 	held, err = lock.Acquire(t.Context()) // closing its standard input ends the command
 	must(t, err)
@@ -214,6 +214,6 @@ func testLockExcludes(t *testing.T) {
 	holder.end(sigterm)
 	waiter.Wait(t)
 	if line := waiter.Stdout(); line != "" || waiter.ExitCode() != exit.Expired {
-		t.Errorf("it printed %q, and ended with %v", line, waiter.ExitCode())
+		t.Errorf("it printed %q, and ended with %v, want nothing and %d", line, waiter.ExitCode(), exit.Expired)
 	}
 }

@@ -44,27 +44,27 @@ func TestMembersReplacesMember(t *testing.T) {
 		return strings.HasSuffix(members(), "m4 observer\n") && strings.Contains(zkctl(t, "", "members").out, client)
 	})
 	if r := zkctl(t, "", "members", "remove", "m3"); r.code != exit.Auth || !strings.Contains(r.err, "super user") {
-		t.Errorf("without permission: %+v", r)
+		t.Errorf("without permission: %+v, want code %d and a mention of the super user", r, exit.Auth)
 	}
 	zkctl(t, "", "members", "promote", "m1").want(t, exit.Usage, "")
 	if r := zkctl(t, "", "members", "promote", "m4", "--auth", "digest:super:secret"); r.code != 0 || !strings.Contains(r.out, ":participant;"+client) {
-		t.Errorf("promote: %+v", r)
+		t.Errorf("promote: %+v, want code 0 and a participant at %s", r, client)
 	}
 	if r := zkctl(t, "", "members", "demote", "m3", "--auth", "digest:super:secret"); r.code != 0 || strings.Count(r.out, ":observer") != 1 {
-		t.Errorf("demote: %+v", r)
+		t.Errorf("demote: %+v, want code 0 and one observer", r)
 	}
 	if r := zkctl(t, "", "members", "remove", "m3", "--auth", "digest:super:secret"); r.code != 0 {
-		t.Errorf("remove: %+v", r)
+		t.Errorf("remove: %+v, want code 0", r)
 	}
 	eventually(t, "m4 has replaced m3", func() bool { return members() == "m1 participant\nm2 participant\nm4 participant\n" })
 	// Nothing listens there.
 	zkctl(t, "", "members", "add", "m5=127.0.0.1:1", "--auth", "digest:super:secret").want(t, exit.NoQuorum, "")
 	if r := zkctl(t, "", "members", "add", "--observer", "m5=127.0.0.1:1", "--auth", "digest:super:secret"); r.code != 0 {
-		t.Errorf("add: %+v", r)
+		t.Errorf("add: %+v, want code 0", r)
 	}
 	r := zkctl(t, "", "members", "add", "--observer", "m5=127.0.0.1:1;7", "--auth", "digest:super:secret")
 	if r.code != 0 || !strings.Contains(r.err, "client address of m5 is not 7") {
-		t.Errorf("with another client address: %+v", r)
+		t.Errorf("with another client address: %+v, want code 0 and a warning that the client address of m5 is not 7", r)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestStatusShowsServersAndClients(t *testing.T) {
 	top := start(t, "top", "--every", "100ms", "--count", "3")
 	for range 3 {
 		if l := strings.Fields(top.line()); len(l) != 8 || l[0] != addr || l[1] != "standalone" || l[2] == "-" || l[3] == "-" {
-			t.Errorf("top shows %q", l)
+			t.Errorf("top shows %q, want 8 columns: %s, standalone and then values", l, addr)
 		}
 	}
 	if top.Wait(t) != 0 {
@@ -134,7 +134,7 @@ func TestMembersReconfiguresZooKeeper(t *testing.T) {
 			continue
 		}
 		if strings.Contains(r.out, "server.3=") || r.code != 0 && !strings.Contains(r.err, `no member "3"`) {
-			t.Errorf("remove: %+v", r)
+			t.Errorf("remove: %+v, want server 3 gone, by now or before", r)
 		}
 		break
 	}
@@ -144,6 +144,6 @@ func TestMembersReconfiguresZooKeeper(t *testing.T) {
 	version, _, _ := strings.Cut(zkctl(t, "", "config", "-c").out, " ")
 	zkctl(t, "", "reconfig", "-v", "1", "-remove", "2").want(t, exit.BadVersion, "")
 	if r := zkctl(t, "", "reconfig", "-v", version, "-add", "server.3=127.0.0.1:1:2:observer;3"); r.code != 0 || !strings.Contains(r.out, "server.3=127.0.0.1:1:2:observer") {
-		t.Errorf("reconfig: %+v", r)
+		t.Errorf("reconfig: %+v, want code 0 and server 3 as an observer", r)
 	}
 }

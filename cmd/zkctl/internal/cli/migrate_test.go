@@ -89,22 +89,22 @@ func TestMigrateCopiesUnderWrites(t *testing.T) {
 				return zkctl(t, "", "--server", way.to, "--auth", "digest:ann:1", "migrate", "--verify", "--delete", "--from", way.from, root).out == limits
 			})
 			if code := follower.end(os.Interrupt); code != 0 || !strings.Contains(follower.Stderr(), "both are the same") {
-				t.Errorf("code %d: %s", code, follower.Stderr())
+				t.Errorf("code %d, want 0 and \"both are the same\": %s", code, follower.Stderr())
 			}
 			run(way.to, exit.Auth, "", "get", root+"/hers")
 			if r := zkctl(t, "", "--server", way.to, "create", "-s", root+"/job-"); r.out <= root+"/job-0000000003\n" {
-				t.Errorf("the next job is %q", r.out)
+				t.Errorf("the next job is %q, want one after job-0000000003", r.out)
 			}
 
 			quota := func(path string) string { return zkctl(t, "", "--server", way.to, "listquota", path).out }
 			if got := quota(root); !strings.Contains(got, "countLimit = 1000\nbytesLimit = -1\ncountHardLimit = -1\nbytesHardLimit = 99999\n") || strings.HasPrefix(got, "count = 0\n") {
-				t.Errorf("the quota is\n%s", got)
+				t.Errorf("the quota is\n%s\nwant a count above 0, countLimit 1000, bytesHardLimit 99999 and no other limit", got)
 			}
 			part := root + "-part" // into another chroot, which does not contain the quota
 			run(way.to, 0, part+"\n", "create", part)
 			run(way.to+part, 0, "", "migrate", "--yes", "--from", way.from+root, "--auth", "digest:ann:1")
 			if got := quota(part); !strings.Contains(got, "countLimit = 1000\n") {
-				t.Errorf("with a chroot the quota is\n%s", got)
+				t.Errorf("with a chroot the quota is\n%s\nwant countLimit = 1000", got)
 			}
 			run(way.from, 0, "", "delquota", root)
 			run(way.to+part, exit.Differs, "delquota /\n", "migrate", "--verify", "--delete", "--from", way.from+root, "--auth", "digest:ann:1")
@@ -143,14 +143,14 @@ func TestMigrateToleratesReapingInTarget(t *testing.T) {
 		deleting.Go(func() {
 			for _, i := range rand.Perm(znodes) {
 				if err := c.Delete(t.Context(), fmt.Sprint("/n", i), zk.AnyVersion); err != nil && zk.CodeOf(err) != zk.ErrNoNode {
-					t.Error(err)
+					t.Errorf("got %v, want no error or ErrNoNode", err)
 				}
 			}
 		})
 	}
 	deleting.Wait()
 	if code := follower.end(os.Interrupt); code != 0 {
-		t.Errorf("code %d", code)
+		t.Errorf("code %d, want 0", code)
 	}
 	zkctl(t, "", "--server", copied, "ls", "/").want(t, 0, "zookeeper\n")
 }
@@ -195,11 +195,11 @@ func TestMigrateCatchesUpAfterDisconnect(t *testing.T) {
 		})
 	}
 	if !strings.Contains(follower.Stderr(), "session expired; trying again") {
-		t.Errorf("it says %s", follower.Stderr())
+		t.Errorf("it says %s, want \"session expired; trying again\"", follower.Stderr())
 	}
 	zkctl(t, "", "--server", old, "setAcl", "/d300", "world:anyone:r").want(t, 0, "") // no watch reports this
 	if code := follower.end(os.Interrupt); code != 0 {
-		t.Errorf("code %d", code)
+		t.Errorf("code %d, want 0", code)
 	}
 	zkctl(t, "", "--server", copied, "getAcl", "/d300").want(t, 0, "world:anyone:r\n")
 }
@@ -222,7 +222,7 @@ func closeOtherSessions(t *testing.T, page string, but zk.SessionID) {
 		must(t, err)
 		answer.Body.Close()
 		if answer.StatusCode >= 300 {
-			t.Errorf("session %s: %s", s.ID, answer.Status)
+			t.Errorf("session %s: %s, want a status below 300", s.ID, answer.Status)
 		}
 	}
 	http.DefaultClient.CloseIdleConnections()

@@ -444,6 +444,6 @@ func (o *operator) checkWrites() {
 func (r result) succeeds(t *testing.T) {
 	t.Helper()
 	if r.code != 0 {
-		t.Fatalf("code %d\n%s", r.code, r.err)
+		t.Fatalf("code %d, want 0\n%s", r.code, r.err)
 	}
 }

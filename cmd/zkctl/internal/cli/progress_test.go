@@ -22,7 +22,7 @@ func TestLongStepsReportProgressWithoutATerminal(t *testing.T) {
 			p.Progress("")
 		}
 		if got := log.String(); got != "zkctl: 5 of 12\nzkctl: 10 of 12\n" {
-			t.Errorf("it printed %q", got)
+			t.Errorf("it printed %q, want 5 and then 10 of 12", got)
 		}
 	})
 }
@@ -34,7 +34,7 @@ func TestStepsWithoutACountReportTheirTime(t *testing.T) {
 		p.during("short", func() { time.Sleep(4 * time.Second) })
 		p.during("long", func() { time.Sleep(12 * time.Second) })
 		if got := log.String(); got != "zkctl: long: 5s so far\nzkctl: long: 10s so far\n" {
-			t.Errorf("it printed %q", got)
+			t.Errorf("it printed %q, want a line at 5s and one at 10s", got)
 		}
 	})
 }

@@ -70,7 +70,7 @@ func TestQueueSubcommands(t *testing.T) {
 		"pause /new --layout curator", "job /other", "cancel /other",
 	} {
 		if r := queue(strings.Fields(args)...); r.code != exit.Usage {
-			t.Errorf("queue %s: code %d: %s", args, r.code, r.err)
+			t.Errorf("queue %s: code %d, want %d: %s", args, r.code, exit.Usage, r.err)
 		}
 	}
 }

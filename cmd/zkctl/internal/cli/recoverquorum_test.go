@@ -40,7 +40,7 @@ func TestRecoverQuorumKeepsSurvivorRunning(t *testing.T) {
 	client, console := field(t, line, "client"), field(t, line, "admin")
 	zkctl(t, "", "--server", client, "--timeout", "30s", "create", "/kept", "data").want(t, exit.OK, "/kept\n")
 	if r := zkctl(t, "", "recover-quorum", "--lost", "a,b", console); r.code != exit.NoQuorum {
-		t.Fatalf("with a quorum: %v", r)
+		t.Fatalf("with a quorum: %v, want code %d", r, exit.NoQuorum)
 	}
 	members[0].end(os.Kill)
 	members[1].end(os.Kill)
@@ -55,7 +55,7 @@ func TestRecoverQuorumKeepsSurvivorRunning(t *testing.T) {
 		t.Fatalf("got %+v, %v, want %q as lost", r, err, ids[:2])
 	}
 	if r = zkctl(t, "y\n", "recover-quorum", console); r.code != exit.Usage || !strings.Contains(r.err, "use --lost a,b") {
-		t.Fatalf("without a terminal: %v", r)
+		t.Fatalf("without a terminal: %v, want code %d and the hint \"use --lost a,b\"", r, exit.Usage)
 	}
 	r = zkctl(t, "", "recover-quorum", "--lost", "a,b", "--max-timeout", "1s", console)
 	if r.code != exit.OK || !strings.Contains(r.out, "those after zxid 0x") || !strings.Contains(r.out, "at least 1s") {

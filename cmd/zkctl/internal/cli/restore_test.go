@@ -50,7 +50,7 @@ func TestRestoreBringsBackSubtree(t *testing.T) {
 	}
 	zkctl(t, "create -e /app/passing\nbackup "+file+" /app\n", "--auth", "digest:ann:1").want(t, 0, "/app/passing\n")
 	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("the backup: %v, %v", info, err)
+		t.Errorf("the backup: %v, %v, want mode 0600", info, err)
 	}
 	before := zkctl(t, "", "export", "--auth", "digest:ann:1", "/app").out
 
@@ -68,7 +68,7 @@ func TestRestoreBringsBackSubtree(t *testing.T) {
 	run(0, "", "restore", "--to", "/copy/of", "--auth", "digest:ann:1", file, "/app/config")
 	run(0, "/copy\n/copy/of\n/copy/of/db\n", "ls", "-R", "/copy")
 	if r := zkctl(t, "", "__complete", "backup", file, "/copy/"); !strings.HasPrefix(r.out, "/copy/of\n") {
-		t.Errorf("completion offers %q", r.out)
+		t.Errorf("completion offers %q, want /copy/of first", r.out)
 	}
 
 	// A damaged backup changes nothing.
@@ -103,11 +103,11 @@ func TestImportReadsHandwrittenJSON(t *testing.T) {
 	for _, in := range []string{`{"path":"a"}`, `{"path":"/a"}{"path":"/a"}`, `{"path":"/a"`, `{"path":"/a","data":1}`, `{"path":"/a","acl":["x"]}`, `{"path":"/a","data":"?","encoding":"base64"}`,
 		`{"path":"/a","data":"?","encoding":"rot13"}`, `[{"path":"/a"}`, `{"path":"/ok"} nonsense`} {
 		if r := zkctl(t, in, "import", "-"); r.code != exit.Usage || !strings.Contains(r.err, "line 1") {
-			t.Errorf("%s: code %d, %s", in, r.code, r.err)
+			t.Errorf("%s: code %d, %s, want code %d and an error in line 1", in, r.code, r.err, exit.Usage)
 		}
 	}
 	if r := zkctl(t, "[{\"path\":\"/a\"},\n]", "import", "-"); r.code != exit.Usage || !strings.Contains(r.err, "line 2") {
-		t.Errorf("a comma too many: %+v", r)
+		t.Errorf("a comma too many: %+v, want code %d and an error in line 2", r, exit.Usage)
 	}
 	zkctl(t, "", "import", "-").want(t, exit.Usage, "") // as a failed export leaves it
 	zkctl(t, "", "ls", "/").want(t, 0, "zookeeper\n")
@@ -154,11 +154,11 @@ func TestBackupIsConsistent(t *testing.T) {
 		}
 		for i := range n / 2 {
 			if a, b := data[fmt.Sprint("/n", 2*i)], data[fmt.Sprint("/n", 2*i+1)]; a != b || a == "" {
-				t.Errorf("znodes that change together are %q and %q", a, b)
+				t.Errorf("znodes that change together are %q and %q, want the same value, and not an empty one", a, b)
 			}
 		}
 		if r.code != 0 || strings.Contains(r.err, "not a consistent snapshot") {
-			t.Errorf("code %d: %s", r.code, r.err)
+			t.Errorf("code %d, want 0 and a consistent snapshot: %s", r.code, r.err)
 		}
 	}
 }
@@ -178,7 +178,7 @@ func TestRateFlagSetsLimiter(t *testing.T) {
 			got = -1
 		}
 		if got != want {
-			t.Errorf("--rate %s: %v, %v", text, got, err)
+			t.Errorf("--rate %s: %v, %v, want %v", text, got, err, want)
 		}
 	}
 }
@@ -224,13 +224,13 @@ func TestRateLimitedBackupIsConsistent(t *testing.T) {
 	}
 	for i := range znodes - 1 {
 		if a, b := values[fmt.Sprint("/n", i)], values[fmt.Sprint("/n", i+1)]; b > a || values["/n0"] > b+1 {
-			t.Errorf("/n%d has %d and the next one %d, the first %d", i, a, b, values["/n0"])
+			t.Errorf("/n%d has %d and the next one %d, the first %d, want values that never rise and differ by at most 1", i, a, b, values["/n0"])
 		}
 	}
 	if code := backup.ExitCode(); code != 0 || len(values) != znodes+1 || strings.Contains(backup.Stderr(), "not a consistent snapshot") {
-		t.Errorf("code %d, %d znodes: %s", code, len(values), backup.Stderr())
+		t.Errorf("code %d, %d znodes, want 0, %d and a consistent snapshot: %s", code, len(values), znodes+1, backup.Stderr())
 	}
 	if took := time.Since(began); took < 800*time.Millisecond {
-		t.Errorf("it took %v", took)
+		t.Errorf("it took %v, want at least 800ms", took)
 	}
 }

@@ -65,7 +65,7 @@ func TestScheduleSubcommands(t *testing.T) {
 		"list /typo": exit.NoNode, "pause /app": exit.NoNode, "resume /typo": exit.NoNode, "run /typo": exit.NoNode,
 	} {
 		if r := schedule(strings.Fields(args)...); r.code != code {
-			t.Errorf("schedule %s: code %d: %s", args, r.code, r.err)
+			t.Errorf("schedule %s: code %d, want %d: %s", args, r.code, code, r.err)
 		}
 	}
 }

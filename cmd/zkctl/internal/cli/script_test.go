@@ -77,7 +77,7 @@ func TestScriptFileIsCheckedBeforeItRuns(t *testing.T) {
 		r := run("create /a\r\n\r\n" + bad + "\r\n")
 		r.want(t, exit.Usage, "")
 		if !strings.Contains(r.err, "line 3: ") {
-			t.Errorf("%s: the error is %q", bad, r.err)
+			t.Errorf("%s: the error is %q, want it to name line 3", bad, r.err)
 		}
 	}
 	in, err := os.Open(file)
@@ -86,12 +86,12 @@ func TestScriptFileIsCheckedBeforeItRuns(t *testing.T) {
 	redirected := command(t)
 	redirected.Stdin = in
 	if r := testproc.Run(t, redirected); r.Code != exit.Usage || r.Stdout != "" {
-		t.Errorf("from a redirected file: %+v", r)
+		t.Errorf("from a redirected file: %+v, want code %d and no output", r, exit.Usage)
 	}
 	r := run("\xff\xfea\x00\n\x00\x00\xd8b\x00")
 	r.want(t, exit.Usage, "")
 	if !strings.Contains(r.err, "line 2 ") {
-		t.Errorf("half a character: the error is %q", r.err)
+		t.Errorf("half a character: the error is %q, want it to name line 2", r.err)
 	}
 	run("create /a 'Z\xfc\ufeff\r.'\nget /a\nquit\nnonsense\n").want(t, 0, "/a\nZ\xfc\ufeff\r.\n")
 	run("# why\nset /a 0x10\nget /a\nset /a @me\nget /a\nset -b /a aGk=\nget /a\n", "--syntax", "zkcli").

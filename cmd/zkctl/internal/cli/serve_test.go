@@ -106,26 +106,26 @@ func TestServeStopsCleanlyAndKeepsState(t *testing.T) {
 	w := start(t, "watch", "/")
 	w.awaitStderr("watching") // a connected client does not delay it
 	if code := p.end(sigterm); code != 0 || p.Stderr() != "" {
-		t.Errorf("code %d, the log says\n%s", code, p.Stderr())
+		t.Errorf("code %d, want 0 and an empty log:\n%s", code, p.Stderr())
 	}
 	if l := p.Stdout(); l != "" {
-		t.Errorf("it printed %q", l)
+		t.Errorf("it printed %q, want nothing", l)
 	}
 	w.end(os.Interrupt)
 	second := start(t, "serve", "--id", "a", "--dir", dir, "--client-addr", addr)
 	if l := second.line(); l != "serving id=a client="+addr {
-		t.Errorf("printed %q", l)
+		t.Errorf("printed %q, want serving id=a client=%s", l, addr)
 	}
 	zkctl(t, "", "get", "/kept").want(t, 0, "x\n")
 	// A directory and an address that are in use.
 	if r := zkctl(t, "", "serve", "--id", "a", "--dir", dir, "--client-addr", "127.0.0.1:0"); r.code != exit.Internal || !strings.Contains(r.err, "in use") {
-		t.Errorf("code %d: %s", r.code, r.err)
+		t.Errorf("code %d, want %d and \"in use\": %s", r.code, exit.Internal, r.err)
 	}
 	if r := zkctl(t, "", "serve", "--client-addr", addr); r.code != exit.Internal || !strings.Contains(r.err, "in use") {
-		t.Errorf("code %d: %s", r.code, r.err)
+		t.Errorf("code %d, want %d and \"in use\": %s", r.code, exit.Internal, r.err)
 	}
 	if code := second.end(os.Interrupt); code != 0 {
-		t.Errorf("code %d after an interrupt", code)
+		t.Errorf("code %d after an interrupt, want 0", code)
 	}
 }
 
@@ -139,14 +139,14 @@ func TestServeExitsWhenRemoved(t *testing.T) {
 	second := []string{"--id", "b", "--observer", "--dir", t.TempDir(), "--peer-addr", "127.0.0.1:0", "--join", peer, "--log-level", "off"}
 	b, _ := serve(t, second...)
 	if r := zkctl(t, "", "members", "remove", "b", "--auth", "digest:super:secret"); r.code != 0 {
-		t.Fatalf("remove: %+v", r)
+		t.Fatalf("remove: %+v, want code 0", r)
 	}
 	b.Wait(t)
 	again := start(t, append([]string{"serve", "--client-addr", "127.0.0.1:0"}, second...)...)
 	again.Wait(t)
 	for _, p := range []*process{b, again} {
 		if said := p.Stderr(); p.ExitCode() == 0 || strings.Count(said, "\n") != 1 || strings.Count(said, "removed") != 1 {
-			t.Errorf("code %d, it says\n%s", p.ExitCode(), said)
+			t.Errorf("code %d, want a failure and one line that says \"removed\":\n%s", p.ExitCode(), said)
 		}
 	}
 }
@@ -163,10 +163,10 @@ func TestServeFlagsTakeEffect(t *testing.T) {
 		}
 	}
 	if got := word(addr, "ruok"); got != "imok" {
-		t.Errorf("ruok: %q", got)
+		t.Errorf("ruok: %q, want imok", got)
 	}
 	if got := word(addr, "srvr"); !strings.Contains(got, "whitelist") {
-		t.Errorf("srvr: %q", got)
+		t.Errorf("srvr: %q, want a refusal that names the whitelist", got)
 	}
 	zkctl(t, "create -c /box\ncreate /box/x\ndelete /box/x\n").want(t, 0, "/box\n/box/x\n")
 	eventually(t, "the container goes", func() bool { return zkctl(t, "", "stat", "/box").code == exit.NoNode })
@@ -184,7 +184,7 @@ func TestServeFlagsTakeEffect(t *testing.T) {
 	must(t, err)
 	nc.SetDeadline(time.Now().Add(waitTimeout))
 	if n, err := nc.Read(make([]byte, 1)); n != 0 || err == nil || os.IsTimeout(err) {
-		t.Errorf("a fourth connection: %d, %v", n, err)
+		t.Errorf("a fourth connection: %d, %v, want it closed", n, err)
 	}
 	for _, c := range append(conns, nc) {
 		c.Close()
@@ -215,13 +215,13 @@ func TestLocalSessionNeedsUpgradeForEphemerals(t *testing.T) {
 	useServers(t, addr)
 	r := zkctl(t, script)
 	if r.code == 0 || r.out != "/a\n" || !strings.Contains(r.err, "ephemeral on a local session") {
-		t.Errorf("without an upgrade: %+v", r)
+		t.Errorf("without an upgrade: %+v, want /a printed, and then a failure for an ephemeral on a local session", r)
 	}
 	_, addr = serve(t, "--local-sessions", "--upgrade-local-sessions", "--words", "mntr")
 	useServers(t, addr)
 	zkctl(t, script).want(t, 0, "/a\n/a/e\ne\n")
 	if text := word(addr, "mntr"); !strings.Contains(text, "zk_global_sessions\t0\n") || !strings.Contains(text, "zk_local_sessions\t0\n") {
-		t.Errorf("mntr:\n%s", text)
+		t.Errorf("mntr:\n%s\nwant no global and no local sessions", text)
 	}
 }
 
@@ -231,7 +231,7 @@ func TestServeRunsThreeMembersInOneProcess(t *testing.T) {
 	p, addrs := serve(t, "--dev-cluster", "3", "--dir", dir)
 	list := strings.Split(addrs, ",")
 	if len(list) != 3 {
-		t.Fatalf("addresses %q", addrs)
+		t.Fatalf("addresses %q, want 3", addrs)
 	}
 	zkctl(t, "", "create", "--server", list[0], "/a", "x").want(t, 0, "/a\n")
 	for _, addr := range list {
@@ -250,13 +250,13 @@ func TestServeRunsThreeMembersInOneProcess(t *testing.T) {
 		return !slices.ContainsFunc(list, func(addr string) bool { return !strings.Contains(config, ";"+addr+"\n") })
 	})
 	if code := p.end(sigterm); code != 0 {
-		t.Errorf("code %d", code)
+		t.Errorf("code %d, want 0", code)
 	}
 	_, addrs = serve(t, "--dev-cluster", "3", "--dir", dir) // on other ports
 	zkctl(t, "", "get", "--server", addrs, "/a").want(t, 0, "x\n")
 	// It needs four-letter words that other servers have to allow.
 	if r := zkctl(t, "", "sessions", "--server", addrs); r.code != 0 {
-		t.Errorf("sessions: %s", r.err)
+		t.Errorf("sessions: code %d, want 0: %s", r.code, r.err)
 	}
 }
 
@@ -282,7 +282,7 @@ func TestWatchSurvivesLeaderKill(t *testing.T) {
 	}
 	for _, id := range ids {
 		if l := members[id].line(); field(t, l, "id") != id || field(t, l, "peer") == "" {
-			t.Errorf("printed %q", l)
+			t.Errorf("printed %q, want id=%s and a peer address", l, id)
 		}
 	}
 	useServers(t, strings.Join(clients, ","))
@@ -305,7 +305,7 @@ func TestWatchSurvivesLeaderKill(t *testing.T) {
 		r = zkctl(t, "", "create", "/after")
 	}
 	if r.code != 0 && r.code != exit.NodeExists {
-		t.Fatalf("code %d: %s", r.code, r.err)
+		t.Fatalf("code %d, want 0 or %d: %s", r.code, exit.NodeExists, r.err)
 	}
 	zkctl(t, "", "ls", "/").want(t, 0, "after\nmine\nzookeeper\n") // the session has moved, or was on another member
 	zkctl(t, "", "create", "/end").want(t, 0, "/end\n")
@@ -314,7 +314,7 @@ func TestWatchSurvivesLeaderKill(t *testing.T) {
 	for _, id := range ids {
 		if id != leader {
 			if code := members[id].end(sigterm); code != 0 {
-				t.Errorf("%s ended with %d", id, code)
+				t.Errorf("%s ended with %d, want 0", id, code)
 			}
 		}
 	}
@@ -414,7 +414,7 @@ func TestServeDefaultsToLoopback(t *testing.T) {
 	t.Parallel()
 	p := start(t, "serve", "--client-addr", ":0")
 	if line := p.line(); !strings.Contains(line, "client=127.0.0.1:") {
-		t.Errorf("it says %q", line)
+		t.Errorf("it says %q, want a client address on 127.0.0.1", line)
 	}
 }
 
@@ -438,7 +438,7 @@ func TestPeerCAKeepsClientsOffMemberPort(t *testing.T) {
 		c, err := tr.Dial(t.Context(), field(t, line, "peer"))
 		must(t, err)
 		if _, err := c.Read(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), "unknown certificate authority") {
-			t.Errorf("with %q a member says to a client's certificate: %v", flags, err)
+			t.Errorf("with %q a member says to a client's certificate: %v, want \"unknown certificate authority\"", flags, err)
 		}
 	}
 }
@@ -449,7 +449,7 @@ func TestSecretFileAuthenticatesMembers(t *testing.T) {
 	t.Parallel()
 	r := zkctl(t, "", "secret")
 	if again := zkctl(t, "", "secret"); r.code != 0 || len(r.out) < 33 || r.out == again.out {
-		t.Fatalf("two secrets: %q, %q", r.out, again.out)
+		t.Fatalf("two secrets: %q, %q, want code 0 and different ones of at least 32 characters", r.out, again.out)
 	}
 	file := filepath.Join(t.TempDir(), "secret")
 	must(t, os.WriteFile(file, []byte(r.out), 0o600))
@@ -467,7 +467,7 @@ func TestSecretFileAuthenticatesMembers(t *testing.T) {
 	must(t, err)
 	defer stranger.Close()
 	if _, err := stranger.Dial(t.Context(), addrs[0]); !errors.As(err, new(x509.UnknownAuthorityError)) {
-		t.Errorf("a stranger dials: %v", err)
+		t.Errorf("a stranger dials: %v, want an UnknownAuthorityError", err)
 	}
 }
 
@@ -543,20 +543,20 @@ func TestServeOpensConsole(t *testing.T) {
 	}
 	defer http.DefaultClient.CloseIdleConnections()
 	if code, body := ask("GET", "livez", ""); code != 200 || body != "ok\n" {
-		t.Errorf("livez: %d, %q", code, body)
+		t.Errorf("livez: %d, %q, want 200 and ok", code, body)
 	}
 	if code, body := ask("GET", "", ""); code != 200 || !strings.Contains(body, "<html") {
-		t.Errorf("console: %d, %.100q", code, body)
+		t.Errorf("console: %d, %.100q, want 200 and a page of HTML", code, body)
 	}
 	if code, body := ask("POST", "api/v1/znodes/from-http", "hello"); code != 201 {
-		t.Errorf("create: %d, %q", code, body)
+		t.Errorf("create: %d, %q, want 201", code, body)
 	}
 	zkctl(t, "", "--server", field(t, line, "client"), "get", "/from-http").want(t, 0, "hello\n")
 	if code, _ := ask("GET", "api/v1/backup", ""); code != 403 {
-		t.Errorf("backup: %d", code)
+		t.Errorf("backup: %d, want 403", code)
 	}
 	if code := p.end(sigterm); code != 0 {
-		t.Errorf("code %d: %s", code, p.Stderr())
+		t.Errorf("code %d, want 0: %s", code, p.Stderr())
 	}
 	zkctl(t, "", "serve", "--admin-addr", "nonsense").want(t, exit.Usage, "")
 	zkctl(t, "", "serve", "--admin-access", "all").want(t, exit.Usage, "")
@@ -595,7 +595,7 @@ func TestCertificatesRotateWhileServing(t *testing.T) {
 	// b restarts with a certificate that a did not trust at startup. Writes
 	// need b, so they prove that a trusts it now.
 	if code := members[1].end(sigterm); code != 0 {
-		t.Errorf("code %d", code)
+		t.Errorf("code %d, want 0", code)
 	}
 	start(t, args[1]...).line()
 	zkctl(t, "", append(user, "create", "/x")...).want(t, 0, "/x\n")

@@ -56,7 +56,7 @@ func TestScriptRunsInOneSession(t *testing.T) {
 	r := zkctl(t, "get /a\nget /none\nget /a\n")
 	r.want(t, exit.NoNode, "two words\n")
 	if !strings.Contains(r.err, "line 2") {
-		t.Errorf("the error is %q", r.err)
+		t.Errorf("the error is %q, want it to name line 2", r.err)
 	}
 	zkctl(t, "addauth digest ann:1\ncreate /ann x auth::cdrwa\nget /ann\n").want(t, 0, "/ann\nx\n")
 	zkctl(t, "get /ann\n").want(t, exit.Auth, "")
@@ -113,7 +113,7 @@ func (p *terminal) screen(ok func(string) bool) {
 			return
 		}
 		if time.Now().After(end) {
-			p.t.Fatalf("the screen shows %q", screen)
+			p.t.Fatalf("the screen never showed what the test waits for: %q", screen)
 		}
 	}
 }
@@ -179,7 +179,7 @@ func TestShellWorksOnTerminal(t *testing.T) {
 	kept, err := os.ReadFile(history)
 	must(t, err)
 	if !strings.Contains(string(kept), "deleteall /application\n") || strings.Contains(string(kept), "secret") {
-		t.Errorf("the history is\n%s", kept)
+		t.Errorf("the history is\n%s\nwant \"deleteall /application\" in it, and no secret", kept)
 	}
 	if info, err := os.Stat(history); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("got %v, %v, want mode 0600", info.Mode(), err)

@@ -56,7 +56,7 @@ func TestNoDoorOpensBeforeTheTakeoverIsDone(t *testing.T) {
 	third := start(t, append(last, "--from-dir", t.TempDir())...) // the wrong directory
 	members := []*process{begin(0), begin(1)}
 	if code := third.Wait(t); code != exit.Usage || !strings.Contains(third.Stderr(), "no complete ZooKeeper snapshot") {
-		t.Fatalf("code %d\n%s", code, third.Stderr())
+		t.Fatalf("code %d, want %d and \"no complete ZooKeeper snapshot\"\n%s", code, exit.Usage, third.Stderr())
 	}
 	for i := range members {
 		eventually(t, "the member opens", func() bool { return httpStatus("http://"+consoles[i]+"/livez") == 200 })
@@ -71,26 +71,26 @@ func TestNoDoorOpensBeforeTheTakeoverIsDone(t *testing.T) {
 			"api/v1/znodes/": 503, "znodes/v1/": 503, "api/v1/backup": 503,
 		} {
 			if got := httpStatus("http://" + console + "/" + path); got != want {
-				t.Errorf("member %d answers %s with %d", i+1, path, got)
+				t.Errorf("member %d answers %s with %d, want %d", i+1, path, got, want)
 			}
 		}
 		if got := word(clients[i], "srvr"); !strings.Contains(got, "not currently serving") {
-			t.Errorf("member %d says %q", i+1, got)
+			t.Errorf("member %d says %q, want \"not currently serving\"", i+1, got)
 		}
 		zkctl(t, "", "--server", clients[i], "--timeout", "300ms", "--read-only", "ls", "/").want(t, exit.Unreachable, "")
 	}
 	if r := zkctl(t, "", "--server", clients[0], "status"); !strings.Contains(r.out+r.err, "waits for a takeover") {
-		t.Errorf("status: %+v", r)
+		t.Errorf("status: %+v, want \"waits for a takeover\"", r)
 	}
 
 	start(t, last...)
 	for i, p := range members {
 		p.line()
 		if got := export(t, clients[i]); got != read(t, filepath.Join(filepath.Dir(files[0]), "export")) {
-			t.Errorf("member %d serves\n%s", i+1, got)
+			t.Errorf("member %d serves\n%s\nwant what is in %s", i+1, got, filepath.Join(filepath.Dir(files[0]), "export"))
 		}
 		if got := httpStatus("http://" + consoles[i] + "/api/v1/znodes/d1"); got != 200 {
-			t.Errorf("member %d answers with %d", i+1, got)
+			t.Errorf("member %d answers with %d, want 200", i+1, got)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func TestServeTakesThePlaceOfZooKeeper(t *testing.T) {
 	old.Stop()
 	start(t, append([]string{"serve", "--enforce-quota"}, args...)...)
 	if _, _, err := app.Get(ctx, "/invoice"); !errors.Is(err, zk.ErrSessionExpired) {
-		t.Errorf("the old session: %v", err)
+		t.Errorf("the old session: %v, want ErrSessionExpired", err)
 	}
 	zkctl(t, "get /invoice\ncreate -s /turns/", "--server", old.Addr).want(t, 0, "41\n/turns/0000000001\n")
 	zkctl(t, "", "--server", old.Addr, "create", "/turns/more").want(t, exit.NoSpace, "")
@@ -178,7 +178,7 @@ func TestNoDoorOpensBeforeALiveMigrationIsVerified(t *testing.T) {
 			zkctl(t, "", "--server", clients[i], "--timeout", "300ms", "--read-only", "ls", "/").want(t, exit.Unreachable, "")
 			for _, path := range []string{"/readyz", "/api/v1/znodes/"} {
 				if got := httpStatus("http://" + consoles[i] + path); got != 503 {
-					t.Errorf("member %d answers %s with %d", i, path, got)
+					t.Errorf("member %d answers %s with %d, want 503", i, path, got)
 				}
 			}
 		}
@@ -202,7 +202,7 @@ func TestNoDoorOpensBeforeALiveMigrationIsVerified(t *testing.T) {
 	follower = follow()
 	wantClosed()
 	if code := follower.end(os.Interrupt); code != 0 || !strings.Contains(follower.Stderr(), "now serves clients") {
-		t.Fatalf("code %d\n%s", code, follower.Stderr())
+		t.Fatalf("code %d, want 0 and \"now serves clients\"\n%s", code, follower.Stderr())
 	}
 	for i, p := range members {
 		p.line()

@@ -66,10 +66,10 @@ func TestRecoverQuorumAsksOnTerminal(t *testing.T) {
 		console.Close()
 		plan, _, asks := strings.Cut(r.Stderr, "[y/N]")
 		if !asks || !strings.Contains(plan, "lost:       a,b") || !strings.Contains(plan, "after zxid 0x2a") {
-			t.Errorf("%q: it asked %q", c.typed, r.Stderr)
+			t.Errorf("%q: it asked %q, want a plan with a,b lost after zxid 0x2a, and then [y/N]", c.typed, r.Stderr)
 		}
 		if r.Code != c.code || requests.String() != c.requests || (r.Stdout != "") != (c.code == exit.OK) {
-			t.Errorf("%q: %+v after %s", c.typed, r, &requests)
+			t.Errorf("%q: %+v after %s, want code %d after %s, and output only on success", c.typed, r, &requests, c.code, c.requests)
 		}
 	}
 }

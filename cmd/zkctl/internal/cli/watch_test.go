@@ -18,7 +18,7 @@ func (p *process) prints(prefixes ...string) (line string) {
 	p.t.Helper()
 	for _, want := range prefixes {
 		if line = p.line(); !strings.HasPrefix(line, want) {
-			p.t.Fatalf("%q instead of %q", line, want)
+			p.t.Fatalf("%q, want %q", line, want)
 		}
 	}
 	return line
@@ -59,10 +59,10 @@ func testWatch(t *testing.T) {
 	}
 	three.Wait(t)
 	if code := three.ExitCode(); code != 0 {
-		t.Errorf("after --count it ended with %d", code)
+		t.Errorf("after --count it ended with %d, want 0", code)
 	}
 	if code := w.end(os.Interrupt); code != exit.Interrupted {
-		t.Errorf("code %d after an interrupt", code)
+		t.Errorf("code %d after an interrupt, want %d", code, exit.Interrupted)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestWatchReplaysAfterZxid(t *testing.T) {
 	zkctl(t, "", "create", "/a", "one\nline").want(t, 0, "/a\n")
 	first := strings.SplitN(w.prints("created /a 0x"), " ", 4)
 	if first[3] != `"one\nline"` {
-		t.Errorf("the data is %s", first[3])
+		t.Errorf("the data is %s, want %q", first[3], "one\nline")
 	}
 	zkctl(t, "", "setAcl", "/a", "world:anyone:cdrw").want(t, 0, "")
 	zkctl(t, "", "create", "/a/b").want(t, 0, "/a/b\n")

@@ -150,21 +150,21 @@ func TestMigrateReadsZooKeeperFiles(t *testing.T) {
 		t.Errorf("there is\n%s\ninstead of\n%s", got, said)
 	}
 	if got := zkctl(t, "", "listquota", "/d1").out; !strings.Contains(got, "countHardLimit = 77\n") {
-		t.Errorf("the quota is\n%s", got)
+		t.Errorf("the quota is\n%s\nwant countHardLimit = 77", got)
 	}
 	c, err = wire.Dial(ctx, wire.ClientConfig{Servers: []string{ours}})
 	must(t, err)
 	defer c.Close()
 	for path, want := range created {
 		if st, _, err := c.Exists(ctx, path); err != nil || st.Cversion+int32(st.NumChildren) != want {
-			t.Errorf("%s has %+v, %v: its next sequential znode has another number", path, st, err)
+			t.Errorf("%s has %+v, %v, want Cversion and NumChildren to add up to %d, for the number of its next sequential znode", path, st, err, want)
 		}
 	}
 	p.end(os.Interrupt)
 	asked := zkctl(t, "", "inspect", "--log", kept).out
 	for _, want := range []string{"/ttl null ttl 3600000", "/box null container"} {
 		if strings.Contains(said, strings.Fields(want)[0]) != strings.Contains(asked, want) {
-			t.Errorf("%s: not in\n%s", want, asked)
+			t.Errorf("the log is\n%s\nwant %q in it exactly if ZooKeeper had that znode", asked, want)
 		}
 	}
 	zkctl(t, "", "migrate", "--from-dir", data, "--follow").want(t, exit.Usage, "")

@@ -34,7 +34,7 @@ func TestEnsembleStartsFromZooCfg(t *testing.T) {
 	useServers(t, field(t, observer.line(), "client"))
 	zkctl(t, "sync\nget /a\n").want(t, 0, "x\n")
 	if r := zkctl(t, "", "members"); !strings.Contains(r.out, "2  observer") {
-		t.Errorf("the members are\n%s", r.out)
+		t.Errorf("the members are\n%s\nwant 2 as an observer", r.out)
 	}
 	voter.awaitStderr("line 2: initLimit is not honoured")
 }
@@ -51,7 +51,7 @@ func TestZooCfgOpensTwoClientPorts(t *testing.T) {
 	zkctl(t, "", "--server", field(t, line, "secure"), "--ca", ca.File, "create", "/a", "x").want(t, 0, "/a\n")
 	zkctl(t, "", "--server", field(t, line, "client"), "get", "/a").want(t, 0, "x\n")
 	if code := p.end(sigterm); code != 0 {
-		t.Errorf("code %d\n%s", code, p.Stderr())
+		t.Errorf("code %d, want 0\n%s", code, p.Stderr())
 	}
 }
 
@@ -76,13 +76,13 @@ func TestServeAdviceReplacesZooKeeper(t *testing.T) {
 	r := zkctl(t, "", "serve", "--config", file)
 	r.want(t, exit.Usage, "")
 	if !strings.Contains(r.err, "migrate --from-config "+file) {
-		t.Errorf("the error is %q", r.err)
+		t.Errorf("the error is %q, want a hint at migrate --from-config %s", r.err, file)
 	}
 	addr := field(t, start(t, "serve", "--config", file, "--dir", t.TempDir()).line(), "client")
 	r = zkctl(t, "", "--server", addr, "--auth", "digest:ann:1", "migrate", "--from-config", file)
 	r.want(t, 0, "")
 	if !strings.Contains(r.err, "does not carry over clientPort;") {
-		t.Errorf("it says %q", r.err)
+		t.Errorf("it says %q, want \"does not carry over clientPort\"", r.err)
 	}
 	zkctl(t, "", "--server", addr, "--auth", "digest:ann:1", "migrate", "--verify", "--delete",
 		"--from-dir", filepath.Dir(file), "--from-dir", logs).want(t, 0, "")
@@ -102,7 +102,7 @@ func TestMembersFileTakesOnlyServerLines(t *testing.T) {
 	got, err := readMembers(saveZooCfg(t, "", "server.1 = a:1:2;3\nserver.2=b\\:1\\:2\nclientPortAddress=1:2:3::4\n"))
 	must(t, err)
 	if got != "server.1=a:1:2;3,server.2=b:1:2" {
-		t.Errorf("the members are %q", got)
+		t.Errorf("the members are %q, want server.1=a:1:2;3,server.2=b:1:2", got)
 	}
 	for _, line := range []string{"sever.2=b:1:2", "b:1:2", "weight.1=2"} {
 		_, err := readMembers(saveZooCfg(t, "", "server.1=a:1:2\n"+line))

@@ -135,17 +135,17 @@ func TestDirStandsInForDataDir(t *testing.T) {
 	inDirWith(t, "data/myid", "2", "zoo.cfg", "server.1=a:1:2;3\nserver.2=b:1:2;3")
 	f := &Config{ZooCfg: "zoo.cfg", Dir: "data"}
 	if warnings, err := check(f, "dir"); err != nil || f.ID != "2" || strings.Contains(warnings, "dataDir") {
-		t.Errorf("id %q: %v\n%s", f.ID, err, warnings)
+		t.Errorf("id %q, %v, want 2 and no warning about dataDir:\n%s", f.ID, err, warnings)
 	}
 	if _, err := check(&Config{ZooCfg: "zoo.cfg"}); exit.Code(err) != exit.Usage {
-		t.Errorf("without --dir: %v", err)
+		t.Errorf("without --dir: %v, want a usage error", err)
 	}
 }
 
 func TestZooCfgWithMiscasedDataDir(t *testing.T) {
 	inDirWith(t, "zoo.cfg", "clientPort=1\ndatadir=data")
 	if _, err := check(&Config{ZooCfg: "zoo.cfg"}); err == nil || !strings.Contains(err.Error(), "line 2: datadir") {
-		t.Errorf("the error is %v", err)
+		t.Errorf("the error is %v, want it to name datadir in line 2", err)
 	}
 }
 
@@ -210,7 +210,7 @@ func TestUnreadableDataDirIsNotTakenForEmpty(t *testing.T) {
 	inDirWith(t, "data/version-2", "", "used/raft.db", "", "zoo.cfg", "dataDir=data\nclientPort=1")
 	_, err := check(&Config{ZooCfg: "zoo.cfg", Dir: "new"})
 	if exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), "let this user read them") {
-		t.Errorf("a new member: %v", err)
+		t.Errorf("a new member: %v, want a usage error that says \"let this user read them\"", err)
 	}
 	if _, err := check(&Config{ZooCfg: "zoo.cfg", Dir: "used"}); err != nil {
 		t.Errorf("a member that has served: %v", err)

@@ -124,7 +124,7 @@ func TestLateOfferDoesNotReplaceTheRecord(t *testing.T) {
 		start(t, ctx, c.Member(1), newZooKeeper(t, 41), nil).wantInvoice("41")
 		for ; slow.stat.Version >= 0; slow.stat.Version-- {
 			if err := slow.store(ctx, c.Member(2)); !errors.Is(err, zk.ErrBadVersion) {
-				t.Errorf("an offer for version %d: %v", slow.stat.Version, err)
+				t.Errorf("an offer for version %d: %v, want ErrBadVersion", slow.stat.Version, err)
 			}
 		}
 	})
@@ -147,7 +147,7 @@ func TestOldLocksHaveExpiredBeforeAnyMemberServes(t *testing.T) {
 		z.create("/lock", true)
 		start(t, ctx, c.Member(0), z, nil).wantInvoice("41")
 		if took := time.Since(began); took < timeout || took > 2*timeout {
-			t.Errorf("it serves after %v", took)
+			t.Errorf("it serves after %v, want %v to %v", took, timeout, 2*timeout)
 		}
 	})
 }
@@ -208,7 +208,7 @@ func TestVerificationFindsEveryKindOfDifference(t *testing.T) {
 		{[]*backup.Record{want[0], want[1], {Path: "/box"}}, "/box"},
 	} {
 		if at := firstDifference(want, row.have); at != row.at {
-			t.Errorf("the difference is at %q, not at %q", at, row.at)
+			t.Errorf("the difference is at %q, want at %q", at, row.at)
 		}
 	}
 }

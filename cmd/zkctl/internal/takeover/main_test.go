@@ -141,7 +141,7 @@ func (a *attempt) wantInvoice(want string) {
 	must(a.t, a.err)
 	must(a.t, a.member.View(a.t.Context(), func(v *zk.View) error {
 		if z, _ := v.Get("/invoice"); z.Data != want {
-			a.t.Errorf("%s serves the invoice %q, not %q", a.member.ID(), z.Data, want)
+			a.t.Errorf("%s serves the invoice %q, want %q", a.member.ID(), z.Data, want)
 		}
 		return nil
 	}))

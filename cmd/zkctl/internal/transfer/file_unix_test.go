@@ -26,7 +26,7 @@ func TestWriteFileGoesThroughLinksAndPipes(t *testing.T) {
 	for _, text := range []string{"creates the target", "replaces it"} {
 		must(t, write("link", text))
 		if b, err := os.ReadFile(filepath.Join(dir, "target")); string(b) != text {
-			t.Errorf("the target has %q: %v", b, err)
+			t.Errorf("the target has %q, %v, want %q", b, err, text)
 		}
 	}
 	must(t, os.Symlink("loop", filepath.Join(dir, "loop")))
@@ -40,6 +40,6 @@ func TestWriteFileGoesThroughLinksAndPipes(t *testing.T) {
 	defer pipe.Close()
 	must(t, write("pipe", "through"))
 	if b, err := io.ReadAll(pipe); string(b) != "through" {
-		t.Errorf("the pipe has %q: %v", b, err)
+		t.Errorf("the pipe has %q, %v, want \"through\"", b, err)
 	}
 }

@@ -72,7 +72,7 @@ func TestRestoreKeepsEphemerals(t *testing.T) {
 	e.do(zk.OpCreate("/app/leader", []byte("me"), zk.Ephemeral), zk.OpDelete("/app/config", zk.AnyVersion))
 	err := e.restore(saved, "/app", "")
 	if exit.Code(err) != exit.NodeExists || !strings.Contains(err.Error(), "/app/leader") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an error that /app/leader exists", err)
 	}
 	e.wantData("/app/config", "good")
 	e.wantData("/app/leader", "me")
@@ -106,13 +106,13 @@ func TestRestoreIntoRestrictedZnodes(t *testing.T) {
 
 	// An ACL that the file does not specify is left unchanged.
 	if err := e.importText(`{"path":"/top/frozen/a","data":"3"}`); !errors.Is(err, zk.ErrNoAuth) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrNoAuth", err)
 	}
 	// After a failure, the ACLs that were widened are put back.
 	e.do(create("/z", "", anyone(zk.PermRead)))
 	err := e.importText(`{"path":"/top/frozen/a","data":"3","acl":["world:anyone:ra"]} {"path":"/z/new"}`)
 	if !errors.Is(err, zk.ErrNoAuth) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrNoAuth", err)
 	}
 	e.wantACL("/top/frozen/a", closed)
 }
@@ -132,7 +132,7 @@ func TestSequenceNumbersFollowRestoredOnes(t *testing.T) {
 	e := newEnsemble(t)
 	must(t, e.importText(`{"path":"/q/host10000000600"} {"path":"/q/build-20261224093000"} {"path":"/q/1798192000"}`))
 	if z, err := e.super.Create(t.Context(), "/q/", nil, zk.Sequential); z.Path != "/q/0000000601" {
-		t.Errorf("the next one is %q: %v", z.Path, err)
+		t.Errorf("the next one is %q, want /q/0000000601: %v", z.Path, err)
 	}
 }
 
@@ -187,7 +187,7 @@ func TestOnlyTheServersSubtreeIsLeftOut(t *testing.T) {
 	must(t, e.restore(saved, "/", ""))
 	e.wantPaths("/app /app/zookeeper /app/zookeeper/hosts")
 	if err := e.m.Restore(t.Context(), bytes.NewReader(saved)); !errors.Is(err, zk.ErrBadArguments) {
-		t.Errorf("the backup of a chroot replaces the whole tree: %v", err)
+		t.Errorf("the backup of a chroot replaces the whole tree: %v, want ErrBadArguments", err)
 	}
 }
 
@@ -202,7 +202,7 @@ func TestMemberRestoresZkctlBackup(t *testing.T) {
 	for _, lossy := range [][]byte{part, bare} {
 		err := e.m.Restore(t.Context(), bytes.NewReader(lossy))
 		if !errors.Is(err, zk.ErrBadArguments) || !strings.Contains(err.Error(), "zkctl restore") {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrBadArguments with a hint at zkctl restore", err)
 		}
 	}
 	e.do(create("/new", ""))
@@ -217,7 +217,7 @@ func TestMemberRestoresZkctlBackup(t *testing.T) {
 	must(t, os.WriteFile(file, part, 0o600))
 	found, err := zk.Recover(t.Context(), file, zk.Config{ID: "a", Dir: t.TempDir()})
 	if found.Znodes != 4+3 || err != nil {
-		t.Errorf("recovered %+v, %v", found, err)
+		t.Errorf("recovered %+v, %v, want 7 znodes", found, err)
 	}
 }
 
@@ -256,12 +256,12 @@ func TestHighCounterCostsNoMoreWrites(t *testing.T) {
 			used := e.m.Applied() - before
 			z, err := e.super.Create(t.Context(), "/q/", nil, zk.Sequential)
 			if want := fmt.Sprintf("/q/%010d", next); z.Path != want {
-				t.Errorf("%s: the next one is %q, not %s: %v", name, z.Path, want, err)
+				t.Errorf("%s: the next one is %q, want %s: %v", name, z.Path, want, err)
 			}
 			return used
 		}
 		if low, high := writes(10), writes(2_000_000_000); high != low {
-			t.Errorf("%s: %d writes for a high counter, %d for a low one", name, high, low)
+			t.Errorf("%s: %d writes for a high counter, %d for a low one, want the same", name, high, low)
 		}
 	}
 }

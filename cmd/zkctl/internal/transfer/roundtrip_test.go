@@ -149,7 +149,7 @@ func TestRoundTrips(t *testing.T) {
 					must(e.t, err)
 					e.wantZnodes(want, kept{counters: true})
 					if !strings.Contains(e.notes.String(), "both are the same") {
-						e.t.Errorf("it says %s", &e.notes)
+						e.t.Errorf("it says %s, want \"both are the same\"", &e.notes)
 					}
 				},
 			}

@@ -33,7 +33,7 @@ func TestConcurrentReadersShareRate(t *testing.T) {
 			}
 			readers.Wait()
 			if took := time.Since(began); took < 9800*time.Millisecond || took > 10*time.Second || most.Load() > 150 {
-				t.Errorf("10,000 znodes in %v, and up to %d too early", took, most.Load())
+				t.Errorf("10,000 znodes in %v, and up to %d too early, want 9.8s to 10s, and at most 150", took, most.Load())
 			}
 			time.Sleep(time.Hour)
 		}
@@ -41,10 +41,10 @@ func TestConcurrentReadersShareRate(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if err := p.Wait(ctx, 1); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a canceled wait: %v", err)
+			t.Errorf("a canceled wait: %v, want DeadlineExceeded", err)
 		}
 		if n := p.Allowance(10*time.Millisecond, 100); n != 10 {
-			t.Errorf("%d znodes in 10 ms", n)
+			t.Errorf("%d znodes in 10 ms, want 10", n)
 		}
 	})
 }

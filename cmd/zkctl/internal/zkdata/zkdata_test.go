@@ -80,7 +80,7 @@ func TestFilesYieldServersTree(t *testing.T) {
 	logs, err := listFiles([]string{dir}, "log")
 	must(t, err)
 	if len(snapshots) < 3 || len(logs) < 3 {
-		t.Fatalf("%v, %v: the sample covers too little", snapshots, logs)
+		t.Fatalf("snapshots %v and logs %v, want at least 3 of each in the sample", snapshots, logs)
 	}
 	with := func(f storedFile, change func([]byte) []byte, check func(got, warnings string, err error)) {
 		t.Helper()
@@ -99,7 +99,7 @@ func TestFilesYieldServersTree(t *testing.T) {
 		} {
 			with(newest, change, func(got, warnings string, err error) {
 				if got != said || !strings.Contains(warnings, newest.path) || err != nil {
-					t.Errorf("a damaged snapshot: %s%v", warnings, err)
+					t.Errorf("a damaged snapshot: %s%v, want the whole tree and a warning about %s", warnings, err, newest.path)
 				}
 			})
 		}
@@ -110,19 +110,19 @@ func TestFilesYieldServersTree(t *testing.T) {
 			return b
 		}, func(got, _ string, err error) {
 			if got == said || err == nil || !strings.Contains(err.Error(), last.path) {
-				t.Errorf("a damaged log: %v", err)
+				t.Errorf("a damaged log: %v, want an incomplete tree and an error that names %s", err, last.path)
 			}
 		})
 	}
 	with(logs[len(logs)-1], func(b []byte) []byte { return b[:len(bytes.TrimRight(b, "\x00"))-5] }, func(_, _ string, err error) {
 		if err == nil || !strings.Contains(err.Error(), "was it copied completely?") {
-			t.Errorf("a truncated log: %v", err)
+			t.Errorf("a truncated log: %v, want \"was it copied completely?\"", err)
 		}
 	})
 	must(t, os.Remove(logs[len(logs)-2].path))
 	must(t, os.Remove(snapshots[len(snapshots)-1].path))
 	if _, _, err := stoppedExport(dir); err == nil || !strings.Contains(err.Error(), "are missing") {
-		t.Errorf("without a part of the log: %v", err)
+		t.Errorf("without a part of the log: %v, want \"are missing\"", err)
 	}
 }
 
@@ -152,7 +152,7 @@ func FuzzStoppedServer(f *testing.F) {
 		}
 		for _, path := range slices.Sorted(maps.Keys(tree.nodes)) {
 			if tree.nodes[path] == nil {
-				t.Errorf("%q is nothing", path)
+				t.Errorf("the tree has no znode %q", path)
 			}
 		}
 	})

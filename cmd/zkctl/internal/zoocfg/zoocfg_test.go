@@ -102,16 +102,16 @@ func FuzzSettings(f *testing.F) {
 		previous := 0
 		for _, s := range list {
 			if s.Line <= previous || s.Line > 1+strings.Count(text, "\n") {
-				t.Errorf("%v follows line %d", s, previous)
+				t.Errorf("%v follows line %d, want a later line of the text", s, previous)
 			}
 			previous = s.Line
 			again, err := parseSettings(textfile.File{Text: escape(s.Key) + "=" + escape(s.Value)})
 			if err != nil || len(again) != 1 || again[0].Key != s.Key || again[0].Value != s.Value {
-				t.Errorf("%q=%q is read again as %v, %v", s.Key, s.Value, again, err)
+				t.Errorf("%q=%q is read again as %v, %v, want that one setting", s.Key, s.Value, again, err)
 			}
 			if server, err := parseServer(s); err == nil {
 				if host, _, err := net.SplitHostPort(server.Addr); err != nil || host == "" {
-					t.Errorf("%q has the address %q", s.Value, server.Addr)
+					t.Errorf("%q has the address %q, want a host and a port", s.Value, server.Addr)
 				}
 			}
 		}

@@ -222,7 +222,7 @@ func zooKeeperCounters(t *testing.T, s *zookeeper.Server) (c cost) {
 	_, after, _ := strings.Cut(text, "Zxid: 0x")
 	zxid, err := strconv.ParseInt(strings.Fields(after)[0], 16, 64)
 	if err != nil {
-		t.Fatalf("srvr says %q", text)
+		t.Fatalf("srvr says %q, want a number in it", text)
 	}
 	c.writes = float64(zxid)
 	return c

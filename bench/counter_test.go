@@ -30,7 +30,7 @@ func BenchmarkCounter(b *testing.B) {
 		})
 		n, err := counters[0].Get(b.Context())
 		if err != nil || n < int64(b.N) {
-			b.Errorf("%d after %d additions, %v", n, b.N, err)
+			b.Errorf("%d after %d additions, %v; want at least %d", n, b.N, err, int64(b.N))
 		}
 		b.ReportMetric(float64(ms[0].Applied()-before)/float64(b.N), "writes/op")
 	})

@@ -93,7 +93,7 @@ func startWriters(b *testing.B) (leader *testproc.Process, followers []*testproc
 		}
 	}
 	if len(followers) != 2 {
-		b.Fatalf("%d of 3 members follow", len(followers))
+		b.Fatalf("%d of 3 members follow, want 2", len(followers))
 	}
 	return leader, followers
 }

@@ -308,7 +308,7 @@ func (p process) memory(tb testing.TB) (bytes float64) {
 func awaitReady(tb testing.TB, p *testproc.Process) {
 	tb.Helper()
 	if line := p.Line(tb); line != "ready" {
-		tb.Fatalf("a process says %q", line)
+		tb.Fatalf("a process says %q, want %q", line, "ready")
 	}
 }
 

@@ -113,7 +113,7 @@ func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x 
 	get, err := p.configuration(ctx)
 	must(err)
 	if n := get().Workers; n != 4 {
-		t.Errorf("%d workers by default", n)
+		t.Errorf("%d workers by default, want 4", n)
 	}
 	for _, data := range []string{`{"Workers":8}`, `{`} {
 		must(set(ctx, data))
@@ -155,7 +155,7 @@ func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x 
 		must(p.limit(ctx))
 	}
 	if took := time.Since(from); took < 200*time.Millisecond {
-		t.Errorf("13 calls in %v", took)
+		t.Errorf("13 calls in %v, want at least 200ms", took)
 	}
 
 	saved := make(chan error, 1)

@@ -42,10 +42,10 @@ func TestSharedSecretAuthenticates(t *testing.T) {
 			for _, way := range [][2]*Transport{{a, b}, {b, a}} {
 				if c.ok {
 					if st := state(t, talk(t, way[0], way[1].Addr())); st.Version != tls.VersionTLS13 || len(st.PeerCertificates[0].URIs) != 1 {
-						t.Errorf("version %x, URIs %v", st.Version, st.PeerCertificates[0].URIs)
+						t.Errorf("version %x, URIs %v; want TLS 1.3 and one URI", st.Version, st.PeerCertificates[0].URIs)
 					}
 				} else if _, err := way[0].Dial(t.Context(), way[1].Addr()); !errors.As(err, new(x509.UnknownAuthorityError)) {
-					t.Errorf("dial: %v", err)
+					t.Errorf("dial: %v, want an x509.UnknownAuthorityError", err)
 				}
 			}
 		})

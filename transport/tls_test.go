@@ -121,7 +121,7 @@ func TestTLSAuthenticatesBothEnds(t *testing.T) {
 	for id, c := range map[string]net.Conn{"a": out, "b": in.conn} {
 		s := state(t, c)
 		if s.Version != tls.VersionTLS13 || !s.HandshakeComplete || s.PeerCertificates[0].DNSNames[0] != id {
-			t.Errorf("%s: version %x, complete %v, %v", id, s.Version, s.HandshakeComplete, s.PeerCertificates[0].DNSNames)
+			t.Errorf("%s: version %x, complete %v, %v; want a complete TLS 1.3 handshake with that name", id, s.Version, s.HandshakeComplete, s.PeerCertificates[0].DNSNames)
 		}
 	}
 	must(t, out.Close())
@@ -194,12 +194,12 @@ func TestTLSRefusesInvalidCertificates(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := tryDial(t, a.Addr(), &tls.Config{Certificates: []tls.Certificate{peer.cert}}); (err == nil) != peer.dialler {
-				t.Errorf("presented by the dialer: %v", err)
+				t.Errorf("presented by the dialer: %v, want accepted: %t", err, peer.dialler)
 			}
 			them := echo(t, newTLS(t, &tls.Config{Certificates: []tls.Certificate{peer.cert}, RootCAs: ca.pool}))
 			c, err := a.Dial(t.Context(), them.Addr())
 			if (err == nil) != peer.acceptor {
-				t.Errorf("presented by the listener: %v", err)
+				t.Errorf("presented by the listener: %v, want accepted: %t", err, peer.acceptor)
 			}
 			if err == nil {
 				wantEcho(t, c)
@@ -288,19 +288,19 @@ func TestTLSRunsCustomVerification(t *testing.T) {
 	}
 	a, b, c := echo(t, newTLS(t, picky)), echo(t, ca.transport(t, "b")), echo(t, ca.transport(t, "c"))
 	if _, err := a.Dial(t.Context(), b.Addr()); err == nil {
-		t.Error("dialled b")
+		t.Error("dialled b, want an error")
 	}
 	in, err := b.Dial(t.Context(), a.Addr())
 	if err == nil {
 		_, err = in.Read(make([]byte, 1))
 	}
 	if err == nil {
-		t.Error("accepted b")
+		t.Error("accepted b, want an error")
 	}
 	talk(t, a, c.Addr())
 	talk(t, c, a.Addr())
 	if n := calls.Load(); n != 4 {
-		t.Errorf("%d calls", n)
+		t.Errorf("%d calls, want 4", n)
 	}
 }
 
@@ -374,7 +374,7 @@ func TestTLSFuncAppliesToNewStreams(t *testing.T) {
 		now.Store(next.config(t, "a"))
 		issuedBy(old).Close()
 		if n := asked.Load(); n != 0 {
-			t.Errorf("asked %d times within a second", n)
+			t.Errorf("asked %d times within a second, want 0", n)
 		}
 		time.Sleep(renewEvery)
 		a.currentRoles() // otherwise one end of the next stream reloads, and the other uses the old configuration
@@ -385,7 +385,7 @@ func TestTLSFuncAppliesToNewStreams(t *testing.T) {
 			issuedBy(next).Close()
 		}
 		if n := asked.Load(); n != 3 {
-			t.Errorf("asked %d times", n)
+			t.Errorf("asked %d times, want 3", n)
 		}
 		wantEcho(t, first)
 		first.Close()
@@ -429,7 +429,7 @@ func TestTLSFailuresAreReportedToBothEnds(t *testing.T) {
 	refused := make(chan error, 1)
 	a.OnFailedHandshake(func(addr string, err error) {
 		if !strings.HasPrefix(addr, "127.0.0.1:") {
-			t.Errorf("from %s", addr)
+			t.Errorf("from %s, want 127.0.0.1", addr)
 		}
 		refused <- err
 	})
@@ -439,10 +439,10 @@ func TestTLSFailuresAreReportedToBothEnds(t *testing.T) {
 	c, err := newTLS(t, cfg).Dial(t.Context(), a.Addr())
 	must(t, err)
 	if _, err = c.Read(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), "unknown certificate authority") {
-		t.Errorf("the dialer got %v", err)
+		t.Errorf("the dialer got %v, want an error with %q", err, "unknown certificate authority")
 	}
 	if err := <-refused; !errors.As(err, new(x509.UnknownAuthorityError)) {
-		t.Errorf("the listener got %v", err)
+		t.Errorf("the listener got %v, want an x509.UnknownAuthorityError", err)
 	}
 
 	plain := newTCP(t)
@@ -452,10 +452,10 @@ func TestTLSFailuresAreReportedToBothEnds(t *testing.T) {
 	_, err = c.Write([]byte("mntr is no TLS"))
 	must(t, err)
 	if reply, _ := io.ReadAll(c); !bytes.Equal(reply, alertUnexpected) {
-		t.Errorf("a peer without TLS got %q", reply)
+		t.Errorf("a peer without TLS got %q, want the alert %q", reply, alertUnexpected)
 	}
 	if err := <-refused; !errors.As(err, new(tls.RecordHeaderError)) {
-		t.Errorf("the listener got %v", err)
+		t.Errorf("the listener got %v, want a tls.RecordHeaderError", err)
 	}
 	talk(t, a, a.Addr())
 
@@ -466,7 +466,7 @@ func TestTLSFailuresAreReportedToBothEnds(t *testing.T) {
 		}
 	}()
 	if _, err := a.Dial(t.Context(), plain.Addr()); !errors.Is(err, io.EOF) || !strings.Contains(err.Error(), "may have no secret") {
-		t.Errorf("a dial to a member without TLS got %v", err)
+		t.Errorf("a dial to a member without TLS got %v, want io.EOF with %q", err, "may have no secret")
 	}
 }
 
@@ -500,7 +500,7 @@ func TestWrapShowsConnectionState(t *testing.T) {
 	}
 	must(t, c.(interface{ HandshakeContext(context.Context) error }).HandshakeContext(t.Context()))
 	if opened(w) != 2 {
-		t.Errorf("%d streams are tracked", opened(w))
+		t.Errorf("%d streams are tracked, want 2", opened(w))
 	}
 }
 
@@ -528,7 +528,7 @@ func TestTLSStuckHandshakesTimeOut(t *testing.T) {
 		}
 		talk(t, a, "itself").Close()
 		if took := time.Since(began); took != 0 {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want 0", took)
 		}
 		synctest.Wait()
 		last, err := p.dial(t.Context(), "")
@@ -541,13 +541,13 @@ func TestTLSStuckHandshakesTimeOut(t *testing.T) {
 		must(t, err)
 		wantClosed(t, more)
 		if took := time.Since(began); took != 0 {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want 0", took)
 		}
 		for _, c := range stuck {
 			wantClosed(t, c)
 		}
 		if took := time.Since(began); took != handshakeTimeout {
-			t.Errorf("the stuck ones were there for %v", took)
+			t.Errorf("the stuck ones were there for %v, want %v", took, handshakeTimeout)
 		}
 		talk(t, a, "itself").Close()
 	})
@@ -613,10 +613,10 @@ func TestTLSCloseEndsHandshakes(t *testing.T) {
 		wantClosed(t, stuck)
 		wantClosed(t, untaken)
 		if took := time.Since(began); took != 0 {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want 0", took)
 		}
 		if opened(a) != 0 {
-			t.Errorf("%d streams are still tracked", opened(a))
+			t.Errorf("%d streams are still tracked, want 0", opened(a))
 		}
 	})
 }

@@ -88,7 +88,7 @@ func wantEcho(t testing.TB, c net.Conn) {
 	_, err = io.ReadFull(c, b)
 	must(t, err)
 	if string(b) != "hello" {
-		t.Fatalf("read %q", b)
+		t.Fatalf("read %q, want %q", b, "hello")
 	}
 }
 
@@ -97,7 +97,7 @@ func TestAddr(t *testing.T) {
 		tr, err := TCP(addr)
 		must(t, err)
 		if got := tr.Addr(); strings.HasPrefix(got, "127.0.0.1:") != loopback || strings.HasSuffix(got, ":0") {
-			t.Errorf("%s listens on %s", addr, got)
+			t.Errorf("%s listens on %s; want a port other than 0, and loopback: %t", addr, got, loopback)
 		}
 		must(t, tr.Close())
 	}
@@ -105,7 +105,7 @@ func TestAddr(t *testing.T) {
 		t.Error("an address without a port")
 	}
 	if _, err := TLS("127.0.0.1", newCA(t).config(t, "a")); err == nil || errors.Is(err, ErrConfig) {
-		t.Errorf("an address without a port: %v", err)
+		t.Errorf("an address without a port: %v, want an error other than ErrConfig", err)
 	}
 	taken := newTCP(t)
 	defer taken.Close()
@@ -149,7 +149,7 @@ func TestDial(t *testing.T) {
 		}
 		all.Wait()
 		if n := opened(a); n != 0 {
-			t.Errorf("%d streams are still tracked", n)
+			t.Errorf("%d streams are still tracked, want 0", n)
 		}
 	})
 }
@@ -208,11 +208,11 @@ func TestClose(t *testing.T) {
 				wantClosed(t, c)
 			}
 			if _, err := a.Dial(t.Context(), b.Addr()); err != net.ErrClosed {
-				t.Errorf("a closed transport dials: %v", err)
+				t.Errorf("a closed transport dials: %v, want net.ErrClosed", err)
 			}
 			for range 3 {
 				if _, err := a.Accept(); err != net.ErrClosed {
-					t.Errorf("a closed transport accepts: %v", err)
+					t.Errorf("a closed transport accepts: %v, want net.ErrClosed", err)
 				}
 			}
 		})
@@ -227,7 +227,7 @@ func TestClose(t *testing.T) {
 			must(t, a.Close())
 			for range 2 {
 				if err := <-done; err == nil {
-					t.Error("no error")
+					t.Error("got no error, want one")
 				}
 			}
 		})
@@ -290,7 +290,7 @@ func TestDialAfterCloseLeaksNothing(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := other.Read(make([]byte, 1)); err != io.EOF {
-			t.Errorf("the connection was left open: %v", err)
+			t.Errorf("the connection was left open: %v, want io.EOF", err)
 		}
 	})
 }
@@ -349,7 +349,7 @@ func TestSurplusStreamsAreClosedAtOnce(t *testing.T) {
 		wantEcho(t, open[0])
 		wantEcho(t, open[maxAccepted-1])
 		if took := time.Since(began); took != 0 || opened(a) != maxAccepted {
-			t.Errorf("%d streams after %v", opened(a), took)
+			t.Errorf("%d streams after %v, want %d at once", opened(a), took, maxAccepted)
 		}
 		for _, c := range open {
 			c.Close()
@@ -368,7 +368,7 @@ func TestWrap(t *testing.T) {
 		}))
 		c := talk(t, w, "somewhere")
 		if fmt.Sprint(dialled) != "[somewhere]" {
-			t.Errorf("dialled %q", dialled)
+			t.Errorf("dialled %q, want %q", dialled, "[somewhere]")
 		}
 		must(t, w.Close())
 		if _, err := c.Read(make([]byte, 1)); err == nil {
@@ -381,7 +381,7 @@ func TestWrap(t *testing.T) {
 		w := Wrap(l, nil)
 		must(t, l.Close())
 		if _, err := w.Accept(); err == nil {
-			t.Error("accepted")
+			t.Error("Accept succeeded, want an error")
 		}
 		must(t, w.Close())
 	})
@@ -478,7 +478,7 @@ func TestLoopbackFallsBackToIPv6(t *testing.T) {
 			return nil, tc.fault
 		}, tc.addr)
 		if got := strings.Join(tried, " "); got != tc.want || err != tc.fault {
-			t.Errorf("%s with %v: tried %s, %v", tc.addr, tc.fault, got, err)
+			t.Errorf("%s with %v: tried %s, %v; want %s, %v", tc.addr, tc.fault, got, err, tc.want, tc.fault)
 		}
 	}
 }

@@ -160,10 +160,10 @@ func TestClientKeepsSessionAfterFailover(t *testing.T) {
 		}
 	}
 	if c.ID() != id || c.Server() == before || c.Server() == "" {
-		t.Errorf("session %v on %s became %v on %s", id, before, c.ID(), c.Server())
+		t.Errorf("session %v on %s became %v on %s, want the same session on another server", id, before, c.ID(), c.Server())
 	}
 	if paths, err := c.Ephemerals(ctx, "/"); err != nil || len(paths) != 1 {
-		t.Errorf("ephemerals %q, %v", paths, err)
+		t.Errorf("ephemerals %q, %v; want one", paths, err)
 	}
 	_, _, err = c.Get(ctx, "/private")
 	must(t, err)
@@ -210,7 +210,7 @@ func TestClientSurvivesLeaderCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	if st, ok, err := c.Exists(ctx, "/mine"); err != nil || !ok || st.EphemeralOwner != c.ID() {
-		t.Errorf("the ephemeral: %+v %v %v", st, ok, err)
+		t.Errorf("the ephemeral: %+v %v %v, want it owned by %v", st, ok, err, c.ID())
 	}
 	wantEvent(t, ctx, w.Events(), zk.EventOverflow, "/")
 	_, err = c.Create(ctx, "/end", nil, zk.Persistent)
@@ -238,7 +238,7 @@ func TestClientExpiresAfterLongDisconnect(t *testing.T) { // SS-14, WT-36, WT-40
 				Servers: []string{portName(0)}, Dial: dial, Timeout: time.Millisecond,
 			})
 			if c.Timeout() != 200*time.Millisecond { // SS-4
-				t.Errorf("timeout %v", c.Timeout())
+				t.Errorf("timeout %v, want 200ms", c.Timeout())
 			}
 			_, err := c.Create(ctx, "/mine", nil, zk.Ephemeral)
 			must(t, err)
@@ -264,7 +264,7 @@ func TestClientExpiresAfterLongDisconnect(t *testing.T) { // SS-14, WT-36, WT-40
 				last = st
 			}
 			if last != zk.StateExpired || c.State() != last {
-				t.Errorf("final state %v", last)
+				t.Errorf("final state %v, want expired", last)
 			}
 			<-c.Done()
 			want(t, c.Err(), zk.ErrSessionExpired)
@@ -272,7 +272,7 @@ func TestClientExpiresAfterLongDisconnect(t *testing.T) { // SS-14, WT-36, WT-40
 			want(t, err, zk.ErrSessionExpired)
 			for _, ch := range [...]<-chan zk.Event{mine, w.Events()} {
 				if ev := nextEvent(t, ctx, ch); ev.Type != zk.EventSession || ev.State != zk.StateExpired {
-					t.Errorf("last event %+v", ev)
+					t.Errorf("last event %+v, want a session event with StateExpired", ev)
 				}
 			}
 			want(t, w.Err(), zk.ErrSessionExpired)

@@ -202,7 +202,7 @@ func TestDialRetriesServerWithoutLeader(t *testing.T) {
 			_, err := Dial(ctx, ClientConfig{Servers: []string{addr}, TLS: cfg, Dial: dial})
 			cancel()
 			if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "hung up") {
-				t.Errorf("%s: Dial gave up: %v", name, err)
+				t.Errorf("%s: Dial gave up: %v, want context.Canceled with %q", name, err, "hung up")
 			}
 		}
 	})

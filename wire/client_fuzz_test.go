@@ -119,7 +119,7 @@ func FuzzClientReplies(f *testing.F) {
 		fresh.finish(zk.StateClosed, zk.ErrClosed, nil)
 		<-answered
 		if fresh.window.calls != fresh.cfg.MaxOutstanding || fresh.window.bytes != fresh.cfg.MaxOutstandingBytes {
-			t.Errorf("the window is left with %d requests and %d bytes", fresh.window.calls, fresh.window.bytes)
+			t.Errorf("the window is left with %d requests and %d bytes, want %d and %d", fresh.window.calls, fresh.window.bytes, fresh.cfg.MaxOutstanding, fresh.cfg.MaxOutstandingBytes)
 		}
 	})
 }
@@ -142,7 +142,7 @@ func FuzzConnectResponse(f *testing.F) {
 		must(t, again.Decode(zkproto.NewFrameDecoder(r.Append(nil))))
 		if again.Session != r.Session || again.Timeout != r.Timeout || !bytes.Equal(again.Password, r.Password) ||
 			again.ReadOnly != r.ReadOnly {
-			t.Errorf("%+v became %+v", r, again)
+			t.Errorf("%+v became %+v, want the same", r, again)
 		}
 	})
 }

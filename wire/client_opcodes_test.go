@@ -140,7 +140,7 @@ func everyOpcode(t *testing.T, servers []string) {
 		{[]zkproto.Opcode{zkproto.OpCreate}, legacy, func(c *Client) error {
 			z, err := c.Create(ctx, "/ops/a", nil, zk.Persistent)
 			if z.Path != "/ops/a" || z.Stat != (zk.Stat{}) { // WP-25
-				t.Errorf("create returned %+v", z)
+				t.Errorf("create returned %+v, want /ops/a without a stat", z)
 			}
 			return err
 		}, nil},
@@ -149,14 +149,14 @@ func everyOpcode(t *testing.T, servers []string) {
 				results, err := c.Txn(ctx, OpCreate("/ops/t-", nil, zk.Sequential), OpSet("/ops/a", nil, 0),
 					OpCheck("/ops/a", 1), OpDelete("/ops/a", 1))
 				if err == nil && results[0].Path != "/ops/t-0000000002" {
-					t.Errorf("results %+v", results)
+					t.Errorf("results %+v, want /ops/t-0000000002 first", results)
 				}
 				return err
 			}, nil},
 		{[]zkproto.Opcode{zkproto.OpGetChildren}, legacy, func(c *Client) error {
 			names, st, err := c.Children(ctx, "/ops")
 			if !slices.Equal(names, []string{"d", "t-0000000002"}) || st != (zk.Stat{}) {
-				t.Errorf("children %q, %+v", names, st)
+				t.Errorf("children %q, %+v; want d and t-0000000002, without a stat", names, st)
 			}
 			return err
 		}, nil},
@@ -179,7 +179,7 @@ func everyOpcode(t *testing.T, servers []string) {
 				t.Helper()
 				want(t, err, zk.ErrUnimplemented)
 				if zk.MaybeApplied(err) {
-					t.Errorf("it was never sent: %v", err)
+					t.Errorf("it was never sent: %v, want an error that is certainly not applied", err)
 				}
 			}
 			_, err := c.Create(ctx, "/ops/box", nil, zk.Container)
@@ -218,7 +218,7 @@ func everyOpcode(t *testing.T, servers []string) {
 		{[]zkproto.Opcode{zkproto.OpCreate2}, modern, func(c *Client) error {
 			z, err := c.Create(ctx, "/ops/b", nil, zk.Persistent)
 			if z.Stat.Czxid == 0 {
-				t.Errorf("create returned %+v", z)
+				t.Errorf("create returned %+v, want a Czxid", z)
 			}
 			return err
 		}, nil},
@@ -255,7 +255,7 @@ func everyOpcode(t *testing.T, servers []string) {
 		{[]zkproto.Opcode{zkproto.OpGetChildren2}, modern, func(c *Client) error {
 			_, st, err := c.Children(ctx, "/ops")
 			if st.NumChildren != 3 {
-				t.Errorf("stat %+v", st)
+				t.Errorf("stat %+v, want 3 children", st)
 			}
 			return err
 		}, nil},
@@ -329,10 +329,10 @@ func everyOpcode(t *testing.T, servers []string) {
 	_, c := newTestClient(t, ClientConfig{Servers: servers, Dial: r.dial})
 	_, err = c.SASL(ctx, nil)
 	if err != nil && !errors.Is(err, zk.ErrAuthFailed) { // ZooKeeper answers with nothing
-		t.Errorf("SASL: %v", err)
+		t.Errorf("SASL: %v, want success or ErrAuthFailed", err)
 	}
 	if sent := r.take(false); !slices.Equal(sent, []zkproto.Opcode{zkproto.OpSASL}) {
-		t.Errorf("the client sent %v for SASL", sent)
+		t.Errorf("the client sent %v for SASL, want %v", sent, []zkproto.Opcode{zkproto.OpSASL})
 	}
 	named[zkproto.OpSASL] = true
 	all := map[zkproto.Opcode]bool{zkproto.OpCheck: true}
@@ -360,16 +360,16 @@ func TestLegacyClientSendsOnlyOldOpcodes(t *testing.T) {
 		must(t, err)
 	}
 	if names, _, err := c.Children(ctx, "/old"); err != nil || len(names) != 6 {
-		t.Errorf("children %q, %v", names, err)
+		t.Errorf("children %q, %v; want 6", names, err)
 	}
 	_, err = c.Txn(ctx, OpCreate("/old/x", nil, zk.Persistent), OpCreate("/old", nil, zk.Persistent))
 	if failed, ok := errors.AsType[*zk.TxnError](err); !ok || failed.Index != 1 {
-		t.Errorf("error %v", err)
+		t.Errorf("error %v, want a TxnError at step 1", err)
 	}
 	must(t, c.Close())
 	for _, op := range r.take(true) {
 		if op > zkproto.OpMulti && op != zkproto.OpAuth && op != zkproto.OpSetWatches && op != zkproto.OpSASL {
-			t.Errorf("sent %d", op)
+			t.Errorf("sent %d, want only opcodes that an old server knows", op)
 		}
 	}
 }

@@ -139,7 +139,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			z, err := c.Create(ctx, "/g", []byte("v"), zk.Sequential)
 			same(t, z.Stat)
 			if z.Path != "/g0000000000" {
-				t.Errorf("path %s", z.Path)
+				t.Errorf("path %s, want %q", z.Path, "/g0000000000")
 			}
 			return err
 		}, "0000000f 00000002 2f67 00000001 76 " + acl + " 00000002", "0000000c 2f6730303030303030303030 " + stat, 0},
@@ -163,7 +163,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			st, ok, _, err := c.ExistsW(ctx, "/g")
 			same(t, st)
 			if !ok {
-				t.Error("not there")
+				t.Error("Exists says false, want true")
 			}
 			return err
 		}, "00000003 00000002 2f67 01", stat, 0},
@@ -171,7 +171,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			data, st, err := c.Get(ctx, "/g")
 			same(t, st)
 			if string(data) != "v" {
-				t.Errorf("data %q", data)
+				t.Errorf("data %q, want %q", data, "v")
 			}
 			return err
 		}, "00000004 00000002 2f67 00", "00000001 76 " + stat, 0},
@@ -188,7 +188,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			list, st, err := c.GetACL(ctx, "/g")
 			same(t, st)
 			if len(list) != 1 || list[0] != zk.OpenACL()[0] {
-				t.Errorf("acl %+v", list)
+				t.Errorf("acl %+v, want the open ACL", list)
 			}
 			return err
 		}, "00000006 00000002 2f67", acl + stat, 0},
@@ -201,7 +201,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			names, st, _, err := c.ChildrenW(ctx, "/zookeeper")
 			same(t, st)
 			if len(names) != 2 || names[0] != "config" || names[1] != "quota" {
-				t.Errorf("children %q", names)
+				t.Errorf("children %q, want config and quota", names)
 			}
 			return err
 		}, "0000000c 0000000a 2f7a6f6f6b6565706572 01", "00000002 00000005 71756f7461 00000006 636f6e666967 " + stat,
@@ -210,28 +210,28 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 		{"descendants", func(t *testing.T, c *Client) error {
 			n, err := c.Descendants(ctx, "/g")
 			if n != 5 {
-				t.Errorf("%d descendants", n)
+				t.Errorf("%d descendants, want 5", n)
 			}
 			return err
 		}, "00000068 00000002 2f67", "00000005", 0},
 		{"ephemerals", func(t *testing.T, c *Client) error {
 			paths, err := c.Ephemerals(ctx, "/g")
 			if len(paths) != 1 || paths[0] != "/g" {
-				t.Errorf("ephemerals %q", paths)
+				t.Errorf("ephemerals %q, want /g", paths)
 			}
 			return err
 		}, "00000067 00000002 2f67", "00000001 00000002 2f67", 0},
 		{"who am i", func(t *testing.T, c *Client) error {
 			ids, err := c.Identities(ctx)
 			if len(ids) != 1 || ids[0] != (zk.Identity{Scheme: "ip", ID: "::"}) {
-				t.Errorf("identities %v", ids)
+				t.Errorf("identities %v, want only ip ::", ids)
 			}
 			return err
 		}, "0000006b", "00000001 00000002 6970 00000002 3a3a", 0},
 		{"sasl", func(t *testing.T, c *Client) error {
 			token, err := c.SASL(ctx, []byte("t"))
 			if token != nil {
-				t.Errorf("token %x", token)
+				t.Errorf("token %x, want none", token)
 			}
 			return err
 		}, "00000066 00000001 74", "ffffffff", 0},
@@ -239,7 +239,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			text, st, err := c.Config(ctx)
 			same(t, st)
 			if text != "version=0" {
-				t.Errorf("config %q", text)
+				t.Errorf("config %q, want %q", text, "version=0")
 			}
 			return err
 		}, "00000004 00000011 2f7a6f6f6b65657065722f636f6e666967 00", "00000009 76657273696f6e3d30 " + stat, 0},
@@ -247,7 +247,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			text, st, err := c.Reconfig(ctx, []string{"a", "b"}, []string{"c"}, nil, 9)
 			same(t, st)
 			if text != "x" {
-				t.Errorf("config %q", text)
+				t.Errorf("config %q, want %q", text, "x")
 			}
 			return err
 		}, "00000010 00000003 612c62 00000001 63 ffffffff 0000000000000009", "00000001 78 " + stat, 0},
@@ -274,7 +274,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 		{"failed txn", func(t *testing.T, c *Client) error { // WP-32
 			_, err := c.Txn(ctx, OpCheck("/g", 1), OpDelete("/nope", -1), OpCheck("/g", 1))
 			if failed, ok := errors.AsType[*zk.TxnError](err); !ok || failed.Index != 1 {
-				t.Errorf("error %v", err)
+				t.Errorf("error %v, want a TxnError at step 1", err)
 			}
 			if errors.Is(err, zk.ErrNoNode) {
 				return nil
@@ -295,7 +295,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 				zk.ReadRequest{Path: "/g"})
 			if err == nil && (string(results[0].Data) != "v" || results[1].Names[0] != "k" ||
 				results[2].Code != zk.ErrNoAuth) {
-				t.Errorf("results %+v", results)
+				t.Errorf("results %+v; want \"v\", the child k, and ErrNoAuth", results)
 			}
 			return err
 		},
@@ -315,7 +315,7 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 					t.Errorf("error %v, want %v", err, tt.refusing)
 				}
 				if c.LastZxid() != 11 { // WP-21
-					t.Errorf("zxid %v", c.LastZxid())
+					t.Errorf("zxid %v, want 11", c.LastZxid())
 				}
 				done = async(c.Close)
 				r.expect("00000002 fffffff5")
@@ -357,7 +357,7 @@ func TestClientRestoresAuthAndWatchesOnReconnect(t *testing.T) {
 		r, q := f.accept(hour)
 		if q.LastZxid != 99 || q.Session != 7 || !bytes.Equal(q.Password, bytes.Repeat([]byte{9}, 16)) ||
 			q.Timeout != 4000 || q.ReadOnly || !q.HasReadOnly {
-			t.Errorf("connect request %+v", q)
+			t.Errorf("connect request %+v; want session 7 with its password, zxid 99, 4000 ms, and the read-only flag present and off", q)
 		}
 		r.expect(auth)
 		r.expect("fffffff8 00000065 0000000000000017 00000001 00000002 2f64 00000001 00000002 2f65 00000001 " +
@@ -397,7 +397,7 @@ func TestClientRetriesOnlyReadsAfterDisconnect(t *testing.T) {
 		err := result(t, write)
 		want(t, err, zk.ErrUnavailable)
 		if !zk.MaybeApplied(err) {
-			t.Errorf("the outcome is unknown: %v", err)
+			t.Errorf("the outcome is unknown: %v, want an error that is maybe applied", err)
 		}
 		// Without a connection nothing is sent, so the outcome is known.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -405,7 +405,7 @@ func TestClientRetriesOnlyReadsAfterDisconnect(t *testing.T) {
 		err = c.Delete(ctx, "/g", -1)
 		want(t, err, context.DeadlineExceeded)
 		if zk.MaybeApplied(err) || !errors.Is(err, zk.ErrTimeout) {
-			t.Errorf("it was never sent: %v", err)
+			t.Errorf("it was never sent: %v; want ErrTimeout, certainly not applied", err)
 		}
 		r, _ = f.accept(hour)
 		r.expect("00000003 00000004 00000002 2f67 00") // the read again
@@ -427,7 +427,7 @@ func TestCanceledRequestKeepsRepliesInOrder(t *testing.T) {
 		err := result(t, write)
 		want(t, err, context.Canceled)
 		if !zk.MaybeApplied(err) || !errors.Is(err, why) {
-			t.Errorf("error %v", err)
+			t.Errorf("error %v; want %v, maybe applied", err, why)
 		}
 		second := async(func() error { return c.Delete(t.Context(), "/h", -1) })
 		r.expect("00000002 00000002 00000002 2f68 ffffffff")
@@ -438,7 +438,7 @@ func TestCanceledRequestKeepsRepliesInOrder(t *testing.T) {
 		err = c.Delete(ctx, "/i", -1)
 		want(t, err, context.DeadlineExceeded)
 		if zk.MaybeApplied(err) {
-			t.Errorf("it was never sent: %v", err)
+			t.Errorf("it was never sent: %v, want an error that is certainly not applied", err)
 		}
 		third := async(func() error { return c.Delete(t.Context(), "/j", -1) })
 		synctest.Wait()
@@ -463,12 +463,12 @@ func TestClientPingsAndLeavesSilentServer(t *testing.T) {
 			r.answer(zkproto.XidPing, 1, 0)
 		}
 		if d := time.Since(began); d != 3*time.Second {
-			t.Errorf("three pings of a session of 3 s took %v", d)
+			t.Errorf("three pings of a session of 3 s took %v, want 3s", d)
 		}
 		r.expect("fffffffe 0000000b") // not answered
 		io.Copy(io.Discard, r.nc)
 		if d := time.Since(began); d != 5*time.Second {
-			t.Errorf("it left after %v", d)
+			t.Errorf("it left after %v, want 5s", d)
 		}
 		r, _ = f.accept(3 * time.Second)
 		ping := async(func() error { return c.Ping(t.Context()) })
@@ -522,7 +522,7 @@ func TestClientReconnectsAfterInvalidReply(t *testing.T) {
 			err := result(t, write)
 			want(t, err, zk.ErrMarshalling)
 			if !zk.MaybeApplied(err) {
-				t.Errorf("error %v", err)
+				t.Errorf("error %v, want an error that is maybe applied", err)
 			}
 			c.Detach()
 		})
@@ -622,7 +622,7 @@ func TestClientReportsRejectedAuth(t *testing.T) {
 		r.answer(zkproto.XidAuth, 0, zk.ErrAuthFailed)
 		says(result(t, done), zk.ErrAuthFailed, "fake:1", `"nonsense"`)
 		if time.Since(began) != 0 {
-			t.Errorf("it took %v", time.Since(began))
+			t.Errorf("it took %v, want 0", time.Since(began))
 		}
 
 		done = dial()
@@ -652,7 +652,7 @@ func TestClientReportsRejectedAuth(t *testing.T) {
 		says(add("nonsense", zk.ErrAuthFailed), zk.ErrAuthFailed, `"nonsense"`)
 		<-c.Done()
 		if c.Err() != zk.ErrAuthFailed {
-			t.Errorf("it ended with %v", c.Err())
+			t.Errorf("it ended with %v, want ErrAuthFailed", c.Err())
 		}
 		says(c.Delete(t.Context(), "/g", -1), zk.ErrAuthFailed, `"nonsense"`)
 	})
@@ -709,7 +709,7 @@ func TestClientWarnsOnceOfChangedTimeout(t *testing.T) {
 		again(4*time.Second, 1)
 		again(time.Second, 2)
 		if !strings.Contains(log.String(), "asked=2s given=4s server=fake:1") {
-			t.Errorf("log: %s", &log)
+			t.Errorf("log: %s, want \"asked=2s given=4s server=fake:1\" in it", &log)
 		}
 		c.Detach()
 	})

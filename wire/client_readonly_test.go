@@ -20,7 +20,7 @@ func TestReadOnlyClientMovesToWritableServer(t *testing.T) {
 		e.Isolate(0)
 		eventually(t, "a read-only member", func() bool { return e.servers[0].state.now() == servingReadOnly })
 		if got := e.dial(0).word("isro"); got != "ro" {
-			t.Fatalf("isro: %q", got)
+			t.Fatalf("isro: %q, want %q", got, "ro")
 		}
 		short, cancel := context.WithTimeout(e.ctx, time.Second)
 		defer cancel()
@@ -42,7 +42,7 @@ func TestReadOnlyClientMovesToWritableServer(t *testing.T) {
 		must(t, err)
 		defer c.Close()
 		if !c.ReadOnly() {
-			t.Fatal("not read-only")
+			t.Fatal("the client is not read-only, want it to be")
 		}
 		first := c.ID()
 		_, _, err = c.Get(e.ctx, "/")
@@ -52,7 +52,7 @@ func TestReadOnlyClientMovesToWritableServer(t *testing.T) {
 		way.unblock()
 		eventually(t, "a server that writes", func() bool { return c.State() == zk.StateActive && !c.ReadOnly() })
 		if c.ID() == first || c.Server() != other {
-			t.Errorf("session %v on %s", c.ID(), c.Server())
+			t.Errorf("session %v on %s, want a new one on %s", c.ID(), c.Server(), other)
 		}
 		_, err = c.Create(e.ctx, "/x", nil, zk.Persistent)
 		must(t, err)

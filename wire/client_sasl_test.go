@@ -45,7 +45,7 @@ func TestDialLogsInOnEveryConnection(t *testing.T) {
 		defer later.Close()
 		must(t, later.AddAuth(e.ctx, saslAuth("alice:a"), saslAuth("alice:a")))
 		if err := later.AddAuth(e.ctx, saslAuth("bob:b")); !errors.Is(err, zk.ErrBadArguments) {
-			t.Errorf("a second user: %v", err)
+			t.Errorf("a second user: %v, want ErrBadArguments", err)
 		}
 		acl := zk.ACL{Perm: zk.PermAll, Scheme: "sasl", ID: "alice"}
 		_, err = first.Do(e.ctx, OpCreate("/a", nil, 0).WithACL(acl))
@@ -88,7 +88,7 @@ func TestDialLogsInToZooKeeper(t *testing.T) {
 		return Dial(ctx, ClientConfig{Servers: []string{s.Addr}, Auth: []zk.Auth{saslAuth(cred)}})
 	}
 	if _, err := dial("alice:wrong"); !errors.Is(err, errWrongPassword) {
-		t.Errorf("a wrong password: %v", err)
+		t.Errorf("a wrong password: %v, want errWrongPassword", err)
 	}
 	for user, password := range map[string]string{"alice": "a:1", "zoë": "pässword", "euro": "€"} {
 		c, err := dial(user + ":" + password)
@@ -96,10 +96,10 @@ func TestDialLogsInToZooKeeper(t *testing.T) {
 		defer c.Close()
 		// WP-35
 		if _, err := c.Do(ctx, OpAdvanceSequence("/", 1)); !errors.Is(err, zk.ErrMarshalling) {
-			t.Errorf("ZooKeeper has no such operation, and says %v", err)
+			t.Errorf("ZooKeeper has no such operation, and says %v; want ErrMarshalling", err)
 		}
 		if ids, err := c.Identities(ctx); !slices.Contains(ids, zk.Identity{Scheme: "sasl", ID: user}) {
-			t.Errorf("%s is %v: %v", user, ids, err)
+			t.Errorf("%s is %v: %v, want its sasl identity among them", user, ids, err)
 		}
 	}
 }

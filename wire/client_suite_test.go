@@ -75,7 +75,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		z, err := c.Create(ctx, "/znodes", []byte("one"), zk.Persistent)
 		must(t, err)
 		if z.Path != "/znodes" || z.Data != "one" || z.Stat.Czxid == 0 || z.Stat.DataLength != 3 {
-			t.Errorf("create returned %+v", z)
+			t.Errorf("create returned %+v; want /znodes with \"one\", a Czxid and a length of 3", z)
 		}
 		_, err = c.Create(ctx, "/znodes", nil, zk.Persistent)
 		want(t, err, zk.ErrNodeExists)
@@ -86,12 +86,12 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		data, st, err := c.Get(ctx, "/znodes")
 		must(t, err)
 		if string(data) != "one" || st != z.Stat {
-			t.Errorf("get returned %q, %+v; create %+v", data, st, z.Stat)
+			t.Errorf("get returned %q, %+v; create %+v; want \"one\" and the same stat", data, st, z.Stat)
 		}
 		st, err = c.Set(ctx, "/znodes", []byte("two"), 0)
 		must(t, err)
 		if st.Version != 1 {
-			t.Errorf("version %d after one set", st.Version)
+			t.Errorf("version %d after one set, want 1", st.Version)
 		}
 		_, err = c.Set(ctx, "/znodes", nil, 0)
 		want(t, err, zk.ErrBadVersion)
@@ -109,15 +109,15 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		names, st, err := c.Children(ctx, "/znodes")
 		must(t, err)
 		if !slices.Equal(names, []string{"a", "b", "c"}) || st.NumChildren != 3 {
-			t.Errorf("children %q of %d", names, st.NumChildren)
+			t.Errorf("children %q of %d; want a, b and c, of 3", names, st.NumChildren)
 		}
 		if n, err := c.Descendants(ctx, "/znodes"); err != nil || n != 3 {
-			t.Errorf("%d descendants, %v", n, err)
+			t.Errorf("%d descendants, %v; want 3", n, err)
 		}
 		data, _, err = c.Get(ctx, "/znodes/a")
 		must(t, err)
 		if data != nil {
-			t.Errorf("null came back as %q", data) // DM-24
+			t.Errorf("null came back as %q, want nil", data) // DM-24
 		}
 		want(t, c.Delete(ctx, "/znodes", zk.AnyVersion), zk.ErrNotEmpty)
 		want(t, c.Delete(ctx, "/znodes/a", 7), zk.ErrBadVersion)
@@ -136,21 +136,21 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		z, err := c.Create(ctx, "/modes/e", nil, zk.Ephemeral)
 		must(t, err)
 		if z.Stat.EphemeralOwner != c.ID() {
-			t.Errorf("owner %v, session %v", z.Stat.EphemeralOwner, c.ID())
+			t.Errorf("owner %v, session %v; want the same", z.Stat.EphemeralOwner, c.ID())
 		}
 		z, err = c.Create(ctx, "/modes/s-", nil, zk.Sequential)
 		must(t, err)
 		if z.Path != "/modes/s-0000000001" {
-			t.Errorf("a sequential znode is called %s", z.Path) // DM-25
+			t.Errorf("a sequential znode is called %s, want %q", z.Path, "/modes/s-0000000001") // DM-25
 		}
 		z, err = c.Create(ctx, "/modes/", nil, zk.Sequential|zk.Ephemeral)
 		must(t, err)
 		if z.Path != "/modes/0000000002" { // DM-9
-			t.Errorf("a sequential znode is called %s", z.Path)
+			t.Errorf("a sequential znode is called %s, want %q", z.Path, "/modes/0000000002")
 		}
 		if paths, err := c.Ephemerals(ctx, "/modes"); err != nil ||
 			!slices.Equal(paths, []string{"/modes/0000000002", "/modes/e"}) {
-			t.Errorf("ephemerals %q, %v", paths, err)
+			t.Errorf("ephemerals %q, %v; want %q", paths, err, []string{"/modes/0000000002", "/modes/e"})
 		}
 		_, err = c.Create(ctx, "/modes/e/child", nil, zk.Persistent)
 		want(t, err, zk.ErrNoChildrenForEphemerals)
@@ -161,7 +161,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		r, err := c.Do(ctx, OpCreate("/modes/ttl-", nil, zk.Sequential).WithTTL(time.Hour))
 		must(t, err)
 		if r.Path != "/modes/ttl-0000000005" {
-			t.Errorf("a sequential znode with a TTL is called %s", r.Path)
+			t.Errorf("a sequential znode with a TTL is called %s, want %q", r.Path, "/modes/ttl-0000000005")
 		}
 		_, err = c.Do(ctx, OpCreate("/modes/never", nil, zk.Persistent).WithTTL(1<<40*time.Millisecond))
 		want(t, err, zk.ErrBadArguments) // DM-19
@@ -182,17 +182,17 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 			OpCheck("/txn", 1), OpCreate("/txn/box", nil, zk.Container), OpDelete("/txn/box", 0))
 		must(t, err)
 		if results[1].Path != "/txn/s-0000000000" || results[2].Stat.Version != 1 || results[3].Path != "/txn" {
-			t.Errorf("results %+v", results)
+			t.Errorf("results %+v; want /txn/s-0000000000 second, version 1 third, and /txn fourth", results)
 		}
 		_, err = c.Txn(ctx, OpSet("/txn", nil, 1), OpDelete("/none", -1), OpCheck("/txn", -1)) // DM-58
 		want(t, err, zk.ErrNoNode)
 		failed, ok := errors.AsType[*zk.TxnError](err)
 		if !ok || failed.Index != 1 || !errors.Is(failed.Steps[0], zk.ErrRolledBack) ||
 			!errors.Is(failed.Steps[2], zk.ErrRolledBack) {
-			t.Errorf("error %v, %+v", err, failed)
+			t.Errorf("error %v, %+v; want a TxnError at step 1, with the others rolled back", err, failed)
 		}
 		if st, _, err := c.Exists(ctx, "/txn"); err != nil || st.Version != 1 {
-			t.Errorf("a failed transaction left version %d, %v", st.Version, err)
+			t.Errorf("a failed transaction left version %d, %v; want 1", st.Version, err)
 		}
 		_, err = c.Txn(ctx)
 		must(t, err) // DM-60
@@ -204,7 +204,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		must(t, err)
 		if string(reads[0].Data) != "v" || reads[1].Code != zk.ErrNoNode ||
 			!slices.Equal(reads[2].Names, []string{"s-0000000000"}) {
-			t.Errorf("reads %+v", reads)
+			t.Errorf("reads %+v; want \"v\", ErrNoNode, and the child s-0000000000", reads)
 		}
 	})
 
@@ -215,7 +215,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		acl, st, err := c.GetACL(ctx, "/acl")
 		must(t, err)
 		if len(acl) != 1 || acl[0].ID != zk.DigestID("ann:1") || acl[0].Perm != zk.PermAll {
-			t.Errorf("acl %+v", acl)
+			t.Errorf("acl %+v, want all permissions for the digest of ann alone", acl)
 		}
 		_, other := dial(t, nil)
 		_, _, err = other.Get(ctx, "/acl")
@@ -227,7 +227,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		st, err = other.SetACL(ctx, "/acl", append(zk.ReadACL(), acl...), st.Aversion)
 		must(t, err)
 		if st.Aversion != 1 {
-			t.Errorf("aversion %d", st.Aversion)
+			t.Errorf("aversion %d, want 1", st.Aversion)
 		}
 		_, err = other.SetACL(ctx, "/acl", nil, zk.AnyVersion)
 		want(t, err, zk.ErrInvalidACL)
@@ -236,7 +236,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		if !slices.ContainsFunc(ids, func(id zk.Identity) bool {
 			return id.Scheme == "digest" && strings.HasPrefix(id.ID, "ann")
 		}) {
-			t.Errorf("identities %v", ids)
+			t.Errorf("identities %v, want a digest of ann among them", ids)
 		}
 		_, third := dial(t, nil)
 		want(t, third.AddAuth(ctx, zk.Auth{Scheme: "nonsense"}), zk.ErrAuthFailed) // DM-111
@@ -308,7 +308,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		must(t, err)
 		must(t, w.Close())
 		if ev := nextEvent(t, ctx, data); ev.Type != zk.EventSession || ev.State != zk.StateClosed { // WT-40
-			t.Errorf("at the session's end the watch yields %+v", ev)
+			t.Errorf("at the session's end the watch yields %+v, want a session event with StateClosed", ev)
 		}
 	})
 
@@ -350,7 +350,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		wantEvent(t, ctx, set.Events(), zk.EventChildren, "/long/x")
 		node.Close()
 		if _, open := <-node.Events(); open || !errors.Is(node.Err(), zk.ErrClosed) {
-			t.Errorf("a closed watch: %v", node.Err())
+			t.Errorf("a closed watch: %v; want its channel closed, with ErrClosed", node.Err())
 		}
 		must(t, client2.Close())
 		// where others watch, 3.8.0's CheckWatches errs
@@ -421,23 +421,23 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		must(t, err)
 		_, sub := dial(t, func(cfg *ClientConfig) { cfg.Chroot = "/chroot" })
 		if data, _, err := sub.Get(ctx, "/"); err != nil || string(data) != "top" {
-			t.Errorf("the chroot's own znode: %q, %v", data, err)
+			t.Errorf("the chroot's own znode: %q, %v; want %q", data, err, "top")
 		}
 		w, err := sub.Watch(ctx, "/", zk.WatchSubtree)
 		must(t, err)
 		z, err := sub.Create(ctx, "/a-", nil, zk.Ephemeral|zk.Sequential)
 		must(t, err)
 		if z.Path != "/a-0000000000" {
-			t.Errorf("created %s", z.Path)
+			t.Errorf("created %s, want %q", z.Path, "/a-0000000000")
 		}
 		wantEvent(t, ctx, w.Events(), zk.EventCreated, "/a-0000000000")
 		if paths, err := sub.Ephemerals(ctx, "/"); err != nil || !slices.Equal(paths, []string{z.Path}) {
-			t.Errorf("ephemerals %q, %v", paths, err)
+			t.Errorf("ephemerals %q, %v; want %q", paths, err, []string{z.Path})
 		}
 		results, err := sub.Txn(ctx, OpCreate("/b", nil, zk.Persistent))
 		must(t, err)
 		if results[0].Path != "/b" {
-			t.Errorf("created %s", results[0].Path)
+			t.Errorf("created %s, want %q", results[0].Path, "/b")
 		}
 		_, ok, err := c.Exists(ctx, "/chroot/b")
 		must(t, err)
@@ -466,7 +466,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		must(t, c.Close())
 		_, c = dial(t, nil)
 		if names, _, err := c.Children(ctx, "/many"); err != nil || len(names) > 0 { // SS-12
-			t.Errorf("the ephemerals of a closed session: %q, %v", names, err)
+			t.Errorf("the ephemerals of a closed session: %q, %v; want none", names, err)
 		}
 	})
 
@@ -481,7 +481,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		data, _, err := c.Get(ctx, "/large")
 		must(t, err)
 		if len(data) != 1<<20-200 {
-			t.Errorf("%d bytes came back", len(data))
+			t.Errorf("%d bytes came back, want %d", len(data), 1<<20-200)
 		}
 	})
 
@@ -497,10 +497,10 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 			cfg.Session, cfg.Password, cfg.LastZxid = a.ID(), a.Password(), a.LastZxid()
 		})
 		if b.ID() != a.ID() {
-			t.Errorf("session %v became %v", a.ID(), b.ID())
+			t.Errorf("session %v became %v, want the same", a.ID(), b.ID())
 		}
 		if paths, err := b.Ephemerals(ctx, "/taken"); err != nil || len(paths) != 1 {
-			t.Errorf("ephemerals %q, %v", paths, err)
+			t.Errorf("ephemerals %q, %v; want one", paths, err)
 		}
 		_, err = Dial(ctx, ClientConfig{
 			Servers: servers(t), Session: a.ID(), Password: make([]byte, zkproto.PasswordSize),

@@ -25,7 +25,7 @@ func TestClientVerifiesServerCertificate(t *testing.T) {
 	must(t, err)
 	_, err = Dial(ctx, ClientConfig{Servers: []string{addr}, TLS: &tls.Config{RootCAs: x509.NewCertPool()}})
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); !ok {
-		t.Errorf("an unknown server: %v", err)
+		t.Errorf("an unknown server: %v, want an x509.UnknownAuthorityError", err)
 	}
 	_, err = Dial(ctx, ClientConfig{Servers: []string{addr}})
 	want(t, err, zk.ErrUnavailable)

@@ -32,7 +32,7 @@ func TestClientWorksWithZooKeeper(t *testing.T) {
 	s := startZooKeeper(t)
 	// RS-1
 	if _, err := Open(t.Context(), ClientConfig{Servers: []string{s.Addr}}); !errors.Is(err, zk.ErrUnimplemented) {
-		t.Errorf("Open: %v", err)
+		t.Errorf("Open: %v, want ErrUnimplemented", err)
 	}
 	clientSuite(t, func(*testing.T) []string { return []string{s.Addr} })
 }

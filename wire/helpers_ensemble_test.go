@@ -53,7 +53,7 @@ func bubble(t *testing.T, members int, cfg zktest.Config, change func(*Server), 
 				crashed := errors.Is(err, zk.ErrSystem) && strings.HasSuffix(err.Error(), "the member has crashed")
 				if !crashed && !errors.Is(err, ErrServerClosed) && !errors.Is(err, zk.ErrClosed) &&
 					!errors.Is(err, zk.ErrNotMember) {
-					t.Errorf("Serve: %v", err)
+					t.Errorf("Serve: %v; want ErrServerClosed, ErrClosed or ErrNotMember", err)
 				}
 			}
 		}()
@@ -101,7 +101,7 @@ func (e *ensemble) open(i int) *rawClient {
 	e.t.Helper()
 	r := e.dial(i)
 	if !r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) || r.session == 0 {
-		e.t.Fatal("no session")
+		e.t.Fatal("the connect request got no session, want one")
 	}
 	return r
 }
@@ -119,7 +119,7 @@ func (e *ensemble) attach(i int, r *rawClient, seen int64) *rawClient {
 	d := e.dial(i)
 	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, LastZxid: seen,
 		HasReadOnly: true}) || d.session != r.session {
-		e.t.Fatalf("not attached: %+v", d)
+		e.t.Fatalf("not attached: %+v, want session %#x", d, r.session)
 	}
 	return d
 }

@@ -55,7 +55,7 @@ func serveOn(t *testing.T, s *Server, serve func(net.Listener) error) string {
 	t.Cleanup(func() {
 		s.Close()
 		if err := <-ended; !errors.Is(err, ErrServerClosed) && !errors.Is(err, zk.ErrClosed) {
-			t.Errorf("Serve: %v", err)
+			t.Errorf("Serve: %v, want ErrServerClosed or ErrClosed", err)
 		}
 	})
 	eventually(t, "serving", func() bool { return s.state.now() == servingAll })
@@ -106,7 +106,7 @@ func open(t *testing.T, addr string) *rawClient {
 		t.Fatal("the connection was closed during the handshake")
 	}
 	if r.session == 0 {
-		t.Fatal("session refused")
+		t.Fatal("the connect request got no session, want one")
 	}
 	return r
 }

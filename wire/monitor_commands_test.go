@@ -25,42 +25,42 @@ func TestCommandsReportServerState(t *testing.T) {
 	clients := ask("cons")["connections"].([]fields)
 	if len(clients) != 1 || clients[0]["session_id"] != id || clients[0]["last_operation"] != "GETD" ||
 		clients[0]["packets_received"] != int64(3) {
-		t.Errorf("connections: %v", clients)
+		t.Errorf("connections: %v; want one, of session %d, with 3 packets and GETD last", clients, id)
 	}
 	watched := ask("watches")["session_id_to_watched_paths"].(map[string][]string)
 	if !slices.Equal(watched[decimal(zk.SessionID(id))], []string{"/e"}) {
-		t.Errorf("watches: %v", watched)
+		t.Errorf("watches: %v, want /e for session %d", watched, id)
 	}
 	if got := ask("wchp")["path_to_session_ids"].(map[string][]int64); !slices.Equal(got["/e"], []int64{id}) {
-		t.Errorf("watches by path: %v", got)
+		t.Errorf("watches by path: %v, want session %d for /e", got, id)
 	}
 	owned := ask("dump")["session_id_to_ephemeral_paths"].(map[string][]string)
 	if !slices.Equal(owned[decimal(zk.SessionID(id))], []string{"/e"}) {
-		t.Errorf("dump: %v", owned)
+		t.Errorf("dump: %v, want /e for session %d", owned, id)
 	}
 	if got := ask("conf"); got["command"] != "configuration" || got["max_client_cnxns"] != int64(60) ||
 		got["client_port"].(int64) <= 0 {
-		t.Errorf("configuration: %v", got)
+		t.Errorf("configuration: %v; want the command's name, max_client_cnxns 60 and a client_port", got)
 	}
 	if got := ask("srvr"); got["node_count"] != m.Stats().Znodes+1 ||
 		got["server_stats"].(fields)["server_state"] != "standalone" {
-		t.Errorf("server_stats: %v", got)
+		t.Errorf("server_stats: %v, want a standalone server with %d znodes", got, m.Stats().Znodes+1)
 	}
 	if got := ask("srst"); got["error"] == nil || s.Stats().Received != 3 {
 		t.Errorf("srst ran without permission to change: %v", got)
 	}
 	if got := s.Command(t.Context(), "srst", nil, true); got["error"] != nil || s.Stats().Received != 0 {
-		t.Errorf("stat_reset: %v", got)
+		t.Errorf("stat_reset: %v; want no error, and the count of received packets reset", got)
 	}
 	if got := s.Command(t.Context(), "stmk", map[string][]string{"traceMask": {"7"}},
 		true); got["tracemask"] != int64(7) || s.monitor.traceMask.Load() != 7 {
-		t.Errorf("set_trace_mask: %v", got)
+		t.Errorf("set_trace_mask: %v, want the mask 7", got)
 	}
 	if got := ask("leader"); got["error"] != "server is not initialized" {
-		t.Errorf("leader of a single member: %v", got)
+		t.Errorf("leader of a single member: %v, want the error \"server is not initialized\"", got)
 	}
 	if got := (&Server{}).Command(t.Context(), "ruok", nil, false); got["error"] != errNoMember.Error() {
-		t.Errorf("without a member: %v", got)
+		t.Errorf("without a member: %v, want the error %q", got, errNoMember.Error())
 	}
 	for key := range (&Server{}).Figures(t.Context()) {
 		t.Errorf("got the metric %s without a member", key)
@@ -73,17 +73,17 @@ func TestCommandsReportRoles(t *testing.T) {
 		l := e.leader()
 		s := e.servers[l]
 		if got := s.Command(e.ctx, "lead", nil, false); got["is_leader"] != true || got["leader_id"] != zktest.Name(l) {
-			t.Errorf("leader: %v", got)
+			t.Errorf("leader: %v; want is_leader, with the id %s", got, zktest.Name(l))
 		}
 		if got := s.Command(e.ctx, "obsr", nil, false); got["synced_observers"] != 1 {
-			t.Errorf("observers: %v", got)
+			t.Errorf("observers: %v, want one synced observer", got)
 		}
 		if got := s.Command(e.ctx, "voting_view", nil, false)["current_config"].(fields); len(got) != 2 ||
 			got[zktest.Name(l)] == nil {
-			t.Errorf("voting_view: %v", got)
+			t.Errorf("voting_view: %v; want two voters, with %s among them", got, zktest.Name(l))
 		}
 		if got := s.Command(e.ctx, "zabstate", nil, false); got["voting"] != true || got["zabstate"] != "broadcast" {
-			t.Errorf("zabstate: %v", got)
+			t.Errorf("zabstate: %v; want voting, in broadcast", got)
 		}
 	})
 }
@@ -97,7 +97,7 @@ func TestConsSeparatesTLSConnections(t *testing.T) {
 	secure, err := ca.dial(t, addr)
 	must(t, err)
 	if !secure.connect(zkproto.ConnectRequest{Timeout: 10_000}) {
-		t.Fatal("no session")
+		t.Fatal("the connect request got no session, want one")
 	}
 	got := s.Command(t.Context(), "cons", nil, false)
 	for key, c := range map[string]*rawClient{"connections": plain, "secure_connections": secure} {

@@ -27,7 +27,7 @@ func readMntr(t *testing.T, c *rawClient) mntrValues {
 	for line := range strings.Lines(c.word("mntr")) {
 		key, value, ok := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
 		if !ok || !strings.HasPrefix(key, "zk_") || m[strings.TrimPrefix(key, "zk_")] != "" {
-			t.Errorf("mntr says %q", line)
+			t.Errorf("mntr says %q; want a new key that begins with zk_, and a value", line)
 		}
 		m[strings.TrimPrefix(key, "zk_")] = value
 	}
@@ -170,7 +170,7 @@ func TestMntrCountsRequests(t *testing.T) {
 			if !b.connect(zkproto.ConnectRequest{
 				Timeout: 10_000, Session: a.session, Password: a.password, HasReadOnly: true,
 			}) {
-				t.Fatal("not attached")
+				t.Fatal("the session was not attached")
 			}
 			b.want(0, zkproto.OpCloseSession, nil)
 		},
@@ -211,7 +211,7 @@ func TestMntrCountsRequests(t *testing.T) {
 	}
 	if end.number("max_readlatency") < end.number("p50_readlatency") ||
 		end.number("sum_readlatency") < end.number("max_readlatency") {
-		t.Errorf("read latencies do not fit: %v", end)
+		t.Errorf("read latencies do not fit: %v; want p50 at most max, and max at most sum", end)
 	}
 }
 
@@ -246,7 +246,7 @@ func TestMntrReportsLeaderAndElections(t *testing.T) {
 		if f["peer_state"] != "following - broadcast" || f.number("cnt_updatelatency") != 2 ||
 			f.number("proposal_count") != 0 || m.number("proposal_count") < 2 ||
 			m.number("cnt_leader_unavailable_time") != 1 || f.number("cnt_follower_sync_time") != 1 {
-			t.Errorf("the follower says %v,\nthe leader %v", f, m)
+			t.Errorf("the follower says %v,\nthe leader %v; want a follower in broadcast with 2 updates, one sync and no proposal, and a leader with one outage and at least 2 proposals", f, m)
 		}
 
 		// A session that falls silent is counted by the leader that lets it
@@ -256,11 +256,11 @@ func TestMntrReportsLeaderAndElections(t *testing.T) {
 		time.Sleep(time.Minute)
 		later := readMntr(t, e.dial(l))
 		if got := later.number("stale_sessions_expired") - m.number("stale_sessions_expired"); got < 1 {
-			t.Errorf("%v sessions expired", got)
+			t.Errorf("%v sessions expired, want at least 1", got)
 		}
 		got := later.number("sessionless_connections_expired") - m.number("sessionless_connections_expired")
 		if got != 1 || later["connection_request_count"] != m["connection_request_count"] {
-			t.Errorf("%v connections ended without a session, of %s that asked for one, %s before",
+			t.Errorf("%v connections ended without a session, of %s that asked for one, %s before; want 1, and no more that asked",
 				got, later["connection_request_count"], m["connection_request_count"])
 		}
 
@@ -270,7 +270,7 @@ func TestMntrReportsLeaderAndElections(t *testing.T) {
 		after := readMntr(t, e.dial(other))
 		if after.number("looking_count") <= f.number("looking_count") ||
 			after.number("cnt_election_time") <= f.number("cnt_election_time") {
-			t.Errorf("after an election: looking_count %s, was %s; election_time %s, was %s",
+			t.Errorf("after an election: looking_count %s, was %s; election_time %s, was %s; want both to have grown",
 				after["looking_count"], f["looking_count"], after["cnt_election_time"], f["cnt_election_time"])
 		}
 	})
@@ -282,7 +282,7 @@ func TestEveryOpcodeHasItsOwnCounter(t *testing.T) {
 	for op := range operations {
 		name := requestNames[op]
 		if other, taken := names[name]; name == "" || taken {
-			t.Errorf("opcode %d is called %q, as is %d", op, name, other)
+			t.Errorf("opcode %d is called %q, as is %d; want a name of its own", op, name, other)
 		}
 		if other, taken := slots[slot(op)]; taken {
 			t.Errorf("opcodes %d and %d have one slot", op, other)
@@ -290,7 +290,7 @@ func TestEveryOpcodeHasItsOwnCounter(t *testing.T) {
 		names[name], slots[slot(op)] = op, op
 	}
 	if len(requestNames) != len(operations) {
-		t.Errorf("%d names for %d requests", len(requestNames), len(operations))
+		t.Errorf("%d names for %d requests, want one for each", len(requestNames), len(operations))
 	}
 }
 
@@ -323,7 +323,7 @@ func TestMntrOmitsDocumentedKeys(t *testing.T) {
 		}
 	}
 	if len(keys) < 10 {
-		t.Errorf("%d keys are listed", len(keys))
+		t.Errorf("%d keys are listed, want at least 10", len(keys))
 	}
 }
 
@@ -360,7 +360,7 @@ func TestNamespacesAreBounded(t *testing.T) {
 	}
 	places := s.Stats().Namespaces
 	if n := places["n0"]; len(places) != maxNamespaces || n.Written.Count != 1 || n.Written.Sum == 0 {
-		t.Errorf("%d namespaces, the first %+v", len(places), n)
+		t.Errorf("%d namespaces, the first %+v; want %d, the first with one write of some bytes", len(places), n, maxNamespaces)
 	}
 	_, _, err := c.Get(context.WithoutCancel(ctx), "/")
 	must(t, err)

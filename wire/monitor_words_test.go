@@ -71,10 +71,10 @@ func TestWordsHaveZooKeepersFormat(t *testing.T) {
 		}
 	}
 	if got := dial(t, addr).word("stmk\x00\x00\x00\x00\x00\x00\x01\x00"); got != "256" {
-		t.Errorf("stmk: %q", got)
+		t.Errorf("stmk: %q, want %q", got, "256")
 	}
 	if got := dial(t, addr).word("gtmk"); got != "256" {
-		t.Errorf("gtmk: %q", got)
+		t.Errorf("gtmk: %q, want %q", got, "256")
 	}
 	gone()
 	got := dial(t, addr).word("mntr")
@@ -95,10 +95,10 @@ func TestWordsHaveZooKeepersFormat(t *testing.T) {
 		c.want(0, zkproto.OpSetData, setBody("/", "", -1))
 	}
 	if got := dial(t, addr).word("hash"); !regexp.MustCompile(`^([0-9a-f]+: \d+\n)+$`).MatchString(got) {
-		t.Errorf("hash: %q", got)
+		t.Errorf("hash: %q, want lines of a zxid and a digest", got)
 	}
 	if n, err := m.Sessions(t.Context()); err != nil || len(n) != 1 { // WP-86
-		t.Errorf("%d sessions, %v", len(n), err)
+		t.Errorf("%d sessions, %v; want 1", len(n), err)
 	}
 	// WP-60: after the handshake a word is a length.
 	c.write([]byte("ruok"))
@@ -152,10 +152,10 @@ func TestResetWordsClearTheirOwnStats(t *testing.T) {
 		t.Errorf("got %+v, %v, want at least 4 frames each way, a latency, and a response of 5000 bytes", was, before)
 	}
 	if got := ask("srst"); got != "Server stats reset.\n" {
-		t.Errorf("srst: %q", got)
+		t.Errorf("srst: %q, want %q", got, "Server stats reset.\n")
 	}
 	if text := ask("srvr"); !strings.Contains(text, "Latency min/avg/max: 0/0.0/0\nReceived: 0\nSent: 0\n") {
-		t.Errorf("after srst:\n%s", text)
+		t.Errorf("after srst:\n%s\nwant the latencies and packet counts at 0", text)
 	}
 	alone()
 	after := readMntr(t, dial(t, addr))
@@ -164,7 +164,7 @@ func TestResetWordsClearTheirOwnStats(t *testing.T) {
 		"last_client_response_size": -1, "min_client_response_size": -1, "max_client_response_size": -1,
 	} {
 		if got := after.number(key); got != want {
-			t.Errorf("after srst %s is %v", key, got)
+			t.Errorf("after srst %s is %v, want %v", key, got, want)
 		}
 	}
 	for _, key := range strings.Fields(`
@@ -172,7 +172,7 @@ func TestResetWordsClearTheirOwnStats(t *testing.T) {
 		response_bytes op_count_create op_count_get_data op_count_auth op_count_total cnt_readlatency
 		sum_updatelatency cnt_updatelatency proposal_count cnt_fsynctime cnt_x_read_per_namespace`) {
 		if got := after.number(key); got < before.number(key) || got <= 0 && key != "sum_updatelatency" {
-			t.Errorf("srst took %s from %s to %s", key, before[key], after[key])
+			t.Errorf("srst took %s from %s to %s, want it kept", key, before[key], after[key])
 		}
 	}
 	cons(`recved=3,sent=3,lop=GETD,.*`)
@@ -180,18 +180,18 @@ func TestResetWordsClearTheirOwnStats(t *testing.T) {
 	if st := s.Stats(); st.Received != 1 || st.Sent != 1 || st.MinLatency == 0 || st.MinLatency != st.MaxLatency ||
 		st.AvgLatency != st.MaxLatency || st.Reads.Count != was.Reads.Count+1 || st.RuleBreakers != was.RuleBreakers ||
 		was.RuleBreakers == 0 {
-		t.Errorf("after srst and a request: %+v", st)
+		t.Errorf("after srst and a request: %+v; want one packet each way, one latency, one more read, and RuleBreakers kept", st)
 	}
 
 	if got := ask("crst"); got != "Connection stats reset.\n" {
-		t.Errorf("crst: %q", got)
+		t.Errorf("crst: %q, want %q", got, "Connection stats reset.\n")
 	}
 	cons(`recved=0,sent=0,lop=NA,est=\d{13},to=10000,lzxid=0xffffffffffffffff,lresp=0,llat=0,minlat=0,` +
 		`avglat=0,maxlat=0`)
 	c.want(0, zkproto.OpSetData, setBody("/x", "", -1))
 	cons(`recved=1,sent=1,lop=SETD,est=\d{13},to=10000,lcxid=0x4,lzxid=0x[1-9a-f][0-9a-f]*,lresp=\d+,.*`)
 	if st := s.Stats(); st.Received != 2 || st.Sent != 2 {
-		t.Errorf("after crst: %+v", st)
+		t.Errorf("after crst: %+v, want 2 received and 2 sent", st)
 	}
 }
 
@@ -221,11 +221,11 @@ func TestUnlistedWordsAreRefused(t *testing.T) {
 				t.Errorf("%v: %s: got %q, want an answer: %v", tc.s.Words, w, got, tc.want[w])
 			}
 			if w == "srvr" && tc.want[w] && !strings.HasPrefix(got, "Zookeeper version: 3.8.4-test\n") {
-				t.Errorf("srvr: %q", got)
+				t.Errorf("srvr: %q, want it to begin with version 3.8.4-test", got)
 			}
 		}
 		if n := s.Stats().RuleBreakers; n != 0 { // a refused word is no violation
-			t.Errorf("%d protocol violations", n)
+			t.Errorf("%d protocol violations, want 0", n)
 		}
 	}
 }
@@ -246,7 +246,7 @@ func TestWordsReportRolesAndMembers(t *testing.T) {
 			mode := regexp.MustCompile(`(?m)^Mode: (.*)$`).FindStringSubmatch(text)[1]
 			modes[mode]++
 			if (i == l) != (mode == "leader") || (i == l) != strings.Contains(text, "Proposal sizes last/min/max: ") {
-				t.Errorf("member %d: %q", i, text)
+				t.Errorf("member %d: %q, want the mode leader and proposal sizes on member %d alone", i, text, l)
 			}
 		}
 		if fmt.Sprint(modes) != "map[follower:1 leader:1 observer:1]" {
@@ -269,12 +269,12 @@ func TestWordsReportRolesAndMembers(t *testing.T) {
 			}
 		}
 		if !strings.Contains(text, "\npeerType=1\nmembership: \nserver.") || strings.HasSuffix(text, "\n") {
-			t.Errorf("conf: %q", text)
+			t.Errorf("conf: %q; want peerType=1 and the membership, without a final newline", text)
 		}
 		c := e.open(2)
 		if text := e.dial(2).word("dump"); !strings.HasPrefix(text, "SessionTracker dump:\nGlobal Sessions(1):\n"+
 			zk.SessionID(c.session).String()+"\t10000ms\nephemeral nodes dump:\n") {
-			t.Errorf("dump: %q", text)
+			t.Errorf("dump: %q; want the one session, with 10000ms, and then the ephemerals", text)
 		}
 	})
 }
@@ -282,7 +282,7 @@ func TestWordsReportRolesAndMembers(t *testing.T) {
 func TestDoublesPrintAsInJava(t *testing.T) {
 	for v, want := range map[float64]string{0: "0.0", 1: "1.0", 4.17264: "4.1726", 0.5: "0.5", 120.00001: "120.0"} {
 		if got := double(v); got != want {
-			t.Errorf("%v is printed %s", v, got)
+			t.Errorf("%v is printed %s, want %v", v, got, want)
 		}
 	}
 }
@@ -334,7 +334,7 @@ func TestWordsHideUnreadablePaths(t *testing.T) {
 			continue
 		}
 		if got := dial(t, addr).word(w); strings.Contains(got, "public") || strings.Contains(got, "hers") {
-			t.Errorf("%s, while the root is unreadable: %s", w, got)
+			t.Errorf("%s, while the root is unreadable: %s; want neither \"public\" nor \"hers\" in it", w, got)
 		}
 	}
 }

@@ -120,7 +120,7 @@ func TestServerEnforcesSASLForRemotes(t *testing.T) {
 			},
 		})
 		if (err != nil) != required {
-			t.Fatalf("required is %v: %v", required, err)
+			t.Fatalf("required is %v: %v, want an error exactly if it is", required, err)
 		}
 		if err == nil {
 			must(t, r.Close())
@@ -131,7 +131,7 @@ func TestServerEnforcesSASLForRemotes(t *testing.T) {
 func TestOpenRefusesWhatItCannotHonour(t *testing.T) {
 	servers := []string{"127.0.0.1:1"}
 	dial := func(context.Context, string) (net.Conn, error) {
-		t.Error("Open dialed")
+		t.Error("Open dialed, want it to refuse the configuration first")
 		return nil, io.EOF
 	}
 	for _, cfg := range []ClientConfig{
@@ -148,7 +148,7 @@ func TestOpenRefusesWhatItCannotHonour(t *testing.T) {
 	}
 	if _, err := Dial(t.Context(), ClientConfig{Servers: servers, Discover: discover.Names("app:2181"),
 		Dial: dial}); !errors.Is(err, zk.ErrBadArguments) {
-		t.Errorf("Dial with Discover: %v", err)
+		t.Errorf("Dial with Discover: %v, want ErrBadArguments", err)
 	}
 }
 
@@ -179,14 +179,14 @@ func TestOpenFollowsDiscovery(t *testing.T) {
 				return err == nil && len(list) > 0 && list[0].Member == zktest.Name(i+1) && strings.HasPrefix(list[0].Name, "client")
 			})
 			if took := time.Since(began); took > s.Timeout()/3 || lease.Err() != nil {
-				t.Errorf("move %d took %v, and the lease: %v", i, took, lease.Err())
+				t.Errorf("move %d took %v, and the lease: %v; want at most %v and a live lease", i, took, lease.Err(), s.Timeout()/3)
 			}
 		}
 		must(t, e.Member(2).View(e.ctx, func(v *zk.View) error { _, err := v.Get("/app/e"); return err }))
 		_, _, _, err = s.GetW(e.ctx, "/e")
 		must(t, err)
 		if _, _, _, err = s.GetW(e.ctx, "/e"); !errors.Is(err, zk.ErrThrottled) {
-			t.Errorf("beyond Limits.Watches: %v", err)
+			t.Errorf("beyond Limits.Watches: %v, want ErrThrottled", err)
 		}
 	})
 }

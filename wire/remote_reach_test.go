@@ -79,13 +79,13 @@ func TestClientLearnsTheMembers(t *testing.T) {
 			must(t, e.servers[slices.Index(all, gone)].Close())
 			time.Sleep(s.Timeout())
 			if st := r.Status(); lease.Err() != nil || st.Server == "" || st.Server == gone || st.LastError == nil {
-				t.Fatalf("%+v, and the lease: %v", st, lease.Err())
+				t.Fatalf("%+v, and the lease: %v; want another server than %s, a LastError, and a live lease", st, lease.Err(), gone)
 			}
 		}
 		_, err := r.NewSession(e.ctx, zk.SessionConfig{})
 		must(t, err)
 		if st := only.Status(); st.Server != "" || !slices.Equal(st.Known, all[:1]) {
-			t.Errorf("with ServersOnly: %+v", st)
+			t.Errorf("with ServersOnly: %+v; want no server, and only %v known", st, all[:1])
 		}
 	})
 }
@@ -133,10 +133,10 @@ func TestClientSaysRefusalAndTakesNewCredentials(t *testing.T) {
 			}
 		}
 		if ids := s.Listener().Identities(); !slices.Contains(ids, zk.Identity{Scheme: "digest", ID: zk.DigestID("app:second")}) {
-			t.Errorf("the client believes that it is %v", ids)
+			t.Errorf("the client believes that it is %v, want the digest of app:second among them", ids)
 		}
 		if lease.Err() != nil || !log.has("cannot get new credentials") {
-			t.Errorf("the lease: %v", lease.Err())
+			t.Errorf("the lease: %v; want it live, and \"cannot get new credentials\" in the log", lease.Err())
 		}
 	})
 }
@@ -160,7 +160,7 @@ func TestClientOverALimitIsTold(t *testing.T) {
 			}
 		}
 		if !log.has("Limits.Connections is 1") {
-			t.Error("no warning")
+			t.Error("the log has no warning, want \"Limits.Connections is 1\"")
 		}
 
 		// Connections that say nothing take no more than the room for refusals.
@@ -175,7 +175,7 @@ func TestClientOverALimitIsTold(t *testing.T) {
 		}
 		silent[0].wantClosed()
 		if time.Since(began) != refusalTime {
-			t.Errorf("the first one was closed after %v", time.Since(began))
+			t.Errorf("the first one was closed after %v, want %v", time.Since(began), refusalTime)
 		}
 
 		time.AfterFunc(time.Minute, func() { first.Close() })

@@ -47,7 +47,7 @@ func TestUnconfirmedCloseGetsNoReply(t *testing.T) {
 					c.wantClosed()
 				}
 				if d := time.Since(began); d > 5*time.Second {
-					t.Errorf("it was kept waiting for %v", d)
+					t.Errorf("it was kept waiting for %v, want at most 5s", d)
 				}
 				e.attach((i+1)%3, c, 0).want(0, zkproto.OpCloseSession, nil)
 				o.want(0, zkproto.OpSync, path("/"))

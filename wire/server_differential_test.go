@@ -484,7 +484,7 @@ func TestComparisonCatchesCorruptedReplies(t *testing.T) {
 				less, e := shrink(theirs, liar, steps, d)
 				t.Logf("caught:\n%s", e.report(seed, less))
 				if len(less) > 6 {
-					t.Errorf("the trace was shrunk to %d steps only", len(less))
+					t.Errorf("the trace was shrunk to %d steps only, want at most 6", len(less))
 				}
 				return
 			}

@@ -25,7 +25,7 @@ func TestSessionMovesBetweenMembers(t *testing.T) {
 		y := e.attach(1, x, seen)
 		y.want(0, zkproto.OpSetWatches, watchesBody(seen, []string{"/x", "/e"}, []string{"/n"}, []string{"/"}))
 		if ev := y.takeEvents(); ev != "3:/x" { // WT-32
-			t.Errorf("catching up: %q", ev)
+			t.Errorf("catching up: %q, want %q", ev, "3:/x")
 		}
 		if p := y.want(0, zkproto.OpGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/e]" {
 			t.Error("the ephemeral is not the session's")
@@ -43,10 +43,10 @@ func TestSessionMovesBetweenMembers(t *testing.T) {
 		o.want(0, zkproto.OpSync, path("/"))
 		o.want(0, zkproto.OpCreate, createBody("/n", "", 0))
 		if p := y.want(0, zkproto.OpSync, path("/")); p.Zxid == 0 {
-			t.Error("zxid 0")
+			t.Error("the reply to a sync has zxid 0, want the member's")
 		}
 		if ev := y.takeEvents(); ev != "1:/n 4:/" {
-			t.Errorf("events %q", ev)
+			t.Errorf("events %q, want %q", ev, "1:/n 4:/")
 		}
 	})
 }
@@ -70,7 +70,7 @@ func TestSessionsSurviveLeaderCrash(t *testing.T) {
 			t.Error("the ephemeral is gone")
 		}
 		if ev := kept.takeEvents(); ev != "1:/later" {
-			t.Errorf("events %q", ev)
+			t.Errorf("events %q, want %q", ev, "1:/later")
 		}
 	})
 }

@@ -46,10 +46,10 @@ func TestFramesSurviveFragmentation(t *testing.T) {
 			}
 		}
 		if _, err := f.next(); err != io.EOF {
-			t.Errorf("%s: at the end: %v", name, err)
+			t.Errorf("%s: at the end: %v, want io.EOF", name, err)
 		}
 		if len(f.buf) != len(f.small) {
-			t.Errorf("%s: an idle connection holds %d bytes", name, len(f.buf))
+			t.Errorf("%s: an idle connection holds %d bytes, want %d", name, len(f.buf), len(f.small))
 		}
 	}
 }
@@ -61,16 +61,16 @@ func TestFrameMemoryGrowsWithReceivedBytes(t *testing.T) {
 		b := append(zkproto.AppendInt(nil, 1<<20), make([]byte, n)...)
 		f := framesFrom(bytes.NewReader(b), 1<<20)
 		if _, err := f.next(); !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Errorf("%d bytes of a frame: %v", n, err)
+			t.Errorf("%d bytes of a frame: %v, want io.ErrUnexpectedEOF", n, err)
 		}
 		if len(f.buf) > 2*n+readChunk {
-			t.Errorf("%d bytes arrived, %d are held", n, len(f.buf))
+			t.Errorf("%d bytes arrived, %d are held; want at most %d", n, len(f.buf), 2*n+readChunk)
 		}
 	}
 	for _, n := range []int32{-1, -1 << 31, 1001, 1<<31 - 1} {
 		if _, err := framesFrom(bytes.NewReader(zkproto.AppendInt(nil, n)),
 			1000).next(); err != zkproto.ErrFrameTooLarge {
-			t.Errorf("length %d: %v", n, err)
+			t.Errorf("length %d: %v, want zkproto.ErrFrameTooLarge", n, err)
 		}
 	}
 }

@@ -47,14 +47,14 @@ func FuzzConnectRequest(f *testing.F) {
 		var q zkproto.ConnectRequest
 		var err error
 		if n := allocated(func() { err = q.Decode(zkproto.NewFrameDecoder(b)) }); n > allocLimit(len(b)) {
-			t.Fatalf("%d bytes allocated for %d", n, len(b))
+			t.Fatalf("%d bytes allocated for %d, want at most %d", n, len(b), allocLimit(len(b)))
 		}
 		if err != nil {
 			return
 		}
 		again := q.Append(nil)
 		if len(again) > len(b) || !bytes.Equal(again[:len(again)-1], b[:len(again)-1]) { // a boolean may be any byte
-			t.Fatalf("%x became %x", b, again)
+			t.Fatalf("%x became %x; want the same, but for the last byte", b, again)
 		}
 	})
 }
@@ -89,17 +89,17 @@ func FuzzRequest(f *testing.F) {
 		}
 		var r request
 		if n := allocated(func() { r = decodeRequest(b) }); n > allocLimit(len(b)) {
-			t.Fatalf("%d bytes allocated for %d", n, len(b))
+			t.Fatalf("%d bytes allocated for %d, want at most %d", n, len(b), allocLimit(len(b)))
 		}
 		switch known := operations[r.op] != nil; {
 		case !known && (r.code != zk.ErrUnimplemented || !r.last):
-			t.Fatalf("an unknown opcode is answered with %v", r.code)
+			t.Fatalf("an unknown opcode is answered with %v, want ErrUnimplemented as the last answer", r.code)
 		case known && r.code != 0 && r.code != zk.ErrMarshalling:
-			t.Fatalf("opcode %d is answered with %v", r.op, r.code)
+			t.Fatalf("opcode %d is answered with %v, want success or ErrMarshalling", r.op, r.code)
 		case r.code != 0 && (r.ops != nil || r.kind != kindPlain):
 			t.Fatalf("%+v is both refused and executable", r)
 		case r.code == 0 && r.kind == kindWrite && r.op != zkproto.OpMulti && len(r.ops) != 1:
-			t.Fatalf("%d steps", len(r.ops))
+			t.Fatalf("%d steps, want 1", len(r.ops))
 		}
 	})
 }
@@ -122,13 +122,13 @@ func FuzzMulti(f *testing.F) {
 			frame := append(zkproto.RequestHeader{Xid: 1, Op: op}.Append(nil), b...)
 			var r request
 			if n := allocated(func() { r = decodeRequest(frame) }); n > allocLimit(len(b)) {
-				t.Fatalf("%d bytes allocated for %d", n, len(b))
+				t.Fatalf("%d bytes allocated for %d, want at most %d", n, len(b), allocLimit(len(b)))
 			}
 			if r.code != 0 {
 				continue
 			}
 			if kinds, ok := r.body.([]zkproto.Opcode); ok && len(kinds) != len(r.ops) {
-				t.Fatalf("%d steps of %d kinds", len(r.ops), len(kinds))
+				t.Fatalf("%d steps of %d kinds, want a kind for each", len(r.ops), len(kinds))
 			}
 			// Both success and failure can be encoded.
 			if op == zkproto.OpMulti {
@@ -173,7 +173,7 @@ func exchangeBytes(t *testing.T, s *Server, b []byte) []byte {
 	t.Helper()
 	client, server := net.Pipe()
 	if s.registry.acquireSlot(netip.Addr{}, &s.limits) != nil {
-		t.Fatal("not admitted")
+		t.Fatal("the connection was not admitted")
 	}
 	c := newConn(s, server, netip.Addr{}, portPlain)
 	ended := make(chan struct{})
@@ -192,7 +192,7 @@ func exchangeBytes(t *testing.T, s *Server, b []byte) []byte {
 	client.Close()
 	<-ended
 	if st := s.Stats(); st.Panics > 0 || st.Outstanding != 0 {
-		t.Fatalf("after %q: %+v", b, st)
+		t.Fatalf("after %q: %+v, want no panic and nothing outstanding", b, st)
 	}
 	return <-got
 }
@@ -211,7 +211,7 @@ func checkStillServes(t *testing.T, s *Server) {
 	}()
 	r := newRawClient(t, client)
 	if !r.connect(zkproto.ConnectRequest{Timeout: int32(waitLimit.Milliseconds()), HasReadOnly: true}) || r.session == 0 {
-		t.Fatal("no session")
+		t.Fatal("the connect request got no session, want one")
 	}
 	r.want(0, zkproto.OpExists, pathWatch("/", false))
 	r.want(0, zkproto.OpCloseSession, nil)
@@ -230,7 +230,7 @@ func FuzzWords(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		got := exchangeBytes(t, s, b)
 		if !isWord(b[:min(4, len(b))]) && len(b) < 48 && len(got) > 0 {
-			t.Fatalf("%q was answered with %q", b, got)
+			t.Fatalf("%q was answered with %q, want no answer", b, got)
 		}
 		checkStillServes(t, s)
 	})

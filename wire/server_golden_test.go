@@ -58,7 +58,7 @@ func TestSessionMatchesGoldenFrames(t *testing.T) {
 	// ConnectResponse: version, timeout, id, password of 16 bytes, readOnly.
 	if got := hex.EncodeToString(first); len(first) != 37 || !strings.HasPrefix(got, "0000000000000fa001") ||
 		got[32:40] != "00000010" || got[72:] != "00" {
-		t.Fatalf("response %s", got)
+		t.Fatalf("response %s; want 37 bytes with a timeout of 4000 ms, a password of 16 bytes, and read-only off", got)
 	}
 	base := int64(m.Applied()) - 1 // in ZooKeeper, the session had the zxid 1
 	for _, g := range golden {
@@ -100,6 +100,6 @@ func TestRefusalAndEmptyMultiMatchGoldenFrames(t *testing.T) {
 	// DM-60
 	if p := c.want(0, zkproto.OpMulti,
 		zkproto.MultiEnd.Append(nil)); hex.EncodeToString(p.Rest()) != "ffffffff01ffffffff" {
-		t.Errorf("empty multi %x", p.Rest())
+		t.Errorf("empty multi %x, want ffffffff01ffffffff", p.Rest())
 	}
 }

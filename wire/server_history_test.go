@@ -88,7 +88,7 @@ func TestDialEndsItsSessionAfterARollback(t *testing.T) {
 			t.Errorf("%v, want an expiry in another history", err)
 		}
 		if err := c.Err(); err != zk.ErrSessionExpired { // programs may compare it
-			t.Errorf("the client's error is %v", err)
+			t.Errorf("the client's error is %v, want ErrSessionExpired", err)
 		}
 	})
 }
@@ -163,6 +163,6 @@ func TestRememberedStrangersAreBounded(t *testing.T) {
 		s.stranded(&zkproto.ConnectRequest{Session: id})
 	}
 	if len(s.visits) != maxStrangers {
-		t.Errorf("%d strangers", len(s.visits))
+		t.Errorf("%d strangers, want %d", len(s.visits), maxStrangers)
 	}
 }

@@ -83,7 +83,7 @@ func FuzzJAAS(f *testing.F) {
 			text += fmt.Sprintf(` "user_%s"="%s"`, quote(user), quote(password))
 		}
 		if again, err := ParseJAAS([]byte(text+"; };"), "Other"); err != nil || !maps.Equal(again, users) {
-			t.Errorf("%q, and then %q, %v", users, again, err)
+			t.Errorf("%q, and then %q, %v; want the same", users, again, err)
 		}
 	})
 }

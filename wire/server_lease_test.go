@@ -38,7 +38,7 @@ func TestReconnectKeepsTimeout(t *testing.T) {
 		c, d := e.open(0), e.dial(1)
 		q := zkproto.ConnectRequest{Timeout: c.timeout / 2, Session: c.session, Password: c.password, HasReadOnly: true}
 		if !d.connect(q) || d.timeout != c.timeout {
-			t.Errorf("the timeout went from %d to %d ms", c.timeout, d.timeout)
+			t.Errorf("the timeout went from %d to %d ms, want no change", c.timeout, d.timeout)
 		}
 	})
 }
@@ -88,7 +88,7 @@ func TestSessionOutlastsStoppedServer(t *testing.T) {
 				must(t, s.Sync(e.ctx))
 				_, err = m.Ephemerals(e.ctx, zk.SessionID(c.session))
 				if took := time.Since(began); err != nil && took < time.Duration(c.timeout)*time.Millisecond {
-					t.Errorf("another session sees it expired after %v: %v", took, err)
+					t.Errorf("another session sees it expired after %v: %v, want at least %d ms", took, err, c.timeout)
 				}
 			})
 		})
@@ -117,7 +117,7 @@ func TestSilentClientLosesItsSession(t *testing.T) {
 			t.Errorf("got %+v, want 1 rule breaker, 1 dropped, 2 connections and one warning\n%s", st, log.String())
 		}
 		if ev := o.takeEvents(); ev != "2:/silent" {
-			t.Errorf("events %q", ev)
+			t.Errorf("events %q, want %q", ev, "2:/silent")
 		}
 		o.want(0, zkproto.OpExists, pathWatch("/lively", false))
 		d := e.dial(0)
@@ -145,7 +145,7 @@ func TestSilentClientTimesOutWithoutLeader(t *testing.T) {
 		}
 		silent.wantClosed()
 		if took := time.Since(began); took < 10*time.Second || took > 12*time.Second {
-			t.Errorf("ended after %v", took)
+			t.Errorf("ended after %v, want 10s to 12s", took)
 		}
 		eventually(t, "both connections are closed", func() bool { return s.Stats().Connections == 0 })
 		if st := s.Stats(); st.RuleBreakers != 1 || st.Silent != 0 || st.Dropped != 1 || st.Connects != 2 {
@@ -175,14 +175,14 @@ func TestKilledSessionCannotReattach(t *testing.T) {
 			t.Error("a killed session was attached")
 		}
 		if n := e.servers[0].Stats().RuleBreakers; n != 0 {
-			t.Errorf("%d protocol violations", n)
+			t.Errorf("%d protocol violations, want 0", n)
 		}
 		for range 40 {
 			time.Sleep(time.Second)
 			o.want(0, zkproto.OpPing, nil)
 		}
 		if got := o.takeEvents(); got != "2:/e" {
-			t.Errorf("events %q", got)
+			t.Errorf("events %q, want %q", got, "2:/e")
 		}
 	})
 }
@@ -201,7 +201,7 @@ func TestOneWayPartitionDisconnectsClients(t *testing.T) {
 			c.nc.Write([]byte{0, 0, 0, 8, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 11})
 		}
 		if took := time.Since(began); took > 12*time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want at most 12s", took)
 		}
 		e.Heal()
 		e.attach((l+2)%3, c, 0)

@@ -43,7 +43,7 @@ func costsNoMore(t *testing.T, refused, accepted func()) {
 		}
 	}
 	if tooCostly() {
-		t.Errorf("refused for %d bytes and %v, accepted for %d and %v", bytes[0], took[0], bytes[1], took[1])
+		t.Errorf("refused for %d bytes and %v, accepted for %d and %v; want the refusal to cost no more", bytes[0], took[0], bytes[1], took[1])
 	}
 }
 
@@ -68,7 +68,7 @@ func TestConnectionsBeyondLimitAreClosed(t *testing.T) {
 				c.nc.Write(make([]byte, 8))
 				c.wantClosed()
 				if refused++; s.Stats().Rejected != refused {
-					t.Errorf("%d rejected, of %d", s.Stats().Rejected, refused)
+					t.Errorf("%d rejected, of %d; want all", s.Stats().Rejected, refused)
 				}
 			}
 			for range 2 * c.most {
@@ -103,10 +103,10 @@ func TestSlowReaderIsDisconnected(t *testing.T) {
 			synctest.Wait()
 		}
 		if waited := events * size; waited < 4<<20 || waited > 4<<20+network+10*size {
-			t.Errorf("closed after %d bytes", waited)
+			t.Errorf("closed after %d bytes, want %d to %d", waited, 4<<20, 4<<20+network+10*size)
 		}
 		if len(fast.events) != events {
-			t.Errorf("%d events of %d", len(fast.events), events)
+			t.Errorf("%d events of %d, want all", len(fast.events), events)
 		}
 		if st := s.Stats(); st.SlowReaders != 1 || st.RuleBreakers != 1 || st.Connections != 2 {
 			t.Errorf("got %+v, want 1 slow reader, 1 rule breaker and 2 connections", st)
@@ -150,21 +150,21 @@ func backpressure(t *testing.T, limits Limits) {
 		for range 100 {
 			o.want(0, zkproto.OpPing, nil)
 			if n := s.Stats().Outstanding; n > 11 {
-				t.Fatalf("%d requests wait", n)
+				t.Fatalf("%d requests wait, want at most 11", n)
 			}
 		}
 	})
 	if taken > n*100_000/2 { // the network holds some answers, the rest are not built yet
-		t.Errorf("%d bytes were allocated for unread replies", taken)
+		t.Errorf("%d bytes were allocated for unread replies, want at most %d", taken, n*100_000/2)
 	}
 	for i := range int32(n) {
 		if p := c.reply(); p.Xid != i || p.Code != 0 || len(p.Buffer()) != len(data) {
-			t.Fatalf("answer %d: xid %d, code %d", i, p.Xid, p.Code)
+			t.Fatalf("answer %d: xid %d, code %d; want that xid and code 0", i, p.Xid, p.Code)
 		}
 	}
 	must(t, <-sent)
 	if n := s.Stats().Outstanding; n != 0 {
-		t.Errorf("%d requests are still outstanding", n)
+		t.Errorf("%d requests are still outstanding, want 0", n)
 	}
 }
 
@@ -185,7 +185,7 @@ func TestClientWatchesAreBounded(t *testing.T) {
 		c.want(zk.ErrThrottled, zkproto.OpSetWatches, watchesBody(0, []string{"/"}, []string{"/6"}, nil))
 	}
 	if n := m.Stats().Watches; n != 5 {
-		t.Errorf("%d watches", n)
+		t.Errorf("%d watches, want 5", n)
 	}
 	c.want(0, zkproto.OpGetData, pathWatch("/", false))
 	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/5", true))
@@ -206,7 +206,7 @@ func TestClientWatchesAreBounded(t *testing.T) {
 		c.want(zk.ErrThrottled, zkproto.OpSetWatches, beyond)
 	}, func() { c.want(0, zkproto.OpSetWatches, within) })
 	if n := m.Stats().Watches; n != before {
-		t.Errorf("%d watches, before %d", n, before)
+		t.Errorf("%d watches, before %d; want no change", n, before)
 	}
 	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/z", true))
 }
@@ -236,7 +236,7 @@ func TestInvalidWatchPathsAndLongMultisAreAccepted(t *testing.T) {
 		c.want(0, zkproto.OpAddWatch, pathVersion("", 1))
 		c.do("+/a", "+/a/b")
 		if got := c.takeEvents(); got != "" {
-			t.Errorf("events %q", got)
+			t.Errorf("events %q, want none", got)
 		}
 
 		creates := multiOf(10_000, zkproto.OpCreate, func(i int) []byte {
@@ -289,7 +289,7 @@ func TestWatchesOnInvalidPathsAreBounded(t *testing.T) {
 	}
 	c.want(zk.ErrThrottled, zkproto.OpExists, pathWatch("a", true))
 	if grown := heapInUse() - before; grown > int64(n)*size/4 {
-		t.Errorf("%d watches take %d bytes", n, grown)
+		t.Errorf("%d watches take %d bytes, want at most %d", n, grown, int64(n)*size/4)
 	}
 	c.want(0, zkproto.OpCloseSession, nil)
 	eventually(t, "the watches are gone", func() bool { return m.Stats().Watches == 0 })
@@ -320,7 +320,7 @@ func TestLongMultiIsBounded(t *testing.T) {
 		multiOf(3000, zkproto.OpCheck, func(int) []byte { return pathVersion("/", -1) })...)
 	for i, r := range []request{{kind: kindRead}, decodeRequest(frame), decodeRequest(frame)} {
 		if queued, err := stuck.tryPush(&r); err != nil || queued != (i < 2) {
-			t.Errorf("request %d, of %d bytes: queued %t, %v", i, r.size, queued, err)
+			t.Errorf("request %d, of %d bytes: queued %t, %v; want queued: %t", i, r.size, queued, err, i < 2)
 		}
 	}
 }
@@ -338,7 +338,7 @@ func TestMultiReadIsBounded(t *testing.T) {
 		results, err := c.MultiRead(ctx, reads[:67]...)
 		must(t, err)
 		if len(results) != 67 || len(results[66].Data) != 1_000_000 {
-			t.Errorf("%d results", len(results))
+			t.Errorf("%d results; want 67, the last of 1000000 bytes", len(results))
 		}
 	}
 	refused := func(n int) {
@@ -436,7 +436,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 	}
 	eventually(t, "all connections are closed", func() bool { return s.Stats().Connections == 1 })
 	if each > 40<<10 {
-		t.Errorf("%d bytes for an idle connection", each)
+		t.Errorf("%d bytes for an idle connection, want at most %d", each, 40<<10)
 	}
 	readAfter, writeAfter := latency(time.Hour, time.Hour)
 	read, write = max(read, readAfter), max(write, writeAfter) // the machine may have become busier
@@ -445,7 +445,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 		"read, a read took %v instead of %v (%.2f times), a write %v instead of %v (%.2f times)",
 		n, each, crowdedRead, read, ratioRead, crowdedWrite, write, ratioWrite)
 	if ratioRead > 3 || ratioWrite > 3 {
-		t.Errorf("a read took %.2f times, a write %.2f times what it took alone", ratioRead, ratioWrite)
+		t.Errorf("a read took %.2f times, a write %.2f times what it took alone; want at most 3", ratioRead, ratioWrite)
 	}
 }
 
@@ -471,7 +471,7 @@ func TestSlowHandshakeTimesOut(t *testing.T) {
 			d.wantClosed()
 		}
 		if took := time.Since(began); took != 10*time.Second {
-			t.Errorf("closed after %v", took)
+			t.Errorf("closed after %v, want 10s", took)
 		}
 		time.Sleep(4 * time.Second)
 		c.want(0, zkproto.OpPing, nil) // an established connection stays open

@@ -93,7 +93,7 @@ func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 		silent := e.open(0)
 		silent.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/p", true))
 		if got := e.sessionCounts(0); got != "2+0" {
-			t.Errorf("sessions %s", got)
+			t.Errorf("sessions %s, want %q", got, "2+0")
 		}
 		for range 5 {
 			time.Sleep(3 * time.Second)
@@ -102,13 +102,13 @@ func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 		}
 		silent.wantClosed()
 		if got := e.sessionCounts(0); got != "1+0" {
-			t.Errorf("sessions %s", got)
+			t.Errorf("sessions %s, want %q", got, "1+0")
 		}
 		q := e.open(0)
 		q.want(0, zkproto.OpCloseSession, nil)
 		q.wantClosed()
 		if st := m.Stats(); st.Applied != before.Applied || st.Watches != 0 {
-			t.Errorf("%v applied, and before %v; %d watches", st.Applied, before.Applied, st.Watches)
+			t.Errorf("%v applied, and before %v; %d watches; want no change and no watch", st.Applied, before.Applied, st.Watches)
 		}
 
 		c.want(0, zkproto.OpCreate, createBody("/p", "", 0))
@@ -122,11 +122,11 @@ func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 			zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCheck, pathVersion("/p", 0)).step(zkproto.OpSetData,
 				setBody("/p", "x", 0))))
 		if p.Zxid != int64(m.Applied()) {
-			t.Errorf("zxid %d", p.Zxid)
+			t.Errorf("zxid %d, want %d", p.Zxid, int64(m.Applied()))
 		}
 		o.want(0, zkproto.OpSync, path("/"))
 		if ev := o.takeEvents(); ev != "3:/p" {
-			t.Errorf("events %q", ev)
+			t.Errorf("events %q, want %q", ev, "3:/p")
 		}
 		o.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/p/s0000000002", false))
 		for op, body := range map[zkproto.Opcode][]byte{
@@ -139,7 +139,7 @@ func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 				createBody("/x", "", 0)).step(zkproto.OpCreate, createBody("/x/e", "", 1)).step(zkproto.OpDelete,
 				pathVersion("/p", -1))))
 		if got := codes(t, &p); got != "0 -120 -2" {
-			t.Errorf("multi: %s", got)
+			t.Errorf("multi: %s, want %q", got, "0 -120 -2")
 		}
 		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/x", false))
 		if p := c.want(0, zkproto.OpGetEphemerals, path("/")); p.Count(4) != 0 {
@@ -165,11 +165,11 @@ func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 		}
 		again.want(0, zkproto.OpSetWatches, watchesBody(int64(applied), []string{"/p"}, nil, nil))
 		if m.Applied() != applied {
-			t.Errorf("attaching took %v", m.Applied()-applied)
+			t.Errorf("attaching took %v, want no zxid", m.Applied()-applied)
 		}
 		again.want(0, zkproto.OpSetData, setBody("/p", "", -1))
 		if ev := again.takeEvents(); ev != "3:/p" {
-			t.Errorf("events %q", ev)
+			t.Errorf("events %q, want %q", ev, "3:/p")
 		}
 		e.wantExpired(1, again)
 		again.want(0, zkproto.OpPing, nil) // and continues here
@@ -194,14 +194,14 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 			zkproto.OpCreateTTL: createTTL("/t", 1, -1), zkproto.OpCreateContainer: createBody("/c", "", 1),
 		} {
 			if p := o.call(op, body); p.Code != zk.ErrBadArguments && p.Code != zk.ErrEphemeralOnLocalSession {
-				t.Errorf("request of type %d: %v", op, p.Code)
+				t.Errorf("request of type %d: %v, want ErrBadArguments or ErrEphemeralOnLocalSession", op, p.Code)
 			}
 		}
 		o.want(0, zkproto.OpMulti,
 			zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate,
 				createBody("/w/o", "", 0)).step(zkproto.OpSetData, setBody("/w", "", 0))))
 		if got := e.sessionCounts(0); got != "2+0" {
-			t.Errorf("sessions %s", got)
+			t.Errorf("sessions %s, want %q", got, "2+0")
 		}
 		before := e.Member(0).Applied()
 		requests := []struct {
@@ -220,39 +220,39 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 		for i := range requests {
 			p := c.reply()
 			if p.Xid != int32(i) || p.Code != 0 || p.Zxid < last {
-				t.Fatalf("answer %d: %x", i, p.raw)
+				t.Fatalf("answer %d: %x; want that xid, code 0, and a zxid of at least %d", i, p.raw, last)
 			}
 			last = p.Zxid
 			if i == 5 {
 				if got := strings.Join(p.Texts(), " "); got != "/e /w/s0000000002" {
-					t.Errorf("ephemerals %q", got)
+					t.Errorf("ephemerals %q, want %q", got, "/e /w/s0000000002")
 				}
 			}
 		}
 		if last != int64(before)+6 { // five writes and the upgrade
-			t.Errorf("zxid %d, and before %v", last, before)
+			t.Errorf("zxid %d, and before %v; want %d", last, before, int64(before)+6)
 		}
 		if got := strings.Join(c.events,
 			" "); got != "1:/w 1:/w/o 3:/w 3:/w 1:/w/s0000000001 1:/e 1:/w/s0000000002 3:/w" {
-			t.Errorf("events %q", got)
+			t.Errorf("events %q, want %q", got, "1:/w 1:/w/o 3:/w 3:/w 1:/w/s0000000001 1:/e 1:/w/s0000000002 3:/w")
 		}
 		if got := e.sessionCounts(0); got != "1+1" {
-			t.Errorf("sessions %s", got)
+			t.Errorf("sessions %s, want %q", got, "1+1")
 		}
 		list, err := e.Member(0).Sessions(e.ctx)
 		if err != nil || len(list) != 1 || list[0].ID != zk.SessionID(c.session) || list[0].Timeout != 10*time.Second {
-			t.Errorf("sessions %+v, %v", list, err)
+			t.Errorf("sessions %+v, %v; want only %#x, with 10s", list, err, c.session)
 		}
 		p := o.want(0, zkproto.OpMulti,
 			zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate,
 				createBody("/m", "", 0)).step(zkproto.OpCreate, createBody("/m/e", "", 1))))
 		if got := codes(t, &p); got != "0 0" {
-			t.Errorf("multi: %s", got)
+			t.Errorf("multi: %s, want %q", got, "0 0")
 		}
 		p = o.want(0, zkproto.OpMulti,
 			zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/m/e", "", 1))))
 		if got := codes(t, &p); got != "-110" {
-			t.Errorf("multi: %s", got)
+			t.Errorf("multi: %s, want %q", got, "-110")
 		}
 		e.wantExpired(1, e.open(0)) // a session without ephemerals stays local
 		for range 10 {
@@ -303,23 +303,23 @@ func TestLocalSessionUpgradeWaitsForLeader(t *testing.T) {
 		synctest.Wait()
 		e.Heal()
 		if p := c.reply(); p.Xid != 1 || p.Code != 0 {
-			t.Errorf("answer %x", p.raw)
+			t.Errorf("answer %x, want xid 1 and code 0", p.raw)
 		}
 		throttled := 0
 		for k := range int32(n + 1) {
 			p := o.reply()
 			if p.Xid != k || p.Code != 0 && p.Code != zk.ErrBadArguments {
-				t.Errorf("answer %d: %x", k, p.raw)
+				t.Errorf("answer %d: %x; want that xid, with success or ErrBadArguments", k, p.raw)
 			}
 			if p.Code == zk.ErrBadArguments {
 				throttled++
 			}
 			if k == n && p.Code != zk.ErrBadArguments {
-				t.Errorf("the ephemeral: %v", p.Code)
+				t.Errorf("the ephemeral: %v, want ErrBadArguments", p.Code)
 			}
 		}
 		if throttled == 0 || throttled == n+1 {
-			t.Errorf("%d requests refused", throttled)
+			t.Errorf("%d requests refused; want some, but not all %d", throttled, n+1)
 		}
 		o.want(0, zkproto.OpCreate, createBody("/oe", "", 1))
 		c.want(0, zkproto.OpExists, pathWatch("/e", false))
@@ -373,7 +373,7 @@ func TestLocalSessionsAreReadOnlyWithoutQuorum(t *testing.T) {
 		r.want(0, zkproto.OpGetData, pathWatch("/x", false))
 		r.want(zk.ErrNotReadOnly, zkproto.OpCreate, createBody("/e", "", 1))
 		if got := e.sessionCounts(0); got != "2+0" { // late has expired
-			t.Errorf("sessions %s", got)
+			t.Errorf("sessions %s, want %q", got, "2+0")
 		}
 		e.Heal()
 		r.wantClosed()
@@ -407,7 +407,7 @@ func TestLocalSessionsSurviveServerShutdown(t *testing.T) {
 		for _, r := range []*rawClient{c, up} {
 			for i := range int32(n) {
 				if p := r.reply(); p.Xid != i || p.Code != 0 {
-					t.Fatalf("answer %x", p.raw)
+					t.Fatalf("answer %x, want xid %d and code 0", p.raw, i)
 				}
 			}
 			r.wantClosed()
@@ -431,7 +431,7 @@ func TestLocalSessionsSurviveServerShutdown(t *testing.T) {
 		d.want(0, zkproto.OpSetData, setBody("/p", "", n))
 		must(t, s.Shutdown(e.ctx))
 		if err := <-ended; err != ErrServerClosed {
-			t.Errorf("Serve: %v", err)
+			t.Errorf("Serve: %v, want ErrServerClosed", err)
 		}
 
 		l := e.leader()
@@ -447,7 +447,7 @@ func TestLocalSessionsSurviveServerShutdown(t *testing.T) {
 			u.nc.Write([]byte{0, 0, 0, 8, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 11})
 		}
 		if took := time.Since(began); took > 12*time.Second {
-			t.Errorf("its client was disconnected after %v", took)
+			t.Errorf("its client was disconnected after %v, want at most 12s", took)
 		}
 		e.Heal()
 	})

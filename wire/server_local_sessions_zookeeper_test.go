@@ -24,7 +24,7 @@ func localScript(t *testing.T, root, here, elsewhere string) (lines []string) {
 	if !c.connect(zkproto.ConnectRequest{
 		Timeout: 10_000, Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true,
 	}) {
-		t.Fatal("no session")
+		t.Fatal("the connect request got no session, want one")
 	}
 	say := func(what string, op zkproto.Opcode, body []byte) {
 		p := c.call(op, body)

@@ -27,7 +27,7 @@ func TestViolationLogIsRateLimited(t *testing.T) {
 	}
 	eventually(t, "all counted", func() bool { return s.Stats().RuleBreakers == n })
 	if lines := strings.Count(log.String(), "\n"); lines == 0 || lines > n/2 {
-		t.Errorf("%d lines for %d clients", lines, n)
+		t.Errorf("%d lines for %d clients, want 1 to %d", lines, n, n/2)
 	}
 }
 
@@ -46,7 +46,7 @@ func TestDefaultLoggerGetsOnlyWarnings(t *testing.T) {
 	l.Info("nothing")
 	l.Debug("nothing")
 	if log.String() != "" {
-		t.Errorf("logged %q", log.String())
+		t.Errorf("logged %q, want none", log.String())
 	}
 	l.Warn("something")
 	if !strings.Contains(log.String(), "something") {

@@ -39,7 +39,7 @@ func TestNewClientsAreRefusedWithoutLeader(t *testing.T) {
 				}
 				// a follower may take 3 s to notice
 				if took := time.Since(began); took > 3*time.Second+catchUp || since > 3*time.Second && took > 0 {
-					t.Errorf("%v after the partition, the refusal took %v", since, took)
+					t.Errorf("%v after the partition, the refusal took %v; want at most %v, and at once from 3s on", since, took, 3*time.Second+catchUp)
 				}
 				time.Sleep(500 * time.Millisecond)
 			}
@@ -63,7 +63,7 @@ func TestServerClosesConnectionsWithoutQuorum(t *testing.T) {
 		c.wantClosed()
 		d.wantClosed()
 		if took := time.Since(began); took > 6*time.Second { // before the sessions' timeout, which closes them too
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want at most 6s", took)
 		}
 		n := e.dial(0)
 		if n.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
@@ -99,7 +99,7 @@ func TestReadOnlyServerServesReadsWithoutQuorum(t *testing.T) {
 		c := e.open(0)
 		c.want(0, zkproto.OpCreate, createBody("/x", "data", 0))
 		if got := e.dial(0).word("isro"); got != "rw" {
-			t.Errorf("isro: %q", got)
+			t.Errorf("isro: %q, want %q", got, "rw")
 		}
 		for i := range 3 {
 			e.Isolate(i)
@@ -123,7 +123,7 @@ func TestReadOnlyServerServesReadsWithoutQuorum(t *testing.T) {
 			t.Fatalf("no read-only session: %+v", r)
 		}
 		if p := r.want(0, zkproto.OpGetData, pathWatch("/x", true)); string(p.Buffer()) != "data" {
-			t.Error("wrong data")
+			t.Error("the read-only session reads other data, want \"data\"")
 		}
 		r.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/none", true))
 		r.want(0, zkproto.OpPing, nil)
@@ -144,18 +144,18 @@ func TestReadOnlyServerServesReadsWithoutQuorum(t *testing.T) {
 			r.want(zk.ErrNotReadOnly, op, body)
 		}
 		if text := e.dial(0).word("isro"); text != "ro" {
-			t.Errorf("isro: %q", text)
+			t.Errorf("isro: %q, want %q", text, "ro")
 		}
 		if text := e.dial(0).word("srvr"); !strings.Contains(text,
 			"\nREAD-ONLY mode; serving only read-only clients\n") || !strings.Contains(text, "\nMode: read-only\n") {
-			t.Errorf("srvr: %q", text)
+			t.Errorf("srvr: %q, want it to say that it is read-only", text)
 		}
 		if text := e.dial(0).word("mntr"); !strings.Contains(text, "zk_local_sessions\t1\n") { // SS-25
-			t.Errorf("mntr: %q", text)
+			t.Errorf("mntr: %q, want zk_local_sessions 1", text)
 		}
 		q := e.dial(0)
 		if !q.connect(zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}) {
-			t.Fatal("not accepted")
+			t.Fatal("a read-only client was not accepted")
 		}
 		q.want(0, zkproto.OpCloseSession, nil)
 		q.wantClosed()

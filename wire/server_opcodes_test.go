@@ -66,7 +66,7 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 	done := func(p *reply) {
 		t.Helper()
 		if p.Err() != nil || len(p.Rest()) > 0 {
-			t.Errorf("answer to %d: %v, %d bytes are left", p.Xid, p.Err(), len(p.Rest()))
+			t.Errorf("answer to %d: %v, %d bytes are left; want no error and none", p.Xid, p.Err(), len(p.Rest()))
 		}
 	}
 	tested := map[zkproto.Opcode]func(){
@@ -409,7 +409,7 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 		}
 	}
 	if len(order) != len(tested) {
-		t.Fatalf("%d of %d opcodes are in order", len(order), len(tested))
+		t.Fatalf("%d of %d opcodes are in order, want all", len(order), len(tested))
 	}
 	for _, op := range order {
 		tested[op]()

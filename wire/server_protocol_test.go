@@ -61,10 +61,10 @@ func TestFrameAtTheLimitIsAccepted(t *testing.T) {
 	c.want(0, zkproto.OpCreate, q.Append(nil, zkproto.OpCreate))
 	p := c.want(0, zkproto.OpGetData, pathWatch("/long", false))
 	if data := p.Buffer(); !bytes.Equal(data, q.Data) {
-		t.Errorf("%d bytes came back, of %d", len(data), len(q.Data))
+		t.Errorf("%d bytes came back, of %d; want the same data", len(data), len(q.Data))
 	}
 	if n := s.Stats().Large; n != 1 {
-		t.Errorf("%d large answers", n)
+		t.Errorf("%d large answers, want 1", n)
 	}
 	// the rest is not read
 	c.write(zkproto.RequestHeader{Xid: 7, Op: zkproto.OpCreate}.Append(zkproto.AppendInt(nil, zkproto.MaxFrame+1)))
@@ -116,7 +116,7 @@ func TestMalformedBodyKeepsConnection(t *testing.T) {
 			append(step(zkproto.OpDelete, pathVersion("/x", -1)), 0, 0)},
 	} {
 		if p := c.call(q.op, q.body); p.Code != zk.ErrMarshalling || len(p.Rest()) > 0 || p.Zxid != int64(before) {
-			t.Errorf("%s: code %d, zxid %d, body %x", what, p.Code, p.Zxid, p.Rest())
+			t.Errorf("%s: code %d, zxid %d, body %x; want ErrMarshalling at %d, without a body", what, p.Code, p.Zxid, p.Rest(), int64(before))
 		}
 	}
 	if z := m.Applied(); z != before {
@@ -142,7 +142,7 @@ func TestUnknownOpcodeClosesConnection(t *testing.T) {
 		// ignored
 		c.send(append(zkproto.RequestHeader{Xid: 6, Op: zkproto.OpDelete}.Append(nil), pathVersion("/c", -1)...))
 		if p := c.reply(); p.Xid != 5 || p.Code != zk.ErrUnimplemented || len(p.Rest()) > 0 {
-			t.Errorf("opcode %d: %x", op, p.raw)
+			t.Errorf("opcode %d: %x; want xid 5 and ErrUnimplemented, without a body", op, p.raw)
 		}
 		c.wantClosed()
 	}
@@ -179,7 +179,7 @@ func TestOldAndUnusualConnectRequestsWork(t *testing.T) {
 		must(t, res.Decode(zkproto.NewFrameDecoder(b)))
 		if len(b) != tc.size || res.Timeout != tc.timeout || res.Session == 0 || len(res.Password) != 16 ||
 			res.ReadOnly {
-			t.Errorf("a client %s: %x", tc.what, b)
+			t.Errorf("a client %s: %x; want %d bytes with a timeout of %d ms, a session, a password of 16 bytes, and read-only off", tc.what, b, tc.size, tc.timeout)
 		}
 		c.want(0, zkproto.OpPing, nil)
 	}
@@ -190,7 +190,7 @@ func TestOldAndUnusualConnectRequestsWork(t *testing.T) {
 		c := dial(t, addr)
 		c.send(b)
 		if got := c.receive(); got != nil {
-			t.Errorf("a request %s: %x", what, got)
+			t.Errorf("a request %s: %x, want no answer", what, got)
 		}
 	}
 }
@@ -249,12 +249,12 @@ func TestAttachNeedsThePassword(t *testing.T) {
 		if !d.connect(zkproto.ConnectRequest{
 			Timeout: 20_000, Session: c.session, Password: c.password, HasReadOnly: true,
 		}) || d.session != c.session || d.timeout != 20_000 || !bytes.Equal(d.password, c.password) {
-			t.Fatalf("not attached: %+v", d)
+			t.Fatalf("not attached: %+v, want session %#x with its password and 20000 ms", d, c.session)
 		}
 		c.wantClosed()
 		p := d.want(0, zkproto.OpGetEphemerals, path(""))
 		if list := p.Texts(); fmt.Sprint(list) != "[/e]" {
-			t.Errorf("ephemerals %v", list)
+			t.Errorf("ephemerals %v, want %q", list, "[/e]")
 		}
 		c = d
 	}
@@ -301,7 +301,7 @@ func TestRequestsBehindConnectRunInOrder(t *testing.T) {
 	put(zkproto.RequestHeader{Xid: -2, Op: zkproto.OpPing}.Append(nil))
 	d.write(b.Bytes())
 	if !d.connected() {
-		t.Fatal("closed")
+		t.Fatal("the connection is closed, want it open")
 	}
 	var got []string
 	for range 7 {
@@ -309,10 +309,10 @@ func TestRequestsBehindConnectRunInOrder(t *testing.T) {
 		got = append(got, fmt.Sprint(p.Xid, ":", int32(p.Code)))
 	}
 	if s := strings.Join(got, " "); s != "-4:0 -4:0 -8:0 1:0 2:0 -22:0 -2:0" {
-		t.Errorf("answers %s", s)
+		t.Errorf("answers %s, want %q", s, "-4:0 -4:0 -8:0 1:0 2:0 -22:0 -2:0")
 	}
 	if s := strings.Join(d.events, " "); s != "3:/secret 1:/none" {
-		t.Errorf("events %s", s)
+		t.Errorf("events %s, want %q", s, "3:/secret 1:/none")
 	}
 }
 
@@ -335,7 +335,7 @@ func TestPipelinedRequestsRunInOrder(t *testing.T) {
 		zxid int64
 	}{{0, 1}, {zk.ErrNoNode, 1}, {0, 2}, {0, 2}} {
 		if p := c.reply(); p.Xid != int32(50+i) || p.Code != want.code || p.Zxid != base+want.zxid {
-			t.Errorf("answer %d: xid %d, code %d, zxid %d", i, p.Xid, p.Code, p.Zxid-base)
+			t.Errorf("answer %d: xid %d, code %d, zxid %d; want %d, %d and %d", i, p.Xid, p.Code, p.Zxid-base, 50+i, want.code, want.zxid)
 		}
 	}
 	// The same at length, with everything mixed: the version that a read shows
@@ -361,10 +361,10 @@ func TestPipelinedRequestsRunInOrder(t *testing.T) {
 	for i := range int32(n) {
 		p := c.reply()
 		if p.Code != 0 || p.Xid != i && !(i%5 == 4 && p.Xid == zkproto.XidPing) {
-			t.Fatalf("answer %d: xid %d, code %d", i, p.Xid, p.Code)
+			t.Fatalf("answer %d: xid %d, code %d; want that xid and code 0", i, p.Xid, p.Code)
 		}
 		if p.Zxid < last { // CG-4
-			t.Fatalf("answer %d: zxid %d after %d", i, p.Zxid, last)
+			t.Fatalf("answer %d: zxid %d after %d, want no lower one", i, p.Zxid, last)
 		}
 		last = p.Zxid
 		switch i % 5 {
@@ -401,12 +401,12 @@ func TestRequestsBehindCloseAreIgnored(t *testing.T) {
 	}
 	for xid := range int32(2) {
 		if p := c.reply(); p.Xid != xid+1 || p.Code != 0 || len(p.Rest()) > 0 && xid == 1 {
-			t.Errorf("answer %x", p.raw)
+			t.Errorf("answer %x; want xid %d and code 0, without a body for xid 2", p.raw, xid+1)
 		}
 	}
 	c.wantClosed()
 	if ev := o.takeEvents(); ev != "2:/e" {
-		t.Errorf("events %q", ev)
+		t.Errorf("events %q, want %q", ev, "2:/e")
 	}
 	o.want(0, zkproto.OpExists, pathWatch("/before", false))
 	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/behind", false))
@@ -457,7 +457,7 @@ func TestClientsSeeOnlyZooKeepersCodes(t *testing.T) {
 	for code := zk.Code(-2000); code <= 0; code++ {
 		got := zooKeeperCode(code)
 		if got <= -1000 || code > -1000 && got != code {
-			t.Errorf("code %d is shown as %d", int32(code), int32(got))
+			t.Errorf("code %d is shown as %d; want a code above -1000, and the same if it was one", int32(code), int32(got))
 		}
 	}
 	if zooKeeperCode(zk.ErrTooLarge) != zk.ErrBadArguments {

@@ -31,13 +31,13 @@ func TestReconfigChangesMembers(t *testing.T) {
 		}
 		text, version := read()
 		if !strings.HasSuffix(text, fmt.Sprintf("\nversion=%x", version)) || strings.Count(text, ":participant") != 3 {
-			t.Fatalf("config %q, version %x", text, version)
+			t.Fatalf("config %q, version %x; want 3 participants, and that version at its end", text, version)
 		}
 		name := zktest.Name((l + 1) % 3)
 		gone := fmt.Sprint(crc32.ChecksumIEEE([]byte(name)))
 		if !strings.Contains(text, "#name."+gone+"="+name+"\n") ||
 			!strings.Contains(text, "server."+gone+"="+name+":0:1:participant\n") {
-			t.Fatalf("config %q", text)
+			t.Fatalf("config %q, want %s as participant %s", text, name, gone)
 		}
 		if p := c.want(0, zkproto.OpExists, pathWatch("/zookeeper/config", false)); p.Stat().DataLength != len(text) {
 			t.Error("exists and getData report different lengths")
@@ -48,7 +48,7 @@ func TestReconfigChangesMembers(t *testing.T) {
 		c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("nonsense", "", "", -1))
 		p := c.want(0, zkproto.OpReconfig, reconfigBody("server."+gone+"="+name+":1:1:observer", "", "", version))
 		if text := string(p.Buffer()); !strings.Contains(text, "server."+gone+"="+name+":0:1:observer\n") {
-			t.Errorf("config %q", text)
+			t.Errorf("config %q, want %s as observer %s", text, name, gone)
 		}
 		c.takeEvents()
 		c.want(0, zkproto.OpGetData, pathWatch("/zookeeper/config", true))
@@ -56,10 +56,10 @@ func TestReconfigChangesMembers(t *testing.T) {
 		text = string(p.Buffer())
 		if st := p.Stat(); int64(st.Mzxid) <= version || st.Version != -1 ||
 			strings.Contains(text, "server."+gone+"=") || strings.Count(text, ":participant") != 2 {
-			t.Errorf("config %q, %+v", text, st)
+			t.Errorf("config %q, %+v; want 2 participants without server %s, at version -1 and a later Mzxid", text, st, gone)
 		}
 		if ev := c.takeEvents(); ev != "3:/zookeeper/config" {
-			t.Errorf("events %q", ev)
+			t.Errorf("events %q, want %q", ev, "3:/zookeeper/config")
 		}
 		c.want(0, zkproto.OpReconfig, reconfigBody("", "nobody", "", -1)) // OP-44
 		c.want(zk.ErrNoQuorumForConfig, zkproto.OpReconfig,
@@ -67,7 +67,7 @@ func TestReconfigChangesMembers(t *testing.T) {
 		// which starts later
 		p = c.want(0, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:observer;2181", "", "", -1))
 		if text := string(p.Buffer()); !strings.Contains(text, "server.7=nowhere:1:2:observer;nowhere:2181\n") {
-			t.Errorf("config %q", text)
+			t.Errorf("config %q, want server 7 as an observer at nowhere", text)
 		}
 	})
 	// Disabled, and on a single member.
@@ -91,7 +91,7 @@ func TestReconfigGrowsASingleMember(t *testing.T) {
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
 		p := c.want(0, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:observer", "", "", -1))
 		if text := string(p.Buffer()); strings.Count(text, "server.") != 2 {
-			t.Errorf("config %q", text)
+			t.Errorf("config %q, want 2 servers", text)
 		}
 	})
 }
@@ -112,7 +112,7 @@ func TestReconfigCanRemoveItsOwnServer(t *testing.T) {
 			if st := p.Stat(); !strings.HasSuffix(text, fmt.Sprintf("\nversion=%x", int64(st.Mzxid))) ||
 				st.Mzxid == 0 || strings.Contains(text, "="+zktest.Name(i)+"\n") ||
 				strings.Count(text, ":participant") != 2 {
-				t.Errorf("config %q, %+v", text, st)
+				t.Errorf("config %q, %+v; want 2 participants without %s, and the Mzxid as its version", text, st, zktest.Name(i))
 			}
 			for b := c.receive(); b != nil; b = c.receive() {
 			}
@@ -211,7 +211,7 @@ func TestReconfigChecksInZooKeepersOrder(t *testing.T) {
 				c.want(zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1))        // OP-42: checked last
 			}
 			if now := read(); now != before {
-				t.Errorf("config %q was %q", now, before)
+				t.Errorf("config %q was %q, want no change", now, before)
 			}
 		})
 	}
@@ -257,7 +257,7 @@ func TestReconfigReplacesUnderTheSameID(t *testing.T) {
 			line := fmt.Sprintf("server.%d=%s:1:2:observer", crc32.ChecksumIEEE([]byte(server.id)), server.host)
 			p := c.want(0, zkproto.OpReconfig, reconfigBody(line, server.id, "", -1))
 			if text := string(p.Buffer()); !regexp.MustCompile("=" + server.host + `:\d:\d:observer`).MatchString(text) {
-				t.Errorf("after %s: %q", line, text)
+				t.Errorf("after %s: %q, want %s as an observer", line, text, server.host)
 			}
 		}
 		must(t, e.Member(up).Ready(e.ctx))

@@ -27,7 +27,7 @@ func TestEveryCodeHasAStandInThatAllClientsKnow(t *testing.T) {
 			continue
 		}
 		if shown := (&request{codes: OldCodes}).visible(code); !slices.Contains(known, shown) {
-			t.Errorf("%v is sent as %d", code, shown)
+			t.Errorf("%v is sent as %d, want one of %v", code, shown, known)
 		}
 	}
 }
@@ -100,6 +100,6 @@ func TestLogNamesTheCureForAnUnknownCode(t *testing.T) {
 	}
 	must(t, s.Close())
 	if strings.Count(log.String(), "--error-codes old") != 1 || !strings.Contains(log.String(), "after code -123") {
-		t.Errorf("logged:\n%s", log.String())
+		t.Errorf("logged:\n%s\nwant one hint at --error-codes old, after code -123", log.String())
 	}
 }

@@ -44,7 +44,7 @@ func (r *rawClient) saslFails(code zk.Code, token string) {
 		zkproto.AppendBuffer(nil, append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil),
 			createBody("/intruder", "", 0)...))...))
 	if p := r.reply(); p.Code != code || p.Buffer() != nil || p.Err() != nil {
-		r.t.Errorf("%q: code %d in %x", token, p.Code, p.raw)
+		r.t.Errorf("%q: code %d in %x, want %d and a null token", token, p.Code, p.raw, code)
 	}
 	r.wantClosed()
 }
@@ -92,7 +92,7 @@ func TestSASLAuthenticatesOnlyKnownUsers(t *testing.T) {
 			log.take()
 			c.saslFails(zk.ErrAuthFailed, c.saslResponse(wrong[0], wrong[1]))
 			if got := log.take(); !strings.Contains(got, "auth=sasl:"+wrong[0]+" result=failure") {
-				t.Errorf("the audit log has %q", got)
+				t.Errorf("the audit log has %q, want a failure of sasl:%s", got, wrong[0])
 			}
 		}
 		recorded := e.open(0).saslResponse("alice", "a")
@@ -143,7 +143,7 @@ func TestRequiredSASLRejectsAnonymousClients(t *testing.T) {
 	must(t, err)
 	if err := (&Server{Member: member(t, zk.Config{}), SASL: SASL{Required: true}}).Serve(l); !errors.Is(err,
 		errNoUsers) {
-		t.Errorf("without users: %v", err)
+		t.Errorf("without users: %v, want errNoUsers", err)
 	}
 }
 

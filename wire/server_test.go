@@ -23,7 +23,7 @@ func TestServerServesOneSession(t *testing.T) {
 	c.want(0, zkproto.OpCreate, createBody("/a", "x", 0))
 	p := c.want(0, zkproto.OpGetData, pathWatch("/a", false))
 	if data := p.Buffer(); string(data) != "x" {
-		t.Errorf("data %q", data)
+		t.Errorf("data %q, want %q", data, "x")
 	}
 	c.want(0, zkproto.OpPing, nil)
 	c.want(0, zkproto.OpCloseSession, nil)
@@ -44,7 +44,7 @@ func TestShutdownAnswersPendingRequests(t *testing.T) {
 		must(t, e.servers[0].Shutdown(e.ctx))
 		for i := range int32(n) {
 			if p := c.reply(); p.Xid != i || p.Code != 0 {
-				t.Fatalf("answer %x", p.raw)
+				t.Fatalf("answer %x, want xid %d and code 0", p.raw, i)
 			}
 		}
 		c.wantClosed()

@@ -106,7 +106,7 @@ func TestTLSCertificateIsAnIdentity(t *testing.T) {
 		t.Helper()
 		q.Timeout, q.HasReadOnly = 10_000, true
 		if !c.connect(q) || c.session == 0 {
-			t.Fatal("no session")
+			t.Fatal("the connect request got no session, want one")
 		}
 		return c
 	}
@@ -127,7 +127,7 @@ func TestTLSCertificateIsAnIdentity(t *testing.T) {
 		must(t, err)
 		connect(c, zkproto.ConnectRequest{})
 		if ids := who(c); ids["x509"] != dn || ids["ip"] != "127.0.0.1" {
-			t.Errorf("%s: identities %v", what, ids)
+			t.Errorf("%s: identities %v, want x509 %q and ip 127.0.0.1", what, ids, dn)
 		}
 		c.want(0, zkproto.OpCreate, createBody("/"+what, "", 1))
 		if first == nil {
@@ -141,7 +141,7 @@ func TestTLSCertificateIsAnIdentity(t *testing.T) {
 	connect(anybody, zkproto.ConnectRequest{})
 	for _, c := range []*rawClient{anybody, open(t, both)} {
 		if ids := who(c); ids["x509"] != "" {
-			t.Errorf("identities %v", ids)
+			t.Errorf("identities %v, want no x509", ids)
 		}
 		c.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/alice", false))
 	}
@@ -155,10 +155,10 @@ func TestTLSCertificateIsAnIdentity(t *testing.T) {
 	w, err := a.dial(t, both)
 	must(t, err)
 	if got := w.word("ruok"); got != "imok" {
-		t.Errorf("ruok: %q", got)
+		t.Errorf("ruok: %q, want %q", got, "imok")
 	}
 	if got := dial(t, both).word("ruok"); got != "imok" {
-		t.Errorf("ruok: %q", got)
+		t.Errorf("ruok: %q, want %q", got, "imok")
 	}
 	c := dial(t, secure)
 	c.write([]byte("ruok"))
@@ -186,7 +186,7 @@ func TestConcurrentTLSHandshakesAreBounded(t *testing.T) {
 		c, err := a.dial(t, addr)
 		must(t, err)
 		if !c.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
-			t.Fatal("no session")
+			t.Fatal("the connect request got no session, want one")
 		}
 		return c
 	}
@@ -208,7 +208,7 @@ func TestConcurrentTLSHandshakesAreBounded(t *testing.T) {
 	costsNoMore(t, func() {
 		begin().wantClosed()
 		if refused++; s.Stats().Rejected != refused {
-			t.Errorf("%d rejected, of %d", s.Stats().Rejected, refused)
+			t.Errorf("%d rejected, of %d; want all", s.Stats().Rejected, refused)
 		}
 		early.want(0, zkproto.OpPing, nil)
 	}, func() {
@@ -231,7 +231,7 @@ func TestEachFrameHasItsOwnTLSRecord(t *testing.T) {
 	must(t, err)
 	c := newRawClient(t, nc)
 	if !c.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
-		t.Fatal("no session")
+		t.Fatal("the connect request got no session, want one")
 	}
 	const n = 50
 	var pings []byte
@@ -246,7 +246,7 @@ func TestEachFrameHasItsOwnTLSRecord(t *testing.T) {
 		got, err := nc.Read(b) // of one record
 		must(t, err)
 		if got != 4+zkproto.ReplyHeaderSize {
-			t.Fatalf("a record of %d bytes", got)
+			t.Fatalf("a record of %d bytes, want %d", got, 4+zkproto.ReplyHeaderSize)
 		}
 	}
 }

@@ -129,26 +129,26 @@ func TestWatchTracesMatchTheSpec(t *testing.T) {
 	}
 	c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(b))
 	if got := w.takeEvents(); got != "3:/a 3:/a 1:/n 4:/ 2:/n 1:/n2" { // DM-63
-		t.Errorf("TR-12: %q", got)
+		t.Errorf("TR-12: %q, want %q", got, "3:/a 3:/a 1:/n 4:/ 2:/n 1:/n2")
 	}
 	// TR-15 to TR-17.
 	s := open(t, addr)
 	s.want(0, zkproto.OpSetWatches,
 		watchesBody(0, []string{"/x", "/none"}, []string{"/x", "/none2"}, []string{"/x", "/none3"}))
 	if got := fmt.Sprint(s.events); got != "[3:/x 2:/none 1:/x 4:/x 2:/none3]" {
-		t.Errorf("TR-15: %s", got)
+		t.Errorf("TR-15: %s, want %q", got, "[3:/x 2:/none 1:/x 4:/x 2:/none3]")
 	}
 	s = open(t, addr)
 	s.want(0, zkproto.OpSetWatches, watchesBody(1<<62, []string{"/x"}, nil, []string{"/x"}))
 	c.do("=/x", "+/x/tr16")
 	if got := s.takeEvents(); got != "3:/x 4:/x" {
-		t.Errorf("TR-16: %q", got)
+		t.Errorf("TR-16: %q, want %q", got, "3:/x 4:/x")
 	}
 	s = open(t, addr)
 	s.want(0, zkproto.OpSetWatches2, watchesBody(0, nil, nil, nil, []string{"/x", "/np"}, []string{"/x/k"}))
 	c.do("+/np", "=/x/k")
 	if s.takeEvents() != "1:/np 3:/x/k" {
-		t.Error("TR-17")
+		t.Error("TR-17: other events came, want \"1:/np 3:/x/k\"")
 	}
 	// TR-18.
 	e := open(t, addr)
@@ -160,7 +160,7 @@ func TestWatchTracesMatchTheSpec(t *testing.T) {
 	e.want(0, zkproto.OpCloseSession, nil)
 	e.wantClosed()
 	if got := w.takeEvents(); got != "2:/e1 2:/e2" {
-		t.Errorf("TR-18: %q", got)
+		t.Errorf("TR-18: %q, want %q", got, "2:/e1 2:/e2")
 	}
 	// TR-20, WT-21: the event, then the answer.
 	w = open(t, addr)
@@ -169,7 +169,7 @@ func TestWatchTracesMatchTheSpec(t *testing.T) {
 	for _, want := range []int32{zkproto.XidEvent, 77} {
 		d := zkproto.NewFrameDecoder(w.receive())
 		if xid, zxid := d.Int(), d.Long(); xid != want || zxid != int64(m.Applied()) { // WT-18
-			t.Errorf("TR-20: xid %d, zxid %d", xid, zxid)
+			t.Errorf("TR-20: xid %d, zxid %d; want %d and %d", xid, zxid, want, int64(m.Applied()))
 		}
 	}
 }
@@ -184,7 +184,7 @@ func TestIdleClientGetsEventAtOnce(t *testing.T) {
 		var e zkproto.WatcherEvent
 		d := zkproto.NewFrameDecoder(w.receive())
 		if xid := d.Int(); xid != zkproto.XidEvent {
-			t.Errorf("xid %d", xid)
+			t.Errorf("xid %d, want %d", xid, zkproto.XidEvent)
 		}
 		d.Take(12)
 		e.Decode(d)
@@ -218,14 +218,14 @@ func TestEventsNeedReadPermission(t *testing.T) {
 	owner.want(0, zkproto.OpDelete, pathVersion("/s/k", -1))
 	owner.want(0, zkproto.OpDelete, pathVersion("/s", -1))
 	if got := friend.takeEvents(); got != "3:/s 1:/s/k 4:/s 2:/s/k 4:/s 2:/s" {
-		t.Errorf("the client that may read got %q", got)
+		t.Errorf("the client that may read got %q, want %q", got, "3:/s 1:/s/k 4:/s 2:/s/k 4:/s 2:/s")
 	}
 	if got := stranger.takeEvents(); got != "1:/s/k 2:/s/k" {
-		t.Errorf("the client that may not read got %q", got)
+		t.Errorf("the client that may not read got %q, want %q", got, "1:/s/k 2:/s/k")
 	}
 	stranger.want(0, zkproto.OpSetWatches, watchesBody(0, []string{"/s"}, nil, nil))
 	if got := stranger.takeEvents(); got != "2:/s" {
-		t.Errorf("catching up: %q", got)
+		t.Errorf("catching up: %q, want %q", got, "2:/s")
 	}
 	// DM-103, DM-104
 	stranger.want(zk.ErrInvalidACL, zkproto.OpCreate, createACL("/auth", []zk.ACL{{Perm: 31, Scheme: "auth"}}, 0))
@@ -275,7 +275,7 @@ func eventOrder(t *testing.T, window int) {
 		p := reply{Decoder: zkproto.NewFrameDecoder(a.receive())}
 		p.ReplyHeader.Decode(p.Decoder)
 		if p.Zxid < last {
-			t.Fatalf("zxid %d after %d", p.Zxid, last)
+			t.Fatalf("zxid %d after %d, want no lower one", p.Zxid, last)
 		}
 		last = p.Zxid
 		if p.Xid == zkproto.XidEvent {
@@ -289,12 +289,12 @@ func eventOrder(t *testing.T, window int) {
 		}
 		switch i := answers; {
 		case p.Code != 0 || p.Xid != i && !(i%4 == 1 && p.Xid == zkproto.XidPing):
-			t.Fatalf("answer %d: xid %d, code %d", i, p.Xid, p.Code)
+			t.Fatalf("answer %d: xid %d, code %d; want that xid and code 0", i, p.Xid, p.Code)
 		case i%4 == 1:
 		case i%16 == 3:
 			p.Buffer()
 			if version = p.Stat().Version; version > events {
-				t.Fatalf("version %d was read after %d events", version, events)
+				t.Fatalf("version %d was read after %d events, want the events first", version, events)
 			}
 		default:
 			if own := int64(p.Stat().Mzxid); own < heard {

@@ -24,7 +24,7 @@ func TestAdvanceSkipsTimeAndKeepsSessions(t *testing.T) {
 			}
 		}
 		if err := c.Advance(ctx, -1); !errors.Is(err, zk.ErrBadArguments) {
-			t.Errorf("backwards: %v", err)
+			t.Errorf("backwards: %v, want ErrBadArguments", err)
 		}
 		held, err := recipes.NewLock(c.Member(0), "/lock").Acquire(ctx)
 		check(err)
@@ -53,7 +53,7 @@ func TestAdvanceSkipsTimeAndKeepsSessions(t *testing.T) {
 			}
 		}
 		if took := time.Since(began); took > 20*time.Minute || !held.Valid() {
-			t.Errorf("%v were simulated; the lock: %v", took, held.Err())
+			t.Errorf("%v were simulated; the lock: %v; want at most 20m, and the lock held", took, held.Err())
 		}
 	})
 }

@@ -42,7 +42,7 @@ func TestWriteWaitsForQuorumOfDisks(t *testing.T) {
 			began := time.Now()
 			write(t, ctx, c.Member(l), "/"+slow.each.String())
 			if took := time.Since(began); took < slow.least || took > slow.least+time.Second {
-				t.Errorf("with disk latencies %v a write takes %v", slow.each, took)
+				t.Errorf("with disk latencies %v a write takes %v, want %v to %v", slow.each, took, slow.least, slow.least+time.Second)
 			}
 			time.Sleep(time.Second) // let the writes in flight finish
 		}
@@ -65,7 +65,7 @@ func TestFullDiskStopsMemberUntilResized(t *testing.T) {
 			t.Fatal(err)
 		}
 		if both := c.DiskUsage(0); logged/100_000 != 1 || both/100_000 != 2 {
-			t.Errorf("100 kB take %d bytes in the log, and %d with a snapshot", logged, both)
+			t.Errorf("100 kB take %d bytes in the log, and %d with a snapshot; want about 100 kB and 200 kB", logged, both)
 		}
 		c.ResizeDisk(0, 1)
 		if err := s.Delete(ctx, "/a", zk.AnyVersion); err == nil {
@@ -73,7 +73,7 @@ func TestFullDiskStopsMemberUntilResized(t *testing.T) {
 		}
 		<-c.Member(0).Done()
 		if err := c.Member(0).Err(); !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("the member stopped with %v", err)
+			t.Errorf("the member stopped with %v, want ENOSPC", err)
 		}
 		c.ResizeDisk(0, 0)
 		if err := c.Restart(ctx, 0); err != nil {
@@ -114,11 +114,11 @@ func TestCopiedDiskLacksLaterWrites(t *testing.T) {
 			}
 			_, had, err := s.Exists(ctx, "/old")
 			if err != nil || !had {
-				t.Errorf("the znode from before the copy exists: %v, %v", had, err)
+				t.Errorf("the znode from before the copy exists: %v, %v; want true", had, err)
 			}
 			_, has, err := s.Exists(ctx, "/new")
 			if err != nil || has {
-				t.Errorf("the znode from after the copy exists: %v, %v", has, err)
+				t.Errorf("the znode from after the copy exists: %v, %v; want false", has, err)
 			}
 		}
 	})
@@ -145,7 +145,7 @@ func TestMembersStartAsConfigured(t *testing.T) {
 				t.Fatal(err)
 			}
 			if list, err := c.Member(i).Members(ctx); err != nil || len(list) != want {
-				t.Errorf("member %d belongs to %v, %v", i, list, err)
+				t.Errorf("member %d belongs to %v, %v; want %d members", i, list, err, want)
 			}
 		}
 	})

@@ -27,13 +27,13 @@ func TestRunOpensAndClosesEnsemble(t *testing.T) {
 		}
 		time.Sleep(wait)
 		if s.State() != zk.StateExpired || ctx.Err() != nil || c.Len() != 3 {
-			t.Errorf("the session is %v, ctx: %v, %d members", s.State(), ctx.Err(), c.Len())
+			t.Errorf("the session is %v, ctx: %v, %d members; want expired, no error and 3", s.State(), ctx.Err(), c.Len())
 		}
 	})
 	if m.Role() != zk.RoleStopped {
 		t.Error("a member still runs")
 	}
 	if took := time.Since(began); took > 5*time.Minute {
-		t.Errorf("it took %v", took)
+		t.Errorf("it took %v, want at most 5m", took)
 	}
 }

@@ -27,7 +27,7 @@ func TestConfigureAppliesToEveryStart(t *testing.T) {
 		defer mu.Unlock()
 		seen[i]++
 		if cfg.ID != zktest.Name(i) || cfg.SessionTimeout != 5*time.Second || cfg.Transport == nil || cfg.Storage.Log == nil {
-			t.Errorf("member %d is configured as %+v", i, cfg)
+			t.Errorf("member %d is configured as %+v; want its name, a timeout of 5s, a transport and a log", i, cfg)
 		}
 		cfg.Now = func() time.Time { return time.Now().Add(time.Hour) }
 	}}
@@ -46,11 +46,11 @@ func TestConfigureAppliesToEveryStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		if off := time.Until(s.Now()); off < 59*time.Minute || off > 61*time.Minute {
-			t.Errorf("the clock that was configured is off by %v", off)
+			t.Errorf("the clock that was configured is off by %v, want 59m to 61m", off)
 		}
 	})
 	if len(seen) != 4 || seen[0] != 1 || seen[1] != 2 || seen[3] != 1 {
-		t.Errorf("configured, by member: %v", seen)
+		t.Errorf("configured, by member: %v; want four members, 0 and 3 once, and 1 twice", seen)
 	}
 }
 
@@ -74,7 +74,7 @@ func TestRemovedMemberStaysDown(t *testing.T) {
 		}
 		list, err := c.Member(1).Members(ctx)
 		if err != nil || len(list) != 2 {
-			t.Errorf("members are %v %v", list, err)
+			t.Errorf("members are %v %v, want 2", list, err)
 		}
 		s, err := c.Member(2).Session(ctx)
 		if err == nil {
@@ -93,7 +93,7 @@ func TestRemovedMemberStaysDown(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := c.Remove(lone, l); err == nil || errors.Is(err, zk.ErrBadArguments) { // there would be no quorum
-			t.Errorf("removing one of two, the other being down: %v", err)
+			t.Errorf("removing one of two, the other being down: %v; want an error other than ErrBadArguments", err)
 		}
 	})
 }
@@ -106,7 +106,7 @@ func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 			t.Helper()
 			err := c.Quiesce(ctx)
 			if (err == nil) != (len(names) == 0) {
-				t.Fatalf("%v are down: %v", names, err)
+				t.Fatalf("%v are down: %v, want an error exactly if any are", names, err)
 			}
 			for _, name := range names {
 				if !strings.Contains(err.Error(), name+" is down") {
@@ -142,7 +142,7 @@ func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 		must(c.Crash(other))
 		must(c.Restart(ctx, other)) // it lags, so Quiesce waits for it
 		if err := wants(zktest.Name(l)); !errors.Is(err, zk.ErrSystem) {
-			t.Errorf("it does not say why: %v", err)
+			t.Errorf("it does not say why: %v, want ErrSystem", err)
 		}
 		c.StallDisk(l, 0)
 		must(c.Crash(l))
@@ -152,7 +152,7 @@ func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 			must(c.Crash(i))
 		}
 		if err := c.Quiesce(ctx); err == nil || ctx.Err() != nil {
-			t.Errorf("nobody runs: %v", err)
+			t.Errorf("nobody runs: %v, want an error before the context ends", err)
 		}
 	})
 }

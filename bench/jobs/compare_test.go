@@ -122,7 +122,7 @@ func BenchmarkJobs(b *testing.B) {
 func TestDrainRunsEveryJob(t *testing.T) {
 	for _, s := range startZK(t) {
 		if rate := s.drain(t, workload{workers: 4, jobs: 100}); rate <= 0 {
-			t.Errorf("%s: %v jobs a second", s.name, rate)
+			t.Errorf("%s: %v jobs a second, want more than 0", s.name, rate)
 		}
 	}
 }

@@ -86,7 +86,7 @@ func TestEveryFileIsCountedOnce(t *testing.T) {
 			}
 			gap, killed := rows["from the kill to the next acknowledged write"]
 			if killed != (test.name == "leader killed") {
-				t.Errorf("time from the kill to the next write: %q", gap)
+				t.Errorf("time from the kill to the next write: %q, want one only if the leader was killed", gap)
 			}
 			empty(t, temp)
 			if t.Failed() {
@@ -144,7 +144,7 @@ func TestInterruptLeavesNothingBehind(t *testing.T) {
 		discard(stdout)
 		_ = cmd.Wait() // also waits for the members to close stderr; the exit code is checked below
 		if code := cmd.ProcessState.ExitCode(); code != 128+int(sig) || !strings.Contains(out.String(), "interrupted") {
-			t.Errorf("%v: exit code %d\n%s", sig, code, out.String())
+			t.Errorf("%v: exit code %d, want %d and \"interrupted\"\n%s", sig, code, 128+int(sig), out.String())
 		}
 		empty(t, temp)
 	}

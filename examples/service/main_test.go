@@ -79,7 +79,7 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 	for _, in := range f.instances {
 		in.balancer.Lock()
 		if code := in.process().Stop(t, syscall.SIGTERM); code != 0 {
-			t.Errorf("exit code %d: %s", code, in.process())
+			t.Errorf("exit code %d, want 0: %s", code, in.process())
 		}
 		awaitOwners("the others to take over", func(other *instance) bool { return other != in })
 		rejoin(in)
@@ -117,7 +117,7 @@ func TestJobsAreRetriedAfterKill(t *testing.T) {
 	again := f.awaitLine(`report ` + first.groups[1] + ` attempt [23] token (\d+)`)
 	before, _ := strconv.ParseInt(first.groups[2], 10, 64)
 	if after, _ := strconv.ParseInt(again.groups[1], 10, 64); after <= before {
-		t.Errorf("token %d after %d", after, before)
+		t.Errorf("token %d after %d, want a greater one", after, before)
 	}
 	f.awaitLine(`mail to ops@example.com attempt \d+`)
 
@@ -140,7 +140,7 @@ func TestJobsAreRetriedAfterKill(t *testing.T) {
 	})
 	// An attempt is counted before it starts, so another crash can use one up.
 	if n := len(f.printed(`mail to poison attempt \d+`)); n < 1 || n > 3 {
-		t.Errorf("the poison has crashed %d instances", n)
+		t.Errorf("the poison has crashed %d instances, want 1 to 3", n)
 	}
 }
 
@@ -153,12 +153,12 @@ func TestServiceRunsStandalone(t *testing.T) {
 	f.mustCall(in, "PUT", "/settings", `{"Greeting": "Hi", "Shards": 1}`)
 	f.awaitPage(in, "/hello?user=ada", "^Hi, ada, from shard-0 ")
 	if _, err := f.call(in, "PUT", "/settings", `{"Greeting": "Bad", "Shards": 0}`); !strings.Contains(fmt.Sprint(err), "400") {
-		t.Errorf("invalid settings: %v", err)
+		t.Errorf("invalid settings: %v, want status 400", err)
 	}
 	f.mustCall(in, "PUT", "/zk/api/v1/znodes/service/settings", `{"Greeting": "Bad", "Shards": 0}`)
 	f.await("a warning", func() bool { return strings.Contains(in.process().Stderr(), "keeping the last good one") })
 	if answer := f.mustCall(in, "GET", "/hello?user=ada", ""); !strings.HasPrefix(answer, "Hi, ") {
-		t.Errorf("with invalid settings stored: %s", answer)
+		t.Errorf("with invalid settings stored: %s; want it to begin with \"Hi, \"", answer)
 	}
 
 	for _, want := range []string{"queued: true\n", "queued: false\n"} {
@@ -170,7 +170,7 @@ func TestServiceRunsStandalone(t *testing.T) {
 	f.mustCall(in, "POST", "/mail?to=nobody&key=bad", "")
 	f.awaitPage(in, "/mail/bad", "(?s)^status: failed.*is not an address")
 	if n := len(f.printed(`mail to nobody attempt \d+`)); n > 1 {
-		t.Errorf("a bad address was tried %d times", n)
+		t.Errorf("a bad address was tried %d times, want at most 1", n)
 	}
 	f.mustCall(in, "POST", "/mail?to=slow@example.com&key=slow", "")
 	f.awaitPage(in, "/mail/slow", "^status: running")
@@ -180,6 +180,6 @@ func TestServiceRunsStandalone(t *testing.T) {
 	f.awaitPage(in, "/zk/metrics", `zk_cron_duration_seconds_count\{[^}]*"/service/report"[^}]*\} [1-9]`)
 	f.awaitPage(in, "/zk/metrics", `zk_job_duration_seconds_count\{[^}]*"/service/mail"[^}]*\} [1-9]`)
 	if code := in.process().Stop(t, syscall.SIGTERM); code != 0 {
-		t.Errorf("exit code %d: %s", code, in.process())
+		t.Errorf("exit code %d, want 0: %s", code, in.process())
 	}
 }

@@ -46,14 +46,14 @@ func TestFleetSharesOneCertificate(t *testing.T) {
 					cert, err := cfg.CacheManagedCertificate(f.Ctx, row.domain) // fails unless the private key matches
 					hashes[i] = cert.Hash()
 					if obtained != nil || err != nil {
-						f.T.Errorf("%s, instance %d: %v, %v", row.domain, i, obtained, err)
+						f.T.Errorf("%s, instance %d: %v, %v; want neither to fail", row.domain, i, obtained, err)
 					}
 				})
 			}
 			all.Wait()
 			for i, hash := range hashes {
 				if hash != hashes[0] || orders.Load() != row.orders {
-					f.T.Fatalf("%s: after %d orders instance %d has %s, and the first %s", row.domain, orders.Load(), i, hash, hashes[0])
+					f.T.Fatalf("%s: after %d orders instance %d has %s, and the first %s; want the same after %d orders", row.domain, orders.Load(), i, hash, hashes[0], row.orders)
 				}
 			}
 		}
@@ -68,7 +68,7 @@ func TestLargeValueOnSlowLinkKeepsTheLock(t *testing.T) {
 		must(t, s.Lock(f.Ctx, "issue_cert_a.test"))
 		must(t, s.Store(f.Ctx, key, value))
 		if got, err := s.Load(f.Ctx, key); !bytes.Equal(got, value) {
-			t.Errorf("loaded %d bytes, %v", len(got), err)
+			t.Errorf("loaded %d bytes, %v; want the %d that were stored", len(got), err, len(value))
 		}
 		must(t, s.Delete(f.Ctx, key)) // it is fenced by the lock
 	})

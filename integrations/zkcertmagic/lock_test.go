@@ -25,7 +25,7 @@ import (
 func wantTry(t *testing.T, ctx context.Context, s *zkcertmagic.Storage, name string, want bool) {
 	t.Helper()
 	if got, err := s.TryLock(ctx, name); got != want || err != nil {
-		t.Errorf("TryLock(%q) = %t, %v", name, got, err)
+		t.Errorf("TryLock(%q) = %t, %v; want %v", name, got, err, want)
 	}
 }
 
@@ -37,7 +37,7 @@ func TestLockExcludesInstancesAndGoroutines(t *testing.T) {
 			s := []*zkcertmagic.Storage{p.a, p.b}[i%2]
 			all.Go(func() {
 				if err := s.Lock(ctx, "*.example.com/😀"); err != nil || holders.Add(1) != 1 {
-					t.Errorf("%d holders, %v", holders.Load(), err)
+					t.Errorf("%d holders, %v; want 1", holders.Load(), err)
 				}
 				time.Sleep(100 * time.Millisecond)
 				holders.Add(-1)
@@ -48,7 +48,7 @@ func TestLockExcludesInstancesAndGoroutines(t *testing.T) {
 		}
 		all.Wait()
 		if turns.Load() != 50 {
-			t.Errorf("%d turns", turns.Load())
+			t.Errorf("%d turns, want 50", turns.Load())
 		}
 	})
 }
@@ -171,7 +171,7 @@ func TestBackgroundAttemptRegainsLostLock(t *testing.T) {
 		})
 		must(t, cfg.ObtainCertAsync(ctx, "a.test"))
 		if _, err := cfg.CacheManagedCertificate(ctx, "a.test"); err != nil || issued != 2 {
-			t.Errorf("%d attempts, %v", issued, err)
+			t.Errorf("%d attempts, %v; want 2", issued, err)
 		}
 		wantTry(t, ctx, p.b, "issue_cert_a.test", true)
 	})

@@ -63,12 +63,12 @@ func TestAnyKeyRoundTrips(t *testing.T) {
 			info, statErr := p.a.Stat(ctx, key)
 			if err != nil || string(value) != key || statErr != nil || key != "" && !slices.Contains(listed, key) ||
 				info.Key != key || !info.IsTerminal || info.Size != int64(len(key)) || time.Since(info.Modified).Abs() > time.Minute {
-				t.Errorf("%q: loaded %q, %v; %+v, %v; listed %t", key, value, err, info, statErr, slices.Contains(listed, key))
+				t.Errorf("%q: loaded %q, %v; %+v, %v; listed %t; want the key as the value of a listed, terminal, recent entry of that size", key, value, err, info, statErr, slices.Contains(listed, key))
 			}
 		}
 		must(t, p.a.Delete(ctx, ""))
 		if listed, err := p.b.List(ctx, "", true); !errors.Is(err, fs.ErrNotExist) || p.b.Exists(ctx, "") {
-			t.Errorf("after deleting all: %q, %v", listed, err)
+			t.Errorf("after deleting all: %q, %v; want fs.ErrNotExist and no root", listed, err)
 		}
 	})
 }
@@ -121,7 +121,7 @@ func TestLoadWaitsForQuorum(t *testing.T) {
 		var reads sync.WaitGroup
 		reads.Go(func() {
 			if value, err := p.a.Load(ctx, "key"); string(value) != "new" || err != nil {
-				t.Errorf("loaded %q, %v", value, err)
+				t.Errorf("loaded %q, %v; want %q", value, err, "new")
 			}
 		})
 		reads.Go(func() {
@@ -177,7 +177,7 @@ func TestNoKeyIsStoredWithoutACL(t *testing.T) {
 		open := zkcertmagic.New(anonymous, root)
 		err = open.Store(ctx, "site.key", []byte("private"))
 		if !errors.Is(err, zk.ErrInvalidACL) || !strings.Contains(err.Error(), "set Auth") {
-			t.Errorf("store: %v", err)
+			t.Errorf("store: %v, want ErrInvalidACL with %q", err, "set Auth")
 		}
 		wantErr(t, "lock", open.Lock(ctx, "a"), zk.ErrInvalidACL)
 

@@ -70,7 +70,7 @@ func TestLastAddressesStayWithoutAQuorum(t *testing.T) {
 		f.Spread("a", "b")
 
 		if err := stopB(); !zk.MaybeApplied(err) {
-			t.Errorf("a stop without a quorum returned %v", err)
+			t.Errorf("a stop without a quorum returned %v, want an error that is maybe applied", err)
 		}
 		f.Spread("a")
 		f.start("b") // it serves before it is registered

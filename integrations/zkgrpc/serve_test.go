@@ -31,7 +31,7 @@ func TestServerIsRegisteredUntilItStops(t *testing.T) {
 			})
 			err := zkgrpc.Serve(ctx, server, ln, f.Servers, "search", "a:80", struct{}{})
 			if (err != nil) != (how == "listener") || f.listed() != 0 {
-				t.Errorf("%s: %v, and %d instances are left", how, err, f.listed())
+				t.Errorf("%s: %v, and %d instances are left; want none, and an error only if the listener failed", how, err, f.listed())
 			}
 		}
 	})
@@ -46,7 +46,7 @@ func TestServeThatCannotStartLeavesNothing(t *testing.T) {
 			err := zkgrpc.Serve(ctx, server, ln, f.Servers, service, addr, struct{}{})
 			time.Sleep(time.Second)
 			if _, closed := ln.Accept(); !errors.Is(err, want) || closed == nil || f.listed() != 0 {
-				t.Errorf("%s at %s: %v, and %d instances are left", service, addr, err, f.listed())
+				t.Errorf("%s at %s: %v, and %d instances are left; want %v, a closed listener and no instance", service, addr, err, f.listed(), want)
 			}
 		}
 		for _, bad := range [][2]string{{"search", "[::]:80"}, {"search", "0.0.0.0:80"}, {"search", ":80"}, {"a/b", "a:80"}} {

@@ -29,7 +29,7 @@ import (
 func TestRequestsAreBalanced(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
 		if _, err := f.client.Get("http://search/"); !errors.Is(err, recipes.ErrNoInstance) {
-			t.Errorf("without instances: %v", err)
+			t.Errorf("without instances: %v, want ErrNoInstance", err)
 		}
 		var names []string
 		for i := range 50 {
@@ -39,7 +39,7 @@ func TestRequestsAreBalanced(t *testing.T) {
 		f.Spread(names...)
 		f.transport.Close()
 		if _, err := f.client.Get("http://search/"); !errors.Is(err, zk.ErrClosed) {
-			t.Errorf("after Close: %v", err)
+			t.Errorf("after Close: %v, want ErrClosed", err)
 		}
 	})
 }
@@ -57,7 +57,7 @@ func (f *fleet) load() (stop func()) {
 			for ; !stopped.Load(); time.Sleep(20 * time.Millisecond) {
 				got, err := text(client.Post("http://"+to, "text/plain", strings.NewReader(" order")))
 				if err != nil || !strings.HasSuffix(got, " order") {
-					f.T.Errorf("%s answered %q, %v", to, got, err)
+					f.T.Errorf("%s answered %q, %v; want it to end in \" order\"", to, got, err)
 					return
 				}
 			}
@@ -180,11 +180,11 @@ func TestOnlySafeRequestsAreRepeated(t *testing.T) {
 				req.Header.Set(row.header, "7")
 			}
 			if _, err := f.client.Do(req); err == nil || len(bodies) != row.sends {
-				t.Errorf("%+v was sent %d times: %v", row, len(bodies), err)
+				t.Errorf("%+v was sent %d times: %v, want an error after %d", row, len(bodies), err, row.sends)
 			}
 			for len(bodies) > 0 {
 				if got := <-bodies; got != row.body {
-					t.Errorf("%+v arrived with %q", row, got)
+					t.Errorf("%+v arrived with %q, want %q", row, got, row.body)
 				}
 			}
 		}
@@ -200,12 +200,12 @@ func TestUnsentRequestsMoveOn(t *testing.T) {
 			got, err := text(f.client.Post("http://search/", "text/plain", body))
 			time.Sleep(time.Millisecond)
 			if body.closes.Load() != 1 {
-				t.Errorf("the body was closed %d times: %v", body.closes.Load(), err)
+				t.Errorf("the body was closed %d times, want once: %v", body.closes.Load(), err)
 			}
 			return got, err
 		}
 		if _, err := post(); !errors.Is(err, recipes.ErrNoInstance) {
-			t.Errorf("without instances: %v", err)
+			t.Errorf("without instances: %v, want ErrNoInstance", err)
 		}
 		for _, name := range []string{"a", "b", "c", "d", "e"} {
 			f.offer(name)
@@ -213,13 +213,13 @@ func TestUnsentRequestsMoveOn(t *testing.T) {
 		time.Sleep(time.Second)
 		for range 3 {
 			if _, err := post(); !errors.Is(err, syscall.ECONNREFUSED) {
-				t.Errorf("while all refuse: %v", err)
+				t.Errorf("while all refuse: %v, want ECONNREFUSED", err)
 			}
 		}
 		f.listen("c", echo("c"))
 		for range 5 {
 			if got, err := post(); got != "c order" {
-				t.Errorf("the answer is %q, %v", got, err)
+				t.Errorf("the answer is %q, %v; want %q", got, err, "c order")
 			}
 		}
 	})
@@ -242,7 +242,7 @@ func TestOnlyAnInstancesOwnFaultsCount(t *testing.T) {
 			req, err := http.NewRequestWithContext(ctx, "GET", "http://search/", nil)
 			must(t, err)
 			if _, err := f.client.Do(req); !errors.Is(err, context.Canceled) {
-				t.Errorf("a canceled request: %v", err)
+				t.Errorf("a canceled request: %v, want context.Canceled", err)
 			}
 		}
 		f.Spread("a", "b")
@@ -271,7 +271,7 @@ func TestOnlyTheServicesURLsAreChanged(t *testing.T) {
 			must(t, err)
 			req.Host = ""
 			if got, err := text(f.client.Do(req)); got != want || req.URL.Host != "search" || req.Host != "" {
-				t.Errorf("%s: %q, %v, and the request is now for %s", path, got, err, req.URL)
+				t.Errorf("%s: %q, %v, and the request is now for %s; want %q and the request unchanged", path, got, err, req.URL, want)
 			}
 		}
 	})
@@ -291,6 +291,6 @@ func TestHTTPSUsesTheTLSPort(t *testing.T) {
 	defer search.Close()
 	search.Base = server.Client().Transport
 	if got, err := text((&http.Client{Transport: search}).Get("https://search/")); got != "secure" {
-		t.Errorf("the answer is %q, %v", got, err)
+		t.Errorf("the answer is %q, %v; want %q", got, err, "secure")
 	}
 }

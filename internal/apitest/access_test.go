@@ -398,7 +398,7 @@ func createAndDelete(t *testing.T, ctx context.Context, owner *zk.Session, creat
 func deleteOutcome(t *testing.T, owner, err error) error {
 	t.Helper()
 	if (owner == nil) != (err != nil) {
-		t.Errorf("refused with %v, and then the owner with %v", err, owner)
+		t.Errorf("refused with %v, and then the owner with %v; want exactly one of the two refused", err, owner)
 	}
 	return err
 }
@@ -456,7 +456,7 @@ func TestEveryAccessPathChecksItsPermission(t *testing.T) {
 					must(t, err)
 					err = d.try(v, p)
 					if want := d.free != "" || v == super || v == correct && perm&d.needs != 0; want != (err == nil) || err != nil && !errors.Is(err, fs.ErrPermission) {
-						t.Errorf("%s, where the list has %v: %s gets %v", name, perm, who, err)
+						t.Errorf("%s, where the list has %v: %s gets %v; want allowed %t, or else fs.ErrPermission", name, perm, who, err, want)
 					}
 				}
 			}

@@ -64,7 +64,7 @@ func TestAuthSchemesGrantPermissions(t *testing.T) {
 		_, _, err = o.Get(ctx, path)
 		_, werr := o.Set(ctx, path, nil, zk.AnyVersion)
 		if (err == nil) != c.want || (werr == nil) != c.want { // reads and writes decide alike
-			t.Errorf("%v for %s %q: read %v, write %v", c.acl, c.auth.Scheme, c.auth.Cred, err, werr)
+			t.Errorf("%v for %s %q: read %v, write %v; want both allowed: %t", c.acl, c.auth.Scheme, c.auth.Cred, err, werr, c.want)
 		}
 		must(t, o.Close())
 	}
@@ -73,23 +73,23 @@ func TestAuthSchemesGrantPermissions(t *testing.T) {
 	// identities.
 	root := as(t, ctx, m, auth("digest", "root:secret"), auth("ip", "1.1.1.1"))
 	if ids := root.Listener().Identities(); !slices.Equal(ids, []zk.Identity{{Scheme: "super"}, {Scheme: "digest", ID: super}, {Scheme: "ip", ID: "1.1.1.1"}}) {
-		t.Errorf("it is %v", ids)
+		t.Errorf("it is %v, want %v", ids, []zk.Identity{{Scheme: "super"}, {Scheme: "digest", ID: super}, {Scheme: "ip", ID: "1.1.1.1"}})
 	}
 	z, err := root.Do(ctx, zk.OpCreate("/mine", nil, zk.Persistent).WithACL(zk.CreatorACL()...))
 	must(t, err)
 	if acl, _, err := root.GetACL(ctx, z.Path); err != nil || !slices.Equal(acl, []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: super}}) { // DM-104
-		t.Errorf("the creator is %v, %v", acl, err)
+		t.Errorf("the creator is %v, %v; want %v", acl, err, []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: super}})
 	}
 	if acl, _, err := as(t, ctx, m, auth("digest", "u:p")).GetACL(ctx, z.Path); !errors.Is(err, zk.ErrNoAuth) {
-		t.Errorf("anybody sees %v, %v", acl, err)
+		t.Errorf("anybody sees %v, %v; want ErrNoAuth", acl, err)
 	}
 	_, err = root.SetACL(ctx, "/mine", append(zk.CreatorACL(), zk.ReadACL()...), zk.AnyVersion)
 	must(t, err)
 	if acl, _, err := s.GetACL(ctx, "/mine"); err != nil || acl[0].ID != "root:x" || acl[1] != zk.ReadACL()[0] { // DM-50
-		t.Errorf("a session with only READ sees %v, %v", acl, err)
+		t.Errorf("a session with only READ sees %v, %v; want root:x and the entry for readers", acl, err)
 	}
 	if acl, _, err := root.GetACL(ctx, "/mine"); err != nil || acl[0].ID != super {
-		t.Errorf("a session with ADMIN sees %v, %v", acl, err)
+		t.Errorf("a session with ADMIN sees %v, %v; want %s first", acl, err, super)
 	}
 
 	// An unknown scheme is refused when it is offered (DM-111), and so is
@@ -115,7 +115,7 @@ func TestIdentitiesAccumulate(t *testing.T) {
 				_, _, _, err := l.Read(ctx, p, false)
 				call := <-l.Go(ctx, nil, zk.OpSet(p, nil, zk.AnyVersion)).Done
 				if (err == nil) != (call.Error == nil) {
-					t.Errorf("%s: read %v, write %v", p, err, call.Error)
+					t.Errorf("%s: read %v, write %v; want both allowed or both refused", p, err, call.Error)
 				}
 				if err == nil {
 					got += p
@@ -124,15 +124,15 @@ func TestIdentitiesAccumulate(t *testing.T) {
 			return got
 		}
 		if got := may(l); got != "/i" {
-			t.Errorf("it may %s", got)
+			t.Errorf("it may %s, want %q", got, "/i")
 		}
 		must(t, l.AddAuth(ctx, auth("digest", "u:p"), auth("digest", "u:p")))
 		must(t, l.AddAuth(ctx, auth("sasl", "x")))
 		if got := may(l); got != "/d/i" {
-			t.Errorf("with a digest it may %s", got)
+			t.Errorf("with a digest it may %s, want %q", got, "/d/i")
 		}
 		if ids := l.Identities(); len(ids) != 3 {
-			t.Errorf("it is %v", ids)
+			t.Errorf("it is %v, want 3 identities", ids)
 		}
 		infos, err := c.Member(f).Sessions(ctx)
 		must(t, err)
@@ -140,11 +140,11 @@ func TestIdentitiesAccumulate(t *testing.T) {
 		moved, err := c.Member((f+1)%3).Attach(ctx, id, l.Password(), zk.SessionConfig{Auth: []zk.Auth{auth("digest", "u:p")}})
 		must(t, err)
 		if got := may(moved.Listener()); got != "/d" {
-			t.Errorf("attached elsewhere it may %s", got)
+			t.Errorf("attached elsewhere it may %s, want %q", got, "/d")
 		}
 		call := <-l.Go(ctx, nil, zk.OpSet("/i", nil, zk.AnyVersion)).Done
 		if !errors.Is(call.Error, zk.ErrSessionMoved) && !errors.Is(call.Error, zk.ErrClosed) {
-			t.Errorf("the former Session: %v", call.Error)
+			t.Errorf("the former Session: %v, want ErrSessionMoved or ErrClosed", call.Error)
 		}
 	})
 }
@@ -165,7 +165,7 @@ func TestIdentitiesAreBounded(t *testing.T) {
 		_, err = m.Attach(ctx, s.ID(), s.Listener().Password(), zk.SessionConfig{Auth: list})
 		wants(t, err, zk.ErrTooLarge)
 		if ids := s.Listener().Identities(); len(ids) != 0 {
-			t.Errorf("%s: it is %d identities now", name, len(ids))
+			t.Errorf("%s: it is %d identities now, want 0", name, len(ids))
 		}
 	}
 	must(t, s.Listener().AddAuth(ctx, many[:200]...)) // they add up
@@ -199,17 +199,17 @@ func TestEventsNeedReadPermission(t *testing.T) {
 		t.Error("the filtered one-shot watch is still there")
 	}
 	if ev := <-friend; ev.Type != zk.EventCreated || ev.Path != "/a" {
-		t.Errorf("a session that may read hears %+v", ev)
+		t.Errorf("a session that may read hears %+v, want the creation of /a", ev)
 	}
 	if ev := <-child; ev.Type != zk.EventChildren || ev.Path != "/" { // of the root, which may be read
-		t.Errorf("the parent's watcher hears %+v", ev)
+		t.Errorf("the parent's watcher hears %+v, want a change of the children of /", ev)
 	}
 	_, err = s.SetACL(ctx, "/a", zk.OpenACL(), zk.AnyVersion)
 	must(t, err)
 	_, err = s.Set(ctx, "/a", nil, zk.AnyVersion)
 	must(t, err)
 	if ev := <-tree.Events(); ev.Type != zk.EventChanged || ev.Path != "/a" {
-		t.Errorf("the first event it may hear is %+v", ev)
+		t.Errorf("the first event it may hear is %+v, want a change of /a", ev)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestPermissionsAreDecidedInLogOrder(t *testing.T) {
 			wants(t, err, zk.ErrNoAuth)
 			synctest.Wait() // the follower may apply it first
 			if now := c.Member(l).Applied(); now != before+1 {
-				t.Errorf("a refused write took %d zxids", now-before)
+				t.Errorf("a refused write took %d zxids, want 1", now-before)
 			}
 			open, err := w.SetACL(ctx, "/a", zk.OpenACL(), zk.AnyVersion)
 			must(t, err)
@@ -324,7 +324,7 @@ func TestSessionGivesItsACLToNewZnodes(t *testing.T) {
 				r, err := row.s.Do(ctx, row.op)
 				must(t, err)
 				if got, _, err := plain.GetACL(ctx, cmp.Or(r.Path, row.op.Path())); !slices.Equal(got, row.want) {
-					t.Errorf("%s, row %d: %v, %v", dir, i, got, err)
+					t.Errorf("%s, row %d: %v, %v; want %v", dir, i, got, err, row.want)
 				}
 			}
 			for _, refused := range []struct {

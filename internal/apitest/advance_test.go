@@ -31,7 +31,7 @@ func TestSequenceAdvancesOnlyAfterTheUpgrade(t *testing.T) {
 			return err == nil
 		})
 		if z := create(t, ctx, session(t, ctx, c.Member(3)), "/q/", zk.Sequential); z.Path != "/q/0300000000" {
-			t.Errorf("the next one is %s", z.Path)
+			t.Errorf("the next one is %s, want %q", z.Path, "/q/0300000000")
 		}
 	})
 }

@@ -87,7 +87,7 @@ func TestRenewNeedsAFullTimeoutFromTheLeader(t *testing.T) {
 		must(t, err)
 		must(t, local.Err())
 		if s.State() != zk.StateActive {
-			t.Errorf("the renewed session is %v", s.State())
+			t.Errorf("the renewed session is %v, want active", s.State())
 		}
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()

@@ -264,12 +264,12 @@ func TestAuditRecordsUnknownOutcomes(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := log.take(); got != "session=S op=create path=/a mode=persistent result=unknown err=\"no leader reachable\"\n" {
-			t.Errorf("left %q", got)
+			t.Errorf("left %q, want %q", got, "session=S op=create path=/a mode=persistent result=unknown err=\"no leader reachable\"\n")
 		}
 		c.Heal()
 		must(t, <-told)
 		if got := log.take(); got != "session=S op=create path=/a mode=persistent result=success zxid=Z\n" {
-			t.Errorf("left %q", got)
+			t.Errorf("left %q, want %q", got, "session=S op=create path=/a mode=persistent result=success zxid=Z\n")
 		}
 		for _, tc := range []struct {
 			what string
@@ -289,7 +289,7 @@ func TestAuditRecordsUnknownOutcomes(t *testing.T) {
 			unknown, known := "session=S "+tc.what+" result=unknown err=\"no leader reachable\"\n", "session=S "+tc.what+" result=success zxid=Z\n"
 			late := strings.Replace(known, "success", `failure err="session expired"`, 1) // which may come before the close
 			if got := log.take(); got != unknown+known && got != unknown+late {
-				t.Errorf("left %q", got)
+				t.Errorf("left %q, want %q or %q", got, unknown+known, unknown+late)
 			}
 		}
 	})
@@ -322,7 +322,7 @@ func TestAuditRecordsEachDeletedEphemeralOnce(t *testing.T) {
 		c.Heal()
 		must(t, c.Quiesce(ctx))
 		if got := log.take(); strings.Contains(got, "ephemeral") || !strings.Contains(got, "/meanwhile") {
-			t.Errorf("while the log is slow it has\n%s", got)
+			t.Errorf("while the log is slow it has\n%s\nwant /meanwhile and no ephemeral", got)
 		}
 		close(slow.gate)
 		must(t, <-closed)
@@ -331,7 +331,7 @@ func TestAuditRecordsEachDeletedEphemeralOnce(t *testing.T) {
 		got := log.take()
 		for i := range 3 * each {
 			if path := fmt.Sprintf("/e-%010d ", i); strings.Count(got, path) != 1 {
-				t.Fatalf("%s has %d records in\n%s", path, strings.Count(got, path), got)
+				t.Fatalf("%s has %d records, want 1 in\n%s", path, strings.Count(got, path), got)
 			}
 		}
 	})
@@ -390,16 +390,16 @@ func TestStatsCountWritesAndSnapshots(t *testing.T) {
 		must(t, s.Sync(ctx))
 		mu.Lock()
 		if len(ops) != 40 || ops[0].Op != "create" || !ops[0].Forwarded || ops[0].Bytes == 0 || ops[0].Took == 0 {
-			t.Errorf("%d ops were told of, the first %+v", len(ops), ops[0])
+			t.Errorf("%d ops were told of, the first %+v; want 40, the first a forwarded create with a size and a duration", len(ops), ops[0])
 		}
 		mu.Unlock()
 		st := c.Member(f).Stats()
 		if st.Writes-before.Writes != 40 || st.Forwards-before.Forwards < 40 || st.Committed < st.Applied || st.Applies.Count == 0 || st.Applies.P99 < st.Applies.P50 {
-			t.Errorf("the follower counts %+v", st)
+			t.Errorf("the follower counts %+v; want 40 more writes, at least 40 more forwards, and timed applies", st)
 		}
 		st = c.Member(l).Stats()
 		if st.Forwards != led.Forwards || st.Commits.P50 < time.Millisecond || st.Commits.P99 < st.Commits.P50 || st.Applies.Count == 0 {
-			t.Errorf("the leader counts %+v", st)
+			t.Errorf("the leader counts %+v; want %d forwards, commits of at least 1ms, and timed applies", st, led.Forwards)
 		}
 		for _, m := range []*zk.Member{c.Member(l), c.Member(f)} {
 			st, writes := m.Stats(), m.WriteTimes()
@@ -416,7 +416,7 @@ func TestStatsCountWritesAndSnapshots(t *testing.T) {
 		defer mu.Unlock()
 		info := snapshots[c.Member(f).Applied().String()]
 		if info.Bytes != int64(size) || info.Err != nil {
-			t.Errorf("the snapshot is told as %+v, a backup has %d bytes", info, size)
+			t.Errorf("the snapshot is told as %+v, a backup has %d bytes; want that size and no error", info, size)
 		}
 	})
 }

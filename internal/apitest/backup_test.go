@@ -128,7 +128,7 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 		_, config := readAll(t, ctx, c.Member(f), "/zookeeper/config")
 		restored := config.Mzxid
 		if restored <= before {
-			t.Errorf("zxid %v after %v", restored, before)
+			t.Errorf("zxid %v after %v, want a greater one", restored, before)
 		}
 		sameEverywhere(t, ctx, c)
 		for i := range 3 {
@@ -136,11 +136,11 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 				t.Errorf("member %d has\n%q, want\n%q", i, got, want)
 			}
 			if st := c.Member(i).Stats(); st.Sessions != 0 || st.Ephemerals != 0 {
-				t.Errorf("member %d: %d sessions, %d ephemerals", i, st.Sessions, st.Ephemerals)
+				t.Errorf("member %d: %d sessions, %d ephemerals; want none", i, st.Sessions, st.Ephemerals)
 			}
 			text, _ := readAll(t, ctx, c.Member(i), "/zookeeper/config")
 			if strings.Count(text, "server.") != 3 || !strings.Contains(text, fmt.Sprintf("version=%x", int64(restored))) {
-				t.Errorf("member %d shows the configuration %q", i, text)
+				t.Errorf("member %d shows the configuration %q, want 3 servers and version=%x", i, text, int64(restored))
 			}
 		}
 		<-held.Lost()
@@ -159,7 +159,7 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 				}
 			}
 			if strings.Contains(all, "/kept") || got[len(got)-1] != "session:expired" {
-				t.Errorf("member %d heard %q", i, all)
+				t.Errorf("member %d heard %q; want nothing of /kept, and session:expired last", i, all)
 			}
 			<-h.s.Done()
 			wants(t, h.s.Err(), zk.ErrSessionExpired)
@@ -171,7 +171,7 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 		}
 		slices.Sort(got)
 		if all := strings.Join(got, " "); all != "1:/gone 2:/new 3:/changed 4:/dir" {
-			t.Errorf("the read-only session heard %q", all)
+			t.Errorf("the read-only session heard %q, want %q", all, "1:/gone 2:/new 3:/changed 4:/dir")
 		}
 		if rs.Err() != nil {
 			t.Errorf("the read-only session ended: %v", rs.Err())
@@ -180,7 +180,7 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 		again, err := recipes.NewLock(c.Member(l), "/lock").Acquire(ctx)
 		must(t, err)
 		if again.Token() <= held.Token() || again.Token() <= zk.Token(restored) {
-			t.Errorf("token %v after %v", again.Token(), held.Token())
+			t.Errorf("token %v after %v, want one above that and %v", again.Token(), held.Token(), restored)
 		}
 		must(t, again.Release(ctx))
 		for _, compact := range []bool{false, true} { // from the log, and from a snapshot
@@ -198,7 +198,7 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 			}
 			sameEverywhere(t, ctx, c)
 			if got := contents(t, ctx, c.Member(f)); !slices.Equal(without(got, "/lock"), without(want, "/lock")) || c.Member(f).Applied() < restored {
-				t.Errorf("after a restart: %q at %v", got, c.Member(f).Applied())
+				t.Errorf("after a restart: %q at %v; want %q, apart from /lock, at %v or later", got, c.Member(f).Applied(), want, restored)
 			}
 		}
 	})
@@ -239,7 +239,7 @@ func TestRestoreRefusesDamage(t *testing.T) {
 		bad[i] ^= 0x10
 		err := m.Restore(ctx, bytes.NewReader(bad))
 		if !errors.Is(err, zk.ErrDataInconsistency) && !errors.Is(err, zk.ErrUnimplemented) {
-			t.Fatalf("byte %d: %v", i, err)
+			t.Fatalf("byte %d: %v, want ErrDataInconsistency or ErrUnimplemented", i, err)
 		}
 		refused("cut short", bytes.NewReader(saved[:i]), zk.ErrDataInconsistency)
 	}
@@ -252,18 +252,18 @@ func TestRestoreRefusesDamage(t *testing.T) {
 	broken := errors.New("broken pipe")
 	r := io.MultiReader(bytes.NewReader(saved[:100]), iotest.ErrReader(broken))
 	if err := m.Restore(ctx, r); !errors.Is(err, broken) || !errors.Is(err, zk.ErrStream) {
-		t.Errorf("a reader that fails: %v", err)
+		t.Errorf("a reader that fails: %v, want %v and ErrStream", err, broken)
 	}
 	ended, cancel := context.WithCancel(ctx)
 	r = io.MultiReader(bytes.NewReader(saved[:100]), readerFunc(func([]byte) (int, error) { cancel(); return 0, nil }))
 	if err := m.Restore(ended, r); !errors.Is(err, context.Canceled) || !errors.Is(err, zk.ErrUnavailable) {
-		t.Errorf("an ended context: %v", err)
+		t.Errorf("an ended context: %v, want context.Canceled and ErrUnavailable", err)
 	}
 	if after, z := contents(t, ctx, m), m.Applied(); !slices.Equal(after, before) || z != zxid { // the digest changes with the time, too
 		t.Errorf("the state has changed, from %q at %v to %q at %v", before, zxid, after, z)
 	}
 	if s.Err() != nil || s.State() != zk.StateActive {
-		t.Errorf("the session is %v", s.State())
+		t.Errorf("the session is %v, want active without an error", s.State())
 	}
 }
 
@@ -300,10 +300,10 @@ func TestRestoreIntoAnotherEnsemble(t *testing.T) {
 		t.Errorf("got %v, %q, want the ensemble's own id %v and the contents of the backup", to.ClusterID(), contents(t, ctx, to), cluster)
 	}
 	if text, st := readAll(t, ctx, to, "/zookeeper/config"); text != "" || st.Version != 0 && st.Version != -1 {
-		t.Errorf("config shows %q, %+v", text, st)
+		t.Errorf("config shows %q, %+v; want no text at version 0 or -1", text, st)
 	}
 	if to.Applied() <= from.Applied() {
-		t.Errorf("zxid is %v after %v", to.Applied(), from.Applied())
+		t.Errorf("zxid is %v after %v, want a greater one", to.Applied(), from.Applied())
 	}
 }
 
@@ -325,7 +325,7 @@ func TestCanceledRestoreChangesNothing(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 		if err := m.Restore(short, bytes.NewReader(saved)); !errors.Is(err, context.DeadlineExceeded) || zk.MaybeApplied(err) {
-			t.Errorf("without a leader: %v", err)
+			t.Errorf("without a leader: %v; want context.DeadlineExceeded, certainly not applied", err)
 		}
 		// The part that was in flight is committed, and nothing else.
 		c.Heal()
@@ -345,7 +345,7 @@ func TestCanceledRestoreChangesNothing(t *testing.T) {
 			if err := <-errs; err == nil {
 				done++
 			} else if !errors.Is(err, zk.ErrThrottled) {
-				t.Errorf("two at once: %v", err)
+				t.Errorf("two at once: %v, want ErrThrottled", err)
 			}
 		}
 		if done == 0 {
@@ -365,21 +365,21 @@ func TestBackupReturnsWriterAndContextErrors(t *testing.T) {
 	create(t, ctx, s, "/a", zk.Persistent)
 	broken := errors.New("broken pipe")
 	if _, err := m.Backup(ctx, writerFunc(func([]byte) (int, error) { return 0, broken })); !errors.Is(err, broken) || !errors.Is(err, zk.ErrStream) {
-		t.Errorf("a writer that fails: %v", err)
+		t.Errorf("a writer that fails: %v, want %v and ErrStream", err, broken)
 	}
 	if _, err := m.Backup(ctx, writerFunc(func(p []byte) (int, error) { return len(p) / 2, nil })); !errors.Is(err, io.ErrShortWrite) {
-		t.Errorf("a writer that writes half: %v", err)
+		t.Errorf("a writer that writes half: %v, want io.ErrShortWrite", err)
 	}
 	cause := errors.New("no time")
 	ended, cancel := context.WithCancelCause(ctx)
 	_, err := m.Backup(ended, writerFunc(func(p []byte) (int, error) { cancel(cause); return len(p), nil }))
 	if !errors.Is(err, context.Canceled) || !errors.Is(err, cause) || !errors.Is(err, zk.ErrUnavailable) {
-		t.Errorf("an ended context: %v", err)
+		t.Errorf("an ended context: %v; want context.Canceled, ErrUnavailable and the cause %v", err, cause)
 	}
 	_, err = m.Backup(ctx, nil)
 	wants(t, err, zk.ErrBadArguments)
 	if kept := m.Stats().KeptBytes; kept != 0 {
-		t.Errorf("%d bytes are kept", kept)
+		t.Errorf("%d bytes are kept, want 0", kept)
 	}
 }
 
@@ -416,7 +416,7 @@ func TestRestoreSurvivesCrashes(t *testing.T) {
 		for _, i := range []int{l, other} {
 			short, cancel := context.WithTimeout(ctx, 2*time.Second)
 			if err := c.Member(i).Compact(short); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("a snapshot amid a restore: %v", err)
+				t.Errorf("a snapshot amid a restore: %v, want context.DeadlineExceeded", err)
 			}
 			cancel()
 		}
@@ -432,7 +432,7 @@ func TestRestoreSurvivesCrashes(t *testing.T) {
 		for i := range 3 {
 			must(t, c.Member(i).Compact(ctx))
 			if got := contents(t, ctx, c.Member(i)); slices.ContainsFunc(got, func(s string) bool { return strings.HasPrefix(s, "/later") }) {
-				t.Errorf("member %d has %q", i, got)
+				t.Errorf("member %d has %q, want nothing of /later", i, got)
 			}
 		}
 	})
@@ -456,7 +456,7 @@ func TestTimestampsSlowDownAfterRestoreFromTheFuture(t *testing.T) {
 			time.Sleep(time.Minute) // of the bubble
 			st := create(t, ctx, s, fmt.Sprint("/", i), zk.Persistent).Stat
 			if took := st.Ctime.Sub(last); took < 29*time.Second {
-				t.Errorf("created at %v, a minute after %v", st.Ctime, last)
+				t.Errorf("created at %v, a minute after %v; want at least 29s between them", st.Ctime, last)
 			}
 			last = st.Ctime
 		}
@@ -464,7 +464,7 @@ func TestTimestampsSlowDownAfterRestoreFromTheFuture(t *testing.T) {
 		defer cancel()
 		time.Sleep(16 * time.Minute)
 		if st := create(t, ctx, s, "/present", zk.Persistent).Stat; time.Until(st.Ctime).Abs() > 10*time.Millisecond {
-			t.Errorf("created at %v, and it is %v", st.Ctime, time.Now())
+			t.Errorf("created at %v, and it is %v; want at most 10ms between them", st.Ctime, time.Now())
 		}
 	})
 }
@@ -499,10 +499,10 @@ func TestRestoreOfACrashedMemberIsCleanedUp(t *testing.T) {
 		began := time.Now()
 		must(t, c.Member(l).Compact(ctx))
 		if took := time.Since(began); took < 30*time.Second || took > 2*time.Minute {
-			t.Errorf("a snapshot waited %v", took)
+			t.Errorf("a snapshot waited %v, want 30s to 2m", took)
 		}
 		if z := c.Member(l).Applied(); z > before+2 {
-			t.Errorf("%v after %v", z, before)
+			t.Errorf("%v after %v, want at most %v", z, before, before+2)
 		}
 		must(t, s.Sync(ctx))
 		c.Heal()
@@ -564,7 +564,7 @@ func TestInspectReadsADirectoryWithoutChangingIt(t *testing.T) {
 			t.Errorf("got %+v, want the description of member a's directory", in)
 		}
 		if in.Ephemerals != 1 || len(in.Sessions) != 1 || in.Sessions[0].Ephemerals != 1 {
-			t.Errorf("%d ephemerals, sessions %+v", in.Ephemerals, in.Sessions)
+			t.Errorf("%d ephemerals, sessions %+v; want one ephemeral of one session", in.Ephemerals, in.Sessions)
 		}
 		for _, want := range []string{"txn 0 create /app/job- /app/job-0000000000", "txn -103 set /app ", "txn 0 set /app /app"} {
 			if !slices.Contains(asked, want) {
@@ -612,7 +612,7 @@ func TestInspectReadsSnapshotsLogsAndBackups(t *testing.T) {
 		asked := 0
 		in, err := zk.Inspect(ctx, path, func(r zk.LoggedRequest) error { asked++; return nil })
 		if err != nil || in.Kind != want || (want == "log") != (asked > 0 && in.Last >= in.First && in.First > 0) || want != "log" && in.Znodes < 10 || in.Time.IsZero() {
-			t.Errorf("%s: %+v, %d requests, %v", path, in, asked, err)
+			t.Errorf("%s: %+v, %d requests, %v; want kind %s with its content and a time", path, in, asked, err, want)
 		}
 	}
 	must(t, os.Mkdir(at("empty"), 0o700))
@@ -673,7 +673,7 @@ func TestInspectReadsAllReleasedFormats(t *testing.T) {
 		requests := 0
 		in, err := zk.Inspect(t.Context(), dir, func(zk.LoggedRequest) error { requests++; return nil })
 		if err != nil || in.Layout != layout || in.Member != "m" || in.Znodes < 80 || requests < 80 {
-			t.Errorf("%s: %+v, %d requests, %v", name, in, requests, err)
+			t.Errorf("%s: %+v, %d requests, %v; want layout %v, member m, and at least 80 znodes and requests", name, in, requests, err, layout)
 		}
 	}
 }
@@ -700,7 +700,7 @@ func TestInspectWorksDuringWrites(t *testing.T) {
 	for range 8 {
 		in, err := zk.Inspect(ctx, dir, nil)
 		if err != nil || !in.Running || in.Zxid < before {
-			t.Errorf("after %v: %+v, %v", before, in, err)
+			t.Errorf("after %v: %+v, %v; want a running member at that zxid or later", before, in, err)
 		}
 		before = in.Zxid
 	}
@@ -742,7 +742,7 @@ func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 	found, err := zk.Recover(ctx, filepath.Join(dir, "c"), zk.Config{Dir: filepath.Join(dir, "c2")})
 	must(t, err)
 	if found.Member != "c" || found.Zxid < last.Mzxid || found.Index == 0 || found.Term == 0 || found.Znodes < 302 || beforeLast.Sub(found.Time) > time.Minute {
-		t.Errorf("found %+v", found)
+		t.Errorf("found %+v; want member c at %v or later, with an index, a term, a recent time and at least 302 znodes", found, last.Mzxid)
 	}
 	c = open("c", "c2")
 	for _, m := range []*zk.Member{c, open("a", "a2"), open("b", "b2")} {
@@ -753,10 +753,10 @@ func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 		data, _, err := s.Get(ctx, "/app/299")
 		must(t, err)
 		if len(names) != 300 || string(data) != "acknowledged" || m.ClusterID() == old {
-			t.Errorf("%s has %d znodes, %q, and is of %s", m.ID(), len(names), data, m.ClusterID())
+			t.Errorf("%s has %d znodes, %q, and is of %s; want 300, \"acknowledged\", and another ensemble than %s", m.ID(), len(names), data, m.ClusterID(), old)
 		}
 		if st := create(t, ctx, s, "/after-"+m.ID(), zk.Persistent).Stat; st.Czxid <= last.Mzxid {
-			t.Errorf("%v comes after %v", st.Czxid, last.Mzxid)
+			t.Errorf("%v comes after %v, want a greater zxid", st.Czxid, last.Mzxid)
 		}
 	}
 	for have := []zk.MemberInfo(nil); len(have) != 3 || !have[0].Voter || !have[1].Voter || !have[2].Voter; {
@@ -821,7 +821,7 @@ func TestRefusedRecoverChangesNothing(t *testing.T) {
 	found, err := zk.Recover(ctx, at("backup"), zk.Config{ID: "n", Dir: at("new")})
 	must(t, err)
 	if found.Member != "" || found.Zxid == 0 || found.Znodes == 0 {
-		t.Errorf("found %+v", found)
+		t.Errorf("found %+v; want no member, but a zxid and znodes", found)
 	}
 	n := open(t, zk.Config{ID: "n", Dir: at("new")})
 	if _, ok, err := session(t, ctx, n).Exists(ctx, "/there"); !ok || err != nil {

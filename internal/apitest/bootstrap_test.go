@@ -150,7 +150,7 @@ func TestMajorityBootstrapsAfterWaiting(t *testing.T) {
 			}
 		}
 		if took := time.Since(began); took < 10*time.Second || took > 15*time.Second {
-			t.Errorf("they waited for %v", took)
+			t.Errorf("they waited for %v, want 10s to 15s", took)
 		}
 	})
 }
@@ -167,7 +167,7 @@ func TestMemberOfAnotherEnsembleIsNotAdded(t *testing.T) {
 		defer cancel()
 		err = c.Member(0).AddMember(short, zk.Peer{ID: "x", Addr: "x", Voter: true})
 		if !errors.Is(err, zk.ErrClusterMismatch) || !strings.Contains(err.Error(), "an empty directory") {
-			t.Errorf("to add it: %v", err)
+			t.Errorf("to add it: %v, want ErrClusterMismatch with %q", err, "an empty directory")
 		}
 		create(t, ctx, session(t, ctx, alone), "/apart", zk.Persistent)
 		create(t, ctx, session(t, ctx, c.Member(0)), "/together", zk.Persistent)
@@ -215,11 +215,11 @@ func TestMemberOnAnOlderCopyStops(t *testing.T) {
 				select {
 				case <-m.Done():
 				case <-ctx.Done():
-					t.Fatal("it continues")
+					t.Fatal("it continues, want it to end")
 				}
 				wants(t, m.Err(), zk.ErrWiped)
 				if !strings.Contains(m.Err().Error(), "empty the directory and restart it") {
-					t.Errorf("it does not say what to do: %v", m.Err())
+					t.Errorf("it does not say what to do: %v, want \"empty the directory and restart it\" in it", m.Err())
 				}
 				create(t, ctx, session(t, ctx, e.Member((i+1)%3)), "/after", zk.Persistent)
 			})
@@ -258,7 +258,7 @@ func TestMembersFindEachOtherAfterAllMove(t *testing.T) {
 				must(t, m.Ready(ctx))
 			}
 			if took := time.Since(began); took > 10*time.Second {
-				t.Errorf("%s it took them %v to come together", place, took)
+				t.Errorf("%s it took them %v to come together, want at most 10s", place, took)
 			}
 			create(t, ctx, session(t, ctx, members[0]), "/"+strings.TrimSpace(place), zk.Persistent)
 			time.Sleep(5 * time.Second) // by then the state has all addresses
@@ -302,7 +302,7 @@ func TestMemberRefusesTheLogOfAnotherEnsemble(t *testing.T) {
 		for i := range 3 {
 			s := session(t, ctx, c.Member(i))
 			if _, there, err := s.Exists(ctx, "/together"); err != nil || !there {
-				t.Errorf("m%d has what was written: %v, %v", i, there, err)
+				t.Errorf("m%d has what was written: %v, %v; want true", i, there, err)
 			}
 		}
 	})
@@ -330,7 +330,7 @@ func TestJoinAsksOthersWhenAMemberIsPartitioned(t *testing.T) {
 				began := time.Now()
 				must(t, ask(t, ctx, c, l))
 				if took := time.Since(began); took > 15*time.Second {
-					t.Errorf("it waited for %v", took)
+					t.Errorf("it waited for %v, want at most 15s", took)
 				}
 			})
 		})
@@ -361,7 +361,7 @@ func TestEnsembleRestartsAfterItsBootstrappersLeft(t *testing.T) {
 		for i := 1; i < 4; i++ {
 			_, there, err := session(t, ctx, c.Member(i)).Exists(ctx, "/kept")
 			if err != nil || !there {
-				t.Errorf("m%d has what was written: %v, %v", i, there, err)
+				t.Errorf("m%d has what was written: %v, %v; want true", i, there, err)
 			}
 		}
 	})
@@ -438,7 +438,7 @@ func TestMemberThatRanAloneIsNotReadyBesideItsPeers(t *testing.T) {
 		must(t, c.Member(2).Ready(ctx)) // both know their ensemble's id
 		err := c.Restart(ctx, 0)
 		if !errors.Is(err, zk.ErrClusterMismatch) || !strings.Contains(err.Error(), "decide which to keep") {
-			t.Fatalf("it opens: %v", err)
+			t.Fatalf("it opens: %v, want ErrClusterMismatch with %q", err, "decide which to keep")
 		}
 		emptied.Store(true)
 		must(t, c.Restart(ctx, 0))
@@ -542,7 +542,7 @@ func TestDiscoverBootstrapsJoinsAndReplaces(t *testing.T) {
 			must(t, m.Ready(ctx))
 		}
 		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("it took them %v", took)
+			t.Errorf("it took them %v, want at most 2s", took)
 		}
 		create(t, ctx, session(t, ctx, members["1"]), "/kept", zk.Persistent)
 		for i, old := range []string{"1", "2", "3", "4"} {
@@ -569,7 +569,7 @@ func TestDiscoverBootstrapsJoinsAndReplaces(t *testing.T) {
 		must(t, members["9"].Ready(ctx))
 		time.Sleep(2 * time.Minute)
 		if all, votes := count(); all != 5 || votes != 3 {
-			t.Errorf("%d of %d members have a vote after one was lost", votes, all)
+			t.Errorf("%d of %d members have a vote after one was lost, want 3 of 5", votes, all)
 		}
 		if _, ok, err := session(t, ctx, members["9"]).Exists(ctx, "/kept"); !ok || err != nil {
 			t.Errorf("what was written is gone: %v", err)
@@ -594,16 +594,16 @@ func TestDiscoverFindsMembersThatMoved(t *testing.T) {
 			for i, m := range members {
 				must(t, m.Ready(ctx))
 				if names = append(names, m.ID()); m.ID() != names[i] {
-					t.Errorf("%s calls itself %s now", names[i], m.ID())
+					t.Errorf("%s calls itself %s now, want no change", names[i], m.ID())
 				}
 			}
 			if took := time.Since(began); took > 10*time.Second {
-				t.Errorf("it took them %v", took)
+				t.Errorf("it took them %v, want at most 10s", took)
 			}
 			own := session(t, ctx, members[round])
 			create(t, ctx, own, "/n-", zk.Sequential)
 			if list, _, err := own.Children(ctx, "/"); len(list) != round+2 || err != nil { // and /zookeeper
-				t.Errorf("they have %q: %v", list, err)
+				t.Errorf("they have %q: %v, want %d names", list, err, round+2)
 			}
 			time.Sleep(5 * time.Second)
 			for i, m := range members {
@@ -709,7 +709,7 @@ func TestSmallerOfTwoEnsemblesIsNotReady(t *testing.T) {
 				want[3] = zk.ErrClusterMismatch
 			}
 			if got := ready(); got != fmt.Sprintf("%d", want) {
-				t.Errorf("they meet: %t: %s", meet, got)
+				t.Errorf("they meet: %t: %s, want %d", meet, got, want)
 			}
 		}
 	})

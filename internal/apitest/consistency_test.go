@@ -55,11 +55,11 @@ func TestSequentialNamesAreUnique(t *testing.T) {
 		must(t, c.Crash(l))
 		all.Wait()
 		if len(made) != 12*20 { // each number once, and none skipped
-			t.Errorf("%d numbers for %d names", len(made), 12*20)
+			t.Errorf("%d numbers for %d names, want as many", len(made), 12*20)
 		}
 		for n := range 12 * 20 {
 			if made[fmt.Sprint(n)] != 1 {
-				t.Errorf("number %d was given %d times", n, made[fmt.Sprint(n)])
+				t.Errorf("number %d was given %d times, want 1", n, made[fmt.Sprint(n)])
 			}
 		}
 	})
@@ -132,7 +132,7 @@ func TestReadsSeeWholeTransactions(t *testing.T) {
 						found = append(found, z)
 					}
 					if len(found) != 4 {
-						t.Errorf("a walk found %v", found)
+						t.Errorf("a walk found %v, want 4 znodes", found)
 						return
 					}
 					whole("walk", found[1].Stat, found[2].Stat, found[0].Stat)
@@ -193,10 +193,10 @@ func TestReadsShowCommittedWrites(t *testing.T) {
 				t.Fatal("a write was read that is not committed")
 			}
 			if data, _, _ := old.Get(ctx, "/x"); len(data) > 0 {
-				t.Fatalf("read %q on the old leader", data)
+				t.Fatalf("read %q on the old leader, want no data", data)
 			}
 			if data, _, err := other.Get(ctx, "/x"); string(data) != "new" {
-				t.Fatalf("read %q on the others, %v", data, err)
+				t.Fatalf("read %q on the others, %v; want %q", data, err, "new")
 			}
 		}
 		c.Heal()
@@ -210,7 +210,7 @@ func TestReadsShowCommittedWrites(t *testing.T) {
 			data, _, err := s.Get(ctx, "/x")
 			must(t, err)
 			if _, ok, _ := s.Exists(ctx, "/phantom"); ok || string(data) != "new" { // CG-10
-				t.Errorf("member %d: %q, %v", i, data, ok)
+				t.Errorf("member %d: %q, %v; want \"new\" and no /phantom", i, data, ok)
 			}
 		}
 	})
@@ -353,7 +353,7 @@ func TestWatchBeginsWithRead(t *testing.T) {
 					ev := <-w.Events()
 					l.told = append(l.told, ev.Zxid)
 					if now := last(ev.Path).Mzxid; now < ev.Zxid { // E4
-						t.Errorf("read %v after the event of %v", now, ev.Zxid)
+						t.Errorf("read %v after the event of %v, want at least that zxid", now, ev.Zxid)
 					}
 				}
 				if err != nil {
@@ -397,7 +397,7 @@ func TestCallersShareNoMemoryWithTheState(t *testing.T) {
 					data, _, err := s.Get(ctx, path)
 					must(t, err)
 					if string(data) != "data" { // E13
-						t.Fatalf("%s has made %q of it", what, data)
+						t.Fatalf("%s has made %q of it, want %q", what, data, "data")
 					}
 					acl, _, err := s.GetACL(ctx, path)
 					must(t, err)
@@ -408,7 +408,7 @@ func TestCallersShareNoMemoryWithTheState(t *testing.T) {
 				names, _, err := s.Children(ctx, "/")
 				must(t, err)
 				if fmt.Sprint(names) != "[a b zookeeper]" {
-					t.Fatalf("%s has made %v of it", what, names)
+					t.Fatalf("%s has made %v of it, want %q", what, names, "[a b zookeeper]")
 				}
 			}
 		}
@@ -569,7 +569,7 @@ func TestMemberCatchesUpWhenAReplyToASnapshotIsLost(t *testing.T) {
 						began := time.Now()
 						eventually(t, "the member does not catch up", func() bool { return c.Member(f).Applied() >= want })
 						if took, sent := time.Since(began), c.Member(l).Stats().SnapshotsSent; took > 2*time.Second || sent > 2 {
-							t.Errorf("it has caught up after %v and %d snapshots", took, sent)
+							t.Errorf("it has caught up after %v and %d snapshots, want at most 2s and 2", took, sent)
 						}
 					}
 					must(t, c.Quiesce(ctx))

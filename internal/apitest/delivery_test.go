@@ -76,11 +76,11 @@ func TestWatchesEndWithSession(t *testing.T) {
 				}
 				wants(t, full.Err(), tc.code)
 				if n := m.Stats().Watches; n != 0 { // WT-36
-					t.Errorf("%d entries are left", n)
+					t.Errorf("%d entries are left, want 0", n)
 				}
 				for st, err := range s.States(ctx) {
 					if st != tc.state || err != nil {
-						t.Errorf("state %v, %v", st, err)
+						t.Errorf("state %v, %v; want %v", st, err, tc.state)
 					}
 				}
 				// SS-32, SS-35: the Session is dead and stays so.
@@ -146,12 +146,12 @@ func TestWatchesEndWithCaller(t *testing.T) {
 				cancel()
 				synctest.Wait()
 				if n := m.Stats().Watches; n != 0 { // WT-44
-					t.Errorf("%s on %s: %d entries are left", k.name, path, n)
+					t.Errorf("%s on %s: %d entries are left, want 0", k.name, path, n)
 				}
 				_, err = s.Txn(ctx, zk.OpSet("/x", nil, zk.AnyVersion), zk.OpCreate("/missing", nil, zk.Persistent), zk.OpDelete("/missing", zk.AnyVersion))
 				must(t, err)
 				if got := drainEvents(ch); got != "end" {
-					t.Errorf("%s on %s: %q", k.name, path, got)
+					t.Errorf("%s on %s: %q, want %q", k.name, path, got, "end")
 				}
 			}
 		}
@@ -164,7 +164,7 @@ func TestWatchesEndWithCaller(t *testing.T) {
 		cancel(enough)
 		synctest.Wait()
 		if err := w.Err(); !errors.Is(err, context.Canceled) || !errors.Is(err, enough) {
-			t.Errorf("after its context: %v", err)
+			t.Errorf("after its context: %v, want context.Canceled and %v", err, enough)
 		}
 		w, err = s.Watch(ctx, "/x", zk.WatchNode)
 		must(t, err)
@@ -196,7 +196,7 @@ func TestWatchesEndWithCaller(t *testing.T) {
 			break
 		}
 		if n := m.Stats().Watches; n != 0 {
-			t.Errorf("%d entries are left", n)
+			t.Errorf("%d entries are left, want 0", n)
 		}
 		// WT-5: neither the znode nor a permission is needed, but a valid path
 		// and a known kind.
@@ -251,14 +251,14 @@ func TestOverflowDropsEventsUntilTheChannelIsEmpty(t *testing.T) {
 		names, _, err := s.Children(ctx, "/")
 		must(t, err)
 		if len(names) != 10 {
-			t.Errorf("children %v", names)
+			t.Errorf("children %v, want 10", names)
 		}
 		make("j")
 		heard("1:/j")
 		make("k", "l", "m", "n", "o")
 		heard("1:/k 1:/l 1:/m 5:/n")
 		if n := m.Stats().WatchOverflows; n != 2 {
-			t.Errorf("%d overflows", n)
+			t.Errorf("%d overflows, want 2", n)
 		}
 		if want := fmt.Sprintf("/g %v /n %v", s.ID(), s.ID()); strings.Join(overflows, " ") != want {
 			t.Errorf("the hook was told %q, want %q", overflows, want)
@@ -286,13 +286,13 @@ func TestEqualAdjacentEventsAreCoalesced(t *testing.T) {
 		set("/x", "/x", "/x", "/y", "/x", "/x")
 		must(t, s.Delete(ctx, "/x", zk.AnyVersion))
 		if got := drainEvents(w.Events()); got != "3:/x 3:/y 3:/x 2:/x" {
-			t.Errorf("heard %q", got)
+			t.Errorf("heard %q, want %q", got, "3:/x 3:/y 3:/x 2:/x")
 		}
 		set("/y", "/y")
 		<-w.Events()
 		set("/y")
 		if got := drainEvents(w.Events()); got != "3:/y" {
-			t.Errorf("heard %q", got)
+			t.Errorf("heard %q, want %q", got, "3:/y")
 		}
 	})
 }
@@ -324,7 +324,7 @@ func TestWatchesSurvivePartitionsAndElections(t *testing.T) {
 		must(t, c.Restart(ctx, l))
 		must(t, c.Member(l).Ready(ctx))
 		if got := strings.Join(all(), ""); got != "" { // TR-21
-			t.Errorf("a change of leader: heard %q", got)
+			t.Errorf("a change of leader: heard %q, want none", got)
 		}
 		c.Isolate(f)
 		for st := range s.States(ctx) {
@@ -333,7 +333,7 @@ func TestWatchesSurvivePartitionsAndElections(t *testing.T) {
 			}
 		}
 		if got := strings.Join(all(), ""); got != "" { // WT-37, WT-41
-			t.Errorf("suspension: heard %q", got)
+			t.Errorf("suspension: heard %q, want none", got)
 		}
 		_, err := o.Set(ctx, "/x", nil, zk.AnyVersion)
 		must(t, err)
@@ -385,17 +385,17 @@ func TestInstalledSnapshotFiresItsDifferences(t *testing.T) {
 		}
 		c.Heal()
 		if ev := next(t, once); printed(ev) != "3:/a/set" || ev.Zxid != at { // WT-18
-			t.Errorf("event %+v, the snapshot is of %v", ev, at)
+			t.Errorf("event %+v, the snapshot is of %v; want a change of /a/set at that zxid", ev, at)
 		}
 		if names, _, _ := s.Children(ctx, "/a"); fmt.Sprint(names) != "[again new same set]" {
-			t.Errorf("children after the first event: %v", names)
+			t.Errorf("children after the first event: %v, want %q", names, "[again new same set]")
 		}
 		heard := map[string]bool{}
 		for len(tree.Events()) > 0 {
 			ev := <-tree.Events()
 			heard[printed(ev)] = true
 			if ev.Zxid != at {
-				t.Errorf("event %+v, the snapshot is of %v", ev, at)
+				t.Errorf("event %+v, the snapshot is of %v; want that zxid", ev, at)
 			}
 		}
 		for _, want := range []string{"2:/a/again", "1:/a/again", "2:/a/gone", "1:/a/new", "3:/a/set"} { // WT-34

@@ -74,7 +74,7 @@ func TestZeroConfigNeedsNoSocketOrFile(t *testing.T) {
 	must(t, err)
 	create(t, t.Context(), s, "/a", zk.Persistent)
 	if m.Addr() != "" {
-		t.Errorf("it listens on %s", m.Addr())
+		t.Errorf("it listens on %s, want none", m.Addr())
 	}
 }
 
@@ -86,7 +86,7 @@ func TestRestartKeepsWritesAndID(t *testing.T) {
 	for i := range 5 {
 		m := open(t, zk.Config{Dir: dir})
 		if i > 0 && m.ID() != id {
-			t.Fatalf("id %s was %s", m.ID(), id)
+			t.Fatalf("id %s was %s, want no change", m.ID(), id)
 		}
 		id = m.ID()
 		s, err := m.Session(t.Context())
@@ -94,7 +94,7 @@ func TestRestartKeepsWritesAndID(t *testing.T) {
 		names, _, err := s.Children(t.Context(), "/")
 		must(t, err)
 		if len(names) != i+1 {
-			t.Fatalf("round %d: %v", i, names)
+			t.Fatalf("round %d: %v, want %d names", i, names, i+1)
 		}
 		create(t, t.Context(), s, "/n-", zk.Sequential)
 		if i == 2 {
@@ -200,7 +200,7 @@ func TestDurableMemberGrowsToThree(t *testing.T) {
 	n, err := c.Session(ctx)
 	must(t, err)
 	if _, ok, err := n.Exists(ctx, "/kept", zk.Linearizable); !ok {
-		t.Fatalf("/kept: %v", err)
+		t.Fatalf("/kept: %v, want it to exist", err)
 	}
 	create(t, ctx, n, "/after", zk.Persistent)
 }
@@ -244,7 +244,7 @@ func TestCleanStartAndShutdownLogNothing(t *testing.T) {
 		must(t, m.Shutdown(ctx))
 	}
 	if out.Len() > 0 {
-		t.Errorf("it said:\n%s", out.String())
+		t.Errorf("it said:\n%s\nwant nothing", out.String())
 	}
 }
 
@@ -317,7 +317,7 @@ func TestInvalidConfigIsRefused(t *testing.T) {
 		}
 	}
 	if _, err := zk.Open(nil, zk.Config{}); !errors.Is(err, zk.ErrBadArguments) {
-		t.Errorf("nil context: %v", err)
+		t.Errorf("nil context: %v, want ErrBadArguments", err)
 	}
 }
 
@@ -403,7 +403,7 @@ func TestHungDiskCatchesUp(t *testing.T) {
 						}
 						close(works)
 						if err := cl.Member(f).Err(); errors.Is(err, zk.ErrSystem) != c.stops {
-							t.Errorf("the disk hung, and the member says %v", err)
+							t.Errorf("the disk hung, and the member says %v; want ErrSystem: %t", err, c.stops)
 						}
 						if c.stops {
 							must(t, cl.Crash(f))
@@ -412,7 +412,7 @@ func TestHungDiskCatchesUp(t *testing.T) {
 						began := time.Now()
 						eventually(t, "the member has caught up", func() bool { return cl.Member(f).Applied() >= z })
 						if took := time.Since(began); took > 500*time.Millisecond {
-							t.Errorf("it has caught up after %v", took)
+							t.Errorf("it has caught up after %v, want at most 500ms", took)
 						}
 					}
 				})
@@ -442,7 +442,7 @@ func TestSlowFollowersKeepTheirLeader(t *testing.T) {
 			for i := range 3 {
 				c.SlowDisk(i, 0)
 				if info := c.Member(i).RoleInfo(); info.Term != term || info.Leader != c.Member(l).ID() {
-					t.Errorf("disks take %v: member %d is in term %d with leader %q, after %d", each, i, info.Term, info.Leader, term)
+					t.Errorf("disks take %v: member %d is in term %d with leader %q, after %d; want the same term and leader %q", each, i, info.Term, info.Leader, term, c.Member(l).ID())
 				}
 			}
 		})
@@ -487,20 +487,20 @@ func TestSnapshotWaitsForRoom(t *testing.T) {
 			return len(list)
 		}
 		if err := m.Compact(ctx); !errors.Is(err, zk.ErrSystem) || !errors.Is(err, errFull) {
-			t.Errorf("Compact: %v", err)
+			t.Errorf("Compact: %v, want ErrSystem and errFull", err)
 		}
 		time.Sleep(25 * time.Second) // of the bubble
 		create(t, ctx, s, "/alive", zk.Persistent)
 		if n := log.count("snapshot postponed"); n != 3 || taken() != 0 {
-			t.Errorf("%d snapshots, %d warnings: %s", taken(), n, log.take())
+			t.Errorf("%d snapshots, %d warnings, want 0 and 3: %s", taken(), n, log.take())
 		}
 		if n := snaps.asked.Load(); n < 5<<19 || n > 6<<19 {
-			t.Errorf("asked for room for %d bytes", n)
+			t.Errorf("asked for room for %d bytes, want %d to %d", n, 5<<19, 6<<19)
 		}
 		snaps.full.Store(false)
 		time.Sleep(2 * time.Second)
 		if taken() != 1 {
-			t.Errorf("%d snapshots when there is room", taken())
+			t.Errorf("%d snapshots when there is room, want 1", taken())
 		}
 		must(t, m.Compact(ctx))
 	})
@@ -553,7 +553,7 @@ func TestCopyOfARunningMemberIsRefused(t *testing.T) {
 				}
 				wants(t, err, zk.ErrLocked)
 				if !strings.Contains(err.Error(), `"b" runs on it at b, or on a copy of it: stop that one first, or start this one with an empty directory`) {
-					t.Errorf("it does not say what to do: %v", err)
+					t.Errorf("it does not say what to do: %v, want an error with %q", err, `"b" runs on it at b, or on a copy of it: stop that one first, or start this one with an empty directory`)
 				}
 
 				for _, id := range []string{"a", "c"} { // they talk to b on new streams

@@ -37,7 +37,7 @@ func TestEveryMemberWrites(t *testing.T) {
 			select {
 			case ev := <-changed: // WT-21
 				if ev.Type != zk.EventCreated || ev.Zxid != z.Stat.Czxid {
-					t.Fatalf("event %+v of %+v", ev, z)
+					t.Fatalf("event %+v of %+v, want its creation at its Czxid", ev, z)
 				}
 			default:
 				t.Fatal("the write was acknowledged before its event")
@@ -78,12 +78,12 @@ func TestLeaderCrashIsInvisibleToCallers(t *testing.T) {
 			began := time.Now()
 			all.Wait()
 			if took := time.Since(began); took > 500*time.Millisecond { // D17: no timeout is waited for
-				t.Errorf("writes took %v of virtual time after the crash", took)
+				t.Errorf("writes took %v of virtual time after the crash, want at most 500ms", took)
 			}
 			names, st, err := s.Children(ctx, parent)
 			must(t, err)
 			if len(names) != writers || st.Cversion != writers { // P3: each once
-				t.Fatalf("%d children, cversion %d", len(names), st.Cversion)
+				t.Fatalf("%d children, cversion %d; want %d of each", len(names), st.Cversion, writers)
 			}
 			must(t, c.Restart(ctx, l))
 			must(t, c.Member(l).Ready(ctx))
@@ -105,7 +105,7 @@ func TestResentBatchIsAppliedOnce(t *testing.T) {
 		names, st, err := s.Children(ctx, "/q")
 		must(t, err)
 		if len(names) != 30 || st.Cversion != 30 {
-			t.Fatalf("%d children, cversion %d", len(names), st.Cversion)
+			t.Fatalf("%d children, cversion %d; want 30 of each", len(names), st.Cversion)
 		}
 	})
 }
@@ -133,7 +133,7 @@ func TestSessionOrderSurvivesAPartition(t *testing.T) {
 			call := <-done
 			must(t, call.Error)
 			if want := fmt.Sprintf("/o/n-%010d", i); call.Results[0].Path != want {
-				t.Fatalf("call %d made %s", i, call.Results[0].Path)
+				t.Fatalf("call %d made %s, want %v", i, call.Results[0].Path, want)
 			}
 		}
 	})
@@ -151,13 +151,13 @@ func TestCanceledWriteIsWithdrawnOrUnknown(t *testing.T) {
 		defer cancel()
 		_, err := s.Create(first, "/handed-over", nil, zk.Persistent)
 		if !zk.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, zk.ErrTimeout) {
-			t.Fatalf("handed over: %v", err)
+			t.Fatalf("handed over: %v; want context.DeadlineExceeded and ErrTimeout, maybe applied", err)
 		}
 		second, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		defer cancel()
 		_, err = s.Create(second, "/queued", nil, zk.Persistent)
 		if err == nil || zk.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("queued: %v", err)
+			t.Fatalf("queued: %v; want context.DeadlineExceeded, certainly not applied", err)
 		}
 		c.Heal()
 		create(t, ctx, s, "/after", zk.Persistent)
@@ -226,14 +226,14 @@ func TestDeposedLeaderServesNoReadOrLease(t *testing.T) {
 		read, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		defer cancel()
 		if data, _, err := old.Get(read, "/v", zk.Linearizable); err == nil {
-			t.Errorf("it answered %q", data)
+			t.Errorf("it answered %q, want an error", data)
 		}
 		time.Sleep(old.Timeout())
 		if max := cut.Add(old.Timeout()); old.Deadline().After(max) {
-			t.Errorf("its lease ends %v after the cut", old.Deadline().Sub(cut))
+			t.Errorf("its lease ends %v after the cut, want at most %v", old.Deadline().Sub(cut), old.Timeout())
 		}
 		if old.State() != zk.StateSuspended {
-			t.Errorf("state %v", old.State())
+			t.Errorf("state %v, want suspended", old.State())
 		}
 	})
 }
@@ -261,7 +261,7 @@ func TestBatchIsResentToTheNextLeader(t *testing.T) {
 		})
 		began := time.Now()
 		if took := (<-done).Sub(began); took > 200*time.Millisecond {
-			t.Errorf("the write was acknowledged %v after the next leader was known", took)
+			t.Errorf("the write was acknowledged %v after the next leader was known, want at most 200ms", took)
 		}
 	})
 }
@@ -287,7 +287,7 @@ func TestWholeEnsembleRestarts(t *testing.T) {
 		names, _, err := n.Children(ctx, "/")
 		must(t, err)
 		if len(names) != 51 || c.Member(2).ClusterID() != id {
-			t.Fatalf("%d children, cluster %s was %s", len(names), c.Member(2).ClusterID(), id)
+			t.Fatalf("%d children, cluster %s was %s; want 51 and the same cluster", len(names), c.Member(2).ClusterID(), id)
 		}
 		must(t, c.Quiesce(ctx))
 	})
@@ -314,18 +314,18 @@ func TestMemberJoinsVotesAndIsRemoved(t *testing.T) {
 		for _, k := range []int{i, o} {
 			n := session(t, ctx, c.Member(k))
 			if _, ok, err := n.Exists(ctx, "/before"); !ok {
-				t.Fatalf("member %d: %v", k, err)
+				t.Fatalf("member %d: %v, want /before to exist", k, err)
 			}
 			create(t, ctx, n, fmt.Sprint("/by-", k), zk.Persistent)
 		}
 		if r := c.Member(o).Role(); r != zk.RoleNonVoter {
-			t.Errorf("the observer is a %v", r)
+			t.Errorf("the observer is a %v, want %v", r, zk.RoleNonVoter)
 		}
 		// The config znode shows the ensemble (DM-15).
 		data, st, err := s.Get(ctx, "/zookeeper/config")
 		must(t, err)
 		if n := strings.Count(string(data), "server."); n != 5 || st.Version != -1 {
-			t.Errorf("config znode, version %d:\n%s", st.Version, data)
+			t.Errorf("config znode, version %d, want 5 servers at version -1:\n%s", st.Version, data)
 		}
 		must(t, c.Member(1).RemoveMember(ctx, zktest.Name(i)))
 		<-c.Member(i).Done()
@@ -399,7 +399,7 @@ func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 			got[ev.Path] = ev.Type
 		}
 		if got["/dir/old"] != zk.EventDeleted || got["/dir/young"] != zk.EventCreated {
-			t.Errorf("subtree: %v", got)
+			t.Errorf("subtree: %v, want /dir/old deleted and /dir/young created", got)
 		}
 		select {
 		case ev := <-same:
@@ -451,7 +451,7 @@ func TestSnapshotHasTheResultsOfSkippedBatches(t *testing.T) {
 		names, _, err := s.Children(ctx, "/n", zk.Linearizable)
 		must(t, err)
 		if len(names) != 1 {
-			t.Errorf("children %v", names)
+			t.Errorf("children %v, want one", names)
 		}
 	})
 }
@@ -630,7 +630,7 @@ func TestCloseSucceedsOnlyIfTheSessionIsClosed(t *testing.T) {
 					t.Errorf("%v, want %v", err, tc.want)
 				}
 				if err := s.Close(); !errors.Is(err, tc.want) && !errors.Is(err, zk.ErrClosed) {
-					t.Errorf("again: %v", err)
+					t.Errorf("again: %v, want %v or ErrClosed", err, tc.want)
 				}
 				_, ok, err := session(t, ctx, c.Member(1)).Exists(ctx, "/lock", zk.Linearizable)
 				must(t, err)
@@ -654,7 +654,7 @@ func TestSecondCloseReportsTheOutcome(t *testing.T) {
 		must(t, expired.Close())
 		c.Isolate(0)
 		if err := s.Close(); !zk.MaybeApplied(err) {
-			t.Errorf("without a leader: %v", err)
+			t.Errorf("without a leader: %v, want an error that is maybe applied", err)
 		}
 		c.Heal()
 		eventually(t, "it is closed", func() bool { return s.Close() == nil })

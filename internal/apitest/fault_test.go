@@ -162,7 +162,7 @@ func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 					synctest.Wait() // it has been sent
 					create(t, ctx, there, "/there", zk.Persistent)
 					if took := time.Since(began); took > 10*time.Second {
-						t.Errorf("the others were served after %v", took)
+						t.Errorf("the others were served after %v, want at most 10s", took)
 					}
 					<-members[bad].Done()
 					if took := time.Since(began); fault == "hang" != (took >= 2*time.Minute) || took > 130*time.Second {
@@ -175,7 +175,7 @@ func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 					wants(t, cause, zk.ErrSystem)
 					switch {
 					case fault == "error" && !errors.Is(cause, full), fault == "panic" && !strings.Contains(cause.Error(), "the disk's driver"):
-						t.Errorf("it stopped because of %v", cause)
+						t.Errorf("it stopped because of %v, want the disk's own error or panic", cause)
 					}
 					// A waiting caller gets an unknown outcome, unless the
 					// others store the write and tell the member before it
@@ -187,18 +187,18 @@ func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 					if err == nil {
 						answered = append(answered, "/here")
 					} else if !errors.Is(err, zk.ErrClosed) || !zk.MaybeApplied(err) || !errors.Is(err, cause) {
-						t.Errorf("a waiting caller gets %v", err)
+						t.Errorf("a waiting caller gets %v; want ErrClosed and %v, maybe applied", err, cause)
 					}
 					_, err = here.Create(ctx, "/late", nil, zk.Persistent)
 					if !errors.Is(err, fs.ErrClosed) || zk.MaybeApplied(err) || !errors.Is(err, cause) {
-						t.Errorf("a late caller gets %v", err)
+						t.Errorf("a late caller gets %v; want fs.ErrClosed and %v, certainly not applied", err, cause)
 					}
 					_, err = members[bad].NewSession(ctx, zk.SessionConfig{})
 					if !errors.Is(err, zk.ErrClosed) || !errors.Is(err, cause) {
-						t.Errorf("a new session there: %v", err)
+						t.Errorf("a new session there: %v, want ErrClosed and %v", err, cause)
 					}
 					if here.State() != zk.StateClosed || members[bad].Role() != zk.RoleStopped {
-						t.Errorf("session %v, role %v", here.State(), members[bad].Role())
+						t.Errorf("session %v, role %v; want closed and stopped", here.State(), members[bad].Role())
 					}
 					must(t, members[bad].Close())
 					// Acknowledged writes are still there, and the ensemble
@@ -244,7 +244,7 @@ func TestFailedVoteOrCompactionStopsTheMember(t *testing.T) {
 				}
 				<-members[bad].Done()
 				if err := members[bad].Err(); !errors.Is(err, zk.ErrSystem) || !errors.Is(err, io.ErrShortWrite) {
-					t.Errorf("it stopped because of %v", err)
+					t.Errorf("it stopped because of %v, want ErrSystem and io.ErrShortWrite", err)
 				}
 				create(t, ctx, s, "/after", zk.Persistent)
 			})
@@ -287,19 +287,19 @@ func TestFailedSnapshotStopsTheMember(t *testing.T) {
 		wants(t, m.Compact(ctx), zk.ErrSystem)
 		<-m.Done()
 		if err := m.Err(); !errors.Is(err, zk.ErrSystem) || !errors.Is(err, io.ErrShortWrite) {
-			t.Errorf("it stopped because of %v", err)
+			t.Errorf("it stopped because of %v, want ErrSystem and io.ErrShortWrite", err)
 		}
 		snaps.broken.Store(false)
 		m = open(t, cfg)
 		s = session(t, ctx, m)
 		if names, _, err := s.Children(ctx, "/"); err != nil || len(names) != 301 {
-			t.Errorf("%d children, %v", len(names), err)
+			t.Errorf("%d children, %v; want 301", len(names), err)
 		}
 		must(t, m.Compact(ctx))
 		must(t, m.Close())
 		m = open(t, cfg)
 		if names, _, err := session(t, ctx, m).Children(ctx, "/"); err != nil || len(names) != 301 {
-			t.Errorf("%d children from the snapshot, %v", len(names), err)
+			t.Errorf("%d children from the snapshot, %v; want 301", len(names), err)
 		}
 	})
 }
@@ -337,7 +337,7 @@ func TestGarbageClosesOnlyItsStream(t *testing.T) {
 			// identify itself.
 			began := time.Now()
 			if _, err := io.Copy(io.Discard, conn); time.Since(began) > 10*time.Second {
-				t.Fatalf("garbage %d held a stream for %v: %v", i, time.Since(began), err)
+				t.Fatalf("garbage %d held a stream for %v, want at most 10s: %v", i, time.Since(began), err)
 			}
 			conn.Close()
 			if i%50 == 0 {
@@ -346,7 +346,7 @@ func TestGarbageClosesOnlyItsStream(t *testing.T) {
 		}
 		must(t, m.Err())
 		if n := said.count(); n == 0 || n > 60 {
-			t.Errorf("it said %d lines about 300 streams in %v", n, time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)))
+			t.Errorf("it said %d lines about 300 streams in %v, want 1 to 60", n, time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)))
 		}
 	})
 }
@@ -400,7 +400,7 @@ func TestQueueIsBounded(t *testing.T) {
 				c.Isolate(f)
 				first, queued := fill(t, ctx, s, 4, 4500)
 				if name == "by count" && len(queued) > 0 {
-					t.Fatalf("refused: %v", (<-queued).Error)
+					t.Fatalf("refused: %v, want no refusal", (<-queued).Error)
 				}
 				data := make([]byte, 4500)
 				throttled := func(err error) {
@@ -424,7 +424,7 @@ func TestQueueIsBounded(t *testing.T) {
 					return nil
 				}))
 				if refused.time != 0 || refused.bytes > far*3*uint64(len(data)) {
-					t.Errorf("%d are refused for %+v", far, refused)
+					t.Errorf("%d are refused for %+v, want no time and at most %d bytes", far, refused, far*3*uint64(len(data)))
 				}
 				began := time.Now()
 				short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
@@ -432,7 +432,7 @@ func TestQueueIsBounded(t *testing.T) {
 				cancel()
 				throttled(err)
 				if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 300*time.Millisecond {
-					t.Errorf("after %v: %v", time.Since(began), err)
+					t.Errorf("after %v: %v, want context.DeadlineExceeded after 300ms", time.Since(began), err)
 				}
 				// Room comes when the batch in flight is done.
 				waiting := make(chan error, 1)
@@ -450,7 +450,7 @@ func TestQueueIsBounded(t *testing.T) {
 				names, _, err := s.Children(ctx, "/q", zk.Linearizable)
 				must(t, err)
 				if got := strings.Join(names, " "); got != "0 1 2 3 first patient" {
-					t.Errorf("there is %s", got)
+					t.Errorf("there is %s, want %q", got, "0 1 2 3 first patient")
 				}
 			})
 		})
@@ -480,7 +480,7 @@ func TestWithdrawnRequestMakesRoom(t *testing.T) {
 		synctest.Wait()
 		cancel()
 		if err := <-gone; !errors.Is(err, zk.ErrUnavailable) || !errors.Is(err, context.Canceled) || zk.MaybeApplied(err) {
-			t.Errorf("withdrawn: %v", err)
+			t.Errorf("withdrawn: %v; want ErrUnavailable and context.Canceled, certainly not applied", err)
 		}
 		synctest.Wait()
 		_, err := s.Create(context.Background(), "/q/full", nil, zk.Persistent) // the next one has taken the place
@@ -488,7 +488,7 @@ func TestWithdrawnRequestMakesRoom(t *testing.T) {
 		c.Heal()
 		must(t, <-in)
 		if names, _, _ := s.Children(ctx, "/q", zk.Linearizable); strings.Join(names, " ") != "first next" {
-			t.Errorf("there is %v", names)
+			t.Errorf("there is %v, want [first next]", names)
 		}
 	})
 }
@@ -534,20 +534,20 @@ func TestNothingIsWrittenOrExpiredWithoutAMajority(t *testing.T) {
 				})
 			}
 			if err := put("handed-over-"); !zk.MaybeApplied(err) || !errors.Is(err, zk.ErrUnavailable) || !errors.Is(err, zk.ErrTimeout) {
-				t.Errorf("handed over: %v", err)
+				t.Errorf("handed over: %v; want ErrUnavailable and ErrTimeout, maybe applied", err)
 			}
 			for range 3 {
 				if err := put("queued-"); zk.MaybeApplied(err) || !errors.Is(err, zk.ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
-					t.Errorf("queued: %v", err)
+					t.Errorf("queued: %v; want ErrUnavailable and context.DeadlineExceeded, certainly not applied", err)
 				}
 			}
 			err := within(func(ctx context.Context) error { _, _, err := s.Get(ctx, dir, zk.Linearizable); return err })
 			if !errors.Is(err, zk.ErrUnavailable) || zk.MaybeApplied(err) {
-				t.Errorf("a linearizable read: %v", err)
+				t.Errorf("a linearizable read: %v; want ErrUnavailable, certainly not applied", err)
 			}
 			time.Sleep(3 * s.Timeout())
 			if _, ok, err := s.Exists(ctx, dir+"/e"); !ok || s.State() != zk.StateSuspended { // no session expires
-				t.Errorf("session %v, its ephemeral %v, %v", s.State(), ok, err)
+				t.Errorf("session %v, its ephemeral %v, %v; want suspended, with the ephemeral still there", s.State(), ok, err)
 			}
 			_, _, err = s.Get(ctx, dir, zk.Fresh(5*time.Second))
 			wants(t, err, zk.ErrStale)
@@ -558,7 +558,7 @@ func TestNothingIsWrittenOrExpiredWithoutAMajority(t *testing.T) {
 			}
 			create(t, ctx, s, dir+"/after", zk.Persistent)
 			if names, _, err := s.Children(ctx, dir); strings.Join(names, " ") != "after e handed-over-0000000001" {
-				t.Errorf("there is %q, %v", names, err)
+				t.Errorf("there is %q, %v; want [after e handed-over-0000000001]", names, err)
 			}
 			eventually(t, "the session did not recover", func() bool { return s.State() == zk.StateActive })
 			must(t, c.Quiesce(ctx))
@@ -584,19 +584,19 @@ func TestCloseLeavesOnlySentWritesUnknown(t *testing.T) {
 		synctest.Wait()
 		must(t, c.Crash(f))
 		if err := (<-first).Error; !errors.Is(err, zk.ErrClosed) || !zk.MaybeApplied(err) {
-			t.Errorf("in a batch: %v", err)
+			t.Errorf("in a batch: %v; want ErrClosed, maybe applied", err)
 		}
 		if err := <-waiting; !errors.Is(err, zk.ErrClosed) || zk.MaybeApplied(err) {
-			t.Errorf("waiting in the queue: %v", err)
+			t.Errorf("waiting in the queue: %v; want ErrClosed, certainly not applied", err)
 		}
 		for range 2 {
 			if err := (<-queued).Error; !errors.Is(err, zk.ErrClosed) || zk.MaybeApplied(err) {
-				t.Errorf("a listener's call in the queue: %v", err)
+				t.Errorf("a listener's call in the queue: %v; want ErrClosed, certainly not applied", err)
 			}
 		}
 		_, err := s.Create(ctx, "/q/late", nil, zk.Persistent)
 		if !errors.Is(err, zk.ErrClosed) || zk.MaybeApplied(err) {
-			t.Errorf("after the close: %v", err)
+			t.Errorf("after the close: %v; want ErrClosed, certainly not applied", err)
 		}
 	})
 }
@@ -624,7 +624,7 @@ func TestTxnLateReportsTheOutcomeOnce(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			if len(ends) != 0 {
-				t.Errorf("%s: told of %+v", when, <-ends)
+				t.Errorf("%s: told of %+v, want nothing", when, <-ends)
 			}
 		}
 		must(t, late(time.Minute, zk.OpCreate("/q/n-", nil, zk.Sequential)))
@@ -641,13 +641,13 @@ func TestTxnLateReportsTheOutcomeOnce(t *testing.T) {
 				t.Fatalf("%d: got %v, want an unknown outcome", i, err)
 			}
 			if err := late(100*time.Millisecond, zk.OpCreate("/q/withdrawn", nil, zk.Persistent)); err == nil || zk.MaybeApplied(err) {
-				t.Fatalf("%d, queued: %v", i, err)
+				t.Fatalf("%d, queued: %v; want an error that is certainly not applied", i, err)
 			}
 			none("nobody knows yet")
 			c.Heal()
 			e := <-ends
 			if k.code == 0 && (e.err != nil || e.results[0].Path != k.path) || k.code != 0 && (!errors.Is(e.err, k.code) || zk.MaybeApplied(e.err)) {
-				t.Errorf("%d ended with %+v", i, e)
+				t.Errorf("%d ended with %+v; want path %q or code %v, certainly not applied", i, e, k.path, k.code)
 			}
 			none("told once")
 		}
@@ -657,7 +657,7 @@ func TestTxnLateReportsTheOutcomeOnce(t *testing.T) {
 		}
 		must(t, c.Crash(f))
 		if e := <-ends; !errors.Is(e.err, zk.ErrClosed) || !zk.MaybeApplied(e.err) {
-			t.Errorf("at the member's end: %+v", e)
+			t.Errorf("at the member's end: %+v; want ErrClosed, maybe applied", e)
 		}
 		none("the end")
 	})
@@ -699,7 +699,7 @@ func TestCloseWaitsForLateCallbacks(t *testing.T) {
 				t.Error("Close did not wait for the outcome to be told")
 			}
 			if ended.Load() == stuck || time.Since(at) > 6*time.Second {
-				t.Errorf("stuck %v: Close returned after %v, the function had ended: %v", stuck, time.Since(at), ended.Load())
+				t.Errorf("stuck %v: Close returned after %v, the function had ended: %v; want at most 6s and %v", stuck, time.Since(at), ended.Load(), !stuck)
 			}
 			close(free)
 			synctest.Wait()
@@ -722,7 +722,7 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 			t.Helper()
 			z := create(t, ctx, s, "/n-", zk.Sequential)
 			if z.Stat.Ctime.Before(newest) {
-				t.Errorf("timestamp %v after %v", z.Stat.Ctime, newest)
+				t.Errorf("timestamp %v after %v, want no earlier one", z.Stat.Ctime, newest)
 			}
 			newest = z.Stat.Ctime
 			return newest
@@ -733,7 +733,7 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 			t.Helper()
 			next := s.Now()
 			if next.Before(now) {
-				t.Errorf("%v after %v", next, now)
+				t.Errorf("%v after %v, want no earlier one", next, now)
 			}
 			now = next
 		}
@@ -751,7 +751,7 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 		}
 		lead(0)
 		if got := stamp(); time.Until(got).Abs() > time.Millisecond {
-			t.Errorf("timestamp %v, now %v", got, time.Now())
+			t.Errorf("timestamp %v, now %v; want at most 1ms between them", got, time.Now())
 		}
 		// Setting the clock of the leader has no effect.
 		for _, d := range []int64{5 * hour, -5 * hour, 0} {
@@ -759,7 +759,7 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 			before := stamp()
 			time.Sleep(10 * time.Second)
 			if took := stamp().Sub(before); took < 10*time.Second || took > 10*time.Second+10*time.Millisecond {
-				t.Errorf("a clock set by %v: 10 s are %v", time.Duration(d), took)
+				t.Errorf("a clock set by %v: 10 s are %v, want 10s to %v", time.Duration(d), took, 10*time.Second+10*time.Millisecond)
 			}
 		}
 		// A clock is ahead or behind at an election: the others' clocks are
@@ -770,7 +770,7 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 			stamp()
 			time.Sleep(time.Second)
 			if got := stamp(); time.Until(got).Abs() > 10*time.Millisecond {
-				t.Errorf("a leader's clock is wrong by %v: timestamp %v, now %v", time.Duration(d), got, time.Now())
+				t.Errorf("a leader's clock is wrong by %v: timestamp %v, now %v; want at most 10ms between them", time.Duration(d), got, time.Now())
 			}
 		}
 		// Two of three are ahead: times follow.
@@ -779,7 +779,7 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		if got := stamp(); got.Sub(time.Now().Add(10*time.Minute)).Abs() > 10*time.Millisecond {
-			t.Errorf("ten minutes ahead: timestamp %v, now %v", got, time.Now())
+			t.Errorf("ten minutes ahead: timestamp %v, now %v; want it ten minutes ahead, within 10ms", got, time.Now())
 		}
 		// They are corrected: timestamps advance at half speed, under any
 		// leader, until they are correct too.
@@ -790,7 +790,7 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 		before := stamp()
 		time.Sleep(time.Minute)
 		if took := stamp().Sub(before); took < 29*time.Second || took > 31*time.Second {
-			t.Errorf("a minute is %v", took)
+			t.Errorf("a minute is %v, want 29s to 31s", took)
 		}
 		for range 20 {
 			time.Sleep(100 * time.Millisecond)
@@ -800,7 +800,7 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 		}
 		time.Sleep(20 * time.Minute)
 		if got := stamp(); time.Until(got).Abs() > 10*time.Millisecond {
-			t.Errorf("20 minutes later: timestamp %v, now %v", got, time.Now())
+			t.Errorf("20 minutes later: timestamp %v, now %v; want at most 10ms between them", got, time.Now())
 		}
 		later()
 	})
@@ -828,7 +828,7 @@ func TestTTLOutlivesWrongClock(t *testing.T) {
 				_, ok, err := s.Exists(ctx, path)
 				must(t, err)
 				if ok != want {
-					t.Errorf("%d members, after %v: %s is there: %v", n, after, path, ok)
+					t.Errorf("%d members, after %v: %s is there: %v; want %v", n, after, path, ok, want)
 				}
 			}
 			wrong := (l + 1) % n
@@ -848,7 +848,7 @@ func TestTTLOutlivesWrongClock(t *testing.T) {
 			there(39*time.Minute, "/ttl", false)
 			there(39*time.Minute, "/e", true)
 			if s.State() != zk.StateActive {
-				t.Errorf("the session is %v", s.State())
+				t.Errorf("the session is %v, want active", s.State())
 			}
 		})
 	}
@@ -875,12 +875,12 @@ func TestTimeIsCorrectAfterLongDowntime(t *testing.T) {
 			s := session(t, ctx, c.Member(leader(t, ctx, c)))
 			time.Sleep(time.Second)
 			if z := create(t, ctx, s, "/morning", zk.Persistent); time.Until(z.Stat.Ctime).Abs() > 10*time.Millisecond {
-				t.Errorf("%d members: timestamp %v, now %v", n, z.Stat.Ctime, time.Now())
+				t.Errorf("%d members: timestamp %v, now %v; want at most 10ms between them", n, z.Stat.Ctime, time.Now())
 			}
 			for _, there := range []bool{true, false} {
 				time.Sleep(8 * time.Minute)
 				if _, ok, err := s.Exists(ctx, "/ttl"); ok != there || err != nil {
-					t.Errorf("%d members: it is there: %v, %v", n, ok, err)
+					t.Errorf("%d members: it is there: %v, %v; want %v", n, ok, err, there)
 				}
 			}
 		})
@@ -923,15 +923,15 @@ func TestReapingIsSpread(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if took := c.Member(l).Applied() - created; len(zxids) != count || took != count {
-			t.Errorf("of %d znodes %d were reaped, with %d requests", count, len(zxids), took)
+			t.Errorf("of %d znodes %d were reaped, with %d requests; want all, with one request each", count, len(zxids), took)
 		}
 		for tick, n := range at {
 			if n > most {
-				t.Errorf("%d were reaped within 250 ms, %v after the start", n, tick)
+				t.Errorf("%d were reaped within 250 ms, %v after the start; want at most %d", n, tick, most)
 			}
 		}
 		if len(at) > 2*count/most {
-			t.Errorf("it took %d ticks", len(at))
+			t.Errorf("it took %d ticks, want at most %d", len(at), 2*count/most)
 		}
 	})
 }
@@ -969,14 +969,14 @@ func TestExpiryIsNeitherEarlyNorLate(t *testing.T) {
 				t.Fatalf("got %+v, want EventDeleted", ev)
 			}
 			if took := time.Since(died); took < o.Timeout()-o.Timeout()/3 || took > 2*o.Timeout()+3*time.Second {
-				t.Errorf("round %d: gone after %v, the timeout is %v", round, took, o.Timeout())
+				t.Errorf("round %d: gone after %v, the timeout is %v; want two thirds of it to twice it and 3s", round, took, o.Timeout())
 			}
 			must(t, c.Restart(ctx, l))
 			must(t, c.Member(l).Ready(ctx))
 		}
 		must(t, s.Err())
 		if _, ok, err := s.Exists(ctx, "/steady", zk.Linearizable); !ok {
-			t.Errorf("/steady: %v", err)
+			t.Errorf("/steady: %v, want it to exist", err)
 		}
 	})
 }
@@ -1022,7 +1022,7 @@ func TestLogIsBounded(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			for i := range 3 { // the entries since the snapshot, what a second may add, and 128 that stay
 				if n := c.Member(i).Stats().LogBytes; n > (50+20+128)*(each+1000) {
-					t.Fatalf("member %d has a log of %d bytes", i, n)
+					t.Fatalf("member %d has a log of %d bytes, want at most %d", i, n, (50+20+128)*(each+1000))
 				}
 			}
 		}
@@ -1038,7 +1038,7 @@ func TestEphemeralsAreBounded(t *testing.T) {
 	create(t, ctx, few, "/2", zk.Ephemeral)
 	_, err = few.Create(ctx, "/3", nil, zk.Ephemeral)
 	if !errors.Is(err, zk.ErrThrottled) || zk.MaybeApplied(err) {
-		t.Errorf("the third: %v", err)
+		t.Errorf("the third: %v; want ErrThrottled, certainly not applied", err)
 	}
 	create(t, ctx, few, "/3", zk.Persistent)
 	must(t, few.Delete(ctx, "/1", zk.AnyVersion))
@@ -1071,7 +1071,7 @@ func TestTokensIncrease(t *testing.T) {
 			s := session(t, ctx, c.Member(i))
 			z := create(t, ctx, s, "/grant", zk.Ephemeral)
 			if token := zk.Token(z.Stat.Czxid); token <= newest {
-				t.Errorf("token %d after %d", token, newest)
+				t.Errorf("token %d after %d, want a greater one", token, newest)
 			} else {
 				newest = token
 			}
@@ -1092,7 +1092,7 @@ func TestTokensIncrease(t *testing.T) {
 				must(t, c.Member(l).TransferLeadership(ctx, ""))
 				s := session(t, ctx, c.Member((l+1)%3))
 				if after := s.LastZxid(); after <= before || int64(after) > time.Now().UnixMicro()+10 {
-					t.Errorf("zxid %v before the new leadership, %v after", before, after)
+					t.Errorf("zxid %v before the new leadership, %v after; want a greater one that is not ahead of the clock", before, after)
 				}
 			case 2:
 				c.Isolate(l)
@@ -1185,7 +1185,7 @@ func TestWatchMissesNothingUnderFaults(t *testing.T) {
 			names, st, err := s.Children(ctx, "/w")
 			must(t, err)
 			if len(names) > i && len(watch.Events()) < len(names)-i {
-				t.Fatalf("a read shows %d, of which %d were heard and %d wait", len(names), i, len(watch.Events()))
+				t.Fatalf("a read shows %d, of which %d were heard and %d wait; want each heard or waiting", len(names), i, len(watch.Events()))
 			}
 			ev := next(t, watch.Events())
 			if want := fmt.Sprintf("/w/%04d", i); ev.Type != zk.EventCreated || ev.Path != want || ev.Zxid <= last {
@@ -1193,7 +1193,7 @@ func TestWatchMissesNothingUnderFaults(t *testing.T) {
 			}
 			last = ev.Zxid
 			if st.Pzxid > last && len(names) <= i {
-				t.Fatalf("read at %v shows %d", st.Pzxid, len(names))
+				t.Fatalf("read at %v shows %d, want more than %d", st.Pzxid, len(names), i)
 			}
 			if _, ok, err := s.Exists(ctx, ev.Path); !ok {
 				t.Fatalf("%s was heard of and is not there: %v", ev.Path, err)
@@ -1228,7 +1228,7 @@ func TestSlowConsumerBlocksNoOne(t *testing.T) {
 			n := 0
 			for ev := range fast.Events() {
 				if ev.Type != zk.EventCreated || ev.Path != fmt.Sprintf("/w/%03d", n) {
-					t.Errorf("event %d is %+v", n, ev)
+					t.Errorf("event %d is %+v, want the creation of /w/%03d", n, ev, n)
 				}
 				if n++; n == count {
 					heard <- n
@@ -1242,7 +1242,7 @@ func TestSlowConsumerBlocksNoOne(t *testing.T) {
 			synctest.Wait() // the fast one has read
 		}
 		if took := time.Since(began); took > 30*time.Second {
-			t.Errorf("%d writes took %v", count, took)
+			t.Errorf("%d writes took %v, want at most 30s", count, took)
 		}
 		<-heard
 		// The first few, the marker, and nothing after it.
@@ -1252,24 +1252,24 @@ func TestSlowConsumerBlocksNoOne(t *testing.T) {
 				break
 			}
 			if ev.Path != fmt.Sprintf("/w/%03d", n) {
-				t.Errorf("event %d is %+v", n, ev)
+				t.Errorf("event %d is %+v, want the creation of /w/%03d", n, ev, n)
 			}
 			n++
 		}
 		if n < 1 || n > 4 || len(slow.Events()) != 0 {
-			t.Errorf("%d events before the marker, %d after it", n, len(slow.Events()))
+			t.Errorf("%d events before the marker, %d after it; want 1 to 4, and none", n, len(slow.Events()))
 		}
 		if got := c.Member(f).Stats().WatchOverflows; got != 1 {
-			t.Errorf("%d overflows", got)
+			t.Errorf("%d overflows, want 1", got)
 		}
 		names, _, err := s.Children(ctx, "/w") // reading again covers what was dropped
 		must(t, err)
 		if len(names) != count {
-			t.Errorf("%d children", len(names))
+			t.Errorf("%d children, want %d", len(names), count)
 		}
 		create(t, ctx, s, "/w/new", zk.Persistent)
 		if ev := next(t, slow.Events()); ev.Type != zk.EventCreated || ev.Path != "/w/new" {
-			t.Errorf("after the drain: %+v", ev)
+			t.Errorf("after the drain: %+v, want the creation of /w/new", ev)
 		}
 	})
 }

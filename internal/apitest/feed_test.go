@@ -83,7 +83,7 @@ func TestFeedDeliversWholeTransactions(t *testing.T) { // WT-47
 		commit(t, ctx, s, opPut("/app/a/b", "1"), zk.OpSet("/app/a/b", []byte("2"), 0), opPut("/app/ab", ""))
 		u := wantUpdate(t, all, "created /app, created /app/a, created /app/a/b=1, changed /app/a/b=2, created /app/ab")
 		if st, _, _ := s.Exists(ctx, "/app/a/b"); u.Changes[2].Stat.Version != 0 || u.Changes[3].Stat != st || u.Zxid != st.Mzxid {
-			t.Errorf("%+v, and the znode has %+v", u, st)
+			t.Errorf("%+v, and the znode has %+v; want version 0 in the third change, and the znode's stat and zxid in the fourth", u, st)
 		}
 		wantUpdate(t, sub, "created /a, created /a/b=1, children /a, changed /a/b=2")
 
@@ -122,7 +122,7 @@ func TestFeedIsFilteredByACLs(t *testing.T) { // WT-48
 		f := openFeed(t, ctx, guest, "/d", zk.FeedOptions{After: from, Children: true})
 		wantUpdate(t, f, "created /d, created /d/x=open, children /d")
 		if u := wantUpdate(t, f, "acl /d/x"); u.Changes[0].Stat != (zk.Stat{}) {
-			t.Errorf("a session that is locked out sees %+v", u)
+			t.Errorf("a session that is locked out sees %+v, want an empty stat", u)
 		}
 		wantUpdate(t, f, "acl /d/x=harmless")
 		wantUpdate(t, f, "acl /d/x")
@@ -146,7 +146,7 @@ func TestFeedOfPartitionedMemberIsStale(t *testing.T) { // WT-49, WT-52
 			commit(t, ctx, writer, zk.OpSet(path, []byte("new"), 0))
 			ahead := openFeed(t, ctx, s, path, zk.FeedOptions{After: z.Stat.Czxid})
 			if u := wantUpdate(t, ahead, "stale"); u.Zxid != z.Stat.Czxid {
-				t.Errorf("the cursor went from %v to %v", z.Stat.Czxid, u.Zxid)
+				t.Errorf("the cursor went from %v to %v, want it to stay", z.Stat.Czxid, u.Zxid)
 			}
 			c.Heal()
 			for f, want := range map[*zk.Feed]zk.EventType{f: zk.EventCreated, ahead: zk.EventChanged} {
@@ -184,7 +184,7 @@ func TestFeedReportsACompactedCursor(t *testing.T) { // WT-49, WT-50, WT-51
 		wantUpdate(t, mirror, "created /busy=first")
 		wantUpdate(t, mirror, "snapshot, created /busy=xxxxxxxxxx")
 		if u := wantUpdate(t, told, ""); u.Zxid != s.LastZxid() {
-			t.Errorf("progress to %v, of %v", u.Zxid, s.LastZxid())
+			t.Errorf("progress to %v, of %v; want them equal", u.Zxid, s.LastZxid())
 		}
 		commit(t, ctx, s, opPut("/quiet", ""), zk.OpSet("/busy", []byte("last"), zk.AnyVersion))
 		wantUpdate(t, mirror, "changed /busy=last")
@@ -195,7 +195,7 @@ func TestFeedReportsACompactedCursor(t *testing.T) { // WT-49, WT-50, WT-51
 			wants(t, err, zk.ErrCompacted)
 			f := openFeed(t, ctx, s, "/", zk.FeedOptions{After: cursor, Snapshot: true})
 			if u := wantUpdate(t, f, "snapshot, created /, created /busy=last, created /quiet"); u.Zxid != f.From() {
-				t.Errorf("a snapshot at %v, and From is %v", u.Zxid, f.From())
+				t.Errorf("a snapshot at %v, and From is %v; want them equal", u.Zxid, f.From())
 			}
 		}
 	})
@@ -287,7 +287,7 @@ func TestFeedEnds(t *testing.T) {
 			wants(t, expired.Err(), zk.ErrSessionExpired)
 			for _, err := range canceled.All() {
 				if !errors.Is(err, context.Canceled) {
-					t.Errorf("after its context: %v", err)
+					t.Errorf("after its context: %v, want context.Canceled", err)
 				}
 			}
 		}

@@ -28,7 +28,7 @@ func TestFreshHoldsForAnyBoundOnAHealthyMember(t *testing.T) {
 			_, _, err := s.Get(ctx, "/", zk.Fresh(1500*time.Millisecond))
 			must(t, err)
 			if s.Member() != nil && time.Since(began) > 0 {
-				t.Errorf("a read with a bound above the heartbeat waited for %v", time.Since(began))
+				t.Errorf("a read with a bound above the heartbeat waited for %v, want no wait", time.Since(began))
 			}
 			for _, bound := range []time.Duration{100 * time.Millisecond, 0} {
 				_, _, err := s.Get(ctx, "/", zk.Fresh(bound))
@@ -109,7 +109,7 @@ func TestAMemberThatFallsBehindIsStaleAndNotReady(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if u := <-f.Updates(); !u.Stale || m.RoleInfo().Leader == "" {
-			t.Errorf("%+v on a member that is %+v", u, m.RoleInfo())
+			t.Errorf("%+v on a member that is %+v, want a stale update although a leader is known", u, m.RoleInfo())
 		}
 		wants(t, m.Health(ctx).Ready, zk.ErrUnavailable)
 		c.SlowDisk(i, 0)

@@ -222,7 +222,7 @@ func TestRollbackEndsTheSessionsThatSawWhatIsLost(t *testing.T) {
 				_, _, err = reader.Get(ctx, "/")
 				wantsOtherHistory(t, err, zk.ErrSessionExpired)
 				if err := reader.Err(); err != zk.ErrSessionExpired { // programs may compare it
-					t.Errorf("the session's error is %v", err)
+					t.Errorf("the session's error is %v, want ErrSessionExpired", err)
 				}
 				wantsOtherHistory(t, reader.Sync(ctx), zk.ErrSessionExpired)
 				_, err = reader.Create(ctx, "/late", nil, zk.Persistent)
@@ -287,13 +287,13 @@ func TestZxidsOfALostHistoryAreRefused(t *testing.T) {
 			f, err := s.Feed(ctx, "/app", zk.FeedOptions{After: lost, Snapshot: true})
 			must(t, err)
 			if u := <-f.Updates(); !u.Snapshot || len(u.Changes) != 22 {
-				t.Errorf("snapshot %v, with %d znodes", u.Snapshot, len(u.Changes))
+				t.Errorf("snapshot %v, with %d znodes; want a snapshot with 22", u.Snapshot, len(u.Changes))
 			}
 			f.Close()
 			f, err = s.Feed(ctx, "/app", zk.FeedOptions{After: kept})
 			must(t, err)
 			if u := <-f.Updates(); u.Changes[0].Path != "/app/n-0000000001" {
-				t.Errorf("after a cursor that was kept: %+v", u)
+				t.Errorf("after a cursor that was kept: %+v, want /app/n-0000000001 first", u)
 			}
 			f.Close()
 		}
@@ -303,7 +303,7 @@ func TestZxidsOfALostHistoryAreRefused(t *testing.T) {
 		must(t, err)
 		must(t, listener.Listener().SetWatches(lost, zk.WatchSet{Data: []string{"/app"}}))
 		if ev := next(t, events); ev.Type != zk.EventChanged {
-			t.Errorf("%+v for a watch that is set again after a lost zxid", ev)
+			t.Errorf("%+v for a watch that is set again after a lost zxid, want EventChanged", ev)
 		}
 	})
 }
@@ -332,7 +332,7 @@ func TestLaggardWaitsBeforeItJudgesAZxid(t *testing.T) {
 		bad, err := behind.Feed(ctx, "/app", zk.FeedOptions{After: lost})
 		must(t, err)
 		if u := <-bad.Updates(); !u.Stale || u.Zxid != lost {
-			t.Fatalf("%+v before the member can tell", u)
+			t.Fatalf("%+v before the member can tell, want a stale update at %v", u, lost)
 		}
 		c.DropForwards(l, 1000) // it catches up, and cannot ask the leader
 		c.Heal()
@@ -350,7 +350,7 @@ func TestLaggardWaitsBeforeItJudgesAZxid(t *testing.T) {
 		}
 		for u := range bad.Updates() {
 			if len(u.Changes) > 0 {
-				t.Fatalf("%+v after a cursor of another history", u)
+				t.Fatalf("%+v after a cursor of another history, want no changes", u)
 			}
 		}
 		wantsOtherHistory(t, bad.Err(), zk.ErrCompacted)
@@ -381,7 +381,7 @@ func TestStrayAddressIsSkipped(t *testing.T) {
 				<-s.Done() // it has expired there
 				reaches(t, client, "ours")
 				if err := s.Sync(t.Context()); errors.Is(err, zk.ErrOtherHistory) || !a.logged("skipping an address") {
-					t.Errorf("%v, or the log is silent", err)
+					t.Errorf("%v, or the log is silent; want no ErrOtherHistory, and \"skipping an address\" in the log", err)
 				}
 			})
 		})
@@ -494,7 +494,7 @@ func TestClientFollowsAnEnsembleThatWasReplaced(t *testing.T) {
 				<-s.Done()
 				wantsOtherHistory(t, s.Sync(t.Context()), zk.ErrSessionExpired)
 				if took := time.Since(began); took < row.min || took > row.most || !a.logged("another ensemble now") {
-					t.Errorf("it took %v, or the log is silent", took)
+					t.Errorf("it took %v, or the log is silent; want %v to %v, and \"another ensemble now\" in the log", took, row.min, row.most)
 				}
 				reaches(t, client, "second")
 				eventually(t, "Live follows", func() bool { return live.Get() == "second" })
@@ -551,7 +551,7 @@ func TestRestoreOfAllVolumes(t *testing.T) {
 	})
 	all(start)
 	if next := lock(); next <= token {
-		t.Errorf("token %v after %v", next, token)
+		t.Errorf("token %v after %v, want a greater one", next, token)
 	}
 	all(func(i int) error {
 		wantsOtherHistory(t, c.Member(i).CheckZxid(ctx, lost), zk.ErrOtherHistory)

@@ -73,7 +73,7 @@ func TestClientIsToldOfOneFeedTooMany(t *testing.T) {
 		create(t, ctx, s, "/a", 0)
 		for _, f := range feeds {
 			if u := <-f.Updates(); len(u.Changes) != 1 {
-				t.Fatalf("got %v, %v", u, f.Err())
+				t.Fatalf("got %v, %v; want one change", u, f.Err())
 			}
 			f.Close()
 		}

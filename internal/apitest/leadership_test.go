@@ -49,7 +49,7 @@ func TestWritesResumeAfterALeaderPauses(t *testing.T) {
 			_, err := s.Create(ctx, "/x-", nil, zk.Sequential)
 			must(t, err)
 			if took := time.Since(began); took > away+200*time.Millisecond {
-				t.Errorf("%s was away for %v, and nobody wrote for %v", zktest.Name(l), away, took)
+				t.Errorf("%s was away for %v, and nobody wrote for %v; want at most %v", zktest.Name(l), away, took, away+200*time.Millisecond)
 			}
 			time.Sleep(5 * time.Second)
 		}
@@ -68,13 +68,13 @@ func TestPartitionedLeaderDisturbsNoOneOnReturn(t *testing.T) {
 			synctest.Wait() // a write may be acknowledged before the member reports the leader
 			next := other.RoleInfo()
 			if next.Leader == zktest.Name(l) || next.Leader == "" {
-				t.Fatalf("%q leads", next.Leader)
+				t.Fatalf("%q leads, want another member than %s", next.Leader, zktest.Name(l))
 			}
 			time.Sleep(10 * time.Second)
 			c.Heal()
 			time.Sleep(10 * time.Second)
 			if now := other.RoleInfo(); now != next {
-				t.Errorf("%+v led, and now %+v", next, now)
+				t.Errorf("%+v led, and now %+v; want no change", next, now)
 			}
 			must(t, session(t, ctx, other).Delete(ctx, "/written", zk.AnyVersion))
 		}
@@ -116,7 +116,7 @@ func TestTransferWaitsForALaggard(t *testing.T) {
 			err := c.Member(from).TransferLeadership(short, zktest.Name(laggard))
 			cancel()
 			if !errors.Is(err, zk.ErrUnavailable) || !strings.Contains(err.Error(), "has not caught up") {
-				t.Errorf("to hand over to a member that receives a snapshot: %v", err)
+				t.Errorf("to hand over to a member that receives a snapshot: %v, want ErrUnavailable with %q", err, "has not caught up")
 			}
 		}
 		waits := make(chan error, 1)
@@ -124,17 +124,17 @@ func TestTransferWaitsForALaggard(t *testing.T) {
 		time.Sleep(time.Second)
 		must(t, c.Member(l).TransferLeadership(ctx, ""))
 		if now := leader(t, ctx, c); now != other {
-			t.Errorf("%d leads", now)
+			t.Errorf("%d leads, want %d", now, other)
 		}
 		c.SlowDisk(laggard, 0)
 		must(t, <-waits)
 		if now := leader(t, ctx, c); now != laggard {
-			t.Errorf("%d leads", now)
+			t.Errorf("%d leads, want %d", now, laggard)
 		}
 		stop()
 		<-wrote
 		if longest > 200*time.Millisecond {
-			t.Errorf("a write took %v", longest)
+			t.Errorf("a write took %v, want at most 200ms", longest)
 		}
 	})
 }
@@ -155,7 +155,7 @@ func TestLeaderHandsOverDuringAMembershipChange(t *testing.T) {
 			return c.Member((l+1)%3).Role() == zk.RoleLeader || c.Member((l+2)%3).Role() == zk.RoleLeader
 		})
 		if took := time.Since(stopped); took > 100*time.Millisecond { // an election takes longer
-			t.Errorf("nobody led for %v when it had stopped", took)
+			t.Errorf("nobody led for %v when it had stopped, want at most 100ms", took)
 		}
 		wants(t, <-added, zk.ErrNoQuorumForConfig)
 	})
@@ -185,11 +185,11 @@ func TestConcurrentTransfersSucceed(t *testing.T) {
 			return now.Term - before
 		}
 		if n := atOnce("", "", ""); n != 1 {
-			t.Errorf("%d elections for one new leader", n)
+			t.Errorf("%d elections for one new leader, want 1", n)
 		}
 		l := leader(t, ctx, c)
 		if n := atOnce(zktest.Name((l+1)%3), zktest.Name((l+2)%3)); n != 2 {
-			t.Errorf("%d elections for two new leaders", n)
+			t.Errorf("%d elections for two new leaders, want 2", n)
 		}
 	})
 }
@@ -207,7 +207,7 @@ func TestTransferMovesLeadershipOnceWhoeverAsks(t *testing.T) {
 			cancel()
 			now := c.Member(settled(t, ctx, c)).RoleInfo()
 			if now.Leader == before.Leader || now.Term != before.Term+1 {
-				t.Errorf("asked of %s, it went from %+v to %+v", asker.ID(), before, now)
+				t.Errorf("asked of %s, it went from %+v to %+v; want another leader in the next term", asker.ID(), before, now)
 			}
 			time.Sleep(time.Second)
 		}
@@ -241,15 +241,15 @@ func TestSlowDiskDoesNotLead(t *testing.T) {
 			c.SlowDisk(i, slow)
 		}
 		if n := changes(func() { writes(20*time.Second, 10*time.Millisecond) }); n > 0 {
-			t.Errorf("leadership moved %d times although all disks are slow", n)
+			t.Errorf("leadership moved %d times although all disks are slow, want 0", n)
 		}
 		c.SlowDisk((l+1)%3, 0)
 		c.SlowDisk((l+2)%3, 0)
 		if n := changes(func() { writes(10*time.Second, 10*time.Millisecond) }); n != 1 {
-			t.Errorf("leadership moved %d times away from the slow disk", n)
+			t.Errorf("leadership moved %d times away from the slow disk, want 1", n)
 		}
 		if n := writes(time.Second, 10*time.Millisecond); n < 90 {
-			t.Errorf("%d writes a second although no healthy member waits for the slow disk", n)
+			t.Errorf("%d writes a second although no healthy member waits for the slow disk, want at least 90", n)
 		}
 		n := changes(func() {
 			for range 20 { // wherever it goes the disk becomes slow
@@ -260,7 +260,7 @@ func TestSlowDiskDoesNotLead(t *testing.T) {
 			}
 		})
 		if n < 3 || n > 8 {
-			t.Errorf("leadership moved %d times in 5 minutes", n)
+			t.Errorf("leadership moved %d times in 5 minutes, want 3 to 8", n)
 		}
 		must(t, s.Err())
 	})
@@ -312,7 +312,7 @@ func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 				must(t, c.Restart(ctx, 2))
 				must(t, c.Member(2).Ready(ctx))
 				if took := time.Since(began); took < 5*time.Second || took > 20*time.Second {
-					t.Errorf("it has its place after %v", took)
+					t.Errorf("it has its place after %v, want 5s to 20s", took)
 				}
 				eventually(t, "it has no vote", func() bool { return votersOf(t, ctx, c.Member(2)) == "012" })
 				must(t, c.Crash((leader(t, ctx, c)+1)%2)) // whatever that is: two are left
@@ -393,7 +393,7 @@ func TestStatefulSetWithoutDisksRolls(t *testing.T) {
 				time.Sleep(time.Second)
 			})
 			if rolling > 2*planned {
-				t.Errorf("a write took %v while m%d was replaced, and %v when leadership was handed over", rolling, i, planned)
+				t.Errorf("a write took %v while m%d was replaced, and %v when leadership was handed over; want at most %v", rolling, i, planned, 2*planned)
 			}
 		}
 		eventually(t, "not all have a vote", func() bool { return votersOf(t, ctx, c.Member(0)) == "012" })
@@ -420,11 +420,11 @@ func TestForgottenObserverRejoins(t *testing.T) {
 		must(t, c.Crash(1))
 		time.Sleep(59 * time.Minute)
 		if n := count(); n != 2 {
-			t.Errorf("%d members after 59 minutes", n)
+			t.Errorf("%d members after 59 minutes, want 2", n)
 		}
 		time.Sleep(2 * time.Minute)
 		if n := count(); n != 1 {
-			t.Errorf("%d members after more than an hour", n)
+			t.Errorf("%d members after more than an hour, want 1", n)
 		}
 		create(t, ctx, session(t, ctx, c.Member(0)), "/new", zk.Persistent)
 		must(t, c.Restart(ctx, 1))
@@ -463,19 +463,19 @@ func TestRoleIsCorrectFromTheStart(t *testing.T) {
 					must(t, err)
 					defer m.Close()
 					if p.ID == "c" && m.Role() != c.role {
-						t.Errorf("it begins as %v", m.Role())
+						t.Errorf("it begins as %v, want %v", m.Role(), c.role)
 					}
 					if p.ID != "a" {
 						must(t, m.Ready(ctx))
 					}
 					if p.ID == "c" && m.Role() != c.role {
-						t.Errorf("it is %v", m.Role())
+						t.Errorf("it is %v, want %v", m.Role(), c.role)
 					}
 				}
 				mu.Lock()
 				defer mu.Unlock()
 				if slices.ContainsFunc(told, func(r zk.Role) bool { return r != c.role }) {
-					t.Errorf("it was %v", told)
+					t.Errorf("it was %v, want only %v", told, c.role)
 				}
 			})
 		})
@@ -485,13 +485,13 @@ func TestRoleIsCorrectFromTheStart(t *testing.T) {
 			must(t, c.Crash(3))
 			must(t, c.Restart(ctx, 3))
 			if r := c.Member(3).Role(); r != zk.RoleNonVoter {
-				t.Errorf("an observer begins again as %v", r)
+				t.Errorf("an observer begins again as %v, want %v", r, zk.RoleNonVoter)
 			}
 		}
 		i, err := c.Add(ctx, true)
 		must(t, err)
 		if r := c.Member(i).Role(); r != zk.RoleNonVoter { // it has no vote before it has joined
-			t.Errorf("a joining member begins as %v", r)
+			t.Errorf("a joining member begins as %v, want %v", r, zk.RoleNonVoter)
 		}
 		must(t, c.Member(i).Ready(ctx))
 		for info, err := range c.Member(i).Roles(ctx) {

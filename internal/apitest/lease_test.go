@@ -39,17 +39,17 @@ func TestLeaseIsExtendedLapsesAndRecovers(t *testing.T) {
 		began := time.Now()
 		s := session(t, ctx, c.Member(f))
 		if s.State() != zk.StateActive { // SS-31
-			t.Errorf("a new session is %v", s.State())
+			t.Errorf("a new session is %v, want active", s.State())
 		}
 		if d := s.Deadline(); d.Before(began.Add(9100*time.Millisecond)) || d.After(time.Now().Add(9100*time.Millisecond)) { // SS-36
-			t.Errorf("the lease ends %v after the opening", d.Sub(began))
+			t.Errorf("the lease ends %v after the opening, want 9.1s", d.Sub(began))
 		}
 		create(t, ctx, s, "/e", zk.Ephemeral)
 		lease, first := s.Context(), s.Deadline()
 		for range 5 {
 			time.Sleep(5 * time.Second)
 			if d := s.Deadline(); !d.After(first) || time.Until(d) < 5*time.Second || lease.Err() != nil || s.Context() != lease {
-				t.Errorf("the lease ends in %v, %v", time.Until(d), lease.Err())
+				t.Errorf("the lease ends in %v, %v; want at least 5s, of the same lease, extended", time.Until(d), lease.Err())
 			}
 			first = s.Deadline()
 		}
@@ -61,7 +61,7 @@ func TestLeaseIsExtendedLapsesAndRecovers(t *testing.T) {
 			t.Errorf("the lease ended %v after it was to end", now.Sub(end))
 		}
 		if s.State() != zk.StateSuspended || !errors.Is(context.Cause(lease), zk.ErrSuspended) || s.Context().Err() == nil || s.Err() != nil {
-			t.Errorf("state %v, cause %v, error %v", s.State(), context.Cause(lease), s.Err())
+			t.Errorf("state %v, cause %v, error %v; want suspended, ErrSuspended, and no error", s.State(), context.Cause(lease), s.Err())
 		}
 		select {
 		case <-s.Done():
@@ -78,15 +78,15 @@ func TestLeaseIsExtendedLapsesAndRecovers(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, time.Millisecond)
 		defer cancel()
 		if _, _, err := s.Get(short, "/e", zk.Linearizable); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a linearizable read: %v", err)
+			t.Errorf("a linearizable read: %v, want context.DeadlineExceeded", err)
 		}
 		if err := s.Sync(short); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a sync: %v", err)
+			t.Errorf("a sync: %v, want context.DeadlineExceeded", err)
 		}
 		c.Heal()
 		until(t, ctx, s, zk.StateActive)
 		if s.Context().Err() != nil || lease.Err() == nil || !s.Deadline().After(end) {
-			t.Errorf("after recovery the lease is %v, the old one %v", s.Context().Err(), lease.Err())
+			t.Errorf("after recovery the lease is %v, the old one %v; want a live, longer one, and the old one ended", s.Context().Err(), lease.Err())
 		}
 		_, _, err = s.Get(ctx, "/e", zk.Fresh(time.Second))
 		must(t, err)
@@ -115,12 +115,12 @@ func TestSilentSessionExpiresAtItsTimeout(t *testing.T) {
 						return
 					}
 					if s.Timeout() != timeout { // SS-4
-						t.Errorf("asked for %v: timeout %v", asked, s.Timeout())
+						t.Errorf("asked for %v: timeout %v, want %v", asked, s.Timeout(), timeout)
 					}
 					<-s.Done()
 					// Its first and last heartbeat was sent when it was opened.
 					if took := time.Since(began); took < timeout || took > timeout+250*time.Millisecond { // SS-7
-						t.Errorf("timeout %v: expired after %v", timeout, took)
+						t.Errorf("timeout %v: expired after %v, want at most 250ms after the timeout", timeout, took)
 					}
 					if !errors.Is(s.Err(), zk.ErrSessionExpired) {
 						t.Errorf("got %v, want ErrSessionExpired", s.Err())
@@ -178,14 +178,14 @@ func TestMassExpiryIsSpreadOverTicks(t *testing.T) {
 		before := o.LastZxid()
 		time.Sleep(o.Timeout() + 2*time.Second)
 		if n := m.Stats().Sessions; n != 1 || o.LastZxid() != before+sessions { // SS-8
-			t.Errorf("%d sessions are left after %d requests", n, o.LastZxid()-before)
+			t.Errorf("%d sessions are left after %d requests, want 1 after %d", n, o.LastZxid()-before, sessions)
 		}
 		if len(ended) < 3 {
-			t.Errorf("they went at %d moments", len(ended))
+			t.Errorf("they went at %d moments, want at least 3", len(ended))
 		}
 		for at, n := range ended {
 			if n > 2048 {
-				t.Errorf("%d went at %v", n, at)
+				t.Errorf("%d went at %v, want at most 2048", n, at)
 			}
 		}
 	})
@@ -217,7 +217,7 @@ func TestNewLeaderGrantsTimeout(t *testing.T) {
 			}
 			<-gone
 			if took := time.Since(elected); took < s.Timeout()-100*time.Millisecond || took > s.Timeout()+time.Second {
-				t.Errorf("it went %v after the election, %v after the crash", took, time.Since(began))
+				t.Errorf("it went %v after the election, %v after the crash; want %v after the election, at most 100ms sooner or 1s later", took, time.Since(began), s.Timeout())
 			}
 		}
 		next()
@@ -231,7 +231,7 @@ func TestNewLeaderGrantsTimeout(t *testing.T) {
 		c.Isolate(host)
 		time.Sleep(10 * s.Timeout())
 		if got := drainEvents(gone); got != "" {
-			t.Fatalf("heard %q although there is no quorum", got)
+			t.Fatalf("heard %q although there is no quorum, want none", got)
 		}
 		c.Heal()
 		next()
@@ -285,19 +285,19 @@ func TestOneHeartbeatRenewsAllSessions(t *testing.T) {
 			opened = append(opened, host.bytes.Load())
 		}
 		if first, last := opened[20]-opened[0], opened[sessions-1]-opened[sessions-21]; last > first+first/2 {
-			t.Errorf("opening 20 sessions takes %d bytes, and %d when there are many", first, last)
+			t.Errorf("opening 20 sessions takes %d bytes, and %d when there are many; want at most %d", first, last, first+first/2)
 		}
 		before := s.LastZxid()
 		many, much := measure()
 		if one == 0 || many > one+one/10 || much-little > 5*sessions*20 { // SS-6: in a minute there are 18 heartbeats
-			t.Errorf("%d sends of %d bytes for one session, %d of %d for %d", one, little, many, much, sessions)
+			t.Errorf("%d sends of %d bytes for one session, %d of %d for %d; want at most a tenth more sends, and 100 bytes more for each session", one, little, many, much, sessions)
 		}
 		if now := s.LastZxid(); now != before { // DM-37
-			t.Errorf("zxid %v was %v", now, before)
+			t.Errorf("zxid %v was %v, want no change", now, before)
 		}
 		for _, s := range all {
 			if s.State() != zk.StateActive {
-				t.Fatalf("state %v", s.State())
+				t.Fatalf("state %v, want active", s.State())
 			}
 		}
 	})
@@ -329,7 +329,7 @@ func TestExternalSessionLivesByItsTouches(t *testing.T) {
 		}
 		<-s.Done()
 		if took := time.Since(touched); took > time.Second {
-			t.Errorf("it ended %v after its lease", took)
+			t.Errorf("it ended %v after its lease, want at most 1s", took)
 		}
 	})
 }
@@ -371,7 +371,7 @@ func TestAttachGrantsANewLease(t *testing.T) {
 				select {
 				case at := <-lapsed:
 					if took := expired.Sub(at); took > moved.Timeout() { // P10
-						t.Errorf("it expired %v after its lease had ended", took)
+						t.Errorf("it expired %v after its lease had ended, want at most %v", took, moved.Timeout())
 					}
 				default: // P11
 					t.Errorf("it expired %v before its lease was to end", moved.Deadline().Sub(expired))
@@ -438,7 +438,7 @@ func TestHungHeartbeatDoesNotBlockRenewal(t *testing.T) {
 		must(t, err)
 		time.Sleep(10 * time.Second)
 		if s.State() != zk.StateActive {
-			t.Errorf("state %v, %v", s.State(), s.Err())
+			t.Errorf("state %v, %v; want active", s.State(), s.Err())
 		}
 	})
 }

@@ -198,7 +198,7 @@ func TestCloseAfterConfirmedAttachIsPrompt(t *testing.T) {
 			must(t, err)
 			must(t, moved.Close())
 			if list, _ := c.Member(1).Sessions(ctx); len(list) > 0 || time.Since(began) > time.Second {
-				t.Errorf("after %v the sessions are %v", time.Since(began), list)
+				t.Errorf("after %v the sessions are %v, want none within 1s", time.Since(began), list)
 			}
 		})
 	}
@@ -247,7 +247,7 @@ func TestRestoreWaitsThroughFaults(t *testing.T) {
 				defer cancel()
 				_, err = c.Member(other).NewSession(brief, zk.SessionConfig{})
 				if !errors.Is(err, zk.ErrTimeout) || zk.MaybeApplied(err) || !strings.Contains(err.Error(), "a restore waits") {
-					t.Errorf("a new session: %v", err)
+					t.Errorf("a new session: %v; want ErrTimeout with \"a restore waits\", certainly not applied", err)
 				}
 				switch fault {
 				case "leader crashes":
@@ -265,7 +265,7 @@ func TestRestoreWaitsThroughFaults(t *testing.T) {
 				}
 				defer awaitHandover(t, ctx, c.Member(other), first)()
 				if err := <-done; fault != "restorer crashes" && (err != nil || s.State() == zk.StateActive) {
-					t.Errorf("the restore returns %v, and the session is %v", err, s.State())
+					t.Errorf("the restore returns %v, and the session is %v; want success, and a session that is not active", err, s.State())
 				}
 			})
 		})
@@ -287,7 +287,7 @@ func TestRestoreOfConfirmedSessionsIsPrompt(t *testing.T) {
 		}
 		session(t, ctx, c.Member(1))
 		if time.Since(began) > time.Second {
-			t.Errorf("it took %v", time.Since(began))
+			t.Errorf("it took %v, want at most 1s", time.Since(began))
 		}
 	})
 }
@@ -308,11 +308,11 @@ func TestRestoreCanceledWhileItWaits(t *testing.T) {
 		_, kept, _ := session(t, ctx, m).Exists(ctx, "/later")
 		if formatOf(t, ctx, m) == state.NewestFormat {
 			if err != nil || kept {
-				t.Errorf("%v, and the backup is restored: %t", err, !kept)
+				t.Errorf("%v, and the backup is restored: %t; want it restored without an error", err, !kept)
 			}
 		} else if !errors.Is(err, zk.ErrTimeout) || zk.MaybeApplied(err) || !kept ||
 			!strings.Contains(err.Error(), "killed 1 sessions") {
-			t.Errorf("%v, and the backup is restored: %t", err, !kept)
+			t.Errorf("%v, and the backup is restored: %t; want ErrTimeout with \"killed 1 sessions\", certainly not applied, and no restore", err, !kept)
 		}
 	})
 }
@@ -400,7 +400,7 @@ func TestSmallerEnsembleGrantsNoLocks(t *testing.T) {
 		wants(t, err, zk.ErrClusterMismatch)
 		tries.Wait()
 		if ofClient.Valid() || !larger.Valid() {
-			t.Errorf("a client's lock is valid: %t; that of the larger ensemble: %t", ofClient.Valid(), larger.Valid())
+			t.Errorf("a client's lock is valid: %t; that of the larger ensemble: %t, want false and true", ofClient.Valid(), larger.Valid())
 		}
 
 		met.Store(false)

@@ -148,19 +148,19 @@ func checkLimits(t *testing.T, ctx context.Context, m *zk.Member, limits []limit
 					err := refused[i].of(tries[i])
 					wants(t, err, limit.want)
 					if text := err.Error(); zk.MaybeApplied(err) || !strings.Contains(text, strconv.Itoa(limit.most)) || len(text) > 1000 {
-						t.Errorf("%d: an error of %d bytes: %.300s", n, len(text), text)
+						t.Errorf("%d: an error of %d bytes, want at most 1000 that name the limit %d, certainly not applied: %.300s", n, len(text), limit.most, text)
 					}
 					if st, err := other.Set(ctx, "/", nil, zk.AnyVersion); err != nil || st.Mzxid != before+limit.takes+1 {
-						t.Errorf("%d: the next write is %v after %v, %v", n, st.Mzxid, before, err)
+						t.Errorf("%d: the next write is %v after %v, %v; want %v", n, st.Mzxid, before, err, before+limit.takes+1)
 					}
 					if now := there(); now != was {
-						t.Errorf("%d: %s, before %s", n, now, was)
+						t.Errorf("%d: %s, before %s; want no change", n, now, was)
 					}
 				}
 			}
 			for i, n := range beyond {
 				if dear(i) {
-					t.Errorf("%d are refused for %+v, %d are accepted for %+v", n, refused[i], limit.most, accepted)
+					t.Errorf("%d are refused for %+v, %d are accepted for %+v; want the refusal to cost no more", n, refused[i], limit.most, accepted)
 				}
 			}
 		})
@@ -227,12 +227,12 @@ func TestWaitingEventsAreBounded(t *testing.T) {
 				}
 			}
 			if last != want || told < 128 || told > 129 {
-				t.Errorf("of %d events %d are told, and at last %v", n, told, last)
+				t.Errorf("of %d events %d are told, and at last %v; want 128 or 129, and %v", n, told, last, want)
 			}
 		}
 	}
 	if dear() {
-		t.Errorf("1,000 writes take %+v, with a watch that nobody reads %+v", alone, watched)
+		t.Errorf("1,000 writes take %+v, with a watch that nobody reads %+v; want about the same", alone, watched)
 	}
 }
 
@@ -256,7 +256,7 @@ func TestWatchesAreBounded(t *testing.T) {
 		t.Helper()
 		wants(t, err, zk.ErrThrottled)
 		if m.Stats().Watches != 9 {
-			t.Errorf("%s: %d watches", what, m.Stats().Watches)
+			t.Errorf("%s: %d watches, want 9", what, m.Stats().Watches)
 		}
 	}
 	_, err := w.s.Watch(ctx, "/v", zk.WatchNode) // two
@@ -279,7 +279,7 @@ func TestWatchesAreBounded(t *testing.T) {
 	must(t, err)
 	must(t, w.s.Close())
 	if n := m.Stats().Watches; n != 0 {
-		t.Errorf("%d watches are left", n)
+		t.Errorf("%d watches are left, want 0", n)
 	}
 }
 
@@ -308,7 +308,7 @@ func TestLargeMultiReadSeesOneState(t *testing.T) {
 		}
 	}
 	if names := want[1].Names; len(names) != 5000 || !slices.IsSorted(names) {
-		t.Errorf("%d names", len(names))
+		t.Errorf("%d names; want 5000, sorted", len(names))
 	}
 	_, err := s.Txn(ctx, set("/a"), set("/b"))
 	must(t, err)
@@ -331,11 +331,11 @@ func TestLargeMultiReadSeesOneState(t *testing.T) {
 		}
 		changed := got[len(want)].Stat.Mzxid
 		if z < before || changed > z {
-			t.Errorf("a change at %v in an answer as of %v, asked at %v", changed, z, before)
+			t.Errorf("a change at %v in an answer as of %v, asked at %v; want the answer no older than either", changed, z, before)
 		}
 		for _, r := range got[len(want):] {
 			if r.Stat.Mzxid != changed {
-				t.Fatalf("changes at %v and %v in one answer", changed, r.Stat.Mzxid)
+				t.Fatalf("changes at %v and %v in one answer, want one zxid", changed, r.Stat.Mzxid)
 			}
 		}
 	}
@@ -358,13 +358,13 @@ func TestSessionEndReachesEachOfManyWatches(t *testing.T) {
 	}
 	must(t, w.l.SetWatches(0, watched))
 	if n := m.Stats().Watches; n != 10_000 {
-		t.Errorf("%d watches", n)
+		t.Errorf("%d watches, want 10000", n)
 	}
 	must(t, w.s.Close())
 	doAll(t, ctx, other, node(watched.Exist[4999]))
 	for i, ch := range one {
 		if ev := next(t, ch); ev.Type != zk.EventSession {
-			t.Fatalf("watch %d hears %+v", i, ev)
+			t.Fatalf("watch %d hears %+v, want EventSession", i, ev)
 		}
 		if _, more := <-ch; more {
 			t.Fatalf("watch %d hears more", i)
@@ -390,20 +390,20 @@ func TestSoftQuotaIsReported(t *testing.T) {
 		}
 		must(t, c.Quiesce(ctx))
 		if n := told.Load(); n != 0 {
-			t.Fatalf("told %d times with the quota just used up", n)
+			t.Fatalf("told %d times with the quota just used up, want 0", n)
 		}
 		for i := range 50 {
 			create(t, ctx, s, fmt.Sprint("/app/more-", i), zk.Persistent)
 		}
 		must(t, c.Quiesce(ctx))
 		if n := told.Load(); n != 1 {
-			t.Errorf("told %d times at once", n)
+			t.Errorf("told %d times at once, want 1", n)
 		}
 		time.Sleep(time.Minute)
 		create(t, ctx, s, "/app/last", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		if n := told.Load(); n != 2 {
-			t.Errorf("told %d times in all", n)
+			t.Errorf("told %d times in all, want 2", n)
 		}
 	})
 }
@@ -530,7 +530,7 @@ func TestOnlyScannedZnodesAreCounted(t *testing.T) {
 			}
 		}
 		if none != "" {
-			t.Errorf("found %q, where nothing matches", none)
+			t.Errorf("found %q, where nothing matches; want none", none)
 		}
 	})
 }
@@ -559,7 +559,7 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	_, err = s.Create(ctx, "/b", value, zk.Persistent)
 	wants(t, err, zk.ErrNoSpace)
 	if zk.MaybeApplied(err) || m.Applied() != before || !strings.Contains(err.Error(), "Config.MaxDataBytes") {
-		t.Errorf("%v, at %v after %v", err, m.Applied(), before)
+		t.Errorf("%v, at %v after %v; want an error that names Config.MaxDataBytes, with nothing applied", err, m.Applied(), before)
 	}
 	_, err = s.Create(ctx, "/a", value, zk.Persistent)
 	wants(t, err, zk.ErrNodeExists)
@@ -572,7 +572,7 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	}
 	for i, want := range []zk.Code{0, zk.ErrNoSpace, 0} {
 		if c := <-done; c != calls[i] || zk.CodeOf(c.Error) != want {
-			t.Errorf("answer %d: %v to %v", i, c.Error, c.Ops[0].Name())
+			t.Errorf("answer %d: %v to %v; want code %v, in the order of the calls", i, c.Error, c.Ops[0].Name(), want)
 		}
 	}
 
@@ -596,7 +596,7 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	put := httptest.NewRequest("PUT", "http://localhost/api/v1/znodes/b?create", bytes.NewReader(value))
 	handler.ServeHTTP(answer, put)
 	if answer.Code != 507 || !strings.Contains(answer.Body.String(), `"NoSpace"`) {
-		t.Errorf("over HTTP: %d %s", answer.Code, answer.Body)
+		t.Errorf("over HTTP: %d %s, want 507 with NoSpace", answer.Code, answer.Body)
 	}
 	answer = httptest.NewRecorder()
 	handler.ServeHTTP(answer, httptest.NewRequest("GET", "http://localhost/metrics", nil))
@@ -615,7 +615,7 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	err = small.Restore(ctx, bytes.NewReader(backup.Bytes()))
 	wants(t, err, zk.ErrNoSpace)
 	if !strings.Contains(err.Error(), fmt.Sprintf("to restore take %d bytes", backup.Len())) {
-		t.Errorf("a backup of %d bytes: %v", backup.Len(), err)
+		t.Errorf("a backup of %d bytes: %v, want the error to name that size", backup.Len(), err)
 	}
 	must(t, client.Close()) // or the restore would wait for its session to time out
 	must(t, m.Restore(ctx, &backup))

@@ -132,21 +132,21 @@ func (c *client) expect(t *testing.T, what, want string) {
 func (c *client) read(t *testing.T, ctx context.Context, path string, want zk.Code) {
 	t.Helper()
 	if _, _, _, err := c.l.Read(ctx, path, true); !hasCode(err, want) {
-		t.Errorf("get %s: %v", path, err)
+		t.Errorf("get %s: %v, want code %v", path, err, want)
 	}
 }
 
 func (c *client) exists(t *testing.T, ctx context.Context, path string, want bool) {
 	t.Helper()
 	if _, ok, _, err := c.l.Stat(ctx, path, true); ok != want || err != nil {
-		t.Errorf("exists %s: %v, %v", path, ok, err)
+		t.Errorf("exists %s: %v, %v; want %v", path, ok, err, want)
 	}
 }
 
 func (c *client) list(t *testing.T, ctx context.Context, path string, want zk.Code) {
 	t.Helper()
 	if _, _, _, err := c.l.List(ctx, path, true); !hasCode(err, want) {
-		t.Errorf("children %s: %v", path, err)
+		t.Errorf("children %s: %v, want code %v", path, err, want)
 	}
 }
 
@@ -228,7 +228,7 @@ func TestListenerFollowsTheWatchTraces(t *testing.T) {
 			w.expect(t, tc.name+", the end", "session:closed") // WT-36
 		}
 		if n := m.Stats().Watches; n != 0 {
-			t.Errorf("%d entries are left", n)
+			t.Errorf("%d entries are left, want 0", n)
 		}
 		// TR-12: a transaction.
 		doAll(t, ctx, c, node("/a"))
@@ -315,7 +315,7 @@ func TestSetWatchesFiresWhatChangedAndRegistersTheRest(t *testing.T) {
 			must(t, back.l.SetWatches(seen, tc.set))
 			for _, ev := range back.events {
 				if ev.Zxid != -1 { // WT-18
-					t.Errorf("%s: catch-up event %+v", tc.name, ev)
+					t.Errorf("%s: catch-up event %+v, want zxid -1", tc.name, ev)
 				}
 			}
 			back.expect(t, tc.name, tc.want) // WT-32
@@ -324,7 +324,7 @@ func TestSetWatchesFiresWhatChangedAndRegistersTheRest(t *testing.T) {
 			must(t, back.s.Close())
 		}
 		if n := m.Stats().Watches; n != 0 {
-			t.Errorf("%d entries are left", n)
+			t.Errorf("%d entries are left, want 0", n)
 		}
 		// WT-33, WT-24: catch-up asks for no permission; later events do.
 		_, err := c.Do(ctx, node("/secret").WithACL(zk.ACL{Perm: zk.PermAll &^ zk.PermRead, Scheme: "world", ID: "anyone"}))
@@ -369,7 +369,7 @@ func TestWatchesAreRemovedByTypeAndPath(t *testing.T) {
 			must(t, w.l.AddWatch("/a", false))
 			must(t, w.l.AddWatch("/a", true))
 			if n := m.Stats().Watches; n != 2+5 { // WT-3, WT-39
-				t.Errorf("%d entries", n)
+				t.Errorf("%d entries, want %d", n, 2+5)
 			}
 			wants(t, w.l.RemoveWatches("/a/b", remove), zk.ErrNoWatch) // WT-29
 			must(t, w.l.CheckWatches("/a", remove))
@@ -378,7 +378,7 @@ func TestWatchesAreRemovedByTypeAndPath(t *testing.T) {
 			for _, check := range types {
 				gone := check == remove || remove == zk.WatchTypeAny
 				if err := w.l.CheckWatches("/a", check); gone != errors.Is(err, zk.ErrNoWatch) || !gone && err != nil { // WT-4, WT-27
-					t.Errorf("without %d, %d: %v", remove, check, err)
+					t.Errorf("without %d, %d: %v; want ErrNoWatch: %t", remove, check, err, gone)
 				}
 			}
 			doAll(t, ctx, c, set("/a"), node("/a/c"), del("/a/c"))
@@ -446,7 +446,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 			w.pump()
 			w.sent = append(w.sent, message{z, false, "read " + string(data)})
 			if version += batch; string(data) != fmt.Sprint(asked-1) || st.Version != version { // CG-2
-				t.Fatalf("read %q, version %d, after %d writes", data, st.Version, asked)
+				t.Fatalf("read %q, version %d, after %d writes; want %d at version %d", data, st.Version, asked, asked-1, version)
 			}
 		}
 		stop.Do(cancel)
@@ -456,7 +456,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 		last, events, own := zk.Zxid(0), 0, 0
 		for i, f := range w.sent {
 			if f.zxid < last { // CG-9, WT-22
-				t.Fatalf("message %d, %+v, after zxid %v", i, f, last)
+				t.Fatalf("message %d, %+v, after zxid %v; want no lower zxid", i, f, last)
 			}
 			last = f.zxid
 			switch {
@@ -470,7 +470,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 			}
 		}
 		if own != asked || events < 2*own {
-			t.Errorf("%d events, %d of them its own, of %d writes", events, own, asked)
+			t.Errorf("%d events, %d of them its own, of %d writes; want one of its own for each write, and at least as many others", events, own, asked)
 		}
 	})
 }
@@ -510,14 +510,14 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		defer cancel()
 		if err := b.WaitZxid(short, seen); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a member that lags has seen %v: %v", seen, err)
+			t.Errorf("a member that lags has seen %v: %v, want context.DeadlineExceeded", seen, err)
 		}
 		cl.Heal()
 		must(t, b.WaitZxid(ctx, seen))
 		y, err := attach(ctx, b, id, password, zk.SessionConfig{External: true, Timeout: time.Hour})
 		must(t, err)
 		if st := y.s.Timeout(); st != 2*time.Minute { // SS-4
-			t.Errorf("timeout %v", st)
+			t.Errorf("timeout %v, want 2m", st)
 		}
 		list, err := b.Sessions(ctx)
 		must(t, err)
@@ -537,7 +537,7 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 		y.expect(t, "the new connection", "")
 		wants(t, y.l.CheckWatches("/x", zk.WatchTypeAny), zk.ErrNoWatch) // WT-2
 		if n := a.Stats().Watches; n != 0 {
-			t.Errorf("%d entries are left", n)
+			t.Errorf("%d entries are left, want 0", n)
 		}
 
 		// SS-16: on the same member, too; SS-19: as often as they like.
@@ -570,7 +570,7 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 			t.Errorf("got %+v, want EventDeleted", ev)
 		}
 		if took := time.Since(began); took < y.s.Timeout()/2 || took > 2*y.s.Timeout() {
-			t.Errorf("it went %v after the last connection", took)
+			t.Errorf("it went %v after the last connection, want %v to %v", took, y.s.Timeout()/2, 2*y.s.Timeout())
 		}
 		_, err = attach(ctx, b, id, password, zk.SessionConfig{})
 		wants(t, err, zk.ErrSessionExpired)
@@ -623,20 +623,20 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 		}
 		for prefix, want := range map[string]string{"": "[/d/eph /ep /eph]", "/ep": "[/ep /eph]", "/d/": "[/d/eph]", "/x": "[]"} {
 			if paths, _, err := w.l.Ephemerals(ctx, prefix); fmt.Sprint(paths) != want || err != nil { // DM-49
-				t.Errorf("ephemerals of %q: %v, %v", prefix, paths, err)
+				t.Errorf("ephemerals of %q: %v, %v; want %v", prefix, paths, err, want)
 			}
 		}
 		if n, _, err := w.l.Descendants(ctx, "/d"); n != 4 || err != nil { // DM-48
-			t.Errorf("%d descendants, %v", n, err)
+			t.Errorf("%d descendants, %v; want 4", n, err)
 		}
 		_, _, err := w.l.Descendants(ctx, "/none")
 		wants(t, err, zk.ErrNoNode)
 		// DM-8: a client's empty path is the root.
 		if names, st, _, err := w.l.List(ctx, "", true); err != nil || len(names) != 6 || st.NumChildren != 6 {
-			t.Errorf("the empty path: %v %+v %v", names, st, err)
+			t.Errorf("the empty path: %v %+v %v, want 6 children", names, st, err)
 		}
 		if n, _, err := w.l.Descendants(ctx, ""); n != 12 || err != nil {
-			t.Errorf("%d descendants of the empty path, %v", n, err)
+			t.Errorf("%d descendants of the empty path, %v; want 12", n, err)
 		}
 		doAll(t, ctx, w.s, node("/top"))
 		w.expect(t, "a child of the empty path", "4:/")
@@ -653,7 +653,7 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 		results, z, err := w.l.MultiRead(ctx, zk.ReadRequest{Path: "/null"}, zk.ReadRequest{Path: "/none"}, zk.ReadRequest{Path: "/d", Children: true}, zk.ReadRequest{Path: "/empty"})
 		must(t, err)
 		if results[0].Data != nil || results[0].Code != 0 || results[1].Code != zk.ErrNoNode || fmt.Sprint(results[2].Names) != "[1 2 eph]" || results[3].Data == nil || z != w.s.LastZxid() { // DM-66
-			t.Errorf("%+v at %v", results, z)
+			t.Errorf("%+v at %v; want null data, ErrNoNode, [1 2 eph] and data, at %v", results, z, w.s.LastZxid())
 		}
 		// A request that cannot be sent fails at once. A notification for which
 		// there is no room is dropped.

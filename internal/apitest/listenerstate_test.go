@@ -46,15 +46,15 @@ func TestListenerLeavesChecksToTheState(t *testing.T) {
 		}
 	}
 	if call := <-l.Go(ctx, nil, zk.OpSetACL("/a", zk.ReadACL(), 0)).Done; call.Error != nil || call.Results[0].Stat.Aversion != 1 {
-		t.Errorf("set ACL: %+v", call)
+		t.Errorf("set ACL: %+v, want success with Aversion 1", call)
 	}
 	many := slices.Repeat([]zk.Op{zk.OpCheck("/a", zk.AnyVersion)}, 5000)
 	must(t, (<-l.Go(ctx, nil, many...).Done).Error)                                       // DM-62
 	if _, _, _, err := l.Stat(ctx, "/a\x00", true); !errors.Is(err, zk.ErrBadArguments) { // DM-45
-		t.Errorf("exists with NUL: %v", err)
+		t.Errorf("exists with NUL: %v, want ErrBadArguments", err)
 	}
 	if n := m.Stats().Watches; n != 0 {
-		t.Errorf("%d watches are left", n)
+		t.Errorf("%d watches are left, want 0", n)
 	}
 }
 
@@ -67,13 +67,13 @@ func TestListenerACLReadHidesDigests(t *testing.T) {
 	doAll(t, ctx, owner.s, node("/mine").WithACL(zk.CreatorACL()[0], world(zk.PermRead)))
 	acl, st, z, err := owner.l.ACL(ctx, "/mine")
 	if err != nil || acl[0].ID != zk.DigestID("u:p") || st.Czxid == 0 || z != m.Applied() {
-		t.Errorf("owner: %v %+v %v %v", acl, st, z, err)
+		t.Errorf("owner: %v %+v %v %v; want the digest of u:p and a stat, at %v", acl, st, z, err, m.Applied())
 	}
 	if acl, _, _, err := open.ACL(ctx, "/mine"); err != nil || acl[0].ID != "u:x" {
-		t.Errorf("others: %v %v", acl, err)
+		t.Errorf("others: %v %v, want the id u:x", acl, err)
 	}
 	if acl, _, _, err := open.ACL(ctx, ""); err != nil || !slices.Equal(acl, zk.OpenACL()) {
-		t.Errorf("root: %v %v", acl, err)
+		t.Errorf("root: %v %v, want the open ACL", acl, err)
 	}
 	for _, p := range []string{"/none", "/mine/", "x"} {
 		if _, _, z, err := open.ACL(ctx, p); !errors.Is(err, zk.ErrNoNode) || z != m.Applied() {
@@ -97,10 +97,10 @@ func TestListenerCountsDescendants(t *testing.T) {
 	must(t, call.Error)
 	n, z, err := s.Listener().Descendants(ctx, "/big")
 	if n != len(ops) || z != call.Zxid || err != nil {
-		t.Errorf("%d at %v, %v", n, z, err)
+		t.Errorf("%d at %v, %v; want %d at %v", n, z, err, len(ops), call.Zxid)
 	}
 	if kept := s.Member().Stats().KeptBytes; kept != 0 {
-		t.Errorf("%d bytes are kept", kept)
+		t.Errorf("%d bytes are kept, want 0", kept)
 	}
 }
 
@@ -121,7 +121,7 @@ func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 		must(t, err)
 		ro.s, ro.l = rs, rs.Listener()
 		if rs.ID() == 0 || rs.ID()>>56 != 2 || m.Stats().Sessions != before.Sessions || len(ro.l.Password()) != 16 {
-			t.Errorf("session %v, %d known", rs.ID(), m.Stats().Sessions)
+			t.Errorf("session %v, %d known; want an id that begins with 2, a password of 16 bytes, and %d known", rs.ID(), m.Stats().Sessions, before.Sessions)
 		}
 		ro.read(t, ctx, "/a", 0)
 		ro.exists(t, ctx, "/b", false)
@@ -141,7 +141,7 @@ func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 		}
 		time.Sleep(2 * rs.Timeout()) // of the bubble
 		if st := rs.State(); st != zk.StateActive {
-			t.Errorf("the session is %v", st)
+			t.Errorf("the session is %v, want active", st)
 		}
 		ro.expect(t, "meanwhile", "")
 		// The state that it watches advances, by log or by snapshot.
@@ -153,10 +153,10 @@ func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 		ro.expect(t, "the end", "session:closed")
 		wants(t, rs.Err(), zk.ErrClosed)
 		if n := m.Stats().Watches; n != 0 {
-			t.Errorf("%d watches are left", n)
+			t.Errorf("%d watches are left, want 0", n)
 		}
 		if _, err := c.Member(l).Attach(ctx, rs.ID(), ro.l.Password(), zk.SessionConfig{}); !errors.Is(err, zk.ErrSessionExpired) {
-			t.Errorf("attached elsewhere: %v", err)
+			t.Errorf("attached elsewhere: %v, want ErrSessionExpired", err)
 		}
 		last, err := m.ReadOnlySession(zk.SessionConfig{})
 		must(t, err)
@@ -198,10 +198,10 @@ func TestWatchesAndEphemeralsAreListed(t *testing.T) {
 	}
 	paths, err := m.Ephemerals(ctx, b)
 	if err != nil || strings.Join(paths, " ") != "/e1 /e2" {
-		t.Errorf("ephemerals: %q, %v", paths, err)
+		t.Errorf("ephemerals: %q, %v; want /e1 and /e2", paths, err)
 	}
 	if paths, err := m.Ephemerals(ctx, a); err != nil || len(paths) != 0 {
-		t.Errorf("ephemerals: %q, %v", paths, err)
+		t.Errorf("ephemerals: %q, %v; want none", paths, err)
 	}
 	_, err = m.Ephemerals(ctx, 99)
 	wants(t, err, zk.ErrUnknownSession)
@@ -220,7 +220,7 @@ func TestClientAddressesAreKnownEverywhere(t *testing.T) {
 			must(t, c.Quiesce(ctx))
 			text, st, err := o.GetString(ctx, "/zookeeper/config")
 			if err != nil || strings.Count(text, ";") != 1 || !strings.Contains(text, "server.m1=m1:participant;host1:2181\n") || st.Version != -1 {
-				t.Errorf("%s: config is %q, %v", when, text, err)
+				t.Errorf("%s: config is %q, %v; want the client address host1:2181 for m1 alone, at version -1", when, text, err)
 			}
 			members, err := c.Member(2).Members(ctx)
 			must(t, err)
@@ -241,7 +241,7 @@ func TestClientAddressesAreKnownEverywhere(t *testing.T) {
 		}
 		must(t, c.Member(1).SetClientAddr(ctx, ""))
 		if text, _, err := o.GetString(ctx, "/zookeeper/config", zk.Linearizable); err != nil || strings.Contains(text, ";") {
-			t.Errorf("withdrawn: %q, %v", text, err)
+			t.Errorf("withdrawn: %q, %v; want no client address", text, err)
 		}
 	})
 }

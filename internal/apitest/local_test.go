@@ -48,18 +48,18 @@ func TestLocalSessionStaysOutOfTheLog(t *testing.T) {
 		before := m.Stats()
 		w := localClient(t, m, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "ip", Cred: []byte("10.0.0.1")}}})
 		if w.s.ID()>>56 != 2 || len(w.l.Password()) != 16 || w.s.Timeout() == 0 {
-			t.Errorf("session %v", w.s.ID())
+			t.Errorf("session %v; want an id that begins with 2, a password of 16 bytes, and a timeout", w.s.ID())
 		}
 		w.keepAlive(5 * w.s.Timeout())
 		if st := w.s.State(); st != zk.StateActive {
-			t.Errorf("the session is %v", st)
+			t.Errorf("the session is %v, want active", st)
 		}
 		must(t, w.l.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("u:p")}, zk.Auth{Scheme: "digest", Cred: []byte("u:p")}))
 		if ids := w.l.Identities(); len(ids) != 2 {
-			t.Errorf("identities %v", ids)
+			t.Errorf("identities %v, want 2", ids)
 		}
 		if st := m.Stats(); st.Applied != before.Applied || st.Frames != before.Frames || st.Sessions != before.Sessions || st.LocalSessions != 1 {
-			t.Errorf("%+v, and before %+v", st, before)
+			t.Errorf("%+v, and before %+v; want one local session and no other change", st, before)
 		}
 
 		w.exists(t, ctx, "/p", false)
@@ -72,18 +72,18 @@ func TestLocalSessionStaysOutOfTheLog(t *testing.T) {
 		doAll(t, ctx, w.s, zk.OpCheck("/p/t", 0))
 		w.expect(t, "writes", "1:/p ok ok ok ok ok")
 		if _, _, err := session(t, ctx, m).Get(ctx, "/p/mine"); !errors.Is(err, zk.ErrNoAuth) {
-			t.Errorf("another session reads it: %v", err)
+			t.Errorf("another session reads it: %v, want ErrNoAuth", err)
 		}
 		w.read(t, ctx, "/p/mine", 0)
 		_, err := w.s.Create(ctx, "/e", nil, zk.Ephemeral)
 		wants(t, err, zk.ErrEphemeralOnLocalSession)
 		call := <-w.l.Go(ctx, nil, node("/p/x"), ephemeral("/e"), del("/p")).Done
 		if !errors.Is(call.Error, zk.ErrEphemeralOnLocalSession) || !slices.Equal(call.Codes, []zk.Code{0, zk.ErrEphemeralOnLocalSession, zk.ErrInconsistent}) {
-			t.Errorf("%v, codes %v", call.Error, call.Codes)
+			t.Errorf("%v, codes %v; want ErrEphemeralOnLocalSession at the second of three steps", call.Error, call.Codes)
 		}
 		w.exists(t, ctx, "/p/x", false)
 		if paths, _, err := w.l.Ephemerals(ctx, ""); len(paths) != 0 || err != nil {
-			t.Errorf("ephemerals %q, %v", paths, err)
+			t.Errorf("ephemerals %q, %v; want none", paths, err)
 		}
 
 		_, err = c.Member(l).Attach(ctx, w.s.ID(), w.l.Password(), zk.SessionConfig{})
@@ -95,7 +95,7 @@ func TestLocalSessionStaysOutOfTheLog(t *testing.T) {
 		w.expect(t, "the end", "session:closed")
 		wants(t, w.s.Err(), zk.ErrClosed)
 		if st := m.Stats(); st.Applied != applied || st.LocalSessions != 0 || st.Watches != 0 {
-			t.Errorf("closed: %+v", st)
+			t.Errorf("closed: %+v; want %v applied, and no local session or watch", st, applied)
 		}
 	})
 }
@@ -117,7 +117,7 @@ func TestLocalSessionExpires(t *testing.T) {
 			timeout, began := silent.s.Timeout(), time.Now()
 			lively.keepAlive(timeout * 3 / 4)
 			if silent.s.Err() != nil || m.Stats().LocalSessions != 3 {
-				t.Errorf("%v before its time, %d are left", silent.s.Err(), m.Stats().LocalSessions)
+				t.Errorf("%v before its time, %d are left; want no error and 3", silent.s.Err(), m.Stats().LocalSessions)
 			}
 			lively.l.Touch()
 			<-silent.s.Done()
@@ -126,7 +126,7 @@ func TestLocalSessionExpires(t *testing.T) {
 				late = timeout / 3
 			}
 			if took := time.Since(began); took < timeout || took > timeout+late {
-				t.Errorf("expired after %v, its timeout is %v", took, timeout)
+				t.Errorf("expired after %v, its timeout is %v; want at most %v later", took, timeout, late)
 			}
 			silent.expect(t, "the end", "session:expired")
 			wants(t, silent.s.Err(), zk.ErrSessionExpired)
@@ -141,7 +141,7 @@ func TestLocalSessionExpires(t *testing.T) {
 		c.Heal()
 		must(t, m.Ready(ctx))
 		if z := m.Applied(); z != applied {
-			t.Errorf("%v applied, and before %v", z, applied)
+			t.Errorf("%v applied, and before %v; want no change", z, applied)
 		}
 
 		w := localClient(t, m, zk.SessionConfig{})
@@ -157,7 +157,7 @@ func TestLocalSessionExpires(t *testing.T) {
 		wants(t, call.Error, zk.ErrSessionMoved)
 		w.l.Detach() // of a connection that learns of it late
 		if again.s.ID() != w.s.ID() || string(again.l.Password()) != string(w.l.Password()) || m.Stats().LocalSessions != 1 || m.Stats().Watches != 0 {
-			t.Errorf("%v after %v, %+v", again.s.ID(), w.s.ID(), m.Stats())
+			t.Errorf("%v after %v, %+v; want the same id and password, one local session and no watch", again.s.ID(), w.s.ID(), m.Stats())
 		}
 		again.l.Detach()
 		time.Sleep(again.s.Timeout() * 3 / 4)
@@ -165,7 +165,7 @@ func TestLocalSessionExpires(t *testing.T) {
 		must(t, err)
 		last.keepAlive(2 * last.s.Timeout())
 		if _, err := last.s.Create(ctx, "/n", nil, zk.Persistent); err != nil || m.Applied() != applied+1 {
-			t.Errorf("%v, %v applied, and before %v", err, m.Applied(), applied)
+			t.Errorf("%v, %v applied, and before %v; want %v", err, m.Applied(), applied, applied+1)
 		}
 	})
 }
@@ -184,18 +184,18 @@ func TestLocalSessionSuspends(t *testing.T) {
 		w.keepAlive(2 * w.s.Timeout())
 		calls.Wait()
 		if st := w.s.State(); st != zk.StateActive {
-			t.Errorf("with another leader it is %v", st)
+			t.Errorf("with another leader it is %v, want active", st)
 		}
 		lease := w.s.Context()
 		c.Isolate(i)
 		w.keepAlive(w.s.Timeout())
 		if st := w.s.State(); st != zk.StateSuspended || !errors.Is(context.Cause(lease), zk.ErrSuspended) {
-			t.Errorf("without a leader it is %v, the lease's end %v", st, context.Cause(lease))
+			t.Errorf("without a leader it is %v, the lease's end %v; want suspended and ErrSuspended", st, context.Cause(lease))
 		}
 		c.Heal()
 		w.keepAlive(w.s.Timeout())
 		if st := w.s.State(); st != zk.StateActive {
-			t.Errorf("healed, it is %v", st)
+			t.Errorf("healed, it is %v; want active", st)
 		}
 	})
 }
@@ -223,13 +223,13 @@ func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 		w.expect(t, "writes", "4:/ ok 4:/ ok 4:/ 1:/m/e ok create /m/none/e: no node")
 		now := m.Applied()
 		if now != before+6 { // four writes, the upgrade, the identity
-			t.Errorf("%v applied, and before %v", now, before)
+			t.Errorf("%v applied, and before %v; want %v", now, before, before+6)
 		}
 		if st := m.Stats(); st.Sessions != 1 || st.LocalSessions != 0 {
-			t.Errorf("%d sessions, %d local ones", st.Sessions, st.LocalSessions)
+			t.Errorf("%d sessions, %d local ones; want 1 and 0", st.Sessions, st.LocalSessions)
 		}
 		if _, st, err := w.s.Get(ctx, "/e"); err != nil || st.EphemeralOwner != w.s.ID() {
-			t.Errorf("owner %v, %v", st.EphemeralOwner, err)
+			t.Errorf("owner %v, %v; want %v", st.EphemeralOwner, err, w.s.ID())
 		}
 		if _, err := w.s.Create(ctx, "/e3", nil, zk.Ephemeral); err != nil {
 			t.Error(err)
@@ -238,12 +238,12 @@ func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 		wants(t, err, zk.ErrThrottled)
 		w.keepAlive(3 * w.s.Timeout())
 		if st := w.s.State(); st != zk.StateActive {
-			t.Errorf("the session is %v", st)
+			t.Errorf("the session is %v, want active", st)
 		}
 		must(t, c.Quiesce(ctx))
 		list, err := other.Sessions(ctx)
 		if err != nil || len(list) != 1 || list[0].ID != w.s.ID() || list[0].Name != "w" || list[0].Member != m.ID() || list[0].Ephemerals != 3 {
-			t.Errorf("sessions %+v, %v", list, err)
+			t.Errorf("sessions %+v, %v; want only %v, named w, on %s, with 3 ephemerals", list, err, w.s.ID(), m.ID())
 		}
 
 		// It moves to another member, with its ephemerals; requests through the
@@ -255,7 +255,7 @@ func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 		w.expect(t, "moved", "session:closed")
 		wants(t, w.s.Err(), zk.ErrSessionMoved)
 		if paths, _, err := moved.l.Ephemerals(ctx, ""); strings.Join(paths, " ") != "/e /e3 /m/e" || err != nil {
-			t.Errorf("ephemerals %q, %v", paths, err)
+			t.Errorf("ephemerals %q, %v; want /e, /e3 and /m/e", paths, err)
 		}
 		back, err := attach(ctx, m, w.s.ID(), w.l.Password(), zk.SessionConfig{External: true, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("u:p")}}})
 		must(t, err)
@@ -263,7 +263,7 @@ func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 		eventually(t, "the session expires", func() bool { return m.Stats().Sessions == 0 })
 		back.expect(t, "the end", "2:/e session:expired")
 		if st := m.Stats(); st.Ephemerals != 0 {
-			t.Errorf("%d ephemerals are left", st.Ephemerals)
+			t.Errorf("%d ephemerals are left, want 0", st.Ephemerals)
 		}
 	})
 }
@@ -281,7 +281,7 @@ func TestUpgradeInFlightLosesNoRequest(t *testing.T) {
 		must(t, w.l.Upgrade(ctx))
 		w.l.Go(ctx, w.done, ephemeral("/e"))
 		if n := m.Stats().LocalSessions; n != 1 {
-			t.Errorf("%d local sessions", n)
+			t.Errorf("%d local sessions, want 1", n)
 		}
 		_, err := c.Member(l).Attach(ctx, w.s.ID(), w.l.Password(), zk.SessionConfig{})
 		wants(t, err, zk.ErrSessionExpired)
@@ -299,7 +299,7 @@ func TestUpgradeInFlightLosesNoRequest(t *testing.T) {
 		must(t, err)
 		w.expect(t, "the write", "ok")
 		if paths, _, err := again.l.Ephemerals(ctx, ""); len(paths) != 1 || err != nil {
-			t.Errorf("ephemerals %q, %v", paths, err)
+			t.Errorf("ephemerals %q, %v; want one", paths, err)
 		}
 		again.keepAlive(2 * again.s.Timeout())
 		again.exists(t, ctx, "/e", true)
@@ -339,7 +339,7 @@ func TestConcurrentUpgradesAllAllowEphemerals(t *testing.T) {
 		must(t, err)
 		acl, _, err := w.GetACL(ctx, probe.Path())
 		if err != nil || len(acl) != 8 {
-			t.Fatalf("%d identities, %v", len(acl), err)
+			t.Fatalf("%d identities, %v; want 8", len(acl), err)
 		}
 		must(t, w.Close())
 	}
@@ -360,7 +360,7 @@ func TestLocalSessionEndsWithItsMember(t *testing.T) {
 	w := localClient(t, m, zk.SessionConfig{})
 	wants(t, w.l.AddAuth(ctx, zk.Auth{Scheme: "x509", Cred: make([]byte, 1<<17)}), zk.ErrTooLarge)
 	if ids := w.l.Identities(); len(ids) != 0 {
-		t.Errorf("identities %v", ids)
+		t.Errorf("identities %v, want none", ids)
 	}
 	must(t, m.Shutdown(ctx))
 	w.expect(t, "the end", "session:closed")
@@ -414,7 +414,7 @@ func TestUpgradeSurvivesAnInstalledSnapshot(t *testing.T) {
 		w.keepAlive(2 * w.s.Timeout())
 		w.exists(t, ctx, "/e", true)
 		if st := w.s.State(); st != zk.StateActive {
-			t.Errorf("the session is %v", st)
+			t.Errorf("the session is %v, want active", st)
 		}
 	})
 }

@@ -53,7 +53,7 @@ func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
 		wants(t, m.TransferLeadership(ctx, "nobody"), zk.ErrBadArguments)
 		must(t, m.RemoveMember(ctx, "nobody")) // it is absent already
 		if now, _, err := s.GetString(ctx, "/zookeeper/config", zk.Linearizable); err != nil || now != before {
-			t.Errorf("the configuration is %s, %v", now, err)
+			t.Errorf("the configuration is %s, %v; want %v", now, err, before)
 		}
 
 		// Without a majority no change is made, and the error says so.
@@ -100,13 +100,13 @@ func TestLeaveEndsSessionsAndHandsOver(t *testing.T) {
 		began := time.Now()
 		must(t, c.Member(l).Leave(ctx))
 		if ev := next(t, gone); ev.Type != zk.EventDeleted || time.Since(began) >= s.Timeout()/2 {
-			t.Errorf("%+v after %v", ev, time.Since(began))
+			t.Errorf("%+v after %v, want a deletion in less than %v", ev, time.Since(began), s.Timeout()/2)
 		}
 		if ev := next(t, config.Events()); ev.Type != zk.EventChanged {
 			t.Errorf("got %+v, want EventChanged", ev)
 		}
 		if text, st, err := o.GetString(ctx, "/zookeeper/config"); err != nil || strings.Contains(text, zktest.Name(l)) || strings.Count(text, "server.") != 2 || st.Version != -1 { // DM-15
-			t.Errorf("the configuration is %s, version %d, %v", text, st.Version, err)
+			t.Errorf("the configuration is %s, version %d, %v; want 2 servers without %s, at version -1", text, st.Version, err, zktest.Name(l))
 		}
 		create(t, ctx, o, "/after", zk.Persistent)
 		must(t, c.Crash(l)) // it has stopped already
@@ -132,7 +132,7 @@ func TestObserversDoNotVote(t *testing.T) {
 		create(t, ctx, s, "/a", zk.Persistent)
 		l := leader(t, ctx, c)
 		if l > 2 {
-			t.Fatalf("observer %d leads", l)
+			t.Fatalf("observer %d leads, want a voter", l)
 		}
 		must(t, c.Crash(3))
 		must(t, c.Crash(4))
@@ -146,7 +146,7 @@ func TestObserversDoNotVote(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		if _, err := w.Create(short, "/one-voter", nil, zk.Persistent); !zk.MaybeApplied(err) {
-			t.Errorf("one voter and two observers: %v", err)
+			t.Errorf("one voter and two observers: %v, want an error that is maybe applied", err)
 		}
 		must(t, c.Restart(ctx, (l+1)%3))
 		must(t, c.Restart(ctx, (l+2)%3))
@@ -170,7 +170,7 @@ func TestAddObserverThatDoesNotRunYet(t *testing.T) {
 		must(t, err)
 		must(t, c.Member(i).Ready(ctx))
 		if c.Member(i).ID() != late || c.Member(i).Role() != zk.RoleNonVoter {
-			t.Errorf("%s is %v", c.Member(i).ID(), c.Member(i).Role())
+			t.Errorf("%s is %v, want %s as a non-voter", c.Member(i).ID(), c.Member(i).Role(), late)
 		}
 		if _, ok, err := session(t, ctx, c.Member(i)).Exists(ctx, "/x"); !ok || err != nil {
 			t.Errorf("it does not see what was written before it came: %v", err)
@@ -240,23 +240,23 @@ func TestOnlyEligibleMembersReplaceVoters(t *testing.T) {
 		must(t, c.Crash(1))
 		time.Sleep(5 * time.Minute)
 		if got := vote(); got != "012" {
-			t.Errorf("%s have a vote, and m%d was told to have none", got, never)
+			t.Errorf("%s have a vote, and m%d was told to have none; want %q", got, never, "012")
 		}
 		_, err = c.Add(ctx, true)
 		must(t, err)
 		time.Sleep(time.Minute)
 		if got := vote(); got != "024" {
-			t.Errorf("%s have a vote after one was replaced", got)
+			t.Errorf("%s have a vote after one was replaced, want %q", got, "024")
 		}
 		must(t, c.Restart(ctx, 1))
 		time.Sleep(time.Minute)
 		if got := vote(); got != "024" {
-			t.Errorf("%s have a vote after the lost one came back", got)
+			t.Errorf("%s have a vote after the lost one came back, want %q", got, "024")
 		}
 		must(t, c.Member(0).AddMember(ctx, zk.Peer{ID: "m1", Addr: "m1", Voter: true}))
 		time.Sleep(5 * time.Minute)
 		if got := vote(); got != "0124" {
-			t.Errorf("%s have a vote after one was given one", got)
+			t.Errorf("%s have a vote after one was given one, want %q", got, "0124")
 		}
 	})
 }
@@ -277,12 +277,12 @@ func TestEachConfigurationHasItsOwnZxid(t *testing.T) {
 		all := changes()
 		for _, z := range all {
 			if z <= last {
-				t.Errorf("a change has zxid %v after %v", z, last)
+				t.Errorf("a change has zxid %v after %v, want a greater one", z, last)
 			}
 			last = z
 		}
 		if len(all) < 6 { // two removed; an address, a member, a voter, and removed
-			t.Errorf("%d changes", len(all))
+			t.Errorf("%d changes, want at least 6", len(all))
 		}
 	})
 }
@@ -313,7 +313,7 @@ func TestConfigurationHasItsOwnZxidDuringAddressChanges(t *testing.T) {
 			st, _, err := session(t, ctx, c.Member(l)).Exists(ctx, "/zookeeper/config")
 			must(t, err)
 			if all[len(all)-2] == st.Mzxid {
-				t.Errorf("the last two changes have zxid %v", st.Mzxid)
+				t.Errorf("the last two changes have zxid %v, want a zxid for each", st.Mzxid)
 			}
 		}
 	})
@@ -365,26 +365,26 @@ func TestVotersSpreadOverZones(t *testing.T) {
 		s := session(t, ctx, c.Member(5))
 		for began := time.Now(); !spread(); time.Sleep(time.Second) {
 			if _, err := s.Create(ctx, "/n-", nil, zk.Sequential); err != nil || time.Since(began) > 3*time.Minute {
-				t.Fatalf("they have votes after %v: %s, %v", time.Since(began), votersOf(t, ctx, c.Member(0)), err)
+				t.Fatalf("they have votes after %v, want at most 3m: %s, %v", time.Since(began), votersOf(t, ctx, c.Member(0)), err)
 			}
 		}
 		before := changes.Load()
 		time.Sleep(3 * time.Minute)
 		if n := changes.Load() - before; n != 0 || !spread() {
-			t.Errorf("%d more changes, and %s have a vote", n, votersOf(t, ctx, c.Member(0)))
+			t.Errorf("%d more changes, and %s have a vote; want none, and votes spread over the zones", n, votersOf(t, ctx, c.Member(0)))
 		}
 		must(t, c.Crash(0))
 		must(t, c.Crash(1))
 		create(t, ctx, session(t, ctx, c.Member(5)), "/after", zk.Persistent)
 		time.Sleep(3 * time.Minute)
 		if got := votersOf(t, ctx, c.Member(5)); len(got) != 3 {
-			t.Errorf("%s have a vote after a zone was lost", got)
+			t.Errorf("%s have a vote after a zone was lost, want 3 voters", got)
 		}
 		must(t, c.Restart(ctx, 0))
 		must(t, c.Restart(ctx, 1))
 		time.Sleep(3 * time.Minute)
 		if !spread() {
-			t.Errorf("%s have a vote after the zone is back", votersOf(t, ctx, c.Member(5)))
+			t.Errorf("%s have a vote after the zone is back, want votes spread over the zones", votersOf(t, ctx, c.Member(5)))
 		}
 	})
 }
@@ -410,7 +410,7 @@ func TestRemovalIsVisibleOnTheMemberThatWasAsked(t *testing.T) {
 				text, _, err := s.GetString(ctx, "/zookeeper/config")
 				must(t, err)
 				if strings.Contains(text, zktest.Name(gone)) || strings.Count(text, "server.") != 2 {
-					t.Errorf("the configuration is %s", text)
+					t.Errorf("the configuration is %s, want 2 servers without %s", text, zktest.Name(gone))
 				}
 				began := time.Now()
 				select {
@@ -419,7 +419,7 @@ func TestRemovalIsVisibleOnTheMemberThatWasAsked(t *testing.T) {
 					t.Fatal("it never learnt")
 				}
 				if d := time.Since(began); d > 2*time.Second {
-					t.Errorf("it stopped after %v", d)
+					t.Errorf("it stopped after %v, want at most 2s", d)
 				}
 				wants(t, c.Member(gone).Err(), zk.ErrNotMember)
 			})
@@ -493,7 +493,7 @@ func TestAnyIDWorksOverTLS(t *testing.T) {
 		if i == 0 {
 			first = m
 		} else if n := log.count(`"member joined the ensemble" zk=Zähler member=` + id + " addr=" + m.Addr() + " voter=true"); n != 1 {
-			t.Errorf("the leader names %s %d times: %s", id, n, log.take())
+			t.Errorf("the leader names %s %d times, want 1: %s", id, n, log.take())
 		}
 	}
 }

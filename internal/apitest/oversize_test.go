@@ -89,7 +89,7 @@ func openOversizeSnapshot(t *testing.T) {
 	backup := bloat(t, dir)
 
 	if in, err := zk.Inspect(ctx, dir, nil); err != nil || in.First == 1 || in.Snapshots[0].Bytes <= 16<<20 {
-		t.Fatalf("inspected: %+v, %v", in, err)
+		t.Fatalf("inspected: %+v, %v; want a compacted log and a snapshot of more than 16 MiB", in, err)
 	}
 	recovered := zk.Config{ID: "r", Dir: t.TempDir(), Logger: quiet}
 	_, err = zk.Recover(ctx, dir, recovered)
@@ -105,6 +105,6 @@ func openOversizeSnapshot(t *testing.T) {
 	whole("opened", a)
 	var b bytes.Buffer
 	if _, err := a.Backup(ctx, &b); err != nil || b.Len() > 64<<10 {
-		t.Errorf("the state still has %d bytes: %v", b.Len(), err)
+		t.Errorf("the state still has %d bytes, want at most 64 KiB: %v", b.Len(), err)
 	}
 }

@@ -207,10 +207,10 @@ func TestNamelessMemberGrowsIntoPeers(t *testing.T) {
 			s, err = second.Attach(ctx, s.ID(), password, zk.SessionConfig{External: true})
 			must(t, err)
 			if _, ok, err := s.Exists(ctx, "/mine"); !ok || err != nil || second.ClusterID() != alone.ClusterID() {
-				t.Errorf("ensemble %s was %s; the ephemeral exists: %v, %v", second.ClusterID(), alone.ClusterID(), ok, err)
+				t.Errorf("ensemble %s was %s; the ephemeral exists: %v, %v; want the same ensemble, with the ephemeral", second.ClusterID(), alone.ClusterID(), ok, err)
 			}
 			if list, err := second.Members(ctx); len(list) != 2 || list[0].ID != "a" {
-				t.Errorf("the members are %v, %v", list, err)
+				t.Errorf("the members are %v, %v; want two, with a first", list, err)
 			}
 			must(t, named.Close())
 			_, err = zk.Open(ctx, config("other", "a", nil))
@@ -235,7 +235,7 @@ func TestSetMemberDemotesVoters(t *testing.T) {
 		must(t, set(l, false))
 		wants(t, set(l+2, false), zk.ErrNoQuorumForConfig)
 		if now := leader(t, ctx, c); now != (l+2)%3 {
-			t.Errorf("m%d leads", now)
+			t.Errorf("m%d leads, want m%d", now, (l+2)%3)
 		}
 		must(t, set(l, true))
 		must(t, m.TransferLeadership(ctx, m.ID()))

@@ -90,14 +90,14 @@ func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
 			t.Errorf("children %q, want %q", names, want)
 		}
 		if string(data) != "x" || st != st2 || st.NumChildren != len(names) || st.DataLength != 1 {
-			t.Errorf("data %q, %+v, %+v", data, st, st2)
+			t.Errorf("data %q, %+v, %+v; want \"x\" and equal stats that count it and the children", data, st, st2)
 		}
 		if names, _, err := s.Children(ctx, "/a/9"); err != nil || names == nil || len(names) != 0 {
-			t.Errorf("a leaf has children %q, %v", names, err)
+			t.Errorf("a leaf has children %q, %v; want an empty list that is not nil", names, err)
 		}
 		data[0] = 'y' // Get's data is the caller's
 		if again, _, err := s.GetString(ctx, "/a"); err != nil || again != "x" {
-			t.Errorf("data is %q, %v", again, err)
+			t.Errorf("data is %q, %v; want %q", again, err, "x")
 		}
 
 		// Exists sets its watch whether or not the znode exists. The others do
@@ -136,7 +136,7 @@ func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
 			listened, _, _, err := s.Listener().Read(ctx, "/a", false)
 			must(t, err)
 			if (got == nil) != (v == nil) || (listened == nil) != (v == nil) || len(got) != 0 || st.DataLength != 0 {
-				t.Errorf("%#v is read as %#v and %#v, %+v", v, got, listened, st)
+				t.Errorf("%#v is read as %#v and %#v, %+v; want no data, and nil only for nil", v, got, listened, st)
 			}
 		}
 	})
@@ -190,7 +190,7 @@ func TestInvalidPathsAreRefusedBeforeSending(t *testing.T) {
 				}
 			}
 			if now := m.Applied(); now != before {
-				t.Errorf("%s: %.20q took %d zxids", kind, p, now-before)
+				t.Errorf("%s: %.20q took %d zxids, want 0", kind, p, now-before)
 			}
 		}
 	}
@@ -200,19 +200,19 @@ func TestInvalidPathsAreRefusedBeforeSending(t *testing.T) {
 	must(t, err)
 	_, st, _, err := l.Read(ctx, "", false)
 	if err != nil || st != root {
-		t.Errorf("read: %+v, %v", st, err)
+		t.Errorf("read: %+v, %v; want %+v", st, err, root)
 	}
 	if st, ok, _, err := l.Stat(ctx, "", false); !ok || err != nil || st != root {
-		t.Errorf("stat: %+v, %v", st, err)
+		t.Errorf("stat: %+v, %v; want %+v", st, err, root)
 	}
 	if names, st, _, err := l.List(ctx, "", false); err != nil || st != root || !slices.Equal(names, []string{"a", "ab", "zookeeper"}) {
-		t.Errorf("list: %q, %+v, %v", names, st, err)
+		t.Errorf("list: %q, %+v, %v; want [a ab zookeeper] and %+v", names, st, err, root)
 	}
 	if n, _, err := l.Descendants(ctx, ""); err != nil || n != 6 {
-		t.Errorf("descendants: %d, %v", n, err)
+		t.Errorf("descendants: %d, %v; want 6", n, err)
 	}
 	if got, _, err := l.MultiRead(ctx, zk.ReadRequest{Path: ""}, zk.ReadRequest{Path: "", Children: true}); err != nil || got[0].Stat != root || len(got[1].Names) != 3 {
-		t.Errorf("multi: %+v, %v", got, err)
+		t.Errorf("multi: %+v, %v; want the root's stat and 3 names", got, err)
 	}
 	// A sequential create is validated with a digit appended: the number can be
 	// the whole name, or follow a dot.
@@ -239,17 +239,17 @@ func TestStateIsCounted(t *testing.T) {
 	}
 	fresh := int64(len("/") + len("/zookeeper") + len("/zookeeper/quota") + len("/zookeeper/config"))
 	if st := m.Stats(); st.Znodes != 4 || st.DataBytes != fresh || st.Ephemerals != 0 {
-		t.Errorf("a fresh member has %d znodes of %d bytes", st.Znodes, st.DataBytes)
+		t.Errorf("a fresh member has %d znodes of %d bytes; want 4 of %d, and no ephemeral", st.Znodes, st.DataBytes, fresh)
 	}
 	if n := count("/"); n != 3 { // DM-48: all but the root itself
-		t.Errorf("%d below the root", n)
+		t.Errorf("%d below the root, want 3", n)
 	}
 	_, err := s.Create(ctx, "/a", []byte("12345"), zk.Persistent)
 	must(t, err)
 	create(t, ctx, s, "/a/b", zk.Ephemeral)
 	create(t, ctx, s, "/a/c/d/e", zk.Parents)
 	if st := m.Stats(); st.Znodes != 9 || st.Ephemerals != 1 || st.DataBytes != fresh+int64(len("/a12345/a/b/a/c/a/c/d/a/c/d/e")) {
-		t.Errorf("%d znodes of %d bytes, %d ephemerals", st.Znodes, st.DataBytes, st.Ephemerals)
+		t.Errorf("%d znodes of %d bytes, %d ephemerals; want 9 of %d, and 1", st.Znodes, st.DataBytes, st.Ephemerals, fresh+int64(len("/a12345/a/b/a/c/a/c/d/a/c/d/e")))
 	}
 
 	// DM-48: descendants are counted whether or not they can be read; the znode
@@ -262,7 +262,7 @@ func TestStateIsCounted(t *testing.T) {
 	_, err = s.SetACL(ctx, "/a/c", []zk.ACL{world(zk.PermAll &^ zk.PermRead)}, zk.AnyVersion)
 	must(t, err)
 	if n := count("/a"); n != 4 {
-		t.Errorf("%d below /a", n)
+		t.Errorf("%d below /a, want 4", n)
 	}
 	_, _, err = l.Descendants(ctx, "/a/c")
 	wants(t, err, zk.ErrNoAuth)
@@ -298,7 +298,7 @@ func TestMultiReadSeesOneState(t *testing.T) {
 		zk.ReadRequest{Path: "/a"}, zk.ReadRequest{Path: "/missing"}, zk.ReadRequest{Path: "/secret", Children: true}, zk.ReadRequest{Path: "/a", Children: true}, zk.ReadRequest{Path: "/a/b"})
 	must(t, err)
 	if z != m.Applied() || len(got) != 5 {
-		t.Fatalf("%d results at %v", len(got), z)
+		t.Fatalf("%d results at %v, want 5 at %v", len(got), z, m.Applied())
 	}
 	for i, want := range []zk.Code{0, zk.ErrNoNode, zk.ErrNoAuth, 0, 0} {
 		if got[i].Code != want {
@@ -309,7 +309,7 @@ func TestMultiReadSeesOneState(t *testing.T) {
 		t.Errorf("got %+v, want the data x, the child b with the same Stat, and no data in the fifth result", got)
 	}
 	if got, _, err := s.Listener().MultiRead(ctx); err != nil || len(got) != 0 {
-		t.Errorf("no question: %v, %v", got, err)
+		t.Errorf("no question: %v, %v; want no result", got, err)
 	}
 }
 
@@ -336,7 +336,7 @@ func TestSyncAppliesAllAcknowledgedWrites(t *testing.T) {
 				t.Fatalf("after sync: %+v, want %+v, %v", after, st, err)
 			}
 			if z := c.Member(l).Applied(); z != st.Mzxid {
-				t.Fatalf("sync took zxid %v", z)
+				t.Fatalf("sync took zxid %v, want %v", z, st.Mzxid)
 			}
 		}
 		if stale == 0 {
@@ -412,14 +412,14 @@ func TestOrderedChildrenMatchASortedSlice(t *testing.T) {
 			prev, ok, err := v.Prev("/d", pivot)
 			must(t, err)
 			if ok != (i > 0) || ok && prev != names[i-1] {
-				t.Fatalf("before %q: %q, %v", pivot, prev, ok)
+				t.Fatalf("before %q: %q, %v; want the name that precedes it, if there is one", pivot, prev, ok)
 			}
 			if there {
 				i++
 			}
 			most := 1 + rnd.IntN(300)
 			if got := collect(s.ChildrenSeq(ctx, "/d", pivot), most); !slices.Equal(got, names[i:min(i+most, len(names))]) {
-				t.Fatalf("after %q: %d names", pivot, len(got))
+				t.Fatalf("after %q: %d names, want the next %d", pivot, len(got), min(most, len(names)-i))
 			}
 		}
 		return nil
@@ -432,7 +432,7 @@ func TestOrderedChildrenMatchASortedSlice(t *testing.T) {
 		for z, err := range h.s.Sequential(ctx, h.dir) {
 			must(t, err)
 			if data, st, err := h.s.GetString(ctx, z.Path); err != nil || data != z.Data || st != z.Stat {
-				t.Fatalf("%+v is %q, %+v, %v", z, data, st, err)
+				t.Fatalf("%+v is %q, %+v, %v; want the same data and stat", z, data, st, err)
 			}
 			got = append(got, z.Path[strings.LastIndex(z.Path, "/")+1:])
 		}
@@ -539,7 +539,7 @@ func TestListingsHaveNoSizeLimit(t *testing.T) {
 	names, _, err := s.Children(ctx, "/d")
 	must(t, err)
 	if size := len(strings.Join(names, "")); len(names) != count || size < 2<<20 {
-		t.Errorf("%d names of %d bytes", len(names), size)
+		t.Errorf("%d names of %d bytes, want %d of at least 2 MiB", len(names), size, count)
 	}
 	n := 0
 	for name, err := range s.ChildrenSeq(ctx, "/d", names[9]) {
@@ -550,7 +550,7 @@ func TestListingsHaveNoSizeLimit(t *testing.T) {
 		n++
 	}
 	if n != count-10 {
-		t.Errorf("%d names", n)
+		t.Errorf("%d names, want %d", n, count-10)
 	}
 }
 
@@ -580,7 +580,7 @@ func TestViewSurvivesAnInstalledSnapshot(t *testing.T) {
 					}
 					must(t, err)
 					if n > 0 && (z.Data != "old" || z.Path != fmt.Sprintf("/d/%03d", n-1)) {
-						t.Fatalf("znode %d is %+v", n, z)
+						t.Fatalf("znode %d is %+v, want /d/%03d with \"old\"", n, z, n-1)
 					}
 					n++
 				}
@@ -596,22 +596,22 @@ func TestViewSurvivesAnInstalledSnapshot(t *testing.T) {
 			c.Heal()
 			must(t, c.Quiesce(ctx))
 			if now := r.LastZxid(); now <= seen {
-				t.Errorf("at %v after %v", now, seen)
+				t.Errorf("at %v after %v, want a greater zxid", now, seen)
 			}
 			if z, err := v.Get("/d/250"); err != nil || z.Data != "old" {
-				t.Errorf("the View shows %+v, %v", z, err)
+				t.Errorf("the View shows %+v, %v; want \"old\"", z, err)
 			}
 			if _, _, err := r.Get(ctx, "/d/250"); !errors.Is(err, zk.ErrNoNode) {
-				t.Errorf("the session reads what is gone: %v", err)
+				t.Errorf("the session reads what is gone: %v, want ErrNoNode", err)
 			}
 			take(1000)
 			if n != 301 {
-				t.Errorf("%d znodes", n)
+				t.Errorf("%d znodes, want 301", n)
 			}
 			return nil
 		}))
 		if kept := c.Member(f).Stats().KeptBytes; kept != 0 {
-			t.Errorf("%d bytes are kept for no View", kept)
+			t.Errorf("%d bytes are kept for no View, want 0", kept)
 		}
 		time.Sleep(time.Second)
 		must(t, c.Quiesce(ctx))
@@ -633,7 +633,7 @@ func TestBackupIsTheStateOfOneZxid(t *testing.T) {
 	b, err := m.Backup(ctx, &second)
 	must(t, err)
 	if a != m.Applied() || a != b || !bytes.Equal(first.Bytes(), second.Bytes()) {
-		t.Errorf("backups of %v and %v, %d and %d bytes", a, b, first.Len(), second.Len())
+		t.Errorf("backups of %v and %v, %d and %d bytes; want equal ones of %v", a, b, first.Len(), second.Len(), m.Applied())
 	}
 	if bytes.Contains(first.Bytes(), alice.Listener().Password()) || bytes.Contains(first.Bytes(), []byte("alice")) {
 		t.Error("it has what a session can be taken over with")
@@ -641,7 +641,7 @@ func TestBackupIsTheStateOfOneZxid(t *testing.T) {
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
 	if _, err := m.Backup(ended, &first); !errors.Is(err, context.Canceled) {
-		t.Errorf("with an ended context: %v", err)
+		t.Errorf("with an ended context: %v, want context.Canceled", err)
 	}
 }
 
@@ -708,7 +708,7 @@ func TestSequencesCanBeRangedAgain(t *testing.T) {
 				n++
 			}
 			if barriers := m.Stats().LinearReads - before; n != 2*children || barriers != 2 {
-				t.Errorf("round %d: %d children, after %d barriers", round, n, barriers)
+				t.Errorf("round %d: %d children, after %d barriers; want %d after 2", round, n, barriers, 2*children)
 			}
 		}
 	})

@@ -131,7 +131,7 @@ func TestRemoteReadsAsHosted(t *testing.T) {
 		}
 		synctest.Wait()
 		if d := remote.Now().Sub(hosted.Now()).Abs(); d > time.Millisecond || remote.LastZxid() != hosted.LastZxid() {
-			t.Errorf("the time differs by %v, the zxid is %v and %v", d, remote.LastZxid(), hosted.LastZxid())
+			t.Errorf("the time differs by %v, the zxid is %v and %v; want at most 1ms and the same zxid", d, remote.LastZxid(), hosted.LastZxid())
 		}
 	})
 }
@@ -236,13 +236,13 @@ func TestCanceledRemoteWriteIsUnknownOnlyIfSent(t *testing.T) {
 		}
 		c.ClientNetwork().Cut(zktest.Name(0), "client")
 		if err := try("/sent"); !zk.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("without a reply: %v", err)
+			t.Errorf("without a reply: %v; want context.DeadlineExceeded, maybe applied", err)
 		}
 		c.ClientNetwork().Isolate("client")
 		c.ClientNetwork().Crash("client")
 		synctest.Wait()
 		if err := try("/unsent"); err == nil || zk.MaybeApplied(err) {
-			t.Errorf("without a connection: %v", err)
+			t.Errorf("without a connection: %v, want an error that is certainly not applied", err)
 		}
 		c.Heal()
 		must(t, <-outcomes) // and not ErrNodeExists
@@ -275,13 +275,13 @@ func TestRemoteWriteWhenSessionExpires(t *testing.T) {
 		eventually(t, "no expiry", func() bool { return c.Member(0).Stats().Sessions == 0 })
 		c.Heal()
 		if err := <-sent; !errors.Is(err, zk.ErrSessionExpired) || !zk.MaybeApplied(err) {
-			t.Errorf("sent: %v", err)
+			t.Errorf("sent: %v; want ErrSessionExpired, maybe applied", err)
 		}
 		if err := <-unsent; !errors.Is(err, zk.ErrSessionExpired) || zk.MaybeApplied(err) {
-			t.Errorf("unsent: %v", err)
+			t.Errorf("unsent: %v; want ErrSessionExpired, certainly not applied", err)
 		}
 		if again, err := r.Session(ctx); err != nil || again.ID() == s.ID() || s.State() != zk.StateExpired {
-			t.Errorf("the next shared session: %v", err)
+			t.Errorf("the next shared session: %v; want a new one, and the old one expired", err)
 		}
 	})
 }
@@ -322,7 +322,7 @@ func TestRemoteLeaseEndsBeforeItsEphemerals(t *testing.T) {
 					lost := time.Now()
 					next(t, gone)
 					if time.Since(lost) < s.Timeout()/10 || context.Cause(held) != zk.ErrSuspended {
-						t.Errorf("the holder knew %v ahead, with %v", time.Since(lost), context.Cause(held))
+						t.Errorf("the holder knew %v ahead, with %v; want at least %v and ErrSuspended", time.Since(lost), context.Cause(held), s.Timeout()/10)
 					}
 					c.Heal()
 					c.Resume(at)
@@ -350,7 +350,7 @@ func TestRemoteSessionIsKilled(t *testing.T) {
 			_, there, err := other.Exists(ctx, "/e", zk.Linearizable)
 			must(t, err)
 			if there || context.Cause(lease) != zk.ErrSuspended || s.State() != zk.StateExpired {
-				t.Errorf("reconnects is %v: the ephemeral is there: %v; %v, %v", reconnects, there, context.Cause(lease), s.State())
+				t.Errorf("reconnects is %v: the ephemeral is there: %v; %v, %v; want false, ErrSuspended and expired", reconnects, there, context.Cause(lease), s.State())
 			}
 		}
 	})
@@ -374,7 +374,7 @@ func TestRemoteFailsOverInTime(t *testing.T) {
 					must(t, fault(ctx, c, at))
 					time.Sleep(s.Timeout() * 3 / 2)
 					if lease.Err() != nil || hostOf(t, ctx, c, s) == at {
-						t.Errorf("the lease: %v", context.Cause(lease))
+						t.Errorf("the lease: %v; want it to hold, on another member", context.Cause(lease))
 					}
 				})
 			})
@@ -390,7 +390,7 @@ func TestIdleRemoteCostsNoLogEntry(t *testing.T) {
 		lease, before := s.Context(), c.Member(0).Applied()
 		time.Sleep(4 * s.Timeout())
 		if lease.Err() != nil || c.Member(0).Applied() != before {
-			t.Errorf("%v, and %d requests", context.Cause(lease), c.Member(0).Applied()-before)
+			t.Errorf("%v, and %d requests; want a live lease and no request", context.Cause(lease), c.Member(0).Applied()-before)
 		}
 	})
 }
@@ -487,7 +487,7 @@ func TestSlowRemoteGetsAnOverflow(t *testing.T) {
 		c.ClientNetwork().Release("client")
 		must(t, s.Sync(ctx))
 		if len(got) == 0 || len(got) >= writes || got[len(got)-1] != zk.EventOverflow {
-			t.Errorf("%d events, the last of them %v", len(got), got[max(len(got)-1, 0):])
+			t.Errorf("%d events, the last of them %v; want fewer than %d, ending in an overflow", len(got), got[max(len(got)-1, 0):], writes)
 		}
 	})
 }
@@ -524,12 +524,12 @@ func TestRemoteWatchesOfOneContextEndTogether(t *testing.T) {
 			must(t, err)
 		}
 		if n := watching.waiting.Load(); n != 1 {
-			t.Errorf("%d functions wait", n)
+			t.Errorf("%d functions wait, want 1", n)
 		}
 		cancel()
 		synctest.Wait()
 		if n := c.Member(0).Stats().Watches; n != 0 {
-			t.Errorf("%d watches are left", n)
+			t.Errorf("%d watches are left, want 0", n)
 		}
 	})
 }
@@ -550,7 +550,7 @@ func TestRemoteViewsAndWatchesAreBounded(t *testing.T) {
 			wants(t, err, zk.ErrThrottled)
 			cancel()
 			if _, ok := <-ch; ok {
-				t.Error("an event")
+				t.Error("an event came, want the channel closed")
 			}
 			synctest.Wait()
 		}
@@ -574,7 +574,7 @@ func TestRemoteViewsAndWatchesAreBounded(t *testing.T) {
 		}), zk.ErrViewExpired)
 		synctest.Wait()
 		if st := c.Member(0).Stats(); st.Watches != 0 || st.KeptBytes != 0 {
-			t.Errorf("%d watches and %d bytes of views are left", st.Watches, st.KeptBytes)
+			t.Errorf("%d watches and %d bytes of views are left, want none", st.Watches, st.KeptBytes)
 		}
 
 		_, err = s.Txn(ctx, slices.Repeat([]zk.Op{zk.OpSet("/", make([]byte, 1<<19), 0)}, 3)...)
@@ -672,7 +672,7 @@ func TestRemoteCloseEndsTheLeaseFirst(t *testing.T) {
 		_, _, err = s.Get(ctx, "/", zk.Fresh(time.Second))
 		wants(t, err, zk.ErrStale)
 		if err := s.Close(); !zk.MaybeApplied(err) || s.State() != zk.StateClosed || s.Close() == nil {
-			t.Errorf("%v in state %v", err, s.State())
+			t.Errorf("%v in state %v; want an error that is maybe applied, a closed session, and an error from a second Close", err, s.State())
 		}
 	})
 }
@@ -718,7 +718,7 @@ func TestRemoteHasNoListener(t *testing.T) {
 			last(l.Ephemerals(ctx, "/")), last(l.Descendants(ctx, "/")), last(l.MultiRead(ctx)),
 		} {
 			if !errors.Is(err, zk.ErrUnimplemented) {
-				t.Errorf("call %d: %v", i, err)
+				t.Errorf("call %d: %v, want ErrUnimplemented", i, err)
 			}
 		}
 		must(t, s.Sync(ctx))
@@ -762,7 +762,7 @@ func TestMovesLeaveFailoverQuick(t *testing.T) {
 			must(t, s.Sync(ctx))
 		}
 		if attaches := s.LastZxid() - before; attaches < 10 || time.Since(began) > time.Second {
-			t.Fatalf("%d moves took %v", attaches, time.Since(began))
+			t.Fatalf("%d moves took %v, want at least 10 in at most 1s", attaches, time.Since(began))
 		}
 		c.MoveClients(false)
 		c.Pause(hostOf(t, ctx, c, s))

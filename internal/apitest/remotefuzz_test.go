@@ -70,7 +70,7 @@ func FuzzServeSession(f *testing.F) {
 			_, err = s.Set(ctx, "/", []byte("changed"), zk.AnyVersion)
 			must(t, err)
 			if st := m.Stats(); st.Watches != 0 || st.KeptBytes != 0 {
-				t.Errorf("%d watches and %d bytes of views are left", st.Watches, st.KeptBytes)
+				t.Errorf("%d watches and %d bytes of views are left, want none", st.Watches, st.KeptBytes)
 			}
 		})
 	})

@@ -53,7 +53,7 @@ func TestLargeMessagesOnNarrowLinkKeepTheLease(t *testing.T) {
 				}))
 				least := 2 * time.Duration(link.size) * time.Second / time.Duration(link.rate)
 				if took := time.Since(began); lease.Err() != nil || took < least || took > least*3/2 {
-					t.Errorf("it took %v where the link needs %v, and the lease: %v", took, least, context.Cause(lease))
+					t.Errorf("it took %v where the link needs %v, and the lease: %v; want at most half as long again, and a live lease", took, least, context.Cause(lease))
 				}
 			})
 		})
@@ -90,7 +90,7 @@ func TestRenewalsPassABacklog(t *testing.T) {
 					_, err = s.Set(ctx, "/", data[:100_000], zk.AnyVersion)
 				}
 				if err != nil || !bytes.Equal(got, data) {
-					t.Errorf("%d bytes, %v", len(got), err)
+					t.Errorf("%d bytes, %v; want the %d that were written", len(got), err, len(data))
 				}
 			})
 		}

@@ -38,16 +38,16 @@ func TestPartitionedMemberSuspendsBeforeExpiry(t *testing.T) {
 		select {
 		case suspended := <-lapsed:
 			if !suspended.Before(expired) { // P11
-				t.Errorf("suspended %v, expired %v after the cut", suspended.Sub(cut), expired.Sub(cut))
+				t.Errorf("suspended %v, expired %v after the cut; want the suspension first", suspended.Sub(cut), expired.Sub(cut))
 			}
 		default:
 			t.Error("expired before the owner was suspended")
 		}
 		if took := expired.Sub(cut); took < s.Timeout()-s.Timeout()/3 || took > 2*s.Timeout() { // P9, P10
-			t.Errorf("expired after %v, the timeout is %v", took, s.Timeout())
+			t.Errorf("expired after %v, the timeout is %v; want two thirds of it to twice it", took, s.Timeout())
 		}
 		if !errors.Is(context.Cause(lease), zk.ErrSuspended) || s.State() != zk.StateSuspended {
-			t.Errorf("the cut-off member says %v, cause %v", s.State(), context.Cause(lease))
+			t.Errorf("the cut-off member says %v, cause %v; want suspended and ErrSuspended", s.State(), context.Cause(lease))
 		}
 		if _, ok, _ := o.Exists(ctx, "/e2"); ok { // P12: at the same zxid
 			t.Error("/e2 outlived /e1")
@@ -56,7 +56,7 @@ func TestPartitionedMemberSuspendsBeforeExpiry(t *testing.T) {
 		<-s.Done()
 		wants(t, s.Err(), zk.ErrSessionExpired)
 		if s.State() != zk.StateExpired {
-			t.Errorf("state %v", s.State())
+			t.Errorf("state %v, want expired", s.State())
 		}
 		_, err = s.Create(ctx, "/late", nil, zk.Persistent) // CG-11
 		wants(t, err, zk.ErrSessionExpired)
@@ -84,7 +84,7 @@ func TestSuspendedSessionRecovers(t *testing.T) {
 		c.Partition([]int{0}, []int{1}, []int{2})
 		time.Sleep(time.Minute)
 		if s.State() != zk.StateSuspended {
-			t.Errorf("state %v without a quorum", s.State())
+			t.Errorf("state %v without a quorum, want suspended", s.State())
 		}
 		c.Heal()
 		create(t, ctx, s, "/e2", zk.Ephemeral)
@@ -97,11 +97,11 @@ func TestSuspendedSessionRecovers(t *testing.T) {
 		<-watched
 		want := []zk.State{zk.StateActive, zk.StateSuspended, zk.StateActive, zk.StateClosed}
 		if len(seen) != len(want) {
-			t.Fatalf("states %v", seen)
+			t.Fatalf("states %v, want %v", seen, want)
 		}
 		for i := range want {
 			if seen[i] != want[i] {
-				t.Errorf("states %v", seen)
+				t.Errorf("states %v, want %v", seen, want)
 			}
 		}
 	})
@@ -129,10 +129,10 @@ func TestCloseDeletesEphemeralsAndEndsWatches(t *testing.T) {
 		now, _, err := o.Exists(ctx, "/p")
 		must(t, err)
 		if now.NumChildren != 0 || now.Cversion != st.Cversion+2 || now.Pzxid != o.LastZxid() { // DM-33
-			t.Errorf("parent %+v was %+v", now, st)
+			t.Errorf("parent %+v was %+v; want no children, Cversion 2 higher, and Pzxid %v", now, st, o.LastZxid())
 		}
 		if ev := next(t, once); ev.Type != zk.EventSession || ev.State != zk.StateClosed { // WT-40
-			t.Errorf("one-shot: %+v", ev)
+			t.Errorf("one-shot: %+v, want a session event with StateClosed", ev)
 		}
 		if _, ok := <-once; ok {
 			t.Error("the channel is open")
@@ -142,7 +142,7 @@ func TestCloseDeletesEphemeralsAndEndsWatches(t *testing.T) {
 			last = ev
 		}
 		if last.Type != zk.EventSession {
-			t.Errorf("persistent: %+v", last)
+			t.Errorf("persistent: %+v, want a session event", last)
 		}
 		wants(t, w.Err(), zk.ErrClosed)
 		_, _, err = s.Get(ctx, "/p")
@@ -159,10 +159,10 @@ func TestKillSessionExpiresAfterAFullTimeout(t *testing.T) {
 		began := time.Now()
 		must(t, c.Expire(ctx, s))
 		if took := time.Since(began); took < s.Timeout()*2/3 || took > 2*s.Timeout() {
-			t.Errorf("took %v", took)
+			t.Errorf("took %v, want %v to %v", took, s.Timeout()*2/3, 2*s.Timeout())
 		}
 		if !errors.Is(context.Cause(lease), zk.ErrSuspended) {
-			t.Errorf("the lease ended with %v", context.Cause(lease))
+			t.Errorf("the lease ended with %v, want ErrSuspended", context.Cause(lease))
 		}
 		wants(t, c.Member(0).KillSession(ctx, 12345), zk.ErrUnknownSession)
 	})
@@ -183,7 +183,7 @@ func TestSharedSessionIsReplacedAfterExpiry(t *testing.T) {
 		d, err := m.Session(ctx)
 		must(t, err)
 		if d.ID() == a.ID() || d.State() != zk.StateActive {
-			t.Errorf("after expiry: %v, was %v", d.ID(), a.ID())
+			t.Errorf("after expiry: %v, was %v; want a new, active session", d.ID(), a.ID())
 		}
 	})
 }
@@ -209,15 +209,15 @@ func TestListenerSessionMovesBetweenMembers(t *testing.T) {
 		moved, err := c.Member(1).Attach(ctx, s.ID(), l.Password(), zk.SessionConfig{External: true})
 		must(t, err)
 		if moved.ID() != s.ID() {
-			t.Error("another session")
+			t.Errorf("attached to session %v, want %v", moved.ID(), s.ID())
 		}
 		_, err = s.Create(ctx, "/stale", nil, zk.Persistent)
 		if !errors.Is(err, zk.ErrSessionMoved) && !errors.Is(err, zk.ErrClosed) { // SS-18
-			t.Fatalf("through the old Session: %v", err)
+			t.Fatalf("through the old Session: %v, want ErrSessionMoved or ErrClosed", err)
 		}
 		create(t, ctx, moved, "/fresh", zk.Persistent)
 		if z, ok, err := moved.Exists(ctx, "/e"); !ok || z.EphemeralOwner != s.ID() {
-			t.Errorf("the ephemeral: %+v %v", z, err)
+			t.Errorf("the ephemeral: %+v %v, want it owned by %v", z, err, s.ID())
 		}
 		// Nobody touches it any more.
 		<-moved.Done()
@@ -241,7 +241,7 @@ func TestContextWhileEndsWithItsZnodeOrLease(t *testing.T) {
 		must(t, held.Err())
 		must(t, s.Delete(ctx, "/r", zk.AnyVersion))
 		if held.Err() == nil || !errors.Is(context.Cause(held), zk.ErrNoNode) {
-			t.Errorf("cause %v", context.Cause(held))
+			t.Errorf("cause %v, want ErrNoNode", context.Cause(held))
 		}
 		create(t, ctx, s, "/r", zk.Ephemeral)
 		_, _, err = s.ContextWhile(ctx, "/r", token)
@@ -254,7 +254,7 @@ func TestContextWhileEndsWithItsZnodeOrLease(t *testing.T) {
 		c.Isolate(0)
 		<-held.Done()
 		if !errors.Is(context.Cause(held), zk.ErrSuspended) {
-			t.Errorf("cause %v", context.Cause(held))
+			t.Errorf("cause %v, want ErrSuspended", context.Cause(held))
 		}
 	})
 }
@@ -270,26 +270,26 @@ func TestOpenSessionIsReplicated(t *testing.T) {
 		s, err := m.NewSession(ctx, zk.SessionConfig{Name: "one", Timeout: 20 * time.Second})
 		must(t, err)
 		if z := m.Applied(); z != before+1 || s.State() != zk.StateActive || s.Member() != m { // SS-3, SS-31
-			t.Errorf("zxid %v was %v; %v", z, before, s.State())
+			t.Errorf("zxid %v was %v; %v; want the next zxid, and an active session on this member", z, before, s.State())
 		}
 		must(t, c.Quiesce(ctx))
 		for i := range 3 { // SS-22
 			list, err := c.Member(i).Sessions(ctx)
 			must(t, err)
 			if len(list) != 1 || list[0].ID != s.ID() || list[0].Name != "one" || list[0].Timeout != 20*time.Second || list[0].Member != m.ID() || list[0].Killed {
-				t.Errorf("member %d: %+v", i, list)
+				t.Errorf("member %d: %+v; want only %v, named one, with 20s, on %s, not killed", i, list, s.ID(), m.ID())
 			}
 		}
 		password := s.Listener().Password()
 		if other := session(t, ctx, m).Listener().Password(); len(password) != 16 || len(other) != 16 || string(password) == string(other) { // SS-2
-			t.Errorf("passwords %x and %x", password, other)
+			t.Errorf("passwords %x and %x, want two different ones of 16 bytes", password, other)
 		}
 		// Without a quorum there is no session.
 		c.Isolate(f)
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if _, err := m.NewSession(short, zk.SessionConfig{}); !errors.Is(err, context.DeadlineExceeded) || !zk.MaybeApplied(err) {
-			t.Errorf("partitioned: %v", err)
+			t.Errorf("partitioned: %v; want context.DeadlineExceeded, maybe applied", err)
 		}
 		c.Heal()
 		// The password survives the members that knew it.
@@ -304,7 +304,7 @@ func TestOpenSessionIsReplicated(t *testing.T) {
 		again, err := c.Member(f).Attach(ctx, s.ID(), password, zk.SessionConfig{})
 		must(t, err)
 		if z, ok, err := again.Exists(ctx, "/e"); !ok || z.EphemeralOwner != s.ID() {
-			t.Errorf("the ephemeral: %+v, %v", z, err)
+			t.Errorf("the ephemeral: %+v, %v; want it owned by %v", z, err, s.ID())
 		}
 		// SS-5: the sessions that no one attached expire, and so does the one
 		// without an owner.
@@ -312,7 +312,7 @@ func TestOpenSessionIsReplicated(t *testing.T) {
 		list, err := c.Member(f).Sessions(ctx)
 		must(t, err)
 		if len(list) != 1 || list[0].ID != s.ID() {
-			t.Errorf("sessions %+v", list)
+			t.Errorf("sessions %+v, want only %v", list, s.ID())
 		}
 	})
 }
@@ -344,20 +344,20 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 		stopped := long.Listener().Go(ctx, nil, zk.OpCreate("/driven-", nil, zk.Sequential))
 		_, err = s.Create(short, "/late-3", nil, zk.Persistent)
 		if err == nil || zk.MaybeApplied(err) { // it was in the queue: withdrawn
-			t.Errorf("the caller that stopped waiting: %v", err)
+			t.Errorf("the caller that stopped waiting: %v, want an error that is certainly not applied", err)
 		}
 		if ev := next(t, gone); ev.Type != zk.EventDeleted {
 			t.Errorf("got %+v, want EventDeleted", ev)
 		}
 		if s.Err() != nil || s.State() != zk.StateSuspended {
-			t.Errorf("while partitioned it cannot know: %v, %v", s.State(), s.Err())
+			t.Errorf("while partitioned it cannot know: %v, %v; want suspended without an error", s.State(), s.Err())
 		}
 		c.Heal()
 		for _, call := range []*zk.Call{first, second} { // SS-20, SS-32
 			<-call.Done
 			wants(t, call.Error, zk.ErrSessionExpired)
 			if zk.MaybeApplied(call.Error) {
-				t.Errorf("the outcome is called unknown: %v", call.Error)
+				t.Errorf("the outcome is called unknown: %v, want an error that is certainly not applied", call.Error)
 			}
 		}
 		<-stopped.Done
@@ -375,7 +375,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 		defer cancel()
 		_, err = long.Create(short, "/driven-", nil, zk.Sequential)
 		if !zk.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the caller that stopped waiting: %v", err)
+			t.Errorf("the caller that stopped waiting: %v; want context.DeadlineExceeded, maybe applied", err)
 		}
 		time.Sleep(5 * time.Second) // it is sent again and again
 		c.Heal()
@@ -383,7 +383,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 		names, _, err := long.Children(ctx, "/")
 		must(t, err)
 		if len(names) != 4 || m.Stats().Redrives == 0 { // after, two resent, zookeeper
-			t.Errorf("children %v", names)
+			t.Errorf("children %v; want 4, after a resend", names)
 		}
 		// SS-35
 		for range 3 {
@@ -393,7 +393,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 			time.Sleep(s.Timeout())
 		}
 		if n := m.Stats().Watches; n != 0 {
-			t.Errorf("%d entries are left", n)
+			t.Errorf("%d entries are left, want 0", n)
 		}
 		create(t, ctx, session(t, ctx, m), "/e", zk.Ephemeral)
 	})

@@ -24,7 +24,7 @@ func TestWholeEnsembleShutsDownQuickly(t *testing.T) {
 					must(t, c.Member(i).Shutdown(ctx))
 					must(t, c.Crash(i))
 					if took := time.Since(began); took > 5*time.Second {
-						t.Errorf("m%d of %d takes %v to stop", i, size, took)
+						t.Errorf("m%d of %d takes %v to stop, want at most 5s", i, size, took)
 					}
 				}
 				for n := range size - 1 { // all but the one that has stopped last
@@ -47,7 +47,7 @@ func TestShutdownReportsALostVote(t *testing.T) {
 			began := time.Now()
 			wants(t, c.Member(i).Shutdown(grace), zk.ErrNoQuorumForConfig)
 			if took, want := time.Since(began), min(limit, 30*time.Second); took < want || took > want+5*time.Second || c.Up(i) {
-				t.Errorf("it gives up after %v of %v", took, limit)
+				t.Errorf("it gives up after %v of %v; want %v, or at most 5s more, and the member down", took, limit, want)
 			}
 		}
 	})
@@ -76,7 +76,7 @@ func TestShutdownLeavesDuringAnElection(t *testing.T) {
 		began := time.Now()
 		must(t, c.Member(4).Shutdown(ctx))
 		if took := time.Since(began); took > 10*time.Second {
-			t.Errorf("without a quorum it takes %v to stop", took)
+			t.Errorf("without a quorum it takes %v to stop, want at most 10s", took)
 		}
 	})
 }

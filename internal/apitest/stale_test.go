@@ -29,7 +29,7 @@ func TestSessionIsStaleWithItsMember(t *testing.T) {
 			time.Sleep(d)
 			for _, s := range []*zk.Session{own, far} {
 				if s.Stale() != stale || s.State() != zk.StateActive {
-					t.Fatalf("after %v, on a client %v: stale %v, %v", d, s == far, s.Stale(), s.State())
+					t.Fatalf("after %v, on a client %v: stale %v, %v; want %v and active", d, s == far, s.Stale(), s.State(), stale)
 				}
 			}
 		}

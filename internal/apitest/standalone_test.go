@@ -29,7 +29,7 @@ func TestStandaloneIgnoresEnsembleSettings(t *testing.T) {
 		s := session(t, ctx, m)
 		create(t, ctx, s, "/starts/n-", zk.Persistent|zk.Sequential|zk.Parents)
 		if names, _, err := s.Children(ctx, "/starts"); len(names) != i+1 || m.Addr() != "" {
-			t.Errorf("start %d: %q, %v, address %q", i, names, err, m.Addr())
+			t.Errorf("start %d: %q, %v, address %q; want %d names and no address", i, names, err, m.Addr(), i+1)
 		}
 		must(t, m.Shutdown(ctx))
 	}

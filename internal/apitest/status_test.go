@@ -32,10 +32,10 @@ func TestStatsCountElections(t *testing.T) {
 			st := c.Member(i).Stats()
 			before[i] = st
 			if st.LeaderLosses != 1 || st.Elections.Count != 1 || st.Outages.Count != 1 || st.LeaderSince.IsZero() != (i != l) {
-				t.Errorf("member %d counts %+v", i, st)
+				t.Errorf("member %d counts %+v; want one loss, one election and one outage, and LeaderSince on the leader alone", i, st)
 			}
 			if leads, follows := st.LeaderOutages.Count, st.CatchUps.Count; leads+follows != 1 || (leads == 1) != (i == l) {
-				t.Errorf("member %d counts %d outages as the leader, %d as a follower", i, leads, follows)
+				t.Errorf("member %d counts %d outages as the leader, %d as a follower; want one, in its own role", i, leads, follows)
 			}
 		}
 		must(t, c.Crash(l))
@@ -54,13 +54,13 @@ func TestStatsCountElections(t *testing.T) {
 			eventually(t, "a member has not caught up", func() bool { return c.Member(i).Stats().Outages.Count > was.Outages.Count })
 			st, took := c.Member(i).Stats(), time.Since(crashed)
 			if st.LeaderLosses <= was.LeaderLosses || st.Elections.Count <= was.Elections.Count || st.Elections.Max == 0 || st.Elections.Max > took || st.Outages.Count != was.Outages.Count+1 || st.Outages.Max < st.Elections.Max {
-				t.Errorf("within %v member %d counted %+v, after %+v", took, i, st, was)
+				t.Errorf("within %v member %d counted %+v, after %+v; want more losses and elections within that time, and one more outage", took, i, st, was)
 			}
 			if leads, follows := st.LeaderOutages.Count-was.LeaderOutages.Count, st.CatchUps.Count-was.CatchUps.Count; leads+follows != 1 || (leads == 1) != (i == now) {
-				t.Errorf("member %d counted %d outages as the leader, %d as a follower", i, leads, follows)
+				t.Errorf("member %d counted %d outages as the leader, %d as a follower; want one, in its own role", i, leads, follows)
 			}
 			if st.LeaderSince.IsZero() != (i != now) || st.LeaderSince.After(time.Now()) || i == now && st.LeaderSince.Before(crashed) {
-				t.Errorf("member %d leads since %v", i, st.LeaderSince)
+				t.Errorf("member %d leads since %v, want a time since the crash on the leader alone", i, st.LeaderSince)
 			}
 		}
 	})
@@ -75,7 +75,7 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 		s := session(t, ctx, c.Member(f))
 		lead, follow := c.Member(l).Stats(), c.Member(f).Stats()
 		if follow.LastProposal != -1 || follow.Proposals.Count != 0 {
-			t.Errorf("a follower has proposed %+v", follow.Proposals)
+			t.Errorf("a follower has proposed %+v, want nothing", follow.Proposals)
 		}
 
 		// Two watch the data and one the children of the root, then another
@@ -98,7 +98,7 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 		<-w
 		st := c.Member(f).Stats()
 		if st.Children.Count != follow.Children.Count+1 || st.Changed.Count != 1 || st.Changed.Max != 2 || st.Deleted.Count != 1 || st.Created.Count != 0 {
-			t.Errorf("watchers: created %+v, changed %+v, deleted %+v, children %+v", st.Created, st.Changed, st.Deleted, st.Children)
+			t.Errorf("watchers: created %+v, changed %+v, deleted %+v, children %+v; want none created, one change for 2 watchers, one deletion, and one more of children", st.Created, st.Changed, st.Deleted, st.Children)
 		}
 
 		// The log.
@@ -107,14 +107,14 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 			return st.Commits.Count == st.Proposals.Count && st.LogWrites.Count > lead.LogWrites.Count
 		})
 		if n := st.Proposals.Count - lead.Proposals.Count; n < 4 || st.Proposals.Max < 5000 || st.Proposals.Min > 500 || st.LastProposal > 500 || st.LastProposal < 1 {
-			t.Errorf("proposals %+v, the last %d, commits %+v", st.Proposals, st.LastProposal, st.Commits)
+			t.Errorf("proposals %+v, the last %d, commits %+v; want at least 4 more, from at most 500 to at least 5000 bytes, the last of 1 to 500", st.Proposals, st.LastProposal, st.Commits)
 		}
 		if st.Propagation.Count <= lead.Propagation.Count || st.Propagation.Max > time.Second {
-			t.Errorf("propagation %+v", st.Propagation)
+			t.Errorf("propagation %+v; want a count above %d, and at most 1s", st.Propagation, lead.Propagation.Count)
 		}
 		must(t, c.Quiesce(ctx))
 		if st := c.Member(f).Stats(); st.Propagation.Count <= follow.Propagation.Count {
-			t.Errorf("a follower's propagation %+v", st.Propagation)
+			t.Errorf("a follower's propagation %+v, want a count above %d", st.Propagation, follow.Propagation.Count)
 		}
 
 		// TTL znodes and sessions, and a snapshot for a member that lagged.
@@ -134,10 +134,10 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 			return st.SnapshotsSent > 0
 		})
 		if st.TTLCreated != 1 || st.TTLReaped != 1 || st.Expired != 1 || st.Snapshots.Count != 1 || st.Waiting != 0 || st.Faults != 0 {
-			t.Errorf("the leader counts %+v", st)
+			t.Errorf("the leader counts %+v; want one each of TTLCreated, TTLReaped, Expired and Snapshots, and no Waiting or Faults", st)
 		}
 		if st := c.Member(f).Stats(); st.TTLCreated != 1 || st.TTLReaped != 0 || st.Expired != 0 || st.SnapshotsSent != 0 {
-			t.Errorf("a follower counts %+v", st)
+			t.Errorf("a follower counts %+v; want one TTLCreated, and no TTLReaped, Expired or SnapshotsSent", st)
 		}
 	})
 }
@@ -147,7 +147,7 @@ func TestStatsCountTheLogReadAtOpen(t *testing.T) {
 	dir := t.TempDir()
 	m := open(t, zk.Config{Dir: dir})
 	if st := m.Stats(); st.Loaded != 0 || st.Loading <= 0 {
-		t.Errorf("the first time it loaded %d entries in %v", st.Loaded, st.Loading)
+		t.Errorf("the first time it loaded %d entries in %v; want none, in a measured time", st.Loaded, st.Loading)
 	}
 	s, err := m.Session(t.Context())
 	must(t, err)
@@ -156,17 +156,17 @@ func TestStatsCountTheLogReadAtOpen(t *testing.T) {
 		must(t, err)
 	}
 	if st := m.Stats(); st.LogWrites.Count < 20 || st.LogWrites.Min <= 0 {
-		t.Errorf("writes to disk %+v", st.LogWrites)
+		t.Errorf("writes to disk %+v; want at least 20, all timed", st.LogWrites)
 	}
 	must(t, m.Close())
 	m = open(t, zk.Config{Dir: dir})
 	must(t, m.Ready(t.Context()))
 	st := m.Stats()
 	if st.Loaded < 20 || st.Loading <= 0 {
-		t.Errorf("the second time it loaded %d entries in %v", st.Loaded, st.Loading)
+		t.Errorf("the second time it loaded %d entries in %v; want at least 20, in a measured time", st.Loaded, st.Loading)
 	}
 	if st.Propagation.Count >= 20 { // entries that were already on disk were not received
-		t.Errorf("propagation %+v", st.Propagation)
+		t.Errorf("propagation %+v, want a count below 20", st.Propagation)
 	}
 }
 
@@ -177,7 +177,7 @@ func TestMembersHaveEqualDigests(t *testing.T) {
 		a, b := cl.Member(0), cl.Member(1)
 		s := session(t, ctx, a)
 		if d := a.Digests(); len(d) != 1 { // the jump to the clock counts as 128 requests
-			t.Errorf("a fresh member has the digests %v", d)
+			t.Errorf("a fresh member has the digests %v, want one", d)
 		}
 		create(t, ctx, s, "/a", zk.Persistent)
 		l := s.Listener()
@@ -191,7 +191,7 @@ func TestMembersHaveEqualDigests(t *testing.T) {
 		must(t, b.WaitZxid(ctx, s.LastZxid()))
 		mine, theirs := a.Digests(), b.Digests()
 		if len(mine) < 2 || fmt.Sprint(mine) != fmt.Sprint(theirs) { // OP-77
-			t.Errorf("digests %v and %v", mine, theirs)
+			t.Errorf("digests %v and %v; want the same, and at least 2", mine, theirs)
 		}
 		for i := 1; i < len(mine); i++ {
 			if mine[i].Zxid/128 <= mine[i-1].Zxid/128 {
@@ -208,7 +208,7 @@ func TestListenerReportsPermissionsAndTimeoutBounds(t *testing.T) {
 	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		m := cl.Member(0)
 		if least, most := m.SessionTimeouts(); least != 2*time.Second || most != 40*time.Second { // SS-4
-			t.Errorf("bounds %v and %v", least, most)
+			t.Errorf("bounds %v and %v, want 2s and 40s", least, most)
 		}
 		l := session(t, ctx, m).Listener()
 		must(t, l.Allowed(ctx, "/zookeeper/config", zk.PermRead))
@@ -261,7 +261,7 @@ func TestMissingLeaderIsReported(t *testing.T) {
 		must(t, c.Crash(2))
 		time.Sleep(5*time.Second + time.Second) // the first of them passes until the leader is missed
 		if n := log.count("no leader is known, so calls wait"); n != 1 || log.count(`voters="[m0 m1 m2]"`) != 1 || log.count("zk=m0") == 0 {
-			t.Errorf("%d warnings: %s", n, log.take())
+			t.Errorf("%d warnings, want 1 that names the member and the voters: %s", n, log.take())
 		}
 		for name, call := range map[string]func(ctx context.Context) error{
 			"health": func(ctx context.Context) error {
@@ -284,7 +284,7 @@ func TestMissingLeaderIsReported(t *testing.T) {
 		must(t, err)
 		for _, m := range members[1:] {
 			if m.Role != zk.RoleUnknown || !m.LastSeen.IsZero() {
-				t.Errorf("%+v is gone", m)
+				t.Errorf("%+v is gone, want RoleUnknown and no LastSeen", m)
 			}
 		}
 	})
@@ -312,7 +312,7 @@ func TestSessionThatWaitedForALeaderHasAFullLease(t *testing.T) {
 			return
 		}
 		if left := time.Until(s.Deadline()); s.State() != zk.StateActive || left < s.Timeout()/2 {
-			t.Errorf("it is %v, with %v left", s.State(), left)
+			t.Errorf("it is %v, with %v left; want active with at least %v", s.State(), left, s.Timeout()/2)
 		}
 		time.Sleep(time.Second)
 		if log.count("session suspended") > 0 {
@@ -366,7 +366,7 @@ func TestPeersWithoutVotersAllVote(t *testing.T) {
 			}
 		}
 		if len(members) != 3 || peers[0].Voter {
-			t.Errorf("%d members; the caller's list is %v", len(members), peers)
+			t.Errorf("%d members; the caller's list is %v; want 3, and the list unchanged", len(members), peers)
 		}
 	})
 }
@@ -397,7 +397,7 @@ func TestFiveInstancesShareOneConfig(t *testing.T) {
 			}
 		}
 		if got := strings.Join(vote, ""); got != "abc" {
-			t.Fatalf("%s have a vote", got)
+			t.Fatalf("%s have a vote, want %q", got, "abc")
 		}
 		if len(list) == 5 {
 			break
@@ -412,7 +412,7 @@ func TestRolesAreNamesInJSON(t *testing.T) {
 		must(t, err)
 		var back map[string]zk.Role
 		if err := json.Unmarshal(b, &back); err != nil || back["role"] != role || string(b) != `{"role":"`+role.String()+`"}` {
-			t.Errorf("%s becomes %v, %v", b, back, err)
+			t.Errorf("%s becomes %v, %v; want %v, written as its name", b, back, err, role)
 		}
 	}
 	var old struct{ Role zk.Role }
@@ -448,12 +448,12 @@ func TestOverflowLogsAWarning(t *testing.T) {
 		}
 		storm()
 		if n := log.count("watch overflow"); n != 1 || log.count("path=/n0 more=0") != 1 || log.count("session="+s.ID().String()) != 1 {
-			t.Errorf("%d warnings: %s", n, log.take())
+			t.Errorf("%d warnings, want 1 that names the path and the session: %s", n, log.take())
 		}
 		time.Sleep(time.Minute) // of the bubble
 		storm()
 		if n := log.count("watch overflow"); n != 2 || log.count("more=4") != 1 {
-			t.Errorf("%d warnings: %s", n, log.take())
+			t.Errorf("%d warnings, want 2, one with more=4: %s", n, log.take())
 		}
 	})
 }
@@ -471,7 +471,7 @@ func TestSuspensionLogsAWarning(t *testing.T) {
 		quiet := connect(t, ctx, c.Member((i+1)%3), zk.SessionConfig{External: true, Timeout: 2 * time.Second})
 		eventually(t, "the client's session is suspended", func() bool { return quiet.s.State() == zk.StateSuspended })
 		if n := log.count("session suspended"); n != 0 {
-			t.Errorf("%d warnings of a silent client: %s", n, log.take())
+			t.Errorf("%d warnings of a silent client, want 0: %s", n, log.take())
 		}
 		c.Isolate(i)
 		for _, s := range sessions {
@@ -479,7 +479,7 @@ func TestSuspensionLogsAWarning(t *testing.T) {
 		}
 		synctest.Wait() // the state comes before the warning
 		if n := log.count("session suspended"); n != 1 {
-			t.Errorf("%d warnings: %s", n, log.take())
+			t.Errorf("%d warnings, want 1: %s", n, log.take())
 		}
 		c.Heal()
 	})
@@ -497,7 +497,7 @@ func TestEnsembleOfTwoLogsAWarning(t *testing.T) {
 		must(t, c.Crash(0))
 		must(t, c.Restart(ctx, 0))
 		if n := log.count(text); n != 1 {
-			t.Errorf("opening it again: %d warnings", n)
+			t.Errorf("opening it again: %d warnings, want 1", n)
 		}
 	})
 	bubble(t, 1, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -511,11 +511,11 @@ func TestEnsembleOfTwoLogsAWarning(t *testing.T) {
 			return err == nil && len(list) == 3 && list[0].Voter && list[1].Voter && list[2].Voter
 		})
 		if n := log.count(text); n != 0 {
-			t.Errorf("growing to three: %d warnings", n)
+			t.Errorf("growing to three: %d warnings, want 0", n)
 		}
 		must(t, c.Remove(ctx, (leader(t, ctx, c)+1)%3))
 		if n := log.count(text); n != 1 {
-			t.Errorf("shrinking to two: %d warnings", n)
+			t.Errorf("shrinking to two: %d warnings, want 1", n)
 		}
 	})
 	bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -525,7 +525,7 @@ func TestEnsembleOfTwoLogsAWarning(t *testing.T) {
 		must(t, err)
 		must(t, c.Member(i).Ready(ctx))
 		if n := log.count(text); n != 0 {
-			t.Errorf("one of three gets a new disk: %d warnings", n)
+			t.Errorf("one of three gets a new disk: %d warnings, want 0", n)
 		}
 	})
 }
@@ -639,7 +639,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	_, err = s.Txn(ctx, zk.OpSet("/a", nil, 0), zk.OpCheck("/a", 0), zk.OpSetACL("/a", nil, 0))
 	step, ok := errors.AsType[*zk.TxnError](err)
 	if !ok || step.Index != 1 || !strings.HasSuffix(err.Error(), "version conflict: version 0 was expected") {
-		t.Errorf("a step that the one before it makes fail: %v", err)
+		t.Errorf("a step that the one before it makes fail: %v, want a version conflict at step 1", err)
 	}
 }
 

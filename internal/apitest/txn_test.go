@@ -40,7 +40,7 @@ func TestTxnReturnsAResultForEachOp(t *testing.T) {
 	must(t, err)
 	z := before + 1
 	if m.Applied() != z {
-		t.Errorf("it took %d zxids", m.Applied()-before)
+		t.Errorf("it took %d zxids, want %d", m.Applied()-before, z-before)
 	}
 	for i, want := range []string{"/a 0 1", "/a/n-0000000000 0 0", "/ttl 0 0", "/c/d 0 0", "/a 1 3", "/a 2 0", "/a 0 0", "/a 0 0", "/b 0 0", "/a 0 0", "/ttl 0 0"} {
 		r := results[i]
@@ -48,7 +48,7 @@ func TestTxnReturnsAResultForEachOp(t *testing.T) {
 			t.Errorf("step %d: %s, want %s", i, got, want)
 		}
 		if written := i < 6; written != (r.Stat.Mzxid == z) || !written && r.Stat != (zk.Stat{}) { // deletes and checks have none
-			t.Errorf("step %d: %+v", i, r.Stat)
+			t.Errorf("step %d: %+v; want a stat at %v for a write, and none otherwise", i, r.Stat, z)
 		}
 	}
 	if results[1].Stat.EphemeralOwner != s.ID() || results[4].Stat.NumChildren != 1 {
@@ -69,15 +69,15 @@ func TestFailedOpRollsBackTheTxn(t *testing.T) {
 	}
 	for i, e := range failed.Steps {
 		if want := i != 2; errors.Is(e, zk.ErrRolledBack) != want {
-			t.Errorf("step %d: %v", i, e)
+			t.Errorf("step %d: %v, want ErrRolledBack: %t", i, e, want)
 		}
 	}
 	if e, _ := errors.AsType[*zk.Error](err); e.Path != "/a" || !strings.Contains(err.Error(), "operation 2") {
-		t.Errorf("%q says too little", err)
+		t.Errorf("%q says too little, want the path /a and \"operation 2\"", err)
 	}
 	call := <-s.Listener().Go(ctx, nil, ops...).Done
 	if got := fmt.Sprint([]zk.Code(call.Codes)); call.Zxid != m.Applied() || len(call.Codes) != 4 || call.Codes[0] != 0 || call.Codes[1] != 0 || call.Codes[2] != zk.ErrGuard || call.Codes[3] != zk.ErrInconsistent {
-		t.Errorf("codes %s at %v", got, call.Zxid)
+		t.Errorf("codes %s at %v; want 0, 0, ErrGuard and ErrInconsistent at %v", got, call.Zxid, m.Applied())
 	}
 	if data, st, err := s.Get(ctx, "/a"); err != nil || data != nil || st.Version != 0 {
 		t.Errorf("got %q, %+v, %v, want no data at version 0", data, st, err)
@@ -111,7 +111,7 @@ func TestEmptyTxnTakesAZxid(t *testing.T) {
 		results, err := s.Txn(ctx)
 		must(t, err)
 		if len(results) != 0 || c.Member(f).Applied() != before+1 {
-			t.Errorf("%v, zxid %v after %v", results, c.Member(f).Applied(), before)
+			t.Errorf("%v, zxid %v after %v; want no results and the next zxid", results, c.Member(f).Applied(), before)
 		}
 		// It is sent while its session is being expired elsewhere.
 		c.Isolate(f)
@@ -153,7 +153,7 @@ func TestOversizeWritesAreRefusedAtOnce(t *testing.T) {
 		_, err := s.Create(ctx, "/v", make([]byte, value), zk.Persistent)
 		must(t, err)
 		if data, st, err := s.Get(ctx, "/v"); err != nil || len(data) != value || st.DataLength != value {
-			t.Errorf("%s: %d bytes, %v", name, len(data), err)
+			t.Errorf("%s: %d bytes, %v; want %d", name, len(data), err, value)
 		}
 		_, err = s.Txn(ctx, check(steps)...)
 		must(t, err)
@@ -185,7 +185,7 @@ func TestOversizeWritesAreRefusedAtOnce(t *testing.T) {
 		call := <-s.Listener().Go(ctx, nil, zk.OpSet("/v", make([]byte, value+1), zk.AnyVersion)).Done
 		wants(t, call.Error, zk.ErrTooLarge)
 		if zk.MaybeApplied(err) || m.Applied() != before {
-			t.Errorf("%s: what is too large took %d zxids, %v", name, m.Applied()-before, err)
+			t.Errorf("%s: what is too large took %d zxids, %v; want none, and certainly not applied", name, m.Applied()-before, err)
 		}
 	}
 }
@@ -219,7 +219,7 @@ func TestTxnIsAtomic(t *testing.T) {
 			there := got[0].Code == 0
 			for i, r := range got[1:] {
 				if (r.Code == 0) != there || there && (len(got[0].Names) != width || string(r.Data) != string(got[1].Data) || r.Stat.Mzxid != got[1].Stat.Mzxid) {
-					t.Errorf("at %v: znode %d %q of %+v, %v; znode 0 %q, %v", z, i, r.Data, got[0].Names, r.Code, got[1].Data, got[1].Code)
+					t.Errorf("at %v: znode %d %q of %+v, %v; znode 0 %q, %v; want all of a transaction or none of it", z, i, r.Data, got[0].Names, r.Code, got[1].Data, got[1].Code)
 				}
 			}
 			return string(got[1].Data), z
@@ -238,7 +238,7 @@ func TestTxnIsAtomic(t *testing.T) {
 						continue
 					}
 					if ev.Zxid < last || z < ev.Zxid {
-						t.Errorf("member %d: %+v after %v, read at %v", i, ev, last, z)
+						t.Errorf("member %d: %+v after %v, read at %v; want events in order, and none ahead of a read", i, ev, last, z)
 					}
 					last = ev.Zxid
 					if value == "end" {
@@ -263,12 +263,12 @@ func TestTxnIsAtomic(t *testing.T) {
 									first = z.Data
 								}
 								if z.Data != first {
-									t.Errorf("a View shows %q beside %q", z.Data, first)
+									t.Errorf("a View shows %q beside %q, want the same", z.Data, first)
 								}
 							}
 						}
 						if n != 0 && n != width {
-							t.Errorf("a View shows %d znodes", n)
+							t.Errorf("a View shows %d znodes, want 0 or %d", n, width)
 						}
 						return nil
 					}); err != nil {
@@ -331,7 +331,7 @@ func TestPreconditionsDecideTheWholeTxn(t *testing.T) {
 			}
 			wins.Wait()
 			if len(won) != 1 {
-				t.Fatalf("round %d: %d won", round, len(won))
+				t.Fatalf("round %d: %d won, want 1", round, len(won))
 			}
 		}
 		// A token names one incarnation.
@@ -339,7 +339,7 @@ func TestPreconditionsDecideTheWholeTxn(t *testing.T) {
 		must(t, a.Delete(ctx, "/r", zk.AnyVersion))
 		now := zk.Token(create(t, ctx, b, "/r", zk.Persistent).Stat.Czxid)
 		if now <= old { // P13
-			t.Errorf("token %d after %d", now, old)
+			t.Errorf("token %d after %d, want a greater one", now, old)
 		}
 		_, err := b.Txn(ctx, zk.OpCheckCreated("/r", old), zk.OpSet("/r", []byte("stale"), zk.AnyVersion))
 		wants(t, err, zk.ErrGuard)
@@ -463,7 +463,7 @@ func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 			t.Errorf("%s: %q, %v, want %q", w.name, got, err, wanted[i])
 		}
 		if lines := records.String(); strings.Contains(lines, "check") || strings.Contains(lines, "failure") || (lines == "") != (w.name == "no steps") {
-			t.Errorf("%s is recorded as %s", w.name, lines)
+			t.Errorf("%s is recorded as %s; want no check and no failure, and a record unless it has no steps", w.name, lines)
 		}
 	}
 	_, ok, err := s.Exists(ctx, "/b")
@@ -486,15 +486,15 @@ func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 	} {
 		with, without := do(fenced), do(s)
 		if with == nil || zk.CodeOf(with) != zk.CodeOf(without) || with.Error() != without.Error() {
-			t.Errorf("%s: %v, without guards %v", name, with, without)
+			t.Errorf("%s: %v, without guards %v; want the same", name, with, without)
 		}
 		a, isTxn := errors.AsType[*zk.TxnError](with)
 		if b, _ := errors.AsType[*zk.TxnError](without); isTxn && (a.Index != b.Index || len(a.Steps) != len(b.Steps)) {
-			t.Errorf("%s: %+v, without guards %+v", name, a, b)
+			t.Errorf("%s: %+v, without guards %+v; want the same", name, a, b)
 		}
 	}
 	if asked != 0 {
-		t.Errorf("it was said to be refused %d times", asked)
+		t.Errorf("it was said to be refused %d times, want 0", asked)
 	}
 
 	changes := fenced.WatchValue(ctx, "/c")
@@ -518,7 +518,7 @@ func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 		_, err := w.do(fenced)
 		wants(t, err, zk.ErrRolledBack)
 		if !errors.Is(err, errGone) || asked != 1 {
-			t.Errorf("%s: %v, asked %d times", w.name, err, asked)
+			t.Errorf("%s: %v, asked %d times; want errGone, asked once", w.name, err, asked)
 		}
 		for _, conflict := range []error{zk.ErrGuard, zk.ErrBadVersion, zk.ErrNodeExists, zk.ErrNoNode} {
 			if errors.Is(err, conflict) {

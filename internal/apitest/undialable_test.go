@@ -97,7 +97,7 @@ func TestAMemberThatCannotBeDialedStopsGracefully(t *testing.T) {
 						stays := slices.DeleteFunc(slices.Clone(list), func(p zk.MemberInfo) bool { return p.ID == m.ID() })
 						for _, p := range list {
 							if p.Voter == (p.ID == m.ID()) || how == "Leave" && len(stays) != len(list) {
-								t.Fatalf("%s has stopped, and the members are %+v", m.ID(), list)
+								t.Fatalf("%s has stopped, and the members are %+v; want it to be removed after Leave, and otherwise the only one without a vote", m.ID(), list)
 							}
 						}
 					})

@@ -98,7 +98,7 @@ func TestFormatRisesOnlyWhenAllMembersKnowIt(t *testing.T) {
 			t.Error("a parent that nobody has written to stays")
 		}
 		if f := formatOf(t, ctx, m); f != 1 {
-			t.Fatalf("format %d, which one member does not know", f)
+			t.Fatalf("format %d, which one member does not know; want 1", f)
 		}
 
 		old.Store(nil)
@@ -170,7 +170,7 @@ func TestTokensOfANewEnsembleExceedTheOldOnes(t *testing.T) {
 			m := c.Member(first)
 			s := session(t, ctx, m)
 			if z := s.LastZxid(); z <= last || z >= 1<<53 || formatOf(t, ctx, m) != state.NewestFormat {
-				t.Errorf("%+v begins at %v, after %v", size, z, last)
+				t.Errorf("%+v begins at %v, after %v; want a greater zxid below 2^53, in the newest format", size, z, last)
 			}
 			for range 100 {
 				last = create(t, ctx, s, "/n-", zk.Sequential).Stat.Czxid
@@ -231,7 +231,7 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if planned := longest.Load(); rolling > 2*planned {
-			t.Errorf("a write took %v, and %v when leadership was handed over", time.Duration(rolling), time.Duration(planned))
+			t.Errorf("a write took %v, and %v when leadership was handed over; want at most twice that", time.Duration(rolling), time.Duration(planned))
 		}
 		stop()
 		writer.Wait()
@@ -244,13 +244,13 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 			}
 		}
 		if len(list) != 10 || vote != 3 {
-			t.Errorf("%d of %d have a vote", vote, len(list))
+			t.Errorf("%d of %d have a vote, want 3 of 10", vote, len(list))
 		}
 		last := session(t, ctx, c.Member(c.Len()-1))
 		names, _, err := last.Children(ctx, "/all")
 		must(t, err)
 		if _, ok, err := last.Exists(ctx, "/here"); !ok || err != nil || len(names) != written {
-			t.Errorf("%d of %d znodes are left, and the ephemeral: %v, %v", len(names), written, ok, err)
+			t.Errorf("%d of %d znodes are left, and the ephemeral: %v, %v; want all of them", len(names), written, ok, err)
 		}
 	})
 }
@@ -275,7 +275,7 @@ func TestMembershipChangeBarelyDelaysAnObserver(t *testing.T) {
 		removed := make(chan error)
 		go func() { removed <- c.Member(0).RemoveMember(ctx, zktest.Name(4)) }()
 		if during := longestWrite(); during > 5*usual {
-			t.Errorf("a write took %v, and %v before the change", during, usual)
+			t.Errorf("a write took %v, and %v before the change; want at most %v", during, usual, 5*usual)
 		}
 		must(t, <-removed)
 	})

@@ -222,7 +222,7 @@ func TestWatchTriggerTable(t *testing.T) {
 				cancel()
 				synctest.Wait()
 				if n := m.Stats().Watches; n != 0 { // WT-44
-					t.Errorf("%d entries are left at the end", n)
+					t.Errorf("%d entries are left at the end, want 0", n)
 				}
 			})
 		})
@@ -284,7 +284,7 @@ func TestEventIsDeliveredBeforeItsDataIsRead(t *testing.T) {
 			}
 			all.Wait()
 			if ev := <-once; ev.Zxid != now.Mzxid || ev != <-tree.Events() {
-				t.Errorf("event %+v of %+v", ev, now)
+				t.Errorf("event %+v of %+v; want the same event on both watches, at that Mzxid", ev, now)
 			}
 		}
 	})
@@ -306,7 +306,7 @@ func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 		tree, err := s.Watch(ctx, "/", zk.WatchSubtree)
 		must(t, err)
 		if tree.From() != s.LastZxid() { // WT-45
-			t.Errorf("from %v, applied %v", tree.From(), s.LastZxid())
+			t.Errorf("from %v, applied %v; want them equal", tree.From(), s.LastZxid())
 		}
 		made := create(t, ctx, o, "/x", zk.Persistent).Stat.Czxid
 		results, err := o.Txn(ctx, zk.OpSet("/x", nil, zk.AnyVersion), zk.OpCreate("/x/1", nil, zk.Persistent), zk.OpCreate("/x/2", nil, zk.Persistent))
@@ -337,7 +337,7 @@ func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 		data, _, once, err := s.GetW(ctx, "/x")
 		must(t, err)
 		if got := drainEvents(once); string(data) != "4" || got != "" { // WT-23
-			t.Errorf("read %q, heard %q", data, got)
+			t.Errorf("read %q, heard %q; want \"4\" and nothing", data, got)
 		}
 	})
 }
@@ -357,7 +357,7 @@ func TestWatchesOnOnePathAreIndependent(t *testing.T) {
 			}
 		}
 		if n := c.Member(0).Stats().Watches; n != 14 { // WT-3, WT-39
-			t.Errorf("%d entries", n)
+			t.Errorf("%d entries, want 14", n)
 		}
 		one, err := s.Watch(ctx, "/x", zk.WatchNode)
 		must(t, err)
@@ -509,12 +509,12 @@ func TestWatchFuncGetsEveryEventBeforeTheWriteReturns(t *testing.T) {
 	for i := range 200 {
 		z := create(t, ctx, s, "/app/d/n-", zk.Sequential)
 		if last := heard[len(heard)-1]; len(heard) != i+2 || "/app"+last.Path != z.Path || last.Type != zk.EventCreated || last.Zxid != z.Stat.Czxid {
-			t.Fatalf("%d events after %s, the last is %+v", len(heard), z.Path, last)
+			t.Fatalf("%d events after %s, the last is %+v; want %d, the last its creation", len(heard), z.Path, last, i+2)
 		}
 	}
 	must(t, s.Close())
 	if last := heard[len(heard)-1]; last.Type != zk.EventSession {
-		t.Errorf("the last event is %+v", last)
+		t.Errorf("the last event is %+v, want a session event", last)
 	}
 	wants(t, s.WatchFunc(ctx, "/", zk.WatchNode, nil), zk.ErrBadArguments)
 	wants(t, s.WatchFunc(ctx, "/", zk.WatchNode, func(zk.Event) {}), zk.ErrClosed)
@@ -561,7 +561,7 @@ func silent(t *testing.T, ch <-chan string) {
 	synctest.Wait()
 	select {
 	case got, ok := <-ch:
-		t.Errorf("yielded %q, %v", got, ok)
+		t.Errorf("yielded %q, %v; want nothing", got, ok)
 	default:
 	}
 }
@@ -627,10 +627,10 @@ func TestWatchValueYieldsEachNewestState(t *testing.T) {
 		cancel()
 		synctest.Wait()
 		if got := <-values; got != "error: watch: context canceled" && got != "error: get /v: context canceled" {
-			t.Errorf("at the end: %q", got)
+			t.Errorf("at the end: %q; want context canceled, from the watch or the get", got)
 		}
 		if _, more := <-values; more || m.Stats().Watches != 0 {
-			t.Errorf("it continues, or %d entries are left", m.Stats().Watches)
+			t.Errorf("it continues, or %d entries are left; want an end and none", m.Stats().Watches)
 		}
 	})
 }
@@ -660,7 +660,7 @@ func TestWatchChildrenYieldsEachNewestList(t *testing.T) {
 		must(t, s.Close())
 		yields(t, lists, "error: watch: closed")
 		if _, more := <-lists; more {
-			t.Error("it continues")
+			t.Error("it continues, want it to end")
 		}
 	})
 }
@@ -683,7 +683,7 @@ func TestSubscriptionEndsWithItsSessionOrLoop(t *testing.T) {
 			break
 		}
 		if n := m.Stats().Watches; n != 0 {
-			t.Errorf("%d entries are left", n)
+			t.Errorf("%d entries are left, want 0", n)
 		}
 		once := func(seq iter.Seq2[zk.Znode, error]) (last error) {
 			for _, err := range seq {
@@ -702,7 +702,7 @@ func TestSubscriptionEndsWithItsSessionOrLoop(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if err := once(s.WatchValue(short, "/x")); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("after its context: %v", err)
+			t.Errorf("after its context: %v, want context.DeadlineExceeded", err)
 		}
 		ended := make(chan error, 2)
 		go func() { ended <- once(s.WatchValue(ctx, "/x")) }()
@@ -713,7 +713,7 @@ func TestSubscriptionEndsWithItsSessionOrLoop(t *testing.T) {
 		}
 		wants(t, once(s.WatchValue(ctx, "/x")), zk.ErrSessionExpired)
 		if n := m.Stats().Watches; n != 0 {
-			t.Errorf("%d entries are left", n)
+			t.Errorf("%d entries are left, want 0", n)
 		}
 	})
 }

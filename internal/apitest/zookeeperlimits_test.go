@@ -58,7 +58,7 @@ func TestZooKeeperLimitsHoldForListeners(t *testing.T) {
 			t.Errorf("the long path is gone: %v", err)
 		}
 		if list, _, err := other.GetACL(ctx, "/acl"); len(list) != 1<<16 {
-			t.Errorf("%d entries, %v", len(list), err)
+			t.Errorf("%d entries, %v; want %d", len(list), err, 1<<16)
 		}
 	})
 }

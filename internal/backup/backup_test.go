@@ -69,7 +69,7 @@ func TestMistakesAreNamed(t *testing.T) {
 	wide := toUTF16(`{"path":"/a"}`)
 	for _, text := range []string{wide[2:], wide + "\n", toUTF16("") + "\x00\xd8"} {
 		if _, err := ParseRecords(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), "encoding") {
-			t.Errorf("%q: got %v", text, err)
+			t.Errorf("%q: got %v, want an error with \"encoding\"", text, err)
 		}
 	}
 }
@@ -81,7 +81,7 @@ func TestTextRoundTripsUnchanged(t *testing.T) {
 		a + b, "\ufeff" + b + "\r\n\ufeff" + a, toUTF16("[" + a + ",\r\n" + b + "]"), compress(a + "\n\n" + b),
 	} {
 		if got, err := ParseRecords(strings.NewReader(text)); !reflect.DeepEqual(got, want) {
-			t.Errorf("%q: got %+v, %v", text, got, err)
+			t.Errorf("%q: got %+v, %v; want %+v", text, got, err, want)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestReadsEarlierBackup(t *testing.T) {
 	}
 	for _, saved := range []string{text, compress(text), toUTF16(strings.ReplaceAll(text, "\n", "\r\n"))} {
 		if b, err := Read(strings.NewReader(saved)); err != nil || !reflect.DeepEqual(b.Records(), want) {
-			t.Errorf("%q: got %+v, %v", saved, b, err)
+			t.Errorf("%q: got %+v, %v; want %+v", saved, b, err, want)
 		}
 	}
 	st, err := ReadState(strings.NewReader(text))
@@ -110,7 +110,7 @@ func TestReadsEarlierBackup(t *testing.T) {
 	for n := range len(text) - 1 {
 		for _, damaged := range []string{text[:n], text[:n] + "\x01" + text[n+1:]} {
 			if _, err := Read(strings.NewReader(damaged)); !errors.Is(err, state.ErrDataInconsistency) {
-				t.Errorf("%q: got %v", damaged, err)
+				t.Errorf("%q: got %v, want ErrDataInconsistency", damaged, err)
 			}
 		}
 	}
@@ -135,7 +135,7 @@ func TestExportKeepsHighSequence(t *testing.T) {
 	}
 	list, err := ParseRecords(&b)
 	if next, _ := NextSequences(list); err != nil || next["/q"] != 5_000_001 || list[1].Creates != 0 {
-		t.Errorf("got %v, %v", next, err)
+		t.Errorf("got %v, %v; want 5000001 for /q, and the list unchanged", next, err)
 	}
 }
 
@@ -159,7 +159,7 @@ func FuzzParseRecords(f *testing.F) {
 			t.Fatal(err)
 		}
 		if b, err := Read(&file); err != nil || !reflect.DeepEqual(b.Records(), list) {
-			t.Errorf("got %+v, %v", b, err)
+			t.Errorf("got %+v, %v; want %+v", b, err, list)
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 func TestExpansionBeyondTheLimitIsAnError(t *testing.T) {
 	for limit, want := range map[int64]error{3: state.ErrTooLarge, 4: nil} {
 		if _, err := io.ReadAll(&limited{strings.NewReader("four"), limit}); !errors.Is(err, want) {
-			t.Errorf("limit %d: %v", limit, err)
+			t.Errorf("limit %d: %v, want %v", limit, err, want)
 		}
 	}
 }

@@ -49,34 +49,34 @@ func TestRoundTrip(t *testing.T) {
 		}
 	}
 	if got := r.Int32(); got != math.MaxInt32 {
-		t.Errorf("Int32: %d", got)
+		t.Errorf("Int32: %d, want %d", got, math.MaxInt32)
 	}
 	if got := r.Int32(); got != math.MinInt32 {
-		t.Errorf("Int32: %d", got)
+		t.Errorf("Int32: %d, want %d", got, math.MinInt32)
 	}
 	if got := r.String(); got != "" {
-		t.Errorf("String: %q", got)
+		t.Errorf("String: %q, want it empty", got)
 	}
 	if got := r.String(); got != "héllo\x00" {
-		t.Errorf("String: %q", got)
+		t.Errorf("String: %q, want %q", got, "héllo\x00")
 	}
 	if got := r.Bytes(); got == nil || len(got) != 0 {
-		t.Errorf("empty Bytes: %#v", got)
+		t.Errorf("empty Bytes: %#v, want empty but not nil", got)
 	}
 	if got := r.Bytes(); len(got) != 300 || cap(got) != 300 {
-		t.Errorf("Bytes: len %d, cap %d", len(got), cap(got))
+		t.Errorf("Bytes: len %d, cap %d; want 300 and 300", len(got), cap(got))
 	}
 	if got := r.Byte(); got != 0xff {
-		t.Errorf("Byte: %d", got)
+		t.Errorf("Byte: %d, want %d", got, 0xff)
 	}
 	if !r.Bool() || r.Bool() {
 		t.Error("Bool: want true, false")
 	}
 	if got := r.Uint32(); got != math.MaxUint32 {
-		t.Errorf("Uint32: %d", got)
+		t.Errorf("Uint32: %d, want %d", got, uint32(math.MaxUint32))
 	}
 	if got := r.Count(1); got != 2 {
-		t.Errorf("Count: %d", got)
+		t.Errorf("Count: %d, want 2", got)
 	}
 	if r.Len() != 2 || r.Byte() != 1 || r.Byte() != 2 {
 		t.Error("elements after the count")
@@ -165,7 +165,7 @@ func TestAppendToBytesLeavesInputAlone(t *testing.T) {
 	p := r.Bytes()
 	in[1] = 'b'
 	if p[0] != 'b' {
-		t.Error("Bytes copied")
+		t.Error("Bytes returned a copy, want a part of the input")
 	}
 	_ = append(p, 'x')
 	if in[2] != 9 {
@@ -206,7 +206,7 @@ func FuzzReader(f *testing.F) {
 			case 9:
 				n := r.Count(2)
 				if 2*n > r.Len() {
-					t.Fatalf("count %d with %d bytes left", n, r.Len())
+					t.Fatalf("count %d with %d bytes left, want at least 2 bytes for each", n, r.Len())
 				}
 				out = AppendUvarint(out, uint64(n))
 			}
@@ -214,7 +214,7 @@ func FuzzReader(f *testing.F) {
 				break
 			}
 			if len(out)+r.Len() != len(in) || !bytes.Equal(out, in[:len(out)]) {
-				t.Fatalf("read %x of %x", out, in)
+				t.Fatalf("read %x of %x; want a prefix, with the rest left", out, in)
 			}
 		}
 		if r.Err() != nil && (r.Len() != 0 || r.Bytes() != nil) {

@@ -35,7 +35,7 @@ func TestBindingsGuideRuns(t *testing.T) {
 	file := func(t *testing.T, lang string, n int, name string) string {
 		t.Helper()
 		if len(programs[lang]) <= n {
-			t.Fatalf("the page has %d programs in %s", len(programs[lang]), lang)
+			t.Fatalf("the page has %d programs in %s, want more than %d", len(programs[lang]), lang, n)
 		}
 		name = filepath.Join(dir, name)
 		if err := os.WriteFile(name, []byte(programs[lang][n]), 0o600); err != nil {
@@ -90,7 +90,7 @@ func TestBindingsGuideRuns(t *testing.T) {
 		row.run(tt.znode, func(t *testing.T) {
 			out := tt.run(t)
 			if !strings.Contains(out, "/"+tt.znode+"-00000") {
-				t.Errorf("it printed\n%s", out)
+				t.Errorf("it printed\n%s\nwant /%s-00000 in it", out, tt.znode)
 			}
 		})
 	}

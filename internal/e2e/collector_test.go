@@ -31,7 +31,7 @@ func TestCollectorMatchesMetricsPage(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(zkprom.New(&admin.Handler{Member: m})) // as in docs/monitoring.md
 	if families, err := registry.Gather(); err != nil || len(families) == 0 {
-		t.Errorf("%d metrics, %v", len(families), err)
+		t.Errorf("%d metrics, %v; want some", len(families), err)
 	}
 	registry = prometheus.NewRegistry()
 	registry.MustRegister(zkprom.New(h))
@@ -54,6 +54,6 @@ func TestCollectorMatchesMetricsPage(t *testing.T) {
 		registered[f.GetName()] = true
 	}
 	if !maps.Equal(onPage, registered) || !registered["zk_up"] || !registered["znode_count"] {
-		t.Errorf("the registry has\n%v\nand the page\n%v", slices.Sorted(maps.Keys(registered)), slices.Sorted(maps.Keys(onPage)))
+		t.Errorf("the registry has\n%v\nand the page\n%v\nwant the same, with zk_up and znode_count", slices.Sorted(maps.Keys(registered)), slices.Sorted(maps.Keys(onPage)))
 	}
 }

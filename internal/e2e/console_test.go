@@ -87,7 +87,7 @@ func browse(t *testing.T, base string) *browser {
 			complain(ev.Entry.Text)
 		case *network.EventRequestWillBeSent:
 			if !strings.HasPrefix(ev.Request.URL, base) {
-				t.Errorf("the page requests %s", ev.Request.URL)
+				t.Errorf("the page requests %s, want only URLs below %s", ev.Request.URL, base)
 			}
 		}
 	})
@@ -243,7 +243,7 @@ func TestConsoleWorksInBrowser(t *testing.T) {
 	b.do(chromedp.KeyEvent(kb.ArrowUp))
 	b.shows(".row.now", "x")
 	if n := eval[int](b, `document.querySelectorAll(".row").length`); n > 100 {
-		t.Errorf("%d rows are elements", n)
+		t.Errorf("%d rows are elements, want at most 100", n)
 	}
 
 	held, err := (&recipes.Lock{Session: m, Path: "/locks/report", Data: []byte("the holder")}).Acquire(ctx)
@@ -282,7 +282,7 @@ func TestConsoleWorksInBrowser(t *testing.T) {
 		b.open(hash)
 		b.do(chromedp.WaitVisible("#page > *"))
 		if wide := eval[int](b, `document.documentElement.scrollWidth`); wide > 390 {
-			t.Errorf("%q is %d wide on a phone", hash, wide)
+			t.Errorf("%q is %d wide on a phone, want at most 390", hash, wide)
 		}
 	}
 
@@ -291,7 +291,7 @@ func TestConsoleWorksInBrowser(t *testing.T) {
 	read.open("#/tree/config/mail")
 	read.shows(".data pre", "later")
 	if n := eval[int](read, `document.querySelectorAll("[data-edit], .znode button.danger").length`); n != 0 {
-		t.Errorf("%d buttons change something", n)
+		t.Errorf("%d buttons change something, want 0", n)
 	}
 	read.open("#/members")
 	read.shows(".chip.leader", "leader")
@@ -464,14 +464,14 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	b.click(".hero a[href^='#/schedules']")
 	b.shows("tbody .error", "no disk "+markup)
 	if n := eval[int](b, `document.querySelectorAll("#page button").length`); n != 0 {
-		t.Errorf("a reader is offered %d buttons", n)
+		t.Errorf("a reader is offered %d buttons, want 0", n)
 	}
 	operateSchedule(b, report)
 
 	b.open("/read/#/queues/shop/mail-dead")
 	b.shows("tbody", "order 00")
 	if n := eval[int](b, `document.querySelectorAll("#page button:not([hidden], [data-turn])").length`); n != 0 {
-		t.Errorf("a reader is offered %d buttons", n)
+		t.Errorf("a reader is offered %d buttons, want 0", n)
 	}
 
 	b.open("/write/#/queues")
@@ -486,7 +486,7 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	b.click("dialog button.main")
 	b.shows(".summary", "52 dead letters")
 	if job, err := mail.Take(ctx); job != "order 50" || err != nil {
-		t.Errorf("%q was redriven, %v", job, err)
+		t.Errorf("%q was redriven, %v; want %q", job, err, "order 50")
 	}
 	b.click("tbody button.danger")
 	b.click("dialog button.danger")
@@ -494,14 +494,14 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	b.do(chromedp.EmulateViewport(390, 844))
 	b.screenshot("dead-letters-phone")
 	if wide := eval[int](b, `document.querySelector("#page").scrollWidth`); wide > 390 {
-		t.Errorf("the dead letters are %d wide on a phone", wide)
+		t.Errorf("the dead letters are %d wide on a phone, want at most 390", wide)
 	}
 	b.do(chromedp.EmulateViewport(1280, 800))
 	b.click("[data-redrive-all]")
 	b.click("dialog button.main")
 	b.shows(".summary", "0 jobs, 0 claimed, 0 dead letters")
 	if n, err := mail.Len(ctx); n != 52 || err != nil {
-		t.Errorf("%d jobs after the redrive, %v", n, err)
+		t.Errorf("%d jobs after the redrive, %v; want 52", n, err)
 	}
 
 	b.open("/write/#/queues")
@@ -518,7 +518,7 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	b.click("dialog button.main")
 	b.shows(".toast", "Not enqueued")
 	if n, err := recipes.NewQueue[int](m, "/shop/new ?").Len(ctx); n != 1 || err != nil {
-		t.Errorf("%d jobs were enqueued, %v", n, err)
+		t.Errorf("%d jobs were enqueued, %v; want 1", n, err)
 	}
 	controlQueue(b, m)
 }

@@ -70,7 +70,7 @@ func TestTracingGuideRuns(t *testing.T) {
 	err := workTraced(ctx, jobs, recipes.Retry[Email]{}, func(_ context.Context, e Email) error {
 		stop()
 		if e.To != "ada" {
-			t.Errorf("the job is %+v", e)
+			t.Errorf("the job is %+v, want one for ada", e)
 		}
 		return nil
 	})
@@ -101,6 +101,6 @@ func TestCronGuideRuns(t *testing.T) {
 	}
 	next := must(recipes.NewCron(m, "/app/report", nil).Status(t.Context()))(t).Next
 	if next.UTC().Format("15:04") != "02:30" {
-		t.Errorf("the next tick is %v", next)
+		t.Errorf("the next tick is %v, want 02:30 UTC", next)
 	}
 }

@@ -81,7 +81,7 @@ func eventually(t *testing.T, f func() error) {
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("at last: %v", err)
+			t.Fatalf("it still fails when the time is up: %v", err)
 		case <-tick.C:
 		}
 	}
@@ -182,7 +182,7 @@ func TestGoZookeeperClient(t *testing.T) {
 		big := bytes.Repeat([]byte{7}, 1_000_000)
 		must(c.Set("/go", big, -1))(t)
 		if data, _, err := c.Get("/go"); err != nil || !bytes.Equal(data, big) {
-			t.Fatal("large data", err)
+			t.Fatalf("large data came back as %d bytes, %v; want the %d that were written", len(data), err, len(big))
 		}
 	})
 	s.run("create_modes", func(t *testing.T) {
@@ -222,7 +222,7 @@ func TestGoZookeeperClient(t *testing.T) {
 		}
 		_, err := c.Multi(&gozk.CreateRequest{Path: "/go-multi/b", Acl: everyone}, &gozk.CheckVersionRequest{Path: "/go-multi", Version: 7})
 		if err == nil {
-			t.Fatal("no error")
+			t.Fatal("got no error, want one")
 		}
 		if ok, _, err := c.Exists("/go-multi/b"); ok || err != nil {
 			t.Fatalf("got %v, %v, want false", ok, err)
@@ -311,7 +311,7 @@ func TestGoZookeeperClient(t *testing.T) {
 				}
 			}
 			if !ok || leaders != 1 {
-				t.Errorf("%d leaders", leaders)
+				t.Errorf("%d leaders; want 1, and an answer from every server", leaders)
 			}
 		}
 		// FLWCons reports its own connection, which has no session, as an
@@ -351,7 +351,7 @@ func TestGoZookeeperClient(t *testing.T) {
 		}
 		wg.Wait()
 		if turns.Load() != 20 || overlaps.Load() != 0 {
-			t.Errorf("%d turns, %d overlaps", turns.Load(), overlaps.Load())
+			t.Errorf("%d turns, %d overlaps; want 20 and 0", turns.Load(), overlaps.Load())
 		}
 	})
 	s.run("leader_kill", func(t *testing.T) { goLeaderKill(t, e, everyone) })
@@ -418,7 +418,7 @@ func goLeaderKill(t *testing.T, e *ensemble, everyone []gozk.ACL) {
 	for i, c := range both {
 		c.settle(t, "/")
 		if st := must2(c.Exists(fmt.Sprintf("/go-kill/%d-e", i)))(t); st.EphemeralOwner != ids[i] || c.SessionID() != ids[i] {
-			t.Fatalf("%+v, session %#x, before %#x", st, c.SessionID(), ids[i])
+			t.Fatalf("%+v, session %#x, before %#x; want the same session, as the owner", st, c.SessionID(), ids[i])
 		}
 	}
 	if both[0].Server() == leader.addr {

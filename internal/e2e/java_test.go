@@ -56,7 +56,7 @@ func curatorPath(t *testing.T) (path, version string) {
 		"jackson-core.jar", "jackson-databind.jar", "jackson-annotations.jar")
 	named, err := filepath.Glob(filepath.Join(jarDir, "curator-recipes-*.jar"))
 	if err != nil || len(named) != 1 {
-		t.Fatalf("which version of Curator: %v, %v", named, err)
+		t.Fatalf("which version of Curator: %v, %v; want exactly one", named, err)
 	}
 	return path, strings.TrimSuffix(strings.TrimPrefix(filepath.Base(named[0]), "curator-recipes-"), ".jar")
 }

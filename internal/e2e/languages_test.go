@@ -39,7 +39,7 @@ func TestThreeLanguagesShareLock(t *testing.T) {
 		}
 		others.Wait()
 		if code := counting.Stop(t, os.Interrupt); code != 0 {
-			t.Errorf("exit code %d", code)
+			t.Errorf("exit code %d, want 0", code)
 		}
 		line := counting.Line(t)
 		var mine, sum int

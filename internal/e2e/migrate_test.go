@@ -127,7 +127,7 @@ func TestMigration(t *testing.T) {
 	code := follower.Wait(t)
 	verified := time.Since(began)
 	if code != 0 {
-		t.Errorf("code %d: %s", code, follower.Stderr())
+		t.Errorf("code %d, want 0: %s", code, follower.Stderr())
 	}
 	export := func(servers string) string {
 		return string(must(exec.CommandContext(t.Context(), program, "--server", servers, "export").Output())(t))

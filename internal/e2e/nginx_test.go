@@ -145,7 +145,7 @@ func TestOnePortBehindNginx(t *testing.T) {
 				check(feed.Err())
 			}
 			if u.Zxid != st.Mzxid {
-				t.Fatalf("the client got %+v, after a write at %v", u, st.Mzxid)
+				t.Fatalf("the client got %+v, after a write at %v; want that zxid", u, st.Mzxid)
 			}
 		}
 	}
@@ -175,7 +175,7 @@ func TestOnePortBehindNginx(t *testing.T) {
 	members[gone].Close()
 	services[gone].Close()
 	if _, err := dialer.Dial(ctx, proxy.fronts[gone]); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("a dial of a service that is gone: %v", err)
+		t.Errorf("a dial of a service that is gone: %v, want ECONNREFUSED", err)
 	}
 	works(members[(gone+1)%3], members[(gone+2)%3])
 }

@@ -228,7 +228,7 @@ func TestPatroniFailsOver(t *testing.T) {
 		must(a.sql("insert into t values (2)"))(t)
 		follows(t, b, "2")
 		if after := leads(t, a); after != before {
-			t.Errorf("the session of the leader's key was %#x and is %#x", before, after)
+			t.Errorf("the session of the leader's key was %#x and is %#x, want no change", before, after)
 		}
 		if err := e.restart(t.Context()); err != nil {
 			t.Fatal(err)

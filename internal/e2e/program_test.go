@@ -70,7 +70,7 @@ func program(t *testing.T, e *ensemble, row *row, name string, args ...string) {
 	}
 	if code := p.Wait(t); code != 0 {
 		row.failed++
-		t.Errorf("%s: exit code %d", name, code)
+		t.Errorf("%s: exit code %d, want 0", name, code)
 	}
 	if row.passed+row.failed == 0 {
 		t.Error("no case was run")

@@ -138,7 +138,7 @@ func runProbe(t *testing.T, args []string, steps []probeStep) {
 			t.Fatalf("%+v has no result: %v\n%s", s, err, &stderr)
 		}
 		if codes[i] != strconv.Itoa(int(s.want)) {
-			t.Errorf("%+v: got the code %s", s, codes[i])
+			t.Errorf("%+v: got the code %s, want code %d", s, codes[i], s.want)
 		}
 	}
 }
@@ -168,7 +168,7 @@ func probeGoClient(t *testing.T, steps []probeStep) {
 		}
 		want, ok := named[s.want]
 		if ok && !errors.Is(err, want) || !ok && fmt.Sprint(err) != fmt.Sprintf("unknown error: %d", s.want) {
-			t.Errorf("%+v: got %v", s, err)
+			t.Errorf("%+v: got %v, want code %d", s, err, s.want)
 		}
 	}
 }

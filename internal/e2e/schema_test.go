@@ -82,7 +82,7 @@ func TestSchemasWorkWithCurator(t *testing.T) {
 			{[]any{"set", "/app/other", "123"}, false},
 		} {
 			if theirs := p.does(c.do...); (theirs == "refused") != c.refused {
-				t.Errorf("%v: Curator says it is %s", c.do, theirs)
+				t.Errorf("%v: Curator says it is %s, want refused: %t", c.do, theirs, c.refused)
 			}
 			path, data := c.do[1].(string), []byte(c.do[len(c.do)-1].(string))
 			some, cancel := context.WithCancel(ctx)
@@ -116,7 +116,7 @@ func TestSchemasWorkWithCurator(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := p.does("read", "/tenants/a/limits"); got != "7 me" {
-			t.Errorf("Jackson reads %q", got)
+			t.Errorf("Jackson reads %q, want %q", got, "7 me")
 		}
 		p.does("write", "/tenants/a/limits", 8, "you")
 		if x, _, err := tenants.Get(ctx, "/tenants/a/limits"); x != (limits{8, "you"}) || err != nil {

@@ -106,14 +106,14 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 		counts := func(want int64) {
 			t.Helper()
 			if got, err := c.Get(ctx); err != nil || got != want {
-				t.Errorf("%v of Curator's is %d, %v", want, got, err)
+				t.Errorf("%v of Curator's is %d, %v; want the same number", want, got, err)
 			}
 			if got := g.does("x", "long-get", "/long"); got != fmt.Sprint(want) {
-				t.Errorf("%v of ours is %s to Curator", want, got)
+				t.Errorf("%v of ours is %s to Curator, want the same number", want, got)
 			}
 		}
 		if got := g.does("x", "long-add", "/long", 5); got != "true 0 5" {
-			t.Errorf("Curator added: %s", got)
+			t.Errorf("Curator added: %s, want %q", got, "true 0 5")
 		}
 		counts(5)
 		if before, after, err := c.Add(ctx, -1<<40); before != 5 || after != 5-1<<40 || err != nil {
@@ -122,10 +122,10 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 		counts(5 - 1<<40)
 		done(t, c.Set(ctx, 7))
 		if got := g.does("x", "long-set", "/long", 6, 8); got != "false 7 0" {
-			t.Errorf("Curator set 7 that is not 6: %s", got)
+			t.Errorf("Curator set 7 that is not 6: %s, want %q", got, "false 7 0")
 		}
 		if got := g.does("x", "long-set", "/long", 7, 8); got != "true 7 8" {
-			t.Errorf("Curator set 7: %s", got)
+			t.Errorf("Curator set 7: %s, want %q", got, "true 7 8")
 		}
 		if ok, err := c.CompareAndSwap(ctx, 7, 9); ok || err != nil {
 			t.Errorf("got %v, %v, want no swap", ok, err)
@@ -172,12 +172,12 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 		n := recipes.NewCounter(m, "/int")
 		n.Encoding = recipes.Int32BE
 		if got := g.does("x", "count", "/int", 17); got != "17" {
-			t.Errorf("Curator's seed: %s", got)
+			t.Errorf("Curator's seed: %s, want %q", got, "17")
 		}
 		shared := func(want int64) {
 			t.Helper()
 			if got, err := n.Get(ctx); err != nil || got != want {
-				t.Errorf("%v of Curator's is %d, %v", want, got, err)
+				t.Errorf("%v of Curator's is %d, %v; want the same number", want, got, err)
 			}
 			becomes(t, "Curator's count", fmt.Sprint(want), func() string { return g.does("x", "count", "/int", 0) })
 		}
@@ -187,15 +187,15 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 		g.does("x", "count-set", "/int", -2147483648)
 		shared(-1 << 31)
 		if _, _, err := n.Add(ctx, -1); !errors.Is(err, recipes.ErrOverflow) { // CNT-S4
-			t.Errorf("added to the minimum: %v", err)
+			t.Errorf("added to the minimum: %v, want ErrOverflow", err)
 		}
 		done(t, n.Set(ctx, 40))
 		shared(40)
 		if got := g.does("x", "count-try", "/int", 41); got != "true" {
-			t.Errorf("Curator has the newest version, and set it: %s", got)
+			t.Errorf("Curator has the newest version, and set it: %s; want %q", got, "true")
 		}
 		if got := g.does("x", "int-add", "/int", 1); got != "true 41 42" {
-			t.Errorf("Curator's DistributedAtomicInteger added: %s", got)
+			t.Errorf("Curator's DistributedAtomicInteger added: %s, want %q", got, "true 41 42")
 		}
 		shared(42)
 	})
@@ -231,21 +231,21 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 		_, st, err := v.Get(ctx)
 		done(t, err)
 		if got := g.does("x", "value-try", "/value", "next"); got != "true" {
-			t.Errorf("Curator has the newest version, and set it: %s", got)
+			t.Errorf("Curator has the newest version, and set it: %s; want %q", got, "true")
 		}
 		is("next")
 		if err := v.SetIf(ctx, "late", st); !errors.Is(err, zk.ErrBadVersion) {
-			t.Errorf("set at an older version: %v", err)
+			t.Errorf("set at an older version: %v, want ErrBadVersion", err)
 		}
 		if got := g.does("x", "atomic-set", "/value", "next", "atomic"); got != "true" {
-			t.Errorf("Curator's DistributedAtomicValue was set: %s", got)
+			t.Errorf("Curator's DistributedAtomicValue was set: %s, want %q", got, "true")
 		}
 		is("atomic")
 		_, err = v.Update(ctx, func(s string) (string, error) { return s + "+", nil })
 		done(t, err)
 		is("atomic+")
 		if got := g.does("x", "atomic-get", "/value"); got != "atomic+" {
-			t.Errorf("Curator's DistributedAtomicValue is %s", got)
+			t.Errorf("Curator's DistributedAtomicValue is %s, want %q", got, "atomic+")
 		}
 	})
 
@@ -349,7 +349,7 @@ func TestDataRecipesWorkWithKazoo(t *testing.T) {
 				k = strings.TrimPrefix(g.consumed(1)[0], "k=")
 			}
 			if k != "True" {
-				t.Fatalf("kazoo has not entered: %s", k)
+				t.Fatalf("kazoo has not entered: %s, want %q", k, "True")
 			}
 			// kazoo deletes ready when it begins to leave. Nobody is out until
 			// all are.
@@ -368,7 +368,7 @@ func TestDataRecipesWorkWithKazoo(t *testing.T) {
 				done(t, <-left, <-second)
 			}
 			if names, _, err := g.s.Children(ctx, "/double"); err != nil || len(names) != 0 {
-				t.Fatalf("%q are left, %v", names, err)
+				t.Fatalf("%q are left, %v; want none", names, err)
 			}
 		}
 	})
@@ -378,13 +378,13 @@ func TestDataRecipesWorkWithKazoo(t *testing.T) {
 			c := recipes.NewCounter(m, "/"+verb)
 			c.Encoding = encoding
 			if got := g.does("k", "count", c.Path, verb); got != "0" {
-				t.Errorf("kazoo counts %s of nothing", got)
+				t.Errorf("kazoo counts %s of nothing, want %q", got, "0")
 			}
 			if before, after, err := c.Add(ctx, 5); before != 0 || after != 5 || err != nil {
 				t.Errorf("got %d, %d, %v, want 0 and 5", before, after, err)
 			}
 			if got := g.does("k", "count", c.Path, verb, -12); got != "-7" {
-				t.Errorf("kazoo counts %s", got)
+				t.Errorf("kazoo counts %s, want %q", got, "-7")
 			}
 			if got, err := c.Get(ctx); got != -7 || err != nil {
 				t.Errorf("got %d, %v, want -7", got, err)
@@ -408,7 +408,7 @@ func TestDataRecipesWorkWithKazoo(t *testing.T) {
 			wg.Wait()
 			g.gets("k0=", "k1=")
 			if got := g.does("k", "count", c.Path, verb); got != fmt.Sprint(4*each) { // CNT-S1
-				t.Errorf("kazoo counts %s", got)
+				t.Errorf("kazoo counts %s, want %d", got, 4*each)
 			}
 		}
 	})
@@ -426,7 +426,7 @@ func TestDataRecipesWorkWithKazoo(t *testing.T) {
 		had := func(who, want string, words ...any) {
 			t.Helper()
 			if got := g.does(append([]any{"k"}, words...)...); got != want {
-				t.Errorf("kazoo has the lease of %s: %s", who, got)
+				t.Errorf("kazoo has the lease of %s: %s, want %v", who, got, want)
 			}
 		}
 		had("ours", "False", "lease", "/lease", "kazoo", 3600)
@@ -453,11 +453,11 @@ func TestDataRecipesWorkWithKazoo(t *testing.T) {
 			return fmt.Sprint(err)
 		})
 		if lasted := time.Since(theirs); lasted < time.Second {
-			t.Errorf("kazoo's lease lasted %v", lasted)
+			t.Errorf("kazoo's lease lasted %v, want at least 1s", lasted)
 		}
 		becomes(t, "the lease after our time", "True", func() string { return g.does("k", "lease", "/short", "kazoo", 3600) })
 		if lasted := time.Since(ours); lasted < time.Second {
-			t.Errorf("our lease lasted %v", lasted)
+			t.Errorf("our lease lasted %v, want at least 1s", lasted)
 		}
 
 		slots := func(holder string) *recipes.TimedLease {

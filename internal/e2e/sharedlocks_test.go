@@ -204,7 +204,7 @@ func (g *interop) startAcquire(does func() error, acquire func(context.Context) 
 func (g *interop) busy(err error) {
 	g.t.Helper()
 	if !errors.Is(err, recipes.ErrNotAcquired) {
-		g.t.Errorf("a try on a held lock: %v", err)
+		g.t.Errorf("a try on a held lock: %v, want ErrNotAcquired", err)
 	}
 }
 
@@ -241,7 +241,7 @@ func TestLocksWorkWithCurator(t *testing.T) {
 		_, err := l.TryRLock(ctx)
 		g.busy(err)
 		if got := g.does("w1", "try-write", "/rw"); got != "false" {
-			t.Errorf("Curator's writer while ours holds: %s", got)
+			t.Errorf("Curator's writer while ours holds: %s, want %q", got, "false")
 		}
 
 		// A writer that downgrades to a reader keeps out the writers that were
@@ -291,7 +291,7 @@ func TestLocksWorkWithCurator(t *testing.T) {
 		_, err := sem.TryAcquire(ctx)
 		g.busy(err) // SEM-S1
 		if got := g.does("l2", "try-lease", "/sem", 2); got != "false" {
-			t.Errorf("Curator's third of two: %s", got)
+			t.Errorf("Curator's third of two: %s, want %q", got, "false")
 		}
 		g.waits(g.hasContenders("/sem/leases", 3), "l2", "lease", "/sem", 2, 1) // its lease is not granted yet
 		b, hb := g.startAcquire(g.hasContenders("/sem/locks", 2), sem.Acquire)
@@ -301,7 +301,7 @@ func TestLocksWorkWithCurator(t *testing.T) {
 		g.does("l1", "release")
 		done(t, <-b)
 		if list, err := sem.Holders(ctx); err != nil || len(list) != 2 {
-			t.Errorf("holders %v, %v", list, err)
+			t.Errorf("holders %v, %v; want 2", list, err)
 		}
 		both, hboth := g.startAcquire(g.hasContenders("/sem/locks", 1), func(ctx context.Context) (*recipes.Held, error) { return sem.AcquireN(ctx, 2) })
 		done(t, (*hb).Release(ctx))
@@ -409,7 +409,7 @@ func TestLocksWorkWithCurator(t *testing.T) {
 			us := g.take(campaign)
 			g.waits(g.hasContenders("/"+verb, 2), "c1", verb, "/"+verb, "curator")
 			if got := g.does("x", who, "/"+verb); got != "*us,curator" && got != "us" {
-				t.Errorf("Curator sees %s", got)
+				t.Errorf("Curator sees %s, want \"*us,curator\" or \"us\"", got)
 			}
 			done(t, us.Release(ctx))
 			g.gets("c1=")
@@ -443,7 +443,7 @@ func TestLocksWorkWithKazoo(t *testing.T) {
 		g.waits(g.hasContenders("/rw", 2), "r1", "read", "/rw")
 		r2, h2 := g.startAcquire(g.hasContenders("/rw", 3), l.RLock)
 		if got := g.does("x", "try-write", "/rw"); got != "False" {
-			t.Errorf("kazoo's writer while ours holds: %s", got)
+			t.Errorf("kazoo's writer while ours holds: %s, want %q", got, "False")
 		}
 		done(t, w.Release(ctx), <-r2)
 		g.gets("r1=")
@@ -505,12 +505,12 @@ func TestLocksWorkWithKazoo(t *testing.T) {
 		eventually(t, g.hasContenders("/lead", 2))
 		g.quiet()
 		if got := g.does("x", "candidates", "/lead"); got != "us,kazoo" {
-			t.Errorf("kazoo sees %s", got)
+			t.Errorf("kazoo sees %s, want %q", got, "us,kazoo")
 		}
 		done(t, us.Resign(ctx))
 		g.gets("k=leads")
 		if l, err := e.Leader(ctx); err != nil || string(l.Value) != "kazoo" {
-			t.Errorf("the leader is %q, %v", l.Value, err)
+			t.Errorf("the leader is %q, %v; want %q", l.Value, err, "kazoo")
 		}
 		var again *recipes.Leadership
 		won := g.ours(g.hasContenders("/lead", 2), func() (err error) {

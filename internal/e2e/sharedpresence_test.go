@@ -119,7 +119,7 @@ func TestPresenceRecipesWorkWithCurator(t *testing.T) {
 
 	p.run(row, "presence_for_a_time", func(t *testing.T) {
 		if made := p.does("keep", "/lasting", 6000, "curator"); made != "true" {
-			t.Errorf("Curator has created its node: %s", made)
+			t.Errorf("Curator has created its node: %s, want %q", made, "true")
 		}
 		ttl := recipes.NewTTLPresence(m, "/lasting", 6*time.Second)
 		ttl.Data = []byte("ours")
@@ -179,7 +179,7 @@ func TestPresenceRecipesWorkWithCurator(t *testing.T) {
 			t.Errorf("Curator sees %s, want %s", got, want)
 		}
 		if got := p.does("services", "/typed"); got != "api" {
-			t.Errorf("Curator sees services %s", got)
+			t.Errorf("Curator sees services %s, want %q", got, "api")
 		}
 		becomes(t, "Curator picks", "z", func() string { return p.does("pick", "/typed", "api") })
 		done(t, reg.Update(ctx, recipes.Instance[meta]{Address: "10.1.0.2", Enabled: false}))
@@ -195,13 +195,13 @@ func TestPresenceRecipesWorkWithCurator(t *testing.T) {
 		})
 		done(t, reg.Deregister(ctx))
 		if got := p.does("instances", "/typed", "api"); !strings.HasPrefix(got, "y@") || strings.Contains(got, ",") {
-			t.Errorf("Curator sees %s", got)
+			t.Errorf("Curator sees %s; want one instance, y", got)
 		}
 		simple := recipes.NewRegistry[struct{}](m, "/simple")
 		none, err := simple.Register(ctx, recipes.Instance[struct{}]{Name: "api", ID: "n", Address: "a", Type: recipes.Permanent, Enabled: true})
 		done(t, err)
 		if got := p.does("instances", "/simple", "api"); got != "n@a:null/null=null;PERMANENT;true;" {
-			t.Errorf("Curator sees %s", got)
+			t.Errorf("Curator sees %s, want %q", got, "n@a:null/null=null;PERMANENT;true;")
 		}
 		done(t, none.Deregister(ctx))
 	})
@@ -222,7 +222,7 @@ func TestPresenceRecipesWorkWithKazoo(t *testing.T) {
 			us, err := g.Join(ctx, "us", nil)
 			done(t, err)
 			if got := p.does("list", g.Path, "kazoo"); got != "kazoo,us" {
-				t.Errorf("kazoo sees %s", got)
+				t.Errorf("kazoo sees %s, want %q", got, "kazoo,us")
 			}
 			p.does("leave", g.Path, "kazoo")
 			becomes(t, "members", "us=us", roster(t, ctx, g))

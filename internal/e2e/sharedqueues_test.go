@@ -205,11 +205,11 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 		p.does("delay", "/later", now.Add(1500*time.Millisecond).UnixMilli(), "second")
 		p.does("delay", "/later", 1, "first")
 		if got := receive(t, ctx, later, 1); got[0] != "first" {
-			t.Errorf("%q is due", got)
+			t.Errorf("%q is due, want \"first\"", got)
 		}
 		same(t, "when it is due", receive(t, ctx, later, 1), "second")
 		if took := time.Since(now); took < 1500*time.Millisecond {
-			t.Errorf("received after %v", took)
+			t.Errorf("received after %v, want at least 1500ms", took)
 		}
 		now = time.Now().Truncate(time.Millisecond)
 		done(t, later.PutAfter(ctx, "y", 1500*time.Millisecond)) //nolint:staticcheck // Curator must read what it writes
@@ -218,7 +218,7 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 		p.does("consume-delay", "/later")
 		same(t, "ours, when they are due", p.consumed(2), "x", "y")
 		if took := time.Since(now); took < 1500*time.Millisecond {
-			t.Errorf("received after %v", took)
+			t.Errorf("received after %v, want at least 1500ms", took)
 		}
 		gone(t, later)
 	})
@@ -230,15 +230,15 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 		p.does("id", "/ids", "zebra", "three")
 		p.does("id", "/ids", "ant", "four")
 		if n, err := ids.Remove(ctx, "zebra"); n != 1 || err != nil {
-			t.Errorf("%d removed, %v", n, err)
+			t.Errorf("%d removed, %v; want 1", n, err)
 		}
 		if n, err := ids.Remove(ctx, "x/y"); n != 1 || err != nil {
-			t.Errorf("%d removed, %v", n, err)
+			t.Errorf("%d removed, %v; want 1", n, err)
 		}
 		same(t, "Curator's ids", receive(t, ctx, ids, 2), "one", "four")
 		done(t, ids.PutID(ctx, "five", "b"), ids.PutID(ctx, "six", "a"), ids.PutID(ctx, "seven", "b"))
 		if n := p.does("remove", "/ids", "b"); n != "2" {
-			t.Errorf("Curator removed %s", n)
+			t.Errorf("Curator removed %s, want %q", n, "2")
 		}
 		p.does("consume-id", "/ids")
 		same(t, "our ids", p.consumed(1), "six")
@@ -254,7 +254,7 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 			items, want = append(items, fmt.Sprint("s", i+10)), append(want, fmt.Sprint("s", i+10))
 		}
 		if n := p.does(append([]any{"shard", "/shards"}, items...)...); n < "2" {
-			t.Errorf("Curator made %s shards", n)
+			t.Errorf("Curator made %s shards, want at least 2", n)
 		}
 		got := receive(t, ctx, shards, 12)
 		slices.Sort(got)
@@ -271,7 +271,7 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 			t.Fatal(err)
 		}
 		if names, _, err := s.Children(ctx, "/shards"); err != nil || len(names) < 2 || len(names) > 4 {
-			t.Errorf("shards %q, %v", names, err)
+			t.Errorf("shards %q, %v; want 2 to 4", names, err)
 		}
 	})
 }
@@ -302,7 +302,7 @@ func TestQueuesWorkWithKazoo(t *testing.T) {
 		msg, err := q.Receive(ctx)
 		done(t, err)
 		if msg.Value != "d" {
-			t.Errorf("received %q", msg.Value)
+			t.Errorf("received %q, want %q", msg.Value, "d")
 		}
 		same(t, "given back", []string{p.does("release", "/queue"), p.does("get", "/queue")}, "True", "c")
 		same(t, "consumed", []string{p.does("consume", "/queue"), p.does("get", "/queue")}, "True", "f")

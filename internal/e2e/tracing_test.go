@@ -56,7 +56,7 @@ func TestTraceSpansCronQueueAndLock(t *testing.T) {
 				func(context.Context, *recipes.Message[oldEmail]) error { return errors.New("smtp is down") })
 		})
 		if n, err := dead.Redrive(ctx, nil); n != 1 || err != nil {
-			t.Fatalf("%d redriven, %v", n, err)
+			t.Fatalf("%d redriven, %v; want 1", n, err)
 		}
 		briefly(func(ctx context.Context) error {
 			return jobs.Work(ctx, 1, recipes.Retry[Email]{}, func(ctx context.Context, m *recipes.Message[Email]) error {

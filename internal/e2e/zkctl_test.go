@@ -57,10 +57,10 @@ func TestZkctlEnsembleSurvivesLeaderKill(t *testing.T) {
 		run(t, "create", "/zkctl/kid", "x")
 		run(t, "set", "/zkctl", "two")
 		if got := run(t, "get", "/zkctl"); got != "two" {
-			t.Errorf("get: %q", got)
+			t.Errorf("get: %q, want %q", got, "two")
 		}
 		if got := run(t, "ls", "/zkctl"); got != "kid" {
-			t.Errorf("ls: %q", got)
+			t.Errorf("ls: %q, want %q", got, "kid")
 		}
 		run(t, "deleteall", "--yes", "/zkctl")
 		if err := exec.CommandContext(t.Context(), program, "--server", e.connect(), "get", "/zkctl").Run(); err == nil {

@@ -110,7 +110,7 @@ func TestCallersGetTheirOwnOutcomes(t *testing.T) {
 	}
 	f := x.Writes.proposer.Next()
 	if len(f.Requests) != len(calls)+1 {
-		t.Fatalf("%d calls wait, and this incarnation has no batch applied", len(f.Requests))
+		t.Fatalf("%d calls wait, and this incarnation has no batch applied; want %d", len(f.Requests), len(calls)+1)
 	}
 	x.fsm.ApplyBatch([]*raft.Log{x.batch("m", run-1, 1, "/of the last run"), x.batch("n", run, 1, "/of another")})
 	if !x.has("/of the last run") || !x.has("/of another") || done(calls[0]) || x.Reads.Current() {
@@ -119,11 +119,11 @@ func TestCallersGetTheirOwnOutcomes(t *testing.T) {
 	x.fsm.ApplyBatch([]*raft.Log{x.entry(f.Data)})
 	for i, c := range calls {
 		if !done(c) || c.Err != nil || (c.Out.Code != 0) != (i == 4) || i != 4 && c.Out.Steps[0].Path != paths[i] || i > 0 && c.Out.Zxid != calls[i-1].Out.Zxid+1 {
-			t.Errorf("%s has %+v, %v", paths[i], c.Out, c.Err)
+			t.Errorf("%s has %+v, %v; want it done, at the zxid after the one before, and only the fifth refused", paths[i], c.Out, c.Err)
 		}
 	}
 	if n := x.stats.Apply.Summary().Count; n != 3 {
-		t.Errorf("%d batches were applied", n)
+		t.Errorf("%d batches were applied, want 3", n)
 	}
 }
 
@@ -157,30 +157,30 @@ func TestApplyFailureStopsMember(t *testing.T) {
 				bad = c.entry(x)
 			}
 			if answers := x.fsm.ApplyBatch([]*raft.Log{bad, x.batch("n", 1, 2, "/late")}); len(answers) != 2 {
-				t.Errorf("%d answers", len(answers))
+				t.Errorf("%d answers, want 2", len(answers))
 			}
 			err := x.Life.Failure()
 			if e, ok := errors.AsType[*zkerr.Error](err); !ok || e.Code != c.code || e.Op != "apply" || !errors.Is(err, c.fails) && c.fails != nil || !strings.Contains(err.Error(), "entry ") || strings.Contains(err.Error(), "\n") {
-				t.Errorf("it fails with %v", err)
+				t.Errorf("it fails with %v, want one line from apply with code %v that names the entry", err, c.code)
 			}
 			mismatches := int64(0)
 			if c.code == state.ErrInconsistent {
 				mismatches = 1
 			}
 			if x.stats.Faults.Load() != 1 || x.stats.Mismatches.Load() != mismatches {
-				t.Errorf("%d faults and %d mismatches are counted", x.stats.Faults.Load(), x.stats.Mismatches.Load())
+				t.Errorf("%d faults and %d mismatches are counted, want 1 and %d", x.stats.Faults.Load(), x.stats.Mismatches.Load(), mismatches)
 			}
 			x.machine.apply = nil
 			x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 2, "/late")})
 			if !x.has("/good") || x.has("/late") || x.applied.Load() != good.Index {
-				t.Errorf("it is at entry %d", x.applied.Load())
+				t.Errorf("it is at entry %d; want %d, with /good and without /late", x.applied.Load(), good.Index)
 			}
 			if _, now := x.fsm.Snapshot(); now != err {
-				t.Errorf("it takes a snapshot: %v", now)
+				t.Errorf("it takes a snapshot: %v, want %v", now, err)
 			}
 			from := &stream{}
 			if now := x.fsm.Restore(from); now != err || !from.closed {
-				t.Errorf("it installs a snapshot: %v", now)
+				t.Errorf("it installs a snapshot: %v, want %v and the source closed", now, err)
 			}
 		})
 	}
@@ -228,7 +228,7 @@ func (s *sink) Cancel() error {
 // written is canceled, and its view is released.
 func TestSnapshotFreezesState(t *testing.T) {
 	if _, err := unstarted(t).applier.Snapshot(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
-		t.Errorf("of nothing: %v", err)
+		t.Errorf("of nothing: %v, want raft.ErrNothingNewToSnapshot", err)
 	}
 	x := newApplierTest(t)
 	x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 1, "/early")})
@@ -252,7 +252,7 @@ func TestSnapshotFreezesState(t *testing.T) {
 		t.Errorf("got %v, want a sink that is closed and not canceled", err)
 	}
 	if i := x.Snapshots.latest.Load(); i.Zxid != at || i.Bytes != int64(good.Len()) || x.stats.Snapshots.Summary().Count != 1 {
-		t.Errorf("the hook got %+v of %d bytes at %v", i, good.Len(), at)
+		t.Errorf("the hook got %+v of %d bytes at %v; want that size and zxid, counted once", i, good.Len(), at)
 	}
 	p.Release()
 	if x.machine.thawed != 1 {
@@ -263,24 +263,24 @@ func TestSnapshotFreezesState(t *testing.T) {
 	}
 	full := sink{write: errFull}
 	if err := take(&full); !errors.Is(err, errFull) || !full.cancelled || full.closed {
-		t.Errorf("a sink that fails to write: %v", err)
+		t.Errorf("a sink that fails to write: %v; want errFull, and the sink canceled and not closed", err)
 	}
 	if err := take(&sink{close: errFull}); !errors.Is(err, errFull) {
-		t.Errorf("a sink that fails to close: %v", err)
+		t.Errorf("a sink that fails to close: %v, want errFull", err)
 	}
 	part := state.AppendRequest(nil, &state.Request{Kind: state.ReqPart, Restore: 5, Data: "x"})
 	x.fsm.ApplyBatch([]*raft.Log{x.entry(state.AppendBatch(nil, &state.Batch{Origin: "n", Incarnation: 1, Number: 3, Requests: [][]byte{part}}))})
 	if _, err := x.fsm.Snapshot(); !errors.Is(err, state.ErrStaged) {
-		t.Errorf("during a restore: %v", err)
+		t.Errorf("during a restore: %v, want ErrStaged", err)
 	}
 	x.plainMachine.change(func() { x.plainMachine.st = state.New(); x.plainMachine.st.Cluster = "c" })
 	x.Life.cancel()
 	var late sink
 	if err := take(&late); !errors.Is(err, state.ErrClosed) || !late.cancelled {
-		t.Errorf("a snapshot of a stopping member: %v", err)
+		t.Errorf("a snapshot of a stopping member: %v, want ErrClosed and the sink canceled", err)
 	}
 	if n := x.stats.Snapshots.Summary().Count; n != 1 {
-		t.Errorf("%d snapshots are counted", n)
+		t.Errorf("%d snapshots are counted, want 1", n)
 	}
 }
 
@@ -325,10 +325,10 @@ func TestInstalledSnapshotCompletesCalls(t *testing.T) {
 			}
 			answered := c.run == 0 && !c.old
 			if done(call) != answered || !errors.Is(call.Err, c.want) || answered && c.want == nil && call.Out.Steps[0].Path != "/x-0000000002" {
-				t.Errorf("the outcome is %+v, %v", call.Out, call.Err)
+				t.Errorf("the outcome is %+v, %v; want answered %t, with error %v", call.Out, call.Err, answered, c.want)
 			}
 			if others := x.peers.others(); len(others) != 1 || others[0] != "n" || x.stats.Elections.epoch != 1 {
-				t.Errorf("it knows %q", others)
+				t.Errorf("it knows %q; want only n, after one epoch", others)
 			}
 		})
 	}
@@ -358,7 +358,7 @@ func TestDamagedSnapshotStopsMember(t *testing.T) {
 		x.machine.replace = c.panics
 		err := x.fsm.Restore(io.NopCloser(bytes.NewReader(c.snapshot)))
 		if e, ok := errors.AsType[*zkerr.Error](err); !ok || c.code != 0 && e.Code != c.code || x.Life.Failure() != err || !x.has("/mine") {
-			t.Errorf("%s: %v, and the member says %v", name, err, x.Life.Failure())
+			t.Errorf("%s: %v, and the member says %v; want the same error, with code %v if that is set, and /mine kept", name, err, x.Life.Failure(), c.code)
 		}
 		x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 2, "/late")})
 		if x.has("/late") {

@@ -78,14 +78,14 @@ func TestBadEntryStopsOnlyTheMember(t *testing.T) {
 			}
 			err := m.Life.Failure()
 			if state.CodeOf(err) != c.code || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), "entry ") {
-				t.Errorf("it stopped because of %.300v", err)
+				t.Errorf("it stopped because of %.300v, want %v with %q and the entry", err, c.code, c.says)
 			}
 			if n := m.stats.Faults.Load(); n != 1 { // OP-20
-				t.Errorf("%d faults", n)
+				t.Errorf("%d faults, want 1", n)
 			}
 			e, ok := errors.AsType[*zkerr.Error](m.write(t.Context(), "/late"))
 			if !ok || e.MaybeApplied || !errors.Is(e, c.code) {
-				t.Errorf("a later call: %.200v", e)
+				t.Errorf("a later call: %.200v; want %v, certainly not applied", e, c.code)
 			}
 			if name != "panic" && m.zxid() != before {
 				t.Errorf("it advanced from %v to %v", before, m.zxid())
@@ -122,7 +122,7 @@ func TestUndecodableRequestFailsAlone(t *testing.T) {
 	<-done
 	want := fmt.Sprint([]state.Code{state.ErrMarshalling, state.ErrMarshalling, state.ErrMarshalling, state.ErrSessionExpired})
 	if fmt.Sprint(codes) != want || m.zxid() != before+4 {
-		t.Errorf("codes %v, %d zxids", codes, m.zxid()-before)
+		t.Errorf("codes %v, %d zxids; want %s and 4", codes, m.zxid()-before, want)
 	}
 	if err := m.write(t.Context(), "/fine"); err != nil {
 		t.Error(err)
@@ -190,17 +190,17 @@ func TestForgedBatchesAreRejected(t *testing.T) {
 			kindLeaderDown: nil, kindAdmin: codec.AppendString([]byte{adminRemove}, "m"),
 		} {
 			if got := asked(stranger, kind, body); got != state.ErrNotMember {
-				t.Errorf("kind %d of a stranger: %v", kind, got)
+				t.Errorf("kind %d of a stranger: %v, want ErrNotMember", kind, got)
 			}
 		}
 		if got := asked(stranger, kindHello, nil); got != 0 {
-			t.Errorf("a stranger's hello: %v", got)
+			t.Errorf("a stranger's hello: %v, want success", got)
 		}
 		if err := stranger.Raft().RequestVote("m", "m", &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("stranger"), Addr: []byte("stranger")}, Term: term + 1000}, &raft.RequestVoteResponse{}); err == nil {
 			t.Error("a stranger may ask for votes")
 		}
 		if now := m.raft.LastIndex(); now != index || m.store.Term() != term {
-			t.Errorf("%d entries reached the log, term %d was %d", now-index, m.store.Term(), term)
+			t.Errorf("%d entries reached the log, term %d was %d; want none, and the same term", now-index, m.store.Term(), term)
 		}
 		// A batch in its own name reaches the log, but the state ignores it:
 		// its origin is no member.
@@ -215,7 +215,7 @@ func TestForgedBatchesAreRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r, err := readResponse(b); err != nil || fmt.Sprint(readSessionIDs(&r)) != fmt.Sprint([]state.SessionID{1}) {
-			t.Errorf("a heartbeat of a session that is not there: %v", err)
+			t.Errorf("a heartbeat of a session that is not there: %v, want session 1 refused", err)
 		}
 		if err := errors.Join(m.Life.Failure(), m.write(ctx, "/after")); err != nil {
 			t.Error(err)

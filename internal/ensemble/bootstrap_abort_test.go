@@ -65,7 +65,7 @@ func TestDetectsFailedBootstrap(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := bootstrapped(t, test.more...)
 				if got := m.bootstrapper.discovery.bootstrapFailed(m.lastIndex(), test.voices); got != test.ok {
-					t.Errorf("bootstrap counts as failed: %t", got)
+					t.Errorf("bootstrap counts as failed: %t, want %v", got, test.ok)
 				}
 				m.peers.mu.Lock()
 				m.peers.adopted = "e"
@@ -86,16 +86,16 @@ func TestAbortedBootstrapDiscardsLog(t *testing.T) {
 		m := bootstrapped(t, &raft.Log{Type: raft.LogNoop})
 		m.bootstrapper.adoptConfig()
 		if m.bootstrapper.discovery.abortBootstrap(1) || m.lastIndex() != 2 {
-			t.Fatalf("discarded a log that ends at %d", m.lastIndex())
+			t.Fatalf("discarded a log that ends at %d; want it kept, ending at 2", m.lastIndex())
 		}
 		if !m.bootstrapper.discovery.abortBootstrap(2) || m.lastIndex() != 0 || len(m.voters()) != 0 || m.bootstrapper.status().LastIndex != 0 || len(m.peers.others()) != 0 {
-			t.Fatalf("%d entries, initial members %v, current members %v", m.lastIndex(), m.voters(), m.peers.others())
+			t.Fatalf("%d entries, initial members %v, current members %v; want none after the abort", m.lastIndex(), m.voters(), m.peers.others())
 		}
 		if err := m.bootstrapper.discovery.bootstrapAgain(peersOf("a d e")); err != nil || m.lastIndex() != 1 || !slices.Equal(m.voters(), []string{"a", "d", "e"}) {
-			t.Errorf("bootstrapped with %v: %v", m.voters(), err)
+			t.Errorf("bootstrapped with %v: %v; want a, d and e, in one entry", m.voters(), err)
 		}
 		if err := m.bootstrapper.discovery.bootstrapAgain(peersOf("a b c")); err == nil || !slices.Equal(m.voters(), []string{"a", "d", "e"}) {
-			t.Errorf("bootstrapped again, with %v", m.voters())
+			t.Errorf("bootstrapped again, with %v; want an error, and still a, d and e", m.voters())
 		}
 
 		one := alone(t, Config{})

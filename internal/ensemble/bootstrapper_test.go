@@ -78,7 +78,7 @@ func TestMajorityBootstrapsAfterTimeout(t *testing.T) {
 		const since = 8 * time.Second
 		at(since)
 		if said["c"].count("WARN") != 1 || said["c"].count(`some of the initial voters are unreachable; start them" silent="[a b]"`) != 1 {
-			t.Errorf("it logs %s", said["c"].b.String())
+			t.Errorf("it logs %s; want one warning, that a and b are unreachable", said["c"].b.String())
 		}
 		b := start("b", "(o) c b a")
 		at(since + bootstrap.Timeout - time.Millisecond)
@@ -88,7 +88,7 @@ func TestMajorityBootstrapsAfterTimeout(t *testing.T) {
 		at(since + bootstrap.Timeout + 600*time.Millisecond)
 		leader := b.Roles.Role().Leader // b, if raft's own timeout does not come first
 		if leader == "" || c.Roles.Role().Leader != leader || b.Roles.Leading() == c.Roles.Leading() {
-			t.Errorf("b is %+v, c is %+v", b.Roles.Role(), c.Roles.Role())
+			t.Errorf("b is %+v, c is %+v; want one of them to lead, and both to agree", b.Roles.Role(), c.Roles.Role())
 		}
 		a, o := start("a", "a b c (o)"), start("o", "a b c (o)")
 		time.Sleep(2 * time.Second)
@@ -101,7 +101,7 @@ func TestMajorityBootstrapsAfterTimeout(t *testing.T) {
 				want.Role = RoleNonVoter
 			}
 			if !slices.Equal(m.voters(), []string{"a", "b", "c"}) || m.Roles.Role() != want || m.zxid() != b.zxid() {
-				t.Errorf("%s: voters %v, %+v", m.cfg.ID, m.voters(), m.Roles.Role())
+				t.Errorf("%s: voters %v, %+v; want a, b and c, and %+v, at %v", m.cfg.ID, m.voters(), m.Roles.Role(), want, b.zxid())
 			}
 		}
 	})
@@ -119,7 +119,7 @@ func TestDifferingPeersPreventBootstrap(t *testing.T) {
 			m := open(t, plan{Config: Config{ID: id, Peers: peersOf(c.peers), Transport: network.Host(id), Log: said.logger()}})
 			defer func() {
 				if n := said.count(`members have different Peers; give all of them the same list" ` + c.says); m.raft.LastIndex() != 0 || n < 5 || n > 6 {
-					t.Errorf("%s is at index %d, and logs %s", id, m.raft.LastIndex(), said.b.String())
+					t.Errorf("%s is at index %d, and logs %s; want index 0, and 5 or 6 warnings of different Peers", id, m.raft.LastIndex(), said.b.String())
 				}
 			}()
 			members = append(members, m)
@@ -128,7 +128,7 @@ func TestDifferingPeersPreventBootstrap(t *testing.T) {
 		synctest.Wait()
 		for _, m := range members {
 			if n := childContexts(reflect.ValueOf(m.Life.ctx)); n != 0 {
-				t.Errorf("%s keeps %d contexts", m.cfg.ID, n)
+				t.Errorf("%s keeps %d contexts, want 0", m.cfg.ID, n)
 			}
 		}
 	})
@@ -155,7 +155,7 @@ func TestBootstrapWarnsOfFewVoters(t *testing.T) {
 			time.Sleep(time.Second)
 			for m, text := range said {
 				if n := text.count("WARN"); m.Roles.Role().Leader != "a" || n > 1 || (n == 1) != (says != "") || text.count(says) < n {
-					t.Errorf("%s: %s follows %q, and logs %s", peers, m.cfg.ID, m.Roles.Role().Leader, text.b.String())
+					t.Errorf("%s: %s follows %q, and logs %s; want it to follow a, and one warning only if there is this to say: %q", peers, m.cfg.ID, m.Roles.Role().Leader, text.b.String(), says)
 				}
 			}
 		})
@@ -173,7 +173,7 @@ func TestBootstrapsWithFirstRelease(t *testing.T) {
 			m := open(t, plan{Config: Config{ID: "m", Peers: peersOf("m x y"), Transport: network.Host("m"), Log: said.logger()}})
 			time.Sleep(warnAfter + time.Second)
 			if bootstrapped := m.raft.LastIndex() == 1; bootstrapped == settled || settled != (said.count(`waiting to join: an ensemble already exists; add this member to it, or start its members with these Peers" members=[y]`) == 1) {
-				t.Errorf("an ensemble exists: %t; bootstrapped: %t; log: %s", settled, bootstrapped, said.b.String())
+				t.Errorf("an ensemble exists: %t; bootstrapped: %t; log: %s; want it to bootstrap if none exists, and else to say once that it waits", settled, bootstrapped, said.b.String())
 			}
 			if settled {
 				return
@@ -190,7 +190,7 @@ func TestBootstrapsWithFirstRelease(t *testing.T) {
 				t.Fatal(err)
 			}
 			if f, err := readStatus(&r, nil); err != nil || f != (bootstrap.Status{LastIndex: 1, Members: "m, x, y", Peers: "m, x"}) {
-				t.Errorf("it answers %+v, %v", f, err)
+				t.Errorf("it answers %+v, %v; want LastIndex 1, members m, x, y and peers m, x", f, err)
 			}
 			old := codec.NewReader(codec.AppendString(codec.AppendUvarint(nil, 3), "m, x")) // as an earlier release answers
 			if f, err := readStatus(&old, nil); err != nil || f != (bootstrap.Status{LastIndex: 3, Members: "m, x", Peers: ""}) {
@@ -228,10 +228,10 @@ func TestSingleMemberGrowsToPeers(t *testing.T) {
 			there := false
 			m.plainMachine.Read(func(st *state.State) { there = st.Find("/a") != nil })
 			if !there || !slices.Equal(m.voters(), []string{"a", "b", "c", "d"}) || !m.isServer("o") || m.peers.cluster() != a.peers.cluster() {
-				t.Errorf("%s has the old data: %t; voters: %v", m.cfg.ID, there, m.voters())
+				t.Errorf("%s has the old data: %t; voters: %v; want true, and a, b, c and d, with o in the same ensemble", m.cfg.ID, there, m.voters())
 			}
 			if n := childContexts(reflect.ValueOf(m.Life.ctx)); n > 1 || n > 0 && m != a { // a leadership
-				t.Errorf("%s keeps %d contexts", m.cfg.ID, n)
+				t.Errorf("%s keeps %d contexts; want none, or one on the leader", m.cfg.ID, n)
 			}
 		}
 
@@ -245,7 +245,7 @@ func TestSingleMemberGrowsToPeers(t *testing.T) {
 			}
 		}
 		if said.count(`an ensemble already exists; add this member to it, or start its members with these Peers" members="[a b]"`) == 0 || said.count(`members="[x y]"`) != 1 {
-			t.Errorf("they log %s", said.b.String())
+			t.Errorf("they log %s; want that an ensemble exists, of [a b], and once of [x y]", said.b.String())
 		}
 	})
 }
@@ -280,7 +280,7 @@ func TestOutnumberedSingleMemberStops(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			if c.starts && (!a.Roles.Leading() || a.Life.Failure() != nil) || (said.count("there are two ensembles") == 1) != c.warns {
-				t.Errorf("%+v: it stops because of %v, and logs %s", c, a.Life.Failure(), said.b.String())
+				t.Errorf("%+v: it stops because of %v, and logs %s; want it to lead if it starts, and a warning of two ensembles if it warns", c, a.Life.Failure(), said.b.String())
 			}
 		})
 	}
@@ -320,7 +320,7 @@ func TestStartFailsOnBadStorage(t *testing.T) {
 		stop := func() { t.Errorf("disk fails after %d calls: the Stop hook ran before Start returned", n) }
 		err := m.Start(t.Context(), defaults(Config{ID: "m", Dir: "/dir", Hooks: Hooks{Stop: stop}}), store, m.plainMachine, func() { <-m.Life.done() })
 		if _, ok := errors.AsType[*zkerr.Error](err); !ok || !errors.Is(err, want) || !strings.HasPrefix(err.Error(), says) {
-			t.Errorf("if the disk fails after %d calls: %v", n, err)
+			t.Errorf("if the disk fails after %d calls: %v; want %v, beginning with %q", n, err, want, says)
 		}
 		m.Close()
 	}
@@ -371,7 +371,7 @@ func TestInvitedMemberWaitsBeforeJoining(t *testing.T) {
 		began := time.Now()
 		open(t, plan{Config: Config{ID: "b", Peers: peersOf("a b"), Transport: network.Host("b")}})
 		if took := (<-asked).Sub(began); took == 0 || took > 100*time.Millisecond {
-			t.Errorf("it asks after %v", took)
+			t.Errorf("it asks after %v, want more than 0 and at most 100ms", took)
 		}
 	})
 }
@@ -391,7 +391,7 @@ func TestInvitedMemberWaitsForClusterID(t *testing.T) {
 		b := open(t, plan{Config: Config{ID: "b", Peers: peersOf("a b"), Transport: network.Host("b"), Log: said.logger()}})
 		time.Sleep(warnAfter + time.Second)
 		if b.Life.Failure() != nil || b.raft.LastIndex() != 0 || said.count(`not added to the ensemble yet" members=[a]`) != 1 {
-			t.Errorf("it logs %s", said.b.String())
+			t.Errorf("it logs %s; want it to run with an empty log, and say once that it is not added yet", said.b.String())
 		}
 	})
 }
@@ -409,15 +409,15 @@ func TestSingleMemberStartsAtOnce(t *testing.T) {
 			}
 			last := int64(m.raft.LastIndex())
 			if m = m.reopen(t, memnet.New(1), func(*Config) {}); m.stats.Loaded.Load() != last {
-				t.Errorf("it has read %d of %d entries", m.stats.Loaded.Load(), last)
+				t.Errorf("it has read %d of %d entries, want all", m.stats.Loaded.Load(), last)
 			}
 		}
 		if took := time.Since(began); took > 100*time.Millisecond {
-			t.Errorf("it took %v to start twice", took)
+			t.Errorf("it took %v to start twice, want at most 100ms", took)
 		}
 	})
 	if took := alone(t, Config{}).stats.Loading.Load(); took <= 0 {
-		t.Errorf("loading the log took %d", took)
+		t.Errorf("loading the log took %d, want more than 0", took)
 	}
 }
 
@@ -438,6 +438,6 @@ func TestRaftConfigFollowsConfig(t *testing.T) {
 // Members with the same list write the same first entry.
 func TestSamePeersGiveSameFirstEntry(t *testing.T) {
 	if a, b := fmt.Sprint(firstConfiguration(peersOf("b a (o)"))), fmt.Sprint(firstConfiguration(peersOf("(o) a b"))); a != b {
-		t.Errorf("the first entry is %s or %s", a, b)
+		t.Errorf("the first entry is %s or %s, want the same for either order", a, b)
 	}
 }

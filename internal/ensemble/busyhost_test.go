@@ -35,7 +35,7 @@ func TestBusyLeaderHandsOver(t *testing.T) {
 			}
 			time.Sleep(5 * time.Second)
 			if !m[2].Roles.Leading() {
-				t.Errorf("with a delay of %v the leader is %q", delay, m[2].Roles.Role().Leader)
+				t.Errorf("with a delay of %v the leader is %q, want %s", delay, m[2].Roles.Role().Leader, m[2].cfg.ID)
 			}
 		})
 	}

@@ -21,7 +21,7 @@ func TestNewestStampIncludesUnappliedEntries(t *testing.T) {
 		t.Errorf("it has nothing, and is not fresh: %v", err)
 	}
 	if at := m.newestStamp(); at != 0 {
-		t.Errorf("newest timestamp of an empty log: %d", at)
+		t.Errorf("newest timestamp of an empty log: %d, want 0", at)
 	}
 	entry := func(index uint64, kind raft.LogType, now int64) *raft.Log {
 		return &raft.Log{Index: index, Term: 1, Type: kind, Data: []byte{1}, Extensions: state.AppendStamp(nil, state.Stamp{Now: now, Format: 1})}
@@ -33,11 +33,11 @@ func TestNewestStampIncludesUnappliedEntries(t *testing.T) {
 		t.Errorf("it is fresh, and has a log: %v", err)
 	}
 	if at := m.newestStamp(); at != 700 {
-		t.Errorf("newest timestamp of the log: %d", at)
+		t.Errorf("newest timestamp of the log: %d, want 700", at)
 	}
 	m.plainMachine.st.Now = 800
 	if at := m.newestStamp(); at != 800 {
-		t.Errorf("newest timestamp when the state is ahead: %d", at)
+		t.Errorf("newest timestamp when the state is ahead: %d, want 800", at)
 	}
 }
 
@@ -73,21 +73,21 @@ func TestRestoreDoesNotAgeZnodes(t *testing.T) {
 		m.clock.begin(10_000)
 		time.Sleep(time.Second)
 		if at := m.clock.now(); at != 11_000 {
-			t.Errorf("after a second it is %d", at)
+			t.Errorf("after a second it is %d, want 11000", at)
 		}
 		m.clock.raise(20_000)
 		m.clock.raise(5_000)
 		if at := m.clock.now(); at != 20_000 {
-			t.Errorf("after a timestamp of 20,000 it is %d", at)
+			t.Errorf("after a timestamp of 20,000 it is %d, want 20000", at)
 		}
 		m.Restored(9_000, 30_000)
 		time.Sleep(2 * time.Second)
 		if at := m.clock.now(); at != 32_000 {
-			t.Errorf("2 s after a backup of 30,000 it is %d", at)
+			t.Errorf("2 s after a backup of 30,000 it is %d, want 32000", at)
 		}
 		m.clock.with(func(line *timeline, now int64) {
 			if old, young := line.effectiveNow(now, 8_000), line.effectiveNow(now, 31_000); old != 11_000 || young != 32_000 {
-				t.Errorf("effective time: %d for a znode of the backup, %d for a later one", old, young)
+				t.Errorf("effective time: %d for a znode of the backup, %d for a later one; want 11000 and 32000", old, young)
 			}
 		})
 	})
@@ -105,7 +105,7 @@ func TestFirstTimestampIsMedianClock(t *testing.T) {
 			}
 		}
 		if st, err := state.ReadStamp(l.Extensions); err != nil || time.Since(time.UnixMilli(st.Now)).Abs() > 2*time.Second {
-			t.Errorf("the first timestamp is %v behind, %v", time.Since(time.UnixMilli(st.Now)), err)
+			t.Errorf("the first timestamp is %v behind, %v; want at most 2s", time.Since(time.UnixMilli(st.Now)), err)
 		}
 	}, func(p *plan) { p.Now = func() time.Time { return time.Now().Add(off[p.ID]) } })
 }

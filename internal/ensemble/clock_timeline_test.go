@@ -32,7 +32,7 @@ func TestMedianIgnoresOneWrongClock(t *testing.T) {
 		{[]int64{ahead, right, right, ahead, right}, 5, right, true},
 	} {
 		if goal, ok := median(c.clocks, c.voters); goal != c.goal || ok != c.ok {
-			t.Errorf("%v of %d voters: %d, %v", c.clocks, c.voters, goal, ok)
+			t.Errorf("%v of %d voters: %d, %v; want %d, %v", c.clocks, c.voters, goal, ok, c.goal, c.ok)
 		}
 	}
 }
@@ -52,7 +52,7 @@ func TestClockJumpsDoNotAgeZnodes(t *testing.T) {
 		0: leaps, 1: leaps, 7 * each: leaps, 8 * each: leaps, 8*each + 1: leaps - 9, 9 * each: leaps - 9, 20 * each: leaps - 20, 20*each + 1: leaps - 21, now: 0,
 	} {
 		if got := l.effectiveNow(now, mtime); got != now-older*by {
-			t.Errorf("effective time for mtime %d is %d, after %d jumps", mtime, got, (now-got)/by)
+			t.Errorf("effective time for mtime %d is %d, after %d jumps; want %d", mtime, got, (now-got)/by, now-older*by)
 		}
 	}
 }
@@ -130,11 +130,11 @@ func TestTimelineNeverGoesBack(t *testing.T) {
 				l.raise(now, rapid.Int64Range(0, 100_000).Draw(t, "newest"))
 			}
 			if got := l.at(now); got < last {
-				t.Fatalf("%d, then %d", last, got)
+				t.Fatalf("%d, then %d; want it not to go back", last, got)
 			}
 			last = l.at(now)
 			if got := l.effectiveNow(now, rapid.Int64Range(0, last).Draw(t, "mtime")); got > last {
-				t.Fatalf("it is %d for a znode, and %d", got, last)
+				t.Fatalf("it is %d for a znode, and %d; want the first to be no later", got, last)
 			}
 		}
 	})

@@ -128,7 +128,7 @@ func TestCommitNoticePrecedesResult(t *testing.T) {
 			}
 		}
 		if late > rarely {
-			t.Errorf("the commit notice is late %d times of 40", late)
+			t.Errorf("the commit notice is late %d times of 40, want at most %d", late, rarely)
 		}
 	})
 }
@@ -143,7 +143,7 @@ func TestIdleObserversGetFewerRequests(t *testing.T) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if voter, observer := s.times["b"], s.times["o"]; observer < 60 || observer > voter/2 {
-			t.Errorf("a voter gets %d requests, and an observer %d", voter, observer)
+			t.Errorf("a voter gets %d requests, and an observer %d; want 60 to %d", voter, observer, voter/2)
 		}
 	}, func(p *plan) {
 		if p.ID == "a" {
@@ -182,7 +182,7 @@ func TestAcknowledgedWriteIsVisibleEverywhere(t *testing.T) {
 				}
 			}
 			if late > rarely {
-				t.Errorf("%d of 90 reads are stale", late)
+				t.Errorf("%d of 90 reads are stale, want at most %d", late, rarely)
 			}
 		})
 	}
@@ -225,7 +225,7 @@ func TestCatchUpWaitsBriefly(t *testing.T) {
 			catchUp(c.what, c.answer)
 			b.plainMachine.Read(func(st *state.State) {
 				if has := st.Zxid >= out.Zxid; has != c.has {
-					t.Errorf("%s: the write is visible: %v", c.what, has)
+					t.Errorf("%s: the write is visible: %v, want %v", c.what, has, c.has)
 				}
 			})
 		}
@@ -256,7 +256,7 @@ func TestSmallEntriesAreSentTogether(t *testing.T) {
 			time.Sleep(trip)
 		}
 		if n := sent() - before; n > entries/50 {
-			t.Errorf("c gets %d entries in %d messages", entries, n)
+			t.Errorf("c gets %d entries in %d messages, want at most %d", entries, n, entries/50)
 		}
 	}, func(p *plan) {
 		if p.ID == "a" {

@@ -31,7 +31,7 @@ func TestDepartedMembersAreForgotten(t *testing.T) {
 		a.failover.mu.Lock()
 		defer a.failover.mu.Unlock()
 		if got := fmt.Sprint(a.failover.lost, b.health.lastUnreachable(), a.peers.net.Unreached()); got != "map[b:1] map[]" {
-			t.Errorf("lost, absent and unreached: %s", got)
+			t.Errorf("lost, absent and unreached: %s; want %q", got, "map[b:1] map[]")
 		}
 		if a.peers.net.Matched("b") == 0 {
 			t.Error("a member was forgotten too")
@@ -97,7 +97,7 @@ func TestConfigurationStaysReadable(t *testing.T) {
 			id(3): a.Membership.Add(ctx, "op", Peer{ID: id(3), Addr: id(3)}),
 		} {
 			if state.CodeOf(err) != state.ErrTooLarge || a.record(id).ID != "" {
-				t.Errorf("a member too many: %v", err)
+				t.Errorf("a member too many: %v, want ErrTooLarge and no record", err)
 			}
 		}
 	})
@@ -118,17 +118,17 @@ func TestCallsStayWithinAFrame(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		huge := strings.Repeat("h", 5<<20)
 		if err := b.Membership.Expect(ctx, "op", Peer{ID: "x", Addr: huge}); state.CodeOf(err) != state.ErrTooLarge {
-			t.Errorf("an address that no call can carry: %.200v", err)
+			t.Errorf("an address that no call can carry: %.200v, want ErrTooLarge", err)
 		}
 		if err := b.Membership.Add(ctx, "op", Peer{ID: "x", Addr: huge[:3<<20]}); state.CodeOf(err) != state.ErrNoQuorumForConfig {
-			t.Errorf("an error that quotes a long address: %.200v", err)
+			t.Errorf("an error that quotes a long address: %.200v, want ErrNoQuorumForConfig", err)
 		}
 		ids := make([]state.SessionID, 500_000)
 		for i := range ids {
 			ids[i] = state.SessionID(-i) // each difference takes ten bytes
 		}
 		if rejected, err := b.Leases.Heartbeat(ids, time.Second); err != nil || len(rejected) != len(ids) {
-			t.Errorf("a heartbeat of %d unknown sessions: %d rejected, %v", len(ids), len(rejected), err)
+			t.Errorf("a heartbeat of %d unknown sessions: %d rejected, %v; want all", len(ids), len(rejected), err)
 		}
 	})
 }

@@ -72,7 +72,7 @@ func TestDuplicateIDPreventsBootstrap(t *testing.T) {
 		time.Sleep(time.Minute)
 		for i, m := range members {
 			if m.raft.LastIndex() != 0 || said[i].count(`another instance has the id \"b\" too, give each its own`) == 0 {
-				t.Errorf("%s is at index %d, and logs %s", m.cfg.Advertise, m.raft.LastIndex(), said[i].b.String())
+				t.Errorf("%s is at index %d, and logs %s; want index 0, and a warning of the shared id", m.cfg.Advertise, m.raft.LastIndex(), said[i].b.String())
 			}
 		}
 		members[2].Close()

@@ -59,7 +59,7 @@ func requireOneEnsemble(t *testing.T, members ...*member) {
 	}
 	for _, m := range members {
 		if m.peers.cluster() != members[0].peers.cluster() || len(m.voters()) != 3 || !m.isServer(m.cfg.ID) {
-			t.Errorf("%s is of ensemble %q with voters %v, and %s of %q", m.cfg.ID, m.peers.cluster(), m.voters(), members[0].cfg.ID, members[0].peers.cluster())
+			t.Errorf("%s is of ensemble %q with voters %v, and %s of %q; want the same ensemble, with 3 voters and it as a member", m.cfg.ID, m.peers.cluster(), m.voters(), members[0].cfg.ID, members[0].peers.cluster())
 		}
 	}
 }
@@ -87,7 +87,7 @@ func TestDiscoveryFormsOneEnsemble(t *testing.T) {
 			}
 			requireOneEnsemble(t, members...)
 			if took := time.Since(began); took > 40*time.Second {
-				t.Errorf("seed %d: it took %v", seed, took)
+				t.Errorf("seed %d: it took %v, want at most 40s", seed, took)
 			}
 		})
 	}
@@ -113,7 +113,7 @@ func TestDiscoveryWaitsForAllInstances(t *testing.T) {
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := b.Reads.Barrier(short); !strings.Contains(fmt.Sprint(err), `no leader is known; waiting to bootstrap; why: 2 of 3 instances`) {
-			t.Errorf("a waiting caller gets %v", err)
+			t.Errorf("a waiting caller gets %v, want it to say that 2 of 3 instances wait to bootstrap", err)
 		}
 		c := openDiscovering(t, network, "c", new(lines), discovers("a", "b"))
 		time.Sleep(2 * bootstrap.Timeout)
@@ -128,12 +128,12 @@ func TestDiscoveryWaitsForAllInstances(t *testing.T) {
 		began := time.Now()
 		requireOneEnsemble(t, a, b, c, d, openDiscovering(t, network, "e", new(lines), discovers("a")))
 		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("when all answer it takes %v", took)
+			t.Errorf("when all answer it takes %v, want at most 2s", took)
 		}
 		began = time.Now()
 		requireOneEnsemble(t, a, openDiscovering(t, network, "f", new(lines), discovers("b")))
 		if took := time.Since(began); took > time.Second {
-			t.Errorf("joining took %v", took)
+			t.Errorf("joining took %v, want at most 1s", took)
 		}
 	})
 }
@@ -151,7 +151,7 @@ func TestOneWayDiscoveryIsEnough(t *testing.T) {
 			}
 			requireOneEnsemble(t, members...)
 			if took := time.Since(began); took > 3*time.Second {
-				t.Errorf("%s: it took %v", shows, took)
+				t.Errorf("%s: it took %v, want at most 3s", shows, took)
 			}
 		})
 	}
@@ -182,19 +182,19 @@ func TestDiscoveryLookupRate(t *testing.T) {
 		a, b := openDiscovering(t, network, "a", new(lines), find), openDiscovering(t, network, "b", new(lines), find)
 		time.Sleep(time.Minute)
 		if n := looked.Swap(0); n < 100 || n > 140 {
-			t.Errorf("two that wait look %d times a minute", n)
+			t.Errorf("two that wait look %d times a minute, want 100 to 140", n)
 		}
 		time.Sleep(300 * time.Millisecond)
 		began := time.Now()
 		requireOneEnsemble(t, a, b, openDiscovering(t, network, "c", new(lines), find))
 		if took := time.Since(began); took > 200*time.Millisecond {
-			t.Errorf("the third one comes, and it takes %v", took)
+			t.Errorf("the third one comes, and it takes %v; want at most 200ms", took)
 		}
 		time.Sleep(splitBrainEvery)
 		looked.Store(0)
 		time.Sleep(10 * splitBrainEvery)
 		if n := looked.Load(); n < 9 || n > 11 {
-			t.Errorf("in ten rounds they look %d times", n)
+			t.Errorf("in ten rounds they look %d times, want 9 to 11", n)
 		}
 	})
 }
@@ -231,7 +231,7 @@ func TestNonVoterNeverBootstraps(t *testing.T) {
 		}
 		requireOneEnsemble(t, members...)
 		if got := members[0].voters(); !slices.Equal(got, []string{"a", "b", "c"}) {
-			t.Errorf("%v have a vote", got)
+			t.Errorf("%v have a vote, want %v", got, []string{"a", "b", "c"})
 		}
 	})
 }
@@ -246,7 +246,7 @@ func TestFailedLookupPreventsBootstrap(t *testing.T) {
 		a, b, c := openDiscovering(t, network, "a", said, blind), openDiscovering(t, network, "b", said, blind), openDiscovering(t, network, "c", said, blind)
 		time.Sleep(30 * time.Second)
 		if a.raft.LastIndex()+b.raft.LastIndex()+c.raft.LastIndex() != 0 || said.count("no such registry") == 0 {
-			t.Errorf("they log %s", said.b.String())
+			t.Errorf("they log %s; want \"no such registry\", and no entries", said.b.String())
 		}
 	})
 }
@@ -263,11 +263,11 @@ func TestHangingLookupIsRetried(t *testing.T) {
 		})
 		for range 3 {
 			if d := <-took; d != 5*time.Second {
-				t.Errorf("it is given up after %v", d)
+				t.Errorf("it is given up after %v, want 5s", d)
 			}
 		}
 		if why := m.Roles.Leaderless(); !strings.Contains(why, "the other instances cannot be looked up: context deadline exceeded") {
-			t.Errorf("it logs %s", why)
+			t.Errorf("it logs %s, want that the lookup timed out", why)
 		}
 	})
 }
@@ -287,7 +287,7 @@ func TestVanishedBootstrapperIsAbandoned(t *testing.T) {
 		d := openDiscovering(t, network, "d", new(lines), find)
 		requireOneEnsemble(t, b, c, d)
 		if took := time.Since(began); took < bootstrap.Timeout || took > 3*bootstrap.Timeout {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want %v to %v", took, bootstrap.Timeout, 3*bootstrap.Timeout)
 		}
 		network.Heal()
 		time.Sleep(5 * time.Second)
@@ -321,7 +321,7 @@ func TestSplitBrainIsReported(t *testing.T) {
 		time.Sleep(time.Minute + 2*splitBrainEvery)
 		const says = "there are two ensembles: stop the members of the one to discard, empty their directories, and start them again"
 		if n := said.count(says); n < 2 {
-			t.Errorf("it was logged %d times: %s", n, said.b.String())
+			t.Errorf("it was logged %d times, want at least 2: %s", n, said.b.String())
 		}
 		larger, smaller := one, two
 		if two[0].peers.cluster() < one[0].peers.cluster() {
@@ -370,7 +370,7 @@ func TestSlowRoundIsStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := open(t, plan{Config: Config{ID: "a", Discover: discovers(names(700)...), Voters: 3, Transport: hanging{memnet.New(1).Host("a")}}})
 		if _, err := newDiscovery(m.bootstrapper).probeRound(); err == nil || !strings.Contains(err.Error(), "paused") {
-			t.Errorf("it relies on stale responses: %v", err)
+			t.Errorf("it relies on stale responses: %v, want an error with %q", err, "paused")
 		}
 	})
 }
@@ -418,7 +418,7 @@ func TestProbeCarriesEndorsement(t *testing.T) {
 				Handle:    func(context.Context, raftnet.Identity, byte, []byte) []byte { return c.says },
 			})
 			if v := m.peers.probe(t.Context(), "x"); v.Endorses != c.endorses || (v.Err == nil) != c.ok {
-				t.Errorf("answer %d is read as %+v", i, v)
+				t.Errorf("answer %d is read as %+v; want endorses %+v, and success: %t", i, v, c.endorses, c.ok)
 			}
 			other.Close()
 		}
@@ -436,7 +436,7 @@ func TestManyInstancesJoinQuickly(t *testing.T) {
 		}
 		requireOneEnsemble(t, members...)
 		if took := time.Since(began); took > 10*time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want at most 10s", took)
 		}
 	})
 }
@@ -457,7 +457,7 @@ func TestProbingBootstrapperIsNotAbandoned(t *testing.T) {
 			g.appendEndorsement(nil, "x")
 			g.step(bootstrap.View{}, nil)
 			if g.own != bootstrapper {
-				t.Fatalf("it endorses %+v, and may have told x so", g.own)
+				t.Fatalf("it endorses %+v, and may have told x so; want %+v", g.own, bootstrapper)
 			}
 			time.Sleep(probeEvery)
 		}
@@ -501,14 +501,14 @@ func TestEndorsingAgainRevokesAbandonment(t *testing.T) {
 	g.lastTicket, g.silentSince = gone.Ticket, time.Now().Add(-bootstrap.Timeout)
 	g.step(bootstrap.View{}, nil)
 	if g.own.Addr != m.cfg.Advertise || slices.Contains(g.abandoned, "x") {
-		t.Errorf("it endorses %+v, and may have told x so", g.own)
+		t.Errorf("it endorses %+v, and may have told x so; want itself, and x not abandoned", g.own)
 	}
 	g.endorse(next)
 	if !slices.Contains(g.abandoned, "x") || slices.Contains(g.abandoned, "y") {
-		t.Errorf("it has abandoned %q", g.abandoned)
+		t.Errorf("it has abandoned %q, want x and not y", g.abandoned)
 	}
 	g.endorse(gone)
 	if slices.Contains(g.abandoned, "x") {
-		t.Errorf("it endorses x again, and has abandoned %q", g.abandoned)
+		t.Errorf("it endorses x again, and has abandoned %q; want x not among them", g.abandoned)
 	}
 }

@@ -73,7 +73,7 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 				heard := heartbeat(id)
 				expired(id)
 				if took := time.Since(heard); took < timeout || took > timeout+lease.Tick {
-					t.Errorf("it expired %v after its heartbeat", took)
+					t.Errorf("it expired %v after its heartbeat, want %v to %v", took, timeout, timeout+lease.Tick)
 				}
 			})
 		})

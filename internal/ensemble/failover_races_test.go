@@ -73,7 +73,7 @@ func TestLosingCandidateForgetsDeadLeader(t *testing.T) {
 					t.Errorf("a: %+v, b: %+v: %v", a.Roles.Role(), b.Roles.Role(), err)
 				}
 				if took := time.Since(began); took > c.bound {
-					t.Errorf("the next leader came after %v", took)
+					t.Errorf("the next leader came after %v, want at most %v", took, c.bound)
 				}
 			})
 		})
@@ -113,7 +113,7 @@ func TestSlowlyDyingLeaderIsProbedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took < 100*time.Millisecond || took > 400*time.Millisecond {
-			t.Errorf("the next leader came after %v", took)
+			t.Errorf("the next leader came after %v, want 100ms to 400ms", took)
 		}
 	})
 }
@@ -168,7 +168,7 @@ func TestInstallingMemberStaysOutOfFailover(t *testing.T) {
 		<-g.held
 		leader, incarnation, term := c.peers.net.Leader()
 		if leader != "a" {
-			t.Fatalf("%q leads", leader)
+			t.Fatalf("%q leads, want %q", leader, "a")
 		}
 		network.Crash("a")
 		a.Close()
@@ -186,7 +186,7 @@ func TestInstallingMemberStaysOutOfFailover(t *testing.T) {
 				t.Error("it confirms that the leader is down")
 			}
 			if c.raft.State() != raft.Follower || c.store.Term() != term {
-				t.Errorf("it is a %v in term %d", c.raft.State(), c.store.Term())
+				t.Errorf("it is a %v in term %d, want a follower in term %d", c.raft.State(), c.store.Term(), term)
 			}
 			time.Sleep(500 * time.Millisecond)
 		}

@@ -36,7 +36,7 @@ func TestVanishedLeaderIsReplacedQuickly(t *testing.T) {
 		median, worst := waits[len(waits)/2], waits[len(waits)-1]
 		t.Logf("%s: median %v, worst %v", voters, median, worst)
 		if median > 1200*time.Millisecond || waits[len(waits)*2/3] > 1500*time.Millisecond || worst > 5*time.Second {
-			t.Errorf("%s: calls waited for %v", voters, waits)
+			t.Errorf("%s: calls waited for %v; want a median of at most 1.2s, two thirds within 1.5s, and all within 5s", voters, waits)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestSilenceAfterRejectedPreVote(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > 1300*time.Millisecond || !c.Roles.Leading() || c.store.Term() != term+1 {
-			t.Errorf("after %v %s leads in term %d", took, b.Roles.Role().Leader, c.store.Term())
+			t.Errorf("after %v %s leads in term %d, want c in term %d within 1.3s", took, b.Roles.Role().Leader, c.store.Term(), term+1)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func TestAbandonedPreVoteIsNoContact(t *testing.T) {
 		err := b.peers.net.AbandonPreVote(ctx, nil, b.store.Term())
 		after, stale := b.raft.State(), b.sinceLeaderContact()
 		if err != nil || before != raft.Candidate || after != raft.Follower || stale < 5*time.Second {
-			t.Errorf("a %v became a %v that heard of a leader %v ago: %v", before, after, stale, err)
+			t.Errorf("a %v became a %v that heard of a leader %v ago: %v, want a candidate to become a follower that heard of none for at least 5s", before, after, stale, err)
 		}
 	})
 }
@@ -124,7 +124,7 @@ func TestSilenceIsConfirmedOnlyInTurn(t *testing.T) {
 			turn := 1100*time.Millisecond + time.Duration(rank)*campaignSpacing
 			yes := confirms(caller)
 			if silence := time.Since(e.peers.net.LeaderHeard()); !yes || silence < turn || silence > turn+retryEvery {
-				t.Errorf("it answers %s with %t after %v", caller, yes, silence)
+				t.Errorf("it answers %s with %t after %v, want true after %v to %v", caller, yes, silence, turn, turn+retryEvery)
 			}
 		}
 		if confirms("observer") {
@@ -147,11 +147,11 @@ func TestSilenceExcludesOwnPause(t *testing.T) {
 		} {
 			time.Sleep(step.after * time.Second)
 			if got := s.measure(heard); got != step.want*time.Second {
-				t.Errorf("after %v the silence is %v", time.Since(heard), got)
+				t.Errorf("after %v the silence is %v, want %v", time.Since(heard), got, step.want*time.Second)
 			}
 		}
 		if got := s.measure(time.Now()); got != 0 {
-			t.Errorf("the leader was heard, and the silence is %v", got)
+			t.Errorf("the leader was heard, and the silence is %v; want 0", got)
 		}
 	})
 }
@@ -310,7 +310,7 @@ func TestHealthyLeaderStays(t *testing.T) {
 					time.Sleep(4 * time.Second)
 					for _, m := range e.members {
 						if role := m.Roles.Role(); role.Leader != "a" || role.Term != term {
-							t.Errorf("%s is %+v, and was in term %d", m.cfg.ID, role, term)
+							t.Errorf("%s is %+v, and was in term %d; want that term, under a", m.cfg.ID, role, term)
 						}
 					}
 				})
@@ -331,7 +331,7 @@ func TestTransferIsNoSilence(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second)
 			if !to.Roles.Leading() || a.store.Term() != term+1 {
-				t.Errorf("after term %d: %+v", term, a.Roles.Role())
+				t.Errorf("after term %d: %+v, want %s to lead in the next", term, a.Roles.Role(), to.cfg.ID)
 			}
 		}
 	})

@@ -68,7 +68,7 @@ func TestCrashedLeaderIsReplacedAtOnce(t *testing.T) {
 						t.Fatal(err)
 					}
 					if took := time.Since(began); took > 60*time.Millisecond || !next.Roles.Leading() || next.store.Term() != term+1 {
-						t.Errorf("%v after %s crashed in term %d %s leads in %d", took, old.cfg.ID, term, next.Roles.Role().Leader, next.store.Term())
+						t.Errorf("%v after %s crashed in term %d %s leads in %d, want %s in the next term within 60ms", took, old.cfg.ID, term, next.Roles.Role().Leader, next.store.Term(), next.cfg.ID)
 					}
 					members[i] = <-returned
 				}
@@ -91,13 +91,13 @@ func TestBrokenStreamsDeposeNobody(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}
 		if !a.Roles.Leading() || a.store.Term() != term {
-			t.Errorf("%+v, after term %d", a.Roles.Role(), term)
+			t.Errorf("%+v, after term %d; want it to lead in that term still", a.Roles.Role(), term)
 		}
 		network.Crash("a")
 		a.Close()
 		began := time.Now()
 		if err := b.write(ctx, "/y"); err != nil || time.Since(began) > 60*time.Millisecond {
-			t.Errorf("after %v: %v", time.Since(began), err)
+			t.Errorf("after %v: %v, want success within 60ms", time.Since(began), err)
 		}
 	})
 }
@@ -115,7 +115,7 @@ func TestObserverDoesNotCampaign(t *testing.T) {
 		a.Close() // b confirms it, and has no majority
 		time.Sleep(10 * time.Second)
 		if o.store.Term() != term || o.Roles.Role().Role != RoleNonVoter || b.store.Term() != term {
-			t.Errorf("it is %+v, and was in term %d", o.Roles.Role(), term)
+			t.Errorf("it is %+v, and was in term %d; want a non-voter, with all in that term", o.Roles.Role(), term)
 		}
 	})
 }
@@ -167,7 +167,7 @@ func TestPausedLeaderRegainsLeadership(t *testing.T) {
 			}
 		}
 		if again < 7 || outages > 3*time.Second {
-			t.Errorf("%d of 10 leaders were elected again, and writes waited for %v", again, outages)
+			t.Errorf("%d of 10 leaders were elected again, and writes waited for %v; want at least 7, and at most 3s", again, outages)
 		}
 	})
 }
@@ -181,7 +181,7 @@ func TestProcessEndedNeedsRefusalOrNewIncarnation(t *testing.T) {
 		gone := func(run uint64, want bool) {
 			t.Helper()
 			if got := m.failover.processEnded(t.Context(), "x", run); got != want {
-				t.Errorf("incarnation %d has ended: %t", run, got)
+				t.Errorf("incarnation %d has ended: %t, want %v", run, got, want)
 			}
 		}
 		gone(1, false)
@@ -230,7 +230,7 @@ func TestConfirmsLeaderDownOnlyForOwnLeader(t *testing.T) {
 			began := time.Now()
 			r, err := readResponse(b.handle(ctx, c.peers.identity(), kindLeaderDown, q))
 			if got := r.Bool(); err != nil || r.Done() != nil || got != want || time.Since(began) != most {
-				t.Errorf("%s: %t after %v, %v", what, got, time.Since(began), err)
+				t.Errorf("%s: %t after %v, %v; want %t after %v", what, got, time.Since(began), err, want, most)
 			}
 		}
 		asks("a live leader", leader, run, term, lastTerm, lastIndex, false, leaderDownTimeout)
@@ -319,7 +319,7 @@ func TestQuorumIsMoreThanHalf(t *testing.T) {
 			})
 			synctest.Wait()
 			if got != c.want || len(asked) != len(strings.Fields(c.voters))-1-len(c.but) || time.Since(began) > 0 {
-				t.Errorf("of %q without %q %q say yes: %t, and %d were asked", c.voters, c.but, c.yes, got, len(asked))
+				t.Errorf("of %q without %q %q say yes: %t, and %d were asked; want %t, with all the others asked, at once", c.voters, c.but, c.yes, got, len(asked), c.want)
 			}
 		})
 	}

@@ -73,7 +73,7 @@ func TestFleetFindsItselfAfterAllMove(t *testing.T) {
 			}
 			requireOneEnsemble(t, group...)
 			if took := time.Since(began); took > splitBrainEvery/2 {
-				t.Errorf("%d members took %v", len(group), took)
+				t.Errorf("%d members took %v, want at most %v", len(group), took, splitBrainEvery/2)
 			}
 		}
 	})
@@ -139,7 +139,7 @@ func TestJoinsShareRequests(t *testing.T) {
 		return n
 	}
 	if together, apart := requests(true), requests(false); 3*together > apart {
-		t.Errorf("%d requests for joins together, and %d one by one", together, apart)
+		t.Errorf("%d requests for joins together, and %d one by one; want at most a third as many together", together, apart)
 	}
 }
 
@@ -155,10 +155,10 @@ func TestFullEnsembleRefusesAJoin(t *testing.T) {
 		d := openObserver(t, network, "d")
 		time.Sleep(100 * time.Millisecond)
 		if err := d.Life.Failure(); state.CodeOf(err) != state.ErrTooLarge || !strings.Contains(err.Error(), "at most 3 running members") {
-			t.Fatalf("one too many: %v", err)
+			t.Fatalf("one too many: %v, want ErrTooLarge with %q", err, "at most 3 running members")
 		}
 		if err := a.Membership.Add(t.Context(), "promote", Peer{ID: "b", Addr: "b", Voter: true}); err != nil || a.record("d").ID != "" {
-			t.Errorf("promoting a member: %v; the refused one is recorded as %+v", err, a.record("d"))
+			t.Errorf("promoting a member: %v; the refused one is recorded as %+v, want success and no record", err, a.record("d"))
 		}
 		c.Close()
 		time.Sleep(15 * time.Second)
@@ -233,11 +233,11 @@ func TestFewSnapshotsAreSentAtOnce(t *testing.T) {
 			fill("/new", 1)
 			requireCurrent(t, members[slow:]...)
 			if most := store.add(0); most != maxSnapshotSends+slow {
-				t.Errorf("with %d slow links, %d snapshots were sent at a time", slow, most)
+				t.Errorf("with %d slow links, %d snapshots were sent at a time; want %d", slow, most, maxSnapshotSends+slow)
 			}
 			// The first two had begun before the newer snapshot.
 			if sent := int(a.stats.SnapshotsSent.Load()); sent > len(members)+maxSnapshotSends {
-				t.Errorf("with %d slow links, %d snapshots were sent to %d members", slow, sent, len(members))
+				t.Errorf("with %d slow links, %d snapshots were sent to %d members; want at most %d", slow, sent, len(members), len(members)+maxSnapshotSends)
 			}
 		})
 	}
@@ -251,7 +251,7 @@ func TestLaggingMemberGetsALiveSession(t *testing.T) {
 		time.AfterFunc(time.Second, func() { b.plainMachine.slow.Store(0) })
 		out, began, err := b.Leases.Begin(t.Context(), "open", &state.Request{Kind: state.ReqOpen, Timeout: 2000})
 		if err != nil || time.Since(began) > time.Second {
-			t.Fatalf("the lease began %v ago: %v", time.Since(began), err)
+			t.Fatalf("the lease began %v ago, want at most 1s: %v", time.Since(began), err)
 		}
 		if _, err := b.Leases.Renew(t.Context(), out.ID); err != nil {
 			t.Error(err)

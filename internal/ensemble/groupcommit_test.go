@@ -45,7 +45,7 @@ func TestBusyMembersShareRounds(t *testing.T) {
 			return time.Duration(sum.Load()) / time.Duration(callers*len(busy)*writes)
 		}
 		if one, all := meanLatency(b), meanLatency(a, b, c); all > one*5/4 {
-			t.Errorf("a write takes %v on one busy member, and %v on three", one, all)
+			t.Errorf("a write takes %v on one busy member, and %v on three; want at most %v", one, all, one*5/4)
 		} else {
 			t.Log(one, all)
 		}

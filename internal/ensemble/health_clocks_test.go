@@ -25,7 +25,7 @@ func TestRangeBeginsAtTheVotersTime(t *testing.T) {
 					t.Fatal(err)
 				}
 				if at := time.UnixMicro(int64(a.zxid())); at.Sub(began).Abs() > time.Second {
-					t.Errorf("%s leads from %v on, and its zxids begin at %v", to, began, at)
+					t.Errorf("%s leads from %v on, and its zxids begin at %v; want at most 1s between them", to, began, at)
 				}
 			}
 		}, func(p *plan) {

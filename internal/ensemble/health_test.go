@@ -26,7 +26,7 @@ func TestNextLeaderInheritsUnreachableMembers(t *testing.T) {
 		l := b.leadership.Load()
 		last, _ := l.contacts.LastContact("c")
 		if off := last.Sub(gone).Abs(); off > 2*pollEvery {
-			t.Errorf("the next leader's last contact is off by %v", off)
+			t.Errorf("the next leader's last contact is off by %v, want at most %v", off, 2*pollEvery)
 		}
 
 		was := a.health.unreachable.Load()
@@ -46,7 +46,7 @@ func TestNextLeaderInheritsUnreachableMembers(t *testing.T) {
 	var h health
 	h.unreachable.Store(readUnreachable(&r, now))
 	if p := h.inherit(now.Add(autopilot.StableAfter - 1))["x"]; p != now.Add(-time.Hour) {
-		t.Errorf("it has received %+v", p)
+		t.Errorf("it has received %+v, want %v", p, now.Add(-time.Hour))
 	}
 	if p := h.inherit(now.Add(autopilot.StableAfter))["x"]; !p.IsZero() {
 		t.Errorf("a stale report is still used: %+v", p)

@@ -50,7 +50,7 @@ func (h *history) note(t *testing.T, path string, out state.Outcome, err error) 
 	e, _ := errors.AsType[*zkerr.Error](err)
 	switch {
 	case err == nil && out.Code != 0: // it can only be there if it was applied twice
-		t.Errorf("%s is answered %v", path, out.Code)
+		t.Errorf("%s is answered %v, want success", path, out.Code)
 	case err == nil:
 		w.zxid, w.unknown = out.Zxid, false
 		for have := h.newest.Load(); have < int64(out.Zxid) && !h.newest.CompareAndSwap(have, int64(out.Zxid)); have = h.newest.Load() {
@@ -74,7 +74,7 @@ func (h *history) write(t *testing.T, ctx context.Context, rnd *rand.Rand, i int
 		cancel()
 		h.note(t, path, out, err)
 		if err == nil && out.Zxid <= last {
-			t.Errorf("%s has %v, after %v", path, out.Zxid, last)
+			t.Errorf("%s has %v, after %v; want a greater zxid", path, out.Zxid, last)
 		}
 		last = max(last, out.Zxid)
 	}
@@ -182,7 +182,7 @@ func TestWritesSurviveFaults(t *testing.T) {
 						case w.unknown:
 							unknown++
 						case (n != nil) != (w.zxid != 0) || n != nil && n.Czxid != w.zxid:
-							t.Errorf("%s has the result %v, and exists: %t", path, w.zxid, n != nil)
+							t.Errorf("%s has the result %v, and exists: %t; want a znode exactly if there is a result, created at that zxid", path, w.zxid, n != nil)
 						case n != nil:
 							sure++
 						}

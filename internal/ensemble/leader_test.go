@@ -49,13 +49,13 @@ func TestLeaderReapsOverdueZnodes(t *testing.T) {
 		time.Sleep(time.Minute + 5*lease.Tick)
 		b.plainMachine.Read(func(st *state.State) {
 			if n := st.Size().Znodes; st.Find("/kept") == nil || st.Find("/c") != nil || st.Find("/t00") != nil || st.Find(fmt.Sprintf("/t%02d", reapBatch+4)) != nil {
-				t.Errorf("%d znodes are left", n)
+				t.Errorf("%d znodes are left; want /kept, and neither /c nor those with a TTL", n)
 			}
 		})
 		mu.Lock()
 		defer mu.Unlock()
 		if n := a.stats.Reaped.Load(); n != reapBatch+5 || len(swept) != reapBatch+6 || !slices.Contains(swept, "/c") {
-			t.Errorf("%d znodes were reaped, and %d reported", n, len(swept))
+			t.Errorf("%d znodes were reaped, and %d reported; want %d, and %d with /c among them", n, len(swept), reapBatch+5, reapBatch+6)
 		}
 	}, func(p *plan) { p.Hooks.Swept = note })
 }
@@ -88,7 +88,7 @@ func TestHeartbeatsRenewSessions(t *testing.T) {
 			t.Errorf("got %v, %v, want only the silent session refused", refused, err)
 		}
 		if n := a.stats.Expired.Load(); n != 2 {
-			t.Errorf("%d sessions have expired", n)
+			t.Errorf("%d sessions have expired, want 2", n)
 		}
 		time.Sleep(timeout - time.Second)
 		if err := a.Membership.Transfer(ctx, "op", "c"); err != nil {
@@ -124,7 +124,7 @@ func TestTimestampsFollowMedianClock(t *testing.T) {
 			}
 			b.plainMachine.Read(func(st *state.State) {
 				if ahead := st.Now - time.Now().UnixMilli(); st.Now < last || ahead > 62_000 {
-					t.Errorf("%s leads, and time is %d ms ahead; it was %d and is %d", to, ahead, last, st.Now)
+					t.Errorf("%s leads, and time is %d ms ahead; it was %d and is %d; want it not to go back, and at most 62000 ms ahead", to, ahead, last, st.Now)
 				}
 				last = st.Now
 			})
@@ -144,7 +144,7 @@ func TestCompactionWaitsForRoom(t *testing.T) {
 			Config: Config{ID: "m", SnapshotBytes: 20_000, Log: text.logger(), Hooks: Hooks{SnapshotDone: func(i SnapshotInfo) { told <- i }}},
 			room: func(bytes int64) error {
 				if bytes < 1000 {
-					t.Errorf("asked for room for %d bytes", bytes)
+					t.Errorf("asked for room for %d bytes, want at least 1000", bytes)
 				}
 				if full.Load() {
 					return errFull
@@ -162,16 +162,16 @@ func TestCompactionWaitsForRoom(t *testing.T) {
 		}
 		grow()
 		if first, _ := m.store.FirstIndex(); first != 1 || text.count("postponed") != 1 {
-			t.Errorf("the log begins at %d, %d warnings", first, text.count("postponed"))
+			t.Errorf("the log begins at %d, %d warnings; want 1 and 1", first, text.count("postponed"))
 		}
 		full.Store(false)
 		i := <-told
 		if first, _ := m.store.FirstIndex(); first < 200 || i.Err != nil || i.Zxid != m.zxid() || i.Bytes < 1000 {
-			t.Errorf("the log begins at %d, and the hook got %+v", first, i)
+			t.Errorf("the log begins at %d, and the hook got %+v; want at least 200, and a snapshot of at least 1000 bytes at %v", first, i, m.zxid())
 		}
 		grow()
 		if len(told) != 1 {
-			t.Errorf("%d more snapshots", len(told))
+			t.Errorf("%d more snapshots, want 1", len(told))
 		}
 	})
 }
@@ -195,15 +195,15 @@ func TestCanceledSubmitReportsOutcome(t *testing.T) {
 		}
 		known := make(chan state.Outcome, 1)
 		if e := gaveUp("/framed", func(out state.Outcome, err error) { known <- out }); !e.MaybeApplied {
-			t.Errorf("in a batch: %v", e)
+			t.Errorf("in a batch: %v, want it maybe applied", e)
 		}
 		time.Sleep(20 * time.Second) // until calls to the others have failed
 		if e := gaveUp("/queued", func(state.Outcome, error) { t.Error("a withdrawn request got a late outcome") }); e.MaybeApplied || !strings.Contains(e.Error(), "no leader is known") {
-			t.Errorf("in the queue: %v", e)
+			t.Errorf("in the queue: %v; want \"no leader is known\", certainly not applied", e)
 		}
 		raw := make([]byte, maxRequestBytes+1)
 		if err := b.Writes.Enqueue(ctx, NewCall(raw), false); !errors.Is(err, state.ErrTooLarge) {
-			t.Errorf("too large: %v", err)
+			t.Errorf("too large: %v, want ErrTooLarge", err)
 		}
 		fill := func(size int) (n int) {
 			for ; b.Writes.Enqueue(ctx, NewCall(make([]byte, size)), false) == nil; n++ {
@@ -211,17 +211,17 @@ func TestCanceledSubmitReportsOutcome(t *testing.T) {
 			return n
 		}
 		if n := fill(2000); n != (1<<20)/2000 {
-			t.Errorf("%d requests of 2000 bytes wait", n)
+			t.Errorf("%d requests of 2000 bytes wait, want %d", n, (1<<20)/2000)
 		}
 		if n := fill(0); n != 1000-(1<<20)/2000 {
-			t.Errorf("%d more without any", n)
+			t.Errorf("%d more without any, want %d", n, 1000-(1<<20)/2000)
 		}
 		if err := b.Writes.Enqueue(ctx, NewCall(nil), false); !errors.Is(err, state.ErrThrottled) {
-			t.Errorf("the queue is full: %v", err)
+			t.Errorf("the queue is full: %v, want ErrThrottled", err)
 		}
 		network.Heal()
 		if out := <-known; out.Code != 0 {
-			t.Errorf("its outcome is %v", out.Code)
+			t.Errorf("its outcome is %v, want success", out.Code)
 		}
 		b.plainMachine.Read(func(st *state.State) {
 			if st.Find("/framed") == nil || st.Find("/queued") != nil {
@@ -233,7 +233,7 @@ func TestCanceledSubmitReportsOutcome(t *testing.T) {
 		}
 		network.Isolate("b")
 		if n := fill(2000); n < (1<<20)/2000 { // there is room again; one more may be in a batch
-			t.Errorf("later only %d requests wait", n)
+			t.Errorf("later only %d requests wait, want at least %d", n, (1<<20)/2000)
 		}
 		network.Heal()
 	})
@@ -256,7 +256,7 @@ func TestOutagesAreMeasured(t *testing.T) {
 		synctest.Wait() // the role is published concurrently with the epoch
 		began := read(b)
 		if began.losses != 1 || began.outage.Count != 1 || read(a).leading.Count != 1 || read(a).since.IsZero() || !began.since.IsZero() {
-			t.Errorf("at the start: %+v, the leader %+v", began, read(a))
+			t.Errorf("at the start: %+v, the leader %+v; want one loss and one outage, and one leadership, on the leader alone", began, read(a))
 		}
 		time.Sleep(time.Minute)
 		network.Isolate("a")
@@ -269,14 +269,14 @@ func TestOutagesAreMeasured(t *testing.T) {
 			e := read(m)
 			leads := m.Roles.Role().Role == RoleLeader
 			if e.losses != 2 || e.outage.Count != 2 || e.outage.Max > 5*time.Second || (e.leading.Count != 0) != leads || e.catchUp.Count != 2-e.leading.Count || e.since.IsZero() == leads {
-				t.Errorf("%s, leading %t: %+v", m.cfg.ID, leads, e)
+				t.Errorf("%s, leading %t: %+v; want 2 losses and 2 outages of at most 5s, counted by role", m.cfg.ID, leads, e)
 			}
 		}
 		time.Sleep(10 * time.Second)
 		network.Heal()
 		time.Sleep(10 * time.Second)
 		if e := read(a); e.losses != 2 || e.outage.Max < 10*time.Second || e.outage.Max > time.Since(lost)+5*time.Second || e.leading.Count != 1 || !e.since.IsZero() {
-			t.Errorf("the partitioned member: %+v", e)
+			t.Errorf("the partitioned member: %+v; want 2 losses, an outage of at least 10s, and one leadership that is over", e)
 		}
 	})
 }
@@ -285,21 +285,21 @@ func TestOutagesAreMeasured(t *testing.T) {
 func TestTransferNeedsReachableVoter(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		if err := b.Membership.Transfer(ctx, "op", "nobody"); !errors.Is(err, state.ErrBadArguments) {
-			t.Errorf("a transfer to an unknown member: %v", err)
+			t.Errorf("a transfer to an unknown member: %v, want ErrBadArguments", err)
 		}
 		if err := b.Membership.Transfer(ctx, "op", "a"); err != nil || !a.Roles.Leading() {
-			t.Errorf("a transfer to the leader: %v", err)
+			t.Errorf("a transfer to the leader: %v; want success, and it to lead still", err)
 		}
 		for _, to := range []*member{c, b, a} {
 			err := b.Membership.Transfer(ctx, "op", to.cfg.ID)
 			synctest.Wait() // b knows it, and the others are about to
 			if err != nil || to.Roles.Role().Leader != to.cfg.ID {
-				t.Errorf("to %s: %v", to.cfg.ID, err)
+				t.Errorf("to %s: %v, want it to lead", to.cfg.ID, err)
 			}
 		}
 		single := alone(t, Config{})
 		if err := single.Membership.Transfer(ctx, "op", ""); !errors.Is(err, state.ErrNoQuorumForConfig) {
-			t.Errorf("alone: %v", err)
+			t.Errorf("alone: %v, want ErrNoQuorumForConfig", err)
 		}
 	})
 }
@@ -326,7 +326,7 @@ func TestMemberKnowsRoleAndLeader(t *testing.T) {
 		time.Sleep(time.Second)
 		for m, want := range map[*member]Role{a: RoleLeader, b: RoleFollower, c: RoleFollower, o: RoleNonVoter} {
 			if i := m.Roles.Role(); i.Role != want || i.Leader != "a" || i.Term == 0 || m.sinceLeaderContact() > 500*time.Millisecond || !m.Reads.Current() && m != o {
-				t.Errorf("%s: %+v, heard of it %v ago", m.cfg.ID, i, m.sinceLeaderContact())
+				t.Errorf("%s: %+v, heard of it %v ago; want a current %v under a, heard within 500ms", m.cfg.ID, i, m.sinceLeaderContact(), want)
 			}
 		}
 		list, err := b.Membership.List(ctx)
@@ -339,12 +339,12 @@ func TestMemberKnowsRoleAndLeader(t *testing.T) {
 		}
 		a.Roles.awaitLeaderless(ctx)
 		if a.Roles.Role().Leader != "" || a.sinceLeaderContact() < time.Second {
-			t.Errorf("the partitioned member has the role %+v", a.Roles.Role())
+			t.Errorf("the partitioned member has the role %+v; want no leader, for at least 1s", a.Roles.Role())
 		}
 		mu.Lock()
 		defer mu.Unlock()
 		if len(told) < 4 {
-			t.Errorf("the hook got %v", told)
+			t.Errorf("the hook got %v, want at least 4 changes", told)
 		}
 	}, func(p *plan) {
 		p.Hooks.RoleChanged = func(i RoleInfo) {
@@ -369,7 +369,7 @@ func TestFormatIsAgreedOn(t *testing.T) {
 			return f
 		}
 		if format() != state.NewestFormat {
-			t.Errorf("alone it is at format %d", format())
+			t.Errorf("alone it is at format %d, want %d", format(), state.NewestFormat)
 		}
 		// A peer that responds like this knows only the first format.
 		old := raftnet.New(raftnet.Config{
@@ -396,7 +396,7 @@ func TestFormatIsAgreedOn(t *testing.T) {
 		}
 		time.Sleep(3 * pollEvery)
 		if err := m.Membership.Add(t.Context(), "op", Peer{ID: "y", Addr: "y"}); err != nil || format() != 1 {
-			t.Errorf("in format %d: %v", format(), err)
+			t.Errorf("in format %d: %v, want success in format 1", format(), err)
 		}
 	})
 }

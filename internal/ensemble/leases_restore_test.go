@@ -32,7 +32,7 @@ func TestLeaderHoldsBackSessionsDuringDrain(t *testing.T) {
 		defer cancel()
 		err := leader.Leases.node.await(brief, func(st *state.State) bool { return st.Size().Sessions > 0 })
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a session has opened: %v", err)
+			t.Errorf("a session has opened: %v, want context.DeadlineExceeded", err)
 		}
 		restorer.Writes.AbandonRestore(r.id)
 		<-open.Done

@@ -58,27 +58,27 @@ func TestMassExpiryIsSpreadOut(t *testing.T) {
 		now := time.Now()
 		m.plainMachine.Read(func(st *state.State) { l.leases.Grant(st, now) })
 		if list := m.expired(l, now.Add(timeout)); len(list) != 0 {
-			t.Errorf("%d sessions expire before their timeout", len(list))
+			t.Errorf("%d sessions expire before their timeout, want 0", len(list))
 		}
 		first := m.expired(l, now.Add(timeout+1))
 		if q := first[0]; len(first) != lease.MaxExpiries || q.Kind != state.ReqExpire || q.Session != ids[0] || q.AttachZxid == 0 || q.Term != l.term {
-			t.Errorf("of %d sessions %d are chosen, with %+v", len(ids), len(first), q)
+			t.Errorf("of %d sessions %d are chosen, with %+v; want %d, the first an expiry of %v in term %d", len(ids), len(first), q, lease.MaxExpiries, ids[0], l.term)
 		}
 		if refused := m.renew(l, ids, now); len(refused) != lease.MaxExpiries || !slices.Equal(refused, ids[:lease.MaxExpiries]) {
-			t.Errorf("%d are refused", len(refused))
+			t.Errorf("%d are refused, want the first %d", len(refused), lease.MaxExpiries)
 		}
 		if more := m.expired(l, now.Add(timeout+1)); len(more) != 100 {
-			t.Errorf("%d more are chosen", len(more))
+			t.Errorf("%d more are chosen, want 100", len(more))
 		}
 		if more := m.expired(l, now.Add(timeout+1+4*lease.Tick)); len(more) != 0 {
-			t.Errorf("%d are chosen again at once", len(more))
+			t.Errorf("%d are chosen again at once, want 0", len(more))
 		}
 		if n := m.stats.Expired.Load(); n != 0 {
-			t.Errorf("%d have expired", n)
+			t.Errorf("%d have expired, want 0", n)
 		}
 		time.Sleep(timeout + 20*lease.Tick) // the queue does not take all of them at once
 		if n := m.stats.Expired.Load(); n != int64(len(ids)) {
-			t.Errorf("%d have expired", n)
+			t.Errorf("%d have expired, want %d", n, int64(len(ids)))
 		}
 	})
 }
@@ -102,7 +102,7 @@ func TestSameTermRemembersExpiries(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		if refused, err := m.Leases.Heartbeat([]state.SessionID{id}, time.Second); err != nil || len(refused) != 1 {
-			t.Errorf("in the same term %v is refused, %v", refused, err)
+			t.Errorf("in the same term %v is refused, %v; want one session", refused, err)
 		}
 		m.stopLeading(again)
 		next := m.startLeading(l.term+1, again)
@@ -134,7 +134,7 @@ func TestNewLeaderKnowsWhoWasKilled(t *testing.T) {
 			refused, err = b.Leases.Heartbeat([]state.SessionID{id}, 10*time.Second)
 		}
 		if err != nil || len(refused) != 1 {
-			t.Errorf("%v is refused, %v", refused, err)
+			t.Errorf("%v is refused, %v; want one session", refused, err)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func TestSlowNewLeaderExpiresSessions(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); !c.Roles.Leading() || took < late+timeout-100*time.Millisecond || took > late+timeout+lease.Tick {
-			t.Errorf("it expires after %v", took)
+			t.Errorf("it expires after %v; want about %v, with c leading", took, late+timeout)
 		}
 	})
 }
@@ -175,10 +175,10 @@ func TestFormerLeadershipExtendsNoLease(t *testing.T) {
 			t.Fatal(err)
 		}
 		if refused, err := a.Leases.acknowledge(ctx, former, ids); err != errNotLeader {
-			t.Errorf("it refuses %v, %v", refused, err)
+			t.Errorf("it refuses %v, %v; want errNotLeader", refused, err)
 		}
 		if refused, err := a.Leases.acknowledge(ctx, a.leadership.Load(), ids); err != nil || len(refused) != 0 {
-			t.Errorf("the next one refuses %v, %v", refused, err)
+			t.Errorf("the next one refuses %v, %v; want none", refused, err)
 		}
 	})
 }
@@ -199,11 +199,11 @@ func TestReapsAtIntervals(t *testing.T) {
 				t.Fatal(err)
 			}
 			if at, due := time.Since(began), time.Duration(i+1)*m.cfg.ReapInterval; at < due || at > due+time.Duration(2*i+2)*lease.Tick {
-				t.Errorf("it is reaped after %v", at)
+				t.Errorf("it is reaped after %v; want %v, or a few ticks later", at, due)
 			}
 		}
 		if n := m.stats.Reaped.Load(); n != 3 {
-			t.Errorf("%d are counted", n)
+			t.Errorf("%d are counted, want 3", n)
 		}
 		var count atomic.Int64
 		m.Leases.propose(m.leadership.Load(), state.Request{Kind: state.ReqExpire, Session: 12345, Term: m.store.Term()}, &count)
@@ -221,7 +221,7 @@ func TestSessionIDsRoundTrip(t *testing.T) {
 		b := appendSessionIDs(nil, ids)
 		r := codec.NewReader(b)
 		if got := readSessionIDs(&r); !slices.Equal(got, ids) || r.Done() != nil {
-			t.Errorf("%v are read as %v", ids, got)
+			t.Errorf("%v are read as %v, want the same", ids, got)
 		}
 		r = codec.NewReader(b[:len(b)-1])
 		readSessionIDs(&r)
@@ -248,7 +248,7 @@ func TestNextLeaderGrantsFullTimeouts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took < timeout-10*time.Millisecond || took > timeout+lease.Tick+100*time.Millisecond || b.stats.Expired.Load() != 1 {
-			t.Errorf("it expires after %v", took)
+			t.Errorf("it expires after %v, want one expiry after about %v", took, timeout)
 		}
 	})
 }

@@ -23,7 +23,7 @@ func TestStopsWithAReason(t *testing.T) {
 		var text lines
 		m := alone(t, Config{Log: text.logger()})
 		if err := m.Life.Running("op"); err != nil || m.Life.Failure() != nil || m.Life.Context().Err() != nil {
-			t.Errorf("it runs, and says %v", err)
+			t.Errorf("it runs, and says %v; want no error", err)
 		}
 		_, changed := m.Roles.Watch()
 		m.StoreFailed(errFull)
@@ -31,23 +31,23 @@ func TestStopsWithAReason(t *testing.T) {
 		<-m.done
 		<-changed
 		if err := m.Life.Failure(); !errors.Is(err, errFull) || m.stats.Faults.Load() != 1 || m.stats.Mismatches.Load() != 0 {
-			t.Errorf("it has stopped %d times, because of %v", m.stats.Faults.Load(), err)
+			t.Errorf("it has stopped %d times, because of %v; want once, because of errFull", m.stats.Faults.Load(), err)
 		}
 		if text.count("member stopped") != 1 || text.count(errFull.Error()) != 1 {
-			t.Errorf("its log has\n%s", text.b.String())
+			t.Errorf("its log has\n%s\nwant \"member stopped\" and the cause, once each", text.b.String())
 		}
 		e, ok := errors.AsType[*zkerr.Error](m.Life.Running("op"))
 		if !ok || e.Op != "op" || e.Code != state.ErrClosed || !errors.Is(e, errFull) {
-			t.Errorf("a later call: %v", e)
+			t.Errorf("a later call: %v; want ErrClosed from op, caused by errFull", e)
 		}
 		if m.Life.Spawn(func() { t.Error("it starts a goroutine after it has stopped") }) || m.Life.Context().Err() == nil || m.Roles.Role().Role != RoleStopped || m.Roles.Leading() {
-			t.Errorf("it is a %v", m.Roles.Role())
+			t.Errorf("it is a %v, want it stopped", m.Roles.Role())
 		}
 		if _, first := m.End(); first {
 			t.Error("it ends twice")
 		}
 		if n := m.stats.Frames.Load(); m.write(t.Context(), "/x") == nil || m.stats.Frames.Load() != n {
-			t.Error("it writes")
+			t.Error("it writes, want an error and no batch")
 		}
 	})
 }
@@ -71,14 +71,14 @@ func TestStopsWithWritesUnderWay(t *testing.T) {
 		for range cap(said) {
 			e, ok := errors.AsType[*zkerr.Error](<-said)
 			if !ok || e.Code != state.ErrClosed {
-				t.Errorf("the call returns %v", e)
+				t.Errorf("the call returns %v, want ErrClosed", e)
 			}
 			if e.MaybeApplied {
 				unknown++
 			}
 		}
 		if unknown != 1 { // it was queued when the batch was packed
-			t.Errorf("of %d calls that waited %d may be applied", cap(said), unknown)
+			t.Errorf("of %d calls that waited %d may be applied, want 1", cap(said), unknown)
 		}
 	})
 }
@@ -103,7 +103,7 @@ func TestRequestedRemovalDelaysStop(t *testing.T) {
 			}
 			<-m.done
 			if time.Since(began) != c.after || m.Life.Failure() == nil || (m.stats.Faults.Load() == 0) != (c.then == nil) {
-				t.Errorf("%s: it stops after %v because of %v", name, time.Since(began), m.Life.Failure())
+				t.Errorf("%s: it stops after %v because of %v; want a failure after %v, counted only if it is a fault", name, time.Since(began), m.Life.Failure(), c.after)
 			}
 		})
 	}
@@ -120,7 +120,7 @@ func TestStoreFailureCodes(t *testing.T) {
 		m := unstarted(t)
 		m.StoreFailed(err)
 		if e, ok := errors.AsType[*zkerr.Error](m.Life.Failure()); !ok || e.Code != code || e.Op != "store" || !errors.Is(e, err) {
-			t.Errorf("%v stops it with %v", err, m.Life.Failure())
+			t.Errorf("%v stops it with %v; want %v from store, with that cause", err, m.Life.Failure(), code)
 		}
 		if m.Halt() {
 			t.Error("it was never started, and says that its transport is closed")

@@ -72,7 +72,7 @@ func TestChangeIsVisibleOnReturn(t *testing.T) {
 			t.Errorf("the member that was asked does not show it: %v", b.voters())
 		}
 		if d.zxid()+maxLag < a.zxid() {
-			t.Errorf("it has a vote, and is at %v of %v", d.zxid(), a.zxid())
+			t.Errorf("it has a vote, and is at %v of %v; want it at most %d behind", d.zxid(), a.zxid(), maxLag)
 		}
 		if err := errors.Join(b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), c.Membership.Remove(ctx, "op", "stranger"), b.Membership.Add(ctx, "op", Peer{ID: "a", Addr: "the leader is a member already"})); err != nil {
 			t.Errorf("a change without effect: %v", err)
@@ -93,7 +93,7 @@ func TestChangeIsVisibleOnReturn(t *testing.T) {
 				t.Fatal(err)
 			}
 			if voter, _ := has(a, "d"); voter != gets || a.isVoter("d") != gets {
-				t.Errorf("d was given a vote, %t, and the leader shows %t", gets, voter)
+				t.Errorf("d was given a vote, %t, and the leader shows %t; want the same", gets, voter)
 			}
 		}
 
@@ -109,7 +109,7 @@ func TestChangeIsVisibleOnReturn(t *testing.T) {
 		}
 		<-a.done
 		if err := a.Life.Failure(); !errors.Is(err, state.ErrNotMember) {
-			t.Errorf("a stopped because of %v", err)
+			t.Errorf("a stopped because of %v, want ErrNotMember", err)
 		}
 		network.Isolate("b")
 		refused("two of three would be left, one of them away", c.Membership.Remove(ctx, "op", "d"), state.ErrNoQuorumForConfig)
@@ -159,7 +159,7 @@ func TestEachConfigurationHasItsOwnZxid(t *testing.T) {
 			look()
 		}
 		if len(shown) < 4 {
-			t.Errorf("%d configurations were shown", len(shown))
+			t.Errorf("%d configurations were shown, want at least 4", len(shown))
 		}
 	})
 }
@@ -180,7 +180,7 @@ func TestDiskErrorDuringBootstrapFailsStart(t *testing.T) {
 				cancel()
 			}
 			if !errors.Is(err, errFull) && !errors.Is(m.Life.Failure(), errFull) || disk.left >= 0 {
-				t.Errorf("after %d writes the disk is full, and the member says %v", after, err)
+				t.Errorf("after %d writes the disk is full, and the member says %v; want errFull", after, err)
 			}
 			m.End()
 			m.Halt()

@@ -56,7 +56,7 @@ func TestJoinTriesEachAddress(t *testing.T) {
 		o, _ := join(plan{Config: Config{ID: "o", NonVoter: true}}, "b")
 		o.Reads.Barrier(ctx)
 		if voter, is := a.shows("o"); voter || !is || time.Since(began) > time.Second {
-			t.Errorf("after %v: o is there, %t, as a voter, %t", time.Since(began), is, voter)
+			t.Errorf("after %v: o is there, %t, as a voter, %t; want true and false within 1s", time.Since(began), is, voter)
 		}
 		if says.count("WARN") != 0 {
 			t.Errorf("a member that reaches no peer warns at once: %s", says.b.String())
@@ -64,14 +64,14 @@ func TestJoinTriesEachAddress(t *testing.T) {
 		n.Reads.Barrier(ctx)
 		synctest.Wait()
 		if role := n.Roles.Role(); role != (RoleInfo{RoleFollower, a.Roles.Role().Term, "a"}) {
-			t.Errorf("n is %+v", role)
+			t.Errorf("n is %+v; want a follower of a, in its term", role)
 		}
 		if voter, _ := a.shows("n"); !voter || time.Since(began) < joinStagger || time.Since(began) > joinStagger+time.Second {
-			t.Errorf("after %v: n has a vote, %t", time.Since(began), voter)
+			t.Errorf("after %v: n has a vote, %t; want true after %v, or at most 1s more", time.Since(began), voter, joinStagger)
 		}
 
 		if sent := a.stats.SnapshotsSent.Load(); sent != 2 {
-			t.Errorf("%d snapshots were sent to two new members", sent)
+			t.Errorf("%d snapshots were sent to two new members, want 2", sent)
 		}
 		for _, wants := range []bool{false, true} {
 			o = o.reopen(t, network, func(cfg *Config) { cfg.NonVoter = !wants })
@@ -81,14 +81,14 @@ func TestJoinTriesEachAddress(t *testing.T) {
 			}
 		}
 		if says.count(`not added to the ensemble yet" asked=nobody`) != 1 || lost.raft.LastIndex() != 0 {
-			t.Errorf("a member that reaches no peer logs %s", says.b.String())
+			t.Errorf("a member that reaches no peer logs %s; want no entries, and one line that it is not added yet", says.b.String())
 		}
 
 		firstRelease(t, network, "old", true)
 		m, _ := join(plan{Config: Config{ID: "m"}}, "old")
 		<-m.done
 		if e, ok := errors.AsType[*zkerr.Error](m.Life.Failure()); !ok || e.Op != "join" || e.Code != state.ErrUnimplemented {
-			t.Errorf("a member that lacks the ensemble's format stops because of %v", m.Life.Failure())
+			t.Errorf("a member that lacks the ensemble's format stops because of %v, want ErrUnimplemented from join", m.Life.Failure())
 		}
 	})
 }
@@ -110,7 +110,7 @@ func TestAbsentObserverIsForgotten(t *testing.T) {
 			l.contacts.Record(time.Now().Add(-autopilot.RemoveAfter), "o", nil)
 			a.pilot.reconcile(l, map[string]serverStats{"b": {}, "c": {}})
 			if there := a.isServer("o"); there != (format < state.FormatSuccessors) {
-				t.Errorf("in format %d it is a member: %t", format, there)
+				t.Errorf("in format %d it is a member: %t, want %t", format, there, format < state.FormatSuccessors)
 			}
 		}
 	}, func(p *plan) { p.Voters = 3 })
@@ -135,7 +135,7 @@ func TestAutopilotKeepsVoterCount(t *testing.T) {
 		votes := func(when string, want ...string) {
 			t.Helper()
 			if got := a.voters(); !slices.Equal(got, want) {
-				t.Errorf("%s: %v have a vote", when, got)
+				t.Errorf("%s: %v have a vote, want %v", when, got, want)
 			}
 		}
 		votes("there are enough", "a", "b", "c")
@@ -145,7 +145,7 @@ func TestAutopilotKeepsVoterCount(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		votes("it has been for more", "a", "b", "e")
 		if said.count("unreachable voter demoted to observer\" member=c") != 1 {
-			t.Errorf("the leader logs %s", said.b.String())
+			t.Errorf("the leader logs %s, want one demotion of c", said.b.String())
 		}
 		network.Heal()
 		time.Sleep(time.Minute)
@@ -169,7 +169,7 @@ func TestAutopilotKeepsVoterCount(t *testing.T) {
 		votes("there was one too many", "a", "c", "f")
 		synctest.Wait()
 		if want := peersOf("a c f (g)"); !slices.Equal(told.Load().([]Peer), want) {
-			t.Errorf("the hook got %v", told.Load())
+			t.Errorf("the hook got %v, want %v", told.Load(), want)
 		}
 		if err := errors.Join(a.Membership.Remove(ctx, "op", "g"), a.Membership.Remove(ctx, "op", "f")); err != nil {
 			t.Fatal(err)
@@ -197,7 +197,7 @@ func TestLeaverHandsVoteToBestObserver(t *testing.T) {
 				}
 			}
 			if err := a.Membership.Remove(ctx, "op", id); err != nil || !slices.Equal(a.voters(), want) {
-				t.Errorf("%s leaves, and %v have a vote: %v", id, a.voters(), err)
+				t.Errorf("%s leaves, and %v have a vote: %v; want %v", id, a.voters(), err, want)
 			}
 		}
 		time.Sleep(2 * pollEvery) // by then the leader knows the zones
@@ -220,7 +220,7 @@ func TestRemovedMemberStops(t *testing.T) {
 			began := time.Now()
 			<-m.done
 			if took := time.Since(began); took > within || !errors.Is(m.Life.Failure(), state.ErrNotMember) {
-				t.Errorf("%s stops %v later because of %v", m.cfg.ID, took, m.Life.Failure())
+				t.Errorf("%s stops %v later because of %v, want ErrNotMember within %v", m.cfg.ID, took, m.Life.Failure(), within)
 			}
 		}
 		network.Slow("a", "d", 200*time.Millisecond)
@@ -242,7 +242,7 @@ func TestRemovedMemberStops(t *testing.T) {
 		time.AfterFunc(time.Second, l.changes.end)
 		began := time.Now()
 		if err := e.Membership.Leave(ctx); err != nil || time.Since(began) < time.Second || time.Since(began) > 1100*time.Millisecond || e.Life.Running("op") != nil {
-			t.Errorf("after %v: %v, and it runs: %v", time.Since(began), err, e.Life.Running("op"))
+			t.Errorf("after %v: %v, and it runs: %v; want success after 1s to 1.1s, and it running", time.Since(began), err, e.Life.Running("op"))
 		}
 		if _, is := e.shows("e"); is {
 			t.Error("e does not show that it has left")
@@ -277,7 +277,7 @@ func TestRemovedMemberStops(t *testing.T) {
 		}
 		l.changes.begin()
 		if err := f.Membership.Remove(ctx, "op", "f"); !errors.Is(err, state.ErrReconfigInProgress) {
-			t.Errorf("while another change is under way: %v", err)
+			t.Errorf("while another change is under way: %v, want ErrReconfigInProgress", err)
 		}
 		l.changes.end()
 		if err := a.Membership.Remove(ctx, "op", "f"); err != nil {
@@ -285,7 +285,7 @@ func TestRemovedMemberStops(t *testing.T) {
 		}
 		stopped(f, removalGrace/2)
 		if _, is := a.shows("c"); is || !slices.Equal(a.voters(), []string{"a", "b"}) {
-			t.Errorf("%v have a vote", a.voters())
+			t.Errorf("%v have a vote; want a and b, with c gone", a.voters())
 		}
 	})
 }
@@ -307,7 +307,7 @@ func TestReplacesLostDisk(t *testing.T) {
 			t.Helper()
 			<-m.done
 			if err := m.Life.Failure(); !errors.Is(err, state.ErrWiped) || !strings.Contains(err.Error(), says) {
-				t.Errorf("it stops because of %v", err)
+				t.Errorf("it stops because of %v, want ErrWiped with %q", err, says)
 			}
 		}
 		for _, id := range []string{"a", "c"} { // the leader, and one more
@@ -321,11 +321,11 @@ func TestReplacesLostDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took < autopilot.StableAfter-pollEvery || took > autopilot.StableAfter+2*pollEvery {
-			t.Errorf("it is a member again after %v", took)
+			t.Errorf("it is a member again after %v, want %v to %v", took, autopilot.StableAfter-pollEvery, autopilot.StableAfter+2*pollEvery)
 		}
 		time.Sleep(time.Second)
 		if voter, _ := a.shows("c"); !voter || a.peers.storageOf("c") != next.store.StorageID || next.zxid() != a.zxid() {
-			t.Errorf("it has a vote, %t, and is at %v of %v", voter, next.zxid(), a.zxid())
+			t.Errorf("it has a vote, %t, and is at %v of %v; want a vote, on the new storage, and caught up", voter, next.zxid(), a.zxid())
 		}
 		c.plan.Transport, c.plan.Advertise = network.Host("elsewhere"), "elsewhere"
 		stops(open(t, c.plan), "")
@@ -363,7 +363,7 @@ func TestLeadersForgetDepartedMembers(t *testing.T) {
 		l := a.leadership.Load()
 		_, contact := l.contacts.LastContact("d")
 		if kept(a) || kept(b) || contact || l.changes.isRemoving("d") {
-			t.Errorf("a keeps something, %t, as b, %t", kept(a), kept(b))
+			t.Errorf("a keeps something, %t, as b, %t; want nothing kept of d", kept(a), kept(b))
 		}
 	})
 }
@@ -376,7 +376,7 @@ func TestChangeIsVisibleDespiteLateCommit(t *testing.T) {
 		shows := func(id string, voter, is bool, err error) {
 			t.Helper()
 			if v, i := b.shows(id); err != nil || v != voter || i != is {
-				t.Errorf("%s is a member, %t, and a voter, %t: %v", id, i, v, err)
+				t.Errorf("%s is a member, %t, and a voter, %t: %v; want %t and %t", id, i, v, err, is, voter)
 			}
 		}
 		shows("d", false, true, b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d"}))
@@ -430,21 +430,21 @@ func TestFailedChangeSaysWhy(t *testing.T) {
 			}
 		}
 		if now := a.raft.LastIndex(); now != index {
-			t.Errorf("%d entries were written", now-index)
+			t.Errorf("%d entries were written, want 0", now-index)
 		}
 		if err := b.Membership.Expect(ctx, "op", Peer{ID: long[1:], Addr: "x"}); err != nil {
 			t.Errorf("the longest id: %v", err)
 		}
 		index = a.raft.LastIndex()
 		if err := errors.Join(b.Membership.Expect(ctx, "op", Peer{ID: long[1:], Addr: "x"}), b.Membership.Expect(ctx, "op", Peer{ID: "c", Addr: "x"}), b.Membership.Remove(ctx, "op", "nobody")); err != nil || a.raft.LastIndex() != index {
-			t.Errorf("%d entries for a change without effect, %v", a.raft.LastIndex()-index, err)
+			t.Errorf("%d entries for a change without effect, %v; want 0", a.raft.LastIndex()-index, err)
 		}
 
 		network.Host("silent") // accepts connections, and never responds
 		began := time.Now()
 		fails("a silent member", a.Membership.Add(ctx, "op", Peer{ID: "silent", Addr: "silent"}), state.ErrNoQuorumForConfig, false, `"silent" at silent`)
 		if took := time.Since(began); took != 5*time.Second {
-			t.Errorf("waited %v for a silent member", took)
+			t.Errorf("waited %v for a silent member, want 5s", took)
 		}
 
 		// It has the first entry of another log, whose fate is still open.
@@ -461,7 +461,7 @@ func TestFailedChangeSaysWhy(t *testing.T) {
 		err := b.Membership.Remove(brief, "op", "c")
 		fails("without a leader", err, state.ErrUnavailable, true, "no leader is known")
 		if !errors.Is(err, context.DeadlineExceeded) || brief.Err() == nil {
-			t.Errorf("it gave up by itself: %v", err)
+			t.Errorf("it gave up by itself: %v, want context.DeadlineExceeded", err)
 		}
 		time.AfterFunc(time.Second, b.Close)
 		fails("on a member that stops", b.Membership.Remove(ctx, "op", "c"), state.ErrClosed, true, "")
@@ -480,14 +480,14 @@ func TestNewLeaderKnowsTheMembers(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if err := c.Membership.Remove(brief, "op", "o"); !errors.Is(err, context.DeadlineExceeded) || !c.Roles.Leading() {
-			t.Errorf("it removes a member of which it does not know yet: %v", err)
+			t.Errorf("it removes a member of which it does not know yet: %v, want context.DeadlineExceeded", err)
 		}
 		if _, is := a.shows("o"); !is {
 			t.Error("it is gone")
 		}
 		c.plainMachine.slow.Store(0)
 		if err := c.Membership.Remove(ctx, "op", "o"); err != nil || c.isServer("o") {
-			t.Errorf("later: %v", err)
+			t.Errorf("later: %v; want success, and o removed", err)
 		}
 	})
 }
@@ -509,7 +509,7 @@ func TestChangeConfigOutcomes(t *testing.T) {
 			began := time.Now()
 			err := a.pilot.changes.changeConfig(ctx, l, change, ok)
 			if took := time.Since(began); took < least || took > most {
-				t.Errorf("after %v: %v", took, err)
+				t.Errorf("it returned %v after %v, want after %v to %v", err, took, least, most)
 			}
 			return err
 		}
@@ -532,14 +532,14 @@ func TestChangeConfigOutcomes(t *testing.T) {
 			}
 		})
 		if err := took(0, 0, expects("y", 1), never); err == nil || !strings.Contains(err.Error(), "configuration changed since") {
-			t.Errorf("refused by raft: %v", err)
+			t.Errorf("refused by raft: %v, want an error with %q", err, "configuration changed since")
 		}
 		if err := took(10*time.Second, 10*time.Second, expects("y", 0), never); !errors.Is(err, state.ErrNoQuorumForConfig) {
-			t.Errorf("it does not show: %v", err)
+			t.Errorf("it does not show: %v, want ErrNoQuorumForConfig", err)
 		}
 		time.AfterFunc(time.Second, func() { a.Membership.Transfer(ctx, "op", "b") })
 		if err := took(time.Second, 2*time.Second, expects("z", 0), never); !errors.Is(err, errNotLeader) {
-			t.Errorf("another one leads: %v", err)
+			t.Errorf("another one leads: %v, want errNotLeader", err)
 		}
 	})
 }
@@ -570,11 +570,11 @@ func TestNoVoteUntilCaughtUp(t *testing.T) {
 		defer cancel()
 		err := b.Membership.Add(brief, "op", Peer{ID: "mute", Addr: "mute", Voter: true})
 		if voter, is := a.shows("mute"); !errors.Is(err, state.ErrUnavailable) || brief.Err() == nil || !strings.Contains(err.Error(), `"mute" is not catching up`) || voter || !is {
-			t.Errorf("it is there, %t, as a voter, %t: %v", is, voter, err)
+			t.Errorf("it is there, %t, as a voter, %t: %v; want true, false, and ErrUnavailable because it is not catching up", is, voter, err)
 		}
 		a.plainMachine.Read(func(st *state.State) {
 			if got := st.Member("mute").Storage; got != "x" {
-				t.Errorf("its storage is known as %q", got)
+				t.Errorf("its storage is known as %q, want %q", got, "x")
 			}
 		})
 		time.Sleep(100 * time.Millisecond) // by then the leader knows that the caller has left
@@ -594,7 +594,7 @@ func TestNoVoteUntilCaughtUp(t *testing.T) {
 			t.Error(err)
 		}
 		if voter, _ := a.shows("d"); !voter || !b.Roles.Leading() || time.Since(began) > 12*time.Second {
-			t.Errorf("after %v: d has a vote, %t, and %s leads", time.Since(began), voter, a.Roles.Role().Leader)
+			t.Errorf("after %v: d has a vote, %t, and %s leads; want true, and b, within 12s", time.Since(began), voter, a.Roles.Role().Leader)
 		}
 	})
 }
@@ -621,7 +621,7 @@ func TestAddsMemberWithEnsemblesLog(t *testing.T) {
 			})
 			defer n.Close()
 			if err := a.Membership.Add(ctx, "op", Peer{ID: id, Addr: id}); state.CodeOf(err) != c.want {
-				t.Errorf("of ensemble %q: %v", c.cluster, err)
+				t.Errorf("of ensemble %q: %v, want %v", c.cluster, err, c.want)
 			}
 		}
 	})
@@ -654,7 +654,7 @@ func TestMembershipCallsReleaseContexts(t *testing.T) {
 				}
 				synctest.Wait()
 				if n := childContexts(reflect.ValueOf(on)); n != 0 {
-					t.Fatalf("call %d on %s leaves %d contexts", i, m.cfg.ID, n)
+					t.Fatalf("call %d on %s leaves %d contexts, want 0", i, m.cfg.ID, n)
 				}
 			}
 		}
@@ -671,11 +671,11 @@ func TestLastVoterCannotBeRemoved(t *testing.T) {
 		began := time.Now()
 		m := alone(t, Config{ID: "m", Peers: []Peer{{ID: "m", Addr: "m", Voter: true}}, Transport: network.Host("m")})
 		if took := time.Since(began); took > 10*time.Millisecond {
-			t.Errorf("it is ready after %v", took)
+			t.Errorf("it is ready after %v, want at most 10ms", took)
 		}
 		addObserver(t, ctx, network, m, "o")
 		if err := m.Membership.Remove(ctx, "op", "m"); !errors.Is(err, state.ErrNoQuorumForConfig) || !strings.Contains(err.Error(), `"m" is the last voter`) {
-			t.Errorf("removing the last voter: %v", err)
+			t.Errorf("removing the last voter: %v, want ErrNoQuorumForConfig with %q", err, `"m" is the last voter`)
 		}
 	})
 }

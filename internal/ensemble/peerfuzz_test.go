@@ -26,7 +26,7 @@ func FuzzSessionIDs(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := codec.NewReader(b)
 		if ids := readSessionIDs(&r); r.Done() == nil && !bytes.Equal(appendSessionIDs(nil, ids), b) {
-			t.Fatalf("%x is %v", b, ids)
+			t.Fatalf("%x is %v, want it to encode to the same bytes", b, ids)
 		}
 	})
 }
@@ -43,7 +43,7 @@ func FuzzAnswer(f *testing.F) {
 		case err != nil:
 			_ = err.Error()
 			if again, err2 := readResponse(response(err, nil)); err2 == nil || state.CodeOf(err2) != state.CodeOf(err) && !errors.Is(err, errNotLeader) {
-				t.Fatalf("%v becomes %v, %v", err, again, err2)
+				t.Fatalf("%v becomes %v, %v; want an error with the same code", err, again, err2)
 			}
 		}
 	})
@@ -71,7 +71,7 @@ func FuzzHandle(f *testing.F) {
 		defer cancel()
 		b := m.handle(ctx, raftnet.Identity{Cluster: m.peers.cluster(), ID: "x", Incarnation: 1}, kind, body)
 		if r, err := readResponse(b); err == nil && len(b) == 0 || err != nil && r.Err() != nil {
-			t.Fatalf("%d %x is answered by %x", kind, body, b)
+			t.Fatalf("%d %x is answered by %x, want a well-formed response", kind, body, b)
 		}
 		if err := m.Life.Failure(); err != nil {
 			t.Fatalf("%d %x stopped the member: %v", kind, body, err)
@@ -132,7 +132,7 @@ func TestFormatsOfMessages(t *testing.T) {
 		}
 	}
 	if want, err := os.ReadFile(name); err != nil || !bytes.Equal(b.Bytes(), want) {
-		t.Errorf("%v: this version writes\n%s", err, b.Bytes())
+		t.Errorf("%v: this version writes\n%s\nwant what %s holds", err, b.Bytes(), name)
 	}
 	r := codec.NewReader(appendSessionIDs(nil, ids))
 	if got := readSessionIDs(&r); r.Done() != nil || fmt.Sprint(got) != fmt.Sprint(ids) {

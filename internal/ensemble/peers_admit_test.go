@@ -57,7 +57,7 @@ func TestAdmitChecksClusterAndIncarnation(t *testing.T) {
 		}
 		a.peers.mu.Lock()
 		if n := len(a.peers.known); n > maxKnown {
-			t.Errorf("%d members are remembered", n)
+			t.Errorf("%d members are remembered, want at most %d", n, maxKnown)
 		}
 		a.peers.mu.Unlock()
 		is("b, after many strangers", b.peers.identity(), state.ErrWiped, runsOnOlder)
@@ -78,7 +78,7 @@ func TestOtherStorageIsNotTheMember(t *testing.T) {
 		other.Storage, other.Incarnation = "other", 1
 		is("another b", other, 0, "")
 		if err := a.peers.checkStorage(other); !errors.Is(err, state.ErrUnavailable) || a.peers.checkStorage(b.peers.identity()) != nil {
-			t.Errorf("a dials b and reaches another storage: %v", err)
+			t.Errorf("a dials b and reaches another storage: %v; want ErrUnavailable, and b's own storage accepted", err)
 		}
 		for format, want := range map[uint64]bool{state.FormatSuccessors - 1: false, state.FormatSuccessors: true} {
 			a.plainMachine.change(func() { a.plainMachine.st.Format = format })
@@ -88,7 +88,7 @@ func TestOtherStorageIsNotTheMember(t *testing.T) {
 		}
 		a.peers.mu.Lock()
 		if known := a.peers.known["b"]; known.Storage != b.store.StorageID {
-			t.Errorf("b is known as %+v", known)
+			t.Errorf("b is known as %+v, want storage %v", known, b.store.StorageID)
 		}
 		a.peers.mu.Unlock()
 		b.Close()
@@ -121,19 +121,19 @@ func TestAnnouncesAddressAndIncarnation(t *testing.T) {
 		for _, m := range []*member{a, b, c} {
 			a.plainMachine.Read(func(st *state.State) {
 				if r, o := st.Member(m.cfg.ID), st.Origin(m.cfg.ID); r == nil || r.Storage != m.store.StorageID || r.Addr != m.cfg.ID || o == nil || o.Incarnation != m.store.Incarnation {
-					t.Errorf("%s is known as %+v, with incarnation %+v", m.cfg.ID, r, o)
+					t.Errorf("%s is known as %+v, with incarnation %+v; want its own storage, address and incarnation", m.cfg.ID, r, o)
 				}
 			})
 		}
 		want := []state.Member{{ID: "a", Storage: a.store.StorageID, Addr: "a"}, {ID: "b", Storage: b.store.StorageID, Addr: "b"}, {ID: "c", Storage: c.store.StorageID, Addr: "c"}}
 		if got := b.peers.firstMembers(); !slices.Equal(got, want) {
-			t.Errorf("the ensemble begins with %v", got)
+			t.Errorf("the ensemble begins with %v, want %v", got, want)
 		}
 		index := a.raft.LastIndex()
 		b.Writes.announce()
 		synctest.Wait()
 		if now := a.raft.LastIndex(); now != index {
-			t.Errorf("%d entries were written although nothing changed", now-index)
+			t.Errorf("%d entries were written although nothing changed, want 0", now-index)
 		}
 		for _, m := range []*member{a, b, c} {
 			m.plainMachine.change(func() { m.plainMachine.st.Member("b").Addr = "old" })
@@ -142,7 +142,7 @@ func TestAnnouncesAddressAndIncarnation(t *testing.T) {
 		synctest.Wait()
 		a.plainMachine.Read(func(st *state.State) {
 			if addr := st.Member("b").Addr; addr != "b" {
-				t.Errorf("b is at %q", addr)
+				t.Errorf("b is at %q, want %q", addr, "b")
 			}
 		})
 		index = a.raft.LastIndex()
@@ -155,19 +155,19 @@ func TestAnnouncesAddressAndIncarnation(t *testing.T) {
 		b.plainMachine.change(func() { b.plainMachine.st.Member("b").Storage = b.store.StorageID })
 		time.Sleep(2 * followTick)
 		if b.store.Ensemble() != a.peers.cluster() || a.peers.cluster() == "" {
-			t.Errorf("b has stored the ensemble id %q", b.store.Ensemble())
+			t.Errorf("b has stored the ensemble id %q; want that of a, %q", b.store.Ensemble(), a.peers.cluster())
 		}
 		early := alone(t, Config{}) // which the first release may open again
 		early.plainMachine.change(func() { early.plainMachine.st.Format = 1 })
 		time.Sleep(2 * followTick)
 		if early.store.Ensemble() != "" {
-			t.Errorf("in the first format the ensemble id %q was stored", early.store.Ensemble())
+			t.Errorf("in the first format the ensemble id %q was stored, want none", early.store.Ensemble())
 		}
 		c.plainMachine.change(func() { c.plainMachine.st.Origin("c").Incarnation += 1 << 32 })
 		c.Writes.announce()
 		<-c.done
 		if err := c.Life.Failure(); !errors.Is(err, state.ErrWiped) || !strings.Contains(err.Error(), "older copy") {
-			t.Errorf("c stops because of %v", err)
+			t.Errorf("c stops because of %v, want ErrWiped with %q", err, "older copy")
 		}
 	})
 }
@@ -184,7 +184,7 @@ func TestPredatesOrdersIncarnations(t *testing.T) {
 		{3*run + 5, 3*run + 5, false}, {4*run + 1, 3*run + 5, false}, {2*run + 9, 3*run + 5, true}, {3*run + 4, 3*run + 5, true}, {3*run + 99_999_999, 3*run + 5, true}, {3 * run, 9, false},
 	} {
 		if got := predates(c.run, c.newest); got != c.want {
-			t.Errorf("%#x after %#x: %t", c.run, c.newest, got)
+			t.Errorf("%#x after %#x: %t, want %v", c.run, c.newest, got, c.want)
 		}
 	}
 }
@@ -207,16 +207,16 @@ func TestRaftHearsOnlyItsEnsemble(t *testing.T) {
 				for last, want := range []error{nil, nil, state.ErrUnavailable} { // a longer log may rest on a vote that this member has lost
 					for _, rpc := range []any{&raft.RequestVoteRequest{LastLogIndex: uint64(last)}, &raft.RequestPreVoteRequest{LastLogIndex: uint64(last)}} {
 						if err := m.peers.admitRaft(none, rpc); !errors.Is(err, want) {
-							t.Errorf("%s: a vote for a log of %d entries: %v", name, last, err)
+							t.Errorf("%s: a vote for a log of %d entries: %v, want %v", name, last, err, want)
 						}
 					}
 				}
 				if err := errors.Join(m.peers.admitRaft(none, entries), m.peers.admitRaft(two, first), m.peers.admitRaft(two, entries), m.peers.admitRaft(none, entries)); err != nil || m.peers.cluster() != "two" {
-					t.Errorf("%s: it belongs to %q, %v", name, m.peers.cluster(), err)
+					t.Errorf("%s: it belongs to %q, %v; want %q", name, m.peers.cluster(), err, "two")
 				}
 				for _, rpc := range []any{entries, first, &raft.AppendEntriesRequest{}} {
 					if err := m.peers.admitRaft(one, rpc); !errors.Is(err, state.ErrClusterMismatch) {
-						t.Errorf("%s: another ensemble sends %T: %v", name, rpc, err)
+						t.Errorf("%s: another ensemble sends %T: %v, want ErrClusterMismatch", name, rpc, err)
 					}
 				}
 			})
@@ -238,14 +238,14 @@ func TestRaftHearsOnlyItsEnsemble(t *testing.T) {
 			{raftnet.Identity{ID: "x", Cluster: "other"}, entries, state.ErrNotMember}, {raftnet.Identity{ID: "b", Cluster: "other"}, entries, state.ErrClusterMismatch},
 		} {
 			if err := a.peers.admitRaft(c.who, c.rpc); state.CodeOf(err) != c.want {
-				t.Errorf("%+v sends %T: %v", c.who, c.rpc, err)
+				t.Errorf("%+v sends %T: %v, want %v", c.who, c.rpc, err, c.want)
 			}
 		}
 	})
 	e := unstarted(t) // raft is not there yet
 	e.Life.cancel()
 	if err := e.peers.admitRaft(raftnet.Identity{}, entries); !errors.Is(err, state.ErrUnavailable) {
-		t.Errorf("a member that stops while it boots returns %v", err)
+		t.Errorf("a member that stops while it boots returns %v, want ErrUnavailable", err)
 	}
 }
 
@@ -268,13 +268,13 @@ func TestResolveListsLikeliestAddressFirst(t *testing.T) {
 	for id, want := range map[string][]string{"x": {"asked:1", "announced:1", "given:1", "recorded:1", "logged:1"}, "y": nil, "z": {"given:2", "logged:2"}} {
 		got, err := e.peers.resolve(t.Context(), id)
 		if !slices.Equal(got, want) || (err == nil) != (want != nil) || err != nil && !strings.Contains(err.Error(), `"y" has no known address`) || e.peers.addrOf(t.Context(), id) != slices.Concat(want, []string{""})[0] {
-			t.Errorf("%s: %v, %v, first %q", id, got, err, e.peers.addrOf(t.Context(), id))
+			t.Errorf("%s: %v, %v, first %q; want %v, or an error if there is no address", id, got, err, e.peers.addrOf(t.Context(), id), want)
 		}
 	}
 	e.cfg.ID, e.cfg.Advertise = "m", "here:1"
 	for id, want := range map[string]string{"m": "here:1", "x": "announced:1", "y": "0.0.0.0:1", "z": "given:2", "nobody": ""} {
 		if got := e.peers.lastAddr(id); got != want {
-			t.Errorf("%s was last at %q", id, got)
+			t.Errorf("%s was last at %q, want %q", id, got, want)
 		}
 	}
 }
@@ -338,7 +338,7 @@ func TestLogSummaryBeforeElection(t *testing.T) {
 			}
 		}
 		if e.peers.adopted != c.ensemble || strings.Join(addrs, " ") != c.addrs {
-			t.Errorf("%s: of %q, with %v", name, e.peers.adopted, addrs)
+			t.Errorf("%s: of %q, with %v; want %q with %q", name, e.peers.adopted, addrs, c.ensemble, c.addrs)
 		}
 	}
 }
@@ -360,7 +360,7 @@ func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 		began := time.Now()
 		answers, _ := a.health.poll(ctx)
 		if x := answers["b"]; len(answers) != 1 || x.format != state.NewestFormat || x.clock != began.UnixMilli()+5000 || !x.eligible || !x.received.Equal(began) || time.Since(began) != time.Second {
-			t.Errorf("after %v: %+v", time.Since(began), answers)
+			t.Errorf("after %v: %+v; want one answer after 1s: b, eligible, in the newest format, 5s ahead", time.Since(began), answers)
 		}
 		x := serverStats{format: 2, clock: 3, write: 4, eligible: true, zone: "z"}
 		newest := appendStats(nil, x)
@@ -373,7 +373,7 @@ func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 				want.zone = ""
 			}
 			if (err != nil) != (len(b) == 1) || err == nil && !reflect.DeepEqual(got, want) {
-				t.Errorf("%v is %+v, %v", b, got, err)
+				t.Errorf("%v is %+v, %v; want %+v, or an error for a single byte", b, got, err, want)
 			}
 		}
 

@@ -24,18 +24,18 @@ import (
 // text.
 func TestResponsesRoundTrip(t *testing.T) {
 	if r, err := readResponse(response(nil, []byte("body"))); err != nil || !bytes.Equal(r.Rest(), []byte("body")) {
-		t.Errorf("a response with a body: %v", err)
+		t.Errorf("a response with a body: %v, want \"body\"", err)
 	}
 	if _, err := readResponse(response(fmt.Errorf("late: %w", errNotLeader), nil)); err != errNotLeader {
-		t.Errorf("not the leader: %v", err)
+		t.Errorf("not the leader: %v, want errNotLeader", err)
 	}
 	said := response(fmt.Errorf("%w: go away", state.ErrNotMember), nil)
 	if _, err := readResponse(said); state.CodeOf(err) != state.ErrNotMember || err.Error() != state.ErrNotMember.Error()+": go away" {
-		t.Errorf("an error: %v", err)
+		t.Errorf("an error: %v, want ErrNotMember with \"go away\"", err)
 	}
 	for _, b := range [][]byte{nil, said[:len(said)-1], append(said, 0)} {
 		if _, err := readResponse(b); err == nil || state.CodeOf(err) == state.ErrNotMember {
-			t.Errorf("%q is read as %v", b, err)
+			t.Errorf("%q is read as %v, want an error other than ErrNotMember", b, err)
 		}
 	}
 }
@@ -52,13 +52,13 @@ func TestRefusalCodeFromCauseOrText(t *testing.T) {
 			&raftnet.RefusedError{Reason: "no", Cause: code}, &raftnet.RefusedError{Reason: text + ": no"}, &raftnet.RefusedError{Reason: "hello: " + text},
 		} {
 			if got := refusalCode(fmt.Errorf("call: %w", err)); got != code {
-				t.Errorf("%v is read as %v", err, got)
+				t.Errorf("%v is read as %v, want %v", err, got, code)
 			}
 		}
 	}
 	for _, err := range []error{nil, errFull, state.ErrWiped, &raftnet.RefusedError{Reason: "no"}, &raftnet.RefusedError{Reason: "x" + state.ErrWiped.Error()}} {
 		if got := refusalCode(err); got != 0 {
-			t.Errorf("%v is read as %v", err, got)
+			t.Errorf("%v is read as %v, want no code", err, got)
 		}
 	}
 	if refusalCode(&raftnet.RefusedError{Reason: `an earlier incarnation of "m"`}) != state.ErrWiped {
@@ -74,19 +74,19 @@ func TestClusterMismatchStopsLeaderlessMember(t *testing.T) {
 		m := unstarted(t)
 		m.peers.streamRefused(other)
 		if m.Life.Failure() != nil {
-			t.Errorf("while it boots it stops because of %v", m.Life.Failure())
+			t.Errorf("while it boots it stops because of %v, want it to keep running", m.Life.Failure())
 		}
 		m = open(t, plan{Config: Config{ID: "m"}})
 		m.peers.streamRefused(other)
 		synctest.Wait()
 		if m.Life.Failure() != nil {
-			t.Errorf("it leads itself, and stops because of %v", m.Life.Failure())
+			t.Errorf("it leads itself, and stops because of %v; want it to keep running", m.Life.Failure())
 		}
 		m = openUnlisted(t, memnet.New(1), "m")
 		m.peers.streamRefused(other)
 		synctest.Wait()
 		if !errors.Is(m.Life.Failure(), state.ErrClusterMismatch) {
-			t.Errorf("it stops because of %v", m.Life.Failure())
+			t.Errorf("it stops because of %v, want ErrClusterMismatch", m.Life.Failure())
 		}
 	})
 }
@@ -99,7 +99,7 @@ func TestClusterMismatchIsIgnoredAfterLeader(t *testing.T) {
 			m.peers.streamRefused(&raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch})
 			synctest.Wait()
 			if m.Life.Failure() != nil {
-				t.Errorf("%s stops because of %v", m.cfg.ID, m.Life.Failure())
+				t.Errorf("%s stops because of %v, want it to keep running", m.cfg.ID, m.Life.Failure())
 			}
 		}
 	})
@@ -122,7 +122,7 @@ func TestLargestRequestIsApplied(t *testing.T) {
 		for more, want := range map[int]state.Code{0: state.ErrNoAuth, 1: state.ErrMarshalling} { // c has another incarnation
 			batch.Requests[0] = make([]byte, maxRequestBytes+room+more)
 			if err := a.Writes.handleForward(ctx, raftnet.Identity{ID: "c"}, state.AppendBatch(nil, &batch)); state.CodeOf(err) != want {
-				t.Errorf("a batch %d bytes over the limit: %v", more, err)
+				t.Errorf("a batch %d bytes over the limit: %v, want %v", more, err, want)
 			}
 		}
 	})
@@ -133,7 +133,7 @@ func TestLargestRequestIsApplied(t *testing.T) {
 func TestCallToLeaderEndsWithItsLeadership(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		if _, err := a.peers.callLeader(ctx, kindReadIndex, nil); err != errNotLeader {
-			t.Errorf("the leader asks itself: %v", err)
+			t.Errorf("the leader asks itself: %v, want errNotLeader", err)
 		}
 		session := b.session(t, time.Minute)
 		asked := make(chan error, 2)
@@ -159,11 +159,11 @@ func TestCallToLeaderEndsWithItsLeadership(t *testing.T) {
 		began := time.Now()
 		for range cap(asked) {
 			if err := <-asked; err != errNotLeader || time.Since(began) > time.Millisecond {
-				t.Errorf("%v after %v", err, time.Since(began))
+				t.Errorf("%v after %v, want errNotLeader within 1ms", err, time.Since(began))
 			}
 		}
 		if err := b.Roles.whileSameLeader(ctx, func(context.Context) error { return errFull }); err != errFull {
-			t.Errorf("its answer is %v", err)
+			t.Errorf("its answer is %v, want errFull", err)
 		}
 
 		time.Sleep(time.Second)
@@ -171,39 +171,39 @@ func TestCallToLeaderEndsWithItsLeadership(t *testing.T) {
 		for interval, want := range map[time.Duration]time.Duration{0: 50 * time.Millisecond, 200 * time.Millisecond: 200 * time.Millisecond} {
 			began := time.Now()
 			if _, err := b.Leases.Heartbeat([]state.SessionID{session}, interval); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != want {
-				t.Errorf("%v, and the heartbeat returns after %v: %v", interval, time.Since(began), err)
+				t.Errorf("%v, and the heartbeat returns after %v: %v; want context.DeadlineExceeded after %v", interval, time.Since(began), err, want)
 			}
 		}
 		was := time.Now().Add(-time.Hour)
 		if at, _ := b.Leases.tryRenew(session, 100*time.Millisecond, was); at != was {
-			t.Errorf("no leader responded, and the session is renewed at %v", at)
+			t.Errorf("no leader responded, and the session is renewed at %v; want %v", at, was)
 		}
 		network.Release("c")
 		if at, _ := b.Leases.tryRenew(session, 100*time.Millisecond, was); at != time.Now() {
-			t.Errorf("the session was renewed %v ago", time.Since(at))
+			t.Errorf("the session was renewed %v ago, want just now", time.Since(at))
 		}
 		if at, _ := b.Leases.tryRenew(12345, 100*time.Millisecond, was); at != was {
-			t.Errorf("an unknown session is renewed at %v", at)
+			t.Errorf("an unknown session is renewed at %v, want %v", at, was)
 		}
 
 		// Renew retries until a leader responds.
 		began = time.Now()
 		network.Isolate("c")
 		if at, _ := b.Leases.tryRenew(session, 10*time.Second, was); !at.After(began) || at != time.Now() {
-			t.Errorf("the next leader renewed it %v after the last one was lost", at.Sub(began))
+			t.Errorf("the next leader renewed it %v after the last one was lost; want just now, and after that", at.Sub(began))
 		}
 		network.Isolate("b")
 		time.Sleep(20 * time.Second)
 		if _, err := b.peers.callLeader(ctx, kindReadIndex, nil); err != errNoLeader {
-			t.Errorf("without a leader: %v", err)
+			t.Errorf("without a leader: %v, want errNoLeader", err)
 		}
 		b.End()
 		if err := b.Roles.whileSameLeader(ctx, func(context.Context) error { return nil }); !errors.Is(err, state.ErrClosed) {
-			t.Errorf("as it stops: %v", err)
+			t.Errorf("as it stops: %v, want ErrClosed", err)
 		}
 		for kind, want := range map[byte]state.Code{kindHello: 0, kindStatus: state.ErrUnavailable, kindTerm: state.ErrUnavailable} {
 			if _, err := readResponse(b.handle(ctx, a.peers.identity(), kind, nil)); state.CodeOf(err) != want {
-				t.Errorf("as it stops it answers %d with %v", kind, err)
+				t.Errorf("as it stops it answers %d with %v, want %v", kind, err, want)
 			}
 		}
 	})
@@ -254,7 +254,7 @@ func TestStuckLeaderDelaysOnlyOneAttempt(t *testing.T) {
 			time.Sleep(after)
 			synctest.Wait()
 			if n := b.stats.Redrives.Load() - redrives; n != int64(again+1)/2 {
-				t.Errorf("a batch was resent %d times", n)
+				t.Errorf("a batch was resent %d times, want %d", n, int64(again+1)/2)
 			}
 		}
 		b.plainMachine.slow.Store(0)
@@ -289,7 +289,7 @@ func TestCallsToSilentPeerTimeOut(t *testing.T) {
 		} {
 			all.Go(func() {
 				if answered := q.ask(); answered || time.Since(began) != q.most {
-					t.Errorf("%s: responded: %t, after %v", name, answered, time.Since(began))
+					t.Errorf("%s: responded: %t, after %v; want false after %v", name, answered, time.Since(began), q.most)
 				}
 			})
 		}
@@ -332,7 +332,7 @@ func TestTermResponseEchoesNonce(t *testing.T) {
 		} {
 			reply = c.reply
 			if term, err := m.Reads.callTerm(t.Context(), "other"); term != c.term || !errors.Is(err, c.err) {
-				t.Errorf("the response %s is read as %d, %v", name, term, err)
+				t.Errorf("the response %s is read as %d, %v; want %d, %v", name, term, err, c.term, c.err)
 			}
 		}
 	})
@@ -373,11 +373,11 @@ func TestHandleRespondsToEachKind(t *testing.T) {
 		}
 		remove := codec.AppendString([]byte{adminRemove}, "stranger")
 		if _, err := readResponse(b.handle(ctx, a.peers.identity(), kindAdmin, remove)); err != errNotLeader {
-			t.Errorf("a change that the leader sent is forwarded back to it: %v", err)
+			t.Errorf("a change that the leader sent is forwarded back to it: %v, want errNotLeader", err)
 		}
 		status := codec.AppendVarint(codec.AppendUvarint([]byte{byte(RoleFollower)}, term), int64(b.zxid()))
 		if r, err := readResponse(b.handle(ctx, c.peers.identity(), kindStatus, nil)); err != nil || !bytes.Equal(r.Rest(), status) {
-			t.Errorf("its status is %v, %v", r.Rest(), err)
+			t.Errorf("its status is %v, %v; want %v", r.Rest(), err, status)
 		}
 	})
 }
@@ -404,7 +404,7 @@ func TestFirstReleaseIsToldOfLostEntriesOnce(t *testing.T) {
 		m.peers.notifyRegressed("old", 7)
 		time.Sleep(time.Minute)
 		if len(told) != 1 || <-told != kindRegressed {
-			t.Errorf("it is told %d times more", len(told))
+			t.Errorf("it is told %d times more; want once, with kindRegressed", len(told))
 		}
 	})
 }
@@ -423,7 +423,7 @@ func TestAnyMemberListsMembers(t *testing.T) {
 		began := time.Now()
 		list, err := a.Membership.List(ctx)
 		if err != nil || len(list) != 3 || time.Since(began) != time.Second {
-			t.Fatalf("%+v after %v, %v", list, time.Since(began), err)
+			t.Fatalf("%+v after %v, %v; want 3 members after 1s", list, time.Since(began), err)
 		}
 		want := []MemberInfo{
 			{Peer: Peer{ID: "a", Addr: "a", Voter: true}, Role: RoleLeader, Applied: a.zxid(), LastSeen: began},
@@ -437,7 +437,7 @@ func TestAnyMemberListsMembers(t *testing.T) {
 		}
 		a.End()
 		if _, err := a.Membership.List(ctx); !errors.Is(err, state.ErrClosed) {
-			t.Errorf("listing on a closed member: %v", err)
+			t.Errorf("listing on a closed member: %v, want ErrClosed", err)
 		}
 	})
 }
@@ -452,10 +452,10 @@ func TestMemberThatLostEntriesStops(t *testing.T) {
 		c = c.crash(t, network, time.Second)
 		<-c.done
 		if err := c.Life.Failure(); !errors.Is(err, state.ErrWiped) || time.Since(told) > time.Second+2*wait.Backoff(10) {
-			t.Errorf("it stops %v later because of %v", time.Since(told), err)
+			t.Errorf("it stops %v later because of %v, want ErrWiped within 1s and two backoffs", time.Since(told), err)
 		}
 		if text.count("a member has lost entries that it had acknowledged") != 1 || text.count("member=c") != 1 {
-			t.Errorf("the leader logs\n%s", text.b.String())
+			t.Errorf("the leader logs\n%s\nwant one line that c has lost entries", text.b.String())
 		}
 		if err := b.write(ctx, "/x"); err != nil {
 			t.Error(err)
@@ -490,10 +490,10 @@ func TestRemovedWhileAwayStopsOnReturn(t *testing.T) {
 					back := time.Now()
 					<-gone.done
 					if err := gone.Life.Failure(); !errors.Is(err, state.ErrNotMember) || time.Since(back) > 5*time.Second || gone.stats.Faults.Load() != 0 {
-						t.Errorf("it stops %v later because of %v", time.Since(back), err)
+						t.Errorf("it stops %v later because of %v; want ErrNotMember within 5s, and no fault", time.Since(back), err)
 					}
 					if _, err := readResponse(a.handle(ctx, gone.peers.identity(), kindHello, nil)); state.CodeOf(err) != state.ErrNotMember {
-						t.Errorf("on an older stream it gets %v", err)
+						t.Errorf("on an older stream it gets %v, want ErrNotMember", err)
 					}
 				})
 			})
@@ -515,7 +515,7 @@ func TestReplacedStorageIsNotAMember(t *testing.T) {
 			from := b.peers.identity()
 			from.Storage = storage
 			if _, err := readResponse(a.handle(ctx, from, kindHello, nil)); state.CodeOf(err) != want {
-				t.Errorf("storage %q is told %v", storage, err)
+				t.Errorf("storage %q is told %v, want %v", storage, err, want)
 			}
 		}
 		other, index := b.peers.identity(), a.raft.LastIndex()

@@ -49,7 +49,7 @@ func TestConfirmNeedsAMajority(t *testing.T) {
 					t.Fatal("it does not believe that it leads: this tests nothing")
 				}
 				if c.ok && (err != nil || term != a.store.Term() || time.Since(began) > 0) || !c.ok && !errors.Is(err, context.DeadlineExceeded) {
-					t.Errorf("after %v it says %v", time.Since(began), err)
+					t.Errorf("after %v it says %v; want success at once: %t, or else context.DeadlineExceeded", time.Since(began), err, c.ok)
 				}
 				network.Heal()
 				if err := a.Reads.Barrier(ctx); err != nil {
@@ -74,11 +74,11 @@ func TestDeposedLeaderIsNotConfirmed(t *testing.T) {
 		over, end := context.WithCancel(ctx)
 		defer end()
 		if _, err := a.Reads.runRound(&leadership{node: a.node, term: term, ctx: over}); c.store.Term() != term || !errors.Is(err, errNotLeader) {
-			t.Errorf("c is in term %d, and a, which led in %d, is told %v", c.store.Term(), term, err)
+			t.Errorf("c is in term %d, and a, which led in %d, is told %v; want the same term and errNotLeader", c.store.Term(), term, err)
 		}
 		end()
 		if _, err := a.Reads.runRound(&leadership{node: a.node, term: term, ctx: over}); !errors.Is(err, errNotLeader) {
-			t.Errorf("a leader that knows it was deposed gets %v", err)
+			t.Errorf("a leader that knows it was deposed gets %v, want errNotLeader", err)
 		}
 	})
 }
@@ -105,11 +105,11 @@ func TestRoundsAreShared(t *testing.T) {
 			}
 			for i := range cap(took) {
 				if at := <-took; at != round && i == 0 || at != 2*round && i > 0 {
-					t.Errorf("at %s, where a round takes %v, answer %d came after %v", m.cfg.ID, round, i, at)
+					t.Errorf("at %s, where a round takes %v, answer %d came after %v; want one round for the first, and two for the others", m.cfg.ID, round, i, at)
 				}
 			}
 			if n := m.stats.Linear.Load() - linear; n != 100 || m.stats.Waiting.Load() != 0 || m.stats.Committed.Load() != int64(a.zxid()) {
-				t.Errorf("%d barriers are counted, %d wait, all up to %d is committed", n, m.stats.Waiting.Load(), m.stats.Committed.Load())
+				t.Errorf("%d barriers are counted, %d wait, all up to %d is committed; want 100, 0 and %v", n, m.stats.Waiting.Load(), m.stats.Committed.Load(), a.zxid())
 			}
 		}
 	})
@@ -127,17 +127,17 @@ func TestConfirmWaitsForWhatIsCommitted(t *testing.T) {
 			t.Fatalf("the leader has applied it first: this tests nothing, %v", err)
 		}
 		if z, _, err := a.Reads.confirm(ctx); err != nil || z < out.Zxid || a.zxid() < out.Zxid {
-			t.Errorf("%v is acknowledged, and the leader confirms %v, %v", out.Zxid, z, err)
+			t.Errorf("%v is acknowledged, and the leader confirms %v, %v; want at least that zxid", out.Zxid, z, err)
 		}
 		// The leader renews a session that another member has applied before
 		// it.
 		if refused, err := b.Leases.Heartbeat([]state.SessionID{b.session(t, time.Minute)}, 10*time.Second); err != nil || len(refused) > 0 {
-			t.Errorf("%v is refused, %v", refused, err)
+			t.Errorf("%v is refused, %v; want none", refused, err)
 		}
 		a.plainMachine.slow.Store(0)
 		began := time.Now()
 		if err := errors.Join(a.Reads.Barrier(ctx), c.Reads.Barrier(ctx)); err != nil || time.Since(began) > 0 {
-			t.Errorf("%v after %v", err, time.Since(began))
+			t.Errorf("%v after %v, want success at once", err, time.Since(began))
 		}
 	})
 }
@@ -154,13 +154,13 @@ func TestFailedBarrierSaysWhy(t *testing.T) {
 		err := b.Reads.Barrier(brief)
 		e, ok := errors.AsType[*zkerr.Error](err)
 		if !ok || e.Op != "barrier" || e.Code != state.ErrUnavailable || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, enough) || time.Since(began) != 1234*time.Millisecond {
-			t.Errorf("after %v: %v", time.Since(began), err)
+			t.Errorf("after %v: %v; want ErrUnavailable from barrier, with the context's error and cause, after 1.234s", time.Since(began), err)
 		}
 		if !strings.Contains(err.Error(), "no leader is known; a: ") {
-			t.Errorf("it does not say why: %v", err)
+			t.Errorf("it does not say why: %v, want an error with %q", err, "no leader is known; a: ")
 		}
 		if a.Roles.Leaderless() != "" || !strings.HasPrefix(b.Roles.Leaderless(), "no leader is known; ") {
-			t.Errorf("a says %q, b %q", a.Roles.Leaderless(), b.Roles.Leaderless())
+			t.Errorf("a says %q, b %q; want nothing from a, and \"no leader is known\" from b", a.Roles.Leaderless(), b.Roles.Leaderless())
 		}
 		said := make(chan error, 1)
 		go func() { said <- b.Reads.Barrier(ctx) }()
@@ -168,10 +168,10 @@ func TestFailedBarrierSaysWhy(t *testing.T) {
 		began = time.Now()
 		b.Close()
 		if err := <-said; !errors.Is(err, state.ErrClosed) || time.Since(began) > 0 {
-			t.Errorf("%v after it was closed: %v", time.Since(began), err)
+			t.Errorf("%v after it was closed: %v, want ErrClosed at once", time.Since(began), err)
 		}
 		if _, _, err := b.Reads.confirm(ctx); !errors.Is(err, state.ErrClosed) || !errors.Is(b.Reads.Barrier(ctx), state.ErrClosed) {
-			t.Errorf("a barrier on a closed member: %v", err)
+			t.Errorf("a barrier on a closed member: %v, want ErrClosed", err)
 		}
 	})
 }

@@ -39,7 +39,7 @@ func TestRecoveryRefusesEarlierRelease(t *testing.T) {
 		_, err := c.Recovery.Recover(ctx, "", RecoveryRequest{Lost: []string{"a", "b"}})
 		if !errors.Is(err, state.ErrUnimplemented) || !strings.Contains(err.Error(), `["b"] run an earlier release`) ||
 			c.generation() != 0 {
-			t.Errorf("%v, in generation %d", err, c.generation())
+			t.Errorf("%v, in generation %d; want ErrUnimplemented that names b, in generation 0", err, c.generation())
 		}
 	})
 }
@@ -59,14 +59,14 @@ func TestRecoveryNeedsEveryPromise(t *testing.T) {
 		last := c.lastIndex()
 		_, err := c.Recovery.Recover(ctx, "", RecoveryRequest{Lost: []string{"a"}})
 		if !errors.Is(err, state.ErrNoQuorumForConfig) || c.lastIndex() != last {
-			t.Fatalf("%v; the log ends at %d, and ended at %d", err, c.lastIndex(), last)
+			t.Fatalf("%v; the log ends at %d, and ended at %d; want ErrNoQuorumForConfig and the log unchanged", err, c.lastIndex(), last)
 		}
 		if why := c.Roles.Leaderless(); !strings.Contains(why, interruptedRecovery) {
 			t.Errorf("got %v, want %q", why, interruptedRecovery)
 		}
 		later := (c.generation() + 1) << generationShift
 		if err := c.Recovery.makePromise(ctx, "b", later); !errors.Is(err, state.ErrReconfigInProgress) {
-			t.Errorf("a promise to another member: %v", err)
+			t.Errorf("a promise to another member: %v, want ErrReconfigInProgress", err)
 		}
 		if _, err := c.Recovery.Recover(ctx, "", RecoveryRequest{Lost: []string{"a", "b"}}); err != nil {
 			t.Fatal(err)
@@ -105,7 +105,7 @@ func TestRaftSeesNoOtherGeneration(t *testing.T) {
 		fenced := fencedTransport{newTransport(a.node, a.peers.net, a.health, a.stats)}
 		err := fenced.AppendEntries("b", "b", &raft.AppendEntriesRequest{RPCHeader: header, Term: later}, new(raft.AppendEntriesResponse))
 		if err == nil || b.generation() != 0 {
-			t.Errorf("%v, and b is in generation %d", err, b.generation())
+			t.Errorf("%v, and b is in generation %d; want an error and generation 0", err, b.generation())
 		}
 
 		// A member without a log admits any request, and responds with its term.
@@ -121,7 +121,7 @@ func TestRaftSeesNoOtherGeneration(t *testing.T) {
 			fenced.RequestPreVote("d", "d", &raft.RequestPreVoteRequest{RPCHeader: header, Term: term}, new(raft.RequestPreVoteResponse)),
 		} {
 			if !errors.Is(err, errOtherGeneration) {
-				t.Errorf("a response of a later generation: %v", err)
+				t.Errorf("a response of a later generation: %v, want errOtherGeneration", err)
 			}
 		}
 	})
@@ -161,10 +161,10 @@ func TestSurveyPicksNewestAndSpreadsVoters(t *testing.T) {
 	v.sort()
 	for want, voters := range map[int][]string{1: {"newest"}, 3: {"newest", "y", "z"}, 5: {"longer", "newest", "y", "z"}} {
 		if got := v.pickVoters(want); !slices.Equal(got, voters) {
-			t.Errorf("of %d voters: %q", want, got)
+			t.Errorf("of %d voters: %q, want %q", want, got, voters)
 		}
 	}
 	if got := v.clock(); got != 11 {
-		t.Errorf("the clock is %d", got)
+		t.Errorf("the clock is %d, want 11", got)
 	}
 }

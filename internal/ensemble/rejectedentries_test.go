@@ -60,12 +60,12 @@ func TestWriteDuringTransferIsResent(t *testing.T) {
 		for range cap(results) {
 			r := <-results
 			if r.err != nil || r.took > bound {
-				t.Errorf("%v after %v", r.err, r.took)
+				t.Errorf("%v after %v, want success within %v", r.err, r.took, bound)
 			}
 			seen += r.version
 		}
 		if seen != 6 { // 1 and 2 of each
-			t.Errorf("versions add up to %d", seen)
+			t.Errorf("versions add up to %d, want 6", seen)
 		}
 		if !a.Roles.Leading() {
 			t.Error("leadership was handed over: this tests nothing")
@@ -91,19 +91,19 @@ func TestAwaitFutureReportsRejection(t *testing.T) {
 			return awaitFuture(ctx, m.raft.ApplyLog(raft.Log{Data: []byte("?")}, time.Second))
 		}
 		if err := apply(ctx, b); !errors.Is(err, raft.ErrNotLeader) {
-			t.Errorf("a follower's raft returns %v", err)
+			t.Errorf("a follower's raft returns %v, want raft.ErrNotLeader", err)
 		}
 
 		network.Isolate("a")
 		short, stop := context.WithTimeout(ctx, time.Millisecond)
 		defer stop()
 		if err := apply(short, a); err != context.DeadlineExceeded {
-			t.Errorf("a leader without a quorum returns %v", err)
+			t.Errorf("a leader without a quorum returns %v, want context.DeadlineExceeded", err)
 		}
 
 		a.Close()
 		if err := apply(ctx, a); !errors.Is(err, raft.ErrRaftShutdown) {
-			t.Errorf("a raft that is shut down returns %v", err)
+			t.Errorf("a raft that is shut down returns %v, want raft.ErrRaftShutdown", err)
 		}
 	})
 }
@@ -142,7 +142,7 @@ func TestTransferToDeadMemberFails(t *testing.T) {
 				t.Fatal(err)
 			}
 			if took := time.Since(began); took > bound {
-				t.Errorf("a write took %v", took)
+				t.Errorf("a write took %v, want at most %v", took, bound)
 			}
 		}
 		writes(0)
@@ -150,7 +150,7 @@ func TestTransferToDeadMemberFails(t *testing.T) {
 		for range 3 {
 			short, end := context.WithTimeout(ctx, 10*time.Millisecond)
 			if err := a.Membership.Transfer(short, "transfer", "b"); !errors.Is(err, state.ErrUnavailable) {
-				t.Errorf("a transfer to a dead member: %v", err)
+				t.Errorf("a transfer to a dead member: %v, want ErrUnavailable", err)
 			}
 			end()
 			writes(0)
@@ -164,7 +164,7 @@ func TestTransferToDeadMemberFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		if l := a.Roles.Role().Leader; l != "c" {
-			t.Errorf("%q leads", l)
+			t.Errorf("%q leads, want %q", l, "c")
 		}
 	})
 }

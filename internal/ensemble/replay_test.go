@@ -104,12 +104,12 @@ func TestReplayUsesNewestUsableSnapshot(t *testing.T) {
 	replayed("the snapshots cannot be listed", unlisted{snapshots}, errFull)
 	replayed("the rest alone", raft.NewInmemSnapshotStore(), state.ErrDataInconsistency)
 	if open != 0 {
-		t.Errorf("%d snapshots are open still", open)
+		t.Errorf("%d snapshots are open still, want 0", open)
 	}
 	enough, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, _, _, err := Replay(enough, &Store{Store: m.store.Store, Snapshots: snapshots}); !errors.Is(err, state.ErrUnavailable) || !errors.Is(err, context.Canceled) {
-		t.Errorf("given up: %v", err)
+		t.Errorf("given up: %v, want ErrUnavailable and context.Canceled", err)
 	}
 	newest, err := snapshots.List()
 	if err != nil {
@@ -122,7 +122,7 @@ func TestReplayUsesNewestUsableSnapshot(t *testing.T) {
 	rest := (&member{plainMachine: newPlainMachine(), Ensemble: New(new(Counters))}).openStore(t, "m", m.plan.disk, snapshots)
 	defer rest.Close()
 	if st, _, _, err := Replay(t.Context(), rest); err != nil || st.Digest() != m.plainMachine.st.Digest() {
-		t.Errorf("a log that begins where the snapshot ends: %v", err)
+		t.Errorf("a log that begins where the snapshot ends: %v, want the member's state", err)
 	}
 	torn := &unreadable{InmemStore: raft.NewInmemStore()}
 	worn, err := raftstore.Open(raftstore.Config{
@@ -138,14 +138,14 @@ func TestReplayUsesNewestUsableSnapshot(t *testing.T) {
 	}
 	torn.bad = 1
 	if _, _, _, err := Replay(t.Context(), &Store{Store: worn, Snapshots: raft.NewInmemSnapshotStore()}); !errors.Is(err, errFull) {
-		t.Errorf("an entry that cannot be read: %v", err)
+		t.Errorf("an entry that cannot be read: %v, want errFull", err)
 	}
 	bad := unstarted(t).store
 	if err := bad.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Data: []byte{1}, Extensions: []byte{99}}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, _, err := Replay(t.Context(), bad); !errors.Is(err, state.ErrFormat) {
-		t.Errorf("an entry of a newer format: %v", err)
+		t.Errorf("an entry of a newer format: %v, want ErrFormat", err)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestSnapshotWaitsForRestore(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		alien := openUnlisted(t, network, "alien")
 		if err := alien.Snapshots.Take(); err != nil || len(told) > 0 {
-			t.Errorf("of nothing: %v", err)
+			t.Errorf("of nothing: %v, want no error and no snapshot", err)
 		}
 		part := func(n uint64) {
 			t.Helper()
@@ -193,10 +193,10 @@ func TestSnapshotWaitsForRestore(t *testing.T) {
 		began := time.Now()
 		time.AfterFunc(40*time.Second, func() { part(1) })
 		if err := a.Snapshots.Take(); err != nil || time.Since(began) < 100*time.Second || time.Since(began) > 104*time.Second {
-			t.Errorf("%v after %v", err, time.Since(began))
+			t.Errorf("%v after %v, want success after 100s to 104s", err, time.Since(began))
 		}
 		if i := <-told; i.Err != nil || i.Zxid != a.zxid() || i.Bytes == 0 || i.Took != 0 {
-			t.Errorf("the hook got %+v", i)
+			t.Errorf("the hook got %+v; want a snapshot at %v with a size, in no time", i, a.zxid())
 		}
 		part(0)
 		said := make(chan error, 1)
@@ -204,7 +204,7 @@ func TestSnapshotWaitsForRestore(t *testing.T) {
 		time.Sleep(time.Second)
 		a.Close()
 		if err := <-said; !errors.Is(err, state.ErrClosed) || len(told) > 0 {
-			t.Errorf("as the member stops: %v", err)
+			t.Errorf("as the member stops: %v, want ErrClosed and no snapshot", err)
 		}
 	}, func(p *plan) { p.Hooks.SnapshotDone = func(i SnapshotInfo) { told <- i } })
 }
@@ -224,20 +224,20 @@ func TestCompactsAfterRestarts(t *testing.T) {
 		}
 		grow(b)
 		if len(told) != 0 {
-			t.Errorf("%d snapshots", len(told))
+			t.Errorf("%d snapshots, want 0", len(told))
 		}
 		b = b.crash(t, network, 0)
 		grow(b)
 		if len(told) != 1 {
-			t.Errorf("%d snapshots after a restart", len(told))
+			t.Errorf("%d snapshots after a restart, want 1", len(told))
 		}
 		grow(b)
 		if len(told) != 1 {
-			t.Errorf("%d snapshots soon after the first", len(told))
+			t.Errorf("%d snapshots soon after the first, want 1", len(told))
 		}
 		grow(b)
 		if len(told) != 2 {
-			t.Errorf("%d snapshots in the end", len(told))
+			t.Errorf("%d snapshots in the end, want 2", len(told))
 		}
 	}, func(p *plan) {
 		if p.ID == "b" {

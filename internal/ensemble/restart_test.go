@@ -38,10 +38,10 @@ func TestRestartedMemberResumes(t *testing.T) {
 			})
 		}
 		if id := a.peers.cluster(); id != b.peers.cluster() || len(id) != 32 || id == alone(t, Config{}).peers.cluster() {
-			t.Errorf("the ensemble is %q, and %q", id, b.peers.cluster())
+			t.Errorf("the ensemble is %q, and %q; want the same id of 32 characters, which no other ensemble has", id, b.peers.cluster())
 		}
 		if all, propagated := a.stats.Apply.Summary().Count, a.stats.Propagation.Summary().Count; propagated == 0 || propagated > all-5 {
-			t.Errorf("%d of %d batches counted as propagated", propagated, all)
+			t.Errorf("%d of %d batches counted as propagated, want at least 1 and at most %d", propagated, all, all-5)
 		}
 	})
 }

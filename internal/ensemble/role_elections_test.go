@@ -93,16 +93,16 @@ func TestLeaderlessMemberWarns(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second)
 		if text.count(says) != 1 || text.count("voters=\"[a b c]\"") != 1 {
-			t.Errorf("it logs\n%s", text.b.String())
+			t.Errorf("it logs\n%s\nwant %q once, with the voters", text.b.String(), says)
 		}
 		time.Sleep(20 * time.Second)
 		if n := text.count(says); n != 3 || !strings.Contains(text.b.String(), "a: ") {
-			t.Errorf("it warns %d times in 21 s\n%s", n, text.b.String())
+			t.Errorf("it warns %d times in 21 s, want 3, with the reason for a\n%s", n, text.b.String())
 		}
 		network.Heal()
 		time.Sleep(time.Minute)
 		if n := text.count(says); n != 3 {
-			t.Errorf("it warns %d times although it has a leader", n)
+			t.Errorf("it warns %d times although it has a leader, want 3", n)
 		}
 	}, func(p *plan) {
 		if p.ID == "b" {
@@ -127,7 +127,7 @@ func TestWaitingWriteGoesAtOnce(t *testing.T) {
 			}
 			known := time.Now()
 			if err := <-written; err != nil || time.Since(known) > 20*time.Millisecond { // in which it learns what it has missed
-				t.Errorf("%v after the leader was known: %v", time.Since(known), err)
+				t.Errorf("%v after the leader was known: %v, want success within 20ms", time.Since(known), err)
 			}
 		}
 	})
@@ -150,7 +150,7 @@ func TestRefusedWriteIsResentAtEpoch(t *testing.T) {
 					err := m.plainMachine.Wait(ctx, m.Life.done(), func(st *state.State) bool { return st.Term > term })
 					began := time.Now()
 					if err := errors.Join(err, <-written); err != nil || time.Since(began) > time.Millisecond {
-						t.Errorf("%s knows the next leader, and is served %v later: %v", m.cfg.ID, time.Since(began), err)
+						t.Errorf("%s knows the next leader, and is served %v later: %v; want success within 1ms", m.cfg.ID, time.Since(began), err)
 					}
 				})
 				time.Sleep(time.Second + time.Duration(i+7)*4*time.Millisecond) // so that each tries again at another time
@@ -181,7 +181,7 @@ func TestLedHookFiresAtOnce(t *testing.T) {
 		}
 		synctest.Wait()
 		if known := time.Now(); last.Load() != known.UnixNano() {
-			t.Errorf("the hook runs %v after the new leader is known", known.Sub(time.Unix(0, last.Load())))
+			t.Errorf("the hook runs %v after the new leader is known, want it at once", known.Sub(time.Unix(0, last.Load())))
 		}
 		term := b.store.Term()
 		if err := b.plainMachine.Wait(ctx, b.Life.done(), func(st *state.State) bool { return st.Term >= term }); err != nil {
@@ -189,7 +189,7 @@ func TestLedHookFiresAtOnce(t *testing.T) {
 		}
 		synctest.Wait()
 		if begun := time.Now(); last.Load() != begun.UnixNano() {
-			t.Errorf("the hook runs %v after the epoch", begun.Sub(time.Unix(0, last.Load())))
+			t.Errorf("the hook runs %v after the epoch, want it at once", begun.Sub(time.Unix(0, last.Load())))
 		}
 	}, func(p *plan) {
 		if p.ID == "b" {
@@ -213,12 +213,12 @@ func TestRoleBeforeJoining(t *testing.T) {
 			m := open(t, plan{Config: cfg})
 			time.Sleep(20 * time.Second)
 			if m.Roles.Role() != (RoleInfo{Role: want}) || m.sinceLeaderContact() != 1<<62 || m.Reads.Current() {
-				t.Errorf("%+v, which has heard of a leader %v ago", m.Roles.Role(), m.sinceLeaderContact())
+				t.Errorf("%+v, which has heard of a leader %v ago; want a %v that never has, and is not current", m.Roles.Role(), m.sinceLeaderContact(), want)
 			}
 			m.Close()
 		}
 		if text.count("no leader is known") != 0 || text.count("level=WARN") == 0 {
-			t.Errorf("it logs\n%s", text.b.String())
+			t.Errorf("it logs\n%s\nwant a warning, but not that no leader is known", text.b.String())
 		}
 	})
 }
@@ -232,7 +232,7 @@ func TestAwaitLeaderlessAllowsOneElection(t *testing.T) {
 		began := time.Now()
 		b.Roles.awaitLeaderless(brief)
 		if time.Since(began) != time.Minute {
-			t.Errorf("there is a leader, and it returns after %v", time.Since(began))
+			t.Errorf("there is a leader, and it returns after %v; want 1m", time.Since(began))
 		}
 		lost := make(chan time.Time, 1)
 		go func() {
@@ -244,10 +244,10 @@ func TestAwaitLeaderlessAllowsOneElection(t *testing.T) {
 		network.Partition([]string{"a"}, []string{"b"}, []string{"c"})
 		b.Roles.awaitLeaderless(ctx)
 		if late := time.Since(<-lost); late != b.cfg.Election {
-			t.Errorf("it returns %v after the leader was lost", late)
+			t.Errorf("it returns %v after the leader was lost, want %v", late, b.cfg.Election)
 		}
 		if b.sinceLeaderContact() < time.Second || b.sinceLeaderContact() > 5*time.Second {
-			t.Errorf("it has heard of a leader %v ago", b.sinceLeaderContact())
+			t.Errorf("it has heard of a leader %v ago, want 1s to 5s", b.sinceLeaderContact())
 		}
 		for i, changed := b.Roles.Watch(); i.Role != RoleCandidate; i, changed = b.Roles.Watch() {
 			<-changed
@@ -274,7 +274,7 @@ func TestCommitNoticeReachesFollowersAtOnce(t *testing.T) {
 					}
 				}
 				if took := time.Since(began); took > 5*way && !off || took < 10*way && off {
-					t.Errorf("without notices %t, and the followers have it after %v", off, took)
+					t.Errorf("without notices %t, and the followers have it after %v; want at most %v with notices, and at least %v without", off, took, 5*way, 10*way)
 				}
 			}
 		}, func(p *plan) { p.DisableCommitNotice = off })
@@ -292,29 +292,29 @@ func TestTransfereeMustHaveCaughtUp(t *testing.T) {
 			return got, time.Since(began), err
 		}
 		if id, took, err := chosen(""); id != "b" || err != nil || took > 0 {
-			t.Errorf("among equal voters it chose %q after %v, %v", id, took, err)
+			t.Errorf("among equal voters it chose %q after %v, %v; want b at once", id, took, err)
 		}
 		network.Cut("a", "b")
 		if err := a.write(ctx, "/x"); err != nil {
 			t.Fatal(err)
 		}
 		if id, took, err := chosen(""); id != "c" || err != nil || took > 0 {
-			t.Errorf("b is behind, and it is %q after %v, %v", id, took, err)
+			t.Errorf("b is behind, and it is %q after %v, %v; want c at once", id, took, err)
 		}
 		if id, took, err := chosen("b"); err == nil || !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"b" has not caught up: it has`) || took != catchUpTimeout {
-			t.Errorf("b is behind, and asked for: %q after %v, %v", id, took, err)
+			t.Errorf("b is behind, and asked for: %q after %v, %v; want ErrUnavailable, as b has not caught up, after %v", id, took, err, catchUpTimeout)
 		}
 		time.AfterFunc(catchUpTimeout/2, network.Heal)
 		if id, took, err := chosen("b"); id != "b" || err != nil || took < catchUpTimeout/2 || took > catchUpTimeout {
-			t.Errorf("b comes back, and it is %q after %v, %v", id, took, err)
+			t.Errorf("b comes back, and it is %q after %v, %v; want b after %v to %v", id, took, err, catchUpTimeout/2, catchUpTimeout)
 		}
 		if _, took, err := chosen("a"); !errors.Is(err, state.ErrBadArguments) || took > 0 {
-			t.Errorf("the leader chose itself: %v", err)
+			t.Errorf("the leader chose itself: %v, want ErrBadArguments at once", err)
 		}
 		time.Sleep(time.Second)
 		network.Isolate("c")
 		if _, took, err := chosen("c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"c" is unreachable`) || took != time.Second {
-			t.Errorf("c is away, and after %v: %v", took, err)
+			t.Errorf("c is away, and after %v: %v; want ErrUnavailable, as c is unreachable, after 1s", took, err)
 		}
 		network.Heal()
 
@@ -331,7 +331,7 @@ func TestTransfereeMustHaveCaughtUp(t *testing.T) {
 			}
 		}
 		if _, err := a.pilot.transfers.checkReady(ctx, "b", index); err == nil || a.raft.LastIndex() != index+maxLag+1 {
-			t.Errorf("%d entries are missing, and it may take over", a.raft.LastIndex()-index)
+			t.Errorf("%d entries are missing, and it may take over; want an error with %d missing", a.raft.LastIndex()-index, maxLag+1)
 		}
 		disk.each.Store(0)
 	}, func(p *plan) {
@@ -359,21 +359,21 @@ func TestOneTransferAtATime(t *testing.T) {
 		}
 		synctest.Wait()
 		if l.transfer.to() != "b" || a.leads("b", l.term) || !a.leads("c", l.term) || a.pilot.transfers.begin(l, "c") {
-			t.Errorf("leadership goes to %q", l.transfer.to())
+			t.Errorf("leadership goes to %q; want b, and no second transfer", l.transfer.to())
 		}
 		if err := a.pilot.transfers.transfer(ctx, l, "c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), "to another member") {
-			t.Errorf("to another one: %v", err)
+			t.Errorf("to another one: %v, want ErrUnavailable with %q", err, "to another member")
 		}
 		for range cap(first) {
 			if err := <-first; !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"b" did not take over`) || time.Since(began) != 2*a.cfg.Election {
-				t.Errorf("after %v: %v", time.Since(began), err)
+				t.Errorf("after %v: %v; want ErrUnavailable, as b did not take over, after %v", time.Since(began), err, 2*a.cfg.Election)
 			}
 		}
 		if l.transfer.to() != "" || !a.Roles.Leading() || b.Roles.Role().Role != RoleStopped {
-			t.Errorf("the transferee is still %q", l.transfer.to())
+			t.Errorf("the transferee is still %q; want none, with a leading and b stopped", l.transfer.to())
 		}
 		if err := a.pilot.transfers.transfer(ctx, l, "c"); err != nil || a.Roles.Role().Leader != "c" {
-			t.Errorf("%q leads, %v", a.Roles.Role().Leader, err)
+			t.Errorf("%q leads, %v; want %q", a.Roles.Role().Leader, err, "c")
 		}
 	})
 }
@@ -391,10 +391,10 @@ func TestSlowDiskDoesNotLead(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if took := time.Since(began); !c.Roles.Leading() || took < 2*pollEvery || took > 4*pollEvery {
-			t.Errorf("after %v %q leads", took, b.Roles.Role().Leader)
+			t.Errorf("after %v %q leads, want c after %v to %v", took, b.Roles.Role().Leader, 2*pollEvery, 4*pollEvery)
 		}
 		if text.count("slow disk: transferring leadership to a member with a faster one") != 1 || text.count("write=50ms to=c") != 1 || text.count("stays") != 0 || a.stats.Written.Summary().Max < 50*time.Millisecond {
-			t.Errorf("it logs\n%s", text.b.String())
+			t.Errorf("it logs\n%s\nwant one transfer to c, because of writes of 50ms", text.b.String())
 		}
 	}, func(p *plan) {
 		p.Log = text.logger()
@@ -413,7 +413,7 @@ func TestWritesDoNotWaitForTheLeadersDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took >= slow || !a.Roles.Leading() {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v; want less than %v, with a leading", took, slow)
 		}
 		disk.each.Store(0)
 	}, func(p *plan) {

@@ -36,7 +36,7 @@ func (m *member) storedBytes(t *testing.T) (bytes int64) {
 	t.Helper()
 	list, err := m.store.Snapshots.List()
 	if err != nil || len(list) == 0 {
-		t.Fatalf("%s has %d snapshots, %v", m.cfg.ID, len(list), err)
+		t.Fatalf("%s has %d snapshots, %v; want at least one", m.cfg.ID, len(list), err)
 	}
 	for _, meta := range list {
 		bytes += meta.Size
@@ -74,11 +74,11 @@ func TestHeldSnapshotIsPassedOn(t *testing.T) {
 		c := join("c")
 		sameDigests(t, a, b, c)
 		if a.stats.SnapshotsSent.Load() == 0 || b.stats.SnapshotsSent.Load() == 0 {
-			t.Errorf("a has sent %d snapshots, b %d", a.stats.SnapshotsSent.Load(), b.stats.SnapshotsSent.Load())
+			t.Errorf("a has sent %d snapshots, b %d; want at least one each", a.stats.SnapshotsSent.Load(), b.stats.SnapshotsSent.Load())
 		}
 		for _, m := range []*member{a, b, c} {
 			if n := m.storedBytes(t); n != 0 {
-				t.Errorf("%s keeps %d bytes of snapshots", m.cfg.ID, n)
+				t.Errorf("%s keeps %d bytes of snapshots, want 0", m.cfg.ID, n)
 			}
 		}
 	})
@@ -93,17 +93,17 @@ func TestLogInMemoryWaitsForMembers(t *testing.T) {
 		network.Isolate("c")
 		a.fill(t, "/a", many)
 		if a.store.LogBytes() < many*64<<10 || b.store.LogBytes() > short {
-			t.Errorf("the leader keeps %d bytes, the follower %d", a.store.LogBytes(), b.store.LogBytes())
+			t.Errorf("the leader keeps %d bytes, the follower %d; want at least %d and at most %d", a.store.LogBytes(), b.store.LogBytes(), many*64<<10, short)
 		}
 		network.Heal()
 		time.Sleep(10 * time.Second)
 		sameDigests(t, a, b, c)
 		if sent := a.stats.SnapshotsSent.Load(); sent != 0 {
-			t.Errorf("%d snapshots were sent", sent)
+			t.Errorf("%d snapshots were sent, want 0", sent)
 		}
 		for _, m := range []*member{a, b, c} {
 			if n := m.store.LogBytes(); n > short {
-				t.Errorf("%s keeps %d bytes", m.cfg.ID, n)
+				t.Errorf("%s keeps %d bytes, want at most %d", m.cfg.ID, n, short)
 			}
 		}
 	})
@@ -132,13 +132,13 @@ func TestHeldSnapshotOutlivesItsSuccessor(t *testing.T) {
 		}
 		data := &io.LimitedReader{R: whole, N: meta.Size}
 		if st, err := state.ReadSnapshot(data); err != nil || st.Digest() != want || data.N != 0 {
-			t.Errorf("%v, and %d bytes are missing", err, data.N)
+			t.Errorf("%v, and %d bytes are missing; want the same state, read to its end", err, data.N)
 		}
 		if err := whole.Close(); err != nil || held.users.Load() != 0 {
-			t.Errorf("%v, and %d users are left", err, held.users.Load())
+			t.Errorf("%v, and %d users are left; want no error and none", err, held.users.Load())
 		}
 		if _, _, err := m.store.Snapshots.Open(list[0].ID); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("the replaced one is opened: %v", err)
+			t.Errorf("the replaced one is opened: %v, want fs.ErrNotExist", err)
 		}
 	})
 }
@@ -160,7 +160,7 @@ func TestHeldSnapshotIsSuperseded(t *testing.T) {
 	}
 	s := &snapshot{owner: m.Snapshots, frozen: m.plainMachine.Freeze()}
 	if err := h.hold(s, own); !errors.Is(err, errSuperseded) || s.users.Load() != 0 {
-		t.Errorf("%v, with %d users", err, s.users.Load())
+		t.Errorf("%v, with %d users; want errSuperseded and none", err, s.users.Load())
 	}
 	if !h.due(heldLogBytes) {
 		t.Error("the installed snapshot is to stay encoded")

@@ -26,7 +26,7 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 				defer mu.Unlock()
 				now := time.Since(began)
 				if last != "" && now-at < 1500*time.Millisecond {
-					t.Errorf("%s takes a snapshot %v after %s", id, now-at, last)
+					t.Errorf("%s takes a snapshot %v after %s, want at least 1.5s", id, now-at, last)
 				}
 				last, at = id, now
 				taken[id]++
@@ -41,7 +41,7 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if taken["a"] < 4 || taken["b"] < 4 || taken["c"] < 4 {
-			t.Errorf("snapshots: %v", taken)
+			t.Errorf("snapshots: %v; want at least 4 each of a, b and c", taken)
 		}
 	})
 }
@@ -66,7 +66,7 @@ func TestSnapshotDoesNotWaitForTheClock(t *testing.T) {
 func TestLargeStateIsWrittenRarely(t *testing.T) {
 	m := several(t, t.Context(), memnet.New(1), "a")[0]
 	if n := m.Snapshots.logLimit(false); n != minLogBytes {
-		t.Errorf("a small state is written after %d bytes", n)
+		t.Errorf("a small state is written after %d bytes, want %d", n, minLogBytes)
 	}
 	const each, many = 900_000, 100
 	for i := range many {
@@ -75,7 +75,7 @@ func TestLargeStateIsWrittenRarely(t *testing.T) {
 		}
 	}
 	if n := m.Snapshots.logLimit(false); n < each*many || n > each*many*11/10 {
-		t.Errorf("a state of %d bytes is written after %d", each*many, n)
+		t.Errorf("a state of %d bytes is written after %d; want that many, or at most a tenth more", each*many, n)
 	}
 }
 

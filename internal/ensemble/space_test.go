@@ -34,7 +34,7 @@ func TestLogIsAskedForRoom(t *testing.T) {
 		for range 3 {
 			time.Sleep(2 * time.Second)
 			if need := log.need.Swap(0); need < size+scarceBytes {
-				t.Errorf("it asks for %d bytes", need)
+				t.Errorf("it asks for %d bytes, want at least %d", need, size+scarceBytes)
 			}
 		}
 	})

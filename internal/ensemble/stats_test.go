@@ -43,31 +43,31 @@ func TestWriteMetrics(t *testing.T) {
 						t.Fatalf("%s, where %s leads: %v, %v after %v, not %v", path, leader.cfg.ID, out.Code, err, took, least)
 					}
 					if i := <-told; i != (OpInfo{"create", len(raw), took, m == b, code}) || m.stats.Latency.Last() != took {
-						t.Errorf("the hook got %+v", i)
+						t.Errorf("the hook got %+v, want %+v", i, OpInfo{"create", len(raw), took, m == b, code})
 					}
 					if at := leader.stats.Commit.Last(); at < 2*way || at > 2*way+70*time.Millisecond {
-						t.Errorf("it was committed after %v", at)
+						t.Errorf("it was committed after %v, want %v to %v", at, 2*way, 2*way+70*time.Millisecond)
 					}
 				}
 				forwarded := int64(0)
 				if m == b {
 					forwarded = 2
 					if propagation := b.stats.Propagation.Last(); propagation < 3*way || propagation > 3*way+80*time.Millisecond {
-						t.Errorf("propagation took %v", propagation)
+						t.Errorf("propagation took %v, want %v to %v", propagation, 3*way, 3*way+80*time.Millisecond)
 					}
 				}
 				if m.stats.Frames.Load() != sent+2 || m.stats.Packed.Load() != packed+2 || m.stats.Forwards.Load() != forwards+forwarded || m.stats.Redrives.Load() != redrives {
-					t.Errorf("%d batches and %d resends are counted", m.stats.Frames.Load()-sent, m.stats.Redrives.Load()-redrives)
+					t.Errorf("%d batches and %d resends are counted; want 2 and 0, with 2 requests and %d forwards", m.stats.Frames.Load()-sent, m.stats.Redrives.Load()-redrives, forwarded)
 				}
 				if m.stats.Writes.Load() != writes+2 || m.stats.Failures.Load() != failures+1 {
-					t.Errorf("%d writes are counted, and %d failures", m.stats.Writes.Load()-writes, m.stats.Failures.Load()-failures)
+					t.Errorf("%d writes are counted, and %d failures; want 2 and 1", m.stats.Writes.Load()-writes, m.stats.Failures.Load()-failures)
 				}
 				synctest.Wait() // it is counted concurrently with the result
 				if n := leader.stats.Commit.Summary().Count - committed; n != 2 {
-					t.Errorf("%d commits are timed", n)
+					t.Errorf("%d commits are timed, want 2", n)
 				}
 				if now := leader.stats.Proposals.Summary(); now.Count != proposals.Count+2 || now.Sum < proposals.Sum+100 {
-					t.Errorf("%d bytes were proposed in %d entries", now.Sum-proposals.Sum, now.Count-proposals.Count)
+					t.Errorf("%d bytes were proposed in %d entries, want at least 100 in 2", now.Sum-proposals.Sum, now.Count-proposals.Count)
 				}
 			}
 		}
@@ -151,7 +151,7 @@ func TestCallsReleaseTheirContexts(t *testing.T) {
 				}
 				synctest.Wait()
 				if after := childContexts(reflect.ValueOf(m.Life.ctx)); after != before {
-					t.Errorf("%s at %s leaves %d contexts", name, m.cfg.ID, after-before)
+					t.Errorf("%s at %s leaves %d contexts, want 0", name, m.cfg.ID, after-before)
 				}
 			}
 			end()
@@ -166,7 +166,7 @@ func TestCommittedZxidNeverDecreases(t *testing.T) {
 	for _, step := range [][2]int64{{5, 5}, {3, 5}, {5, 5}, {9, 9}, {4, 9}} {
 		c.knowCommitted(state.Zxid(step[0]))
 		if c.Committed.Load() != step[1] {
-			t.Errorf("after %d %d is known", step[0], c.Committed.Load())
+			t.Errorf("after %d %d is known, want %d", step[0], c.Committed.Load(), step[1])
 		}
 	}
 }

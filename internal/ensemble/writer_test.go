@@ -52,16 +52,16 @@ func TestWaiterResumesWhenQueueHasRoom(t *testing.T) {
 		brief, cancel := context.WithTimeoutCause(t.Context(), time.Second, why)
 		defer cancel()
 		if err := <-waits(brief); !errors.Is(err, state.ErrThrottled) || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, why) {
-			t.Errorf("after its time: %v", err)
+			t.Errorf("after its time: %v; want ErrThrottled, context.DeadlineExceeded and the cause %v", err, why)
 		}
 		fill()
 		if err := m.Writes.Enqueue(context.Background(), NewCall(nil), true); !errors.Is(err, state.ErrThrottled) {
-			t.Errorf("with a context that cannot be canceled: %v", err)
+			t.Errorf("with a context that cannot be canceled: %v, want ErrThrottled", err)
 		}
 		said = waits(t.Context())
 		m.Life.cancel()
 		if err := <-said; !errors.Is(err, state.ErrClosed) {
-			t.Errorf("as the member stops: %v", err)
+			t.Errorf("as the member stops: %v, want ErrClosed", err)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestWaiterResumesWhenQueueHasRoom(t *testing.T) {
 		synctest.Wait()
 		m.Writes.Abort(errFull)
 		if err := <-said; err != errFull {
-			t.Errorf("as the queue closes: %v", err)
+			t.Errorf("as the queue closes: %v, want errFull", err)
 		}
 	})
 }
@@ -112,10 +112,10 @@ func TestCancelRacingWithOutcome(t *testing.T) {
 		var f *proposer.Inflight
 		_, err := m.Writes.Submit(ending{t.Context(), func() { f = m.Writes.proposer.Next() }}, "op", "", NewCall(nil), late)
 		if e, ok := errors.AsType[*zkerr.Error](err); !ok || !e.MaybeApplied || !errors.Is(err, context.Canceled) || len(told) > 0 {
-			t.Fatalf("in a batch: %v", err)
+			t.Fatalf("in a batch: %v; want context.Canceled, maybe applied, and nothing reported", err)
 		}
 		if w, f := m.stats.Writes.Load(), m.stats.Failures.Load(); w != 20 || f != 1 {
-			t.Errorf("%d writes and %d failures are counted", w, f)
+			t.Errorf("%d writes and %d failures are counted, want 20 and 1", w, f)
 		}
 		m.Writes.proposer.Applied(f.Number, 0, outcomes, nil, true)
 		m.Writes.AwaitLate()
@@ -124,7 +124,7 @@ func TestCancelRacingWithOutcome(t *testing.T) {
 		}
 		_, err = m.Writes.Submit(ending{t.Context(), func() { m.Writes.proposer.Next(); m.Writes.Abort(errFull) }}, "op", "", NewCall(nil), late)
 		if e, ok := errors.AsType[*zkerr.Error](err); !ok || !e.MaybeApplied || !errors.Is(err, errFull) || len(told) > 0 {
-			t.Errorf("as the member stops: %v", err)
+			t.Errorf("as the member stops: %v; want errFull, maybe applied, and nothing reported", err)
 		}
 		if m.Writes.proposer.Abandon(NewCall(nil), late) { // it is about to finish
 			t.Error("a late outcome is registered, and AwaitLate does not cover it")
@@ -165,7 +165,7 @@ func stayTogether(t *testing.T, pause time.Duration) {
 				least = min(least, m.stats.Frames.Load()-before)
 			}
 			if least > rounds*3/2 {
-				t.Errorf("%s sends %d batches for %d rounds at best", m.cfg.ID, least, rounds)
+				t.Errorf("%s sends %d batches for %d rounds at best, want at most %d", m.cfg.ID, least, rounds, rounds*3/2)
 			}
 		}
 	})

@@ -46,14 +46,14 @@ func TestRingModel(t *testing.T) { // WT-47, WT-49, WT-50
 				}
 			}
 			if held > testLimit {
-				t.Fatalf("it holds %d bytes", held)
+				t.Fatalf("it holds %d bytes, want at most %d", held, testLimit)
 			}
 
 			path, after := paths.Draw(t, "path"), state.Zxid(rapid.Int64Range(0, int64(r.Head())).Draw(t, "after"))
 			p, code := r.Read(path, Query{After: after}, nil)
 			if code != 0 {
 				if code != state.ErrCompacted || after >= max(r.floor, large) || after == r.Head() {
-					t.Fatalf("after %d: %v", after, code)
+					t.Fatalf("after %d: %v; want ErrCompacted, and only for a cursor that is no longer kept", after, code)
 				}
 				continue
 			}
@@ -75,7 +75,7 @@ func TestPagesEndBetweenTransactions(t *testing.T) { // WT-47
 	for after := range state.Zxid(3) {
 		p, _ := r.Read("/", Query{After: after}, nil)
 		if len(p.Changes) != 3 || p.Through != after+1 || p.More != (after < 2) {
-			t.Errorf("after %d: %d changes through %d, more: %v", after, len(p.Changes), p.Through, p.More)
+			t.Errorf("after %d: %d changes through %d, more: %v; want 3 through %d, more: %v", after, len(p.Changes), p.Through, p.More, after+1, after < 2)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestWaiterWakesOnlyForItsPaths(t *testing.T) { // WT-50
 		}
 		wake(r)
 		if quiet := r.Leave(w); !woken(w) || quiet != 100 || len(r.waiting) > 0 {
-			t.Errorf("%s: woken: %v, quiet until %d, %d paths left", name, woken(w), quiet, len(r.waiting))
+			t.Errorf("%s: woken: %v, quiet until %d, %d paths left; want true, 100 and 0", name, woken(w), quiet, len(r.waiting))
 		}
 	}
 }
@@ -117,6 +117,6 @@ func TestAppendHardlyAllocates(t *testing.T) {
 		j.Edits[0].Zxid++
 		r.Append(j.Edits[0].Zxid, &j)
 	}); n > 0 { // rounded down: one for each segment
-		t.Errorf("%v allocations", n)
+		t.Errorf("%v allocations, want 0", n)
 	}
 }

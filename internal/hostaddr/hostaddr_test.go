@@ -58,9 +58,9 @@ func TestFind(t *testing.T) {
 func TestKernelAddressesAreUnmapped(t *testing.T) {
 	loopback := parse("127.0.0.1")
 	if got := Source(loopback); got != loopback {
-		t.Errorf("loopback is reached from %v", got)
+		t.Errorf("loopback is reached from %v, want %v", got, loopback)
 	}
 	if got := interfaceAddrs(); !slices.Contains(got, loopback) {
-		t.Errorf("the interfaces have %v", got)
+		t.Errorf("the interfaces have %v, want %v among them", got, loopback)
 	}
 }

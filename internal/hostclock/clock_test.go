@@ -35,7 +35,7 @@ func TestJump(t *testing.T) {
 			}
 			c.Mark(c.Now())
 			if got := c.Jump(time.Second); got != None {
-				t.Errorf("%s: %v after Mark", tc.name, got)
+				t.Errorf("%s: %v after Mark, want %v", tc.name, got, None)
 			}
 		})
 	}

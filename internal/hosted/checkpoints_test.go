@@ -41,16 +41,16 @@ func TestCheckpointsForOperatorsAreBounded(t *testing.T) {
 	for z := state.Zxid(1); z < 128*3000; z += 5 {
 		c.add(state.Checkpoint{Zxid: z, Sum: uint64(z)})
 		if list := c.list(); z < 128 && len(list) > 0 || len(list) > 1024 || len(c.kept) > 2048 {
-			t.Fatalf("%d at %v", len(list), z)
+			t.Fatalf("%d at %v; want none before zxid 128, and at most 1024 listed and 2048 kept", len(list), z)
 		}
 	}
 	list := c.list()
 	if len(list) != 1024 || list[1023].Zxid/128 != 2999 {
-		t.Fatalf("%d, the last at %v", len(list), list[len(list)-1].Zxid)
+		t.Fatalf("%d, the last at %v; want 1024, the last in block 2999 of 128 zxids", len(list), list[len(list)-1].Zxid)
 	}
 	for i, k := range list {
 		if i > 0 && k.Zxid/128 != list[i-1].Zxid/128+1 || k.Zxid%128 >= 5 || k.Sum != uint64(k.Zxid) {
-			t.Fatalf("%v follows %v", k, list[max(0, i-1)])
+			t.Fatalf("%v follows %v; want one early in the next block of 128, with its zxid as the sum", k, list[max(0, i-1)])
 		}
 	}
 }

@@ -26,6 +26,6 @@ func TestIdleLocalSessionCannotBeAttached(t *testing.T) {
 
 	_, here, err := m.attachLocal(who, cfg)
 	if !here || !errors.Is(err, state.ErrSessionExpired) || m.Replica.LocalSessions() != 0 {
-		t.Errorf("here %v, error %v, %d local sessions", here, err, m.Replica.LocalSessions())
+		t.Errorf("here %v, error %v, %d local sessions; want true, ErrSessionExpired and 0", here, err, m.Replica.LocalSessions())
 	}
 }

@@ -34,12 +34,12 @@ func TestLargeDirectoryIsListedInSteps(t *testing.T) {
 	step := l
 	step.step(l.rest)
 	if len(l.names) != 0 || len(step.names) != stepSize {
-		t.Errorf("%d names at first, and %d in one step", len(l.names), len(step.names))
+		t.Errorf("%d names at first, and %d in one step; want 0 and %d", len(l.names), len(step.names), stepSize)
 	}
 	expect := func(l lister, first, last string) {
 		t.Helper()
 		if names := l.finish(); len(names) != stepSize+1 || names[0] != first || names[stepSize] != last {
-			t.Errorf("%d names, %q to %q", len(names), names[0], names[len(names)-1])
+			t.Errorf("%d names, %q to %q; want %d, %q to %q", len(names), names[0], names[len(names)-1], stepSize+1, first, last)
 		}
 	}
 	expect(l, "00000", fmt.Sprintf("%05d", stepSize))

@@ -35,6 +35,6 @@ func TestConstantsAgree(t *testing.T) {
 		}
 	}
 	if same < 30 {
-		t.Errorf("%d constants were compared", same)
+		t.Errorf("%d constants were compared, want at least 30", same)
 	}
 }

@@ -99,6 +99,6 @@ func TestDocsLogLines(t *testing.T) {
 		}
 	}
 	if lines < 10 {
-		t.Errorf("%d lines", lines)
+		t.Errorf("%d lines, want at least 10", lines)
 	}
 }

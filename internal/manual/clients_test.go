@@ -39,6 +39,6 @@ func TestClientsGuideRuns(t *testing.T) {
 		return err
 	}))
 	if len(holders) != 1 {
-		t.Errorf("the member sees %d holders", len(holders))
+		t.Errorf("the member sees %d holders, want 1", len(holders))
 	}
 }

@@ -82,19 +82,19 @@ func TestConceptsGuideRuns(t *testing.T) {
 			must(t, changeConfig(ctx, s, func(data []byte) []byte { return append(data, '0') }))
 		})
 		if !recipes.Ended(watching, err) || strings.Join(seen, " ") != "10 100" {
-			t.Errorf("%v, saw %q", err, seen)
+			t.Errorf("%v, saw %q; want an end with the context, after 10 and 100", err, seen)
 		}
 		err = changeConfig(ctx, s, func(data []byte) []byte {
 			must(t, changeConfig(ctx, s, func([]byte) []byte { return nil }))
 			return data
 		})
 		if !errors.Is(err, zk.ErrBadVersion) {
-			t.Errorf("a change after a concurrent change: %v", err)
+			t.Errorf("a change after a concurrent change: %v, want ErrBadVersion", err)
 		}
 
 		must(t, transfer(ctx, s, 0))
 		if err := transfer(ctx, s, 0); !errors.Is(err, zk.ErrBadVersion) {
-			t.Errorf("a transfer from an account that has changed: %v", err)
+			t.Errorf("a transfer from an account that has changed: %v, want ErrBadVersion", err)
 		}
 
 		lock := recipes.NewLock(s, "/lock")
@@ -107,7 +107,7 @@ func TestConceptsGuideRuns(t *testing.T) {
 			return s.Delete(ctx, line[0].Path, zk.AnyVersion)
 		})
 		if !errors.Is(err, recipes.ErrLost) {
-			t.Errorf("a write without the lock: %v", err)
+			t.Errorf("a write without the lock: %v, want ErrLost", err)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func TestMirrorResumes(t *testing.T) {
 			following, stop := context.WithCancel(ctx)
 			err = mirrorTree(following, c.Member(0), cursor, mirror, func(z zk.Zxid) { cursor = z; stop() })
 			if !recipes.Ended(following, err) || !maps.Equal(mirror, step.want) {
-				t.Errorf("%v, the mirror is %q", err, mirror)
+				t.Errorf("%v, the mirror is %q; want an end with the context, and %q", err, mirror, step.want)
 			}
 		}
 	})
@@ -192,7 +192,7 @@ func TestErrorsGuideRuns(t *testing.T) {
 		waiting, stop := context.WithCancel(ctx)
 		stop()
 		if err := pay(waiting, ctx, s, []byte("paid"), 0); err == nil || zk.MaybeApplied(err) {
-			t.Errorf("a write that was never sent: %v", err)
+			t.Errorf("a write that was never sent: %v, want an error that is certainly not applied", err)
 		}
 		must(t, pay(ctx, ctx, s, []byte("paid"), 0))
 
@@ -235,7 +235,7 @@ func TestErrorsAreListed(t *testing.T) {
 		}
 	}
 	if names < 50 {
-		t.Errorf("there are %d errors", names)
+		t.Errorf("there are %d errors, want at least 50", names)
 	}
 }
 

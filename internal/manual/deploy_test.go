@@ -325,6 +325,6 @@ func TestDocumentedMessagesAreLogged(t *testing.T) {
 		}
 	}
 	if rows != len(situations) {
-		t.Errorf("%d situations for %d rows", len(situations), rows)
+		t.Errorf("%d situations for %d rows, want one for each", len(situations), rows)
 	}
 }

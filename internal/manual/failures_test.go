@@ -82,7 +82,7 @@ func TestWritesResumeInDocumentedTime(t *testing.T) {
 			})
 		}
 		if slow > tries/2 {
-			t.Errorf("%s: a write usually took more than %v, %d times of %d", row, usual, slow, tries)
+			t.Errorf("%s: a write usually took more than %v, %d times of %d; want at most %d", row, usual, slow, tries, tries/2)
 		}
 	}
 }

@@ -106,7 +106,7 @@ func TestModulesInstallFromGit(t *testing.T) {
 	must(t, err)
 	dirs := importedModules(t, root)
 	if !slices.Contains(dirs, "integrations/zkgrpc") {
-		t.Fatalf("the modules are %q", dirs)
+		t.Fatalf("the modules are %q, want integrations/zkgrpc among them", dirs)
 	}
 	// Only the repository and the files of the module cache can be reached.
 	cache, userCache := shell{t: t}.run("go", "env", "GOMODCACHE"), t.TempDir()

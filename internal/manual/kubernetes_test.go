@@ -163,7 +163,7 @@ func (s *pods) stop(t *testing.T, i int) {
 	p := s.running[i]
 	s.mu.Unlock()
 	if code := p.Stop(t, syscall.SIGTERM); code != 0 {
-		t.Fatalf("pod %d: exit code %d", i, code)
+		t.Fatalf("pod %d: exit code %d, want 0", i, code)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -219,7 +219,7 @@ func (s *pods) loseVoters(t *testing.T) {
 	}
 	status, saved := s.get(s.up()[0], "/api/v1/backup")
 	if status != http.StatusOK || lost != 2 {
-		t.Fatalf("without %d voters a backup gets %d: %s", lost, status, saved)
+		t.Fatalf("without %d voters a backup gets %d, want 200, without 2: %s", lost, status, saved)
 	}
 	for _, i := range s.up() {
 		s.kill(i)
@@ -231,7 +231,7 @@ func (s *pods) loseVoters(t *testing.T) {
 	s.ready(t)
 	send(s.up()[0], http.MethodPost, "restore?ensemble="+s.ensemble, saved)
 	if _, data := s.get(s.up()[0], precious); data != "gold" {
-		t.Errorf("after the restore there is %q", data)
+		t.Errorf("after the restore there is %q, want %q", data, "gold")
 	}
 }
 
@@ -268,7 +268,7 @@ func (s *pods) ready(t *testing.T) {
 		}
 		for _, probe := range []string{"liveness", "startup"} {
 			if status, body := s.get(i, s.value(probe+`Probe: .*path: ([^,]+)`)); status != http.StatusOK {
-				t.Errorf("%s of pod %d: %d %s", probe, i, status, body)
+				t.Errorf("%s of pod %d: status %d, want 200: %s", probe, i, status, body)
 			}
 		}
 		var is struct{ Ensemble string }

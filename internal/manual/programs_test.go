@@ -46,7 +46,7 @@ func TestProgramsAreBuilt(t *testing.T) {
 		}
 	}
 	if programs < 4 {
-		t.Errorf("there are %d programs", programs)
+		t.Errorf("there are %d programs, want at least 4", programs)
 	}
 }
 
@@ -81,10 +81,10 @@ func TestReadmeJobFailsOver(t *testing.T) {
 			return false
 		}))
 		if line := running[id].Line(t); line != id+" runs the job" {
-			t.Fatalf("%s says %q, while %d run", id, line, len(running))
+			t.Fatalf("%s says %q, while %d run; want %q", id, line, len(running), id+" runs the job")
 		}
 		if code := running[id].Stop(t, syscall.SIGTERM); code != 0 {
-			t.Fatalf("%s: exit code %d", id, code)
+			t.Fatalf("%s: exit code %d, want 0", id, code)
 		}
 		delete(running, id)
 	}

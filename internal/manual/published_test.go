@@ -145,7 +145,7 @@ func TestInstallInstructionsWork(t *testing.T) {
 		}
 	}
 	if out := run("./program1"); out != "created /runs/run-0000000000\n" {
-		t.Errorf("the first of %d programs printed %q", programs, out)
+		t.Errorf("the first of %d programs printed %q, want %q", programs, out, "created /runs/run-0000000000\n")
 	}
 	if out := run(filepath.Join(bin, "zkctl") + " --version"); !strings.Contains(out, version) {
 		t.Errorf("zkctl is %q, want %s", out, version)

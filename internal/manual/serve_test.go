@@ -41,7 +41,7 @@ func TestServeCommandsStart(t *testing.T) {
 		}
 		for _, p := range all {
 			if line := p.Line(t); !strings.HasPrefix(line, "serving ") {
-				t.Fatalf("it printed %q: %s", line, p)
+				t.Fatalf("it printed %q, want a line that begins with \"serving \": %s", line, p)
 			}
 			served++
 		}
@@ -78,6 +78,6 @@ func TestServeCommandsStart(t *testing.T) {
 		}
 	}
 	if served != 8 {
-		t.Errorf("%d members have served", served)
+		t.Errorf("%d members have served, want 8", served)
 	}
 }

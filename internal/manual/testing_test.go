@@ -42,7 +42,7 @@ func TestNightlyReport(t *testing.T) {
 			t.Fatal(err)
 		}
 		if due := <-ran; due.Hour() != 2 {
-			t.Errorf("the job was due at %v", due)
+			t.Errorf("the job was due at %v, want hour 2", due)
 		}
 	})
 }

@@ -127,7 +127,7 @@ func TestTutorialBarrierWaitsForAll(t *testing.T) {
 		}
 		all.Wait()
 		if inside != 3 {
-			t.Errorf("%d have entered", inside)
+			t.Errorf("%d have entered, want 3", inside)
 		}
 
 		began := 0
@@ -140,7 +140,7 @@ func TestTutorialBarrierWaitsForAll(t *testing.T) {
 		}
 		all.Wait()
 		if began != 3 {
-			t.Errorf("%d have computed", began)
+			t.Errorf("%d have computed, want 3", began)
 		}
 	})
 }
@@ -176,13 +176,13 @@ func TestTutorialQueueDeliversJobs(t *testing.T) {
 		all.Wait()
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
-			t.Errorf("took %q", got)
+			t.Errorf("took %q, want %q", got, want)
 		}
 
 		ctx, stop := context.WithCancel(ctx)
 		err = worker(ctx, c.Member(0), func(_ context.Context, job string) error {
 			if job != "resize cat.jpg" {
-				t.Errorf("job %q", job)
+				t.Errorf("job %q, want %q", job, "resize cat.jpg")
 			}
 			stop()
 			return nil

@@ -13,7 +13,7 @@ import (
 func TestRecorderSummarizesValues(t *testing.T) {
 	var r Recorder[time.Duration]
 	if got := r.Summary(); got != (Summary[time.Duration]{}) || r.Last() != -1 {
-		t.Errorf("nothing was added: %+v, last %v", got, r.Last())
+		t.Errorf("nothing was added: %+v, last %v; want an empty summary and -1", got, r.Last())
 	}
 	var all sync.WaitGroup
 	for i := range 10 {
@@ -38,11 +38,11 @@ func TestRecorderSummarizesValues(t *testing.T) {
 	}
 	r.Add(7)
 	if r.Last() != 7 {
-		t.Errorf("the last is %v", r.Last())
+		t.Errorf("the last is %v, want 7", r.Last())
 	}
 	r.Add(-1)
 	if got := r.Summary(); got.Min != 0 || got.Count != 1002 {
-		t.Errorf("after a negative value: %+v", got)
+		t.Errorf("after a negative value: %+v, want Min 0 and Count 1002", got)
 	}
 }
 
@@ -55,7 +55,7 @@ func TestEveryValueHasBucket(t *testing.T) {
 			t.Errorf("%d: got %+v, want that one value in all quantiles", v, got)
 		}
 		if i := bucketOf(v); v > 0 && (bucketFloor(i) > v || i+1 < recorderBuckets && v >= 8 && bucketFloor(i+1) <= v) {
-			t.Errorf("%d is in bucket %d, from %d", v, i, bucketFloor(i))
+			t.Errorf("%d is in bucket %d, from %d; want the bucket that holds it", v, i, bucketFloor(i))
 		}
 	}
 }

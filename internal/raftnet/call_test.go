@@ -69,23 +69,23 @@ func TestCallsReuseOneStream(t *testing.T) {
 			mustCall(t, a, "b", "a to b: 7 x")
 		}
 		if d := ap.dials(); d != 1 {
-			t.Errorf("%d dials for calls one after the other", d)
+			t.Errorf("%d dials for calls one after the other, want 1", d)
 		}
 		got, who, err := a.CallAddr(t.Context(), "b", 1, nil)
 		if err != nil || string(got) != "a to b: 1 " || who.ID != "b" || who.Storage != "s-b" || who.Incarnation != 1 || who.Cluster != "c" || who.Addr != "b" {
-			t.Errorf("CallAddr: %q, %+v, %v", got, who, err)
+			t.Errorf("CallAddr: %q, %+v, %v; want \"a to b: 1 \" from b at b, with storage s-b, incarnation 1 and cluster c", got, who, err)
 		}
 		if who, err = a.Probe(t.Context(), "b"); err != nil || who.ID != "b" {
-			t.Errorf("Probe: %+v, %v", who, err)
+			t.Errorf("Probe: %+v, %v; want b", who, err)
 		}
 		if _, err = a.Probe(t.Context(), "nobody"); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("Probe of an absent member: %v", err)
+			t.Errorf("Probe of an absent member: %v, want ECONNREFUSED", err)
 		}
 		if _, err = a.Call(t.Context(), "b", kindReserved, nil); err == nil {
 			t.Error("a call with a reserved kind was accepted")
 		}
 		if _, err = a.Call(t.Context(), "b", 1, make([]byte, defaultMaxFrame+1)); !errors.Is(err, ErrTooLarge) {
-			t.Errorf("too large a call: %v", err)
+			t.Errorf("too large a call: %v, want ErrTooLarge", err)
 		}
 	})
 }
@@ -103,11 +103,11 @@ func TestCallSizeIsLimited(t *testing.T) {
 		rand.Read(req)
 		got, err := a.Call(t.Context(), "b", 0, req)
 		if err != nil || !bytes.Equal(got[:len(req)], req) {
-			t.Fatalf("%d bytes back, %v", len(got), err)
+			t.Fatalf("%d bytes back, %v; want the request at their start", len(got), err)
 		}
 		var remote *RemoteError
 		if _, err = a.Call(t.Context(), "b", 0, make([]byte, 3<<20)); !errors.As(err, &remote) {
-			t.Errorf("too large a response: %v", err)
+			t.Errorf("too large a response: %v, want an error from the remote side", err)
 		}
 		if _, err = a.Call(t.Context(), "b", 0, req); err != nil {
 			t.Errorf("call after that: %v", err)
@@ -118,13 +118,13 @@ func TestCallSizeIsLimited(t *testing.T) {
 func TestWithoutTransportCallsFail(t *testing.T) {
 	n := New(Config{Local: func() Identity { return Identity{ID: "a"} }})
 	if _, err := n.Call(t.Context(), "b", 1, nil); !errors.Is(err, ErrNoTransport) {
-		t.Errorf("Call: %v", err)
+		t.Errorf("Call: %v, want ErrNoTransport", err)
 	}
 	if _, _, err := n.CallAddr(t.Context(), "b", 1, nil); !errors.Is(err, ErrNoTransport) {
-		t.Errorf("CallAddr: %v", err)
+		t.Errorf("CallAddr: %v, want ErrNoTransport", err)
 	}
 	if _, err := n.Probe(t.Context(), "b"); !errors.Is(err, ErrNoTransport) {
-		t.Errorf("Probe: %v", err)
+		t.Errorf("Probe: %v, want ErrNoTransport", err)
 	}
 	go func() {
 		rpc := <-n.Raft().Consumer()
@@ -136,16 +136,16 @@ func TestWithoutTransportCallsFail(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
 	if err := n.TimeoutNow(ctx, nil); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("TimeoutNow without a raft: %v", err)
+		t.Errorf("TimeoutNow without a raft: %v, want context.DeadlineExceeded", err)
 	}
 	if err := n.Close(); err != nil {
 		t.Error(err)
 	}
 	if err := n.TimeoutNow(t.Context(), nil); !errors.Is(err, ErrClosed) {
-		t.Errorf("TimeoutNow after Close: %v", err)
+		t.Errorf("TimeoutNow after Close: %v, want ErrClosed", err)
 	}
 	if _, err := n.Call(t.Context(), "b", 1, nil); !errors.Is(err, ErrNoTransport) && !errors.Is(err, ErrClosed) {
-		t.Errorf("Call after Close: %v", err)
+		t.Errorf("Call after Close: %v, want ErrNoTransport or ErrClosed", err)
 	}
 }
 
@@ -157,7 +157,7 @@ func TestCallReachesRestartedPeer(t *testing.T) {
 		mustCall(t, a, "b", "a to b: 7 x")
 		b.Close()
 		if _, err := a.Call(t.Context(), "b", 7, nil); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("call while away: %v", err)
+			t.Errorf("call while away: %v, want ECONNREFUSED", err)
 		}
 		b, _ = member(t, h, "b", nil)
 		mustCall(t, a, "b", "a to b: 7 x")
@@ -165,7 +165,7 @@ func TestCallReachesRestartedPeer(t *testing.T) {
 		member(t, h, "b", announce(func(id *Identity) { id.Incarnation = 2 }))
 		mustCall(t, a, "b", "a to b: 7 x") // on a dead stream of the previous incarnation
 		if who, err := a.Probe(t.Context(), "b"); err != nil || who.Incarnation != 2 {
-			t.Errorf("Probe: %+v, %v", who, err)
+			t.Errorf("Probe: %+v, %v; want incarnation 2", who, err)
 		}
 	})
 }
@@ -221,19 +221,19 @@ func TestRefusalCarriesReason(t *testing.T) {
 				h := newHub()
 				a, _ := member(t, h, "a", c.a)
 				member(t, h, "b", func(cfg *Config) {
-					cfg.Handle = func(context.Context, Identity, byte, []byte) []byte { t.Error("call arrived"); return nil }
+					cfg.Handle = func(context.Context, Identity, byte, []byte) []byte { t.Error("a call got through"); return nil }
 					if c.b != nil {
 						c.b(cfg)
 					}
 				})
 				if _, err := a.Call(t.Context(), "b", 1, nil); !c.check(err) {
-					t.Errorf("Call: %v", err)
+					t.Errorf("Call: %v, want the refusal of this case", err)
 				}
 				if _, err := a.Probe(t.Context(), "b"); !c.check(err) {
-					t.Errorf("Probe: %v", err)
+					t.Errorf("Probe: %v, want the refusal of this case", err)
 				}
 				if err := a.Raft().RequestVote("b", "b", vote("a"), new(raft.RequestVoteResponse)); !c.check(err) {
-					t.Errorf("RequestVote: %v", err)
+					t.Errorf("RequestVote: %v, want the refusal of this case", err)
 				}
 			})
 		})
@@ -272,10 +272,10 @@ func TestCanceledCallCancelsHandler(t *testing.T) {
 		defer cancel()
 		start := time.Now()
 		if _, err := a.Call(ctx, "b", 1, nil); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("call: %v", err)
+			t.Errorf("call: %v, want context.DeadlineExceeded", err)
 		}
 		if took := time.Since(start); took != 3*time.Second {
-			t.Errorf("took %v", took)
+			t.Errorf("took %v, want 3s", took)
 		}
 		synctest.Wait()
 		if ended.Load() != 1 {
@@ -310,7 +310,7 @@ func TestConcurrentCallersShareDials(t *testing.T) {
 					want := fmt.Append(nil, i)
 					got, err := a.Call(t.Context(), id, 1, want)
 					if ok != (err == nil) || ok && !bytes.Equal(got, want) {
-						t.Errorf("call %d of %s: %q, %v", i, id, got, err)
+						t.Errorf("call %d of %s: %q, %v; want success: %t, with %q", i, id, got, err, ok, want)
 					}
 				})
 			}
@@ -319,20 +319,20 @@ func TestConcurrentCallersShareDials(t *testing.T) {
 		start := time.Now()
 		call("b", true)
 		if d := ap.dials(); d > maxPoolStreams || most.Load() != maxPoolStreams {
-			t.Errorf("%d dials, %d calls at once", d, most.Load())
+			t.Errorf("%d dials, %d calls at once; want at most %d dials, and that many calls", d, most.Load(), maxPoolStreams)
 		}
 		if took := time.Since(start); took > 8*time.Second {
-			t.Errorf("took %v", took)
+			t.Errorf("took %v, want at most 8s", took)
 		}
 		before := ap.dials()
 		h.isolate("nobody", true)
 		start = time.Now()
 		call("nobody", false)
 		if d := ap.dials() - before; d != 1 {
-			t.Errorf("%d dials of a silent member", d)
+			t.Errorf("%d dials of a silent member, want 1", d)
 		}
 		if took := time.Since(start); took != openTimeout {
-			t.Errorf("took %v", took)
+			t.Errorf("took %v, want %v", took, openTimeout)
 		}
 	})
 }
@@ -356,19 +356,19 @@ func TestIdleStreamsArePruned(t *testing.T) {
 		}
 		wg.Wait()
 		if k := inbound(); k != 5 {
-			t.Errorf("%d streams", k)
+			t.Errorf("%d streams, want 5", k)
 		}
 		time.Sleep(2 * outboundIdle)
 		if k := inbound(); k != 1 {
-			t.Errorf("%d streams after a while", k)
+			t.Errorf("%d streams after a while, want 1", k)
 		}
 		time.Sleep(inboundIdle)
 		if k := inbound(); k != 0 {
-			t.Errorf("%d streams after a long while", k)
+			t.Errorf("%d streams after a long while, want 0", k)
 		}
 		before := ap.dials()
 		if _, err := a.Call(t.Context(), "b", 1, nil); err != nil || ap.dials() != before+1 {
-			t.Errorf("call after that: %v with %d dials", err, ap.dials()-before)
+			t.Errorf("call after that: %v with %d dials, want success with 1", err, ap.dials()-before)
 		}
 	})
 }
@@ -385,13 +385,13 @@ func TestCloseEndsAllCalls(t *testing.T) {
 		for i := range 40 {
 			wg.Go(func() {
 				if _, err := a.Call(t.Context(), []string{"b", "z"}[i%2], 1, nil); !errors.Is(err, ErrClosed) {
-					t.Errorf("call: %v", err)
+					t.Errorf("call: %v, want ErrClosed", err)
 				}
 			})
 		}
 		wg.Go(func() {
 			if err := a.Raft().AppendEntries("b", "b", heartbeat("a"), new(raft.AppendEntriesResponse)); !errors.Is(err, ErrClosed) {
-				t.Errorf("append: %v", err)
+				t.Errorf("append: %v, want ErrClosed", err)
 			}
 		})
 		synctest.Wait()
@@ -402,10 +402,10 @@ func TestCloseEndsAllCalls(t *testing.T) {
 		wg.Wait()
 		b.Close()
 		if took := time.Since(start); took != 0 {
-			t.Errorf("took %v", took)
+			t.Errorf("took %v, want 0", took)
 		}
 		if _, err := a.Call(t.Context(), "b", 1, nil); !errors.Is(err, ErrClosed) {
-			t.Errorf("call after Close: %v", err)
+			t.Errorf("call after Close: %v, want ErrClosed", err)
 		}
 	})
 }
@@ -568,12 +568,12 @@ func TestBadBytesEndOnlyTheirStream(t *testing.T) {
 			conn.Close()
 			synctest.Wait()
 			if got, err := a.Call(t.Context(), "b", 7, []byte("x")); err != nil || string(got) != "a to b: 7 x" {
-				t.Fatalf("call after %s: %q, %v", name, got, err)
+				t.Fatalf("call after %s: %q, %v; want %q", name, got, err, "a to b: 7 x")
 			}
 		}
 		b.mu.Lock()
 		if b.inbound != 1 || b.opening != 0 || len(b.perPeer) != 1 || len(b.raftIn) != 0 {
-			t.Errorf("left over: %d, %d, %v, %v", b.inbound, b.opening, b.perPeer, b.raftIn)
+			t.Errorf("left over: %d, %d, %v, %v; want 1, 0, one peer and no raft stream", b.inbound, b.opening, b.perPeer, b.raftIn)
 		}
 		b.mu.Unlock()
 	})
@@ -595,7 +595,7 @@ func TestSlowHandshakeTimesOut(t *testing.T) {
 			t.Error(err)
 		}
 		if took := time.Since(start); took != openTimeout {
-			t.Errorf("closed after %v", took)
+			t.Errorf("closed after %v, want %v", took, openTimeout)
 		}
 	})
 }
@@ -615,7 +615,7 @@ func TestInboundStreamsAreLimited(t *testing.T) {
 		}
 		var refused *RefusedError
 		if _, err := a.Probe(t.Context(), "b"); !errors.As(err, &refused) {
-			t.Errorf("one too many: %v", err)
+			t.Errorf("one too many: %v, want a refusal", err)
 		}
 		c, _ := member(t, h, "c", nil)
 		mustCall(t, c, "b", "c to b: 7 x")
@@ -638,7 +638,7 @@ func TestInboundStreamsAreLimited(t *testing.T) {
 		synctest.Wait()
 		b.mu.Lock()
 		if b.opening != maxOpening {
-			t.Errorf("%d handshakes at once", b.opening)
+			t.Errorf("%d handshakes at once, want %d", b.opening, maxOpening)
 		}
 		b.mu.Unlock()
 		mustCall(t, a, "b", "a to b: 7 x") // on its stream
@@ -690,7 +690,7 @@ func TestTotalInboundStreamsAreBounded(t *testing.T) {
 		}
 		b.mu.Lock()
 		if b.inbound != maxInbound || len(b.streams) != maxInbound || time.Since(began) != 0 {
-			t.Errorf("%d of %d streams after %v", b.inbound, len(b.streams), time.Since(began))
+			t.Errorf("%d of %d streams after %v, want %d of each at once", b.inbound, len(b.streams), time.Since(began), maxInbound)
 		}
 		b.mu.Unlock()
 		mustCall(t, first, "b", "n0 to b: 7 x")
@@ -708,25 +708,25 @@ func TestPeerFailuresAreLoggedOnce(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if k := lines(); k != 1 {
-			t.Errorf("%d lines of the same failure", k)
+			t.Errorf("%d lines of the same failure, want 1", k)
 		}
 		c.recovered(b)
 		c.recovered(b)
 		if k := lines(); k != 1 {
-			t.Errorf("%d lines of a recovery", k)
+			t.Errorf("%d lines of a recovery, want 1", k)
 		}
 		for range 100 { // it flaps
 			c.failed(slog.LevelWarn, b, "cannot reach peer", io.EOF)
 			c.recovered(b)
 		}
 		if k := lines(); k > 2 {
-			t.Errorf("%d lines of flapping", k)
+			t.Errorf("%d lines of flapping, want at most 2", k)
 		}
 		for i := range 10 * maxLogEntries {
 			c.failed(slog.LevelWarn, logKey{id: fmt.Sprint(i)}, "x", io.EOF)
 		}
 		if k := len(c.entries); k > maxLogEntries {
-			t.Errorf("remembers %d names", k)
+			t.Errorf("remembers %d names, want at most %d", k, maxLogEntries)
 		}
 	})
 }
@@ -819,7 +819,7 @@ func TestTimeoutNowChecksAfterPendingVote(t *testing.T) {
 				}
 			}
 			if err := <-result; (err != nil) != voted {
-				t.Errorf("voted %t: %v", voted, err)
+				t.Errorf("voted %t: %v, want an error exactly if it voted", voted, err)
 			}
 			if err := n.Close(); err != nil {
 				t.Error(err)

@@ -60,11 +60,11 @@ func TestStaleEntryIsNotCommitted(t *testing.T) {
 		}
 		lead()
 		if got := fsm.all(); !slices.Equal(got, []string{"everybody's"}) {
-			t.Errorf("applied %q", got)
+			t.Errorf("applied %q, want %q", got, []string{"everybody's"})
 		}
 		lead(&raft.Log{Index: 3, Term: 4, Data: []byte("committed")})
 		if got := fsm.all(); !slices.Equal(got, []string{"everybody's", "committed"}) {
-			t.Errorf("applied %q", got)
+			t.Errorf("applied %q, want %q", got, []string{"everybody's", "committed"})
 		}
 	})
 }
@@ -86,7 +86,7 @@ func TestReceiverCapsCommitIndex(t *testing.T) {
 			}
 			got, err := decodeRequest(kindAppendEntries, b, "a")
 			if err != nil || got.(*raft.AppendEntriesRequest).LeaderCommitIndex != c.want {
-				t.Errorf("%d sent with entries up to %d: %+v, %v", c.sent, end, got, err)
+				t.Errorf("%d sent with entries up to %d: %+v, %v; want commit index %d", c.sent, end, got, err, c.want)
 			}
 		}
 	}

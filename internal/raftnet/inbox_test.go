@@ -34,7 +34,7 @@ func TestBusyRaftsHeartbeatsAreAnswered(t *testing.T) {
 			var resp raft.AppendEntriesResponse
 			err := from.Raft().AppendEntries("b", "b", args, &resp)
 			if took := time.Since(began); err == nil && (took > heartbeatTimeout || !resp.Success || resp.Term != term) {
-				t.Errorf("a heartbeat took %v: %+v", took, resp)
+				t.Errorf("a heartbeat took %v: %+v, want success in term %d within %v", took, resp, term, heartbeatTimeout)
 			}
 			synctest.Wait() // until the other end has noticed that the caller has left
 			return err == nil
@@ -120,7 +120,7 @@ func TestUnneededSnapshotIsNotInstalled(t *testing.T) {
 				consume(t, b, func(rpc raft.RPC) {
 					cmd, ok := rpc.Command.(*raft.AppendEntriesRequest)
 					if !ok || cmd.Term != 5 || cmd.PrevLogEntry != 7 || cmd.PrevLogTerm != 4 || len(cmd.Entries) > 0 {
-						t.Errorf("raft was asked %+v", rpc.Command)
+						t.Errorf("raft was asked %+v; want an append without entries in term 5, after entry 7 of term 4", rpc.Command)
 					}
 					if c.answer == nil {
 						rpc.Respond(nil, errors.New("no answer"))
@@ -135,7 +135,7 @@ func TestUnneededSnapshotIsNotInstalled(t *testing.T) {
 					t.Error(err)
 				}
 				if resp.Term != c.want.Term || resp.Success != c.want.Success || data.Len() != 3 {
-					t.Errorf("%+v, %d bytes left", resp, data.Len())
+					t.Errorf("%+v, %d bytes left; want %+v and 3", resp, data.Len(), c.want)
 				}
 			})
 		})
@@ -217,14 +217,14 @@ func TestSnapshotFromOlderLeader(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(buffer) < 10 {
-			t.Errorf("the member has reported progress only %d times", len(buffer))
+			t.Errorf("the member has reported progress only %d times, want at least 10", len(buffer))
 		}
 		last := byte(statusOngoing)
 		for last == statusOngoing {
 			last = <-buffer
 		}
 		if last != statusOK {
-			t.Errorf("answered with status %d", last)
+			t.Errorf("answered with status %d, want %d", last, statusOK)
 		}
 		a.drop(s)
 		wire.Wait()

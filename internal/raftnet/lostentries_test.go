@@ -90,6 +90,6 @@ func TestAcknowledgementCountsOnlyForLaterRequests(t *testing.T) {
 	first := p.recordSend(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 9})
 	p.recordResult(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 5, LeaderCommitIndex: 5}, true, "s")
 	if second := p.recordSend(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 9}); first.upTo != 0 || second != (ackedCommit{"s", 5}) {
-		t.Errorf("acknowledged %+v before and %+v after", first, second)
+		t.Errorf("acknowledged %+v before and %+v after; want nothing, and then up to 5 of storage s", first, second)
 	}
 }

@@ -37,7 +37,7 @@ func TestOfferedConnectionsReplaceDials(t *testing.T) {
 		}
 		synctest.Wait()
 		if port.dials() != maxOffers {
-			t.Errorf("%d connections were offered", port.dials())
+			t.Errorf("%d connections were offered, want %d", port.dials(), maxOffers)
 		}
 		for range 2 * maxOffers { // each one that is used is replaced
 			a.Forget("b")

@@ -40,7 +40,7 @@ func TestPollsShareAStream(t *testing.T) {
 			for range 10 {
 				got, who, err := a.Poll(t.Context(), "b", 7, []byte("x"))
 				if err != nil || string(got) != "a to b: 7 x" || who.Incarnation != incarnation {
-					t.Fatalf("after %s: %q, %+v, %v", step.after, got, who, err)
+					t.Fatalf("after %s: %q, %+v, %v; want \"a to b: 7 x\" from incarnation %d", step.after, got, who, err, incarnation)
 				}
 			}
 			if dials := port.dials(); int(dials) != i+1 {
@@ -51,7 +51,7 @@ func TestPollsShareAStream(t *testing.T) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if len(a.streams)+len(a.polled) > 0 {
-			t.Errorf("%d streams are left", len(a.streams))
+			t.Errorf("%d streams are left; want none, and none polled", len(a.streams))
 		}
 	})
 }

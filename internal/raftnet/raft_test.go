@@ -76,7 +76,7 @@ func TestRaftRequestsRoundTrip(t *testing.T) {
 		consume(t, b, func(rpc raft.RPC) {
 			head := rpc.Command.(raft.WithRPCHeader).GetRPCHeader()
 			if string(head.ID) != "a" || string(head.Addr) != "a" || head.ProtocolVersion != 3 {
-				t.Errorf("header %+v", head)
+				t.Errorf("header %+v; want id and address a, in protocol version 3", head)
 			}
 			switch rpc.Command.(type) {
 			case *raft.AppendEntriesRequest:
@@ -86,32 +86,32 @@ func TestRaftRequestsRoundTrip(t *testing.T) {
 			case *raft.RequestPreVoteRequest:
 				rpc.Respond(nil, errors.New("unexpected command"))
 			default:
-				t.Errorf("got %T", rpc.Command)
+				t.Errorf("got %T, want a request that the test has sent", rpc.Command)
 			}
 		})
 		r := a.Raft()
 		var ar raft.AppendEntriesResponse
 		if err := r.AppendEntries("b", "b", heartbeat("a"), &ar); err != nil || ar.Term != 7 || !ar.Success {
-			t.Errorf("AppendEntries: %+v, %v", ar, err)
+			t.Errorf("AppendEntries: %+v, %v; want success in term 7", ar, err)
 		}
 		var vr raft.RequestVoteResponse
 		if err := r.RequestVote("b", "b", vote("a"), &vr); err != nil || vr.Term != 8 || !vr.Granted {
-			t.Errorf("RequestVote: %+v, %v", vr, err)
+			t.Errorf("RequestVote: %+v, %v; want a vote in term 8", vr, err)
 		}
 		err := r.RequestPreVote("b", "b", &raft.RequestPreVoteRequest{RPCHeader: header("a"), Term: 1}, new(raft.RequestPreVoteResponse))
 		if err == nil || strings.Contains(err.Error(), "unexpected command") {
-			t.Errorf("RequestPreVote: %v", err)
+			t.Errorf("RequestPreVote: %v, want an error other than \"unexpected command\"", err)
 		}
 		var remote *RemoteError
 		err = r.TimeoutNow("b", "b", &raft.TimeoutNowRequest{RPCHeader: header("a")}, new(raft.TimeoutNowResponse))
 		if !errors.As(err, &remote) || remote.Text != "vetoed" {
-			t.Errorf("TimeoutNow: %v", err)
+			t.Errorf("TimeoutNow: %v, want the remote error \"vetoed\"", err)
 		}
 		if err := r.AppendEntries("b", "b", heartbeat("x"), &ar); err == nil {
 			t.Error("spoke for another member")
 		}
 		if _, err := r.AppendEntriesPipeline("b", "b"); err != raft.ErrPipelineReplicationNotSupported {
-			t.Errorf("AppendEntriesPipeline: %v", err)
+			t.Errorf("AppendEntriesPipeline: %v, want raft.ErrPipelineReplicationNotSupported", err)
 		}
 		if r.LocalAddr() != "a" || string(r.EncodePeer("b", "x")) != "b" || r.DecodePeer([]byte("b")) != "b" {
 			t.Error("addresses are not ids")
@@ -130,18 +130,18 @@ func TestUnresponsiveRaftBlocksOnlyItsOwnCalls(t *testing.T) {
 		member(t, h, "b", nil)
 		start := time.Now()
 		if err := a.Raft().AppendEntries("b", "b", heartbeat("a"), new(raft.AppendEntriesResponse)); err == nil {
-			t.Error("answered")
+			t.Error("AppendEntries was answered, want an error")
 		}
 		if took := time.Since(start); took != defaultCallTimeout/4 {
-			t.Errorf("heartbeat took %v", took)
+			t.Errorf("heartbeat took %v, want %v", took, defaultCallTimeout/4)
 		}
 		start = time.Now()
 		args := &raft.AppendEntriesRequest{RPCHeader: header("a"), Term: 1, Entries: []*raft.Log{{Index: 1, Term: 1}}}
 		if err := a.Raft().AppendEntries("b", "b", args, new(raft.AppendEntriesResponse)); err == nil {
-			t.Error("answered")
+			t.Error("AppendEntries was answered, want an error")
 		}
 		if took := time.Since(start); took != defaultCallTimeout {
-			t.Errorf("append took %v", took)
+			t.Errorf("append took %v, want %v", took, defaultCallTimeout)
 		}
 		mustCall(t, a, "b", "a to b: 7 x")
 	})
@@ -178,7 +178,7 @@ func TestStalledDiskNeitherVotesNorSends(t *testing.T) {
 			t.Error("vote granted by a stalled disk")
 		}
 		if err := b.TimeoutNow(t.Context(), nil); !errors.Is(err, ErrStalled) {
-			t.Errorf("TimeoutNow: %v", err)
+			t.Errorf("TimeoutNow: %v, want ErrStalled", err)
 		}
 		if err := a.Raft().TimeoutNow("b", "b", &raft.TimeoutNowRequest{RPCHeader: header("a")}, new(raft.TimeoutNowResponse)); err == nil {
 			t.Error("a member with a stalled disk was told to campaign")
@@ -187,14 +187,14 @@ func TestStalledDiskNeitherVotesNorSends(t *testing.T) {
 		bStalled.Store(false)
 		aStalled.Store(true)
 		if ok, err := ask(); ok || !errors.Is(err, ErrStalled) {
-			t.Errorf("a stalled disk asked for a vote: %v, %v", ok, err)
+			t.Errorf("a stalled disk asked for a vote: %v, %v; want false and ErrStalled", ok, err)
 		}
 		if err := a.Raft().AppendEntries("b", "b", heartbeat("a"), new(raft.AppendEntriesResponse)); !errors.Is(err, ErrStalled) {
-			t.Errorf("AppendEntries: %v", err)
+			t.Errorf("AppendEntries: %v, want ErrStalled", err)
 		}
 		snap := *requests()["snapshot"].(*raft.InstallSnapshotRequest)
 		if err := a.Raft().InstallSnapshot("b", "b", &snap, new(raft.InstallSnapshotResponse), nil); !errors.Is(err, ErrStalled) {
-			t.Errorf("InstallSnapshot: %v", err)
+			t.Errorf("InstallSnapshot: %v, want ErrStalled", err)
 		}
 		aStalled.Store(false)
 		if err := a.Raft().AppendEntries("b", "b", heartbeat("a"), new(raft.AppendEntriesResponse)); err != nil {
@@ -249,7 +249,7 @@ func TestNothingWaitsBehindBulk(t *testing.T) {
 				t.Error(err)
 			}
 			if took := time.Since(start); took != heartbeatTimeout {
-				t.Errorf("heartbeat took %v", took)
+				t.Errorf("heartbeat took %v, want %v", took, heartbeatTimeout)
 			}
 			time.Sleep(time.Second)
 		}
@@ -282,13 +282,13 @@ func TestSnapshotTransfer(t *testing.T) {
 		{"all", bytes.NewReader(content), func(t *testing.T, rpc raft.RPC) {
 			got, err := io.ReadAll(rpc.Reader)
 			if err != nil || !bytes.Equal(got, content) {
-				t.Errorf("%d bytes, %v", len(got), err)
+				t.Errorf("%d bytes, %v; want the %d that were sent", len(got), err, len(content))
 			}
 			rpc.Respond(&raft.InstallSnapshotResponse{Term: 8, Success: true}, nil)
 		}, false, "", func(d time.Duration) bool { return d == 0 }},
 		{"longer than announced", io.MultiReader(bytes.NewReader(content), strings.NewReader("more")), func(t *testing.T, rpc raft.RPC) {
 			if got, _ := io.ReadAll(rpc.Reader); !bytes.Equal(got, content) {
-				t.Errorf("%d bytes", len(got))
+				t.Errorf("%d bytes, want the %d that were sent", len(got), len(content))
 			}
 			rpc.Respond(&raft.InstallSnapshotResponse{Success: true}, nil)
 		}, false, "", nil},
@@ -304,7 +304,7 @@ func TestSnapshotTransfer(t *testing.T) {
 		}, false, "", func(d time.Duration) bool { return d == 10*time.Minute }},
 		{"slow source", &slowReader{r: bytes.NewReader(content), pause: 20 * time.Second}, func(t *testing.T, rpc raft.RPC) {
 			if k, err := io.Copy(io.Discard, rpc.Reader); err != nil || k != int64(len(content)) {
-				t.Errorf("%d bytes, %v", k, err)
+				t.Errorf("%d bytes, %v; want %d", k, err, int64(len(content)))
 			}
 			rpc.Respond(&raft.InstallSnapshotResponse{Success: true}, nil)
 		}, false, "", func(d time.Duration) bool { return d > 40*time.Second }},
@@ -317,10 +317,10 @@ func TestSnapshotTransfer(t *testing.T) {
 		{"source stalls", &slowReader{r: bytes.NewReader(content), pause: time.Minute}, func(t *testing.T, rpc raft.RPC) {
 			start := time.Now()
 			if _, err := io.Copy(io.Discard, rpc.Reader); err == nil {
-				t.Error("no error")
+				t.Error("got no error, want one")
 			}
 			if took := time.Since(start); took != stallTimeout {
-				t.Errorf("reader gave up after %v", took)
+				t.Errorf("reader gave up after %v, want %v", took, stallTimeout)
 			}
 			if _, err := io.Copy(io.Discard, rpc.Reader); err == nil || time.Since(start) != stallTimeout {
 				t.Error("reader forgot its error")
@@ -331,7 +331,7 @@ func TestSnapshotTransfer(t *testing.T) {
 			io.CopyN(io.Discard, rpc.Reader, 1000)
 			time.Sleep(5 * time.Minute)
 			if _, err := io.Copy(io.Discard, rpc.Reader); err == nil {
-				t.Error("no error")
+				t.Error("got no error, want one")
 			}
 			rpc.Respond(nil, errors.New("too late"))
 		}, false, "timeout", func(d time.Duration) bool { return d == ongoingEvery+stallTimeout }},
@@ -365,14 +365,14 @@ func TestSnapshotTransfer(t *testing.T) {
 					t.Errorf("error %v, want %s", err, c.err)
 				}
 				if took := time.Since(start); c.took != nil && !c.took(took) {
-					t.Errorf("took %v", took)
+					t.Errorf("took %v, want a time within the bounds of this case", took)
 				}
 				time.Sleep(10 * time.Minute)
 				synctest.Wait()
 				b.mu.Lock()
 				defer b.mu.Unlock()
 				if b.inbound != 0 {
-					t.Errorf("%d streams left", b.inbound)
+					t.Errorf("%d streams left, want 0", b.inbound)
 				}
 			})
 		})
@@ -437,7 +437,7 @@ func TestNotifySendsCommitNotices(t *testing.T) {
 			cmd := rpc.Command.(*raft.AppendEntriesRequest)
 			got = append(got, cmd.LeaderCommitIndex)
 			if len(cmd.Entries) == 0 && (cmd.Term != 5 || cmd.PrevLogEntry != cmd.LeaderCommitIndex || cmd.PrevLogTerm != 4) {
-				t.Errorf("notice %+v", cmd)
+				t.Errorf("notice %+v; want term 5, after the committed entry of term 4", cmd)
 			}
 			<-gate
 			rpc.Respond(&raft.AppendEntriesResponse{Term: 5, Success: true}, nil)
@@ -508,7 +508,7 @@ func TestNotifySendsCommitNotices(t *testing.T) {
 		notify(22) // it cannot be sent
 		synctest.Wait()
 		if p := &a.peer("b").progress; p.active || p.next != nil {
-			t.Error("still tries")
+			t.Error("it still tries to send a notice, want it to have given up")
 		}
 	})
 }
@@ -532,7 +532,7 @@ func TestNotifyBeforeTheAcknowledgement(t *testing.T) {
 			switch {
 			case args == nil && index == 0:
 			case args == nil || args.PrevLogEntry != index || args.PrevLogTerm != term || args.LeaderCommitIndex != index || early != (p.matched < index):
-				t.Errorf("%s: %+v, early %v", when, args, early)
+				t.Errorf("%s: %+v, early %v; want a notice for entry %d of term %d, early only if the peer lacks it", when, args, early, index, term)
 			default:
 				p.recordSend(args)
 			}
@@ -699,7 +699,7 @@ func (c *cluster) leader() *voter {
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	c.t.Fatal("no leader")
+	c.t.Fatal("no leader was elected")
 	return nil
 }
 
@@ -720,7 +720,7 @@ func (c *cluster) wait(count int) {
 		time.Sleep(time.Millisecond)
 	}
 	for _, v := range c.all {
-		c.t.Errorf("%s has %d entries of %d", v.id, v.fsm.len(), count)
+		c.t.Errorf("%s has %d entries of %d, want all", v.id, v.fsm.len(), count)
 	}
 }
 
@@ -837,7 +837,7 @@ func TestClusterSurvivesLeaderChanges(t *testing.T) {
 		c.wait(504)
 		for _, v := range c.all {
 			if !slices.Equal(v.fsm.texts, c.all[0].fsm.texts) {
-				t.Errorf("%s differs", v.id)
+				t.Errorf("%s has applied other entries than %s", v.id, c.all[0].id)
 			}
 		}
 	})
@@ -911,7 +911,7 @@ func TestClusterHealsAfterPartition(t *testing.T) {
 		start := time.Now()
 		c.wait(2)
 		if took := time.Since(start); took > 10*time.Second {
-			t.Errorf("took %v to come back", took)
+			t.Errorf("took %v to come back, want at most 10s", took)
 		}
 	})
 }
@@ -937,12 +937,12 @@ func TestCommitNoticeBeatsCommitTimeout(t *testing.T) {
 		return most, least
 	}
 	if most, _ := reach(true); most >= 50*time.Millisecond {
-		t.Errorf("with notices: up to %v", most)
+		t.Errorf("with notices: up to %v, want less than 50ms", most)
 	} else {
 		t.Logf("with notices: up to %v", most)
 	}
 	if most, least := reach(false); least <= 50*time.Millisecond {
-		t.Errorf("without notices: from %v", least)
+		t.Errorf("without notices: from %v, want more than 50ms", least)
 	} else {
 		t.Logf("without notices: %v to %v", least, most)
 	}

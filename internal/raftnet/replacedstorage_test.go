@@ -37,13 +37,13 @@ func TestOldStorageDoesNotCountForReplacement(t *testing.T) {
 			}
 		}
 		if a.Matched("b") != 1 {
-			t.Errorf("it has %d", a.Matched("b"))
+			t.Errorf("it has %d, want 1", a.Matched("b"))
 		}
 		if err := a.Raft().AppendEntries("b", "another", entries(), new(raft.AppendEntriesResponse)); !errors.Is(err, errReplaced) {
-			t.Errorf("entries for another storage: %v", err)
+			t.Errorf("entries for another storage: %v, want errReplaced", err)
 		}
 		if err := a.Raft().RequestVote("b", "another", vote("a"), new(raft.RequestVoteResponse)); !errors.Is(err, errReplaced) {
-			t.Errorf("a vote for another storage: %v", err)
+			t.Errorf("a vote for another storage: %v, want errReplaced", err)
 		}
 		a.Forget("b")
 		if a.Matched("b") != 0 {

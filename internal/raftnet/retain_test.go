@@ -31,7 +31,7 @@ func TestRetainLeavesNothingOfOthers(t *testing.T) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if got := fmt.Sprint(len(a.peers), len(a.streams), a.lastAddrs, a.Unreached()); got != "1 1 map[stays:stays]" {
-			t.Errorf("peers, streams, addresses and errors: %s", got)
+			t.Errorf("peers, streams, addresses and errors: %s; want %q", got, "1 1 map[stays:stays]")
 		}
 	})
 }

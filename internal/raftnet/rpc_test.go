@@ -91,11 +91,11 @@ func TestRequestsRoundTrip(t *testing.T) {
 			}
 			for k := range b {
 				if _, err := decodeRequest(kind, b[:k], "a"); !errors.Is(err, errViolation) {
-					t.Fatalf("cut to %d bytes: %v", k, err)
+					t.Fatalf("cut to %d bytes: %v, want errViolation", k, err)
 				}
 			}
 			if _, err := decodeRequest(kind, append(b, 0), "a"); !errors.Is(err, errViolation) {
-				t.Errorf("one byte more: %v", err)
+				t.Errorf("one byte more: %v, want errViolation", err)
 			}
 		})
 	}
@@ -114,17 +114,17 @@ func TestResponsesRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(b) > maxRaftResponse {
-			t.Errorf("%T has %d bytes", c.resp, len(b))
+			t.Errorf("%T has %d bytes, want at most %d", c.resp, len(b), maxRaftResponse)
 		}
 		if err := decodeResponse(b, "b", c.into); err != nil || !reflect.DeepEqual(c.into, c.resp) {
 			t.Errorf("sent %+v, got %+v, %v", c.resp, c.into, err)
 		}
 		if err := decodeResponse(b[:len(b)-1], "b", c.into); !errors.Is(err, errViolation) {
-			t.Errorf("cut %T: %v", c.resp, err)
+			t.Errorf("cut %T: %v, want errViolation", c.resp, err)
 		}
 	}
 	if _, err := appendResponse(nil, nil); err == nil {
-		t.Error("encoded nothing")
+		t.Error("a nil response was encoded, want an error")
 	}
 }
 
@@ -226,7 +226,7 @@ func TestInvalidAppendsAreRejected(t *testing.T) {
 	if allocated := testing.AllocsPerRun(10, func() {
 		decodeRequest(kindAppendEntries, invalidAppends()["announced entries"], "a")
 	}); allocated > 1e6 {
-		t.Errorf("%v allocations", allocated)
+		t.Errorf("%v allocations, want at most a million", allocated)
 	}
 }
 
@@ -258,12 +258,12 @@ func TestInvalidSnapshotsAreRejected(t *testing.T) {
 	b, _ := appendRequest(nil, &good)
 	b[1] = 0
 	if _, err := decodeRequest(kindInstallSnapshot, b, "a"); !errors.Is(err, errViolation) {
-		t.Errorf("old version: %v", err)
+		t.Errorf("old version: %v, want errViolation", err)
 	}
 	b, _ = appendRequest(nil, &raft.InstallSnapshotRequest{SnapshotVersion: 1, Term: 1, LastLogIndex: 1, LastLogTerm: 1, Configuration: good.Configuration})
 	b = codec.AppendUvarint(b[:len(b)-1], math.MaxUint64)
 	if _, err := decodeRequest(kindInstallSnapshot, b, "a"); !errors.Is(err, errViolation) {
-		t.Errorf("negative size: %v", err)
+		t.Errorf("negative size: %v, want errViolation", err)
 	}
 }
 
@@ -279,7 +279,7 @@ func TestAppendIsCutToSize(t *testing.T) {
 		}
 		got, err := decodeRequest(kindAppendEntries, b, "a")
 		if err != nil || len(got.(*raft.AppendEntriesRequest).Entries) != want || got.(*raft.AppendEntriesRequest).LeaderCommitIndex != uint64(want) {
-			t.Errorf("target %d: %v, %v", target, got, err)
+			t.Errorf("target %d: %v, %v; want %d entries, all committed", target, got, err, want)
 		}
 	}
 	req.Entries[4].Index = 6
@@ -288,7 +288,7 @@ func TestAppendIsCutToSize(t *testing.T) {
 	}
 	big := &raft.AppendEntriesRequest{RPCHeader: header("a"), Term: 1, Entries: []*raft.Log{{Index: 1, Term: 1, Data: make([]byte, maxRaftFrame)}}}
 	if _, _, err := appendAppendEntries(nil, big, appendTarget); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("huge entry: %v", err)
+		t.Errorf("huge entry: %v, want ErrTooLarge", err)
 	}
 }
 
@@ -322,11 +322,11 @@ func FuzzRequest(f *testing.F) {
 		}
 		kind2, again, err := encodeRequest(req)
 		if err != nil || kind2 != kind {
-			t.Fatalf("kind %#x, then %#x, %v", kind, kind2, err)
+			t.Fatalf("kind %#x, then %#x, %v; want the same", kind, kind2, err)
 		}
 		got, err := decodeRequest(kind, again, "a")
 		if err != nil || !reflect.DeepEqual(got, req) {
-			t.Fatalf("%+v, then %+v, %v", req, got, err)
+			t.Fatalf("%+v, then %+v, %v; want the same", req, got, err)
 		}
 	})
 }
@@ -361,7 +361,7 @@ func FuzzIdentity(f *testing.F) {
 			return
 		}
 		if id.check() != nil || !bytes.Equal(appendIdentity(nil, id), b) {
-			t.Fatalf("%x is %+v", b, id)
+			t.Fatalf("%x is %+v, want it to be valid and encode to the same bytes", b, id)
 		}
 	})
 }
@@ -414,7 +414,7 @@ func FuzzInbound(f *testing.F) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if n.inbound != 0 || n.opening != 0 || len(n.perPeer) != 0 || len(n.raftIn) != 0 || len(n.streams) != 0 {
-			t.Fatal("left over")
+			t.Fatal("streams or their counts are left over, want none")
 		}
 	})
 }
@@ -432,7 +432,7 @@ func FuzzFrame(f *testing.F) {
 				return
 			}
 			if len(body) > limit || len(body) > len(b) {
-				t.Fatalf("%d bytes of %d", len(body), len(b))
+				t.Fatalf("%d bytes of %d; want no more than that, or the limit of %d", len(body), len(b), limit)
 			}
 		}
 	})

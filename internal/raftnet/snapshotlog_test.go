@@ -172,7 +172,7 @@ func TestLogContinuesAfterInstalledSnapshot(t *testing.T) {
 					}
 					synctest.Wait()
 					if got, want := strings.Join(b.fsm.all(), "\n"), state+"\n6 of 5\n7 of 5"; got != want {
-						t.Errorf("applied %q", got)
+						t.Errorf("applied %q, want %q", got, want)
 					}
 				})
 			})

@@ -176,12 +176,12 @@ func TestTLSCertificateMustBearID(t *testing.T) {
 			var refused *RefusedError
 			switch {
 			case c.ok && err != nil, !c.ok && err == nil:
-				t.Errorf("call: %v", err)
+				t.Errorf("call: %v, want success: %t", err, c.ok)
 			case err == nil:
 			case slices.Contains(c.a, "a") && !errors.As(err, &identity):
-				t.Errorf("b's certificate is wrong, and a gets %v", err)
+				t.Errorf("b's certificate is wrong, and a gets %v; want an error about the identity", err)
 			case !slices.Contains(c.a, "a") && !errors.As(err, &refused):
-				t.Errorf("a's certificate is wrong, and a gets %v", err)
+				t.Errorf("a's certificate is wrong, and a gets %v; want a refusal", err)
 			}
 		})
 	}
@@ -199,7 +199,7 @@ func TestTLSRequiresCertificate(t *testing.T) {
 	defer b.Close()
 	var refused *RefusedError
 	if _, _, err := a.CallAddr(t.Context(), sb.Addr(), 1, nil); !errors.As(err, &refused) {
-		t.Errorf("call: %v", err)
+		t.Errorf("call: %v, want a refusal", err)
 	}
 }
 
@@ -222,7 +222,7 @@ func TestCallsOverTCP(t *testing.T) {
 	for range 30 {
 		wg.Go(func() {
 			if got, err := a.Call(t.Context(), "b", 1, big); err != nil || len(got) != len(big) {
-				t.Errorf("%d bytes, %v", len(got), err)
+				t.Errorf("%d bytes, %v; want %d", len(got), err, len(big))
 			}
 		})
 	}
@@ -234,10 +234,10 @@ func TestCallsOverTCP(t *testing.T) {
 	s.conn.(*net.TCPConn).SetLinger(0)
 	a.drop(s) // with a reset
 	if id := <-lost; id != "a" {
-		t.Errorf("lost %q", id)
+		t.Errorf("lost %q, want %q", id, "a")
 	}
 	b.Close()
 	if _, err := a.Probe(t.Context(), "b"); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("probe: %v", err)
+		t.Errorf("probe: %v, want ECONNREFUSED", err)
 	}
 }

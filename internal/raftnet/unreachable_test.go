@@ -66,17 +66,17 @@ func TestReplicationFailsOncePerOutage(t *testing.T) {
 					}
 					began := time.Now()
 					if err := a.Raft().AppendEntries("b", "b", heartbeat("a"), new(raft.AppendEntriesResponse)); !errors.Is(err, syscall.ECONNREFUSED) {
-						t.Errorf("heartbeat: %v", err)
+						t.Errorf("heartbeat: %v, want ECONNREFUSED", err)
 					}
 					if took := time.Since(began); took > 0 {
-						t.Errorf("the heartbeat took %v", took)
+						t.Errorf("the heartbeat took %v, want 0", took)
 					}
 					end(t, h, a, &leads)
 					if err := <-done; err == nil {
 						t.Error("a request from before the outage is reported as delivered")
 					}
 					if took := time.Since(began); took > redialEvery {
-						t.Errorf("returned after %v", took)
+						t.Errorf("returned after %v, want at most %v", took, redialEvery)
 					}
 				})
 			})
@@ -104,7 +104,7 @@ func TestClusterCatchesUpAfterLongAbsence(t *testing.T) {
 		start := time.Now()
 		c.wait(11)
 		if took := time.Since(start); took > time.Second {
-			t.Errorf("caught up after %v", took)
+			t.Errorf("caught up after %v, want at most 1s", took)
 		}
 	})
 }
@@ -134,7 +134,7 @@ func TestInstallingLastsUntilRaftResponds(t *testing.T) {
 			t.Error("not installing while raft reads the snapshot")
 		}
 		if id, incarnation, term := b.Leader(); id != "a" || incarnation != 1 || term != 5 {
-			t.Errorf("led by %q of incarnation %d in term %d", id, incarnation, term)
+			t.Errorf("led by %q of incarnation %d in term %d; want a, 1 and 5", id, incarnation, term)
 		}
 		port.reset()
 		if err := <-failed; err == nil {

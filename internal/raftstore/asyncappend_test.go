@@ -138,11 +138,11 @@ func TestAsyncAppendCountsOnlyWhenDurable(t *testing.T) {
 		close(b.d.wake)
 		synctest.Wait()
 		if calls := b.d.log(); !slices.Equal(calls, []string{"StoreLogs", "StoreLogs"}) {
-			b.Errorf("ten appends took %v", calls)
+			b.Errorf("ten appends took %v, want %v", calls, []string{"StoreLogs", "StoreLogs"})
 		}
 		s, _ := opened(b.T, b.d)
 		if last, _ := s.LastIndex(); last != 19 {
-			b.Errorf("the disk has the log up to %d", last)
+			b.Errorf("the disk has the log up to %d, want 19", last)
 		}
 	})
 	newAsyncTest(t, "one follower of two", func(b *asyncTest) {
@@ -230,7 +230,7 @@ func TestAsyncAppendCountsOnlyWhenDurable(t *testing.T) {
 			b.Errorf("an acknowledgement counts: %v", err)
 		}
 		if err := b.s.Stored("c", 4, 10); !is[*StallError](err) {
-			b.Errorf("an acknowledgement counts: %v", err)
+			b.Errorf("an acknowledgement counts: %v, want a StallError", err)
 		}
 	})
 	newAsyncTest(t, "closed", func(b *asyncTest) {
@@ -238,11 +238,11 @@ func TestAsyncAppendCountsOnlyWhenDurable(t *testing.T) {
 		close(b.d.wake)
 		synctest.Wait()
 		if err := b.s.Stored("b", 4, 10); err != ErrClosed {
-			b.Errorf("an acknowledgement counts: %v", err)
+			b.Errorf("an acknowledgement counts: %v, want ErrClosed", err)
 		}
 		s, _ := opened(b.T, b.d)
 		if last, _ := s.LastIndex(); last != 10 {
-			b.Errorf("the disk has the log up to %d", last)
+			b.Errorf("the disk has the log up to %d, want 10", last)
 		}
 	})
 }
@@ -342,7 +342,7 @@ func TestAcknowledgedIsOnQuorumOfDisks(t *testing.T) {
 							}
 						}
 						if have < 2 {
-							t.Errorf("seed %d: command %d is acknowledged, and %d disks have it", seed, n, have)
+							t.Errorf("seed %d: command %d is acknowledged, and %d disks have it; want at least 2", seed, n, have)
 						}
 					})
 				}
@@ -367,6 +367,6 @@ func TestAcknowledgedIsOnQuorumOfDisks(t *testing.T) {
 	}
 	t.Logf("%d commands were confirmed", total)
 	if total < 1000 {
-		t.Error("hardly any")
+		t.Errorf("%d commands were confirmed, want at least 1000", total)
 	}
 }

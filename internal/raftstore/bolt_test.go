@@ -103,11 +103,11 @@ func TestReadsLogOfFirstReleases(t *testing.T) {
 		copied := contentsOf(t, s)
 		moved, err := foundInDir(t, dir)
 		if !reflect.DeepEqual(copied, moved) || len(moved.Logs) != 300 || moved.Term != 3 || moved.VoteTerm != 3 || moved.Candidate != "b" || err != nil {
-			t.Fatalf("%d and %d entries, term %d, a vote for %q in %d, %v", len(copied.Logs), len(moved.Logs), moved.Term, moved.Candidate, moved.VoteTerm, err)
+			t.Fatalf("%d and %d entries, term %d, a vote for %q in %d, %v; want the same 300, term 3, and a vote for b in 3", len(copied.Logs), len(moved.Logs), moved.Term, moved.Candidate, moved.VoteTerm, err)
 		}
 		for i, l := range moved.Logs {
 			if l.Index != 100+uint64(i) || l.Term != 2 || l.Type != raft.LogType(i%2) || !bytes.Equal(l.Data, bytes.Repeat([]byte{byte(i)}, i)) || string(l.Extensions) != "stamp" {
-				t.Fatalf("entry %d is %+v", 100+i, l)
+				t.Fatalf("entry %d is %+v; want type %d in term 2, with %d bytes and the stamp", 100+i, l, i%2, i)
 			}
 		}
 		if votes, log, err := CopyBolt(dir, "raft.db"); votes == nil || log != nil || err != nil {
@@ -128,7 +128,7 @@ func TestInterruptedMigrationIsRepeated(t *testing.T) {
 	}
 	want, err := foundInDir(t, dir)
 	if info, err2 := os.Stat(path); len(want.Logs) != 3000 || err != nil || err2 != nil || info.Size() > 1<<20 {
-		t.Fatalf("%d entries, %v; %v, %v", len(want.Logs), err, info, err2)
+		t.Fatalf("%d entries, %v; %v, %v; want 3000, and a file of at most 1 MiB", len(want.Logs), err, info, err2)
 	}
 	first, second := filepath.Join(dir, "log", "1.segment"), filepath.Join(dir, "log", "2.segment")
 	for _, cut := range []func() error{
@@ -142,7 +142,7 @@ func TestInterruptedMigrationIsRepeated(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := foundInDir(t, dir); !reflect.DeepEqual(got, want) || err != nil {
-			t.Errorf("%d entries, %v", len(got.Logs), err)
+			t.Errorf("%d entries, %v; want what was stored, with %d entries", len(got.Logs), err, len(want.Logs))
 		}
 	}
 }
@@ -173,7 +173,7 @@ func TestDamagedOrForeignLogIsNotMigrated(t *testing.T) {
 	}
 	for range 2 {
 		if _, err := foundInDir(t, dir); !is[*CorruptError](err) {
-			t.Errorf("a damaged entry: %v", err)
+			t.Errorf("a damaged entry: %v, want a CorruptError", err)
 		}
 		if now, err := os.ReadFile(path); !bytes.Equal(now, file) || err != nil {
 			t.Errorf("the file has changed, %v", err)
@@ -209,11 +209,11 @@ func TestMigrationSurvivesReturnOfOldFile(t *testing.T) {
 	must(s.Close(), log.Close(), votes.Close(), os.Rename(path, path+".new"), os.WriteFile(path, old, 0o600))
 
 	if got, err := foundInDir(t, dir); !is[*CorruptError](err) {
-		t.Errorf("with the old file alone: %d entries, %v", len(got.Logs), err)
+		t.Errorf("with the old file alone: %d entries, %v; want a CorruptError", len(got.Logs), err)
 	}
 	must(os.Rename(path+".new", path+tmpSuffix))
 	if got, err := foundInDir(t, dir); !reflect.DeepEqual(got, want) || err != nil {
-		t.Errorf("term %d, %d entries, %v", got.Term, len(got.Logs), err)
+		t.Errorf("term %d, %d entries, %v; want what was stored, with %d entries", got.Term, len(got.Logs), err, len(want.Logs))
 	}
 }
 

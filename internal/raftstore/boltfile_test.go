@@ -136,7 +136,7 @@ func everyBit(t *testing.T, file []byte) {
 		if err != nil {
 			found++
 			if !is[*CorruptError](err) {
-				t.Fatalf("bit %d of byte %d: %v", bit%8, bit/8, err)
+				t.Fatalf("bit %d of byte %d: %v, want a CorruptError", bit%8, bit/8, err)
 			}
 			continue
 		}
@@ -159,7 +159,7 @@ func everyBit(t *testing.T, file []byte) {
 	}
 	t.Logf("%d bits found, %d not used, of %d bytes", found, unused, len(file))
 	if found < 1000/step {
-		t.Error("hardly any")
+		t.Errorf("%d flipped bits were noticed, want at least %d", found, 1000/step)
 	}
 }
 
@@ -205,10 +205,10 @@ func TestCheckBoltRejectsOnlyBadFiles(t *testing.T) {
 		}
 		for n := 0; n < len(used)-page; n += page / 8 {
 			if err := check(bytes.NewReader(file[:n]), n); !is[*CorruptError](err) {
-				t.Errorf("%d of %d bytes: %v", n, len(used), err)
+				t.Errorf("%d of %d bytes: %v, want a CorruptError", n, len(used), err)
 			}
 			if err := check(broken{bytes.NewReader(file), int64(n)}, len(file)); err != nil && !errors.Is(err, errDisk) {
-				t.Errorf("byte %d cannot be read: %v", n, err)
+				t.Errorf("byte %d cannot be read: %v, want errDisk or no error", n, err)
 			}
 		}
 	}

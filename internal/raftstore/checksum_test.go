@@ -16,10 +16,10 @@ import (
 func TestChecksumFormatIsStable(t *testing.T) {
 	l := checksumEntry(&raft.Log{Index: 7, Term: 3, Type: raft.LogConfiguration, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: time.Now()})
 	if got := hex.EncodeToString(l.Extensions); got != "65787401a8aba9c9" {
-		t.Errorf("the extensions are %s", got)
+		t.Errorf("the extensions are %s, want %q", got, "65787401a8aba9c9")
 	}
 	if got := hex.EncodeToString(checksumValue([]byte("key"), []byte("value"))); got != "76616c756501f88e4851" {
-		t.Errorf("the value is %s", got)
+		t.Errorf("the value is %s, want %q", got, "76616c756501f88e4851")
 	}
 	if !l.AppendedAt.IsZero() {
 		t.Error("a field without a checksum is stored")
@@ -45,7 +45,7 @@ func FuzzEntry(f *testing.F) {
 			return
 		}
 		if again := checksumEntry(&l); !bytes.Equal(again.Extensions, ext) || !bytes.Equal(again.Data, data) {
-			t.Errorf("%+v is read as %+v, which is %+v", stored, l, again)
+			t.Errorf("%+v is read as %+v, which is %+v; want it to encode to the same bytes", stored, l, again)
 		}
 		if _, err := verifyEntry(index+1, &stored); err == nil {
 			t.Error("it is taken for the next one")
@@ -67,7 +67,7 @@ func FuzzValue(f *testing.F) {
 			return
 		}
 		if !bytes.Equal(checksumValue(key, val), b) {
-			t.Errorf("%x is read as %x", b, val)
+			t.Errorf("%x is read as %x, want it to encode to the same bytes", b, val)
 		}
 	})
 }

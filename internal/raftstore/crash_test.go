@@ -256,7 +256,7 @@ func crashes(t *testing.T, chance *rand.Rand, root *inode, scratch string, befor
 				t.Errorf("found %v, want %v or %v", found, before, after)
 			}
 			if before.boots > 0 && found.storage != before.storage || found.boots <= before.boots {
-				t.Errorf("start %d of %s follows start %d of %s", found.boots, found.storage, before.boots, before.storage)
+				t.Errorf("start %d of %s follows start %d of %s, want a later start of the same storage", found.boots, found.storage, before.boots, before.storage)
 			}
 			before, after = found, found
 		}

@@ -36,7 +36,7 @@ func held(t *testing.T, dir string, pid int) {
 	_, err := LockDir(dir)
 	locked, ok := errors.AsType[*LockedError](err)
 	if !ok || locked.PID != pid || !strings.Contains(err.Error(), strconv.Itoa(pid)) {
-		t.Fatalf("a locked directory: %v", err)
+		t.Fatalf("a locked directory: %v, want a LockedError that names process %d", err, pid)
 	}
 }
 
@@ -50,7 +50,7 @@ func TestLockExcludesAllProcesses(t *testing.T) {
 	}
 	held(t, dir, os.Getpid())
 	if out := testproc.Run(t, lockCommand(dir)).Stderr; !strings.Contains(out, strconv.Itoa(os.Getpid())) {
-		t.Errorf("another process: %s", out)
+		t.Errorf("another process: %s, want it to name process %d", out, os.Getpid())
 	}
 	if err := lock.Close(); err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func TestLockWithoutPIDNamesNoHolder(t *testing.T) {
 		}
 	}
 	if readPID(name+"x") != 0 || !strings.Contains((&LockedError{Path: "p"}).Error(), "another process") {
-		t.Error("nobody")
+		t.Error("without a process id, want 0 and an error that says \"another process\"")
 	}
 }
 
@@ -105,7 +105,7 @@ func TestMissingDirectoriesAreCreated(t *testing.T) {
 			t.Fatal(err)
 		}
 		if runtime.GOOS != "windows" && info.Mode().Perm() != 0o700 {
-			t.Errorf("%s has mode %v", p, info.Mode())
+			t.Errorf("%s has mode %v, want 0700", p, info.Mode())
 		}
 	}
 	file := filepath.Join(dir, "file")

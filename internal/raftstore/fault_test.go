@@ -163,7 +163,7 @@ func (f *failures) only(t *testing.T) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.errs) != 1 {
-		t.Fatalf("Fail was called %d times: %v", len(f.errs), f.errs)
+		t.Fatalf("Fail was called %d times, want once: %v", len(f.errs), f.errs)
 	}
 	return f.errs[0]
 }
@@ -311,11 +311,11 @@ func TestCrashAtEveryCall(t *testing.T) {
 			})
 			compaction := steps[done].name == "compaction" || steps[done].name == "snapshot installed"
 			if !ended && !compaction || ended && compaction {
-				t.Fatalf("call %d %v, in %q: %v, ended %v", n, f, steps[done].name, err, ended)
+				t.Fatalf("call %d %v, in %q: %v, ended %v; want the caller ended unless it is a compaction", n, f, steps[done].name, err, ended)
 			}
 			cause := told.only(t)
 			if f <= failsHalf && !errors.Is(cause, errDisk) {
-				t.Errorf("call %d %v: Fail got %v", n, f, cause)
+				t.Errorf("call %d %v: Fail got %v, want errDisk", n, f, cause)
 			}
 			if !s.Failed() {
 				t.Error("the store does not report that it has stalled")
@@ -324,7 +324,7 @@ func TestCrashAtEveryCall(t *testing.T) {
 				ends(func() error { return st.do(s) })
 			}
 			if got := len(d.log()); got != n+1 {
-				t.Fatalf("call %d %v: %d calls followed", n, f, got-n-1)
+				t.Fatalf("call %d %v: %d calls followed, want 0", n, f, got-n-1)
 			}
 			if err := s.Close(); err != nil {
 				t.Fatal(err)

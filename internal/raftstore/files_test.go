@@ -102,7 +102,7 @@ func TestFilesKeepTwoNewestSnapshots(t *testing.T) {
 				t.Fatalf("%d bytes, %+v, %v; want %d, %+v", len(got), m, err, len(data), wantMeta)
 			}
 			if list, _ := s.List(); !reflect.DeepEqual(list[0], wantMeta) {
-				t.Fatalf("listed as %+v", list[0])
+				t.Fatalf("listed as %+v, want %+v", list[0], wantMeta)
 			}
 			if s == disk {
 				if disk, err = OpenFiles(dir, quiet); err != nil {
@@ -195,10 +195,10 @@ func TestDamagedSnapshotCannotBeOpened(t *testing.T) {
 		t.Helper()
 		files[id] = b
 		if list, err := s.List(); err != nil || len(list) != 2 || list[0].ID != id || list[0].Index != 10 || list[0].Term != 2 {
-			t.Errorf("%s: listed %v, %v", what, list, err)
+			t.Errorf("%s: listed %v, %v; want two, the first %s at index 10 of term 2", what, list, err, id)
 		}
 		if _, _, err := s.Open(id); !is[*CorruptError](err) || !strings.Contains(err.Error(), id) {
-			t.Errorf("%s: open: %v", what, err)
+			t.Errorf("%s: open: %v, want a CorruptError that names %s", what, err, id)
 		}
 	}
 	for bit := range 8 * len(good) {
@@ -233,7 +233,7 @@ func TestSnapshotFormatIsStable(t *testing.T) {
 		"08" + // bytes of data, 4
 		"00000046" + "dd180c5a" + "3b874c5a" + "7a6b736e61700001"
 	if got := hex.EncodeToString(s.folder.(*memory).files[id]); got != want {
-		t.Errorf("it is\n%s", got)
+		t.Errorf("it is\n%s\nwant %v", got, want)
 	}
 }
 
@@ -264,12 +264,12 @@ func TestSnapshotCrashAtEveryStep(t *testing.T) {
 			}
 			list := ids(t, s)
 			if len(done) > 0 && (len(list) == 0 || list[0] != done[len(done)-1] && !newer(list[0], done[len(done)-1])) {
-				t.Errorf("step %d, %s: found %v after %v", failAt, lastOp, list, done)
+				t.Errorf("step %d, %s: found %v after %v; want the last of those or a newer one first", failAt, lastOp, list, done)
 			}
 			for _, id := range list {
 				n, _ := parseSnapName(id)
 				if _, data, err := load(s, id); data != fmt.Sprint("snapshot number ", n.index/10) || err != nil {
-					t.Errorf("step %d, %s: %s: %q, %v", failAt, lastOp, id, data, err)
+					t.Errorf("step %d, %s: %s: %q, %v; want \"snapshot number %d\"", failAt, lastOp, id, data, err, n.index/10)
 				}
 			}
 			for name := range found.files() {
@@ -280,7 +280,7 @@ func TestSnapshotCrashAtEveryStep(t *testing.T) {
 		}
 	}
 	if total < 30 {
-		t.Errorf("only %d steps", total)
+		t.Errorf("only %d steps, want at least 30", total)
 	}
 }
 
@@ -302,12 +302,12 @@ func TestSnapshotInUseIsRemovedLater(t *testing.T) {
 		mustSave(t, s, i+1, 1, "")
 	}
 	if got := ids(t, s); len(stuck.files) != 4 || len(got) != 2 || got[0] != "1-4-4.snapshot" {
-		t.Errorf("%d files, listed %v", len(stuck.files), got)
+		t.Errorf("%d files, listed %v; want 4, and two listed with 1-4-4.snapshot first", len(stuck.files), got)
 	}
 	stuck.free = true
 	mustSave(t, s, 5, 1, "")
 	if len(stuck.files) != 2 {
-		t.Errorf("%d files", len(stuck.files))
+		t.Errorf("%d files, want 2", len(stuck.files))
 	}
 }
 
@@ -339,7 +339,7 @@ func FuzzSnapshot(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := readWhole(bytes.NewReader(b), int64(len(b)))
 		if err == nil && (m.Size < 0 || m.Size > int64(len(b)-tailSize)) {
-			t.Errorf("%d bytes of data in %d", m.Size, len(b))
+			t.Errorf("%d bytes of data in %d, want 0 to %d", m.Size, len(b), len(b)-tailSize)
 		}
 		// The same bytes as metadata, so that no checksum hides it from the
 		// fuzzer.
@@ -359,7 +359,7 @@ func TestFreeSpaceIsKnownOnlyOnDisk(t *testing.T) {
 	}
 	want := runtime.GOOS == "linux" || runtime.GOOS == "darwin" || runtime.GOOS == "windows"
 	if free, known := s.Free(); known != want || known && free <= 0 {
-		t.Errorf("%d bytes are free, known: %v", free, known)
+		t.Errorf("%d bytes are free, known: %v; want known: %v, and some if so", free, known, want)
 	}
 	if _, known := NewMemory(quiet).Free(); known {
 		t.Error("memory has a volume")

@@ -109,7 +109,7 @@ func TestGroupCommit(t *testing.T) {
 	newGroupLeader(t, "a round that is not applied is given up", func(g *groupLeader) {
 		g.append("A", "b")
 		if got := g.waited(); got != maxHold {
-			g.Errorf("it waits for %v", got)
+			g.Errorf("it waits for %v, want %v", got, maxHold)
 		}
 	})
 	newGroupLeader(t, "members that keep coming late are rarely awaited", func(g *groupLeader) {
@@ -123,7 +123,7 @@ func TestGroupCommit(t *testing.T) {
 			g.s.Applied(g.last)
 		}
 		if waits == 0 || waits > 10 {
-			g.Errorf("it waits %d times in 200", waits)
+			g.Errorf("it waits %d times in 200, want 1 to 10", waits)
 		}
 	})
 	newGroupLeader(t, "large entries overlap", func(g *groupLeader) {
@@ -136,7 +136,7 @@ func TestGroupCommit(t *testing.T) {
 		g.append("A", "b")
 		began := time.Now()
 		if err := g.s.SetUint64(keyTerm, 5); err != nil || time.Since(began) > 0 {
-			g.Errorf("%v after %v", err, time.Since(began))
+			g.Errorf("%v after %v, want success at once", err, time.Since(began))
 		}
 		g.released("the term is stored", 11)
 	})
@@ -175,7 +175,7 @@ func TestGroupCommitPairs(t *testing.T) {
 	newGroupLeader(t, "writes that come in pairs share a round", func(g *groupLeader) {
 		for i := range 10 {
 			if shared := g.pair(soon); shared != (i >= 2) { // one round to measure, and one to notice
-				g.Errorf("pair %d: shared %v", i, shared)
+				g.Errorf("pair %d: shared %v, want %v", i, shared, i >= 2)
 			}
 		}
 	})
@@ -187,7 +187,7 @@ func TestGroupCommitPairs(t *testing.T) {
 			g.append("b1")
 			g.commit()
 			if g.Failed() {
-				g.Fatal("pair", i)
+				g.Fatalf("pair %d has failed", i)
 			}
 		}
 	})
@@ -204,7 +204,7 @@ func TestGroupCommitPairs(t *testing.T) {
 			g.commit()
 		}
 		if len(waits) != 1 || waits[0] != 500*time.Microsecond {
-			g.Errorf("it waits for %v", waits)
+			g.Errorf("it waits for %v, want one wait of 500µs", waits)
 		}
 	})
 	newGroupLeader(t, "an entry with two writes does not wait", func(g *groupLeader) {

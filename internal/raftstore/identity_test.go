@@ -51,7 +51,7 @@ func TestGeneratedIDIsKeptAndUnique(t *testing.T) {
 		seen[who.ID], seen[who.Storage] = true, true
 		s, _ = opened(t, d)
 		if again, err := s.Boot(""); again.ID != who.ID || again.Storage != who.Storage || err != nil {
-			t.Errorf("%+v, %v; was %+v", again, err, who)
+			t.Errorf("%+v, %v; was %+v; want the same id and storage", again, err, who)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestOnlyALoneMemberIsRenamed(t *testing.T) {
 		last, _ := s.LastIndex()
 		if is[*IdentityError](err) != (c.entries == 0) || last != max(c.entries, 1) ||
 			err == nil && (now.ID != "a" || now.Storage != who.Storage) {
-			t.Errorf("%s: %+v, %v, with %d entries", name, now, err, last)
+			t.Errorf("%s: %+v, %v, with %d entries; want an IdentityError if it had no entries, and else a with the same storage", name, now, err, last)
 		}
 	}
 }
@@ -127,14 +127,14 @@ func TestRenewReplacesOnlyBootstrapStorage(t *testing.T) {
 			}
 			got, err := s.Renew(who)
 			if another := got.Storage != who.Storage; another != c.another || got.ID != "a" || got.Incarnation != who.Incarnation || err != nil {
-				t.Errorf("%+v became %+v, %v", who, got, err)
+				t.Errorf("%+v became %+v, %v; want a with the same incarnation, and another storage: %t", who, got, err, c.another)
 			}
 			if last, _ := s.LastIndex(); c.another && last != 0 || !c.another && last != c.entries {
-				t.Errorf("its log ends with %d", last)
+				t.Errorf("its log ends with %d; want 0 on another storage, and else %d", last, c.entries)
 			}
 			s, _ = opened(t, d)
 			if again, err := s.Boot(""); again.Storage != got.Storage || err != nil {
-				t.Errorf("it is %+v at the next start, %v", again, err)
+				t.Errorf("it is %+v at the next start, %v; want storage %s", again, err, got.Storage)
 			}
 		})
 	}
@@ -158,12 +158,12 @@ func TestIncarnationGrowsAcrossCrashes(t *testing.T) {
 				continue
 			}
 			if who.Incarnation <= announced || storage != "" && who.Storage != storage {
-				t.Errorf("%v: start %d is %+v, after %d of %s", f, start, who, announced, storage)
+				t.Errorf("%v: start %d is %+v, after %d of %s; want a later incarnation of the same storage", f, start, who, announced, storage)
 			}
 			announced, storage = who.Incarnation, who.Storage
 		}
 		if announced>>32 < 2 {
-			t.Errorf("%v: %d starts", f, announced>>32)
+			t.Errorf("%v: %d starts, want at least 2", f, announced>>32)
 		}
 	}
 }
@@ -194,7 +194,7 @@ func FuzzIdentity(f *testing.F) {
 			return
 		}
 		if again := appendIdentity(nil, who); !bytes.Equal(again, b) {
-			t.Errorf("%x is read as %+v, which is %x", b, who, again)
+			t.Errorf("%x is read as %+v, which is %x; want it to encode to the same bytes", b, who, again)
 		}
 	})
 }
@@ -209,14 +209,14 @@ func TestRestoredCopyGetsNewIncarnation(t *testing.T) {
 	}
 	for run := range seen {
 		if run>>32 != 8 {
-			t.Errorf("start %d after 7", run>>32)
+			t.Errorf("start %d after 7, want 8", run>>32)
 		}
 	}
 	if len(seen) < 100 {
-		t.Errorf("%d of 100 incarnations differ", len(seen))
+		t.Errorf("%d of 100 incarnations differ, want all", len(seen))
 	}
 	if next := nextIncarnation(1000); next <= 1000 {
-		t.Errorf("%d after 1000", next)
+		t.Errorf("%d after 1000, want more than 1000", next)
 	}
 }
 

@@ -173,7 +173,7 @@ func TestStoreModel(t *testing.T) {
 					size += entrySize(&s.cache.logs[s.cache.head+i])
 				}
 				if size != s.cache.size || s.cache.limit > 0 && size > s.cache.limit {
-					t.Fatalf("the cache counts %d bytes, has %d, of at most %d", s.cache.size, size, s.cache.limit)
+					t.Fatalf("the cache counts %d bytes, has %d, of at most %d; want the count right and within the limit", s.cache.size, size, s.cache.limit)
 				}
 			},
 		})
@@ -224,7 +224,7 @@ func TestCacheKeepsNewestEntries(t *testing.T) {
 					}
 				}
 				if c.len() != len(all) || len(c.logs) > 2*len(all)+130 {
-					t.Fatalf("%d entries of %d, in a slice of %d", c.len(), len(all), len(c.logs))
+					t.Fatalf("%d entries of %d, in a slice of %d; want all, in at most %d", c.len(), len(all), len(c.logs), 2*len(all)+130)
 				}
 			},
 		})

@@ -108,6 +108,6 @@ func TestNewerSnapshotIsNotSkipped(t *testing.T) {
 		t.Errorf("got %v, want a NewerError", told.errs)
 	}
 	if _, _, err := snaps.Open(older); !is[*NewerError](err) {
-		t.Errorf("the older one: %v", err)
+		t.Errorf("the older one: %v, want a NewerError", err)
 	}
 }

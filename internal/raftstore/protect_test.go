@@ -47,7 +47,7 @@ func TestProtectFromFault(t *testing.T) {
 	}
 	cause, ok := errors.AsType[*PanicError](told.only(t))
 	if !ok || !is[runtime.Error](cause) {
-		t.Errorf("Fail got %v", told.errs)
+		t.Errorf("Fail got %v, want a runtime error", told.errs)
 	}
 	if debug.SetPanicOnFault(false) {
 		t.Error("the setting of this goroutine has changed")

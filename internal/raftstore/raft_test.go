@@ -185,7 +185,7 @@ func (n *node) stop(t *testing.T) {
 		}
 	}
 	if took := time.Since(began); took > 2*defaultStall {
-		t.Errorf("shutdown took %v", took)
+		t.Errorf("shutdown took %v, want at most %v", took, 2*defaultStall)
 	}
 	close(n.quit)
 	if n.store != nil {
@@ -259,7 +259,7 @@ func TestRaftOverFailingStore(t *testing.T) {
 					reached := len(node.disk.log()) > n
 					more = more || reached
 					if failed := err != nil || len(node.told.errs) > 0; failed != reached {
-						t.Errorf("call %d %v: reached %v, %v, Fail got %v", n, f, reached, err, node.told.errs)
+						t.Errorf("call %d %v: reached %v, %v, Fail got %v; want a failure exactly if it was reached", n, f, reached, err, node.told.errs)
 					}
 					if f == hangs {
 						close(node.disk.wake)
@@ -310,7 +310,7 @@ func TestRaftOverFailingSnapshots(t *testing.T) {
 			more = len(folder.ops) > folder.failAt
 			if more {
 				if !errors.Is(before.told.only(t), errDisk) || err == nil {
-					t.Errorf("step %d: %v, Fail got %v", n, err, before.told.errs)
+					t.Errorf("step %d: %v, Fail got %v; want an error, and errDisk for Fail", n, err, before.told.errs)
 				}
 			} else if err != nil {
 				t.Errorf("step %d: %v", n, err)

@@ -55,10 +55,10 @@ func TestLostEndOfLogIsDetected(t *testing.T) {
 			log, err := reopened(t, put(map[string][]byte{"1.segment": b}))
 			if what == "power loss" && from >= lastGroup {
 				if len(log) != 19 || err != nil {
-					t.Errorf("%s, zeros from %d on: %d entries, %v", what, from, len(log), err)
+					t.Errorf("%s, zeros from %d on: %d entries, %v; want 19", what, from, len(log), err)
 				}
 			} else if !is[*CorruptError](err) {
-				t.Errorf("%s, zeros from %d on: %d entries, %v", what, from, len(log), err)
+				t.Errorf("%s, zeros from %d on: %d entries, %v; want a CorruptError", what, from, len(log), err)
 			}
 		}
 	}
@@ -73,7 +73,7 @@ func TestLaggingSealIsUpdated(t *testing.T) {
 	putHead(files["1.segment"], g.key[:], 0, nil)
 	disk = put(files)
 	if _, got := appended(t, disk, 4096, 0, 0); !same(got, want) {
-		t.Fatalf("%d entries", len(got))
+		t.Fatalf("%d entries, want the %d that were stored", len(got), len(want))
 	}
 	files = disk.files()
 	clear(files["1.segment"][g.end-10:])
@@ -101,10 +101,10 @@ func TestGapsBetweenSegments(t *testing.T) {
 			}
 			found := put(files)
 			if log, err := reopened(t, found); err != nil || !same(log, want.without(1, to)) {
-				t.Errorf("deleted up to %d, %05b back: %d entries, %v", to, subset, len(log), err)
+				t.Errorf("deleted up to %d, %05b back: %d entries, %v; want those after the deleted ones", to, subset, len(log), err)
 			}
 			if len(found.files()) != len(disk.files()) {
-				t.Errorf("deleted up to %d, %05b back: %d files stay", to, subset, len(found.files()))
+				t.Errorf("deleted up to %d, %05b back: %d files stay; want %d", to, subset, len(found.files()), len(disk.files()))
 			}
 		}
 	}
@@ -119,7 +119,7 @@ func TestGapsBetweenSegments(t *testing.T) {
 		files["9.segment"+tmpSuffix] = []byte("who knows")
 		found := put(files)
 		if _, err := reopened(t, found); !is[*CorruptError](err) || len(found.files()) != len(files) {
-			t.Errorf("without %s: %d of %d files, %v", name, len(found.files()), len(files), err)
+			t.Errorf("without %s: %d of %d files, %v; want all, and a CorruptError", name, len(found.files()), len(files), err)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func TestSegmentWithTemporaryNameIsAdopted(t *testing.T) {
 			files["10.segment.tmp"], files["11.segment.tmp"], files["12.segment.tmp"] = blank, files[name], blank
 			delete(files, name)
 			if log, err := reopened(t, put(files)); err != nil || !same(log, want) {
-				t.Errorf("%s: %d entries, %v", name, len(log), err)
+				t.Errorf("%s: %d entries, %v; want the %d that were stored", name, len(log), err, len(want))
 			}
 		}
 	}
@@ -151,10 +151,10 @@ func TestUnreadableEntriesAreRefused(t *testing.T) {
 		g, want := appended(t, disk, smallSegment, entries, 1)
 		for _, index := range indexes {
 			if g.StoreLog(entry(index, 1, "")) == nil {
-				t.Errorf("entry %d follows %d", index, entries)
+				t.Errorf("entry %d is accepted after %d, want an error", index, entries)
 			}
 			if log, err := reopened(t, put(disk.files())); err != nil || !same(log, want) {
-				t.Errorf("after entry %d: %d entries, %v", index, len(log), err)
+				t.Errorf("after entry %d: %d entries, %v; want the %d that were stored", index, len(log), err, len(want))
 			}
 		}
 	}

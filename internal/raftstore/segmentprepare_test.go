@@ -50,21 +50,21 @@ func TestSegmentsAreReused(t *testing.T) {
 	}
 	cycle(10)
 	if created, spares := cycle(8); created > 0 || spares < 8 || spares > 10 {
-		t.Errorf("in the steady state it creates %d files and keeps %d", created, spares)
+		t.Errorf("in the steady state it creates %d files and keeps %d; want none, and 8 to 10", created, spares)
 	}
 	if _, spares := cycle(2 * maxSpares); spares != maxSpares {
-		t.Errorf("after a burst it keeps %d files", spares)
+		t.Errorf("after a burst it keeps %d files, want %d", spares, maxSpares)
 	}
 	disk.bytes = 3 * segmentShare * minSegment
 	if _, spares := cycle(1); spares != 3 || len(disk.files()) != spares+2 {
-		t.Errorf("on a volume that fills up it keeps %d spares, and has %d files", spares, len(disk.files()))
+		t.Errorf("on a volume that fills up it keeps %d spares, and has %d files; want 3 and 5", spares, len(disk.files()))
 	}
 	if err := g.Close(); err != nil {
 		t.Fatal(err)
 	}
 	names, _ := disk.list()
 	if slices.ContainsFunc(names, func(name string) bool { return segmentNumber(name) == 0 }) {
-		t.Errorf("Close leaves %v", names)
+		t.Errorf("Close leaves %v, want only segments", names)
 	}
 }
 

@@ -318,7 +318,7 @@ func crashAtEveryStep(t *testing.T, free uint64) {
 					t.Fatal(err)
 				}
 				if got := readAll(t, g); len(got) != len(after)+1 || !same(got[:len(before)], before) {
-					t.Fatalf("step %d, %s: it continues with %v", failAt, step, got)
+					t.Fatalf("step %d, %s: it continues with %v; want %d entries, beginning with the earlier ones", failAt, step, got, len(after)+1)
 				}
 				if err := errors.Join(g.DeleteRange(log.last()+1, log.last()+1), g.Close()); err != nil {
 					t.Fatal(err)
@@ -328,7 +328,7 @@ func crashAtEveryStep(t *testing.T, free uint64) {
 	}
 	t.Logf("%d states", states)
 	if states < 500 {
-		t.Error("hardly any")
+		t.Errorf("%d states were checked, want at least 500", states)
 	}
 }
 
@@ -371,7 +371,7 @@ func TestSegmentBitFlipsAreDetected(t *testing.T) {
 				if err != nil {
 					found++
 					if !is[*CorruptError](err) {
-						t.Fatalf("%s, bit %d of byte %d: %v", name, bit%8, bit/8, err)
+						t.Fatalf("%s, bit %d of byte %d: %v; want a CorruptError", name, bit%8, bit/8, err)
 					}
 					continue
 				}
@@ -384,7 +384,7 @@ func TestSegmentBitFlipsAreDetected(t *testing.T) {
 		}
 		t.Logf("closed %v: %d bits found, %d not used", closed, found, unused)
 		if found < 4000 {
-			t.Error("hardly any")
+			t.Errorf("%d flipped bits were noticed, want at least 4000", found)
 		}
 	}
 }
@@ -519,7 +519,7 @@ func TestAppendCostsOneFlush(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := flushes() - before; n != 101 {
-		t.Errorf("100 appends and a deletion took %d flushes", n)
+		t.Errorf("100 appends and a deletion took %d flushes, want 101", n)
 	}
 	if err := g.Close(); err != nil {
 		t.Fatal(err)
@@ -548,7 +548,7 @@ func TestSegmentsAreRemoved(t *testing.T) {
 		}
 		segments, err := filepath.Glob(filepath.Join(dir, "*"+segmentSuffix))
 		if err != nil || len(segments) > 3 {
-			t.Errorf("%d segments, %v", len(segments), err)
+			t.Errorf("%d segments, %v; want at most 3", len(segments), err)
 		}
 	}
 	if err := g.Close(); err != nil {
@@ -558,7 +558,7 @@ func TestSegmentsAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	if log := readAll(t, g); len(log) != 1 || log.first() != index {
-		t.Errorf("%d entries from %d on", len(log), log.first())
+		t.Errorf("%d entries from %d on, want 1 from %d on", len(log), log.first(), index)
 	}
 	if err := g.Close(); err != nil {
 		t.Fatal(err)
@@ -570,7 +570,7 @@ func TestSegmentsAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := OpenSegments(dir, votes); !is[*CorruptError](err) {
-		t.Errorf("a member without its log: %v", err)
+		t.Errorf("a member without its log: %v, want a CorruptError", err)
 	}
 }
 
@@ -614,7 +614,7 @@ func TestRaftOverFailingSegments(t *testing.T) {
 			confirmed = append(confirmed, done...)
 			steps, last := disk.steps()
 			if more = steps > disk.failAt; !more && err != nil {
-				t.Errorf("step %d: %v", step, err)
+				t.Errorf("step %d: %v, want no error without a fault", step, err)
 			}
 			for found := range disk.crashed {
 				n := again()
@@ -753,7 +753,7 @@ func TestSegmentsShrinkOnFullVolume(t *testing.T) {
 		}
 		g.Close()
 		if len(disk.files()["1.segment"]) != want {
-			t.Errorf("with %d bytes free a segment has %d", free, len(disk.files()["1.segment"]))
+			t.Errorf("with %d bytes free a segment has %d, want %d", free, len(disk.files()["1.segment"]), want)
 		}
 	}
 }

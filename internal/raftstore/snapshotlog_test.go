@@ -93,7 +93,7 @@ func TestLogContinuesNewestSnapshot(t *testing.T) {
 						var got raft.Log
 						must(s.GetLog(log.last(), &got))
 						if got.Term != log[len(log)-1].Term {
-							t.Fatalf("entry %d is %+v", log.last(), got)
+							t.Fatalf("entry %d is %+v, want term %d", log.last(), got, log[len(log)-1].Term)
 						}
 					}
 					if crash == 1 {

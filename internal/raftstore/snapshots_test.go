@@ -94,7 +94,7 @@ func TestOlderSnapshotReplacesDamagedOne(t *testing.T) {
 		}
 		if !c.falls {
 			if !is[*CorruptError](told.only(t)) {
-				t.Errorf("%s: Fail got %v", name, told.errs)
+				t.Errorf("%s: Fail got %v, want a CorruptError", name, told.errs)
 			}
 			continue
 		}
@@ -209,7 +209,7 @@ func TestInterruptedBootstrapLeavesFreshStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		if term, err := s.GetUint64(keyTerm); term != 3 || err != nil {
-			t.Errorf("%s: term %d, %v", name, term, err)
+			t.Errorf("%s: term %d, %v; want 3", name, term, err)
 		}
 	}
 }
@@ -318,10 +318,10 @@ func TestSnapshotStoreFails(t *testing.T) {
 				})
 				cause := told.only(t)
 				if ended || err == nil || hangs != is[*StallError](cause) || !hangs && !errors.Is(cause, errDisk) {
-					t.Errorf("%s: ended %v, %v; Fail got %v", op, ended, err, cause)
+					t.Errorf("%s: ended %v, %v; Fail got %v; want an error, and a StallError for Fail if it hangs, or else errDisk", op, ended, err, cause)
 				}
 				if took := time.Since(began); took > DefaultTimeout+time.Second {
-					t.Errorf("%s: it took %v", op, took)
+					t.Errorf("%s: it took %v, want at most %v", op, took, DefaultTimeout+time.Second)
 				}
 				if _, ended := ends(func() error { return s.StoreLog(entry(10, 2, "")) }); !ended {
 					t.Errorf("%s: the log still takes writes", op)
@@ -377,7 +377,7 @@ func TestPruneAndTrim(t *testing.T) {
 	metas, _ := files.List()
 	first, _ := s.FirstIndex()
 	if u, _ := s.Usage(); len(metas) != 1 || metas[0].Index != 8 || first != 7 || u.Newest != 800 || u.Older != 0 {
-		t.Errorf("%d snapshots, the log begins at %d: %+v", len(metas), first, u)
+		t.Errorf("%d snapshots, the log begins at %d: %+v; want one of 800 bytes at index 8, and the log from 7", len(metas), first, u)
 	}
 }
 
@@ -396,10 +396,10 @@ func TestLogEndsBeforeSnapshot(t *testing.T) {
 		index, term := s.Last()
 		if c.damaged == c.copies {
 			if !is[*CorruptError](err) || index != 10 {
-				t.Errorf("with a damaged snapshot the log ends at %d: %v", index, err)
+				t.Errorf("with a damaged snapshot the log ends at %d: %v, want 10 and a CorruptError", index, err)
 			}
 		} else if err != nil || index != 20 || term != 3 || s.GetLog(10, new(raft.Log)) != raft.ErrLogNotFound {
-			t.Errorf("%+v: the log ends at %d of term %d: %v", c, index, term, err)
+			t.Errorf("%+v: the log ends at %d of term %d: %v; want 20 of term 3, without entry 10", c, index, term, err)
 		}
 	}
 }

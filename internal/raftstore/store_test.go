@@ -95,14 +95,14 @@ func TestDamagedEntryIsNeverReturned(t *testing.T) {
 		s.log = damaged
 		out := raft.Log{Index: 77}
 		if _, ended := ends(func() error { return s.GetLog(5, &out) }); !ended || out.Index != 77 {
-			t.Errorf("%s: raft got %v", name, out)
+			t.Errorf("%s: raft got %v; want it ended, with its entry untouched", name, out)
 		}
 		if err := told.only(t); !is[*CorruptError](err) || !strings.Contains(err.Error(), "entry 5") {
-			t.Errorf("%s: Fail got %v", name, err)
+			t.Errorf("%s: Fail got %v, want a CorruptError with %q", name, err, "entry 5")
 		}
 		_, err := Open(Config{Log: damaged, Stable: d})
 		if corrupt, ok := errors.AsType[*CorruptError](err); !ok || corrupt.Index != 5 {
-			t.Errorf("%s: open: %v", name, err)
+			t.Errorf("%s: open: %v, want a CorruptError at index 5", name, err)
 		}
 	}
 }
@@ -175,7 +175,7 @@ func TestDamagedStoreFailsToOpen(t *testing.T) {
 				_, err = s.Boot("a")
 			}
 			if !is[*CorruptError](err) {
-				t.Errorf("bit %d of %s: %v", bit, k, err)
+				t.Errorf("bit %d of %s: %v, want a CorruptError", bit, k, err)
 			}
 		}
 	}
@@ -323,7 +323,7 @@ func TestOutOfSequenceEntriesAreRefused(t *testing.T) {
 		s, told := opened(t, d)
 		d.failAt(-1, fine)
 		if _, ended := ends(func() error { return f(s) }); !ended || len(d.log()) > 0 {
-			t.Errorf("%s: ended %v, calls %v", name, ended, d.log())
+			t.Errorf("%s: ended %v, calls %v; want it ended without a call", name, ended, d.log())
 		}
 		told.only(t)
 	}
@@ -359,7 +359,7 @@ func TestDeleteInChunks(t *testing.T) {
 		}
 	}
 	if first, last := s.bounds(); first != 0 || last != 0 || s.LogBytes() != 0 {
-		t.Errorf("%d to %d are left, %d bytes", first, last, s.LogBytes())
+		t.Errorf("%d to %d are left, %d bytes; want nothing", first, last, s.LogBytes())
 	}
 	told.none(t)
 }
@@ -396,7 +396,7 @@ func TestReadDuringCompaction(t *testing.T) {
 	d.plan = nil
 	d.InmemStore.DeleteRange(6, 6)
 	if err := s.ReadLog(6, &l); !is[*CorruptError](err) {
-		t.Errorf("a missing entry: %v", err)
+		t.Errorf("a missing entry: %v, want a CorruptError", err)
 	}
 	told.only(t)
 }
@@ -427,20 +427,20 @@ func TestStalledCallFailsStore(t *testing.T) {
 			began := time.Now()
 			err, _ = ends(func() error { return f(s) })
 			if took := time.Since(began); took < time.Second || took > 2*time.Second {
-				t.Errorf("%s: given up after %v", op, took)
+				t.Errorf("%s: given up after %v, want 1s to 2s", op, took)
 			}
 			if !is[*StallError](told.only(t)) || !s.Failed() {
-				t.Errorf("%s: %v, Fail got %v", op, err, told.errs)
+				t.Errorf("%s: %v, Fail got %v; want a StallError and a failed store", op, err, told.errs)
 			}
 			ends(func() error { return s.StoreLog(entry(10, 4, "")) })
 			ends(func() error { return s.Set([]byte("k"), nil) })
 			ends(func() error { _, err := s.Get([]byte("k")); return err })
 			if calls := d.log(); len(calls) != 1 {
-				t.Errorf("%s: %v followed", op, calls[1:])
+				t.Errorf("%s: %v followed, want no further call", op, calls[1:])
 			}
 			began = time.Now()
 			if err := s.Close(); !is[*StallError](err) || time.Since(began) > 0 {
-				t.Errorf("%s: close: %v after %v", op, err, time.Since(began))
+				t.Errorf("%s: close: %v after %v, want a StallError at once", op, err, time.Since(began))
 			}
 			synctest.Wait()
 			if released.Load() != 0 {
@@ -449,7 +449,7 @@ func TestStalledCallFailsStore(t *testing.T) {
 			close(d.wake)
 			synctest.Wait()
 			if released.Load() != 1 {
-				t.Errorf("%s: released %d times", op, released.Load())
+				t.Errorf("%s: released %d times, want 1", op, released.Load())
 			}
 		})
 	}
@@ -585,7 +585,7 @@ func TestMinimalConfigWorks(t *testing.T) {
 		t.Error("the goroutine was not ended")
 	}
 	if !s.IsMonotonic() || s.Close() != nil {
-		t.Error("close")
+		t.Error("the store is not monotonic, or Close fails")
 	}
 }
 
@@ -610,9 +610,9 @@ func TestAppliedEntriesCannotBeTruncated(t *testing.T) {
 		t.Errorf("an applied entry is truncated: %v", err)
 	}
 	if _, last := s.bounds(); last != 3 {
-		t.Errorf("the log ends with %d", last)
+		t.Errorf("the log ends with %d, want 3", last)
 	}
 	if err := told.only(t); !is[*CorruptError](err) {
-		t.Errorf("Fail got %v", err)
+		t.Errorf("Fail got %v, want a CorruptError", err)
 	}
 }

@@ -39,7 +39,7 @@ func fuzzDecoder(f *testing.F, read func([]byte) (Message, error), samples ...Me
 			return
 		}
 		if again, err := read(m.Append(nil)); err != nil || !reflect.DeepEqual(again, m) {
-			t.Fatalf("%+v, then %+v, %v", m, again, err)
+			t.Fatalf("%+v, then %+v, %v; want the same", m, again, err)
 		}
 	})
 }

@@ -54,17 +54,17 @@ func TestLeaseFollowsTheClock(t *testing.T) {
 			}
 			lapsed := errors.Is(context.Cause(ctx), state.ErrSuspended)
 			if lapsed != (tc.want == Suspended) || lapsed != (ctx.Err() != nil) {
-				t.Errorf("the lease's context: %v", context.Cause(ctx))
+				t.Errorf("the lease's context: %v, want it ended exactly if the lease is suspended", context.Cause(ctx))
 			}
 			// The next acknowledged heartbeat renews it, unless the answer comes too late.
 			clock.Mark(clock.Now())
 			l.Renew(time.Now().Add(margin - timeout))
 			if st := l.State(); st != tc.want {
-				t.Errorf("after a late answer: %v", st)
+				t.Errorf("after a late answer: %v, want %v", st, tc.want)
 			}
 			l.Renew(time.Now())
 			if st := l.State(); st != Active || l.Context().Err() != nil {
-				t.Errorf("after a heartbeat: %v, %v", st, l.Context().Err())
+				t.Errorf("after a heartbeat: %v, %v; want active without an error", st, l.Context().Err())
 			}
 			if tc.want == Suspended && ctx.Err() == nil {
 				t.Error("the context of the lapsed lease is no longer canceled")

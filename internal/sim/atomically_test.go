@@ -112,7 +112,7 @@ func (r *run) atomicClient(client int, random *rand.Rand) {
 			in.amount = most
 			err := in.move(tx)
 			if n := in.saw.sum(); err == nil && n != coins {
-				r.t.Errorf("a picture with %d coins", n)
+				r.t.Errorf("a picture with %d coins, want %d", n, coins)
 			}
 			return err
 		}, zk.Linearizable)

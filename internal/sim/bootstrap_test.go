@@ -107,7 +107,7 @@ func failDuringBootstrap(t *testing.T, size, who int, at time.Duration, fails fu
 	}
 	for i := range c.Len() {
 		if id := c.Member(i).ClusterID(); id != c.Member(2).ClusterID() && !(i == who && c.Len() > size) {
-			t.Errorf("m%d belongs to %q, and m2 to %q", i, id, c.Member(2).ClusterID())
+			t.Errorf("m%d belongs to %q, and m2 to %q; want one ensemble", i, id, c.Member(2).ClusterID())
 		}
 	}
 }

@@ -406,7 +406,7 @@ func (r *run) shownSoon(c *cacheCheck, s *zk.Session, path string, st zk.Stat) {
 		}
 		for end := time.Now().Add(time.Second); p.cache.Zxid() < st.Mzxid && p.cache.Err() == nil && s.Err() == nil && r.dir == ""; {
 			if !time.Now().Before(end) {
-				r.t.Errorf("member %d: %s was written at %v, its cache of %+v is of %v", p.member, path, st.Mzxid, cacheShapes[p.shape], p.cache.Zxid())
+				r.t.Errorf("member %d: %s was written at %v, its cache of %+v is of %v; want the cache to have caught up", p.member, path, st.Mzxid, cacheShapes[p.shape], p.cache.Zxid())
 				return
 			}
 			time.Sleep(10 * time.Millisecond)

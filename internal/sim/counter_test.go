@@ -146,7 +146,7 @@ func TestCounterChecker(t *testing.T) {
 		{"lost", false, 0, 2, []tally{{1, 2, 0, 2}, {3, 4, 2, 5}}},
 	} {
 		if err := checkTallies(j.list, j.open, j.last); (err == nil) != j.ok {
-			t.Errorf("%s: the checker says %v", j.name, err)
+			t.Errorf("%s: the checker says %v, want it to pass: %t", j.name, err, j.ok)
 		}
 	}
 }

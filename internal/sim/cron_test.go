@@ -169,7 +169,7 @@ func noTickLost(runs map[int64]int64) error {
 
 func (c *cronCheck) started(tick *recipes.Tick) {
 	if now := tick.Session().Now(); tick.Attempt == 1 && !tick.Manual && now.Before(tick.Time) { // CRON-S1
-		c.r.t.Errorf("the tick of %v starts at %v", tick.Time, now)
+		c.r.t.Errorf("the tick of %v starts at %v, want no earlier start", tick.Time, now)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

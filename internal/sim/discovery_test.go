@@ -71,7 +71,7 @@ func bootstrapByDiscovery(t *testing.T, seed uint64) {
 		t.Helper()
 		for i := range c.Len() {
 			if id := c.Member(i).ClusterID(); id != "" && ensemble != "" && id != ensemble {
-				t.Fatalf("%s belongs to %s, and others to %s", zktest.Name(i), id, ensemble)
+				t.Fatalf("%s belongs to %s, and others to %s; want one ensemble", zktest.Name(i), id, ensemble)
 			} else if id != "" {
 				ensemble = id
 			}

@@ -111,6 +111,6 @@ func TestAcknowledgedWritesSurviveACrashOfAllMembers(t *testing.T) {
 	}
 	t.Logf("%d writes were acknowledged", answered)
 	if answered < 3*steps {
-		t.Error("hardly any")
+		t.Errorf("%d writes were acknowledged, want at least %d", answered, 3*steps)
 	}
 }

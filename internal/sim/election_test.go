@@ -61,7 +61,7 @@ func (r *run) observe(ctx context.Context, i int) {
 				break
 			}
 			if l.Token != 0 && l.Token < last {
-				r.t.Errorf("member %d: leader %d after %d", i, l.Token, last)
+				r.t.Errorf("member %d: leader %d after %d, want no lower token", i, l.Token, last)
 			}
 			last = max(last, l.Token)
 		}

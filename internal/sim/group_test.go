@@ -258,7 +258,7 @@ func (r *run) lookAtGroup(ctx context.Context, c *groupCheck, random *rand.Rand)
 		w := c.views[i]
 		slack := 500 * time.Millisecond // the view may have to reload
 		if now := time.Now(); r.dir == "" && (now.Sub(began) < quiet || w != nil && w.member == m && now.Sub(w.changed) < quiet-slack) {
-			r.t.Errorf("member %d has settled for %v after %v, the last change is of %v ago", i, quiet, now.Sub(began), now.Sub(w.changed))
+			r.t.Errorf("member %d has settled for %v after %v, the last change is of %v ago; want %v of quiet", i, quiet, now.Sub(began), now.Sub(w.changed), quiet)
 		}
 	case 4:
 		s, err := m.Session(ctx)

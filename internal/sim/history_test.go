@@ -99,7 +99,7 @@ func (r *run) linearizable(name string, model porcupine.Model, h *history) { // 
 	if result == porcupine.Ok {
 		return
 	}
-	r.t.Errorf("%s: history is %v", name, result)
+	r.t.Errorf("%s: history is %v, want it linearizable", name, result)
 	path := filepath.Join(r.place(), fmt.Sprintf("%s-%d.html", name, r.seed))
 	if err := porcupine.VisualizePath(model, info, path); err == nil {
 		r.t.Logf("see %s", path)
@@ -181,7 +181,7 @@ func judge(t *testing.T, model porcupine.Model, list []checkerCase) {
 	t.Helper()
 	for _, j := range list {
 		if ok := porcupine.CheckOperations(model, j.ops); ok != j.ok {
-			t.Errorf("%s: the checker says %v", j.name, ok)
+			t.Errorf("%s: the checker says %v, want %v", j.name, ok, j.ok)
 		}
 	}
 }

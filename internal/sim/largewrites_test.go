@@ -55,7 +55,7 @@ func runLargeWrites(t *testing.T, ctx context.Context, c *zktest.Cluster, random
 			_, err := client.Set(ctx, "/", data, version)
 			call := <-port.Listener().Go(ctx, nil, zk.OpCreate(fmt.Sprint(long, version), nil, zk.Persistent)).Done
 			if err != nil || call.Error != nil {
-				t.Errorf("round %d: %v, %v", version, err, call.Error)
+				t.Errorf("round %d: %v, %v; want no error", version, err, call.Error)
 			}
 		}
 	})
@@ -67,7 +67,7 @@ func runLargeWrites(t *testing.T, ctx context.Context, c *zktest.Cluster, random
 		s, err := c.Member(m).NewSession(ctx, zk.SessionConfig{})
 		testkit.Must(t, err)
 		if got, st, err := s.Get(ctx, "/"); !bytes.Equal(got, data) || st.Version != rounds || st.NumChildren != rounds+1 {
-			t.Errorf("member %d has %d bytes and %+v: %v", m, len(got), st, err)
+			t.Errorf("member %d has %d bytes and %+v: %v; want the %d that were written, version %d and %d children", m, len(got), st, err, len(data), rounds, rounds+1)
 		}
 	}
 }

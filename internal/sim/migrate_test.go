@@ -211,7 +211,7 @@ func TestMigrateChecker(t *testing.T) {
 		{"one as a half", false, s("step-0-0000000000", "step-1-0000000001", "step-2-0000000002", "step-3-0000000003"), "0", 2},
 	} {
 		if err := checkSteps(j.children, j.data, j.least); (err == nil) != j.ok {
-			t.Errorf("%s: the checker says %v", j.name, err)
+			t.Errorf("%s: the checker says %v, want it to pass: %t", j.name, err, j.ok)
 		}
 	}
 }

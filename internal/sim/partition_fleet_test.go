@@ -73,7 +73,7 @@ func (f *shardFleet) granted(item string, h *recipes.Held) {
 		return
 	}
 	if last := f.last[item]; last != nil && (last.Valid() || last.Token() >= h.Token()) {
-		f.t.Errorf("%s is granted with token %v after %v, which is valid: %t", item, h.Token(), last.Token(), last.Valid())
+		f.t.Errorf("%s is granted with token %v after %v, which is valid: %t; want a greater token, and the earlier grant invalid", item, h.Token(), last.Token(), last.Valid())
 	}
 	f.last[item] = h
 }

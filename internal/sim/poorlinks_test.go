@@ -56,7 +56,7 @@ func runPoorLinks(t *testing.T, ctx context.Context, c *zktest.Cluster, random *
 		work.Go(func() {
 			lease := s.Context()
 			if err := transferUnderLock(ctx, s, fmt.Sprint("/values/", i), data, &holders); err != nil || lease.Err() != nil {
-				t.Errorf("with %v and %d bytes a second: %v, and the lease: %v", delay, rate, err, context.Cause(lease))
+				t.Errorf("with %v and %d bytes a second: %v, and the lease: %v; want no error and a live lease", delay, rate, err, context.Cause(lease))
 			}
 		})
 	}

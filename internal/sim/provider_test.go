@@ -257,7 +257,7 @@ func TestProviderChecker(t *testing.T) {
 		{"it changes", "sticky", false, s("a", "b"), s("a", "b"), ""},
 	} {
 		if err := checkPicks(j.strategy, j.fit, j.picks, j.before); (err == nil) != j.ok {
-			t.Errorf("%s: the checker says %v", j.name, err)
+			t.Errorf("%s: the checker says %v, want it to pass: %t", j.name, err, j.ok)
 		}
 	}
 }

@@ -329,7 +329,7 @@ func (r *run) drain(ctx context.Context, s *zk.Session) {
 			}
 		}
 		if vanished := r.queues.empty(n); vanished > r.queues.unknown[n] {
-			r.t.Errorf("queue %d: %d items vanished, %d takes are unknown", n, vanished, r.queues.unknown[n])
+			r.t.Errorf("queue %d: %d items vanished, %d takes are unknown; want no more vanished than unknown", n, vanished, r.queues.unknown[n])
 		}
 	}
 	if err := overtaken(onlyQueue(r.queues.h.ops, 0)); err != nil {

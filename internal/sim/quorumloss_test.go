@@ -232,13 +232,13 @@ func (o *outage) loseWrites() {
 	done := o.mustRecover(2, 0, 1)
 	if fmt.Sprint(plan) != fmt.Sprint(done) || done.Source != "m4" || done.Zxid != kept || done.Wait != longestTimeout ||
 		len(done.Voters) != 3 || !slices.Equal(done.Survivors, idsOf(2, 3, 4, 5)) || !slices.Equal(done.Lost, idsOf(0, 1)) {
-		o.t.Errorf("planned %+v, and done %+v; m4 had %v", plan, done, kept)
+		o.t.Errorf("planned %+v, and done %+v; m4 had %v; want the same: from m4 at that zxid, with a wait of %v, 3 voters, m2 to m5 surviving, and m0 and m1 lost", plan, done, kept, longestTimeout)
 	}
 	if !old.Valid() {
 		o.t.Fatal("the old lease is over too soon to show anything")
 	}
 	if next := o.lock(o.c.Member(3)); old.Valid() || next.Token() <= zk.Token(lost) {
-		o.t.Errorf("token %v after zxid %v; the old holder is valid: %t", next.Token(), lost, old.Valid())
+		o.t.Errorf("token %v after zxid %v; the old holder is valid: %t, want a greater token and false", next.Token(), lost, old.Valid())
 	}
 	o.fails(doomed.Err(), zk.ErrSessionExpired)
 	o.check(2, 3, 4, 5)
@@ -258,7 +258,7 @@ func (o *outage) checkCursors(kept, lost zk.Zxid) {
 	o.must(err)
 	defer feed.Close()
 	if u := <-feed.Updates(); len(u.Changes) != 1 || u.Changes[0].Type != zk.EventDeleted || u.Zxid <= lost {
-		o.t.Errorf("after %v the feed has %+v, and %v", kept, u, feed.Err())
+		o.t.Errorf("after %v the feed has %+v, and %v; want one deletion after %v", kept, u, feed.Err(), lost)
 	}
 }
 
@@ -347,7 +347,7 @@ func (o *outage) checkYields(members ...int) {
 		err := o.c.Member(i).Health(o.ctx).Ready
 		o.fails(err, zk.ErrClusterMismatch)
 		if !strings.Contains(err.Error(), "recovered without") {
-			o.t.Errorf("m%d does not say why: %v", i, err)
+			o.t.Errorf("m%d does not say why: %v, want an error with %q", i, err, "recovered without")
 		}
 		_, err = o.c.Member(i).Backup(o.ctx, io.Discard)
 		o.must(err)
@@ -405,8 +405,8 @@ func (o *outage) loseAgain() {
 	again := time.Now()
 	o.check(5)
 	if time.Since(again) < longestTimeout {
-		o.t.Errorf("a session has opened %v after the first recovery, and %v after the second",
-			time.Since(began), time.Since(again))
+		o.t.Errorf("a session has opened %v after the first recovery, and %v after the second; want at least %v",
+			time.Since(began), time.Since(again), longestTimeout)
 	}
 }
 
@@ -535,7 +535,7 @@ func TestOrchestratorRecoversQuorum(t *testing.T) {
 				o.mu.Unlock()
 				fresh := o.c.Member(o.c.Len() - 1)
 				if _, err := fresh.RecoverQuorum(o.t.Context(), zk.QuorumOptions{DryRun: true}); !errors.Is(err, zk.ErrNotMember) {
-					o.t.Errorf("a new pod: %v", err)
+					o.t.Errorf("a new pod: %v, want ErrNotMember", err)
 				}
 				plan, err := m.RecoverQuorum(o.t.Context(), zk.QuorumOptions{DryRun: true})
 				if err == nil {

@@ -195,7 +195,7 @@ func (c *registryCheck) follow(ctx context.Context, i int, m *zk.Member) {
 		switch {
 		case errors.As(err, &bad):
 			if !strings.Contains(bad.Path, "litter") {
-				c.r.t.Errorf("member %d: %v", i, err)
+				c.r.t.Errorf("member %d: %v, want an error only for the litter", i, err)
 			}
 		case err != nil:
 			ended = err
@@ -217,7 +217,7 @@ func (c *registryCheck) see(i int, all []listedInstance, last map[string]int) {
 	c.latest[i] = all
 	for _, o := range all {
 		if w := c.clerks[o.id]; w != nil && o.payload < last[o.id] && !w.moving {
-			c.r.t.Errorf("member %d: %+v after %d", i, o, last[o.id])
+			c.r.t.Errorf("member %d: %+v after %d, want no lower payload", i, o, last[o.id])
 		}
 		last[o.id] = max(last[o.id], o.payload)
 	}
@@ -512,7 +512,7 @@ func TestRegistryChecker(t *testing.T) {
 		{"nobody's", false, 41, 42, []listedInstance{a2, {"c", 1}}},
 	} {
 		if err := checkListings(filings, []listing{{j.call, j.returned, j.all}}); (err == nil) != j.ok {
-			t.Errorf("%s: the checker says %v", j.name, err)
+			t.Errorf("%s: the checker says %v, want it to pass: %t", j.name, err, j.ok)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func (l *lastHolders) granted(t *testing.T, owner, lock int, held *recipes.Held)
 		return
 	}
 	if last := l.held[lock]; last != nil && (last.Valid() || last.Token() >= held.Token()) {
-		t.Errorf("lock %d is granted with token %v after %v, which is valid: %t",
+		t.Errorf("lock %d is granted with token %v after %v, which is valid: %t; want a greater token, and the earlier grant invalid",
 			lock, held.Token(), last.Token(), last.Valid())
 	}
 	l.held[lock], l.owner[lock] = held, owner

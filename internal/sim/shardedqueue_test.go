@@ -154,7 +154,7 @@ func (c *shardedCheck) bounded(ctx context.Context, s *zk.Session) {
 			continue
 		}
 		if st.NumChildren > shardBound {
-			c.r.t.Errorf("%s has %d shards", shardedPath(n), st.NumChildren)
+			c.r.t.Errorf("%s has %d shards, want at most %d", shardedPath(n), st.NumChildren, shardBound)
 		}
 		c.mu.Lock()
 		c.most = max(c.most, st.NumChildren)
@@ -257,7 +257,7 @@ func TestShardedQueueChecker(t *testing.T) {
 			shards["ab"[i:i+1]] = shard
 		}
 		if err := overtaken(splitByShard(ops, shards)); (err == nil) != j.ok {
-			t.Errorf("%s: the checker says %v", j.name, err)
+			t.Errorf("%s: the checker says %v, want it to pass: %t", j.name, err, j.ok)
 		}
 	}
 	c := newQueueCheck(nil)
@@ -265,6 +265,6 @@ func TestShardedQueueChecker(t *testing.T) {
 	c.put(1, 0, "b", 0, func() error { return &zk.Error{Code: zk.ErrUnavailable, MaybeApplied: true} })
 	c.put(1, 0, "c", 0, func() error { return zk.ErrClosed })
 	if vanished := c.empty(0); vanished != 1 {
-		t.Errorf("%d items vanished", vanished)
+		t.Errorf("%d items vanished, want 1", vanished)
 	}
 }

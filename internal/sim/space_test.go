@@ -107,7 +107,7 @@ func TestTreeCannotOutgrowTheSmallestDisk(t *testing.T) {
 			r.resize(small, spaceVolume)
 			paths, err := r.fill(r.session(small + 1))
 			if n := len(paths) * spaceValue; n < spaceVolume*38/100 || n > spaceVolume*41/100 {
-				r.Errorf("the tree got %d bytes of %d", n, spaceVolume)
+				r.Errorf("the tree got %d bytes of %d, want %d to %d", n, spaceVolume, spaceVolume*38/100, spaceVolume*41/100)
 			}
 			if want := fmt.Sprintf("the disk of %q", zktest.Name(small)); !strings.Contains(err.Error(), want) {
 				r.Errorf("the refusal does not name %s: %v", want, err)
@@ -141,7 +141,7 @@ func TestTreeCannotOutgrowTheSmallestDisk(t *testing.T) {
 			s := r.session(small + 2)
 			r.must(s.DeleteTree(r.ctx, "/data"))
 			if again, _ := r.fill(s); len(again) < len(paths)-1 {
-				r.Errorf("seed %d: %d znodes fit after deleting %d", seed, len(again), len(paths))
+				r.Errorf("seed %d: %d znodes fit after deleting %d, want at least %d", seed, len(again), len(paths), len(paths)-1)
 			}
 		})
 	}
@@ -165,7 +165,7 @@ func TestDiskFilledByAnotherProgramRefusesLargeWrites(t *testing.T) {
 			_, errCreate := s.Create(r.ctx, "/more", nil, zk.Persistent)
 			_, errSet := s.Set(r.ctx, "/data/0", make([]byte, spaceValue), zk.AnyVersion)
 			if !errors.Is(errCreate, zk.ErrNoSpace) || !errors.Is(errSet, zk.ErrNoSpace) {
-				r.Errorf("member %d: create: %v, set: %v", i, errCreate, errSet)
+				r.Errorf("member %d: create: %v, set: %v; want ErrNoSpace from both", i, errCreate, errSet)
 			}
 			_, err := s.Set(r.ctx, "/renewed", []byte("2"), zk.AnyVersion)
 			r.must(err)
@@ -175,7 +175,7 @@ func TestDiskFilledByAnotherProgramRefusesLargeWrites(t *testing.T) {
 		r.must(s.DeleteTree(r.ctx, "/data")) // in the same session
 		time.Sleep(5 * time.Second)
 		if used := r.c.DiskUsage(full); used > 25*spaceValue {
-			r.Errorf("an empty tree takes %d bytes", used)
+			r.Errorf("an empty tree takes %d bytes, want at most %d", used, 25*spaceValue)
 		}
 		_, err = r.session(full+1).Create(r.ctx, "/more", make([]byte, spaceValue), zk.Persistent)
 		r.must(err)
@@ -222,7 +222,7 @@ func TestVotersSetSizeLimit(t *testing.T) {
 	runOnSmallDisks(t, cfg, func(r spaceRun) {
 		time.Sleep(5 * time.Second)
 		if paths, err := r.fill(r.session(0)); len(paths) != 9 {
-			r.Errorf("%d znodes, then %v", len(paths), err)
+			r.Errorf("%d znodes, then %v; want 9", len(paths), err)
 		}
 		r.lock()
 	})
@@ -248,7 +248,7 @@ func TestLogIsCutOverRestarts(t *testing.T) {
 			time.Sleep(3 * time.Second)
 		}
 		if n := r.c.Member(0).Stats().LogBytes; n > bound {
-			r.Errorf("the log has %d bytes", n)
+			r.Errorf("the log has %d bytes, want at most %d", n, bound)
 		}
 	})
 }
@@ -273,7 +273,7 @@ func TestSizeLimitHoldsThroughRestarts(t *testing.T) {
 						r.Fatalf("%s, member %d has let %d znodes past the limit of %d", when, i%3, len(paths), small)
 					}
 					if said := r.c.Member(i % 3).Stats().SpaceWarning; !strings.Contains(said, zktest.Name(small)) {
-						r.Errorf("%s, member %d warns %q", when, i%3, said)
+						r.Errorf("%s, member %d warns %q; want it to name %s", when, i%3, said, zktest.Name(small))
 					}
 				}
 			}

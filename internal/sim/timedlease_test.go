@@ -480,7 +480,7 @@ func TestTimedLeaseChecker(t *testing.T) {
 		{"refused after a release", false, leaseHistory{list: []leaseGrant{a, b}, refusals: refused, removed: map[zk.Token]removal{2: {b.slot, s(2), s(2) + 5}}}},
 	} {
 		if err := j.x.check(); (err == nil) != j.ok {
-			t.Errorf("%s: the checker says %v", j.name, err)
+			t.Errorf("%s: the checker says %v, want it to pass: %t", j.name, err, j.ok)
 		}
 	}
 }

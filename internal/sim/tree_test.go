@@ -213,6 +213,6 @@ func TestTreeCheckers(t *testing.T) {
 	}
 	log.Error("member stopped", "err", fmt.Errorf("entry 5: %w", zk.ErrInconsistent))
 	if err := d.take("a", 1, 5); !errors.Is(err, zk.ErrInconsistent) {
-		t.Errorf("a member that stops because it differs: %v", err)
+		t.Errorf("a member that stops because it differs: %v, want ErrInconsistent", err)
 	}
 }

@@ -250,7 +250,7 @@ func TestTTLPresenceChecker(t *testing.T) {
 		for _, mzxid := range []zk.Zxid{9, 10} {
 			err := c.late(zk.Znode{Data: "a 1", Stat: zk.Stat{Mzxid: mzxid}})
 			if (err != nil) != (j.phase == stintStopped && mzxid == 10) {
-				t.Errorf("%s, written at %v: %v", j.name, mzxid, err)
+				t.Errorf("%s, written at %v: %v; want an error only for a stopped one written at 10", j.name, mzxid, err)
 			}
 		}
 	}

@@ -16,7 +16,7 @@ func TestRepeatedACLEntriesStay(t *testing.T) {
 	for format, want := range map[uint64][]ACL{2: {u, w}, 3: {u, u, u, w}} {
 		got, code := FixACL(list, []Identity{{SchemeDigest, "u:h"}}, format)
 		if code != 0 || fmt.Sprint(got) != fmt.Sprint(want) {
-			t.Errorf("format %d: %v, %v", format, got, code)
+			t.Errorf("format %d: %v, %v; want %v", format, got, code, want)
 		}
 	}
 }

@@ -16,13 +16,13 @@ func TestAdvanceOnlyRaisesTheCounter(t *testing.T) {
 		want string
 	}{{0, "0000000000"}, {300_000_000, "0300000000"}, {5, "0300000001"}, {MaxAdvance, "10000000000"}} {
 		if got := w.must(t, id, opAdvance("/s", row.next), child).Steps[1].Path; got != "/s/n-"+row.want {
-			t.Errorf("after advancing to %d: %s", row.next, got)
+			t.Errorf("after advancing to %d: %s, want %v", row.next, got, "/s/n-"+row.want)
 		}
 		check(t, w.State)
 	}
 	w.must(t, id, OpCreate("/new", nil, 0), opAdvance("/new", 7))
 	if got := w.Find("/new").Stat().Cversion; got != 14 {
-		t.Errorf("cversion is %d", got)
+		t.Errorf("cversion is %d, want 14", got)
 	}
 }
 
@@ -31,7 +31,7 @@ func TestAdvanceIsRefused(t *testing.T) {
 	w.must(t, id, OpCreate("/s", nil, 0), OpCreate("/e", nil, Ephemeral), OpCreate("/closed", nil, 0),
 		OpSetACL("/closed", []ACL{{PermAll &^ PermCreate, SchemeWorld, "anyone"}}, AnyVersion))
 	if code := w.code(id, opAdvance("/s", 1)); code != ErrMarshalling {
-		t.Errorf("in an earlier format: %v", code)
+		t.Errorf("in an earlier format: %v, want ErrMarshalling", code)
 	}
 	w.stamp.Format = FormatAdvance
 	for _, row := range []struct {
@@ -45,7 +45,7 @@ func TestAdvanceIsRefused(t *testing.T) {
 	} {
 		before := w.sum
 		if code := w.code(id, opAdvance(row.path, row.next)); code != row.want || w.sum != before {
-			t.Errorf("%s to %d: %v", row.path, row.next, code)
+			t.Errorf("%s to %d: %v, want %v and no change", row.path, row.next, code, row.want)
 		}
 	}
 }

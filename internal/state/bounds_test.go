@@ -45,11 +45,11 @@ func TestWideBoundsLimitTheDepth(t *testing.T) {
 		}
 	}
 	if code := create(path + "/x"); code != ErrBadArguments {
-		t.Errorf("one more level: %v", code)
+		t.Errorf("one more level: %v, want ErrBadArguments", code)
 	}
 	s := restored(t, w.State)
 	if use := s.Find(QuotaPath + limited + "/" + statsName).Data(); s.Find(path) == nil || use != "count=3697,bytes=0" {
-		t.Errorf("the deepest znode is gone, or the quota has %s", use)
+		t.Errorf("the deepest znode is gone, or the quota has %s; want count=3697,bytes=0", use)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestLengthsRuleOutAncestors(t *testing.T) {
 	set.Add(deep[:2000], -1)
 	set.Add(deep[:3000], -1)
 	if in := new(Trail).Follow(deep, set.MayHave); !slices.Equal(in[len(in)-2:], []int{shortPath, 3000}) {
-		t.Errorf("the last lookups are of %v bytes", in[len(in)-2:])
+		t.Errorf("the last lookups are of %v bytes, want %v", in[len(in)-2:], []int{shortPath, 3000})
 	}
 }
 

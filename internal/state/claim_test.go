@@ -156,7 +156,7 @@ func TestClaimAtTheLimit(t *testing.T) {
 	w, id := queueWith(t, NewestFormat, firstJob, secondJob)
 	w.must(t, id, OpCreate("/q/claim-limit", []byte("1"), 0), OpClaim("/q"))
 	if st := w.statOf(t, "/q/entries/"+firstJob); st.Cversion != 2 || st.NumChildren != 0 {
-		t.Errorf("the delivery is not counted: %+v", st)
+		t.Errorf("the delivery is not counted: %+v, want Cversion 2 and no children", st)
 	}
 	out := w.must(t, id, OpDelete("/q/entries/"+firstJob, AnyVersion), OpDelete("/q/taken/"+firstJob, AnyVersion), OpClaim("/q"))
 	if got := out.Steps[2].Path; got != "/q/taken/"+secondJob {
@@ -166,7 +166,7 @@ func TestClaimAtTheLimit(t *testing.T) {
 	for _, limit := range []string{"", "x", "-1", " 5", "99999999999"} {
 		w.must(t, id, OpSet("/q/claim-limit", []byte(limit), AnyVersion))
 		if got := w.must(t, id, OpClaim("/q")).Steps[0].Path; WaitsFor(got) != "/q" {
-			t.Errorf("with the limit %q: %s", limit, got)
+			t.Errorf("with the limit %q: %s, want a wait for /q", limit, got)
 		}
 	}
 }
@@ -216,7 +216,7 @@ func TestClaimIsRefused(t *testing.T) {
 	}
 	w, id := queueWith(t, FormatClaims-1, firstJob)
 	if code := w.code(id, OpClaim("/q")); code != ErrMarshalling {
-		t.Errorf("in an earlier format: %v", code)
+		t.Errorf("in an earlier format: %v, want ErrMarshalling", code)
 	}
 	w.stamp.Format = FormatClaims
 	for _, path := range []string{"", "q", "/q/", "/q/.."} {
@@ -225,7 +225,7 @@ func TestClaimIsRefused(t *testing.T) {
 		}
 	}
 	if got := w.must(t, id, OpClaim("/q")).Steps[0].Path; !strings.HasSuffix(got, firstJob) {
-		t.Errorf("after the upgrade: %s", got)
+		t.Errorf("after the upgrade: %s, want %s", got, firstJob)
 	}
 }
 
@@ -250,7 +250,7 @@ func TestClaimCostsTheSameBehindABacklog(t *testing.T) {
 	empty := cost("", 0)
 	for what, prefix := range map[string]string{"claimed": "", "delayed": "@9000000000000-", "blocked": "=key,=-"} {
 		if ratio := cost(prefix, backlog) / empty; ratio > 8 { // a scan would take hundreds of times as long
-			t.Errorf("behind %d %s entries a job costs %.1f times as much", backlog, what, ratio)
+			t.Errorf("behind %d %s entries a job costs %.1f times as much, want at most 8", backlog, what, ratio)
 		}
 	}
 }

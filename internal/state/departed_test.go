@@ -81,7 +81,7 @@ func TestStateDoesNotGrowWithDepartedMembers(t *testing.T) {
 			pass(w, podID(i))
 		}
 		if len(w.departed) != MaxDeparted || len(w.members) > MaxDeparted+1 || len(w.origins) > MaxDeparted+1 {
-			t.Errorf("%s: %d departed, %d records, %d origins", name, len(w.departed), len(w.members), len(w.origins))
+			t.Errorf("%s: %d departed, %d records, %d origins; want %d, and at most one more of the others", name, len(w.departed), len(w.members), len(w.origins), MaxDeparted)
 		}
 		if w.Member("m1") == nil || w.Member(podID(49)) != nil || w.Origin(podID(49)) != nil || w.departed[0] != podID(50) {
 			t.Errorf("%s: it has not forgotten the oldest, or not those alone", name)
@@ -104,11 +104,11 @@ func TestRemovedStorageStaysOutWhileRemembered(t *testing.T) {
 	}
 	w.churn(t, 0, MaxDeparted-1)
 	if code := w.add(m); code != ErrNotMember {
-		t.Fatalf("the oldest that is remembered: %v", code)
+		t.Fatalf("the oldest that is remembered: %v, want ErrNotMember", code)
 	}
 	w.churn(t, MaxDeparted, MaxDeparted+1)
 	if code := w.add(m); code != 0 || w.Session(5).Member != "" {
-		t.Errorf("one that is forgotten: %v, and its session is on %q", code, w.Session(5).Member)
+		t.Errorf("one that is forgotten: %v, and its session is on %q; want success and no member", code, w.Session(5).Member)
 	}
 	if slices.Contains(w.departed, "x") {
 		t.Error("a member counts as departed, and will be forgotten")
@@ -117,7 +117,7 @@ func TestRemovedStorageStaysOutWhileRemembered(t *testing.T) {
 	w.add(Member{ID: "long", Addr: m.Addr + "a"})
 	w.unlist("long", false)
 	if w.Member("long").Addr != "" || !w.Member("long").Removed {
-		t.Errorf("an address that no member can have: %+v", w.Member("long"))
+		t.Errorf("an address that no member can have: %+v; want it removed, without an address", w.Member("long"))
 	}
 }
 
@@ -133,7 +133,7 @@ func TestBatchesApplyOnceWhenMembersReturn(t *testing.T) {
 			if random.IntN(4) == 0 {
 				w.add(Member{ID: "x", Addr: "a"}) // expected
 			} else if code := w.add(Member{ID: "x", Storage: storage, Addr: "a"}); code != 0 {
-				t.Fatalf("seed %d, round %d: %v", seed, round, code)
+				t.Fatalf("seed %d, round %d: %v; want success", seed, round, code)
 			}
 			w.State = restored(t, w.State)
 			if at, _ := w.Joined("x"); at != joined {
@@ -179,13 +179,13 @@ func TestBacklogIsDropped(t *testing.T) {
 	w.churn(t, 5000, 5010)
 	w.churn(t, 0, MaxDeparted)
 	if len(w.members) != MaxDeparted+13 || len(w.departed) != 0 {
-		t.Fatalf("an earlier format has forgotten: %d records", len(w.members))
+		t.Fatalf("an earlier format has forgotten: %d records; want %d, and none departed", len(w.members), MaxDeparted+13)
 	}
 	w.stamp.Format = formatForgetting
 	w.Advance(w.stamp)
 	if len(w.members) != MaxDeparted+2 || len(w.origins) != MaxDeparted+1 || len(w.departed) != MaxDeparted ||
 		w.departed[0] != podID(0) || w.departed[MaxDeparted-1] != podID(MaxDeparted-1) {
-		t.Errorf("%d records, %d origins, departed from %s on", len(w.members), len(w.origins), w.departed[0])
+		t.Errorf("%d records, %d origins, departed from %s on; want %d and %d, from %s on", len(w.members), len(w.origins), w.departed[0], MaxDeparted+2, MaxDeparted+1, podID(0))
 	}
 	if w.Origin(podID(0)).Kept == nil || w.Origin(podID(1)).Kept != nil {
 		t.Error("results are for those that may return, and only for them")
@@ -218,7 +218,7 @@ func TestOversizeSnapshotOfFormat5IsRead(t *testing.T) {
 	w.must(t, w.open(), OpCreate("/keep", nil, Persistent))
 	snapshot := written(t, w.State) // the samples show that these are the bytes of format 5
 	if _, payloads := blocks(t, snapshot); len(payloads[0]) <= oldMaxBlock {
-		t.Fatalf("the first block has %d bytes", len(payloads[0]))
+		t.Fatalf("the first block has %d bytes, want more than %d", len(payloads[0]), oldMaxBlock)
 	}
 	got, err := ReadSnapshot(bytes.NewReader(snapshot))
 	if err != nil || got.Digest() != w.Digest() || !got.Oversize() {
@@ -236,7 +236,7 @@ func TestOversizeSnapshotOfFormat5IsRead(t *testing.T) {
 		departed := slices.Clone(to.departed)
 		to.do(Request{Kind: ReqPart, Data: string(snapshot)})
 		if out, _ := to.do(Request{Kind: ReqRestore, Number: 1}); out.Code != want || !slices.Equal(to.departed, departed) {
-			t.Errorf("restored in format %d: %v, with %q departed", format, out.Code, to.departed)
+			t.Errorf("restored in format %d: %v, with %q departed; want %v with %q", format, out.Code, to.departed, want, departed)
 		}
 	}
 }

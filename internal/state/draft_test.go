@@ -10,10 +10,10 @@ func TestTransactionSeesTheParentsThatItHasMade(t *testing.T) {
 	out := w.must(t, s, OpCreate("/a/b/c", nil, Parents), OpCheckChildren("/a", Equal, 1), OpCheck("/a/b", 0),
 		OpCreate("/a/b/n-", nil, Sequential), OpCreate("/a/e", nil, Ephemeral))
 	if got := out.Steps[3].Path; got != "/a/b/n-0000000001" {
-		t.Errorf("the second child is %s", got)
+		t.Errorf("the second child is %s, want %q", got, "/a/b/n-0000000001")
 	}
 	if out := w.txn(s, OpCreate("/x/y", nil, Parents), OpDelete("/x", AnyVersion)); out.Code != ErrNotEmpty {
-		t.Errorf("deleting a parent: %v", out.Code)
+		t.Errorf("deleting a parent: %v, want ErrNotEmpty", out.Code)
 	}
 }
 

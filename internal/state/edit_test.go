@@ -33,7 +33,7 @@ func TestJournalHasEveryEdit(t *testing.T) {
 		var got []string
 		for _, e := range w.Journal.Edits {
 			if e.IsTree() != (c.op.Kind == DeleteTree) || w.Journal.Bytes <= 0 {
-				t.Errorf("%v: a tree: %t, with %d bytes", c.op, e.IsTree(), w.Journal.Bytes)
+				t.Errorf("%v: a tree: %t, with %d bytes; want a tree only for DeleteTree, and some bytes", c.op, e.IsTree(), w.Journal.Bytes)
 			}
 			e.Each(c.root, func(e *Edit) {
 				if e.Zxid != out.Zxid {
@@ -47,7 +47,7 @@ func TestJournalHasEveryEdit(t *testing.T) {
 		}
 		w.Journal.Clear(2)
 		if len(w.Journal.Edits) != 0 || cap(w.Journal.Edits) > 2 || w.Journal.Bytes != 0 {
-			t.Errorf("cleared: %+v", w.Journal)
+			t.Errorf("cleared: %+v; want no edits, no bytes, and room for at most 2", w.Journal)
 		}
 	}
 }
@@ -73,6 +73,6 @@ func TestJournalCountsADeletedTree(t *testing.T) {
 	w.Journal.On = true
 	w.must(t, s, Op{Kind: DeleteTree, Path: "/a"})
 	if w.Journal.Bytes < 100_000 {
-		t.Errorf("%d bytes", w.Journal.Bytes)
+		t.Errorf("%d bytes, want at least 100000", w.Journal.Bytes)
 	}
 }

@@ -19,15 +19,15 @@ func TestCommandsOfAnotherKindOrVersion(t *testing.T) {
 		batch, epoch := AppendBatch(nil, sampleBatch()), AppendEpoch(nil, sampleEpoch())
 		batch[i], epoch[i] = 9, 9
 		if _, err := ReadBatch(batch); !errors.Is(err, ErrFormat) {
-			t.Errorf("a batch with another byte %d: %v", i, err)
+			t.Errorf("a batch with another byte %d: %v, want ErrFormat", i, err)
 		}
 		if _, err := ReadEpoch(epoch); !errors.Is(err, ErrFormat) {
-			t.Errorf("an epoch with another byte %d: %v", i, err)
+			t.Errorf("an epoch with another byte %d: %v, want ErrFormat", i, err)
 		}
 	}
 	for joined, valid := range map[int64]bool{-1: false, 0: false, 1: true} {
 		if f, err := ReadBatch(codec.AppendVarint(AppendBatch(nil, sampleBatch()), joined)); (err == nil) != valid {
-			t.Errorf("a batch of stay %d: %v", f.Joined, err)
+			t.Errorf("a batch of stay %d: %v, want valid: %t", f.Joined, err, valid)
 		}
 	}
 }
@@ -38,7 +38,7 @@ func TestCreateModeBeyondItsType(t *testing.T) {
 	for mode, valid := range map[uint64]bool{0xffff: true, 0x10000: false} {
 		r := codec.NewReader(append(codec.AppendUvarint(bytes.Clone(create[:at]), mode), create[at+1:]...))
 		if readOp(&r, new(Op), borrow) != valid {
-			t.Errorf("mode %#x", mode)
+			t.Errorf("mode %#x is read as valid: %t, want %t", mode, !valid, valid)
 		}
 	}
 }
@@ -48,7 +48,7 @@ func TestSnapshotSaysWhyItCannotBeRead(t *testing.T) {
 	whole, broken := written(t, w.State), errors.New("the disk is gone")
 	for _, n := range []int{3, len(snapshotMagic) + 4, len(snapshotMagic) + 20, len(whole) - 1} {
 		if _, err := ReadSnapshot(io.MultiReader(bytes.NewReader(whole[:n]), iotest.ErrReader(broken))); !errors.Is(err, broken) {
-			t.Errorf("after %d bytes: %v", n, err)
+			t.Errorf("after %d bytes: %v, want %v", n, err, broken)
 		}
 	}
 	for feature, want := range map[uint64]Code{NewestFormat + 1: ErrUnimplemented, NewestFormat - 1: ErrDataInconsistency} {
@@ -56,7 +56,7 @@ func TestSnapshotSaysWhyItCannotBeRead(t *testing.T) {
 		b := written(t, w.State)
 		b[len(snapshotMagic)] = NewestFormat
 		if _, err := ReadSnapshot(bytes.NewReader(b)); !errors.Is(err, want) {
-			t.Errorf("format %d inside: %v", feature, err)
+			t.Errorf("format %d inside: %v, want %v", feature, err, want)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestSnapshotBlocksStaySmall(t *testing.T) {
 	kinds, payloads := blocks(t, written(t, wideWorld(t).State))
 	for i, p := range payloads {
 		if len(p) > blockTarget+4<<10 {
-			t.Errorf("block %d, of kind %c, has %d bytes", i, kinds[i], len(p))
+			t.Errorf("block %d, of kind %c, has %d bytes; want at most %d", i, kinds[i], len(p), blockTarget+4<<10)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func TestRestoreUpToItsLimit(t *testing.T) {
 	w.staged.size = RestoreMax - 1
 	for i, want := range []Code{0, ErrTooLarge} {
 		if out, _ := w.do(Request{Kind: ReqPart, Number: uint64(i + 1), Data: "x"}); out.Code != want {
-			t.Errorf("part %d: %v", i+1, out.Code)
+			t.Errorf("part %d: %v, want %v", i+1, out.Code, want)
 		}
 	}
 }
@@ -111,7 +111,7 @@ func TestSnapshotEndsAtTheFirstFailedWrite(t *testing.T) {
 			return
 		}
 		if !errors.Is(err, io.ErrClosedPipe) || to.writes != at {
-			t.Fatalf("write %d fails: %v after %d", at, err, to.writes)
+			t.Fatalf("write %d fails: %v after %d, want io.ErrClosedPipe and no further write", at, err, to.writes)
 		}
 	}
 }
@@ -123,7 +123,7 @@ func TestWalkerTakesChildrenInChunks(t *testing.T) {
 	walk.Next()
 	walk.Next()
 	if len(walk.stack[0].batch) != Chunk-1 {
-		t.Errorf("it holds %d children", len(walk.stack[0].batch))
+		t.Errorf("it holds %d children, want %d", len(walk.stack[0].batch), Chunk-1)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestSnapshotOfImpossibleTreeIsRefused(t *testing.T) {
 			if i == 0 { // holds the count, after everything else
 				n := w.nodes.count
 				if p[len(p)-1] != byte(n) {
-					t.Fatalf("%d znodes, and %d", n, p[len(p)-1])
+					t.Fatalf("%d znodes, and %d; want the last byte to be that count", n, p[len(p)-1])
 				}
 				p = codec.AppendUvarint(p[:len(p)-1], uint64(n+1))
 			}
@@ -190,7 +190,7 @@ func TestFullBatchIsDecoded(t *testing.T) {
 	b := codec.AppendString([]byte{commandBatch, commandVersion}, "m1")
 	b = codec.AppendUvarint(append(b, 1, 1, 0), MaxBatchRequests)
 	if f, err := ReadBatch(append(b, make([]byte, MaxBatchRequests)...)); err != nil || len(f.Requests) != MaxBatchRequests {
-		t.Errorf("%d requests, %v", len(f.Requests), err)
+		t.Errorf("%d requests, %v; want %d", len(f.Requests), err, MaxBatchRequests)
 	}
 }
 
@@ -215,12 +215,12 @@ func TestSnapshotIsWrittenInSmallPieces(t *testing.T) {
 	for w.closeView(f.View, 1000) {
 	}
 	if stops < 6 {
-		t.Errorf("%d znodes at %d stops", w.nodes.count, stops)
+		t.Errorf("%d znodes at %d stops, want at least 6", w.nodes.count, stops)
 	}
 	_, payloads := blocks(t, b.Bytes())
 	for _, p := range payloads {
 		if len(p) > blockTarget+4000 {
-			t.Errorf("a block of %d bytes", len(p))
+			t.Errorf("a block of %d bytes, want at most %d", len(p), blockTarget+4000)
 		}
 	}
 }

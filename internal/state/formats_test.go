@@ -52,7 +52,7 @@ func versionsOf(t *testing.T, kind, ext string, fn func(t *testing.T, name strin
 	t.Helper()
 	files, err := filepath.Glob(formatsDir + kind + "-v*." + ext)
 	if err != nil || len(files) != NewestFormat {
-		t.Fatalf("samples of %s: %q, %v", kind, files, err)
+		t.Fatalf("samples of %s: %q, %v; want %d", kind, files, err, NewestFormat)
 	}
 	for _, name := range files {
 		b, err := os.ReadFile(name)
@@ -225,6 +225,6 @@ func TestSnapshotsOfAllFormatsMatchTheirSamples(t *testing.T) {
 		}
 	})
 	if _, err := ReadSnapshot(strings.NewReader(snapshotMagic + string(rune(NewestFormat+1)))); !errors.Is(err, ErrUnimplemented) {
-		t.Errorf("a snapshot of a newer version: %v", err)
+		t.Errorf("a snapshot of a newer version: %v, want ErrUnimplemented", err)
 	}
 }

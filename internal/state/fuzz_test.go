@@ -100,7 +100,7 @@ func FuzzStamp(f *testing.F) {
 		s, err := ReadStamp(b)
 		if err == nil {
 			if again, err := ReadStamp(AppendStamp(nil, s)); err != nil || again != s {
-				t.Fatalf("%+v, then %+v, %v", s, again, err)
+				t.Fatalf("%+v, then %+v, %v; want the same", s, again, err)
 			}
 		}
 	})
@@ -113,7 +113,7 @@ func FuzzFrame(f *testing.F) {
 	f.Add([]byte{commandBatch, NewestFormat + 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if fr, err := ReadBatch(b); err == nil && !bytes.Equal(AppendBatch(nil, &fr), b) {
-			t.Fatalf("%x is %+v", b, fr)
+			t.Fatalf("%x is %+v, want it to be valid and encode to the same bytes", b, fr)
 		}
 	})
 }
@@ -123,7 +123,7 @@ func FuzzEpoch(f *testing.F) {
 	f.Add([]byte{CommandEpoch, NewestFormat + 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if e, err := ReadEpoch(b); err == nil && !bytes.Equal(AppendEpoch(nil, &e), b) {
-			t.Fatalf("%x is %+v", b, e)
+			t.Fatalf("%x is %+v, want it to be valid and encode to the same bytes", b, e)
 		}
 	})
 }
@@ -136,7 +136,7 @@ func FuzzRequestBytes(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, ok := ReadRequest(b); ok {
 			if again, ok := ReadRequest(AppendRequest(nil, &q)); !ok || !reflect.DeepEqual(again, q) {
-				t.Fatalf("%+v, then %+v", q, again)
+				t.Fatalf("%+v, then %+v; want the same", q, again)
 			}
 		}
 	})
@@ -186,7 +186,7 @@ func FuzzApply(f *testing.F) {
 			}
 			x, y := a.Apply(raw, "m1", a.stamp), c.Apply(raw, "m1", c.stamp)
 			if !reflect.DeepEqual(x, y) || len(a.Changes) != len(c.Changes) {
-				t.Fatalf("%x: %+v and %+v", raw, x, y)
+				t.Fatalf("%x: %+v and %+v, want the same", raw, x, y)
 			}
 			a.settle()
 			c.settle()
@@ -199,7 +199,7 @@ func FuzzApply(f *testing.F) {
 		}
 		check(t, a.State)
 		if a.Digest() != c.Digest() {
-			t.Fatal("digests differ")
+			t.Fatalf("the digests are %x and %x, want the same", a.Digest(), c.Digest())
 		}
 		check(t, restored(t, c.State))
 	})
@@ -243,7 +243,7 @@ func blocks(t testing.TB, snapshot []byte) (kinds []byte, payloads [][]byte) {
 		b = b[9+n:]
 	}
 	if len(kinds) < 4 {
-		t.Fatalf("blocks %q", kinds)
+		t.Fatalf("blocks %q, want at least 4", kinds)
 	}
 	return kinds, payloads
 }
@@ -358,15 +358,15 @@ func FuzzPath(f *testing.F) {
 			t.Fatalf("%q: %v, want %v", p, got, want)
 		}
 		if want && (!Usual.plausiblePath(p) || p != "/" && zkpath.Join(zkpath.Parent(p), zkpath.Base(p)) != p || !zkpath.Within(p, zkpath.Parent(p))) {
-			t.Fatalf("%q: parent %q, name %q", p, zkpath.Parent(p), zkpath.Base(p))
+			t.Fatalf("%q: parent %q, name %q; want a plausible path that is made of the two", p, zkpath.Parent(p), zkpath.Base(p))
 		}
 		if n, ok := zkpath.Sequence(p); ok && (n < 0 || !strings.HasSuffix(p, fmt.Sprint(n))) {
-			t.Fatalf("%q has number %d", p, n)
+			t.Fatalf("%q has number %d, want the number that it ends in", p, n)
 		}
 		if want && p != "/" {
 			for _, n := range []int64{0, 7, 9_999_999_999, 10_000_000_000} {
 				if got, ok := zkpath.Sequence(sequenceName(p+"-", n)); !ok || got != n {
-					t.Fatalf("%q with %d is read as %d, %v", p, n, got, ok)
+					t.Fatalf("%q with %d is read as %d, %v; want that number", p, n, got, ok)
 				}
 			}
 		}
@@ -390,7 +390,7 @@ func FuzzACL(f *testing.F) {
 			return
 		}
 		if again, code := FixACL(fixed, nil, NewestFormat); code != 0 || !reflect.DeepEqual(again, fixed) { // what is stored can be stored
-			t.Fatalf("%v, then %v, %v", fixed, again, code)
+			t.Fatalf("%v, then %v, %v; want the same", fixed, again, code)
 		}
 		l := newACLList(fixed)
 		if l.Allows(PermRead, ids) && perm&1 == 0 && have != SchemeSuper {
@@ -465,7 +465,7 @@ func TestInflatedCountsCostNoMemory(t *testing.T) {
 			t.Errorf("%s: it was taken", name)
 		}
 		if n := after.TotalAlloc - before.TotalAlloc; n > 1<<20 {
-			t.Errorf("%s: %d bytes of input cost %d bytes of memory", name, len(c.in), n)
+			t.Errorf("%s: %d bytes of input cost %d bytes of memory, want at most %d", name, len(c.in), n, 1<<20)
 		}
 	}
 }
@@ -500,7 +500,7 @@ func TestDecodingIsBounded(t *testing.T) {
 			t.Errorf("%s: it was refused", name)
 		}
 		if factor := (after.TotalAlloc - before.TotalAlloc) / uint64(len(c.in)); factor > 80 {
-			t.Errorf("%s: one byte costs %d bytes of memory", name, factor)
+			t.Errorf("%s: one byte costs %d bytes of memory, want at most 80", name, factor)
 		}
 	}
 }

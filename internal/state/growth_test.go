@@ -44,7 +44,7 @@ func TestGrowthEstimateIsExact(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", test.name, got, want)
 		}
 		if n := int64(len(written(t, s.State))); n > s.Footprint() || restored(t, s.State).Footprint() != s.Footprint() {
-			t.Errorf("%s: a snapshot of %d bytes for a footprint of %d", test.name, n, s.Footprint())
+			t.Errorf("%s: a snapshot of %d bytes for a footprint of %d; want it to fit, and the footprint to survive a restore", test.name, n, s.Footprint())
 		}
 	}
 }

@@ -52,7 +52,7 @@ func TestRollbacksUseNoZxidTwice(t *testing.T) {
 			default:
 				z := w.write()
 				if z <= newest {
-					t.Fatalf("seed %d: zxid %v after %v", seed, z, newest)
+					t.Fatalf("seed %d: zxid %v after %v, want a greater one", seed, z, newest)
 				}
 				kept, newest = append(kept, z), z
 			}
@@ -79,16 +79,16 @@ func TestRangeBeginsWithARequestInFormat6(t *testing.T) {
 	}
 	w.stamp.Format = FormatRanges
 	if z := w.write(); z != zxidAt(w.Now)+1 || !w.used(before) || w.used(before+2) {
-		t.Fatalf("%v after the upgrade, with %+v", z, w.history)
+		t.Fatalf("%v after the upgrade, with %+v; want %v, with the gap before it unused", z, w.history, zxidAt(w.Now)+1)
 	}
 	before = w.Zxid
 	w.elect(10)
 	if w.Zxid != before || len(w.history.past) != 1 {
-		t.Fatalf("an election went from %v to %v, with %+v", before, w.Zxid, w.history)
+		t.Fatalf("an election went from %v to %v, with %+v; want no change, and one past range", before, w.Zxid, w.history)
 	}
 	w.Zxid += 1 << 32 // as after the restore of a backup from the future
 	if before = w.Zxid; w.write() != before+1 {
-		t.Fatalf("a clock that is behind went from %v to %v", before, w.Zxid)
+		t.Fatalf("a clock that is behind went from %v to %v, want the next zxid", before, w.Zxid)
 	}
 	if w := newWorld(); !w.Skipped(w.Zxid-1) || w.Skipped(0) {
 		t.Fatal("a new ensemble claims its predecessors' zxids, or not that of the root")
@@ -104,11 +104,11 @@ func TestRangesAreBounded(t *testing.T) {
 	}
 	s := reread(t, written(t, w.State))
 	if len(s.history.past) != maxRanges || s.Digest() != w.Digest() {
-		t.Fatalf("%d ranges, digests %x and %x", len(s.history.past), s.Digest(), w.Digest())
+		t.Fatalf("%d ranges, digests %x and %x; want %d and equal digests", len(s.history.past), s.Digest(), w.Digest(), maxRanges)
 	}
 	for i, z := range taken {
 		if s.Skipped(z) || s.Forgotten(z) != (i < 10) || s.Skipped(z+1) == s.Forgotten(z+1) && z != s.Zxid {
-			t.Fatalf("range %d: skipped %v, forgotten %v", i, s.Skipped(z), s.Forgotten(z))
+			t.Fatalf("range %d: skipped %v, forgotten %v; want false and %v, and the zxid after it either skipped or forgotten", i, s.Skipped(z), s.Forgotten(z), i < 10)
 		}
 	}
 }
@@ -125,6 +125,6 @@ func TestRestoreKeepsBothHistories(t *testing.T) {
 	w.part(1, 0, string(backup))
 	code, z := w.restoreCode(1, 1)
 	if code != 0 || !w.used(theirs) || !w.used(ours) || !w.used(z) || w.used(afterBackup) || w.write() != z+1 {
-		t.Fatalf("%v at %v, with %+v", code, z, w.history)
+		t.Fatalf("%v at %v, with %+v; want success, with both histories used up to the backup, and the next write following on", code, z, w.history)
 	}
 }

@@ -53,12 +53,12 @@ func TestIndexMatchesAMap(t *testing.T) {
 			}
 		}
 		if steps > 5*len(want) {
-			t.Fatalf("finding %d znodes takes %d further steps", len(want), steps)
+			t.Fatalf("finding %d znodes takes %d further steps, want at most %d", len(want), steps, 5*len(want))
 		}
 	}
 	for i := range x.shards {
 		if slots := len(x.shards[i].nodes); slots > 8*minSlots {
-			t.Fatalf("an empty shard has %d slots", slots)
+			t.Fatalf("an empty shard has %d slots, want at most %d", slots, 8*minSlots)
 		}
 	}
 }

@@ -50,10 +50,10 @@ func TestLapsingLeasesKeepSessionsOut(t *testing.T) {
 		w.from(t, "m2", stale)
 		w.from(t, "m2", Request{Kind: ReqExpire, Session: end.Session, AttachZxid: end.AttachZxid, Term: w.Term - 1})
 		if code := w.from(t, "m2", open).Code; code != ErrUnavailable || w.Lapsing() != len(ends)-i {
-			t.Fatalf("an open is %v, with %d leases", code, w.Lapsing())
+			t.Fatalf("an open is %v, with %d leases; want ErrUnavailable with %d", code, w.Lapsing(), len(ends)-i)
 		}
 		if code := w.txn(end.Session, OpCreate("/a", nil, Ephemeral)).Code; code != ErrSessionExpired {
-			t.Errorf("a write is %v", code)
+			t.Errorf("a write is %v, want ErrSessionExpired", code)
 		}
 		w.from(t, "m2", end)
 	}
@@ -82,7 +82,7 @@ func TestCloseWaitsForFormerOwner(t *testing.T) {
 			first := w.from(t, "m2", Request{Kind: ReqOpen, Timeout: 1000, Holder: tc.holder})
 			second := w.from(t, tc.to, Request{Kind: ReqAttach, Session: first.ID, Timeout: 1})
 			if kept := w.Session(first.ID).Timeout == 1000; kept != w.OutwaitsLeases() { // SS-4
-				t.Errorf("the timeout is kept: %t", kept)
+				t.Errorf("the timeout is kept: %t, want %t", kept, !kept)
 			}
 			code := w.from(t, tc.to, Request{Kind: ReqClose, Session: first.ID, AttachZxid: second.Zxid}).Code
 			if sess := w.Session(first.ID); code != tc.want || (sess != nil && sess.Killed) != (code != 0) {
@@ -90,7 +90,7 @@ func TestCloseWaitsForFormerOwner(t *testing.T) {
 			}
 			code = w.from(t, "m2", Request{Kind: ReqRelease, Session: first.ID, AttachZxid: first.Zxid}).Code
 			if w.HasLease(first.ID) || (code == ErrMarshalling) == w.OutwaitsLeases() {
-				t.Errorf("a release is %v, and leaves %+v", code, w.Session(first.ID))
+				t.Errorf("a release is %v, and leaves %+v; want no lease, and ErrMarshalling only in a format that does not outwait leases", code, w.Session(first.ID))
 			}
 		})
 	}

@@ -37,7 +37,7 @@ func TestLongACLInAnOldLogTakesLinearTime(t *testing.T) {
 			t.Errorf("format %d: %d entries, want %d", format, len(got), len(want))
 		}
 		if code := w.code(id, OpCheck("/a", AnyVersion)); code != 0 {
-			t.Errorf("format %d: check: %v", format, code)
+			t.Errorf("format %d: check: %v, want success", format, code)
 		}
 		check(t, w.State)
 	}
@@ -61,7 +61,7 @@ func TestLongACLInAnOldLogTakesLinearTime(t *testing.T) {
 		b = min(b, fastest(different))
 	}
 	if b > 50*a {
-		t.Errorf("%d entries take %d times as long as equal ones", len(different), b/a)
+		t.Errorf("%d entries take %d times as long as equal ones, want at most 50", len(different), b/a)
 	}
 }
 
@@ -97,7 +97,7 @@ func TestParentsAreBounded(t *testing.T) {
 	}
 	old := newWorldOf(1)
 	if out := old.txn(old.open(), deep(60)...); out.Code != 0 || old.nodes.count < 60*501 {
-		t.Errorf("format 1: %v, %d znodes", out.Code, old.nodes.count)
+		t.Errorf("format 1: %v, %d znodes; want success and at least %d", out.Code, old.nodes.count, 60*501)
 	}
 
 	w := newWorld()
@@ -105,12 +105,12 @@ func TestParentsAreBounded(t *testing.T) {
 	before := w.nodes.count
 	out := w.txn(id, deep(1000)...)
 	if out.Code != ErrTooLarge || w.nodes.count != before {
-		t.Errorf("%v, %d znodes", out.Code, w.nodes.count)
+		t.Errorf("%v, %d znodes; want ErrTooLarge and %d", out.Code, w.nodes.count, before)
 	}
 	check(t, w.State)
 	long := "/" + strings.Repeat("x", maxPathBytes-2*maxPathDepth+1) + strings.Repeat("/x", maxPathDepth-1)
 	if out := w.txn(id, OpCreate(long, nil, Parents), OpCheck("/", AnyVersion)); len(long) != maxPathBytes || out.Code != 0 {
-		t.Errorf("one of %d bytes: %v", len(long), out.Code)
+		t.Errorf("one of %d bytes: %v, want success with %d", len(long), out.Code, maxPathBytes)
 	}
 	check(t, w.State)
 }

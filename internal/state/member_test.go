@@ -19,7 +19,7 @@ func TestClientAddressesAreValidated(t *testing.T) {
 		out, _ := w.do(Request{Kind: ReqClients, Addr: addr})
 		shown := strings.Contains(w.Find(ConfigPath).Data(), "participant;"+addr+"\n")
 		if (out.Code == 0) != valid || shown != (valid && addr != "") {
-			t.Errorf("%q: %v, and the config znode shows it: %t", addr, out.Code, shown)
+			t.Errorf("%q: %v, and the config znode shows it: %t; want valid: %t, and shown if it is valid and not empty", addr, out.Code, shown, valid)
 		}
 	}
 }
@@ -45,12 +45,12 @@ func TestNewStorageReplacesADepartedMember(t *testing.T) {
 		}
 		btreeOf(w.sessions).ReplaceOrInsert(&Session{ID: 5, Timeout: 1000, Member: "m2"})
 		if code := record("new", "a"); code != ErrWiped {
-			t.Errorf("format %d: it is in the configuration, and another one gets its place: %v", format, code)
+			t.Errorf("format %d: it is in the configuration, and another one gets its place: %v; want ErrWiped", format, code)
 		}
 		w.Configure(without)
 		w.settle()
 		if code := record("old", "a"); code != ErrNotMember {
-			t.Errorf("format %d: it was removed and is back: %v", format, code)
+			t.Errorf("format %d: it was removed and is back: %v, want ErrNotMember", format, code)
 		}
 		want := map[uint64]Code{2: ErrNotMember}[format]
 		if code := record("new", "b"); code != want {
@@ -74,7 +74,7 @@ func TestNewStorageReplacesADepartedMember(t *testing.T) {
 		w.Configure(without)
 		w.settle()
 		if code := record("new", "c"); code != 0 {
-			t.Errorf("it was forgotten, and is refused: %v", code)
+			t.Errorf("it was forgotten, and is refused: %v; want success", code)
 		}
 		check(t, w.State)
 	}

@@ -560,7 +560,7 @@ func TestStateMatchesTheModel(t *testing.T) {
 			}
 			for _, path := range modelPaths {
 				if n, c := o.v.Get(path); c != nil && !slices.Contains(o.want, printNode(n.Path(), c)) {
-					t.Fatalf("the view has %s", printNode(n.Path(), c))
+					t.Fatalf("the view has %s, which it should not have", printNode(n.Path(), c))
 				}
 			}
 		}
@@ -617,7 +617,7 @@ func TestStateMatchesTheModel(t *testing.T) {
 				id := session()
 				if sess := m.sessions[id]; sess != nil && sess.local { // SS-23
 					if out := run(Request{Kind: ReqOpen, Session: id, Timeout: 1, IDs: sess.IDs, Limit: int64(sess.limit)}); out.Code != 0 || out.ID != id {
-						t.Fatalf("an upgrade: %+v", out)
+						t.Fatalf("an upgrade: %+v, want success with id %v", out, id)
 					}
 					sess.local = false
 					break
@@ -629,7 +629,7 @@ func TestStateMatchesTheModel(t *testing.T) {
 				out := run(q)
 				if m.sessions[id] == nil {
 					if out.Code != ErrSessionExpired {
-						t.Fatalf("closed twice: %v", out.Code)
+						t.Fatalf("closed twice: %v, want ErrSessionExpired", out.Code)
 					}
 					break
 				}
@@ -693,7 +693,7 @@ func TestStateMatchesTheModel(t *testing.T) {
 				out := run(txn(id, ops))
 				if m.sessions[id] == nil {
 					if out.Code != ErrSessionExpired {
-						t.Fatalf("a closed session: %v", out.Code)
+						t.Fatalf("a closed session: %v, want ErrSessionExpired", out.Code)
 					}
 					break
 				}
@@ -709,7 +709,7 @@ func TestStateMatchesTheModel(t *testing.T) {
 				}
 			}
 			if w.Zxid != before+requests { // DM-37
-				t.Fatalf("zxid %v after %v", w.Zxid, before)
+				t.Fatalf("zxid %v after %v, want %v", w.Zxid, before, before+requests)
 			}
 			if !slices.Equal(got, events) {
 				t.Fatalf("events\n got %v\nwant %v", got, events)
@@ -767,10 +767,10 @@ func viewListing(v *View) (out []string) {
 func nothingKept(t tester, s *State) {
 	t.Helper()
 	if s.vers.bytes != 0 || len(s.vers.open) != 0 {
-		t.Fatalf("%d bytes kept, %d views open", s.vers.bytes, len(s.vers.open))
+		t.Fatalf("%d bytes kept, %d views open; want none", s.vers.bytes, len(s.vers.open))
 	}
 	if s.vers.history != nil {
-		t.Fatalf("%d znodes keep an older content", len(s.vers.history))
+		t.Fatalf("%d znodes keep an older content, want none", len(s.vers.history))
 	}
 }
 
@@ -818,7 +818,7 @@ func TestTxnEqualsItsOpsOneByOne(t *testing.T) {
 				all = append(all, c...)
 			}
 			if (code == 0) != (out.Code == 0) {
-				t.Fatalf("%+v: %v, one by one %v", ops, out.Code, code)
+				t.Fatalf("%+v: %v, one by one %v; want the same", ops, out.Code, code)
 			}
 			if code != 0 {
 				single.State = before
@@ -828,7 +828,7 @@ func TestTxnEqualsItsOpsOneByOne(t *testing.T) {
 			if !slices.EqualFunc(changes, all, func(a, b Change) bool {
 				return a.Kind == b.Kind && a.Path == b.Path && slices.Equal(a.ACL.Entries(), b.ACL.Entries())
 			}) {
-				t.Fatalf("events %v, one by one %v", changes, all)
+				t.Fatalf("events %v, one by one %v; want the same", changes, all)
 			}
 			sameListing(t, shape(single.State), shape(whole.State))
 		}

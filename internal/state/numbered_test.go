@@ -31,14 +31,14 @@ func TestNumberedWritesApplyOnce(t *testing.T) {
 	}
 	for number := range uint64(4) {
 		if out := w.numbered(id, number, 0, create); out.Code != ErrBadArguments {
-			t.Errorf("number %d after 3: %+v", number, out)
+			t.Errorf("number %d after 3: %+v, want ErrBadArguments", number, out)
 		}
 	}
 	before := w.Session(id)
 	w.do(Request{Kind: ReqAttach, Session: id, Timeout: 10_000, Password: "pw"})
 	delayed, _ := w.do(Request{Kind: ReqNumbered, Session: id, AttachZxid: before.AttachZxid, Number: 4, Ops: []Op{create}})
 	if delayed.Code != ErrSessionMoved {
-		t.Errorf("a write of the former connection: %+v", delayed)
+		t.Errorf("a write of the former connection: %+v, want ErrSessionMoved", delayed)
 	}
 
 	h := restored(t, w.State).Session(id).Writes
@@ -48,7 +48,7 @@ func TestNumberedWritesApplyOnce(t *testing.T) {
 		}
 	}
 	if _, ok := h.Outcome(2); ok || h.Last != 3 {
-		t.Errorf("number 2 was skipped and 4 rejected: %+v", h)
+		t.Errorf("number 2 was skipped and 4 rejected: %+v; want no outcome for 2, and 3 as the last", h)
 	}
 
 	w.numbered(id, 4, 1, create)
@@ -62,7 +62,7 @@ func TestNumberedWritesApplyOnce(t *testing.T) {
 		t.Error("an earlier record has changed")
 	}
 	if n := w.statOf(t, "/").NumChildren; n != 3 { // with /zookeeper
-		t.Errorf("%d children", n)
+		t.Errorf("%d children, want 3", n)
 	}
 }
 
@@ -75,15 +75,15 @@ func TestNumberedWritesAreBounded(t *testing.T) {
 		id := w.open()
 		for number := range room {
 			if out := w.numbered(id, number+1, 0, slices.Repeat([]Op{check}, steps)...); out.Code != 0 {
-				t.Fatalf("write %d: %v", number+1, out.Code)
+				t.Fatalf("write %d: %v, want success", number+1, out.Code)
 			}
 		}
 		create := OpCreate("/b", nil, Persistent)
 		if out := w.numbered(id, room+1, 0, create); out.Code != ErrThrottled || w.Session(id).Writes.Last != room {
-			t.Errorf("beyond %d writes: %v", room, out.Code)
+			t.Errorf("beyond %d writes: %v, want ErrThrottled", room, out.Code)
 		}
 		if out := w.numbered(id, room+1, 1, create); out.Code != 0 {
-			t.Errorf("after an acknowledgement: %v", out.Code)
+			t.Errorf("after an acknowledgement: %v, want success", out.Code)
 		}
 	}
 }

@@ -46,7 +46,7 @@ func TestParentIsKeptOnceWritten(t *testing.T) {
 		}
 		check(t, w.State)
 		if goes := w.isReaped(t, id, "/dir"); goes != c.goes {
-			t.Errorf("%s: reaped is %v", name, goes)
+			t.Errorf("%s: reaped is %v, want %v", name, goes, c.goes)
 		}
 		check(t, w.State)
 	}
@@ -69,7 +69,7 @@ func TestUpgradeToFormat2ClassifiesContainers(t *testing.T) {
 	w.must(t, id, OpSetACL("/listed", OpenACL(), AnyVersion))
 	before, frozen := written(t, w.State), w.Freeze()
 	if before[len(snapshotMagic)] != 1 {
-		t.Fatalf("a snapshot of format %d", before[len(snapshotMagic)])
+		t.Fatalf("a snapshot of format %d, want 1", before[len(snapshotMagic)])
 	}
 
 	w.stamp.Format = 2
@@ -82,16 +82,16 @@ func TestUpgradeToFormat2ClassifiesContainers(t *testing.T) {
 	}
 	again := restored(t, w.State)
 	if again.Digest() != w.Digest() || again.Format != 2 || written(t, w.State)[len(snapshotMagic)] != 2 {
-		t.Errorf("a snapshot has format %d", again.Format)
+		t.Errorf("a snapshot has format %d, want 2 and the same digest", again.Format)
 	}
 	w.stamp.Format = 1 // by a leader that has not asked yet
 	for dir, goes := range map[string]bool{"/bare": true, "/written": false, "/listed": false, "/later": false, "/asked": true, "/null": true} {
 		if w.isReaped(t, id, dir) != goes {
-			t.Errorf("%s: reaped is %v", dir, !goes)
+			t.Errorf("%s: reaped is %v, want %v", dir, !goes, goes)
 		}
 	}
 	if w.Format != 2 {
-		t.Errorf("it is back at format %d", w.Format)
+		t.Errorf("it is back at format %d, want 2", w.Format)
 	}
 }
 

@@ -17,7 +17,7 @@ func TestQuotasNeedNoPermissionBeforeFormat2(t *testing.T) {
 		w.must(t, w.open(Identity{SchemeDigest, "owner:h"}), OpCreate("/a", nil, Persistent).WithACL(CreatorACL()...))
 		limit := OpCreate("/zookeeper/quota/a/zookeeper_limits", nil, Parents)
 		if code := w.code(w.open(), limit); code != tc.want {
-			t.Errorf("in format %d: %v", tc.format, code)
+			t.Errorf("in format %d: %v, want %v", tc.format, code, tc.want)
 		}
 	}
 }
@@ -41,7 +41,7 @@ func TestSoftQuotaReportsOnlyExcess(t *testing.T) {
 		w.OverSoft = ""
 		w.must(t, id, c.op)
 		if (w.OverSoft == "/a") != c.over || w.OverSoft != "" && w.OverSoft != "/a" {
-			t.Errorf("%d: over %q", i, w.OverSoft)
+			t.Errorf("%d: over %q, want over /a: %t", i, w.OverSoft, c.over)
 		}
 	}
 }

@@ -29,12 +29,12 @@ func TestRecoveryTrustsNoSessionAndNoLaterZxid(t *testing.T) {
 			t.Errorf("clocks %d ms ahead: the session or its ephemeral is left, or m1 counts as removed", ahead)
 		}
 		if !w.used(kept) || w.used(kept+1) || w.used(kept+1_000_000) {
-			t.Errorf("clocks %d ms ahead: zxid %v follows %v", ahead, w.Zxid, kept)
+			t.Errorf("clocks %d ms ahead: zxid %v follows %v, want a gap of more than a million after it", ahead, w.Zxid, kept)
 		}
 		var leases []*Session
 		w.EachLease(func(s *Session) bool { leases = append(leases, s); return true })
 		if len(leases) != 2 || leases[0].ID != id || leases[1].Timeout != 7000 {
-			t.Fatalf("the leases are %+v", leases)
+			t.Fatalf("the leases are %+v; want two: that of %v, and one of 7000 ms", leases, id)
 		}
 		for _, s := range leases {
 			if w.open() != 0 {

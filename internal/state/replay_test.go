@@ -11,7 +11,7 @@ func TestReplayAppliesEpochsAndLeavesNoEffects(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.Cluster != "c" || s.Term != 3 || len(s.Changes) > 0 {
-		t.Errorf("ensemble %q, term %d, changes %v", s.Cluster, s.Term, s.Changes)
+		t.Errorf("ensemble %q, term %d, changes %v; want c, 3 and none", s.Cluster, s.Term, s.Changes)
 	}
 	if _, err := s.Replay(nil, stamp); err == nil {
 		t.Error("an empty command is accepted")
@@ -23,7 +23,7 @@ func TestOpensAndRestoresKnowARequestByItsBytes(t *testing.T) {
 	for _, kind := range []RequestKind{ReqOpen, ReqClose, ReqPart, ReqRestore} {
 		raw := AppendRequest(nil, &Request{Kind: kind})
 		if Opens(raw) != (kind == ReqOpen) || Restores(raw) != (kind == ReqRestore) {
-			t.Errorf("kind %d: opens %v, restores %v", kind, Opens(raw), Restores(raw))
+			t.Errorf("kind %d: opens %v, restores %v; want %v and %v", kind, Opens(raw), Restores(raw), kind == ReqOpen, kind == ReqRestore)
 		}
 	}
 	if Opens(nil) || Restores(nil) {

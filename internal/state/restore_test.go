@@ -53,11 +53,11 @@ func TestLargeSnapshotRestoresTheSameState(t *testing.T) {
 	}
 	b := restored(t, w.State)
 	if b.Digest() != w.Digest() || b.nodes.count != w.nodes.count {
-		t.Fatalf("%d znodes of %d, digests %x and %x", b.nodes.count, w.nodes.count, b.Digest(), w.Digest())
+		t.Fatalf("%d znodes of %d, digests %x and %x; want the same", b.nodes.count, w.nodes.count, b.Digest(), w.Digest())
 	}
 	for p, n := range b.nodes.live() {
 		if n.Path() != p {
-			t.Fatalf("%s is at %s", n.Path(), p)
+			t.Fatalf("%s is at %s, want them equal", n.Path(), p)
 		}
 	}
 	check(t, b)
@@ -83,7 +83,7 @@ func TestRestoreReplacesOnlyZnodes(t *testing.T) {
 			parts := backedUp(t, from.State, 100)
 			for i, p := range parts {
 				if code := w.part(5, uint64(i), p); code != 0 {
-					t.Fatalf("part %d: %v", i, code)
+					t.Fatalf("part %d: %v, want success", i, code)
 				}
 			}
 			want := w.Zxid + 2
@@ -99,15 +99,15 @@ func TestRestoreReplacesOnlyZnodes(t *testing.T) {
 			}
 			check(t, w.State)
 			if w.Format != NewestFormat {
-				t.Errorf("the ensemble is at format %d", w.Format)
+				t.Errorf("the ensemble is at format %d, want %d", w.Format, NewestFormat)
 			}
 			if w.Cluster != before.Cluster || w.Term != before.Term || w.Now != max(before.Now, from.Now) || fmt.Sprint(w.Servers) != fmt.Sprint(before.Servers) ||
 				fmt.Sprint(w.members) != fmt.Sprint(before.members) || w.lastID != from.lastID || btreeOf(w.sessions).Len() != 0 || w.ephemerals != 0 || w.staged != nil {
-				t.Errorf("cluster %q term %d now %d servers %v members %v last %v, %d sessions, %d ephemerals",
+				t.Errorf("cluster %q term %d now %d servers %v members %v last %v, %d sessions, %d ephemerals; want the ensemble's own cluster, term and members, the later time, the backup's last id, and no session",
 					w.Cluster, w.Term, w.Now, w.Servers, w.members, w.lastID, btreeOf(w.sessions).Len(), w.ephemerals)
 			}
 			if text := w.nodes.get(ConfigPath).Data(); !strings.HasPrefix(text, "server.m1=a1:participant\nserver.m2=:participant\n") {
-				t.Errorf("config shows %q", text)
+				t.Errorf("config shows %q; want m1 at a1, and m2 without an address", text)
 			}
 			for _, s := range []string{"/here", "/e", "/p/e"} {
 				if w.nodes.get(s) != nil {
@@ -116,10 +116,10 @@ func TestRestoreReplacesOnlyZnodes(t *testing.T) {
 			}
 			have, was := w.nodes.get("/p").Content, from.nodes.get("/p").Content
 			if have.Data() != was.Data() || have.Czxid != was.Czxid || have.Mzxid != was.Mzxid || have.Version != was.Version || have.extra().creates != was.extra().creates || have.Pzxid() != want {
-				t.Errorf("/p is %+v, was %+v", have.Stat(), was.Stat())
+				t.Errorf("/p is %+v, was %+v; want the same, with Pzxid %v", have.Stat(), was.Stat(), want)
 			}
 			if code := w.code(id, OpCreate("/late", nil, Ephemeral)); code != ErrSessionExpired {
-				t.Errorf("a session of the old state: %v", code)
+				t.Errorf("a session of the old state: %v, want ErrSessionExpired", code)
 			}
 			sameListing(t, listing(restored(t, w.State)), listing(w.State))
 			// The same requests lead another member to the same state (P18).
@@ -132,11 +132,11 @@ func TestRestoreReplacesOnlyZnodes(t *testing.T) {
 				other.settle()
 			}
 			if a, b := w.Digest(), other.Digest(); a != b {
-				t.Errorf("digests %x and %x", a, b)
+				t.Errorf("digests %x and %x, want the same", a, b)
 			}
 			btreeOf(w.lapsing).Clear(false)
 			if next := w.open(); next <= from.lastID {
-				t.Errorf("session id %v again", next)
+				t.Errorf("session id %v again, want more than %v", next, from.lastID)
 			}
 		})
 	}
@@ -154,7 +154,7 @@ func TestInconsistentRestoreChangesNothing(t *testing.T) {
 		t.Helper()
 		for i, p := range parts {
 			if code := w.part(id, uint64(i), p); code != 0 {
-				t.Fatalf("part %d: %v", i, code)
+				t.Fatalf("part %d: %v, want success", i, code)
 			}
 		}
 		code, _ := w.restoreCode(id, uint64(len(parts)))
@@ -213,11 +213,11 @@ func TestZxidsFollowTheClock(t *testing.T) {
 		w.stamp.Now = 9000
 		w.Advance(w.stamp)
 		if w.Zxid != tc.first {
-			t.Errorf("format %d begins at %v", tc.format, w.Zxid)
+			t.Errorf("format %d begins at %v, want %v", tc.format, w.Zxid, tc.first)
 		}
 		w.part(5, 0, parts[0])
 		if code, zxid := w.restoreCode(5, 1); code != 0 || zxid != tc.restored {
-			t.Errorf("format %d restores at %v: %v", tc.format, zxid, code)
+			t.Errorf("format %d restores at %v: %v, want success at %v", tc.format, zxid, code, tc.restored)
 		}
 	}
 }

@@ -205,7 +205,7 @@ func TestRefusedChangesNothing(t *testing.T) {
 	} {
 		out, changes := w.do(Request{Kind: ReqTxn, Session: id, AttachZxid: w.Session(id).AttachZxid, Ops: ops})
 		if out.Code == 0 || len(changes) != 0 {
-			t.Fatalf("%v: code %d, changes %v", ops, out.Code, changes)
+			t.Fatalf("%v: code %d, changes %v; want a failure without changes", ops, out.Code, changes)
 		}
 		sameListing(t, listing(w.State), before)
 		if w.sum != sum {
@@ -221,7 +221,7 @@ func TestRefusedChangesNothing(t *testing.T) {
 		{Kind: ReqReap, Term: 1, Path: "/a", Token: 1},
 	} {
 		if out, changes := w.do(q); out.Code == 0 || len(changes) != 0 {
-			t.Fatalf("%+v: code %d, changes %v", q, out.Code, changes)
+			t.Fatalf("%+v: code %d, changes %v; want a failure without changes", q, out.Code, changes)
 		}
 		sameListing(t, listing(w.State), before)
 	}
@@ -241,7 +241,7 @@ func TestMemberWithAnotherStorageIsRefused(t *testing.T) {
 	}
 	out, changes := w.do(Request{Kind: ReqMember, Member: Member{ID: "m2", Storage: "s2", Addr: "a2"}})
 	if out.Code != 0 || len(changes) != 1 || changes[0].Path != ConfigPath || changes[0].Kind != Changed {
-		t.Fatalf("code %d, changes %v", out.Code, changes)
+		t.Fatalf("code %d, changes %v; want 0, and one change of the config znode", out.Code, changes)
 	}
 	want = fmt.Sprintf("server.m1=a1:participant\nserver.m2=a2:observer\nversion=%x", int64(out.Zxid))
 	st := w.statOf(t, ConfigPath)
@@ -250,10 +250,10 @@ func TestMemberWithAnotherStorageIsRefused(t *testing.T) {
 	}
 	out, changes = w.do(Request{Kind: ReqMember, Member: Member{ID: "m2", Storage: "s3", Addr: "a3"}})
 	if out.Code != ErrWiped || len(changes) != 0 || show() != want {
-		t.Fatalf("code %d, changes %v, config %q", out.Code, changes, show())
+		t.Fatalf("code %d, changes %v, config %q; want ErrWiped, no changes and %q", out.Code, changes, show(), want)
 	}
 	if code := w.code(id, OpSet(ConfigPath, nil, AnyVersion)); code != ErrNoAuth { // DM-13
-		t.Errorf("writing the config znode: %v", code)
+		t.Errorf("writing the config znode: %v, want ErrNoAuth", code)
 	}
 
 	// A member that has left is refused, and the config znode follows. It also
@@ -261,7 +261,7 @@ func TestMemberWithAnotherStorageIsRefused(t *testing.T) {
 	w.Configure([]Server{{"m1", true}})
 	w.settle()
 	if !w.Member("m2").Removed || strings.Contains(show(), "m2") {
-		t.Errorf("m2 left, but: %+v, %q", w.Member("m2"), show())
+		t.Errorf("m2 left, but: %+v, %q; want it removed and not shown", w.Member("m2"), show())
 	}
 	check(t, w.State)
 }
@@ -302,32 +302,32 @@ func TestUpgradedSessionBelongsToItsMember(t *testing.T) {
 	id := LocalID | 7
 	for _, bad := range []SessionID{1, other, 3 << 56} {
 		if out, _ := w.do(Request{Kind: ReqOpen, Session: bad, Timeout: 1000}); out.Code != ErrBadArguments {
-			t.Errorf("%v was opened: %v", bad, out.Code)
+			t.Errorf("%v was opened: %v, want ErrBadArguments", bad, out.Code)
 		}
 	}
 	if out, _ := w.do(Request{Kind: ReqLocal, IDs: make([]Identity, MaxIdentities+1), Ops: []Op{OpCheck("/", AnyVersion)}}); out.Code != ErrTooLarge {
-		t.Errorf("too many identities: %v", out.Code)
+		t.Errorf("too many identities: %v, want ErrTooLarge", out.Code)
 	}
 	out, _ := w.do(Request{Kind: ReqOpen, Session: id, Timeout: 1000, Password: "pw"})
 	if out.Code != 0 || out.ID != id || w.Session(id).AttachZxid != 0 || w.Session(id).Member != "m1" {
 		t.Fatalf("got %+v, %+v, want the session on m1, with attach zxid 0", out, w.Session(id))
 	}
 	if out, _ := w.do(Request{Kind: ReqOpen, Session: id, Timeout: 1000}); out.Code != ErrBadArguments || w.Session(id).password != "pw" {
-		t.Errorf("opened twice: %v", out.Code)
+		t.Errorf("opened twice: %v, want ErrBadArguments and the password unchanged", out.Code)
 	}
 	for _, q := range []Request{{Kind: ReqTxn, Ops: []Op{OpCheck("/", AnyVersion)}}, {Kind: ReqAuth}, {Kind: ReqClose}} {
 		q.Session = id
 		if out := w.Apply(AppendRequest(nil, &q), "m2", w.stamp); out.Code != ErrSessionMoved || w.Session(id) == nil {
-			t.Errorf("another member's request %d: %v", q.Kind, out.Code)
+			t.Errorf("another member's request %d: %v, want ErrSessionMoved and the session kept", q.Kind, out.Code)
 		}
 	}
 	w.must(t, id, OpCreate("/e", nil, Ephemeral))
 	q := Request{Kind: ReqExpire, Session: id, Term: 1}
 	if out := w.Apply(AppendRequest(nil, &q), "m2", w.stamp); out.Code != 0 || w.nodes.get("/e") != nil { // whoever leads
-		t.Errorf("expired by the leader: %v", out.Code)
+		t.Errorf("expired by the leader: %v, want success and the ephemeral gone", out.Code)
 	}
 	if last, _ := w.do(Request{Kind: ReqOpen, Timeout: 1000}); last.ID <= other || last.ID>>56 != 1 {
-		t.Errorf("the next session is %v, after %v", last.ID, other)
+		t.Errorf("the next session is %v, after %v; want a greater id that begins with 1", last.ID, other)
 	}
 }
 
@@ -339,7 +339,7 @@ func TestSessionIDsAreUniqueAndIncrease(t *testing.T) {
 	for i := range 50 {
 		id := w.open()
 		if id <= last || uint64(id)>>56 != 1 {
-			t.Fatalf("session %v after %v", id, last)
+			t.Fatalf("session %v after %v, want a greater id that begins with 1", id, last)
 		}
 		if i%3 == 0 {
 			w.do(Request{Kind: ReqClose, Session: id, AttachZxid: w.Session(id).AttachZxid})
@@ -377,7 +377,7 @@ func TestCloseDeletesEphemeralsUnderOneZxid(t *testing.T) {
 		}
 		st := w.statOf(t, "/p")
 		if st.Pzxid != out.Zxid || st.Cversion != was.Cversion+3 || st.NumChildren != 1 {
-			t.Errorf("%s, closed at %v", printStat(st), out.Zxid)
+			t.Errorf("%s, closed at %v; want that Pzxid, Cversion %d and one child", printStat(st), out.Zxid, was.Cversion+3)
 		}
 		for _, n := range w.nodes.live() {
 			if n.extra().owner == a {
@@ -385,7 +385,7 @@ func TestCloseDeletesEphemeralsUnderOneZxid(t *testing.T) {
 			}
 		}
 		if code := w.code(a, OpCreate("/late", nil, Ephemeral)); code != ErrSessionExpired { // CG-11
-			t.Errorf("a write of the closed session: %v", code)
+			t.Errorf("a write of the closed session: %v, want ErrSessionExpired", code)
 		}
 		check(t, w.State)
 	}
@@ -427,7 +427,7 @@ func TestBatchesApplyOnceInOrder(t *testing.T) {
 			t.Fatalf("%d: %+v: got %v, want %v", i, c, got, c.want)
 		}
 		if o := s.Origin("a"); o != nil && len(o.Kept) != c.kept {
-			t.Fatalf("%d: %+v: %d batches kept", i, c, len(o.Kept))
+			t.Fatalf("%d: %+v: %d batches kept, want %d", i, c, len(o.Kept), c.kept)
 		}
 	}
 	// The results survive a snapshot.
@@ -457,11 +457,11 @@ func TestTimeNeverGoesBack(t *testing.T) {
 	}
 	w.OpenEpoch(Epoch{}, Stamp{Now: 1, Term: 3})
 	if w.Now != 5000 || w.Term != 3 {
-		t.Errorf("now %d, term %d", w.Now, w.Term)
+		t.Errorf("now %d, term %d; want 5000 and 3", w.Now, w.Term)
 	}
 	w.OpenEpoch(Epoch{Cluster: "other"}, Stamp{Term: 2})
 	if w.Term != 3 || w.Cluster != "c" {
-		t.Errorf("term %d, cluster %q", w.Term, w.Cluster)
+		t.Errorf("term %d, cluster %q; want 3 and c", w.Term, w.Cluster)
 	}
 }
 
@@ -524,17 +524,17 @@ func TestDeleteTreeIsBounded(t *testing.T) {
 	refused := leastCost(5, func() {
 		for _, path := range []string{"/t/d", "/t"} {
 			if code := w.code(id, Op{Kind: DeleteTree, Path: path}); code != ErrTooLarge || w.nodes.count != there {
-				t.Fatalf("%s: %v, %d znodes of %d", path, code, w.nodes.count, there)
+				t.Fatalf("%s: %v, %d znodes of %d; want ErrTooLarge and all of them", path, code, w.nodes.count, there)
 			}
 		}
 	})
 	w.must(t, id, OpDelete(last, AnyVersion))
 	accepted := leastCost(1, func() { w.must(t, id, Op{Kind: DeleteTree, Path: "/t/d"}) })
 	if refused.bytes > accepted.bytes || refused.time > accepted.time {
-		t.Errorf("refused for %+v, accepted for %+v", refused, accepted)
+		t.Errorf("refused for %+v, accepted for %+v; want the refusal to cost no more", refused, accepted)
 	}
 	if n := there - w.nodes.count; n != MaxDeleteTree+1 {
-		t.Errorf("%d znodes were deleted", n)
+		t.Errorf("%d znodes were deleted, want %d", n, MaxDeleteTree+1)
 	}
 	check(t, w.State)
 }
@@ -546,19 +546,19 @@ func TestEphemeralLimitCountsDeletions(t *testing.T) {
 	id := out.ID
 	w.must(t, id, OpCreate("/1", nil, Ephemeral), OpCreate("/2", nil, Ephemeral))
 	if code := w.code(id, OpCreate("/3", nil, Ephemeral)); code != ErrThrottled {
-		t.Errorf("the third: %v", code)
+		t.Errorf("the third: %v, want ErrThrottled", code)
 	}
 	w.must(t, id, OpDelete("/1", AnyVersion), OpCreate("/3", nil, Ephemeral))
 	w.must(t, id, OpDelete("/3", AnyVersion), OpCreate("/3", nil, Ephemeral), OpDelete("/3", AnyVersion), OpCreate("/4", nil, Ephemeral))
 	if out := w.txn(id, OpDelete("/2", AnyVersion), OpCreate("/5", nil, Ephemeral), OpCreate("/6", nil, Ephemeral)); out.Code != ErrThrottled {
-		t.Errorf("one too many: %+v", out)
+		t.Errorf("one too many: %+v, want ErrThrottled", out)
 	}
 	w.must(t, id, OpCreate("/p", nil, Persistent))
 	other := w.open()
 	w.must(t, other, OpCreate("/x", nil, Ephemeral))
 	// Another session's ephemeral makes no room.
 	if out := w.txn(id, OpDelete("/x", AnyVersion), OpCreate("/x", nil, Ephemeral)); out.Code != ErrThrottled {
-		t.Errorf("in the place of another's: %+v", out)
+		t.Errorf("in the place of another's: %+v, want ErrThrottled", out)
 	}
 	check(t, w.State)
 }
@@ -600,7 +600,7 @@ func TestReplayGivesTheSameState(t *testing.T) {
 	}
 	sameListing(t, listing(again.State), listing(w.State))
 	if again.Digest() != w.Digest() {
-		t.Error("digests differ")
+		t.Errorf("the digest is %x, want %x", again.Digest(), w.Digest())
 	}
 	w.Format++
 	if again.Digest() == w.Digest() {
@@ -628,7 +628,7 @@ func TestStateNeedsSystemZnodesAndOrderedMembers(t *testing.T) {
 	w := newWorld()
 	w.members = []Member{{ID: "b"}, {ID: "a"}}
 	if _, err := ReadSnapshot(bytes.NewReader(written(t, w.State))); !errors.Is(err, ErrDataInconsistency) || !strings.Contains(err.Error(), "out of order") {
-		t.Errorf("a snapshot of it: %v", err)
+		t.Errorf("a snapshot of it: %v, want ErrDataInconsistency with %q", err, "out of order")
 	}
 }
 
@@ -637,7 +637,7 @@ func TestUnknownComparisonIsRefused(t *testing.T) {
 	for cmp, want := range map[Cmp]bool{Greater: true, Greater + 1: false} {
 		b := AppendRequest(nil, &Request{Kind: ReqTxn, Ops: []Op{{Kind: CheckChildren, Path: "/a", Cmp: cmp, N: 1}}})
 		if _, ok := ReadRequest(b); ok != want {
-			t.Errorf("comparison %d is read: %v", cmp, ok)
+			t.Errorf("comparison %d is read: %v, want %v", cmp, ok, want)
 		}
 	}
 }

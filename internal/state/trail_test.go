@@ -65,6 +65,6 @@ func TestTrailCostDoesNotGrowWithDepth(t *testing.T) {
 		return true
 	})
 	if znodes < 4000 || asked > 2*znodes {
-		t.Errorf("%d znodes took %d questions", znodes, asked)
+		t.Errorf("%d znodes took %d questions; want at least 4000, with at most 2 questions each", znodes, asked)
 	}
 }

@@ -181,7 +181,7 @@ func inOrder(b *sorted[*Znode]) (paths []string) {
 func TestNewTreeHasOnlySystemZnodes(t *testing.T) {
 	s := New()
 	if s.nodes.count != 4 {
-		t.Fatalf("%d znodes", s.nodes.count)
+		t.Fatalf("%d znodes, want 4", s.nodes.count)
 	}
 	for path, want := range map[string]string{
 		"/":           `/ czxid=0 mzxid=0 pzxid=0 ctime=0 mtime=0 version=0 cversion=-1 aversion=0 owner=0x0 length=0 children=1 creates=0 data="" kind=0 ttl=0 acl=[{cdrwa world anyone}]`,
@@ -211,13 +211,13 @@ func TestVersionWrapsAndSkipsMinusOne(t *testing.T) {
 	w.update(n, func() { n.Version, n.ownExtra().aversion = -2, -2 })
 	w.must(t, id, OpSet("/a", nil, -2), OpSet("/a", nil, 0), Op{Kind: SetACL, Path: "/a", ACL: OpenACL(), Version: -2})
 	if n.Version != 1 || n.extra().aversion != 0 {
-		t.Errorf("version %d, aversion %d", n.Version, n.extra().aversion)
+		t.Errorf("version %d, aversion %d; want 1 and 0", n.Version, n.extra().aversion)
 	}
 	w.update(n, func() { n.Version = math.MaxInt32 })
 	w.must(t, id, OpSet("/a", []byte("x"), math.MaxInt32)) // PEER-53: it is not frozen there
 	w.must(t, id, OpSet("/a", []byte("y"), math.MinInt32))
 	if n.Version != math.MinInt32+1 || n.Data() != "y" {
-		t.Errorf("version %d, data %q", n.Version, n.Data())
+		t.Errorf("version %d, data %q; want %d and \"y\"", n.Version, n.Data(), math.MinInt32+1)
 	}
 }
 
@@ -240,7 +240,7 @@ func TestCounterNeverWraps(t *testing.T) {
 			t.Errorf("counter %d: %s, want %s", c.creates, got, c.name)
 		}
 		if seq, ok := zkpath.Sequence(out.Steps[0].Path); !ok || seq != c.creates {
-			t.Errorf("%s is read as %d, %v", c.name, seq, ok)
+			t.Errorf("%s is read as %d, %v; want %d", c.name, seq, ok, c.creates)
 		}
 		if got, want := n.Stat().Cversion, int32(2*n.extra().creates-int64(n.NumChildren())); got != want {
 			t.Errorf("cversion %d, want %d", got, want)
@@ -252,7 +252,7 @@ func TestCounterNeverWraps(t *testing.T) {
 		return true
 	})
 	if last != "/q/n10000000000" {
-		t.Errorf("the last in sequence is %s", last)
+		t.Errorf("the last in sequence is %s, want %q", last, "/q/n10000000000")
 	}
 	check(t, w.State)
 }
@@ -453,7 +453,7 @@ func BenchmarkMillion(b *testing.B) {
 	b.Run("get", func(b *testing.B) {
 		for b.Loop() {
 			if n := w.nodes.get(path()); n.Data()[0] == 0 || n.Stat().DataLength == 0 {
-				b.Fatal("missing")
+				b.Fatal("the znode's data is missing")
 			}
 		}
 	})
@@ -541,7 +541,7 @@ func TestDescendantsComeBeforeTheirParents(t *testing.T) {
 			return len(got) < limit
 		})
 		if strings.Join(got, " ") != want || all != (limit > 3) {
-			t.Errorf("up to %d: %q, all: %t", limit, got, all)
+			t.Errorf("up to %d: %q, all: %t; want %q, all: %t", limit, got, all, want, limit > 3)
 		}
 	}
 }

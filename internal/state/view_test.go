@@ -28,7 +28,7 @@ func TestViewExpires(t *testing.T) {
 		for i := from; i < to; i++ {
 			w.must(t, id, OpSet(path(i), []byte("new"), AnyVersion))
 			if kept := w.Size().Kept; kept > limit+int64(len(value))+keptOverhead {
-				t.Fatalf("%d bytes are kept", kept)
+				t.Fatalf("%d bytes are kept, want at most %d", kept, limit+int64(len(value))+keptOverhead)
 			}
 		}
 	}
@@ -36,17 +36,17 @@ func TestViewExpires(t *testing.T) {
 	young := w.OpenView(w.Zxid, w.Now, false)
 	set(3, 6)
 	if _, c := old.Get(path(0)); old.Expired || c.Data() != string(value) {
-		t.Errorf("the old one before the bound: expired %v, %d bytes", old.Expired, len(c.Data()))
+		t.Errorf("the old one before the bound: expired %v, %d bytes; want false and %d", old.Expired, len(c.Data()), len(value))
 	}
 	set(6, 9)
 	_, late := young.Get(path(8))
 	_, early := young.Get(path(2))
 	if !old.Expired || young.Expired || late.Data() != string(value) || early.Data() != "new" {
-		t.Errorf("expired %v and %v, %d bytes, %q", old.Expired, young.Expired, len(late.Data()), early.Data())
+		t.Errorf("expired %v and %v, %d bytes, %q; want true and false, %d, and \"new\"", old.Expired, young.Expired, len(late.Data()), early.Data(), len(value))
 	}
 	set(9, 20)
 	if !young.Expired || pinned.Expired {
-		t.Errorf("expired %v, the pinned one %v", young.Expired, pinned.Expired)
+		t.Errorf("expired %v, the pinned one %v; want true and false", young.Expired, pinned.Expired)
 	}
 	sameListing(t, viewListing(pinned), was)
 	for _, v := range []*View{old, young, pinned} {
@@ -68,15 +68,15 @@ func TestViewPaysForDeleted(t *testing.T) {
 	f := w.Freeze()
 	w.must(t, id, OpDelete("/shown", AnyVersion), OpDelete("/later", AnyVersion))
 	if n := f.Retained(w.State); n < 5*size {
-		t.Errorf("the snapshot retains %d bytes", n)
+		t.Errorf("the snapshot retains %d bytes, want at least %d", n, 5*size)
 	}
 	if n := f.Retained(New()) - f.Retained(w.State); n <= 0 {
-		t.Errorf("its tree is replaced, and it retains %d bytes more", n)
+		t.Errorf("its tree is replaced, and it retains %d bytes more; want more than 0", n)
 	}
 	for f.View.Close(1) {
 	}
 	if kept := w.Size().Kept; kept < size || kept > 2*size {
-		t.Errorf("%d bytes are kept for the view", kept)
+		t.Errorf("%d bytes are kept for the view, want %d to %d", kept, size, 2*size)
 	}
 	for view.Close(1) {
 	}
@@ -104,11 +104,11 @@ func TestViewsCloseInAnyOrder(t *testing.T) {
 				kept++
 			}
 			if kept != len(open) {
-				t.Errorf("order %v: %d old contents for %d views", order, kept, len(open))
+				t.Errorf("order %v: %d old contents for %d views, want one for each", order, kept, len(open))
 			}
 			for i, v := range open {
 				if _, c := v.Get("/a"); c.Data() != fmt.Sprint(i) {
-					t.Errorf("order %v: view %d shows %q", order, i, c.Data())
+					t.Errorf("order %v: view %d shows %q, want \"%d\"", order, i, c.Data(), i)
 				}
 			}
 		}

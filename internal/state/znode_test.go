@@ -72,7 +72,7 @@ func TestDataOfEveryLength(t *testing.T) {
 			clear(raw)
 			for _, s := range []*State{w.State, restored(t, w.State)} {
 				if n := s.Find("/a"); n == nil || n.Data() != want || n.Stat().DataLength != to {
-					t.Fatalf("from %d bytes to %d: %+v", from, to, n)
+					t.Fatalf("from %d bytes to %d: %+v; want the new data, of that length", from, to, n)
 				}
 				check(t, s)
 			}
@@ -95,6 +95,6 @@ func TestSetAllocatesOnlyWhatItKeeps(t *testing.T) {
 	}
 	clear(raw) // a caller or a watcher that keeps the path must not keep the log entry
 	if got, told := out.Steps[0].Path, w.Changes[0].Path; got != "/config" || told != "/config" {
-		t.Errorf("the result is about %q, and the change about %q", got, told)
+		t.Errorf("the result is about %q, and the change about %q; want /config for both", got, told)
 	}
 }

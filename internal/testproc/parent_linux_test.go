@@ -25,7 +25,7 @@ func TestChildrenOfOthersSurvive(t *testing.T) {
 		other.Process.Signal(syscall.SIGTERM)
 		other.Wait()
 		if got := other.ProcessState.Sys().(syscall.WaitStatus).Signal(); got != syscall.SIGTERM {
-			t.Errorf("another library's child has exited: %v", got)
+			t.Errorf("another library's child has exited: %v, want %v", got, syscall.SIGTERM)
 		}
 	}
 }

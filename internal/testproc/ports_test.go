@@ -17,7 +17,7 @@ func TestFreePortsAreDistinctAndUnused(t *testing.T) {
 			t.Fatal(err)
 		}
 		if given[port] {
-			t.Errorf("port %d again", port)
+			t.Errorf("port %d again, want each port once", port)
 		}
 		given[port] = true
 		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))

@@ -54,18 +54,18 @@ func TestOutputIsReadByLine(t *testing.T) {
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	if line, err := p.ReadLine(canceled); !errors.Is(err, context.Canceled) {
-		t.Errorf("half a line: %q, %v", line, err)
+		t.Errorf("half a line: %q, %v; want context.Canceled", line, err)
 	}
 	fmt.Fprint(p.Stdin, "st")
 	p.Stdin.Close()
 	if got := p.Line(t); got != "last" {
-		t.Errorf("the last line is %q", got)
+		t.Errorf("the last line is %q, want %q", got, "last")
 	}
 	if line, err := p.ReadLine(t.Context()); err != io.EOF {
-		t.Errorf("after the last line: %q, %v", line, err)
+		t.Errorf("after the last line: %q, %v; want io.EOF", line, err)
 	}
 	if code := p.Wait(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("exit code %d, want 0", code)
 	}
 }
 
@@ -92,11 +92,11 @@ func TestAwaitStopsOnConditionCancelOrExit(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	if err := p.Await(ctx, func() bool { cancel(); return false }); !errors.Is(err, context.Canceled) {
-		t.Errorf("canceled: %v", err)
+		t.Errorf("canceled: %v, want context.Canceled", err)
 	}
 	p.Stdin.Close()
 	if err := p.Await(t.Context(), func() bool { return false }); err == nil || !strings.Contains(err.Error(), "broken") {
-		t.Errorf("exited: %v", err)
+		t.Errorf("exited: %v, want an error with %q", err, "broken")
 	}
 }
 
@@ -120,7 +120,7 @@ func TestProcessDiesWithItsParent(t *testing.T) {
 	}
 	// Stop returns once the child has closed the shared output too.
 	if code := p.Stop(t, os.Kill); code != -1 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("exit code %d, want -1", code)
 	}
 }
 
@@ -137,6 +137,6 @@ func TestBuildCompilesOrReportsErrors(t *testing.T) {
 	}
 	write("missing()")
 	if _, err := BuildIn(t.TempDir(), source); err == nil || !strings.Contains(err.Error(), "undefined: missing") {
-		t.Errorf("a program with an error: %v", err)
+		t.Errorf("a program with an error: %v, want an error with %q", err, "undefined: missing")
 	}
 }

@@ -26,13 +26,13 @@ func TestPausesBackOffAndCancel(t *testing.T) {
 		}{{0, 0, true}, {time.Second, time.Second, true}, {time.Minute, 2 * time.Second, false}, {0, 0, false}} {
 			began := time.Now()
 			if ok := Sleep(brief, c.d); ok != c.ok || time.Since(began) != c.took {
-				t.Errorf("a pause of %v takes %v, %t", c.d, time.Since(began), ok)
+				t.Errorf("a pause of %v takes %v, %t; want %v, %t", c.d, time.Since(began), ok, c.took, c.ok)
 			}
 		}
 	})
 	for attempt, want := range []time.Duration{5, 10, 20, 40, 80, 100, 100, 100} {
 		if got := Backoff(attempt); got != want*time.Millisecond {
-			t.Errorf("after attempt %d it waits for %v", attempt, got)
+			t.Errorf("after attempt %d it waits for %v, want %v", attempt, got, want*time.Millisecond)
 		}
 	}
 	if Backoff(1000) != 100*time.Millisecond {

@@ -36,7 +36,7 @@ func TestOverflowCoversTheWholeRequest(t *testing.T) {
 	}
 	const want = "+/0-0 +/0-1 +/0-2 !/0-3 +/1-0 +/1-1 +/1-2 +/1-3 +/1-4 +/1-5 +/1-6 +/1-7 +/1-8 +/1-9"
 	if got := strings.Join(got, " "); got != want {
-		t.Errorf("got %s", got)
+		t.Errorf("got %s, want %v", got, want)
 	}
 }
 
@@ -90,12 +90,12 @@ func TestDeletedTreeFiresLikeSingleDeletes(t *testing.T) {
 				}
 			}
 			if !slices.Equal(got[0], got[1]) {
-				t.Fatalf("of the tree %q, one by one %q", got[0], got[1])
+				t.Fatalf("of the tree %q, one by one %q; want the same", got[0], got[1])
 			}
 		}
 		table := tables[0]
 		if watched := len(table.data.at)+len(table.child.at)+len(table.subtree.at) > 0; watched != (len(table.dirs.paths) > 0) {
-			t.Fatalf("with %d watches the table knows the directories %v", table.count, table.dirs.paths)
+			t.Fatalf("with %d watches the table knows the directories %v, want directories exactly while it has watches", table.count, table.dirs.paths)
 		}
 	})
 }

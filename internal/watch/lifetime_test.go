@@ -47,11 +47,11 @@ func TestWatchesOfOneContextEndTogether(t *testing.T) {
 			table.End(three[i])
 		}
 		if ctx.waiting != 0 || len(table.byDone) != 0 {
-			t.Fatalf("%d functions wait without a watch", ctx.waiting)
+			t.Fatalf("%d functions wait without a watch, want none", ctx.waiting)
 		}
 		table.End(watch(ctx, 1000)[500])
 		if ctx.waiting != 1 {
-			t.Errorf("%d functions wait", ctx.waiting)
+			t.Errorf("%d functions wait, want 1", ctx.waiting)
 		}
 		watch(t.Context(), 1)
 		cancel()
@@ -59,7 +59,7 @@ func TestWatchesOfOneContextEndTogether(t *testing.T) {
 		watch(inner, 1)
 		synctest.Wait()
 		if n, _ := table.Counts(); n != 1 || len(table.byDone) != 1 {
-			t.Errorf("%d watches and %d lifetimes are left", n, len(table.byDone))
+			t.Errorf("%d watches and %d lifetimes are left, want 1 and 1", n, len(table.byDone))
 		}
 	})
 }

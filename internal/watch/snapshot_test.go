@@ -91,7 +91,7 @@ func TestSnapshotFiresEveryAffectedWatch(t *testing.T) {
 			}
 			for _, ev := range x.events {
 				if ev.Zxid != st.Zxid { // WT-18
-					t.Fatalf("%s on %s: event %+v, the state is of %v", x.kind, x.path, ev, st.Zxid)
+					t.Fatalf("%s on %s: event %+v, the state is of %v; want that zxid", x.kind, x.path, ev, st.Zxid)
 				}
 			}
 		}
@@ -174,14 +174,14 @@ func TestSnapshotFiresConfigChangeAtSameZxid(t *testing.T) {
 	old := st.snapshot(t)
 	st.Configure([]state.Server{{ID: "m1", Voter: true}})
 	if old.Zxid != st.Zxid {
-		t.Fatalf("zxid %v was %v", st.Zxid, old.Zxid)
+		t.Fatalf("zxid %v was %v, want no change", st.Zxid, old.Zxid)
 	}
 	for _, kind := range []string{"data", "persistent", "recursive"} {
 		table := newTable()
 		r := record(table, newWatcher(1), kind, state.ConfigPath)
 		table.FireDifferences(old, st.State)
 		if want := []Event{{Type: EventChanged, Path: state.ConfigPath, Zxid: st.Zxid}}; !slices.Equal(r.events, want) {
-			t.Errorf("%s got %+v", kind, r.events)
+			t.Errorf("%s got %+v, want %+v", kind, r.events, want)
 		}
 		table.FireDifferences(st.State, st.snapshot(t))
 		if len(r.events) != 1 {

@@ -47,7 +47,7 @@ func TestUnlessCodeReturnsTheCause(t *testing.T) {
 	}
 	for _, err := range []error{errEnough, &Error{Op: "set", Code: state.ErrThrottled, Err: errEnough}} {
 		if got := UnlessCode(err); got != err {
-			t.Errorf("%v of %v", got, err)
+			t.Errorf("%v of %v, want it unchanged", got, err)
 		}
 	}
 }

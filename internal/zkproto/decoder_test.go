@@ -86,10 +86,10 @@ func TestFields(t *testing.T) {
 		d := NewDecoder(unhex(t, f.hex), errBad)
 		got := readers[f.reader](d)
 		if f.want == nil && d.Err() != errBad || f.want != nil && (d.Err() != nil || !reflect.DeepEqual(got, f.want)) {
-			t.Errorf("%s of %s: %#v, %v", f.reader, f.hex, got, d.Err())
+			t.Errorf("%s of %s: %#v, %v; want %#v, or errBad if that is nil", f.reader, f.hex, got, d.Err(), f.want)
 		}
 		if len(d.Rest()) > 0 {
-			t.Errorf("%s of %s leaves %x", f.reader, f.hex, d.Rest())
+			t.Errorf("%s of %s leaves %x, want nothing", f.reader, f.hex, d.Rest())
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestFields(t *testing.T) {
 // A caller that appends to a buffer must not overwrite the next field.
 func TestBufferHasNoRoom(t *testing.T) {
 	if b := NewDecoder(unhex(t, "00000001 07 08"), errBad).Buffer(); cap(b) != 1 {
-		t.Errorf("room for %d bytes", cap(b))
+		t.Errorf("room for %d bytes, want 1", cap(b))
 	}
 }
 
@@ -112,7 +112,7 @@ func FuzzDecoder(f *testing.F) {
 			d := NewDecoder(b, errBad)
 			got := read(d)
 			if v := reflect.ValueOf(got); v.Kind() == reflect.Slice && v.Cap() > len(b) {
-				t.Fatalf("%s: room for %d items from %d bytes", name, v.Cap(), len(b))
+				t.Fatalf("%s: room for %d items from %d bytes, want no more items than bytes", name, v.Cap(), len(b))
 			}
 			if d.Err() != nil {
 				if len(d.Rest()) > 0 || d.Byte() != 0 || d.Buffer() != nil || d.Count(1) != 0 || d.Err() != errBad {
@@ -122,7 +122,7 @@ func FuzzDecoder(f *testing.F) {
 			}
 			own, ok := bytes.CutSuffix(b, d.Rest())
 			if !ok || len(own) == 0 {
-				t.Fatalf("%s leaves %x", name, d.Rest())
+				t.Fatalf("%s leaves %x, want a proper suffix of its input", name, d.Rest())
 			}
 			if d = NewDecoder(own, errBad); !reflect.DeepEqual(read(d), got) || d.Err() != nil {
 				t.Fatalf("%s depends on what follows it", name)

@@ -20,7 +20,7 @@ func TestServerStartsAndCleansUp(t *testing.T) {
 	}
 	answer, err := s.Word("ruok")
 	if err != nil || !strings.HasPrefix(answer, "imok") {
-		t.Errorf("ruok: %q, %v", answer, err)
+		t.Errorf("ruok: %q, %v; want imok", answer, err)
 	}
 	s.Stop()
 	if _, err := s.Word("ruok"); err == nil {

@@ -199,7 +199,7 @@ func TestListenChecksAddressAndAllowsOneMember(t *testing.T) {
 		tr, err := port.Listen("a", ":8080")
 		must(t, err)
 		if tr.Addr() != "127.0.0.1:8080" {
-			t.Errorf("the address is %s", tr.Addr())
+			t.Errorf("the address is %s, want %q", tr.Addr(), "127.0.0.1:8080")
 		}
 		_, err = port.Listen("b", ":8080")
 		wants(t, err, transport.ErrConfig)
@@ -224,7 +224,7 @@ func TestClientStreamKeepsAddressAndOutlivesServer(t *testing.T) {
 	must(t, err)
 	defer theirs.Close()
 	if addr, _ := theirs.RemoteAddr().(*net.TCPAddr); addr.String() != "192.0.2.7:0" {
-		t.Errorf("the client's address is %v", theirs.RemoteAddr())
+		t.Errorf("the client's address is %v, want 192.0.2.7:0", theirs.RemoteAddr())
 	}
 	must(t, s.Config.Shutdown(ctx))
 	fmt.Fprint(theirs, "last words")

@@ -71,7 +71,7 @@ func bytesArrive(t *testing.T, a, b net.Conn) {
 	sum := func(from io.Reader) uint32 {
 		h := crc32.NewIEEE()
 		if k, err := io.Copy(h, from); k != size || err != nil {
-			t.Errorf("%d bytes, %v", k, err)
+			t.Errorf("%d bytes, %v; want %d", k, err, size)
 		}
 		return h.Sum32()
 	}
@@ -114,7 +114,7 @@ func pingPong(t *testing.T, a, b net.Conn) {
 			t.Fatal(err)
 		}
 		if _, err := io.ReadFull(a, pong[:]); err != nil || ping != pong {
-			t.Fatalf("sent %v, got %v, %v", ping, pong, err)
+			t.Fatalf("sent %v, got %v, %v; want the same", ping, pong, err)
 		}
 	}
 	must(t, <-done)
@@ -190,7 +190,7 @@ func readDeadline(t *testing.T, a, b net.Conn) {
 	for range 2 {
 		k, err := a.Read(make([]byte, 10))
 		if k != 0 {
-			t.Errorf("%d bytes", k)
+			t.Errorf("%d bytes, want 0", k)
 		}
 		timedOut(t, err)
 	}
@@ -210,7 +210,7 @@ func writeDeadline(t *testing.T, a, b net.Conn) {
 		}
 	}
 	if k != window {
-		t.Errorf("%d bytes fit", k)
+		t.Errorf("%d bytes fit, want %d", k, window)
 	}
 	send(t, b, "reads still work")
 	receive(t, a, "reads still work")
@@ -334,7 +334,7 @@ func TestStream(t *testing.T) {
 		waits(t, writing)
 		must(t, b.Close())
 		if err := <-writing; err == nil {
-			t.Error("no error")
+			t.Error("got no error, want one")
 		}
 	})
 	bubble(t, "small writes cost little", func(t *testing.T, n *Network) {
@@ -343,7 +343,7 @@ func TestStream(t *testing.T) {
 			send(t, a, "x")
 		}
 		if k := len(b.(*stream).in.chunks); k > 10 {
-			t.Errorf("10,000 bytes are %d chunks", k)
+			t.Errorf("10,000 bytes are %d chunks, want at most 10", k)
 		}
 		receive(t, b, string(bytes.Repeat([]byte("x"), 10_000)))
 	})
@@ -417,7 +417,7 @@ func TestHost(t *testing.T) {
 		old := n.Host("a")
 		must(t, old.Close())
 		if n.Host("a") == old {
-			t.Error("the same")
+			t.Error("Host returns the old host, want a new one")
 		}
 		must(t, old.Close()) // the new host stays
 		a, b := pair(t, n)

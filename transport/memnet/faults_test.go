@@ -193,12 +193,12 @@ func TestDelay(t *testing.T) {
 		for range 100 {
 			d := arrival(t, a, b)
 			if d < 10*time.Millisecond || d > 50*time.Millisecond {
-				t.Errorf("it took %v", d)
+				t.Errorf("it took %v, want 10ms to 50ms", d)
 			}
 			seen[d] = true
 		}
 		if len(seen) < 50 {
-			t.Errorf("%d different delays", len(seen))
+			t.Errorf("%d different delays, want at least 50", len(seen))
 		}
 	})
 	bubble(t, "that is fixed", func(t *testing.T, n *Network) {
@@ -206,7 +206,7 @@ func TestDelay(t *testing.T) {
 		for _, max := range []time.Duration{time.Second, 0} {
 			n.Latency(time.Second, max)
 			if d := arrival(t, b, a); d != time.Second {
-				t.Errorf("it took %v", d)
+				t.Errorf("it took %v, want 1s", d)
 			}
 		}
 	})
@@ -216,23 +216,23 @@ func TestDelay(t *testing.T) {
 		n.Latency(time.Millisecond, time.Millisecond)
 		n.Slow("b", "a", time.Second)
 		if x, y := arrival(t, a, b), arrival(t, b, a); x != time.Second+time.Millisecond || y != x {
-			t.Errorf("it took %v, %v", x, y)
+			t.Errorf("it took %v, %v; want 1.001s each way", x, y)
 		}
 		if x := arrival(t, c, d); x != time.Millisecond {
-			t.Errorf("another link took %v", x)
+			t.Errorf("another link took %v, want 1ms", x)
 		}
 		n.Slow("a", "b", 0)
 		if x := arrival(t, a, b); x != time.Millisecond {
-			t.Errorf("it took %v", x)
+			t.Errorf("it took %v, want 1ms", x)
 		}
 		n.Slow("a", "b", time.Second)
 		n.Heal() // only the slow link: the base latency is not a fault
 		if x := arrival(t, a, b); x != time.Millisecond {
-			t.Errorf("it took %v", x)
+			t.Errorf("it took %v, want 1ms", x)
 		}
 		n.Latency(0, 0)
 		if x := arrival(t, a, b); x != 0 {
-			t.Errorf("it took %v", x)
+			t.Errorf("it took %v, want 0", x)
 		}
 	})
 	bubble(t, "keeps order", func(t *testing.T, n *Network) {
@@ -257,7 +257,7 @@ func TestDelay(t *testing.T) {
 		}
 		receive(t, b, strings.Repeat("x", 100))
 		if took := time.Since(began); took != time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want 1s", took)
 		}
 	})
 	bubble(t, "of a close", func(t *testing.T, n *Network) {
@@ -269,7 +269,7 @@ func TestDelay(t *testing.T) {
 		reads(t, b, io.EOF)
 		writes(t, b, syscall.ECONNRESET)
 		if took := time.Since(began); took != time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want 1s", took)
 		}
 	})
 	bubble(t, "of the notice to a blocked writer", func(t *testing.T, n *Network) {
@@ -293,7 +293,7 @@ func TestDelay(t *testing.T) {
 		n.Heal()
 		receive(t, b, "x")
 		if took := time.Since(began); took != 0 {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want 0", took)
 		}
 	})
 	bubble(t, "and a deadline before it", func(t *testing.T, n *Network) {
@@ -305,7 +305,7 @@ func TestDelay(t *testing.T) {
 		_, err := b.Read(make([]byte, 1))
 		timedOut(t, err)
 		if took := time.Since(began); took != time.Millisecond {
-			t.Errorf("it took %v", took)
+			t.Errorf("it took %v, want 1ms", took)
 		}
 		must(t, b.SetReadDeadline(time.Time{}))
 		receive(t, b, "x")
@@ -507,7 +507,7 @@ func TestSeedDeterminesLosses(t *testing.T) {
 	for name, again := range map[string][]string{"again": deliveries(t, 7, 20, false), "among others": deliveries(t, 7, 20, true)} {
 		for i := range first {
 			if first[i] != again[i] {
-				t.Errorf("%s: stream %d: %q, then %q", name, i, first[i], again[i])
+				t.Errorf("%s: stream %d: %q, then %q; want the same", name, i, first[i], again[i])
 			}
 		}
 	}
@@ -521,10 +521,10 @@ func TestSeedDeterminesLosses(t *testing.T) {
 	}
 	// Streams whose first chunk is lost are alike.
 	if same > 10 {
-		t.Errorf("%d of 20 streams are the same under another seed", same)
+		t.Errorf("%d of 20 streams are the same under another seed, want at most 10", same)
 	}
 	if chunks < 60 || chunks > 500 {
-		t.Errorf("one in ten is lost, and %d chunks were delivered before 20 losses", chunks)
+		t.Errorf("one in ten is lost, and %d chunks were delivered before 20 losses; want 60 to 500", chunks)
 	}
 }
 
@@ -541,7 +541,7 @@ func TestNarrow(t *testing.T) {
 		for i, c := range []net.Conn{a, b, b, b} {
 			receive(t, c, piece)
 			if time.Since(began) != time.Duration(max(i, 1))*time.Second {
-				t.Errorf("piece %d took %v", i, time.Since(began))
+				t.Errorf("piece %d took %v, want %v", i, time.Since(began), time.Duration(max(i, 1))*time.Second)
 			}
 		}
 		n.Narrow("a", "b", 0)

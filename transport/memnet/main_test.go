@@ -57,7 +57,7 @@ func send(t testing.TB, c net.Conn, s string) {
 	t.Helper()
 	k, err := io.WriteString(c, s)
 	if err != nil || k != len(s) {
-		t.Fatalf("wrote %d of %d bytes, %v", k, len(s), err)
+		t.Fatalf("wrote %d of %d bytes, %v; want all", k, len(s), err)
 	}
 }
 

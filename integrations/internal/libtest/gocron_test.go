@@ -123,7 +123,7 @@ func TestElectorsThatStartTogetherHaveOneLeaderAtOnce(t *testing.T) {
 		}
 		all.Wait()
 		if len(leaders) != 1 {
-			t.Errorf("%d leaders", len(leaders))
+			t.Errorf("%d leaders, want 1", len(leaders))
 		}
 	})
 }

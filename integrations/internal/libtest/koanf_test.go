@@ -61,7 +61,7 @@ func TestSubtreeChangeArrivesOnce(t *testing.T) {
 		must(t, err)
 		defer p.Close()
 		if got := load(p, nil); got != "map[]" {
-			t.Errorf("a missing subtree is %s", got)
+			t.Errorf("a missing subtree is %s, want %q", got, "map[]")
 		}
 		must(t, tree.Put(ctx, "/db/host", []byte("a")))
 		time.Sleep(time.Second)
@@ -82,7 +82,7 @@ func TestSubtreeChangeArrivesOnce(t *testing.T) {
 		must(t, tree.Delete(ctx, "/note", zk.AnyVersion))
 		want()
 		if got := load(p, nil); got != "map[db.host:b db.port:1 note:]" {
-			t.Errorf("without a quorum: %s", got)
+			t.Errorf("without a quorum: %s, want %q", got, "map[db.host:b db.port:1 note:]")
 		}
 		e.Heal()
 		want("map[db.host:c db.port:1]")
@@ -142,7 +142,7 @@ func TestChangesReachAFleet(t *testing.T) {
 			must(t, p.Watch(func(_ any, err error) {
 				k := koanf.New(".")
 				if err = errors.Join(err, k.Load(p, nil)); err != nil || k.Int("a") != k.Int("b") {
-					t.Errorf("instance %d has %d and %d, %v", i, k.Int("a"), k.Int("b"), err)
+					t.Errorf("instance %d has %d and %d, %v; want them equal", i, k.Int("a"), k.Int("b"), err)
 				}
 				seen[i] = append(seen[i], k.Int("a"))
 			}))
@@ -161,7 +161,7 @@ func TestChangesReachAFleet(t *testing.T) {
 			got := seen[i]
 			if !slices.IsSorted(got) || len(slices.Compact(slices.Clone(got))) != len(got) || !slices.Contains(got, changes) ||
 				i >= adaptertest.Healthy && len(got) != changes {
-				t.Errorf("instance %d has seen %v", i, got)
+				t.Errorf("instance %d has seen %v; want rising values with %d among them, and all of them if it is healthy", i, got, changes)
 			}
 		}
 	})
@@ -185,7 +185,7 @@ func TestWatchOutlastsSlowAndPanickingFunction(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		p.Close()
 		if !slices.Equal(got, []string{"map[n:1]", "map[n:3]"}) {
-			t.Errorf("%q arrived", got)
+			t.Errorf("%q arrived, want %q", got, []string{"map[n:1]", "map[n:3]"})
 		}
 	})
 }
@@ -201,7 +201,7 @@ func TestProviderRefusesWhatItCannotRead(t *testing.T) {
 			must(t, err)
 			defer p.Close()
 			if bad, ok := errors.AsType[*recipes.DecodeError](koanf.New(".").Load(p, nil)); !ok || bad.Path != "/a/db" {
-				t.Errorf("%s: data beside children: %v", root, bad)
+				t.Errorf("%s: data beside children: %v, want a DecodeError at /a/db", root, bad)
 			}
 			wantErr(t, "subtree with a parser", koanf.New(".").Load(p, toml.Parser()), zk.ErrBadArguments)
 			wantErr(t, "nil function", p.Watch(nil), zk.ErrBadArguments)
@@ -238,7 +238,7 @@ func TestChangeThatIsUndoneAfterLoadArrives(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		p.Close()
 		if !slices.Equal(got, []string{"map[n:2]", "map[n:1]"}) {
-			t.Errorf("%q arrived", got)
+			t.Errorf("%q arrived, want %q", got, []string{"map[n:2]", "map[n:1]"})
 		}
 	})
 }

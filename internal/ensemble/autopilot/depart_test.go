@@ -117,7 +117,7 @@ func TestDepartModel(t *testing.T) {
 					case end == Wait && slices.ContainsFunc(servers, func(s Server) bool { return s.promotable() || s.Voter && s.staying() }):
 						t.Fatalf("%s, %+v: it waits for nothing", text, d)
 					case end == None && !d.mayKeepVote(servers) && (servers[0].Voter || !hasQuorum(servers, Server.staying)):
-						t.Fatalf("%s, %+v: it ends with %+v", text, d, servers)
+						t.Fatalf("%s, %+v: it ends with %+v; want its vote gone and a quorum of those that stay", text, d, servers)
 					}
 				}
 			}

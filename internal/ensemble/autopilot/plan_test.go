@@ -122,7 +122,7 @@ func votes(t *testing.T, want int, voters, observers, away, zones string) string
 		}
 		steps = append(steps, step)
 		if !hasQuorum(f.servers, Server.staying) {
-			t.Errorf("%v leaves %+v", steps, f.servers)
+			t.Errorf("%v leaves %+v, want a quorum of those that stay", steps, f.servers)
 		}
 	}
 	return strings.Join(steps, " ")
@@ -160,7 +160,7 @@ func TestAbsentObserverIsRemoved(t *testing.T) {
 	for f.poll(3, func(id string) *Report { return answersIf(id != "d") }) != "xd" && f.now.Sub(first) < 2*RemoveAfter {
 	}
 	if after := f.now.Sub(first); after != RemoveAfter {
-		t.Errorf("after %v", after)
+		t.Errorf("after %v, want %v", after, RemoveAfter)
 	}
 }
 
@@ -179,12 +179,12 @@ func TestPlanModel(t *testing.T) {
 					}
 					servers[slices.IndexFunc(servers, func(s Server) bool { return s.ID == a.ID })].Voter = a.Kind == Promote
 					if steps > 2*len(servers) || a.ID == "a" || !hasQuorum(servers, Server.staying) {
-						t.Fatalf("%s, %d voters: step %d is %v", text, want, steps, a)
+						t.Fatalf("%s, %d voters: step %d is %v; want at most %d steps that spare a and keep a quorum", text, want, steps, a, 2*len(servers))
 					}
 				}
 				lost := func(s Server) bool { return s.Voter && s.gone() }
 				if slices.ContainsFunc(servers, lost) && slices.ContainsFunc(servers, Server.promotable) && !strings.Contains(text, "vq") {
-					t.Fatalf("%s, %d voters: it ends with %+v", text, want, servers)
+					t.Fatalf("%s, %d voters: it ends with %+v; want no lost voter while another can be promoted", text, want, servers)
 				}
 			}
 		})
@@ -215,6 +215,6 @@ func TestStableTimeRestartsAfterAGap(t *testing.T) {
 	for f.poll(3, func(string) *Report { return new(Report) }) == "" && f.now.Sub(back) < time.Hour {
 	}
 	if after := f.now.Sub(back); after != StableAfter {
-		t.Errorf("it is promoted after %v", after)
+		t.Errorf("it is promoted after %v, want %v", after, StableAfter)
 	}
 }

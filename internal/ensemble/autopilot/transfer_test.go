@@ -62,6 +62,6 @@ func TestSlowDiskTriggersTransfer(t *testing.T) {
 		}
 	}
 	if moves < 20 || moves > 30 {
-		t.Errorf("leadership moved %d times in a day", moves)
+		t.Errorf("leadership moved %d times in a day, want 20 to 30", moves)
 	}
 }

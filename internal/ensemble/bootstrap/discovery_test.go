@@ -311,7 +311,7 @@ func TestDiscoveryModel(t *testing.T) {
 			}
 			n, two, stuck := m.explore()
 			if (two != "") != m.two {
-				t.Errorf("two ensembles after\n%s", two)
+				t.Errorf("two ensembles after\n%s\nwant two: %t", two, m.two)
 			}
 			if stuck != "" && m.again <= 0 { // else it may need one more
 				t.Errorf("the instances can no longer form one ensemble: %s", stuck)

@@ -238,7 +238,7 @@ func TestTallyDecidesBootstrap(t *testing.T) {
 			bootstraps = "later"
 		}
 		if fmt.Sprint(got) != c.want || bootstraps != c.bootstraps {
-			t.Errorf("%s: %v, and they bootstrap %s", name, got, bootstraps)
+			t.Errorf("%s: %v, and they bootstrap %s; want %s and %s", name, got, bootstraps, c.want, c.bootstraps)
 		}
 	}
 }

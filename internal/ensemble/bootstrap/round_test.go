@@ -112,7 +112,7 @@ func TestRoundLeavesNoAddressUnprobed(t *testing.T) {
 		}
 	}
 	if steps[Bootstrap] == 0 || steps[EndorseOldest] == 0 || steps[Join] == 0 {
-		t.Errorf("the steps were %v", steps)
+		t.Errorf("the steps were %v; want Bootstrap, EndorseOldest and Join among them", steps)
 	}
 }
 
@@ -127,7 +127,7 @@ func TestReasonOfAFleet(t *testing.T) {
 		t.Errorf("got %v, want it to end with i009 and 40 more", why)
 	}
 	if v = Observe(claimOf("a"), []Probe{endorsing("a", "a", Report{Reason: why})}); v.Reason(3) != why {
-		t.Errorf("an endorser says %s", v.Reason(3))
+		t.Errorf("an endorser says %s, want %v", v.Reason(3), why)
 	}
 }
 
@@ -138,19 +138,19 @@ func TestObserversAmongPeersTakeTurns(t *testing.T) {
 		peers = append(peers, Peer{ID: id, Voter: i < 3})
 	}
 	if got := ToProbe(peers, "i000", 0); !slices.Equal(got, peers) {
-		t.Errorf("a voter probes %v", got)
+		t.Errorf("a voter probes %v, want %v", got, peers)
 	}
 	met := map[string]bool{}
 	for second := range time.Duration(10) {
 		got := ToProbe(peers, "i020", second*time.Second)
 		if len(got) != 3+Few || !slices.Equal(got[:3], peers[:3]) {
-			t.Fatalf("an observer probes %v", got)
+			t.Fatalf("an observer probes %v, want the first 3 peers and %d more", got, Few)
 		}
 		for _, p := range got {
 			met[p.ID] = true
 		}
 	}
 	if len(met) != len(peers) {
-		t.Errorf("it has probed %d of %d", len(met), len(peers))
+		t.Errorf("it has probed %d of %d, want all", len(met), len(peers))
 	}
 }

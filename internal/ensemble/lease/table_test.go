@@ -44,7 +44,7 @@ func TestLeaseCountsFromNewestHeartbeat(t *testing.T) {
 	}
 	apply(t, st, state.Request{Kind: state.ReqAttach, Session: ids[0]})
 	if len(table.Renew(st, ids, now)) != 0 || table.deadlines[ids[0]].at != now.Add(timeout) {
-		t.Errorf("after an attach it has %v", table.deadlines[ids[0]])
+		t.Errorf("after an attach it has %v, want it renewed until %v", table.deadlines[ids[0]], now.Add(timeout))
 	}
 }
 
@@ -57,7 +57,7 @@ func TestEndedSessionsAreForgotten(t *testing.T) {
 	}
 	table.Grant(st, start.Add(time.Hour))
 	if st.Session(id) != nil || len(table.deadlines)+len(table.expiring) != 0 {
-		t.Errorf("it keeps %v and %v", table.deadlines, table.expiring)
+		t.Errorf("it keeps %v and %v, want nothing", table.deadlines, table.expiring)
 	}
 }
 
@@ -76,14 +76,14 @@ func TestTableModel(t *testing.T) {
 			now = now.Add(gap)
 			table.ExtendAfterStall(st, now.Add(-gap), now, margin)
 			if expired = expired || len(table.Expired(st, now, 1)) > 0; expired && now.Sub(renewed) <= timeout {
-				t.Fatalf("script %x: it expires %v after its renewal", script, now.Sub(renewed))
+				t.Fatalf("script %x: it expires %v after its renewal, want more than %v", script, now.Sub(renewed), timeout)
 			}
 		}
 		for step := range 6 {
 			switch script >> (2 * step) & 3 {
 			case 0:
 				if rejected := len(table.Renew(st, ids, now)) > 0; rejected != expired {
-					t.Fatalf("script %x: rejected: %t", script, rejected)
+					t.Fatalf("script %x: rejected: %t, want %v", script, rejected, expired)
 				} else if !rejected {
 					renewed = now
 				}
@@ -116,13 +116,13 @@ func TestStallExtendsOnlyBeyondMargin(t *testing.T) {
 		now := start.Add(timeout / 2)
 		table.ExtendAfterStall(st, now.Add(-gap), now, func(time.Duration) time.Duration { return margin })
 		if got := table.deadlines[id].at.Sub(start) - timeout; got != extra {
-			t.Errorf("a gap of %v adds %v", gap, got)
+			t.Errorf("a gap of %v adds %v, want %v", gap, got, extra)
 		}
 	}
 }
 
 func TestUnknownSessionIsRejected(t *testing.T) {
 	if rejected := NewTable().Renew(state.New(), []state.SessionID{7}, start); len(rejected) != 1 {
-		t.Errorf("it rejects %v", rejected)
+		t.Errorf("it rejects %v, want session 7", rejected)
 	}
 }

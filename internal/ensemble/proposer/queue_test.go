@@ -55,7 +55,7 @@ func TestQueueModel(t *testing.T) {
 				for range n {
 					fits := len(waiting) == 0 || len(waiting) < p.cfg.MaxCalls && size()+each <= p.cfg.MaxBytes
 					if err := enqueue(each); fits != (err == nil) || !fits && !errors.Is(err, ErrFull) {
-						t.Fatalf("%d more bytes after %d calls with %d: %v", each, len(waiting), size(), err)
+						t.Fatalf("%d more bytes after %d calls with %d: %v; want it to fit: %t, or else ErrFull", each, len(waiting), size(), err, fits)
 					}
 				}
 			case step == 4 && len(waiting) > 0:
@@ -84,7 +84,7 @@ func TestQueueModel(t *testing.T) {
 				riding, waiting, first = waiting[:n:n], waiting[n:], 0
 				fr, err := state.ReadBatch(f.Data)
 				if err != nil || fr.Origin != "m" || fr.Incarnation != 7 || fr.Number != uint64(batches) || fr.Acked != uint64(batches-1) {
-					t.Fatalf("batch %d: %v, %+v", batches, err, f.Batch)
+					t.Fatalf("batch %d: %v, %+v; want that number from m, incarnation 7, acknowledging the one before", batches, err, f.Batch)
 				}
 				if !slices.Equal(f.calls, riding) || !slices.EqualFunc(fr.Requests, riding, func(raw []byte, c *Call) bool { return bytes.Equal(raw, c.Raw) }) {
 					t.Fatalf("%d calls are in the batch, want %d", len(f.calls), n)
@@ -115,7 +115,7 @@ func TestQueueModel(t *testing.T) {
 				}
 				p.Skipped(f.Number)
 				if want = riding; !errors.Is(want[0].Err, state.ErrSystem) {
-					t.Fatalf("lost results are %v", want[0].Err)
+					t.Fatalf("lost results are %v, want ErrSystem", want[0].Err)
 				}
 				<-f.done
 				f = nil
@@ -125,7 +125,7 @@ func TestQueueModel(t *testing.T) {
 			}
 			ended, want = nil, nil
 			if p.bytes != size() || p.cfg.Stats.Frames.Load() != batches || p.cfg.Stats.Packed.Load() != packed {
-				t.Fatalf("%d bytes are queued, and %d are counted", size(), p.bytes)
+				t.Fatalf("%d bytes are queued, and %d are counted; want them equal, with %d batches and %d requests", size(), p.bytes, batches, packed)
 			}
 		}
 		cause := errors.New("enough")
@@ -135,10 +135,10 @@ func TestQueueModel(t *testing.T) {
 			waiting = append(waiting, riding[first:]...)
 		}
 		if !slices.Equal(ended, waiting) || slices.ContainsFunc(waiting, func(c *Call) bool { return c.Err != cause }) {
-			t.Fatalf("%d of %d calls have finished at the end", len(ended), len(waiting))
+			t.Fatalf("%d of %d calls have finished at the end; want all, in order, with %v", len(ended), len(waiting), cause)
 		}
 		if err := enqueue(1); err != cause || p.Next() != nil || p.bytes != 0 {
-			t.Fatalf("after Close it returns %v", err)
+			t.Fatalf("after Close it returns %v, want %v and an empty queue", err, cause)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func TestLingerBacksOff(t *testing.T) {
 			p.linger(&Inflight{calls: make([]*Call, 4)}, time.Second)
 		}
 		if took := time.Since(began); took < maxLinger || took > 25*maxLinger {
-			t.Errorf("waited for %v in 1000 batches", took)
+			t.Errorf("waited for %v in 1000 batches, want %v to %v", took, maxLinger, 25*maxLinger)
 		}
 	})
 }

@@ -54,7 +54,7 @@ func TestLoneCallerNeverWaits(t *testing.T) {
 			began := time.Now()
 			write()
 			if time.Since(began) != round {
-				t.Fatalf("write %d takes %v", i, time.Since(began))
+				t.Fatalf("write %d takes %v, want %v", i, time.Since(began), round)
 			}
 			time.Sleep(soon)
 		}
@@ -74,7 +74,7 @@ func TestTwoCallersShareBatches(t *testing.T) {
 		}
 		callers.Wait()
 		if got := stats.Frames.Load(); got > 105 {
-			t.Errorf("200 writes take %d batches", got)
+			t.Errorf("200 writes take %d batches, want at most 105", got)
 		}
 	})
 }
@@ -92,7 +92,7 @@ func TestLockHandoffTakesOneBatch(t *testing.T) {
 		}
 		joins.Wait()
 		if got := stats.Frames.Load(); got > 105 {
-			t.Errorf("100 handoffs take %d batches", got)
+			t.Errorf("100 handoffs take %d batches, want at most 105", got)
 		}
 
 		began := time.Now()
@@ -101,7 +101,7 @@ func TestLockHandoffTakesOneBatch(t *testing.T) {
 			write()
 		}
 		if lost := time.Since(began) - 100*(soon+round); lost > round/2 {
-			t.Errorf("after the pairs, a lone caller waits for %v in all", lost)
+			t.Errorf("after the pairs, a lone caller waits for %v in all; want at most %v", lost, round/2)
 		}
 	})
 }

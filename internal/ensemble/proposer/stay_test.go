@@ -67,7 +67,7 @@ func TestBatchIsResentInNewStayOnlyIfUnapplied(t *testing.T) {
 			}
 			sends("")
 			if !errors.Is(b.Err, state.ErrUnavailable) || !b.MaybeApplied() {
-				t.Errorf("a batch that the snapshot may have: %v", b.Err)
+				t.Errorf("a batch that the snapshot may have: %v; want ErrUnavailable, maybe applied", b.Err)
 			}
 			write("c")
 			sends("c in stay 9 as 1 after 0")

@@ -23,7 +23,7 @@ func TestPlainScreenLimitsLines(t *testing.T) {
 		}
 		s.say("event")
 		if n := strings.Count(out.String(), "s  status\n"); n != 5 || !strings.HasSuffix(out.String(), "10.0s  event\n") || strings.ContainsAny(out.String(), "\r\x1b") {
-			t.Errorf("%d status lines:\n%q", n, out.String())
+			t.Errorf("%d status lines, want 5, the event last, and no control characters:\n%q", n, out.String())
 		}
 	})
 }
@@ -45,12 +45,12 @@ func TestLiveScreenRewritesLastLine(t *testing.T) {
 		seen := ""
 		for line := range strings.SplitSeq(strings.ReplaceAll(out.String(), clear, "\n"+clear), "\n") {
 			if line = strings.TrimPrefix(line, clear); len(line) > columns {
-				t.Errorf("%d columns: %q", len(line), line)
+				t.Errorf("%d columns, want at most %d: %q", len(line), columns, line)
 			}
 			seen += line + "\n"
 		}
 		if n := strings.Count(out.String(), clear); n != 4 || !regexp.MustCompile(`(?s)^(  0.0s  status x+\n){3}  0.0s  event\n  0.0s  status\n`).MatchString(seen) {
-			t.Errorf("%d times rewritten: %q", n, out.String())
+			t.Errorf("%d times rewritten, want 4, and three status lines before the event: %q", n, out.String())
 		}
 	})
 }

@@ -176,12 +176,7 @@ var grantReactions = []struct {
 	{"session suspended", "is next", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
 		h := granted(t, start(ctx, x.holds(sc.s[1])))
 		next := sc.joins(t, ctx, 0, x.znodes[1], x.waits(sc.s[0]))
-		l := sc.at[1]
-		if sc.c.Member(sc.at[2]).Role() == zk.RoleLeader {
-			l = sc.at[2]
-		}
-		holdClients(sc.c)
-		sc.c.Network().Cut(zktest.Name(sc.at[0]), zktest.Name(l)) // its heartbeats do not arrive, what is committed does
+		muteMember(sc.c, sc.at[0]) // its heartbeats do not arrive
 		eventually(t, "not suspended", func() bool { return sc.s[0].State() == zk.StateSuspended })
 		must(t, h.Release(ctx))
 		waiting(t, next)

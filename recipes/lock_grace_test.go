@@ -297,9 +297,7 @@ func TestGraceRecordSuspended(t *testing.T) {
 	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		next := queue(t, ctx, sc.graceful(0))
-		l := leader(t, ctx, sc.c)
-		holdClients(sc.c)
-		sc.c.Network().Cut(zktest.Name(sc.at[0]), zktest.Name(l))
+		muteMember(sc.c, sc.at[0])
 		must(t, h.Release(ctx))
 		poll(t, "not suspended", 10*time.Millisecond, func() bool { return sc.s[0].State() == zk.StateSuspended })
 		synctest.Wait()

@@ -70,6 +70,17 @@ func isolateMember(c *zktest.Cluster, i int) {
 	c.Isolate(i)
 }
 
+// muteMember stalls what member i sends. If only the leader missed it, another
+// member would take over.
+func muteMember(c *zktest.Cluster, i int) {
+	holdClients(c)
+	for other := range c.Len() {
+		if other != i {
+			c.Network().Cut(zktest.Name(i), zktest.Name(other))
+		}
+	}
+}
+
 func partitionMembers(c *zktest.Cluster, groups ...[]int) {
 	holdClients(c)
 	c.Partition(groups...)

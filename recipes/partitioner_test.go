@@ -275,8 +275,7 @@ func TestPartitionerReactions(t *testing.T) {
 		"session suspended": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			s, err := source(ctx, m).Session(ctx)
 			must(t, err)
-			holdClients(f.c)
-			f.c.Network().Cut(zktest.Name(f.at[0]), zktest.Name(leader(t, ctx, f.c)))
+			muteMember(f.c, f.at[0])
 			eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
 			synctest.Wait()
 			if left := a.p.Owned(); len(left) > 0 { // exclusion is pessimistic

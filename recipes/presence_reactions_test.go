@@ -12,7 +12,6 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/zktest"
 )
 
 // presenceReactions is what happens to a presence on the scene's first member,
@@ -27,9 +26,7 @@ var presenceReactions = []struct {
 		z := sc.only(t, ctx, "a", zk.Znode{})
 		s, err := source(ctx, m).Session(ctx)
 		must(t, err)
-		l := leader(t, ctx, sc.c)
-		holdClients(sc.c)
-		sc.c.Network().Cut(zktest.Name(sc.at[0]), zktest.Name(l))
+		muteMember(sc.c, sc.at[0])
 		eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
 		must(t, p.err()) // optimistic: it may still be there
 		healCluster(sc.c)

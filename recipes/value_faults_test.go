@@ -119,6 +119,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 					if fault.drop == 0 {
 						holdClients(c)
 						c.Network().Cut(zktest.Name(x.lead), zktest.Name(x.at))
+						c.Network().Cut(zktest.Name(x.third), zktest.Name(x.at)) // or it would take over
 						first(t, ctx, session(t, ctx, c.Member(x.lead)))
 					}
 					some, cancel := context.WithCancel(ctx)

@@ -195,6 +195,7 @@ func TestOneWayPartitionDisconnectsClients(t *testing.T) {
 		f := (l + 1) % 3
 		c := e.open(f)
 		e.Network().Cut(zktest.Name(f), zktest.Name(l))
+		e.Network().Cut(zktest.Name(f), zktest.Name(3-l-f)) // or that one would take over
 		began := time.Now()
 		for b := []byte{}; b != nil && time.Since(began) < time.Minute; b = c.receive() {
 			time.Sleep(500 * time.Millisecond)

@@ -441,6 +441,7 @@ func TestLocalSessionsSurviveServerShutdown(t *testing.T) {
 		}
 		u := e.open(f)
 		e.Network().Cut(zktest.Name(f), zktest.Name(l))
+		e.Network().Cut(zktest.Name(f), zktest.Name(3-l-f)) // or that one would take over
 		began := time.Now()
 		for b := []byte{}; b != nil && time.Since(began) < time.Minute; b = u.receive() {
 			time.Sleep(500 * time.Millisecond)

@@ -486,6 +486,9 @@ func (c *Cluster) Close() error {
 	}
 	c.mu.Unlock()
 	all.Wait()
+	for i := range c.Len() {
+		c.slot(i).disk.crash() // ends the slow writes that the members have given up on
+	}
 	c.clients.serving.Wait()
 	return errors.Join(errs...)
 }

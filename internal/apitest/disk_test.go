@@ -376,7 +376,7 @@ func TestHungDiskCatchesUp(t *testing.T) {
 	for _, c := range []struct {
 		hung  time.Duration
 		stops bool
-	}{{100 * time.Millisecond, false}, {3 * time.Second, false}, {4900 * time.Millisecond, false}, {time.Minute, true}} {
+	}{{100 * time.Millisecond, false}, {3 * time.Second, false}, {110 * time.Second, false}, {130 * time.Second, true}} {
 		for _, writes := range []int{1, 200} {
 			t.Run(fmt.Sprintf("%v, %d writes", c.hung, writes), func(t *testing.T) {
 				disks := make([]badDisk, 3)

@@ -4,6 +4,8 @@ package ensemble
 
 import (
 	"context"
+	"errors"
+	"os"
 	"slices"
 	"time"
 
@@ -49,8 +51,22 @@ func (t *transport) AppendEntries(
 	t.withholdConfig(string(id), args)
 	began := time.Now()
 	err := t.RaftTransport.AppendEntries(id, addr, args, resp)
+	for errors.Is(err, os.ErrDeadlineExceeded) && t.waitsForDisk(string(id), args.Term) {
+		err = t.RaftTransport.AppendEntries(id, addr, args, resp)
+	}
 	t.noteProgress(string(id), args, began, err, resp.Success)
 	return err
+}
+
+// waitsForDisk reports whether a request has timed out because its receiver's disk
+// is stalled. Raft would back off further after each such failure, and so leave
+// that member idle for up to 10 s once its disk is back.
+func (t *transport) waitsForDisk(id string, term uint64) bool {
+	if !t.node.leads(id, term) {
+		return false
+	}
+	stats, err := t.health.probe(t.node.life.ctx, id)
+	return err == nil && stats.stalled
 }
 
 // joinBatchDelay is how long the leader collects entries for an observer while

@@ -34,7 +34,7 @@ func TestAllDisksStall(t *testing.T) {
 					}
 				}
 				g.wantNamed(g.follower, g.other, "disk")
-				g.wantWrites(testsize.Pick(time.Second, 4*time.Second), g.all()...)
+				g.wantWrites(time.Second, g.all()...)
 				g.wantLocks(g.all()...)
 				if h := g.Member(g.leader).Health(g.ctx); h.Ready != nil || g.terms(g.leader) != 0 {
 					g.t.Errorf("afterwards the leader is %+v and %d terms later, want ready and none", h, g.terms(g.leader))

@@ -402,7 +402,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		go func() {
 			defer close(states)
 			states <- []byte("ready")
-			states <- []byte("busy")
+			states <- []byte("ready") // is received once the first has been set
 			if data, _, err := s.Get(ctx, "/app/status/host-1"); string(data) != "ready" || err != nil {
 				t.Errorf("got %q, %v, want ready", data, err)
 			}

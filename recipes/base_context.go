@@ -4,8 +4,10 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"time"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -29,6 +31,29 @@ func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 		return ctx, func() {}
 	}
 	return context.WithTimeoutCause(context.WithoutCancel(ctx), cleanupTimeout, wait.Cause(ctx))
+}
+
+// endedByRelease reports whether ctx was that of a Held which has been released.
+func endedByRelease(ctx context.Context) bool { return errors.Is(context.Cause(ctx), ErrReleased) }
+
+// awaitRelease waits for the outcome of a write that ends a Held, and reports
+// false if ctx is done first. The caller may have passed a context that ends with
+// that Held, and so before the answer can arrive. Then s's timeout is the limit.
+func awaitRelease(ctx context.Context, s *zk.Session, done <-chan struct{}) bool {
+	select {
+	case <-done:
+		return true
+	case <-ctx.Done():
+	}
+	if !endedByRelease(ctx) {
+		return false
+	}
+	select {
+	case <-done:
+		return true
+	case <-time.After(s.Timeout()):
+		return false
+	}
 }
 
 // outlastContext returns a context that is canceled d after ctx.

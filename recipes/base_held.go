@@ -350,6 +350,9 @@ func (h *Held) Retain() *Held {
 // It deletes only the znode that it has created itself. If ctx is done first,
 // it returns ctx's error, and the deletion continues. Call Release again to
 // wait for it. After Retain only the last release counts.
+//
+// ctx may be one that the release itself ends, such as that of Context or Do.
+// Release then waits for at most the session's timeout.
 func (h *Held) Release(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("release", h.grant.path, "nil context")
@@ -368,14 +371,12 @@ func (h *Held) Release(ctx context.Context) error {
 		return nil
 	}
 	r.free()
-	select {
-	case <-r.gone:
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		return r.err
-	case <-ctx.Done():
+	if !awaitRelease(ctx, r.s, r.gone) {
 		return unknownOutcome(ctx, "release", r.path)
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.err
 }
 
 // do runs fn while h is held, and then calls end with a context that outlives

@@ -456,6 +456,18 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("%d are left, %v, want 0 and no error", n, err)
 		}
 	},
+	"snooze": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		must(t, produce(ctx, m))
+		var runs atomic.Int32
+		workUntil(t, ctx, recipes.NewQueue[string](m, "/app/jobs"), 0, func(ctx context.Context) error {
+			return snooze(ctx, m, func(context.Context, string) (time.Duration, error) {
+				return time.Duration(3-runs.Add(1)) * time.Second, nil
+			})
+		})
+		if runs.Load() != 3 {
+			t.Errorf("got %d runs, want two snoozes and a success", runs.Load())
+		}
+	},
 	"followJob, limitQueue": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		must(t, limitQueue(ctx, m))
 		var shown recipes.JobStatus
@@ -730,6 +742,19 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 
 var errEnough = errors.New("enough")
 
+// wantOnlyStagedFailures fails if a snippet has logged an error about a job
+// other than errEnough.
+func wantOnlyStagedFailures(t *testing.T, log *logged) {
+	t.Helper()
+	log.mu.Lock()
+	defer log.mu.Unlock()
+	for line := range strings.Lines(log.text.String()) {
+		if strings.Contains(line, " queue=") && !strings.Contains(line, "err="+errEnough.Error()) {
+			t.Errorf("got the log line %q, want none", line)
+		}
+	}
+}
+
 // given creates a znode and what is missing above it.
 func given(t *testing.T, ctx context.Context, m *zk.Member, path, data string) *zk.Session {
 	t.Helper()
@@ -796,8 +821,10 @@ func TestCookbookSnippetsRun(t *testing.T) {
 			if names == "outliveRestarts" { // it only lets minutes pass
 				members = 1
 			}
-			bubble(t, members, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			log := &logged{}
+			bubble(t, members, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				fn(t, ctx, c.Member(leader(t, ctx, c)), c.Member(follower(t, ctx, c)))
+				wantOnlyStagedFailures(t, log)
 			})
 		})
 	}

@@ -358,6 +358,17 @@ func consume(ctx context.Context, m *zk.Member, work func(ctx context.Context, j
 	})
 }
 
+func snooze(ctx context.Context, m *zk.Member, send func(context.Context, string) (retryAfter time.Duration, err error)) error {
+	jobs := recipes.NewQueue[string](m, "/app/jobs")
+	return jobs.Work(ctx, 8, recipes.Retry[string]{}, func(ctx context.Context, job *recipes.Message[string]) error {
+		retryAfter, err := send(ctx, job.Value)
+		if retryAfter > 0 {
+			return job.Nack(ctx, retryAfter)
+		}
+		return err
+	})
+}
+
 func redrive(ctx context.Context, m *zk.Member, show func(name string, attempts int, why string)) error {
 	dead := recipes.NewQueue[string](m, "/app/dead")
 	for job, err := range dead.Jobs(ctx, "") {

@@ -180,9 +180,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		return nil, badArgument("downgrade", write.Path(), "there are other handles on the write lock")
 	}
 	w.free()
-	select {
-	case <-w.gone:
-	case <-ctx.Done():
+	if !awaitRelease(ctx, w.s, w.gone) {
 		go func() {
 			<-w.gone
 			if read != nil {
@@ -198,6 +196,11 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		return nil, failure
 	case read == nil: // it was lost before it could be downgraded
 		return nil, w.lost()
+	}
+	if endedByRelease(ctx) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), w.s.Timeout())
+		defer cancel()
 	}
 	r, err := read.awaitGrant(ctx)
 	if err == nil {

@@ -103,7 +103,11 @@ func (a *attempt[T]) call() (failure error, canceled bool) {
 		ctx, end = context.WithCancelCause(ctx)
 		defer end(nil)
 		defer context.AfterFunc(exists, func() {
-			if deleted() {
+			switch {
+			case !deleted():
+			case m.grant.acking.Load(): // the function's own Ack has deleted the entry
+				end(ErrReleased)
+			default:
 				end(ErrBroken)
 			}
 		})()

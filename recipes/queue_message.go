@@ -140,10 +140,16 @@ func (m *Message[T]) end(ctx context.Context, end outcome, next bool, steps ...z
 		}
 		return ticket{}, nil
 	case zk.MaybeApplied(err) && ctx.Err() != nil:
-		m.mu.Lock()
-		m.pending = late
-		m.mu.Unlock()
-		return ticket{}, err
+		if !awaitRelease(ctx, r.s, late.done) {
+			m.mu.Lock()
+			m.pending = late
+			m.mu.Unlock()
+			return ticket{}, err
+		}
+		err = late.err
+		if err == nil {
+			return ticket{}, nil
+		}
 	}
 	r.acking.Store(false)
 	return ticket{}, m.ackError(err, len(own))
@@ -202,10 +208,13 @@ func (m *Message[T]) ackError(err error, own int) error {
 // some time by the ensemble's clock, with the number, priority and id that it
 // had. In layout Curator, which has no delays, a delay is zk.ErrBadArguments,
 // and the claim stays. In Work's function, Nack does not use up an attempt.
+// If ctx is already done, Nack still waits for one second, as Ack does.
 func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	if ctx == nil {
 		return badArgument("nack", m.Path(), "nil context")
 	}
+	ctx, cancel := cleanupContext(ctx)
+	defer cancel()
 	return m.nack(ctx, after, m.inWork)
 }
 

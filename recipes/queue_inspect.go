@@ -42,7 +42,7 @@ type Job[T any] struct {
 
 // Jobs yields the jobs whose names sort after after, in that order; "" starts
 // with the first. That is not always the order of delivery. It claims nothing,
-// and takes up to five reads a job. Jobs that come or go meanwhile may or may
+// and takes up to six reads a job. Jobs that come or go meanwhile may or may
 // not be listed.
 //
 // A job that cannot be decoded is yielded together with a *DecodeError, and the
@@ -87,7 +87,7 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	if z, err = q.store().load(ctx, s, e); err != nil {
 		return job, z, err
 	}
-	job = Job[T]{Name: e.name, Status: JobWaiting, Created: z.Stat.Ctime, Attempts: attemptsOf(z.Stat)}
+	job = Job[T]{Name: e.name, Status: JobWaiting, Created: z.Stat.Ctime}
 	key, id := e.keyAndID()
 	job.OrderKey, job.ID = unescape(key), unescape(id)
 	if q.names().hasJobOptions() {
@@ -99,7 +99,7 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	if e.due != 0 {
 		job.Due = time.UnixMilli(e.due)
 	}
-	if _, job.Claimed, err = s.Exists(ctx, q.store().claimPath(e)); err != nil {
+	if job.Claimed, job.Attempts, err = q.store().progress(ctx, s, e, z.Stat); err != nil {
 		return job, z, err
 	}
 	r, err := q.store().readFailure(ctx, s, e, z)
@@ -113,6 +113,30 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 		job.Status = JobDelayed
 	}
 	return job, z, err
+}
+
+// progress returns whether an entry was claimed, and its attempts, at one moment
+// since it had the Stat loaded. The error is zk.ErrNoNode if the entry is gone:
+// its claim goes with it, which must not look like a job that waits.
+func (q queueStore) progress(
+	ctx context.Context, s *zk.Session, e entry, loaded zk.Stat,
+) (claimed bool, attempts int, err error) {
+	_, claimed, err = s.Exists(ctx, q.claimPath(e))
+	if err != nil {
+		return false, 0, err
+	}
+	st, _, err := s.Exists(ctx, q.entryPath(e))
+	switch {
+	case err != nil:
+		return false, 0, err
+	case st.Czxid != loaded.Czxid:
+		return false, 0, noJob("get job", q.entryPath(e))
+	case st.Cversion != loaded.Cversion: // it was claimed between the reads
+		return true, max(attemptsOf(st), 1), nil
+	case claimed: // a refund may have come since
+		return true, attemptsOf(loaded), nil
+	}
+	return false, attemptsOf(st), nil
 }
 
 // Delete removes the job with that Job.Name without running it. It is one

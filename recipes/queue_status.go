@@ -48,12 +48,15 @@ func (q *Queue[T]) onJob(ctx context.Context, op, id string, fn func(s *zk.Sessi
 func (q *Queue[T]) Job(ctx context.Context, id string) (job Job[T], err error) {
 	err = q.onJob(ctx, "get job", id, func(s *zk.Session, id string) error {
 		for {
-			_, e, err := q.store().findJob(ctx, s, id, zk.Linearizable)
+			orphan, e, err := q.store().findJob(ctx, s, id, zk.Linearizable)
 			if err != nil {
 				return err
 			}
 			if e.name == "" {
-				job, err = q.endedJob(ctx, s, id)
+				job, err = q.endedJob(ctx, s, id, orphan)
+				if errors.Is(err, errEnqueued) {
+					continue
+				}
 				return err
 			}
 			var z storedEntry
@@ -69,8 +72,35 @@ func (q *Queue[T]) Job(ctx context.Context, id string) (job Job[T], err error) {
 	return job, err
 }
 
-func (q *Queue[T]) endedJob(ctx context.Context, s *zk.Session, id string) (job Job[T], err error) {
-	z, err := peek(ctx, s, q.store().newRecord(id).outcomePath)
+// errEnqueued means that an id has got a new job since it was found free.
+var errEnqueued = errors.New("the id has a new job")
+
+// readOutcome returns the outcome's znode, which has no Stat if there is none.
+// orphan is the id's record if that has no job, or else nil. A new job replaces
+// the outcome by a record, so both are read from one state.
+func (q queueStore) readOutcome(
+	ctx context.Context, s *zk.Session, id string, orphan *jobRecord,
+) (z zk.Znode, err error) {
+	paths := q.newRecord(id)
+	err = inView(ctx, s, func(v *zk.View) (err error) {
+		z, err = v.Get(paths.outcomePath)
+		if !noNode(err) {
+			return err
+		}
+		record, err := v.Get(paths.path)
+		switch {
+		case noNode(err):
+			return nil
+		case err == nil && (orphan == nil || orphan.stat.Mzxid != record.Stat.Mzxid):
+			return errEnqueued
+		}
+		return err
+	})
+	return z, err
+}
+
+func (q *Queue[T]) endedJob(ctx context.Context, s *zk.Session, id string, orphan *jobRecord) (job Job[T], err error) {
+	z, err := q.store().readOutcome(ctx, s, id, orphan)
 	if err != nil {
 		return job, preferContextError(ctx, err)
 	}

@@ -96,7 +96,8 @@ func (c *contender) deleteOps() []zk.Op {
 func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 	own := c.deleteOps()
 	_, err := c.s.Txn(ctx, append(own, extra...)...)
-	if txn, ok := errors.AsType[*zk.TxnError](err); ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) {
+	txn, ok := errors.AsType[*zk.TxnError](err)
+	if ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) || len(extra) > 0 && overLimit(err) {
 		_, err = c.s.Unguarded().Txn(ctx, own...) // extra failed, but the znodes must still go
 	}
 	if !errors.Is(err, zk.ErrGuard) {

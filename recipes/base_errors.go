@@ -127,3 +127,9 @@ func checkContext(ctx context.Context, op, path string) error {
 
 // noNode reports whether err says that there is no such znode.
 func noNode(err error) bool { return errors.Is(err, zk.ErrNoNode) }
+
+// overLimit reports whether a write was refused for what it would store, so that
+// a smaller one may succeed.
+func overLimit(err error) bool {
+	return errors.Is(err, zk.ErrNoSpace) || errors.Is(err, zk.ErrQuotaExceeded) || errors.Is(err, zk.ErrTooLarge)
+}

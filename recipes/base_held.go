@@ -131,9 +131,14 @@ func (r *grant) cleanUp() {
 
 // onRelease adds operations to the transaction of an orderly release.
 func (r *grant) onRelease(steps []zk.Op) {
+	r.setRelease(func() error { return r.contender.removeDetached(steps...) })
+}
+
+// setRelease makes an orderly release call release instead of deleting the znodes.
+func (r *grant) setRelease(release func() error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.release = func() error { return r.contender.removeDetached(steps...) }
+	r.release = release
 }
 
 // releaseWith makes the coming end of the grant an orderly release that calls

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // attempt is one delivery of a job to Work.
@@ -35,6 +36,10 @@ func (a *attempt[T]) handle(ctx context.Context) error {
 		}
 	}()
 	err := a.decide(ctx)
+	if a.m.undelayed.Load() {
+		a.log.Warn("job is returned without its delay, because there is no room", "job", a.m.entry.name)
+		wait.Sleep(ctx, limitPause)
+	}
 	if a.m.Err() != nil || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrUnavailable) {
 		return nil
 	}
@@ -119,14 +124,20 @@ func (a *attempt[T]) call() (failure error, canceled bool) {
 }
 
 // acknowledge removes a job that has succeeded, and asks for the next in the
-// same transaction. If the ensemble refuses that, it tries again without the
-// next job, and then without the job's result.
+// same transaction.
 func (a *attempt[T]) acknowledge(ctx context.Context) error {
+	return a.remove(a.m.succeeded(), a.m.chosen && ctx.Err() == nil)
+}
+
+// remove ends the job. If the ensemble refuses that, it tries again without the
+// next job, then without the result, and at a limit without the error and at last
+// without any outcome. A job that could not be removed would never make room.
+func (a *attempt[T]) remove(end outcome, next bool) error {
 	m := a.m
-	end, next := m.succeeded(), m.chosen && ctx.Err() == nil
 	return withTimeout(m.Session().Timeout(), func(ctx context.Context) (err error) {
 		for {
-			switch a.ticket, err = m.end(ctx, end, next); {
+			a.ticket, err = m.end(ctx, end, next)
+			switch {
 			case err == nil || zk.MaybeApplied(err) || m.Err() != nil:
 				return err
 			case next:
@@ -134,12 +145,20 @@ func (a *attempt[T]) acknowledge(ctx context.Context) error {
 			case end.Result != nil:
 				a.log.Error("job's result cannot be stored", "job", m.entry.name, "err", err)
 				end.Result, end.Error = nil, errorText(fmt.Errorf("the result was not stored: %w", err))
-			default:
+			case !overLimit(err) || end.Status == "":
 				return err
+			case end.Error != noRoomForError:
+				end.Error = noRoomForError
+			default:
+				a.log.Error("job's outcome cannot be stored", "job", m.entry.name, "err", err)
+				end.Status = ""
 			}
 		}
 	})
 }
+
+// noRoomForError is stored in place of an error that a limit has refused.
+const noRoomForError = "no room for details"
 
 // logFailure logs why a run has not succeeded, unless it has only obeyed a
 // shutdown.
@@ -189,10 +208,7 @@ func (m *Message[T]) canDelay() bool { return m.queue.names().hasDelays() && m.s
 func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error {
 	m, dead := a.m, a.retry.Failed
 	if dead == nil {
-		return withTimeout(m.Session().Timeout(), func(ctx context.Context) error {
-			_, err := m.end(ctx, outcome{Status: JobFailed, Attempts: attempts, Error: errorText(cause)}, false)
-			return err
-		})
+		return a.remove(outcome{Status: JobFailed, Attempts: attempts, Error: errorText(cause)}, false)
 	}
 	err := withTimeout(m.Session().Timeout(), func(ctx context.Context) error {
 		if err := dead.addDeadLetter(ctx, m, cause, attempts); err != nil {

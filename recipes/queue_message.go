@@ -3,15 +3,13 @@
 package recipes
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"sync"
-	"time"
+	"sync/atomic"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
 )
 
 // Message is a job that was received. It is claimed until Ack or Nack, or until
@@ -48,6 +46,8 @@ type Message[T any] struct {
 	chosen     bool   // by the ensemble
 	inWork     bool   // Work has passed it to its function
 	failure    string // of this attempt, for the job's record
+
+	undelayed atomic.Bool // a limit has made a Nack return the job without its delay
 
 	mu      sync.Mutex
 	pending *ack // an Ack whose outcome is still unknown, or nil
@@ -202,85 +202,4 @@ func (m *Message[T]) ackError(err error, own int) error {
 		Code: e.Code,
 		Err:  &zk.TxnError{Index: txn.Index - own, Steps: txn.Steps[own:]},
 	}
-}
-
-// Nack returns the job to the queue. It can be received again at once, or after
-// some time by the ensemble's clock, with the number, priority and id that it
-// had. In layout Curator, which has no delays, a delay is zk.ErrBadArguments,
-// and the claim stays. In Work's function, Nack does not use up an attempt.
-// If ctx is already done, Nack still waits for one second, as Ack does.
-func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
-	if ctx == nil {
-		return badArgument("nack", m.Path(), "nil context")
-	}
-	ctx, cancel := cleanupContext(ctx)
-	defer cancel()
-	return m.nack(ctx, after, m.inWork)
-}
-
-// nack is Nack. If refund is set, this delivery does not count as an attempt.
-func (m *Message[T]) nack(ctx context.Context, after time.Duration, refund bool) error {
-	attempts := m.attempts
-	if refund {
-		attempts--
-	}
-	if after > 0 {
-		later, err := m.delayOps(after, max(attempts, 0))
-		if err != nil {
-			return err
-		}
-		m.grant.onRelease(later)
-	} else if refund {
-		m.grant.onRelease(m.stored.refundOps())
-	}
-	if err := m.Err(); err != nil && !errors.Is(err, ErrReleased) {
-		return err
-	}
-	return m.Release(ctx)
-}
-
-// maxDeliveries bounds the delivery count that a delayed job keeps.
-const maxDeliveries = 100
-
-// delayOps returns the operations that put the job again, with a delay and that
-// many attempts.
-func (m *Message[T]) delayOps(after time.Duration, attempts int) ([]zk.Op, error) {
-	q, z, now := m.queue.store(), m.stored, m.grant.s.Now()
-	prefix, err := q.names.prefix(placement{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)
-	if err != nil {
-		return nil, badArgument("nack", z.Path, err.Error())
-	}
-	var steps []zk.Op
-	if z.rest != nil && q.maxItems > 0 { // this adds an entry
-		steps = append(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.maxItems))
-	}
-	if m.entry.id != "" { // a dead letter keeps its id, and so its failure record
-		z.failure = ""
-	}
-	steps = append(steps, z.removal(zk.AnyVersion)...)
-	if z.record != nil {
-		moved := jobRecord{Entry: prefix, Keep: z.record.Keep, Error: cmp.Or(m.failure, z.record.Error)}
-		steps = append(steps, zk.OpSet(z.record.path, moved.encode(), zk.AnyVersion))
-	}
-	data := q.names.pack(z.item)
-	if z.invalid != nil {
-		data = z.item
-	}
-	if z.rest != nil {
-		return append(steps, zk.OpCreate(zkpath.Join(q.entries(), prefix), data, zk.Sequential|q.names.missing())), nil
-	}
-	// The new znode gets the old one's counts: Cversion for the deliveries, and
-	// Version for the refunds. Only the last write carries the data.
-	deliveries := min(m.deliveries, maxDeliveries)
-	versions := make([][]byte, 1+deliveries-min(attempts, deliveries))
-	versions[len(versions)-1] = data
-	path := zkpath.Join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
-	steps = append(steps, zk.OpCreate(path, versions[0], q.names.missing()))
-	for _, data := range versions[1:] {
-		steps = append(steps, zk.OpSet(path, data, zk.AnyVersion))
-	}
-	for range deliveries {
-		steps = append(steps, countDeliveryOps(path)...)
-	}
-	return steps, nil
 }

@@ -73,9 +73,9 @@ func (r *jobRecord) deleteOps() []zk.Op {
 }
 
 // endOps returns the operations that replace the record by the job's outcome, if
-// that is to be kept.
+// that is to be kept. One without a status is not.
 func (r *jobRecord) endOps(end outcome) []zk.Op {
-	if r.Keep == 0 {
+	if r.Keep == 0 || end.Status == "" {
 		return r.deleteOps()
 	}
 	end.Keep, end.Error = r.Keep, cmp.Or(end.Error, r.Error)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Retry says how long a job may take in Queue.Work, and what happens if it fails.
@@ -86,7 +87,8 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // If Session is a *zk.Member, Work resumes after a session has ended. It
 // returns ctx's error when ctx is done, which Ended recognises. It also returns
 // an error that would only recur, such as zk.ErrNoAuth. By then all calls of do
-// have returned. Work logs the errors of do, and does not return them.
+// have returned. Work logs the errors of do, and does not return them. It
+// also logs a claim that a full tree or a quota refuses, and tries again.
 //
 // Cost: n goroutines, one more for each running job, and an ephemeral for each of
 // the n. One write acknowledges a job and claims the next; see Queue. Layout
@@ -165,6 +167,10 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	return first
 }
 
+// limitPause is how long a loop rests after a limit has refused its write. Other
+// loops may make room meanwhile.
+const limitPause = 5 * time.Second
+
 // loop handles one job after another.
 func (w *worker[T]) loop(ctx context.Context) error {
 	var last attempt[T]
@@ -174,6 +180,13 @@ func (w *worker[T]) loop(ctx context.Context) error {
 		if _, bad := errors.AsType[*DecodeError](err); bad {
 			w.log.Error("job cannot be decoded and stays in the queue", "err", err)
 			continue
+		}
+		if errors.Is(err, zk.ErrQuotaExceeded) || errors.Is(err, zk.ErrNoSpace) {
+			w.log.Warn("no room to claim a job", "err", err)
+			if wait.Sleep(ctx, limitPause) {
+				continue
+			}
+			return wait.Cause(ctx)
 		}
 		if err == nil {
 			err = last.handle(ctx)

@@ -124,9 +124,11 @@ func (a *attempt[T]) call() (failure error, canceled bool) {
 }
 
 // acknowledge removes a job that has succeeded, and asks for the next in the
-// same transaction.
+// same transaction. Not so after a job with an order key: that claim could not
+// choose the next job of the key, and would take a less urgent one.
 func (a *attempt[T]) acknowledge(ctx context.Context) error {
-	return a.remove(a.m.succeeded(), a.m.chosen && ctx.Err() == nil)
+	key, _ := a.m.entry.keyAndID()
+	return a.remove(a.m.succeeded(), a.m.chosen && key == "" && ctx.Err() == nil)
 }
 
 // remove ends the job. If the ensemble refuses that, it tries again without the

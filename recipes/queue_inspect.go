@@ -115,13 +115,18 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	return job, z, err
 }
 
+// isClaimOf reports whether a claim, which may be missing, is for that entry.
+// The claim of a canceled job outlives its entry. The numbers of an empty queue
+// begin anew, so a later job with that id can get the same name.
+func isClaimOf(claim, entry zk.Stat) bool { return claim.Czxid >= entry.Czxid }
+
 // progress returns whether an entry was claimed, and its attempts, at one moment
 // since it had the Stat loaded. The error is zk.ErrNoNode if the entry is gone:
 // its claim goes with it, which must not look like a job that waits.
 func (q queueStore) progress(
 	ctx context.Context, s *zk.Session, e entry, loaded zk.Stat,
 ) (claimed bool, attempts int, err error) {
-	_, claimed, err = s.Exists(ctx, q.claimPath(e))
+	claim, _, err := s.Exists(ctx, q.claimPath(e))
 	if err != nil {
 		return false, 0, err
 	}
@@ -133,7 +138,7 @@ func (q queueStore) progress(
 		return false, 0, noJob("get job", q.entryPath(e))
 	case st.Cversion != loaded.Cversion: // it was claimed between the reads
 		return true, max(attemptsOf(st), 1), nil
-	case claimed: // a refund may have come since
+	case isClaimOf(claim, st): // a refund may have come since
 		return true, attemptsOf(loaded), nil
 	}
 	return false, attemptsOf(st), nil
@@ -192,13 +197,18 @@ func (q queueStore) removeEntry(
 		if err != nil {
 			return err
 		}
-		if _, claimed, err := s.Exists(ctx, q.claimPath(e)); err != nil {
+		claim, found, err := s.Exists(ctx, q.claimPath(e))
+		unclaimed := zk.OpCheckAbsent(q.claimPath(e))
+		switch {
+		case err != nil:
 			return preferContextError(ctx, err)
-		} else if claimed {
+		case isClaimOf(claim, z.Stat):
 			return fmt.Errorf("%w: job %s is claimed", ErrNotAcquired, z.Path)
+		case found:
+			unclaimed = zk.OpCheckCreated(q.claimPath(e), zk.Token(claim.Czxid))
 		}
 		z.rest = nil
-		removal := append([]zk.Op{zk.OpCheckAbsent(q.claimPath(e))}, z.cancelOps(z.Stat.Version)...)
+		removal := append([]zk.Op{unclaimed}, z.cancelOps(z.Stat.Version)...)
 		err = commit(z, removal)
 		txn, ok := errors.AsType[*zk.TxnError](err)
 		if !ok || txn.Index >= len(removal) || !isConflict(err) && !noNode(err) {

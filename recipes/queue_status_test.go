@@ -285,3 +285,27 @@ func TestBadJobOptionsChangeNothing(t *testing.T) {
 		enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: long[1:], OrderKey: long[1:], Priority: 899}, true)
 	})
 }
+
+// Q-S15: the numbers of an empty queue begin anew, so the new job gets the name
+// of the canceled one.
+func TestNewJobDoesNotInheritAClaim(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, _ *textQueue) {
+		opt := recipes.EnqueueOptions{ID: "export"}
+		enqueue(t, ctx, jobs, "old", opt, true)
+		old, err := jobs.Receive(ctx)
+		must(t, err)
+		defer old.Close()
+		_, err = jobs.Cancel(ctx, opt.ID)
+		must(t, err)
+		eventually(t, "the empty directory stays", func() bool {
+			_, found, err := sc.s[0].Exists(ctx, jobs.Path+"/entries")
+			return err == nil && !found
+		})
+		enqueue(t, ctx, jobs, "new", opt, true)
+		job, err := jobs.Job(ctx, opt.ID)
+		if job.Status != recipes.JobWaiting || job.Claimed || err != nil {
+			t.Errorf("got %+v, %v, want a waiting job", job, err)
+		}
+		must(t, jobs.Delete(ctx, job.Name))
+	})
+}

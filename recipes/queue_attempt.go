@@ -25,7 +25,24 @@ type attempt[T any] struct {
 var (
 	errUnfinished = errors.New("the last attempt did not finish: its worker crashed, lost its session or released it")
 	errPutOff     = errors.New("the last attempt did not finish, or the job was put off after it")
+	errLowered    = errors.New("the job has had more attempts than Retry.Times now allows")
 )
+
+// whyExhausted returns the error of a job that is claimed with that many attempts
+// left, which is below 0. It begins with the job's last error, if that is stored.
+func (m *Message[T]) whyExhausted(left int) error {
+	why := errUnfinished
+	switch {
+	case left < -1:
+		why = errLowered
+	case m.entry.due != 0: // a Nack may have created the entry, with its counts
+		why = errPutOff
+	}
+	if r := m.stored.record; r != nil && r.Error != "" {
+		return fmt.Errorf("%s; then: %w", r.Error, why)
+	}
+	return why
+}
 
 // handle runs the job, and then acknowledges, retries or dead-letters it. A
 // lost claim is not an error, because another worker gets the job.
@@ -53,11 +70,7 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	}
 	left := a.retry.attemptsLeft(m)
 	if left < 0 { // checked before decoding, because that may be what crashes
-		cause := errUnfinished
-		if m.entry.due != 0 { // a Nack may have created the entry, with its counts
-			cause = errPutOff
-		}
-		return a.fail(ctx, cause, m.attempts-1)
+		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
 	if a.mode == pickAny {
 		var err error

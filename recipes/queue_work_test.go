@@ -228,3 +228,21 @@ func TestDueBacklogBeforeAnIDIsScannedOnce(t *testing.T) {
 		}
 	})
 }
+
+// A release sets Times for a job that has failed as often already, or more often.
+func TestLowerTimesKeepsTheLastError(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
+		for i, want := range []string{"card declined; then: the job has had more attempts", "card declined"} {
+			enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: "charge"}, true)
+			stop := startWork(t, ctx, jobs, 1, recipes.Retry[string]{}, func(context.Context, *textMessage) error {
+				return errors.New("card declined")
+			})
+			eventually(t, "the job does not fail twice", func() bool {
+				job, _ := jobs.Job(ctx, "charge")
+				return job.Attempts == 2 && job.Status == recipes.JobDelayed
+			})
+			stop()
+			wantDeadLetter(t, failAll(t, ctx, jobs, dead, i+1, i+1)[i], `"x"`, want, 2)
+		}
+	})
+}

@@ -163,11 +163,12 @@ func (n curatorNames) first(
 		return best, next, err
 	}
 	if best.prio == noPriority {
-		best, err = h.firstWithID(ctx, noPriority, best, free)
+		best, err = h.firstWithID(ctx, curatorPrefix+curatorBar, noPriority, best, free)
 		return best, 0, err
 	}
 	// An entry with an id goes before all priorities.
-	if first, err := h.firstWithID(ctx, noPriority, entry{}, free); first.name != "" || err != nil {
+	first, err := h.firstWithID(ctx, curatorPrefix+curatorBar, noPriority, entry{}, free)
+	if first.name != "" || err != nil {
 		return first, 0, err
 	}
 	return best, 0, nil

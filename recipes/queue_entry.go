@@ -50,6 +50,9 @@ type entryDir struct {
 	skip  *skipCache // entries that need not be looked at; nil: none
 
 	passed *int // if not nil, counts the entries that firstWithID has passed over
+	// maxScan, unless it is 0, bounds the scans of firstWithID, whose result may
+	// then not be the first. It excludes skip.
+	maxScan int
 }
 
 // from yields the entries whose names follow after, in the order of their
@@ -100,9 +103,11 @@ func (e entry) hasIDAt(prio int) bool { return e.id != "" && e.prio == prio && e
 
 // firstWithID returns the first free entry with an id at priority prio, or best
 // if that is earlier. Such names sort by id, so it scans all entries by
-// sequence number.
-func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free func(entry) bool) (entry, error) {
-	after := ""
+// sequence number. run sorts just before those names.
+func (h entryDir) firstWithID(
+	ctx context.Context, run string, prio int, best entry, free func(entry) bool,
+) (entry, error) {
+	after, scanned := "", 0
 	if h.skip != nil {
 		after = h.skip.ids[prio]
 		for e := h.skip.popDirtyID(h.names, prio); e.name != ""; e = h.skip.popDirtyID(h.names, prio) {
@@ -122,6 +127,10 @@ func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free fu
 		}
 	}
 	err := forEachSequentialAfter(ctx, h.s, h.path, after, func(z zk.Znode) bool {
+		scanned++
+		if scanned == h.maxScan {
+			return false
+		}
 		name := zkpath.Base(z.Path)
 		e, ok := h.names.parse(name)
 		if prio == noPriority && e.prio != prio { // its priority may look like a part of its number
@@ -141,6 +150,27 @@ func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free fu
 			*h.passed++
 		}
 		return true
+	})
+	if err == nil && h.maxScan > 0 && scanned == h.maxScan {
+		return h.sampleWithID(ctx, run, prio, best, free)
+	}
+	return best, err
+}
+
+// sampleWithID is firstWithID among the first maxScan names of the run.
+func (h entryDir) sampleWithID(
+	ctx context.Context, run string, prio int, best entry, free func(entry) bool,
+) (entry, error) {
+	left := h.maxScan
+	err := h.from(ctx, run, func(e entry) bool {
+		if !e.hasIDAt(prio) {
+			return false
+		}
+		if (best.name == "" || e.seq < best.seq) && free(e) {
+			best = e
+		}
+		left--
+		return left > 0
 	})
 	return best, err
 }

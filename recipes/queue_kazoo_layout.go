@@ -134,7 +134,7 @@ func (kazooNames) best(
 		return false
 	})
 	if err == nil && named {
-		plain, err = h.firstWithID(ctx, prio, plain, free)
+		plain, err = h.firstWithID(ctx, layout.BeforeIDs(prio), prio, plain, free)
 	}
 	if err != nil || plain.name == "" && delayed.name == "" {
 		return err

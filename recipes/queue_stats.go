@@ -23,7 +23,8 @@ type QueueStats struct {
 	Paused bool
 
 	// Age is how long the oldest waiting job has been due, or 0 if none waits.
-	// It looks at the next job to be received and at the 1,000 oldest.
+	// It looks at the next job to be received and at the 1,000 oldest. If
+	// many delayed jobs are older than those with an id, it samples the latter.
 	Age time.Duration
 }
 
@@ -76,6 +77,7 @@ func (q queueStore) strayClaims(ctx context.Context, s *zk.Session) (n int, err 
 
 func (q queueStore) age(ctx context.Context, s *zk.Session) (age time.Duration, err error) {
 	h, now := q.dir(s), s.Now()
+	h.maxScan = maxAgeScan
 	var failed error
 	// waiting raises age to e's if e is due and unclaimed. After an error it
 	// reports true, which ends the scan.

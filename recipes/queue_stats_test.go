@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+func TestStatsCostsTheSameBehindDelayedJobs(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		delayed := zk.OpCreate("/jobs/entries/entry-100-@9999999999999-", nil, zk.Sequential|zk.Parents)
+		for range 6 {
+			_, err := s.Txn(ctx, slices.Repeat([]zk.Op{delayed}, 1000)...)
+			must(t, err)
+		}
+		jobs := recipes.NewQueue[string](s, "/jobs")
+		enqueue(t, ctx, jobs, "now", recipes.EnqueueOptions{ID: "a"}, true)
+		time.Sleep(2 * time.Second)
+		before := c.Member(0).Stats().Scanned
+		st, err := jobs.Stats(ctx)
+		if st.Age < time.Second || err != nil {
+			t.Errorf("got %+v, %v, want the age of the job with an id", st, err)
+		}
+		if n := c.Member(0).Stats().Scanned - before; n > 5000 {
+			t.Errorf("%d znodes were scanned, want at most 5000", n)
+		}
+	})
+}

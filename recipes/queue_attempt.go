@@ -4,7 +4,6 @@ package recipes
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,6 +16,7 @@ import (
 // attempt is one delivery of a job to Work.
 type attempt[T any] struct {
 	*worker[T]
+	passed *passedJobs // of this loop
 	m      *Message[T]
 	ticket ticket // for the next job, if the acknowledgement has asked for one
 }
@@ -72,7 +72,7 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	if left < 0 { // checked before decoding, because that may be what crashes
 		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
-	if a.mode == pickAny {
+	if m.undecoded {
 		var err error
 		if m.Value, err = m.queue.decode(m.stored, 0, a.mode); err != nil {
 			return a.undecodable(ctx, errors.Unwrap(err))
@@ -191,27 +191,6 @@ func (a *attempt[T]) logFailure(failure error) {
 		level, msg = slog.LevelInfo, "job interrupted by shutdown"
 	}
 	a.log.Log(a.running, level, msg, "job", a.m.entry.name, "attempt", a.m.attempts, "err", failure)
-}
-
-// undecodable leaves a job to workers of another release. It fails it after an
-// hour, and at once if it is damaged.
-func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
-	m := a.m
-	_, damaged := errors.AsType[*json.SyntaxError](cause)
-	cause = fmt.Errorf("cannot decode the job: %w", cause)
-	delay := m.postponement()
-	over := delay == maxPostponement
-	bad := &m.queue.scanner.bad
-	if !m.canDelay() || m.queue.claimer.mayRace() && bad.hasRoom(m.stored.Path) {
-		// Only this Queue skips the job, so other workers get it without a delay.
-		delay, over = 0, !bad.setAside(m.stored.Znode, m.Session().Now())
-	}
-	if over || damaged || m.stored.invalid != nil {
-		return a.fail(ctx, cause, m.attempts)
-	}
-	a.log.Warn("job cannot be decoded and is left to other workers", "job", m.entry.name, "err", cause)
-	m.failure = errorText(cause)
-	return a.release(delay, true)
 }
 
 // canDelay reports whether Work can return the job with a delay.

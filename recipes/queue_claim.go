@@ -89,7 +89,8 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (_ *Mes
 	}
 	r.begin()
 	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(m.stored.Stat.Cversion/2), attemptsOf(m.stored.Stat)
-	if mode == pickAny {
+	m.undecoded = mode == pickAny || mode == pickForWork && !q.claimer.mayRace() // Work may pass it on
+	if m.undecoded {
 		return m, nil
 	}
 	decoded := false

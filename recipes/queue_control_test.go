@@ -268,3 +268,36 @@ func TestOldWorkerLeavesNewJobsToNewWorkers(t *testing.T) {
 		eventually(t, "jobs are missing", func() bool { return done.Load() == n })
 	})
 }
+
+// Q-S7: more old workers wait before the new one than an hour has postponements.
+func TestUndecodableJobReachesEveryIdleWorker(t *testing.T) {
+	for _, failed := range []*textQueue{nil, {Path: "/dead"}} {
+		t.Run(fmt.Sprint("dead letters ", failed != nil), func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				holdClients(c)
+				s := session(t, ctx, c.Member(0))
+				old, jobs := recipes.NewQueue[string](s, "/q"), recipes.NewQueue[int](s, "/q")
+				must(t, old.SetLimit(ctx, 5))
+				retry := recipes.Retry[string]{Failed: failed}
+				if failed != nil {
+					retry.Times = 1
+				}
+				defer startWork(t, ctx, old, 20, retry, func(context.Context, *textMessage) error { return nil })()
+				eventually(t, "the old workers do not wait", func() bool { return len(names(t, ctx, s, "/q/waiting")) == 20 })
+
+				// Without a new worker the job comes to rest.
+				began := time.Now()
+				_, err := jobs.Enqueue(ctx, 7, recipes.EnqueueOptions{ID: "new", OrderKey: "ann"})
+				must(t, err)
+				awaitJob(t, ctx, old, "new", recipes.JobDelayed)
+
+				ran := make(chan time.Time, 1)
+				defer startWork(t, ctx, jobs, 1, recipes.Retry[int]{},
+					func(context.Context, *recipes.Message[int]) error { ran <- time.Now(); return nil })()
+				if took := soon(t, "the new worker gets no job", ran).Sub(began); took > 10*time.Second {
+					t.Errorf("the job ran after %v, want it within 10s", took)
+				}
+			})
+		})
+	}
+}

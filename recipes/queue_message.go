@@ -44,6 +44,7 @@ type Message[T any] struct {
 	deliveries int
 	attempts   int    // the deliveries that were not refunded
 	chosen     bool   // by the ensemble
+	undecoded  bool   // Work has yet to decode Value
 	inWork     bool   // Work has passed it to its function
 	failure    string // of this attempt, for the job's record
 
@@ -104,6 +105,11 @@ func (m *Message[T]) succeeded() outcome {
 // end removes the job and its claim, together with steps. With next, the same
 // transaction asks for another job, and returns that ticket.
 func (m *Message[T]) end(ctx context.Context, end outcome, next bool, steps ...zk.Op) (ticket, error) {
+	return m.finish(ctx, m.stored.endOps(zk.AnyVersion, end), next, steps...)
+}
+
+// finish is end with any operations on the job.
+func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps ...zk.Op) (ticket, error) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	if done, err := m.awaitPending(ctx); done {
@@ -113,7 +119,7 @@ func (m *Message[T]) end(ctx context.Context, end outcome, next bool, steps ...z
 		return ticket{}, err
 	}
 	r := m.grant
-	own := append([]zk.Op{r.guard()}, m.stored.endOps(zk.AnyVersion, end)...)
+	own := append([]zk.Op{r.guard()}, onJob...)
 	own = append(own, zk.OpDelete(r.path, zk.AnyVersion))
 	if next {
 		steps = append(steps, zk.OpClaim(m.queue.Path, labelOf(r.s)))

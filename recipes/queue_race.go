@@ -51,7 +51,7 @@ func (q *Queue[T]) raceToClaim(ctx context.Context, s *zk.Session, e entry, mode
 	if err != nil {
 		return nil, err
 	}
-	m := &Message[T]{queue: q, entry: e}
+	m := &Message[T]{queue: q, entry: e, undecoded: mode == pickAny}
 	if mode == pickAny {
 		// A worker that stops must see its claim through. A refund in the
 		// background would be lost if the process exits first.

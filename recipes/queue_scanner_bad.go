@@ -135,7 +135,10 @@ const maxPostponement = time.Hour
 // the entry's age and one from its refunds, because either may be high for other
 // reasons.
 func (m *Message[T]) postponement() time.Duration {
-	refunds := max(m.deliveries-m.attempts, 0)
 	waited := m.Session().Now().Sub(m.stored.Stat.Ctime)
-	return max(time.Second, min(2*waited, Backoff{Base: time.Second, Max: maxPostponement}.bound(refunds)))
+	return max(time.Second, min(2*waited, m.postponementByRefunds()))
+}
+
+func (m *Message[T]) postponementByRefunds() time.Duration {
+	return Backoff{Base: time.Second, Max: maxPostponement}.bound(max(m.deliveries-m.attempts, 0))
 }

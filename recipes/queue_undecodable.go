@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
+)
+
+// undecodable leaves a job to workers of another release. If there is a
+// dead-letter queue, it fails the job after an hour, and at once if it is damaged.
+func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
+	m := a.m
+	_, damaged := errors.AsType[*json.SyntaxError](cause)
+	cause = fmt.Errorf("cannot decode the job: %w", cause)
+	delay := m.postponement()
+	over := delay == maxPostponement
+	bad := &m.queue.scanner.bad
+	if !m.canDelay() || m.queue.claimer.mayRace() && bad.hasRoom(m.stored.Path) {
+		// Only this Queue skips the job, so other workers get it without a delay.
+		delay, over = 0, !bad.setAside(m.stored.Znode, m.Session().Now())
+	}
+	if a.mode == pickAny && (over || damaged || m.stored.invalid != nil) {
+		return a.fail(ctx, cause, m.attempts)
+	}
+	if delay > 0 && !damaged && a.passOn(ctx) {
+		return nil
+	}
+	a.log.Warn("job cannot be decoded and is left to other workers", "job", m.entry.name, "err", cause)
+	m.failure = errorText(cause)
+	return a.release(delay, true)
+}
+
+// passOn returns the job to the workers that are waiting, and joins them at the
+// end. It reports false if the job should be postponed instead. A delay alone
+// would offer the job to one worker each time, so to about a dozen in an hour.
+func (a *attempt[T]) passOn(ctx context.Context) bool {
+	m, s := a.m, a.m.Session()
+	// Refunds must not make a job that has only waited long look overdue.
+	if !m.chosen || s.Now().Sub(m.stored.Stat.Ctime) > m.postponementByRefunds() {
+		return false
+	}
+	waiters, _, err := s.Exists(ctx, m.queue.store().sideDir(layout.QueueWaiters))
+	if err != nil || waiters.NumChildren == 0 || !a.passed.add(m.stored.Znode) {
+		return false
+	}
+	// The claim cannot choose the job that its own transaction releases.
+	err = withTimeout(s.Timeout(), func(ctx context.Context) (err error) {
+		a.ticket, err = m.finish(ctx, m.stored.refundOps(), true)
+		return err
+	})
+	return err == nil || zk.MaybeApplied(err)
+}
+
+// passedJobs are the entries that a loop of Work has last passed on, oldest first.
+// One that comes back has been offered to all idle workers.
+type passedJobs [8]passedJob
+
+type passedJob struct {
+	path    string
+	created zk.Zxid
+	at      time.Time
+}
+
+// add records an entry. It reports false if that is known, or if all were passed
+// on within a second, which bounds the writes for a flood of such jobs.
+func (p *passedJobs) add(z zk.Znode) bool {
+	known := slices.ContainsFunc(p[:], func(j passedJob) bool { return j.path == z.Path && j.created == z.Stat.Czxid })
+	if known || time.Since(p[0].at) < time.Second {
+		return false
+	}
+	copy(p[:], p[1:])
+	p[len(p)-1] = passedJob{z.Path, z.Stat.Czxid, time.Now()}
+	return true
+}

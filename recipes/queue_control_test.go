@@ -279,9 +279,6 @@ func TestUndecodableJobReachesEveryIdleWorker(t *testing.T) {
 				old, jobs := recipes.NewQueue[string](s, "/q"), recipes.NewQueue[int](s, "/q")
 				must(t, old.SetLimit(ctx, 5))
 				retry := recipes.Retry[string]{Failed: failed}
-				if failed != nil {
-					retry.Times = 1
-				}
 				defer startWork(t, ctx, old, 20, retry, func(context.Context, *textMessage) error { return nil })()
 				eventually(t, "the old workers do not wait", func() bool { return len(names(t, ctx, s, "/q/waiting")) == 20 })
 
@@ -300,4 +297,37 @@ func TestUndecodableJobReachesEveryIdleWorker(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Q-S16: without Times, only a job that gives up lets the next one start.
+func TestOrderKeyHoldsThroughAnOutage(t *testing.T) {
+	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
+		jobs, dead := recipes.NewQueue[string](sc.s[0], "/jobs"), recipes.NewQueue[string](sc.s[0], "/dead")
+		for _, job := range []string{"open", "charge", "close"} {
+			enqueue(t, ctx, jobs, job, recipes.EnqueueOptions{OrderKey: "a/b"}, true)
+		}
+		var got []string
+		workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
+			retry := recipes.Retry[string]{After: time.Millisecond, Failed: dead}
+			return jobs.Work(ctx, 1, retry, func(ctx context.Context, m *textMessage) error {
+				switch {
+				case m.Deliveries() == 1:
+					return m.Nack(ctx, time.Millisecond)
+				case m.Value == "open" && m.Deliveries() < 9:
+					return errors.New("connection refused")
+				}
+				got = append(got, fmt.Sprint(m.OrderKey(), " ", m.Value, " ", m.Attempt()))
+				if m.Value == "charge" {
+					return recipes.ErrGiveUp
+				}
+				return nil
+			})
+		})
+		if got, want := strings.Join(got, ", "), "a/b open 8, a/b charge 1, a/b close 1"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		if letters := listJobs(t, ctx, dead); len(letters) != 1 || letters[0].Value != "charge" {
+			t.Errorf("got the dead letters %+v, want charge", letters)
+		}
+	})
 }

@@ -39,8 +39,9 @@ type EnqueueOptions struct {
 	Keep time.Duration
 	// OrderKey makes the jobs that share it run one at a time, in the order in
 	// which they were enqueued. A job that is delayed or retried holds up the later
-	// ones, whatever their priority. It has at most 512 bytes. kazoo and consumers
-	// of earlier releases ignore it.
+	// ones, whatever their priority. A dead letter does not, so leave Retry.Times
+	// at 0 if no job may overtake another. It has at most 512 bytes. kazoo and
+	// consumers of earlier releases ignore it.
 	OrderKey string
 	// Priority is added to the default of 100, and is from -100 to 899. Lower
 	// ones go first.

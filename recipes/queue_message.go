@@ -66,6 +66,17 @@ func (m *Message[T]) ID() string {
 	return unescape(id)
 }
 
+// OrderKey returns the job's EnqueueOptions.OrderKey, or "" if it has none.
+func (m *Message[T]) OrderKey() string {
+	key, _ := m.entry.keyAndID()
+	return unescape(key)
+}
+
+// Attempt returns the number of this attempt, from 1, as Retry.Times counts it.
+// Unlike Deliveries it leaves out snoozes and graceful shutdowns. A job keeps at
+// most 100 attempts through a delay.
+func (m *Message[T]) Attempt() int { return m.attempts }
+
 // Redelivered reports whether the job was claimed before by a consumer that did
 // not acknowledge it. It is only a hint, as Deliveries is.
 //

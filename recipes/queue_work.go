@@ -23,8 +23,9 @@ type Retry[T any] struct {
 	// Times is the maximum number of attempts before a job moves to Failed; 0
 	// means no limit. A number above 100 counts as 100.
 	Times int
-	// Failed is the dead-letter queue, which Times requires. Its Path is taken
-	// in the session of the queue that Work is called on.
+	// Failed is the dead-letter queue, which Times requires. Without Times it
+	// gets only the jobs that give up or cannot be decoded. Its Path is taken in
+	// the session of the queue that Work is called on.
 	Failed *Queue[T]
 
 	// Timeout is the deadline of each attempt's context; 0 means none. Work still
@@ -126,8 +127,8 @@ func (w *worker[T]) check(n int) error {
 		why = "nil function"
 	case min(r.After, r.Timeout, r.Grace) < 0 || r.Times < 0:
 		why = "Retry.After, Times, Timeout and Grace cannot be negative"
-	case r.Times > 0 != (r.Failed != nil):
-		why = "Retry.Times and Retry.Failed must be set together"
+	case r.Times > 0 && r.Failed == nil:
+		why = "Retry.Times needs Retry.Failed"
 	case r.Failed != nil && (r.Failed.names() == nil || zk.ValidPath(r.Failed.Path) != nil):
 		why = "Retry.Failed has an invalid Layout or Path"
 	default:

@@ -142,3 +142,23 @@ func TestEmptyQueuesAreFound(t *testing.T) {
 		}
 	})
 }
+
+func TestRedriveByIDOverHTTP(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		for _, id := range []string{"a", "b"} {
+			ask(h, "POST", "/api/v1/queues/mail?keep=1h&orderKey=ada&id="+id, `"x"`).wants(t, 201, "")
+		}
+		working, stop := context.WithTimeout(ctx, time.Second)
+		defer stop()
+		recipes.NewQueue[string](s, "/mail").Work(working, 1, recipes.Retry[string]{Failed: recipes.NewQueue[string](s, "/dead")},
+			func(context.Context, *recipes.Message[string]) error { return recipes.ErrGiveUp })
+		if j := as[jobjson.Job](t, ask(h, "GET", "/api/v1/jobs/dead?id=b", "").wants(t, 200, "")); j.ID != "b" || j.OrderKey != "ada" {
+			t.Errorf("got %+v, want the dead letter with the id b and the key ada", j)
+		}
+		ask(h, "POST", "/api/v1/redrive/dead", `{"id": "b", "all": true}`).wants(t, 400, "")
+		ask(h, "POST", "/api/v1/redrive/mail", `{"id": "b"}`).wants(t, 404, "NoNode")
+		ask(h, "POST", "/api/v1/redrive/dead", `{"id": "b"}`).wants(t, 200, "")
+		ask(h, "POST", "/api/v1/redrive/dead", `{"id": "b"}`).wants(t, 404, "NoNode")
+		ask(h, "GET", "/api/v1/jobs/dead?id=a", "").wants(t, 200, "")
+	})
+}

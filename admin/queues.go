@@ -211,14 +211,15 @@ func redriveJobs(c *call) error {
 	}
 	var body struct {
 		Jobs []string `json:"jobs"`
+		ID   string   `json:"id"`
 		All  bool     `json:"all"`
 		To   *string  `json:"to"`
 	}
 	switch err := c.decodeBody(&body); {
 	case err != nil:
 		return err
-	case body.All == (len(body.Jobs) > 0):
-		return badRequest(`the body needs either "jobs" with at least one name, or "all": true`)
+	case body.All == (len(body.Jobs) > 0 || body.ID != ""), len(body.Jobs) > 0 && body.ID != "":
+		return badRequest(`the body needs either "jobs" with at least one name, "id", or "all": true`)
 	case wait == 0:
 		return badRequest("wait must be longer than 0")
 	}
@@ -233,6 +234,16 @@ func redriveJobs(c *call) error {
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
+	if body.ID != "" {
+		job, err := q.Job(ctx, body.ID)
+		if err != nil {
+			return err
+		}
+		if job.Name == "" { // only its outcome is kept
+			return reject(http.StatusNotFound, "NoNode", "the job with this id has ended, and is not in this queue")
+		}
+		body.Jobs = []string{job.Name}
+	}
 	moved, err := q.Redrive(ctx, to, body.Jobs...)
 	if err == nil {
 		return c.writeJSON(http.StatusOK, map[string]int{"moved": moved})

@@ -3,12 +3,14 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"path"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -79,6 +81,53 @@ func (q queueStore) readFailure(
 		err = noJob("get", z.Path)
 	}
 	return nil, preferContextError(ctx, err)
+}
+
+// options returns the EnqueueOptions that the job had in its source queue.
+func (r *failureRecord) options() (id, orderKey string, priority int) {
+	if r.Layout != 0 && r.Layout != Kazoo {
+		return "", "", 0
+	}
+	if r.Priority != nil {
+		priority = *r.Priority - defaultPriority
+	}
+	orderKey, id = layout.SplitID(r.ID)
+	return unescape(id), unescape(orderKey), priority
+}
+
+// findDeadLetter returns the newest dead letter whose job had an id, which is not
+// escaped. The entry has no name if there is none. It reads all failure records.
+func (q queueStore) findDeadLetter(ctx context.Context, s *zk.Session, id string) (entry, error) {
+	var marks []string
+	err := inView(ctx, s, func(v *zk.View) error {
+		marks = nil
+		for z, err := range v.Walk(q.sideDir(layout.QueueErrors)) {
+			if err = cmp.Or(err, ctx.Err()); err != nil {
+				return err
+			}
+			var r failureRecord
+			if json.Unmarshal([]byte(z.Data), &r) != nil {
+				continue
+			}
+			if had, _, _ := r.options(); had == id {
+				marks = append(marks, zkpath.Base(z.Path))
+			}
+		}
+		return nil
+	})
+	if err != nil && !noNode(err) && !errors.Is(err, zk.ErrNoAuth) {
+		return entry{}, preferContextError(ctx, err)
+	}
+	for _, mark := range slices.Backward(marks) { // a record may have outlived its dead letter
+		found, err := q.names.withMark(ctx, q.dir(s), mark)
+		if err != nil {
+			return entry{}, preferContextError(ctx, err)
+		}
+		if len(found) > 0 {
+			return found[0], nil
+		}
+	}
+	return entry{}, nil
 }
 
 // sourcePath returns the path of the queue that a dead letter came from, or ""

@@ -576,3 +576,27 @@ func TestDeadLetterWithoutRecord(t *testing.T) {
 		}
 	})
 }
+
+// Q-S19
+func TestDeadLetterIsFoundByItsID(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
+		opt := recipes.EnqueueOptions{ID: "inv/1,a", OrderKey: "acme, inc", Priority: -7}
+		for i, job := range []string{"older", "newer"} {
+			enqueue(t, ctx, jobs, job, opt, true)
+			failAll(t, ctx, jobs, dead, 1, i+1)
+		}
+		enqueue(t, ctx, jobs, "other", recipes.EnqueueOptions{ID: "inv"}, true)
+		if job := failAll(t, ctx, jobs, dead, 1, 3)[0]; job.ID != opt.ID || job.OrderKey != opt.OrderKey || job.Priority != -7 {
+			t.Errorf("got %+v, want the options %+v", job, opt)
+		}
+		for _, want := range []string{"newer", "older"} {
+			job, err := dead.Job(ctx, opt.ID)
+			if job.Value != want || job.Status != recipes.JobFailed || err != nil {
+				t.Fatalf("got %+v, %v, want the %s dead letter", job, err, want)
+			}
+			_, err = dead.Redrive(ctx, nil, job.Name)
+			must(t, err)
+		}
+		wantNoJob(t, ctx, dead, opt.ID)
+	})
+}

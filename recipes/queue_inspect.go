@@ -21,7 +21,7 @@ type Job[T any] struct {
 	Value T      // the zero value if Data cannot be decoded
 	Data  []byte // as stored
 
-	// These are the job's EnqueueOptions.
+	// These are the job's EnqueueOptions, for a dead letter those in its source.
 	ID, OrderKey string
 	Priority     int
 
@@ -105,6 +105,7 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	r, err := q.store().readFailure(ctx, s, e, z)
 	if r != nil {
 		job.Status, job.Attempts, job.Error, job.Source = JobFailed, r.Attempts, r.Error, r.sourcePath(q.Path)
+		job.ID, job.OrderKey, job.Priority = r.options()
 	}
 	switch {
 	case job.Claimed:

@@ -3,6 +3,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -43,37 +44,53 @@ func (q *Queue[T]) onJob(ctx context.Context, op, id string, fn func(s *zk.Sessi
 // EnqueueOptions.Keep. The answer is current on every member. Its cost does not
 // grow with the backlog.
 //
+// In a dead-letter queue it finds the newest dead letter that had this id, whose
+// Name is for Redrive and Delete. That reads the errors of all dead letters.
+//
 // Errors: zk.ErrNoNode if there is no such job; *DecodeError, together with the
 // job, if it cannot be decoded; and those of a linearizable read.
 func (q *Queue[T]) Job(ctx context.Context, id string) (job Job[T], err error) {
 	err = q.onJob(ctx, "get job", id, func(s *zk.Session, id string) error {
 		for {
-			orphan, e, err := q.store().findJob(ctx, s, id, zk.Linearizable)
-			if err != nil {
+			job, err = q.lookUp(ctx, s, id)
+			if !errors.Is(err, errChanged) {
 				return err
-			}
-			if e.name == "" {
-				job, err = q.endedJob(ctx, s, id, orphan)
-				if errors.Is(err, errEnqueued) {
-					continue
-				}
-				return err
-			}
-			var z storedEntry
-			if job, z, err = q.describe(ctx, s, e); err == nil {
-				job.Data = z.item
-				job.Value, err = q.decode(z, 0, pickPeek)
-				return err
-			} else if !noNode(err) {
-				return preferContextError(ctx, err)
 			}
 		}
 	})
 	return job, err
 }
 
-// errEnqueued means that an id has got a new job since it was found free.
-var errEnqueued = errors.New("the id has a new job")
+// lookUp is one try of Job.
+func (q *Queue[T]) lookUp(ctx context.Context, s *zk.Session, id string) (job Job[T], err error) {
+	orphan, e, err := q.store().findJob(ctx, s, id, zk.Linearizable)
+	if err != nil {
+		return job, err
+	}
+	if e.name == "" {
+		job, missing := q.endedJob(ctx, s, id, orphan)
+		if !noNode(missing) {
+			return job, missing
+		}
+		e, err = q.store().findDeadLetter(ctx, s, unescape(id))
+		if err != nil || e.name == "" {
+			return job, cmp.Or(err, missing)
+		}
+	}
+	job, z, err := q.describe(ctx, s, e)
+	switch {
+	case noNode(err):
+		return job, errChanged
+	case err != nil:
+		return job, preferContextError(ctx, err)
+	}
+	job.Data = z.item
+	job.Value, err = q.decode(z, 0, pickPeek)
+	return job, err
+}
+
+// errChanged means that a job has come, gone or moved between two reads.
+var errChanged = errors.New("the job has changed")
 
 // readOutcome returns the outcome's znode, which has no Stat if there is none.
 // orphan is the id's record if that has no job, or else nil. A new job replaces
@@ -92,7 +109,7 @@ func (q queueStore) readOutcome(
 		case noNode(err):
 			return nil
 		case err == nil && (orphan == nil || orphan.stat.Mzxid != record.Stat.Mzxid):
-			return errEnqueued
+			return errChanged
 		}
 		return err
 	})

@@ -9,7 +9,7 @@
 /** @typedef {{schedule?: string, location: string, next?: string, paused: boolean, requested: boolean, manual?: boolean, attempt?: number, runner?: string, started?: string, finished?: string, error?: string, running: boolean, failures?: number, skipped?: number}} Schedule */
 /** @typedef {{path: string, kind: string, holders: Contender[], waiting: Contender[], line: number, limit?: number, schedule?: Schedule} & QueueState} Recipe */
 /** @typedef {{recipes: Recipe[], total: number, next?: string, complete: boolean, now: string}} RecipePage */
-/** @typedef {{id?: string, status: string, orderKey?: string, priority?: number, data?: string, encoding?: string, due?: string, claimed: boolean, attempts: number, error?: string, source?: string, result?: string, resultEncoding?: string}} JobState */
+/** @typedef {{name?: string, id?: string, status: string, orderKey?: string, priority?: number, data?: string, encoding?: string, due?: string, claimed: boolean, attempts: number, error?: string, source?: string, result?: string, resultEncoding?: string}} JobState */
 /** @typedef {JobState & {name: string, data: string, created: string}} Job */
 /** @typedef {{jobs: Job[], next?: string, now: string} & QueueState} JobPage */
 /** @typedef {{id: string, name: string, member: string, timeoutMs: number, created: string, ephemerals: number, ending?: boolean}} Session */

@@ -81,14 +81,17 @@ function facts(job) {
  * @param {Context} ctx
  * @param {string} path the queue
  * @param {() => void} changed is called when the job was canceled
+ * @param {(job: JobState) => Promise<void>} redrive
  */
-export function jobFinder(ctx, path, changed) {
+export function jobFinder(ctx, path, changed, redrive) {
   let id = "";
   const card = h("section", null), input = h("input", { type: "search", placeholder: "Find a job by its id", "aria-label": "Job id" });
   const frame = (/** @type {any[]} */ ...content) => h("article", { class: "card found" }, ...content);
   const show = (/** @type {JobState} */ job) => frame(
     h("header", null, h("h2", null, job.id), state(job, Date.parse(ctx.status()?.now ?? "")), h("span", { class: "space" }),
-      ctx.may("write") && job.data !== undefined && h("button", { class: "quiet danger", "data-cancel": true, onclick: () => cancel(path, job).then(refresh).then(changed) }, "Cancel")),
+      ctx.may("write") && job.data !== undefined && (job.source
+        ? h("button", { "data-redrive": true, onclick: () => redrive(job).then(refresh) }, "Redrive")
+        : h("button", { class: "quiet danger", "data-cancel": true, onclick: () => cancel(path, job).then(refresh).then(changed) }, "Cancel"))),
     facts(job));
   const refresh = ctx.every(2000, async () => {
     const asked = id;

@@ -65,7 +65,7 @@ function controlButtons(q, path, refresh) {
 
 /** The jobs of one queue. @param {HTMLElement} page @param {Context} ctx @param {string} path */
 function queue(page, ctx, path) {
-  const redrive = async (/** @type {Job | null} */ job) => {
+  const redrive = async (/** @type {import("./api.js").JobState | null} */ job) => {
     const to = pathInput({ name: "to", placeholder: "" });
     const yes = await ask(job ? "Redrive this dead letter?" : `Redrive all dead letters of ${path}?`, [
       h("p", null, job ? `It returns to ${job.source} with no attempts.` : "Each returns to the queue that it came from, with no attempts."),
@@ -95,7 +95,7 @@ function queue(page, ctx, path) {
       h("td", null, state(job, now)), h("td", { "data-label": "age", title: moment(job.created), class: "nowrap" }, since(job.created, now)),
       h("td", { "data-label": "attempts" }, count(job.attempts)),
       h("td", { class: "wide" }, job.error && h("p", { class: "error" }, job.error), job.source && h("p", { class: "fine" }, "source ", queueLink(job.source))),
-      h("td", { class: "actions" }, ctx.may("write") && (job.claimed ? job.id && h("button", { class: "quiet danger", "data-cancel": true, onclick: () => cancel(path, job).then(table.refresh) }, "Cancel") : [
+      h("td", { class: "actions" }, ctx.may("write") && (job.claimed ? job.id && !job.source && h("button", { class: "quiet danger", "data-cancel": true, onclick: () => cancel(path, job).then(table.refresh) }, "Cancel") : [
         job.source && h("button", { "data-redrive": true, onclick: () => redrive(job) }, "Redrive"),
         h("button", { class: "quiet danger", onclick: () => remove(job) }, "Delete"),
       ])));
@@ -114,7 +114,7 @@ function queue(page, ctx, path) {
     empty: "This queue is empty.",
     rows: (q) => q.jobs.map((job) => row(job, q)),
   });
-  const finder = jobFinder(ctx, path, table.refresh);
+  const finder = jobFinder(ctx, path, table.refresh, redrive);
   page.append(h("p", null, h("a", { href: "#/queues" }, "← Queues")),
     h("div", { class: "bar" }, h("h1", { title: path }, path), finder.form,
       h("button", { "data-enqueue": true, hidden: !ctx.may("write"), onclick: () => enqueue(path).then(table.refresh) }, "Enqueue")),

@@ -127,12 +127,15 @@ func (g *queueCommands) printJobs(jobs []recipes.Job[[]byte]) error {
 		}
 		return g.out.printJSON(list)
 	}
-	return g.out.table("NAME\tSTATE\tATTEMPTS\tSOURCE\tDATA\tERROR\tID", func(w *tabwriter.Writer) {
+	return g.out.table("NAME\tSTATE\tATTEMPTS\tSOURCE\tDATA\tERROR\tID\tORDER KEY", func(w *tabwriter.Writer) {
 		for _, job := range jobs {
 			fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s", oneLine(job.Name), jobState(job), job.Attempts,
 				oneLine(job.Source), oneLine(abbreviate(string(job.Data))), oneLine(job.Error))
-			if job.ID != "" {
+			if job.ID != "" || job.OrderKey != "" {
 				fmt.Fprintf(w, "\t%s", oneLine(job.ID))
+			}
+			if job.OrderKey != "" {
+				fmt.Fprintf(w, "\t%s", oneLine(job.OrderKey))
 			}
 			fmt.Fprintln(w)
 		}
@@ -252,15 +255,19 @@ func (g *queueCommands) pauseCommand(name, short string, paused bool) *cobra.Com
 
 func (g *queueCommands) redriveCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "redrive [--to QUEUE] PATH --all|NAME...",
+		Use:   "redrive [--to QUEUE] PATH --all|--id ID|NAME...",
 		Short: "Move dead letters back to the queues that they came from",
 		Long: "Move dead letters back to the queues that they came from, and print how many have moved. Each starts\n" +
 			"again with no attempts. If --timeout ends it early, run it again to move the rest.",
 	}
 	all := cmd.Flags().Bool("all", false, "move all dead letters that are not claimed")
+	id := cmd.Flags().String("id", "", "move the newest dead letter of the job with this `id`")
 	toPath := cmd.Flags().String("to", "", "move them to this `queue` instead")
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if *all {
+		if *all && *id != "" {
+			return exit.Usagef("--all and --id exclude each other")
+		}
+		if *all || *id != "" {
 			return arguments(1, 1)(cmd, args)
 		}
 		return arguments(2, math.MaxInt)(cmd, args)
@@ -271,6 +278,16 @@ func (g *queueCommands) redriveCommand() *cobra.Command {
 			if to, err = recipes.OpenQueue(ctx, q.Session, *toPath, 0); err != nil {
 				return err
 			}
+		}
+		if *id != "" {
+			job, err := q.Job(ctx, *id)
+			if err != nil {
+				return err
+			}
+			if job.Name == "" { // only its outcome is kept
+				return exit.WithCode(fmt.Errorf("job %q has ended, and is not in %s", *id, q.Path), zk.ErrNoNode)
+			}
+			names = []string{job.Name}
 		}
 		moved, err := q.Redrive(ctx, to, names...)
 		switch {

@@ -91,8 +91,8 @@ func TestQueueControls(t *testing.T) {
 	queue("enqueue /mail 1 --id a").want(t, 0, "duplicate\n")
 	queue("enqueue /mail 2 --id b --keep 1h --order-key ada --priority -5 --dedup-key k").want(t, 0, "added\n")
 	queue("job /mail b").want(t, 0, "status = waiting\nattempts = 0\norderKey = ada\npriority = -5\ndata = 2\n")
-	if out := queue("list /mail --limit 1").out; !strings.HasSuffix(out, "  2  -  b\n") {
-		t.Errorf("the list does not end with the id: %q", out)
+	if out := queue("list /mail --limit 1").out; !strings.HasSuffix(out, "  2  -  b  ada\n") {
+		t.Errorf("the list does not end with the id and the order key: %q", out)
 	}
 
 	src, err := wire.Open(t.Context(), wire.ClientConfig{Servers: []string{addr}, Logger: slog.New(slog.DiscardHandler)})
@@ -111,4 +111,31 @@ func TestQueueControls(t *testing.T) {
 	queue("job /mail a -o json").want(t, 0, `{"id":"a","status":"canceled","claimed":false,"attempts":1}`+"\n")
 	queue("cancel /mail a").want(t, exit.NoNode, "")
 	queue("job /mail c").want(t, exit.NoNode, "")
+}
+
+func TestQueueRedrivesByID(t *testing.T) {
+	t.Parallel()
+	_, addr := serve(t)
+	useServers(t, addr)
+	queue := func(args string) result { return zkctl(t, "", strings.Fields("queue "+args)...) }
+	queue("enqueue /mail 1 --id a --keep 1h").want(t, 0, "added\n")
+	queue("enqueue /mail 2 --id b").want(t, 0, "added\n")
+	queue("enqueue /mail 3").want(t, 0, "added\n")
+	src, err := wire.Open(t.Context(), wire.ClientConfig{Servers: []string{addr}, Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	defer src.Close()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	recipes.NewQueue[int](src, "/mail").Work(ctx, 1, recipes.Retry[int]{Failed: recipes.NewQueue[int](src, "/dead")},
+		func(_ context.Context, m *recipes.Message[int]) error {
+			if m.Value == 3 {
+				stop()
+			}
+			return recipes.ErrGiveUp
+		})
+	queue("redrive /dead --id a --all").want(t, exit.Usage, "")
+	queue("redrive /mail --id a").want(t, exit.NoNode, "")
+	queue("redrive /dead --id b").want(t, 0, "1\n")
+	queue("redrive /dead --id b").want(t, exit.NoNode, "")
+	queue("job /mail b").want(t, 0, "status = waiting\nattempts = 0\ndata = 2\n")
 }

@@ -162,3 +162,21 @@ func TestRedriveByIDOverHTTP(t *testing.T) {
 		ask(h, "GET", "/api/v1/jobs/dead?id=a", "").wants(t, 200, "")
 	})
 }
+
+func TestJobsAreFilteredByStatus(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		for _, id := range []string{"z", "a"} {
+			ask(h, "POST", "/api/v1/queues/mail?orderKey=ada&id="+id, `"x"`).wants(t, 201, "")
+		}
+		m, err := recipes.NewQueue[string](s, "/mail").Receive(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Close()
+		page := as[jobPage](t, ask(h, "GET", "/api/v1/queues/mail?status=running&limit=1", "").wants(t, 200, ""))
+		if len(page.Jobs) != 1 || page.Jobs[0].ID != "z" || page.Next != "" {
+			t.Errorf("got %+v, want only job z", page)
+		}
+		ask(h, "GET", "/api/v1/queues/mail?status=done", "").wants(t, 400, "")
+	})
+}

@@ -42,7 +42,7 @@ var parameters = map[string][]string{
 	"DELETE api/v1/znodes/*":  {"version", "recursive"},
 	"GET api/v1/watch/*":      {"mode", "wait", "after", "data"},
 	"GET api/v1/recipes/*":    {"here", "kind", "match", "limit", "after"},
-	"GET api/v1/queues/*":     {"layout", "limit", "after"},
+	"GET api/v1/queues/*":     {"layout", "limit", "after", "status"},
 	"POST api/v1/queues/*":    {"layout", "key", "window", "delay", "id", "keep", "orderKey", "priority"},
 	"DELETE api/v1/queues/*":  {"layout", "job"},
 	"GET api/v1/jobs/*":       {"id"},

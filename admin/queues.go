@@ -89,7 +89,7 @@ func listJobs(c *call) error {
 	if err != nil {
 		return err
 	}
-	ctx := c.r.Context()
+	ctx, status := c.r.Context(), recipes.JobStatus(c.query.Get("status"))
 	s, err := q.Session.Session(ctx)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func listJobs(c *call) error {
 		return err
 	}
 	last, size := "", 0
-	for job, err := range q.Jobs(ctx, c.query.Get("after")) {
+	for job, err := range q.JobsByStatus(ctx, status, c.query.Get("after")) {
 		if _, bad := errors.AsType[*recipes.DecodeError](err); err != nil && !bad {
 			return err
 		}

@@ -600,3 +600,32 @@ func TestDeadLetterIsFoundByItsID(t *testing.T) {
 		wantNoJob(t, ctx, dead, opt.ID)
 	})
 }
+
+func TestJobsByStatus(t *testing.T) {
+	eachLayout(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, from, jobs *textQueue) {
+		must(t, from.Put(ctx, "failed"))
+		must(t, jobs.PutAll(ctx, "running", "waiting"))
+		m, err := jobs.Receive(ctx)
+		must(t, err)
+		defer m.Close()
+		failAll(t, ctx, from, jobs, 1, 3)
+		statuses := []recipes.JobStatus{recipes.JobRunning, recipes.JobWaiting, recipes.JobFailed}
+		if jobs.Layout != recipes.Curator {
+			enqueue(t, ctx, jobs, "delayed", recipes.EnqueueOptions{Delay: time.Hour}, true)
+			statuses = append(statuses, recipes.JobDelayed)
+		}
+		for _, status := range statuses {
+			var got []string
+			for job, err := range jobs.JobsByStatus(ctx, status, "") {
+				must(t, err)
+				got = append(got, job.Value)
+			}
+			if len(got) != 1 || got[0] != string(status) {
+				t.Errorf("got %q, want the %s job", got, status)
+			}
+		}
+		for _, err = range jobs.JobsByStatus(ctx, recipes.JobDone, "") {
+		}
+		wants(t, err, zk.ErrBadArguments)
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -48,16 +49,34 @@ type Job[T any] struct {
 // A job that cannot be decoded is yielded together with a *DecodeError, and the
 // listing continues. Any other error ends it: those of every read.
 func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], error] {
+	return q.JobsByStatus(ctx, "", after)
+}
+
+// JobsByStatus is Jobs for those that are JobWaiting, JobDelayed, JobRunning or,
+// as dead letters, JobFailed; "" is for all. Finding the running jobs costs the
+// same behind any backlog. For the others it passes over the names of all jobs.
+// Error: zk.ErrBadArguments for another status.
+func (q *Queue[T]) JobsByStatus(ctx context.Context, status JobStatus, after string) iter.Seq2[Job[T], error] {
 	return func(yield func(Job[T], error) bool) {
 		s, err := q.session(ctx, "list jobs")
+		if err == nil && !slices.Contains([]JobStatus{"", JobWaiting, JobDelayed, JobRunning, JobFailed}, status) {
+			err = badArgument("list jobs", q.Path, "the status is waiting, delayed, running or failed")
+		}
 		if err != nil {
 			yield(Job[T]{}, err)
 			return
 		}
 		var failed error
-		err = q.store().dir(s).from(ctx, after, func(e entry) bool {
+		h := q.store().dir(s)
+		if status == JobRunning {
+			h.path = q.store().claims() // a claim has the name of its entry
+		}
+		err = h.from(ctx, after, func(e entry) bool {
+			if !q.store().mayHave(e, status, s.Now()) {
+				return true
+			}
 			job, z, err := q.describe(ctx, s, e)
-			if noNode(err) {
+			if noNode(err) || err == nil && status != "" && job.Status != status {
 				return true
 			}
 			if err != nil {
@@ -80,6 +99,19 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 			yield(Job[T]{}, preferContextError(ctx, err))
 		}
 	}
+}
+
+// mayHave reports false if an entry's name shows that it does not have a status.
+func (q queueStore) mayHave(e entry, status JobStatus, now time.Time) bool {
+	switch status {
+	case JobWaiting:
+		return e.due <= now.UnixMilli()
+	case JobDelayed:
+		return e.due > now.UnixMilli()
+	case JobFailed:
+		return q.failurePath(e) != ""
+	}
+	return true
 }
 
 // describe returns what the jobs of an entry have in common.

@@ -13,6 +13,8 @@ import { pagedTable, total } from "./table.js";
 /** The characters of a job that its row shows. The tree shows all. */
 const shownData = 300;
 
+const states = [["", "All states"], ["running", "Running"], ["waiting", "Waiting"], ["delayed", "Delayed"], ["failed", "Dead letters"]];
+
 const queueLink = (/** @type {string} */ path) => h("a", { class: "path", href: href("queues", path) }, path);
 
 /** @param {HTMLElement} page @param {Context} ctx */
@@ -116,7 +118,7 @@ function queue(page, ctx, path) {
   });
   const finder = jobFinder(ctx, path, table.refresh, redrive);
   page.append(h("p", null, h("a", { href: "#/queues" }, "← Queues")),
-    h("div", { class: "bar" }, h("h1", { title: path }, path), finder.form,
+    h("div", { class: "bar" }, h("h1", { title: path }, path), finder.form, table.choice("status", "State", states),
       h("button", { "data-enqueue": true, hidden: !ctx.may("write"), onclick: () => enqueue(path).then(table.refresh) }, "Enqueue")),
     finder.card, list);
 }

@@ -28,13 +28,15 @@ export const total = (page, noun, nouns) => h("p", { class: "fine" }, many(page.
  * @param {(answer: Answer) => HTMLElement[]} of.rows
  * @param {(answer: Answer) => Child | Child[]} of.summary stands above the table
  * @param {string} of.empty stands in place of a table without rows
- * @returns {{refresh: () => void, filter: (placeholder: string) => HTMLElement}} filter makes a search box for the table
+ * @returns {{refresh: () => void, filter: (placeholder: string) => HTMLElement, choice: (name: string, label: string, options: string[][]) => HTMLElement}}
+ *   filter makes a search box for the table, and choice a menu for a parameter, from its values and their labels
  */
 export function pagedTable(into, ctx, { route, query, columns, rows, summary, empty }) {
   /** Where each page starts, up to the current one. */
   let cursors = [""];
-  let match = "";
-  const address = () => `${route}?${new URLSearchParams({ ...query, limit: String(pageSize), after: cursors.at(-1) ?? "", ...(match && { match }) })}`;
+  /** The parameters that narrow the listing. @type {Map<string, string>} */
+  const filters = new Map();
+  const address = () => `${route}?${new URLSearchParams({ ...query, limit: String(pageSize), after: cursors.at(-1) ?? "", ...Object.fromEntries(filters) })}`;
   const turn = (/** @type {string[]} */ to) => {
     cursors = to;
     refresh();
@@ -51,7 +53,7 @@ export function pagedTable(into, ctx, { route, query, columns, rows, summary, em
           h("button", { "data-turn": "next", disabled: !next, onclick: () => next && turn([...shown, next]) }, "Next"))),
       body.length
         ? h("table", null, h("thead", null, h("tr", null, columns.map((title) => h("th", { scope: "col" }, title)))), h("tbody", null, body))
-        : h("p", { class: "empty" }, match ? "Nothing matches the filter." : shown.length > 1 ? "This page is now empty." : empty));
+        : h("p", { class: "empty" }, filters.size ? "Nothing matches the filter." : shown.length > 1 ? "This page is now empty." : empty));
   };
 
   const refresh = ctx.every(2000, async () => {
@@ -68,12 +70,14 @@ export function pagedTable(into, ctx, { route, query, columns, rows, summary, em
     }
   });
 
-  const filter = (/** @type {string} */ placeholder) => h("input", {
-    type: "search", placeholder, "aria-label": "Filter",
-    oninput: (/** @type {Event} */ ev) => {
-      match = /** @type {HTMLInputElement} */ (ev.target).value;
-      turn([""]);
-    },
-  });
-  return { refresh, filter };
+  const narrow = (/** @type {string} */ name) => (/** @type {Event} */ ev) => {
+    const { value } = /** @type {HTMLInputElement | HTMLSelectElement} */ (ev.target);
+    if (value) filters.set(name, value);
+    else filters.delete(name);
+    turn([""]);
+  };
+  const filter = (/** @type {string} */ placeholder) => h("input", { type: "search", placeholder, "aria-label": "Filter", oninput: narrow("match") });
+  const choice = (/** @type {string} */ name, /** @type {string} */ label, /** @type {string[][]} */ options) =>
+    h("select", { name, "aria-label": label, onchange: narrow(name) }, options.map(([value, text]) => h("option", { value }, text)));
+  return { refresh, filter, choice };
 }

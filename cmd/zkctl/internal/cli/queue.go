@@ -94,18 +94,20 @@ func (g *queueCommands) onQueue(
 
 func (g *queueCommands) listCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "list [--limit N] [--after NAME] PATH",
+		Use:   "list [--status STATUS] [--limit N] [--after NAME] PATH",
 		Short: "List the jobs or dead letters of a queue, by name",
 		Args:  arguments(1, 1),
 	}
 	limit := cmd.Flags().Int("limit", 1000, "list at most this `number` of jobs")
 	after := cmd.Flags().String("after", "", "start after the job with this `name`")
+	status := cmd.Flags().String("status", "",
+		"list only the jobs with this `status`: waiting, delayed, running (or claimed), or failed (or dead)")
 	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, _ []string) error {
 		if *limit < 1 {
 			return exit.Usagef("--limit %d: it must be positive", *limit)
 		}
 		var jobs []recipes.Job[[]byte]
-		for job, err := range q.Jobs(ctx, *after) {
+		for job, err := range q.JobsByStatus(ctx, parseJobState(*status), *after) {
 			if _, bad := errors.AsType[*recipes.DecodeError](err); err != nil && !bad {
 				return err
 			}
@@ -152,6 +154,17 @@ func jobState(job recipes.Job[[]byte]) string {
 		return "dead"
 	}
 	return string(job.Status)
+}
+
+// parseJobState accepts a status, and what jobState prints for it.
+func parseJobState(state string) recipes.JobStatus {
+	switch state {
+	case "claimed":
+		return recipes.JobRunning
+	case "dead":
+		return recipes.JobFailed
+	}
+	return recipes.JobStatus(state)
 }
 
 // abbreviate keeps a large job from widening the whole table.

@@ -31,11 +31,16 @@ type JSON[T any] struct{}
 // Encode is json.Marshal, with its errors.
 func (JSON[T]) Encode(v T) ([]byte, error) { return json.Marshal(v) }
 
-// Decode is json.Unmarshal, with its errors; bytes of length 0 are one.
+// Decode is json.Unmarshal, with its errors; bytes of length 0 are one. It skips a
+// UTF-8 byte order mark.
 func (JSON[T]) Decode(b []byte) (v T, err error) {
-	err = json.Unmarshal(b, &v)
+	err = json.Unmarshal(withoutBOM(b), &v)
 	return v, err
 }
+
+// withoutBOM removes the byte order mark that some editors on Windows put before
+// JSON.
+func withoutBOM(b []byte) []byte { return bytes.TrimPrefix(b, []byte("\uFEFF")) }
 
 // Raw is the codec for bytes that are stored as they are, as in a
 // Queue[[]byte]. JSON would turn them into base64. It has no state, and is safe

@@ -79,7 +79,7 @@ func (curatorInstances[T]) Encode(in Instance[T]) ([]byte, error) {
 // Decode implements Codec.
 func (curatorInstances[T]) Decode(b []byte) (in Instance[T], err error) {
 	var j curatorInstance
-	if err := json.Unmarshal(b, &j); err != nil {
+	if err := json.Unmarshal(withoutBOM(b), &j); err != nil {
 		return in, err
 	}
 	if j.Name == "" || j.ID == "" {

@@ -233,7 +233,7 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 		}
 		data, err := v.encode(x)
 		if err == nil && known != nil {
-			data = withUnknown([]byte(z.Data), known, data)
+			data = withUnknown(withoutBOM([]byte(z.Data)), known, data)
 		}
 		return data, err == nil, err
 	})

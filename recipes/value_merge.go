@@ -22,7 +22,7 @@ func (v *Value[T]) overDefault(data []byte) (merged []byte, taken []string, err 
 	if err != nil {
 		return nil, nil, fmt.Errorf("recipes: encoding the default of %s: %w", v.Path, err)
 	}
-	merged, taken = withMissing(data, defaults)
+	merged, taken = withMissing(withoutBOM(data), defaults)
 	return merged, taken, nil
 }
 

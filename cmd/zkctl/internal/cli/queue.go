@@ -233,6 +233,9 @@ func (g *queueCommands) enqueueCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if err := brokenJSON(data); err != nil {
+			g.out.Notef("warning: the job looks like JSON, but workers cannot decode it as that: %v", err)
+		}
 		added, err := q.Enqueue(ctx, data, opt)
 		switch {
 		case err != nil:

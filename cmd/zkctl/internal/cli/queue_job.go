@@ -3,7 +3,10 @@
 package cli
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -69,4 +72,19 @@ func (g *queueCommands) cancelCommand() *cobra.Command {
 		}
 		return err
 	})
+}
+
+// brokenJSON returns why a job is not JSON, if it looks as if it were meant to be.
+// Shells on Windows keep single quotes, drop double ones, and write UTF-16.
+func brokenJSON(data []byte) error {
+	text, wide := bytes.CutPrefix(data, []byte("\xff\xfe"))
+	text = bytes.TrimLeft(text, "\uFEFF \t\r\n'")
+	switch {
+	case len(text) == 0 || !strings.ContainsRune(`{["`, rune(text[0])):
+		return nil
+	case wide:
+		return errors.New("it is in UTF-16, not UTF-8")
+	}
+	_, err := recipes.JSON[json.RawMessage]{}.Decode(data)
+	return err
 }

@@ -142,3 +142,18 @@ func TestQueueRedrivesByID(t *testing.T) {
 	queue("redrive /dead --id b").want(t, exit.NoNode, "")
 	queue("job /mail b").want(t, 0, "status = waiting\nattempts = 0\ndata = 2\n")
 }
+
+func TestQueueWarnsOfBrokenJSON(t *testing.T) {
+	t.Parallel()
+	_, addr := serve(t)
+	useServers(t, addr)
+	for data, want := range map[string]bool{
+		`{to: ada}`: true, `'{"to": 1}'`: true, ` [1,]`: true, "\xff\xfe{\x00}\x00": true,
+		"\uFEFF{}\r\n": false, `"ada"`: false, "plain text": false, "\xff\xfe\x01": false,
+	} {
+		r := zkctl(t, data, "queue", "enqueue", "/mail", "-")
+		if r.out != "added\n" || strings.Contains(r.err, "looks like JSON") != want {
+			t.Errorf("%q: got %q and %q, want added, and a warning: %v", data, r.out, r.err, want)
+		}
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/net/idna"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
 )
 
 // issuing and a domain are the name of the lock that CertMagic takes to obtain or
@@ -59,10 +60,18 @@ func lockKey(name string) string {
 // write is do for a write to key. If key is in certificates/ISSUER/SITE and this
 // process has taken the lock of that site, the write is fenced by it.
 func (s *Storage) write(ctx context.Context, key string, fn func(*zk.Session) error) error {
-	if parts := strings.Split(key, "/"); len(parts) > 3 && parts[0] == "certificates" {
-		if held, locked := s.locks.Held(issuing + parts[2]); locked {
-			return fn(held.Fenced())
-		}
+	if held, locked := s.lockOf(key); locked {
+		return fn(held.Fenced())
 	}
 	return s.do(ctx, fn)
+}
+
+// lockOf returns the lock of the site that key belongs to, if this process has
+// taken it.
+func (s *Storage) lockOf(key string) (*recipes.Held, bool) {
+	site, ok := siteOf(key)
+	if !ok {
+		return nil, false
+	}
+	return s.locks.Held(issuing + site)
 }

@@ -23,6 +23,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/caddyserver/certmagic"
 
@@ -38,11 +39,15 @@ import (
 // These znodes, and PATH unless it exists already, get zk.CreatorACL.
 //
 // Reads are linearizable. A call waits for a quorum until its context is
-// canceled, and continues on the next session after an expiry.
+// canceled, and continues on the next session after an expiry. Only a TLS
+// handshake waits for at most 2 s, in Exists and for an OCSP staple.
 type Storage struct {
 	tree  *recipes.Tree
 	locks *recipes.KeyedLock
 	path  string
+
+	newKeys sync.Map // *newKey by key; at most one for each site
+	outage  outage
 }
 
 var _ interface {
@@ -64,7 +69,22 @@ func New(src zk.SessionSource, path string) *Storage {
 func (s *Storage) String() string { return "zk:" + s.path }
 
 // Store writes a value of at most zk.Config.MaxValueSize bytes.
+//
+// A site's private key that does not fit its stored certificate stays in memory
+// until the site's next certificate is stored. One transaction then writes both,
+// so a renewal that is interrupted leaves the old pair.
 func (s *Storage) Store(ctx context.Context, key string, value []byte) error {
+	_, ofSite := siteOf(key)
+	if stem, ok := strings.CutSuffix(key, keySuffix); ok && ofSite {
+		return s.storePrivateKey(ctx, stem, value)
+	}
+	if stem, ok := strings.CutSuffix(key, certSuffix); ok && ofSite {
+		return s.storeCertificate(ctx, stem, value)
+	}
+	return s.outage.boundStaple(ctx, key, func(ctx context.Context) error { return s.store(ctx, key, value) })
+}
+
+func (s *Storage) store(ctx context.Context, key string, value []byte) error {
 	return s.write(ctx, key, func(session *zk.Session) error {
 		at := keyPath(key)
 		protect := zk.OpSetACL(at, zk.CreatorACL(), zk.AnyVersion) // someone else may have made the znode
@@ -82,15 +102,24 @@ func (s *Storage) Store(ctx context.Context, key string, value []byte) error {
 
 // Load returns a value. The error for a missing key matches fs.ErrNotExist.
 func (s *Storage) Load(ctx context.Context, key string) (value []byte, err error) {
-	err = s.do(ctx, func(session *zk.Session) (err error) {
-		value, _, err = session.Get(ctx, keyPath(key), zk.Linearizable)
-		return err
+	err = s.outage.boundStaple(ctx, key, func(ctx context.Context) error {
+		return s.do(ctx, func(session *zk.Session) (err error) {
+			value, _, err = session.Get(ctx, keyPath(key), zk.Linearizable)
+			return err
+		})
 	})
 	return value, err
 }
 
 // Delete deletes a key and those below it, one by one. They need not exist.
 func (s *Storage) Delete(ctx context.Context, key string) error {
+	if s.takeBack(key) {
+		return nil
+	}
+	return s.outage.boundStaple(ctx, key, func(ctx context.Context) error { return s.deleteAll(ctx, key) })
+}
+
+func (s *Storage) deleteAll(ctx context.Context, key string) error {
 	below, err := s.below(ctx, key)
 	if err != nil {
 		return err
@@ -106,10 +135,15 @@ func (s *Storage) Delete(ctx context.Context, key string) error {
 	return nil
 }
 
-// Exists reports whether Stat succeeds.
+// Exists reports whether Stat succeeds. During a TLS handshake it is also true if
+// the ensemble does not answer, so that CertMagic serves the certificate that it
+// has, and does not wait for a new one.
 func (s *Storage) Exists(ctx context.Context, key string) bool {
-	_, err := s.Stat(ctx, key)
-	return err == nil
+	err := s.outage.bound(ctx, func(ctx context.Context) error {
+		_, err := s.Stat(ctx, key)
+		return err
+	})
+	return err == nil || errors.Is(err, errNoAnswer)
 }
 
 // Stat describes a key, or a directory, which exists while it has keys. The error

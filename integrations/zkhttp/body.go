@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // bodySource gives each attempt the body of a request. The caller's Body is
@@ -44,6 +45,23 @@ func (b *bodySource) rewind() bool {
 // failed reports whether the last attempt could not read the body.
 func (b *bodySource) failed() bool { return b.loan != nil && b.loan.failed.Load() }
 
+// waitingSince returns since when an attempt has waited for its instance, and not
+// for the caller's body.
+func (b *bodySource) waitingSince(began time.Time) time.Time {
+	if b.loan == nil {
+		return began
+	}
+	b.loan.mu.Lock()
+	defer b.loan.mu.Unlock()
+	switch {
+	case b.loan.reading:
+		return time.Now()
+	case b.loan.lastRead.IsZero():
+		return began
+	}
+	return b.loan.lastRead
+}
+
 // release leaves the Body to the attempt that has it, or closes it.
 func (b *bodySource) release() {
 	if !b.given && b.req.Body != nil {
@@ -62,6 +80,8 @@ type loan struct {
 
 	mu                    sync.Mutex // guards the fields below
 	settled, kept, closed bool
+	reading               bool
+	lastRead              time.Time // when the last Read began or returned
 }
 
 // settle decides whether the attempt keeps the body. The first call wins.
@@ -81,11 +101,19 @@ func (l *loan) Read(p []byte) (int, error) {
 	if !l.settle(true) {
 		return 0, http.ErrBodyReadAfterClose
 	}
+	l.setReading(true)
+	defer l.setReading(false)
 	n, err := l.body.Read(p)
 	if err != nil && err != io.EOF {
 		l.failed.Store(true)
 	}
 	return n, err
+}
+
+func (l *loan) setReading(reading bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.reading, l.lastRead = reading, time.Now()
 }
 
 func (l *loan) Close() error {

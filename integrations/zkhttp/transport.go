@@ -3,11 +3,12 @@
 package zkhttp
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/recipes"
@@ -27,8 +28,10 @@ const maxSends = 3
 // Idempotency-Key header, and it has no body or a GetBody. It is sent to at most
 // three instances. A response is returned whatever its status.
 //
-// An instance that keeps failing or timing out is tried last for a while.
-// Without a quorum, the instances that were known last stay in use.
+// An instance that keeps failing is tried last for a while. A request that times
+// out or is canceled is a failure only if the instance has kept its callers
+// waiting for 250 ms without any response. A malformed request is none. Without a
+// quorum, the instances that were known last stay in use.
 type Transport[T any] struct {
 	// Provider picks the instances. Replace it for a strategy other than
 	// recipes.RoundRobin.
@@ -38,21 +41,23 @@ type Transport[T any] struct {
 	// for at most 5 s each, and other hosts are left to http.DefaultTransport.
 	Base http.RoundTripper
 
-	service string
-	direct  *http.Transport
+	service  string
+	direct   *http.Transport
+	silences *silences
 }
 
 // NewTransport returns a transport for the URLs whose host is service, without
 // a port. It sends other requests, such as redirects to other hosts, unchanged.
 func NewTransport[T any](r *recipes.Registry[T], service string) *Transport[T] {
-	return &Transport[T]{Provider: r.Provider(service, nil), service: service, direct: &http.Transport{
+	direct := &http.Transport{
 		DialContext:           (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
 		ForceAttemptHTTP2:     true,
 		TLSHandshakeTimeout:   10 * time.Second,
 		ExpectContinueTimeout: time.Second,
 		IdleConnTimeout:       90 * time.Second,
 		MaxIdleConnsPerHost:   64,
-	}}
+	}
+	return &Transport[T]{Provider: r.Provider(service, nil), service: service, direct: direct, silences: &silences{}}
 }
 
 // RoundTrip implements http.RoundTripper. The Host header stays the request's,
@@ -75,22 +80,47 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 		if err != nil {
 			return nil, fmt.Errorf("service %s: %w", t.service, errors.Join(err, failure))
 		}
-		resp, err := t.baseOr(t.direct).RoundTrip(out)
+		began := time.Now()
+		resp, sent, err := t.send(out)
 		if err == nil {
+			t.silences.answered(out.URL.Host)
 			return resp, nil
 		}
 		failure = fmt.Errorf("instance %s: %w", out.URL.Host, err)
-		if op, ok := errors.AsType[*net.OpError](err); !ok || op.Op != "dial" {
+		if abandoned(req) {
+			if t.silences.hangs(out.URL.Host, body.waitingSince(began)) {
+				t.Provider.NoteError(in)
+			}
+			break
+		}
+		if body.failed() || malformed(err) {
+			break
+		}
+		t.Provider.NoteError(in)
+		if sent {
 			sends++
 		}
-		if !errors.Is(req.Context().Err(), context.Canceled) && !body.failed() {
-			t.Provider.NoteError(in)
-		}
-		if req.Context().Err() != nil || sends > 0 && !repeatable(req) || sends == maxSends || !body.rewind() {
+		if sends > 0 && !repeatable(req) || sends == maxSends || !body.rewind() {
 			break
 		}
 	}
 	return nil, failure
+}
+
+// send makes one attempt. If that fails, sent says whether the instance may have
+// got the request.
+func (t *Transport[T]) send(req *http.Request) (_ *http.Response, sent bool, _ error) {
+	// When a kept connection fails, net/http dials again for a repeatable request.
+	// The error of that dial hides that the instance has had it.
+	var written atomic.Bool
+	traced := req
+	if repeatable(req) {
+		trace := &httptrace.ClientTrace{WroteHeaders: func() { written.Store(true) }}
+		traced = req.WithContext(httptrace.WithClientTrace(req.Context(), trace))
+	}
+	resp, err := t.baseOr(t.direct).RoundTrip(traced)
+	op, ok := errors.AsType[*net.OpError](err)
+	return resp, !ok || op.Op != "dial" || written.Load(), err
 }
 
 func (t *Transport[T]) baseOr(fallback http.RoundTripper) http.RoundTripper {

@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zkhttp_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// On a kept connection net/http repeats the request itself, and then returns the
+// error of a dial.
+func TestRequestThatCrashesInstancesReachesThree(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		base := f.dialer("counting")
+		dial := base.DialContext
+		var reached atomic.Int32
+		base.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if reached.Load() > 0 {
+				return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+			}
+			return dial(ctx, network, addr)
+		}
+		f.transport.Base = base
+		var names []string
+		for i := range 8 {
+			names = append(names, fmt.Sprint("s", i))
+			f.listen(names[i], http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/crash" {
+					reached.Add(1)
+					panic(http.ErrAbortHandler)
+				}
+				fmt.Fprint(w, "s", i)
+			}))
+			f.offer(names[i])
+		}
+		time.Sleep(time.Second)
+		f.Spread(names...)
+		if _, err := text(f.client.Get("http://search/crash")); err == nil || reached.Load() != 3 {
+			t.Errorf("it reached %d instances, %v; want 3 and an error", reached.Load(), err)
+		}
+	})
+}
+
+func TestMalformedRequestsCountAgainstNoInstance(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		f.start("a", "b", "c", "d")
+		f.transport.Provider.Threshold = 1
+		for name, spoil := range map[string]func(*http.Request){
+			"header":     func(r *http.Request) { r.Header.Set("Authorization", "token\n") },
+			"nil header": func(r *http.Request) { r.Header = nil },
+			"trailer":    func(r *http.Request) { r.Trailer = http.Header{"a b": nil} },
+			"method":     func(r *http.Request) { r.Method = "a b" },
+			"scheme":     func(r *http.Request) { r.URL.Scheme = "ftp" },
+			"query":      func(r *http.Request) { r.URL.RawQuery = "\n" },
+			"short body": func(r *http.Request) { r.ContentLength++ },
+			"no body":    func(r *http.Request) { r.Body = nil },
+		} {
+			req, err := http.NewRequest("POST", "http://search/", strings.NewReader("order"))
+			must(t, err)
+			spoil(req)
+			if _, err = text(f.transport.RoundTrip(req)); err == nil {
+				t.Errorf("%s: got a response, want an error", name)
+			}
+			t.Log(name, err)
+			f.Spread("a", "b", "c", "d")
+		}
+	})
+}
+
+// hangOn answers with name, but never a request for path.
+func hangOn(name, path string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == path {
+			<-r.Context().Done()
+		}
+		echo(name)(w, r)
+	}
+}
+
+func TestHungInstanceBehindAProxyIsTriedLast(t *testing.T) {
+	for _, patience := range []time.Duration{50 * time.Millisecond, time.Second} {
+		onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+			f.listen("hung", hangOn("hung", "/"))
+			f.offer("hung")
+			f.start("a", "b")
+			proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "search"})
+			proxy.Transport = f.transport
+			proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) {}
+			f.listen("proxy", proxy)
+			browser := &http.Client{Transport: f.dialer("browser"), Timeout: patience}
+			for range 30 {
+				text(browser.Get("http://proxy/"))
+			}
+			f.Spread("a", "b")
+		})
+	}
+}
+
+// trickle is an upload that takes 100 ms for each byte, and never ends.
+type trickle struct{}
+
+func (trickle) Read(p []byte) (int, error) {
+	time.Sleep(100 * time.Millisecond)
+	return copy(p, "."), nil
+}
+
+func TestImpatientCallersCountAgainstNoInstance(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		for _, name := range []string{"a", "b"} {
+			f.listen(name, hangOn(name, "/poll"))
+			f.offer(name)
+		}
+		time.Sleep(time.Second)
+		f.transport.Provider.Threshold = 1
+		send := func(path string, body io.Reader, patience time.Duration, legacy bool) {
+			ctx, cancel := context.WithTimeout(f.Ctx, patience)
+			defer cancel()
+			req, _ := http.NewRequestWithContext(ctx, "GET", "http://search"+path, body)
+			if legacy { // as http.Client.Timeout does
+				req = req.WithContext(f.Ctx)
+				req.Cancel = ctx.Done() //nolint:staticcheck // net/http still uses it
+			}
+			if _, err := text(f.transport.RoundTrip(req)); err == nil {
+				t.Errorf("%s: got a response, want a timeout", path)
+			}
+		}
+		send("/", nil, time.Millisecond, false)
+		f.Spread("a", "b")
+		send("/", nil, time.Millisecond, true)
+		f.Spread("a", "b")
+		send("/", trickle{}, 950*time.Millisecond, false)
+		f.Spread("a", "b")
+
+		stopLoad := f.load()
+		send("/poll", nil, 2*time.Second, false)
+		stopLoad()
+		f.Spread("a", "b")
+	})
+}

@@ -29,14 +29,14 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // only that. A Strategy takes the whole list, so the next Pick then also copies
 // that: give a large service none. There is one watch, which ends with Close or
 // after a minute without a Pick. There is no goroutine, except while a client
-// reads a change.
+// reads a change, or while the next session opens.
 //
 // It uses what this member of the ensemble knows now, but does not follow a
 // change that affects only an access control list. A client that cannot read a
 // change within a second, because it has no connection or a slow one, picks from
-// what it knew last until it has. It may pick an instance that has crashed until
-// the session of that one has expired, unless you report the error with
-// NoteError.
+// what it knew last until it has. So does any Provider that has no new session a
+// second after an expiry. It may pick an instance that has crashed until the
+// session of that one has expired, unless you report the error with NoteError.
 type Provider[T any] struct {
 	_ noCopy
 
@@ -50,6 +50,7 @@ type Provider[T any] struct {
 	service  string
 	pick     Strategy[T] // nil: round robin
 	mirror   subtree.Mirror
+	next     nextSession
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
@@ -92,9 +93,9 @@ func (p *Provider[T]) window() time.Duration {
 
 // Pick returns an instance for one use: one that is enabled, and does not keep
 // failing. It does not wait for one. If there is none now, the error is
-// ErrNoInstance. After an expiry it waits for the next session. Other errors:
-// those of every read, zk.ErrClosed after Close, and zk.ErrBadArguments if the
-// strategy's answer is out of range.
+// ErrNoInstance. Only the first Pick waits for a session for longer than a second.
+// Other errors: those of every read, zk.ErrClosed after Close, and
+// zk.ErrBadArguments if the strategy's answer is out of range.
 func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 	if err := p.catchUp(ctx); err != nil {
 		return in, err
@@ -157,7 +158,11 @@ func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in In
 }
 
 // catchUp reads what has changed, on the next session if this one ends meanwhile.
+// While there is none, the last list stays.
 func (p *Provider[T]) catchUp(ctx context.Context) error {
+	if p.next.pending(ctx, p.registry.Session) {
+		return checkContext(ctx, "pick", p.registry.Base)
+	}
 	return onSession(ctx, p.registry.Session, "pick", p.registry.Base, func(s *zk.Session) error {
 		dir, err := p.registry.serviceDir(p.service)
 		switch {
@@ -169,7 +174,13 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 			return nil
 		}
 		src := subtree.Source{Session: s, Dir: dir, Publish: p.setTree, AwaitNextView: awaitNextView}
-		return preferContextError(ctx, p.mirror.CatchUp(ctx, src))
+		err = p.mirror.CatchUp(ctx, src)
+		if err == nil {
+			p.next.used(s)
+		} else if sessionOver(err) && p.next.pending(ctx, p.registry.Session) {
+			return nil
+		}
+		return preferContextError(ctx, err)
 	})
 }
 
@@ -244,6 +255,7 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 // Close ends the watch, and frees the instances and errors that the provider
 // remembers. After that Pick fails with zk.ErrClosed. It is idempotent.
 func (p *Provider[T]) Close() {
+	defer p.next.close()
 	defer p.mirror.Close() // after the unlock: it waits for a read that takes mu
 	p.mu.Lock()
 	defer p.mu.Unlock()

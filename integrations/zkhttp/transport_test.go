@@ -294,3 +294,25 @@ func TestHTTPSUsesTheTLSPort(t *testing.T) {
 		t.Errorf("the answer is %q, %v; want %q", got, err, "secure")
 	}
 }
+
+func TestLastAddressesStayAfterAnExpiry(t *testing.T) {
+	onMemberAndClient(t, 3, func(t *testing.T, f *fleet) {
+		f.Servers = adaptertest.Registry(f.Member(1))
+		f.start("a", "b")
+		f.Spread("a", "b")
+		f.ExpireSessions(f.Callers.Session)
+		f.Isolate(0)
+		time.Sleep(5 * time.Second)
+		f.Spread("a", "b")
+		time.Sleep(70 * time.Second)
+		began := time.Now()
+		f.Spread("a", "b")
+		if took := time.Since(began); took >= time.Second {
+			t.Errorf("later requests took %v, want no wait for a session", took)
+		}
+		f.Heal()
+		f.start("c")
+		time.Sleep(30 * time.Second)
+		f.Spread("a", "b", "c")
+	})
+}

@@ -5,12 +5,14 @@ package recipes
 import (
 	"context"
 	"net"
+	"net/netip"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/hostaddr"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -134,13 +136,30 @@ type Registration[T any] struct {
 // Offer registers this process as an instance that offers a service at addr,
 // for as long as it lives. addr is "host:port" or "[::1]:port". It is Register
 // with everything else filled in.
+//
+// A wildcard such as "[::]:8080", the address of a listener on ":8080", would
+// lead each caller to its own host. Offer replaces it with this host's address on
+// its default route.
 func (r *Registry[T]) Offer(ctx context.Context, service, addr string, payload T) (*Registration[T], error) {
-	host, text, err := net.SplitHostPort(addr)
-	port, wrong := strconv.ParseUint(text, 10, 16)
-	if err != nil || wrong != nil || host == "" || port == 0 {
+	host, port, ok := dialable(addr, hostaddr.Find)
+	if !ok {
 		return nil, badArgument("offer", r.Base, strconv.Quote(addr)+" is not a host:port that others can dial")
 	}
-	return r.Register(ctx, Instance[T]{Name: service, Address: host, Port: int(port), Payload: payload, Enabled: true})
+	return r.Register(ctx, Instance[T]{Name: service, Address: host, Port: port, Payload: payload, Enabled: true})
+}
+
+// dialable splits addr, and replaces a wildcard with the host that findHost
+// returns for it.
+func dialable(addr string, findHost func(wildcard netip.Addr) netip.Addr) (host string, port int, ok bool) {
+	host, text, err := net.SplitHostPort(addr)
+	n, wrong := strconv.ParseUint(text, 10, 16)
+	if err != nil || wrong != nil || host == "" || n == 0 {
+		return "", 0, false
+	}
+	if ip, _ := netip.ParseAddr(host); ip.Unmap().IsUnspecified() {
+		host = findHost(ip).String()
+	}
+	return host, int(n), true
 }
 
 // Register registers an instance, and returns once it is registered. It keeps

@@ -107,7 +107,7 @@ func TestImports(t *testing.T) {
 		}
 	}
 	// The packages on the public API may import these, which hold no state of a member.
-	common := local("internal/layout", "internal/zkpath", "internal/wait")
+	common := local("internal/layout", "internal/zkpath", "internal/wait", "internal/hostaddr")
 	for _, rule := range []struct {
 		why     string
 		of      func(*file) bool
@@ -138,7 +138,7 @@ func TestImports(t *testing.T) {
 		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},
 		{"ZooKeeper's messages and a job's JSON see the public API alone", in("internal/zkproto", "internal/jobjson"), local("internal")},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},
-		{"the common packages bring in nothing else of ours", in("internal/layout", "internal/zkpath", "internal/wait"), func(p string) bool {
+		{"the common packages bring in nothing else of ours", in("internal/layout", "internal/zkpath", "internal/wait", "internal/hostaddr"), func(p string) bool {
 			_, ours := m.local(p)
 			return ours && !common(p)
 		}},

@@ -7,38 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 )
 
 const scheme = "zk"
 
-// NewClient is grpc.NewClient for a service in r. Calls go to its enabled
-// instances in turn, and fail with codes.Unavailable while there is none.
-// Without a quorum, the addresses that were known last stay in use.
-//
-// opts must include the credentials. TLS expects service as the name in the
-// servers' certificates. A default service config in opts replaces ours, so it
-// should name round_robin or another balancer. Errors: zk.ErrBadArguments for an
-// invalid name, and gRPC's.
-func NewClient[T any](r *recipes.Registry[T], service string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
-	if err := checkService(service); err != nil {
-		return nil, err
-	}
-	return grpc.NewClient(scheme+":///"+url.PathEscape(service), append([]grpc.DialOption{
-		grpc.WithResolvers(Resolver(r)),
-		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
-		grpc.WithIdleTimeout(0), // an idle connection forgets its addresses, and may then find no quorum
-	}, opts...)...)
-}
+// resumePatience is how long a connection that was idle waits for the registry
+// before it uses the addresses that it had. They may be old, so not at once.
+const resumePatience = time.Second
 
 // Resolver resolves targets such as "zk:///search" to the enabled instances of
 // that service in r. Give it to grpc.WithResolvers where a library makes the
@@ -46,8 +30,10 @@ func NewClient[T any](r *recipes.Registry[T], service string, opts ...grpc.DialO
 // TLS it uses an instance's TLS port if it has one.
 //
 // Each connection has a watch and two goroutines until it is closed or idle. It
-// follows the service across sessions, unless r was made with a *zk.Session.
-func Resolver[T any](r *recipes.Registry[T]) resolver.Builder { return builder[T]{r} }
+// follows the service across sessions, unless r was made with a *zk.Session. If
+// the registry does not answer within a second after an idle time, the connection
+// uses the addresses that were known last.
+func Resolver[T any](r *recipes.Registry[T]) resolver.Builder { return &builder[T]{registry: r} }
 
 func checkService(name string) error {
 	if name == "" || strings.Contains(name, "/") {
@@ -56,11 +42,19 @@ func checkService(name string) error {
 	return zk.ValidPath("/" + name)
 }
 
-type builder[T any] struct{ registry *recipes.Registry[T] }
+func noInstance(service string) error {
+	return fmt.Errorf("service %s: %w", service, recipes.ErrNoInstance)
+}
 
-func (builder[T]) Scheme() string { return scheme }
+// builder outlives its watchers, which gRPC closes when a connection is idle.
+type builder[T any] struct {
+	registry *recipes.Registry[T]
+	known    sync.Map // the last []recipes.Instance[T] of each service
+}
 
-func (b builder[T]) Build(
+func (*builder[T]) Scheme() string { return scheme }
+
+func (b *builder[T]) Build(
 	target resolver.Target, cc resolver.ClientConn, opts resolver.BuildOptions,
 ) (resolver.Resolver, error) {
 	if target.URL.Host != "" {
@@ -70,23 +64,24 @@ func (b builder[T]) Build(
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watcher[T]{
-		registry: b.registry, service: target.Endpoint(), cc: cc, cancel: cancel, done: make(chan struct{}),
-	}
+	w := &watcher[T]{builder: b, service: target.Endpoint(), cc: cc, cancel: cancel}
 	w.tls = opts.DialCreds != nil && opts.DialCreds.Info().SecurityProtocol == "tls"
-	go w.run(ctx)
+	w.running.Go(func() { w.run(ctx) })
+	w.running.Go(func() { w.resume(ctx) })
 	return w, nil
 }
 
 // watcher tells one connection of a service's addresses.
 type watcher[T any] struct {
-	registry *recipes.Registry[T]
-	service  string
-	tls      bool
-	cc       resolver.ClientConn
-	cancel   context.CancelFunc
-	done     chan struct{}
-	resolved bool // cc has had addresses; only run uses it
+	*builder[T]
+	service string
+	tls     bool
+	cc      resolver.ClientConn
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	mu       sync.Mutex // guards the field below, and orders the updates of cc
+	resolved bool       // cc has had addresses
 }
 
 // ResolveNow has nothing to do, because the watch reports every change.
@@ -94,12 +89,25 @@ func (*watcher[T]) ResolveNow(resolver.ResolveNowOptions) {}
 
 func (w *watcher[T]) Close() {
 	w.cancel()
-	<-w.done
+	w.running.Wait()
+}
+
+// resume falls back on what an earlier watcher knew, if the watch is slow to begin.
+func (w *watcher[T]) resume(ctx context.Context) {
+	select {
+	case <-time.After(resumePatience):
+	case <-ctx.Done():
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if known, ok := w.known.Load(w.service); ok && !w.resolved {
+		w.update(known.([]recipes.Instance[T]))
+	}
 }
 
 // run watches again after a failed read. gRPC keeps its addresses meanwhile.
 func (w *watcher[T]) run(ctx context.Context) {
-	defer close(w.done)
 	pause := recipes.Backoff{Base: 100 * time.Millisecond, Max: 30 * time.Second}
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		for instances, err := range w.registry.Watch(ctx, w.service) {
@@ -108,12 +116,19 @@ func (w *watcher[T]) run(ctx context.Context) {
 			} else if err != nil {
 				w.cc.ReportError(fmt.Errorf("service %s: %w", w.service, err))
 			} else {
-				w.update(instances)
+				w.learn(instances)
 				attempt = 0
 			}
 		}
 		pause.Wait(ctx, attempt)
 	}
+}
+
+func (w *watcher[T]) learn(instances []recipes.Instance[T]) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.known.Store(w.service, instances)
+	w.update(instances)
 }
 
 // warn logs a znode that is no instance. As a resolver's error it would fail
@@ -128,6 +143,7 @@ func (w *watcher[T]) warn(ctx context.Context, err error) {
 // apart. So gRPC dials a restarted server at once, and not after its backoff.
 type registeredKey struct{}
 
+// update gives gRPC the addresses of instances. The caller holds mu.
 func (w *watcher[T]) update(instances []recipes.Instance[T]) {
 	newest := map[string]int64{} // a crashed server is listed beside its successor until it expires
 	for _, in := range instances {
@@ -148,6 +164,6 @@ func (w *watcher[T]) update(instances []recipes.Instance[T]) {
 		w.cc.UpdateState(state) // an error asks us to poll, which a watch need not
 	}
 	if len(newest) == 0 {
-		w.cc.ReportError(fmt.Errorf("service %s: %w", w.service, recipes.ErrNoInstance))
+		w.cc.ReportError(noInstance(w.service))
 	}
 }

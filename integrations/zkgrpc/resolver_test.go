@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 )
 
@@ -158,5 +159,63 @@ func TestBadTargetsAreRefused(t *testing.T) {
 			unavailable(t, err, row.says)
 			conn.Close()
 		}
+	})
+}
+
+func TestErrorAfterTheLastServerNamesTheService(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		stop := f.start("a")
+		f.Spread("a")
+		must(t, stop())
+		_, err := call(f.Ctx, f.conn)
+		unavailable(t, err, "service search: recipes: no instance")
+		_, err = grpc_health_v1.NewHealthClient(f.conn).Watch(f.Ctx, nil)
+		unavailable(t, err, "service search: recipes: no instance")
+	})
+}
+
+func TestIdleConnectionKeepsItsAddresses(t *testing.T) {
+	onMemberAndClient(t, 3, func(t *testing.T, f *fleet) {
+		steady, err := f.Member(0).NewSession(f.Ctx, zk.SessionConfig{}) // only the caller's session expires
+		must(t, err)
+		f.Servers = adaptertest.Registry(steady)
+		conn, err := grpc.NewClient("zk:///search", plaintext, grpc.WithContextDialer(f.dial),
+			grpc.WithResolvers(zkgrpc.Resolver(f.Callers)), grpc.WithIdleTimeout(5*time.Second))
+		must(t, err)
+		defer conn.Close()
+		reaches := func(want string) {
+			t.Helper()
+			if got, err := call(f.Ctx, conn); got != want {
+				t.Errorf("got %q, %v; want %s", got, err, want)
+			}
+			time.Sleep(15 * time.Second)
+		}
+		stop := f.start("a")
+		reaches("a")
+		must(t, stop())
+		f.start("b")
+		reaches("b") // with a quorum, the old address is not tried
+		f.ExpireSessions(f.Callers.Session)
+		must(t, f.Crash(1))
+		must(t, f.Crash(2))
+		time.Sleep(15 * time.Second)
+		reaches("b")
+		reaches("b")
+	})
+}
+
+func TestRolloutWaitsForACallerThatHearsOfItLate(t *testing.T) {
+	adaptertest.Run(t, 1, func(e *adaptertest.Ensemble) {
+		f := newFleet(adaptertest.NewService(e))
+		f.Servers = adaptertest.Registry(e.Member(0))
+		stop := f.start("old")
+		f.Spread("old")
+		e.ClientNetwork().Latency(300*time.Millisecond, 300*time.Millisecond)
+		stopLoad := f.load()
+		f.start("new")
+		must(e.T, stop())
+		time.Sleep(time.Second)
+		stopLoad()
+		f.Spread("new")
 	})
 }

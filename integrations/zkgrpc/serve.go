@@ -7,20 +7,26 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
 	"google.golang.org/grpc"
 )
 
+// drainTime is how long a server keeps taking calls after it has deregistered. A
+// caller that has not heard of that yet may not know its successor either.
+const drainTime = 2 * time.Second
+
 // Serve runs server on ln, and keeps it registered as an instance of service,
 // also after a session's expiry. addr is the "host:port" that clients dial. The
 // server answers at once, even while the registration waits for a quorum.
 //
-// When ctx is done, Serve deregisters the instance and then stops the server
-// gracefully, so that clients move to other instances without a failed call. It
-// waits for the calls under way; server.Stop ends them. It also deregisters and
-// returns if the server stops for another reason. ln is closed in any case.
+// When ctx is done, Serve deregisters the instance, serves for 2 s more, and then
+// stops the server gracefully. So clients move to other instances without a failed
+// call. It waits for the calls under way; server.Stop ends them, and the 2 s. It
+// also deregisters and returns if the server stops for another reason. ln is closed
+// in any case.
 //
 // It returns nil after a clean stop. Errors: the server's, those of
 // recipes.Registry.Offer, zk.ErrBadArguments for a wildcard address, and that of
@@ -33,8 +39,10 @@ func Serve[T any](
 		return fmt.Errorf("zkgrpc: %w: other hosts cannot dial %s: give this host's address", zk.ErrBadArguments, addr)
 	}
 	serving, stop := context.WithCancel(ctx)
-	served := make(chan error)
+	served := make(chan error, 1)
+	stopped := make(chan struct{})
 	go func() {
+		defer close(stopped)
 		err := server.Serve(ln)
 		if errors.Is(err, grpc.ErrServerStopped) && serving.Err() != nil {
 			err = nil // we have stopped it before it began
@@ -46,6 +54,10 @@ func Serve[T any](
 	if err == nil {
 		<-serving.Done()
 		err = here.Close()
+		select {
+		case <-time.After(drainTime):
+		case <-stopped:
+		}
 	} else if recipes.Ended(serving, err) {
 		err = nil
 	}

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zkgrpc
+
+import (
+	"context"
+	"net/url"
+
+	"github.com/zk/zk/recipes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// NewClient is grpc.NewClient for a service in r. Calls go to its enabled
+// instances in turn, and fail with codes.Unavailable while there is none.
+// Without a quorum, the addresses that were known last stay in use.
+//
+// opts must include the credentials. TLS expects service as the name in the
+// servers' certificates. A default service config in opts replaces ours, so it
+// should name round_robin or another balancer. Errors: zk.ErrBadArguments for an
+// invalid name, and gRPC's.
+func NewClient[T any](r *recipes.Registry[T], service string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
+	if err := checkService(service); err != nil {
+		return nil, err
+	}
+	all := append([]grpc.DialOption{
+		grpc.WithResolvers(Resolver(r)),
+		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
+		grpc.WithIdleTimeout(0), // an idle connection hears of no change, and may then find no quorum
+	}, opts...)
+	e := explainer{service}
+	all = append(all, grpc.WithChainUnaryInterceptor(e.unary), grpc.WithChainStreamInterceptor(e.stream))
+	return grpc.NewClient(scheme+":///"+url.PathEscape(service), all...)
+}
+
+// noAddress is what round_robin says once it has lost its last address. It then
+// ignores the resolver's error.
+const noAddress = "no children to pick from"
+
+// explainer replaces that error by one that names the service and the cause.
+type explainer struct{ service string }
+
+func (e explainer) unary(
+	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	opts ...grpc.CallOption,
+) error {
+	return e.explain(invoke(ctx, method, req, reply, cc, opts...))
+}
+
+func (e explainer) stream(
+	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer,
+	opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	stream, err := open(ctx, desc, cc, method, opts...)
+	return stream, e.explain(err)
+}
+
+func (e explainer) explain(err error) error {
+	if s := status.Convert(err); s.Code() == codes.Unavailable && s.Message() == noAddress {
+		return status.Error(codes.Unavailable, noInstance(e.service).Error())
+	}
+	return err
+}

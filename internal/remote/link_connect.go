@@ -19,6 +19,7 @@ import (
 func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
 	var last error
 	m, opening := &l.members, l.hello.Session == 0
+	defer m.endLookup()
 	for refusals := 0; wait.Sleep(ctx, l.pause()); l.failures++ {
 		c, w, sent, err = l.greet(ctx)
 		stray := err == nil && l.ensemble.disowns(&w)
@@ -186,6 +187,9 @@ func (l *Link) prepare(ctx context.Context) error {
 	done()
 	if err != nil || l.members.Auth == nil {
 		return err
+	}
+	if l.hello.Session == 0 { // there are no earlier credentials to use instead
+		patience = max(patience, sourcePatience)
 	}
 	asking, done := l.withPatience(ctx, patience)
 	defer done()

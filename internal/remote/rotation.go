@@ -33,6 +33,7 @@ type rotation struct {
 	servers []string // as discovered last
 	next    int
 	strays  strays
+	lookup  *lookup // nil unless one is under way, or has ended unheard
 
 	last    string
 	learned bool // last is not one of servers
@@ -76,7 +77,7 @@ func (r *rotation) advanceToLearned() bool {
 // discover begins a round. It shuffles the servers, so that clients spread over
 // the members.
 func (r *rotation) discover(ctx context.Context) error {
-	found, err := r.Servers(ctx)
+	found, err := r.lookUp(ctx)
 	if err == nil && len(found) > 0 {
 		r.home.noteServers(slices.Clone(found))
 	} else if found = r.home.Status().Servers; len(found) == 0 { // else the old list is better than none

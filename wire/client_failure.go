@@ -8,8 +8,11 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
+	"io/fs"
 	"net"
 	"time"
+
+	"github.com/zk/zk/transport"
 )
 
 // permanentError is a failure to connect that retrying cannot cure: the user
@@ -49,8 +52,13 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 		invalid  x509.CertificateInvalidError
 		refused  *tls.CertificateVerificationError
 		header   tls.RecordHeaderError
+		network  *net.OpError
 	)
 	switch alert := alertOf(err); {
+	case errors.Is(err, transport.ErrConfig):
+		why = "ClientConfig.Dial cannot work with its settings"
+	case errors.Is(err, fs.ErrPermission) && !errors.As(err, &network): // a firewall's refusal may pass
+		why = "the server refuses this client: give ClientConfig.Dial the secret that the server has for clients"
 	case errors.As(err, &stranger):
 		why = "the server's certificate is signed by a CA that is not trusted here: add that CA " +
 			"to ClientConfig.TLS, or to the file of zkctl --ca"

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/logging"
 )
 
 // Open connects a process that is not a member to an ensemble whose members run a
@@ -26,8 +27,10 @@ import (
 // Errors: ErrUnimplemented from Apache ZooKeeper, and from an ensemble with a
 // member of an earlier release; Dial works with both. ErrUnavailable if ctx is
 // canceled first, with ErrThrottled if the server had too many connections.
-// ErrUnavailable at once if TLS fails with every server for a reason that will
-// not pass. ErrAuthFailed, ErrAuthRequired, ErrBadArguments.
+// ErrUnavailable at once if every server fails for a reason that will not pass:
+// one of TLS, or an error of cfg.Dial that matches fs.ErrPermission or
+// transport.ErrConfig, as for a wrong secret. ErrAuthFailed, ErrAuthRequired,
+// ErrBadArguments.
 func Open(ctx context.Context, cfg ClientConfig) (*zk.Remote, error) {
 	o, err := newOpener(cfg)
 	if ctx == nil {
@@ -59,6 +62,7 @@ type opener struct {
 	book   *addressBook
 	login  atomic.Pointer[saslLogin] // nil without an identity of the scheme sasl
 	giveUp context.CancelCauseFunc   // ends Open
+	warned logging.Limit             // of permanent failures after Open
 
 	mu       sync.Mutex    // guards the fields below
 	count    int           // how many servers the last lookup found
@@ -150,6 +154,11 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 		err = o.failures.diagnose(ctx, &o.cfg, server, err)
 		if o.failures.allPermanent(o.count) {
 			o.giveUp(fmt.Errorf("%s: %w", server, err))
+		}
+	} else if _, permanent := errors.AsType[*permanentError](err); permanent {
+		if quiet, ok := o.warned.Allow(); ok {
+			logging.Quiet(o.cfg.Logger).Warn("a setting keeps this client out",
+				"server", server, "err", err, "more", quiet)
 		}
 	}
 	o.cfg.debug("not connected", "server", server, "err", err)

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"sync"
@@ -190,15 +191,7 @@ func (c *Client) readChildren(ctx context.Context, paths []string) ([]zk.ReadRes
 		for i, p := range paths {
 			reads[i] = zk.ReadRequest{Path: p, Children: true}
 		}
-		results, err := c.MultiRead(ctx, reads...)
-		if half := len(paths) / 2; half > 0 && errors.Is(err, zk.ErrTooLarge) { // the paths are long
-			if results, err = c.readChildren(ctx, paths[:half]); err != nil {
-				return nil, err
-			}
-			rest, err := c.readChildren(ctx, paths[half:])
-			return append(results, rest...), err
-		}
-		return results, err
+		return c.multiRead(ctx, reads)
 	}
 	results := make([]zk.ReadResult, len(paths))
 	for i, p := range paths {
@@ -215,6 +208,20 @@ func (c *Client) readChildren(ctx context.Context, paths []string) ([]zk.ReadRes
 	return results, nil
 }
 
+// multiRead is MultiRead, in several requests if the paths are too long for one.
+func (c *Client) multiRead(ctx context.Context, reads []zk.ReadRequest) ([]zk.ReadResult, error) {
+	results, err := c.MultiRead(ctx, reads...)
+	half := len(reads) / 2
+	if half == 0 || !errors.Is(err, zk.ErrTooLarge) {
+		return results, err
+	}
+	if results, err = c.multiRead(ctx, reads[:half]); err != nil {
+		return nil, err
+	}
+	rest, err := c.multiRead(ctx, reads[half:])
+	return append(results, rest...), err
+}
+
 // ReadData reads znodes: in one request, where the server can.
 func (c *Client) ReadData(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
 	if len(paths) == 0 {
@@ -225,7 +232,7 @@ func (c *Client) ReadData(ctx context.Context, paths []string) ([]zk.ReadResult,
 		for i, p := range paths {
 			reads[i] = zk.ReadRequest{Path: p}
 		}
-		return c.MultiRead(ctx, reads...)
+		return c.multiRead(ctx, reads)
 	}
 	results := make([]zk.ReadResult, len(paths))
 	for i, p := range paths {
@@ -252,14 +259,14 @@ func CreateParents(ctx context.Context, c *Client, path string) error {
 }
 
 // DeleteAll deletes the paths that ListSubtree has returned, in transactions of
-// size znodes. If another client changes the subtree meanwhile, it lists it
-// again, up to ten times.
+// at most size znodes. If another client changes the subtree meanwhile, it lists
+// it again, up to ten times.
 func (c *Client) DeleteAll(ctx context.Context, paths []string, size int) error {
 	root := paths[0]
 	for try := 0; ; try++ {
 		slices.Reverse(paths)
 		err := error(nil)
-		for batch := range slices.Chunk(paths, size) {
+		for batch := range c.batches(paths, size) {
 			ops := make([]wire.Op, len(batch))
 			for i, p := range batch {
 				ops[i] = wire.OpDelete(p, zk.AnyVersion)
@@ -276,5 +283,24 @@ func (c *Client) DeleteAll(ctx context.Context, paths []string, size int) error 
 		} else if err != nil {
 			return err
 		}
+	}
+}
+
+// batches cuts paths into parts of at most size paths and BatchBytes, but of at
+// least one path.
+func (c *Client) batches(paths []string, size int) iter.Seq[[]string] {
+	return func(yield func([]string) bool) {
+		first, bytes := 0, 0
+		for i, path := range paths {
+			more := len(c.Chroot) + len(path)
+			if i-first == size || i > first && bytes+more > BatchBytes {
+				if !yield(paths[first:i]) {
+					return
+				}
+				first, bytes = i, 0
+			}
+			bytes += more
+		}
+		yield(paths[first:])
 	}
 }

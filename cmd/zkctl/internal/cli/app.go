@@ -36,7 +36,7 @@ type app struct {
 func newApp(life context.Context, releaseInterrupts func(), in io.Reader, out, errOut io.Writer) *app {
 	p := &printer{out: out, err: errOut}
 	a := &app{
-		conn: &connector{}, out: p, stdin: &input{in: in, prompts: errOut}, events: &eventPrinter{out: p},
+		conn: &connector{out: p}, out: p, stdin: &input{in: in, prompts: errOut}, events: &eventPrinter{out: p},
 		releaseInterrupts: releaseInterrupts,
 	}
 	a.shell = &shell{

@@ -28,6 +28,8 @@ import (
 // connector owns the flags that say how to connect, and the session that they
 // lead to. The commands of a shell share that session.
 type connector struct {
+	out *printer // for warnings
+
 	servers     string
 	timeout     time.Duration
 	wait        bool
@@ -211,7 +213,7 @@ func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
 		}
 		cfg.Servers = append(cfg.Servers, s)
 	}
-	if err := readIdentities("--auth", &cn.auth); err != nil {
+	if err := readIdentities(cn.out, "--auth", &cn.auth); err != nil {
 		return cfg, err
 	}
 	for _, text := range cn.auth {

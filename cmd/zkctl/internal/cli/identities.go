@@ -14,7 +14,7 @@ import (
 // readIdentities replaces each @FILE among a flag's values by the lines of that
 // file, which keeps passwords out of the process list. A second call reads
 // nothing, so the file may be a pipe. Errors never show a password.
-func readIdentities(flag string, values *[]string) error {
+func readIdentities(out *printer, flag string, values *[]string) error {
 	var list []string
 	for _, value := range *values {
 		name, isFile := strings.CutPrefix(value, "@")
@@ -37,6 +37,9 @@ func readIdentities(flag string, values *[]string) error {
 				return exit.Usagef("%s: %s, line %d: expected scheme:credential, such as sasl:user:password",
 					flag, name, i+1)
 			default:
+				if strings.TrimRight(line, " \t") != line { // a password may end so, but rarely does
+					out.Notef("%s: %s, line %d: the white space at its end is a part of the password", flag, name, i+1)
+				}
 				list = append(list, line)
 			}
 		}

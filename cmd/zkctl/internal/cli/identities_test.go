@@ -62,8 +62,20 @@ func TestBadIdentitiesAreRefusedWithoutShowingThem(t *testing.T) {
 		"secret", "@" + saveFile(t, "sasl:a:b\nsecret"), "@" + saveFile(t, " sasl:a:secret"),
 		"@" + saveFile(t, "@other:secret"), "@" + saveFile(t, "# secret\n"), "@" + t.TempDir(),
 	} {
-		if err := readIdentities("--auth", &[]string{value}); exit.Code(err) != exit.Usage || strings.Contains(err.Error(), "secret") {
+		if err := readIdentities(&printer{}, "--auth", &[]string{value}); exit.Code(err) != exit.Usage || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: got %v, want a usage error without the password", value, err)
 		}
+	}
+}
+
+func TestSpaceAtTheEndOfAnIdentityIsKeptAndReported(t *testing.T) {
+	var notes strings.Builder
+	values := []string{"@" + saveFile(t, "digest:a:b\r\ndigest:c:secret \r\n")}
+	must(t, readIdentities(&printer{err: &notes}, "--auth", &values))
+	if got := notes.String(); !strings.Contains(got, "line 2: the white space") || strings.Contains(got, "line 1") || strings.Contains(got, "secret") {
+		t.Errorf("got %q, want a note on line 2 alone, without the password", got)
+	}
+	if want := "digest:c:secret "; values[1] != want {
+		t.Errorf("got %q, want %q", values[1], want)
 	}
 }

@@ -92,7 +92,7 @@ func (g *jobCommands) newMigration(f *migrateFlags, args []string) (m *transfer.
 	}
 	if slices.Equal(f.auth, []string{"none"}) {
 		f.auth = []string{}
-	} else if err := readIdentities("--from-auth", &f.auth); err != nil {
+	} else if err := readIdentities(g.out, "--from-auth", &f.auth); err != nil {
 		return nil, err
 	}
 	m = &transfer.Migration{

@@ -66,7 +66,7 @@ func (g *ensembleCommands) recoverQuorumCommand(stdin *input) *cobra.Command {
 				return exit.Usagef("--max-timeout %v: it must be between 1ms and 24h", maxTimeout)
 			}
 			q.MaxTimeoutMs = maxTimeout.Milliseconds()
-			if err := readIdentities("--auth", &g.conn.auth); err != nil {
+			if err := readIdentities(g.conn.out, "--auth", &g.conn.auth); err != nil {
 				return err
 			}
 			c, err := rest.New(args[0], g.conn.auth, g.conn.tls)

@@ -5,6 +5,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"runtime"
 	"sync"
@@ -113,7 +114,11 @@ func wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn,
 
 func listen(addr string) (net.Listener, error) {
 	lc := net.ListenConfig{KeepAlive: keepAlive}
-	return listenWith(lc.Listen, addr)
+	l, err := listenWith(lc.Listen, addr)
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr == nil { // it could not be resolved
+		return nil, fmt.Errorf("%q: %w", addr, err)
+	}
+	return l, err
 }
 
 // listenWith listens on loopback if addr has no host: on that of IPv6 if the

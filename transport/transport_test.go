@@ -482,3 +482,11 @@ func TestLoopbackFallsBackToIPv6(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorOfTCPNamesTheAddress(t *testing.T) {
+	for _, addr := range []string{"127.0.0.1:99999", ":99999", "127.0.0.1:-1"} {
+		if _, err := TCP(addr); err == nil || !strings.Contains(err.Error(), addr) {
+			t.Errorf("got %v, want an error with %s", err, addr)
+		}
+	}
+}

@@ -38,7 +38,7 @@ type leadership struct {
 
 	leases   *lease.Table                           // of Leases
 	contacts *autopilot.Health                      // of health
-	givesUp  atomic.Bool                            // of pilot: its disk is stalled, and a transfer to a good voter has failed
+	givesUp  atomic.Bool                            // of pilot; see node.standsAside
 	lastPoll atomic.Pointer[map[string]serverStats] // of pilot; nil before the first
 	changes  changeState                            // of changer
 	joins    *joinQueue                             // of Membership

@@ -70,9 +70,9 @@ func (p *pilot) findSlow(answers map[string]serverStats, trips autopilot.Trips) 
 	for _, id := range p.peers.others() {
 		lag, lags := p.node.laggards.get(id)
 		took := time.Since(lag.since)
-		// While the leader's disk is slow, that may be what a request waits for.
+		// A request may also wait for the leader's disk, or for a long round trip.
 		otherCause := max(answers[id].write, p.health.writeTime()) >= slowWrite ||
-			answers[id].delay >= autopilot.BusyDelay
+			answers[id].delay >= autopilot.BusyDelay || trips[id] >= autopilot.SlowTrip
 		if !lags || took < slowLogAfter || otherCause {
 			continue
 		}

@@ -170,7 +170,10 @@ func (s *Store) covers(newer, older *raft.SnapshotMeta) bool {
 // error does not fail the store, so raft tries that one. A snapshot in a newer
 // format is intact, and is never replaced.
 func (s *snapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser, err error) {
-	err = s.store.call("opening a snapshot", unlimited, func() (err error) { meta, data, err = s.under.Open(id); return err })
+	err = s.store.call("opening a snapshot", unlimited, func() (err error) {
+		meta, data, err = s.under.Open(id)
+		return err
+	})
 	if err == nil {
 		return meta, data, nil
 	}

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -103,7 +104,13 @@ func TestLeaderLeavesSlowLinks(t *testing.T) {
 		t.Run(oneWay.String(), func(t *testing.T) {
 			runGray(t, grayShape{}, func(g *grayRun) {
 				g.links(g.leader, func(a, b string) { g.Network().Slow(a, b, oneWay) })
-				sleep(g.ctx, 35*time.Second)
+				for range 35 {
+					sleep(g.ctx, time.Second)
+					slow := g.Member(g.follower).SlowMembers()
+					if slices.ContainsFunc(slow, func(s zk.SlowMember) bool { return s.ID != zktest.Name(g.leader) }) {
+						g.t.Fatalf("%v is reported, want only the leader", slow)
+					}
+				}
 				if median, _ := g.watch(3*time.Second, g.follower, g.other); median == 0 || median > 10*time.Millisecond {
 					g.t.Errorf("a write takes %v, want under 10 ms", median)
 				}

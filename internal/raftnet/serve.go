@@ -315,7 +315,7 @@ func (n *Net) handleRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 			got, err = n.inbox.deliver(ctx, w, a)
 		}
 		if r, ok := got.Response.(*raft.AppendEntriesResponse); ok && r.Success {
-			got.Error = n.cfg.Flushed(ctx, a.PrevLogEntry + uint64(len(a.Entries)))
+			got.Error = n.cfg.Flushed(ctx, a.PrevLogEntry+uint64(len(a.Entries)))
 		}
 	} else {
 		got, err = n.inbox.deliver(ctx, raftRequest{}, cmd)

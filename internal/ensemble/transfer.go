@@ -17,8 +17,8 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// catchUpTimeout is how long a transfer waits for a voter to catch up. The caller
-// may then try again.
+// catchUpTimeout is how long a transfer waits for a voter to catch up, unless its
+// link is slow. The caller may then try again.
 const catchUpTimeout = time.Second
 
 // transferer transfers leadership.
@@ -61,15 +61,23 @@ func (t *transferer) begin(l *leadership, id string) bool {
 	return true
 }
 
-// timeout returns how long raft gets for each half of a transfer. Over a slow link
-// it needs several round trips: for entries in flight, for the rest, and for the
-// request to campaign.
+// timeout returns how long raft gets for each half of a transfer.
 func (t *transferer) timeout(l *leadership, id string) time.Duration {
-	var trip time.Duration
-	if poll := l.lastPoll.Load(); poll != nil {
-		trip = (*poll)[id].roundTrip
+	return max(t.node.cfg.Election, linkAllowance(l, id))
+}
+
+// linkAllowance returns how long a step of a transfer may take on the link to a
+// member. That is several round trips: for entries in flight, for the rest, and for
+// a probe or the request to campaign. l may be nil.
+func linkAllowance(l *leadership, id string) time.Duration {
+	if l == nil {
+		return 0
 	}
-	return max(t.node.cfg.Election, 4*trip)
+	poll := l.lastPoll.Load()
+	if poll == nil {
+		return 0
+	}
+	return 4 * (*poll)[id].roundTrip
 }
 
 // transfer makes another voter the leader, the best one if id is "". It returns
@@ -116,7 +124,7 @@ func (t *transferer) stepDown(ctx context.Context, l *leadership) error {
 // choose waits until the voter of that id can take over, or any voter if id is "".
 // It prefers the longest log, and a voter that is neither stopping nor busy.
 func (t *transferer) choose(ctx context.Context, id string) (string, error) {
-	catchUp, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	catchUp, cancel := context.WithTimeout(ctx, max(catchUpTimeout, linkAllowance(t.node.leadership.Load(), id)))
 	defer cancel()
 	for index := t.node.raft.LastIndex(); ; {
 		candidates := t.candidates()

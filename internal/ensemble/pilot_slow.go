@@ -71,8 +71,9 @@ func (p *pilot) findSlow(answers map[string]serverStats, trips autopilot.Trips) 
 		lag, lags := p.node.laggards.get(id)
 		took := time.Since(lag.since)
 		// A request may also wait for the leader's disk, or for a long round trip.
-		otherCause := max(answers[id].write, p.health.writeTime()) >= slowWrite ||
-			answers[id].delay >= autopilot.BusyDelay || trips[id] >= autopilot.SlowTrip
+		s, answered := answers[id]
+		otherCause := max(s.write, p.health.writeTime()) >= slowWrite || s.delay >= autopilot.BusyDelay ||
+			!answered || s.roundTrip >= autopilot.SlowTrip
 		if !lags || took < slowLogAfter || otherCause {
 			continue
 		}

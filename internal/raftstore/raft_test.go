@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -378,20 +379,31 @@ func TestEnsembleOverFailingStore(t *testing.T) {
 					if !leads {
 						victim = nodes[(slices.Index(nodes, first)+1)%3]
 					}
+					var reached atomic.Bool
 					victim.disk.mu.Lock()
 					victim.disk.plan = func(_ int, o string) fault {
-						if o == op {
-							return f
+						if o != op {
+							return fine
 						}
-						return fine
+						reached.Store(true)
+						return f
 					}
 					victim.disk.mu.Unlock()
 					others := slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return n == victim })
-					answered := make(chan error, 1)
-					go func() { answered <- first.raft.Apply([]byte("two"), time.Minute).Error() }()
-					if op == "Set" || op == "Get" { // it takes an election
-						next := slices.IndexFunc(nodes, func(n *node) bool { return n != first && n != victim })
-						first.raft.LeadershipTransferToServer(raft.ServerID(ids[next]), raft.ServerAddress(ids[next])).Error()
+					// One try may miss the call: the store reads an entry from memory until it is flushed, and a
+					// voter that has already heard the winner of an election casts no vote.
+					var calls sync.WaitGroup
+					for try := 0; !reached.Load(); try++ {
+						if try == 100 {
+							t.Fatalf("the disk got %v, want a call of %s", victim.disk.log(), op)
+						}
+						now := leader(nodes)
+						calls.Go(func() { now.raft.Apply([]byte("two"), time.Minute).Error() })
+						if op == "Set" || op == "Get" { // it takes an election
+							next := ids[slices.IndexFunc(nodes, func(n *node) bool { return n != now && n != victim })]
+							now.raft.LeadershipTransferToServer(raft.ServerID(next), raft.ServerAddress(next)).Error()
+						}
+						time.Sleep(time.Second) // in a bubble
 					}
 					<-victim.store.dead
 					trs[slices.Index(nodes, victim)].DisconnectAll()
@@ -402,7 +414,7 @@ func TestEnsembleOverFailingStore(t *testing.T) {
 					for _, n := range nodes {
 						n.stop(t)
 					}
-					<-answered
+					calls.Wait()
 					if f == hangs {
 						close(victim.disk.wake)
 					}

@@ -130,8 +130,8 @@ func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 			r := soon(t, "blocked", first) // PEER-50
 			must(t, r.err)
 			all(t, "blocked", 1, second) // PEER-50
-			if want := map[string]int{"put again": 5}[kind]; r.m.Value == 1 || want != 0 && r.m.Value != want && r.m.Value != 2 && r.m.Value != 3 {
-				t.Errorf("%s: received %d, which is gone", kind, r.m.Value)
+			if got := r.m.Value; got != 2 && got != 3 && (got != 5 || kind != "put again") {
+				t.Errorf("%s: received %d, want a job that is still in the queue", kind, got)
 			}
 			must(t, r.m.Ack(ctx))
 			if m != nil {

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -253,8 +254,9 @@ func TestQueuesWorkWithCurator(t *testing.T) {
 		for i := range 12 {
 			items, want = append(items, fmt.Sprint("s", i+10)), append(want, fmt.Sprint("s", i+10))
 		}
-		if n := p.does(append([]any{"shard", "/shards"}, items...)...); n < "2" {
-			t.Errorf("Curator made %s shards, want at least 2", n)
+		made := p.does(append([]any{"shard", "/shards"}, items...)...)
+		if n, err := strconv.Atoi(made); err != nil || n < 2 {
+			t.Errorf("Curator made %s shards, want at least 2", made)
 		}
 		got := receive(t, ctx, shards, 12)
 		slices.Sort(got)

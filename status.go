@@ -98,9 +98,9 @@ type SlowMember struct {
 
 // SlowMembers returns the slow disks and links of the ensemble, as far as this
 // member knows them. A disk is slow from 100 ms for a write. A link is slow from
-// 200 ms for a round trip, if it is cut while others reach both ends, or if a
-// member catches up over it at less than 1 MiB a second. A member that is simply
-// down is not in the list: see Members.
+// 200 ms for a round trip, if it is the leader's and cut while others reach both
+// ends, or if a member catches up over it at less than 1 MiB a second. A member that
+// is simply down is not in the list: see Members.
 //
 // It does not block. The leader measures every 2 s, and reports up to 16 findings
 // to the others, those of the voters first.

@@ -213,7 +213,12 @@ const pollTimeout = time.Second
 // probe polls one member. It waits longer on a busy host, where the response may
 // lie unread.
 func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout+4*min(time.Duration(h.delay.Load()), time.Second))
+	return h.probeWithin(ctx, id, pollTimeout)
+}
+
+// probeWithin is probe with a timeout of its own.
+func (h *health) probeWithin(ctx context.Context, id string, timeout time.Duration) (serverStats, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout+4*min(time.Duration(h.delay.Load()), time.Second))
 	defer cancel()
 	began := time.Now()
 	stats, err := readStats(h.peers.call(ctx, id, kindHealth, h.pollBody()))

@@ -59,7 +59,7 @@ func (p *pilot) leaveSlowDisk(l *leadership, own time.Duration) {
 	}
 	answers, _ := p.health.probeAll(l.ctx, working)
 	ready := p.readyVoters(answers)
-	id := p.firstWellConnected(l, autopilot.FasterDisks(own, ready))
+	id := p.bestConnected(l, autopilot.FasterDisks(own, ready), own)
 	if id == "" {
 		return
 	}
@@ -71,18 +71,26 @@ func (p *pilot) leaveSlowDisk(l *leadership, own time.Duration) {
 	}
 }
 
-// firstWellConnected returns the first of some voters that is not known to reach
-// fewer members than the leader does, or "".
-func (p *pilot) firstWellConnected(l *leadership, candidates []string) string {
-	own := p.reached(p.lostMembers(l))
+// bestConnected returns the first of some voters that is near a quorum, and not known
+// to reach fewer members than the leader does. Failing that, it returns the first
+// whose links cost much less than the leader's disk, or "".
+func (p *pilot) bestConnected(l *leadership, candidates []string, disk time.Duration) (fallback string) {
+	own, voters := p.reached(p.lostMembers(l)), p.node.voters()
+	for id := range own {
+		own[id] = p.peers.net.RoundTrip(id)
+	}
 	members := append(slices.Collect(maps.Keys(own)), p.node.cfg.ID)
 	for _, id := range candidates {
 		trips, answered := p.askVoters(l, []string{id}, members)[id]
-		if !answered || trips.ReachesAsMany(own, p.node.voters()) {
+		switch {
+		case answered && !trips.ReachesAsMany(own, voters):
+		case !trips.FarFromQuorum(voters):
 			return id
+		case fallback == "" && trips.CostsLess(disk, own, voters):
+			fallback = id
 		}
 	}
-	return ""
+	return fallback
 }
 
 // checkDisks returns those of some voters whose disks take a write within limit. A

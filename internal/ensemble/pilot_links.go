@@ -27,6 +27,10 @@ const (
 	// the same trouble. Usually the members that it misses are simply down.
 	maxAskPause = 30 * time.Second
 
+	// closerAsks is how often in a row a voter must be closer. Jitter makes any voter
+	// look closer now and then.
+	closerAsks = 3
+
 	// maxLostAsked is how many of those it asks about, the latest first.
 	maxLostAsked = 8
 
@@ -43,12 +47,14 @@ func (p *pilot) watchLinks(l *leadership) {
 	pause := pollEvery
 	for wait.Sleep(l.ctx, p.node.cfg.Heartbeat/2) {
 		lost := p.lostMembers(l)
-		if len(without(lost, asked)) > 0 {
-			next, pause = time.Time{}, pollEvery
+		suspects := lost
+		if fresh := without(lost, asked); len(fresh) > 0 {
+			// They come first and alone, because a probe of a vanished host takes a second.
+			suspects, next, pause = fresh, time.Time{}, pollEvery
 		}
 		asked = lost
 		if len(lost) > 0 && time.Now().After(next) {
-			p.leaveCutLinks(l, lost)
+			p.leaveCutLinks(l, lost, suspects[:min(len(suspects), maxLostAsked)])
 			next = time.Now().Add(pause)
 			pause = min(2*pause, maxAskPause)
 		}
@@ -58,12 +64,12 @@ func (p *pilot) watchLinks(l *leadership) {
 // lostMembers returns those that have accepted no heartbeat for long, the latest
 // first. A member that is catching up may only have a full link.
 func (p *pilot) lostMembers(l *leadership) []string {
-	limit, heard := 2*p.node.cfg.Heartbeat, p.peers.net.Heard
-	if time.Since(l.began) < limit {
+	heard := p.peers.net.Heard
+	if time.Since(l.began) < 2*p.node.cfg.Heartbeat {
 		return nil
 	}
 	lost := slices.DeleteFunc(slices.Clone(p.peers.others()), func(id string) bool {
-		if time.Since(heard(id)) < limit {
+		if !p.isSilent(id) {
 			return true
 		}
 		_, lags := p.node.laggards.get(id)
@@ -73,9 +79,14 @@ func (p *pilot) lostMembers(l *leadership) []string {
 	return lost
 }
 
-// leaveCutLinks transfers leadership to a voter that reaches more members.
-func (p *pilot) leaveCutLinks(l *leadership, lost []string) {
-	suspects := lost[:min(len(lost), maxLostAsked)]
+// isSilent reports whether a member has accepted no heartbeat for long.
+func (p *pilot) isSilent(id string) bool {
+	return time.Since(p.peers.net.Heard(id)) >= 2*p.node.cfg.Heartbeat
+}
+
+// leaveCutLinks transfers leadership to a voter that reaches more members, because
+// it reaches some suspects. Those are among the lost members.
+func (p *pilot) leaveCutLinks(l *leadership, lost, suspects []string) {
 	reached := p.askVoters(l, without(p.transfers.candidates(), lost), suspects)
 	maps.DeleteFunc(reached, func(_ string, t autopilot.Trips) bool { return len(t) == 0 })
 	var elsewhere []string
@@ -96,8 +107,8 @@ func (p *pilot) leaveCutLinks(l *leadership, lost []string) {
 	// Both sides leave out the members that no voter is known to reach.
 	members := append(slices.Concat(slices.Collect(maps.Keys(own)), cut), p.node.cfg.ID)
 	p.transferForLinks(l, "cut link: transferring leadership to a voter that reaches more members",
-		slices.Collect(maps.Keys(reached)), members, func(t autopilot.Trips, voters []string) bool {
-			return t.ReachesMore(own, voters)
+		slices.Collect(maps.Keys(reached)), members, func(_ string, t autopilot.Trips, _ serverStats) bool {
+			return t.ReachesMore(own, p.node.voters())
 		}, "unreached", cut)
 }
 
@@ -115,10 +126,20 @@ func (p *pilot) leaveSlowLinks(l *leadership, polled autopilot.Trips) (looked bo
 	}
 	trip, _ := own.ToQuorum(p.node.voters())
 	members := append(slices.Collect(maps.Keys(own)), p.node.cfg.ID)
+	closer := func(id string, t autopilot.Trips, stats serverStats) bool {
+		if stats.write > trip+p.health.writeTime() { // its disk would cost more than these links do
+			return false
+		}
+		for asks := 1; t.MuchCloser(own, p.node.voters()); asks++ {
+			if asks == closerAsks {
+				return true
+			}
+			t = p.askVoters(l, []string{id}, members)[id]
+		}
+		return false
+	}
 	p.transferForLinks(l, "slow link: transferring leadership to a voter that is closer to the others",
-		p.transfers.candidates(), members, func(t autopilot.Trips, voters []string) bool {
-			return t.MuchCloser(own, voters)
-		}, "round trip", trip)
+		p.transfers.candidates(), members, closer, "round trip", trip)
 	return true
 }
 
@@ -126,7 +147,7 @@ func (p *pilot) leaveSlowLinks(l *leadership, polled autopilot.Trips) (looked bo
 // to the first for which better is true. It logs why.
 func (p *pilot) transferForLinks(
 	l *leadership, why string, candidates, members []string,
-	better func(t autopilot.Trips, voters []string) bool, attrs ...any,
+	better func(id string, t autopilot.Trips, stats serverStats) bool, attrs ...any,
 ) {
 	n := p.node
 	p.mu.Lock()
@@ -138,10 +159,10 @@ func (p *pilot) transferForLinks(
 	trips := p.askVoters(l, candidates, members)
 	for _, id := range p.transfers.candidates() {
 		t, answered := trips[id]
-		if !answered || !better(t, n.voters()) {
+		if !answered {
 			continue
 		}
-		if stats, err := p.transfers.checkReady(l.ctx, id, 0); err != nil || !stats.idle() {
+		if stats, err := p.transfers.checkReady(l.ctx, id, 0); err != nil || !stats.idle() || !better(id, t, stats) {
 			continue
 		}
 		n.log.Warn(why, append(attrs, "to", id)...)
@@ -187,6 +208,9 @@ func (p *pilot) askVoters(l *leadership, voters, members []string) map[string]au
 	answers := map[string]autopilot.Trips{}
 	for _, id := range voters {
 		all.Go(func() {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			all.Go(func() { p.cancelIfSilent(ctx, cancel, id) })
 			r, err := p.peers.call(ctx, id, kindReach, state.AppendIDs(nil, members))
 			trips := autopilot.Trips{}
 			for range r.Count(2) {
@@ -205,6 +229,16 @@ func (p *pilot) askVoters(l *leadership, voters, members []string) map[string]au
 	}
 	all.Wait()
 	return answers
+}
+
+// cancelIfSilent ends a question to a member whose link is cut meanwhile. Its lease
+// would not outlast reachTimeout.
+func (p *pilot) cancelIfSilent(ctx context.Context, cancel func(), id string) {
+	for wait.Sleep(ctx, p.node.cfg.Heartbeat/4) {
+		if p.isSilent(id) {
+			cancel()
+		}
+	}
 }
 
 // handleReach is a voter's side of askVoters.

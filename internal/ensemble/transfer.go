@@ -51,7 +51,7 @@ func (t *transferState) to() string {
 // begin has raft transfer leadership, unless it is doing so already. Raft tries for
 // one timeout to send the log, and for another to get the member elected.
 func (t *transferer) begin(l *leadership, id string) bool {
-	timeout := t.timeout(l, id)
+	timeout := t.timeout(id)
 	last, next := l.transfer.latest.Load(), &transferee{id, time.Now().Add(2 * timeout)}
 	if l.transfer.to() != "" || !l.transfer.latest.CompareAndSwap(last, next) {
 		return false
@@ -62,22 +62,18 @@ func (t *transferer) begin(l *leadership, id string) bool {
 }
 
 // timeout returns how long raft gets for each half of a transfer.
-func (t *transferer) timeout(l *leadership, id string) time.Duration {
-	return max(t.node.cfg.Election, linkAllowance(l, id))
+func (t *transferer) timeout(id string) time.Duration {
+	return max(t.node.cfg.Election, t.linkAllowance(id))
 }
 
 // linkAllowance returns how long a step of a transfer may take on the link to a
 // member. That is several round trips: for entries in flight, for the rest, and for
-// a probe or the request to campaign. l may be nil.
-func linkAllowance(l *leadership, id string) time.Duration {
-	if l == nil {
+// a probe or the request to campaign.
+func (t *transferer) linkAllowance(id string) time.Duration {
+	if id == "" {
 		return 0
 	}
-	poll := l.lastPoll.Load()
-	if poll == nil {
-		return 0
-	}
-	return 4 * (*poll)[id].roundTrip
+	return 4 * t.peers.net.RoundTrip(id)
 }
 
 // transfer makes another voter the leader, the best one if id is "". It returns
@@ -93,7 +89,7 @@ func (t *transferer) transfer(ctx context.Context, l *leadership, id string) err
 	if !t.begin(l, to) && id != "" && l.transfer.to() != id {
 		return fmt.Errorf("%w: leadership is being transferred to another member", state.ErrUnavailable)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*t.timeout(l, to))
+	ctx, cancel := context.WithTimeout(ctx, 2*t.timeout(to))
 	defer cancel()
 	select {
 	case <-l.ctx.Done():
@@ -124,7 +120,7 @@ func (t *transferer) stepDown(ctx context.Context, l *leadership) error {
 // choose waits until the voter of that id can take over, or any voter if id is "".
 // It prefers the longest log, and a voter that is neither stopping nor busy.
 func (t *transferer) choose(ctx context.Context, id string) (string, error) {
-	catchUp, cancel := context.WithTimeout(ctx, max(catchUpTimeout, linkAllowance(t.node.leadership.Load(), id)))
+	catchUp, cancel := context.WithTimeout(ctx, max(catchUpTimeout, t.linkAllowance(id)))
 	defer cancel()
 	for index := t.node.raft.LastIndex(); ; {
 		candidates := t.candidates()
@@ -180,7 +176,7 @@ func (t *transferer) checkReady(ctx context.Context, id string, index uint64) (s
 	if has < index || has+maxLag < last {
 		return serverStats{}, fmt.Errorf("%q has not caught up: it has %d of %d entries", id, has, last)
 	}
-	stats, err := t.health.probe(ctx, id)
+	stats, err := t.health.probeWithin(ctx, id, max(pollTimeout, t.linkAllowance(id)))
 	if err != nil {
 		err = fmt.Errorf("%q is unreachable: %w", id, err)
 	}

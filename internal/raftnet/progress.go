@@ -25,8 +25,9 @@ type progress struct {
 	inflightSince time.Time
 	knownCommit   uint64 // commit index that the follower has seen
 
-	observer    bool      // it has no vote: see Observes
-	lastSuccess time.Time // when it last accepted a request
+	observer    bool          // it has no vote: see Observes
+	lastSuccess time.Time     // when it last accepted a request
+	roundTrip   time.Duration // see RoundTrip
 
 	sentCommit   uint64 // commit index in flight
 	sentCommitAt time.Time
@@ -110,6 +111,25 @@ func (p *progress) recordResult(args *raft.AppendEntriesRequest, success bool, s
 		p.inflight = 0
 	}
 	return p.startLocked()
+}
+
+// recordTrip records how long an accepted request took. Only a heartbeat shows that
+// the link has become slower, because other requests also wait for a disk.
+func (p *progress) recordTrip(args *raft.AppendEntriesRequest, took time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if isHeartbeat(args) || took < p.roundTrip {
+		p.roundTrip = took
+	}
+}
+
+// RoundTrip returns how long a member has last needed to accept a heartbeat of this
+// one, or zero. Heard says how old that is.
+func (n *Net) RoundTrip(id string) time.Duration {
+	p := &n.peer(id).progress
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.roundTrip
 }
 
 // observerInterval is how long an observer that is up to date gets no request.

@@ -221,7 +221,7 @@ func (n *Net) startAppend(
 	if count == 0 {
 		timeout = n.shortTimeout()
 	}
-	had := p.progress.recordSend(args)
+	had, began := p.progress.recordSend(args), time.Now()
 	var s *stream
 	if atOnce {
 		s = p.raft.send(kindAppendEntries, req)
@@ -239,6 +239,9 @@ func (n *Net) startAppend(
 		if err == nil && !resp.Success && resp.LastLog < had.upTo && from.Storage == had.storage &&
 			p.progress.forget(had) {
 			n.cfg.Regressed(p.id, from.Incarnation)
+		}
+		if err == nil && resp.Success {
+			p.progress.recordTrip(args, time.Since(began))
 		}
 		if p.progress.recordResult(args, err == nil && resp.Success, from.Storage) {
 			n.sendNotice(p)

@@ -3,8 +3,10 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -133,17 +135,36 @@ func TestShutdownBlamesNoLink(t *testing.T) {
 	})
 }
 
-// A few large entries are enough to be behind.
+// A few large entries are enough to be behind, also if each outlasts its request.
 func TestNarrowLinkIsNamed(t *testing.T) {
-	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
-		s, err := g.Member(g.leader).Session(g.ctx)
-		g.must(err)
-		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 80<<10)
-		write := func() { s.Set(g.ctx, "/", make([]byte, 50<<10), -1) }
-		defer g.flap(500*time.Millisecond, 0, write, func() {})()
-		sleep(g.ctx, 15*time.Second)
-		g.wantNamed(g.other, g.follower, "link")
-	})
+	for name, row := range map[string]struct {
+		rate     int
+		ofLeader bool
+	}{
+		"a follower's":        {rate: 80 << 10},
+		"a very narrow one":   {rate: 2 << 10},
+		"all of the leader's": {rate: 80 << 10, ofLeader: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+				s, err := g.Member(g.leader).Session(g.ctx)
+				g.must(err)
+				slow := g.follower
+				if row.ofLeader {
+					slow = g.leader
+				}
+				g.links(slow, func(a, b string) { g.Network().Narrow(a, b, row.rate) })
+				var writes sync.WaitGroup
+				defer writes.Wait()
+				ctx, cancel := context.WithCancel(g.ctx)
+				defer cancel()
+				write := func() { writes.Go(func() { s.Set(ctx, "/", make([]byte, 50<<10), -1) }) }
+				defer g.flap(500*time.Millisecond, 0, write, func() {})()
+				sleep(g.ctx, 20*time.Second)
+				g.wantNamed(g.other, slow, "link")
+			})
+		})
+	}
 }
 
 func TestSlowFollowerLinkIsNamed(t *testing.T) {
@@ -183,6 +204,58 @@ func TestFollowerCatchesUpOverNarrowLink(t *testing.T) {
 		sleep(g.ctx, 20*time.Second)
 		if st := g.Member(g.leader).Stats(); st.SnapshotsSent != 1 || st.LogBytes > 1<<20 {
 			g.t.Errorf("%d snapshots were sent, and the log keeps %d bytes, want one and at most 1 MiB", st.SnapshotsSent, st.LogBytes)
+		}
+	})
+}
+
+// A poll times out on such a link, but heartbeats do not, so nobody campaigns.
+func TestLeaderLeavesLinksThatOutlastAPoll(t *testing.T) {
+	runGray(t, grayShape{every: 2 * time.Second}, func(g *grayRun) {
+		for _, oneWay := range []time.Duration{300 * time.Millisecond, 600 * time.Millisecond} {
+			g.links(g.leader, func(a, b string) { g.Network().Slow(a, b, oneWay) })
+			sleep(g.ctx, 2*time.Second)
+		}
+		sleep(g.ctx, 45*time.Second)
+		if got := g.leads(); got == g.leader {
+			g.t.Errorf("m%d leads, want another voter", got)
+		}
+		g.wantNamed(g.follower, g.leader, "link")
+	})
+}
+
+func TestSlowDiskHandsOverToAVoterWithFastLinks(t *testing.T) {
+	for far := range 2 { // whichever comes first
+		runGray(t, grayShape{every: time.Second}, func(g *grayRun) {
+			others := g.except(g.leader)
+			g.links(others[far], func(a, b string) { g.Network().Slow(a, b, 200*time.Millisecond) })
+			g.SlowDisk(g.leader, 300*time.Millisecond)
+			sleep(g.ctx, 25*time.Second)
+			if got, want := g.leads(), others[1-far]; got != want || g.terms(want) != 1 {
+				g.t.Errorf("m%d leads after %d elections, want m%d after one", got, g.terms(want), want)
+			}
+		})
+	}
+}
+
+// The cut may come while the leader asks that follower about the vanished host.
+func TestLeaderLeavesCutLinkBesideAVanishedHost(t *testing.T) {
+	for after := 3 * time.Second; after < testsize.Pick(5*time.Second, 25*time.Second); after += time.Second {
+		runGray(t, grayShape{observers: 1, every: time.Second}, func(g *grayRun) {
+			g.Isolate(3)
+			sleep(g.ctx, after)
+			g.CutLink(g.leader, g.follower)
+			sleep(g.ctx, 12*time.Second)
+			g.wantLocks(g.leader, g.follower, g.other)
+		})
+	}
+}
+
+func TestJitterOnAllLinksMovesNoLeadership(t *testing.T) {
+	runGray(t, grayShape{every: 5 * time.Second}, func(g *grayRun) {
+		g.Network().Latency(time.Millisecond, 300*time.Millisecond)
+		sleep(g.ctx, testsize.Pick(30*time.Second, 3*time.Minute))
+		if terms := g.terms(g.other); terms != 0 {
+			g.t.Errorf("%d elections, want none", terms)
 		}
 	})
 }

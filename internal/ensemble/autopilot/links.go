@@ -96,6 +96,14 @@ func (t Trips) MuchCloser(leader Trips, voters []string) bool {
 	return ok && t.ReachesAsMany(leader, voters) && slowFactor*own < leaders
 }
 
+// CostsLess reports whether the links of a voter with these trips would add much less
+// to a write than the leader's disk does.
+func (t Trips) CostsLess(disk time.Duration, leader Trips, voters []string) bool {
+	own, _ := t.ToQuorum(voters)
+	leaders, _ := leader.ToQuorum(voters)
+	return slowFactor*(own-leaders) < disk
+}
+
 // SlowLinks returns the members to blame for the leader's slow round trips. If all
 // of several are slow, that is the leader.
 func (t Trips) SlowLinks(leader string) Trips {

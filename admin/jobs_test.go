@@ -180,3 +180,21 @@ func TestJobsAreFilteredByStatus(t *testing.T) {
 		ask(h, "GET", "/api/v1/queues/mail?status=done", "").wants(t, 400, "")
 	})
 }
+
+func TestControlOfAMistypedQueueWarns(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		ask(h, "POST", "/api/v1/queues/mail", `"ok"`).wants(t, 201, "")
+		working, stop := context.WithCancel(ctx)
+		defer stop()
+		go recipes.NewQueue[string](s, "/idle").Receive(working)
+		time.Sleep(time.Second)
+		for _, body := range []string{`{"paused": true}`, `{"limit": 3}`, `{"paused": false}`} {
+			for path, want := range map[string]bool{"mail": false, "idle": false, "mial": true} {
+				got := ask(h, "PATCH", "/api/v1/queues/"+path, body).wants(t, 204, "").Header.Get("Zk-Warning")
+				if (got != "") != want {
+					t.Errorf("%s of %s: got the warning %q, want one: %v", body, path, got, want)
+				}
+			}
+		}
+	})
+}

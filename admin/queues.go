@@ -173,15 +173,21 @@ func patchQueue(c *call) error {
 		Limit  *int  `json:"limit"`
 		Paused *bool `json:"paused"`
 	}
-	switch err := c.decodeBody(&body); {
+	err = c.decodeBody(&body)
+	switch {
 	case err != nil:
 		return err
 	case (body.Limit == nil) == (body.Paused == nil):
 		return badRequest(`the body needs either "limit" or "paused"`)
 	case body.Limit != nil:
-		return c.writeNoContent(q.SetLimit(c.r.Context(), *body.Limit))
+		err = q.SetLimit(c.r.Context(), *body.Limit)
+	default:
+		err = q.SetPaused(c.r.Context(), *body.Paused)
 	}
-	return c.writeNoContent(q.SetPaused(c.r.Context(), *body.Paused))
+	if err == nil && jobjson.Unused(c.r.Context(), q) {
+		c.w.Header().Set("Zk-Warning", jobjson.UnusedWarning)
+	}
+	return c.writeNoContent(err)
 }
 
 func deleteJob(c *call) error {

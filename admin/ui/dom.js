@@ -153,8 +153,8 @@ export function say(text, bad = false) {
 /** Waits for a request and says how it went. @param {Promise<any>} what @param {string} done @returns {Promise<boolean>} */
 export async function attempt(what, done) {
   try {
-    await what;
-    say(done);
+    const warning = (await what)?.warning;
+    say(warning ? `${done} But ${warning}.` : done, !!warning);
     return true;
   } catch (e) {
     say(/** @type {Error} */ (e).message, true);

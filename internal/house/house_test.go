@@ -136,7 +136,10 @@ func TestImports(t *testing.T) {
 		{"only members and zkctl read backups",
 			in("recipes", "wire", "admin", "examples", "zktest"), local("internal/backup")},
 		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},
-		{"ZooKeeper's messages and a job's JSON see the public API alone", in("internal/zkproto", "internal/jobjson"), local("internal")},
+		{"ZooKeeper's messages see the public API alone", in("internal/zkproto"), local("internal")},
+		{"a job's JSON sees the public API and the common packages alone", in("internal/jobjson"), func(p string) bool {
+			return local("internal")(p) && !common(p)
+		}},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},
 		{"the common packages bring in nothing else of ours", in("internal/layout", "internal/zkpath", "internal/wait", "internal/hostaddr"), func(p string) bool {
 			_, ours := m.local(p)

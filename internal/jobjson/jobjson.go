@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package jobjson is a queue's job as the REST API and zkctl show it.
+// Package jobjson is a queue's job as the REST API and zkctl show it, and what
+// else they both say about a queue.
 package jobjson
 
 import (

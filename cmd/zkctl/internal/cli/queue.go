@@ -260,13 +260,24 @@ func (g *queueCommands) limitCommand() *cobra.Command {
 		if err != nil {
 			return exit.Usagef("limit %q: expected a whole number", args[0])
 		}
-		return q.SetLimit(ctx, n)
+		return g.control(ctx, q, func() error { return q.SetLimit(ctx, n) })
 	})
 }
 
 func (g *queueCommands) pauseCommand(name, short string, paused bool) *cobra.Command {
 	cmd := &cobra.Command{Use: name + " PATH", Short: short, Args: arguments(1, 1)}
-	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, _ []string) error { return q.SetPaused(ctx, paused) })
+	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, _ []string) error {
+		return g.control(ctx, q, func() error { return q.SetPaused(ctx, paused) })
+	})
+}
+
+// control changes a queue's limit or pause, and warns if its path may be mistyped.
+func (g *queueCommands) control(ctx context.Context, q *rawQueue, change func() error) error {
+	err := change()
+	if err == nil && jobjson.Unused(ctx, q) {
+		g.out.Notef("warning: %s: %s", q.Path, jobjson.UnusedWarning)
+	}
+	return err
 }
 
 func (g *queueCommands) redriveCommand() *cobra.Command {

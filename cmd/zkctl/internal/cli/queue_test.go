@@ -157,3 +157,18 @@ func TestQueueWarnsOfBrokenJSON(t *testing.T) {
 		}
 	}
 }
+
+func TestQueueWarnsOfAMistypedPath(t *testing.T) {
+	t.Parallel()
+	_, addr := serve(t)
+	useServers(t, addr)
+	zkctl(t, "", "queue", "enqueue", "/shop/mail", "1").want(t, 0, "added\n")
+	for args, want := range map[string]bool{
+		"pause /shop/mail": false, "pause /shop/mails": true, "limit /shop/mails 1": true, "resume /shop": true,
+	} {
+		r := zkctl(t, "", strings.Fields("queue "+args)...)
+		if r.code != 0 || r.out != "" || strings.Contains(r.err, "no job or worker") != want {
+			t.Errorf("queue %s: got %+v, want code 0, no output, and a warning: %v", args, r, want)
+		}
+	}
+}

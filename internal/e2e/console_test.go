@@ -320,6 +320,13 @@ func controlQueue(b *browser, m *zk.Member) {
 			return ctx.Err()
 		})
 	})
+	b.open("/write/#/queues/mistyped")
+	b.click("[data-pause]")
+	b.click("dialog button.main")
+	b.shows(".toast.bad", "Paused. But no job or worker is at this path")
+	b.click("[data-pause]")
+	b.shows(".toast", "Resumed.")
+
 	b.open("/write/#/queues")
 	b.click("a[href$='bills']") // it has only idle workers
 	b.click("[data-pause]")

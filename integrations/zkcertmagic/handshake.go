@@ -23,7 +23,7 @@ const (
 	probeInterval = 10 * time.Second
 )
 
-var errNoAnswer = fmt.Errorf("zkcertmagic: %w: a handshake does not wait for a quorum", zk.ErrUnavailable)
+var errNoAnswer = fmt.Errorf("zkcertmagic: %w: handshakes must not wait for a quorum", zk.ErrUnavailable)
 
 // outage remembers that the ensemble does not answer, so that only one handshake
 // in a while waits to find out whether it is back.
@@ -32,12 +32,16 @@ type outage struct {
 	nextProbe time.Time  // zero while the ensemble answers
 }
 
-// bound calls fn. During a TLS handshake it returns errNoAnswer instead of waiting
-// for a quorum.
+// bound calls fn, and during a TLS handshake is limit.
 func (o *outage) bound(ctx context.Context, fn func(context.Context) error) error {
 	if ctx == nil || ctx.Value(certmagic.ClientHelloInfoCtxKey) == nil {
 		return fn(ctx)
 	}
+	return o.limit(ctx, fn)
+}
+
+// limit calls fn, but returns errNoAnswer instead of waiting for a quorum.
+func (o *outage) limit(ctx context.Context, fn func(context.Context) error) error {
 	if !o.admit() {
 		return errNoAnswer
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/caddyserver/certmagic"
+	"go.uber.org/zap"
 
 	"github.com/zk/zk"
 )
@@ -47,6 +48,39 @@ func TestHandshakesDoNotWaitForAQuorum(t *testing.T) {
 		wantErr(t, "load a staple with a quorum", err, fs.ErrNotExist)
 		if p.a.Exists(handshake, "missing") {
 			t.Error("with a quorum a missing key exists, want that it does not")
+		}
+	})
+}
+
+// The check holds the cache's read lock. Once a writer waits for it, so does every
+// handshake. A bubble's clock stops at a lock, so this measures the check itself.
+func TestRenewalCheckDoesNotHoldTheCacheWithoutAQuorum(t *testing.T) {
+	withPair(t, func(t *testing.T, ctx context.Context, p pair) {
+		var cfg *certmagic.Config
+		cache := certmagic.NewCache(certmagic.CacheOptions{
+			GetConfigForCert: func(certmagic.Certificate) (*certmagic.Config, error) { return cfg, nil }, Logger: zap.NewNop(),
+		})
+		defer cache.Stop()
+		cfg = certmagic.New(cache, certmagic.Config{
+			Storage: p.a, Logger: zap.NewNop(), Issuers: []certmagic.Issuer{localIssuer{func() {}}},
+			OCSP: certmagic.OCSPConfig{DisableStapling: true}, DisableARI: true,
+		})
+		names := []string{"a.test", "b.test", "c.test"}
+		must(t, cfg.ManageSync(ctx, names))
+		before := cache.AllMatchingCertificates("a.test")[0].Hash()
+		cfg.RenewalWindowRatio = 1 // all are due
+		p.Isolate(0)
+		limited, cancel := context.WithTimeout(ctx, 2*time.Minute)
+		defer cancel()
+		began := time.Now()
+		must(t, cache.RenewManagedCertificates(limited))
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("the check took %v, want at most 2 s", took)
+		}
+		p.Heal()
+		time.Sleep(time.Minute)
+		if cache.AllMatchingCertificates("a.test")[0].Hash() == before {
+			t.Error("with a quorum the certificate is still the old one, want it renewed")
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"path"
 	"testing"
+	"time"
 
 	"github.com/caddyserver/certmagic"
 
@@ -79,6 +80,53 @@ func TestPairIsReplacedInEitherOrder(t *testing.T) {
 			if _, err := localConfig(t, p.b, func() {}).CacheManagedCertificate(ctx, "a.test"); err != nil {
 				t.Errorf("import %d, of %v: got %v, want a certificate", i, order, err)
 			}
+		}
+	})
+}
+
+// overtaken calls after with the suffix of each key that was loaded.
+type overtaken struct {
+	certmagic.Storage
+	after func(suffix string)
+}
+
+func (s overtaken) Load(ctx context.Context, key string) ([]byte, error) {
+	defer s.after(path.Ext(key))
+	return s.Storage.Load(ctx, key)
+}
+
+func TestLoadDuringARenewalGetsAPairThatFits(t *testing.T) {
+	withPair(t, func(t *testing.T, ctx context.Context, p pair) {
+		const cert = "certificates/local/a.test/a.test.crt"
+		renewer := localConfig(t, p.b, func() {})
+		must(t, renewer.ObtainCertSync(ctx, "a.test"))
+		_, err := localConfig(t, overtaken{p.a, func(suffix string) {
+			if suffix != ".key" {
+				return
+			}
+			must(t, renewer.RenewCertSync(ctx, "a.test", true))
+			want, err := p.b.Load(ctx, cert)
+			must(t, err)
+			done := make(chan struct{})
+			go func() { // not a call of CertMagic
+				defer close(done)
+				if got, err := p.a.Load(ctx, cert); string(got) != string(want) {
+					t.Errorf("another caller loads %q, %v; want the new certificate", got, err)
+				}
+			}()
+			<-done
+		}}, func() {}).CacheManagedCertificate(ctx, "a.test")
+		must(t, err)
+
+		// The renewal also falls between the storage's own reads.
+		p.ClientNetwork().Latency(time.Millisecond, 10*time.Millisecond)
+		for delay := time.Duration(0); delay < 60*time.Millisecond; delay += 5 * time.Millisecond {
+			renewed := make(chan error)
+			time.AfterFunc(delay, func() { renewed <- renewer.RenewCertSync(ctx, "a.test", true) })
+			if _, err := localConfig(t, p.a, func() {}).CacheManagedCertificate(ctx, "a.test"); err != nil {
+				t.Errorf("with a renewal after %v: got %v, want a certificate", delay, err)
+			}
+			must(t, <-renewed)
 		}
 	})
 }

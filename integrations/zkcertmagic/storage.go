@@ -40,14 +40,16 @@ import (
 //
 // Reads are linearizable. A call waits for a quorum until its context is
 // canceled, and continues on the next session after an expiry. Only a TLS
-// handshake waits for at most 2 s, in Exists and for an OCSP staple.
+// handshake waits for at most 2 s, in Exists and for an OCSP staple. So do the
+// loads of CertMagic's periodic check for renewals, which can block handshakes.
 type Storage struct {
 	tree  *recipes.Tree
 	locks *recipes.KeyedLock
 	path  string
 
-	newKeys sync.Map // *newKey by key; at most one for each site
-	outage  outage
+	newKeys   sync.Map // *newKey by key; at most one for each site
+	readAhead sync.Map // []byte by key; at most two for each site
+	outage    outage
 }
 
 var _ interface {
@@ -101,14 +103,32 @@ func (s *Storage) store(ctx context.Context, key string, value []byte) error {
 }
 
 // Load returns a value. The error for a missing key matches fs.ErrNotExist.
+//
+// When CertMagic loads a site, it gets the certificate that was stored beside the
+// private key that it has just loaded, even if a renewal has replaced both since.
 func (s *Storage) Load(ctx context.Context, key string) (value []byte, err error) {
-	err = s.outage.boundStaple(ctx, key, func(ctx context.Context) error {
-		return s.do(ctx, func(session *zk.Session) (err error) {
-			value, _, err = session.Get(ctx, keyPath(key), zk.Linearizable)
-			return err
-		})
-	})
+	load := func(ctx context.Context) (err error) {
+		if calledBy(siteLoader) {
+			value, err = s.loadSitePart(ctx, key)
+		} else {
+			value, _, err = s.get(ctx, key)
+		}
+		return err
+	}
+	if calledBy(renewalCheck) {
+		err = s.outage.limit(ctx, load)
+	} else {
+		err = s.outage.boundStaple(ctx, key, load)
+	}
 	return value, err
+}
+
+func (s *Storage) get(ctx context.Context, key string) (value []byte, st zk.Stat, err error) {
+	err = s.do(ctx, func(session *zk.Session) (err error) {
+		value, st, err = session.Get(ctx, keyPath(key), zk.Linearizable)
+		return err
+	})
+	return value, st, err
 }
 
 // Delete deletes a key and those below it, one by one. They need not exist.

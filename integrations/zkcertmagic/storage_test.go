@@ -189,3 +189,33 @@ func TestNoKeyIsStoredWithoutACL(t *testing.T) {
 		wantErr(t, "get of a znode that was open", err, zk.ErrNoAuth)
 	})
 }
+
+// The steps of the guide: both identities, new ACLs, and then the new one alone.
+func TestPasswordCanBeChanged(t *testing.T) {
+	withPair(t, func(t *testing.T, ctx context.Context, p pair) {
+		session := func(passwords ...string) *zk.Session {
+			var auth []zk.Auth
+			for _, password := range passwords {
+				auth = append(auth, zk.Auth{Scheme: "digest", Cred: []byte("certs:" + password)})
+			}
+			s, err := p.Member(2).NewSession(ctx, zk.SessionConfig{Auth: auth})
+			must(t, err)
+			return s
+		}
+		old := zkcertmagic.New(session("old"), root)
+		must(t, localConfig(t, old, func() {}).ObtainCertSync(ctx, "a.test"))
+		both := session("old", "new")
+		for paths := []string{root}; len(paths) > 0; paths = paths[1:] {
+			children, _, err := both.Children(ctx, paths[0])
+			must(t, err)
+			for _, name := range children {
+				paths = append(paths, paths[0]+"/"+name)
+			}
+			_, err = both.SetACL(ctx, paths[0], []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("certs:new")}}, zk.AnyVersion)
+			must(t, err)
+		}
+		must(t, localConfig(t, zkcertmagic.New(session("new"), root), func() {}).RenewCertSync(ctx, "a.test", true))
+		_, err := old.Load(ctx, "certificates/local/a.test/a.test.key")
+		wantErr(t, "load with the old password", err, zk.ErrNoAuth)
+	})
+}

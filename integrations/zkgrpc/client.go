@@ -5,6 +5,7 @@ package zkgrpc
 import (
 	"context"
 	"net/url"
+	"strings"
 
 	"github.com/zk/zk/recipes"
 	"google.golang.org/grpc"
@@ -24,41 +25,49 @@ func NewClient[T any](r *recipes.Registry[T], service string, opts ...grpc.DialO
 	if err := checkService(service); err != nil {
 		return nil, err
 	}
+	return grpc.NewClient(scheme+":///"+url.PathEscape(service), DialOptions(r, opts...)...)
+}
+
+// DialOptions returns opts together with the options of NewClient. Give them and a
+// target such as "zk:///search" to a library that makes the connection itself.
+func DialOptions[T any](r *recipes.Registry[T], opts ...grpc.DialOption) []grpc.DialOption {
 	all := append([]grpc.DialOption{
 		grpc.WithResolvers(Resolver(r)),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 		grpc.WithIdleTimeout(0), // an idle connection hears of no change, and may then find no quorum
 	}, opts...)
-	e := explainer{service}
-	all = append(all, grpc.WithChainUnaryInterceptor(e.unary), grpc.WithChainStreamInterceptor(e.stream))
-	return grpc.NewClient(scheme+":///"+url.PathEscape(service), all...)
+	return append(all, grpc.WithChainUnaryInterceptor(explainUnary), grpc.WithChainStreamInterceptor(explainStream))
 }
 
 // noAddress is what round_robin says once it has lost its last address. It then
-// ignores the resolver's error.
+// ignores the resolver's error. A resolver alone cannot help that: an endpoint
+// without addresses makes other balancers panic, and a service config that names
+// another balancer replaces the program's for good.
 const noAddress = "no children to pick from"
 
-// explainer replaces that error by one that names the service and the cause.
-type explainer struct{ service string }
-
-func (e explainer) unary(
+func explainUnary(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker,
 	opts ...grpc.CallOption,
 ) error {
-	return e.explain(invoke(ctx, method, req, reply, cc, opts...))
+	return explain(cc, invoke(ctx, method, req, reply, cc, opts...))
 }
 
-func (e explainer) stream(
+func explainStream(
 	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer,
 	opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
 	stream, err := open(ctx, desc, cc, method, opts...)
-	return stream, e.explain(err)
+	return stream, explain(cc, err)
 }
 
-func (e explainer) explain(err error) error {
-	if s := status.Convert(err); s.Code() == codes.Unavailable && s.Message() == noAddress {
-		return status.Error(codes.Unavailable, noInstance(e.service).Error())
+// explain replaces noAddress by an error that names the service and the cause.
+func explain(cc *grpc.ClientConn, err error) error {
+	if s := status.Convert(err); s.Code() != codes.Unavailable || s.Message() != noAddress {
+		return err
 	}
-	return err
+	service, ours := strings.CutPrefix(cc.CanonicalTarget(), scheme+":///")
+	if !ours {
+		return err
+	}
+	return status.Error(codes.Unavailable, noInstance(service).Error())
 }

@@ -25,9 +25,11 @@ const scheme = "zk"
 const resumePatience = time.Second
 
 // Resolver resolves targets such as "zk:///search" to the enabled instances of
-// that service in r. Give it to grpc.WithResolvers where a library makes the
-// connection, and choose a balancer: gRPC's default uses only one instance. With
-// TLS it uses an instance's TLS port if it has one.
+// that service in r. With TLS it uses an instance's TLS port if it has one.
+//
+// Prefer NewClient or DialOptions, which include it. With it alone, gRPC's default
+// balancer uses only one instance, and round_robin reports the loss of the last
+// one as "no children to pick from".
 //
 // Each connection has a watch and two goroutines until it is closed or idle. It
 // follows the service across sessions, unless r was made with a *zk.Session. If

@@ -164,14 +164,62 @@ func TestBadTargetsAreRefused(t *testing.T) {
 
 func TestErrorAfterTheLastServerNamesTheService(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		ofLibrary, err := grpc.NewClient("zk:///search", zkgrpc.DialOptions(f.Callers, plaintext, grpc.WithContextDialer(f.dial))...)
+		must(t, err)
+		defer ofLibrary.Close()
+		for _, conn := range []*grpc.ClientConn{f.conn, ofLibrary} {
+			stop := f.start("a")
+			_, err := call(f.Ctx, conn)
+			must(t, err)
+			must(t, stop())
+			_, err = call(f.Ctx, conn)
+			unavailable(t, err, "service search: recipes: no instance")
+			_, err = grpc_health_v1.NewHealthClient(conn).Watch(f.Ctx, nil)
+			unavailable(t, err, "service search: recipes: no instance")
+		}
+	})
+}
+
+func TestCallThatWaitsForReadyReachesTheNextServer(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
 		stop := f.start("a")
 		f.Spread("a")
 		must(t, stop())
-		_, err := call(f.Ctx, f.conn)
-		unavailable(t, err, "service search: recipes: no instance")
-		_, err = grpc_health_v1.NewHealthClient(f.conn).Watch(f.Ctx, nil)
-		unavailable(t, err, "service search: recipes: no instance")
+		done := make(chan error)
+		go func() {
+			_, err := grpc_health_v1.NewHealthClient(f.conn).Check(f.Ctx, nil, grpc.WaitForReady(true))
+			done <- err
+		}()
+		time.Sleep(time.Minute)
+		f.start("b")
+		must(t, <-done)
 	})
+}
+
+func TestTLSExpectsTheNameOfTheService(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		_, err := f.Servers.Offer(f.Ctx, "search", "a:443", struct{}{})
+		must(t, err)
+		creds := nameSpy{credentials.NewTLS(&tls.Config{})}
+		conn, err := zkgrpc.NewClient(f.Callers, "search", grpc.WithTransportCredentials(creds),
+			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+				conn, _ := net.Pipe()
+				return conn, nil
+			}))
+		must(t, err)
+		defer conn.Close()
+		_, err = call(f.Ctx, conn)
+		unavailable(t, err, "expecting [search]")
+	})
+}
+
+// nameSpy fails each handshake with the name that the certificate must have.
+type nameSpy struct {
+	credentials.TransportCredentials
+}
+
+func (nameSpy) ClientHandshake(_ context.Context, name string, _ net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return nil, nil, fmt.Errorf("expecting [%s]", name)
 }
 
 func TestIdleConnectionKeepsItsAddresses(t *testing.T) {

@@ -3,7 +3,7 @@
 // Package zkkoanf provides configuration from a znode or a subtree to
 // github.com/knadh/koanf/v2. It does not import koanf.
 //
-//	config, err := zkkoanf.Subtree(ctx, m, "/app/config")
+//	config, err := zkkoanf.Keys(ctx, m, "/app/config", k.Delim())
 //	...
 //	defer config.Close()
 //	err = k.Load(config, nil)
@@ -15,7 +15,6 @@ import (
 	"log/slog"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/zk/zk"
@@ -26,130 +25,153 @@ import (
 // which continues on the next session after an expiry. So a read takes no I/O,
 // works without a quorum, and is a moment behind the tree. It is safe for
 // concurrent use.
+//
+// If an ACL closes the root to the session, or all values that it has read, reads
+// fail with zk.ErrNoAuth until those znodes are opened again or deleted. The
+// provider may notice a change of an ACL only with its next session.
 type Provider struct {
-	cache   *recipes.Cache
-	subtree bool
+	mapping mapping
 	log     *slog.Logger
+	warned  sync.Once       // of an ambiguous key
 	life    context.Context // canceled by Close
 	stop    context.CancelFunc
-	watches sync.WaitGroup
+	running sync.WaitGroup // the follower and the watches
 
-	mu      sync.Mutex // guards the fields below, and orders Watch and Close
-	values  []zk.Znode // as a read or a watch saw them last
-	version int        // how often they have changed
-	loaded  int        // the version of the last read, or of the start
+	mu     sync.Mutex // guards the fields below, and orders Watch and Close
+	now    state
+	loaded int // the version of the last read, or of the start
+}
+
+// state is the configuration at one moment.
+type state struct {
+	values   []zk.Znode
+	denied   error         // why values must not be used
+	ended    error         // why no state follows
+	version  int           // how often values or denied have changed
+	replaced chan struct{} // closed when there is a state with news
 }
 
 // Znode returns a provider of the document in one znode. Load it with a parser.
 // It returns once it has read the znode, which need not exist yet. ctx bounds
 // only that. Errors: those of recipes.Cache.Start, and zk.ErrNoAuth.
 func Znode(ctx context.Context, src zk.SessionSource, path string) (*Provider, error) {
-	return start(ctx, &Provider{cache: &recipes.Cache{Session: src, Root: path, Depth: 1}})
+	return start(ctx, src, mapping{root: path, document: true})
 }
 
-// Subtree is like Znode for the znodes below path. Load it without a parser. Each
-// leaf is a string: PATH/db/host is the key "db.host". A missing path is an empty
-// configuration. Znodes that the session may not read are left out.
+// Keys is like Znode for the znodes below path. Load it without a parser, into a
+// koanf whose delimiter is delim. Each leaf is a string: with ".", PATH/db/host is
+// the key "db.host", and so is PATH/db.host. A znode that was created without data
+// is no key until it is set. A missing path is an empty configuration.
+//
+// Znodes that the session could never read are left out. If an ACL closes one
+// that it has read, reads fail with zk.ErrNoAuth. Errors: those of Znode, and
+// zk.ErrBadArguments if delim is empty.
+func Keys(ctx context.Context, src zk.SessionSource, path, delim string) (*Provider, error) {
+	if delim == "" {
+		return nil, &zk.Error{Op: "koanf", Path: path, Code: zk.ErrBadArguments, Err: errors.New("empty delimiter")}
+	}
+	return start(ctx, src, mapping{root: path, delim: delim})
+}
+
+// Subtree is like Keys, but takes the znodes literally: a name is never split, and
+// a leaf without data is an empty string. Znodes that the session may not read
+// are left out.
+//
+// Prefer Keys if koanf has other sources, such as defaults. koanf chooses by chance
+// between their "db.host" and a znode of that name, and an empty znode "db"
+// replaces all their keys below it. The first read of either kind logs a warning.
 func Subtree(ctx context.Context, src zk.SessionSource, path string) (*Provider, error) {
-	return start(ctx, &Provider{cache: recipes.NewCache(src, path), subtree: true})
+	return start(ctx, src, mapping{root: path})
 }
 
-func start(ctx context.Context, p *Provider) (*Provider, error) {
-	// A cache would show a root that it may not read as missing.
-	tree := recipes.NewTree(p.cache.Session, "/")
-	if _, _, err := tree.Exists(ctx, p.cache.Root); err != nil {
-		return nil, err
-	}
-	s, err := tree.Session(ctx)
-	if err == nil {
-		err = p.cache.Start(ctx)
-	}
+func start(ctx context.Context, src zk.SessionSource, m mapping) (*Provider, error) {
+	s, err := recipes.NewTree(src, "/").Session(ctx)
 	if err != nil {
-		p.cache.Close()
 		return nil, err
 	}
-	p.load()
-	p.log = s.Logger()
+	f := &follower{mapping: m, src: src}
+	cache, err := f.start(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p := &Provider{mapping: m, log: s.Logger(), now: state{replaced: make(chan struct{})}}
 	p.life, p.stop = context.WithCancel(context.Background())
+	p.publish(f.last, nil)
+	p.loaded = p.now.version
+	p.running.Go(func() { p.end(f.run(p.life, cache, p.publish)) })
 	return p, nil
 }
 
-// refresh takes the znodes that hold configuration from the cache. Reads call it
-// too, so that a watch notices if a value that they saw is changed back.
-func (p *Provider) refresh() {
-	var now []zk.Znode
-	for path, z := range p.cache.All() {
-		// A directory stays one when it has lost its last child.
-		directory := z.Data == "" && (path == p.cache.Root || z.Stat.NumChildren > 0 || z.Stat.Cversion != 0)
-		if !p.subtree || !directory {
-			now = append(now, z)
-		}
-	}
-	if !slices.EqualFunc(p.values, now, func(a, b zk.Znode) bool { return a.Path == b.Path && a.Data == b.Data }) {
-		p.version++
-	}
-	p.values = now
-}
-
-func (p *Provider) load() []zk.Znode {
+// publish takes the znodes that hold configuration, or the reason why there are none.
+func (p *Provider) publish(all []zk.Znode, denied error) {
+	values := slices.DeleteFunc(slices.Clone(all), p.mapping.isDirectory)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.refresh()
-	p.loaded = p.version
-	return p.values
+	same := func(a, b zk.Znode) bool { return a.Path == b.Path && a.Data == b.Data }
+	if !slices.EqualFunc(p.now.values, values, same) || (denied == nil) != (p.now.denied == nil) {
+		close(p.now.replaced)
+		p.now = state{version: p.now.version + 1, replaced: make(chan struct{})}
+	}
+	p.now.values, p.now.denied = values, denied
+}
+
+// end tells the watches that no change follows.
+func (p *Provider) end(why error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.now.ended = why
+	close(p.now.replaced)
+}
+
+func (p *Provider) load() ([]zk.Znode, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.loaded = p.now.version
+	return p.now.values, p.now.denied
 }
 
 // ReadBytes returns the document of a Znode provider. Errors: zk.ErrNoNode, which
-// matches fs.ErrNotExist, and zk.ErrBadArguments for a Subtree.
+// matches fs.ErrNotExist, zk.ErrNoAuth, and zk.ErrBadArguments for a subtree.
 func (p *Provider) ReadBytes() ([]byte, error) {
-	if p.subtree {
+	if !p.mapping.document {
 		return nil, p.reject(zk.ErrBadArguments, "load a subtree without a parser")
 	}
-	list := p.load()
+	list, err := p.load()
+	if err != nil {
+		return nil, err
+	}
 	if len(list) == 0 {
-		return nil, &zk.Error{Op: "koanf", Path: p.cache.Root, Code: zk.ErrNoNode}
+		return nil, &zk.Error{Op: "koanf", Path: p.mapping.root, Code: zk.ErrNoNode}
 	}
 	return []byte(list[0].Data), nil
 }
 
-// Read returns the nested keys of a Subtree provider. It never shows a part of a
+// Read returns the nested keys of Keys or Subtree. It never shows a part of a
 // transaction. Errors: *recipes.DecodeError if the root or a znode with children
-// has data, and zk.ErrBadArguments for a Znode.
+// has data or if two znodes have one key, zk.ErrNoAuth, and zk.ErrBadArguments for
+// a Znode.
 func (p *Provider) Read() (map[string]any, error) {
-	if !p.subtree {
+	if p.mapping.document {
 		return nil, p.reject(zk.ErrBadArguments, "load a znode with a parser")
 	}
-	config := map[string]any{}
-	for _, z := range p.load() {
-		if z.Path == p.cache.Root || z.Stat.NumChildren > 0 {
-			return nil, &recipes.DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: errNotLeaf}
-		}
-		put(config, strings.TrimPrefix(z.Path[len(p.cache.Root):], "/"), z.Data)
+	values, err := p.load()
+	if err != nil {
+		return nil, err
 	}
-	return config, nil
-}
-
-var errNotLeaf = errors.New("only the leaves below a configuration's root may have data")
-
-// put stores a value in nested maps.
-func put(config map[string]any, path, value string) {
-	name, rest, nested := strings.Cut(path, "/")
-	if !nested {
-		config[name] = value
-		return
+	if i := slices.IndexFunc(values, p.mapping.ambiguous); i >= 0 {
+		p.warned.Do(func() {
+			p.log.Warn("a znode with a dot or without data may clash with koanf's defaults; use zkkoanf.Keys",
+				"path", values[i].Path)
+		})
 	}
-	inner, ok := config[name].(map[string]any)
-	if !ok {
-		inner = map[string]any{}
-		config[name] = inner
-	}
-	put(inner, rest, value)
+	return p.mapping.nest(values)
 }
 
 // Watch returns at once, and from then on calls fn(nil, nil) when the
 // configuration has changed, counting from the last read. A transaction is one
 // change. Changes during a call of fn, or between two sessions, become one. A
-// write of the same data is none.
+// write of the same data is none. If an ACL locks the session out, fn gets
+// zk.ErrNoAuth once, and a change when that is over.
 //
 // Calls do not overlap, and a panic of fn is logged. If the source has no more
 // sessions, fn gets that error, and is not called again. Errors: zk.ErrClosed
@@ -164,27 +186,31 @@ func (p *Provider) Watch(fn func(event any, err error)) error {
 		return p.reject(zk.ErrClosed, "the provider was closed")
 	}
 	known := p.loaded
-	p.watches.Go(func() { p.watch(known, fn) })
+	p.running.Go(func() { p.watch(known, fn) })
 	return nil
 }
 
 func (p *Provider) watch(known int, fn func(any, error)) {
-	for _, err := range p.cache.Refreshes(p.life) {
+	for {
 		p.mu.Lock()
-		p.refresh()
-		version := p.version
+		now := p.now
 		p.mu.Unlock()
-		if version != known || err != nil {
-			p.call(fn, err)
+		if now.version != known {
+			p.call(fn, now.denied)
 		}
-		known = version
+		if now.ended != nil {
+			p.call(fn, now.ended)
+			return
+		}
+		known = now.version
+		<-now.replaced
 	}
 }
 
 func (p *Provider) call(fn func(any, error), err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			p.log.Error("koanf watch panicked", "path", p.cache.Root, "panic", v, "stack", string(debug.Stack()))
+			p.log.Error("koanf watch panicked", "path", p.mapping.root, "panic", v, "stack", string(debug.Stack()))
 		}
 	}()
 	if p.life.Err() == nil {
@@ -198,10 +224,9 @@ func (p *Provider) Close() {
 	p.mu.Lock()
 	p.stop()
 	p.mu.Unlock()
-	p.cache.Close()
-	p.watches.Wait()
+	p.running.Wait()
 }
 
 func (p *Provider) reject(code zk.Code, why string) error {
-	return &zk.Error{Op: "koanf", Path: p.cache.Root, Code: code, Err: errors.New(why)}
+	return &zk.Error{Op: "koanf", Path: p.mapping.root, Code: code, Err: errors.New(why)}
 }

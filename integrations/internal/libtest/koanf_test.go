@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -212,6 +214,8 @@ func TestProviderRefusesWhatItCannotRead(t *testing.T) {
 		wantErr(t, "znode without a parser", koanf.New(".").Load(p, nil), zk.ErrBadArguments)
 		_, err = zkkoanf.Subtree(ctx, s, "/closed")
 		wantErr(t, "ACL", err, zk.ErrNoAuth)
+		_, err = zkkoanf.Keys(ctx, s, "/a", "")
+		wantErr(t, "delimiter", err, zk.ErrBadArguments)
 		_, err = zkkoanf.Znode(ctx, s, "relative")
 		wantErr(t, "path", err, zk.ErrBadArguments)
 		_, err = zkkoanf.Znode(ctx, nil, "/a")
@@ -240,5 +244,141 @@ func TestChangeThatIsUndoneAfterLoadArrives(t *testing.T) {
 		if !slices.Equal(got, []string{"map[n:2]", "map[n:1]"}) {
 			t.Errorf("%q arrived, want %q", got, []string{"map[n:2]", "map[n:1]"})
 		}
+	})
+}
+
+func TestKeysMergeWithDefaults(t *testing.T) {
+	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
+		for i, row := range []struct {
+			delim  string
+			znodes map[string]string
+			want   string // "" for a DecodeError
+		}{
+			{".", map[string]string{"/db.host": "a"}, "map[db:map[host:a port:1]]"},
+			{".", map[string]string{"/db.host": "a", "/db/port": "2"}, "map[db:map[host:a port:2]]"},
+			{".", map[string]string{"/db.tls/ca.file": "a"}, "map[db:map[host:default port:1 tls:map[ca:map[file:a]]]]"},
+			{".", map[string]string{"/db": ""}, "map[db:map[host:default port:1]]"},
+			{"/", map[string]string{"/db/example.com": "a"}, "map[db:map[example.com:a host:default port:1]]"},
+			{"::", map[string]string{"/db::host": "a"}, "map[db:map[host:a port:1]]"},
+			{".", map[string]string{"/db.host": "a", "/db/host": "b"}, ""},
+			{".", map[string]string{"/db.host": "a", "/db": "b"}, ""},
+			{".", map[string]string{"/db.host": "a", "/db/host/name": "b"}, ""},
+		} {
+			root := fmt.Sprint("/config", i)
+			for path, data := range row.znodes {
+				_, err := e.SessionOf(e.instances[0]).Create(ctx, root+path, []byte(data), zk.Parents)
+				must(t, err)
+			}
+			k := koanf.New(row.delim)
+			must(t, k.Set("db", map[string]any{"host": "default", "port": 1}))
+			p, err := zkkoanf.Keys(ctx, e.instances[0], root, k.Delim())
+			must(t, err)
+			defer p.Close()
+			err = k.Load(p, nil)
+			_, refused := errors.AsType[*recipes.DecodeError](err)
+			if got := fmt.Sprint(k.Raw()); refused != (row.want == "") || !refused && got != row.want {
+				t.Errorf("%v: got %s, %v; want %q", row.znodes, got, err, row.want)
+			}
+		}
+	})
+}
+
+func TestZnodeWithoutDataIsAKeyOnceItIsSet(t *testing.T) {
+	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
+		p, err := zkkoanf.Keys(ctx, e.instances[0], "/config", ".")
+		must(t, err)
+		defer p.Close()
+		want, s := watch(t, p, nil), e.SessionOf(e.instances[1])
+		_, err = s.Create(ctx, "/config/note", nil, zk.Parents)
+		must(t, err)
+		want()
+		_, err = s.Set(ctx, "/config/note", nil, zk.AnyVersion)
+		must(t, err)
+		want("map[note:]")
+	})
+}
+
+func TestSubtreeTakesZnodesLiterallyAndWarnsOnce(t *testing.T) {
+	var log strings.Builder
+	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	m, err := zk.Open(t.Context(), zk.Config{Logger: logger})
+	must(t, err)
+	defer m.Close()
+	for _, row := range []struct{ root, leaf, data, want string }{
+		{"/dotted", "/hosts/example.com", "a", "map[hosts:map[example.com:a]]"},
+		{"/empty", "/flag", "", "map[flag:]"},
+		{"/plain.root", "/db/host", "a", "map[db:map[host:a]]"},
+	} {
+		_, err := recipes.NewTree(m, row.root).Create(t.Context(), row.leaf, []byte(row.data), zk.Parents)
+		must(t, err)
+		p, err := zkkoanf.Subtree(t.Context(), m, row.root)
+		must(t, err)
+		for range 2 {
+			if got, err := p.Read(); fmt.Sprint(got) != row.want {
+				t.Errorf("got %v, %v; want %s", got, err, row.want)
+			}
+		}
+		p.Close()
+	}
+	must(t, m.Close())
+	if got := log.String(); strings.Count(got, "use zkkoanf.Keys") != 2 || strings.Contains(got, "/plain.root") {
+		t.Errorf("the log is %q, want one warning for /dotted and one for /empty", got)
+	}
+}
+
+func TestReaderThatIsLockedOutIsTold(t *testing.T) {
+	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
+		s := e.SessionOf(e.instances[1])
+		setACL := func(perm zk.Perm, paths ...string) {
+			for _, path := range paths {
+				_, err := s.SetACL(ctx, path, []zk.ACL{{Perm: perm | zk.PermAdmin, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
+				must(t, err)
+			}
+			time.Sleep(time.Second)
+		}
+		_, err := s.Txn(ctx, zk.OpCreate("/config/db/host", []byte("n = 1"), zk.Parents),
+			zk.OpCreate("/config/log", []byte("on"), 0), zk.OpCreate("/config/theirs", []byte("x"), 0))
+		must(t, err)
+		setACL(zk.PermWrite, "/config/theirs")
+		keys, err := zkkoanf.Keys(ctx, e.instances[0], "/config", ".")
+		must(t, err)
+		defer keys.Close()
+		subtree, err := zkkoanf.Subtree(ctx, e.instances[0], "/config")
+		must(t, err)
+		defer subtree.Close()
+		znode, err := zkkoanf.Znode(ctx, e.instances[0], "/config/db/host")
+		must(t, err)
+		defer znode.Close()
+		wantKeys, wantSubtree := watch(t, keys, nil), watch(t, subtree, nil)
+		denied, all := "watch: "+zk.ErrNoAuth.Error(), "map[db.host:n = 1 log:on]"
+		for _, row := range []struct {
+			closed  []string
+			subtree string
+		}{
+			{[]string{"/config"}, denied},
+			{[]string{"/config/db", "/config/log"}, denied},
+			{[]string{"/config/db/host"}, "map[log:on]"},
+		} {
+			setACL(zk.PermWrite, row.closed...)
+			e.ExpireSessions(e.instances[0])
+			wantKeys(denied)
+			wantSubtree(row.subtree)
+			wantErr(t, row.closed[0], koanf.New(".").Load(keys, nil), zk.ErrNoAuth)
+			if row.subtree != denied {
+				wantErr(t, "znode", koanf.New(".").Load(znode, toml.Parser()), zk.ErrNoAuth)
+			}
+			var open []zk.Op
+			for _, path := range row.closed {
+				open = append(open, zk.OpSetACL(path, zk.OpenACL(), zk.AnyVersion))
+			}
+			_, err = s.Txn(ctx, open...)
+			must(t, err)
+			wantKeys(all)
+			if row.subtree == denied {
+				wantSubtree(all)
+			}
+		}
+		must(t, s.DeleteTree(ctx, "/config/db")) // beside a znode that was never readable
+		wantKeys("map[log:on]")
 	})
 }

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zkkoanf
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+)
+
+var (
+	errNotLeaf = errors.New("only the leaves below a configuration's root may have data")
+	errSameKey = errors.New("another znode has this key, or one above or below it: koanf's delimiter is like a slash")
+)
+
+// mapping says which znodes hold a provider's configuration, and what their keys are.
+type mapping struct {
+	root     string
+	document bool   // made by Znode
+	delim    string // empty unless made by Keys
+}
+
+// isDirectory reports whether a znode is no key. A directory stays one when it has
+// lost its last child.
+func (m mapping) isDirectory(z zk.Znode) bool {
+	if m.document || z.Data != "" {
+		return false
+	}
+	return z.Path == m.root || z.Stat.NumChildren > 0 || z.Stat.Cversion != 0 || m.delim != "" && neverSet(z)
+}
+
+// neverSet reports whether a znode was created without data, perhaps to get
+// children next. As an empty string it replaces all defaults below it.
+func neverSet(z zk.Znode) bool { return z.Data == "" && z.Stat.Version == 0 }
+
+// ambiguous reports whether Subtree's key for z may clash with a default. Only
+// koanf can know, and it tells a provider neither its delimiter nor its keys.
+func (m mapping) ambiguous(z zk.Znode) bool {
+	return m.delim == "" && (neverSet(z) || strings.Contains(z.Path[len(m.root):], "."))
+}
+
+// nest turns the znodes that have values into nested maps. koanf wants no
+// delimiter in their keys, and would pick one of two spellings by chance.
+func (m mapping) nest(values []zk.Znode) (map[string]any, error) {
+	config := map[string]any{}
+	for _, z := range values {
+		if z.Path == m.root || z.Stat.NumChildren > 0 {
+			return nil, &recipes.DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: errNotLeaf}
+		}
+		key := strings.TrimPrefix(z.Path[len(m.root):], "/")
+		if m.delim != "" {
+			key = strings.ReplaceAll(key, m.delim, "/")
+		}
+		if !put(config, key, z.Data) {
+			return nil, &recipes.DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: errSameKey}
+		}
+	}
+	return config, nil
+}
+
+// put stores a value in nested maps, and reports whether its place was free.
+func put(config map[string]any, path, value string) bool {
+	name, rest, nested := strings.Cut(path, "/")
+	_, taken := config[name]
+	if !nested {
+		config[name] = value
+		return !taken
+	}
+	if !taken {
+		config[name] = map[string]any{}
+	}
+	inner, ok := config[name].(map[string]any)
+	return ok && put(inner, rest, value)
+}

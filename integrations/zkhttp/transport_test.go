@@ -159,6 +159,7 @@ func TestOnlySafeRequestsAreRepeated(t *testing.T) {
 			{method: "GET", sends: 3},
 			{method: "HEAD", sends: 3},
 			{method: "OPTIONS", sends: 3},
+			{method: "TRACE", sends: 3},
 			{method: "GET", body: "query", sends: 3},
 			{method: "GET", body: "query", once: true, sends: 1},
 			{method: "POST", sends: 1},
@@ -187,6 +188,28 @@ func TestOnlySafeRequestsAreRepeated(t *testing.T) {
 					t.Errorf("%+v arrived with %q, want %q", row, got, row.body)
 				}
 			}
+		}
+	})
+}
+
+func TestResponseIsReturnedWhateverItsStatus(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		f.listen("busy", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}))
+		f.offer("busy")
+		f.start("a")
+		busy := 0
+		for range 10 {
+			resp, err := f.client.Get("http://search/")
+			must(t, err)
+			resp.Body.Close()
+			if resp.StatusCode == http.StatusServiceUnavailable {
+				busy++
+			}
+		}
+		if busy != 5 {
+			t.Errorf("%d of 10 responses are the 503 of one of two instances, want 5", busy)
 		}
 	})
 }

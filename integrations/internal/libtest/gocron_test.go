@@ -6,6 +6,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -171,5 +172,40 @@ func TestElectorThatCannotStartLeavesNothing(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		_, err = recipes.NewElection(e.instances[1], election).Leader(ctx)
 		wantErr(t, "leader", err, recipes.ErrNoLeader)
+	})
+}
+
+// Each instance leads for 40 s, and its successor starts 5 s before it stops.
+func TestOnlyACronJobKeepsItsIntervalInARollout(t *testing.T) {
+	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
+		var byCron, byDuration atomic.Int32
+		start := func(i int) (stop func()) {
+			elector, err := zkgocron.Start(ctx, e.instances[i%3], election)
+			must(t, err)
+			scheduler, err := gocron.NewScheduler(gocron.WithDistributedElector(elector))
+			must(t, err)
+			_, err = scheduler.NewJob(gocron.CronJob("* * * * *", false), gocron.NewTask(func() { byCron.Add(1) }))
+			must(t, err)
+			_, err = scheduler.NewJob(gocron.DurationJob(time.Minute), gocron.NewTask(func() { byDuration.Add(1) }))
+			must(t, err)
+			scheduler.Start()
+			return func() {
+				must(t, scheduler.Shutdown())
+				elector.Close()
+			}
+		}
+		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(70 * time.Second))) // no handover falls on a tick
+		stop := start(0)
+		for i := 1; i <= 3; i++ {
+			time.Sleep(35 * time.Second)
+			next := start(i)
+			time.Sleep(5 * time.Second)
+			stop()
+			stop = next
+		}
+		stop()
+		if byCron.Load() != 2 || byDuration.Load() != 0 {
+			t.Errorf("in 2 minutes the CronJob ran %d times and the DurationJob %d, want 2 and 0", byCron.Load(), byDuration.Load())
+		}
 	})
 }

@@ -324,6 +324,7 @@ func controlQueue(b *browser, m *zk.Member) {
 	b.click("[data-pause]")
 	b.click("dialog button.main")
 	b.shows(".toast.bad", "Paused. But no job or worker is at this path")
+	b.shows(".summary .chip", "paused")
 	b.click("[data-pause]")
 	b.shows(".toast", "Resumed.")
 

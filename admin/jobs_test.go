@@ -83,8 +83,8 @@ func TestJobLookupTimesOut(t *testing.T) {
 func TestQueueControlsOverHTTP(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
 		page := func() jobPage { return as[jobPage](t, ask(h, "GET", "/api/v1/queues/mail", "").wants(t, 200, "")) }
-		ask(h, "PATCH", "/api/v1/queues/mail", `{"limit": 3}`).wants(t, 204, "")
-		ask(h, "PATCH", "/api/v1/queues/mail", `{"paused": true}`).wants(t, 204, "")
+		ask(h, "PATCH", "/api/v1/queues/mail", `{"limit": 3}`).wants(t, 200, "")
+		ask(h, "PATCH", "/api/v1/queues/mail", `{"paused": true}`).wants(t, 200, "")
 		ask(h, "POST", "/api/v1/queues/mail", `"ok"`).wants(t, 201, "")
 		work(ctx, s, time.Second)
 		if p := page(); p.Items != 1 || p.Limit != 3 || !p.Paused {
@@ -190,8 +190,9 @@ func TestControlOfAMistypedQueueWarns(t *testing.T) {
 		time.Sleep(time.Second)
 		for _, body := range []string{`{"paused": true}`, `{"limit": 3}`, `{"paused": false}`} {
 			for path, want := range map[string]bool{"mail": false, "idle": false, "mial": true} {
-				got := ask(h, "PATCH", "/api/v1/queues/"+path, body).wants(t, 204, "").Header.Get("Zk-Warning")
-				if (got != "") != want {
+				status := map[bool]int{false: 204, true: 200}[want]
+				got := string(ask(h, "PATCH", "/api/v1/queues/"+path, body).wants(t, status, "").body)
+				if strings.Contains(got, `"warning"`) != want {
 					t.Errorf("%s of %s: got the warning %q, want one: %v", body, path, got, want)
 				}
 			}

@@ -185,7 +185,7 @@ func patchQueue(c *call) error {
 		err = q.SetPaused(c.r.Context(), *body.Paused)
 	}
 	if err == nil && jobjson.Unused(c.r.Context(), q) {
-		c.w.Header().Set("Zk-Warning", jobjson.UnusedWarning)
+		return c.writeJSON(http.StatusOK, map[string]string{"warning": jobjson.UnusedWarning})
 	}
 	return c.writeNoContent(err)
 }

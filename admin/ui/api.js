@@ -50,9 +50,7 @@ export async function call(method, route, { body, match, signal } = {}) {
       throw e instanceof Problem ? e : new Problem({ code: "Http", status: answer.status, title: `HTTP status ${answer.status}` });
     }
   }
-  const warning = answer.headers.get("Zk-Warning");
-  if (!text) return warning ? { warning } : null;
-  return { ...JSON.parse(text), etag: answer.headers.get("ETag") };
+  return text ? { ...JSON.parse(text), etag: answer.headers.get("ETag") } : null;
 }
 
 /** @param {string} route @param {AbortSignal} [signal] */

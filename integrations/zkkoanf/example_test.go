@@ -13,7 +13,7 @@ import (
 )
 
 // k.Load(config, nil) calls Read.
-func ExampleKeys() {
+func ExampleSubtree() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
 	if err != nil {
@@ -21,7 +21,7 @@ func ExampleKeys() {
 	}
 	defer m.Close()
 
-	config, err := zkkoanf.Keys(ctx, m, "/app/config", ".")
+	config, err := zkkoanf.Subtree(ctx, m, "/app/config")
 	if err != nil {
 		log.Fatal(err)
 	}

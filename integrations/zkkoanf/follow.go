@@ -124,8 +124,8 @@ func (f *follower) suspects(now []zk.Znode) (paths []string) {
 		return []string{f.root}
 	}
 	isValue := func(z zk.Znode) bool { return !f.isDirectory(z) }
-	if f.delim == "" && (slices.ContainsFunc(now, isValue) || !slices.ContainsFunc(f.last, isValue)) {
-		return nil // Subtree leaves out what is closed, unless that is all it had
+	if slices.ContainsFunc(now, isValue) || !slices.ContainsFunc(f.last, isValue) {
+		return nil // what is closed is left out, unless that is all there was
 	}
 	hidden := make(map[string]int, len(now)) // how many children of each znode are not in now
 	for _, z := range now {

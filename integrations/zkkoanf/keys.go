@@ -19,26 +19,17 @@ var (
 type mapping struct {
 	root     string
 	document bool   // made by Znode
-	delim    string // empty unless made by Keys
+	delim    string // koanf's; unused for a document
 }
 
 // isDirectory reports whether a znode is no key. A directory stays one when it has
-// lost its last child.
+// lost its last child. A znode that was created without data may get children next,
+// and as an empty string it would replace all defaults below it.
 func (m mapping) isDirectory(z zk.Znode) bool {
 	if m.document || z.Data != "" {
 		return false
 	}
-	return z.Path == m.root || z.Stat.NumChildren > 0 || z.Stat.Cversion != 0 || m.delim != "" && neverSet(z)
-}
-
-// neverSet reports whether a znode was created without data, perhaps to get
-// children next. As an empty string it replaces all defaults below it.
-func neverSet(z zk.Znode) bool { return z.Data == "" && z.Stat.Version == 0 }
-
-// ambiguous reports whether Subtree's key for z may clash with a default. Only
-// koanf can know, and it tells a provider neither its delimiter nor its keys.
-func (m mapping) ambiguous(z zk.Znode) bool {
-	return m.delim == "" && (neverSet(z) || strings.Contains(z.Path[len(m.root):], "."))
+	return z.Path == m.root || z.Stat.NumChildren > 0 || z.Stat.Cversion != 0 || z.Stat.Version == 0
 }
 
 // nest turns the znodes that have values into nested maps. koanf wants no
@@ -50,10 +41,7 @@ func (m mapping) nest(values []zk.Znode) (map[string]any, error) {
 			return nil, &recipes.DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: errNotLeaf}
 		}
 		key := strings.TrimPrefix(z.Path[len(m.root):], "/")
-		if m.delim != "" {
-			key = strings.ReplaceAll(key, m.delim, "/")
-		}
-		if !put(config, key, z.Data) {
+		if !put(config, strings.ReplaceAll(key, m.delim, "/"), z.Data) {
 			return nil, &recipes.DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: errSameKey}
 		}
 	}

@@ -3,7 +3,7 @@
 // Package zkkoanf provides configuration from a znode or a subtree to
 // github.com/knadh/koanf/v2. It does not import koanf.
 //
-//	config, err := zkkoanf.Keys(ctx, m, "/app/config", k.Delim())
+//	config, err := zkkoanf.Subtree(ctx, m, "/app/config")
 //	...
 //	defer config.Close()
 //	err = k.Load(config, nil)
@@ -32,7 +32,6 @@ import (
 type Provider struct {
 	mapping mapping
 	log     *slog.Logger
-	warned  sync.Once       // of an ambiguous key
 	life    context.Context // canceled by Close
 	stop    context.CancelFunc
 	running sync.WaitGroup // the follower and the watches
@@ -58,30 +57,23 @@ func Znode(ctx context.Context, src zk.SessionSource, path string) (*Provider, e
 	return start(ctx, src, mapping{root: path, document: true})
 }
 
-// Keys is like Znode for the znodes below path. Load it without a parser, into a
-// koanf whose delimiter is delim. Each leaf is a string: with ".", PATH/db/host is
-// the key "db.host", and so is PATH/db.host. A znode that was created without data
-// is no key until it is set. A missing path is an empty configuration.
-//
-// Znodes that the session could never read are left out. If an ACL closes one
-// that it has read, reads fail with zk.ErrNoAuth. Errors: those of Znode, and
+// Subtree is like Znode for the znodes below path. Load it without a parser, into a
+// koanf whose delimiter is ".". Each leaf is a string: PATH/db/host is the key
+// "db.host", and so is PATH/db.host. A znode that was created without data is no key
+// until it is set. A missing path is an empty configuration. Single znodes that the
+// session may not read are left out.
+func Subtree(ctx context.Context, src zk.SessionSource, path string) (*Provider, error) {
+	return SubtreeDelim(ctx, src, path, ".")
+}
+
+// SubtreeDelim is Subtree for a koanf with another delimiter. With "/" it splits no
+// name, which suits names such as "example.com". Errors: those of Znode, and
 // zk.ErrBadArguments if delim is empty.
-func Keys(ctx context.Context, src zk.SessionSource, path, delim string) (*Provider, error) {
+func SubtreeDelim(ctx context.Context, src zk.SessionSource, path, delim string) (*Provider, error) {
 	if delim == "" {
 		return nil, &zk.Error{Op: "koanf", Path: path, Code: zk.ErrBadArguments, Err: errors.New("empty delimiter")}
 	}
 	return start(ctx, src, mapping{root: path, delim: delim})
-}
-
-// Subtree is like Keys, but takes the znodes literally: a name is never split, and
-// a leaf without data is an empty string. Znodes that the session may not read
-// are left out.
-//
-// Prefer Keys if koanf has other sources, such as defaults. koanf chooses by chance
-// between their "db.host" and a znode of that name, and an empty znode "db"
-// replaces all their keys below it. The first read of either kind logs a warning.
-func Subtree(ctx context.Context, src zk.SessionSource, path string) (*Provider, error) {
-	return start(ctx, src, mapping{root: path})
 }
 
 func start(ctx context.Context, src zk.SessionSource, m mapping) (*Provider, error) {
@@ -146,7 +138,7 @@ func (p *Provider) ReadBytes() ([]byte, error) {
 	return []byte(list[0].Data), nil
 }
 
-// Read returns the nested keys of Keys or Subtree. It never shows a part of a
+// Read returns the nested keys of a subtree. It never shows a part of a
 // transaction. Errors: *recipes.DecodeError if the root or a znode with children
 // has data or if two znodes have one key, zk.ErrNoAuth, and zk.ErrBadArguments for
 // a Znode.
@@ -157,12 +149,6 @@ func (p *Provider) Read() (map[string]any, error) {
 	values, err := p.load()
 	if err != nil {
 		return nil, err
-	}
-	if i := slices.IndexFunc(values, p.mapping.ambiguous); i >= 0 {
-		p.warned.Do(func() {
-			p.log.Warn("a znode with a dot or without data may clash with koanf's defaults; use zkkoanf.Keys",
-				"path", values[i].Path)
-		})
 	}
 	return p.mapping.nest(values)
 }

@@ -56,12 +56,12 @@ func Example_koanf() {
 	tree := recipes.NewTree(m, "/app/config")
 	check(tree.Put(ctx, "/db/host", []byte("db1")))
 
-	k := koanf.New(".")
-	config, err := zkkoanf.Keys(ctx, m, "/app/config", k.Delim())
+	config, err := zkkoanf.Subtree(ctx, m, "/app/config")
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer config.Close()
+	k := koanf.New(".")
 	err = k.Load(config, nil) // /app/config/db/host is k.String("db.host")
 	check(err)
 	fmt.Println(k.String("db.host"))

@@ -8,9 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -70,9 +68,9 @@ func TestSubtreeChangeArrivesOnce(t *testing.T) {
 		want := watch(t, p, nil)
 		want("map[db.host:a]") // from between Load and Watch
 
-		_, err = tree.Txn(ctx, zk.OpSet("/db/host", []byte("b"), zk.AnyVersion), zk.OpCreate("/db/port", []byte("1"), 0), zk.OpCreate("/note", nil, 0))
+		_, err = tree.Txn(ctx, zk.OpSet("/db/host", []byte("b"), zk.AnyVersion), zk.OpCreate("/db/port", []byte("1"), 0), zk.OpCreate("/note", []byte("n"), 0))
 		must(t, err)
-		want("map[db.host:b db.port:1 note:]")
+		want("map[db.host:b db.port:1 note:n]")
 
 		must(t, tree.Put(ctx, "/db/host", []byte("b")))
 		e.ExpireSessions(e.instances[0])
@@ -83,8 +81,8 @@ func TestSubtreeChangeArrivesOnce(t *testing.T) {
 		must(t, tree.Put(ctx, "/db/host", []byte("c")))
 		must(t, tree.Delete(ctx, "/note", zk.AnyVersion))
 		want()
-		if got := load(p, nil); got != "map[db.host:b db.port:1 note:]" {
-			t.Errorf("without a quorum: %s, want %q", got, "map[db.host:b db.port:1 note:]")
+		if got := load(p, nil); got != "map[db.host:b db.port:1 note:n]" {
+			t.Errorf("without a quorum: %s, want %q", got, "map[db.host:b db.port:1 note:n]")
 		}
 		e.Heal()
 		want("map[db.host:c db.port:1]")
@@ -214,7 +212,7 @@ func TestProviderRefusesWhatItCannotRead(t *testing.T) {
 		wantErr(t, "znode without a parser", koanf.New(".").Load(p, nil), zk.ErrBadArguments)
 		_, err = zkkoanf.Subtree(ctx, s, "/closed")
 		wantErr(t, "ACL", err, zk.ErrNoAuth)
-		_, err = zkkoanf.Keys(ctx, s, "/a", "")
+		_, err = zkkoanf.SubtreeDelim(ctx, s, "/a", "")
 		wantErr(t, "delimiter", err, zk.ErrBadArguments)
 		_, err = zkkoanf.Znode(ctx, s, "relative")
 		wantErr(t, "path", err, zk.ErrBadArguments)
@@ -271,7 +269,7 @@ func TestKeysMergeWithDefaults(t *testing.T) {
 			}
 			k := koanf.New(row.delim)
 			must(t, k.Set("db", map[string]any{"host": "default", "port": 1}))
-			p, err := zkkoanf.Keys(ctx, e.instances[0], root, k.Delim())
+			p, err := zkkoanf.SubtreeDelim(ctx, e.instances[0], root, k.Delim())
 			must(t, err)
 			defer p.Close()
 			err = k.Load(p, nil)
@@ -285,7 +283,7 @@ func TestKeysMergeWithDefaults(t *testing.T) {
 
 func TestZnodeWithoutDataIsAKeyOnceItIsSet(t *testing.T) {
 	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
-		p, err := zkkoanf.Keys(ctx, e.instances[0], "/config", ".")
+		p, err := zkkoanf.Subtree(ctx, e.instances[0], "/config")
 		must(t, err)
 		defer p.Close()
 		want, s := watch(t, p, nil), e.SessionOf(e.instances[1])
@@ -296,34 +294,6 @@ func TestZnodeWithoutDataIsAKeyOnceItIsSet(t *testing.T) {
 		must(t, err)
 		want("map[note:]")
 	})
-}
-
-func TestSubtreeTakesZnodesLiterallyAndWarnsOnce(t *testing.T) {
-	var log strings.Builder
-	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	m, err := zk.Open(t.Context(), zk.Config{Logger: logger})
-	must(t, err)
-	defer m.Close()
-	for _, row := range []struct{ root, leaf, data, want string }{
-		{"/dotted", "/hosts/example.com", "a", "map[hosts:map[example.com:a]]"},
-		{"/empty", "/flag", "", "map[flag:]"},
-		{"/plain.root", "/db/host", "a", "map[db:map[host:a]]"},
-	} {
-		_, err := recipes.NewTree(m, row.root).Create(t.Context(), row.leaf, []byte(row.data), zk.Parents)
-		must(t, err)
-		p, err := zkkoanf.Subtree(t.Context(), m, row.root)
-		must(t, err)
-		for range 2 {
-			if got, err := p.Read(); fmt.Sprint(got) != row.want {
-				t.Errorf("got %v, %v; want %s", got, err, row.want)
-			}
-		}
-		p.Close()
-	}
-	must(t, m.Close())
-	if got := log.String(); strings.Count(got, "use zkkoanf.Keys") != 2 || strings.Contains(got, "/plain.root") {
-		t.Errorf("the log is %q, want one warning for /dotted and one for /empty", got)
-	}
 }
 
 func TestReaderThatIsLockedOutIsTold(t *testing.T) {
@@ -340,16 +310,13 @@ func TestReaderThatIsLockedOutIsTold(t *testing.T) {
 			zk.OpCreate("/config/log", []byte("on"), 0), zk.OpCreate("/config/theirs", []byte("x"), 0))
 		must(t, err)
 		setACL(zk.PermWrite, "/config/theirs")
-		keys, err := zkkoanf.Keys(ctx, e.instances[0], "/config", ".")
-		must(t, err)
-		defer keys.Close()
 		subtree, err := zkkoanf.Subtree(ctx, e.instances[0], "/config")
 		must(t, err)
 		defer subtree.Close()
 		znode, err := zkkoanf.Znode(ctx, e.instances[0], "/config/db/host")
 		must(t, err)
 		defer znode.Close()
-		wantKeys, wantSubtree := watch(t, keys, nil), watch(t, subtree, nil)
+		want := watch(t, subtree, nil)
 		denied, all := "watch: "+zk.ErrNoAuth.Error(), "map[db.host:n = 1 log:on]"
 		for _, row := range []struct {
 			closed  []string
@@ -361,10 +328,10 @@ func TestReaderThatIsLockedOutIsTold(t *testing.T) {
 		} {
 			setACL(zk.PermWrite, row.closed...)
 			e.ExpireSessions(e.instances[0])
-			wantKeys(denied)
-			wantSubtree(row.subtree)
-			wantErr(t, row.closed[0], koanf.New(".").Load(keys, nil), zk.ErrNoAuth)
-			if row.subtree != denied {
+			want(row.subtree)
+			if row.subtree == denied {
+				wantErr(t, row.closed[0], koanf.New(".").Load(subtree, nil), zk.ErrNoAuth)
+			} else {
 				wantErr(t, "znode", koanf.New(".").Load(znode, toml.Parser()), zk.ErrNoAuth)
 			}
 			var open []zk.Op
@@ -373,12 +340,9 @@ func TestReaderThatIsLockedOutIsTold(t *testing.T) {
 			}
 			_, err = s.Txn(ctx, open...)
 			must(t, err)
-			wantKeys(all)
 			if row.subtree == denied {
-				wantSubtree(all)
+				want(all)
 			}
 		}
-		must(t, s.DeleteTree(ctx, "/config/db")) // beside a znode that was never readable
-		wantKeys("map[log:on]")
 	})
 }

@@ -4,6 +4,7 @@ package state
 
 import (
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -19,6 +20,12 @@ func HasClaim(ops []Op) bool {
 		}
 	}
 	return false
+}
+
+// hasSeveralClaims reports whether more than one of ops is a Claim.
+func hasSeveralClaims(ops []Op) bool {
+	first := slices.IndexFunc(ops, func(o Op) bool { return o.Kind == Claim })
+	return first >= 0 && HasClaim(ops[first+1:])
 }
 
 // claimLimit returns how many claims a queue may have (DM-133).
@@ -79,7 +86,13 @@ func (s *State) chooseEntry(d *draft, queue string) (entry, claim string) {
 	if dir, _ := d.get(claims); dir.children >= s.claimLimit(queue) {
 		return "", ""
 	}
-	s.queues[queue].eachDue(s.Now, func(n *Znode) bool {
+	last, ok := d.lastSeen[claims]
+	if !ok {
+		last = beforePriority(0)
+	}
+	s.queues[queue].eachDue(last, s.Now, func(e freeEntry) bool {
+		last = e
+		n := e.node
 		path := claims + "/" + zkpath.Base(n.Path())
 		now, there := d.get(n.Path())
 		if _, claimed := d.get(path); there && now.czxid == n.Czxid && !claimed {
@@ -87,6 +100,9 @@ func (s *State) chooseEntry(d *draft, queue string) (entry, claim string) {
 		}
 		return entry == ""
 	})
+	if d.lastSeen != nil {
+		d.lastSeen[claims] = last
+	}
 	return entry, claim
 }
 
@@ -100,7 +116,7 @@ func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) 
 	if room = min(room, int64(most)); room <= 0 {
 		return 0, 0
 	}
-	next = t.queues[queue].eachDue(now, func(*Znode) bool {
+	next = t.queues[queue].eachDue(beforePriority(0), now, func(freeEntry) bool {
 		n++
 		return int64(n) < room
 	})

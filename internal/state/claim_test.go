@@ -254,3 +254,32 @@ func TestClaimCostsTheSameBehindABacklog(t *testing.T) {
 		}
 	}
 }
+
+// DM-131
+func TestClaimGetsTheEntryThatItsTransactionHasReturned(t *testing.T) {
+	w := newWorld()
+	id := w.open()
+	const first = "entry-100-0000000000"
+	put := OpCreate("/q/entries/entry-100-", nil, Sequential|Parents)
+	w.must(t, id, put, put, put)
+	w.must(t, id, OpClaim("/q"), OpClaim("/q"), OpDelete("/q/taken/"+first, AnyVersion), OpClaim("/q"))
+	if w.Find("/q/taken/"+first) == nil {
+		t.Errorf("got no claim of %s, want the last claim to choose it again", first)
+	}
+}
+
+// A claim allocates for each entry that it looks at.
+func TestClaimCostsTheSameAmongMany(t *testing.T) {
+	cost := func(claims int) float64 {
+		w := newWorld()
+		id := w.open()
+		puts := slices.Repeat([]Op{OpCreate("/q/entries/entry-100-", nil, Sequential|Parents)}, claims)
+		return testing.AllocsPerRun(1, func() {
+			w.must(t, id, puts...)
+			w.must(t, id, slices.Repeat([]Op{OpClaim("/q")}, claims)...)
+		}) / float64(claims)
+	}
+	if few, many := cost(16), cost(512); many > 2*few {
+		t.Errorf("got %.0f allocations for a claim among 512, want about the %.0f of one among 16", many, few)
+	}
+}

@@ -12,6 +12,11 @@ type draft struct {
 	bounds       Bounds
 	overlay      map[string]*draftNode // changes of earlier operations; nil for a single one
 	parentWeight int                   // total Weight of the implicit parents
+
+	// lastSeen has, by directory of claims, the entry at which the last claim has
+	// stopped. Those before it are deleted or claimed, so the next claim need not
+	// look at them. It is nil unless there are several claims.
+	lastSeen map[string]freeEntry
 }
 
 // MaxMade bounds the implicit parents of one transaction, from formatLimits on,
@@ -246,6 +251,9 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 		return step{}, ErrNotEmpty
 	}
 	if d.overlay != nil {
+		if d.overlay[o.Path] != nil { // if this transaction made it as a claim, its entry is free again
+			delete(d.lastSeen, zkpath.Parent(o.Path))
+		}
 		parent.children--
 		d.put(zkpath.Parent(o.Path), parent)
 		d.put(o.Path, draftNode{})

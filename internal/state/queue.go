@@ -155,20 +155,26 @@ func (x *queueIndex) setFirstFree(key string, free bool) {
 	})
 }
 
-// eachDue calls fn for the free entries that are due at now, in order, until it
-// returns false. It returns the earliest time at which one that it has skipped
-// is due, or 0. It seeks once for each priority. x may be nil.
-func (x *queueIndex) eachDue(now int64, fn func(*Znode) bool) (next int64) {
-	for from, more := (freeEntry{since: math.MinInt64, seq: -1}), x != nil; more; {
+// beforePriority sorts before the free entries of a priority.
+func beforePriority(priority int16) freeEntry {
+	return freeEntry{priority: priority, since: math.MinInt64, seq: -1}
+}
+
+// eachDue calls fn for the free entries that are due at now, in order and
+// beginning at from, until it returns false. It returns the earliest time at
+// which one that it has skipped is due, or 0. It seeks once for each priority. x
+// may be nil.
+func (x *queueIndex) eachDue(from freeEntry, now int64, fn func(freeEntry) bool) (next int64) {
+	for more := x != nil; more; {
 		more = false
 		btreeOf(x.free).AscendGreaterOrEqual(from, func(e freeEntry) bool {
 			if e.since <= now {
-				return fn(e.node)
+				return fn(e)
 			}
 			if next == 0 || e.since < next {
 				next = e.since
 			}
-			from.priority, more = e.priority+1, true
+			from, more = beforePriority(e.priority+1), true
 			return false
 		})
 	}

@@ -496,6 +496,9 @@ func (s *State) txn(ops []Op, bounds Bounds, sess *Session, st Stamp) ([]Result,
 	if len(ops) > 1 || HasClaim(ops) {
 		d.overlay = make(map[string]*draftNode, len(ops))
 	}
+	if hasSeveralClaims(ops) {
+		d.lastSeen = map[string]freeEntry{}
+	}
 	var one [1]step // saves most requests an allocation
 	steps := slices.Grow(one[:0], len(ops))[:len(ops)]
 	results := make([]Result, len(ops))

@@ -72,38 +72,117 @@ func TestJobIsSnoozedMoreOftenThanATransactionCanCount(t *testing.T) {
 	})
 }
 
-// Q-S18: first there is no room for a claim, and then for nothing else.
+// atHardQuota runs test with the queue /jobs, once at a quota of znodes and once
+// at one of bytes. full sets the quota to the usage.
+func atHardQuota(t *testing.T, test func(t *testing.T, ctx context.Context, jobs *recipes.Queue[string], full func())) {
+	const quota = "/zookeeper/quota/jobs"
+	for _, limit := range []string{"countHardLimit=%[1]d", "byteHardLimit=%[2]d"} {
+		t.Run(limit[:4], func(t *testing.T) {
+			cfg := logTo(&logged{})
+			cfg.Base.EnforceQuota = true
+			bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				s := session(t, ctx, c.Member(0))
+				test(t, ctx, recipes.NewQueue[string](s, "/jobs"), func() {
+					_, err := s.Create(ctx, quota+"/zookeeper_stats", nil, zk.Parents)
+					must(t, err)
+					usage, _, err := s.GetString(ctx, quota+"/zookeeper_stats")
+					must(t, err)
+					var count, bytes int
+					_, err = fmt.Sscanf(usage, "count=%d,bytes=%d", &count, &bytes)
+					must(t, err)
+					_, err = s.Create(ctx, quota+"/zookeeper_limits", fmt.Appendf(nil, limit, count, bytes), 0)
+					must(t, err)
+					if _, err := s.Create(ctx, "/jobs/more", []byte("x"), 0); !errors.Is(err, zk.ErrQuotaExceeded) {
+						t.Fatalf("got %v, want ErrQuotaExceeded", err)
+					}
+				})
+			})
+		})
+	}
+}
+
+// Q-S18: every job is retried and snoozed before the first one makes room.
+func TestQueueDrainsAtAHardQuota(t *testing.T) {
+	atHardQuota(t, func(t *testing.T, ctx context.Context, jobs *recipes.Queue[string], full func()) {
+		for _, opt := range []recipes.EnqueueOptions{
+			{}, {ID: "a"}, {ID: "b", Keep: time.Hour}, {OrderKey: "k"}, {OrderKey: "k", ID: "c"}, {Delay: time.Second},
+		} {
+			enqueue(t, ctx, jobs, "x", opt, true)
+		}
+		full()
+		began := time.Now()
+		workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
+			return jobs.Work(ctx, 8, recipes.Retry[string]{}, func(ctx context.Context, m *textMessage) error {
+				switch n := m.Deliveries(); {
+				case n == 1:
+					return errors.New("down")
+				case n < 5:
+					return m.Nack(ctx, 10*time.Second)
+				}
+				if waited := time.Since(began); waited < 30*time.Second {
+					t.Errorf("got the last delivery after %v, want it after three snoozes of 10s", waited)
+				}
+				return nil
+			})
+		})
+	})
+}
+
+// Q-S18: a job that has no room as a dead letter does not hold up the others,
+// and moves once they have made room.
+func TestDeadLettersWaitForRoomAtAHardQuota(t *testing.T) {
+	atHardQuota(t, func(t *testing.T, ctx context.Context, jobs *recipes.Queue[string], full func()) {
+		dead := recipes.NewQueue[string](jobs.Session, "/jobs/dead")
+		must(t, jobs.PutAll(ctx, "bad", "bad"))
+		for range 8 {
+			must(t, jobs.Put(ctx, strings.Repeat("x", 100)))
+		}
+		full()
+		workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
+			return jobs.Work(ctx, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(_ context.Context, m *textMessage) error {
+				if m.Value == "bad" {
+					return errors.New("down")
+				}
+				return nil
+			})
+		})
+		if n, err := dead.Len(ctx); n != 2 || err != nil {
+			t.Errorf("got %d dead letters, %v, want 2", n, err)
+		}
+	})
+}
+
+// Q-S18: a job ends although its result has no room.
+func TestJobEndsWithoutItsResultAtAHardQuota(t *testing.T) {
+	atHardQuota(t, func(t *testing.T, ctx context.Context, jobs *recipes.Queue[string], full func()) {
+		enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: "a", Keep: time.Hour}, true)
+		full()
+		workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
+			return jobs.Work(ctx, 1, recipes.Retry[string]{}, func(_ context.Context, m *textMessage) error {
+				m.Result = make([]byte, 1000)
+				return nil
+			})
+		})
+	})
+}
+
+// Q-S18: a consumer of an empty queue has no room to wait.
 func TestWorkOutlastsAHardQuota(t *testing.T) {
 	log := &logged{}
 	cfg := logTo(log)
 	cfg.Base.EnforceQuota = true
 	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		const quota, znodes = "/zookeeper/quota/jobs", 7
-		limit := func(n int) []byte { return fmt.Append(nil, "countHardLimit=", n) }
+		const quota = "/zookeeper/quota/jobs"
 		s := session(t, ctx, c.Member(0))
-		for _, dir := range []string{"", "/entries", "/taken", "/ids", "/outcomes"} {
-			_, err := s.Create(ctx, "/jobs"+dir, nil, zk.Persistent)
-			must(t, err)
-		}
 		jobs := recipes.NewQueue[string](s, "/jobs")
-		enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: "a", Keep: time.Hour}, true)
-		_, err := s.Txn(ctx, zk.OpCreate(quota, nil, 0), zk.OpCreate(quota+"/zookeeper_limits", limit(znodes), 0),
+		must(t, jobs.SetLimit(ctx, 1)) // so that its consumers do not race
+		_, err := s.Txn(ctx, zk.OpCreate(quota+"/zookeeper_limits", []byte("countHardLimit=1"), zk.Parents),
 			zk.OpCreate(quota+"/zookeeper_stats", nil, 0))
 		must(t, err)
-		defer startWork(t, ctx, jobs, 1, recipes.Retry[string]{}, func(_ context.Context, m *textMessage) error {
-			if m.Deliveries() == 1 {
-				return errors.New("down")
-			}
-			return nil
-		})()
+		defer startWork(t, ctx, jobs, 1, recipes.Retry[string]{}, func(context.Context, *textMessage) error { return nil })()
 		eventually(t, "the refused claim is not logged", func() bool { return log.has("no room to claim a job") })
-		_, err = s.Set(ctx, quota+"/zookeeper_limits", limit(znodes+1), zk.AnyVersion)
-		must(t, err)
+		must(t, s.Delete(ctx, quota+"/zookeeper_limits", zk.AnyVersion))
+		must(t, jobs.Put(ctx, "x"))
 		eventually(t, "the job stays", func() bool { return len(names(t, ctx, s, "/jobs/entries")) == 0 })
-		for _, want := range []string{"without its delay", "outcome cannot be stored"} {
-			if !log.has(want) {
-				t.Errorf("%q is not logged", want)
-			}
-		}
 	})
 }

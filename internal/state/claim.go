@@ -4,7 +4,6 @@ package state
 
 import (
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -20,12 +19,6 @@ func HasClaim(ops []Op) bool {
 		}
 	}
 	return false
-}
-
-// hasSeveralClaims reports whether more than one of ops is a Claim.
-func hasSeveralClaims(ops []Op) bool {
-	first := slices.IndexFunc(ops, func(o Op) bool { return o.Kind == Claim })
-	return first >= 0 && HasClaim(ops[first+1:])
 }
 
 // claimLimit returns how many claims a queue may have (DM-133).
@@ -100,9 +93,7 @@ func (s *State) chooseEntry(d *draft, queue string) (entry, claim string) {
 		}
 		return entry == ""
 	})
-	if d.lastSeen != nil {
-		d.lastSeen[claims] = last
-	}
+	d.lastSeen[claims] = last
 	return entry, claim
 }
 

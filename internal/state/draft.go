@@ -15,7 +15,7 @@ type draft struct {
 
 	// lastSeen has, by directory of claims, the entry at which the last claim has
 	// stopped. Those before it are deleted or claimed, so the next claim need not
-	// look at them. It is nil unless there are several claims.
+	// look at them.
 	lastSeen map[string]freeEntry
 }
 
@@ -35,6 +35,15 @@ type draftNode struct {
 	acl      *AccessList
 	data     int64 // bytes
 	owner    SessionID
+}
+
+// newDraft returns a draft without changes. It can take some only with overlay.
+func (s *State) newDraft(bounds Bounds, overlay bool) draft {
+	d := draft{tree: s.tree, bounds: bounds}
+	if overlay {
+		d.overlay, d.lastSeen = map[string]*draftNode{}, map[string]freeEntry{}
+	}
+	return d
 }
 
 func (d *draft) get(path string) (draftNode, bool) {

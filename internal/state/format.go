@@ -6,7 +6,7 @@ package state
 // a newer one stops, because skipping what the others apply would make it
 // diverge. Members write the state's current format, which all of them know
 // (D35).
-const NewestFormat = 8
+const NewestFormat = 9
 
 // Each constant is the first format with a behaviour. The comparisons with them
 // stay for good, because an old log must replay as it did.
@@ -52,4 +52,7 @@ const (
 	// FormatLarge allows log entries above MaxEntryBytes, and requests with Wide
 	// bounds.
 	FormatLarge = 8
+
+	// formatDraining lets consumers drain a queue that is at a hard quota.
+	formatDraining = 9
 )

@@ -492,40 +492,48 @@ func (s *State) unlinkBelow(p *Znode) {
 
 // txn performs all steps or none.
 func (s *State) txn(ops []Op, bounds Bounds, sess *Session, st Stamp) ([]Result, Code) {
-	d := draft{tree: s.tree, bounds: bounds}
-	if len(ops) > 1 || HasClaim(ops) {
-		d.overlay = make(map[string]*draftNode, len(ops))
-	}
-	if hasSeveralClaims(ops) {
-		d.lastSeen = map[string]freeEntry{}
-	}
 	var one [1]step // saves most requests an allocation
 	steps := slices.Grow(one[:0], len(ops))[:len(ops)]
+	d := s.newDraft(bounds, len(ops) > 1 || HasClaim(ops))
+	failed, code := s.checkAll(&d, ops, steps, sess, st)
+	if code == ErrQuotaExceeded && s.Format >= formatDraining && slices.ContainsFunc(ops, s.consumes) {
+		d, st.Quota = s.newDraft(bounds, true), false
+		if at, other := s.checkAll(&d, ops, steps, sess, st); other != 0 || d.fitsAsAWhole(steps) {
+			failed, code = at, other
+		}
+	}
 	results := make([]Result, len(ops))
-	var owned int64
-	for i := range ops {
-		var code Code
-		if ops[i].Kind == DeleteTree && len(ops) > 1 {
-			code = ErrBadArguments
-		} else {
-			steps[i], code = s.check(&d, &ops[i], sess, st, s.Zxid, &owned)
+	if code != 0 {
+		for i := failed + 1; i < len(ops); i++ {
+			results[i].Code = ErrInconsistent
 		}
-		if code == 0 && s.Format >= formatQuotas && !s.mayChangeQuota(&d, &steps[i], sess.IDs) {
-			code = ErrNoAuth
-		}
-		if code != 0 {
-			for j := i + 1; j < len(ops); j++ {
-				results[j].Code = ErrInconsistent
-			}
-			results[i].Code = code
-			return results, code
-		}
+		results[failed].Code = code
+		return results, code
 	}
 	s.Changes = slices.Grow(s.Changes, 2*(d.parentWeight+len(ops)))
 	for i := range steps {
 		results[i] = s.perform(&steps[i], sess)
 	}
 	return results, 0
+}
+
+// checkAll turns ops into steps, or returns the index and code of the first that
+// fails.
+func (s *State) checkAll(d *draft, ops []Op, steps []step, sess *Session, st Stamp) (failed int, code Code) {
+	var owned int64
+	for i := range ops {
+		if ops[i].Kind == DeleteTree && len(ops) > 1 {
+			return i, ErrBadArguments
+		}
+		steps[i], code = s.check(d, &ops[i], sess, st, s.Zxid, &owned)
+		if code != 0 {
+			return i, code
+		}
+		if s.Format >= formatQuotas && !s.mayChangeQuota(d, &steps[i], sess.IDs) {
+			return i, ErrNoAuth
+		}
+	}
+	return 0, 0
 }
 
 func (s *State) perform(p *step, sess *Session) Result {

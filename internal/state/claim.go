@@ -40,61 +40,136 @@ func newWaiterPath(queue string) string {
 	return zkpath.Join(queue, layout.QueueWaiters+"/"+layout.WaiterPrefix)
 }
 
+// search is what the claims of one transaction share for a queue.
+type search struct {
+	entries, claims string // the directories
+	limit           int64
+
+	// last is the entry at which the last claim has stopped. Those before it are
+	// deleted or claimed, so the next claim need not look at them.
+	last freeEntry
+}
+
+// searchOf begins or resumes the search in a queue. It is nil for a bad path.
+func (d *draft) searchOf(queue string) *search {
+	q := d.searches[queue]
+	if q == nil && d.bounds.BadPath(queue) == "" {
+		q = &search{
+			entries: zkpath.Join(queue, layout.QueueEntries), claims: zkpath.Join(queue, layout.QueueClaims),
+			limit: d.tree.claimLimit(queue), last: beforePriority(0),
+		}
+		d.searches[queue] = q
+	}
+	return q
+}
+
+// rewindSearch precedes the deletion of a znode. If that is a claim which this
+// transaction has made, its entry can be chosen again.
+func (d *draft) rewindSearch(deleted string) {
+	if len(d.searches) == 0 || !d.overlay[deleted].exists {
+		return
+	}
+	dir := zkpath.Parent(deleted)
+	if q := d.searches[zkpath.Parent(dir)]; q != nil && q.claims == dir {
+		q.last = beforePriority(0)
+	}
+}
+
 // checkClaim chooses the entry to claim, and checks the ordinary operations
 // that the claim stands for (DM-131). They need a draft with an overlay.
 func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
-	if d.bounds.BadPath(o.Path) != "" {
+	q := d.searchOf(o.Path)
+	if q == nil {
 		return step{}, ErrBadArguments
 	}
-	if dir, ok := d.get(zkpath.Join(o.Path, layout.QueueEntries)); ok && !dir.acl.Allows(PermRead, sess.IDs) {
+	if dir, ok := d.get(q.entries); ok && !dir.acl.Allows(PermRead, sess.IDs) {
 		return step{}, ErrNoAuth
 	}
-	create := &Op{Kind: Create, Mode: Ephemeral | Parents, Data: o.Data, Null: o.Null, ACL: o.ACL}
-	entry, claim := s.chooseEntry(d, o.Path)
+	create := Op{Kind: Create, Mode: Ephemeral | Parents, Data: o.Data, Null: o.Null, ACL: o.ACL}
+	entry, claim := s.chooseEntry(d, o.Path, q)
+	mark := ""
 	if entry == "" {
 		create.Path, create.Mode = newWaiterPath(o.Path), create.Mode|Sequential
-		return s.checkCreate(d, create, sess, st, zxid, owned)
-	}
-	// A child that comes and goes raises the entry's cversion, which counts its deliveries.
-	mark := entry + "/claimed"
-	ops := []Op{{Kind: Create, Path: mark, Null: true}, {Kind: Delete, Path: mark, Version: AnyVersion}}
-	before := make([]step, len(ops))
-	for i := range ops {
-		var code Code
-		if before[i], code = s.check(d, &ops[i], sess, st, zxid, owned); code != 0 {
+	} else {
+		create.Path, mark = claim, entry+"/claimed"
+		if code := s.checkMark(d, entry, mark, sess, st); code != 0 {
 			return step{}, code
 		}
 	}
-	create.Path = claim
-	out, code := s.checkCreate(d, create, sess, st, zxid, owned)
-	out.before = before
+	out, code := s.checkCreate(d, &create, sess, st, zxid, owned)
+	out.op, out.mark = o, mark
 	return out, code
 }
 
 // chooseEntry returns the paths of the next entry and of its claim, or "". The
 // entry was free before the transaction, whose earlier operations have neither
 // deleted nor claimed it.
-func (s *State) chooseEntry(d *draft, queue string) (entry, claim string) {
-	claims := zkpath.Join(queue, layout.QueueClaims)
-	if dir, _ := d.get(claims); dir.children >= s.claimLimit(queue) {
+func (s *State) chooseEntry(d *draft, queue string, q *search) (entry, claim string) {
+	if dir, _ := d.get(q.claims); dir.children >= q.limit {
 		return "", ""
 	}
-	last, ok := d.lastSeen[claims]
-	if !ok {
-		last = beforePriority(0)
-	}
-	s.queues[queue].eachDue(last, s.Now, func(e freeEntry) bool {
-		last = e
-		n := e.node
-		path := claims + "/" + zkpath.Base(n.Path())
-		now, there := d.get(n.Path())
-		if _, claimed := d.get(path); there && now.czxid == n.Czxid && !claimed {
-			entry, claim = n.Path(), path
+	s.queues[queue].eachDue(q.last, s.Now, func(e freeEntry) bool {
+		q.last = e
+		if now, changed := d.overlay[e.node.Path()]; changed && (!now.exists || now.czxid != e.node.Czxid) {
+			return true
 		}
-		return entry == ""
+		path := q.claims + e.node.Path()[len(q.entries):]
+		if d.overlay[path].exists { // it had no claim before the transaction
+			return true
+		}
+		entry, claim = e.node.Path(), path
+		return false
 	})
-	d.lastSeen[claims] = last
 	return entry, claim
+}
+
+// checkMark checks the create and the delete of an entry's child mark. They
+// raise the entry's cversion, which counts its deliveries. The errors are those
+// of checkCreate and checkDelete, in their order.
+func (s *State) checkMark(d *draft, entry, mark string, sess *Session, st Stamp) Code {
+	n, _ := d.get(entry)
+	exists := false
+	if n.children > 0 {
+		_, exists = d.get(mark)
+	}
+	switch {
+	case !d.bounds.plausiblePath(mark):
+		return ErrBadArguments
+	case !n.acl.Allows(PermCreate, sess.IDs):
+		return ErrNoAuth
+	case d.bounds.BadPath(mark) != "":
+		return ErrBadArguments
+	case exists:
+		return ErrNodeExists
+	case n.kind == nodeEphemeral:
+		return ErrNoChildrenForEphemerals
+	case st.Quota && s.exceeds(mark, 1, 0):
+		return ErrQuotaExceeded
+	case !n.acl.Allows(PermDelete, sess.IDs):
+		return ErrNoAuth
+	}
+	n.creates++
+	d.put(entry, n)
+	return 0
+}
+
+// countDelivery has all the effects of creating and deleting mark, without
+// putting it into the tree.
+func (s *State) countDelivery(mark string) {
+	entry := s.nodes.get(zkpath.Parent(mark))
+	s.update(entry, func() {
+		entry.ownExtra().creates++
+		entry.childrenChanged(s.Zxid)
+	})
+	s.account(mark, 1, 0) // which may exceed a soft limit
+	s.account(mark, -1, 0)
+	children := Change{Kind: Children, Path: entry.Path(), ACL: entry.ACL()}
+	s.Changes = append(s.Changes, Change{Kind: Created, Path: mark}, children, Change{Kind: Deleted, Path: mark}, children)
+	if s.Journal.On {
+		n := &Znode{Content{text: mark, Czxid: s.Zxid, Mzxid: s.Zxid, ctime: s.Now, mtime: s.Now, Null: true}}
+		s.record(Created, n, entry.ACL())
+		s.record(Deleted, n, entry.ACL())
+	}
 }
 
 // Claimable returns how many claims of a queue would get an entry at the time

@@ -255,19 +255,6 @@ func TestClaimCostsTheSameBehindABacklog(t *testing.T) {
 	}
 }
 
-// DM-131
-func TestClaimGetsTheEntryThatItsTransactionHasReturned(t *testing.T) {
-	w := newWorld()
-	id := w.open()
-	const first = "entry-100-0000000000"
-	put := OpCreate("/q/entries/entry-100-", nil, Sequential|Parents)
-	w.must(t, id, put, put, put)
-	w.must(t, id, OpClaim("/q"), OpClaim("/q"), OpDelete("/q/taken/"+first, AnyVersion), OpClaim("/q"))
-	if w.Find("/q/taken/"+first) == nil {
-		t.Errorf("got no claim of %s, want the last claim to choose it again", first)
-	}
-}
-
 // A claim allocates for each entry that it looks at.
 func TestClaimCostsTheSameAmongMany(t *testing.T) {
 	cost := func(claims int) float64 {

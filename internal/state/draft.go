@@ -10,13 +10,9 @@ import "github.com/zk/zk/internal/zkpath"
 type draft struct {
 	tree         *tree
 	bounds       Bounds
-	overlay      map[string]*draftNode // changes of earlier operations; nil for a single one
-	parentWeight int                   // total Weight of the implicit parents
-
-	// lastSeen has, by directory of claims, the entry at which the last claim has
-	// stopped. Those before it are deleted or claimed, so the next claim need not
-	// look at them.
-	lastSeen map[string]freeEntry
+	overlay      map[string]draftNode // changes of earlier operations; nil for a single one
+	parentWeight int                  // total Weight of the implicit parents
+	searches     map[string]*search   // of the claims so far, by queue
 }
 
 // MaxMade bounds the implicit parents of one transaction, from formatLimits on,
@@ -25,30 +21,21 @@ type draft struct {
 const MaxMade = 20_000
 
 type draftNode struct {
-	exists   bool
 	czxid    Zxid
 	creates  int64
 	children int64
 	version  int32
 	aversion int32
 	kind     nodeKind
+	exists   bool
 	acl      *AccessList
 	data     int64 // bytes
 	owner    SessionID
 }
 
-// newDraft returns a draft without changes. It can take some only with overlay.
-func (s *State) newDraft(bounds Bounds, overlay bool) draft {
-	d := draft{tree: s.tree, bounds: bounds}
-	if overlay {
-		d.overlay, d.lastSeen = map[string]*draftNode{}, map[string]freeEntry{}
-	}
-	return d
-}
-
 func (d *draft) get(path string) (draftNode, bool) {
-	if n := d.overlay[path]; n != nil {
-		return *n, n.exists
+	if n, ok := d.overlay[path]; ok {
+		return n, n.exists
 	}
 	n := d.tree.nodes.get(path)
 	if n == nil {
@@ -63,7 +50,7 @@ func (d *draft) get(path string) (draftNode, bool) {
 
 func (d *draft) put(path string, n draftNode) {
 	if d.overlay != nil {
-		d.overlay[path] = &n
+		d.overlay[path] = n
 	}
 }
 
@@ -74,7 +61,7 @@ type step struct {
 	parents     []string // to be created first, outermost first
 	acl         []ACL    // fixed up; nil is the open one
 	kind        nodeKind
-	before      []step // what a Claim does first
+	mark        string // of a Claim, the child of its entry that comes and goes
 	deleteCount int    // how many znodes DeleteTree takes
 }
 
@@ -84,7 +71,9 @@ type step struct {
 func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
 	switch o.Kind {
 	case Create:
-		return s.checkCreate(d, o, sess, st, zxid, owned)
+		out, code := s.checkCreate(d, o, sess, st, zxid, owned)
+		out.op = o
+		return out, code
 	case Delete:
 		return s.checkDelete(d, o, sess, owned)
 	case Set:
@@ -117,7 +106,8 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 	return step{}, ErrMarshalling
 }
 
-// checkCreate checks a create, in ZooKeeper's order of errors (DM-40).
+// checkCreate checks a create, in ZooKeeper's order of errors (DM-40). The
+// caller sets the step's op, so that o can stay on its stack.
 func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
 	if o.Mode&^(Ephemeral|Sequential|Container|Parents) != 0 {
 		return step{}, ErrBadArguments
@@ -139,7 +129,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	if !d.bounds.plausiblePath(o.Path) {
 		return step{}, ErrBadArguments
 	}
-	out := step{op: o}
+	var out step
 	if o.ACL != nil {
 		fixed, code := FixACL(o.ACL, sess.IDs, s.Format)
 		if code != 0 {
@@ -212,16 +202,15 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		if out.acl != nil {
 			acl = newACLList(out.acl)
 		}
-		at := zkpath.Parent(out.path)
 		if out.parents != nil {
-			at = zkpath.Parent(out.parents[0])
+			dir = zkpath.Parent(out.parents[0])
 		}
 		parent.creates++
 		parent.children++
-		d.put(at, parent)
-		made := &draftNode{exists: true, czxid: zxid, kind: nodeContainer, acl: acl, creates: 1, children: 1}
+		d.put(dir, parent)
+		made := draftNode{exists: true, czxid: zxid, kind: nodeContainer, acl: acl, creates: 1, children: 1}
 		for _, p := range out.parents {
-			d.overlay[p] = made // all are alike
+			d.put(p, made)
 		}
 		n := draftNode{exists: true, czxid: zxid, kind: out.kind, acl: acl, data: int64(len(o.Data))}
 		if out.kind == nodeEphemeral {
@@ -243,7 +232,8 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 	if !d.bounds.plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
 	}
-	parent, ok := d.get(zkpath.Parent(o.Path))
+	dir := zkpath.Parent(o.Path)
+	parent, ok := d.get(dir)
 	if !ok {
 		return step{}, ErrNoNode
 	}
@@ -260,11 +250,9 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 		return step{}, ErrNotEmpty
 	}
 	if d.overlay != nil {
-		if d.overlay[o.Path] != nil { // if this transaction made it as a claim, its entry is free again
-			delete(d.lastSeen, zkpath.Parent(o.Path))
-		}
+		d.rewindSearch(o.Path)
 		parent.children--
-		d.put(zkpath.Parent(o.Path), parent)
+		d.put(dir, parent)
 		d.put(o.Path, draftNode{})
 	}
 	if n.owner == sess.ID {

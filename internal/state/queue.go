@@ -75,13 +75,12 @@ func lessKeyed(a, b keyedEntry) bool {
 
 // indexJob updates the index after n was linked (delta 1) or unlinked (-1).
 func (t *tree) indexJob(n *Znode, delta int) {
-	name := zkpath.Base(n.Path())
+	dir, name := zkpath.Split(n.Path())
 	e, ok := layout.ParseEntry(name)
 	if !ok {
 		return
 	}
-	dir := zkpath.Parent(n.Path())
-	queue, kind := zkpath.Parent(dir), zkpath.Base(dir)
+	queue, kind := zkpath.Split(dir)
 	if kind != layout.QueueEntries && kind != layout.QueueClaims {
 		return
 	}
@@ -94,11 +93,14 @@ func (t *tree) indexJob(n *Znode, delta int) {
 	case key != "":
 		x.changeKeyed(keyedEntry{key, e.Seq, n}, kind == layout.QueueClaims, delta)
 	case kind == layout.QueueEntries:
-		x.setFree(freeEntryOf(n, e), delta > 0 && x.claimed[name] == 0)
+		if x.claimed[name] == 0 {
+			x.setFree(freeEntryOf(n, e), delta > 0)
+		}
 	default:
 		x.countClaim(name, delta)
-		path := dir[:len(dir)-len(layout.QueueClaims)] + layout.QueueEntries + "/" + name
-		if entry := t.nodes.get(path); entry != nil {
+		path := append(make([]byte, 0, maxText), dir[:len(dir)-len(layout.QueueClaims)]...) // on the stack
+		path = append(append(path, layout.QueueEntries+"/"...), name...)
+		if entry := t.nodes.get(borrow(path)); entry != nil {
 			x.setFree(freeEntryOf(entry, e), delta < 0)
 		}
 	}

@@ -38,7 +38,7 @@ func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
 		return !ok || d.administers(limited, ids)
 	}
 	switch p.op.Kind {
-	case Create:
+	case Create, Claim:
 		return may(p.path) && !slices.ContainsFunc(p.parents, func(dir string) bool { return !may(dir) })
 	case Set, SetACL, Delete:
 		return may(p.path)

@@ -43,10 +43,11 @@ func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 	switch {
 	case n.extra().sequence == nil:
 	case after == nil:
-		btreeOf(n.extra().sequence).Ascend(fn)
+		btreeOf(n.extra().sequence).Ascend(func(c sequential) bool { return fn(c.node) })
 	default:
-		btreeOf(n.extra().sequence).AscendGreaterOrEqual(after, func(c *Znode) bool {
-			return c.Path() == after.Path() || fn(c)
+		from, _ := sequentialOf(after)
+		btreeOf(n.extra().sequence).AscendGreaterOrEqual(from, func(c sequential) bool {
+			return c.node.Path() == after.Path() || fn(c.node)
 		})
 	}
 }

@@ -50,7 +50,8 @@ type State struct {
 	oversize bool     // it was read from a snapshot that earlier releases refuse
 	longPath string   // one beyond the usual bounds, in the snapshot or records that it was read from
 	sought   Session  // Apply's key in sessions; Session allocates one for each call
-	op       [1]Op    // where Apply decodes a request of one operation
+	ops      []Op     // room for Apply to decode a request in
+	steps    []step   // room for the checked operations
 
 	// Effects of the request being applied, for the caller of apply to carry out and clear.
 	Changes  []Change    // in order
@@ -194,7 +195,10 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 // for watchers. Every request takes a zxid, a refused one too (DM-37).
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.takeZxid()
-	q, ok := readRequest(raw, s.op[:])
+	q, ok := readRequest(raw, s.ops)
+	if q.Ops != nil {
+		defer func() { s.ops = recycled(q.Ops) }()
+	}
 	if !ok || q.Kind == ReqNumbered && s.Format < FormatClients ||
 		s.Format < FormatClaims && HasClaim(q.Ops) ||
 		s.Format < FormatLarge && q.Bounds == Wide ||
@@ -450,15 +454,14 @@ func (s *State) deleteTree(n *Znode, size int) {
 }
 
 func (s *State) cut(n *Znode) {
-	dir := zkpath.Parent(n.Path())
-	s.remove(n, s.Zxid)
+	dir := s.nodes.get(zkpath.Parent(n.Path()))
+	s.remove(n, dir, s.Zxid)
 	deleted := Change{Kind: Deleted, Path: n.Path(), ACL: n.ACL()}
 	if n.children() != nil {
 		deleted.tree = n
 	}
-	dirACL := s.nodes.get(dir).ACL()
-	s.Changes = append(s.Changes, deleted, Change{Kind: Children, Path: dir, ACL: dirACL})
-	s.record(Deleted, n, dirACL)
+	s.Changes = append(s.Changes, deleted, Change{Kind: Children, Path: dir.Path(), ACL: dir.ACL()})
+	s.record(Deleted, n, dir.ACL())
 }
 
 // unlinkBelow unlinks p's descendants. It updates a quota's usage once for each
@@ -492,12 +495,16 @@ func (s *State) unlinkBelow(p *Znode) {
 
 // txn performs all steps or none.
 func (s *State) txn(ops []Op, bounds Bounds, sess *Session, st Stamp) ([]Result, Code) {
-	var one [1]step // saves most requests an allocation
-	steps := slices.Grow(one[:0], len(ops))[:len(ops)]
-	d := s.newDraft(bounds, len(ops) > 1 || HasClaim(ops))
+	steps := slices.Grow(s.steps[:0], len(ops))[:len(ops)]
+	defer func() { s.steps = recycled(steps) }()
+	d := draft{tree: s.tree, bounds: bounds}
+	if len(ops) > 1 || HasClaim(ops) {
+		d.overlay, d.searches = make(map[string]draftNode, len(ops)), map[string]*search{}
+	}
 	failed, code := s.checkAll(&d, ops, steps, sess, st)
 	if code == ErrQuotaExceeded && s.Format >= formatDraining && slices.ContainsFunc(ops, s.consumes) {
-		d, st.Quota = s.newDraft(bounds, true), false
+		d = draft{tree: s.tree, bounds: bounds, overlay: map[string]draftNode{}, searches: map[string]*search{}}
+		st.Quota = false
 		if at, other := s.checkAll(&d, ops, steps, sess, st); other != 0 || d.fitsAsAWhole(steps) {
 			failed, code = at, other
 		}
@@ -515,6 +522,19 @@ func (s *State) txn(ops []Op, bounds Bounds, sess *Session, st Stamp) ([]Result,
 		results[i] = s.perform(&steps[i], sess)
 	}
 	return results, 0
+}
+
+// maxRecycled bounds the operations for which the state keeps room.
+const maxRecycled = 1024
+
+// recycled empties a buffer for the next request, so that it keeps no log entry
+// alive.
+func recycled[T any](used []T) []T {
+	if cap(used) > maxRecycled {
+		return nil
+	}
+	clear(used)
+	return used[:0]
 }
 
 // checkAll turns ops into steps, or returns the index and code of the first that
@@ -537,12 +557,12 @@ func (s *State) checkAll(d *draft, ops []Op, steps []step, sess *Session, st Sta
 }
 
 func (s *State) perform(p *step, sess *Session) Result {
-	for i := range p.before {
-		s.perform(&p.before[i], sess)
+	if p.mark != "" {
+		s.countDelivery(p.mark)
 	}
 	r := Result{Path: p.path}
 	switch p.op.Kind {
-	case Create:
+	case Create, Claim:
 		kind := nodeContainer
 		if s.Format >= formatParents {
 			kind = nodeParent

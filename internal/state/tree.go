@@ -10,18 +10,32 @@ import (
 
 func lessNode(a, b *Znode) bool { return a.Path() < b.Path() }
 
+// sequential is a znode with the number at the end of its name, which would take
+// too long to parse in every comparison.
+type sequential struct {
+	seq  int64
+	node *Znode
+}
+
+// sequentialOf reports false if n's name has no number.
+func sequentialOf(n *Znode) (sequential, bool) {
+	seq, ok := zkpath.Sequence(n.Path())
+	return sequential{seq, n}, ok
+}
+
 // lessSequence orders contenders whose names start with something random.
-func lessSequence(a, b *Znode) bool {
-	i, _ := zkpath.Sequence(a.Path())
-	j, _ := zkpath.Sequence(b.Path())
-	return i < j || i == j && a.Path() < b.Path()
+func lessSequence(a, b sequential) bool {
+	return a.seq < b.seq || a.seq == b.seq && a.node != b.node && lessNode(a.node, b.node)
 }
 
 // tree holds the znodes. It is changed in place, by one writer.
 type tree struct {
 	root  *Znode
 	nodes index
-	free  *freeList[*Znode] // shared by all directories
+
+	// These are shared by all directories.
+	free           *freeList[*Znode]
+	freeSequential *freeList[sequential]
 
 	OverSoft string // the last quota whose soft limit was exceeded; the caller resets it
 
@@ -64,15 +78,16 @@ const (
 func emptyTree() *tree {
 	free := newFreeList[*Znode](1024)
 	return &tree{
-		nodes:       index{seed: maphash.MakeSeed()},
-		free:        free,
-		owned:       map[SessionID]*sorted[*Znode]{},
-		reapable:    newSorted(lessNode, free),
-		quotas:      map[string]bool{},
-		acls:        map[string]*AccessList{},
-		queues:      map[string]*queueIndex{},
-		freeEntries: newFreeList[freeEntry](smallFreeList),
-		vers:        versions{epoch: 1, limit: ViewBytesMax},
+		nodes:          index{seed: maphash.MakeSeed()},
+		free:           free,
+		freeSequential: newFreeList[sequential](smallFreeList),
+		owned:          map[SessionID]*sorted[*Znode]{},
+		reapable:       newSorted(lessNode, free),
+		quotas:         map[string]bool{},
+		acls:           map[string]*AccessList{},
+		queues:         map[string]*queueIndex{},
+		freeEntries:    newFreeList[freeEntry](smallFreeList),
+		vers:           versions{epoch: 1, limit: ViewBytesMax},
 	}
 }
 
@@ -105,11 +120,11 @@ func (t *tree) link(n, p *Znode) {
 			dir.children = newSorted(lessNode, t.free)
 		}
 		btreeOf(dir.children).ReplaceOrInsert(n)
-		if _, ok := zkpath.Sequence(n.Path()); ok {
+		if numbered, ok := sequentialOf(n); ok {
 			if dir.sequence == nil {
-				dir.sequence = newSorted(lessSequence, t.free)
+				dir.sequence = newSorted(lessSequence, t.freeSequential)
 			}
-			btreeOf(dir.sequence).ReplaceOrInsert(n)
+			btreeOf(dir.sequence).ReplaceOrInsert(numbered)
 			t.indexJob(n, 1)
 		}
 	}
@@ -260,9 +275,8 @@ func (t *tree) setACL(n *Znode, acl []ACL) {
 	})
 }
 
-// remove takes a znode away. What was below it is unlinked already.
-func (t *tree) remove(n *Znode, zxid Zxid) {
-	p := t.nodes.get(zkpath.Parent(n.Path()))
+// remove takes n away from its parent p. What was below it is unlinked already.
+func (t *tree) remove(n, p *Znode, zxid Zxid) {
 	t.update(p, func() {
 		dir := p.ownExtra()
 		if _, ok := btreeOf(dir.children).Delete(n); !ok {
@@ -270,8 +284,8 @@ func (t *tree) remove(n *Znode, zxid Zxid) {
 		}
 		if btreeOf(dir.children).Len() == 0 {
 			dir.children, dir.sequence = nil, nil
-		} else if dir.sequence != nil {
-			btreeOf(dir.sequence).Delete(n)
+		} else if numbered, ok := sequentialOf(n); ok {
+			btreeOf(dir.sequence).Delete(numbered)
 		}
 		p.childrenChanged(zxid)
 	})
@@ -338,9 +352,10 @@ func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
 	if p.extra().sequence == nil {
 		return nil
 	}
-	btreeOf(p.extra().sequence).DescendLessOrEqual(n, func(o *Znode) bool {
-		if o != n && match(zkpath.Base(o.Path())) {
-			found = o
+	from, _ := sequentialOf(n)
+	btreeOf(p.extra().sequence).DescendLessOrEqual(from, func(o sequential) bool {
+		if o.node != n && match(zkpath.Base(o.node.Path())) {
+			found = o.node
 		}
 		return found == nil
 	})

@@ -110,7 +110,12 @@ func invariants(s *State) error {
 			}
 			return strings.Compare(a, b)
 		})
-		if got := inOrder(n.extra().sequence); !slices.Equal(got, numbered) {
+		var got []string
+		n.Numbered(nil, func(c *Znode) bool {
+			got = append(got, c.Path())
+			return true
+		})
+		if !slices.Equal(got, numbered) {
 			return fmt.Errorf("%s: sequence %q, want %q", path, got, numbered)
 		}
 		builtin := 0
@@ -247,7 +252,7 @@ func TestCounterNeverWraps(t *testing.T) {
 		}
 	}
 	last := ""
-	btreeOf(n.extra().sequence).Ascend(func(n *Znode) bool {
+	n.Numbered(nil, func(n *Znode) bool {
 		last = n.Path()
 		return true
 	})

@@ -44,11 +44,11 @@ type Content struct {
 // extras are the fields that most znodes do not need. Znodes that need only an
 // ACL share the extras in that list.
 type extras struct {
-	acl      *AccessList     // nil: the open ACL
-	children *sorted[*Znode] // by name; nil: none
-	sequence *sorted[*Znode] // sequential children by number; not for views
-	data     string          // if it is not in text
-	dataSum  uint32          // of data, so a child's change need not read it
+	acl      *AccessList         // nil: the open ACL
+	children *sorted[*Znode]     // by name; nil: none
+	sequence *sorted[sequential] // sequential children by number; not for views
+	data     string              // if it is not in text
+	dataSum  uint32              // of data, so a child's change need not read it
 	aversion int32
 	pzxid    Zxid      // relative to Czxid
 	creates  int64     // of children, ever: sequence numbers come from it (DM-25)

@@ -206,6 +206,8 @@ type Config struct {
 	ReapInterval time.Duration
 
 	// EnforceQuota makes hard quotas refuse writes. The leader's setting counts.
+	// Once all members support format 9, consumers can drain a queue that is at its
+	// quota. Their claims count as usage, which may so exceed the limit.
 	EnforceQuota bool
 
 	// RefuseTTL makes creates with a time to live fail with ErrUnimplemented. The

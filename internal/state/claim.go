@@ -164,7 +164,8 @@ func (s *State) countDelivery(mark string) {
 	s.account(mark, 1, 0) // which may exceed a soft limit
 	s.account(mark, -1, 0)
 	children := Change{Kind: Children, Path: entry.Path(), ACL: entry.ACL()}
-	s.Changes = append(s.Changes, Change{Kind: Created, Path: mark}, children, Change{Kind: Deleted, Path: mark}, children)
+	s.Changes = append(s.Changes, Change{Kind: Created, Path: mark}, children,
+		Change{Kind: Deleted, Path: mark}, children)
 	if s.Journal.On {
 		n := &Znode{Content{text: mark, Czxid: s.Zxid, Mzxid: s.Zxid, ctime: s.Now, mtime: s.Now, Null: true}}
 		s.record(Created, n, entry.ACL())

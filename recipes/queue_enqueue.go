@@ -110,12 +110,9 @@ func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (add
 	if err != nil {
 		return false, err
 	}
-	if err := opt.check(q.Path, q.names()); err != nil {
-		return false, err
-	}
-	prefix, err := q.names().prefix(opt.placement(s.Now()), s.Now())
+	prefix, err := q.entryPrefix(s, opt)
 	if err != nil {
-		return false, badArgument("enqueue", q.Path, err.Error())
+		return false, err
 	}
 	ops, err := q.steps(prefix, q.names().missing(), []T{item})
 	if err != nil {
@@ -131,6 +128,20 @@ func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (add
 		return err
 	})
 	return added, err
+}
+
+// entryPrefix checks opt, and returns the name of a new job's entry without its
+// number.
+func (q *Queue[T]) entryPrefix(s *zk.Session, opt EnqueueOptions) (string, error) {
+	if err := opt.check(q.Path, q.names()); err != nil {
+		return "", err
+	}
+	now := s.Now()
+	prefix, err := q.names().prefix(opt.placement(now), now)
+	if err != nil {
+		return "", badArgument("enqueue", q.Path, err.Error())
+	}
+	return prefix, nil
 }
 
 // insertUnique runs ops, which create an entry with that prefix, unless the job
@@ -166,7 +177,7 @@ func (q queueStore) reserveKeyOps(
 	if opt.Key == "" {
 		return nil, false, nil
 	}
-	z, err := peek(ctx, s, zkpath.Join(q.sideDir(layout.QueueKeys), layout.KeyPrefix+url.PathEscape(opt.Key)))
+	z, err := peek(ctx, s, q.keyPath(opt.Key))
 	if err != nil {
 		return nil, false, preferContextError(ctx, err)
 	}
@@ -180,6 +191,14 @@ func (q queueStore) reserveKeyOps(
 		}
 		ops = deleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion)
 	}
+	return append(ops, q.createKeyOp(opt)), false, nil
+}
+
+func (q queueStore) keyPath(key string) string {
+	return zkpath.Join(q.sideDir(layout.QueueKeys), layout.KeyPrefix+url.PathEscape(key))
+}
+
+func (q queueStore) createKeyOp(opt EnqueueOptions) zk.Op {
 	window := cmp.Or(opt.Window, defaultKeyWindow)
-	return append(ops, zk.OpCreate(z.Path, []byte(window.String()), zk.Parents).WithTTL(window)), false, nil
+	return zk.OpCreate(q.keyPath(opt.Key), []byte(window.String()), zk.Parents).WithTTL(window)
 }

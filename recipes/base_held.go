@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk"
 )
@@ -45,6 +46,8 @@ type grant struct {
 	free  func()          // ends the grant; may be called twice
 	gone  chan struct{}   // closed when cleanUp has finished
 	stale func() error    // may report the end before ctx does; may be nil
+
+	skipCleanUp func() bool // reports false if it is too late for that; set by begin
 
 	acking atomic.Bool // the holder is deleting the znode, which is not a loss
 
@@ -101,8 +104,37 @@ func watchContender(waiting context.Context, c contender) (*grant, error) {
 	return r, nil
 }
 
+// watchContenderLater is watchContender for one znode that was just created, and
+// that the holder will probably delete within d. It watches the znode only after
+// that, which saves a client a request.
+func watchContenderLater(c contender, d time.Duration) *grant {
+	lease := c.s.Context()
+	ctx, end := context.WithCancelCause(lease)
+	timer := time.AfterFunc(d, func() {
+		held, _, err := c.s.ContextWhile(ctx, c.path, c.token) // ctx frees it
+		if err != nil {
+			end(err)
+			return
+		}
+		context.AfterFunc(held, func() { end(context.Cause(held)) })
+	})
+	free := func() {
+		timer.Stop()
+		end(nil)
+	}
+	return &grant{contender: c, fence: c.token, lease: lease, ctx: ctx, free: free, gone: make(chan struct{}), refs: 1}
+}
+
+// freeDeleted ends a grant whose holder has deleted its znode.
+func (r *grant) freeDeleted() {
+	if r.skipCleanUp() {
+		close(r.gone)
+	}
+	r.free()
+}
+
 // begin starts the grant: from now on, its end deletes its znodes.
-func (r *grant) begin() { context.AfterFunc(r.ctx, r.cleanUp) }
+func (r *grant) begin() { r.skipCleanUp = context.AfterFunc(r.ctx, r.cleanUp) }
 
 // cleanUp deletes the znodes of a grant that has ended, unless they are already
 // gone. It runs once, in the background and without a deadline, so a holder

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 
 	"github.com/zk/zk"
 )
@@ -95,6 +96,11 @@ func labelOf(s *zk.Session) []byte {
 	if m := s.Member(); m != nil {
 		return fmt.Appendf(nil, "%s %v", m.ID(), s.ID())
 	}
-	host, _ := os.Hostname()
-	return fmt.Appendf(nil, "%s %v", cmp.Or(host, "client"), s.ID())
+	return fmt.Appendf(nil, "%s %v", hostLabel(), s.ID())
 }
+
+// hostLabel saves each claim a system call.
+var hostLabel = sync.OnceValue(func() string {
+	host, _ := os.Hostname()
+	return cmp.Or(host, "client")
+})

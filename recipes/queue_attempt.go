@@ -19,6 +19,7 @@ type attempt[T any] struct {
 	passed *passedJobs // of this loop
 	m      *Message[T]
 	ticket ticket // for the next job, if the acknowledgement has asked for one
+	handed bool   // the prefetcher acknowledges the job
 }
 
 // Why a job has no attempts left when it is claimed.
@@ -44,20 +45,39 @@ func (m *Message[T]) whyExhausted(left int) error {
 	return why
 }
 
-// handle runs the job, and then acknowledges, retries or dead-letters it. A
-// lost claim is not an error, because another worker gets the job.
-func (a *attempt[T]) handle(ctx context.Context) error {
+// handle runs the job, and then acknowledges, retries or dead-letters it.
+func (a *attempt[T]) handle(ctx context.Context) (err error) {
+	if p := a.prefetcher; p != nil {
+		if p.isSuspect(a.m) {
+			p.beginSuspect()
+			defer p.endSuspect()
+		}
+		if !a.m.Valid() { // it was lost while it waited
+			return nil
+		}
+	}
 	defer func() {
-		if a.m.Valid() { // release it after an error, which another worker may not get
-			a.m.Close()
+		if !a.handed {
+			err = a.conclude(err)
 		}
 	}()
-	err := a.decide(ctx)
+	err = a.decide(ctx)
 	if a.m.undelayed.Load() {
 		a.log.Warn("job is returned without its delay, because there is no room", "job", a.m.entry.name)
 		wait.Sleep(ctx, limitPause)
 	}
-	if a.m.Err() != nil || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrUnavailable) {
+	return err
+}
+
+// conclude releases a job that is still claimed, as after an error which another
+// worker may not get. It returns err, unless the claim is lost: then another worker
+// gets the job.
+func (a *attempt[T]) conclude(err error) error {
+	if !a.m.Valid() {
+		return nil
+	}
+	a.m.Close()
+	if errors.Is(err, ErrLost) || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrUnavailable) {
 		return nil
 	}
 	return err
@@ -110,8 +130,8 @@ func (a *attempt[T]) call() (failure error, canceled bool) {
 		defer cancel()
 	}
 	deleted := func() bool { return false }
-	if z := m.stored; z.record != nil {
-		exists, free, err := m.Session().ContextWhile(ctx, z.Path, zk.Token(z.Stat.Czxid))
+	if m.stored.record != nil {
+		exists, free, err := m.watchEntry(ctx)
 		if err != nil {
 			return err, noNode(err)
 		}
@@ -131,15 +151,32 @@ func (a *attempt[T]) call() (failure error, canceled bool) {
 		})()
 	}
 	m.inWork = true
+	began := time.Now()
 	failure = runJob(a.running, m.Session(), jobRun, a.path, func() error { return a.do(ctx, m) })
+	if a.prefetcher != nil {
+		a.prefetcher.observe(m, time.Since(began))
+	}
 	_, panicked := errors.AsType[*panicError](failure)
 	return failure, !panicked && deleted()
+}
+
+// watchEntry returns a context that ends with zk.ErrNoNode when the job is canceled.
+// That is the error if it is canceled already.
+func (m *Message[T]) watchEntry(ctx context.Context) (context.Context, context.CancelFunc, error) {
+	if m.exists != nil {
+		return m.exists, func() {}, context.Cause(m.exists)
+	}
+	return m.Session().ContextWhile(ctx, m.stored.Path, zk.Token(m.stored.Stat.Czxid))
 }
 
 // acknowledge removes a job that has succeeded, and asks for the next in the
 // same transaction. Not so after a job with an order key: that claim could not
 // choose the next job of the key, and would take a less urgent one.
 func (a *attempt[T]) acknowledge(ctx context.Context) error {
+	a.handed = a.prefetcher != nil && a.prefetcher.finish(a.m)
+	if a.handed {
+		return nil
+	}
 	key, _ := a.m.entry.keyAndID()
 	return a.remove(a.m.succeeded(), a.m.chosen && key == "" && ctx.Err() == nil)
 }
@@ -153,7 +190,7 @@ func (a *attempt[T]) remove(end outcome, next bool) error {
 		for {
 			a.ticket, err = m.end(ctx, end, next)
 			switch {
-			case err == nil || zk.MaybeApplied(err) || m.Err() != nil:
+			case err == nil || zk.MaybeApplied(err) || errors.Is(err, ErrLost) || m.Err() != nil:
 				return err
 			case next:
 				next = false

@@ -23,6 +23,15 @@ func ticketOf(s *zk.Session, results []zk.Result) ticket {
 	return ticket{contender{s: s, path: r.Path, token: zk.Token(r.Stat.Czxid)}}
 }
 
+// ticketsOf returns the tickets of a transaction that ends with n claims.
+func ticketsOf(s *zk.Session, results []zk.Result, n int) []ticket {
+	tickets := make([]ticket, n)
+	for i := range tickets {
+		tickets[i] = ticketOf(s, results[:len(results)-n+i+1])
+	}
+	return tickets
+}
+
 func (t *ticket) waits() bool { return !strings.HasPrefix(zkpath.Base(t.path), layout.EntryPrefix) }
 
 // discard deletes a ticket that no caller gets. Its claim is not an attempt.
@@ -64,11 +73,16 @@ func (q *Queue[T]) claimNext(ctx context.Context, s *zk.Session, mode pickMode) 
 
 // redeem is claimNext for a consumer that has a ticket.
 func (q *Queue[T]) redeem(ctx context.Context, t ticket, mode pickMode) (*Message[T], error) {
+	ready := !t.waits()
 	t, err := q.claimer.awaitClaim(ctx, q.store(), t, mode)
 	if err != nil {
 		return nil, err
 	}
-	return q.deliver(ctx, t, mode)
+	m, err := q.deliver(ctx, t, mode)
+	if m != nil {
+		m.fromBacklog = ready
+	}
+	return m, err
 }
 
 // deliver turns a claim into a message. It returns nil if the job or the claim
@@ -87,8 +101,7 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (_ *Mes
 		}
 		return nil, preferContextError(ctx, err)
 	}
-	r.begin()
-	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(m.stored.Stat.Cversion/2), attemptsOf(m.stored.Stat)
+	m.hold(r)
 	m.undecoded = mode == pickAny || mode == pickForWork && !q.claimer.mayRace() // Work may pass it on
 	if m.undecoded {
 		return m, nil
@@ -106,6 +119,12 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (_ *Mes
 	}
 	decoded = true
 	return m, nil
+}
+
+// hold begins the claim of a message whose entry has been read.
+func (m *Message[T]) hold(r *grant) {
+	r.begin()
+	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(m.stored.Stat.Cversion/2), attemptsOf(m.stored.Stat)
 }
 
 // loadAndWatch reads m's entry and watches its claim. A client does both in one

@@ -22,7 +22,8 @@ import (
 // A dead letter is an ordinary entry, so that every consumer can read it. Its
 // error is in a failure record, a znode of its own that the same transaction
 // creates. A mark in the entry's name is the name of the record: the id
-// dead-TOKEN, or the due time in layout CuratorDelay, which has no ids.
+// dead-TOKEN, or the due time in layout CuratorDelay, which has no ids. The jobs of
+// a batch share a token, so there the job's number follows it.
 const (
 	deadLetterID  = "dead-"
 	maxErrorBytes = 4096 // of the error text in a failure record
@@ -200,6 +201,9 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 		return err
 	}
 	id, now := fmt.Sprintf("%s%016x", deadLetterID, int64(m.Token())), m.Session().Now()
+	if m.prefetched {
+		id += fmt.Sprintf("%016x", m.entry.seq)
+	}
 	for due := now; ; due = due.Add(-time.Millisecond) {
 		p := q.names().placeDeadLetter(id, due)
 		prefix, err := q.names().prefix(p, now)

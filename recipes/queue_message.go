@@ -48,6 +48,10 @@ type Message[T any] struct {
 	inWork     bool   // Work has passed it to its function
 	failure    string // of this attempt, for the job's record
 
+	fromBacklog bool            // the ensemble had it ready, so there may be more
+	prefetched  bool            // it was claimed in a batch, whose jobs share a token
+	exists      context.Context // if not nil, it ends when the entry is deleted
+
 	undelayed atomic.Bool // a limit has made a Nack return the job without its delay
 
 	mu      sync.Mutex
@@ -87,7 +91,8 @@ func (m *Message[T]) Redelivered() bool { return m.deliveries > 1 }
 // only a hint. Claims of kazoo's and Curator's consumers leave no trace and are
 // not counted, so one of those may have done the work even if it is 1. A Nack
 // with a delay keeps the count, except for jobs that Curator has put into one
-// entry with others. It then counts up to 100, and no further.
+// entry with others. It then counts up to 100, and no further. With Retry.Prefetch
+// it also counts each time that the job was returned from a buffer.
 func (m *Message[T]) Deliveries() int { return m.deliveries }
 
 // Ack removes the job permanently. Errors: ErrLost if the claim was lost, so
@@ -130,8 +135,7 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 		return ticket{}, err
 	}
 	r := m.grant
-	own := append([]zk.Op{r.guard()}, onJob...)
-	own = append(own, zk.OpDelete(r.path, zk.AnyVersion))
+	own := m.appendFinishOps(make([]zk.Op, 0, len(onJob)+len(steps)+3), onJob)
 	if next {
 		steps = append(steps, zk.OpClaim(m.queue.Path, labelOf(r.s)))
 	}
@@ -141,7 +145,7 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 		if err != nil {
 			r.acking.Store(false)
 		} else {
-			r.free()
+			r.freeDeleted()
 		}
 		late.err = err
 		close(late.done)
@@ -151,7 +155,7 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 	}, append(own, steps...)...)
 	switch {
 	case err == nil:
-		r.free()
+		r.freeDeleted()
 		if next {
 			return ticketOf(r.s, results), nil
 		}
@@ -170,6 +174,13 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 	}
 	r.acking.Store(false)
 	return ticket{}, m.ackError(err, len(own))
+}
+
+// appendFinishOps appends the claim's guard, onJob, and the claim's deletion.
+func (m *Message[T]) appendFinishOps(ops, onJob []zk.Op) []zk.Op {
+	ops = append(ops, m.grant.guard())
+	ops = append(ops, onJob...)
+	return append(ops, zk.OpDelete(m.grant.path, zk.AnyVersion))
 }
 
 // awaitPending waits for an earlier acknowledgement whose outcome is unknown. It

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
@@ -63,8 +64,9 @@ func (q modelQueue) heldUp(i int) bool {
 	return key != "" && slices.ContainsFunc(q[:i], func(o *modelJob) bool { return o.OrderKey == key && o.end == "" })
 }
 
-// mayStart returns why job i must not be the next one, or nil.
-func (q modelQueue) mayStart(i int, now time.Time) error {
+// mayStart returns why job i must not be the next one, or nil. A job that was
+// prefetched may have been overtaken since, but only by one that was not free then.
+func (q modelQueue) mayStart(i int, now time.Time, prefetch bool) error {
 	j := q[i]
 	if j.end != "" || q.heldUp(i) || now.Add(modelSlack).Before(j.due) {
 		return errors.New("it has ended, is held up by its key, or is not due")
@@ -72,6 +74,9 @@ func (q modelQueue) mayStart(i int, now time.Time) error {
 	for k, o := range q {
 		free := o.end == "" && !q.heldUp(k) && o.due.Add(2*modelSlack).Before(now)
 		older := o.due.IsZero() && (k < i || !j.due.IsZero())
+		if prefetch && (o.OrderKey != "" || !o.due.IsZero()) {
+			continue
+		}
 		if free && (o.Priority < j.Priority || o.Priority == j.Priority && older) {
 			return fmt.Errorf("job %d, %+v, goes first", k, o)
 		}
@@ -102,7 +107,7 @@ func (j *modelJob) run(ctx context.Context, m *recipes.Message[int]) error {
 	return errors.New("down")
 }
 
-// Q-S4, Q-S9, Q-S12 and Q-S14 to Q-S16, with the options in random combinations.
+// Q-S4, Q-S9, Q-S12 and Q-S14 to Q-S16, Q-S20 and Q-S23, with the options in random combinations.
 func TestWorkFollowsTheModel(t *testing.T) {
 	for seed := range uint64(testsize.Pick(8, 40)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -112,9 +117,9 @@ func TestWorkFollowsTheModel(t *testing.T) {
 				jobs, dead := recipes.NewQueue[int](s, "/jobs"), recipes.NewQueue[int](s, "/dead")
 				model := enqueueRandomJobs(t, ctx, jobs, rand.New(rand.NewPCG(seed, 0)))
 				workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
-					retry := recipes.Retry[int]{After: modelDelay, Times: modelTimes, Failed: dead}
+					retry := recipes.Retry[int]{After: modelDelay, Times: modelTimes, Failed: dead, Prefetch: int(seed / 2 % 2 * 10)}
 					return jobs.Work(ctx, 1, retry, func(ctx context.Context, m *recipes.Message[int]) error {
-						if err := model.mayStart(m.Value, time.Now()); err != nil {
+						if err := model.mayStart(m.Value, time.Now(), retry.Prefetch > 0); err != nil {
 							t.Errorf("got job %d, %+v, want another: %v", m.Value, model[m.Value], err)
 						}
 						return model[m.Value].run(ctx, m)
@@ -126,12 +131,27 @@ func TestWorkFollowsTheModel(t *testing.T) {
 	}
 }
 
+type enqueueFunc func(context.Context, int, recipes.EnqueueOptions) (added bool, err error)
+
+func enqueueByOps(jobs *recipes.Queue[int]) enqueueFunc {
+	return func(ctx context.Context, job int, opt recipes.EnqueueOptions) (bool, error) {
+		ops, err := jobs.EnqueueOps(ctx, job, opt)
+		if err == nil {
+			_, err = jobs.Session.(*zk.Session).Txn(ctx, ops...)
+		}
+		if errors.Is(err, zk.ErrNodeExists) {
+			return false, nil
+		}
+		return err == nil, err
+	}
+}
+
 // enqueueRandomJobs also cancels some of them, and may limit the queue.
 func enqueueRandomJobs(t *testing.T, ctx context.Context, jobs *recipes.Queue[int], r *rand.Rand) (model modelQueue) {
-	must(t, jobs.SetLimit(ctx, r.IntN(2)))
+	must(t, jobs.SetLimit(ctx, r.IntN(3)/2))
 	for range 30 {
 		j := randomJob(r)
-		added, err := jobs.Enqueue(ctx, len(model), j.EnqueueOptions)
+		added, err := [...]enqueueFunc{jobs.Enqueue, enqueueByOps(jobs)}[r.IntN(2)](ctx, len(model), j.EnqueueOptions)
 		if want := !model.isDuplicate(j); added != want || err != nil {
 			t.Fatalf("enqueueing %+v: got %v, %v, want %v", j, added, err, want)
 		}

@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -34,6 +35,23 @@ type Retry[T any] struct {
 	// Grace is how long running jobs have to finish once Work is stopping. Their
 	// contexts are canceled only then. No job starts meanwhile.
 	Grace time.Duration
+
+	// Prefetch is how many jobs Work may claim before a worker is free for them, at
+	// most 1000. With more than 0, Work also acknowledges jobs in batches, while it
+	// starts the next ones. That is much faster for a backlog of jobs that take less
+	// than 50 ms, and does nothing for others or in a queue with a limit. It needs
+	// layout Kazoo, and Times must not be 1.
+	//
+	// The jobs wait in a buffer of at most 4 MiB. They are returned to the queue,
+	// without losing an attempt, if one has waited for 200 ms, at a pause, and when
+	// Work stops. Meanwhile they count as running, and more urgent jobs wait behind
+	// them. The jobs of a batch share a Token.
+	//
+	// A crash or a lost session also costs an attempt of each job in the buffer, and
+	// repeats the finished jobs that were not yet acknowledged. So Work does not
+	// prefetch while it runs a job that has come back from a crash, or is on its last
+	// attempt. Order keys and Message.AckWith keep their guarantees.
+	Prefetch int
 }
 
 // maxRetryDelay bounds the delay before a retry.
@@ -70,7 +88,7 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // job with Message.Nack. Every other delivery counts, also one that ends because
 // the process crashes or loses its session. So a job that crashes its worker runs
 // at most retry.Times times. A crash uses up an attempt of every job that the
-// process was running.
+// process was running, or had prefetched: see Retry.Prefetch.
 //
 // If do panics or calls runtime.Goexit, the attempt has failed. That is logged
 // with do's stack, and Work continues.
@@ -102,13 +120,14 @@ func (q *Queue[T]) Work(
 	if err != nil {
 		return err
 	}
-	w := worker[T]{path: q.Path, receive: q.receive, retry: retry, do: do}
+	w := worker[T]{path: q.Path, queue: q, receive: q.receive, retry: retry, do: do}
 	return w.run(ctx, s, n)
 }
 
 // worker is one call of Work.
 type worker[T any] struct {
 	path    string
+	queue   *Queue[T] // nil for a ShardedQueue
 	receive func(context.Context, pickMode) (*Message[T], error)
 	retry   Retry[T]
 	do      func(context.Context, *Message[T]) error
@@ -116,6 +135,8 @@ type worker[T any] struct {
 	mode    pickMode
 	log     *slog.Logger
 	running context.Context // of the jobs; it ends retry.Grace after that of the loops
+
+	prefetcher *prefetcher[T] // nil without retry.Prefetch
 }
 
 func (w *worker[T]) check(n int) error {
@@ -131,6 +152,12 @@ func (w *worker[T]) check(n int) error {
 		why = "Retry.Times needs Retry.Failed"
 	case r.Failed != nil && (r.Failed.names() == nil || zk.ValidPath(r.Failed.Path) != nil):
 		why = "Retry.Failed has an invalid Layout or Path"
+	case r.Prefetch < 0 || r.Prefetch > maxPrefetch:
+		why = fmt.Sprintf("Retry.Prefetch is from 0 to %d", maxPrefetch)
+	case r.Prefetch > 0 && r.Times == 1:
+		why = "Retry.Prefetch needs more than one attempt, because a crash costs one of jobs that have not started"
+	case r.Prefetch > 0 && (w.queue == nil || !w.queue.names().hasClaims()):
+		why = "only layout Kazoo has Retry.Prefetch"
 	default:
 		return nil
 	}
@@ -156,13 +183,19 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 		w.running, cancel = outlastContext(some, w.retry.Grace)
 		defer cancel()
 	}
-	ends := make(chan error, n)
+	ends, started := make(chan error, n+1), n
+	report := func(err error) { ends <- err }
+	if w.retry.Prefetch > 0 {
+		w.prefetcher = newPrefetcher(w, n)
+		go runAndReport(func() error { return w.prefetcher.run(some) }, report)
+		started++
+	}
 	for range n {
-		go runAndReport(func() error { return Again(some, w.loop) }, func(err error) { ends <- err })
+		go runAndReport(func() error { return Again(some, w.loop) }, report)
 	}
 	first := <-ends
 	stop()
-	for range n - 1 {
+	for range started - 1 {
 		logPanic(w.log, "worker panicked", <-ends)
 	}
 	return first
@@ -199,12 +232,18 @@ func (w *worker[T]) loop(ctx context.Context) error {
 	}
 }
 
-// next receives a job, with the ticket of the last attempt if that got one.
+// next receives a job: with the ticket of the last attempt if that got one, or else
+// from the buffer if that has one.
 func (w *worker[T]) next(ctx context.Context, last *attempt[T]) (*Message[T], error) {
 	if last.ticket.s != nil {
 		m, err := last.m.queue.redeem(ctx, last.ticket, w.mode)
 		if m != nil || err != nil && !errors.Is(err, errRace) && !sessionOver(err) {
 			return m, err
+		}
+	}
+	if w.prefetcher != nil && ctx.Err() == nil {
+		if m := w.prefetcher.take(); m != nil {
+			return m, nil
 		}
 	}
 	return w.receive(ctx, w.mode)

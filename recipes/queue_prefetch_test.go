@@ -1,0 +1,394 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+type (
+	intRetry = recipes.Retry[int]
+	intJob   = recipes.Message[int]
+)
+
+// fillQueue adds the jobs from 0 to n-1. Each even one has its number as its id.
+func fillQueue(t *testing.T, ctx context.Context, q *intQueue, n int) {
+	t.Helper()
+	var ops []zk.Op
+	for job := range n {
+		var opt recipes.EnqueueOptions
+		if job%2 == 0 {
+			opt = recipes.EnqueueOptions{ID: fmt.Sprint(job), Keep: time.Hour}
+		}
+		ops = append(ops, enqueueOps(t, ctx, q, job, opt)...)
+		if len(ops) > 15 || job == n-1 {
+			_, err := sessionOf(t, q.Session).Txn(ctx, ops...)
+			must(t, err)
+			ops = nil
+		}
+	}
+}
+
+// runCounts counts how often each job has started.
+type runCounts struct {
+	mu   sync.Mutex
+	runs map[int]int
+}
+
+func (c *runCounts) add(job int) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.runs == nil {
+		c.runs = map[int]int{}
+	}
+	c.runs[job]++
+	return c.runs[job]
+}
+
+func (c *runCounts) jobs() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.runs)
+}
+
+// firstAttempts returns a function for Work that wants no job to run twice or to
+// have lost an attempt.
+func (c *runCounts) firstAttempts(t *testing.T) func(context.Context, *intJob) error {
+	return func(_ context.Context, m *intJob) error {
+		if n := c.add(m.Value); n != 1 || m.Attempt() != 1 {
+			t.Errorf("job %d: got run %d and attempt %d, want the first", m.Value, n, m.Attempt())
+		}
+		return nil
+	}
+}
+
+func awaitEmpty[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T]) {
+	t.Helper()
+	eventually(t, "the queue does not become empty", func() bool {
+		n, err := q.Len(ctx)
+		return n == 0 && err == nil
+	})
+}
+
+// Q-L6
+func TestPrefetchCostsAFewWritesForABacklog(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		const jobs = 300
+		q := newQueue(session(t, ctx, c.Member(0)))
+		fillQueue(t, ctx, q, jobs)
+		before, next, result := writesOf(c), 0, []byte{0}
+		workUntil(t, ctx, q, 0, func(ctx context.Context) error {
+			return q.Work(ctx, 1, intRetry{Prefetch: 100}, func(_ context.Context, m *intJob) error {
+				if m.Value != next {
+					t.Errorf("got job %d, want %d", m.Value, next)
+				}
+				next, result[0], m.Result = m.Value+1, byte(m.Value), result
+				return nil
+			})
+		})
+		if writes := writesOf(c) - before; writes > jobs/5 {
+			t.Errorf("got %d writes for %d jobs, want at most %d", writes, jobs, jobs/5)
+		}
+		if job, err := q.Job(ctx, "200"); job.Status != recipes.JobDone || !slices.Equal(job.Result, []byte{200}) {
+			t.Errorf("got %+v, %v, want a job that is done, with the result 200", job, err)
+		}
+		residue(t, ctx, c, "/q/waiting")
+	})
+}
+
+// stuckWorker is a Work with a full buffer, whose only loop is in job stuckAt of
+// stuckJobs until resume.
+type stuckWorker struct {
+	runCounts
+	q            *intQueue
+	s            *zk.Session
+	job          context.Context
+	resume, stop func()
+}
+
+const stuckAt, stuckJobs, stuckPrefetch = 21, 40, 8
+
+func withStuckWorker(t *testing.T, fn func(t *testing.T, ctx context.Context, w *stuckWorker)) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c) // a move takes longer than a job stays in the buffer
+		w := &stuckWorker{s: session(t, ctx, c.Member(0))}
+		w.q = newQueue(session(t, ctx, c.Member(0)))
+		fillQueue(t, ctx, w.q, stuckJobs)
+		stuck, resumed := make(chan context.Context, 1), make(chan struct{})
+		w.resume = sync.OnceFunc(func() { close(resumed) })
+		w.stop = startWork(t, ctx, w.q, 1, intRetry{Prefetch: stuckPrefetch}, func(ctx context.Context, m *intJob) error {
+			if m.Value == stuckAt && m.Attempt() == 1 {
+				stuck <- ctx
+				select {
+				case <-resumed:
+				case <-ctx.Done():
+				}
+			} else if m.Value == stuckAt {
+				return nil
+			}
+			return w.firstAttempts(t)(ctx, m)
+		})
+		defer w.stop()
+		w.job = soon(t, "the job does not start", stuck)
+		synctest.Wait()
+		if n := len(names(t, ctx, w.s, "/q/taken")) - 1; n < stuckPrefetch-1 || n > stuckPrefetch {
+			t.Fatalf("got %d jobs in the buffer, want %d or one less", n, stuckPrefetch)
+		}
+		fn(t, ctx, w)
+	})
+}
+
+func (w *stuckWorker) awaitClaims(t *testing.T, ctx context.Context, n int) {
+	t.Helper()
+	eventually(t, fmt.Sprintf("the queue does not have %d claims", n), func() bool {
+		synctest.Wait()
+		return len(names(t, ctx, w.s, "/q/taken")) == n
+	})
+}
+
+// Q-S21
+func TestPrefetchReturnsItsBuffer(t *testing.T) {
+	for name, tc := range map[string]struct {
+		cause  func(ctx context.Context, w *stuckWorker) error
+		within time.Duration
+		claims int
+	}{
+		"behind a slow job": {func(context.Context, *stuckWorker) error { return nil }, 300 * time.Millisecond, 1},
+		"at a pause":        {func(ctx context.Context, w *stuckWorker) error { return w.q.SetPaused(ctx, true) }, 100 * time.Millisecond, 1},
+		"at a limit":        {func(ctx context.Context, w *stuckWorker) error { return w.q.SetLimit(ctx, 5) }, 100 * time.Millisecond, 1},
+		"at a shutdown":     {func(_ context.Context, w *stuckWorker) error { w.stop(); return nil }, 100 * time.Millisecond, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStuckWorker(t, func(t *testing.T, ctx context.Context, w *stuckWorker) {
+				began := time.Now()
+				must(t, tc.cause(ctx, w))
+				w.awaitClaims(t, ctx, tc.claims)
+				if took := time.Since(began); took > tc.within {
+					t.Errorf("got the buffer back after %v, want at most %v", took, tc.within)
+				}
+				must(t, w.q.SetPaused(ctx, false))
+				defer startWork(t, ctx, newQueue(w.s), 1, intRetry{}, w.firstAttempts(t))()
+				eventually(t, "another worker does not get the jobs", func() bool { return w.jobs() >= stuckJobs-1 })
+				w.resume()
+				awaitEmpty(t, ctx, w.q)
+			})
+		})
+	}
+}
+
+// Q-S15
+func TestPrefetchedJobIsCanceled(t *testing.T) {
+	withStuckWorker(t, func(t *testing.T, ctx context.Context, w *stuckWorker) {
+		if canceled, err := w.q.Cancel(ctx, fmt.Sprint(stuckAt+3)); !canceled {
+			t.Fatalf("got false, %v, want the job canceled", err)
+		}
+		synctest.Wait()
+		w.resume()
+		awaitEmpty(t, ctx, w.q)
+		if w.jobs() != stuckJobs-1 || w.add(stuckAt+3) != 1 {
+			t.Errorf("got %d jobs, want all but the canceled one", w.jobs())
+		}
+	})
+}
+
+func TestPrefetchedJobLearnsThatItsClaimIsGone(t *testing.T) {
+	withStuckWorker(t, func(t *testing.T, ctx context.Context, w *stuckWorker) {
+		must(t, w.s.Delete(ctx, fmt.Sprintf("/q/taken/entry-100-%010d", stuckAt), zk.AnyVersion))
+		soon(t, "the job's context does not end", w.job.Done())
+		wants(t, context.Cause(w.job), recipes.ErrLost)
+		awaitEmpty(t, ctx, w.q)
+	})
+}
+
+// The job is deleted as it finishes, which fails the transaction of its batch.
+func TestPrefetchAcknowledgesTheRestOfARefusedBatch(t *testing.T) {
+	withStuckWorker(t, func(t *testing.T, ctx context.Context, w *stuckWorker) {
+		must(t, w.s.Delete(ctx, fmt.Sprintf("/q/entries/entry-100-%010d", stuckAt+2), zk.AnyVersion))
+		w.resume()
+		awaitEmpty(t, ctx, w.q)
+		w.awaitClaims(t, ctx, 0)
+	})
+}
+
+// Q-S22
+func TestPoisonJobTakesNoPrefetchedJobToTheDeadLetters(t *testing.T) {
+	for name, delay := range map[string]time.Duration{"ready": 0, "delayed": time.Second} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				const jobs, poison = 60, 30
+				s := session(t, ctx, c.Member(0))
+				q, dead := newQueue(s), recipes.NewQueue[int](s, "/dead")
+				for job := range jobs {
+					_, err := q.Enqueue(ctx, job, recipes.EnqueueOptions{Delay: delay})
+					must(t, err)
+				}
+				var ran runCounts
+				for left := jobs; left > 0; left, _ = q.Len(ctx) {
+					own := session(t, ctx, c.Member(0))
+					some, stop := context.WithTimeout(ctx, 5*time.Second)
+					newQueue(own).Work(some, 1, intRetry{Prefetch: 20, Times: 2, Failed: dead}, func(_ context.Context, m *intJob) error {
+						ran.add(m.Value)
+						if m.Value == poison {
+							synctest.Wait() // for the buffer to fill
+							return own.Close()
+						}
+						return nil
+					})
+					stop()
+				}
+				letters := listJobs(t, ctx, dead)
+				if len(letters) != 1 || letters[0].Value != poison || ran.jobs() != jobs {
+					t.Errorf("got %d jobs and the dead letters %+v, want %d and only job %d", ran.jobs(), letters, jobs, poison)
+				}
+			})
+		})
+	}
+}
+
+// Q-S21: the jobs suddenly become large.
+func TestPrefetchBoundsItsBytes(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		const small, large = 20, 8
+		s := session(t, ctx, c.Member(0))
+		q := &recipes.Queue[[]byte]{Session: s, Path: "/q", Codec: recipes.Raw{}}
+		must(t, q.PutAll(ctx, make([][]byte, small)...))
+		for range large {
+			must(t, q.Put(ctx, make([]byte, 1<<20)))
+		}
+		var runs atomic.Int32
+		claims := make(chan int, 1)
+		defer startWork(t, ctx, q, 1, recipes.Retry[[]byte]{Prefetch: 100}, func(context.Context, *recipes.Message[[]byte]) error {
+			if runs.Add(1) == small {
+				synctest.Wait()
+				claims <- len(names(t, ctx, s, "/q/taken"))
+			}
+			return nil
+		})()
+		if n := <-claims; n > 1+4 {
+			t.Errorf("got %d claims, want the running job and at most 4 MiB", n)
+		}
+		awaitEmpty(t, ctx, q)
+	})
+}
+
+// Q-S10 and Q-S13, for neighbours in a batch.
+func TestPrefetchedJobsFailOneByOne(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		raw := &recipes.Queue[[]byte]{Session: s, Path: "/jobs", Codec: recipes.Raw{}}
+		for _, job := range strings.Fields(strings.Repeat(`"ok" `, 20) + `"stop" "stop" "stop" "panic" "ack" { 7 "ok" "ok"`) {
+			must(t, raw.Put(ctx, []byte(job)))
+		}
+		jobs, dead := recipes.NewQueue[string](s, "/jobs"), recipes.NewQueue[string](s, "/dead")
+		retry := recipes.Retry[string]{Prefetch: 20, Times: 2, Failed: dead}
+		stop := startWork(t, ctx, jobs, 2, retry, func(ctx context.Context, m *textMessage) error {
+			switch {
+			case m.Value == "panic":
+				panic("no")
+			case m.Value == "ack":
+				return m.AckWith(ctx, zk.OpCreate("/acked-", nil, zk.Sequential))
+			case m.Value == "stop":
+				return recipes.ErrGiveUp
+			}
+			return nil
+		})
+		eventually(t, "the jobs do not end", func() bool {
+			n, _ := jobs.Len(ctx)
+			return n == 1
+		})
+		stop()
+		if left := names(t, ctx, s, "/dead/errors"); len(left) != 5 {
+			t.Errorf("got the dead letters %q, want three that gave up, the panic, and what is not JSON", left)
+		}
+		if left, err := raw.Take(ctx); string(left) != "7" {
+			t.Errorf("got %q, %v, want the job that another release may decode", left, err)
+		}
+	})
+}
+
+// Q-S18
+func TestPrefetchDrainsAtALimit(t *testing.T) {
+	for name, cfg := range map[string]zk.Config{
+		"of operations": {MaxTxnOps: 24}, "of ephemerals": {MaxEphemerals: 5}, "of the tree": {MaxDataBytes: 1 << 20},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{Base: cfg}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				s := session(t, ctx, c.Member(0))
+				q := newQueue(s)
+				fillQueue(t, ctx, q, 40)
+				for size := int(cfg.MaxDataBytes / 4); size > 0; size /= 4 {
+					for err := error(nil); err == nil; {
+						_, err = s.Create(ctx, "/fill-", make([]byte, size), zk.Sequential)
+					}
+				}
+				var ran runCounts
+				defer startWork(t, ctx, q, 2, intRetry{Prefetch: 20}, ran.firstAttempts(t))()
+				awaitEmpty(t, ctx, q)
+			})
+		})
+	}
+}
+
+// Every fifth instance does not prefetch, as those of earlier releases.
+func TestPrefetchSharesABacklogAmongManyInstances(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		const instances, jobs, each = 50, 500, 200 * time.Microsecond
+		q := newQueue(session(t, ctx, c.Member(0)))
+		fillQueue(t, ctx, q, jobs)
+		var ran runCounts
+		for i := range instances {
+			own := newQueue(session(t, ctx, c.Member(0)))
+			defer startWork(t, ctx, own, 1, intRetry{Prefetch: 10 * (i % 5)}, func(ctx context.Context, m *intJob) error {
+				<-time.After(each)
+				return ran.firstAttempts(t)(ctx, m)
+			})()
+		}
+		awaitEmpty(t, ctx, q)
+	})
+}
+
+func TestPrefetchSavesADistantClientRoundTrips(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		const jobs, oneWay = 300, 150 * time.Millisecond
+		q := newQueue(session(t, ctx, c.Member(0)))
+		fillQueue(t, ctx, q, jobs)
+		client, err := c.Client(ctx, "far")
+		must(t, err)
+		defer client.Close()
+		c.ClientNetwork().Slow("far", zktest.Name(0), oneWay)
+		var ran runCounts
+		began := time.Now()
+		defer startWork(t, ctx, newQueue(client), 1, intRetry{Prefetch: 100}, ran.firstAttempts(t))()
+		awaitEmpty(t, ctx, q)
+		if trips := int(time.Since(began) / (2 * oneWay)); trips == 0 || trips > jobs/3 {
+			t.Errorf("got %d round trips for %d jobs, want from 1 to %d", trips, jobs, jobs/3)
+		}
+	})
+}
+
+func TestBadPrefetchIsRefused(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		do := func(context.Context, *intJob) error { return errors.New("no job must run") }
+		for _, retry := range []intRetry{{Prefetch: -1}, {Prefetch: 1001}, {Prefetch: 1, Times: 1, Failed: newQueue(s)}} {
+			wants(t, newQueue(s).Work(ctx, 1, retry, do), zk.ErrBadArguments)
+		}
+		wants(t, curatorQueue(s).Work(ctx, 1, intRetry{Prefetch: 1}, do), zk.ErrBadArguments)
+		wants(t, recipes.NewShardedQueue[int](s, "/s").Work(ctx, 1, intRetry{Prefetch: 1}, do), zk.ErrBadArguments)
+	})
+}

@@ -66,6 +66,7 @@ func (r *run) kinds() []part {
 		r.jobsPart(),
 		r.freshPart(),
 		r.orderedPart(),
+		r.prefetchPart(),
 	}
 }
 

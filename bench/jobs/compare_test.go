@@ -4,6 +4,7 @@ package jobs
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"slices"
 	"strconv"
@@ -30,27 +31,60 @@ type queue interface {
 	work(ctx context.Context, at, n int, do func(job string)) error
 }
 
+// batcher is a queue that can add many jobs at once.
+type batcher interface {
+	putAll(ctx context.Context, at int, jobs []string) error
+}
+
 // workload is a row of the table.
 type workload struct{ workers, jobs int }
 
 var queues atomic.Int64
 
-// drain fills a new queue with jobs of 100 bytes, and returns how many of them the
-// workers start in a second. It fails unless each runs.
-func (s system) drain(tb testing.TB, w workload) (rate float64) {
+const batchSize = 100
+
+// fill adds n jobs of 100 bytes, and returns how many the producers add in a second.
+// A batch of more than 1 needs a batcher.
+func fill(tb testing.TB, q queue, n, producers, batch int) (rate float64) {
 	tb.Helper()
-	q := s.open(tb, fmt.Sprint("q", queues.Add(1)))
-	ctx, stop := context.WithTimeout(tb.Context(), 5*time.Minute)
-	defer stop()
-	var next atomic.Int64
-	together(tb, 64, func(i int) error {
-		for job := next.Add(1); job <= int64(w.jobs); job = next.Add(1) {
-			if err := q.put(ctx, i%servers, fmt.Sprintf("%-100d", job-1)); err != nil {
+	batches := make(chan []string, n/batch+1)
+	jobs := make([]string, n)
+	for i := range jobs {
+		jobs[i] = fmt.Sprintf("%-100d", i)
+	}
+	for b := range slices.Chunk(jobs, batch) {
+		batches <- b
+	}
+	close(batches)
+	began := time.Now()
+	together(tb, producers, func(i int) (err error) {
+		for b := range batches {
+			if batch == 1 {
+				err = q.put(tb.Context(), i%servers, b[0])
+			} else {
+				err = q.(batcher).putAll(tb.Context(), i%servers, b)
+			}
+			if err != nil {
 				return err
 			}
 		}
 		return nil
 	})
+	return float64(n) / time.Since(began).Seconds()
+}
+
+// drain fills a new queue, and returns how many of its jobs the workers start in a
+// second. It fails unless each runs.
+func (s system) drain(tb testing.TB, w workload) (rate float64) {
+	tb.Helper()
+	q := s.open(tb, fmt.Sprint("q", queues.Add(1)))
+	ctx, stop := context.WithTimeout(tb.Context(), 5*time.Minute)
+	defer stop()
+	if _, ok := q.(batcher); ok {
+		fill(tb, q, w.jobs, servers, batchSize)
+	} else {
+		fill(tb, q, w.jobs, 64, 1)
+	}
 	ran, left := make([]atomic.Bool, w.jobs), atomic.Int64{}
 	left.Store(int64(w.jobs))
 	began := sync.OnceValue(time.Now)
@@ -91,11 +125,17 @@ func check(tb testing.TB, err error) {
 	}
 }
 
+var rounds = flag.Int("rounds", 5, "measured rounds of each cell, after one that warms up")
+
+// warmMedian returns the median of all rates but the first.
+func warmMedian(rates []float64) float64 {
+	return slices.Sorted(slices.Values(rates[1:]))[(len(rates)-1)/2]
+}
+
 // BenchmarkJobs prints how fast each system drains a backlog of jobs that do
 // nothing. The systems take turns. The first round of each row only warms them up,
 // and the table has the medians of the others, with their ratio to NATS.
 func BenchmarkJobs(b *testing.B) {
-	const rounds = 5
 	systems := slices.Concat(startZK(b), startNATS(b), startRiver(b))
 	base := slices.IndexFunc(systems, func(s system) bool { return s.name == "NATS" })
 	fmt.Print("\n| workers | backlog")
@@ -105,15 +145,14 @@ func BenchmarkJobs(b *testing.B) {
 	fmt.Printf(" |\n|--:|--:%s|\n", strings.Repeat("|--:", len(systems)))
 	for _, w := range []workload{{1, 1000}, {64, 2500}, {64, 25_000}} {
 		rates := make([][]float64, len(systems))
-		for range 1 + rounds {
+		for range 1 + *rounds {
 			for i, s := range systems {
 				rates[i] = append(rates[i], s.drain(b, w))
 			}
 		}
-		median := func(i int) float64 { return slices.Sorted(slices.Values(rates[i][1:]))[rounds/2] }
 		fmt.Printf("| %d | %d", w.workers, w.jobs)
 		for i := range systems {
-			fmt.Printf(" | %.0f (%.1f)", median(i), median(i)/median(base))
+			fmt.Printf(" | %.0f (%.1f)", warmMedian(rates[i]), warmMedian(rates[i])/warmMedian(rates[base]))
 		}
 		fmt.Println(" |")
 	}

@@ -7,4 +7,7 @@
 // Without -postgres it skips River. With it, it creates the schema zk_bench in
 // that database, and drops it afterwards. The package is a module of its own,
 // because nothing else needs NATS or River.
+//
+// With -bench Prefetch it prints only what prefetching and batches gain. Add
+// /WORDS to choose rows, as for a profile.
 package jobs

@@ -92,6 +92,27 @@ func (q *natsQueue) put(ctx context.Context, at int, job string) error {
 	return err
 }
 
+func (q *natsQueue) putAll(ctx context.Context, at int, jobs []string) error {
+	var sent []jetstream.PubAckFuture
+	for _, job := range jobs {
+		f, err := q.conns[at].PublishAsync(q.name, []byte(job))
+		if err != nil {
+			return err
+		}
+		sent = append(sent, f)
+	}
+	for _, f := range sent {
+		select {
+		case <-f.Ok():
+		case err := <-f.Err():
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
 func (q *natsQueue) work(ctx context.Context, at, n int, do func(string)) error {
 	var all sync.WaitGroup
 	for range n {

@@ -44,25 +44,50 @@ func startZK(tb testing.TB) []system {
 		tb.Cleanup(func() { client.Close() })
 		inside, clients = append(inside, m), append(clients, client)
 	}
-	return []system{zkSystem("zk", inside), zkSystem("zk's clients", clients)}
+	return []system{
+		zkSystem("zk", inside, 0), zkSystem("zk's clients", clients, 0),
+		zkSystem("zk, prefetching", inside, prefetch), zkSystem("zk's clients, prefetching", clients, prefetch),
+	}
 }
 
-func zkSystem(name string, sources []zk.SessionSource) system {
+// prefetch is as many jobs as NATS fetches ahead by default.
+const prefetch = 500
+
+func zkSystem(name string, sources []zk.SessionSource, prefetch int) system {
 	return system{name, func(_ testing.TB, name string) queue {
-		var q zkQueue
+		q := zkQueue{retry: recipes.Retry[string]{Prefetch: prefetch}}
 		for _, s := range sources {
-			q = append(q, recipes.NewQueue[string](s, "/"+name))
+			q.at = append(q.at, recipes.NewQueue[string](s, "/"+name))
 		}
 		return q
 	}}
 }
 
-type zkQueue []*recipes.Queue[string]
+type zkQueue struct {
+	at    []*recipes.Queue[string]
+	retry recipes.Retry[string]
+}
 
-func (q zkQueue) put(ctx context.Context, at int, job string) error { return q[at].Put(ctx, job) }
+func (q zkQueue) put(ctx context.Context, at int, job string) error { return q.at[at].Put(ctx, job) }
+
+func (q zkQueue) putAll(ctx context.Context, at int, jobs []string) error {
+	var batch []zk.Op
+	for _, job := range jobs {
+		ops, err := q.at[at].EnqueueOps(ctx, job, recipes.EnqueueOptions{})
+		if err != nil {
+			return err
+		}
+		batch = append(batch, ops...)
+	}
+	s, err := q.at[at].Session.Session(ctx)
+	if err == nil {
+		_, err = s.Txn(ctx, batch...)
+	}
+	return err
+}
 
 func (q zkQueue) work(ctx context.Context, at, n int, do func(string)) error {
-	return q[at].Work(ctx, n, recipes.Retry[string]{}, func(_ context.Context, m *recipes.Message[string]) error {
+	return q.at[at].Work(ctx, n, q.retry, func(_ context.Context, m *recipes.Message[string]) error {
 		do(m.Value)
 		return nil
 	})

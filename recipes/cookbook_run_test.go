@@ -456,6 +456,20 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("%d are left, %v, want 0 and no error", n, err)
 		}
 	},
+	"produceBatch, consumeQuickly": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		must(t, produceBatch(ctx, m, strings.Split("abcdefghijklmnopqrst", "")))
+		wants(t, produceBatch(ctx, m, []string{"z", "a"}), zk.ErrNodeExists)
+		var runs atomic.Int32
+		workUntil(t, ctx, recipes.NewQueue[string](m, "/app/jobs"), 0, func(ctx context.Context) error {
+			return consumeQuickly(ctx, m, func(context.Context, string) error {
+				runs.Add(1)
+				return nil
+			})
+		})
+		if runs.Load() != 20 {
+			t.Errorf("got %d runs, want one for each of the 20 jobs", runs.Load())
+		}
+	},
 	"snooze": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		must(t, produce(ctx, m))
 		var runs atomic.Int32

@@ -346,6 +346,31 @@ func produce(ctx context.Context, m *zk.Member) error {
 	return err
 }
 
+func produceBatch(ctx context.Context, m *zk.Member, orders []string) error {
+	jobs := recipes.NewQueue[string](m, "/app/jobs")
+	var batch []zk.Op
+	for _, order := range orders {
+		ops, err := jobs.EnqueueOps(ctx, "ship "+order, recipes.EnqueueOptions{ID: order})
+		if err != nil {
+			return err
+		}
+		batch = append(batch, ops...)
+	}
+	s, err := m.Session(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = s.Txn(ctx, batch...) // all jobs or none
+	return err
+}
+
+func consumeQuickly(ctx context.Context, m *zk.Member, work func(ctx context.Context, job string) error) error {
+	jobs := recipes.NewQueue[string](m, "/app/jobs")
+	return jobs.Work(ctx, 8, recipes.Retry[string]{Prefetch: 500}, func(ctx context.Context, job *recipes.Message[string]) error {
+		return work(ctx, job.Value)
+	})
+}
+
 func consume(ctx context.Context, m *zk.Member, work func(ctx context.Context, job string) error) error {
 	jobs, dead := recipes.NewQueue[string](m, "/app/jobs"), recipes.NewQueue[string](m, "/app/dead")
 	retry := recipes.Retry[string]{

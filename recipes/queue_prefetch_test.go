@@ -223,6 +223,56 @@ func TestPrefetchAcknowledgesTheRestOfARefusedBatch(t *testing.T) {
 	})
 }
 
+// Q-S23: the partition begins while a batch is under way.
+func TestPrefetchResumesAfterAPartition(t *testing.T) {
+	for name, length := range map[string]time.Duration{"short": time.Second, "beyond the session": time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				const jobs = 60
+				at := follower(t, ctx, c)
+				q := newQueue(session(t, ctx, c.Member(leader(t, ctx, c))))
+				fillQueue(t, ctx, q, jobs)
+				var ran runCounts
+				reached, resumed := make(chan struct{}), make(chan struct{})
+				defer startWork(t, ctx, newQueue(source(ctx, c.Member(at))), 1, intRetry{Prefetch: 20}, func(_ context.Context, m *intJob) error {
+					if ran.add(m.Value) == 1 && m.Value == jobs/2 {
+						close(reached)
+						<-resumed
+					}
+					return nil
+				})()
+				soon(t, "the job does not start", reached)
+				isolateMember(c, at)
+				close(resumed)
+				<-time.After(length)
+				healCluster(c)
+				awaitEmpty(t, ctx, q)
+				if ran.jobs() != jobs {
+					t.Errorf("got %d jobs, want %d", ran.jobs(), jobs)
+				}
+			})
+		})
+	}
+}
+
+// Q-L6
+func TestPrefetchCostsALoneJobNothing(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		q := newQueue(session(t, ctx, c.Member(0)))
+		var ran runCounts
+		defer startWork(t, ctx, q, 4, intRetry{Prefetch: 20}, ran.firstAttempts(t))()
+		synctest.Wait()
+		before := writesOf(c)
+		for job := range 10 {
+			must(t, q.Put(ctx, job))
+			synctest.Wait()
+		}
+		if writes := writesOf(c) - before; ran.jobs() != 10 || writes > 3*10+2 {
+			t.Errorf("got %d jobs for %d writes, want 10 for three each", ran.jobs(), writes)
+		}
+	})
+}
+
 // Q-S22
 func TestPoisonJobTakesNoPrefetchedJobToTheDeadLetters(t *testing.T) {
 	for name, delay := range map[string]time.Duration{"ready": 0, "delayed": time.Second} {

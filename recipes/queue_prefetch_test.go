@@ -278,15 +278,20 @@ func TestPoisonJobTakesNoPrefetchedJobToTheDeadLetters(t *testing.T) {
 	for name, delay := range map[string]time.Duration{"ready": 0, "delayed": time.Second} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				const jobs, poison = 60, 30
+				const jobs, poison = 20, 3
 				s := session(t, ctx, c.Member(0))
 				q, dead := newQueue(s), recipes.NewQueue[int](s, "/dead")
 				for job := range jobs {
 					_, err := q.Enqueue(ctx, job, recipes.EnqueueOptions{Delay: delay})
 					must(t, err)
 				}
+				<-time.After(delay)
 				var ran runCounts
 				for left := jobs; left > 0; left, _ = q.Len(ctx) {
+					for range 15 { // so that the next worker is prefetching when it meets the poison
+						_, err := q.Enqueue(ctx, 0, recipes.EnqueueOptions{Priority: -1})
+						must(t, err)
+					}
 					own := session(t, ctx, c.Member(0))
 					some, stop := context.WithTimeout(ctx, 5*time.Second)
 					newQueue(own).Work(some, 1, intRetry{Prefetch: 20, Times: 2, Failed: dead}, func(_ context.Context, m *intJob) error {
@@ -337,7 +342,8 @@ func TestPrefetchBoundsItsBytes(t *testing.T) {
 
 // Q-S10 and Q-S13, for neighbours in a batch.
 func TestPrefetchedJobsFailOneByOne(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	log := &logged{}
+	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		raw := &recipes.Queue[[]byte]{Session: s, Path: "/jobs", Codec: recipes.Raw{}}
 		for _, job := range strings.Fields(strings.Repeat(`"ok" `, 20) + `"stop" "stop" "stop" "panic" "ack" { 7 "ok" "ok"`) {
@@ -361,6 +367,9 @@ func TestPrefetchedJobsFailOneByOne(t *testing.T) {
 			return n == 1
 		})
 		stop()
+		if log.has("cannot be moved") {
+			t.Error("got a refused dead letter, want each moved at once")
+		}
 		if left := names(t, ctx, s, "/dead/errors"); len(left) != 5 {
 			t.Errorf("got the dead letters %q, want three that gave up, the panic, and what is not JSON", left)
 		}

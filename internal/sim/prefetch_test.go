@@ -36,6 +36,7 @@ type prefetchCheck struct {
 	stored []bool // by batch: its transaction has succeeded
 	runs   map[int]int
 	starts []jobStart
+	wrong  error
 }
 
 type jobStart struct {
@@ -108,9 +109,17 @@ func (c *prefetchCheck) enqueue(ctx context.Context, s *zk.Session) {
 
 // work runs jobs until ctx is done, or until one crashes it by ending its session.
 func (c *prefetchCheck) work(ctx context.Context, s *zk.Session) {
+	lease := s.Context()
 	retry := recipes.Retry[int]{Prefetch: 8, Times: prefetchTimes, Failed: recipes.NewQueue[int](s, prefetchDeadPath)}
 	recipes.NewQueue[int](s, prefetchPath).Work(ctx, 1, retry, func(ctx context.Context, m *recipes.Message[int]) error {
+		other := ""
+		if m.Attempt() > 1 {
+			other = otherClaim(ctx, m)
+		}
 		c.mu.Lock()
+		if other != "" && lease.Err() == nil { // the claims of a lost lease go in the background
+			c.wrong = fmt.Errorf("job %d runs after a crash while its worker holds %s, want no other claim", m.Value, other)
+		}
 		c.runs[m.Value]++
 		c.starts = append(c.starts, jobStart{m.Value, m.Token()})
 		c.mu.Unlock()
@@ -122,6 +131,16 @@ func (c *prefetchCheck) work(ctx context.Context, s *zk.Session) {
 		}
 		return nil
 	})
+}
+
+// otherClaim returns a further claim of m's session, or "".
+func otherClaim(ctx context.Context, m *recipes.Message[int]) string {
+	for z, err := range m.Session().Sequential(ctx, prefetchPath+"/taken") {
+		if err == nil && z.Stat.EphemeralOwner == m.Session().ID() && z.Path != m.Path() {
+			return z.Path
+		}
+	}
+	return ""
 }
 
 // finish works until the queue is empty, and then checks what has run.
@@ -151,7 +170,7 @@ func (c *prefetchCheck) finish(ctx context.Context, s *zk.Session) error {
 		}
 		c.runs[letter.Value]++ // it may have lost all its attempts before it could start
 	}
-	return errors.Join(c.checkRuns(), c.checkOrder())
+	return errors.Join(c.wrong, c.checkRuns(), c.checkOrder())
 }
 
 // checkRuns checks that a batch has run as a whole, or else was not stored.

@@ -104,7 +104,7 @@ func TestPagesAreRun(t *testing.T) {
 		case b.language != "go":
 			t.Errorf("%s: no test runs this %s:\n%s", b.page, b.language, b.text)
 		case strings.HasPrefix(b.text, "package main\n"): // see programs_test.go
-		case b.page == "docs/integrations.md":
+		case b.page == "docs/integrations.md" || b.page == "docs/sql.md":
 			if !strings.Contains(adapters, lines(b.text)) {
 				t.Errorf("%s: no example_test.go below integrations has\n%s", b.page, b.text)
 			}

@@ -1,0 +1,294 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build unix
+
+package sqltest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/integrations/zksql"
+	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/wire"
+)
+
+// steps is more than the moments, before and after each statement, in which a relay
+// deals with the jobs of everyPath.
+const steps = 26
+
+// everyPath commits jobs for two batches, jobs to hold, and held jobs to retry.
+// check lets all of them move, and verifies that each has, once and in order.
+func (s *service) everyPath() (check func()) {
+	key, jobs := options{OrderKey: "k"}, numbered("", 260)
+	s.commit("/retried", key, "a", "b")
+	s.exec("UPDATE outbox SET error = 'an earlier refusal'")
+	s.commit("/retried", key, "c")
+	allow := s.forbid("/refused")
+	s.commit("/refused", key, "a", "b")
+	s.commit("/q", key, jobs...)
+	return func() {
+		s.t.Helper()
+		allow()
+		s.settle(0)
+		s.wantQueued("/retried", "a", "b", "c")
+		s.wantQueued("/refused", "a", "b")
+		s.wantQueued("/q", jobs...)
+	}
+}
+
+// victim is a relay in a process that sends itself a signal at some step.
+type victim struct {
+	Database database
+	Server   string
+	Step     int64
+	Signal   syscall.Signal
+}
+
+var victimCommand = testproc.Role("relay", func(v victim) error {
+	ctx := context.Background()
+	client, err := wire.Open(ctx, wire.ClientConfig{Servers: []string{v.Server}, Timeout: time.Second, Logger: quiet})
+	if err != nil {
+		return err
+	}
+	outbox, err := zksql.NewOutbox(v.Database.Dialect, "outbox")
+	if err != nil {
+		return err
+	}
+	var step atomic.Int64
+	return outbox.Relay(ctx, v.Database.open(func(context.Context, string, bool) error {
+		if step.Add(1) != v.Step {
+			return nil
+		}
+		fmt.Println("reached")
+		return syscall.Kill(os.Getpid(), v.Signal)
+	}), client, "/outbox")
+})
+
+func TestRelayIsKilledOrPausedAtEveryStep(t *testing.T) {
+	eachDatabase(t, func(t *testing.T, create func(*testing.T) database) {
+		for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
+			var all sync.WaitGroup // they mostly wait for a session to expire
+			for step := int64(1); step <= steps; step++ {
+				if testsize.Long() || step == 6 || step == 7 { // on PostgreSQL, around the first write to the tree
+					all.Go(func() {
+						t.Run(fmt.Sprint(signal, step), func(t *testing.T) { signalRelay(t, victim{Database: create(t), Step: step, Signal: signal}) })
+					})
+				}
+			}
+			all.Wait()
+		}
+	})
+}
+
+func signalRelay(t *testing.T, v victim) {
+	s := inRealTime(t, v.Database)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	port := &wire.Server{Member: s.Member(0), Logger: quiet}
+	go port.Serve(l)
+	defer port.Close()
+	v.Server = l.Addr().String()
+	check := s.everyPath()
+	process := testproc.Start(t, victimCommand(v))
+	process.Line(t)
+	stop := s.relay(s.Member(0), nil)
+	check()
+	if v.Signal == syscall.SIGSTOP { // it wakes up with old rows, and then has to lead again
+		stop()
+		s.commit("/later", options{}, "job")
+		eventually(t, "the paused relay does not continue", func() bool {
+			return process.Signal(syscall.SIGCONT) == nil && s.backlog().Jobs == 0
+		})
+		check()
+		s.wantQueued("/later", "job")
+	}
+}
+
+// An error after a statement is a commit whose answer was lost.
+func TestStatementFailsAtEveryStep(t *testing.T) {
+	eachDatabase(t, func(t *testing.T, create func(*testing.T) database) {
+		for failing := range int64(steps) {
+			t.Run(fmt.Sprint(failing), func(t *testing.T) {
+				testsize.SampleRows(t)
+				simulate(t, create(t), setup{}, func(s *service) {
+					check := s.everyPath()
+					var step atomic.Int64
+					s.relay(s.Member(0), func(context.Context, string, bool) error {
+						if step.Add(1) == failing+1 {
+							return errors.New("connection lost")
+						}
+						return nil
+					})
+					eventually(s.t, "the step is not reached", func() bool { return step.Load() > failing })
+					check()
+				})
+			})
+		}
+	})
+}
+
+// The link stalls before, while and after the batch is on its way. What it has held
+// arrives after another relay has done the work.
+func TestBatchWithUnknownOutcomeIsEnqueuedOnce(t *testing.T) {
+	for stall := time.Duration(0); stall <= 50*time.Millisecond; stall += 5 * time.Millisecond {
+		for _, deposed := range []bool{false, true} {
+			t.Run(fmt.Sprint(stall, deposed), func(t *testing.T) {
+				simulate(t, newSQLite(t), setup{}, func(s *service) {
+					stalled := make(chan struct{})
+					arm := sync.OnceFunc(func() {
+						time.AfterFunc(stall+time.Millisecond, func() {
+							s.ClientNetwork().Hold("slow")
+							close(stalled)
+						})
+					})
+					s.commit("/q", options{}, "a", "b")
+					s.ClientNetwork().Slow("slow", s.Member(0).ID(), 10*time.Millisecond)
+					s.relay(s.client("slow"), func(_ context.Context, query string, after bool) error {
+						if after && isRead(query) {
+							arm()
+						}
+						return nil
+					})
+					<-stalled
+					if deposed { // its session lives on, so only the guard refuses its write
+						must(s.t, s.s.DeleteTree(s.ctx, "/outbox/relays"))
+					}
+					s.relay(s.Member(0), nil)
+					s.commit("/q", options{}, "c")
+					s.settle(0)
+					s.ClientNetwork().Release("slow")
+					s.awaitRelays(2)
+					s.wantQueued("/q", "a", "b", "c")
+				})
+			})
+		}
+	}
+}
+
+func TestHungQueryPassesTheLeadershipOn(t *testing.T) {
+	for _, statement := range []string{"SELECT EXISTS", "SELECT seq", "DELETE", "UPDATE"} {
+		t.Run(statement, func(t *testing.T) {
+			simulate(t, newSQLite(t), setup{}, func(s *service) {
+				check := s.everyPath()
+				hangs := make(chan struct{})
+				report := sync.OnceFunc(func() { close(hangs) })
+				s.relay(s.Member(0), func(ctx context.Context, query string, _ bool) error {
+					if strings.HasPrefix(query, statement) {
+						report()
+						<-ctx.Done()
+					}
+					return ctx.Err()
+				})
+				<-hangs
+				s.relay(s.client("healthy"), nil)
+				check()
+				if s.logs.failed.Load() == 0 {
+					s.t.Error("no warning, want one for the query")
+				}
+			})
+		})
+	}
+}
+
+func TestRowsThatCannotBeDeletedAreNotEnqueuedAgain(t *testing.T) {
+	simulate(t, newSQLite(t), setup{}, func(s *service) {
+		s.exec("CREATE TRIGGER keep BEFORE DELETE ON outbox BEGIN SELECT RAISE(IGNORE); END")
+		s.commit("/q", options{}, "job")
+		s.relay(s.Member(0), nil)
+		eventually(s.t, "the relay does not warn", func() bool { return s.logs.failed.Load() > 3 })
+		s.exec("DROP TRIGGER keep")
+		s.settle(0)
+		s.wantQueued("/q", "job")
+	})
+}
+
+func TestLostQuorumOnlyDelays(t *testing.T) {
+	onBoth(t, setup{members: 3}, func(s *service) {
+		lost := make(chan struct{})
+		loseQuorum := sync.OnceFunc(func() {
+			s.Partition([]int{0}, []int{1}, []int{2})
+			close(lost)
+		})
+		for _, src := range []zk.SessionSource{s.Member(0), s.Member(1), s.client("client")} {
+			s.relay(src, func(_ context.Context, query string, after bool) error {
+				if after && strings.HasPrefix(query, "DELETE") {
+					loseQuorum()
+				}
+				return nil
+			})
+		}
+		jobs := numbered("", 300)
+		s.commit("/q", options{OrderKey: "k"}, jobs...)
+		<-lost
+		time.Sleep(30 * time.Second)
+		s.commit("/q", options{OrderKey: "k"}, "during the outage")
+		if b := s.backlog(); b.Jobs != 300-256+1 || b.Held != 0 {
+			s.t.Errorf("the backlog is %+v, want all but the first batch, and none held", b)
+		}
+		s.Heal()
+		s.settle(0)
+		s.wantQueued("/q", append(jobs, "during the outage")...)
+	})
+}
+
+func TestDatabaseRestartsOnlyDelay(t *testing.T) {
+	s := inRealTime(t, newPostgres(t))
+	s.relay(s.Member(0), nil)
+	s.relay(s.client("client"), nil)
+	s.exec("CREATE TABLE orders (n bigint)")
+	ctx, stop := context.WithCancel(s.ctx)
+	var committed atomic.Int64
+	var producer sync.WaitGroup
+	defer producer.Wait()
+	defer stop()
+	order := func(n int) error {
+		tx, err := s.db.Begin()
+		if err != nil {
+			return err
+		}
+		defer tx.Rollback()
+		_, err = tx.Exec("INSERT INTO orders VALUES ($1)", n)
+		err = errors.Join(err, zksql.Enqueue(s.ctx, tx, s.outbox, s.queue("/q"), fmt.Append(nil, n), options{OrderKey: "k"}))
+		if err != nil || n%5 == 0 {
+			return err
+		}
+		return tx.Commit()
+	}
+	producer.Go(func() {
+		pace := time.NewTicker(2 * time.Millisecond)
+		defer pace.Stop()
+		for n := 0; ctx.Err() == nil; n++ {
+			if order(n) == nil {
+				committed.Add(1)
+			}
+			<-pace.C
+		}
+	})
+	for _, signal := range slices.Repeat([]os.Signal{syscall.SIGQUIT, syscall.SIGINT}, 3)[:testsize.Pick(1, 6)] {
+		goal := committed.Load() + 50
+		eventually(t, "nothing commits", func() bool { return committed.Load() > goal })
+		postgres.stop(signal)
+		must(t, postgres.start())
+	}
+	stop()
+	producer.Wait()
+	var want string
+	eventually(t, "the database does not answer", func() bool { // the pool has broken connections
+		return s.db.QueryRow("SELECT string_agg(n::text, ' ' ORDER BY n) FROM orders").Scan(&want) == nil
+	})
+	s.settle(0)
+	s.wantQueued("/q", strings.Fields(want)...)
+}

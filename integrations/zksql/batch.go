@@ -1,0 +1,274 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zksql
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+)
+
+// A batch fits into a transaction with zk's default limits. With lower ones it is
+// split when it is refused.
+const (
+	batchRows  = 256
+	batchOps   = 1000
+	batchBytes = 512 << 10
+)
+
+// maxConflicts is how often a job is tried at once while other producers and
+// workers change its key or id.
+const maxConflicts = 5
+
+// heldLanes has the seq of the first row that stays, for each lane of one read.
+type heldLanes map[int64]int64
+
+func (h heldLanes) refuse(r *row, err error) {
+	r.refusal = err
+	if r.lane.Valid && !h.holds(r) {
+		h[r.lane.Int64] = r.seq
+	}
+}
+
+// holds reports whether r is behind a row that stays.
+func (h heldLanes) holds(r *row) bool {
+	first, ok := h[r.lane.Int64]
+	return r.blocked || r.lane.Valid && ok && first < r.seq
+}
+
+// move enqueues and deletes the rows of one read, and holds those that must stay.
+func (r *relay) move(ctx context.Context, rows []*row) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	// A job may have ended just before a row with its id was committed. A member that
+	// has not heard of that would drop the row as a duplicate.
+	if err := r.s.Sync(ctx); err != nil {
+		return err
+	}
+	lanes := heldLanes{}
+	for len(rows) > 0 {
+		n := batchSize(rows)
+		if err := r.send(ctx, rows[:n], lanes); err != nil {
+			return err
+		}
+		if err := r.holdRest(ctx, rows[:n]); err != nil {
+			return err
+		}
+		rows = rows[n:]
+	}
+	return nil
+}
+
+// batchSize returns how many of the rows go into the next batch, at least one.
+func batchSize(rows []*row) int {
+	ops, bytes := 0, 0
+	for i, r := range rows {
+		n := 2 // the entry, and the check of MaxItems
+		if r.opt.Key != "" {
+			n++
+		}
+		if r.opt.ID != "" {
+			n += 4
+		}
+		ops += n
+		bytes += len(r.payload) + n*(len(r.queue)+len(r.opt.Key)+len(r.opt.ID)+len(r.opt.OrderKey)+64)
+		if i == batchRows || i > 0 && (ops > batchOps || bytes > batchBytes) {
+			return i
+		}
+	}
+	return len(rows)
+}
+
+// send moves those of the rows that can be moved, in order, and notes the refusals.
+// An error is one of the relay, and not of a row.
+func (r *relay) send(ctx context.Context, rows []*row, lanes heldLanes) error {
+	for attempt := 1; ; attempt++ {
+		ready, err := r.prepare(ctx, rows, lanes)
+		if err != nil || len(ready) == 0 {
+			return err
+		}
+		refusal, err := r.commit(ctx, ready)
+		switch {
+		case refusal == nil:
+			return err
+		case len(ready) > 1:
+			if !errors.Is(refusal, zk.ErrTooLarge) && r.screen(ctx, ready, lanes) {
+				continue
+			}
+			// They fail only together, as when a quota has room for some.
+			half := slices.Index(rows, ready[len(ready)/2])
+			if err := r.send(ctx, rows[:half], lanes); err != nil {
+				return err
+			}
+			return r.send(ctx, rows[half:], lanes)
+		case !isConflict(refusal) || attempt >= maxConflicts:
+			lanes.refuse(ready[0], refusal)
+		}
+	}
+}
+
+// prepare returns the rows that can go into one transaction, with their operations.
+func (r *relay) prepare(ctx context.Context, rows []*row, lanes heldLanes) (ready []*row, err error) {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(row *row) bool { return row.refusal != nil || lanes.holds(row) })
+	errs := make([]error, len(rows))
+	var reads sync.WaitGroup
+	for i, row := range rows {
+		q := r.queue(row)
+		build := func() { row.ops, errs[i] = r.opsOf(ctx, q, row) }
+		if row.opt.Key != "" || row.opt.ID != "" { // may take round trips
+			reads.Go(build)
+		} else {
+			build()
+		}
+	}
+	reads.Wait()
+	b := batch{names: map[uniqueName]bool{}, added: map[string]int{}, stored: map[string]int{}}
+	for i, row := range rows {
+		if lanes.holds(row) {
+			continue
+		}
+		err := errs[i]
+		if err == nil {
+			err = b.admit(ctx, r.queue(row), row)
+		}
+		switch {
+		case err == nil:
+			ready = append(ready, row)
+		case isRefusal(ctx, err):
+			lanes.refuse(row, err)
+		default:
+			return nil, err
+		}
+	}
+	return ready, nil
+}
+
+// batch has what the rows of a transaction will add, which the tree does not show yet.
+type batch struct {
+	names         map[uniqueName]bool
+	added, stored map[string]int // jobs by queue: in this batch, and in the tree
+}
+
+// uniqueName is a key or an id in a queue.
+type uniqueName struct{ queue, key, id string }
+
+// admit adds a row to the batch, without operations if it is a duplicate. It refuses
+// a job for a full queue, which saves the write that would fail.
+func (b batch) admit(ctx context.Context, q *recipes.Queue[[]byte], r *row) error {
+	key, id := uniqueName{queue: r.queue, key: r.opt.Key}, uniqueName{queue: r.queue, id: r.opt.ID}
+	if len(r.ops) == 0 || r.opt.Key != "" && b.names[key] || r.opt.ID != "" && b.names[id] {
+		r.ops = nil
+		return nil
+	}
+	if _, known := b.stored[r.queue]; r.maxItems > 0 && !known {
+		n, err := q.Len(ctx)
+		if err != nil {
+			return err
+		}
+		b.stored[r.queue] = n
+	}
+	if r.maxItems > 0 && b.stored[r.queue]+b.added[r.queue] >= r.maxItems {
+		return fmt.Errorf("the queue is full: its MaxItems is %d", r.maxItems)
+	}
+	b.names[key], b.names[id] = true, true
+	b.added[r.queue]++
+	return nil
+}
+
+// commit enqueues the rows and sets the marker in one transaction, and then deletes
+// them. With a refusal, nothing has changed.
+func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
+	set := setOf(rows)
+	data, _ := json.Marshal(set) // numbers cannot fail
+	ops := []zk.Op{zk.OpSet(r.marker, data, zk.AnyVersion)}
+	for _, row := range rows {
+		ops = append(ops, row.ops...)
+	}
+	_, err = r.s.Txn(ctx, ops...)
+	txn, ok := errors.AsType[*zk.TxnError](err)
+	byMarker := ok && txn.Index == 0 && !errors.Is(err, zk.ErrTooLarge)
+	switch {
+	case err == nil:
+		for _, row := range rows {
+			row.moved = true
+		}
+		return nil, r.store.delete(ctx, set)
+	case byMarker || !isRefusal(ctx, err):
+		return nil, err
+	case ok:
+		return txn.Unwrap(), nil
+	}
+	return err, nil
+}
+
+// screen finds the rows that the ensemble refuses even alone, and reports whether
+// there are any. A transaction names only its first failure, so each row gets one of
+// its own, which ends with a check that always fails. They run together and share
+// their syncs, so a flood of bad rows takes about as long as one of good rows.
+func (r *relay) screen(ctx context.Context, rows []*row, lanes heldLanes) (found bool) {
+	never := zk.OpCheckChildren(r.marker, zk.Less, 0)
+	errs := make([]error, len(rows))
+	var trials sync.WaitGroup
+	for i, row := range rows {
+		if len(row.ops) > 0 {
+			trials.Go(func() { _, errs[i] = r.s.Txn(ctx, append(slices.Clip(row.ops), never)...) })
+		}
+	}
+	trials.Wait()
+	for i, err := range errs {
+		if err == nil || isConflict(err) || !isRefusal(ctx, err) {
+			continue
+		}
+		if txn, ok := errors.AsType[*zk.TxnError](err); ok {
+			err = txn.Unwrap()
+		}
+		lanes.refuse(rows[i], err)
+		found = true
+	}
+	return found
+}
+
+// holdRest marks the rows of a batch that have not moved, and logs new refusals.
+func (r *relay) holdRest(ctx context.Context, rows []*row) error {
+	var changed, refused []*row
+	for _, row := range rows {
+		if row.moved || row.stored.Valid && row.stored.String == row.reason() {
+			continue
+		}
+		changed = append(changed, row)
+		if row.refusal != nil && row.stored.String == "" {
+			refused = append(refused, row)
+		}
+	}
+	if len(refused) > 0 {
+		r.s.Logger().Warn("outbox jobs cannot be enqueued; retrying", "table", r.store.name, "jobs", len(refused),
+			"seq", refused[0].seq, "queue", refused[0].queue, "err", refused[0].refusal)
+	}
+	if len(changed) == 0 {
+		return nil
+	}
+	return r.store.hold(ctx, changed)
+}
+
+// isRefusal reports whether err says that a job was not enqueued for a reason of its
+// own. All other errors are about the session or the ensemble.
+func isRefusal(ctx context.Context, err error) bool {
+	switch zk.CodeOf(err) {
+	case zk.ErrRolledBack, zk.ErrUnavailable, zk.ErrSuspended, zk.ErrThrottled, zk.ErrClusterMismatch,
+		zk.ErrSessionExpired, zk.ErrSessionMoved, zk.ErrClosed:
+		return false
+	}
+	return ctx.Err() == nil && !zk.MaybeApplied(err)
+}
+
+// isConflict reports whether the tree has changed since the operations were made.
+func isConflict(err error) bool {
+	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || errors.Is(err, zk.ErrNodeExists)
+}

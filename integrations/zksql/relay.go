@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zksql
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+)
+
+const (
+	// pollInterval leaves more than half of 100 ms for the two writes that start a job.
+	pollInterval = 40 * time.Millisecond
+	// After a round over the held rows that has moved none, the relay rests for
+	// restFactor times as long as the round took, within these bounds.
+	restFactor, minRest, maxRest = 9, time.Second, time.Minute
+)
+
+// Relay moves committed jobs to their queues until ctx is done. Run it on every
+// instance, member or client. They elect one at dir, and the others make no
+// queries. All relays of one table must have the same dir, and no other table may
+// have it. db must be the primary database, and not a replica.
+//
+// One transaction enqueues a batch of jobs and notes their rows in dir/batch. The
+// next relay deletes those rows first, so a crash enqueues nothing twice. That does
+// not hold if the database or the ensemble loses a commit, or if the znode is
+// deleted.
+//
+// A job that the ensemble refuses stays in the table, and is logged and tried
+// again. Only later jobs of its order key wait for it. See Backlog.
+//
+// If a query fails, or takes longer than the session's timeout, Relay logs that and
+// lets the next instance try. It returns only ctx's error, zk.ErrBadArguments,
+// zk.ErrNoAuth if it may not campaign, or the error of a src that has no more
+// sessions.
+func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, dir string) error {
+	if o == nil {
+		return badArgument("relay", "nil outbox")
+	}
+	if err := o.table.checkCall(ctx, "relay", db); err != nil {
+		return err
+	}
+	if err := zk.ValidPath(dir); err != nil {
+		return err
+	}
+	host, _ := os.Hostname() // only for operators
+	election := recipes.NewElection(src, path.Join(dir, "relays"))
+	failures := 0 // since the last successful poll
+	pause := func(ctx context.Context, s *zk.Session, err error) {
+		s.Logger().Warn("outbox relay failed; retrying", "table", o.table.name, "path", dir, "err", err)
+		recipes.Backoff{Base: 100 * time.Millisecond, Max: 2 * time.Second}.Wait(ctx, failures)
+		failures++
+	}
+	// Any error ends the leadership. Its guard then refuses a write that is still on
+	// its way, so the next leader finds the outcome in the marker.
+	lead := func(ctx context.Context, l *recipes.Leadership) error {
+		s := l.Fenced()
+		r := relay{store: store{o.table, db, s.Timeout()}, s: s, marker: path.Join(dir, "batch")}
+		err := r.run(ctx, func() { failures = 0 })
+		if ctx.Err() == nil {
+			pause(ctx, s, err)
+		}
+		return nil
+	}
+	for {
+		err := election.Run(ctx, []byte(host), lead)
+		if ctx.Err() != nil || errors.Is(err, zk.ErrBadArguments) || errors.Is(err, zk.ErrNoAuth) {
+			return err
+		}
+		s, over := src.Session(ctx)
+		if over != nil {
+			return over
+		}
+		if errors.Is(err, zk.ErrRolledBack) { // src is fenced, and its holder has lost
+			return err
+		}
+		pause(ctx, s, err)
+	}
+}
+
+// relay is the state of one leadership.
+type relay struct {
+	store  store
+	s      *zk.Session // fenced by the leadership
+	marker string      // the znode with the rowSet of the last batch
+
+	queues map[queueName]*recipes.Queue[[]byte]
+
+	busy  bool      // the last poll has found rows
+	round round     // over the held rows
+	next  time.Time // when the next round is due
+}
+
+// round is one pass over the held rows. The zero value has not begun.
+type round struct {
+	began time.Time
+	after int64 // the last seq that it has tried
+	moved bool
+}
+
+// run relays until something fails. It calls polled after each success.
+func (r *relay) run(ctx context.Context, polled func()) error {
+	if err := r.finishLastBatch(ctx); err != nil {
+		return err
+	}
+	poll := time.NewTicker(pollInterval)
+	defer poll.Stop()
+	for {
+		if err := r.moveNew(ctx); err != nil {
+			return err
+		}
+		if err := r.retryHeld(ctx); err != nil {
+			return err
+		}
+		polled()
+		if r.busy || !r.round.began.IsZero() {
+			continue
+		}
+		select {
+		case <-poll.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// finishLastBatch deletes the rows that an earlier leader has enqueued.
+func (r *relay) finishLastBatch(ctx context.Context) error {
+	data, _, err := r.s.Get(ctx, r.marker, zk.Linearizable)
+	if errors.Is(err, zk.ErrNoNode) {
+		_, err = r.s.Create(ctx, r.marker, []byte("{}"), zk.Persistent)
+		return err
+	}
+	if err != nil {
+		return err
+	}
+	var last rowSet
+	if err := json.Unmarshal(data, &last); err != nil {
+		return fmt.Errorf("zksql: %s is not an outbox's marker: %w", r.marker, err)
+	}
+	return r.store.delete(ctx, last)
+}
+
+// moveNew moves or holds the oldest rows that have not been tried.
+func (r *relay) moveNew(ctx context.Context) error {
+	if !r.busy {
+		found, err := r.store.hasNew(ctx)
+		if err != nil || !found {
+			return err
+		}
+	}
+	rows, err := r.store.readNew(ctx)
+	if err != nil {
+		return err
+	}
+	r.busy = len(rows) > 0
+	return r.move(ctx, rows)
+}
+
+// retryHeld takes the next step of a round, if one is under way or due.
+func (r *relay) retryHeld(ctx context.Context) error {
+	if time.Now().Before(r.next) {
+		return nil
+	}
+	if r.round.began.IsZero() {
+		r.round = round{began: time.Now(), after: math.MinInt64}
+	}
+	rows, err := r.store.readHeld(ctx, r.round.after)
+	if err == nil {
+		err = r.move(ctx, rows)
+	}
+	if err != nil {
+		return err
+	}
+	for _, row := range rows {
+		r.round.after = row.seq
+		r.round.moved = r.round.moved || row.moved
+	}
+	if len(rows) > 0 {
+		return nil
+	}
+	if !r.round.moved {
+		r.next = time.Now().Add(min(max(restFactor*time.Since(r.round.began), minRest), maxRest))
+	}
+	r.round = round{}
+	return nil
+}

@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zksql
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/zk/zk"
+)
+
+// Dialect is a kind of database.
+type Dialect int
+
+// The databases that this package supports.
+const (
+	PostgreSQL Dialect = iota + 1
+	SQLite
+)
+
+// Tx is your transaction. A *sql.Tx is one. For a pgx.Tx, write an ExecContext
+// that calls its Exec, and returns a driver.RowsAffected.
+type Tx interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+// table is a valid name in a database of some dialect. The zero value is none.
+type table struct {
+	dialect      Dialect
+	schema, name string
+}
+
+// tableName leaves room for the suffixes of indexes in PostgreSQL's 63 bytes. It
+// has no capitals, so that a name means the same with and without quotes.
+var tableName = regexp.MustCompile(`^(?:([a-z_][a-z0-9_]{0,62})\.)?([a-z_][a-z0-9_]{0,49})$`)
+
+func newTable(op string, d Dialect, name string) (table, error) {
+	parts := tableName.FindStringSubmatch(name)
+	switch {
+	case d != PostgreSQL && d != SQLite:
+		return table{}, badArgument(op, "the dialect must be PostgreSQL or SQLite")
+	case parts == nil:
+		return table{}, badArgument(op, "table %q: a name has 1 to 50 of a-z, 0-9 and _, and no digit first", name)
+	case parts[1] != "" && d == SQLite:
+		return table{}, badArgument(op, "table %q: only PostgreSQL has schemas", name)
+	}
+	return table{d, parts[1], parts[2]}, nil
+}
+
+// sql fills in the words of a statement that depend on the table or its dialect.
+func (t table) sql(statement string) string {
+	quoted := `"` + t.name + `"`
+	if t.schema != "" {
+		quoted = `"` + t.schema + `".` + quoted
+	}
+	words := []string{"{table}", quoted, "{name}", t.name}
+	if t.dialect == PostgreSQL {
+		words = append(words, "{bytes}", "bytea", "{serial}", "bigint GENERATED ALWAYS AS IDENTITY",
+			"{now}", "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)")
+	} else { // there, $2 is a name and not a position
+		words = append(words, "{bytes}", "blob", "{serial}", "integer", "$", "?",
+			"{now}", "CAST(round((julianday('now') - 2440587.5) * 86400000) AS bigint)")
+	}
+	return strings.NewReplacer(words...).Replace(statement)
+}
+
+// checkCall refuses the arguments that would make a call panic. handle is a Tx or
+// a *sql.DB.
+func (t table) checkCall(ctx context.Context, op string, handle any) error {
+	switch {
+	case t.name == "":
+		return badArgument(op, "no table: use NewOutbox or NewFence")
+	case ctx == nil:
+		return badArgument(op, "nil context")
+	case handle == nil || handle == (*sql.Tx)(nil) || handle == (*sql.DB)(nil):
+		return badArgument(op, "nil transaction or database")
+	}
+	return nil
+}
+
+// checkTx is checkCall for a call that would be useless outside a transaction.
+func (t table) checkTx(ctx context.Context, op string, tx Tx) error {
+	if _, ok := tx.(*sql.DB); ok {
+		return badArgument(op, "a *sql.DB is not a transaction")
+	}
+	return t.checkCall(ctx, op, tx)
+}
+
+// failed wraps an error of the database, or returns nil.
+func (t table) failed(doing string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("zksql: %s table %s: %w", doing, t.name, err)
+}
+
+func badArgument(op, format string, args ...any) error {
+	return &zk.Error{Op: op, Code: zk.ErrBadArguments, Err: fmt.Errorf(format, args...)}
+}
+
+// affected returns how many rows a statement has changed.
+func affected(result sql.Result, err error) (int64, error) {
+	if err != nil {
+		return 0, err
+	}
+	return result.RowsAffected()
+}

@@ -102,7 +102,7 @@ func (r *relay) send(ctx context.Context, rows []*row, lanes heldLanes) error {
 			if !errors.Is(refusal, zk.ErrTooLarge) && r.screen(ctx, ready, lanes) {
 				continue
 			}
-			// They fail only together, as when a quota has room for some.
+			// They fail only together, by their size or by a conflict.
 			half := slices.Index(rows, ready[len(ready)/2])
 			if err := r.send(ctx, rows[:half], lanes); err != nil {
 				return err

@@ -106,7 +106,8 @@ const indexScansOnly = `SELECT set_config('enable_seqscan', 'off', true), set_co
 set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 
 // read returns rows from one snapshot, in order. A row is blocked if its lane has a
-// held row at or before passed.
+// held row at or before passed. With = for BETWEEN, the planner could look for that
+// row among all held ones, because their index has the order of seq too.
 func (s store) read(ctx context.Context, condition string, passed int64, limit int) ([]*row, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -124,7 +125,8 @@ func (s store) read(ctx context.Context, condition string, passed int64, limit i
 	}
 	rows, err := scan(query(ctx, s.sql(`SELECT seq, {now} - added_ms, error,
 CASE WHEN lane IS NULL THEN false ELSE coalesce((
-  SELECT h.seq FROM {table} h WHERE h.lane = oldest.lane AND h.error IS NOT NULL ORDER BY h.seq LIMIT 1
+  SELECT h.seq FROM {table} h WHERE h.lane BETWEEN oldest.lane AND oldest.lane AND h.error IS NOT NULL
+  ORDER BY h.lane, h.seq LIMIT 1
 ) <= $1, false) END, `+jobColumns+`
 FROM (
   SELECT *, sum(length(payload)) OVER (ORDER BY seq ROWS UNBOUNDED PRECEDING) - length(payload) AS bytes_before

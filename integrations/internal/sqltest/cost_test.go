@@ -11,7 +11,8 @@ import (
 )
 
 // The relay's statements are prepared while the statistics say that the table is
-// empty. The test counts the rows and index entries that PostgreSQL reads.
+// empty. A tenth as many held jobs come before the backlog. The test counts the rows
+// and index entries that PostgreSQL reads.
 func TestLargeBacklogCostsNoMoreForEachJob(t *testing.T) {
 	testsize.LongOnly(t, "relays 110,000 jobs")
 	cost := map[int]float64{}
@@ -20,14 +21,17 @@ func TestLargeBacklogCostsNoMoreForEachJob(t *testing.T) {
 			s.exec("VACUUM ANALYZE outbox")
 			stop := s.relay(s.Member(0), nil)
 			sent := 0
-			send := func(n int) {
+			commit := func(path string, n int) {
 				tx := s.begin()
-				s.add(tx, s.queue("/q"), options{OrderKey: "k"}, "job")
+				s.add(tx, s.queue(path), options{OrderKey: "k"}, "job")
 				const columns = `added_ms, lane, queue, layout, max_items, payload, dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
 				_, err := tx.Exec(`INSERT INTO outbox (nonce, `+columns+`) SELECT nonce # n, `+columns+` FROM outbox, generate_series(2, $1) n
 					WHERE seq = lastval()`, n)
 				must(s.t, err)
 				must(s.t, tx.Commit())
+			}
+			send := func(n int) {
+				commit("/q", n)
 				sent += n
 				eventually(s.t, "the jobs do not arrive", func() bool {
 					got, _ := s.queue("/q").Len(s.ctx)
@@ -38,6 +42,8 @@ func TestLargeBacklogCostsNoMoreForEachJob(t *testing.T) {
 				send(1)
 				send(20)
 			}
+			s.forbid("/held")
+			commit("/held", backlog/10)
 			send(backlog)
 			stop() // a connection reports its counters when it ends
 			var read, deleted int

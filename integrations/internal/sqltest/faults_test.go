@@ -29,6 +29,9 @@ import (
 // deals with the jobs of everyPath.
 const steps = 26
 
+// quickStep is before the first DELETE in PostgreSQL, and before the UPDATE in SQLite.
+const quickStep = 7
+
 // everyPath commits jobs for two batches, jobs to hold, and held jobs to retry.
 // check lets all of them move, and verifies that each has, once and in order.
 func (s *service) everyPath() (check func()) {
@@ -82,7 +85,7 @@ func TestRelayIsKilledOrPausedAtEveryStep(t *testing.T) {
 		for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
 			var all sync.WaitGroup // they mostly wait for a session to expire
 			for step := int64(1); step <= steps; step++ {
-				if testsize.Long() || step == 6 || step == 7 { // on PostgreSQL, around the first write to the tree
+				if testsize.Long() || step == quickStep {
 					all.Go(func() {
 						t.Run(fmt.Sprint(signal, step), func(t *testing.T) { signalRelay(t, victim{Database: create(t), Step: step, Signal: signal}) })
 					})
@@ -146,6 +149,7 @@ func TestBatchWithUnknownOutcomeIsEnqueuedOnce(t *testing.T) {
 	for stall := time.Duration(0); stall <= 50*time.Millisecond; stall += 5 * time.Millisecond {
 		for _, deposed := range []bool{false, true} {
 			t.Run(fmt.Sprint(stall, deposed), func(t *testing.T) {
+				testsize.SampleRows(t)
 				simulate(t, newSQLite(t), setup{}, func(s *service) {
 					stalled := make(chan struct{})
 					arm := sync.OnceFunc(func() {
@@ -242,6 +246,56 @@ func TestLostQuorumOnlyDelays(t *testing.T) {
 		s.settle(0)
 		s.wantQueued("/q", append(jobs, "during the outage")...)
 	})
+}
+
+// Each producer locks the row of a key, takes its next number, and enqueues that.
+func TestConcurrentProducersKeepTheirOrderThroughFaults(t *testing.T) {
+	testsize.LongOnly(t, "runs in real time")
+	const keys, rounds = 4, 20
+	s := inRealTime(t, newPostgres(t))
+	s.db.SetMaxIdleConns(8)
+	s.exec(fmt.Sprintf("CREATE TABLE counters AS SELECT generate_series(0, %d) AS k, 0 AS n", keys-1))
+	s.MoveClients(true)
+	produce := func(key int) error {
+		tx, err := s.db.Begin()
+		if err != nil {
+			return err
+		}
+		defer tx.Rollback()
+		var n int
+		if err := tx.QueryRow("UPDATE counters SET n = n + 1 WHERE k = $1 RETURNING n - 1", key).Scan(&n); err != nil {
+			return err
+		}
+		job := fmt.Sprint(n)
+		err = zksql.Enqueue(s.ctx, tx, s.outbox, s.queue(fmt.Sprint("/q", key)), []byte(job), options{OrderKey: "k", ID: job})
+		return errors.Join(err, tx.Commit())
+	}
+	allow := s.forbid("/q0")
+	for round := range rounds {
+		stop := s.relay(s.client(fmt.Sprint("client", round)), nil)
+		var producers sync.WaitGroup
+		for i := range 2 * keys {
+			producers.Go(func() {
+				for range 10 {
+					wantErr(t, "a producer", produce(i%keys), nil)
+				}
+			})
+		}
+		producers.Wait()
+		if round < rounds-1 {
+			stop()
+		}
+		if round%4 == 2 {
+			allow()
+		} else {
+			s.forbid("/q0")
+		}
+	}
+	allow()
+	s.settle(0)
+	for key := range keys {
+		s.wantQueued(fmt.Sprint("/q", key), numbered("", rounds*20)...)
+	}
 }
 
 func TestDatabaseRestartsOnlyDelay(t *testing.T) {

@@ -105,7 +105,7 @@ func TestFloodOfRefusedJobsHoldsUpNoOther(t *testing.T) {
 	})
 }
 
-func TestQuotaTakesWhatFits(t *testing.T) {
+func TestUsedUpQuotaHoldsItsQueue(t *testing.T) {
 	onBoth(t, setup{config: zk.Config{EnforceQuota: true}}, func(s *service) {
 		for _, path := range []string{"/q/entries", "/zookeeper/quota/q/entries/zookeeper_stats", "/zookeeper/quota/q/entries/zookeeper_limits"} {
 			_, err := s.s.Create(s.ctx, path, nil, zk.Parents)
@@ -115,17 +115,32 @@ func TestQuotaTakesWhatFits(t *testing.T) {
 			_, err := s.s.Set(s.ctx, "/zookeeper/quota/q/entries/zookeeper_limits", fmt.Appendf(nil, "countHardLimit=%d", znodes), zk.AnyVersion)
 			must(s.t, err)
 		}
-		limit(1 + 7)
+		limit(1)
 		jobs := numbered("", 40)
 		s.commit("/q", options{OrderKey: "k"}, jobs...)
 		s.commit("/other", options{}, "job")
 		s.relay(s.Member(0), nil)
-		s.settle(33)
-		s.wantQueued("/q", jobs[:7]...)
+		s.settle(len(jobs))
 		s.wantQueued("/other", "job")
 		limit(100)
 		s.settle(0)
 		s.wantQueued("/q", jobs...)
+	})
+}
+
+func TestFullTreeOnlyDelays(t *testing.T) {
+	simulate(t, newSQLite(t), setup{config: zk.Config{MaxDataBytes: 1 << 20}}, func(s *service) {
+		jobs := numbered(strings.Repeat("x", 100_000), 30)
+		s.commit("/q", options{OrderKey: "k"}, jobs...)
+		s.relay(s.Member(0), nil)
+		eventually(s.t, "the relay does not warn", func() bool { return s.logs.refused.Load()+s.logs.failed.Load() > 0 })
+		for i, want := range jobs {
+			if got, err := s.queue("/q").Take(s.ctx); err != nil || string(got) != want {
+				s.t.Fatalf("took a job that ends in %q, %v, want job %d", strings.Trim(string(got), "x"), err, i)
+			}
+		}
+		s.settle(0)
+		s.wantQueued("/q")
 	})
 }
 

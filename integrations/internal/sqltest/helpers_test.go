@@ -8,6 +8,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -351,7 +352,9 @@ func (s *service) wantQueued(path string, want ...string) {
 func (s *service) forbid(path string) (allow func()) {
 	s.t.Helper()
 	_, err := s.s.Create(s.ctx, path+"/entries", nil, zk.Parents)
-	must(s.t, err)
+	if !errors.Is(err, zk.ErrNodeExists) {
+		must(s.t, err)
+	}
 	permit := func(perms zk.Perm) {
 		_, err := s.s.SetACL(s.ctx, path+"/entries", []zk.ACL{{Perm: perms, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
 		must(s.t, err)

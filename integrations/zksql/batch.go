@@ -44,14 +44,6 @@ func (h heldLanes) holds(r *row) bool {
 
 // move enqueues and deletes the rows of one read, and holds those that must stay.
 func (r *relay) move(ctx context.Context, rows []*row) error {
-	if len(rows) == 0 {
-		return nil
-	}
-	// A job may have ended just before a row with its id was committed. A member that
-	// has not heard of that would drop the row as a duplicate.
-	if err := r.s.Sync(ctx); err != nil {
-		return err
-	}
 	lanes := heldLanes{}
 	for len(rows) > 0 {
 		n := batchSize(rows)

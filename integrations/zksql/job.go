@@ -89,7 +89,8 @@ func (r *relay) keyInUse(ctx context.Context, row *row) (bool, error) {
 	return err == nil, err
 }
 
-// idInUse reports whether a job with this id has not ended yet.
+// idInUse reports whether a job with this id has not ended yet. The read is
+// linearizable, because that job may have ended just before the row was committed.
 func idInUse(ctx context.Context, q *recipes.Queue[[]byte], id string) (bool, error) {
 	if id == "" {
 		return false, nil

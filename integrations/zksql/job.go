@@ -35,7 +35,9 @@ func (r *relay) queue(row *row) *recipes.Queue[[]byte] {
 }
 
 func (n queueName) on(s *zk.Session) *recipes.Queue[[]byte] {
-	return &recipes.Queue[[]byte]{Session: s, Path: n.path, Codec: recipes.Raw{}, Layout: n.layout, MaxItems: n.maxItems}
+	return &recipes.Queue[[]byte]{
+		Session: s, Path: n.path, Codec: recipes.Raw{}, Layout: n.layout, MaxItems: n.maxItems,
+	}
 }
 
 // opsOf returns the operations that enqueue a row, or none if it is a duplicate. They
@@ -56,7 +58,8 @@ func (r *relay) opsOf(ctx context.Context, q *recipes.Queue[[]byte], row *row) (
 			return nil, err
 		}
 		if exists {
-			deletes = append(deletes, zk.OpCheckCreated(op.Path(), zk.Token(st.Czxid)), zk.OpDelete(op.Path(), st.Version))
+			same := zk.OpCheckCreated(op.Path(), zk.Token(st.Czxid))
+			deletes = append(deletes, same, zk.OpDelete(op.Path(), st.Version))
 		}
 	}
 	if len(deletes) == 0 {

@@ -99,7 +99,8 @@ func TestFloodOfRefusedJobsHoldsUpNoOther(t *testing.T) {
 		allow()
 		s.settle(0)
 		got := s.queued("/forbidden")
-		if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(flood))) {
+		slices.Sort(got)
+		if !slices.Equal(got, slices.Sorted(slices.Values(flood))) {
 			s.t.Errorf("got %d jobs, want each of the %d once", len(got), len(flood))
 		}
 	})

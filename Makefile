@@ -1,4 +1,4 @@
-# Shortcuts for the commands of docs/CONTRIBUTING.md. CI runs `make ci vuln`, and `make long` every night.
+# Shortcuts for the commands of docs/internals/contributing.md. CI runs `make ci vuln`, and `make long` every night.
 
 .PHONY: test lint cross race long ci vuln
 

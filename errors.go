@@ -13,7 +13,7 @@ import (
 
 // Code is a result code and an error. You can compare it, and use it with
 // errors.Is. Values from -1 to -999 are ZooKeeper's own (see the table in
-// docs/spec/data-model.md, section 13). Values of -1000 and below are ours, and
+// docs/internals/spec/data-model.md, section 13). Values of -1000 and below are ours, and
 // never reach ZooKeeper's clients.
 //
 // Its methods are:

@@ -21,7 +21,7 @@ type Znode struct {
 }
 
 // Stat is what a znode has besides its data (section 5 of
-// docs/spec/data-model.md).
+// docs/internals/spec/data-model.md).
 type Stat struct {
 	Czxid, Mzxid, Pzxid         Zxid // of its creation, its last Set, the last change of its children
 	Ctime, Mtime                time.Time

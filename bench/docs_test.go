@@ -45,7 +45,7 @@ func leadOnPage(ctx context.Context, client *clientv3.Client, lead func(ctx cont
 // The guides' code for other systems runs as shown. TestPrograms runs the code
 // for Curator.
 func TestGuidesCodeForOtherSystemsRuns(t *testing.T) {
-	for page, source := range map[string]string{"from-etcd.md golang": "docs_test.go", "from-curator.md java": "java/Programs.java"} {
+	for page, source := range map[string]string{"from-etcd.md golang": "docs_test.go", "zookeeper/from-curator.md java": "java/Programs.java"} {
 		page, language, _ := strings.Cut(page, " ")
 		text := func(name string) string {
 			b, err := os.ReadFile(name)

@@ -151,7 +151,7 @@ func (sc *scene) none(t *testing.T, ctx context.Context, i int) {
 }
 
 // grantReactions is the table "What happens by default" of
-// docs/spec/recipes.md, for every kind of waiter and holder. The events hit the
+// docs/internals/spec/recipes.md, for every kind of waiter and holder. The events hit the
 // first session.
 var grantReactions = []struct {
 	event string

@@ -23,7 +23,7 @@ type reaction struct {
 }
 
 // reactions has the cells of the table "What happens by default" in
-// docs/spec/recipes.md that only Lock is tested for. grantReactions has the
+// docs/internals/spec/recipes.md that only Lock is tested for. grantReactions has the
 // rest.
 var reactions = []reaction{
 	{"session suspended", "tries", func(t *testing.T, ctx context.Context, sc *scene) {

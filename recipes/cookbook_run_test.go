@@ -28,7 +28,7 @@ import (
 
 var (
 	cookbookGuides = []string{"../docs/recipes.md", "../docs/cron.md", "../docs/queues.md", "../docs/shards.md"}
-	cookbookDocs   = append([]string{"../docs/from-curator.md", "../docs/from-etcd.md"}, cookbookGuides...)
+	cookbookDocs   = append([]string{"../docs/zookeeper/from-curator.md", "../docs/from-etcd.md"}, cookbookGuides...)
 	cookbookBlock  = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
 )
 

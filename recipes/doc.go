@@ -143,5 +143,5 @@
 //
 // Names and layouts are those of Apache Curator and kazoo, so that programs in
 // other languages can take part. The guarantees of each recipe are in
-// docs/spec/recipes.md.
+// docs/internals/spec/recipes.md.
 package recipes

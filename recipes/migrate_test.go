@@ -293,7 +293,7 @@ func TestMigrateFaults(t *testing.T) {
 	}
 }
 
-// The table of docs/spec/recipes.md, for the instance that migrates and for one
+// The table of docs/internals/spec/recipes.md, for the instance that migrates and for one
 // that waits.
 func TestMigrateReactions(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -207,7 +207,7 @@ func TestShardedQueueSharesPathWithCurator(t *testing.T) {
 	})
 }
 
-// What happens to a sharded queue, by the table of docs/spec/recipes.md.
+// What happens to a sharded queue, by the table of docs/internals/spec/recipes.md.
 func TestShardedQueueEvents(t *testing.T) {
 	type scene struct {
 		*testing.T

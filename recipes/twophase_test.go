@@ -289,7 +289,7 @@ func TestTwoPhaseSites(t *testing.T) {
 	})
 }
 
-// Faults while a site waits or votes: the table of docs/spec/recipes.md.
+// Faults while a site waits or votes: the table of docs/internals/spec/recipes.md.
 func TestTwoPhaseReactions(t *testing.T) {
 	for _, r := range []struct {
 		event string

@@ -153,7 +153,7 @@ func (c *Client) lastFailure() error {
 }
 
 // connect opens a connection and attaches the session to it (section 3 of
-// docs/spec/wire-protocol.md).
+// docs/internals/spec/wire-protocol.md).
 func (c *Client) connect(server string) (*clientConn, error) {
 	c.mu.Lock()
 	patience := max(c.timeout/time.Duration(len(c.cfg.Servers)), time.Second)

@@ -108,7 +108,7 @@ func (r *recorder) cut() {
 }
 
 // everyOpcode sends every request of the protocol that a client may send
-// (section 4 of docs/spec/wire-protocol.md), by the call that is for it, and
+// (section 4 of docs/internals/spec/wire-protocol.md), by the call that is for it, and
 // looks at the frames.
 func everyOpcode(t *testing.T, servers []string) {
 	way := map[bool]*recorder{false: {}, true: {}}

@@ -112,7 +112,7 @@ func result(t *testing.T, ch <-chan error) error {
 const hour = time.Hour // a session timeout that is never reached
 
 // The client's requests are exact to the byte, and it decodes the replies of a
-// real server (sections 4, 5 and 12 of docs/spec/wire-protocol.md).
+// real server (sections 4, 5 and 12 of docs/internals/spec/wire-protocol.md).
 func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 	const stat = "0000000000000002 0000000000000005 000001a209a0b173 000001a209a0b173 00000002 00000001 00000000 " +
 		"0000000000000000 00000001 00000001 0000000000000003"

@@ -234,7 +234,7 @@ type clientStep struct {
 	code zk.Code
 }
 
-// steps reads the results of a multi (section 5 of docs/spec/wire-protocol.md).
+// steps reads the results of a multi (section 5 of docs/internals/spec/wire-protocol.md).
 func (c *Client) steps(d *zkproto.Decoder, want int) (steps []clientStep) {
 	for {
 		var h zkproto.MultiHeader

@@ -37,6 +37,6 @@
 // server_conn.go, and with Client.exchange in client_call.go.
 //
 // The package reaches a member only through the public API of package zk. Its
-// rules are in docs/spec/wire-protocol.md. docs/compatibility.md lists what
+// rules are in docs/internals/spec/wire-protocol.md. docs/zookeeper/compatibility.md lists what
 // differs from ZooKeeper on purpose, and which clients were tested.
 package wire

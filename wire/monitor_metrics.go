@@ -130,7 +130,7 @@ func descriptors() (open, highest int, ok bool) {
 }
 
 // emitMeasurements emits the counters and summaries of mntr (OP-20).
-// docs/compatibility.md says which of ZooKeeper's keys are missing, and why.
+// docs/zookeeper/compatibility.md says which of ZooKeeper's keys are missing, and why.
 func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, ms *zk.Stats, emit func(string, any)) {
 	emit("quorum_ack_latency", ms.Commits)
 	emit("fsynctime", ms.LogWrites)

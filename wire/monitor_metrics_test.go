@@ -294,13 +294,13 @@ func TestEveryOpcodeHasItsOwnCounter(t *testing.T) {
 	}
 }
 
-// omittedKeys are the keys that docs/compatibility.md says mntr does not have.
+// omittedKeys are the keys that docs/zookeeper/compatibility.md says mntr does not have.
 func omittedKeys(t *testing.T) (keys []string) {
-	text, err := os.ReadFile("../docs/compatibility.md")
+	text, err := os.ReadFile("../docs/zookeeper/compatibility.md")
 	must(t, err)
 	_, section, ok := strings.Cut(string(text), "\n## Keys of mntr\n")
 	if !ok {
-		t.Fatal("docs/compatibility.md has no section on mntr")
+		t.Fatal("docs/zookeeper/compatibility.md has no section on mntr")
 	}
 	section, _, _ = strings.Cut(section, "\nWhat some of the others count")
 	for _, row := range regexp.MustCompile("(?m)^\\| (`.*?) \\|").FindAllStringSubmatch(section, -1) {
@@ -311,7 +311,7 @@ func omittedKeys(t *testing.T) (keys []string) {
 	return keys
 }
 
-// mntr has none of the keys that docs/compatibility.md lists as missing.
+// mntr has none of the keys that docs/zookeeper/compatibility.md lists as missing.
 func TestMntrOmitsDocumentedKeys(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{}), Words: []string{"mntr"}})
 	m, keys := readMntr(t, dial(t, addr)), omittedKeys(t)
@@ -327,7 +327,7 @@ func TestMntrOmitsDocumentedKeys(t *testing.T) {
 	}
 }
 
-// mntr has every key of ZooKeeper's, unless docs/compatibility.md says why not
+// mntr has every key of ZooKeeper's, unless docs/zookeeper/compatibility.md says why not
 // (OP-20).
 func TestMntrHasZooKeepersKeys(t *testing.T) {
 	theirs := readMntr(t, dial(t, realZooKeeper(t)))
@@ -338,12 +338,12 @@ func TestMntrHasZooKeepersKeys(t *testing.T) {
 		name := parts.ReplaceAllString(key, "")
 		known[name] = true
 		if _, ok := ours[key]; !ok && !slices.Contains(keys, name) {
-			t.Errorf("mntr has no %s, and docs/compatibility.md does not say so", key)
+			t.Errorf("mntr has no %s, and docs/zookeeper/compatibility.md does not say so", key)
 		}
 	}
 	for _, key := range keys {
 		if !known[key] {
-			t.Errorf("docs/compatibility.md lists %s, which ZooKeeper does not have", key)
+			t.Errorf("docs/zookeeper/compatibility.md lists %s, which ZooKeeper does not have", key)
 		}
 	}
 }

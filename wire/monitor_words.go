@@ -21,7 +21,7 @@ import (
 // telnetInterrupt is what telnet sends for an interrupt; it closes the connection (WP-61).
 const telnetInterrupt = "\xff\xf4\xff\xfd"
 
-// words are the four-letter words (section 8 of docs/spec/wire-protocol.md).
+// words are the four-letter words (section 8 of docs/internals/spec/wire-protocol.md).
 // Those that are true work only while the server serves clients.
 var words = map[string]bool{
 	"conf": true, "cons": true, "crst": true, "dirs": true, "dump": true, "hash": true, "mntr": true, "srst": true,

@@ -14,7 +14,7 @@ func (s step) has(such func(step) bool) bool { return such(s) || slices.Contains
 
 // allowances are the differences from ZooKeeper 3.8.0 that are meant, each with
 // the rule that allows it. The same table, in words, is in
-// docs/compatibility.md.
+// docs/zookeeper/compatibility.md.
 var allowances = []struct {
 	id, rule string
 	match    func(*difference) bool

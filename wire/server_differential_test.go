@@ -396,7 +396,7 @@ func ourServer(t *testing.T) string {
 
 // A real ZooKeeper and zk get the same requests, and every reply, error, Stat,
 // name and event is compared. The intended differences are in allowances, which
-// docs/compatibility.md lists.
+// docs/zookeeper/compatibility.md lists.
 func TestRepliesMatchZooKeeper(t *testing.T) {
 	theirs, ours := realZooKeeper(t), ourServer(t)
 	var (
@@ -541,10 +541,10 @@ func corruptingProxy(t *testing.T, to string, corrupt func([]byte) []byte) strin
 	return l.Addr().String()
 }
 
-// The table in docs/compatibility.md has the same differences and rules as
+// The table in docs/zookeeper/compatibility.md has the same differences and rules as
 // allowances.
 func TestAllowancesMatchTheDocs(t *testing.T) {
-	text, err := os.ReadFile("../docs/compatibility.md")
+	text, err := os.ReadFile("../docs/zookeeper/compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // The frames of a session with a stand-alone ZooKeeper 3.8.0, in section 12 of
-// docs/spec/wire-protocol.md. T is a byte of a time. Where 3.8.0 differs from
+// docs/internals/spec/wire-protocol.md. T is a byte of a time. Where 3.8.0 differs from
 // 3.10 the newer one counts: the event carries its zxid (WT-18).
 var golden = []struct{ what, send, answer string }{
 	{"create /g",

@@ -52,7 +52,7 @@ func reconfigBody(joining, leaving, members string, version int64) []byte {
 }
 
 // Every opcode has the specified reply and errors (section 4 of
-// docs/spec/wire-protocol.md) (WP-24, WP-25, DM-40 to DM-53).
+// docs/internals/spec/wire-protocol.md) (WP-24, WP-25, DM-40 to DM-53).
 func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 	m := member(t, zk.Config{SuperDigest: zk.DigestID("super:secret")})
 	addr := serve(t, &Server{Member: m})

@@ -15,7 +15,7 @@ import (
 )
 
 // An invalid frame closes its connection, and no other (section 10 of
-// docs/spec/wire-protocol.md) (WP-2, DM-90).
+// docs/internals/spec/wire-protocol.md) (WP-2, DM-90).
 func TestBadFrameClosesOnlyItsConnection(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m}

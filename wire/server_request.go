@@ -58,7 +58,7 @@ type operation struct {
 	wrote func(b []byte, r *request, results []zk.Result) []byte
 }
 
-// operations is the table of section 4 of docs/spec/wire-protocol.md. The
+// operations is the table of section 4 of docs/internals/spec/wire-protocol.md. The
 // server answers any other opcode with -6, and closes the connection. That
 // includes check outside a multi, deleteContainer, and ZooKeeper's internal
 // opcodes (WP-23, DM-44, DM-53).

@@ -56,7 +56,7 @@ final class Programs {
         reports++;
     }
 
-    /** What docs/from-curator.md shows of Curator. */
+    /** What docs/zookeeper/from-curator.md shows of Curator. */
     static void lockOnPage(CuratorFramework client) throws Exception {
         InterProcessMutex lock = new InterProcessMutex(client, "/locks/report");
         if (lock.acquire(10, TimeUnit.SECONDS)) {

@@ -141,7 +141,7 @@ func TestSessionOrderSurvivesAPartition(t *testing.T) {
 
 // A call that is canceled while its request is queued is withdrawn. One that
 // was already sent has an unknown outcome, and is still completed (section 2 of
-// docs/design.md; P3).
+// docs/internals/design.md; P3).
 func TestCanceledWriteIsWithdrawnOrUnknown(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3

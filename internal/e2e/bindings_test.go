@@ -15,10 +15,10 @@ import (
 	"testing"
 )
 
-// The programs in docs/client-bindings.md run as shown, with only the address
+// The programs in docs/zookeeper/client-bindings.md run as shown, with only the address
 // changed.
 func TestBindingsGuideRuns(t *testing.T) {
-	text, err := os.ReadFile("../../docs/client-bindings.md")
+	text, err := os.ReadFile("../../docs/zookeeper/client-bindings.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@
 // tests only, for Linux with Debian's packages:
 //
 //	./install                       # as root: what the suites need
-//	go test                         # against zk; prints the table of docs/compatibility.md
+//	go test                         # against zk; prints the table of docs/zookeeper/compatibility.md
 //	go test -args -server apache    # against Debian's ZooKeeper, to see that the suites themselves are right
 //
 // Each suite is a program in its client's language, in a directory of its own.

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	}
 	printTable(os.Stdout)
 	if code == 0 && *against == "zk" && flag.Lookup("test.run").Value.String() == "" {
-		if err := compareTable("../../docs/compatibility.md"); err != nil {
+		if err := compareTable("../../docs/zookeeper/compatibility.md"); err != nil {
 			fmt.Println(err)
 			code = 1
 		}

@@ -131,7 +131,7 @@ func newRow(t *testing.T, cases int, what string) *row {
 	return r
 }
 
-// printTable prints the table of docs/compatibility.md, with the number of cases.
+// printTable prints the table of docs/zookeeper/compatibility.md, with the number of cases.
 func printTable(w io.Writer) {
 	table.mu.Lock()
 	defer table.mu.Unlock()

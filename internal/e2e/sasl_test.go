@@ -28,7 +28,7 @@ func TestClientsAuthenticateWithSASL(t *testing.T) {
 	}
 	t.Parallel()
 	const module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
-	page := must(os.ReadFile("../../docs/client-bindings.md"))(t)
+	page := must(os.ReadFile("../../docs/zookeeper/client-bindings.md"))(t)
 	users := must(wire.ParseJAAS(regexp.MustCompile(`(?ms)^Server \{.*?^\};`).Find(page), ""))(t)
 	users["zoë"], users["quoted"], users["root"] = "pässword", `€ "a\b",`, "r"
 

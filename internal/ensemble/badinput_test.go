@@ -20,7 +20,7 @@ import (
 )
 
 // An entry of a newer format, a damaged entry, or a panic stops the member with
-// a reason. The host process survives (section 4 of docs/spec/reliability.md).
+// a reason. The host process survives (section 4 of docs/internals/spec/reliability.md).
 func TestBadEntryStopsOnlyTheMember(t *testing.T) {
 	good := func(m *member, change func(*state.Stamp)) []byte {
 		s := m.leadership.Load().stamp()

@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	specDir    = "docs/spec/"
-	designFile = "docs/design.md"
+	specDir    = "docs/internals/spec/"
+	designFile = "docs/internals/design.md"
 )
 
 var (
-	// ruleRow is where docs/spec defines a rule: the first cell of a row of a table.
+	// ruleRow is where docs/internals/spec defines a rule: the first cell of a row of a table.
 	ruleRow = regexp.MustCompile(`(?m)^\| ([A-Z0-9]+-[A-Z]?\d+|[A-Z]\d{1,2}|REENT-S\d) \|`)
 
-	// decisionRow is where docs/design.md defines a decision.
+	// decisionRow is where docs/internals/design.md defines a decision.
 	decisionRow = regexp.MustCompile(`(?m)^\| (D\d+) \|`)
 
 	// citation is one rule, or a run of them: DM-12, DM-12 to DM-14, P9–P12.
@@ -50,7 +50,7 @@ func cites(text string) []string {
 	return list
 }
 
-// rules returns the rules that docs/spec defines, and the file of each.
+// rules returns the rules that docs/internals/spec defines, and the file of each.
 func rules(t *testing.T, m *module) map[string]string {
 	t.Helper()
 	defined := map[string]string{}
@@ -71,8 +71,8 @@ func rules(t *testing.T, m *module) map[string]string {
 	return defined
 }
 
-// TestCitationsExist checks that what comments and tests cite can be looked up: rules in docs/spec, decisions in
-// docs/design.md.
+// TestCitationsExist checks that what comments and tests cite can be looked up: rules in docs/internals/spec, decisions in
+// docs/internals/design.md.
 func TestCitationsExist(t *testing.T) {
 	m := source(t)
 	defined := rules(t, m)

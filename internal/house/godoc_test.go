@@ -80,7 +80,7 @@ func codeLines(text string) (lines []string) {
 	return lines
 }
 
-// decisionNumber matches a decision of docs/design.md.
+// decisionNumber matches a decision of docs/internals/design.md.
 var decisionNumber = regexp.MustCompile(`\bD\d+\b`)
 
 // A reader of go doc does not have the specification at hand, so an exported

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,28 +27,28 @@ var must = testkit.Must
 // elsewhere names the tests for the blocks that this package does not contain
 // verbatim, by page and language, or by their first line.
 var elsewhere = map[string]string{
-	"docs/recipes.md go":             "TestCookbook of recipes",
-	"docs/cron.md go":                "TestCookbook of recipes",
-	"docs/cron.md golang":            "TestPagesAreRun of internal/e2e",
-	"docs/monitoring.md golang":      "TestPagesAreRun of internal/e2e",
-	"docs/queues.md go":              "TestCookbook of recipes",
-	"docs/shards.md go":              "TestCookbook of recipes",
-	"docs/from-curator.md go":        "TestCookbook of recipes",
-	"docs/from-etcd.md go":           "TestCookbook of recipes",
-	"docs/from-curator.md java":      "TestGuidesCodeForOtherSystemsRuns of bench",
-	"docs/from-etcd.md golang":       "TestGuidesCodeForOtherSystemsRuns of bench",
-	"docs/client-bindings.md java":   "TestBindingsGuideRuns of internal/e2e",
-	"docs/client-bindings.md c":      "TestBindingsGuideRuns of internal/e2e",
-	"docs/client-bindings.md python": "TestBindingsGuideRuns of internal/e2e",
-	"docs/client-bindings.md perl":   "TestBindingsGuideRuns of internal/e2e",
-	"docs/client-bindings.md js":     "TestBindingsGuideRuns of internal/e2e",
-	"docs/client-bindings.md go":     "TestBindingsGuideRuns of internal/e2e",
-	"docs/zkctl.md console":          "TestDocumentedOutputMatches of cmd/zkctl/internal/cli",
-	"docs/faq.md sh":                 "TestBuildsWithSerfAndMemberlist of internal/e2e",
-	"docs/admin.md sh":               "TestCurlCommandsSucceed",
-	"docs/kubernetes.md yaml":        "TestKubernetesManifestsSurviveRollout",
-	"README.md sh":                   "TestInstallInstructionsWork; the others are what CI runs",
-	"docs/CONTRIBUTING.md sh":        "they are what CI runs",
+	"docs/recipes.md go":                       "TestCookbook of recipes",
+	"docs/cron.md go":                          "TestCookbook of recipes",
+	"docs/cron.md golang":                      "TestPagesAreRun of internal/e2e",
+	"docs/monitoring.md golang":                "TestPagesAreRun of internal/e2e",
+	"docs/queues.md go":                        "TestCookbook of recipes",
+	"docs/shards.md go":                        "TestCookbook of recipes",
+	"docs/zookeeper/from-curator.md go":        "TestCookbook of recipes",
+	"docs/from-etcd.md go":                     "TestCookbook of recipes",
+	"docs/zookeeper/from-curator.md java":      "TestGuidesCodeForOtherSystemsRuns of bench",
+	"docs/from-etcd.md golang":                 "TestGuidesCodeForOtherSystemsRuns of bench",
+	"docs/zookeeper/client-bindings.md java":   "TestBindingsGuideRuns of internal/e2e",
+	"docs/zookeeper/client-bindings.md c":      "TestBindingsGuideRuns of internal/e2e",
+	"docs/zookeeper/client-bindings.md python": "TestBindingsGuideRuns of internal/e2e",
+	"docs/zookeeper/client-bindings.md perl":   "TestBindingsGuideRuns of internal/e2e",
+	"docs/zookeeper/client-bindings.md js":     "TestBindingsGuideRuns of internal/e2e",
+	"docs/zookeeper/client-bindings.md go":     "TestBindingsGuideRuns of internal/e2e",
+	"docs/zkctl.md console":                    "TestDocumentedOutputMatches of cmd/zkctl/internal/cli",
+	"docs/faq.md sh":                           "TestBuildsWithSerfAndMemberlist of internal/e2e",
+	"docs/admin.md sh":                         "TestCurlCommandsSucceed",
+	"docs/kubernetes.md yaml":                  "TestKubernetesManifestsSurviveRollout",
+	"README.md sh":                             "TestInstallInstructionsWork; the others are what CI runs",
+	"docs/internals/contributing.md sh":        "they are what CI runs",
 
 	"registry.MustRegister(zkprom.New(&admin.Handler{Member: m}))": "TestCollectorMatchesMetricsPage of internal/e2e",
 	"go install github.com/zk/zk/cmd/zkctl@latest":      "TestInstallInstructionsWork",
@@ -60,7 +61,9 @@ func blocks(t *testing.T) (list []block) {
 	t.Helper()
 	pages, err := filepath.Glob("../../docs/*.md")
 	must(t, err)
-	for _, name := range append(pages, "../../README.md") {
+	inFolders, err := filepath.Glob("../../docs/*/*.md")
+	must(t, err)
+	for _, name := range slices.Concat(pages, inFolders, []string{"../../README.md"}) {
 		text, err := os.ReadFile(name)
 		must(t, err)
 		page := strings.TrimPrefix(filepath.ToSlash(name), "../../")

@@ -21,7 +21,7 @@ import (
 	"github.com/zk/zk/internal/logging"
 )
 
-// These tests check rows of docs/raft.md against hashicorp/raft itself.
+// These tests check rows of docs/internals/raft.md against hashicorp/raft itself.
 
 // tappedStore is a store in memory that calls tap, if set, before each write.
 type tappedStore struct {

@@ -18,7 +18,7 @@ import (
 // acknowledgement until the leader's disk has the entries too, or the followers
 // form a quorum without it. A follower appends asynchronously too, so that it
 // can apply what others have committed, but its responses wait for the disk.
-// docs/ordering.md has the argument.
+// docs/internals/ordering.md has the argument.
 
 const (
 	// maxPendingBytes bounds the payload that waits for the disk. Beyond it,

@@ -24,7 +24,7 @@ const (
 	commandVersion = 1
 )
 
-// Bounds on one log entry (docs/design.md, D9).
+// Bounds on one log entry (docs/internals/design.md, D9).
 const (
 	MaxBatchRequests = 512
 	MaxBatchBytes    = 256 << 10 // a larger request travels alone

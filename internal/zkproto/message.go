@@ -8,7 +8,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// Opcode says what a request asks for (section 4 of docs/spec/wire-protocol.md).
+// Opcode says what a request asks for (section 4 of docs/internals/spec/wire-protocol.md).
 type Opcode int32
 
 // The opcodes.
@@ -58,7 +58,7 @@ const (
 	XidSetWatches int32 = -8
 )
 
-// Flags of CreateRequest (section 2 of docs/spec/data-model.md).
+// Flags of CreateRequest (section 2 of docs/internals/spec/data-model.md).
 const (
 	FlagPersistent              int32 = 0
 	FlagEphemeral               int32 = 1

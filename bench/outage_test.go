@@ -49,7 +49,7 @@ func (o *outage) loadMachine() {
 	}
 }
 
-// BenchmarkOutage measures the rows of docs/failures.md, with a new ensemble of
+// BenchmarkOutage measures the rows of docs/troubleshooting.md, with a new ensemble of
 // three processes each time. It reports the longest time without an acknowledged
 // write on a member that the fault spares, how long after the fault its writes
 // were last slow, and the number of elections. A stopped process stands for a

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus, on the metrics of package admin. What they mean and how to take them in: monitoring.md
+# Alert rules for Prometheus, on the metrics of package admin. monitoring.md says how to use them.
 groups:
   - name: zk
     rules:
@@ -16,7 +16,7 @@ groups:
         expr: zk_member_reachable == 0
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "Member {{ $labels.peer }} does not answer the leader: the ensemble can bear one loss less."}
+        annotations: {summary: "Member {{ $labels.peer }} does not answer the leader. If it is a voter, the ensemble survives one failure fewer."}
       - alert: ZkMemberLags
         expr: zk_member_lag_writes > 10000
         for: 5m

@@ -27,9 +27,12 @@ import (
 )
 
 var (
-	cookbookGuides = []string{"../docs/recipes.md", "../docs/cron.md", "../docs/queues.md", "../docs/shards.md"}
-	cookbookDocs   = append([]string{"../docs/zookeeper/from-curator.md", "../docs/from-etcd.md"}, cookbookGuides...)
-	cookbookBlock  = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
+	cookbookGuides = []string{
+		"../docs/queues.md", "../docs/cron.md", "../docs/locks.md", "../docs/config.md", "../docs/shards.md",
+		"../docs/recipes.md", "../docs/zookeeper/from-curator.md",
+	}
+	cookbookDocs  = append([]string{"../docs/from-etcd.md"}, cookbookGuides...)
+	cookbookBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
 )
 
 // cookbookLines bounds a snippet, so that a reader sees it at once.

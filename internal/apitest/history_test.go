@@ -521,7 +521,7 @@ func TestClientWorksThroughARollingUpgrade(t *testing.T) {
 	})
 }
 
-// The procedure of docs/deploy.md, on files (DM-39).
+// The procedure of docs/recovery.md, on files (DM-39).
 func TestRestoreOfAllVolumes(t *testing.T) {
 	ctx, dir, copies := t.Context(), t.TempDir(), t.TempDir()
 	c, err := zktest.Open(ctx, 3, zktest.Config{OnDisk: dir})

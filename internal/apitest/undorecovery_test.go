@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The steps of "Undo a mistaken recovery" in docs/failures.md, on real directories.
+// The steps of "Undo a mistaken recovery" in docs/recovery.md, on real directories.
 func TestOperatorUndoesAMistakenRecovery(t *testing.T) {
 	zktest.Run(t, 3, zktest.Config{OnDisk: t.TempDir()}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)

@@ -71,8 +71,8 @@ func rules(t *testing.T, m *module) map[string]string {
 	return defined
 }
 
-// TestCitationsExist checks that what comments and tests cite can be looked up: rules in docs/internals/spec, decisions in
-// docs/internals/design.md.
+// TestCitationsExist checks that what comments and tests cite can be looked up: rules in docs/internals/spec,
+// decisions in docs/internals/design.md.
 func TestCitationsExist(t *testing.T) {
 	m := source(t)
 	defined := rules(t, m)

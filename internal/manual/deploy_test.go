@@ -25,7 +25,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A situation is what a row of docs/deploy.md describes. It lasts until logged
+// A situation is what a row of docs/troubleshooting.md describes. It lasts until logged
 // returns.
 type situation func(t *testing.T, log *slog.Logger, logged func())
 
@@ -291,12 +291,12 @@ func (s *logBuffer) lacks(texts []string) string {
 	return ""
 }
 
-// Members log every message in the tables of docs/deploy.md, in the situation
+// Members log every message in the tables of docs/troubleshooting.md, in the situation
 // that its row describes. A row's quotes are log messages, unless they begin
 // with a capital letter, as fields and methods do.
 func TestDocumentedMessagesAreLogged(t *testing.T) {
 	testsize.LongOnly(t, "each message takes an ensemble and a fault")
-	page, err := os.ReadFile("../../docs/deploy.md")
+	page, err := os.ReadFile("../../docs/troubleshooting.md")
 	must(t, err)
 	rows := 0
 	for _, table := range strings.Split(string(page), "\n| log of a member |")[1:] {

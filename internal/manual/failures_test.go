@@ -18,20 +18,20 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// promised returns the time in one column of a row of docs/failures.md. usual
+// promised returns the time in one column of a row of docs/troubleshooting.md. usual
 // is the typical time if the row gives one, and otherwise the same.
 func promised(t *testing.T, row string, column int) (most, usual time.Duration) {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/failures.md")
+	text, err := os.ReadFile("../../docs/troubleshooting.md")
 	must(t, err)
 	_, rest, ok := strings.Cut(string(text), "\n| "+row+" | ")
 	cells := strings.Split(rest, " | ")
 	if !ok || len(cells) <= column {
-		t.Fatalf("docs/failures.md has no row %q", row)
+		t.Fatalf("docs/troubleshooting.md has no row %q", row)
 	}
 	numbers := regexp.MustCompile(`([0-9.]+) s\b`).FindAllStringSubmatch(cells[column], -1)
 	if numbers == nil {
-		t.Fatalf("docs/failures.md names no time for %q: %s", row, cells[column])
+		t.Fatalf("docs/troubleshooting.md names no time for %q: %s", row, cells[column])
 	}
 	for _, number := range numbers {
 		seconds, err := strconv.ParseFloat(number[1], 64)

@@ -28,6 +28,9 @@ var must = testkit.Must
 // verbatim, by page and language, or by their first line.
 var elsewhere = map[string]string{
 	"docs/recipes.md go":                       "TestCookbook of recipes",
+	"docs/locks.md go":                         "TestCookbook of recipes",
+	"docs/config.md go":                        "TestCookbook of recipes",
+	"docs/tutorial.md sh":                      "TestTutorialCommandsWork, TestInstallInstructionsWork",
 	"docs/cron.md go":                          "TestCookbook of recipes",
 	"docs/cron.md golang":                      "TestPagesAreRun of internal/e2e",
 	"docs/monitoring.md golang":                "TestPagesAreRun of internal/e2e",
@@ -44,7 +47,7 @@ var elsewhere = map[string]string{
 	"docs/zookeeper/client-bindings.md js":     "TestBindingsGuideRuns of internal/e2e",
 	"docs/zookeeper/client-bindings.md go":     "TestBindingsGuideRuns of internal/e2e",
 	"docs/zkctl.md console":                    "TestDocumentedOutputMatches of cmd/zkctl/internal/cli",
-	"docs/faq.md sh":                           "TestBuildsWithSerfAndMemberlist of internal/e2e",
+	"docs/troubleshooting.md sh":               "TestBuildsWithSerfAndMemberlist of internal/e2e",
 	"docs/admin.md sh":                         "TestCurlCommandsSucceed",
 	"docs/kubernetes.md yaml":                  "TestKubernetesManifestsSurviveRollout",
 	"README.md sh":                             "TestInstallInstructionsWork; the others are what CI runs",
@@ -106,7 +109,7 @@ func TestPagesAreRun(t *testing.T) {
 		case strings.HasPrefix(first, "zkctl serve"): // TestServeCommandsStart
 		case b.language != "go":
 			t.Errorf("%s: no test runs this %s:\n%s", b.page, b.language, b.text)
-		case strings.HasPrefix(b.text, "package main\n"): // see programs_test.go
+		case strings.HasPrefix(b.text, "package main\n"): // see programs_test.go and tutorial_test.go
 		case b.page == "docs/integrations.md" || b.page == "docs/sql.md":
 			if !strings.Contains(adapters, lines(b.text)) {
 				t.Errorf("%s: no example_test.go below integrations has\n%s", b.page, b.text)

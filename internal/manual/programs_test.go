@@ -34,13 +34,14 @@ func build(t *testing.T, page, part string, instead ...string) string {
 	return ""
 }
 
-// Every program in the guides compiles as shown.
+// Every program in the guides compiles as shown. The tutorial's has several
+// files, and tests of its own.
 func TestProgramsAreBuilt(t *testing.T) {
 	testsize.LongOnly(t, "it links every program")
 	t.Parallel()
 	programs := 0
 	for _, b := range blocks(t) {
-		if strings.HasPrefix(b.text, "package main\n") && b.language == "go" {
+		if strings.HasPrefix(b.text, "package main\n") && b.language == "go" && b.page != tutorial {
 			build(t, b.page, b.text)
 			programs++
 		}

@@ -3,192 +3,150 @@
 package manual
 
 import (
-	"context"
-	"errors"
+	"maps"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
 	"slices"
-	"sync"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
-	"github.com/zk/zk"
-	"github.com/zk/zk/recipes"
-	"github.com/zk/zk/zktest"
+	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
 )
 
-// This file has the functions of docs/tutorial.md.
+const tutorial = "docs/tutorial.md"
 
-func alone(ctx context.Context, try func(s *zk.Session) error) error {
-	m, err := zk.Open(ctx, zk.Config{}) // alone, in memory
-	if err != nil {
-		return err
+// tutorialFiles returns the files that the tutorial tells its reader to save.
+func tutorialFiles(t *testing.T) map[string]string {
+	t.Helper()
+	page, err := os.ReadFile("../../" + tutorial)
+	must(t, err)
+	files := map[string]string{}
+	saved := regexp.MustCompile("(?ms)`(\\w+\\.go)`[^\n]*:\n\n```go\n(.*?)^```$")
+	for _, file := range saved.FindAllStringSubmatch(string(page), -1) {
+		files[file[1]] = file[2]
 	}
-	defer m.Close()
-	s, err := m.NewSession(ctx, zk.SessionConfig{})
-	if err != nil {
-		return err
+	if shown := strings.Count(string(page), "```go\n"); shown != len(files) {
+		t.Errorf("the tutorial names a file for %d blocks of Go, want all %d", len(files), shown)
 	}
-	return try(s)
+	return files
 }
 
-// enter returns once size instances have entered.
-func enter(ctx context.Context, s *zk.Session, barrier, name string, size int) error {
-	if _, err := s.Create(ctx, barrier+"/"+name, nil, zk.Ephemeral|zk.Parents); err != nil {
-		return err
-	}
-	for names, err := range s.WatchChildren(ctx, barrier) {
-		if err != nil || len(names) >= size {
-			return err
-		}
-	}
-	return nil
-}
-
-// leave returns once all instances have left.
-func leave(ctx context.Context, s *zk.Session, barrier, name string) error {
-	if err := s.Delete(ctx, barrier+"/"+name, zk.AnyVersion); err != nil {
-		return err
-	}
-	for names, err := range s.WatchChildren(ctx, barrier) {
-		if err != nil || len(names) == 0 {
-			return err
+// tutorialBlock returns the tutorial's block that begins with prefix.
+func tutorialBlock(t *testing.T, prefix string) string {
+	t.Helper()
+	for _, b := range blocks(t) {
+		if b.page == tutorial && strings.HasPrefix(b.text, prefix) {
+			return b.text
 		}
 	}
-	return nil
+	t.Fatalf("the tutorial has no block that begins with %q", prefix)
+	return ""
 }
 
-func together(ctx context.Context, m *zk.Member, compute func(context.Context) error) error {
-	crew := recipes.NewDoubleBarrier(m, "/round", 3)
-	return crew.Do(ctx, compute) // starts when three have entered, returns when all are done
-}
-
-func put(ctx context.Context, s *zk.Session, queue string, item []byte) error {
-	_, err := s.Create(ctx, queue+"/item-", item, zk.Sequential|zk.Parents) // item-0000000000, item-0000000001, ...
-	return err
-}
-
-func take(ctx context.Context, s *zk.Session, queue string) ([]byte, error) {
-	for names, err := range s.WatchChildren(ctx, queue) {
-		if err != nil {
-			return nil, err
+// The tutorial shows every file of examples/tutorial, whose test runs them.
+func TestTutorialShowsItsExample(t *testing.T) {
+	names, err := filepath.Glob("../../examples/tutorial/*.go")
+	must(t, err)
+	shown := tutorialFiles(t)
+	for _, name := range names {
+		base := filepath.Base(name)
+		if base == "leak_test.go" {
+			continue
 		}
-		for _, name := range names { // in order
-			item, _, err := s.Get(ctx, queue+"/"+name)
-			if err == nil {
-				err = s.Delete(ctx, queue+"/"+name, zk.AnyVersion)
-			}
-			if !errors.Is(err, zk.ErrNoNode) {
-				return item, err
-			}
-		}
-	}
-	return nil, ctx.Err()
-}
-
-func worker(ctx context.Context, m *zk.Member, resize func(context.Context, string) error) error {
-	jobs := recipes.NewQueue[string](m, "/jobs")
-	if err := jobs.Put(ctx, "resize cat.jpg"); err != nil {
-		return err
-	}
-	return jobs.Work(ctx, 8, recipes.Retry[string]{After: time.Minute}, func(ctx context.Context, job *recipes.Message[string]) error {
-		return resize(ctx, job.Value) // nil acknowledges the job
-	})
-}
-
-func TestTutorialRunsStandalone(t *testing.T) {
-	must(t, alone(t.Context(), func(s *zk.Session) error { return put(t.Context(), s, "/queue", nil) }))
-}
-
-func TestTutorialBarrierWaitsForAll(t *testing.T) {
-	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		var all sync.WaitGroup
-		var mu sync.Mutex
-		inside := 0
-		for i := range 3 {
-			all.Go(func() {
-				s, err := c.Member(i).Session(ctx)
-				if err == nil {
-					time.Sleep(time.Duration(i) * time.Minute)
-					err = enter(ctx, s, "/barrier", zktest.Name(i), 3)
-				}
-				mu.Lock()
-				inside++
-				if time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)) < 2*time.Minute {
-					t.Errorf("%d entered before the last one came", i)
-				}
-				mu.Unlock()
-				time.Sleep(time.Second) // long enough for everybody to see all three
-				if err == nil {
-					err = leave(ctx, s, "/barrier", zktest.Name(i))
-				}
-				if err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		all.Wait()
-		if inside != 3 {
-			t.Errorf("%d have entered, want 3", inside)
-		}
-
-		began := 0
-		for i := range 3 {
-			all.Go(func() {
-				if err := together(ctx, c.Member(i), func(context.Context) error { mu.Lock(); defer mu.Unlock(); began++; return nil }); err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		all.Wait()
-		if began != 3 {
-			t.Errorf("%d have computed, want 3", began)
-		}
-	})
-}
-
-func TestTutorialQueueDeliversJobs(t *testing.T) {
-	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		var all sync.WaitGroup
-		var mu sync.Mutex
-		var got []string
-		for i := range 2 {
-			all.Go(func() {
-				s, err := c.Member(i).Session(ctx)
-				for range 3 {
-					var item []byte
-					if err == nil {
-						item, err = take(ctx, s, "/queue")
-					}
-					mu.Lock()
-					got = append(got, string(item))
-					mu.Unlock()
-				}
-				if err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		s, err := c.Member(2).Session(ctx)
+		text, err := os.ReadFile(name)
 		must(t, err)
-		want := []string{"a", "b", "c", "d", "e", "f"}
-		for _, item := range want {
-			must(t, put(ctx, s, "/queue", []byte(item)))
+		_, code, _ := strings.Cut(string(text), "\npackage main\n")
+		if want := "package main\n" + code; shown[base] != want {
+			t.Errorf("for %s the tutorial shows\n%s\nwant\n%s", base, shown[base], want)
 		}
-		all.Wait()
-		slices.Sort(got)
-		if !slices.Equal(got, want) {
-			t.Errorf("took %q, want %q", got, want)
-		}
+		delete(shown, base)
+	}
+	if len(shown) > 0 {
+		t.Errorf("the tutorial shows %q, want only the files of examples/tutorial", slices.Sorted(maps.Keys(shown)))
+	}
+}
 
-		ctx, stop := context.WithCancel(ctx)
-		err = worker(ctx, c.Member(0), func(_ context.Context, job string) error {
-			if job != "resize cat.jpg" {
-				t.Errorf("job %q, want %q", job, "resize cat.jpg")
-			}
-			stop()
-			return nil
-		})
-		if !recipes.Ended(ctx, err) {
-			t.Error(err)
+// The tutorial's program, built from the page alone, does what the page says:
+// alone, and as three instances.
+func TestTutorialCommandsWork(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux routes all of 127.0.0.0/8 by default")
+	}
+	testsize.LongOnly(t, "it starts four processes")
+	if _, err := exec.LookPath("curl"); err != nil && os.Getenv("CI") == "" {
+		t.Skip(err)
+	}
+	t.Parallel()
+	host := ownNet + "7:"
+	here := strings.NewReplacer("127.0.0.1:", host).Replace
+	dir := t.TempDir()
+	build := []string{"build", "-o", filepath.Join(dir, "mailer")}
+	for name, text := range tutorialFiles(t) {
+		if !strings.HasSuffix(name, "_test.go") {
+			must(t, os.WriteFile(filepath.Join(dir, name), []byte(here(text)), 0o600))
+			build = append(build, filepath.Join(dir, name))
 		}
+	}
+	shell{t: t}.run("go", build...)
+
+	// try starts the instances, sends the requests, and awaits the log lines.
+	try := func(commands string) (running []*testproc.Process) {
+		for _, command := range regexp.MustCompile(`(?m)^\./mailer .*`).FindAllString(here(commands), -1) {
+			cmd := exec.Command("sh", "-c", "exec "+command)
+			cmd.Dir = dir
+			running = append(running, testproc.Start(t, cmd))
+		}
+		awaitLog(t, running, "leading, with 0 mails in the queue")
+		awaitScheduled(t, host+"8001")
+		// The pause stands for the reader's typing, during which all instances
+		// learn the greeting.
+		requests := strings.ReplaceAll(here(tutorialBlock(t, "curl ")), "\ncurl", "\nsleep 0.5\ncurl")
+		shell{t: t, env: []string{"no_proxy=*"}}.run("sh", "-ec", requests)
+		for line := range strings.Lines(tutorialBlock(t, "mail to ")) {
+			awaitLog(t, running, line)
+		}
+		return running
+	}
+	stop := func(p *testproc.Process) {
+		if code := p.Stop(t, syscall.SIGTERM); code != 0 {
+			t.Fatalf("exit code %d, want 0: %s", code, p)
+		}
+	}
+	stop(try(tutorialBlock(t, "go mod tidy"))[0])
+	three := try(tutorialBlock(t, "./mailer -dir"))
+	leader := awaitLog(t, three, "leading")
+	stop(three[leader])
+	awaitLog(t, slices.Delete(three, leader, leader+1), "leading")
+}
+
+// awaitLog returns the index of the process that has logged text.
+func awaitLog(t *testing.T, running []*testproc.Process, text string) (index int) {
+	t.Helper()
+	testkit.Poll(10*time.Millisecond, testproc.Timeout)(t, "want the log line "+text, func() bool {
+		index = slices.IndexFunc(running, func(p *testproc.Process) bool { return strings.Contains(p.Stderr(), text) })
+		return index >= 0
+	})
+	return index
+}
+
+// awaitScheduled returns once the instance at addr knows the nightly job.
+func awaitScheduled(t *testing.T, addr string) {
+	t.Helper()
+	client := http.Client{Timeout: testproc.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	testkit.Poll(10*time.Millisecond, testproc.Timeout)(t, "want the nightly job", func() bool {
+		resp, err := client.Get("http://" + addr + "/zk/api/v1/schedules/mailer/report")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		return resp.StatusCode == http.StatusOK
 	})
 }

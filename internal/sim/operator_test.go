@@ -248,7 +248,7 @@ func (o *operator) restartApart(survivors, lost []*machine) procedure {
 	return slices.Concat(procedure{func() { o.split(survivors) }}, forEach(lost, o.reboot), procedure{o.heal})
 }
 
-// goBack undoes a recovery, as docs/failures.md says.
+// goBack undoes a recovery, as docs/recovery.md says.
 func (o *operator) goBack(survivors, lost []*machine) procedure {
 	return slices.Concat(
 		forEach(survivors, o.shutDown),

@@ -114,16 +114,21 @@ func TestDocumentedOutputMatches(t *testing.T) {
 			}
 		}
 	}
-	// The page mentions every command, and every flag of serve.
+	// The pages on zkctl mention every command, and every flag of serve.
+	for _, page := range []string{"serve.md", "migration.md", "zkcli.md"} {
+		more, err := os.ReadFile("../../../../docs/zookeeper/" + page)
+		must(t, err)
+		text = append(text, more...)
+	}
 	for _, command := range regexp.MustCompile(`(?m)^  (\w+) +`).FindAllStringSubmatch(zkctl(t, "", "--help").out, -1) {
 		if name := command[1]; name != "help" && !strings.Contains(string(text), "`"+name) && !strings.Contains(string(text), "zkctl "+name) {
-			t.Errorf("docs/zkctl.md does not mention %s", name)
+			t.Errorf("no page on zkctl mentions %s", name)
 		}
 	}
 	help := zkctl(t, "", "serve", "--help").out
 	for _, flag := range regexp.MustCompile(`(?m)^ +(--[a-z-]+)`).FindAllStringSubmatch(help, -1) {
 		if !strings.Contains(string(text), "`"+flag[1]) && !strings.Contains(string(text), " "+flag[1]+" ") {
-			t.Errorf("docs/zkctl.md does not mention %s", flag[1])
+			t.Errorf("no page on zkctl mentions %s", flag[1])
 		}
 	}
 }

@@ -64,7 +64,7 @@ func TestRecoverQuorumKeepsSurvivorRunning(t *testing.T) {
 	eventually(t, "sessions open again", func() bool { return zkctl(t, "", "--server", client, "get", "/kept").out == "data\n" })
 }
 
-// The steps of "Undo a mistaken recovery" in docs/failures.md.
+// The steps of "Undo a mistaken recovery" in docs/recovery.md.
 func TestRecoverQuorumUndoesAMistakenRecovery(t *testing.T) {
 	testsize.LongOnly(t, "it waits for elections in real time")
 	t.Parallel()

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/admin"
+	"github.com/zk/zk/recipes"
+)
+
+func handler(m *zk.Member) http.Handler {
+	mux := http.NewServeMux()
+	// Behind a proxy on this host, use admin.Password instead of admin.Local.
+	mux.Handle("/zk/", &admin.Handler{Member: m, Auth: admin.Local(admin.Write)})
+	mux.Handle("POST /welcome/{value}", action(func(ctx context.Context, user string) error {
+		once := recipes.EnqueueOptions{Key: "welcome " + user}
+		_, err := mails(m).Enqueue(ctx, mail{To: user, Text: "welcome"}, once)
+		return err
+	}))
+	mux.Handle("PUT /greeting/{value...}", action(func(ctx context.Context, greeting string) error {
+		return storedSettings(m).Set(ctx, settings{Greeting: greeting})
+	}))
+	return mux
+}
+
+// action handles a request with the value from its path.
+type action func(ctx context.Context, value string) error
+
+func (do action) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	// Without a quorum, a write waits for as long as its context allows.
+	ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
+	defer cancel()
+	err := do(ctx, r.PathValue("value"))
+	switch {
+	case errors.Is(err, zk.ErrBadArguments):
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	}
+}

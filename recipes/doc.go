@@ -5,8 +5,8 @@
 // all processes of an ensemble.
 //
 // Put [Again] around work that should resume after a network partition, and ask
-// [Ended] before you log an error. docs/recipes.md has a few lines of code for
-// each problem. In the code below, m is a *zk.Member.
+// [Ended] before you log an error. The guides in docs have a few lines of code
+// for each problem. In the code below, m is a *zk.Member.
 //
 // # Locks
 //

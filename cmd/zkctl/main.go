@@ -2,7 +2,8 @@
 
 // Command zkctl works with ensembles of package zk, and of Apache ZooKeeper,
 // through ZooKeeper's client protocol: as commands for scripts, and as a shell.
-// zkctl serve runs a member with that protocol on a port. See docs/zkctl.md.
+// zkctl serve runs a member with that protocol on a port. See docs/zkctl.md and
+// docs/zookeeper/serve.md.
 package main
 
 import (

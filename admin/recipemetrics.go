@@ -111,8 +111,8 @@ func queueMetrics(ctx context.Context, s *zk.Session, path string) []metric {
 		return metric{name: name, help: help, kind: gauged, labels: []label{{"queue", path}}, value: value}
 	}
 	return []metric{
-		gauge("zk_queue_jobs", "Jobs in a queue, including claimed and delayed ones.", float64(st.Jobs)),
-		gauge("zk_queue_claimed_jobs", "Jobs that a consumer has claimed.", float64(st.Claimed)),
+		gauge("zk_queue_jobs", "Jobs in a queue, including running and delayed ones.", float64(st.Jobs)),
+		gauge("zk_queue_claimed_jobs", "Jobs that are running.", float64(st.Claimed)),
 		gauge("zk_queue_dead_letters", "Jobs that were moved into a queue with an error.", float64(st.DeadLetters)),
 		gauge("zk_queue_age_seconds", "How long the oldest waiting job has been due.", st.Age.Seconds()),
 		gauge("zk_queue_limit", "How many jobs of a queue may run at a time; 0 for no limit.", float64(st.Limit)),

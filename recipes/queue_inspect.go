@@ -236,7 +236,7 @@ func (q queueStore) removeEntry(
 		case err != nil:
 			return preferContextError(ctx, err)
 		case isClaimOf(claim, z.Stat):
-			return fmt.Errorf("%w: job %s is claimed", ErrNotAcquired, z.Path)
+			return fmt.Errorf("%w: job %s is running", ErrNotAcquired, z.Path)
 		case found:
 			unclaimed = zk.OpCheckCreated(q.claimPath(e), zk.Token(claim.Czxid))
 		}

@@ -74,7 +74,7 @@ func newSlot(i int, begin func(cfg *zk.Config)) *slot {
 // the other with Start.
 func Open(ctx context.Context, members int, cfg Config) (*Cluster, error) {
 	if members < 0 || cfg.NonVoters < 0 || cfg.NonVoters >= max(members, 1) {
-		return nil, fmt.Errorf("zktest: %d members, %d of them without a vote", members, cfg.NonVoters)
+		return nil, fmt.Errorf("zktest: %d members, %d of them observers", members, cfg.NonVoters)
 	}
 	c := &Cluster{cfg: cfg, net: memnet.New(cfg.Seed)}
 	c.clients.net = memnet.New(cfg.Seed)

@@ -96,7 +96,7 @@ function head() {
   const theme = document.documentElement.dataset.theme;
   render(/** @type {HTMLElement} */ (document.getElementById("head")),
     h("a", { href: "#/", class: "brand" }, h("img", { src: "ui/icon.svg", alt: "", width: 26, height: 26 }), h("b", null, status?.member ?? "zk")),
-    status && h("span", { class: `chip ${status.role}` }, status.role),
+    status && h("span", { class: `chip ${status.role}` }, status.role === "non-voter" ? "observer" : status.role),
     h("span", { class: bad ? "state bad" : "state", role: "status" }, h("i", { class: "dot" }), h("span", null, bad || (status ? "ready" : "…"))),
     h("span", { class: "space" }),
     status && h("span", { class: "who", title: status.access === "read" ? "The program that embeds zk decides who may make changes: see Handler.Auth" : "" }, { read: "read only", write: "write access", operate: "operator access" }[status.access]),

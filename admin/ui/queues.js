@@ -25,12 +25,12 @@ export function queues(page, ctx) {
   const table = pagedTable(list, ctx, {
     route: "recipes/",
     query: { kind: "queue" },
-    columns: ["Queue", "Jobs", "Claimed", "Oldest waiting", "Dead letters"],
+    columns: ["Queue", "Jobs", "Running", "Oldest waiting", "Dead letters"],
     summary: (/** @type {RecipePage} */ found) => total(found, "queue"),
     empty: "No queue is in use.",
     rows: (found) => found.recipes.map((r) => h("tr", { "data-key": r.path },
       h("td", { class: "wrap" }, r.layout ? queueLink(r.path) : znodeLink(r.path), controls(r)),
-      h("td", { "data-label": "jobs" }, count(r.items ?? 0)), h("td", { "data-label": "claimed" }, count(r.taken ?? 0)),
+      h("td", { "data-label": "jobs" }, count(r.items ?? 0)), h("td", { "data-label": "running" }, count(r.taken ?? 0)),
       h("td", { "data-label": "oldest" }, r.ageSeconds ? duration(r.ageSeconds) : "–"),
       h("td", { "data-label": "dead letters" }, r.deadLetters ? h("span", { class: "chip bad" }, count(r.deadLetters)) : "0"))),
   });
@@ -108,7 +108,7 @@ function queue(page, ctx, path) {
     route: at(path, "queues"),
     columns: ["Job", "State", "Age", "Attempts", "Error", ""],
     summary: (/** @type {JobPage} */ q) => [
-      h("p", { class: "fine" }, `${many(q.items ?? 0, "job")}, ${count(q.taken ?? 0)} claimed, ${many(q.deadLetters ?? 0, "dead letter")}`),
+      h("p", { class: "fine" }, `${many(q.items ?? 0, "job")}, ${count(q.taken ?? 0)} running, ${many(q.deadLetters ?? 0, "dead letter")}`),
       h("span", { class: "buttons" }, controls(q)),
       h("span", { class: "buttons" }, ctx.may("write") && q.layout === "kazoo" && controlButtons(q, path, table.refresh)),
       ctx.may("write") && !!q.deadLetters && h("button", { "data-redrive-all": true, onclick: () => redrive(null) }, "Redrive all"),

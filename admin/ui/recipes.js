@@ -60,7 +60,7 @@ export function recipeCard(r, now, ctx) {
   const body = () => {
     if (r.kind === "schedule") return [r.schedule && h("p", { class: "depth" }, outcome(r.schedule), " Next run: ", nextRun(r.schedule, now))];
     if (r.kind !== "queue") return [...holders(r, now), ...waiters(r, now), forceRelease(r, ctx)];
-    return [h("p", { class: "depth" }, h("strong", null, count(r.items ?? 0)), ` ${r.items === 1 ? "job" : "jobs"}, ${count(r.taken ?? 0)} claimed `, r.layout && h("a", { href: href("queues", r.path) }, "Show jobs"))];
+    return [h("p", { class: "depth" }, h("strong", null, count(r.items ?? 0)), ` ${r.items === 1 ? "job" : "jobs"}, ${count(r.taken ?? 0)} running `, r.layout && h("a", { href: href("queues", r.path) }, "Show jobs"))];
   };
   return h("article", { class: "card recipe", "data-key": r.path }, h("header", null, kindChip(r)), body());
 }

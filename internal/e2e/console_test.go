@@ -507,7 +507,7 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	b.do(chromedp.EmulateViewport(1280, 800))
 	b.click("[data-redrive-all]")
 	b.click("dialog button.main")
-	b.shows(".summary", "0 jobs, 0 claimed, 0 dead letters")
+	b.shows(".summary", "0 jobs, 0 running, 0 dead letters")
 	if n, err := mail.Len(ctx); n != 52 || err != nil {
 		t.Errorf("%d jobs after the redrive, %v; want 52", n, err)
 	}

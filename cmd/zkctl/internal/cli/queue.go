@@ -287,7 +287,7 @@ func (g *queueCommands) redriveCommand() *cobra.Command {
 		Long: "Move dead letters back to the queues that they came from, and print how many have moved. Each starts\n" +
 			"again with no attempts. If --timeout ends it early, run it again to move the rest.",
 	}
-	all := cmd.Flags().Bool("all", false, "move all dead letters that are not claimed")
+	all := cmd.Flags().Bool("all", false, "move all dead letters that are not running")
 	id := cmd.Flags().String("id", "", "move the newest dead letter of the job with this `id`")
 	toPath := cmd.Flags().String("to", "", "move them to this `queue` instead")
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -330,6 +330,6 @@ func (g *queueCommands) redriveCommand() *cobra.Command {
 }
 
 func (g *queueCommands) deleteCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "delete PATH NAME", Short: "Delete a job that is not claimed", Args: arguments(2, 2)}
+	cmd := &cobra.Command{Use: "delete PATH NAME", Short: "Delete a job that is not running", Args: arguments(2, 2)}
 	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, args []string) error { return q.Delete(ctx, args[0]) })
 }

@@ -7,6 +7,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"unicode"
@@ -14,6 +15,7 @@ import (
 
 var (
 	docLink  = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	docPath  = regexp.MustCompile(`\bdocs/[\w/-]+\.md\b`)
 	docFence = regexp.MustCompile("(?ms)^```.*?^```$")
 	heading  = regexp.MustCompile(`(?m)^#{1,6} +(.*)$`)
 )
@@ -67,6 +69,35 @@ func TestDocsLinks(t *testing.T) {
 			}
 			if anchor != "" && !anchors(m.read(t, file))[anchor] {
 				t.Errorf("%s: %s has no heading for #%s", name, file, anchor)
+			}
+		}
+	}
+}
+
+// releasedPages are the files that releases have named to their users, in doc
+// comments and in alerts.yml, and those that GitHub or a user's setup looks for.
+var releasedPages = []string{
+	"README.md", "docs/CONTRIBUTING.md", "docs/SECURITY.md", "docs/admin.md", "docs/alerts.yml",
+	"docs/compatibility.md", "docs/design.md", "docs/grafana.json", "docs/monitoring.md", "docs/recipes.md",
+	"docs/spec/data-model.md", "docs/spec/recipes.md", "docs/spec/wire-protocol.md", "docs/zkctl.md",
+}
+
+func TestDocsKeepReleasedPages(t *testing.T) {
+	m := source(t)
+	for _, name := range releasedPages {
+		if !slices.Contains(m.texts, name) {
+			t.Errorf("%s is gone, want the page or a link to its new place", name)
+		}
+	}
+}
+
+// A page that a comment or a message names exists.
+func TestDocsNamedInCodeExist(t *testing.T) {
+	m := source(t)
+	for _, f := range m.files {
+		for _, name := range docPath.FindAllString(string(f.src), -1) {
+			if !slices.Contains(m.texts, name) {
+				t.Errorf("%s names %s, want a page that exists", f.name, name)
 			}
 		}
 	}

@@ -46,7 +46,7 @@ export function queues(page, ctx) {
 const controls = (q) => [
   q.paused && h("span", { class: "chip lock" }, "paused"),
   !!q.limit && h("span", { class: "chip" }, `limit ${count(q.limit)}`),
-  !!q.strayClaims && h("span", { class: "chip bad", title: "No session owns them, so they hold their jobs until you delete them below taken." }, many(q.strayClaims, "stray claim")),
+  !!q.strayClaims && h("span", { class: "chip bad", title: "No session owns them, so they hold their jobs until you delete them from the queue's child znode taken." }, many(q.strayClaims, "stray claim")),
 ];
 
 /** The buttons that pause a queue and set its limit. @param {JobPage} q @param {string} path @param {() => void} refresh */

@@ -31,6 +31,14 @@ type situation func(t *testing.T, log *slog.Logger, logged func())
 
 // situations are keyed by the first log message of their row.
 var situations = map[string]situation{
+	"cannot reach peer": inEnsemble(3, 0, 0, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
+		must(t, c.Crash(2))
+	}),
+	"session suspended": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		_, err := c.Member(2).Session(ctx)
+		must(t, err)
+		c.Isolate(2)
+	}),
 	"waiting to bootstrap: some of the initial voters are unreachable": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startWith(t, ctx, c, "m0", "m1", "m2")
 	}),

@@ -246,6 +246,11 @@ func (p *prefetcher[T]) wanted() int {
 	horizon := min(max(2*p.commit, time.Millisecond), maxQuick)
 	byTime := float64(p.loops) * float64(horizon) / float64(max(p.pace, 1))
 	ahead := int(min(byTime, float64(min(p.retry.Prefetch, maxBufferBytes/max(p.largest, 1)))))
+	// A claim counts an attempt before its job is known, and that may be its last. So
+	// nothing that could crash the process may run until the batch has been read.
+	if p.retry.Times > 0 && (p.waiting < p.loops || len(p.buffer) > 0) {
+		ahead = 0
+	}
 	return max(0, min(p.waiting+ahead-len(p.buffer), max(p.window, p.waiting), p.batch))
 }
 

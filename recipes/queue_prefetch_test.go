@@ -313,6 +313,44 @@ func TestPoisonJobTakesNoPrefetchedJobToTheDeadLetters(t *testing.T) {
 	}
 }
 
+// Q-S22: a claim counts an attempt before its job is known. So no job may be running
+// while a batch with last attempts is claimed.
+func TestNoJobRunsWhileLastAttemptsAreClaimedAhead(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		const fresh, retried = 40, 20
+		s := session(t, ctx, c.Member(0))
+		q := newQueue(s)
+		must(t, q.PutAll(ctx, make([]int, fresh+retried)...))
+		isRetried := map[string]bool{}
+		for _, name := range names(t, ctx, s, "/q/entries")[fresh:] {
+			isRetried[name] = true
+			mark := "/q/entries/" + name + "/claimed"
+			_, err := s.Txn(ctx, zk.OpCreate(mark, nil, 0), zk.OpDelete(mark, zk.AnyVersion))
+			must(t, err)
+		}
+		c.SlowDisk(0, 5*time.Millisecond)
+		retry := intRetry{Prefetch: 20, Times: 2, Failed: recipes.NewQueue[int](s, "/dead")}
+		most := 0
+		workUntil(t, ctx, q, 0, func(ctx context.Context) error {
+			return q.Work(ctx, 1, retry, func(ctx context.Context, m *intJob) error {
+				<-time.After(time.Millisecond)
+				claims := names(t, ctx, s, "/q/taken")
+				most = max(most, len(claims))
+				for _, name := range claims {
+					if isRetried[name] && m.Attempt() == 1 {
+						t.Errorf("%s runs while %s is claimed for its last attempt, want it free", m.Path(), name)
+					}
+				}
+				return nil
+			})
+		})
+		if most < 4 {
+			t.Errorf("got at most %d claims, want a buffer", most)
+		}
+	})
+}
+
 // Q-S21: the jobs suddenly become large.
 func TestPrefetchBoundsItsBytes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -110,10 +110,10 @@ func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) e
 }
 
 // load turns claims into messages, and deletes the waiters. A client sends the
-// reads of all jobs together.
+// reads of all jobs together. They have no timeout, because a job that is given up
+// unread must be read after all, to refund its attempt.
 func (p *prefetcher[T]) load(s *zk.Session, tickets []ticket) []*Message[T] {
-	ctx, cancel := context.WithTimeout(context.Background(), s.Timeout())
-	defer cancel()
+	ctx := s.Context()
 	jobs := make([]*Message[T], len(tickets))
 	var reads sync.WaitGroup
 	var waiters []string

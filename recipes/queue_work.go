@@ -50,7 +50,8 @@ type Retry[T any] struct {
 	// A crash or a lost session also costs an attempt of each job in the buffer, and
 	// repeats the finished jobs that were not yet acknowledged. So Work does not
 	// prefetch while it runs a job that has come back from a crash, or is on its last
-	// attempt. Order keys and Message.AckWith keep their guarantees.
+	// attempt. With Times, it claims ahead only while none of its jobs is running.
+	// Order keys and Message.AckWith keep their guarantees.
 	Prefetch int
 }
 

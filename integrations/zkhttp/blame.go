@@ -48,6 +48,10 @@ const (
 	// any response, before a request that they abandon counts against it.
 	hungAfter = 250 * time.Millisecond
 
+	// stalledAfter is how long an instance may take no more of an upload. It is longer
+	// than hungAfter, because the caller may still be waiting gladly.
+	stalledAfter = time.Second
+
 	// forgetAfter is how long the silence of an unused address is remembered.
 	forgetAfter = 10 * time.Minute
 )
@@ -75,8 +79,8 @@ func (s *silences) answered(addr string) {
 	s.set(addr, silence{answered: now, until: now})
 }
 
-// hangs notes that a request which has waited for addr since began was abandoned.
-// It reports whether the instance is to blame.
+// hangs notes that a request which has waited for addr since began was abandoned,
+// or has stalled. It reports whether the instance is to blame.
 func (s *silences) hangs(addr string, began time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -147,3 +147,70 @@ func TestImpatientCallersCountAgainstNoInstance(t *testing.T) {
 		f.Spread("a", "b")
 	})
 }
+
+// A proxy does not notice that its caller has gone while some of the body is unread.
+func TestInstanceThatHangsBeforeAnUploadIsTriedLast(t *testing.T) {
+	for expect, size := range map[string]int{"": 1536 << 10, "100-continue": 2} {
+		onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+			resume := make(chan struct{})
+			defer time.Sleep(time.Second) // a server lingers before it closes a connection with unread data
+			defer close(resume)
+			f.listen("hung", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-resume }))
+			f.offer("hung")
+			time.Sleep(time.Second)
+			f.transport.Base.(*http.Transport).ExpectContinueTimeout = time.Second
+			proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "search"})
+			proxy.Transport = f.transport
+			proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) {}
+			f.listen("proxy", proxy)
+			browser := &http.Client{Transport: f.dialer("browser"), Timeout: 400 * time.Millisecond}
+			for range 2 {
+				req, err := http.NewRequest("POST", "http://proxy/", strings.NewReader(strings.Repeat(".", size)))
+				must(t, err)
+				if expect != "" {
+					req.Header.Set("Expect", expect)
+				}
+				text(browser.Do(req))
+			}
+			time.Sleep(2 * time.Second)
+			f.start("a", "b")
+			f.Spread("a", "b")
+		})
+	}
+}
+
+func TestSlowUploadsCountAgainstNoHealthyInstance(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		for _, name := range []string{"a", "b"} {
+			f.listen(name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				switch r.URL.Path {
+				case "/busy":
+					time.Sleep(2 * time.Second)
+				case "/work":
+					io.Copy(io.Discard, r.Body)
+					time.Sleep(2 * time.Second)
+				}
+				echo(name)(w, r)
+			}))
+			f.offer(name)
+		}
+		time.Sleep(time.Second)
+		f.transport.Provider.Threshold = 1
+		upload := func(path string, body io.Reader) {
+			_, err := text(f.client.Post("http://search"+path, "text/plain", io.MultiReader(body)))
+			must(t, err)
+		}
+		upload("/work", strings.NewReader("order"))
+		f.Spread("a", "b")
+
+		paused, caller := io.Pipe()
+		time.AfterFunc(2*time.Second, func() { caller.Close() })
+		upload("/", io.MultiReader(strings.NewReader("order"), paused))
+		f.Spread("a", "b")
+
+		stopLoad := f.load()
+		upload("/busy", strings.NewReader(strings.Repeat(".", 1536<<10)))
+		stopLoad()
+		f.Spread("a", "b")
+	})
+}

@@ -45,21 +45,54 @@ func (b *bodySource) rewind() bool {
 // failed reports whether the last attempt could not read the body.
 func (b *bodySource) failed() bool { return b.loan != nil && b.loan.failed.Load() }
 
+// watch calls stalled when the next attempt has taken a part of a
+// streamed body and then no more for stalledAfter. A proxy does not notice that its
+// caller has gone while some of the body is unread, so such an attempt may never end.
+// stalled reports whether it has blamed the instance, and is then not called again.
+// stop reports the same.
+func (b *bodySource) watch(stalled func() bool) (stop func() bool) {
+	l := b.loan
+	if l == nil {
+		return func() bool { return false }
+	}
+	blamed := false
+	l.stall = time.AfterFunc(stalledAfter, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.stall != nil && !l.reading && !blamed {
+			blamed = stalled()
+		}
+	})
+	l.stall.Stop() // until the first Read
+	return func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.stall.Stop()
+		l.stall = nil
+		return blamed
+	}
+}
+
 // waitingSince returns since when an attempt has waited for its instance, and not
-// for the caller's body.
+// for the caller's body. The wait for a "100 Continue" is added, because a proxy
+// notices that its caller has gone only afterwards, when it reads the body.
 func (b *bodySource) waitingSince(began time.Time) time.Time {
 	if b.loan == nil {
 		return began
 	}
 	b.loan.mu.Lock()
 	defer b.loan.mu.Unlock()
+	since := b.loan.lastRead
 	switch {
 	case b.loan.reading:
-		return time.Now()
-	case b.loan.lastRead.IsZero():
+		since = time.Now()
+	case since.IsZero():
 		return began
 	}
-	return b.loan.lastRead
+	if b.req.Header.Get("Expect") != "" {
+		since = since.Add(-b.loan.firstRead.Sub(began))
+	}
+	return since
 }
 
 // release leaves the Body to the attempt that has it, or closes it.
@@ -81,7 +114,9 @@ type loan struct {
 	mu                    sync.Mutex // guards the fields below
 	settled, kept, closed bool
 	reading               bool
-	lastRead              time.Time // when the last Read began or returned
+	firstRead             time.Time   // when the first Read began
+	lastRead              time.Time   // when the last Read returned
+	stall                 *time.Timer // runs between two Reads; nil once the attempt has ended
 }
 
 // settle decides whether the attempt keeps the body. The first call wins.
@@ -101,19 +136,34 @@ func (l *loan) Read(p []byte) (int, error) {
 	if !l.settle(true) {
 		return 0, http.ErrBodyReadAfterClose
 	}
-	l.setReading(true)
-	defer l.setReading(false)
+	l.beginRead()
 	n, err := l.body.Read(p)
+	l.endRead(err == nil)
 	if err != nil && err != io.EOF {
 		l.failed.Store(true)
 	}
 	return n, err
 }
 
-func (l *loan) setReading(reading bool) {
+func (l *loan) beginRead() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.reading, l.lastRead = reading, time.Now()
+	l.reading = true
+	if l.firstRead.IsZero() {
+		l.firstRead = time.Now()
+	}
+	if l.stall != nil {
+		l.stall.Stop()
+	}
+}
+
+func (l *loan) endRead(more bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.reading, l.lastRead = false, time.Now()
+	if l.stall != nil && more {
+		l.stall.Reset(stalledAfter)
+	}
 }
 
 func (l *loan) Close() error {

@@ -30,8 +30,9 @@ const maxSends = 3
 //
 // An instance that keeps failing is tried last for a while. A request that times
 // out or is canceled is a failure only if the instance has kept its callers
-// waiting for 250 ms without any response. A malformed request is none. Without a
-// quorum, the instances that were known last stay in use.
+// waiting for 250 ms without any response. So is a streamed body of which it takes
+// no more for 1 s without any response, but that request goes on. A malformed request
+// is none. Without a quorum, the instances that were known last stay in use.
 type Transport[T any] struct {
 	// Provider picks the instances. Replace it for a strategy other than
 	// recipes.RoundRobin.
@@ -81,22 +82,26 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 			return nil, fmt.Errorf("service %s: %w", t.service, errors.Join(err, failure))
 		}
 		began := time.Now()
+		stopWatch := body.watch(func() bool { return t.blameIfHung(in, out.URL.Host, time.Now().Add(-stalledAfter)) })
 		resp, sent, err := t.send(out)
+		blamed := stopWatch()
 		if err == nil {
 			t.silences.answered(out.URL.Host)
 			return resp, nil
 		}
 		failure = fmt.Errorf("instance %s: %w", out.URL.Host, err)
 		if abandoned(req) {
-			if t.silences.hangs(out.URL.Host, body.waitingSince(began)) {
-				t.Provider.NoteError(in)
+			if !blamed {
+				t.blameIfHung(in, out.URL.Host, body.waitingSince(began))
 			}
 			break
 		}
 		if body.failed() || malformed(err) {
 			break
 		}
-		t.Provider.NoteError(in)
+		if !blamed {
+			t.Provider.NoteError(in)
+		}
 		if sent {
 			sends++
 		}
@@ -105,6 +110,15 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 	}
 	return nil, failure
+}
+
+// blameIfHung counts a wait for the instance at addr, and reports whether that was a failure.
+func (t *Transport[T]) blameIfHung(in recipes.Instance[T], addr string, since time.Time) bool {
+	hung := t.silences.hangs(addr, since)
+	if hung {
+		t.Provider.NoteError(in)
+	}
+	return hung
 }
 
 // send makes one attempt. If that fails, sent says whether the instance may have

@@ -5,6 +5,7 @@ package zkkoanf
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"path"
 	"slices"
 	"time"
@@ -16,8 +17,10 @@ import (
 // follower copies a provider's znodes from the tree.
 type follower struct {
 	mapping
-	src  zk.SessionSource
-	last []zk.Znode // the last complete copy
+	src    zk.SessionSource
+	log    *slog.Logger
+	last   []zk.Znode // the last complete copy
+	warned []string   // the directories of the last warning
 }
 
 // errOutdated means that a cache has left out a znode which the session may read
@@ -91,21 +94,68 @@ func (f *follower) follow(ctx context.Context, cache *recipes.Cache, copied func
 	return nil
 }
 
-// read sets last. A cache shows a znode that the session may not read as missing,
-// so read asks why the suspects are.
+// read sets last. A cache shows a znode that the session may not read as missing.
+// Such znodes are left out, unless that leaves no value.
 func (f *follower) read(ctx context.Context, cache *recipes.Cache) error {
 	zxid := cache.Zxid()
 	var now []zk.Znode
 	for _, z := range cache.All() {
 		now = append(now, z)
 	}
-	for _, missing := range f.suspects(now) {
-		var st zk.Stat
-		var found bool
-		err := recipes.Again(ctx, func(ctx context.Context) (err error) {
-			st, found, err = recipes.NewTree(f.src, "/").Exists(ctx, missing)
+	parents := f.incomplete(now)
+	if !slices.ContainsFunc(now, func(z zk.Znode) bool { return !f.isDirectory(z) }) {
+		err := recipes.Again(ctx, func(ctx context.Context) error { return f.explain(ctx, now, parents, zxid) })
+		if err != nil {
 			return err
-		})
+		}
+	} else if len(parents) > 0 && !slices.Equal(parents, f.warned) {
+		f.log.Warn("koanf provider leaves out znodes that it may not read",
+			"below", parents[0], "other directories", len(parents)-1)
+		f.warned = parents
+	}
+	f.last = now
+	return nil
+}
+
+// incomplete returns the paths of the znodes that have more children than now shows.
+func (f *follower) incomplete(now []zk.Znode) (parents []string) {
+	if f.document {
+		return nil
+	}
+	shown := map[string]int{}
+	for _, z := range now {
+		if z.Path != f.root {
+			shown[path.Dir(z.Path)]++
+		}
+	}
+	for _, z := range now {
+		if z.Stat.NumChildren > shown[z.Path] {
+			parents = append(parents, z.Path)
+		}
+	}
+	return parents
+}
+
+// explain asks why the root, or children of parents, are missing from now, which is
+// the copy at zxid. It returns nil if they did not exist then.
+func (f *follower) explain(ctx context.Context, now []zk.Znode, parents []string, zxid zk.Zxid) error {
+	tree := recipes.NewTree(f.src, "/")
+	suspects := []string{f.root}
+	for _, parent := range parents {
+		names, err := tree.Children(ctx, parent)
+		if err != nil && !errors.Is(err, zk.ErrNoNode) {
+			return err
+		}
+		for _, name := range names {
+			suspects = append(suspects, path.Join(parent, name))
+		}
+	}
+	shown := make(map[string]bool, len(now))
+	for _, z := range now {
+		shown[z.Path] = true
+	}
+	for _, missing := range slices.DeleteFunc(suspects, func(p string) bool { return shown[p] }) {
+		st, found, err := tree.Exists(ctx, missing)
 		if err != nil {
 			return err
 		}
@@ -113,31 +163,5 @@ func (f *follower) read(ctx context.Context, cache *recipes.Cache) error {
 			return errOutdated
 		}
 	}
-	f.last = now
 	return nil
-}
-
-// suspects returns the paths that are missing from now, may still exist, and must
-// not be left out if they do.
-func (f *follower) suspects(now []zk.Znode) (paths []string) {
-	if len(now) == 0 {
-		return []string{f.root}
-	}
-	isValue := func(z zk.Znode) bool { return !f.isDirectory(z) }
-	if slices.ContainsFunc(now, isValue) || !slices.ContainsFunc(f.last, isValue) {
-		return nil // what is closed is left out, unless that is all there was
-	}
-	hidden := make(map[string]int, len(now)) // how many children of each znode are not in now
-	for _, z := range now {
-		hidden[z.Path] = z.Stat.NumChildren
-		if z.Path != f.root {
-			hidden[path.Dir(z.Path)]--
-		}
-	}
-	for _, z := range f.last {
-		if _, shown := hidden[z.Path]; !shown && hidden[path.Dir(z.Path)] > 0 {
-			paths = append(paths, z.Path)
-		}
-	}
-	return paths
 }

@@ -26,9 +26,9 @@ import (
 // works without a quorum, and is a moment behind the tree. It is safe for
 // concurrent use.
 //
-// If an ACL closes the root to the session, or all values that it has read, reads
-// fail with zk.ErrNoAuth until those znodes are opened again or deleted. The
-// provider may notice a change of an ACL only with its next session.
+// If an ACL closes the root to the session, or closes znodes below it and no value is
+// left to read, reads fail with zk.ErrNoAuth until that is over. The provider may
+// notice a change of an ACL only with its next session.
 type Provider struct {
 	mapping mapping
 	log     *slog.Logger
@@ -60,8 +60,9 @@ func Znode(ctx context.Context, src zk.SessionSource, path string) (*Provider, e
 // Subtree is like Znode for the znodes below path. Load it without a parser, into a
 // koanf whose delimiter is ".". Each leaf is a string: PATH/db/host is the key
 // "db.host", and so is PATH/db.host. A znode that was created without data is no key
-// until it is set. A missing path is an empty configuration. Single znodes that the
-// session may not read are left out.
+// until it is set. A missing path is an empty configuration. Beside a readable key, a
+// znode that the session may not read is left out with all below it, and a warning is
+// logged.
 func Subtree(ctx context.Context, src zk.SessionSource, path string) (*Provider, error) {
 	return SubtreeDelim(ctx, src, path, ".")
 }
@@ -81,7 +82,7 @@ func start(ctx context.Context, src zk.SessionSource, m mapping) (*Provider, err
 	if err != nil {
 		return nil, err
 	}
-	f := &follower{mapping: m, src: src}
+	f := &follower{mapping: m, src: src, log: s.Logger()}
 	cache, err := f.start(ctx)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -20,6 +22,7 @@ import (
 	"github.com/zk/zk/integrations/zkkoanf"
 	"github.com/zk/zk/internal/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
 )
 
 // load returns the flat keys, or the error's code.
@@ -344,5 +347,52 @@ func TestReaderThatIsLockedOutIsTold(t *testing.T) {
 				want(all)
 			}
 		}
+	})
+}
+
+// logLines passes on each line of a log.
+type logLines chan string
+
+func (l logLines) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "koanf") {
+		l <- string(line)
+	}
+	return len(line), nil
+}
+
+func TestNewReaderIsToldOfClosedZnodes(t *testing.T) {
+	log := make(logLines, 100)
+	cfg := zktest.Config{Base: zk.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}}
+	zktest.Run(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		tree := recipes.NewTree(c.Member(0), "/")
+		closed := zk.ACL{Perm: zk.PermWrite, Scheme: "world", ID: "anyone"}
+		_, err := tree.Txn(ctx, zk.OpCreate("/a", nil, 0), zk.OpCreate("/a/db", nil, 0).WithACL(closed),
+			zk.OpCreate("/b/db", nil, zk.Parents), zk.OpCreate("/b/db/host", []byte("x"), 0).WithACL(closed))
+		must(t, err)
+		for _, root := range []string{"/a", "/b"} {
+			p, err := zkkoanf.Subtree(ctx, c.Member(0), root)
+			wantErr(t, root, err, zk.ErrNoAuth)
+			if err == nil {
+				p.Close()
+			}
+		}
+
+		must(t, tree.Put(ctx, "/b/log", []byte("on")))
+		p, err := zkkoanf.Subtree(ctx, c.Member(0), "/b")
+		must(t, err)
+		defer p.Close()
+		want := watch(t, p, nil)
+		must(t, tree.Put(ctx, "/b/tls/ca", []byte("x")))
+		want("map[log:on tls.ca:x]")
+		must(t, tree.Delete(ctx, "/b/tls/ca", zk.AnyVersion))
+		want("map[log:on]")
+		if got := len(log); got != 1 || !strings.Contains(<-log, "/b/db") {
+			t.Errorf("got %d warnings, want one that names /b/db", got)
+		}
+
+		must(t, tree.Delete(ctx, "/b/log", zk.AnyVersion))
+		want("watch: " + zk.ErrNoAuth.Error())
+		must(t, tree.Delete(ctx, "/b/db/host", zk.AnyVersion))
+		want("map[]")
 	})
 }

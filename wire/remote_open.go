@@ -62,10 +62,11 @@ type opener struct {
 	book   *addressBook
 	login  atomic.Pointer[saslLogin] // nil without an identity of the scheme sasl
 	giveUp context.CancelCauseFunc   // ends Open
-	warned logging.Limit             // of permanent failures after Open
+	warned logging.Limit             // of permanent failures that do not end Open
 
 	mu       sync.Mutex    // guards the fields below
 	count    int           // how many servers the last lookup found
+	dials    int           // that have failed
 	failures *dialFailures // nil once a member has answered
 }
 
@@ -150,12 +151,17 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 		o.cfg.debug("connected", "server", server)
 		return nc, nil
 	}
+	o.dials++
 	if o.failures != nil { // only Open itself dials so far, so the lock delays nobody
 		err = o.failures.diagnose(ctx, &o.cfg, server, err)
 		if o.failures.allPermanent(o.count) {
 			o.giveUp(fmt.Errorf("%s: %w", server, err))
 		}
-	} else if _, permanent := errors.AsType[*permanentError](err); permanent {
+	}
+	// After so many dials Open would have given up, had all servers failed for good.
+	waiting := o.failures == nil || o.dials > guesses*o.count && !o.failures.allPermanent(o.count)
+	_, permanent := errors.AsType[*permanentError](err)
+	if permanent && waiting {
 		if quiet, ok := o.warned.Allow(); ok {
 			logging.Quiet(o.cfg.Logger).Warn("a setting keeps this client out",
 				"server", server, "err", err, "more", quiet)

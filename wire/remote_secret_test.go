@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk/transport"
@@ -60,4 +61,22 @@ func TestSecretThatIsRefusedLaterIsLogged(t *testing.T) {
 			t.Error("the log does not name the secret, want a warning")
 		}
 	})
+}
+
+func TestWrongSecretIsLoggedWhileAnotherServerIsDown(t *testing.T) {
+	for other, want := range map[error]bool{syscall.ECONNREFUSED: true, fs.ErrPermission: false} {
+		synctest.Test(t, func(t *testing.T) {
+			var log warnings
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+			failures := map[string]error{"a:1": fs.ErrPermission, "b:1": other}
+			_, err := Open(ctx, ClientConfig{
+				Servers: []string{"a:1", "b:1"}, Logger: log.logger(),
+				Dial: func(_ context.Context, addr string) (net.Conn, error) { return nil, failures[addr] },
+			})
+			if got := log.has("the secret"); err == nil || got != want {
+				t.Errorf("beside %q: got %v, and a warning: %v; want an error, and %v", other, err, got, want)
+			}
+		})
+	}
 }

@@ -4,8 +4,12 @@ package wire
 
 import (
 	"context"
+	"errors"
+	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -41,4 +45,35 @@ func TestClientOutlastsSlowDiscoveryAndCredentials(t *testing.T) {
 			t.Errorf("connected to %q, %v; want %s", got, err, portName(1))
 		}
 	})
+}
+
+func TestOpenSaysWhatItHasWaitedFor(t *testing.T) {
+	slowDiscovery := discover.Func(func(ctx context.Context) ([]string, error) {
+		wait.Sleep(ctx, 6*time.Second)
+		return nil, ctx.Err()
+	})
+	silent := func(context.Context, string) (net.Conn, error) {
+		nc, _ := net.Pipe()
+		return nc, nil
+	}
+	for want, cfg := range map[string]ClientConfig{
+		"the limit is 5s":     {Discover: slowDiscovery, Dial: silent},
+		"silent:1: no answer": {Servers: []string{"silent:1"}, Dial: silent},
+	} {
+		for patience := 6 * time.Second; patience < 20*time.Second; patience += 1700 * time.Millisecond {
+			synctest.Test(t, func(t *testing.T) {
+				var log warnings
+				cfg.Logger = log.logger()
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				defer cancel()
+				_, err := Open(ctx, cfg)
+				if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), want) {
+					t.Errorf("after %v: got %v, want a timeout with %q", patience, err, want)
+				}
+				if patience > 10*time.Second && !log.has(want) {
+					t.Errorf("after %v: got the log %q, want %q in it", patience, log.text.String(), want)
+				}
+			})
+		}
+	}
 }

@@ -16,7 +16,7 @@ import (
 type Home struct {
 	Log *slog.Logger
 
-	strayed, refused, unprovided logging.Limit // of the warnings
+	strayed, refused, unprovided, unreached logging.Limit // of the warnings
 
 	mu       sync.Mutex // guards the fields below; their lists are replaced, never changed
 	ensemble Ensemble

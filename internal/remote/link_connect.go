@@ -18,6 +18,7 @@ import (
 // connect tries until a member sends a Welcome. It returns when it sent the Hello.
 func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
 	var last error
+	began := time.Now()
 	m, opening := &l.members, l.hello.Session == 0
 	defer m.endLookup()
 	for refusals := 0; wait.Sleep(ctx, l.pause()); l.failures++ {
@@ -56,13 +57,17 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 		}
 		if ctx.Err() == nil {
 			l.failed(err)
+			if opening && l.ensemble.ID == "" && time.Since(began) > sourcePatience {
+				l.home.warn(&l.home.unreached, "this client has not reached a member yet", "err", err)
+			}
 		}
-		if ctx.Err() == nil || last == nil {
+		// An attempt's own timeout says something. The end of ctx is reported anyway.
+		if ctx.Err() == nil || last == nil && !errors.Is(err, ctx.Err()) {
 			last = err
 		}
 	}
 	why := wait.Cause(ctx)
-	if last != nil && !errors.Is(why, last) && !errors.Is(last, ctx.Err()) {
+	if last != nil && !errors.Is(why, last) {
 		why = fmt.Errorf("%w; %w", why, last)
 	}
 	return nil, w, sent, &zkerr.Error{Code: state.ErrUnavailable, Err: why}

@@ -4,7 +4,7 @@ package remote
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"time"
 )
 
@@ -12,12 +12,11 @@ import (
 // or credentials.
 const sourcePatience = 5 * time.Second
 
-var errSlowLookup = errors.New("no answer yet")
-
 // lookup is one call of Dialer.Servers. It outlasts the attempt that began it, so
 // that a slow discovery is heard in the end, and the known addresses are dialed
 // meanwhile.
 type lookup struct {
+	limit  time.Duration
 	cancel context.CancelFunc
 	done   chan struct{} // closed when the fields below are set
 	found  []string
@@ -29,12 +28,16 @@ type lookup struct {
 func (r *rotation) lookUp(ctx context.Context) ([]string, error) {
 	if r.lookup == nil {
 		deadline, _ := ctx.Deadline()
-		life, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(sourcePatience, time.Until(deadline)))
-		l := &lookup{cancel: cancel, done: make(chan struct{})}
+		limit := max(sourcePatience, time.Until(deadline))
+		life, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+		l := &lookup{limit: limit, cancel: cancel, done: make(chan struct{})}
 		r.lookup = l
 		go func() {
 			defer close(l.done)
 			l.found, l.err = r.Servers(life)
+			if l.err != nil && life.Err() != nil {
+				l.err = fmt.Errorf("no answer in time, and the limit is %v: %w", limit.Round(time.Second), l.err)
+			}
 		}()
 	}
 	select {
@@ -42,7 +45,7 @@ func (r *rotation) lookUp(ctx context.Context) ([]string, error) {
 		defer r.endLookup()
 		return r.lookup.found, r.lookup.err
 	case <-ctx.Done():
-		return nil, errSlowLookup
+		return nil, fmt.Errorf("no answer yet, and the limit is %v", r.lookup.limit.Round(time.Second))
 	}
 }
 

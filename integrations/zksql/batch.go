@@ -11,7 +11,6 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes"
 )
 
 // A batch fits into a transaction with zk's default limits. With lower ones it is
@@ -82,7 +81,10 @@ func batchSize(rows []*row) int {
 // An error is one of the relay, and not of a row.
 func (r *relay) send(ctx context.Context, rows []*row, lanes heldLanes) error {
 	for attempt := 1; ; attempt++ {
-		ready, err := r.prepare(ctx, rows, lanes)
+		ready, cut, err := r.prepare(ctx, rows, lanes)
+		if cut != nil {
+			return r.split(ctx, rows, cut, lanes)
+		}
 		if err != nil || len(ready) == 0 {
 			return err
 		}
@@ -95,19 +97,25 @@ func (r *relay) send(ctx context.Context, rows []*row, lanes heldLanes) error {
 				continue
 			}
 			// They fail only together, by their size or by a conflict.
-			half := slices.Index(rows, ready[len(ready)/2])
-			if err := r.send(ctx, rows[:half], lanes); err != nil {
-				return err
-			}
-			return r.send(ctx, rows[half:], lanes)
+			return r.split(ctx, rows, ready[len(ready)/2], lanes)
 		case !isConflict(refusal) || attempt >= maxConflicts:
 			lanes.refuse(ready[0], refusal)
 		}
 	}
 }
 
-// prepare returns the rows that can go into one transaction, with their operations.
-func (r *relay) prepare(ctx context.Context, rows []*row, lanes heldLanes) (ready []*row, err error) {
+// split sends the rows before cut, and then the others.
+func (r *relay) split(ctx context.Context, rows []*row, cut *row, lanes heldLanes) error {
+	i := slices.Index(rows, cut)
+	if err := r.send(ctx, rows[:i], lanes); err != nil {
+		return err
+	}
+	return r.send(ctx, rows[i:], lanes)
+}
+
+// prepare returns the rows that can go into one transaction, with their operations. Or
+// it returns a row to cut at, which has room in its queue only if an earlier one is refused.
+func (r *relay) prepare(ctx context.Context, rows []*row, lanes heldLanes) (ready []*row, cut *row, err error) {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(row *row) bool { return row.refusal != nil || lanes.holds(row) })
 	errs := make([]error, len(rows))
 	var reads sync.WaitGroup
@@ -128,18 +136,23 @@ func (r *relay) prepare(ctx context.Context, rows []*row, lanes heldLanes) (read
 		}
 		err := errs[i]
 		if err == nil {
-			err = b.admit(ctx, r.queue(row), row)
+			err = r.admit(ctx, b, row)
 		}
 		switch {
 		case err == nil:
 			ready = append(ready, row)
+		case errors.Is(err, errFull) && b.added[row.queue] > 0:
+			return nil, row, nil
 		case isRefusal(ctx, err):
+			if errors.Is(err, errFull) {
+				r.noteFull(row)
+			}
 			lanes.refuse(row, err)
 		default:
-			return nil, err
+			return nil, nil, err
 		}
 	}
-	return ready, nil
+	return ready, nil, nil
 }
 
 // batch has what the rows of a transaction will add, which the tree does not show yet.
@@ -151,26 +164,28 @@ type batch struct {
 // uniqueName is a key or an id in a queue.
 type uniqueName struct{ queue, key, id string }
 
+var errFull = errors.New("the queue is full")
+
 // admit adds a row to the batch, without operations if it is a duplicate. It refuses
 // a job for a full queue, which saves the write that would fail.
-func (b batch) admit(ctx context.Context, q *recipes.Queue[[]byte], r *row) error {
-	key, id := uniqueName{queue: r.queue, key: r.opt.Key}, uniqueName{queue: r.queue, id: r.opt.ID}
-	if len(r.ops) == 0 || r.opt.Key != "" && b.names[key] || r.opt.ID != "" && b.names[id] {
-		r.ops = nil
+func (r *relay) admit(ctx context.Context, b batch, row *row) error {
+	key, id := uniqueName{queue: row.queue, key: row.opt.Key}, uniqueName{queue: row.queue, id: row.opt.ID}
+	if len(row.ops) == 0 || row.opt.Key != "" && b.names[key] || row.opt.ID != "" && b.names[id] {
+		row.ops = nil
 		return nil
 	}
-	if _, known := b.stored[r.queue]; r.maxItems > 0 && !known {
-		n, err := q.Len(ctx)
+	if _, known := b.stored[row.queue]; row.maxItems > 0 && !known {
+		n, err := r.queue(row).Len(ctx)
 		if err != nil {
 			return err
 		}
-		b.stored[r.queue] = n
+		b.stored[row.queue] = n
 	}
-	if r.maxItems > 0 && b.stored[r.queue]+b.added[r.queue] >= r.maxItems {
-		return fmt.Errorf("the queue is full: its MaxItems is %d", r.maxItems)
+	if row.maxItems > 0 && (r.behindFull(row) || b.stored[row.queue]+b.added[row.queue] >= row.maxItems) {
+		return fmt.Errorf("%w: its MaxItems is %d", errFull, row.maxItems)
 	}
 	b.names[key], b.names[id] = true, true
-	b.added[r.queue]++
+	b.added[row.queue]++
 	return nil
 }
 
@@ -179,19 +194,23 @@ func (b batch) admit(ctx context.Context, q *recipes.Queue[[]byte], r *row) erro
 func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
 	set := setOf(rows)
 	data, _ := json.Marshal(set) // numbers cannot fail
+	data = fmt.Appendf(nil, "%-*s", r.markerSize, data)
 	ops := []zk.Op{zk.OpSet(r.marker, data, zk.AnyVersion)}
 	for _, row := range rows {
 		ops = append(ops, row.ops...)
 	}
 	_, err = r.s.Txn(ctx, ops...)
 	txn, ok := errors.AsType[*zk.TxnError](err)
-	byMarker := ok && txn.Index == 0 && !errors.Is(err, zk.ErrTooLarge)
+	byMarker := ok && txn.Index == 0 && !errors.Is(err, zk.ErrTooLarge) && !errors.Is(err, zk.ErrNoSpace)
 	switch {
 	case err == nil:
+		r.markerSize = len(data)
 		for _, row := range rows {
 			row.moved = true
 		}
 		return nil, r.store.delete(ctx, set)
+	case byMarker && len(rows) > 1 && errors.Is(err, zk.ErrQuotaExceeded):
+		return zk.ErrTooLarge, nil // for the marker, which cannot grow
 	case byMarker || !isRefusal(ctx, err):
 		return nil, err
 	case ok:

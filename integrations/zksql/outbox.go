@@ -38,21 +38,22 @@ func NewOutbox(d Dialect, table string) (*Outbox, error) {
 		return nil, err
 	}
 	return &Outbox{table: t, insert: t.sql(`INSERT INTO {table} (added_ms, ` + jobColumns + `)
-VALUES ({now}, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`)}, nil
+VALUES ({now}, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)`)}, nil
 }
 
 // jobColumns are those that Enqueue writes and the relay reads.
-const jobColumns = `nonce, lane, queue, layout, max_items, payload,
+const jobColumns = `nonce, lane, queue_id, queue, layout, max_items, payload,
 dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
 
 // Schema returns the SQL statements that create the table and its indexes, unless
 // they exist.
 func (o *Outbox) Schema() string {
 	return o.table.sql(`CREATE TABLE IF NOT EXISTS {table} (
-  seq       {serial} PRIMARY KEY,
+  seq       {serial},
   nonce     bigint NOT NULL, -- random, because seq repeats in a new or restored table
   added_ms  bigint NOT NULL,
   lane      bigint, -- a hash of queue and order_key, if there is one
+  queue_id  bigint NOT NULL, -- a hash of queue
   queue     text NOT NULL,
   layout    integer NOT NULL,
   max_items bigint NOT NULL,
@@ -67,10 +68,13 @@ func (o *Outbox) Schema() string {
   error     text -- why the job is held; empty if it waits behind another of its lane
 );
 CREATE INDEX IF NOT EXISTS "{name}_new" ON {table} (seq) WHERE error IS NULL;
-CREATE INDEX IF NOT EXISTS "{name}_held" ON {table} (seq) WHERE error IS NOT NULL;
+CREATE INDEX IF NOT EXISTS "{name}_held" ON {table} (queue_id, seq) WHERE error IS NOT NULL;
 CREATE INDEX IF NOT EXISTS "{name}_lanes" ON {table} (lane, seq) WHERE error IS NOT NULL;
 `)
 }
+
+// curatorFrame is how many bytes Curator's layouts add to a job.
+const curatorFrame = 10
 
 // Enqueue adds a job for q to the outbox, with one INSERT in tx. Once tx has
 // committed, a relay enqueues it as recipes.Queue.Enqueue would. Enqueue does not
@@ -106,28 +110,37 @@ func Enqueue[T any](
 	if err != nil {
 		return fmt.Errorf("zksql: encoding a job for %s: %w", q.Path, err)
 	}
-	if limit := cmp.Or(o.MaxValueSize, 1<<20); len(payload) > limit {
-		why := fmt.Errorf("the job has %d bytes, and Outbox.MaxValueSize is %d", len(payload), limit)
+	size := len(payload)
+	if q.Layout == recipes.Curator || q.Layout == recipes.CuratorDelay {
+		size += curatorFrame
+	}
+	if limit := cmp.Or(o.MaxValueSize, 1<<20); size > limit {
+		why := fmt.Errorf("the job has %d bytes, and Outbox.MaxValueSize is %d", size, limit)
 		return &zk.Error{Op: "enqueue", Path: q.Path, Code: zk.ErrTooLarge, Err: why}
 	}
 	if payload == nil { // would be NULL
 		payload = []byte{}
 	}
 	_, err = tx.ExecContext(ctx, o.insert,
-		rand.Int64(), laneOf(q.Path, opt.OrderKey), q.Path, int64(q.Layout), q.MaxItems, payload,
+		rand.Int64(), laneOf(q.Path, opt.OrderKey), hash(q.Path), q.Path, int64(q.Layout), q.MaxItems, payload,
 		[]byte(opt.Key), []byte(opt.ID), []byte(opt.OrderKey),
 		int64(opt.Window), int64(opt.Keep), int64(opt.Delay), opt.Priority)
 	return o.table.failed("adding a job to", err)
 }
 
-// laneOf names the jobs that must keep their order. It is a hash, because a path
-// can be too long for an index. A collision would only make jobs wait.
+// laneOf names the jobs that must keep their order.
 func laneOf(queue, orderKey string) sql.NullInt64 {
 	if orderKey == "" {
 		return sql.NullInt64{}
 	}
-	sum := sha256.Sum256([]byte(queue + "\x00" + orderKey))
-	return sql.NullInt64{Int64: int64(binary.BigEndian.Uint64(sum[:])), Valid: true}
+	return sql.NullInt64{Int64: hash(queue + "\x00" + orderKey), Valid: true}
+}
+
+// hash stands for a name that can be too long for an index. A collision would only
+// make jobs wait.
+func hash(name string) int64 {
+	sum := sha256.Sum256([]byte(name))
+	return int64(binary.BigEndian.Uint64(sum[:]))
 }
 
 // whyInvalid says why a queue would refuse these options, or returns "". It repeats

@@ -8,8 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
-	"os"
 	"path"
 	"time"
 
@@ -17,13 +15,11 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-const (
-	// pollInterval leaves more than half of 100 ms for the two writes that start a job.
-	pollInterval = 40 * time.Millisecond
-	// After a round over the held rows that has moved none, the relay rests for
-	// restFactor times as long as the round took, within these bounds.
-	restFactor, minRest, maxRest = 9, time.Second, time.Minute
-)
+// pollInterval leaves more than half of 100 ms for the two writes that start a job.
+const pollInterval = 40 * time.Millisecond
+
+// minMarker is the size of a new marker, which has room for any one row.
+const minMarker = 96
 
 // Relay moves committed jobs to their queues until ctx is done. Run it on every
 // instance, member or client. They elect one at dir, and the others make no
@@ -36,7 +32,8 @@ const (
 // deleted.
 //
 // A job that the ensemble refuses stays in the table, and is logged and tried
-// again. Only later jobs of its order key wait for it. See Backlog.
+// again. Only later jobs of its order key wait for it, and those of its queue if
+// that has reached its MaxItems. See Backlog.
 //
 // If a query fails, or takes longer than the session's timeout, Relay logs that and
 // lets the next instance try. It returns only ctx's error, zk.ErrBadArguments,
@@ -52,7 +49,6 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 	if err := zk.ValidPath(dir); err != nil {
 		return err
 	}
-	host, _ := os.Hostname() // only for operators
 	election := recipes.NewElection(src, path.Join(dir, "relays"))
 	failures := 0 // since the last successful poll
 	pause := func(ctx context.Context, s *zk.Session, err error) {
@@ -65,6 +61,7 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 	lead := func(ctx context.Context, l *recipes.Leadership) error {
 		s := l.Fenced()
 		r := relay{store: store{o.table, db, s.Timeout()}, s: s, marker: path.Join(dir, "batch")}
+		r.held = map[int64]*heldQueue{}
 		err := r.run(ctx, func() { failures = 0 })
 		if ctx.Err() == nil {
 			pause(ctx, s, err)
@@ -72,7 +69,7 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 		return nil
 	}
 	for {
-		err := election.Run(ctx, []byte(host), lead)
+		err := election.Run(ctx, nil, lead) // a used-up byte quota would refuse a value
 		if ctx.Err() != nil || errors.Is(err, zk.ErrBadArguments) || errors.Is(err, zk.ErrNoAuth) {
 			return err
 		}
@@ -93,18 +90,15 @@ type relay struct {
 	s      *zk.Session // fenced by the leadership
 	marker string      // the znode with the rowSet of the last batch
 
+	// markerSize never falls, and shorter data is padded. A used-up quota refuses
+	// every change of size.
+	markerSize int
+
 	queues map[queueName]*recipes.Queue[[]byte]
 
-	busy  bool      // the last poll has found rows
-	round round     // over the held rows
-	next  time.Time // when the next round is due
-}
-
-// round is one pass over the held rows. The zero value has not begun.
-type round struct {
-	began time.Time
-	after int64 // the last seq that it has tried
-	moved bool
+	busy   bool                 // the last poll has found rows
+	held   map[int64]*heldQueue // by the queue's id
+	listed time.Time            // when held was last compared with the table
 }
 
 // run relays until something fails. It calls polled after each success.
@@ -118,11 +112,12 @@ func (r *relay) run(ctx context.Context, polled func()) error {
 		if err := r.moveNew(ctx); err != nil {
 			return err
 		}
-		if err := r.retryHeld(ctx); err != nil {
+		retried, err := r.retryHeld(ctx)
+		if err != nil {
 			return err
 		}
 		polled()
-		if r.busy || !r.round.began.IsZero() {
+		if r.busy || retried {
 			continue
 		}
 		select {
@@ -137,12 +132,13 @@ func (r *relay) run(ctx context.Context, polled func()) error {
 func (r *relay) finishLastBatch(ctx context.Context) error {
 	data, _, err := r.s.Get(ctx, r.marker, zk.Linearizable)
 	if errors.Is(err, zk.ErrNoNode) {
-		_, err = r.s.Create(ctx, r.marker, []byte("{}"), zk.Persistent)
-		return err
+		data = fmt.Appendf(nil, "%-*s", minMarker, "{}")
+		_, err = r.s.Create(ctx, r.marker, data, zk.Persistent)
 	}
 	if err != nil {
 		return err
 	}
+	r.markerSize = len(data)
 	var last rowSet
 	if err := json.Unmarshal(data, &last); err != nil {
 		return fmt.Errorf("zksql: %s is not an outbox's marker: %w", r.marker, err)
@@ -164,33 +160,4 @@ func (r *relay) moveNew(ctx context.Context) error {
 	}
 	r.busy = len(rows) > 0
 	return r.move(ctx, rows)
-}
-
-// retryHeld takes the next step of a round, if one is under way or due.
-func (r *relay) retryHeld(ctx context.Context) error {
-	if time.Now().Before(r.next) {
-		return nil
-	}
-	if r.round.began.IsZero() {
-		r.round = round{began: time.Now(), after: math.MinInt64}
-	}
-	rows, err := r.store.readHeld(ctx, r.round.after)
-	if err == nil {
-		err = r.move(ctx, rows)
-	}
-	if err != nil {
-		return err
-	}
-	for _, row := range rows {
-		r.round.after = row.seq
-		r.round.moved = r.round.moved || row.moved
-	}
-	if len(rows) > 0 {
-		return nil
-	}
-	if !r.round.moved {
-		r.next = time.Now().Add(min(max(restFactor*time.Since(r.round.began), minRest), maxRest))
-	}
-	r.round = round{}
-	return nil
 }

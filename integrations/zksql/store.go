@@ -28,6 +28,7 @@ const (
 type row struct {
 	seq, nonce int64
 	lane       sql.NullInt64
+	queueID    int64
 	queue      string
 	layout     recipes.Layout
 	maxItems   int
@@ -91,12 +92,36 @@ func (s store) hasNew(ctx context.Context) (found bool, err error) {
 // readNew returns the oldest rows that are not held. It has no cursor, because a
 // transaction can commit at any time after later ones.
 func (s store) readNew(ctx context.Context) ([]*row, error) {
-	return s.read(ctx, `error IS NULL`, math.MaxInt64, newRows)
+	return s.read(ctx, `error IS NULL ORDER BY seq`, math.MaxInt64, newRows)
 }
 
-// readHeld returns the held rows that follow the one at after.
-func (s store) readHeld(ctx context.Context, after int64) ([]*row, error) {
-	return s.read(ctx, `error IS NOT NULL AND seq > $1`, after, heldRows)
+// readHeld returns the held rows of a queue that follow the one at after, and
+// whether there may be more.
+func (s store) readHeld(ctx context.Context, queueID, after int64) (rows []*row, more bool, err error) {
+	next := `queue_id = $4 AND seq > $1`
+	if s.dialect == PostgreSQL { // with =, its planner could walk along the primary key
+		next = `(queue_id, seq) > ($4, $1) AND queue_id <= $4`
+	}
+	rows, err = s.read(ctx, `error IS NOT NULL AND `+next+` ORDER BY queue_id, seq`, after, heldRows, queueID)
+	bytes := 0
+	for _, r := range rows {
+		bytes += len(r.payload)
+	}
+	return rows, len(rows) == heldRows || bytes >= readBytes, err
+}
+
+// heldQueues returns the ids of the queues that have held rows. It reads one row of each.
+func (s store) heldQueues(ctx context.Context) (ids []int64, err error) {
+	err = s.query(ctx, `WITH RECURSIVE held (id) AS (
+  SELECT (SELECT queue_id FROM {table} WHERE error IS NOT NULL ORDER BY queue_id LIMIT 1)
+  UNION ALL
+  SELECT (SELECT queue_id FROM {table} WHERE error IS NOT NULL AND queue_id > id ORDER BY queue_id LIMIT 1)
+  FROM held WHERE id IS NOT NULL
+) SELECT id FROM held WHERE id IS NOT NULL`, nil, func(result *sql.Rows) error {
+		ids = append(ids, 0)
+		return result.Scan(&ids[len(ids)-1])
+	})
+	return ids, err
 }
 
 // indexScansOnly overrules PostgreSQL's planner for one transaction. Its statistics
@@ -105,54 +130,64 @@ func (s store) readHeld(ctx context.Context, after int64) ([]*row, error) {
 const indexScansOnly = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_sort', 'off', true),
 set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 
-// read returns rows from one snapshot, in order. A row is blocked if its lane has a
-// held row at or before passed. With = for BETWEEN, the planner could look for that
-// row among all held ones, because their index has the order of seq too.
-func (s store) read(ctx context.Context, condition string, passed int64, limit int) ([]*row, error) {
+// query calls scan for each row that a statement returns.
+func (s store) query(ctx context.Context, statement string, args []any, scan func(*sql.Rows) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	query := s.db.QueryContext
 	if s.dialect == PostgreSQL {
 		tx, err := s.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: true})
 		if err != nil {
-			return nil, s.failed("reading", err)
+			return s.failed("reading", err)
 		}
 		defer tx.Rollback()
 		if _, err := tx.ExecContext(ctx, indexScansOnly); err != nil {
-			return nil, s.failed("reading", err)
+			return s.failed("reading", err)
 		}
 		query = tx.QueryContext
 	}
-	rows, err := scan(query(ctx, s.sql(`SELECT seq, {now} - added_ms, error,
-CASE WHEN lane IS NULL THEN false ELSE coalesce((
+	result, err := query(ctx, s.sql(statement), args...)
+	if err != nil {
+		return s.failed("reading", err)
+	}
+	defer result.Close()
+	for result.Next() {
+		if err := scan(result); err != nil {
+			return s.failed("reading", err)
+		}
+	}
+	return s.failed("reading", result.Err())
+}
+
+// read returns rows from one snapshot, in order. The parameters of which begin at $4.
+//
+// A row is blocked if its lane has a held row at or before passed. That is looked up
+// once for each lane, because it passes the index entries of deleted rows. With = for
+// BETWEEN, the planner could look among all rows, whose index has the order of seq too.
+func (s store) read(ctx context.Context, which string, passed int64, limit int, args ...any) (rows []*row, err error) {
+	blocked := map[sql.NullInt64]bool{}
+	err = s.query(ctx, `SELECT seq, {now} - added_ms, error,
+CASE WHEN lane IS NULL OR row_number() OVER (PARTITION BY lane ORDER BY seq) > 1 THEN false ELSE coalesce((
   SELECT h.seq FROM {table} h WHERE h.lane BETWEEN oldest.lane AND oldest.lane AND h.error IS NOT NULL
   ORDER BY h.lane, h.seq LIMIT 1
 ) <= $1, false) END, `+jobColumns+`
 FROM (
   SELECT *, sum(length(payload)) OVER (ORDER BY seq ROWS UNBOUNDED PRECEDING) - length(payload) AS bytes_before
-  FROM (SELECT * FROM {table} WHERE `+condition+` ORDER BY seq LIMIT $2) limited
-) oldest WHERE bytes_before < $3 ORDER BY seq`), passed, limit, readBytes))
-	return rows, s.failed("reading", err)
-}
-
-func scan(result *sql.Rows, err error) (rows []*row, _ error) {
-	if err != nil {
-		return nil, err
-	}
-	defer result.Close()
-	for result.Next() {
-		var r row
-		var age int64
-		err := result.Scan(&r.seq, &age, &r.stored, &r.blocked,
-			&r.nonce, &r.lane, &r.queue, &r.layout, &r.maxItems, &r.payload,
-			&r.opt.Key, &r.opt.ID, &r.opt.OrderKey, &r.opt.Window, &r.opt.Keep, &r.opt.Delay, &r.opt.Priority)
-		if err != nil {
-			return nil, err
-		}
-		r.opt.Delay = max(r.opt.Delay-time.Duration(max(age, 0))*time.Millisecond, 0)
-		rows = append(rows, &r)
-	}
-	return rows, result.Err()
+  FROM (SELECT * FROM {table} WHERE `+which+` LIMIT $2) limited
+) oldest WHERE bytes_before < $3 ORDER BY seq`, append([]any{passed, limit, readBytes}, args...),
+		func(result *sql.Rows) error {
+			var r row
+			var age int64
+			err := result.Scan(&r.seq, &age, &r.stored, &r.blocked,
+				&r.nonce, &r.lane, &r.queueID, &r.queue, &r.layout, &r.maxItems, &r.payload,
+				&r.opt.Key, &r.opt.ID, &r.opt.OrderKey, &r.opt.Window, &r.opt.Keep, &r.opt.Delay, &r.opt.Priority)
+			r.opt.Delay = max(r.opt.Delay-time.Duration(max(age, 0))*time.Millisecond, 0)
+			r.blocked = r.blocked || blocked[r.lane]
+			blocked[r.lane] = r.blocked
+			rows = append(rows, &r)
+			return err
+		})
+	return rows, err
 }
 
 // delete returns nil only if the rows are gone. Otherwise they would be enqueued

@@ -58,10 +58,10 @@ func (t table) sql(statement string) string {
 	}
 	words := []string{"{table}", quoted, "{name}", t.name}
 	if t.dialect == PostgreSQL {
-		words = append(words, "{bytes}", "bytea", "{serial}", "bigint GENERATED ALWAYS AS IDENTITY",
+		words = append(words, "{bytes}", "bytea", "{serial}", "bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
 			"{now}", "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)")
 	} else { // there, $2 is a name and not a position
-		words = append(words, "{bytes}", "blob", "{serial}", "integer", "$", "?",
+		words = append(words, "{bytes}", "blob", "{serial}", "integer PRIMARY KEY AUTOINCREMENT", "$", "?",
 			"{now}", "CAST(round((julianday('now') - 2440587.5) * 86400000) AS bigint)")
 	}
 	return strings.NewReplacer(words...).Replace(statement)

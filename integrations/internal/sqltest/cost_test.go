@@ -24,7 +24,7 @@ func TestLargeBacklogCostsNoMoreForEachJob(t *testing.T) {
 			commit := func(path string, n int) {
 				tx := s.begin()
 				s.add(tx, s.queue(path), options{OrderKey: "k"}, "job")
-				const columns = `added_ms, lane, queue, layout, max_items, payload, dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
+				const columns = `added_ms, lane, queue_id, queue, layout, max_items, payload, dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
 				_, err := tx.Exec(`INSERT INTO outbox (nonce, `+columns+`) SELECT nonce # n, `+columns+` FROM outbox, generate_series(2, $1) n
 					WHERE seq = lastval()`, n)
 				must(s.t, err)

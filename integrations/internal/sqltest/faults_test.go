@@ -27,7 +27,7 @@ import (
 
 // steps is more than the moments, before and after each statement, in which a relay
 // deals with the jobs of everyPath.
-const steps = 26
+const steps = 30
 
 // quickStep is before the first DELETE in PostgreSQL, and before the UPDATE in SQLite.
 const quickStep = 7
@@ -183,7 +183,7 @@ func TestBatchWithUnknownOutcomeIsEnqueuedOnce(t *testing.T) {
 }
 
 func TestHungQueryPassesTheLeadershipOn(t *testing.T) {
-	for _, statement := range []string{"SELECT EXISTS", "SELECT seq", "DELETE", "UPDATE"} {
+	for _, statement := range []string{"SELECT EXISTS", "SELECT seq", "WITH", "DELETE", "UPDATE"} {
 		t.Run(statement, func(t *testing.T) {
 			simulate(t, newSQLite(t), setup{}, func(s *service) {
 				check := s.everyPath()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/recipes"
 )
 
 func TestRefusedJobHoldsUpOnlyItsOrderKey(t *testing.T) {
@@ -58,7 +59,7 @@ func TestDiscardDuringARetryKeepsTheOrder(t *testing.T) {
 		s.commit("/q", key, waiting...)
 		var reads atomic.Int64
 		s.relay(s.Member(0), func(_ context.Context, query string, after bool) error {
-			if after && strings.Contains(query, "seq > ") && reads.Add(1) == 1 {
+			if after && isRetry(query) && reads.Add(1) == 1 {
 				s.exec("DELETE FROM outbox WHERE error <> ''")
 			}
 			return nil
@@ -177,5 +178,122 @@ func TestDamagedRowIsRefused(t *testing.T) {
 		s.relay(s.Member(0), nil)
 		s.settle(3)
 		s.wantQueued("/q", "job")
+	})
+}
+
+func TestUsedUpQuotaAboveTheRelayStopsNoOtherQueue(t *testing.T) {
+	simulate(t, newSQLite(t), setup{config: zk.Config{EnforceQuota: true}}, func(s *service) {
+		stop := s.relay(s.Member(0), nil)
+		s.commit("/q", options{}, "a", "b", "c", "d", "e")
+		s.settle(0)
+		for _, name := range []string{"stats", "limits"} {
+			_, err := s.s.Create(s.ctx, "/zookeeper/quota/outbox/zookeeper_"+name, []byte("byteHardLimit=1"), zk.Parents)
+			must(s.t, err)
+		}
+		jobs := numbered("", 40)
+		s.commit("/other", options{}, jobs...)
+		s.settle(0)
+		stop()
+		s.relay(s.Member(0), nil)
+		s.commit("/other", options{}, "last")
+		s.settle(0)
+		s.wantQueued("/other", append(jobs, "last")...)
+	})
+}
+
+// commitLimited adds jobs for a queue with MaxItems, and returns the queue.
+func (s *service) commitLimited(maxItems int, opt options, jobs ...string) *recipes.Queue[[]byte] {
+	s.t.Helper()
+	q, tx := s.queue("/limited"), s.begin()
+	q.MaxItems = maxItems
+	s.add(tx, q, opt, jobs...)
+	must(s.t, tx.Commit())
+	return q
+}
+
+func (s *service) wantTaken(q *recipes.Queue[[]byte], want string) {
+	s.t.Helper()
+	if got, err := q.Take(s.ctx); err != nil || string(got) != want {
+		s.t.Fatalf("took %q, %v, want %q", got, err, want)
+	}
+}
+
+func TestDrainingQueueHastensNoRetryOfAnother(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		const refused = 50
+		s.forbid("/forbidden")
+		s.commit("/forbidden", options{}, numbered("", refused)...)
+		jobs := numbered("", 20)
+		q := s.commitLimited(1, options{}, jobs...)
+		s.relay(s.Member(0), nil)
+		s.settle(refused + len(jobs) - 1)
+		s.wantTaken(q, jobs[0])
+		began, before := time.Now(), s.s.LastZxid()
+		for _, job := range jobs[1:] {
+			time.Sleep(50 * time.Millisecond)
+			s.wantTaken(q, job)
+		}
+		took := time.Since(began)
+		writes, limit := int(s.s.LastZxid()-before), 4*len(jobs)+(refused+1)*int(took/time.Second+1)
+		if writes > limit || took > 3*time.Second {
+			s.t.Errorf("%d writes in %v, want at most %d in 3 s", writes, took, limit)
+		}
+	})
+}
+
+func TestFullQueueCostsNoMoreWithALargerBacklog(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		jobs := numbered("", 1100)
+		q := s.commitLimited(10, options{OrderKey: "k"}, jobs...)
+		var reads atomic.Int64
+		s.relay(s.Member(0), func(_ context.Context, query string, after bool) error {
+			if after && isRetry(query) {
+				reads.Add(1)
+			}
+			return nil
+		})
+		s.settle(len(jobs) - 10)
+		for _, job := range jobs[:60] {
+			s.wantTaken(q, job)
+		}
+		if n := reads.Load(); n > 12 {
+			s.t.Errorf("%d reads of held rows to fill the queue 5 times, want at most 12", n)
+		}
+	})
+}
+
+func TestFullQueueTakesItsOldestJobsFirst(t *testing.T) {
+	onBoth(t, setup{config: zk.Config{MaxValueSize: 8000}}, func(s *service) {
+		s.commitLimited(2, options{}, numbered(strings.Repeat("x", 8000), 40)...) // they hold up no other
+		s.relay(s.Member(0), nil)
+		s.settle(40)
+		jobs := numbered("", 30)
+		for i := range len(jobs) / 2 {
+			q := s.commitLimited(2, options{}, jobs[2*i:2*i+2]...)
+			time.Sleep(100 * time.Millisecond)
+			s.wantTaken(q, jobs[i])
+		}
+		for _, job := range jobs[len(jobs)/2:] {
+			s.wantTaken(s.queue("/limited"), job)
+		}
+		s.settle(40)
+	})
+}
+
+func TestGivingUpAJobThatHasGoneHitsNoOther(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		s.relay(s.Member(0), nil)
+		allow := s.forbid("/q")
+		s.commit("/q", options{}, "first")
+		first := s.settle(1).Refused[0]
+		allow()
+		s.settle(0)
+		s.forbid("/q")
+		s.commit("/q", options{}, "second")
+		s.settle(1)
+		must(s.t, discard(s.ctx, s.db, first))
+		if b := s.backlog(); b.Jobs != 1 {
+			s.t.Errorf("the backlog is %+v, want the second job", b)
+		}
 	})
 }

@@ -147,6 +147,9 @@ func (r hookedRows) Close() error {
 // isRead reports whether a statement of the relay fetches jobs.
 func isRead(query string) bool { return strings.Contains(query, "payload") }
 
+// isRetry reports whether it fetches held jobs.
+func isRetry(query string) bool { return isRead(query) && !strings.Contains(query, "error IS NULL") }
+
 // service has an ensemble, and a database with an outbox and a fence.
 type service struct {
 	*zktest.Cluster

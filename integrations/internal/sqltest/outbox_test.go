@@ -312,6 +312,12 @@ func TestEnqueueRefusesWhatTheQueueWould(t *testing.T) {
 				compare(q, nil, opt)
 			}
 		}
+		for _, layout := range []recipes.Layout{recipes.Curator, recipes.CuratorDelay} {
+			q := s.queue(fmt.Sprint("/large", int(layout)))
+			q.Layout = layout
+			compare(q, make([]byte, 1<<20-10), options{})
+			compare(q, make([]byte, 1<<20-9), options{})
+		}
 		for _, path := range []string{"", "q", "/q/", "/a\x00", "/\xff"} {
 			compare(s.queue(path), nil, options{})
 		}

@@ -4,8 +4,11 @@ package zksql
 
 import (
 	"context"
+	"errors"
 	"math"
 	"time"
+
+	"github.com/zk/zk"
 )
 
 // Between two passes over a queue's held rows lies a rest of restFactor times what the
@@ -102,14 +105,21 @@ func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 		return err
 	}
 	now := time.Now()
+	pause := pollInterval / 2 // until the next poll
 	for _, row := range rows {
-		if row.seq < q.full {
-			q.after = row.seq
-		}
 		if row.moved {
 			q.active = now
 		} else {
 			q.wasted += now.Sub(began) / time.Duration(len(rows))
+		}
+		// At these limits a job may never fit, so the pass waits only while others do.
+		noRoom := errors.Is(row.refusal, zk.ErrQuotaExceeded) || errors.Is(row.refusal, zk.ErrNoSpace)
+		if noRoom && now.Sub(q.active) < minRest {
+			q.full = min(q.full, row.seq)
+			pause = max(pause, restFactor*now.Sub(began)) // each refusal was a write
+		}
+		if row.seq < q.full {
+			q.after = row.seq
 		}
 	}
 	if more && q.full == notFull {
@@ -120,8 +130,7 @@ func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 		q.again = now.Add(min(max(restFactor*q.wasted*time.Duration(len(r.held)), minRest), maxRest))
 	}
 	q.due = q.again
-	// A full queue is tried at the next poll, and less often the longer it takes nothing.
-	pause := max(now.Sub(q.active), pollInterval/2)
+	pause = max(pause, now.Sub(q.active)) // it grows while the queue takes nothing
 	if q.full != notFull && pause < q.again.Sub(now) {
 		q.due = now.Add(pause)
 	}

@@ -262,6 +262,37 @@ func TestFullQueueCostsNoMoreWithALargerBacklog(t *testing.T) {
 	})
 }
 
+func TestQueueAtItsQuotaCostsNoMoreWithALargerBacklog(t *testing.T) {
+	simulate(t, newSQLite(t), setup{config: zk.Config{EnforceQuota: true}}, func(s *service) {
+		const quota = "/zookeeper/quota/q/entries/zookeeper_"
+		for _, path := range []string{"/q/entries", quota + "stats", quota + "limits"} {
+			_, err := s.s.Create(s.ctx, path, []byte("countHardLimit=2"), zk.Parents)
+			must(s.t, err)
+		}
+		jobs := numbered("", 1400)
+		s.commit("/q", options{OrderKey: "k"}, jobs...)
+		var reads atomic.Int64
+		s.relay(s.Member(0), func(_ context.Context, query string, after bool) error {
+			if after && isRetry(query) {
+				reads.Add(1)
+			}
+			return nil
+		})
+		s.settle(len(jobs) - 256) // a batch can exceed a quota
+		for _, job := range jobs[:257] {
+			s.wantTaken(s.queue("/q"), job)
+		}
+		reads.Store(0)
+		began := time.Now()
+		for _, job := range jobs[257:513] {
+			s.wantTaken(s.queue("/q"), job)
+		}
+		if n, took := reads.Load(), time.Since(began); n > 2 || took > 100*time.Millisecond {
+			s.t.Errorf("the next batch took %d reads of held rows and %v, want at most 2 and 100 ms", n, took)
+		}
+	})
+}
+
 func TestFullQueueTakesItsOldestJobsFirst(t *testing.T) {
 	onBoth(t, setup{config: zk.Config{MaxValueSize: 8000}}, func(s *service) {
 		s.commitLimited(2, options{}, numbered(strings.Repeat("x", 8000), 40)...) // they hold up no other

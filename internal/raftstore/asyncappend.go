@@ -163,24 +163,32 @@ func (s *Store) writePending() {
 // store has failed or is closed.
 func (s *Store) Flushed(index uint64) error { return s.awaitFlush(func() bool { return false }, index) }
 
-// FlushedContext is Flushed, but also fails once ctx is canceled.
+// FlushedContext is Flushed, but also fails once ctx is canceled. The store watches
+// ctx until then, so that further calls with it allocate nothing.
 func (s *Store) FlushedContext(ctx context.Context, index uint64) error {
-	stop := func() bool { return false }
-	defer func() { stop() }()
-	watching := false
 	err := s.awaitFlush(func() bool {
-		if !watching { // most calls do not wait
-			watching, stop = true, context.AfterFunc(ctx, s.wakeWaiters)
-		}
+		s.watchLocked(ctx)
 		return ctx.Err() != nil
 	}, index)
 	return cmp.Or(err, ctx.Err())
 }
 
-func (s *Store) wakeWaiters() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.progress.Broadcast()
+// watchLocked has the end of ctx signal progress.
+func (s *Store) watchLocked(ctx context.Context) {
+	done := ctx.Done()
+	if done == nil || s.watched[done] {
+		return
+	}
+	if s.watched == nil {
+		s.watched = map[<-chan struct{}]bool{}
+	}
+	s.watched[done] = true
+	context.AfterFunc(ctx, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.watched, done)
+		s.progress.Broadcast()
+	})
 }
 
 // awaitFlush returns when enough reports true or the disk has the log up to

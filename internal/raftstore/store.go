@@ -97,6 +97,8 @@ type Store struct {
 	calls       int         // running in log, stable and snapshots
 	metas       []entryMeta // one per entry
 	cache       cache
+
+	watched map[<-chan struct{}]bool // the contexts whose end signals progress
 }
 
 // SetLogger replaces Config.Logger, once the member's id is known. Call it before

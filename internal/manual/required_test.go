@@ -123,10 +123,11 @@ func shareEnsemble(t *testing.T, program string) {
 		must(t, m.Ready(ctx))
 		return m
 	}
-	a := open("a", first)
-	b := open("b", host+"7002", first)
-	released := startMember(t, ctx, program, host+"7003", first, t.TempDir())
+	// It comes first, as in an upgrade. An ensemble with a newer format would refuse it.
+	released := startMember(t, ctx, program, first, t.TempDir())
 	released("get /", "")
+	a := open("a", host+"7002", first)
+	b := open("b", host+"7003", first)
 	testkit.Poll(10*time.Millisecond, hang)(t, "want three voters", func() bool {
 		members, err := a.Members(ctx)
 		return err == nil && len(members) == 3 && !slices.ContainsFunc(members, func(m zk.MemberInfo) bool { return !m.Voter })

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Member is a member that joins an ensemble, and takes orders from its input. A
+// Member is a member that begins an ensemble, and takes orders from its input. A
 // test builds it with an earlier release of zk, so it uses only released API.
 //
-//	member ADDR PEER DIR
+//	member ADDR DIR
 //
 // It answers each line "get PATH" or "create PATH" with one line.
 package main
@@ -21,7 +21,7 @@ import (
 
 func main() {
 	ctx := context.Background()
-	m, err := zk.Open(ctx, zk.Config{ID: "released", Addr: os.Args[1], Join: os.Args[2:3], Dir: os.Args[3]})
+	m, err := zk.Open(ctx, zk.Config{ID: "released", Addr: os.Args[1], Dir: os.Args[2]})
 	if err != nil {
 		log.Fatal(err)
 	}

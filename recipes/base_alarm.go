@@ -32,17 +32,14 @@ func newAlarm(s *zk.Session, d time.Duration, ring func()) *alarm {
 }
 
 // reset makes the alarm ring after d, and reports whether it was still set.
-func (a *alarm) reset(d time.Duration) (wasSet bool) { return a.resetUntil(d, a.s.Now().Add(d)) }
-
-// resetUntil is reset for a caller that knows the ensemble's time at the end of d.
-// The session's idea of the present time may lag, and then step forward.
-func (a *alarm) resetUntil(d time.Duration, end time.Time) (wasSet bool) {
+func (a *alarm) reset(d time.Duration) (wasSet bool) {
+	now := a.s.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if wasSet = a.timer != nil; wasSet {
 		a.timer.Stop()
 	}
-	a.local, a.ensemble = time.Now().Add(d), end
+	a.local, a.ensemble = time.Now().Add(d), now.Add(d)
 	a.timer = time.AfterFunc(min(d, alarmRecheck), a.check)
 	return wasSet
 }

@@ -32,8 +32,7 @@ func (t *TimedLease) newTimedGrant(
 ) (*timedGrant, error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(context.Background())
-	g := &timedGrant{timer: &alarm{s: c.s, ring: func() { cancel(context.DeadlineExceeded) }}, end: end, s: c.s, at: at}
-	g.timer.resetUntil(left, end)
+	g := &timedGrant{timer: newAlarm(c.s, left, func() { cancel(context.DeadlineExceeded) }), end: end, s: c.s, at: at}
 	r := &grant{contender: c, fence: c.token, lease: context.Background(), ctx: ctx, gone: make(chan struct{}), refs: 1}
 	r.free = func() {
 		g.timer.stop()
@@ -141,7 +140,7 @@ func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if left <= 0 || !g.timer.resetUntil(left, end) {
+	if left <= 0 || !g.timer.reset(left) {
 		g.held.grant.free()
 		return false
 	}
@@ -158,6 +157,6 @@ func (g *timedGrant) shorten(s *zk.Session, at zk.Zxid, end time.Time) {
 	defer g.mu.Unlock()
 	if end.Before(g.end) && (s != g.s || at > g.at) && g.timer.stop() {
 		g.end = end
-		g.timer.resetUntil(max(end.Sub(s.Now()), 0), end)
+		g.timer.reset(max(end.Sub(s.Now()), 0))
 	}
 }

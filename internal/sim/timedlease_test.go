@@ -211,7 +211,8 @@ func (c *leaseCheck) try(ctx context.Context, m *zk.Member, l *recipes.TimedLeas
 	if err == nil {
 		t.token = h.Token()
 		var now struct{ Holder, End string }
-		data, st, missed := s.Get(context.Background(), h.Path())
+		// Only the session that has written is sure to read the write.
+		data, st, missed := h.Session().Get(context.Background(), h.Path())
 		if missed == nil && zk.Token(st.Czxid) == t.token && json.Unmarshal(data, &now) == nil && now.Holder == l.Holder {
 			t.slot, t.zxid, t.at = h.Path(), st.Mzxid, st.Mtime
 			if t.end, missed = time.Parse("2006-01-02T15:04:05", now.End); missed != nil {
@@ -290,12 +291,14 @@ func (c *leaseCheck) lost(h *recipes.Held) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, t := range slices.Backward(c.list) {
-		if t.slot != "" && t.token == h.Token() {
-			if passed := time.Duration(at - t.call); now.Before(t.end) && passed < t.end.Sub(t.at)-2*time.Millisecond {
-				c.r.t.Errorf("%+v is over at %v, after %v", t, now, passed)
-			}
-			return
+		if t.token != h.Token() {
+			continue
 		}
+		passed := time.Duration(at - t.call) // only the last renewal counts
+		if t.slot != "" && now.Before(t.end) && passed < t.end.Sub(t.at)-2*time.Millisecond {
+			c.r.t.Errorf("%+v is over at %v, after %v", t, now, passed)
+		}
+		return
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
 	"sync"
@@ -70,24 +71,32 @@ var victimCommand = testproc.Role("relay", func(v victim) error {
 	if err != nil {
 		return err
 	}
+	resumed := make(chan os.Signal, 1)
+	signal.Notify(resumed, syscall.SIGCONT)
 	var step atomic.Int64
 	return outbox.Relay(ctx, v.Database.open(func(context.Context, string, bool) error {
 		if step.Add(1) != v.Step {
 			return nil
 		}
 		fmt.Println("reached")
-		return syscall.Kill(os.Getpid(), v.Signal)
+		err := syscall.Kill(os.Getpid(), v.Signal)
+		if err == nil {
+			// Another thread may get the signal, and this one would run on into the
+			// statement. SQLite would then keep its write lock for the whole pause.
+			<-resumed
+		}
+		return err
 	}), client, "/outbox")
 })
 
 func TestRelayIsKilledOrPausedAtEveryStep(t *testing.T) {
 	eachDatabase(t, func(t *testing.T, create func(*testing.T) database) {
-		for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
+		for _, sig := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
 			var all sync.WaitGroup // they mostly wait for a session to expire
 			for step := int64(1); step <= steps; step++ {
 				if testsize.Long() || step == quickStep {
 					all.Go(func() {
-						t.Run(fmt.Sprint(signal, step), func(t *testing.T) { signalRelay(t, victim{Database: create(t), Step: step, Signal: signal}) })
+						t.Run(fmt.Sprint(sig, step), func(t *testing.T) { signalRelay(t, victim{Database: create(t), Step: step, Signal: sig}) })
 					})
 				}
 			}

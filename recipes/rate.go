@@ -21,8 +21,8 @@ import (
 // Cost: one write for each call of Wait or Take that is let through, however
 // many events it asks for. Calls on one Rate at the same time are one write, so
 // share a Rate among the goroutines of a process. Callers that have to wait
-// sleep. All instances together make a few hundred of these writes a second. If
-// few callers need more events than that, let each ask for several at once.
+// sleep. The instances take turns to write, and each waits for a commit. If that
+// is too slow, let each caller ask for several events at once.
 //
 // In any period, it lets through at most Events for each Per, and Burst more.
 // That goes by the ensemble's time, which a member may learn a few milliseconds

@@ -440,7 +440,7 @@ func TestNewerDirectoryIsRefusedUnchanged(t *testing.T) {
 					m, err := Open(t.Context(), Config{Dir: dir, Logger: slog.New(slog.DiscardHandler)})
 					if err == nil {
 						m.Close()
-						t.Fatal("it was opened")
+						t.Fatal("Open succeeded, want an error")
 					}
 					saysNewer(t, err)
 				}

@@ -339,7 +339,7 @@ func TestViewIsValidOnlyInsideItsFunction(t *testing.T) {
 	func() { // a panic of the function also frees what was kept
 		defer func() {
 			if recover() == nil {
-				t.Error("the panic is gone")
+				t.Error("the panic was swallowed, want it to reach the caller")
 			}
 		}()
 		m.View(ctx, func(*View) error { panic("user") })

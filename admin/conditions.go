@@ -270,7 +270,7 @@ func (k *conditions) checkWrite(path string, states ...validator) error {
 type subject uint8
 
 const (
-	subjectData  subject = iota // or the whole znode; the write checks the version
+	subjectData  subject = iota // the data or the whole znode; the write checks the version
 	subjectACL                  // the write checks the aversion
 	subjectOther                // the write checks no version
 )

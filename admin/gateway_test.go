@@ -150,6 +150,6 @@ func TestGatewayRespondsInBytesAndXML(t *testing.T) {
 	}
 	must(t, xml.Unmarshal([]byte(ask(h, "GET", "/znodes/v1/none", "", "Accept", "application/xml").wants(t, 404, "").body), &failure))
 	if failure.Message == "" {
-		t.Error("no message")
+		t.Error("the failure has an empty Message, want a text")
 	}
 }

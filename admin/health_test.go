@@ -74,7 +74,7 @@ func TestOnlyFailedMemberIsNotLive(t *testing.T) {
 	ask(&Handler{Member: m}, "GET", "/livez", "").wants(t, 200, "")
 	disk.broken.Store(true)
 	if _, err := s.Create(ctx, "/a", nil, zk.Persistent); err == nil {
-		t.Error("the write succeeded")
+		t.Error("the write succeeded, want an error")
 	}
 	<-m.Done()
 	got := ask(&Handler{Member: m}, "GET", "/livez", "").wants(t, 503, "").body

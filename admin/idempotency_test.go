@@ -40,7 +40,7 @@ func TestIdempotencyKeyReplaysResponse(t *testing.T) {
 		before := m.Applied()
 		same(first, job("1"))
 		if m.Applied() != before {
-			t.Error("something was written")
+			t.Error("the applied zxid has changed, want no write")
 		}
 		if other := job("1", "Authorization", "Basic YWxpY2U6YQ=="); other.body == first.body {
 			t.Error("two callers share a key")

@@ -202,7 +202,8 @@ func findGrant(c *call, attach attachFunc) (s *zk.Session, grant grantJSON, err 
 }
 
 // fencingToken returns the session's token if the recipe at path has it as its
-// holder. A secret works on the routes of both kinds.
+// holder. It tries locks and elections, because the routes of both accept a
+// session's secret.
 func fencingToken(ctx context.Context, s *zk.Session, path string) (tokenJSON, error) {
 	for _, kind := range [...]grantKind{lockGrant, electionGrant} {
 		list, err := kind.contenders(ctx, s, path)

@@ -42,7 +42,7 @@ func TestZnodesRoundTripInEveryEncoding(t *testing.T) {
 			t.Errorf("got %q, %v, want the bytes %q at version 0", raw.body, raw.Header, row.data)
 		}
 		if got := ask(h, "HEAD", at, "").wants(t, 200, "").Header.Get("ETag"); got == "" {
-			t.Error("no ETag")
+			t.Error("the response has no ETag, want one")
 		}
 		ask(h, "DELETE", at, "").wants(t, 204, "")
 		ask(h, "GET", at, "").wants(t, 404, "NoNode")

@@ -99,7 +99,7 @@ func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x 
 		return p.oneInstance(ctx, func(ctx context.Context) error { began <- 1; <-ctx.Done(); return ctx.Err() })
 	})
 	if <-began != 1 {
-		t.Error("another one began")
+		t.Error("another call began, want call 1")
 	}
 	second := start(func(ctx context.Context) error {
 		return p.oneInstance(ctx, func(context.Context) error { began <- 2; return nil })

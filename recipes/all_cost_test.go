@@ -311,7 +311,7 @@ func TestShardedQueueCost(t *testing.T) {
 			extra -= receive(i, extra)
 		}
 		if extra != 0 {
-			t.Errorf("%d writes are missing for the directories", extra)
+			t.Errorf("%d expected writes for directories did not happen, want 0", extra)
 		}
 		for i := range 20 {
 			must(t, q.Put(ctx, i))

@@ -454,7 +454,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 						h.Valid()
 						n := tried(t, ctx, b)
 						if h.Valid() { // TL-S1
-							t.Error("two have it")
+							t.Error("the first grant is still valid, want only one holder")
 						}
 						must(t, n.Release(ctx))
 						return

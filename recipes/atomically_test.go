@@ -384,7 +384,7 @@ func TestAtomicallyFailsAfterLockIsLost(t *testing.T) {
 		z := s.LastZxid()
 		must(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error { tx.Guard(h); return nil }))
 		if s.LastZxid() != z+1 {
-			t.Error("a guard alone is no write")
+			t.Errorf("zxid %v after a transaction with only a guard, want %v", s.LastZxid(), z+1)
 		}
 		must(t, sc.c.Quiesce(ctx))
 		runs := 0
@@ -531,7 +531,7 @@ func TestAtomicallyEvents(t *testing.T) {
 				t.Errorf("got %s, %v, want 1", got, err)
 			}
 			if _, err := read(zk.Linearizable); err == nil {
-				t.Error("a current picture without the others")
+				t.Error("it succeeded without a quorum, want an error")
 			}
 			done := make(chan error, 1)
 			go func() { done <- recipes.Atomically(ctx, s, bump) }()

@@ -123,7 +123,7 @@ func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 			return err
 		}
 	}
-	var latch zk.Zxid // the incarnation
+	var latch zk.Zxid // the czxid first seen, to notice a latch that was created again
 	for z, err := range s.WatchValue(ctx, l.Path) {
 		if err != nil {
 			return err

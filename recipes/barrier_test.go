@@ -164,7 +164,7 @@ func TestBarrierEvents(t *testing.T) {
 			must(t.T, crashMember(t.c, t.f))
 			for range 3 {
 				if err := soon(t.T, "closed", done); err == nil {
-					t.Error("it was not lifted") // BAR-S1
+					t.Error("the call succeeded although the barrier was not lifted, want an error") // BAR-S1
 				}
 			}
 		}},

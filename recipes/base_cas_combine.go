@@ -53,7 +53,7 @@ type changeResult struct {
 
 var (
 	errPanicked = errors.New("recipes: the function panicked")
-	errNoChange = errors.New("recipes: no change needed") // each call has its own reason
+	errNoChange = errors.New("recipes: no change needed") // no call of the batch has changed the value
 )
 
 // change does what the package's function change does, but in one write with

@@ -250,7 +250,7 @@ var grantReactions = []struct {
 		l := leader(t, ctx, sc.c)
 		must(t, crashMember(sc.c, l))
 		if leader(t, ctx, sc.c) == l {
-			t.Fatal("the same leader")
+			t.Fatal("the leader is the same, want another")
 		}
 		must(t, h.Verify(ctx))
 		isHeld(t, h)
@@ -303,7 +303,7 @@ var grantReactions = []struct {
 			a := soon(t, "still waiting", next)
 			wants(t, a.err, context.Canceled, zk.ErrNotMember) // PEER-10, PEER-17
 			if a.at != began {
-				t.Error("time had to pass")
+				t.Error("the call returned later, want it to return at once")
 			}
 			waiting(t, after)
 			must(t, h.Release(ctx))
@@ -735,7 +735,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 							t.Errorf("release: %v", a.err)
 						}
 						if mine != nil && mine.Valid() { // HELD-S5
-							t.Error("released and valid")
+							t.Error("the grant is valid after its release, want it invalid")
 						}
 						must(t, c.Quiesce(ctx))
 						if a.h != nil && a.h.Valid() { // a client that moves hears of a deletion after its member

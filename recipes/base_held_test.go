@@ -333,7 +333,7 @@ func TestHeldContext(t *testing.T) {
 		second, cancel := h.Context(ctx)
 		third, stop := h.Context(ctx)
 		if first.Value(key{}) != 1 {
-			t.Error("not the parent's values")
+			t.Error("the context lacks its parent's value, want 1")
 		}
 		defer cancel()
 		stop()
@@ -419,7 +419,7 @@ func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
 			for i := range k {
 				again := handles[i].Retain()
 				if again.Token() != h.Token() || again.Path() != h.Path() || again.Lost() != h.Lost() {
-					t.Error("not the same grant")
+					t.Error("the second Held has another token, path or channel, want the same grant")
 				}
 				handles = append(handles, again)
 			}

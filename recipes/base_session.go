@@ -99,7 +99,7 @@ func labelOf(s *zk.Session) []byte {
 	return fmt.Appendf(nil, "%s %v", hostLabel(), s.ID())
 }
 
-// hostLabel saves each claim a system call.
+// hostLabel returns the host's name. It reads it once, and not for each claim.
 var hostLabel = sync.OnceValue(func() string {
 	host, _ := os.Hostname()
 	return cmp.Or(host, "client")

@@ -158,7 +158,7 @@ func TestCacheShowsItsSubtree(t *testing.T) {
 			wants(t, c.Start(ctx), zk.ErrClosed)
 		}
 		if _, ok := tree.Get("/a/x/y"); !ok || tree.Zxid() != before { // what it had can still be read
-			t.Error("it is empty")
+			t.Error("the znode is missing or the zxid has changed, want the cache as it was")
 		}
 		recipes.NewCache(s, "/a").Close()
 		wants(t, recipes.NewCache(s, "a").Start(ctx), zk.ErrBadArguments)

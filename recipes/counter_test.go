@@ -56,7 +56,7 @@ func TestCounterStoresEachEncoding(t *testing.T) {
 				t.Errorf("initially %d, want 7", v)
 			}
 			if _, ok, _ := s.Exists(ctx, n.Path); ok {
-				t.Error("looking has created it")
+				t.Error("the znode exists after a read, want it absent")
 			}
 			before, after, err := n.Add(ctx, 3)
 			if before != 7 || after != 10 || err != nil {
@@ -94,7 +94,7 @@ func TestCounterStoresEachEncoding(t *testing.T) {
 				t.Errorf("got %d, %d, %v, want 7, 8", before, after, err)
 			}
 			if e.String() == "unknown" {
-				t.Error("an encoding without a name")
+				t.Error("an encoding prints as unknown, want its name")
 			}
 		}
 		for _, bad := range []*recipes.Counter{{Path: "/c"}, {Session: s, Path: "c"}, {Session: s, Path: "/c", Encoding: 9}, {Session: s, Path: "/"}} {
@@ -335,7 +335,7 @@ func TestCounterBlocksDoNotOverlap(t *testing.T) {
 					}
 					users.Wait()
 					if _, ok := b.Next(); ok {
-						t.Error("a block continues")
+						t.Error("got an id from a block that is used up, want none")
 					}
 					_, v, err := n.Add(ctx, 1)
 					if err != nil {

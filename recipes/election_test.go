@@ -93,7 +93,7 @@ func TestElectionHasOneLeader(t *testing.T) {
 		_, err := h.e[0].Leader(ctx)
 		wants(t, err, recipes.ErrNoLeader)
 		if len(candidates(t, ctx, h.e[0])) != 0 {
-			t.Error("candidates of nothing")
+			t.Error("got candidates before any campaign, want none")
 		}
 		var last zk.Token
 		for i, e := range h.e {
@@ -259,7 +259,7 @@ func TestElectionManyCandidates(t *testing.T) {
 			last := l.Token()
 			must(t, l.Resign(ctx))
 			if l = <-won; l == nil {
-				t.Fatal("one was not elected")
+				t.Fatal("a candidate was not elected, want each in turn")
 			}
 			if l.Token() <= last { // HELD-S2, and the order of candidates
 				t.Fatalf("token %v after %v, want a greater one", l.Token(), last)
@@ -449,7 +449,7 @@ func TestElectionLayouts(t *testing.T) {
 				t.Errorf("%v writes %s, want %q in it", layout, l.Path(), part)
 			}
 			if layout.String() == "unknown" {
-				t.Error("a layout without a name")
+				t.Error("a layout prints as unknown, want its name")
 			}
 			must(t, l.Resign(ctx))
 		}
@@ -742,7 +742,7 @@ func TestElectionCallsAreReentrant(t *testing.T) {
 					t.Error(err)
 				}
 				if len(candidates(t, ctx, e)) != 1 {
-					t.Error("not one candidate")
+					t.Error("got none or several candidates, want 1")
 				}
 				break
 			}

@@ -102,7 +102,7 @@ func isLost(t *testing.T, h *recipes.Held, cause error) {
 		t.Fatal("the grant is not lost")
 	}
 	if h.Valid() {
-		t.Fatal("lost and valid")
+		t.Fatal("a lost grant is valid, want it invalid")
 	}
 	wants(t, h.Err(), recipes.ErrLost, cause)
 }

@@ -276,7 +276,7 @@ func TestSemaphoreOnLaggingMember(t *testing.T) {
 			other = 2
 		}
 		if sc.at[other] != l || sc.at[lagging] == l {
-			t.Fatal("the stage is not as it should be")
+			t.Fatal("the sessions are on the wrong members, want only the other one on the leader")
 		}
 		sem := func(i int) *recipes.Semaphore {
 			return &recipes.Semaphore{Session: sc.s[i], Path: "/app/shared", Limit: 2, SharedLimit: true}
@@ -630,7 +630,7 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 			must(t, in[i%limit].Release(ctx))
 			h := <-held
 			if h == nil {
-				t.Fatal("one was not let in")
+				t.Fatal("a waiter got no permit, want one for each")
 			}
 			if h.Token() <= highest { // HELD-S2
 				t.Fatalf("token %v after %v, want a greater one", h.Token(), highest)

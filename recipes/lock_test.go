@@ -47,7 +47,7 @@ func TestLockLeavesNothingAfterRelease(t *testing.T) {
 			wants(t, h.Err(), recipes.ErrReleased)
 			wants(t, h.Verify(ctx), recipes.ErrReleased)
 			if errors.Is(h.Err(), recipes.ErrLost) {
-				t.Error("released is not lost")
+				t.Error("Err is ErrLost after a release, want another error")
 			}
 			if list := listContenders(t, ctx, l); len(list) != 0 {
 				t.Fatalf("left in the wait queue: %+v, want none", list)
@@ -487,7 +487,7 @@ func TestLockManyWaiters(t *testing.T) {
 			last := h.Token()
 			must(t, h.Release(ctx))
 			if h = <-held; h == nil {
-				t.Fatal("one was not granted")
+				t.Fatal("a waiter got no grant, want one for each")
 			}
 			if h.Token() <= last { // LOCK-S2: the order of creates is that of tokens
 				t.Fatalf("token %v after %v, want a greater one", h.Token(), last)

@@ -97,7 +97,7 @@ func TestTimedLeaseHasOneHolderForItsTime(t *testing.T) {
 			return err == nil
 		})
 		if h.Valid() { // TL-S1
-			t.Error("two have it")
+			t.Error("the first grant is still valid, want only one holder")
 		}
 		isLost(t, h, context.DeadlineExceeded)
 		if at := lost(); time.Since(at) > time.Second {
@@ -349,7 +349,7 @@ func TestTimedLeaseSharesPathWithKazoo(t *testing.T) {
 				must(t, sc.s[by].Delete(ctx, leasePath+"/foreign", zk.AnyVersion)) // there are as many children as before
 			}
 			if _, there, err := sc.s[0].Exists(ctx, looks.Path); err != nil || there {
-				t.Fatal("it has heard of it")
+				t.Fatal("the member has heard of the contender, want it stale")
 			}
 			refusedLease(t, ctx, lease)
 			healCluster(sc.c)
@@ -432,7 +432,7 @@ func TestTimedLeaseManyGoroutines(t *testing.T) {
 		first := <-got
 		for range cap(got) - 1 {
 			if h := <-got; h != first {
-				t.Error("two rights of one lease")
+				t.Error("got another Held, want the first one")
 			}
 		}
 		must(t, first.Release(ctx))
@@ -540,7 +540,7 @@ func TestTimedLeaseClockFallsBehind(t *testing.T) {
 			return err == nil
 		})
 		if h.Valid() {
-			t.Error("two have it")
+			t.Error("the first grant is still valid, want only one holder")
 		}
 		must(t, n.Release(ctx))
 		residue(t, ctx, c, "/")

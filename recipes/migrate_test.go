@@ -189,7 +189,7 @@ func TestMigrateRunsExternalStepOnce(t *testing.T) {
 		var calls, inside atomic.Int32
 		step := recipes.Step{Name: "tables", Ops: func(context.Context, *zk.Session) ([]zk.Op, error) {
 			if inside.Add(1) > 1 {
-				t.Error("two at a time")
+				t.Error("two steps run at once, want one at a time")
 			}
 			defer inside.Add(-1)
 			time.Sleep(time.Second)

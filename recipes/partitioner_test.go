@@ -215,7 +215,7 @@ func TestRendezvousMovesFewShards(t *testing.T) {
 		t.Errorf("%v, want %s", got, want)
 	}
 	if len(recipes.Rendezvous(nil, []string{"a"})) != 0 || len(recipes.Deal(nil, []string{"a"})) != 0 {
-		t.Error("nobody owns something")
+		t.Error("got assignments without any member, want none")
 	}
 	if got := fmt.Sprint(recipes.Deal([]string{"a", "b"}, []string{"0", "1", "2", "3", "4"})); got != "map[0:a 1:b 2:a 3:b 4:a]" {
 		t.Errorf("got %v, want a and b by turns", got)

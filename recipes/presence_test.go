@@ -182,7 +182,7 @@ func TestPresenceStopDeletesItsOwn(t *testing.T) {
 		must(t, err)
 		synctest.Wait()
 		if !drained(p.Published()) {
-			t.Error("it says that it is there")
+			t.Error("Published says true for a foreign znode, want false")
 		}
 		must(t, p.Stop(ctx))
 		if data, _, err := s.Get(ctx, "/dir/p"); string(data) != "foreign" || err != nil { // PRES-S2
@@ -218,7 +218,7 @@ func TestPresencePublished(t *testing.T) {
 		s, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
 		p := recipes.NewPresence(s, "/p", nil)
 		if p.Published() != nil || p.ActualPath() != "" || p.Err() != nil {
-			t.Error("it was not started")
+			t.Error("got a channel, a path or an error before Start, want none")
 		}
 		must(t, p.Start(ctx))
 		must(t, p.Start(ctx)) // it is started

@@ -67,7 +67,7 @@ func NewShardedQueue[T any](s zk.SessionSource, path string) *ShardedQueue[T] {
 	return &ShardedQueue[T]{Session: s, Path: path}
 }
 
-// onSession is onSession for calls of the queue.
+// onSession checks the options, and calls fn with a live session.
 func (q *ShardedQueue[T]) onSession(ctx context.Context, op string, fn func(s *zk.Session) error) error {
 	if min(q.Threshold, q.MaxShards) < 0 {
 		return badArgument(op, q.Path, "a negative Threshold or MaxShards")

@@ -111,7 +111,7 @@ func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 		wants(t, err, zk.ErrBadArguments)
 		wants(t, (&sharded{Session: s, Path: "s"}).Put(ctx, 1), zk.ErrBadArguments)
 		if defaults := recipes.NewShardedQueue[int](s, "/s"); defaults.Put(ctx, 1) != nil || len(shardNames(t, ctx, s)) != 3 {
-			t.Error("the defaults add no shard here")
+			t.Error("Put failed or changed the shards, want 3 shards with the defaults")
 		}
 	})
 }
@@ -247,7 +247,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			must(t.T, t.c.Expire(t.ctx, t.s))
 			again := received(t.T, ch, 1) // Q-L1
 			if again.Deliveries() == 1 {
-				t.Error("it was claimed before")
+				t.Error("got 1 delivery for a job that was claimed before, want more")
 			}
 			must(t.T, again.Ack(t.ctx))
 			lost(t, m) // Q-S1

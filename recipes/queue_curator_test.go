@@ -229,14 +229,14 @@ func TestCuratorQueueMultiItem(t *testing.T) {
 		same(t, "first", take(t, ctx, q, 1), 0)
 		m := receive(t, ctx, q, 1)
 		if m.Redelivered() {
-			t.Error("it was never claimed")
+			t.Error("Redelivered is true for a job that was never claimed, want false")
 		}
 		must(t, other.Sync(ctx))
 		must(t, receive(t, ctx, far, 5).Nack(ctx, 0)) // meanwhile the entry is claimed
 		must(t, m.Nack(ctx, 0))
 		m = receive(t, ctx, q, 1)
 		if !m.Redelivered() {
-			t.Error("it was claimed before")
+			t.Error("Redelivered is false for a job that was claimed before, want true")
 		}
 		must(t, m.Ack(ctx))
 		wants(t, m.Ack(ctx), recipes.ErrReleased) // Q-S1
@@ -250,13 +250,13 @@ func TestCuratorQueueMultiItem(t *testing.T) {
 		must(t, s.Sync(ctx))
 		m = receive(t, ctx, q, 3)
 		if m.Redelivered() {
-			t.Error("another item was")
+			t.Error("Redelivered is true although only another job was claimed, want false")
 		}
 		must(t, c.Expire(ctx, s))
 		must(t, other.Sync(ctx))
 		m = receive(t, ctx, far, 3) // Q-S2, Q-L1
 		if !m.Redelivered() {
-			t.Error("it was claimed before")
+			t.Error("Redelivered is false for a job that was claimed before, want true")
 		}
 		must(t, m.Ack(ctx))
 		same(t, "the rest", take(t, ctx, far, 2), 4, 5)

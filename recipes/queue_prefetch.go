@@ -21,7 +21,7 @@ const (
 
 	maxHold      = 200 * time.Millisecond // after that in the buffer, a job is returned
 	maxQuick     = maxHold / 4            // the longest job that starts prefetching, and the most work in the buffer
-	prefetchRest = time.Second            // without prefetching, after something has spoken against it
+	prefetchRest = time.Second            // how long rest pauses prefetching
 )
 
 // prefetcher speeds up the loops of one Work while there is a backlog of quick
@@ -130,9 +130,9 @@ func (p *prefetcher[T]) finish(m *Message[T]) bool {
 	return true
 }
 
-// isSuspect reports whether a job must not meet a buffer, in which a crash costs
-// every job an attempt. Either it has come back without a retry's delay, so it may
-// have crashed its last worker, or it has no attempt to spare.
+// isSuspect reports whether a job must be kept apart from prefetched ones, because a
+// crash costs each of them an attempt. Either it has come back without a retry's
+// delay, so it may have crashed its last worker, or it has no attempt to spare.
 func (p *prefetcher[T]) isSuspect(m *Message[T]) bool {
 	return m.attempts > 1 && (m.entry.due == 0 || p.retry.attemptsLeft(m) <= 0)
 }
@@ -160,8 +160,8 @@ func (p *prefetcher[T]) endSuspect() {
 	p.suspects--
 }
 
-// rest returns the buffer, and the jobs that are being claimed. For a while the
-// loops then work by themselves.
+// rest pauses prefetching. It gives the buffered jobs back to the queue, and those
+// that are being claimed. For a while the loops then work by themselves.
 func (p *prefetcher[T]) rest() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -178,7 +178,7 @@ func (p *prefetcher[T]) restLocked() {
 	p.changed.Broadcast()
 }
 
-// stop is a rest that never ends.
+// stop gives the buffered jobs back, and ends prefetching for good.
 func (p *prefetcher[T]) stop() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -80,8 +80,8 @@ func (p *prefetcher[T]) transact(s *zk.Session, finished []*Message[T], claims i
 	if errors.Is(err, zk.ErrTooLarge) {
 		p.shrink(max(len(finished), claims))
 	}
-	// Only a canceled job says nothing about the next batch. The loops meet any
-	// other error too, and know what to do about it.
+	// Pause prefetching after any error, unless just one job was canceled. The loops
+	// then meet that error too, and know what to do about it.
 	if !failedAt(err, acks) || !isConflict(err) {
 		p.rest()
 	}

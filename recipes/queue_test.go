@@ -463,7 +463,7 @@ func TestQueueMessage(t *testing.T) {
 		must(t, m.Release(ctx))
 		m = receive(t, ctx, q, 3)
 		if !m.Redelivered() {
-			t.Error("it was claimed before")
+			t.Error("Redelivered is false for a job that was claimed before, want true")
 		}
 		must(t, m.Nack(ctx, 0))
 		must(t, m.Nack(ctx, 0))
@@ -695,7 +695,7 @@ func TestQueueEvents(t *testing.T) {
 			must(t.T, t.c.Expire(t.ctx, t.s))
 			again := received(t.T, ch, 1) // Q-L1, Q-S3
 			if !again.Redelivered() {
-				t.Error("it was claimed before")
+				t.Error("Redelivered is false for a job that was claimed before, want true")
 			}
 			must(t.T, again.Ack(t.ctx))
 			lost(t, m) // Q-S1
@@ -1260,7 +1260,7 @@ func TestQueueBadArguments(t *testing.T) {
 		wants(t, err, zk.ErrBadArguments)
 		err = recipes.NewQueue[float64](source(ctx, c.Member(0)), "/q").Put(ctx, math.NaN())
 		if err == nil {
-			t.Error("NaN is no JSON")
+			t.Error("NaN was enqueued, want an encoding error")
 		}
 		if n, err := newQueue(source(ctx, c.Member(0))).Len(ctx); n != 0 || err != nil {
 			t.Errorf("got %d, %v, want 0", n, err)

@@ -113,7 +113,7 @@ func TestRegistryCostsDoNotGrowWithInstances(t *testing.T) {
 	manyPicks, manyChanges := measure(2000)
 	t.Logf("bytes among 100 and 2,000: %d and %d a pick, %d and %d a change", fewPicks/100, manyPicks/100, fewChanges/50, manyChanges/50)
 	if manyPicks > 2*fewPicks+100_000 || manyChanges > 3*fewChanges {
-		t.Error("they grow with the instances")
+		t.Error("the cost of picks or changes grows with the instances, want it bounded")
 	}
 }
 

@@ -289,7 +289,7 @@ func TestSchemaJSON(t *testing.T) {
 		}
 	}
 	if _, err := recipes.Allowance(7).MarshalText(); err == nil || recipes.Allowance(7).String() != "unknown" {
-		t.Error("an allowance that is none")
+		t.Error("an invalid Allowance is accepted or has a name, want an error and unknown")
 	}
 }
 

@@ -421,7 +421,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			began := time.Now()
 			decided(t, false, deciding(ctx, own)) // at the deadline: not all have voted (2PC-S1)
 			if time.Since(began) < 30*time.Second {
-				t.Error("before the deadline")
+				t.Error("it ended before the deadline, want at least 30 s")
 			}
 		}},
 		{"bad bytes", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {

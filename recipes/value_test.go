@@ -599,7 +599,7 @@ func TestLiveFollowsValue(t *testing.T) {
 		}
 		is(4, false)
 		if live.Get().Hosts[0] != "a" {
-			t.Error("Get returned what is not the caller's own")
+			t.Error("a change to Get's result has reached the value, want a copy")
 		}
 		changed := live.Changed()
 		must(t, far.Set(ctx, settings{Workers: 5}))

@@ -164,7 +164,7 @@ func TestTLSConfigIsCopied(t *testing.T) {
 	cfg.VerifyConnection = func(tls.ConnectionState) error { return nil }
 	a := echo(t, newTLS(t, cfg))
 	if cfg.InsecureSkipVerify || cfg.ClientAuth != tls.NoClientCert || cfg.MinVersion != 0 || cfg.ClientCAs != nil {
-		t.Error("it was changed")
+		t.Error("the caller's tls.Config was changed, want it untouched")
 	}
 	cfg.RootCAs, cfg.Certificates, cfg.Time = nil, nil, func() time.Time { return time.Time{} }
 	cfg.VerifyConnection = func(tls.ConnectionState) error { return errors.New("changed") }

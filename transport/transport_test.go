@@ -102,7 +102,7 @@ func TestAddr(t *testing.T) {
 		must(t, tr.Close())
 	}
 	if _, err := TCP("127.0.0.1"); err == nil {
-		t.Error("an address without a port")
+		t.Error("an address without a port is accepted, want an error")
 	}
 	if _, err := TLS("127.0.0.1", newCA(t).config(t, "a")); err == nil || errors.Is(err, ErrConfig) {
 		t.Errorf("an address without a port: %v, want an error other than ErrConfig", err)
@@ -110,7 +110,7 @@ func TestAddr(t *testing.T) {
 	taken := newTCP(t)
 	defer taken.Close()
 	if _, err := TCP(taken.Addr()); err == nil {
-		t.Error("two listen on one port")
+		t.Error("a second listener on the port succeeded, want an error")
 	}
 }
 

@@ -365,6 +365,6 @@ func TestNamespacesAreBounded(t *testing.T) {
 	_, _, err := c.Get(context.WithoutCancel(ctx), "/")
 	must(t, err)
 	if _, ok := s.Stats().Namespaces[""]; ok {
-		t.Error("the root is no namespace")
+		t.Error("the root is listed as a namespace, want it left out")
 	}
 }

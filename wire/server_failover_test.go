@@ -28,7 +28,7 @@ func TestSessionMovesBetweenMembers(t *testing.T) {
 			t.Errorf("catching up: %q, want %q", ev, "3:/x")
 		}
 		if p := y.want(0, zkproto.OpGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/e]" {
-			t.Error("the ephemeral is not the session's")
+			t.Error("the session has other ephemerals, want [/e]")
 		}
 		// x may still get events, but no reply (WP-34).
 		x.nc.Write(zkproto.AppendInt(nil, 0)[:0])
@@ -67,7 +67,7 @@ func TestSessionsSurviveLeaderCrash(t *testing.T) {
 		kept.want(0, zkproto.OpCreate, createBody("/later", "", 0))
 		again := e.attach((l+2)%3, lost, seen)
 		if p := again.want(0, zkproto.OpGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/lost]" {
-			t.Error("the ephemeral is gone")
+			t.Error("the session has other ephemerals, want [/lost]")
 		}
 		if ev := kept.takeEvents(); ev != "1:/later" {
 			t.Errorf("events %q, want %q", ev, "1:/later")

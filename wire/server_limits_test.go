@@ -465,7 +465,7 @@ func TestSlowHandshakeTimesOut(t *testing.T) {
 		c.want(0, zkproto.OpPing, nil)
 		time.Sleep(4 * time.Second)
 		if !late.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
-			t.Error("closed after 9 s")
+			t.Error("the connection was closed after 9 s, want it open")
 		}
 		for _, d := range mute {
 			d.wantClosed()

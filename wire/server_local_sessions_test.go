@@ -267,7 +267,7 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 		for b := c.receive(); b != nil; b = c.receive() {
 		}
 		if p := d.want(0, zkproto.OpGetEphemerals, path("/")); strings.Join(p.Texts(), " ") != "/e /w/s0000000002" {
-			t.Error("other ephemerals after a move")
+			t.Error("got other ephemerals after a move, want the same two")
 		}
 		must(t, e.Crash(0))
 		d.want(0, zkproto.OpSync, path("/"))

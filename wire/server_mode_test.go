@@ -35,7 +35,7 @@ func TestNewClientsAreRefusedWithoutLeader(t *testing.T) {
 				began := time.Now()
 				r := e.dial(i)
 				if r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
-					t.Fatal("a session without a quorum")
+					t.Fatal("got a session without a quorum, want a refusal")
 				}
 				// a follower may take 3 s to notice
 				if took := time.Since(began); took > 3*time.Second+catchUp || since > 3*time.Second && took > 0 {
@@ -67,7 +67,7 @@ func TestServerClosesConnectionsWithoutQuorum(t *testing.T) {
 		}
 		n := e.dial(0)
 		if n.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
-			t.Error("a session without a quorum")
+			t.Error("got a session without a quorum, want a refusal")
 		}
 		n = e.dial(0)
 		if n.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true, ReadOnly: true}) { // SS-26: disabled

@@ -206,7 +206,7 @@ func TestClientAheadOfMemberIsRefused(t *testing.T) {
 		{Timeout: 10_000, LastZxid: 1 << 62, Session: c.session, Password: c.password, HasReadOnly: true},
 	} {
 		if dial(t, addr).connect(q) {
-			t.Error("it was accepted")
+			t.Error("the connection was accepted, want a refusal")
 		}
 	}
 	c.want(0, zkproto.OpPing, nil) // the first connection stays open

@@ -210,7 +210,7 @@ func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
 		}
 		return nil, r.store.delete(ctx, set)
 	case byMarker && len(rows) > 1 && errors.Is(err, zk.ErrQuotaExceeded):
-		return zk.ErrTooLarge, nil // for the marker, which cannot grow
+		return zk.ErrTooLarge, nil // the quota keeps the marker from growing, so have the batch split
 	case byMarker || !isRefusal(ctx, err):
 		return nil, err
 	case ok:

@@ -44,7 +44,7 @@ func (r *relay) noteFull(row *row) {
 		q = newHeldQueue()
 		r.held[row.queueID] = q
 	}
-	if q.full == notFull && !row.stored.Valid { // a new row ends the rest
+	if q.full == notFull && !row.stored.Valid { // a new row has found the queue full, so try it at once
 		q.active = time.Now()
 		q.due = q.active
 	}

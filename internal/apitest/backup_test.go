@@ -145,7 +145,7 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 		}
 		<-held.Lost()
 		if held.Valid() {
-			t.Error("the lock is held on")
+			t.Error("the lock is still valid, want it lost")
 		}
 		for i, h := range watching {
 			var got []string
@@ -349,7 +349,7 @@ func TestCanceledRestoreChangesNothing(t *testing.T) {
 			}
 		}
 		if done == 0 {
-			t.Error("both were refused")
+			t.Error("both restores were refused, want one to succeed")
 		}
 		sameEverywhere(t, ctx, c)
 		if got := contents(t, ctx, m); len(got) == 0 || slices.ContainsFunc(got, func(s string) bool { return strings.HasPrefix(s, "/later") }) {

@@ -31,7 +31,7 @@ func TestEveryMemberWrites(t *testing.T) {
 			_, ok, changed, err := s.ExistsW(ctx, path)
 			must(t, err)
 			if ok {
-				t.Fatal("it is there already")
+				t.Fatal("the znode exists already, want it absent")
 			}
 			z := create(t, ctx, s, path, zk.Persistent)
 			select {
@@ -465,7 +465,7 @@ func TestDeleteTreeIsAtomicAndQuotasAreEnforced(t *testing.T) {
 		}
 		must(t, s.DeleteTree(ctx, "/t"))
 		if _, ok, _ := s.Exists(ctx, "/t"); ok {
-			t.Error("/t is there")
+			t.Error("/t exists, want it absent")
 		}
 		create(t, ctx, s, "/limited", zk.Persistent)
 		_, err := s.Create(ctx, "/zookeeper/quota/limited/zookeeper_limits", []byte("count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=3"), zk.Parents)
@@ -661,7 +661,7 @@ func TestSecondCloseReportsTheOutcome(t *testing.T) {
 		list, err := c.Member(0).Sessions(ctx)
 		must(t, err)
 		if slices.ContainsFunc(list, func(i zk.SessionInfo) bool { return i.ID == s.ID() }) {
-			t.Error("it lives on")
+			t.Error("the session is still listed, want it gone")
 		}
 	})
 }

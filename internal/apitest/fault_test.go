@@ -240,7 +240,7 @@ func TestFailedVoteOrCompactionStopsTheMember(t *testing.T) {
 				if op == "set" {
 					must(t, members[l].TransferLeadership(ctx, members[(l+2)%3].ID()))
 				} else if err := members[bad].Compact(ctx); err == nil {
-					t.Error("it could be compacted")
+					t.Error("Compact succeeded, want an error")
 				}
 				<-members[bad].Done()
 				if err := members[bad].Err(); !errors.Is(err, zk.ErrSystem) || !errors.Is(err, io.ErrShortWrite) {

@@ -112,7 +112,7 @@ func TestLargeWriteMeetsMemberWithLowerLimit(t *testing.T) {
 		err := <-failed
 		wants(t, err, zk.ErrTooLarge)
 		if zk.MaybeApplied(err) {
-			t.Error("its outcome is unknown")
+			t.Error("MaybeApplied is true, want a known outcome")
 		}
 		create(t, ctx, s, "/v", zk.Persistent)
 	})

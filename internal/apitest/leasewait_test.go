@@ -382,7 +382,7 @@ func TestSmallerEnsembleGrantsNoLocks(t *testing.T) {
 		})
 		synctest.Wait()
 		if own.Valid() {
-			t.Error("a member holds its lock on")
+			t.Error("the member's lock is still valid, want it lost")
 		}
 		var tries sync.WaitGroup
 		for i, src := range sources {

@@ -105,7 +105,7 @@ func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
 		_, ok, made, err := s.ExistsW(ctx, "/new")
 		must(t, err)
 		if ok {
-			t.Error("/new exists")
+			t.Error("/new exists, want it absent")
 		}
 		_, _, changed, err := s.GetW(ctx, "/a")
 		must(t, err)
@@ -636,7 +636,7 @@ func TestBackupIsTheStateOfOneZxid(t *testing.T) {
 		t.Errorf("backups of %v and %v, %d and %d bytes; want equal ones of %v", a, b, first.Len(), second.Len(), m.Applied())
 	}
 	if bytes.Contains(first.Bytes(), alice.Listener().Password()) || bytes.Contains(first.Bytes(), []byte("alice")) {
-		t.Error("it has what a session can be taken over with")
+		t.Error("the output has the session's password or identity, want neither")
 	}
 	ended, cancel := context.WithCancel(ctx)
 	cancel()

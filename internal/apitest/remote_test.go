@@ -652,7 +652,7 @@ func TestRemoteCloseEndsTheLeaseFirst(t *testing.T) {
 		lease, other := s.Context(), session(t, ctx, c.Member(0))
 		must(t, other.WatchFunc(ctx, "/e", zk.WatchNode, func(ev zk.Event) {
 			if ev.Type == zk.EventDeleted && lease.Err() == nil {
-				t.Error("the ephemeral went first")
+				t.Error("the ephemeral was deleted while its lease was valid, want the lease to end first")
 			}
 		}))
 		c.ClientNetwork().Cut(zktest.Name(0), "client") // the first reply is lost
@@ -723,7 +723,7 @@ func TestRemoteHasNoListener(t *testing.T) {
 		}
 		must(t, s.Sync(ctx))
 		if s.Member() != nil {
-			t.Error("it has a member")
+			t.Error("a client's session has a Member, want nil")
 		}
 	})
 }

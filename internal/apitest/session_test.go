@@ -135,7 +135,7 @@ func TestCloseDeletesEphemeralsAndEndsWatches(t *testing.T) {
 			t.Errorf("one-shot: %+v, want a session event with StateClosed", ev)
 		}
 		if _, ok := <-once; ok {
-			t.Error("the channel is open")
+			t.Error("the channel is open, want it closed")
 		}
 		var last zk.Event
 		for ev := range w.Events() {
@@ -177,7 +177,7 @@ func TestSharedSessionIsReplacedAfterExpiry(t *testing.T) {
 		b, err := m.Session(ctx)
 		must(t, err)
 		if a != b {
-			t.Error("two shared sessions")
+			t.Error("got two shared sessions, want the same one twice")
 		}
 		must(t, c.Expire(ctx, a))
 		d, err := m.Session(ctx)

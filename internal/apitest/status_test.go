@@ -420,7 +420,7 @@ func TestRolesAreNamesInJSON(t *testing.T) {
 		t.Errorf("got %v, %v, want RoleLeader", old.Role, err)
 	}
 	if err := json.Unmarshal([]byte(`{"Role":"king"}`), &old); err == nil {
-		t.Error("a role that there is not")
+		t.Error("an unknown role was accepted, want an error")
 	}
 }
 

@@ -79,7 +79,7 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("Count: %d, want 2", got)
 	}
 	if r.Len() != 2 || r.Byte() != 1 || r.Byte() != 2 {
-		t.Error("elements after the count")
+		t.Error("the bytes after the count differ, want 1 and 2")
 	}
 	if err := r.Done(); err != nil {
 		t.Error(err)

@@ -78,7 +78,7 @@ func TestSilenceAfterRejectedPreVote(t *testing.T) {
 		c.timer.wake()
 		synctest.Wait()
 		if c.raft.State() == raft.Follower {
-			t.Fatal("raft's timeout has not come")
+			t.Fatal("the member is still a follower, want raft's timeout to have passed")
 		}
 		if err := b.write(ctx, "/y"); err != nil {
 			t.Fatal(err)

@@ -111,7 +111,7 @@ func TestSameTermRemembersExpiries(t *testing.T) {
 		}
 		<-next.ended
 		if m.Roles.Leading() || next.ctx.Err() == nil {
-			t.Error("it leads in a term that is not there")
+			t.Error("the member leads in a term that has ended, want it to follow")
 		}
 	})
 }

@@ -81,7 +81,7 @@ func TestChangeIsVisibleOnReturn(t *testing.T) {
 			t.Error(err)
 		}
 		if voter, is := has(a, "g"); voter || !is {
-			t.Error("an observer that does not run yet is not there")
+			t.Error("the new member is missing or a voter, want an observer even before it runs")
 		}
 
 		for _, gets := range []bool{false, true} { // the next change follows at once, so this one must be there

@@ -483,7 +483,7 @@ func TestNewLeaderKnowsTheMembers(t *testing.T) {
 			t.Errorf("it removes a member of which it does not know yet: %v, want context.DeadlineExceeded", err)
 		}
 		if _, is := a.shows("o"); !is {
-			t.Error("it is gone")
+			t.Error("the member is not in the configuration, want it there")
 		}
 		c.plainMachine.slow.Store(0)
 		if err := c.Membership.Remove(ctx, "op", "o"); err != nil || c.isServer("o") {

@@ -62,7 +62,7 @@ func TestRefusalCodeFromCauseOrText(t *testing.T) {
 		}
 	}
 	if refusalCode(&raftnet.RefusedError{Reason: `an earlier incarnation of "m"`}) != state.ErrWiped {
-		t.Error("an earlier incarnation is another reason")
+		t.Error("the refusal of an earlier incarnation has another code, want ErrWiped")
 	}
 }
 

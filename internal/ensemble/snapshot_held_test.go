@@ -163,6 +163,6 @@ func TestHeldSnapshotIsSuperseded(t *testing.T) {
 		t.Errorf("%v, with %d users; want errSuperseded and none", err, s.users.Load())
 	}
 	if !h.due(heldLogBytes) {
-		t.Error("the installed snapshot is to stay encoded")
+		t.Error("due is false for the installed snapshot, want true")
 	}
 }

@@ -477,7 +477,7 @@ func TestStreamLostReportsLastRaftStream(t *testing.T) {
 		time.Sleep(watchAfter)
 		check("closed while raft is at it", "a2")
 		if time.Since(start) > 100*time.Millisecond {
-			t.Error("seen only after the answer")
+			t.Error("it took over 100 ms, want it seen before the answer")
 		}
 
 		a, _ = member(t, h, "a", nil)

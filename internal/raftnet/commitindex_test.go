@@ -82,7 +82,7 @@ func TestReceiverCapsCommitIndex(t *testing.T) {
 		for _, c := range []struct{ sent, want uint64 }{{2, 2}, {end, end}, {end + 1, end}, {100, end}} {
 			b[at] = byte(c.sent)
 			if c.sent > 127 {
-				t.Fatal("not one byte")
+				t.Fatal("the value is above 127, want one that fits in a byte")
 			}
 			got, err := decodeRequest(kindAppendEntries, b, "a")
 			if err != nil || got.(*raft.AppendEntriesRequest).LeaderCommitIndex != c.want {

@@ -326,7 +326,7 @@ func TestStalledSnapshotYieldsToNewerTerm(t *testing.T) {
 				var sent sync.WaitGroup
 				sent.Go(func() {
 					if err := a.Raft().InstallSnapshot("b", "b", snapshotOf(7, 4, 3), new(raft.InstallSnapshotResponse), data); err == nil {
-						t.Error("the snapshot has arrived")
+						t.Error("the snapshot has arrived, want an error")
 					}
 				})
 				<-reads

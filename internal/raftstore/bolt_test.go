@@ -225,7 +225,7 @@ func TestUnknownKeyIsNotStored(t *testing.T) {
 		t.Fatal(err)
 	}
 	if votes.Set([]byte("Other"), []byte("x")) == nil {
-		t.Error("it is stored")
+		t.Error("Set of an unknown key succeeded, want an error")
 	}
 	if err := votes.Close(); err != nil {
 		t.Fatal(err)

@@ -48,7 +48,7 @@ func FuzzEntry(f *testing.F) {
 			t.Errorf("%+v is read as %+v, which is %+v; want it to encode to the same bytes", stored, l, again)
 		}
 		if _, err := verifyEntry(index+1, &stored); err == nil {
-			t.Error("it is taken for the next one")
+			t.Error("the entry is accepted under the next index, want an error")
 		}
 	})
 }

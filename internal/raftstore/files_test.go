@@ -362,7 +362,7 @@ func TestFreeSpaceIsKnownOnlyOnDisk(t *testing.T) {
 		t.Errorf("%d bytes are free, known: %v; want known: %v, and some if so", free, known, want)
 	}
 	if _, known := NewMemory(quiet).Free(); known {
-		t.Error("memory has a volume")
+		t.Error("storage in memory reports a volume, want none")
 	}
 }
 

@@ -36,10 +36,10 @@ func TestInUseProbesWithoutSideEffects(t *testing.T) {
 			break
 		}
 		if !InUse(dir) {
-			t.Error("it is locked")
+			t.Error("InUse is false for a locked directory, want true")
 		}
 		if _, err := LockDir(dir); err == nil {
-			t.Error("it is locked twice")
+			t.Error("the second lock succeeded, want an error")
 		}
 		lock.Close()
 	}

@@ -305,7 +305,7 @@ func TestVoteNeedsTerm(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, ended := ends(func() error { return s.Set(keyVoteCand, []byte("b")) }); !ended {
-		t.Error("a vote without a term")
+		t.Error("a vote without a term was accepted, want the goroutine ended")
 	}
 	told.only(t)
 }

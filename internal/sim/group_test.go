@@ -328,7 +328,7 @@ func TestGroupChecker(t *testing.T) {
 		t.Error(err)
 	}
 	if w.show(x(3)) == nil {
-		t.Error("somebody comes back from the past, and nobody sees it")
+		t.Error("the checker accepts an older list of members, want an error")
 	}
 	kept := []*presenceRun{{id: "a", path: groupPath + "/x", last: "a 5", phase: stintKept}}
 	if err := agrees(x(3), kept); err != nil {

@@ -264,6 +264,6 @@ func TestLatchChecker(t *testing.T) {
 		t.Error(err)
 	}
 	if checkDeletions(broken, []porcupine.Operation{did(3, 4, in(latchCleared), latchOut{}), did(5, 6, in(latchAbsent), latchOut{})}) == nil {
-		t.Error("nobody has deleted the latch, and it is broken")
+		t.Error("the checker accepts a broken latch that nobody has deleted, want an error")
 	}
 }

@@ -188,7 +188,7 @@ func TestBacklogIsDropped(t *testing.T) {
 		t.Errorf("%d records, %d origins, departed from %s on; want %d and %d, from %s on", len(w.members), len(w.origins), w.departed[0], MaxDeparted+2, MaxDeparted+1, podID(0))
 	}
 	if w.Origin(podID(0)).Kept == nil || w.Origin(podID(1)).Kept != nil {
-		t.Error("results are for those that may return, and only for them")
+		t.Error("the wrong members have kept results, want only those that may return")
 	}
 	if w.deliver(t, w.batch("stays", 1, 1)) || !w.deliver(t, w.batch("stays", 1, 2)) {
 		t.Error("a member that stays does not continue its count")

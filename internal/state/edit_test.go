@@ -13,7 +13,7 @@ func TestJournalHasEveryEdit(t *testing.T) {
 	s := w.open(Identity{Scheme: SchemeSuper})
 	w.must(t, s, OpCreate("/off", nil, Persistent))
 	if len(w.Journal.Edits) != 0 {
-		t.Fatal("a journal that is off collects")
+		t.Fatal("the journal has edits although it is off, want none")
 	}
 	w.Journal.On = true
 	for _, c := range []struct {

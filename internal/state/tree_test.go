@@ -352,7 +352,7 @@ func TestContendersAreOrderedByNumber(t *testing.T) {
 		}
 	}
 	if w.Precedes(w.nodes.get("/l"), func(string) bool { return true }) != nil {
-		t.Error("/l is in no sequence")
+		t.Error("Precedes found a znode before /l, want nil outside a sequence")
 	}
 }
 

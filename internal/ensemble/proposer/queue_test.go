@@ -76,7 +76,7 @@ func TestQueueModel(t *testing.T) {
 				f = p.Next()
 				if n == 0 {
 					if f != nil {
-						t.Fatal("an empty batch")
+						t.Fatal("got a batch from an empty queue, want nil")
 					}
 					break
 				}

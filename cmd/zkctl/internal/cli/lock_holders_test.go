@@ -15,8 +15,9 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// The recipes, admin and zkctl agree on who holds a lock. They differ in the
-// names that they list, and only zkctl says that a stray holds nothing.
+// The recipes, admin and zkctl agree on who holds a lock whose contenders are all of
+// one recipe. They differ in the names that they list, and only zkctl says that a
+// stray holds nothing.
 func TestWhoHoldsALock(t *testing.T) {
 	const id = "_c_f8e2c4a0-3b1d-4e5f-8a9b-0c1d2e3f4a5b"
 	prefixes := map[string]string{

@@ -33,7 +33,7 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 			if _, err := c.Create(ctx, path, nil, mode); err != nil && !errors.Is(err, zk.ErrNodeExists) {
 				return err
 			}
-			r, err := c.Do(ctx, wire.OpCreate(path+"/"+unique, holderData(), zk.Ephemeral|zk.Sequential))
+			r, err := c.Do(ctx, wire.OpCreate(zkpath.Join(path, unique), holderData(), zk.Ephemeral|zk.Sequential))
 			e, _ := errors.AsType[*zk.Error](err)
 			switch {
 			case err == nil:
@@ -49,7 +49,7 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 				if i < 0 {
 					continue
 				}
-				me = path + "/" + names[i]
+				me = zkpath.Join(path, names[i])
 			default:
 				return err
 			}
@@ -85,14 +85,14 @@ func awaitFirst(ctx context.Context, c *tree.Client, path, me string, try bool) 
 			return nil
 		}
 		last := slices.MaxFunc(before, func(a, b string) int { return cmp.Compare(lockNumber(a), lockNumber(b)) })
-		st, ok, gone, err := c.ExistsW(ctx, path+"/"+last)
+		st, ok, gone, err := c.ExistsW(ctx, zkpath.Join(path, last))
 		switch {
 		case err != nil:
 			return explainTimeout(ctx, err)
 		case !ok:
 			continue
 		case st.EphemeralOwner == 0:
-			return strayError(path + "/" + last)
+			return strayError(zkpath.Join(path, last))
 		case try:
 			return errHeld
 		}

@@ -129,7 +129,8 @@ func (j Job) awaitOthers(ctx context.Context, held *recipes.Held) error {
 
 // leaseOf returns a lease that stops the command by the end of the session's.
 func leaseOf(s *zk.Session) supervisor.Lease {
-	// The supervisor sees wall clock times only, so follow a clock that was set.
+	// The supervisor sees only wall clock times. So convert the deadline each time, in
+	// case that clock was changed.
 	kill := time.Now().Add(time.Until(s.Deadline()))
 	return supervisor.Lease{Term: kill.Add(-stopTime(s.Timeout())), Kill: kill}
 }

@@ -46,7 +46,7 @@ func (f *Config) watchList(ctx context.Context, m *zk.Member, changed <-chan str
 		source = f.serversFile
 	}
 	for said := ""; ; {
-		if said == "" { // otherwise the advice may change, when a leader comes or goes
+		if said == "" { // after a warning, poll instead: the advice depends on whether there is a leader
 			select {
 			case <-changed:
 			case <-ctx.Done():

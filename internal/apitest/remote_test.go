@@ -222,6 +222,33 @@ func TestRemoteWritesExactlyOnce(t *testing.T) {
 	})
 }
 
+// A refused write leaves no record. If its reply is lost and a later write is
+// applied, the caller still learns why it was refused (RS-5).
+func TestRemoteLearnsARefusalWhoseReplyWasLost(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{MaxDataBytes: 1 << 20}}
+	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, half := remoteSession(t, ctx, c, "client"), make([]byte, 600<<10)
+		_, err := s.Create(ctx, "/full", half, zk.Persistent)
+		must(t, err)
+		c.ClientNetwork().Cut(zktest.Name(0), "client")
+		var writes sync.WaitGroup
+		var refused, later error
+		writes.Go(func() { _, refused = s.Create(ctx, "/more", half, zk.Persistent) })
+		synctest.Wait()
+		writes.Go(func() { _, later = s.Create(ctx, "/later", nil, zk.Persistent) })
+		other := session(t, ctx, c.Member(0))
+		eventually(t, "the later write is applied", func() bool {
+			_, applied, _ := other.Exists(ctx, "/later")
+			return applied
+		})
+		c.ClientNetwork().Reset(zktest.Name(0), "client")
+		c.Heal()
+		writes.Wait()
+		must(t, later)
+		wants(t, refused, zk.ErrNoSpace)
+	})
+}
+
 // The outcome of a write is unknown only if it has left the process, and then
 // late gets it (RS-6).
 func TestCanceledRemoteWriteIsUnknownOnlyIfSent(t *testing.T) {

@@ -265,24 +265,40 @@ func (l *Link) Write(
 	ctx context.Context, ops []state.Op, guards int, late func(state.Outcome, error),
 ) (state.Outcome, error) {
 	q := Request{Kind: KindWrite, Ops: ops, N: int64(guards)}
-	c, err := l.startWrite(ctx, &q, len(q.Append(nil))+headerBytes)
-	if err != nil {
-		return state.Outcome{}, err
-	}
-	select {
-	case <-c.done:
-	case <-ctx.Done():
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		gone := &zkerr.Error{Code: state.ErrUnavailable, MaybeApplied: c.sent, Err: l.gaveUpLocked(ctx)}
-		switch {
-		case l.calls[c.ID] == nil:
-		case c.sent:
-			c.late = late
-			return state.Outcome{}, gone
-		default:
-			l.completeLocked(c, nil, gone)
+	size := len(q.Append(nil)) + headerBytes
+	for {
+		c, err := l.startWrite(ctx, &q, size)
+		if err != nil {
+			return state.Outcome{}, err
 		}
+		select {
+		case <-c.done:
+		case <-ctx.Done():
+			return l.leaveWrite(ctx, c, late)
+		}
+		if !c.overtaken() {
+			return c.outcome()
+		}
+	}
+}
+
+// overtaken reports whether a later write was applied, while this one was not and
+// its refusal was lost with a connection. Its number is used up, but under a new
+// one it is safe to send again, and the caller then gets the real answer.
+func (c *call) overtaken() bool { return c.reply != nil && c.reply.Code == state.ErrUnavailable }
+
+// leaveWrite returns what is known of a write whose ctx has ended.
+func (l *Link) leaveWrite(ctx context.Context, c *call, late func(state.Outcome, error)) (state.Outcome, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	gone := &zkerr.Error{Code: state.ErrUnavailable, MaybeApplied: c.sent, Err: l.gaveUpLocked(ctx)}
+	switch {
+	case l.calls[c.ID] == nil:
+	case c.sent:
+		c.late = late
+		return state.Outcome{}, gone
+	default:
+		l.completeLocked(c, nil, gone)
 	}
 	return c.outcome()
 }

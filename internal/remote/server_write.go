@@ -20,7 +20,7 @@ func (c *server) write(q *Request, size int) {
 	}
 	if out, ok := c.history.Outcome(q.ID); ok {
 		c.setOutcome(q, p, out)
-	} else {
+	} else { // no other reply has this code, see call.overtaken
 		p.Code, p.Reason = state.ErrUnavailable, "a member refused it, and then the connection was lost"
 	}
 	c.reply(p, nil)

@@ -225,9 +225,10 @@ func TestRemoteWritesExactlyOnce(t *testing.T) {
 // A refused write leaves no record. If its reply is lost and a later write is
 // applied, the caller still learns why it was refused (RS-5).
 func TestRemoteLearnsARefusalWhoseReplyWasLost(t *testing.T) {
-	cfg := zktest.Config{Base: zk.Config{MaxDataBytes: 1 << 20}}
+	cfg := zktest.Config{Base: zk.Config{MaxDataBytes: 10_000}}
 	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, half := remoteSession(t, ctx, c, "client"), make([]byte, 600<<10)
+		s := remoteSession(t, ctx, c, "client")
+		half := make([]byte, 6000) // a large write would wait for acknowledgements, which the cut holds back (RS-14)
 		_, err := s.Create(ctx, "/full", half, zk.Persistent)
 		must(t, err)
 		c.ClientNetwork().Cut(zktest.Name(0), "client")

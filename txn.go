@@ -10,7 +10,6 @@ import (
 
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/zkerr"
 )
 
 // Op is one step of a transaction. Build it with the functions below; the zero
@@ -210,15 +209,16 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 // ends while the transaction's outcome is unknown, TxnLate returns as Txn does,
 // with MaybeApplied, and the transaction goes on. When it is over, the session
 // calls late once, on a goroutine of its own, with what Txn would have
-// returned. In all other cases it does not call late. Member.Close waits for
-// late, within its limit, so late must not close the member. Once the member is
-// stopping, writes in late are refused with ErrClosed. Remote.Close does not
-// wait for late.
+// returned. In all other cases it does not call late. On a Remote, the reason
+// for a refusal may be lost with a connection. late then gets ErrUnavailable
+// without MaybeApplied. Member.Close waits for late, within its limit, so late
+// must not close the member. Once the member is stopping, writes in late are
+// refused with ErrClosed. Remote.Close does not wait for late.
 func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops ...Op) ([]Result, error) {
 	w := session.Write{Op: "txn"}
 	w.Late = func(out state.Outcome, err error) {
 		if err != nil {
-			late(nil, &Error{Op: "txn", Code: CodeOf(err), MaybeApplied: true, Err: public(zkerr.UnlessCode(err))})
+			late(nil, public(err))
 			return
 		}
 		late(s.results("txn", ops, out, true))

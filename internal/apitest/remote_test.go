@@ -250,6 +250,54 @@ func TestRemoteLearnsARefusalWhoseReplyWasLost(t *testing.T) {
 	})
 }
 
+// The late function of a write that was refused is told that nothing was applied
+// (RS-6). Such a write is not sent again, because it could overwrite a later one.
+func TestRemoteLateRefusalIsCertain(t *testing.T) {
+	for name, tc := range map[string]struct {
+		overtaken bool
+		want      error
+	}{
+		"alone":     {false, zk.ErrNoSpace},
+		"overtaken": {true, zk.ErrUnavailable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := zktest.Config{Base: zk.Config{MaxDataBytes: 10_000}}
+			bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				s := remoteSession(t, ctx, c, "client")
+				half := make([]byte, 6000)
+				_, err := s.Create(ctx, "/full", half, zk.Persistent)
+				must(t, err)
+				c.ClientNetwork().Cut(zktest.Name(0), "client")
+				brief, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+				defer cancel()
+				late := make(chan error, 1)
+				_, err = s.TxnLate(brief, func(_ []zk.Result, err error) { late <- err }, zk.OpCreate("/more", half, 0))
+				if !zk.MaybeApplied(err) {
+					t.Fatalf("without a reply: %v, want an unknown outcome", err)
+				}
+				var writes sync.WaitGroup
+				if tc.overtaken {
+					writes.Go(func() { s.Delete(ctx, "/full", zk.AnyVersion) })
+					other := session(t, ctx, c.Member(0))
+					eventually(t, "the later write has made room", func() bool {
+						_, exists, err := other.Exists(ctx, "/full")
+						return err == nil && !exists
+					})
+				}
+				c.ClientNetwork().Reset(zktest.Name(0), "client")
+				c.Heal()
+				writes.Wait()
+				if err := <-late; !errors.Is(err, tc.want) || zk.MaybeApplied(err) {
+					t.Errorf("late got %v, want %v, certainly not applied", err, tc.want)
+				}
+				if _, exists, err := s.Exists(ctx, "/more"); exists || err != nil {
+					t.Errorf("/more exists: %v, %v, want false", exists, err)
+				}
+			})
+		})
+	}
+}
+
 // The outcome of a write is unknown only if it has left the process, and then
 // late gets it (RS-6).
 func TestCanceledRemoteWriteIsUnknownOnlyIfSent(t *testing.T) {

@@ -124,17 +124,33 @@ func (w *Writer) Submit(
 		if w.proposer.Withdraw(c) {
 			return fail(state.ErrUnavailable, false, w.roles.explainWait(ctx))
 		}
-		if w.proposer.Abandon(c, late) {
+		var after func(state.Outcome, error)
+		if late != nil {
+			after = func(out state.Outcome, err error) { late(out, w.errorOf(op, path, c, err)) }
+		}
+		if w.proposer.Abandon(c, after) {
 			w.stats.Failures.Add(1)
 			return fail(state.ErrUnavailable, true, w.roles.explainWait(ctx))
 		}
 		<-c.Done
 	}
-	if err := cmp.Or(c.Err, w.checkHistory()); err != nil {
-		return fail(state.CodeOf(err), c.MaybeApplied(), zkerr.UnlessCode(err))
+	if err := w.errorOf(op, path, c, c.Err); err != nil {
+		return state.Outcome{}, err
 	}
 	w.record(op, len(c.Raw), time.Since(began), c.Out.Code)
 	return c.Out, nil
+}
+
+// errorOf returns the caller's error for a call that has ended with err. It is nil
+// if the call's outcome counts.
+func (w *Writer) errorOf(op, path string, c *Call, err error) error {
+	err = cmp.Or(err, w.checkHistory())
+	if err == nil {
+		return nil
+	}
+	return &zkerr.Error{
+		Op: op, Path: path, Code: state.CodeOf(err), MaybeApplied: c.MaybeApplied(), Err: zkerr.UnlessCode(err),
+	}
 }
 
 // Start is Submit without waiting: it fails if the queue is full. Unless it
@@ -143,11 +159,8 @@ func (w *Writer) Submit(
 func (w *Writer) Start(ctx context.Context, op string, c *Call, done func(state.Outcome, error)) error {
 	began := time.Now()
 	c.After = func(out state.Outcome, err error) {
-		if err = cmp.Or(err, w.checkHistory()); err != nil {
-			err = &zkerr.Error{
-				Op: op, Code: state.CodeOf(err), MaybeApplied: c.MaybeApplied(), Err: zkerr.UnlessCode(err),
-			}
-		} else {
+		err = w.errorOf(op, "", c, err)
+		if err == nil {
 			w.record(op, len(c.Raw), time.Since(began), out.Code)
 		}
 		done(out, err)

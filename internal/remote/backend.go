@@ -170,8 +170,13 @@ func (s *Session) Close(ctx context.Context) error {
 
 // Submit implements session.Backend.
 func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Outcome, error)) (state.Outcome, error) {
-	out, err := s.link.Write(ctx, t.Steps, t.Guards, late)
-	return out, s.wrap(session.Target{Op: t.Op, Path: t.Path}, err)
+	at := session.Target{Op: t.Op, Path: t.Path}
+	var wrapped func(state.Outcome, error)
+	if late != nil {
+		wrapped = func(out state.Outcome, err error) { late(out, s.wrap(at, err)) }
+	}
+	out, err := s.link.Write(ctx, t.Steps, t.Guards, wrapped)
+	return out, s.wrap(at, err)
 }
 
 // AwaitTurn implements session.Backend.

@@ -67,8 +67,8 @@ type Backend interface {
 	AwaitTurn(ctx context.Context, at Target) error
 
 	// Submit sends a transaction and waits for its outcome. If the caller stops
-	// waiting first, late gets the outcome instead, unless it is nil. The
-	// outcome's Reason names the version or the quota that made a step fail.
+	// waiting first, late gets the outcome or the error instead, unless it is nil.
+	// The outcome's Reason names the version or the quota that made a step fail.
 	Submit(ctx context.Context, t Txn, late func(state.Outcome, error)) (state.Outcome, error)
 
 	// RenewNow asks for a heartbeat at once, because a clock has jumped. The

@@ -130,6 +130,9 @@ func noNode(err error) bool { return errors.Is(err, zk.ErrNoNode) }
 
 // overLimit reports whether a write was refused for what it would store, so that
 // a smaller one may succeed.
-func overLimit(err error) bool {
-	return errors.Is(err, zk.ErrNoSpace) || errors.Is(err, zk.ErrQuotaExceeded) || errors.Is(err, zk.ErrTooLarge)
+func overLimit(err error) bool { return noRoom(err) || errors.Is(err, zk.ErrTooLarge) }
+
+// noRoom reports whether a full tree or a quota has refused a write.
+func noRoom(err error) bool {
+	return errors.Is(err, zk.ErrNoSpace) || errors.Is(err, zk.ErrQuotaExceeded)
 }

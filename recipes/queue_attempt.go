@@ -181,36 +181,21 @@ func (a *attempt[T]) acknowledge(ctx context.Context) error {
 	return a.remove(a.m.succeeded(), a.m.chosen && key == "" && ctx.Err() == nil)
 }
 
-// remove ends the job. If the ensemble refuses that, it tries again without the
-// next job, then without the result, and at a limit without the error and at last
-// without any outcome. A job that could not be removed would never make room.
+// remove ends the job. With next it first tries to ask for another job in the same
+// transaction. Unlike Ack it drops a result that is too large, because no caller
+// could be told.
 func (a *attempt[T]) remove(end outcome, next bool) error {
 	m := a.m
 	return withTimeout(m.Session().Timeout(), func(ctx context.Context) (err error) {
-		for {
-			a.ticket, err = m.end(ctx, end, next)
-			switch {
-			case err == nil || zk.MaybeApplied(err) || errors.Is(err, ErrLost) || m.Err() != nil:
+		if next {
+			a.ticket, err = m.finish(ctx, m.stored.endOps(zk.AnyVersion, end), true)
+			if err == nil || zk.MaybeApplied(err) || errors.Is(err, ErrLost) || m.Err() != nil {
 				return err
-			case next:
-				next = false
-			case end.Result != nil:
-				a.log.Error("job's result cannot be stored", "job", m.entry.name, "err", err)
-				end.Result, end.Error = nil, errorText(fmt.Errorf("the result was not stored: %w", err))
-			case !overLimit(err) || end.Status == "":
-				return err
-			case end.Error != noRoomForError:
-				end.Error = noRoomForError
-			default:
-				a.log.Error("job's outcome cannot be stored", "job", m.entry.name, "err", err)
-				end.Status = ""
 			}
 		}
+		return m.end(ctx, end, overLimit)
 	})
 }
-
-// noRoomForError is stored in place of an error that a limit has refused.
-const noRoomForError = "no room for details"
 
 // logFailure logs why a run has not succeeded, unless it has only obeyed a
 // shutdown.

@@ -212,14 +212,13 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 		}
 		e, _ := q.names().parse(prefix + firstSequence)
 		steps := q.store().createOps(prefix, zk.Parents, data)
-		_, err = m.end(ctx, end, false, append(steps, zk.OpCreate(q.store().failurePath(e), record, zk.Parents))...)
+		err = m.end(ctx, end, noRoom, append(steps, zk.OpCreate(q.store().failurePath(e), record, zk.Parents))...)
 		txn, ok := errors.AsType[*zk.TxnError](err)
 		switch {
 		case !ok || txn.Index != len(steps):
 			return err
 		case errors.Is(err, zk.ErrNoAuth): // the job matters more than its record
-			_, err = m.end(ctx, end, false, steps...)
-			return err
+			return m.end(ctx, end, noRoom, steps...)
 		case p.id != "" || !errors.Is(err, zk.ErrNodeExists):
 			return err
 		}

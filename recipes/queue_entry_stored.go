@@ -57,9 +57,15 @@ func (e storedEntry) endOps(version int32, end outcome) []zk.Op {
 	return append(e.removal(version), e.record.endOps(end)...)
 }
 
-// cancelOps is endOps for a job that an operator removes.
-func (e storedEntry) cancelOps(version int32) []zk.Op {
-	return e.endOps(version, outcome{Status: JobCanceled, Attempts: attemptsOf(e.Stat)})
+// cancel calls commit with the endOps of a job that an operator removes. If there
+// is no room for the outcome, it calls commit again without that.
+func (e storedEntry) cancel(version int32, commit func([]zk.Op) error) error {
+	end := outcome{Status: JobCanceled, Attempts: attemptsOf(e.Stat)}
+	err := commit(e.endOps(version, end))
+	if noRoom(err) && e.record.keeps(end) {
+		return commit(e.endOps(version, outcome{}))
+	}
+	return err
 }
 
 // refundOps returns the operations that keep the current delivery from counting

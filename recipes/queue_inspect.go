@@ -241,8 +241,11 @@ func (q queueStore) removeEntry(
 			unclaimed = zk.OpCheckCreated(q.claimPath(e), zk.Token(claim.Czxid))
 		}
 		z.rest = nil
-		removal := append([]zk.Op{unclaimed}, z.cancelOps(z.Stat.Version)...)
-		err = commit(z, removal)
+		var removal []zk.Op
+		err = z.cancel(z.Stat.Version, func(ops []zk.Op) error {
+			removal = append([]zk.Op{unclaimed}, ops...)
+			return commit(z, removal)
+		})
 		txn, ok := errors.AsType[*zk.TxnError](err)
 		if !ok || txn.Index >= len(removal) || !isConflict(err) && !noNode(err) {
 			return err

@@ -152,17 +152,94 @@ func TestDeadLettersWaitForRoomAtAHardQuota(t *testing.T) {
 	})
 }
 
-// Q-S18: a job ends although its result has no room.
+// Q-S18: a job ends although its result or its error has no room, whichever call
+// ends it.
 func TestJobEndsWithoutItsResultAtAHardQuota(t *testing.T) {
-	atHardQuota(t, func(t *testing.T, ctx context.Context, jobs *recipes.Queue[string], full func()) {
-		enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: "a", Keep: time.Hour}, true)
-		full()
-		workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
-			return jobs.Work(ctx, 1, recipes.Retry[string]{}, func(_ context.Context, m *textMessage) error {
-				m.Result = make([]byte, 1000)
-				return nil
+	for name, end := range map[string]func(context.Context, *textMessage) error{
+		"return": func(context.Context, *textMessage) error { return nil },
+		"Ack":    func(ctx context.Context, m *textMessage) error { return m.Ack(ctx) },
+		"AckWith": func(ctx context.Context, m *textMessage) error {
+			return m.AckWith(ctx, zk.OpCreate("/effect", nil, zk.Persistent))
+		},
+		"dead letter": func(context.Context, *textMessage) error {
+			return fmt.Errorf("%w: %s", recipes.ErrGiveUp, strings.Repeat("x", 1000))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atHardQuota(t, func(t *testing.T, ctx context.Context, jobs *recipes.Queue[string], full func()) {
+				enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: "a", Keep: time.Hour}, true)
+				full()
+				var runs atomic.Int32
+				retry := recipes.Retry[string]{Failed: recipes.NewQueue[string](jobs.Session, "/dead")}
+				workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
+					return jobs.Work(ctx, 1, retry, func(ctx context.Context, m *textMessage) error {
+						runs.Add(1)
+						m.Result = make([]byte, 1000)
+						return end(ctx, m)
+					})
+				})
+				if n := runs.Load(); n != 1 {
+					t.Errorf("the job ran %d times, want 1", n)
+				}
 			})
 		})
+	}
+}
+
+// Q-S18: an operator can remove a job whose outcome takes more room than the job.
+func TestKeptJobIsRemovedAtAHardQuota(t *testing.T) {
+	for _, how := range []string{"Cancel", "Delete"} {
+		t.Run(how, func(t *testing.T) {
+			atHardQuota(t, func(t *testing.T, ctx context.Context, jobs *recipes.Queue[string], full func()) {
+				enqueue(t, ctx, jobs, "", recipes.EnqueueOptions{ID: "a", Keep: time.Hour}, true)
+				m, err := jobs.Receive(ctx) // the outcome then counts an attempt
+				must(t, err)
+				must(t, m.Release(ctx))
+				job, err := jobs.Job(ctx, "a")
+				must(t, err)
+				full()
+				if how == "Cancel" {
+					_, err = jobs.Cancel(ctx, "a")
+				} else {
+					err = jobs.Delete(ctx, job.Name)
+				}
+				must(t, err)
+				if n, err := jobs.Len(ctx); n != 0 || err != nil {
+					t.Errorf("got %d jobs, %v, want none", n, err)
+				}
+			})
+		})
+	}
+}
+
+// Q-S18: only the job's own outcome gives way. What the caller has asked for is
+// stored whole, or refused.
+func TestAckWithIsRefusedIfItsOperationsHaveNoRoom(t *testing.T) {
+	var log logged
+	cfg := logTo(&log)
+	cfg.Base.MaxDataBytes = 10_000
+	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		jobs := recipes.NewQueue[string](session(t, ctx, c.Member(0)), "/jobs")
+		enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: "a", Keep: time.Hour}, true)
+		m, err := jobs.Receive(ctx)
+		must(t, err)
+		m.Result = []byte("small")
+		if err := m.AckWith(ctx, zk.OpCreate("/effect", make([]byte, 20_000), 0)); !errors.Is(err, zk.ErrNoSpace) {
+			t.Errorf("with an operation that has no room: %v, want ErrNoSpace", err)
+		}
+		m.Result = make([]byte, 2<<20)
+		if err := m.Ack(ctx); !errors.Is(err, zk.ErrTooLarge) {
+			t.Errorf("with a result above MaxValueSize: %v, want ErrTooLarge", err)
+		}
+		m.Result = make([]byte, 20_000)
+		must(t, m.AckWith(ctx, zk.OpCreate("/effect", nil, 0)))
+		job, err := jobs.Job(ctx, "a")
+		if err != nil || job.Status != recipes.JobDone || !strings.Contains(job.Error, "the result was not stored") {
+			t.Errorf("got %+v, %v, want a job that is done, and says that its result was not stored", job, err)
+		}
+		if want := "result or outcome cannot be stored"; !log.has(want) {
+			t.Errorf("got no log line, want %q", want)
+		}
 	})
 }
 

@@ -34,7 +34,8 @@ import (
 type Message[T any] struct {
 	Value T
 	// Result is stored by the Ack, if the job was enqueued with Keep. Queue.Job
-	// returns it. It may take about 3/4 of zk.Config.MaxValueSize.
+	// returns it. It may take about 3/4 of zk.Config.MaxValueSize. If a full tree
+	// or a quota leaves no room for it, the job ends without it, and that is logged.
 	Result []byte
 	*Held
 
@@ -97,9 +98,9 @@ func (m *Message[T]) Deliveries() int { return m.deliveries }
 
 // Ack removes the job permanently. Errors: ErrLost if the claim was lost, so
 // that the job will be received again, or has been; ErrBroken if the job was
-// canceled, or another client has deleted its entry; and ctx's, with zk.MaybeApplied set if the outcome is
-// unknown: call Ack again to find out. If ctx is already done, as during
-// shutdown, Ack still tries for one second.
+// canceled, or another client has deleted its entry; and ctx's, with
+// zk.MaybeApplied set if the outcome is unknown: call Ack again to find out. If
+// ctx is already done, as during shutdown, Ack still tries for one second.
 func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
 
 // AckWith is Ack together with further operations, in one transaction: the job
@@ -110,21 +111,33 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if ctx == nil {
 		return badArgument("ack", m.Path(), "nil context")
 	}
-	_, err := m.end(ctx, m.succeeded(), false, steps...)
-	return err
+	return m.end(ctx, m.succeeded(), noRoom, steps...)
 }
 
 func (m *Message[T]) succeeded() outcome {
 	return outcome{Status: JobDone, Attempts: m.attempts, Result: m.Result}
 }
 
-// end removes the job and its claim, together with steps. With next, the same
-// transaction asks for another job, and returns that ticket.
-func (m *Message[T]) end(ctx context.Context, end outcome, next bool, steps ...zk.Op) (ticket, error) {
-	return m.finish(ctx, m.stored.endOps(zk.AnyVersion, end), next, steps...)
+// end removes the job and its claim, together with steps. While tooBig is true of
+// the error, it tries again with a smaller outcome, and at last with none. A job
+// that could not be removed would never make room.
+func (m *Message[T]) end(ctx context.Context, end outcome, tooBig func(error) bool, steps ...zk.Op) error {
+	var refusal error
+	for {
+		_, err := m.finish(ctx, m.stored.endOps(zk.AnyVersion, end), false, steps...)
+		if err == nil && refusal != nil {
+			m.Session().Logger().Error("job's result or outcome cannot be stored",
+				"queue", m.queue.Path, "job", m.entry.name, "err", refusal)
+		}
+		if !tooBig(err) || zk.MaybeApplied(err) || !m.stored.record.keeps(end) {
+			return err
+		}
+		end, refusal = end.smaller(err), err
+	}
 }
 
-// finish is end with any operations on the job.
+// finish applies onJob and deletes the claim, together with steps. With next, the
+// same transaction asks for another job, and returns that ticket.
 func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps ...zk.Op) (ticket, error) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()

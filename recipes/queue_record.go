@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -35,6 +36,23 @@ type outcome struct {
 	Error    string        `json:"error,omitempty"`
 	Result   []byte        `json:"result,omitempty"`
 	Keep     time.Duration `json:"keep"` // the ensemble reaps expired znodes late
+}
+
+// noRoomForError is stored in place of an error that a limit has refused.
+const noRoomForError = "no room for details"
+
+// smaller returns what to store after o was refused with err. The result goes
+// first, then the error, and then the status, without which nothing is stored.
+func (o outcome) smaller(err error) outcome {
+	switch {
+	case o.Result != nil:
+		o.Result, o.Error = nil, errorText(fmt.Errorf("the result was not stored: %w", err))
+	case o.Error != noRoomForError:
+		o.Error = noRoomForError
+	default:
+		o.Status = ""
+	}
+	return o
 }
 
 // newRecord returns a record that is not stored yet. Here and below, id is escaped
@@ -72,10 +90,13 @@ func (r *jobRecord) deleteOps() []zk.Op {
 	return deleteOps(r.path, zk.Token(r.stat.Czxid), r.stat.Version)
 }
 
+// keeps reports whether end is to be stored. r is nil for a job without an id.
+func (r *jobRecord) keeps(end outcome) bool { return r != nil && r.Keep != 0 && end.Status != "" }
+
 // endOps returns the operations that replace the record by the job's outcome, if
-// that is to be kept. One without a status is not.
+// that is to be kept.
 func (r *jobRecord) endOps(end outcome) []zk.Op {
-	if r.Keep == 0 || end.Status == "" {
+	if !r.keeps(end) {
 		return r.deleteOps()
 	}
 	end.Keep, end.Error = r.Keep, cmp.Or(end.Error, r.Error)

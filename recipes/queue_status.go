@@ -150,7 +150,10 @@ func (q *Queue[T]) Cancel(ctx context.Context, id string) (canceled bool, err er
 			}
 			z, err := q.store().load(ctx, s, e)
 			if err == nil {
-				_, err = s.Txn(ctx, z.cancelOps(zk.AnyVersion)...)
+				err = z.cancel(zk.AnyVersion, func(ops []zk.Op) error {
+					_, err := s.Txn(ctx, ops...)
+					return err
+				})
 			}
 			canceled = err == nil
 			if !errors.Is(err, zk.ErrGuard) && !errors.Is(err, zk.ErrBadVersion) && !noNode(err) {

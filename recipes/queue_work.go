@@ -217,7 +217,7 @@ func (w *worker[T]) loop(ctx context.Context) error {
 			w.log.Error("job cannot be decoded and stays in the queue", "err", err)
 			continue
 		}
-		if errors.Is(err, zk.ErrQuotaExceeded) || errors.Is(err, zk.ErrNoSpace) {
+		if noRoom(err) {
 			w.log.Warn("no room to claim a job", "err", err)
 			if wait.Sleep(ctx, limitPause) {
 				continue

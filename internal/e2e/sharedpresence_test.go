@@ -232,6 +232,13 @@ func TestPresenceRecipesWorkWithKazoo(t *testing.T) {
 
 	p.run(row, "partitioner", func(t *testing.T) {
 		items := []string{"a", "b", "c", "d", "e"}
+		s, err := m.Session(ctx)
+		done(t, err)
+		// kazoo fails for good if a container is reaped while it takes a lock in it.
+		for _, dir := range []string{"", "/party", "/locks", "/locks/a", "/locks/b", "/locks/c", "/locks/d", "/locks/e"} {
+			_, err := s.Create(ctx, "/work"+dir, nil, zk.Persistent)
+			done(t, err)
+		}
 		part := recipes.NewPartitioner(m, "/work", "us", items)
 		part.Assign = recipes.Deal
 		owned := func() string { return strings.Join(part.Owned(), ",") }

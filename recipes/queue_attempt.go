@@ -227,7 +227,11 @@ func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error 
 		return a.remove(outcome{Status: JobFailed, Attempts: attempts, Error: errorText(cause)}, false)
 	}
 	err := withTimeout(m.Session().Timeout(), func(ctx context.Context) error {
-		if err := dead.addDeadLetter(ctx, m, cause, attempts); err != nil {
+		err := dead.addDeadLetter(ctx, m, cause, attempts)
+		if noRoom(err) && len(cause.Error()) > len(noRoomForError) {
+			err = dead.addDeadLetter(ctx, m, errors.New(noRoomForError), attempts)
+		}
+		if err != nil {
 			return err
 		}
 		a.log.Warn("job moved to dead-letter queue", "dlq", dead.Path, "attempts", attempts, "err", cause)

@@ -186,6 +186,30 @@ func TestJobEndsWithoutItsResultAtAHardQuota(t *testing.T) {
 	}
 }
 
+// Q-S18: a dead letter that has room moves, although its error has none.
+func TestDeadLetterMovesWithoutItsErrorAtAHardQuota(t *testing.T) {
+	atHardQuota(t, func(t *testing.T, ctx context.Context, dead *recipes.Queue[string], full func()) {
+		for range 4 {
+			must(t, dead.Put(ctx, strings.Repeat("x", 100)))
+		}
+		full()
+		for range 3 {
+			_, err := dead.Take(ctx)
+			must(t, err)
+		}
+		jobs := recipes.NewQueue[string](dead.Session, "/other")
+		must(t, jobs.Put(ctx, "bad"))
+		workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
+			return jobs.Work(ctx, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *textMessage) error {
+				return errors.New(strings.Repeat("x", 3000))
+			})
+		})
+		if n, err := dead.Len(ctx); n != 2 || err != nil {
+			t.Errorf("got %d dead letters, %v, want 2", n, err)
+		}
+	})
+}
+
 // Q-S18: an operator can remove a job whose outcome takes more room than the job.
 func TestKeptJobIsRemovedAtAHardQuota(t *testing.T) {
 	for _, how := range []string{"Cancel", "Delete"} {

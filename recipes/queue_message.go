@@ -98,15 +98,16 @@ func (m *Message[T]) Deliveries() int { return m.deliveries }
 
 // Ack removes the job permanently. Errors: ErrLost if the claim was lost, so
 // that the job will be received again, or has been; ErrBroken if the job was
-// canceled, or another client has deleted its entry; and ctx's, with
-// zk.MaybeApplied set if the outcome is unknown: call Ack again to find out. If
-// ctx is already done, as during shutdown, Ack still tries for one second.
+// canceled, or another client has deleted its entry; zk.ErrTooLarge if Result is
+// too large, and then the claim stays; and ctx's, with zk.MaybeApplied set if the
+// outcome is unknown: call Ack again to find out. If ctx is already done, as
+// during shutdown, Ack still tries for one second.
 func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
 
 // AckWith is Ack together with further operations, in one transaction: the job
 // is removed if, and only if, they are done. If one of them fails, the claim
 // stays as it is, and the error is that of a transaction with only those
-// operations.
+// operations. Result counts towards the size of the transaction.
 func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if ctx == nil {
 		return badArgument("ack", m.Path(), "nil context")

@@ -357,6 +357,7 @@ func controlQueue(b *browser, m *zk.Member) {
 	if _, err := q.Enqueue(b.Context(), "hang", recipes.EnqueueOptions{ID: "stuck", Keep: time.Hour}); err != nil {
 		b.Fatal(err)
 	}
+	b.shows("tbody", "id stuck") // until its next refresh, the table may show the first job as running
 	b.click("tbody [data-cancel]")
 	b.click("dialog button.danger")
 	b.shows(".toast", "canceled")

@@ -223,7 +223,8 @@ func TestConfirmsLeaderDownOnlyForOwnLeader(t *testing.T) {
 		if !b.failover.follows("a", term) || b.failover.follows("c", term) || b.failover.follows("a", term+1) || b.failover.follows("a", term-1) || a.failover.follows("a", term) {
 			t.Error("follows reports the wrong leader")
 		}
-		lastIndex, lastTerm := c.store.Last()
+		time.Sleep(time.Second) // until the new ensemble's log stops growing
+		lastIndex, lastTerm := b.store.Last()
 		asks := func(what string, leader string, run, term, lastTerm, lastIndex uint64, want bool, most time.Duration) {
 			t.Helper()
 			q := leaderDownRequest(leader, run, term, lastTerm, lastIndex)

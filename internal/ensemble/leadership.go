@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"reflect"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +33,7 @@ type leadership struct {
 
 	ctx    context.Context // canceled when the leadership is over
 	cancel context.CancelFunc
+	opened chan struct{} // closed when raft has been handed the epoch
 	ended  chan struct{} // closed when its goroutine has returned
 
 	format atomic.Uint64 // the newest that all members are known to know
@@ -47,7 +49,8 @@ type leadership struct {
 
 func newLeadership(n *node, c *clock, term uint64, absent map[string]time.Time) *leadership {
 	l := &leadership{
-		node: n, clock: c, term: term, began: time.Now(), ended: make(chan struct{}),
+		node: n, clock: c, term: term, began: time.Now(),
+		opened: make(chan struct{}), ended: make(chan struct{}),
 		leases: lease.NewTable(), contacts: autopilot.NewHealth(absent), joins: newJoinQueue(),
 	}
 	l.ctx, l.cancel = context.WithCancel(n.life.ctx)
@@ -55,19 +58,22 @@ func newLeadership(n *node, c *clock, term uint64, absent map[string]time.Time) 
 	return l
 }
 
-// openEpoch appends the epoch, publishes the leadership, and waits until the entry
+// openEpoch publishes the leadership, appends the epoch, and waits until the entry
 // is applied. It returns false if the leadership ends first.
+//
+// It publishes first, because raft may commit the epoch before this goroutine runs
+// again. The other members then need its commit notice, and resend their writes.
 func (l *leadership) openEpoch(members []state.Member, published func()) bool {
 	n := l.node
 	data := state.AppendEpoch(nil, &state.Epoch{Cluster: newClusterID(), Members: members})
-	for l.ctx.Err() == nil {
-		l.append(data)
-		// Raft has the entry now, ahead of all that is proposed from here on.
+	open := sync.OnceFunc(func() { close(l.opened) })
+	for l.current() {
 		n.leadership.CompareAndSwap(nil, l)
+		l.propose(data)
+		open()
 		published()
-		if n.raft.State() != raft.Leader || n.store.Term() != l.term {
-			n.leadership.CompareAndSwap(l, nil)
-			return false
+		if !l.current() {
+			break
 		}
 		ctx, cancel := context.WithTimeout(l.ctx, proposer.ResendAfter)
 		err := l.awaitEpoch(ctx)
@@ -77,7 +83,13 @@ func (l *leadership) openEpoch(members []state.Member, published func()) bool {
 			return true
 		}
 	}
+	n.leadership.CompareAndSwap(l, nil)
 	return false
+}
+
+// current reports whether the leadership goes on, and raft still leads in its term.
+func (l *leadership) current() bool {
+	return l.ctx.Err() == nil && l.node.raft.State() == raft.Leader && l.node.store.Term() == l.term
 }
 
 // newClusterID is an id for the ensemble. Only that of the first epoch counts.
@@ -118,8 +130,14 @@ func (l *leadership) stamp() state.Stamp {
 	}
 }
 
-// append hands a command to raft.
+// append hands a command to raft, behind the epoch.
 func (l *leadership) append(data []byte) raft.ApplyFuture {
+	<-l.opened
+	return l.propose(data)
+}
+
+// propose stamps a command, and gives raft a second to take it.
+func (l *leadership) propose(data []byte) raft.ApplyFuture {
 	return l.node.raft.ApplyLog(raft.Log{Data: data, Extensions: state.AppendStamp(nil, l.stamp())}, time.Second)
 }
 

@@ -202,6 +202,7 @@ func TestReapsAtIntervals(t *testing.T) {
 				t.Errorf("it is reaped after %v; want %v, or a few ticks later", at, due)
 			}
 		}
+		synctest.Wait() // it is counted after it is applied
 		if n := m.stats.Reaped.Load(); n != 3 {
 			t.Errorf("%d are counted, want 3", n)
 		}

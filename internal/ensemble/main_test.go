@@ -33,7 +33,8 @@ func TestMain(m *testing.M) {
 // plainMachine is a Machine with only a state and a lock. It has no watches and
 // no sessions of its own.
 type plainMachine struct {
-	slow atomic.Int64 // how long it takes to apply part of a batch, and again to return
+	slow      atomic.Int64 // how long it takes to apply part of a batch, and again to return
+	slowStamp atomic.Int64 // how long the next stamp of an entry takes
 
 	mu      sync.RWMutex // guards the fields below
 	st      *state.State
@@ -133,7 +134,10 @@ func (b *plainMachine) Release(v *state.View) {
 	})
 }
 
-func (b *plainMachine) Checkpoint() state.Checkpoint { return state.Checkpoint{} }
+func (b *plainMachine) Checkpoint() state.Checkpoint {
+	time.Sleep(time.Duration(b.slowStamp.Swap(0)))
+	return state.Checkpoint{}
+}
 
 func (b *plainMachine) Now() (now int64) {
 	b.Read(func(st *state.State) { now = st.Now + time.Since(b.stamped).Milliseconds() })

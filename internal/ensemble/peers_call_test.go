@@ -448,7 +448,8 @@ func TestMemberThatLostEntriesStops(t *testing.T) {
 	var text lines
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		told := time.Now()
-		a.peers.notifyRegressed("c", c.store.Incarnation)
+		incarnation := c.store.Incarnation
+		time.AfterFunc(time.Millisecond, func() { a.peers.notifyRegressed("c", incarnation) }) // while it is down
 		c = c.crash(t, network, time.Second)
 		<-c.done
 		if err := c.Life.Failure(); !errors.Is(err, state.ErrWiped) || time.Since(told) > time.Second+2*wait.Backoff(10) {

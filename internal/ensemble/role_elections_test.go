@@ -133,6 +133,30 @@ func TestWaitingWriteGoesAtOnce(t *testing.T) {
 	})
 }
 
+// A leader takes writes from before raft has its epoch, which may be committed at any
+// moment then. It appends them behind the epoch.
+func TestWriteWaitsBehindTheEpoch(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
+		time.Sleep(time.Second) // until the new ensemble's log stops growing
+		synctest.Wait()
+		first := a.leadership.Swap(nil)
+		defer a.leadership.Store(first)
+		l := newLeadership(a.node, first.clock, first.term, nil)
+		defer l.cancel()
+		next, resent := a.raft.LastIndex()+1, b.stats.Redrives.Load()
+		a.plainMachine.slowStamp.Store(int64(time.Millisecond))
+		go l.openEpoch(nil, func() {})
+		synctest.Wait()
+		if err := b.write(ctx, "/x"); err != nil || b.stats.Redrives.Load() != resent {
+			t.Errorf("got %v after %d resends, want success after none", err, b.stats.Redrives.Load()-resent)
+		}
+		var entry raft.Log
+		if err := a.store.GetLog(next, &entry); err != nil || entry.Data[0] != state.CommandEpoch {
+			t.Errorf("the next entry is %x, %v; want the epoch", entry.Data, err)
+		}
+	})
+}
+
 // A new leader may refuse a write before its epoch has begun. The write is
 // resent as soon as the epoch is applied.
 func TestRefusedWriteIsResentAtEpoch(t *testing.T) {

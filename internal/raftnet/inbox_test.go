@@ -330,6 +330,7 @@ func TestStalledSnapshotYieldsToNewerTerm(t *testing.T) {
 					}
 				})
 				<-reads
+				synctest.Wait() // until the Net has noted what raft does: a real leader would ask again
 				sent.Go(func() { c.ask(other) })
 				if took := <-gaveUp; took < c.want || took > c.want+heartbeatTimeout {
 					t.Errorf("raft waited %v for the rest, want %v", took, c.want)

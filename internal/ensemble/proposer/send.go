@@ -80,7 +80,7 @@ func (p *Proposer) EpochBegan(term uint64) {
 	wait.Signal(p.newEpoch)
 }
 
-// LeaderChanged cuts short the pause after a send has failed.
+// LeaderChanged cuts short the pause after a send that has failed, or is about to.
 func (p *Proposer) LeaderChanged() { wait.Signal(p.newLeader) }
 
 // drive sends a batch until it is applied. It returns false if the member stops
@@ -109,20 +109,23 @@ func (p *Proposer) drive(b *Inflight) bool {
 			}
 		})
 		timer := time.NewTimer(Patience(len(b.calls[0].Raw))) // a large call is alone
-		for waiting, backingOff := true, false; waiting; {
+		backingOff, leaderChanged := false, false
+		for waiting := true; waiting; {
 			select {
 			case <-b.done:
 				return true
 			case <-stop:
 				return false
 			case err := <-sent:
-				if backingOff = err != nil; backingOff {
+				backingOff = err != nil
+				if backingOff {
 					timer.Reset(wait.Backoff(attempt))
+					waiting = !leaderChanged // the refusal may be older than the change
 				}
 			case <-p.newEpoch: // the signal may be left over from the batch before
 				waiting = term >= p.epochTerm.Load()
 			case <-p.newLeader:
-				waiting = !backingOff
+				waiting, leaderChanged = !backingOff, true
 			case <-p.rejoined:
 				waiting = false
 			case <-timer.C:

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 const (
@@ -58,6 +59,34 @@ func TestLoneCallerNeverWaits(t *testing.T) {
 			}
 			time.Sleep(soon)
 		}
+	})
+}
+
+// A refusal may arrive after the news of a leader that would take the batch.
+func TestRefusalFromBeforeALeaderChangeIsNotWaitedOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began, sends := time.Now(), make(chan time.Duration)
+		p := New(t.Context(), Config{
+			Origin: "m", MaxCalls: 10, MaxBytes: 100, Stats: new(Stats), Go: func(f func()) { go f() },
+			Term: func() uint64 { return 1 },
+			Send: func([]byte) error {
+				sends <- time.Since(began)
+				time.Sleep(round)
+				return state.ErrUnavailable
+			},
+		})
+		p.Joined(1)
+		go p.Run()
+		if err := p.Enqueue(t.Context(), NewCall([]byte("x")), false); err != nil {
+			t.Fatal(err)
+		}
+		<-sends
+		p.LeaderChanged()
+		second, third := <-sends, <-sends
+		if want := 2*round + wait.Backoff(1); second != round || third != want {
+			t.Errorf("the batch is resent after %v and %v, want %v and %v", second, third, round, want)
+		}
+		time.Sleep(2 * round) // until the last send has ended
 	})
 }
 

@@ -259,6 +259,9 @@ func (m *Membership) request(ctx context.Context, op string, body []byte, applie
 // ask gives a change to the leader, once.
 func (m *Membership) ask(ctx context.Context, body []byte) error {
 	if m.node.leading() {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(m.node.life.ctx, cancel)()
 		r := codec.NewReader(body)
 		return m.changes.execute(ctx, &r)
 	}

@@ -226,3 +226,21 @@ func TestChangeWaitsForTheLastOne(t *testing.T) {
 		}
 	})
 }
+
+// A change that waits on the leader returns when that member closes.
+func TestCloseEndsAChange(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, _ *member) {
+		network.Isolate("c")
+		if err := a.write(ctx, "/x"); err != nil {
+			t.Fatal(err)
+		}
+		result := make(chan error)
+		go func() { result <- a.Membership.Transfer(ctx, "op", "c") }()
+		synctest.Wait()
+		a.Close()
+		closed := time.Now()
+		if err := <-result; !errors.Is(err, state.ErrClosed) || time.Since(closed) != 0 {
+			t.Errorf("got %v after %v, want ErrClosed at once", err, time.Since(closed))
+		}
+	})
+}

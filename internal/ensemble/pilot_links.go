@@ -27,9 +27,9 @@ const (
 	// the same trouble. Usually the members that it misses are simply down.
 	maxAskPause = 30 * time.Second
 
-	// closerAsks is how often in a row a voter must be closer. Jitter makes any voter
-	// look closer now and then.
-	closerAsks = 3
+	// closerAsks is how often in a row a voter must be closer than the leader has been at
+	// its best meanwhile. Jitter makes any voter look closer now and then.
+	closerAsks = 4
 
 	// maxLostAsked is how many of those it asks about, the latest first.
 	maxLostAsked = 8
@@ -134,7 +134,14 @@ func (p *pilot) leaveSlowLinks(l *leadership, polled autopilot.Trips) (looked bo
 			if asks == closerAsks {
 				return true
 			}
+			var both sync.WaitGroup
+			both.Go(func() {
+				for member, again := range p.measureTrips(l.ctx, slices.Collect(maps.Keys(own))) {
+					own[member] = min(own[member], again)
+				}
+			})
 			t = p.askVoters(l, []string{id}, members)[id]
+			both.Wait()
 		}
 		return false
 	}

@@ -72,11 +72,16 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 
 // admitRaft decides whether a request of another member reaches raft.
 func (e *Ensemble) admitRaft(from raftnet.Identity, rpc any) error {
-	err := e.peers.admitRaft(from, rpc)
-	if q, ok := rpc.(*raft.RequestPreVoteRequest); ok && err == nil {
-		return e.failover.admitPreVote(from.ID, q)
+	if err := e.peers.admitRaft(from, rpc); err != nil {
+		return err
 	}
-	return err
+	switch q := rpc.(type) {
+	case *raft.RequestPreVoteRequest:
+		return e.failover.admitPreVote(from.ID, q)
+	case *raft.TimeoutNowRequest:
+		e.failover.prepareTransfer(from.ID)
+	}
+	return nil
 }
 
 // isLeader reports whether a peer leads this member. A leader that a recovery has

@@ -212,6 +212,19 @@ func (f *failover) campaign(ctx context.Context, term uint64, precondition func(
 	return true
 }
 
+// prepareTransfer has raft obey the TimeoutNow that a member has sent, if that is its
+// leader. Raft ignores it during a pre-vote, which a slow link to the leader causes.
+func (f *failover) prepareTransfer(sender string) {
+	n, net := f.node, f.peers.net
+	leader, _, term := net.Leader()
+	preVoting := func() bool { return n.raft.State() == raft.Candidate && f.follows(leader, term) }
+	if sender == leader && preVoting() {
+		ctx, cancel := context.WithTimeout(n.life.ctx, campaignTimeout)
+		defer cancel()
+		net.AbandonPreVote(ctx, preVoting, term) // if this fails, the leader tries again later
+	}
+}
+
 // follows reports whether this member is still in a term, and knows no leader but
 // this one. It may be a candidate that has lost: after TimeoutNow raft stays one.
 func (f *failover) follows(leader string, term uint64) bool {

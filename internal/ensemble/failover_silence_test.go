@@ -103,6 +103,25 @@ func TestAbandonedPreVoteIsNoContact(t *testing.T) {
 	})
 }
 
+// On a slow link raft's timeout often passes between two heartbeats. The voter still
+// takes over when the leader asks it to (D62).
+func TestTransfereeAbandonsItsPreVote(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, c *member) {
+		time.Sleep(time.Second) // until the new ensemble's log stops growing
+		network.Stall("a", "c")
+		time.Sleep(c.cfg.Heartbeat)
+		c.timer.wake()
+		synctest.Wait()
+		before := c.raft.State()
+		// These are the two steps of a request that arrives.
+		err := errors.Join(c.admitRaft(a.peers.identity(), new(raft.TimeoutNowRequest)), c.peers.net.TimeoutNow(ctx, nil))
+		synctest.Wait()
+		if after := c.raft.State(); err != nil || before != raft.Candidate || after != raft.Leader {
+			t.Errorf("a %v became a %v: %v, want a candidate to become the leader", before, after, err)
+		}
+	})
+}
+
 // A voter confirms a silence only when it is the caller's turn by its own
 // measure, and not once it campaigns itself. Both keep votes from splitting (D17).
 func TestSilenceIsConfirmedOnlyInTurn(t *testing.T) {

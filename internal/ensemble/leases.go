@@ -15,9 +15,6 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// reapBatch is how many znodes the leader reaps in one tick (DM-83).
-const reapBatch = 1000
-
 // maxHeartbeat is how many sessions one call renews. Each takes up to ten bytes,
 // and members refuse a call of more than 4 MiB.
 const maxHeartbeat = 400_000
@@ -273,7 +270,7 @@ func (s *Leases) acknowledge(ctx context.Context, l *leadership, ids []state.Ses
 func (s *Leases) expire(l *leadership) {
 	tick, last := time.NewTicker(lease.Tick), time.Now()
 	s.node.machine.Read(func(st *state.State) { l.leases.Grant(st, last) })
-	nextReap, reapAfter := last.Add(s.node.cfg.ReapInterval), ""
+	s.node.life.run(func() { s.reapWhileLeading(l) })
 	for {
 		select {
 		case <-tick.C:
@@ -283,11 +280,6 @@ func (s *Leases) expire(l *leadership) {
 		now := time.Now()
 		s.expireSessions(l, last, now)
 		last = now
-		if now.After(nextReap) {
-			if reapAfter = s.reap(l, reapAfter); reapAfter == "" {
-				nextReap = now.Add(s.node.cfg.ReapInterval)
-			}
-		}
 	}
 }
 
@@ -301,22 +293,6 @@ func (s *Leases) expireSessions(l *leadership, last, now time.Time) {
 	for _, q := range expired {
 		s.propose(l, q, &s.stats.Expired)
 	}
-}
-
-// reap proposes to delete overdue containers and TTL znodes, from a path on. It
-// returns where to resume, or "" at the end.
-func (s *Leases) reap(l *leadership, after string) string {
-	var due []state.Overdue
-	effectiveNow := l.clock.effectiveNow()
-	s.node.machine.Read(func(st *state.State) { due, after = st.Overdues(after, reapBatch, effectiveNow) })
-	for _, z := range due {
-		var count *atomic.Int64
-		if z.TTL {
-			count = &s.stats.Reaped
-		}
-		s.propose(l, state.Request{Kind: state.ReqReap, Path: z.Path, Token: z.Token, Term: l.term}, count)
-	}
-	return after
 }
 
 // propose enqueues an expiry or a reap, and counts its success unless count is

@@ -14,7 +14,8 @@ import (
 // Queue passes jobs from producers to consumers, each job to one of them. Jobs
 // wait in the order of their priority, then of their arrival. A job with a
 // delay, such as a retry, arrives when it is due. In layout CuratorDelay it
-// also goes after all jobs without one.
+// also goes after all jobs without one. Work, Receive, Take and TryTake all keep
+// that order, also on a member that lags.
 //
 // Consumers may crash. Receive claims a job, other consumers then skip it, and
 // Message.Ack removes it. If a consumer dies or loses its session, it loses its
@@ -56,13 +57,14 @@ import (
 // idle or has an order key. With Retry.Prefetch up to 100 jobs share a write, as they
 // can with EnqueueOps. Receive and Ack are one write each, and one more if
 // Receive has to wait.
-// Take is one write; for a minute after it has lost a race it is Receive and Ack.
+// Take is a Sync and one write; for a minute after it has lost a race it is Receive
+// and Ack.
 //
 // In Curator's layouts, and until all members are upgraded, consumers race: each
-// job costs a write for every process that tries to claim it. So do consumers
-// that may not create a waiter, or that have to skip a job which they cannot
-// decode. Share one Queue among the consumers of a process, so that they do not
-// race each other.
+// job costs a write for every process that tries to claim it, and Receive adds a
+// Sync. So do consumers that may not create a waiter, or that have to skip a job
+// which they cannot decode. Share one Queue among the consumers of a process, so
+// that they do not race each other.
 type Queue[T any] struct {
 	_ noCopy
 

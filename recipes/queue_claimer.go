@@ -18,6 +18,7 @@ import (
 type claimer struct {
 	controlled atomic.Bool               // the queue has order keys or a limit, so its consumers never race
 	inspected  atomic.Bool               // the claimer has looked for stray claims
+	caughtUp   atomic.Bool               // a Sync has succeeded since Work was last called
 	refusedAt  atomic.Pointer[time.Time] // when the ensemble last refused a claim
 	lostAt     atomic.Pointer[time.Time] // when Take last lost a race
 }
@@ -42,6 +43,7 @@ type consumerCall uint8
 
 const (
 	callReceive consumerCall = iota
+	callWork
 	callTake
 	callTryTake
 )
@@ -58,6 +60,9 @@ func (c *claimer) obtain(
 			done, err = claim()
 		}
 		if errors.Is(err, errRace) {
+			if err = c.catchUp(ctx, s, call); err != nil {
+				return err
+			}
 			done, err = race()
 		}
 		switch {
@@ -67,6 +72,18 @@ func (c *claimer) obtain(
 			return err
 		}
 	}
+}
+
+// catchUp precedes a race, which chooses from what s's member has, and so could
+// miss a more urgent job. Work catches up once when it starts. After that each of
+// its acknowledgements has the same effect.
+func (c *claimer) catchUp(ctx context.Context, s *zk.Session, call consumerCall) error {
+	if call == callWork && c.caughtUp.Load() {
+		return nil
+	}
+	err := s.Sync(ctx)
+	c.caughtUp.Store(err == nil)
+	return preferContextError(ctx, err)
 }
 
 // prefersClaim reports whether a call should ask the ensemble for its job.

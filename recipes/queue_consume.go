@@ -33,6 +33,10 @@ func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 }
 
 func (q *Queue[T]) receive(ctx context.Context, mode pickMode) (m *Message[T], err error) {
+	call := callReceive
+	if mode.inWork() {
+		call = callWork
+	}
 	err = q.onSession(ctx, "receive", func(s *zk.Session) error {
 		claim := func() (done bool, err error) {
 			m, err = q.claimNext(ctx, s, mode)
@@ -45,7 +49,7 @@ func (q *Queue[T]) receive(ctx context.Context, mode pickMode) (m *Message[T], e
 			}
 			return m != nil, err
 		}
-		err := q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, callReceive, claim, race)
+		err := q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, call, claim, race)
 		return repeatable(err) // a claim ends with its session
 	})
 	return m, err
@@ -109,19 +113,13 @@ func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 			}
 			return ok, err
 		}
-		synced := false
 		race := func() (done bool, err error) {
-			switch e, _, err := q.scanner.pick(ctx, s, q.store(), pickDecodable); {
-			case err != nil:
-				return false, preferContextError(ctx, err)
-			case e.name != "":
-				item, ok, err = q.raceToTake(ctx, s, e)
-				return ok, err
-			case synced:
-				return true, nil
+			e, _, err := q.scanner.pick(ctx, s, q.store(), pickDecodable)
+			if err != nil || e.name == "" {
+				return true, preferContextError(ctx, err)
 			}
-			synced = true // this member may be behind, so look once more
-			return false, preferContextError(ctx, s.Sync(ctx))
+			item, ok, err = q.raceToTake(ctx, s, e)
+			return ok, err
 		}
 		return q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, callTryTake, claim, race)
 	})

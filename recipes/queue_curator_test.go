@@ -370,9 +370,9 @@ func TestCuratorQueueCost(t *testing.T) {
 				for range n {
 					step.do()
 				}
-				after := m.Stats()
-				if w, lin, r := after.Writes-before.Writes, after.LinearReads-before.LinearReads, after.Reads-before.Reads; w != n*step.writes || lin != 0 || r > n*step.reads { // Q-L3
-					t.Errorf("%d times %s: %d writes, %d linearizable reads, %d reads, want %d, 0 and at most %d", n, step.what, w, lin, r, n*step.writes, n*step.reads)
+				after, syncs := m.Stats(), map[string]int64{"receive and ack": n, "take": n}[step.what]
+				if w, lin, r := after.Writes-before.Writes, after.LinearReads-before.LinearReads, after.Reads-before.Reads; w != n*step.writes || lin != syncs || r > n*step.reads { // Q-L3
+					t.Errorf("%d times %s: %d writes, %d linearizable reads, %d reads, want %d, %d and at most %d", n, step.what, w, lin, r, n*step.writes, syncs, n*step.reads)
 				}
 			}
 		}

@@ -754,7 +754,11 @@ func TestQueueEvents(t *testing.T) {
 		"ctx is canceled, claiming": func(t *scene) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
-			isolateMember(t.c, t.f)
+			if t.q.Layout == recipes.Curator {
+				t.q.Codec = hookedCodec{onDecode: func() { isolateMember(t.c, t.f) }}
+			} else {
+				isolateMember(t.c, t.f)
+			}
 			some, cancel := context.WithTimeout(t.ctx, time.Second)
 			defer cancel()
 			_, err := t.q.Receive(some)
@@ -765,7 +769,7 @@ func TestQueueEvents(t *testing.T) {
 		"ctx is canceled, taking": func(t *scene) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
-			isolateMember(t.c, t.f)
+			t.q.Codec = hookedCodec{onDecode: func() { isolateMember(t.c, t.f) }}
 			some, cancel := context.WithTimeout(t.ctx, time.Second)
 			defer cancel()
 			_, err := t.q.Take(some)
@@ -1108,9 +1112,9 @@ func TestQueueCost(t *testing.T) {
 			for range n {
 				step.do()
 			}
-			after := m.Stats()
-			if w, lin, r := after.Writes-before.Writes, after.LinearReads-before.LinearReads, after.Reads-before.Reads; w != n*step.writes || lin != 0 || r > n*step.reads {
-				t.Errorf("%d times %s: %d writes, %d linearizable reads, %d reads, want %d, 0 and at most %d", n, step.what, w, lin, r, n*step.writes, n*step.reads)
+			after, syncs := m.Stats(), map[string]int64{"take": n}[step.what]
+			if w, lin, r := after.Writes-before.Writes, after.LinearReads-before.LinearReads, after.Reads-before.Reads; w != n*step.writes || lin != syncs || r > n*step.reads {
+				t.Errorf("%d times %s: %d writes, %d linearizable reads, %d reads, want %d, %d and at most %d", n, step.what, w, lin, r, n*step.writes, syncs, n*step.reads)
 			}
 		}
 	})

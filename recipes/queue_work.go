@@ -121,6 +121,7 @@ func (q *Queue[T]) Work(
 	if err != nil {
 		return err
 	}
+	q.claimer.caughtUp.Store(false)
 	w := worker[T]{path: q.Path, queue: q, receive: q.receive, retry: retry, do: do}
 	return w.run(ctx, s, n)
 }

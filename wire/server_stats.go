@@ -85,7 +85,9 @@ func (l *latency) add(d time.Duration) {
 		l.min = d
 	}
 	l.max = max(l.max, d)
-	l.sum += d
+	if l.sum += d; l.sum < 0 { // it has overflowed, so the mean starts again
+		l.sum, l.count = d, 0
+	}
 	l.count++
 }
 

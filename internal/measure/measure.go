@@ -31,13 +31,25 @@ const recorderBuckets = 4 * 63
 // Add counts one measurement; one below 0 counts as 0.
 func (r *Recorder[T]) Add(measured T) {
 	v := max(int64(measured), 0)
+	if sum := r.sum.Add(v); sum < 0 && sum-v >= 0 {
+		r.restart(v)
+	}
 	r.buckets[bucketOf(v)].Add(1)
-	r.sum.Add(v)
 	r.last.Store(v)
 	for have := r.max.Load(); v > have && !r.max.CompareAndSwap(have, v); have = r.max.Load() {
 	}
 	for have := r.min.Load(); (have == 0 || v < have-1) && !r.min.CompareAndSwap(have, v+1); have = r.min.Load() {
 	}
+}
+
+// restart forgets the measurements before v, which has made the sum overflow. A
+// thousand callers that always wait get there in about a hundred days. The count
+// goes with the sum, so means stay right, and Prometheus sees a usual reset.
+func (r *Recorder[T]) restart(v int64) {
+	for i := range r.buckets {
+		r.buckets[i].Store(0)
+	}
+	r.sum.Store(v)
 }
 
 // Last returns the measurement added last, -1 while there is none.
@@ -52,7 +64,7 @@ func (r *Recorder[T]) Last() T {
 // one field and not yet in another.
 func (r *Recorder[T]) Summary() Summary[T] {
 	var n [recorderBuckets]int64
-	s := Summary[T]{Sum: T(r.sum.Load()), Min: T(max(r.min.Load()-1, 0)), Max: T(r.max.Load())}
+	s := Summary[T]{Sum: T(max(r.sum.Load(), 0)), Min: T(max(r.min.Load()-1, 0)), Max: T(r.max.Load())}
 	for i := range r.buckets {
 		n[i] = r.buckets[i].Load()
 		s.Count += n[i]

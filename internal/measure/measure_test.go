@@ -59,3 +59,17 @@ func TestEveryValueHasBucket(t *testing.T) {
 		}
 	}
 }
+
+func TestRecorderStartsAgainWhenItsSumOverflows(t *testing.T) {
+	var r Recorder[int64]
+	r.Add(math.MaxInt64 - 5)
+	r.Add(5)
+	if s := r.Summary(); s.Count != 2 || s.Sum != math.MaxInt64 {
+		t.Errorf("at the end: got %+v, want both measurements", s)
+	}
+	r.Add(3)
+	r.Add(4)
+	if s := r.Summary(); s.Count != 2 || s.Sum != 7 {
+		t.Errorf("beyond it: got %+v, want the last two", s)
+	}
+}

@@ -80,10 +80,14 @@ func parseValidator(text string) (v validator, ok bool) {
 		return anyState, true
 	}
 	v = anyState
-	parts := strings.Split(text, "-")
+	unsigned, wrapped := strings.CutPrefix(text, "-") // a version turns negative after 2^31 writes
+	parts := strings.Split(unsigned, "-")
+	if wrapped {
+		parts[0] = "-" + parts[0]
+	}
 	if parts[0] != "*" {
 		n, err := strconv.ParseInt(parts[0], 10, 32)
-		if err != nil {
+		if err != nil || wrapped && n >= int64(zk.AnyVersion) {
 			return v, false
 		}
 		v.version = int32(n)
@@ -101,6 +105,9 @@ func parseValidator(text string) (v validator, ok bool) {
 	}
 	return v, true
 }
+
+// namesVersion is false for the two values that callers send when they mean none.
+func namesVersion(v int32) bool { return v != 0 && v != zk.AnyVersion }
 
 // etagList is the value of If-Match or If-None-Match.
 type etagList struct {

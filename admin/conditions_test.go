@@ -3,13 +3,17 @@
 package admin
 
 import (
+	"bytes"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/backup"
 )
 
 func TestPreconditions(t *testing.T) {
@@ -119,5 +123,33 @@ func TestConditionalWritesLoseNoUpdate(t *testing.T) {
 	wg.Wait()
 	if got := ask(h, "GET", at+"?raw", "").body; got != fmt.Sprint(writers*each) {
 		t.Errorf("the counter is at %s, want %d", got, writers*each)
+	}
+}
+
+// Versions turn negative after 2^31 writes, and skip -1 on their way back to 0.
+func TestPreconditionsTakeWrappedVersions(t *testing.T) {
+	for _, from := range []int32{math.MaxInt32 - 5, math.MaxInt32, -4} {
+		ctx, m, s := single(t, zk.Config{})
+		must(t, s.Close())
+		var file bytes.Buffer
+		past := &backup.Past{Czxid: 1, Mzxid: 2, Pzxid: 1, Version: from, Aversion: from}
+		must(t, backup.WriteSnapshot(&file, []*backup.Record{{Path: "/old", Past: past}}, nil, 2, time.Now()))
+		must(t, m.Restore(ctx, &file))
+		h, at := &Handler{Member: m, Auth: Local(Write)}, "/api/v1/znodes/old"
+		header := func(query, name string) string { return ask(h, "GET", at+query, "").Header.Get(name) }
+		version := func() string { return header("?raw", "Zk-Version") }
+		for range 3 {
+			stale := header("", "ETag")
+			ask(h, "PUT", at, "x", "If-Match", stale).wants(t, 200, "")
+			ask(h, "PUT", at, "x", "If-Match", stale).wants(t, 412, "BadVersion")
+			ask(h, "PUT", at, "x", "If-Match", version()).wants(t, 200, "")
+			ask(h, "PUT", at+"?version="+version(), "x").wants(t, 200, "")
+			ask(h, "PUT", "/znodes/v1/old?version="+version(), "x", "Content-Type", "application/octet-stream").wants(t, 200, "")
+			ask(h, "POST", "/api/v1/txn", `{"ops":[{"op":"set","path":"/old","version":`+version()+`}]}`).wants(t, 200, "")
+			ask(h, "PUT", at+"?view=acl", ask(h, "GET", at+"?view=acl", "").body, "If-Match", header("?view=acl", "ETag")).wants(t, 200, "")
+			if got := ask(h, "PUT", at, "x", "If-None-Match", header("", "ETag")).StatusCode; got != 412 {
+				t.Errorf("If-None-Match at version %s: got %d, want 412", version(), got)
+			}
+		}
 	}
 }

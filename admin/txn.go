@@ -37,8 +37,6 @@ func (o *stepJSON) checkFields(data []byte) error {
 		return missingField("acl")
 	case o.Op == "create" && o.ACL != nil && len(o.ACL) == 0:
 		return badRequest(`the field "acl" is empty: leave it out for a znode that is open to all`)
-	case o.Version != nil && *o.Version < zk.AnyVersion:
-		return badRequest(`the field "version" is a version of the znode, or -1`)
 	}
 	for _, field := range [...]struct {
 		name  string
@@ -46,7 +44,7 @@ func (o *stepJSON) checkFields(data []byte) error {
 		ops   []string
 	}{
 		{"data", len(data) > 0, []string{"create", "set"}},
-		{"version", o.Version != nil && *o.Version > 0, []string{"check", "set", "delete", "setACL"}},
+		{"version", o.Version != nil && namesVersion(*o.Version), []string{"check", "set", "delete", "setACL"}},
 		{"acl", len(o.ACL) > 0, []string{"create", "setACL"}},
 		{"sequential", o.Sequential, []string{"create"}},
 		{"parents", o.Parents, []string{"create"}},

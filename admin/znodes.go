@@ -328,7 +328,7 @@ func putACL(c *call, s *zk.Session, path string) error {
 	}
 	// The body may be what a GET of any znode has returned, including its path and
 	// version.
-	if body.Version > 0 && body.Path == "" {
+	if namesVersion(body.Version) && body.Path == "" {
 		return badRequest(`the field "version" is not a precondition: use ?version= or If-Match`)
 	}
 	acl, err := readACL(body.ACL)

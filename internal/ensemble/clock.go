@@ -37,17 +37,16 @@ func (c *clock) raise(newest int64) {
 	c.with(func(line *timeline, now int64) { line.raise(now, newest) })
 }
 
-// steer moves the timestamps towards the voters' clocks.
-func (c *clock) steer(goal int64) {
-	c.with(func(line *timeline, now int64) { line.steer(now, goal) })
+// steer moves the timestamps towards the voters' clocks, and reports whether they
+// have jumped.
+func (c *clock) steer(goal int64) (jumped bool) {
+	c.with(func(line *timeline, now int64) { jumped = line.steer(now, goal) })
+	return jumped
 }
 
 // restored keeps the time since a backup was taken from aging its znodes.
 func (c *clock) restored(taken, newest int64) {
-	c.with(func(line *timeline, now int64) {
-		line.raise(now, newest)
-		line.skip(taken, line.at(now))
-	})
+	c.with(func(line *timeline, now int64) { line.restore(now, taken, newest) })
 }
 
 // now returns the timestamp for an entry that is proposed now.

@@ -9,9 +9,9 @@ import "slices"
 // milliseconds.
 //
 // Invariant: timestamps never go back. If they are behind the clocks they jump
-// ahead. If they are ahead they run at half speed until the clocks have caught
-// up. Until a quorum of clocks is known they continue from the last timestamp
-// of the log.
+// ahead. If they are ahead they run a thousandth slower until the clocks have
+// caught up. Until a quorum of clocks is known they continue from the last
+// timestamp of the log.
 type timeline struct {
 	since int64 // the monotonic time at which stamp and goal were true
 	stamp int64
@@ -19,6 +19,10 @@ type timeline struct {
 	known bool  // whether goal is set
 
 	gaps []gap // of this leadership
+
+	// A leader that inherits timestamps from the future does not know when they
+	// jumped. Znodes with an mtime before suspect may predate that jump.
+	suspect int64
 }
 
 // gap is a jump of the timestamps. It does not count towards the age of a
@@ -31,6 +35,10 @@ const (
 
 	// gapsKept bounds the list. The two oldest gaps merge, at the later position.
 	gapsKept = 32
+
+	// slewEvery is how often timestamps that are ahead lose a millisecond. All
+	// delays, TTLs and rates are measured in them, so they must not slow down much.
+	slewEvery = 1000
 )
 
 // median returns the median of the voters' clocks, the earlier of two, if more
@@ -50,14 +58,33 @@ func (t *timeline) at(now int64) int64 {
 	if !t.known {
 		return t.stamp + passed
 	}
-	return max(t.stamp+passed/2, t.goal+passed)
+	lost := now/slewEvery - t.since/slewEvery
+	return max(t.stamp+passed-lost, t.goal+passed)
 }
 
-// steer takes the voters' present time as the goal.
-func (t *timeline) steer(now, goal int64) {
+// steer takes the voters' present time as the goal. It reports whether the
+// timestamps have jumped.
+func (t *timeline) steer(now, goal int64) (jumped bool) {
 	t.raise(now, 0)
 	t.skip(t.stamp, goal)
+	if t.stamp-goal <= gapMillis {
+		t.suspect = 0
+	} else if !t.known {
+		t.suspect = goal
+	}
 	t.goal, t.known = goal, true
+	return goal-t.stamp > gapMillis
+}
+
+// restore continues with the znodes of a backup, which keep the age that they had
+// when it was taken.
+func (t *timeline) restore(now, taken, newest int64) {
+	t.raise(now, newest)
+	t.gaps, t.suspect = nil, 0
+	t.skip(taken, t.stamp)
+	if t.known && taken-t.goal > gapMillis {
+		t.suspect = t.goal
+	}
 }
 
 // raise keeps all later timestamps at or above newest.
@@ -79,9 +106,8 @@ func (t *timeline) skip(from, to int64) {
 }
 
 // effectiveNow returns the present time for the expiry of a znode that was
-// written at mtime. It leaves out the gaps since then, and is no later than the
-// voters' clocks, unless the znode was written by a clock that was ahead of
-// them.
+// written at mtime. It leaves out the gaps since then. For a znode that may
+// predate an unknown gap, it is no later than the voters' clocks.
 func (t *timeline) effectiveNow(now, mtime int64) int64 {
 	stamp, goal := t.at(now), t.goal+now-t.since
 	for _, g := range t.gaps {
@@ -89,7 +115,7 @@ func (t *timeline) effectiveNow(now, mtime int64) int64 {
 			stamp -= g.by
 		}
 	}
-	if t.known && mtime <= goal {
+	if t.suspect != 0 && mtime < t.suspect {
 		stamp = min(stamp, goal)
 	}
 	return stamp

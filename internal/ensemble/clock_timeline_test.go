@@ -69,12 +69,12 @@ func TestTimelineSteersTowardsClocks(t *testing.T) {
 		"no clock is known":           {func(l *timeline) {}, []at{{50, 1000}, {60, 1010}, {hour, hour + 950}}},
 		"the clocks agree":            {func(l *timeline) { l.steer(60, 1010) }, []at{{60, 1010}, {80, 1030}}},
 		"it was off for an hour":      {func(l *timeline) { l.steer(60, hour) }, []at{{60, hour}, {80, hour + 20}}},
-		"it is ahead by 100":          {func(l *timeline) { l.steer(60, 910) }, []at{{60, 1010}, {160, 1060}, {258, 1109}, {260, 1110}, {262, 1112}, {360, 1210}}},
-		"it is steered there again":   {func(l *timeline) { l.steer(60, 910); l.steer(160, 1010) }, []at{{160, 1060}, {260, 1110}, {360, 1210}}},
-		"a newer timestamp turns up":  {func(l *timeline) { l.steer(60, 1010); l.raise(70, 1120) }, []at{{70, 1120}, {170, 1170}, {270, 1220}, {370, 1320}}},
+		"it is ahead by 100":          {func(l *timeline) { l.steer(60, 910) }, []at{{60, 1010}, {160, 1110}, {50_000, 50_900}, {100_000, 100_850}, {200_000, 200_850}}},
+		"it is steered there again":   {func(l *timeline) { l.steer(60, 910); l.steer(160, 1010) }, []at{{160, 1110}, {50_000, 50_900}, {200_000, 200_850}}},
+		"a newer timestamp turns up":  {func(l *timeline) { l.steer(60, 1010); l.raise(70, 1120) }, []at{{70, 1120}, {170, 1220}, {200_000, 200_950}}},
 		"an older timestamp turns up": {func(l *timeline) { l.raise(70, 7) }, []at{{70, 1020}, {80, 1030}}},
 		"the clocks are set forward":  {func(l *timeline) { l.steer(60, 1010); l.steer(70, hour) }, []at{{70, hour}, {80, hour + 10}}},
-		"and back before many notice": {func(l *timeline) { l.steer(60, hour); l.steer(70, 1020) }, []at{{70, hour + 10}, {90, hour + 20}, {2 * hour, 2*hour + 950}}},
+		"and back before many notice": {func(l *timeline) { l.steer(60, hour); l.steer(70, 1020) }, []at{{70, hour + 10}, {90, hour + 30}, {2 * hour, 3*hour - 60 - 7200}}},
 	} {
 		l := timeline{since: 50, stamp: 1000}
 		c.steer(&l)
@@ -100,8 +100,10 @@ func TestZnodeAgeNeedsTimestampsAndClocks(t *testing.T) {
 		"from before one leap of two":           {func(l *timeline) { l.steer(60, hour); l.steer(70, 2*hour) }, 150, 900, 200},
 		"written after the leap":                {func(l *timeline) { l.steer(60, hour) }, 150, hour + 20, 70},
 		"the last leader was an hour ahead":     {func(l *timeline) { l.steer(60, 1010-hour) }, 150, 900 - hour, 200},
-		"it was written by one an hour ahead":   {func(l *timeline) { l.steer(60, 1010-hour) }, 260, 1010, 100},
-		"the clocks are set forward, and right": {func(l *timeline) { l.steer(60, hour); l.steer(70, 1020) }, 150, 900, 160},
+		"it was written by one an hour ahead":   {func(l *timeline) { l.steer(60, 1010-hour) }, 260, 1010, 200},
+		"and outlives that hour":                {func(l *timeline) { l.steer(60, 1010-hour) }, 2*hour + 60, 1010, 2*hour - 7200},
+		"the clocks are set back":               {func(l *timeline) { l.steer(60, 1010); l.steer(70, 1020-hour) }, 150, 900 - hour, hour + 200},
+		"the clocks are set forward, and right": {func(l *timeline) { l.steer(60, hour); l.steer(70, 1020) }, 150, 900, 200},
 	} {
 		l := timeline{since: 50, stamp: 1000}
 		c.steer(&l)
@@ -111,8 +113,8 @@ func TestZnodeAgeNeedsTimestampsAndClocks(t *testing.T) {
 	}
 }
 
-// Whatever the clocks say, timestamps never go back, and advance at half speed
-// at least. No znode is older than the timestamps say.
+// Whatever the clocks say, timestamps never go back, and advance at nearly full
+// speed. No znode is older than the timestamps say.
 func TestTimelineNeverGoesBack(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var l timeline
@@ -120,7 +122,7 @@ func TestTimelineNeverGoesBack(t *testing.T) {
 		for range rapid.IntRange(1, 50).Draw(t, "steps") {
 			passed := rapid.Int64Range(0, 5000).Draw(t, "passed")
 			now += passed
-			if got := l.at(now); got < last+passed/2 {
+			if got := l.at(now); got < last+passed-passed/slewEvery-1 {
 				t.Fatalf("%d, and %d later %d", last, passed, got)
 			}
 			switch rapid.IntRange(0, 2).Draw(t, "what") {

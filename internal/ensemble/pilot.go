@@ -58,6 +58,9 @@ func (p *pilot) startClock(l *leadership) bool {
 		}
 		wait.Sleep(l.ctx, retryEvery)
 	}
+	if p.node.appliedStamp() != 0 { // the time since the last write has passed, and is no jump
+		newest = max(newest, p.node.machine.Now())
+	}
 	l.clock.begin(newest)
 	p.steerClock(l, p.health.pollClocks(l.ctx))
 	return l.ctx.Err() == nil
@@ -116,8 +119,8 @@ func (p *pilot) raiseFormat(l *leadership, answers map[string]serverStats) {
 }
 
 func (p *pilot) steerClock(l *leadership, answers map[string]serverStats) {
-	if goal, ok := p.health.medianClock(answers); ok {
-		l.clock.steer(goal)
+	if goal, ok := p.health.medianClock(answers); ok && l.clock.steer(goal) && p.node.leadership.Load() == l {
+		p.changes.writes.post(&state.Request{Kind: state.ReqLocal}) // members learn the time only from writes
 	}
 }
 

@@ -110,7 +110,7 @@ func (t *Transport) currentRoles() *roles {
 // secure makes t speak TLS. It comes before everything else.
 func (t *Transport) secure(server, client *tls.Config) *Transport {
 	t.roles.Store(&roles{server, client})
-	t.handshakeDialled = t.clientHandshake
+	t.handshakeDialled, t.certificates = t.clientHandshake, t.presented
 	t.ready = make(chan accepted)
 	t.work.Go(t.acceptTLS)
 	return t
@@ -173,7 +173,7 @@ func serverConfig(cfg *tls.Config, clients *x509.CertPool) *tls.Config {
 func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 	client := cfg.Clone()
 	client.MinVersion = tls.VersionTLS13
-	client.ClientSessionCache = nil
+	client.RootCAs, client.ClientSessionCache = roots, nil
 	if client.GetClientCertificate == nil {
 		// By itself package tls shows none that the other end would refuse, and
 		// neither end learns what is wrong with it.

@@ -4,6 +4,7 @@ package transport
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -52,6 +53,7 @@ type Transport struct {
 	renewal  *renewal              // nil without TLSFunc
 
 	handshakeDialled func(ctx context.Context, s *stream, addr string) (net.Conn, error) // nil without TLS
+	certificates     func(ctx context.Context) []*x509.Certificate                       // nil without TLS
 
 	life  context.Context // ends with Close
 	end   context.CancelFunc

@@ -44,9 +44,13 @@ func TestBackupIsRestoredIntoAnotherFormat(t *testing.T) {
 				t.Errorf("from %d to %d: it is at format %d, want %d and the old session gone", from, to, w.Format, to)
 			}
 			w.txn(w.open(), OpDelete("/written/child", AnyVersion), OpDelete("/bare/child", AnyVersion))
-			due, _ := w.Overdues("", 10, func(mtime int64) int64 { return mtime })
-			if len(due) != 1 || due[0].Path != "/bare" {
-				t.Errorf("from %d to %d: to be reaped are %+v, want only /bare", from, to, due)
+			due, _ := w.Reaps(state.ExpiringContainers, 10, func(mtime int64) int64 { return mtime })
+			for _, q := range due {
+				q.Term = w.Term
+				w.do(q)
+			}
+			if w.Find("/bare") != nil || w.Find("/written") == nil {
+				t.Errorf("from %d to %d: the reaps are %+v, want them to delete only /bare", from, to, due)
 			}
 		}
 	}

@@ -201,8 +201,8 @@ type Config struct {
 	// turns the feed off.
 	FeedBytes int64
 
-	// ReapInterval is how often the leader looks for empty containers and overdue
-	// TTL znodes; default 1 min.
+	// ReapInterval is how often the leader deletes empty containers; default 1 min.
+	// One that never had a child stays for 5 min. TTL znodes do not wait for it.
 	ReapInterval time.Duration
 
 	// EnforceQuota makes hard quotas refuse writes. The leader's setting counts.

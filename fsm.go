@@ -25,6 +25,8 @@ type fsm struct {
 	restored func(taken, now int64) // a backup has replaced the state; see Ensemble.Restored
 	audits   bool                   // report the ephemerals that were deleted with a session
 	ttls     atomic.Int64           // TTL znodes created
+
+	lowOnNumbers atomic.Pointer[sighting] // the last state.State.RunsOut
 }
 
 var _ ensemble.Machine = (*fsm)(nil)
@@ -120,13 +122,14 @@ func (f *fsm) beginBatch(l hosted.Locked, w *ensemble.Work, now time.Time) error
 func (f *fsm) applyChunk(l hosted.Locked, w *ensemble.Work) {
 	st, requests := l.State(), w.Batch.Requests
 	for weight := 0; len(w.Outcomes) < len(requests) && weight < state.Chunk && (weight == 0 || !restoresNext(w)); {
-		out := st.Apply(requests[len(w.Outcomes)], w.Batch.Origin, w.Stamp)
-		weight += max(1, len(out.Steps))
-		if w.Own && f.audits && len(st.Ended) > 0 {
+		raw := requests[len(w.Outcomes)]
+		out := st.Apply(raw, w.Batch.Origin, w.Stamp)
+		weight += max(1, len(out.Steps), len(st.Changes)/2)
+		if w.Own && (state.Sweeps(raw) || f.audits && len(st.Ended) > 0) {
 			if w.Gone == nil {
 				w.Gone = map[int][]string{}
 			}
-			w.Gone[len(w.Outcomes)] = deletedPaths(st.Changes)
+			w.Gone[len(w.Outcomes)] = st.DeletedPaths()
 		}
 		w.Outcomes = append(w.Outcomes, out)
 		f.applyEffects(l, out.Zxid)
@@ -137,15 +140,6 @@ func (f *fsm) applyChunk(l hosted.Locked, w *ensemble.Work) {
 			l.AddCheckpoint()
 		}
 	}
-}
-
-func deletedPaths(changes []state.Change) (paths []string) {
-	for i := range changes {
-		if c := &changes[i]; c.Kind == state.Deleted {
-			paths = append(paths, c.Path)
-		}
-	}
-	return paths
 }
 
 // changesKept bounds the buffer of changes that is kept between requests,
@@ -174,6 +168,10 @@ func (f *fsm) applyEffects(l hosted.Locked, zxid Zxid) {
 	if st.OverSoft != "" {
 		f.warn.softQuota(st.OverSoft)
 		st.OverSoft = ""
+	}
+	if st.RunsOut != "" {
+		f.lowOnNumbers.Store(&sighting{st.RunsOut, time.Now()})
+		st.RunsOut = ""
 	}
 	if st.TTLs > 0 {
 		f.ttls.Add(st.TTLs)

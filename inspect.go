@@ -318,7 +318,7 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 				state.ReqReap: "reap", state.ReqMember: "member " + q.Member.ID,
 				state.ReqClients: "clients at " + q.Addr, state.ReqPart: "part of a backup",
 				state.ReqRestore: "restore", state.ReqAbandon: "abandon restore",
-				state.ReqRelease: "release lease",
+				state.ReqRelease: "release lease", state.ReqSweep: "reap",
 			}[q.Kind]
 		}
 		one.Session = q.Session
@@ -336,6 +336,9 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 			}
 			for _, s := range out.Steps {
 				one.Paths = append(one.Paths, s.Path)
+				if q.Kind == state.ReqSweep {
+					one.Ops = append(one.Ops, OpDelete(s.Path, AnyVersion))
+				}
 			}
 		}
 		if err := fn(one); err != nil {

@@ -345,6 +345,11 @@ type ReadResult struct {
 	Names []string
 	Stat  Stat
 	Code  Code // 0, ErrNoNode or ErrNoAuth
+
+	// Uncounted comes with data. It is the multiple of 2^31 creations of children
+	// that Stat.Cversion has lost by overflowing. A copy of the znode needs it to
+	// continue the sequence numbers. ZooKeeper's servers leave it 0.
+	Uncounted int64
 }
 
 // MultiRead answers all requests from one state, each by itself. The error is
@@ -367,7 +372,7 @@ func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results
 		case q.Children:
 			return ReadResult{Names: q.Names, Stat: publicStat(&q.Node.Stat)}
 		}
-		return ReadResult{Data: copyData(&q.Node), Stat: publicStat(&q.Node.Stat)}
+		return ReadResult{Data: copyData(&q.Node), Stat: publicStat(&q.Node.Stat), Uncounted: q.Uncounted}
 	}), z, nil
 }
 

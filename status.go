@@ -36,6 +36,10 @@ func (m *Member) ready(ctx context.Context, op string) error {
 type Health struct {
 	Live  error // why to restart the process; nil while that would not help. Other members have no part in it
 	Ready error // why to send requests elsewhere for now; nil while this member serves them
+
+	// Warning has the details of Member.Warnings, one on each line, or is nil. It is
+	// no reason to restart the process or to avoid it.
+	Warning error
 }
 
 // healthTime bounds what Health asks of others.
@@ -59,6 +63,9 @@ func (m *Member) Health(ctx context.Context) (h Health) {
 		h.Live = err
 	}
 	h.Ready = m.checkReady(ctx)
+	for _, w := range m.Warnings() {
+		h.Warning = errors.Join(h.Warning, errors.New(w.Detail))
+	}
 	return h
 }
 
@@ -203,6 +210,10 @@ type Stats struct {
 	// it takes 80 % of its limit or more, or a voter's disk is nearly full. It names
 	// the member and the limit. It is empty while there is enough space.
 	SpaceWarning string
+
+	ExpiryLag      time.Duration // for how long expired znodes have had a backlog, as the leader
+	TimeAhead      time.Duration // how far the ensemble's time is ahead of this member's clock; at least 0
+	CertificateEnd time.Time     // when the first of its certificates and their CAs expires; zero if unknown
 }
 
 // Stats returns the member's counters.
@@ -220,6 +231,7 @@ func (m *Member) Stats() Stats {
 	st.Reads, st.Scanned = m.replica.ReadCounts()
 	st.SizeBytes, st.SizeLimitBytes, st.DiskFreeBytes = m.ensemble.Space.Usage()
 	st.SpaceWarning = m.ensemble.Space.Warning()
+	st.ExpiryLag, st.TimeAhead, st.CertificateEnd = m.stats.ExpiryLag(), m.timeAhead(), m.certificateEnd()
 	st.addWatches(m.watches)
 	st.addCounters(&m.stats)
 	return st
@@ -269,6 +281,7 @@ func (m *Member) WriteTimes() Summary[time.Duration] {
 
 // Summary summarizes measurements of one quantity, such as a latency or a size.
 // Quantiles may be up to 25% too low. Without measurements everything is 0.
+// When Sum would overflow, it starts again, together with Count and the quantiles.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T

@@ -88,9 +88,9 @@ func OpSetACL(path string, acl []ACL, version int32) Op {
 }
 
 // OpAdvanceSequence gives the next sequential child of a znode at least the
-// number next, which is from 0 to 10,000,000,000. It is for copies of a tree, so
-// that no number is used twice. It never lowers the counter, and fires no watch.
-// Cversion rises by two for each number that is skipped.
+// number next, which is from 0 to 10^15, or to 10^10 before format 10. It is for
+// copies of a tree, so that no number is used twice. It never lowers the counter,
+// and fires no watch. Cversion rises by two for each skipped number.
 //
 // It needs PermCreate on the znode. Errors: ErrNoNode,
 // ErrNoChildrenForEphemerals, ErrBadArguments also for /zookeeper and below, and
@@ -102,7 +102,8 @@ func OpAdvanceSequence(path string, next int64) Op {
 
 // WithTTL gives a create a time to live. The znode is deleted once it has no
 // children and has not been Set for d, which is between one millisecond and 34
-// years. It works only with Persistent and Sequential.
+// years. The leader deletes it within a second of that time. It works only with
+// Persistent and Sequential.
 func (o Op) WithTTL(d time.Duration) Op {
 	step := *o.step()
 	step.N, step.HasTTL = d.Milliseconds(), true

@@ -5,6 +5,7 @@ package zk
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -37,6 +38,8 @@ type Member struct {
 	audit      *audit.Log
 	clientAddr atomic.Pointer[string] // the last argument of SetClientAddr
 
+	certificates atomic.Pointer[[]*x509.Certificate] // of the transport, as keepUp last read them
+
 	hung chan struct{} // closed when the store holds up the end
 	done chan struct{} // closed when everything has ended
 }
@@ -68,6 +71,7 @@ func Open(ctx context.Context, cfg Config) (*Member, error) {
 		m.abortOpen()
 		return nil, err
 	}
+	m.ensemble.Life.Spawn(m.keepUp)
 	if cfg.SuperDigest != "" && !state.IsDigestID(cfg.SuperDigest) { // it may be a password: not shown
 		m.log.Warn("no super user: SuperDigest must be user:base64hash, as DigestID and zkctl digest return it")
 	}

@@ -58,7 +58,8 @@ type statusJSON struct {
 	SizeLimitBytes int64  `json:"sizeLimitBytes"` // -1 if there is none
 	SpaceWarning   string `json:"spaceWarning"`
 
-	Slow []slowJSON `json:"slow"`
+	Slow     []slowJSON `json:"slow"`
+	Warnings []string   `json:"warnings,omitempty"`
 }
 
 type slowJSON struct {
@@ -79,6 +80,16 @@ func showSlow(m *zk.Member) []slowJSON {
 	return list
 }
 
+// showWarnings returns what needs an operator. m may be nil.
+func showWarnings(m *zk.Member) (details []string) {
+	if m != nil {
+		for _, w := range m.Warnings() {
+			details = append(details, w.Detail)
+		}
+	}
+	return details
+}
+
 func getStatus(c *call) error {
 	m := c.h.Member
 	st, info, h := m.Stats(), m.RoleInfo(), m.Health(c.r.Context())
@@ -92,7 +103,7 @@ func getStatus(c *call) error {
 		Writes: showTimes(m.WriteTimes()), Commits: showTimes(st.Commits), Applies: showTimes(st.Applies),
 		LogWrites: showTimes(st.LogWrites),
 		SizeBytes: st.SizeBytes, SizeLimitBytes: st.SizeLimitBytes, SpaceWarning: st.SpaceWarning,
-		Slow: showSlow(m),
+		Slow: showSlow(m), Warnings: showWarnings(m),
 	}
 	if h.Live != nil {
 		answer.Live = h.Live.Error()

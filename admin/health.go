@@ -57,13 +57,14 @@ func serveReadyz(c *call) error {
 		defer cancel()
 		checks = append(checks, newCheck("linearizable", m.Ready(ctx)))
 	}
-	return writeHealth(c, showSlow(m), checks...)
+	return writeHealth(c, m, checks...)
 }
 
-// writeHealth sends the checks as one word, as a line each, or as JSON. Slow
-// members do not change the status: one slow disk must not cost an ensemble all
-// its traffic.
-func writeHealth(c *call, slow []slowJSON, checks ...check) error {
+// writeHealth sends the checks as one word, as a line each, or as JSON. It adds
+// the slow members and warnings of m, unless that is nil. They do not change the
+// status: one slow disk must not cost an ensemble all its traffic.
+func writeHealth(c *call, m *zk.Member, checks ...check) error {
+	slow, warnings := showSlow(m), showWarnings(m)
 	status, word := http.StatusOK, "ok"
 	text := strings.Builder{}
 	for _, k := range checks {
@@ -77,6 +78,9 @@ func writeHealth(c *call, slow []slowJSON, checks ...check) error {
 	for _, s := range slow {
 		fmt.Fprintf(&text, "[!]slow %s: %s\n", s.Part, s.Detail)
 	}
+	for _, w := range warnings {
+		fmt.Fprintf(&text, "[!]%s\n", w)
+	}
 	if c.accepts("application/json") {
 		about := struct {
 			Status    string     `json:"status"`
@@ -84,7 +88,8 @@ func writeHealth(c *call, slow []slowJSON, checks ...check) error {
 			HasLeader bool       `json:"hasLeader"`
 			Checks    []check    `json:"checks"`
 			Slow      []slowJSON `json:"slow,omitempty"`
-		}{Status: word, Role: zk.RoleUnknown, Checks: checks, Slow: slow}
+			Warnings  []string   `json:"warnings,omitempty"`
+		}{Status: word, Role: zk.RoleUnknown, Checks: checks, Slow: slow, Warnings: warnings}
 		if c.h.Member != nil {
 			info := c.h.Member.RoleInfo()
 			about.Role, about.HasLeader = info.Role, info.Leader != ""

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
@@ -99,4 +100,20 @@ func TestOnlyFailedMemberIsNotLive(t *testing.T) {
 		ask(&Handler{Member: m}, "GET", "/livez", "").wants(t, 200, "")
 		ask(&Handler{Member: m}, "GET", "/readyz", "").wants(t, 503, "")
 	})
+}
+
+func TestWarningsShowWithoutFailingAnyCheck(t *testing.T) {
+	var wrong atomic.Int64
+	_, m, _ := single(t, zk.Config{Now: func() time.Time { return time.Now().Add(time.Duration(wrong.Load())) }})
+	h := &Handler{Member: m, Auth: Local(Write)}
+	for _, by := range []time.Duration{0, -time.Hour} {
+		wrong.Store(int64(by))
+		for path, text := range map[string]string{
+			"/readyz?verbose": "[!]the ensemble's time is", "/api/v1/status": "time is", "/metrics": `zk_warning{about="clock"} 1`,
+		} {
+			if body := ask(h, "GET", path, "").wants(t, 200, "").body; strings.Contains(body, text) != (by != 0) {
+				t.Errorf("%s with a clock that is off by %v: got %s, want %q only for a wrong one", path, by, body, text)
+			}
+		}
+	}
 }

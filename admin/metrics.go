@@ -86,6 +86,20 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	gauge("zk_watches", "Watches on this member.", float64(st.Watches))
 	gauge("zk_waiting_reads", "Linearizable reads and calls of Sync that wait for the leader.",
 		float64(st.Waiting))
+	gauge("zk_expiry_lag_seconds", "For how long expired znodes have had a backlog, as the leader.",
+		st.ExpiryLag.Seconds())
+	gauge("zk_time_ahead_seconds", "How far the ensemble's time is ahead of this member's clock.",
+		st.TimeAhead.Seconds())
+	if !st.CertificateEnd.IsZero() {
+		gauge("zk_certificate_end_timestamp_seconds", "When the first of the member's certificates and CAs ends.",
+			float64(st.CertificateEnd.Unix()))
+	}
+	warnings := m.Warnings()
+	for _, about := range [...]string{"certificate", "clock", "expiry", "sequence"} {
+		warns := slices.ContainsFunc(warnings, func(w zk.Warning) bool { return w.About == about })
+		gauge("zk_warning", "Whether something needs an operator: readyz?verbose has the details.", oneIf(warns),
+			label{"about", about})
+	}
 	for _, s := range m.SlowMembers() {
 		gauge("zk_member_slow", "1 for each member whose disk or link is slow.", 1,
 			label{"peer", s.ID}, label{"part", s.Part})

@@ -63,6 +63,24 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The tree has {{ $value | humanize1024 }}B, and every member keeps it in memory."}
+      - alert: ZkCertificateExpires
+        expr: zk_warning{about="certificate"} > 0
+        labels: {severity: critical}
+        annotations: {summary: "A certificate of the member on {{ $labels.instance }} expires soon or has expired: renew it before you restart any member. readyz?verbose names it."}
+      - alert: ZkTimeAhead
+        expr: zk_warning{about="clock"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The ensemble's time is ahead of the clock on {{ $labels.instance }}: check that clock, then see troubleshooting.md."}
+      - alert: ZkExpiryBacklog
+        expr: zk_warning{about="expiry"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "The leader on {{ $labels.instance }} is late in deleting expired znodes: look for a slow or overloaded member."}
+      - alert: ZkSequenceRunsOut
+        expr: zk_warning{about="sequence"} > 0
+        labels: {severity: warning}
+        annotations: {summary: "A znode is running out of sequence numbers for ZooKeeper's clients: the log on {{ $labels.instance }} names it."}
       - alert: ZkDeadLetters
         expr: max by (queue) (zk_queue_dead_letters) > 0
         labels: {severity: warning}

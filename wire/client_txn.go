@@ -360,6 +360,7 @@ func readResults(d *zkproto.Decoder, want int) (results []zk.ReadResult) {
 			return nil
 		}
 		if h.Done {
+			d.Uncounted(results)
 			return results
 		}
 		var r zk.ReadResult

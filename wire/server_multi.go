@@ -138,5 +138,5 @@ func handleMultiRead(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 			b = zkproto.AppendStat(b, res.Stat)
 		}
 	}
-	return zkproto.MultiEnd.Append(b), z, nil
+	return zkproto.AppendUncounted(zkproto.MultiEnd.Append(b), results), z, nil
 }

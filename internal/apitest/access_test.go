@@ -58,7 +58,7 @@ const (
 	trusted = `Member.AddMember Member.Addr Member.Applied Member.Backup Member.CheckZxid Member.Close Member.ClusterID Member.Compact Member.Digest
 		Member.Digests Member.Done Member.Ephemerals Member.Err Member.ExpectMember Member.Health Member.ID Member.KillSession Member.Leader Member.Leave Member.Listed Member.Members Member.OfferClientAddr
 		Member.SetMember Member.Ready Member.RecoverQuorum Member.RemoveMember Member.Restore Member.Role Member.RoleInfo Member.Roles Member.SessionTimeouts Member.Sessions
-		Member.SetClientAddr Member.Shutdown Member.SlowMembers Member.Stats Member.TransferLeadership Member.View Member.WaitZxid Member.Watches
+		Member.SetClientAddr Member.Shutdown Member.SlowMembers Member.Stats Member.TransferLeadership Member.View Member.WaitZxid Member.Warnings Member.Watches
 		Member.WriteTimes Member.ServeSession`
 
 	// These describe the session itself. Its ephemerals are its own.

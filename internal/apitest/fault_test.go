@@ -781,16 +781,17 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 		if got := stamp(); got.Sub(time.Now().Add(10*time.Minute)).Abs() > 10*time.Millisecond {
 			t.Errorf("ten minutes ahead: timestamp %v, now %v; want it ten minutes ahead, within 10ms", got, time.Now())
 		}
-		// They are corrected: timestamps advance at half speed, under any
-		// leader, until they are correct too.
+		// They are set back a little: timestamps lose a thousandth, under any
+		// leader, until they agree again.
+		const ahead = 10*time.Minute - 1100*time.Millisecond
 		for i := range off {
-			off[i].Store(0)
+			off[i].Store(int64(ahead))
 		}
 		lead(0)
 		before := stamp()
 		time.Sleep(time.Minute)
-		if took := stamp().Sub(before); took < 29*time.Second || took > 31*time.Second {
-			t.Errorf("a minute is %v, want 29s to 31s", took)
+		if took := stamp().Sub(before); took < 59900*time.Millisecond || took >= time.Minute {
+			t.Errorf("a minute is %v, want a little less", took)
 		}
 		for range 20 {
 			time.Sleep(100 * time.Millisecond)
@@ -799,8 +800,8 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 			later()
 		}
 		time.Sleep(20 * time.Minute)
-		if got := stamp(); time.Until(got).Abs() > 10*time.Millisecond {
-			t.Errorf("20 minutes later: timestamp %v, now %v; want at most 10ms between them", got, time.Now())
+		if got := stamp(); (time.Until(got) - ahead).Abs() > 10*time.Millisecond {
+			t.Errorf("20 minutes later: timestamp %v, clocks %v; want at most 10ms between them", got, time.Now().Add(ahead))
 		}
 		later()
 	})
@@ -887,10 +888,9 @@ func TestTimeIsCorrectAfterLongDowntime(t *testing.T) {
 	}
 }
 
-// Reaping is spread: at most 1,000 znodes in 250 ms (DM-83). The leader alone
-// looks for what is due (DM-80): each znode costs one request, however many
-// members there are.
-func TestReapingIsSpread(t *testing.T) {
+// A sweep deletes 256 znodes (DM-83). The leader alone looks for what is due
+// (DM-80), so it takes one request, however many members there are.
+func TestReapingSharesRequests(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 20 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		s := session(t, ctx, c.Member(l))
@@ -900,15 +900,12 @@ func TestReapingIsSpread(t *testing.T) {
 			ops = append(ops, zk.OpCreate(fmt.Sprintf("/t%04d", i), nil, zk.Persistent).WithTTL(time.Millisecond))
 		}
 		var mu sync.Mutex
-		at := map[time.Duration]int{} // by tick
-		zxids := map[zk.Zxid]bool{}
-		began := time.Now()
+		reaped := 0
 		o, err := c.Member(l).NewSession(ctx, zk.SessionConfig{Events: func(ev zk.Event) {
 			if ev.Type == zk.EventDeleted {
 				mu.Lock()
 				defer mu.Unlock()
-				at[time.Since(began).Truncate(250*time.Millisecond)]++
-				zxids[ev.Zxid] = true
+				reaped++
 			}
 		}})
 		must(t, err)
@@ -922,16 +919,8 @@ func TestReapingIsSpread(t *testing.T) {
 		time.Sleep(time.Minute)
 		mu.Lock()
 		defer mu.Unlock()
-		if took := c.Member(l).Applied() - created; len(zxids) != count || took != count {
-			t.Errorf("of %d znodes %d were reaped, with %d requests; want all, with one request each", count, len(zxids), took)
-		}
-		for tick, n := range at {
-			if n > most {
-				t.Errorf("%d were reaped within 250 ms, %v after the start; want at most %d", n, tick, most)
-			}
-		}
-		if len(at) > 2*count/most {
-			t.Errorf("it took %d ticks, want at most %d", len(at), 2*count/most)
+		if took := c.Member(l).Applied() - created; reaped != count || took != count/256+1 {
+			t.Errorf("of %d znodes %d were reaped, with %d requests; want all, with %d", count, reaped, took, count/256+1)
 		}
 	})
 }

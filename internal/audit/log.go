@@ -103,8 +103,10 @@ func (a *Log) Ephemerals(id state.SessionID, gone []string, out state.Outcome) {
 func (a *Log) Sweep(q *state.Request, gone []string, out state.Outcome) {
 	switch {
 	case a == nil:
-	case q.Kind == state.ReqReap:
-		a.write(nil, "reap", out, nil, slog.String("path", q.Path))
+	case q.Kind == state.ReqReap || q.Kind == state.ReqSweep:
+		for _, path := range gone {
+			a.write(nil, "reap", out, nil, slog.String("path", path))
+		}
 	case len(gone) > 0:
 		id := q.Session
 		if write := func() { a.Ephemerals(id, gone, out) }; !a.spawn(write) {

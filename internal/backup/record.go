@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -48,7 +49,8 @@ const maxGuess = 1_000_000
 // A name such as build-20261224093000 only looks sequential. The server has
 // given out no number beyond the parent's Creates, which tells the two apart.
 // If that is unknown, numbers up to maxGuess count, and doubtful lists the
-// paths that have a higher one.
+// paths that have a higher one. The name of a queue's job leaves no doubt. That
+// matters for backups of earlier releases, whose Creates is modulo 2^31.
 func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 	creates := map[string]int64{}
 	for _, r := range list {
@@ -61,8 +63,13 @@ func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 		// The prefix may end in digits too, so only the last ten count.
 		n, ok := zkpath.Sequence(r.Path[max(len(r.Path)-10, 0):])
 		parent := zkpath.Parent(r.Path)
+		job, isJob := layout.ParseEntry(zkpath.Base(r.Path))
 		switch {
 		case !ok:
+		case isJob && job.Seq < state.MaxAdvance:
+			next[parent] = max(next[parent], job.Seq+1)
+		case creates[parent] > state.ElevenDigits: // the name does not tell where its number begins
+			next[parent] = max(next[parent], creates[parent])
 		case n < cmp.Or(creates[parent], maxGuess):
 			next[parent] = max(next[parent], n+1)
 		case creates[parent] == 0:

@@ -138,7 +138,7 @@ type Work struct {
 	Own   bool // callers on this member wait for it; Apply clears it for a repeat
 
 	Outcomes []state.Outcome  // of the requests applied so far
-	Gone     map[int][]string // ephemerals of the sessions that they ended, for the audit log
+	Gone     map[int][]string // what sweeps have deleted; for the audit log, the ephemerals of ended sessions too
 	Over     bool             // nothing is left to apply
 }
 

@@ -27,14 +27,14 @@ import (
 func TestLeaderReapsOverdueZnodes(t *testing.T) {
 	var mu sync.Mutex
 	var swept []string
-	note := func(q *state.Request, _ []string, out state.Outcome) {
+	note := func(_ *state.Request, gone []string, _ state.Outcome) {
 		mu.Lock()
 		defer mu.Unlock()
-		swept = append(swept, q.Path)
+		swept = append(swept, gone...)
 	}
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		ops := []state.Op{create("/kept")}
-		for i := range reapBatch + 5 {
+		for i := range reapRound + 5 {
 			o := create(fmt.Sprintf("/t%02d", i))
 			o.HasTTL, o.N = true, 1000
 			ops = append(ops, o)
@@ -48,14 +48,14 @@ func TestLeaderReapsOverdueZnodes(t *testing.T) {
 		}
 		time.Sleep(time.Minute + 5*lease.Tick)
 		b.plainMachine.Read(func(st *state.State) {
-			if n := st.Size().Znodes; st.Find("/kept") == nil || st.Find("/c") != nil || st.Find("/t00") != nil || st.Find(fmt.Sprintf("/t%02d", reapBatch+4)) != nil {
+			if n := st.Size().Znodes; st.Find("/kept") == nil || st.Find("/c") != nil || st.Find("/t00") != nil || st.Find(fmt.Sprintf("/t%02d", reapRound+4)) != nil {
 				t.Errorf("%d znodes are left; want /kept, and neither /c nor those with a TTL", n)
 			}
 		})
 		mu.Lock()
 		defer mu.Unlock()
-		if n := a.stats.Reaped.Load(); n != reapBatch+5 || len(swept) != reapBatch+6 || !slices.Contains(swept, "/c") {
-			t.Errorf("%d znodes were reaped, and %d reported; want %d, and %d with /c among them", n, len(swept), reapBatch+5, reapBatch+6)
+		if n := a.stats.Reaped.Load(); n != reapRound+5 || len(swept) != reapRound+6 || !slices.Contains(swept, "/c") {
+			t.Errorf("%d znodes were reaped, and %d reported; want %d, and %d with /c among them", n, len(swept), reapRound+5, reapRound+6)
 		}
 	}, func(p *plan) { p.Hooks.Swept = note })
 }

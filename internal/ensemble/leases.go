@@ -295,17 +295,15 @@ func (s *Leases) expireSessions(l *leadership, last, now time.Time) {
 	}
 }
 
-// propose enqueues an expiry or a reap, and counts its success unless count is
-// nil. If the queue is full, a later tick tries again.
+// propose enqueues an expiry, and counts its success. If the queue is full, a
+// later tick tries again.
 func (s *Leases) propose(l *leadership, q state.Request, count *atomic.Int64) {
 	c := NewCall(state.AppendRequest(nil, &q))
 	c.After = func(out state.Outcome, err error) {
 		if err != nil || out.Code != 0 {
 			return
 		}
-		if count != nil {
-			count.Add(1)
-		}
+		count.Add(1)
 		s.node.cfg.Hooks.Swept(&q, c.Gone, out)
 	}
 	s.writes.Enqueue(l.ctx, c, false)

@@ -3,39 +3,97 @@
 package ensemble
 
 import (
-	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk/internal/ensemble/lease"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
 
-// reapBatch is how many znodes the leader reaps in one tick (DM-83).
-const reapBatch = 1000
+// reapRound is how many znodes a round deletes while no new ones arrive. Other
+// writes wait for one round at most.
+const reapRound = 4096
 
-// reapWhileLeading deletes overdue znodes until the leadership ends.
+// reapWhileLeading deletes overdue znodes until the leadership ends (DM-80).
 func (s *Leases) reapWhileLeading(l *leadership) {
-	for wait.Sleep(l.ctx, s.node.cfg.ReapInterval) {
-		for after := ""; wait.Sleep(l.ctx, lease.Tick); {
-			if after = s.reap(l, after); after == "" {
-				break
-			}
+	every := func(pause time.Duration, class state.Expiring) {
+		for wait.Sleep(l.ctx, pause) {
+			s.reap(l, class)
+		}
+	}
+	s.node.life.run(func() { every(max(s.node.cfg.ReapInterval, lease.Tick), state.ExpiringContainers) })
+	every(lease.Tick, state.ExpiringTTL)
+}
+
+// reap deletes the due znodes of a class in rounds, each of which waits for its
+// commit. A round also takes twice as many znodes as got a deadline during the
+// last one. So writers cannot outrun it, however many members they use (DM-83).
+func (s *Leases) reap(l *leadership, class state.Expiring) {
+	began := time.Now()
+	defer s.stats.reapingSince[class].CompareAndSwap(&began, nil)
+	var set int64
+	s.node.machine.Read(func(st *state.State) { set = st.DeadlinesSet(class) })
+	for more := true; more && l.ctx.Err() == nil; {
+		var round []state.Request
+		s.node.machine.Read(func(st *state.State) {
+			arrived := max(st.DeadlinesSet(class)-set, 0)
+			set = st.DeadlinesSet(class)
+			round, more = st.Reaps(class, reapRound+2*int(arrived), l.clock.effectiveNow())
+		})
+		if len(round) == 0 {
+			return
+		}
+		s.stats.reapingSince[class].Store(&began)
+		if !s.commitReaps(l, class, round) {
+			more = wait.Sleep(l.ctx, lease.Tick)
 		}
 	}
 }
 
-// reap proposes to delete overdue containers and TTL znodes, from a path on. It
-// returns where to resume, or "" at the end.
-func (s *Leases) reap(l *leadership, after string) string {
-	var due []state.Overdue
-	effectiveNow := l.clock.effectiveNow()
-	s.node.machine.Read(func(st *state.State) { due, after = st.Overdues(after, reapBatch, effectiveNow) })
-	for _, z := range due {
-		var count *atomic.Int64
-		if z.TTL {
-			count = &s.stats.Reaped
+// commitReaps proposes a round, and reports whether it was applied.
+func (s *Leases) commitReaps(l *leadership, class state.Expiring, round []state.Request) bool {
+	var last *Call
+	for i := range round {
+		round[i].Term = l.term
+		last = s.reapCall(class, &round[i])
+		if s.writes.Enqueue(l.ctx, last, true) != nil {
+			return false
 		}
-		s.propose(l, state.Request{Kind: state.ReqReap, Path: z.Path, Token: z.Token, Term: l.term}, count)
 	}
-	return after
+	select {
+	case <-last.Done:
+		return last.Err == nil
+	case <-l.ctx.Done():
+		return false
+	}
+}
+
+// reapCall returns a call that counts and reports what q deletes.
+func (s *Leases) reapCall(class state.Expiring, q *state.Request) *Call {
+	c := NewCall(state.AppendRequest(nil, q))
+	c.After = func(out state.Outcome, err error) {
+		if err != nil || out.Code != 0 {
+			return
+		}
+		gone := c.Gone
+		if q.Kind == state.ReqReap {
+			gone = []string{q.Path}
+		}
+		if class == state.ExpiringTTL {
+			s.stats.Reaped.Add(int64(len(gone)))
+		}
+		s.node.cfg.Hooks.Swept(q, gone, out)
+	}
+	return c
+}
+
+// ExpiryLag returns for how long the leader has been deleting due znodes without
+// coming to an end. It is 0 on other members.
+func (c *Counters) ExpiryLag() (lag time.Duration) {
+	for class := range c.reapingSince {
+		if since := c.reapingSince[class].Load(); since != nil {
+			lag = max(lag, time.Since(*since))
+		}
+	}
+	return lag
 }

@@ -183,16 +183,15 @@ func TestFormerLeadershipExtendsNoLease(t *testing.T) {
 	})
 }
 
-// An overdue znode is reaped within the interval, but not at once, because the
-// scan is costly.
+// An empty container is reaped at the next interval, and not at once.
 func TestReapsAtIntervals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := alone(t, Config{})
 		began := time.Now()
 		for i := range 3 {
-			o := create("/t")
-			o.HasTTL, o.N = true, 100
-			if out, err := m.Writes.Request(t.Context(), "create", request(o)); err != nil {
+			o := create("/t/child")
+			o.Mode = state.Parents
+			if out, err := m.Writes.Request(t.Context(), "create", request(o, state.Op{Kind: state.Delete, Path: o.Path})); err != nil {
 				t.Fatal(out, err)
 			}
 			if err := m.plainMachine.Wait(t.Context(), m.Life.done(), func(st *state.State) bool { return st.Find("/t") == nil }); err != nil {
@@ -203,8 +202,8 @@ func TestReapsAtIntervals(t *testing.T) {
 			}
 		}
 		synctest.Wait() // it is counted after it is applied
-		if n := m.stats.Reaped.Load(); n != 3 {
-			t.Errorf("%d are counted, want 3", n)
+		if n := m.stats.Reaped.Load(); n != 0 {
+			t.Errorf("%d are counted as TTL znodes, want 0", n)
 		}
 		var count atomic.Int64
 		m.Leases.propose(m.leadership.Load(), state.Request{Kind: state.ReqExpire, Session: 12345, Term: m.store.Term()}, &count)

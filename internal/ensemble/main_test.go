@@ -109,7 +109,14 @@ func (b *plainMachine) Apply(w *Work) (err error) {
 			if state.Restores(raw) {
 				err = errors.Join(err, b.st.Prepare())
 			}
+			b.st.Changes = nil
 			w.Outcomes = append(w.Outcomes, b.st.Apply(raw, w.Batch.Origin, w.Stamp))
+			if state.Sweeps(raw) {
+				if w.Gone == nil {
+					w.Gone = map[int][]string{}
+				}
+				w.Gone[len(w.Outcomes)-1] = b.st.DeletedPaths()
+			}
 		}
 		if w.Over = len(w.Outcomes) == len(w.Batch.Requests); w.Over {
 			b.st.Keep(w.Batch, w.Outcomes)

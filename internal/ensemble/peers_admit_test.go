@@ -383,8 +383,8 @@ func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 			changing bool
 			want     uint64
 		}{
-			{nil, false, 0}, {map[string]serverStats{"b": {format: 9}}, false, 0}, {map[string]serverStats{"b": {format: 1}, "c": {format: 9}}, false, 1},
-			{map[string]serverStats{"b": {format: 9}, "c": {format: 9}}, true, 1}, {map[string]serverStats{"b": {format: 9}, "c": {format: 9}}, false, state.NewestFormat}, {nil, false, state.NewestFormat},
+			{nil, false, 0}, {map[string]serverStats{"b": {format: 99}}, false, 0}, {map[string]serverStats{"b": {format: 1}, "c": {format: 99}}, false, 1},
+			{map[string]serverStats{"b": {format: 99}, "c": {format: 99}}, true, 1}, {map[string]serverStats{"b": {format: 99}, "c": {format: 99}}, false, state.NewestFormat}, {nil, false, state.NewestFormat},
 		} {
 			l.changes.running = step.changing
 			a.pilot.raiseFormat(l, step.answers)

@@ -24,6 +24,8 @@ type Counters struct {
 	Latency, Commit, Apply, Propagation, Written, Snapshots measure.Recorder[time.Duration]
 	Proposals                                               measure.Recorder[int64]
 	Elections                                               Elections
+
+	reapingSince [state.ExpiringClasses]atomic.Pointer[time.Time] // nil while nothing is due
 }
 
 func (c *Counters) knowCommitted(z state.Zxid) {

@@ -23,6 +23,8 @@ type Query struct {
 	Code  state.Code // 0, ErrNoNode or ErrNoAuth
 	Node  session.Node
 	Names []string
+
+	Uncounted int64 // see state.Content.Uncounted
 }
 
 // MultiRead answers all queries from one state, whose zxid it returns.
@@ -112,7 +114,7 @@ func (m *multiRead) step(v *View, rest []Query) []Query {
 // answer adds at most limit names to q's result, and reports whether that is
 // complete.
 func (m *multiRead) answer(q *Query, c *state.Content, limit int) (complete bool) {
-	q.Node = nodeOf(q.Path, c)
+	q.Node, q.Uncounted = nodeOf(q.Path, c), c.Uncounted()
 	if !q.Children {
 		m.size += len(q.Node.Data)
 		return true

@@ -33,9 +33,12 @@ func (s *Session) ListenerBounds() state.Bounds {
 	return state.Wide
 }
 
+// fromListener reports whether one of ZooKeeper's clients has sent t.
+func fromListener(t *session.Txn) bool { return t.Async && t.Number == 0 }
+
 // Submit implements session.Backend.
 func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Outcome, error)) (state.Outcome, error) {
-	if listener := t.Async && t.Number == 0; !listener { // ZooKeeper refuses a scheme that it does not know
+	if !fromListener(&t) { // ZooKeeper refuses a scheme that it does not know
 		s.fillInParentACLs(t.Steps)
 	}
 	if t.Async {
@@ -110,6 +113,10 @@ func (s *Session) encode(t *session.Txn) ([]byte, error) {
 		q = state.Request{Kind: state.ReqLocal, IDs: s.Identities(), Ops: t.Steps}
 	}
 	q.Bounds = t.Bounds
+	if fromListener(t) && slices.ContainsFunc(t.Steps, func(o state.Op) bool { return o.Mode&state.Sequential != 0 }) {
+		_, format := s.m.Replica.Ensemble()
+		q.TenDigits = format >= state.FormatCounters
+	}
 	size, limit := t.Size, max(maxRequestBytes, s.Limits.ValueSize+maxRequestExtra)
 	if size <= limit { // else it would be copied in vain
 		raw := state.AppendRequest(make([]byte, 0, size+32*len(t.Steps)+64), &q)

@@ -15,7 +15,7 @@ import (
 
 // The reasons spell out these limits, so a change of one must not compile.
 var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|
-	(state.MaxSessionName^256)|(state.MaxAdvance^10_000_000_000)]
+	(state.MaxSessionName^256)|(state.MaxAdvance^1_000_000_000_000_000)]
 
 // RejectReadOnly returns the error of a call that needs a leader, on a read-only
 // session.
@@ -121,7 +121,7 @@ func stepProblem(o *state.Op) string {
 	case o.Kind == state.Claim:
 		return "the path of its znode is too long"
 	case o.Kind == state.Advance:
-		return "the number must be from 0 to 10000000000, and the znode outside /zookeeper"
+		return "the number must be from 0 to 10^15 (10^10 before format 10), and the znode outside /zookeeper"
 	case o.Kind != state.Create:
 		return "this znode cannot be deleted"
 	case o.HasTTL:
@@ -129,5 +129,6 @@ func stepProblem(o *state.Op) string {
 	case o.Mode&state.Container != 0:
 		return "Container can only be combined with Parents"
 	}
-	return "invalid mode, or the path is too long with its sequence number"
+	return "invalid mode, or the path is too long with its sequence number, " +
+		"or that would have more digits than ZooKeeper's clients can read"
 }

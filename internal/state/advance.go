@@ -2,9 +2,17 @@
 
 package state
 
-// MaxAdvance is the highest number that a sequence counter can be advanced to.
-// It follows the last one of ten digits.
-const MaxAdvance = 10_000_000_000
+const (
+	// ElevenDigits is the first sequence number that ZooKeeper's clients misread.
+	ElevenDigits = 10_000_000_000
+
+	// fewNumbersLeft is the sequence number from which members warn of that.
+	fewNumbersLeft = ElevenDigits / 5 * 4
+
+	// MaxAdvance is the highest number that a sequence counter can be advanced
+	// to. Before FormatCounters it is ElevenDigits.
+	MaxAdvance = 1_000_000_000_000_000
+)
 
 // HasAdvance reports whether one of ops is an Advance, which needs
 // FormatAdvance.
@@ -20,7 +28,8 @@ func HasAdvance(ops []Op) bool {
 // checkAdvance requires the permission that raises the counter one child at a
 // time (DM-135).
 func (s *State) checkAdvance(d *draft, o *Op, sess *Session) (step, Code) {
-	if d.bounds.BadPath(o.Path) != "" || Reserved(o.Path) || o.N < 0 || o.N > MaxAdvance {
+	if d.bounds.BadPath(o.Path) != "" || Reserved(o.Path) || o.N < 0 || o.N > MaxAdvance ||
+		o.N > ElevenDigits && s.Format < FormatCounters {
 		return step{}, ErrBadArguments
 	}
 	n, ok := d.get(o.Path)

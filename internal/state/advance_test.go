@@ -14,7 +14,7 @@ func TestAdvanceOnlyRaisesTheCounter(t *testing.T) {
 	for _, row := range []struct {
 		next int64
 		want string
-	}{{0, "0000000000"}, {300_000_000, "0300000000"}, {5, "0300000001"}, {MaxAdvance, "10000000000"}} {
+	}{{0, "0000000000"}, {300_000_000, "0300000000"}, {5, "0300000001"}, {ElevenDigits, "10000000000"}, {MaxAdvance, "1000000000000000"}} {
 		if got := w.must(t, id, opAdvance("/s", row.next), child).Steps[1].Path; got != "/s/n-"+row.want {
 			t.Errorf("after advancing to %d: %s, want %v", row.next, got, "/s/n-"+row.want)
 		}
@@ -46,6 +46,15 @@ func TestAdvanceIsRefused(t *testing.T) {
 		before := w.sum
 		if code := w.code(id, opAdvance(row.path, row.next)); code != row.want || w.sum != before {
 			t.Errorf("%s to %d: %v, want %v and no change", row.path, row.next, code, row.want)
+		}
+	}
+}
+
+func TestAdvanceGoesBeyondTenDigitsInItsFormat(t *testing.T) {
+	for format, want := range map[uint64]Code{FormatCounters - 1: ErrBadArguments, FormatCounters: 0} {
+		w := newWorldOf(format)
+		if got := w.code(w.open(), opAdvance("/", ElevenDigits+1)); got != want {
+			t.Errorf("format %d: got %v, want %v", format, got, want)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func kindOf(raw []byte) RequestKind {
 	if len(raw) == 0 {
 		return 0
 	}
-	return RequestKind(raw[0] &^ byte(Wide))
+	return RequestKind(raw[0] &^ (byte(Wide) | tenDigitsBit))
 }
 
 // ErrFormat is wrapped by the errors about data that a newer release has
@@ -241,7 +241,11 @@ const (
 	ReqLocal                // a transaction of a local session
 	ReqNumbered             // a client's transaction, which takes effect at most once
 	ReqRelease              // an owner's lease has ended
+	ReqSweep                // many containers or TTL znodes, by the leader
 )
+
+// tenDigitsBit stands for Request.TenDigits in a request's first byte.
+const tenDigitsBit = 1 << 6
 
 // Request is one write: a transaction, or a change to a session or to the list of members.
 type Request struct {
@@ -253,6 +257,9 @@ type Request struct {
 	Ops   []Op   // ReqTxn, ReqLocal, ReqNumbered
 	Acked uint64 // ReqNumbered: the client has the outcomes up to this number
 
+	// TenDigits refuses a longer sequence number, which the client would misread.
+	TenDigits bool
+
 	Timeout  int64 // ReqOpen, ReqAttach: milliseconds
 	Password string
 	Name     string
@@ -260,9 +267,10 @@ type Request struct {
 	Limit    int64      // ReqOpen: ephemerals the session may own
 	Holder   Holder     // ReqOpen, ReqAttach
 
-	Term  uint64 // ReqExpire, ReqReap: the leadership that asks
+	Term  uint64 // ReqExpire, ReqReap, ReqSweep: the leadership that asks
 	Path  string // ReqReap
 	Token Token  // ReqReap
+	Sweep Sweep  // ReqSweep
 
 	Member Member // ReqMember
 	Addr   string // ReqClients
@@ -275,6 +283,9 @@ type Request struct {
 // AppendRequest encodes a request.
 func AppendRequest(b []byte, q *Request) []byte {
 	b = codec.AppendByte(b, byte(q.Kind)|byte(q.Bounds))
+	if q.TenDigits {
+		b[len(b)-1] |= tenDigitsBit
+	}
 	b = codec.AppendUvarint(b, uint64(q.Session))
 	if q.Kind == ReqOpen || q.Kind == ReqAttach { // earlier formats ignore this field of theirs
 		b = codec.AppendUvarint(b, uint64(q.Holder))
@@ -302,6 +313,9 @@ func AppendRequest(b []byte, q *Request) []byte {
 		b = codec.AppendUvarint(b, q.Term)
 		b = codec.AppendString(b, q.Path)
 		b = codec.AppendVarint(b, int64(q.Token))
+	case ReqSweep:
+		b = codec.AppendByte(codec.AppendUvarint(b, q.Term), byte(q.Sweep.Class))
+		b = codec.AppendVarint(codec.AppendVarint(b, q.Sweep.Since), q.Sweep.Before)
 	case ReqMember:
 		b = AppendMember(b, q.Member)
 	case ReqClients:
@@ -351,8 +365,9 @@ func ReadRequest(b []byte) (Request, bool) { return readRequest(b, []Op{}) }
 
 func readRequest(b []byte, room []Op) (q Request, ok bool) {
 	r := codec.NewReader(b)
-	q.Kind = kindOf(b)
-	q.Bounds, q.Session, q.AttachZxid = Bounds(r.Byte())&Wide, SessionID(r.Uvarint()), Zxid(r.Uvarint())
+	first := r.Byte()
+	q.Kind, q.Bounds, q.TenDigits = kindOf(b), Bounds(first)&Wide, first&tenDigitsBit != 0
+	q.Session, q.AttachZxid = SessionID(r.Uvarint()), Zxid(r.Uvarint())
 	switch q.Kind {
 	case ReqTxn, ReqLocal, ReqNumbered:
 		switch q.Kind {
@@ -382,6 +397,11 @@ func readRequest(b []byte, room []Op) (q Request, ok bool) {
 		q.Term = r.Uvarint()
 	case ReqReap:
 		q.Term, q.Path, q.Token = r.Uvarint(), r.String(), Token(r.Varint())
+	case ReqSweep:
+		q.Term, q.Sweep = r.Uvarint(), Sweep{Expiring(r.Byte()), r.Varint(), r.Varint()}
+		if q.Sweep.Class >= ExpiringClasses {
+			return q, false
+		}
 	case ReqMember:
 		q.Member = ReadMember(&r)
 	case ReqClients:

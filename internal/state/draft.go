@@ -10,6 +10,7 @@ import "github.com/zk/zk/internal/zkpath"
 type draft struct {
 	tree         *tree
 	bounds       Bounds
+	tenDigits    bool                 // as in Request
 	overlay      map[string]draftNode // changes of earlier operations; nil for a single one
 	parentWeight int                  // total Weight of the implicit parents
 	searches     map[string]*search   // of the claims so far, by queue
@@ -174,6 +175,12 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	}
 	out.path = o.Path
 	if o.Mode&Sequential != 0 {
+		if d.tenDigits && creates >= fewNumbersLeft {
+			s.RunsOut = dir
+		}
+		if d.tenDigits && creates >= ElevenDigits {
+			return step{}, ErrBadArguments
+		}
 		out.path = sequenceName(o.Path, creates)
 	}
 	if d.bounds.BadPath(out.path) != "" {

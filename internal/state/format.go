@@ -6,7 +6,7 @@ package state
 // a newer one stops, because skipping what the others apply would make it
 // diverge. Members write the state's current format, which all of them know
 // (D35).
-const NewestFormat = 9
+const NewestFormat = 10
 
 // Each constant is the first format with a behaviour. The comparisons with them
 // stay for good, because an old log must replay as it did.
@@ -55,4 +55,11 @@ const (
 
 	// formatDraining lets consumers drain a queue that is at a hard quota.
 	formatDraining = 9
+
+	// formatSweeps deletes many expired znodes with one request.
+	formatSweeps = 10
+
+	// FormatCounters handles the ends of counters. It has Request.TenDigits, lets
+	// Advance go beyond ten digits, and keeps session ids out of the local ones.
+	FormatCounters = 10
 )

@@ -93,6 +93,10 @@ func sampleCommands(t *testing.T, version int) {
 			line(fmt.Sprint("request-", q.Kind), AppendRequest(nil, &q))
 		}
 	}
+	if version >= formatSweeps {
+		line(fmt.Sprint("request-", ReqSweep), AppendRequest(nil, &Request{Kind: ReqSweep, Term: 2, Sweep: Sweep{ExpiringContainers, 300, 400}}))
+		line(fmt.Sprint("request-", ReqTxn), AppendRequest(nil, &Request{Kind: ReqTxn, TenDigits: true, Ops: sampleOps()[:1]}))
+	}
 	ops := sampleOps()
 	if version >= FormatClaims {
 		ops = append(ops, OpClaim("/q"), Op{Kind: Claim, Path: "/q", Null: true, ACL: ReadACL()})

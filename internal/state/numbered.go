@@ -87,7 +87,7 @@ func (sess *Session) numberedTxn(s *State, q *Request, st Stamp) ([]Result, Code
 	case len(h.kept) >= MaxKeptWrites || h.bytes > MaxKeptBytes:
 		return nil, ErrThrottled
 	}
-	steps, code := s.txn(q.Ops, q.Bounds, sess, st)
+	steps, code := s.txn(q, sess, st)
 	h.Last = q.Number
 	h.add(keptWrite{q.Number, Outcome{Zxid: s.Zxid, Code: code, Steps: steps}})
 	btreeOf(s.sessions).ReplaceOrInsert(&changed)

@@ -77,36 +77,3 @@ func (s *State) Size() size {
 
 // EachSession calls fn for the sessions in the order of their ids, until it returns false.
 func (s *State) EachSession(fn func(*Session) bool) { btreeOf(s.sessions).Ascend(fn) }
-
-// Overdue is a container or a TTL znode whose time is over.
-type Overdue struct {
-	Path  string
-	Token Token
-	TTL   bool
-}
-
-// Overdues scans a bounded number of containers and TTL znodes behind the path
-// after, and returns up to limit that are due. next is where to resume, or ""
-// at the end. now returns the current time for a znode that was last written at
-// mtime.
-func (s *State) Overdues(after string, limit int, now func(mtime int64) int64) (list []Overdue, next string) {
-	seen := 0
-	btreeOf(s.reapable).AscendGreaterOrEqual(Named(after), func(n *Znode) bool {
-		if n.Path() == after {
-			return true
-		}
-		if seen++; seen > 16*Chunk || len(list) == limit {
-			return false
-		}
-		next = n.Path()
-		if n.children() == nil && n.due(now(n.mtime)) &&
-			(s.Format >= formatParents || n.kind != nodeContainer || !n.written()) {
-			list = append(list, Overdue{n.Path(), Token(n.Czxid), n.kind == nodeTTL})
-		}
-		return true
-	})
-	if seen <= 16*Chunk && len(list) < limit {
-		next = ""
-	}
-	return list, next
-}

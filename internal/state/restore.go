@@ -153,7 +153,7 @@ func (s *State) ToFormat(format uint64) {
 	if format >= formatParents {
 		return
 	}
-	btreeOf(s.reapable).Ascend(func(n *Znode) bool {
+	Descendants(s.root, func(n *Znode) bool {
 		if n.kind == nodeParent {
 			s.update(n, func() { n.kind = nodeContainer })
 		}

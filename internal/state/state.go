@@ -59,6 +59,7 @@ type State struct {
 	Replaced *State      // what a backup took the place of
 	Taken    int64       // when that backup was made
 	TTLs     int64       // TTL znodes created
+	RunsOut  string      // a parent with few numbers left for a request with TenDigits
 	Journal  Journal     // for the change feed
 }
 
@@ -84,6 +85,16 @@ type Change struct {
 	// string, so it compares quickly.
 	Dir  string
 	tree *Znode // what was deleted with all below it
+}
+
+// DeletedPaths returns the paths of the deletions among Changes.
+func (s *State) DeletedPaths() (paths []string) {
+	for i := range s.Changes {
+		if c := &s.Changes[i]; c.Kind == Deleted {
+			paths = append(paths, c.Path)
+		}
+	}
+	return paths
 }
 
 // DeletesTree reports whether the change stands for those of descendants too.
@@ -201,6 +212,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	}
 	if !ok || q.Kind == ReqNumbered && s.Format < FormatClients ||
 		s.Format < FormatClaims && HasClaim(q.Ops) ||
+		s.Format < formatSweeps && q.Kind == ReqSweep ||
+		s.Format < FormatCounters && q.TenDigits ||
 		s.Format < FormatLarge && q.Bounds == Wide ||
 		s.Format < FormatAdvance && HasAdvance(q.Ops) { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
@@ -212,7 +225,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	case ReqLocal:
 		out.Code = ErrTooLarge
 		if q.Bounds.Fit(q.IDs) {
-			out.Steps, out.Code = s.txn(q.Ops, q.Bounds, &Session{IDs: q.IDs}, st)
+			out.Steps, out.Code = s.txn(&q, &Session{IDs: q.IDs}, st)
 		}
 	case ReqMember:
 		if out.Code = s.recordMember(q.Member); out.Code == 0 {
@@ -227,6 +240,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		}
 	case ReqReap:
 		out.Code = s.reap(&q)
+	case ReqSweep:
+		out.Code = s.sweep(&q)
 	case ReqPart:
 		out.Code = s.stage(&q, from)
 	case ReqRestore:
@@ -249,7 +264,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		}
 		switch q.Kind {
 		case ReqTxn:
-			out.Steps, out.Code = s.txn(q.Ops, q.Bounds, sess, st)
+			out.Steps, out.Code = s.txn(&q, sess, st)
 		case ReqNumbered:
 			out.Steps, out.Code = sess.numberedTxn(s, &q, st)
 		case ReqClose:
@@ -381,8 +396,16 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	return 0, id
 }
 
+// lastIDClock bounds the clock's part of a session id, whose 40 bits wrap in 2039.
+// It leaves 2^48 ids before the first local one.
+const lastIDClock = 1<<40 - 1<<32
+
 func (s *State) nextSessionID() SessionID {
-	s.lastID = max(s.lastID+1, SessionID(1<<56|s.Now&(1<<40-1)<<16))
+	clock := s.Now & (1<<40 - 1)
+	if s.Format >= FormatCounters {
+		clock = min(clock, lastIDClock)
+	}
+	s.lastID = max(s.lastID+1, SessionID(1<<56|clock<<16))
 	return s.lastID
 }
 
@@ -401,38 +424,6 @@ func (s *State) close(sess *Session) {
 			s.delete(n)
 		}
 	}
-}
-
-// reap deletes a container or TTL znode if it is still the one the leader saw
-// and still due (DM-81 to DM-84).
-func (s *State) reap(q *Request) Code {
-	n := s.nodes.get(q.Path)
-	switch {
-	case q.Term != s.Term:
-		return ErrUnavailable
-	case n == nil || Token(n.Czxid) != q.Token:
-		return ErrNoNode
-	case n.NumChildren() > 0:
-		return ErrNotEmpty
-	case !n.due(s.Now):
-		return ErrBadVersion
-	}
-	s.delete(n)
-	return 0
-}
-
-// neverUsedMillis is how long a container may wait for its first child.
-const neverUsedMillis = 300_000
-
-// due reports whether a childless container or TTL znode is to be reaped.
-func (c *Content) due(now int64) bool {
-	switch c.kind {
-	case nodeContainer, nodeParent:
-		return c.extra().creates > 0 || now-c.mtime > neverUsedMillis
-	case nodeTTL:
-		return now-c.mtime > c.extra().ttl
-	}
-	return false
 }
 
 func (s *State) delete(n *Znode) {
@@ -494,16 +485,17 @@ func (s *State) unlinkBelow(p *Znode) {
 }
 
 // txn performs all steps or none.
-func (s *State) txn(ops []Op, bounds Bounds, sess *Session, st Stamp) ([]Result, Code) {
+func (s *State) txn(q *Request, sess *Session, st Stamp) ([]Result, Code) {
+	ops := q.Ops
 	steps := slices.Grow(s.steps[:0], len(ops))[:len(ops)]
 	defer func() { s.steps = recycled(steps) }()
-	d := draft{tree: s.tree, bounds: bounds}
+	d := draft{tree: s.tree, bounds: q.Bounds, tenDigits: q.TenDigits}
 	if len(ops) > 1 || HasClaim(ops) {
 		d.overlay, d.searches = make(map[string]draftNode, len(ops)), map[string]*search{}
 	}
 	failed, code := s.checkAll(&d, ops, steps, sess, st)
 	if code == ErrQuotaExceeded && s.Format >= formatDraining && slices.ContainsFunc(ops, s.consumes) {
-		d = draft{tree: s.tree, bounds: bounds, overlay: map[string]draftNode{}, searches: map[string]*search{}}
+		d.overlay, d.searches, d.parentWeight = map[string]draftNode{}, map[string]*search{}, 0
 		st.Quota = false
 		if at, other := s.checkAll(&d, ops, steps, sess, st); other != 0 || d.fitsAsAWhole(steps) {
 			failed, code = at, other

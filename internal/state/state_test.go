@@ -653,3 +653,17 @@ func TestAttachDoesNotSaveAKilledSession(t *testing.T) {
 	}
 	w.must(t, id, OpCheck("/", AnyVersion)) // until it expires
 }
+
+// The clock's 40 bits in a session id wrap in September 2039.
+func TestSessionIDsOutlastTheirClock(t *testing.T) {
+	w, last := newWorld(), SessionID(0)
+	for _, w.Now = range []int64{1<<41 - 1, 1 << 41, 1<<41 + 1<<39} {
+		for range 1 << 17 {
+			id := w.nextSessionID()
+			if id <= last || id >= LocalID {
+				t.Fatalf("%v follows %v, want a higher id that is not a local one", id, last)
+			}
+			last = id
+		}
+	}
+}

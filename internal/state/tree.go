@@ -40,7 +40,7 @@ type tree struct {
 	OverSoft string // the last quota whose soft limit was exceeded; the caller resets it
 
 	owned    map[SessionID]*sorted[*Znode] // the ephemerals of each session, by path
-	reapable *sorted[*Znode]               // what may be reaped, by path
+	expiring [ExpiringClasses]deadlines    // childless containers and TTL znodes
 	quotas   map[string]bool               // paths with a limits znode (DM-72)
 	lengths  Lengths                       // of quotas
 	covered  Trail                         // of quotas
@@ -76,13 +76,13 @@ const (
 )
 
 func emptyTree() *tree {
-	free := newFreeList[*Znode](1024)
+	free, seed := newFreeList[*Znode](1024), maphash.MakeSeed()
 	return &tree{
-		nodes:          index{seed: maphash.MakeSeed()},
+		nodes:          index{seed: seed},
 		free:           free,
 		freeSequential: newFreeList[sequential](smallFreeList),
 		owned:          map[SessionID]*sorted[*Znode]{},
-		reapable:       newSorted(lessNode, free),
+		expiring:       [...]deadlines{{seed: seed}, {seed: seed}},
 		quotas:         map[string]bool{},
 		acls:           map[string]*AccessList{},
 		queues:         map[string]*queueIndex{},
@@ -117,6 +117,7 @@ func (t *tree) link(n, p *Znode) {
 	} else {
 		dir := p.ownExtra()
 		if dir.children == nil {
+			t.removeDeadline(p)
 			dir.children = newSorted(lessNode, t.free)
 		}
 		btreeOf(dir.children).ReplaceOrInsert(n)
@@ -138,7 +139,7 @@ func (t *tree) link(n, p *Znode) {
 		btreeOf(set).ReplaceOrInsert(n)
 		t.ephemerals++
 	case nodeContainer, nodeTTL, nodeParent:
-		btreeOf(t.reapable).ReplaceOrInsert(n)
+		t.addDeadline(n)
 	}
 	if root, ok := quotaRoot(n.Path(), LimitsName); ok {
 		t.setQuota(root, true)
@@ -146,11 +147,13 @@ func (t *tree) link(n, p *Znode) {
 }
 
 // update runs change, which changes n's content. It keeps the old content for
-// open views, and the digest up to date.
+// open views, and the digest and the deadlines up to date.
 func (t *tree) update(n *Znode, change func()) {
 	t.vers.keep(n)
 	t.sum -= n.hash()
+	t.removeDeadline(n)
 	change()
+	t.addDeadline(n)
 	t.sum += n.hash()
 }
 
@@ -224,7 +227,7 @@ func (t *tree) set(n *Znode, data string, null bool, zxid Zxid, now int64) {
 	diff := int64(len(data) - len(n.Data()))
 	t.bytes += diff
 	t.update(n, func() {
-		t.makePersistent(n)
+		n.makePersistent()
 		n.write(data, null)
 		n.Version = nextVersion(n.Version)
 		n.Mzxid, n.mtime = zxid, now
@@ -234,10 +237,9 @@ func (t *tree) set(n *Znode, data string, null bool, zxid Zxid, now int64) {
 
 // makePersistent turns an implicit parent that is written to into a persistent
 // znode, because a client now relies on it (DM-88).
-func (t *tree) makePersistent(n *Znode) {
+func (n *Znode) makePersistent() {
 	if n.kind == nodeParent {
 		n.kind = nodePersistent
-		btreeOf(t.reapable).Delete(n)
 	}
 }
 
@@ -246,7 +248,7 @@ func (t *tree) makePersistent(n *Znode) {
 // parent becomes one, and becomes persistent if it was written to.
 func (t *tree) markImplicitParents() {
 	var parents []*Znode
-	btreeOf(t.reapable).Ascend(func(n *Znode) bool {
+	Descendants(t.root, func(n *Znode) bool {
 		if n.kind == nodeContainer && (n.written() || n.Data() == "" && !n.Null) {
 			parents = append(parents, n)
 		}
@@ -256,7 +258,7 @@ func (t *tree) markImplicitParents() {
 		t.update(n, func() {
 			n.kind = nodeParent
 			if n.written() {
-				t.makePersistent(n)
+				n.makePersistent()
 			}
 		})
 	}
@@ -265,7 +267,7 @@ func (t *tree) markImplicitParents() {
 // setACL changes the list and its version, nothing else (DM-32).
 func (t *tree) setACL(n *Znode, acl []ACL) {
 	t.update(n, func() {
-		t.makePersistent(n)
+		n.makePersistent()
 		x := n.ownExtra()
 		t.aclBytes -= x.acl.size()
 		t.dropACL(x.acl)
@@ -310,7 +312,7 @@ func (t *tree) unlink(n *Znode) {
 		}
 		t.ephemerals--
 	case nodeContainer, nodeTTL, nodeParent:
-		btreeOf(t.reapable).Delete(n)
+		t.removeDeadline(n)
 	}
 	t.dropACL(n.ACL())
 	t.vers.deleted(n)

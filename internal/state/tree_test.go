@@ -72,7 +72,9 @@ func invariants(s *State) error {
 			owned[n.extra().owner] = append(owned[n.extra().owner], path)
 			ephemerals++
 		case nodeContainer, nodeTTL, nodeParent:
-			reapable = append(reapable, path)
+			if n.NumChildren() == 0 {
+				reapable = append(reapable, path)
+			}
 		}
 		if strings.HasPrefix(path, "/zookeeper/quota/") && strings.HasSuffix(path, "/zookeeper_limits") && path != "/zookeeper/quota/zookeeper_limits" {
 			quotas[strings.TrimSuffix(strings.TrimPrefix(path, "/zookeeper/quota"), "/zookeeper_limits")] = true
@@ -144,7 +146,7 @@ func invariants(s *State) error {
 		}
 	}
 	slices.Sort(reapable)
-	if got := inOrder(s.reapable); !slices.Equal(got, reapable) {
+	if got := s.withDeadlines(); !slices.Equal(got, reapable) {
 		return fmt.Errorf("reapable %q, want %q", got, reapable)
 	}
 	if !maps.Equal(s.quotas, quotas) {

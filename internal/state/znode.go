@@ -173,6 +173,10 @@ func (c *Content) Stat() Stat {
 	}
 }
 
+// Uncounted returns how many creations of children Stat's Cversion has lost by
+// overflowing.
+func (c *Content) Uncounted() int64 { return c.extra().creates &^ (1<<31 - 1) }
+
 // bytes returns the length of the path and the data.
 func (c *Content) bytes() int64 { return int64(len(c.text) + len(c.extra().data)) }
 

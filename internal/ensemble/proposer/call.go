@@ -16,7 +16,7 @@ type Call struct {
 	Done chan struct{} // closed when the fields below are set
 	Out  state.Outcome
 	Err  error
-	Gone []string // the ephemerals of a session that it has ended, for the audit log
+	Gone []string // what it has swept, or the ephemerals of a session that it has ended
 
 	admitted bool // there is space for it; belongs to the proposer's goroutine
 	batched  bool // it may be applied from here on

@@ -3,11 +3,14 @@
 package cli
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
 	"testing"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
@@ -41,5 +44,48 @@ func TestRecoverServesFromOneMember(t *testing.T) {
 	}
 	if r := zkctl(t, "", "recover", filepath.Join(dir, "m1"), filepath.Join(dir, "newer")); r.code != exit.NodeExists {
 		t.Fatalf("got %+v, want exit code %d", r, exit.NodeExists)
+	}
+}
+
+// These are the steps of "The ensemble's time is ahead" in troubleshooting.md.
+func TestWayBackFromATimeInTheFuture(t *testing.T) {
+	t.Parallel()
+	ctx, dir := t.Context(), t.TempDir()
+	in := func(name string) string { return filepath.Join(dir, name) }
+	run := func(args ...string) string {
+		t.Helper()
+		r := zkctl(t, "", args...)
+		if r.code != exit.OK {
+			t.Fatalf("%q: got %+v, want success", args, r)
+		}
+		return r.out
+	}
+	m, err := zk.Open(ctx, zk.Config{Dir: in("old"), Now: func() time.Time { return time.Now().AddDate(1, 0, 0) }})
+	must(t, err)
+	defer m.Close()
+	s, err := m.Session(ctx)
+	must(t, err)
+	old, err := s.Create(ctx, "/kept", nil, zk.Persistent)
+	must(t, err)
+	var tree bytes.Buffer
+	_, err = m.Backup(ctx, &tree)
+	must(t, errors.Join(err, os.WriteFile(in("tree"), tree.Bytes(), 0o600), m.Close()))
+
+	_, addr := serve(t, "--dir", in("old"))
+	run("--server", addr, "create", "/seed", "")
+	run("--server", addr, "backup", in("seed"), "/seed")
+	run("recover", "--id", "a", in("seed"), in("new"))
+	p, addr := serve(t, "--dir", in("new"))
+	run("--server", addr, "restore", in("tree"))
+	p.end(os.Interrupt)
+
+	m, err = zk.Open(ctx, zk.Config{Dir: in("new")})
+	must(t, err)
+	defer m.Close()
+	s, err = m.Session(ctx)
+	must(t, err)
+	_, st, err := s.Get(ctx, "/kept")
+	if err != nil || st.Czxid <= old.Stat.Czxid || time.Until(s.Now()) > time.Minute {
+		t.Errorf("got %+v, %v at %v, want a zxid above %v, and today's date", st, err, s.Now(), old.Stat.Czxid)
 	}
 }

@@ -82,7 +82,7 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags.BoolVar(&f.EnforceQuota, "enforce-quota", false, "refuse writes that go over a hard quota")
 	limitFlags(flags, f)
 	flags.DurationVar(&f.ReapInterval, "container-check-interval", time.Minute,
-		"how often to look for empty containers and expired TTL znodes")
+		"how often to look for empty containers")
 	flags.StringSliceVar(&f.Words, "words", nil, "four-letter words to answer, or * for all (default srvr, "+
 		"isro with --read-only-mode, and all with --dev-cluster)")
 	flags.BoolVar(&f.ReadOnly, "read-only-mode", false,

@@ -104,8 +104,8 @@ func (p *Dump) Backup(w io.Writer) error {
 // Export writes the znodes for people to read and edit.
 func (p *Dump) Export(w io.Writer) error { return backup.Export(w, p.sorted()) }
 
-// countCreates returns how many children a znode has ever had. Cversion counts
-// their creations and deletions, and may have overflowed.
+// countCreates returns how many children a znode has ever had, modulo 2^31.
+// Cversion counts their creations and deletions.
 func countCreates(st zk.Stat) int64 { return int64(uint32(st.Cversion+int32(st.NumChildren)) / 2) }
 
 // Len returns the number of znodes.
@@ -334,7 +334,7 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 		case errs[i] != nil:
 			return errs[i]
 		}
-		z := &Record{Path: path, Data: r.Data, ACL: lists[i].acl, Creates: countCreates(r.Stat)}
+		z := &Record{Path: path, Data: r.Data, ACL: lists[i].acl, Creates: r.Uncounted + countCreates(r.Stat)}
 		if p.acls != nil {
 			p.acls[path] = lists[i]
 		}

@@ -1,0 +1,171 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/zktest"
+)
+
+// expiring returns n creates of sequential znodes with a TTL.
+func expiring(n int, ttl time.Duration) (ops []zk.Op) {
+	for range n {
+		ops = append(ops, zk.OpCreate("/ttl-", nil, zk.Sequential).WithTTL(ttl))
+	}
+	return ops
+}
+
+// wantsLifetime creates a TTL znode, calls meanwhile, and fails unless the znode
+// goes within a second of its time.
+func wantsLifetime(t *testing.T, ctx context.Context, s *zk.Session, ttl time.Duration, meanwhile func()) {
+	t.Helper()
+	began := time.Now()
+	made, err := s.Txn(ctx, expiring(1, ttl)...)
+	must(t, err)
+	_, _, gone, err := s.GetW(ctx, made[0].Path)
+	must(t, err)
+	meanwhile()
+	ev := <-gone
+	if late := time.Since(began) - ttl; ev.Type != zk.EventDeleted || late < 0 || late > time.Second {
+		t.Errorf("got %v, %v late, want a deletion within a second", ev, late)
+	}
+}
+
+// wantsWarning fails unless Health has a warning with text, or none for "".
+func wantsWarning(t *testing.T, ctx context.Context, m *zk.Member, text string) {
+	t.Helper()
+	if w := m.Health(ctx).Warning; (w == nil) != (text == "") || !strings.Contains(fmt.Sprint(w), text) {
+		t.Errorf("the warning is %v, want %q", w, text)
+	}
+}
+
+// attention counts the warnings in a log.
+type attention struct{ atomic.Int64 }
+
+func (a *attention) Write(p []byte) (int, error) {
+	a.Add(int64(strings.Count(string(p), "attention needed")))
+	return len(p), nil
+}
+
+func TestTTLIsPunctualAcrossLeadersAndWrongClocks(t *testing.T) {
+	var wrong atomic.Int64
+	var logged attention
+	base := zk.Config{
+		Now:    func() time.Time { return time.Now().Add(time.Duration(wrong.Load())) },
+		Logger: slog.New(slog.NewTextHandler(&logged, nil)),
+	}
+	bubble(t, 4, zktest.Config{Base: base, NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		const year = 365 * 24 * time.Hour
+		m := c.Member(3)
+		s := session(t, ctx, m)
+		idleThenFailOver := func() {
+			time.Sleep(8 * time.Second)
+			must(t, c.Member(leader(t, ctx, c)).TransferLeadership(ctx, ""))
+		}
+		day, err := s.Txn(ctx, expiring(1, 24*time.Hour)...)
+		must(t, err)
+		wantsLifetime(t, ctx, s, 15*time.Second, idleThenFailOver)
+		wantsWarning(t, ctx, m, "")
+		wantsLifetime(t, ctx, s, 15*time.Second, func() {
+			wrong.Store(int64(year))
+			time.Sleep(5 * time.Second)
+			if ahead := time.Until(s.Now()); ahead < year-time.Second {
+				t.Errorf("an idle member is %v ahead, want it to know of the jump", ahead)
+			}
+			wrong.Store(0)
+		})
+		wantsLifetime(t, ctx, s, 15*time.Second, idleThenFailOver)
+		wantsWarning(t, ctx, m, "8760h0m0s ahead")
+		if _, _, err := s.Get(ctx, day[0].Path); err != nil || logged.Load() != 4 {
+			t.Errorf("got %v and %d log lines, want the older znode, and a line from each member", err, logged.Load())
+		}
+	})
+}
+
+// With slow disks each commit takes a full batch from every member. The leader has
+// only one batch of its own to match them all.
+func TestExpiryKeepsUpWithAllMembers(t *testing.T) {
+	testsize.LongOnly(t, "it creates several hundred thousand znodes")
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		var writers sync.WaitGroup
+		end := time.Now().Add(4 * time.Second)
+		for i := range 24 {
+			s := session(t, ctx, c.Member(i%3))
+			writers.Go(func() {
+				for time.Now().Before(end) {
+					if _, err := s.Txn(ctx, expiring(500, time.Millisecond)...); err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+			c.SlowDisk(i%3, 50*time.Millisecond)
+		}
+		writers.Wait()
+		if st := c.Member(leader(t, ctx, c)).Stats(); int64(st.Znodes) > st.TTLCreated/4 {
+			t.Errorf("%d of %d znodes are left, want at most those of the last second", st.Znodes, st.TTLCreated)
+		}
+	})
+}
+
+func TestExpiryBacklogIsReported(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		_, err := session(t, ctx, m).Txn(ctx, expiring(1000, time.Second)...)
+		must(t, err)
+		c.StallDisk(0, 8*time.Second)
+		time.Sleep(7 * time.Second)
+		wantsWarning(t, ctx, m, "backlog for 6s")
+		time.Sleep(3 * time.Second)
+		if st := m.Stats(); st.ExpiryLag != 0 || st.TTLReaped != 1000 {
+			t.Errorf("the lag is %v after %d deletions, want 0 after 1000", st.ExpiryLag, st.TTLReaped)
+		}
+	})
+}
+
+// certifiedTransport claims to have a certificate.
+type certifiedTransport struct {
+	zk.Transport
+	cert *atomic.Pointer[x509.Certificate]
+}
+
+func (c certifiedTransport) Certificates(context.Context) []*x509.Certificate {
+	return []*x509.Certificate{c.cert.Load()}
+}
+
+func TestMemberWarnsBeforeItsCertificateExpires(t *testing.T) {
+	var cert atomic.Pointer[x509.Certificate]
+	renew := func() {
+		cert.Store(&x509.Certificate{DNSNames: []string{"m0"}, NotBefore: time.Now(), NotAfter: time.Now().Add(100 * time.Second)})
+	}
+	configure := func(_ int, cfg *zk.Config) {
+		renew()
+		cfg.Transport = certifiedTransport{cfg.Transport, &cert}
+	}
+	bubble(t, 1, zktest.Config{Configure: configure}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m, end := c.Member(0), cert.Load().NotAfter
+		time.Sleep(time.Until(end) - 21*time.Second)
+		wantsWarning(t, ctx, m, "")
+		time.Sleep(2 * time.Second)
+		wantsWarning(t, ctx, m, `"m0" expires`)
+		time.Sleep(20 * time.Second)
+		wantsWarning(t, ctx, m, `"m0" has expired`)
+		renew()
+		time.Sleep(time.Minute)
+		wantsWarning(t, ctx, m, "")
+		if got, want := m.Stats().CertificateEnd, cert.Load().NotAfter; !got.Equal(want) {
+			t.Errorf("CertificateEnd is %v, want %v", got, want)
+		}
+	})
+}

@@ -1,0 +1,139 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package state
+
+import "math"
+
+const (
+	// neverUsedMillis is how long a container may wait for its first child.
+	neverUsedMillis = 300_000
+
+	// sweepSize is how many znodes one ReqSweep deletes at most.
+	sweepSize = 256
+)
+
+// Expiring is a class of znodes that the leader deletes.
+type Expiring uint8
+
+// The classes.
+const (
+	ExpiringTTL Expiring = iota
+	ExpiringContainers
+	ExpiringClasses // how many there are
+)
+
+// Sweep selects the due znodes of a class that were written at Since or later, and
+// whose deadline is before Before. It does not name them, so deleting znodes takes
+// far less of the log than creating them.
+type Sweep struct {
+	Class         Expiring
+	Since, Before int64
+}
+
+// Sweeps reports whether a request is a ReqSweep.
+func Sweeps(raw []byte) bool { return kindOf(raw) == ReqSweep }
+
+// deadline returns the time after which a childless znode is due (DM-81, DM-82).
+func (c *Content) deadline() int64 {
+	switch {
+	case c.kind == nodeTTL:
+		return c.mtime + c.extra().ttl
+	case c.kind != nodeContainer && c.kind != nodeParent:
+		return math.MaxInt64
+	case c.extra().creates > 0:
+		return math.MinInt64
+	}
+	return c.mtime + neverUsedMillis
+}
+
+// deadlinesOf returns where n belongs as it is now, or nil if it cannot expire.
+func (t *tree) deadlinesOf(n *Znode) *deadlines {
+	switch {
+	case n.kind == nodePersistent || n.kind == nodeEphemeral || n.children() != nil:
+		return nil
+	case n.kind == nodeTTL:
+		return &t.expiring[ExpiringTTL]
+	}
+	return &t.expiring[ExpiringContainers]
+}
+
+func (t *tree) addDeadline(n *Znode) {
+	if x := t.deadlinesOf(n); x != nil {
+		x.add(n)
+	}
+}
+
+func (t *tree) removeDeadline(n *Znode) {
+	if x := t.deadlinesOf(n); x != nil {
+		x.remove(n)
+	}
+}
+
+// DeadlinesSet counts how often a znode of a class has got a deadline. The count is
+// not replicated, and begins again when the state is replaced.
+func (t *tree) DeadlinesSet(class Expiring) int64 { return t.expiring[class].added }
+
+// Reaps returns the requests that delete about limit due znodes of a class, and
+// whether more are due. The requests fit into one batch, and lack their Term. now
+// returns the present time for a znode that was last written at mtime.
+func (s *State) Reaps(class Expiring, limit int, now func(mtime int64) int64) (list []Request, more bool) {
+	room := 0 // in the last sweep
+	s.expiring[class].eachDue(now, func(n *Znode, now int64) bool {
+		switch {
+		case s.Format < formatParents && n.kind == nodeContainer && n.written():
+			return true
+		case room > 0 && list[len(list)-1].Sweep.Before == now:
+			room--
+		case limit <= 0 || len(list) == MaxBatchRequests:
+			more = true
+		case s.Format < formatSweeps:
+			list = append(list, Request{Kind: ReqReap, Path: n.Path(), Token: Token(n.Czxid)})
+		default:
+			list = append(list, Request{Kind: ReqSweep, Sweep: Sweep{class, n.mtime, now}})
+			room = sweepSize - 1
+		}
+		limit--
+		return !more
+	})
+	return list, more
+}
+
+// sweep deletes the first znodes that a ReqSweep selects (DM-83).
+func (s *State) sweep(q *Request) Code {
+	if q.Term != s.Term {
+		return ErrUnavailable
+	}
+	now := func(mtime int64) int64 {
+		if mtime < q.Sweep.Since {
+			return math.MinInt64
+		}
+		return min(q.Sweep.Before, s.Now)
+	}
+	due := make([]*Znode, 0, sweepSize)
+	s.expiring[q.Sweep.Class].eachDue(now, func(n *Znode, _ int64) bool {
+		due = append(due, n)
+		return len(due) < sweepSize
+	})
+	for _, n := range due {
+		s.delete(n)
+	}
+	return 0
+}
+
+// reap deletes a container or TTL znode if it is still the one the leader saw
+// and still due (DM-81 to DM-84).
+func (s *State) reap(q *Request) Code {
+	n := s.nodes.get(q.Path)
+	switch {
+	case q.Term != s.Term:
+		return ErrUnavailable
+	case n == nil || Token(n.Czxid) != q.Token:
+		return ErrNoNode
+	case n.NumChildren() > 0:
+		return ErrNotEmpty
+	case n.deadline() >= s.Now:
+		return ErrBadVersion
+	}
+	s.delete(n)
+	return 0
+}

@@ -44,7 +44,7 @@ const (
 
 	// What the format can hold.
 	maxGroupSize = 1 << 30 // an offset must fit below sealFollowed
-	maxSegment   = math.MaxUint32
+	maxSegment   = math.MaxInt64
 	maxIndex     = math.MaxInt64
 )
 
@@ -60,7 +60,7 @@ func segmentName(n uint64) string { return strconv.FormatUint(n, 10) + segmentSu
 
 // segmentNumber returns the number in a segment's name, 0 if it is none.
 func segmentNumber(name string) uint64 {
-	n, err := strconv.ParseUint(strings.TrimSuffix(name, segmentSuffix), 10, 32)
+	n, err := strconv.ParseUint(strings.TrimSuffix(name, segmentSuffix), 10, 63)
 	if err != nil || segmentName(n) != name {
 		return 0
 	}

@@ -164,3 +164,13 @@ func TestUnreadableEntriesAreRefused(t *testing.T) {
 		t.Error("there is a segment after the last")
 	}
 }
+
+// Large values at full speed fill 2^32 segments in ten years.
+func TestSegmentNumbersGoBeyond32Bits(t *testing.T) {
+	_, blank := newBlankSegment(math.MaxUint32, smallSegment)
+	disk := put(map[string][]byte{segmentName(math.MaxUint32): append(blank, make([]byte, smallSegment-len(blank))...)})
+	_, want := appended(t, disk, smallSegment, 3, 2*smallSegment/3)
+	if log, err := reopened(t, put(disk.files())); err != nil || len(log) != 3 || !same(log, want) {
+		t.Errorf("%d entries, %v; want the 3 that were stored", len(log), err)
+	}
+}

@@ -57,7 +57,10 @@ type Segments struct {
 }
 
 // entryLocation is where an entry is.
-type entryLocation struct{ segment, at, size uint32 }
+type entryLocation struct {
+	segment  uint64
+	at, size uint32
+}
 
 var _ raft.LogStore = (*Segments)(nil)
 
@@ -80,7 +83,7 @@ func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 			if len(g.locations) == 0 {
 				g.first = l.Index
 			}
-			g.locations = append(g.locations, entryLocation{uint32(segment), uint32(end - at), uint32(at - r.Len())})
+			g.locations = append(g.locations, entryLocation{segment, uint32(end - at), uint32(at - r.Len())})
 		}
 	case bodyDeletion:
 		g.replayDeletion(r.Uvarint(), r.Uvarint(), segment)
@@ -113,7 +116,7 @@ func (g *Segments) replayDeletion(from, to, segment uint64) {
 		n = min(min(to, maxIndex)+1-g.first, n)
 		g.locations, g.first = g.locations[n:], g.first+n
 		if len(g.locations) > 0 {
-			g.needed = uint64(g.locations[0].segment)
+			g.needed = g.locations[0].segment
 		}
 	}
 }
@@ -316,7 +319,7 @@ func (g *Segments) GetLog(index uint64, l *raft.Log) (err error) {
 		return raft.ErrLogNotFound
 	}
 	p := g.locations[index-g.first]
-	if n := uint64(p.segment); n != g.from {
+	if n := p.segment; n != g.from {
 		if g.reader != nil {
 			g.reader.Close()
 		}

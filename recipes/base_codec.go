@@ -53,40 +53,6 @@ func (Raw) Encode(b []byte) ([]byte, error) { return b, nil }
 // Decode returns b.
 func (Raw) Decode(b []byte) ([]byte, error) { return b, nil }
 
-// withUnknown copies into next the JSON fields of stored that the Go type does
-// not know, so that an older program keeps what a newer one wrote. known is
-// stored after a round trip through the type. Arrays are not merged.
-func withUnknown(stored, known, next json.RawMessage) json.RawMessage {
-	var was, knew, now map[string]json.RawMessage
-	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil ||
-		json.Unmarshal(next, &now) != nil || now == nil {
-		return next
-	}
-	changed := false
-	for name, value := range was {
-		k, found := field(knew, name)
-		n, stays := field(now, name)
-		switch {
-		case found && stays:
-			value = withUnknown(value, knew[k], now[n])
-			if bytes.Equal(value, now[n]) {
-				continue
-			}
-		case found || stays: // the update removed or set it
-			continue
-		default:
-			n = name
-		}
-		now[n], changed = value, true
-	}
-	if changed {
-		if all, err := json.Marshal(now); err == nil {
-			return all
-		}
-	}
-	return next
-}
-
 // field finds a field as package json does: by its name, or by one that differs
 // in the case of letters alone.
 func field(fields map[string]json.RawMessage, name string) (string, bool) {

@@ -208,10 +208,18 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 // Nothing can come in between. fn runs on the caller's goroutine, and several
 // times if others interfere or if it refuses, so it should do nothing else. If
 // fn returns an error, nothing is changed, and Update returns that error. It
-// was made from a value that was current after the call began. With the codec
-// JSON, fields that T does not know stay as they are, so an older program loses
-// nothing that a newer one has stored. Other errors: the codec's, *DecodeError
-// for the stored data, and those of every write.
+// was made from a value that was current after the call began. Other errors:
+// the codec's, *DecodeError for the stored data, and those of every write.
+//
+// With the codec JSON, fields that T does not know stay as they are, at any depth.
+// So an older program keeps what a newer one has stored. They go only with their
+// object, if fn removes that, or empties one that is tagged omitzero.
+//
+// An element of a list keeps them wherever fn moves it. If fn also changes the
+// element, it is recognised by its key: the first string field that differs among
+// all elements, or else the first such number. Failing that it is recognised by
+// its index, if the list has the same length and no element has moved. Any other
+// element is new.
 func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err error) {
 	if _, err := session(ctx, v.Session, "update value", v.Path); err != nil {
 		return x, err

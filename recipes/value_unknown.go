@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+)
+
+// withUnknown copies into next the JSON fields of stored that the Go type does
+// not know, so that an older program keeps what a newer one wrote. known is
+// stored after a round trip through the type.
+func withUnknown(stored, known, next json.RawMessage) json.RawMessage {
+	switch {
+	case bytes.Equal(stored, known):
+		return next
+	case bytes.HasPrefix(next, []byte("{")):
+		return objectWithUnknown(stored, known, next)
+	case bytes.HasPrefix(next, []byte("[")):
+		return listWithUnknown(stored, known, next)
+	}
+	return next
+}
+
+func objectWithUnknown(stored, known, next json.RawMessage) json.RawMessage {
+	var was, knew, now map[string]json.RawMessage
+	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil {
+		return next
+	}
+	changed := false
+	for name, value := range was {
+		if k, found := field(knew, name); found {
+			if now[k] == nil { // the update has removed it
+				continue
+			}
+			name, value = k, withUnknown(value, knew[k], now[k])
+		} else if n, set := field(now, name); set { // the type had omitted it as empty
+			name, value = n, withUnknown(value, json.RawMessage("{}"), now[n])
+		}
+		changed = changed || !bytes.Equal(value, now[name])
+		now[name] = value
+	}
+	if changed {
+		if all, err := json.Marshal(now); err == nil {
+			return all
+		}
+	}
+	return next
+}
+
+func listWithUnknown(stored, known, next json.RawMessage) json.RawMessage {
+	var was, knew, now []json.RawMessage
+	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil {
+		return next
+	}
+	storedAt := origins(was, knew) // a type's own decoder may sort or filter
+	for i, k := range origins(knew, now) {
+		if k >= 0 && storedAt[k] >= 0 {
+			now[i] = withUnknown(was[storedAt[k]], knew[k], now[i])
+		}
+	}
+	if all, err := json.Marshal(now); err == nil {
+		return all
+	}
+	return next
+}
+
+// origins returns for each element of after its index in before, or -1 if it is
+// new. Value.Update has the rules.
+func origins(before, after []json.RawMessage) []int {
+	p := pairing{origin: slices.Repeat([]int{-1}, len(after)), taken: make([]bool, len(before))}
+	inPlace := len(before) == len(after)
+	for i := range after {
+		if inPlace && bytes.Equal(before[i], after[i]) {
+			p.origin[i], p.taken[i] = i, true
+		}
+	}
+	p.pairEqual(before, after)
+	if slices.Contains(p.origin, -1) {
+		p.pairEqual(elementKeys(before, after))
+	}
+	for i, from := range p.origin {
+		inPlace = inPlace && (from == i || from < 0)
+	}
+	if inPlace {
+		for i := range p.origin {
+			p.origin[i] = i
+		}
+	}
+	return p.origin
+}
+
+// pairing relates the elements of a list to those of its earlier version.
+type pairing struct {
+	origin []int  // of each element; -1 if it has none yet
+	taken  []bool // the earlier element is an origin
+}
+
+// pairEqual pairs the remaining elements for which the given texts are equal.
+func (p pairing) pairEqual(before, after []json.RawMessage) {
+	free := map[string][]int{}
+	for i, text := range before {
+		if !p.taken[i] {
+			free[string(text)] = append(free[string(text)], i)
+		}
+	}
+	for i, text := range after {
+		if same := free[string(text)]; p.origin[i] < 0 && len(same) > 0 {
+			p.origin[i], p.taken[same[0]] = same[0], true
+			free[string(text)] = same[1:]
+		}
+	}
+}
+
+// elementKeys returns the values of the first field that tells the elements of
+// each list apart, or nil if there is none. after is not empty.
+func elementKeys(before, after []json.RawMessage) (old, now []json.RawMessage) {
+	was, is := objectsOf(before), objectsOf(after)
+	for _, name := range keyFields(after[0]) {
+		if old, now = distinctValues(was, name), distinctValues(is, name); old != nil && now != nil {
+			return old, now
+		}
+	}
+	return nil, nil
+}
+
+// objectsOf decodes a list of objects. It returns nil for any other list.
+func objectsOf(list []json.RawMessage) []map[string]json.RawMessage {
+	objects := make([]map[string]json.RawMessage, len(list))
+	for i, text := range list {
+		if json.Unmarshal(text, &objects[i]) != nil {
+			return nil
+		}
+	}
+	return objects
+}
+
+// keyFields returns the names of an object's strings in their order, and then
+// those of its numbers.
+func keyFields(object json.RawMessage) []string {
+	d := json.NewDecoder(bytes.NewReader(object))
+	if open, _ := d.Token(); open != json.Delim('{') {
+		return nil
+	}
+	var texts, numbers []string
+	for d.More() {
+		token, _ := d.Token()
+		name, ok := token.(string)
+		var value any
+		if !ok || d.Decode(&value) != nil {
+			break
+		}
+		switch value.(type) {
+		case string:
+			texts = append(texts, name)
+		case float64:
+			numbers = append(numbers, name)
+		}
+	}
+	return append(texts, numbers...)
+}
+
+// distinctValues returns a field of each object, or nil if two have the same.
+func distinctValues(objects []map[string]json.RawMessage, name string) (values []json.RawMessage) {
+	seen := map[string]bool{}
+	for _, object := range objects {
+		value := object[name]
+		if seen[string(value)] {
+			return nil
+		}
+		seen[string(value)] = true
+		values = append(values, value)
+	}
+	return values
+}

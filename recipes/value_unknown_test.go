@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"encoding/json"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// VAL-S6. The older program does not know the field X.
+func TestUpdateKeepsUnknownFieldsAtAnyDepth(t *testing.T) {
+	type host struct {
+		N int    `json:",omitempty"`
+		H string `json:",omitempty"`
+	}
+	type old struct {
+		L    []host              `json:",omitempty"`
+		M    map[string]host     `json:",omitempty"`
+		Deep map[string][][]host `json:",omitempty"`
+		S    host                `json:",omitzero"`
+	}
+	const two = `{"L":[{"N":1,"H":"a","X":"a"},{"N":2,"H":"b","X":"b"}]}`
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		for _, row := range []struct {
+			name, before string
+			change       func(*old)
+			after        string
+		}{
+			{"untouched", two, func(*old) {}, two},
+			{"reversed", two, func(o *old) { slices.Reverse(o.L) }, `{"L":[{"N":2,"H":"b","X":"b"},{"N":1,"H":"a","X":"a"}]}`},
+			{"numbers swapped", two, func(o *old) { o.L[0].N, o.L[1].N = 2, 1 }, `{"L":[{"N":2,"H":"a","X":"a"},{"N":1,"H":"b","X":"b"}]}`},
+			{"moved and changed", two, func(o *old) { o.L = []host{{1, "b"}} }, `{"L":[{"N":1,"H":"b","X":"b"}]}`},
+			{"one goes and one comes", two, func(o *old) { o.L = []host{o.L[1], {1, "c"}} }, `{"L":[{"N":2,"H":"b","X":"b"},{"N":1,"H":"c"}]}`},
+			{"renamed", two, func(o *old) { o.L[0].H = "c" }, `{"L":[{"N":1,"H":"c","X":"a"},{"N":2,"H":"b","X":"b"}]}`},
+			{"emptied", two, func(o *old) { o.L = nil }, `{}`},
+			{"a number is the key", `{"L":[{"N":1,"H":"a"},{"N":2,"H":"a","X":2}]}`, func(o *old) { o.L = []host{{2, "b"}} }, `{"L":[{"N":2,"H":"b","X":2}]}`},
+			{"twins", `{"L":[{"X":1},{"X":2}]}`, func(o *old) { o.L[0].N++ }, `{"L":[{"N":1,"X":1},{"X":2}]}`},
+			{"twins move", `{"L":[{"H":"a"},{"X":1},{"X":2}]}`, func(o *old) { o.L = o.L[1:] }, `{"L":[{"X":1},{"X":2}]}`},
+			{"lists in a map", `{"Deep":{"k":[[{"h":"a","X":1}]]}}`, func(o *old) { o.Deep["k"][0][0].N++ }, `{"Deep":{"k":[[{"N":1,"H":"a","X":1}]]}}`},
+			{"keys differ in case", `{"M":{"k":{"X":1},"K":{"Y":2}}}`, func(o *old) { delete(o.M, "k") }, `{"M":{"K":{"Y":2}}}`},
+			{"a struct that was omitted", `{"S":{"X":1}}`, func(o *old) { o.S.N++ }, `{"S":{"N":1,"X":1}}`},
+		} {
+			raw := recipes.NewValue[string](s, "/v")
+			must(t, raw.Set(ctx, row.before))
+			_, err := recipes.NewValue[old](s, "/v").Update(ctx, func(o old) (old, error) {
+				row.change(&o)
+				return o, nil
+			})
+			must(t, err)
+			text, _, err := raw.Get(ctx)
+			must(t, err)
+			var got, want any
+			must(t, json.Unmarshal([]byte(text), &got))
+			must(t, json.Unmarshal([]byte(row.after), &want))
+			if !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: got %s, want %s", row.name, text, row.after)
+			}
+		}
+	})
+}

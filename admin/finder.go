@@ -207,12 +207,16 @@ func (f *finder) classify(dir string) (string, error) {
 		return kind, nil
 	}
 	parts, names := map[recipes.Part]string{}, map[string]bool{}
+	queued := ""
 	for name, err := range f.v.Children(dir) {
 		if err != nil {
 			return "", err
 		}
 		f.visited++
 		parts[recipes.PartOf(name)], names[name] = name, true
+		if layout.Queued(name) {
+			queued = name
+		}
 		if len(names) == maxSampled {
 			break
 		}
@@ -238,6 +242,11 @@ func (f *finder) classify(dir string) (string, error) {
 		kind = kindSemaphore
 	case names[layout.CronStatus]:
 		kind = kindSchedule
+	case queued != "":
+		// A plain name such as block-0000000001 may also be data.
+		if z, err := f.v.Get(zkpath.Join(dir, queued)); err == nil && z.Stat.EphemeralOwner != 0 {
+			kind = kindLock
+		}
 	}
 	f.kinds[dir] = kind
 	return kind, nil

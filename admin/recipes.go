@@ -211,20 +211,16 @@ func (f *finder) readRecipe(ctx context.Context, p place) (*recipe, error) {
 
 // contenders returns the names of a directory's contenders, sorted by sequence
 // number.
-func (f *finder) contenders(path string) (names []string, err error) {
+func (f *finder) contenders(path string, contends func(name string) bool) (names []string, err error) {
 	for name, err := range f.v.Children(path) {
 		if err != nil {
 			return nil, err
 		}
-		if recipes.PartOf(name) != recipes.PartNone {
+		if contends(name) {
 			names = append(names, name)
 		}
 	}
-	slices.SortStableFunc(names, func(a, b string) int {
-		i, _ := zk.Sequence(a)
-		j, _ := zk.Sequence(b)
-		return int(min(max(i-j, -1), 1))
-	})
+	layout.SortQueue(names)
 	return names, nil
 }
 
@@ -244,7 +240,7 @@ func (f *finder) readContender(path string) (p contender, ok bool) {
 
 // readWaitQueue fills in holders and waiters for a recipe with one wait queue.
 func (f *finder) readWaitQueue(r *recipe) error {
-	names, err := f.contenders(r.Path)
+	names, err := f.contenders(r.Path, layout.Queued)
 	if err != nil {
 		return err
 	}
@@ -254,6 +250,9 @@ func (f *finder) readWaitQueue(r *recipe) error {
 		p, ok := f.readContender(zkpath.Join(r.Path, name))
 		switch {
 		case !ok: // the caller may not read it
+		case i < holding && p.Session == zk.SessionID(0).String():
+			r.Line++
+			r.Waiting = append(r.Waiting, p)
 		case i < holding && len(r.Holders) < maxShown:
 			r.Holders = append(r.Holders, p)
 		case i >= holding && len(r.Waiting) < maxShown:
@@ -277,7 +276,7 @@ func (f *finder) readSemaphore(r *recipe) {
 // readContenders returns the first contenders of a directory, and how many it has.
 func (f *finder) readContenders(dir string) (first []contender, total int) {
 	first = []contender{}
-	names, _ := f.contenders(dir)
+	names, _ := f.contenders(dir, func(name string) bool { return recipes.PartOf(name) != recipes.PartNone })
 	for _, name := range names[:min(len(names), maxShown)] {
 		if p, ok := f.readContender(zkpath.Join(dir, name)); ok {
 			first = append(first, p)

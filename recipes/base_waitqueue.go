@@ -238,7 +238,7 @@ func contenders(ctx context.Context, s *zk.Session, dir string, contends func(na
 		return nil, preferContextError(ctx, err)
 	}
 	for i := range layout.Holders(list, func(c Contender) string { return zkpath.Base(c.Path) }) {
-		list[i].Holding = true
+		list[i].Holding = list[i].Session != 0 || list[i].Token == 0 // without a token, its Stat may not be read
 	}
 	return list, nil
 }

@@ -3,6 +3,9 @@
 package layout
 
 import (
+	"cmp"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/zk/zk/internal/zkpath"
@@ -68,9 +71,37 @@ func (k Kind) Contends(name string) bool {
 	return ok
 }
 
+// LockNumber returns the place of a contender for a lock, or -1 for another name.
+// Unlike Lock.Contends, it also accepts the plain lock-0000000001 of ZooKeeper's
+// manual.
+func LockNumber(name string) int64 {
+	prefix := strings.TrimRight(name, "0123456789")
+	n, err := strconv.ParseInt(name[len(prefix):], 10, 64)
+	if err != nil || !strings.HasSuffix(prefix, "lock-") && !Lock.Contends(name) {
+		return -1
+	}
+	return n
+}
+
+// Queued reports whether tools, which do not know the recipe of a directory, list
+// a name in its wait queue.
+func Queued(name string) bool {
+	return LockNumber(name) >= 0 || Read.Contends(name) || Write.Contends(name) || Latch.Contends(name)
+}
+
+// SortQueue puts the names of contenders in the order of their wait queue.
+func SortQueue(names []string) {
+	slices.SortFunc(names, func(a, b string) int {
+		i, _ := zkpath.Sequence(a)
+		j, _ := zkpath.Sequence(b)
+		return cmp.Or(cmp.Compare(i, j), cmp.Compare(a, b))
+	})
+}
+
 // Holders returns how many contenders at the head of a wait queue hold the lock:
 // all readers up to the first that is none, or else the first contender alone.
-// The others wait. name returns the name of a contender's znode.
+// The others wait. So does a znode among them that no session owns: it blocks the
+// lock, but nobody holds it. name returns the name of a contender's znode.
 func Holders[C any](queue []C, name func(C) string) int {
 	readers := 0
 	for readers < len(queue) && Read.Contends(name(queue[readers])) {

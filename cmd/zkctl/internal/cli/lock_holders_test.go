@@ -15,9 +15,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// The recipes, admin and zkctl agree on who holds a lock whose contenders are all of
-// one recipe. They differ in the names that they list, and only zkctl says that a
-// stray holds nothing.
+// admin and zkctl name the same holders and waiters of any lock. A recipe lists only
+// the names that it waits for.
 func TestWhoHoldsALock(t *testing.T) {
 	const id = "_c_f8e2c4a0-3b1d-4e5f-8a9b-0c1d2e3f4a5b"
 	prefixes := map[string]string{
@@ -32,17 +31,18 @@ func TestWhoHoldsALock(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A result has a letter for each znode: it holds, waits, or is not listed.
-	for i, c := range []struct{ queue, lock, rwLock, admin, zkctl string }{
-		{"lock lock kazoo", "hww", "--h", "hww", "hww"},
-		{"other lock", "-h", "--", "-h", "-h"},
-		{"read read write read", "----", "hhww", "hhww", "hhww"},
-		{"write read", "--", "hw", "hw", "hw"},
-		{"read lock read", "-h-", "h-h", "hww", "hww"},
-		{"latch lock", "-h", "--", "hw", "hw"},
-		{"unit lock", "-h", "--", "hw", "-h"},
-		{"plain lock", "-h", "--", "-h", "hw"},
-		{"stray-lock lock", "hw", "--", "hw", "ww"},
-		{"stray-read read write", "---", "hhw", "hhw", "whw"},
+	for i, c := range []struct{ queue, lock, rwLock, tools string }{
+		{"lock lock kazoo", "hww", "--h", "hww"},
+		{"other lock", "-h", "--", "-h"},
+		{"read read write read", "----", "hhww", "hhww"},
+		{"write read", "--", "hw", "hw"},
+		{"read lock read", "-h-", "h-h", "hww"},
+		{"latch lock", "-h", "--", "hw"},
+		{"unit lock", "-h", "--", "-h"},
+		{"plain lock", "-h", "--", "hw"},
+		{"plain plain", "--", "--", "hw"},
+		{"stray-lock lock", "ww", "--", "ww"},
+		{"stray-read read write", "---", "whw", "whw"},
 	} {
 		dir := fmt.Sprint("/locks/", i)
 		var paths []string
@@ -98,13 +98,13 @@ func TestWhoHoldsALock(t *testing.T) {
 		for i, one := range append(page.Holders, page.Waiting...) {
 			holds[one.Path] = i < len(page.Holders)
 		}
-		check("admin", c.admin, err)
+		check("admin", c.tools, err)
 
 		var shown []lock.Contender
 		err = json.Unmarshal([]byte(zkctl(t, "", "lock", "-o", "json", dir).out), &shown)
 		for _, one := range shown {
 			holds[dir+"/"+one.Name] = one.Holds
 		}
-		check("zkctl", c.zkctl, err)
+		check("zkctl", c.tools, err)
 	}
 }

@@ -68,7 +68,7 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 // predecessor, so that a release wakes one waiter.
 func awaitFirst(ctx context.Context, c *tree.Client, path, me string, try bool) error {
 	name := zkpath.Base(me)
-	mine := lockNumber(name)
+	mine := layout.LockNumber(name)
 	if mine < 0 { // ZooKeeper's counter has overflowed
 		return fmt.Errorf("%s has no valid sequence number: delete %s, so that the numbers start again", me, path)
 	}
@@ -80,11 +80,15 @@ func awaitFirst(ctx context.Context, c *tree.Client, path, me string, try bool) 
 		if !slices.Contains(names, name) {
 			return errDeleted
 		}
-		before := slices.DeleteFunc(names, func(n string) bool { return lockNumber(n) < 0 || lockNumber(n) >= mine })
+		before := slices.DeleteFunc(names, func(n string) bool {
+			return layout.LockNumber(n) < 0 || layout.LockNumber(n) >= mine
+		})
 		if len(before) == 0 {
 			return nil
 		}
-		last := slices.MaxFunc(before, func(a, b string) int { return cmp.Compare(lockNumber(a), lockNumber(b)) })
+		last := slices.MaxFunc(before, func(a, b string) int {
+			return cmp.Compare(layout.LockNumber(a), layout.LockNumber(b))
+		})
 		st, ok, gone, err := c.ExistsW(ctx, zkpath.Join(path, last))
 		switch {
 		case err != nil:

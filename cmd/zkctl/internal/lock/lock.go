@@ -15,6 +15,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/supervisor"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/recipes"
 )
 
@@ -104,7 +105,7 @@ func (j Job) awaitOthers(ctx context.Context, held *recipes.Held) error {
 	ctx, cancel := held.Context(ctx)
 	defer cancel()
 	for s := held.Session(); ; {
-		z, blocked, err := s.Preceding(ctx, held.Path(), func(name string) bool { return lockNumber(name) >= 0 })
+		z, blocked, err := s.Preceding(ctx, held.Path(), func(name string) bool { return layout.LockNumber(name) >= 0 })
 		switch {
 		case errors.Is(err, zk.ErrNoNode):
 			return errDeleted

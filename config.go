@@ -286,6 +286,12 @@ type Secret interface {
 type Transport interface {
 	// Dial opens a stream to the member at addr. Several goroutines may dial at
 	// once. It returns early when ctx is done.
+	//
+	// If it is certain that no process listens at addr, the error should match
+	// syscall.ECONNREFUSED with errors.Is. Wrap that around errors such as a missing
+	// Unix socket, but never around a timeout. Members replace a crashed leader
+	// within milliseconds if its streams break and its address refuses. With any
+	// other error they first wait for Config.Heartbeat, a second by default.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 
 	// Accept waits for the next stream. One goroutine calls it. After Close it

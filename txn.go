@@ -104,13 +104,22 @@ func OpAdvanceSequence(path string, next int64) Op {
 // children and has not been Set for d, which is between one millisecond and 34
 // years. The leader deletes it within a second of that time. It works only with
 // Persistent and Sequential.
+//
+// With OpCheckChildren and OpAdvanceSequence it is ErrBadArguments. All other
+// steps ignore it: a set neither adds a time to live nor changes its length.
 func (o Op) WithTTL(d time.Duration) Op {
 	step := *o.step()
-	step.N, step.HasTTL = d.Milliseconds(), true
+	switch step.Kind {
+	case state.Create:
+		step.N, step.HasTTL = d.Milliseconds(), true
+	case state.CheckChildren, state.Advance:
+		step = state.Op{Path: step.Path, HasTTL: true} // a step without a kind is refused
+	}
 	return Op{&step}
 }
 
-// WithACL gives a create or a claim its access control list.
+// WithACL gives a create or a claim its access control list, and replaces that of
+// OpSetACL. All other steps ignore it: a set does not change who has access.
 func (o Op) WithACL(acl ...ACL) Op {
 	step := *o.step()
 	step.ACL = storedACL(acl)

@@ -29,6 +29,10 @@
 // TCP authenticates no peer: use it on loopback, or on a network that you
 // trust.
 //
+// # Your own transport
+//
+// A quick failover depends on the errors of Dial: see zk.Transport.
+//
 // # Limits
 //
 // At most 4096 accepted streams are open at a time. At most 128 of them are in

@@ -147,6 +147,9 @@ func (l *Lease) checkWrite(ctx context.Context, w *Write, steps int) error {
 // checkStep checks a step with an absolute path, which its caller gave as path.
 func (l *Lease) checkStep(w *Write, o *state.Op, path string, alone bool) error {
 	at := Target{w.Op, path, o.Path}
+	if o.Kind == 0 && o.HasTTL {
+		return at.Reject(state.ErrBadArguments, "only a create has a time to live")
+	}
 	if o.Kind == 0 || o.Kind == state.DeleteTree && !alone {
 		return at.Reject(state.ErrBadArguments, "not a valid operation")
 	}

@@ -38,14 +38,18 @@ type Lock struct {
 	Session zk.SessionSource
 	Path    string
 	Data    []byte // shown by Contenders; default: the member's id and the session's
-	Layout  Layout
+	Layout  Layout // Curator or Kazoo; any other counts as Curator
 
 	// Grace keeps the lock closed for a while if its holder vanishes without a
 	// release, so that requests of the dead holder can still arrive. Consul calls
-	// it lock-delay. 0 means none. It begins when a contender sees that the holder
-	// is gone, however late that is, and lasts as long as the dead holder has
-	// asked for. It costs one more write for each grant, and while the lock is
-	// held the persistent znode PATH-grace.
+	// it lock-delay. 0 means none. It begins when the first contender sees that
+	// the holder is gone, even if that one stops waiting. It lasts as long as the
+	// dead holder has asked for.
+	//
+	// It costs the znode PATH-grace and a goroutine while the lock is held, and one
+	// more write for each grant and every 20 minutes. If no contender comes after a
+	// crash, the znode expires about an hour after the grace would have ended. With
+	// zk.Config.RefuseTTL it stays until the lock is used again.
 	Grace time.Duration
 
 	once  sync.Once
@@ -121,12 +125,16 @@ func (l *Lock) acquireCondition(
 			} else if g, err = l.readGrace(watching, c.s, g); err != nil {
 				return false, wakeup{}, err
 			}
+			if steps := g.deadlineOps(l.Path); steps != nil {
+				// If this fails, the next contender only waits for longer.
+				c.s.Txn(ctx, append(steps, c.guard())...)
+			}
 			if left := g.remaining(c.s); left > 0 {
 				return false, wakeup{after: left}, nil
 			}
 			*releaseOps = l.clearGraceOps() // set first: writeGrace may fail with an unknown outcome
 			err = l.writeGrace(ctx, c, g)
-			if !noNode(err) && !errors.Is(err, zk.ErrNodeExists) { // otherwise an operator changed the record
+			if !noNode(err) && !errors.Is(err, zk.ErrNodeExists) { // otherwise the record has changed or expired
 				return err == nil, wakeup{}, err
 			}
 		}
@@ -142,6 +150,9 @@ func (l *Lock) hold(ctx context.Context, c *contender) (*Held, error) {
 		return nil, err
 	}
 	r.onRelease(releaseOps)
+	if l.Grace > 0 {
+		go l.renewGrace(r)
+	}
 	return &Held{grant: r}, nil
 }
 

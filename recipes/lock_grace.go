@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // grace is the content of PATH-grace while a holder with Lock.Grace has the
@@ -27,7 +28,16 @@ type grace struct {
 	fresh   bool  // Until is not in the tree yet
 }
 
-const graceSuffix = "-grace"
+const (
+	graceSuffix = "-grace"
+
+	// graceMargin is how much longer than its grace a record lives. A time to live
+	// counts from the last write, so the holder renews it three times in that margin.
+	graceMargin = time.Hour
+
+	// maxGraceTTL is below the longest time to live.
+	maxGraceTTL = 30 * 365 * 24 * time.Hour
+)
 
 // readGrace reads the record that the last holder left, if any. The caller is
 // first in the wait queue, so it has seen the vacancy. seen is the result of
@@ -45,10 +55,12 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 		g = grace{} // not a valid record
 	}
 	g.exists, g.version = true, st.Version
-	if g.fresh = g.Holder != 0 && g.Until == 0; g.fresh {
-		g.Until = s.Now().Add(time.Duration(g.Millis) * time.Millisecond).UnixMilli()
+	// A stored end beyond the latest is from before the ensemble's time was set back.
+	latest := s.Now().Add(time.Duration(g.Millis) * time.Millisecond).UnixMilli()
+	if g.fresh = g.Holder != 0 && (g.Until == 0 || g.Until > latest); g.fresh {
+		g.Until = latest
 		if seen.Holder == g.Holder {
-			g.Until = seen.Until
+			g.Until = min(seen.Until, latest)
 		}
 	}
 	return g, nil
@@ -62,44 +74,62 @@ func (g grace) remaining(s *zk.Session) time.Duration {
 	return time.UnixMilli(g.Until).Sub(s.Now())
 }
 
-// deadlineOps returns the operations that store the end of the grace, for
-// callers of TryAcquire, which do not stay in the wait queue.
+// deadlineOps returns the operations that store the end of the grace, so that
+// it does not begin again for the next contender.
 func (g grace) deadlineOps(path string) []zk.Op {
 	if !g.fresh {
 		return nil
 	}
-	data, err := json.Marshal(g)
-	if err != nil {
-		return nil
-	}
-	return []zk.Op{zk.OpSet(path+graceSuffix, data, g.version)}
+	return []zk.Op{zk.OpSet(path+graceSuffix, g.encode(), g.version)}
 }
 
-// writeGrace stores our grace record, or deletes a predecessor's expired one.
-// The first contender calls it before the grant, so that the lock is never held
-// without the record.
-func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) error {
-	var step zk.Op
-	switch path := l.Path + graceSuffix; {
-	case l.Grace > 0:
-		data, err := json.Marshal(grace{Holder: c.token, Millis: max(l.Grace.Milliseconds(), 1)})
-		if err != nil {
-			return err
-		}
-		step = zk.OpCreate(path, data, zk.Persistent|zk.Parents)
-		if old.exists {
-			step = zk.OpSet(path, data, zk.AnyVersion)
-		}
-	case old.exists:
-		step = zk.OpDelete(path, zk.AnyVersion)
-	default:
+func (g grace) encode() []byte {
+	data, _ := json.Marshal(g) // numbers cannot fail
+	return data
+}
+
+func (l *Lock) graceOf(c *contender) grace {
+	return grace{Holder: c.token, Millis: max(l.Grace.Milliseconds(), 1)}
+}
+
+// writeGrace deletes a predecessor's record, and stores ours. The first contender
+// calls it before the grant, so that the lock is never held without the record.
+func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) (err error) {
+	if l.Grace == 0 && !old.exists {
 		return nil
 	}
-	_, err := c.s.Txn(ctx, c.guard(), step)
+	path, steps := l.Path+graceSuffix, c.guards()
+	if old.exists {
+		steps = append(steps, zk.OpDelete(path, zk.AnyVersion))
+	}
+	if l.Grace == 0 {
+		_, err = c.s.Txn(ctx, steps...)
+	} else {
+		create := zk.OpCreate(path, l.graceOf(c).encode(), zk.Persistent|zk.Parents)
+		ttl := min(l.Grace, maxGraceTTL) + 2*c.s.Timeout() + graceMargin
+		_, err = c.s.Txn(ctx, append(steps, create.WithTTL(ttl))...)
+		if errors.Is(err, zk.ErrUnimplemented) { // the leader has zk.Config.RefuseTTL
+			_, err = c.s.Txn(ctx, append(steps, create)...)
+		}
+	}
 	if errors.Is(err, zk.ErrGuard) {
 		return ErrBroken
 	}
 	return err
+}
+
+// renewGrace keeps the record of r from expiring, until r ends.
+func (l *Lock) renewGrace(r *grant) {
+	renewal := zk.OpSet(l.Path+graceSuffix, l.graceOf(&r.contender).encode(), zk.AnyVersion)
+	for wait.Sleep(r.ctx, graceMargin/3) {
+		_, err := r.s.Unguarded().Txn(r.ctx, r.guard(), renewal)
+		if noNode(err) {
+			err = l.writeGrace(r.ctx, &r.contender, grace{})
+		}
+		if err != nil && r.lost() == nil {
+			r.s.Logger().Warn("the record of a lock's grace was not renewed", "path", l.Path, "err", err)
+		}
+	}
 }
 
 // clearGraceOps returns the operations that delete our grace record on release.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -201,7 +202,7 @@ func TestGraceWaitEnds(t *testing.T) {
 		h := acquire(t, ctx, sc.graceful(0))
 		must(t, sc.c.Quiesce(ctx))
 		must(t, crashMember(sc.c, sc.at[0]))
-		sc.vacancy(t, 1, h)
+		began := sc.vacancy(t, 1, h)
 		some, cancel := context.WithCancel(ctx)
 		next := queue(t, some, sc.locks[1])
 		waiting(t, next)
@@ -217,7 +218,6 @@ func TestGraceWaitEnds(t *testing.T) {
 		next = queue(t, ctx, recipes.NewLock(dying, "/app/lock"))
 		must(t, sc.c.Expire(ctx, dying))
 		wants(t, soon(t, "still waiting", next).err, zk.ErrSessionExpired)
-		began := sc.s[1].Now() // the waiters that saw the vacancy are gone, and did not record it
 		n := acquire(t, ctx, sc.locks[1])
 		lasts(t, began, n.Session().Now())
 		must(t, n.Release(ctx))
@@ -348,4 +348,43 @@ func TestGraceIgnoresForeignRecord(t *testing.T) {
 			must(t, h.Release(ctx))
 		}
 	})
+}
+
+// LOCK-L4. The record outlasts a long hold, and not a lock that nobody uses.
+func TestGraceRecordExpiresAfterItsHolder(t *testing.T) {
+	testsize.LongOnly(t, "an hour passes")
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		ctx = context.WithoutCancel(ctx) // a test's context lasts an hour
+		holdClients(c)
+		living, dead := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
+		acquire(t, ctx, &recipes.Lock{Session: living, Path: "/long", Grace: grace})
+		acquire(t, ctx, &recipes.Lock{Session: dead, Path: "/app/unused", Grace: grace})
+		must(t, dead.Close())
+		time.Sleep(65 * time.Minute)
+		if left := below(t, ctx, c.Member(0), "/app"); len(left) > 0 {
+			t.Errorf("%q is left, want nothing", left)
+		}
+		must(t, living.Close())
+		began := time.Now()
+		acquire(t, ctx, recipes.NewLock(source(ctx, c.Member(0)), "/long"))
+		lasts(t, began, time.Now())
+	})
+}
+
+// A grace lasts its time without TTL znodes, and whatever end is stored.
+func TestGraceNeedsNeitherTTLNorTheRightDate(t *testing.T) {
+	bubble(t, 1, zktest.Config{Base: zk.Config{RefuseTTL: true}}, withScene(func(t *testing.T, ctx context.Context, sc *scene) {
+		acquire(t, ctx, sc.graceful(0))
+		must(t, sc.s[0].Close())
+		began := time.Now()
+		must(t, acquire(t, ctx, sc.graceful(1)).Release(ctx))
+		lasts(t, began, time.Now())
+
+		began = time.Now()
+		record := fmt.Appendf(nil, `{"holder":5,"millis":%d,"until":%d}`, grace.Milliseconds(), began.Add(5*time.Minute).UnixMilli())
+		_, err := sc.s[1].Create(ctx, "/app/lock-grace", record, zk.Parents)
+		must(t, err)
+		must(t, acquire(t, ctx, sc.graceful(1)).Release(ctx))
+		lasts(t, began, time.Now())
+	}))
 }

@@ -31,7 +31,7 @@ type Latch struct {
 
 	Session zk.SessionSource
 	Path    string
-	// Count is the initial count, 0 or more. All users give the same. A new
+	// Count is the initial count, 0 or more. Each user follows its own, so a new
 	// release may give another: earlier counts still count.
 	Count int
 }
@@ -75,7 +75,7 @@ func (l *Latch) remaining(z zk.Znode) (int, error) {
 func (l *Latch) text(n int) []byte { return strconv.AppendInt([]byte("+"), int64(n), 10) }
 
 // CountDown counts once, and returns the remaining count. At zero it does
-// nothing. Errors: ErrMismatch if the stored count is higher than Count;
+// nothing. Errors: ErrMismatch if a count without the + is higher than Count;
 // *DecodeError for the stored data; and those of every write. A call that
 // failed can only have counted if zk.MaybeApplied is true.
 func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
@@ -107,7 +107,7 @@ func (l *Latch) Wait(ctx context.Context) error {
 	if _, err := l.begin(ctx, "wait at latch"); err != nil {
 		return err
 	}
-	return eachSession(ctx, l.Session, "wait at latch", l.Path, func(s *zk.Session) error { return l.wait(ctx, s) })
+	return onSession(ctx, l.Session, "wait at latch", l.Path, func(s *zk.Session) error { return l.wait(ctx, s) })
 }
 
 func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
@@ -126,7 +126,7 @@ func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 	var latch zk.Zxid // the czxid first seen, to notice a latch that was created again
 	for z, err := range s.WatchValue(ctx, l.Path) {
 		if err != nil {
-			return err
+			return endOfWait(ctx, s, err)
 		}
 		if latch == 0 {
 			latch = z.Stat.Czxid

@@ -307,7 +307,7 @@ func (c *contender) waitError(ctx context.Context, err error) error {
 		}
 		return ErrBroken
 	}
-	return preferContextError(ctx, err)
+	return endOfWait(ctx, c.s, err)
 }
 
 // awaitActive returns once the session is active. It is the session's error if

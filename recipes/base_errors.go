@@ -29,7 +29,7 @@ var (
 	ErrBroken = errors.New("recipes: znode removed by another client")
 
 	// ErrMismatch means that others use a znode of this recipe differently, for
-	// example with another limit, count or step, or that one is in the way which
+	// example with another layout, count or step, or that one is in the way which
 	// no session owns, so that it stays until it is deleted.
 	ErrMismatch = errors.New("recipes: znode used differently by another client")
 
@@ -73,6 +73,24 @@ func preferContextError(ctx context.Context, err error) error {
 	return err
 }
 
+// endOfWait is preferContextError for a call that waits for other instances. A
+// session says zk.ErrUnavailable whenever a context ends one of its reads or
+// watches. That stays only if the session has indeed lost touch with the quorum.
+func endOfWait(ctx context.Context, s *zk.Session, err error) error {
+	if zk.MaybeApplied(err) {
+		return err
+	}
+	err = preferContextError(ctx, err)
+	e, ok := err.(*zk.Error)
+	if !ok || ctx.Err() == nil || e.Code != zk.ErrUnavailable || s.Stale() {
+		return err
+	}
+	if errors.Is(err, zk.ErrTimeout) {
+		return &zk.Error{Op: e.Op, Path: e.Path, Code: zk.ErrTimeout, Err: wait.Cause(ctx)}
+	}
+	return wait.Cause(ctx)
+}
+
 // Ended reports whether err only says that ctx is done, as in a graceful
 // shutdown. There is nothing to log then. This includes errors which add that
 // the call was still waiting for another holder, or for a quorum. It is false
@@ -93,7 +111,8 @@ func hasOtherCause(err, cause error) bool {
 		}
 	}
 	for _, known := range []error{
-		context.Canceled, context.DeadlineExceeded, cause, ErrNotAcquired, zk.ErrUnavailable, zk.ErrSuspended,
+		context.Canceled, context.DeadlineExceeded, cause,
+		ErrNotAcquired, zk.ErrTimeout, zk.ErrUnavailable, zk.ErrSuspended,
 	} {
 		if errors.Is(known, err) {
 			return false

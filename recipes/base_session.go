@@ -13,10 +13,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// eachSession is onSession for a function whose error may not say that ctx is
-// done.
+// eachSession is onSession for a function that waits: see endOfWait.
 func eachSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
-	return onSession(ctx, src, op, path, func(s *zk.Session) error { return preferContextError(ctx, fn(s)) })
+	return onSession(ctx, src, op, path, func(s *zk.Session) error { return endOfWait(ctx, s, fn(s)) })
 }
 
 // onSession calls fn with a session of src. If that session ends and fn's write
@@ -39,6 +38,15 @@ func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn fu
 		s, err = next, nil
 	}
 	return err
+}
+
+// writeDetached makes a write that gives back something which outlives sessions.
+// It has no deadline, and repeats the write on each session of src until it has
+// an answer.
+func writeDetached(src zk.SessionSource, op, path string, write func(context.Context, *zk.Session) error) error {
+	ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
+	defer cancel()
+	return onSession(ctx, src, op, path, func(s *zk.Session) error { return repeatable(write(ctx, s)) })
 }
 
 // repeatable marks the error of a write that may be made again on the next

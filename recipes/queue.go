@@ -72,7 +72,7 @@ type Queue[T any] struct {
 	Path    string
 	Codec   Codec[T] // default JSON
 	// MaxItems limits the entries, claimed ones included; 0 means no limit.
-	// Each put checks it. All producers give the same.
+	// Each put checks it. Each producer follows its own, so give all the same.
 	MaxItems int
 	Layout   Layout // default Kazoo
 

@@ -50,7 +50,7 @@ func (q *Queue[T]) receive(ctx context.Context, mode pickMode) (m *Message[T], e
 			return m != nil, err
 		}
 		err := q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, call, claim, race)
-		return repeatable(err) // a claim ends with its session
+		return repeatable(endOfWait(ctx, s, err)) // a claim ends with its session
 	})
 	return m, err
 }
@@ -88,7 +88,7 @@ func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 			}
 			return done, err
 		}
-		return q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, callTake, claim, race)
+		return endOfWait(ctx, s, q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, callTake, claim, race))
 	})
 	return item, err
 }

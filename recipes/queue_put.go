@@ -152,7 +152,7 @@ func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.O
 		case ok && txn.Index < len(before):
 			return err
 		case errors.Is(err, zk.ErrGuard):
-			err = q.waitRoom(ctx, s, q.MaxItems-n)
+			err = endOfWait(ctx, s, q.waitRoom(ctx, s, q.MaxItems-n))
 		case noNode(err) && q.shard == nil:
 			err = ensurePath(ctx, s, q.store().entries(), zk.Persistent)
 		default:

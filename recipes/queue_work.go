@@ -200,6 +200,9 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	for range started - 1 {
 		logPanic(w.log, "worker panicked", <-ends)
 	}
+	if Ended(ctx, first) { // where a loop was at that moment says nothing about the quorum
+		return wait.Cause(ctx)
+	}
 	return first
 }
 

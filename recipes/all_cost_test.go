@@ -161,8 +161,8 @@ func TestDoubleBarrierCost(t *testing.T) {
 					if together {
 						most *= n + 1 // a member that lists late also sees ready
 					}
-					if p.entries != n+1 || p.writes != n+1 || p.rounds != 0 || p.watches != n || p.reads > 6*n || p.scanned > most {
-						t.Errorf("%d enter, together %v: %+v, want %d entries and writes, no rounds, %d watches, at most %d reads and %d scanned", n, together, p, n+1, n, 6*n, most)
+					if p.entries != n+1 || p.writes != n+1 || p.rounds != 0 || p.watches != n || p.reads > 8*n || p.scanned > most {
+						t.Errorf("%d enter, together %v: %+v, want %d entries and writes, no rounds, %d watches, at most %d reads and %d scanned", n, together, p, n+1, n, 8*n, most)
 					}
 					p = spend(t, ctx, c, func() {
 						all(t, "all leave", int(n), started(int(n), func(int) error { return (<-inside).Leave(ctx) }))

@@ -5,27 +5,29 @@ package recipes
 import (
 	"context"
 	"errors"
-	"fmt"
-	"hash/fnv"
 	"slices"
 	"sync"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
-	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// DoubleBarrier lets its members start and finish together, in rounds.
+// DoubleBarrier lets its members start and finish together, in rounds. A round
+// has the Size members that came first, and the others wait for a later one.
+//
+// Give all members the same Size. If they differ, the Size of the member that
+// came last begins the round, and all who wait take part. All take part too if one
+// of them has AllowLate, or uses Curator, kazoo or a release up to 3c252d1d.
 //
 // Layout: PATH/UUID, ephemeral, for each member, and PATH/ready, persistent,
-// for the round that is in progress. The data of ready says who began the
+// for the round that is in progress. The data of ready says who is in the
 // round. Children that no session owns are not members. This is the layout of
 // Curator, kazoo and ZooKeeper's recipes, but ready is never counted as a
 // member, and a member that arrives while there is a ready belongs to the next
 // round. Programs of all three can take part. They do not tell rounds apart, so
 // with them no member may enter the next round before all have left the last
-// one.
+// one. If all members of a round crash, ready stays until the next member comes.
 //
 // Cost of a round of n: n+1 writes to enter, and n to leave. All members are
 // woken once when the round begins, and once when it has ended. The member with
@@ -63,7 +65,7 @@ type Membership struct {
 	*Held
 
 	barrier *DoubleBarrier
-	round   zk.Token // the czxid of the round's ready znode
+	round   barrierRound
 
 	leaveMu wait.Mutex // serializes Leave
 	away    bool       // left, but still waits for the others; guarded by leaveMu
@@ -91,7 +93,7 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 	if data == nil {
 		data = labelOf(s)
 	}
-	path := zkpath.Join(b.Path, newUUID())
+	path := zkpath.Join(b.Path, b.memberName())
 	c, err := b.createMember(ctx, s, path, data)
 	if err != nil {
 		return nil, err
@@ -100,7 +102,7 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 	if err != nil {
 		c.removeAsync()
 		b.abandon(path)
-		return nil, err
+		return nil, endOfWait(ctx, s, err)
 	}
 	return m, nil
 }
@@ -181,8 +183,13 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var own, ready, older, last <-chan zk.Event // nil while that watch is not set
-	round := zk.Token(0)                        // the czxid of the current ready znode
-	begun := zk.Token(0)                        // the czxid of a ready created since we arrived, which may be gone
+	var round barrierRound                      // of the current ready znode
+	var begun zk.Token                          // the czxid of a ready created since we arrived, which may be gone
+	dir, _, err := c.s.Exists(ctx, b.Path)
+	if err != nil {
+		return nil, c.waitError(ctx, err)
+	}
+	crowded := !b.AllowLate && dir.NumChildren > b.Size // so a round may come and go without us
 	for {
 		if own == nil {
 			_, st, ch, err := c.s.GetW(watching, c.path)
@@ -195,23 +202,21 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 			own = ch
 		}
 		if ready == nil {
-			st, _, ch, err := c.s.ExistsW(watching, b.ready())
-			if err != nil {
+			if round, ready, err = b.watchRound(watching, c.s); err != nil {
 				return nil, c.waitError(ctx, err)
 			}
-			ready, round = ch, zk.Token(st.Czxid)
 		}
 		var again bool
 		var m *Membership
 		var err error
-		if round == 0 {
-			round = begun
+		if round.ready == 0 && !crowded {
+			round = barrierRound{begun, begun}
 		}
 		switch {
-		case round != 0 && (b.AllowLate || c.token < round):
+		case round.ready != 0 && (b.AllowLate || round.has(c.token)):
 			m, err = b.admit(ctx, c, round)
 			again = true // the session was suspended meanwhile
-		case round != 0: // our round is the next one
+		case round.ready != 0: // our round is a later one
 			again, older, err = b.watchPreviousRound(ctx, watching, c, older)
 		default:
 			again, last, err = b.beginRound(ctx, watching, c, last)
@@ -267,23 +272,21 @@ func (b *DoubleBarrier) beginRound(
 	if err != nil || st.NumChildren < b.Size {
 		return false, nil, preferContextError(ctx, err)
 	}
-	r, err := b.readState(ctx, c.s, c.path, 0)
+	r, err := b.readState(ctx, c.s, c.path, barrierRound{})
 	if err != nil {
 		return false, nil, preferContextError(ctx, err)
 	}
-	if r.members < b.Size {
+	if len(r.members) < b.Size {
 		return false, nil, nil
 	}
-	if r.last > c.token {
-		_, _, watch, err = c.s.GetW(watching, r.newest)
+	if newest := r.members[len(r.members)-1]; newest.token > c.token {
+		_, _, watch, err = c.s.GetW(watching, newest.path)
 		if noNode(err) {
 			return true, nil, nil
 		}
 		return false, watch, preferContextError(ctx, err)
 	}
-	data := fmt.Appendf(nil, "%d members %016x as of %v", r.members, r.digest, r.zxid)
-	_, err = c.s.Txn(ctx, c.guard(), zk.OpCheckAbsent(b.ready()),
-		zk.OpCheckChildren(b.Path, zk.GreaterEq, b.Size+r.strays), zk.OpCreate(b.ready(), data, zk.Persistent))
+	err = b.createReady(ctx, c, r)
 	if err != nil && !errors.Is(err, zk.ErrGuard) {
 		return false, nil, preferContextError(ctx, err)
 	}
@@ -299,87 +302,20 @@ func (b *DoubleBarrier) watchPreviousRound(
 	if older != nil {
 		return false, older, nil
 	}
-	r, err := b.readState(ctx, c.s, c.path, 0)
-	if err == nil && r.round != 0 && r.others == 0 {
+	r, err := b.readState(ctx, c.s, c.path, barrierRound{})
+	switch {
+	case err != nil:
+	case r.round.ready == 0 || r.round.has(c.token): // that round is over
+		return true, nil, nil
+	case r.others == 0:
 		return true, nil, preferContextError(ctx, b.clearRound(ctx, c.s, r))
-	}
-	if err == nil && r.round != 0 {
+	default:
 		_, _, watch, err = c.s.GetW(watching, r.lowest)
 	}
 	if noNode(err) {
 		return true, nil, nil
 	}
-	return r.round == 0, watch, preferContextError(ctx, err)
-}
-
-// barrierState is what the barrier's directory shows at one zxid.
-type barrierState struct {
-	zxid    zk.Zxid
-	round   zk.Token // the czxid of ready; 0 if there is none
-	members int
-	strays  int      // children without a session: they never leave, so they are not members
-	digest  uint64   // of the members' names
-	newest  string   // the member that came last
-	last    zk.Token // the czxid of newest
-
-	// others counts the members of the requested round, except the caller. With
-	// AllowLate it counts all members while that round's ready exists.
-	others          int
-	lowest, highest string // paths
-}
-
-// readState reads the barrier's directory. It counts as others the members of
-// round, or of the current round if that is 0, except self.
-func (b *DoubleBarrier) readState(
-	ctx context.Context, s *zk.Session, self string, round zk.Token,
-) (r barrierState, err error) {
-	err = inView(ctx, s, func(v *zk.View) error {
-		r = barrierState{zxid: v.Zxid()}
-		switch z, err := v.Get(b.ready()); {
-		case err == nil:
-			r.round = zk.Token(z.Stat.Czxid)
-		case !noNode(err):
-			return err
-		}
-		of := round
-		if of == 0 {
-			of = r.round
-		}
-		late := b.AllowLate && of == r.round
-		hash := fnv.New64a()
-		err = subtree.EachChild(v, b.Path, func(name string) error {
-			path := zkpath.Join(b.Path, name)
-			if path == b.ready() {
-				return nil
-			}
-			z, err := v.Get(path)
-			if err != nil {
-				return err
-			}
-			if z.Stat.EphemeralOwner == 0 {
-				r.strays++
-				return nil
-			}
-			r.members++
-			fmt.Fprintln(hash, name)
-			came := zk.Token(z.Stat.Czxid)
-			if came > r.last {
-				r.newest, r.last = path, came
-			}
-			if path == self || of == 0 || !late && came > of {
-				return nil
-			}
-			r.others++
-			if r.lowest == "" {
-				r.lowest = path
-			}
-			r.highest = path
-			return nil
-		})
-		r.digest = hash.Sum64()
-		return err
-	})
-	return r, err
+	return false, watch, preferContextError(ctx, err)
 }
 
 // clearRound deletes the ready znode of a finished round. With AllowLate it
@@ -393,7 +329,7 @@ func (b *DoubleBarrier) clearRound(ctx context.Context, s *zk.Session, r barrier
 }
 
 func (b *DoubleBarrier) clearOps(r barrierState) []zk.Op {
-	steps := deleteOps(b.ready(), r.round, zk.AnyVersion)
+	steps := deleteOps(b.ready(), r.round.ready, zk.AnyVersion)
 	if b.AllowLate {
 		steps = append(steps, zk.OpCheckChildren(b.Path, zk.Equal, r.strays))
 	}
@@ -402,7 +338,7 @@ func (b *DoubleBarrier) clearOps(r barrierState) []zk.Op {
 
 // admit returns the membership of a member whose round has begun. It returns
 // nil, nil if the session was suspended and is active again.
-func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round zk.Token) (*Membership, error) {
+func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round barrierRound) (*Membership, error) {
 	r, err := newGrant(ctx, *c)
 	if errors.Is(err, zk.ErrSuspended) {
 		err = awaitActive(ctx, c.s)
@@ -430,7 +366,7 @@ func (m *Membership) Leave(ctx context.Context) error {
 		return err
 	}
 	defer m.leaveMu.Unlock()
-	err := m.leaveAndWait(ctx)
+	err := endOfWait(ctx, m.Session(), m.leaveAndWait(ctx))
 	if err != nil {
 		m.grant.free() // deletes the znode in the background, as ctx may be done
 	}
@@ -463,7 +399,7 @@ func (m *Membership) leaveAndWait(ctx context.Context) error {
 			return preferContextError(ctx, err)
 		}
 		if room.others == 0 {
-			if room.round != m.round { // another member has deleted ready
+			if room.round.ready != m.round.ready { // another member has deleted ready
 				return m.removeMember(ctx)
 			}
 			if !inside {

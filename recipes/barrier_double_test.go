@@ -564,14 +564,17 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			m := full(t)
 			waits := t.come(0)
 			must(t.T, t.s[1].Delete(t.ctx, "/db/ready", zk.AnyVersion))
-			// Four are there at one moment, so a round may begin with them.
-			again := admitted(t.T, waits) // DB-S1
+			still(t.T, "the first three are still there", waits) // DB-S5
 			left := leaving(t.ctx, m[0])
 			still(t.T, "two are inside", left) // ready or not: kazoo's members delete it when they begin to leave
 			second := leaving(t.ctx, m[1])
 			still(t.T, "one is inside", left)
 			must(t.T, m[2].Leave(t.ctx))
-			end(t, "all have left", left, second, leaving(t.ctx, again))
+			next := []<-chan enterResult{waits, t.come(1), t.come(2)}
+			for i := range m {
+				m[i] = admitted(t.T, next[i])
+			}
+			end(t, "all have left", left, second, leaving(t.ctx, m[0]), leaving(t.ctx, m[1]), leaving(t.ctx, m[2]))
 		},
 		"ready goes at once": func(t *room) { // a member of kazoo's comes last, and has left before anybody looks
 			a, b := t.come(0), t.come(1)
@@ -689,8 +692,8 @@ func TestDoubleBarrierWakeups(t *testing.T) {
 		return total
 	}
 	for _, size := range []int{10, 100, 300} {
-		if n := reads(size); n > int64(10*size+50) {
-			t.Errorf("%d reads for %d members, want at most %d", n, size, 10*size+50)
+		if n := reads(size); n > int64(12*size+50) {
+			t.Errorf("%d reads for %d members, want at most %d", n, size, 12*size+50)
 		}
 	}
 }

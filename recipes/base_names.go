@@ -4,7 +4,10 @@ package recipes
 
 import (
 	"crypto/rand"
+	"fmt"
+	"math"
 	"slices"
+	"strconv"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
@@ -73,6 +76,25 @@ func newUUID() string {
 	var b [16]byte
 	rand.Read(b[:])
 	return layout.UUID(b)
+}
+
+// uuidNumberAt is where the last eight digits of a UUID begin.
+const uuidNumberAt = 28
+
+// numberedUUID returns a random UUID of our own version that ends with n.
+func numberedUUID(n int) string {
+	id := []byte(newUUID())
+	id[uuidVersionAt] = ownUUIDVersion
+	return fmt.Sprintf("%s%08x", id[:uuidNumberAt], min(n, math.MaxInt32))
+}
+
+// uuidNumber reads the positive number of a numberedUUID.
+func uuidNumber(id string) (int, bool) {
+	if !layout.IsUUID(id) || id[uuidVersionAt] != ownUUIDVersion {
+		return 0, false
+	}
+	n, err := strconv.ParseInt(id[uuidNumberAt:], 16, 32)
+	return int(n), err == nil && n > 0
 }
 
 // distinct returns names sorted, each once.

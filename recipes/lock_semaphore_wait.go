@@ -5,10 +5,8 @@ package recipes
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -25,27 +23,15 @@ const invitation = "__ENTER__"
 // maxInvitations bounds the waiters that one transaction invites.
 const maxInvitations = 256
 
-// unitsAt is where the last eight digits of a UUID begin.
-const unitsAt = 28
-
 // waiterPrefix returns the name, up to the sequence number, of a waiter that
 // understands invitations. Its UUID ends with the number of units.
-func waiterPrefix(units int) string {
-	id := []byte(newUUID())
-	id[uuidVersionAt] = ownUUIDVersion
-	return fmt.Sprintf("%s%s%08x%s",
-		layout.Protected, id[:unitsAt], min(units, math.MaxInt32), layout.Lock.CuratorMark())
-}
+func waiterPrefix(units int) string { return layout.Lock.CuratorPrefix(numberedUUID(units)) }
 
 // unitsOf reads a name from waiterPrefix. It reports false for the waiters of
 // Curator and of earlier releases.
 func unitsOf(name string) (units int, ok bool) {
 	id, _, _ := strings.Cut(strings.TrimPrefix(name, layout.Protected), layout.Lock.CuratorMark())
-	if !layout.IsUUID(id) || id[uuidVersionAt] != ownUUIDVersion {
-		return 0, false
-	}
-	n, err := strconv.ParseInt(id[unitsAt:], 16, 32)
-	return int(n), err == nil && n > 0
+	return uuidNumber(id)
 }
 
 // semaphoreWaiter is a call that waits for units.

@@ -53,8 +53,8 @@ func (c *doubleBarrierCheck) set(field *int64, at int64) {
 }
 
 // checkVisits finds a participant that passed Enter although there were never
-// enough at one moment (DB-S1, DB-S3), or passed Leave while another of its
-// round was still inside.
+// enough at one moment (DB-S1, DB-S3) or its round was full (DB-S5),
+// or passed Leave while another of its round was still inside.
 func checkVisits(visits []visit, size int) error {
 	for _, v := range visits {
 		if v.entered == 0 {
@@ -74,6 +74,15 @@ func checkVisits(visits []visit, size int) error {
 		}
 		if most < size {
 			return fmt.Errorf("%+v has entered, at most %d of %d were there", v, most, size)
+		}
+		inside := 0
+		for _, o := range visits {
+			if o.entered != 0 && o.entered <= v.entered && v.entered <= o.valid {
+				inside++
+			}
+		}
+		if inside > size {
+			return fmt.Errorf("%+v is one of %d in a round of %d", v, inside, size)
 		}
 		if v.left == 0 || v.valid < v.leave { // it may have been lost, and the round finished without it
 			continue
@@ -177,7 +186,8 @@ func TestDoubleBarrierChecker(t *testing.T) {
 		{"too few", false, nil, 3},
 		{"too few at one moment", false, []visit{{call: 7, gone: 9}}, 3},
 		{"a late one passes alone", false, []visit{{call: 17, entered: 20, gone: forever}}, 2},
-		{"one is still inside", false, []visit{{call: 3, entered: 4, valid: 20, gone: forever}}, 2},
+		{"one is still inside", false, []visit{{call: 3, entered: 4, valid: 20, gone: forever}}, 3},
+		{"too many", false, []visit{{call: 3, entered: 7, valid: 8, gone: 9}}, 2},
 	} {
 		if err := checkVisits(slices.Concat(two, c.more), c.size); (err == nil) != c.ok {
 			t.Errorf("%s: got %v, want it to pass: %v", c.name, err, c.ok)

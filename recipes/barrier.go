@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	"github.com/zk/zk"
 )
@@ -13,7 +14,7 @@ import (
 // Barrier blocks all callers of Wait while it is set.
 //
 // Layout: the barrier is the znode PATH itself, as in Curator, kazoo and
-// ZooKeeper's recipes.
+// ZooKeeper's recipes. If Do has created it, its data is a UUID.
 //
 // Cost: one write to set it, with a local read if it is up already, and one to
 // lift it. Wait takes one round trip, so that it sees a barrier that was set
@@ -30,6 +31,23 @@ type Barrier struct {
 	Ephemeral bool // the barrier goes with the session that has set it; a barrier that is already up does not change
 
 	warnOnce sync.Once // warns that the barrier has children
+
+	last    atomic.Pointer[barrierZnode] // what was last set here; nil after a Lift
+	lifting atomic.Pointer[barrierLift]  // the last one that was begun
+	lifts   atomic.Int64                 // counts the calls of Lift
+}
+
+// barrierZnode is one incarnation of a barrier.
+type barrierZnode struct {
+	s    *zk.Session // that has set it
+	stat zk.Stat     // zero if the outcome of the create is unknown
+	mark []byte      // the data of that create
+}
+
+// barrierLift is the deletion of a barrierZnode in the background.
+type barrierLift struct {
+	done chan struct{}
+	err  error // set before done is closed
 }
 
 // NewBarrier returns a barrier at path.
@@ -38,26 +56,89 @@ func NewBarrier(s zk.SessionSource, path string) *Barrier { return &Barrier{Sess
 // Set puts the barrier up. It returns nil if it is already up. Errors: those of
 // every write.
 func (b *Barrier) Set(ctx context.Context) error {
+	z, err := b.set(ctx, nil)
+	if err == nil {
+		b.last.Store(z)
+	}
+	return err
+}
+
+// set first waits for a lift in the background, which would undo it.
+func (b *Barrier) set(ctx context.Context, mark []byte) (*barrierZnode, error) {
 	mode := zk.Persistent
 	if b.Ephemeral {
 		mode = zk.Ephemeral
 	}
-	return onSession(ctx, b.Session, "set barrier", b.Path, func(s *zk.Session) error {
-		return ensurePath(ctx, s, b.Path, mode)
+	z := &barrierZnode{mark: mark}
+	return z, onSession(ctx, b.Session, "set barrier", b.Path, func(s *zk.Session) (err error) {
+		if l := b.lifting.Load(); l != nil {
+			select {
+			case <-l.done:
+			case <-ctx.Done():
+			}
+		}
+		z.s = s
+		z.stat, err = ensureZnode(ctx, s, b.Path, mark, mode)
+		return err
 	})
 }
 
 // Lift takes the barrier down, even if another process set it. It returns nil
-// if the barrier is already down. If ctx is already done, Lift still tries for
-// one second. Errors: those of every write, and zk.ErrNotEmpty if the barrier
-// has children.
+// if the barrier is already down. If ctx is already done, Lift still waits for
+// one second. If it gets no answer, a barrier that was set through this Barrier
+// is lifted in the background, however long the outage lasts. Errors: those of
+// every write, and zk.ErrNotEmpty if the barrier has children.
 func (b *Barrier) Lift(ctx context.Context) error {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
+	b.lifts.Add(1)
+	own := b.last.Load()
 	err := onSession(ctx, b.Session, "lift barrier", b.Path, func(s *zk.Session) error {
 		return s.Delete(ctx, b.Path, zk.AnyVersion)
 	})
-	if noNode(err) {
+	if err == nil || noNode(err) {
+		b.last.CompareAndSwap(own, nil)
+		return nil
+	}
+	unanswered := zk.MaybeApplied(err) || errors.Is(err, zk.ErrUnavailable)
+	if unanswered && own != nil && b.last.CompareAndSwap(own, nil) {
+		b.liftDetached(own)
+		if !zk.MaybeApplied(err) {
+			return unknownOutcome(ctx, "lift barrier", b.Path)
+		}
+	}
+	return err
+}
+
+// liftDetached deletes z in the background, for as long as b.Session has a
+// session. It leaves a later incarnation alone.
+func (b *Barrier) liftDetached(z *barrierZnode) *barrierLift {
+	l := &barrierLift{done: make(chan struct{})}
+	b.lifting.Store(l)
+	go func() {
+		defer close(l.done)
+		l.err = writeDetached(b.Session, "lift barrier", b.Path, func(ctx context.Context, s *zk.Session) error {
+			return z.remove(ctx, s, b.Path)
+		})
+	}()
+	return l
+}
+
+// remove deletes z. It returns nil if z is gone, or was never created.
+func (z *barrierZnode) remove(ctx context.Context, s *zk.Session, path string) error {
+	created := z.stat.Czxid
+	if created == 0 {
+		if _, err := s.Txn(ctx); err != nil { // writes apply in order, so the create is decided after this
+			return err
+		}
+		found, err := peek(ctx, s, path)
+		if err != nil || found.Data != string(z.mark) {
+			return err
+		}
+		created = found.Stat.Czxid
+	}
+	_, err := s.Txn(ctx, deleteOps(path, zk.Token(created), zk.AnyVersion)...)
+	if errors.Is(err, zk.ErrGuard) {
 		return nil
 	}
 	return err
@@ -68,13 +149,18 @@ func (b *Barrier) Lift(ctx context.Context) error {
 // barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a
 // *zk.Session if it ends.
 func (b *Barrier) Wait(ctx context.Context) error {
-	return eachSession(ctx, b.Session, "wait at barrier", b.Path, func(s *zk.Session) error { return b.wait(ctx, s) })
+	var seen zk.Zxid
+	return onSession(ctx, b.Session, "wait at barrier", b.Path, func(s *zk.Session) error {
+		if err := s.Sync(ctx); err != nil {
+			return preferContextError(ctx, err)
+		}
+		return endOfWait(ctx, s, b.awaitFall(ctx, s, &seen))
+	})
 }
 
-func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
-	if err := s.Sync(ctx); err != nil {
-		return err
-	}
+// awaitFall returns nil once the barrier that was created at seen is gone. If
+// seen is 0, it becomes that of the present barrier.
+func (b *Barrier) awaitFall(ctx context.Context, s *zk.Session, seen *zk.Zxid) error {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for {
@@ -84,6 +170,12 @@ func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
 		}
 		if err != nil {
 			return err
+		}
+		if *seen == 0 {
+			*seen = st.Czxid
+		}
+		if st.Czxid != *seen {
+			return nil
 		}
 		if st.NumChildren > 0 { // the znode may be only their parent, not a barrier
 			b.warnOnce.Do(func() {
@@ -97,19 +189,82 @@ func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
 }
 
 // Do sets the barrier, calls fn, and lifts the barrier, even if fn panics or
-// ctx is done. For the last step it waits at most 10 s. The error joins those
-// of fn and of Lift. It also lifts a barrier that was up before. If the process
-// may die in fn, set Ephemeral.
+// ctx is done. It also lifts a barrier that was up before. It waits for the lift
+// for at most 10 s, which then continues in the background, however long the
+// outage lasts. If the process may die in fn, set Ephemeral.
+//
+// fn's context is canceled when ctx is done, or when the barrier is lost. An
+// Ephemeral barrier is lost like a lock, before any waiter passes. Any other
+// outlasts an outage. If somebody else lifts the barrier, or it was another
+// session's and goes with that, fn is canceled only afterwards. So put calls of Do
+// that may overlap under a Lock. A call of Lift on this Barrier is no loss.
+//
+// The error joins those of fn and of the lift, and ErrLost if the barrier was
+// lost before fn returned.
 func (b *Barrier) Do(ctx context.Context, fn func(ctx context.Context) error) (err error) {
 	if fn == nil {
 		return badArgument("set barrier", b.Path, "nil function")
 	}
-	if err = b.Set(ctx); err != nil && !zk.MaybeApplied(err) {
+	z, err := b.set(ctx, []byte(newUUID()))
+	if err != nil && !zk.MaybeApplied(err) {
 		return err
 	}
-	defer func() { err = errors.Join(err, withTimeout(closeTimeout, b.Lift)) }()
+	before := b.lifts.Load()
+	liftedHere := func() bool { return b.lifts.Load() != before }
+	defer func() {
+		if again := b.last.Load(); again != nil && liftedHere() { // fn has set it again
+			z = again
+		}
+		err = errors.Join(err, b.awaitLift(b.liftDetached(z)))
+	}()
 	if err != nil {
 		return err
 	}
-	return fn(ctx)
+	h, err := b.hold(ctx, z, liftedHere)
+	if err != nil {
+		return err
+	}
+	defer h.grant.free()
+	under, cancel := h.Context(ctx)
+	defer cancel()
+	return h.withLoss(ctx, fn(under))
+}
+
+func (b *Barrier) awaitLift(l *barrierLift) error {
+	return withTimeout(closeTimeout, func(ctx context.Context) error {
+		select {
+		case <-l.done:
+			return l.err
+		case <-ctx.Done():
+			return unknownOutcome(ctx, "lift barrier", b.Path)
+		}
+	})
+}
+
+// hold returns a Held that is lost with z. Its end deletes nothing, because the
+// barrier should stay up for as long as the function runs.
+func (b *Barrier) hold(ctx context.Context, z *barrierZnode, liftedHere func() bool) (*Held, error) {
+	lease := context.Background()
+	if z.stat.EphemeralOwner == z.s.ID() {
+		if err := awaitActive(ctx, z.s); err != nil {
+			return nil, err
+		}
+		lease = z.s.Context()
+	}
+	standing, end := context.WithCancelCause(lease)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		created := z.stat.Czxid
+		err := onSession(standing, b.Session, "watch barrier", b.Path, func(s *zk.Session) error {
+			return b.awaitFall(standing, s, &created)
+		})
+		if err == nil && !liftedHere() {
+			end(zk.ErrNoNode)
+		}
+	})
+	free := func() {
+		end(nil)
+		watcher.Wait()
+	}
+	return &Held{grant: &grant{contender: contender{s: z.s}, lease: lease, ctx: standing, free: free}}, nil
 }

@@ -212,3 +212,75 @@ func TestBarrierEvents(t *testing.T) {
 		})
 	})
 }
+
+// BAR-S3.
+func TestBarrierDoTellsALossFromAnOutage(t *testing.T) {
+	bubble(t, 1, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		gate, other := recipes.NewBarrier(source(ctx, c.Member(0)), "/b"), recipes.NewBarrier(session(t, ctx, c.Member(0)), "/b")
+		must(t, gate.Do(ctx, func(under context.Context) error {
+			must(t, gate.Lift(under))
+			still(t, "it has lifted the barrier itself", under.Done())
+			return gate.Set(under)
+		}))
+		all(t, "it is lifted", 1, started(1, func(int) error { return other.Wait(ctx) }))
+		wants(t, gate.Do(ctx, func(under context.Context) error {
+			expire(t, ctx, c, 0)
+			still(t, "a persistent barrier outlasts its session", under.Done())
+			must(t, other.Lift(ctx))
+			soon(t, "the function is not canceled", under.Done())
+			return other.Set(ctx)
+		}), recipes.ErrLost)
+		still(t, "the later barrier is not its to lift", started(1, func(int) error { return other.Wait(ctx) }))
+	})
+}
+
+// BAR-L2. The client never learns whether it has set the barrier.
+func TestBarrierDoCleansUpAfterAnUnknownOutcome(t *testing.T) {
+	bubble(t, 1, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		r, near := client(t, ctx, c), recipes.NewTree(c.Member(0), "/")
+		for _, others := range []bool{false, true} {
+			if others {
+				must(t, recipes.NewBarrier(near, "/b").Set(ctx))
+			}
+			sessionOf(t, r)
+			c.ClientNetwork().Latency(10*time.Millisecond, 0)
+			done := started(1, func(int) error {
+				some, cancel := context.WithTimeout(ctx, time.Second)
+				defer cancel()
+				return recipes.NewBarrier(r, "/b").Do(some, context.Context.Err)
+			})
+			time.Sleep(15 * time.Millisecond)
+			c.ClientNetwork().Isolate("client")
+			err := soon(t, "Do does not return", done)
+			if _, up, _ := near.Exists(ctx, "/b"); !up || !zk.MaybeApplied(err) {
+				t.Fatalf("got %v, and the barrier is up: %v, want an unknown outcome and true", err, up)
+			}
+			c.Heal()
+			time.Sleep(20 * time.Second)
+			if _, up, err := near.Exists(ctx, "/b"); up != others || err != nil {
+				t.Errorf("the barrier is up: %v, %v, want %v", up, err, others)
+			}
+		}
+	})
+}
+
+// ALL-4. A timeout still matches ErrTimeout, and an outage still says so.
+func TestBarrierWaitSaysWhyItTimedOut(t *testing.T) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+		gate := recipes.NewBarrier(sc.s[0], "/b")
+		must(t, gate.Set(ctx))
+		for _, outage := range []bool{false, true} {
+			some, cancel := context.WithTimeout(ctx, 10*time.Second)
+			done := started(1, func(int) error { return gate.Wait(some) })
+			if outage {
+				isolateMember(sc.c, sc.at[0])
+			}
+			err := soon(t, "it does not time out", done)
+			if errors.Is(err, zk.ErrUnavailable) != outage || !errors.Is(err, zk.ErrTimeout) || !recipes.Ended(some, err) {
+				t.Errorf("got %v (%v), want a timeout that matches ErrUnavailable: %v", err, zk.CodeOf(err), outage)
+			}
+			cancel()
+		}
+	})
+}

@@ -177,19 +177,25 @@ func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []by
 // znode that was written to stays, and its Stat does not show whether it is a
 // container.
 func ensurePath(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
+	_, err := ensureZnode(ctx, s, path, nil, mode)
+	return err
+}
+
+// ensureZnode is ensurePath that gives data to a new znode, and returns the Stat.
+func ensureZnode(ctx context.Context, s *zk.Session, path string, data []byte, mode zk.CreateMode) (zk.Stat, error) {
 	for {
-		_, err := s.Create(ctx, path, nil, mode|zk.Parents)
+		made, err := s.Create(ctx, path, data, mode|zk.Parents)
 		if !errors.Is(err, zk.ErrNodeExists) {
-			return err
+			return made.Stat, err
 		}
 		st, found, err := s.Exists(ctx, path)
 		if err != nil || found && (st.Version != 0 || st.Cversion == 0 || st.DataLength > 0) {
-			return err
+			return st, err
 		}
 		if found {
-			_, err = replace(ctx, s, zk.Znode{Path: path, Stat: st}, nil)
+			st, err = replace(ctx, s, zk.Znode{Path: path, Stat: st}, data)
 			if !isConflict(err) {
-				return err
+				return st, err
 			}
 		}
 	}

@@ -29,8 +29,8 @@ import (
 // protect.
 //
 // Cost: nothing while it is held, neither messages nor goroutines, except for
-// those of TimedLease and of Revoked. One write releases it. All methods are
-// safe for concurrent use. Do not copy a Held: Retain makes another handle.
+// those of TimedLease, Lock.Grace and Revoked. One write releases it. All methods
+// are safe for concurrent use. Do not copy a Held: Retain makes another handle.
 type Held struct {
 	_        noCopy
 	grant    *grant
@@ -432,15 +432,22 @@ func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(
 	}()
 	under, cancel := h.Context(ctx)
 	defer cancel()
-	err = fn(under)
+	err = h.withLoss(ctx, fn(under))
 	returned = true
-	if lost := h.Err(); errors.Is(lost, ErrLost) {
-		if err != nil && ctx.Err() == nil {
-			err = &interrupted{err}
-		}
-		err = errors.Join(err, lost)
-	}
 	return errors.Join(err, finish(end))
+}
+
+// withLoss adds the loss of h, if any, to the result of a function that has run
+// under h. ctx is the caller's.
+func (h *Held) withLoss(ctx context.Context, err error) error {
+	lost := h.Err()
+	if !errors.Is(lost, ErrLost) {
+		return err
+	}
+	if err != nil && ctx.Err() == nil {
+		err = &interrupted{err}
+	}
+	return errors.Join(err, lost)
 }
 
 // interrupted wraps the error of a function whose Held was lost. It hides
@@ -456,7 +463,8 @@ func (e *interrupted) As(target any) bool { return errors.As(e.err, target) }
 
 // serve runs fn while h is held, and then releases h, in the background if that
 // takes too long. It returns fn's error, unless that results from the end of
-// ctx or the loss of h. lost reports the latter.
+// ctx, or h was lost. Any error may come from a loss: a command that is killed,
+// for example, does not return the context's.
 func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost bool, err error) {
 	var failure error
 	loss := h.do(ctx, func(ctx context.Context) error {
@@ -468,18 +476,22 @@ func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost 
 		h.Release(rest)
 		return nil
 	})
-	lost = loss != nil
-	if lost && causedByLoss(failure) ||
-		ctx.Err() != nil && (errors.Is(failure, ctx.Err()) || errors.Is(failure, context.Cause(ctx))) {
-		return lost, nil
+	if loss != nil {
+		h.logInterruption(failure, loss)
+		return true, nil
 	}
-	return lost, failure
+	if ctx.Err() != nil && (errors.Is(failure, ctx.Err()) || errors.Is(failure, context.Cause(ctx))) {
+		return false, nil
+	}
+	return false, failure
 }
 
-// causedByLoss reports whether the loss of a Held can have caused err.
-func causedByLoss(err error) bool {
-	return errors.Is(err, context.Canceled) || errors.Is(err, ErrLost) || errors.Is(err, zk.ErrGuard) ||
-		errors.Is(err, zk.ErrSuspended) || sessionOver(err)
+// logInterruption logs the error of a canceled function that no caller will
+// see, unless it only repeats the cause.
+func (h *Held) logInterruption(err, cause error) {
+	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, cause) && !isRecoverable(err) {
+		h.Session().Logger().Warn("function failed after it was canceled", "path", h.Path(), "cause", cause, "err", err)
+	}
 }
 
 // Right is what Do acquires and releases: a *Held, or a *Leadership,

@@ -62,7 +62,10 @@ var retryBackoff = Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
 // lost.
 func isRecoverable(err error) bool {
 	if errors.Is(err, zk.ErrClosed) {
-		return false
+		// A canceled function may have closed something of its own. If it was the
+		// member, the next attempt says so.
+		own, ok := errors.AsType[*interrupted](err)
+		return ok && errors.Is(own, zk.ErrClosed) && errors.Is(err, ErrLost)
 	}
 	return sessionOver(err) || errors.Is(err, ErrLost) || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrSuspended)
 }

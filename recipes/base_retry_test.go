@@ -105,3 +105,22 @@ func TestBackoffDoublesUpToMax(t *testing.T) {
 		wants(t, recipes.Backoff{Base: time.Hour}.Wait(gone, 0), context.Canceled, zk.ErrNotMember)
 	})
 }
+
+// ALL-3. ErrClosed from a canceled function need not be about the member.
+func TestAgainOutlastsErrClosedAfterALoss(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		lock, calls := recipes.NewLock(source(ctx, c.Member(0)), "/lock"), 0
+		err := recipes.Again(ctx, func(ctx context.Context) error {
+			return lock.Do(ctx, func(under context.Context, h *recipes.Held) error {
+				if calls++; calls == 1 {
+					must(t, h.Session().Delete(ctx, h.Path(), zk.AnyVersion))
+					<-under.Done()
+				}
+				return zk.ErrClosed
+			})
+		})
+		if calls != 2 || !errors.Is(err, zk.ErrClosed) {
+			t.Errorf("got %v after %d calls, want ErrClosed after 2", err, calls)
+		}
+	})
+}

@@ -129,6 +129,8 @@
 //
 // # Holding and losing
 //
+// docs/recipes.md has the rules that all recipes follow.
+//
 // A lock, an election or a semaphore returns a [Held], which ends with its
 // session. The invariant of this package is that the holder learns of the loss
 // before another can acquire: [Held.Lost] is closed, and [Held.Err] says why.

@@ -41,7 +41,7 @@ type Election struct {
 
 	Session zk.SessionSource
 	Path    string
-	Layout  Layout
+	Layout  Layout // Curator, Selector or Kazoo; any other counts as Curator
 
 	// Rest is how long Run waits, after lead has returned by itself, before it
 	// becomes a candidate again. So a process that cannot do the job leaves it to
@@ -150,7 +150,7 @@ func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 // operator has deleted its znode.
 //
 // It returns ctx's error when ctx is done. It returns an error of lead, unless
-// the leadership was lost and the error comes from that. And it returns an
+// the leadership was lost: then it only logs the error. And it returns an
 // error of Campaign, unless that is the end of a session or ErrBroken. No
 // candidate is left behind.
 func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.Context, l *Leadership) error) error {

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
@@ -42,6 +43,14 @@ type Group struct {
 	Session zk.SessionSource
 	Path    string
 	Layout  Layout // Curator, Kazoo or Shallow
+
+	settling atomic.Pointer[quietTime] // left by a Settled that has not succeeded
+}
+
+// quietTime says since when a directory is known to have had the same children.
+type quietTime struct {
+	pzxid zk.Zxid
+	since time.Time
 }
 
 // NewGroup returns the group at path.
@@ -231,6 +240,7 @@ func (g *Group) open(ctx context.Context, op string) (*directory, error) {
 // is 0 or less. Changed data does not count. If members keep coming and going,
 // it keeps waiting until ctx is done. It is kazoo's PatientChildrenWatch. It
 // costs no message, but one local watch, and a goroutine while it waits.
+// If ctx ends first, the next call on this Group counts the quiet time so far.
 // Errors: ctx's, and those of every read.
 func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, error) {
 	d, err := g.open(ctx, "settled")
@@ -238,7 +248,11 @@ func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, err
 		return nil, err
 	}
 	defer d.close()
-	still := time.NewTimer(quiet)
+	since, err := g.quietSince(ctx)
+	if err != nil {
+		return nil, err
+	}
+	still := time.NewTimer(time.Until(since.Add(quiet)))
 	defer still.Stop()
 	for {
 		select {
@@ -251,11 +265,31 @@ func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, err
 				still.Reset(quiet)
 			}
 		case <-still.C:
+			g.settling.Store(nil)
 			return g.members(d.entries()), nil
 		case <-ctx.Done():
 			return nil, wait.Cause(ctx)
 		}
 	}
+}
+
+// quietSince returns when an unsuccessful Settled began, if nobody has joined or
+// left since then. Otherwise it returns the present.
+func (g *Group) quietSince(ctx context.Context) (since time.Time, err error) {
+	err = eachSession(ctx, g.Session, "settled", g.Path, func(s *zk.Session) error {
+		st, _, err := s.Exists(ctx, g.Path)
+		if err != nil {
+			return err
+		}
+		known := g.settling.Load()
+		if known == nil || known.pzxid != st.Pzxid {
+			known = &quietTime{st.Pzxid, time.Now()}
+			g.settling.Store(known)
+		}
+		since = known.since
+		return nil
+	})
+	return since, err
 }
 
 func (g *Group) joinsOrLeaves(c Change) bool {

@@ -294,3 +294,19 @@ func TestGroupChanges(t *testing.T) {
 		f.end(context.Canceled)
 	})
 }
+
+// The quiet time of an earlier call does not count if a member has come since.
+func TestSettledNoticesAJoinBetweenTwoCalls(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		g := recipes.NewGroup(source(ctx, c.Member(0)), "/g")
+		for _, id := range []string{"a", "b"} {
+			p, err := g.Join(ctx, id, nil)
+			must(t, err)
+			defer p.Close()
+			some, cancel := context.WithTimeout(ctx, 4*time.Second)
+			defer cancel()
+			_, err = g.Settled(some, 5*time.Second)
+			wants(t, err, context.DeadlineExceeded)
+		}
+	})
+}

@@ -47,7 +47,7 @@ type RWLock struct {
 	Session zk.SessionSource
 	Path    string
 	Data    []byte // shown by Contenders; default: the member's id and the session's
-	Layout  Layout // Curator or Kazoo
+	Layout  Layout // Curator or Kazoo; any other counts as Curator
 
 	once  sync.Once
 	mixed layoutMix

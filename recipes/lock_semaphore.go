@@ -59,8 +59,8 @@ type Semaphore struct {
 	Data []byte // of leases, shown by Holders; default: the member's id and the session's
 }
 
-// NewSemaphore returns a semaphore on path. All its users have to give the same
-// limit.
+// NewSemaphore returns a semaphore on path. Give all its users the same limit,
+// because each follows its own.
 func NewSemaphore(s zk.SessionSource, path string, limit int) *Semaphore {
 	return &Semaphore{Session: s, Path: path, Limit: limit}
 }

@@ -167,9 +167,10 @@ var errMoved = errors.New("recipes: the item is another member's now")
 // soon as its own function has returned, however slow the others are.
 //
 // Run returns ctx's error when ctx is canceled. Without Retry it returns an
-// error of own, unless that comes from the end of its context. If own panics,
-// Run then logs own's stack and panics with the same value; a crash prints that
-// stack too. If own calls runtime.Goexit, that is an error. Run also returns an
+// error of own, unless that is its context's. Whatever own returns after its
+// shard was lost or has moved is only logged. If own panics, Run without Retry
+// logs own's stack and panics with the same value; a crash prints that stack
+// too. If own calls runtime.Goexit, that is an error. Run also returns an
 // error of writing or reading that is not the end of a session. What the other
 // functions then return is joined to it. When Run returns, all functions have
 // returned. All shards have been released and the group has been left, or that

@@ -532,3 +532,27 @@ func TestPartitionerCost(t *testing.T) {
 		residue(t, ctx, c, "/")
 	})
 }
+
+// ALL-3. A shard that moves away cancels its function, as a loss does.
+func TestPartitionerOutlastsTheErrorOfAMovedShard(t *testing.T) {
+	log := &logged{}
+	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		ctx, stop := context.WithCancel(ctx)
+		p, owned := recipes.NewPartitioner(source(ctx, c.Member(0)), "/p", "a", []string{"x"}), make(chan string, 2)
+		done := started(1, func(int) error {
+			return p.Run(ctx, func(ctx context.Context, item string, _ *recipes.Held) error {
+				owned <- item
+				<-ctx.Done()
+				return errKilled
+			})
+		})
+		soon(t, "it has no shard", owned)
+		must(t, p.SetItems([]string{"y"}))
+		still(t, "Run has ended", done)
+		if !log.has(errKilled.Error()) {
+			t.Error("the log lacks the error, want it there")
+		}
+		stop()
+		wants(t, soon(t, "Run does not end", done), errKilled)
+	})
+}

@@ -67,7 +67,7 @@ func (f *workers) recordExit(gone shardExit) error {
 // and their joined errors.
 func (f *workers) stopAll() (panicked *panicError, err error) {
 	for _, end := range f.cancels {
-		end(errMoved)
+		end(nil)
 	}
 	for len(f.cancels) > 0 {
 		err = errors.Join(err, f.recordExit(<-f.exits))
@@ -159,7 +159,7 @@ func runAfter(ctx context.Context, d time.Duration, fn func(ctx context.Context)
 }
 
 // hold calls the shard's function under its lock. It returns the function's
-// error, unless the end of its context has caused that.
+// error, unless the shard was lost or has moved, or the error is the context's.
 func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 	_, err := h.serve(ctx, func(under context.Context) error {
 		if under.Err() != nil {
@@ -170,6 +170,10 @@ func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 		err := f.call(t.ctx, item, h)
 		if err == nil {
 			<-t.ctx.Done() // the shard stays ours
+		}
+		if context.Cause(t.ctx) == errMoved {
+			h.logInterruption(err, errMoved)
+			return nil
 		}
 		if t.ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(t.ctx))) {
 			return nil

@@ -40,7 +40,8 @@ type Presence struct {
 	// Replace replaces a znode that is there already, even another session's, in
 	// one transaction. It only does so with a znode that is older than its own. If
 	// another process replaces its own later, it waits for that one to go, so that
-	// two do not replace each other forever.
+	// two do not replace each other forever. Sequential modes ignore it, because
+	// their path is always new.
 	Replace bool
 
 	made      bool // NewPresence has made it
@@ -113,7 +114,7 @@ func (p *Presence) Stop(ctx context.Context) error {
 }
 
 // Close is Stop for callers whose context is already done. It waits for at most
-// 10 s.
+// 10 s, and the rest continues in the background.
 func (p *Presence) Close() error { return withTimeout(closeTimeout, p.Stop) }
 
 // TTLPresence keeps a znode in the tree that does not belong to a session.
@@ -188,5 +189,5 @@ func (p *TTLPresence) Stop(ctx context.Context) error {
 }
 
 // Close is Stop for callers whose context is already done. It waits for at most
-// 10 s.
+// 10 s, and the rest continues in the background.
 func (p *TTLPresence) Close() error { return withTimeout(closeTimeout, p.Stop) }

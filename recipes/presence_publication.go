@@ -90,10 +90,8 @@ func (p *publication) retire() error {
 	if p.mode&zk.Ephemeral != 0 {
 		return p.own.removeDetached()
 	}
-	ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
-	defer cancel()
-	return eachSession(ctx, p.src, p.op, p.path, func(s *zk.Session) error {
-		return repeatable((&contender{s: s, path: p.own.path, token: p.own.token}).remove(ctx))
+	return writeDetached(p.src, p.op, p.path, func(ctx context.Context, s *zk.Session) error {
+		return (&contender{s: s, path: p.own.path, token: p.own.token}).remove(ctx)
 	})
 }
 

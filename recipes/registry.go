@@ -281,7 +281,7 @@ func (k *Registration[T]) Deregister(ctx context.Context) error {
 }
 
 // Close is Deregister for callers whose context is already done. It waits for
-// at most 10 s.
+// at most 10 s, and the removal then continues in the background.
 func (k *Registration[T]) Close() error { return withTimeout(closeTimeout, k.Deregister) }
 
 // Services returns the names of the services that have an instance, in byte

@@ -54,7 +54,8 @@ type TwoPhase struct {
 	Path    string
 
 	// Timeout is the time for votes, by the ensemble's time since Propose; 0
-	// means a minute. All users give the same.
+	// means a minute. Each user follows its own, so the shortest one among
+	// those who wait decides.
 	Timeout time.Duration
 }
 

@@ -103,6 +103,25 @@ func TestDocsNamedInCodeExist(t *testing.T) {
 	}
 }
 
+// A test that the specification names exists.
+func TestDocsNameTestsThatExist(t *testing.T) {
+	m := source(t)
+	var code strings.Builder
+	for _, f := range m.files {
+		if f.test {
+			code.Write(f.src)
+		}
+	}
+	named := regexp.MustCompile("`(Test[A-Z]\\w+)`")
+	for _, name := range docs(m) {
+		for _, test := range named.FindAllStringSubmatch(m.read(t, name), -1) {
+			if under(path.Dir(name), "docs/internals/spec") && !strings.Contains(code.String(), "func "+test[1]+"(") {
+				t.Errorf("%s names %s, want a test that exists", name, test[1])
+			}
+		}
+	}
+}
+
 // What the documents say stands in a member's log does stand in the code.
 func TestDocsLogLines(t *testing.T) {
 	m := source(t)

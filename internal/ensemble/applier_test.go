@@ -127,6 +127,21 @@ func TestCallersGetTheirOwnOutcomes(t *testing.T) {
 	}
 }
 
+// buggy is a state machine that panics on each entry.
+type buggy struct{ *faulty }
+
+func (buggy) Apply(*Work) error { panic("a bug") }
+
+// P22.
+func TestApplyPanicStopsOnlyTheMember(t *testing.T) {
+	x := newApplierTest(t)
+	x.node.machine = buggy{x.machine}
+	x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 1, "/a")})
+	if err := x.Life.Failure(); !errors.Is(err, state.ErrSystem) || !strings.Contains(err.Error(), "a bug") {
+		t.Errorf("it fails with %v, want ErrSystem that names the panic", err)
+	}
+}
+
 // An entry that cannot be applied stops the member, with a code that says what
 // to do. Earlier entries are applied. After it the member applies nothing, and
 // neither takes nor installs a snapshot.

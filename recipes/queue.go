@@ -111,13 +111,20 @@ func (q *Queue[T]) store() queueStore {
 	return queueStore{path: q.Path, names: q.names(), maxItems: q.MaxItems, shard: q.shard}
 }
 
-// session is the first step of every call.
-func (q *Queue[T]) session(ctx context.Context, op string) (*zk.Session, error) {
+func (q *Queue[T]) checkFields(op string) error {
 	if q.names() == nil {
-		return nil, badArgument(op, q.Path, fmt.Sprintf("a queue has no layout %v", q.Layout))
+		return badArgument(op, q.Path, fmt.Sprintf("a queue has no layout %v", q.Layout))
 	}
 	if q.MaxItems < 0 {
-		return nil, badArgument(op, q.Path, "a negative MaxItems")
+		return badArgument(op, q.Path, "a negative MaxItems")
+	}
+	return nil
+}
+
+// session is the first step of every call.
+func (q *Queue[T]) session(ctx context.Context, op string) (*zk.Session, error) {
+	if err := q.checkFields(op); err != nil {
+		return nil, err
 	}
 	return session(ctx, q.Session, op, q.Path)
 }

@@ -110,7 +110,7 @@ func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (add
 	if err != nil {
 		return false, err
 	}
-	prefix, err := q.entryPrefix(s, opt)
+	prefix, err := q.entryPrefix(opt, s.Now())
 	if err != nil {
 		return false, err
 	}
@@ -130,13 +130,23 @@ func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (add
 	return added, err
 }
 
+// CheckEnqueue returns zk.ErrBadArguments if Enqueue would refuse opt, or the
+// queue's Path, Layout or MaxItems. It needs no session, so you can check a job
+// that you store elsewhere and enqueue later.
+func (q *Queue[T]) CheckEnqueue(opt EnqueueOptions) error {
+	if err := cmp.Or(q.checkFields("enqueue"), zk.ValidPath(q.Path)); err != nil {
+		return err
+	}
+	_, err := q.entryPrefix(opt, time.UnixMilli(0))
+	return err
+}
+
 // entryPrefix checks opt, and returns the name of a new job's entry without its
 // number.
-func (q *Queue[T]) entryPrefix(s *zk.Session, opt EnqueueOptions) (string, error) {
+func (q *Queue[T]) entryPrefix(opt EnqueueOptions, now time.Time) (string, error) {
 	if err := opt.check(q.Path, q.names()); err != nil {
 		return "", err
 	}
-	now := s.Now()
 	prefix, err := q.names().prefix(opt.placement(now), now)
 	if err != nil {
 		return "", badArgument("enqueue", q.Path, err.Error())
@@ -150,15 +160,11 @@ func (q *Queue[T]) insertUnique(
 	ctx context.Context, s *zk.Session, opt EnqueueOptions, prefix string, ops []zk.Op,
 ) (added bool, err error) {
 	for first := true; ; first = false {
-		var record []zk.Op
-		key, duplicate, err := q.store().reserveKeyOps(ctx, s, opt)
-		if opt.ID != "" && !duplicate && err == nil {
-			record, duplicate, err = q.store().reserveIDOps(ctx, s, q.names().id(opt.ID), prefix, opt.Keep, first)
-		}
+		reserve, duplicate, err := q.store().reserveOps(ctx, s, opt, prefix, first)
 		if duplicate || err != nil {
 			return false, err
 		}
-		if err = q.insert(ctx, s, append(key, record...), ops, 1); isConflict(err) {
+		if err = q.insert(ctx, s, reserve, ops, 1); isConflict(err) {
 			continue
 		}
 		if err == nil && opt.ID != "" {
@@ -166,6 +172,18 @@ func (q *Queue[T]) insertUnique(
 		}
 		return err == nil, err
 	}
+}
+
+// reserveOps returns the operations that store a job's key and id.
+func (q queueStore) reserveOps(
+	ctx context.Context, s *zk.Session, opt EnqueueOptions, prefix string, first bool,
+) (ops []zk.Op, duplicate bool, err error) {
+	key, duplicate, err := q.reserveKeyOps(ctx, s, opt)
+	if opt.ID == "" || duplicate || err != nil {
+		return key, duplicate, err
+	}
+	record, duplicate, err := q.reserveIDOps(ctx, s, q.names.id(opt.ID), prefix, opt.Keep, first)
+	return append(key, record...), duplicate, err
 }
 
 // reserveKeyOps returns the operations that store a key, and that conflict if

@@ -17,8 +17,8 @@ import (
 //
 // The transaction fails with zk.ErrNodeExists if a job's Key or ID is in use,
 // also by an earlier job of the same transaction. zk.TxnError.Index is then among
-// that job's operations. Pass that job to Enqueue, which drops a duplicate but
-// replaces what is only left over, such as a Key whose Window has just passed.
+// that job's operations. Enqueue and PrepareEnqueue drop a duplicate, but
+// replace what is only left over, such as a Key whose Window has just passed.
 // If the queue has MaxItems jobs, the transaction fails with zk.ErrGuard and does
 // not wait.
 //
@@ -29,18 +29,7 @@ import (
 // Errors: the codec's, ctx's, zk.ErrBadArguments for invalid options, and
 // zk.ErrUnimplemented for OrderKey until all members are upgraded.
 func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (ops []zk.Op, err error) {
-	var prefix string
-	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
-		prefix, err = q.entryPrefix(s, opt)
-		if err == nil && opt.OrderKey != "" {
-			err = q.claimer.require(ctx, s, "enqueue", q.Path)
-		}
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	create, err := q.steps(prefix, zk.Parents, []T{item})
+	prefix, create, err := q.entryOps(ctx, item, opt)
 	if err != nil {
 		return nil, err
 	}
@@ -54,6 +43,74 @@ func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (
 		ops = append(ops, clearOutcomeOps(r.outcomePath, opt.Keep)...)
 	}
 	return append(ops, create...), nil
+}
+
+// PrepareEnqueue is EnqueueOps that first does all that Enqueue does around its
+// write. It returns no operations for a duplicate. Otherwise they also replace
+// what is left over of the job's Key and ID. If those change before your
+// transaction, it fails with zk.ErrNodeExists, zk.ErrBadVersion or zk.ErrGuard,
+// and you prepare the job again.
+//
+// Cost: a read for a Key, two or more for an ID, and one in Curator's layouts. It
+// writes only to create PATH in those layouts, and now and then to delete the ids
+// of jobs that kazoo has ended. Errors: those of Enqueue.
+func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOptions) ([]zk.Op, error) {
+	prefix, create, err := q.entryOps(ctx, item, opt)
+	if err != nil {
+		return nil, err
+	}
+	var reserve []zk.Op
+	var duplicate bool
+	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
+		reserve, duplicate, err = q.store().prepareEntry(ctx, s, opt, prefix)
+		return err
+	})
+	if duplicate || err != nil {
+		return nil, err
+	}
+	return append(reserve, create...), nil
+}
+
+// entryOps returns the operations that create a job's entry, and its prefix.
+func (q *Queue[T]) entryOps(ctx context.Context, item T, opt EnqueueOptions) (prefix string, ops []zk.Op, err error) {
+	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
+		prefix, err = q.entryPrefix(opt, s.Now())
+		if err == nil && opt.OrderKey != "" {
+			err = q.claimer.require(ctx, s, "enqueue", q.Path)
+		}
+		return err
+	})
+	if err == nil {
+		ops, err = q.steps(prefix, zk.Parents, []T{item})
+	}
+	return prefix, ops, err
+}
+
+// prepareEntry is reserveOps for a transaction whose result we do not see.
+func (q queueStore) prepareEntry(
+	ctx context.Context, s *zk.Session, opt EnqueueOptions, prefix string,
+) (ops []zk.Op, duplicate bool, err error) {
+	if q.names.missing() != zk.Parents && q.shard == nil {
+		_, found, err := s.Exists(ctx, q.entries())
+		if err == nil && !found {
+			err = ensurePath(ctx, s, q.entries(), zk.Persistent)
+		}
+		if err != nil {
+			return nil, false, err
+		}
+	}
+	if opt.ID != "" {
+		q.sweepRecords(ctx, s)
+	}
+	ops, duplicate, err = q.reserveOps(ctx, s, opt, prefix, false)
+	if !duplicate || opt.ID == "" {
+		return ops, duplicate, err
+	}
+	// This member may not know yet that the other job has ended.
+	if err := s.Sync(ctx); err != nil {
+		return nil, false, err
+	}
+	return q.reserveOps(ctx, s, opt, prefix, false)
 }
 
 // clearOutcomeOps returns the operations that delete an outcome if there is one.

@@ -108,3 +108,45 @@ func TestEnqueueOpsReplaceAKeptOutcome(t *testing.T) {
 		wantNoJob(t, ctx, q, "a") // the last one keeps nothing
 	})
 }
+
+// Q-S20
+func TestPrepareEnqueueDropsDuplicatesAndReplacesLeftovers(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		q := newQueue(s)
+		send := func(when string, want bool) {
+			t.Helper()
+			ops, err := q.PrepareEnqueue(ctx, 1, recipes.EnqueueOptions{Key: "k", Window: time.Minute, ID: "id", Keep: time.Hour})
+			if err != nil || (len(ops) > 0) != want {
+				t.Fatalf("%s: got %d operations, %v, want some: %v", when, len(ops), err, want)
+			}
+			if !want {
+				return
+			}
+			_, err = s.Txn(ctx, ops...)
+			must(t, err)
+			if _, err := s.Txn(ctx, ops...); !errors.Is(err, zk.ErrNodeExists) && !errors.Is(err, zk.ErrGuard) {
+				t.Errorf("%s: the same operations again: got %v, want a conflict", when, err)
+			}
+		}
+		send("at first", true)
+		must(t, c.Advance(ctx, 2*time.Minute))
+		send("with the id in use", false)
+		take(t, ctx, q, 1)
+		send("with an old key and an outcome", true)
+		must(t, s.DeleteTree(ctx, q.Path+"/entries")) // as kazoo would
+		send("with the key in use", false)
+		must(t, c.Advance(ctx, 2*time.Minute))
+		send("with an old record", true)
+	})
+}
+
+func TestCheckEnqueueNeedsNoSession(t *testing.T) {
+	delayed := recipes.EnqueueOptions{Delay: time.Hour}
+	must(t, (&recipes.Queue[int]{Path: "/q", Layout: recipes.CuratorDelay}).CheckEnqueue(delayed))
+	for _, q := range []*recipes.Queue[int]{{Path: "q"}, {Path: "/q", Layout: 99}, {Path: "/q", MaxItems: -1}, {Path: "/q", Layout: recipes.Curator}} {
+		if err := q.CheckEnqueue(delayed); !errors.Is(err, zk.ErrBadArguments) {
+			t.Errorf("%s in layout %v with MaxItems %d: got %v, want ErrBadArguments", q.Path, q.Layout, q.MaxItems, err)
+		}
+	}
+}

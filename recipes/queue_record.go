@@ -139,8 +139,8 @@ func (q queueStore) findJob(
 }
 
 // reserveIDOps returns the operations that store the record of a new job, and
-// that conflict if the id is in use. The first try reads nothing. Later ones come
-// after such a conflict, so their reads are current.
+// that conflict if the id is in use. The first try reads nothing. Later ones read
+// locally, so a duplicate is certain only after such a conflict or a sync.
 func (q queueStore) reserveIDOps(
 	ctx context.Context, s *zk.Session, id, prefix string, keep time.Duration, first bool,
 ) (ops []zk.Op, duplicate bool, err error) {

@@ -32,7 +32,7 @@ func NewClient[T any](r *recipes.Registry[T], service string, opts ...grpc.DialO
 // target such as "zk:///search" to a library that makes the connection itself.
 func DialOptions[T any](r *recipes.Registry[T], opts ...grpc.DialOption) []grpc.DialOption {
 	all := append([]grpc.DialOption{
-		grpc.WithResolvers(Resolver(r)),
+		grpc.WithResolvers(&builder[T]{registry: r, explained: true}),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 		grpc.WithIdleTimeout(0), // an idle connection hears of no change, and may then find no quorum
 	}, opts...)
@@ -40,7 +40,7 @@ func DialOptions[T any](r *recipes.Registry[T], opts ...grpc.DialOption) []grpc.
 }
 
 // noAddress is what round_robin says once it has lost its last address. It then
-// ignores the resolver's error. A resolver alone cannot help that: an endpoint
+// ignores the resolver's error. A resolver has no clean way out: an endpoint
 // without addresses makes other balancers panic, and a service config that names
 // another balancer replaces the program's for good.
 const noAddress = "no children to pick from"

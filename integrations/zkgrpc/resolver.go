@@ -28,8 +28,9 @@ const resumePatience = time.Second
 // that service in r. With TLS it uses an instance's TLS port if it has one.
 //
 // Prefer NewClient or DialOptions, which include it. With it alone, gRPC's default
-// balancer uses only one instance, and round_robin reports the loss of the last
-// one as "no children to pick from".
+// balancer uses only one instance. And after the loss of the last one, the dialer
+// gets an invalid address that names the service and the cause, because no other
+// error reaches the callers of round_robin.
 //
 // Each connection has a watch and two goroutines until it is closed or idle. It
 // follows the service across sessions, unless r was made with a *zk.Session. If
@@ -50,8 +51,9 @@ func noInstance(service string) error {
 
 // builder outlives its watchers, which gRPC closes when a connection is idle.
 type builder[T any] struct {
-	registry *recipes.Registry[T]
-	known    sync.Map // the last []recipes.Instance[T] of each service
+	registry  *recipes.Registry[T]
+	known     sync.Map // the last []recipes.Instance[T] of each service
+	explained bool     // The interceptors of DialOptions say why there is no address.
 }
 
 func (*builder[T]) Scheme() string { return scheme }
@@ -149,17 +151,19 @@ type registeredKey struct{}
 func (w *watcher[T]) update(instances []recipes.Instance[T]) {
 	newest := map[string]int64{} // a crashed server is listed beside its successor until it expires
 	for _, in := range instances {
-		if w.tls && in.TLS != 0 {
-			in.Port = in.TLS
-		}
-		if in.Enabled && in.Address != "" && in.Port != 0 {
-			newest[in.HostPort()] = max(newest[in.HostPort()], in.Registered.UnixMilli())
+		if addr, ok := addressOf(in, w.tls); ok {
+			newest[addr] = max(newest[addr], in.Registered.UnixMilli())
 		}
 	}
 	var state resolver.State
 	for _, addr := range slices.Sorted(maps.Keys(newest)) {
 		state.Addresses = append(state.Addresses,
 			resolver.Address{Addr: addr, Attributes: attributes.New(registeredKey{}, newest[addr])})
+	}
+	if len(newest) == 0 && !w.explained {
+		// round_robin reports only the errors of its endpoints. The text has too many
+		// colons for an address, so the dial fails at once, and its error quotes it.
+		state.Endpoints = []resolver.Endpoint{{Addresses: []resolver.Address{{Addr: noInstance(w.service).Error()}}}}
 	}
 	// An empty first state would replace the error below with a vaguer one.
 	if w.resolved = w.resolved || len(newest) > 0; w.resolved {

@@ -167,8 +167,23 @@ func TestErrorAfterTheLastServerNamesTheService(t *testing.T) {
 		ofLibrary, err := grpc.NewClient("zk:///search", zkgrpc.DialOptions(f.Callers, plaintext, grpc.WithContextDialer(f.dial))...)
 		must(t, err)
 		defer ofLibrary.Close()
-		for _, conn := range []*grpc.ClientConn{f.conn, ofLibrary} {
+		conns := []*grpc.ClientConn{f.conn, ofLibrary}
+		dial := grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			if _, _, err := net.SplitHostPort(addr); err != nil { // as net.Dial begins
+				return nil, err
+			}
+			return f.dial(ctx, addr)
+		})
+		for _, balancer := range []string{"pick_first", "round_robin"} {
+			bare, err := grpc.NewClient("zk:///search", plaintext, dial, grpc.WithResolvers(zkgrpc.Resolver(f.Callers)),
+				grpc.WithDefaultServiceConfig(fmt.Sprintf(`{"loadBalancingConfig": [{%q: {}}]}`, balancer)))
+			must(t, err)
+			defer bare.Close()
+			conns = append(conns, bare)
+		}
+		for _, conn := range append(conns, conns...) { // each also finds the next server
 			stop := f.start("a")
+			time.Sleep(time.Second)
 			_, err := call(f.Ctx, conn)
 			must(t, err)
 			must(t, stop())

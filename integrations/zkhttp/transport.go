@@ -63,8 +63,9 @@ func NewTransport[T any](r *recipes.Registry[T], service string) *Transport[T] {
 
 // RoundTrip implements http.RoundTripper. The Host header stays the request's,
 // and the response's Request has the URL of the instance. For https it uses the
-// instance's TLS port if it has one. Errors: that of the last instance that was
-// tried, or those of recipes.Provider.Picks, such as recipes.ErrNoInstance.
+// instance's TLS port if it has one. It skips an instance without an address or a
+// port. Errors: that of the last instance that was tried, or those of
+// recipes.Provider.Picks, such as recipes.ErrNoInstance.
 func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL == nil || req.URL.Host != t.service {
 		return t.baseOr(http.DefaultTransport).RoundTrip(req)
@@ -74,7 +75,12 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 	var failure error
 	sends := 0
 	for in, err := range t.Provider.Picks(req.Context()) {
-		out := addressedTo(in, req)
+		addr, ok := addressOf(in, req.URL.Scheme == "https")
+		if err == nil && !ok {
+			t.Provider.NoteError(in) // Its turns would otherwise skew those of the others.
+			continue
+		}
+		out := addressedTo(addr, req)
 		if err == nil {
 			out.Body, err = body.next()
 		}
@@ -108,6 +114,9 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 		if sends > 0 && !repeatable(req) || sends == maxSends || !body.rewind() {
 			break
 		}
+	}
+	if failure == nil {
+		failure = fmt.Errorf("service %s: %w: none has an address and a port", t.service, recipes.ErrNoInstance)
 	}
 	return nil, failure
 }
@@ -145,15 +154,12 @@ func (t *Transport[T]) baseOr(fallback http.RoundTripper) http.RoundTripper {
 }
 
 // addressedTo returns a copy of req for an instance.
-func addressedTo[T any](in recipes.Instance[T], req *http.Request) *http.Request {
+func addressedTo(addr string, req *http.Request) *http.Request {
 	out, url := *req, *req.URL
-	if url.Scheme == "https" && in.TLS != 0 {
-		in.Port = in.TLS
-	}
 	if out.Host == "" {
 		out.Host = url.Host
 	}
-	out.URL, url.Host = &url, in.HostPort()
+	out.URL, url.Host = &url, addr
 	return &out
 }
 

@@ -2,14 +2,20 @@
 
 package zkcertmagic
 
-import "runtime"
+import (
+	"reflect"
+	"runtime"
+
+	"github.com/caddyserver/certmagic"
+)
 
 // The functions of CertMagic that need more from Load than its arguments say.
 // Their contexts have no mark, so only the stack shows them. If CertMagic renames
-// one, its calls become ordinary ones, and a test fails.
-const (
+// the first, the build fails. If it renames the second, or loads from elsewhere,
+// the calls become ordinary ones, and a test fails.
+var (
 	// renewalCheck holds the cache's lock, so every handshake may wait for it.
-	renewalCheck = "github.com/caddyserver/certmagic.(*Cache).RenewManagedCertificates"
+	renewalCheck = runtime.FuncForPC(reflect.ValueOf((*certmagic.Cache).RenewManagedCertificates).Pointer()).Name()
 
 	// siteLoader loads a site's key, certificate and metadata, in this order.
 	siteLoader = "github.com/caddyserver/certmagic.(*Config).loadCertResource"

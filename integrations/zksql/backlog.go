@@ -13,7 +13,7 @@ type Backlog struct {
 	Jobs int           // all of them
 	Age  time.Duration // since the oldest one's Enqueue, by the database's clock; 0 if there is none
 	// Held counts the jobs that the ensemble has refused, and those that wait behind
-	// one of them with the same order key.
+	// one of them, for their order key or for their queue's MaxItems.
 	Held    int
 	Refused []RefusedJob // the oldest 100
 }
@@ -26,8 +26,9 @@ type RefusedJob struct {
 }
 
 // Backlog reads the state of the outbox. It needs neither a relay nor a quorum.
-// Its cost grows with the number of jobs. Errors: zk.ErrBadArguments, and the
-// driver's.
+// Its cost grows with the number of jobs. On a replica it reports what that has.
+// Errors: zk.ErrBadArguments, ctx's, and the driver's, also if row security could
+// hide a job.
 func (o *Outbox) Backlog(ctx context.Context, db *sql.DB) (Backlog, error) {
 	if o == nil {
 		return Backlog{}, badArgument("backlog", "nil outbox")
@@ -35,33 +36,27 @@ func (o *Outbox) Backlog(ctx context.Context, db *sql.DB) (Backlog, error) {
 	if err := o.table.checkCall(ctx, "backlog", db); err != nil {
 		return Backlog{}, err
 	}
-	var b Backlog
-	var age int64
-	totals := o.table.sql(`SELECT count(*), count(error), coalesce({now} - min(added_ms), 0) FROM {table}`)
-	err := db.QueryRowContext(ctx, totals).Scan(&b.Jobs, &b.Held, &age)
-	if err == nil && b.Held > 0 {
-		b.Refused, err = o.refused(ctx, db)
-	}
+	b, err := transact(ctx, newDatabase(o.table, db), inspect, readBacklog)
 	if err != nil {
 		return Backlog{}, o.table.failed("reading the backlog of", err)
 	}
-	b.Age = time.Duration(max(age, 0)) * time.Millisecond
 	return b, nil
 }
 
-func (o *Outbox) refused(ctx context.Context, db *sql.DB) (jobs []RefusedJob, err error) {
-	rows, err := db.QueryContext(ctx, o.table.sql(`SELECT seq, queue, job_id, order_key, error FROM {table}
-WHERE error IS NOT NULL AND error <> '' ORDER BY seq LIMIT 100`))
-	if err != nil {
-		return nil, err
+func readBacklog(tx txn) (b Backlog, err error) {
+	var age int64
+	err = tx.row(`SELECT count(*), count(error), coalesce({now} - min(added_ms), 0) FROM {table}`).
+		Scan(&b.Jobs, &b.Held, &age)
+	b.Age = time.Duration(max(age, 0)) * time.Millisecond
+	if err != nil || b.Held == 0 {
+		return b, err
 	}
-	defer rows.Close()
-	for rows.Next() {
+	err = tx.each(`SELECT seq, queue, job_id, order_key, error FROM {table}
+WHERE error IS NOT NULL AND error <> '' ORDER BY seq LIMIT 100`, nil, func(rows *sql.Rows) error {
 		var j RefusedJob
-		if err := rows.Scan(&j.Seq, &j.Queue, &j.ID, &j.OrderKey, &j.Error); err != nil {
-			return nil, err
-		}
-		jobs = append(jobs, j)
-	}
-	return jobs, rows.Err()
+		err := rows.Scan(&j.Seq, &j.Queue, &j.ID, &j.OrderKey, &j.Error)
+		b.Refused = append(b.Refused, j)
+		return err
+	})
+	return b, err
 }

@@ -25,28 +25,38 @@ const (
 // workers change its key or id.
 const maxConflicts = 5
 
-// heldLanes has the seq of the first row that stays, for each lane of one read.
-type heldLanes map[int64]int64
+// stayers has the seq of the first row of one read that stays: for each lane, and for
+// each queue that is full. Later rows must not take its place.
+type stayers struct{ lanes, full map[int64]int64 }
 
-func (h heldLanes) refuse(r *row, err error) {
+func (s stayers) refuse(r *row, err error) {
 	r.refusal = err
-	if r.lane.Valid && !h.holds(r) {
-		h[r.lane.Int64] = r.seq
+	if r.lane.Valid && !s.holds(r) {
+		s.lanes[r.lane.Int64] = r.seq
+	}
+	if errors.Is(err, errFull) && !s.behindFull(r) {
+		s.full[r.queueID] = r.seq
 	}
 }
 
-// holds reports whether r is behind a row that stays.
-func (h heldLanes) holds(r *row) bool {
-	first, ok := h[r.lane.Int64]
+// behindFull reports whether an older row has found no room in r's queue.
+func (s stayers) behindFull(r *row) bool {
+	first, ok := s.full[r.queueID]
+	return ok && first < r.seq
+}
+
+// holds reports whether r is behind a row of its lane that stays.
+func (s stayers) holds(r *row) bool {
+	first, ok := s.lanes[r.lane.Int64]
 	return r.blocked || r.lane.Valid && ok && first < r.seq
 }
 
 // move enqueues and deletes the rows of one read, and holds those that must stay.
 func (r *relay) move(ctx context.Context, rows []*row) error {
-	lanes := heldLanes{}
+	stay := stayers{map[int64]int64{}, map[int64]int64{}}
 	for len(rows) > 0 {
 		n := batchSize(rows)
-		if err := r.send(ctx, rows[:n], lanes); err != nil {
+		if err := r.send(ctx, rows[:n], stay); err != nil {
 			return err
 		}
 		if err := r.holdRest(ctx, rows[:n]); err != nil {
@@ -79,11 +89,11 @@ func batchSize(rows []*row) int {
 
 // send moves those of the rows that can be moved, in order, and notes the refusals.
 // An error is one of the relay, and not of a row.
-func (r *relay) send(ctx context.Context, rows []*row, lanes heldLanes) error {
+func (r *relay) send(ctx context.Context, rows []*row, stay stayers) error {
 	for attempt := 1; ; attempt++ {
-		ready, cut, err := r.prepare(ctx, rows, lanes)
+		ready, cut, err := r.prepare(ctx, rows, stay)
 		if cut != nil {
-			return r.split(ctx, rows, cut, lanes)
+			return r.split(ctx, rows, cut, stay)
 		}
 		if err != nil || len(ready) == 0 {
 			return err
@@ -93,50 +103,39 @@ func (r *relay) send(ctx context.Context, rows []*row, lanes heldLanes) error {
 		case refusal == nil:
 			return err
 		case len(ready) > 1:
-			if !errors.Is(refusal, zk.ErrTooLarge) && r.screen(ctx, ready, lanes) {
+			if !errors.Is(refusal, zk.ErrTooLarge) && r.screen(ctx, ready, stay) {
 				continue
 			}
 			// They fail only together, by their size or by a conflict.
-			return r.split(ctx, rows, ready[len(ready)/2], lanes)
+			return r.split(ctx, rows, ready[len(ready)/2], stay)
 		case !isConflict(refusal) || attempt >= maxConflicts:
-			lanes.refuse(ready[0], refusal)
+			stay.refuse(ready[0], refusal)
 		}
 	}
 }
 
 // split sends the rows before cut, and then the others.
-func (r *relay) split(ctx context.Context, rows []*row, cut *row, lanes heldLanes) error {
+func (r *relay) split(ctx context.Context, rows []*row, cut *row, stay stayers) error {
 	i := slices.Index(rows, cut)
-	if err := r.send(ctx, rows[:i], lanes); err != nil {
+	if err := r.send(ctx, rows[:i], stay); err != nil {
 		return err
 	}
-	return r.send(ctx, rows[i:], lanes)
+	return r.send(ctx, rows[i:], stay)
 }
 
 // prepare returns the rows that can go into one transaction, with their operations. Or
 // it returns a row to cut at, which has room in its queue only if an earlier one is refused.
-func (r *relay) prepare(ctx context.Context, rows []*row, lanes heldLanes) (ready []*row, cut *row, err error) {
-	rows = slices.DeleteFunc(slices.Clone(rows), func(row *row) bool { return row.refusal != nil || lanes.holds(row) })
-	errs := make([]error, len(rows))
-	var reads sync.WaitGroup
-	for i, row := range rows {
-		q := r.queue(row)
-		build := func() { row.ops, errs[i] = r.opsOf(ctx, q, row) }
-		if row.opt.Key != "" || row.opt.ID != "" { // may take round trips
-			reads.Go(build)
-		} else {
-			build()
-		}
-	}
-	reads.Wait()
+func (r *relay) prepare(ctx context.Context, rows []*row, stay stayers) (ready []*row, cut *row, err error) {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(row *row) bool { return row.refusal != nil || stay.holds(row) })
+	errs := r.buildOps(ctx, rows)
 	b := batch{names: map[uniqueName]bool{}, added: map[string]int{}, stored: map[string]int{}}
 	for i, row := range rows {
-		if lanes.holds(row) {
+		if stay.holds(row) || row.linesUp && len(row.ops) > 0 { // A duplicate needs no room.
 			continue
 		}
 		err := errs[i]
 		if err == nil {
-			err = r.admit(ctx, b, row)
+			err = r.admit(ctx, b, row, stay)
 		}
 		switch {
 		case err == nil:
@@ -144,10 +143,7 @@ func (r *relay) prepare(ctx context.Context, rows []*row, lanes heldLanes) (read
 		case errors.Is(err, errFull) && b.added[row.queue] > 0:
 			return nil, row, nil
 		case isRefusal(ctx, err):
-			if errors.Is(err, errFull) {
-				r.noteFull(row)
-			}
-			lanes.refuse(row, err)
+			stay.refuse(row, err)
 		default:
 			return nil, nil, err
 		}
@@ -168,7 +164,7 @@ var errFull = errors.New("the queue is full")
 
 // admit adds a row to the batch, without operations if it is a duplicate. It refuses
 // a job for a full queue, which saves the write that would fail.
-func (r *relay) admit(ctx context.Context, b batch, row *row) error {
+func (r *relay) admit(ctx context.Context, b batch, row *row, stay stayers) error {
 	key, id := uniqueName{queue: row.queue, key: row.opt.Key}, uniqueName{queue: row.queue, id: row.opt.ID}
 	if len(row.ops) == 0 || row.opt.Key != "" && b.names[key] || row.opt.ID != "" && b.names[id] {
 		row.ops = nil
@@ -181,7 +177,7 @@ func (r *relay) admit(ctx context.Context, b batch, row *row) error {
 		}
 		b.stored[row.queue] = n
 	}
-	if row.maxItems > 0 && (r.behindFull(row) || b.stored[row.queue]+b.added[row.queue] >= row.maxItems) {
+	if row.maxItems > 0 && (stay.behindFull(row) || b.stored[row.queue]+b.added[row.queue] >= row.maxItems) {
 		return fmt.Errorf("%w: its MaxItems is %d", errFull, row.maxItems)
 	}
 	b.names[key], b.names[id] = true, true
@@ -223,7 +219,7 @@ func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
 // there are any. A transaction names only its first failure, so each row gets one of
 // its own, which ends with a check that always fails. They run together and share
 // their syncs, so a flood of bad rows takes about as long as one of good rows.
-func (r *relay) screen(ctx context.Context, rows []*row, lanes heldLanes) (found bool) {
+func (r *relay) screen(ctx context.Context, rows []*row, stay stayers) (found bool) {
 	never := zk.OpCheckChildren(r.marker, zk.Less, 0)
 	errs := make([]error, len(rows))
 	var trials sync.WaitGroup
@@ -240,7 +236,7 @@ func (r *relay) screen(ctx context.Context, rows []*row, lanes heldLanes) (found
 		if txn, ok := errors.AsType[*zk.TxnError](err); ok {
 			err = txn.Unwrap()
 		}
-		lanes.refuse(rows[i], err)
+		stay.refuse(rows[i], err)
 		found = true
 	}
 	return found

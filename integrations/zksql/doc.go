@@ -13,5 +13,5 @@
 //
 //	err := fence.Check(ctx, tx, "billing", h.Token())
 //
-// Each has a table, which you create from the SQL of its Schema.
+// Each has a table, which its EnsureSchema creates.
 package zksql

@@ -9,7 +9,7 @@ import (
 	"github.com/zk/zk/integrations/zksql"
 )
 
-// Put the SQL of Schema into a migration, or execute it at startup.
+// Put the SQL of Schema into a migration, or call EnsureSchema at startup.
 func ExampleFence_Schema() {
 	fence, err := zksql.NewFence(zksql.PostgreSQL, "app.fences")
 	if err != nil {

@@ -4,6 +4,7 @@ package zksql
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 
@@ -35,14 +36,22 @@ func NewFence(d Dialect, table string) (*Fence, error) {
 ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE seen.token <= excluded.token`)}, nil
 }
 
-// Schema returns the SQL that creates the table, unless it exists.
-func (f *Fence) Schema() string {
-	return f.table.sql(`CREATE TABLE IF NOT EXISTS {table} (
+// Schema returns the SQL that creates the table unless it exists, for a migration
+// tool.
+func (f *Fence) Schema() string { return fenceSchema.script(f.table) }
+
+// EnsureSchema creates the table unless it exists, as Outbox.EnsureSchema does.
+func (f *Fence) EnsureSchema(ctx context.Context, db *sql.DB) error {
+	if f == nil {
+		return badArgument("ensure schema", "nil fence")
+	}
+	return fenceSchema.ensure(ctx, db, f.table)
+}
+
+var fenceSchema = schema{create: `CREATE TABLE IF NOT EXISTS {table} (
   name  {bytes} PRIMARY KEY,
   token bigint NOT NULL
-);
-`)
-}
+)`}
 
 // Check returns ErrStaleToken if a transaction has committed with a higher token
 // for this name. Otherwise it stores token, and locks the name until tx ends. So
@@ -56,7 +65,7 @@ func (f *Fence) Check(ctx context.Context, tx Tx, name string, token zk.Token) e
 	if f == nil {
 		return badArgument("fence", "nil fence")
 	}
-	if err := f.table.checkTx(ctx, "fence", tx); err != nil {
+	if err := f.table.checkCall(ctx, "fence", tx); err != nil {
 		return err
 	}
 	if name == "" || len(name) > maxFenceName {
@@ -64,6 +73,9 @@ func (f *Fence) Check(ctx context.Context, tx Tx, name string, token zk.Token) e
 	}
 	if token <= 0 {
 		return badArgument("fence", "%d is not a fencing token", token)
+	}
+	if err := f.table.checkTx(ctx, "fence", tx); err != nil {
+		return err
 	}
 	stored, err := affected(tx.ExecContext(ctx, f.upsert, []byte(name), int64(token)))
 	if err == nil && stored == 0 {

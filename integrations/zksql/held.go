@@ -15,40 +15,35 @@ import (
 // last one has wasted, for each queue with such rows, and within these bounds.
 const restFactor, minRest, maxRest = 9, time.Second, time.Minute
 
-// notFull is above every seq.
-const notFull = math.MaxInt64
-
 // heldQueue is the state of the retries for one queue. A pass goes over its held rows
 // in steps, oldest first. Where the queue is full it waits for room, and reads no further.
+// This state only says when a row is tried. The table and the tree say whether it moves.
 type heldQueue struct {
 	after  int64         // the last seq that the pass has left behind
-	full   int64         // the first seq that has found no room; later rows must not take its place
+	full   bool          // the pass waits for room
 	wasted time.Duration // by this pass, on rows that have stayed
 	active time.Time     // when the queue last took a held row, or filled up
 	due    time.Time     // of the next step
 	again  time.Time     // of the next pass; zero until this one has ended or had to wait
 }
 
-func newHeldQueue() *heldQueue { return &heldQueue{after: math.MinInt64, full: notFull} }
+func newHeldQueue() *heldQueue { return &heldQueue{after: math.MinInt64} }
 
-// behindFull reports whether an older row waits for room in the row's queue.
-func (r *relay) behindFull(row *row) bool {
-	q := r.held[row.queueID]
-	return q != nil && q.full < row.seq
-}
-
-// noteFull notes that a row has found no room in its queue.
-func (r *relay) noteFull(row *row) {
+// retrySoon schedules a new row that only waits for its turn or for room.
+func (r *relay) retrySoon(row *row) {
 	q := r.held[row.queueID]
 	if q == nil {
 		q = newHeldQueue()
 		r.held[row.queueID] = q
 	}
-	if q.full == notFull && !row.stored.Valid { // a new row has found the queue full, so try it at once
-		q.active = time.Now()
-		q.due = q.active
+	q.after = min(q.after, row.seq-1)
+	now := time.Now()
+	if !row.linesUp { // The queue has just filled up.
+		q.active, q.full = now, false
 	}
-	q.full = min(q.full, row.seq)
+	if !q.full && q.due.After(now) {
+		q.due = now
+	}
 }
 
 // retryHeld takes the step that has been due for longest, and reports whether there was one.
@@ -95,35 +90,35 @@ func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 	if !q.again.IsZero() && !began.Before(q.again) {
 		q.after, q.wasted, q.again = math.MinInt64, 0, time.Time{}
 	}
-	wasFull := q.full
-	q.full = notFull
-	rows, more, err := r.store.readHeld(ctx, id, q.after)
+	p, err := r.store.readHeld(ctx, id, q.after)
 	if err == nil {
-		err = r.move(ctx, rows)
+		err = r.move(ctx, p.rows)
 	}
 	if err != nil {
 		return err
 	}
 	now := time.Now()
 	pause := pollInterval / 2 // until the next poll
-	for _, row := range rows {
+	q.full = false
+	for _, row := range p.rows {
 		if row.moved {
 			q.active = now
 		} else {
-			q.wasted += now.Sub(began) / time.Duration(len(rows))
+			q.wasted += now.Sub(began) / time.Duration(len(p.rows))
 		}
 		// At these limits a job may never fit, so the pass waits only while others do.
 		noRoom := errors.Is(row.refusal, zk.ErrQuotaExceeded) || errors.Is(row.refusal, zk.ErrNoSpace)
 		if noRoom && now.Sub(q.active) < minRest {
-			q.full = min(q.full, row.seq)
+			q.full = true
 			pause = max(pause, restFactor*now.Sub(began)) // each refusal was a write
 		}
-		if row.seq < q.full {
+		q.full = q.full || errors.Is(row.refusal, errFull)
+		if !q.full {
 			q.after = row.seq
 		}
 	}
-	if more && q.full == notFull {
-		q.full, q.due = wasFull, now
+	if p.more && !q.full {
+		q.due = now
 		return nil
 	}
 	if q.again.IsZero() {
@@ -131,7 +126,7 @@ func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 	}
 	q.due = q.again
 	pause = max(pause, now.Sub(q.active)) // it grows while the queue takes nothing
-	if q.full != notFull && pause < q.again.Sub(now) {
+	if q.full && pause < q.again.Sub(now) {
 		q.due = now.Add(pause)
 	}
 	return nil

@@ -10,7 +10,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
@@ -45,10 +44,26 @@ VALUES ({now}, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)`)}, 
 const jobColumns = `nonce, lane, queue_id, queue, layout, max_items, payload,
 dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
 
-// Schema returns the SQL statements that create the table and its indexes, unless
-// they exist.
-func (o *Outbox) Schema() string {
-	return o.table.sql(`CREATE TABLE IF NOT EXISTS {table} (
+// Schema returns the SQL that creates the table and its indexes, for a migration
+// tool. Its only semicolons end its statements. It skips what has a name that is
+// taken, and blocks producers even then, so at a start call EnsureSchema instead.
+func (o *Outbox) Schema() string { return outboxSchema.script(o.table) }
+
+// EnsureSchema creates the table and those of its indexes that are missing. Any
+// number of instances can call it at every start. If all is there, it only reads
+// the catalog, and needs no privilege and no lock on the table.
+//
+// To add an index to a table that is in use, it waits until ctx is done for a
+// moment without a long transaction. Producers then wait while the index is built.
+// Errors: zk.ErrBadArguments, ctx's and the driver's.
+func (o *Outbox) EnsureSchema(ctx context.Context, db *sql.DB) error {
+	if o == nil {
+		return badArgument("ensure schema", "nil outbox")
+	}
+	return outboxSchema.ensure(ctx, db, o.table)
+}
+
+var outboxSchema = schema{create: `CREATE TABLE IF NOT EXISTS {table} (
   seq       {serial},
   nonce     bigint NOT NULL, -- random, because seq repeats in a new or restored table
   added_ms  bigint NOT NULL,
@@ -65,13 +80,12 @@ func (o *Outbox) Schema() string {
   keep_ns   bigint NOT NULL,
   delay_ns  bigint NOT NULL,
   priority  integer NOT NULL,
-  error     text -- why the job is held; empty if it waits behind another of its lane
-);
-CREATE INDEX IF NOT EXISTS "{name}_new" ON {table} (seq) WHERE error IS NULL;
-CREATE INDEX IF NOT EXISTS "{name}_held" ON {table} (queue_id, seq) WHERE error IS NOT NULL;
-CREATE INDEX IF NOT EXISTS "{name}_lanes" ON {table} (lane, seq) WHERE error IS NOT NULL;
-`)
-}
+  error     text -- why the job is held, or empty if it waits behind another
+)`, indexes: []index{
+	{"new", "seq", "error IS NULL"},
+	{"held", "queue_id, seq", "error IS NOT NULL"},
+	{"lanes", "lane, seq", "error IS NOT NULL"},
+}}
 
 // curatorFrame is how many bytes Curator's layouts add to a job.
 const curatorFrame = 10
@@ -83,7 +97,8 @@ const curatorFrame = 10
 // It uses q's Path, Codec, Layout and MaxItems, but not its Session. The relay's
 // session writes the job, with its own prefix and ACL. Delay counts from this call,
 // by the database's clock. A duplicate by Key or ID is dropped when it is relayed,
-// and Window begins then.
+// and Window begins then. The MaxItems of a queue's newest job also counts for the
+// older ones that are still in the outbox.
 //
 // Errors: zk.ErrBadArguments, zk.ErrTooLarge and the codec's, which all leave tx
 // untouched; and the driver's.
@@ -93,14 +108,8 @@ func Enqueue[T any](
 	if o == nil || q == nil {
 		return badArgument("enqueue", "nil outbox or queue")
 	}
-	if err := o.table.checkTx(ctx, "enqueue", tx); err != nil {
+	if err := cmp.Or(o.table.checkCall(ctx, "enqueue", tx), q.CheckEnqueue(opt)); err != nil {
 		return err
-	}
-	if err := zk.ValidPath(q.Path); err != nil {
-		return err
-	}
-	if why := whyInvalid(q.Layout, q.MaxItems, opt); why != "" {
-		return badArgument("enqueue", "queue %s: %s", q.Path, why)
 	}
 	codec := q.Codec
 	if codec == nil {
@@ -120,6 +129,9 @@ func Enqueue[T any](
 	}
 	if payload == nil { // would be NULL
 		payload = []byte{}
+	}
+	if err := o.table.checkTx(ctx, "enqueue", tx); err != nil {
+		return err
 	}
 	_, err = tx.ExecContext(ctx, o.insert,
 		rand.Int64(), laneOf(q.Path, opt.OrderKey), hash(q.Path), q.Path, int64(q.Layout), q.MaxItems, payload,
@@ -141,33 +153,4 @@ func laneOf(queue, orderKey string) sql.NullInt64 {
 func hash(name string) int64 {
 	sum := sha256.Sum256([]byte(name))
 	return int64(binary.BigEndian.Uint64(sum[:]))
-}
-
-// whyInvalid says why a queue would refuse these options, or returns "". It repeats
-// the queue's rules, because the queue checks them only once it has a session.
-func whyInvalid(layout recipes.Layout, maxItems int, opt recipes.EnqueueOptions) string {
-	const maxName, year = 512, 366 * 24 * time.Hour
-	badSpan := func(d time.Duration, name string) bool {
-		return d != 0 && (name == "" || d < time.Millisecond || d > year)
-	}
-	curator := layout == recipes.Curator || layout == recipes.CuratorDelay
-	switch {
-	case !curator && layout != 0 && layout != recipes.Kazoo:
-		return fmt.Sprintf("a queue has no layout %v", layout)
-	case maxItems < 0 || opt.Delay < 0:
-		return "MaxItems and Delay cannot be negative"
-	case max(len(opt.Key), len(opt.ID), len(opt.OrderKey)) > maxName:
-		return fmt.Sprintf("Key, ID and OrderKey have at most %d bytes", maxName)
-	case badSpan(opt.Window, opt.Key):
-		return "Window needs a Key, and is between a millisecond and a year"
-	case badSpan(opt.Keep, opt.ID):
-		return "Keep needs an ID, and is between a millisecond and a year"
-	case opt.Priority < -100 || opt.Priority > 899:
-		return "Priority is from -100 to 899"
-	case curator && (opt.ID != "" || opt.OrderKey != "" || opt.Priority != 0):
-		return "only layout Kazoo has ID, OrderKey and Priority"
-	case layout == recipes.Curator && opt.Delay != 0:
-		return "layout Curator has no delays"
-	}
-	return ""
 }

@@ -24,7 +24,8 @@ const minMarker = 96
 // Relay moves committed jobs to their queues until ctx is done. Run it on every
 // instance, member or client. They elect one at dir, and the others make no
 // queries. All relays of one table must have the same dir, and no other table may
-// have it. db must be the primary database, and not a replica.
+// have it. db must reach the primary. Relay closes the connections to a standby or
+// a read-only server that it gets, and fails if row security applies to its role.
 //
 // One transaction enqueues a batch of jobs and notes their rows in dir/batch. The
 // next relay deletes those rows first, so a crash enqueues nothing twice. That does
@@ -38,7 +39,7 @@ const minMarker = 96
 // If a query fails, or takes longer than the session's timeout, Relay logs that and
 // lets the next instance try. It returns only ctx's error, zk.ErrBadArguments,
 // zk.ErrNoAuth if it may not campaign, or the error of a src that has no more
-// sessions.
+// sessions. It leaves up to 16 calls behind in a driver that ignores its context.
 func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, dir string) error {
 	if o == nil {
 		return badArgument("relay", "nil outbox")
@@ -50,6 +51,7 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 		return err
 	}
 	election := recipes.NewElection(src, path.Join(dir, "relays"))
+	jobs := store{newDatabase(o.table, db)}
 	failures := 0 // since the last successful poll
 	pause := func(ctx context.Context, s *zk.Session, err error) {
 		s.Logger().Warn("outbox relay failed; retrying", "table", o.table.name, "path", dir, "err", err)
@@ -60,8 +62,8 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 	// its way, so the next leader finds the outcome in the marker.
 	lead := func(ctx context.Context, l *recipes.Leadership) error {
 		s := l.Fenced()
-		r := relay{store: store{o.table, db, s.Timeout()}, s: s, marker: path.Join(dir, "batch")}
-		r.held = map[int64]*heldQueue{}
+		r := relay{store: jobs, s: s, marker: path.Join(dir, "batch"), held: map[int64]*heldQueue{}}
+		r.store.timeout = s.Timeout()
 		err := r.run(ctx, func() { failures = 0 })
 		if ctx.Err() == nil {
 			pause(ctx, s, err)
@@ -96,9 +98,9 @@ type relay struct {
 
 	queues map[queueName]*recipes.Queue[[]byte]
 
-	busy   bool                 // the last poll has found rows
-	held   map[int64]*heldQueue // by the queue's id
-	listed time.Time            // when held was last compared with the table
+	held    map[int64]*heldQueue // by the queue's id
+	listed  time.Time            // when held was last compared with the table
+	checked time.Time            // when the indexes were last looked for
 }
 
 // run relays until something fails. It calls polled after each success.
@@ -109,7 +111,11 @@ func (r *relay) run(ctx context.Context, polled func()) error {
 	poll := time.NewTicker(pollInterval)
 	defer poll.Stop()
 	for {
-		if err := r.moveNew(ctx); err != nil {
+		if err := r.checkIndexes(ctx); err != nil {
+			return err
+		}
+		found, err := r.moveNew(ctx)
+		if err != nil {
 			return err
 		}
 		retried, err := r.retryHeld(ctx)
@@ -117,7 +123,7 @@ func (r *relay) run(ctx context.Context, polled func()) error {
 			return err
 		}
 		polled()
-		if r.busy || retried {
+		if found || retried {
 			continue
 		}
 		select {
@@ -146,18 +152,35 @@ func (r *relay) finishLastBatch(ctx context.Context) error {
 	return r.store.delete(ctx, last)
 }
 
-// moveNew moves or holds the oldest rows that have not been tried.
-func (r *relay) moveNew(ctx context.Context) error {
-	if !r.busy {
-		found, err := r.store.hasNew(ctx)
-		if err != nil || !found {
-			return err
+// checkIndexes warns of missing indexes once a minute. The relay goes on, because a
+// small backlog moves without them.
+func (r *relay) checkIndexes(ctx context.Context) error {
+	if time.Since(r.checked) < time.Minute {
+		return nil
+	}
+	r.checked = time.Now()
+	lacks, err := transact(ctx, r.store.database, readJobs, outboxSchema.findMissing)
+	if err == nil && !lacks.table && len(lacks.indexes) > 0 {
+		r.s.Logger().Warn("outbox table lacks an index; call EnsureSchema",
+			"table", r.store.name, "missing", fmt.Sprint(lacks.indexes))
+	}
+	return r.store.failed("reading", err)
+}
+
+// moveNew moves or holds the oldest rows that have not been tried, and reports
+// whether there were any.
+func (r *relay) moveNew(ctx context.Context) (bool, error) {
+	p, err := r.store.readNew(ctx)
+	if err == nil {
+		err = r.move(ctx, p.rows)
+	}
+	if err != nil {
+		return false, err
+	}
+	for _, row := range p.rows {
+		if !row.moved && (row.linesUp && !row.blocked || errors.Is(row.refusal, errFull)) {
+			r.retrySoon(row)
 		}
 	}
-	rows, err := r.store.readNew(ctx)
-	if err != nil {
-		return err
-	}
-	r.busy = len(rows) > 0
-	return r.move(ctx, rows)
+	return len(p.rows) > 0, nil
 }

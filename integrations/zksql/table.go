@@ -5,6 +5,7 @@ package zksql
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -20,12 +21,6 @@ const (
 	PostgreSQL Dialect = iota + 1
 	SQLite
 )
-
-// Tx is your transaction. A *sql.Tx is one. For a pgx.Tx, write an ExecContext
-// that calls its Exec, and returns a driver.RowsAffected.
-type Tx interface {
-	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
-}
 
 // table is a valid name in a database of some dialect. The zero value is none.
 type table struct {
@@ -59,10 +54,11 @@ func (t table) sql(statement string) string {
 	words := []string{"{table}", quoted, "{name}", t.name}
 	if t.dialect == PostgreSQL {
 		words = append(words, "{bytes}", "bytea", "{serial}", "bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
-			"{now}", "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)")
+			"{now}", "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)",
+			"{each}", "json_array_elements_text")
 	} else { // there, $2 is a name and not a position
 		words = append(words, "{bytes}", "blob", "{serial}", "integer PRIMARY KEY AUTOINCREMENT", "$", "?",
-			"{now}", "CAST(round((julianday('now') - 2440587.5) * 86400000) AS bigint)")
+			"{now}", "CAST(round((julianday('now') - 2440587.5) * 86400000) AS bigint)", "{each}", "json_each")
 	}
 	return strings.NewReplacer(words...).Replace(statement)
 }
@@ -79,14 +75,6 @@ func (t table) checkCall(ctx context.Context, op string, handle any) error {
 		return badArgument(op, "nil transaction or database")
 	}
 	return nil
-}
-
-// checkTx is checkCall for a call that would be useless outside a transaction.
-func (t table) checkTx(ctx context.Context, op string, tx Tx) error {
-	if _, ok := tx.(*sql.DB); ok {
-		return badArgument(op, "a *sql.DB is not a transaction")
-	}
-	return t.checkCall(ctx, op, tx)
 }
 
 // failed wraps an error of the database, or returns nil.
@@ -107,4 +95,16 @@ func affected(result sql.Result, err error) (int64, error) {
 		return 0, err
 	}
 	return result.RowsAffected()
+}
+
+// These are error codes of PostgreSQL.
+const noTransaction, lockNotAvailable = "25P01", "55P03"
+
+// hasState reports whether err has such a code. Some drivers have it only in the text.
+func hasState(err error, code string) bool {
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) {
+		return coded.SQLState() == code
+	}
+	return err != nil && strings.Contains(err.Error(), code)
 }

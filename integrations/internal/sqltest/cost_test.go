@@ -5,6 +5,10 @@
 package sqltest
 
 import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/zk/zk/internal/testsize"
@@ -59,4 +63,32 @@ func TestLargeBacklogCostsNoMoreForEachJob(t *testing.T) {
 	if cost[100_000] > 1.2*cost[10_000] {
 		t.Errorf("reads for each job, by backlog: %v, want no more for the larger", cost)
 	}
+}
+
+func TestSQLiteLoadsOnlyThePayloadsThatItRelays(t *testing.T) {
+	testsize.LongOnly(t, "writes 40 MB")
+	if _, err := os.Stat("/proc/self/io"); err != nil {
+		t.Skip("SKIPPED: this system does not count the bytes that a process reads")
+	}
+	simulate(t, newSQLite(t), setup{}, func(s *service) {
+		bytesRead := func() (n int) {
+			counters, err := os.ReadFile("/proc/self/io")
+			must(s.t, err)
+			must(s.t, second(fmt.Sscanf(string(counters), "rchar: %d", &n)))
+			return n
+		}
+		s.commit("/q", options{}, numbered(strings.Repeat("x", 100_000), 400)...)
+		before, read := bytesRead(), make(chan struct{})
+		s.relay(s.Member(0), func(ctx context.Context, query string, _ bool) error {
+			if strings.HasPrefix(query, "DELETE") {
+				close(read)
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		})
+		<-read
+		if n := bytesRead() - before; n > 10<<20 {
+			s.t.Errorf("the first batch took %d bytes of reads, want at most 10 MiB", n)
+		}
+	})
 }

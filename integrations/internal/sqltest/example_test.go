@@ -28,7 +28,7 @@ func createOutbox(ctx context.Context, db *sql.DB) error {
 	if err != nil {
 		return err
 	}
-	_, err = db.ExecContext(ctx, outbox.Schema()) // or put that SQL into a migration
+	err = outbox.EnsureSchema(ctx, db) // at every start
 	return err
 }
 
@@ -76,7 +76,7 @@ func createFence(ctx context.Context, db *sql.DB) error {
 	if err != nil {
 		return err
 	}
-	_, err = db.ExecContext(ctx, fence.Schema())
+	err = fence.EnsureSchema(ctx, db)
 	return err
 }
 
@@ -105,7 +105,7 @@ func (tx pgxTx) ExecContext(ctx context.Context, query string, args ...any) (sql
 }
 
 func TestPageRuns(t *testing.T) {
-	simulate(t, newPostgres(t), setup{}, func(s *service) {
+	onPostgres(t, func(s *service) {
 		m := s.Member(0)
 		s.exec("DROP TABLE outbox, fences; CREATE TABLE orders (id bigint, billed boolean)")
 		must(s.t, createOutbox(s.ctx, s.db))

@@ -28,10 +28,13 @@ import (
 
 // steps is more than the moments, before and after each statement, in which a relay
 // deals with the jobs of everyPath.
-const steps = 30
+const steps = 40
 
-// quickStep is before the first DELETE in PostgreSQL, and before the UPDATE in SQLite.
-const quickStep = 7
+// quickStep is after the first DELETE, and in PostgreSQL before its COMMIT.
+const quickStep = 8
+
+// isStep leaves out the statements about the connection and the catalog.
+func isStep(query string) bool { return query == "COMMIT" || strings.Contains(query, ` "outbox"`) }
 
 // everyPath commits jobs for two batches, jobs to hold, and held jobs to retry.
 // check lets all of them move, and verifies that each has, once and in order.
@@ -74,8 +77,8 @@ var victimCommand = testproc.Role("relay", func(v victim) error {
 	resumed := make(chan os.Signal, 1)
 	signal.Notify(resumed, syscall.SIGCONT)
 	var step atomic.Int64
-	return outbox.Relay(ctx, v.Database.open(func(context.Context, string, bool) error {
-		if step.Add(1) != v.Step {
+	return outbox.Relay(ctx, v.Database.open(func(_ context.Context, query string, _ bool) error {
+		if !isStep(query) || step.Add(1) != v.Step {
 			return nil
 		}
 		fmt.Println("reached")
@@ -138,8 +141,8 @@ func TestStatementFailsAtEveryStep(t *testing.T) {
 				simulate(t, create(t), setup{}, func(s *service) {
 					check := s.everyPath()
 					var step atomic.Int64
-					s.relay(s.Member(0), func(context.Context, string, bool) error {
-						if step.Add(1) == failing+1 {
+					s.relay(s.Member(0), func(_ context.Context, query string, _ bool) error {
+						if isStep(query) && step.Add(1) == failing+1 {
 							return errors.New("connection lost")
 						}
 						return nil
@@ -192,7 +195,7 @@ func TestBatchWithUnknownOutcomeIsEnqueuedOnce(t *testing.T) {
 }
 
 func TestHungQueryPassesTheLeadershipOn(t *testing.T) {
-	for _, statement := range []string{"SELECT EXISTS", "SELECT seq", "WITH", "DELETE", "UPDATE"} {
+	for _, statement := range []string{"SELECT length", "SELECT seq", "SELECT k.id", "WITH", "DELETE", "UPDATE"} {
 		t.Run(statement, func(t *testing.T) {
 			simulate(t, newSQLite(t), setup{}, func(s *service) {
 				check := s.everyPath()
@@ -307,16 +310,14 @@ func TestConcurrentProducersKeepTheirOrderThroughFaults(t *testing.T) {
 	}
 }
 
-func TestDatabaseRestartsOnlyDelay(t *testing.T) {
-	s := inRealTime(t, newPostgres(t))
-	s.relay(s.Member(0), nil)
-	s.relay(s.client("client"), nil)
+// produce commits numbered orders with their jobs, and rolls some back. progress
+// waits for 50 more. check stops, and verifies that each order has one job.
+func (s *service) produce() (progress, check func()) {
 	s.exec("CREATE TABLE orders (n bigint)")
 	ctx, stop := context.WithCancel(s.ctx)
 	var committed atomic.Int64
 	var producer sync.WaitGroup
-	defer producer.Wait()
-	defer stop()
+	s.stops = append(s.stops, stop)
 	order := func(n int) error {
 		tx, err := s.db.Begin()
 		if err != nil {
@@ -340,18 +341,34 @@ func TestDatabaseRestartsOnlyDelay(t *testing.T) {
 			<-pace.C
 		}
 	})
-	for _, signal := range slices.Repeat([]os.Signal{syscall.SIGQUIT, syscall.SIGINT}, 3)[:testsize.Pick(1, 6)] {
+	progress = func() {
 		goal := committed.Load() + 50
-		eventually(t, "nothing commits", func() bool { return committed.Load() > goal })
-		postgres.stop(signal)
-		must(t, postgres.start())
+		eventually(s.t, "nothing commits", func() bool { return committed.Load() > goal })
 	}
-	stop()
-	producer.Wait()
-	var want string
-	eventually(t, "the database does not answer", func() bool { // the pool has broken connections
-		return s.db.QueryRow("SELECT string_agg(n::text, ' ' ORDER BY n) FROM orders").Scan(&want) == nil
+	return progress, func() {
+		stop()
+		producer.Wait()
+		var want string
+		eventually(s.t, "the database does not answer", func() bool { // the pool has broken connections
+			return s.db.QueryRow("SELECT string_agg(n::text, ' ' ORDER BY n) FROM orders").Scan(&want) == nil
+		})
+		s.settle(0)
+		s.wantQueued("/q", strings.Fields(want)...)
+		s.t.Logf("%d orders, %d jobs", len(strings.Fields(want)), len(s.queued("/q")))
+	}
+}
+
+func TestDatabaseRestartsOnlyDelay(t *testing.T) {
+	eachDriver(t, func(t *testing.T, create func(*testing.T) database) {
+		s := inRealTime(t, create(t))
+		s.relay(s.Member(0), nil)
+		s.relay(s.client("client"), nil)
+		progress, check := s.produce()
+		for _, signal := range slices.Repeat([]os.Signal{syscall.SIGQUIT, syscall.SIGINT}, 3)[:testsize.Pick(1, 6)] {
+			progress()
+			postgres.stop(signal)
+			must(t, postgres.start())
+		}
+		check()
 	})
-	s.settle(0)
-	s.wantQueued("/q", strings.Fields(want)...)
 }

@@ -328,3 +328,47 @@ func TestGivingUpAJobThatHasGoneHitsNoOther(t *testing.T) {
 		}
 	})
 }
+
+func TestNewestLimitCountsForHeldJobs(t *testing.T) {
+	for _, limit := range []int{0, 1000} {
+		onBoth(t, setup{}, func(s *service) {
+			jobs := numbered("", 300)
+			s.commitLimited(2, options{OrderKey: "k"}, jobs...)
+			s.relay(s.Member(0), nil)
+			s.settle(len(jobs) - 2)
+			s.commitLimited(limit, options{}, "last")
+			s.settle(0)
+			s.wantQueued("/limited", append(jobs, "last")...)
+		})
+	}
+}
+
+func TestNewRelayGivesRoomToTheOldestJob(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		q := s.commitLimited(1, options{}, "a", "b")
+		stop := s.relay(s.Member(0), nil)
+		s.settle(1)
+		stop()
+		s.wantTaken(q, "a")
+		s.commitLimited(1, options{}, "c")
+		s.relay(s.Member(0), nil)
+		s.wantTaken(q, "b")
+		s.wantTaken(q, "c")
+	})
+}
+
+func TestRefusedJobDelaysNoOtherOfItsLimitedQueue(t *testing.T) {
+	onBoth(t, setup{config: zk.Config{MaxValueSize: 8000}}, func(s *service) {
+		s.commitLimited(5, options{}, strings.Repeat("x", 8001))
+		s.relay(s.Member(0), nil)
+		s.settle(1)
+		for _, job := range numbered("", 5) {
+			time.Sleep(310 * time.Millisecond)
+			began := time.Now()
+			s.wantTaken(s.commitLimited(5, options{}, job), job)
+			if took := time.Since(began); took > 60*time.Millisecond {
+				s.t.Errorf("job %s took %v, want at most 60 ms", job, took)
+			}
+		}
+	})
+}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/lib/pq"
 	"github.com/mattn/go-sqlite3"
 
 	"github.com/zk/zk"
@@ -42,6 +43,7 @@ type options = recipes.EnqueueOptions
 type database struct {
 	Dialect zksql.Dialect
 	Address string
+	PQ      bool // The driver is lib/pq, and not pgx.
 }
 
 var schemas atomic.Int64
@@ -49,7 +51,7 @@ var schemas atomic.Int64
 func newPostgres(t *testing.T) database {
 	needPostgres(t)
 	schema := fmt.Sprint("s", schemas.Add(1))
-	d := database{zksql.PostgreSQL, postgres.address() + " search_path=" + schema}
+	d := database{Dialect: zksql.PostgreSQL, Address: postgres.address() + " search_path=" + schema}
 	db := d.open(nil)
 	defer db.Close()
 	_, err := db.Exec("CREATE SCHEMA " + schema)
@@ -58,7 +60,7 @@ func newPostgres(t *testing.T) database {
 }
 
 func newSQLite(t *testing.T) database {
-	d := database{zksql.SQLite, filepath.Join(t.TempDir(), "db") + "?_journal=WAL&_sync=OFF&_busy_timeout=30000"}
+	d := database{Dialect: zksql.SQLite, Address: filepath.Join(t.TempDir(), "db") + "?_journal=WAL&_sync=OFF&_busy_timeout=30000"}
 	db := d.open(nil)
 	defer db.Close()
 	need(t, db.Ping()) // the driver needs cgo
@@ -67,15 +69,33 @@ func newSQLite(t *testing.T) database {
 
 // eachDatabase calls fn for both kinds, with a function that makes an empty one.
 func eachDatabase(t *testing.T, fn func(t *testing.T, create func(*testing.T) database)) {
-	t.Run("PostgreSQL", func(t *testing.T) { fn(t, newPostgres) })
+	eachDriver(t, fn)
 	t.Run("SQLite", func(t *testing.T) { fn(t, newSQLite) })
 }
 
-// hook is called before a statement, and after it if it has succeeded. Its error
-// becomes the statement's.
+// eachDriver is eachDatabase for the drivers of PostgreSQL.
+func eachDriver(t *testing.T, fn func(t *testing.T, create func(*testing.T) database)) {
+	t.Run("pgx", func(t *testing.T) { fn(t, newPostgres) })
+	t.Run("pq", func(t *testing.T) {
+		fn(t, func(t *testing.T) database {
+			d := newPostgres(t)
+			d.PQ = true
+			return d
+		})
+	})
+}
+
+// hook is called before a statement or the COMMIT of a write, and after it if it
+// has succeeded. Its error becomes the statement's.
 type hook func(ctx context.Context, query string, after bool) error
 
 func (d database) open(h hook) *sql.DB { return sql.OpenDB(connector{d, h}) }
+
+// with returns the database with more or other settings of its connections.
+func (d database) with(settings string) database {
+	d.Address += " " + settings
+	return d
+}
 
 type connector struct {
 	database
@@ -83,6 +103,9 @@ type connector struct {
 }
 
 func (c connector) Driver() driver.Driver {
+	if c.PQ {
+		return pq.Driver{}
+	}
 	if c.Dialect == zksql.PostgreSQL {
 		return stdlib.GetDefaultDriver()
 	}
@@ -131,6 +154,29 @@ func (c hookedConn) QueryContext(ctx context.Context, query string, args []drive
 	return hookedRows{rows, func() error { return c.hook(ctx, query, true) }}, nil
 }
 
+func (c hookedConn) BeginTx(ctx context.Context, opt driver.TxOptions) (driver.Tx, error) {
+	tx, err := c.fullConn.BeginTx(ctx, opt)
+	if err != nil || opt.ReadOnly {
+		return tx, err
+	}
+	return hookedTx{tx, func(after bool) error { return c.hook(ctx, "COMMIT", after) }}, nil
+}
+
+type hookedTx struct {
+	driver.Tx
+	hook func(after bool) error
+}
+
+func (tx hookedTx) Commit() error {
+	if err := tx.hook(false); err != nil {
+		return errors.Join(err, tx.Rollback())
+	}
+	if err := tx.Tx.Commit(); err != nil {
+		return err
+	}
+	return tx.hook(true)
+}
+
 // hookedRows calls the hook once the rows have been read.
 type hookedRows struct {
 	driver.Rows
@@ -145,7 +191,7 @@ func (r hookedRows) Close() error {
 }
 
 // isRead reports whether a statement of the relay fetches jobs.
-func isRead(query string) bool { return strings.Contains(query, "payload") }
+func isRead(query string) bool { return strings.Contains(query, "dedup_key") }
 
 // isRetry reports whether it fetches held jobs.
 func isRetry(query string) bool { return isRead(query) && !strings.Contains(query, "error IS NULL") }
@@ -174,6 +220,11 @@ type setup struct {
 // still while a statement runs.
 func onBoth(t *testing.T, with setup, fn func(s *service)) {
 	eachDatabase(t, func(t *testing.T, create func(*testing.T) database) { simulate(t, create(t), with, fn) })
+}
+
+// onPostgres is onBoth without SQLite.
+func onPostgres(t *testing.T, fn func(s *service)) {
+	eachDriver(t, func(t *testing.T, create func(*testing.T) database) { simulate(t, create(t), setup{}, fn) })
 }
 
 func simulate(t *testing.T, d database, with setup, fn func(s *service)) {
@@ -220,7 +271,7 @@ func (s *service) close() {
 // logCount counts the messages of the outbox.
 type logCount struct {
 	slog.Handler
-	failed, refused atomic.Int64
+	failed, refused, noIndex atomic.Int64
 }
 
 func (l *logCount) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
@@ -232,6 +283,8 @@ func (l *logCount) Handle(_ context.Context, r slog.Record) error {
 		l.failed.Add(1)
 	case "outbox jobs cannot be enqueued; retrying":
 		l.refused.Add(1)
+	case "outbox table lacks an index; call EnsureSchema":
+		l.noIndex.Add(1)
 	}
 	return nil
 }
@@ -242,6 +295,21 @@ func (s *service) exec(query string, args ...any) {
 	must(s.t, err)
 }
 
+func (s *service) number(query string) (n int) {
+	s.t.Helper()
+	must(s.t, s.db.QueryRowContext(s.ctx, query).Scan(&n))
+	return n
+}
+
+// newRole creates a role with some privileges on the outbox.
+func (s *service) newRole(privileges string) (name string) {
+	var schema string
+	must(s.t, s.db.QueryRow("SELECT current_schema()").Scan(&schema))
+	name = fmt.Sprint("r", schemas.Add(1))
+	s.exec(fmt.Sprintf("CREATE ROLE %s LOGIN; GRANT USAGE ON SCHEMA %s TO %[1]s; GRANT %[3]s ON outbox TO %[1]s", name, schema, privileges))
+	return name
+}
+
 func (s *service) client(name string) *zk.Remote {
 	client, err := s.Client(s.ctx, name)
 	must(s.t, err)
@@ -250,8 +318,12 @@ func (s *service) client(name string) *zk.Remote {
 
 // relay runs a relay with connections of its own until stop, or the end of the test.
 func (s *service) relay(src zk.SessionSource, h hook) (stop func()) {
+	return s.relayOn(s.open(h), src)
+}
+
+// relayOn is relay with a pool, which it closes in the end.
+func (s *service) relayOn(db *sql.DB, src zk.SessionSource) (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
-	db := s.open(h)
 	var running sync.WaitGroup
 	running.Go(func() { wantErr(s.t, "Relay", s.outbox.Relay(ctx, db, src, "/outbox"), context.Canceled) })
 	stop = func() {

@@ -39,7 +39,7 @@ func TestOnlyCommittedJobsAreEnqueued(t *testing.T) {
 
 // SQLite has one writer at a time, so its transactions cannot overlap.
 func TestLateCommitIsNeitherLostNorOvertaken(t *testing.T) {
-	simulate(t, newPostgres(t), setup{}, func(s *service) {
+	onPostgres(t, func(s *service) {
 		key := options{OrderKey: "k"}
 		late := s.begin()
 		s.add(late, s.queue("/q"), key, "late 1")
@@ -107,6 +107,12 @@ func TestCuratorLayoutsAreKept(t *testing.T) {
 			if job, found, err := q.Peek(s.ctx); err != nil || !found || string(job) != "job" {
 				s.t.Errorf("%v: got %q, %v, want job", layout, job, err)
 			}
+			s.wantTaken(q, "job")
+		}
+		s.stops[0]()
+		time.Sleep(5 * time.Minute) // An empty container would go.
+		if _, found, err := s.s.Exists(s.ctx, fmt.Sprint("/", recipes.Curator)); !found {
+			s.t.Errorf("the directory is gone (%v), want it to stay for Curator's programs", err)
 		}
 	})
 }
@@ -180,6 +186,27 @@ func TestLeftoversOfEarlierJobsDropNoJob(t *testing.T) {
 	})
 }
 
+func TestRecordsOfJobsThatKazooHasEndedAreSwept(t *testing.T) {
+	simulate(t, newSQLite(t), setup{}, func(s *service) {
+		s.relay(s.client("relay"), nil)
+		for round := range 30 { // A sweep comes by chance.
+			tx := s.begin()
+			for _, id := range numbered(fmt.Sprint(round, "-"), 100) {
+				s.add(tx, s.queue("/q"), options{ID: id}, id)
+			}
+			must(s.t, tx.Commit())
+			s.settle(0)
+			st, _, err := s.s.Exists(s.ctx, "/q/ids")
+			must(s.t, err)
+			if round > 0 && st.NumChildren == 100 {
+				return
+			}
+			must(s.t, s.s.DeleteTree(s.ctx, "/q/entries"))
+		}
+		s.t.Error("the records of 3,000 jobs have stayed, want only those of the last 100")
+	})
+}
+
 func TestLaggingRelayDropsNoJobWhoseIDIsFree(t *testing.T) {
 	onBoth(t, setup{members: 3}, func(s *service) {
 		leader, err := s.Leader(s.ctx)
@@ -219,8 +246,8 @@ func TestJobStartsWithin100Milliseconds(t *testing.T) {
 func TestIdleFleetOf50QueriesAsOftenAsOneOfThree(t *testing.T) {
 	onBoth(t, setup{}, func(s *service) {
 		var queries atomic.Int64
-		count := func(_ context.Context, _ string, after bool) error {
-			if after {
+		count := func(_ context.Context, query string, after bool) error {
+			if after && strings.Contains(query, "outbox") {
 				queries.Add(1)
 			}
 			return nil
@@ -351,6 +378,8 @@ func TestBadArgumentsAreRefused(t *testing.T) {
 			"zero outbox":      zksql.Enqueue(s.ctx, tx, &zksql.Outbox{}, q, nil, options{}),
 			"nil queue":        zksql.Enqueue(s.ctx, tx, s.outbox, nil, "", options{}),
 			"nil database":     second(s.outbox.Backlog(s.ctx, nil)),
+			"schema, no pool":  s.outbox.EnsureSchema(s.ctx, nil),
+			"schema, no fence": (*zksql.Fence)(nil).EnsureSchema(s.ctx, s.db),
 			"nil source":       s.outbox.Relay(s.ctx, s.db, nil, "/outbox"),
 			"relative path":    s.outbox.Relay(s.ctx, s.db, m, "outbox"),
 			"zero fence":       new(zksql.Fence).Check(s.ctx, tx, "a", 1),
@@ -377,6 +406,7 @@ func TestReservedAndLongTableNamesWork(t *testing.T) {
 			var err error
 			s.outbox, err = zksql.NewOutbox(s.Dialect, name)
 			must(s.t, err)
+			must(s.t, s.outbox.EnsureSchema(s.ctx, s.db))
 			s.exec(s.outbox.Schema() + s.outbox.Schema())
 			s.commit("/q", options{}, name)
 			stop := s.relay(s.Member(0), nil)

@@ -52,7 +52,12 @@ func need(t *testing.T, err error) {
 	}
 }
 
-var createPostgres = sync.OnceValue(postgres.create)
+var createPostgres = sync.OnceValue(func() error {
+	if err := postgres.makeDir(); err != nil {
+		return err
+	}
+	return postgres.create()
+})
 
 // needPostgres starts the server, unless it runs. Call it outside a bubble.
 func needPostgres(t *testing.T) {
@@ -65,7 +70,7 @@ func needPostgres(t *testing.T) {
 
 const initdbPattern = "/usr/lib/postgresql/*/bin/initdb"
 
-func (s *server) create() (err error) {
+func (s *server) makeDir() (err error) {
 	found, _ := filepath.Glob(initdbPattern)
 	s.bin = filepath.Dir(found[len(found)-1])
 	if s.dir, err = os.MkdirTemp("", "zk-sqltest-"); err != nil {
@@ -83,6 +88,10 @@ func (s *server) create() (err error) {
 			return err
 		}
 	}
+	return nil
+}
+
+func (s *server) create() error {
 	out, err := s.command("initdb", "-D", "data", "-U", "test", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync").CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("initdb: %w: %s", err, out)
@@ -98,9 +107,13 @@ func (s *server) command(name string, args ...string) *exec.Cmd {
 }
 
 // start runs the server without autovacuum, so that no test is saved by fresh statistics.
-func (s *server) start() (err error) {
-	s.process, err = testproc.Launch(s.command("postgres", "-D", "data", "-k", s.dir, "-h", "", "-p", "5432",
+func (s *server) start() error {
+	return s.launch(s.command("postgres", "-D", "data", "-k", s.dir, "-h", "", "-p", "5432",
 		"-c", "fsync=off", "-c", "autovacuum=off", "-c", "max_connections=300"))
+}
+
+func (s *server) launch(cmd *exec.Cmd) (err error) {
+	s.process, err = testproc.Launch(cmd)
 	if err != nil {
 		return err
 	}
@@ -122,4 +135,45 @@ func (s *server) stop(signal os.Signal) {
 
 func (s *server) address() string {
 	return "host=" + s.dir + " port=5432 user=test dbname=postgres sslmode=disable"
+}
+
+// newServer returns a server without data, which ends with the test.
+func newServer(t *testing.T) *server {
+	s := &server{}
+	must(t, s.makeDir())
+	t.Cleanup(func() {
+		s.stop(syscall.SIGQUIT)
+		os.RemoveAll(s.dir)
+	})
+	return s
+}
+
+func (s *server) newStandby(t *testing.T) *server {
+	c := newServer(t)
+	testproc.Output(t, c.command("pg_basebackup", "-R", "-d", s.address(), "-D", "data", "-c", "fast", "--no-sync", "--no-manifest"))
+	must(t, c.start())
+	return c
+}
+
+// ask runs a statement on a new connection, and reports whether it has returned a row.
+func (s *server) ask(t *testing.T, statement string) bool {
+	t.Helper()
+	conn, err := pgx.Connect(t.Context(), s.address())
+	must(t, err)
+	defer conn.Close(t.Context())
+	tag, err := conn.Exec(t.Context(), statement)
+	must(t, err)
+	return tag.RowsAffected() > 0
+}
+
+func (s *server) await(t *testing.T, query string) {
+	t.Helper()
+	eventually(t, "no row from "+query, func() bool { return s.ask(t, query) })
+}
+
+func (s *server) set(t *testing.T, name, value string) {
+	t.Helper()
+	s.ask(t, fmt.Sprintf("ALTER SYSTEM SET %s = '%s'", name, value))
+	s.ask(t, "SELECT pg_reload_conf()")
+	s.await(t, fmt.Sprintf("SELECT WHERE current_setting('%s') = '%s'", name, value))
 }

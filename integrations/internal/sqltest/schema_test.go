@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build unix
+
+package sqltest
+
+import (
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/zk/zk/integrations/zksql"
+	"github.com/zk/zk/internal/testsize"
+)
+
+func (s *service) wantIndexes() {
+	s.t.Helper()
+	query := "SELECT count(*) FROM pg_index WHERE indrelid = 'outbox'::regclass AND NOT indisprimary"
+	if s.Dialect == zksql.SQLite {
+		query = "SELECT count(*) FROM sqlite_master WHERE type = 'index' AND tbl_name = 'outbox'"
+	}
+	if n := s.number(query); n != 3 {
+		s.t.Errorf("the outbox has %d indexes, want 3", n)
+	}
+}
+
+func TestSchemaCanBeSplitAtItsSemicolons(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		s.exec("DROP TABLE outbox; DROP TABLE fences")
+		for statement := range strings.SplitSeq(s.outbox.Schema()+s.fence.Schema(), ";") {
+			s.exec(statement)
+		}
+		s.wantIndexes()
+	})
+}
+
+func TestInstancesEnsureTheSchemaTogether(t *testing.T) {
+	eachDatabase(t, func(t *testing.T, create func(*testing.T) database) {
+		s := inRealTime(t, create(t))
+		s.db.SetMaxIdleConns(50)
+		for _, damage := range []string{"DROP TABLE outbox; DROP TABLE fences", "DROP INDEX outbox_held", "ALTER TABLE outbox RENAME TO old", "DROP TABLE old"} {
+			s.exec(damage)
+			var instances sync.WaitGroup
+			for range testsize.Pick(6, 50) {
+				instances.Go(func() {
+					wantErr(t, damage, errors.Join(s.outbox.EnsureSchema(s.ctx, s.db), s.fence.EnsureSchema(s.ctx, s.db)), nil)
+				})
+			}
+			instances.Wait()
+			s.wantIndexes()
+			must(t, s.fenced("a", 1))
+		}
+	})
+}
+
+func TestCompleteSchemaNeedsNoLockAndNoOwner(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		db, lock := s.db, "DELETE FROM outbox"
+		if s.Dialect == zksql.PostgreSQL {
+			db, lock = s.with("lock_timeout=1000 user="+s.newRole("INSERT")).open(nil), "LOCK TABLE outbox, fences"
+			defer db.Close()
+		}
+		tx := s.begin()
+		defer tx.Rollback()
+		must(s.t, second(tx.Exec(lock)))
+		must(s.t, s.outbox.EnsureSchema(s.ctx, db))
+		must(s.t, s.fence.EnsureSchema(s.ctx, db))
+	})
+}
+
+func TestProducersPassAnIndexThatWaitsForALongTransaction(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		s.exec("DROP INDEX outbox_lanes")
+		long := s.begin()
+		s.add(long, s.queue("/q"), options{}, "a")
+		ensured := make(chan error)
+		go func() { ensured <- s.outbox.EnsureSchema(s.ctx, s.db) }()
+		time.Sleep(1500 * time.Millisecond)
+		s.commit("/q", options{}, "b")
+		must(s.t, long.Commit())
+		must(s.t, <-ensured)
+		s.wantIndexes()
+	})
+}
+
+func TestRelayWarnsOfAMissingIndex(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		s.exec("ALTER TABLE outbox RENAME TO old; " + s.outbox.Schema())
+		for _, job := range []string{"without indexes", "with them"} {
+			s.commit("/q", options{}, job)
+			stop := s.relay(s.Member(0), nil)
+			s.settle(0)
+			stop()
+			if n := s.logs.noIndex.Load(); n != 1 {
+				s.t.Errorf("%s: %d warnings in all, want 1", job, n)
+			}
+			must(s.t, s.outbox.EnsureSchema(s.ctx, s.db))
+		}
+	})
+}

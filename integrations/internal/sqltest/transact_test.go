@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build unix
+
+package sqltest
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/integrations/zksql"
+)
+
+func TestRelayLeavesAReadOnlyConnection(t *testing.T) {
+	check := func(s *service, db *sql.DB) {
+		// As on a former primary, this connection has an outbox that stays empty.
+		_, err := db.Exec("CREATE TEMP TABLE outbox (LIKE outbox); SET default_transaction_read_only = on")
+		must(s.t, err)
+		defer s.relayOn(db, s.Member(0))()
+		s.commit("/q", options{}, "job")
+		s.settle(0)
+		s.wantQueued("/q", "job")
+	}
+	onPostgres(t, func(s *service) { check(s, s.open(nil)) })
+	t.Run("pgxpool", func(t *testing.T) {
+		s := inRealTime(t, newPostgres(t))
+		pool, err := pgxpool.New(s.ctx, s.Address+" pool_max_conns=1")
+		must(t, err)
+		defer pool.Close()
+		check(s, stdlib.OpenDBFromPool(pool))
+	})
+}
+
+func TestRowSecurityIsAnError(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		role := s.newRole("SELECT, UPDATE, DELETE")
+		s.exec("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY")
+		check := s.everyPath()
+		db := s.with("user=" + role).open(nil)
+		s.relayOn(db, s.Member(0))
+		if b, err := s.outbox.Backlog(s.ctx, db); !strings.Contains(fmt.Sprint(err), "row-level security") {
+			s.t.Errorf("the backlog is %+v, %v, want an error that names row security", b, err)
+		}
+		eventually(s.t, "the relay does not warn", func() bool { return s.logs.failed.Load() > 0 })
+		s.exec("ALTER ROLE " + role + " BYPASSRLS")
+		s.settle(2)
+		check()
+	})
+}
+
+func TestRelayAndBacklogAbortNoSerializableTransaction(t *testing.T) {
+	eachDriver(t, func(t *testing.T, create func(*testing.T) database) {
+		simulate(t, create(t).with("default_transaction_isolation=serializable"), setup{}, func(s *service) {
+			s.exec("CREATE TABLE prices AS SELECT 1 AS price")
+			s.relay(s.Member(0), nil)
+			for range 3 {
+				tx := s.begin()
+				defer tx.Rollback()
+				must(s.t, second(tx.Exec("SELECT price FROM prices")))
+				s.exec("UPDATE prices SET price = price + 1")
+				time.Sleep(100 * time.Millisecond)
+				s.backlog()
+				s.add(tx, s.queue("/q"), options{}, "job")
+				must(s.t, tx.Commit())
+			}
+			s.settle(0)
+		})
+	})
+}
+
+func TestRelayAbortsNoImmediateTransactionOfSQLite(t *testing.T) {
+	d := newSQLite(t)
+	d.Address += "&_txlock=immediate"
+	s := inRealTime(t, d)
+	s.commit("/q", options{}, "a")
+	tx := s.begin()
+	defer tx.Rollback()
+	must(t, tx.QueryRow("SELECT count(*) FROM fences").Scan(new(int)))
+	s.relay(s.Member(0), nil)
+	s.wantTaken(s.queue("/q"), "a") // The relay reads beside the writer.
+	s.add(tx, s.queue("/q"), options{}, "b")
+	must(t, tx.Commit())
+	s.settle(0)
+	s.wantQueued("/q", "b")
+}
+
+func TestRelayLeavesNoSettingOnItsConnection(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		s.db.SetMaxOpenConns(1)
+		check := s.everyPath()
+		s.relayOn(s.db, s.Member(0))
+		check()
+		if n := s.number("SELECT count(*) FROM pg_settings WHERE source = 'session' AND setting <> reset_val"); n != 0 {
+			s.t.Errorf("%d settings have changed, want none", n)
+		}
+	})
+}
+
+// frozen is a driver that ignores its context, and does not connect before thaw.
+type frozen struct {
+	connector
+	thaw  chan struct{}
+	calls atomic.Int64
+}
+
+func (f *frozen) Connect(ctx context.Context) (driver.Conn, error) {
+	f.calls.Add(1)
+	<-f.thaw
+	return f.connector.Connect(ctx)
+}
+
+func TestDriverThatIgnoresItsContextStopsNoRelay(t *testing.T) {
+	onBoth(t, setup{config: zk.Config{SessionTimeout: 2 * time.Second}}, func(s *service) {
+		link := &frozen{connector: connector{database: s.database}, thaw: make(chan struct{})}
+		s.relayOn(sql.OpenDB(link), s.Member(0))
+		s.awaitRelays(1)
+		began := time.Now()
+		stop := s.relay(s.Member(0), nil)
+		s.commit("/q", options{}, "a")
+		s.settle(0)
+		if took := time.Since(began); took > 3*time.Second || s.logs.failed.Load() != 1 {
+			s.t.Errorf("the next relay took over after %v and %d warnings, want 3 s and one", took, s.logs.failed.Load())
+		}
+		stop()
+		time.Sleep(2 * time.Minute)
+		if n := link.calls.Load(); n != 16 {
+			s.t.Errorf("%d calls hang, want 16", n)
+		}
+		close(link.thaw)
+		s.commit("/q", options{}, "b")
+		s.settle(0)
+		s.wantQueued("/q", "a", "b")
+	})
+}
+
+func TestDriversWorkBehindPgBouncer(t *testing.T) {
+	need(t, second(os.Stat("/usr/sbin/pgbouncer")))
+	for setting, pq := range map[string]bool{
+		"default_query_exec_mode=exec": false, "default_query_exec_mode=simple_protocol": false, "binary_parameters=yes": true,
+	} {
+		t.Run(setting, func(t *testing.T) {
+			_, path, _ := strings.Cut(newPostgres(t).Address, "search_path=")
+			bouncer := newServer(t)
+			bouncer.bin = "/usr/sbin"
+			must(t, os.WriteFile(filepath.Join(bouncer.dir, "ini"), fmt.Appendf(nil, `[databases]
+postgres = host=%s user=test connect_query='SET search_path = %s'
+[pgbouncer]
+unix_socket_dir = %s
+listen_port = 5432
+auth_type = any
+pool_mode = transaction
+default_pool_size = 3
+server_round_robin = 1
+`, postgres.dir, path, bouncer.dir), 0o644))
+			must(t, bouncer.launch(bouncer.command("pgbouncer", "ini")))
+			t.Cleanup(bouncer.process.Kill)
+			s := inRealTime(t, database{zksql.PostgreSQL, bouncer.address() + " " + setting, pq})
+			s.exec("DROP TABLE outbox")
+			must(t, s.outbox.EnsureSchema(s.ctx, s.db))
+			s.commit("/held", options{OrderKey: "\x00"}, "", "\xff")
+			s.exec("UPDATE outbox SET error = ''")
+			s.relay(s.Member(0), nil)
+			progress, check := s.produce()
+			progress()
+			check()
+			s.wantQueued("/held", "", "\xff")
+			must(t, s.fenced("a", 1))
+		})
+	}
+}

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build unix
+
+package sqltest
+
+import (
+	"database/sql"
+	"fmt"
+	"testing"
+
+	"github.com/jmoiron/sqlx"
+	"github.com/uptrace/bun"
+	"github.com/uptrace/bun/dialect/pgdialect"
+	gormpg "gorm.io/driver/postgres"
+	"gorm.io/gorm"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/integrations/zksql"
+)
+
+// opaque has no method but ExecContext.
+type opaque struct{ zksql.Tx }
+
+// committingPool has a Commit that does nothing.
+type committingPool struct{ *sql.DB }
+
+func (committingPool) Commit() error { return nil }
+
+func (s *service) wantNoTransaction(pools ...zksql.Tx) {
+	s.t.Helper()
+	for _, pool := range pools {
+		wantErr(s.t, fmt.Sprintf("Enqueue on %T", pool), zksql.Enqueue(s.ctx, pool, s.outbox, s.queue("/q"), nil, options{}), zk.ErrBadArguments)
+		wantErr(s.t, fmt.Sprintf("Check on %T", pool), s.fence.Check(s.ctx, pool, "a", 9), zk.ErrBadArguments)
+	}
+}
+
+func (s *service) wantTransaction(tx zksql.Tx, commit func() error) {
+	s.t.Helper()
+	s.add(tx, s.queue("/q"), options{}, "a", "b")
+	must(s.t, s.fence.Check(s.ctx, tx, "a", 1))
+	before := s.backlog().Jobs
+	must(s.t, commit())
+	if after := s.backlog().Jobs; before != 0 || after != 2 {
+		s.t.Errorf("%T: %d jobs before the commit and %d after, want 0 and 2", tx, before, after)
+	}
+	s.exec("DELETE FROM outbox")
+}
+
+func TestOnlyTransactionsPass(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		conn, err := s.db.Conn(s.ctx)
+		must(s.t, err)
+		defer conn.Close()
+		x := sqlx.NewDb(s.db, "")
+		s.wantNoTransaction(s.db, conn, x, opaque{s.db}, committingPool{s.db})
+		tx := s.begin()
+		s.wantTransaction(opaque{tx}, tx.Commit)
+		xtx := x.MustBegin()
+		s.wantTransaction(xtx, xtx.Commit)
+		must(s.t, second(conn.ExecContext(s.ctx, "BEGIN")))
+		s.wantTransaction(conn, func() error { return second(conn.ExecContext(s.ctx, "COMMIT")) })
+	})
+}
+
+func TestOnlyTransactionsOfBunAndGORMPass(t *testing.T) {
+	s := inRealTime(t, newPostgres(t))
+	b := bun.NewDB(s.db, pgdialect.New())
+	s.wantNoTransaction(b)
+	tx, err := b.Begin()
+	must(t, err)
+	s.wantTransaction(tx.Tx, tx.Commit)
+	for _, prepare := range []bool{false, true} {
+		g, err := gorm.Open(gormpg.New(gormpg.Config{Conn: s.db}), &gorm.Config{PrepareStmt: prepare})
+		must(t, err)
+		s.wantNoTransaction(g.Statement.ConnPool)
+		tx := g.Begin()
+		s.wantTransaction(tx.Statement.ConnPool, func() error { return tx.Commit().Error })
+	}
+}

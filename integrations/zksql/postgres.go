@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zksql
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/zk/zk/recipes"
+)
+
+// maxConnections is how many connections a transaction tries. After a failover a
+// pool has broken ones, and ones to the former primary.
+const maxConnections = 8
+
+var errNotPrimary = errors.New("the server is a standby or read-only: connect to the primary")
+
+// onPostgres runs fn on the first connection that has what it needs.
+func (d database) onPostgres(ctx context.Context, need access, fn func(txn) error) error {
+	for tried := 1; ; tried++ {
+		conn, err := d.pool.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		fit, err := d.onConnection(ctx, conn, need, fn)
+		if fit || ctx.Err() != nil {
+			conn.Close()
+			return err
+		}
+		conn.Raw(func(any) error { return driver.ErrBadConn }) // This closes it for good.
+		if tried == maxConnections {
+			return err
+		}
+	}
+}
+
+// onConnection runs fn, unless it reports that the connection is not fit for that.
+func (d database) onConnection(
+	ctx context.Context, conn *sql.Conn, need access, fn func(txn) error,
+) (fit bool, err error) {
+	begun, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted, ReadOnly: !need.writes})
+	if err != nil {
+		return false, err
+	}
+	defer begun.Rollback()
+	tx := txn{d.table, ctx, begun}
+	var on server
+	err = tx.row(describeServer+", "+d.settings(need)).Scan(&on.readOnly, &on.standbys, &on.started, new(string))
+	if err != nil {
+		return false, err
+	}
+	if need.primary && on.readOnly {
+		// A pool behind database/sql, such as pgx's, keeps a connection that we only close.
+		tx.exec(`SELECT pg_terminate_backend(pg_backend_pid())`)
+		return false, errNotPrimary
+	}
+	if need.alone {
+		err = tx.exec(fmt.Sprintf(`SELECT pg_advisory_xact_lock(%d)`, hash("zksql "+d.name)))
+	}
+	if err == nil {
+		err = fn(tx)
+	}
+	if err == nil {
+		err = begun.Commit()
+	}
+	if err == nil && need.durable && on.standbys != "" {
+		err = on.awaitStandbys(txn{d.table, ctx, conn})
+	}
+	return true, err
+}
+
+// settings returns an expression that configures one transaction. Nothing stays on
+// the connection, which the user's transactions share.
+func (d database) settings(need access) string {
+	var calls []string
+	set := func(name string, value any) {
+		calls = append(calls, fmt.Sprintf("set_config('%s', '%v', true)", name, value))
+	}
+	set("row_security", "off") // A policy then causes an error, and hides no row.
+	if need.relay {
+		// The statistics and cached plans are usually of an empty outbox, and with
+		// those every read would sort a whole backlog.
+		for _, name := range [...]string{"enable_seqscan", "enable_sort", "enable_bitmapscan", "jit"} {
+			set(name, "off")
+		}
+		// The server takes its locks from a relay that is paused or cut off.
+		set("statement_timeout", d.timeout.Milliseconds())
+		set("idle_in_transaction_session_timeout", d.timeout.Milliseconds())
+		// After a second, PostgreSQL could end a deadlock by aborting the user's side.
+		set("lock_timeout", "500ms")
+	}
+	if need.alone {
+		set("idle_in_transaction_session_timeout", "10s")
+	}
+	if need.durable {
+		set("synchronous_commit", "on")
+	}
+	return "concat(" + strings.Join(calls, ", ") + ")"
+}
+
+// server is the other end of a transaction.
+type server struct {
+	readOnly bool
+	standbys string // This is synchronous_standby_names, if that has an effect.
+	started  int64  // It tells the servers behind a proxy apart.
+}
+
+const (
+	serverStart = `CAST(extract(epoch FROM pg_postmaster_start_time()) * 1000000 AS bigint)`
+
+	// describeServer asks for the default, because lib/pq overrules that in its BEGIN.
+	describeServer = `SELECT pg_is_in_recovery() OR current_setting('default_transaction_read_only') = 'on',
+CASE current_setting('max_wal_senders') WHEN '0' THEN '' ELSE current_setting('synchronous_standby_names') END,
+` + serverStart
+)
+
+// standbyCount finds the number in "2 (a, b)", "FIRST 2 (a, b)" and "ANY 2 (a, b)".
+var standbyCount = regexp.MustCompile(`^[^\d"]*(\d+)\s*\(`)
+
+// awaitStandbys waits until the synchronous standbys have all that is committed. A
+// COMMIT whose own wait is canceled succeeds, with a warning that database/sql
+// drops. A role without pg_read_all_stats sees only that a standby is connected,
+// and has to trust it.
+func (s server) awaitStandbys(tx txn) error {
+	needed := 1
+	if count := standbyCount.FindStringSubmatch(s.standbys); count != nil {
+		needed, _ = strconv.Atoi(count[1]) // PostgreSQL has checked it.
+	}
+	var goal sql.NullString
+	for attempt := 0; ; attempt++ {
+		var started int64
+		var confirmed int
+		err := tx.row(`SELECT CAST(goal AS text), `+serverStart+`, (
+  SELECT count(*) FROM pg_stat_replication
+  WHERE state IS NULL OR sync_state IN ('sync', 'quorum') AND flush_lsn >= goal
+) FROM coalesce(CAST(CAST($1 AS text) AS pg_lsn), pg_current_wal_flush_lsn()) goal`, goal).
+			Scan(&goal, &started, &confirmed)
+		if err == nil && started != s.started {
+			err = errors.New("the server has changed before its standbys have confirmed the commit")
+		}
+		if err != nil || confirmed >= needed {
+			return err
+		}
+		recipes.Backoff{Base: time.Millisecond, Max: 100 * time.Millisecond}.Wait(tx.ctx, attempt)
+	}
+}

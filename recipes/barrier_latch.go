@@ -82,7 +82,7 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	if _, err := l.begin(ctx, "count down"); err != nil {
 		return 0, err
 	}
-	_, err = changeOn(ctx, l.Session, "count down", l.Path, func(z zk.Znode) ([]byte, bool, error) {
+	err = changeOn(ctx, l.Session, "count down", l.Path, func(z zk.Znode) ([]byte, bool, error) {
 		n, err := l.remaining(z)
 		if err != nil || n == 0 {
 			remaining = 0

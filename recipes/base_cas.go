@@ -45,6 +45,20 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 func change(
 	ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error),
 ) (zk.Stat, error) {
+	return changeWith(ctx, s, path, nil, next)
+}
+
+// replacer is replace, or a function that creates a missing znode in another way.
+type replacer func(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error)
+
+// changeWith is change, and writes with store unless that is nil.
+func changeWith(
+	ctx context.Context, s *zk.Session, path string, store replacer,
+	next func(z zk.Znode) (data []byte, write bool, err error),
+) (zk.Stat, error) {
+	if store == nil {
+		store = replace
+	}
 	var t casTicket
 	defer t.end()
 	current := false
@@ -65,7 +79,7 @@ func change(
 			current, fresh = true, []zk.ReadOption{zk.Linearizable}
 			continue
 		}
-		st, err := replace(ctx, s, z, data, t.dequeueOps()...)
+		st, err := store(ctx, s, z, data, t.dequeueOps()...)
 		switch {
 		case err == nil:
 			t.recordWrite()
@@ -80,20 +94,17 @@ func change(
 	}
 }
 
-// changeOn is change across the sessions of src. It returns the last session
-// used.
+// changeOn is change across the sessions of src.
 func changeOn(
 	ctx context.Context,
 	src zk.SessionSource,
 	op, path string,
 	next func(z zk.Znode) (data []byte, write bool, err error),
-) (on *zk.Session, err error) {
-	err = onSession(ctx, src, op, path, func(s *zk.Session) error {
-		on = s
+) error {
+	return onSession(ctx, src, op, path, func(s *zk.Session) error {
 		_, err := change(ctx, s, path, next)
 		return err
 	})
-	return on, err
 }
 
 // replace writes data if the znode still has z's incarnation and version, and

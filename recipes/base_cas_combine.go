@@ -17,6 +17,8 @@ import (
 // caller's function runs on that caller's goroutine, and gets the result of the
 // previous one. The zero value is ready for use.
 type combiner struct {
+	store replacer // may be nil
+
 	mu       sync.Mutex // guards the fields below
 	running  bool       // a goroutine is in runBatches
 	waiting  []*combinedCall
@@ -27,9 +29,12 @@ type combiner struct {
 // lazyCombiner is a combiner that keeps the struct around it comparable.
 type lazyCombiner struct{ p atomic.Pointer[combiner] }
 
-func (l *lazyCombiner) get() *combiner {
+func (l *lazyCombiner) get() *combiner { return l.with(nil) }
+
+// with is get for a combiner that writes with store.
+func (l *lazyCombiner) with(store replacer) *combiner {
 	if l.p.Load() == nil {
-		l.p.CompareAndSwap(nil, new(combiner))
+		l.p.CompareAndSwap(nil, &combiner{store: store})
 	}
 	return l.p.Load()
 }
@@ -152,10 +157,15 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 		defer c.mu.Unlock()
 		calls, c.inflight, c.waiting = append(calls, c.waiting...), c.inflight+len(c.waiting), nil
 	}
-	s, err := changeOn(ctx, src, "change", path, func(z zk.Znode) ([]byte, bool, error) {
-		early = len(calls)
-		enter()
-		return applyCalls(calls, z)
+	var s *zk.Session
+	err := onSession(ctx, src, "change", path, func(on *zk.Session) error {
+		s = on
+		_, err := changeWith(ctx, s, path, c.store, func(z zk.Znode) ([]byte, bool, error) {
+			early = len(calls)
+			enter()
+			return applyCalls(calls, z)
+		})
+		return err
 	})
 	if len(calls) == 0 && ctx.Err() == nil {
 		enter() // the change failed before any function ran
@@ -174,7 +184,7 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 	for _, r := range calls {
 		end := err
 		if alone {
-			_, end = change(ctx, s, path, func(z zk.Znode) ([]byte, bool, error) {
+			_, end = changeWith(ctx, s, path, c.store, func(z zk.Znode) ([]byte, bool, error) {
 				return applyCalls([]*combinedCall{r}, z)
 			})
 		}

@@ -209,6 +209,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"onceAnHour": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		wants(t, onceAnHour(ctx, m, func(context.Context) error { return errEnough }), errEnough)
 		must(t, onceAnHour(ctx, other, func(context.Context) error { return errors.New("twice an hour") }))
+		must(t, onceAnHour(ctx, m, func(context.Context) error { return errors.New("twice on one instance") }))
 	},
 	"effectsInTheTree": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		s := given(t, ctx, m, "/app/state", "")

@@ -4,6 +4,7 @@ package recipes_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"time"
@@ -77,13 +78,13 @@ func beyondTheCaller(ctx context.Context, h *recipes.Held, upload func(context.C
 }
 
 func onceAnHour(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
-	_, err := recipes.NewTimedLease(m, "/app/hourly", m.ID(), 55*time.Minute).Try(ctx)
+	_, err := recipes.NewTimedLease(m, "/app/hourly", rand.Text(), 55*time.Minute).Try(ctx)
 	if errors.Is(err, recipes.ErrNotAcquired) {
-		return nil // another instance has the lease
+		return nil // it was done within the last 55 minutes
 	} else if err != nil {
 		return err
 	}
-	return report(ctx) // not released: the lease keeps the others out
+	return report(ctx) // not released: the lease keeps later attempts out
 }
 
 func nightly(ctx context.Context, m *zk.Member, zone *time.Location, report func(context.Context, time.Time) error) error {

@@ -163,7 +163,7 @@ func (c *Counter) CompareAndSwap(ctx context.Context, old, new int64) (swapped b
 	if _, err := c.begin(ctx, "compare and swap", new); err != nil {
 		return false, err
 	}
-	_, err = changeOn(ctx, c.Session, "compare and swap", c.Path, func(z zk.Znode) ([]byte, bool, error) {
+	err = changeOn(ctx, c.Session, "compare and swap", c.Path, func(z zk.Znode) ([]byte, bool, error) {
 		v, err := c.decode(z)
 		swapped = err == nil && v == old
 		return c.Encoding.encode(new), swapped, err

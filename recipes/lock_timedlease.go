@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -16,18 +17,22 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// TimedLease is a lease for a fixed time, whatever happens to its holder. Use
-// it to do something at most once per interval, such as sending an alert. No
+// TimedLease is a lease for a fixed time, whatever happens to its holder. No
 // other holder gets it before it expires, even if the instance restarts. There
 // is no wait queue. For scheduled jobs, use Cron.
 //
-// Layout, kazoo's NonBlockingLease: PATH/lease_holder, persistent,
+// To do something at most once per interval, such as sending an alert, give each
+// attempt a new Holder, as from crypto/rand.Text. Under the holder's own name, Try
+// renews the lease, and so succeeds every time.
+//
+// Layout, kazoo's NonBlockingLease: PATH/lease_holder, with a time to live,
 // {"version":1,"holder":HOLDER,"end":TIME} with the time in UTC to the second.
 // With Slots it is kazoo's MultiNonBlockingLease: PATH/0/lease_holder and so
 // on. kazoo's programs take part. They lock PATH while they look, and as long
 // as one does so Try fails. Their clocks have to agree with the ensemble's
 // time, which counts here. PATH is a container, and is reaped once the lease
-// was released.
+// was released, or has been over for a minute. With zk.Config.RefuseTTL, a lease
+// that is not released stays in the tree.
 //
 // Cost: one write to get it, to renew it and to release it, and one more if the
 // lease of another holder is over. A Try without success costs one round trip
@@ -55,7 +60,7 @@ type TimedLease struct {
 	// name count as the same holder.
 	Holder string
 	For    time.Duration // how long, more than 0; rounded up to a second of the clock
-	Slots  int           // so many holders at a time; 0 means 1. It must be the same for all
+	Slots  int           // so many holders at a time; 0 means 1. Each instance tries its own
 
 	busy    wait.Mutex  // held while a call is in progress
 	current *timedGrant // the last grant; guarded by busy
@@ -69,6 +74,10 @@ func NewTimedLease(s zk.SessionSource, path, holder string, d time.Duration) *Ti
 const (
 	leaseVersion = 1
 	leaseTime    = "2006-01-02T15:04:05"
+
+	// leaseExtension is a child of lease_holder. It keeps that from expiring if For
+	// has grown beyond its time to live.
+	leaseExtension = "extension"
 )
 
 // leaseRecord is what lease_holder holds.
@@ -84,6 +93,7 @@ type slot struct {
 	steps []zk.Op // fail if the slot has changed since it was read
 	stat  zk.Stat // of lease_holder; Czxid is 0 where there is none
 	busy  bool    // a kazoo program holds the slot's lock
+	clear []zk.Op // delete its leaseExtension, if it has one
 	leaseRecord
 	end time.Time
 }
@@ -224,6 +234,11 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 		return nil, err
 	}
 	p.stat = st
+	if st.NumChildren > 0 {
+		if p.clear, err = clearExtensionOps(ctx, s, p.path); err != nil {
+			return nil, err
+		}
+	}
 	p.steps = append(p.steps, unchangedOps(p.path, zk.Token(st.Czxid), st.Version)...)
 	if err = json.Unmarshal(data, &p.leaseRecord); err == nil && p.Version != leaseVersion {
 		err = fmt.Errorf("version %d", p.Version)
@@ -235,6 +250,16 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 		return nil, &DecodeError{Path: p.path, Zxid: st.Mzxid, Err: fmt.Errorf("%w: %w", ErrMismatch, err)}
 	}
 	return p, nil
+}
+
+// clearExtensionOps returns the operations that delete the leaseExtension of
+// holder, if there is one.
+func clearExtensionOps(ctx context.Context, s *zk.Session, holder string) ([]zk.Op, error) {
+	z, err := peek(ctx, s, zkpath.Join(holder, leaseExtension))
+	if z.Stat.Czxid == 0 {
+		return nil, err
+	}
+	return deleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion), nil
 }
 
 // fetchTime learns the ensemble's time from the timestamp of a write that
@@ -261,24 +286,21 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 	if err != nil {
 		return nil, err
 	}
-	renews, steps := t.renews(p), p.steps
-	switch {
-	case renews:
-		steps = append(steps, zk.OpSet(p.path, data, zk.AnyVersion))
-	case p.stat.Czxid != 0: // another znode, so that the token is a new one
-		steps = append(steps, zk.OpDelete(p.path, zk.AnyVersion))
-		fallthrough
-	default:
-		steps = append(steps, zk.OpCreate(p.path, data, zk.Persistent|zk.Parents))
+	renews, expires, sent := t.renews(p), false, time.Now()
+	var results []zk.Result
+	if renews {
+		results, err = s.Txn(ctx, t.renewalOps(p, data, end.Sub(s.Now()))...)
+	} else {
+		steps := p.grantOps(data)
+		results, expires, err = txnExpiring(ctx, s, steps, len(steps)-1, ttlFor(t.For))
 	}
-	sent := time.Now()
-	results, err := s.Txn(ctx, steps...)
 	if err != nil {
 		return nil, err
 	}
 	st := results[len(results)-1].Stat
 	// The ensemble's time was st.Mtime at some moment after sent, to the millisecond.
-	left := end.Sub(st.Mtime) - time.Millisecond - time.Since(sent)
+	// If s.Now is far ahead of that, the znode expires before end.
+	left := min(end.Sub(st.Mtime)-time.Second, t.For) + time.Second - time.Millisecond - time.Since(sent)
 	if renews {
 		if t.current.extend(s, st.Mzxid, end, left) {
 			return t.current.held, nil
@@ -289,6 +311,29 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 	if err != nil {
 		return nil, err
 	}
+	if expires {
+		g.covered = t.For
+	}
 	t.current = g
 	return g.held, nil
+}
+
+// grantOps ends with the create of a new znode, so that the token is a new one.
+func (p *slot) grantOps(data []byte) []zk.Op {
+	steps := slices.Concat(p.steps, p.clear)
+	if p.stat.Czxid != 0 {
+		steps = append(steps, zk.OpDelete(p.path, zk.AnyVersion))
+	}
+	return append(steps, zk.OpCreate(p.path, data, zk.Parents))
+}
+
+// renewalOps ends with the set of our znode, which then lasts for left at least.
+func (t *TimedLease) renewalOps(p *slot, data []byte, left time.Duration) []zk.Op {
+	steps := slices.Concat(p.steps, p.clear)
+	if covered := t.current.covered; covered != 0 && t.For > covered {
+		extension := zk.OpCreate(zkpath.Join(p.path, leaseExtension), nil, zk.Persistent)
+		// It hardly lingers, because kazoo cannot take a lease that has a child.
+		steps = append(steps, extension.WithTTL(min(left, longestTTL)+time.Second))
+	}
+	return append(steps, zk.OpSet(p.path, data, zk.AnyVersion))
 }

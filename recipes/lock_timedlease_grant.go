@@ -11,12 +11,14 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // timedGrant is a grant that ends by the clock.
 type timedGrant struct {
-	held  *Held
-	timer *alarm
+	held    *Held
+	timer   *alarm
+	covered time.Duration // the For that its znode's time to live is made for; 0 if it has none
 
 	mu  sync.Mutex  // guards the fields below
 	end time.Time   // the ensemble's time
@@ -46,11 +48,11 @@ func (t *TimedLease) newTimedGrant(
 		}
 		return context.DeadlineExceeded
 	}
-	r.release = func() error { // the znode is persistent, so any session may delete it
+	r.release = func() error { // no session owns the znode, so any may delete it
 		ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
 		defer cancel()
 		return eachSession(ctx, t.Session, "release", c.path, func(s *zk.Session) error {
-			return repeatable((&contender{s: s, path: c.path, token: c.token}).remove(ctx))
+			return repeatable(removeLease(ctx, &contender{s: s, path: c.path, token: c.token}))
 		})
 	}
 	g.held = &Held{grant: r}
@@ -71,6 +73,19 @@ func (t *TimedLease) newTimedGrant(
 	}
 	r.free() // in the background
 	return nil, uncertain(c.path, err)
+}
+
+// removeLease deletes a lease's znode, together with its leaseExtension.
+func removeLease(ctx context.Context, c *contender) error {
+	if err := c.remove(ctx); !errors.Is(err, zk.ErrNotEmpty) {
+		return err
+	}
+	extension := zk.OpDelete(zkpath.Join(c.path, leaseExtension), zk.AnyVersion)
+	_, err := c.s.Txn(ctx, c.guard(), extension, zk.OpDelete(c.path, zk.AnyVersion))
+	if noNode(err) || isConflict(err) { // one of them has gone meanwhile
+		return c.remove(ctx)
+	}
+	return err
 }
 
 // uncertain returns the error of a Try that has written the lease, but cannot

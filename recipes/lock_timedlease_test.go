@@ -516,9 +516,11 @@ func TestTimedLeaseClockFallsBehind(t *testing.T) {
 		mu.Lock()
 		ahead = 0
 		mu.Unlock()
+		c.Isolate(2) // as the leader it would continue from its estimate
 		must(t, c.Restart(ctx, 0))
 		must(t, c.Restart(ctx, 1))
 		s := session(t, ctx, c.Member(1))
+		c.Heal()
 		a := timedLease(s, "a")
 		a.For, b.For = 10*time.Second, 10*time.Second
 		must(t, c.Quiesce(ctx))
@@ -613,5 +615,33 @@ func TestTimedLeaseDeleted(t *testing.T) {
 			must(t, n.Verify(ctx)) // HELD-S4
 			must(t, n.Release(ctx))
 		}
+	})
+}
+
+func TestTimedLeaseGoesOnlyAfterItsEnd(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		src := source(ctx, c.Member(0))
+		try := func(path, holder string, times ...time.Duration) (h *recipes.Held, err error) {
+			lease := recipes.NewTimedLease(src, path, holder, 0)
+			for _, lease.For = range times {
+				h, err = lease.Try(ctx)
+			}
+			return h, err
+		}
+		held := map[string]*recipes.Held{}
+		for _, path := range []string{"/left", "/released", "/taken"} {
+			h, err := try(path, "a", 10*time.Second, time.Minute, 2*time.Minute) // beyond its first time to live
+			must(t, err)
+			held[path] = h
+		}
+		time.Sleep(110 * time.Second)
+		_, err := try("/left", "b", time.Second)
+		wants(t, err, recipes.ErrNotAcquired)
+		must(t, held["/released"].Release(ctx))
+		for path, holder := range map[string]string{"/released": "b", "/taken": "a"} {
+			_, err = try(path, holder, 5*time.Second)
+			must(t, err)
+		}
+		residue(t, ctx, c, "/")
 	})
 }

@@ -130,9 +130,8 @@ func (p *Presence) Close() error { return withTimeout(closeTimeout, p.Stop) }
 // publish and one to Set; two local reads for each of them, one local watch,
 // and a goroutine from Start to Stop.
 //
-// The ensemble's time counts, and the leader removes the znode when it next
-// looks for overdue ones (zk.Config.ReapInterval). So the znode stays for at
-// least TTL. If there is a znode already, it is kept as it is, with its own
+// The ensemble's time counts, and the leader removes the znode within a second
+// after TTL. If there is a znode already, it is kept as it is, with its own
 // time to live, or without one. Curator 5.4, for example, makes a container
 // with a child that has the time to live.
 type TTLPresence struct {

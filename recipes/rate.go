@@ -3,6 +3,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"sync/atomic"
@@ -10,19 +11,24 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Rate is a rate limiter that all instances share, for example for calls to an
 // API with a quota.
 //
 // Layout: the znode PATH itself. Its data is the time up to which all events
-// are reserved, in microseconds of the ensemble's time.
+// are reserved, in microseconds of the ensemble's time. It has a time to live,
+// and goes when it has not been used for as long as a Burst takes, and a minute.
+// So you can have a Rate for each user. A znode that was there before stays, as
+// all do with zk.Config.RefuseTTL.
 //
 // Cost: one write for each call of Wait or Take that is let through, however
 // many events it asks for. Calls on one Rate at the same time are one write, so
 // share a Rate among the goroutines of a process. Callers that have to wait
 // sleep. The instances take turns to write, and each waits for a commit. If that
-// is too slow, let each caller ask for several events at once.
+// is too slow, let each caller ask for several events at once. A Wait of over
+// 30 s makes a second write, a child that keeps the znode until then.
 //
 // In any period, it lets through at most Events for each Per, and Burst more.
 // That goes by the ensemble's time, which a member may learn a few milliseconds
@@ -32,7 +38,7 @@ type Rate struct {
 
 	Session zk.SessionSource
 	Path    string
-	Events  int           // in each Per, at least 1; all users give the same
+	Events  int           // in each Per, at least 1; each instance follows its own
 	Per     time.Duration // more than 0
 	Burst   int           // how many events may happen at once after a quiet time; 0 means Events
 
@@ -56,6 +62,9 @@ func NewRate(s zk.SessionSource, path string, events int, per time.Duration) *Ra
 func (r *Rate) Wait(ctx context.Context, n int) error {
 	at, s, err := r.reserve(ctx, "wait for rate", n, true)
 	if err != nil {
+		return err
+	}
+	if err := r.keepUntil(ctx, s, at); err != nil {
 		return err
 	}
 	if left := at.Sub(s.Now()); left > 0 {
@@ -88,12 +97,7 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 	if n < 1 || r.Events < 1 || r.Per <= 0 || r.Burst < 0 {
 		return at, nil, badArgument(op, r.Path, "a rate needs a positive number of events, period and request size")
 	}
-	burst := r.Burst
-	if burst == 0 {
-		burst = r.Events
-	}
-	each := func(n int) time.Duration { return time.Duration(float64(r.Per) / float64(r.Events) * float64(n)) }
-	err = r.calls.get().change(ctx, r.Session, op, r.Path, func(z zk.Znode) ([]byte, bool, error) {
+	err = r.calls.with(r.store).change(ctx, r.Session, op, r.Path, func(z zk.Znode) ([]byte, bool, error) {
 		now := s.Now()
 		given := now
 		if !unwritten(z.Stat) && z.Data != "" {
@@ -109,8 +113,8 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 				given = until
 			}
 		}
-		given = given.Add(each(n))
-		if at = given.Add(-each(burst)); !at.After(now) {
+		given = given.Add(r.timeFor(n))
+		if at = given.Add(-r.window()); !at.After(now) {
 			at = now
 		} else if end, ok := ctx.Deadline(); !later || ok && time.Until(end) < at.Sub(now) {
 			at = time.Time{}
@@ -123,4 +127,44 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 		err = context.DeadlineExceeded
 	}
 	return at, s, err
+}
+
+// timeFor returns the time that n events use up.
+func (r *Rate) timeFor(n int) time.Duration {
+	return time.Duration(float64(r.Per) / float64(r.Events) * float64(n))
+}
+
+// window returns how far ahead a caller can reserve without waiting.
+func (r *Rate) window() time.Duration { return r.timeFor(cmp.Or(r.Burst, r.Events)) }
+
+// store is a replacer that gives a new znode its time to live.
+func (r *Rate) store(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
+	if z.Stat.Czxid != 0 {
+		return replace(ctx, s, z, data, extra...)
+	}
+	steps := append([]zk.Op{zk.OpCreate(z.Path, data, zk.Parents)}, extra...)
+	results, _, err := txnExpiring(ctx, s, steps, 0, ttlFor(r.window()))
+	if err != nil {
+		return zk.Stat{}, err
+	}
+	return results[0].Stat, nil
+}
+
+// keepUntil keeps the znode for a reservation that may outlast its time to live.
+// That cannot be changed, but a znode with a child does not expire.
+func (r *Rate) keepUntil(ctx context.Context, s *zk.Session, at time.Time) error {
+	left := at.Sub(s.Now())
+	if left <= lingerTime/2 {
+		return nil
+	}
+	child := zk.OpCreate(zkpath.Join(r.Path, "reserved-"), nil, zk.Sequential).WithTTL(ttlFor(left + r.window()))
+	err := eachSession(ctx, r.Session, "wait for rate", r.Path, func(s *zk.Session) error {
+		_, err := s.Do(ctx, child)
+		return repeatable(err)
+	})
+	switch zk.CodeOf(err) {
+	case zk.ErrUnimplemented, zk.ErrNoAuth, zk.ErrNoNode, zk.ErrNoChildrenForEphemerals:
+		return nil // the znode is not one that store has given a time to live
+	}
+	return err
 }

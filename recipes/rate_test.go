@@ -74,3 +74,17 @@ func TestRateLimitsAcrossInstances(t *testing.T) {
 		}
 	})
 }
+
+// The znode outlasts every reservation, even one far beyond its time to live.
+func TestRateGoesOnlyAfterItsLastReservation(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		r := recipes.NewRate(source(ctx, c.Member(0)), "/rates/user", 1, time.Second)
+		waited := started(1, func(int) error { return r.Wait(ctx, 100) })
+		time.Sleep(90 * time.Second)
+		if ok, err := r.Take(ctx, 1); ok || err != nil {
+			t.Errorf("got %t, %v during a reservation, want false", ok, err)
+		}
+		must(t, <-waited)
+		residue(t, ctx, c, "/")
+	})
+}

@@ -152,7 +152,7 @@ func (v *Value[T]) decodeUnchecked(z zk.Znode) (x T, err error) {
 		if x, err = v.codec().Decode(data); err == nil {
 			return x, nil
 		}
-		if z.Stat.Version > 0 || z.Data != "" { // otherwise it was created empty, so it has no value yet
+		if z.Stat.Version != 0 || z.Data != "" { // otherwise it was created empty, so it has no value yet
 			return *new(T), &DecodeError{z.Path, z.Stat.Mzxid, err}
 		}
 	}

@@ -49,10 +49,8 @@ func (t *TimedLease) newTimedGrant(
 		return context.DeadlineExceeded
 	}
 	r.release = func() error { // no session owns the znode, so any may delete it
-		ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
-		defer cancel()
-		return eachSession(ctx, t.Session, "release", c.path, func(s *zk.Session) error {
-			return repeatable(removeLease(ctx, &contender{s: s, path: c.path, token: c.token}))
+		return writeDetached(t.Session, "release", c.path, func(ctx context.Context, s *zk.Session) error {
+			return removeLease(ctx, &contender{s: s, path: c.path, token: c.token})
 		})
 	}
 	g.held = &Held{grant: r}

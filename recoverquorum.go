@@ -65,14 +65,16 @@ const maxLeaseWait = 24 * time.Hour
 //
 // Every session ends with ErrSessionExpired, and new ones wait until the old
 // leases are over: see RecoveredQuorum.Wait. RecoverQuorum does not wait for that.
-// It returns once there is a leader, and gives up after 30 s.
+// It returns once there is a leader, and gives up if the election takes 30 s. It waits
+// longer for slow disks, and for one that hangs until Config.DiskTimeout.
 //
 // A lost member that returns with its data stops with ErrWiped. It can join again
 // with an empty directory. If a majority of the old voters is running somewhere,
 // it grants the same locks until it reaches a survivor. From then on it is not
 // ready, grants none, and fails writes with ErrClusterMismatch, also after a
-// restart. To undo a mistaken recovery, stop the recovered members, and call
-// RecoverQuorum on one that was left behind, even if that has a leader.
+// restart. To undo a mistaken recovery, stop the recovered members, move their
+// directories away, and call RecoverQuorum on one that was left behind, even if
+// that has a leader.
 //
 // These errors change nothing: ErrHasQuorum while a survivor knows a leader or
 // enough voters answer, ErrBadArguments if Lost is not who is silent or

@@ -74,8 +74,8 @@ func (m *Member) checkReady(ctx context.Context) error {
 		return public(err)
 	}
 	e := m.ensemble
-	if why := e.Stalled(); why != "" {
-		return reject("health", "", ErrStalled, why)
+	if err := e.CheckWorks("health"); err != nil {
+		return public(err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, healthTime)
 	defer cancel()

@@ -7,8 +7,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -141,15 +141,14 @@ func (b *bootstrapper) handleProbe(from string, outnumbered bool) []byte {
 	return response(nil, body)
 }
 
-// eachPeer calls fn for all others among peers at once, and waits for them.
-func (b *bootstrapper) eachPeer(peers []Peer, fn func(id string)) {
-	var all sync.WaitGroup
+// othersAmong returns the ids of peers, without this member's.
+func (b *bootstrapper) othersAmong(peers []Peer) (ids []string) {
 	for _, p := range peers {
 		if p.ID != b.node.cfg.ID {
-			all.Go(func() { fn(p.ID) })
+			ids = append(ids, p.ID)
 		}
 	}
-	all.Wait()
+	return ids
 }
 
 // probePeers returns the statuses of those among peers that answer in a second, and
@@ -157,18 +156,15 @@ func (b *bootstrapper) eachPeer(peers []Peer, fn func(id string)) {
 func (b *bootstrapper) probePeers(peers []Peer) map[string]bootstrap.Status {
 	ctx, cancel := context.WithTimeout(b.node.life.ctx, time.Second)
 	defer cancel()
-	answers, met := map[string]bootstrap.Status{}, map[string]bootstrap.Status{}
-	var mu sync.Mutex
-	b.eachPeer(peers, func(id string) {
-		s, err := b.probePeer(ctx, id)
-		mu.Lock()
-		defer mu.Unlock()
-		if err == nil {
-			answers[id], met[id] = s, s
-		} else if b.peers.lastHandshake(id).Cluster != "" { // a member that loads its data says no more
+	answers, failures := gather(b.othersAmong(peers), func(id string) (bootstrap.Status, error) {
+		return b.probePeer(ctx, id)
+	})
+	met := maps.Clone(answers)
+	for id := range failures {
+		if b.peers.lastHandshake(id).Cluster != "" { // a member that loads its data says no more
 			met[id] = bootstrap.Status{LastIndex: 2}
 		}
-	})
+	}
 	b.noteEnsemble(met)
 	answers[b.node.cfg.ID] = b.status()
 	return answers
@@ -252,14 +248,14 @@ func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 	cfg := b.node.cfg
 	ctx, cancel := context.WithTimeout(ctx, cfg.Election/2) // after that raft campaigns by itself
 	defer cancel()
-	var mu sync.Mutex
-	members := map[string][]string{} // by ensemble
-	b.eachPeer(cfg.Peers, func(id string) {
-		who, _ := b.peers.net.Probe(ctx, id) // who is known even if it refuses
-		mu.Lock()
-		defer mu.Unlock()
-		members[who.Cluster] = append(members[who.Cluster], id)
+	clusters, _ := gather(b.othersAmong(cfg.Peers), func(id string) (string, error) {
+		who, _ := b.peers.net.Probe(ctx, id) // the handshake identifies a peer that refuses too
+		return who.Cluster, nil
 	})
+	members := map[string][]string{} // by ensemble
+	for id, cluster := range clusters {
+		members[cluster] = append(members[cluster], id)
+	}
 	for cluster, ids := range members {
 		if cluster != "" && cluster != b.peers.cluster() && len(ids) > len(cfg.Peers)/2 {
 			slices.Sort(ids)
@@ -331,9 +327,14 @@ func (b *bootstrapper) checkNotLeftBehind() {
 	if !running || n.leader() != "" || !n.isVoter(n.cfg.ID) || b.peers.cluster() == "" {
 		return
 	}
+	ctx, cancel := context.WithTimeout(n.life.ctx, followTick)
+	defer cancel()
+	var some []string
 	others := b.peers.others()
 	for i := 0; i < len(others); i += 1 + len(others)/firstAsks {
-		id := others[i]
-		b.askMembership(0, func(ctx context.Context) ([]string, error) { return b.peers.resolve(ctx, id) })
+		some = append(some, others[i])
+	}
+	if len(successors(b.peers.search(ctx, b.peers.memberAddrs(ctx, some)))) > 0 {
+		n.stopLeftBehind()
 	}
 }

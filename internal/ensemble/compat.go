@@ -24,6 +24,9 @@ const (
 	// those whose opening was under way. If the leader and other members are of a
 	// release before f698658, new ones may never stop coming.
 	drainRounds = 2
+
+	// oldMaxEntries is how many entries 3c252d1d and earlier releases take at once.
+	oldMaxEntries = 1024
 )
 
 // drain kills all sessions, and waits until they have expired. It stands in for
@@ -110,9 +113,8 @@ func (n *node) canReplace() (can bool) {
 // mayReplace reports whether the format lets a new storage take the place of the
 // member id, or can be raised so that it does. It cannot while another member
 // may be of a release before d88a361.
-func (c *changer) mayReplace(l *leadership, id string) bool {
-	poll := l.lastPoll.Load()
-	return c.node.canReplace() || poll != nil && c.health.commonFormat(*poll, id) >= state.FormatSuccessors
+func (c *changer) mayReplace(id string) bool {
+	return c.node.canReplace() || c.health.commonFormat(c.health.roster.answers(), id) >= state.FormatSuccessors
 }
 
 // mayForget reports whether the members that remain know the format in which a

@@ -22,7 +22,7 @@ func TestDepartedMembersAreForgotten(t *testing.T) {
 		a.failover.streamLost("gone", 1)
 		a.failover.streamLost("b", 1)
 		a.peers.call(ctx, "gone", kindHello, nil)
-		a.leadership.Load().contacts.Record(time.Now(), "gone", nil)
+		a.health.roster.setUnreachable(time.Now(), map[string]time.Time{"gone": time.Now()})
 		if !strings.Contains(a.peers.net.Unreached(), "gone") {
 			t.Fatal("the call has left no trace: this tests nothing")
 		}
@@ -30,8 +30,11 @@ func TestDepartedMembersAreForgotten(t *testing.T) {
 		synctest.Wait()
 		a.failover.mu.Lock()
 		defer a.failover.mu.Unlock()
-		if got := fmt.Sprint(a.failover.lost, b.health.lastUnreachable(), a.peers.net.Unreached()); got != "map[b:1] map[]" {
+		if got := fmt.Sprint(a.failover.lost, b.health.roster.unreachable(), a.peers.net.Unreached()); got != "map[b:1] map[]" {
 			t.Errorf("lost, absent and unreached: %s; want %q", got, "map[b:1] map[]")
+		}
+		if got := a.health.roster.get("gone"); got != (memberRecord{}) {
+			t.Errorf("the roster has %+v, want nothing", got)
 		}
 		if a.peers.net.Matched("b") == 0 {
 			t.Error("a member was forgotten too")

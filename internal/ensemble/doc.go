@@ -23,10 +23,11 @@
 //	leases        heartbeats, expiry, reaping and restores; with package lease
 //	snapshot      compaction
 //	space         the size limit
-//	health        health polls, and who is slow or has shut down
+//	health        health polls, and one record of how each member is doing
+//	handover      when a leader leaves its disk, host or links; with package autopilot
 //	transfer      transfers of leadership
 //	membership    requests for changes, and the leader's changes of the configuration
-//	pilot         votes, formats, clocks, split brains, slow disks and links; with package autopilot
+//	pilot         votes, formats, clocks, other histories, and who is slow; with package autopilot
 //	recovery      a new quorum from the survivors
 //	failover      quick elections
 //	bootstrapper  bootstrapping and joining; with package bootstrap

@@ -12,6 +12,7 @@ import (
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
 )
 
@@ -40,6 +41,7 @@ type Ensemble struct {
 	applier      *applier
 	health       *health
 	pilot        *pilot
+	handover     *handover
 	failover     *failover
 	bootstrapper *bootstrapper
 }
@@ -84,6 +86,8 @@ func (e *Ensemble) Restored(taken, newest int64) { e.clock.restored(taken, newes
 func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine Machine, background func()) error {
 	e.Life.work.Add(1) // a store that fails now stops the member, which must wait for Start
 	defer e.Life.work.Done()
+	build, _ := buildInfo()
+	warnOfUntestedRaft(cfg.Log, build)
 	e.build(&cfg, store, machine)
 	if err := e.node.loadNotes(); err != nil {
 		return err
@@ -104,7 +108,7 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	e.Life.run(e.Space.learn)
 	if cfg.Transport != nil {
 		e.Life.run(e.bootstrapper.checkNotLeftBehind)
-		e.Life.run(e.pilot.watchLoad)
+		e.Life.run(e.health.watchLoad)
 		e.Life.run(e.failover.watchLeader)
 	}
 	return nil
@@ -114,7 +118,7 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	life, stats := e.Life, e.stats
 	life.log, life.onFail = cfg.Log, cfg.Hooks.Stop
-	n := &node{cfg: cfg, log: cfg.Log, life: life, store: store, machine: machine}
+	n := &node{cfg: cfg, log: cfg.Log, life: life, store: store, machine: machine, roleStale: make(chan struct{}, 1)}
 	n.notes, n.timer = newNotes(n), &electionTimer{node: n}
 	p := newPeers(n, e.logged)
 	e.node, e.peers = n, p
@@ -132,9 +136,8 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 		node: n, peers: p, health: e.health, writes: e.Writes, transfers: transfers, maxRunning: maxRunningMembers,
 	}
 	e.Membership = &Membership{node: n, peers: p, roles: e.Roles, health: e.health, changes: changes}
-	e.pilot = &pilot{
-		node: n, peers: p, health: e.health, changes: changes, transfers: transfers, rivals: newRecent(),
-	}
+	e.pilot = &pilot{node: n, peers: p, health: e.health, changes: changes, rivals: newRecent()}
+	e.handover = &handover{node: n, peers: p, health: e.health, transfers: transfers}
 	e.Recovery = &Recoverer{node: n, peers: p, health: e.health, mu: newDiskLock()}
 	e.failover = newFailover(n, p, e.health)
 	e.bootstrapper = newBootstrapper(n, p, e.Roles, e.configApplied)
@@ -156,7 +159,7 @@ func (e *Ensemble) connect() {
 
 		Handle: e.handle, StreamLost: e.failover.streamLost, Leads: n.leads,
 
-		Stalled: n.standsAside, Writing: func() bool { return n.store.Writing() > 0 }, Electing: n.timer.waitsForDisk,
+		Stalled: n.store.Failed, Writing: func() bool { return n.store.Writing() > 0 }, Electing: n.timer.waitsForDisk,
 		Stored: n.store.Stored, Flushed: n.store.FlushedContext,
 		Applied: func() uint64 { return n.raft.AppliedIndex() }, // admitRaft waits until raft is there
 	})
@@ -203,7 +206,7 @@ func (e *Ensemble) boot(ctx context.Context) error {
 // configApplied runs when a configuration is committed, or found in a snapshot.
 func (e *Ensemble) configApplied(servers []state.Server) {
 	n := e.node
-	e.Roles.configChanged()
+	wait.Signal(n.roleStale)
 	e.failover.forget(e.peers.setMembers(servers))
 	if hook := n.cfg.Hooks.MembersChanged; hook != nil {
 		list := make([]Peer, 0, len(servers))
@@ -235,12 +238,16 @@ func (e *Ensemble) leaderChanged() {
 // certificate.
 func (e *Ensemble) Refusals() int64 { return e.peers.net.Refusals() }
 
-// Stalled says why this member's disk keeps it from being ready, or is "".
-func (e *Ensemble) Stalled() string {
-	if !e.node.store.Stalled() {
-		return ""
+// CheckWorks fails if this member's disk is stalled, or it does not apply what is
+// committed.
+func (e *Ensemble) CheckWorks(op string) error {
+	switch own := e.health.ownCondition(); {
+	case own.works():
+		return nil
+	case own.stalled:
+		return zkerr.Reject(op, "", state.ErrStalled, stalledDisk(e.node.cfg.ID).Detail)
 	}
-	return stalledDisk(e.node.cfg.ID).Detail
+	return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: ErrBehind}
 }
 
 // SlowMembers returns the slow disks and links that this member knows of.

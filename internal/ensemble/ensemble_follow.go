@@ -38,6 +38,7 @@ func (e *Ensemble) follow() {
 			e.peers.persistCluster()
 			e.peers.net.Retain(e.peers.needs)
 			e.failover.retain(e.peers.needs)
+			e.health.refresh()
 			if n.leader() == "" {
 				if !e.peers.skipsDial() {
 					e.peers.offerInOutage()
@@ -56,9 +57,12 @@ func (e *Ensemble) follow() {
 				e.Life.run(func() { e.failover.regainLeadership(term) })
 			}
 		case <-observed:
-		case <-e.Roles.reconfigured:
+		case <-n.roleStale:
 		case <-e.Life.done():
 			return
+		}
+		if l != nil && !l.current() { // raft signals that only once its disk has the next term
+			n.stopLeading(l)
 		}
 		n.timer.refresh()
 		e.Roles.refresh()
@@ -71,12 +75,15 @@ func (e *Ensemble) follow() {
 func (e *Ensemble) startLeading(term uint64, last *leadership) *leadership {
 	e.node.timer.refresh()
 	e.node.laggards.reset()
-	l := newLeadership(e.node, e.clock, term, e.health.inherit(time.Now()))
+	e.health.roster.beginLeading(time.Now())
+	l := newLeadership(e.node, e.clock, term)
 	if last != nil && last.term == term {
 		l.leases = last.leases.Restart()
 	}
 	e.pilot.raiseFormat(l, nil)
-	e.pilot.noteLeadership()
+	if e.node.cfg.Transport != nil {
+		e.Life.run(func() { e.handover.run(l) })
+	}
 	e.Life.run(func() {
 		defer close(l.ended)
 		defer l.cancel()

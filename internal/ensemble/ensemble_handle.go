@@ -33,8 +33,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	switch kind {
 	case kindForward:
 		return response(e.Writes.handleForward(ctx, from, request), nil)
-	case kindHeartbeat:
-		return e.Leases.handleHeartbeat(ctx, &r)
+	case kindHeartbeat, kindRenew:
+		return e.Leases.handleHeartbeat(ctx, kind, &r)
 	case kindReadIndex:
 		return e.Reads.handleReadIndex(ctx)
 	case kindTerm:
@@ -48,9 +48,9 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	case kindHealth:
 		return e.health.handlePoll(e.isLeader(from), &r)
 	case kindReach:
-		return e.pilot.handleReach(ctx, e.isLeader(from), &r)
+		return e.handover.handleReach(ctx, e.hasLedLast(from), &r)
 	case kindCheckDisk:
-		return e.pilot.handleCheckDisk(e.isLeader(from))
+		return e.health.handleCheckDisk(ctx, e.hasLedLast(from))
 	case kindGoodbye:
 		return e.health.handleGoodbye(from.ID)
 	case kindSpace:
@@ -78,8 +78,18 @@ func (e *Ensemble) admitRaft(from raftnet.Identity, rpc any) error {
 	switch q := rpc.(type) {
 	case *raft.RequestPreVoteRequest:
 		return e.failover.admitPreVote(from.ID, q)
+	case *raft.RequestVoteRequest:
+		return e.handover.transfers.admitVote(q)
 	case *raft.TimeoutNowRequest:
-		e.failover.prepareTransfer(from.ID)
+		if !e.hasLedLast(from) { // the request has no term, and may have been held up for long
+			return errNotLeader
+		}
+		e.handover.tookOver()
+		e.failover.prepareTransfer()
+	case *raft.AppendEntriesRequest:
+		if term := e.node.store.Term(); q.Term > term {
+			e.node.resign(term)
+		}
 	}
 	return nil
 }
@@ -88,6 +98,13 @@ func (e *Ensemble) admitRaft(from raftnet.Identity, rpc any) error {
 // left behind may have the same id.
 func (e *Ensemble) isLeader(from raftnet.Identity) bool {
 	return from.ID == e.Roles.Role().Leader && e.peers.checkStorage(from) == nil
+}
+
+// hasLedLast is isLeader, but also true while raft has given up on a leader behind a
+// slow link.
+func (e *Ensemble) hasLedLast(from raftnet.Identity) bool {
+	id, _, term := e.peers.net.Leader()
+	return from.ID == id && term >= e.node.store.Term() && e.peers.checkStorage(from) == nil
 }
 
 // isOwnJoin reports whether an unknown peer asks to become a member itself.

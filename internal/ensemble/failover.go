@@ -212,13 +212,13 @@ func (f *failover) campaign(ctx context.Context, term uint64, precondition func(
 	return true
 }
 
-// prepareTransfer has raft obey the TimeoutNow that a member has sent, if that is its
-// leader. Raft ignores it during a pre-vote, which a slow link to the leader causes.
-func (f *failover) prepareTransfer(sender string) {
+// prepareTransfer has raft obey the TimeoutNow of its leader. Raft ignores it
+// during a pre-vote, which a slow link to the leader causes.
+func (f *failover) prepareTransfer() {
 	n, net := f.node, f.peers.net
 	leader, _, term := net.Leader()
 	preVoting := func() bool { return n.raft.State() == raft.Candidate && f.follows(leader, term) }
-	if sender == leader && preVoting() {
+	if preVoting() {
 		ctx, cancel := context.WithTimeout(n.life.ctx, campaignTimeout)
 		defer cancel()
 		net.AbandonPreVote(ctx, preVoting, term) // if this fails, the leader tries again later
@@ -291,7 +291,7 @@ func (f *failover) regainLeadership(term uint64) {
 	n := f.node
 	leaderless := func() bool { return f.follows("", term) }
 	for n.raft.State() == raft.Follower && leaderless() && n.isVoter(n.cfg.ID) {
-		if !f.health.busy.Load() && !n.store.Stalled() && f.winsPreVote(term) {
+		if !f.health.busy.Load() && !f.health.diskStalled() && f.winsPreVote(term) {
 			if f.campaign(n.life.ctx, term, leaderless) {
 				n.log.Info("paused leader is campaigning again", "term", term)
 			}

@@ -104,7 +104,7 @@ func TestAbandonedPreVoteIsNoContact(t *testing.T) {
 }
 
 // On a slow link raft's timeout often passes between two heartbeats. The voter still
-// takes over when the leader asks it to (D62).
+// takes over when the leader asks it to (D37).
 func TestTransfereeAbandonsItsPreVote(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, c *member) {
 		time.Sleep(time.Second) // until the new ensemble's log stops growing
@@ -261,7 +261,9 @@ func TestHealthyLeaderStays(t *testing.T) {
 		"a minority is not heard": func(e *troubled) { e.cutMinority(e.Cut) },
 		"a minority cannot hear":  func(e *troubled) { e.cutMinority(func(id, other string) { e.Cut(other, id) }) },
 		"a minority cannot hear the leader, which cannot hand over": func(e *troubled) {
-			e.members[0].pilot.noteLinkTransfer()
+			for _, m := range e.members {
+				m.health.stopping.Store(true)
+			}
 			for _, id := range e.minority {
 				e.Cut("a", id)
 			}

@@ -6,12 +6,12 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
 )
@@ -31,14 +31,12 @@ type health struct {
 	delay    atomic.Int64 // how long a runnable goroutine has last waited
 	busy     atomic.Bool  // that was long, several times in a row
 
-	unreachable atomic.Pointer[unreachableSince] // the leader sends it with each poll
-	departed    *departed                        // and this
-	slow        atomic.Pointer[slowReport]       // and this; without a leader the member makes its own
-	cut         cutLinks
+	roster roster
+	slow   atomic.Pointer[slowReport] // the leader sends it with each poll; without one the member makes its own
 }
 
 func newHealth(n *node, p *peers, latency *diskLatency) *health {
-	return &health{node: n, peers: p, latency: latency, strangers: newRecent(), departed: newDeparted(p)}
+	return &health{node: n, peers: p, latency: latency, strangers: newRecent()}
 }
 
 // serverStats is what a member says of itself in a poll.
@@ -64,6 +62,9 @@ type serverStats struct {
 	leader          string   // whom it follows; "" if it knows no leader
 	cut             []string // members that it cannot reach, although others can
 
+	behind     bool   // it hears a leader, and does not apply what that commits
+	maxEntries uint64 // that it takes in one request; 0 if it does not say
+
 	// The caller measures these.
 	received  time.Time
 	roundTrip time.Duration
@@ -78,7 +79,8 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = codec.AppendUvarint(codec.AppendBool(b, s.cannotDial), s.generation)
 	b = state.AppendIDs(appendList(b, s.list), s.strangers)
 	b = codec.AppendBool(codec.AppendBool(b, s.stalled), s.snapshotStalled)
-	return state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
+	b = state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
+	return codec.AppendUvarint(codec.AppendBool(b, s.behind), s.maxEntries)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -116,20 +118,18 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 	if r.Len() > 0 {
 		s.stalled, s.snapshotStalled, s.leader, s.cut = r.Bool(), r.Bool(), r.String(), state.ReadIDs(&r)
 	}
+	if r.Len() > 0 {
+		s.behind, s.maxEntries = r.Bool(), r.Uvarint()
+	}
 	return s, r.Err()
 }
 
-// idle reports whether a member would make a good leader.
-func (s serverStats) idle() bool { return !s.stopping && !s.stalled && s.delay < autopilot.BusyDelay }
+// works reports whether a member that has answered also does its work: its disk takes
+// writes, and it applies them. An answer alone needs neither.
+func (s serverStats) works() bool { return !s.stalled && !s.behind }
 
-// unreachableSince has the last contact of each member that missed the leader's
-// last poll. Every member learns of them, so that the next leader keeps
-// counting. An overloaded ensemble may change its leader several times a
-// minute.
-type unreachableSince struct {
-	asOf        time.Time
-	lastContact map[string]time.Time
-}
+// idle reports whether a member would make a good leader.
+func (s serverStats) idle() bool { return !s.stopping && s.delay < autopilot.BusyDelay }
 
 func appendUnreachable(b []byte, lastContact map[string]time.Time, now time.Time) []byte {
 	b = codec.AppendUvarint(b, uint64(len(lastContact)))
@@ -139,33 +139,16 @@ func appendUnreachable(b []byte, lastContact map[string]time.Time, now time.Time
 	return b
 }
 
-func readUnreachable(r *codec.Reader, now time.Time) *unreachableSince {
-	a := &unreachableSince{asOf: now, lastContact: map[string]time.Time{}}
+func readUnreachable(r *codec.Reader, now time.Time) map[string]time.Time {
+	lastContact := map[string]time.Time{}
 	for n := r.Uvarint(); n > 0 && r.Err() == nil; n-- {
 		id := r.String()
-		a.lastContact[id] = now.Add(-time.Duration(r.Varint()))
+		lastContact[id] = now.Add(-time.Duration(r.Varint()))
 	}
 	if r.Err() != nil {
 		return nil
 	}
-	return a
-}
-
-// lastUnreachable returns the last report of unreachable members, however old.
-func (h *health) lastUnreachable() map[string]time.Time {
-	if a := h.unreachable.Load(); a != nil {
-		return a.lastContact
-	}
-	return nil
-}
-
-// inherit returns the unreachable members for a new leader, unless the report
-// is stale.
-func (h *health) inherit(now time.Time) map[string]time.Time {
-	if a := h.unreachable.Load(); a != nil && now.Sub(a.asOf) < autopilot.StableAfter {
-		return a.lastContact
-	}
-	return nil
+	return lastContact
 }
 
 // splitBrainReason says why this ensemble yields to another, or is "".
@@ -184,7 +167,8 @@ func (h *health) own() serverStats {
 	s.format, s.clock, s.zone = state.NewestFormat, n.cfg.Now().UnixMilli(), n.cfg.Zone
 	s.stopping, s.delay = h.stopping.Load(), time.Duration(h.delay.Load())
 	s.eligible = n.cfg.Voters > 0 && !n.cfg.NonVoter && !s.stopping
-	s.leader = n.leader()
+	s.leader, s.maxEntries = n.leader(), raftnet.MaxEntries
+	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat // else it may only be cut off
 	s.cannotDial = h.peers.net.CannotDial(s.leader)
 	s.generation, s.list, s.strangers = n.newestGeneration(), h.list, h.strangers.list()
 	return s
@@ -194,14 +178,14 @@ func (h *health) own() serverStats {
 // has nothing to report, or is of an earlier release.
 func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 	if fromLeader {
-		h.unreachable.Store(readUnreachable(r, time.Now()))
+		h.roster.setUnreachable(time.Now(), readUnreachable(r, time.Now()))
 		splitBrain := r.String()
 		if generation := r.Uvarint(); r.Err() == nil && generation > h.node.generation() {
 			h.peers.learnGeneration(generation) // the text says the same, for earlier releases
 		} else {
 			h.setSplitBrain(splitBrain)
 		}
-		h.departed.follow(state.ReadIDs(r))
+		h.followDeparted(state.ReadIDs(r))
 		h.reportSlow(readSlow(r))
 	}
 	return response(nil, appendStats(nil, h.own()))
@@ -210,20 +194,20 @@ func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 // pollTimeout is how long a probe waits on an idle host.
 const pollTimeout = time.Second
 
-// probe polls one member. It waits longer on a busy host, where the response may
-// lie unread.
+// probe polls one member.
 func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
-	return h.probeWithin(ctx, id, pollTimeout)
+	return h.probeWithin(ctx, id, max(pollTimeout, h.peers.linkAllowance(id)))
 }
 
 // probeWithin is probe with a timeout of its own.
 func (h *health) probeWithin(ctx context.Context, id string, timeout time.Duration) (serverStats, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout+4*min(time.Duration(h.delay.Load()), time.Second))
+	ctx, cancel := context.WithTimeout(ctx, timeout+h.loadAllowance())
 	defer cancel()
 	began := time.Now()
 	stats, err := readStats(h.peers.call(ctx, id, kindHealth, h.pollBody()))
 	stats.roundTrip = time.Since(began)
 	if err == nil {
+		h.roster.update(id, func(m *memberRecord) { m.answer, m.cut = &stats, false })
 		h.peers.learnGeneration(stats.generation)
 	}
 	return stats, err
@@ -232,7 +216,8 @@ func (h *health) probeWithin(ctx context.Context, id string, timeout time.Durati
 // pollBody returns what a poll tells its receiver, which ignores it unless this
 // member leads.
 func (h *health) pollBody() []byte {
-	absent, splitBrain, departed, slow := h.lastUnreachable(), h.splitBrainReason(), h.departed.list(), h.reportedSlow()
+	absent, departed := h.roster.unreachable(), h.roster.departed()
+	splitBrain, slow := h.splitBrainReason(), h.reportedSlow()
 	if len(absent)+len(splitBrain)+len(departed)+len(slow) == 0 {
 		return nil
 	}
@@ -251,60 +236,79 @@ func (h *health) poll(ctx context.Context) (answers map[string]serverStats, fail
 func (h *health) probeAll(
 	ctx context.Context, ids []string,
 ) (answers map[string]serverStats, failures map[string]error) {
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	answers, failures = map[string]serverStats{}, map[string]error{}
-	for _, id := range ids {
-		all.Go(func() {
-			s, err := h.probe(ctx, id)
-			if s.cannotDial && h.node.leading() {
-				h.peers.net.Offer(id)
-			}
-			for _, addr := range s.strangers {
-				h.strangers.add(addr)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if err == nil {
-				answers[id] = s
-			} else {
-				failures[id] = err
-			}
-		})
+	return gather(ids, func(id string) (serverStats, error) {
+		s, err := h.probe(ctx, id)
+		if s.cannotDial && h.node.leading() {
+			h.peers.net.Offer(id)
+		}
+		for _, addr := range s.strangers {
+			h.strangers.add(addr)
+		}
+		return s, err
+	})
+}
+
+// refresh checks the facts that nothing else would correct. It forgets the members that
+// have left, and a cut link that works again or whose member is gone for the others too.
+// A member that gets no entries writes something, to see whether its disk still hangs.
+func (h *health) refresh() {
+	n := h.node
+	if h.diskStalled() {
+		h.startWrite()
 	}
-	all.Wait()
-	return answers, failures
+	h.roster.retain(n.servers())
+	for _, id := range h.roster.cut() {
+		h.roster.update(id, func(m *memberRecord) { m.cut = m.cut && (!m.absent || n.leading()) })
+		n.life.run(func() { h.probe(n.life.ctx, id) })
+	}
 }
 
 // observe records a leader's poll, and describes the members for the autopilot.
 func (h *health) observe(l *leadership, answers map[string]serverStats) []autopilot.Server {
-	now := time.Now()
-	servers := h.describe(now, l.contacts, answers)
-	l.contacts.Retain(servers)
-	h.departed.observe(h.peers.others(), answers)
-	h.unreachable.Store(&unreachableSince{asOf: now, lastContact: l.contacts.Absent(now)})
-	return servers
+	if l.ctx.Err() != nil { // the poll was cut short
+		return h.describe(time.Now(), h.scratchRoster(), answers)
+	}
+	return h.describe(time.Now(), &h.roster, answers)
 }
 
-// describe records a poll in contacts, and returns the members of the configuration.
-func (h *health) describe(
-	now time.Time, contacts *autopilot.Health, answers map[string]serverStats,
-) (servers []autopilot.Server) {
+// scratchRoster returns a roster for a poll that is not to be remembered.
+func (h *health) scratchRoster() *roster {
+	r := new(roster)
+	r.setUnreachable(time.Now(), h.roster.unreachable())
+	return r
+}
+
+// describe records a poll in a roster, and returns the members of the configuration.
+func (h *health) describe(now time.Time, in *roster, answers map[string]serverStats) (servers []autopilot.Server) {
+	absent := map[string]time.Time{}
 	for _, r := range h.node.servers() {
 		id := string(r.ID)
 		stats, ok := answers[id]
-		self := id == h.node.cfg.ID
+		self, incarnation := id == h.node.cfg.ID, h.peers.lastHandshake(id).Incarnation
+		var answer *serverStats
 		if self {
-			stats, ok = h.own(), true
+			stats = h.own()
+		} else if ok {
+			answer = &stats
 		}
 		var report *autopilot.Report
-		if ok {
-			report = &autopilot.Report{Zone: stats.zone, Ineligible: !stats.eligible, Stopping: stats.stopping}
+		if ok || self {
+			report = &autopilot.Report{
+				Zone: stats.zone, Ineligible: !stats.eligible, Stopping: stats.stopping, Ill: !stats.works(),
+			}
 		}
-		s := contacts.Record(now, id, report)
+		var s autopilot.Server
+		in.update(id, func(m *memberRecord) {
+			m.answer, s = answer, m.contact.Record(now, id, report)
+			m.observeDeparture(incarnation)
+		})
+		if s.Silent > 0 {
+			absent[id] = now.Add(-s.Silent)
+		}
 		s.Voter, s.Leader, s.CaughtUp = hasVote(r), self, self || h.peers.caughtUp(id)
 		servers = append(servers, s)
 	}
+	in.setUnreachable(now, absent)
 	return servers
 }
 
@@ -375,7 +379,7 @@ func (h *health) loadList() error {
 // not. A change makes all sessions due, so that their leases end or resume at
 // once. After a restart it holds until the leader has looked again.
 func (h *health) setSplitBrain(why string) {
-	changed := h.node.notes.outnumbered.update(func([]string) []string {
+	changed := h.node.notes.outnumbered.impose(func([]string) []string {
 		if why == "" {
 			return nil
 		}

@@ -4,9 +4,13 @@ package ensemble
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 const (
@@ -39,6 +43,13 @@ func (d *diskLatency) add(took time.Duration) {
 	defer d.mu.Unlock()
 	d.last[d.n%len(d.last)] = diskWrite{time.Now(), took}
 	d.n++
+}
+
+// newest returns the last write that has ended, and how many have.
+func (d *diskLatency) newest() (took time.Duration, count int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.last[(d.n+len(d.last)-1)%len(d.last)].took, d.n
 }
 
 // median returns that of the recent writes, or 0 if there were none.
@@ -78,4 +89,59 @@ func (h *health) overdueWrite() time.Duration {
 		return running
 	}
 	return 0
+}
+
+// maxCheckTimeout is how long checkDisk waits at most. By then the disk is stalled.
+const maxCheckTimeout = 5 * time.Second
+
+// diskStalled reports whether a write has hung, and no quicker one has followed it. So a
+// disk that stalls at each write does not seem to work in between.
+func (h *health) diskStalled() bool {
+	took, _ := h.latency.newest()
+	return took >= maxCheckTimeout || h.node.store.Stalled()
+}
+
+// checkDisk has a member write something, and fails unless that ends within limit. A
+// member that has nothing to write does not know that its disk hangs. One of an earlier
+// release cannot tell, and passes: it stops by itself if its disk hangs.
+func (h *health) checkDisk(ctx context.Context, id string, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, min(limit, maxCheckTimeout)+h.peers.linkAllowance(id))
+	defer cancel()
+	_, err := h.peers.call(ctx, id, kindCheckDisk, nil)
+	if state.CodeOf(err) == state.ErrUnimplemented {
+		return nil
+	}
+	return err
+}
+
+func (h *health) handleCheckDisk(ctx context.Context, fromLeader bool) []byte {
+	if fromLeader {
+		if _, ok := h.timeWrite(ctx, maxCheckTimeout); ok {
+			return response(nil, nil)
+		}
+	}
+	return response(state.ErrUnavailable, nil)
+}
+
+// startWrite begins a write unless one runs, and returns for how long that has.
+func (h *health) startWrite() (running time.Duration) {
+	running = h.node.store.Writing()
+	if running == 0 {
+		h.node.life.Spawn(func() { h.node.store.CheckDisk() }) // an error stops the member
+	}
+	return running
+}
+
+// timeWrite returns how long the next write to end has taken. ok is false if that takes
+// longer than limit.
+func (h *health) timeWrite(ctx context.Context, limit time.Duration) (took time.Duration, ok bool) {
+	_, before := h.latency.newest()
+	ctx, cancel := context.WithTimeout(ctx, min(limit, maxCheckTimeout)-h.startWrite())
+	defer cancel()
+	for pause := time.Millisecond; wait.Sleep(ctx, pause); pause = min(2*pause, slowWrite) {
+		if took, count := h.latency.newest(); count > before {
+			return took, true
+		}
+	}
+	return 0, false
 }

@@ -121,12 +121,13 @@ func (h *health) reportedSlow() []Slow {
 	return nil
 }
 
-// ownCondition returns the part of this member's stats that findings reads. It works
-// during the boot too.
+// ownCondition returns the part of this member's stats that findings and works read.
+// It may be called during the boot too.
 func (h *health) ownCondition() serverStats {
 	store := h.node.store
 	return serverStats{
-		write: h.writeTime(), stalled: store.Stalled(), snapshotStalled: store.SnapshotStalled(), cut: h.cut.list(),
+		write: h.writeTime(), stalled: h.diskStalled(), snapshotStalled: store.SnapshotStalled(),
+		cut: h.roster.cut(), behind: h.node.lag() >= MaxLag,
 	}
 }
 

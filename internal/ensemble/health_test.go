@@ -23,32 +23,32 @@ func TestNextLeaderInheritsUnreachableMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(pollEvery)
-		l := b.leadership.Load()
-		last, _ := l.contacts.LastContact("c")
+		last := b.health.roster.get("c").contact.Last
 		if off := last.Sub(gone).Abs(); off > 2*pollEvery {
 			t.Errorf("the next leader's last contact is off by %v, want at most %v", off, 2*pollEvery)
 		}
 
-		was := a.health.unreachable.Load()
 		lie := appendUnreachable(nil, map[string]time.Time{"b": gone}, time.Now())
 		a.handle(ctx, c.peers.identity(), kindHealth, lie)
-		if now := a.health.unreachable.Load(); now != was && !now.lastContact["b"].IsZero() {
+		if a.health.roster.get("b").absent {
 			t.Error("a report from a follower was accepted")
 		}
 		a.handle(ctx, b.peers.identity(), kindHealth, []byte{200, 1})
-		if a.health.unreachable.Load() != nil {
+		if len(a.health.roster.unreachable()) > 0 {
 			t.Error("a truncated report was accepted")
 		}
 	})
 	now := time.Unix(1000, 0)
 	told := appendUnreachable(nil, map[string]time.Time{"x": now.Add(-time.Hour)}, now)
 	r := codec.NewReader(told)
-	var h health
-	h.unreachable.Store(readUnreachable(&r, now))
-	if p := h.inherit(now.Add(autopilot.StableAfter - 1))["x"]; p != now.Add(-time.Hour) {
+	var known roster
+	known.setUnreachable(now, readUnreachable(&r, now))
+	known.beginLeading(now.Add(autopilot.StableAfter - 1))
+	if p := known.unreachable()["x"]; p != now.Add(-time.Hour) {
 		t.Errorf("it has received %+v, want %v", p, now.Add(-time.Hour))
 	}
-	if p := h.inherit(now.Add(autopilot.StableAfter))["x"]; !p.IsZero() {
+	known.beginLeading(now.Add(autopilot.StableAfter))
+	if p := known.unreachable()["x"]; !p.IsZero() {
 		t.Errorf("a stale report is still used: %+v", p)
 	}
 }

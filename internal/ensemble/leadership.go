@@ -14,10 +14,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/ensemble/lease"
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // leadership is one term of this member as the leader. It appends entries, and
@@ -33,25 +33,23 @@ type leadership struct {
 
 	ctx    context.Context // canceled when the leadership is over
 	cancel context.CancelFunc
-	opened chan struct{} // closed when raft has been handed the epoch
+	opened chan struct{} // closed when raft has taken the epoch
 	ended  chan struct{} // closed when its goroutine has returned
 
 	format atomic.Uint64 // the newest that all members are known to know
 
-	leases   *lease.Table                           // of Leases
-	contacts *autopilot.Health                      // of health
-	givesUp  atomic.Bool                            // of pilot; see node.standsAside
-	lastPoll atomic.Pointer[map[string]serverStats] // of pilot; nil before the first
-	changes  changeState                            // of changer
-	joins    *joinQueue                             // of Membership
-	transfer transferState                          // of transferer
+	leases      *lease.Table               // of Leases
+	uncommitted atomic.Pointer[standstill] // of Leases; nil until an entry has waited for a quorum
+	changes     changeState                // of changer
+	joins       *joinQueue                 // of Membership
+	transfer    transferState              // of transferer
 }
 
-func newLeadership(n *node, c *clock, term uint64, absent map[string]time.Time) *leadership {
+func newLeadership(n *node, c *clock, term uint64) *leadership {
 	l := &leadership{
 		node: n, clock: c, term: term, began: time.Now(),
 		opened: make(chan struct{}), ended: make(chan struct{}),
-		leases: lease.NewTable(), contacts: autopilot.NewHealth(absent), joins: newJoinQueue(),
+		leases: lease.NewTable(), joins: newJoinQueue(),
 	}
 	l.ctx, l.cancel = context.WithCancel(n.life.ctx)
 	l.format.Store(1)
@@ -69,7 +67,10 @@ func (l *leadership) openEpoch(members []state.Member, published func()) bool {
 	open := sync.OnceFunc(func() { close(l.opened) })
 	for l.current() {
 		n.leadership.CompareAndSwap(nil, l)
-		l.propose(data)
+		if refused(l.propose(data)) { // no write may pass it, however long raft is busy
+			wait.Sleep(l.ctx, retryEvery)
+			continue
+		}
 		open()
 		published()
 		if !l.current() {
@@ -89,7 +90,7 @@ func (l *leadership) openEpoch(members []state.Member, published func()) bool {
 
 // current reports whether the leadership goes on, and raft still leads in its term.
 func (l *leadership) current() bool {
-	return l.ctx.Err() == nil && l.node.raft.State() == raft.Leader && l.node.store.Term() == l.term
+	return l.ctx.Err() == nil && l.node.leadsIn(l.term)
 }
 
 // newClusterID is an id for the ensemble. Only that of the first epoch counts.
@@ -131,15 +132,42 @@ func (l *leadership) stamp() state.Stamp {
 }
 
 // append hands a command to raft, behind the epoch.
-func (l *leadership) append(data []byte) raft.ApplyFuture {
-	<-l.opened
+func (l *leadership) append(data []byte) raft.Future {
+	select {
+	case <-l.opened:
+	case <-l.ctx.Done():
+	}
 	return l.propose(data)
 }
 
 // propose stamps a command, and gives raft a second to take it.
-func (l *leadership) propose(data []byte) raft.ApplyFuture {
-	return l.node.raft.ApplyLog(raft.Log{Data: data, Extensions: state.AppendStamp(nil, l.stamp())}, time.Second)
+func (l *leadership) propose(data []byte) raft.Future {
+	entry := raft.Log{Data: data, Extensions: state.AppendStamp(nil, l.stamp())}
+	return l.submit(func() raft.Future { return l.node.raft.ApplyLog(entry, time.Second) })
 }
+
+// submit makes a call that gives raft an entry, unless a transfer runs. Nor may the
+// entry get into a later term, where it could pass the epoch.
+func (l *leadership) submit(call func() raft.Future) raft.Future {
+	l.transfer.proposing.Add(1)
+	defer l.transfer.proposing.Add(-1)
+	switch {
+	case l.transfer.current.Load() != nil:
+		return refusedEntry{raft.ErrLeadershipTransferInProgress}
+	case !l.current():
+		return refusedEntry{raft.ErrNotLeader}
+	}
+	return call()
+}
+
+// refusedEntry is the future of an entry that raft was not given.
+type refusedEntry struct{ why error }
+
+func (r refusedEntry) Error() error { return r.why }
+
+// refused reports, without waiting, that an entry has not reached raft's main goroutine.
+// Raft's future for that is no pointer either.
+func refused(future raft.Future) bool { return reflect.TypeOf(future).Kind() != reflect.Pointer }
 
 // awaitFuture returns once raft has applied an entry, or ctx ends. It fails if raft
 // does not take the entry: during a transfer, when it is too busy, or when it no
@@ -150,8 +178,8 @@ func (l *leadership) propose(data []byte) raft.ApplyFuture {
 // for entries, so this sets it. Without the field it returns nil at once, and the
 // caller's own timeout catches a rejected entry.
 func awaitFuture(ctx context.Context, future raft.Future) error {
-	if f := reflect.ValueOf(future); f.Kind() == reflect.Pointer { // else it was rejected on the spot
-		field := f.Elem().FieldByName("ShutdownCh")
+	if !refused(future) {
+		field := reflect.ValueOf(future).Elem().FieldByName("ShutdownCh")
 		if !field.CanSet() || field.Type() != reflect.TypeFor[chan struct{}]() {
 			return nil
 		}

@@ -28,6 +28,9 @@ const maxReopens = 3
 //
 // Invariant: the leader acknowledges a heartbeat only after a quorum has confirmed
 // its leadership anew. So a deposed leader extends no lease (D28).
+//
+// Invariant: a member renews leases only while it applies what is committed. Otherwise
+// its sessions would keep locks that they never learn of (D61).
 type Leases struct {
 	node   *node
 	peers  *peers
@@ -45,6 +48,21 @@ func (s *Leases) Withheld() error {
 		return fmt.Errorf("%w: %s", state.ErrClusterMismatch, why)
 	}
 	return nil
+}
+
+// shortLag is a lag that no session minds.
+const shortLag = time.Second
+
+// Lag returns for how long this member has left a committed write unapplied, or 0 if
+// that is short. It first asks the leader, which may let it off.
+func (s *Leases) Lag(ctx context.Context) time.Duration {
+	if s.node.lag() < shortLag {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
+	defer cancel()
+	s.send(ctx, nil) // if this fails, the lag stands
+	return s.node.lag()
 }
 
 // Begin submits a request that opens or attaches a session, and returns the time
@@ -219,20 +237,29 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 			return s.peers.call(ctx, id, kind, body)
 		}
 	} else if l := s.node.leadership.Load(); l != nil {
+		s.node.owe(0) // a recovery may have lost what it was told of
 		return s.acknowledge(ctx, l, ids)
 	}
 	err = s.roles.whileSameLeader(ctx, func(ctx context.Context) error {
-		r, err := call(ctx, kindHeartbeat, appendSessionIDs(nil, ids))
+		r, err := call(ctx, kindRenew, appendSessionIDs(nil, ids))
+		if state.CodeOf(err) == state.ErrUnimplemented { // the leader is of 3c252d1d or earlier
+			r, err = call(ctx, kindHeartbeat, appendSessionIDs(nil, ids))
+		}
 		if err != nil {
 			return err
 		}
 		rejected = readSessionIDs(&r)
+		var due state.Zxid
+		if r.Len() > 0 {
+			due = state.Zxid(r.Varint())
+		}
+		s.node.owe(due)
 		return r.Done()
 	})
 	return rejected, err
 }
 
-func (s *Leases) handleHeartbeat(ctx context.Context, r *codec.Reader) []byte {
+func (s *Leases) handleHeartbeat(ctx context.Context, kind byte, r *codec.Reader) []byte {
 	ids, l := readSessionIDs(r), s.node.leadership.Load()
 	switch {
 	case r.Done() != nil:
@@ -244,7 +271,26 @@ func (s *Leases) handleHeartbeat(ctx context.Context, r *codec.Reader) []byte {
 		return response(err, nil)
 	}
 	rejected, err := s.acknowledge(ctx, l, ids)
-	return response(err, appendSessionIDs(nil, rejected))
+	body := appendSessionIDs(nil, rejected)
+	if kind == kindRenew {
+		body = codec.AppendVarint(body, int64(s.due(l)))
+	}
+	return response(err, body)
+}
+
+// due returns the zxid up to which members have to apply. It is 0 while the ensemble
+// cannot commit. When all disks stall, one does so first, and its member then lacks the
+// last writes, but holds up nobody.
+func (s *Leases) due(l *leadership) state.Zxid {
+	commit := s.node.raft.CommitIndex()
+	switch last := l.uncommitted.Load(); {
+	case commit >= s.node.raft.LastIndex():
+	case last == nil || last.matched != commit:
+		l.uncommitted.Store(&standstill{commit, time.Now()})
+	case time.Since(last.since) >= shortLag/2:
+		return 0
+	}
+	return s.node.zxid()
 }
 
 // acknowledge is the leader's side of a heartbeat.

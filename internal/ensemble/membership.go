@@ -226,7 +226,7 @@ func (m *Membership) mayKeepVote(ctx context.Context, d autopilot.Departure) boo
 // pollServers describes the members without the help of a leader.
 func (m *Membership) pollServers(ctx context.Context) []autopilot.Server {
 	answers, failures := m.health.poll(ctx)
-	servers := m.health.describe(time.Now(), autopilot.NewHealth(m.health.lastUnreachable()), answers)
+	servers := m.health.describe(time.Now(), m.health.scratchRoster(), answers)
 	for i, s := range servers {
 		if errors.Is(failures[s.ID], syscall.ECONNREFUSED) {
 			servers[i].Silent = autopilot.DemoteAfter
@@ -348,7 +348,7 @@ func (m *Membership) List(ctx context.Context) ([]MemberInfo, error) {
 	}
 	all.Wait()
 	for i, info := range list {
-		list[i].ShutDown = !info.Voter && info.LastSeen.IsZero() && m.health.departed.has(info.ID)
+		list[i].ShutDown = !info.Voter && info.LastSeen.IsZero() && m.health.roster.get(info.ID).departed != nil
 	}
 	return list, nil
 }

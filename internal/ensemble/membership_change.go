@@ -149,7 +149,7 @@ func (c *changer) changeConfig(
 	n, prev := c.node, c.node.configIndex()
 	_, err := c.writes.Request(ctx, "reconfigure", &state.Request{Kind: state.ReqAbandon, Restore: Nonce()})
 	if err == nil {
-		err = awaitFuture(ctx, change(prev))
+		err = awaitFuture(ctx, l.submit(func() raft.Future { return change(prev) }))
 	}
 	if err == nil {
 		err = l.await(ctx, func(st *state.State) bool { return n.configIndex() > prev && done(st) })
@@ -169,7 +169,11 @@ func (c *changer) record(ctx context.Context, op string, m state.Member) error {
 	return err
 }
 
+// promote gives a vote to an observer, once that has shown that its disk works.
 func (c *changer) promote(ctx context.Context, l *leadership, id string) error {
+	if err := c.health.checkDisk(ctx, id, maxCheckTimeout); err != nil {
+		return l.orDeposed(refusal(state.ErrUnavailable, "%q is unreachable, or its disk takes no write: %v", id, err))
+	}
 	return c.changeConfig(ctx, l, func(prev uint64) raft.IndexFuture {
 		return c.node.raft.AddVoter(raft.ServerID(id), c.node.raftAddress(id), prev, time.Second)
 	}, func(s *state.State) bool { voter, _ := s.Server(id); return voter })
@@ -191,7 +195,7 @@ func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter 
 		}
 		return nil
 	}
-	if err := c.checkFleetSize(l, m.ID); err != nil {
+	if err := c.checkFleetSize(m.ID); err != nil {
 		return err
 	}
 	defer c.peers.net.HangUp(m.Addr)
@@ -232,8 +236,8 @@ func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter 
 			return fmt.Errorf("%w: %q is not catching up", state.ErrUnavailable, m.ID)
 		}
 	}
-	if stats, err := c.health.probe(ctx, m.ID); err != nil || stats.stopping { // it would take the vote along
-		return fmt.Errorf("%w: %q is stopping or unreachable", state.ErrUnavailable, m.ID)
+	if stats, err := c.health.probe(ctx, m.ID); err != nil || stats.stopping || !stats.works() {
+		return fmt.Errorf("%w: %q is stalled, behind, stopping or unreachable", state.ErrUnavailable, m.ID)
 	}
 	return c.promote(ctx, l, m.ID)
 }
@@ -301,11 +305,11 @@ func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m st
 	if _, err := c.health.probe(ctx, m.ID); err == nil {
 		return errIDInUse(m.ID)
 	}
-	if last, known := l.contacts.LastContact(m.ID); !known || time.Since(last) < autopilot.StableAfter {
+	if c.mayRun(m.ID) {
 		text := fmt.Sprintf("%q can be replaced once it has been unreachable for %v", m.ID, autopilot.StableAfter)
 		return &remoteError{state.ErrUnavailable, text}
 	}
-	if !c.mayReplace(l, m.ID) {
+	if !c.mayReplace(m.ID) {
 		text := fmt.Sprintf("%q can be replaced once all other members are running and upgraded", m.ID)
 		return &remoteError{state.ErrUnavailable, text}
 	}
@@ -320,6 +324,12 @@ func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m st
 	defer l.changes.forwarding.Unlock()
 	c.node.log.Info("member replaced by an instance with a new data directory", "member", m.ID)
 	return nil
+}
+
+// mayRun reports whether a member has answered lately, or was never polled.
+func (c *changer) mayRun(id string) bool {
+	last := c.health.roster.get(id).contact.Last
+	return last.IsZero() || time.Since(last) < autopilot.StableAfter
 }
 
 func errIDInUse(id string) error {
@@ -337,13 +347,13 @@ func (c *changer) newAddress(m state.Member) raft.ServerAddress {
 
 // checkFleetSize rejects a new member if maxRunning others are running. Those that
 // have crashed stay listed for an hour, and must not keep out their replacements.
-func (c *changer) checkFleetSize(l *leadership, id string) error {
+func (c *changer) checkFleetSize(id string) error {
 	running := 0
 	for _, s := range c.node.servers() {
 		if string(s.ID) == id {
 			return nil
 		}
-		if last, polled := l.contacts.LastContact(string(s.ID)); !polled || time.Since(last) < autopilot.StableAfter {
+		if c.mayRun(string(s.ID)) {
 			running++
 		}
 	}

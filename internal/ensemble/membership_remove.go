@@ -94,7 +94,6 @@ func (c *changer) remove(ctx context.Context, l *leadership, id string) error {
 		}
 	}
 	l.changes.removing.Store(id, true)
-	l.contacts.Forget(id)
 	err := c.changeConfig(ctx, l, func(prev uint64) raft.IndexFuture {
 		return n.raft.RemoveServer(raft.ServerID(id), prev, time.Second)
 	}, func(s *state.State) bool { return !s.IsServer(id) })
@@ -102,6 +101,7 @@ func (c *changer) remove(ctx context.Context, l *leadership, id string) error {
 		l.changes.removing.Delete(id)
 		return err
 	}
+	c.health.roster.retain(n.servers())
 	index := n.configIndex()
 	n.life.Spawn(func() {
 		c.notifyRemoved(l, id, index)
@@ -129,17 +129,17 @@ func (c *changer) withdrawVote(ctx context.Context, l *leadership, id string) er
 	return c.demote(ctx, l, id)
 }
 
-// checkQuorumWithout fails unless a majority of the other voters answers.
+// checkQuorumWithout fails unless a majority of the other voters works.
 func (c *changer) checkQuorumWithout(ctx context.Context, id string) error {
 	answers, _ := c.health.poll(ctx)
 	voters, up := slices.DeleteFunc(c.node.voters(), func(v string) bool { return v == id }), 0
 	for _, v := range voters {
-		if _, ok := answers[v]; ok || v == c.node.cfg.ID {
+		if s, ok := answers[v]; ok && s.works() || v == c.node.cfg.ID {
 			up++
 		}
 	}
 	if up <= len(voters)/2 {
-		return fmt.Errorf("%w: %d voters would remain, and only %d of them are reachable",
+		return fmt.Errorf("%w: %d voters would remain, and only %d of them are reachable and working",
 			state.ErrNoQuorumForConfig, len(voters), up)
 	}
 	return nil

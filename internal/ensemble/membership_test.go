@@ -106,8 +106,7 @@ func TestAbsentObserverIsForgotten(t *testing.T) {
 		for _, format := range []uint64{state.FormatSuccessors - 1, state.FormatSuccessors} {
 			l.format.Store(format)
 			a.plainMachine.change(func() { a.plainMachine.st.Format = format })
-			l.contacts.Forget("o")
-			l.contacts.Record(time.Now().Add(-autopilot.RemoveAfter), "o", nil)
+			a.health.roster.setUnreachable(time.Now(), map[string]time.Time{"o": time.Now().Add(-autopilot.RemoveAfter)})
 			a.pilot.reconcile(l, map[string]serverStats{"b": {}, "c": {}})
 			if there := a.isServer("o"); there != (format < state.FormatSuccessors) {
 				t.Errorf("in format %d it is a member: %t, want %t", format, there, format < state.FormatSuccessors)
@@ -361,7 +360,7 @@ func TestLeadersForgetDepartedMembers(t *testing.T) {
 		<-d.done
 		time.Sleep(time.Minute)
 		l := a.leadership.Load()
-		_, contact := l.contacts.LastContact("d")
+		contact := a.health.roster.get("d") != memberRecord{}
 		if kept(a) || kept(b) || contact || l.changes.isRemoving("d") {
 			t.Errorf("a keeps something, %t, as b, %t; want nothing kept of d", kept(a), kept(b))
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
 )
 
@@ -46,10 +47,14 @@ type node struct {
 	notes    notes
 	timer    *electionTimer
 	laggards laggards // while this member leads
+	backlog  backlog
+
+	roleStale chan struct{} // the role may have changed, and raft will not say so
 
 	lastAtStart uint64 // the log's last index when the member started
 
 	leadership   atomic.Pointer[leadership]    // nil while this member does not lead
+	resigned     atomic.Uint64                 // the last term that it has given up; see resign
 	applied      atomic.Uint64                 // index of the newest applied entry
 	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
 	leaderCommit atomic.Uint64                 // the highest commit index that a leader has sent
@@ -104,6 +109,9 @@ func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 // leader returns the id of the leader that raft knows, or "".
 func (n *node) leader() string {
 	_, id := n.raft.LeaderWithID()
+	if string(id) == n.cfg.ID && n.resigned.Load() == n.store.Term() {
+		return ""
+	}
 	return string(id)
 }
 
@@ -114,33 +122,22 @@ func (n *node) campaigning() bool {
 	return !n.life.booting() && n.raft.State() == raft.Candidate && n.leader() == ""
 }
 
-// standsAside reports whether this member's disk is a reason to fall silent, so
-// that the others elect a leader. A stalled leader may be unable to transfer
-// leadership, because raft waits for the disk. But if no other voter could do
-// better, it goes on: it needs no disk to renew leases (D61).
-func (n *node) standsAside() bool {
-	if n.store.Failed() {
-		return true
+// resign ends this member's leadership of a term, which raft cannot do while it waits
+// for the disk. The member falls silent, so the others elect a leader if they have none.
+func (n *node) resign(term uint64) {
+	if n.leadsIn(term) {
+		n.resigned.Store(term)
+		wait.Signal(n.roleStale)
 	}
-	l := n.leadership.Load()
-	return l != nil && n.store.Stalled() && l.givesUp.Load()
 }
 
-// leadsIn reports whether raft is the leader of term.
+// leadsIn reports whether this member is the leader of term.
 func (n *node) leadsIn(term uint64) bool {
-	return !n.life.booting() && n.store.Term() == term && n.raft.State() == raft.Leader
+	return !n.life.booting() && n.store.Term() == term && n.raft.State() == raft.Leader && n.resigned.Load() != term
 }
 
 // leads tells the network whether replication to a member is worth waiting for.
-// It is not for a transferee, because raft wants to hear soon whether that one
-// can take over.
-func (n *node) leads(id string, term uint64) bool {
-	if !n.leadsIn(term) || !n.isServer(id) {
-		return false
-	}
-	l := n.leadership.Load()
-	return l == nil || l.transfer.to() != id
-}
+func (n *node) leads(id string, term uint64) bool { return n.leadsIn(term) && n.isServer(id) }
 
 // stopLeading ends a leadership, and waits for its goroutine. l may be nil.
 func (n *node) stopLeading(l *leadership) {

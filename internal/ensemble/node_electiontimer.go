@@ -27,15 +27,13 @@ const (
 // timeout would make every election fail.
 //
 // Invariant: raft has Config.Election unless it is a candidate and the timer is
-// held, or a leader with a slow link to its successor. A leader uses that timeout
-// for transfers, and takes no write meanwhile.
+// held.
 type electionTimer struct {
 	node *node
 
-	mu       sync.Mutex // guards the fields below, and raft's ReloadableConfig
-	holds    int
-	since    time.Time     // when the first of the holds began
-	transfer time.Duration // the timeout of this leadership's last transfer; 0 if it had none
+	mu    sync.Mutex // guards the fields below, and raft's ReloadableConfig
+	holds int
+	since time.Time // when the first of the holds began
 }
 
 // hold stops the timer. It starts afresh soon after the last release.
@@ -46,14 +44,6 @@ func (t *electionTimer) hold() (release func()) {
 
 // refresh must follow each change of raft's state.
 func (t *electionTimer) refresh() { t.add(0) }
-
-// setForTransfer sets the timeout for as long as raft leads.
-func (t *electionTimer) setForTransfer(timeout time.Duration) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.transfer = timeout
-	t.applyLocked()
-}
 
 func (t *electionTimer) add(holds int) {
 	t.mu.Lock()
@@ -69,10 +59,7 @@ func (t *electionTimer) add(holds int) {
 
 func (t *electionTimer) applyLocked() {
 	n := t.node
-	if n.raft.State() != raft.Leader {
-		t.transfer = 0
-	}
-	timeout := max(n.cfg.Election, t.transfer)
+	timeout := n.cfg.Election
 	if t.holds > 0 && n.campaigning() {
 		timeout = heldTimeout
 	}

@@ -64,7 +64,7 @@ func (all notes) forgetLog() {
 
 // note is a list of strings in the store.
 //
-// Invariant: get returns only what is on disk.
+// Invariant: get returns only what is on disk, unless it was imposed.
 type note struct {
 	node *node
 	name string
@@ -90,13 +90,42 @@ func (x *note) update(change func([]string) []string) (changed bool) {
 	if slices.Equal(values, x.get()) {
 		return false
 	}
-	if err := x.node.store.SetNote(x.name, values); err != nil {
-		err = fmt.Errorf("writing %q: %w", x.name, err)
-		x.node.life.fail(&zkerr.Error{Op: "store", Code: state.ErrSystem, Err: err})
+	if !x.store(values) {
 		return false
 	}
 	x.values.Store(&values)
 	return true
+}
+
+// impose is update for a note that stops this member from serving. A leader needs no disk
+// to renew leases, so the change takes effect at once, and is stored in the background.
+func (x *note) impose(change func([]string) []string) (changed bool) {
+	for !changed {
+		old := x.values.Load()
+		values := change(slices.Clone(x.get()))
+		if slices.Equal(values, x.get()) {
+			return false
+		}
+		changed = x.values.CompareAndSwap(old, &values)
+	}
+	x.node.life.Spawn(x.flush)
+	return true
+}
+
+// flush returns once the disk has what was imposed.
+func (x *note) flush() {
+	x.changing.lock()
+	defer x.changing.unlock()
+	x.store(x.get())
+}
+
+func (x *note) store(values []string) (ok bool) {
+	err := x.node.store.SetNote(x.name, values)
+	if err != nil {
+		err = fmt.Errorf("writing %q: %w", x.name, err)
+		x.node.life.fail(&zkerr.Error{Op: "store", Code: state.ErrSystem, Err: err})
+	}
+	return err == nil
 }
 
 // diskLock is a mutex that may be held during a write to the store. Simulated time
@@ -113,4 +142,9 @@ func union(lists ...[]string) []string {
 	all := slices.Concat(lists...)
 	slices.Sort(all)
 	return slices.Compact(all)
+}
+
+// without returns a copy of ids that has none of some.
+func without(ids, some []string) []string {
+	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return slices.Contains(some, id) })
 }

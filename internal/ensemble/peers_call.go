@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/zk/zk/internal/codec"
@@ -32,6 +33,7 @@ const (
 	kindReach                 // your round trips to these members, for the leader
 	kindGoodbye               // this observer is shutting down
 	kindCheckDisk             // write something, for the leader
+	kindRenew                 // kindHeartbeat, whose response also says what the sender has to apply
 
 	kindSpace = 32 // the voters' budget of disk space, and your own
 
@@ -108,6 +110,16 @@ func (p *peers) call(ctx context.Context, id string, kind byte, body []byte) (co
 	return readResponse(b)
 }
 
+// linkAllowance returns how long a call may take on the link to a member that this one
+// leads. That is several round trips, because it may have to dial.
+func (p *peers) linkAllowance(id string) time.Duration {
+	heard := p.net.Heard(id)
+	if heard.IsZero() || time.Since(heard) > p.node.cfg.Heartbeat+p.net.RoundTrip(id) {
+		return 0
+	}
+	return 4 * p.net.RoundTrip(id)
+}
+
 // callLeader calls the leader, if one is known and it is not this member.
 func (p *peers) callLeader(ctx context.Context, kind byte, body []byte) (codec.Reader, error) {
 	switch id := p.node.leader(); id {
@@ -140,4 +152,25 @@ func Nonce() uint64 {
 	var b [8]byte
 	rand.Read(b[:])
 	return binary.BigEndian.Uint64(b[:])
+}
+
+// gather asks several members or addresses at once, and waits for all of them.
+func gather[T any](ids []string, ask func(id string) (T, error)) (answers map[string]T, failures map[string]error) {
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	answers, failures = map[string]T{}, map[string]error{}
+	for _, id := range ids {
+		all.Go(func() {
+			answer, err := ask(id)
+			mu.Lock()
+			defer mu.Unlock()
+			if err == nil {
+				answers[id] = answer
+			} else {
+				failures[id] = err
+			}
+		})
+	}
+	all.Wait()
+	return answers, failures
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
@@ -21,11 +20,12 @@ import (
 const (
 	leftBehind = "the quorum was recovered without this member, which may have writes that the others lack: " +
 		"to join them, start it with an empty directory, and keep the old one if you want those writes; " +
-		"to undo the recovery, stop the recovered members, start this one, " +
+		"to undo the recovery, stop the recovered members, move their directories away, start this one, " +
 		"and call RecoverQuorum (zkctl recover-quorum) on it"
 	supersededEnsemble = "the quorum was recovered without these members: " +
 		"if the recovered members run and are to stay, back these up, and restart them with empty directories; " +
-		"otherwise stop the recovered members, and call RecoverQuorum (zkctl recover-quorum) here"
+		"otherwise stop the recovered members, move their directories away, " +
+		"and call RecoverQuorum (zkctl recover-quorum) here"
 )
 
 var errLeftBehind = errors.New(supersededEnsemble)
@@ -38,10 +38,10 @@ func (p *peers) learnGeneration(generation uint64) {
 		return
 	}
 	known := n.superseded()
-	stored := n.notes.superseded.update(func(values []string) []string {
+	changed := n.notes.superseded.impose(func(values []string) []string {
 		return []string{formatGeneration(max(generation, generationIn(values)))}
 	})
-	if !stored {
+	if !changed {
 		return
 	}
 	if !known {
@@ -65,8 +65,8 @@ func (p *peers) helloRequest(generation uint64) []byte {
 }
 
 // hello asks the instance at an address whether this member still belongs to its
-// ensemble. The error matches ErrOtherHistory if a recovery has left it behind, and
-// it has stored that. who is known even if the instance refuses.
+// ensemble. The error matches ErrOtherHistory if a recovery has left it behind.
+// The handshake identifies the instance even if that refuses the call.
 func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _ error) {
 	var request []byte
 	hasLog := p.node.lastIndex() > 0 // first, because a member has a leader's term before its entries
@@ -115,36 +115,6 @@ func (p *peers) compareGenerations(from raftnet.Identity, request []byte) (calle
 		p.learnGeneration(newest)
 	}
 	return generation < p.node.committedGeneration()
-}
-
-// findSuccessors returns those of the addresses where a member runs whose recovery
-// has left this one behind.
-func (p *peers) findSuccessors(ctx context.Context, addrs []string) (found []string) {
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	for _, addr := range union(addrs) {
-		if addr == "" || addr == p.node.cfg.Advertise {
-			continue
-		}
-		all.Go(func() {
-			if _, err := p.hello(ctx, addr); errors.Is(err, state.ErrOtherHistory) {
-				mu.Lock()
-				defer mu.Unlock()
-				found = append(found, addr)
-			}
-		})
-	}
-	all.Wait()
-	return union(found)
-}
-
-// knownAddrs returns where this member would find any other of its ensemble.
-func (p *peers) knownAddrs(ctx context.Context) []string {
-	addrs, _ := p.seeds(ctx) // if it fails, the members' addresses remain
-	for _, id := range p.others() {
-		addrs = append(addrs, p.addrOf(ctx, id))
-	}
-	return append(addrs, p.node.notes.leftOut.get()...)
 }
 
 // noteLeftOut stores the addresses of the members that a recovery leaves out, before

@@ -3,10 +3,7 @@
 package ensemble
 
 import (
-	"runtime"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/autopilot"
@@ -20,9 +17,6 @@ const (
 	// because the members of a new ensemble start one after the other.
 	pollEvery = 2 * time.Second
 	pollSoon  = 50 * time.Millisecond
-
-	// loadEvery is how often a member on an idle host samples its load.
-	loadEvery = 500 * time.Millisecond
 )
 
 // pilot is what the leader does for the ensemble as a whole. It collects facts,
@@ -30,20 +24,13 @@ const (
 //
 // Invariant: a format is used only once all members know it (D35).
 type pilot struct {
-	node      *node
-	peers     *peers
-	health    *health
-	changes   *changer
-	transfers *transferer
+	node    *node
+	peers   *peers
+	health  *health
+	changes *changer
 
 	rivals           *recent // other ensembles that it has found where a member should be
 	warnedSplitBrain logging.Limit
-
-	weighed atomic.Pointer[time.Time] // when a leader has last compared this member's links with its own
-
-	mu            sync.Mutex // the loop of one leadership may overlap with the next
-	slowDisk      autopilot.SlowDisk
-	linkTransfers autopilot.LinkTransfers
 }
 
 // startClock begins the timestamps of a leadership. They continue from the last
@@ -93,20 +80,16 @@ func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 
 // run polls and acts until the leadership ends.
 func (p *pilot) run(l *leadership) {
-	var slow slowWatch
+	var logDue map[Slow]time.Time
 	for pause := pollSoon; l.ctx.Err() == nil; pause = min(2*pause, pollEvery) {
 		answers, failures := p.health.poll(l.ctx)
-		if l.lastPoll.Swap(&answers) == nil {
-			p.node.life.Spawn(func() { p.watchSplitBrain(l) })
-			p.node.life.Spawn(func() { p.watchGenerations(l) })
-			if p.node.cfg.Transport != nil {
-				p.node.life.Spawn(func() { p.watchLinks(l) })
-				p.node.life.Spawn(func() { p.watchDisk(l) })
-			}
+		if pause == pollSoon { // the search leaves out those that have answered
+			p.node.life.Spawn(func() { p.watchHistories(l) })
 		}
 		p.raiseFormat(l, answers)
 		p.steerClock(l, answers)
-		p.handleSlow(l, &slow, answers, failures)
+		p.reportSlow(answers, failures)
+		logDue = p.logSlow(logDue)
 		p.reconcile(l, answers)
 		wait.Sleep(l.ctx, pause)
 	}
@@ -124,7 +107,7 @@ func (p *pilot) steerClock(l *leadership, answers map[string]serverStats) {
 	}
 }
 
-// reconcile makes the next change towards Config.Voters voters that answer, or
+// reconcile makes the next change towards Config.Voters voters that work, or
 // else towards the members' lists.
 func (p *pilot) reconcile(l *leadership, answers map[string]serverStats) {
 	n, config := p.node, p.node.configIndex()
@@ -162,7 +145,9 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats) {
 			n.log.Info("observer promoted to voter", "member", a.ID)
 		}
 	case autopilot.Demote:
-		if err = p.changes.demote(l.ctx, l, a.ID); err == nil && answers[a.ID].eligible {
+		if err = p.changes.demote(l.ctx, l, a.ID); err == nil && !answers[a.ID].works() {
+			n.log.Warn("stalled or lagging voter demoted to observer", "member", a.ID)
+		} else if err == nil && answers[a.ID].eligible {
 			n.log.Info("voter demoted to spread votes over zones", "member", a.ID)
 		} else if err == nil {
 			n.log.Warn("unreachable voter demoted to observer", "member", a.ID)
@@ -175,47 +160,4 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats) {
 	if err != nil {
 		n.log.Warn("could not change the voters", "err", err)
 	}
-}
-
-// watchLoad samples how long a runnable goroutine waits, on every member and until
-// it stops. It does not wait for a poll, because on a busy host each step is slow.
-func (p *pilot) watchLoad() {
-	n, yield := p.node, p.node.cfg.Yield
-	if yield == nil {
-		yield = runtime.Gosched
-	}
-	var host autopilot.BusyHost
-	for pause := loadEvery; ; {
-		due := time.Now().Add(pause)
-		if !wait.Sleep(n.life.ctx, pause) {
-			return
-		}
-		// A late timer shows that the process lacks processors. But a timer's
-		// goroutine jumps Go's run queue, unlike one that the network wakes.
-		yield()
-		delay := time.Since(due)
-		busy, handOver := host.Sample(time.Now(), delay)
-		p.health.delay.Store(int64(delay))
-		p.health.busy.Store(busy)
-		pause = loadEvery
-		if l := n.leadership.Load(); l != nil && handOver {
-			if p.leaveBusyHost(l, delay) {
-				host.HandedOver(time.Now())
-			}
-		} else if delay >= autopilot.BusyDelay {
-			pause = autopilot.BusyDelay
-		}
-	}
-}
-
-// leaveBusyHost transfers leadership if a voter's host is much less busy.
-func (p *pilot) leaveBusyHost(l *leadership, delay time.Duration) bool {
-	for _, id := range p.transfers.candidates() {
-		stats, err := p.transfers.checkReady(l.ctx, id, p.node.raft.CommitIndex())
-		if err == nil && !stats.stopping && autopilot.LessBusy(stats.delay, delay) {
-			p.node.log.Warn("busy host: transferring leadership to a less busy member", "delay", delay, "to", id)
-			return p.transfers.begin(l, id)
-		}
-	}
-	return false
 }

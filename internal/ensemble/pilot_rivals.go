@@ -97,7 +97,7 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 	if n.life.booting() || n.leader() == "" {
 		return err
 	}
-	running := max(len(n.servers())-len(p.health.lastUnreachable()), 1)
+	running := max(len(n.servers())-len(p.health.roster.unreachable()), 1)
 	err = fmt.Errorf("%w%s%d", err, runningText, running)
 	if p.lists(remote.ID) || slices.Contains(p.rivals.list(), remote.Cluster) {
 		err = fmt.Errorf("%w%s", err, listsCallerText)

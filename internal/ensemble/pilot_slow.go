@@ -18,36 +18,29 @@ const (
 	// it, and slowLogEvery how often it repeats that.
 	slowLogAfter = latencyWindow + time.Second
 	slowLogEvery = time.Minute
-
-	// slowLinkPause is how often a leader with slow links looks for a better one.
-	slowLinkPause = 10 * time.Second
 )
 
-// slowWatch is what one leadership's polls remember of slow disks and links. It
-// belongs to pilot.run.
-type slowWatch struct {
-	trips   autopilot.TripHistory
-	logDue  map[Slow]time.Time // by member and part, without the detail
-	nextAsk time.Time          // about slow links
-	stuck   map[string]standstill
-}
-
-// standstill says since when a member has answered polls, and taken none of the
-// entries that follow matched.
+// standstill says since when a member, or a quorum, has taken none of the entries that
+// follow matched.
 type standstill struct {
 	matched uint64
 	since   time.Time
 }
 
-// handleSlow reports what a poll shows to be slow, and hands over if that is this
-// member's link.
-func (p *pilot) handleSlow(l *leadership, w *slowWatch, answers map[string]serverStats, failures map[string]error) {
-	trips := w.trips.Add(p.roundTrips(answers, failures))
-	p.health.reportSlow(append(p.findSlow(answers, trips), p.findNarrowLinks(w, answers)...))
-	p.logSlow(w, p.health.reportedSlow())
-	if time.Now().After(w.nextAsk) && p.leaveSlowLinks(l, trips) {
-		w.nextAsk = time.Now().Add(slowLinkPause)
+// reportSlow records the round trips of a poll, and reports what it shows to be slow.
+func (p *pilot) reportSlow(answers map[string]serverStats, failures map[string]error) {
+	trips := p.roundTrips(answers, failures)
+	for _, id := range p.peers.others() {
+		p.health.roster.update(id, func(m *memberRecord) {
+			if trips.Reaches(id) {
+				m.trips.Add(trips[id])
+				trips[id] = m.trips.Median()
+			} else {
+				clear(m.trips[:])
+			}
+		})
 	}
+	p.health.reportSlow(append(p.findSlow(answers, trips), p.findNarrowLinks(answers)...))
 }
 
 // roundTrips returns those of a poll, without the time that busy hosts have added.
@@ -81,27 +74,29 @@ func (p *pilot) findSlow(answers map[string]serverStats, trips autopilot.Trips) 
 
 // findNarrowLinks returns the links that carry less than is written. If that is true
 // of all of several, it blames the leader.
-func (p *pilot) findNarrowLinks(w *slowWatch, answers map[string]serverStats) (list []Slow) {
-	others, stuck := p.peers.others(), map[string]standstill{}
+func (p *pilot) findNarrowLinks(answers map[string]serverStats) (list []Slow) {
+	others := p.peers.others()
 	for _, id := range others {
 		// A request may also wait for the leader's disk, or for a long round trip.
 		s, answered := answers[id]
 		otherCause := max(s.write, p.health.writeTime()) >= slowWrite || s.delay >= autopilot.BusyDelay ||
 			!answered || s.roundTrip >= autopilot.SlowTrip
-		if otherCause {
-			continue
-		}
 		// Requests that time out make no laggard, so they count as nothing sent.
 		lag, lags := p.node.laggards.get(id)
-		if matched := p.peers.net.Matched(id); !lags && matched < p.node.raft.LastIndex() {
-			still, known := w.stuck[id]
-			if !known || still.matched != matched {
-				still = standstill{matched, time.Now()}
+		matched := p.peers.net.Matched(id)
+		stuck := !otherCause && !lags && matched < p.node.raft.LastIndex()
+		p.health.roster.update(id, func(m *memberRecord) {
+			if !stuck {
+				m.still = standstill{}
+				return
 			}
-			stuck[id], lag.since, lags = still, still.since, true
-		}
+			if m.still.since.IsZero() || m.still.matched != matched {
+				m.still = standstill{matched, time.Now()}
+			}
+			lag.since, lags = m.still.since, true
+		})
 		took := time.Since(lag.since)
-		if !lags || took < slowLogAfter {
+		if otherCause || !lags || took < slowLogAfter {
 			continue
 		}
 		if rate := float64(lag.bytes) / took.Seconds(); rate < minSendRate {
@@ -109,18 +104,18 @@ func (p *pilot) findNarrowLinks(w *slowWatch, answers map[string]serverStats) (l
 			list = append(list, Slow{id, partLink, detail})
 		}
 	}
-	w.stuck = stuck
 	if self := p.node.cfg.ID; len(list) > 1 && len(list) == len(others) {
 		return []Slow{{self, partLink, fmt.Sprintf("the link of %q is slow: all other members are behind", self)}}
 	}
 	return list
 }
 
-func (p *pilot) logSlow(w *slowWatch, list []Slow) {
+// logSlow logs the findings that are due, and returns when each is due next.
+func (p *pilot) logSlow(wasDue map[Slow]time.Time) map[Slow]time.Time {
 	now, due := time.Now(), map[Slow]time.Time{}
-	for _, s := range list {
+	for _, s := range p.health.reportedSlow() {
 		key := Slow{ID: s.ID, Part: s.Part}
-		at, known := w.logDue[key]
+		at, known := wasDue[key]
 		if !known {
 			at = now.Add(slowLogAfter)
 		} else if !now.Before(at) {
@@ -129,5 +124,5 @@ func (p *pilot) logSlow(w *slowWatch, list []Slow) {
 		}
 		due[key] = at
 	}
-	w.logDue = due
+	return due
 }

@@ -255,7 +255,11 @@ func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
 		return 0, err
 	}
 	z := state.Zxid(body.Varint())
-	return z, body.Done()
+	if err := body.Done(); err != nil {
+		return 0, err
+	}
+	r.node.owe(z)
+	return z, nil
 }
 
 func (r *ReadIndex) handleReadIndex(ctx context.Context) []byte {

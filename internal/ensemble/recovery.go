@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,15 +19,19 @@ import (
 )
 
 const (
-	// answerTimeout is how long a member has to answer a survey, or to promise.
+	// answerTimeout is how long a member has to answer a call that needs no disk.
 	answerTimeout = 3 * time.Second
 
 	// promiseTime is how long a promise keeps other recoveries out. By then its own
 	// has a leader, or has given up.
 	promiseTime = 10 * time.Second
 
-	// recoverTimeout bounds a recovery, with its surveys and its election.
+	// recoverTimeout bounds the election of a recovery, on disks that take no time.
 	recoverTimeout = 30 * time.Second
+
+	// promisesPerElection is how much longer than the promises that election may wait
+	// for the disks.
+	promisesPerElection = 8
 )
 
 // Recoverer forms a new quorum from the members that still run (D55). A request
@@ -105,8 +108,6 @@ func (r *Recoverer) serve(ctx context.Context, q RecoveryRequest) (RecoveryPlan,
 // route takes a request to the survivor with the newest log. Only that one knows
 // who the members are. Each step leads to a newer log, so there is no loop.
 func (r *Recoverer) route(ctx context.Context, q RecoveryRequest) (RecoveryPlan, error) {
-	ctx, cancel := context.WithTimeout(ctx, recoverTimeout)
-	defer cancel()
 	if r.node.lastIndex() == 0 {
 		return RecoveryPlan{}, refusal(state.ErrNotMember, "this instance has no data: ask a member that was ready")
 	}
@@ -132,7 +133,7 @@ func (r *Recoverer) route(ctx context.Context, q RecoveryRequest) (RecoveryPlan,
 }
 
 func (r *Recoverer) forward(ctx context.Context, id string, q RecoveryRequest) (RecoveryPlan, error) {
-	body, err := r.peers.call(ctx, id, kindRecover, appendRecoveryRequest(nil, q))
+	body, err := r.callWhileItAnswers(ctx, id, kindRecover, appendRecoveryRequest(nil, q))
 	if err == nil {
 		return readRecoveryPlan(&body)
 	}
@@ -172,25 +173,33 @@ func (r *Recoverer) own() survivor {
 	return s
 }
 
+// callWhileItAnswers makes a call that waits for the other member's disk. No timeout
+// suits all disks, so it gives up only if that member stops answering.
+func (r *Recoverer) callWhileItAnswers(ctx context.Context, id string, kind byte, body []byte) (codec.Reader, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	r.node.life.Spawn(func() {
+		defer cancel()
+		for wait.Sleep(ctx, pollTimeout) {
+			if _, err := r.health.probeWithin(ctx, id, answerTimeout); err != nil {
+				return
+			}
+		}
+	})
+	return r.peers.call(ctx, id, kind, body)
+}
+
 // ask makes a call that a survivor responds to, of several members at once.
 func (r *Recoverer) ask(
 	ctx context.Context, ids []string, kind byte, request []byte,
-) (answers []survivor, errs []error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
-	defer cancel()
-	answers, errs = make([]survivor, len(ids)), make([]error, len(ids))
-	var all sync.WaitGroup
-	for i, id := range ids {
-		all.Go(func() {
-			body, err := r.peers.call(ctx, id, kind, request)
-			errs[i] = err
-			if err == nil {
-				answers[i], errs[i] = readSurvivor(&body, id)
-			}
-		})
-	}
-	all.Wait()
-	return answers, errs
+) (answers map[string]survivor, errs map[string]error) {
+	return gather(ids, func(id string) (survivor, error) {
+		body, err := r.callWhileItAnswers(ctx, id, kind, request)
+		if err != nil {
+			return survivor{}, err
+		}
+		return readSurvivor(&body, id)
+	})
 }
 
 // survey asks all members of the newest configuration. An instance with a member's
@@ -210,24 +219,26 @@ func (r *Recoverer) survey(ctx context.Context) (*survey, error) {
 		}
 	}
 	former := n.formerMembers()
-	answers, errs := r.ask(ctx, slices.Concat(others, former), kindSurvey, nil)
+	brief, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	answers, errs := r.ask(brief, slices.Concat(others, former), kindSurvey, nil)
 	if err := cmp.Or(n.life.Running(""), wait.Cause(ctx)); err != nil { // so silence says nothing
 		return nil, err
 	}
-	if err := checkStillLost(former, answers[len(others):], errs[len(others):]); err != nil {
+	if err := checkStillLost(former, answers, errs); err != nil {
 		return nil, err
 	}
 	v := &survey{survivors: []survivor{r.own()}, gone: former}
-	for i, id := range others {
-		switch _, runs := errors.AsType[*remoteError](errs[i]); {
-		case errs[i] == nil:
-			v.survivors = append(v.survivors, answers[i])
+	for _, id := range others {
+		switch _, runs := errors.AsType[*remoteError](errs[id]); {
+		case errs[id] == nil:
+			v.survivors = append(v.survivors, answers[id])
 		case !runs:
 			v.silent = append(v.silent, id)
-		case errors.Is(errs[i], state.ErrUnimplemented):
+		case errors.Is(errs[id], state.ErrUnimplemented):
 			old = append(old, id)
 		default:
-			return nil, refusal(state.ErrNoQuorumForConfig, "%q is starting or stopping, so try again: %v", id, errs[i])
+			return nil, refusal(state.ErrNoQuorumForConfig, "%q is starting or stopping, so try again: %v", id, errs[id])
 		}
 	}
 	if len(old) > 0 {
@@ -245,7 +256,7 @@ func (r *Recoverer) checkSuccessorsStopped(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	if found := r.peers.findSuccessors(ctx, r.peers.knownAddrs(ctx)); len(found) > 0 {
+	if found := successors(r.peers.search(ctx, r.peers.addresses(ctx).all())); len(found) > 0 {
 		return refusal(state.ErrHasQuorum, "the quorum was recovered without %q, and its members run at %q: "+
 			"to undo that and give up their writes, stop them first", r.node.cfg.ID, found)
 	}
@@ -254,13 +265,13 @@ func (r *Recoverer) checkSuccessorsStopped(ctx context.Context) error {
 
 // checkStillLost fails if a member is back that an unfinished recovery has left out.
 // It may have acknowledged writes since, although its log looks older.
-func checkStillLost(ids []string, answers []survivor, errs []error) error {
+func checkStillLost(ids []string, answers map[string]survivor, errs map[string]error) error {
 	var back []string
-	for i, id := range ids {
-		if answers[i].leader != "" {
-			return errLed(id, answers[i].leader)
+	for _, id := range ids {
+		if answers[id].leader != "" {
+			return errLed(id, answers[id].leader)
 		}
-		if _, runs := errors.AsType[*remoteError](errs[i]); runs || answers[i].index > 0 {
+		if _, runs := errors.AsType[*remoteError](errs[id]); runs || answers[id].index > 0 {
 			back = append(back, id)
 		}
 	}
@@ -272,14 +283,25 @@ func checkStillLost(ids []string, answers []survivor, errs []error) error {
 	return nil
 }
 
-// carryOut returns once the new quorum has committed its configuration. ctx has a
-// deadline.
+// carryOut returns once the new quorum has committed its configuration.
 func (r *Recoverer) carryOut(ctx context.Context, v *survey, plan RecoveryPlan) error {
-	term := v.nextTerm(Nonce())
-	deadline, _ := ctx.Deadline()
-	if err := r.begin(v, plan, term, deadline); err != nil {
+	term, began := v.nextTerm(Nonce()), time.Now()
+	// The caller's context could leave these two steps half done.
+	if err := r.collectPromises(r.node.life.ctx, v, term); err != nil {
 		return err
 	}
+	timeout := recoverTimeout + promisesPerElection*time.Since(began)
+	if err := r.appendEntries(v, plan, term); err != nil {
+		return unknownOutcome{refusal(state.ErrUnavailable, "appending the new configuration: %v", err)}
+	}
+	if ctx.Err() != nil { // the disks may have hung for long, and the operator has given up
+		return unknownOutcome{wait.Cause(ctx)}
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	deadline, _ := ctx.Deadline()
+	r.node.attempt.Store(&attempt{generationOf(term), deadline})
+	r.peers.net.TimeoutNow(ctx, nil) // if this fails, raft campaigns by itself
 	finished := func(st *state.State) bool { return st.Term > term && !r.node.awaitsRecovery() }
 	if err := r.node.await(ctx, finished); err != nil {
 		return unknownOutcome{refusal(state.ErrUnavailable, "the voters %q have no leader yet: %v", plan.Voters, err)}
@@ -291,29 +313,23 @@ func errRecovering(id string) error {
 	return refusal(state.ErrReconfigInProgress, "%q is recovering the quorum, or was a moment ago", id)
 }
 
-// begin takes all survivors into the generation of a term, and starts its first
-// election, which may go on until deadline. It takes no caller's context, which could
-// leave it half done.
-func (r *Recoverer) begin(v *survey, plan RecoveryPlan, term uint64, deadline time.Time) error {
+// appendEntries begins the generation of a term in this member's log.
+func (r *Recoverer) appendEntries(v *survey, plan RecoveryPlan, term uint64) error {
 	n, self := r.node, v.survivors[0]
-	ctx, cancel := context.WithTimeout(n.life.ctx, 2*answerTimeout)
-	defer cancel()
-	if err := r.collectPromises(ctx, v, term); err != nil {
-		return err
-	}
-	now := n.store.Term() // a lone voter of an earlier attempt goes on to new terms in vain
 	unchanged := func() bool {
 		index, lastTerm := n.store.Last()
-		inTerm := n.store.Term() == now && generationOf(now) == generationOf(term)
-		return inTerm && index == self.index && lastTerm == self.lastTerm
+		return n.generation() == generationOf(term) && index == self.index && lastTerm == self.lastTerm
 	}
-	err := r.peers.net.Extend(ctx, unchanged, now, self.lastTerm, r.entries(plan, v.clock(), self.index+1, term)...)
-	if err != nil {
-		return unknownOutcome{refusal(state.ErrUnavailable, "appending the new configuration: %v", err)}
+	entries := r.entries(plan, v.clock(), self.index+1, term)
+	// The lone voter of an earlier attempt goes on to new terms in vain. On a slow disk it
+	// is always storing the next one, so each try aims further ahead.
+	for ahead := uint64(0); ; ahead++ {
+		now := n.store.Term() + ahead
+		err := r.peers.net.Extend(n.life.ctx, unchanged, now, self.lastTerm, entries...)
+		if err == nil || !unchanged() || n.store.Term() <= now {
+			return err
+		}
 	}
-	n.attempt.Store(&attempt{generationOf(term), deadline})
-	r.peers.net.TimeoutNow(ctx, nil) // if this fails, raft campaigns by itself
-	return nil
 }
 
 // collectPromises begins with this member, so that no other has promised if this
@@ -328,12 +344,12 @@ func (r *Recoverer) collectPromises(ctx context.Context, v *survey, term uint64)
 		others = append(others, s.id)
 	}
 	answers, errs := r.ask(ctx, others, kindPromise, codec.AppendUvarint(nil, term))
-	for i, id := range others {
-		if errs[i] == nil && compareLogs(answers[i], self) > 0 {
-			errs[i] = errors.New("its log has grown")
+	for _, id := range others {
+		if errs[id] == nil && compareLogs(answers[id], self) > 0 {
+			errs[id] = errors.New("its log has grown")
 		}
-		if errs[i] != nil {
-			return refusal(state.ErrNoQuorumForConfig, "%q has dropped out, so try again: %v", id, errs[i])
+		if errs[id] != nil {
+			return refusal(state.ErrNoQuorumForConfig, "%q has dropped out, so try again: %v", id, errs[id])
 		}
 	}
 	return nil

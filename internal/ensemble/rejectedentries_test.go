@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// Raft rejects entries during a leadership transfer. Rejected batches are
+// A leader rejects entries during a transfer. Rejected batches are
 // resent without waiting for ResendAfter, and each takes effect once and in
 // order (D11, P3, P4).
 func TestWriteDuringTransferIsResent(t *testing.T) {
@@ -31,11 +31,11 @@ func TestWriteDuringTransferIsResent(t *testing.T) {
 			}
 		}
 
-		// The transferee does not get the request, and raft waits for the call
+		// The transferee does not get the request, and the leader waits for the call
 		// to fail.
 		network.Hold("b")
 		began := time.Now()
-		a.pilot.transfers.begin(a.leadership.Load(), "b")
+		a.handover.transfers.begin(a.leadership.Load(), "b")
 		time.Sleep(10 * time.Millisecond)
 		type result struct {
 			version int32
@@ -55,7 +55,7 @@ func TestWriteDuringTransferIsResent(t *testing.T) {
 				}
 			}()
 		}
-		bound := time.Second + 2*wait.Backoff(10) // raft waits for a second
+		bound := time.Second + 2*wait.Backoff(10) // the call has a second
 		seen := int32(0)
 		for range cap(results) {
 			r := <-results
@@ -156,7 +156,7 @@ func TestTransferToDeadMemberFails(t *testing.T) {
 			writes(0)
 		}
 		for range 3 {
-			a.pilot.transfers.begin(a.leadership.Load(), "b")
+			a.handover.transfers.begin(a.leadership.Load(), "b")
 			writes(a.cfg.Election + 2*wait.Backoff(10))
 			time.Sleep(time.Minute)
 		}

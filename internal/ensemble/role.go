@@ -34,8 +34,6 @@ type RoleTracker struct {
 	health    *health
 	elections *Elections
 
-	reconfigured chan struct{} // a configuration was applied, so the role may differ
-
 	waitingFor    atomic.Pointer[string] // before it belongs to an ensemble; nil if it never waited
 	outage        outage
 	warnedWaiting logging.Limit
@@ -51,7 +49,7 @@ type RoleTracker struct {
 func newRoleTracker(n *node, p *peers, h *health, e *Elections) *RoleTracker {
 	t := &RoleTracker{
 		node: n, peers: p, health: h, elections: e,
-		reconfigured: make(chan struct{}, 1), changed: make(chan struct{}),
+		changed: make(chan struct{}),
 	}
 	t.sameLeader, t.leaderChanged = context.WithCancel(context.Background())
 	return t
@@ -73,8 +71,6 @@ func (t *RoleTracker) Watch() (RoleInfo, <-chan struct{}) {
 // Leading reports whether this member leads, as far as it knows.
 func (t *RoleTracker) Leading() bool { return t.node.leading() }
 
-func (t *RoleTracker) configChanged() { wait.Signal(t.reconfigured) }
-
 // refresh publishes what raft says now.
 func (t *RoleTracker) refresh() {
 	n := t.node
@@ -82,7 +78,7 @@ func (t *RoleTracker) refresh() {
 	switch n.raft.State() {
 	case raft.Leader:
 		info.Role = RoleLeader
-		if n.standsAside() { // raft is waiting for the disk, and does not know of its successor
+		if n.store.Failed() || n.resigned.Load() == info.Term {
 			info.Role, info.Leader = RoleFollower, ""
 		}
 	case raft.Candidate:

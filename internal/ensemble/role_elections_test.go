@@ -141,7 +141,7 @@ func TestWriteWaitsBehindTheEpoch(t *testing.T) {
 		synctest.Wait()
 		first := a.leadership.Swap(nil)
 		defer a.leadership.Store(first)
-		l := newLeadership(a.node, first.clock, first.term, nil)
+		l := newLeadership(a.node, first.clock, first.term)
 		defer l.cancel()
 		next, resent := a.raft.LastIndex()+1, b.stats.Redrives.Load()
 		a.plainMachine.slowStamp.Store(int64(time.Millisecond))
@@ -312,7 +312,7 @@ func TestTransfereeMustHaveCaughtUp(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		chosen := func(id string) (string, time.Duration, error) {
 			began := time.Now()
-			got, err := a.pilot.transfers.choose(ctx, id)
+			got, err := a.handover.transfers.choose(ctx, id)
 			return got, time.Since(began), err
 		}
 		if id, took, err := chosen(""); id != "b" || err != nil || took > 0 {
@@ -347,14 +347,14 @@ func TestTransfereeMustHaveCaughtUp(t *testing.T) {
 		disk.each.Store(int64(3 * time.Second))
 		index := a.raft.LastIndex()
 		for range maxLag + 1 {
-			if _, err := a.pilot.transfers.checkReady(ctx, "b", index); err != nil {
+			if _, err := a.handover.transfers.checkReady(ctx, "b", index); err != nil {
 				t.Fatalf("%d of %d entries are missing, which is little: %v", a.raft.LastIndex()-index, maxLag, err)
 			}
 			if err := a.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := a.pilot.transfers.checkReady(ctx, "b", index); err == nil || a.raft.LastIndex() != index+maxLag+1 {
+		if _, err := a.handover.transfers.checkReady(ctx, "b", index); err == nil || a.raft.LastIndex() != index+maxLag+1 {
 			t.Errorf("%d entries are missing, and it may take over; want an error with %d missing", a.raft.LastIndex()-index, maxLag+1)
 		}
 		disk.each.Store(0)
@@ -379,24 +379,24 @@ func TestOneTransferAtATime(t *testing.T) {
 		began := time.Now()
 		first := make(chan error, 3)
 		for _, id := range []string{"b", "b", ""} { // a request for the same transferee gets the same result
-			go func() { first <- a.pilot.transfers.transfer(ctx, l, id) }()
+			go func() { first <- a.handover.transfers.transfer(ctx, l, id) }()
 		}
 		synctest.Wait()
-		if l.transfer.to() != "b" || a.leads("b", l.term) || !a.leads("c", l.term) || a.pilot.transfers.begin(l, "c") {
-			t.Errorf("leadership goes to %q; want b, and no second transfer", l.transfer.to())
+		if got := a.handover.transfers.begin(l, "c").id; got != "b" {
+			t.Errorf("leadership goes to %q; want b, and no second transfer", got)
 		}
-		if err := a.pilot.transfers.transfer(ctx, l, "c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), "to another member") {
+		if err := a.handover.transfers.transfer(ctx, l, "c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), "to another member") {
 			t.Errorf("to another one: %v, want ErrUnavailable with %q", err, "to another member")
 		}
 		for range cap(first) {
-			if err := <-first; !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"b" did not take over`) || time.Since(began) != 2*a.cfg.Election {
-				t.Errorf("after %v: %v; want ErrUnavailable, as b did not take over, after %v", time.Since(began), err, 2*a.cfg.Election)
+			if err := <-first; !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"b" did not take over`) || time.Since(began) != a.cfg.Election {
+				t.Errorf("after %v: %v; want ErrUnavailable, as b did not take over, after %v", time.Since(began), err, a.cfg.Election)
 			}
 		}
-		if l.transfer.to() != "" || !a.Roles.Leading() || b.Roles.Role().Role != RoleStopped {
-			t.Errorf("the transferee is still %q; want none, with a leading and b stopped", l.transfer.to())
+		if l.transfer.current.Load() != nil || !a.Roles.Leading() || b.Roles.Role().Role != RoleStopped {
+			t.Errorf("the transferee is still %v; want none, with a leading and b stopped", l.transfer.current.Load())
 		}
-		if err := a.pilot.transfers.transfer(ctx, l, "c"); err != nil || a.Roles.Role().Leader != "c" {
+		if err := a.handover.transfers.transfer(ctx, l, "c"); err != nil || a.Roles.Role().Leader != "c" {
 			t.Errorf("%q leads, %v; want %q", a.Roles.Role().Leader, err, "c")
 		}
 	})

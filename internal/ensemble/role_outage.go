@@ -10,6 +10,9 @@ import (
 	"time"
 )
 
+// fleetPollEvery is how often an observer in a large fleet polls during an outage.
+const fleetPollEvery = 30 * time.Second
+
 // outage is what a member without a leader has found out. follow alone sets next.
 type outage struct {
 	next   time.Time                  // when it may poll the voters again
@@ -67,7 +70,7 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 func (t *RoleTracker) pollInOutage(length time.Duration) {
 	first, every := pollEvery, pollEvery
 	if t.peers.inLargeFleet() {
-		first, every = quorumLostAfter, maxAskPause
+		first, every = quorumLostAfter, fleetPollEvery
 	}
 	if length >= first && !time.Now().Before(t.outage.next) {
 		t.outage.next = time.Now().Add(every)

@@ -112,7 +112,7 @@ func TestCallsReleaseTheirContexts(t *testing.T) {
 				"members":   func() error { _, err := m.Membership.List(ctx); return err },
 				"snapshot":  m.Snapshots.Take,
 				"transfer":  func() error { return m.Membership.Transfer(ctx, "op", "a") },
-				"successor": func() error { _, err := a.pilot.transfers.choose(ctx, "c"); return err },
+				"successor": func() error { _, err := a.handover.transfers.choose(ctx, "c"); return err },
 				"stand":     func() error { m.failover.campaign(ctx, 0, func() bool { return false }); return nil },
 				"suspect":   func() error { m.failover.replaceLeader("nobody", 0, 0); return nil },
 				"spare":     func() error { return m.pilot.changes.checkQuorumWithout(ctx, "c") },

@@ -21,10 +21,11 @@ import (
 // link is slow. The caller may then try again.
 const catchUpTimeout = time.Second
 
-// transferer transfers leadership.
+// transferer transfers leadership (D37). The leader stops proposing, lets the
+// transferee catch up, and tells it to campaign.
 //
-// Invariant: raft is asked only when the transferee answers and has caught up.
-// Raft takes no entries during a transfer, however long that takes (D37).
+// Invariant: it never calls raft's LeadershipTransfer. That needs the leader's disk, and
+// a failed one can make raft refuse all writes in later terms (hashicorp/raft, issue 696).
 type transferer struct {
 	node   *node
 	peers  *peers
@@ -32,48 +33,73 @@ type transferer struct {
 	health *health
 }
 
-// transferState is the transfer that raft is working on, if any.
-type transferState struct{ latest atomic.Pointer[transferee] }
+// transferState is the transferer's part of a leadership.
+type transferState struct {
+	current   atomic.Pointer[transferee] // nil unless a transfer runs
+	proposing atomic.Int64               // calls that are handing raft an entry
+}
 
 type transferee struct {
-	id    string
-	until time.Time // when raft gives up
+	id   string
+	over chan struct{} // closed when it has taken over, or the leader goes on
 }
 
-// to returns the member that is taking over, or "".
-func (t *transferState) to() string {
-	if e := t.latest.Load(); e != nil && time.Now().Before(e.until) {
-		return e.id
+// begin starts a transfer unless one runs already, and returns the one that runs.
+func (t *transferer) begin(l *leadership, id string) *transferee {
+	next := &transferee{id, make(chan struct{})}
+	for !l.transfer.current.CompareAndSwap(nil, next) {
+		if running := l.transfer.current.Load(); running != nil {
+			return running
+		}
 	}
-	return ""
+	t.node.life.Spawn(func() {
+		defer close(next.over)
+		defer l.transfer.current.Store(nil)
+		if t.awaitLog(l, id) && t.peers.net.Campaign(l.ctx, id, t.node.raftAddress(id), t.timeout(id)) == nil {
+			wait.Sleep(l.ctx, t.timeout(id))
+		}
+	})
+	return next
 }
 
-// begin has raft transfer leadership, unless it is doing so already. Raft tries for
-// one timeout to send the log, and for another to get the member elected.
-func (t *transferer) begin(l *leadership, id string) bool {
+// awaitLog reports whether a transferee has got enough of the log. With all of it, no
+// voter refuses it. But a leader whose disk hangs has entries that it never sends, and
+// what is committed has to do. If another voter has more, that one is elected next.
+func (t *transferer) awaitLog(l *leadership, id string) bool {
+	n, net := t.node, t.peers.net
 	timeout := t.timeout(id)
-	last, next := l.transfer.latest.Load(), &transferee{id, time.Now().Add(2 * timeout)}
-	if l.transfer.to() != "" || !l.transfer.latest.CompareAndSwap(last, next) {
-		return false
+	if t.health.overdueWrite() >= n.cfg.Election { // only what is in flight may still arrive
+		timeout = 2*(net.RoundTrip(id)+t.health.roster.get(id).lastAnswer().write) + slowWrite
 	}
-	t.node.timer.setForTransfer(timeout)
-	t.node.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(id))
-	return true
+	ctx, cancel := context.WithTimeout(l.ctx, min(timeout, t.timeout(id)))
+	defer cancel()
+	for complete := false; ctx.Err() == nil; wait.Sleep(ctx, time.Millisecond) {
+		complete = complete || l.transfer.proposing.Load() == 0 && net.AwaitRaft(ctx) == nil
+		if complete && net.Matched(id) >= n.raft.LastIndex() {
+			return true
+		}
+	}
+	return l.current() && t.health.writeTime() >= slowWrite && net.Matched(id) >= n.raft.CommitIndex()
 }
 
-// timeout returns how long raft gets for each half of a transfer.
+// admitVote spares a leader with a slow disk its vote, if the transferee wins without it.
+// The member applies nothing until it has stored the next term, so each write brings it
+// closer to losing its sessions.
+func (t *transferer) admitVote(q *raft.RequestVoteRequest) error {
+	n, l := t.node, t.node.leadership.Load()
+	if l != nil && l.transfer.current.Load() != nil && t.health.overdueWrite() > 0 {
+		n.store.FlushedContext(l.ctx, n.raft.LastIndex()) // a vote would wait for this too
+		if _, _, term := t.peers.net.Leader(); term >= q.Term {
+			return errors.New("the election is over")
+		}
+	}
+	return nil
+}
+
+// timeout returns how long each step of a transfer may take. Writes wait meanwhile.
 func (t *transferer) timeout(id string) time.Duration {
-	return max(t.node.cfg.Election, t.linkAllowance(id))
-}
-
-// linkAllowance returns how long a step of a transfer may take on the link to a
-// member. That is several round trips: for entries in flight, for the rest, and for
-// a probe or the request to campaign.
-func (t *transferer) linkAllowance(id string) time.Duration {
-	if id == "" {
-		return 0
-	}
-	return 4 * t.peers.net.RoundTrip(id)
+	write := min(t.health.roster.get(id).lastAnswer().write, t.health.writeTime())
+	return max(t.node.cfg.Election, t.peers.linkAllowance(id), writesPerVote*write)
 }
 
 // transfer makes another voter the leader, the best one if id is "". It returns
@@ -86,16 +112,28 @@ func (t *transferer) transfer(ctx context.Context, l *leadership, id string) err
 	if err != nil {
 		return err
 	}
-	if !t.begin(l, to) && id != "" && l.transfer.to() != id {
+	if running := l.transfer.current.Load(); running != nil && id == "" {
+		to = running.id
+	}
+	return t.handTo(ctx, l, to)
+}
+
+// handTo is transfer for a voter that was found fit.
+func (t *transferer) handTo(ctx context.Context, l *leadership, id string) error {
+	running := t.begin(l, id)
+	if running.id != id {
 		return fmt.Errorf("%w: leadership is being transferred to another member", state.ErrUnavailable)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*t.timeout(to))
-	defer cancel()
 	select {
+	case <-running.over:
 	case <-l.ctx.Done():
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %q did not take over leadership", state.ErrUnavailable, to)
 	}
+	if l.ctx.Err() == nil {
+		return fmt.Errorf("%w: %q did not take over leadership", state.ErrUnavailable, id)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*t.timeout(id))
+	defer cancel()
 	for { // the caller's next request needs the new leader
 		info, changed := t.roles.Watch()
 		if info.Role == RoleStopped || info.Leader != "" && info.Leader != t.node.cfg.ID {
@@ -120,7 +158,7 @@ func (t *transferer) stepDown(ctx context.Context, l *leadership) error {
 // choose waits until the voter of that id can take over, or any voter if id is "".
 // It prefers the longest log, and a voter that is neither stopping nor busy.
 func (t *transferer) choose(ctx context.Context, id string) (string, error) {
-	catchUp, cancel := context.WithTimeout(ctx, max(catchUpTimeout, t.linkAllowance(id)))
+	catchUp, cancel := context.WithTimeout(ctx, max(catchUpTimeout, t.peers.linkAllowance(id)))
 	defer cancel()
 	for index := t.node.raft.LastIndex(); ; {
 		candidates := t.candidates()
@@ -169,16 +207,18 @@ func (t *transferer) candidates() []string {
 	return ids
 }
 
-// checkReady fails unless a member answers, has the log up to index, and lacks
+// checkReady fails unless a member works, has the log up to index, and lacks
 // little of the rest.
 func (t *transferer) checkReady(ctx context.Context, id string, index uint64) (serverStats, error) {
 	has, last := t.peers.net.Matched(id), t.node.raft.LastIndex()
 	if has < index || has+maxLag < last {
 		return serverStats{}, fmt.Errorf("%q has not caught up: it has %d of %d entries", id, has, last)
 	}
-	stats, err := t.health.probeWithin(ctx, id, max(pollTimeout, t.linkAllowance(id)))
+	stats, err := t.health.probe(ctx, id)
 	if err != nil {
 		err = fmt.Errorf("%q is unreachable: %w", id, err)
+	} else if !stats.works() {
+		err = fmt.Errorf("%q has a stalled disk, or is far behind", id)
 	}
 	return stats, err
 }

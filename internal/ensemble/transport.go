@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -38,16 +39,16 @@ var _ raft.WithPreVote = (*transport)(nil) // raft would silently do without
 func (t *transport) AppendEntries(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
-	// A deposed leader's raft sends heartbeats for as long as its last request to
-	// that member waits for the disk. The member would vote for no one else.
+	// A deposed leader's raft goes on sending for as long as it waits for the disk. The
+	// receiver would vote for no one else.
+	if !t.node.leadsIn(args.Term) {
+		return errNotLeader
+	}
 	if args.PrevLogEntry == 0 && len(args.Entries) == 0 {
-		if !t.node.leadsIn(args.Term) {
-			return errNotLeader
-		}
 		return t.RaftTransport.AppendEntries(id, addr, args, resp)
 	}
 	t.batchDuringJoins(string(id), args)
-	t.addEntries(args)
+	t.addEntries(string(id), args)
 	t.withholdConfig(string(id), args)
 	began := time.Now()
 	err := t.RaftTransport.AppendEntries(id, addr, args, resp)
@@ -92,7 +93,7 @@ func (t *transport) batchDuringJoins(id string, args *raft.AppendEntriesRequest)
 // addEntries makes a request carry the whole of a round, once that has begun, and
 // nothing of the next. It also fills up the request of a member that is far
 // behind: that lacks thousands of entries, and most of them are small.
-func (t *transport) addEntries(args *raft.AppendEntriesRequest) {
+func (t *transport) addEntries(id string, args *raft.AppendEntriesRequest) {
 	if len(args.Entries) == 0 {
 		return
 	}
@@ -101,7 +102,11 @@ func (t *transport) addEntries(args *raft.AppendEntriesRequest) {
 	next := args.PrevLogEntry + uint64(len(args.Entries)) + 1
 	last, _ := t.node.store.LastIndex() // raft's own is set only after a round has begun
 	last = min(last, released)
-	for size := 0; next <= last && len(args.Entries) < 8*maxAppendEntries && size < 1<<20; next++ {
+	if next > last {
+		return
+	}
+	entries, bytes := t.appendLimits(id)
+	for size := 0; next <= last && len(args.Entries) < entries && size < bytes; next++ {
 		l := new(raft.Log)
 		// In a newer term the entry may be another leader's.
 		if t.node.store.GetLog(next, l) != nil || t.node.store.Term() != args.Term {
@@ -110,6 +115,25 @@ func (t *transport) addEntries(args *raft.AppendEntriesRequest) {
 		size += len(l.Data)
 		args.Entries = append(args.Entries, l)
 	}
+}
+
+const (
+	// maxAppendSmall is how many small entries a member with a fast disk gets at once.
+	maxAppendSmall = 8 * maxAppendEntries
+
+	// bulkWrite is the time for a write from which a disk may not keep up that way.
+	bulkWrite = 20 * time.Millisecond
+)
+
+// appendLimits returns how much a request to a member may carry. A slow disk pays for
+// each write and not for each byte, so it gets its whole backlog. Other members get
+// less, because theirs may be due to a narrow link.
+func (t *transport) appendLimits(id string) (entries, bytes int) {
+	stats := t.health.roster.get(id).lastAnswer()
+	if stats.write < bulkWrite {
+		return maxAppendSmall, 1 << 20
+	}
+	return int(cmp.Or(min(stats.maxEntries, raftnet.MaxEntries), oldMaxEntries)), raftnet.AppendTarget
 }
 
 // withholdConfig keeps an uncommitted configuration from members that have no

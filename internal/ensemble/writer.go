@@ -275,7 +275,7 @@ func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data 
 	if err := checkDrain(w.node.machine, &f); err != nil {
 		return err
 	}
-	var future raft.ApplyFuture
+	var future raft.Future
 	l.changes.forwarding.RLock()
 	if err = w.peers.checkStorage(from); err == nil {
 		future = w.appendBatch(l, data)
@@ -287,13 +287,13 @@ func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data 
 	return w.awaitApplied(ctx, future, len(data))
 }
 
-func (w *Writer) appendBatch(l *leadership, data []byte) raft.ApplyFuture {
+func (w *Writer) appendBatch(l *leadership, data []byte) raft.Future {
 	w.stats.Proposals.Add(int64(len(data)))
 	return l.append(data)
 }
 
 // awaitApplied waits until raft has applied a batch of size bytes, or rejected it.
-func (w *Writer) awaitApplied(ctx context.Context, future raft.ApplyFuture, size int) error {
+func (w *Writer) awaitApplied(ctx context.Context, future raft.Future, size int) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*proposer.Patience(size))
 	defer cancel()
 	began := time.Now()

@@ -27,7 +27,8 @@ type heartbeater struct {
 	clock    *hostclock.Clock
 	log      *slog.Logger
 	interval time.Duration // between heartbeats, unless a session needs them more often
-	clockSet logging.Limit // of the warning
+
+	clockSet, behind logging.Limit // of the warnings
 
 	wake        chan struct{} // capacity 1: the fields below have changed
 	clockJumped atomic.Bool   // a session has seen the wall clock jump since the last heartbeat
@@ -89,8 +90,12 @@ func (hb *heartbeater) run() {
 				s.withdrawLease()
 			}
 		}
+		lag := hb.ensemble.Leases.Lag(hb.ensemble.Life.Context())
+		if lag >= ensemble.MaxLag {
+			hb.sendClientsAway(sessions)
+		}
 		nextExpiry := expireLocal(sessions)
-		interval, ids, due := hb.selectDue(sessions, renewed)
+		interval, ids, due := hb.selectDue(sessions, renewed, lag)
 		if all {
 			forgetEnded(renewed, sessions)
 		}
@@ -118,6 +123,22 @@ func (hb *heartbeater) run() {
 	}
 }
 
+// sendClientsAway lets the clients of a member that is behind move on with their sessions.
+func (hb *heartbeater) sendClientsAway(sessions []*Session) {
+	if len(sessions) == 0 {
+		return
+	}
+	if quiet, ok := hb.behind.Allow(); ok {
+		hb.log.Warn("this member is behind: it renews no session and serves no client until it has caught up",
+			"more", quiet)
+	}
+	for _, s := range sessions {
+		if s.external && !s.ReadOnly {
+			s.withdrawLease()
+		}
+	}
+}
+
 // checkClocks lets each session look at the clocks, and reports whether the wall
 // clock has jumped since the last call.
 func (hb *heartbeater) checkClocks(sessions []*Session) (jumped bool) {
@@ -141,7 +162,7 @@ func (hb *heartbeater) checkClocks(sessions []*Session) (jumped bool) {
 // sessions: this member expires them, so the leader only has to confirm the
 // member.
 func (hb *heartbeater) selectDue(
-	all []*Session, renewed map[state.SessionID]time.Time,
+	all []*Session, renewed map[state.SessionID]time.Time, lag time.Duration,
 ) (interval time.Duration, ids []state.SessionID, due []*Session) {
 	interval = hb.interval
 	slices.SortFunc(all, func(a, b *Session) int { return cmp.Compare(a.ID, b.ID) })
@@ -150,7 +171,7 @@ func (hb *heartbeater) selectDue(
 			continue
 		}
 		interval = min(interval, s.renewInterval())
-		if s.Closing() {
+		if s.Closing() || s.lagsTooFar(lag) {
 			continue
 		}
 		if s.external {

@@ -113,6 +113,9 @@ func (m *Manager) Open(ctx context.Context, cfg session.Config) (*Session, error
 	if err != nil {
 		return nil, err
 	}
+	if err := m.admitClient(ctx, op, cfg); err != nil {
+		return nil, err
+	}
 	password := randomPassword()
 	q := state.Request{
 		Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids,
@@ -123,6 +126,15 @@ func (m *Manager) Open(ctx context.Context, cfg session.Config) (*Session, error
 		return nil, err
 	}
 	return m.host(op, credentials{out.ID, password, ids}, out.Zxid, cfg, sent)
+}
+
+// admitClient refuses a listener's client while this member is behind, so that it tries
+// the next member at once.
+func (m *Manager) admitClient(ctx context.Context, op string, cfg session.Config) error {
+	if cfg.External && m.Ensemble.Leases.Lag(ctx) >= ensemble.MaxLag {
+		return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: ensemble.ErrBehind}
+	}
+	return nil
 }
 
 func holderOf(cfg session.Config) state.Holder {
@@ -213,6 +225,9 @@ func (m *Manager) Attach(
 	}
 	cfg, ids, err := m.negotiate(op, cfg)
 	if err != nil {
+		return nil, err
+	}
+	if err := m.admitClient(ctx, op, cfg); err != nil {
 		return nil, err
 	}
 	// A password has 16 bytes. A longer one stays wrong when cut, and takes less of the log.

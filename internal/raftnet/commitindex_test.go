@@ -74,7 +74,7 @@ func TestReceiverCapsCommitIndex(t *testing.T) {
 	for _, entries := range [][]*raft.Log{nil, {{Index: 4, Term: 4}, {Index: 5, Term: 4}}} {
 		end := uint64(3 + len(entries))
 		req := &raft.AppendEntriesRequest{RPCHeader: header("a"), Term: 4, PrevLogEntry: 3, PrevLogTerm: 2, Entries: entries, LeaderCommitIndex: end}
-		b, _, err := appendAppendEntries(nil, req, appendTarget)
+		b, _, err := appendAppendEntries(nil, req, AppendTarget)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -46,6 +46,13 @@ func (n *Net) AbandonPreVote(ctx context.Context, precondition func() bool, term
 	return err
 }
 
+// AwaitRaft returns once raft's main goroutine has finished what it was doing. Raft
+// rejects a request of term 0, and changes nothing.
+func (n *Net) AwaitRaft(ctx context.Context) error {
+	_, err := n.deliverLocal(ctx, nil, &raft.AppendEntriesRequest{RPCHeader: localHeader})
+	return err
+}
+
 // Append makes this member's own raft append entries from the first index on,
 // as if the leader of term had sent them, if precondition is still true.
 func (n *Net) Append(ctx context.Context, precondition func() bool, term uint64, entries ...*raft.Log) error {

@@ -213,8 +213,8 @@ type Config struct {
 	// sent, none for the contents of a snapshot.
 	MaxFrame int
 
-	// Stalled reports that the disk does not respond, and that this member is to
-	// stand aside. Meanwhile the Net sends no AppendEntries or snapshot, neither
+	// Stalled reports that the disk has failed, or has hung for too long to wait
+	// for it. Meanwhile the Net sends no AppendEntries or snapshot, neither
 	// requests nor grants votes, and rejects TimeoutNow, so that the others elect
 	// a member that can write. Nil means never.
 	Stalled func() bool

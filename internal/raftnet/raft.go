@@ -117,6 +117,13 @@ func (t *RaftTransport) TimeoutNow(
 	return t.net.callRaft(id, addr, kindTimeoutNow, args.RPCHeader, args, resp)
 }
 
+// Campaign tells another member to take over from this one. It needs neither this
+// member's raft nor its disk.
+func (n *Net) Campaign(ctx context.Context, id string, addr raft.ServerAddress, timeout time.Duration) error {
+	args := &raft.TimeoutNowRequest{RPCHeader: localHeader}
+	return n.sendRaft(ctx, timeout, id, addr, kindTimeoutNow, args, new(raft.TimeoutNowResponse))
+}
+
 // InstallSnapshot sends a snapshot on a stream of its own. It fails as
 // AppendEntries does.
 func (t *RaftTransport) InstallSnapshot(
@@ -151,23 +158,25 @@ func (n *Net) callRaft(
 	if err := n.checkSender(header); err != nil {
 		return err
 	}
+	return n.sendRaft(context.Background(), n.shortTimeout(), string(id), addr, kind, args, resp)
+}
+
+func (n *Net) sendRaft(
+	ctx context.Context, timeout time.Duration, id string, addr raft.ServerAddress, kind byte, args, resp any,
+) error {
 	req, err := appendRequest(nil, args)
 	if err != nil {
 		return err
 	}
-	timeout := n.shortTimeout()
-	if kind == kindTimeoutNow { // the leader accepts no writes during a transfer
-		timeout = n.cfg.CallTimeout / 10
-	}
-	p := n.peer(string(id))
-	b, from, err := n.do(context.Background(), &p.raft, nil, timeout, kind, req, maxRaftResponse)
+	p := n.peer(id)
+	b, from, err := n.do(ctx, &p.raft, nil, timeout, kind, req, maxRaftResponse)
 	if err == nil {
 		err = p.checkStorage(addr, from)
 	}
 	if err != nil {
 		return fmt.Errorf("raftnet: ask %q: %w", id, err)
 	}
-	return decodeResponse(b, string(id), resp)
+	return decodeResponse(b, id, resp)
 }
 
 // checkSender checks that raft's header names this member, because the receiver
@@ -205,7 +214,7 @@ func (n *Net) startAppend(
 		return nil, err
 	}
 	buffer := appendBuffers.Get().(*[]byte)
-	req, count, err := appendAppendEntries((*buffer)[:0], args, appendTarget)
+	req, count, err := appendAppendEntries((*buffer)[:0], args, AppendTarget)
 	if err != nil {
 		return nil, err
 	}

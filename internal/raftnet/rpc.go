@@ -17,9 +17,13 @@ import (
 // candidate, which is the owner of the stream, and the indexes of entries,
 // which follow from the previous entry's.
 const (
+	// AppendTarget is up to how many bytes entries are sent together.
+	AppendTarget = 8 << 20
+
+	// MaxEntries bounds the entries of one request.
+	MaxEntries = 1 << 15
+
 	maxRaftFrame    = 64 << 20  // one entry must fit
-	appendTarget    = 8 << 20   // entries are sent together up to here
-	maxEntries      = 1024      // raft's own limit of MaxAppendEntries
 	minEntry        = 12        // bytes of an empty entry
 	maxConfig       = 128 << 10 // of a configuration: far more than 100 members with long names
 	maxRaftResponse = 64        // bytes of a response
@@ -124,7 +128,7 @@ func appendAppendEntries(b []byte, req *raft.AppendEntriesRequest, target int) (
 			return nil, 0, fmt.Errorf("raftnet: entry %d follows %d", e.Index, req.PrevLogEntry+uint64(i))
 		}
 		more := rest + len(e.Data) + len(e.Extensions)
-		if count == maxEntries || count > 0 && size+more > target {
+		if count == MaxEntries || count > 0 && size+more > target {
 			break
 		}
 		count++
@@ -161,7 +165,7 @@ func decodeAppendEntries(r *codec.Reader, a *raft.AppendEntriesRequest) error {
 		return r.Err()
 	case a.Term == 0:
 		return errors.New("no term")
-	case count > maxEntries, uint64(count) > math.MaxUint64-a.PrevLogEntry:
+	case count > MaxEntries, uint64(count) > math.MaxUint64-a.PrevLogEntry:
 		return fmt.Errorf("%d entries after %d", count, a.PrevLogEntry)
 	case a.PrevLogTerm > a.Term:
 		return fmt.Errorf("previous entry of term %d in term %d", a.PrevLogTerm, a.Term)

@@ -60,7 +60,7 @@ func requests() map[string]any {
 func encodeRequest(req any) (kind byte, b []byte, err error) {
 	switch req := req.(type) {
 	case *raft.AppendEntriesRequest:
-		b, _, err = appendAppendEntries(nil, req, appendTarget)
+		b, _, err = appendAppendEntries(nil, req, AppendTarget)
 		return kindAppendEntries, b, err
 	case *raft.RequestVoteRequest:
 		kind = kindRequestVote
@@ -194,7 +194,7 @@ func invalidAppends() map[string][]byte {
 	}
 	return map[string][]byte{
 		"no term":                fields(3, 0, 0, 0, 0, 0),
-		"too many entries":       append(fields(3, 1, 0, 0, 0, maxEntries+1), make([]byte, (maxEntries+1)*minEntry)...),
+		"too many entries":       append(fields(3, 1, 0, 0, 0, MaxEntries+1), make([]byte, (MaxEntries+1)*minEntry)...),
 		"announced entries":      fields(3, 1, 0, 0, 0, 1<<60),
 		"index overflows":        entry(fields(3, 1, math.MaxUint64, 1, 0, 1), 1, 0, nil),
 		"previous term is newer": fields(3, 1, 5, 2, 0, 0),
@@ -287,7 +287,7 @@ func TestAppendIsCutToSize(t *testing.T) {
 		t.Error("sent entries with a gap")
 	}
 	big := &raft.AppendEntriesRequest{RPCHeader: header("a"), Term: 1, Entries: []*raft.Log{{Index: 1, Term: 1, Data: make([]byte, maxRaftFrame)}}}
-	if _, _, err := appendAppendEntries(nil, big, appendTarget); !errors.Is(err, ErrTooLarge) {
+	if _, _, err := appendAppendEntries(nil, big, AppendTarget); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("huge entry: %v, want ErrTooLarge", err)
 	}
 }

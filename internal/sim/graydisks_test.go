@@ -62,9 +62,7 @@ func TestStalledLeaderHandsOver(t *testing.T) {
 				g.wantNamed(g.follower, g.leader, "disk")
 				sleep(g.ctx, 7*time.Second)
 				g.wantWrites(2*time.Second, g.leader)
-				if !blockRaft {
-					g.wantLocks(g.all()...)
-				}
+				g.wantLocks(g.follower, g.other)
 			})
 		})
 	}
@@ -310,7 +308,7 @@ func TestSlowLeaderMindsCutLinks(t *testing.T) {
 				g.t.Errorf("%q leads, want member %d or %d", got, others[2], others[3])
 			}
 			sleep(g.ctx, 12*time.Second)
-			g.wantLocks(g.all()...)
+			g.wantLocks(others...)
 		})
 	})
 }

@@ -39,14 +39,14 @@ func Depart(servers []Server, d Departure, want int) Action {
 	if staying == 0 {
 		return Action{Kind: Wait}
 	}
-	// Silent voters go first, because each change needs a quorum of answers.
+	// Voters that do not work go first, because each change needs a quorum.
 	var goFirst []func(Server) bool
 	if d.mayKeepVote(servers) { // one vote too many: take it from a member that has left
-		goFirst = append(goFirst, func(s Server) bool { return s.gone() && !s.Responsive })
+		goFirst = append(goFirst, func(s Server) bool { return s.gone() && !s.works() })
 	}
 	if staying <= (voters-1)/2 {
 		goFirst = append(goFirst,
-			func(s Server) bool { return !s.Responsive },
+			func(s Server) bool { return !s.works() },
 			func(s Server) bool { return s.Stopping })
 	}
 	for _, goes := range goFirst {

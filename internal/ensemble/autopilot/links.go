@@ -8,10 +8,6 @@ import (
 	"time"
 )
 
-// A session on a member depends on that member's link to the leader, and every
-// write on the leader's links to a quorum. So a leader hands over to a voter that
-// reaches more members, or reaches a quorum much sooner (D62).
-
 const (
 	// SlowTrip is the round trip from which a link is slow.
 	SlowTrip = 200 * time.Millisecond
@@ -28,26 +24,20 @@ const (
 // Trips has the round trips from one member to those others that it reaches.
 type Trips map[string]time.Duration
 
-// TripHistory smooths the round trips of a leader's polls. The zero value is ready
-// to use, by one goroutine at a time.
-type TripHistory struct {
-	recent map[string][tripSamples]time.Duration
-	polls  int
+// TripHistory has the round trips of the last polls of one member.
+type TripHistory [tripSamples]time.Duration
+
+// Add takes the round trip of a poll.
+func (h *TripHistory) Add(trip time.Duration) {
+	copy(h[1:], h[:])
+	h[0] = trip
 }
 
-// Add takes a poll, and returns the medians for the members in it.
-func (h *TripHistory) Add(poll Trips) Trips {
-	recent, medians := map[string][tripSamples]time.Duration{}, Trips{}
-	for id, trip := range poll {
-		samples := h.recent[id]
-		samples[h.polls%tripSamples] = trip
-		recent[id] = samples
-		slices.Sort(samples[:])
-		medians[id] = samples[tripSamples/2]
-	}
-	h.recent = recent
-	h.polls++
-	return medians
+// Median is 0 until there have been three polls.
+func (h *TripHistory) Median() time.Duration {
+	sorted := *h
+	slices.Sort(sorted[:])
+	return sorted[tripSamples/2]
 }
 
 // Reaches reports whether a member has answered.
@@ -78,32 +68,6 @@ func (t Trips) FarFromQuorum(voters []string) bool {
 	return ok && trip >= farQuorum
 }
 
-// ReachesAsMany reports whether a voter with these trips would leave out no more
-// members than the leader does, and no more voters.
-func (t Trips) ReachesAsMany(leader Trips, voters []string) bool {
-	return len(t) >= len(leader) && t.count(voters) >= leader.count(voters)
-}
-
-// ReachesMore reports whether a voter with these trips would leave out fewer members.
-func (t Trips) ReachesMore(leader Trips, voters []string) bool {
-	return t.ReachesAsMany(leader, voters) && len(t) > len(leader)
-}
-
-// MuchCloser reports whether a voter with these trips would commit much sooner.
-func (t Trips) MuchCloser(leader Trips, voters []string) bool {
-	own, ok := t.ToQuorum(voters)
-	leaders, _ := leader.ToQuorum(voters)
-	return ok && t.ReachesAsMany(leader, voters) && slowFactor*own < leaders
-}
-
-// CostsLess reports whether the links of a voter with these trips would add much less
-// to a write than the leader's disk does.
-func (t Trips) CostsLess(disk time.Duration, leader Trips, voters []string) bool {
-	own, _ := t.ToQuorum(voters)
-	leaders, _ := leader.ToQuorum(voters)
-	return slowFactor*(own-leaders) < disk
-}
-
 // SlowLinks returns the members to blame for the leader's slow round trips. If all
 // of several are slow, that is the leader.
 func (t Trips) SlowLinks(leader string) Trips {
@@ -114,23 +78,3 @@ func (t Trips) SlowLinks(leader string) Trips {
 	}
 	return slow
 }
-
-func (t Trips) count(ids []string) (reached int) {
-	for _, id := range ids {
-		if t.Reaches(id) {
-			reached++
-		}
-	}
-	return reached
-}
-
-// LinkTransfers spaces out the transfers that links cause. The member that takes
-// over waits too, so a flapping link does not pass leadership round. The zero value
-// is ready to use, by one goroutine at a time.
-type LinkTransfers struct{ rest cooldown }
-
-// Allowed reports whether the leader may hand over.
-func (l *LinkTransfers) Allowed(now time.Time) bool { return l.rest.over(now) }
-
-// Happened notes that this member has handed over, or taken over.
-func (l *LinkTransfers) Happened(now time.Time) { l.rest.begin(now, time.Minute, time.Hour) }

@@ -3,7 +3,7 @@
 package autopilot
 
 // Plan returns the next change that brings the ensemble to want voters that
-// answer (D38).
+// work (D38).
 //
 // It demotes a lost voter before it promotes an observer. In the other order the
 // ensemble would stop if the new voter failed at once. If no observer can take

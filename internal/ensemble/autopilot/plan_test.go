@@ -65,12 +65,12 @@ func TestPlanSpreadsVotesOverZones(t *testing.T) {
 // fleet polls members that have one letter each. a leads.
 type fleet struct {
 	now     time.Time
-	health  *Health
+	health  map[string]Contact
 	servers []Server
 }
 
 func newFleet(voters, observers string) *fleet {
-	f := &fleet{now: time.Unix(1000, 0), health: NewHealth(nil)}
+	f := &fleet{now: time.Unix(1000, 0), health: map[string]Contact{}}
 	for _, id := range voters + observers {
 		f.servers = append(f.servers, Server{ID: string(id), Voter: strings.ContainsRune(voters, id)})
 	}
@@ -81,7 +81,9 @@ func newFleet(voters, observers string) *fleet {
 func (f *fleet) poll(want int, report func(id string) *Report) string {
 	f.now = f.now.Add(pollEvery)
 	for i, was := range f.servers {
-		s := f.health.Record(f.now, was.ID, report(was.ID))
+		c := f.health[was.ID]
+		s := c.Record(f.now, was.ID, report(was.ID))
+		f.health[was.ID] = c
 		s.Voter, s.Leader, s.CaughtUp = was.Voter, s.ID == "a", true
 		f.servers[i] = s
 	}

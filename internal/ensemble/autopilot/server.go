@@ -12,19 +12,23 @@ type Server struct {
 	Leader bool
 
 	Responsive bool // it has answered the latest health poll
+	Ill        bool // it has said that it does not work
 	CaughtUp   bool // it has nearly all of the leader's log
 	Ineligible bool // it has said that it takes no vote
 	Stopping   bool // it is shutting down
 
 	Silent time.Duration // since its last answer
-	Stable time.Duration // for which it has answered without a break
+	Stable time.Duration // for which it has worked without a break
+	IllFor time.Duration
 }
 
-// gone reports whether a member has shut down, or has not answered for long.
-func (s Server) gone() bool { return s.Silent >= DemoteAfter }
+// gone reports whether a member has shut down, or has not worked for long.
+func (s Server) gone() bool { return max(s.Silent, s.IllFor) >= DemoteAfter }
+
+func (s Server) works() bool { return s.Responsive && !s.Ill }
 
 // staying reports whether the ensemble can count on a member.
-func (s Server) staying() bool { return s.Responsive && !s.Stopping }
+func (s Server) staying() bool { return s.works() && !s.Stopping }
 
 // promotable reports whether an observer could vote at once.
 func (s Server) promotable() bool { return !s.Voter && s.staying() && s.CaughtUp && !s.Ineligible }

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// recoverTimeout is a little longer than Member.RecoverQuorum takes at most.
-const recoverTimeout = 40 * time.Second
+// recoverTimeout outlasts Member.RecoverQuorum, also on disks that take seconds for a write.
+const recoverTimeout = 5 * time.Minute
 
 // recoveryRequest and recovery are the bodies of the route recover-quorum.
 type recoveryRequest struct {
@@ -57,7 +57,8 @@ func (g *ensembleCommands) recoverQuorumCommand(stdin *input) *cobra.Command {
 			"It shows which members do not answer and which writes may be lost, and asks you to confirm that. Make\n" +
 			"sure first that those members have stopped. In a script, confirm by naming them with --lost.\n" +
 			"\n" +
-			"To undo a mistaken recovery, stop the recovered members, and run it on one that was left behind.",
+			"To undo a mistaken recovery, stop the recovered members, move their directories away,\n" +
+			"and run it on one that was left behind.",
 		Example: "  zkctl recover-quorum --dry-run http://127.0.0.1:8080\n" +
 			"  zkctl recover-quorum --lost a,b http://127.0.0.1:8080",
 		Args: arguments(1, 1),

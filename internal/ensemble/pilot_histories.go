@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
@@ -42,8 +41,8 @@ const twoEnsembles = "there are two ensembles: stop the members of the one to di
 const whichToKeep = "each has writes that the other lacks, and the smaller one may have the data that you want, " +
 	"so back up both first"
 
-// watchSplitBrain looks for other ensembles until the leadership ends.
-func (p *pilot) watchSplitBrain(l *leadership) {
+// watchHistories looks for other ensembles and generations until the leadership ends.
+func (p *pilot) watchHistories(l *leadership) {
 	outnumberedAt := time.Now() // an earlier leader may have found that just now
 	for {
 		members, sizes := p.probeEnsembles(l)
@@ -77,51 +76,29 @@ func (p *pilot) watchSplitBrain(l *leadership) {
 func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int) {
 	ctx, cancel := context.WithTimeout(l.ctx, 5*time.Second)
 	defer cancel()
-	cfg := p.node.cfg
-	var given []string // by the operator, so whatever runs there counts
-	if cfg.Discover != nil {
-		given, _ = cfg.Discover(ctx) // if it fails, the next round tries again
-	}
-	for _, peer := range cfg.Peers {
-		given = append(given, peer.Addr)
-	}
-	given = slices.Concat(given, cfg.Join)
-	addrs := slices.Concat(given, p.health.strangers.list())
-	if cfg.Discover == nil { // which finds a member that has bootstrapped anew, if it runs
-		for _, id := range p.peers.others() {
-			addrs = append(addrs, p.peers.lastAddr(id))
-		}
+	cfg, at := p.node.cfg, p.peers.addresses(ctx)
+	if cfg.Discover != nil { // it finds a member that has bootstrapped anew, if that runs
+		at.members = nil
 	}
 	own, seen := []string{cfg.Advertise}, map[string]bool{p.node.store.StorageID: true}
-	for id := range *l.lastPoll.Load() {
+	for id := range p.health.roster.answers() {
 		own, seen[p.peers.storageOf(id)] = append(own, p.peers.lastAddr(id)), true
 	}
 	members, sizes = map[string][]string{p.peers.cluster(): slices.Clone(own)}, map[string]int{}
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	for _, addr := range union(addrs) {
-		if addr == "" || slices.Contains(own, addr) {
-			continue
+	for addr, s := range p.peers.search(ctx, without(append(at.all(), p.health.strangers.list()...), own)) {
+		cluster := s.who.Cluster
+		listed := p.lists(s.who.ID) || slices.Contains(cfg.Join, addr)
+		if listed && cluster != "" {
+			p.rivals.add(cluster)
 		}
-		all.Go(func() {
-			who, err := p.peers.hello(ctx, addr) // it also finds a later generation
-			rival := readRival(err)
-			listed := p.lists(who.ID) || slices.Contains(cfg.Join, addr)
-			if listed && who.Cluster != "" {
-				p.rivals.add(who.Cluster)
-			}
-			related := listed || rival.listsCaller
-			mu.Lock()
-			defer mu.Unlock()
-			if related {
-				sizes[who.Cluster] = max(sizes[who.Cluster], rival.running)
-			}
-			if who.Cluster != "" && !seen[who.Storage] && (related || slices.Contains(given, addr)) {
-				members[who.Cluster], seen[who.Storage] = append(members[who.Cluster], addr), true
-			}
-		})
+		related := listed || s.rival.listsCaller
+		if related {
+			sizes[cluster] = max(sizes[cluster], s.rival.running)
+		}
+		if cluster != "" && !seen[s.who.Storage] && (related || slices.Contains(at.given, addr)) {
+			members[cluster], seen[s.who.Storage] = append(members[cluster], addr), true
+		}
 	}
-	all.Wait()
 	return members, sizes
 }
 
@@ -129,4 +106,19 @@ func logSplitBrain(log *slog.Logger, limit *logging.Limit, members map[string][]
 	if more, ok := limit.Allow(); ok {
 		log.Error(twoEnsembles, "members", members, "advice", whichToKeep, "more", more)
 	}
+}
+
+// checkNotReplaced runs before a leader serves. One that was elected right after its
+// start may have missed a recovery while it was down. checkNotLeftBehind comes too
+// late for a lone voter, and does not ask those that its own recovery has left out.
+func (p *pilot) checkNotReplaced(l *leadership) {
+	n := p.node
+	lone := len(n.voters()) == 1 && len(p.peers.others()) > 0
+	if n.cfg.Transport == nil || n.applied.Load() > n.lastAtStart || !lone && n.generation() == 0 {
+		return
+	}
+	n.hadLeader.Store(true) // so another ensemble at one of the addresses does not stop it
+	ctx, cancel := context.WithTimeout(l.ctx, n.cfg.Election/2)
+	defer cancel()
+	p.peers.search(ctx, p.peers.addresses(ctx).all())
 }

@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -68,4 +69,27 @@ func TestBusyLeaderStays(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestBusyLeaderPassesOverASlowDisk(t *testing.T) {
+	var delay atomic.Int64
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, _, c *member) {
+		time.Sleep(5 * time.Second)
+		term := a.Roles.Role().Term
+		if err := a.write(ctx, "/x"); err != nil {
+			t.Fatal(err)
+		}
+		delay.Store(int64(4 * autopilot.BusyDelay))
+		time.Sleep(5 * time.Second)
+		if got := c.Roles.Role(); got.Role != RoleLeader || got.Term != term+1 {
+			t.Errorf("the healthy voter is %+v, want the leader of term %d", got, term+1)
+		}
+	}, func(p *plan) {
+		switch p.ID {
+		case "a":
+			p.Yield = func() { time.Sleep(time.Duration(delay.Load())) }
+		case "b":
+			p.disk = newSlowDisk(time.Second)
+		}
+	})
 }

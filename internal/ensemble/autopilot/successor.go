@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autopilot
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+const (
+	// BusyDelay is how long a runnable goroutine waits on a busy host.
+	BusyDelay = 50 * time.Millisecond
+
+	slowFactor = 3                    // by which a successor has to be faster
+	slowMargin = 5 * time.Millisecond // by which its disk has to be faster too
+
+	// maxSearched is up to how many voters a survey tries all majorities.
+	maxSearched = 9
+)
+
+// Candidate is what a survey has found out about one voter.
+type Candidate struct {
+	ID    string
+	Trips Trips
+	Write time.Duration // of its disk; 0 if unknown
+	Delay time.Duration // for which its goroutines wait for a processor
+	Fit   bool          // it works, has caught up, and is not stopping
+}
+
+// FasterDisk reports whether c's disk is much faster than the leader's, or may be.
+func (c Candidate) FasterDisk(leader Candidate) bool {
+	return leader.Write > max(slowFactor*c.Write, c.Write+slowMargin)
+}
+
+// LessBusy reports whether c's host is much less busy than the leader's.
+func (c Candidate) LessBusy(leader Candidate) bool {
+	return c.Delay < BusyDelay && slowFactor*c.Delay < leader.Delay
+}
+
+func (c Candidate) serves(id string) bool { return id == c.ID || c.Trips.Reaches(id) }
+
+// Survey has the facts from which a leader chooses its successor.
+type Survey struct {
+	Voters  []string
+	Leader  Candidate
+	Others  []Candidate // the voters that have answered
+	Lost    []string    // members that the leader has missed for long
+	Stalled []string    // members whose disks hang, so that no leader is of use to them
+	Tardy   []string    // voters whose disks have not taken a write in time
+}
+
+// Successor returns the best voter that would end a trouble, or "". Unless the
+// leader is stalled, that voter has a better score, or the same and a lower cost. So
+// leadership cannot go round while the faults stand still.
+func (s *Survey) Successor(t Trouble) (id string) {
+	healthy := s.healthyVoters()
+	serves := func(a, b Candidate) int { return slices.Compare(s.score(a, healthy), s.score(b, healthy)) }
+	var best Candidate
+	for _, c := range s.Others {
+		if !c.Fit || !s.canWin(c, t) || !s.ends(t, c, serves(c, s.Leader)) {
+			continue
+		}
+		if best.ID == "" || cmp.Or(serves(c, best), cmp.Compare(s.cost(best), s.cost(c))) > 0 {
+			best = c
+		}
+	}
+	return best.ID
+}
+
+// Replaceable reports whether the other voters could do without the leader's disk.
+func (s *Survey) Replaceable() bool {
+	return slices.ContainsFunc(s.Others, func(c Candidate) bool { return s.canWin(c, StalledDisk) })
+}
+
+// ends reports whether c would end a trouble. more compares its score with the leader's.
+func (s *Survey) ends(t Trouble, c Candidate, more int) bool {
+	better := more >= 0 && s.cost(c) < s.cost(s.Leader)
+	switch t {
+	case StalledDisk:
+		return true
+	case SlowDisk:
+		return better && c.FasterDisk(s.Leader)
+	case BusyHost:
+		return better && c.LessBusy(s.Leader)
+	case SlowLinks:
+		return better && s.Leader.Trips.FarFromQuorum(s.Voters) && slowFactor*s.toQuorum(c) < s.toQuorum(s.Leader)
+	}
+	return more > 0 && slices.ContainsFunc(s.Lost, func(id string) bool {
+		return slices.Contains(s.Voters, id) == (t == CutVoter) && c.serves(id) && !s.Leader.serves(id)
+	})
+}
+
+// canWin reports whether c reaches a quorum whose disks take a vote. If every quorum
+// needs a disk that is the trouble, a transfer would only add an election.
+func (s *Survey) canWin(c Candidate, t Trouble) bool {
+	votes := slices.DeleteFunc(slices.Clone(s.Voters), func(id string) bool {
+		unable := slices.Contains(s.Stalled, id) || slices.Contains(s.Tardy, id)
+		return unable || !c.serves(id) || id == s.Leader.ID && t.OfDisk()
+	})
+	return len(votes) > len(s.Voters)/2 && slices.Contains(votes, c.ID)
+}
+
+// score counts whom c would serve as the leader: the healthy voters, the other voters
+// and the observers. Scores compare in that order.
+func (s *Survey) score(c Candidate, healthy map[string]bool) []int {
+	score := make([]int, 3)
+	for _, id := range slices.AppendSeq([]string{c.ID}, maps.Keys(c.Trips)) {
+		switch {
+		case slices.Contains(s.Stalled, id):
+		case healthy[id]:
+			score[0]++
+		case slices.Contains(s.Voters, id):
+			score[1]++
+		default:
+			score[2]++
+		}
+	}
+	return score
+}
+
+// cost is how long a write would take under c.
+func (s *Survey) cost(c Candidate) time.Duration { return s.toQuorum(c) + c.Write + c.Delay }
+
+func (s *Survey) toQuorum(c Candidate) time.Duration {
+	if trip, ok := c.Trips.ToQuorum(s.Voters); ok {
+		return trip
+	}
+	return time.Hour
+}
+
+// healthyVoters returns those that belong to a majority with good links between all
+// its members. Counting voters is not enough: a leader that reaches an ill one in
+// place of a healthy one would stay.
+func (s *Survey) healthyVoters() map[string]bool {
+	healthy := map[string]bool{}
+	if len(s.Voters) > maxSearched {
+		return healthy
+	}
+	for set := range uint(1) << len(s.Voters) {
+		var ids []string
+		for i, id := range s.Voters {
+			if set>>i&1 == 1 && !slices.Contains(s.Stalled, id) {
+				ids = append(ids, id)
+			}
+		}
+		if len(ids) > len(s.Voters)/2 && s.connected(ids) {
+			for _, id := range ids {
+				healthy[id] = true
+			}
+		}
+	}
+	return healthy
+}
+
+// connected reports whether none of some voters has a bad link to another. A link
+// between two that have not answered counts as good.
+func (s *Survey) connected(ids []string) bool {
+	for _, c := range append([]Candidate{s.Leader}, s.Others...) {
+		bad := func(id string) bool { return !c.serves(id) || c.Trips[id] >= SlowTrip }
+		if slices.Contains(ids, c.ID) && slices.ContainsFunc(ids, bad) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autopilot
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// topology has members whose ids are single letters. A link is the ids of its ends.
+type topology struct {
+	voters, observers string
+	cut, far          string // links, with spaces between them
+	stalled, tardy    string
+	writes, delays    map[string]time.Duration
+}
+
+func (w topology) candidate(id string) Candidate {
+	c := Candidate{ID: id, Trips: Trips{}, Write: w.writes[id], Delay: w.delays[id], Fit: true}
+	for other := range strings.SplitSeq(w.voters+w.observers, "") {
+		switch link := min(id, other) + max(id, other); {
+		case other == id || strings.Contains(w.cut, link):
+		case strings.Contains(w.far, link):
+			c.Trips[other] = 400 * time.Millisecond
+		default:
+			c.Trips[other] = time.Millisecond
+		}
+	}
+	return c
+}
+
+func (w topology) survey(leader string) *Survey {
+	s := &Survey{
+		Voters: strings.Split(w.voters, ""), Leader: w.candidate(leader),
+		Stalled: strings.Split(w.stalled, ""), Tardy: strings.Split(w.tardy, ""),
+	}
+	for id := range strings.SplitSeq(w.voters+w.observers, "") {
+		if !s.Leader.serves(id) {
+			s.Lost = append(s.Lost, id)
+		} else if id != leader && slices.Contains(s.Voters, id) {
+			s.Others = append(s.Others, w.candidate(id))
+		}
+	}
+	return s
+}
+
+func TestSuccessor(t *testing.T) {
+	const ms = time.Millisecond
+	type of = map[string]time.Duration
+	for name, row := range map[string]struct {
+		trouble Trouble
+		topology
+		want string
+	}{
+		"one more voter":                 {CutVoter, topology{cut: "ac"}, "b"},
+		"a voter that is down":           {CutVoter, topology{cut: "ac bc"}, ""},
+		"one more observer":              {CutObserver, topology{observers: "o", cut: "ao bo"}, "c"},
+		"a stalled observer":             {CutObserver, topology{observers: "o", cut: "ao", stalled: "o"}, ""},
+		"two observers for a voter":      {CutObserver, topology{observers: "op", cut: "ao ap bc"}, ""},
+		"a voter for two observers":      {CutVoter, topology{observers: "op", cut: "ac bo bp"}, "b"},
+		"a healthy voter for an ill one": {CutVoter, topology{voters: "abcde", cut: "ad be ce de"}, "b"},
+		"closer to a quorum":             {SlowLinks, topology{far: "ab ac"}, "b"},
+		"closer to an observer only":     {SlowLinks, topology{observers: "o", far: "ab ac bc ao"}, ""},
+		"closer, but misses one":         {SlowLinks, topology{observers: "o", far: "ab ac", cut: "bo co"}, ""},
+		"closer, with a slower disk":     {SlowLinks, topology{far: "ab ac", writes: of{"b": 500 * ms, "c": 500 * ms}}, ""},
+		"the fastest disk":               {SlowDisk, topology{writes: of{"a": 50 * ms, "b": 4 * ms, "c": 2 * ms}}, "c"},
+		"a third of the time":            {SlowDisk, topology{writes: of{"a": 30 * ms, "b": 10 * ms, "c": 10 * ms}}, ""},
+		"a difference of no matter":      {SlowDisk, topology{writes: of{"a": 5 * ms, "b": 1, "c": 1}}, ""},
+		"every quorum needs the disk":    {StalledDisk, topology{stalled: "a", tardy: "c"}, ""},
+		"stalled behind a cut link":      {StalledDisk, topology{observers: "o", stalled: "a", cut: "ac bo"}, "b"},
+		"idle, with a slow disk":         {BusyHost, topology{delays: of{"a": 200 * ms}, writes: of{"b": 1000 * ms}}, "c"},
+		"all are busy":                   {BusyHost, topology{delays: of{"a": 900 * ms, "b": BusyDelay, "c": BusyDelay}}, ""},
+	} {
+		row.voters = cmp.Or(row.voters, "abc")
+		if got := row.survey("a").Successor(row.trouble); got != row.want {
+			t.Errorf("%s: got %q, want %q", name, got, row.want)
+		}
+	}
+}
+
+// a, b and c are connected. However the links of the other two are cut, leadership
+// comes to rest at a voter that reaches those three (P20).
+func TestLeadershipSettlesWhereItServesTheHealthyMajority(t *testing.T) {
+	links := strings.Fields("ad ae bd be cd ce de")
+	for set := range 1 << len(links) {
+		w := topology{voters: "abcde"}
+		for i, link := range links {
+			w.cut += strings.Repeat(link+" ", set>>i&1)
+		}
+		for next := range strings.SplitSeq(w.voters, "") {
+			if len(w.candidate(next).Trips) < 2 {
+				continue // it has no quorum
+			}
+			var leaders []string
+			for ; next != "" && len(leaders) < 4; next = w.survey(next).Successor(CutVoter) {
+				leaders = append(leaders, next)
+			}
+			last := w.candidate(leaders[len(leaders)-1])
+			if len(leaders) > 3 || !last.serves("a") || !last.serves("b") || !last.serves("c") {
+				t.Errorf("without %s the leaders are %v, want at most three, of which the last reaches a, b and c", w.cut, leaders)
+			}
+		}
+	}
+}

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/wait"
+)
+
+const (
+	// maxLostAsked is how many lost observers a survey asks about, the latest first.
+	maxLostAsked = 8
+
+	// takeOverWithin is how soon after a survey a transfer counts as its result.
+	takeOverWithin = 10 * time.Second
+)
+
+// handoverWarnings are what the leader logs. Users search for their first words.
+var handoverWarnings = map[autopilot.Trouble]string{
+	autopilot.StalledDisk: "slow disk: transferring leadership to a member with a faster one",
+	autopilot.SlowDisk:    "slow disk: transferring leadership to a member with a faster one",
+	autopilot.CutVoter:    "cut link: transferring leadership to a voter that reaches more members",
+	autopilot.CutObserver: "cut link: transferring leadership to a voter that reaches more members",
+	autopilot.BusyHost:    "busy host: transferring leadership to a less busy member",
+	autopilot.SlowLinks:   "slow link: transferring leadership to a voter that is closer to the others",
+}
+
+// handover moves leadership away from a bad disk, host or link (D36). The leader
+// notices a trouble, surveys the voters, asks package autopilot, and transfers.
+//
+// Invariant: no step waits for the leader's disk, or for a commit. That is why it does
+// not run with the polls.
+type handover struct {
+	node      *node
+	peers     *peers
+	health    *health
+	transfers *transferer
+
+	rests    autopilot.Rests
+	surveyed atomic.Pointer[time.Time] // when a leader has last compared this member with itself
+}
+
+// run watches over a leadership from its election to its end.
+func (h *handover) run(l *leadership) {
+	var pace autopilot.Pace
+	var lost []string
+	var best autopilot.Trips // the leader's, in the surveys that confirm each other
+	for wait.Sleep(l.ctx, min(h.node.cfg.Heartbeat, time.Second)/4) {
+		known := lost
+		lost = h.lostMembers(l)
+		if len(without(lost, known)) > 0 {
+			pace.Reset(autopilot.CutVoter)
+			pace.Reset(autopilot.CutObserver)
+		}
+		due := pace.Due(time.Now(), h.troubles(lost))
+		if len(due) == 0 {
+			continue
+		}
+		s := h.survey(l, due, lost)
+		for id, trip := range s.Leader.Trips {
+			if pace.Confirming(autopilot.SlowLinks) && best.Reaches(id) {
+				s.Leader.Trips[id] = min(trip, best[id])
+			}
+		}
+		best = s.Leader.Trips
+		h.act(l, &pace, due, s)
+	}
+}
+
+// act hands over for the first trouble that a voter would end.
+func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trouble, s *autopilot.Survey) {
+	n := h.node
+	for _, t := range due {
+		id := s.Successor(t)
+		if !pace.Surveyed(time.Now(), t, id != "" && !h.waitsOut(t)) || l.ctx.Err() != nil {
+			continue
+		}
+		trip, _ := s.Leader.Trips.ToQuorum(s.Voters)
+		n.log.Warn(handoverWarnings[t], "write", s.Leader.Write, "to", id,
+			"delay", s.Leader.Delay, "round trip", trip, "unreached", h.health.roster.cut())
+		err := h.transfers.handTo(n.life.ctx, l, id)
+		if l.ctx.Err() != nil {
+			h.rests.Begin(time.Now(), t)
+			return
+		}
+		n.log.Warn("leadership transfer failed", "to", id, "err", err)
+		break
+	}
+	// A stalled leader that the others cannot replace stays, and renews their leases.
+	if due[0] == autopilot.StalledDisk && s.Replaceable() {
+		n.resign(l.term)
+	}
+}
+
+// waitsOut reports whether the leader puts up with a trouble, because it rests. A voter
+// must not wait that long: see lostMembers.
+func (h *handover) waitsOut(t autopilot.Trouble) bool {
+	return t != autopilot.CutVoter && h.rests.Resting(time.Now(), t)
+}
+
+// tookOver has this member rest as its predecessor does, so that a flapping link does
+// not pass leadership round.
+func (h *handover) tookOver() {
+	if at := h.surveyed.Swap(nil); at != nil && time.Since(*at) < takeOverWithin {
+		h.rests.Begin(time.Now(), autopilot.SlowLinks)
+	}
+}
+
+// troubles returns those that are worth a survey, judging by the last polls.
+func (h *handover) troubles(lost []string) (list []autopilot.Trouble) {
+	note := func(t autopilot.Trouble, present bool) {
+		if present {
+			list = append(list, t)
+		}
+	}
+	own, voters := h.own(), h.node.voters()
+	for _, id := range h.heardVoters() {
+		m := h.health.roster.get(id)
+		other := autopilot.Candidate{Write: m.lastAnswer().write, Delay: m.lastAnswer().delay}
+		note(autopilot.SlowDisk, other.FasterDisk(own))
+		note(autopilot.BusyHost, own.Delay >= autopilot.BusyDelay && other.LessBusy(own))
+		own.Trips[id] = m.trips.Median()
+	}
+	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))
+	list = slices.DeleteFunc(list, h.waitsOut) // a cut link is surveyed even so, because operators need to know
+	observers := len(without(lost, voters))
+	note(autopilot.StalledDisk, h.health.diskStalled())
+	note(autopilot.CutVoter, observers < len(lost))
+	note(autopilot.CutObserver, observers > 0)
+	return list
+}
+
+// own describes the leader, without its round trips.
+func (h *handover) own() autopilot.Candidate {
+	return autopilot.Candidate{
+		ID: h.node.cfg.ID, Trips: autopilot.Trips{},
+		Write: max(h.health.latency.median(), h.health.overdueWrite()), Delay: time.Duration(h.health.delay.Load()),
+	}
+}
+
+// lostMembers returns those that accept no heartbeats, or too few, the
+// latest first. During a rest a silence has to last longer than a flapping link's.
+func (h *handover) lostMembers(l *leadership) []string {
+	net, beat := h.peers.net, h.node.cfg.Heartbeat
+	if time.Since(l.began) < 2*beat {
+		return nil
+	}
+	resting := h.rests.Resting(time.Now(), autopilot.CutVoter)
+	lost := slices.DeleteFunc(h.members(), func(id string) bool {
+		heard := net.Heard(id)
+		mayFlap := resting && heard.After(l.began) && time.Since(heard) < beat*9/2
+		return h.serves(id) || mayFlap && !h.isFar(id)
+	})
+	slices.SortFunc(lost, func(a, b string) int { return net.Heard(b).Compare(net.Heard(a)) })
+	return lost
+}
+
+// members returns the others that should run. It goes by raft's configuration, because
+// the leader may not have applied any.
+func (h *handover) members() (ids []string) {
+	for _, s := range h.node.servers() {
+		id := string(s.ID)
+		if id != h.node.cfg.ID && (hasVote(s) || h.health.roster.get(id).departed == nil) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// isSilent reports whether a member has accepted no heartbeat for long.
+func (h *handover) isSilent(id string) bool {
+	return time.Since(h.peers.net.Heard(id)) >= 2*h.node.cfg.Heartbeat
+}
+
+// isFar reports whether a member hears its leader so seldom that it keeps giving up on it.
+func (h *handover) isFar(id string) bool { return h.peers.net.RoundTrip(id) >= h.node.cfg.Heartbeat }
+
+func (h *handover) serves(id string) bool { return !h.isSilent(id) && !h.isFar(id) }
+
+// heardVoters returns the other voters that are not silent.
+func (h *handover) heardVoters() []string {
+	return slices.DeleteFunc(h.node.voters(), func(id string) bool { return id == h.node.cfg.ID || h.isSilent(id) })
+}

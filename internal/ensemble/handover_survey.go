@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/state"
+)
+
+// reach is a voter's answer to a survey.
+type reach struct {
+	trips   autopilot.Trips // nil if the voter is of a release that cannot tell
+	stalled []string        // among those that it reaches
+	tardy   bool            // its disk has not taken a write in time
+	stats   serverStats
+}
+
+// survey finds out how well each voter would lead. The leader's links may be slow, and a
+// lease may have only 5 s left, so that takes one round trip.
+func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string) *autopilot.Survey {
+	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost}
+	observers := without(lost, s.Voters)
+	skipped := observers[min(len(observers), maxLostAsked):]
+	members, limit := without(h.members(), skipped), h.diskLimit(due)
+	onlyCuts := due[0] >= autopilot.CutVoter && due[len(due)-1] <= autopilot.CutObserver
+	if onlyCuts && len(members) > largeFleet && len(reachedBy(h.askVoters(l, without(lost, skipped), limit))) == 0 {
+		h.noteCut(lost, nil)
+		return s // they are down, so the voters need not dial the whole fleet
+	}
+	began := time.Now()
+	reaches := h.askVoters(l, members, limit)
+
+	// The leader tries those that it misses last, because a partition or a pause may just have ended.
+	suspects := slices.DeleteFunc(reachedBy(reaches), h.serves)
+	back, cut := gather(suspects, func(id string) (serverStats, error) {
+		return h.health.probeWithin(l.ctx, id, max(pollTimeout-time.Since(began), pollTimeout/4))
+	})
+	if l.ctx.Err() == nil {
+		h.noteCut(lost, slices.Collect(maps.Keys(cut)))
+	}
+	for id, stats := range back {
+		s.Leader.Trips[id] = stats.roundTrip
+	}
+	h.addLeader(s, members)
+	for _, id := range slices.Sorted(maps.Keys(reaches)) {
+		h.addVoter(s, id, reaches[id])
+	}
+	return s
+}
+
+// diskLimit returns how soon the voters' disks must take a write. Cloud volumes stall
+// together, and an election would then cost all locks.
+func (h *handover) diskLimit(due []autopilot.Trouble) time.Duration {
+	limit := writesPerVote * h.health.latency.median()
+	if slices.ContainsFunc(due, autopilot.Trouble.OfDisk) {
+		limit = h.own().Write / 3
+	}
+	return min(max(limit, pollTimeout), maxCheckTimeout)
+}
+
+func reachedBy(reaches map[string]reach) (ids []string) {
+	for _, r := range reaches {
+		ids = slices.AppendSeq(ids, maps.Keys(r.trips))
+	}
+	return union(ids)
+}
+
+// noteCut records which of the lost members are behind a cut link. A transfer gets
+// round such a link, but an operator still has to mend it.
+func (h *handover) noteCut(lost, cut []string) {
+	for _, id := range lost {
+		is := slices.Contains(cut, id) && h.isSilent(id)
+		h.health.roster.update(id, func(m *memberRecord) { m.cut = is })
+	}
+}
+
+// addLeader adds what the leader knows from its heartbeats and polls.
+func (h *handover) addLeader(s *autopilot.Survey, members []string) {
+	if h.health.diskStalled() {
+		s.Stalled = append(s.Stalled, s.Leader.ID)
+	}
+	for _, id := range members {
+		polled, heartbeat := h.health.roster.get(id).lastAnswer(), h.peers.net.RoundTrip(id)
+		if h.serves(id) {
+			s.Leader.Trips[id] = min(heartbeat, cmp.Or(polled.roundTrip, heartbeat))
+		}
+		if polled.stalled && !h.isSilent(id) {
+			s.Stalled = append(s.Stalled, id)
+		}
+	}
+}
+
+// addVoter adds a voter's answer. If that has no round trips, the leader's stand in.
+func (h *handover) addVoter(s *autopilot.Survey, id string, r reach) {
+	c := autopilot.Candidate{ID: id, Trips: r.trips, Write: r.stats.write, Delay: r.stats.delay}
+	if c.Trips == nil {
+		c.Trips = maps.Clone(s.Leader.Trips)
+		delete(c.Trips, id)
+	}
+	if s.Leader.Trips.Reaches(id) {
+		c.Trips[s.Leader.ID] = s.Leader.Trips[id]
+	}
+	c.Fit = r.stats.works() && !r.stats.stopping && h.peers.net.Matched(id)+maxAppendSmall >= h.node.raft.CommitIndex()
+	s.Others, s.Stalled = append(s.Others, c), append(s.Stalled, r.stalled...)
+	if r.tardy {
+		s.Tardy = append(s.Tardy, id)
+	}
+}
+
+// askVoters asks which of some members each voter reaches. It waits for far voters only
+// if there are no others.
+func (h *handover) askVoters(l *leadership, members []string, diskLimit time.Duration) map[string]reach {
+	voters := slices.DeleteFunc(h.heardVoters(), h.isFar)
+	if len(voters) == 0 {
+		voters = h.heardVoters()
+	}
+	answers, _ := gather(voters, func(id string) (reach, error) {
+		timeout := diskLimit + pollTimeout + h.peers.linkAllowance(id) + h.health.loadAllowance()
+		ctx, cancel := context.WithTimeout(l.ctx, timeout)
+		defer cancel()
+		return h.askVoter(ctx, id, members, diskLimit)
+	})
+	return answers
+}
+
+func (h *handover) askVoter(ctx context.Context, id string, members []string, diskLimit time.Duration) (reach, error) {
+	var answer reach
+	r, err := h.peers.call(ctx, id, kindReach, codec.AppendVarint(state.AppendIDs(nil, members), int64(diskLimit)))
+	if err == nil {
+		answer.trips = autopilot.Trips{}
+		for range r.Count(2) {
+			member := r.String()
+			answer.trips[member] = time.Duration(r.Varint())
+		}
+	} else if state.CodeOf(err) != state.ErrUnimplemented {
+		return answer, err
+	}
+	if r.Len() == 0 { // the voter is of 3c252d1d or earlier
+		answer.tardy = h.health.checkDisk(ctx, id, diskLimit) != nil
+		answer.stats, err = h.health.probe(ctx, id)
+		return answer, cmp.Or(r.Err(), err)
+	}
+	answer.stalled, answer.tardy = state.ReadIDs(&r), r.Bool()
+	answer.stats, err = readStats(r, nil)
+	return answer, err
+}
+
+// handleReach is a voter's side of askVoter.
+func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Reader) []byte {
+	asked, diskLimit := state.ReadIDs(r), time.Duration(0)
+	if r.Len() > 0 {
+		diskLimit = time.Duration(r.Varint())
+	}
+	switch {
+	case r.Err() != nil:
+		return response(state.ErrMarshalling, nil)
+	case !fromLeader:
+		return response(state.ErrUnavailable, nil)
+	}
+	if slices.Contains(asked, h.node.cfg.ID) {
+		h.surveyed.Store(new(time.Now()))
+	}
+	members := slices.DeleteFunc(h.members(), func(id string) bool { return !slices.Contains(asked, id) })
+	measured := make(chan map[string]serverStats, 1)
+	go func() { measured <- h.measure(ctx, members) }()
+	write, inTime := h.health.timeWrite(ctx, diskLimit)
+	answers, own := <-measured, h.health.own()
+	if write >= slowWrite { // the median of an idle disk is old
+		own.write = max(own.write, write)
+	}
+
+	var stalled []string
+	body := codec.AppendUvarint(nil, uint64(len(answers)))
+	for id, stats := range answers {
+		body = codec.AppendVarint(codec.AppendString(body, id), int64(stats.roundTrip))
+		if stats.stalled {
+			stalled = append(stalled, id)
+		}
+	}
+	return response(nil, appendStats(codec.AppendBool(state.AppendIDs(body, stalled), !inTime), own))
+}
+
+// measure probes members twice, because the first probe may have to dial.
+func (h *handover) measure(ctx context.Context, members []string) map[string]serverStats {
+	answers, _ := gather(members, func(id string) (serverStats, error) {
+		stats, err := h.health.probeWithin(ctx, id, pollTimeout)
+		if err == nil && stats.roundTrip < pollTimeout/2 { // a probe that times out costs its stream
+			if again, err := h.health.probeWithin(ctx, id, pollTimeout-stats.roundTrip); err == nil {
+				stats.roundTrip = min(stats.roundTrip, again.roundTrip)
+			}
+		}
+		return stats, err
+	})
+	return answers
+}

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// MaxLag is for how long a member that works may leave a committed write unapplied.
+const MaxLag = 5 * time.Second
+
+// ErrBehind is why a member that lags by more serves no client.
+var ErrBehind = errors.New("this member is behind: it does not apply what is committed")
+
+// backlog is the oldest write that a leader has told this member of, unless that is
+// applied. The zero value has none.
+type backlog struct {
+	mu    sync.Mutex // guards the fields below
+	zxid  state.Zxid
+	since time.Time
+}
+
+// owe notes that this member has to apply the writes up to a zxid. A lower zxid than
+// before lets it off the rest.
+func (n *node) owe(zxid state.Zxid) {
+	b, applied := &n.backlog, n.zxid()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.zxid <= applied {
+		b.zxid, b.since = zxid, time.Now()
+	}
+	b.zxid = min(b.zxid, zxid)
+}
+
+// lag returns for how long this member has known of a write, and not applied it.
+func (n *node) lag() time.Duration {
+	b, applied := &n.backlog, n.zxid()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.zxid <= applied {
+		return 0
+	}
+	return time.Since(b.since)
+}

@@ -1,0 +1,293 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// These are single situations of the kind that TestLastingFaults draws, and those that it
+// cannot draw because no majority is healthy.
+
+func (g *grayRun) lockOn(i int, path string, within time.Duration) (*recipes.Held, error) {
+	ctx, cancel := context.WithTimeout(g.ctx, within)
+	defer cancel()
+	return recipes.NewLock(g.Member(i), path).Acquire(ctx)
+}
+
+// load has a member write often, until stop is called.
+func (g *grayRun) load(i int, every time.Duration) (stop func()) {
+	s, err := g.Member(i).Session(g.ctx)
+	g.must(err)
+	return g.flap(every, 0, func() { s.Set(g.ctx, "/", nil, -1) }, func() {})
+}
+
+func (g *grayRun) votes(i int) bool {
+	list, err := g.Member(g.leader).Members(g.ctx)
+	g.must(err)
+	return slices.ContainsFunc(list, func(m zk.MemberInfo) bool { return m.Voter && m.ID == zktest.Name(i) })
+}
+
+func TestStalledWaiterBlocksNoLock(t *testing.T) {
+	runGray(t, grayShape{observers: testsize.Pick(0, 47), every: 5 * time.Second}, func(g *grayRun) {
+		path := fmt.Sprint("/lock", g.leader)
+		go g.lockOn(g.follower, path, time.Minute)
+		sleep(g.ctx, time.Second)
+		g.StallDisk(g.follower, time.Hour)
+		sleep(g.ctx, 5*time.Second)
+		g.must(g.locks[g.leader].Release(g.ctx))
+		_, err := g.lockOn(g.other, path, 18*time.Second)
+		g.must(err)
+		if g.locks[g.follower].Valid() {
+			g.t.Error("the stalled member has kept its own lock, want it lost")
+		}
+	})
+}
+
+func TestShortStallCostsNoLock(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.StallDisk(g.follower, 12*time.Second)
+		sleep(g.ctx, 20*time.Second)
+		g.wantLocks(g.all()...)
+	})
+}
+
+// The first member lacks writes that the others have committed, but holds up nobody.
+func TestDisksThatStallOneAfterTheOtherCostNoLock(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		client, err := g.Client(g.ctx, "client", g.follower)
+		g.must(err)
+		held, err := recipes.NewLock(client, "/client").Acquire(g.ctx)
+		g.must(err)
+		g.StallDisk(g.follower, time.Hour)
+		sleep(g.ctx, time.Second)
+		g.stallDisks(25 * time.Second)
+		sleep(g.ctx, 27*time.Second)
+		g.wantLocks(g.all()...)
+		if !held.Valid() {
+			g.t.Error("the client has lost its lock, and should have kept it")
+		}
+	})
+}
+
+func TestClientsLeaveAStalledMember(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		net, healthy := g.ClientNetwork(), zktest.Name(g.other)
+		net.Stall("client", healthy)
+		client, err := g.Client(g.ctx, "client", g.follower, g.other)
+		g.must(err)
+		s, err := client.Session(g.ctx)
+		g.must(err)
+		held, err := recipes.NewLock(s, "/client").Acquire(g.ctx)
+		g.must(err)
+		net.Heal()
+		net.Slow("client", healthy, 150*time.Millisecond)
+		g.StallDisk(g.follower, time.Hour)
+		sleep(g.ctx, time.Second)
+		ctx, cancel := context.WithTimeout(g.ctx, 9*time.Second)
+		defer cancel()
+		if _, err := s.Set(ctx, "/", nil, -1); err != nil || !held.Valid() {
+			g.t.Errorf("the client's write: %v; it has its lock: %v; want both within 10 s", err, held.Valid())
+		}
+	})
+}
+
+func withThreeVotes(observers int) grayShape {
+	return grayShape{observers: observers, every: time.Hour, configure: func(_ int, cfg *zk.Config) {
+		cfg.Voters, cfg.NonVoter = 3, false
+	}}
+}
+
+// The observer has nothing to write, and so does not know of its disk.
+func TestStalledObserverGetsNoVote(t *testing.T) {
+	runGray(t, withThreeVotes(2), func(g *grayRun) {
+		g.StallDisk(4, time.Hour)
+		g.must(g.Member(g.follower).Shutdown(g.ctx))
+		if g.votes(4) || !g.votes(3) {
+			g.t.Errorf("the stalled observer votes: %v, the healthy one: %v; want only the latter", g.votes(4), g.votes(3))
+		}
+	})
+}
+
+func TestStalledVoterIsReplaced(t *testing.T) {
+	runGray(t, withThreeVotes(1), func(g *grayRun) {
+		defer g.load(g.leader, 5*time.Second)()
+		g.StallDisk(g.follower, time.Hour)
+		sleep(g.ctx, 80*time.Second)
+		if g.votes(g.follower) || !g.votes(3) {
+			g.t.Errorf("the stalled voter votes: %v, the observer: %v; want only the latter", g.votes(g.follower), g.votes(3))
+		}
+	})
+}
+
+// Raft's own transfer would wait for the disk, and could refuse all writes afterwards.
+func TestStalledLeaderLeavesBehindACutLink(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.StallDisk(g.leader, 15*time.Second)
+		g.CutLink(g.leader, g.follower)
+		g.wantWrites(6*time.Second, g.follower)
+		g.wantLocks(g.follower, g.other)
+		g.Heal()
+		g.must(g.Member(g.other).TransferLeadership(g.ctx, zktest.Name(g.leader)))
+		g.wantWrites(time.Second, g.follower)
+	})
+}
+
+func TestLinkThatSlowsDownAndIsCutCostsNoLock(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.Network().Slow(zktest.Name(g.leader), zktest.Name(g.follower), 300*time.Millisecond)
+		sleep(g.ctx, 3*time.Second)
+		g.CutLink(g.leader, g.follower)
+		g.wantWrites(5*time.Second, g.follower)
+		g.wantLocks(g.all()...)
+	})
+}
+
+func TestRestKeepsNoVoterWaiting(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		for range 3 {
+			g.Heal()
+			g.CutLink(g.leads(), g.follower)
+			g.wantWrites(7*time.Second, g.follower)
+		}
+		g.wantLocks(g.all()...)
+	})
+}
+
+func TestRestBeginsOnlyWithATransfer(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.must(g.Crash(g.follower))
+		g.SlowDisk(g.leader, 300*time.Millisecond)
+		sleep(g.ctx, 10*time.Second)
+		g.must(g.Restart(g.ctx, g.follower))
+		sleep(g.ctx, 10*time.Second)
+		if g.leads() == g.leader {
+			g.t.Error("the slow member still leads 10 s after the follower's return")
+		}
+	})
+}
+
+// Each new leader gives all sessions a full timeout, so a lock of a dead member ends
+// only if leadership comes to rest. Here every healthy voter misses one ill voter.
+func TestLeadershipRestsBesideIllVoters(t *testing.T) {
+	for _, each := range []time.Duration{0, 8 * time.Second, time.Hour} {
+		runGray(t, grayShape{voters: 5, observers: 1, every: time.Second}, func(g *grayRun) {
+			others := g.except(g.leader)
+			for k, ill := range others[2:4] {
+				g.SlowDisk(ill, each)
+				g.CutLink(ill, others[k])
+			}
+			g.CutLink(g.leader, others[2])
+			g.must(g.Crash(5))
+			if _, err := g.lockOn(g.leader, "/lock5", 30*time.Second); err != nil {
+				g.t.Errorf("with disks of %v there were %d elections: %v; want the lock", each, g.terms(g.leader), err)
+			}
+		})
+	}
+}
+
+func TestSlowVoterHasNoBacklogAtAFailover(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.SlowDisk(g.follower, time.Second)
+		stop := g.load(g.leader, testsize.Pick(time.Millisecond, 0))
+		sleep(g.ctx, 6*time.Second)
+		stop()
+		g.must(g.Crash(g.leader))
+		g.wantWrites(7*time.Second, g.other)
+		g.wantLocks(g.follower, g.other)
+	})
+}
+
+// Raft is busy with its first write for longer than it gets to take an entry (P13).
+func TestNoWritePassesTheEpoch(t *testing.T) {
+	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		g := &grayRun{Cluster: c, t: t, ctx: ctx}
+		token := func() zk.Token {
+			held, err := g.lockOn(0, "/lock", time.Minute)
+			g.must(err)
+			g.must(held.Release(ctx))
+			return held.Token()
+		}
+		restore, err := c.CopyDisk(0)
+		g.must(err)
+		var lost zk.Token
+		for range 20 {
+			lost = token()
+		}
+		g.must(errors.Join(c.Crash(0), restore()))
+		sleep(ctx, 3*time.Minute)
+		c.SlowDisk(0, 1200*time.Millisecond)
+		g.must(c.Restart(ctx, 0))
+		s, err := c.Member(0).Session(ctx)
+		g.must(err)
+		if first := s.LastZxid(); int64(first) <= int64(lost) || token() <= lost {
+			t.Errorf("the first write after the restore has zxid %d, want it and the tokens above %d", first, lost)
+		}
+	})
+}
+
+func (g *grayRun) recoverOn(ctx context.Context, i int, lost ...int) error {
+	opts := zk.QuorumOptions{MaxTimeout: 10 * time.Second}
+	for _, i := range lost {
+		opts.Lost = append(opts.Lost, zktest.Name(i))
+	}
+	_, err := g.Member(i).RecoverQuorum(ctx, opts)
+	return err
+}
+
+// A leader needs no disk to renew leases, so it must need none to stop that (P24).
+func TestStalledMembersThatWereLeftBehindKeepNoLock(t *testing.T) {
+	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+		g.Isolate(g.other)
+		sleep(g.ctx, 6*time.Second)
+		g.StallDisk(g.leader, time.Hour)
+		g.StallDisk(g.follower, time.Hour)
+		g.must(g.recoverOn(g.ctx, g.other, g.leader, g.follower))
+		g.Heal()
+		sleep(g.ctx, 15*time.Second)
+		if g.locks[g.leader].Valid() || g.locks[g.follower].Valid() {
+			g.t.Error("a member that was left behind still holds its lock")
+		}
+	})
+}
+
+func TestRecoveryWaitsForSlowDisks(t *testing.T) {
+	for _, each := range []time.Duration{2200 * time.Millisecond, 6 * time.Second} {
+		for observers := range 2 {
+			runGray(t, grayShape{observers: observers, every: time.Hour}, func(g *grayRun) {
+				g.must(errors.Join(g.Crash(0), g.Crash(1)))
+				sleep(g.ctx, 6*time.Second)
+				g.slowDisks(each)
+				if err := g.recoverOn(g.ctx, g.Len()-1, 0, 1); err != nil {
+					g.t.Errorf("%d survivors with disks of %v: %v", 1+observers, each, err)
+				}
+			})
+		}
+	}
+}
+
+func TestAbandonedRecoveryCanBeRepeatedOnASlowDisk(t *testing.T) {
+	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+		g.must(errors.Join(g.Crash(0), g.Crash(1)))
+		sleep(g.ctx, 6*time.Second)
+		g.SlowDisk(2, 2200*time.Millisecond)
+		brief, cancel := context.WithTimeout(g.ctx, time.Second)
+		defer cancel()
+		err := g.recoverOn(brief, 2, 0, 1)
+		sleep(g.ctx, 20*time.Second)
+		if role := g.Member(2).Role(); err == nil || role == zk.RoleLeader {
+			g.t.Fatalf("the abandoned call: %v, and the member is a %v; want an error and no leader", err, role)
+		}
+		g.must(g.recoverOn(g.ctx, 2, 0, 1))
+	})
+}

@@ -8,14 +8,14 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/zktest"
 )
 
-// nemesis injects faults and heals them until ctx is canceled. Its random
-// source determines which.
+// nemesis injects faults and heals them. Its random source determines which.
 type nemesis struct {
 	r    *run
 	c    *zktest.Cluster
@@ -42,13 +42,19 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-func (n *nemesis) run(ctx context.Context) error {
-	for sleep(ctx, time.Duration(n.rand.IntN(4000))*time.Millisecond) {
+// strikeAtRandom disturbs members and clients for the time of the run's faults.
+func (n *nemesis) strikeAtRandom() {
+	ctx, cancel := context.WithTimeout(n.r.ctx, n.r.faults)
+	var disturbing sync.WaitGroup
+	defer disturbing.Wait()
+	defer cancel()
+	disturbing.Go(func() { n.r.disturbRemotes(ctx, rand.New(rand.NewPCG(n.r.seed, 3))) })
+	for sleep(ctx, millis(n.rand.IntN(4000))) {
 		if err := n.strike(ctx); err != nil {
-			return err
+			n.r.t.Error(err)
+			return
 		}
 	}
-	return nil
 }
 
 func (n *nemesis) strike(ctx context.Context) error {

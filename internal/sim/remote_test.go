@@ -59,12 +59,12 @@ func (r *run) origin(s *zk.Session) zk.SessionSource {
 }
 
 // disturbRemotes injects faults into the network of the remote processes until
-// the faults end. The nemesis heals it. Besides, the second process is far away,
+// ctx ends. The nemesis heals it. Besides, the second process is far away,
 // and the third has a narrow link.
-func (r *run) disturbRemotes(random *rand.Rand) {
+func (r *run) disturbRemotes(ctx context.Context, random *rand.Rand) {
 	net := r.c.ClientNetwork()
 	net.Latency(0, millis(3))
-	for len(r.outside.list) > 0 && r.idle(random, 1500) {
+	for len(r.outside.list) > 0 && sleep(ctx, millis(random.IntN(1500))) {
 		for i := range r.c.Len() { // again and again, because Heal ends the delay and members are added
 			net.Slow(remoteName(1), zktest.Name(i), 10*time.Millisecond)
 			net.Narrow(remoteName(2), zktest.Name(i), 100_000)
@@ -83,7 +83,7 @@ func (r *run) disturbRemotes(random *rand.Rand) {
 		case 5:
 			r.struck("isolate a client", "%s", a)
 			net.Isolate(a)
-			r.idle(random, 6000)
+			sleep(ctx, millis(random.IntN(6000)))
 			net.Heal()
 		default:
 			net.Heal()

@@ -73,7 +73,9 @@ type shape struct {
 	observers int  // of the members
 	remotes   int  // processes that are not members
 	reshape   bool // one member is added and one removed
+	voters    int  // Config.Voters
 	faults    time.Duration
+	illFor    time.Duration // for which a minority stays ill after that; see TestLastingFaults
 	timeout   time.Duration // of a session
 	dir       string        // "": disks in memory
 }
@@ -102,13 +104,14 @@ type run struct {
 	shape
 	t       *testing.T
 	c       *zktest.Cluster
-	h       *history        // the record
-	left    string          // the directory of its histories, once there is one
-	ctx     context.Context // ends with the faults
-	whole   context.Context // ends with the run
-	work    sync.WaitGroup  // ends with the faults
-	watch   sync.WaitGroup  // ends with the run
-	settle  time.Duration   // after that the sessions of who is gone are gone
+	h       *history           // the record
+	left    string             // the directory of its histories, once there is one
+	ctx     context.Context    // ends with the faults
+	endWork context.CancelFunc // ends ctx
+	whole   context.Context    // ends with the run
+	work    sync.WaitGroup     // ends with the faults
+	watch   sync.WaitGroup     // ends with the run
+	settle  time.Duration      // after that the sessions of who is gone are gone
 	clocks  *clocks
 	taps    *taps
 	outside remotes
@@ -132,7 +135,10 @@ type run struct {
 	mirrors                  map[int][]*mirror
 }
 
-func simulate(t *testing.T, sh shape) {
+func simulate(t *testing.T, sh shape) { withRun(t, sh, (*run).playAllParts) }
+
+// withRun opens an ensemble and its clients for play.
+func withRun(t *testing.T, sh shape, play func(*run)) {
 	r := &run{
 		shape: sh, t: t, h: newHistory(), settle: 2*longestLife*sh.timeout + 2*time.Second, clocks: newClocks(sh.seed, 3*time.Hour), taps: newTaps(), leaving: map[int]bool{},
 		registers: newHistory(), bank: newHistory(), barrier: newHistory(), moves: newHistory(), counts: &countCheck{h: newHistory()}, locks: &lockCheck{h: newHistory(), holds: map[*hold]struct{}{}},
@@ -166,9 +172,14 @@ func simulate(t *testing.T, sh shape) {
 	r.whole = whole
 	defer r.watch.Wait()
 	defer end()
-	faults, stop := context.WithTimeout(ctx, sh.faults)
-	defer stop()
-	r.ctx = faults
+	r.ctx, r.endWork = context.WithCancel(ctx)
+	defer r.endWork()
+	play(r)
+}
+
+// playAllParts runs all clients under faults, and makes all checks.
+func (r *run) playAllParts() {
+	t, sh, whole, ctx := r.t, r.shape, r.whole, context.Background()
 	r.parts = r.chosen()
 	for i, p := range r.parts {
 		for client := range p.clients {
@@ -186,14 +197,7 @@ func simulate(t *testing.T, sh shape) {
 	}
 	r.watch.Go(func() { r.sample(whole) })
 	r.watch.Go(func() { r.count(whole) })
-	var disturbing sync.WaitGroup
-	disturbing.Go(func() { r.disturbRemotes(rand.New(rand.NewPCG(sh.seed, 3))) })
-	n := newNemesis(r, sh.seed)
-	if err := n.run(faults); err != nil {
-		t.Error(err)
-	}
-	stop()
-	disturbing.Wait()
+	n := r.injectFaults()
 	total.ran(r.parts, sh.faults)
 	if err := n.heal(ctx); err != nil {
 		t.Fatal(err)
@@ -207,6 +211,18 @@ func simulate(t *testing.T, sh shape) {
 	r.recipesAlive()
 	r.rest()
 	r.check()
+}
+
+// injectFaults returns when the faults are over, and ends the work.
+func (r *run) injectFaults() *nemesis {
+	defer r.endWork()
+	n := newNemesis(r, r.seed)
+	if r.illFor > 0 {
+		n.strikeAndLeaveIll()
+	} else {
+		n.strikeAtRandom()
+	}
+	return n
 }
 
 // rest waits for the clients. With everything healed, none of their calls may
@@ -228,6 +244,9 @@ func (r *run) rest() {
 
 func (r *run) configure(i int, cfg *zk.Config) {
 	r.clocks.configure(i, cfg)
+	if r.illFor > 0 {
+		cfg.Voters, cfg.NonVoter, cfg.DiskTimeout = r.voters, false, time.Hour
+	}
 	if r.dir == "" {
 		r.taps.configure(i, cfg)
 	}

@@ -180,7 +180,11 @@ func (row contract) checkLoss(x *parties) {
 func (row contract) checkRelease(x *parties) {
 	h := x.begin(row.hold)
 	partitionMembers(x.c, []int{0}, []int{1}, []int{2})
-	time.Sleep(5 * time.Second) // until no member sends a write any more
+	for range 5 { // later writes queue behind these, and are withdrawn if their caller gives up
+		wants(x.T, x.within(time.Second, func(ctx context.Context) error {
+			return failureOf(recipes.NewTree(x.a, "/").Txn(ctx))
+		}), zk.ErrUnavailable)
+	}
 	x.end(h)
 	time.Sleep(15 * time.Second)
 	healCluster(x.c)

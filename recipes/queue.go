@@ -62,9 +62,9 @@ import (
 //
 // In Curator's layouts, and until all members are upgraded, consumers race: each
 // job costs a write for every process that tries to claim it, and Receive adds a
-// Sync. So do consumers that may not create a waiter, or that have to skip a job
-// which they cannot decode. Share one Queue among the consumers of a process, so
-// that they do not race each other.
+// Sync. So do consumers that may not create a waiter, and a Queue whose Receive or
+// Take has to skip a job that it cannot decode. Share one Queue among the consumers
+// of a process, so that they do not race each other.
 type Queue[T any] struct {
 	_ noCopy
 

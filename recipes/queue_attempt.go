@@ -92,7 +92,7 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	if left < 0 { // checked before decoding, because that may be what crashes
 		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
-	if m.undecoded {
+	if !m.decoded {
 		var err error
 		if m.Value, err = m.queue.decode(m.stored, 0, a.mode); err != nil {
 			return a.undecodable(ctx, errors.Unwrap(err))
@@ -130,8 +130,8 @@ func (a *attempt[T]) call() (failure error, canceled bool) {
 		defer cancel()
 	}
 	deleted := func() bool { return false }
-	if m.stored.record != nil {
-		exists, free, err := m.watchEntry(ctx)
+	if m.cancelable() {
+		exists, free, err := m.watchEntry(ctx, m.Session())
 		if err != nil {
 			return err, noNode(err)
 		}
@@ -162,11 +162,11 @@ func (a *attempt[T]) call() (failure error, canceled bool) {
 
 // watchEntry returns a context that ends with zk.ErrNoNode when the job is canceled.
 // That is the error if it is canceled already.
-func (m *Message[T]) watchEntry(ctx context.Context) (context.Context, context.CancelFunc, error) {
+func (m *Message[T]) watchEntry(ctx context.Context, s *zk.Session) (context.Context, context.CancelFunc, error) {
 	if m.exists != nil {
 		return m.exists, func() {}, context.Cause(m.exists)
 	}
-	return m.Session().ContextWhile(ctx, m.stored.Path, zk.Token(m.stored.Stat.Czxid))
+	return s.ContextWhile(ctx, m.stored.Path, zk.Token(m.stored.Stat.Czxid))
 }
 
 // acknowledge removes a job that has succeeded, and asks for the next in the
@@ -227,10 +227,9 @@ func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error 
 		return a.remove(outcome{Status: JobFailed, Attempts: attempts, Error: errorText(cause)}, false)
 	}
 	err := withTimeout(m.Session().Timeout(), func(ctx context.Context) error {
-		err := dead.addDeadLetter(ctx, m, cause, attempts)
-		if noRoom(err) && len(cause.Error()) > len(noRoomForError) {
-			err = dead.addDeadLetter(ctx, m, errors.New(noRoomForError), attempts)
-		}
+		err := writeWhatFits([]error{cause, errors.New(noRoomForError)}, noRoom, func(cause, _ error) error {
+			return dead.addDeadLetter(ctx, m, cause, attempts)
+		})
 		if err != nil {
 			return err
 		}

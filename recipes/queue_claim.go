@@ -3,6 +3,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -14,13 +15,17 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// ticket is the znode that zk.OpClaim has created: a claim, or a waiter. The zero
-// value is none.
-type ticket struct{ contender }
+// ticket is the znode that a consumer has got for asking: a claim, or a waiter. The
+// zero value is none.
+type ticket struct {
+	contender
+	raced      *storedEntry // what a race has read before its claim; nil if the ensemble chose
+	prefetched bool         // the claim is one of a run
+}
 
 func ticketOf(s *zk.Session, results []zk.Result) ticket {
 	r := results[len(results)-1]
-	return ticket{contender{s: s, path: r.Path, token: zk.Token(r.Stat.Czxid)}}
+	return ticket{contender: contender{s: s, path: r.Path, token: zk.Token(r.Stat.Czxid)}}
 }
 
 // ticketsOf returns the tickets of a transaction that ends with n claims.
@@ -32,13 +37,20 @@ func ticketsOf(s *zk.Session, results []zk.Result, n int) []ticket {
 	return tickets
 }
 
-func (t *ticket) waits() bool { return !strings.HasPrefix(zkpath.Base(t.path), layout.EntryPrefix) }
+func (t *ticket) waits() bool { return strings.HasPrefix(zkpath.Base(t.path), layout.WaiterPrefix) }
+
+// claims reports whether an entry with the ticket's name is the one that it has
+// claimed. That may have been canceled, and a later job may have got its name.
+func (t *ticket) claims(entry zk.Stat) bool {
+	return entry.Czxid != 0 && zk.Token(entry.Czxid) < t.token
+}
 
 // discard deletes a ticket that no caller gets. Its claim is not an attempt.
 func (q queueStore) discard(t ticket) {
 	var refund []zk.Op
 	if !t.waits() {
-		if z, err := peek(context.Background(), t.s, zkpath.Join(q.entries(), zkpath.Base(t.path))); err == nil {
+		z, err := peek(context.Background(), t.s, zkpath.Join(q.entries(), zkpath.Base(t.path)))
+		if err == nil && t.claims(z.Stat) {
 			refund = storedEntry{Znode: z}.refundOps()
 		}
 	}
@@ -79,19 +91,37 @@ func (q *Queue[T]) redeem(ctx context.Context, t ticket, mode pickMode) (*Messag
 		return nil, err
 	}
 	m, err := q.deliver(ctx, t, mode)
-	if m != nil {
-		m.fromBacklog = ready
+	if m == nil {
+		return nil, err
 	}
-	return m, err
+	if mode.inWork() { // Work decodes the job itself, so that it can pass it on.
+		m.fromBacklog = ready
+		return m, nil
+	}
+	defer func() { // This also runs after a panic of the codec.
+		if !m.decoded {
+			m.returnUndecodable(ctx)
+		}
+	}()
+	if m.Value, _, err = q.decodeFirst(m.stored, mode); noNode(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	m.decoded = true
+	return m, nil
 }
 
-// deliver turns a claim into a message. It returns nil if the job or the claim
-// is gone.
-func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (_ *Message[T], err error) {
-	m := &Message[T]{queue: q, chosen: true}
+// deliver turns a claim into a message that is not yet decoded. If it returns nil,
+// it has given up the claim. That is no error if the job or the claim was gone.
+func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (*Message[T], error) {
+	m := &Message[T]{queue: q, chosen: t.raced == nil, prefetched: t.prefetched, fromBacklog: t.prefetched}
 	m.entry, _ = q.names().parse(zkpath.Base(t.path))
-	r, err := m.loadAndWatch(ctx, t.contender)
+	r, err := m.loadAndWatch(ctx, t)
 	if err != nil {
+		if r != nil {
+			r.free()
+		}
 		q.store().abandon(t, mode)
 		switch {
 		case noNode(err):
@@ -101,50 +131,46 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (_ *Mes
 		}
 		return nil, preferContextError(ctx, err)
 	}
-	m.hold(r)
-	m.undecoded = mode == pickAny || mode == pickForWork && !q.claimer.mayRace() // Work may pass it on
-	if m.undecoded {
-		return m, nil
-	}
-	decoded := false
-	defer func() { // also after a panic of the codec
-		if !decoded {
-			m.returnUndecodable(ctx)
-		}
-	}()
-	if m.Value, _, err = q.decodeFirst(m.stored, mode); noNode(err) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-	decoded = true
+	r.begin()
+	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(m.stored.Stat.Cversion/2), attemptsOf(m.stored.Stat)
 	return m, nil
 }
 
-// hold begins the claim of a message whose entry has been read.
-func (m *Message[T]) hold(r *grant) {
-	r.begin()
-	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(m.stored.Stat.Cversion/2), attemptsOf(m.stored.Stat)
-}
-
-// loadAndWatch reads m's entry and watches its claim. A client does both in one
-// round trip.
-func (m *Message[T]) loadAndWatch(ctx context.Context, claim contender) (r *grant, err error) {
+// loadAndWatch reads m's entry and watches its claim, with as few round trips as
+// a client can. It may return a grant together with an error.
+func (m *Message[T]) loadAndWatch(ctx context.Context, t ticket) (r *grant, err error) {
+	if t.prefetched {
+		r = watchContenderLater(t.contender, maxHold)
+		if err = m.load(ctx, t); err == nil && m.cancelable() {
+			m.exists, _, err = m.watchEntry(r.ctx, t.s)
+		}
+		return r, cmp.Or(err, context.Cause(r.ctx))
+	}
 	var loading sync.WaitGroup
 	var unread error
-	load := func() { m.stored, unread = m.queue.store().load(ctx, claim.s, m.entry) }
-	if claim.s.Member() == nil {
+	load := func() { unread = m.load(ctx, t) }
+	if t.s.Member() == nil {
 		loading.Go(load)
 	} else {
 		load()
 	}
-	r, err = watchContender(ctx, claim)
+	r, err = watchContender(ctx, t.contender)
 	loading.Wait()
-	if err == nil && unread != nil {
-		r.free()
-		return nil, unread
+	return r, cmp.Or(err, unread)
+}
+
+// load reads m's entry as its claim has left it.
+func (m *Message[T]) load(ctx context.Context, t ticket) (err error) {
+	if t.raced == nil {
+		m.stored, err = m.queue.store().load(ctx, t.s, m.entry)
+	} else {
+		m.stored = *t.raced
+		m.stored.Stat, _, err = t.s.Exists(ctx, m.stored.Path)
 	}
-	return r, err
+	if err == nil && !t.claims(m.stored.Stat) {
+		return noJob("receive", m.stored.Path)
+	}
+	return err
 }
 
 // returnUndecodable releases a job that cannot be decoded. It keeps its place if

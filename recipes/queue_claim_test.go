@@ -213,3 +213,31 @@ func TestAwaitTurnRefusesWhatIsNotItsWaiter(t *testing.T) {
 		wants(t, soon(t, "the end of the session", turn), zk.ErrClosed)
 	})
 }
+
+// Q-S15: Cancel falls before, between and after the reads of a distant worker.
+func TestJobThatIsCanceledAsItStartsLosesItsContext(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		client, err := c.Client(ctx, "far")
+		must(t, err)
+		defer client.Close()
+		c.ClientNetwork().Slow("far", zktest.Name(0), 5*time.Millisecond)
+		defer startWork(t, ctx, newQueue(client), 1, intRetry{}, func(ctx context.Context, m *intJob) error {
+			select {
+			case <-ctx.Done():
+			case <-time.After(500 * time.Millisecond):
+				t.Errorf("the job that was canceled after %d ms has a live context, want it canceled", m.Value)
+			}
+			return nil
+		})()
+		q := newQueue(session(t, ctx, c.Member(0)))
+		for ms := 0; ms < 60; ms += 3 {
+			_, err := q.Enqueue(ctx, ms, recipes.EnqueueOptions{ID: "job"})
+			must(t, err)
+			time.Sleep(time.Duration(ms) * time.Millisecond)
+			_, err = q.Cancel(ctx, "job")
+			must(t, err)
+			time.Sleep(time.Second)
+		}
+	})
+}

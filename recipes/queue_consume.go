@@ -107,7 +107,7 @@ func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 				t.removeAsync()
 				return true, nil
 			}
-			m, err := q.deliver(ctx, t, pickDecodable)
+			m, err := q.redeem(ctx, t, pickDecodable)
 			if m != nil {
 				item, ok, err = m.take(ctx)
 			}

@@ -277,14 +277,13 @@ func TestUndecodableJobReachesEveryIdleWorker(t *testing.T) {
 				holdClients(c)
 				s := session(t, ctx, c.Member(0))
 				old, jobs := recipes.NewQueue[string](s, "/q"), recipes.NewQueue[int](s, "/q")
-				must(t, old.SetLimit(ctx, 5))
 				retry := recipes.Retry[string]{Failed: failed}
 				defer startWork(t, ctx, old, 20, retry, func(context.Context, *textMessage) error { return nil })()
 				eventually(t, "the old workers do not wait", func() bool { return len(names(t, ctx, s, "/q/waiting")) == 20 })
 
 				// Without a new worker the job comes to rest.
 				began := time.Now()
-				_, err := jobs.Enqueue(ctx, 7, recipes.EnqueueOptions{ID: "new", OrderKey: "ann"})
+				_, err := jobs.Enqueue(ctx, 7, recipes.EnqueueOptions{ID: "new"})
 				must(t, err)
 				awaitJob(t, ctx, old, "new", recipes.JobDelayed)
 

@@ -58,14 +58,12 @@ func (e storedEntry) endOps(version int32, end outcome) []zk.Op {
 }
 
 // cancel calls commit with the endOps of a job that an operator removes. If there
-// is no room for the outcome, it calls commit again without that.
+// is no room for the outcome, it calls commit again with less.
 func (e storedEntry) cancel(version int32, commit func([]zk.Op) error) error {
 	end := outcome{Status: JobCanceled, Attempts: attemptsOf(e.Stat)}
-	err := commit(e.endOps(version, end))
-	if noRoom(err) && e.record.keeps(end) {
-		return commit(e.endOps(version, outcome{}))
-	}
-	return err
+	return writeWhatFits(e.outcomes(end), noRoom, func(end outcome, _ error) error {
+		return commit(e.endOps(version, end))
+	})
 }
 
 // refundOps returns the operations that keep the current delivery from counting

@@ -45,7 +45,7 @@ type Message[T any] struct {
 	deliveries int
 	attempts   int    // the deliveries that were not refunded
 	chosen     bool   // by the ensemble
-	undecoded  bool   // Work has yet to decode Value
+	decoded    bool   // Value is set
 	inWork     bool   // Work has passed it to its function
 	failure    string // of this attempt, for the job's record
 
@@ -69,6 +69,13 @@ type ack struct {
 func (m *Message[T]) ID() string {
 	_, id := m.entry.keyAndID()
 	return unescape(id)
+}
+
+// cancelable reports whether Cancel can find the job. Only the name tells: a Cancel
+// between two reads leaves a worker with the entry and without its record.
+func (m *Message[T]) cancelable() bool {
+	_, id := m.entry.keyAndID()
+	return id != ""
 }
 
 // OrderKey returns the job's EnqueueOptions.OrderKey, or "" if it has none.
@@ -120,21 +127,19 @@ func (m *Message[T]) succeeded() outcome {
 }
 
 // end removes the job and its claim, together with steps. While tooBig is true of
-// the error, it tries again with a smaller outcome, and at last with none. A job
-// that could not be removed would never make room.
+// the error, it tries again with a smaller outcome, and at last with none.
 func (m *Message[T]) end(ctx context.Context, end outcome, tooBig func(error) bool, steps ...zk.Op) error {
-	var refusal error
-	for {
+	return writeWhatFits(m.stored.outcomes(end), tooBig, func(end outcome, refusal error) error {
+		if refusal != nil && end.Error == noRoomForResult {
+			end.Error = errorText(fmt.Errorf("%s: %w", noRoomForResult, refusal))
+		}
 		_, err := m.finish(ctx, m.stored.endOps(zk.AnyVersion, end), false, steps...)
 		if err == nil && refusal != nil {
 			m.Session().Logger().Error("job's result or outcome cannot be stored",
 				"queue", m.queue.Path, "job", m.entry.name, "err", refusal)
 		}
-		if !tooBig(err) || zk.MaybeApplied(err) || !m.stored.record.keeps(end) {
-			return err
-		}
-		end, refusal = end.smaller(err), err
-	}
+		return err
+	})
 }
 
 // finish applies onJob and deletes the claim, together with steps. With next, the

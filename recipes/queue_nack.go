@@ -69,18 +69,20 @@ func (m *Message[T]) releaseDelayed(prefix string, all history, refunding []zk.O
 	ctx, cancel := context.WithCancel(context.Background()) // as in removeDetached
 	defer cancel()
 	r := m.grant
-	for _, h := range slices.Compact([]history{
+	choices := slices.Compact([]history{
 		all,
 		{deliveries: all.deliveries, attempts: all.attempts},
 		{deliveries: all.attempts, attempts: all.attempts}, // each snooze costs three operations
-	}) {
+	})
+	err := writeWhatFits(choices, overLimit, func(h history, _ error) error {
 		_, err := r.s.Txn(ctx, append(r.deleteOps(), m.delayOps(prefix, h)...)...)
-		if err == nil {
-			return nil
-		}
-		if !overLimit(err) {
-			return r.removeDetached()
-		}
+		return err
+	})
+	if err == nil {
+		return nil
+	}
+	if !overLimit(err) {
+		return r.removeDetached()
 	}
 	m.undelayed.Store(true)
 	return r.removeDetached(refunding...)

@@ -9,7 +9,6 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
 )
 
 // write performs a round, and returns the jobs that it has claimed. It goes on
@@ -118,7 +117,8 @@ func (p *prefetcher[T]) load(s *zk.Session, tickets []ticket) []*Message[T] {
 	var reads sync.WaitGroup
 	var waiters []string
 	for i, t := range tickets {
-		read := func() { jobs[i] = p.open(ctx, t) }
+		t.prefetched = true
+		read := func() { jobs[i], _ = p.queue.deliver(ctx, t, p.mode) }
 		switch {
 		case t.waits():
 			waiters = append(waiters, t.path)
@@ -129,30 +129,9 @@ func (p *prefetcher[T]) load(s *zk.Session, tickets []ticket) []*Message[T] {
 		}
 	}
 	if len(waiters) > 0 {
-		surplus := ticket{contender{s: s, path: waiters[0], token: tickets[0].token, more: waiters[1:]}}
+		surplus := ticket{contender: contender{s: s, path: waiters[0], token: tickets[0].token, more: waiters[1:]}}
 		p.cleanup.Go(func() { p.queue.store().abandon(surplus, p.mode) })
 	}
 	reads.Wait()
 	return slices.DeleteFunc(jobs, func(m *Message[T]) bool { return m == nil })
-}
-
-// open is Queue.deliver for the buffer. It gives up the claim and returns nil if
-// the job cannot be read, as after a Cancel.
-func (p *prefetcher[T]) open(ctx context.Context, t ticket) *Message[T] {
-	q := p.queue
-	m := &Message[T]{queue: q, chosen: true, fromBacklog: true, prefetched: true, undecoded: true}
-	m.entry, _ = q.names().parse(zkpath.Base(t.path))
-	r := watchContenderLater(t.contender, maxHold)
-	var err error
-	m.stored, err = q.store().load(ctx, t.s, m.entry)
-	if err == nil && m.stored.record != nil { // saves a client a round trip before each job
-		m.exists, _, err = t.s.ContextWhile(r.ctx, m.stored.Path, zk.Token(m.stored.Stat.Czxid))
-	}
-	if err != nil || r.ctx.Err() != nil {
-		r.free()
-		p.cleanup.Go(func() { q.store().abandon(t, p.mode) })
-		return nil
-	}
-	m.hold(r)
-	return m
 }

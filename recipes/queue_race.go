@@ -39,69 +39,60 @@ func (q *Queue[T]) claimMarked(
 ) (m *Message[T], err error) {
 	left := true
 	defer func() { q.scanner.unmark(e, left, watching) }()
-	m, err = q.raceToClaim(ctx, s, e, mode)
-	left = err != nil
-	return m, err
-}
-
-// raceToClaim claims an entry, and returns nil if another consumer was
-// faster. Each claim raises the entry's Cversion, which counts the deliveries.
-func (q *Queue[T]) raceToClaim(ctx context.Context, s *zk.Session, e entry, mode pickMode) (*Message[T], error) {
-	guards, err := q.store().raceGuards(e)
-	if err != nil {
-		return nil, err
-	}
-	m := &Message[T]{queue: q, entry: e, undecoded: mode == pickAny}
 	if mode == pickAny {
 		// A worker that stops must see its claim through. A refund in the
 		// background would be lost if the process exits first.
 		var cancel context.CancelFunc
 		ctx, cancel = outlastContext(ctx, cleanupTimeout)
 		defer cancel()
-		m.stored, err = q.store().load(ctx, s, e)
-	} else {
-		m.Value, m.stored, err = q.read(ctx, s, e, mode)
+	}
+	t, item, err := q.raceToClaim(ctx, s, e, mode)
+	if t.s != nil {
+		m, err = q.deliver(ctx, t, mode)
+	}
+	if m != nil {
+		m.Value, m.decoded = item, mode != pickAny
+	}
+	left = err != nil
+	return m, err
+}
+
+// raceToClaim claims an entry, and returns no ticket if another consumer was
+// faster. Except for pickAny it first decodes the item, so that a bad one is never
+// claimed. Each claim raises the entry's Cversion, which counts the deliveries.
+func (q *Queue[T]) raceToClaim(
+	ctx context.Context, s *zk.Session, e entry, mode pickMode,
+) (t ticket, item T, err error) {
+	guards, err := q.store().raceGuards(e)
+	if err != nil {
+		return t, item, err
+	}
+	z, err := q.store().load(ctx, s, e)
+	if err == nil && mode != pickAny {
+		item, z, err = q.decodeFirst(z, mode)
 	}
 	if noNode(err) {
-		return nil, nil
+		return t, item, nil
 	}
 	if err != nil {
-		return nil, err
+		return t, item, err
 	}
-	z := m.stored
 	steps := slices.Concat(guards, unchangedOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version))
 	steps = append(steps, countDeliveryOps(z.Path)...)
 	steps = append(steps, zk.OpCreate(q.store().claimPath(e), labelOf(s), zk.Ephemeral|q.names().missing()))
-	refund := z.refundOps() // a claim that never reaches the caller is not an attempt
-	c, err := createContenderUndo(ctx, s, 1, refund, steps...)
+	// A claim that never reaches the caller is not an attempt.
+	c, err := createContenderUndo(ctx, s, 1, z.refundOps(), steps...)
 	switch {
+	case err == nil:
+		t = ticket{contender: *c, raced: &z}
 	case failedAt(err, len(guards)):
-		return nil, errControlled
+		err = errControlled
 	case isConflict(err):
-		return nil, nil
+		err = nil
 	case noNode(err):
-		return nil, preferContextError(ctx, ensurePath(ctx, s, q.store().claims(), zk.Persistent))
-	case err != nil:
-		return nil, err
+		err = preferContextError(ctx, ensurePath(ctx, s, q.store().claims(), zk.Persistent))
 	}
-	st, _, err := s.Exists(ctx, z.Path)
-	if err != nil {
-		c.removeAsync(refund...)
-		return nil, preferContextError(ctx, err)
-	}
-	r, err := newGrant(ctx, *c)
-	switch {
-	case errors.Is(err, zk.ErrSuspended):
-		c.removeAsync(refund...)
-		return nil, preferContextError(ctx, awaitActive(ctx, s))
-	case noNode(err):
-		return nil, nil
-	case err != nil:
-		c.removeAsync(refund...)
-		return nil, err
-	}
-	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(st.Cversion/2), attemptsOf(st)
-	return m, nil
+	return t, item, err
 }
 
 // raceToTake removes a marked, unclaimed entry. ok is false if another consumer

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -36,23 +35,6 @@ type outcome struct {
 	Error    string        `json:"error,omitempty"`
 	Result   []byte        `json:"result,omitempty"`
 	Keep     time.Duration `json:"keep"` // the ensemble reaps expired znodes late
-}
-
-// noRoomForError is stored in place of an error that a limit has refused.
-const noRoomForError = "no room for details"
-
-// smaller returns what to store after o was refused with err. The result goes
-// first, then the error, and then the status, without which nothing is stored.
-func (o outcome) smaller(err error) outcome {
-	switch {
-	case o.Result != nil:
-		o.Result, o.Error = nil, errorText(fmt.Errorf("the result was not stored: %w", err))
-	case o.Error != noRoomForError:
-		o.Error = noRoomForError
-	default:
-		o.Status = ""
-	}
-	return o
 }
 
 // newRecord returns a record that is not stored yet. Here and below, id is escaped

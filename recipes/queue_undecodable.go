@@ -23,8 +23,8 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 	delay := m.postponement()
 	over := delay == maxPostponement
 	bad := &m.queue.scanner.bad
-	if !m.canDelay() || m.queue.claimer.mayRace() && bad.hasRoom(m.stored.Path) {
-		// Only this Queue skips the job, so other workers get it without a delay.
+	if !m.canDelay() || !m.chosen && bad.hasRoom(m.stored.Path) {
+		// A consumer that races can skip the job, so others get it without a delay.
 		delay, over = 0, !bad.setAside(m.stored.Znode, m.Session().Now())
 	}
 	if a.mode == pickAny && (over || damaged || m.stored.invalid != nil) {

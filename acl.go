@@ -72,7 +72,7 @@ func (s *Session) withDefaultACL(step *state.Op) *state.Op {
 }
 
 func createsWithoutACL(step *state.Op) bool {
-	return step.ACL == nil && (step.Kind == state.Create || step.Kind == state.Claim)
+	return step.ACL == nil && (step.Kind == state.Create || step.Kind.Claims())
 }
 
 // GetACL returns a znode's access control list. Without PermAdmin the hashes of

@@ -26,6 +26,32 @@ func OpClaim(dir string, data []byte) Op {
 	return Op{&state.Op{Kind: state.Claim, Path: dir, Data: string(data), Null: data == nil}}
 }
 
+// OpClaimRun claims the next jobs of the queue at dir, as repeated OpClaims would,
+// but never adds a waiter. It is what recipes.Retry.Prefetch uses. It must be the
+// last operation of its transaction, and sees what the others have done.
+//
+// The run may be empty. It skips no free job, and ends:
+//
+//   - after maxJobs, which is from 1 to 1000, or at 64 KiB of names;
+//   - before a job with which it would exceed maxBytes, unless that is its first;
+//   - before a job that has had an attempt: its Cversion/2 is above its Version;
+//   - at the queue's limit, and before a job that has children or that OpClaim
+//     would fail on.
+//
+// Result.Path is dir/taken, followed by a slash and the name of each job in order.
+// Result.Stat has only the Czxid of the claims. A job's Cversion rises by two, which
+// fires no watch.
+//
+// It needs PermRead on dir/entries. Errors: ErrBadArguments, also for data of more
+// than 512 bytes, and ErrUnimplemented until all members know format 10. A client of
+// a member that does not know it gets ErrMarshalling.
+func OpClaimRun(dir string, data []byte, maxJobs, maxBytes int) Op {
+	run := OpClaim(dir, data)
+	run.of.Kind, run.of.N = state.ClaimRun, int64(maxBytes)
+	run.of.Jobs = int32(min(max(maxJobs, 0), state.MaxRunJobs+1)) // A bad number must not wrap to a good one.
+	return run
+}
+
 // AwaitTurn waits until a waiter that OpClaim has created should claim again.
 // With n free jobs, that is true of the first n waiters. A session that does not
 // delete its waiter within 100 ms is passed over, and the next waiter gets a turn

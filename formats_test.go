@@ -235,6 +235,10 @@ func sampleLog(version int) (entries []raft.Log) {
 	for version >= state.FormatAdvance && len(entries) < 116 { // refused until the format is raised
 		frame("m1", 1, nil, txn(OpAdvanceSequence("/q", int64(1000*len(entries))), OpCreate("/q/n-", nil, Sequential)))
 	}
+	for version >= state.FormatRuns && len(entries) < 148 { // refused until the format is raised
+		frame("m1", 1, nil, txn(OpCreate("/runs/entries/entry-100-", []byte("job"), Sequential|Parents)),
+			txn(OpClaimRun("/runs", nil, 3, 7*(len(entries)%3))))
+	}
 	add(raft.LogCommand, state.AppendEpoch(nil, &state.Epoch{}), nil)
 	return entries
 }

@@ -143,8 +143,8 @@ func (f *fsm) applyChunk(l hosted.Locked, w *ensemble.Work) {
 }
 
 // changesKept bounds the buffer of changes that is kept between requests,
-// because one transaction may make 40,000.
-const changesKept = 16 * state.Chunk
+// because one transaction may make 40,000. Those of a prefetching worker fit.
+const changesKept = 64 * state.Chunk
 
 // applyEffects carries out the effects of what was applied: events first, then
 // the end of sessions.

@@ -16,7 +16,7 @@ import (
 
 // The changes of a large transaction are freed once watchers have them.
 func TestChangesAreFreedAfterDelivery(t *testing.T) {
-	ctx, m, s := alone(t, Config{})
+	ctx, m, s := alone(t, Config{MaxTxnOps: changesKept})
 	var ops []Op
 	for i := range changesKept {
 		ops = append(ops, OpCreate(fmt.Sprint("/", i), nil, Persistent))

@@ -105,14 +105,14 @@ func OpAdvanceSequence(path string, next int64) Op {
 // years. The leader deletes it within a second of that time. It works only with
 // Persistent and Sequential.
 //
-// With OpCheckChildren and OpAdvanceSequence it is ErrBadArguments. All other
-// steps ignore it: a set neither adds a time to live nor changes its length.
+// With OpCheckChildren, OpAdvanceSequence and OpClaimRun it is ErrBadArguments. All
+// other steps ignore it: a set neither adds a time to live nor changes its length.
 func (o Op) WithTTL(d time.Duration) Op {
 	step := *o.step()
 	switch step.Kind {
 	case state.Create:
 		step.N, step.HasTTL = d.Milliseconds(), true
-	case state.CheckChildren, state.Advance:
+	case state.CheckChildren, state.Advance, state.ClaimRun:
 		step = state.Op{Path: step.Path, HasTTL: true} // a step without a kind is refused
 	}
 	return Op{&step}
@@ -130,8 +130,8 @@ func (o Op) WithACL(acl ...ACL) Op {
 func (o Op) Path() string { return o.step().Path }
 
 // Name says what the step does: "create", "set", "delete", "check", "check
-// created", "check absent", "check children", "set acl", "claim" or "advance
-// sequence"; "op" for the zero Op.
+// created", "check absent", "check children", "set acl", "claim", "claim run" or
+// "advance sequence"; "op" for the zero Op.
 func (o Op) Name() string { return o.step().Kind.String() }
 
 // Mode returns the mode of a create.
@@ -141,7 +141,7 @@ func (o Op) Mode() CreateMode { return o.step().Mode }
 // null, and for all other steps.
 func (o Op) Data() []byte {
 	step := o.step()
-	if step.Null || step.Kind != state.Create && step.Kind != state.Set && step.Kind != state.Claim {
+	if step.Null || step.Kind != state.Create && step.Kind != state.Set && !step.Kind.Claims() {
 		return nil
 	}
 	return []byte(step.Data)
@@ -156,7 +156,7 @@ func (o Op) AppendText(b []byte) ([]byte, error) {
 	b = append(b, step.Kind.String()...)
 	b = strconv.AppendQuoteToASCII(append(b, ' '), step.Path)
 	switch step.Kind {
-	case state.Create, state.Set, state.Claim:
+	case state.Create, state.Set, state.Claim, state.ClaimRun:
 		b = append(b, ' ')
 		if step.Null {
 			b = append(b, "null"...)
@@ -177,6 +177,9 @@ func (o Op) AppendText(b []byte) ([]byte, error) {
 	case state.CheckChildren:
 		b = append(append(b, ' '), step.Cmp.String()...)
 		b = strconv.AppendInt(append(b, ' '), step.N, 10)
+	case state.ClaimRun:
+		b = strconv.AppendInt(append(b, " jobs "...), int64(step.Jobs), 10)
+		b = strconv.AppendInt(append(b, " bytes "...), step.N, 10)
 	case state.Advance:
 		b = strconv.AppendInt(append(b, ' '), step.N, 10)
 	}

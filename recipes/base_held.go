@@ -9,7 +9,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/zk/zk"
 )
@@ -102,27 +101,6 @@ func watchContender(waiting context.Context, c contender) (*grant, error) {
 	}
 	r := &grant{contender: c, fence: c.token, lease: lease, ctx: ctx, free: free, gone: make(chan struct{}), refs: 1}
 	return r, nil
-}
-
-// watchContenderLater is watchContender for one znode that was just created, and
-// that the holder will probably delete within d. It watches the znode only after
-// that, which saves a client a request.
-func watchContenderLater(c contender, d time.Duration) *grant {
-	lease := c.s.Context()
-	ctx, end := context.WithCancelCause(lease)
-	timer := time.AfterFunc(d, func() {
-		held, _, err := c.s.ContextWhile(ctx, c.path, c.token) // ctx frees it
-		if err != nil {
-			end(err)
-			return
-		}
-		context.AfterFunc(held, func() { end(context.Cause(held)) })
-	})
-	free := func() {
-		timer.Stop()
-		end(nil)
-	}
-	return &grant{contender: c, fence: c.token, lease: lease, ctx: ctx, free: free, gone: make(chan struct{}), refs: 1}
 }
 
 // freeDeleted ends a grant whose holder has deleted its znode.

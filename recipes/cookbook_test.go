@@ -366,8 +366,9 @@ func produceBatch(ctx context.Context, m *zk.Member, orders []string) error {
 }
 
 func consumeQuickly(ctx context.Context, m *zk.Member, work func(ctx context.Context, job string) error) error {
-	jobs := recipes.NewQueue[string](m, "/app/jobs")
-	return jobs.Work(ctx, 8, recipes.Retry[string]{Prefetch: 500}, func(ctx context.Context, job *recipes.Message[string]) error {
+	jobs, dead := recipes.NewQueue[string](m, "/app/jobs"), recipes.NewQueue[string](m, "/app/dead")
+	retry := recipes.Retry[string]{Times: 5, Failed: dead, Prefetch: 500}
+	return jobs.Work(ctx, 8, retry, func(ctx context.Context, job *recipes.Message[string]) error {
 		return work(ctx, job.Value)
 	})
 }

@@ -54,7 +54,7 @@ import (
 // Cost: in layout Kazoo the ensemble chooses the job (zk.OpClaim), so no cost
 // grows with the backlog or with the number of consumers. A put is one write.
 // Work needs one write for each job of a backlog, and two for a job that finds it
-// idle or has an order key. With Retry.Prefetch up to 100 jobs share a write, as they
+// idle or has an order key. With Retry.Prefetch many jobs share a write, as they
 // can with EnqueueOps. Receive and Ack are one write each, and one more if
 // Receive has to wait.
 // Take is a Sync and one write; for a minute after it has lost a race it is Receive

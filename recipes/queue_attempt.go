@@ -47,14 +47,8 @@ func (m *Message[T]) whyExhausted(left int) error {
 
 // handle runs the job, and then acknowledges, retries or dead-letters it.
 func (a *attempt[T]) handle(ctx context.Context) (err error) {
-	if p := a.prefetcher; p != nil {
-		if p.isSuspect(a.m) {
-			p.beginSuspect()
-			defer p.endSuspect()
-		}
-		if !a.m.Valid() { // it was lost while it waited
-			return nil
-		}
+	if a.m.prefetched && !a.m.Valid() { // It was lost in the buffer.
+		return nil
 	}
 	defer func() {
 		if !a.handed {
@@ -150,11 +144,14 @@ func (a *attempt[T]) call() (failure error, canceled bool) {
 			}
 		})()
 	}
+	if m.prefetched {
+		defer time.AfterFunc(maxHold, m.watchClaim).Stop()
+	}
 	m.inWork = true
 	began := time.Now()
 	failure = runJob(a.running, m.Session(), jobRun, a.path, func() error { return a.do(ctx, m) })
 	if a.prefetcher != nil {
-		a.prefetcher.observe(m, time.Since(began))
+		a.prefetcher.observe(m, began)
 	}
 	_, panicked := errors.AsType[*panicError](failure)
 	return failure, !panicked && deleted()
@@ -173,12 +170,12 @@ func (m *Message[T]) watchEntry(ctx context.Context, s *zk.Session) (context.Con
 // same transaction. Not so after a job with an order key: that claim could not
 // choose the next job of the key, and would take a less urgent one.
 func (a *attempt[T]) acknowledge(ctx context.Context) error {
-	a.handed = a.prefetcher != nil && a.prefetcher.finish(a.m)
+	a.handed = a.prefetcher.finish(a.m)
 	if a.handed {
 		return nil
 	}
 	key, _ := a.m.entry.keyAndID()
-	return a.remove(a.m.succeeded(), a.m.chosen && key == "" && ctx.Err() == nil)
+	return a.remove(a.m.succeeded(), a.m.chosen && key == "" && ctx.Err() == nil && a.prefetcher.idle())
 }
 
 // remove ends the job. With next it first tries to ask for another job in the same

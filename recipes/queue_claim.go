@@ -28,13 +28,17 @@ func ticketOf(s *zk.Session, results []zk.Result) ticket {
 	return ticket{contender: contender{s: s, path: r.Path, token: zk.Token(r.Stat.Czxid)}}
 }
 
-// ticketsOf returns the tickets of a transaction that ends with n claims.
-func ticketsOf(s *zk.Session, results []zk.Result, n int) []ticket {
-	tickets := make([]ticket, n)
-	for i := range tickets {
-		tickets[i] = ticketOf(s, results[:len(results)-n+i+1])
+// runOf returns the claims of a transaction that ends with zk.OpClaimRun.
+func (q queueStore) runOf(s *zk.Session, results []zk.Result) []ticket {
+	t, dir := ticketOf(s, results), q.claims()
+	t.prefetched = true
+	names := strings.Split(t.path[len(dir):], "/")[1:]
+	run := make([]ticket, len(names))
+	for i, name := range names {
+		run[i] = t
+		run[i].path = zkpath.Join(dir, name)
 	}
-	return tickets
+	return run
 }
 
 func (t *ticket) waits() bool { return strings.HasPrefix(zkpath.Base(t.path), layout.WaiterPrefix) }
@@ -114,6 +118,7 @@ func (q *Queue[T]) redeem(ctx context.Context, t ticket, mode pickMode) (*Messag
 
 // deliver turns a claim into a message that is not yet decoded. If it returns nil,
 // it has given up the claim. That is no error if the job or the claim was gone.
+// For a prefetched claim, ctx is the session's lease.
 func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (*Message[T], error) {
 	m := &Message[T]{queue: q, chosen: t.raced == nil, prefetched: t.prefetched, fromBacklog: t.prefetched}
 	m.entry, _ = q.names().parse(zkpath.Base(t.path))
@@ -140,7 +145,7 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (*Messa
 // a client can. It may return a grant together with an error.
 func (m *Message[T]) loadAndWatch(ctx context.Context, t ticket) (r *grant, err error) {
 	if t.prefetched {
-		r = watchContenderLater(t.contender, maxHold)
+		r, m.lose = unwatchedGrant(ctx, t.contender)
 		if err = m.load(ctx, t); err == nil && m.cancelable() {
 			m.exists, _, err = m.watchEntry(r.ctx, t.s)
 		}
@@ -157,6 +162,26 @@ func (m *Message[T]) loadAndWatch(ctx context.Context, t ticket) (r *grant, err 
 	r, err = watchContender(ctx, t.contender)
 	loading.Wait()
 	return r, cmp.Or(err, unread)
+}
+
+// unwatchedGrant returns the grant of a prefetched claim, and a function that ends
+// it. Most such claims are soon deleted, so only watchClaim sets their watch.
+func unwatchedGrant(lease context.Context, c contender) (*grant, context.CancelCauseFunc) {
+	r := &grant{contender: c, fence: c.token, lease: lease, gone: make(chan struct{}), refs: 1}
+	ctx, end := context.WithCancelCause(lease)
+	r.ctx, r.free = ctx, func() { end(nil) }
+	return r, end
+}
+
+// watchClaim lets a prefetched message end when its claim is deleted.
+func (m *Message[T]) watchClaim() {
+	r := m.grant
+	held, _, err := r.s.ContextWhile(r.ctx, r.path, r.token) // The end of r frees it.
+	if err != nil {
+		m.lose(err)
+		return
+	}
+	context.AfterFunc(held, func() { m.lose(context.Cause(held)) })
 }
 
 // load reads m's entry as its claim has left it.

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"testing"
 	"time"
 
@@ -238,6 +240,31 @@ func TestJobThatIsCanceledAsItStartsLosesItsContext(t *testing.T) {
 			_, err = q.Cancel(ctx, "job")
 			must(t, err)
 			time.Sleep(time.Second)
+		}
+	})
+}
+
+// DM-138
+func TestRunHasThePrefixAndTheACLOfItsSession(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0)).Sub("/app")
+		must(t, newQueue(s).PutAll(ctx, 1, 2, 3))
+		for _, jobs := range []int{math.MinInt, 0, 1001, math.MaxInt} {
+			_, err := s.Do(ctx, zk.OpClaimRun("/q", nil, jobs, 100))
+			wants(t, err, zk.ErrBadArguments)
+		}
+		op, closed := zk.OpClaimRun("/q", []byte("me"), 2, 100), zk.OpenACL()
+		if text, _ := op.AppendText(nil); string(text) != `claim run "/q" "me" jobs 2 bytes 100` {
+			t.Errorf("got the text %s, want all arguments", text)
+		}
+		closed[0].Perm &^= zk.PermWrite
+		run, err := s.WithACL(closed...).Do(ctx, op)
+		if want := "/q/taken/entry-100-0000000000/entry-100-0000000001"; run.Path != want || err != nil {
+			t.Fatalf("got %q, %v, want %q", run.Path, err, want)
+		}
+		acl, st, err := s.GetACL(ctx, "/q/taken/entry-100-0000000001")
+		if !slices.Equal(acl, closed) || st.Czxid != run.Stat.Czxid {
+			t.Errorf("got a claim with %v of %v, %v, want %v of %v", acl, st.Czxid, err, closed, run.Stat.Czxid)
 		}
 	})
 }

@@ -49,9 +49,10 @@ type Message[T any] struct {
 	inWork     bool   // Work has passed it to its function
 	failure    string // of this attempt, for the job's record
 
-	fromBacklog bool            // the ensemble had it ready, so there may be more
-	prefetched  bool            // it was claimed in a batch, whose jobs share a token
-	exists      context.Context // if not nil, it ends when the entry is deleted
+	fromBacklog bool                    // the ensemble had it ready, so there may be more
+	prefetched  bool                    // it was claimed in a batch, whose jobs share a token
+	lose        context.CancelCauseFunc // ends the grant of a prefetched job
+	exists      context.Context         // if not nil, it ends when the entry is deleted
 
 	undelayed atomic.Bool // a limit has made a Nack return the job without its delay
 

@@ -3,7 +3,6 @@
 package recipes
 
 import (
-	"bytes"
 	"context"
 	"slices"
 	"sync"
@@ -15,9 +14,10 @@ import (
 
 const (
 	maxPrefetch    = 1000
-	maxBatch       = 100     // jobs that one transaction acknowledges, and that it claims
-	maxBufferBytes = 4 << 20 // of the jobs that no loop is waiting for
-	maxBatchResult = 4 << 10 // a job with a larger Result is acknowledged by its loop
+	maxRoundOps    = 1000      // for the acknowledgements of one transaction
+	maxBufferBytes = 4 << 20   // at which the buffer is full
+	minRunBytes    = 128 << 10 // what a run may have on any link
+	maxBatchResult = 4 << 10   // a job with a larger Result is acknowledged by its loop
 
 	maxHold      = 200 * time.Millisecond // after that in the buffer, a job is returned
 	maxQuick     = maxHold / 4            // the longest job that starts prefetching, and the most work in the buffer
@@ -29,33 +29,34 @@ const (
 // one goroutine writes those in batches. At all other times it declines, and the
 // loops work as they do without it. So waiting for jobs, limits, retries and errors
 // remain theirs.
+//
+// It holds only first attempts (Q-S22). The ensemble ends a run before any other
+// job, and finish declines one.
 type prefetcher[T any] struct {
 	*worker[T]
-	loops   int
-	wake    chan struct{} // tells run that there may be something to write
-	cleanup sync.WaitGroup
-	watched zk.SessionID // the session that watches the queue's limit; only run uses it
+	loops int
+	wake  chan struct{} // tells run that there may be something to write
+
+	// Only run uses these.
+	watched  zk.SessionID  // the session that watches the queue's limit
+	roundOps int           // maxRoundOps, or less if the ensemble has refused that many
+	commit   time.Duration // how long the last round took
+	rate     float64       // the bytes a second at which the last run arrived
 
 	mu      sync.Mutex // guards the fields below; a watch takes it, so its holder must not use a session
 	changed sync.Cond  // for loops that wait for a job, or for run to have written everything
 
 	buffer   []bufferedJob[T] // claimed and not started, oldest first
 	bytes    int              // of the jobs in buffer
-	finished []*Message[T]    // to be acknowledged
+	finished []finishedJob[T] // to be acknowledged
 	unwanted []*Message[T]    // to be returned
 	writing  bool             // run has a round under way
 
-	session   *zk.Session // to claim with; nil while the loops claim for themselves
-	waiting   int         // loops in take
-	suspects  int         // loops that are between beginSuspect and endSuspect
+	session   *zk.Session   // to claim with; nil while the loops claim for themselves
+	waiting   int           // loops in take
+	pace      time.Duration // how long a job takes, on average
 	restUntil time.Time
 	stopped   bool
-
-	batch   int           // maxBatch, or less if the ensemble has refused that many
-	window  int           // claims that are likely to get a job; each further one would become a waiter
-	largest int           // bytes of the largest job of the last batch
-	pace    time.Duration // how long a job takes, on average
-	commit  time.Duration // how long the last round took
 }
 
 type bufferedJob[T any] struct {
@@ -63,32 +64,37 @@ type bufferedJob[T any] struct {
 	since time.Time
 }
 
+type finishedJob[T any] struct {
+	*Message[T]
+	ack []zk.Op
+}
+
 // round is what run writes in one go.
 type round[T any] struct {
-	began              time.Time
-	finished, unwanted []*Message[T]
-	session            *zk.Session
-	claims             int
+	began       time.Time
+	finished    []finishedJob[T]
+	unwanted    []*Message[T]
+	session     *zk.Session
+	jobs, bytes int // the most to claim
 }
 
 func newPrefetcher[T any](w *worker[T], loops int) *prefetcher[T] {
-	p := &prefetcher[T]{worker: w, loops: loops, wake: make(chan struct{}, 1), batch: maxBatch, window: 1}
+	p := &prefetcher[T]{worker: w, loops: loops, wake: make(chan struct{}, 1), roundOps: maxRoundOps}
 	p.changed.L = &p.mu
 	return p
 }
 
 // take returns a job from the buffer, and waits for one that is being claimed. It
-// returns nil if the loop should receive a job by itself, but not before the jobs
-// that it would overtake are back in the queue.
+// returns nil once p is idle.
 func (p *prefetcher[T]) take() *Message[T] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(p.buffer) == 0 {
-		if p.session == nil && p.settled() || p.waiting >= p.batch {
+		if p.stopped || p.idleLocked() {
 			return nil
 		}
 		p.waiting++
-		p.signal()
+		wait.Signal(p.wake)
 		p.changed.Wait()
 		p.waiting--
 	}
@@ -98,9 +104,25 @@ func (p *prefetcher[T]) take() *Message[T] {
 	return m
 }
 
-// observe notes how long a job has run. A quick one from a backlog starts the
-// prefetching, and a slow one stops it.
-func (p *prefetcher[T]) observe(m *Message[T], took time.Duration) {
+// idle reports whether p holds no job and wants none. Only then may a loop claim
+// for itself, because its job would overtake those of p. p may be nil.
+func (p *prefetcher[T]) idle() bool {
+	if p == nil {
+		return true
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.idleLocked()
+}
+
+func (p *prefetcher[T]) idleLocked() bool {
+	return p.session == nil && !p.writing && len(p.buffer)+len(p.finished)+len(p.unwanted) == 0
+}
+
+// observe notes how long a job has run. A quick first attempt from a backlog starts
+// the prefetching, and a slow job stops it.
+func (p *prefetcher[T]) observe(m *Message[T], began time.Time) {
+	took := time.Since(began)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.pace += (took - p.pace) / 8
@@ -108,56 +130,28 @@ func (p *prefetcher[T]) observe(m *Message[T], took time.Duration) {
 	case max(took, p.pace) > maxQuick:
 		p.session = nil
 		p.changed.Broadcast()
-	case m.fromBacklog && !p.stopped && p.suspects == 0 && !time.Now().Before(p.restUntil):
+	case m.fromBacklog && m.attempts <= 1 && !p.stopped && !began.Before(p.restUntil):
 		p.session = m.Session()
 	}
 }
 
 // finish takes over the acknowledgement of a job that has succeeded. It reports
-// false if that is left to the loop.
+// false if that is left to the loop. p may be nil.
 func (p *prefetcher[T]) finish(m *Message[T]) bool {
-	if len(m.Result) > maxBatchResult || !m.Valid() {
+	if p == nil || m.attempts > 1 || len(m.Result) > maxBatchResult || m.grant.ctx.Err() != nil {
 		return false
 	}
+	m.Result = slices.Clone(m.Result) // The function may reuse it for its next job.
+	onJob := m.stored.endOps(zk.AnyVersion, m.succeeded())
+	job := finishedJob[T]{m, m.appendFinishOps(make([]zk.Op, 0, len(onJob)+2), onJob)}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.session == nil || p.waiting >= p.batch || len(p.finished) >= p.retry.Prefetch+2*maxBatch {
+	if p.session == nil {
 		return false
 	}
-	m.Result = bytes.Clone(m.Result) // the function may reuse it for its next job
-	p.finished = append(p.finished, m)
-	p.signal()
+	p.finished = append(p.finished, job)
+	wait.Signal(p.wake)
 	return true
-}
-
-// isSuspect reports whether a job must be kept apart from prefetched ones, because a
-// crash costs each of them an attempt. Either it has come back without a retry's
-// delay, so it may have crashed its last worker, or it has no attempt to spare.
-func (p *prefetcher[T]) isSuspect(m *Message[T]) bool {
-	return m.attempts > 1 && (m.entry.due == 0 || p.retry.attemptsLeft(m) <= 0)
-}
-
-// beginSuspect waits until p holds no job. It gets none until endSuspect.
-func (p *prefetcher[T]) beginSuspect() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.suspects++
-	p.restLocked()
-	for !p.settled() {
-		p.changed.Wait()
-	}
-}
-
-// settled reports whether run has written everything. The loops of a Work that
-// stops do not wait for that.
-func (p *prefetcher[T]) settled() bool {
-	return p.stopped || !p.writing && len(p.finished)+len(p.unwanted) == 0
-}
-
-func (p *prefetcher[T]) endSuspect() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.suspects--
 }
 
 // rest pauses prefetching. It gives the buffered jobs back to the queue, and those
@@ -173,8 +167,8 @@ func (p *prefetcher[T]) restLocked() {
 		p.unwanted = append(p.unwanted, b.Message)
 	}
 	p.buffer, p.bytes = nil, 0
-	p.session, p.window, p.restUntil = nil, 1, time.Now().Add(prefetchRest)
-	p.signal()
+	p.session, p.restUntil = nil, time.Now().Add(prefetchRest)
+	wait.Signal(p.wake)
 	p.changed.Broadcast()
 }
 
@@ -186,23 +180,14 @@ func (p *prefetcher[T]) stop() {
 	p.restLocked()
 }
 
-func (p *prefetcher[T]) signal() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
-}
-
 // run writes one round after another, until ctx is done and p holds no job.
 func (p *prefetcher[T]) run(ctx context.Context) error {
 	context.AfterFunc(ctx, p.stop)
-	defer p.cleanup.Wait()
 	for {
 		r, expiry, stopped := p.plan()
 		switch {
 		case r != nil:
-			jobs := p.write(ctx, r)
-			p.fill(r, jobs)
+			p.fill(r, p.write(ctx, r))
 		case stopped:
 			return wait.Cause(ctx)
 		default:
@@ -222,11 +207,19 @@ func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bo
 	if len(p.buffer) > 0 && time.Since(p.buffer[0].since) >= maxHold {
 		p.restLocked()
 	}
-	claims, acks := p.wanted(), min(len(p.finished), p.batch)
-	p.writing = claims+acks+len(p.unwanted) > 0
+	acks := 0
+	for ops := 0; acks < len(p.finished) && ops < p.roundOps; acks++ {
+		ops += len(p.finished[acks].ack)
+	}
+	r = &round[T]{began: time.Now(), finished: slices.Clone(p.finished[:acks]), unwanted: p.unwanted}
+	p.finished, p.unwanted = slices.Delete(p.finished, 0, acks), nil
+	if p.session != nil && p.waiting+acks > 0 && p.bytes < maxBufferBytes {
+		// A stop must wait for a run, so that should arrive within about a second.
+		bytes := min(max(p.rate, minRunBytes), float64(maxBufferBytes-p.bytes))
+		r.session, r.jobs, r.bytes = p.session, p.wanted(), int(bytes)
+	}
+	p.writing = r.jobs+acks+len(r.unwanted) > 0
 	if p.writing {
-		r = &round[T]{time.Now(), slices.Clone(p.finished[:acks]), p.unwanted, p.session, claims}
-		p.finished, p.unwanted = slices.Delete(p.finished, 0, acks), nil
 		return r, nil, false
 	}
 	p.changed.Broadcast()
@@ -237,59 +230,31 @@ func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bo
 }
 
 // wanted returns how many jobs to claim: one for each loop that waits, and as many
-// more as the loops finish during two rounds. It is 0 while all loops are busy and
-// none has finished a job.
+// more as the loops finish during four rounds. Finished jobs count towards Prefetch.
 func (p *prefetcher[T]) wanted() int {
-	if p.session == nil || p.waiting+len(p.finished) == 0 {
-		return 0
-	}
-	horizon := min(max(2*p.commit, time.Millisecond), maxQuick)
+	horizon := min(max(4*p.commit, time.Millisecond), maxQuick)
 	byTime := float64(p.loops) * float64(horizon) / float64(max(p.pace, 1))
-	ahead := int(min(byTime, float64(min(p.retry.Prefetch, maxBufferBytes/max(p.largest, 1)))))
-	// A claim counts an attempt before its job is known, and that may be its last. So
-	// nothing that could crash the process may run until the batch has been read.
-	if p.retry.Times > 0 && (p.waiting < p.loops || len(p.buffer) > 0) {
-		ahead = 0
-	}
-	return max(0, min(p.waiting+ahead-len(p.buffer), max(p.window, p.waiting), p.batch))
+	ahead := int(min(byTime, float64(p.retry.Prefetch-len(p.finished))))
+	return max(0, min(p.waiting+ahead-len(p.buffer), maxPrefetch))
 }
 
 // fill puts the jobs that a round has claimed into the buffer.
 func (p *prefetcher[T]) fill(r *round[T], jobs []*Message[T]) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	defer p.changed.Broadcast()
 	now := time.Now()
-	p.commit = now.Sub(r.began)
-	if slices.ContainsFunc(jobs, p.isSuspect) {
-		p.restLocked()
-	}
+	p.commit = max(now.Sub(r.began), 1)
 	switch {
 	case p.restUntil.After(r.began):
 		p.unwanted = append(p.unwanted, jobs...)
-		return
-	case r.claims == 0:
-		return
-	case len(jobs) < r.claims: // no job is free, and only the loops can wait for one
-		p.session, p.window = nil, max(len(jobs), 1)
-	default:
-		p.window = max(p.window, 2*len(jobs))
-	}
-	p.largest = 0
-	for _, m := range jobs {
-		size := len(m.stored.Data)
-		p.largest = max(p.largest, size)
-		if len(p.buffer) >= p.waiting && p.bytes+size > maxBufferBytes {
-			p.unwanted = append(p.unwanted, m)
-			continue
+	case len(jobs) > 0:
+		before := p.bytes
+		for _, m := range jobs {
+			p.buffer, p.bytes = append(p.buffer, bufferedJob[T]{m, now}), p.bytes+len(m.stored.Data)
 		}
-		p.buffer, p.bytes = append(p.buffer, bufferedJob[T]{m, now}), p.bytes+size
+		p.rate = float64(p.bytes-before) / p.commit.Seconds()
+		p.changed.Broadcast()
+	case r.jobs > 0 && len(p.finished) == 0:
+		p.session = nil // Only a loop can wait for a job, or claim one that has had an attempt.
 	}
-}
-
-// shrink halves the batches, after one was too large for a transaction.
-func (p *prefetcher[T]) shrink(tried int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.batch = max(tried/2, 1)
 }

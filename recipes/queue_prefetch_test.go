@@ -313,9 +313,8 @@ func TestPoisonJobTakesNoPrefetchedJobToTheDeadLetters(t *testing.T) {
 	}
 }
 
-// Q-S22: a claim counts an attempt before its job is known. So no job may be running
-// while a batch with last attempts is claimed.
-func TestNoJobRunsWhileLastAttemptsAreClaimedAhead(t *testing.T) {
+// Q-S22: a later attempt neither waits in the buffer, nor for its acknowledgement.
+func TestOnlyFirstAttemptsAreHeld(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		holdClients(c)
 		const fresh, retried = 40, 20
@@ -323,7 +322,7 @@ func TestNoJobRunsWhileLastAttemptsAreClaimedAhead(t *testing.T) {
 		q := newQueue(s)
 		must(t, q.PutAll(ctx, make([]int, fresh+retried)...))
 		isRetried := map[string]bool{}
-		for _, name := range names(t, ctx, s, "/q/entries")[fresh:] {
+		for _, name := range names(t, ctx, s, "/q/entries")[fresh/2:][:retried] {
 			isRetried[name] = true
 			mark := "/q/entries/" + name + "/claimed"
 			_, err := s.Txn(ctx, zk.OpCreate(mark, nil, 0), zk.OpDelete(mark, zk.AnyVersion))
@@ -338,7 +337,7 @@ func TestNoJobRunsWhileLastAttemptsAreClaimedAhead(t *testing.T) {
 				claims := names(t, ctx, s, "/q/taken")
 				most = max(most, len(claims))
 				for _, name := range claims {
-					if isRetried[name] && m.Attempt() == 1 {
+					if isRetried[name] && !strings.HasSuffix(m.Path(), name) {
 						t.Errorf("%s runs while %s is claimed for its last attempt, want it free", m.Path(), name)
 					}
 				}
@@ -474,6 +473,57 @@ func TestPrefetchSavesADistantClientRoundTrips(t *testing.T) {
 		awaitEmpty(t, ctx, q)
 		if trips := int(time.Since(began) / (2 * oneWay)); trips == 0 || trips > jobs/3 {
 			t.Errorf("got %d round trips for %d jobs, want from 1 to %d", trips, jobs, jobs/3)
+		}
+	})
+}
+
+func TestPrefetchKeepsWorkersBusyWithTimes(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		const jobs, workers = 800, 8
+		q := newQueue(session(t, ctx, c.Member(0)))
+		must(t, q.PutAll(ctx, make([]int, jobs)...))
+		c.SlowDisk(0, 2*time.Millisecond)
+		var runs atomic.Int32
+		began, took := time.Now(), make(chan time.Duration, 1)
+		defer startWork(t, ctx, q, workers, intRetry{Prefetch: 500, Times: 5, Failed: &intQueue{Path: "/dead"}}, func(context.Context, *intJob) error {
+			n := runs.Add(1)
+			<-time.After(time.Duration(500+n%11*100) * time.Microsecond)
+			if n == jobs {
+				took <- time.Since(began)
+			}
+			return nil
+		})()
+		if got, work := soon(t, "the last job", took), jobs/workers*time.Millisecond; got > work*5/4 {
+			t.Errorf("got %v, want little more than the %v of work", got, work)
+		}
+	})
+}
+
+// Q-S21: the jobs suddenly become large, and Work stops just then.
+func TestPrefetchStopsSoonOnANarrowLink(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		q := &recipes.Queue[[]byte]{Session: session(t, ctx, c.Member(0)), Path: "/q", Codec: recipes.Raw{}}
+		must(t, q.PutAll(ctx, make([][]byte, 20)...))
+		for range 50 {
+			must(t, q.Put(ctx, make([]byte, 40<<10)))
+		}
+		client, err := c.Client(ctx, "far")
+		must(t, err)
+		c.ClientNetwork().Narrow("far", zktest.Name(0), 100<<10)
+		some, stop := context.WithTimeout(ctx, 2*time.Second)
+		defer stop()
+		began, far := time.Now(), &recipes.Queue[[]byte]{Session: client, Path: "/q", Codec: recipes.Raw{}}
+		far.Work(some, 1, recipes.Retry[[]byte]{Prefetch: 500}, func(context.Context, *recipes.Message[[]byte]) error { return nil })
+		if took := time.Since(began); took > 6*time.Second {
+			t.Errorf("Work returns after %v, want at most 6s", took)
+		}
+		must(t, client.Close())
+		for _, job := range listJobs(t, ctx, q) {
+			if job.Attempts != 0 {
+				t.Errorf("%s has lost an attempt, want it refunded", job.Name)
+			}
 		}
 	})
 }

@@ -51,6 +51,10 @@ func (a *attempt[T]) passOn(ctx context.Context) bool {
 	if err != nil || waiters.NumChildren == 0 || !a.passed.add(m.stored.Znode) {
 		return false
 	}
+	if !a.prefetcher.idle() { // The loop has other jobs to go on with.
+		a.prefetcher.rest() // The next run would get this one again.
+		return a.release(0, true) == nil
+	}
 	// The claim cannot choose the job that its own transaction releases.
 	err = withTimeout(s.Timeout(), func(ctx context.Context) (err error) {
 		a.ticket, err = m.finish(ctx, m.stored.refundOps(), true)

@@ -36,22 +36,20 @@ type Retry[T any] struct {
 	// contexts are canceled only then. No job starts meanwhile.
 	Grace time.Duration
 
-	// Prefetch is how many jobs Work may claim before a worker is free for them, at
-	// most 1000. With more than 0, Work also acknowledges jobs in batches, while it
-	// starts the next ones. That is much faster for a backlog of jobs that take less
-	// than 50 ms, and does nothing for others or in a queue with a limit. It needs
-	// layout Kazoo, and Times must not be 1.
+	// Prefetch is how many jobs Work may hold besides those that run, at most 1000.
+	// With more than 0, Work claims jobs ahead into a buffer, and acknowledges them in
+	// batches. That is much faster for a backlog of jobs that take a few milliseconds.
+	// It does nothing for jobs of more than 50 ms, in a queue with a limit, or until
+	// all members know format 10. It needs layout Kazoo.
 	//
-	// The jobs wait in a buffer of at most 4 MiB. They are returned to the queue,
-	// without losing an attempt, if one has waited for 200 ms, at a pause, and when
-	// Work stops. Meanwhile they count as running, and more urgent jobs wait behind
-	// them. The jobs of a batch share a Token.
+	// Only a job's first attempt is prefetched. A crash or a lost session costs the
+	// held jobs that attempt, even if they have finished or not begun. So Times must
+	// not be 1.
 	//
-	// A crash or a lost session also costs an attempt of each job in the buffer, and
-	// repeats the finished jobs that were not yet acknowledged. So Work does not
-	// prefetch while it runs a job that has come back from a crash, or is on its last
-	// attempt. With Times, it claims ahead only while none of its jobs is running.
-	// Order keys and Message.AckWith keep their guarantees.
+	// Held jobs count as running, and jobs that become ready wait behind them. The
+	// jobs of a batch share a Token. The buffer stops filling at 4 MiB. It goes back
+	// to the queue, without the loss of an attempt, if a job has waited there for
+	// 200 ms, at a pause, and when Work stops.
 	Prefetch int
 }
 

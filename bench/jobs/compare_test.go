@@ -37,7 +37,10 @@ type batcher interface {
 }
 
 // workload is a row of the table.
-type workload struct{ workers, jobs int }
+type workload struct {
+	workers, jobs int
+	each          time.Duration // how long a job sleeps
+}
 
 var queues atomic.Int64
 
@@ -85,6 +88,9 @@ func (s system) drain(tb testing.TB, w workload) (rate float64) {
 	} else {
 		fill(tb, q, w.jobs, 64, 1)
 	}
+	if p, ok := q.(natsPrefetcher); ok && w.each > 0 {
+		q = natsPool{p}
+	}
 	ran, left := make([]atomic.Bool, w.jobs), atomic.Int64{}
 	left.Store(int64(w.jobs))
 	began := sync.OnceValue(time.Now)
@@ -95,6 +101,7 @@ func (s system) drain(tb testing.TB, w workload) (rate float64) {
 				rate = float64(w.jobs-1) / time.Since(first).Seconds()
 				stop()
 			}
+			time.Sleep(w.each)
 		})
 		if n := left.Load(); n > 0 {
 			return fmt.Errorf("%s: %d jobs have not run: %w", s.name, n, err)
@@ -137,13 +144,14 @@ func warmMedian(rates []float64) float64 {
 // and the table has the medians of the others, with their ratio to NATS.
 func BenchmarkJobs(b *testing.B) {
 	systems := slices.Concat(startZK(b), startNATS(b), startRiver(b))
+	systems = slices.DeleteFunc(systems, func(s system) bool { return strings.Contains(s.name, "prefetching") })
 	base := slices.IndexFunc(systems, func(s system) bool { return s.name == "NATS" })
 	fmt.Print("\n| workers | backlog")
 	for _, s := range systems {
 		fmt.Print(" | ", s.name)
 	}
 	fmt.Printf(" |\n|--:|--:%s|\n", strings.Repeat("|--:", len(systems)))
-	for _, w := range []workload{{1, 1000}, {64, 2500}, {64, 25_000}} {
+	for _, w := range []workload{{1, 1000, 0}, {64, 2500, 0}, {64, 25_000, 0}} {
 		rates := make([][]float64, len(systems))
 		for range 1 + *rounds {
 			for i, s := range systems {

@@ -147,3 +147,38 @@ func (q natsPrefetcher) work(ctx context.Context, at, _ int, do func(string)) er
 	<-running.Closed()
 	return ctx.Err()
 }
+
+// natsPool is natsPrefetcher for jobs that take time. Its workers share the buffer
+// of their connection.
+type natsPool struct{ natsPrefetcher }
+
+func (q natsPool) work(ctx context.Context, at, n int, do func(string)) error {
+	jobs := make(chan jetstream.Msg)
+	running, err := q.consumers[at].Consume(func(m jetstream.Msg) {
+		select {
+		case jobs <- m:
+		case <-ctx.Done():
+		}
+	})
+	if err != nil {
+		return err
+	}
+	var all sync.WaitGroup
+	for range n {
+		all.Go(func() {
+			for {
+				select {
+				case m := <-jobs:
+					do(string(m.Data()))
+					m.Ack()
+				case <-ctx.Done():
+					return
+				}
+			}
+		})
+	}
+	all.Wait()
+	running.Stop()
+	<-running.Closed()
+	return ctx.Err()
+}

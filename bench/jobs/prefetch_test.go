@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // BenchmarkPrefetch prints what prefetching and batches gain. The two sides of a
@@ -19,7 +20,10 @@ func BenchmarkPrefetch(b *testing.B) {
 	}
 	type side func(b *testing.B) (rate float64)
 	drains := func(name string, workers, jobs int) side {
-		return func(b *testing.B) float64 { return named(name).drain(b, workload{workers, jobs}) }
+		return func(b *testing.B) float64 { return named(name).drain(b, workload{workers, jobs, 0}) }
+	}
+	sleeps := func(name string) side {
+		return func(b *testing.B) float64 { return named(name).drain(b, workload{8, backlog / 5, time.Millisecond}) }
 	}
 	fills := func(name string, batch, jobs int) side {
 		return func(b *testing.B) float64 {
@@ -32,12 +36,15 @@ func BenchmarkPrefetch(b *testing.B) {
 		name, rival string
 		ours, other side
 	}{
-		// A rate does not depend on the backlog, so the slow sides have a shorter one.
-		{"1 worker on a member", "without Prefetch", drains(members, 1, backlog), drains("zk", 1, backlog/10)},
-		{"1 worker on a client", "without Prefetch", drains(clients, 1, backlog), drains("zk's clients", 1, backlog/10)},
 		{"64 workers on members", nats, drains(members, 64, backlog), drains(nats, 64, backlog)},
+		{"the same without Times", nats, drains(withoutTimes, 64, backlog), drains(nats, 64, backlog)},
 		{"64 workers on clients", nats, drains(clients, 64, backlog), drains(nats, 64, backlog)},
-		{"64 workers without Prefetch", "NATS", drains("zk", 64, backlog), drains("NATS", 64, backlog)},
+		{"1 worker on a member", nats, drains(members, 1, backlog), drains(nats, 1, backlog)},
+		{"the same with 1,000 jobs", nats, drains(members, 1, 1000), drains(nats, 1, 1000)},
+		{"8 workers, jobs of 1 ms", nats, sleeps(members), sleeps(nats)},
+		{"8 workers, jobs of 1 ms", "without Prefetch", sleeps(members), sleeps("zk")},
+		// A rate does not depend on the backlog, so the slow sides have a shorter one.
+		{"64 workers without Prefetch", "NATS", drains("zk", 64, backlog/5), drains("NATS", 64, backlog/5)},
 		{"1 producer of batches", "single jobs", fills("zk", batchSize, backlog), fills("zk", 1, backlog/25)},
 		{"1 producer of batches on a client", "NATS", fills("zk's clients", batchSize, backlog), fills("NATS", batchSize, backlog)},
 	} {

@@ -45,17 +45,24 @@ func startZK(tb testing.TB) []system {
 		inside, clients = append(inside, m), append(clients, client)
 	}
 	return []system{
-		zkSystem("zk", inside, 0), zkSystem("zk's clients", clients, 0),
-		zkSystem("zk, prefetching", inside, prefetch), zkSystem("zk's clients, prefetching", clients, prefetch),
+		zkSystem("zk", inside, 0, times), zkSystem("zk's clients", clients, 0, times),
+		zkSystem("zk, prefetching", inside, prefetch, times), zkSystem("zk's clients, prefetching", clients, prefetch, times),
+		zkSystem(withoutTimes, inside, prefetch, 0),
 	}
 }
 
-// prefetch is as many jobs as NATS fetches ahead by default.
-const prefetch = 500
+const (
+	prefetch     = 500 // as many jobs as NATS fetches ahead by default
+	times        = 5   // as in the guide
+	withoutTimes = "zk, prefetching without Times"
+)
 
-func zkSystem(name string, sources []zk.SessionSource, prefetch int) system {
+func zkSystem(name string, sources []zk.SessionSource, prefetch, times int) system {
 	return system{name, func(_ testing.TB, name string) queue {
-		q := zkQueue{retry: recipes.Retry[string]{Prefetch: prefetch}}
+		q := zkQueue{retry: recipes.Retry[string]{Prefetch: prefetch, Times: times}}
+		if times > 0 {
+			q.retry.Failed = recipes.NewQueue[string](sources[0], "/dead")
+		}
 		for _, s := range sources {
 			q.at = append(q.at, recipes.NewQueue[string](s, "/"+name))
 		}

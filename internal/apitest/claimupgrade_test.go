@@ -27,13 +27,15 @@ func TestWorkersStopRacingAfterTheUpgrade(t *testing.T) {
 		var runs atomic.Int32
 		for i := range 3 {
 			workers.Go(func() {
-				recipes.NewQueue[int](c.Member(i), "/q").Work(working, 1, recipes.Retry[int]{},
+				recipes.NewQueue[int](c.Member(i), "/q").Work(working, 1, recipes.Retry[int]{Prefetch: i},
 					func(context.Context, *recipes.Message[int]) error { runs.Add(1); return nil })
 			})
 		}
 		s := session(t, ctx, c.Member(0))
 		q := recipes.NewQueue[int](s, "/q")
 		_, err := s.Do(ctx, zk.OpClaim("/q", nil))
+		wants(t, err, zk.ErrUnimplemented)
+		_, err = s.Do(ctx, zk.OpClaimRun("/q", nil, 1, 0))
 		wants(t, err, zk.ErrUnimplemented)
 		_, err = q.Enqueue(ctx, 0, recipes.EnqueueOptions{OrderKey: "k"})
 		wants(t, err, zk.ErrUnimplemented)

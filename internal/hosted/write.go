@@ -95,7 +95,11 @@ func (s *Session) enqueue(ctx context.Context, t *session.Txn, done func(state.O
 // encode builds the request of a transaction. The caller has called lockOrder, so
 // a request names a local session only if its upgrade is already in the queue.
 func (s *Session) encode(t *session.Txn) ([]byte, error) {
-	if state.HasClaim(t.Steps) {
+	if state.HasRun(t.Steps) {
+		if _, format := s.m.Replica.Ensemble(); format < state.FormatRuns {
+			return nil, session.RejectRun(t.Op, t.Path)
+		}
+	} else if state.HasClaim(t.Steps) {
 		if _, format := s.m.Replica.Ensemble(); format < state.FormatClaims {
 			return nil, session.RejectClaim(t.Op, t.Path)
 		}

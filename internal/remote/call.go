@@ -311,6 +311,9 @@ func (l *Link) startWrite(ctx context.Context, q *Request, size int) (*call, err
 		return nil, err
 	}
 	weight := size + stepBytes*len(q.Ops)
+	if state.HasRun(q.Ops) {
+		weight += state.MaxRunNames
+	}
 	for l.err == nil && !l.window.fits(weight) {
 		if l.window.room == nil {
 			l.window.room = make(chan struct{})

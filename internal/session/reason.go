@@ -29,6 +29,12 @@ func RejectClaim(op, path string) error {
 	return zkerr.Reject(op, path, state.ErrUnimplemented, "claims need format 7: upgrade all members")
 }
 
+// RejectRun returns the error of a call that needs state.FormatRuns, in an earlier
+// format.
+func RejectRun(op, path string) error {
+	return zkerr.Reject(op, path, state.ErrUnimplemented, "claiming a run needs format 10: upgrade all members")
+}
+
 // RejectAdvance returns the error of a call that needs state.FormatAdvance, in
 // an earlier format.
 func RejectAdvance(op, path string) error {
@@ -87,6 +93,7 @@ var neededPermission = [...]string{
 	state.SetACL:        "it needs PermAdmin",
 	state.DeleteTree:    "it needs PermDelete on the parent of each znode",
 	state.Claim:         "it needs PermRead on entries, PermDelete on the job, and PermCreate there and for its znode",
+	state.ClaimRun:      "it needs PermRead on entries",
 	state.Advance:       "it needs PermCreate",
 }
 
@@ -120,6 +127,9 @@ func stepProblem(o *state.Op) string {
 	switch {
 	case o.Kind == state.Claim:
 		return "the path of its znode is too long"
+	case o.Kind == state.ClaimRun:
+		return "a run is the last operation, outside /zookeeper, with 1 to 1000 jobs, " +
+			"a size that is not negative, and at most 512 bytes of data"
 	case o.Kind == state.Advance:
 		return "the number must be from 0 to 10^15 (10^10 before format 10), and the znode outside /zookeeper"
 	case o.Kind != state.Create:

@@ -11,10 +11,10 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// HasClaim reports whether one of ops is a Claim, which needs FormatClaims.
+// HasClaim reports whether one of ops claims jobs, which needs FormatClaims.
 func HasClaim(ops []Op) bool {
 	for i := range ops {
-		if ops[i].Kind == Claim {
+		if ops[i].Kind.Claims() {
 			return true
 		}
 	}
@@ -33,6 +33,15 @@ func (t *tree) claimLimit(queue string) int64 {
 		return 0
 	}
 	return int64(limit)
+}
+
+// roomForClaims returns how many more claims a queue may have. It may be negative.
+func (t *tree) roomForClaims(queue string) int64 {
+	room := t.claimLimit(queue)
+	if dir := t.nodes.get(zkpath.Join(queue, layout.QueueClaims)); dir != nil {
+		room -= int64(dir.NumChildren())
+	}
+	return room
 }
 
 // newWaiterPath returns the path of a queue's next waiter, without its number.
@@ -85,7 +94,10 @@ func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, 
 	if dir, ok := d.get(q.entries); ok && !dir.acl.Allows(PermRead, sess.IDs) {
 		return step{}, ErrNoAuth
 	}
-	create := Op{Kind: Create, Mode: Ephemeral | Parents, Data: o.Data, Null: o.Null, ACL: o.ACL}
+	if o.Kind == ClaimRun {
+		return step{op: o, path: q.claims}, s.checkRun(o, sess)
+	}
+	create := ticketOf(o)
 	entry, claim := s.chooseEntry(d, o.Path, q)
 	mark := ""
 	if entry == "" {
@@ -99,6 +111,11 @@ func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, 
 	out, code := s.checkCreate(d, &create, sess, st, zxid, owned)
 	out.op, out.mark = o, mark
 	return out, code
+}
+
+// ticketOf returns the create that a claim stands for, without its path.
+func ticketOf(o *Op) Op {
+	return Op{Kind: Create, Mode: Ephemeral | Parents, Data: o.Data, Null: o.Null, ACL: o.ACL}
 }
 
 // chooseEntry returns the paths of the next entry and of its claim, or "". The
@@ -176,11 +193,8 @@ func (s *State) countDelivery(mark string) {
 // Claimable returns how many claims of a queue would get an entry at the time
 // now, counting up to most. Unless it is 0, next is when another entry is due.
 func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) {
-	room := t.claimLimit(queue)
-	if dir := t.nodes.get(zkpath.Join(queue, layout.QueueClaims)); dir != nil {
-		room -= int64(dir.NumChildren())
-	}
-	if room = min(room, int64(most)); room <= 0 {
+	room := min(t.roomForClaims(queue), int64(most))
+	if room <= 0 {
 		return 0, 0
 	}
 	next = t.queues[queue].eachDue(beforePriority(0), now, func(freeEntry) bool {

@@ -99,7 +99,7 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 		return s.checkGuard(d, o, sess)
 	case DeleteTree:
 		return s.checkDeleteTree(d, o, sess)
-	case Claim:
+	case Claim, ClaimRun:
 		return s.checkClaim(d, o, sess, st, zxid, owned)
 	case Advance:
 		return s.checkAdvance(d, o, sess)

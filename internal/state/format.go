@@ -62,4 +62,7 @@ const (
 	// FormatCounters handles the ends of counters. It has Request.TenDigits, lets
 	// Advance go beyond ten digits, and keeps session ids out of the local ones.
 	FormatCounters = 10
+
+	// FormatRuns has an operation that claims a run of jobs.
+	FormatRuns = 10
 )

@@ -104,6 +104,9 @@ func sampleCommands(t *testing.T, version int) {
 	if version >= FormatAdvance {
 		ops = append(ops, opAdvance("/q", 300_000_000))
 	}
+	if version >= FormatRuns {
+		ops = append(ops, opRun(500, 4<<20), Op{Kind: ClaimRun, Path: "/q", Jobs: 1, Null: true, ACL: ReadACL()})
+	}
 	for _, o := range ops {
 		line("step-"+strings.ReplaceAll(o.Kind.String(), " ", "-"), appendOp(nil, &o))
 	}

@@ -73,7 +73,9 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 	var lasting, ephemeral int64
 	for i := range ops {
 		o := &ops[i]
-		if o.Kind == Claim { // a claim takes about as much as a waiter
+		copies := int64(1)
+		if o.Kind.Claims() { // a claim takes about as much as a waiter
+			copies = int64(min(max(o.Jobs, 1), MaxRunJobs))
 			o = &Op{Kind: Create, Path: newWaiterPath(o.Path), Data: o.Data, ACL: o.ACL,
 				Mode: Ephemeral | Sequential | Parents}
 		}
@@ -111,7 +113,7 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 			after = extent{}
 		}
 		changed[path] = after
-		*sum += after.footprint(path) - before.footprint(path)
+		*sum += copies * (after.footprint(path) - before.footprint(path))
 	}
 	g.Bytes, g.Lasting = max(lasting+ephemeral, 0), lasting > 0
 	return g

@@ -110,7 +110,8 @@ func (c Cmp) holds(a, b int64) bool {
 type OpKind uint8
 
 // The kinds of operations (DM-40 to DM-44). CheckCreated, CheckAbsent,
-// CheckChildren, DeleteTree, Claim and Advance are extensions of ZooKeeper's.
+// CheckChildren, DeleteTree, Claim, Advance and ClaimRun are extensions of
+// ZooKeeper's.
 const (
 	Create OpKind = iota + 1
 	Set
@@ -123,11 +124,12 @@ const (
 	DeleteTree
 	Claim
 	Advance
+	ClaimRun
 )
 
 // String says what the step does; "op" for no kind.
 func (k OpKind) String() string {
-	if k > Advance {
+	if k > ClaimRun {
 		k = 0
 	}
 	return [...]string{
@@ -143,8 +145,12 @@ func (k OpKind) String() string {
 		"delete tree",
 		"claim",
 		"advance sequence",
+		"claim run",
 	}[k]
 }
+
+// Claims reports whether the step lets the state choose jobs of the queue at its path.
+func (k OpKind) Claims() bool { return k == Claim || k == ClaimRun }
 
 // Op is one step of a transaction.
 type Op struct {
@@ -154,10 +160,11 @@ type Op struct {
 	HasTTL  bool
 	Mode    CreateMode
 	Version int32
+	Jobs    int32 // the most that a run claims
 	Path    string
 	Data    string
 	Token   Token
-	N       int64 // children, the time to live in milliseconds, or a sequence number
+	N       int64 // children, the time to live in milliseconds, a sequence number, or the bytes of a run
 	ACL     []ACL
 }
 
@@ -173,6 +180,9 @@ func appendOp(b []byte, o *Op) []byte {
 			b = codec.AppendVarint(b, o.N)
 		}
 		b = appendOptionalACL(b, o.ACL)
+	case ClaimRun:
+		b = codec.AppendVarint(codec.AppendVarint(b, int64(o.Jobs)), o.N)
+		fallthrough
 	case Claim:
 		b = appendOptionalACL(appendData(b, o.Data, o.Null), o.ACL)
 	case Set:
@@ -218,6 +228,9 @@ func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 		if m > 0xffff {
 			return false
 		}
+	case ClaimRun:
+		o.Jobs, o.N = r.Int32(), r.Varint()
+		fallthrough
 	case Claim:
 		data, null := readData(r)
 		o.Data, o.Null = toString(data), null

@@ -214,6 +214,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		s.Format < FormatClaims && HasClaim(q.Ops) ||
 		s.Format < formatSweeps && q.Kind == ReqSweep ||
 		s.Format < FormatCounters && q.TenDigits ||
+		s.Format < FormatRuns && HasRun(q.Ops) ||
 		s.Format < FormatLarge && q.Bounds == Wide ||
 		s.Format < FormatAdvance && HasAdvance(q.Ops) { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
@@ -534,7 +535,7 @@ func recycled[T any](used []T) []T {
 func (s *State) checkAll(d *draft, ops []Op, steps []step, sess *Session, st Stamp) (failed int, code Code) {
 	var owned int64
 	for i := range ops {
-		if ops[i].Kind == DeleteTree && len(ops) > 1 {
+		if ops[i].Kind == DeleteTree && len(ops) > 1 || ops[i].Kind == ClaimRun && i < len(ops)-1 {
 			return i, ErrBadArguments
 		}
 		steps[i], code = s.check(d, &ops[i], sess, st, s.Zxid, &owned)
@@ -597,6 +598,8 @@ func (s *State) perform(p *step, sess *Session) Result {
 		s.delete(s.nodes.get(p.path))
 	case DeleteTree:
 		s.deleteTree(s.nodes.get(p.path), p.deleteCount)
+	case ClaimRun:
+		r.Path, r.Stat.Czxid = s.performRun(p, sess), s.Zxid
 	case Advance:
 		s.advance(s.nodes.get(p.path), p.op.N)
 	}

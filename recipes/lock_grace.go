@@ -34,9 +34,6 @@ const (
 	// graceMargin is how much longer than its grace a record lives. A time to live
 	// counts from the last write, so the holder renews it three times in that margin.
 	graceMargin = time.Hour
-
-	// maxGraceTTL is below the longest time to live.
-	maxGraceTTL = 30 * 365 * 24 * time.Hour
 )
 
 // readGrace reads the record that the last holder left, if any. The caller is
@@ -106,11 +103,8 @@ func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) (err err
 		_, err = c.s.Txn(ctx, steps...)
 	} else {
 		create := zk.OpCreate(path, l.graceOf(c).encode(), zk.Persistent|zk.Parents)
-		ttl := min(l.Grace, maxGraceTTL) + 2*c.s.Timeout() + graceMargin
-		_, err = c.s.Txn(ctx, append(steps, create.WithTTL(ttl))...)
-		if errors.Is(err, zk.ErrUnimplemented) { // the leader has zk.Config.RefuseTTL
-			_, err = c.s.Txn(ctx, append(steps, create)...)
-		}
+		ttl := min(l.Grace, longestTTL) + 2*c.s.Timeout() + graceMargin
+		_, _, err = txnExpiring(ctx, c.s, append(steps, create), len(steps), ttl)
 	}
 	if errors.Is(err, zk.ErrGuard) {
 		return ErrBroken

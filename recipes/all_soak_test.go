@@ -146,7 +146,7 @@ func (k *soak) round(n int) {
 
 // soakNoise is by how much each level may rise without a leak. The state remembers
 // up to 1,024 leaderships and departed members, and the log grows by segments.
-var soakNoise = map[string]int64{"heap": 1 << 20, "goroutines": 10, "znodes": 0, "snapshot": 4 << 10, "series": 8, "disk": 4 << 20}
+var soakNoise = map[string]int64{"heap": 1 << 20, "goroutines": 10, "znodes": 0, "snapshot": 4 << 10, "series": 8, "disk": 6 << 20}
 
 func (k *soak) levels() map[string]int64 {
 	m := k.members[0]

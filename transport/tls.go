@@ -57,7 +57,7 @@ func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 // then when a handshake begins, but at most once a second, and never twice at
 // the same time. If config fails, or returns what TLS would refuse, new streams
 // use the configuration before. Only config itself can report that. Open
-// streams stay.
+// streams stay. A member's check of its Certificates counts as a handshake.
 func TLSFunc(addr string, config func() (*tls.Config, error)) (*Transport, error) {
 	cfg, err := config()
 	if err != nil {

@@ -8,6 +8,6 @@
 // that database, and drops it afterwards. The package is a module of its own,
 // because nothing else needs NATS or River.
 //
-// With -bench Prefetch it prints only what prefetching and batches gain. Add
+// With -bench Prefetch it prints what prefetching and batches gain. Add
 // /WORDS to choose rows, as for a profile.
 package jobs

@@ -42,7 +42,7 @@ func BenchmarkPrefetch(b *testing.B) {
 		{"1 worker on a member", nats, drains(members, 1, backlog), drains(nats, 1, backlog)},
 		{"the same with 1,000 jobs", nats, drains(members, 1, 1000), drains(nats, 1, 1000)},
 		{"8 workers, jobs of 1 ms", nats, sleeps(members), sleeps(nats)},
-		{"8 workers, jobs of 1 ms", "without Prefetch", sleeps(members), sleeps("zk")},
+		{"the same again", "without Prefetch", sleeps(members), sleeps("zk")},
 		// A rate does not depend on the backlog, so the slow sides have a shorter one.
 		{"64 workers without Prefetch", "NATS", drains("zk", 64, backlog/5), drains("NATS", 64, backlog/5)},
 		{"1 producer of batches", "single jobs", fills("zk", batchSize, backlog), fills("zk", 1, backlog/25)},

@@ -7,23 +7,14 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
-	bolterrors "go.etcd.io/bbolt/errors"
 )
-
-// boltWait is how long opening waits for a lock on the file itself, which only
-// a foreign tool can hold.
-const boltWait = time.Second
 
 // Votes is the file with a member's term, vote and identity.
 type Votes interface {
@@ -103,41 +94,6 @@ func incarnationOf(votes raft.StableStore) uint64 {
 	return ident.Incarnation
 }
 
-// bolt opens a file that is checked. Every fsync is on. The list of free pages
-// is not stored, which would be one more write for each change, but found at
-// open.
-func (osFiles) bolt(path string) (Votes, error) {
-	var s *raftboltdb.BoltStore
-	err := Protect(func() (err error) {
-		s, err = raftboltdb.New(raftboltdb.Options{
-			Path: path,
-			BoltOptions: &bbolt.Options{
-				Timeout:        boltWait,
-				NoFreelistSync: true,
-				FreelistType:   bbolt.FreelistMapType,
-			},
-		})
-		return err
-	})
-	if errors.Is(err, bolterrors.ErrTimeout) {
-		err = &LockedError{Path: path}
-	}
-	if err != nil {
-		return nil, err
-	}
-	return knownKeys{s}, nil
-}
-
-// knownKeys stores no key for which CheckBolt would refuse the file.
-type knownKeys struct{ Votes }
-
-func (k knownKeys) Set(key, val []byte) error {
-	if !isBoltKey(key) {
-		return fmt.Errorf("the file of votes has no key %q", key)
-	}
-	return k.Votes.Set(key, val)
-}
-
 // makeBolt makes a file with the values of another store.
 func makeBolt(fsys fileSystem, path string, from raft.StableStore) error {
 	b, err := fsys.bolt(path)
@@ -161,7 +117,7 @@ func readBolt(d folder, name string, each func(*raft.Log) error) (*raft.InmemSto
 		return votes, err
 	}
 	err = CheckBolt(r, size, func(bucket string, key, val []byte) error {
-		if bucket == "conf" {
+		if bucket == votesBucket {
 			return votes.Set(key, val)
 		}
 		if each == nil {

@@ -17,7 +17,6 @@ import (
 	"sync"
 	"time"
 
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 )
 
@@ -315,9 +314,9 @@ func (p *process) bolt(path string) (Votes, error) {
 	if err := cmp.Or(os.RemoveAll(b.real), os.WriteFile(b.real, b.file.node.data, 0o600)); err != nil {
 		return nil, err
 	}
-	s, err := raftboltdb.New(raftboltdb.Options{Path: b.real, NoSync: true, BoltOptions: &bbolt.Options{
+	s, err := openBoltVotes(b.real, &bbolt.Options{
 		PageSize: b.page, NoSync: true, NoGrowSync: true, NoFreelistSync: true,
-	}})
+	})
 	if err != nil {
 		return nil, err
 	}

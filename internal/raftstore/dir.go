@@ -74,15 +74,15 @@ func makeTopDir(fsys fileSystem, path string) error {
 	if err != nil {
 		return err
 	}
-	for _, dir := range ancestors {
+	return syncAll(ancestors, func(dir string) error {
 		// A directory that cannot be synced at all is not the member's business.
 		err := fsys.folder(dir).sync()
 		if err != nil && !errors.Is(err, os.ErrPermission) && !errors.Is(err, errors.ErrUnsupported) &&
 			!errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.EROFS) {
 			return err
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // makeDir makes a directory in a member's directory, and its name durable.

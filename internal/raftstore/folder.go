@@ -47,6 +47,24 @@ func syncFile(f folder, name string) error {
 	return cmp.Or(e.Sync(), e.Close())
 }
 
+// maxSyncs is how many files or directories are synced at once.
+const maxSyncs = 32
+
+// syncAll runs syncs whose order does not matter at the same time, so that a slow
+// disk can serve them with one flush.
+func syncAll[T any](all []T, syncOne func(T) error) (err error) {
+	for some := range slices.Chunk(all, maxSyncs) {
+		var running []<-chan error
+		for _, one := range some {
+			running = append(running, spawn(func() error { return syncOne(one) }))
+		}
+		for _, done := range running {
+			err = cmp.Or(err, <-done)
+		}
+	}
+	return err
+}
+
 // adopt gives a complete temporary file its name. The release that wrote it may
 // have relied on that name without syncing it, and then it is the only copy.
 func adopt(f folder, tmp, name string) error {

@@ -100,6 +100,10 @@ func (g *Segments) load(numbers []uint64) (lacks uint64, err error) {
 			return 0, err
 		}
 	}
+	sealed := numbers[i : len(numbers)-1]
+	if err := syncAll(sealed, func(n uint64) error { return syncFile(g.folder, segmentName(n)) }); err != nil {
+		return 0, err
+	}
 	switch before := numbers[i] - 1; {
 	case g.sealed&sealFollowed != 0:
 		return g.newest + 1, missingSegment(g.newest + 1)
@@ -153,10 +157,14 @@ func readSegment(f folder, name string) ([]byte, error) {
 }
 
 // openNext seals the newest segment, replays the next one, and makes that the
-// newest.
+// newest. The caller must sync the seal.
 func (g *Segments) openNext() error {
-	if err := g.seal(sealFollowed); err != nil {
-		return err
+	if g.file != nil {
+		err := cmp.Or(g.putSeal(sealFollowed), g.file.Close())
+		g.file = nil
+		if err != nil {
+			return err
+		}
 	}
 	n := g.newest + 1
 	name := segmentName(n)

@@ -8,7 +8,10 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // appended returns an open log of so many entries, each of them a group.
@@ -173,4 +176,42 @@ func TestSegmentNumbersGoBeyond32Bits(t *testing.T) {
 	if log, err := reopened(t, put(disk.files())); err != nil || len(log) != 3 || !same(log, want) {
 		t.Errorf("%d entries, %v; want the 3 that were stored", len(log), err)
 	}
+}
+
+// slowSyncs is a folder whose edited files take a second to sync.
+type slowSyncs struct {
+	folder
+	count atomic.Int64
+}
+
+type slowlySynced struct {
+	editor
+	in *slowSyncs
+}
+
+func (s *slowSyncs) edit(name string) (editor, error) {
+	e, err := s.folder.edit(name)
+	return slowlySynced{e, s}, err
+}
+
+func (s slowlySynced) Sync() error {
+	s.in.count.Add(1)
+	time.Sleep(time.Second)
+	return s.editor.Sync()
+}
+
+func TestOpeningSyncsOldSegmentsTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := newPlatter(1 << 30)
+		appended(t, disk, 4096, 10, 3000)
+		slow, began := &slowSyncs{folder: put(disk.files())}, time.Now()
+		g, err := openSegments(slow, 4096, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer g.Close()
+		if syncs, took := slow.count.Load(), time.Since(began); syncs != 10 || took != time.Second {
+			t.Errorf("opening took %d syncs and %v, want 10 in 1s", syncs, took)
+		}
+	})
 }

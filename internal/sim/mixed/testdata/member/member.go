@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package member is compiled with each release. Its methods name no type of zk, so
+// that one interface fits both.
+package member
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// Member is alone in its cluster, which only gives it a disk.
+type Member struct{ c *zktest.Cluster }
+
+// Lock is a lock that was granted.
+type Lock = interface {
+	Valid() bool
+	Release(context.Context) error
+}
+
+// Open starts one of the voters. Their ids are their addresses.
+func Open(ctx context.Context, host zk.Transport, voters []string, log *slog.Logger) (Member, error) {
+	c, err := zktest.Open(ctx, 0, zktest.Config{})
+	if err != nil {
+		return Member{}, err
+	}
+	_, err = c.Start(ctx, func(cfg *zk.Config) {
+		cfg.ID, cfg.Advertise, cfg.Transport, cfg.Logger = host.Addr(), host.Addr(), host, log
+		for _, id := range voters {
+			cfg.Peers = append(cfg.Peers, zk.Peer{ID: id, Addr: id})
+		}
+	})
+	return Member{c}, err
+}
+
+func (m Member) Close() error              { return m.c.Close() }
+func (m Member) SlowDisk(d time.Duration)  { m.c.SlowDisk(0, d) }
+func (m Member) StallDisk(d time.Duration) { m.c.StallDisk(0, d) }
+func (m Member) Leader() string            { return m.c.Member(0).RoleInfo().Leader }
+
+func (m Member) Digest() uint64 {
+	digest, _ := m.c.Member(0).Digest()
+	return digest
+}
+
+func (m Member) Transfer(ctx context.Context, to string) error {
+	return m.c.Member(0).TransferLeadership(ctx, to)
+}
+
+func (m Member) Lock(ctx context.Context, path string) (Lock, error) {
+	return recipes.NewLock(m.c.Member(0), path).Acquire(ctx)
+}
+
+func (m Member) Write(ctx context.Context) error {
+	s, err := m.c.Member(0).Session(ctx)
+	if err == nil {
+		_, err = s.Set(ctx, "/", nil, zk.AnyVersion)
+	}
+	return err
+}

@@ -155,8 +155,8 @@ type Config struct {
 	// DiskTimeout is how long one call of the disk may hang before the member
 	// stops; default 2 min, at least 1 s. From 5 s on the member is stalled: it is
 	// not ready, and leads only if no other voter can. That ends with the next
-	// quicker write. If the others go on committing, it loses its sessions as if it
-	// had crashed then. An error of the disk stops the member at once.
+	// quicker write. While it is 5 s behind the others, it renews no session. An
+	// error of the disk stops the member at once.
 	DiskTimeout time.Duration
 
 	// MaxValueSize is in bytes; default 1 MiB, at most 32 MiB. Until all members

@@ -32,7 +32,7 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	}
 	switch kind {
 	case kindForward:
-		return response(e.Writes.handleForward(ctx, from, request), nil)
+		return response(e.Writes.handleForward(from, request), nil)
 	case kindHeartbeat, kindRenew:
 		return e.Leases.handleHeartbeat(ctx, kind, &r)
 	case kindReadIndex:

@@ -28,6 +28,9 @@ const (
 
 	// campaignTimeout bounds the wait for a busy raft to begin a campaign.
 	campaignTimeout = 200 * time.Millisecond
+
+	// regainEvery is how often at most a paused leader campaigns at once.
+	regainEvery = time.Minute
 )
 
 // failover starts an election without waiting for raft's timeout (D17). A voter
@@ -44,9 +47,10 @@ type failover struct {
 
 	silence    silence
 	backing    backing
-	campaigned atomic.Uint64 // the last term that this member has tried to end
-	ahead      atomic.Uint64 // the last term in which the other follower of three had a shorter log
-	wake       chan struct{} // tells awaitDelay that ahead has changed
+	campaigned atomic.Uint64             // the last term that this member has tried to end
+	ahead      atomic.Uint64             // the last term in which the other follower of three had a shorter log
+	regained   atomic.Pointer[time.Time] // when it has last campaigned after a pause
+	wake       chan struct{}             // tells awaitDelay that ahead has changed
 
 	mu        sync.Mutex        // guards the fields below
 	lost      map[string]uint64 // the newest incarnation of each member whose streams broke
@@ -286,13 +290,18 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 
 // regainLeadership has a leader campaign at once that raft has deposed after a
 // pause or a partition. The others may still follow it, and vote for no other
-// member meanwhile. A busy host or a stalled disk would only hand over again.
+// member meanwhile. A busy host or a stalled disk would only hand over again. A host
+// that keeps pausing would begin one term after the other, and no session would expire.
 func (f *failover) regainLeadership(term uint64) {
 	n := f.node
+	if last := f.regained.Load(); last != nil && time.Since(*last) < regainEvery {
+		return
+	}
 	leaderless := func() bool { return f.follows("", term) }
 	for n.raft.State() == raft.Follower && leaderless() && n.isVoter(n.cfg.ID) {
 		if !f.health.busy.Load() && !f.health.diskStalled() && f.winsPreVote(term) {
 			if f.campaign(n.life.ctx, term, leaderless) {
+				f.regained.Store(new(time.Now()))
 				n.log.Info("paused leader is campaigning again", "term", term)
 			}
 			return

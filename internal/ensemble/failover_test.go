@@ -152,6 +152,7 @@ func TestPausedLeaderRegainsLeadership(t *testing.T) {
 		for range 10 {
 			time.Sleep(3 * time.Second)
 			leader := leaderOf(members)
+			leader.failover.regained.Store(new(time.Now().Add(-regainEvery)))
 			network.Isolate(leader.cfg.ID)
 			for leader.Roles.Leading() {
 				time.Sleep(time.Millisecond)

@@ -15,6 +15,9 @@ const (
 	// maxLostAsked is how many lost observers a survey asks about, the latest first.
 	maxLostAsked = 8
 
+	// narrowAfter is how long a commit takes at least if the leader's links are too narrow.
+	narrowAfter = 4 * time.Second
+
 	// takeOverWithin is how soon after a survey a transfer counts as its result.
 	takeOverWithin = 10 * time.Second
 )
@@ -25,6 +28,7 @@ var handoverWarnings = map[autopilot.Trouble]string{
 	autopilot.SlowDisk:    "slow disk: transferring leadership to a member with a faster one",
 	autopilot.CutVoter:    "cut link: transferring leadership to a voter that reaches more members",
 	autopilot.CutObserver: "cut link: transferring leadership to a voter that reaches more members",
+	autopilot.NarrowLinks: "slow link: transferring leadership to a voter whose links carry more",
 	autopilot.BusyHost:    "busy host: transferring leadership to a less busy member",
 	autopilot.SlowLinks:   "slow link: transferring leadership to a voter that is closer to the others",
 }
@@ -56,7 +60,7 @@ func (h *handover) run(l *leadership) {
 			pace.Reset(autopilot.CutVoter)
 			pace.Reset(autopilot.CutObserver)
 		}
-		due := pace.Due(time.Now(), h.troubles(lost))
+		due := pace.Due(time.Now(), h.troubles(l, lost))
 		if len(due) == 0 {
 			continue
 		}
@@ -111,7 +115,7 @@ func (h *handover) tookOver() {
 }
 
 // troubles returns those that are worth a survey, judging by the last polls.
-func (h *handover) troubles(lost []string) (list []autopilot.Trouble) {
+func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trouble) {
 	note := func(t autopilot.Trouble, present bool) {
 		if present {
 			list = append(list, t)
@@ -126,6 +130,7 @@ func (h *handover) troubles(lost []string) (list []autopilot.Trouble) {
 		own.Trips[id] = m.trips.Median()
 	}
 	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))
+	note(autopilot.NarrowLinks, l.commitLag() >= narrowAfter && own.Write < slowWrite)
 	list = slices.DeleteFunc(list, h.waitsOut) // a cut link is surveyed even so, because operators need to know
 	observers := len(without(lost, voters))
 	note(autopilot.StalledDisk, h.health.diskStalled())

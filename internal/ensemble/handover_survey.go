@@ -14,6 +14,16 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
+// wideProbe is how many bytes a link carries within a probe's timeout, if it is not narrow.
+const wideProbe = 1 << 20
+
+// question is what a survey asks each voter.
+type question struct {
+	members   []string      // which of these does it reach?
+	diskLimit time.Duration // does its disk take a write that soon?
+	wide      bool          // a narrow link to a voter does not count
+}
+
 // reach is a voter's answer to a survey.
 type reach struct {
 	trips   autopilot.Trips // nil if the voter is of a release that cannot tell
@@ -28,14 +38,17 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost}
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
-	members, limit := without(h.members(), skipped), h.diskLimit(due)
+	members := without(h.members(), skipped)
+	ask := func(about []string) map[string]reach {
+		return h.askVoters(l, question{about, h.diskLimit(due), slices.Contains(due, autopilot.NarrowLinks)})
+	}
 	onlyCuts := due[0] >= autopilot.CutVoter && due[len(due)-1] <= autopilot.CutObserver
-	if onlyCuts && len(members) > largeFleet && len(reachedBy(h.askVoters(l, without(lost, skipped), limit))) == 0 {
+	if onlyCuts && len(members) > largeFleet && len(reachedBy(ask(without(lost, skipped)))) == 0 {
 		h.noteCut(lost, nil)
 		return s // they are down, so the voters need not dial the whole fleet
 	}
 	began := time.Now()
-	reaches := h.askVoters(l, members, limit)
+	reaches := ask(members)
 
 	// The leader tries those that it misses last, because a partition or a pause may just have ended.
 	suspects := slices.DeleteFunc(reachedBy(reaches), h.serves)
@@ -114,25 +127,25 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach) {
 	}
 }
 
-// askVoters asks which of some members each voter reaches. It waits for far voters only
-// if there are no others.
-func (h *handover) askVoters(l *leadership, members []string, diskLimit time.Duration) map[string]reach {
+// askVoters waits for far voters only if there are no others.
+func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 	voters := slices.DeleteFunc(h.heardVoters(), h.isFar)
 	if len(voters) == 0 {
 		voters = h.heardVoters()
 	}
 	answers, _ := gather(voters, func(id string) (reach, error) {
-		timeout := diskLimit + pollTimeout + h.peers.linkAllowance(id) + h.health.loadAllowance()
+		timeout := q.diskLimit + pollTimeout + h.peers.linkAllowance(id) + h.health.loadAllowance()
 		ctx, cancel := context.WithTimeout(l.ctx, timeout)
 		defer cancel()
-		return h.askVoter(ctx, id, members, diskLimit)
+		return h.askVoter(ctx, id, q)
 	})
 	return answers
 }
 
-func (h *handover) askVoter(ctx context.Context, id string, members []string, diskLimit time.Duration) (reach, error) {
+func (h *handover) askVoter(ctx context.Context, id string, q question) (reach, error) {
 	var answer reach
-	r, err := h.peers.call(ctx, id, kindReach, codec.AppendVarint(state.AppendIDs(nil, members), int64(diskLimit)))
+	request := codec.AppendVarint(state.AppendIDs(nil, q.members), int64(q.diskLimit))
+	r, err := h.peers.call(ctx, id, kindReach, codec.AppendBool(request, q.wide))
 	if err == nil {
 		answer.trips = autopilot.Trips{}
 		for range r.Count(2) {
@@ -142,8 +155,8 @@ func (h *handover) askVoter(ctx context.Context, id string, members []string, di
 	} else if state.CodeOf(err) != state.ErrUnimplemented {
 		return answer, err
 	}
-	if r.Len() == 0 { // the voter is of 3c252d1d or earlier
-		answer.tardy = h.health.checkDisk(ctx, id, diskLimit) != nil
+	if r.Len() == 0 { // the voter is of 3c252d1d or earlier, and cannot tell a narrow link
+		answer.tardy = q.wide || h.health.checkDisk(ctx, id, q.diskLimit) != nil
 		answer.stats, err = h.health.probe(ctx, id)
 		return answer, cmp.Or(r.Err(), err)
 	}
@@ -154,9 +167,9 @@ func (h *handover) askVoter(ctx context.Context, id string, members []string, di
 
 // handleReach is a voter's side of askVoter.
 func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Reader) []byte {
-	asked, diskLimit := state.ReadIDs(r), time.Duration(0)
+	q := question{members: state.ReadIDs(r)}
 	if r.Len() > 0 {
-		diskLimit = time.Duration(r.Varint())
+		q.diskLimit, q.wide = time.Duration(r.Varint()), r.Bool()
 	}
 	switch {
 	case r.Err() != nil:
@@ -164,13 +177,13 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	case !fromLeader:
 		return response(state.ErrUnavailable, nil)
 	}
-	if slices.Contains(asked, h.node.cfg.ID) {
+	if slices.Contains(q.members, h.node.cfg.ID) {
 		h.surveyed.Store(new(time.Now()))
 	}
-	members := slices.DeleteFunc(h.members(), func(id string) bool { return !slices.Contains(asked, id) })
+	members := slices.DeleteFunc(h.members(), func(id string) bool { return !slices.Contains(q.members, id) })
 	measured := make(chan map[string]serverStats, 1)
-	go func() { measured <- h.measure(ctx, members) }()
-	write, inTime := h.health.timeWrite(ctx, diskLimit)
+	go func() { measured <- h.measure(ctx, members, q.wide) }()
+	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
 	answers, own := <-measured, h.health.own()
 	if write >= slowWrite { // the median of an idle disk is old
 		own.write = max(own.write, write)
@@ -188,13 +201,18 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 }
 
 // measure probes members twice, because the first probe may have to dial.
-func (h *handover) measure(ctx context.Context, members []string) map[string]serverStats {
+func (h *handover) measure(ctx context.Context, members []string, wide bool) map[string]serverStats {
 	answers, _ := gather(members, func(id string) (serverStats, error) {
 		stats, err := h.health.probeWithin(ctx, id, pollTimeout)
 		if err == nil && stats.roundTrip < pollTimeout/2 { // a probe that times out costs its stream
 			if again, err := h.health.probeWithin(ctx, id, pollTimeout-stats.roundTrip); err == nil {
 				stats.roundTrip = min(stats.roundTrip, again.roundTrip)
 			}
+		}
+		if err == nil && wide && h.node.isVoter(id) {
+			ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+			defer cancel()
+			_, err = h.peers.call(ctx, id, kindStatus, make([]byte, wideProbe)) // it ignores the bytes
 		}
 		return stats, err
 	})

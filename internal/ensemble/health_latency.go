@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
 )
 
 const (
@@ -31,6 +30,7 @@ type diskLatency struct {
 	mu   sync.Mutex
 	last [15]diskWrite
 	n    int
+	next chan struct{} // closed when a write ends; nil unless somebody waits for that
 }
 
 type diskWrite struct {
@@ -43,13 +43,27 @@ func (d *diskLatency) add(took time.Duration) {
 	defer d.mu.Unlock()
 	d.last[d.n%len(d.last)] = diskWrite{time.Now(), took}
 	d.n++
+	if d.next != nil {
+		close(d.next)
+		d.next = nil
+	}
 }
 
-// newest returns the last write that has ended, and how many have.
-func (d *diskLatency) newest() (took time.Duration, count int) {
+// newest returns how long the last write has taken.
+func (d *diskLatency) newest() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.last[(d.n+len(d.last)-1)%len(d.last)].took, d.n
+	return d.last[(d.n+len(d.last)-1)%len(d.last)].took
+}
+
+// nextWrite returns a channel that is closed when another write has ended.
+func (d *diskLatency) nextWrite() <-chan struct{} {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.next == nil {
+		d.next = make(chan struct{})
+	}
+	return d.next
 }
 
 // median returns that of the recent writes, or 0 if there were none.
@@ -97,8 +111,7 @@ const maxCheckTimeout = 5 * time.Second
 // diskStalled reports whether a write has hung, and no quicker one has followed it. So a
 // disk that stalls at each write does not seem to work in between.
 func (h *health) diskStalled() bool {
-	took, _ := h.latency.newest()
-	return took >= maxCheckTimeout || h.node.store.Stalled()
+	return h.latency.newest() >= maxCheckTimeout || h.node.store.Stalled()
 }
 
 // checkDisk has a member write something, and fails unless that ends within limit. A
@@ -135,13 +148,13 @@ func (h *health) startWrite() (running time.Duration) {
 // timeWrite returns how long the next write to end has taken. ok is false if that takes
 // longer than limit.
 func (h *health) timeWrite(ctx context.Context, limit time.Duration) (took time.Duration, ok bool) {
-	_, before := h.latency.newest()
-	ctx, cancel := context.WithTimeout(ctx, min(limit, maxCheckTimeout)-h.startWrite())
-	defer cancel()
-	for pause := time.Millisecond; wait.Sleep(ctx, pause); pause = min(2*pause, slowWrite) {
-		if took, count := h.latency.newest(); count > before {
-			return took, true
-		}
+	ended := h.latency.nextWrite()
+	running := h.startWrite()
+	select {
+	case <-ended:
+		return h.latency.newest(), true
+	case <-time.After(min(limit, maxCheckTimeout) - running):
+	case <-ctx.Done():
 	}
 	return 0, false
 }

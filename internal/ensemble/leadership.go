@@ -36,13 +36,14 @@ type leadership struct {
 	opened chan struct{} // closed when raft has taken the epoch
 	ended  chan struct{} // closed when its goroutine has returned
 
-	format atomic.Uint64 // the newest that all members are known to know
+	format  atomic.Uint64                // the newest that all members are known to know
+	awaited atomic.Pointer[awaitedEntry] // see commitLag
 
-	leases      *lease.Table               // of Leases
-	uncommitted atomic.Pointer[standstill] // of Leases; nil until an entry has waited for a quorum
-	changes     changeState                // of changer
-	joins       *joinQueue                 // of Membership
-	transfer    transferState              // of transferer
+	leases    *lease.Table  // of Leases
+	appending sync.Map      // of Writer; the hashes of the batches that wait for a quorum
+	changes   changeState   // of changer
+	joins     *joinQueue    // of Membership
+	transfer  transferState // of transferer
 }
 
 func newLeadership(n *node, c *clock, term uint64) *leadership {
@@ -117,6 +118,22 @@ func (l *leadership) orDeposed(err error) error {
 		return errNotLeader
 	}
 	return err
+}
+
+// awaitedEntry is one that was the last of the log at some time.
+type awaitedEntry struct {
+	index uint64
+	since time.Time
+}
+
+// commitLag returns for how long an entry has been waiting for its quorum, counting from
+// the first call that saw it.
+func (l *leadership) commitLag() time.Duration {
+	if e := l.awaited.Load(); e != nil && e.index > l.node.raft.CommitIndex() {
+		return time.Since(e.since)
+	}
+	l.awaited.Store(&awaitedEntry{l.node.raft.LastIndex(), time.Now()})
+	return 0
 }
 
 // raiseFormat has the stamps from now on name at least this format.

@@ -282,12 +282,7 @@ func (s *Leases) handleHeartbeat(ctx context.Context, kind byte, r *codec.Reader
 // cannot commit. When all disks stall, one does so first, and its member then lacks the
 // last writes, but holds up nobody.
 func (s *Leases) due(l *leadership) state.Zxid {
-	commit := s.node.raft.CommitIndex()
-	switch last := l.uncommitted.Load(); {
-	case commit >= s.node.raft.LastIndex():
-	case last == nil || last.matched != commit:
-		l.uncommitted.Store(&standstill{commit, time.Now()})
-	case time.Since(last.since) >= shortLag/2:
+	if l.commitLag() >= shortLag/2 {
 		return 0
 	}
 	return s.node.zxid()

@@ -121,7 +121,7 @@ func TestLargestRequestIsApplied(t *testing.T) {
 		room := state.MaxEntryBytes - len(state.AppendBatch(nil, &batch))
 		for more, want := range map[int]state.Code{0: state.ErrNoAuth, 1: state.ErrMarshalling} { // c has another incarnation
 			batch.Requests[0] = make([]byte, maxRequestBytes+room+more)
-			if err := a.Writes.handleForward(ctx, raftnet.Identity{ID: "c"}, state.AppendBatch(nil, &batch)); state.CodeOf(err) != want {
+			if err := a.Writes.handleForward(raftnet.Identity{ID: "c"}, state.AppendBatch(nil, &batch)); state.CodeOf(err) != want {
 				t.Errorf("a batch %d bytes over the limit: %v, want %v", more, err, want)
 			}
 		}
@@ -240,11 +240,12 @@ func TestStuckLeaderDelaysOnlyOneAttempt(t *testing.T) {
 		a.plainMachine.slow.Store(int64(10 * time.Second)) // a leader that applies nothing for a while
 		go b.write(ctx, "/x")
 		synctest.Wait()
-		try(
-			wait{"a forwarded batch", 2 * proposer.ResendAfter, func() error { return a.Writes.handleForward(ctx, c.peers.identity(), data) }},
-			wait{"a batch at the leader", 2 * proposer.ResendAfter, func() error { return a.Writes.send(data) }},
-			wait{"a round", roundTimeout, func() error { _, err := a.Reads.runRound(a.leadership.Load()); return err }},
-		)
+		go a.Writes.handleForward(c.peers.identity(), data)
+		try(wait{"a round", roundTimeout, func() error { _, err := a.Reads.runRound(a.leadership.Load()); return err }})
+		last, sent := a.raft.LastIndex(), time.Now()
+		if err := a.Writes.send(data); err != nil || time.Since(sent) > 0 || a.raft.LastIndex() != last {
+			t.Errorf("a copy of a batch that waits: %v after %v; want it taken at once, and not appended", err, time.Since(sent))
+		}
 		a.plainMachine.slow.Store(0)
 		time.Sleep(20 * time.Second)
 		b.plainMachine.slow.Store(int64(10 * time.Second)) // a member that does not see its batch applied
@@ -522,7 +523,7 @@ func TestReplacedStorageIsNotAMember(t *testing.T) {
 		other, index := b.peers.identity(), a.raft.LastIndex()
 		other.Storage = "another"
 		batch := state.AppendBatch(nil, &state.Batch{Origin: "b", Incarnation: other.Incarnation, Number: 1000})
-		if err := a.Writes.handleForward(ctx, other, batch); !errors.Is(err, state.ErrUnavailable) || a.raft.LastIndex() != index {
+		if err := a.Writes.handleForward(other, batch); !errors.Is(err, state.ErrUnavailable) || a.raft.LastIndex() != index {
 			t.Errorf("its batch is accepted as the member's: %v", err)
 		}
 	})

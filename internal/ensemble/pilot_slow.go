@@ -20,8 +20,8 @@ const (
 	slowLogEvery = time.Minute
 )
 
-// standstill says since when a member, or a quorum, has taken none of the entries that
-// follow matched.
+// standstill says since when a member has answered polls, and taken none of the
+// entries that follow matched.
 type standstill struct {
 	matched uint64
 	since   time.Time
@@ -75,7 +75,7 @@ func (p *pilot) findSlow(answers map[string]serverStats, trips autopilot.Trips) 
 // findNarrowLinks returns the links that carry less than is written. If that is true
 // of all of several, it blames the leader.
 func (p *pilot) findNarrowLinks(answers map[string]serverStats) (list []Slow) {
-	others := p.peers.others()
+	others, crawling := p.peers.others(), 0
 	for _, id := range others {
 		// A request may also wait for the leader's disk, or for a long round trip.
 		s, answered := answers[id]
@@ -95,6 +95,11 @@ func (p *pilot) findNarrowLinks(answers map[string]serverStats) (list []Slow) {
 			}
 			lag.since, lags = m.still.since, true
 		})
+		// Writers wait for a quorum, so they leave its members no backlog.
+		bytes, sending := p.peers.net.LastAppend(id)
+		if lags && !otherCause && sending >= slowAppend && float64(bytes)/sending.Seconds() < minSendRate {
+			crawling++
+		}
 		took := time.Since(lag.since)
 		if otherCause || !lags || took < slowLogAfter {
 			continue
@@ -104,7 +109,7 @@ func (p *pilot) findNarrowLinks(answers map[string]serverStats) (list []Slow) {
 			list = append(list, Slow{id, partLink, detail})
 		}
 	}
-	if self := p.node.cfg.ID; len(list) > 1 && len(list) == len(others) {
+	if self := p.node.cfg.ID; len(others) > 1 && max(len(list), crawling) == len(others) {
 		return []Slow{{self, partLink, fmt.Sprintf("the link of %q is slow: all other members are behind", self)}}
 	}
 	return list

@@ -371,6 +371,9 @@ func (r *Recoverer) makePromise(ctx context.Context, to string, term uint64) err
 		return refusal(state.ErrReconfigInProgress, "%q has taken part in a later recovery", n.cfg.ID)
 	}
 	if err := r.peers.net.Append(ctx, func() bool { return n.servingLeader() == "" }, term); err != nil {
+		if cause := n.life.Failure(); cause != nil {
+			return refusal(state.ErrNoQuorumForConfig, "%q has stopped: %v", n.cfg.ID, cause)
+		}
 		return refusal(state.ErrNoQuorumForConfig, "%q is busy, or has a leader again: %v", n.cfg.ID, err)
 	}
 	if !n.noteRecoveryBegun(generationOf(term)) {

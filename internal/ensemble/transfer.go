@@ -63,7 +63,7 @@ func (t *transferer) begin(l *leadership, id string) *transferee {
 }
 
 // awaitLog reports whether a transferee has got enough of the log. With all of it, no
-// voter refuses it. But a leader whose disk hangs has entries that it never sends, and
+// voter refuses it. But a hung disk or a narrow link keeps entries with the leader, and
 // what is committed has to do. If another voter has more, that one is elected next.
 func (t *transferer) awaitLog(l *leadership, id string) bool {
 	n, net := t.node, t.peers.net
@@ -79,7 +79,8 @@ func (t *transferer) awaitLog(l *leadership, id string) bool {
 			return true
 		}
 	}
-	return l.current() && t.health.writeTime() >= slowWrite && net.Matched(id) >= n.raft.CommitIndex()
+	stuck := t.health.writeTime() >= slowWrite || l.commitLag() >= narrowAfter
+	return l.current() && stuck && net.Matched(id) >= n.raft.CommitIndex()
 }
 
 // admitVote spares a leader with a slow disk its vote, if the transferee wins without it.
@@ -156,7 +157,8 @@ func (t *transferer) stepDown(ctx context.Context, l *leadership) error {
 }
 
 // choose waits until the voter of that id can take over, or any voter if id is "".
-// It prefers the longest log, and a voter that is neither stopping nor busy.
+// It prefers the longest log, and a voter that is neither stopping nor busy, and whose
+// disk is quick.
 func (t *transferer) choose(ctx context.Context, id string) (string, error) {
 	catchUp, cancel := context.WithTimeout(ctx, max(catchUpTimeout, t.peers.linkAllowance(id)))
 	defer cancel()
@@ -177,14 +179,17 @@ func (t *transferer) choose(ctx context.Context, id string) (string, error) {
 			switch stats, err := t.checkReady(ctx, v, index); {
 			case err != nil:
 				why = append(why, err)
-			case stats.idle():
+			case stats.idle() && t.health.checkDisk(ctx, v, 2*slowWrite+writesPerVote*t.health.writeTime()) == nil:
 				return v, nil
 			case lastResort == "" || !stats.stopping:
 				lastResort = v
 			}
 		}
 		if lastResort != "" {
-			return lastResort, nil
+			if t.health.checkDisk(ctx, lastResort, maxCheckTimeout) == nil {
+				return lastResort, nil
+			}
+			why = append(why, fmt.Errorf("the disk of %q takes no write", lastResort))
 		}
 		if !wait.Sleep(catchUp, retryEvery) {
 			return "", fmt.Errorf("%w: %w", state.ErrUnavailable, errors.Join(why...))

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -242,7 +243,7 @@ func (w *Writer) send(batch []byte) error {
 		return err
 	}
 	if l := w.node.leadership.Load(); l != nil {
-		return w.awaitApplied(l.ctx, w.appendBatch(l, batch), len(batch))
+		return w.appendBatch(l, batch)()
 	}
 	ctx, cancel := context.WithTimeout(w.node.life.ctx, 2*proposer.Patience(len(batch)))
 	defer cancel()
@@ -253,7 +254,7 @@ func (w *Writer) send(batch []byte) error {
 
 // handleForward appends the batch of another member. It checks the batch's form
 // and sender, and leaves the requests to the state, except during a drain.
-func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data []byte) error {
+func (w *Writer) handleForward(from raftnet.Identity, data []byte) error {
 	l := w.node.leadership.Load()
 	if l == nil {
 		return errNotLeader
@@ -275,33 +276,38 @@ func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data 
 	if err := checkDrain(w.node.machine, &f); err != nil {
 		return err
 	}
-	var future raft.Future
+	var await func() error
 	l.changes.forwarding.RLock()
 	if err = w.peers.checkStorage(from); err == nil {
-		future = w.appendBatch(l, data)
+		await = w.appendBatch(l, data)
 	}
 	l.changes.forwarding.RUnlock()
 	if err != nil {
 		return err
 	}
-	return w.awaitApplied(ctx, future, len(data))
+	return await()
 }
 
-func (w *Writer) appendBatch(l *leadership, data []byte) raft.Future {
-	w.stats.Proposals.Add(int64(len(data)))
-	return l.append(data)
-}
+var batchSeed = maphash.MakeSeed()
 
-// awaitApplied waits until raft has applied a batch of size bytes, or rejected it.
-func (w *Writer) awaitApplied(ctx context.Context, future raft.Future, size int) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*proposer.Patience(size))
-	defer cancel()
-	began := time.Now()
-	err := awaitFuture(ctx, future)
-	if err == nil {
-		w.stats.Commit.Add(time.Since(began))
+// appendBatch returns a function that waits until raft has applied a batch, or rejected
+// it. The caller must call that. A copy of a batch that still waits for its quorum is not
+// appended, because the log would then grow faster than a narrow link carries it.
+func (w *Writer) appendBatch(l *leadership, data []byte) (await func() error) {
+	hash := maphash.Bytes(batchSeed, data) // after a collision the batch is sent again
+	if _, waits := l.appending.LoadOrStore(hash, nil); waits {
+		return func() error { return nil }
 	}
-	return err
+	w.stats.Proposals.Add(int64(len(data)))
+	future, began := l.append(data), time.Now()
+	return func() error {
+		defer l.appending.Delete(hash)
+		err := awaitFuture(l.ctx, future)
+		if err == nil {
+			w.stats.Commit.Add(time.Since(began))
+		}
+		return l.orDeposed(err)
+	}
 }
 
 // batchOrigin describes an entry for the leader's group commit.

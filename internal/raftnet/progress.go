@@ -28,6 +28,8 @@ type progress struct {
 	observer    bool          // it has no vote: see Observes
 	lastSuccess time.Time     // when it last accepted a request
 	roundTrip   time.Duration // see RoundTrip
+	lastBytes   int           // see LastAppend
+	lastTook    time.Duration
 
 	sentCommit   uint64 // commit index in flight
 	sentCommitAt time.Time
@@ -73,6 +75,32 @@ func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 		}
 	}
 	return p.acked
+}
+
+// slowestByte is what a byte takes on the narrowest link that a request waits for.
+const slowestByte = time.Millisecond
+
+// appendTimeout returns how long a request with entries may take. The network's buffers
+// hide its progress, so a fixed timeout would have it sent again for ever on a narrow link.
+func (p *progress) appendTimeout(usual time.Duration, bytes int) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(usual, min(2*p.lastTook, time.Duration(bytes)*slowestByte))
+}
+
+func (p *progress) recordAppend(bytes int, took time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lastBytes, p.lastTook = bytes, took
+}
+
+// LastAppend returns the size of the last request with entries to a member, and how long
+// that has taken, or has waited in vain.
+func (n *Net) LastAppend(id string) (bytes int, took time.Duration) {
+	p := &n.peer(id).progress
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.lastBytes, p.lastTook
 }
 
 // forget drops an acknowledgement that the follower has lost. It reports false

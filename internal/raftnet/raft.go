@@ -226,9 +226,9 @@ func (n *Net) startAppend(
 		}
 	}
 
-	timeout := n.cfg.CallTimeout
-	if count == 0 {
-		timeout = n.shortTimeout()
+	timeout := n.shortTimeout()
+	if count > 0 {
+		timeout = p.progress.appendTimeout(n.cfg.CallTimeout, len(req))
 	}
 	had, began := p.progress.recordSend(args), time.Now()
 	var s *stream
@@ -237,6 +237,9 @@ func (n *Net) startAppend(
 	}
 	return func(resp *raft.AppendEntriesResponse) error {
 		b, from, err := n.do(context.Background(), &p.raft, s, timeout, kindAppendEntries, req, maxRaftResponse)
+		if count > 0 {
+			p.progress.recordAppend(len(req), time.Since(began))
+		}
 		*buffer = req
 		appendBuffers.Put(buffer)
 		if err == nil {

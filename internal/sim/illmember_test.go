@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -290,4 +291,63 @@ func TestAbandonedRecoveryCanBeRepeatedOnASlowDisk(t *testing.T) {
 		}
 		g.must(g.recoverOn(g.ctx, 2, 0, 1))
 	})
+}
+
+func TestLeaderThatKeepsPausingIsReplaced(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		defer g.flap(1050*time.Millisecond, 150*time.Millisecond, func() { g.Pause(g.leader) }, func() { g.Resume(g.leader) })()
+		sleep(g.ctx, 20*time.Second)
+		if terms := g.terms(g.other); terms > 6 {
+			g.t.Errorf("%d elections, want at most 6", terms)
+		}
+	})
+}
+
+// burst has the leader write 1.5 MB, and returns a function that waits for that.
+func (g *grayRun) burst() (wait func()) {
+	s, err := g.Member(g.leader).Session(g.ctx)
+	g.must(err)
+	var writes sync.WaitGroup
+	for range 3 {
+		writes.Go(func() { s.Set(g.ctx, "/", make([]byte, 500_000), -1) })
+	}
+	return writes.Wait
+}
+
+func TestLeaderLeavesNarrowLinks(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 20_000) })
+		g.burst()
+		g.wantWrites(8*time.Second, g.follower)
+		g.wantLocks(g.follower, g.other)
+	})
+}
+
+// Each request outlasts its first timeout, and each batch is sent several times.
+func TestBurstGetsThroughNarrowLinks(t *testing.T) {
+	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+		for i := range 3 {
+			g.links(i, func(a, b string) { g.Network().Narrow(a, b, 40_000) })
+		}
+		began := time.Now()
+		g.burst()()
+		if took, terms := time.Since(began), g.terms(g.other); took > 2*time.Minute || terms > 0 {
+			g.t.Errorf("38 s of traffic took %v and %d elections, want at most two minutes and none", took, terms)
+		}
+	})
+}
+
+func TestTransferPassesOverAnIdleVoterWhoseDiskHangs(t *testing.T) {
+	for hung := range 2 {
+		runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+			others := g.except(g.leader)
+			g.StallDisk(others[hung], time.Hour)
+			ctx, cancel := context.WithTimeout(g.ctx, time.Second)
+			defer cancel()
+			g.must(g.Member(g.leader).TransferLeadership(ctx, ""))
+			if got, want := g.Member(g.leader).RoleInfo().Leader, zktest.Name(others[1-hung]); got != want {
+				g.t.Errorf("%q leads, want %s", got, want)
+			}
+		})
+	}
 }

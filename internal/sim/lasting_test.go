@@ -112,7 +112,9 @@ func (n *nemesis) strikeAndLeaveIll() {
 	}
 	for _, i := range r.members() {
 		for faults := 1 + n.rand.IntN(3); faults > 0 && !slices.Contains(healthy, i); faults-- {
-			n.afflict(i)
+			if hung := n.afflict(i); hung && !slices.Contains(voters, i) && !slices.Contains(later, i) && r.voters == 0 {
+				r.work.Go(func() { n.offerVote(healthy[0], i) })
+			}
 		}
 	}
 	n.h.note("healthy from now on: %v", healthy)
@@ -174,6 +176,19 @@ func (n *nemesis) pickMajority(lists ...[]int) (picked []int) {
 	return picked
 }
 
+// offerVote tries to promote an observer whose disk hangs. The healthy voters would then
+// be no majority.
+func (n *nemesis) offerVote(through, i int) {
+	ctx, cancel := context.WithTimeout(n.r.ctx, 10*time.Second)
+	defer cancel()
+	m, id := n.c.Member(through), zktest.Name(i)
+	err := m.SetMember(ctx, zk.Peer{ID: id, Addr: id, Voter: true}, "")
+	list, _ := m.Members(n.r.ctx)
+	if slices.ContainsFunc(list, func(m zk.MemberInfo) bool { return m.ID == id && m.Voter }) {
+		n.r.t.Errorf("%s has got a vote (%v), want none while its disk hangs", id, err)
+	}
+}
+
 // cure mends a member's disk, and restarts the member if it is down.
 func (n *nemesis) cure(i int) {
 	n.c.SlowDisk(i, 0)
@@ -185,8 +200,9 @@ func (n *nemesis) cure(i int) {
 	}
 }
 
-// afflict gives a member a fault that lasts until the run heals everything.
-func (n *nemesis) afflict(i int) {
+// afflict gives a member a fault that lasts until the run heals everything. It reports
+// whether that is a hung disk.
+func (n *nemesis) afflict(i int) (hung bool) {
 	a, net := zktest.Name(i), n.c.Network()
 	someLinks := func(kind string, fault func(b string)) {
 		for j := range n.c.Len() {
@@ -200,6 +216,7 @@ func (n *nemesis) afflict(i int) {
 	case 0, 1, 2:
 		n.r.struck("lasting hung disk", "of %s", a)
 		n.c.StallDisk(i, time.Hour)
+		return true
 	case 3, 4:
 		each := millis(50 + n.rand.IntN(8000)>>n.rand.IntN(4))
 		n.r.struck("lasting slow disk", "of %s: %v for each write", a, each)
@@ -225,4 +242,5 @@ func (n *nemesis) afflict(i int) {
 			}
 		})
 	}
+	return false
 }

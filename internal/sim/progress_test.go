@@ -31,7 +31,7 @@ type progress struct {
 
 	mu       sync.Mutex             // guards the fields below
 	expected map[string]time.Time   // by process: since when it must make progress
-	granted  map[string][]time.Time // by step: when anybody has got a lock, or a job
+	uses     map[string][]time.Time // by step: when anybody has got a job, or got or released the lock
 }
 
 // progressStep is something that a healthy process can do.
@@ -42,7 +42,7 @@ type progressStep struct {
 }
 
 func startProgress(r *run) *progress {
-	p := &progress{r: r, expected: map[string]time.Time{}, granted: map[string][]time.Time{}}
+	p := &progress{r: r, expected: map[string]time.Time{}, uses: map[string][]time.Time{}}
 	processes := map[string]func() process{remoteName(0): func() process { return r.outside.list[0] }}
 	for _, i := range r.members() {
 		processes[zktest.Name(i)] = func() process { return r.c.Member(i) }
@@ -87,6 +87,7 @@ func (p *progress) steps(client int) []progressStep {
 				r.work.Go(func() {
 					sleep(ctx, 500*time.Millisecond)
 					r.release(held)
+					p.used("lock") // a slow holder is slow to give it back
 				})
 			}
 			return err
@@ -115,6 +116,12 @@ func (p *progress) expect(members []int) {
 	p.expected[remoteName(0)] = time.Now().Add(clientGrace)
 }
 
+func (p *progress) used(step string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.uses[step] = append(p.uses[step], time.Now())
+}
+
 // take tries a step until it succeeds or the run ends, and checks how long that took.
 func (p *progress) take(name string, current func() process, s progressStep) {
 	ctx, began := p.r.ctx, time.Now()
@@ -130,11 +137,11 @@ func (p *progress) take(name string, current func() process, s progressStep) {
 	for err != nil && sleep(ctx, 100*time.Millisecond) {
 		err = try()
 	}
+	if s.contended && err == nil {
+		p.used(s.name)
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.contended && err == nil {
-		p.granted[s.name] = append(p.granted[s.name], time.Now())
-	}
 	since, healthy := p.expected[name]
 	if !healthy {
 		return
@@ -142,7 +149,7 @@ func (p *progress) take(name string, current func() process, s progressStep) {
 	if began.After(since) {
 		since = began
 	}
-	waited, limit := longestGap(since, p.granted[s.name]), writeWithin
+	waited, limit := longestGap(since, p.uses[s.name]), writeWithin
 	if s.contended {
 		limit = 3 * p.r.timeout
 	}

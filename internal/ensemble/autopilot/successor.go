@@ -52,7 +52,7 @@ type Survey struct {
 }
 
 // Successor returns the best voter that would end a trouble, or "". Unless the
-// leader is stalled, that voter has a better score, or the same and a lower cost. So
+// leader cannot commit, that voter has a better score, or the same and a lower cost. So
 // leadership cannot go round while the faults stand still.
 func (s *Survey) Successor(t Trouble) (id string) {
 	healthy := s.healthyVoters()
@@ -80,6 +80,8 @@ func (s *Survey) ends(t Trouble, c Candidate, more int) bool {
 	switch t {
 	case StalledDisk:
 		return true
+	case NarrowLinks: // the voters have probed with many bytes
+		return true
 	case SlowDisk:
 		return better && c.FasterDisk(s.Leader)
 	case BusyHost:
@@ -93,11 +95,11 @@ func (s *Survey) ends(t Trouble, c Candidate, more int) bool {
 }
 
 // canWin reports whether c reaches a quorum whose disks take a vote. If every quorum
-// needs a disk that is the trouble, a transfer would only add an election.
+// needs the disk or the links that are the trouble, a transfer would only add an election.
 func (s *Survey) canWin(c Candidate, t Trouble) bool {
 	votes := slices.DeleteFunc(slices.Clone(s.Voters), func(id string) bool {
 		unable := slices.Contains(s.Stalled, id) || slices.Contains(s.Tardy, id)
-		return unable || !c.serves(id) || id == s.Leader.ID && t.OfDisk()
+		return unable || !c.serves(id) || id == s.Leader.ID && (t.OfDisk() || t == NarrowLinks)
 	})
 	return len(votes) > len(s.Voters)/2 && slices.Contains(votes, c.ID)
 }

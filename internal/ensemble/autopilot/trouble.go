@@ -16,6 +16,7 @@ const (
 	StalledDisk Trouble = iota
 	CutVoter            // the leader does not reach a voter
 	CutObserver
+	NarrowLinks // the leader's entries take seconds to reach a quorum
 	SlowDisk
 	BusyHost
 	SlowLinks // the leader is far from a quorum
@@ -33,6 +34,7 @@ var times = [troubles]struct {
 	StalledDisk: {0, time.Second, 1, 0, 0},
 	CutVoter:    {0, time.Second, 1, time.Minute, time.Hour},
 	CutObserver: {0, 10 * time.Second, 1, time.Minute, time.Hour},
+	NarrowLinks: {0, 10 * time.Second, 1, time.Minute, time.Hour},
 	SlowDisk:    {4 * time.Second, 4 * time.Second, 1, time.Minute, time.Hour},
 	BusyHost:    {time.Second, time.Second, 1, 5 * time.Second, time.Minute},
 	SlowLinks:   {0, 10 * time.Second, 4, time.Minute, time.Hour},
@@ -96,7 +98,7 @@ type rest struct {
 
 // of returns the rest of a trouble. All troubles with links share one.
 func (r *Rests) of(t Trouble) *rest {
-	if t == CutVoter || t == CutObserver {
+	if t == CutVoter || t == CutObserver || t == NarrowLinks {
 		t = SlowLinks
 	}
 	return &r.last[t]

@@ -4,8 +4,6 @@ package logging
 
 import (
 	"context"
-	"io"
-	"log"
 	"log/slog"
 	"sync"
 	"time"
@@ -78,40 +76,21 @@ func (s *Limit) Allow() (quiet int, ok bool) {
 // happens in every election and at every restart of a peer, so it is a debug
 // record here; the engine reports what matters in its own words.
 type raftLog struct {
-	log  *slog.Logger
-	name string
-	args []any
+	hclog.Logger // A null logger has the methods that raft does not call.
+
+	log *slog.Logger
 }
 
 var _ hclog.Logger = (*raftLog)(nil)
 
 // ForRaft is the logger that raft writes to.
 func ForRaft(l *slog.Logger) hclog.Logger {
-	return &raftLog{log: l.With("component", "raft"), name: "raft"}
+	return &raftLog{hclog.NewNullLogger(), l.With("component", "raft")}
 }
 
 func (r *raftLog) write(level slog.Level, msg string, args []any) {
 	r.log.Log(context.Background(), level, msg, args...)
 }
-
-// Log implements hclog.Logger.
-func (r *raftLog) Log(level hclog.Level, msg string, args ...any) {
-	switch level {
-	case hclog.Trace:
-		r.Trace(msg, args...)
-	case hclog.NoLevel, hclog.Debug:
-		r.Debug(msg, args...)
-	case hclog.Info:
-		r.Info(msg, args...)
-	case hclog.Warn:
-		r.Warn(msg, args...)
-	case hclog.Error:
-		r.Error(msg, args...)
-	}
-}
-
-// Trace implements hclog.Logger.
-func (r *raftLog) Trace(msg string, args ...any) { r.write(slog.LevelDebug-4, msg, args) }
 
 // Debug implements hclog.Logger.
 func (r *raftLog) Debug(msg string, args ...any) { r.write(slog.LevelDebug-4, msg, args) }
@@ -125,64 +104,5 @@ func (r *raftLog) Warn(msg string, args ...any) { r.write(slog.LevelDebug, msg, 
 // Error implements hclog.Logger.
 func (r *raftLog) Error(msg string, args ...any) { r.write(slog.LevelDebug, msg, args) }
 
-func (r *raftLog) enabled(l slog.Level) bool { return r.log.Enabled(context.Background(), l) }
-
-// IsTrace implements hclog.Logger.
-func (r *raftLog) IsTrace() bool { return r.enabled(slog.LevelDebug - 4) }
-
-// IsDebug implements hclog.Logger.
-func (r *raftLog) IsDebug() bool { return r.enabled(slog.LevelDebug - 4) }
-
-// IsInfo implements hclog.Logger.
-func (r *raftLog) IsInfo() bool { return r.enabled(slog.LevelDebug) }
-
-// IsWarn implements hclog.Logger.
-func (r *raftLog) IsWarn() bool { return r.enabled(slog.LevelDebug) }
-
-// IsError implements hclog.Logger.
-func (r *raftLog) IsError() bool { return r.enabled(slog.LevelDebug) }
-
-// ImpliedArgs implements hclog.Logger.
-func (r *raftLog) ImpliedArgs() []any { return r.args }
-
 // With implements hclog.Logger.
-func (r *raftLog) With(args ...any) hclog.Logger {
-	return &raftLog{r.log.With(args...), r.name, append(r.args[:len(r.args):len(r.args)], args...)}
-}
-
-// Name implements hclog.Logger.
-func (r *raftLog) Name() string { return r.name }
-
-// Named implements hclog.Logger.
-func (r *raftLog) Named(name string) hclog.Logger {
-	return &raftLog{r.log, r.name + "." + name, r.args}
-}
-
-// ResetNamed implements hclog.Logger.
-func (r *raftLog) ResetNamed(name string) hclog.Logger { return &raftLog{r.log, name, r.args} }
-
-// SetLevel implements hclog.Logger: the slog handler decides.
-func (r *raftLog) SetLevel(hclog.Level) {}
-
-// GetLevel implements hclog.Logger.
-func (r *raftLog) GetLevel() hclog.Level {
-	if r.IsDebug() {
-		return hclog.Debug
-	}
-	return hclog.Info
-}
-
-// StandardLogger implements hclog.Logger.
-func (r *raftLog) StandardLogger(*hclog.StandardLoggerOptions) *log.Logger {
-	return log.New(r.StandardWriter(nil), "", 0)
-}
-
-// StandardWriter implements hclog.Logger.
-func (r *raftLog) StandardWriter(*hclog.StandardLoggerOptions) io.Writer { return rawLog{r} }
-
-type rawLog struct{ log *raftLog }
-
-func (w rawLog) Write(p []byte) (int, error) {
-	w.log.Debug(string(p))
-	return len(p), nil
-}
+func (r *raftLog) With(args ...any) hclog.Logger { return &raftLog{r.Logger, r.log.With(args...)} }

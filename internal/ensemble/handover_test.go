@@ -93,3 +93,27 @@ func TestBusyLeaderPassesOverASlowDisk(t *testing.T) {
 		}
 	})
 }
+
+// A leader whose disk is much slower than another voter's transfers leadership
+// to that voter, and logs it (D36).
+func TestSlowDiskDoesNotLead(t *testing.T) {
+	var text lines
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		began := time.Now()
+		for a.Roles.Leading() && time.Since(began) < time.Minute {
+			if err := b.write(ctx, "/x-"); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		if took := time.Since(began); !c.Roles.Leading() || took < 2*pollEvery || took > 4*pollEvery {
+			t.Errorf("after %v %q leads, want c after %v to %v", took, b.Roles.Role().Leader, 2*pollEvery, 4*pollEvery)
+		}
+		if text.count("slow disk: transferring leadership to a member with a faster one") != 1 || text.count("write=50ms to=c") != 1 || text.count("stays") != 0 || a.stats.Written.Summary().Max < 50*time.Millisecond {
+			t.Errorf("it logs\n%s\nwant one transfer to c, because of writes of 50ms", text.b.String())
+		}
+	}, func(p *plan) {
+		p.Log = text.logger()
+		p.disk = newSlowDisk(map[string]time.Duration{"a": 50 * time.Millisecond, "b": 5 * time.Millisecond, "c": time.Millisecond}[p.ID])
+	})
+}

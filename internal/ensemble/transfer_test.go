@@ -5,11 +5,13 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/transport/memnet"
@@ -189,4 +191,101 @@ func TestTruncatingAppliedEntryStopsMember(t *testing.T) {
 	if err := m.Life.Failure(); !errors.Is(err, state.ErrDataInconsistency) {
 		t.Errorf("got %v, want ErrDataInconsistency", err)
 	}
+}
+
+// The transferee must have all entries from before the request, and nearly all
+// later ones. Writes continue until it does (D37).
+func TestTransfereeMustHaveCaughtUp(t *testing.T) {
+	disk := newSlowDisk(0)
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		chosen := func(id string) (string, time.Duration, error) {
+			began := time.Now()
+			got, err := a.handover.transfers.choose(ctx, id)
+			return got, time.Since(began), err
+		}
+		if id, took, err := chosen(""); id != "b" || err != nil || took > 0 {
+			t.Errorf("among equal voters it chose %q after %v, %v; want b at once", id, took, err)
+		}
+		network.Cut("a", "b")
+		if err := a.write(ctx, "/x"); err != nil {
+			t.Fatal(err)
+		}
+		if id, took, err := chosen(""); id != "c" || err != nil || took > 0 {
+			t.Errorf("b is behind, and it is %q after %v, %v; want c at once", id, took, err)
+		}
+		if id, took, err := chosen("b"); err == nil || !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"b" has not caught up: it has`) || took != catchUpTimeout {
+			t.Errorf("b is behind, and asked for: %q after %v, %v; want ErrUnavailable, as b has not caught up, after %v", id, took, err, catchUpTimeout)
+		}
+		time.AfterFunc(catchUpTimeout/2, network.Heal)
+		if id, took, err := chosen("b"); id != "b" || err != nil || took < catchUpTimeout/2 || took > catchUpTimeout {
+			t.Errorf("b comes back, and it is %q after %v, %v; want b after %v to %v", id, took, err, catchUpTimeout/2, catchUpTimeout)
+		}
+		if _, took, err := chosen("a"); !errors.Is(err, state.ErrBadArguments) || took > 0 {
+			t.Errorf("the leader chose itself: %v, want ErrBadArguments at once", err)
+		}
+		time.Sleep(time.Second)
+		network.Isolate("c")
+		if _, took, err := chosen("c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"c" is unreachable`) || took != time.Second {
+			t.Errorf("c is away, and after %v: %v; want ErrUnavailable, as c is unreachable, after 1s", took, err)
+		}
+		network.Heal()
+
+		// It lacks very little, and raft sends it the rest.
+		time.Sleep(time.Second)
+		disk.each.Store(int64(3 * time.Second))
+		index := a.raft.LastIndex()
+		for range maxLag + 1 {
+			if _, err := a.handover.transfers.checkReady(ctx, "b", index); err != nil {
+				t.Fatalf("%d of %d entries are missing, which is little: %v", a.raft.LastIndex()-index, maxLag, err)
+			}
+			if err := a.write(ctx, "/x-"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := a.handover.transfers.checkReady(ctx, "b", index); err == nil || a.raft.LastIndex() != index+maxLag+1 {
+			t.Errorf("%d entries are missing, and it may take over; want an error with %d missing", a.raft.LastIndex()-index, maxLag+1)
+		}
+		disk.each.Store(0)
+	}, func(p *plan) {
+		if p.ID == "b" {
+			p.disk = disk
+		}
+	})
+}
+
+// Only one transfer runs at a time. If the transferee does not take over in
+// time, the leader stays, and can transfer to another member.
+func TestOneTransferAtATime(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		l := a.leadership.Load()
+		if !a.leads("b", l.term) || a.leads("b", l.term+1) || a.leads("stranger", l.term) || b.leads("a", l.term) {
+			t.Error("leads reports the wrong followers")
+		}
+		if err := b.raft.Shutdown().Error(); err != nil { // it answers, and does not take over
+			t.Fatal(err)
+		}
+		began := time.Now()
+		first := make(chan error, 3)
+		for _, id := range []string{"b", "b", ""} { // a request for the same transferee gets the same result
+			go func() { first <- a.handover.transfers.transfer(ctx, l, id) }()
+		}
+		synctest.Wait()
+		if got := a.handover.transfers.begin(l, "c").id; got != "b" {
+			t.Errorf("leadership goes to %q; want b, and no second transfer", got)
+		}
+		if err := a.handover.transfers.transfer(ctx, l, "c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), "to another member") {
+			t.Errorf("to another one: %v, want ErrUnavailable with %q", err, "to another member")
+		}
+		for range cap(first) {
+			if err := <-first; !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"b" did not take over`) || time.Since(began) != a.cfg.Election {
+				t.Errorf("after %v: %v; want ErrUnavailable, as b did not take over, after %v", time.Since(began), err, a.cfg.Election)
+			}
+		}
+		if l.transfer.current.Load() != nil || !a.Roles.Leading() || b.Roles.Role().Role != RoleStopped {
+			t.Errorf("the transferee is still %v; want none, with a leading and b stopped", l.transfer.current.Load())
+		}
+		if err := a.handover.transfers.transfer(ctx, l, "c"); err != nil || a.Roles.Role().Leader != "c" {
+			t.Errorf("%q leads, %v; want %q", a.Roles.Role().Leader, err, "c")
+		}
+	})
 }

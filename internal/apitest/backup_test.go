@@ -439,8 +439,8 @@ func TestRestoreSurvivesCrashes(t *testing.T) {
 }
 
 // After the restore of a backup whose clock was ahead, timestamps advance at
-// half speed until the present has caught up. They never stand still (D19).
-func TestTimestampsSlowDownAfterRestoreFromTheFuture(t *testing.T) {
+// nearly full speed, and members name the difference (D19).
+func TestTimestampsKeepTheirPaceAfterRestoreFromTheFuture(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	var saved []byte
 	bubble(t, 1, zktest.Config{Base: zk.Config{Now: func() time.Time { return time.Now().Add(8 * time.Minute) }}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -455,17 +455,12 @@ func TestTimestampsSlowDownAfterRestoreFromTheFuture(t *testing.T) {
 		for i := range 3 {
 			time.Sleep(time.Minute) // of the bubble
 			st := create(t, ctx, s, fmt.Sprint("/", i), zk.Persistent).Stat
-			if took := st.Ctime.Sub(last); took < 29*time.Second {
-				t.Errorf("created at %v, a minute after %v; want at least 29s between them", st.Ctime, last)
+			if took := st.Ctime.Sub(last); took < 59900*time.Millisecond {
+				t.Errorf("created at %v, a minute after %v; want at least 59.9s between them", st.Ctime, last)
 			}
 			last = st.Ctime
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Hour)
-		defer cancel()
-		time.Sleep(16 * time.Minute)
-		if st := create(t, ctx, s, "/present", zk.Persistent).Stat; time.Until(st.Ctime).Abs() > 10*time.Millisecond {
-			t.Errorf("created at %v, and it is %v; want at most 10ms between them", st.Ctime, time.Now())
-		}
+		wantsWarning(t, ctx, c.Member(0), "ahead of this member's clock")
 	})
 }
 

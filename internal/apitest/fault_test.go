@@ -845,7 +845,7 @@ func TestTTLOutlivesWrongClock(t *testing.T) {
 			off[wrong].Store(0)
 			time.Sleep(13 * time.Minute)
 			there(19*time.Minute, "/ttl", true)
-			time.Sleep(20 * time.Minute) // timestamps that were ahead advance at half speed
+			time.Sleep(20 * time.Minute)
 			there(39*time.Minute, "/ttl", false)
 			there(39*time.Minute, "/e", true)
 			if s.State() != zk.StateActive {

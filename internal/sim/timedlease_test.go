@@ -374,8 +374,8 @@ func (c *leaseCheck) remove(slot string, token zk.Token, remove func(ctx context
 	}
 }
 
-// over waits until all leases have expired. The ensemble's time may pass at
-// half speed (D19).
+// over waits until all leases have expired. The ensemble's time may pass a
+// little slower (D19).
 func (c *leaseCheck) over(ctx context.Context, s *zk.Session) error {
 	var last time.Time
 	c.mu.Lock()

@@ -216,10 +216,15 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 // object, if fn removes that, or empties one that is tagged omitzero.
 //
 // An element of a list keeps them wherever fn moves it. If fn also changes the
-// element, it is recognised by its key: the first string field that differs among
-// all elements, or else the first such number. Failing that it is recognised by
-// its index, if the list has the same length and no element has moved. Any other
-// element is new.
+// element, it is recognised by a key that differs among all elements: a field
+// called ID or Name, or else a string, or else a number. Of several, one that is
+// unchanged at every index counts, or else the first. Failing that it is recognised
+// by its index, if no element has moved, and the list has the same length or a later
+// element has stayed. Any other element is new.
+//
+// Update sees only values, so give elements an ID that never changes. One that
+// takes another's place looks like a change, and inherits its unknown fields. To
+// avoid that, remove and add in two updates.
 func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err error) {
 	if _, err := session(ctx, v.Session, "update value", v.Path); err != nil {
 		return x, err

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"slices"
+	"strings"
 )
 
 // withUnknown copies into next the JSON fields of stored that the Go type does
@@ -80,14 +81,7 @@ func origins(before, after []json.RawMessage) []int {
 	if slices.Contains(p.origin, -1) {
 		p.pairEqual(elementKeys(before, after))
 	}
-	for i, from := range p.origin {
-		inPlace = inPlace && (from == i || from < 0)
-	}
-	if inPlace {
-		for i := range p.origin {
-			p.origin[i] = i
-		}
-	}
+	p.pairByIndex()
 	return p.origin
 }
 
@@ -113,52 +107,98 @@ func (p pairing) pairEqual(before, after []json.RawMessage) {
 	}
 }
 
-// elementKeys returns the values of the first field that tells the elements of
-// each list apart, or nil if there is none. after is not empty.
-func elementKeys(before, after []json.RawMessage) (old, now []json.RawMessage) {
-	was, is := objectsOf(before), objectsOf(after)
-	for _, name := range keyFields(after[0]) {
-		if old, now = distinctValues(was, name), distinctValues(is, name); old != nil && now != nil {
-			return old, now
+// pairByIndex pairs the remaining elements if none has moved. If the length has
+// changed, it stops at the last one that is known to have stayed.
+func (p pairing) pairByIndex() {
+	end := 0
+	for i, from := range p.origin {
+		if from == i {
+			end = i
+		} else if from >= 0 {
+			return
 		}
 	}
-	return nil, nil
+	if len(p.origin) == len(p.taken) {
+		end = len(p.origin)
+	}
+	for i := range end {
+		p.origin[i] = i
+	}
 }
 
-// objectsOf decodes a list of objects. It returns nil for any other list.
-func objectsOf(list []json.RawMessage) []map[string]json.RawMessage {
+// elementKeys returns the values of the field that best tells the elements of
+// each list apart, or nil if there is none. after is not empty.
+func elementKeys(before, after []json.RawMessage) (old, now []json.RawMessage) {
+	was, is := scalarsByPath(before), scalarsByPath(after)
+	for _, paths := range keyFields(after[0]) {
+		for _, path := range paths {
+			from, to := distinctValues(was, path), distinctValues(is, path)
+			if from == nil || to == nil {
+				continue
+			}
+			if slices.EqualFunc(from, to, slices.Equal) {
+				return from, to
+			}
+			if old == nil {
+				old, now = from, to
+			}
+		}
+		if old != nil {
+			break
+		}
+	}
+	return old, now
+}
+
+// keyFields returns the paths of the fields that could identify an object, in
+// groups from the most likely to the least.
+func keyFields(object json.RawMessage) [][]string {
+	var named, texts, numbers []string
+	eachScalar(object, "", func(path string, value json.RawMessage) {
+		switch {
+		case path == "/id" || path == "/name":
+			named = append(named, path)
+		case value[0] == '"':
+			texts = append(texts, path)
+		default:
+			numbers = append(numbers, path)
+		}
+	})
+	return [][]string{named, texts, numbers}
+}
+
+// scalarsByPath returns the strings and numbers of each element.
+func scalarsByPath(list []json.RawMessage) []map[string]json.RawMessage {
 	objects := make([]map[string]json.RawMessage, len(list))
 	for i, text := range list {
-		if json.Unmarshal(text, &objects[i]) != nil {
-			return nil
-		}
+		objects[i] = map[string]json.RawMessage{}
+		eachScalar(text, "", func(path string, value json.RawMessage) { objects[i][path] = value })
 	}
 	return objects
 }
 
-// keyFields returns the names of an object's strings in their order, and then
-// those of its numbers.
-func keyFields(object json.RawMessage) []string {
+// eachScalar visits the strings and numbers of an object and of the objects in
+// it, in their order. Paths are in lower case, because decoding ignores case.
+func eachScalar(object json.RawMessage, prefix string, visit func(path string, value json.RawMessage)) {
 	d := json.NewDecoder(bytes.NewReader(object))
 	if open, _ := d.Token(); open != json.Delim('{') {
-		return nil
+		return
 	}
-	var texts, numbers []string
 	for d.More() {
 		token, _ := d.Token()
 		name, ok := token.(string)
-		var value any
+		var value json.RawMessage
 		if !ok || d.Decode(&value) != nil {
-			break
+			return
 		}
-		switch value.(type) {
-		case string:
-			texts = append(texts, name)
-		case float64:
-			numbers = append(numbers, name)
+		path := prefix + "/" + strings.ToLower(name)
+		switch first := value[0]; {
+		case first == '{':
+			eachScalar(value, path, visit)
+		case first == '"' || first == '-' || '0' <= first && first <= '9':
+			visit(path, value)
 		}
 	}
-	return append(texts, numbers...)
 }
 
 // distinctValues returns a field of each object, or nil if two have the same.

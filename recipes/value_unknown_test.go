@@ -19,7 +19,12 @@ func TestUpdateKeepsUnknownFieldsAtAnyDepth(t *testing.T) {
 		N int    `json:",omitempty"`
 		H string `json:",omitempty"`
 	}
+	type server struct {
+		Role, Host, Name string `json:",omitempty"`
+		Meta             host   `json:",omitzero"`
+	}
 	type old struct {
+		R    []server            `json:",omitempty"`
 		L    []host              `json:",omitempty"`
 		M    map[string]host     `json:",omitempty"`
 		Deep map[string][][]host `json:",omitempty"`
@@ -39,6 +44,20 @@ func TestUpdateKeepsUnknownFieldsAtAnyDepth(t *testing.T) {
 			{"moved and changed", two, func(o *old) { o.L = []host{{1, "b"}} }, `{"L":[{"N":1,"H":"b","X":"b"}]}`},
 			{"one goes and one comes", two, func(o *old) { o.L = []host{o.L[1], {1, "c"}} }, `{"L":[{"N":2,"H":"b","X":"b"},{"N":1,"H":"c"}]}`},
 			{"renamed", two, func(o *old) { o.L[0].H = "c" }, `{"L":[{"N":1,"H":"c","X":"a"},{"N":2,"H":"b","X":"b"}]}`},
+			{"renamed, and one comes", two, func(o *old) { o.L = []host{{1, "c"}, o.L[1], {3, "d"}} }, `{"L":[{"N":1,"H":"c","X":"a"},{"N":2,"H":"b","X":"b"},{"N":3,"H":"d"}]}`},
+			{"one goes and two come", two, func(o *old) { o.L = []host{o.L[0], {3, "c"}, {4, "d"}} }, `{"L":[{"N":1,"H":"a","X":"a"},{"N":3,"H":"c"},{"N":4,"H":"d"}]}`},
+			{
+				"roles swapped", `{"R":[{"Role":"on","Host":"a","X":"a"},{"Role":"off","Host":"b","X":"b"}]}`,
+				func(o *old) { o.R[0].Role, o.R[1].Role = "off", "on" }, `{"R":[{"Role":"off","Host":"a","X":"a"},{"Role":"on","Host":"b","X":"b"}]}`,
+			},
+			{
+				"promoted", `{"R":[{"Role":"on","Name":"a","X":"a"},{"Role":"off","Name":"b","X":"b"}]}`,
+				func(o *old) { o.R = []server{{Role: "on", Name: "b"}} }, `{"R":[{"Role":"on","Name":"b","X":"b"}]}`,
+			},
+			{
+				"a nested key", `{"R":[{"Meta":{"H":"a"},"X":"a"},{"Meta":{"H":"b"},"X":"b"}]}`,
+				func(o *old) { o.R = []server{{Meta: host{1, "b"}}} }, `{"R":[{"Meta":{"N":1,"H":"b"},"X":"b"}]}`,
+			},
 			{"emptied", two, func(o *old) { o.L = nil }, `{}`},
 			{"a number is the key", `{"L":[{"N":1,"H":"a"},{"N":2,"H":"a","X":2}]}`, func(o *old) { o.L = []host{{2, "b"}} }, `{"L":[{"N":2,"H":"b","X":2}]}`},
 			{"twins", `{"L":[{"X":1},{"X":2}]}`, func(o *old) { o.L[0].N++ }, `{"L":[{"N":1,"X":1},{"X":2}]}`},

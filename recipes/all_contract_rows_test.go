@@ -134,6 +134,13 @@ func contracts() map[string]contract {
 				x.hasCuratorsName((&recipes.RWLock{Session: x.a, Path: it, Layout: recipes.Selector}).Lock(x.ctx))
 			},
 		},
+		"RWLock.RLock": {
+			exclusive: true,
+			hold:      acquiring(func(c ctx, s src) (*recipes.Held, error) { return recipes.NewRWLock(s, it).RLock(c) }),
+			wait: func(s src) task {
+				return func(c ctx) error { return failureOf(recipes.NewRWLock(s, it).Lock(c)) }
+			},
+		},
 		"KeyedLock": {
 			exclusive: true,
 			hold: func(c ctx, s src, fn task) error {
@@ -339,6 +346,13 @@ func contracts() map[string]contract {
 				x.refuses(failureOf(recipes.NewShardedQueue[int](x.a, it).Enqueue(x.ctx, 1, recipes.EnqueueOptions{Delay: time.Hour})))
 			},
 		},
+		"ShardedQueue.Work": {
+			prepare:   func(x *parties) { must(x.T, recipes.NewShardedQueue[int](x.b, it).Put(x.ctx, 1)) },
+			exclusive: true, loop: true,
+			hold: func(c ctx, s src, fn task) error {
+				return recipes.NewShardedQueue[int](s, it).Work(c, 1, recipes.Retry[int]{}, func(c ctx, _ *recipes.Message[int]) error { return fn(c) })
+			},
+		},
 		"Presence": {
 			hold: publishing(func(c ctx, s src) (*recipes.Presence, error) {
 				p := recipes.NewPresence(s, it, nil)
@@ -403,10 +417,35 @@ func contracts() map[string]contract {
 		},
 		"Follow": {stream: func(c ctx, s src) errorStream { return errorsOf(recipes.Follow(c, s, it, zk.FeedOptions{})) }},
 		"Tree":   {stream: func(c ctx, s src) errorStream { return errorsOf(recipes.NewTree(s, "/").Watch(c, it)) }},
-		"Op":     {options: checkOpOptions},
+		"Model": {
+			stream: func(c ctx, s src) errorStream {
+				v, err := recipes.NewModel[int](s, "/{name}").Value(it)
+				if err != nil {
+					return slices.Values([]error{err})
+				}
+				return errorsOf(v.Watch(c))
+			},
+			options: func(x *parties) { x.refuses(failureOf(recipes.NewModel[int](x.a, "/{name}").Path("one", "too many"))) },
+		},
+		"Schema": { // its watches are those of a session
+			limits: func(x *parties) {
+				create := func(schema *recipes.Schema) error {
+					return failureOf(schema.On(sessionOf(x.T, x.a)).Create(x.ctx, it, nil, zk.Persistent))
+				}
+				if err := create(&recipes.Schema{Closed: true}); !errors.As(err, new(*recipes.SchemaError)) {
+					x.Errorf("got %v, want a SchemaError", err)
+				}
+				must(x.T, create(&recipes.Schema{}))
+			},
+			options: func(x *parties) {
+				op := zk.OpCreate(it, nil, zk.Ephemeral).WithTTL(time.Second)
+				x.refuses(failureOf((&recipes.Schema{}).On(sessionOf(x.T, x.a)).Do(x.ctx, op)))
+			},
+		},
+		"Op": {options: checkOpOptions},
 
 		// These hold nothing, wait for nobody, and have no limit or option that could clash.
-		"Atomically": {}, "Model": {}, "Revoke": {},
+		"Atomically": {}, "Revoke": {},
 	}
 }
 

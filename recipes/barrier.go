@@ -86,12 +86,17 @@ func (b *Barrier) set(ctx context.Context, mark []byte) (*barrierZnode, error) {
 // Lift takes the barrier down, even if another process set it. It returns nil
 // if the barrier is already down. If ctx is already done, Lift still waits for
 // one second. If it gets no answer, a barrier that was set through this Barrier
-// is lifted in the background, however long the outage lasts. Errors: those of
-// every write, and zk.ErrNotEmpty if the barrier has children.
+// is lifted in the background, however long the outage lasts. That also undoes a
+// Set by others that has found it still up. Errors: those of every write, and
+// zk.ErrNotEmpty if the barrier has children.
 func (b *Barrier) Lift(ctx context.Context) error {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	b.lifts.Add(1)
+	return b.lift(ctx)
+}
+
+func (b *Barrier) lift(ctx context.Context) error {
 	own := b.last.Load()
 	err := onSession(ctx, b.Session, "lift barrier", b.Path, func(s *zk.Session) error {
 		return s.Delete(ctx, b.Path, zk.AnyVersion)
@@ -103,8 +108,10 @@ func (b *Barrier) Lift(ctx context.Context) error {
 	unanswered := zk.MaybeApplied(err) || errors.Is(err, zk.ErrUnavailable)
 	if unanswered && own != nil && b.last.CompareAndSwap(own, nil) {
 		b.liftDetached(own)
-		if !zk.MaybeApplied(err) {
-			return unknownOutcome(ctx, "lift barrier", b.Path)
+		if e, ok := errors.AsType[*zk.Error](err); ok {
+			pending := *e
+			pending.MaybeApplied = true
+			return &pending
 		}
 	}
 	return err
@@ -194,10 +201,13 @@ func (b *Barrier) awaitFall(ctx context.Context, s *zk.Session, seen *zk.Zxid) e
 // outage lasts. If the process may die in fn, set Ephemeral.
 //
 // fn's context is canceled when ctx is done, or when the barrier is lost. An
-// Ephemeral barrier is lost like a lock, before any waiter passes. Any other
-// outlasts an outage. If somebody else lifts the barrier, or it was another
-// session's and goes with that, fn is canceled only afterwards. So put calls of Do
-// that may overlap under a Lock. A call of Lift on this Barrier is no loss.
+// Ephemeral barrier is lost like a lock, before any waiter passes. If it was up
+// before and is another session's, fn is canceled only after it has gone, for
+// whatever reason. A persistent barrier is never lost.
+//
+// Otherwise a lift is no loss, because anyone may lift a barrier. fn goes on while
+// the waiters pass, and a lift by others is only logged. So put calls of Do that
+// may overlap under a Lock.
 //
 // The error joins those of fn and of the lift, and ErrLost if the barrier was
 // lost before fn returned.
@@ -206,31 +216,34 @@ func (b *Barrier) Do(ctx context.Context, fn func(ctx context.Context) error) (e
 		return badArgument("set barrier", b.Path, "nil function")
 	}
 	z, err := b.set(ctx, []byte(newUUID()))
-	if err != nil && !zk.MaybeApplied(err) {
+	if zk.MaybeApplied(err) {
+		return errors.Join(err, b.liftOnly(z))
+	}
+	if err != nil {
 		return err
 	}
-	before := b.lifts.Load()
-	liftedHere := func() bool { return b.lifts.Load() != before }
+	h, err := b.hold(ctx, z)
+	if err != nil {
+		return errors.Join(err, b.liftOnly(z))
+	}
+	b.last.Store(z)
 	defer func() {
-		if again := b.last.Load(); again != nil && liftedHere() { // fn has set it again
-			z = again
+		lost := h.Err() != nil
+		h.grant.free()
+		if lost {
+			err = errors.Join(err, b.liftOnly(z))
+		} else {
+			err = errors.Join(err, withTimeout(closeTimeout, b.lift))
 		}
-		err = errors.Join(err, b.awaitLift(b.liftDetached(z)))
 	}()
-	if err != nil {
-		return err
-	}
-	h, err := b.hold(ctx, z, liftedHere)
-	if err != nil {
-		return err
-	}
-	defer h.grant.free()
 	under, cancel := h.Context(ctx)
 	defer cancel()
 	return h.withLoss(ctx, fn(under))
 }
 
-func (b *Barrier) awaitLift(l *barrierLift) error {
+// liftOnly lifts z, but no barrier that another caller has set in its place.
+func (b *Barrier) liftOnly(z *barrierZnode) error {
+	l := b.liftDetached(z)
 	return withTimeout(closeTimeout, func(ctx context.Context) error {
 		select {
 		case <-l.done:
@@ -243,7 +256,8 @@ func (b *Barrier) awaitLift(l *barrierLift) error {
 
 // hold returns a Held that is lost with z. Its end deletes nothing, because the
 // barrier should stay up for as long as the function runs.
-func (b *Barrier) hold(ctx context.Context, z *barrierZnode, liftedHere func() bool) (*Held, error) {
+func (b *Barrier) hold(ctx context.Context, z *barrierZnode) (*Held, error) {
+	lifts := b.lifts.Load()
 	lease := context.Background()
 	if z.stat.EphemeralOwner == z.s.ID() {
 		if err := awaitActive(ctx, z.s); err != nil {
@@ -258,8 +272,13 @@ func (b *Barrier) hold(ctx context.Context, z *barrierZnode, liftedHere func() b
 		err := onSession(standing, b.Session, "watch barrier", b.Path, func(s *zk.Session) error {
 			return b.awaitFall(standing, s, &created)
 		})
-		if err == nil && !liftedHere() {
+		if err != nil || b.lifts.Load() != lifts {
+			return
+		}
+		if owner := z.stat.EphemeralOwner; owner != 0 && owner != z.s.ID() {
 			end(zk.ErrNoNode)
+		} else {
+			z.s.Logger().Warn("a barrier was lifted while a function runs under it", "path", b.Path)
 		}
 	})
 	free := func() {

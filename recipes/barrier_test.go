@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -213,24 +214,64 @@ func TestBarrierEvents(t *testing.T) {
 	})
 }
 
+// BAR-S3. Programs of earlier releases rely on this.
+func TestBarrierDoOutlastsALift(t *testing.T) {
+	for _, ephemeral := range []bool{false, true} {
+		t.Run(fmt.Sprint("ephemeral=", ephemeral), func(t *testing.T) {
+			log := &logged{}
+			bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				gate := &recipes.Barrier{Session: source(ctx, c.Member(0)), Path: "/b", Ephemeral: ephemeral}
+				other := recipes.NewBarrier(session(t, ctx, c.Member(0)), "/b")
+				overlap := func(ctx context.Context) error { return other.Do(ctx, context.Context.Err) }
+				for i, lift := range []task{gate.Lift, other.Lift, overlap} {
+					must(t, gate.Do(ctx, func(under context.Context) error {
+						must(t, lift(under))
+						still(t, "a lift is no loss", under.Done())
+						return other.Set(under)
+					}))
+					all(t, "it is lifted", 1, started(1, func(int) error { return other.Wait(ctx) }))
+					if got := log.has("a barrier was lifted"); got != (i > 0) {
+						t.Errorf("lift %d is in the log: %v, want only those of others", i, got)
+					}
+				}
+			})
+		})
+	}
+}
+
 // BAR-S3.
 func TestBarrierDoTellsALossFromAnOutage(t *testing.T) {
 	bubble(t, 1, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		gate, other := recipes.NewBarrier(source(ctx, c.Member(0)), "/b"), recipes.NewBarrier(session(t, ctx, c.Member(0)), "/b")
 		must(t, gate.Do(ctx, func(under context.Context) error {
-			must(t, gate.Lift(under))
-			still(t, "it has lifted the barrier itself", under.Done())
-			return gate.Set(under)
-		}))
-		all(t, "it is lifted", 1, started(1, func(int) error { return other.Wait(ctx) }))
-		wants(t, gate.Do(ctx, func(under context.Context) error {
 			expire(t, ctx, c, 0)
 			still(t, "a persistent barrier outlasts its session", under.Done())
-			must(t, other.Lift(ctx))
+			return nil
+		}))
+		owner := session(t, ctx, c.Member(0))
+		must(t, (&recipes.Barrier{Session: owner, Path: "/b", Ephemeral: true}).Set(ctx))
+		wants(t, gate.Do(ctx, func(under context.Context) error {
+			must(t, owner.Close())
 			soon(t, "the function is not canceled", under.Done())
 			return other.Set(ctx)
 		}), recipes.ErrLost)
 		still(t, "the later barrier is not its to lift", started(1, func(int) error { return other.Wait(ctx) }))
+	})
+}
+
+func TestBarrierDoSaysWhyItCannotLift(t *testing.T) {
+	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		at := follower(t, ctx, c)
+		err := recipes.NewBarrier(c.Member(at), "/b").Do(ctx, func(context.Context) error {
+			c.Isolate(at)
+			time.Sleep(5 * time.Second)
+			return nil
+		})
+		if !zk.MaybeApplied(err) || !strings.Contains(err.Error(), "no leader is known") {
+			t.Errorf("got %v, want an unknown outcome with its cause", err)
+		}
+		c.Heal()
+		must(t, recipes.NewBarrier(c.Member(at), "/b").Wait(ctx))
 	})
 }
 

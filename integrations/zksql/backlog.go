@@ -36,7 +36,7 @@ func (o *Outbox) Backlog(ctx context.Context, db *sql.DB) (Backlog, error) {
 	if err := o.table.checkCall(ctx, "backlog", db); err != nil {
 		return Backlog{}, err
 	}
-	b, err := transact(ctx, newDatabase(o.table, db), inspect, readBacklog)
+	b, err := transact(ctx, newDatabase(o.table, db), countJobs, readBacklog)
 	if err != nil {
 		return Backlog{}, o.table.failed("reading the backlog of", err)
 	}

@@ -46,7 +46,7 @@ dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
 
 // Schema returns the SQL that creates the table and its indexes, for a migration
 // tool. Its only semicolons end its statements. It skips what has a name that is
-// taken, and blocks producers even then, so at a start call EnsureSchema instead.
+// taken, and two first runs can collide, so at a start call EnsureSchema instead.
 func (o *Outbox) Schema() string { return outboxSchema.script(o.table) }
 
 // EnsureSchema creates the table and those of its indexes that are missing. Any

@@ -50,9 +50,10 @@ func (d database) onConnection(
 		return false, err
 	}
 	defer begun.Rollback()
-	tx := txn{d.table, ctx, begun}
+	tx := txn{table: d.table, ctx: ctx, conn: begun}
 	var on server
-	err = tx.row(describeServer+", "+d.settings(need)).Scan(&on.readOnly, &on.standbys, &on.started, new(string))
+	err = tx.row(describeServer+", "+d.settings(need)).Scan(&on.readOnly, &on.readCommitted, &on.policies,
+		&on.standbys, &on.showsStandbys, &on.started, new(string))
 	if err != nil {
 		return false, err
 	}
@@ -61,7 +62,12 @@ func (d database) onConnection(
 		tx.exec(`SELECT pg_terminate_backend(pg_backend_pid())`)
 		return false, errNotPrimary
 	}
-	if need.alone {
+	tx.on = on
+	d.last.Store(&on)
+	if need.allRows && on.policies {
+		err = acceptPolicies(tx)
+	}
+	if err == nil && need.alone {
 		err = tx.exec(fmt.Sprintf(`SELECT pg_advisory_xact_lock(%d)`, hash("zksql "+d.name)))
 	}
 	if err == nil {
@@ -70,11 +76,40 @@ func (d database) onConnection(
 	if err == nil {
 		err = begun.Commit()
 	}
-	if err == nil && need.durable && on.standbys != "" {
-		err = on.awaitStandbys(txn{d.table, ctx, conn})
+	if err == nil && need.durable && on.standbys != "" && on.showsStandbys {
+		err = on.awaitStandbys(txn{table: d.table, ctx: ctx, conn: conn})
 	}
 	return true, err
 }
+
+// shortcut tries a statement of the relay in one round trip, where a transaction takes
+// four. The condition {fit} must keep it off the table if the connection does not have
+// what it needs. shortcut returns the number of its rows, or 0 if that takes a transaction.
+func (d database) shortcut(ctx context.Context, need access, statement string, args ...any) (int64, error) {
+	if on := d.last.Load(); on == nil || !on.readCommitted || need.durable && on.standbys != "" {
+		return 0, nil
+	}
+	fit := isReadCommitted + ` AND NOT ` + isReadOnly
+	if need.durable {
+		fit += ` AND ` + awaitedStandbys + ` = '' AND concat(` + giveWay + `, ` + flushCommit + `) <> ''`
+	}
+	need.single = true
+	n, err := transact(ctx, d, need, func(tx txn) (int64, error) {
+		return tx.change(strings.Replace(statement, "{fit}", `(SELECT `+fit+`)`, 1), args...)
+	})
+	if hasState(err, readOnlyTransaction) {
+		return 0, nil
+	}
+	return n, err
+}
+
+const (
+	// giveWay ends a deadlock before PostgreSQL does, which could abort the user's side.
+	giveWay = `set_config('lock_timeout', '500ms', true)`
+
+	// flushCommit makes a commit wait for the disks of all servers that it waits for at all.
+	flushCommit = `set_config('synchronous_commit', CASE WHEN ` + commitsLocally + ` THEN 'local' ELSE 'on' END, true)`
+)
 
 // settings returns an expression that configures one transaction. Nothing stays on
 // the connection, which the user's transactions share.
@@ -93,33 +128,56 @@ func (d database) settings(need access) string {
 		// The server takes its locks from a relay that is paused or cut off.
 		set("statement_timeout", d.timeout.Milliseconds())
 		set("idle_in_transaction_session_timeout", d.timeout.Milliseconds())
-		// After a second, PostgreSQL could end a deadlock by aborting the user's side.
-		set("lock_timeout", "500ms")
+		calls = append(calls, giveWay)
 	}
 	if need.alone {
 		set("idle_in_transaction_session_timeout", "10s")
 	}
 	if need.durable {
-		set("synchronous_commit", "on")
+		calls = append(calls, flushCommit)
 	}
 	return "concat(" + strings.Join(calls, ", ") + ")"
 }
 
 // server is the other end of a transaction.
 type server struct {
-	readOnly bool
-	standbys string // This is synchronous_standby_names, if that has an effect.
-	started  int64  // It tells the servers behind a proxy apart.
+	readOnly      bool
+	readCommitted bool   // That is the default isolation.
+	policies      bool   // Row security applies to this role and table.
+	standbys      string // This is synchronous_standby_names, if that has an effect.
+	showsStandbys bool   // This role may read pg_stat_replication.
+	started       int64  // It tells the servers behind a proxy apart.
 }
 
 const (
 	serverStart = `CAST(extract(epoch FROM pg_postmaster_start_time()) * 1000000 AS bigint)`
 
-	// describeServer asks for the default, because lib/pq overrules that in its BEGIN.
-	describeServer = `SELECT pg_is_in_recovery() OR current_setting('default_transaction_read_only') = 'on',
-CASE current_setting('max_wal_senders') WHEN '0' THEN '' ELSE current_setting('synchronous_standby_names') END,
+	// isReadOnly asks for the default, because lib/pq overrules that in its BEGIN.
+	isReadOnly      = `(pg_is_in_recovery() OR current_setting('default_transaction_read_only') = 'on')`
+	isReadCommitted = `current_setting('default_transaction_isolation') = 'read committed'`
+
+	// commitsLocally holds if the user has chosen to go on without the standbys.
+	commitsLocally  = `current_setting('synchronous_commit') IN ('off', 'local')`
+	awaitedStandbys = `CASE WHEN current_setting('max_wal_senders') = '0' OR ` + commitsLocally + `
+THEN '' ELSE current_setting('synchronous_standby_names') END`
+
+	describeServer = `SELECT ` + isReadOnly + `, ` + isReadCommitted + `,
+row_security_active(to_regclass('{table}')) IS TRUE, ` + awaitedStandbys + `,
+has_table_privilege('pg_stat_replication', 'SELECT') AND has_function_privilege('pg_stat_get_wal_senders()', 'EXECUTE'),
 ` + serverStart
 )
+
+// writeSomething makes a commit wait for the standbys, which an empty one does not. If
+// the role has lost this default privilege, only awaitStandbys is left.
+func writeSomething(tx txn) error {
+	var may bool
+	err := tx.row(`SELECT has_function_privilege('lo_create(oid)', 'EXECUTE')
+AND has_function_privilege('lo_unlink(oid)', 'EXECUTE')`).Scan(&may)
+	if err != nil || !may {
+		return err
+	}
+	return tx.exec(`SELECT lo_unlink(lo_create(0))`)
+}
 
 // standbyCount finds the number in "2 (a, b)", "FIRST 2 (a, b)" and "ANY 2 (a, b)".
 var standbyCount = regexp.MustCompile(`^[^\d"]*(\d+)\s*\(`)

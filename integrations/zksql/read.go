@@ -36,6 +36,14 @@ type selection struct {
 	passed int64 // The held rows up to this seq block their lanes.
 }
 
+// isIdle reports whether readNew can be skipped. If row security hides the rows,
+// heldQueues fails within a second.
+func (s store) isIdle(ctx context.Context) (bool, error) {
+	n, err := s.shortcut(ctx, readJobs,
+		`SELECT 1 WHERE CASE WHEN {fit} THEN NOT EXISTS (SELECT 1 FROM {table} WHERE error IS NULL) END`)
+	return n > 0, s.failed("polling", err)
+}
+
 // readNew returns the oldest rows that are not held. It has no cursor, because a
 // transaction can commit at any time after later ones.
 func (s store) readNew(ctx context.Context) (page, error) {

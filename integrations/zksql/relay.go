@@ -25,7 +25,7 @@ const minMarker = 96
 // instance, member or client. They elect one at dir, and the others make no
 // queries. All relays of one table must have the same dir, and no other table may
 // have it. db must reach the primary. Relay closes the connections to a standby or
-// a read-only server that it gets, and fails if row security applies to its role.
+// a read-only server that it gets, and fails if row security could hide a job.
 //
 // One transaction enqueues a batch of jobs and notes their rows in dir/batch. The
 // next relay deletes those rows first, so a crash enqueues nothing twice. That does
@@ -170,6 +170,9 @@ func (r *relay) checkIndexes(ctx context.Context) error {
 // moveNew moves or holds the oldest rows that have not been tried, and reports
 // whether there were any.
 func (r *relay) moveNew(ctx context.Context) (bool, error) {
+	if idle, err := r.store.isIdle(ctx); idle || err != nil {
+		return false, err
+	}
 	p, err := r.store.readNew(ctx)
 	if err == nil {
 		err = r.move(ctx, p.rows)

@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -24,12 +25,24 @@ func (i index) statement() string {
 	return fmt.Sprintf(`CREATE INDEX IF NOT EXISTS "{name}_%s" ON {table} (%s) WHERE %s`, i.suffix, i.columns, i.where)
 }
 
+// unlessNameIsTaken is statement for PostgreSQL, where IF NOT EXISTS locks the table
+// before it looks. The block spells its semicolons \073, because tools split at those.
+func (i index) unlessNameIsTaken() string {
+	taken := strings.Replace(catalogs[PostgreSQL].hasName, "$1", "'{name}_"+i.suffix+"'", 1)
+	block := fmt.Sprintf("BEGIN IF NOT (%s) THEN\n  %s;\nEND IF; END", taken, i.statement())
+	return "DO E'" + strings.NewReplacer("'", "''", ";", `\073`).Replace(block) + "'"
+}
+
 func (i index) String() string { return "(" + i.columns + ") WHERE " + i.where }
 
 func (s schema) script(t table) string {
 	script := s.create + ";\n"
 	for _, i := range s.indexes {
-		script += i.statement() + ";\n"
+		statement := i.statement()
+		if t.dialect == PostgreSQL {
+			statement = i.unlessNameIsTaken()
+		}
+		script += statement + ";\n"
 	}
 	return t.sql(script)
 }

@@ -63,6 +63,8 @@ func (s rowSet) where() (condition string, args []any) {
 	return " WHERE seq BETWEEN $1 AND $2 AND nonce IN (" + strings.Join(marks, ", ") + ")", args
 }
 
+var errKept = errors.New("a trigger, a rule or a policy keeps the rows as they are")
+
 // store has the relay's statements.
 type store struct{ database }
 
@@ -73,20 +75,22 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 		return nil
 	}
 	where, args := set.where()
+	gone, err := s.shortcut(ctx, deleteJobs, `DELETE FROM {table}`+where+` AND {fit}`, args...)
+	if err != nil || gone == int64(len(set.Nonces)) {
+		return s.failed("deleting from", err)
+	}
 	left, err := transact(ctx, s.database, deleteJobs, func(tx txn) (left int, _ error) {
 		deleted, err := tx.change(`DELETE FROM {table}`+where, args...)
 		if err == nil && deleted < int64(len(set.Nonces)) {
 			err = tx.row(`SELECT count(*) FROM {table}`+where, args...).Scan(&left)
 		}
-		if err == nil && deleted == 0 && tx.dialect == PostgreSQL {
-			// An earlier deletion can be visible before a standby has it. Our commit
-			// waits for that only if we write something, and every role may write this.
-			err = tx.exec(`SELECT lo_unlink(lo_create(0))`)
+		if err == nil && deleted == 0 && tx.on.standbys != "" {
+			err = writeSomething(tx) // An earlier deletion can be visible before a standby has it.
 		}
 		return left, err
 	})
 	if left > 0 {
-		err = errors.New("a trigger or a rule keeps the rows")
+		err = errKept
 	}
 	return s.failed("deleting from", err)
 }
@@ -94,14 +98,22 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 // hold stores why each of the rows stays, which takes it out of readNew for good.
 func (s store) hold(ctx context.Context, rows []*row) error {
 	where, args := setOf(rows).where()
+	inSet := args
 	var cases strings.Builder
 	for i := range len(args) - 2 {
 		args = append(args, rows[i%len(rows)].reason())
 		fmt.Fprintf(&cases, " WHEN $%d THEN $%d", i+3, len(args))
 	}
-	_, err := transact(ctx, s.database, holdJobs, func(tx txn) (int64, error) {
-		return tx.change(`UPDATE {table} SET error = CASE nonce`+cases.String()+` END`+where, args...)
+	left, err := transact(ctx, s.database, holdJobs, func(tx txn) (left int, _ error) {
+		held, err := tx.change(`UPDATE {table} SET error = CASE nonce`+cases.String()+` END`+where, args...)
+		if err == nil && held < int64(len(rows)) {
+			err = tx.row(`SELECT count(*) - count(error) FROM {table}`+where, inSet...).Scan(&left)
+		}
+		return left, err
 	})
+	if left > 0 {
+		err = errKept
+	}
 	return s.failed("updating", err)
 }
 

@@ -98,7 +98,7 @@ func affected(result sql.Result, err error) (int64, error) {
 }
 
 // These are error codes of PostgreSQL.
-const noTransaction, lockNotAvailable = "25P01", "55P03"
+const noTransaction, readOnlyTransaction, lockNotAvailable = "25P01", "25006", "55P03"
 
 // hasState reports whether err has such a code. Some drivers have it only in the text.
 func hasState(err error, code string) bool {

@@ -7,25 +7,29 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 )
 
-// access says what a transaction of this package needs. Each one also sees all
-// rows or fails, and runs at an isolation that cannot abort a user's transaction.
+// access says what a transaction of this package needs. Each one also runs at an
+// isolation that cannot abort a user's transaction.
 type access struct {
 	primary bool // It runs on a primary that accepts writes.
 	writes  bool
+	allRows bool // It fails if row security could hide a row.
 	relay   bool // It reads by indexes, and gives way to whoever has locked a row.
 	durable bool // It succeeds only if its commit survives a crash and a failover.
 	alone   bool // It waits for the others of its kind.
+	single  bool // It is one statement that checks its own connection. See shortcut.
 }
 
 var (
 	inspect      = access{}
+	countJobs    = access{allRows: true}
 	changeSchema = access{primary: true, writes: true, alone: true}
-	readJobs     = access{primary: true, relay: true}
-	holdJobs     = access{primary: true, relay: true, writes: true}
-	deleteJobs   = access{primary: true, relay: true, writes: true, durable: true}
+	readJobs     = access{primary: true, allRows: true, relay: true}
+	holdJobs     = access{primary: true, allRows: true, relay: true, writes: true}
+	deleteJobs   = access{primary: true, allRows: true, relay: true, writes: true, durable: true}
 )
 
 const (
@@ -40,12 +44,13 @@ const (
 type database struct {
 	table
 	pool    *sql.DB
-	timeout time.Duration // It limits each transaction of a relay.
-	calls   chan struct{} // It has an element for each transaction that has not ended.
+	timeout time.Duration           // It limits each transaction of a relay.
+	calls   chan struct{}           // It has an element for each transaction that has not ended.
+	last    *atomic.Pointer[server] // It tells whether a shortcut is worth a try.
 }
 
 func newDatabase(t table, pool *sql.DB) database {
-	return database{table: t, pool: pool, calls: make(chan struct{}, maxCalls)}
+	return database{table: t, pool: pool, calls: make(chan struct{}, maxCalls), last: new(atomic.Pointer[server])}
 }
 
 // transact runs fn in a transaction, and is the only way to the pool. It returns in
@@ -63,8 +68,8 @@ func transact[T any](ctx context.Context, d database, need access, fn func(txn) 
 		return none, fmt.Errorf("%d earlier calls still hang in the driver", maxCalls)
 	}
 	run := d.onPostgres
-	if d.dialect == SQLite {
-		run = d.onSQLite
+	if d.dialect == SQLite || need.single {
+		run = d.autocommit
 	}
 	var result T
 	done := make(chan error, 1)
@@ -90,15 +95,15 @@ func transact[T any](ctx context.Context, d database, need access, fn func(txn) 
 	return none, fmt.Errorf("waiting for the database: %w", ctx.Err())
 }
 
-// onSQLite lets each statement commit by itself, unless it must be alone. A
-// transaction would keep the only write lock while this process is paused.
-func (d database) onSQLite(ctx context.Context, need access, fn func(txn) error) error {
+// autocommit lets each statement commit by itself, unless it must be alone. In SQLite
+// a transaction would keep the only write lock while this process is paused.
+func (d database) autocommit(ctx context.Context, need access, fn func(txn) error) error {
 	conn, err := d.pool.Conn(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	tx := txn{d.table, ctx, conn}
+	tx := txn{table: d.table, ctx: ctx, conn: conn}
 	if !need.alone {
 		return fn(tx)
 	}
@@ -118,6 +123,7 @@ func (d database) onSQLite(ctx context.Context, need access, fn func(txn) error)
 // txn runs the statements of one call of transact, with the words of its table.
 type txn struct {
 	table
+	on   server // It is known only in a full transaction of PostgreSQL.
 	ctx  context.Context
 	conn interface {
 		Tx

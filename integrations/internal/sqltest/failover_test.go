@@ -98,7 +98,7 @@ func TestBatchIsNotForgottenBeforeTheStandbyHasItsDeletion(t *testing.T) {
 				}
 				hasty, err := s.Member(0).NewSession(s.ctx, zk.SessionConfig{Timeout: 3 * time.Second})
 				must(t, err)
-				s.relayOn(s.with("synchronous_commit=off user="+role).open(nil), hasty)
+				s.relayOn(s.with("synchronous_commit=remote_write user="+role).open(nil), hasty)
 				for range 2 {
 					eventually(t, "no commit waits for the standby", func() bool {
 						return len(s.queued("/q")) > 256 || s.primary.ask(t, "SELECT "+c.interrupt+"(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
@@ -115,16 +115,40 @@ func TestBatchIsNotForgottenBeforeTheStandbyHasItsDeletion(t *testing.T) {
 	}
 }
 
-// balancer sends two of three new connections to the standby.
+// wantRelayed has two relays move a job each, so that the second finds a batch of the first.
+func (s *service) wantRelayed(d database, path string) {
+	s.t.Helper()
+	for _, job := range []string{"a", "b"} {
+		stop := s.relayOn(d.open(nil), s.Member(0))
+		s.commit(path, options{}, job)
+		s.settle(0)
+		stop()
+	}
+	s.wantQueued(path, "a", "b")
+}
+
+func TestRelayNeedsNoMoreOfStandbysThanProducersDo(t *testing.T) {
+	withStandby(t, func(_ *testing.T, s replicated) {
+		s.exec("REVOKE ALL ON pg_stat_replication FROM PUBLIC; REVOKE ALL ON FUNCTION lo_create FROM PUBLIC")
+		s.wantRelayed(s.with("user="+s.newRole("SELECT, UPDATE, DELETE")), "/hidden")
+		s.standby.stop(syscall.SIGINT)
+		for _, level := range []string{"local", "off"} {
+			s.primary.set(s.t, "synchronous_commit", level)
+			s.wantRelayed(s.database, "/"+level)
+		}
+	})
+}
+
+// balancer sends two of three new connections to the other.
 type balancer struct {
 	connector
-	standby connector
-	dialed  atomic.Int64
+	other  connector
+	dialed atomic.Int64
 }
 
 func (b *balancer) Connect(ctx context.Context) (driver.Conn, error) {
 	if b.dialed.Add(1)%3 != 0 {
-		return b.standby.Connect(ctx)
+		return b.other.Connect(ctx)
 	}
 	return b.connector.Connect(ctx)
 }
@@ -137,7 +161,7 @@ func TestPoolThatMixesServersRepeatsNoJob(t *testing.T) {
 		s.standby.ask(t, "SELECT pg_wal_replay_pause()")
 		mixed := sql.OpenDB(&balancer{
 			connector: connector{database: s.database},
-			standby:   connector{database: s.with("target_session_attrs=any host=" + s.standby.dir)},
+			other:     connector{database: s.with("target_session_attrs=any host=" + s.standby.dir)},
 		})
 		mixed.SetMaxIdleConns(0)
 		s.relayOn(mixed, s.Member(0))

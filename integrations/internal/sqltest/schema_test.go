@@ -36,6 +36,16 @@ func TestSchemaCanBeSplitAtItsSemicolons(t *testing.T) {
 	})
 }
 
+func TestSchemaDoesNotWaitForProducersIfAllIsThere(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		long := s.begin()
+		defer long.Rollback()
+		s.add(long, s.queue("/q"), options{}, "a")
+		must(s.t, s.fence.Check(s.ctx, long, "a", 1))
+		s.exec("SET lock_timeout = 1000; " + s.outbox.Schema() + s.fence.Schema())
+	})
+}
+
 func TestInstancesEnsureTheSchemaTogether(t *testing.T) {
 	eachDatabase(t, func(t *testing.T, create func(*testing.T) database) {
 		s := inRealTime(t, create(t))

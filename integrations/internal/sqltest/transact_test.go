@@ -60,6 +60,116 @@ func TestRowSecurityIsAnError(t *testing.T) {
 	})
 }
 
+func TestOnlyPoliciesThatShowAllRowsPass(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		role := s.newRole("SELECT, UPDATE, DELETE")
+		s.exec("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY")
+		db := s.with("user=" + role).open(nil)
+		defer db.Close()
+		for i, c := range []struct {
+			a, b string
+			pass bool
+		}{
+			{"USING (true)", "AS RESTRICTIVE FOR INSERT WITH CHECK (false)", true},
+			{"TO " + role + " USING (true)", "USING (queue = '/mine')", true},
+			{"USING (current_user = '" + role + "')", "AS RESTRICTIVE TO test USING (false)", true},
+			{"USING (true)", "AS RESTRICTIVE USING (error IS NULL)", false},
+			{"TO test USING (true)", "FOR DELETE USING (true)", false},
+			{"USING (current_setting('app.tenant', true) <> '')", "WITH CHECK (true)", false},
+			{"USING (current_setting('app.tenant') <> '')", "AS RESTRICTIVE USING (true)", false},
+		} {
+			s.exec("CREATE POLICY a ON outbox " + c.a + "; CREATE POLICY b ON outbox " + c.b)
+			must(s.t, s.outbox.EnsureSchema(s.ctx, db))
+			_, err := s.outbox.Backlog(s.ctx, db)
+			if c.pass {
+				must(s.t, err)
+				s.wantRelayed(s.with("user="+role), fmt.Sprint("/q", i))
+			} else if !strings.Contains(fmt.Sprint(err), "row-level security") {
+				s.t.Errorf("%v: got %v, want an error that names row security", c, err)
+			}
+			s.exec("DROP POLICY a ON outbox; DROP POLICY b ON outbox")
+		}
+	})
+}
+
+func TestRunningRelayWarnsOfAPolicyThatStopsIt(t *testing.T) {
+	for _, command := range []string{"SELECT", "UPDATE", "DELETE"} {
+		simulate(t, newPostgres(t), setup{}, func(s *service) {
+			s.forbid("/held")
+			s.relayOn(s.with("user="+s.newRole("ALL")).open(nil), s.Member(0))
+			time.Sleep(100 * time.Millisecond)
+			s.exec(`ALTER TABLE outbox ENABLE ROW LEVEL SECURITY; CREATE POLICY a ON outbox USING (true);
+				CREATE POLICY b ON outbox AS RESTRICTIVE FOR ` + command + " USING (false)")
+			s.commit("/q", options{}, "a")
+			s.commit("/held", options{}, "b")
+			eventually(s.t, "no warning without "+command, func() bool { return s.logs.failed.Load() > 0 })
+			s.exec("DROP POLICY b ON outbox")
+			s.settle(1)
+			s.wantQueued("/q", "a")
+		})
+	}
+}
+
+func TestPollAndDeletionTakeOneStatement(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		var statements atomic.Int64
+		s.relay(s.Member(0), func(_ context.Context, query string, after bool) error {
+			if query == "COMMIT" {
+				s.t.Error("a deletion has taken a transaction")
+			}
+			if after {
+				statements.Add(1)
+			}
+			return nil
+		})
+		s.commit("/q", options{}, "a")
+		s.settle(0)
+		statements.Store(0)
+		time.Sleep(time.Second)
+		if n := statements.Load(); n > 30 {
+			s.t.Errorf("25 polls took %d statements, want at most 30", n)
+		}
+	})
+}
+
+func TestDeletionGivesWayToALockedRow(t *testing.T) {
+	simulate(t, newPostgres(t), setup{}, func(s *service) {
+		s.commit("/q", options{}, "a")
+		tx := s.begin()
+		defer tx.Rollback()
+		must(s.t, second(tx.Exec("SET LOCAL idle_in_transaction_session_timeout = '30s'; SELECT FROM outbox FOR UPDATE")))
+		s.relay(s.Member(0), nil)
+		eventually(s.t, "the relay does not give way", func() bool { return s.logs.failed.Load() > 0 })
+		must(s.t, tx.Commit())
+		s.settle(0)
+		s.wantQueued("/q", "a")
+	})
+}
+
+// A pool can mix isolations, so the relay's last transaction says nothing of its next.
+func TestSingleStatementIsNoSerializableReader(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		// PostgreSQL keeps the locks of readers while this transaction is open.
+		tx, err := s.db.BeginTx(s.ctx, &sql.TxOptions{Isolation: sql.LevelSerializable})
+		must(s.t, err)
+		defer tx.Rollback()
+		s.add(tx, s.queue("/q"), options{}, "a")
+		db := sql.OpenDB(&balancer{
+			connector: connector{database: s.database},
+			other:     connector{database: s.with("default_transaction_isolation=serializable")},
+		})
+		db.SetMaxIdleConns(0)
+		s.relayOn(db, s.Member(0))
+		for _, job := range numbered("", 6) {
+			s.commit("/q", options{}, job)
+			s.settle(0)
+		}
+		if n := s.number("SELECT count(*) FROM pg_locks WHERE mode = 'SIReadLock'"); n != 0 {
+			s.t.Errorf("the relay has left %d predicate locks, want none", n)
+		}
+	})
+}
+
 func TestRelayAndBacklogAbortNoSerializableTransaction(t *testing.T) {
 	eachDriver(t, func(t *testing.T, create func(*testing.T) database) {
 		simulate(t, create(t).with("default_transaction_isolation=serializable"), setup{}, func(s *service) {

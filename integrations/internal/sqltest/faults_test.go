@@ -26,12 +26,12 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// steps is more than the moments, before and after each statement, in which a relay
+// steps covers the moments, before and after each statement, in which a relay
 // deals with the jobs of everyPath.
 const steps = 40
 
-// quickStep is after the first DELETE, and in PostgreSQL before its COMMIT.
-const quickStep = 8
+// quickStep is just before the first DELETE in PostgreSQL, and just after it in SQLite.
+const quickStep = 11
 
 // isStep leaves out the statements about the connection and the catalog.
 func isStep(query string) bool { return query == "COMMIT" || strings.Contains(query, ` "outbox"`) }

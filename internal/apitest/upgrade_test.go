@@ -40,9 +40,13 @@ func (t firstRelease) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 type noSurveyConn struct{ net.Conn }
 
-func (c noSurveyConn) Write(p []byte) (int, error) {
+func isSurvey(p []byte) bool {
 	const condition = 9 // the leader's request; the length of its empty body precedes it
-	if bytes.Equal(p, []byte{0, 0, 0, 0, condition}) {
+	return bytes.Equal(p, []byte{0, 0, 0, 0, condition})
+}
+
+func (c noSurveyConn) Write(p []byte) (int, error) {
+	if isSurvey(p) {
 		p = []byte{0, 0, 0, 0, 0x7f}
 	}
 	return c.Conn.Write(p)

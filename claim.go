@@ -35,6 +35,7 @@ func OpClaim(dir string, data []byte) Op {
 //   - after maxJobs, which is from 1 to 1000, or at 64 KiB of names;
 //   - before a job with which it would exceed maxBytes, unless that is its first;
 //   - before a job that has had an attempt: its Cversion/2 is above its Version;
+//   - when the session has three quarters of its MaxEphemerals;
 //   - at the queue's limit, and before a job that has children or that OpClaim
 //     would fail on.
 //

@@ -69,6 +69,9 @@ func (s *State) performRun(run *step, sess *Session) string {
 // chooseRun returns the entries that a run may claim, in order.
 func (s *State) chooseRun(o *Op, sess *Session) (entries []*Znode) {
 	room, bytes, names := min(s.roomForClaims(o.Path), int64(o.Jobs)), o.N, MaxRunNames
+	if sess.limit > 0 { // The jobs may need ephemerals, as may the session's other users.
+		room = min(room, sess.limit-sess.limit/4-s.OwnedBy(sess.ID))
+	}
 	s.queues[o.Path].eachDue(beforePriority(0), s.Now, func(e freeEntry) bool {
 		room--
 		bytes -= int64(len(e.node.Data()))

@@ -65,6 +65,29 @@ func TestRunGetsTheJobThatItsTransactionFrees(t *testing.T) {
 	}
 }
 
+// DM-138
+func TestRunsLeaveAQuarterOfTheEphemerals(t *testing.T) {
+	var jobs []string
+	for i := range 10 {
+		jobs = append(jobs, fmt.Sprintf("entry-100-%010d", i))
+	}
+	w, _ := queueWith(t, NewestFormat, jobs...)
+	opened, _ := w.do(Request{Kind: ReqOpen, Timeout: 10_000, Password: "pw", Limit: 8})
+	for i, step := range []struct {
+		before []Op
+		want   int
+	}{
+		{[]Op{OpCreate("/lock", nil, Ephemeral)}, 5},
+		{nil, 0},
+		{[]Op{OpDelete("/lock", AnyVersion)}, 1},
+		{[]Op{OpCreate("/lock", nil, Ephemeral), OpClaim("/q")}, 0},
+	} {
+		if got := runOf(w.must(t, opened.ID, append(step.before, opRun(9, 0))...)); len(got) != step.want {
+			t.Fatalf("step %d: got %q, want %d jobs", i, got, step.want)
+		}
+	}
+}
+
 func TestRunBoundsItsResult(t *testing.T) {
 	var jobs []string
 	for i := range 70 { // With its slash, each name has 1 KiB.

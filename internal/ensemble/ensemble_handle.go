@@ -84,7 +84,6 @@ func (e *Ensemble) admitRaft(from raftnet.Identity, rpc any) error {
 		if !e.hasLedLast(from) { // the request has no term, and may have been held up for long
 			return errNotLeader
 		}
-		e.handover.tookOver()
 		e.failover.prepareTransfer()
 	case *raft.AppendEntriesRequest:
 		if term := e.node.store.Term(); q.Term > term {

@@ -18,7 +18,7 @@ const (
 	// narrowAfter is how long a commit takes at least if the leader's links are too narrow.
 	narrowAfter = 4 * time.Second
 
-	// takeOverWithin is how soon after a survey a transfer counts as its result.
+	// takeOverWithin is how soon after a survey a new leadership counts as its result.
 	takeOverWithin = 10 * time.Second
 )
 
@@ -50,6 +50,10 @@ type handover struct {
 
 // run watches over a leadership from its election to its end.
 func (h *handover) run(l *leadership) {
+	// A successor rests too, so that a flapping link does not pass leadership round.
+	if at := h.surveyed.Swap(nil); at != nil && time.Since(*at) < takeOverWithin {
+		h.rests.Begin(time.Now(), autopilot.SlowLinks)
+	}
 	var pace autopilot.Pace
 	var lost []string
 	var best autopilot.Trips // the leader's, in the surveys that confirm each other
@@ -87,8 +91,10 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 		n.log.Warn(handoverWarnings[t], "write", s.Leader.Write, "to", id,
 			"delay", s.Leader.Delay, "round trip", trip, "unreached", h.health.roster.cut())
 		err := h.transfers.handTo(n.life.ctx, l, id)
-		if l.ctx.Err() != nil {
+		if err == nil || t == autopilot.CutVoter || t == autopilot.CutObserver { // a failure stops writes too
 			h.rests.Begin(time.Now(), t)
+		}
+		if err == nil {
 			return
 		}
 		n.log.Warn("leadership transfer failed", "to", id, "err", err)
@@ -100,18 +106,10 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 	}
 }
 
-// waitsOut reports whether the leader puts up with a trouble, because it rests. A voter
-// must not wait that long: see lostMembers.
+// waitsOut reports whether the leader puts up with a trouble, because it rests. A healthy
+// voter must not wait that long: see lostMembers and autopilot.Survey.Resting.
 func (h *handover) waitsOut(t autopilot.Trouble) bool {
 	return t != autopilot.CutVoter && h.rests.Resting(time.Now(), t)
-}
-
-// tookOver has this member rest as its predecessor does, so that a flapping link does
-// not pass leadership round.
-func (h *handover) tookOver() {
-	if at := h.surveyed.Swap(nil); at != nil && time.Since(*at) < takeOverWithin {
-		h.rests.Begin(time.Now(), autopilot.SlowLinks)
-	}
 }
 
 // troubles returns those that are worth a survey, judging by the last polls.

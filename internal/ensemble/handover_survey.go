@@ -36,6 +36,7 @@ type reach struct {
 // lease may have only 5 s left, so that takes one round trip.
 func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string) *autopilot.Survey {
 	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost}
+	s.Resting = h.rests.Resting(time.Now(), autopilot.CutVoter)
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)

@@ -41,8 +41,9 @@ type ReadIndex struct {
 	stats *Counters
 
 	started       time.Time
-	wholeSnapshot bool        // the member has started from a snapshot of its whole log
-	current       atomic.Bool // it has been up to date since it started
+	wholeSnapshot bool         // the member has started from a snapshot of its whole log
+	current       atomic.Bool  // it has been up to date since it started
+	lastCall      atomic.Int64 // how long its last call to a leader has taken
 
 	currentMu sync.RWMutex // guards currentAt
 	currentAt instant      // when the member's newest successful barrier began; see readindex_freshness.go
@@ -231,7 +232,7 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 			return n.store.Term() == l.term
 		}
 		// A canceled call costs its stream, so it may outlast the round.
-		ctx, cancel := context.WithTimeout(l.ctx, roundTimeout)
+		ctx, cancel := context.WithTimeout(l.ctx, roundTimeout+r.peers.linkAllowance(id))
 		defer cancel()
 		term, err := r.callTerm(ctx, id)
 		return err == nil && term == l.term
@@ -247,10 +248,14 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 	return zxid, err
 }
 
+// callLeader waits longer after a slow call. A timeout costs the stream, so on a slow link
+// each further call would have to dial, and would time out too.
 func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
-	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, min(max(roundTimeout, 3*time.Duration(r.lastCall.Load())), 3*roundTimeout))
 	defer cancel()
 	body, err := r.peers.callLeader(ctx, kindReadIndex, nil)
+	r.lastCall.Store(int64(time.Since(began)))
 	if err != nil {
 		return 0, err
 	}

@@ -238,7 +238,8 @@ func (r *Recoverer) survey(ctx context.Context) (*survey, error) {
 		case errors.Is(errs[id], state.ErrUnimplemented):
 			old = append(old, id)
 		default:
-			return nil, refusal(state.ErrNoQuorumForConfig, "%q is starting or stopping, so try again: %v", id, errs[id])
+			return nil, refusal(state.ErrNoQuorumForConfig,
+				"%q is starting or stopping, so try again: %v", id, errs[id])
 		}
 	}
 	if len(old) > 0 {

@@ -351,3 +351,16 @@ func TestTransferPassesOverAnIdleVoterWhoseDiskHangs(t *testing.T) {
 		})
 	}
 }
+
+func TestReadsGoOnOverFarLinks(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		s, err := g.Member(g.follower).Session(g.ctx)
+		g.must(err)
+		g.Network().Latency(380*time.Millisecond, 380*time.Millisecond)
+		for range 10 {
+			ctx, cancel := context.WithTimeout(g.ctx, 10*time.Second)
+			g.must(s.Sync(ctx))
+			cancel()
+		}
+	})
+}

@@ -49,6 +49,7 @@ type Survey struct {
 	Lost    []string    // members that the leader has missed for long
 	Stalled []string    // members whose disks hang, so that no leader is of use to them
 	Tardy   []string    // voters whose disks have not taken a write in time
+	Resting bool        // leadership has moved lately, so only a healthy voter is worth another move
 }
 
 // Successor returns the best voter that would end a trouble, or "". Unless the
@@ -59,7 +60,7 @@ func (s *Survey) Successor(t Trouble) (id string) {
 	serves := func(a, b Candidate) int { return slices.Compare(s.score(a, healthy), s.score(b, healthy)) }
 	var best Candidate
 	for _, c := range s.Others {
-		if !c.Fit || !s.canWin(c, t) || !s.ends(t, c, serves(c, s.Leader)) {
+		if !c.Fit || !s.canWin(c, t) || !s.ends(t, c, serves(c, s.Leader), healthy) {
 			continue
 		}
 		if best.ID == "" || cmp.Or(serves(c, best), cmp.Compare(s.cost(best), s.cost(c))) > 0 {
@@ -75,7 +76,7 @@ func (s *Survey) Replaceable() bool {
 }
 
 // ends reports whether c would end a trouble. more compares its score with the leader's.
-func (s *Survey) ends(t Trouble, c Candidate, more int) bool {
+func (s *Survey) ends(t Trouble, c Candidate, more int, healthy map[string]bool) bool {
 	better := more >= 0 && s.cost(c) < s.cost(s.Leader)
 	switch t {
 	case StalledDisk:
@@ -90,7 +91,8 @@ func (s *Survey) ends(t Trouble, c Candidate, more int) bool {
 		return better && s.Leader.Trips.FarFromQuorum(s.Voters) && slowFactor*s.toQuorum(c) < s.toQuorum(s.Leader)
 	}
 	return more > 0 && slices.ContainsFunc(s.Lost, func(id string) bool {
-		return slices.Contains(s.Voters, id) == (t == CutVoter) && c.serves(id) && !s.Leader.serves(id)
+		worth := !s.Resting || healthy[id] || len(healthy) == 0 // all links may be slow
+		return worth && slices.Contains(s.Voters, id) == (t == CutVoter) && c.serves(id) && !s.Leader.serves(id)
 	})
 }
 

@@ -105,3 +105,14 @@ func TestLeadershipSettlesWhereItServesTheHealthyMajority(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAHealthyVoterEndsARest(t *testing.T) {
+	for cut, want := range map[string]string{"ae": "b", "ae ce de": ""} {
+		s := topology{voters: "abcde", cut: cut}.survey("a")
+		rested := s.Successor(CutVoter)
+		s.Resting = true
+		if got := s.Successor(CutVoter); got != want || rested != "b" {
+			t.Errorf("without %s: %q during a rest and %q after it, want %q and b", cut, got, rested, want)
+		}
+	}
+}

@@ -366,7 +366,7 @@ func (c *Client) Done() <-chan struct{} { return c.over }
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.state == zk.StateExpired { // without its cause, because programs may compare it
+	if c.state == zk.StateExpired { // the error has no cause here, because programs may compare it with ==
 		return zk.ErrSessionExpired
 	}
 	return c.err
@@ -436,7 +436,7 @@ func (c *Client) finish(s zk.State, err, why error) {
 	c.mu.Unlock()
 	c.cancel()
 	if conn != nil {
-		conn.nc.Close() // without the lock: TLS writes an alert when it closes
+		conn.nc.Close() // Close runs without the lock, because TLS writes an alert and may block
 	}
 }
 

@@ -164,7 +164,7 @@ func (c *Client) notSentError(ctx context.Context, q clientRequest, err error) e
 	}
 	why := wait.Cause(ctx)
 	if c.conn == nil && c.failure != nil {
-		why = fmt.Errorf("%w; %v", why, c.failure) // not wrapped: it is not what ended the call
+		why = fmt.Errorf("%w; %v", why, c.failure) // c.failure is not wrapped, because it did not end the call
 	}
 	return &zk.Error{Op: q.name, Path: q.path, Code: zk.ErrUnavailable, Err: why}
 }
@@ -273,7 +273,7 @@ func (c *Client) acquire(ctx context.Context, size int) error {
 			return err
 		}
 	}
-	c.releaseLocked(size) // admit gave it room just as it gave up
+	c.releaseLocked(size) // admit gave this caller room just as the caller gave up
 	return err
 }
 

@@ -103,7 +103,10 @@ func (c *Client) run() {
 		}
 		failed++
 		if cn != nil && time.Since(began) > time.Second {
-			failed = 0 // only a connection that lasted counts, or a server that drops each would get no pause
+			// Only a connection that has lasted resets the count. Otherwise the
+			// client would redial without a pause if the servers accept every
+			// connection and drop it at once.
+			failed = 0
 		}
 		if failed < len(c.cfg.Servers) {
 			continue // try each server once before the first pause
@@ -242,7 +245,7 @@ func (c *Client) attach(cn *clientConn, r zkproto.ConnectResponse) bool {
 	for _, a := range c.auth {
 		cn.add(&clientCall{op: zkproto.OpAuth, scheme: a.Scheme, accepted: func() {
 			if cn.unanswered--; cn.unanswered == 0 {
-				c.broadcast() // Dial waits for that
+				c.broadcast() // Dial waits until the server has accepted every identity
 			}
 		}}, zkproto.XidAuth, authBody(a))
 	}
@@ -280,7 +283,7 @@ func (c *Client) serve(cn *clientConn) error {
 	}
 	err := c.readFrom(cn)
 	c.mu.Lock()
-	c.conn = nil // no further call is added to it
+	c.conn = nil // send adds no further call to cn
 	if c.state == zk.StateActive {
 		c.state = zk.StateSuspended
 	}
@@ -460,7 +463,8 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 	case h.Code != 0 && call.op == zkproto.OpAuth:
 		return c.handleAuthFailure(cn, call)
 	case h.Code != 0 && (call.op == zkproto.OpSetWatches || call.op == zkproto.OpSetWatches2):
-		return fmt.Errorf("watches cannot be set again: %w", call.code) // or they would never fire
+		// The client drops the connection, because its watches would never fire on it.
+		return fmt.Errorf("watches cannot be set again: %w", call.code)
 	}
 	return nil
 }
@@ -469,13 +473,14 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 func (c *Client) handleAuthFailure(cn *clientConn, call *clientCall) error {
 	err := fmt.Errorf("%s refuses an identity of scheme %q: %w", cn.server, call.scheme, call.code)
 	switch {
-	case call.code == zk.ErrAuthFailed || call.code == zk.ErrAuthRequired: // the server closes (DM-111)
+	case call.code == zk.ErrAuthFailed || call.code == zk.ErrAuthRequired:
+		// The server closes the connection after these codes, and the client ends below (DM-111).
 	case call.done != nil:
 		return nil // AddAuth returns the error, and the session is unchanged
 	case call.code == zk.ErrThrottled:
 		return err // the next connection may succeed
 	}
-	c.finish(zk.StateClosed, zk.ErrAuthFailed, err) // it would be refused again
+	c.finish(zk.StateClosed, zk.ErrAuthFailed, err) // every new connection would send the refused identity again
 	return err
 }
 

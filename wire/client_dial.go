@@ -117,7 +117,9 @@ func (cfg *ClientConfig) connect(ctx context.Context, server string, handshake f
 		return nc, nil
 	}
 	nc.Close()
-	return nil, classifyFailure(err, cfg.TLS, cfg.TLS == nil) // with TLS 1.3 a refused certificate shows here
+	// With TLS 1.3 the client learns only at its first read that the server has
+	// refused its certificate, so this error can be permanent too.
+	return nil, classifyFailure(err, cfg.TLS, cfg.TLS == nil)
 }
 
 var errHungUp = fmt.Errorf("the server hung up, as it does without a quorum or with too many connections: %w", io.EOF)

@@ -57,7 +57,8 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	switch alert := alertOf(err); {
 	case errors.Is(err, transport.ErrConfig):
 		why = "ClientConfig.Dial cannot work with its settings"
-	case errors.Is(err, fs.ErrPermission) && !errors.As(err, &network): // a firewall's refusal may pass
+	case errors.Is(err, fs.ErrPermission) && !errors.As(err, &network):
+		// A network error is left out above, because a firewall's refusal may be temporary.
 		why = "the server refuses this client: give ClientConfig.Dial the secret that the server has for clients"
 	case errors.As(err, &stranger):
 		why = "the server's certificate is signed by a CA that is not trusted here: add that CA " +
@@ -74,7 +75,7 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	case silent && hungUp(err):
 		return possibleTLSMismatch{err}
 	case alert == "" || alert == "tls: internal error" || alert == "tls: user canceled":
-		// The last two are the server's trouble, and may pass.
+		// The server has sent no alert, or one about its own trouble, so a retry may succeed.
 		return err
 	case !certificateAlerts[alert]:
 		why = "the server and this client have no TLS version or cipher in common: check the versions that both allow"
@@ -173,7 +174,8 @@ func (h *dialFailures) diagnose(ctx context.Context, cfg *ClientConfig, server s
 func (cfg *ClientConfig) findTLSMismatch(ctx context.Context, server string) string {
 	plain := cfg.probe(ctx, server, func(ctx context.Context, nc net.Conn) bool {
 		answer := sendWord(nc, "isro")
-		return answer != "" && answer[0] >= 'A' // any text will do, even that isro is not allowed
+		// Any text, even a refusal of isro, shows that the server speaks without TLS.
+		return answer != "" && answer[0] >= 'A'
 	})
 	switch {
 	case cfg.TLS != nil && plain:

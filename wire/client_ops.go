@@ -332,7 +332,7 @@ func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 // without SASL answers nil, or refuses with ErrAuthFailed, as a Server without
 // users does.
 func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
-	token = append([]byte{}, token...) // never null: ZooKeeper 3.8.0 would close the connection
+	token = append([]byte{}, token...) // ZooKeeper 3.8.0 would close the connection if the token were null
 	var answer []byte
 	q := clientRequest{op: zkproto.OpSASL, name: "sasl", size: len(token),
 		body:   func(b []byte) []byte { return zkproto.AppendBuffer(b, token) },

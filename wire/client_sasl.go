@@ -59,7 +59,7 @@ func (l *saslLogin) prove(challenge []byte, send saslRoundTrip) error {
 		return err
 	}
 	fields = map[string]string{"nonce": fields["nonce"], "cnonce": rand.Text(), "nc": "00000001", "digest-uri": saslURI}
-	secret := toLatin1(l.user) + ":" + saslRealm + ":" + toLatin1(l.password) // as Java hashes it
+	secret := toLatin1(l.user) + ":" + saslRealm + ":" + toLatin1(l.password) // Java hashes ISO 8859-1 where it can
 	quote := strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace
 	proof, err := send(fmt.Appendf(nil,
 		`charset=utf-8,username="%s",realm=%q,nonce="%s",cnonce=%q,nc=00000001,qop=auth,digest-uri=%q,response=%s`,
@@ -74,7 +74,7 @@ func (l *saslLogin) prove(challenge []byte, send saslRoundTrip) error {
 // exchange logs in with ZooKeeper's requests (WP-45 to WP-48).
 func (l *saslLogin) exchange(send saslRoundTrip) error {
 	refused := func(err error) bool { return errors.Is(err, zk.ErrAuthFailed) || errors.Is(err, zk.ErrAuthRequired) }
-	challenge, err := send([]byte{}) // never null: ZooKeeper 3.8.0 would close the connection
+	challenge, err := send([]byte{}) // ZooKeeper 3.8.0 would close the connection if the token were null
 	if refused(err) || err == nil && len(challenge) == 0 {
 		return errNoSASL
 	}

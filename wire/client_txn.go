@@ -119,7 +119,7 @@ func (o *Op) create() (zkproto.Opcode, int32, error) {
 func (c *Client) prepare(o *Op) (zkproto.Opcode, func([]byte) []byte, int, error) {
 	path := o.path
 	if o.op == zkproto.OpCreate2 && o.mode&zk.Sequential != 0 {
-		path += "0" // the name may end in a slash (DM-9)
+		path += "0" // the path may end in a slash, because the server appends a number (DM-9)
 	}
 	if err := validPath(path); err != nil {
 		return 0, nil, 0, err

@@ -257,6 +257,7 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 	if c.conn == nil || c.closing || c.watches.pending[w.path] > 0 || !c.supportsOpcode(zkproto.OpRemoveWatches) {
 		return // the server's watch ends with its first event, or with the connection
 	}
+	// The request names one type only if other watches on the path must stay.
 	t := zk.WatchTypeAny // servers before 3.9 know this type, but not those of persistent watches
 	for i := range c.watches.tables {
 		if len(c.watches.tables[i][w.path]) == 0 {

@@ -12,7 +12,7 @@ import (
 )
 
 // monitor answers the four-letter words and the AdminServer's commands, and
-// collects the metrics. It knows no more of its server than these fields.
+// collects the metrics. It reaches its Server only through these fields.
 type monitor struct {
 	member     *zk.Member
 	version    string
@@ -106,7 +106,8 @@ func grouped(list []zk.WatchInfo, key, value func(zk.WatchInfo) string) (keys []
 		if values[k] == nil {
 			keys = append(keys, k)
 		}
-		if n := len(values[k]); n == 0 || values[k][n-1] != v { // the list is sorted by path and session
+		// The list is sorted, so a repeated value follows its twin.
+		if n := len(values[k]); n == 0 || values[k][n-1] != v {
 			values[k] = append(values[k], v)
 		}
 	}

@@ -258,7 +258,8 @@ func (m *monitor) reportDump(ctx context.Context, _ map[string][]string) (fields
 	sessions, err := m.member.Sessions(ctx)
 	expiry, owned := map[string][]int64{}, map[string][]string{}
 	for _, i := range sessions {
-		if m.member.Role() == zk.RoleLeader { // the latest possible expiry, as in dump
+		// The time shown is the latest possible expiry, a full timeout from now.
+		if m.member.Role() == zk.RoleLeader {
 			at := strconv.FormatInt(time.Now().Add(i.Timeout).UnixMilli(), 10)
 			expiry[at] = append(expiry[at], int64(i.ID))
 		}
@@ -266,7 +267,8 @@ func (m *monitor) reportDump(ctx context.Context, _ map[string][]string) (fields
 			continue
 		}
 		paths, _ := m.member.Ephemerals(ctx, i.ID)
-		owned[decimal(i.ID)] = slices.DeleteFunc(paths, func(p string) bool { return !m.member.Listed(p) }) // WP-67
+		// The caller has no session, so it must not see paths that an ACL hides (WP-67).
+		owned[decimal(i.ID)] = slices.DeleteFunc(paths, func(p string) bool { return !m.member.Listed(p) })
 	}
 	return fields{"expiry_time_to_session_ids": expiry, "session_id_to_ephemeral_paths": owned}, err
 }
@@ -278,7 +280,7 @@ func (m *monitor) reportStats(ctx context.Context) fields {
 	response := fields{"last_buffer_size": sizes.last, "min_buffer_size": sizes.min, "max_buffer_size": sizes.max}
 	all := fields{
 		"version": m.version, "read_only": m.mode() == servingReadOnly, "client_response": response,
-		"node_count": ms.Znodes + 1, // DM-16
+		"node_count": ms.Znodes + 1, // ZooKeeper counts the root twice (DM-16)
 		"server_stats": fields{
 			"packets_sent":                 st.Sent,
 			"packets_received":             st.Received,

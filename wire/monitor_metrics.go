@@ -60,8 +60,8 @@ func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value a
 	emit("packets_sent", st.Sent)
 	emit("num_alive_connections", st.Connections)
 	emit("outstanding_requests", st.Outstanding)
-	emit("znode_count", ms.Znodes+1) // DM-16
-	emit("watch_count", ms.Watches)  // WT-39
+	emit("znode_count", ms.Znodes+1) // ZooKeeper counts the root twice (DM-16)
+	emit("watch_count", ms.Watches)
 	emit("ephemerals_count", ms.Ephemerals)
 	emit("approximate_data_size", ms.DataBytes)
 	emit("global_sessions", ms.Sessions)
@@ -197,7 +197,7 @@ func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, 
 	}
 	read, written, exceeded := map[string]zk.Summary[int64]{}, map[string]zk.Summary[int64]{}, map[string]int64{}
 	for name, n := range st.Namespaces {
-		if m.member.Listed("/" + name) { // WP-67
+		if m.member.Listed("/" + name) { // mntr needs no login, so it omits what an ACL hides (WP-67)
 			read[name], written[name], exceeded[name] = n.Read, n.Written, n.QuotaExceeded
 		}
 	}

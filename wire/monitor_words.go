@@ -66,7 +66,7 @@ func (m *monitor) word(ctx context.Context, w string, in *frames) string {
 		return w + " is not executed because it is not in the whitelist.\n"
 	}
 	mode := m.mode()
-	if words[w] && mode == servingNothing { // WP-63
+	if words[w] && mode == servingNothing { // this word works only while the server serves (WP-63)
 		if w == "hash" {
 			return notServing
 		}
@@ -137,12 +137,12 @@ func (m *monitor) summary(ctx context.Context) string {
 	text := fmt.Sprintf("Latency min/avg/max: %d/%s/%d\nReceived: %d\nSent: %d\nConnections: %d\nOutstanding: "+
 		"%d\nZxid: %v\nMode: %s\nNode count: %d\n",
 		st.MinLatency.Milliseconds(), double(millis(st.AvgLatency)), st.MaxLatency.Milliseconds(), st.Received, st.Sent,
-		st.Connections, st.Outstanding, ms.Applied, mode, ms.Znodes+1) // DM-16
+		st.Connections, st.Outstanding, ms.Applied, mode, ms.Znodes+1) // ZooKeeper counts the root twice (DM-16)
 	if mode == "leader" {
 		last, lowest, highest := proposalSizes(&ms)
 		text += fmt.Sprintf("Proposal sizes last/min/max: %d/%d/%d\n", last, lowest, highest)
 	}
-	if ms.SpaceWarning != "" { // last, so that it disturbs no tool that parses ZooKeeper's lines
+	if ms.SpaceWarning != "" { // this line comes last, so that it disturbs no tool that parses ZooKeeper's lines
 		text += "Space warning: " + ms.SpaceWarning + "\n"
 	}
 	return text

@@ -20,7 +20,7 @@ import (
 type addressBook struct {
 	sources []source
 
-	mu        sync.Mutex // guards byAddress, and found of each source
+	mu        sync.Mutex // guards byAddress, and the field found of each source
 	byAddress bool       // the last certificate was for the host of the address, not for a source's name
 }
 

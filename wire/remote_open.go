@@ -62,11 +62,11 @@ type opener struct {
 	book   *addressBook
 	login  atomic.Pointer[saslLogin] // nil without an identity of the scheme sasl
 	giveUp context.CancelCauseFunc   // ends Open
-	warned logging.Limit             // of permanent failures that do not end Open
+	warned logging.Limit             // limits the warnings about permanent failures that do not end Open
 
 	mu       sync.Mutex    // guards the fields below
 	count    int           // how many servers the last lookup found
-	dials    int           // that have failed
+	dials    int           // how many dials have failed
 	failures *dialFailures // nil once a member has answered
 }
 
@@ -158,7 +158,9 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 			o.giveUp(fmt.Errorf("%s: %w", server, err))
 		}
 	}
-	// After so many dials Open would have given up, had all servers failed for good.
+	// A permanent error is logged only if Open will not return it at once. That
+	// is so if a member has answered before, or if Open has dialed often enough
+	// to give up and some server may still work.
 	waiting := o.failures == nil || o.dials > guesses*o.count && !o.failures.allPermanent(o.count)
 	_, permanent := errors.AsType[*permanentError](err)
 	if permanent && waiting {

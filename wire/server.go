@@ -177,7 +177,7 @@ func (s *Server) serve(l net.Listener, p port) error {
 	}
 	s.start()
 	if !s.registry.addListener(l, p, func() {
-		if s.state.now() == servingAll { // else it is announced once the server serves
+		if s.state.now() == servingAll { // otherwise setMode announces the address once the server serves
 			s.work.Go(s.announce)
 		}
 	}) {
@@ -194,7 +194,8 @@ func (s *Server) serve(l net.Listener, p port) error {
 		if s.registry.isClosing() {
 			return s.stopError()
 		}
-		if t, ok := err.(interface{ Temporary() bool }); !ok || !t.Temporary() { // such as too many open files
+		// Only a temporary error, such as too many open files, is worth another try.
+		if t, ok := err.(interface{ Temporary() bool }); !ok || !t.Temporary() {
 			return err
 		}
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)

@@ -17,7 +17,7 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Why a connection ends, besides what its network reports. The client is not told.
+// These errors say why the server has ended a connection. The client is not told.
 var (
 	errShutdown  = errors.New("the server stops")
 	errNoLeader  = errors.New("the member has no leader")
@@ -38,7 +38,7 @@ var (
 // connection is under way while one of its reads runs.
 type conn struct {
 	srv    *Server
-	nc     net.Conn // to read from and write to: TLS, if there is TLS
+	nc     net.Conn // the stream of frames: raw, or TLS on top of it
 	raw    net.Conn // the socket below nc; closing it never blocks
 	addr   netip.Addr
 	port   port
@@ -73,8 +73,8 @@ type conn struct {
 	secure   atomic.Bool // the client speaks TLS
 	usage    usage
 
-	// The code of the last reply, if some clients do not know that code and this
-	// one has sent nothing since. Otherwise it is 0.
+	// lastRecentCode is the code of the last reply, if older clients do not
+	// know that code and this client has sent nothing since. Otherwise it is 0.
 	lastRecentCode atomic.Int32
 
 	wake chan struct{} // capacity 1: there are requests or events
@@ -165,7 +165,7 @@ func (c *conn) serve() {
 	c.in.release()
 	switch {
 	case c.closed:
-	case c.closeRequested && c.hungUp: // it did not wait for the answer
+	case c.closeRequested && c.hungUp: // the client asked to close its session, and hung up without waiting
 		c.session.Close()
 	default:
 		c.listener.Detach()
@@ -189,7 +189,7 @@ func (c *conn) armDeadline() error {
 			return err
 		}
 	}
-	if c.isDraining() { // checked last, because the deadline above may have replaced that of drain
+	if c.isDraining() { // this check comes last, because the deadline above may have replaced that of drain
 		return errShutdown
 	}
 	return nil
@@ -215,8 +215,9 @@ func (c *conn) read() error {
 			c.codes = ExactCodes
 		}
 		r.at, r.codes = time.Now(), c.codes
-		// The connection may have attached a session that can write, so the member
-		// would not refuse these.
+		// A read-only connection refuses writes and syncs itself. It may have
+		// attached an ordinary session, whose requests the member would not
+		// refuse.
 		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == zkproto.OpSync) {
 			r.kind, r.code = kindPlain, zk.ErrNotReadOnly
 		}
@@ -257,6 +258,8 @@ func (c *conn) tryPush(r *request) (bool, error) {
 	switch {
 	case c.draining:
 		return false, errShutdown
+	// An empty queue accepts any request. Only this connection's writer signals
+	// room, so nobody would wake the reader otherwise.
 	case n > 0 && (n >= limits.Requests || c.queue.bytes+r.weight() > limits.Queued ||
 		outstanding.Load() >= int64(limits.InFlight)):
 		c.waiting = true
@@ -296,7 +299,7 @@ func (c *conn) submit(r *request) *zk.Call {
 		if err := c.listener.Upgrade(c.ctx); err != nil {
 			c.auditRejected(r, err)
 			call := &zk.Call{Ops: r.ops, Error: err}
-			c.done <- call // it has room for every write under way
+			c.done <- call // this never blocks, because c.done has room for every write under way
 			return call
 		}
 	}
@@ -329,6 +332,7 @@ func (c *conn) pop() {
 	case kindRead:
 		c.submitLocked()
 	case kindWrite:
+		// The writes that maxInflight has held back are submitted in batches.
 		if c.inflight--; c.inflight == maxInflight/2 || c.inflight == 0 {
 			c.submitLocked()
 		}

@@ -15,12 +15,13 @@ type usage struct {
 	mu         sync.Mutex // guards the fields below
 	recv, send int64      // frames received and sent
 	latency    latency
-	heard      time.Time      // when a request arrived last
-	last       zkproto.Opcode // of the last reply, as are the fields below; 0 before the first
-	xid        int64          // -1 before the first
-	zxid       zk.Zxid        // -1 before the first
-	at         time.Time
-	took       time.Duration
+	heard      time.Time // when a request arrived last
+	// The opcode of the last reply, which the fields below describe too; 0 before the first.
+	last zkproto.Opcode
+	xid  int64   // -1 before the first
+	zxid zk.Zxid // -1 before the first
+	at   time.Time
+	took time.Duration
 }
 
 // reset clears the counters, for the crst command (OP-22).

@@ -76,7 +76,9 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 		defer led()
 	}
 	cfg := zk.SessionConfig{
-		Timeout: max(time.Duration(q.Timeout)*time.Millisecond, time.Millisecond), // WP-12
+		// A client that asks for 0 or less gets the shortest timeout. The
+		// member would take 0 to mean its default (WP-12).
+		Timeout: max(time.Duration(q.Timeout)*time.Millisecond, time.Millisecond),
 		Name:    "zookeeper " + c.addr.String(), Auth: c.identities(), External: true, Events: c.receiveEvent,
 		MaxWatches: s.limits.Watches,
 	}
@@ -120,7 +122,7 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 	binary.BigEndian.PutUint32(b, uint32(len(b)-4))
 	c.out = b
 	s.stats.sent.Add(1)
-	if err != nil { // WP-14
+	if err != nil { // the response has session 0, which tells the client that its session has expired (WP-14)
 		s.stats.refused.Add(1)
 		if zk.CodeOf(err) == zk.ErrAuthFailed {
 			c.logViolation("wrong password for session " + zk.SessionID(q.Session).String())

@@ -17,8 +17,9 @@ import (
 // ZooKeeper does. A client that keeps coming back has nowhere else to go, and is
 // told that its session has expired (SS-17).
 
-// otherHistoryPassword is the password in that response. Other responses for an
-// expired session have zeros there. Only our Client reads it.
+// otherHistoryPassword is the password in the response that tells such a client
+// so. Other responses for an expired session have zeros there. Only our Client
+// reads it.
 const otherHistoryPassword = "zk other history"
 
 const (
@@ -46,7 +47,9 @@ func (c *conn) checkHistory(ctx context.Context, q *zkproto.ConnectRequest) erro
 	if zk.CodeOf(err) != zk.ErrOtherHistory {
 		return err
 	}
-	if q.Session == 0 && seen <= s.Member.Applied() { // a new session, and its zxids will not go back
+	// A client without a session may start afresh here, as long as the zxids
+	// that it sees do not go back.
+	if q.Session == 0 && seen <= s.Member.Applied() {
 		return nil
 	}
 	s.clientLog.warn("client refused: it has seen zxid "+seen.String()+

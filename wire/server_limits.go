@@ -66,7 +66,7 @@ func (l Limits) withDefaults() Limits {
 		}
 	}
 	set(&l.Frame, zkproto.MaxFrame)
-	l.Frame = min(l.Frame, math.MaxInt32) // the protocol has no longer ones
+	l.Frame = min(l.Frame, math.MaxInt32) // a frame's length is an int32
 	set(&l.PerAddress, 60)
 	set(&l.Connections, 10_000)
 	set(&l.Requests, 1000)

@@ -86,7 +86,7 @@ func (s *namespaces) of(path string) *namespace {
 		s.all = map[string]*namespace{}
 	}
 	n = &namespace{}
-	s.all[strings.Clone(top)] = n // a copy, so that the map does not keep the whole path alive
+	s.all[strings.Clone(top)] = n // the key is a copy, so that the map does not keep the whole path alive
 	return n
 }
 

@@ -51,7 +51,7 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	case c.readOnly:
 		return false, z, zk.ErrNotReadOnly
 	case len(data) == 0 && c.srv.Member.Addr() == "":
-		return false, z, zk.ErrUnimplemented // standalone: no other member could reach it
+		return false, z, zk.ErrUnimplemented // the member is standalone, so no other could reach it
 	case q.version != -1 && q.version != int64(st.Mzxid):
 		return false, z, zk.ErrBadVersion
 	}
@@ -88,8 +88,8 @@ func removeReplaced(ctx context.Context, m *zk.Member, join []serverLine, leave 
 }
 
 // changeMembers makes the changes one by one. A removal cannot be undone, so
-// all that may be refused comes before the first removal. The member m itself
-// goes last, because it can do nothing afterwards.
+// every step that may be refused comes before the first removal. The member m
+// itself goes last, because it can do nothing afterwards.
 func changeMembers(ctx context.Context, m *zk.Member, have []configEntry, join []serverLine, leave []string) error {
 	var losing []string // the members to demote or remove
 	demoted := map[string]serverLine{}
@@ -194,7 +194,8 @@ func (q *reconfigRequest) changes(have []configEntry) (join []serverLine, leave 
 		}
 		named[p.ID] = true
 		same := func(s configEntry) bool { return p.Peer == zk.Peer{ID: s.id, Addr: s.addr, Voter: s.voter} }
-		if q.members == "" || !slices.ContainsFunc(have, same) { // one that stays as it is need not run
+		// The unchanged members of a whole list are skipped, so they need not be running.
+		if q.members == "" || !slices.ContainsFunc(have, same) {
 			join = append(join, p)
 		}
 	}

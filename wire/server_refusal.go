@@ -44,7 +44,8 @@ var standIns = map[zk.Code]zk.Code{
 	zk.ErrThrottled:               zk.ErrBadArguments,
 }
 
-// zooKeeperCode turns a code into one of ZooKeeper 3.8's (D25).
+// zooKeeperCode returns the nearest code that ZooKeeper 3.8 has, because its
+// clients do not know zk's own codes (D25).
 func zooKeeperCode(code zk.Code) zk.Code {
 	switch {
 	case code == zk.ErrTooLarge:
@@ -84,7 +85,9 @@ func (r *request) explain(err error) *zkproto.Refusal {
 	case errors.Is(err, zk.ErrLimitReached):
 		code = zk.ErrLimitReached
 	case code == zk.ErrThrottled: // the code alone does not say which queue is full
-	case shown == code, shown == zk.ErrSystem: // the cause of a fault may name files of the host
+	case shown == code, shown == zk.ErrSystem:
+		// The code says it all, or this is an internal fault, whose cause may
+		// name files of the host.
 		return nil
 	}
 	if t, ok := errors.AsType[*zk.TxnError](err); ok {

@@ -49,7 +49,9 @@ func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk
 	}
 	code = zk.CodeOf(err)
 	switch {
-	case r.op == zkproto.OpMulti && len(r.ops) > 0: // the C client aborts without results, whatever the header says
+	case r.op == zkproto.OpMulti && len(r.ops) > 0:
+		// Each step gets the error too, because the C client aborts if a multi
+		// has no results, whatever the header says.
 		b = appendFailedMulti(b, r, slices.Repeat([]zk.Code{code}, len(r.ops)))
 	case r.op != zkproto.OpSASL:
 		b = b[:start] // an error has no body (WP-20)
@@ -90,7 +92,7 @@ func (c *conn) reply(r *request) bool {
 	}
 	c.last = zxid
 	shown := zxid
-	if r.op == zkproto.OpAuth || r.op == zkproto.OpSASL { // WP-40
+	if r.op == zkproto.OpAuth || r.op == zkproto.OpSASL { // ZooKeeper answers these with zxid 0 (WP-40)
 		shown = 0
 	}
 	binary.BigEndian.PutUint32(c.out[start:], uint32(len(c.out)-start-4))
@@ -167,6 +169,6 @@ func (c *conn) countReply(r *request, code zk.Code, zxid zk.Zxid, size int) {
 	took := time.Since(r.at)
 	c.usage.countReply(r, zxid, took)
 	if c.srv.stats.countReply(r, code, took, size) {
-		c.srv.clientLog.warn("response of more than 1 MiB: many clients reject it", c.addr) // DM-92
+		c.srv.clientLog.warn("response of more than 1 MiB: many clients reject it", c.addr)
 	}
 }

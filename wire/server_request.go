@@ -102,7 +102,7 @@ func decodeRequest(frame []byte) (r request) {
 	h.Decode(d)
 	r.xid, r.op, r.size = h.Xid, h.Op, len(frame)
 	if r.op == zkproto.OpPing {
-		r.xid = zkproto.XidPing // WP-22
+		r.xid = zkproto.XidPing // the reply to a ping has this xid, whatever the request had (WP-22)
 	}
 	o := operations[r.op]
 	if o == nil {
@@ -149,7 +149,7 @@ func (c *conn) auditRejected(r *request, why error) {
 		name = "opcode " + strconv.Itoa(int(r.op))
 	}
 	var attrs []slog.Attr
-	if len(r.ops) == 1 { // an ephemeral, for which the session could not be upgraded
+	if len(r.ops) == 1 { // the request was decoded, so the record can name its znode
 		attrs = append(attrs, slog.String("path", r.ops[0].Path()), slog.String("mode", r.ops[0].Mode().String()))
 	}
 	c.listener.Audit(name, why, attrs...)
@@ -207,7 +207,8 @@ func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 	case zkproto.FlagEphemeralSequential:
 		mode = zk.Ephemeral | zk.Sequential
 	case zkproto.FlagContainer:
-		if op == zkproto.OpCreate || op == zkproto.OpCreate2 { // as go-zookeeper's Create asks for one
+		// Go-zookeeper's Create asks for a container this way.
+		if op == zkproto.OpCreate || op == zkproto.OpCreate2 {
 			mode = zk.Container
 		}
 	case zkproto.FlagPersistentTTL, zkproto.FlagPersistentSequentialTTL:
@@ -215,7 +216,7 @@ func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 		if q.Flags == zkproto.FlagPersistentSequentialTTL {
 			mode = zk.Sequential
 		}
-		ttl = 0 // invalid, unless the opcode is createTTL and brings one
+		ttl = 0 // the state refuses a TTL of 0, and only createTTL replaces it below
 	}
 	switch {
 	case op == zkproto.OpCreateContainer:
@@ -308,7 +309,7 @@ type authPacket struct {
 }
 
 func decodeAuth(d *zkproto.Decoder, r *request) {
-	d.Int() // its type means nothing (WP-41)
+	d.Int() // the packet begins with a type, which is ignored (WP-41)
 	a := authPacket{scheme: d.NullableText()}
 	a.data = append(a.data, d.Buffer()...)
 	r.body = &a

@@ -157,7 +157,7 @@ func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 // "user:realm:password". The server's own proof has no method.
 func digestProof(secret, method string, fields map[string]string) string {
 	a1 := fmt.Appendf(nil, "%s:%s:%s", md5.Sum([]byte(secret)), fields["nonce"], fields["cnonce"])
-	if id, ok := fields["authzid"]; ok { // as in ZooKeeper, it does not change the identity
+	if id, ok := fields["authzid"]; ok { // authzid is hashed but, as in ZooKeeper, does not change the identity
 		a1 = append(a1, ":"+id...)
 	}
 	a2 := []byte(method + ":" + fields["digest-uri"])

@@ -26,8 +26,8 @@ type Stats struct {
 
 	Rejected int64 // connections closed at once, for a limit
 	Refused  int64 // sessions that could not be attached: expired, or the password was wrong
-	// Connections closed because the client did not follow the protocol, took
-	// nothing in, or sent nothing.
+	// RuleBreakers counts the connections that were closed because the client
+	// broke the protocol, read too slowly, or sent nothing.
 	RuleBreakers int64
 	SlowReaders  int64 // of those, the ones that did not take their events
 	AuthFailed   int64 // identities refused
@@ -42,13 +42,13 @@ type Stats struct {
 	Throttled int64 // requests refused because a queue was full
 	Unserved  int64 // requests for a session that were turned away, because the member had no leader
 
-	HandshakesRefused int64 // of TLS, because there were too many at a time
-	HandshakesFailed  int64 // and because the two ends did not agree
+	HandshakesRefused int64 // TLS handshakes refused because too many were under way
+	HandshakesFailed  int64 // TLS handshakes that began and failed, for any reason
 
 	BytesReceived, BytesSent, EventBytes int64 // of requests, their answers, and events
 
 	Reads, Updates zk.Summary[time.Duration] // latencies: sync and watches count as reads, auth and close as updates
-	Requests       map[string]int64          // answered, by what mntr calls them
+	Requests       map[string]int64          // answered requests, by the names that mntr has for them
 	Namespaces     map[string]NamespaceStats // by their names
 }
 
@@ -58,11 +58,12 @@ type counters struct {
 	rejected, refused, violations, slow, authFailed, large, panics atomic.Int64
 	connects, attaches, dropped, silent, tooLong, throttled        atomic.Int64
 	unserved, handshakesRefused, handshakesFailed                  atomic.Int64
-	handshakes                                                     atomic.Int64 // of TLS, under way
+	handshakes                                                     atomic.Int64 // TLS handshakes under way
 	bytesIn, bytesOut, eventBytes                                  atomic.Int64
 	reads, updates                                                 zk.Recorder[time.Duration]
-	requests                                                       [128]atomic.Int64 // by slot
-	namespaces                                                     namespaces
+	// Answered requests, indexed by slot(opcode).
+	requests   [128]atomic.Int64
+	namespaces namespaces
 
 	mu        sync.Mutex // guards the fields below
 	latency   latency

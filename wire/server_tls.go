@@ -31,7 +31,7 @@ var errHandshakes = errors.New("too many TLS handshakes at once")
 // startTLS does the TLS handshake if the client speaks TLS. On a port that
 // accepts both, the first byte decides.
 func (c *conn) startTLS() error {
-	if t, ok := c.nc.(*tls.Conn); ok { // from a listener of package tls
+	if t, ok := c.nc.(*tls.Conn); ok { // the program has passed a listener of package tls to Serve
 		return c.handshakeTLS(t)
 	}
 	if c.port == portPlain {
@@ -58,7 +58,7 @@ func (c *conn) startTLS() error {
 func (c *conn) handshakeTLS(t *tls.Conn) error {
 	s := c.srv
 	defer s.stats.handshakes.Add(-1)
-	if n := s.stats.handshakes.Add(1); s.limits.Handshakes > 0 && n > int64(s.limits.Handshakes) { // WP-53
+	if n := s.stats.handshakes.Add(1); s.limits.Handshakes > 0 && n > int64(s.limits.Handshakes) {
 		s.stats.rejected.Add(1)
 		s.stats.handshakesRefused.Add(1)
 		return errHandshakes

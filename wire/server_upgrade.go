@@ -22,8 +22,9 @@ const (
 	upgradePassword = "zk remote session"
 )
 
-// The confirmation has this as the first byte of its password. After saslOptional
-// and saslRequired a challenge follows, and the client's next frame is its response.
+// The password in the server's confirmation begins with one of these bytes.
+// After saslOptional and saslRequired a challenge follows, and the client's
+// next frame is its response.
 const (
 	saslNone = iota
 	saslOptional
@@ -47,7 +48,7 @@ func isUpgrade(q *zkproto.ConnectRequest) bool {
 func (c *conn) serveUpgrade() {
 	s := c.srv
 	c.mu.Lock()
-	c.upgraded = true // before the check, so that a later loss of the leader ends the connection
+	c.upgraded = true // this comes before the check, so that a later loss of the leader ends the connection
 	c.mu.Unlock()
 	if s.state.now() != servingAll {
 		s.stats.unserved.Add(1)

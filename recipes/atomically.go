@@ -56,7 +56,9 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 			defer func() { tx.view = nil }()
 			return fn(tx)
 		}, opt...)
-		if errors.Is(tx.failed, zk.ErrUnavailable) { // a client has moved, so fn was not too slow
+		// The snapshot ended because the client moved to another member, and
+		// not because fn was slow. So fn runs again.
+		if errors.Is(tx.failed, zk.ErrUnavailable) {
 			continue
 		}
 		if tx.failed != nil {
@@ -98,6 +100,8 @@ func (tx *Tx) awaitWriters(ctx context.Context, t *casTicket) (waited bool, err 
 	}
 	conflicts := 0
 	if !hasWaiters(ctx, tx.session, atomicallyLockDir) {
+		// A negative count tells await that every wait queue is empty, which
+		// saves a read for each znode.
 		conflicts = -1
 		if !anyWriterGroup() {
 			return false, nil
@@ -256,7 +260,7 @@ func (n *txNode) children() []string {
 func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 	at := path
 	if mode&zk.Sequential != 0 {
-		at += "0000000000" // stands for the sequence number
+		at += "0000000000" // the zeros stand in for the sequence number
 	}
 	if err := zk.ValidPath(at); err != nil {
 		return err
@@ -379,7 +383,7 @@ func (tx *Tx) guards() []zk.Op {
 			ops = append(ops, zk.OpCheckAbsent(n.path))
 			continue
 		}
-		if n.stat.Czxid != 0 { // 0 for znodes that every tree has, such as the root
+		if n.stat.Czxid != 0 { // Czxid is 0 for the znodes that every tree has, such as the root
 			ops = append(ops, zk.OpCheckCreated(n.path, zk.Token(n.stat.Czxid)))
 		}
 		if n.versioned {
@@ -429,7 +433,7 @@ func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) 
 		return false, err
 	case txn.Index < len(of):
 		if lost := of[txn.Index].Err(); lost != nil {
-			return false, lost // this member has applied what the guard has seen
+			return false, lost // the deletion that failed the guard has also ended the Held, so Err says why
 		}
 		return false, err
 	}

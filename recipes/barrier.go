@@ -32,14 +32,14 @@ type Barrier struct {
 
 	warnOnce sync.Once // warns that the barrier has children
 
-	last    atomic.Pointer[barrierZnode] // what was last set here; nil after a Lift
-	lifting atomic.Pointer[barrierLift]  // the last one that was begun
+	last    atomic.Pointer[barrierZnode] // the znode that this Barrier set last; nil after a Lift
+	lifting atomic.Pointer[barrierLift]  // the latest lift in the background
 	lifts   atomic.Int64                 // counts the calls of Lift
 }
 
 // barrierZnode is one incarnation of a barrier.
 type barrierZnode struct {
-	s    *zk.Session // that has set it
+	s    *zk.Session // the session that has set it
 	stat zk.Stat     // zero if the outcome of the create is unknown
 	mark []byte      // the data of that create
 }
@@ -63,7 +63,8 @@ func (b *Barrier) Set(ctx context.Context) error {
 	return err
 }
 
-// set first waits for a lift in the background, which would undo it.
+// set puts the barrier up, with mark as its data. It first waits for any lift
+// in the background, which would take the barrier down again.
 func (b *Barrier) set(ctx context.Context, mark []byte) (*barrierZnode, error) {
 	mode := zk.Persistent
 	if b.Ephemeral {
@@ -135,7 +136,9 @@ func (b *Barrier) liftDetached(z *barrierZnode) *barrierLift {
 func (z *barrierZnode) remove(ctx context.Context, s *zk.Session, path string) error {
 	created := z.stat.Czxid
 	if created == 0 {
-		if _, err := s.Txn(ctx); err != nil { // writes apply in order, so the create is decided after this
+		// The create has an unknown outcome. Writes apply in order, so it is
+		// settled once this empty one has returned.
+		if _, err := s.Txn(ctx); err != nil {
 			return err
 		}
 		found, err := peek(ctx, s, path)

@@ -68,7 +68,7 @@ type Membership struct {
 	round   barrierRound
 
 	leaveMu wait.Mutex // serializes Leave
-	away    bool       // left, but still waits for the others; guarded by leaveMu
+	away    bool       // the member has left, but still waits for the others; guarded by leaveMu
 }
 
 // Enter returns once Size members were there at one moment. Errors: ctx's; the
@@ -142,7 +142,7 @@ func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path st
 		refused, ok := errors.AsType[*zk.TxnError](err)
 		if !ok || !errors.Is(err, zk.ErrGuard) {
 			if len(before) < maxAbandoned {
-				b.abandon(path) // it may still be created, briefly
+				b.abandon(path) // the create may still be applied, and its znode then exists for a moment
 			}
 			return nil, err
 		}
@@ -189,7 +189,9 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 	if err != nil {
 		return nil, c.waitError(ctx, err)
 	}
-	crowded := !b.AllowLate && dir.NumChildren > b.Size // so a round may come and go without us
+	// With more than Size members, a round may begin and end without this one.
+	// The event of a ready that is gone again then does not admit it.
+	crowded := !b.AllowLate && dir.NumChildren > b.Size
 	for {
 		if own == nil {
 			_, st, ch, err := c.s.GetW(watching, c.path)
@@ -215,7 +217,7 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 		switch {
 		case round.ready != 0 && (b.AllowLate || round.has(c.token)):
 			m, err = b.admit(ctx, c, round)
-			again = true // the session was suspended meanwhile
+			again = true // if admit returned nothing, the session was suspended, so the loop looks again
 		case round.ready != 0: // our round is a later one
 			again, older, err = b.watchPreviousRound(ctx, watching, c, older)
 		default:
@@ -225,7 +227,10 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 			return m, err
 		}
 		if again {
-			select { // it may be our own znode that is gone
+			// Take a pending event before the retry. The attempt may have
+			// failed because our own znode is gone, and only that event would
+			// end the loop.
+			select {
 			case <-own:
 				own = nil
 			case ev := <-ready:
@@ -368,7 +373,7 @@ func (m *Membership) Leave(ctx context.Context) error {
 	defer m.leaveMu.Unlock()
 	err := endOfWait(ctx, m.Session(), m.leaveAndWait(ctx))
 	if err != nil {
-		m.grant.free() // deletes the znode in the background, as ctx may be done
+		m.grant.free() // free deletes the znode in the background, because ctx may be done
 	}
 	m.away = err != nil && (m.away || ctx.Err() != nil) && !errors.Is(m.Err(), ErrLost)
 	return err

@@ -36,8 +36,8 @@ func roundOf(ready zk.Znode) barrierRound {
 	return barrierRound{created, min(zk.Token(last), created)}
 }
 
-// memberName returns the name of a new member. It shows the Size of a member that
-// obeys roundLimit.
+// memberName returns the name of a new member. Unless AllowLate is set, the
+// name encodes Size, which tells the others that this member obeys roundLimit.
 func (b *DoubleBarrier) memberName() string {
 	if b.AllowLate {
 		return newUUID()
@@ -56,8 +56,8 @@ func (b *DoubleBarrier) watchRound(ctx context.Context, s *zk.Session) (barrierR
 }
 
 // createReady begins a round with the first Size of r's members. If one of them
-// would not obey that limit, it would wait in Leave for those who were left out.
-// So the round then has all.
+// would not obey that limit, it would wait in Leave for those who were left
+// out. So in that case the round includes every member.
 func (b *DoubleBarrier) createReady(ctx context.Context, c *contender, r barrierState) error {
 	var data []byte
 	var present []zk.Op
@@ -72,7 +72,10 @@ func (b *DoubleBarrier) createReady(ctx context.Context, c *contender, r barrier
 		zk.OpCreate(b.ready(), data, zk.Persistent),
 	}
 	_, err := c.s.Txn(ctx, append(present, steps...)...)
-	if errors.Is(err, zk.ErrTooLarge) { // a member that has just given up then counts as having left
+	// The transaction has no room for a guard on each member. Without those,
+	// one that has just given up may be in the round, and counts as having left
+	// it.
+	if errors.Is(err, zk.ErrTooLarge) {
 		_, err = c.s.Txn(ctx, steps...)
 	}
 	return err

@@ -109,8 +109,9 @@ func changeOn(
 
 // replace writes data if the znode still has z's incarnation and version, and
 // applies extra in the same transaction. A new znode with empty data is also
-// set once, so that it is not mistaken for a mere parent. So is a Latch's,
-// which begins with + and counts by its version.
+// set once, so that it is not mistaken for a mere parent. New data that begins
+// with + is set once too, because a Latch takes the znode's version for the
+// number of counts.
 func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
 	steps := []zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid)), zk.OpSet(z.Path, data, z.Stat.Version)}
 	if z.Stat.Czxid == 0 {
@@ -139,7 +140,8 @@ func unchangedOps(path string, created zk.Token, version int32) []zk.Op {
 }
 
 // countDeliveryOps returns operations whose only effect is to raise a znode's
-// Cversion by two.
+// Cversion by two. A queue counts the deliveries of an entry that way, because
+// it leaves the job's data as it is.
 func countDeliveryOps(path string) []zk.Op {
 	mark := zkpath.Join(path, "claimed")
 	return []zk.Op{zk.OpCreate(mark, nil, zk.Persistent), zk.OpDelete(mark, zk.AnyVersion)}
@@ -183,10 +185,10 @@ func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []by
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return put(ctx, s, path, data) })
 }
 
-// ensurePath creates a znode unless it exists. If it exists only as an implicit
-// parent, it would be reaped with its last child, so ensurePath writes to it: a
-// znode that was written to stays, and its Stat does not show whether it is a
-// container.
+// ensurePath creates a znode unless it exists. One that zk.Parents has created
+// is a container, and would be reaped with its last child unless it was written
+// to. A Stat does not show whether a znode is a container, so ensurePath writes
+// to any that looks like one.
 func ensurePath(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
 	_, err := ensureZnode(ctx, s, path, nil, mode)
 	return err

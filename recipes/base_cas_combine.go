@@ -188,7 +188,9 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 				return applyCalls([]*combinedCall{r}, z)
 			})
 		}
-		if isSettled(end) { // otherwise the function may have seen a value that was never stored
+		// The function's own error counts only if the batch is settled.
+		// Otherwise the function may have seen a value that was never stored.
+		if isSettled(end) {
 			end = r.err
 		}
 		c.mu.Lock()
@@ -214,7 +216,7 @@ func applyCalls(calls []*combinedCall, z zk.Znode) (data []byte, write bool, err
 		select {
 		case r.input <- z:
 		case <-r.canceled:
-			r.err = r.cancelError() // its caller may not have noticed yet
+			r.err = r.cancelError() // the caller may read r.done before it notices that its context has ended
 			continue
 		}
 		result := <-r.output
@@ -224,6 +226,7 @@ func applyCalls(calls []*combinedCall, z zk.Znode) (data []byte, write bool, err
 		}
 		data, write = result.data, true
 		z.Data, z.Stat.DataLength = string(data), len(data)
+		// The next function must see a znode that exists and has been written to.
 		z.Stat.Version++
 		z.Stat.Czxid = max(z.Stat.Czxid, 1)
 	}

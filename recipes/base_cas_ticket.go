@@ -151,7 +151,9 @@ func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (wai
 	}
 	m.calls++
 	m.idleTimer.Stop()
-	for before := -1; before != m.ended; { // without progress, the holder hangs or waits for us
+	// The call waits for as long as other calls finish. If none does within
+	// writerTimeout, the holder of writeMu hangs or waits for this very call.
+	for before := -1; before != m.ended; {
 		before = m.ended
 		writerGroups.Unlock()
 		some, cancel := context.WithTimeout(ctx, writerTimeout)

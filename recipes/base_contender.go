@@ -54,7 +54,8 @@ func createContenderUndo(ctx context.Context, s *zk.Session, n int, undo []zk.Op
 	}, steps...)
 	if err != nil {
 		if e, ok := errors.AsType[*zk.Error](err); ok && ctx.Err() != nil && e.Code == zk.ErrUnavailable {
-			// Drop MaybeApplied, because a late znode is deleted.
+			// The error leaves out MaybeApplied, because the callback above
+			// deletes a znode that is created late.
 			return nil, &zk.Error{Op: e.Op, Path: steps[len(steps)-1].Path(), Code: e.Code, Err: e.Err}
 		}
 		return nil, preferContextError(ctx, err)
@@ -223,7 +224,7 @@ func awaitWakeup[T any](ctx context.Context, w wakeup, own <-chan T) error {
 func (c *contender) awaitAndGrant(
 	ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error),
 ) (*grant, error) {
-	for done := false; ; { // after a suspension it need not check again
+	for done := false; ; { // done outlasts a suspension, because c keeps its place
 		r, err := watchContender(ctx, *c)
 		if errors.Is(err, zk.ErrSuspended) {
 			if err = awaitActive(ctx, c.s); err == nil {

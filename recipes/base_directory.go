@@ -42,6 +42,7 @@ func forEachSequentialAfter(ctx context.Context, s *zk.Session, dir, after strin
 func checkStrays(
 	ctx context.Context, s *zk.Session, dir string, children, limit int, stays func(name string) bool,
 ) error {
+	// stays reports whether a child is one that will never go away.
 	goes := children - limit // there is room once this many are deleted
 	for name, err := range s.ChildrenSeq(ctx, dir, "") {
 		if noNode(err) {

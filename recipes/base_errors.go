@@ -75,7 +75,8 @@ func preferContextError(ctx context.Context, err error) error {
 
 // endOfWait is preferContextError for a call that waits for other instances. A
 // session says zk.ErrUnavailable whenever a context ends one of its reads or
-// watches. That stays only if the session has indeed lost touch with the quorum.
+// watches. endOfWait keeps that code only if the session has indeed lost touch
+// with the quorum.
 func endOfWait(ctx context.Context, s *zk.Session, err error) error {
 	if zk.MaybeApplied(err) {
 		return err

@@ -46,7 +46,7 @@ type grant struct {
 	gone  chan struct{}   // closed when cleanUp has finished
 	stale func() error    // may report the end before ctx does; may be nil
 
-	skipCleanUp func() bool // reports false if it is too late for that; set by begin
+	skipCleanUp func() bool // prevents cleanUp, or reports false if that has begun; set by begin
 
 	acking atomic.Bool // the holder is deleting the znode, which is not a loss
 
@@ -119,7 +119,7 @@ func (r *grant) begin() { r.skipCleanUp = context.AfterFunc(r.ctx, r.cleanUp) }
 // that stops waiting leaves nothing behind.
 func (r *grant) cleanUp() {
 	defer close(r.gone)
-	r.free() // if one znode was deleted, the lease and the others are still watched
+	r.free() // this ends the watches on the lease and on any other znodes of the grant
 	switch cause := context.Cause(r.ctx); {
 	case sessionOver(cause), errors.Is(cause, zk.ErrNoNode) && len(r.more) == 0:
 		return
@@ -167,7 +167,7 @@ func (h *Held) releaseWith(release func() error) (alone bool) {
 
 // lost returns nil while the grant is valid, and then why it is not.
 func (r *grant) lost() error {
-	r.s.State() // checks the clock, so that a holder paused past its lease finds out now
+	r.s.State() // State checks the clock, so a holder that was paused past its lease finds out now
 	var cause error
 	switch {
 	case r.ctx.Err() != nil:
@@ -324,8 +324,8 @@ func (h *Held) Revoked() <-chan struct{} {
 }
 
 const (
-	revokeData = "__REVOKE__" // Curator's
-	unlockData = "unlock"     // of ZooKeeper's recipes page
+	revokeData = "__REVOKE__" // the mark that Curator writes
+	unlockData = "unlock"     // the mark that ZooKeeper's recipes page describes
 )
 
 // watchRevocation calls onRevoke when the znode's data becomes a revocation
@@ -340,7 +340,7 @@ func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 			onRevoke()
 			return
 		}
-		<-changed // closed at the latest with ctx
+		<-changed // the channel is closed when ctx ends, so this cannot hang
 	}
 }
 
@@ -404,7 +404,7 @@ func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(
 	}
 	returned := false
 	defer func() {
-		if !returned { // a panic, or runtime.Goexit
+		if !returned { // fn has panicked, or called runtime.Goexit
 			finish(h.Release)
 		}
 	}()
@@ -447,7 +447,7 @@ func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost 
 	var failure error
 	loss := h.do(ctx, func(ctx context.Context) error {
 		ctx, end := context.WithCancel(ctx)
-		defer end() // before the release
+		defer end() // fn's context ends before the release begins
 		failure = fn(ctx)
 		return nil
 	}, func(rest context.Context) error {

@@ -64,8 +64,9 @@ func contenderLayout(k layout.Kind, name string) (Layout, bool) {
 	return Curator, ok
 }
 
-// Other libraries, and newUUID, make UUIDs of version 4. Version 8 is for custom
-// formats, and marks the names whose UUID says something.
+// Other libraries, and newUUID, make UUIDs of version 4. Version 8 is for
+// custom formats, and marks the UUIDs in which we encode something, such as a
+// barrier's size.
 const (
 	uuidVersionAt  = 14
 	ownUUIDVersion = '8'

@@ -41,7 +41,8 @@ func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 		switch took := time.Since(began); {
 		case took > time.Minute:
 			attempt, dead = 0, 0
-		// No session expires that soon, so this one was already over.
+		// No new session expires within a second. So fn probably uses one that
+		// is over for good, and Again gives up the third time.
 		case took < time.Second && (sessionOver(err) || errors.Is(err, ErrBroken)):
 			dead++
 		}

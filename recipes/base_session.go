@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// eachSession is onSession for a function that waits: see endOfWait.
+// eachSession is onSession for a function that waits. It passes fn's error
+// through endOfWait, so that a canceled wait does not look like an outage.
 func eachSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return endOfWait(ctx, s, fn(s)) })
 }
@@ -44,7 +45,8 @@ func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn fu
 // It has no deadline, and repeats the write on each session of src until it has
 // an answer.
 func writeDetached(src zk.SessionSource, op, path string, write func(context.Context, *zk.Session) error) error {
-	ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
+	// A context that can be canceled makes the write wait, and not fail, if too many are pending.
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return repeatable(write(ctx, s)) })
 }
@@ -64,7 +66,8 @@ type repeatableError struct{ error }
 
 func (e repeatableError) Unwrap() error { return e.error }
 
-// session is the first step of every call.
+// session checks ctx, src and path, and returns the current session of src.
+// Every call of a recipe begins with it.
 func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Session, error) {
 	if err := checkContext(ctx, op, path); err != nil {
 		return nil, err

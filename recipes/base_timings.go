@@ -112,7 +112,7 @@ func runJob(ctx context.Context, s *zk.Session, kind, path string, fn func() err
 	return isolate(func() error {
 		err := fn()
 		if err != nil {
-			_ = err.Error() // a nil pointer in an error must panic here, not later
+			_ = err.Error() // if err holds a nil pointer, Error panics here, where isolate catches it
 		}
 		return err
 	})

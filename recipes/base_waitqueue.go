@@ -238,7 +238,10 @@ func contenders(ctx context.Context, s *zk.Session, dir string, contends func(na
 		return nil, preferContextError(ctx, err)
 	}
 	for i := range layout.Holders(list, func(c Contender) string { return zkpath.Base(c.Path) }) {
-		list[i].Holding = list[i].Session != 0 || list[i].Token == 0 // without a token, its Stat may not be read
+		// A znode without a session holds nothing. But a Token of 0 means that
+		// an ACL hides the Stat, so that contender is assumed to have a
+		// session.
+		list[i].Holding = list[i].Session != 0 || list[i].Token == 0
 	}
 	return list, nil
 }

@@ -216,7 +216,7 @@ func (c *Cache) Get(path string) (zk.Znode, bool) {
 func (c *Cache) Children(path string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		tree, prefix := c.tree(), strings.TrimSuffix(path, "/")+"/"
-		for at := prefix + "\x01"; ; { // no name begins with less
+		for at := prefix + "\x01"; ; { // this sorts before every child's path
 			z, ok := tree.Ceiling(at)
 			if !ok || !strings.HasPrefix(z.Path, prefix) {
 				return

@@ -110,7 +110,7 @@ func (c *Counter) decode(z zk.Znode) (int64, error) {
 	return v, nil
 }
 
-// begin is the first step of every call.
+// begin returns the session for a call, and checks that Initial and values fit the encoding.
 func (c *Counter) begin(ctx context.Context, op string, values ...int64) (*zk.Session, error) {
 	s, err := session(ctx, c.Session, op, c.Path)
 	if err != nil {

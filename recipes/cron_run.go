@@ -57,10 +57,12 @@ func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 		err := r.obey(ctx, l.Held)
 		switch {
 		case errors.Is(err, zk.ErrUnavailable):
-			return nil // the outcome may be unknown; a new leadership fences that write
+			// A write may have an unknown outcome. Ending this leadership
+			// fences that write, and the next leader reads what is stored.
+			return nil
 		case errors.Is(err, ErrLost):
 			return nil // another instance has taken over
-		case err != nil && !isConflict(err): // a conflict is an operator's change: read it
+		case err != nil && !isConflict(err): // after a conflict, obey reads what an operator has changed
 			return err
 		}
 	}
@@ -233,8 +235,9 @@ func (rec *cronRecord) begin(tick time.Time) {
 	rec.Last, rec.Manual, rec.Attempt, rec.Stops, rec.Finished, rec.Error = tick, false, 1, 0, time.Time{}, ""
 }
 
-// beginManual begins an extra run, and returns true. The cursor stays, so that a
-// schedule that is a delay does not move.
+// beginManual begins an extra run, and returns true. The cursor stays, because
+// moving it would shift a schedule that counts a fixed delay from the last
+// tick.
 func (rec *cronRecord) beginManual(now time.Time) bool {
 	rec.begin(latest(now, rec.Last.Add(1))) // each run has its own idempotency key
 	rec.Manual = true
@@ -255,10 +258,12 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 	running := ctx
 	if overlap == OverlapCancel {
 		ahead := *rec
-		r.skip(&ahead, rec.Started) // missed ticks do not cancel it
+		r.skip(&ahead, rec.Started) // only a tick that comes after the start cancels the run
 		if !ahead.Next.IsZero() {
 			left := ahead.Next.Sub(s.Now())
-			timed, cancel := context.WithTimeoutCause(ctx, left, errOverlap) // the job can see its deadline
+			// A timeout lets the job see its deadline. The alarm below also
+			// notices a step of the ensemble's time.
+			timed, cancel := context.WithTimeoutCause(ctx, left, errOverlap)
 			defer cancel()
 			var interrupt context.CancelCauseFunc
 			running, interrupt = context.WithCancelCause(timed)

@@ -81,7 +81,7 @@ func (c *calendar) ask(t time.Time, offset int) time.Time {
 // long: 02:30 is due when it would have been without the change, at 03:30. So
 // periods overlap, and one that ended before t can still have a tick after t.
 func (c *calendar) next(t time.Time) (first time.Time) {
-	if _, ok := c.schedule.(every); ok { // it does not read the wall clock
+	if _, ok := c.schedule.(every); ok { // Every ignores the time zone, so it needs no correction
 		return c.ask(t, 0)
 	}
 	for start := t.Add(-maxShift).In(c.zone); first.IsZero() || start.Before(first); {
@@ -108,7 +108,9 @@ func (c *calendar) next(t time.Time) (first time.Time) {
 // clocks that keep the offset that they have at start.
 func (c *calendar) firstSince(start, t time.Time) time.Time {
 	_, offset := start.Zone()
-	tick := c.ask(t, offset) // from t if possible, because a schedule may be a delay
+	// The search begins at t if it can, because a schedule may count a fixed
+	// delay from the time that it is given.
+	tick := c.ask(t, offset)
 	if !tick.IsZero() && tick.Before(start) {
 		tick = c.ask(start.Add(-1), offset)
 	}

@@ -83,8 +83,8 @@ func (c *cronChallenger) run(ctx context.Context) {
 	}
 }
 
-// challenge tries once to take over from the present leader. If that is not
-// to be challenged, it waits for another.
+// challenge tries once to take over from the present leader. If the leader has
+// no rank, or not a lower one, it waits for a change of leader instead.
 func (c *cronChallenger) challenge(ctx context.Context, s *zk.Session) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -98,7 +98,7 @@ func (c *cronChallenger) challenge(ctx context.Context, s *zk.Session) error {
 	settled := time.NewTimer(c.settle)
 	defer settled.Stop()
 	select {
-	case <-changed.events: // closed at the latest with ctx
+	case <-changed.events: // the leader has changed, or ctx has ended
 		return nil
 	case <-settled.C:
 	}
@@ -127,7 +127,9 @@ func (c *cronChallenger) awaitIdle(ctx context.Context, s *zk.Session) (zk.Znode
 		if err != nil || z.Stat.Czxid != 0 && status.idle(s.Now()) {
 			return z, err
 		}
-		if err := awaitWakeup(ctx, wakeup{after: cronRecheck}, w.Events()); err != nil { // a pause sends no event
+		// The timer is needed because a pause changes only the control's znode,
+		// which is not watched here.
+		if err := awaitWakeup(ctx, wakeup{after: cronRecheck}, w.Events()); err != nil {
 			return z, err
 		}
 	}

@@ -83,7 +83,8 @@ func readCronRecord(ctx context.Context, s *zk.Session, path string) (r cronReco
 // readCronStatus returns the record's status as the control modifies it, and
 // the record's znode. Running is not set.
 func readCronStatus(ctx context.Context, s *zk.Session, path string) (CronStatus, zk.Znode, error) {
-	// The control comes first, so that a request is seen as waiting or as begun.
+	// The start of a run clears its request. So the control is read before the
+	// record, or a request could seem neither waiting nor begun.
 	control, err := readCronControl(ctx, s, path)
 	if err != nil {
 		return CronStatus{}, zk.Znode{}, err

@@ -131,14 +131,13 @@ func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	}
 	_, err := l.Session().Txn(ctx, l.Guard(), zk.OpSet(l.Path(), value, zk.AnyVersion))
 	if lost := l.Err(); lost != nil && errors.Is(err, zk.ErrGuard) {
-		return lost // this member has applied what the guard has seen
+		return lost // the deletion that failed the guard has also ended the leadership, so Err says why
 	}
 	return err
 }
 
-// Resign gives up the leadership, as Release does. In Run just return from
-// lead. Its context is canceled with the leadership, and a Resign with that
-// context would end too.
+// Resign gives up the leadership, as Release does. In Run you need not call it:
+// just return from lead.
 func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 
 // Run campaigns, and calls lead when elected. When the leadership is lost, or
@@ -224,7 +223,7 @@ type Leader struct {
 }
 
 func leaderOf(z zk.Znode) Leader {
-	if z.Stat.EphemeralOwner == 0 { // no candidate, or a stray znode that blocks all
+	if z.Stat.EphemeralOwner == 0 { // there is no candidate, or the first is a stray znode that blocks all
 		return Leader{}
 	}
 	l := Leader{Token: zk.Token(z.Stat.Czxid), Session: z.Stat.EphemeralOwner}
@@ -293,7 +292,7 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 						return nil
 					}
 				}
-				<-changed.events // closed at the latest with ctx
+				<-changed.events // the channel is closed when ctx ends, so this cannot hang
 				changed.stop()
 			}
 		})

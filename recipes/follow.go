@@ -50,7 +50,9 @@ type follower struct {
 // has stopped.
 func (f *follower) read(ctx context.Context, s *zk.Session) error {
 	opt := f.opt
-	opt.Progress = true // otherwise the cursor of a quiet path is too old for the next session
+	// Progress updates move the cursor of a quiet path, which would otherwise
+	// be too old for the next session's feed.
+	opt.Progress = true
 	feed, err := s.Feed(ctx, f.path, opt)
 	if err != nil {
 		return err

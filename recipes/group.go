@@ -58,8 +58,8 @@ func NewGroup(s zk.SessionSource, path string) *Group { return &Group{Session: s
 
 // Member is a member of a group, as of one moment. It is a plain value.
 type Member struct {
-	ID    string   // that it has joined with; in the layouts of kazoo several may have one
-	Data  []byte   // that it has joined with, or set since
+	ID    string   // the id that it has joined with; in kazoo's layouts several may share one
+	Data  []byte   // the data that it has joined with, or has set since
 	Token zk.Token // of its znode: a member that has gone and come back has another
 }
 

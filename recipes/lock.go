@@ -79,7 +79,7 @@ func (l *Lock) Acquire(ctx context.Context) (_ *Held, err error) {
 	return l.hold(ctx, c)
 }
 
-// session is the first step of every call that is for the lock.
+// session checks Grace, and returns the session for a call that acquires the lock.
 func (l *Lock) session(ctx context.Context, op string) (*zk.Session, error) {
 	if l.Grace < 0 {
 		return nil, badArgument(op, l.Path, "Grace is negative")
@@ -121,7 +121,7 @@ func (l *Lock) acquireCondition(
 		}
 		for {
 			if h.noGrace {
-				h.noGrace = false // another attempt must read it
+				h.noGrace = false // the handoff saves only the first read of the grace record
 			} else if g, err = l.readGrace(watching, c.s, g); err != nil {
 				return false, wakeup{}, err
 			}
@@ -132,9 +132,12 @@ func (l *Lock) acquireCondition(
 			if left := g.remaining(c.s); left > 0 {
 				return false, wakeup{after: left}, nil
 			}
-			*releaseOps = l.clearGraceOps() // set first: writeGrace may fail with an unknown outcome
+			// This comes before writeGrace, which may store the record and still fail.
+			*releaseOps = l.clearGraceOps()
 			err = l.writeGrace(ctx, c, g)
-			if !noNode(err) && !errors.Is(err, zk.ErrNodeExists) { // otherwise the record has changed or expired
+			// These two errors mean that the record has expired or changed
+			// since it was read, so the loop reads it again.
+			if !noNode(err) && !errors.Is(err, zk.ErrNodeExists) {
 				return err == nil, wakeup{}, err
 			}
 		}

@@ -52,7 +52,8 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 		g = grace{} // not a valid record
 	}
 	g.exists, g.version = true, st.Version
-	// A stored end beyond the latest is from before the ensemble's time was set back.
+	// A grace ends no later than Millis from now. A later end was stored before
+	// the ensemble's time was set back, and is replaced.
 	latest := s.Now().Add(time.Duration(g.Millis) * time.Millisecond).UnixMilli()
 	if g.fresh = g.Holder != 0 && (g.Until == 0 || g.Until > latest); g.fresh {
 		g.Until = latest
@@ -81,7 +82,7 @@ func (g grace) deadlineOps(path string) []zk.Op {
 }
 
 func (g grace) encode() []byte {
-	data, _ := json.Marshal(g) // numbers cannot fail
+	data, _ := json.Marshal(g) // a struct of numbers always encodes
 	return data
 }
 

@@ -51,8 +51,9 @@ func (h *handoff) watch(watching context.Context, c *contender) (blocked bool, w
 	return blocked, w, nil
 }
 
-// watchLast watches the only predecessor. Events come in order, so if that
-// writes a record, its event arrives before that of the deletion.
+// watchLast watches the only predecessor, and the grace record. Events come in
+// order. So if the predecessor writes a record, that event is here by the time
+// its own znode is reported deleted.
 func (h *handoff) watchLast(watching context.Context, s *zk.Session, last string) (bool, wakeup, error) {
 	_, recorded, written, err := s.ExistsW(watching, h.gracePath)
 	if err != nil {

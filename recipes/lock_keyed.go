@@ -43,13 +43,13 @@ type KeyedLock struct {
 // keyGate admits the local callers for one key, one at a time.
 type keyGate struct {
 	taken   wait.Mutex // held from before the lock is acquired until after its release
-	callers int        // that hold taken or wait for it; guarded
-	hold    *keyHold   // nil unless the key is locked; guarded
+	callers int        // how many hold taken or wait for it; guarded by KeyedLock.mu
+	hold    *keyHold   // nil unless the key is locked; guarded by KeyedLock.mu
 }
 
 // keyHold lasts from a Lock to its Unlock.
 type keyHold struct {
-	held      *Held      // the latest; guarded
+	held      *Held      // the latest lock, which Relock replaces; guarded by KeyedLock.mu
 	relocking wait.Mutex // held during a Relock, so that another does not queue behind it
 }
 

@@ -160,13 +160,16 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		return nil, err
 	}
 	w := write.grant
+	// The reader gets the writer's number, and so its place in the wait queue.
 	number := strings.TrimPrefix(w.path, strings.TrimRight(w.path, "0123456789"))
 	steps := append(w.deleteOps(),
 		zk.OpCreate(zkpath.Join(l.Path, readerPrefix(l.Layout)+number), contenderData(w.s, l.Data), zk.Ephemeral))
 	var read *contender
 	var failure error // both are set once w.gone is closed
 	alone := write.releaseWith(func() error {
-		life, cancel := context.WithCancel(context.Background()) // see removeDetached
+		// A context that can be canceled makes the write wait, and not fail, if
+		// too many are pending.
+		life, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		if read, failure = createContender(life, w.s, steps...); failure != nil {
 			return w.contender.removeDetached()
@@ -174,7 +177,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		return nil
 	})
 	if !alone {
-		if err := write.Err(); err != nil { // released meanwhile
+		if err := write.Err(); err != nil { // another goroutine has released it meanwhile
 			return nil, err
 		}
 		return nil, badArgument("downgrade", write.Path(), "there are other handles on the write lock")

@@ -73,7 +73,8 @@ func (l waitQueue) firstWriter(ctx context.Context, s *zk.Session, dir string) (
 	}
 }
 
-// writers lists the writers of dir. It finds each that is there all the time.
+// writers lists the writers of dir, and jumps over our readers. It may miss a
+// writer that comes or goes during the listing, but no other.
 func (l waitQueue) writers(ctx context.Context, s *zk.Session, dir string) (names []string, err error) {
 	for after, more := "", true; more; {
 		more = false
@@ -98,7 +99,8 @@ func (l waitQueue) writers(ctx context.Context, s *zk.Session, dir string) (name
 // beyondReaders returns a bound after all readers that begin as name does.
 func beyondReaders(name string) (bound string, ok bool) {
 	for _, common := range [...]string{curatorReaders, kazooReaders} {
-		if bound = common + "g"; strings.HasPrefix(name, common) && name < bound { // hex digits follow
+		// Hex digits follow the common beginning, and "g" sorts after them all.
+		if bound = common + "g"; strings.HasPrefix(name, common) && name < bound {
 			return bound, true
 		}
 	}

@@ -170,7 +170,7 @@ func (m *Semaphore) tryQueued(ctx context.Context, s *zk.Session) (*Held, error)
 	return nil, c.giveUp(ctx, err)
 }
 
-// check is the first step of every call that takes units.
+// check returns the session for a call that takes n units, and rejects an invalid n or Limit.
 func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, error) {
 	s, err := session(ctx, m.Session, op, m.Path)
 	switch {

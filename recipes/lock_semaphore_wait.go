@@ -15,9 +15,10 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// If waiters went in one at a time, a semaphore would grant one unit for each
-// write's latency, however many were free. So the first waiter invites the next
-// ones that fit, by setting their znodes to this.
+// invitation is the data that the first waiter writes into the znodes of the
+// next ones that fit, to let them in too. If waiters went in one at a time, a
+// semaphore would grant one unit for each write's latency, however many were
+// free.
 const invitation = "__ENTER__"
 
 // maxInvitations bounds the waiters that one transaction invites.
@@ -95,7 +96,7 @@ func (w *semaphoreWaiter) accept(ctx context.Context) (err error) {
 		}
 	}
 	if w.lease, err = w.m.enterQueued(ctx, w.c, t, w.n); isConflict(err) {
-		return nil // it waits until it is first
+		return nil // the room or the limit has changed, so the waiter goes on waiting
 	}
 	return err
 }
@@ -104,7 +105,9 @@ func (w *semaphoreWaiter) accept(ctx context.Context) (err error) {
 // transaction fail: the leases and the limit, besides its own znode.
 func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next wakeup, err error) {
 	m, s := w.m, w.c.s
-	if !w.first { // all others wait meanwhile, and each watch costs a client a round trip
+	// The first try sets no watches. Each costs a client a round trip, during
+	// which all the other waiters wait too.
+	if !w.first {
 		w.first = true
 		if _, err := w.enterIfRoom(ctx); err != nil || w.lease != nil {
 			return next, err

@@ -163,7 +163,7 @@ func (m Model[T]) All(ctx context.Context, opt ...zk.ReadOption) iter.Seq2[Item[
 			return
 		}
 		v := &Value[T]{Codec: m.Codec}
-		for _, z := range list { // outside of the View: the caller may take its time
+		for _, z := range list { // the View has ended by now, so the caller may take its time
 			x, err := v.decode(z)
 			if !yield(Item[T]{z.Path, x, z.Stat}, err) {
 				return

@@ -203,7 +203,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	defer func() {
 		rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout())
 		defer cancel()
-		membership.Stop(rest) // continues in the background after a timeout
+		membership.Stop(rest) // after a timeout, the removal continues in the background
 	}()
 	return p.share(ctx, s, group, membership, items, own)
 }
@@ -254,7 +254,7 @@ func (p *Partitioner) share(
 		// Leave first: the others take no shard of a member that is in the group.
 		now, cancel := context.WithCancel(ctx)
 		cancel()
-		membership.Stop(now) // continues in the background, and Run waits for it
+		membership.Stop(now) // the canceled context only starts the removal; Run waits for it later
 		panicked, late := f.stopAll()
 		if panicked != nil {
 			panicked.repanic()

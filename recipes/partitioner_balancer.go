@@ -14,7 +14,7 @@ import (
 
 // Changes postpone an assignment, but by no more than these multiples of Quiet.
 // Otherwise constant changes would prevent every assignment. A new list of
-// shards gets longer, because it has to reach every member.
+// shards gets more time, because it has to reach every member.
 const (
 	maxMemberDebounces = 3
 	maxItemDebounces   = 10
@@ -38,14 +38,16 @@ type balancer struct {
 	warned bool // the log has said that members list different shards
 
 	twin        zk.Token    // see roster.oldestTwin
-	twinStays   *time.Timer // fires when twin cannot be left over from a crash
+	twinStays   *time.Timer // fires once twin has lasted too long to be left over from a crash
 	twinTimeout time.Duration
 }
 
 func newBalancer(p *Partitioner, s *zk.Session, items *itemList, members []Member) *balancer {
 	log, quiet := s.Logger().With("path", p.Path), cmp.Or(p.Quiet, time.Second)
 	b := &balancer{p: p, log: log, items: items, roster: roster{self: p.ID, quiet: quiet, log: log}}
-	b.twinTimeout = 2 * s.Timeout() // a new leader starts the timeouts again
+	// A crashed member's session can last two timeouts, because a new leader
+	// starts the timeouts again.
+	b.twinTimeout = 2 * s.Timeout()
 	b.due, b.twinStays = time.NewTimer(quiet), time.NewTimer(b.twinTimeout)
 	b.twinStays.Stop()
 	b.setMembers(members)

@@ -47,7 +47,8 @@ func (r *roster) observe(members []Member, now time.Time) {
 	if r.stays == nil {
 		r.stays = map[string]*stay{}
 		for id, token := range newest {
-			// It may have been here for long, so this stay will not count as short.
+			// The member may have joined long ago. So short begins at -1, and
+			// this stay will not count.
 			r.stays[id] = &stay{token: token, since: now, short: -1}
 		}
 	}

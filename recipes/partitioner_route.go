@@ -20,7 +20,7 @@ import (
 
 // Owner says who works on a key, as of one moment. It is a plain value.
 type Owner struct {
-	Item  string   // that the key belongs to; "" if there are no shards
+	Item  string   // the shard that the key belongs to; "" if there are no shards
 	ID    string   // the owner's Partitioner.ID
 	Addr  string   // its Partitioner.Addr; "" for an earlier release, or kazoo
 	Token zk.Token // of the shard's lock; 0: the shard has no owner
@@ -37,7 +37,7 @@ func (p *Partitioner) lockPath(item string) string {
 }
 
 func (p *Partitioner) lockData() []byte {
-	data, _ := json.Marshal(ownerData{p.ID, p.Addr}) // strings cannot fail
+	data, _ := json.Marshal(ownerData{p.ID, p.Addr}) // a struct of strings always encodes
 	return data
 }
 
@@ -229,7 +229,9 @@ type withValuesOf struct {
 }
 
 func (c *withValuesOf) Value(key any) any {
-	// Package context finds the cancellation of a context among its values.
+	// context.Cause and WithCancel find a cancelable context by calling Value
+	// with a private key, to which it answers with itself. That answer must
+	// come from c.Context, and not from c.values.
 	if v := c.Context.Value(key); v == c.Context {
 		return v
 	}

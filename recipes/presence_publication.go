@@ -167,13 +167,15 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	left := p.maybeCreated || p.mode&zk.Ephemeral == 0 && p.own == nil && !p.replace
 	switch {
 	case ours, there && st.EphemeralOwner == 0 && (p.ttl > 0 || left):
-		// A znode with a TTL is shared by all who keep it, and a persistent one
-		// was left by this process, before a restart or by its last session.
+		// The znode is ours, or we adopt it. One with a TTL is shared by all
+		// who keep it. A persistent one was left by this process, before a
+		// restart or by its last session.
 		return p.maintain(s, path, st, w)
 	case !there:
 		p.setPublished(false)
 		return true, w, p.create(s)
-	// A restored backup may have brought back an older znode.
+	// The znode is replaced if Replace asks for that at the start, or if it is
+	// no newer than our own, as after the restore of a backup.
 	case p.own == nil && p.replace, p.own != nil && zk.Token(st.Czxid) <= p.own.token:
 		p.setPublished(false)
 		return true, w, p.create(s, deleteOps(path, zk.Token(st.Czxid), zk.AnyVersion)...)
@@ -254,7 +256,8 @@ func (p *publication) latest() ([]byte, *setRequest) {
 // canceled, so that it always learns whether the znode exists (E1). A conflict
 // is not an error: the caller reconciles again.
 func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ...zk.Op) error {
-	ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
+	// A context that can be canceled makes the write wait, and not fail, if too many are pending.
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	began := time.Now()
 	results, err := own.s.Txn(ctx, append(before, op)...)
@@ -289,7 +292,7 @@ func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ..
 		p.data = req.data
 	}
 	close(req.done)
-	return nil // the previous data can still be published
+	return nil // only the Set gets the error: the previous data can still be published
 }
 
 // setPublished records whether the znode exists, and notifies Start and
@@ -374,7 +377,8 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 			go p.run()
 		}
 		k.mu.Unlock()
-		if !mine && p.stop.Err() != nil { // its znode may still be there
+		// The last publication is stopping. A new one must wait until that has removed its znode.
+		if !mine && p.stop.Err() != nil {
 			select {
 			case <-p.done:
 				continue

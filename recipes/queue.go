@@ -121,7 +121,7 @@ func (q *Queue[T]) checkFields(op string) error {
 	return nil
 }
 
-// session is the first step of every call.
+// session checks the queue's fields, and returns the session for a call.
 func (q *Queue[T]) session(ctx context.Context, op string) (*zk.Session, error) {
 	if err := q.checkFields(op); err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func (q *Queue[T]) session(ctx context.Context, op string) (*zk.Session, error) 
 	return session(ctx, q.Session, op, q.Path)
 }
 
-// onSession is onSession for calls of the queue.
+// onSession checks the queue's fields, and then calls the package's onSession.
 func (q *Queue[T]) onSession(ctx context.Context, op string, fn func(s *zk.Session) error) error {
 	if _, err := q.session(ctx, op); err != nil {
 		return err

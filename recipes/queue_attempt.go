@@ -22,7 +22,7 @@ type attempt[T any] struct {
 	handed bool   // the prefetcher acknowledges the job
 }
 
-// Why a job has no attempts left when it is claimed.
+// These errors say why a job has no attempts left when it is claimed.
 var (
 	errUnfinished = errors.New("the last attempt did not finish: its worker crashed, lost its session or released it")
 	errPutOff     = errors.New("the last attempt did not finish, or the job was put off after it")
@@ -36,7 +36,9 @@ func (m *Message[T]) whyExhausted(left int) error {
 	switch {
 	case left < -1:
 		why = errLowered
-	case m.entry.due != 0: // a Nack may have created the entry, with its counts
+	case m.entry.due != 0:
+		// A Nack with a delay carries the attempts over to a new entry, so the
+		// last one may have ended that way.
 		why = errPutOff
 	}
 	if r := m.stored.record; r != nil && r.Error != "" {
@@ -47,7 +49,7 @@ func (m *Message[T]) whyExhausted(left int) error {
 
 // handle runs the job, and then acknowledges, retries or dead-letters it.
 func (a *attempt[T]) handle(ctx context.Context) (err error) {
-	if a.m.prefetched && !a.m.Valid() { // It was lost in the buffer.
+	if a.m.prefetched && !a.m.Valid() { // The claim was lost while the job waited in the buffer.
 		return nil
 	}
 	defer func() {
@@ -83,7 +85,7 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.release(0, true)
 	}
 	left := a.retry.attemptsLeft(m)
-	if left < 0 { // checked before decoding, because that may be what crashes
+	if left < 0 { // this comes before decoding, which may be what has crashed the earlier workers
 		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
 	if !m.decoded {
@@ -167,8 +169,8 @@ func (m *Message[T]) watchEntry(ctx context.Context, s *zk.Session) (context.Con
 }
 
 // acknowledge removes a job that has succeeded, and asks for the next in the
-// same transaction. Not so after a job with an order key: that claim could not
-// choose the next job of the key, and would take a less urgent one.
+// same transaction. It does not ask after a job with an order key: that claim
+// could not choose the next job of the key, and would take a less urgent one.
 func (a *attempt[T]) acknowledge(ctx context.Context) error {
 	a.handed = a.prefetcher.finish(a.m)
 	if a.handed {
@@ -238,7 +240,8 @@ func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error 
 		return err
 	}
 	a.log.Error("job cannot be moved to dead-letter queue", "dlq", dead.Path, "err", err)
-	return a.retryLater(ctx, a.retry.after(m.Deliveries()), true) // the attempts do not grow, but the delay must
+	// The delay goes by the deliveries, because the refund keeps the attempts from growing.
+	return a.retryLater(ctx, a.retry.after(m.Deliveries()), true)
 }
 
 // retryLater lets the job be received again after a delay.

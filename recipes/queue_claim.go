@@ -15,12 +15,13 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// ticket is the znode that a consumer has got for asking: a claim, or a waiter. The
-// zero value is none.
+// ticket is the znode that a consumer gets when it asks for a job. It is a
+// claim if a job was free, and otherwise a waiter, which holds the consumer's
+// place among the idle ones. The zero value is no ticket.
 type ticket struct {
 	contender
 	raced      *storedEntry // what a race has read before its claim; nil if the ensemble chose
-	prefetched bool         // the claim is one of a run
+	prefetched bool         // the claim is one of a run, which is a batch that one zk.OpClaimRun has claimed
 }
 
 func ticketOf(s *zk.Session, results []zk.Result) ticket {
@@ -49,7 +50,8 @@ func (t *ticket) claims(entry zk.Stat) bool {
 	return entry.Czxid != 0 && zk.Token(entry.Czxid) < t.token
 }
 
-// discard deletes a ticket that no caller gets. Its claim is not an attempt.
+// discard deletes a ticket that no caller gets. If it is a claim, the job's
+// attempt is refunded, because nobody has run the job.
 func (q queueStore) discard(t ticket) {
 	var refund []zk.Op
 	if !t.waits() {
@@ -176,7 +178,7 @@ func unwatchedGrant(lease context.Context, c contender) (*grant, context.CancelC
 // watchClaim lets a prefetched message end when its claim is deleted.
 func (m *Message[T]) watchClaim() {
 	r := m.grant
-	held, _, err := r.s.ContextWhile(r.ctx, r.path, r.token) // The end of r frees it.
+	held, _, err := r.s.ContextWhile(r.ctx, r.path, r.token) // The watch ends with r.ctx.
 	if err != nil {
 		m.lose(err)
 		return

@@ -96,8 +96,8 @@ func (c *claimer) prefersClaim(
 	case c.controlled.Load():
 		return true
 	case call == callTryTake, call == callTake && !recently(&c.lostAt):
-		// A race takes a job in one write, and a claim needs two. That pays only
-		// if other consumers would win the race.
+		// A race takes a job in one write, and a claim needs two. So a claim
+		// pays only if other consumers would win the race.
 		return false
 	}
 	if !c.inspected.Load() {
@@ -107,7 +107,9 @@ func (c *claimer) prefersClaim(
 	return !recently(&c.refusedAt) && !bad.remain(ctx, s) // only a race can skip a bad znode
 }
 
-// maxInspected bounds the search for stray claims, which soon are the oldest.
+// maxInspected is how many of the oldest claims noteStrayClaims looks at. A few
+// are enough, because a stray claim never goes, and so is soon among the
+// oldest.
 const maxInspected = 8
 
 // noteStrayClaims adds to bad the oldest claims that no session owns.
@@ -135,7 +137,9 @@ func (c *claimer) refusal(ctx context.Context, err error) error {
 	if ctx.Err() != nil || sessionOver(err) || zk.MaybeApplied(err) || c.controlled.Load() {
 		return preferContextError(ctx, err)
 	}
-	if !errors.Is(err, zk.ErrUnimplemented) { // which costs no write, and ends with the upgrade
+	// ErrUnimplemented is not remembered: asking again costs no write, and
+	// succeeds as soon as all members are upgraded.
+	if !errors.Is(err, zk.ErrUnimplemented) {
 		c.refusedAt.Store(new(time.Now()))
 	}
 	return errRace
@@ -169,7 +173,8 @@ func (c *claimer) ask(
 	case waiter.s != nil:
 		q.abandon(waiter, mode)
 	}
-	if ctx.Err() != nil && !sessionOver(err) { // not MaybeApplied, because a late ticket is discarded
+	// The error leaves out MaybeApplied, because the callback above discards a late ticket.
+	if ctx.Err() != nil && !sessionOver(err) {
 		return ticket{}, checkContext(ctx, "receive", q.path)
 	}
 	return ticket{}, repeatable(c.refusal(ctx, err))

@@ -15,9 +15,9 @@ type pickMode uint8
 
 const (
 	pickPeek      pickMode = iota // the entry is only read
-	pickDecodable                 // it is marked, and must be decodable
+	pickDecodable                 // the scanner reserves the entry for this consumer, and it must be decodable
 	pickForWork                   // as pickDecodable, for Work without a dead-letter queue
-	pickAny                       // it is marked, and Work decodes it after its claim
+	pickAny                       // the scanner reserves the entry, and Work decodes it after its claim
 )
 
 func (m pickMode) inWork() bool { return m == pickForWork || m == pickAny }
@@ -50,7 +50,7 @@ func (q *Queue[T]) receive(ctx context.Context, mode pickMode) (m *Message[T], e
 			return m != nil, err
 		}
 		err := q.claimer.obtain(ctx, s, q.store(), &q.scanner.bad, call, claim, race)
-		return repeatable(endOfWait(ctx, s, err)) // a claim ends with its session
+		return repeatable(endOfWait(ctx, s, err)) // a claim ends with its session, so a retry is safe
 	})
 	return m, err
 }
@@ -98,7 +98,7 @@ func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		claim := func() (done bool, err error) {
-			item = *new(T) // a race that has failed may have read one
+			item = *new(T) // a failed race may have left its item here
 			t, err := q.claimer.ask(ctx, s, q.store(), ticket{}, pickDecodable)
 			if err != nil {
 				return false, err

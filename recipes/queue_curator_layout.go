@@ -208,7 +208,7 @@ func (n curatorNames) deadLetterMark(e entry) string {
 }
 
 func (curatorNames) withMark(ctx context.Context, h entryDir, mark string) ([]entry, error) {
-	h.names = curatorNames{} // reads a due time as an id
+	h.names = curatorNames{} // without delays, the layout reads a due time as an id, so withID finds both
 	return h.names.withID(ctx, h, mark)
 }
 

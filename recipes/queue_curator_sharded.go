@@ -236,7 +236,7 @@ func (q *ShardedQueue[T]) receive(ctx context.Context, mode pickMode) (*Message[
 				m, err = shard.claimMarked(ctx, s, e, mode, &q.idle)
 			}
 			if err != nil {
-				return repeatable(endOfWait(ctx, s, err)) // a claim ends with its session
+				return repeatable(endOfWait(ctx, s, err)) // a claim ends with its session, so a retry is safe
 			}
 		}
 		return nil

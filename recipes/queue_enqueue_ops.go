@@ -86,7 +86,9 @@ func (q *Queue[T]) entryOps(ctx context.Context, item T, opt EnqueueOptions) (pr
 	return prefix, ops, err
 }
 
-// prepareEntry is reserveOps for a transaction whose result we do not see.
+// prepareEntry is reserveOps for a transaction that the user runs. We cannot
+// react to its failure, so prepareEntry creates a missing directory and
+// confirms a duplicate beforehand.
 func (q queueStore) prepareEntry(
 	ctx context.Context, s *zk.Session, opt EnqueueOptions, prefix string,
 ) (ops []zk.Op, duplicate bool, err error) {
@@ -113,10 +115,10 @@ func (q queueStore) prepareEntry(
 	return q.reserveOps(ctx, s, opt, prefix, false)
 }
 
-// clearOutcomeOps returns the operations that delete an outcome if there is one.
-// No single operation does that, so a child first makes sure that there is. It has
-// the TTL of the job's own outcome: if that would be refused, the producer should
-// get the error.
+// clearOutcomeOps returns the operations that delete an outcome if there is
+// one. A plain delete fails on a missing znode. So they first create a child
+// with zk.Parents, and then delete both. The child has the TTL of the job's own
+// outcome, so that the producer gets the error if the ensemble refuses TTLs.
 func clearOutcomeOps(path string, keep time.Duration) []zk.Op {
 	child := zkpath.Join(path, "replaced")
 	create := zk.OpCreate(child, nil, zk.Parents)

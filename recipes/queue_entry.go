@@ -50,8 +50,8 @@ type entryDir struct {
 	skip  *skipCache // entries that need not be looked at; nil: none
 
 	passed *int // if not nil, counts the entries that firstWithID has passed over
-	// maxScan, unless it is 0, bounds the scans of firstWithID, whose result may
-	// then not be the first. It excludes skip.
+	// maxScan, unless it is 0, bounds the scans of firstWithID, whose result
+	// may then not be the first. If it is set, skip must be nil.
 	maxScan int
 }
 
@@ -133,7 +133,10 @@ func (h entryDir) firstWithID(
 		}
 		name := zkpath.Base(z.Path)
 		e, ok := h.names.parse(name)
-		if prio == noPriority && e.prio != prio { // its priority may look like a part of its number
+		// In Curator's names the digits of a priority run into the sequence
+		// number, so such an entry may be listed out of order. It must not end
+		// the scan.
+		if prio == noPriority && e.prio != prio {
 			return true
 		}
 		if ok && best.name != "" && e.seq >= best.seq {

@@ -40,7 +40,7 @@ func (e storedEntry) selectItem(names queueLayout, i int) storedEntry {
 // that version. They leave the job's record as it is.
 func (e storedEntry) removal(version int32) []zk.Op {
 	steps := deleteOps(e.Path, zk.Token(e.Stat.Czxid), version)
-	if e.rest != nil { // a new znode wakes consumers and resets Deliveries
+	if e.rest != nil { // the rest goes into a new znode, which wakes consumers and resets Deliveries
 		return append(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
 	}
 	if e.failure != "" {
@@ -57,8 +57,9 @@ func (e storedEntry) endOps(version int32, end outcome) []zk.Op {
 	return append(e.removal(version), e.record.endOps(end)...)
 }
 
-// cancel calls commit with the endOps of a job that an operator removes. If there
-// is no room for the outcome, it calls commit again with less.
+// cancel calls commit with the endOps of a job that an operator removes. If
+// there is no room for the outcome, it calls commit again with a smaller one,
+// and at last with none.
 func (e storedEntry) cancel(version int32, commit func([]zk.Op) error) error {
 	end := outcome{Status: JobCanceled, Attempts: attemptsOf(e.Stat)}
 	return writeWhatFits(e.outcomes(end), noRoom, func(end outcome, _ error) error {
@@ -75,7 +76,9 @@ func (e storedEntry) refundOps() []zk.Op {
 	}
 }
 
-// attemptsOf returns how many of an entry's deliveries count as attempts.
+// attemptsOf returns how many of an entry's deliveries count as attempts. Each
+// delivery raises the entry's Cversion by two, and each refund its Version by
+// one.
 func attemptsOf(st zk.Stat) int { return max(int(st.Cversion/2-st.Version), 0) }
 
 // load reads an entry without decoding it, and selects its first item.

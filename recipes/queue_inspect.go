@@ -153,9 +153,10 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 // begin anew, so a later job with that id can get the same name.
 func isClaimOf(claim, entry zk.Stat) bool { return claim.Czxid >= entry.Czxid }
 
-// progress returns whether an entry was claimed, and its attempts, at one moment
-// since it had the Stat loaded. The error is zk.ErrNoNode if the entry is gone:
-// its claim goes with it, which must not look like a job that waits.
+// progress reports whether an entry is claimed, and its attempts. Both were
+// true at one moment after the caller read loaded, the entry's Stat. The error
+// is zk.ErrNoNode if the entry is gone. Its claim is then gone too, so the job
+// would otherwise seem to be waiting.
 func (q queueStore) progress(
 	ctx context.Context, s *zk.Session, e entry, loaded zk.Stat,
 ) (claimed bool, attempts int, err error) {
@@ -171,7 +172,7 @@ func (q queueStore) progress(
 		return false, 0, noJob("get job", q.entryPath(e))
 	case st.Cversion != loaded.Cversion: // it was claimed between the reads
 		return true, max(attemptsOf(st), 1), nil
-	case isClaimOf(claim, st): // a refund may have come since
+	case isClaimOf(claim, st): // st may include a refund that came after the claim was read
 		return true, attemptsOf(loaded), nil
 	}
 	return false, attemptsOf(st), nil

@@ -154,7 +154,7 @@ func (h entryDir) older(ctx context.Context, plain, delayed entry) (entry, error
 	for i, e := range [...]entry{plain, delayed} {
 		st, found, err := h.s.Exists(ctx, zkpath.Join(h.path, e.name))
 		if !found || err != nil {
-			return e, err // its claim fails, and the next scan finds its successor
+			return e, err // if e is gone, the attempt to claim it fails, and the next scan finds its successor
 		}
 		since[i] = max(e.due, st.Ctime.UnixMilli())
 	}

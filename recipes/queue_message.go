@@ -44,7 +44,7 @@ type Message[T any] struct {
 	stored     storedEntry
 	deliveries int
 	attempts   int    // the deliveries that were not refunded
-	chosen     bool   // by the ensemble
+	chosen     bool   // the ensemble chose the job, and there was no race
 	decoded    bool   // Value is set
 	inWork     bool   // Work has passed it to its function
 	failure    string // of this attempt, for the job's record
@@ -228,7 +228,7 @@ func (m *Message[T]) awaitPending(ctx context.Context) (done bool, err error) {
 func (m *Message[T]) ackError(err error, own int) error {
 	txn, ok := errors.AsType[*zk.TxnError](err)
 	switch {
-	case zk.MaybeApplied(err): // the member stopped
+	case zk.MaybeApplied(err): // the outcome is unknown, so the error must not say that the claim was lost
 		return err
 	case !ok:
 		if lost := m.Err(); lost != nil {

@@ -66,13 +66,15 @@ type history struct {
 // keeps less and less of the history, and at last gives up the delay: the claim
 // must go, or the queue could not drain and make room.
 func (m *Message[T]) releaseDelayed(prefix string, all history, refunding []zk.Op) error {
-	ctx, cancel := context.WithCancel(context.Background()) // as in removeDetached
+	// A context that can be canceled makes the write wait, and not fail, if too many are pending.
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	r := m.grant
 	choices := slices.Compact([]history{
 		all,
 		{deliveries: all.deliveries, attempts: all.attempts},
-		{deliveries: all.attempts, attempts: all.attempts}, // each snooze costs three operations
+		// This drops the refunded deliveries, each of which takes three operations to carry over.
+		{deliveries: all.attempts, attempts: all.attempts},
 	})
 	err := writeWhatFits(choices, overLimit, func(h history, _ error) error {
 		_, err := r.s.Txn(ctx, append(r.deleteOps(), m.delayOps(prefix, h)...)...)
@@ -93,7 +95,7 @@ func (m *Message[T]) releaseDelayed(prefix string, all history, refunding []zk.O
 func (m *Message[T]) delayOps(prefix string, h history) []zk.Op {
 	q, z := m.queue.store(), m.stored
 	var steps []zk.Op
-	if z.rest != nil && q.maxItems > 0 { // this adds an entry
+	if z.rest != nil && q.maxItems > 0 { // the other items stay in their entry, so the job needs room for a new one
 		steps = append(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.maxItems))
 	}
 	if m.entry.id != "" { // a dead letter keeps its id, and so its failure record
@@ -116,7 +118,8 @@ func (m *Message[T]) delayOps(prefix string, h history) []zk.Op {
 	deliveries := min(h.deliveries, maxDeliveries)
 	versions := make([][]byte, 1+deliveries-min(h.attempts, deliveries))
 	versions[len(versions)-1] = data
-	path := zkpath.Join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
+	// The job keeps its sequence number, which no other entry in the queue has.
+	path := zkpath.Join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq))
 	steps = append(steps, zk.OpCreate(path, versions[0], q.names.missing()))
 	for _, data := range versions[1:] {
 		steps = append(steps, zk.OpSet(path, data, zk.AnyVersion))

@@ -16,10 +16,10 @@ const (
 	maxPrefetch    = 1000
 	maxRoundOps    = 1000      // for the acknowledgements of one transaction
 	maxBufferBytes = 4 << 20   // at which the buffer is full
-	minRunBytes    = 128 << 10 // what a run may have on any link
+	minRunBytes    = 128 << 10 // a round may claim this many bytes, however slow the link is
 	maxBatchResult = 4 << 10   // a job with a larger Result is acknowledged by its loop
 
-	maxHold      = 200 * time.Millisecond // after that in the buffer, a job is returned
+	maxHold      = 200 * time.Millisecond // how long a job may wait in the buffer before it is returned
 	maxQuick     = maxHold / 4            // the longest job that starts prefetching, and the most work in the buffer
 	prefetchRest = time.Second            // how long rest pauses prefetching
 )
@@ -30,8 +30,10 @@ const (
 // loops work as they do without it. So waiting for jobs, limits, retries and errors
 // remain theirs.
 //
-// It holds only first attempts (Q-S22). The ensemble ends a run before any other
-// job, and finish declines one.
+// It holds only first attempts, so that a crash cannot use up the last attempt
+// of a job that has not run (Q-S22). The ensemble ends a batch of claims,
+// called a run, before a job that has had an attempt, and finish declines such
+// a job.
 type prefetcher[T any] struct {
 	*worker[T]
 	loops int
@@ -214,7 +216,8 @@ func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bo
 	r = &round[T]{began: time.Now(), finished: slices.Clone(p.finished[:acks]), unwanted: p.unwanted}
 	p.finished, p.unwanted = slices.Delete(p.finished, 0, acks), nil
 	if p.session != nil && p.waiting+acks > 0 && p.bytes < maxBufferBytes {
-		// A stop must wait for a run, so that should arrive within about a second.
+		// Work cannot stop before the claimed jobs have arrived. So a round
+		// claims only as many bytes as the link carries in about a second.
 		bytes := min(max(p.rate, minRunBytes), float64(maxBufferBytes-p.bytes))
 		r.session, r.jobs, r.bytes = p.session, p.wanted(), int(bytes)
 	}

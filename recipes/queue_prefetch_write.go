@@ -45,8 +45,9 @@ func (p *prefetcher[T]) write(ctx context.Context, r *round[T]) []*Message[T] {
 	if !failedAt(err, len(acks)) || !isConflict(err) {
 		p.rest()
 	}
-	// No job may suffer for another. After an unknown outcome this is safe too,
-	// because the claim guards an acknowledgement.
+	// Each job is now acknowledged alone, so that one job's failure does not
+	// affect the others. That is safe even after an unknown outcome, because an
+	// acknowledgement fails once its claim is gone.
 	p.eachAlone(finished, func(a *attempt[T]) error {
 		a.m.grant.acking.Store(false)
 		return a.remove(a.m.succeeded(), false)
@@ -101,7 +102,9 @@ func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) e
 // is given up unread must be read after all, to refund its attempt.
 func (p *prefetcher[T]) load(s *zk.Session, run []ticket) []*Message[T] {
 	ctx, jobs := s.Context(), make([]*Message[T], len(run))
-	// In Work's own mode, the whole run would wait for each claim that is given up.
+	// read passes pickDecodable, and not p.mode. In Work's modes deliver waits
+	// for the deletion of a claim that it gives up, which would hold up the
+	// whole run.
 	read := func(i int, t ticket) {
 		var err error
 		if jobs[i], err = p.queue.deliver(ctx, t, pickDecodable); err != nil {

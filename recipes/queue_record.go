@@ -30,11 +30,11 @@ type jobRecord struct {
 
 // outcome is PATH/outcomes/id-ID, a TTL znode that says how a job has ended.
 type outcome struct {
-	Status   JobStatus     `json:"status"` // first, for layout.IsOutcome
+	Status   JobStatus     `json:"status"` // must come first, because layout.IsOutcome looks for it there
 	Attempts int           `json:"attempts,omitempty"`
 	Error    string        `json:"error,omitempty"`
 	Result   []byte        `json:"result,omitempty"`
-	Keep     time.Duration `json:"keep"` // the ensemble reaps expired znodes late
+	Keep     time.Duration `json:"keep"` // readers check it, because the ensemble reaps expired znodes late
 }
 
 // newRecord returns a record that is not stored yet. Here and below, id is escaped
@@ -64,7 +64,7 @@ func (q queueStore) readRecord(
 }
 
 func (r *jobRecord) encode() []byte {
-	data, _ := json.Marshal(r) // its fields cannot fail
+	data, _ := json.Marshal(r) // strings and numbers always encode
 	return data
 }
 
@@ -82,7 +82,7 @@ func (r *jobRecord) endOps(end outcome) []zk.Op {
 		return r.deleteOps()
 	}
 	end.Keep, end.Error = r.Keep, cmp.Or(end.Error, r.Error)
-	data, _ := json.Marshal(end) // its fields cannot fail
+	data, _ := json.Marshal(end) // strings, bytes and numbers always encode
 	return append(r.deleteOps(), zk.OpCreate(r.outcomePath, data, zk.Parents).WithTTL(r.Keep))
 }
 
@@ -100,7 +100,10 @@ func (q queueStore) findJob(
 		if !ok {
 			return r, e, nil
 		}
-		if r.stat.Mzxid == last { // the record has not moved, so an earlier release has retried the job
+		// The record is unchanged, but the entry that it names is missing. An
+		// earlier release may have retried the job without updating the record,
+		// so search by id.
+		if r.stat.Mzxid == last {
 			found, err := h.names.withID(ctx, h, named.id)
 			if len(found) > 0 {
 				e = found[0]
@@ -144,7 +147,9 @@ func (q queueStore) reserveIDOps(
 			ops = append(ops, deleteOps(r.outcomePath, zk.Token(st.Czxid), zk.AnyVersion)...)
 		}
 	}
-	if keep > 0 { // if the outcome would be refused, the producer should get that error
+	// This creates and deletes a trial outcome, so that the producer gets the
+	// error if the real one would be refused.
+	if keep > 0 {
 		ops = append(ops, zk.OpCreate(r.outcomePath, nil, zk.Parents).WithTTL(keep),
 			zk.OpDelete(r.outcomePath, zk.AnyVersion))
 	} else {

@@ -67,7 +67,9 @@ func (sc *queueScanner) pick(
 	}
 	if err != nil {
 		if h.skip != nil {
-			h.skip.s = nil // the failed scan may have skipped entries that it did not check
+			// This makes the next scan drop the cache, because the failed one
+			// may have skipped entries that it did not check.
+			h.skip.s = nil
 		}
 		return entry{}, next, err
 	}

@@ -24,10 +24,11 @@ type badZnodes struct {
 	review time.Time // the earliest asideUntil; zero if there is none
 }
 
-// badZnode has no zxid until the znode has been reported.
+// badZnode identifies the incarnation and the data that were found bad. created
+// is 0 until the znode has been reported.
 type badZnode struct {
 	created    zk.Zxid
-	sum        uint32 // of its data; a refund changes the entry's Stat
+	sum        uint32 // the checksum of its data; the version would not do, because a refund changes it
 	asideUntil time.Time
 }
 

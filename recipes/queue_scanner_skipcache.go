@@ -53,7 +53,7 @@ func newSkipCache(ctx context.Context, s *zk.Session, entries, claims string) *s
 		ids:   map[int]string{},
 		dirty: map[string]bool{},
 	}
-	keep := context.AfterFunc(ctx, end) // ctx limits only the wait for a client's member
+	keep := context.AfterFunc(ctx, end) // ctx limits only the setting of the watches, not their life
 	defer keep()
 	for _, dir := range []string{entries, claims} {
 		if s.WatchFunc(watching, dir, zk.WatchSubtree, func(ev zk.Event) {
@@ -99,7 +99,7 @@ func (p *skipCache) aheadOfScan(name string) bool {
 // or if stale is set.
 func (p *skipCache) beginScan(s *zk.Session, stale bool) bool {
 	p.mu.Lock()
-	p.last = "~" // after all entries
+	p.last = "~" // The name "~" sorts after all entries, so every change during the scan is recorded as dirty.
 	stale = stale || p.missed || len(p.dirty) >= maxDirty
 	p.mu.Unlock()
 	if p.s != s || stale {

@@ -198,7 +198,9 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	for range started - 1 {
 		logPanic(w.log, "worker panicked", <-ends)
 	}
-	if Ended(ctx, first) { // where a loop was at that moment says nothing about the quorum
+	// The loop's error may say zk.ErrUnavailable only because the shutdown
+	// interrupted one of its calls. So Work returns ctx's error alone.
+	if Ended(ctx, first) {
 		return wait.Cause(ctx)
 	}
 	return first

@@ -179,7 +179,7 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 	if in.Registered.IsZero() {
 		in.Registered = s.Now()
 	}
-	in.Registered = in.Registered.Truncate(time.Millisecond) // as others see it
+	in.Registered = in.Registered.Truncate(time.Millisecond) // Curator's JSON stores milliseconds
 	k := &Registration[T]{registry: r, path: zkpath.Join(zkpath.Join(r.Base, in.Name), in.ID), in: in.own()}
 	if strings.Contains(in.Name+in.ID, "/") || int(in.Type) >= len(instanceTypes) {
 		return nil, badArgument("register", k.path, "invalid instance name, id or type")

@@ -132,7 +132,9 @@ func (p *Provider[T]) pickByStrategy() (Instance[T], error) {
 // call NoteError.
 func (p *Provider[T]) choose(pick Strategy[T], instances []Instance[T]) (Instance[T], error) {
 	i := pick(instances)
-	if i < 0 || i >= len(instances) || !instances[i].Enabled { // slices.DeleteFunc leaves zero values
+	// A strategy that filters with slices.DeleteFunc leaves zero values at the
+	// end, which are not Enabled.
+	if i < 0 || i >= len(instances) || !instances[i].Enabled {
 		return Instance[T]{}, badArgument("pick", zkpath.Join(p.registry.Base, p.service),
 			"the strategy picked an instance that does not exist")
 	}
@@ -256,7 +258,7 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 // remembers. After that Pick fails with zk.ErrClosed. It is idempotent.
 func (p *Provider[T]) Close() {
 	defer p.next.close()
-	defer p.mirror.Close() // after the unlock: it waits for a read that takes mu
+	defer p.mirror.Close() // this runs after the unlock, because it waits for a read that takes mu
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed, p.tree, p.pool, p.spare = true, nil, instancePool[T]{}, nil

@@ -54,7 +54,7 @@ func (n *nextSession) pending(ctx context.Context, src zk.SessionSource) bool {
 	case <-done:
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		return n.since.Equal(since) // the attempt was given up
+		return n.since.Equal(since) // since is unchanged only if the attempt got no answer
 	case <-time.After(sessionPatience - time.Since(since)):
 		return true
 	case <-ctx.Done():

@@ -112,9 +112,9 @@ type Rule struct {
 	// Callers get its error wrapped in a *SchemaError. Check may be nil.
 	Check func(path string, data []byte) error
 
-	// For documents and for SchemaJSON.
+	// The fields below serve documentation and SchemaJSON.
 	Name      string // unique, where it is not empty
-	Validator string // by which Check is found
+	Validator string // the name of Check in SchemaJSON.Checks
 	Doc       string
 	Metadata  map[string]string
 }
@@ -328,7 +328,8 @@ func patternRegexp(pattern string) (string, error) {
 // compileAnchored compiles a regular expression that has to match all of a
 // path.
 func compileAnchored(expression string) (*regexp.Regexp, error) {
-	if _, err := regexp.Compile(expression); err != nil { // alone first: a stray ) would close our group
+	// The expression is first compiled alone, because a stray ) in it would close the group below.
+	if _, err := regexp.Compile(expression); err != nil {
 		return nil, err
 	}
 	return regexp.Compile("^(?:" + expression + ")$")

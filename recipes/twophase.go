@@ -108,7 +108,7 @@ type Site struct {
 	Err   error // a *DecodeError: what it has voted cannot be read, and counts as a vote against
 }
 
-// find is the first step of every call.
+// find returns the session for a call, and checks Timeout.
 func (t *TwoPhase) find(ctx context.Context, op string) (*zk.Session, error) {
 	s, err := session(ctx, t.Session, op, t.Path)
 	if err == nil && t.Timeout < 0 {
@@ -219,7 +219,7 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 		}
 		yielded, stopped := map[string]zk.Token{}, false
 		err = eachSession(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
-			known := map[string]zk.Token{} // on this session
+			known := map[string]zk.Token{} // the proposals that this session has seen
 			for _, err := range s.WatchChildren(ctx, t.Path) {
 				if err != nil {
 					return err
@@ -343,7 +343,7 @@ type poll struct {
 	decision zk.Znode
 	sites    []Site
 	guards   []zk.Op // fail a transaction if a vote has changed since
-	expected int     // sites, if nothing is decided
+	expected int     // how many sites must vote; 0 once there is a decision
 }
 
 // read reads the poll. It returns ErrBroken if the decision's znode is gone,
@@ -368,7 +368,9 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 			if err != nil && !errors.Is(err, zk.ErrNoAuth) {
 				return err
 			}
-			if name == decisionName || zk.Token(z.Stat.Czxid) != p.token { // or it is a stray
+			// Only a znode that Propose has created is a site, and those all
+			// have the proposal's czxid.
+			if name == decisionName || zk.Token(z.Stat.Czxid) != p.token {
 				return nil
 			}
 			site := Site{Name: name}
@@ -467,7 +469,7 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 			return ErrDecided
 		}
 		l.sites[i].Voted, l.sites[i].Vote = true, commit
-		l.guards = slices.Delete(l.guards, 2*i, 2*i+2) // the write below has its own
+		l.guards = slices.Delete(l.guards, 2*i, 2*i+2) // this site's znode gets its guards below
 		known, committed, guards := l.outcome(false)
 		steps := p.undecided()
 		if known { // it is the last vote, or decides by itself
@@ -603,7 +605,8 @@ func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {
 		case errors.Is(err, ErrBroken):
 		case err != nil:
 			return preferContextError(ctx, err)
-		case l.decision.Stat.Version == 0 && fresh == nil: // as far as this member knows
+		case l.decision.Stat.Version == 0 && fresh == nil:
+			// This member may not have the decision yet, so the next read is linearizable.
 			fresh = []zk.ReadOption{zk.Linearizable}
 			continue
 		case l.decision.Stat.Version == 0:

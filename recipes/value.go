@@ -152,7 +152,8 @@ func (v *Value[T]) decodeUnchecked(z zk.Znode) (x T, err error) {
 		if x, err = v.codec().Decode(data); err == nil {
 			return x, nil
 		}
-		if z.Stat.Version != 0 || z.Data != "" { // otherwise it was created empty, so it has no value yet
+		// A znode that was created empty and never set is no error: it has no value yet.
+		if z.Stat.Version != 0 || z.Data != "" {
 			return *new(T), &DecodeError{z.Path, z.Stat.Mzxid, err}
 		}
 	}
@@ -239,7 +240,7 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 		}
 		var known []byte
 		if _, ok := v.codec().(JSON[T]); ok && z.Data != "" {
-			known, _ = v.codec().Encode(old) // before fn changes it
+			known, _ = v.codec().Encode(old) // old is encoded now, because fn may change it in place
 		}
 		if x, err = fn(old); err != nil {
 			return nil, false, err

@@ -60,7 +60,7 @@ func unshared(v reflect.Value, copies map[reference]reflect.Value, key reference
 	switch v.Kind() {
 	case reflect.Pointer:
 		own = reflect.New(v.Type().Elem())
-		copies[key] = own // recorded first, because the value may have a cycle
+		copies[key] = own // the copy is recorded before it is filled, because the value may have a cycle
 		own.Elem().Set(v.Elem())
 		unshare(own.Elem(), copies)
 	case reflect.Map:

@@ -10,8 +10,8 @@ import (
 )
 
 // withUnknown copies into next the JSON fields of stored that the Go type does
-// not know, so that an older program keeps what a newer one wrote. known is
-// stored after a round trip through the type.
+// not know, so that an older program keeps what a newer one wrote. known is the
+// result of decoding stored into the type and encoding it again.
 func withUnknown(stored, known, next json.RawMessage) json.RawMessage {
 	switch {
 	case bytes.Equal(stored, known):

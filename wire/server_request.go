@@ -207,7 +207,7 @@ func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 	case zkproto.FlagEphemeralSequential:
 		mode = zk.Ephemeral | zk.Sequential
 	case zkproto.FlagContainer:
-		// Go-zookeeper's Create asks for a container this way.
+		// The Create of go-zookeeper asks for a container this way.
 		if op == zkproto.OpCreate || op == zkproto.OpCreate2 {
 			mode = zk.Container
 		}

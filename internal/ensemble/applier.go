@@ -29,7 +29,7 @@ type applier struct {
 	onConfig  func([]state.Server)
 	onEpoch   func(term uint64)
 
-	onRecovery func(r *state.Recovery, index uint64) // before the state applies it
+	onRecovery func(r *state.Recovery, index uint64) // runs before the state applies r
 
 	failed error
 	unsent *raft.Log // the newest committed entry, until the others have its commit notice
@@ -156,7 +156,9 @@ func (a *applier) applyBatch(data []byte, stamp state.Stamp) error {
 		}
 		a.sendCommitNotice(f.Origin)
 		if w.Own {
-			a.reads.markCurrent() // it has all that was acknowledged before it sent this
+			// This member has applied its own batch, so it has every write that
+			// was acknowledged before it sent that.
+			a.reads.markCurrent()
 			a.writes.proposer.Applied(f.Number, first, w.Outcomes[first:], w.Gone, w.Over)
 		}
 	}
@@ -178,7 +180,7 @@ func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	defer rc.Close()
 	if a.failed != nil {
-		return a.failed // raft would go on with an older snapshot
+		return a.failed // without this check, raft would go on with an older snapshot
 	}
 	n := a.node
 	defer func() {
@@ -201,7 +203,9 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	}
 	servers, term := st.Servers, st.Term
 	n.machine.Replace(st)
-	n.config.Store(nil) // raft would reject a change that names the index of an older one
+	// The snapshot may hold a newer configuration, and raft would reject a
+	// change that names the index of the old one.
+	n.config.Store(nil)
 	for _, k := range kept {
 		a.reads.markCurrent()
 		a.writes.proposer.Applied(k.Number, 0, k.Outcomes, nil, true)

@@ -50,7 +50,7 @@ func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
 	n, cfg := b.node, b.node.cfg
 	switch voters := b.adoptConfig(); {
 	case len(voters) == 1 && voters[0] == cfg.ID:
-		n.hadLeader.Store(true) // itself, in a moment
+		n.hadLeader.Store(true) // a lone voter is about to be its own leader
 		if err := b.checkNotOutnumbered(ctx); err != nil {
 			return err
 		}
@@ -60,7 +60,8 @@ func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
 			"give a standalone member another Dir", voters)
 		return &zkerr.Error{Op: "open", Path: cfg.Dir, Code: state.ErrBadArguments, Err: err}
 	case len(cfg.Join) > 0 && (fresh || !cfg.NonVoter && !slices.Contains(voters, cfg.ID)):
-		// It may have been stopped before it had its vote.
+		// A member that is not fresh joins again too, because it may have
+		// stopped before it got its vote.
 		n.life.run(func() { b.join(func() []string { return cfg.Join }) })
 	case b.discovery != nil:
 		n.life.run(b.discovery.run)
@@ -161,7 +162,9 @@ func (b *bootstrapper) probePeers(peers []Peer) map[string]bootstrap.Status {
 	})
 	met := maps.Clone(answers)
 	for id := range failures {
-		if b.peers.lastHandshake(id).Cluster != "" { // a member that loads its data says no more
+		// A member that is loading its data answers no call, but its handshake
+		// names its ensemble. An index above 1 stands for having one.
+		if b.peers.lastHandshake(id).Cluster != "" {
 			met[id] = bootstrap.Status{LastIndex: 2}
 		}
 	}
@@ -202,7 +205,9 @@ func (b *bootstrapper) runWithPeers() {
 			b.electFirstLeader(b.adoptConfig())
 			return
 		}
-		// It waits for one round, in which an ensemble that lists it sends its log.
+		// This member asks to join only in the second round that finds the
+		// ensemble. If that ensemble lists it already, the log arrives in
+		// between.
 		wasInvited := invited
 		invited = len(t.Established) > 0 && (t.Inviting == len(t.Established) || cfg.Voters > 0)
 		if invited && wasInvited {
@@ -249,7 +254,7 @@ func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, cfg.Election/2) // after that raft campaigns by itself
 	defer cancel()
 	clusters, _ := gather(b.othersAmong(cfg.Peers), func(id string) (string, error) {
-		who, _ := b.peers.net.Probe(ctx, id) // the handshake identifies a peer that refuses too
+		who, _ := b.peers.net.Probe(ctx, id) // the handshake identifies a peer even if it refuses the stream
 		return who.Cluster, nil
 	})
 	members := map[string][]string{} // by ensemble
@@ -268,7 +273,8 @@ func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 	return nil
 }
 
-// bootstrap writes the first entry. It stops the member if no other would take it.
+// bootstrap writes the first entry. It stops the member if that entry is too
+// large for the others to accept.
 func (b *bootstrapper) bootstrap(members []Peer) error {
 	first := firstConfiguration(members)
 	if err := raftnet.CheckConfiguration(first); err != nil {
@@ -319,8 +325,9 @@ func (b *bootstrapper) electFirstLeader(voters []string) {
 // behind.
 const firstAsks = 8
 
-// checkNotLeftBehind keeps old voters that restart together from electing a leader.
-// A voter that has heard of none asks some peers, before raft campaigns.
+// checkNotLeftBehind keeps voters that a recovery has left out from electing a
+// leader when they restart together. A voter that has heard of no leader asks
+// some peers before raft campaigns, and stops if one is of a later generation.
 func (b *bootstrapper) checkNotLeftBehind() {
 	n := b.node
 	running := wait.Sleep(n.life.ctx, n.cfg.Heartbeat/2)

@@ -18,7 +18,7 @@ import (
 // too. The first member may have been partitioned before it could respond.
 const joinStagger = 5 * time.Second
 
-// join asks to be added, until this member is or addrs returns none.
+// join asks to be added, until that succeeds or addrs returns no address.
 func (b *bootstrapper) join(addrs func() []string) {
 	life := b.node.life
 	ctx, added := context.WithCancel(life.ctx)
@@ -68,21 +68,23 @@ func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) erro
 		b.peers.net.HangUp(addr)
 	}
 	switch code := state.CodeOf(err); code {
-	case state.ErrUnimplemented, // it does not know the ensemble's format, which never goes back
+	case state.ErrUnimplemented, // this member does not know the ensemble's format, which never goes back
 		state.ErrTooLarge, // the ensemble is full
-		state.ErrWiped:    // another storage has its id
+		state.ErrWiped:    // a member with another data directory has this id
 		b.node.life.fail(&zkerr.Error{Op: "join", Code: code, Err: err})
 	}
 	b.node.log.Debug("join", "addr", addr, "err", err)
 	return err
 }
 
-// joinPeers joins the ensemble of these members of Peers. It has most often run
-// with one member, and is to grow. If they are of several ensembles it joins none.
+// joinPeers joins the ensemble to which these members of Peers belong. Usually
+// that has run with one member, and now grows. If they belong to several
+// ensembles, it joins none.
 func (b *bootstrapper) joinPeers(members []string) error {
 	cluster, through := "", ""
 	for _, id := range members {
-		switch of := b.peers.lastHandshake(id).Cluster; { // "" if the handshake is older than the ensemble
+		// The id is "" if the handshake took place before the peer had an ensemble.
+		switch of := b.peers.lastHandshake(id).Cluster; {
 		case of == "" || of == cluster:
 		case cluster != "":
 			return fmt.Errorf("%w: %q", state.ErrClusterMismatch, members)
@@ -111,7 +113,8 @@ func (b *bootstrapper) checkMembership(round int) {
 		return
 	}
 	b.askMembership(round/len(others), func(ctx context.Context) ([]string, error) {
-		return b.peers.resolve(ctx, others[round%len(others)]) // any member will do: all may have been replaced
+		// Observers are asked too, because all the voters may have been replaced.
+		return b.peers.resolve(ctx, others[round%len(others)])
 	})
 	if round >= seedsAfter {
 		b.askMembership(round, b.peers.seeds)
@@ -137,7 +140,9 @@ func (b *bootstrapper) askMembership(pick int, lookUp func(context.Context) ([]s
 		if r, ok := errors.AsType[*remoteError](err); !ok || r.code != state.ErrNotMember {
 			return
 		}
-		// It was forgotten or replaced, or the peer lags. Only the leader knows.
+		// The peer does not list this member. Either the ensemble has forgotten
+		// or replaced it, or the peer lags. A request to join lets the leader
+		// decide.
 		ctx, cancel = context.WithTimeout(life.ctx, joinStagger)
 		defer cancel()
 		if err := b.joinAt(ctx, addr, false); state.CodeOf(err) == state.ErrNotMember {

@@ -20,9 +20,10 @@ const (
 	// running.
 	drainEvery = 10 * time.Second
 
-	// drainRounds is how often a drain kills all sessions. The second round takes
-	// those whose opening was under way. If the leader and other members are of a
-	// release before f698658, new ones may never stop coming.
+	// drainRounds is how often a drain kills all sessions. The second round
+	// takes those whose opening was under way. There are no more rounds,
+	// because new sessions may never stop coming if the leader and other
+	// members are of a release before f698658.
 	drainRounds = 2
 
 	// oldMaxEntries is how many entries 3c252d1d and earlier releases take at once.

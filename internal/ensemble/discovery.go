@@ -22,11 +22,13 @@ import (
 )
 
 const (
-	probeEvery     = time.Second            // by an instance that has waited for long
-	restPerAddr    = time.Millisecond       // between rounds in a fleet, which all call one instance
+	probeEvery     = time.Second            // the longest pause between two rounds
+	restPerAddr    = time.Millisecond       // a pause for each address of a fleet, which all call one instance
 	callerTTL      = 5 * time.Second        // how long a caller's address is probed too
-	firstLogWithin = 100 * time.Millisecond // a new ensemble has sent its log to its first voters
-	electedWithin  = 5 * time.Second        // a bootstrapper is elected, if ever; no instance gives it up sooner
+	firstLogWithin = 100 * time.Millisecond // how soon a new ensemble sends its log to its first voters
+	// electedWithin is how soon a bootstrapper is elected, if it ever is. No
+	// instance gives a bootstrap up sooner.
+	electedWithin = 5 * time.Second
 )
 
 // discovery is the loop around bootstrap.View, for an instance with Discover.
@@ -40,23 +42,23 @@ type discovery struct {
 
 	newCaller        chan struct{}
 	warnedSplitBrain logging.Limit
-	order            maphash.Seed // of the addresses in a round
+	order            maphash.Seed // fixes the order in which addresses are probed
 
 	// These belong to run.
 	began        time.Time
 	silentSince  time.Time       // when the endorsed instance was last heard of
-	lastTicket   string          // the endorsement, and whether that instance answered,
-	lastAnswered bool            // in the round before
+	lastTicket   string          // the ticket that was endorsed in the round before
+	lastAnswered bool            // whether the endorsed instance answered in that round
 	foundAt      time.Time       // when it met an ensemble; zero if there is none
-	lastEndorsed string          // storage of the instance that it has left to endorse itself
+	lastEndorsed string          // the storage id that it endorsed before it went back to itself
 	covered      []string        // what the endorsed instance has last reported to probe
-	answered     map[string]bool // addresses, while this member has no leader
+	answered     map[string]bool // the addresses that have answered since the leader was lost
 	lead         string          // the instance to ask first, after the endorsed one has stepped back
 	searches     int             // picks the next address
 
 	mu        sync.Mutex // guards the fields below; run writes own and covers, and reads them without it
 	own       bootstrap.Endorsement
-	abandoned []string             // storages that it has endorsed, and others since
+	abandoned []string             // storage ids that it has endorsed, and then left for another
 	callers   map[string]time.Time // addresses learned from peers, which Discover may not return
 	covers    []string             // the addresses of its present round
 	reason    string               // why it waits
@@ -75,7 +77,7 @@ func newDiscovery(b *bootstrapper) *discovery {
 func (d *discovery) run() {
 	d.began = time.Now()
 	d.endorseSelf()
-	waitingSince := d.began // for a leader, with a log
+	waitingSince := d.began // since when this member has had a log, but no leader
 	for attempt := 0; ; attempt++ {
 		pause, wake := min(5*time.Millisecond<<min(attempt, 10), probeEvery), d.newCaller
 		switch last := d.node.lastIndex(); {
@@ -93,7 +95,9 @@ func (d *discovery) run() {
 			if pause > 0 && len(d.covers) > bootstrap.Few {
 				wait.Sleep(d.node.life.ctx, time.Duration(len(d.covers))*restPerAddr)
 			}
-		case d.node.hadLeader.Load() && d.peers.skipsDial(): // it has not moved, so the next leader finds it
+		case d.node.hadLeader.Load() && d.peers.skipsDial():
+			// This member has had a leader at its present address, so the next
+			// leader finds it without a probe.
 			wake = nil
 		default:
 			overdue := d.peers.cluster() == "" && time.Since(waitingSince) > electedWithin
@@ -103,7 +107,9 @@ func (d *discovery) run() {
 				d.endorseSelf()
 				attempt, pause = 0, 0
 			}
-			wake = nil // a caller has said where it is, and waking would pass the call on
+			// A new caller does not start a round. Its handshake has given its
+			// address, and our probes would wake the other members in turn.
+			wake = nil
 		}
 		if pause == 0 {
 			continue
@@ -142,14 +148,14 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 		d.endorseSelf()
 		return 0, true
 	case bootstrap.Bootstrap:
-		if lookUpErr == nil { // or it may have missed an instance
+		if lookUpErr == nil { // after a failed lookup it may have missed an instance, so it must not bootstrap
 			d.bootstrapWith(v.Agreeing)
 			return firstLogWithin, true
 		}
 	case bootstrap.Join:
 		if d.foundAt.IsZero() {
 			d.foundAt = time.Now()
-			return firstLogWithin, true // it may be one of the first voters
+			return firstLogWithin, true // if this is one of the first voters, the log comes without a join
 		}
 		if time.Since(d.foundAt) >= firstLogWithin {
 			d.join(v)
@@ -164,7 +170,9 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 	}
 	d.setReason(why)
 	attrs := []any{"why", why}
-	if len(v.Established) == 0 && !strings.Contains(why, awaitsEnsemble) { // alone it would serve a second tree
+	// The advice to run alone is left out if an ensemble exists, because this
+	// instance would then serve a second tree.
+	if len(v.Established) == 0 && !strings.Contains(why, awaitsEnsemble) {
 		attrs = append(attrs, "advice", standaloneAdvice)
 	}
 	d.boot.roles.reportWaiting(d.began, "waiting to bootstrap", attrs...)
@@ -201,7 +209,8 @@ func (d *discovery) endorsedSilence(answered bool) time.Duration {
 	return time.Since(d.silentSince)
 }
 
-// endorsesSelf is for run, and for holders of the lock.
+// endorsesSelf reports whether this instance is its own choice of bootstrapper.
+// The caller is run, or holds d.mu.
 func (d *discovery) endorsesSelf() bool {
 	return strings.HasSuffix(d.own.Ticket, d.node.store.StorageID)
 }
@@ -240,7 +249,7 @@ func (d *discovery) appendEndorsement(b []byte, from string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if _, known := d.callers[from]; !known {
-		d.dropOldCallersLocked() // a member that has a leader makes no probes
+		d.dropOldCallersLocked() // lookUp prunes them too, but does not run while there is a leader
 		wait.Signal(d.newCaller)
 	}
 	d.callers[from] = time.Now()
@@ -251,7 +260,8 @@ func (d *discovery) dropOldCallersLocked() {
 	maps.DeleteFunc(d.callers, func(_ string, at time.Time) bool { return time.Since(at) > callerTTL })
 }
 
-// checkOneEnsemble logs it, and returns false, if the instances are of several.
+// checkOneEnsemble reports whether this instance and the probed ones belong to
+// at most one ensemble. If not, it logs the split brain.
 func (d *discovery) checkOneEnsemble(probes []bootstrap.Probe) bool {
 	members := bootstrap.Ensembles(probes)
 	if own := d.peers.cluster(); own != "" {
@@ -265,7 +275,9 @@ func (d *discovery) checkOneEnsemble(probes []bootstrap.Probe) bool {
 
 // join has the established members add this instance.
 func (d *discovery) join(v bootstrap.View) {
-	d.setEndorsement(bootstrap.Endorsement{Addr: v.Established[0]}) // leads others to the ensemble too
+	// This endorses no bootstrapper, but its address leads the instances that
+	// probe this one to the ensemble.
+	d.setEndorsement(bootstrap.Endorsement{Addr: v.Established[0]})
 	probed := time.Now()
 	d.boot.join(func() []string {
 		if time.Since(probed) > callerTTL {
@@ -287,9 +299,9 @@ func (d *discovery) bootstrapWith(others []Peer) {
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		err = d.bootstrapAgain(voters)
 	}
-	if err == nil { // or an ensemble has found this instance
+	if err == nil { // The write fails if an ensemble has found this instance meanwhile.
 		d.boot.adoptConfig()
-		d.boot.electFirstLeader([]string{cfg.ID}) // no other instance has the entry
+		d.boot.electFirstLeader([]string{cfg.ID}) // only this instance has the entry, so it campaigns at once
 	}
 }
 
@@ -322,7 +334,8 @@ func (d *discovery) bootstrapFailed(last uint64, probes []bootstrap.Probe) bool 
 			return false
 		}
 	}
-	// A leader has two entries before any other member has one.
+	// A leader has two entries before any other member has one. So a log with
+	// only the first entry shows that no leader was elected.
 	return last == 1 || bootstrap.Abandoned(d.node.cfg.ID, d.node.voters(), probes)
 }
 

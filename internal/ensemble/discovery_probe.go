@@ -16,8 +16,8 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 )
 
-// This is whom discovery probes, and how. The probes of a whole fleet must grow
-// with its size, not with the square of it.
+// This file decides whom discovery probes, and how. The probes of a whole fleet
+// must grow with its size, not with the square of it.
 
 const (
 	// probeTimeout is when an address counts as silent.

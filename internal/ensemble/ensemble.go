@@ -99,8 +99,8 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	if e.node.superseded() {
 		cfg.Log.Error(supersededEnsemble)
 	}
-	e.Roles.refresh() // no caller is to see it without a role
-	e.Space.measure() // before the first write
+	e.Roles.refresh() // callers must find a role as soon as Start returns
+	e.Space.measure() // the first write needs a budget of disk space
 	for _, loop := range []func(){e.Space.monitor, e.Writes.proposer.Run, e.follow, e.Snapshots.run, background} {
 		e.Life.run(loop)
 	}
@@ -161,7 +161,8 @@ func (e *Ensemble) connect() {
 
 		Stalled: n.store.Failed, Writing: func() bool { return n.store.Writing() > 0 }, Electing: n.timer.waitsForDisk,
 		Stored: n.store.Stored, Flushed: n.store.FlushedContext,
-		Applied: func() uint64 { return n.raft.AppliedIndex() }, // admitRaft waits until raft is there
+		// N.raft is set by the time of this call, because admitRaft waits for the boot.
+		Applied: func() uint64 { return n.raft.AppliedIndex() },
 	})
 }
 

@@ -23,7 +23,7 @@ func (e *Ensemble) follow() {
 		_, state := o.Data.(raft.RaftState)
 		return leader || state
 	}))
-	var l *leadership // the latest
+	var l *leadership // the latest leadership, which may be over; nil before the first
 	defer func() { n.stopLeading(l) }()
 	e.Roles.refresh()
 	tick := time.NewTicker(followTick)
@@ -61,7 +61,9 @@ func (e *Ensemble) follow() {
 		case <-e.Life.done():
 			return
 		}
-		if l != nil && !l.current() { // raft signals that only once its disk has the next term
+		// LeaderCh reports a lost leadership only once the disk has the next
+		// term, which may take long.
+		if l != nil && !l.current() {
 			n.stopLeading(l)
 		}
 		n.timer.refresh()

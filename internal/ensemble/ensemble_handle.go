@@ -81,7 +81,8 @@ func (e *Ensemble) admitRaft(from raftnet.Identity, rpc any) error {
 	case *raft.RequestVoteRequest:
 		return e.handover.transfers.admitVote(q)
 	case *raft.TimeoutNowRequest:
-		if !e.hasLedLast(from) { // the request has no term, and may have been held up for long
+		// TimeoutNow has no term, so raft would obey one that a former leader sent long ago.
+		if !e.hasLedLast(from) {
 			return errNotLeader
 		}
 		e.failover.prepareTransfer()
@@ -99,8 +100,9 @@ func (e *Ensemble) isLeader(from raftnet.Identity) bool {
 	return from.ID == e.Roles.Role().Leader && e.peers.checkStorage(from) == nil
 }
 
-// hasLedLast is isLeader, but also true while raft has given up on a leader behind a
-// slow link.
+// hasLedLast is like isLeader, but goes by the last leader that this member has
+// heard. So it stays true while raft has given up on a leader behind a slow
+// link.
 func (e *Ensemble) hasLedLast(from raftnet.Identity) bool {
 	id, _, term := e.peers.net.Leader()
 	return from.ID == id && term >= e.node.store.Term() && e.peers.checkStorage(from) == nil

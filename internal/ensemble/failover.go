@@ -265,10 +265,14 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderDownTimeout)
 	defer cancel()
-	canVote := func() bool { // a campaign changes the term only once that is on disk
+	// This member may have begun a campaign of its own. The term shows that
+	// only once it is on disk, so canVote checks campaigned too.
+	canVote := func() bool {
 		return f.follows(leader, term) && f.campaigned.Load() != term && !f.peers.net.Installing()
 	}
-	longer := func() bool { // this log grows until the leader's streams have been read to their end
+	// longer is called twice, because this member's log grows until the
+	// leader's streams have been read to their end.
+	longer := func() bool {
 		ownIndex, ownTerm := f.node.store.Last()
 		return ownTerm > lastTerm || ownTerm == lastTerm && ownIndex > lastIndex
 	}
@@ -279,8 +283,10 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 	if !longer() {
 		return response(nil, codec.AppendBool(nil, yes && canVote()))
 	}
-	// Under load the leader's last entry often reaches only one follower. Among
-	// more than three voters the caller may still win, or several may be ahead of it.
+	// This member's log is longer than the caller's. That is common under load,
+	// when the leader's last entry reaches only one follower. Of three voters
+	// only this one can then win, so it need not wait for its turn. Among more,
+	// the caller may still win, or several may be ahead of it.
 	if len(f.node.voters()) == 3 && f.follows(leader, term) {
 		f.ahead.Store(term)
 		wait.Signal(f.wake)
@@ -288,10 +294,12 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 	return response(nil, codec.AppendBool(nil, false))
 }
 
-// regainLeadership has a leader campaign at once that raft has deposed after a
+// regainLeadership campaigns at once if raft has deposed this leader after a
 // pause or a partition. The others may still follow it, and vote for no other
-// member meanwhile. A busy host or a stalled disk would only hand over again. A host
-// that keeps pausing would begin one term after the other, and no session would expire.
+// member meanwhile. It holds back with a busy host or a stalled disk, because
+// it would only hand over again. It campaigns at most once in regainEvery.
+// Otherwise a host that keeps pausing would begin one term after the other, and
+// no session would expire.
 func (f *failover) regainLeadership(term uint64) {
 	n := f.node
 	if last := f.regained.Load(); last != nil && time.Since(*last) < regainEvery {

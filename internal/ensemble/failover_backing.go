@@ -30,7 +30,7 @@ func (f *failover) admitPreVote(candidate string, q *raft.RequestPreVoteRequest)
 	}
 	index, term := f.node.store.Last()
 	if term > q.LastLogTerm || term == q.LastLogTerm && index > q.LastLogIndex {
-		return nil // raft refuses it
+		return nil // the candidate's log is older, so raft refuses the pre-vote anyway
 	}
 	b := &f.backing
 	b.mu.Lock()

@@ -29,7 +29,7 @@ type health struct {
 
 	stopping atomic.Bool  // this member shuts down
 	delay    atomic.Int64 // how long a runnable goroutine has last waited
-	busy     atomic.Bool  // that was long, several times in a row
+	busy     atomic.Bool  // the last two delays were both long
 
 	roster roster
 	slow   atomic.Pointer[slowReport] // the leader sends it with each poll; without one the member makes its own
@@ -55,15 +55,15 @@ type serverStats struct {
 
 	list *autopilot.List // its Peers, if the ensemble is to follow them
 
-	strangers []string // as in health
+	strangers []string // its health.strangers
 
 	stalled         bool     // its disk does not respond
-	snapshotStalled bool     // the same for a snapshot, which holds up nothing else
+	snapshotStalled bool     // a snapshot's write hangs, which holds up nothing else
 	leader          string   // whom it follows; "" if it knows no leader
 	cut             []string // members that it cannot reach, although others can
 
 	behind     bool   // it hears a leader, and does not apply what that commits
-	maxEntries uint64 // that it takes in one request; 0 if it does not say
+	maxEntries uint64 // how many entries it takes in one request; 0 if it does not say
 
 	// The caller measures these.
 	received  time.Time
@@ -168,7 +168,8 @@ func (h *health) own() serverStats {
 	s.stopping, s.delay = h.stopping.Load(), time.Duration(h.delay.Load())
 	s.eligible = n.cfg.Voters > 0 && !n.cfg.NonVoter && !s.stopping
 	s.leader, s.maxEntries = n.leader(), raftnet.MaxEntries
-	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat // else it may only be cut off
+	// A member that hears no leader may only be cut off, so it does not report that it is behind.
+	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat
 	s.cannotDial = h.peers.net.CannotDial(s.leader)
 	s.generation, s.list, s.strangers = n.newestGeneration(), h.list, h.strangers.list()
 	return s
@@ -181,7 +182,7 @@ func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 		h.roster.setUnreachable(time.Now(), readUnreachable(r, time.Now()))
 		splitBrain := r.String()
 		if generation := r.Uvarint(); r.Err() == nil && generation > h.node.generation() {
-			h.peers.learnGeneration(generation) // the text says the same, for earlier releases
+			h.peers.learnGeneration(generation) // splitBrain then only repeats this, for earlier releases
 		} else {
 			h.setSplitBrain(splitBrain)
 		}
@@ -360,7 +361,9 @@ func (h *health) loadList() error {
 	before, err := n.store.Listed()
 	for _, s := range n.servers() {
 		id := string(s.ID)
-		first := before == nil && string(s.Address) == id // it has bootstrapped, and so was on a list
+		// Without a stored list, an address that equals the id marks a member
+		// from the bootstrap, which was therefore in Peers.
+		first := before == nil && string(s.Address) == id
 		if (first || slices.Contains(before, id)) && !slices.Contains(listed, id) {
 			list.Dropped = append(list.Dropped, id)
 		}

@@ -26,8 +26,8 @@ func (h *health) pollClocks(ctx context.Context) map[string]serverStats {
 	return nil
 }
 
-// askVoters is one attempt of pollClocks. Its calls may outlast it, because a
-// canceled call costs its stream.
+// askVoters is one attempt of pollClocks. Its calls may outlast it, because
+// canceling a call closes its stream.
 func (h *health) askVoters(ctx context.Context) (answers map[string]serverStats, quorum bool) {
 	type answer struct {
 		id    string

@@ -20,8 +20,10 @@ type departure struct {
 	incarnation uint64
 }
 
-// observeDeparture takes the answer to a leader's poll. That may be older than a
-// goodbye, and a member may come back and crash between two polls.
+// observeDeparture updates departed from the answer to a leader's poll. An
+// answer shows that the member is back only if the poll began after its
+// goodbye. A new incarnation shows it too, because a member may come back and
+// crash between two polls.
 func (m *memberRecord) observeDeparture(incarnation uint64) {
 	switch s, left := m.answer, m.departed; {
 	case s != nil && s.stopping:
@@ -32,8 +34,8 @@ func (m *memberRecord) observeDeparture(incarnation uint64) {
 	}
 }
 
-// followDeparted takes the leader's list. A goodbye that has just arrived may be
-// missing from it.
+// followDeparted adopts the leader's list of departed members. It keeps a
+// goodbye that has just arrived, which the leader may not know of yet.
 func (h *health) followDeparted(ids []string) {
 	for _, id := range union(ids, h.roster.departed()) {
 		var told *departure

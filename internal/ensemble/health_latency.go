@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// latencyWindow is how long a write counts. It is shorter than a disk has to be
-	// slow, so one bad moment does not move leadership.
+	// latencyWindow is how long a write counts towards the median. A disk must
+	// be slow for longer than that before the leader hands over, so one bad
+	// moment does not move leadership.
 	latencyWindow = 3 * time.Second
 
 	// latencyMemory is how long the last writes stand in for recent ones.
@@ -66,7 +67,7 @@ func (d *diskLatency) nextWrite() <-chan struct{} {
 	return d.next
 }
 
-// median returns that of the recent writes, or 0 if there were none.
+// median returns the median duration of the recent writes, or 0 if there were none.
 func (d *diskLatency) median() time.Duration { return d.medianOf(len(d.last), latencyWindow) }
 
 // lastKnown is median, but falls back on the last three writes. A follower writes
@@ -75,14 +76,14 @@ func (d *diskLatency) lastKnown() time.Duration {
 	return cmp.Or(d.median(), d.medianOf(3, latencyMemory))
 }
 
-// medianOf returns that of the newest writes, leaving out those older than maxAge.
+// medianOf returns the median duration of the newest writes, leaving out those older than maxAge.
 func (d *diskLatency) medianOf(newest int, maxAge time.Duration) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var times []time.Duration
 	for i := max(d.n-newest, 0); i < d.n; i++ {
 		if w := d.last[i%len(d.last)]; time.Since(w.at) < maxAge {
-			times = append(times, max(w.took, 1)) // a disk in memory takes no time, but is known
+			times = append(times, max(w.took, 1)) // 0 would mean unknown, and a disk in memory may take no time
 		}
 	}
 	if len(times) == 0 {
@@ -136,7 +137,8 @@ func (h *health) handleCheckDisk(ctx context.Context, fromLeader bool) []byte {
 	return response(state.ErrUnavailable, nil)
 }
 
-// startWrite begins a write unless one runs, and returns for how long that has.
+// startWrite begins a test write unless a write is running. It returns for how
+// long that one has run, or 0.
 func (h *health) startWrite() (running time.Duration) {
 	running = h.node.store.Writing()
 	if running == 0 {

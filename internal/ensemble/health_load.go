@@ -25,7 +25,8 @@ func (h *health) watchLoad() {
 			return
 		}
 		// A late timer shows that the process lacks processors. But a timer's
-		// goroutine jumps Go's run queue, unlike one that the network wakes.
+		// goroutine jumps Go's run queue, unlike one that the network wakes. So
+		// this one yields, to measure the wait in that queue too.
 		yield()
 		delay := time.Since(due)
 		before := time.Duration(h.delay.Swap(int64(delay)))

@@ -28,8 +28,9 @@ type memberRecord struct {
 	trips  autopilot.TripHistory
 	still  standstill
 
-	// A new leader keeps counting for an absent member, because an overloaded ensemble
-	// may change its leader several times a minute. So each poll tells everyone.
+	// A new leader keeps counting how long a member has been absent, because an
+	// overloaded ensemble may change its leader several times a minute. For
+	// that, each poll tells all members who is absent.
 	absent  bool
 	contact autopilot.Contact
 

@@ -26,7 +26,7 @@ const (
 	maxSlow       = 16
 	maxSlowDetail = 512
 
-	// slowReportLasts outlasts one lost poll.
+	// slowReportLasts is how long a report counts. It outlasts one lost poll.
 	slowReportLasts = 3 * pollEvery
 )
 

@@ -36,14 +36,14 @@ type leadership struct {
 	opened chan struct{} // closed when raft has taken the epoch
 	ended  chan struct{} // closed when its goroutine has returned
 
-	format  atomic.Uint64                // the newest that all members are known to know
+	format  atomic.Uint64                // the newest format that every member supports
 	awaited atomic.Pointer[awaitedEntry] // see commitLag
 
-	leases    *lease.Table  // of Leases
-	appending sync.Map      // of Writer; the hashes of the batches that wait for a quorum
-	changes   changeState   // of changer
-	joins     *joinQueue    // of Membership
-	transfer  transferState // of transferer
+	leases    *lease.Table  // owned by Leases
+	appending sync.Map      // owned by Writer; the hashes of the batches that wait for a quorum
+	changes   changeState   // owned by changer
+	joins     *joinQueue    // owned by Membership
+	transfer  transferState // owned by transferer
 }
 
 func newLeadership(n *node, c *clock, term uint64) *leadership {
@@ -68,7 +68,8 @@ func (l *leadership) openEpoch(members []state.Member, published func()) bool {
 	open := sync.OnceFunc(func() { close(l.opened) })
 	for l.current() {
 		n.leadership.CompareAndSwap(nil, l)
-		if refused(l.propose(data)) { // no write may pass it, however long raft is busy
+		// Writes stay blocked until raft has taken the epoch, however long raft is busy.
+		if refused(l.propose(data)) {
 			wait.Sleep(l.ctx, retryEvery)
 			continue
 		}
@@ -120,7 +121,8 @@ func (l *leadership) orDeposed(err error) error {
 	return err
 }
 
-// awaitedEntry is one that was the last of the log at some time.
+// awaitedEntry is the entry whose commit commitLag is timing. It was the last
+// of the log at the time since.
 type awaitedEntry struct {
 	index uint64
 	since time.Time
@@ -163,8 +165,9 @@ func (l *leadership) propose(data []byte) raft.Future {
 	return l.submit(func() raft.Future { return l.node.raft.ApplyLog(entry, time.Second) })
 }
 
-// submit makes a call that gives raft an entry, unless a transfer runs. Nor may the
-// entry get into a later term, where it could pass the epoch.
+// submit makes a call that gives raft an entry. It refuses during a transfer.
+// It also refuses once the leadership is over, because the entry could get into
+// a later term, ahead of that term's epoch.
 func (l *leadership) submit(call func() raft.Future) raft.Future {
 	l.transfer.proposing.Add(1)
 	defer l.transfer.proposing.Add(-1)
@@ -182,8 +185,9 @@ type refusedEntry struct{ why error }
 
 func (r refusedEntry) Error() error { return r.why }
 
-// refused reports, without waiting, that an entry has not reached raft's main goroutine.
-// Raft's future for that is no pointer either.
+// refused reports, without waiting, that an entry has not reached raft's main
+// goroutine. It goes by the future's type: refusedEntry and raft's errorFuture
+// are structs, and the future of an accepted entry is a pointer.
 func refused(future raft.Future) bool { return reflect.TypeOf(future).Kind() != reflect.Pointer }
 
 // awaitFuture returns once raft has applied an entry, or ctx ends. It fails if raft

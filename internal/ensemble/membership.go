@@ -97,8 +97,9 @@ func (m *Membership) AddOrExpect(ctx context.Context, op string, p Peer, clientA
 func (m *Membership) Transfer(ctx context.Context, op, id string) error {
 	body, first := codec.AppendString([]byte{adminTransfer}, id), ""
 	return m.retry(ctx, op, func() error {
-		// News of the next leader often overtakes the response. Asking that one
-		// would move leadership again, and again.
+		// This member often learns of the next leader before the response
+		// arrives. A retry would make that leader hand over too, so any new
+		// leader counts as success.
 		leader := m.node.leader()
 		if first = cmp.Or(first, leader); id == "" && leader != "" && leader != first {
 			return nil
@@ -122,7 +123,9 @@ func (m *Membership) Remove(ctx context.Context, op, id string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, removalGrace)
 	defer cancel()
-	m.node.await(ctx, gone) // a read that follows should see it, but the entry may never come
+	// A later read should see the removal. The wait is short, because the entry
+	// may never reach this member.
+	m.node.await(ctx, gone)
 	return nil
 }
 
@@ -192,7 +195,7 @@ func (m *Membership) tryDepart(ctx context.Context, d autopilot.Departure) error
 	err := m.request(ctx, "shutdown", codec.AppendBool(codec.AppendString([]byte{adminDepart}, d.ID), d.Durable), nil)
 	switch oldLeader := state.CodeOf(err) == state.ErrUnimplemented; {
 	case oldLeader && d.Durable:
-		return nil // it cannot demote on request
+		return nil // a leader of an earlier release cannot demote on request
 	case oldLeader:
 		return m.Leave(ctx)
 	}
@@ -217,8 +220,8 @@ func (m *Membership) leaveThroughElections(ctx context.Context) {
 	}
 }
 
-// mayKeepVote decides without a leader whether one is worth waiting for. It is not
-// when the whole ensemble stops.
+// mayKeepVote reports whether a member that knows no leader may stop without
+// waiting for one to take its vote. That is so when the whole ensemble stops.
 func (m *Membership) mayKeepVote(ctx context.Context, d autopilot.Departure) bool {
 	return !m.node.isVoter(d.ID) || !d.NeedsLeader(m.pollServers(ctx))
 }
@@ -229,6 +232,7 @@ func (m *Membership) pollServers(ctx context.Context) []autopilot.Server {
 	servers := m.health.describe(time.Now(), m.health.scratchRoster(), answers)
 	for i, s := range servers {
 		if errors.Is(failures[s.ID], syscall.ECONNREFUSED) {
+			// Nothing listens at its address, so it counts as gone at once.
 			servers[i].Silent = autopilot.DemoteAfter
 		}
 	}
@@ -279,7 +283,8 @@ func (m *Membership) retry(ctx context.Context, op string, try func() error) err
 		switch code := state.CodeOf(err); code {
 		case 0:
 			return nil
-		case state.ErrSystem, state.ErrUnavailable, state.ErrClosed: // it may be the leader that has closed
+		case state.ErrSystem, state.ErrUnavailable, state.ErrClosed:
+			// These are retried. ErrClosed may come from the leader, and not from this member.
 		default:
 			return &zkerr.Error{Op: op, Code: code, Err: err}
 		}
@@ -300,7 +305,9 @@ func (m *Membership) handleAdmin(ctx context.Context, from raftnet.Identity, r *
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	if l := m.node.leadership.Load(); l != nil {
-		if isOwnJoin(kindAdmin, *r, from) { // one that was forwarded would hold up a stream of the forwarder
+		// Only a direct request waits in the queue. A forwarded one would hold
+		// up a stream of the member that has forwarded it.
+		if isOwnJoin(kindAdmin, *r, from) {
 			if err := l.joins.enter(ctx); err != nil {
 				return response(err, nil)
 			}
@@ -315,8 +322,9 @@ func (m *Membership) handleAdmin(ctx context.Context, from raftnet.Identity, r *
 	case leader == m.node.cfg.ID:
 		return response(errNotLeader, nil)
 	case leader == from.ID && m.peers.checkStorage(from) == nil:
-		// The leader itself asks. Another storage with its id is forwarded, and
-		// rejected there.
+		// The request comes from the member that we take for the leader, so it
+		// must not go back there. A request from another storage with that id
+		// is forwarded, and the leader rejects it.
 		return response(errNotLeader, nil)
 	}
 	return response(m.roles.whileSameLeader(ctx, func(ctx context.Context) error {

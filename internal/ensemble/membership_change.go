@@ -154,13 +154,15 @@ func (c *changer) changeConfig(
 	if err == nil {
 		err = l.await(ctx, func(st *state.State) bool { return n.configIndex() > prev && done(st) })
 	}
-	if err == nil && n.config.Load().sharesZxid { // a member has announced an address in between
+	// A member's announcement of its address has used the zxid meanwhile.
+	// Another write gives the new configuration a zxid of its own.
+	if err == nil && n.config.Load().sharesZxid {
 		err = c.record(ctx, "reconfigure", n.self())
 	}
 	if err != nil && l.ctx.Err() == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("%w: %w", state.ErrNoQuorumForConfig, err)
 	}
-	return l.orDeposed(err) // the next leader looks again
+	return l.orDeposed(err) // after errNotLeader the caller asks the next leader
 }
 
 // record writes a member's storage and address into the state.
@@ -248,7 +250,7 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	c.peers.net.HangUp(m.Addr)
-	b, who, err := c.peers.net.Poll(ctx, m.Addr, kindBootstrap, nil) // checkFormat uses the stream too
+	b, who, err := c.peers.net.Poll(ctx, m.Addr, kindBootstrap, nil) // Poll keeps the stream for checkFormat
 	if err != nil {
 		code := cmp.Or(refusalCode(err), state.ErrNoQuorumForConfig)
 		return "", false, fmt.Errorf("%w: %q at %s: %w", code, m.ID, m.Addr, err)
@@ -260,7 +262,7 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 	differs := known != "" && known != who.Storage
 	if differs || who.Cluster == "" && known == "" && !listed {
 		r, err := readResponse(b)
-		if state.CodeOf(err) == state.ErrUnimplemented { // the first release does not say
+		if state.CodeOf(err) == state.ErrUnimplemented { // The first release cannot say whether it has a log.
 			return who.Storage, differs && listed, nil
 		}
 		switch status, err := readStatus(&r, err); {
@@ -320,7 +322,9 @@ func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m st
 	if err := c.remove(ctx, l, m.ID); err != nil {
 		return err
 	}
-	l.changes.forwarding.Lock() // each batch of the old replica is now in the log, or never will be
+	// The lock waits for the forwards under way. After that, each batch of the
+	// old replica is in the log, or never will be.
+	l.changes.forwarding.Lock()
 	defer l.changes.forwarding.Unlock()
 	c.node.log.Info("member replaced by an instance with a new data directory", "member", m.ID)
 	return nil
@@ -376,7 +380,7 @@ func (c *changer) checkRoom(m state.Member) error {
 	return nil
 }
 
-// addNonvoter lists a member that the state has a record of. voter is for the log.
+// addNonvoter lists a member that the state has a record of. voter only appears in the log message.
 func (c *changer) addNonvoter(ctx context.Context, l *leadership, m state.Member, voter bool) error {
 	c.peers.net.Forget(m.ID) // the progress of its previous replica does not count
 	err := c.changeConfig(ctx, l, func(prev uint64) raft.IndexFuture {

@@ -24,7 +24,7 @@ const (
 // they kept asking instead, a fleet would leave the leader no time to add any.
 type joinQueue struct {
 	adding chan struct{} // full while an instance is being added
-	length atomic.Int32  // with that one
+	length atomic.Int32  // how many wait, including the one being added
 }
 
 func newJoinQueue() *joinQueue { return &joinQueue{adding: make(chan struct{}, 1)} }

@@ -67,7 +67,8 @@ func (c *changer) substituteAndRemove(ctx context.Context, l *leadership, id str
 // forget removes a member that may come back as itself. The state tells it from a
 // removed one by its empty address.
 func (c *changer) forget(ctx context.Context, l *leadership, id string) error {
-	l.raiseFormat(state.FormatSuccessors) // it may never have said which formats it knows
+	// The format is raised here, because an absent member keeps the pilot from raising it.
+	l.raiseFormat(state.FormatSuccessors)
 	if err := c.record(ctx, "forget member", state.Member{ID: id, Storage: c.peers.storageOf(id)}); err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ type node struct {
 	lastAtStart uint64 // the log's last index when the member started
 
 	leadership   atomic.Pointer[leadership]    // nil while this member does not lead
-	resigned     atomic.Uint64                 // the last term that it has given up; see resign
+	resigned     atomic.Uint64                 // the last term whose leadership it has given up; see resign
 	applied      atomic.Uint64                 // index of the newest applied entry
 	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
 	leaderCommit atomic.Uint64                 // the highest commit index that a leader has sent
@@ -147,7 +147,7 @@ func (n *node) stopLeading(l *leadership) {
 	l.cancel()
 	n.leadership.CompareAndSwap(l, nil)
 	<-l.ended
-	n.leadership.CompareAndSwap(l, nil) // it may have been about to begin
+	n.leadership.CompareAndSwap(l, nil) // openEpoch may have published l again before it ended
 }
 
 // sinceLeaderContact returns how long ago this member last heard from a leader, as

@@ -69,7 +69,7 @@ func (t *electionTimer) applyLocked() {
 	}
 	c.ElectionTimeout = timeout
 	t.reloadLocked(c)
-	if n.raft.State() == raft.Candidate { // a follower would campaign early
+	if n.raft.State() == raft.Candidate { // only a candidate is woken, because a follower would campaign early
 		t.wakeLocked()
 	}
 }
@@ -95,6 +95,8 @@ func (t *electionTimer) wake() {
 
 func (t *electionTimer) wakeLocked() {
 	c, heartbeat := t.node.raft.ReloadableConfig(), t.node.cfg.Heartbeat
+	// Raft wakes up only when the heartbeat timeout gets shorter. So this sets
+	// the full timeout, and then one that is shorter by nudge.
 	for _, c.HeartbeatTimeout = range [...]time.Duration{heartbeat, heartbeat - nudge} {
 		t.reloadLocked(c)
 	}

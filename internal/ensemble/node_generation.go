@@ -37,11 +37,12 @@ func firstTermOf(generation uint64) uint64 { return generation << generationShif
 // isElected reports whether a term can have a leader.
 func isElected(term uint64) bool { return term > firstTermOf(generationOf(term)) }
 
-// generation returns the only one whose raft messages this member takes.
+// generation returns this member's generation. It takes raft messages of no other.
 func (n *node) generation() uint64 { return generationOf(n.store.Term()) }
 
-// committedGeneration returns that of the state, or 0 until this member has seen its
-// recovery succeed. Only then do the members that it has left out have to yield.
+// committedGeneration returns the generation of the applied state, or 0 until
+// this member has seen its recovery succeed. Only then do the members that it
+// has left out have to yield.
 func (n *node) committedGeneration() uint64 {
 	var term uint64
 	n.machine.Read(func(st *state.State) { term = st.Term })

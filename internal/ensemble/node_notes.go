@@ -40,7 +40,7 @@ func (all notes) aboutLog() []*note {
 	return []*note{all.unfinished, all.superseded, all.leftOut, all.outnumbered}
 }
 
-// loadNotes reads them from the store. Call it before other members can call.
+// loadNotes reads the notes from the store. Call it before other members can call.
 func (n *node) loadNotes() error {
 	for _, x := range append([]*note{n.notes.met}, n.notes.aboutLog()...) {
 		stored, err := n.store.Note(x.name)
@@ -53,9 +53,9 @@ func (n *node) loadNotes() error {
 	return nil
 }
 
-// forgetLog drops the notes about a log that is gone, as in a directory that was only
-// partly emptied. The storage id would not tell: with Discover, a log of only a first
-// entry gets a new one at each start.
+// forgetLog drops the notes about a log that is gone, as in a directory that
+// was only partly emptied. A change of the storage id would not show that: with
+// Discover, a log of only a first entry gets a new one at each start.
 func (all notes) forgetLog() {
 	for _, x := range all.aboutLog() {
 		x.update(func([]string) []string { return nil })

@@ -16,7 +16,8 @@ func (n *node) newestStamp() int64 {
 	newest := n.appliedStamp()
 	last, _ := n.store.LastIndex()
 	var l raft.Log
-	if n.store.ReadLog(n.store.LastCommand(last), &l) == nil { // there is no entry 0
+	// Without a command the index is 0, and ReadLog fails.
+	if n.store.ReadLog(n.store.LastCommand(last), &l) == nil {
 		if st, err := state.ReadStamp(l.Extensions); err == nil {
 			newest = max(newest, st.Now)
 		}
@@ -43,12 +44,13 @@ func (n *node) hasFormat(format uint64) (has bool) {
 	return false
 }
 
-// stamps yields those of the log, the newest first.
+// stamps yields the stamps of the log's commands, the newest first.
 func (n *node) stamps() iter.Seq[state.Stamp] {
 	return func(yield func(state.Stamp) bool) {
 		last, _ := n.store.LastIndex()
 		var l raft.Log
-		for ; n.store.ReadLog(n.store.LastCommand(last), &l) == nil; last = l.Index - 1 { // there is no entry 0
+		// The loop ends when LastCommand returns 0, because there is no entry 0.
+		for ; n.store.ReadLog(n.store.LastCommand(last), &l) == nil; last = l.Index - 1 {
 			if stamp, err := state.ReadStamp(l.Extensions); err != nil || !yield(stamp) {
 				return
 			}

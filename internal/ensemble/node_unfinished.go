@@ -66,7 +66,8 @@ func (n *node) noteRecoveryBegun(generation uint64) bool {
 	})
 }
 
-// noteLeader takes the term of an epoch that is committed.
+// noteLeader is called with the term of each committed epoch. An elected leader
+// shows that the recovery has succeeded, so it clears the note unfinished.
 func (n *node) noteLeader(term uint64) {
 	n.notes.unfinished.update(func(values []string) []string {
 		if isElected(term) && generationOf(term) >= generationIn(values) {
@@ -76,7 +77,7 @@ func (n *node) noteLeader(term uint64) {
 	})
 }
 
-// formerMembers returns those that only an unfinished recovery has left out.
+// formerMembers returns the members that only an unfinished recovery has left out.
 func (n *node) formerMembers() []string {
 	values := n.notes.unfinished.get()
 	if len(values) == 0 {

@@ -38,7 +38,7 @@ type peers struct {
 	known    map[string]raftnet.Identity // the newest handshake of each peer
 	members  []string                    // the others in the committed configuration
 	replaced map[string]bool             // members under whose id another storage has called last
-	adopted  string                      // the ensemble whose log this is, until the state says it
+	adopted  string                      // the id of the log's ensemble, until the state has it
 }
 
 func newPeers(n *node, log *logSummary) *peers {
@@ -71,8 +71,7 @@ const (
 	// during an outage. All their handshakes together could make it last.
 	largeFleet = 16
 
-	// dialOneIn says how rarely an observer in a large fleet dials then: in one of
-	// so many rounds.
+	// dialOneIn makes such an observer dial in only one of that many rounds.
 	dialOneIn = 10
 )
 
@@ -119,9 +118,10 @@ func (p *peers) setMembers(servers []state.Server) (left []string) {
 	return left
 }
 
-// needs reports whether this member has a reason to call a peer. What its parts
-// hold of all others is dropped, because a late call or a late response brings back
-// what was dropped when a member left.
+// needs reports whether this member has a reason to call a peer. follow
+// regularly drops what the parts hold of all other peers. Dropping it once,
+// when a member leaves, is not enough, because a late call or response brings
+// it back.
 func (p *peers) needs(id string) bool {
 	p.mu.Lock()
 	_, hinted := p.hints[id]

@@ -47,14 +47,14 @@ func (p *peers) admit(remote raftnet.Identity) error {
 	})
 	switch {
 	case remote.ID == n.cfg.ID && remote.Incarnation == n.store.Incarnation:
-		return nil // it has dialed an address that it did not know as its own
+		return nil // this member has dialed itself, at an address that it did not know as its own
 	case remote.ID == n.cfg.ID:
 		return fmt.Errorf("%w: the peer has this member's id, %q", state.ErrBadArguments, remote.ID)
 	case cluster != "" && remote.Cluster != "" && cluster != remote.Cluster:
 		return p.errOtherCluster(remote)
 	case storage != "" && storage != remote.Storage:
 		p.noteReplaced(remote.ID)
-		return nil // a new replica, which may ask the leader for the place of the old one
+		return nil // the peer is a new replica, and may ask the leader for the place of the old one
 	case removed && !p.notifiesOfRemoval(remote.ID):
 		return fmt.Errorf("%w: %q was removed", state.ErrNotMember, remote.ID)
 	case predates(remote.Incarnation, incarnation):
@@ -87,9 +87,11 @@ func (p *peers) remember(remote raftnet.Identity) error {
 	return nil
 }
 
-// predates reports whether an incarnation cannot be newest or a later one. The
-// upper half counts starts and the lower half is random, so two starts from the
-// same copy differ. The first release adds 1 instead.
+// predates reports whether an incarnation comes from an older copy of a
+// directory than newest does. The upper half of an incarnation counts starts
+// and the lower half is random, so two starts from the same copy differ. The
+// first release adds 1 for each start instead, so a slightly higher number is
+// accepted.
 func predates(incarnation, newest uint64) bool {
 	return incarnation < newest || incarnation > newest+1<<16 && incarnation>>32 == newest>>32
 }
@@ -155,7 +157,7 @@ func (p *peers) mustRejoin(remote raftnet.Identity) bool {
 // handleHello tells a peer whether it is still a member, and whether this member
 // belongs to an ensemble.
 func (p *peers) handleHello(from raftnet.Identity) []byte {
-	err := p.admit(from) // the stream may be older than a removal
+	err := p.admit(from) // admit runs again, because the peer may have been removed since its handshake
 	if err == nil && p.mustRejoin(from) {
 		err = fmt.Errorf("%w: %q", state.ErrNotMember, from.ID)
 	}
@@ -171,7 +173,9 @@ func (p *peers) handleHello(from raftnet.Identity) []byte {
 // but a bootstrapper that it has given up: others may have bootstrapped since.
 func (p *peers) belongs(remote raftnet.Identity) bool {
 	if len(p.node.servers()) == 0 {
-		last := p.lastHandshake(remote.ID) // the stream may be older than the ensemble
+		// This stream's handshake may be from before the peer had an ensemble,
+		// so its latest one counts too.
+		last := p.lastHandshake(remote.ID)
 		established := remote.Cluster != "" || last.Cluster != "" && last.Storage == remote.Storage
 		return established || p.hasAbandoned == nil || !p.hasAbandoned(remote.Storage)
 	}
@@ -187,7 +191,9 @@ func (p *peers) belongs(remote raftnet.Identity) bool {
 func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
 	n := p.node
 	select {
-	case <-n.life.booted: // a candidate that is rejected now would wait for a second
+	case <-n.life.booted:
+		// The request waits for the boot, because a rejected candidate would
+		// lose a whole election timeout.
 	case <-n.life.done():
 		return state.ErrUnavailable
 	}
@@ -323,7 +329,9 @@ func (p *peers) checkNoCopyRuns(ctx context.Context) error {
 		if addr == n.cfg.Advertise {
 			continue
 		}
-		_, who, _ := p.net.CallAddr(ctx, addr, kindHello, nil) // who is known even if it refuses
+		// The error is ignored, because the handshake identifies the peer even
+		// if it refuses the call.
+		_, who, _ := p.net.CallAddr(ctx, addr, kindHello, nil)
 		if who.Storage == n.store.StorageID && who.Incarnation != n.store.Incarnation {
 			err := fmt.Errorf("%q runs on it at %s, or on a copy of it: stop that one first, "+
 				"or start this one with an empty directory and an id of its own", n.cfg.ID, addr)

@@ -18,9 +18,9 @@ import (
 
 // addresses are where another history may run.
 type addresses struct {
-	given   []string // by the operator, so whatever runs there counts
+	given   []string // from the configuration or Discover, so whatever runs there counts
 	members []string
-	leftOut []string // by recoveries
+	leftOut []string // of the members that recoveries have left out
 }
 
 func (a addresses) all() []string { return slices.Concat(a.given, a.members, a.leftOut) }
@@ -29,7 +29,7 @@ func (p *peers) addresses(ctx context.Context) addresses {
 	cfg := p.node.cfg
 	a := addresses{given: slices.Clone(cfg.Join), leftOut: p.node.notes.leftOut.get()}
 	if cfg.Discover != nil {
-		found, _ := cfg.Discover(ctx) // if it fails, the other addresses remain
+		found, _ := cfg.Discover(ctx) // if Discover fails, the search uses the other addresses
 		a.given = append(a.given, found...)
 	}
 	for _, peer := range cfg.Peers {

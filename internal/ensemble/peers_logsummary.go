@@ -13,7 +13,7 @@ import (
 // know their ensemble, and where the others were.
 type logSummary struct {
 	cluster  string // "" if the log does not prove it
-	proposed string // by the first epoch
+	proposed string // the ensemble's id in the first epoch, which may not be committed
 	complete bool   // the log begins at index 1
 	members  map[string]state.Member
 }

@@ -12,7 +12,9 @@ import (
 // probe calls whichever instance is at an address.
 func (p *peers) probe(ctx context.Context, addr string) bootstrap.Probe {
 	result := p.probeOnce(ctx, addr)
-	if result.LastIndex > 1 && result.Instance.Cluster == "" { // an earlier release tells it only in a handshake
+	// An earlier release names its ensemble only in a handshake, and this
+	// stream's may be too old. So the probe dials again.
+	if result.LastIndex > 1 && result.Instance.Cluster == "" {
 		p.net.HangUp(addr)
 		if again := p.probeOnce(ctx, addr); again.Err == nil || again.Instance.Cluster != "" {
 			return again
@@ -29,7 +31,8 @@ func (p *peers) probeOnce(ctx context.Context, addr string) bootstrap.Probe {
 		return result
 	}
 	r, err := readResponse(b)
-	if result.Status, result.Err = readStatus(&r, err); result.Err != nil || r.Len() == 0 { // one with Peers
+	// An instance that uses Peers, and not Discover, sends no endorsement.
+	if result.Status, result.Err = readStatus(&r, err); result.Err != nil || r.Len() == 0 {
 		return result
 	}
 	result.Endorses = bootstrap.Endorsement{Ticket: r.String(), Addr: r.String(), MayVote: r.Bool()}

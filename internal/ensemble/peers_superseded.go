@@ -30,10 +30,14 @@ const (
 
 var errLeftBehind = errors.New(supersededEnsemble)
 
-// learnGeneration takes one of this ensemble whose recovery has succeeded.
+// learnGeneration records that a recovery of this ensemble into generation has
+// succeeded. If that has left this member behind, it stops serving and tells
+// the voters.
 func (p *peers) learnGeneration(generation uint64) {
 	n := p.node
-	// The log comes first, because a new member has a leader's term before its entries.
+	// The log is read before the generation. A new member gets a leader's term
+	// before its entries, so in the other order it could seem to have a log of
+	// an old generation.
 	if generation == 0 || n.lastIndex() == 0 || generation <= n.generation() {
 		return
 	}
@@ -48,7 +52,8 @@ func (p *peers) learnGeneration(generation uint64) {
 		n.log.Error(supersededEnsemble)
 		n.cfg.Hooks.Led()
 	}
-	for _, id := range n.voters() { // they may elect a leader before the next poll
+	// The voters are told now, because they may elect a leader before the next poll.
+	for _, id := range n.voters() {
 		if id != n.cfg.ID {
 			n.life.Spawn(func() {
 				ctx, cancel := context.WithTimeout(n.life.ctx, answerTimeout)
@@ -69,7 +74,8 @@ func (p *peers) helloRequest(generation uint64) []byte {
 // The handshake identifies the instance even if that refuses the call.
 func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _ error) {
 	var request []byte
-	hasLog := p.node.lastIndex() > 0 // first, because a member has a leader's term before its entries
+	// The log is read before the generation, for the reason given in learnGeneration.
+	hasLog := p.node.lastIndex() > 0
 	generation := p.node.generation()
 	if hasLog {
 		request = p.helloRequest(generation)
@@ -82,7 +88,7 @@ func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _
 		return who, err
 	}
 	if p.node.generation() != generation {
-		return who, nil // it has promised while the call was under way
+		return who, nil // this member has entered a new generation during the call
 	}
 	p.learnGeneration(max(generation+1, p.generationAt(ctx, addr, who)))
 	return who, err

@@ -45,7 +45,9 @@ func (p *pilot) startClock(l *leadership) bool {
 		}
 		wait.Sleep(l.ctx, retryEvery)
 	}
-	if p.node.appliedStamp() != 0 { // the time since the last write has passed, and is no jump
+	// The clock includes the time that has really passed since the last write.
+	// It would otherwise count as a jump, which ages no znode.
+	if p.node.appliedStamp() != 0 {
 		newest = max(newest, p.node.machine.Now())
 	}
 	l.clock.begin(newest)
@@ -83,7 +85,9 @@ func (p *pilot) run(l *leadership) {
 	var logDue map[Slow]time.Time
 	for pause := pollSoon; l.ctx.Err() == nil; pause = min(2*pause, pollEvery) {
 		answers, failures := p.health.poll(l.ctx)
-		if pause == pollSoon { // the search leaves out those that have answered
+		// The search begins after the first poll, so that it can leave out the
+		// members that have answered.
+		if pause == pollSoon {
 			p.node.life.Spawn(func() { p.watchHistories(l) })
 		}
 		p.raiseFormat(l, answers)
@@ -95,8 +99,9 @@ func (p *pilot) run(l *leadership) {
 	}
 }
 
-// raiseFormat goes to the newest format that all members know, observers too. It
-// does not during a change, which checks a new member against the present format.
+// raiseFormat goes to the newest format that all members know, observers too.
+// It does nothing during a change of members, which checks a new member against
+// the present format.
 func (p *pilot) raiseFormat(l *leadership, answers map[string]serverStats) {
 	l.changes.unlessRunning(func() { l.raiseFormat(p.health.commonFormat(answers, "")) })
 }
@@ -115,15 +120,15 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats) {
 	for _, s := range servers {
 		p.peers.net.Observes(s.ID, !s.Voter)
 	}
-	if n.superseded() { // each change begins with a write
+	if n.superseded() { // a member that was left behind takes no write, and each change begins with one
 		return
 	}
 	if n.cfg.Voters == 0 {
 		p.followLists(l, config, servers, answers)
 		return
 	}
-	// A new leader first checks what it has inherited. One that stops leaves
-	// changes to the next.
+	// A new leader first watches the members for a while, to check what it was
+	// told of them. A leader that is stopping leaves changes to the next.
 	if time.Since(l.began) < autopilot.StableAfter || p.health.stopping.Load() {
 		return
 	}

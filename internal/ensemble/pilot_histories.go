@@ -36,14 +36,14 @@ const (
 const twoEnsembles = "there are two ensembles: stop the members of the one to discard, " +
 	"empty their directories, and start them again"
 
-// whichToKeep warns of the obvious choice. New servers that bootstrap without the
-// old one outnumber it.
+// whichToKeep warns against simply keeping the larger ensemble. New servers
+// that bootstrap without the old one outnumber it, but lack its data.
 const whichToKeep = "each has writes that the other lacks, and the smaller one may have the data that you want, " +
 	"so back up both first"
 
 // watchHistories looks for other ensembles and generations until the leadership ends.
 func (p *pilot) watchHistories(l *leadership) {
-	outnumberedAt := time.Now() // an earlier leader may have found that just now
+	outnumberedAt := time.Now() // the last leader may have found this ensemble outnumbered just now
 	for {
 		members, sizes := p.probeEnsembles(l)
 		if l.ctx.Err() != nil {
@@ -77,7 +77,9 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	ctx, cancel := context.WithTimeout(l.ctx, 5*time.Second)
 	defer cancel()
 	cfg, at := p.node.cfg, p.peers.addresses(ctx)
-	if cfg.Discover != nil { // it finds a member that has bootstrapped anew, if that runs
+	// The members' addresses are not needed, because Discover also finds a
+	// running member that has bootstrapped anew.
+	if cfg.Discover != nil {
 		at.members = nil
 	}
 	own, seen := []string{cfg.Advertise}, map[string]bool{p.node.store.StorageID: true}
@@ -117,7 +119,9 @@ func (p *pilot) checkNotReplaced(l *leadership) {
 	if n.cfg.Transport == nil || n.applied.Load() > n.lastAtStart || !lone && n.generation() == 0 {
 		return
 	}
-	n.hadLeader.Store(true) // so another ensemble at one of the addresses does not stop it
+	// With hadLeader set, streamRefused does not stop this member if another
+	// ensemble runs at one of the addresses.
+	n.hadLeader.Store(true)
 	ctx, cancel := context.WithTimeout(l.ctx, n.cfg.Election/2)
 	defer cancel()
 	p.peers.search(ctx, p.peers.addresses(ctx).all())

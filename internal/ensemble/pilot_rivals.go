@@ -22,10 +22,10 @@ import (
 // one still calls it. So its leader calls back, and hears in the health poll who has
 // called the others (D42).
 //
-// Members of two ensembles get no further than the handshake. The text of the refusal
-// therefore says how large an ensemble is, and whether it lists the caller or another
-// member on the caller's side. Without the latter it may be unrelated, and only have had
-// a member at this address once.
+// Members of two ensembles get no further than the handshake. The text of the
+// refusal therefore says how large an ensemble is, and whether it lists the
+// caller or another member on the caller's side. An ensemble that lists none of
+// them may be unrelated, and only have had a member at this address once.
 
 const (
 	// maxRecent bounds how many other ensembles, or callers from them, are remembered.
@@ -91,7 +91,9 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 	if !errors.Is(err, state.ErrClusterMismatch) {
 		return err
 	}
-	if n.cfg.Discover == nil && Reachable(remote.Addr) { // a fleet's addresses pass from one service to the next
+	// With Discover the caller is not called back, because in a fleet an
+	// address may pass from one service to another.
+	if n.cfg.Discover == nil && Reachable(remote.Addr) {
 		p.health.strangers.add(remote.Addr)
 	}
 	if n.life.booting() || n.leader() == "" {

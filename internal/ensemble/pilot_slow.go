@@ -43,8 +43,9 @@ func (p *pilot) reportSlow(answers map[string]serverStats, failures map[string]e
 	p.health.reportSlow(append(p.findSlow(answers, trips), p.findNarrowLinks(answers)...))
 }
 
-// roundTrips returns those of a poll, without the time that busy hosts have added.
-// A member that accepts heartbeats, but answers no poll in time, has a slow link too.
+// roundTrips returns the round trips of a poll, without the time that busy
+// hosts have added. A member that accepts heartbeats, but answers no poll in
+// time, has a slow link too.
 func (p *pilot) roundTrips(answers map[string]serverStats, failures map[string]error) autopilot.Trips {
 	trips, own := autopilot.Trips{}, time.Duration(p.health.delay.Load())
 	for _, id := range p.peers.others() {
@@ -81,7 +82,9 @@ func (p *pilot) findNarrowLinks(answers map[string]serverStats) (list []Slow) {
 		s, answered := answers[id]
 		otherCause := max(s.write, p.health.writeTime()) >= slowWrite || s.delay >= autopilot.BusyDelay ||
 			!answered || s.roundTrip >= autopilot.SlowTrip
-		// Requests that time out make no laggard, so they count as nothing sent.
+		// A member whose requests time out is not among the laggards. So one
+		// whose log stands still counts as a laggard that has received no
+		// bytes.
 		lag, lags := p.node.laggards.get(id)
 		matched := p.peers.net.Matched(id)
 		stuck := !otherCause && !lags && matched < p.node.raft.LastIndex()
@@ -95,7 +98,8 @@ func (p *pilot) findNarrowLinks(answers map[string]serverStats) (list []Slow) {
 			}
 			lag.since, lags = m.still.since, true
 		})
-		// Writers wait for a quorum, so they leave its members no backlog.
+		// Writers wait for a quorum, so its members never fall far behind. For
+		// them the rate of the last request shows a narrow link.
 		bytes, sending := p.peers.net.LastAppend(id)
 		if lags && !otherCause && sending >= slowAppend && float64(bytes)/sending.Seconds() < minSendRate {
 			crawling++

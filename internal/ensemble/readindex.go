@@ -127,7 +127,7 @@ func (r *ReadIndex) awaitCurrent(ctx context.Context) bool {
 }
 
 func (r *ReadIndex) markCurrent() {
-	if !r.current.Load() { // every read loads it, so leave its cache line alone
+	if !r.current.Load() { // every read loads this flag, and a needless store would evict its cache line
 		r.current.Store(true)
 	}
 }
@@ -231,7 +231,7 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 		if id == n.cfg.ID {
 			return n.store.Term() == l.term
 		}
-		// A canceled call costs its stream, so it may outlast the round.
+		// Canceling a call closes its stream, so this one may outlast the round.
 		ctx, cancel := context.WithTimeout(l.ctx, roundTimeout+r.peers.linkAllowance(id))
 		defer cancel()
 		term, err := r.callTerm(ctx, id)
@@ -248,8 +248,9 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 	return zxid, err
 }
 
-// callLeader waits longer after a slow call. A timeout costs the stream, so on a slow link
-// each further call would have to dial, and would time out too.
+// callLeader asks the leader for the committed zxid, and waits longer after a
+// slow call. A timeout closes the stream, so on a slow link each further call
+// would have to dial, and would time out too.
 func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, min(max(roundTimeout, 3*time.Duration(r.lastCall.Load())), 3*roundTimeout))

@@ -22,15 +22,15 @@ const (
 	// answerTimeout is how long a member has to answer a call that needs no disk.
 	answerTimeout = 3 * time.Second
 
-	// promiseTime is how long a promise keeps other recoveries out. By then its own
-	// has a leader, or has given up.
+	// promiseTime is how long a promise keeps other recoveries out. By then the
+	// recovery that got the promise has a leader, or has given up.
 	promiseTime = 10 * time.Second
 
 	// recoverTimeout bounds the election of a recovery, on disks that take no time.
 	recoverTimeout = 30 * time.Second
 
-	// promisesPerElection is how much longer than the promises that election may wait
-	// for the disks.
+	// promisesPerElection extends recoverTimeout for slow disks, by that many
+	// times as long as the promises have taken.
 	promisesPerElection = 8
 )
 
@@ -66,7 +66,7 @@ func (r *Recoverer) Recover(ctx context.Context, op string, q RecoveryRequest) (
 		return plan, nil
 	}
 	code := state.CodeOf(err)
-	if code == state.ErrSystem { // of the network, or of ctx
+	if code == state.ErrSystem { // errors of the network and of ctx have no code of their own
 		code = state.ErrUnavailable
 	}
 	_, unknown := errors.AsType[unknownOutcome](err)
@@ -81,7 +81,7 @@ func (e unknownOutcome) Unwrap() error { return e.error }
 // serve lets one request at a time change something. It returns when ctx ends, but
 // promises that are under way go on.
 func (r *Recoverer) serve(ctx context.Context, q RecoveryRequest) (RecoveryPlan, error) {
-	if q.DryRun || ctx.Err() != nil { // it gets no further than the survey
+	if q.DryRun || ctx.Err() != nil { // such a request changes nothing, so it may run beside another
 		return r.route(ctx, q)
 	}
 	if r.running.Swap(true) {
@@ -222,7 +222,8 @@ func (r *Recoverer) survey(ctx context.Context) (*survey, error) {
 	brief, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	answers, errs := r.ask(brief, slices.Concat(others, former), kindSurvey, nil)
-	if err := cmp.Or(n.life.Running(""), wait.Cause(ctx)); err != nil { // so silence says nothing
+	// If the calls were cut short here, a missing answer does not mean that a member is lost.
+	if err := cmp.Or(n.life.Running(""), wait.Cause(ctx)); err != nil {
 		return nil, err
 	}
 	if err := checkStillLost(former, answers, errs); err != nil {
@@ -287,7 +288,8 @@ func checkStillLost(ids []string, answers map[string]survivor, errs map[string]e
 // carryOut returns once the new quorum has committed its configuration.
 func (r *Recoverer) carryOut(ctx context.Context, v *survey, plan RecoveryPlan) error {
 	term, began := v.nextTerm(Nonce()), time.Now()
-	// The caller's context could leave these two steps half done.
+	// The promises and the append ignore the caller's context, whose end could
+	// leave them half done.
 	if err := r.collectPromises(r.node.life.ctx, v, term); err != nil {
 		return err
 	}
@@ -322,8 +324,10 @@ func (r *Recoverer) appendEntries(v *survey, plan RecoveryPlan, term uint64) err
 		return n.generation() == generationOf(term) && index == self.index && lastTerm == self.lastTerm
 	}
 	entries := r.entries(plan, v.clock(), self.index+1, term)
-	// The lone voter of an earlier attempt goes on to new terms in vain. On a slow disk it
-	// is always storing the next one, so each try aims further ahead.
+	// If an earlier attempt has made this member the lone voter, raft keeps
+	// starting elections that it may not win. On a slow disk it is always
+	// storing the next term, and rejects an append of the present one. So each
+	// try names a term further ahead.
 	for ahead := uint64(0); ; ahead++ {
 		now := n.store.Term() + ahead
 		err := r.peers.net.Extend(n.life.ctx, unchanged, now, self.lastTerm, entries...)
@@ -422,8 +426,9 @@ func (r *Recoverer) entries(plan RecoveryPlan, clock int64, index, term uint64) 
 func (r *Recoverer) applying(recovery *state.Recovery, index uint64) {
 	n := r.node
 	n.machine.Read(func(st *state.State) {
-		// An attempt that never had a leader has left its epoch in the log. The lost
-		// writes are before the zxid that this has taken.
+		// An earlier attempt that never had a leader has left its epoch in the
+		// log, and that has taken a new zxid. The lost writes come before it,
+		// so kept stays as that attempt has set it.
 		if isElected(st.Term) || r.kept.Load() == 0 {
 			r.kept.Store(int64(st.Zxid))
 		}

@@ -76,7 +76,9 @@ func (r *Recoverer) plan(v *survey, q RecoveryRequest) (RecoveryPlan, error) {
 		Source: n.cfg.ID, Voters: v.pickVoters(cmp.Or(n.cfg.Voters, len(n.voters()))), Lost: v.silent,
 		Time: time.UnixMilli(n.newestStamp()),
 	}
-	for stamp := range n.stamps() { // after a restart the survivors have applied only their snapshots
+	// The log's stamps count too, because survivors that have restarted have
+	// applied only their snapshots.
+	for stamp := range n.stamps() {
 		if p.Zxid = stamp.Check.Zxid; p.Zxid > 0 {
 			break
 		}

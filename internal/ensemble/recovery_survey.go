@@ -57,8 +57,8 @@ type survey struct {
 	gone      []string   // silent too, and already left out by an unfinished recovery
 }
 
-// sort gives all members the same idea of who comes first. Of equal logs that is
-// one that may vote.
+// sort orders the survivors in the same way on every member: the newest log
+// first, and among equal logs one that may vote.
 func (v *survey) sort() {
 	slices.Sort(v.silent)
 	slices.SortFunc(v.survivors, func(a, b survivor) int {

@@ -47,7 +47,7 @@ func ReplayEach(
 	if err != nil {
 		return nil, 0, 0, err
 	}
-	snapshots, err := s.Snapshots.List() // the newest first; raft does the same when it starts
+	snapshots, err := s.Snapshots.List() // the newest comes first, the order in which raft tries them at a start
 	if err != nil {
 		return nil, 0, 0, err
 	}

@@ -20,7 +20,7 @@ const (
 	// warnAfter is how long a member waits for the others before it logs that.
 	warnAfter = 4 * time.Second
 
-	// quorumLostAfter is how long it has no leader before it names the way out.
+	// quorumLostAfter is how long a member has no leader before it suggests a recovery.
 	quorumLostAfter = 20 * time.Second
 )
 
@@ -34,7 +34,7 @@ type RoleTracker struct {
 	health    *health
 	elections *Elections
 
-	waitingFor    atomic.Pointer[string] // before it belongs to an ensemble; nil if it never waited
+	waitingFor    atomic.Pointer[string] // why it has no ensemble yet; nil if it never waited
 	outage        outage
 	warnedWaiting logging.Limit
 	warnedOutage  logging.Limit

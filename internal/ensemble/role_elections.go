@@ -56,7 +56,7 @@ func (e *Elections) follow(info RoleInfo) {
 	if info.Role == RoleStopped || info.Leader == e.leader {
 		return
 	}
-	if e.leader != "" { // also where another leader is known at once: there was an election
+	if e.leader != "" { // a direct change to another leader counts as a loss too, since there was an election
 		e.lose(now)
 	}
 	if e.leader = info.Leader; e.leader == "" {

@@ -13,7 +13,8 @@ import (
 // fleetPollEvery is how often an observer in a large fleet polls during an outage.
 const fleetPollEvery = 30 * time.Second
 
-// outage is what a member without a leader has found out. follow alone sets next.
+// outage is what a member without a leader has found out. Only the goroutine of
+// Ensemble.follow uses next.
 type outage struct {
 	next   time.Time                  // when it may poll the voters again
 	voters atomic.Pointer[votersPoll] // nil before the first poll
@@ -22,8 +23,8 @@ type outage struct {
 
 // votersPoll is the result of one poll of the voters.
 type votersPoll struct {
-	answered int    // this member too, if it votes
-	leader   string // whom one of them follows; "" if none does
+	answered int    // how many voters have answered, including this member if it votes
+	leader   string // a leader that one of them follows, and this member cannot reach; or ""
 }
 
 // endOutage forgets what was found out, because a leader is known.

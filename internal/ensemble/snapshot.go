@@ -34,7 +34,7 @@ type Snapshotter struct {
 	stats  *Counters
 	held   *heldSnapshots // nil if snapshots are written
 
-	latest       atomic.Pointer[SnapshotInfo] // written, or begun
+	latest       atomic.Pointer[SnapshotInfo] // the last snapshot that was written or begun
 	warnedNoRoom logging.Limit
 }
 
@@ -68,7 +68,7 @@ func (s *Snapshotter) Take() error {
 	info := *s.latest.Load()
 	info.Took, info.Err = time.Since(began), err
 	if s.held != nil {
-		// These are frequent, and the next soon makes up for one that has failed.
+		// Held snapshots are frequent, and the next soon makes up for one that has failed.
 		n.log.Debug("snapshot", "zxid", info.Zxid, "err", err)
 	} else if err == nil {
 		n.log.Info("snapshot", "zxid", info.Zxid, "bytes", info.Bytes, "took", info.Took)
@@ -180,8 +180,9 @@ func (s *Snapshotter) run() {
 		if applied := n.applied.Load(); applied > store.Covered() {
 			first = s.Take() != nil && first
 		} else if applied == store.Covered() {
-			s.trimLog()                            // a failure stops the member
-			wait.Sleep(n.life.ctx, spaceBusyEvery) // its measurement may have asked again
+			s.trimLog() // a failure stops the member
+			// trimLog may have signaled due again, and the loop must not spin.
+			wait.Sleep(n.life.ctx, spaceBusyEvery)
 		}
 	}
 }
@@ -233,7 +234,7 @@ func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
 type snapshot struct {
 	owner  *Snapshotter
 	frozen *state.Frozen
-	users  atomic.Int32          // raft, and for a held one its store and its readers
+	users  atomic.Int32          // counts raft and, for a held snapshot, its store and its readers
 	size   func() (int64, error) // of its encoding
 }
 

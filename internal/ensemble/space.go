@@ -171,8 +171,8 @@ func newDiskSpace(n *node, p *peers, reads *ReadIndex) *DiskSpace {
 	return s
 }
 
-// setWriting notes that a snapshot begins or has ended. It answers an earlier
-// request for one.
+// setWriting notes that a snapshot begins or has ended. It also drops a pending
+// request for a snapshot, which this one serves.
 func (s *DiskSpace) setWriting(is bool) {
 	s.measuring.Lock()
 	defer s.measuring.Unlock()
@@ -192,7 +192,8 @@ func (s *DiskSpace) footprint() (bytes int64) {
 // size is about how many bytes a snapshot takes.
 func (s *DiskSpace) size() int64 { return s.footprint() + s.unmeasured.Load() }
 
-// correctEstimate takes the footprint of a state, and the size of its snapshot.
+// correctEstimate records by how much a written snapshot has exceeded the
+// footprint of its state, so that size includes that.
 func (s *DiskSpace) correctEstimate(footprint, written int64) {
 	s.unmeasured.Store(max(written-footprint, 0))
 }
@@ -232,7 +233,8 @@ func (s *DiskSpace) measureVolume(size int64) (volume, bool) {
 		return volume{}, false
 	}
 	s.free.Store(u.Free)
-	// While compaction removes files the parts do not add up.
+	// While compaction removes files, the sizes are from different moments and
+	// do not add up. So the last capacity stays.
 	if !s.writing || s.capacity == 0 {
 		s.capacity = u.Free + u.Log + u.Newest + u.Older + u.Partial
 	}
@@ -307,7 +309,9 @@ func (s *DiskSpace) monitor() {
 			polled = time.Now()
 			s.poll()
 		}
-		// One more round passes on what this one brings in.
+		// The loop keeps its busy pace while a compaction is expected. After
+		// that, or after the log has grown, it runs once more, to pass on the
+		// budgets that this round collects.
 		if grew || b.soon > b.room {
 			grew = b.soon > b.room
 			continue

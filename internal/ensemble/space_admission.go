@@ -22,8 +22,8 @@ const (
 	ampleBytes  = 32 << 20
 	ampleValues = 2 * (1 + maxWriters)
 
-	// smallWrite is the largest request that is taken for a lease: a lock's
-	// znode, or the renewal of a record.
+	// smallWrite is the largest request that may still pass when space is
+	// short. It is enough for a lock's znode, or the renewal of a record.
 	smallWrite = 1 << 10
 
 	// Over the limit, small ephemerals are admitted while they add little to it,
@@ -44,7 +44,7 @@ const (
 type allowance struct {
 	budget
 	size    int64 // of the state
-	unknown bool  // the member has just started, so both may be wrong
+	unknown bool  // the member has just started, so budget and size may be wrong
 }
 
 func (a *allowance) ample(maxValue int) bool {
@@ -91,7 +91,7 @@ type admission struct {
 
 // Ample implements proposer.Gate.
 func (g *admission) Ample() bool {
-	unknown := !g.space.knowsEnough() // before the two that it vouches for
+	unknown := !g.space.knowsEnough() // this is read first, so that the budget and the size are at least as new
 	if g.left = (allowance{g.space.budget(true), g.space.size(), unknown}); !g.left.ample(g.node.cfg.MaxValueSize) {
 		return false
 	}

@@ -100,8 +100,9 @@ func (s *DiskSpace) poll() (answered []chan struct{}) {
 	return answered
 }
 
-// keepVoters forgets the budgets of all other members. A new leader also takes
-// over the limit that the last one has sent, because its voter may be restarting.
+// keepVoters forgets the budgets of the members that have no vote. A new leader
+// also takes over the limit that the last one has sent, because the voter with
+// that limit may be restarting.
 func (s *DiskSpace) keepVoters(voters []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,7 +174,9 @@ func (s *DiskSpace) handleExchange(ctx context.Context, from string, fromTheLead
 		return response(err, nil)
 	case fromTheLeader:
 		s.noteLeader(held)
-	case s.node.leading() && held.limiter == from: // a deposed leader may pass on another's limit
+	case s.node.leading() && held.limiter == from:
+		// Only a member's own budget counts. A deposed leader's poll may carry
+		// another member's limit.
 		s.noteVoter(from, held)
 		select {
 		case <-s.learned:

@@ -62,13 +62,15 @@ func (t *transferer) begin(l *leadership, id string) *transferee {
 	return next
 }
 
-// awaitLog reports whether a transferee has got enough of the log. With all of it, no
-// voter refuses it. But a hung disk or a narrow link keeps entries with the leader, and
-// what is committed has to do. If another voter has more, that one is elected next.
+// awaitLog waits for a transferee to get the log, and reports whether it has
+// enough. With the whole log, no voter refuses it. But a hung disk or a narrow
+// link may keep entries from leaving the leader, and then the committed ones
+// are enough. If another voter has more, that one is elected next.
 func (t *transferer) awaitLog(l *leadership, id string) bool {
 	n, net := t.node, t.peers.net
 	timeout := t.timeout(id)
-	if t.health.overdueWrite() >= n.cfg.Election { // only what is in flight may still arrive
+	// The leader's disk hangs, so only the entries that are already on their way can still arrive.
+	if t.health.overdueWrite() >= n.cfg.Election {
 		timeout = 2*(net.RoundTrip(id)+t.health.roster.get(id).lastAnswer().write) + slowWrite
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, min(timeout, t.timeout(id)))
@@ -89,7 +91,8 @@ func (t *transferer) awaitLog(l *leadership, id string) bool {
 func (t *transferer) admitVote(q *raft.RequestVoteRequest) error {
 	n, l := t.node, t.node.leadership.Load()
 	if l != nil && l.transfer.current.Load() != nil && t.health.overdueWrite() > 0 {
-		n.store.FlushedContext(l.ctx, n.raft.LastIndex()) // a vote would wait for this too
+		// This costs no time, because a vote would wait for the flush too.
+		n.store.FlushedContext(l.ctx, n.raft.LastIndex())
 		if _, _, term := t.peers.net.Leader(); term >= q.Term {
 			return errors.New("the election is over")
 		}
@@ -135,7 +138,7 @@ func (t *transferer) handTo(ctx context.Context, l *leadership, id string) error
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*t.timeout(id))
 	defer cancel()
-	for { // the caller's next request needs the new leader
+	for { // the call waits until the new leader is known, because the caller's next request needs it
 		info, changed := t.roles.Watch()
 		if info.Role == RoleStopped || info.Leader != "" && info.Leader != t.node.cfg.ID {
 			return nil

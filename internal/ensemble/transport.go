@@ -33,14 +33,17 @@ func newTransport(n *node, net *raftnet.Net, h *health, stats *Counters) *transp
 	}
 }
 
-var _ raft.WithPreVote = (*transport)(nil) // raft would silently do without
+var _ raft.WithPreVote = (*transport)(nil) // without this interface, raft would silently skip pre-votes
 
-// AppendEntries changes args.Entries. Raft reads from args what was sent.
+// AppendEntries sends entries to a member. It may send more or fewer than raft
+// has asked for. It then changes args.Entries, from which raft reads what was
+// sent.
 func (t *transport) AppendEntries(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
-	// A deposed leader's raft goes on sending for as long as it waits for the disk. The
-	// receiver would vote for no one else.
+	// A deposed leader's raft goes on sending for as long as it waits for the
+	// disk. Its requests are dropped, because a member that hears a leader
+	// votes for no one else.
 	if !t.node.leadsIn(args.Term) {
 		return errNotLeader
 	}
@@ -85,14 +88,17 @@ func (t *transport) batchDuringJoins(id string, args *raft.AppendEntriesRequest)
 	if n.isVoter(id) || args.PrevLogEntry+maxLag < n.raft.LastIndex() || !wait.Sleep(l.ctx, joinBatchDelay) {
 		return
 	}
-	if commit := n.raft.CommitIndex(); n.store.Term() == args.Term { // or it may be another leader's
+	// In a later term the commit index may be another leader's.
+	if commit := n.raft.CommitIndex(); n.store.Term() == args.Term {
 		args.LeaderCommitIndex = commit
 	}
 }
 
-// addEntries makes a request carry the whole of a round, once that has begun, and
-// nothing of the next. It also fills up the request of a member that is far
-// behind: that lacks thousands of entries, and most of them are small.
+// addEntries makes a request carry the whole of a round, once that has begun,
+// and nothing of the next. A round is a group of entries that the leader
+// commits together: see raftstore.Rounds. It also fills up the request of a
+// member that is far behind: that lacks thousands of entries, and most of them
+// are small.
 func (t *transport) addEntries(id string, args *raft.AppendEntriesRequest) {
 	if len(args.Entries) == 0 {
 		return
@@ -100,7 +106,7 @@ func (t *transport) addEntries(id string, args *raft.AppendEntriesRequest) {
 	released := t.node.store.Rounds.Await(args.PrevLogEntry + 1)
 	args.Entries = args.Entries[:min(uint64(len(args.Entries)), released-args.PrevLogEntry)]
 	next := args.PrevLogEntry + uint64(len(args.Entries)) + 1
-	last, _ := t.node.store.LastIndex() // raft's own is set only after a round has begun
+	last, _ := t.node.store.LastIndex() // raft updates its own last index only after a round has begun
 	last = min(last, released)
 	if next > last {
 		return
@@ -121,13 +127,14 @@ const (
 	// maxAppendSmall is how many small entries a member with a fast disk gets at once.
 	maxAppendSmall = 8 * maxAppendEntries
 
-	// bulkWrite is the time for a write from which a disk may not keep up that way.
+	// bulkWrite is the duration of a write from which a disk may not keep up
+	// with only maxAppendSmall entries in each.
 	bulkWrite = 20 * time.Millisecond
 )
 
-// appendLimits returns how much a request to a member may carry. A slow disk pays for
-// each write and not for each byte, so it gets its whole backlog. Other members get
-// less, because theirs may be due to a narrow link.
+// appendLimits returns how much a request to a member may carry. A slow disk
+// pays for each write and not for each byte, so it gets its whole backlog.
+// Other members get less, because their backlog may be due to a narrow link.
 func (t *transport) appendLimits(id string) (entries, bytes int) {
 	stats := t.health.roster.get(id).lastAnswer()
 	if stats.write < bulkWrite {
@@ -147,7 +154,7 @@ func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 	if i < 0 || n.isVoter(id) {
 		return
 	}
-	if i == 0 { // raft would call again at once
+	if i == 0 { // nothing is left to send, and without a wait raft would call again at once
 		ctx, cancel := context.WithTimeout(n.life.ctx, retryEvery)
 		defer cancel()
 		n.await(ctx, func(*state.State) bool { return !uncommitted(args.Entries[0]) })

@@ -48,7 +48,7 @@ func (ls *laggards) drop(id string) {
 	delete(ls.byID, id)
 }
 
-// reset forgets those of an earlier leadership.
+// reset forgets the laggards of an earlier leadership.
 func (ls *laggards) reset() {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -78,8 +78,8 @@ func (ls *laggards) lowest(isMember func(id string) bool) uint64 {
 	return index
 }
 
-// slowAppend is how long an AppendEntries takes at least whose receiver is behind,
-// however few entries it lacks. They may be large.
+// slowAppend is the duration of an AppendEntries from which its receiver counts
+// as behind, however few entries it lacks. Those may be large.
 const slowAppend = 500 * time.Millisecond
 
 // noteProgress records the outcome of an AppendEntries.

@@ -92,7 +92,9 @@ func (t *transport) InstallSnapshot(
 ) error {
 	deferred, ok := data.(*deferredSnapshot)
 	if !ok {
-		return errNotLeader // any more, when raft opened it
+		// Only a leader gets a deferredSnapshot. So this member no longer led
+		// when raft opened the snapshot.
+		return errNotLeader
 	}
 	freeSlot, err := t.awaitSlot(string(id), args.Term)
 	if err != nil {
@@ -109,7 +111,7 @@ func (t *transport) InstallSnapshot(
 	if err := deferred.open(args); err != nil {
 		return err
 	}
-	defer deferred.Close()                // raft would do so only after the next member has a slot
+	defer deferred.Close()                // raft would close it only after the next member has got the slot
 	if t.node.store.Term() != args.Term { // the snapshot may be another leader's
 		return errNotLeader
 	}

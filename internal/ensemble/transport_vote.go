@@ -70,7 +70,8 @@ func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64, 
 	defer func() { release() }()
 	defer awaited.Store(false)
 	for wait.Sleep(ctx, n.cfg.Election/4) && n.campaigning() && n.store.Term() == term {
-		stats, err := t.health.probe(n.life.ctx, id) // a canceled call costs its stream
+		// The probe ignores ctx, because canceling a call closes its stream.
+		stats, err := t.health.probe(n.life.ctx, id)
 		// If a quorum has responded, the vote is split, and another election can
 		// do without this voter. Then it gets only as long as this member's disk
 		// would need.

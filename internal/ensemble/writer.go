@@ -219,7 +219,9 @@ func (w *Writer) announce() {
 		recorded = !st.IsServer(self.ID) || same && known
 	})
 	switch {
-	case replaced: // the record is of its previous replica, or of the next one
+	case replaced:
+		// The state has another storage under this id, an earlier or a later
+		// replica. This member must not overwrite that record.
 	case predates(n.store.Incarnation, incarnation):
 		n.life.fail(&zkerr.Error{Op: "member", Code: state.ErrWiped, Err: errOlderCopy(self.ID)})
 	case !recorded:
@@ -227,7 +229,8 @@ func (w *Writer) announce() {
 	}
 }
 
-// configApplied tells the proposer of this member's stay in the ensemble.
+// configApplied tells the proposer the zxid at which this member joined the
+// ensemble. Each batch names it, and counts only until the member leaves.
 func (w *Writer) configApplied() {
 	var at state.Zxid
 	var listed bool
@@ -264,7 +267,8 @@ func (w *Writer) handleForward(from raftnet.Identity, data []byte) error {
 	}
 	f, err := state.ReadBatch(data)
 	limit := state.MaxEntryBytes
-	if len(f.Requests) == 1 && state.IsTxn(f.Requests[0]) { // its sender has checked the format
+	// The sender has checked that the format allows a large transaction.
+	if len(f.Requests) == 1 && state.IsTxn(f.Requests[0]) {
 		limit = state.MaxLargeEntryBytes
 	}
 	if err != nil || len(data) > limit {
@@ -294,7 +298,7 @@ var batchSeed = maphash.MakeSeed()
 // it. The caller must call that. A copy of a batch that still waits for its quorum is not
 // appended, because the log would then grow faster than a narrow link carries it.
 func (w *Writer) appendBatch(l *leadership, data []byte) (await func() error) {
-	hash := maphash.Bytes(batchSeed, data) // after a collision the batch is sent again
+	hash := maphash.Bytes(batchSeed, data) // a collision only delays a batch, because its proposer sends it again
 	if _, waits := l.appending.LoadOrStore(hash, nil); waits {
 		return func() error { return nil }
 	}

@@ -41,7 +41,7 @@ func Depart(servers []Server, d Departure, want int) Action {
 	}
 	// Voters that do not work go first, because each change needs a quorum.
 	var goFirst []func(Server) bool
-	if d.mayKeepVote(servers) { // one vote too many: take it from a member that has left
+	if d.mayKeepVote(servers) { // the ensemble has a vote too many, so a member that has left loses it
 		goFirst = append(goFirst, func(s Server) bool { return s.gone() && !s.works() })
 	}
 	if staying <= (voters-1)/2 {

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	DemoteAfter = time.Minute      // without work, a voter may lose its vote
-	StableAfter = 10 * time.Second // of work, an observer may get one
-	RemoveAfter = time.Hour        // without an answer, an observer is removed
+	DemoteAfter = time.Minute      // how long a voter must fail to work before it may lose its vote
+	StableAfter = 10 * time.Second // how long an observer must work before it may get a vote
+	RemoveAfter = time.Hour        // how long an observer must be silent before it is removed
 
 	// maxGap is the silence that does not interrupt a member's stable time. One
 	// answer may be late, or lost.
@@ -31,7 +31,7 @@ type Contact struct {
 
 	report Report
 	stable time.Time // since when it has worked; zero if it does not
-	ill    time.Time // since when it has said that it does not; zero if it does
+	ill    time.Time // since when it has reported that it is ill; zero if it is not
 }
 
 // Record notes the result of a poll, and describes the member. r is nil if it has

@@ -8,7 +8,7 @@ import "slices"
 // sorted.
 type List struct {
 	Voters, Observers []string
-	Dropped           []string // were on an earlier list of that member
+	Dropped           []string // the ids that were on an earlier list of that member, and are not on this one
 }
 
 func (l *List) equal(o *List) bool {
@@ -75,9 +75,10 @@ func Follow(servers []Server, lists map[string]*List) Action {
 	return Action{}
 }
 
-// agreed returns the list that counts, or nil. Every member on it that answers
-// has it. Those are a majority of its voters, and of the present ones, or a single
-// file that lists only its own member would outvote all others.
+// agreed returns the list that counts, or nil. Every member on that list that
+// answers must have it. Those members must be a majority of the list's voters,
+// and also of the present voters. Otherwise one member that lists only itself
+// would outvote all others.
 func agreed(servers []Server, lists map[string]*List) *List {
 	voters := count(servers, func(s Server) bool { return s.Voter })
 	var tried []*List

@@ -81,7 +81,7 @@ func (s *Survey) ends(t Trouble, c Candidate, more int, healthy map[string]bool)
 	switch t {
 	case StalledDisk:
 		return true
-	case NarrowLinks: // the voters have probed with many bytes
+	case NarrowLinks: // in this survey, only links that have carried a large probe count
 		return true
 	case SlowDisk:
 		return better && c.FasterDisk(s.Leader)
@@ -91,7 +91,8 @@ func (s *Survey) ends(t Trouble, c Candidate, more int, healthy map[string]bool)
 		return better && s.Leader.Trips.FarFromQuorum(s.Voters) && slowFactor*s.toQuorum(c) < s.toQuorum(s.Leader)
 	}
 	return more > 0 && slices.ContainsFunc(s.Lost, func(id string) bool {
-		worth := !s.Resting || healthy[id] || len(healthy) == 0 // all links may be slow
+		// If all links are slow, no voter is healthy, and then any lost member counts.
+		worth := !s.Resting || healthy[id] || len(healthy) == 0
 		return worth && slices.Contains(s.Voters, id) == (t == CutVoter) && c.serves(id) && !s.Leader.serves(id)
 	})
 }

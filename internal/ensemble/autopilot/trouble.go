@@ -26,10 +26,12 @@ const (
 
 // times says when a leader acts on each trouble.
 var times = [troubles]struct {
-	lasts             time.Duration // before the first survey
-	retry             time.Duration // after a survey that has led to nothing
-	surveys           int           // in a row must find a successor, because jitter favours any voter now and then
-	rest, longestRest time.Duration // after a transfer
+	lasts time.Duration // how long it must last before the first survey
+	retry time.Duration // the pause after a survey that has led to nothing
+	// surveys is how many in a row must find a successor, because jitter
+	// favours any voter now and then.
+	surveys           int
+	rest, longestRest time.Duration // the first and the longest rest after a transfer
 }{
 	StalledDisk: {0, time.Second, 1, 0, 0},
 	CutVoter:    {0, time.Second, 1, time.Minute, time.Hour},

@@ -21,7 +21,7 @@ func Waiting(peers []Peer) Status {
 	return Status{Members: List(peers) + waitsSuffix, Peers: List(peers)}
 }
 
-// ids returns those in Members.
+// ids returns the ids in Members.
 func (s Status) ids() []string {
 	if s.Members == "" {
 		return nil

@@ -22,13 +22,13 @@ const (
 )
 
 // Report is what an instance says to spare its caller some probes. Earlier
-// releases say nothing, and so are left nothing.
+// releases send no report, so their callers probe every address themselves.
 type Report struct {
-	// Of one that endorses itself.
+	// An instance that endorses itself sets these.
 	Covers []string // the addresses of its present round
 	Reason string   // why it waits
 
-	// Of a member of an ensemble.
+	// A member of an ensemble sets these.
 	Ensemble string // its id, which a handshake may be too old to have
 	Prevails bool   // its ensemble has met no larger one
 	Leader   string // the leader's address, or ""
@@ -44,7 +44,8 @@ type Round struct {
 	Pending []string
 
 	// Covered is what the endorsed instance has last reported. It counts while
-	// that one is silent, or all its endorsers would turn on each other at once.
+	// that one is silent, because otherwise all its endorsers would probe each
+	// other at once.
 	Covered []string
 
 	size int // of the last wave
@@ -67,9 +68,9 @@ func (r *Round) Next(probes []Probe) []string {
 		return leads
 	}
 	switch v := Observe(r.Own, probes); {
-	case len(v.Established) > 0: // there may be a second ensemble
+	case len(v.Established) > 0: // no address is left out, because there may be a second ensemble
 	case !r.Self && v.EndorsedAnswers && !v.EndorsedStands:
-		return nil // it begins again
+		return nil // the endorsed instance has stepped back, so this one chooses again
 	case !r.Self && v.EndorsedAnswers:
 		r.leaveOut(v.EndorsedReport.Covers)
 	case !r.Self:

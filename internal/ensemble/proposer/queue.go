@@ -54,7 +54,7 @@ type Proposer struct {
 	life context.Context // ends when the member stops
 
 	wake      chan struct{} // the queue has grown
-	newEpoch  chan struct{} // the batch in flight may be dead
+	newEpoch  chan struct{} // a term has begun, so the batch in flight may be lost
 	newLeader chan struct{} // a failed send is worth repeating now
 	rejoined  chan struct{} // the batch in flight was encoded anew
 	listed    chan struct{} // closed by list, once the member knows the zxid at which it joined
@@ -67,7 +67,7 @@ type Proposer struct {
 	queue    []*Call
 	bytes    int
 	room     chan struct{} // closed when the queue shrinks; nil while no caller waits
-	joined   state.Zxid    // the member's stay; see Joined
+	joined   state.Zxid    // the zxid at which the member joined; see Joined
 	number   uint64        // of the newest batch
 	acked    uint64        // all batches up to this one have their results
 	inflight *Inflight
@@ -170,7 +170,9 @@ func (p *Proposer) Abandon(c *Call, late func(state.Outcome, error)) bool {
 		return false
 	default:
 	}
-	if p.closed != nil || !c.batched { // the gate is rejecting one that is in no batch
+	// A call that is neither queued nor in a batch is being rejected by the
+	// gate, so its result is about to come.
+	if p.closed != nil || !c.batched {
 		return false
 	}
 	if late != nil {
@@ -262,7 +264,7 @@ func (p *Proposer) pack(admittedOnly bool) *Inflight {
 
 // Applied gives the calls of a batch their outcomes, from index first on. The
 // state machine calls it in order, and sets last with the final part. gone has
-// the ephemerals of ended sessions, by the index of the request that ended each.
+// the Gone of each call, by the index of its request.
 func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, gone map[int][]string, last bool) {
 	p.mu.Lock()
 	b := p.inflight

@@ -32,8 +32,9 @@ func Patience(size int) time.Duration {
 
 // Run proposes batches until the member stops.
 func (p *Proposer) Run() {
-	// A call that ends a pause and one that has waited behind a batch come from
-	// different patterns of writes, so what holds for one says little of the other.
+	// A Pairing learns whether a lone call should wait for a second one. A call
+	// that ends a pause and one that has waited behind a batch come from
+	// different patterns of writes, so each kind has its own.
 	var afterPause, afterBatch wait.Pairing
 	for p.awaitQueued(1, nil) {
 		pairing := &afterPause
@@ -103,12 +104,12 @@ func (p *Proposer) drive(b *Inflight) bool {
 		term, sent := p.cfg.Term(), make(chan error, 1)
 		p.cfg.Go(func() {
 			select {
-			case <-b.done: // by another copy, while this goroutine waited to run
+			case <-b.done: // another copy was applied while this goroutine waited to run
 			default:
 				sent <- p.cfg.Send(p.sending(b))
 			}
 		})
-		timer := time.NewTimer(Patience(len(b.calls[0].Raw))) // a large call is alone
+		timer := time.NewTimer(Patience(len(b.calls[0].Raw))) // a large call is always alone in its batch
 		backingOff, leaderChanged := false, false
 		for waiting := true; waiting; {
 			select {
@@ -120,7 +121,7 @@ func (p *Proposer) drive(b *Inflight) bool {
 				backingOff = err != nil
 				if backingOff {
 					timer.Reset(wait.Backoff(attempt))
-					waiting = !leaderChanged // the refusal may be older than the change
+					waiting = !leaderChanged // the refusal may be the old leader's, so the new one is tried at once
 				}
 			case <-p.newEpoch: // the signal may be left over from the batch before
 				waiting = term >= p.epochTerm.Load()

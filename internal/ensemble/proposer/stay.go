@@ -9,9 +9,10 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// The state forgets members that have left, and with them which of their batches
-// it has applied. So a batch names the member's stay in the ensemble, and counts
-// only during that stay. No batch is sent before the member knows of one.
+// The state forgets members that have left, and with them which of their
+// batches it has applied. So a batch names the member's stay in the ensemble,
+// by the zxid at which it joined, and counts only during that stay. No batch is
+// sent before the member knows of one.
 
 var errForgotten = fmt.Errorf("%w: the ensemble had forgotten this member, and the outcome with it",
 	state.ErrUnavailable)

@@ -132,7 +132,8 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		}
 		return preferContextError(ctx, err)
 	}
-	// Zero, or the time of a write during this call. s.Now may be ahead of it.
+	// timestamp is the time of a write during this call, or zero before one. It
+	// is preferred to s.Now, which may be ahead of the ensemble's time.
 	var timestamp time.Time
 	for current := false; ; {
 		now := timestamp
@@ -213,7 +214,8 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 	if err != nil && !noNode(err) {
 		return nil, err
 	}
-	p.steps = []zk.Op{zk.OpCheckChildren(dir, zk.LessEq, len(names))} // no kazoo contender has arrived
+	// This guard fails if a kazoo contender arrives before the write.
+	p.steps = []zk.Op{zk.OpCheckChildren(dir, zk.LessEq, len(names))}
 	for _, name := range names {
 		if path := zkpath.Join(dir, name); path != p.path {
 			st, _, err := s.Exists(ctx, path)
@@ -222,7 +224,8 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 			}
 			// A contender without a session would block the slot permanently.
 			p.busy = p.busy || layout.Lock.Contends(name) && st.EphemeralOwner != 0
-			p.steps = append(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid))) // none took its place
+			// The count alone would miss a contender that takes this one's place.
+			p.steps = append(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid)))
 		}
 	}
 	data, st, err := s.Get(ctx, p.path)
@@ -268,7 +271,8 @@ func clearExtensionOps(ctx context.Context, s *zk.Session, holder string) ([]zk.
 // resumes from that timestamp. Now is then ahead by the length of the election,
 // and would end another holder's lease early.
 func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) {
-	results, err := s.Txn(ctx, append(p.steps, countDeliveryOps(p.path)...)...) // for the Ctime of its child
+	// These operations create and delete a child, whose Ctime is the answer.
+	results, err := s.Txn(ctx, append(p.steps, countDeliveryOps(p.path)...)...)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -332,7 +336,8 @@ func (t *TimedLease) renewalOps(p *slot, data []byte, left time.Duration) []zk.O
 	steps := slices.Concat(p.steps, p.clear)
 	if covered := t.current.covered; covered != 0 && t.For > covered {
 		extension := zk.OpCreate(zkpath.Join(p.path, leaseExtension), nil, zk.Persistent)
-		// It hardly lingers, because kazoo cannot take a lease that has a child.
+		// The extension outlasts the lease by only a second, because kazoo
+		// cannot take a lease that has a child.
 		steps = append(steps, extension.WithTTL(min(left, longestTTL)+time.Second))
 	}
 	return append(steps, zk.OpSet(p.path, data, zk.AnyVersion))

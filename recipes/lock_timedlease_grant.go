@@ -69,7 +69,7 @@ func (t *TimedLease) newTimedGrant(
 		}
 		return g, nil
 	}
-	r.free() // in the background
+	r.free() // this releases the lease in the background
 	return nil, uncertain(c.path, err)
 }
 
@@ -126,7 +126,7 @@ func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.Can
 				return nil
 			}
 			g.shorten(s, st.Mzxid, end)
-			switch ev := <-changed; ev.Type { // closed at the latest with ctx
+			switch ev := <-changed; ev.Type { // the channel is closed when ctx ends, so this cannot hang
 			case zk.EventDeleted:
 				lose(zk.ErrNoNode)
 				return nil

@@ -43,7 +43,9 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 // would offer the job to one worker each time, so to about a dozen in an hour.
 func (a *attempt[T]) passOn(ctx context.Context) bool {
 	m, s := a.m, a.m.Session()
-	// Refunds must not make a job that has only waited long look overdue.
+	// Passing a job on adds a refund, and postponement goes by the lower of its
+	// refunds and its age. So an old job with few refunds is not passed on, or
+	// it would soon seem to have had its hour.
 	if !m.chosen || s.Now().Sub(m.stored.Stat.Ctime) > m.postponementByRefunds() {
 		return false
 	}
@@ -52,10 +54,11 @@ func (a *attempt[T]) passOn(ctx context.Context) bool {
 		return false
 	}
 	if !a.prefetcher.idle() { // The loop has other jobs to go on with.
-		a.prefetcher.rest() // The next run would get this one again.
+		a.prefetcher.rest() // Otherwise the next batch would claim this job again.
 		return a.release(0, true) == nil
 	}
-	// The claim cannot choose the job that its own transaction releases.
+	// One transaction releases the job and asks for the next. Its claim cannot
+	// choose the job that it releases, so another worker gets that one.
 	err = withTimeout(s.Timeout(), func(ctx context.Context) (err error) {
 		a.ticket, err = m.finish(ctx, m.stored.refundOps(), true)
 		return err

@@ -101,7 +101,8 @@ func (t *timeline) skip(from, to int64) {
 	}
 	if t.gaps = append(t.gaps, gap{from, to - from}); len(t.gaps) > gapsKept {
 		both := gap{t.gaps[1].from, t.gaps[0].by + t.gaps[1].by}
-		t.gaps = append([]gap{both}, t.gaps[2:]...) // copies of the timeline have the others
+		// This builds a new slice, because copies of the timeline still read the old one.
+		t.gaps = append([]gap{both}, t.gaps[2:]...)
 	}
 }
 

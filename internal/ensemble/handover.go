@@ -50,13 +50,15 @@ type handover struct {
 
 // run watches over a leadership from its election to its end.
 func (h *handover) run(l *leadership) {
-	// A successor rests too, so that a flapping link does not pass leadership round.
+	// A leader that was surveyed just before its election has probably been
+	// handed the leadership. It begins with a rest, a time in which it puts up
+	// with bad links, so that a flapping link does not pass leadership round.
 	if at := h.surveyed.Swap(nil); at != nil && time.Since(*at) < takeOverWithin {
 		h.rests.Begin(time.Now(), autopilot.SlowLinks)
 	}
 	var pace autopilot.Pace
 	var lost []string
-	var best autopilot.Trips // the leader's, in the surveys that confirm each other
+	var best autopilot.Trips // the leader's shortest round trips, over the surveys that confirm each other
 	for wait.Sleep(l.ctx, min(h.node.cfg.Heartbeat, time.Second)/4) {
 		known := lost
 		lost = h.lostMembers(l)
@@ -91,7 +93,8 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 		n.log.Warn(handoverWarnings[t], "write", s.Leader.Write, "to", id,
 			"delay", s.Leader.Delay, "round trip", trip, "unreached", h.health.roster.cut())
 		err := h.transfers.handTo(n.life.ctx, l, id)
-		if err == nil || t == autopilot.CutVoter || t == autopilot.CutObserver { // a failure stops writes too
+		// For a cut link, a failed transfer begins a rest too, because each attempt stops writes.
+		if err == nil || t == autopilot.CutVoter || t == autopilot.CutObserver {
 			h.rests.Begin(time.Now(), t)
 		}
 		if err == nil {
@@ -100,7 +103,8 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 		n.log.Warn("leadership transfer failed", "to", id, "err", err)
 		break
 	}
-	// A stalled leader that the others cannot replace stays, and renews their leases.
+	// A leader with a stalled disk resigns if the others can elect one without
+	// it. Otherwise it stays, and renews their leases.
 	if due[0] == autopilot.StalledDisk && s.Replaceable() {
 		n.resign(l.term)
 	}
@@ -112,7 +116,7 @@ func (h *handover) waitsOut(t autopilot.Trouble) bool {
 	return t != autopilot.CutVoter && h.rests.Resting(time.Now(), t)
 }
 
-// troubles returns those that are worth a survey, judging by the last polls.
+// troubles returns the leader's troubles that are worth a survey, judging by the last polls.
 func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trouble) {
 	note := func(t autopilot.Trouble, present bool) {
 		if present {
@@ -129,7 +133,9 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 	}
 	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))
 	note(autopilot.NarrowLinks, l.commitLag() >= narrowAfter && own.Write < slowWrite)
-	list = slices.DeleteFunc(list, h.waitsOut) // a cut link is surveyed even so, because operators need to know
+	// A rest hides only the troubles above. A cut link is surveyed even then,
+	// because operators need to know of it.
+	list = slices.DeleteFunc(list, h.waitsOut)
 	observers := len(without(lost, voters))
 	note(autopilot.StalledDisk, h.health.diskStalled())
 	note(autopilot.CutVoter, observers < len(lost))
@@ -145,8 +151,9 @@ func (h *handover) own() autopilot.Candidate {
 	}
 }
 
-// lostMembers returns those that accept no heartbeats, or too few, the
-// latest first. During a rest a silence has to last longer than a flapping link's.
+// lostMembers returns the members that accept no heartbeats, or too few, the
+// most recently heard first. During a rest a silence has to last longer than a
+// flapping link's.
 func (h *handover) lostMembers(l *leadership) []string {
 	net, beat := h.peers.net, h.node.cfg.Heartbeat
 	if time.Since(l.began) < 2*beat {

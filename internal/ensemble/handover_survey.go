@@ -27,7 +27,7 @@ type question struct {
 // reach is a voter's answer to a survey.
 type reach struct {
 	trips   autopilot.Trips // nil if the voter is of a release that cannot tell
-	stalled []string        // among those that it reaches
+	stalled []string        // the members that it reaches whose disks are stalled
 	tardy   bool            // its disk has not taken a write in time
 	stats   serverStats
 }
@@ -46,12 +46,13 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	onlyCuts := due[0] >= autopilot.CutVoter && due[len(due)-1] <= autopilot.CutObserver
 	if onlyCuts && len(members) > largeFleet && len(reachedBy(ask(without(lost, skipped)))) == 0 {
 		h.noteCut(lost, nil)
-		return s // they are down, so the voters need not dial the whole fleet
+		return s // no voter reaches the lost members, so they are down, and a full survey is not needed
 	}
 	began := time.Now()
 	reaches := ask(members)
 
-	// The leader tries those that it misses last, because a partition or a pause may just have ended.
+	// The leader now probes the members that it misses and others reach. It
+	// does so last, because a partition or a pause may just have ended.
 	suspects := slices.DeleteFunc(reachedBy(reaches), h.serves)
 	back, cut := gather(suspects, func(id string) (serverStats, error) {
 		return h.health.probeWithin(l.ctx, id, max(pollTimeout-time.Since(began), pollTimeout/4))
@@ -128,7 +129,8 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach) {
 	}
 }
 
-// askVoters waits for far voters only if there are no others.
+// askVoters puts q to the voters that the leader hears. It leaves out the far
+// ones, which would delay the survey, unless there are no others.
 func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 	voters := slices.DeleteFunc(h.heardVoters(), h.isFar)
 	if len(voters) == 0 {
@@ -186,7 +188,7 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	go func() { measured <- h.measure(ctx, members, q.wide) }()
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
 	answers, own := <-measured, h.health.own()
-	if write >= slowWrite { // the median of an idle disk is old
+	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}
 
@@ -205,7 +207,8 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 func (h *handover) measure(ctx context.Context, members []string, wide bool) map[string]serverStats {
 	answers, _ := gather(members, func(id string) (serverStats, error) {
 		stats, err := h.health.probeWithin(ctx, id, pollTimeout)
-		if err == nil && stats.roundTrip < pollTimeout/2 { // a probe that times out costs its stream
+		// The second probe is made only if it has time, because a timeout closes the stream.
+		if err == nil && stats.roundTrip < pollTimeout/2 {
 			if again, err := h.health.probeWithin(ctx, id, pollTimeout-stats.roundTrip); err == nil {
 				stats.roundTrip = min(stats.roundTrip, again.roundTrip)
 			}
@@ -213,7 +216,8 @@ func (h *handover) measure(ctx context.Context, members []string, wide bool) map
 		if err == nil && wide && h.node.isVoter(id) {
 			ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 			defer cancel()
-			_, err = h.peers.call(ctx, id, kindStatus, make([]byte, wideProbe)) // it ignores the bytes
+			// The receiver ignores the bytes, which only test what the link carries.
+			_, err = h.peers.call(ctx, id, kindStatus, make([]byte, wideProbe))
 		}
 		return stats, err
 	})

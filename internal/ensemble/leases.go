@@ -53,8 +53,9 @@ func (s *Leases) Withheld() error {
 // shortLag is a lag that no session minds.
 const shortLag = time.Second
 
-// Lag returns for how long this member has left a committed write unapplied, or 0 if
-// that is short. It first asks the leader, which may let it off.
+// Lag returns for how long this member has left a committed write unapplied, or
+// 0 if that is short. It first asks the leader, which excuses the lag while the
+// ensemble cannot commit: see due.
 func (s *Leases) Lag(ctx context.Context) time.Duration {
 	if s.node.lag() < shortLag {
 		return 0
@@ -97,14 +98,18 @@ func (s *Leases) submit(ctx context.Context, op string, q *state.Request) (state
 		}
 		sent := s.node.now()
 		out, err := s.writes.Request(ctx, op, q)
-		if err == nil { // so a new session can read with Fresh, even if no barrier has succeeded yet
+		// The applied write proves that this member was current. So a new
+		// session can read with Fresh, even if no barrier has succeeded yet.
+		if err == nil {
 			s.reads.recordCurrentAt(sent)
 		}
 		draining, now := false, s.node.machine.Now()
 		s.node.machine.Read(func(st *state.State) { draining = st.Draining(now) != "" })
 		switch {
-		case opens && out.Code == state.ErrUnavailable: // a restore came first
-		case opens && err == nil && draining: // which may not know of this session
+		case opens && out.Code == state.ErrUnavailable: // a restore came first, so the loop waits for it
+		case opens && err == nil && draining:
+			// A restore is ending all sessions, and may have missed this one.
+			// So it is closed, and the loop opens another.
 			s.writes.post(&state.Request{Kind: state.ReqClose, Session: out.ID, AttachZxid: out.Zxid})
 		default:
 			return out, sent.mono, err
@@ -142,7 +147,8 @@ func (s *Leases) awaitBegin(ctx context.Context, op string, opens bool) error {
 	for {
 		var why error
 		now := n.machine.Now()
-		round, cancel := context.WithTimeout(ctx, lease.Tick) // not every reason ends with a change of the state
+		// The wait is short, because Withheld can change without a change of the state.
+		round, cancel := context.WithTimeout(ctx, lease.Tick)
 		n.await(round, func(st *state.State) bool {
 			why = s.obstacle(st, now, opens)
 			return why == nil
@@ -166,7 +172,8 @@ func (s *Leases) Release(id state.SessionID, attachZxid state.Zxid) {
 	q := &state.Request{Kind: state.ReqRelease, Session: id, AttachZxid: attachZxid}
 	c := NewCall(state.AppendRequest(nil, q))
 	c.After = func(out state.Outcome, _ error) { s.node.cfg.Hooks.Swept(q, c.Gone, out) }
-	s.node.life.Spawn(func() { s.writes.Enqueue(s.node.life.ctx, c, true) }) // the caller may hold the state's lock
+	// Enqueue runs on another goroutine, because the caller may hold the state's lock.
+	s.node.life.Spawn(func() { s.writes.Enqueue(s.node.life.ctx, c, true) })
 }
 
 // Heartbeat asks the leader to renew sessions, and returns those that it rejects.
@@ -237,7 +244,9 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 			return s.peers.call(ctx, id, kind, body)
 		}
 	} else if l := s.node.leadership.Load(); l != nil {
-		s.node.owe(0) // a recovery may have lost what it was told of
+		// A leader has no backlog. A recovery may have lost the writes that an
+		// earlier leader told it of.
+		s.node.owe(0)
 		return s.acknowledge(ctx, l, ids)
 	}
 	err = s.roles.whileSameLeader(ctx, func(ctx context.Context) error {
@@ -301,7 +310,9 @@ func (s *Leases) acknowledge(ctx context.Context, l *leadership, ids []state.Ses
 		err = errNotLeader
 	}
 	if err == nil && len(ids) > 0 {
-		s.node.machine.Read(renew) // the sender may have applied a new session before the leader
+		// The rejected sessions get a second try, because the sender may have
+		// applied a new session before the leader did.
+		s.node.machine.Read(renew)
 	}
 	return ids, err
 }

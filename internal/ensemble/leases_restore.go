@@ -47,9 +47,10 @@ func (s *Leases) Restore(ctx context.Context, parts [][]byte) error {
 	}
 	e := zkerr.Error{Op: "restore", Code: state.CodeOf(err), Err: zkerr.UnlessCode(err)}
 	if cause, ok := errors.AsType[*zkerr.Error](err); ok {
-		e.MaybeApplied, e.Err = cause.MaybeApplied && committing, cause.Err // parts alone change nothing
+		// Only the last request can have changed the tree. The parts before it change nothing.
+		e.MaybeApplied, e.Err = cause.MaybeApplied && committing, cause.Err
 	}
-	if e.Code == state.ErrNoSpace { // the refusal knows only the tree that would be replaced
+	if e.Code == state.ErrNoSpace { // the error has only the size of the present tree, so this adds the backup's
 		e.Err = fmt.Errorf("the znodes to restore take %d bytes; %w", size, cmp.Or[error](e.Err, e.Code))
 	}
 	if !e.MaybeApplied {

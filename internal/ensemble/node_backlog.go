@@ -16,16 +16,16 @@ const MaxLag = 5 * time.Second
 // ErrBehind is why a member that lags by more serves no client.
 var ErrBehind = errors.New("this member is behind: it does not apply what is committed")
 
-// backlog is the oldest write that a leader has told this member of, unless that is
-// applied. The zero value has none.
+// backlog is the oldest write that a leader has reported as committed, and that
+// this member has not applied. The zero value has none.
 type backlog struct {
 	mu    sync.Mutex // guards the fields below
 	zxid  state.Zxid
 	since time.Time
 }
 
-// owe notes that this member has to apply the writes up to a zxid. A lower zxid than
-// before lets it off the rest.
+// owe notes that this member has to apply the writes up to a zxid. A zxid below
+// the noted one replaces that, so 0 clears the backlog.
 func (n *node) owe(zxid state.Zxid) {
 	b, applied := &n.backlog, n.zxid()
 	b.mu.Lock()

@@ -16,7 +16,7 @@ type usage struct {
 	recv, send int64      // frames received and sent
 	latency    latency
 	heard      time.Time // when a request arrived last
-	// The opcode of the last reply, which the fields below describe too; 0 before the first.
+	// last is the opcode of the last reply, which the fields below describe too; 0 before the first.
 	last zkproto.Opcode
 	xid  int64   // -1 before the first
 	zxid zk.Zxid // -1 before the first

@@ -61,7 +61,7 @@ type counters struct {
 	handshakes                                                     atomic.Int64 // TLS handshakes under way
 	bytesIn, bytesOut, eventBytes                                  atomic.Int64
 	reads, updates                                                 zk.Recorder[time.Duration]
-	// Answered requests, indexed by slot(opcode).
+	// requests counts the answered requests, at the index slot(opcode).
 	requests   [128]atomic.Int64
 	namespaces namespaces
 

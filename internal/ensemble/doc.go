@@ -38,6 +38,7 @@
 // of a member on it. A generation lasts from one recovery of the quorum to the
 // next. A stream is a connection between two members. A narrow link is one that
 // carries too few bytes a second.
+//
 // A member calls [New], opens its store, and calls Start. From then on the
 // exported methods are safe for concurrent use. Not every error is a
 // [zkerr.Error]: use [state.CodeOf] to get its code. [Replay] reads a store

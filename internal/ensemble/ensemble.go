@@ -161,7 +161,7 @@ func (e *Ensemble) connect() {
 
 		Stalled: n.store.Failed, Writing: func() bool { return n.store.Writing() > 0 }, Electing: n.timer.waitsForDisk,
 		Stored: n.store.Stored, Flushed: n.store.FlushedContext,
-		// N.raft is set by the time of this call, because admitRaft waits for the boot.
+		// n.raft is set by the time of this call, because admitRaft waits for the boot.
 		Applied: func() uint64 { return n.raft.AppliedIndex() },
 	})
 }

@@ -199,8 +199,8 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 		}
 	}()
 	update := func(v *zk.View) error {
-		// Events since then may be older or newer than v, so this read and the
-		// next both cover them.
+		// The events that have come since todo was taken may be older or newer
+		// than v. So this read and the next both cover them.
 		w.locked(func() { todo.Add(&w.todo) })
 		if err := m.refresh(src.Session, v, src.Dir, &todo); err != nil {
 			return err
@@ -241,7 +241,8 @@ func (m *Mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *Backlog) e
 			children--
 		}
 	})
-	// No event reports the deletion of a child whose ACL has locked us out.
+	// No event reports the deletion of a child whose ACL has locked us out. So
+	// everything is read again if the number of hidden children has changed.
 	hidden := root.Stat.NumChildren - children
 	if !todo.Whole && (hidden != m.hidden || !found) {
 		todo.Whole = true

@@ -393,3 +393,110 @@ func TestPropagationTimesOnlyNewEntries(t *testing.T) {
 		t.Errorf("got %+v, want one sample of 250ms", s)
 	}
 }
+
+// An entry of a newer format, a damaged entry, or a panic stops the member with
+// a reason. The host process survives (section 4 of docs/internals/spec/reliability.md).
+func TestBadEntryStopsOnlyTheMember(t *testing.T) {
+	good := func(m *member, change func(*state.Stamp)) []byte {
+		s := m.leadership.Load().stamp()
+		change(&s)
+		return state.AppendStamp(nil, s)
+	}
+	asIs := func(*state.Stamp) {}
+	batchOf := func(m *member, raws ...[]byte) []byte {
+		return state.AppendBatch(nil, &state.Batch{Origin: m.cfg.ID, Incarnation: m.store.Incarnation, Number: m.plainMachine.st.Origin(m.cfg.ID).Last + 1, Requests: raws})
+	}
+	for name, c := range map[string]struct {
+		entry func(m *member) raft.Log
+		code  state.Code
+		says  string
+	}{
+		"newer batch": {func(m *member) raft.Log {
+			return raft.Log{Data: []byte{batchByte, state.NewestFormat + 1}, Extensions: good(m, asIs)}
+		}, state.ErrUnimplemented, "newer release"},
+		"newer epoch": {func(m *member) raft.Log {
+			return raft.Log{Data: []byte{state.CommandEpoch, state.NewestFormat + 1}, Extensions: good(m, asIs)}
+		}, state.ErrUnimplemented, "newer release"},
+		"newer kind of command": {func(m *member) raft.Log {
+			return raft.Log{Data: []byte{77, state.NewestFormat}, Extensions: good(m, asIs)}
+		}, state.ErrUnimplemented, "newer release"},
+		"newer stamp": {func(m *member) raft.Log {
+			return raft.Log{Data: batchOf(m), Extensions: []byte{state.NewestFormat + 1}}
+		}, state.ErrUnimplemented, "newer release"},
+		"newer feature": {func(m *member) raft.Log {
+			return raft.Log{Data: batchOf(m), Extensions: good(m, func(s *state.Stamp) { s.Format++ })}
+		}, state.ErrUnimplemented, "newer release"},
+		"damaged batch": {func(m *member) raft.Log {
+			return raft.Log{Data: batchOf(m, []byte{1, 2, 3})[:9], Extensions: good(m, asIs)}
+		}, state.ErrSystem, "entry"},
+		"panic": {func(m *member) raft.Log {
+			if err := m.write(t.Context(), "/gone"); err != nil {
+				t.Error(err)
+			}
+			m.plainMachine.change(func() { *m.plainMachine.st.Find("/") = *state.Named("/") }) // the parent forgets its children
+			raw := state.AppendRequest(nil, request(state.Op{Kind: state.Delete, Path: "/gone", Version: -1}))
+			return raft.Log{Data: batchOf(m, raw), Extensions: good(m, asIs)}
+		}, state.ErrSystem, "state.go"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := alone(t, Config{})
+			if err := m.write(t.Context(), "/before"); err != nil {
+				t.Fatal(err)
+			}
+			l := c.entry(m)
+			before := m.zxid()
+			m.raft.ApplyLog(l, time.Second)
+			select {
+			case <-m.done:
+			case <-time.After(20 * time.Second):
+				t.Fatal("it does not stop")
+			}
+			err := m.Life.Failure()
+			if state.CodeOf(err) != c.code || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), "entry ") {
+				t.Errorf("it stopped because of %.300v, want %v with %q and the entry", err, c.code, c.says)
+			}
+			if n := m.stats.Faults.Load(); n != 1 { // OP-20
+				t.Errorf("%d faults, want 1", n)
+			}
+			e, ok := errors.AsType[*zkerr.Error](m.write(t.Context(), "/late"))
+			if !ok || e.MaybeApplied || !errors.Is(e, c.code) {
+				t.Errorf("a later call: %.200v; want %v, certainly not applied", e, c.code)
+			}
+			if name != "panic" && m.zxid() != before {
+				t.Errorf("it advanced from %v to %v", before, m.zxid())
+			}
+		})
+	}
+}
+
+// An undecodable request in a valid batch does no harm. It gets a zxid and a
+// code, like the other requests (D9).
+func TestUndecodableRequestFailsAlone(t *testing.T) {
+	m := alone(t, Config{})
+	before := m.zxid()
+	var codes []state.Code
+	done := make(chan struct{})
+	for i, raw := range [][]byte{{}, {99}, {byte(state.ReqTxn), 0, 0, 1}, state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: 12345})} {
+		c := NewCall(raw)
+		c.After = func(out state.Outcome, err error) {
+			if err != nil {
+				t.Error(err)
+			}
+			codes = append(codes, out.Code)
+			if i == 3 {
+				close(done)
+			}
+		}
+		if err := m.Writes.Enqueue(t.Context(), c, true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	<-done
+	want := fmt.Sprint([]state.Code{state.ErrMarshalling, state.ErrMarshalling, state.ErrMarshalling, state.ErrSessionExpired})
+	if fmt.Sprint(codes) != want || m.zxid() != before+4 {
+		t.Errorf("codes %v, %d zxids; want %s and 4", codes, m.zxid()-before, want)
+	}
+	if err := m.write(t.Context(), "/fine"); err != nil {
+		t.Error(err)
+	}
+}

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
@@ -540,6 +540,46 @@ func TestInstancesWaitForAnEnsembleThatIsNoLongerDiscovered(t *testing.T) {
 		synctest.Wait()
 		if err := instance("x").write(ctx, "/new"); err != nil {
 			t.Errorf("with an empty directory: got %v, want a new ensemble", err)
+		}
+	})
+}
+
+// An observer that was away finds the ensemble, although all members that it
+// knew have left.
+func TestRejoinsThroughSeeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour)
+		defer cancel()
+		network := memnet.New(1)
+		first := alone(t, Config{ID: "first", Transport: network.Host("first")})
+		o := open(t, plan{Config: Config{ID: "o", Join: []string{"first", "next"}, NonVoter: true, Transport: network.Host("o")}})
+		if err := o.write(ctx, "/before"); err != nil {
+			t.Fatal(err)
+		}
+		network.Isolate("o")
+		err := first.pilot.changes.forget(ctx, first.leadership.Load(), "o")
+		next := open(t, plan{Config: Config{ID: "next", Join: []string{"first"}, Transport: network.Host("next")}})
+		time.Sleep(autopilot.StableAfter)
+		if err := errors.Join(err, next.Membership.Remove(ctx, "op", "first")); err != nil {
+			t.Fatal(err)
+		}
+		<-first.done
+		network.Heal()
+		ctx, cancel = context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		if err := o.write(ctx, "/after"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestOversizedPeersStopBootstrap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		peers := []Peer{{ID: "a", Addr: "a", Voter: true}, {ID: strings.Repeat("b", 256), Addr: "b"}}
+		m := open(t, plan{Config: Config{ID: "a", Peers: peers, Transport: memnet.New(1).Host("a")}})
+		time.Sleep(time.Minute)
+		if err := m.Life.Failure(); state.CodeOf(err) != state.ErrTooLarge {
+			t.Error(err)
 		}
 	})
 }

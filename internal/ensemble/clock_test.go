@@ -109,3 +109,27 @@ func TestFirstTimestampIsMedianClock(t *testing.T) {
 		}
 	}, func(p *plan) { p.Now = func() time.Time { return time.Now().Add(off[p.ID]) } })
 }
+
+// Timestamps follow the median of the voters' clocks under any leader, and
+// never go back (D19).
+func TestTimestampsFollowMedianClock(t *testing.T) {
+	off := map[string]time.Duration{"a": 24 * time.Hour, "b": time.Minute, "c": 0}
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
+		last := int64(0)
+		for _, to := range []string{"a", "b", "c", "a"} {
+			if err := b.Membership.Transfer(ctx, "op", to); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(3 * pollEvery)
+			if err := b.write(ctx, "/x-"); err != nil {
+				t.Fatal(err)
+			}
+			b.plainMachine.Read(func(st *state.State) {
+				if ahead := st.Now - time.Now().UnixMilli(); st.Now < last || ahead > 62_000 {
+					t.Errorf("%s leads, and time is %d ms ahead; it was %d and is %d; want it not to go back, and at most 62000 ms ahead", to, ahead, last, st.Now)
+				}
+				last = st.Now
+			})
+		}
+	}, func(p *plan) { p.Now = func() time.Time { return time.Now().Add(off[p.ID]) } })
+}

@@ -604,3 +604,70 @@ func TestAbortedBootstrapDiscardsLog(t *testing.T) {
 		}
 	})
 }
+
+func TestDiscoveryForgetsCallers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &discovery{callers: map[string]time.Time{}}
+		d.appendEndorsement(nil, "pod-1")
+		time.Sleep(callerTTL + 1)
+		d.appendEndorsement(nil, "pod-2")
+		if len(d.callers) != 1 {
+			t.Errorf("got %v, want one caller", d.callers)
+		}
+	})
+}
+
+// The bootstrapper discovers no member of the ensemble, and only one of its
+// endorsers does. That is enough (P1).
+func TestOneInstanceLeadsAFleetToTheEnsemble(t *testing.T) {
+	for seed := range uint64(4) {
+		synctest.Test(t, func(t *testing.T) {
+			network, all := memnet.New(seed), names(10)
+			network.Latency(time.Millisecond, 5*time.Millisecond)
+			var members []*member
+			for _, id := range []string{"a", "b", "c"} {
+				members = append(members, openDiscovering(t, network, id, new(lines), discovers("a", "b", "c")))
+			}
+			requireOneEnsemble(t, members...)
+			for _, id := range all[:9] {
+				members = append(members, openDiscovering(t, network, id, new(lines), discovers(all...)))
+			}
+			time.Sleep(time.Second)
+			last := openDiscovering(t, network, all[9], new(lines), discovers(append(names(10), "c")...))
+			requireOneEnsemble(t, append(members, last)...)
+		})
+	}
+}
+
+// The members of a fleet find each other when all come back on new addresses. So
+// does an observer that comes after the election.
+func TestFleetFindsItselfAfterAllMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, all := memnet.New(1), names(16)
+		var members []*member
+		var moved []string
+		for _, id := range all {
+			members = append(members, openDiscovering(t, network, id, new(lines), discovers(all...)))
+			moved = append(moved, "new-"+id)
+		}
+		requireOneEnsemble(t, members...)
+		late := slices.IndexFunc(members, func(m *member) bool { return !m.isVoter(m.cfg.ID) })
+		members[0], members[late] = members[late], members[0]
+		for _, m := range members {
+			m.Close()
+		}
+		for _, group := range [][]*member{members[1:], members[:1]} {
+			began := time.Now()
+			for i, m := range group {
+				p := m.plan
+				p.Advertise, p.Discover = "new-"+p.ID, discovers(moved...)
+				p.Transport = network.Host(p.Advertise)
+				group[i] = open(t, p)
+			}
+			requireOneEnsemble(t, group...)
+			if took := time.Since(began); took > splitBrainEvery/2 {
+				t.Errorf("%d members took %v, want at most %v", len(group), took, splitBrainEvery/2)
+			}
+		}
+	})
+}

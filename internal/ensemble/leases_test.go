@@ -319,3 +319,67 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 		})
 	}
 }
+
+// A member that learns of its new session too late opens another.
+func TestLaggingMemberGetsALiveSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, b, _ := three(t, t.Context(), memnet.New(1))
+		b.plainMachine.slow.Store(int64(5 * time.Second))
+		time.AfterFunc(time.Second, func() { b.plainMachine.slow.Store(0) })
+		out, began, err := b.Leases.Begin(t.Context(), "open", &state.Request{Kind: state.ReqOpen, Timeout: 2000})
+		if err != nil || time.Since(began) > time.Second {
+			t.Fatalf("the lease began %v ago, want at most 1s: %v", time.Since(began), err)
+		}
+		if _, err := b.Leases.Renew(t.Context(), out.ID); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A heartbeat keeps a session alive for its timeout from when the leader
+// received it. Killed and unknown sessions are rejected. The next leader gives
+// every session a full timeout (SS-7, SS-11, D28).
+func TestHeartbeatsRenewSessions(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
+		const timeout = 4 * time.Second
+		live, silent, killed := b.session(t, timeout), b.session(t, timeout), b.session(t, timeout)
+		there := func(id state.SessionID) (is bool) {
+			b.plainMachine.Read(func(st *state.State) { is = st.Session(id) != nil })
+			return is
+		}
+		if _, err := a.Writes.Request(ctx, "kill", &state.Request{Kind: state.ReqKill, Session: killed}); err != nil { // the leader's answer: it has applied it
+			t.Fatal(err)
+		}
+		for range 4 {
+			refused, err := b.Leases.Heartbeat([]state.SessionID{live, killed}, time.Second)
+			if err != nil || !slices.Equal(refused, []state.SessionID{killed}) {
+				t.Fatalf("got %v, %v, want only the killed session refused", refused, err)
+			}
+			time.Sleep(timeout / 2)
+		}
+		if !there(live) || there(silent) || there(killed) {
+			t.Error("the wrong sessions have ended")
+		}
+		if refused, err := a.Leases.Heartbeat([]state.SessionID{silent, live}, time.Second); err != nil || !slices.Equal(refused, []state.SessionID{silent}) {
+			t.Errorf("got %v, %v, want only the silent session refused", refused, err)
+		}
+		if n := a.stats.Expired.Load(); n != 2 {
+			t.Errorf("%d sessions have expired, want 2", n)
+		}
+		time.Sleep(timeout - time.Second)
+		if err := a.Membership.Transfer(ctx, "op", "c"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(timeout - time.Second)
+		if !there(live) || !c.Roles.Leading() {
+			t.Error("the next leader did not give it a full timeout")
+		}
+		time.Sleep(time.Second + 2*lease.Tick)
+		if there(live) {
+			t.Error("the session did not expire")
+		}
+		if at, _ := c.Leases.tryRenew(live, time.Second, time.Time{}); !at.IsZero() {
+			t.Error("the leader renews a session that has ended")
+		}
+	})
+}

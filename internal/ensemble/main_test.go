@@ -408,3 +408,22 @@ func (l *lines) count(text string) int {
 	defer l.mu.Unlock()
 	return strings.Count(l.b.String(), text)
 }
+
+// batchByte is the first byte of a batch.
+var batchByte = state.AppendBatch(nil, &state.Batch{})[0]
+
+func openObserver(t *testing.T, network *memnet.Network, id string) *member {
+	t.Helper()
+	return open(t, plan{Config: Config{ID: id, Join: []string{"a"}, NonVoter: true, Transport: network.Host(id)}})
+}
+
+func requireCurrent(t *testing.T, members ...*member) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for _, m := range members {
+		if err := m.Reads.Barrier(ctx); err != nil {
+			t.Fatal(m.cfg.ID, err)
+		}
+	}
+}

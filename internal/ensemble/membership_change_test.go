@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
@@ -325,6 +326,29 @@ func TestChangeAfterConfigInSnapshot(t *testing.T) {
 		defer cancel()
 		if err := b.Membership.Remove(ctx, "remove", "x"); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// A leader writes no configuration that its followers refuse.
+func TestConfigurationStaysReadable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, network := t.Context(), memnet.New(1)
+		peers := []Peer{{ID: "a", Addr: "a", Voter: true}}
+		for i := 0; raftnet.CheckConfiguration(firstConfiguration(peers)) == nil; i++ {
+			peers = append(peers, Peer{ID: fmt.Sprintf("%0255d", i), Addr: "nowhere"})
+		}
+		a := alone(t, Config{ID: "a", Peers: peers[:len(peers)-1], Transport: network.Host("a")})
+		id := func(i int) string { return fmt.Sprintf("%0*d", state.MaxMemberID, i) }
+		a.Membership.Expect(ctx, "op", Peer{ID: id(1), Addr: "nowhere"}) // it may still fit
+		openUnlisted(t, network, id(3))
+		for id, err := range map[string]error{
+			id(2): a.Membership.Expect(ctx, "op", Peer{ID: id(2), Addr: "nowhere"}),
+			id(3): a.Membership.Add(ctx, "op", Peer{ID: id(3), Addr: id(3)}),
+		} {
+			if state.CodeOf(err) != state.ErrTooLarge || a.record(id).ID != "" {
+				t.Errorf("a member too many: %v, want ErrTooLarge and no record", err)
+			}
 		}
 	})
 }

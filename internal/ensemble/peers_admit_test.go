@@ -398,3 +398,32 @@ func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 		p.Now = func() time.Time { return time.Now().Add(5 * time.Second) }
 	})
 }
+
+// A refusal with a known cause stops the refused member, and no other. Other
+// refusals are ignored.
+func TestRefusalStopsTheRefusedMember(t *testing.T) {
+	for _, said := range []struct {
+		text  string
+		cause error
+		want  state.Code
+	}{
+		{"current peers send a code", state.ErrWiped, state.ErrWiped},
+		{state.ErrNotMember.Error() + ` is the name of a member`, state.ErrClusterMismatch, 0},
+		// The first release sends only text.
+		{state.ErrNotMember.Error() + `: "m" was removed`, nil, state.ErrNotMember},
+		{"member came back without its storage: remove it", nil, state.ErrWiped},
+		{state.ErrClusterMismatch.Error() + `: "a", "b"`, nil, 0}, // it has a leader: the other one is wrong
+		{`an earlier incarnation of "m"`, nil, state.ErrWiped},
+		{"too many streams", nil, 0},
+		{state.ErrNotEmpty.Error() + " what it should contain", nil, 0},
+	} {
+		m := alone(t, Config{})
+		m.peers.streamRefused(&raftnet.RefusedError{ID: "other", Reason: said.text, Cause: said.cause})
+		if said.want != 0 {
+			<-m.done
+		}
+		if got := m.Life.Failure(); state.CodeOf(got) != said.want {
+			t.Errorf("%q: got %v, want %v", said.text, got, said.want)
+		}
+	}
+}

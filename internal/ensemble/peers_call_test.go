@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -525,6 +526,25 @@ func TestReplacedStorageIsNotAMember(t *testing.T) {
 		batch := state.AppendBatch(nil, &state.Batch{Origin: "b", Incarnation: other.Incarnation, Number: 1000})
 		if err := a.Writes.handleForward(other, batch); !errors.Is(err, state.ErrUnavailable) || a.raft.LastIndex() != index {
 			t.Errorf("its batch is accepted as the member's: %v", err)
+		}
+	})
+}
+
+func TestCallsStayWithinAFrame(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		huge := strings.Repeat("h", 5<<20)
+		if err := b.Membership.Expect(ctx, "op", Peer{ID: "x", Addr: huge}); state.CodeOf(err) != state.ErrTooLarge {
+			t.Errorf("an address that no call can carry: %.200v, want ErrTooLarge", err)
+		}
+		if err := b.Membership.Add(ctx, "op", Peer{ID: "x", Addr: huge[:3<<20]}); state.CodeOf(err) != state.ErrNoQuorumForConfig {
+			t.Errorf("an error that quotes a long address: %.200v, want ErrNoQuorumForConfig", err)
+		}
+		ids := make([]state.SessionID, 500_000)
+		for i := range ids {
+			ids[i] = state.SessionID(-i) // each difference takes ten bytes
+		}
+		if rejected, err := b.Leases.Heartbeat(ids, time.Second); err != nil || len(rejected) != len(ids) {
+			t.Errorf("a heartbeat of %d unknown sessions: %d rejected, %v; want all", len(ids), len(rejected), err)
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -78,5 +79,47 @@ func TestDuplicateIDPreventsBootstrap(t *testing.T) {
 		members[2].Close()
 		addrs.Store(&[]string{"a", "b", "c"})
 		requireOneEnsemble(t, members[0], members[1], members[3])
+	})
+}
+
+// A member knows its role, its leader, and how long ago it last heard from a
+// leader.
+func TestMemberKnowsRoleAndLeader(t *testing.T) {
+	var mu sync.Mutex
+	told := map[RoleInfo]bool{}
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		o := openUnlisted(t, network, "o")
+		if err := a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o"}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		for m, want := range map[*member]Role{a: RoleLeader, b: RoleFollower, c: RoleFollower, o: RoleNonVoter} {
+			if i := m.Roles.Role(); i.Role != want || i.Leader != "a" || i.Term == 0 || m.sinceLeaderContact() > 500*time.Millisecond || !m.Reads.Current() && m != o {
+				t.Errorf("%s: %+v, heard of it %v ago; want a current %v under a, heard within 500ms", m.cfg.ID, i, m.sinceLeaderContact(), want)
+			}
+		}
+		list, err := b.Membership.List(ctx)
+		if err != nil || len(list) != 4 || list[0].Role != RoleLeader || list[3].Voter || list[3].Role != RoleNonVoter || list[2].LastSeen.IsZero() || list[3].Applied == 0 {
+			t.Errorf("got %+v, %v, want 4 members, the leader first and an observer last", list, err)
+		}
+		network.Isolate("a")
+		for i, changed := b.Roles.Watch(); i.Leader == "" || i.Leader == "a"; i, changed = b.Roles.Watch() {
+			<-changed
+		}
+		a.Roles.awaitLeaderless(ctx)
+		if a.Roles.Role().Leader != "" || a.sinceLeaderContact() < time.Second {
+			t.Errorf("the partitioned member has the role %+v; want no leader, for at least 1s", a.Roles.Role())
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if len(told) < 4 {
+			t.Errorf("the hook got %v, want at least 4 changes", told)
+		}
+	}, func(p *plan) {
+		p.Hooks.RoleChanged = func(i RoleInfo) {
+			mu.Lock()
+			defer mu.Unlock()
+			told[i] = true
+		}
 	})
 }

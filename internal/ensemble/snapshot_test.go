@@ -5,6 +5,7 @@ package ensemble
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -84,4 +85,48 @@ func filled(path string, bytes int) *state.Request {
 	o := create(path)
 	o.Data = string(make([]byte, bytes))
 	return request(o)
+}
+
+// A snapshot is taken whenever enough log has been written. It is postponed,
+// with a warning, while there is no room for it.
+func TestCompactionWaitsForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var text lines
+		var full atomic.Bool
+		full.Store(true)
+		told := make(chan SnapshotInfo, 10)
+		m := open(t, plan{
+			Config: Config{ID: "m", SnapshotBytes: 20_000, Log: text.logger(), Hooks: Hooks{SnapshotDone: func(i SnapshotInfo) { told <- i }}},
+			room: func(bytes int64) error {
+				if bytes < 1000 {
+					t.Errorf("asked for room for %d bytes, want at least 1000", bytes)
+				}
+				if full.Load() {
+					return errFull
+				}
+				return nil
+			},
+		})
+		grow := func() {
+			for range 400 {
+				if err := m.write(t.Context(), "/x-"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(2500 * time.Millisecond)
+		}
+		grow()
+		if first, _ := m.store.FirstIndex(); first != 1 || text.count("postponed") != 1 {
+			t.Errorf("the log begins at %d, %d warnings; want 1 and 1", first, text.count("postponed"))
+		}
+		full.Store(false)
+		i := <-told
+		if first, _ := m.store.FirstIndex(); first < 200 || i.Err != nil || i.Zxid != m.zxid() || i.Bytes < 1000 {
+			t.Errorf("the log begins at %d, and the hook got %+v; want at least 200, and a snapshot of at least 1000 bytes at %v", first, i, m.zxid())
+		}
+		grow()
+		if len(told) != 1 {
+			t.Errorf("%d more snapshots, want 1", len(told))
+		}
+	})
 }

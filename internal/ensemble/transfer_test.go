@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/transport/memnet"
@@ -286,6 +285,29 @@ func TestOneTransferAtATime(t *testing.T) {
 		}
 		if err := a.handover.transfers.transfer(ctx, l, "c"); err != nil || a.Roles.Role().Leader != "c" {
 			t.Errorf("%q leads, %v; want %q", a.Roles.Role().Leader, err, "c")
+		}
+	})
+}
+
+// Leadership goes only to a voter that is reachable and has caught up.
+func TestTransferNeedsReachableVoter(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		if err := b.Membership.Transfer(ctx, "op", "nobody"); !errors.Is(err, state.ErrBadArguments) {
+			t.Errorf("a transfer to an unknown member: %v, want ErrBadArguments", err)
+		}
+		if err := b.Membership.Transfer(ctx, "op", "a"); err != nil || !a.Roles.Leading() {
+			t.Errorf("a transfer to the leader: %v; want success, and it to lead still", err)
+		}
+		for _, to := range []*member{c, b, a} {
+			err := b.Membership.Transfer(ctx, "op", to.cfg.ID)
+			synctest.Wait() // b knows it, and the others are about to
+			if err != nil || to.Roles.Role().Leader != to.cfg.ID {
+				t.Errorf("to %s: %v, want it to lead", to.cfg.ID, err)
+			}
+		}
+		single := alone(t, Config{})
+		if err := single.Membership.Transfer(ctx, "op", ""); !errors.Is(err, state.ErrNoQuorumForConfig) {
+			t.Errorf("alone: %v, want ErrNoQuorumForConfig", err)
 		}
 	})
 }

@@ -5,6 +5,8 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,8 +14,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
+	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/proposer"
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
@@ -208,5 +211,162 @@ func TestBusyMembersShareRounds(t *testing.T) {
 		} else {
 			t.Log(one, all)
 		}
+	})
+}
+
+// A forwarded batch reaches the log only if it names its sender and that
+// sender's incarnation, and fits into an entry (D9, P3). Calls from unknown
+// peers are rejected.
+func TestForgedBatchesAreRejected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, network := t.Context(), memnet.New(1)
+		m := alone(t, Config{Transport: network.Host("m")})
+		if err := m.write(ctx, "/before"); err != nil {
+			t.Fatal(err)
+		}
+		session := m.session(t, time.Minute)
+		evil, stranger := peer(t, network, "evil", m.peers.cluster()), peer(t, network, "stranger", "")
+		// asked returns the code of a response.
+		asked := func(n *raftnet.Net, kind byte, body []byte) state.Code {
+			t.Helper()
+			brief, cancel := context.WithTimeout(ctx, 10*time.Second)
+			defer cancel()
+			b, err := n.Call(brief, "m", kind, body)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = readResponse(b)
+			return state.CodeOf(err)
+		}
+		steal := state.AppendRequest(nil, request(state.Op{Kind: state.Delete, Path: "/before", Version: -1}))
+		batchOf := func(origin string, incarnation uint64, requests ...[]byte) []byte {
+			return state.AppendBatch(nil, &state.Batch{Origin: origin, Incarnation: incarnation, Number: 1, Requests: requests})
+		}
+		synctest.Wait() // a second copy of one of its own batches may be in flight
+		index, term := m.raft.LastIndex(), m.store.Term()
+		for name, c := range map[string]struct {
+			batch []byte
+			want  state.Code
+		}{
+			"in another's name":       {state.AppendBatch(nil, &state.Batch{Origin: "m", Incarnation: m.store.Incarnation, Number: m.plainMachine.st.Origin("m").Last + 1, Requests: [][]byte{steal}}), state.ErrNoAuth},
+			"of another incarnation":  {batchOf("evil", 8, steal), state.ErrNoAuth},
+			"of an older incarnation": {batchOf("evil", 6, steal), state.ErrNoAuth},
+			"too many requests":       {batchOf("evil", 7, make([][]byte, state.MaxBatchRequests+1)...), state.ErrMarshalling},
+			"too large":               {batchOf("evil", 7, make([]byte, state.MaxEntryBytes)), state.ErrMarshalling},
+			"truncated":               {batchOf("evil", 7, steal)[:20], state.ErrMarshalling},
+			"with a tail":             {append(batchOf("evil", 7, steal), 0), state.ErrMarshalling},
+			"of another version":      {append([]byte{batchByte, state.NewestFormat + 1}, batchOf("evil", 7, steal)[2:]...), state.ErrMarshalling},
+			"an epoch":                {state.AppendEpoch(nil, &state.Epoch{Cluster: "c"}), state.ErrMarshalling},
+			"nothing":                 {nil, state.ErrMarshalling},
+		} {
+			if got := asked(evil, kindForward, c.batch); got != c.want {
+				t.Errorf("a batch %s: %v, want %v", name, got, c.want)
+			}
+		}
+		for kind, body := range map[byte][]byte{kindHeartbeat: {0xff}, kindTerm: {1}, kindLeaderDown: {0x80}, kindAdmin: {adminJoin, 0xff}, 99: nil} {
+			if got := asked(evil, kind, body); got == 0 {
+				t.Errorf("kind %d is answered", kind)
+			}
+		}
+		// A peer that is no member and does not name the ensemble may only say
+		// hello, and ask to join.
+		for kind, body := range map[byte][]byte{
+			kindForward: batchOf("stranger", 7, steal), kindHeartbeat: appendSessionIDs(nil, []state.SessionID{session}), kindReadIndex: nil, kindTerm: make([]byte, 8), kindStatus: nil,
+			kindLeaderDown: nil, kindAdmin: codec.AppendString([]byte{adminRemove}, "m"),
+		} {
+			if got := asked(stranger, kind, body); got != state.ErrNotMember {
+				t.Errorf("kind %d of a stranger: %v, want ErrNotMember", kind, got)
+			}
+		}
+		if got := asked(stranger, kindHello, nil); got != 0 {
+			t.Errorf("a stranger's hello: %v, want success", got)
+		}
+		if err := stranger.Raft().RequestVote("m", "m", &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("stranger"), Addr: []byte("stranger")}, Term: term + 1000}, &raft.RequestVoteResponse{}); err == nil {
+			t.Error("a stranger may ask for votes")
+		}
+		if now := m.raft.LastIndex(); now != index || m.store.Term() != term {
+			t.Errorf("%d entries reached the log, term %d was %d; want none, and the same term", now-index, m.store.Term(), term)
+		}
+		// A batch in its own name reaches the log, but the state ignores it:
+		// its origin is no member.
+		brief, cancel := context.WithTimeout(ctx, time.Second)
+		evil.Call(brief, "m", kindForward, batchOf("evil", 7, steal))
+		cancel()
+		if m.raft.LastIndex() != index+1 || m.plainMachine.st.Origin("evil") != nil || m.plainMachine.st.Find("/before") == nil {
+			t.Error("a batch from a non-member was applied")
+		}
+		b, err := evil.Call(ctx, "m", kindHeartbeat, appendSessionIDs(nil, []state.SessionID{1, session}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r, err := readResponse(b); err != nil || fmt.Sprint(readSessionIDs(&r)) != fmt.Sprint([]state.SessionID{1}) {
+			t.Errorf("a heartbeat of a session that is not there: %v, want session 1 refused", err)
+		}
+		if err := errors.Join(m.Life.Failure(), m.write(ctx, "/after")); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// The queue is bounded. A caller that gives up before its request is in a batch
+// knows that it was not applied. After that the outcome is unknown, and is
+// reported later (D11, D25).
+func TestCanceledSubmitReportsOutcome(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
+		network.Isolate("b")
+		gaveUp := func(path string, late func(state.Outcome, error)) *zkerr.Error {
+			t.Helper()
+			brief, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			_, err := b.Writes.Submit(brief, "op", path, NewCall(state.AppendRequest(nil, request(create(path)))), late)
+			e, ok := errors.AsType[*zkerr.Error](err)
+			if !ok || e.Op != "op" || e.Path != path || e.Code != state.ErrUnavailable || !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("got %v, want ErrUnavailable with the operation, the path and the deadline", err)
+			}
+			return e
+		}
+		known := make(chan state.Outcome, 1)
+		if e := gaveUp("/framed", func(out state.Outcome, err error) { known <- out }); !e.MaybeApplied {
+			t.Errorf("in a batch: %v, want it maybe applied", e)
+		}
+		time.Sleep(20 * time.Second) // until calls to the others have failed
+		if e := gaveUp("/queued", func(state.Outcome, error) { t.Error("a withdrawn request got a late outcome") }); e.MaybeApplied || !strings.Contains(e.Error(), "no leader is known") {
+			t.Errorf("in the queue: %v; want \"no leader is known\", certainly not applied", e)
+		}
+		raw := make([]byte, maxRequestBytes+1)
+		if err := b.Writes.Enqueue(ctx, NewCall(raw), false); !errors.Is(err, state.ErrTooLarge) {
+			t.Errorf("too large: %v, want ErrTooLarge", err)
+		}
+		fill := func(size int) (n int) {
+			for ; b.Writes.Enqueue(ctx, NewCall(make([]byte, size)), false) == nil; n++ {
+			}
+			return n
+		}
+		if n := fill(2000); n != (1<<20)/2000 {
+			t.Errorf("%d requests of 2000 bytes wait, want %d", n, (1<<20)/2000)
+		}
+		if n := fill(0); n != 1000-(1<<20)/2000 {
+			t.Errorf("%d more without any, want %d", n, 1000-(1<<20)/2000)
+		}
+		if err := b.Writes.Enqueue(ctx, NewCall(nil), false); !errors.Is(err, state.ErrThrottled) {
+			t.Errorf("the queue is full: %v, want ErrThrottled", err)
+		}
+		network.Heal()
+		if out := <-known; out.Code != 0 {
+			t.Errorf("its outcome is %v, want success", out.Code)
+		}
+		b.plainMachine.Read(func(st *state.State) {
+			if st.Find("/framed") == nil || st.Find("/queued") != nil {
+				t.Error("the wrong one was applied")
+			}
+		})
+		if err := errors.Join(b.write(ctx, "/after"), a.write(ctx, "/after-")); err != nil {
+			t.Error(err)
+		}
+		network.Isolate("b")
+		if n := fill(2000); n < (1<<20)/2000 { // there is room again; one more may be in a batch
+			t.Errorf("later only %d requests wait, want at least %d", n, (1<<20)/2000)
+		}
+		network.Heal()
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 )
 
 // visitor is a session whose access is tested.
@@ -233,10 +234,10 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 
 		// The names and the number of its descendants.
 		"Session.Children":        {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Children(ctx, p); return err }},
-		"Session.ChildrenSeq":     {needs: zk.PermRead, try: func(v *visitor, p string) error { return lastError(v.ChildrenSeq(ctx, p, "")) }},
+		"Session.ChildrenSeq":     {needs: zk.PermRead, try: func(v *visitor, p string) error { return rig.LastError(v.ChildrenSeq(ctx, p, "")) }},
 		"Session.ChildrenW":       {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.ChildrenW(ctx, p); return err }},
-		"Session.Sequential":      {needs: zk.PermRead, try: func(v *visitor, p string) error { return lastError(v.Sequential(ctx, p)) }},
-		"Session.SequentialAfter": {needs: zk.PermRead, try: func(v *visitor, p string) error { return lastError(v.SequentialAfter(ctx, p, "")) }},
+		"Session.Sequential":      {needs: zk.PermRead, try: func(v *visitor, p string) error { return rig.LastError(v.Sequential(ctx, p)) }},
+		"Session.SequentialAfter": {needs: zk.PermRead, try: func(v *visitor, p string) error { return rig.LastError(v.SequentialAfter(ctx, p, "")) }},
 		"Listener.List":           {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.Listener().List(ctx, p, false); return err }},
 		"Listener.Descendants":    {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Listener().Descendants(ctx, p); return err }},
 		"Session.Preceding one": {needs: zk.PermRead, try: func(v *visitor, p string) error {
@@ -253,9 +254,9 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 		// All of that in a View.
 		"Session.View":  {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { _, err := v.Get(p); return err })},
 		"View.Get":      {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { _, err := v.Get(p); return err })},
-		"View.Children": {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { return lastError(v.Children(p)) })},
+		"View.Children": {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { return rig.LastError(v.Children(p)) })},
 		"View.Prev":     {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { _, _, err := v.Prev(p, "z"); return err })},
-		"View.Walk":     {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { return lastError(v.Walk(p)) })},
+		"View.Walk":     {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { return rig.LastError(v.Walk(p)) })},
 
 		// Its ACL.
 		"Session.GetACL": {needs: zk.PermRead | zk.PermAdmin, try: func(v *visitor, p string) error { _, _, err := v.GetACL(ctx, p); return err }},
@@ -289,7 +290,7 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 		// Changes.
 		"Session.Set": {needs: zk.PermWrite, try: func(v *visitor, p string) error { _, err := v.Set(ctx, p, []byte("x"), zk.AnyVersion); return err }},
 		"Session.Txn": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
-			_, err := v.Txn(ctx, set("/d"), zk.OpSet(p, []byte("x"), zk.AnyVersion))
+			_, err := v.Txn(ctx, rig.OpSet("/d"), zk.OpSet(p, []byte("x"), zk.AnyVersion))
 			return err
 		}},
 		"Session.TxnLate": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
@@ -309,7 +310,7 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 		}},
 		"OpDelete": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
 			create(t, ctx, owner, p+"/gone", zk.Persistent)
-			_, err := v.Do(ctx, del(p+"/gone"))
+			_, err := v.Do(ctx, rig.OpDelete(p+"/gone"))
 			return deleteOutcome(t, owner.Delete(ctx, p+"/gone", zk.AnyVersion), err)
 		}},
 		"Session.Delete": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
@@ -326,7 +327,7 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			acl, _, err := owner.GetACL(ctx, p)
 			must(t, err)
 			create(t, ctx, owner, "/above", zk.Persistent)
-			withACL(t, ctx, owner, "/above/it", acl...)
+			rig.CreateWithACL(t, ctx, owner, "/above/it", acl...)
 			create(t, ctx, owner, "/above/it/below", zk.Persistent)
 			err = v.DeleteTree(ctx, "/above")
 			return deleteOutcome(t, owner.DeleteTree(ctx, "/above"), err)
@@ -364,12 +365,12 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 		}},
 		"Member.ReadOnlySession": {needs: zk.PermRead, try: opens(m.ReadOnlySession)},
 		"Member.Attach": {needs: zk.PermRead, try: opens(func(cfg zk.SessionConfig) (*zk.Session, error) {
-			s, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{auth("super", "")}})
+			s, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{rig.Auth("super", "")}})
 			must(t, err)
 			return m.Attach(ctx, s.ID(), s.Listener().Password(), cfg) // DM-112
 		})},
 		"Member.AttachLocal": {needs: zk.PermRead, try: opens(func(cfg zk.SessionConfig) (*zk.Session, error) {
-			s, err := m.LocalSession(zk.SessionConfig{Auth: []zk.Auth{auth("super", "")}})
+			s, err := m.LocalSession(zk.SessionConfig{Auth: []zk.Auth{rig.Auth("super", "")}})
 			must(t, err)
 			return m.AttachLocal(s.ID(), s.Listener().Password(), cfg)
 		})},
@@ -428,7 +429,7 @@ func usedUp(t *testing.T, v *visitor, p string, change func(string), ask func(st
 // without an identity or with a wrong one. It admits the correct one if its ACL
 // entry grants the permission (DM-101, DM-102).
 func TestEveryAccessPathChecksItsPermission(t *testing.T) {
-	ctx, m, _ := single(t, zk.Config{})
+	ctx, m, _ := rig.Single(t, zk.Config{})
 	visit := func(list ...zk.Auth) *visitor {
 		v := &visitor{auth: list}
 		s, err := m.NewSession(ctx, zk.SessionConfig{Auth: list, Events: func(ev zk.Event) {
@@ -440,7 +441,7 @@ func TestEveryAccessPathChecksItsPermission(t *testing.T) {
 		v.Session = s
 		return v
 	}
-	nobody, wrong, correct, super := visit(), visit(auth("digest", "alice:wrong"), auth("sasl", "alice")), visit(auth("digest", "alice:right")), visit(auth("super", ""))
+	nobody, wrong, correct, super := visit(), visit(rig.Auth("digest", "alice:wrong"), rig.Auth("sasl", "alice")), visit(rig.Auth("digest", "alice:right")), visit(rig.Auth("super", ""))
 	owner := super.Session
 	all := accessPaths(t, ctx, m, owner)
 	create(t, ctx, owner, "/d", zk.Persistent)
@@ -492,6 +493,19 @@ func TestEveryAccessPathChecksItsPermission(t *testing.T) {
 	for _, name := range known {
 		if !slices.Contains(listed, name) {
 			t.Errorf("%s is not in the API", name)
+		}
+	}
+}
+
+// A password in place of its digest makes no one a super user. The log says
+// why, without the password.
+func TestPlainPasswordIsNoSuperDigest(t *testing.T) {
+	good := zk.DigestID("super:secret")
+	for digest, want := range map[string]int{good: 0, "": 0, "super:secret": 1, good + "\n": 1} {
+		var log logLines
+		rig.Open(t, zk.Config{SuperDigest: digest, Logger: auditTo(&log)})
+		if n := log.count("no super user"); n != want || strings.Contains(log.take(), "secret") {
+			t.Errorf("%q: %d warnings, not %d", digest, n, want)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
@@ -51,7 +52,7 @@ func auditTo(l *logLines) *slog.Logger { return slog.New(slog.NewTextHandler(l, 
 // OP-34).
 func TestAuditRecordsEachWriteOnce(t *testing.T) {
 	var log logLines
-	ctx, m, _ := single(t, zk.Config{Audit: auditTo(&log), MaxTxnOps: 10})
+	ctx, m, _ := rig.Single(t, zk.Config{Audit: auditTo(&log), MaxTxnOps: 10})
 	s, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{
 		{Scheme: "digest", Cred: []byte("user:secret")}, {Scheme: "ip", Cred: []byte("10.0.0.1")}, {Scheme: "x509", Cred: []byte("CN=a b")},
 	}})
@@ -76,15 +77,15 @@ func TestAuditRecordsEachWriteOnce(t *testing.T) {
 	_, err = s.SetACL(ctx, "/a", []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("user:secret")}, {Perm: zk.PermRead, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
 	must(t, err)
 	expect("set ACL", who+"op=\"set acl\" path=/a acl=\"digest:"+zk.DigestID("user:secret")+":cdrwa,world:anyone:r\" result=success zxid=Z\n")
-	_, err = s.Txn(ctx, zk.OpCheck("/a", 0), set("/a"), del("/t"))
+	_, err = s.Txn(ctx, zk.OpCheck("/a", 0), rig.OpSet("/a"), rig.OpDelete("/t"))
 	must(t, err)
 	expect("transaction", who+"op=set path=/a result=success zxid=Z\n"+who+"op=delete path=/t result=success zxid=Z\n")
-	_, err = s.Txn(ctx, set("/a"), del("/none"))
+	_, err = s.Txn(ctx, rig.OpSet("/a"), rig.OpDelete("/none"))
 	wants(t, err, zk.ErrNoNode)
 	expect("refused transaction", who+"op=txn result=failure err=\"no node\" zxid=Z\n")
-	<-s.Listener().Go(ctx, nil, set("/a")).Done
+	<-s.Listener().Go(ctx, nil, rig.OpSet("/a")).Done
 	expect("asynchronous", who+"op=set path=/a result=success zxid=Z\n")
-	_, err = s.TxnLate(ctx, nil, set("/a"))
+	_, err = s.TxnLate(ctx, nil, rig.OpSet("/a"))
 	must(t, err)
 	expect("late", who+"op=set path=/a result=success zxid=Z\n")
 	_, err = s.Do(ctx, zk.OpCheck("/a", zk.AnyVersion))
@@ -158,9 +159,9 @@ func TestAuditRecordsRefusals(t *testing.T) {
 				"session=S op=op path=\"\" result=failure err=\"bad arguments\"\n"},
 			{"no context", func() error { return s.DeleteTree(none, "/a") }, zk.ErrBadArguments,
 				"session=S op=\"delete tree\" path=/a result=failure err=\"bad arguments\"\n"},
-			{"ended context", func() error { return first(s.Txn(over, set("/a"), set("/b"))) }, zk.ErrUnavailable,
+			{"ended context", func() error { return first(s.Txn(over, rig.OpSet("/a"), rig.OpSet("/b"))) }, zk.ErrUnavailable,
 				"session=S op=txn result=failure err=\"no leader reachable\"\n"},
-			{"bad transaction", func() error { return first(s.TxnLate(ctx, late, set("/a"), set("b"))) }, zk.ErrBadArguments,
+			{"bad transaction", func() error { return first(s.TxnLate(ctx, late, rig.OpSet("/a"), rig.OpSet("b"))) }, zk.ErrBadArguments,
 				"session=S op=txn result=failure err=\"bad arguments\"\n"},
 			{"bad asynchronous write", func() error { return (<-s.Listener().Go(ctx, nil, zk.Op{}).Done).Error }, zk.ErrBadArguments,
 				"session=S op=op path=\"\" result=failure err=\"bad arguments\"\n"},
@@ -168,7 +169,7 @@ func TestAuditRecordsRefusals(t *testing.T) {
 				"session=S op=set path=/read result=failure err=\"not authorized\" zxid=Z\n"},
 			{"closed session", func() error { return closed.Delete(ctx, "/a", 1) }, zk.ErrClosed,
 				"session=S op=delete path=/a result=failure err=closed\n"},
-			{"closed session, asynchronous", func() error { return (<-closed.Listener().Go(ctx, nil, del("/a")).Done).Error }, zk.ErrClosed,
+			{"closed session, asynchronous", func() error { return (<-closed.Listener().Go(ctx, nil, rig.OpDelete("/a")).Done).Error }, zk.ErrClosed,
 				"session=S op=delete path=/a result=failure err=closed\n"},
 			{"closed twice", closed.Close, 0, ""},
 			{"read-only session", func() error { return readOnly.Delete(ctx, "/a", 1) }, zk.ErrNotReadOnly,
@@ -259,7 +260,7 @@ func TestAuditRecordsUnknownOutcomes(t *testing.T) {
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		told := make(chan error, 1)
-		_, err := s.TxnLate(short, func(_ []zk.Result, err error) { told <- err }, node("/a"))
+		_, err := s.TxnLate(short, func(_ []zk.Result, err error) { told <- err }, rig.OpCreate("/a"))
 		if !zk.MaybeApplied(err) {
 			t.Fatal(err)
 		}
@@ -382,7 +383,7 @@ func TestStatsCountWritesAndSnapshots(t *testing.T) {
 		mu.Unlock()
 		before, led := c.Member(f).Stats(), c.Member(l).Stats() // which may have reported to another leader before it led
 		for range 20 {
-			call := <-s.Listener().Go(ctx, nil, node("/a")).Done
+			call := <-s.Listener().Go(ctx, nil, rig.OpCreate("/a")).Done
 			if call.Error == nil {
 				must(t, s.Delete(ctx, "/a", zk.AnyVersion))
 			}
@@ -417,6 +418,25 @@ func TestStatsCountWritesAndSnapshots(t *testing.T) {
 		info := snapshots[c.Member(f).Applied().String()]
 		if info.Bytes != int64(size) || info.Err != nil {
 			t.Errorf("the snapshot is told as %+v, a backup has %d bytes; want that size and no error", info, size)
+		}
+	})
+}
+
+// The member audits a client's writes as it does its own, without the guards,
+// and once even if they are sent twice (OP-30).
+func TestRemoteWritesAreAudited(t *testing.T) {
+	var log logLines
+	bubble(t, 1, zktest.Config{Base: zk.Config{Audit: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.RemoteSession(t, ctx, c, "client")
+		c.ClientNetwork().Cut(zktest.Name(0), "client")
+		time.AfterFunc(time.Second, func() {
+			c.ClientNetwork().Crash("client")
+			c.Heal()
+		})
+		create(t, ctx, s.Guarded(nil, zk.OpCheckAbsent("/b")), "/a", 0)
+		want := "session=S op=create path=/a mode=persistent result=success zxid=Z\nsession=S op=attach result=success zxid=Z\n"
+		if got := log.take(); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/transport/memnet"
@@ -107,14 +108,14 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 			s *zk.Session
 		}
 		var watching []heard
-		ro := &client{done: make(chan *zk.Call, 1)}
+		ro := &rig.Conn{Done: make(chan *zk.Call, 1)}
 		for i := range 3 {
 			ws := session(t, ctx, c.Member(i))
 			w, err := ws.Watch(ctx, "/", zk.WatchSubtree)
 			must(t, err)
 			watching = append(watching, heard{c.Member(i), w, ws})
 		}
-		rs, err := c.Member(f).ReadOnlySession(zk.SessionConfig{Events: ro.hear})
+		rs, err := c.Member(f).ReadOnlySession(zk.SessionConfig{Events: ro.Hear})
 		must(t, err)
 		for _, p := range []string{"/kept", "/changed", "/gone", "/new", "/dir"} {
 			_, _, _, err := rs.Listener().Stat(ctx, p, true)
@@ -150,7 +151,7 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 		for i, h := range watching {
 			var got []string
 			for ev := range h.w.Events() {
-				got = append(got, printed(ev))
+				got = append(got, rig.Printed(ev))
 			}
 			all := strings.Join(got, " ")
 			for _, ev := range []string{"3:/changed", "1:/gone", "2:/new", "2:/dir/b", "2:/dir/eph"} {
@@ -164,10 +165,10 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 			<-h.s.Done()
 			wants(t, h.s.Err(), zk.ErrSessionExpired)
 		}
-		ro.pump()
+		ro.Pump()
 		var got []string
-		for _, f := range ro.sent {
-			got = append(got, f.text)
+		for _, f := range ro.Sent {
+			got = append(got, f.Text)
 		}
 		slices.Sort(got)
 		if all := strings.Join(got, " "); all != "1:/gone 2:/new 3:/changed 4:/dir" {
@@ -221,7 +222,7 @@ func readAll(t *testing.T, ctx context.Context, m *zk.Member, path string) (data
 // A backup that is damaged, truncated, of a newer format or not a backup is
 // refused before anything is written. So is one whose reader fails.
 func TestRestoreRefusesDamage(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	for i := range 50 {
 		_, err := s.Create(ctx, fmt.Sprint("/n/", i), []byte("data"), zk.Parents)
 		must(t, err)
@@ -273,29 +274,29 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // A backup can be restored into another ensemble, which keeps its identity.
 func TestRestoreIntoAnotherEnsemble(t *testing.T) {
-	ctx, from, s := single(t, zk.Config{})
+	ctx, from, s := rig.Single(t, zk.Config{})
 	create(t, ctx, s, "/a/b", zk.Parents)
 	for range 30 {
 		_, err := s.Set(ctx, "/a/b", []byte("x"), zk.AnyVersion)
 		must(t, err)
 	}
 	saved := backup(t, ctx, from)
-	_, to, other := single(t, zk.Config{})
+	_, to, other := rig.Single(t, zk.Config{})
 	// By chance both ensembles have the same zxids.
 	create(t, ctx, other, "/a/c", zk.Parents)
 	for range 30 {
 		_, err := other.Set(ctx, "/a/c", []byte("y"), zk.AnyVersion)
 		must(t, err)
 	}
-	w := &client{done: make(chan *zk.Call, 1)}
-	rs, err := to.ReadOnlySession(zk.SessionConfig{Events: w.hear})
+	w := &rig.Conn{Done: make(chan *zk.Call, 1)}
+	rs, err := to.ReadOnlySession(zk.SessionConfig{Events: w.Hear})
 	must(t, err)
 	_, _, _, err = rs.Listener().List(ctx, "/a", true)
 	must(t, err)
 	cluster := to.ClusterID()
 	must(t, to.Restore(ctx, bytes.NewReader(saved)))
-	w.s = rs
-	w.expect(t, "the difference", "4:/a")
+	w.Session = rs
+	w.Expect(t, "the difference", "4:/a")
 	if to.ClusterID() != cluster || cluster == from.ClusterID() || !slices.Equal(contents(t, ctx, to), contents(t, ctx, from)) {
 		t.Errorf("got %v, %q, want the ensemble's own id %v and the contents of the backup", to.ClusterID(), contents(t, ctx, to), cluster)
 	}
@@ -361,7 +362,7 @@ func TestCanceledRestoreChangesNothing(t *testing.T) {
 
 // A backup returns its writer's error, or the error of a canceled context.
 func TestBackupReturnsWriterAndContextErrors(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	create(t, ctx, s, "/a", zk.Persistent)
 	broken := errors.New("broken pipe")
 	if _, err := m.Backup(ctx, writerFunc(func([]byte) (int, error) { return 0, broken })); !errors.Is(err, broken) || !errors.Is(err, zk.ErrStream) {
@@ -526,7 +527,7 @@ func files(t *testing.T, dir string) map[string]string {
 // change it.
 func TestInspectReadsADirectoryWithoutChangingIt(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
-	m := open(t, zk.Config{ID: "a", Dir: dir})
+	m := rig.Open(t, zk.Config{ID: "a", Dir: dir})
 	s := session(t, ctx, m)
 	create(t, ctx, s, "/app", zk.Persistent)
 	must(t, m.Compact(ctx))
@@ -578,7 +579,7 @@ func TestInspectReadsADirectoryWithoutChangingIt(t *testing.T) {
 	if _, err := zk.Inspect(ctx, dir, func(zk.LoggedRequest) error { return stop }); !errors.Is(err, stop) {
 		t.Errorf("got %v, want the callback's error", err)
 	}
-	open(t, zk.Config{ID: "a", Dir: dir})
+	rig.Open(t, zk.Config{ID: "a", Dir: dir})
 }
 
 // Inspect also reads a snapshot under any name, a log, one segment of it, and a
@@ -586,7 +587,7 @@ func TestInspectReadsADirectoryWithoutChangingIt(t *testing.T) {
 func TestInspectReadsSnapshotsLogsAndBackups(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	at := func(name ...string) string { return filepath.Join(dir, filepath.Join(name...)) }
-	m := open(t, zk.Config{ID: "a", Dir: at("m")})
+	m := rig.Open(t, zk.Config{ID: "a", Dir: at("m")})
 	s := session(t, ctx, m)
 	for i := range 6 { // more than a segment
 		_, err := s.Create(ctx, fmt.Sprint("/n", i), bytes.Repeat([]byte{'x'}, 1<<20), zk.Persistent)
@@ -621,7 +622,7 @@ func TestInspectReadsSnapshotsLogsAndBackups(t *testing.T) {
 // contain.
 func TestInspectNamesTheDamagedPart(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
-	m := open(t, zk.Config{ID: "a", Dir: dir})
+	m := rig.Open(t, zk.Config{ID: "a", Dir: dir})
 	s := session(t, ctx, m)
 	create(t, ctx, s, "/kept", zk.Persistent)
 	must(t, m.Compact(ctx))
@@ -678,7 +679,7 @@ func TestInspectWorksDuringWrites(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	dir := t.TempDir()
-	m := open(t, zk.Config{ID: "a", Dir: dir, SnapshotBytes: 1 << 20})
+	m := rig.Open(t, zk.Config{ID: "a", Dir: dir, SnapshotBytes: 1 << 20})
 	s := session(t, ctx, m)
 	create(t, ctx, s, "/n", zk.Persistent)
 	done := make(chan error)
@@ -774,7 +775,7 @@ func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 func TestRefusedRecoverChangesNothing(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
-	m := open(t, zk.Config{ID: "m", Dir: at("m")})
+	m := rig.Open(t, zk.Config{ID: "m", Dir: at("m")})
 	checkWrites(t, m, "/there")
 	f, err := os.Create(at("backup"))
 	must(t, err)
@@ -818,7 +819,7 @@ func TestRefusedRecoverChangesNothing(t *testing.T) {
 	if found.Member != "" || found.Zxid == 0 || found.Znodes == 0 {
 		t.Errorf("found %+v; want no member, but a zxid and znodes", found)
 	}
-	n := open(t, zk.Config{ID: "n", Dir: at("new")})
+	n := rig.Open(t, zk.Config{ID: "n", Dir: at("new")})
 	if _, ok, err := session(t, ctx, n).Exists(ctx, "/there"); !ok || err != nil {
 		t.Errorf("the znode is gone: %v", err)
 	}
@@ -829,7 +830,7 @@ func TestRefusedRecoverChangesNothing(t *testing.T) {
 func TestInterruptedRecoverCanBeRepeated(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	at := func(name ...string) string { return filepath.Join(dir, filepath.Join(name...)) }
-	m := open(t, zk.Config{ID: "m", Dir: at("m")})
+	m := rig.Open(t, zk.Config{ID: "m", Dir: at("m")})
 	checkWrites(t, m, "/there")
 	must(t, m.Close())
 	_, err := zk.Recover(ctx, at("m"), zk.Config{Dir: at("new")})
@@ -838,7 +839,7 @@ func TestInterruptedRecoverCanBeRepeated(t *testing.T) {
 	must(t, os.Rename(at("new", "raft.db"), at("new", "recovering", "raft.db"))) // the log was moved first
 	_, err = zk.Recover(ctx, at("m"), zk.Config{Dir: at("new")})
 	must(t, err)
-	n := open(t, zk.Config{Dir: at("new")})
+	n := rig.Open(t, zk.Config{Dir: at("new")})
 	if _, ok, err := session(t, ctx, n).Exists(ctx, "/there"); !ok || err != nil {
 		t.Errorf("the znode is gone: %v", err)
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport"
@@ -31,14 +32,6 @@ import (
 )
 
 // These tests use real files and loopback sockets, and so real time.
-
-func open(t *testing.T, cfg zk.Config) *zk.Member {
-	t.Helper()
-	m, err := zk.Open(t.Context(), cfg)
-	must(t, err)
-	t.Cleanup(func() { m.Close() })
-	return m
-}
 
 // openThree opens an ensemble of three on loopback TCP, with files below dir.
 // The ports are new each time, and stay free for a member that restarts on its
@@ -59,7 +52,7 @@ func openThree(t *testing.T, dir string, base zk.Config) []*zk.Member {
 	for i := range 3 {
 		cfg := base
 		cfg.ID, cfg.Dir, cfg.Transport, cfg.Peers = peers[i].ID, filepath.Join(dir, peers[i].ID), trs[i], peers
-		members[i] = open(t, cfg)
+		members[i] = rig.Open(t, cfg)
 	}
 	for _, m := range members {
 		must(t, m.Ready(t.Context()))
@@ -69,7 +62,7 @@ func openThree(t *testing.T, dir string, base zk.Config) []*zk.Member {
 
 // The zero Config works, and needs no socket and no file (DX-1, DX-10).
 func TestZeroConfigNeedsNoSocketOrFile(t *testing.T) {
-	m := open(t, zk.Config{})
+	m := rig.Open(t, zk.Config{})
 	s, err := m.Session(t.Context())
 	must(t, err)
 	create(t, t.Context(), s, "/a", zk.Persistent)
@@ -84,7 +77,7 @@ func TestRestartKeepsWritesAndID(t *testing.T) {
 	dir := t.TempDir()
 	id := ""
 	for i := range 5 {
-		m := open(t, zk.Config{Dir: dir})
+		m := rig.Open(t, zk.Config{Dir: dir})
 		if i > 0 && m.ID() != id {
 			t.Fatalf("id %s was %s, want no change", m.ID(), id)
 		}
@@ -107,7 +100,7 @@ func TestRestartKeepsWritesAndID(t *testing.T) {
 // Opening a directory twice fails at once and names the holder (DX-12).
 func TestDirectoryCannotBeOpenedTwice(t *testing.T) {
 	dir := t.TempDir()
-	m := open(t, zk.Config{Dir: dir})
+	m := rig.Open(t, zk.Config{Dir: dir})
 	_, err := zk.Open(t.Context(), zk.Config{Dir: dir})
 	wants(t, err, zk.ErrLocked)
 	if !strings.Contains(err.Error(), strconv.Itoa(os.Getpid())) {
@@ -115,7 +108,7 @@ func TestDirectoryCannotBeOpenedTwice(t *testing.T) {
 	}
 	must(t, m.Close())
 	must(t, m.Close())
-	must(t, open(t, zk.Config{Dir: dir}).Close())
+	must(t, rig.Open(t, zk.Config{Dir: dir}).Close())
 	_, err = zk.Open(t.Context(), zk.Config{Dir: dir, ID: "another"})
 	wants(t, err, zk.ErrBadArguments)
 }
@@ -176,15 +169,15 @@ func TestMembersFindEachOtherOnNewPorts(t *testing.T) {
 // A single durable member grows into an ensemble of three without losing data.
 func TestDurableMemberGrowsToThree(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
-	m := open(t, zk.Config{ID: "a", Dir: filepath.Join(dir, "a")})
+	m := rig.Open(t, zk.Config{ID: "a", Dir: filepath.Join(dir, "a")})
 	s, err := m.Session(ctx)
 	must(t, err)
 	create(t, ctx, s, "/kept", zk.Persistent)
 	must(t, m.Close())
-	m = open(t, zk.Config{ID: "a", Dir: filepath.Join(dir, "a"), Addr: "127.0.0.1:0"})
-	b := open(t, zk.Config{ID: "b", Dir: filepath.Join(dir, "b"), Addr: "127.0.0.1:0", Join: []string{m.Addr()}})
+	m = rig.Open(t, zk.Config{ID: "a", Dir: filepath.Join(dir, "a"), Addr: "127.0.0.1:0"})
+	b := rig.Open(t, zk.Config{ID: "b", Dir: filepath.Join(dir, "b"), Addr: "127.0.0.1:0", Join: []string{m.Addr()}})
 	must(t, b.Ready(ctx))
-	c := open(t, zk.Config{ID: "c", Dir: filepath.Join(dir, "c"), Addr: "127.0.0.1:0", Join: []string{b.Addr()}})
+	c := rig.Open(t, zk.Config{ID: "c", Dir: filepath.Join(dir, "c"), Addr: "127.0.0.1:0", Join: []string{b.Addr()}})
 	must(t, c.Ready(ctx))
 	for _, o := range []*zk.Member{b, c} { // the change must be committed, and by the members that remain
 		s, err := o.Session(ctx)
@@ -262,7 +255,7 @@ func (s *syncWriter) Write(p []byte) (int, error) {
 // A damaged log is detected by Open and never served (P19).
 func TestDamagedLogIsRefusedByOpen(t *testing.T) {
 	dir := t.TempDir()
-	m := open(t, zk.Config{Dir: dir})
+	m := rig.Open(t, zk.Config{Dir: dir})
 	s, err := m.Session(t.Context())
 	must(t, err)
 	marker := []byte("a value that is easy to find in a file")
@@ -324,7 +317,7 @@ func TestInvalidConfigIsRefused(t *testing.T) {
 // Calls with a nil or canceled context, on a closed session or member, return
 // typed errors and do nothing.
 func TestInvalidCallsReturnTypedErrors(t *testing.T) {
-	m := open(t, zk.Config{})
+	m := rig.Open(t, zk.Config{})
 	ctx := t.Context()
 	s, err := m.Session(ctx)
 	must(t, err)
@@ -475,7 +468,7 @@ func TestSnapshotWaitsForRoom(t *testing.T) {
 		ctx, store := t.Context(), raft.NewInmemStore()
 		snaps := &tightSnapshots{SnapshotStore: raftstore.NewMemory(auditTo(&log))}
 		snaps.full.Store(true)
-		m := open(t, zk.Config{SnapshotBytes: 1 << 20, Storage: zk.Storage{Log: store, Stable: store, Snapshots: snaps}, Logger: auditTo(&log)})
+		m := rig.Open(t, zk.Config{SnapshotBytes: 1 << 20, Storage: zk.Storage{Log: store, Stable: store, Snapshots: snaps}, Logger: auditTo(&log)})
 		s := session(t, ctx, m)
 		for range 5 {
 			_, err := s.Create(ctx, "/n-", []byte(strings.Repeat("x", 1<<19)), zk.Sequential)
@@ -591,7 +584,8 @@ func (w watchLog) Handle(_ context.Context, r slog.Record) error {
 }
 
 func (w watchLog) WithAttrs([]slog.Attr) slog.Handler { return w }
-func (w watchLog) WithGroup(string) slog.Handler      { return w }
+
+func (w watchLog) WithGroup(string) slog.Handler { return w }
 
 // The loss of a leader is detected from its closed sockets even while the
 // followers' disks are busy. Raft may still be processing its earlier messages

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/zktest"
@@ -541,9 +542,9 @@ func TestFailedListenLeavesNothingBehind(t *testing.T) {
 // certificates. An instance with another secret is refused.
 func TestSecretAdmitsOnlyItsHolders(t *testing.T) {
 	secret := transport.NewSecret()
-	first := open(t, zk.Config{ID: "Zähler", Addr: ":0", Secret: secret})
-	checkWrites(t, open(t, zk.Config{Addr: ":0", Secret: secret, Join: []string{first.Addr()}}), "/a")
-	stranger := open(t, zk.Config{Addr: ":0", Secret: transport.NewSecret(), Join: []string{first.Addr()}})
+	first := rig.Open(t, zk.Config{ID: "Zähler", Addr: ":0", Secret: secret})
+	checkWrites(t, rig.Open(t, zk.Config{Addr: ":0", Secret: secret, Join: []string{first.Addr()}}), "/a")
+	stranger := rig.Open(t, zk.Config{Addr: ":0", Secret: transport.NewSecret(), Join: []string{first.Addr()}})
 	eventually(t, "both count the refusals", func() bool { return first.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
 	if list, err := first.Members(t.Context()); err != nil || len(list) != 2 {
 		t.Errorf("got %v, %v, want 2 members", list, err)
@@ -563,7 +564,7 @@ func TestSecretIsRotatedByARollingRestart(t *testing.T) {
 	for step, secret := range []transport.Secret{old, old + " " + next, next} {
 		for i, p := range peers {
 			must(t, members[i].Shutdown(t.Context()))
-			members[i] = open(t, zk.Config{ID: p.ID, Dir: filepath.Join(dir, p.ID), Addr: p.Addr, Peers: peers, Secret: secret})
+			members[i] = rig.Open(t, zk.Config{ID: p.ID, Dir: filepath.Join(dir, p.ID), Addr: p.Addr, Peers: peers, Secret: secret})
 			if step > 0 { // from none to the first there are moments without a quorum
 				checkWrites(t, members[(i+1)%3], fmt.Sprintf("/%d-%d", step, i))
 			}

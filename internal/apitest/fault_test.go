@@ -23,6 +23,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
@@ -278,7 +279,7 @@ func TestFailedSnapshotStopsTheMember(t *testing.T) {
 		ctx, log := t.Context(), raft.NewInmemStore()
 		snaps := &badSnapshots{SnapshotStore: raftstore.NewMemory(slog.New(slog.DiscardHandler))}
 		cfg := zk.Config{Storage: zk.Storage{Log: log, Stable: log, Snapshots: snaps}, Logger: slog.New(slog.DiscardHandler)}
-		m := open(t, cfg)
+		m := rig.Open(t, cfg)
 		s := session(t, ctx, m)
 		for range 300 {
 			create(t, ctx, s, "/n-", zk.Sequential)
@@ -290,14 +291,14 @@ func TestFailedSnapshotStopsTheMember(t *testing.T) {
 			t.Errorf("it stopped because of %v, want ErrSystem and io.ErrShortWrite", err)
 		}
 		snaps.broken.Store(false)
-		m = open(t, cfg)
+		m = rig.Open(t, cfg)
 		s = session(t, ctx, m)
 		if names, _, err := s.Children(ctx, "/"); err != nil || len(names) != 301 {
 			t.Errorf("%d children, %v; want 301", len(names), err)
 		}
 		must(t, m.Compact(ctx))
 		must(t, m.Close())
-		m = open(t, cfg)
+		m = rig.Open(t, cfg)
 		if names, _, err := session(t, ctx, m).Children(ctx, "/"); err != nil || len(names) != 301 {
 			t.Errorf("%d children from the snapshot, %v; want 301", len(names), err)
 		}
@@ -313,7 +314,7 @@ func TestGarbageClosesOnlyItsStream(t *testing.T) {
 		var said lines
 		var warned slog.HandlerOptions
 		warned.Level = slog.LevelWarn
-		m := open(t, zk.Config{ID: "m", Transport: net.Host("m"), Logger: slog.New(slog.NewTextHandler(&said, &warned))})
+		m := rig.Open(t, zk.Config{ID: "m", Transport: net.Host("m"), Logger: slog.New(slog.NewTextHandler(&said, &warned))})
 		s := session(t, ctx, m)
 		random := rand.NewChaCha8([32]byte{1})
 		for i := range 300 {
@@ -496,7 +497,7 @@ func TestWithdrawnRequestMakesRoom(t *testing.T) {
 // The largest request that the limits allow gets through an empty queue,
 // however small that is.
 func TestLargestRequestFitsTheQueue(t *testing.T) {
-	ctx, _, s := single(t, zk.Config{MaxValueSize: 1000, MaxQueuedBytes: 2000})
+	ctx, _, s := rig.Single(t, zk.Config{MaxValueSize: 1000, MaxQueuedBytes: 2000})
 	var ops []zk.Op
 	for i := range 20 {
 		ops = append(ops, zk.OpCreate(fmt.Sprint("/n", i), make([]byte, 1000), zk.Persistent))
@@ -972,7 +973,7 @@ func TestExpiryIsNeitherEarlyNorLate(t *testing.T) {
 
 // Sessions, watches, grants and waiters cost no goroutines (P21).
 func TestGoroutinesAreBounded(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	create(t, ctx, s, "/r", zk.Persistent)
 	st, _, err := s.Exists(ctx, "/r")
 	must(t, err)
@@ -1020,7 +1021,7 @@ func TestLogIsBounded(t *testing.T) {
 
 // A session has a bound on its ephemerals, and the error names it (P21).
 func TestEphemeralsAreBounded(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	few, err := m.NewSession(ctx, zk.SessionConfig{MaxEphemerals: 2})
 	must(t, err)
 	create(t, ctx, few, "/1", zk.Ephemeral)
@@ -1042,7 +1043,7 @@ func TestEphemeralsAreBounded(t *testing.T) {
 	}
 	_, err = s.Create(ctx, "/e-", nil, zk.Ephemeral|zk.Sequential) // the default is 10,000
 	wants(t, err, zk.ErrThrottled)
-	ctx, m, _ = single(t, zk.Config{MaxEphemerals: 1})
+	ctx, m, _ = rig.Single(t, zk.Config{MaxEphemerals: 1})
 	s, err = m.Session(ctx) // the shared one has no other limit
 	must(t, err)
 	create(t, ctx, s, "/1", zk.Ephemeral)

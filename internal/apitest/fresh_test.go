@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
@@ -18,7 +19,7 @@ import (
 func TestFreshHoldsForAnyBoundOnAHealthyMember(t *testing.T) {
 	bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 20*time.Millisecond)
-		sessions := []*zk.Session{remoteSession(t, ctx, c, "client")}
+		sessions := []*zk.Session{rig.RemoteSession(t, ctx, c, "client")}
 		for i := range c.Len() {
 			sessions = append(sessions, session(t, ctx, c.Member(i)))
 		}
@@ -149,7 +150,7 @@ func TestTimeAsleepCountsAsStaleness(t *testing.T) {
 func TestAClientsFeedStaysStaleWithoutALease(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.ClientNetwork().Latency(time.Millisecond, time.Millisecond)
-		s := remoteSession(t, ctx, c, "client")
+		s := rig.RemoteSession(t, ctx, c, "client")
 		f, err := s.Feed(ctx, "/unchanged", zk.FeedOptions{})
 		must(t, err)
 		defer f.Close()

@@ -11,12 +11,13 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
 // largeValue returns size bytes in which a shift would show.
-func largeValue(size int) []byte { return bytes.Repeat(pattern(1009), size/1009+1)[:size] }
+func largeValue(size int) []byte { return bytes.Repeat(rig.Pattern(1009), size/1009+1)[:size] }
 
 func wantsValue(t *testing.T, ctx context.Context, s *zk.Session, path string, want []byte) {
 	t.Helper()
@@ -33,7 +34,7 @@ func TestLargestValueIsKept(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{MaxValueSize: most}}
 	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		follower, data := 1-leader(t, ctx, c), largeValue(most+1)
-		s := remoteSession(t, ctx, c, "client", follower)
+		s := rig.RemoteSession(t, ctx, c, "client", follower)
 		_, err := s.Create(ctx, "/v", data, 0)
 		wants(t, err, zk.ErrTooLarge)
 		data = data[:most]
@@ -67,7 +68,7 @@ func TestValueOf32MiB(t *testing.T) {
 	_, err := zk.Open(t.Context(), zk.Config{MaxValueSize: 32<<20 + 1, MaxQueuedBytes: 1 << 30})
 	wants(t, err, zk.ErrBadArguments)
 	bubble(t, 2, zktest.Config{Base: zk.Config{MaxValueSize: 32 << 20}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, data := remoteSession(t, ctx, c, "client", 1-leader(t, ctx, c)), largeValue(32<<20)
+		s, data := rig.RemoteSession(t, ctx, c, "client", 1-leader(t, ctx, c)), largeValue(32<<20)
 		must(t, second(s.Create(ctx, "/v", data, 0)))
 		wantsValue(t, ctx, s, "/v", data)
 	})
@@ -79,7 +80,7 @@ func TestLargeValueOnNarrowLinks(t *testing.T) {
 	const size = 9 << 20
 	bubble(t, 2, zktest.Config{Base: zk.Config{MaxValueSize: size}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		first, data := leader(t, ctx, c), largeValue(size)
-		s := remoteSession(t, ctx, c, "client", 1-first)
+		s := rig.RemoteSession(t, ctx, c, "client", 1-first)
 		c.Network().Narrow(zktest.Name(0), zktest.Name(1), 2<<20)
 		c.ClientNetwork().Narrow("client", zktest.Name(1-first), 500_000)
 		lease, before := s.Context(), c.Member(1-first).Stats()
@@ -102,7 +103,7 @@ func TestLargeWriteMeetsMemberWithLowerLimit(t *testing.T) {
 	}}
 	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.ClientNetwork().Cut("client", zktest.Name(1))
-		s := remoteSession(t, ctx, c, "client", 0, 1)
+		s := rig.RemoteSession(t, ctx, c, "client", 0, 1)
 		c.ClientNetwork().Heal()
 		c.ClientNetwork().Narrow("client", zktest.Name(0), 100_000)
 		failed := make(chan error)

@@ -15,24 +15,11 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
-
-// settled returns the leader once no member is a candidate.
-func settled(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
-	t.Helper()
-	eventually(t, "an election is still running", func() bool {
-		for i := range c.Len() {
-			if c.Member(i).Role() == zk.RoleCandidate {
-				return false
-			}
-		}
-		return true
-	})
-	return leader(t, ctx, c)
-}
 
 // No one can write while the leader is briefly unreachable. Afterwards writes
 // resume at once, with it or with another leader (P20).
@@ -40,7 +27,7 @@ func TestWritesResumeAfterALeaderPauses(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
 		for round := range 30 {
-			l := settled(t, ctx, c)
+			l := rig.Settled(t, ctx, c)
 			s := session(t, ctx, c.Member((l+1+round%2)%3))
 			away := time.Duration(500+round%10*500) * time.Millisecond
 			began := time.Now()
@@ -61,7 +48,7 @@ func TestWritesResumeAfterALeaderPauses(t *testing.T) {
 func TestPartitionedLeaderDisturbsNoOneOnReturn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for range 5 {
-			l := settled(t, ctx, c)
+			l := rig.Settled(t, ctx, c)
 			other := c.Member((l + 1) % 3)
 			c.Isolate(l)
 			create(t, ctx, session(t, ctx, other), "/written", zk.Persistent)
@@ -178,7 +165,7 @@ func TestConcurrentTransfersSucceed(t *testing.T) {
 				})
 			}
 			all.Wait()
-			now := c.Member(settled(t, ctx, c)).RoleInfo()
+			now := c.Member(rig.Settled(t, ctx, c)).RoleInfo()
 			if now.Leader == zktest.Name(l) {
 				t.Errorf("to %q: it leads still", to)
 			}
@@ -201,11 +188,11 @@ func TestTransferMovesLeadershipOnceWhoeverAsks(t *testing.T) {
 		c.Network().Latency(time.Millisecond, time.Millisecond)
 		for i := range 3 * c.Len() {
 			asker := c.Member(i % c.Len())
-			before := c.Member(settled(t, ctx, c)).RoleInfo()
+			before := c.Member(rig.Settled(t, ctx, c)).RoleInfo()
 			brief, cancel := context.WithTimeout(ctx, 10*time.Second)
 			must(t, asker.TransferLeadership(brief, ""))
 			cancel()
-			now := c.Member(settled(t, ctx, c)).RoleInfo()
+			now := c.Member(rig.Settled(t, ctx, c)).RoleInfo()
 			if now.Leader == before.Leader || now.Term != before.Term+1 {
 				t.Errorf("asked of %s, it went from %+v to %+v; want another leader in the next term", asker.ID(), before, now)
 			}

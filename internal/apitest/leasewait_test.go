@@ -18,6 +18,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -150,7 +151,7 @@ func TestEverySessionEndWaitsOutTheLease(t *testing.T) {
 					e := &endingScenario{Cluster: c, t: t, ctx: ctx, leader: l, host: (l + 1) % 5, other: (l + 2) % 5}
 					var src zk.SessionSource = c.Member(e.host)
 					if holder == ofClient {
-						src = remoteSession(t, ctx, c, "r", e.host)
+						src = rig.RemoteSession(t, ctx, c, "r", e.host)
 					}
 					first := takeLock(t, ctx, src)
 					e.s = first.Session()
@@ -278,7 +279,7 @@ func TestRestoreOfConfirmedSessionsIsPrompt(t *testing.T) {
 		c.Network().Latency(time.Millisecond, 5*time.Millisecond)
 		var sessions []*zk.Session
 		for i := range 3 {
-			sessions = append(sessions, session(t, ctx, c.Member(i)), remoteSession(t, ctx, c, "r", i))
+			sessions = append(sessions, session(t, ctx, c.Member(i)), rig.RemoteSession(t, ctx, c, "r", i))
 		}
 		began := time.Now()
 		must(t, c.Member(0).Restore(ctx, bytes.NewReader(backup(t, ctx, c.Member(0)))))
@@ -321,7 +322,7 @@ func TestRestoreCanceledWhileItWaits(t *testing.T) {
 func TestRecoverWaitsOutLeases(t *testing.T) {
 	dir := t.TempDir()
 	bubble(t, 3, zktest.Config{OnDisk: dir}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		first := takeLock(t, ctx, remoteSession(t, ctx, c, "r"))
+		first := takeLock(t, ctx, rig.RemoteSession(t, ctx, c, "r"))
 		must(t, c.Quiesce(ctx))
 		for i := range 3 {
 			must(t, c.Crash(i))

@@ -22,6 +22,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/wire"
 	"github.com/zk/zk/zktest"
@@ -42,13 +43,13 @@ type limit struct {
 // changes nothing: the next write has the next zxid.
 func TestRequestsOverALimitAreRefusedCheaply(t *testing.T) {
 	testsize.SkipByDefault(t, "it builds very large requests")
-	ctx, m, s := single(t, zk.Config{})
-	doAll(t, ctx, s, node("/v"), node("/acl"))
+	ctx, m, s := rig.Single(t, zk.Config{})
+	rig.DoAll(t, ctx, s, rig.OpCreate("/v"), rig.OpCreate("/acl"))
 	txn := func(ops ...zk.Op) func() error {
 		return func() error { return second(s.Txn(ctx, ops...)) }
 	}
 	setACL := func(list ...zk.ACL) func() error {
-		list = append(list, world(zk.PermAll))
+		list = append(list, rig.World(zk.PermAll))
 		return func() error { return second(s.SetACL(ctx, "/acl", list, zk.AnyVersion)) }
 	}
 	open := func(cfg zk.SessionConfig) func() error {
@@ -58,7 +59,7 @@ func TestRequestsOverALimitAreRefusedCheaply(t *testing.T) {
 	name := func() string { made++; return fmt.Sprintf("/%06d", made) }
 	checkLimits(t, ctx, m, []limit{
 		{"bytes of a path", 16 << 10, 16<<10 + 1, 1 << 20, zk.ErrBadArguments, 0, func(n int) func() error {
-			return txn(node(name() + strings.Repeat("x", n-7)))
+			return txn(rig.OpCreate(name() + strings.Repeat("x", n-7)))
 		}},
 		{"levels of a path", 512, 513, 8000, zk.ErrBadArguments, 0, func(n int) func() error {
 			return txn(zk.OpCreate(name()+strings.Repeat("/x", n-1), nil, zk.Parents))
@@ -71,7 +72,7 @@ func TestRequestsOverALimitAreRefusedCheaply(t *testing.T) {
 			return txn(slices.Repeat([]zk.Op{zk.OpSet("/v", part, zk.AnyVersion)}, n/len(part))...)
 		}},
 		{"lists of a transaction", 1<<20 + 64<<10, 1<<20 + 128<<10, 60 << 20, zk.ErrTooLarge, 0, func(n int) func() error {
-			list := []zk.ACL{{Perm: zk.PermAll, Scheme: "sasl", ID: strings.Repeat("x", 60<<10)}, world(zk.PermAll)}
+			list := []zk.ACL{{Perm: zk.PermAll, Scheme: "sasl", ID: strings.Repeat("x", 60<<10)}, rig.World(zk.PermAll)}
 			return txn(slices.Repeat([]zk.Op{zk.OpSetACL("/acl", list, zk.AnyVersion)}, n/(60<<10))...)
 		}},
 		{"steps", 1024, 1025, 100_000, zk.ErrTooLarge, 0, func(n int) func() error {
@@ -101,22 +102,22 @@ func TestRequestsOverALimitAreRefusedCheaply(t *testing.T) {
 		}},
 		{"identities", 256, 257, 2560, zk.ErrTooLarge, 0, func(n int) func() error { return open(zk.SessionConfig{Auth: users(n)}) }},
 		{"bytes of identities", 64 << 10, 64<<10 + 1, 640 << 10, zk.ErrTooLarge, 0, func(n int) func() error {
-			return open(zk.SessionConfig{Auth: []zk.Auth{auth("sasl", strings.Repeat("x", n-len("sasl")))}})
+			return open(zk.SessionConfig{Auth: []zk.Auth{rig.Auth("sasl", strings.Repeat("x", n-len("sasl")))}})
 		}},
 		{"name of a session", 256, 257, 1 << 20, zk.ErrBadArguments, 0, func(n int) func() error {
 			return open(zk.SessionConfig{Name: strings.Repeat("x", n)})
 		}},
 	})
 
-	ctx, m, _ = single(t, zk.Config{MaxTxnOps: 1 << 16})
+	ctx, m, _ = rig.Single(t, zk.Config{MaxTxnOps: 1 << 16})
 	checkLimits(t, ctx, m, []limit{
 		{"ephemerals", 10_000, 10_001, 50_000, zk.ErrThrottled, 1, func(n int) func() error {
 			owner, ops := session(t, ctx, m), slices.Repeat([]zk.Op{zk.OpCreate("/e-", nil, zk.Ephemeral|zk.Sequential)}, n)
 			return func() error { return second(owner.Txn(ctx, ops...)) }
 		}},
 		{"watches", 1_000_000, 1_000_001, 3_000_000, zk.ErrThrottled, 0, func(n int) func() error {
-			watcher, set := connect(t, ctx, m, zk.SessionConfig{}), zk.WatchSet{Exist: slices.Repeat([]string{"/missing"}, n)}
-			return func() error { return watcher.l.SetWatches(0, set) }
+			watcher, set := rig.Connect(t, ctx, m, zk.SessionConfig{}), zk.WatchSet{Exist: slices.Repeat([]string{"/missing"}, n)}
+			return func() error { return watcher.Listener.SetWatches(0, set) }
 		}},
 	})
 }
@@ -191,9 +192,9 @@ func (c *cost) of(call func() error) error {
 // A watch buffers a bounded number of events. It reports an overflow beyond
 // that, which costs neither the writers' time nor memory.
 func TestWaitingEventsAreBounded(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	paths := [...]string{"/v", "/w"} // alternating, because equal adjacent events are coalesced
-	doAll(t, ctx, s, node(paths[0]), node(paths[1]))
+	rig.DoAll(t, ctx, s, rig.OpCreate(paths[0]), rig.OpCreate(paths[1]))
 	sets := func(n int) func() error {
 		return func() error {
 			for i := range n {
@@ -240,11 +241,11 @@ func TestWaitingEventsAreBounded(t *testing.T) {
 // call beyond the bound sets no watch, reads nothing, and takes no room from
 // others. It succeeds as soon as a watch has gone.
 func TestWatchesAreBounded(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
-	doAll(t, ctx, s, node("/v"))
-	w := connect(t, ctx, m, zk.SessionConfig{MaxWatches: 10})
+	ctx, m, s := rig.Single(t, zk.Config{})
+	rig.DoAll(t, ctx, s, rig.OpCreate("/v"))
+	w := rig.Connect(t, ctx, m, zk.SessionConfig{MaxWatches: 10})
 	missing := func(ctx context.Context, i int) error {
-		_, _, _, err := w.s.ExistsW(ctx, fmt.Sprint("/missing-", i))
+		_, _, _, err := w.Session.ExistsW(ctx, fmt.Sprint("/missing-", i))
 		return err
 	}
 	one, cancel := context.WithCancel(ctx)
@@ -259,25 +260,25 @@ func TestWatchesAreBounded(t *testing.T) {
 			t.Errorf("%s: %d watches, want 9", what, m.Stats().Watches)
 		}
 	}
-	_, err := w.s.Watch(ctx, "/v", zk.WatchNode) // two
+	_, err := w.Session.Watch(ctx, "/v", zk.WatchNode) // two
 	refused("a persistent one", err)
-	refused("a listener's", w.l.AddWatch("/v", false))
-	refused("several", w.l.SetWatches(m.Applied(), zk.WatchSet{Data: []string{"/v"}, Exist: []string{"/x"}}))
-	_, _, _, err = w.s.GetW(ctx, "/v")
+	refused("a listener's", w.Listener.AddWatch("/v", false))
+	refused("several", w.Listener.SetWatches(m.Applied(), zk.WatchSet{Data: []string{"/v"}, Exist: []string{"/x"}}))
+	_, _, _, err = w.Session.GetW(ctx, "/v")
 	must(t, err)
 	_, err = s.Set(ctx, "/v", nil, zk.AnyVersion) // its event consumes it
 	must(t, err)
 	long := "/" + strings.Repeat("x", 512)
-	_, _, _, err = w.s.ExistsW(ctx, long)
+	_, _, _, err = w.Session.ExistsW(ctx, long)
 	refused("a long path", err)
 	_, _, _, err = s.ExistsW(ctx, long)
 	must(t, err)
-	doAll(t, ctx, s, node(long))
+	rig.DoAll(t, ctx, s, rig.OpCreate(long))
 	cancel()
 	eventually(t, "its context takes it away", func() bool { return m.Stats().Watches == 8 })
-	_, _, _, err = w.s.ExistsW(ctx, long+"y")
+	_, _, _, err = w.Session.ExistsW(ctx, long+"y")
 	must(t, err)
-	must(t, w.s.Close())
+	must(t, w.Session.Close())
 	if n := m.Stats().Watches; n != 0 {
 		t.Errorf("%d watches are left, want 0", n)
 	}
@@ -286,15 +287,15 @@ func TestWatchesAreBounded(t *testing.T) {
 // A large MultiRead returns what the single reads would, all from one moment,
 // although others write meanwhile (DM-66).
 func TestLargeMultiReadSeesOneState(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
-	doAll(t, ctx, s, node("/d"), node("/a"), node("/b"), zk.OpCreate("/empty", []byte{}, zk.Persistent))
-	withACL(t, ctx, s, "/secret", world(zk.PermAll&^zk.PermRead))
+	ctx, m, s := rig.Single(t, zk.Config{})
+	rig.DoAll(t, ctx, s, rig.OpCreate("/d"), rig.OpCreate("/a"), rig.OpCreate("/b"), zk.OpCreate("/empty", []byte{}, zk.Persistent))
+	rig.CreateWithACL(t, ctx, s, "/secret", rig.World(zk.PermAll&^zk.PermRead))
 	for page := range 5 {
 		ops := make([]zk.Op, 1000)
 		for i := range ops {
-			ops[i] = node(fmt.Sprintf("/d/%05d", 1000*page+i))
+			ops[i] = rig.OpCreate(fmt.Sprintf("/d/%05d", 1000*page+i))
 		}
-		doAll(t, ctx, s, ops...)
+		rig.DoAll(t, ctx, s, ops...)
 	}
 	l := s.Listener()
 	var reads []zk.ReadRequest
@@ -310,13 +311,13 @@ func TestLargeMultiReadSeesOneState(t *testing.T) {
 	if names := want[1].Names; len(names) != 5000 || !slices.IsSorted(names) {
 		t.Errorf("%d names; want 5000, sorted", len(names))
 	}
-	_, err := s.Txn(ctx, set("/a"), set("/b"))
+	_, err := s.Txn(ctx, rig.OpSet("/a"), rig.OpSet("/b"))
 	must(t, err)
 	var writer sync.WaitGroup
 	some, stop := context.WithCancel(ctx)
 	writer.Go(func() {
 		for some.Err() == nil {
-			if _, err := s.Txn(ctx, set("/a"), set("/b")); err != nil {
+			if _, err := s.Txn(ctx, rig.OpSet("/a"), rig.OpSet("/b")); err != nil {
 				t.Error(err)
 			}
 		}
@@ -346,22 +347,22 @@ func TestLargeMultiReadSeesOneState(t *testing.T) {
 // The end of a session with many watches is reported to each of them, once, and
 // leaves none (D30).
 func TestSessionEndReachesEachOfManyWatches(t *testing.T) {
-	ctx, m, other := single(t, zk.Config{})
-	w := connect(t, ctx, m, zk.SessionConfig{})
+	ctx, m, other := rig.Single(t, zk.Config{})
+	w := rig.Connect(t, ctx, m, zk.SessionConfig{})
 	var watched zk.WatchSet
 	var one []<-chan zk.Event
 	for i := range 5000 {
 		watched.Exist = append(watched.Exist, fmt.Sprint("/missing-", i))
-		_, _, ch, err := w.s.ExistsW(ctx, watched.Exist[i])
+		_, _, ch, err := w.Session.ExistsW(ctx, watched.Exist[i])
 		must(t, err)
 		one = append(one, ch)
 	}
-	must(t, w.l.SetWatches(0, watched))
+	must(t, w.Listener.SetWatches(0, watched))
 	if n := m.Stats().Watches; n != 10_000 {
 		t.Errorf("%d watches, want 10000", n)
 	}
-	must(t, w.s.Close())
-	doAll(t, ctx, other, node(watched.Exist[4999]))
+	must(t, w.Session.Close())
+	rig.DoAll(t, ctx, other, rig.OpCreate(watched.Exist[4999]))
 	for i, ch := range one {
 		if ev := next(t, ch); ev.Type != zk.EventSession {
 			t.Fatalf("watch %d hears %+v, want EventSession", i, ev)
@@ -412,8 +413,8 @@ func TestSoftQuotaIsReported(t *testing.T) {
 // limits, or on the nearest ancestor. So no one else can keep an owner from
 // writing (DM-79).
 func TestQuotasNeedAdminPermission(t *testing.T) {
-	ctx, m, _ := single(t, zk.Config{EnforceQuota: true})
-	alice, mallory, super := as(t, ctx, m, auth("digest", "alice:right")), as(t, ctx, m, auth("digest", "alice:wrong")), as(t, ctx, m, auth("super", ""))
+	ctx, m, _ := rig.Single(t, zk.Config{EnforceQuota: true})
+	alice, mallory, super := rig.SessionAs(t, ctx, m, rig.Auth("digest", "alice:right")), rig.SessionAs(t, ctx, m, rig.Auth("digest", "alice:wrong")), rig.SessionAs(t, ctx, m, rig.Auth("super", ""))
 	create(t, ctx, alice, "/open", zk.Persistent)
 	_, err := alice.Do(ctx, zk.OpCreate("/hers", nil, zk.Persistent).WithACL(zk.CreatorACL()...))
 	must(t, err)
@@ -499,21 +500,21 @@ func TestOnlyScannedZnodesAreCounted(t *testing.T) {
 			{"children", n, func() error { _, _, err := s.Children(ctx, "/d"); return err }},
 			{"children of a leaf", 0, func() error { _, _, err := s.Children(ctx, last); return err }},
 			{"children with a watch", n, func() error { _, _, _, err := s.ChildrenW(ctx, "/d"); return err }},
-			{"pages of children", n, func() error { return lastError(s.ChildrenSeq(ctx, "/d", "")) }},
-			{"the later children", n / 2, func() error { return lastError(s.ChildrenSeq(ctx, "/d", "b")) }},
+			{"pages of children", n, func() error { return rig.LastError(s.ChildrenSeq(ctx, "/d", "")) }},
+			{"the later children", n / 2, func() error { return rig.LastError(s.ChildrenSeq(ctx, "/d", "b")) }},
 			{"the first children", 8, func() error { return firstError(s.ChildrenSeq(ctx, "/d", "")) }},
 			{"the first in sequence", 8, func() error { return firstError(s.Sequential(ctx, "/d")) }},
-			{"in sequence", n, func() error { return lastError(s.Sequential(ctx, "/d")) }},
+			{"in sequence", n, func() error { return rig.LastError(s.Sequential(ctx, "/d")) }},
 			{"the one before", 1, preceding(func(string) bool { return true })},
 			{"the one of its kind before", 2, preceding(func(name string) bool { return name[0] == 'b' })},
 			{"none before", n - 1, preceding(func(string) bool { return false })},
-			{"walk", n + 1, func() error { return lastError(s.Walk(ctx, "/d")) }},
-			{"children in a view", n, view(func(v *zk.View) error { return lastError(v.Children("/d")) })},
-			{"walk in a view", n + 1, view(func(v *zk.View) error { return lastError(v.Walk("/d")) })},
+			{"walk", n + 1, func() error { return rig.LastError(s.Walk(ctx, "/d")) }},
+			{"children in a view", n, view(func(v *zk.View) error { return rig.LastError(v.Children("/d")) })},
+			{"walk in a view", n + 1, view(func(v *zk.View) error { return rig.LastError(v.Walk("/d")) })},
 			{"a step in a view", 1, view(func(v *zk.View) error { _, _, err := v.Prev("/d", "b"); return err })},
 			{"a znode in a view", 0, view(func(v *zk.View) error { _, err := v.Get(last); return err })},
 			{"a member's view", n + 1, func() error {
-				return m.View(ctx, func(v *zk.View) error { return lastError(v.Walk("/d")) })
+				return m.View(ctx, func(v *zk.View) error { return rig.LastError(v.Walk("/d")) })
 			}},
 			{"a client's list", n, func() error { _, _, _, err := l.List(ctx, "/d", false); return err }},
 			{"a client's several reads", n, func() error {
@@ -547,7 +548,7 @@ func firstError[T any](seq iter.Seq2[T, error]) error {
 // know, and lets them delete (P21).
 func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	const limit = 100_000
-	ctx, m, s := single(t, zk.Config{MaxDataBytes: limit, Logger: slog.New(slog.DiscardHandler)})
+	ctx, m, s := rig.Single(t, zk.Config{MaxDataBytes: limit, Logger: slog.New(slog.DiscardHandler)})
 	value := make([]byte, 60_000)
 	_, err := s.Create(ctx, "/a", value, zk.Persistent)
 	must(t, err)
@@ -568,7 +569,7 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	// fails.
 	done, l := make(chan *zk.Call, 3), s.Listener()
 	calls := []*zk.Call{
-		l.Go(ctx, done, node("/1")), l.Go(ctx, done, zk.OpSet("/1", value, -1)), l.Go(ctx, done, del("/1")),
+		l.Go(ctx, done, rig.OpCreate("/1")), l.Go(ctx, done, zk.OpSet("/1", value, -1)), l.Go(ctx, done, rig.OpDelete("/1")),
 	}
 	for i, want := range []zk.Code{0, zk.ErrNoSpace, 0} {
 		if c := <-done; c != calls[i] || zk.CodeOf(c.Error) != want {
@@ -611,7 +612,7 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	must(t, err)
 
 	// A backup replaces the tree, so it has to fit by itself.
-	_, small, _ := single(t, zk.Config{MaxDataBytes: limit / 2, Logger: slog.New(slog.DiscardHandler)})
+	_, small, _ := rig.Single(t, zk.Config{MaxDataBytes: limit / 2, Logger: slog.New(slog.DiscardHandler)})
 	err = small.Restore(ctx, bytes.NewReader(backup.Bytes()))
 	wants(t, err, zk.ErrNoSpace)
 	if !strings.Contains(err.Error(), fmt.Sprintf("to restore take %d bytes", backup.Len())) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
@@ -19,7 +20,7 @@ import (
 // first check that fails in ZooKeeper's order decides (DM-17, DM-37, DM-40,
 // DM-41, DM-43, DM-62).
 func TestListenerLeavesChecksToTheState(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	l := s.Listener()
 	create(t, ctx, s, "/a", zk.Persistent)
 	bad := zk.ACL{Perm: zk.PermAll, Scheme: "world", ID: "nobody"}
@@ -27,13 +28,13 @@ func TestListenerLeavesChecksToTheState(t *testing.T) {
 		op   zk.Op
 		want zk.Code
 	}{
-		"delete /a/":        {del("/a/"), zk.ErrNoNode},
-		"delete a":          {del("a"), zk.ErrBadArguments},
-		"set /a/":           {set("/a/"), zk.ErrBadArguments},
-		"create /b/":        {node("/b/"), zk.ErrNoNode},
-		"create /a/":        {node("/a/"), zk.ErrBadArguments},
-		"create, bad ACL":   {node("/none/\x01").WithACL(bad), zk.ErrInvalidACL},
-		"create, no ACL":    {node("/b").WithACL(), zk.ErrInvalidACL},
+		"delete /a/":        {rig.OpDelete("/a/"), zk.ErrNoNode},
+		"delete a":          {rig.OpDelete("a"), zk.ErrBadArguments},
+		"set /a/":           {rig.OpSet("/a/"), zk.ErrBadArguments},
+		"create /b/":        {rig.OpCreate("/b/"), zk.ErrNoNode},
+		"create /a/":        {rig.OpCreate("/a/"), zk.ErrBadArguments},
+		"create, bad ACL":   {rig.OpCreate("/none/\x01").WithACL(bad), zk.ErrInvalidACL},
+		"create, no ACL":    {rig.OpCreate("/b").WithACL(), zk.ErrInvalidACL},
 		"create, bad flag":  {zk.OpCreate("a", nil, 1<<15).WithACL(bad), zk.ErrBadArguments},
 		"set ACL, bad":      {zk.OpSetACL("/none", []zk.ACL{bad}, -1), zk.ErrInvalidACL},
 		"set ACL, none":     {zk.OpSetACL("/a", nil, -1), zk.ErrInvalidACL},
@@ -41,7 +42,7 @@ func TestListenerLeavesChecksToTheState(t *testing.T) {
 	} {
 		before := m.Applied()
 		call := <-l.Go(ctx, nil, tc.op).Done
-		if !hasCode(call.Error, tc.want) || call.Zxid != before+1 || m.Applied() != call.Zxid {
+		if !rig.HasCode(call.Error, tc.want) || call.Zxid != before+1 || m.Applied() != call.Zxid {
 			t.Errorf("%s: %v at %v after %v, want %v", what, call.Error, call.Zxid, before, tc.want)
 		}
 	}
@@ -61,11 +62,11 @@ func TestListenerLeavesChecksToTheState(t *testing.T) {
 // A listener's read of an access control list has the zxid of the state it
 // shows, takes any path, and hides digests (DM-8, DM-50).
 func TestListenerACLReadHidesDigests(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	open := s.Listener()
-	owner := connect(t, ctx, m, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("u:p")}}})
-	doAll(t, ctx, owner.s, node("/mine").WithACL(zk.CreatorACL()[0], world(zk.PermRead)))
-	acl, st, z, err := owner.l.ACL(ctx, "/mine")
+	owner := rig.Connect(t, ctx, m, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("u:p")}}})
+	rig.DoAll(t, ctx, owner.Session, rig.OpCreate("/mine").WithACL(zk.CreatorACL()[0], rig.World(zk.PermRead)))
+	acl, st, z, err := owner.Listener.ACL(ctx, "/mine")
 	if err != nil || acl[0].ID != zk.DigestID("u:p") || st.Czxid == 0 || z != m.Applied() {
 		t.Errorf("owner: %v %+v %v %v; want the digest of u:p and a stat, at %v", acl, st, z, err, m.Applied())
 	}
@@ -85,14 +86,14 @@ func TestListenerACLReadHidesDigests(t *testing.T) {
 // The count of descendants is correct for few and for many, and ignores their
 // ACLs (DM-48).
 func TestListenerCountsDescendants(t *testing.T) {
-	ctx, _, s := single(t, zk.Config{})
+	ctx, _, s := rig.Single(t, zk.Config{})
 	create(t, ctx, s, "/big", zk.Persistent)
 	var ops []zk.Op
 	for i := range 700 {
 		dir := fmt.Sprintf("/big/%d", i)
-		ops = append(ops, node(dir), node(dir+"/x").WithACL(world(zk.PermAll&^zk.PermRead)))
+		ops = append(ops, rig.OpCreate(dir), rig.OpCreate(dir+"/x").WithACL(rig.World(zk.PermAll&^zk.PermRead)))
 	}
-	doAll(t, ctx, s, ops[:700]...)
+	rig.DoAll(t, ctx, s, ops[:700]...)
 	call := <-s.Listener().Go(ctx, nil, ops[700:]...).Done
 	must(t, call.Error)
 	n, z, err := s.Listener().Descendants(ctx, "/big")
@@ -111,27 +112,27 @@ func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 		l := leader(t, ctx, c)
 		i := (l + 1) % 3
 		s := session(t, ctx, c.Member(l))
-		doAll(t, ctx, s, node("/a"), node("/mine").WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}))
+		rig.DoAll(t, ctx, s, rig.OpCreate("/a"), rig.OpCreate("/mine").WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}))
 		must(t, c.Quiesce(ctx))
 		c.Isolate(i)
 		m := c.Member(i)
 		before := m.Stats()
-		ro := &client{done: make(chan *zk.Call, 16)}
-		rs, err := m.ReadOnlySession(zk.SessionConfig{Events: ro.hear, External: true})
+		ro := &rig.Conn{Done: make(chan *zk.Call, 16)}
+		rs, err := m.ReadOnlySession(zk.SessionConfig{Events: ro.Hear, External: true})
 		must(t, err)
-		ro.s, ro.l = rs, rs.Listener()
-		if rs.ID() == 0 || rs.ID()>>56 != 2 || m.Stats().Sessions != before.Sessions || len(ro.l.Password()) != 16 {
+		ro.Session, ro.Listener = rs, rs.Listener()
+		if rs.ID() == 0 || rs.ID()>>56 != 2 || m.Stats().Sessions != before.Sessions || len(ro.Listener.Password()) != 16 {
 			t.Errorf("session %v, %d known; want an id that begins with 2, a password of 16 bytes, and %d known", rs.ID(), m.Stats().Sessions, before.Sessions)
 		}
-		ro.read(t, ctx, "/a", 0)
-		ro.exists(t, ctx, "/b", false)
-		ro.read(t, ctx, "/mine", zk.ErrNoAuth)
-		must(t, ro.l.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("u:p")}))
-		ro.read(t, ctx, "/mine", 0)
+		ro.Read(t, ctx, "/a", 0)
+		ro.Exists(t, ctx, "/b", false)
+		ro.Read(t, ctx, "/mine", zk.ErrNoAuth)
+		must(t, ro.Listener.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("u:p")}))
+		ro.Read(t, ctx, "/mine", 0)
 		for what, fn := range map[string]func() error{
 			"create":       func() error { _, err := rs.Create(ctx, "/x", nil, zk.Persistent); return err },
-			"go":           func() error { return (<-ro.l.Go(ctx, nil, set("/a")).Done).Error },
-			"late":         func() error { _, err := rs.TxnLate(ctx, nil, set("/a")); return err },
+			"go":           func() error { return (<-ro.Listener.Go(ctx, nil, rig.OpSet("/a")).Done).Error },
+			"late":         func() error { _, err := rs.TxnLate(ctx, nil, rig.OpSet("/a")); return err },
 			"sync":         func() error { return rs.Sync(ctx) },
 			"linearizable": func() error { _, _, err := rs.Get(ctx, "/a", zk.Linearizable); return err },
 		} {
@@ -143,19 +144,19 @@ func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 		if st := rs.State(); st != zk.StateActive {
 			t.Errorf("the session is %v, want active", st)
 		}
-		ro.expect(t, "meanwhile", "")
+		ro.Expect(t, "meanwhile", "")
 		// The state that it watches advances, by log or by snapshot.
-		doAll(t, ctx, s, set("/a"), node("/b"))
+		rig.DoAll(t, ctx, s, rig.OpSet("/a"), rig.OpCreate("/b"))
 		c.Heal()
 		must(t, m.Ready(ctx))
-		ro.expect(t, "when the member has caught up", "3:/a 1:/b")
+		ro.Expect(t, "when the member has caught up", "3:/a 1:/b")
 		must(t, rs.Close())
-		ro.expect(t, "the end", "session:closed")
+		ro.Expect(t, "the end", "session:closed")
 		wants(t, rs.Err(), zk.ErrClosed)
 		if n := m.Stats().Watches; n != 0 {
 			t.Errorf("%d watches are left, want 0", n)
 		}
-		if _, err := c.Member(l).Attach(ctx, rs.ID(), ro.l.Password(), zk.SessionConfig{}); !errors.Is(err, zk.ErrSessionExpired) {
+		if _, err := c.Member(l).Attach(ctx, rs.ID(), ro.Listener.Password(), zk.SessionConfig{}); !errors.Is(err, zk.ErrSessionExpired) {
 			t.Errorf("attached elsewhere: %v, want ErrSessionExpired", err)
 		}
 		last, err := m.ReadOnlySession(zk.SessionConfig{})
@@ -170,14 +171,14 @@ func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 // Operators see each watch once, by path and session, and any session's
 // ephemerals (WT-39).
 func TestWatchesAndEphemeralsAreListed(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
-	w := connect(t, ctx, m, zk.SessionConfig{})
-	doAll(t, ctx, w.s, node("/a"), zk.OpCreate("/e2", nil, zk.Ephemeral), zk.OpCreate("/e1", nil, zk.Ephemeral))
-	w.read(t, ctx, "/a", 0)
-	w.exists(t, ctx, "/none", false)
-	w.list(t, ctx, "/a", 0)
-	must(t, w.l.AddWatch("/a", false))
-	must(t, w.l.AddWatch("/", true))
+	ctx, m, s := rig.Single(t, zk.Config{})
+	w := rig.Connect(t, ctx, m, zk.SessionConfig{})
+	rig.DoAll(t, ctx, w.Session, rig.OpCreate("/a"), zk.OpCreate("/e2", nil, zk.Ephemeral), zk.OpCreate("/e1", nil, zk.Ephemeral))
+	w.Read(t, ctx, "/a", 0)
+	w.Exists(t, ctx, "/none", false)
+	w.List(t, ctx, "/a", 0)
+	must(t, w.Listener.AddWatch("/a", false))
+	must(t, w.Listener.AddWatch("/", true))
 	for range 2 {
 		_, _, _, err := s.GetW(ctx, "/a")
 		must(t, err)
@@ -186,7 +187,7 @@ func TestWatchesAndEphemeralsAreListed(t *testing.T) {
 	must(t, err)
 	got, err := m.Watches(ctx)
 	must(t, err)
-	a, b := s.ID(), w.s.ID()
+	a, b := s.ID(), w.Session.ID()
 	want := []zk.WatchInfo{
 		{Path: "/", Session: b, Type: zk.WatchTypePersistentRecursive},
 		{Path: "/a", Session: a, Type: zk.WatchTypeChildren}, {Path: "/a", Session: a, Type: zk.WatchTypeData},
@@ -252,14 +253,14 @@ func TestShutdownLetsExternalSessionsGo(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		own := session(t, ctx, c.Member(0))
 		create(t, ctx, own, "/own", zk.Ephemeral)
-		w := connect(t, ctx, c.Member(0), zk.SessionConfig{External: true})
-		doAll(t, ctx, w.s, zk.OpCreate("/client", nil, zk.Ephemeral))
+		w := rig.Connect(t, ctx, c.Member(0), zk.SessionConfig{External: true})
+		rig.DoAll(t, ctx, w.Session, zk.OpCreate("/client", nil, zk.Ephemeral))
 		must(t, c.Member(0).Shutdown(ctx))
-		w.expect(t, "the end", "session:closed")
-		back, err := attach(ctx, c.Member(1), w.s.ID(), w.l.Password(), zk.SessionConfig{})
+		w.Expect(t, "the end", "session:closed")
+		back, err := rig.Attach(ctx, c.Member(1), w.Session.ID(), w.Listener.Password(), zk.SessionConfig{})
 		must(t, err)
-		back.exists(t, ctx, "/client", true)
-		back.exists(t, ctx, "/own", false)
+		back.Exists(t, ctx, "/client", true)
+		back.Exists(t, ctx, "/own", false)
 	})
 }
 

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/zktest"
@@ -488,7 +489,7 @@ func TestAnyIDWorksOverTLS(t *testing.T) {
 		if i > 0 {
 			cfg.Join = []string{first.Addr()}
 		}
-		m := open(t, cfg)
+		m := rig.Open(t, cfg)
 		checkWrites(t, m, fmt.Sprint("/", i))
 		if i == 0 {
 			first = m
@@ -512,9 +513,9 @@ func TestCertificatesOfAnotherCAAreRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var inside, outside logLines
-			m := open(t, zk.Config{ID: "a", Transport: newTestCA(t).transport(t, "a"), Logger: auditTo(&inside)})
+			m := rig.Open(t, zk.Config{ID: "a", Transport: newTestCA(t).transport(t, "a"), Logger: auditTo(&inside)})
 			must(t, m.Ready(t.Context()))
-			stranger := open(t, zk.Config{ID: "stranger", Transport: c.with, Join: []string{m.Addr()}, Logger: auditTo(&outside)})
+			stranger := rig.Open(t, zk.Config{ID: "stranger", Transport: c.with, Join: []string{m.Addr()}, Logger: auditTo(&outside)})
 			eventually(t, "both count each time", func() bool { return m.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
 			if inside.count(c.hears) != 1 || inside.count("level=WARN") != 1 || outside.count(c.says) != 1 || outside.count("level=WARN") != 1 {
 				t.Errorf("not one warning on each side: %s%s", inside.take(), outside.take())
@@ -541,7 +542,7 @@ func TestExposedMemberWarns(t *testing.T) {
 		var log logLines
 		tr, err := transport.TCP(":0")
 		must(t, err)
-		must(t, open(t, zk.Config{Transport: wrap(tr), Logger: auditTo(&log)}).Ready(t.Context()))
+		must(t, rig.Open(t, zk.Config{Transport: wrap(tr), Logger: auditTo(&log)}).Ready(t.Context()))
 		if n := log.count("give all members the same Secret"); n != want {
 			t.Errorf("%d warnings, not %d: %s", n, want, log.take())
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
@@ -145,7 +146,7 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 // A member that restarts reports how much of its log it had to read.
 func TestStatsCountTheLogReadAtOpen(t *testing.T) {
 	dir := t.TempDir()
-	m := open(t, zk.Config{Dir: dir})
+	m := rig.Open(t, zk.Config{Dir: dir})
 	if st := m.Stats(); st.Loaded != 0 || st.Loading <= 0 {
 		t.Errorf("the first time it loaded %d entries in %v; want none, in a measured time", st.Loaded, st.Loading)
 	}
@@ -159,7 +160,7 @@ func TestStatsCountTheLogReadAtOpen(t *testing.T) {
 		t.Errorf("writes to disk %+v; want at least 20, all timed", st.LogWrites)
 	}
 	must(t, m.Close())
-	m = open(t, zk.Config{Dir: dir})
+	m = rig.Open(t, zk.Config{Dir: dir})
 	must(t, m.Ready(t.Context()))
 	st := m.Stats()
 	if st.Loaded < 20 || st.Loading <= 0 {
@@ -183,7 +184,7 @@ func TestMembersHaveEqualDigests(t *testing.T) {
 		l := s.Listener()
 		done := make(chan *zk.Call, 3000)
 		for range cap(done) {
-			l.Go(ctx, done, set("/a"))
+			l.Go(ctx, done, rig.OpSet("/a"))
 		}
 		for range cap(done) {
 			must(t, (<-done).Error)
@@ -468,8 +469,8 @@ func TestSuspensionLogsAWarning(t *testing.T) {
 		for range 4 {
 			sessions = append(sessions, session(t, ctx, c.Member(i)))
 		}
-		quiet := connect(t, ctx, c.Member((i+1)%3), zk.SessionConfig{External: true, Timeout: 2 * time.Second})
-		eventually(t, "the client's session is suspended", func() bool { return quiet.s.State() == zk.StateSuspended })
+		quiet := rig.Connect(t, ctx, c.Member((i+1)%3), zk.SessionConfig{External: true, Timeout: 2 * time.Second})
+		eventually(t, "the client's session is suspended", func() bool { return quiet.Session.State() == zk.StateSuspended })
 		if n := log.count("session suspended"); n != 0 {
 			t.Errorf("%d warnings of a silent client, want 0: %s", n, log.take())
 		}
@@ -562,21 +563,21 @@ func TestAdjustedTimeoutLogsAWarning(t *testing.T) {
 // limit and where it is set. Its code is unchanged, also for errors.Is. So are
 // the codes of a transaction's operations.
 func TestErrorsNameTheirCause(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{EnforceQuota: true, RefuseTTL: true, MaxTxnOps: 10, MaxValueSize: 1000})
-	doAll(t, ctx, s,
-		node("/a"), node("/a/b"), zk.OpSet("/a/b", []byte("x"), 0), node("/q"),
-		zk.OpCreate("/closed", nil, zk.Persistent).WithACL(zk.ReadACL()...), zk.OpCreate("/hidden", nil, zk.Persistent).WithACL(world(zk.PermWrite)),
+	ctx, m, s := rig.Single(t, zk.Config{EnforceQuota: true, RefuseTTL: true, MaxTxnOps: 10, MaxValueSize: 1000})
+	rig.DoAll(t, ctx, s,
+		rig.OpCreate("/a"), rig.OpCreate("/a/b"), zk.OpSet("/a/b", []byte("x"), 0), rig.OpCreate("/q"),
+		zk.OpCreate("/closed", nil, zk.Persistent).WithACL(zk.ReadACL()...), zk.OpCreate("/hidden", nil, zk.Persistent).WithACL(rig.World(zk.PermWrite)),
 	)
 	_, err := s.Create(ctx, "/zookeeper/quota/q/zookeeper_limits", []byte("count=-1,bytes=-1=;byteHardLimit=5;countHardLimit=2"), zk.Parents)
 	must(t, err)
 	_, err = s.Create(ctx, "/zookeeper/quota/q/zookeeper_stats", nil, zk.Persistent)
 	must(t, err)
-	ann := connect(t, ctx, m, zk.SessionConfig{Auth: []zk.Auth{auth("digest", "ann:1")}, MaxEphemerals: 1, MaxWatches: 1, Events: func(zk.Event) {}})
-	must(t, second(ann.s.Create(ctx, "/a/mine", nil, zk.Ephemeral)))
+	ann := rig.Connect(t, ctx, m, zk.SessionConfig{Auth: []zk.Auth{rig.Auth("digest", "ann:1")}, MaxEphemerals: 1, MaxWatches: 1, Events: func(zk.Event) {}})
+	must(t, second(ann.Session.Create(ctx, "/a/mine", nil, zk.Ephemeral)))
 
 	acl := func(list ...zk.ACL) error { return second(s.SetACL(ctx, "/a", list, zk.AnyVersion)) }
 	of := func(scheme, id string) error {
-		return acl(world(zk.PermAll), zk.ACL{Perm: zk.PermAll, Scheme: scheme, ID: id})
+		return acl(rig.World(zk.PermAll), zk.ACL{Perm: zk.PermAll, Scheme: scheme, ID: id})
 	}
 	do := func(s *zk.Session, op zk.Op) error { return second(s.Do(ctx, op)) }
 	for _, c := range []struct {
@@ -590,33 +591,33 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		{of("digest", "ann"), zk.ErrInvalidACL, `entry 1: the id of a digest is "user:hash"`},
 		{of("ip", "10.0.0.0/99"), zk.ErrInvalidACL, "entry 1: the id of ip is"},
 		{of("sasl", ""), zk.ErrInvalidACL, "entry 1: no id"},
-		{do(s, node("/c").WithACL(zk.CreatorACL()...)), zk.ErrInvalidACL, "entry 0: auth stands for"},
-		{do(ann.s, node("/a/c").WithACL(append(zk.CreatorACL(), zk.ACL{Scheme: "none"})...)), zk.ErrInvalidACL, "entry 1: unknown scheme"},
+		{do(s, rig.OpCreate("/c").WithACL(zk.CreatorACL()...)), zk.ErrInvalidACL, "entry 0: auth stands for"},
+		{do(ann.Session, rig.OpCreate("/a/c").WithACL(append(zk.CreatorACL(), zk.ACL{Scheme: "none"})...)), zk.ErrInvalidACL, "entry 1: unknown scheme"},
 
 		{do(s, zk.OpSet("/a", make([]byte, 1001), 0)), zk.ErrTooLarge, "value of 1001 bytes, at most 1000 are allowed (Config.MaxValueSize)"},
 		{second(s.Txn(ctx, make([]zk.Op, 11)...)), zk.ErrTooLarge, "11 operations, at most 10 are allowed (Config.MaxTxnOps)"},
 		{acl(make([]zk.ACL, 1025)...), zk.ErrTooLarge, "ACL of 1025 entries"},
 		{second(m.NewSession(ctx, zk.SessionConfig{Auth: users(257)})), zk.ErrTooLarge, "257 identities of 1414 bytes"},
-		{ann.l.AddAuth(ctx, users(257)...), zk.ErrTooLarge, "identities of"},
+		{ann.Listener.AddAuth(ctx, users(257)...), zk.ErrTooLarge, "identities of"},
 
 		{do(s, zk.OpSet("/q", []byte("123456"), 0)), zk.ErrQuotaExceeded, "quota of /q: count=-1,bytes=-1=;byteHardLimit=5"},
 		{do(s.Sub("/q"), zk.OpCreate("/x/y", nil, zk.Parents)), zk.ErrQuotaExceeded, "quota of /q: "},
-		{do(ann.s, zk.OpCreate("/a/more", nil, zk.Ephemeral)), zk.ErrThrottled, "(SessionConfig.MaxEphemerals, Config.MaxEphemerals): at most 1"},
-		{ann.l.AddWatch("/a", false), zk.ErrThrottled, "(SessionConfig.MaxWatches): at most 1"},
-		{second(ann.s.Watch(ctx, "/a", zk.WatchNode)), zk.ErrThrottled, "(SessionConfig.MaxWatches): at most 1"},
+		{do(ann.Session, zk.OpCreate("/a/more", nil, zk.Ephemeral)), zk.ErrThrottled, "(SessionConfig.MaxEphemerals, Config.MaxEphemerals): at most 1"},
+		{ann.Listener.AddWatch("/a", false), zk.ErrThrottled, "(SessionConfig.MaxWatches): at most 1"},
+		{second(ann.Session.Watch(ctx, "/a", zk.WatchNode)), zk.ErrThrottled, "(SessionConfig.MaxWatches): at most 1"},
 
 		{do(s, zk.OpSet("/a/b", nil, 7)), zk.ErrBadVersion, "version 7 was expected, it is 1"},
 		{do(s, zk.OpDelete("/a/b", 7)), zk.ErrBadVersion, "version 7 was expected, it is 1"},
 		{do(s, zk.OpSetACL("/a/b", zk.OpenACL(), 7)), zk.ErrBadVersion, "version 7 was expected"},
-		{do(s, node("/none/x")), zk.ErrNoNode, "its parent /none is missing: add zk.Parents to the mode to create it"},
-		{do(s, node("/closed/x")), zk.ErrNoAuth, "PermCreate on the parent"},
+		{do(s, rig.OpCreate("/none/x")), zk.ErrNoNode, "its parent /none is missing: add zk.Parents to the mode to create it"},
+		{do(s, rig.OpCreate("/closed/x")), zk.ErrNoAuth, "PermCreate on the parent"},
 		{do(s, zk.OpSet("/closed", nil, 0)), zk.ErrNoAuth, "PermWrite"},
 		{do(s, zk.OpSetACL("/closed", zk.OpenACL(), 0)), zk.ErrNoAuth, "PermAdmin"},
-		{do(s, node("/x").WithTTL(time.Second)), zk.ErrUnimplemented, "Config.RefuseTTL"},
+		{do(s, rig.OpCreate("/x").WithTTL(time.Second)), zk.ErrUnimplemented, "Config.RefuseTTL"},
 		{do(s, zk.OpCreate("/x", nil, zk.Container|zk.Ephemeral)), zk.ErrBadArguments, "Container can only be combined with Parents"},
 		{do(s, zk.OpDelete("/zookeeper", -1)), zk.ErrBadArguments, "cannot be deleted"},
 		{second(m.NewSession(ctx, zk.SessionConfig{MaxWatches: -1})), zk.ErrBadArguments, "MaxWatches is negative"},
-		{second(m.Attach(ctx, ann.s.ID(), []byte("?"), zk.SessionConfig{})), zk.ErrAuthFailed, "wrong session password"},
+		{second(m.Attach(ctx, ann.Session.ID(), []byte("?"), zk.SessionConfig{})), zk.ErrAuthFailed, "wrong session password"},
 		{m.AddMember(ctx, zk.Peer{ID: "b"}), zk.ErrBadArguments, "an Addr"},
 		{second(s.Create(ctx, "/"+strings.Repeat("é", 10_000), nil, 0)), zk.ErrBadArguments, "éé...: bad arguments: path is longer than 16384 bytes"},
 		{zk.ValidPath("/a\xff"), zk.ErrBadArguments, "path is not valid UTF-8"},
@@ -649,7 +650,7 @@ func second[T any](_ T, err error) error { return err }
 func users(n int) []zk.Auth {
 	list := make([]zk.Auth, n)
 	for i := range list {
-		list[i] = auth("sasl", string(rune(i)))
+		list[i] = rig.Auth("sasl", string(rune(i)))
 	}
 	return list
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
@@ -20,7 +21,7 @@ func listenerDo(ctx context.Context, l *zk.Listener, ops ...zk.Op) error {
 }
 
 func saslList(entries int) []zk.ACL {
-	list := []zk.ACL{world(zk.PermAll)}
+	list := []zk.ACL{rig.World(zk.PermAll)}
 	for len(list) < entries {
 		list = append(list, zk.ACL{Perm: zk.PermRead, Scheme: "sasl", ID: fmt.Sprint(len(list))})
 	}
@@ -35,13 +36,13 @@ func TestZooKeeperLimitsHoldForListeners(t *testing.T) {
 	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
 		long := "/" + strings.Repeat("x", 1<<20-1)
-		must(t, listenerDo(ctx, s.Listener(), node(long)))
-		must(t, listenerDo(ctx, s.Listener(), node("/acl").WithACL(saslList(1<<16)...)))
+		must(t, listenerDo(ctx, s.Listener(), rig.OpCreate(long)))
+		must(t, listenerDo(ctx, s.Listener(), rig.OpCreate("/acl").WithACL(saslList(1<<16)...)))
 		must(t, s.Listener().AddAuth(ctx, users(4096)...))
 
-		wants(t, listenerDo(ctx, s.Listener(), node(long+"x")), zk.ErrBadArguments)
-		wants(t, listenerDo(ctx, s.Listener(), node("/more").WithACL(saslList(1<<16+1)...)), zk.ErrTooLarge)
-		wants(t, s.Listener().AddAuth(ctx, auth("sasl", "more")), zk.ErrTooLarge)
+		wants(t, listenerDo(ctx, s.Listener(), rig.OpCreate(long+"x")), zk.ErrBadArguments)
+		wants(t, listenerDo(ctx, s.Listener(), rig.OpCreate("/more").WithACL(saslList(1<<16+1)...)), zk.ErrTooLarge)
+		wants(t, s.Listener().AddAuth(ctx, rig.Auth("sasl", "more")), zk.ErrTooLarge)
 		wants(t, s.Delete(ctx, long, zk.AnyVersion), zk.ErrBadArguments)
 		wants(t, second(s.SetACL(ctx, "/acl", saslList(1025), zk.AnyVersion)), zk.ErrTooLarge)
 		wants(t, listenerDo(ctx, other.Listener(), zk.OpDelete(long, zk.AnyVersion)), zk.ErrBadArguments)
@@ -65,11 +66,11 @@ func TestZooKeeperLimitsHoldForListeners(t *testing.T) {
 
 // A local session keeps its many identities when it is upgraded.
 func TestZooKeeperLimitsHoldForLocalSessions(t *testing.T) {
-	ctx, m, _ := single(t, zk.Config{ZooKeeperLimits: true})
+	ctx, m, _ := rig.Single(t, zk.Config{ZooKeeperLimits: true})
 	s, err := m.LocalSession(zk.SessionConfig{})
 	must(t, err)
 	must(t, s.Listener().AddAuth(ctx, users(300)...))
-	must(t, listenerDo(ctx, s.Listener(), node("/local")))
+	must(t, listenerDo(ctx, s.Listener(), rig.OpCreate("/local")))
 	must(t, s.Listener().Upgrade(ctx))
 	must(t, listenerDo(ctx, s.Listener(), zk.OpCreate("/upgraded", nil, zk.Ephemeral)))
 }
@@ -79,8 +80,8 @@ func TestZooKeeperLimitsHoldForLocalSessions(t *testing.T) {
 func TestZooKeeperLimitsNeedTheUpgrade(t *testing.T) {
 	long := "/" + strings.Repeat("x", 16<<10)
 	var backup bytes.Buffer
-	ctx, m, s := single(t, zk.Config{ZooKeeperLimits: true})
-	must(t, listenerDo(ctx, s.Listener(), node(long)))
+	ctx, m, s := rig.Single(t, zk.Config{ZooKeeperLimits: true})
+	must(t, listenerDo(ctx, s.Listener(), rig.OpCreate(long)))
 	must(t, second(m.Backup(ctx, &backup)))
 
 	var old atomic.Pointer[string]
@@ -91,12 +92,12 @@ func TestZooKeeperLimitsNeedTheUpgrade(t *testing.T) {
 	}
 	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := session(t, ctx, c.Member(0)).Listener()
-		wants(t, listenerDo(ctx, l, node(long)), zk.ErrBadArguments)
+		wants(t, listenerDo(ctx, l, rig.OpCreate(long)), zk.ErrBadArguments)
 		wants(t, l.AddAuth(ctx, users(257)...), zk.ErrTooLarge)
 		wants(t, c.Member(0).Restore(ctx, &backup), zk.ErrUnimplemented)
 		old.Store(nil)
 		must(t, c.Crash(1))
 		must(t, c.Restart(ctx, 1))
-		eventually(t, "the format stays", func() bool { return listenerDo(ctx, l, node(long)) == nil })
+		eventually(t, "the format stays", func() bool { return listenerDo(ctx, l, rig.OpCreate(long)) == nil })
 	})
 }

@@ -12,14 +12,5 @@
 // Only the state machine in package zk changes the state, through
 // [Replica.Update]. Errors are of type zkerr.Error.
 //
-// Most of its tests use the public API, and are in internal/apitest:
-//
-//	Manager      session_test.go, attach_test.go, local_test.go, acl_test.go
-//	heartbeater  lease_test.go, leasewait_test.go
-//	Session      read_test.go, txn_test.go, listener_test.go, listenerstate_test.go
-//	watches      watch_test.go, delivery_test.go, feed_test.go
-//	Replica      consistency_test.go, history_test.go, fault_test.go
-//
-// The root package's view_test.go tests View, and the tests of the queues in
-// package recipes cover turns.go.
+// The tests of the queues in package recipes cover turns.go.
 package hosted

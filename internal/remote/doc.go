@@ -14,12 +14,5 @@
 // to another member, sets the watches again, and resends what has no reply. It
 // stays with its Home, and ends the session if that has lost what it has seen.
 //
-// Most of its tests use the public API, and are in internal/apitest:
-//
-//	calls, failover and watches  remote_test.go
-//	slow links                   remoteslow_test.go
-//	malformed messages           remotefuzz_test.go
-//	other ensembles, rollbacks   history_test.go
-//
 // The tests of package recipes run on such sessions too, with -recipes.clients.
 package remote

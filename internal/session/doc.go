@@ -7,11 +7,6 @@
 // Package hosted is the Backend on a member, and package remote on a client.
 // Errors are of type zkerr.Error.
 //
-// Most of its tests use the public API, and are in internal/apitest:
-//
-//	the lease             session_test.go, lease_test.go, leasewait_test.go
-//	writes and guards     txn_test.go, fault_test.go
-//	limits                limits_test.go, largevalue_test.go, zookeeperlimits_test.go
-//	the audit log         audit_test.go
-//	the ACL of a parent   parentacl_test.go
+// Most of its tests need a Backend, and are in packages hosted and remote. Those
+// of limits, the audit log and the ACL of a parent are in internal/apitest.
 package session

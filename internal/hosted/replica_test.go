@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package apitest
+package hosted_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
@@ -21,7 +22,7 @@ import (
 // leader and deletions of earlier names (CG-12, DM-121).
 func TestSequentialNamesAreUnique(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := settled(t, ctx, c)
+		l := rig.Settled(t, ctx, c)
 		create(t, ctx, session(t, ctx, c.Member(l)), "/q", zk.Persistent)
 		c.Network().Latency(0, 5*time.Millisecond)
 		var mu sync.Mutex
@@ -70,7 +71,7 @@ func TestSequentialNamesAreUnique(t *testing.T) {
 func TestReadsSeeWholeTransactions(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		w := session(t, ctx, c.Member(0))
-		_, err := w.Txn(ctx, node("/t"), node("/t/a"), node("/t/b"), node("/t/new-0"))
+		_, err := w.Txn(ctx, rig.OpCreate("/t"), rig.OpCreate("/t/a"), rig.OpCreate("/t/b"), rig.OpCreate("/t/new-0"))
 		must(t, err)
 		for i := range 3 {
 			must(t, session(t, ctx, c.Member(i)).Sync(ctx))
@@ -140,7 +141,7 @@ func TestReadsSeeWholeTransactions(t *testing.T) {
 			})
 		}
 		for i := range rounds {
-			_, err := w.Txn(ctx, set("/t/a"), zk.OpDelete(fmt.Sprintf("/t/new-%d", i), zk.AnyVersion), node(fmt.Sprintf("/t/new-%d", i+1)), set("/t/b"))
+			_, err := w.Txn(ctx, rig.OpSet("/t/a"), zk.OpDelete(fmt.Sprintf("/t/new-%d", i), zk.AnyVersion), rig.OpCreate(fmt.Sprintf("/t/new-%d", i+1)), rig.OpSet("/t/b"))
 			must(t, err)
 		}
 		all.Wait()
@@ -180,12 +181,12 @@ func TestReadsShowCommittedWrites(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := leader(t, ctx, c)
 		old, other := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
-		doAll(t, ctx, other, node("/x"))
+		rig.DoAll(t, ctx, other, rig.OpCreate("/x"))
 		must(t, old.Sync(ctx))
 		c.Isolate(l)
-		phantom := old.Listener().Go(ctx, nil, zk.OpCheckAbsent("/taken"), node("/phantom"))
+		phantom := old.Listener().Go(ctx, nil, zk.OpCheckAbsent("/taken"), rig.OpCreate("/phantom"))
 		wrong := old.Listener().Go(ctx, nil, zk.OpSet("/x", []byte("old"), 0))
-		_, err := other.Txn(ctx, zk.OpSet("/x", []byte("new"), 0), node("/taken"))
+		_, err := other.Txn(ctx, zk.OpSet("/x", []byte("new"), 0), rig.OpCreate("/taken"))
 		must(t, err)
 		for range 50 { // the old leader steps down meanwhile
 			time.Sleep(100 * time.Millisecond)
@@ -223,7 +224,7 @@ func TestOnlyLocalReadsMayBeStale(t *testing.T) {
 		l := leader(t, ctx, c)
 		f := (l + 1) % 3
 		s, o := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(l))
-		doAll(t, ctx, o, node("/x"))
+		rig.DoAll(t, ctx, o, rig.OpCreate("/x"))
 		must(t, s.Sync(ctx))
 		c.Network().Slow(zktest.Name(l), zktest.Name(f), 50*time.Millisecond)
 		for round := range 5 {
@@ -253,7 +254,7 @@ func TestOnlyLocalReadsMayBeStale(t *testing.T) {
 func TestReadSetsItsWatchAtomically(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, o := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
-		doAll(t, ctx, o, node("/x"))
+		rig.DoAll(t, ctx, o, rig.OpCreate("/x"))
 		seen, told := 0, 0
 		for i := range 300 {
 			name := fmt.Sprint("n", i)
@@ -261,7 +262,7 @@ func TestReadSetsItsWatchAtomically(t *testing.T) {
 			must(t, err)
 			var all sync.WaitGroup
 			all.Go(func() {
-				_, err := o.Txn(ctx, node("/x/"+name), set("/x"))
+				_, err := o.Txn(ctx, rig.OpCreate("/x/"+name), rig.OpSet("/x"))
 				if err != nil {
 					t.Error(err)
 				}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package apitest
+package remote_test
 
 import (
 	"bytes"
@@ -20,6 +20,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/remote"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
@@ -281,7 +282,7 @@ func TestZxidsOfALostHistoryAreRefused(t *testing.T) {
 		must(t, m.CheckZxid(ctx, kept))
 		must(t, m.WaitZxid(ctx, kept))
 
-		for _, s := range []*zk.Session{session(t, ctx, m), remoteSession(t, ctx, c, "client", 0)} {
+		for _, s := range []*zk.Session{session(t, ctx, m), rig.RemoteSession(t, ctx, c, "client", 0)} {
 			_, err := s.Feed(ctx, "/app", zk.FeedOptions{After: lost})
 			wantsOtherHistory(t, err, zk.ErrCompacted)
 			f, err := s.Feed(ctx, "/app", zk.FeedOptions{After: lost, Snapshot: true})
@@ -357,83 +358,6 @@ func TestLaggardWaitsBeforeItJudgesAZxid(t *testing.T) {
 	})
 }
 
-// A client skips an address that leads to another ensemble (RS-13).
-func TestStrayAddressIsSkipped(t *testing.T) {
-	for name, stray := range map[string]func(*zk.Member) func(net.Conn){"this release": to, "an earlier one": toOld} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				ours, other := to(alone(t, "ours")), stray(alone(t, "other"))
-				var a addresses
-				a.point(ours, ours, ours)
-				client, s := a.open(t, t.Context())
-				for range 20 {
-					a.point(other, ours, other)
-					reaches(t, s, "ours")
-					second, err := client.NewSession(t.Context(), zk.SessionConfig{})
-					must(t, err)
-					reaches(t, second, "ours")
-					must(t, second.Close())
-				}
-				a.point(nil, nil, other)
-				after(10 * time.Minute)
-				must(t, s.Err())
-				a.point(ours, nil, other)
-				<-s.Done() // it has expired there
-				reaches(t, client, "ours")
-				if err := s.Sync(t.Context()); errors.Is(err, zk.ErrOtherHistory) || !a.logged("skipping an address") {
-					t.Errorf("%v, or the log is silent; want no ErrOtherHistory, and \"skipping an address\" in the log", err)
-				}
-			})
-		})
-	}
-}
-
-// Before the client has learned its ensemble's id, its zxid shows a stray
-// address (RS-13).
-func TestStrayAddressIsSkippedDuringAnUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := alone(t, "ours")
-		after(time.Second)
-		var a addresses
-		a.point(toOld(m), nil)
-		_, s := a.open(t, t.Context())
-		a.point(nil, to(alone(t, "other")))
-		after(2 * time.Second)
-		a.point(toOld(m), nil)
-		reaches(t, s, "ours")
-	})
-}
-
-// A stray server with other users refuses the client before it names its
-// ensemble (RS-13).
-func TestStrayThatRefusesStopsNoNewSession(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, m := t.Context(), alone(t, "ours")
-		refused := map[string]bool{}
-		client, err := zk.OpenRemote(ctx, zk.RemoteConfig{
-			Servers: func(context.Context) ([]string, error) { return []string{"a", "b"}, nil },
-			Dial: func(_ context.Context, addr string) (net.Conn, error) {
-				if refused[addr] {
-					return nil, zk.ErrAuthFailed
-				}
-				near, far := net.Pipe()
-				go to(m)(far)
-				return near, nil
-			},
-		})
-		must(t, err)
-		defer client.Close()
-		refused["a"] = true
-		for range 20 {
-			_, err := client.NewSession(ctx, zk.SessionConfig{})
-			must(t, err)
-		}
-		refused["b"] = true
-		_, err = client.NewSession(ctx, zk.SessionConfig{})
-		wants(t, err, zk.ErrAuthFailed)
-	})
-}
-
 // The ensemble cannot vouch for a cursor from before the ranges that it
 // remembers (DM-39).
 func TestCursorOlderThanAThousandLeadersIsNotTrusted(t *testing.T) {
@@ -451,24 +375,6 @@ func TestCursorOlderThanAThousandLeadersIsNotTrusted(t *testing.T) {
 		f, err := s.Feed(ctx, "/app", zk.FeedOptions{After: cursors[10]})
 		must(t, err)
 		f.Close()
-	})
-}
-
-// A client skips a server of another ensemble behind a load balancer (RS-13).
-func TestStrayBehindALoadBalancerIsSkipped(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ours, other := to(alone(t, "ours")), to(alone(t, "other"))
-		var a addresses
-		a.point(ours)
-		_, s := a.open(t, t.Context())
-		turns := make(chan func(net.Conn), 4)
-		for range 5 {
-			for _, next := range []func(net.Conn){other, other, other, ours} {
-				turns <- next
-			}
-			a.point(func(nc net.Conn) { (<-turns)(nc) })
-			reaches(t, s, "ours")
-		}
 	})
 }
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package apitest
+package hosted_test
 
 import (
 	"context"
@@ -188,45 +188,6 @@ func TestSharedSessionIsReplacedAfterExpiry(t *testing.T) {
 	})
 }
 
-// A listener's session lives by its touches, moves between members, and its old
-// Session is refused (SS-15, SS-18).
-func TestListenerSessionMovesBetweenMembers(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		var events []zk.Event
-		s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{External: true, Events: func(ev zk.Event) { events = append(events, ev) }})
-		must(t, err)
-		l := s.Listener()
-		create(t, ctx, s, "/e", zk.Ephemeral)
-		for range 20 {
-			time.Sleep(2 * time.Second)
-			l.Touch()
-		}
-		if s.Err() != nil {
-			t.Fatal("a session that was touched is over")
-		}
-		_, err = c.Member(1).Attach(ctx, s.ID(), []byte("wrong"), zk.SessionConfig{})
-		wants(t, err, zk.ErrAuthFailed) // SS-14
-		moved, err := c.Member(1).Attach(ctx, s.ID(), l.Password(), zk.SessionConfig{External: true})
-		must(t, err)
-		if moved.ID() != s.ID() {
-			t.Errorf("attached to session %v, want %v", moved.ID(), s.ID())
-		}
-		_, err = s.Create(ctx, "/stale", nil, zk.Persistent)
-		if !errors.Is(err, zk.ErrSessionMoved) && !errors.Is(err, zk.ErrClosed) { // SS-18
-			t.Fatalf("through the old Session: %v, want ErrSessionMoved or ErrClosed", err)
-		}
-		create(t, ctx, moved, "/fresh", zk.Persistent)
-		if z, ok, err := moved.Exists(ctx, "/e"); !ok || z.EphemeralOwner != s.ID() {
-			t.Errorf("the ephemeral: %+v %v, want it owned by %v", z, err, s.ID())
-		}
-		// Nobody touches it any more.
-		<-moved.Done()
-		wants(t, moved.Err(), zk.ErrSessionExpired)
-		_, err = c.Member(2).Attach(ctx, s.ID(), l.Password(), zk.SessionConfig{})
-		wants(t, err, zk.ErrSessionExpired)
-	})
-}
-
 // ContextWhile ends when its znode goes, when the lease lapses, and not before.
 func TestContextWhileEndsWithItsZnodeOrLease(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -255,64 +216,6 @@ func TestContextWhileEndsWithItsZnodeOrLease(t *testing.T) {
 		<-held.Done()
 		if !errors.Is(context.Cause(held), zk.ErrSuspended) {
 			t.Errorf("cause %v, want ErrSuspended", context.Cause(held))
-		}
-	})
-}
-
-// One replicated request opens a session. When OpenSession returns, its member
-// has applied it. Every member knows the session and its random password (SS-2,
-// SS-3, SS-22, SS-31).
-func TestOpenSessionIsReplicated(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		m := c.Member(f)
-		before := m.Applied()
-		s, err := m.NewSession(ctx, zk.SessionConfig{Name: "one", Timeout: 20 * time.Second})
-		must(t, err)
-		if z := m.Applied(); z != before+1 || s.State() != zk.StateActive || s.Member() != m { // SS-3, SS-31
-			t.Errorf("zxid %v was %v; %v; want the next zxid, and an active session on this member", z, before, s.State())
-		}
-		must(t, c.Quiesce(ctx))
-		for i := range 3 { // SS-22
-			list, err := c.Member(i).Sessions(ctx)
-			must(t, err)
-			if len(list) != 1 || list[0].ID != s.ID() || list[0].Name != "one" || list[0].Timeout != 20*time.Second || list[0].Member != m.ID() || list[0].Killed {
-				t.Errorf("member %d: %+v; want only %v, named one, with 20s, on %s, not killed", i, list, s.ID(), m.ID())
-			}
-		}
-		password := s.Listener().Password()
-		if other := session(t, ctx, m).Listener().Password(); len(password) != 16 || len(other) != 16 || string(password) == string(other) { // SS-2
-			t.Errorf("passwords %x and %x, want two different ones of 16 bytes", password, other)
-		}
-		// Without a quorum there is no session.
-		c.Isolate(f)
-		short, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		if _, err := m.NewSession(short, zk.SessionConfig{}); !errors.Is(err, context.DeadlineExceeded) || !zk.MaybeApplied(err) {
-			t.Errorf("partitioned: %v; want context.DeadlineExceeded, maybe applied", err)
-		}
-		c.Heal()
-		// The password survives the members that knew it.
-		create(t, ctx, s, "/e", zk.Ephemeral)
-		for i := range 3 {
-			must(t, c.Crash(i))
-		}
-		for i := range 3 {
-			must(t, c.Restart(ctx, i))
-		}
-		must(t, c.Member(f).Ready(ctx))
-		again, err := c.Member(f).Attach(ctx, s.ID(), password, zk.SessionConfig{})
-		must(t, err)
-		if z, ok, err := again.Exists(ctx, "/e"); !ok || z.EphemeralOwner != s.ID() {
-			t.Errorf("the ephemeral: %+v, %v; want it owned by %v", z, err, s.ID())
-		}
-		// SS-5: the sessions that no one attached expire, and so does the one
-		// without an owner.
-		time.Sleep(3 * s.Timeout())
-		list, err := c.Member(f).Sessions(ctx)
-		must(t, err)
-		if len(list) != 1 || list[0].ID != s.ID() {
-			t.Errorf("sessions %+v, want only %v", list, s.ID())
 		}
 	})
 }
@@ -396,19 +299,5 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 			t.Errorf("%d entries are left, want 0", n)
 		}
 		create(t, ctx, session(t, ctx, m), "/e", zk.Ephemeral)
-	})
-}
-
-// A killed session cannot be kept alive by attaching it again and again (D28).
-func TestKilledSessionCannotBeAttached(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		m := c.Member(0)
-		s := session(t, ctx, m)
-		password := s.Listener().Password()
-		must(t, m.KillSession(ctx, s.ID()))
-		_, err := m.Attach(ctx, s.ID(), password, zk.SessionConfig{})
-		wants(t, err, zk.ErrSessionExpired)
-		<-s.Done()
-		wants(t, s.Err(), zk.ErrSessionExpired)
 	})
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package apitest
+package hosted_test
 
 import (
 	"bytes"
@@ -15,13 +15,14 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
 // Each kind of operation in a transaction has its result as of that operation
 // (DM-55, DM-59).
 func TestTxnReturnsAResultForEachOp(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	create(t, ctx, s, "/p", zk.Persistent)
 	before := m.Applied()
 	results, err := s.Sub("/p").Txn(ctx,
@@ -59,7 +60,7 @@ func TestTxnReturnsAResultForEachOp(t *testing.T) {
 // A failing operation rolls back the others and is named; the codes that a
 // listener sends are those of ZooKeeper (DM-57, DM-58).
 func TestFailedOpRollsBackTheTxn(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	create(t, ctx, s, "/a", zk.Persistent)
 	ops := []zk.Op{zk.OpSet("/a", []byte("x"), 0), zk.OpCreate("/b", nil, zk.Sequential), zk.OpCheckAbsent("/a"), zk.OpDelete("/missing", zk.AnyVersion)}
 	_, err := s.Txn(ctx, ops...)
@@ -135,7 +136,7 @@ func TestEmptyTxnTakesAZxid(t *testing.T) {
 // that just fits is accepted (DM-62).
 func TestOversizeWritesAreRefusedAtOnce(t *testing.T) {
 	for name, cfg := range map[string]zk.Config{"default": {}, "small": {MaxValueSize: 100, MaxTxnOps: 3}, "large": {MaxValueSize: 3 << 19}} {
-		ctx, m, s := single(t, cfg)
+		ctx, m, s := rig.Single(t, cfg)
 		value, steps := max(cfg.MaxValueSize, 100), max(cfg.MaxTxnOps, 3)
 		if name == "default" {
 			value, steps = 1<<20, 1024
@@ -396,7 +397,7 @@ var errGone = errors.New("the grant is gone")
 // changes nothing. Reads and watches still work.
 func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 	var records bytes.Buffer
-	ctx, m, whole := single(t, zk.Config{MaxTxnOps: 8, Audit: slog.New(slog.NewTextHandler(&records, nil))})
+	ctx, m, whole := rig.Single(t, zk.Config{MaxTxnOps: 8, Audit: slog.New(slog.NewTextHandler(&records, nil))})
 	s := whole.Sub("/app")
 	create(t, ctx, whole, "/app", zk.Persistent)
 	grant := create(t, ctx, s, "/grant", zk.Persistent)
@@ -544,7 +545,7 @@ func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 
 // Nested guards must all hold. A guard that is not a check refuses every write.
 func TestNestedGuardsMustAllHold(t *testing.T) {
-	ctx, _, s := single(t, zk.Config{})
+	ctx, _, s := rig.Single(t, zk.Config{})
 	create(t, ctx, s, "/a", zk.Persistent)
 	create(t, ctx, s, "/b", zk.Persistent)
 	var lost error
@@ -583,7 +584,7 @@ func TestNestedGuardsMustAllHold(t *testing.T) {
 // Another session creates and deletes znodes in a tree while that is deleted
 // under guards.
 func TestGuardedDeleteTreeCopesWithConcurrentChanges(t *testing.T) {
-	ctx, _, s := single(t, zk.Config{MaxTxnOps: 300})
+	ctx, _, s := rig.Single(t, zk.Config{MaxTxnOps: 300})
 	fenced := s.Guarded(nil, zk.OpCheckAbsent("/over"))
 	for range 20 {
 		create(t, ctx, s, "/d", zk.Persistent)
@@ -616,7 +617,7 @@ func TestGuardedDeleteTreeCopesWithConcurrentChanges(t *testing.T) {
 	}
 	wants(t, fenced.DeleteTree(ctx, "/large"), zk.ErrTooLarge)
 	// Znodes that it may not read still count.
-	withACL(t, ctx, s, "/secret", world(zk.PermAll))
-	withACL(t, ctx, s, "/secret/a", world(zk.PermDelete))
+	rig.CreateWithACL(t, ctx, s, "/secret", rig.World(zk.PermAll))
+	rig.CreateWithACL(t, ctx, s, "/secret/a", rig.World(zk.PermDelete))
 	wants(t, fenced.DeleteTree(ctx, "/secret"), zk.ErrNotEmpty)
 }

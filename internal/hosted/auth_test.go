@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package apitest
+package hosted_test
 
 import (
 	"cmp"
@@ -13,54 +13,45 @@ import (
 	"testing/synctest"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
-
-// as opens a session with those identities.
-func as(t *testing.T, ctx context.Context, m *zk.Member, auth ...zk.Auth) *zk.Session {
-	t.Helper()
-	s, err := m.NewSession(ctx, zk.SessionConfig{Auth: auth})
-	must(t, err)
-	return s
-}
-
-func auth(scheme, cred string) zk.Auth { return zk.Auth{Scheme: scheme, Cred: []byte(cred)} }
 
 // Each scheme maps a session's credentials to its permissions.
 func TestAuthSchemesGrantPermissions(t *testing.T) {
 	super := zk.DigestID("root:secret")
-	ctx, m, s := single(t, zk.Config{SuperDigest: super})
+	ctx, m, s := rig.Single(t, zk.Config{SuperDigest: super})
 	for _, c := range []struct {
 		acl  zk.ACL
 		auth zk.Auth
 		want bool
 	}{
 		{zk.ACL{ID: "anyone", Scheme: "world"}, zk.Auth{Scheme: "ip", Cred: []byte("1.2.3.4")}, true},
-		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, auth("digest", "u:p"), true}, // DM-106
-		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, auth("digest", "u:q"), false},
-		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, auth("sasl", zk.DigestID("u:p")), false},
-		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, auth("digest", "root:secret"), true}, // DM-107
-		{zk.ACL{Scheme: "digest", ID: super}, auth("digest", "root:secret"), true},
-		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, auth("digest", "root:Secret"), false},
-		{zk.ACL{Scheme: "ip", ID: "10.1.0.0/16"}, auth("ip", "10.1.255.255"), true}, // DM-108
-		{zk.ACL{Scheme: "ip", ID: "10.1.2.3/16"}, auth("ip", "10.1.9.9"), true},     // bits of the host do not matter
-		{zk.ACL{Scheme: "ip", ID: "10.1.0.0/16"}, auth("ip", "10.2.0.0"), false},
-		{zk.ACL{Scheme: "ip", ID: "10.1.2.3"}, auth("ip", "10.1.2.4"), false},
-		{zk.ACL{Scheme: "ip", ID: "10.1.2.3"}, auth("ip", "::ffff:10.1.2.3"), true},
-		{zk.ACL{Scheme: "ip", ID: "0.0.0.0/0"}, auth("ip", "2001:db8::1"), false},
-		{zk.ACL{Scheme: "ip", ID: "2001:db8::/32"}, auth("ip", "2001:db8:ffff::1"), true},
-		{zk.ACL{Scheme: "ip", ID: "fe80::/10"}, auth("ip", "fe80::1%eth0"), true}, // of this link
-		{zk.ACL{Scheme: "ip", ID: "10.1.2.3"}, auth("ip", "not an address"), false},
-		{zk.ACL{Scheme: "x509", ID: "CN=alice,O=x"}, auth("x509", "CN=alice,O=x"), true}, // DM-109
-		{zk.ACL{Scheme: "x509", ID: "CN=alice,O=x"}, auth("x509", "cn=alice,O=x"), false},
-		{zk.ACL{Scheme: "sasl", ID: "alice@R"}, auth("sasl", "alice@R"), true}, // DM-110
-		{zk.ACL{Scheme: "sasl", ID: "alice@R"}, auth("sasl", "alice"), false},
+		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, rig.Auth("digest", "u:p"), true}, // DM-106
+		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, rig.Auth("digest", "u:q"), false},
+		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, rig.Auth("sasl", zk.DigestID("u:p")), false},
+		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, rig.Auth("digest", "root:secret"), true}, // DM-107
+		{zk.ACL{Scheme: "digest", ID: super}, rig.Auth("digest", "root:secret"), true},
+		{zk.ACL{Scheme: "digest", ID: zk.DigestID("u:p")}, rig.Auth("digest", "root:Secret"), false},
+		{zk.ACL{Scheme: "ip", ID: "10.1.0.0/16"}, rig.Auth("ip", "10.1.255.255"), true}, // DM-108
+		{zk.ACL{Scheme: "ip", ID: "10.1.2.3/16"}, rig.Auth("ip", "10.1.9.9"), true},     // bits of the host do not matter
+		{zk.ACL{Scheme: "ip", ID: "10.1.0.0/16"}, rig.Auth("ip", "10.2.0.0"), false},
+		{zk.ACL{Scheme: "ip", ID: "10.1.2.3"}, rig.Auth("ip", "10.1.2.4"), false},
+		{zk.ACL{Scheme: "ip", ID: "10.1.2.3"}, rig.Auth("ip", "::ffff:10.1.2.3"), true},
+		{zk.ACL{Scheme: "ip", ID: "0.0.0.0/0"}, rig.Auth("ip", "2001:db8::1"), false},
+		{zk.ACL{Scheme: "ip", ID: "2001:db8::/32"}, rig.Auth("ip", "2001:db8:ffff::1"), true},
+		{zk.ACL{Scheme: "ip", ID: "fe80::/10"}, rig.Auth("ip", "fe80::1%eth0"), true}, // of this link
+		{zk.ACL{Scheme: "ip", ID: "10.1.2.3"}, rig.Auth("ip", "not an address"), false},
+		{zk.ACL{Scheme: "x509", ID: "CN=alice,O=x"}, rig.Auth("x509", "CN=alice,O=x"), true}, // DM-109
+		{zk.ACL{Scheme: "x509", ID: "CN=alice,O=x"}, rig.Auth("x509", "cn=alice,O=x"), false},
+		{zk.ACL{Scheme: "sasl", ID: "alice@R"}, rig.Auth("sasl", "alice@R"), true}, // DM-110
+		{zk.ACL{Scheme: "sasl", ID: "alice@R"}, rig.Auth("sasl", "alice"), false},
 	} {
 		path := create(t, ctx, s, "/s-", zk.Sequential).Path
 		c.acl.Perm = zk.PermAll
 		_, err := s.SetACL(ctx, path, []zk.ACL{c.acl}, zk.AnyVersion)
 		must(t, err)
-		o := as(t, ctx, m, c.auth)
+		o := rig.SessionAs(t, ctx, m, c.auth)
 		_, _, err = o.Get(ctx, path)
 		_, werr := o.Set(ctx, path, nil, zk.AnyVersion)
 		if (err == nil) != c.want || (werr == nil) != c.want { // reads and writes decide alike
@@ -71,7 +62,7 @@ func TestAuthSchemesGrantPermissions(t *testing.T) {
 
 	// DM-107: super keeps its digest identity; DM-52: a session reports its
 	// identities.
-	root := as(t, ctx, m, auth("digest", "root:secret"), auth("ip", "1.1.1.1"))
+	root := rig.SessionAs(t, ctx, m, rig.Auth("digest", "root:secret"), rig.Auth("ip", "1.1.1.1"))
 	if ids := root.Listener().Identities(); !slices.Equal(ids, []zk.Identity{{Scheme: "super"}, {Scheme: "digest", ID: super}, {Scheme: "ip", ID: "1.1.1.1"}}) {
 		t.Errorf("it is %v, want %v", ids, []zk.Identity{{Scheme: "super"}, {Scheme: "digest", ID: super}, {Scheme: "ip", ID: "1.1.1.1"}})
 	}
@@ -80,7 +71,7 @@ func TestAuthSchemesGrantPermissions(t *testing.T) {
 	if acl, _, err := root.GetACL(ctx, z.Path); err != nil || !slices.Equal(acl, []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: super}}) { // DM-104
 		t.Errorf("the creator is %v, %v; want %v", acl, err, []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: super}})
 	}
-	if acl, _, err := as(t, ctx, m, auth("digest", "u:p")).GetACL(ctx, z.Path); !errors.Is(err, zk.ErrNoAuth) {
+	if acl, _, err := rig.SessionAs(t, ctx, m, rig.Auth("digest", "u:p")).GetACL(ctx, z.Path); !errors.Is(err, zk.ErrNoAuth) {
 		t.Errorf("anybody sees %v, %v; want ErrNoAuth", acl, err)
 	}
 	_, err = root.SetACL(ctx, "/mine", append(zk.CreatorACL(), zk.ReadACL()...), zk.AnyVersion)
@@ -95,9 +86,9 @@ func TestAuthSchemesGrantPermissions(t *testing.T) {
 	// An unknown scheme is refused when it is offered (DM-111), and so is
 	// world, which needs no proof.
 	for _, scheme := range []string{"nosuch", "", "world", "auth", "Digest"} {
-		_, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{auth(scheme, "x")}})
+		_, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{rig.Auth(scheme, "x")}})
 		wants(t, err, zk.ErrAuthFailed)
-		wants(t, s.Listener().AddAuth(ctx, auth(scheme, "x")), zk.ErrAuthFailed)
+		wants(t, s.Listener().AddAuth(ctx, rig.Auth(scheme, "x")), zk.ErrAuthFailed)
 	}
 	create(t, ctx, s, "/fine", zk.Persistent) // and the session survives it
 }
@@ -107,9 +98,9 @@ func TestAuthSchemesGrantPermissions(t *testing.T) {
 func TestIdentitiesAccumulate(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := (leader(t, ctx, c) + 1) % 3
-		s, l := session(t, ctx, c.Member(f)), as(t, ctx, c.Member(f), auth("ip", "10.0.0.1")).Listener()
-		withACL(t, ctx, s, "/d", zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")})
-		withACL(t, ctx, s, "/i", zk.ACL{Perm: zk.PermAll, Scheme: "ip", ID: "10.0.0.1"})
+		s, l := session(t, ctx, c.Member(f)), rig.SessionAs(t, ctx, c.Member(f), rig.Auth("ip", "10.0.0.1")).Listener()
+		rig.CreateWithACL(t, ctx, s, "/d", zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")})
+		rig.CreateWithACL(t, ctx, s, "/i", zk.ACL{Perm: zk.PermAll, Scheme: "ip", ID: "10.0.0.1"})
 		may := func(l *zk.Listener) (got string) {
 			for _, p := range []string{"/d", "/i"} {
 				_, _, _, err := l.Read(ctx, p, false)
@@ -126,8 +117,8 @@ func TestIdentitiesAccumulate(t *testing.T) {
 		if got := may(l); got != "/i" {
 			t.Errorf("it may %s, want %q", got, "/i")
 		}
-		must(t, l.AddAuth(ctx, auth("digest", "u:p"), auth("digest", "u:p")))
-		must(t, l.AddAuth(ctx, auth("sasl", "x")))
+		must(t, l.AddAuth(ctx, rig.Auth("digest", "u:p"), rig.Auth("digest", "u:p")))
+		must(t, l.AddAuth(ctx, rig.Auth("sasl", "x")))
 		if got := may(l); got != "/d/i" {
 			t.Errorf("with a digest it may %s, want %q", got, "/d/i")
 		}
@@ -137,7 +128,7 @@ func TestIdentitiesAccumulate(t *testing.T) {
 		infos, err := c.Member(f).Sessions(ctx)
 		must(t, err)
 		id := infos[len(infos)-1].ID
-		moved, err := c.Member((f+1)%3).Attach(ctx, id, l.Password(), zk.SessionConfig{Auth: []zk.Auth{auth("digest", "u:p")}})
+		moved, err := c.Member((f+1)%3).Attach(ctx, id, l.Password(), zk.SessionConfig{Auth: []zk.Auth{rig.Auth("digest", "u:p")}})
 		must(t, err)
 		if got := may(moved.Listener()); got != "/d" {
 			t.Errorf("attached elsewhere it may %s, want %q", got, "/d")
@@ -151,13 +142,13 @@ func TestIdentitiesAccumulate(t *testing.T) {
 
 // A session's identities are bounded, however they are added (P21).
 func TestIdentitiesAreBounded(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
+	ctx, m, s := rig.Single(t, zk.Config{})
 	var many []zk.Auth
 	for i := range 257 {
-		many = append(many, auth("sasl", fmt.Sprint("somebody-", i)))
+		many = append(many, rig.Auth("sasl", fmt.Sprint("somebody-", i)))
 	}
-	large := []zk.Auth{auth("sasl", strings.Repeat("x", 40<<10)), auth("x509", strings.Repeat("y", 40<<10))}
-	huge := []zk.Auth{auth("sasl", strings.Repeat("x", 3<<20))}
+	large := []zk.Auth{rig.Auth("sasl", strings.Repeat("x", 40<<10)), rig.Auth("x509", strings.Repeat("y", 40<<10))}
+	huge := []zk.Auth{rig.Auth("sasl", strings.Repeat("x", 3<<20))}
 	for name, list := range map[string][]zk.Auth{"many": many, "large": large, "huge": huge} {
 		_, err := m.NewSession(ctx, zk.SessionConfig{Auth: list})
 		wants(t, err, zk.ErrTooLarge)
@@ -178,9 +169,9 @@ func TestIdentitiesAreBounded(t *testing.T) {
 // An event is filtered by READ in the ACL of that moment. A filtered one-shot
 // watch is still consumed (DM-115).
 func TestEventsNeedReadPermission(t *testing.T) {
-	ctx, m, s := single(t, zk.Config{})
-	o := as(t, ctx, m, auth("digest", "u:p"))
-	list := []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}, world(zk.PermAll &^ zk.PermRead)}
+	ctx, m, s := rig.Single(t, zk.Config{})
+	o := rig.SessionAs(t, ctx, m, rig.Auth("digest", "u:p"))
+	list := []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}, rig.World(zk.PermAll &^ zk.PermRead)}
 	_, _, stranger, err := s.ExistsW(ctx, "/a")
 	must(t, err)
 	_, _, friend, err := o.ExistsW(ctx, "/a")
@@ -189,7 +180,7 @@ func TestEventsNeedReadPermission(t *testing.T) {
 	must(t, err)
 	tree, err := s.Watch(ctx, "/", zk.WatchSubtree)
 	must(t, err)
-	withACL(t, ctx, s, "/a", list...)
+	rig.CreateWithACL(t, ctx, s, "/a", list...)
 	select {
 	case ev, ok := <-stranger:
 		if ok {
@@ -224,7 +215,7 @@ func TestPermissionsAreDecidedInLogOrder(t *testing.T) {
 		behind := 0
 		for range 10 {
 			// The follower has not applied the ACL yet when its session writes.
-			shut, err := w.SetACL(ctx, "/a", []zk.ACL{world(zk.PermAll &^ zk.PermWrite)}, zk.AnyVersion)
+			shut, err := w.SetACL(ctx, "/a", []zk.ACL{rig.World(zk.PermAll &^ zk.PermWrite)}, zk.AnyVersion)
 			must(t, err)
 			if _, st, err := s.GetACL(ctx, "/a"); err != nil || st.Aversion < shut.Aversion {
 				behind++
@@ -251,22 +242,9 @@ func TestPermissionsAreDecidedInLogOrder(t *testing.T) {
 	})
 }
 
-// A password in place of its digest makes no one a super user. The log says
-// why, without the password.
-func TestPlainPasswordIsNoSuperDigest(t *testing.T) {
-	good := zk.DigestID("super:secret")
-	for digest, want := range map[string]int{good: 0, "": 0, "super:secret": 1, good + "\n": 1} {
-		var log logLines
-		open(t, zk.Config{SuperDigest: digest, Logger: auditTo(&log)})
-		if n := log.count("no super user"); n != want || strings.Contains(log.take(), "secret") {
-			t.Errorf("%q: %d warnings, not %d", digest, n, want)
-		}
-	}
-}
-
 // Config.Auth counts for every shared session, and for no other.
 func TestSharedSessionsHaveConfiguredIdentities(t *testing.T) {
-	cfg := zktest.Config{Base: zk.Config{Auth: []zk.Auth{auth("digest", "app:secret")}}}
+	cfg := zktest.Config{Base: zk.Config{Auth: []zk.Auth{rig.Auth("digest", "app:secret")}}}
 	zktest.Run(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		clear(cfg.Base.Auth[0].Cred) // Open has made a copy
 		m := c.Member(0)
@@ -278,7 +256,7 @@ func TestSharedSessionsHaveConfiguredIdentities(t *testing.T) {
 		client, err := c.Client(ctx, "client")
 		must(t, err)
 		for src, want := range map[zk.SessionSource]error{
-			m: nil, as(t, ctx, m, auth("digest", "app:secret")): nil, as(t, ctx, m): zk.ErrNoAuth, client: zk.ErrNoAuth,
+			m: nil, rig.SessionAs(t, ctx, m, rig.Auth("digest", "app:secret")): nil, rig.SessionAs(t, ctx, m): zk.ErrNoAuth, client: zk.ErrNoAuth,
 		} {
 			s, err := src.Session(ctx)
 			must(t, err)
@@ -291,7 +269,7 @@ func TestSharedSessionsHaveConfiguredIdentities(t *testing.T) {
 
 // DM-100
 func TestSessionGivesItsACLToNewZnodes(t *testing.T) {
-	cfg := zktest.Config{Base: zk.Config{Auth: []zk.Auth{auth("digest", "app:secret")}}}
+	cfg := zktest.Config{Base: zk.Config{Auth: []zk.Auth{rig.Auth("digest", "app:secret")}}}
 	zktest.Run(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		client, err := c.Client(ctx, "client")
 		must(t, err)
@@ -333,7 +311,7 @@ func TestSessionGivesItsACLToNewZnodes(t *testing.T) {
 				says string
 			}{
 				{plain.WithACL(), zk.ErrInvalidACL, "no entries"},
-				{as(t, ctx, c.Member(0)).WithACL(zk.CreatorACL()...), zk.ErrInvalidACL, "identities, and it has none"},
+				{rig.SessionAs(t, ctx, c.Member(0)).WithACL(zk.CreatorACL()...), zk.ErrInvalidACL, "identities, and it has none"},
 				{plain.Guarded(nil, zk.OpCheckAbsent("/")).WithACL(own...), zk.ErrRolledBack, ""},
 			} {
 				if _, err := refused.s.Do(ctx, reused); !errors.Is(err, refused.want) || !strings.Contains(err.Error(), refused.says) {

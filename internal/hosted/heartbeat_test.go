@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package apitest
+package hosted_test
 
 import (
 	"context"
@@ -330,89 +330,6 @@ func TestExternalSessionLivesByItsTouches(t *testing.T) {
 		<-s.Done()
 		if took := time.Since(touched); took > time.Second {
 			t.Errorf("it ended %v after its lease, want at most 1s", took)
-		}
-	})
-}
-
-// Attaching a session gives a new lease, whatever was left of the old one. The
-// leader does not expire the session before that lease ends, nor long after
-// (SS-4, SS-15, P10, P11).
-func TestAttachGrantsANewLease(t *testing.T) {
-	for _, tc := range []struct {
-		name   string
-		before time.Duration // the timeout it was opened with
-		silent time.Duration // how long nothing renews it
-	}{
-		{"at the last moment", 10 * time.Second, 9500 * time.Millisecond},
-		{"from a longer timeout", 2 * time.Minute, time.Second},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				l := leader(t, ctx, c)
-				host, other := (l+1)%3, (l+2)%3
-				c.Network().Latency(20*time.Millisecond, 20*time.Millisecond)
-				o := session(t, ctx, c.Member(l))
-				s, err := c.Member(host).NewSession(ctx, zk.SessionConfig{External: true, Timeout: tc.before})
-				must(t, err)
-				create(t, ctx, s, "/e", zk.Ephemeral)
-				must(t, o.Sync(ctx))
-				_, _, gone, err := o.ExistsW(ctx, "/e")
-				must(t, err)
-				time.Sleep(tc.silent)
-				moved, err := c.Member(other).Attach(ctx, s.ID(), s.Listener().Password(), zk.SessionConfig{Timeout: 10 * time.Second})
-				must(t, err)
-				// No heartbeat of the new owner gets through.
-				c.Isolate(other)
-				lease := moved.Context()
-				lapsed := make(chan time.Time, 1)
-				context.AfterFunc(lease, func() { lapsed <- time.Now() })
-				next(t, gone)
-				expired := time.Now()
-				select {
-				case at := <-lapsed:
-					if took := expired.Sub(at); took > moved.Timeout() { // P10
-						t.Errorf("it expired %v after its lease had ended, want at most %v", took, moved.Timeout())
-					}
-				default: // P11
-					t.Errorf("it expired %v before its lease was to end", moved.Deadline().Sub(expired))
-				}
-			})
-		})
-	}
-}
-
-// A session that is attached while its expiry is in flight survives. That
-// expiry is void, and so is what the leader had recorded against the earlier
-// attachment (SS-9, P9).
-func TestAttachVoidsAnExpiryInFlight(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		host, other := (l+1)%3, (l+2)%3
-		o := session(t, ctx, c.Member(l))
-		create(t, ctx, o, "/busy", zk.Persistent)
-		s, err := c.Member(host).NewSession(ctx, zk.SessionConfig{External: true})
-		must(t, err)
-		time.Sleep(s.Timeout() - 10*time.Millisecond)
-		// The leader can commit nothing for a while. Its own requests wait for
-		// the one in front; the other member's reach it, and are in the log
-		// before the expiry is.
-		c.Network().Cut(zktest.Name(l), zktest.Name(host))
-		c.Network().Cut(zktest.Name(l), zktest.Name(other))
-		busy := o.Listener().Go(ctx, nil, set("/busy"))
-		attached := make(chan error, 1)
-		var moved *zk.Session
-		go func() {
-			var err error
-			moved, err = c.Member(other).Attach(ctx, s.ID(), s.Listener().Password(), zk.SessionConfig{})
-			attached <- err
-		}()
-		time.Sleep(300 * time.Millisecond) // a tick is among them
-		c.Heal()
-		must(t, <-attached)
-		must(t, (<-busy.Done).Error)
-		time.Sleep(3 * moved.Timeout())
-		if moved.State() != zk.StateActive {
-			t.Errorf("got %v, %v, want an active session", moved.State(), moved.Err())
 		}
 	})
 }

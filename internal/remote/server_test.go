@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package apitest
+package remote_test
 
 import (
 	"bytes"
 	"context"
 	"net"
+	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -14,6 +17,72 @@ import (
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/zktest"
 )
+
+// Views and watches are limited for each client, and the member frees them when
+// they end or the client goes (RS-10).
+func TestRemoteViewsAndWatchesAreBounded(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		r, err := c.Client(ctx, "client")
+		must(t, err)
+		s, err := r.NewSession(ctx, zk.SessionConfig{MaxWatches: 1})
+		must(t, err)
+		for range 2 {
+			watching, cancel := context.WithCancel(ctx)
+			_, _, ch, err := s.ExistsW(watching, "/a")
+			must(t, err)
+			_, _, _, err = s.ExistsW(watching, "/b")
+			wants(t, err, zk.ErrThrottled)
+			cancel()
+			if _, ok := <-ch; ok {
+				t.Error("an event came, want the channel closed")
+			}
+			synctest.Wait()
+		}
+
+		var nest func(depth int, innermost func(*zk.View) error) error
+		nest = func(depth int, innermost func(*zk.View) error) error {
+			return s.View(ctx, func(v *zk.View) error {
+				if depth == 1 {
+					return innermost(v)
+				}
+				return nest(depth-1, innermost)
+			})
+		}
+		wants(t, nest(1025, func(*zk.View) error { return nil }), zk.ErrThrottled) // no room will come
+		create(t, ctx, s, "/a", 0)
+		wants(t, nest(1024, func(v *zk.View) error {
+			offline(t, ctx, c, "client", s, func() {})
+			must(t, s.Delete(ctx, "/a", 0))
+			_, err := v.Get("/a")
+			return err
+		}), zk.ErrViewExpired)
+		synctest.Wait()
+		if st := c.Member(0).Stats(); st.Watches != 0 || st.KeptBytes != 0 {
+			t.Errorf("%d watches and %d bytes of views are left, want none", st.Watches, st.KeptBytes)
+		}
+
+		_, err = s.Txn(ctx, slices.Repeat([]zk.Op{zk.OpSet("/", make([]byte, 1<<19), 0)}, 3)...)
+		wants(t, err, zk.ErrTooLarge)
+		_, err = s.Txn(ctx, slices.Repeat([]zk.Op{zk.OpSet("/", make([]byte, 1<<19), 0)}, 5)...)
+		wants(t, err, zk.ErrTooLarge)
+
+		for _, err := range s.ChildrenSeq(ctx, "/", strings.Repeat("x", 2<<20)) {
+			wants(t, err, zk.ErrTooLarge)
+		}
+
+		// More callers than the session's record has room for wait for their
+		// turn.
+		var writers sync.WaitGroup
+		for range 3000 {
+			writers.Go(func() {
+				if _, err := s.Create(ctx, "/n-", nil, zk.Sequential); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		writers.Wait()
+	})
+}
 
 // requestsOf turns every six bytes into a request that decodes. Its fields are
 // drawn from few values, so that they meet.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package apitest
+package remote_test
 
 import (
 	"bytes"
@@ -11,16 +11,9 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
-
-// pattern returns data in which a lost, repeated or misplaced part shows.
-func pattern(size int) (data []byte) {
-	for i := 0; len(data) < size; i++ {
-		data = fmt.Append(data, i, " ")
-	}
-	return data[:size]
-}
 
 // Messages that take longer than the session's timeout cost neither the lease nor
 // the connection, and use the whole link (RS-14).
@@ -33,7 +26,7 @@ func TestLargeMessagesOnNarrowLinkKeepTheLease(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(link), func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				s, data := remoteSession(t, ctx, c, "client"), pattern(link.size)
+				s, data := rig.RemoteSession(t, ctx, c, "client"), rig.Pattern(link.size)
 				_, err := s.Create(ctx, "/fast", data, 0) // the link was not always slow
 				must(t, err)
 				time.Sleep(s.Timeout() / 2)
@@ -64,9 +57,9 @@ func TestLargeMessagesOnNarrowLinkKeepTheLease(t *testing.T) {
 // the session works again afterwards.
 func TestLargeWriteOnVeryNarrowLinkEnds(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := remoteSession(t, ctx, c, "client")
+		s := rig.RemoteSession(t, ctx, c, "client")
 		c.ClientNetwork().Narrow("client", zktest.Name(0), 4000)
-		_, err := s.Create(ctx, "/slow", pattern(200_000), 0)
+		_, err := s.Create(ctx, "/slow", rig.Pattern(200_000), 0)
 		must(t, err)
 		eventually(t, "no lease", func() bool { return s.State() == zk.StateActive })
 	})
@@ -76,7 +69,7 @@ func TestLargeWriteOnVeryNarrowLinkEnds(t *testing.T) {
 // client has more replies to take than may wait (RS-8).
 func TestRenewalsPassABacklog(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, data := remoteSession(t, ctx, c, "client"), pattern(1_000_000)
+		s, data := rig.RemoteSession(t, ctx, c, "client"), rig.Pattern(1_000_000)
 		_, err := s.Create(ctx, "/big", data, 0)
 		must(t, err)
 		time.Sleep(s.Timeout() / 2)
@@ -102,8 +95,8 @@ func TestRenewalsPassABacklog(t *testing.T) {
 // A renewal that overtakes events does not count as having seen them (RS-7).
 func TestOvertakenEventIsNotLost(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, other := remoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
-		_, err := other.Create(ctx, "/big", pattern(1_000_000), 0)
+		s, other := rig.RemoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
+		_, err := other.Create(ctx, "/big", rig.Pattern(1_000_000), 0)
 		must(t, err)
 		_, _, changed, err := s.GetW(ctx, "/")
 		must(t, err)
@@ -117,19 +110,5 @@ func TestOvertakenEventIsNotLost(t *testing.T) {
 		if ev := next(t, changed); ev.Type != zk.EventChanged {
 			t.Errorf("got %+v, want EventChanged", ev)
 		}
-	})
-}
-
-// Replies that keep coming do not tie a client to a member without a leader (RS-4).
-func TestBusyRemoteLeavesPartitionedMember(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := remoteSession(t, ctx, c, "client")
-		lease := s.Context()
-		c.Isolate(hostOf(t, ctx, c, s))
-		for began := time.Now(); time.Since(began) < s.Timeout()*3/2; time.Sleep(100 * time.Millisecond) {
-			_, _, err := s.Exists(ctx, "/")
-			must(t, err)
-		}
-		must(t, context.Cause(lease))
 	})
 }

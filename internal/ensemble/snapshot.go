@@ -54,8 +54,8 @@ func (s *Snapshotter) Take() error {
 	if err := s.awaitNoRestore(); err != nil {
 		return err
 	}
-	s.space.compacting.Lock()
-	defer s.space.compacting.Unlock()
+	s.space.compacting.lock()
+	defer s.space.compacting.unlock()
 	if err := s.checkRoom(); err != nil {
 		return err
 	}

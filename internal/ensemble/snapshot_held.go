@@ -195,8 +195,8 @@ func (s *Snapshotter) runHeld() {
 		if s.held.due(limit) {
 			s.Take() // it logs a failure
 		}
-		s.space.compacting.Lock()
+		s.space.compacting.lock()
 		s.held.trim(trailingBytes, s.lagBytes()) // a failure stops the member
-		s.space.compacting.Unlock()
+		s.space.compacting.unlock()
 	}
 }

@@ -125,14 +125,6 @@ type heldBudget struct {
 // this id.
 const fromLeader = ""
 
-// chanMutex is a lock that may be held across calls of the disk. Unlike a
-// sync.Mutex, it lets the clock of a testing/synctest bubble advance while
-// others wait for it.
-type chanMutex chan struct{}
-
-func (m chanMutex) Lock()   { m <- struct{}{} }
-func (m chanMutex) Unlock() { <-m }
-
 // DiskSpace is what a member knows of its own disk and of the voters'.
 type DiskSpace struct {
 	node  *node
@@ -145,12 +137,12 @@ type DiskSpace struct {
 
 	beganEmpty atomic.Bool // the tree had no znodes when the member was first up to date
 
-	compacting chanMutex // held from the check for room until the snapshot is done
+	compacting diskLock // held from the check for room until the snapshot is done
 
 	unmeasured atomic.Int64 // by how much the last snapshot exceeded its estimate
 	free       atomic.Int64 // as last measured; -1 if unknown
 
-	measuring chanMutex // orders measurements, and guards the fields below
+	measuring diskLock // orders measurements, and guards the fields below
 	capacity  int64
 	writing   bool // a snapshot is under way
 
@@ -164,7 +156,7 @@ func newDiskSpace(n *node, p *peers, reads *ReadIndex) *DiskSpace {
 	s := &DiskSpace{
 		node: n, peers: p, reads: reads,
 		due: make(chan struct{}, 1), changed: make(chan struct{}, 1), learned: make(chan struct{}),
-		compacting: make(chanMutex, 1), measuring: make(chanMutex, 1),
+		compacting: newDiskLock(), measuring: newDiskLock(),
 		own: heldBudget{budget: noBudget}, others: map[string]heldBudget{}, polling: map[string]chan struct{}{},
 	}
 	s.free.Store(-1)
@@ -174,8 +166,8 @@ func newDiskSpace(n *node, p *peers, reads *ReadIndex) *DiskSpace {
 // setWriting notes that a snapshot begins or has ended. It also drops a pending
 // request for a snapshot, which this one serves.
 func (s *DiskSpace) setWriting(is bool) {
-	s.measuring.Lock()
-	defer s.measuring.Unlock()
+	s.measuring.lock()
+	defer s.measuring.unlock()
 	s.writing = is
 	select {
 	case <-s.due:
@@ -244,8 +236,8 @@ func (s *DiskSpace) measureVolume(size int64) (volume, bool) {
 // measure renews the member's own budget, and asks for a snapshot when the
 // log has taken half of the room that it has.
 func (s *DiskSpace) measure() (v volume, known bool) {
-	s.measuring.Lock()
-	defer s.measuring.Unlock()
+	s.measuring.lock()
+	defer s.measuring.unlock()
 	own := heldBudget{budget: noBudget, appended: s.node.store.AppendedBytes()}
 	own.member, own.limiter = s.node.cfg.ID, s.node.cfg.ID
 	if s.node.cfg.MaxDataBytes > 0 {

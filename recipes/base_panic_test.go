@@ -103,7 +103,10 @@ func TestWorkCodecPanicIsADecodeError(t *testing.T) {
 		if got := soon(t, "it blocks the queue", ran); got != "next" || len(listJobs(t, ctx, dead)) > 0 {
 			t.Errorf("%q runs, want \"next\" and no dead letter yet", got)
 		}
-		must(t, c.Advance(ctx, time.Hour))
+		for skips := 0; skips < 20 && len(listJobs(t, ctx, dead)) == 0; skips++ { // each ends one postponement
+			must(t, c.Advance(ctx, time.Hour))
+			time.Sleep(11 * time.Second)
+		}
 		eventually(t, "it never becomes a dead letter", func() bool { return len(listJobs(t, ctx, dead)) > 0 })
 		wantDeadLetter(t, listJobs(t, ctx, dead)[0], `"poison"`, "poisonedCodec.Decode", 1)
 	})

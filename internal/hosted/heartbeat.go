@@ -14,6 +14,7 @@ import (
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/hostclock"
 	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -95,15 +96,25 @@ func (hb *heartbeater) run() {
 			hb.sendClientsAway(sessions)
 		}
 		nextExpiry := expireLocal(sessions)
-		interval, ids, due := hb.selectDue(sessions, renewed, lag)
+		// A heartbeat whose response is lost still keeps its sessions alive, with the locks
+		// that they cannot use. So a suspended one waits until the leader has responded.
+		deferred := false
+		interval, ids, due := hb.selectDue(sessions, renewed, func(s *Session) bool {
+			waits := failures > 0 && s.State() == session.Suspended
+			deferred = deferred || waits
+			return waits || s.lagsTooFar(lag)
+		})
 		if all {
 			forgetEnded(renewed, sessions)
 		}
 		again := time.Now().Add(interval)
 		switch {
-		case len(due) == 0:
+		case len(due) == 0 && !deferred:
 		case hb.send(ids, due, interval):
-			failures, clockJumped = 0, clockJumped && !all
+			failures, clockJumped = 0, clockJumped && (!all || deferred)
+			if deferred {
+				hb.renewAll()
+			}
 		default:
 			for _, s := range due {
 				delete(renewed, s.ID)
@@ -162,7 +173,7 @@ func (hb *heartbeater) checkClocks(sessions []*Session) (jumped bool) {
 // sessions: this member expires them, so the leader only has to confirm the
 // member.
 func (hb *heartbeater) selectDue(
-	all []*Session, renewed map[state.SessionID]time.Time, lag time.Duration,
+	all []*Session, renewed map[state.SessionID]time.Time, skip func(*Session) bool,
 ) (interval time.Duration, ids []state.SessionID, due []*Session) {
 	interval = hb.interval
 	slices.SortFunc(all, func(a, b *Session) int { return cmp.Compare(a.ID, b.ID) })
@@ -171,7 +182,7 @@ func (hb *heartbeater) selectDue(
 			continue
 		}
 		interval = min(interval, s.renewInterval())
-		if s.Closing() || s.lagsTooFar(lag) {
+		if s.Closing() || skip(s) {
 			continue
 		}
 		if s.external {

@@ -364,3 +364,12 @@ func TestReadsGoOnOverFarLinks(t *testing.T) {
 		}
 	})
 }
+
+func TestMemberThatHearsNoResponseInTimeKeepsNoLock(t *testing.T) {
+	shape := grayShape{observers: 1, configure: func(_ int, cfg *zk.Config) { cfg.SessionTimeout = 3 * time.Second }}
+	runGray(t, shape, func(g *grayRun) {
+		g.links(3, func(a, b string) { g.Network().Slow(a, b, 550*time.Millisecond) })
+		_, err := g.lockOn(g.leader, "/lock3", 9*time.Second)
+		g.must(err)
+	})
+}

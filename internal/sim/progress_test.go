@@ -151,7 +151,7 @@ func (p *progress) take(name string, current func() process, s progressStep) {
 	}
 	waited, limit := longestGap(since, p.uses[s.name]), writeWithin
 	if s.contended {
-		limit = 3 * p.r.timeout
+		limit = writeWithin + 2*p.r.timeout // a new leader gives each session a full timeout
 	}
 	longestWaits.add(s.name, limit, waited, p.r.seed)
 	if waited > limit {

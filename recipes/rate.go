@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -18,17 +19,18 @@ import (
 // API with a quota.
 //
 // Layout: the znode PATH itself. Its data is the time up to which all events
-// are reserved, in microseconds of the ensemble's time. It has a time to live,
-// and goes when it has not been used for as long as a Burst takes, and a minute.
-// So you can have a Rate for each user. A znode that was there before stays, as
-// all do with zk.Config.RefuseTTL.
+// are reserved, in microseconds of the ensemble's time. It goes when it has not
+// been used for a minute and 2^n seconds, enough for its creator's Burst. The data
+// has n leading zeros. So you can have a Rate for each user. A znode that was there
+// before stays, as all do with zk.Config.RefuseTTL.
 //
 // Cost: one write for each call of Wait or Take that is let through, however
 // many events it asks for. Calls on one Rate at the same time are one write, so
 // share a Rate among the goroutines of a process. Callers that have to wait
 // sleep. The instances take turns to write, and each waits for a commit. If that
 // is too slow, let each caller ask for several events at once. A Wait of over
-// 30 s makes a second write, a child that keeps the znode until then.
+// 30 s may make a second write, a child that keeps the znode until then. So may
+// an instance whose Burst takes longer than the creator's.
 //
 // In any period, it lets through at most Events for each Per, and Burst more.
 // That goes by the ensemble's time, which a member may learn a few milliseconds
@@ -64,9 +66,6 @@ func (r *Rate) Wait(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
-	if err := r.keepUntil(ctx, s, at); err != nil {
-		return err
-	}
 	if left := at.Sub(s.Now()); left > 0 {
 		due, stop := alarmAfter(s, left)
 		defer stop()
@@ -97,9 +96,11 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 	if n < 1 || r.Events < 1 || r.Per <= 0 || r.Burst < 0 {
 		return at, nil, badArgument(op, r.Path, "a rate needs a positive number of events, period and request size")
 	}
+	var given time.Time // up to when events are reserved
+	var zeros int
 	err = r.calls.with(r.store).change(ctx, r.Session, op, r.Path, func(z zk.Znode) ([]byte, bool, error) {
 		now := s.Now()
-		given := now
+		given, zeros = now, r.zerosFor(z)
 		if !unwritten(z.Stat) && z.Data != "" {
 			micros, err := strconv.ParseInt(z.Data, 10, 64)
 			if err != nil {
@@ -121,9 +122,13 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 			return nil, false, nil
 		}
 		r.exact.Store(given.UnixNano())
-		return strconv.AppendInt(nil, given.UnixMicro(), 10), true, nil
+		return strconv.AppendInt([]byte(strings.Repeat("0", zeros)), given.UnixMicro(), 10), true, nil
 	})
-	if err == nil && later && at.IsZero() {
+	switch {
+	case err != nil:
+	case !at.IsZero():
+		err = r.keepUntil(ctx, s, op, given, zeros)
+	case later:
 		err = context.DeadlineExceeded
 	}
 	return at, s, err
@@ -137,13 +142,30 @@ func (r *Rate) timeFor(n int) time.Duration {
 // window returns how far ahead a caller can reserve without waiting.
 func (r *Rate) window() time.Duration { return r.timeFor(cmp.Or(r.Burst, r.Events)) }
 
+// maxRateZeros stands for more than longestTTL.
+const maxRateZeros = 30
+
+// zerosFor returns how many leading zeros the data of z gets. They tell instances
+// with other settings its time to live, which no Stat shows. Earlier releases read
+// the same number with them.
+func (r *Rate) zerosFor(z zk.Znode) int {
+	if z.Stat.Czxid != 0 {
+		return min(len(z.Data)-len(strings.TrimLeft(z.Data, "0")), maxRateZeros)
+	}
+	zeros := 1
+	for zeros < maxRateZeros && time.Second<<zeros < r.window() {
+		zeros++
+	}
+	return zeros
+}
+
 // store is a replacer that gives a new znode its time to live.
 func (r *Rate) store(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
 	if z.Stat.Czxid != 0 {
 		return replace(ctx, s, z, data, extra...)
 	}
 	steps := append([]zk.Op{zk.OpCreate(z.Path, data, zk.Parents)}, extra...)
-	results, _, err := txnExpiring(ctx, s, steps, 0, ttlFor(r.window()))
+	results, _, err := txnExpiring(ctx, s, steps, 0, ttlFor(time.Second<<r.zerosFor(z)))
 	if err != nil {
 		return zk.Stat{}, err
 	}
@@ -152,17 +174,27 @@ func (r *Rate) store(ctx context.Context, s *zk.Session, z zk.Znode, data []byte
 
 // keepUntil keeps the znode for a reservation that may outlast its time to live.
 // That cannot be changed, but a znode with a child does not expire.
-func (r *Rate) keepUntil(ctx context.Context, s *zk.Session, at time.Time) error {
-	left := at.Sub(s.Now())
-	if left <= lingerTime/2 {
+func (r *Rate) keepUntil(ctx context.Context, s *zk.Session, op string, end time.Time, zeros int) error {
+	covered := time.Second << zeros
+	if zeros == 0 { // it has no time to live, or an earlier release has written to it
+		covered = r.window()
+	}
+	if end.Sub(s.Now())-lingerTime/2 <= covered {
 		return nil
 	}
-	child := zk.OpCreate(zkpath.Join(r.Path, "reserved-"), nil, zk.Sequential).WithTTL(ttlFor(left + r.window()))
-	err := eachSession(ctx, r.Session, "wait for rate", r.Path, func(s *zk.Session) error {
-		_, err := s.Do(ctx, child)
+	step := max(r.window()/4, lingerTime/2) // reservations within one step share a child
+	end = end.Truncate(step).Add(step)
+	child := zkpath.Join(r.Path, "reserved-"+strconv.FormatInt(end.Unix(), 10))
+	err := eachSession(ctx, r.Session, op, r.Path, func(s *zk.Session) error {
+		_, found, err := s.Exists(ctx, child)
+		if err == nil && !found {
+			_, err = s.Do(ctx, zk.OpCreate(child, nil, zk.Persistent).WithTTL(ttlFor(max(end.Sub(s.Now()), 0))))
+		}
 		return repeatable(err)
 	})
 	switch zk.CodeOf(err) {
+	case zk.ErrNodeExists:
+		return nil
 	case zk.ErrUnimplemented, zk.ErrNoAuth, zk.ErrNoNode, zk.ErrNoChildrenForEphemerals:
 		return nil // the znode is not one that store has given a time to live
 	}

@@ -88,3 +88,29 @@ func TestRateGoesOnlyAfterItsLastReservation(t *testing.T) {
 		residue(t, ctx, c, "/")
 	})
 }
+
+// The time to live is that of the instance that has created the znode.
+func TestRateOutlastsTheTTLOfAFasterInstance(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		take := func(path string, per time.Duration, n int, want bool) {
+			t.Helper()
+			if ok, err := recipes.NewRate(s, path, 10, per).Take(ctx, n); ok != want || err != nil {
+				t.Errorf("%d of 10 in %v: got %t, %v, want %t", n, per, ok, err, want)
+			}
+		}
+		take("/mixed", time.Second, 1, true)
+		time.Sleep(time.Second)
+		for range 10 {
+			take("/mixed", 2*time.Minute, 1, true)
+			take("/same", 2*time.Minute, 1, true)
+		}
+		must(t, s.Delete(ctx, "/same", -1)) // instances that agree need no child
+		if _, st, err := s.Get(ctx, "/mixed"); err != nil || st.NumChildren > 4 {
+			t.Errorf("got %d children, %v, want at most 4", st.NumChildren, err)
+		}
+		time.Sleep(110 * time.Second)
+		take("/mixed", 2*time.Minute, 10, false)
+		residue(t, ctx, c, "/")
+	})
+}

@@ -139,7 +139,7 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, mode pickMode) (*Messa
 		return nil, preferContextError(ctx, err)
 	}
 	r.begin()
-	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(m.stored.Stat.Cversion/2), attemptsOf(m.stored.Stat)
+	m.Held, m.deliveries, m.attempts = &Held{grant: r}, deliveriesOf(m.stored.Stat), attemptsOf(m.stored.Stat)
 	return m, nil
 }
 

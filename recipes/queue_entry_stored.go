@@ -79,7 +79,11 @@ func (e storedEntry) refundOps() []zk.Op {
 // attemptsOf returns how many of an entry's deliveries count as attempts. Each
 // delivery raises the entry's Cversion by two, and each refund its Version by
 // one.
-func attemptsOf(st zk.Stat) int { return max(int(st.Cversion/2-st.Version), 0) }
+func attemptsOf(st zk.Stat) int { return max(deliveriesOf(st)-int(st.Version), 0) }
+
+// deliveriesOf returns how often an entry was delivered, also once its Cversion has
+// turned negative.
+func deliveriesOf(st zk.Stat) int { return int(uint32(st.Cversion) / 2) }
 
 // load reads an entry without decoding it, and selects its first item.
 func (q queueStore) load(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {

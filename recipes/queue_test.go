@@ -1328,3 +1328,24 @@ func TestRemoveOfEmptyIDDeletesNothing(t *testing.T) {
 		}
 	})
 }
+
+// Cversion counts the deliveries twice, so it turns negative at 2^30 of them.
+func TestDeliveriesAroundTheirEnd(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		q := recipes.NewQueue[string](s, "/q")
+		for _, nth := range []int64{1<<30 - 1, 1 << 30, 1<<31 - 1, 1 << 31, 1<<31 + 1} {
+			must(t, q.Put(ctx, "job"))
+			names, _, err := s.Children(ctx, "/q/entries")
+			must(t, err)
+			_, err = s.Do(ctx, zk.OpAdvanceSequence("/q/entries/"+names[0], nth-1))
+			must(t, err)
+			job, err := q.Receive(ctx)
+			must(t, err)
+			if got, want := int64(job.Deliveries()), nth%(1<<31); got != want {
+				t.Errorf("delivery %d counts as %d, want %d", nth, got, want)
+			}
+			must(t, job.Ack(ctx))
+		}
+	})
+}

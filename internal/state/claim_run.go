@@ -96,5 +96,5 @@ func mayCount(entry *Znode, sess *Session) bool {
 // hadAttempt reports whether an entry has more deliveries than refunds.
 func hadAttempt(entry *Znode) bool {
 	st := entry.Stat()
-	return st.Cversion/2 > st.Version
+	return int32(uint32(st.Cversion)/2) > st.Version
 }

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/wire"
@@ -183,4 +185,44 @@ func fillWithLargest(t *testing.T, addr string) (size int) {
 		t.Error("the watch on a long path does not fire")
 	}
 	return size
+}
+
+// The znodes come from a backup, whose zxid is also beyond what a float64 holds.
+func TestVersionsAndZxidsAroundTheirEnds(t *testing.T) {
+	t.Parallel()
+	const zxid = 1<<53 + 1
+	versions := map[string][]int32{"/sign": {1<<31 - 1, -1 << 31, -1<<31 + 1}, "/any": {-3, -2, 0}}
+	var list []state.Record
+	for path, v := range versions {
+		past := &state.Past{Czxid: zxid, Mzxid: zxid, Pzxid: zxid, Version: v[0], Aversion: v[0]}
+		list = append(list, state.Record{Path: path, ACL: state.OpenACL(), Past: past})
+	}
+	old, err := state.FromRecords(list, zxid, 1)
+	must(t, err)
+	var backup bytes.Buffer
+	_, err = old.Freeze().Write(&backup, func(fn func()) { fn() })
+	must(t, err)
+	dir := t.TempDir()
+	m, err := zk.Open(t.Context(), zk.Config{Dir: dir})
+	must(t, err)
+	defer m.Close()
+	must(t, m.Restore(t.Context(), &backup))
+	must(t, m.Close())
+
+	_, addr := serve(t, "--dir", dir)
+	for path, inTurn := range versions {
+		for _, v := range inTurn {
+			r := zkctl(t, "", "--server", addr, "stat", path)
+			if strings.Count(r.out, fmt.Sprintln("Version =", v)) != 2 || !strings.Contains(r.out, "0x20000000000001") {
+				t.Errorf("got %+v, want both versions at %d, and the exact zxid", r, v)
+			}
+			for _, command := range []string{"set", "setAcl"} {
+				for _, want := range []int{exit.OK, exit.BadVersion} {
+					if r := zkctl(t, "", "--server", addr, command, "-v", fmt.Sprint(v), path, "world:anyone:cdrwa"); r.code != want {
+						t.Errorf("%s at version %d: got %+v, want exit code %d", command, v, r, want)
+					}
+				}
+			}
+		}
+	}
 }

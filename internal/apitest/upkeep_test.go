@@ -169,3 +169,123 @@ func TestMemberWarnsBeforeItsCertificateExpires(t *testing.T) {
 		}
 	})
 }
+
+// clocked is an ensemble of three whose wall clocks can be set.
+type clocked struct {
+	*zktest.Cluster
+	t     *testing.T
+	ctx   context.Context
+	wrong atomic.Int64
+}
+
+func withClocks(t *testing.T, fn func(c *clocked)) {
+	c := &clocked{}
+	base := zk.Config{Now: func() time.Time { return time.Now().Add(time.Duration(c.wrong.Load())) }}
+	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, cluster *zktest.Cluster) {
+		c.Cluster, c.t, c.ctx = cluster, t, ctx
+		fn(c)
+	})
+}
+
+func (c *clocked) session() *zk.Session { return session(c.t, c.ctx, c.Member(0)) }
+
+// set makes the clocks wrong by each of these in turn, for long enough to be noticed.
+func (c *clocked) set(wrong ...time.Duration) {
+	for _, d := range wrong {
+		c.wrong.Store(int64(d))
+		time.Sleep(3 * time.Second)
+	}
+}
+
+func (c *clocked) failOver() {
+	must(c.t, c.Member(leader(c.t, c.ctx, c.Cluster)).TransferLeadership(c.ctx, ""))
+}
+
+// restart stops members for a while, after which the clocks are off by wrong.
+func (c *clocked) restart(down, wrong time.Duration, members ...int) {
+	for _, i := range members {
+		must(c.t, c.Crash(i))
+	}
+	time.Sleep(down)
+	c.wrong.Store(int64(wrong))
+	for _, i := range members {
+		must(c.t, c.Restart(c.ctx, i))
+	}
+	must(c.t, c.Quiesce(c.ctx))
+}
+
+func TestLaterLeadersKnowHowTheClocksHaveJumped(t *testing.T) {
+	const ttl = 30 * time.Second
+	for name, meanwhile := range map[string]func(c *clocked){
+		"ahead":                    func(c *clocked) { c.set(time.Hour) },
+		"ahead twice":              func(c *clocked) { c.set(time.Hour, 0, 2*time.Hour) },
+		"ahead by less than a TTL": func(c *clocked) { c.set(4*time.Second, 0) },
+		"behind":                   func(c *clocked) { c.set(0, -4*time.Second) },
+		"ahead at a start": func(c *clocked) {
+			c.restart(0, time.Hour, 0, 1, 2)
+			c.restart(0, 0, 0, 1, 2)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withClocks(t, func(c *clocked) {
+				time.Sleep(time.Second)
+				began := time.Now()
+				made, err := c.session().Txn(c.ctx, expiring(1, ttl)...)
+				must(c.t, err)
+				meanwhile(c)
+				c.failOver()
+				_, _, gone, err := c.session().GetW(c.ctx, made[0].Path)
+				must(c.t, err)
+				<-gone
+				if late := time.Since(began) - ttl; late < 0 || late > time.Second {
+					c.t.Errorf("it goes %v late, want it within a second", late)
+				}
+			})
+		})
+	}
+}
+
+func TestTimeKeepsItsPaceThroughAnOutage(t *testing.T) {
+	for name, row := range map[string]struct {
+		clocks  []time.Duration
+		stopped []int
+		ahead   time.Duration
+	}{
+		"of all":                       {[]time.Duration{time.Hour, 0}, []int{0, 1, 2}, time.Hour},
+		"of a quorum":                  {[]time.Duration{time.Hour, 0}, []int{1, 2}, time.Hour},
+		"longer than the difference":   {[]time.Duration{10 * time.Second, 0}, []int{1, 2}, 10 * time.Second},
+		"in which slow clocks are set": {[]time.Duration{-time.Hour}, []int{0, 1, 2}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withClocks(t, func(c *clocked) {
+				c.set(row.clocks...)
+				c.restart(20*time.Second, 0, row.stopped...)
+				s := c.session()
+				for _, at := range []time.Time{create(c.t, c.ctx, s, "/n", zk.Persistent).Stat.Ctime, s.Now()} {
+					if got := time.Until(at); (got - row.ahead).Abs() > time.Second {
+						c.t.Errorf("the time is %v ahead, want %v", got, row.ahead)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestRestoredTTLKeepsItsAgeUnderTheNextLeader(t *testing.T) {
+	withClocks(t, func(c *clocked) {
+		made, err := c.session().Txn(c.ctx, expiring(1, time.Minute)...)
+		must(c.t, err)
+		var backup strings.Builder
+		_, err = c.Member(0).Backup(c.ctx, &backup)
+		must(c.t, err)
+		c.set(time.Hour)
+		must(c.t, c.Member(0).Restore(c.ctx, strings.NewReader(backup.String())))
+		c.failOver()
+		for _, want := range []bool{true, false} {
+			time.Sleep(31 * time.Second)
+			if _, got, err := c.session().Exists(c.ctx, made[0].Path); got != want || err != nil {
+				c.t.Errorf("it exists: %t, %v, want %t", got, err, want)
+			}
+		}
+	})
+}

@@ -5,6 +5,8 @@ package ensemble
 import (
 	"sync"
 	"time"
+
+	"github.com/zk/zk/internal/state"
 )
 
 // clock makes the leader's timestamps. It is a timeline with a lock and a
@@ -29,7 +31,7 @@ func (c *clock) with(fn func(line *timeline, now int64)) {
 
 // begin starts the time of a leadership at the newest timestamp of the log.
 func (c *clock) begin(newest int64) {
-	c.with(func(line *timeline, now int64) { *line = timeline{since: now, stamp: newest} })
+	c.with(func(line *timeline, now int64) { *line = timeline{since: now, stamp: newest, first: newest} })
 }
 
 // raise keeps later timestamps at or above one that was found in the log.
@@ -39,9 +41,17 @@ func (c *clock) raise(newest int64) {
 
 // steer moves the timestamps towards the voters' clocks, and reports whether they
 // have jumped.
-func (c *clock) steer(goal int64) (jumped bool) {
-	c.with(func(line *timeline, now int64) { jumped = line.steer(now, goal) })
+func (c *clock) steer(goal, fastest int64) (jumped bool) {
+	c.with(func(line *timeline, now int64) {
+		line.spread = fastest - goal
+		jumped = line.steer(now, goal)
+	})
 	return jumped
+}
+
+// resume is timeline.resume as of now.
+func (c *clock) resume(goal, ahead, witnessed int64) {
+	c.with(func(line *timeline, now int64) { line.resume(now, goal, ahead, witnessed) })
 }
 
 // restored keeps the time since a backup was taken from aging its znodes.
@@ -49,18 +59,27 @@ func (c *clock) restored(taken, newest int64) {
 	c.with(func(line *timeline, now int64) { line.restore(now, taken, newest) })
 }
 
-// now returns the timestamp for an entry that is proposed now.
-func (c *clock) now() (stamp int64) {
-	c.with(func(line *timeline, now int64) { stamp = line.at(now) })
+// stamp returns the times for an entry that is proposed now. applied is the state's
+// timestamp.
+func (c *clock) stamp(applied int64) (stamp state.Stamp) {
+	c.with(func(line *timeline, now int64) {
+		stamp.Now, stamp.Ahead = line.at(now), line.ahead(now)
+		if g := line.last; applied < g.from+g.by {
+			stamp.Leap = state.Leap{From: g.from, By: g.by}
+			if line.seen {
+				stamp.Leap.Void = g.by
+			}
+		}
+	})
 	return stamp
 }
 
 // effectiveNow returns timeline.effectiveNow as of now, for use without the
 // lock.
-func (c *clock) effectiveNow() (of func(mtime int64) int64) {
+func (c *clock) effectiveNow(past state.Leaps) (of func(mtime int64) int64) {
 	c.with(func(line *timeline, now int64) {
 		copied := *line
-		of = func(mtime int64) int64 { return copied.effectiveNow(now, mtime) }
+		of = func(mtime int64) int64 { return copied.effectiveNow(now, mtime, &past) }
 	})
 	return of
 }

@@ -72,21 +72,21 @@ func TestRestoreDoesNotAgeZnodes(t *testing.T) {
 		m := unstarted(t)
 		m.clock.begin(10_000)
 		time.Sleep(time.Second)
-		if at := m.clock.now(); at != 11_000 {
+		if at := m.clock.stamp(0).Now; at != 11_000 {
 			t.Errorf("after a second it is %d, want 11000", at)
 		}
 		m.clock.raise(20_000)
 		m.clock.raise(5_000)
-		if at := m.clock.now(); at != 20_000 {
+		if at := m.clock.stamp(0).Now; at != 20_000 {
 			t.Errorf("after a timestamp of 20,000 it is %d, want 20000", at)
 		}
 		m.Restored(9_000, 30_000)
 		time.Sleep(2 * time.Second)
-		if at := m.clock.now(); at != 32_000 {
+		if at := m.clock.stamp(0).Now; at != 32_000 {
 			t.Errorf("2 s after a backup of 30,000 it is %d, want 32000", at)
 		}
 		m.clock.with(func(line *timeline, now int64) {
-			if old, young := line.effectiveNow(now, 8_000), line.effectiveNow(now, 31_000); old != 11_000 || young != 32_000 {
+			if old, young := line.effectiveNow(now, 8_000, &state.Leaps{}), line.effectiveNow(now, 31_000, &state.Leaps{}); old != 11_000 || young != 32_000 {
 				t.Errorf("effective time: %d for a znode of the backup, %d for a later one; want 11000 and 32000", old, young)
 			}
 		})

@@ -18,9 +18,14 @@ type timeline struct {
 	goal  int64 // the voters' time
 	known bool  // whether goal is set
 
-	gaps []gap // of this leadership
+	spread int64 // how far the voters' fastest clock is ahead of goal
 
-	// A leader that inherits timestamps from the future does not know when they
+	first int64 // the timestamp from which gaps has the jumps; the state has earlier ones
+	gaps  []gap // of this leadership
+	last  gap   // the newest of them, for the state
+	seen  bool  // whether last has happened after the clocks were known
+
+	// A leader that inherits timestamps from the future may not know when they
 	// jumped. Znodes with an mtime before suspect may predate that jump.
 	suspect int64
 }
@@ -28,6 +33,12 @@ type timeline struct {
 // gap is a jump of the timestamps. It does not count towards the age of a
 // znode.
 type gap struct{ from, by int64 }
+
+// pastGaps are those of earlier leaderships, as in state.Leaps.
+type pastGaps interface {
+	VoidBetween(from, to int64) int64
+	Explain(since, ahead int64) bool
+}
 
 const (
 	// gapMillis is the smallest gap. A shorter jump only corrects drift.
@@ -76,12 +87,38 @@ func (t *timeline) steer(now, goal int64) (jumped bool) {
 	return goal-t.stamp > gapMillis
 }
 
+// resume adds the time without a leader, which steer misses if the timestamps were
+// ahead of the clocks. witnessed is the latest time that a voter has counted up to.
+//
+// Beyond that only the clocks can tell. If they have made up much of the difference,
+// they may have been behind and be correct now, so the difference is not kept.
+func (t *timeline) resume(now, goal, ahead, witnessed int64) {
+	t.raise(now, min(witnessed, goal+ahead))
+	if goal+ahead-t.stamp < ahead/2 {
+		t.skip(t.stamp, goal+ahead)
+		t.raise(now, goal+ahead)
+	}
+}
+
+// ahead returns how far the timestamps are ahead of every voter's clock, or 0 if that
+// is only drift.
+func (t *timeline) ahead(now int64) int64 {
+	if by := t.at(now) - (t.goal + t.spread + now - t.since); t.known && by > gapMillis {
+		return by
+	}
+	return 0
+}
+
 // restore continues with the znodes of a backup, which keep the age that they had
 // when it was taken.
 func (t *timeline) restore(now, taken, newest int64) {
+	if newest < t.first { // the log of an earlier leadership is being applied
+		return
+	}
 	t.raise(now, newest)
-	t.gaps, t.suspect = nil, 0
+	t.first, t.gaps, t.suspect = taken, nil, 0
 	t.skip(taken, t.stamp)
+	t.last = gap{} // the state records this one by itself
 	if t.known && taken-t.goal > gapMillis {
 		t.suspect = t.goal
 	}
@@ -99,7 +136,8 @@ func (t *timeline) skip(from, to int64) {
 	if to-from <= gapMillis {
 		return
 	}
-	if t.gaps = append(t.gaps, gap{from, to - from}); len(t.gaps) > gapsKept {
+	t.last, t.seen = gap{from, to - from}, t.known
+	if t.gaps = append(t.gaps, t.last); len(t.gaps) > gapsKept {
 		both := gap{t.gaps[1].from, t.gaps[0].by + t.gaps[1].by}
 		// This builds a new slice, because copies of the timeline still read the old one.
 		t.gaps = append([]gap{both}, t.gaps[2:]...)
@@ -109,14 +147,16 @@ func (t *timeline) skip(from, to int64) {
 // effectiveNow returns the present time for the expiry of a znode that was
 // written at mtime. It leaves out the gaps since then. For a znode that may
 // predate an unknown gap, it is no later than the voters' clocks.
-func (t *timeline) effectiveNow(now, mtime int64) int64 {
+func (t *timeline) effectiveNow(now, mtime int64, past pastGaps) int64 {
 	stamp, goal := t.at(now), t.goal+now-t.since
+	recorded := past.Explain(mtime, stamp-goal)
+	stamp -= past.VoidBetween(mtime, t.first)
 	for _, g := range t.gaps {
 		if mtime <= g.from {
 			stamp -= g.by
 		}
 	}
-	if t.suspect != 0 && mtime < t.suspect {
+	if t.suspect != 0 && mtime < t.suspect && !recorded {
 		stamp = min(stamp, goal)
 	}
 	return stamp

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/zk/zk/internal/state"
 )
 
 // No single clock moves the timestamps ahead (D19).
@@ -51,7 +53,7 @@ func TestClockJumpsDoNotAgeZnodes(t *testing.T) {
 	for mtime, older := range map[int64]int64{
 		0: leaps, 1: leaps, 7 * each: leaps, 8 * each: leaps, 8*each + 1: leaps - 9, 9 * each: leaps - 9, 20 * each: leaps - 20, 20*each + 1: leaps - 21, now: 0,
 	} {
-		if got := l.effectiveNow(now, mtime); got != now-older*by {
+		if got := l.effectiveNow(now, mtime, &state.Leaps{}); got != now-older*by {
 			t.Errorf("effective time for mtime %d is %d, after %d jumps; want %d", mtime, got, (now-got)/by, now-older*by)
 		}
 	}
@@ -94,20 +96,21 @@ func TestZnodeAgeNeedsTimestampsAndClocks(t *testing.T) {
 		steer              func(l *timeline)
 		now, mtime, passed int64 // how old the znode is
 	}{
-		"no clock is known":                     {func(l *timeline) {}, 150, 900, 200},
-		"the clocks agree":                      {func(l *timeline) { l.steer(60, 1010) }, 150, 900, 200},
-		"from before a leap":                    {func(l *timeline) { l.steer(60, hour) }, 150, 900, 200},
-		"from before one leap of two":           {func(l *timeline) { l.steer(60, hour); l.steer(70, 2*hour) }, 150, 900, 200},
-		"written after the leap":                {func(l *timeline) { l.steer(60, hour) }, 150, hour + 20, 70},
-		"the last leader was an hour ahead":     {func(l *timeline) { l.steer(60, 1010-hour) }, 150, 900 - hour, 200},
-		"it was written by one an hour ahead":   {func(l *timeline) { l.steer(60, 1010-hour) }, 260, 1010, 200},
-		"and outlives that hour":                {func(l *timeline) { l.steer(60, 1010-hour) }, 2*hour + 60, 1010, 2*hour - 7200},
-		"the clocks are set back":               {func(l *timeline) { l.steer(60, 1010); l.steer(70, 1020-hour) }, 150, 900 - hour, hour + 200},
-		"the clocks are set forward, and right": {func(l *timeline) { l.steer(60, hour); l.steer(70, 1020) }, 150, 900, 200},
+		"no clock is known":                      {func(l *timeline) {}, 150, 900, 200},
+		"the clocks agree":                       {func(l *timeline) { l.steer(60, 1010) }, 150, 900, 200},
+		"from before a leap":                     {func(l *timeline) { l.steer(60, hour) }, 150, 900, 200},
+		"from before one leap of two":            {func(l *timeline) { l.steer(60, hour); l.steer(70, 2*hour) }, 150, 900, 200},
+		"written after the leap":                 {func(l *timeline) { l.steer(60, hour) }, 150, hour + 20, 70},
+		"the last leader was an hour ahead":      {func(l *timeline) { l.steer(60, 1010-hour) }, 150, 900 - hour, 200},
+		"it was written by one an hour ahead":    {func(l *timeline) { l.steer(60, 1010-hour) }, 260, 1010, 200},
+		"and outlives that hour":                 {func(l *timeline) { l.steer(60, 1010-hour) }, 2*hour + 60, 1010, 2*hour - 7200},
+		"an earlier leader's restore is applied": {func(l *timeline) { l.first = 1000; l.steer(60, hour); l.restore(70, 5, 800) }, 150, 900, 200},
+		"the clocks are set back":                {func(l *timeline) { l.steer(60, 1010); l.steer(70, 1020-hour) }, 150, 900 - hour, hour + 200},
+		"the clocks are set forward, and right":  {func(l *timeline) { l.steer(60, hour); l.steer(70, 1020) }, 150, 900, 200},
 	} {
 		l := timeline{since: 50, stamp: 1000}
 		c.steer(&l)
-		if got := l.effectiveNow(c.now, c.mtime) - c.mtime; got != c.passed {
+		if got := l.effectiveNow(c.now, c.mtime, &state.Leaps{}) - c.mtime; got != c.passed {
 			t.Errorf("%s: it is %d old, want %d", name, got, c.passed)
 		}
 	}
@@ -135,7 +138,7 @@ func TestTimelineNeverGoesBack(t *testing.T) {
 				t.Fatalf("%d, then %d; want it not to go back", last, got)
 			}
 			last = l.at(now)
-			if got := l.effectiveNow(now, rapid.Int64Range(0, last).Draw(t, "mtime")); got > last {
+			if got := l.effectiveNow(now, rapid.Int64Range(0, last).Draw(t, "mtime"), &state.Leaps{}); got > last {
 				t.Fatalf("it is %d for a znode, and %d; want the first to be no later", got, last)
 			}
 		}

@@ -65,6 +65,8 @@ type serverStats struct {
 	behind     bool   // it hears a leader, and does not apply what that commits
 	maxEntries uint64 // how many entries it takes in one request; 0 if it does not say
 
+	stamp int64 // see node.presentStamp
+
 	// The caller measures these.
 	received  time.Time
 	roundTrip time.Duration
@@ -80,7 +82,8 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = state.AppendIDs(appendList(b, s.list), s.strangers)
 	b = codec.AppendBool(codec.AppendBool(b, s.stalled), s.snapshotStalled)
 	b = state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
-	return codec.AppendUvarint(codec.AppendBool(b, s.behind), s.maxEntries)
+	b = codec.AppendUvarint(codec.AppendBool(b, s.behind), s.maxEntries)
+	return codec.AppendVarint(b, s.stamp)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -119,7 +122,7 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 		s.stalled, s.snapshotStalled, s.leader, s.cut = r.Bool(), r.Bool(), r.String(), state.ReadIDs(&r)
 	}
 	if r.Len() > 0 {
-		s.behind, s.maxEntries = r.Bool(), r.Uvarint()
+		s.behind, s.maxEntries, s.stamp = r.Bool(), r.Uvarint(), r.Varint()
 	}
 	return s, r.Err()
 }
@@ -167,7 +170,7 @@ func (h *health) own() serverStats {
 	s.format, s.clock, s.zone = state.NewestFormat, n.cfg.Now().UnixMilli(), n.cfg.Zone
 	s.stopping, s.delay = h.stopping.Load(), time.Duration(h.delay.Load())
 	s.eligible = n.cfg.Voters > 0 && !n.cfg.NonVoter && !s.stopping
-	s.leader, s.maxEntries = n.leader(), raftnet.MaxEntries
+	s.leader, s.maxEntries, s.stamp = n.leader(), raftnet.MaxEntries, n.presentStamp()
 	// A member that hears no leader may only be cut off, so it does not report that it is behind.
 	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat
 	s.cannotDial = h.peers.net.CannotDial(s.leader)
@@ -315,7 +318,11 @@ func (h *health) describe(now time.Time, in *roster, answers map[string]serverSt
 
 // medianClock returns the voters' time, if a quorum of their clocks is known.
 func (h *health) medianClock(answers map[string]serverStats) (millis int64, ok bool) {
-	var clocks []int64
+	return median(h.voterClocks(answers))
+}
+
+// voterClocks returns the voters' clocks that are known, and the number of voters.
+func (h *health) voterClocks(answers map[string]serverStats) (clocks []int64, of int) {
 	voters := h.node.voters()
 	for _, id := range voters {
 		if id == h.node.cfg.ID {
@@ -324,7 +331,7 @@ func (h *health) medianClock(answers map[string]serverStats) (millis int64, ok b
 			clocks = append(clocks, s.clock+time.Since(s.received).Milliseconds())
 		}
 	}
-	return median(clocks, len(voters))
+	return clocks, len(voters)
 }
 
 // commonFormat returns the newest format that all members know, except one. A

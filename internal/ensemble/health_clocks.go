@@ -15,10 +15,11 @@ const tieBreak = 100 * time.Millisecond
 
 // pollClocks returns the answers of a quorum of voters, or nil if ctx ends
 // first. A leadership's zxids begin at its first timestamp (D10), so that must
-// not come from an old log. Unlike poll, it does not wait for a lost voter.
-func (h *health) pollClocks(ctx context.Context) map[string]serverStats {
+// not come from an old log. Unlike poll, it does not wait for a lost voter. If
+// the timestamps are ahead, it gives the others a moment: one may have kept count.
+func (h *health) pollClocks(ctx context.Context, ahead bool) map[string]serverStats {
 	for ctx.Err() == nil {
-		if answers, ok := h.askVoters(ctx); ok {
+		if answers, ok := h.askVoters(ctx, ahead); ok {
 			return answers
 		}
 		wait.Sleep(ctx, retryEvery)
@@ -28,7 +29,7 @@ func (h *health) pollClocks(ctx context.Context) map[string]serverStats {
 
 // askVoters is one attempt of pollClocks. Its calls may outlast it, because
 // canceling a call closes its stream.
-func (h *health) askVoters(ctx context.Context) (answers map[string]serverStats, quorum bool) {
+func (h *health) askVoters(ctx context.Context, ahead bool) (answers map[string]serverStats, quorum bool) {
 	type answer struct {
 		id    string
 		stats serverStats
@@ -60,7 +61,7 @@ func (h *health) askVoters(ctx context.Context) (answers map[string]serverStats,
 			return nil, false
 		}
 		if !quorum && len(answers) > len(voters)/2 {
-			if clocksAgree(answers) {
+			if !ahead && clocksAgree(answers) {
 				return answers, true
 			}
 			quorum, enough = true, time.After(tieBreak)
@@ -79,4 +80,12 @@ func clocksAgree(answers map[string]serverStats) bool {
 		}
 	}
 	return true
+}
+
+// witnessedStamp returns the latest time that a member has counted up to.
+func witnessedStamp(answers map[string]serverStats) (latest int64) {
+	for _, a := range answers {
+		latest = max(latest, a.stamp)
+	}
+	return latest
 }

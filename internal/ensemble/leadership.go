@@ -144,10 +144,10 @@ func (l *leadership) raiseFormat(format uint64) { l.format.Store(max(l.format.Lo
 // stamp is what the leader adds to an entry.
 func (l *leadership) stamp() state.Stamp {
 	n := l.node
-	return state.Stamp{
-		Now: l.clock.now(), Quota: n.cfg.EnforceQuota, NoTTL: n.cfg.RefuseTTL,
-		Format: l.format.Load(), Check: n.machine.Checkpoint(),
-	}
+	st := l.clock.stamp(n.appliedStamp())
+	st.Quota, st.NoTTL = n.cfg.EnforceQuota, n.cfg.RefuseTTL
+	st.Format, st.Check = l.format.Load(), n.machine.Checkpoint()
+	return st
 }
 
 // append hands a command to raft, behind the epoch.

@@ -38,7 +38,7 @@ func (s *Leases) reap(l *leadership, class state.Expiring) {
 		s.node.machine.Read(func(st *state.State) {
 			arrived := max(st.DeadlinesSet(class)-set, 0)
 			set = st.DeadlinesSet(class)
-			round, more = st.Reaps(class, reapRound+2*int(arrived), l.clock.effectiveNow())
+			round, more = st.Reaps(class, reapRound+2*int(arrived), l.clock.effectiveNow(st.Leaps))
 		})
 		if len(round) == 0 {
 			return

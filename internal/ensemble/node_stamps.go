@@ -12,22 +12,43 @@ import (
 
 // newestStamp returns the last timestamp of the log, applied or not. It is 0 in
 // a new ensemble.
-func (n *node) newestStamp() int64 {
-	newest := n.appliedStamp()
-	last, _ := n.store.LastIndex()
-	var l raft.Log
-	// Without a command the index is 0, and ReadLog fails.
-	if n.store.ReadLog(n.store.LastCommand(last), &l) == nil {
-		if st, err := state.ReadStamp(l.Extensions); err == nil {
-			newest = max(newest, st.Now)
-		}
+func (n *node) newestStamp() int64 { return max(n.appliedStamp(), n.lastStamp().Now) }
+
+// lastStamp returns that of the log's last command, or the zero value.
+func (n *node) lastStamp() state.Stamp {
+	for stamp := range n.stamps() {
+		return stamp
 	}
-	return newest
+	return state.Stamp{}
 }
 
 func (n *node) appliedStamp() (now int64) {
 	n.machine.Read(func(st *state.State) { now = st.Now })
 	return now
+}
+
+// presentStamp continues the applied timestamp by the monotonic clock. It is 0 if
+// there is none.
+func (n *node) presentStamp() int64 {
+	if n.appliedStamp() == 0 {
+		return 0
+	}
+	return n.machine.Now()
+}
+
+// appliedAhead returns how far the timestamps were ahead of the clocks, and whether
+// the state's format records that.
+func (n *node) appliedAhead() (ahead int64, recorded bool) {
+	n.machine.Read(func(st *state.State) { ahead, recorded = st.Leaps.Ahead, st.Format >= state.FormatLeaps })
+	return ahead, recorded
+}
+
+// newestAhead is appliedAhead for the end of the log.
+func (n *node) newestAhead() (ahead int64, recorded bool) {
+	if st := n.lastStamp(); st.Format >= state.FormatLeaps {
+		return st.Ahead, true
+	}
+	return n.appliedAhead()
 }
 
 // hasFormat reports whether a leader has found that all members know a format.

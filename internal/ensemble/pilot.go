@@ -47,11 +47,16 @@ func (p *pilot) startClock(l *leadership) bool {
 	}
 	// The clock includes the time that has really passed since the last write.
 	// It would otherwise count as a jump, which ages no znode.
-	if p.node.appliedStamp() != 0 {
-		newest = max(newest, p.node.machine.Now())
+	l.clock.begin(max(newest, p.node.presentStamp()))
+	ahead, recorded := p.node.newestAhead()
+	if recorded { // the epoch must tell of a jump already
+		l.raiseFormat(state.FormatLeaps)
 	}
-	l.clock.begin(newest)
-	p.steerClock(l, p.health.pollClocks(l.ctx))
+	answers := p.health.pollClocks(l.ctx, ahead > 0)
+	if goal, ok := p.health.medianClock(answers); ok {
+		l.clock.resume(goal, ahead, witnessedStamp(answers))
+	}
+	p.steerClock(l, answers)
 	return l.ctx.Err() == nil
 }
 
@@ -106,9 +111,21 @@ func (p *pilot) raiseFormat(l *leadership, answers map[string]serverStats) {
 	l.changes.unlessRunning(func() { l.raiseFormat(p.health.commonFormat(answers, "")) })
 }
 
+// steerClock follows the voters' clocks. Members learn the time only from writes, so
+// it makes one if what they know is off by more than drift.
 func (p *pilot) steerClock(l *leadership, answers map[string]serverStats) {
-	if goal, ok := p.health.medianClock(answers); ok && l.clock.steer(goal) && p.node.leadership.Load() == l {
-		p.changes.writes.post(&state.Request{Kind: state.ReqLocal}) // members learn the time only from writes
+	clocks, voters := p.health.voterClocks(answers)
+	goal, ok := median(clocks, voters)
+	if !ok {
+		return
+	}
+	outdated := l.clock.steer(goal, slices.Max(clocks))
+	if stored, recorded := p.node.appliedAhead(); recorded {
+		off := l.stamp().Ahead - stored
+		outdated = outdated || max(off, -off) > gapMillis
+	}
+	if outdated && p.node.leadership.Load() == l {
+		p.changes.writes.post(&state.Request{Kind: state.ReqLocal})
 	}
 }
 

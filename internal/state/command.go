@@ -64,6 +64,10 @@ type Stamp struct {
 	Format uint64     // the newest format that all members know
 	Check  Checkpoint // the leader's newest: members with another digest at that zxid stop
 
+	// These need FormatLeaps.
+	Ahead int64 // of the voters' fastest clock; 0 unless it is more than drift
+	Leap  Leap  // the leadership's last, until the state has it
+
 	Term uint64 // of the log entry; not encoded
 }
 
@@ -92,7 +96,11 @@ func AppendStamp(b []byte, s Stamp) []byte {
 	b = codec.AppendByte(b, flags)
 	b = codec.AppendUvarint(b, s.Format)
 	b = codec.AppendVarint(b, int64(s.Check.Zxid))
-	return codec.AppendUint64(b, s.Check.Sum)
+	b = codec.AppendUint64(b, s.Check.Sum)
+	if s.Format >= FormatLeaps {
+		b = s.Leap.append(codec.AppendVarint(b, s.Ahead))
+	}
+	return b
 }
 
 // ReadStamp decodes one. ErrFormat is in the error of one that a newer release has made.
@@ -108,6 +116,9 @@ func ReadStamp(b []byte) (s Stamp, err error) {
 	s.Check = Checkpoint{Zxid(r.Varint()), r.Uint64()}
 	if s.Format > NewestFormat {
 		return s, ErrFormat
+	}
+	if s.Format >= FormatLeaps {
+		s.Ahead, s.Leap = r.Varint(), readLeap(&r)
 	}
 	return s, r.Done()
 }

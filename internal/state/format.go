@@ -63,6 +63,9 @@ const (
 	// Advance go beyond ten digits, and keeps session ids out of the local ones.
 	FormatCounters = 10
 
+	// FormatLeaps records how the timestamps have jumped, and how far ahead they are.
+	FormatLeaps = 10
+
 	// FormatRuns has an operation that claims a run of jobs.
 	FormatRuns = 10
 )

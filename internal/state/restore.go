@@ -174,6 +174,9 @@ func (s *State) adopt(b *State) {
 	b.raiseFormat(s.Format)
 	b.Zxid = zxid
 	b.Taken = b.Now
+	if s.Format >= FormatLeaps {
+		b.Leaps.restore(b.Taken, s)
+	}
 	b.Now, b.lastID = max(s.Now, b.Now), max(s.lastID, b.lastID)
 	b.origins, b.members, b.departed, b.Servers = s.origins, s.members, s.departed, s.Servers
 	b.lapsing = s.lapseAll()

@@ -52,6 +52,7 @@ type Frozen struct {
 	Zxid     Zxid
 	history  history
 	now      int64
+	leaps    Leaps
 	term     uint64
 	lastID   SessionID
 	format   uint64
@@ -72,6 +73,7 @@ func (s *State) Freeze() *Frozen {
 		Zxid:     s.Zxid,
 		history:  s.history,
 		now:      s.Now,
+		leaps:    s.Leaps,
 		term:     s.Term,
 		lastID:   s.lastID,
 		format:   s.Format,
@@ -158,6 +160,7 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	b.buf = codec.AppendUvarint(b.buf, f.format)
 	b.buf = codec.AppendString(b.buf, f.cluster)
 	b.buf = f.history.append(b.buf, f.format)
+	b.buf = f.leaps.append(b.buf, f.format)
 	b.buf = codec.AppendUvarint(b.buf, uint64(len(f.servers)))
 	for _, v := range f.servers {
 		b.buf = codec.AppendBool(codec.AppendString(b.buf, v.ID), v.Voter)
@@ -424,6 +427,7 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	s.Zxid, s.Now, s.Term = Zxid(b.Varint()), b.Varint(), b.Uvarint()
 	s.lastID, s.Format, s.Cluster = SessionID(b.Varint()), b.Uvarint(), b.String()
 	s.history.read(&b.Reader, s.Format)
+	s.Leaps.read(&b.Reader, s.Format)
 	s.Servers = make([]Server, 0, b.Count(2))
 	for range cap(s.Servers) {
 		s.Servers = append(s.Servers, Server{b.String(), b.Bool()})
@@ -564,6 +568,7 @@ func (s *State) Digest() uint64 {
 	b = codec.AppendUvarint(b, s.Format)
 	b = codec.AppendString(b, s.Cluster)
 	b = s.history.append(b, s.Format)
+	b = s.Leaps.append(b, s.Format)
 	for _, m := range s.members {
 		b = AppendMember(b, m)
 	}

@@ -42,7 +42,8 @@ type State struct {
 	Cluster  string
 	Zxid     Zxid
 	history  history
-	Now      int64  // of the last command, never decreasing
+	Now      int64 // of the last command, never decreasing
+	Leaps    Leaps
 	Term     uint64 // of the last epoch
 	lastID   SessionID
 	Format   uint64   // the format it is at: it never goes back
@@ -158,8 +159,12 @@ func (s *State) EphemeralsOf(id SessionID, fn func(path string)) {
 
 // Advance takes over the leader's stamp. Time never goes back.
 func (s *State) Advance(st Stamp) {
+	last := s.Now
 	s.Now = max(s.Now, st.Now)
 	s.raiseFormat(st.Format)
+	if st.Format >= FormatLeaps {
+		s.Leaps.note(last, st)
+	}
 	if s.staged != nil && s.Now-s.staged.at > restoreTimeout {
 		s.staged = nil // its sender has given up
 	}
@@ -175,6 +180,9 @@ func (s *State) raiseFormat(format uint64) {
 	}
 	if s.Format < formatForgetting && format >= formatForgetting {
 		s.forgetBacklog()
+	}
+	if s.Format < FormatLeaps && format >= FormatLeaps {
+		s.Leaps = Leaps{Since: s.Now}
 	}
 	s.Format = max(s.Format, format)
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -81,6 +82,7 @@ func TestContract(t *testing.T) {
 				continue
 			}
 			t.Run(name+"/"+rule.name, func(t *testing.T) {
+				testsize.LongUnless(t, rule.name != "release" || name == "Lock")
 				bubble(t, rule.members, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					ctx, cancel := context.WithCancel(ctx)
 					defer cancel()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -397,6 +398,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 	for _, bound := range []bool{true, false} { // to a session
 		for _, known := range []string{"yes", "no", "renewed", "released", "taken"} {
 			t.Run(fmt.Sprintf("bound %v, in the backup %s", bound, known), func(t *testing.T) {
+				testsize.LongUnless(t, bound)
 				restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
 					src := zk.SessionSource(source(ctx, c.Member(0)))
 					if bound {

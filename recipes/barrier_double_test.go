@@ -260,7 +260,7 @@ func TestDoubleBarrierDo(t *testing.T) {
 // round, lose their sessions, and have ready deleted.
 func TestDoubleBarrierRounds(t *testing.T) {
 	for _, late := range []bool{false, true} {
-		for seed := range testsize.Pick[uint64](3, 3) {
+		for seed := range testsize.Pick[uint64](1, 3) {
 			t.Run(fmt.Sprintf("late %v seed %d", late, seed), func(t *testing.T) {
 				bubble(t, 3, zktest.Config{Seed: seed, Base: zk.Config{WatchBuffer: 1 << 16, SessionTimeout: 2 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					doubleBarrierRounds(t, ctx, c, seed, late)

@@ -525,6 +525,7 @@ func TestGrantReactions(t *testing.T) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/%s, who %s", x.name, r.event, r.who), func(t *testing.T) {
+				testsize.LongUnless(t, r.event != "whole ensemble restarts")
 				onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 					r.fn(t, ctx, sc, x)
 				})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -164,6 +165,7 @@ func TestLostByTimer(t *testing.T) {
 		"others die": func(sc *scene) { crashMember(sc.c, sc.at[1]); crashMember(sc.c, sc.at[2]) },
 	} {
 		t.Run(name, func(t *testing.T) {
+			testsize.LongUnless(t, name == "isolated")
 			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				h := acquire(t, ctx, sc.locks[0])
 				time.Sleep(time.Minute)

@@ -278,6 +278,7 @@ func scribble(ctx context.Context, s *zk.Session, r *rand.Rand) error {
 func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 	for _, buffer := range []int{8, 128} { // with a small buffer the watch overflows all the time
 		t.Run(fmt.Sprint("buffer=", buffer), func(t *testing.T) {
+			testsize.LongUnless(t, buffer == 8)
 			bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: buffer}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				c.Network().Latency(0, time.Millisecond)
 				at := follower(t, ctx, c)

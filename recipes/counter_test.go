@@ -546,7 +546,7 @@ func TestCounterEvents(t *testing.T) {
 // Under lost replies and partitions, the counter is the sum of the additions,
 // and none counts twice.
 func TestCounterAddsOnceUnderFaults(t *testing.T) {
-	seeds := size(20, testsize.Pick(2, 2))
+	seeds := size(20, testsize.Pick(1, 2))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 4 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

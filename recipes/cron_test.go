@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -143,6 +144,7 @@ func TestCronOncePerTick(t *testing.T) {
 func TestCronRetryAfterCrash(t *testing.T) {
 	for name, c := range map[string]struct{ max, attempts int }{"default": {0, 3}, "at most once": {1, 1}} {
 		t.Run(name, func(t *testing.T) {
+			testsize.LongUnless(t, name == "default")
 			bubble(t, 3, short, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 				jobs := newCronJobs(t, ctx)
 				start := func(i int) {
@@ -243,6 +245,7 @@ func TestCronMissedTicks(t *testing.T) {
 		"all of a time": {true, 2 * cronPeriod, []int{3, 4, 5}, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
+			testsize.LongUnless(t, name == "newest")
 			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				jobs, cron := newCronJobs(t, ctx), newCron(sc.s[0])
 				cron.CatchUp, cron.MaxDelay = c.catchUp, c.maxDelay

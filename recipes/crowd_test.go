@@ -48,6 +48,7 @@ func callsIn(t *testing.T, ctx context.Context, period time.Duration, callers in
 func TestSemaphoreKeepsItsRateWithWaiters(t *testing.T) {
 	for _, clients := range []int{0, testsize.Pick(5, 50)} {
 		t.Run(fmt.Sprint("clients=", clients), func(t *testing.T) {
+			testsize.LongUnless(t, clients == 0)
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				c.Network().Latency(400*time.Microsecond, 600*time.Microsecond)
 				c.ClientNetwork().Latency(400*time.Microsecond, 600*time.Microsecond)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -63,7 +64,7 @@ func (g *terms) run(t *testing.T, ctx context.Context, e *recipes.Election, hold
 // There are never two leaders, whatever the network does, and eventually there
 // is one.
 func TestElectionNeverHasTwoLeaders(t *testing.T) {
-	seeds := size(30, 4)
+	seeds := size(30, testsize.Pick(1, 4))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 2 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -16,7 +16,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
@@ -24,7 +24,6 @@ import (
 // A leaked goroutine fails the test.
 func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()
-	testsize.SampleRows(t)
 	t.Parallel()
 	quietBubble(t, members, cfg, fn)
 }
@@ -54,13 +53,6 @@ func session(t *testing.T, ctx context.Context, m *zk.Member) *zk.Session {
 	s, err := newSession(ctx, m, zk.SessionConfig{})
 	must(t, err)
 	return s
-}
-
-func leader(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
-	t.Helper()
-	i, err := c.Leader(ctx)
-	must(t, err)
-	return i
 }
 
 // follower returns a member that does not lead.
@@ -118,17 +110,12 @@ func snapshotsSent(c *zktest.Cluster) (n int64) {
 	return n
 }
 
-var must = testkit.Must
-
-// wants fails unless err is each of the targets.
-func wants(t *testing.T, err error, targets ...error) {
-	t.Helper()
-	for _, target := range targets {
-		if !errors.Is(err, target) {
-			t.Fatalf("error is %v, want %v", err, target)
-		}
-	}
-}
+// Nearly every test uses these, so they have short names.
+var (
+	leader = rig.Leader
+	must   = testkit.Must
+	wants  = rig.Wants
+)
 
 // eventually lets virtual time pass until ok, ten minutes at most. It polls
 // less often in a long wait, because ok often costs a round of messages.

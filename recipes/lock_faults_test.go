@@ -812,7 +812,7 @@ func TestLocksSurviveLeaderChanges(t *testing.T) {
 
 // On a bad network at most one holds it at any time, and tokens increase.
 func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
-	seeds, rounds := size(100, testsize.Pick(2, 3)), size(25, testsize.Pick(10, 25))
+	seeds, rounds := size(100, testsize.Pick(1, 3)), size(25, testsize.Pick(10, 25))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Seed: uint64(seed), Base: zk.Config{SessionTimeout: 2 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

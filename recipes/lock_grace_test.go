@@ -129,6 +129,7 @@ func TestNoGraceAfterRelease(t *testing.T) {
 func TestGraceTryAcquire(t *testing.T) {
 	for _, foreign := range []bool{false, true} {
 		t.Run(fmt.Sprint("foreign ", foreign), func(t *testing.T) {
+			testsize.LongUnless(t, !foreign)
 			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				if foreign {
 					_, err := sc.s[1].Create(ctx, "/app/lock/foreign", nil, zk.Ephemeral|zk.Parents)

@@ -121,6 +121,7 @@ func TestTimedLeaseHasOneHolderForItsTime(t *testing.T) {
 func TestTimedLeaseOutlivesSession(t *testing.T) {
 	for _, how := range []string{"session closes", "session expires", "process dies", "member is partitioned", "ensemble restarts"} {
 		t.Run(how, func(t *testing.T) {
+			testsize.LongUnless(t, how == "session expires")
 			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				first := zk.SessionSource(sc.s[0])
 				if how == "member is partitioned" {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -390,6 +391,7 @@ func TestShardedQueueEvents(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			testsize.LongUnless(t, name != "partitioned, putting")
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				l := leader(t, ctx, c)
 				s := &scene{T: t, ctx: ctx, c: c, f: (l + 1) % 3}
@@ -415,7 +417,7 @@ func TestShardedQueueEvents(t *testing.T) {
 // Each job is acknowledged once, while a leader dies, members are partitioned
 // and sessions expire.
 func TestShardedQueueFaults(t *testing.T) {
-	for seed := range uint64(size(20, 2)) {
+	for seed := range uint64(size(20, testsize.Pick(1, 2))) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Seed: seed, Base: zk.Config{SessionTimeout: 2 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				shardedQueueFaults(t, ctx, c)

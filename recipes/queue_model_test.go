@@ -109,7 +109,7 @@ func (j *modelJob) run(ctx context.Context, m *recipes.Message[int]) error {
 
 // Q-S4, Q-S9, Q-S12 and Q-S14 to Q-S16, Q-S20 and Q-S23, with the options in random combinations.
 func TestWorkFollowsTheModel(t *testing.T) {
-	for seed := range uint64(testsize.Pick(8, 40)) {
+	for seed := range uint64(testsize.Pick(2, 40)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				holdClients(c) // the jobs take minutes, and a move costs much

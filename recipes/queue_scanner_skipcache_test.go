@@ -102,6 +102,7 @@ func TestQueueClaimedCost(t *testing.T) {
 // skipped ones. So is a new job that sorts before them.
 func TestQueueClaimedOrder(t *testing.T) {
 	each(t, func(t *testing.T, layout recipes.Layout, ids bool) {
+		testsize.LongUnless(t, layout == recipes.Curator && !ids)
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			theirs := claimed(t, ctx, c.Member(1), layout, ids, 300)
 			q := &recipes.Queue[int]{Session: source(ctx, c.Member(0)), Path: "/q", Layout: layout}

@@ -294,6 +294,7 @@ func counter(t *testing.T, ctx context.Context, s *zk.Session, dir string, check
 func TestQueueBounded(t *testing.T) {
 	for dir, layout := range map[string]recipes.Layout{"/q/entries": recipes.Kazoo, "/q": recipes.CuratorDelay} {
 		t.Run(layout.String(), func(t *testing.T) {
+			testsize.LongUnless(t, layout == recipes.Kazoo)
 			bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 12}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				queueBounded(t, ctx, c, layout, dir)
 			})
@@ -853,6 +854,7 @@ func TestQueueEvents(t *testing.T) {
 	} {
 		for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.Curator, recipes.CuratorDelay} {
 			t.Run(fmt.Sprint(name, ", ", layout), func(t *testing.T) {
+				testsize.LongUnless(t, layout == recipes.Kazoo)
 				bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					l := leader(t, ctx, c)
 					s := &scene{T: t, ctx: ctx, c: c, f: (l + 1) % 3, entries: "/q", claims: "/q-locks"}
@@ -921,6 +923,7 @@ func TestQueueFaults(t *testing.T) {
 	for seed := range uint64(3) {
 		for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.CuratorDelay} {
 			t.Run(fmt.Sprint("seed ", seed, ", ", layout), func(t *testing.T) {
+				testsize.LongUnless(t, seed == 0 && layout == recipes.Kazoo)
 				bubble(t, 3, zktest.Config{Seed: seed, Base: zk.Config{SessionTimeout: 2 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					queueFaults(t, ctx, c, layout)
 				})

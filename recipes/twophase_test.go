@@ -448,6 +448,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 		}},
 	} {
 		t.Run(r.event, func(t *testing.T) {
+			testsize.LongUnless(t, r.event != "no quorum at the deadline")
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				i := follower(t, ctx, c)
 				m := c.Member(i)
@@ -591,7 +592,7 @@ func TestTwoPhaseCost(t *testing.T) {
 // Whatever fails, all participants learn the same decision, and it matches the
 // votes (2PC-S1, 2PC-S2).
 func TestTwoPhaseFaults(t *testing.T) {
-	for seed := range uint64(size(40, testsize.Pick(6, 6))) {
+	for seed := range uint64(size(40, testsize.Pick(1, 6))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Seed: seed, Base: zk.Config{SessionTimeout: 3 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				c.Network().Latency(0, 5*time.Millisecond)

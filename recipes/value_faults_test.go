@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -100,6 +101,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 	} {
 		for _, w := range valueWrites {
 			t.Run(fault.name+"/"+w.name, func(t *testing.T) {
+				testsize.LongUnless(t, fault.name == "one reply" || w.name == "Update")
 				bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					x := lost{c: c, lead: leader(t, ctx, c), at: follower(t, ctx, c)}
 					x.third = 3 - x.lead - x.at

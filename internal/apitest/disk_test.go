@@ -372,6 +372,7 @@ func TestHungDiskCatchesUp(t *testing.T) {
 	}{{100 * time.Millisecond, false}, {3 * time.Second, false}, {110 * time.Second, false}, {130 * time.Second, true}} {
 		for _, writes := range []int{1, 200} {
 			t.Run(fmt.Sprintf("%v, %d writes", c.hung, writes), func(t *testing.T) {
+				testsize.LongUnless(t, c.hung < time.Minute || c.stops && writes == 1)
 				disks := make([]badDisk, 3)
 				for i := range disks {
 					disks[i].InmemStore = raft.NewInmemStore()

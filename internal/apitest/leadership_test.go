@@ -279,6 +279,7 @@ func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 		"Peers": {0, false}, "Peers and Voters": {3, false}, "Join": {0, true}, "Join and Voters": {3, true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			testsize.LongUnless(t, name == "Peers")
 			var lost atomic.Bool
 			cfg := zktest.Config{Base: zk.Config{Voters: x.voters}, Configure: func(i int, cfg *zk.Config) {
 				if i == 2 && lost.Load() {

@@ -19,6 +19,7 @@ import (
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -145,6 +146,7 @@ func TestEverySessionEndWaitsOutTheLease(t *testing.T) {
 				continue
 			}
 			t.Run(tc.name+"/"+name, func(t *testing.T) {
+				testsize.LongUnless(t, tc.name == "expiry" || tc.name == "kill")
 				cfg := zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}
 				bubble(t, 5, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					l := leader(t, ctx, c)
@@ -233,6 +235,7 @@ func TestRestoreWaitsOnlyForUpgradedLocalSessions(t *testing.T) {
 func TestRestoreWaitsThroughFaults(t *testing.T) {
 	for _, fault := range []string{"none", "leader crashes", "restorer crashes", "others restart"} {
 		t.Run(fault, func(t *testing.T) {
+			testsize.LongUnless(t, fault == "leader crashes")
 			inFormats(t, zk.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				l := leader(t, ctx, c)
 				host, restorer, other := (l+1)%5, (l+2)%5, (l+3)%5

@@ -134,7 +134,7 @@ func TestMembersFollowEditedPeers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testsize.SampleRows(t)
+			testsize.LongUnless(t, strings.HasPrefix(name, "a voter"))
 			r := &listedRun{t: t, lists: map[int]string{}, lax: strings.HasPrefix(name, "without")}
 			cfg := zktest.Config{Configure: r.configure, Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}
 			if strings.HasPrefix(name, "it grows") { // only a member's directory knows who was listed after the first

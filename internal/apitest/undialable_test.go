@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -76,6 +77,7 @@ func TestAMemberThatCannotBeDialedStopsGracefully(t *testing.T) {
 		for how, stop := range stops {
 			for _, fault := range []string{"refused", "dropped", "refused and reset"} {
 				t.Run(fmt.Sprint(role, "/", how, "/", fault), func(t *testing.T) {
+					testsize.LongUnless(t, how == "Shutdown" && fault == "dropped")
 					withClosedPorts(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, closed *sync.Map) {
 						i := withRole(t, c, role)
 						m, other := c.Member(i), c.Member((i+1)%c.Len())

@@ -314,6 +314,7 @@ func TestHealthyLeaderStays(t *testing.T) {
 	} {
 		for voters, minority := range map[string][]string{"a b c": {"b"}, "a b c d e": {"b", "c"}} {
 			t.Run(fmt.Sprint(name, "/", voters), func(t *testing.T) {
+				testsize.LongUnless(t, voters == "a b c")
 				synctest.Test(t, func(t *testing.T) {
 					e := &troubled{T: t, Network: memnet.New(1), minority: minority}
 					e.members = several(t, t.Context(), e.Network, voters, func(p *plan) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -21,6 +22,7 @@ func TestAttachKeepsLease(t *testing.T) {
 	const long, short = 30 * time.Second, 4 * time.Second
 	for _, situation := range []string{"same leader", "new leader", "lagging member", "concurrent attach"} {
 		t.Run(situation, func(t *testing.T) {
+			testsize.LongUnless(t, situation == "new leader")
 			bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				l := leader(t, ctx, c)
 				host, other := (l+1)%5, (l+2)%5
@@ -132,6 +134,7 @@ func TestAttachGrantsANewLease(t *testing.T) {
 		{"from a longer timeout", 2 * time.Minute, time.Second},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
+			testsize.LongUnless(t, tc.name == "at the last moment")
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				l := leader(t, ctx, c)
 				host, other := (l+1)%3, (l+2)%3

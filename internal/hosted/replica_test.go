@@ -533,6 +533,7 @@ func TestMemberCatchesUpWhenAReplyToASnapshotIsLost(t *testing.T) {
 	for at := 1; at <= 6; at++ {
 		for _, dies := range deaths {
 			t.Run(fmt.Sprintf("step %d, leader dies after %v", at, dies), func(t *testing.T) {
+				testsize.LongUnless(t, at == 3)
 				var all [3]steps
 				cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) {
 					cfg.Storage.Log = steppedLog{cfg.Storage.Log, &all[i]}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -40,6 +41,7 @@ func TestRemoteFailsOverInTime(t *testing.T) {
 	} {
 		for phase := range 6 { // of the client's renewals and the member's heartbeats
 			t.Run(fmt.Sprint(name, " ", phase), func(t *testing.T) {
+				testsize.LongUnless(t, phase == 0)
 				bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					s := rig.RemoteSession(t, ctx, c, "client")
 					lease, at := s.Context(), hostOf(t, ctx, c, s)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -25,6 +26,7 @@ func TestRemoteLeaseEndsBeforeItsEphemerals(t *testing.T) {
 	} {
 		for _, onLeader := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " ", onLeader), func(t *testing.T) {
+				testsize.LongUnless(t, !onLeader)
 				bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					at := leader(t, ctx, c)
 					if !onLeader {

@@ -3,9 +3,7 @@
 package testsize
 
 import (
-	"hash/fnv"
 	"os"
-	"strings"
 	"testing"
 )
 
@@ -48,13 +46,11 @@ func SkipByDefault(t testing.TB, why string) {
 	}
 }
 
-// SampleRows skips three in four rows of a table, unless this run has the long
-// sizes. The name of a row decides, so every run has the same rows.
-func SampleRows(t testing.TB) {
+// LongUnless marks the rows of a table as long, except those for which quick is
+// true. It skips a long row unless this run has the long sizes.
+func LongUnless(t testing.TB, quick bool) {
 	t.Helper()
-	h := fnv.New32a()
-	h.Write([]byte(t.Name()))
-	if !Long() && strings.Contains(t.Name(), "/") && h.Sum32()%4 != 0 {
-		t.Skip("only with ZK_TEST_LONG=1: one row in four runs without it")
+	if !quick {
+		LongOnly(t, "its table marks this row as long")
 	}
 }

@@ -15,12 +15,10 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // row is a test that only records whether it was skipped.
 type row struct {
 	testing.TB
-	name    string
 	skipped bool
 }
 
-func (r *row) Name() string { return r.name }
-func (r *row) Skip(...any)  { r.skipped = true }
+func (r *row) Skip(...any) { r.skipped = true }
 
 func TestSizes(t *testing.T) {
 	type outcome struct {
@@ -47,8 +45,8 @@ func TestSizes(t *testing.T) {
 		SkipByDefault(notByDefault, "")
 		got := outcome{Pick("quick", "long"), !longOnly.skipped, !notByDefault.skipped, 0}
 		for i := range 100 {
-			r := &row{TB: t, name: fmt.Sprintf("TestTable/%02d", i)}
-			SampleRows(r)
+			r := &row{TB: t}
+			LongUnless(r, i < 25)
 			if !r.skipped {
 				got.rows++
 			}

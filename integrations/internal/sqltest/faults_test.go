@@ -137,7 +137,7 @@ func TestStatementFailsAtEveryStep(t *testing.T) {
 	eachDatabase(t, func(t *testing.T, create func(*testing.T) database) {
 		for failing := range int64(steps) {
 			t.Run(fmt.Sprint(failing), func(t *testing.T) {
-				testsize.SampleRows(t)
+				testsize.LongUnless(t, failing%4 == 0)
 				simulate(t, create(t), setup{}, func(s *service) {
 					check := s.everyPath()
 					var step atomic.Int64
@@ -161,7 +161,7 @@ func TestBatchWithUnknownOutcomeIsEnqueuedOnce(t *testing.T) {
 	for stall := time.Duration(0); stall <= 50*time.Millisecond; stall += 5 * time.Millisecond {
 		for _, deposed := range []bool{false, true} {
 			t.Run(fmt.Sprint(stall, deposed), func(t *testing.T) {
-				testsize.SampleRows(t)
+				testsize.LongUnless(t, stall%(20*time.Millisecond) == 0)
 				simulate(t, newSQLite(t), setup{}, func(s *service) {
 					stalled := make(chan struct{})
 					arm := sync.OnceFunc(func() {

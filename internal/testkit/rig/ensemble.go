@@ -9,7 +9,6 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -17,7 +16,6 @@ import (
 // behind fails the test.
 func Bubble(t *testing.T, members int, cfg zktest.Config, fn func(*testing.T, context.Context, *zktest.Cluster)) {
 	t.Helper()
-	testsize.SampleRows(t)
 	zktest.Run(t, members, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 		defer cancel()

@@ -559,7 +559,7 @@ func TestCounterAddsOnceUnderFaults(t *testing.T) {
 				}
 				var sure []done
 				unknown := 0
-				some, stop := context.WithTimeout(ctx, time.Minute)
+				some, stop := context.WithTimeout(ctx, testsize.Pick(30*time.Second, time.Minute))
 				defer stop()
 				var all sync.WaitGroup
 				for i := range 6 {

@@ -434,7 +434,7 @@ func TestSemaphoreNeverExceedsLimit(t *testing.T) {
 			r := rand.New(rand.NewPCG(uint64(w), 30))
 			all.Go(func() {
 				sem := semaphore(sc.s[w%3], limit)
-				for range size(200, 25) {
+				for range size(200, testsize.Pick(10, 25)) {
 					try := sem.TryAcquire
 					switch r.IntN(4) {
 					case 0:

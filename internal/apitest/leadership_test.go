@@ -26,7 +26,7 @@ import (
 func TestWritesResumeAfterALeaderPauses(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
-		for round := range 30 {
+		for round := range testsize.Pick(10, 30) {
 			l := rig.Settled(t, ctx, c)
 			s := session(t, ctx, c.Member((l+1+round%2)%3))
 			away := time.Duration(500+round%10*500) * time.Millisecond

@@ -18,6 +18,7 @@ import (
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -169,6 +170,9 @@ func stayTogether(t *testing.T, pause time.Duration) {
 				}
 				all.Wait()
 				least = min(least, m.stats.Frames.Load()-before)
+				if least <= rounds*3/2 && !testsize.Long() {
+					break
+				}
 			}
 			if least > rounds*3/2 {
 				t.Errorf("%s sends %d batches for %d rounds at best, want at most %d", m.cfg.ID, least, rounds, rounds*3/2)

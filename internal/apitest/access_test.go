@@ -231,6 +231,14 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			}
 			return owner.DeleteTree(ctx, p+"/waiting")
 		}},
+		"OpClaimRun": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			acl, _, err := owner.GetACL(ctx, p)
+			must(t, err)
+			rig.CreateWithACL(t, ctx, owner, p+"/entries", acl...) // A run checks this list, and not that of p.
+			_, err = v.Do(ctx, zk.OpClaimRun(p, nil, 1, 0))
+			must(t, owner.DeleteTree(ctx, p+"/entries"))
+			return err
+		}},
 
 		// The names and the number of its descendants.
 		"Session.Children":        {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Children(ctx, p); return err }},

@@ -766,7 +766,7 @@ func TestElectionCallsAreReentrant(t *testing.T) {
 // its elections.
 func TestElectionRunDoesNotSpin(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		some, cancel := context.WithTimeout(ctx, 10*time.Second)
+		some, cancel := context.WithTimeout(ctx, 10*time.Second-time.Millisecond) // At 10 s it would race with the 101st election.
 		defer cancel()
 		n := 0
 		wants(t, recipes.NewElection(source(ctx, c.Member(0)), "/job").Run(some, nil, func(context.Context, *recipes.Leadership) error { n++; return nil }), context.DeadlineExceeded)

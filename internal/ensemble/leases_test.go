@@ -187,8 +187,8 @@ func TestFormerLeadershipExtendsNoLease(t *testing.T) {
 // An empty container is reaped at the next interval, and not at once.
 func TestReapsAtIntervals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		began := time.Now() // The interval begins with the leadership, before alone returns.
 		m := alone(t, Config{})
-		began := time.Now()
 		for i := range 3 {
 			o := create("/t/child")
 			o.Mode = state.Parents

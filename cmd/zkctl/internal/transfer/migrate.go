@@ -226,12 +226,13 @@ func (m *Migration) verify(ctx context.Context) error {
 	}
 	if err == nil && !m.VerifyOnly {
 		// Children that came and went meanwhile have raised the source's counters.
-		todo.forgetReaped()
+		todo.forgetReaped(canExpire)
 		err = m.target().Apply(ctx, &Plan{records: todo.records, counters: todo.counters, skips: todo.skips})
 	}
 	if err != nil {
 		return err
 	}
+	todo.forgetReaped(hasExpired)
 	limits, err := m.planQuotas(ctx)
 	if err != nil {
 		return err

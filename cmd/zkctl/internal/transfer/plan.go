@@ -11,6 +11,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
@@ -116,16 +117,23 @@ func (p *Plan) Blocked() error {
 		"run it again when their sessions have ended", len(p.occupied), p.occupied[0]), zk.ErrNodeExists)
 }
 
-// forgetReaped drops the creation of childless containers and TTL znodes. A
+// forgetReaped drops the creation of the childless znodes for which is holds. A
 // server may delete those as soon as they were copied.
-func (p *Plan) forgetReaped() {
+func (p *Plan) forgetReaped(is func(*Record) bool) {
 	p.changes = slices.DeleteFunc(p.changes, func(c change) bool {
-		reaped := c.kind == createZnode && (c.znode.Container || c.znode.TTL > 0) && !p.parents[c.znode.Path]
+		reaped := c.kind == createZnode && is(c.znode) && !p.parents[c.znode.Path]
 		if reaped {
 			delete(p.skips, c.znode.Path)
 		}
 		return reaped
 	})
+}
+
+func canExpire(r *Record) bool { return r.Container || r.TTL > 0 }
+
+// hasExpired reports whether the time to live of a znode in ZooKeeper's files is over.
+func hasExpired(r *Record) bool {
+	return r.TTL > 0 && r.Past != nil && time.Since(time.UnixMilli(r.Past.Mtime)) > r.TTL
 }
 
 // readZnodes reads those of the paths that exist.

@@ -5,7 +5,7 @@ package zksql
 import (
 	"context"
 	"database/sql"
-	"strings"
+	"reflect"
 )
 
 // Tx is your transaction. A *sql.Tx is one. For a pgx.Tx, embed it in a type whose
@@ -14,6 +14,9 @@ import (
 // A pool, or a connection outside a transaction, is refused with
 // zk.ErrBadArguments. A value with the method Commit counts as a transaction. For
 // any other, each call first asks the database, which costs a statement.
+//
+// SQLite answers with a harmless error, and is asked twice. So a wrapper that rolls
+// back on any error needs Commit, or a field that holds the transaction.
 type Tx interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
@@ -28,20 +31,14 @@ func (t table) checkTx(ctx context.Context, op string, tx Tx) error {
 }
 
 func (t table) inTransaction(ctx context.Context, tx Tx) (bool, error) {
-	switch tx.(type) {
-	case *sql.DB:
+	if _, pool := tx.(*sql.DB); pool {
 		return false, nil
-	case interface{ Stats() sql.DBStats }: // It embeds a pool, so a Commit proves nothing.
-	case interface{ Commit() error }, interface{ Commit(context.Context) error }:
+	}
+	if commits(reflect.TypeOf(tx)) {
 		return true, nil
 	}
 	if t.dialect == SQLite {
-		// SQLite refuses this inside a transaction, and ignores it outside.
-		_, err := tx.ExecContext(ctx, `PRAGMA temp.synchronous = OFF`)
-		if err != nil && strings.Contains(err.Error(), "inside a transaction") {
-			return true, nil
-		}
-		return false, err
+		return holdsTransaction(reflect.ValueOf(tx), maxWrapping) || inSQLiteTransaction(ctx, tx), nil
 	}
 	// The INSERT takes this lock anyway.
 	_, err := tx.ExecContext(ctx, t.sql(`LOCK TABLE {table} IN ROW EXCLUSIVE MODE`))
@@ -49,4 +46,54 @@ func (t table) inTransaction(ctx context.Context, tx Tx) (bool, error) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// commits reports whether t has the Commit of a transaction. If t embeds a pool, a
+// Commit proves nothing.
+func commits(t reflect.Type) bool {
+	if t.Implements(reflect.TypeFor[interface{ Stats() sql.DBStats }]()) {
+		return false
+	}
+	return t.Implements(reflect.TypeFor[interface{ Commit() error }]()) ||
+		t.Implements(reflect.TypeFor[interface{ Commit(context.Context) error }]())
+}
+
+// maxWrapping ends the search in wrappers that point to each other.
+const maxWrapping = 4
+
+// holdsTransaction reports whether v is a transaction, or has one in a field. It reads
+// only the fields that are a Tx, because other goroutines may be changing the rest.
+func holdsTransaction(v reflect.Value, depth int) bool {
+	if v.Kind() == reflect.Interface {
+		v = v.Elem()
+	}
+	inner := reflect.Indirect(v)
+	if !inner.IsValid() {
+		return false
+	}
+	if commits(v.Type()) {
+		return true
+	}
+	if inner.Kind() != reflect.Struct || depth == 0 {
+		return false
+	}
+	for _, field := range inner.Fields() {
+		if field.Type().Implements(reflect.TypeFor[Tx]()) && holdsTransaction(field, depth-1) {
+			return true
+		}
+	}
+	return false
+}
+
+// inSQLiteTransaction runs a statement that SQLite refuses only inside a transaction.
+// Any error counts, because a wrapper may hide its text. One with another cause comes
+// again at the write. The second run notices a wrapper that has rolled back because
+// of the first.
+func inSQLiteTransaction(ctx context.Context, tx Tx) bool {
+	for range 2 {
+		if _, err := tx.ExecContext(ctx, `PRAGMA temp.synchronous = OFF`); err == nil {
+			return false
+		}
+	}
+	return true
 }

@@ -5,7 +5,9 @@
 package sqltest
 
 import (
+	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"testing"
 
@@ -76,5 +78,47 @@ func TestOnlyTransactionsOfBunAndGORMPass(t *testing.T) {
 		s.wantNoTransaction(g.Statement.ConnPool)
 		tx := g.Begin()
 		s.wantTransaction(tx.Statement.ConnPool, func() error { return tx.Commit().Error })
+	}
+}
+
+// execFunc shows nothing of what it wraps.
+type execFunc func(context.Context, string, ...any) (sql.Result, error)
+
+func (f execFunc) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	return f(ctx, query, args...)
+}
+
+// guarded hides the text of each error, and may roll back because of it.
+type guarded struct {
+	tx        zksql.Tx
+	unused    *sql.Tx
+	rollsBack bool
+}
+
+func (g *guarded) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	result, err := g.tx.ExecContext(ctx, query, args...)
+	if err == nil {
+		return result, nil
+	}
+	if g.rollsBack {
+		_, _ = g.tx.ExecContext(ctx, "ROLLBACK")
+	}
+	return nil, errors.New("database error")
+}
+
+func TestSQLiteWrappersThatHandleErrors(t *testing.T) {
+	s := inRealTime(t, newSQLite(t))
+	tx := s.begin()
+	s.wantTransaction(&guarded{tx: execFunc(tx.ExecContext)}, tx.Commit)
+	tx = s.begin()
+	s.wantTransaction(opaque{&guarded{tx: tx, rollsBack: true}}, tx.Commit)
+	s.wantNoTransaction(&guarded{tx: s.db, unused: nil}, &guarded{tx: committingPool{s.db}}, execFunc(s.db.ExecContext))
+
+	// The question ends this transaction, so a job would commit by itself.
+	tx = s.begin()
+	s.wantNoTransaction(&guarded{tx: execFunc(tx.ExecContext), rollsBack: true})
+	_ = tx.Rollback()
+	if jobs := s.backlog().Jobs; jobs != 0 {
+		t.Errorf("%d jobs after a rollback", jobs)
 	}
 }

@@ -130,7 +130,7 @@ func (p pairing) pairByIndex() {
 // each list apart, or nil if there is none. after is not empty.
 func elementKeys(before, after []json.RawMessage) (old, now []json.RawMessage) {
 	was, is := scalarsByPath(before), scalarsByPath(after)
-	for _, paths := range keyFields(after[0]) {
+	for _, paths := range keyFields(after) {
 		for _, path := range paths {
 			from, to := distinctValues(was, path), distinctValues(is, path)
 			if from == nil || to == nil {
@@ -150,11 +150,12 @@ func elementKeys(before, after []json.RawMessage) (old, now []json.RawMessage) {
 	return old, now
 }
 
-// keyFields returns the paths of the fields that could identify an object, in
-// groups from the most likely to the least.
-func keyFields(object json.RawMessage) [][]string {
+// keyFields returns the paths of the fields that could identify an element, in
+// groups from the most likely to the least. It reads two elements, because one may
+// omit its key as empty.
+func keyFields(list []json.RawMessage) [][]string {
 	var named, texts, numbers []string
-	eachScalar(object, "", func(path string, value json.RawMessage) {
+	add := func(path string, value json.RawMessage) {
 		switch {
 		case path == "/id" || path == "/name":
 			named = append(named, path)
@@ -163,7 +164,10 @@ func keyFields(object json.RawMessage) [][]string {
 		default:
 			numbers = append(numbers, path)
 		}
-	})
+	}
+	for _, element := range list[:min(2, len(list))] {
+		eachScalar(element, "", add)
+	}
 	return [][]string{named, texts, numbers}
 }
 

@@ -58,6 +58,10 @@ func TestUpdateKeepsUnknownFieldsAtAnyDepth(t *testing.T) {
 				"a nested key", `{"R":[{"Meta":{"H":"a"},"X":"a"},{"Meta":{"H":"b"},"X":"b"}]}`,
 				func(o *old) { o.R = []server{{Meta: host{1, "b"}}} }, `{"R":[{"Meta":{"N":1,"H":"b"},"X":"b"}]}`,
 			},
+			{
+				"the first key is omitted", `{"R":[{"Role":"on","X":"a"},{"Role":"off","Name":"b","X":"b"}]}`,
+				func(o *old) { o.R[0].Role, o.R[1].Role = "off", "on" }, `{"R":[{"Role":"off","X":"a"},{"Role":"on","Name":"b","X":"b"}]}`,
+			},
 			{"emptied", two, func(o *old) { o.L = nil }, `{}`},
 			{"a number is the key", `{"L":[{"N":1,"H":"a"},{"N":2,"H":"a","X":2}]}`, func(o *old) { o.L = []host{{2, "b"}} }, `{"L":[{"N":2,"H":"b","X":2}]}`},
 			{"twins", `{"L":[{"X":1},{"X":2}]}`, func(o *old) { o.L[0].N++ }, `{"L":[{"N":1,"X":1},{"X":2}]}`},

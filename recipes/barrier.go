@@ -54,7 +54,8 @@ type barrierLift struct {
 func NewBarrier(s zk.SessionSource, path string) *Barrier { return &Barrier{Session: s, Path: path} }
 
 // Set puts the barrier up. It returns nil if it is already up. Errors: those of
-// every write.
+// every write. After an unknown outcome, call Lift until it returns nil: such a
+// barrier is not lifted in the background. Do needs no such care.
 func (b *Barrier) Set(ctx context.Context) error {
 	z, err := b.set(ctx, nil)
 	if err == nil {

@@ -64,7 +64,8 @@ func NewTransport[T any](r *recipes.Registry[T], service string) *Transport[T] {
 // RoundTrip implements http.RoundTripper. The Host header stays the request's,
 // and the response's Request has the URL of the instance. For https it uses the
 // instance's TLS port if it has one. It skips an instance without an address or a
-// port. Errors: that of the last instance that was tried, or those of
+// port, and then tries it last. So if some have only a TLS port, use one Transport
+// for each scheme. Errors: that of the last instance that was tried, or those of
 // recipes.Provider.Picks, such as recipes.ErrNoInstance.
 func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL == nil || req.URL.Host != t.service {

@@ -129,6 +129,7 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 		other := autopilot.Candidate{Write: m.lastAnswer().write, Delay: m.lastAnswer().delay}
 		note(autopilot.SlowDisk, other.FasterDisk(own))
 		note(autopilot.BusyHost, own.Delay >= autopilot.BusyDelay && other.LessBusy(own))
+		note(autopilot.NarrowLinks, m.lastAnswer().choked)
 		own.Trips[id] = m.trips.Median()
 	}
 	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))

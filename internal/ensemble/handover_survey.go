@@ -63,6 +63,9 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	for id, stats := range back {
 		s.Leader.Trips[id] = stats.roundTrip
 	}
+	if l.commitLag() >= narrowAfter {
+		s.Choked = without(s.Voters, []string{s.Leader.ID})
+	}
 	h.addLeader(s, members)
 	for _, id := range slices.Sorted(maps.Keys(reaches)) {
 		h.addVoter(s, id, reaches[id])
@@ -124,6 +127,9 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach) {
 	}
 	c.Fit = r.stats.works() && !r.stats.stopping && h.peers.net.Matched(id)+maxAppendSmall >= h.node.raft.CommitIndex()
 	s.Others, s.Stalled = append(s.Others, c), append(s.Stalled, r.stalled...)
+	if r.stats.choked {
+		s.Choked = append(s.Choked, id)
+	}
 	if r.tardy {
 		s.Tardy = append(s.Tardy, id)
 	}

@@ -63,6 +63,7 @@ type serverStats struct {
 	cut             []string // members that it cannot reach, although others can
 
 	behind     bool   // it hears a leader, and does not apply what that commits
+	choked     bool   // its writes do not get through to its leader
 	maxEntries uint64 // how many entries it takes in one request; 0 if it does not say
 
 	stamp int64 // see node.presentStamp
@@ -82,7 +83,7 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = state.AppendIDs(appendList(b, s.list), s.strangers)
 	b = codec.AppendBool(codec.AppendBool(b, s.stalled), s.snapshotStalled)
 	b = state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
-	b = codec.AppendUvarint(codec.AppendBool(b, s.behind), s.maxEntries)
+	b = codec.AppendUvarint(codec.AppendBool(codec.AppendBool(b, s.behind), s.choked), s.maxEntries)
 	return codec.AppendVarint(b, s.stamp)
 }
 
@@ -122,7 +123,7 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 		s.stalled, s.snapshotStalled, s.leader, s.cut = r.Bool(), r.Bool(), r.String(), state.ReadIDs(&r)
 	}
 	if r.Len() > 0 {
-		s.behind, s.maxEntries, s.stamp = r.Bool(), r.Uvarint(), r.Varint()
+		s.behind, s.choked, s.maxEntries, s.stamp = r.Bool(), r.Bool(), r.Uvarint(), r.Varint()
 	}
 	return s, r.Err()
 }
@@ -173,7 +174,7 @@ func (h *health) own() serverStats {
 	s.leader, s.maxEntries, s.stamp = n.leader(), raftnet.MaxEntries, n.presentStamp()
 	// A member that hears no leader may only be cut off, so it does not report that it is behind.
 	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat
-	s.cannotDial = h.peers.net.CannotDial(s.leader)
+	s.cannotDial, s.choked = h.peers.net.CannotDial(s.leader), n.forwards.stuck()
 	s.generation, s.list, s.strangers = n.newestGeneration(), h.list, h.strangers.list()
 	return s
 }

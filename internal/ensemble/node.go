@@ -47,6 +47,7 @@ type node struct {
 	notes    notes
 	timer    *electionTimer
 	laggards laggards // while this member leads
+	forwards forwards
 	backlog  backlog
 
 	roleStale chan struct{} // the role may have changed, and raft will not say so

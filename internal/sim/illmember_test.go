@@ -373,3 +373,24 @@ func TestMemberThatHearsNoResponseInTimeKeepsNoLock(t *testing.T) {
 		g.must(err)
 	})
 }
+
+// The leader sees no entry that waits, because the write has not arrived.
+func TestLeaderLeavesOnlyItsOwnNarrowLinksForAFollowersWrite(t *testing.T) {
+	for _, ofLeader := range []bool{true, false} {
+		runGray(t, grayShape{voters: 5, every: time.Second}, func(g *grayRun) {
+			s, err := g.Member(g.follower).Session(g.ctx)
+			g.must(err)
+			narrow := g.follower
+			if ofLeader {
+				narrow = g.leader
+			}
+			g.links(narrow, func(a, b string) { g.Network().Narrow(a, b, 5000) })
+			ctx, cancel := context.WithTimeout(g.ctx, 10*time.Second)
+			defer cancel()
+			_, err = s.Set(ctx, "/", make([]byte, 200_000), -1)
+			if moved := g.terms(g.other) > 0; moved != ofLeader || ofLeader && err != nil {
+				g.t.Errorf("leadership has moved: %v, want %v; the write: %v", moved, ofLeader, err)
+			}
+		})
+	}
+}

@@ -49,6 +49,7 @@ type Survey struct {
 	Lost    []string    // members that the leader has missed for long
 	Stalled []string    // members whose disks hang, so that no leader is of use to them
 	Tardy   []string    // voters whose disks have not taken a write in time
+	Choked  []string    // voters whose writes are held up on their way to the leader, or from it
 	Resting bool        // leadership has moved lately, so only a healthy voter is worth another move
 }
 
@@ -82,7 +83,7 @@ func (s *Survey) ends(t Trouble, c Candidate, more int, healthy map[string]bool)
 	case StalledDisk:
 		return true
 	case NarrowLinks: // in this survey, only links that have carried a large probe count
-		return true
+		return slices.ContainsFunc(s.Choked, c.serves) && c.Write < SlowTrip
 	case SlowDisk:
 		return better && c.FasterDisk(s.Leader)
 	case BusyHost:

@@ -295,7 +295,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 			data, st, z, err := w.Listener.Read(ctx, "/x/mine", true)
 			must(t, err)
 			w.Pump()
-			w.Sent = append(w.Sent, rig.Message{z, false, "read " + string(data)})
+			w.Sent = append(w.Sent, rig.Message{Zxid: z, Text: "read " + string(data)})
 			if version += batch; string(data) != fmt.Sprint(asked-1) || st.Version != version { // CG-2
 				t.Fatalf("read %q, version %d, after %d writes; want %d at version %d", data, st.Version, asked, asked-1, version)
 			}
@@ -316,7 +316,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 				if f.Text == "3:/x/mine" {
 					own++
 				}
-			case f.Text == "ok" && !slices.Contains(w.Sent[max(0, i-3):i], rig.Message{f.Zxid, true, "3:/x/mine"}): // WT-20, WT-21, TR-20
+			case f.Text == "ok" && !slices.Contains(w.Sent[max(0, i-3):i], rig.Message{Zxid: f.Zxid, Event: true, Text: "3:/x/mine"}): // WT-20, WT-21, TR-20
 				t.Fatalf("message %d: the reply of %v came before its event", i, f.Zxid)
 			}
 		}

@@ -74,6 +74,12 @@ func (t *electionTimer) applyLocked() {
 	}
 }
 
+func (t *electionTimer) held() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.holds > 0
+}
+
 // waitsForDisk reports whether the timer has been held for longer than a healthy
 // disk takes.
 func (t *electionTimer) waitsForDisk() bool {

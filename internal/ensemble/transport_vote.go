@@ -5,7 +5,6 @@ package ensemble
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -42,34 +41,41 @@ func (t *transport) RequestPreVote(
 	return err
 }
 
-// RequestVote asks again for as long as the voter is worth waiting for. A voter
-// that has stored its vote meanwhile grants the repeated request too.
+// RequestVote asks again until the voter responds, or the campaign is over. The campaign
+// may wait long for one voter's disk, so a lost request to another must not be final. A
+// voter that has stored its vote meanwhile grants the repeated request too.
 func (t *transport) RequestVote(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
-	ctx, cancel := context.WithCancel(t.node.life.ctx)
+	n, began := t.node, time.Now()
+	ctx, cancel := context.WithCancel(n.life.ctx)
 	defer cancel()
-	var awaited atomic.Bool
-	t.node.life.Spawn(func() { t.awaitSlowVoter(ctx, string(id), args.Term, &awaited) })
-	for {
+	n.life.Spawn(func() { t.awaitSlowVoter(ctx, string(id), args.Term) })
+	for attempt := 0; ; attempt++ {
 		err := t.RaftTransport.RequestVote(id, addr, args, resp)
 		if err == nil {
 			t.ballots.add(args.Term)
+			return nil
 		}
-		if err == nil || !awaited.Load() || !wait.Sleep(ctx, retryEvery) {
+		// Raft's election times out within two timeouts, unless a disk holds the timer.
+		open := time.Since(began) < 2*n.cfg.Election || n.timer.held()
+		if !open || !wait.Sleep(ctx, wait.Backoff(attempt)) || !t.campaigns(args.Term) || !n.mayCampaign() {
 			return err
 		}
 	}
 }
 
-// awaitSlowVoter holds the election timer while a voter's disk is slow, and sets
-// awaited meanwhile. It returns when ctx is canceled or the campaign is over.
-func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64, awaited *atomic.Bool) {
+func (t *transport) campaigns(term uint64) bool {
+	return t.node.campaigning() && t.node.store.Term() == term
+}
+
+// awaitSlowVoter holds the election timer while a voter's disk is slow. It returns when
+// ctx is canceled or the campaign is over.
+func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64) {
 	n, began := t.node, time.Now()
 	release := func() {}
 	defer func() { release() }()
-	defer awaited.Store(false)
-	for wait.Sleep(ctx, n.cfg.Election/4) && n.campaigning() && n.store.Term() == term {
+	for wait.Sleep(ctx, n.cfg.Election/4) && t.campaigns(term) {
 		// The probe ignores ctx, because canceling a call closes its stream.
 		stats, err := t.health.probe(n.life.ctx, id)
 		// If a quorum has responded, the vote is split, and another election can
@@ -77,10 +83,9 @@ func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64, 
 		// would need.
 		needed := 1+t.ballots.count(term) <= len(n.voters())/2
 		inTime := time.Since(began) < writesPerVote*t.health.writeTime()
-		awaited.Store(err == nil && stats.write >= slowWrite && (needed || inTime))
 		releaseLast := release
 		release = func() {}
-		if awaited.Load() {
+		if err == nil && stats.write >= slowWrite && (needed || inTime) {
 			release = n.timer.hold()
 		}
 		releaseLast()

@@ -394,3 +394,16 @@ func TestLeaderLeavesOnlyItsOwnNarrowLinksForAFollowersWrite(t *testing.T) {
 		})
 	}
 }
+
+// The candidate waits for the hung voter, until it has heard from the healthy one.
+func TestElectionSurvivesALostVoteBesideAHungVoter(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.StallDisk(g.leader, time.Hour)
+		sleep(g.ctx, time.Second)
+		g.CutLink(g.follower, g.other)
+		go g.Member(g.leader).TransferLeadership(g.ctx, zktest.Name(g.follower))
+		sleep(g.ctx, 4*time.Second)
+		g.Heal()
+		g.wantWrites(5*time.Second, g.other)
+	})
+}

@@ -39,6 +39,8 @@ type leadership struct {
 	format  atomic.Uint64                // the newest format that every member supports
 	awaited atomic.Pointer[awaitedEntry] // see commitLag
 
+	overtaken overtakenWrites // see Leases.due
+
 	leases    *lease.Table  // owned by Leases
 	appending sync.Map      // owned by Writer; the hashes of the batches that wait for a quorum
 	changes   changeState   // owned by changer

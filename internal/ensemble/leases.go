@@ -54,8 +54,8 @@ func (s *Leases) Withheld() error {
 const shortLag = time.Second
 
 // Lag returns for how long this member has left a committed write unapplied, or
-// 0 if that is short. It first asks the leader, which excuses the lag while the
-// ensemble cannot commit: see due.
+// 0 if that is short. It first asks the leader, which may excuse the lag while
+// the ensemble cannot commit: see due.
 func (s *Leases) Lag(ctx context.Context) time.Duration {
 	if s.node.lag() < shortLag {
 		return 0
@@ -287,12 +287,12 @@ func (s *Leases) handleHeartbeat(ctx context.Context, kind byte, r *codec.Reader
 	return response(err, body)
 }
 
-// due returns the zxid up to which members have to apply. It is 0 while the ensemble
-// cannot commit. When all disks stall, one does so first, and its member then lacks the
-// last writes, but holds up nobody.
+// due returns the zxid up to which members have to apply. It leaves out the last writes
+// while the ensemble cannot commit. When all disks stall, one does so first, and its
+// member then lacks those writes, but holds up nobody.
 func (s *Leases) due(l *leadership) state.Zxid {
 	if l.commitLag() >= shortLag/2 {
-		return 0
+		return l.overtaken.load()
 	}
 	return s.node.zxid()
 }
@@ -330,6 +330,7 @@ func (s *Leases) expire(l *leadership) {
 			return
 		}
 		now := time.Now()
+		l.overtaken.advance(s.node.zxid(), now)
 		s.expireSessions(l, last, now)
 		last = now
 	}

@@ -5,6 +5,7 @@ package ensemble
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/state"
@@ -45,4 +46,28 @@ func (n *node) lag() time.Duration {
 		return 0
 	}
 	return time.Since(b.since)
+}
+
+// stallTogether is how far apart disks may stall, and still count as stalling together.
+const stallTogether = 2 * time.Second
+
+// overtakenWrites tracks the newest write after which a leader has gone on committing
+// for stallTogether. A member that lacks it is ill by itself. The zero value has none.
+type overtakenWrites struct {
+	newest atomic.Int64
+
+	// Only the goroutine that calls advance uses these.
+	applied, next state.Zxid
+	nextAt        time.Time
+}
+
+func (o *overtakenWrites) load() state.Zxid { return state.Zxid(o.newest.Load()) }
+
+// advance notes how far the leader has applied.
+func (o *overtakenWrites) advance(applied state.Zxid, now time.Time) {
+	if applied != o.applied && now.Sub(o.nextAt) >= stallTogether {
+		o.newest.Store(int64(o.next))
+		o.next, o.nextAt = applied, now
+	}
+	o.applied = applied
 }

@@ -55,6 +55,20 @@ func TestStalledWaiterBlocksNoLock(t *testing.T) {
 	})
 }
 
+// Slow commits are no stall of all disks. They excuse the slow members, but not the hung one.
+func TestStalledHolderLosesItsLockBesideSlowDisks(t *testing.T) {
+	for _, write := range []time.Duration{700 * time.Millisecond, 2 * time.Second} {
+		runGray(t, grayShape{}, func(g *grayRun) {
+			g.SlowDisk(g.leader, write)
+			g.SlowDisk(g.other, write)
+			g.StallDisk(g.follower, time.Hour)
+			_, err := g.lockOn(g.other, fmt.Sprint("/lock", g.follower), 30*time.Second+15*write)
+			g.must(err)
+			g.wantLocks(g.leader, g.other)
+		})
+	}
+}
+
 func TestShortStallCostsNoLock(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.StallDisk(g.follower, 12*time.Second)

@@ -92,6 +92,9 @@ func (r *run) writeHeavily(random *rand.Rand) {
 	}
 }
 
+// slowestWriteMillis is about how long a write takes on the worst disk that does not hang.
+const slowestWriteMillis = 8000
+
 // strikeAndLeaveIll strikes at random. It then heals a majority, gives the other
 // members faults that last, and checks the progress of the healthy ones.
 func (n *nemesis) strikeAndLeaveIll() {
@@ -218,7 +221,7 @@ func (n *nemesis) afflict(i int) (hung bool) {
 		n.c.StallDisk(i, time.Hour)
 		return true
 	case 3, 4:
-		each := millis(50 + n.rand.IntN(8000)>>n.rand.IntN(4))
+		each := millis(50 + n.rand.IntN(slowestWriteMillis)>>n.rand.IntN(4))
 		n.r.struck("lasting slow disk", "of %s: %v for each write", a, each)
 		n.c.SlowDisk(i, each)
 	case 5, 6:

@@ -30,7 +30,11 @@ func (r *run) within(d time.Duration) (context.Context, context.CancelFunc) {
 // alive is the liveness check: with everything healed, writes succeed through
 // every member (P20).
 func (r *run) alive() {
-	ctx, cancel := r.within(patience)
+	limit := patience
+	if r.illFor > 0 { // Healing does not speed up a write that has begun.
+		limit += millis(slowestWriteMillis)
+	}
+	ctx, cancel := r.within(limit)
 	defer cancel()
 	began := time.Now()
 	defer func() { r.t.Logf("writes succeed %v after healing", time.Since(began)) }()

@@ -116,6 +116,9 @@ func (t *transferer) transfer(ctx context.Context, l *leadership, id string) err
 	if err != nil {
 		return err
 	}
+	if id != "" && l.ctx.Err() != nil { // another voter has taken over meanwhile, and has to hand over in turn
+		return errNotLeader
+	}
 	if running := l.transfer.current.Load(); running != nil && id == "" {
 		to = running.id
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -282,6 +283,7 @@ func TestQueueAtItsQuotaCostsNoMoreWithALargerBacklog(t *testing.T) {
 		for _, job := range jobs[:257] {
 			s.wantTaken(s.queue("/q"), job)
 		}
+		synctest.Wait() // The read that follows the last batch must not count.
 		reads.Store(0)
 		began := time.Now()
 		for _, job := range jobs[257:513] {

@@ -176,7 +176,8 @@ func (s *source) Read(p []byte) (int, error) {
 		s.parts[last] = append(s.parts[last], rest[:took]...)
 		rest = rest[took:]
 	}
-	if s.size += int64(n); s.size > state.RestoreMax {
+	s.size += int64(n)
+	if s.size > state.RestoreMax {
 		return n, ErrTooLarge
 	}
 	if err != nil && err != io.EOF {

@@ -509,7 +509,8 @@ func (c *Config) openTransport(log *slog.Logger) error {
 		return nil
 	}
 	c.warnIfExposed(log)
-	if c.Advertise = advertised(c, hostaddr.Find); c.Advertise != c.Transport.Addr() {
+	c.Advertise = advertised(c, hostaddr.Find)
+	if c.Advertise != c.Transport.Addr() {
 		log.Info("the advertised address differs from the listen address",
 			"at", c.Advertise, "listens", c.Transport.Addr())
 	}

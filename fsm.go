@@ -134,7 +134,8 @@ func (f *fsm) applyChunk(l hosted.Locked, w *ensemble.Work) {
 		w.Outcomes = append(w.Outcomes, out)
 		f.applyEffects(l, out.Zxid)
 	}
-	if w.Over = len(w.Outcomes) == len(requests); w.Over {
+	w.Over = len(w.Outcomes) == len(requests)
+	if w.Over {
 		st.Keep(w.Batch, w.Outcomes)
 		if len(w.Outcomes) > 0 {
 			l.AddCheckpoint()

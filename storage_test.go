@@ -426,7 +426,8 @@ var errFlaky = errors.New("no space left on device")
 func (f *flaky) call() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.left--; f.left < 0 {
+	f.left--
+	if f.left < 0 {
 		return errFlaky
 	}
 	return nil

@@ -277,7 +277,8 @@ func (s *Session) submit(ctx context.Context, w *session.Write, ops []Op) (state
 // results turns an outcome into what the caller sees. With explain, the error
 // of a step that has failed gives the reason.
 func (s *Session) results(op string, ops []Op, out state.Outcome, explain bool) ([]Result, error) {
-	switch out = s.guard.Strip(out); {
+	out = s.guard.Strip(out)
+	switch {
 	case out.Code == ErrRolledBack && s.guard != nil:
 		return nil, public(s.guard.Reject(op, onlyPath(ops), true))
 	case out.Code != 0:

@@ -126,7 +126,8 @@ func parseETags(header http.Header, name string) (list etagList, err error) {
 	}
 	malformed := badRequest(name + " is *, a list of ETags, or a version")
 	for rest := strings.Join(lines, ","); ; {
-		if rest = strings.TrimLeft(rest, ", \t"); rest == "" {
+		rest = strings.TrimLeft(rest, ", \t")
+		if rest == "" {
 			break
 		}
 		var text string
@@ -134,7 +135,8 @@ func parseETags(header http.Header, name string) (list etagList, err error) {
 		quoted := strings.HasPrefix(rest, `"`)
 		if quoted {
 			var closed bool
-			if text, rest, closed = strings.Cut(rest[1:], `"`); !closed {
+			text, rest, closed = strings.Cut(rest[1:], `"`)
+			if !closed {
 				return list, malformed
 			}
 		} else {

@@ -113,7 +113,8 @@ func TestConditionalWritesLoseNoUpdate(t *testing.T) {
 			for done := 0; done < each; {
 				r := ask(h, "GET", at+"?raw", "")
 				n, _ := strconv.Atoi(r.body)
-				if r = ask(h, "PUT", at, fmt.Sprint(n+1), "If-Match", r.Header.Get("ETag")); r.StatusCode != 412 {
+				r = ask(h, "PUT", at, fmt.Sprint(n+1), "If-Match", r.Header.Get("ETag"))
+				if r.StatusCode != 412 {
 					r.wants(t, 200, "")
 					done++
 				}

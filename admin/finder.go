@@ -112,7 +112,8 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[str
 		}
 		paths, _ := f.m.Ephemerals(ctx, id) // fails if the session has just ended
 		for _, p := range paths {
-			if left--; left < 0 {
+			left--
+			if left < 0 {
 				return dirs, false
 			}
 			part, dir := recipes.PartOf(zkpath.Base(p)), zkpath.Parent(p)
@@ -188,7 +189,8 @@ func (f *finder) scan(root string) (scanResult, error) {
 			if err != nil || kind != "" && recipes.PartOf(name) != recipes.PartNone { // skip its contenders or jobs
 				break
 			}
-			if branch++; branch > maxBranch {
+			branch++
+			if branch > maxBranch {
 				r.complete = false
 				break
 			}

@@ -63,7 +63,8 @@ func (f *follower) open(ctx context.Context, after zk.Zxid) (missed bool, err er
 func (f *follower) openFeed(ctx context.Context, after zk.Zxid) (missed bool, err error) {
 	opt := zk.FeedOptions{After: after, Children: f.kind != zk.WatchSubtree, Progress: true}
 	f.feed, err = f.s.Feed(ctx, f.path, opt)
-	if missed = errors.Is(err, zk.ErrCompacted); missed {
+	missed = errors.Is(err, zk.ErrCompacted)
+	if missed {
 		opt.After = 0
 		f.feed, err = f.s.Feed(ctx, f.path, opt)
 	}

@@ -94,7 +94,8 @@ func (s *responseCache) begin(
 		delete(s.of, s.given[0].key)
 		s.given = s.given[1:]
 	}
-	if a = s.of[key]; a != nil {
+	a = s.of[key]
+	if a != nil {
 		return a, false, nil
 	}
 	if s.bytes > maxResponseBytes {

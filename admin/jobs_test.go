@@ -119,7 +119,8 @@ func TestEmptyQueuesAreFound(t *testing.T) {
 		must(t, err)
 		var crowd []zk.Op // more than a scan looks at
 		for i := range maxBranch + 1 {
-			if crowd = append(crowd, zk.OpCreate(fmt.Sprint("/crowd/", i), nil, zk.Parents)); len(crowd) == 1000 || i == maxBranch {
+			crowd = append(crowd, zk.OpCreate(fmt.Sprint("/crowd/", i), nil, zk.Parents))
+			if len(crowd) == 1000 || i == maxBranch {
 				_, err = s.Txn(ctx, crowd...)
 				must(t, err)
 				crowd = nil

@@ -116,7 +116,8 @@ func TestRecipesArePaged(t *testing.T) {
 			for _, r := range page.Recipes {
 				got = append(got, r.Path)
 			}
-			if after = page.Next; page.Total != len(want) || page.Complete != (after == "") {
+			after = page.Next
+			if page.Total != len(want) || page.Complete != (after == "") {
 				t.Fatalf("total %d, complete %v, next %q, want total %d, and complete only without a next page", page.Total, page.Complete, after, len(want))
 			}
 		}

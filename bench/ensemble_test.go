@@ -42,7 +42,8 @@ func openZK(tb testing.TB, n int, change ...func(*zk.Config)) []*zk.Member {
 			for _, c := range change {
 				c(&cfg)
 			}
-			if members[i], errs[i] = zk.Open(ctx, cfg); errs[i] == nil {
+			members[i], errs[i] = zk.Open(ctx, cfg)
+			if errs[i] == nil {
 				errs[i] = members[i].Ready(ctx)
 			}
 		})

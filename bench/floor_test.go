@@ -163,7 +163,8 @@ func (s *floorSession) request(kind byte, request []byte) error {
 	s.mu.Lock()
 	done := s.done
 	s.batch = codec.AppendBytes(append(s.batch, kind), request)
-	if s.requests++; s.requests >= s.writers {
+	s.requests++
+	if s.requests >= s.writers {
 		s.f.submit(s.batch, s.requests > 1 && len(s.batch) < floorOverlap, done)
 		s.batch, s.requests, s.done = s.batch[:0], 0, make(chan struct{})
 	}

@@ -136,7 +136,8 @@ func p99Of(tallies []tally) time.Duration {
 	}
 	below := 0.0
 	for _, d := range slices.Sorted(maps.Keys(weights)) {
-		if below += weights[d]; below >= 0.99*calls {
+		below += weights[d]
+		if below >= 0.99*calls {
 			return d
 		}
 	}

@@ -124,7 +124,8 @@ func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x 
 	tries := 0
 	worker := start(func(ctx context.Context) error {
 		return p.worker(ctx, func(_ context.Context, job string) error {
-			if tries++; tries == 1 {
+			tries++
+			if tries == 1 {
 				return errors.New("it fails once")
 			}
 			worked <- job

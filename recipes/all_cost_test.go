@@ -218,7 +218,8 @@ func TestAtomicallyCost(t *testing.T) {
 				left := conflicts
 				must(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error {
 					err := set(tx)
-					if left--; left >= 0 {
+					left--
+					if left >= 0 {
 						_, failed := other.Set(ctx, "/d/a", nil, zk.AnyVersion)
 						err = errors.Join(err, failed)
 					}

@@ -149,7 +149,8 @@ func TestLockReachesClientWithoutRoundTrip(t *testing.T) {
 			time.Sleep(time.Second)
 			began, token := time.Now(), h.Token()
 			go h.Release(ctx)
-			if h = <-granted; time.Since(began) >= 3*oneWay || h.Token() <= token {
+			h = <-granted
+			if time.Since(began) >= 3*oneWay || h.Token() <= token {
 				t.Errorf("handoff %d took %v, from token %d to %d, want less than %v and a greater token", i, time.Since(began), token, h.Token(), 3*oneWay)
 			}
 		}

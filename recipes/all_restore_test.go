@@ -115,7 +115,8 @@ func TestValueRestored(t *testing.T) {
 			if _, _, err := tx.Get("/v"); err != nil {
 				return err
 			}
-			if runs++; runs == 1 {
+			runs++
+			if runs == 1 {
 				restore()
 			}
 			return tx.Set("/v", []byte("of another time"))

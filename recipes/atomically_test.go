@@ -185,7 +185,8 @@ func TestAtomicallyRetriesOnlyAfterConflict(t *testing.T) {
 				z := s.LastZxid()
 				atomically(t, ctx, s, func(tx *recipes.Tx) error {
 					row.read(tx)
-					if runs++; runs == 1 {
+					runs++
+					if runs == 1 {
 						must(t, row.disturb(s, ctx))
 					}
 					return tx.Set("/out", []byte(strconv.Itoa(runs)))
@@ -492,7 +493,8 @@ func TestAtomicallyEvents(t *testing.T) {
 			some, stop := context.WithCancel(ctx)
 			runs := 0
 			err = recipes.Atomically(some, s, func(tx *recipes.Tx) error { // somebody is always faster
-				if runs++; runs == 5 {
+				runs++
+				if runs == 5 {
 					stop()
 				}
 				if err := bump(tx); err != nil {

@@ -36,7 +36,8 @@ func (a *alarm) reset(d time.Duration) (wasSet bool) {
 	now := a.s.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if wasSet = a.timer != nil; wasSet {
+	wasSet = a.timer != nil
+	if wasSet {
 		a.timer.Stop()
 	}
 	a.local, a.ensemble = time.Now().Add(d), now.Add(d)
@@ -48,7 +49,8 @@ func (a *alarm) reset(d time.Duration) (wasSet bool) {
 func (a *alarm) stop() (wasSet bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if wasSet = a.timer != nil; wasSet {
+	wasSet = a.timer != nil
+	if wasSet {
 		a.timer.Stop()
 	}
 	a.timer = nil

@@ -177,7 +177,8 @@ func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (wai
 
 // removeCall takes a call out of the group. The caller holds writerGroups.
 func (m *writerGroup) removeCall() {
-	if m.calls--; m.calls == 0 {
+	m.calls--
+	if m.calls == 0 {
 		m.idleTimer.Reset(groupLinger)
 	}
 }

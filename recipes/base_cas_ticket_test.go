@@ -133,7 +133,8 @@ func TestUpdateSurvivesDeletedQueueZnode(t *testing.T) {
 		done := make(chan error, 1)
 		go func() {
 			_, err := recipes.NewValue[int](s, "/app/value").Update(ctx, func(n int) (int, error) {
-				if calls++; calls == 1 {
+				calls++
+				if calls == 1 {
 					names, _, err := other.Children(ctx, "/app/value-lock")
 					if err == nil && len(names) == 1 {
 						err = other.Delete(ctx, "/app/value-lock/"+names[0], zk.AnyVersion)

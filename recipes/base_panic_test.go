@@ -159,7 +159,8 @@ type panicky struct {
 }
 
 func (p panicky) Decode(b []byte) (string, error) {
-	if *p.calls++; *p.calls == 1 {
+	*p.calls++
+	if *p.calls == 1 {
 		panic("a bug in the codec")
 	}
 	return p.JSON.Decode(b)

@@ -112,7 +112,8 @@ func TestAgainOutlastsErrClosedAfterALoss(t *testing.T) {
 		lock, calls := recipes.NewLock(source(ctx, c.Member(0)), "/lock"), 0
 		err := recipes.Again(ctx, func(ctx context.Context) error {
 			return lock.Do(ctx, func(under context.Context, h *recipes.Held) error {
-				if calls++; calls == 1 {
+				calls++
+				if calls == 1 {
 					must(t, h.Session().Delete(ctx, h.Path(), zk.AnyVersion))
 					<-under.Done()
 				}

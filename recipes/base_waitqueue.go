@@ -50,7 +50,8 @@ func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blo
 			return false, wakeup{}, err
 		}
 		if l.timeout > 0 {
-			if w.after = l.timeout - c.s.Now().Sub(nearest.Stat.Ctime); w.after <= 0 {
+			w.after = l.timeout - c.s.Now().Sub(nearest.Stat.Ctime)
+			if w.after <= 0 {
 				return false, wakeup{}, nil // it has timed out, and so have all before it
 			}
 		} else if nearest.Stat.Czxid != 0 && nearest.Stat.EphemeralOwner == 0 {
@@ -122,7 +123,8 @@ func (l waitQueue) scanContenders(ctx context.Context, s *zk.Session, dir string
 	var failed error
 	err = forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
 		seen = true
-		if busy = l.blocks(zkpath.Base(z.Path)); busy && z.Stat.EphemeralOwner == 0 {
+		busy = l.blocks(zkpath.Base(z.Path))
+		if busy && z.Stat.EphemeralOwner == 0 {
 			failed = strayError(z.Path)
 		}
 		return !busy

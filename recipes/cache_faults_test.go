@@ -28,7 +28,8 @@ func TestCacheHandlesLargeDirectory(t *testing.T) {
 		must(t, err)
 		var ops []zk.Op
 		for i := range n {
-			if ops = append(ops, zk.OpCreate(fmt.Sprintf("/big/%06d", i), nil, zk.Persistent)); len(ops) == 1000 {
+			ops = append(ops, zk.OpCreate(fmt.Sprintf("/big/%06d", i), nil, zk.Persistent))
+			if len(ops) == 1000 {
 				_, err := s.Txn(ctx, ops...)
 				must(t, err)
 				ops = ops[:0]

@@ -20,7 +20,8 @@ func createAll(t *testing.T, ctx context.Context, s *zk.Session, format string, 
 	t.Helper()
 	var ops []zk.Op
 	for i := range n {
-		if ops = append(ops, zk.OpCreate(fmt.Sprintf(format, i), nil, zk.Parents)); len(ops) == 200 || i == n-1 {
+		ops = append(ops, zk.OpCreate(fmt.Sprintf(format, i), nil, zk.Parents))
+		if len(ops) == 200 || i == n-1 {
 			_, err := s.Txn(ctx, ops...)
 			must(t, err)
 			ops = nil

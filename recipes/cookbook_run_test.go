@@ -122,7 +122,8 @@ func TestCookbookIsComplete(t *testing.T) {
 					recipe = true
 				}
 			}
-			if recipe = recipe && name != "OpenQueue"; recipe && !regexp.MustCompile(`\brecipes\.(`+name+`[\[(]|`+strings.TrimPrefix(name, "New")+`\{)`).Match(shown.Bytes()) {
+			recipe = recipe && name != "OpenQueue"
+			if recipe && !regexp.MustCompile(`\brecipes\.(`+name+`[\[(]|`+strings.TrimPrefix(name, "New")+`\{)`).Match(shown.Bytes()) {
 				t.Errorf("no block of %s uses recipes.%s", cookbookGuides, name)
 			}
 			if !recipe && !regexp.MustCompile("\\b"+name+"\\b").Match(doc) { // an option, or for tools
@@ -345,7 +346,8 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		given(t, ctx, m, "/app/routes/a", "1")
 		var seen []string
 		wants(t, followSubtree(ctx, m, func(c recipes.Change) error {
-			if seen = append(seen, c.Path); len(seen) == 2 {
+			seen = append(seen, c.Path)
+			if len(seen) == 2 {
 				return errEnough
 			}
 			return nil
@@ -555,7 +557,8 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		defer stop()
 		var seen []string
 		wants(t, atMostOnce(working, m, func(text string) {
-			if seen = append(seen, text); len(seen) == 2 {
+			seen = append(seen, text)
+			if len(seen) == 2 {
 				stop()
 			}
 		}), context.Canceled)
@@ -684,7 +687,8 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"migrateTables": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		times := 0
 		create := func(context.Context) error {
-			if times++; times == 1 {
+			times++
+			if times == 1 {
 				return errEnough
 			}
 			return nil
@@ -738,7 +742,8 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"ownRetries": func(t *testing.T, ctx context.Context, _, _ *zk.Member) {
 		calls := 0
 		must(t, ownRetries(ctx, func(context.Context) error {
-			if calls++; calls < 10 {
+			calls++
+			if calls < 10 {
 				return errEnough
 			}
 			return nil

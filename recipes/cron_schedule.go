@@ -166,7 +166,8 @@ func (c *calendar) through(first, limit time.Time) (last time.Time, n int64) {
 			continue
 		}
 		middle := last.Add(max(end.Sub(last), 0) / 2)
-		if next = c.next(middle); within(next) {
+		next = c.next(middle)
+		if within(next) {
 			last = next
 		} else {
 			end = middle

@@ -87,7 +87,8 @@ func TestCalendarOnceADay(t *testing.T) {
 			ticks := calendar{schedule: Daily(minute/60, minute%60), zone: zone}
 			tick := time.Date(2027, 1, 1, 0, 0, 0, -1, zone)
 			for day := 1; day <= 365; day++ {
-				if tick = ticks.next(tick); tick.YearDay() != day {
+				tick = ticks.next(tick)
+				if tick.YearDay() != day {
 					t.Fatalf("%v in %s: tick %d is at %v, want that day of the year", ticks.schedule, name, day, tick)
 				}
 			}

@@ -124,13 +124,15 @@ func TestCronOncePerTick(t *testing.T) {
 				t.Errorf("while it runs: %+v, want the tick %v, token %v, a runner, every 10s in UTC and nothing skipped", st, run.Time, run.Token())
 			}
 			run.result <- nil
-			if st = awaitStatus(t, ctx, sc.s[0], hasFinished(run)); st.Running || st.Error != "" || st.Succeeded != st.Finished {
+			st = awaitStatus(t, ctx, sc.s[0], hasFinished(run))
+			if st.Running || st.Error != "" || st.Succeeded != st.Finished {
 				t.Errorf("after the run: %+v, want it finished with success", st)
 			}
 			wants(t, stops[run.instance](), context.Canceled)
 			stops[run.instance] = jobs.start(run.instance, newCron(sc.s[run.instance]))
 			before := run
-			if run = jobs.expect(before, 1, 1); run.Token() <= before.Token() {
+			run = jobs.expect(before, 1, 1)
+			if run.Token() <= before.Token() {
 				t.Errorf("token %v after %v, want a greater one", run.Token(), before.Token())
 			}
 		}
@@ -307,7 +309,8 @@ func TestCronFailures(t *testing.T) {
 		calls := 0
 		done := started(1, func(int) error {
 			return newCron(sc.s[0]).Run(running, func(context.Context, *recipes.Tick) error {
-				if calls++; calls == 1 {
+				calls++
+				if calls == 1 {
 					return errors.New("smtp: \xff" + strings.Repeat("é", 1000))
 				}
 				panic("a bug")

@@ -288,7 +288,8 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 				}
 				if z.Stat.Mzxid != seen {
 					seen = z.Stat.Mzxid
-					if stopped = !yield(leaderOf(z), nil); stopped {
+					stopped = !yield(leaderOf(z), nil)
+					if stopped {
 						return nil
 					}
 				}

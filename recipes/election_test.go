@@ -258,7 +258,8 @@ func TestElectionManyCandidates(t *testing.T) {
 		for range n {
 			last := l.Token()
 			must(t, l.Resign(ctx))
-			if l = <-won; l == nil {
+			l = <-won
+			if l == nil {
 				t.Fatal("a candidate was not elected, want each in turn")
 			}
 			if l.Token() <= last { // HELD-S2, and the order of candidates
@@ -268,7 +269,8 @@ func TestElectionManyCandidates(t *testing.T) {
 		all.Wait()
 		// One wake-up for each: the look at the own znode, the one before, the grant.
 		r, over := reads()
-		if r -= before; r > int64(4*n) {
+		r -= before
+		if r > int64(4*n) {
 			t.Errorf("%.1f local reads for a hand-over, want at most 4", float64(r)/float64(n))
 		}
 		if over != scanned { // the new leader is first, so it scans nothing
@@ -620,7 +622,8 @@ func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 				if fail {
 					return broken
 				}
-				if calls++; calls%2 == 0 { // both say that the context is canceled
+				calls++
+				if calls%2 == 0 { // both say that the context is canceled
 					return ctx.Err()
 				}
 				return context.Cause(ctx)
@@ -645,7 +648,8 @@ func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 		} {
 			before := l.Token()
 			disturb()
-			if l = soon(t, "no term", terms); l.Token() <= before || !l.Valid() { // PEER-36, PEER-41
+			l = soon(t, "no term", terms)
+			if l.Token() <= before || !l.Valid() { // PEER-36, PEER-41
 				t.Fatalf("token %v after %v, %v, want a greater one that is valid", l.Token(), before, l.Err())
 			}
 		}

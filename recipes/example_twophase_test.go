@@ -35,7 +35,8 @@ func ExampleTwoPhase() {
 			if commit, err := p.Decision(ctx); err == nil && commit {
 				fmt.Printf("%s does it\n", p.Request())
 			}
-			if n++; n == 2 {
+			n++
+			if n == 2 {
 				return
 			}
 		}

@@ -59,7 +59,8 @@ func ExampleAgain() {
 	lock, turns := recipes.NewLock(m, "/report"), 0
 	err = recipes.Again(ctx, func(ctx context.Context) error {
 		return lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-			if turns++; turns > 1 {
+			turns++
+			if turns > 1 {
 				return nil
 			}
 			line, err := lock.Contenders(ctx)

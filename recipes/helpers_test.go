@@ -177,8 +177,10 @@ func residue(t *testing.T, ctx context.Context, c *zktest.Cluster, path string) 
 		var watches int64
 		began, pause := time.Now(), 10*time.Millisecond
 		for ; ; time.Sleep(pause) {
-			if left = below(t, ctx, c.Member(i), path); len(left) == 0 {
-				if watches = c.Member(i).Stats().Watches; watches == 0 {
+			left = below(t, ctx, c.Member(i), path)
+			if len(left) == 0 {
+				watches = c.Member(i).Stats().Watches
+				if watches == 0 {
 					break
 				}
 			}

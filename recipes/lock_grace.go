@@ -55,7 +55,8 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 	// A grace ends no later than Millis from now. A later end was stored before
 	// the ensemble's time was set back, and is replaced.
 	latest := s.Now().Add(time.Duration(g.Millis) * time.Millisecond).UnixMilli()
-	if g.fresh = g.Holder != 0 && (g.Until == 0 || g.Until > latest); g.fresh {
+	g.fresh = g.Holder != 0 && (g.Until == 0 || g.Until > latest)
+	if g.fresh {
 		g.Until = latest
 		if seen.Holder == g.Holder {
 			g.Until = min(seen.Until, latest)

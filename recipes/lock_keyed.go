@@ -238,7 +238,8 @@ func (k *KeyedLock) pass(key string, gate *keyGate) {
 func (k *KeyedLock) leave(key string, gate *keyGate) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if gate.callers--; gate.callers == 0 {
+	gate.callers--
+	if gate.callers == 0 {
 		delete(k.keys, key)
 	}
 }

@@ -171,7 +171,8 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		// too many are pending.
 		life, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		if read, failure = createContender(life, w.s, steps...); failure != nil {
+		read, failure = createContender(life, w.s, steps...)
+		if failure != nil {
 			return w.contender.removeDetached()
 		}
 		return nil

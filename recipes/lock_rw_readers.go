@@ -85,7 +85,8 @@ func (l waitQueue) writers(ctx context.Context, s *zk.Session, dir string) (name
 			if err != nil {
 				return nil, err
 			}
-			if after, more = beyondReaders(name); more {
+			after, more = beyondReaders(name)
+			if more {
 				break
 			}
 			if l.blocks(name) {
@@ -100,7 +101,8 @@ func (l waitQueue) writers(ctx context.Context, s *zk.Session, dir string) (name
 func beyondReaders(name string) (bound string, ok bool) {
 	for _, common := range [...]string{curatorReaders, kazooReaders} {
 		// Hex digits follow the common beginning, and "g" sorts after them all.
-		if bound = common + "g"; strings.HasPrefix(name, common) && name < bound {
+		bound = common + "g"
+		if strings.HasPrefix(name, common) && name < bound {
 			return bound, true
 		}
 	}

@@ -230,7 +230,8 @@ func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreSt
 	}
 	switch {
 	case absent || data == "":
-		if t.limit = m.Limit; t.limit == 0 {
+		t.limit = m.Limit
+		if t.limit == 0 {
 			return t, fmt.Errorf("%w: no limit is stored at %s, and none is given", ErrMismatch, m.Path)
 		}
 		text := strconv.AppendInt(nil, int64(min(t.limit, math.MaxInt32)), 10)

@@ -641,7 +641,8 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 		// The first waiter wakes and goes in: 2 reads for its place, 5 for the
 		// room; the next one becomes the first: as many.
 		r, over := reads()
-		if r -= before; r > int64(16*n) {
+		r -= before
+		if r > int64(16*n) {
 			t.Errorf("%.1f local reads for a hand-over, want at most 16", float64(r)/float64(n))
 		}
 		if over != scanned { // the admitted waiter is first, so it scans nothing

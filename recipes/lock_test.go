@@ -486,7 +486,8 @@ func TestLockManyWaiters(t *testing.T) {
 		for range n {
 			last := h.Token()
 			must(t, h.Release(ctx))
-			if h = <-held; h == nil {
+			h = <-held
+			if h == nil {
 				t.Fatal("a waiter got no grant, want one for each")
 			}
 			if h.Token() <= last { // LOCK-S2: the order of creates is that of tokens
@@ -495,7 +496,8 @@ func TestLockManyWaiters(t *testing.T) {
 		}
 		all.Wait()
 		r, over := reads()
-		if r -= before; r > int64(4*n) {
+		r -= before
+		if r > int64(4*n) {
 			t.Errorf("%.1f local reads for a hand-over, want at most 4", float64(r)/float64(n))
 		}
 		if over != scanned { // the new holder is first, so it scans nothing

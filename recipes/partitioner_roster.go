@@ -65,7 +65,8 @@ func (r *roster) observe(members []Member, now time.Time) {
 		switch {
 		case s.token != newest[id]:
 			if s.token != 0 && !steady {
-				if s.short++; s.short == flapStays && id != r.self {
+				s.short++
+				if s.short == flapStays && id != r.self {
 					r.log.Warn("member of a Partitioner is flapping: it gets no shards until it stays", "id", id)
 				}
 			}

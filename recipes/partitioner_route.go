@@ -62,7 +62,8 @@ func (p *Partitioner) owner(ctx context.Context, key string) (o Owner, holder zk
 		if err != nil {
 			return err
 		}
-		if o = (Owner{Item: items.of(key)}); o.Item == "" {
+		o = Owner{Item: items.of(key)}
+		if o.Item == "" {
 			return nil
 		}
 		holder = zk.Znode{}

@@ -188,7 +188,8 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 		p.blockedSince = time.Now()
 	}
 	// Warn only once a dead session would have expired.
-	if w.after = 2*s.Timeout() - time.Since(p.blockedSince); w.after <= 0 && !p.warned {
+	w.after = 2*s.Timeout() - time.Since(p.blockedSince)
+	if w.after <= 0 && !p.warned {
 		p.warned = true
 		s.Logger().Warn("waiting to publish: another client's znode is at the path",
 			"path", path, "session", st.EphemeralOwner)

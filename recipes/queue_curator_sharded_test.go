@@ -142,7 +142,8 @@ func TestShardedQueueGrows(t *testing.T) {
 				t.Fatal("the watch overflowed: the test reads it too slowly")
 			}
 			if ev.Type == zk.EventCreated && strings.Count(ev.Path, "/") == 2 {
-				if shards++; shards > limit {
+				shards++
+				if shards > limit {
 					t.Errorf("zxid %v: %d shards, want at most %d", ev.Zxid, shards, limit)
 				}
 			}

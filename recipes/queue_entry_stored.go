@@ -91,7 +91,8 @@ func (q queueStore) load(ctx context.Context, s *zk.Session, e entry) (z storedE
 	if z.Data, z.Stat, err = s.GetString(ctx, z.Path); err != nil {
 		return z, preferContextError(ctx, err)
 	}
-	if z.items, z.invalid = q.names.unpack(z.Data); z.invalid != nil {
+	z.items, z.invalid = q.names.unpack(z.Data)
+	if z.invalid != nil {
 		z.items = []string{z.Data}
 	}
 	if path := q.failurePath(e); path != "" {

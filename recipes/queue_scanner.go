@@ -43,7 +43,8 @@ func (sc *queueScanner) pick(
 	h.passed = &skipped
 	now := s.Now()
 	next, review := sc.bad.nextReview(now)
-	if h.skip = sc.skip.Load(); h.skip != nil && !h.skip.beginScan(s, review) {
+	h.skip = sc.skip.Load()
+	if h.skip != nil && !h.skip.beginScan(s, review) {
 		h.skip = nil
 		sc.skip.Store(nil)
 	}

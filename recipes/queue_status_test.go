@@ -77,16 +77,19 @@ func TestJobReportsItsWholeLife(t *testing.T) {
 		awaitJob(t, ctx, jobs, id, recipes.JobRunning)
 		enqueue(t, ctx, jobs, "again", opt, false)
 		verdicts <- errors.New("no luck")
-		if job = awaitJob(t, ctx, jobs, id, recipes.JobDelayed); job.Error != "no luck" || job.Attempts != 1 || job.Priority != -7 {
+		job = awaitJob(t, ctx, jobs, id, recipes.JobDelayed)
+		if job.Error != "no luck" || job.Attempts != 1 || job.Priority != -7 {
 			t.Errorf("got %+v, want the error of one attempt, and priority -7", job)
 		}
 		enqueue(t, ctx, jobs, "again", opt, false)
 		verdicts <- nil
-		if job = awaitJob(t, ctx, jobs, id, recipes.JobDone); string(job.Result) != "result of "+id || job.Attempts != 2 {
+		job = awaitJob(t, ctx, jobs, id, recipes.JobDone)
+		if string(job.Result) != "result of "+id || job.Attempts != 2 {
 			t.Errorf("got %+v, want the result of the second attempt", job)
 		}
 		enqueue(t, ctx, jobs, "second", opt, true)
-		if job = awaitJob(t, ctx, jobs, id, recipes.JobDelayed); job.Result != nil || job.Error != "" {
+		job = awaitJob(t, ctx, jobs, id, recipes.JobDelayed)
+		if job.Result != nil || job.Error != "" {
 			t.Errorf("the new job shows the old outcome: %+v", job)
 		}
 		verdicts <- nil

@@ -115,7 +115,8 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 			}
 		}
 		given = given.Add(r.timeFor(n))
-		if at = given.Add(-r.window()); !at.After(now) {
+		at = given.Add(-r.window())
+		if !at.After(now) {
 			at = now
 		} else if end, ok := ctx.Deadline(); !later || ok && time.Until(end) < at.Sub(now) {
 			at = time.Time{}

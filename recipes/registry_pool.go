@@ -118,7 +118,8 @@ func (p *instancePool[T]) expireErrors(window time.Duration) {
 
 func (p *instancePool[T]) dropOldestError(i incarnation) {
 	p.errors.Remove(p.recent[i][0])
-	if p.recent[i] = p.recent[i][1:]; len(p.recent[i]) == 0 {
+	p.recent[i] = p.recent[i][1:]
+	if len(p.recent[i]) == 0 {
 		delete(p.recent, i)
 	}
 }

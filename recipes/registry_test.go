@@ -544,7 +544,8 @@ func TestProviderIsReentrant(t *testing.T) {
 		var p *recipes.Provider[meta]
 		depth := 0
 		p = r.Provider("web", func(list []recipes.Instance[meta]) int {
-			if depth++; depth < 3 {
+			depth++
+			if depth < 3 {
 				_, err := p.Pick(ctx)
 				must(t, err)
 			}
@@ -598,7 +599,8 @@ func TestOfferRegistersUntilClosed(t *testing.T) {
 			t.Errorf("the one that fails was asked %d times, want twice", 12-len(got))
 		}
 		slices.Sort(got)
-		if got = slices.Compact(got); !slices.Equal(got, []string{want[1], want[2]}) {
+		got = slices.Compact(got)
+		if !slices.Equal(got, []string{want[1], want[2]}) {
 			t.Errorf("got %q, want %q", got, want[1:3])
 		}
 	})

@@ -169,7 +169,8 @@ func (x *Schema) compile() error {
 			}
 			names[r.Name], patterns[r.Pattern] = r.Name != "", true
 			if !r.Regexp && exact(r.Pattern) {
-				if x.err = zk.ValidPath(r.Pattern); x.err != nil {
+				x.err = zk.ValidPath(r.Pattern)
+				if x.err != nil {
 					return
 				}
 				x.exact[r.Pattern] = r

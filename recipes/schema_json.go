@@ -101,7 +101,8 @@ func (c SchemaJSON) Decode(b []byte) (*Schema, error) {
 			return nil, fmt.Errorf("rule %q: %s is a pattern, not a path", j.Name, j.Path)
 		}
 		if j.Validator != "" {
-			if r.Check = c.Checks[j.Validator]; r.Check == nil {
+			r.Check = c.Checks[j.Validator]
+			if r.Check == nil {
 				return nil, fmt.Errorf("rule %q: unknown validator %q", j.Name, j.Validator)
 			}
 		}

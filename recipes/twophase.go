@@ -237,7 +237,8 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 						continue
 					}
 					yielded[p.id] = p.token
-					if stopped = !yield(p, nil); stopped {
+					stopped = !yield(p, nil)
+					if stopped {
 						return nil
 					}
 				}

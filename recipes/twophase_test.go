@@ -57,7 +57,8 @@ func asked(t *testing.T, ctx context.Context, p *recipes.TwoPhase, site string, 
 	t.Helper()
 	for got, err := range p.Proposals(ctx, site) {
 		must(t, err)
-		if list = append(list, got); len(list) == n {
+		list = append(list, got)
+		if len(list) == n {
 			break
 		}
 	}

@@ -71,7 +71,8 @@ func watchZnode(
 			}
 			fresh.follows(s, time.Time{})
 			if last.Path == "" || st.Mzxid != last.Stat.Mzxid || data != last.Data {
-				if last = (zk.Znode{Path: path, Data: data, Stat: st}); !fn(s, last) {
+				last = zk.Znode{Path: path, Data: data, Stat: st}
+				if !fn(s, last) {
 					return nil
 				}
 			}

@@ -159,7 +159,8 @@ const (
 func (secret Secret) Check() error {
 	problem := "empty"
 	for s := range strings.FieldsSeq(string(secret)) {
-		if problem = findWeakness(s); problem != "" {
+		problem = findWeakness(s)
+		if problem != "" {
 			break
 		}
 	}

@@ -214,7 +214,8 @@ func (c *Client) nextXid(op zkproto.Opcode) int32 {
 	case zkproto.OpAuth:
 		return zkproto.XidAuth
 	}
-	if c.xid++; c.xid <= 0 {
+	c.xid++
+	if c.xid <= 0 {
 		c.xid = 1
 	}
 	return c.xid

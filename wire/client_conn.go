@@ -244,7 +244,8 @@ func (c *Client) attach(cn *clientConn, r zkproto.ConnectResponse) bool {
 	cn.unanswered = len(c.auth)
 	for _, a := range c.auth {
 		cn.add(&clientCall{op: zkproto.OpAuth, scheme: a.Scheme, accepted: func() {
-			if cn.unanswered--; cn.unanswered == 0 {
+			cn.unanswered--
+			if cn.unanswered == 0 {
 				c.broadcast() // Dial waits until the server has accepted every identity
 			}
 		}}, zkproto.XidAuth, authBody(a))
@@ -309,7 +310,8 @@ func (c *Client) serve(cn *clientConn) error {
 // wakes its caller. c.mu is held.
 func (c *Client) complete(call *clientCall) {
 	if call.register != nil {
-		if c.watches.pending[call.watch]--; c.watches.pending[call.watch] == 0 {
+		c.watches.pending[call.watch]--
+		if c.watches.pending[call.watch] == 0 {
 			delete(c.watches.pending, call.watch)
 		}
 		if call.err == nil {
@@ -347,7 +349,8 @@ func (c *Client) writeTo(ctx context.Context, cn *clientConn) {
 			}
 			idle.Reset(quiet)
 		}
-		if spare = out; cap(spare) > 1<<20 {
+		spare = out
+		if cap(spare) > 1<<20 {
 			spare = nil
 		}
 		select {
@@ -447,7 +450,8 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 		}
 	}
 	if h.Code != 0 {
-		if call.refusal = zkproto.FindRefusal(d.Rest()); call.refusal != nil {
+		call.refusal = zkproto.FindRefusal(d.Rest())
+		if call.refusal != nil {
 			call.code = zooKeeperCode(call.refusal.Code)
 		}
 	}

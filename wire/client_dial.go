@@ -19,7 +19,8 @@ import (
 
 // withDefaults checks and fills in the fields that Dial and Open share.
 func (cfg ClientConfig) withDefaults() (ClientConfig, error) {
-	if cfg.Chroot = strings.TrimSuffix(cfg.Chroot, "/"); cfg.Chroot != "" {
+	cfg.Chroot = strings.TrimSuffix(cfg.Chroot, "/")
+	if cfg.Chroot != "" {
 		if err := zk.ValidPath(cfg.Chroot); err != nil {
 			return cfg, err
 		}

@@ -293,7 +293,8 @@ func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 		if steps[i].code != 0 {
 			return nil, txnError(ops, steps, why)
 		}
-		if results[i] = steps[i].Result; results[i].Path == "" {
+		results[i] = steps[i].Result
+		if results[i].Path == "" {
 			results[i].Path = ops[i].path
 		}
 	}

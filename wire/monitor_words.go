@@ -43,7 +43,8 @@ func allowedWords(list []string, readOnly bool) map[string]bool {
 		set["srvr"], set["isro"] = true, readOnly
 	}
 	for _, w := range list {
-		if w = strings.TrimSpace(w); w == "*" {
+		w = strings.TrimSpace(w)
+		if w == "*" {
 			for w := range words {
 				set[w] = true
 			}

@@ -108,7 +108,8 @@ func TestServerEnforcesSASLForRemotes(t *testing.T) {
 		r, err := zk.OpenRemote(ctx, zk.RemoteConfig{
 			Servers: func(context.Context) ([]string, error) { return []string{addr}, nil },
 			Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-				if dials++; required && dials > 1 {
+				dials++
+				if required && dials > 1 {
 					return nil, zk.ErrAuthRequired
 				}
 				nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)

@@ -333,7 +333,8 @@ func (c *conn) pop() {
 		c.submitLocked()
 	case kindWrite:
 		// The writes that maxInflight has held back are submitted in batches.
-		if c.inflight--; c.inflight == maxInflight/2 || c.inflight == 0 {
+		c.inflight--
+		if c.inflight == maxInflight/2 || c.inflight == 0 {
 			c.submitLocked()
 		}
 	}

@@ -177,7 +177,8 @@ func (p *jaasParser) skipSpace() {
 		switch {
 		case p.rest[0] <= ' ':
 		case p.rest[0] == '#' || strings.HasPrefix(p.rest, "//"):
-			if n = strings.IndexAny(p.rest, "\r\n"); n < 0 {
+			n = strings.IndexAny(p.rest, "\r\n")
+			if n < 0 {
 				n = len(p.rest)
 			}
 		case strings.HasPrefix(p.rest, "/*"):
@@ -213,7 +214,8 @@ func (p *jaasParser) scanString() {
 			}
 			text = utf8.AppendRune(text, r)
 		default:
-			if c, s = s[0], s[1:]; strings.IndexByte("abfnrtv", c) >= 0 {
+			c, s = s[0], s[1:]
+			if strings.IndexByte("abfnrtv", c) >= 0 {
 				c = "\a\b\f\n\r\t\v"[strings.IndexByte("abfnrtv", c)]
 			}
 			text = append(text, c)

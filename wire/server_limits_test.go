@@ -67,7 +67,8 @@ func TestConnectionsBeyondLimitAreClosed(t *testing.T) {
 				c := dial(t, addr)
 				c.nc.Write(make([]byte, 8))
 				c.wantClosed()
-				if refused++; s.Stats().Rejected != refused {
+				refused++
+				if s.Stats().Rejected != refused {
 					t.Errorf("%d rejected, of %d; want all", s.Stats().Rejected, refused)
 				}
 			}

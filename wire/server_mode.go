@@ -139,7 +139,8 @@ func (s *Server) trackLeader() {
 			if now == leader {
 				continue // only the role or the term has changed, as they often do in an election
 			}
-			if leader = now; leader {
+			leader = now
+			if leader {
 				s.state.setHasLeader(true)
 				briefly.Stop()
 				without.Stop()

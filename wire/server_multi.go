@@ -22,7 +22,8 @@ func decodeMulti(d *zkproto.Decoder, r *request) {
 		case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL:
 			var q zkproto.CreateRequest
 			q.Decode(d, h.Op)
-			if h.Op = stepOpcode(h.Op, q.Flags); h.Op == zkproto.OpError {
+			h.Op = stepOpcode(h.Op, q.Flags)
+			if h.Op == zkproto.OpError {
 				d.Fail()
 			}
 			r.ops = append(r.ops, createOp(&q, h.Op))

@@ -369,7 +369,8 @@ func TestPipelinedRequestsRunInOrder(t *testing.T) {
 		last = p.Zxid
 		switch i % 5 {
 		case 0, 1, 3:
-			if sets++; p.Stat().Version != sets {
+			sets++
+			if p.Stat().Version != sets {
 				t.Fatalf("answer %d: not the version of set %d", i, sets)
 			}
 		case 2:

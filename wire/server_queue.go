@@ -53,7 +53,8 @@ func (q *queue) pop() request {
 	q.unsent = max(q.unsent-1, 0)
 	if q.first == len(q.list) {
 		q.first = 0
-		if q.list = q.list[:0]; cap(q.list) > keepQueue {
+		q.list = q.list[:0]
+		if cap(q.list) > keepQueue {
 			q.list = nil
 		}
 	}
@@ -95,7 +96,8 @@ func (q *eventQueue) take(z zk.Zxid) []zk.Event {
 		n++
 	}
 	list := q.list[:n:n]
-	if q.list = q.list[n:]; len(q.list) == 0 {
+	q.list = q.list[n:]
+	if len(q.list) == 0 {
 		q.list = nil
 	}
 	return list

@@ -139,7 +139,8 @@ func (r *registry) releaseSlot(addr netip.Addr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.slots--
-	if r.perAddress[addr]--; r.perAddress[addr] == 0 {
+	r.perAddress[addr]--
+	if r.perAddress[addr] == 0 {
 		delete(r.perAddress, addr)
 	}
 	if r.slots == 0 && r.drained != nil {

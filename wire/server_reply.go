@@ -72,7 +72,8 @@ func (c *conn) reply(r *request) bool {
 	c.out = append(c.out, make([]byte, 4+zkproto.ReplyHeaderSize)...)
 	var zxid zk.Zxid
 	var code zk.Code
-	if c.out, zxid, code = c.appendBody(c.out, r); closesSilently(code) {
+	c.out, zxid, code = c.appendBody(c.out, r)
+	if closesSilently(code) {
 		c.out = c.out[:start]
 		c.flush()
 		c.end(errOver)

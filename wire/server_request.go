@@ -173,7 +173,8 @@ func decodePathNumber(d *zkproto.Decoder, r *request) { r.path, r.number = d.Tex
 
 // decodePrefix decodes getEphemerals. A blank prefix matches all paths (DM-49).
 func decodePrefix(d *zkproto.Decoder, r *request) {
-	if r.path = d.NullableText(); strings.TrimSpace(r.path) == "" {
+	r.path = d.NullableText()
+	if strings.TrimSpace(r.path) == "" {
 		r.path = ""
 	}
 }

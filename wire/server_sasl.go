@@ -127,7 +127,8 @@ func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 	if err != nil {
 		return err
 	}
-	if step.user = fields["username"]; !utf8.ValidString(step.user) {
+	step.user = fields["username"]
+	if !utf8.ValidString(step.user) {
 		step.user = fromLatin1(step.user)
 	}
 	qop, hasQOP := fields["qop"]
@@ -175,7 +176,8 @@ func parseDigestResponse(text string) (map[string]string, error) {
 	const space = " \t\r\n"
 	fields := map[string]string{}
 	for {
-		if text = strings.TrimLeft(text, space+","); text == "" {
+		text = strings.TrimLeft(text, space+",")
+		if text == "" {
 			return fields, nil
 		}
 		name, rest, ok := strings.Cut(text, "=")

@@ -86,7 +86,8 @@ func (l *latency) add(d time.Duration) {
 		l.min = d
 	}
 	l.max = max(l.max, d)
-	if l.sum += d; l.sum < 0 { // it has overflowed, so the mean starts again
+	l.sum += d
+	if l.sum < 0 { // it has overflowed, so the mean starts again
 		l.sum, l.count = d, 0
 	}
 	l.count++
@@ -124,7 +125,8 @@ func (k *counters) countReply(r *request, code zk.Code, took time.Duration, size
 	k.sent.Add(1)
 	k.bytesIn.Add(int64(4 + r.size))
 	k.bytesOut.Add(int64(size))
-	if large = size > 1<<20; large {
+	large = size > 1<<20
+	if large {
 		k.large.Add(1)
 	}
 	if code == zk.ErrThrottled {

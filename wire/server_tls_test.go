@@ -207,7 +207,8 @@ func TestConcurrentTLSHandshakesAreBounded(t *testing.T) {
 	refused := int64(0)
 	costsNoMore(t, func() {
 		begin().wantClosed()
-		if refused++; s.Stats().Rejected != refused {
+		refused++
+		if s.Stats().Rejected != refused {
 			t.Errorf("%d rejected, of %d; want all", s.Stats().Rejected, refused)
 		}
 		early.want(0, zkproto.OpPing, nil)

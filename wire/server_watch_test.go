@@ -293,7 +293,8 @@ func eventOrder(t *testing.T, window int) {
 		case i%4 == 1:
 		case i%16 == 3:
 			p.Buffer()
-			if version = p.Stat().Version; version > events {
+			version = p.Stat().Version
+			if version > events {
 				t.Fatalf("version %d was read after %d events, want the events first", version, events)
 			}
 		default:

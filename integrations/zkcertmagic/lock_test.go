@@ -137,7 +137,8 @@ func TestHolderThatLostItsLockStoresNoCertificate(t *testing.T) {
 			var stored certmagic.Certificate
 			next, issued := localConfig(t, p.b, func() {}), 0
 			slow := localConfig(t, p.a, func() {
-				if issued++; issued > 1 {
+				issued++
+				if issued > 1 {
 					return
 				}
 				p.ExpireSessions(p.src)
@@ -165,7 +166,8 @@ func TestBackgroundAttemptRegainsLostLock(t *testing.T) {
 		issued := 0
 		cfg := localConfig(t, p.a, func() {
 			wantTry(t, ctx, p.b, "issue_cert_a.test", false)
-			if issued++; issued == 1 {
+			issued++
+			if issued == 1 {
 				p.ExpireSessions(p.src)
 			}
 		})

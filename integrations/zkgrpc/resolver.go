@@ -166,7 +166,8 @@ func (w *watcher[T]) update(instances []recipes.Instance[T]) {
 		state.Endpoints = []resolver.Endpoint{{Addresses: []resolver.Address{{Addr: noInstance(w.service).Error()}}}}
 	}
 	// An empty first state would replace the error below with a vaguer one.
-	if w.resolved = w.resolved || len(newest) > 0; w.resolved {
+	w.resolved = w.resolved || len(newest) > 0
+	if w.resolved {
 		w.cc.UpdateState(state) // an error asks us to poll, which a watch need not
 	}
 	if len(newest) == 0 {

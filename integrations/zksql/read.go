@@ -124,7 +124,8 @@ func (s selection) count(tx txn) (n int, more bool, err error) {
 			return err
 		}
 		n++
-		if bytes += size; bytes >= readBytes {
+		bytes += size
+		if bytes >= readBytes {
 			return errEnough
 		}
 		return nil

@@ -593,7 +593,8 @@ func TestDiscoverFindsMembersThatMoved(t *testing.T) {
 			began := time.Now()
 			for i, m := range members {
 				must(t, m.Ready(ctx))
-				if names = append(names, m.ID()); m.ID() != names[i] {
+				names = append(names, m.ID())
+				if m.ID() != names[i] {
 					t.Errorf("%s calls itself %s now, want no change", names[i], m.ID())
 				}
 			}

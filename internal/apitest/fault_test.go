@@ -1133,7 +1133,8 @@ func TestWatchMissesNothingUnderFaults(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				if known = len(names); known == count {
+				known = len(names)
+				if known == count {
 					return
 				}
 				select {
@@ -1220,7 +1221,8 @@ func TestSlowConsumerBlocksNoOne(t *testing.T) {
 				if ev.Type != zk.EventCreated || ev.Path != fmt.Sprintf("/w/%03d", n) {
 					t.Errorf("event %d is %+v, want the creation of /w/%03d", n, ev, n)
 				}
-				if n++; n == count {
+				n++
+				if n == count {
 					heard <- n
 					return
 				}

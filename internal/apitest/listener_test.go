@@ -296,7 +296,8 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 			must(t, err)
 			w.Pump()
 			w.Sent = append(w.Sent, rig.Message{Zxid: z, Text: "read " + string(data)})
-			if version += batch; string(data) != fmt.Sprint(asked-1) || st.Version != version { // CG-2
+			version += batch
+			if string(data) != fmt.Sprint(asked-1) || st.Version != version { // CG-2
 				t.Fatalf("read %q, version %d, after %d writes; want %d at version %d", data, st.Version, asked, asked-1, version)
 			}
 		}

@@ -194,7 +194,8 @@ func (p *parser) parseObject() error {
 	if err != nil {
 		return p.errorAt(max(where[name], begin), "%q: %w", name, err)
 	}
-	if r.KeepData = !has("data"); r.KeepData && j.Encoding != "" {
+	r.KeepData = !has("data")
+	if r.KeepData && j.Encoding != "" {
 		return p.errorAt(begin, `"data" is missing, though there is an "encoding"`)
 	}
 	if first, twice := p.seen[r.Path]; twice {

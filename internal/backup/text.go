@@ -56,7 +56,8 @@ func decodeUTF16(b []byte, order binary.ByteOrder) (text []byte) {
 			if len(b) < 4 {
 				break
 			}
-			if r = utf16.DecodeRune(r, rune(order.Uint16(b[2:]))); r == utf8.RuneError {
+			r = utf16.DecodeRune(r, rune(order.Uint16(b[2:])))
+			if r == utf8.RuneError {
 				break
 			}
 			b = b[2:]

@@ -122,7 +122,8 @@ func Export(w io.Writer, list []*Record) error {
 	next, _ := NextSequences(list)
 	for _, r := range list {
 		j := encodeRecord(r)
-		if j.Creates = next[r.Path]; j.Creates <= maxGuess {
+		j.Creates = next[r.Path]
+		if j.Creates <= maxGuess {
 			j.Creates = 0
 		}
 		if err := e.Encode(j); err != nil {

@@ -66,7 +66,8 @@ func firstTicks(t *testing.T, schedule recipes.Schedule, from time.Time, n int) 
 		done := make(chan error, 1)
 		go func() {
 			done <- job.Run(running, func(_ context.Context, tick *recipes.Tick) error {
-				if ticks = append(ticks, tick.Time.Format("02 15:04 MST")); len(ticks) == n {
+				ticks = append(ticks, tick.Time.Format("02 15:04 MST"))
+				if len(ticks) == n {
 					stop()
 				}
 				return nil

@@ -101,7 +101,8 @@ func TestOnePortBehindNginx(t *testing.T) {
 	var all sync.WaitGroup
 	for i, port := range ports {
 		all.Go(func() {
-			if members[i], errs[i] = zk.Open(ctx, zk.Config{ID: peers[i].ID, Peers: peers, Secret: port, Logger: quiet}); errs[i] == nil {
+			members[i], errs[i] = zk.Open(ctx, zk.Config{ID: peers[i].ID, Peers: peers, Secret: port, Logger: quiet})
+			if errs[i] == nil {
 				server := &wire.Server{Member: members[i], Logger: quiet}
 				go server.Serve(port.Clients())
 				t.Cleanup(func() { server.Close(); members[i].Close() })

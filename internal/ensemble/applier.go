@@ -46,7 +46,8 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 		if a.failed != nil {
 			break
 		}
-		if a.failed = a.applyEntry(l); a.failed != nil {
+		a.failed = a.applyEntry(l)
+		if a.failed != nil {
 			a.node.life.fail(a.failed)
 		}
 	}

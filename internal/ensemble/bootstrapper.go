@@ -80,7 +80,8 @@ func (b *bootstrapper) adoptConfig() (voters []string) {
 	if !applied {
 		b.onConfig(toServers(n.servers()))
 	}
-	if voters = n.voters(); slices.Contains(voters, n.cfg.ID) {
+	voters = n.voters()
+	if slices.Contains(voters, n.cfg.ID) {
 		n.warnOfFewVoters()
 	}
 	return voters

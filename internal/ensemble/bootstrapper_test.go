@@ -410,7 +410,8 @@ func TestSingleMemberStartsAtOnce(t *testing.T) {
 				}
 			}
 			last := int64(m.raft.LastIndex())
-			if m = m.reopen(t, memnet.New(1), func(*Config) {}); m.stats.Loaded.Load() != last {
+			m = m.reopen(t, memnet.New(1), func(*Config) {})
+			if m.stats.Loaded.Load() != last {
 				t.Errorf("it has read %d of %d entries, want all", m.stats.Loaded.Load(), last)
 			}
 		}

@@ -137,7 +137,8 @@ func (t *timeline) skip(from, to int64) {
 		return
 	}
 	t.last, t.seen = gap{from, to - from}, t.known
-	if t.gaps = append(t.gaps, t.last); len(t.gaps) > gapsKept {
+	t.gaps = append(t.gaps, t.last)
+	if len(t.gaps) > gapsKept {
 		both := gap{t.gaps[1].from, t.gaps[0].by + t.gaps[1].by}
 		// This builds a new slice, because copies of the timeline still read the old one.
 		t.gaps = append([]gap{both}, t.gaps[2:]...)

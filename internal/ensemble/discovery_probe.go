@@ -100,7 +100,8 @@ func (d *discovery) probeWave(addrs []string, known int) []bootstrap.Probe {
 	var found sync.Once
 	for i, addr := range addrs {
 		all.Go(func() {
-			if probes[i] = d.peers.probe(ctx, addr); fleet && probes[i].Prevails {
+			probes[i] = d.peers.probe(ctx, addr)
+			if fleet && probes[i].Prevails {
 				found.Do(func() { time.AfterFunc(probeTimeout, cancel) }) // silent addresses must not hold up a join
 			}
 		})

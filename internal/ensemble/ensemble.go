@@ -270,7 +270,8 @@ func (e *Ensemble) Halt() (started bool) {
 	if e.node != nil {
 		e.node.store.BeginClose()
 	}
-	if started = e.peers != nil && e.peers.net != nil; started {
+	started = e.peers != nil && e.peers.net != nil
+	if started {
 		e.peers.net.Close()
 	}
 	if started && e.node.raft != nil {

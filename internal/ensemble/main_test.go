@@ -118,7 +118,8 @@ func (b *plainMachine) Apply(w *Work) (err error) {
 				w.Gone[len(w.Outcomes)-1] = b.st.DeletedPaths()
 			}
 		}
-		if w.Over = len(w.Outcomes) == len(w.Batch.Requests); w.Over {
+		w.Over = len(w.Outcomes) == len(w.Batch.Requests)
+		if w.Over {
 			b.st.Keep(w.Batch, w.Outcomes)
 		}
 	})

@@ -101,7 +101,8 @@ func (m *Membership) Transfer(ctx context.Context, op, id string) error {
 		// arrives. A retry would make that leader hand over too, so any new
 		// leader counts as success.
 		leader := m.node.leader()
-		if first = cmp.Or(first, leader); id == "" && leader != "" && leader != first {
+		first = cmp.Or(first, leader)
+		if id == "" && leader != "" && leader != first {
 			return nil
 		}
 		return m.ask(ctx, body)

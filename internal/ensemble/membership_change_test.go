@@ -200,7 +200,8 @@ type failing struct {
 var errFull = errors.New("no space left on this device")
 
 func (f *failing) write(fn func() error) error {
-	if f.left--; f.left < 0 {
+	f.left--
+	if f.left < 0 {
 		return errFull
 	}
 	return fn()

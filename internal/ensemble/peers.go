@@ -164,7 +164,8 @@ func (p *peers) caughtUp(id string) bool { return p.net.Matched(id)+maxLag >= p.
 // cluster returns the id of the ensemble whose log this member has. It is "" if
 // the member has no log, or does not know yet.
 func (p *peers) cluster() (id string) {
-	if id = p.node.store.Ensemble(); id != "" {
+	id = p.node.store.Ensemble()
+	if id != "" {
 		return id
 	}
 	p.mu.Lock()

@@ -32,7 +32,8 @@ func (p *peers) probeOnce(ctx context.Context, addr string) bootstrap.Probe {
 	}
 	r, err := readResponse(b)
 	// An instance that uses Peers, and not Discover, sends no endorsement.
-	if result.Status, result.Err = readStatus(&r, err); result.Err != nil || r.Len() == 0 {
+	result.Status, result.Err = readStatus(&r, err)
+	if result.Err != nil || r.Len() == 0 {
 		return result
 	}
 	result.Endorses = bootstrap.Endorsement{Ticket: r.String(), Addr: r.String(), MayVote: r.Bool()}

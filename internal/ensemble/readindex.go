@@ -182,7 +182,8 @@ func (r *ReadIndex) confirm(ctx context.Context) (zxid state.Zxid, term uint64, 
 	}
 	next := r.next
 	if !r.running {
-		if r.running = r.node.life.Spawn(r.runRounds); !r.running {
+		r.running = r.node.life.Spawn(r.runRounds)
+		if !r.running {
 			r.mu.Unlock()
 			return 0, 0, state.ErrClosed
 		}

@@ -79,7 +79,8 @@ func (r *Recoverer) plan(v *survey, q RecoveryRequest) (RecoveryPlan, error) {
 	// The log's stamps count too, because survivors that have restarted have
 	// applied only their snapshots.
 	for stamp := range n.stamps() {
-		if p.Zxid = stamp.Check.Zxid; p.Zxid > 0 {
+		p.Zxid = stamp.Check.Zxid
+		if p.Zxid > 0 {
 			break
 		}
 	}

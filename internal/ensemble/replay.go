@@ -62,7 +62,8 @@ func ReplayEach(
 		if first > meta.Index+1 {
 			continue // there is a gap between it and the log
 		}
-		if st, damaged = openSnapshot(s, meta.ID); damaged == nil {
+		st, damaged = openSnapshot(s, meta.ID)
+		if damaged == nil {
 			term, index = meta.Term, meta.Index
 			break
 		}
@@ -141,7 +142,8 @@ func (e *Entry) read(l *raft.Log) error {
 			return err
 		}
 		e.Now = stamp.Now
-		if e.Lead = len(l.Data) > 0 && l.Data[0] == state.CommandEpoch; e.Lead {
+		e.Lead = len(l.Data) > 0 && l.Data[0] == state.CommandEpoch
+		if e.Lead {
 			return nil
 		}
 		e.Batch, err = state.ReadBatch(l.Data)

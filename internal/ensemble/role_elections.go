@@ -59,7 +59,8 @@ func (e *Elections) follow(info RoleInfo) {
 	if e.leader != "" { // a direct change to another leader counts as a loss too, since there was an election
 		e.lose(now)
 	}
-	if e.leader = info.Leader; e.leader == "" {
+	e.leader = info.Leader
+	if e.leader == "" {
 		return
 	}
 	e.found, e.term = now, info.Term

@@ -185,7 +185,8 @@ func (s *Snapshotter) runHeld() {
 		select {
 		case <-tick.C:
 			before := appended
-			if appended = n.store.AppendedBytes(); appended == before {
+			appended = n.store.AppendedBytes()
+			if appended == before {
 				trailingBytes = idleTrailingBytes
 			}
 		case <-s.held.log.Grown():

@@ -245,7 +245,8 @@ func (s *DiskSpace) measure() (v volume, known bool) {
 		own.why = fmt.Sprintf("Config.MaxDataBytes (--max-data-bytes) of %q", s.node.cfg.ID)
 	}
 	size := s.size()
-	if v, known = s.measureVolume(size); known {
+	v, known = s.measureVolume(size)
+	if known {
 		restoring := false
 		s.node.machine.Read(func(st *state.State) { restoring = st.Restoring() })
 		if v.limit() < own.limit {
@@ -320,7 +321,8 @@ func (s *DiskSpace) monitor() {
 // Usage returns the size of the state, its limit, and the free bytes of this
 // member's disk. The last two are -1 if there is no limit, or it is unknown.
 func (s *DiskSpace) Usage() (size, limit, free int64) {
-	if limit = s.budget(true).limit; limit == unlimited {
+	limit = s.budget(true).limit
+	if limit == unlimited {
 		limit = -1
 	}
 	return s.size(), limit, s.free.Load()

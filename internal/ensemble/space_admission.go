@@ -92,7 +92,8 @@ type admission struct {
 // Ample implements proposer.Gate.
 func (g *admission) Ample() bool {
 	unknown := !g.space.knowsEnough() // this is read first, so that the budget and the size are at least as new
-	if g.left = (allowance{g.space.budget(true), g.space.size(), unknown}); !g.left.ample(g.node.cfg.MaxValueSize) {
+	g.left = allowance{g.space.budget(true), g.space.size(), unknown}
+	if !g.left.ample(g.node.cfg.MaxValueSize) {
 		return false
 	}
 	g.stalled = time.Time{}

@@ -159,7 +159,8 @@ func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 		defer cancel()
 		n.await(ctx, func(*state.State) bool { return !uncommitted(args.Entries[0]) })
 	}
-	if i = slices.IndexFunc(args.Entries, uncommitted); i >= 0 {
+	i = slices.IndexFunc(args.Entries, uncommitted)
+	if i >= 0 {
 		args.Entries = args.Entries[:i]
 	}
 }

@@ -154,7 +154,8 @@ type pacedReader struct {
 func (p *pacedReader) Read(b []byte) (int, error) {
 	k, err := p.r.Read(b)
 	p.sent(k)
-	if p.read += k; p.read >= minSendRate {
+	p.read += k
+	if p.read >= minSendRate {
 		p.read = 0
 		p.tooSlow.Reset(time.Second)
 	}

@@ -19,7 +19,8 @@ type forwards struct {
 func (f *forwards) begin(timeout time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.running++; f.running == 1 {
+	f.running++
+	if f.running == 1 {
 		f.due = time.Now().Add(timeout)
 	}
 }

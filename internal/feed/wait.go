@@ -48,7 +48,8 @@ func (r *Ring) Leave(w *Waiter) state.Zxid {
 	if r.waiting[w.path] != w {
 		return w.quiet
 	}
-	if w.readers--; w.readers == 0 {
+	w.readers--
+	if w.readers == 0 {
 		r.removeLocked(w)
 	}
 	return r.head

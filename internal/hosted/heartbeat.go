@@ -80,9 +80,11 @@ func (hb *heartbeater) run() {
 	var next time.Time // when all sessions are due
 	for {
 		sessions, all := hb.takeDue()
-		if all = all || time.Until(next) <= 0; all {
+		all = all || time.Until(next) <= 0
+		if all {
 			sessions = hb.replica.liveSessions()
-			if clockJumped = hb.checkClocks(sessions) || clockJumped; clockJumped {
+			clockJumped = hb.checkClocks(sessions) || clockJumped
+			if clockJumped {
 				clear(renewed)
 			}
 		}

@@ -83,7 +83,8 @@ func (m *Manager) addUnreplicated(
 	for taken := true; taken; {
 		s = build(credentials{state.LocalID | state.SessionID(rand.Int64N(1<<56)), randomPassword(), ids}, cfg)
 		m.Replica.Update(func(l Locked) {
-			if taken = l.inUse(s.ID); !taken {
+			taken = l.inUse(s.ID)
+			if !taken {
 				l.add(s)
 			}
 		})
@@ -158,7 +159,8 @@ func (s *Session) replaceLocal(who credentials, cfg session.Config) (next *Sessi
 	}
 	next, replaced := s.m.newLocal(who, cfg), false
 	s.m.Replica.Update(func(l Locked) {
-		if replaced = l.hosts(s); replaced {
+		replaced = l.hosts(s)
+		if replaced {
 			l.drop(s, state.ErrSessionMoved)
 			l.add(next)
 		}
@@ -220,7 +222,8 @@ func (s *Session) expireIfIdle() {
 // whether it was still alive. The caller has called lockOrder.
 func (s *Session) endLocal() (ended bool) {
 	s.m.Replica.Update(func(l Locked) {
-		if ended = l.hosts(s); ended {
+		ended = l.hosts(s)
+		if ended {
 			l.endUnlessCurrent(s, nil)
 		}
 	})

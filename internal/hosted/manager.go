@@ -184,7 +184,8 @@ func (m *Manager) host(
 	m.Replica.Update(func(l Locked) {
 		// A later attach may have been applied at once.
 		rec := l.State().Session(who.id)
-		if why = s.endedBy(rec); why == 0 {
+		why = s.endedBy(rec)
+		if why == 0 {
 			s.created = rec.Created
 			l.add(s)
 		} else {

@@ -217,7 +217,8 @@ func (s *Session) Preceding(
 		if code != 0 {
 			return code
 		}
-		if _, code = s.find(t, zkpath.Parent(at.Full)); code != 0 {
+		_, code = s.find(t, zkpath.Parent(at.Full))
+		if code != 0 {
 			return code
 		}
 		passed := 0
@@ -230,7 +231,8 @@ func (s *Session) Preceding(
 			return 0
 		}
 		found.Path = sibling.Path()
-		if readable = sibling.ACL().Allows(state.PermRead, s.Identities()); readable {
+		readable = sibling.ACL().Allows(state.PermRead, s.Identities())
+		if readable {
 			found = nodeOf(found.Path, &sibling.Content)
 		}
 		return 0

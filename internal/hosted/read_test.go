@@ -333,7 +333,8 @@ func TestOrderedChildrenMatchASortedSlice(t *testing.T) {
 		t.Helper()
 		for name, err := range seq {
 			must(t, err)
-			if got = append(got, name); len(got) == most {
+			got = append(got, name)
+			if len(got) == most {
 				break
 			}
 		}
@@ -457,7 +458,8 @@ func TestPagedListingSurvivesChanges(t *testing.T) {
 			}
 			// One is created before the position and one after it, and the last
 			// one created is deleted.
-			if n++; n%7 == 0 {
+			n++
+			if n%7 == 0 {
 				create(t, ctx, s, fmt.Sprintf("/d/%04d-%010d", n, n), zk.Persistent)
 				must(t, s.Delete(ctx, fmt.Sprintf("/d/%04d-%010d", n, n), zk.AnyVersion))
 				create(t, ctx, s, fmt.Sprintf("/d/%04d-%s%010d", 1999-n%900, what[3:], 1000-n%900), zk.Persistent)

@@ -114,7 +114,8 @@ func (l Locked) joinWaiters(waiter string) *turn {
 
 func (l Locked) leaveWaiters(waiter string, mine *turn) {
 	q := l.r.turns.queues[state.WaitsFor(waiter)]
-	if mine.callers--; mine.callers == 0 && q != nil && q.local[waiter] == mine {
+	mine.callers--
+	if mine.callers == 0 && q != nil && q.local[waiter] == mine {
 		delete(q.local, waiter)
 		l.callWaiters(q)
 	}

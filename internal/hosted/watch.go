@@ -59,7 +59,8 @@ func (s *Session) WatchCreated(_ context.Context, at session.Target, token state
 	var code state.Code
 	s.m.Replica.Read(func(t *state.State) {
 		var n *state.Znode
-		switch n, code = s.find(t, at.Full); {
+		n, code = s.find(t, at.Full)
+		switch {
 		case code != 0:
 		case state.Token(n.Czxid) != token:
 			code = state.ErrNoNode

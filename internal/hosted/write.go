@@ -124,7 +124,8 @@ func (s *Session) encode(t *session.Txn) ([]byte, error) {
 	size, limit := t.Size, max(maxRequestBytes, s.Limits.ValueSize+maxRequestExtra)
 	if size <= limit { // else it would be copied in vain
 		raw := state.AppendRequest(make([]byte, 0, size+32*len(t.Steps)+64), &q)
-		if size = len(raw); size <= limit {
+		size = len(raw)
+		if size <= limit {
 			return raw, nil
 		}
 	}

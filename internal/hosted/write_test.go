@@ -260,7 +260,8 @@ func TestTxnIsAtomic(t *testing.T) {
 								return err
 							}
 							if strings.HasPrefix(z.Path, "/t/") {
-								if n++; n == 1 {
+								n++
+								if n == 1 {
 									first = z.Data
 								}
 								if z.Data != first {

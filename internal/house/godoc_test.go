@@ -72,7 +72,8 @@ func TestAliasesListTheirMethods(t *testing.T) {
 func codeLines(text string) (lines []string) {
 	for line := range strings.Lines(text) {
 		code, _, _ := strings.Cut(line, "//")
-		if code = strings.Join(strings.Fields(code), " "); code != "" && line[0] == '\t' {
+		code = strings.Join(strings.Fields(code), " ")
+		if code != "" && line[0] == '\t' {
 			lines = append(lines, code)
 		}
 	}
@@ -99,7 +100,8 @@ func TestExportedCommentsCiteNoRules(t *testing.T) {
 	for _, dir := range dirs {
 		for _, c := range exportedComments(godoc(t, m, dir)) {
 			cited := slices.DeleteFunc(cites(c.Text), func(rule string) bool { return defined[rule] == "" })
-			if cited = append(cited, decisionNumber.FindAllString(c.Text, -1)...); len(cited) > 0 {
+			cited = append(cited, decisionNumber.FindAllString(c.Text, -1)...)
+			if len(cited) > 0 {
 				t.Errorf("%s: an exported comment cites %s", m.at(c), strings.Join(cited, ", "))
 			}
 		}

@@ -72,7 +72,8 @@ func (r *Recorder[T]) Summary() Summary[T] {
 	quantile := func(q float64) T {
 		rank := int64(q * float64(s.Count))
 		for i := range n {
-			if rank -= n[i]; rank < 0 {
+			rank -= n[i]
+			if rank < 0 {
 				return min(max(T(bucketFloor(i)), s.Min), s.Max)
 			}
 		}

@@ -151,7 +151,8 @@ func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []stri
 			if o.err == nil {
 				return o
 			}
-			if ended++; ended == 1 || rankError(o.err, id) > rankError(last.err, id) {
+			ended++
+			if ended == 1 || rankError(o.err, id) > rankError(last.err, id) {
 				last = o
 			}
 		}

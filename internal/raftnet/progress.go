@@ -257,7 +257,8 @@ func (p *progress) dueLocked() *raft.AppendEntriesRequest {
 func (p *progress) nextNotice() (args *raft.AppendEntriesRequest, early bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch args = p.dueLocked(); args {
+	args = p.dueLocked()
+	switch args {
 	case nil:
 		p.active = false
 		return nil, false
@@ -278,7 +279,8 @@ const maxOvertakes = 3
 func (p *progress) requeueNotice(args *raft.AppendEntriesRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.overtakes++; p.overtakes == maxOvertakes {
+	p.overtakes++
+	if p.overtakes == maxOvertakes {
 		p.inflight = 0
 	}
 	p.partialNotice = 0

@@ -146,14 +146,16 @@ func (n *Net) unregisterStream(s *stream, entered bool) bool {
 		n.opening--
 		return false
 	}
-	if n.perPeer[s.remote.ID]--; n.perPeer[s.remote.ID] == 0 {
+	n.perPeer[s.remote.ID]--
+	if n.perPeer[s.remote.ID] == 0 {
 		delete(n.perPeer, s.remote.ID)
 	}
 	if s.class != classRaft {
 		return false
 	}
 	l := peerIncarnation{s.remote.ID, s.remote.Incarnation}
-	if n.raftIn[l]--; n.raftIn[l] == 0 {
+	n.raftIn[l]--
+	if n.raftIn[l] == 0 {
 		delete(n.raftIn, l)
 		return true
 	}

@@ -49,7 +49,8 @@ func (s *Store) call(op string, p patience, f func() error) error {
 func (s *Store) endCall() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.calls--; s.calls == 0 && s.closed {
+	s.calls--
+	if s.calls == 0 && s.closed {
 		close(s.idle)
 	}
 }

@@ -264,7 +264,8 @@ func crashes(t *testing.T, chance *rand.Rand, root *inode, scratch string, befor
 		for len(did) < steps && err == nil {
 			next, name, do := r.next(chance, before)
 			after, did = next, append(did, name)
-			if err, _ = ends(do); err == nil {
+			err, _ = ends(do)
+			if err == nil {
 				before = after
 			}
 		}

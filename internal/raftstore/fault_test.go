@@ -348,7 +348,8 @@ func between(got, before, after contents) bool {
 	got.Logs, before.Logs, after.Logs = slices.Clone(got.Logs), slices.Clone(before.Logs), slices.Clone(after.Logs)
 	for n := range after.Logs { // the beginning of the new entries
 		part := after
-		if part.Logs = after.Logs[:n]; len(part.Logs) == 0 {
+		part.Logs = after.Logs[:n]
+		if len(part.Logs) == 0 {
 			part.Logs = nil
 		}
 		if same(got, part) {

@@ -277,7 +277,8 @@ func (k *sink) Write(p []byte) (int, error) {
 	n, err := k.w.Write(p)
 	k.sum = checksum(k.sum, p[:n])
 	k.meta.Size += int64(n)
-	if k.unsynced += n; err == nil && k.unsynced >= syncEvery {
+	k.unsynced += n
+	if err == nil && k.unsynced >= syncEvery {
 		k.unsynced = 0
 		err = k.w.Sync()
 	}

@@ -188,7 +188,8 @@ func TestCacheKeepsNewestEntries(t *testing.T) {
 		trim := func() {
 			size := 0
 			for i := len(all) - 1; i >= 0; i-- {
-				if size += entrySize(&all[i]); size > c.limit {
+				size += entrySize(&all[i])
+				if size > c.limit {
 					all = all[i+1:]
 					return
 				}

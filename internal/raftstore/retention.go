@@ -26,7 +26,8 @@ func (r Retention) Tail(from uint64, bytes int64) uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for i := s.last; i > 0 && i >= max(from, s.first); i-- {
-		if bytes -= entryMemory + s.metas[i-s.first].size(); bytes < 0 {
+		bytes -= entryMemory + s.metas[i-s.first].size()
+		if bytes < 0 {
 			return i + 1
 		}
 	}

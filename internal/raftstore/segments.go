@@ -241,7 +241,8 @@ func (g *Segments) StoreLogs(logs []*raft.Log) error {
 	}
 	b := append(append(g.group[:0], zeros[:headSize]...), bodyEntries)
 	for i, l := range logs {
-		if b = appendEntry(b, l); cap(b) <= 2*maxGroupBytes {
+		b = appendEntry(b, l)
+		if cap(b) <= 2*maxGroupBytes {
 			g.group = b
 		}
 		if i+1 == len(logs) || len(b) > maxGroupBytes {

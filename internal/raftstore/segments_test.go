@@ -299,7 +299,8 @@ func crashAtEveryStep(t *testing.T, free uint64) {
 			err = errors.Join(err, g.Close())
 		}
 		steps, step := disk.steps()
-		if more = steps > failAt; more && err == nil && !isHousekeeping(disk.ops, failAt) {
+		more = steps > failAt
+		if more && err == nil && !isHousekeeping(disk.ops, failAt) {
 			t.Errorf("step %d, %s: the failure was not reported", failAt, step)
 		}
 		for found := range disk.crashed {
@@ -613,7 +614,8 @@ func TestRaftOverFailingSegments(t *testing.T) {
 			done, err := run(n, disk, "now")
 			confirmed = append(confirmed, done...)
 			steps, last := disk.steps()
-			if more = steps > disk.failAt; !more && err != nil {
+			more = steps > disk.failAt
+			if !more && err != nil {
 				t.Errorf("step %d: %v, want no error without a fault", step, err)
 			}
 			for found := range disk.crashed {

@@ -129,7 +129,8 @@ func (s *Store) Trim(keep int64) error {
 	s.mu.RLock()
 	to := min(s.covered.index, s.last)
 	for ; to > 0 && to >= s.first; to-- {
-		if keep -= s.metas[to-s.first].size(); keep < 0 {
+		keep -= s.metas[to-s.first].size()
+		if keep < 0 {
 			break
 		}
 	}

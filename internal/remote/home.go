@@ -167,7 +167,8 @@ func (s *strays) successor(servers []string) (most Ensemble, replaced bool) {
 			continue
 		}
 		id := x.ensemble.ID
-		if all[id]++; all[id] >= all[most.ID] {
+		all[id]++
+		if all[id] >= all[most.ID] {
 			most = x.ensemble
 		}
 		if time.Since(x.since) >= strayPatience {

@@ -38,7 +38,8 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 			}
 		case refused && opening && code != state.ErrThrottled && !m.learned:
 			// Dial names no ensemble, so the refusal may be a stray address's.
-			if refusals++; l.ensemble.ID == "" || refusals >= len(m.servers) {
+			refusals++
+			if l.ensemble.ID == "" || refusals >= len(m.servers) {
 				l.home.noteFailure(err)
 				return nil, w, sent, &zkerr.Error{Code: code, Err: err}
 			}

@@ -35,7 +35,8 @@ func (g *Pager) readable(c *state.Content) bool { return c.ACL().Allows(state.Pe
 // is full, it notes that there is more and reports false.
 func (g *Pager) add(path string, c *state.Content) bool {
 	p := g.Reply
-	if p.More = int64(len(p.Nodes)) >= min(max(g.Request.N, 1), MaxPage) || g.bytes >= MaxPageBytes; p.More {
+	p.More = int64(len(p.Nodes)) >= min(max(g.Request.N, 1), MaxPage) || g.bytes >= MaxPageBytes
+	if p.More {
 		return false
 	}
 	n := Node{Path: path, PathOnly: c == nil || !g.readable(c)}

@@ -43,7 +43,8 @@ type rotation struct {
 
 // advance moves last on to the next address.
 func (r *rotation) advance(ctx context.Context) error {
-	if r.learned = r.tried >= len(r.servers) && r.advanceToLearned(); r.learned {
+	r.learned = r.tried >= len(r.servers) && r.advanceToLearned()
+	if r.learned {
 		r.tried = 0
 		return nil
 	}

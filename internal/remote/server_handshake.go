@@ -45,7 +45,8 @@ func (c *server) handshake(m *hosted.Manager, known session.Config) error {
 		return err
 	}
 	s, current := c.s, false
-	if c.history, current = s.WriteHistory(); !current {
+	c.history, current = s.WriteHistory()
+	if !current {
 		return state.ErrSessionMoved
 	}
 	c.replica, c.old = m.Replica, hello.Old

@@ -76,7 +76,8 @@ func (c *server) countWrite(n, size int) bool {
 	if n > 0 && (c.writes > maxWrites || c.writeBytes > 2*requestLimit(c.s.Limits)) {
 		return false
 	}
-	if c.writes, c.writeBytes = c.writes+n, c.writeBytes+size; c.writes == 0 {
+	c.writes, c.writeBytes = c.writes+n, c.writeBytes+size
+	if c.writes == 0 {
 		wait.Signal(c.idle)
 	}
 	return true

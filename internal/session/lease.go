@@ -128,7 +128,8 @@ func (l *Lease) checkDeadline(jump hostclock.Jump) (st State, lapsed bool) {
 			l.deadline = soon // unless the heartbeat that State asks for renews it
 		}
 		left := time.Until(l.deadline)
-		if lapsed = left <= 0 || jump == hostclock.Slept; lapsed {
+		lapsed = left <= 0 || jump == hostclock.Slept
+		if lapsed {
 			l.setLocked(Suspended)
 			l.lapse(state.ErrSuspended)
 		} else if l.timer != nil {

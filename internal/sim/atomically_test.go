@@ -70,7 +70,8 @@ func (in *moveIn) move(tx *recipes.Tx) error {
 			return err
 		}
 	}
-	if in.amount = min(in.amount, in.saw[in.from]); in.amount == 0 {
+	in.amount = min(in.amount, in.saw[in.from])
+	if in.amount == 0 {
 		return nil
 	}
 	if left := in.saw[in.from] - in.amount; left == 0 {

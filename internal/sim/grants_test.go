@@ -114,7 +114,8 @@ func checkOverlap(list []grantSpan, most func(path string) int) error {
 		slices.SortFunc(list, func(a, b step) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.units, b.units)) })
 		in := 0
 		for _, s := range list {
-			if in += s.units; in > most(path) { // SEM-S1
+			in += s.units
+			if in > most(path) { // SEM-S1
 				errs = append(errs, fmt.Errorf("%s: %d units of %d at %v", path, in, most(path), time.Duration(s.at)))
 			}
 		}

@@ -138,7 +138,8 @@ func (c *jobsCheck) redrive(ctx context.Context, s *zk.Session, random *rand.Ran
 	dead := c.queue(s, jobsDeadPath)
 	left := 1 + random.IntN(3)
 	for letter := range dead.Jobs(ctx, "") {
-		if left--; left < 0 || letter.Name == "" {
+		left--
+		if left < 0 || letter.Name == "" {
 			return
 		}
 		if moved, err := dead.Redrive(ctx, nil, letter.Name); moved > 0 || zk.MaybeApplied(err) {

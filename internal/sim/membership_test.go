@@ -317,7 +317,8 @@ func (e *memberRun) awaitReady(most time.Duration) error {
 	errs := make([]error, len(ids))
 	for n, i := range ids {
 		all.Go(func() {
-			if _, errs[n] = e.writeThrough(i, most); errs[n] != nil {
+			_, errs[n] = e.writeThrough(i, most)
+			if errs[n] != nil {
 				return
 			}
 			ctx, cancel := context.WithTimeout(e.whole, most)

@@ -178,7 +178,8 @@ func (s *site) start(m *machine) {
 	s.crash(m) // it may have stopped by itself
 	s.note("start %v", m)
 	s.referee.starting(m)
-	if m.openErr = s.c.Restart(s.t.Context(), m.slot); m.openErr != nil {
+	m.openErr = s.c.Restart(s.t.Context(), m.slot)
+	if m.openErr != nil {
 		s.note("%v does not start: %v", m, m.openErr)
 		return
 	}
@@ -307,7 +308,8 @@ func (s *site) setPartition(side []*machine) {
 	var slots []int
 	s.change(func() {
 		for _, m := range s.machines {
-			if m.cutOff = slices.Contains(side, m); m.cutOff {
+			m.cutOff = slices.Contains(side, m)
+			if m.cutOff {
 				slots = append(slots, m.slot)
 			}
 		}

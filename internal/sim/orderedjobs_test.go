@@ -82,7 +82,8 @@ func (c *orderedCheck) enqueue(ctx context.Context, q *recipes.Queue[int], rando
 		return
 	}
 	defer c.producing.Unlock()
-	if c.limited = c.limited || q.SetLimit(ctx, orderedLimit) == nil; !c.limited {
+	c.limited = c.limited || q.SetLimit(ctx, orderedLimit) == nil
+	if !c.limited {
 		return
 	}
 	for range 4 {

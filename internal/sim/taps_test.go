@@ -75,7 +75,8 @@ func (p *tap) isLocked(what moment) bool {
 	case what == firstEntries && p.stored < 0: // they do not follow a snapshot
 		return false
 	case what == firstEntries:
-		if p.stored++; p.stored > 1 {
+		p.stored++
+		if p.stored > 1 {
 			what = moreEntries
 		}
 	}

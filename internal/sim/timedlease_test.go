@@ -215,7 +215,8 @@ func (c *leaseCheck) try(ctx context.Context, m *zk.Member, l *recipes.TimedLeas
 		data, st, missed := h.Session().Get(context.Background(), h.Path())
 		if missed == nil && zk.Token(st.Czxid) == t.token && json.Unmarshal(data, &now) == nil && now.Holder == l.Holder {
 			t.slot, t.zxid, t.at = h.Path(), st.Mzxid, st.Mtime
-			if t.end, missed = time.Parse("2006-01-02T15:04:05", now.End); missed != nil {
+			t.end, missed = time.Parse("2006-01-02T15:04:05", now.End)
+			if missed != nil {
 				c.r.t.Errorf("%s: got %q, want an end that can be parsed", h.Path(), data)
 			}
 		}
@@ -367,7 +368,8 @@ func (c *leaseCheck) remove(slot string, token zk.Token, remove func(ctx context
 	if err := remove(ctx); err == nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if gone = c.removed[token]; gone.returned == 0 {
+		gone = c.removed[token]
+		if gone.returned == 0 {
 			gone.returned = c.h.now()
 			c.removed[token] = gone
 		}

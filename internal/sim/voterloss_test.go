@@ -63,7 +63,8 @@ func (e *memberRun) loseVoterAmidElections() error {
 		return err
 	}
 	i := slices.IndexFunc(list, func(m zk.MemberInfo) bool { return m.Voter && m.Role == zk.RoleFollower })
-	if i = slices.IndexFunc(e.members(), func(n int) bool { return zktest.Name(n) == list[i].ID }); i < 0 {
+	i = slices.IndexFunc(e.members(), func(n int) bool { return zktest.Name(n) == list[i].ID })
+	if i < 0 {
 		return errors.New("no follower has a vote")
 	}
 	i = e.members()[i]

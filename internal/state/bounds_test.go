@@ -40,7 +40,8 @@ func TestWideBoundsLimitTheDepth(t *testing.T) {
 	limited := strings.Repeat("/x", 400)
 	w.must(t, w.open(), OpCreate(QuotaPath+limited+"/"+LimitsName, nil, Parents), OpCreate(QuotaPath+limited+"/"+statsName, nil, Persistent))
 	for range 4096 {
-		if path += "/x"; create(path) != 0 {
+		path += "/x"
+		if create(path) != 0 {
 			t.Fatalf("level %d is refused", len(path)/2)
 		}
 	}

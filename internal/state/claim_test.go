@@ -97,7 +97,8 @@ func TestClaimsFollowTheModel(t *testing.T) {
 				removeAny("/q/taken/", m.claims)
 			case n < 97:
 				w.txn(id, OpDelete("/q/claim-limit", AnyVersion))
-				if m.limit = r.IntN(8) - 3; m.limit >= 0 {
+				m.limit = r.IntN(8) - 3
+				if m.limit >= 0 {
 					w.must(t, id, OpCreate("/q/claim-limit", fmt.Append(nil, m.limit, " 9"), Persistent))
 				}
 			default:

@@ -168,7 +168,8 @@ func ReadBatch(b []byte) (f Batch, err error) {
 		f.Requests = append(f.Requests, r.Bytes())
 	}
 	if r.Len() > 0 {
-		if f.Joined = Zxid(r.Varint()); f.Joined <= 0 {
+		f.Joined = Zxid(r.Varint())
+		if f.Joined <= 0 {
 			return f, codec.ErrMalformed
 		}
 	}

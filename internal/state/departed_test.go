@@ -146,7 +146,8 @@ func TestBatchesApplyOnceWhenMembersReturn(t *testing.T) {
 					}
 				}
 				number++
-				if sent = append(sent, w.batch("x", incarnation, number)); !w.deliver(t, sent[len(sent)-1]) {
+				sent = append(sent, w.batch("x", incarnation, number))
+				if !w.deliver(t, sent[len(sent)-1]) {
 					t.Fatalf("seed %d, round %d: batch %d is stuck", seed, round, number)
 				}
 			}

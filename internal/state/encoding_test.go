@@ -96,7 +96,8 @@ func TestRestoreUpToItsLimit(t *testing.T) {
 type failsOnce struct{ at, writes int }
 
 func (f *failsOnce) Write(p []byte) (int, error) {
-	if f.writes++; f.writes == f.at {
+	f.writes++
+	if f.writes == f.at {
 		return 0, io.ErrClosedPipe
 	}
 	return len(p), nil

@@ -87,7 +87,8 @@ func TestRangeBeginsWithARequestInFormat6(t *testing.T) {
 		t.Fatalf("an election went from %v to %v, with %+v; want no change, and one past range", before, w.Zxid, w.history)
 	}
 	w.Zxid += 1 << 32 // as after the restore of a backup from the future
-	if before = w.Zxid; w.write() != before+1 {
+	before = w.Zxid
+	if w.write() != before+1 {
 		t.Fatalf("a clock that is behind went from %v to %v, want the next zxid", before, w.Zxid)
 	}
 	if w := newWorld(); !w.Skipped(w.Zxid-1) || w.Skipped(0) {

@@ -45,7 +45,8 @@ func (x *index) get(path string) *Znode {
 // put adds a znode whose path is not in the index.
 func (x *index) put(n *Znode) {
 	s, h := x.locate(n.Path())
-	if s.used++; 5*s.used > 4*len(s.nodes) {
+	s.used++
+	if 5*s.used > 4*len(s.nodes) {
 		s.resize()
 	}
 	s.insert(h, n)
@@ -70,7 +71,8 @@ func (x *index) remove(n *Znode) {
 	}
 	s.hashes[gap], s.nodes[gap] = 0, nil
 	x.count--
-	if s.used--; 8*(s.used+minSlots) < len(s.nodes) {
+	s.used--
+	if 8*(s.used+minSlots) < len(s.nodes) {
 		s.resize()
 	}
 }
@@ -79,7 +81,8 @@ func (x *index) remove(n *Znode) {
 func (s *shard) home(h uint32) int { return int(uint64(h) * uint64(len(s.hashes)) >> 32) }
 
 func (s *shard) next(i int) int {
-	if i++; i == len(s.hashes) {
+	i++
+	if i == len(s.hashes) {
 		return 0
 	}
 	return i

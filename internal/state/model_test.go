@@ -603,7 +603,8 @@ func TestStateMatchesTheModel(t *testing.T) {
 			case 0:
 				sess := &naiveSession{IDs: rapid.SampledFrom([][]Identity{{}, {{"digest", "u:1"}}, {{"digest", "u:1"}, {"digest", "v:2"}}, {{"super", ""}}}).Draw(t, "ids")}
 				sess.limit = rapid.SampledFrom([]int{0, 2}).Draw(t, "limit")
-				if sess.local = rapid.IntRange(0, 3).Draw(t, "local") == 0; sess.local { // the state never sees it (SS-22)
+				sess.local = rapid.IntRange(0, 3).Draw(t, "local") == 0
+				if sess.local { // the state never sees it (SS-22)
 					id := LocalID | SessionID(len(ids))
 					m.sessions[id] = sess
 					ids = append(ids, id)
@@ -642,7 +643,8 @@ func TestStateMatchesTheModel(t *testing.T) {
 				}
 				out := run(Request{Kind: ReqReap, Term: 1, Path: path, Token: token})
 				var code Code
-				if code, events = m.reap(path, token); out.Code != code {
+				code, events = m.reap(path, token)
+				if out.Code != code {
 					t.Fatalf("reap %s: %v, want %v", path, out.Code, code)
 				}
 			case 3:
@@ -806,7 +808,8 @@ func TestTxnEqualsItsOpsOneByOne(t *testing.T) {
 			var code Code
 			for i, o := range ops {
 				one, c := single.do(Request{Kind: ReqTxn, Session: b, AttachZxid: single.Session(b).AttachZxid, Ops: []Op{o}})
-				if code = one.Code; code != 0 {
+				code = one.Code
+				if code != 0 {
 					if out.Code != code || out.Steps[i].Code != code {
 						t.Fatalf("%+v: step %d fails with %v, alone with %v", ops, i, out.Code, code)
 					}

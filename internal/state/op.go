@@ -219,7 +219,8 @@ func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 		o.Mode = CreateMode(m)
 		data, null := readData(r)
 		o.Data, o.Null = toString(data), null
-		if o.HasTTL = r.Bool(); o.HasTTL {
+		o.HasTTL = r.Bool()
+		if o.HasTTL {
 			o.N = r.Varint()
 		}
 		if r.Bool() {
@@ -280,7 +281,8 @@ func appendData(b []byte, data string, null bool) []byte {
 }
 
 func readData(r *codec.Reader) (data []byte, null bool) {
-	if null = r.Bool(); null {
+	null = r.Bool()
+	if null {
 		return nil, true
 	}
 	return r.Bytes(), false

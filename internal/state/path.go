@@ -55,7 +55,8 @@ func (l *Lengths) Add(path string, by int) {
 	if l.counts == nil {
 		l.counts = map[int]int{}
 	}
-	if l.counts[len(path)] += by; l.counts[len(path)] == 0 {
+	l.counts[len(path)] += by
+	if l.counts[len(path)] == 0 {
 		delete(l.counts, len(path))
 	}
 }
@@ -127,7 +128,8 @@ func TrimPrefix(prefix, path string) string {
 	if prefix == "" {
 		return path
 	}
-	if path = strings.TrimPrefix(path, prefix); path == "" {
+	path = strings.TrimPrefix(path, prefix)
+	if path == "" {
 		return "/"
 	}
 	return path

@@ -104,7 +104,8 @@ func (t *tree) indexJob(n *Znode, delta int) {
 			x.setFree(freeEntryOf(entry, e), delta < 0)
 		}
 	}
-	if x.size += delta; x.size == 0 {
+	x.size += delta
+	if x.size == 0 {
 		delete(t.queues, queue)
 	}
 }
@@ -121,7 +122,8 @@ func (x *queueIndex) countClaim(of string, delta int) {
 	if x.claimed == nil {
 		x.claimed = map[string]int{}
 	}
-	if x.claimed[of] += delta; x.claimed[of] == 0 {
+	x.claimed[of] += delta
+	if x.claimed[of] == 0 {
 		delete(x.claimed, of)
 	}
 }

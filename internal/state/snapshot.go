@@ -655,7 +655,8 @@ func (l *level) fill(c *Content) {
 	} else {
 		btreeOf(c.children()).AscendGreaterOrEqual(Named(l.after), take)
 	}
-	if l.done = len(l.batch) < Chunk; !l.done {
+	l.done = len(l.batch) < Chunk
+	if !l.done {
 		l.after = l.batch[len(l.batch)-1].Path()
 	}
 }

@@ -237,7 +237,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 			out.Steps, out.Code = s.txn(&q, &Session{IDs: q.IDs}, st)
 		}
 	case ReqMember:
-		if out.Code = s.recordMember(q.Member); out.Code == 0 {
+		out.Code = s.recordMember(q.Member)
+		if out.Code == 0 {
 			s.writeConfigNode()
 		}
 	case ReqClients:

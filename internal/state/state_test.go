@@ -286,10 +286,12 @@ func TestAttachFencesOlderAttachments(t *testing.T) {
 	}
 	w.must(t, id, OpCreate("/a", nil, Persistent))
 	// SS-14: a wrong password does not end the session.
-	if out, _ = w.do(Request{Kind: ReqAttach, Session: id, Timeout: 1, Password: "no"}); out.Code != ErrAuthFailed || w.Session(id).Timeout != 15_000 {
+	out, _ = w.do(Request{Kind: ReqAttach, Session: id, Timeout: 1, Password: "no"})
+	if out.Code != ErrAuthFailed || w.Session(id).Timeout != 15_000 {
 		t.Fatalf("got %+v, %+v, want ErrAuthFailed and an unchanged timeout", out, w.Session(id))
 	}
-	if out, _ = w.do(Request{Kind: ReqAttach, Session: 1, Timeout: 1, Password: "pw"}); out.Code != ErrSessionExpired {
+	out, _ = w.do(Request{Kind: ReqAttach, Session: 1, Timeout: 1, Password: "pw"})
+	if out.Code != ErrSessionExpired {
 		t.Fatalf("got %+v, want ErrSessionExpired", out)
 	}
 }

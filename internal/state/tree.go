@@ -191,7 +191,8 @@ func (t *tree) dropACL(l *AccessList) {
 	if l == nil {
 		return
 	}
-	if l.refs--; l.refs == 0 {
+	l.refs--
+	if l.refs == 0 {
 		delete(t.acls, l.key)
 		t.droppedACLs += l.memory()
 	}
@@ -199,7 +200,8 @@ func (t *tree) dropACL(l *AccessList) {
 
 // nextVersion skips -1, which means any version (DM-31).
 func nextVersion(v int32) int32 {
-	if v++; v == -1 {
+	v++
+	if v == -1 {
 		return 0
 	}
 	return v

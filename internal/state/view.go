@@ -183,7 +183,8 @@ func (v *View) Close(n int) (more bool) { return v.tree.closeView(v, n) }
 func (vs *versions) drop(v *View) {
 	k := v.kept[len(v.kept)-1]
 	v.kept[len(v.kept)-1] = kept{}
-	if v.kept = v.kept[:len(v.kept)-1]; len(v.kept) == 0 {
+	v.kept = v.kept[:len(v.kept)-1]
+	if len(v.kept) == 0 {
 		v.kept = nil
 	}
 	for _, u := range slices.Backward(vs.open) {

@@ -44,7 +44,8 @@ func answer(query []byte, lookUp func(name string, kind uint16) ([][]byte, bool)
 		labels = append(labels, string(query[end+1:next]))
 		end = next
 	}
-	if end++; end+after > len(query) {
+	end++
+	if end+after > len(query) {
 		return nil
 	}
 	kind := binary.BigEndian.Uint16(query[end:])

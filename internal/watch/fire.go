@@ -61,7 +61,8 @@ func (t *Table) fireLocked(c state.Change, zxid state.Zxid) {
 	case quiet && (ev.Type == EventChildren || t.dirs.missed == t.batch):
 		return
 	case quiet:
-		if notified = t.notifyAbove(ev, c.Dir, c.ACL); notified == 0 && t.droppedAbove(c.Dir) {
+		notified = t.notifyAbove(ev, c.Dir, c.ACL)
+		if notified == 0 && t.droppedAbove(c.Dir) {
 			t.dirs.missed = t.batch
 		}
 	case ev.Type == EventChildren:

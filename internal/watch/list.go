@@ -105,7 +105,8 @@ type watchedDirs struct {
 func (d *watchedDirs) changed(path string, by int) {
 	d.last = ""
 	dir := zkpath.Parent(path)
-	if d.paths[dir] += by; d.paths[dir] == 0 {
+	d.paths[dir] += by
+	if d.paths[dir] == 0 {
 		delete(d.paths, dir)
 	}
 }

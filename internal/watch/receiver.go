@@ -44,7 +44,8 @@ func (r *Receiver) Receive(ev Event) (overflowed bool) {
 		return false
 	}
 	waiting := ch.Len()
-	if r.dropping = r.dropping && waiting > 0; r.dropping {
+	r.dropping = r.dropping && waiting > 0
+	if r.dropping {
 		return false
 	}
 	if waiting > 0 && ev.Type == r.last.Type && ev.Path == r.last.Path {

@@ -75,7 +75,8 @@ func (t *Table) Register(w *Watcher, r *Receiver, path string, kind Kind) state.
 	keys, n := kind.keys(path)
 	for _, k := range keys[:n] {
 		if r.find(k) == nil {
-			if weight += state.Weight(path); weight > w.limit {
+			weight += state.Weight(path)
+			if weight > w.limit {
 				return state.ErrThrottled
 			}
 		}
@@ -191,7 +192,8 @@ func (t *Table) endInSteps(w *Watcher, last Event) {
 	defer t.mu.Unlock()
 	passed := 0
 	pause := func() {
-		if passed++; passed%state.Chunk == 0 {
+		passed++
+		if passed%state.Chunk == 0 {
 			t.mu.Unlock()
 			t.mu.Lock()
 		}

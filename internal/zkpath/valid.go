@@ -44,7 +44,8 @@ func Problem(path string, maxBytes, maxDepth int) string {
 			case ".", "..":
 				return "path has a relative segment"
 			}
-			if depth++; depth > maxDepth {
+			depth++
+			if depth > maxDepth {
 				return "path is deeper than " + strconv.Itoa(maxDepth)
 			}
 			i++

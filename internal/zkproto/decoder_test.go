@@ -124,7 +124,8 @@ func FuzzDecoder(f *testing.F) {
 			if !ok || len(own) == 0 {
 				t.Fatalf("%s leaves %x, want a proper suffix of its input", name, d.Rest())
 			}
-			if d = NewDecoder(own, errBad); !reflect.DeepEqual(read(d), got) || d.Err() != nil {
+			d = NewDecoder(own, errBad)
+			if !reflect.DeepEqual(read(d), got) || d.Err() != nil {
 				t.Fatalf("%s depends on what follows it", name)
 			}
 			d = NewDecoder(own[:len(own)-1], errBad)

@@ -100,7 +100,8 @@ func (r *ConnectRequest) Append(b []byte) []byte {
 func (r *ConnectRequest) Decode(d *Decoder) error {
 	r.Version, r.LastZxid, r.Timeout, r.Session = d.Int(), d.Long(), d.Int(), d.Long()
 	r.Password = d.Buffer()
-	if r.HasReadOnly = d.Err() == nil && len(d.Rest()) > 0; r.HasReadOnly {
+	r.HasReadOnly = d.Err() == nil && len(d.Rest()) > 0
+	if r.HasReadOnly {
 		r.ReadOnly = d.Bool()
 	}
 	return d.Err()
@@ -132,7 +133,8 @@ func (r *ConnectResponse) Append(b []byte) []byte {
 func (r *ConnectResponse) Decode(d *Decoder) error {
 	d.Int()
 	r.Timeout, r.Session, r.Password = d.Int(), d.Long(), d.Buffer()
-	if r.HasReadOnly = d.Err() == nil && len(d.Rest()) > 0; r.HasReadOnly {
+	r.HasReadOnly = d.Err() == nil && len(d.Rest()) > 0
+	if r.HasReadOnly {
 		r.ReadOnly = d.Bool()
 	}
 	return d.Err()

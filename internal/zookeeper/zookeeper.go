@@ -97,7 +97,8 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 			s.Stop()
 		}
 	}()
-	if s.Addr = o.Addr; s.Addr == "" {
+	s.Addr = o.Addr
+	if s.Addr == "" {
 		port, err := testproc.FreePort("127.0.0.1")
 		if err != nil {
 			return nil, err

@@ -102,7 +102,8 @@ func (f *flow) takeLocked(p []byte) (k int, due time.Time) {
 		}
 		part := copy(p[k:], c.data)
 		k += part
-		if c.data = c.data[part:]; len(c.data) == 0 {
+		c.data = c.data[part:]
+		if len(c.data) == 0 {
 			*c = chunk{}
 			f.chunks = f.chunks[1:]
 		}

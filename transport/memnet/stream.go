@@ -55,7 +55,8 @@ func (s *stream) Read(p []byte) (int, error) {
 		var due time.Time
 		if s.in.arrivesLocked(n) {
 			var k int
-			if k, due = s.in.takeLocked(p); k > 0 {
+			k, due = s.in.takeLocked(p)
+			if k > 0 {
 				return k, nil
 			}
 			if s.in.ended && len(s.in.chunks) == 0 {
@@ -85,7 +86,8 @@ func (s *stream) Write(p []byte) (sent int, err error) {
 			return sent, s.failure("write", os.ErrDeadlineExceeded)
 		case s.in.ended && s.in.arrivesLocked(n):
 			// That the other end was closed is known here once its last byte could be.
-			if due = s.in.last; reached(due) {
+			due = s.in.last
+			if reached(due) {
 				return sent, s.failure("write", syscall.ECONNRESET)
 			}
 		}

@@ -27,7 +27,8 @@ func follow(voters, observers, lagging, lists string) string {
 	var servers []Server
 	for i, id := range strings.Split(voters+observers, "") {
 		s := Server{ID: id, Voter: i < len(voters), CaughtUp: !strings.Contains(lagging, id)}
-		if _, s.Responsive = reported[id]; !s.Responsive {
+		_, s.Responsive = reported[id]
+		if !s.Responsive {
 			s.Silent = StableAfter
 		}
 		servers = append(servers, s)

@@ -24,7 +24,8 @@ func Plan(servers []Server, want int) Action {
 			voters++
 			silent = silent || !s.staying()
 			if s.gone() {
-				if gone++; gone == 1 || s.ID < lost.ID {
+				gone++
+				if gone == 1 || s.ID < lost.ID {
 					lost = s
 				}
 			}
@@ -32,7 +33,8 @@ func Plan(servers []Server, want int) Action {
 				crowded, mostInZone = s, n
 			}
 		case s.promotable() && s.Stable >= StableAfter:
-			if ready++; ready == 1 || n < fewestInZone {
+			ready++
+			if ready == 1 || n < fewestInZone {
 				candidate, fewestInZone = s, n
 			}
 		case s.Silent >= RemoveAfter:

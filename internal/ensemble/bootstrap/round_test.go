@@ -126,7 +126,8 @@ func TestReasonOfAFleet(t *testing.T) {
 	if !strings.HasSuffix(why, "i009: silent; and 40 more") {
 		t.Errorf("got %v, want it to end with i009 and 40 more", why)
 	}
-	if v = Observe(claimOf("a"), []Probe{endorsing("a", "a", Report{Reason: why})}); v.Reason(3) != why {
+	v = Observe(claimOf("a"), []Probe{endorsing("a", "a", Report{Reason: why})})
+	if v.Reason(3) != why {
 		t.Errorf("an endorser says %s, want %v", v.Reason(3), why)
 	}
 }

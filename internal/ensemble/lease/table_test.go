@@ -75,7 +75,8 @@ func TestTableModel(t *testing.T) {
 		tick := func(gap time.Duration) {
 			now = now.Add(gap)
 			table.ExtendAfterStall(st, now.Add(-gap), now, margin)
-			if expired = expired || len(table.Expired(st, now, 1)) > 0; expired && now.Sub(renewed) <= timeout {
+			expired = expired || len(table.Expired(st, now, 1)) > 0
+			if expired && now.Sub(renewed) <= timeout {
 				t.Fatalf("script %x: it expires %v after its renewal, want more than %v", script, now.Sub(renewed), timeout)
 			}
 		}

@@ -68,7 +68,8 @@ func TestQueueModel(t *testing.T) {
 			case step < 7 && f == nil:
 				n, bytesOf := 0, 0
 				for n < len(waiting) && n < 512 {
-					if bytesOf += len(waiting[n].Raw); n > 0 && bytesOf > 256<<10 {
+					bytesOf += len(waiting[n].Raw)
+					if n > 0 && bytesOf > 256<<10 {
 						break
 					}
 					n++
@@ -114,7 +115,8 @@ func TestQueueModel(t *testing.T) {
 					t.Fatal("a batch that was not applied has finished")
 				}
 				p.Skipped(f.Number)
-				if want = riding; !errors.Is(want[0].Err, state.ErrSystem) {
+				want = riding
+				if !errors.Is(want[0].Err, state.ErrSystem) {
 					t.Fatalf("lost results are %v, want ErrSystem", want[0].Err)
 				}
 				<-f.done

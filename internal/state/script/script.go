@@ -226,7 +226,8 @@ func (g *player) acl(s string) []state.ACL {
 func (g *player) op(f []string) state.Op {
 	o := state.Op{Path: f[1], Version: int32(g.number(option(f, "v", "-1")))}
 	data := func(text string) {
-		if o.Null = text == "null"; !o.Null {
+		o.Null = text == "null"
+		if !o.Null {
 			o.Data = text
 		}
 	}

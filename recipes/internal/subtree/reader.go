@@ -135,7 +135,8 @@ func (r *Reader) descend(list []zk.Znode, siblings []string, depth int) ([]zk.Zn
 		}
 		var children []string
 		err := EachChild(r.View, z.Path, func(name string) (err error) {
-			if children = append(children, zkpath.Join(z.Path, name)); len(children) == readsAtOnce {
+			children = append(children, zkpath.Join(z.Path, name))
+			if len(children) == readsAtOnce {
 				list, err = r.descend(list, children, depth-1)
 				children = children[:0]
 			}

@@ -54,7 +54,8 @@ func TestRecoverQuorumKeepsSurvivorRunning(t *testing.T) {
 	if err := json.Unmarshal([]byte(r.out), &plan); err != nil || !slices.Equal(plan.Lost, ids[:2]) {
 		t.Fatalf("got %+v, %v, want %q as lost", r, err, ids[:2])
 	}
-	if r = zkctl(t, "y\n", "recover-quorum", console); r.code != exit.Usage || !strings.Contains(r.err, "use --lost a,b") {
+	r = zkctl(t, "y\n", "recover-quorum", console)
+	if r.code != exit.Usage || !strings.Contains(r.err, "use --lost a,b") {
 		t.Fatalf("without a terminal: %v, want code %d and the hint \"use --lost a,b\"", r, exit.Usage)
 	}
 	r = zkctl(t, "", "recover-quorum", "--lost", "a,b", "--max-timeout", "1s", console)

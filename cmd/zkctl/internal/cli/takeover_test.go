@@ -232,7 +232,8 @@ func TestPartialMigrationIsServedOnlyOnRequest(t *testing.T) {
 	var advice string
 	for _, from := range [][]string{{"--from-config", file}, {"--from", old, "/invoice"}} {
 		r := zkctl(t, "", append([]string{"--server", door, "--auth", "digest:ann:1", "migrate", "--yes"}, from...)...)
-		if _, advice, _ = strings.Cut(r.err, "as it is with: zkctl --server "+door); r.code != 0 || advice == "" {
+		_, advice, _ = strings.Cut(r.err, "as it is with: zkctl --server "+door)
+		if r.code != 0 || advice == "" {
 			t.Fatalf("got %+v, want success, and advice on how to finish", r)
 		}
 		zkctl(t, "", "--server", client, "--timeout", "300ms", "ls", "/").want(t, exit.Unreachable, "")

@@ -192,7 +192,8 @@ func (w *watcher) printUpdate(u zk.Update) error {
 		if err := w.out.printChange(zk.Event{Type: c.Type, Path: c.Path, Zxid: u.Zxid}, z); err != nil {
 			return err
 		}
-		if w.printed++; w.printed == w.count && !w.wholeTxns {
+		w.printed++
+		if w.printed == w.count && !w.wholeTxns {
 			break
 		}
 	}

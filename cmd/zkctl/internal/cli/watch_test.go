@@ -17,7 +17,8 @@ import (
 func (p *process) prints(prefixes ...string) (line string) {
 	p.t.Helper()
 	for _, want := range prefixes {
-		if line = p.line(); !strings.HasPrefix(line, want) {
+		line = p.line()
+		if !strings.HasPrefix(line, want) {
 			p.t.Fatalf("%q, want %q", line, want)
 		}
 	}

@@ -103,7 +103,8 @@ func scanWord(text string) (word, rest, doubt string, err error) {
 	for ; i < len(text) && strings.IndexByte(blanks, text[i]) < 0; i++ {
 		switch c := text[i]; c {
 		case '\\':
-			if i++; i == len(text) {
+			i++
+			if i == len(text) {
 				return "", "", "", exit.AsUsage(errOpenQuote)
 			}
 			if strings.IndexByte(special, text[i]) < 0 {
@@ -152,7 +153,8 @@ func splitZkCli(line string) (words []string, err error) {
 		var word string
 		if quote := line[:1]; quote == "'" || quote == `"` {
 			var closed bool
-			if word, line, closed = strings.Cut(line[1:], quote); !closed {
+			word, line, closed = strings.Cut(line[1:], quote)
+			if !closed {
 				return nil, exit.Usagef("a quote is not closed")
 			}
 			if line != "" && !strings.Contains(blanks, line[:1]) {

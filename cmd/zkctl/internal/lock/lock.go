@@ -153,7 +153,8 @@ func followLease(ctx context.Context, held *recipes.Held, leases chan<- supervis
 			return
 		}
 		l := leaseOf(s)
-		if valid = held.Valid(); !valid && time.Until(l.Term) > 0 {
+		valid = held.Valid()
+		if !valid && time.Until(l.Term) > 0 {
 			l = supervisor.Lease{Term: time.Now(), Kill: time.Now().Add(stopTime(s.Timeout()))}
 		}
 		select {

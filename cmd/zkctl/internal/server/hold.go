@@ -200,7 +200,8 @@ type failureOnly struct {
 }
 
 func (w *failureOnly) WriteHeader(status int) {
-	if w.dropped = status == http.StatusOK; !w.dropped {
+	w.dropped = status == http.StatusOK
+	if !w.dropped {
 		w.ResponseWriter.WriteHeader(status)
 	}
 }

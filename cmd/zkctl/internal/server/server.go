@@ -200,7 +200,8 @@ func (f *Config) supervise(ctx context.Context, ports *clientPorts, ready <-chan
 			onReady()
 		case err := <-ports.stopped:
 			// A member of a dev cluster was removed.
-			if ports.running--; ports.running > 0 && f.DevCluster > 0 && errors.Is(err, zk.ErrNotMember) {
+			ports.running--
+			if ports.running > 0 && f.DevCluster > 0 && errors.Is(err, zk.ErrNotMember) {
 				continue
 			}
 			if errors.Is(err, zk.ErrNotMember) {

@@ -296,7 +296,8 @@ func (r *zooReader) readOptions() {
 			f.Words = append(f.Words, "isro")
 		}
 		for w := range strings.SplitSeq(s.Value, ",") {
-			if w = strings.TrimSpace(w); w == "*" || len(w) == 4 {
+			w = strings.TrimSpace(w)
+			if w == "*" || len(w) == 4 {
 				f.Words = append(f.Words, w)
 			} else if w != "" {
 				r.fail(s.Errorf("%q is not a four-letter word", w))

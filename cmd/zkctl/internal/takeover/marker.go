@@ -85,7 +85,8 @@ func (m *Memo) mark(dirs []string, end *zkdata.Position) error {
 		if text, _ := os.ReadFile(file); strings.HasPrefix(string(text), want) {
 			return nil
 		}
-		if failed = writeText(file, want); failed == nil {
+		failed = writeText(file, want)
+		if failed == nil {
 			return nil
 		}
 	}

@@ -47,7 +47,8 @@ func Decode(name string, b []byte) (string, error) {
 	// Otherwise UTF-8 text was appended to it.
 	if order != nil && len(b)%2 == 0 && !bytes.Contains(b, []byte("-----")) {
 		var whole bool
-		if b, whole = decodeUTF16(b, order); !whole {
+		b, whole = decodeUTF16(b, order)
+		if !whole {
 			return "", exit.Usagef("%s: line %d has an unpaired UTF-16 surrogate", name, 1+bytes.Count(b, []byte("\n")))
 		}
 	} else if order != nil || bytes.IndexByte(b, 0) >= 0 {
@@ -66,10 +67,12 @@ func decodeUTF16(b []byte, order binary.ByteOrder) (text []byte, whole bool) {
 	for ; len(b) > 0; b = b[2:] {
 		r := rune(order.Uint16(b))
 		if utf16.IsSurrogate(r) {
-			if b = b[2:]; len(b) == 0 {
+			b = b[2:]
+			if len(b) == 0 {
 				return text, false
 			}
-			if r = utf16.DecodeRune(r, rune(order.Uint16(b))); r == utf8.RuneError {
+			r = utf16.DecodeRune(r, rune(order.Uint16(b)))
+			if r == utf8.RuneError {
 				return text, false
 			}
 		}

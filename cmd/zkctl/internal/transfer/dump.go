@@ -141,7 +141,8 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 	defer func(was *tree.Limiter) { p.limiter = was }(p.limiter)
 	dirty, lost, err := collectDuring(changes, func() error { return p.readAll(ctx) })
 	for round, before := 0, len(p.znodes); round < 1000 && !p.Consistent && lost == nil && err == nil; round++ {
-		if lost = collectEvents(changes, dirty, nil); lost != nil {
+		lost = collectEvents(changes, dirty, nil)
+		if lost != nil {
 			break
 		}
 		if len(dirty) <= maxUnthrottled || len(dirty) > before/2 { // otherwise it might never catch up
@@ -250,7 +251,8 @@ func (p *Dump) batchSize(paths iter.Seq[string]) int {
 			large++
 		}
 		pathBytes += len(p.c.Chroot) + len(path)
-		if n++; n > maxUnthrottled || large > few || pathBytes > tree.BatchBytes {
+		n++
+		if n > maxUnthrottled || large > few || pathBytes > tree.BatchBytes {
 			return few
 		}
 	}
@@ -291,7 +293,8 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 	if p.acls != nil { // these znodes exist, so their ACLs need not wait for the data
 		p.mu.Lock()
 		for i, path := range batch {
-			if lists[i], asked[i] = p.acls[path]; !asked[i] {
+			lists[i], asked[i] = p.acls[path]
+			if !asked[i] {
 				asked[i] = true
 				list(i)
 			}

@@ -28,7 +28,8 @@ type quotas struct {
 // without it.
 func (m *Migration) openQuotas(ctx context.Context, c *tree.Client, servers string, auth []string) (quotas, error) {
 	hosts, chroot, _ := strings.Cut(servers, "/")
-	if chroot = strings.TrimSuffix(chroot, "/"); chroot == "" {
+	chroot = strings.TrimSuffix(chroot, "/")
+	if chroot == "" {
 		return quotas{c, quota.Root}, nil
 	}
 	c, err := m.Dialer.DialOther(ctx, hosts, auth)

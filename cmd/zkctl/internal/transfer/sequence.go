@@ -47,7 +47,8 @@ type skipBatch func(paths []string) (ops []operation, skipped []int64)
 func (a *applier) advanceBatch(paths []string) (ops []operation, skipped []int64) {
 	size := 0
 	for _, path := range paths {
-		if size += opOverhead + len(a.C.Chroot) + len(path); size > tree.BatchBytes || len(ops) == tree.TxnBatch {
+		size += opOverhead + len(a.C.Chroot) + len(path)
+		if size > tree.BatchBytes || len(ops) == tree.TxnBatch {
 			break
 		}
 		ops = append(ops, operation{op: wire.OpAdvanceSequence(path, a.plan.counters[path]), guard: path})
@@ -84,7 +85,8 @@ func (a *applier) skipInBatches(ctx context.Context, batch skipBatch) error {
 		switch path := ops[failed].guard; zk.CodeOf(err) {
 		case 0:
 			for _, n := range skipped { // only the last one can be unfinished
-				if a.plan.skips[paths[0]] -= n; a.plan.skips[paths[0]] == 0 {
+				a.plan.skips[paths[0]] -= n
+				if a.plan.skips[paths[0]] == 0 {
 					delete(a.plan.skips, paths[0])
 					paths = paths[1:]
 				}

@@ -378,7 +378,8 @@ func (t *Tree) readLog(b []byte) error {
 func (t *Tree) Records(root string) (list []*transfer.Record, err error) {
 	for path, n := range t.nodes {
 		container, ephemeral, ttl := n.lifetime()
-		if path = cmp.Or(path, "/"); ephemeral || !zkpath.Within(path, root) || zkpath.Within(path, "/zookeeper") {
+		path = cmp.Or(path, "/")
+		if ephemeral || !zkpath.Within(path, root) || zkpath.Within(path, "/zookeeper") {
 			continue
 		}
 		list = append(list, &transfer.Record{
@@ -400,7 +401,8 @@ func (t *Tree) Limits(root string) map[string]string {
 	limits := map[string]string{}
 	for at, n := range t.nodes {
 		if path, ok := strings.CutPrefix(at, quota.Root); ok && strings.HasSuffix(path, "/zookeeper_limits") {
-			if path = parentKey(path); zkpath.Within(path, root) {
+			path = parentKey(path)
+			if zkpath.Within(path, root) {
 				limits[path] = quota.FormatLimits(quota.ParseLimits(string(n.data)))
 			}
 		}

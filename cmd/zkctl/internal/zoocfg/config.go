@@ -117,7 +117,8 @@ func (c *Config) TakeServers() (servers []Server, err error) {
 			return nil, dynamic.Errorf("%v", err)
 		}
 		c.Take("version") // ZooKeeper's own count of its changes
-		if lines = c.TakePrefix("server."); len(lines) == 0 {
+		lines = c.TakePrefix("server.")
+		if len(lines) == 0 {
 			return nil, dynamic.Errorf("%s has no server.N", dynamic.Value)
 		}
 	}

@@ -78,13 +78,15 @@ func parseSettings(f textfile.File) (list []Setting, err error) {
 		var joined strings.Builder
 		for (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 {
 			joined.WriteString(line[:len(line)-1])
-			if i++; i == len(lines) {
+			i++
+			if i == len(lines) {
 				line = ""
 				break
 			}
 			line = strings.TrimLeft(lines[i], blanks)
 		}
-		if line = joined.String() + line; line == "" {
+		line = joined.String() + line
+		if line == "" {
 			continue
 		}
 		key, value := splitSetting(line)
@@ -105,7 +107,8 @@ func splitSetting(line string) (key, value string) {
 		if line[i] == '\\' {
 			i++
 		} else if strings.IndexByte("=:"+blanks, line[i]) >= 0 {
-			if value = strings.TrimLeft(line[i:], blanks); value != "" && (value[0] == '=' || value[0] == ':') {
+			value = strings.TrimLeft(line[i:], blanks)
+			if value != "" && (value[0] == '=' || value[0] == ':') {
 				value = value[1:]
 			}
 			return line[:i], value
@@ -135,7 +138,8 @@ func unescape(text string) (string, error) {
 			if n := strings.IndexRune("tnrf", r); n >= 0 {
 				r = rune("\t\n\r\f"[n])
 			} else if r == 'u' {
-				if i += 4; i >= len(runes) {
+				i += 4
+				if i >= len(runes) {
 					return "", errBadEscape
 				}
 				unit, err := strconv.ParseUint(string(runes[i-3:i+1]), 16, 16)

@@ -48,13 +48,15 @@ func parseServer(line Setting) (Server, error) {
 		if _, electionOK := JoinAddr(m[1], m[3]); !ok || !electionOK || strings.HasSuffix(addr, ":0") {
 			return s, bad
 		}
-		if s.MoreAddrs = s.Addr != ""; !s.MoreAddrs {
+		s.MoreAddrs = s.Addr != ""
+		if !s.MoreAddrs {
 			s.Addr = addr
 		}
 		role = cmp.Or(role, m[4])
 	}
 	s.Observer = strings.EqualFold(role, "observer")
-	if client = strings.TrimSpace(client); client != "" {
+	client = strings.TrimSpace(client)
+	if client != "" {
 		m := clientAddr.FindStringSubmatch(client)
 		if m == nil {
 			return s, bad

@@ -44,7 +44,8 @@ func TestLiveScreenRewritesLastLine(t *testing.T) {
 		const clear = "\r\x1b[K"
 		seen := ""
 		for line := range strings.SplitSeq(strings.ReplaceAll(out.String(), clear, "\n"+clear), "\n") {
-			if line = strings.TrimPrefix(line, clear); len(line) > columns {
+			line = strings.TrimPrefix(line, clear)
+			if len(line) > columns {
 				t.Errorf("%d columns, want at most %d: %q", len(line), columns, line)
 			}
 			seen += line + "\n"

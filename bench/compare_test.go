@@ -11,17 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/zk/zk/internal/zookeeper"
 )
-
-// contestant is a system under comparison, with the processes that run its
-// callers.
-type contestant struct {
-	name  string
-	all   []process
-	addrs []string // the servers for each process's callers, if they are clients
-}
 
 var jobs atomic.Int64 // each job uses separate znodes
 
@@ -29,39 +19,56 @@ var jobs atomic.Int64 // each job uses separate znodes
 type workload struct {
 	name, op       string
 	callers, bytes int
-	together       bool // all callers are in one process
+	where          placement
 }
 
+// placement says which processes have the callers.
+type placement int
+
+const (
+	everywhere placement = iota
+	together             // in each process in turn
+	atLeader
+	atFollower // in each follower in turn
+)
+
 var workloads = []workload{
-	{name: "writes of 100 bytes, 1 caller", op: "write", callers: 1},
+	{name: "writes of 100 bytes, 1 caller on the leader", op: "write", callers: 1, where: atLeader},
+	{name: "1 caller on a follower", op: "write", callers: 1, where: atFollower},
 	{name: "64 callers", op: "write", callers: 64},
 	{name: "1,024 callers", op: "write", callers: 1024},
 	{name: "writes of 16 KiB, 64 callers", op: "write", callers: 64, bytes: 16 << 10},
 	{name: "lock handoffs, 100 contenders", op: "lock", callers: 100},
 	{name: "items through a queue, 16 callers that put and take", op: "queue", callers: 16},
 	{name: "8 producers and 8 consumers", op: "consume", callers: 8},
-	{name: "the same, all in one process", op: "consume", callers: 8, together: true},
+	{name: "the same, all in one process", op: "consume", callers: 8, where: together},
 	{name: "sessions opened and closed, 16 callers", op: "session", callers: 16},
 }
 
-// callersIn returns how many callers process i has.
-func (w workload) callersIn(i, turn int) int {
-	switch at := (i + turn) % members; {
-	case !w.together:
-		return (w.callers + at) / members
-	case at == 0:
-		return w.callers
+// spread returns how many callers each process has.
+func (w workload) spread(turn, leader int) (callers [members]int) {
+	switch w.where {
+	case everywhere:
+		for i := range callers {
+			callers[i] = (w.callers + (i+turn)%members) / members
+		}
+	case together:
+		callers[turn%members] = w.callers
+	case atLeader:
+		callers[leader] = w.callers
+	case atFollower:
+		callers[(leader+1+turn%(members-1))%members] = w.callers
 	}
-	return 0
+	return callers
 }
 
-// run spreads a workload's callers over the three processes for a while, and returns their calls per second. A lone caller
-// is in the process whose turn it is.
+// run runs a workload for a while, and returns its calls per second.
 func (r *contestant) run(tb testing.TB, w workload, turn int, while time.Duration) (rate float64, tallies []tally) {
 	tb.Helper()
 	path := fmt.Sprint("/", w.op, jobs.Add(1))
+	callers := w.spread(turn, max(r.leader(), 0)) // during an election any process will do
 	for i, p := range r.all {
-		p.send(tb, job{Op: w.op, Callers: w.callersIn(i, turn), Bytes: w.bytes, Path: path, Addr: r.addrs[i], For: while})
+		p.send(tb, job{Op: w.op, Callers: callers[i], Bytes: w.bytes, Path: path, Addr: r.addrs[i], For: while})
 	}
 	for _, p := range r.all {
 		awaitReady(tb, p.Process)
@@ -95,34 +102,18 @@ func (r *contestant) warmUpJava(tb testing.TB) {
 	}
 }
 
-// startContestants starts zk, and optionally the other systems that are
-// installed.
-func startContestants(tb testing.TB, alone bool) []*contestant {
-	tb.Helper()
-	zk, ports := startAll(tb, "zk", members)
-	clients, _ := startAll(tb, "", members)
-	remotes, _ := startAll(tb, "remote", members)
-	systems := []*contestant{{"zk", zk, ports}, {"zk's clients", remotes, ports}, {"zk's port", clients, ports}}
-	if alone {
-		return systems
-	}
-	if err := zookeeper.Installed(); err == nil {
-		r := &contestant{"ZooKeeper", clients, clientAddrs(openZooKeeper(tb, members))}
-		r.warmUpJava(tb)
-		systems = append(systems, r)
-	} else {
-		tb.Log("SKIPPED: ", err)
-	}
-	servers, addrs := startAll(tb, "etcd", members)
-	return append(systems, &contestant{"etcd", servers, addrs})
-}
-
-var rows = flag.String("rivals.rows", "", "a regular expression that selects the rows of BenchmarkRivals")
+var (
+	rows    = flag.String("rivals.rows", "", "a regular expression that selects the rows of BenchmarkRivals")
+	columns = flag.String("rivals.systems", "zk,floor,zk's clients,floor's clients,zk's port,ZooKeeper,etcd",
+		"the columns of BenchmarkRivals")
+)
 
 // BenchmarkRivals measures three processes of each system, with their callers in them or, for clients, in three more. All run on this machine,
 // with fsync on, and take turns. Each system is warmed up for each row, and Java's compiler gets a minute of writes before that. The table has
 // the median rate of six rounds, its ratio to ZooKeeper's, and the 99th percentile of the latencies.
-func BenchmarkRivals(b *testing.B) { compare(b, workloads, 6, startContestants(b, false)) }
+func BenchmarkRivals(b *testing.B) {
+	compare(b, workloads, 6, startContestants(b, strings.Split(*columns, ",")...))
+}
 
 // compare prints the table of some workloads.
 func compare(b *testing.B, workloads []workload, rounds int, systems []*contestant) {
@@ -135,33 +126,66 @@ func compare(b *testing.B, workloads []workload, rounds int, systems []*contesta
 		if !regexp.MustCompile(*rows).MatchString(w.name) {
 			continue
 		}
-		for _, r := range systems {
-			r.warmUp(b, w)
-		}
-		rates, tallies := make([][]float64, len(systems)), make([][]tally, len(systems))
-		for turn := range rounds {
-			for i, r := range systems {
-				rate, more := r.run(b, w, turn, time.Second)
-				rates[i], tallies[i] = append(rates[i], rate), append(tallies[i], more...)
-			}
-		}
-		base, medians := 0.0, make([]float64, len(systems))
-		for i, r := range systems {
-			slices.Sort(rates[i])
-			medians[i] = (rates[i][(rounds-1)/2] + rates[i][rounds/2]) / 2
-			if r.name == "ZooKeeper" {
-				base = medians[i]
-			}
-		}
+		scores := takeTurns(b, w, rounds, systems)
 		fmt.Print("| ", w.name)
-		for i, r := range systems {
-			fmt.Printf(" | %.0f", medians[i])
-			if base > 0 && r.name != "ZooKeeper" {
-				fmt.Printf(" (%.1f)", medians[i]/base)
-			}
-			fmt.Printf(", %.1f ms", millis(p99Of(tallies[i])))
+		for _, name := range names {
+			fmt.Print(" | ", scores[name].cell(scores["ZooKeeper"]))
 		}
 		fmt.Println(" |")
+	}
+}
+
+// takeTurns returns the scores of the systems that can run a workload, by name.
+func takeTurns(b *testing.B, w workload, rounds int, systems []*contestant) map[string]*score {
+	systems = slices.DeleteFunc(slices.Clone(systems), func(r *contestant) bool { return r.can != nil && !r.can(w) })
+	scores := map[string]*score{}
+	for _, r := range systems {
+		r.warmUp(b, w)
+		scores[r.name] = &score{}
+	}
+	for turn := range rounds {
+		for _, r := range systems {
+			rate, tallies := r.run(b, w, turn, time.Second)
+			s := scores[r.name]
+			s.rates = append(s.rates, rate)
+			s.tallies = append(s.tallies, tallies...)
+		}
+	}
+	return scores
+}
+
+// score is what one system has done in the rounds of a workload.
+type score struct {
+	rates   []float64
+	tallies []tally
+}
+
+func (s *score) median() float64 {
+	rates := slices.Sorted(slices.Values(s.rates))
+	return (rates[(len(rates)-1)/2] + rates[len(rates)/2]) / 2
+}
+
+// cell formats a score with its ratio to base. Either may be nil.
+func (s *score) cell(base *score) string {
+	if s == nil {
+		return ""
+	}
+	ratio := ""
+	if base != nil && base != s {
+		ratio = fmt.Sprintf(" (%.2f)", s.median()/base.median())
+	}
+	return fmt.Sprintf("%.0f%s, %.1f ms", s.median(), ratio, millis(p99Of(s.tallies)))
+}
+
+func TestLoneCallerIsPlacedByRole(t *testing.T) {
+	for leader := range members {
+		for turn := range members {
+			on := workload{callers: 1, where: atLeader}.spread(turn, leader)
+			off := workload{callers: 1, where: atFollower}.spread(turn, leader)
+			if on[leader] != 1 || off[leader] != 0 || !slices.Contains(off[:], 1) {
+				t.Errorf("leader %d: got %v and %v, want a caller on it and one beside it", leader, on, off)
+			}
+		}
 	}
 }
 
@@ -177,7 +201,7 @@ func TestP99OfTallies(t *testing.T) {
 
 // Every workload makes progress on every system that is started.
 func TestWorkloadsMakeProgress(t *testing.T) {
-	for _, r := range startContestants(t, true) {
+	for _, r := range startContestants(t, "zk", "zk's clients", "zk's port") {
 		for _, op := range []string{"write", "lock", "queue", "consume", "session"} {
 			r.try(t, workload{op: op, callers: 6}, 0)
 		}

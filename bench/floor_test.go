@@ -137,7 +137,8 @@ func (f *floor) connect(ctx context.Context, _ string) (session, error) {
 	return f.job, nil
 }
 
-func (f *floor) close() {}
+func (f *floor) close()      {}
+func (f *floor) leads() bool { return f.self == 0 }
 
 // floorSession packs the requests of its callers into batches.
 type floorSession struct {
@@ -229,38 +230,18 @@ func (c floorClient) set(path string, value []byte) error {
 	return err
 }
 
-// startFloors starts each kind of floor, and returns them with their callers
-// inside and with their callers at the port.
-func startFloors(tb testing.TB) (inside, ports []*contestant) {
-	tb.Helper()
-	clients, _ := startAll(tb, "floor's clients", members)
-	for _, system := range []string{"floor with raft and tree", "floor with raft", "floor"} {
-		all, addrs := startAll(tb, system, members)
-		inside, ports = append(inside, &contestant{system, all, addrs}), append(ports, &contestant{system, clients, addrs})
-	}
-	return inside, ports
-}
-
-// BenchmarkFloor compares zk with three floors, which show how far ahead of
-// ZooKeeper a Go program can be on this machine. The first keeps its values in a
-// map, the second adds hashicorp/raft, and the third also has zk's tree of znodes.
+// BenchmarkFloor shows what raft and the tree cost the floor. "floor without tree"
+// keeps its values in a map, and "floor without raft" has neither.
 func BenchmarkFloor(b *testing.B) {
-	all, addrs := startAll(b, "zk", members)
-	clients, _ := startAll(b, "", members)
-	inside, ports := startFloors(b)
-	zookeeper := &contestant{"ZooKeeper", clients, clientAddrs(openZooKeeper(b, members))}
-	zookeeper.warmUpJava(b)
-	compare(b, workloads[:5], 12, append(append([]*contestant{{"zk", all, addrs}}, inside...), zookeeper))
-	compare(b, []workload{{name: "1 caller at the port", op: "write", callers: 1}}, 12,
-		append(append([]*contestant{{"zk", clients, addrs}}, ports...), zookeeper))
+	compare(b, workloads[:6], 12, startContestants(b, "zk", "floor", "floor without tree", "floor without raft", "ZooKeeper"))
 }
 
 func TestFloor(t *testing.T) {
-	inside, ports := startFloors(t)
-	for i, r := range inside {
-		for turn, w := range workloads[:5] {
-			r.try(t, w, turn)
+	for _, r := range startContestants(t, "floor", "floor without tree", "floor without raft", "floor's clients") {
+		for turn, w := range workloads {
+			if r.can(w) {
+				r.try(t, w, turn)
+			}
 		}
-		ports[i].try(t, workloads[0], 1)
 	}
 }

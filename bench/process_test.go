@@ -33,7 +33,7 @@ type setup struct {
 
 // job is what the callers in one process are to do for a while.
 type job struct {
-	Op      string // see callers; "memory" only asks for the bytes in use
+	Op      string // see callers; "memory" and "leads" are only questions
 	Callers int
 	Bytes   int    // of each write; 0 means 100
 	Path    string // unique to this job
@@ -72,9 +72,15 @@ func serveJobs(s setup) error {
 		if err := json.Unmarshal(lines.Bytes(), &j); err != nil {
 			return err
 		}
-		if j.Op == "memory" {
+		switch j.Op {
+		case "memory":
 			fmt.Println(memoryInUse())
-		} else if err := j.serve(p, lines); err != nil {
+		case "leads":
+			fmt.Println(p.(interface{ leads() bool }).leads())
+		default:
+			err = j.serve(p, lines)
+		}
+		if err != nil {
 			return fmt.Errorf("%s: %w", j.Op, err)
 		}
 	}
@@ -98,7 +104,7 @@ func (j job) serve(p place, lines *bufio.Scanner) error {
 	}
 	fmt.Println("ready")
 	lines.Scan()
-	took, err := j.run(callers, func() {
+	done, err := j.run(callers, func() {
 		cancel()
 		for _, s := range sessions {
 			s.close()
@@ -107,13 +113,14 @@ func (j job) serve(p place, lines *bufio.Scanner) error {
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(os.Stdout).Encode(tallyOf(took))
+	return json.NewEncoder(os.Stdout).Encode(done)
 }
 
 // tally is what the callers of one process have done.
 type tally struct {
 	Calls     int
 	Quantiles []time.Duration // of their latencies, evenly spaced
+	Used      usage
 }
 
 func tallyOf(took []time.Duration) tally {
@@ -222,7 +229,7 @@ func withProducer(ctx context.Context, put, take func() error) (consume func() e
 
 // run starts all callers, and times their calls after a warm-up of a fifth of
 // the duration. end cancels the calls that still wait afterwards.
-func (j job) run(callers []func() error, end func()) ([]time.Duration, error) {
+func (j job) run(callers []func() error, end func()) (tally, error) {
 	var counting, over atomic.Bool
 	took := make([][]time.Duration, len(callers))
 	result := make(chan error)
@@ -240,12 +247,16 @@ func (j job) run(callers []func() error, end func()) ([]time.Duration, error) {
 		})
 	}()
 	time.Sleep(j.For / 5)
+	before := usageSoFar()
 	counting.Store(true)
 	time.Sleep(j.For)
 	over.Store(true)
+	used := usageSoFar().since(before)
 	end()
 	err := <-result
-	return slices.Concat(took...), err
+	done := tallyOf(slices.Concat(took...))
+	done.Used = used
+	return done, err
 }
 
 // newSetups describes the n members of a new ensemble.
@@ -304,6 +315,13 @@ func (p process) memory(tb testing.TB) (bytes float64) {
 	p.send(tb, job{Op: "memory"})
 	p.result(tb, &bytes)
 	return bytes
+}
+
+func (p process) leads(tb testing.TB) (does bool) {
+	tb.Helper()
+	p.send(tb, job{Op: "leads"})
+	p.result(tb, &does)
+	return does
 }
 
 func awaitReady(tb testing.TB, p *testproc.Process) {

@@ -31,11 +31,11 @@ func (s setup) open() (place, error) {
 		return s.openZK()
 	case "remote":
 		return &remote{}, nil
-	case "floor":
+	case "floor without raft":
 		return s.openFloor(newBareOrdering, floorMap{})
-	case "floor with raft":
+	case "floor without tree":
 		return s.openFloor(newRaftOrdering, floorMap{})
-	case "floor with raft and tree":
+	case "floor":
 		return s.openFloor(newRaftOrdering, floorTree{state.New()})
 	case "floor's clients":
 		return floorClients{}, nil
@@ -79,6 +79,8 @@ func (s setup) openZK() (place, error) {
 	go p.port.Serve(l)
 	return p, nil
 }
+
+func (p *member) leads() bool { return p.m.Role() == zk.RoleLeader }
 
 func (p *member) close() {
 	p.port.Close()
@@ -250,6 +252,8 @@ func (s setup) openEtcd() (place, error) {
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{"http://" + s.Clients[s.N]}})
 	return &etcd{server, c}, err
 }
+
+func (p *etcd) leads() bool { return p.server.Server.Leader() == p.server.Server.MemberID() }
 
 func (p *etcd) close() {
 	p.c.Close()

@@ -5,9 +5,7 @@ package raftstore
 import (
 	"cmp"
 	"context"
-	"maps"
 	"math"
-	"slices"
 
 	"github.com/hashicorp/raft"
 )
@@ -219,11 +217,9 @@ func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 		s.async.term, s.async.stored = term, map[raft.ServerID]uint64{}
 	}
 	if term == s.async.term {
-		if _, known := s.async.stored[id]; !known && s.async.raft != nil { // a term can outlast many followers
-			servers := s.async.raft.GetConfiguration().Configuration().Servers
-			maps.DeleteFunc(s.async.stored, func(id raft.ServerID, _ uint64) bool {
-				return !slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id })
-			})
+		_, known := s.async.stored[id]
+		if !known {
+			s.forgetFormerFollowers()
 		}
 		s.async.stored[id] = max(s.async.stored[id], index)
 		s.progress.Broadcast()
@@ -236,4 +232,24 @@ func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 		}
 		return have
 	}, index)
+}
+
+// forgetFormerFollowers bounds stored, because a term can outlast many
+// followers. The caller holds mu.
+func (s *Store) forgetFormerFollowers() {
+	if s.async.raft == nil {
+		return
+	}
+	servers := s.async.raft.GetConfiguration().Configuration().Servers
+	if len(s.async.stored) < len(servers)-1 { // a new leader hears from all of them at once
+		return
+	}
+	kept := make(map[raft.ServerID]uint64, len(servers))
+	for _, server := range servers {
+		index, ok := s.async.stored[server.ID]
+		if ok {
+			kept[server.ID] = index
+		}
+	}
+	s.async.stored = kept
 }

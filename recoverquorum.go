@@ -84,6 +84,13 @@ const maxLeaseWait = 24 * time.Hour
 // RecoverQuorum. After ErrNoQuorumForConfig or ErrUnavailable, call it again: the
 // survivors may already have turned away from the old voters. A recovery that none
 // of them has seen succeed does not finish by itself later.
+//
+// Survivors take up to 3 s to give up on a leader, and may refuse a second
+// attempt for 10 s. Those that took part in a failed one follow no old voter
+// and elect no leader. If the lost members return then, they go on as before:
+// once they have a leader, restart those survivors with empty directories. If
+// both sides of a partition were recovered, a random one is left behind about
+// 15 s after its end. A change of leader starts the wait of new sessions again.
 func (m *Member) RecoverQuorum(ctx context.Context, opts QuorumOptions) (RecoveredQuorum, error) {
 	const op = "recover quorum"
 	var problem string

@@ -36,6 +36,11 @@ import (
 // watch that may have missed a change during a move gets an EventOverflow.
 // Session.Member returns nil.
 //
+// A feed is Stale while the session has no lease, and the methods of
+// Session.Listener fail with ErrUnimplemented. Heartbeats are sent ahead of
+// large values, so at the default timeout a lock survives a long transfer on a
+// link of 20 kB/s or more. Other calls wait behind the value.
+//
 // A Remote belongs to the ensemble of its first session. It skips and logs an
 // address that leads to another. Only if all addresses do, or most for a minute
 // while the rest are silent, do its sessions end, and new ones open there. A

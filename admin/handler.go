@@ -21,6 +21,8 @@ import (
 // afterwards. You can mount it with or without http.StripPrefix, and its links
 // work behind a proxy that changes the path. It has nothing to close. Its
 // streams and waits end when [http.Server.Shutdown] is called.
+//
+// Auth may be called more than once for a request.
 type Handler struct {
 	// Member is the member to show. As long as it is nil, requests are told that
 	// it has not started.

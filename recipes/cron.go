@@ -30,6 +30,10 @@ import (
 // Jobs spread over the instances: each job prefers one of them at random. It
 // moves there between two runs, a few seconds after instances have come or gone.
 //
+// An instance that has lost its lease while it had a job does not take it back
+// for five minutes. Restoring a backup also restores a job's status, so the
+// ticks since the backup count as missed.
+//
 // Layout: PATH/cron-status, persistent, with the CronStatus as JSON;
 // PATH/cron-control, persistent, with what SetPaused and RunNow have asked for;
 // and PATH/runners, an Election. Delete PATH to forget a job that no instance

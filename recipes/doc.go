@@ -129,8 +129,6 @@
 //
 // # Holding and losing
 //
-// docs/recipes.md has the rules that all recipes follow.
-//
 // A lock, an election or a semaphore returns a [Held], which ends with its
 // session. The invariant of this package is that the holder learns of the loss
 // before another can acquire: [Held.Lost] is closed, and [Held.Err] says why.
@@ -140,6 +138,25 @@
 // A context bounds the call that it is given to, never the Held that the call
 // returns: for that see [Held.Context]. A call whose context is canceled leaves
 // nothing behind.
+//
+// # Exceptions to the common rules
+//
+// docs/recipes.md has the rules that all recipes follow, except in these cases:
+//
+//   - If somebody breaks a lock, its function is canceled just afterwards. If
+//     somebody lifts a barrier, its function goes on.
+//   - A wait that times out matches zk.ErrUnavailable if its context ends in
+//     the first few round trips, or if the outcome of a write is unknown.
+//   - Between two waits you have no place in a queue or at a barrier, and
+//     [Rate.Wait] reserves nothing beyond its deadline.
+//   - Locks and elections ignore another recipe's Layout, and a sequential
+//     [Presence] ignores Replace. A set, a delete and most checks ignore
+//     zk.Op.WithTTL and zk.Op.WithACL.
+//   - [Queue.Peek] takes nothing, and shows what its member knows.
+//   - Instances that disagree on a limit or a count each check the shared count
+//     against their own number. A [TimedLease] of one slot shares none with a
+//     lease of several. [DoubleBarrier], [TwoPhase], [Cron] and [Partitioner]
+//     say whose setting counts.
 //
 // # Sharing paths with Curator and kazoo
 //

@@ -102,6 +102,23 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // uses no attempt. It moves to retry.Failed, unchanged, if none has decoded it
 // after about an hour, or at once if the JSON codec finds no JSON in it.
 //
+// While no idle worker can decode a job, it is postponed for a time that
+// doubles from a second. Later jobs overtake it, unless they have its order
+// key. A retry also waits behind the jobs that arrived before it was due, so
+// failing jobs cannot starve new ones.
+//
+// Where a full tree, a quota or MaxTxnOps refuses a write, Work stores less:
+//
+//   - A failed job keeps its previous Error.
+//   - Deliveries falls back to the number of attempts.
+//   - A job returns without its delay, and its worker rests for 5 s.
+//   - A job ends without its result, its error or its whole outcome, as it does
+//     in Ack, AckWith and Cancel. The operations of AckWith are never dropped.
+//
+// Running jobs and idle workers count towards a quota, but may exceed it. In
+// Curator's layouts no job can start while the quota is used up, so keep such a
+// queue below it with MaxItems.
+//
 // If Session is a *zk.Member, Work resumes after a session has ended. It
 // returns ctx's error when ctx is done, which Ended recognises. It also returns
 // an error that would only recur, such as zk.ErrNoAuth. By then all calls of do

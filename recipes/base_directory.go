@@ -53,7 +53,9 @@ func checkStrays(
 		}
 		if !stays(name) {
 			goes--
-		} else if limit--; limit < 0 {
+		} else if limit > 0 {
+			limit--
+		} else {
 			return fmt.Errorf("%w: %s is full of persistent znodes that must be deleted, such as %s",
 				ErrMismatch, dir, name)
 		}

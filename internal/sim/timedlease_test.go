@@ -274,7 +274,10 @@ func (c *leaseCheck) follow(h *recipes.Held, m *zk.Member, l *recipes.TimedLease
 		}
 		if st, _, err := s.Exists(context.Background(), h.Path()); err != nil || zk.Token(st.Czxid) == h.Token() {
 			replaced = 0
-		} else if replaced++; replaced > 2 && h.Valid() {
+			continue
+		}
+		replaced++
+		if replaced > 2 && h.Valid() {
 			c.r.t.Errorf("%s was deleted %v ago and the grant is still valid", h.Path(), 2*leaseUnit)
 			return
 		}

@@ -111,7 +111,10 @@ func (r *Reader) walk() (list []zk.Znode, complete bool, err error) {
 		}
 		if r.covers(z.Path) {
 			list = append(list, z)
-		} else if deeper++; deeper > 4*len(list)+readsAtOnce {
+		} else {
+			deeper++
+		}
+		if deeper > 4*len(list)+readsAtOnce {
 			return nil, false, nil
 		}
 		r.Pause()

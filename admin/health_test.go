@@ -3,7 +3,10 @@
 package admin
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -116,4 +119,120 @@ func TestWarningsShowWithoutFailingAnyCheck(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Every member says which one is slow, and whether it is its disk or its link.
+func TestSlowMemberIsNamed(t *testing.T) {
+	for name, row := range map[string]struct {
+		part  string
+		fault func(c *zktest.Cluster, leader, slow int)
+	}{
+		"slow disk":    {"disk", func(c *zktest.Cluster, _, slow int) { c.SlowDisk(slow, 3*time.Second) }},
+		"stalled disk": {"disk", func(c *zktest.Cluster, _, slow int) { c.StallDisk(slow, time.Minute) }},
+		"cut link":     {"link", func(c *zktest.Cluster, leader, slow int) { c.CutLink(leader, slow) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			three(t, func(t *testing.T, c *zktest.Cluster, leader int) {
+				slow, h := (leader+1)%3, &Handler{Member: c.Member((leader + 2) % 3)}
+				id := zktest.Name(slow)
+				must(t, c.Quiesce(t.Context()))
+				row.fault(c, leader, slow)
+				_, err := h.Member.Session(t.Context())
+				must(t, err)
+				time.Sleep(6 * time.Second) // simulated
+
+				if got := ask(h, "GET", "/readyz", "").wants(t, 200, "").body; got != "ok\n" {
+					t.Errorf("readyz says %q, want ok", got)
+				}
+				got := ask(h, "GET", "/readyz?verbose", "").wants(t, 200, "").body
+				if _, line, _ := strings.Cut(got, "[!]slow "+row.part+": "); !strings.Contains(line, id) {
+					t.Errorf("readyz?verbose says %q, want the %s of %s", got, row.part, id)
+				}
+				for _, path := range []string{"/readyz", "/api/v1/status"} {
+					list := as[struct{ Slow []slowJSON }](t, ask(h, "GET", path, "", "Accept", "application/json").wants(t, 200, "")).Slow
+					if len(list) != 1 || list[0].Member != id || list[0].Part != row.part {
+						t.Errorf("%s has %+v, want only the %s of %s", path, list, row.part, id)
+					}
+				}
+				metric := fmt.Sprintf("zk_member_slow{peer=%q,part=%q}", id, row.part)
+				if got := series(t, ask(h, "GET", "/metrics", "").body)[metric]; got != "1" {
+					t.Errorf("%s is %q, want 1", metric, got)
+				}
+			})
+		})
+	}
+}
+
+// An observer that has shut down is not unreachable, also for the next leader. One
+// that has crashed is, even if it has shut down before.
+func TestScaleDownRaisesNoAlert(t *testing.T) {
+	for _, voters := range []int{0, 3} {
+		cfg := quiet
+		cfg.Base.Voters = voters
+		zktest.Run(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			want := func(unreachable, shutDown []string) {
+				t.Helper()
+				time.Sleep(6 * time.Second) // simulated
+				l, err := c.Leader(ctx)
+				must(t, err)
+				var alerts, stopped []string
+				for name, value := range series(t, ask(&Handler{Member: c.Member(l)}, "GET", "/metrics", "").body) {
+					if id, ok := strings.CutPrefix(name, `zk_member_reachable{peer="`); ok && value == "0" {
+						alerts = append(alerts, strings.TrimSuffix(id, `"}`))
+					}
+				}
+				shown := ask(&Handler{Member: c.Member((l + 1) % 3)}, "GET", "/api/v1/members", "")
+				for _, m := range as[struct{ Members []memberJSON }](t, shown).Members {
+					if m.ShutDown {
+						stopped = append(stopped, m.ID)
+					}
+				}
+				slices.Sort(alerts)
+				slices.Sort(stopped)
+				if !slices.Equal(alerts, unreachable) || !slices.Equal(stopped, shutDown) {
+					t.Errorf("%v are unreachable and %v shut down, want %v and %v", alerts, stopped, unreachable, shutDown)
+				}
+			}
+			for range 2 {
+				i, err := c.Add(ctx, false)
+				must(t, err)
+				must(t, c.Member(i).Ready(ctx))
+			}
+			must(t, c.Member(4).Shutdown(ctx))
+			must(t, c.Member(3).Shutdown(ctx))
+			must(t, c.Member(0).TransferLeadership(ctx, ""))
+			want(nil, []string{"m3", "m4"})
+
+			must(t, c.Crash(3))
+			must(t, c.Restart(ctx, 3))
+			want(nil, []string{"m4"})
+			must(t, c.Crash(3))
+			want([]string{"m3"}, []string{"m4"})
+
+			must(t, c.Crash(4))
+			must(t, c.Restart(ctx, 4))
+			must(t, c.Member(4).Ready(ctx))
+			must(t, c.Crash(4))
+			want([]string{"m3", "m4"}, nil)
+		})
+	}
+}
+
+func TestStalledMemberIsLiveButNotReady(t *testing.T) {
+	three(t, func(t *testing.T, c *zktest.Cluster, leader int) {
+		stalled := (leader + 1) % 3
+		h := &Handler{Member: c.Member(stalled)}
+		must(t, c.Quiesce(t.Context()))
+		c.StallDisk(stalled, 8*time.Second)
+		_, err := c.Member(leader).NewSession(t.Context(), zk.SessionConfig{})
+		must(t, err)
+		time.Sleep(6 * time.Second) // simulated
+		ask(h, "GET", "/livez", "").wants(t, 200, "")
+		want := fmt.Sprintf("the disk of %q is stalled", zktest.Name(stalled))
+		if got := ask(h, "GET", "/readyz", "").wants(t, 503, "").body; !strings.Contains(got, want) {
+			t.Errorf("readyz says %q, want %q", got, want)
+		}
+		time.Sleep(3 * time.Second)
+		ask(h, "GET", "/readyz", "").wants(t, 200, "")
+	})
 }

@@ -310,3 +310,41 @@ func TestSettledNoticesAJoinBetweenTwoCalls(t *testing.T) {
 		}
 	})
 }
+
+// GRP-L2.
+func TestGroupCostsDoNotGrowWithMembers(t *testing.T) {
+	measure := func(n int) (bytes uint64) {
+		quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			s := session(t, ctx, c.Member(0))
+			var joins []zk.Op
+			for i := range n + 50 {
+				joins = append(joins, zk.OpCreate(fmt.Sprint("/g/", i), nil, zk.Ephemeral|zk.Parents))
+			}
+			for some := range slices.Chunk(joins[:n], 200) {
+				_, err := s.Txn(ctx, some...)
+				must(t, err)
+			}
+			following, stop := context.WithCancel(ctx)
+			defer stop()
+			g := recipes.NewGroup(s, "/g")
+			go g.Settled(following, time.Minute)
+			f := follow(t, g.Changes(following))
+			for range n {
+				f.next()
+			}
+			synctest.Wait()
+			bytes = allocatedBy(func() {
+				for _, join := range joins[n:] {
+					_, err := s.Do(ctx, join)
+					must(t, err)
+					f.next()
+					synctest.Wait()
+				}
+			})
+		})
+		return bytes / 50
+	}
+	if few, many := measure(100), measure(2000); many > 3*few {
+		t.Errorf("a change takes %d bytes among 100 members, and %d among 2,000, want at most three times as many", few, many)
+	}
+}

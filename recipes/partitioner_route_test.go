@@ -279,3 +279,79 @@ func TestPartitionerSetItems(t *testing.T) {
 		await(nil)
 	})
 }
+
+// PART-L7.
+func TestPartitionerRouteGivesUpOnADepartedOwner(t *testing.T) {
+	for name, answer := range map[string]func(ctx context.Context) error{
+		"idempotent": func(ctx context.Context) error { return fmt.Errorf("%w: %w", recipes.ErrNotOwner, ctx.Err()) },
+		"ctx's":      context.Context.Err,
+		"its cause":  context.Cause,
+	} {
+		t.Run(name, func(t *testing.T) {
+			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+				frozen, b := w.session(), w.instance("b")
+				ran := started(1, func(int) error { return routable(frozen, "a", b.Items).Run(ctx, keepItem) })
+				defer runShards(t, ctx, b, keepItem)()
+				time.Sleep(2 * time.Second)
+				routed := started(1, func(int) error {
+					return b.Route(ctx, shareOf("a", "b")[0], func(ctx context.Context, o recipes.Owner) error {
+						if o.ID == "b" {
+							return nil
+						}
+						<-ctx.Done()
+						return answer(ctx)
+					})
+				})
+				still(t, "Route gives up on an owner that is only slow", routed)
+				must(t, w.c.Expire(ctx, frozen))
+				began := time.Now()
+				err := soon(t, "Route waits", routed)
+				if took := time.Since(began); took > 2100*time.Millisecond {
+					t.Errorf("it took %v, want at most 2.1s", took)
+				}
+				if name == "idempotent" {
+					must(t, err)
+				} else if !zk.MaybeApplied(err) || errors.Is(err, context.Canceled) {
+					t.Errorf("it returned %v, want an error that is MaybeApplied and not Canceled", err)
+				}
+				soon(t, "Run does not return", ran)
+			})
+		})
+	}
+}
+
+// An answer may come after the shard has moved, and be read after Route has
+// returned.
+func TestPartitionerRouteAwaitsALateAnswer(t *testing.T) {
+	for _, how := range []string{"handover", "shutdown", "slow shutdown"} {
+		t.Run(how, func(t *testing.T) {
+			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
+				a, b, key := w.instance("a"), w.instance("b"), shareOf("b", "a")[0]
+				stop := runShards(t, ctx, a, keepItem)
+				defer stop()
+				var kept context.Context
+				must(t, b.Route(ctx, key, func(sending context.Context, _ recipes.Owner) error {
+					kept = sending
+					switch how {
+					case "handover":
+						defer runShards(t, ctx, b, keepItem)()
+						time.Sleep(10 * time.Second)
+					case "shutdown":
+						time.Sleep(900 * time.Millisecond)
+						stop()
+						time.Sleep(900 * time.Millisecond)
+					case "slow shutdown":
+						must(t, a.Do(ctx, key, func(context.Context, string, *recipes.Held) error {
+							go stop()
+							time.Sleep(3500 * time.Millisecond)
+							return nil
+						}))
+					}
+					return nil
+				}))
+				time.Sleep(5 * time.Second)
+				must(t, kept.Err())
+			})
+		})
+	}
+}

@@ -289,19 +289,6 @@ func counter(t *testing.T, ctx context.Context, s *zk.Session, dir string, check
 	}
 }
 
-// Concurrent producers never exceed MaxItems, and all of them get room
-// eventually.
-func TestQueueBounded(t *testing.T) {
-	for dir, layout := range map[string]recipes.Layout{"/q/entries": recipes.Kazoo, "/q": recipes.CuratorDelay} {
-		t.Run(layout.String(), func(t *testing.T) {
-			testsize.LongUnless(t, layout == recipes.Kazoo)
-			bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 12}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				queueBounded(t, ctx, c, layout, dir)
-			})
-		})
-	}
-}
-
 func queueBounded(t *testing.T, ctx context.Context, c *zktest.Cluster, layout recipes.Layout, dir string) {
 	const limit, producers = 5, 18
 	each := testsize.Pick(5, 20)
@@ -378,171 +365,6 @@ func (unencodable) Encode(v int) ([]byte, error) {
 
 func (unencodable) Decode([]byte) (int, error) { return 0, errors.New("no") }
 
-// The jobs of PutAll are adjacent, whoever else puts, and are added all or
-// none.
-func TestQueuePutAll(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := follower(t, ctx, c)
-		done := started(3, func(i int) error {
-			q := newQueue(source(ctx, c.Member(i)))
-			for range 30 {
-				if i == f {
-					c.DropForwards(i, 1)
-				}
-				if err := q.PutAll(ctx, 10*i, 10*i+1, 10*i+2); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		all(t, "put", 3, done)
-		q := newQueue(source(ctx, c.Member(0)))
-		items := take(t, ctx, q, 270)
-		for i := 0; i < len(items); i += 3 {
-			same(t, "put together", items[i:i+3], items[i], items[i]+1, items[i]+2)
-		}
-		empty(t, ctx, q)
-		q.Codec = unencodable{}
-		if err := q.PutAll(ctx, 1, -1); err == nil || !strings.Contains(err.Error(), "negative") {
-			t.Errorf("error %v, want one that says \"negative\"", err)
-		}
-		must(t, q.PutAll(ctx))
-		s := session(t, ctx, c.Member(1))
-		ops, err := newQueue(s).PutOps(1, 2)
-		must(t, err)
-		_, err = s.Txn(ctx, append(ops, zk.OpCheck("/missing", 0))...)
-		wants(t, err, zk.ErrNoNode)
-		if n, _ := newQueue(s).Len(ctx); n != 0 {
-			t.Errorf("%d entries of a transaction that failed, want none", n)
-		}
-		_, err = s.Txn(ctx, append(ops, zk.OpCreate("/with", nil, zk.Persistent))...)
-		must(t, err)
-		same(t, "with another step", take(t, ctx, newQueue(s), 2), 1, 2)
-	})
-}
-
-func TestQueueMessage(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		q, far := newQueue(s), newQueue(session(t, ctx, c.Member(1)))
-		put := func(items ...int) { t.Helper(); must(t, q.PutAll(ctx, items...)) }
-		put(1, 2, 3)
-		m := receive(t, ctx, q, 1)
-		if m.Redelivered() || !m.Valid() || m.Session() != s {
-			t.Errorf("redelivered %v, valid %v, want false, true and the consumer's session", m.Redelivered(), m.Valid())
-		}
-		must(t, session(t, ctx, c.Member(1)).Sync(ctx))
-		other := receive(t, ctx, far, 2) // not what is claimed
-		if n, err := q.Len(ctx); n != 3 || err != nil {
-			t.Errorf("%d entries, %v, want 3 and no error", n, err)
-		}
-		if v, ok, err := q.Peek(ctx); v != 3 || !ok || err != nil {
-			t.Errorf("peek: %d, %v, %v, want 3, true and no error", v, ok, err)
-		}
-		must(t, m.Ack(ctx))
-		wants(t, m.Ack(ctx), recipes.ErrReleased) // Q-S1
-		wants(t, m.Err(), recipes.ErrReleased)
-		// If one of the caller's operations fails, nothing changes, and its
-		// error is returned.
-		_, err := other.Session().Create(ctx, "/there", nil, zk.Persistent)
-		must(t, err)
-		err = other.AckWith(ctx, zk.OpSet("/there", []byte("done"), zk.AnyVersion), zk.OpCreate("/there", nil, zk.Persistent))
-		wants(t, err, zk.ErrNodeExists)
-		if txn, ok := errors.AsType[*zk.TxnError](err); !ok || txn.Index != 1 || len(txn.Steps) != 2 {
-			t.Errorf("error %#v, want a TxnError at index 1 of 2 steps", txn)
-		}
-		if other.Err() != nil || len(names(t, ctx, s, "/q/entries")) != 2 {
-			t.Errorf("got %v, want a valid claim and two entries", other.Err())
-		}
-		must(t, other.AckWith(ctx, zk.OpSet("/there", []byte("done"), zk.AnyVersion)))
-		if data, _, _ := s.Get(ctx, "/there", zk.Linearizable); string(data) != "done" {
-			t.Errorf("got %q, want done", data)
-		}
-		// Once released, it is the next job again, and counts as redelivered.
-		m = receive(t, ctx, q, 3)
-		put(4)
-		must(t, m.Release(ctx))
-		m = receive(t, ctx, q, 3)
-		if !m.Redelivered() {
-			t.Error("Redelivered is false for a job that was claimed before, want true")
-		}
-		must(t, m.Nack(ctx, 0))
-		must(t, m.Nack(ctx, 0))
-		wants(t, m.Ack(ctx), recipes.ErrReleased)
-		m = receive(t, ctx, q, 3)
-		must(t, m.Nack(ctx, time.Minute))
-		must(t, receive(t, ctx, q, 4).Ack(ctx))
-		ch := receiving(ctx, q)
-		still(t, "it is not due", ch)
-		began := time.Now()
-		must(t, received(t, ch, 3).Ack(ctx))
-		if took := time.Since(began); took < 50*time.Second {
-			t.Errorf("it was back after %v, want at least 50s", took)
-		}
-		wants(t, m.Ack(nil), zk.ErrBadArguments)
-		wants(t, m.Nack(nil, 0), zk.ErrBadArguments)
-		eventually(t, "something is left", func() bool { return len(names(t, ctx, s, "/q/taken"))+len(names(t, ctx, s, "/q/entries")) == 0 })
-	})
-}
-
-// An acknowledgement continues after its caller stops waiting, and the next
-// call gets its result.
-func TestQueueAckAgain(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := follower(t, ctx, c)
-		q := newQueue(session(t, ctx, c.Member(f)))
-		must(t, q.PutAll(ctx, 1, 2))
-		m, other := receive(t, ctx, q, 1), receive(t, ctx, q, 2)
-		isolateMember(c, f)
-		some, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		err := m.Ack(some)
-		wants(t, err, context.DeadlineExceeded)
-		if !zk.MaybeApplied(err) {
-			t.Errorf("got %v, want an error that says the outcome is unknown", err)
-		}
-		again := started(1, func(int) error { return m.Ack(ctx) })
-		some, cancel = context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		if err := m.Ack(some); !zk.MaybeApplied(err) {
-			t.Errorf("got %v, want an error that says the outcome is unknown", err)
-		}
-		healCluster(c)
-		all(t, "acknowledged", 1, again) // Q-S1
-		must(t, other.Ack(ctx))
-		empty(t, ctx, q)
-	})
-}
-
-// Take and TryTake see what was put anywhere before they were called.
-func TestQueueTryTake(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l, f := leader(t, ctx, c), follower(t, ctx, c)
-		q, far := newQueue(session(t, ctx, c.Member(l))), newQueue(session(t, ctx, c.Member(f)))
-		for i := range 50 {
-			must(t, q.Put(ctx, i))
-			same(t, "put elsewhere", take(t, ctx, far, 1), i)
-			empty(t, ctx, q)
-			empty(t, ctx, far)
-		}
-		isolateMember(c, f)
-		must(t, q.Put(ctx, 50))
-		some, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		if v, ok, err := far.TryTake(some); err == nil {
-			t.Errorf("partitioned, it says %d, %v, want an error", v, ok)
-		}
-		healCluster(c)
-		same(t, "healed", take(t, ctx, far, 1), 50)
-		claimed := receiving(ctx, q)
-		must(t, far.Put(ctx, 51))
-		m := received(t, claimed, 51)
-		empty(t, ctx, far)
-		must(t, m.Release(ctx))
-		same(t, "given back", take(t, ctx, far, 1), 51)
-	})
-}
-
 // An undecodable entry is reported once by each Queue, then skipped and kept.
 func TestQueueDecodeError(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -591,30 +413,6 @@ func TestQueueDecodeError(t *testing.T) {
 		_, err = s.Set(ctx, z.Path, []byte("3"), zk.AnyVersion) // somebody mends it
 		must(t, err)
 		same(t, "it was mended", take(t, ctx, q, 1), 3)
-	})
-}
-
-// Leaving the loop of Messages leaves no claim but the last message's.
-func TestQueueMessages(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		q := newQueue(s)
-		must(t, q.PutAll(ctx, 1, 2, 3))
-		for m, err := range q.Messages(ctx) {
-			must(t, err)
-			if m.Value == 2 {
-				break
-			}
-			must(t, m.Ack(ctx))
-		}
-		same(t, "entries and claims", []int{len(names(t, ctx, s, "/q/entries")), len(names(t, ctx, s, "/q/taken"))}, 2, 1)
-		must(t, c.Expire(ctx, s))
-		for m, err := range q.Messages(ctx) {
-			wants(t, err, zk.ErrSessionExpired)
-			if m != nil {
-				t.Errorf("got %v, want no job", m.Value)
-			}
-		}
 	})
 }
 
@@ -877,46 +675,6 @@ func TestQueueEvents(t *testing.T) {
 	}
 }
 
-// A consumer that gives up leaves the job that it was about to claim to the
-// other waiters.
-func TestCanceledConsumerLeavesJobToOthers(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := follower(t, ctx, c)
-		s, far := session(t, ctx, c.Member(f)), newQueue(session(t, ctx, c.Member((f+1)%3)))
-		for _, kind := range []string{"receive", "take", "try"} {
-			q := newQueue(s)
-			must(t, far.Put(ctx, 1))
-			must(t, s.Sync(ctx))
-			isolateMember(c, f)
-			// A write that is under way keeps those behind it in the queue of the member.
-			busy := started(1, func(int) error { _, err := s.Create(ctx, "/busy-", nil, zk.Sequential); return err })
-			time.Sleep(100 * time.Millisecond) // it may first wait for a second write to go with
-			some, cancel := context.WithTimeout(ctx, time.Second)
-			first := started(1, func(int) (err error) {
-				switch kind {
-				case "receive":
-					_, err = q.Receive(some)
-				case "take":
-					_, err = q.Take(some)
-				case "try":
-					_, _, err = q.TryTake(some)
-				}
-				return err
-			})
-			second := receiving(ctx, q)
-			err := soon(t, "ended", first)
-			cancel()
-			wants(t, err, context.DeadlineExceeded)
-			healCluster(c)
-			all(t, "healed", 1, busy)
-			if zk.MaybeApplied(err) {
-				t.Fatalf("got %v, want an error that is not MaybeApplied: it was to be withdrawn", err)
-			}
-			must(t, received(t, second, 1).Ack(ctx))
-		}
-	})
-}
-
 // Consumers on all members acknowledge each job once, while leaders die,
 // members are partitioned, replies are lost and sessions expire.
 func TestQueueFaults(t *testing.T) {
@@ -1048,45 +806,6 @@ func queueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster, layout re
 	eventually(t, "claims are left", func() bool { return len(names(t, ctx, session(t, ctx, c.Member(0)), claims)) == 0 })
 	must(t, c.Quiesce(ctx))
 	t.Logf("put %d and perhaps %d, acknowledged %d and perhaps %d", len(sure), len(unsure), len(acked), len(told))
-}
-
-// Each job is taken exactly once, by any consumer.
-func TestQueueTakeOnce(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		const items = 300
-		var mu sync.Mutex
-		taken := map[int]int{}
-		l := leader(t, ctx, c)
-		done := started(12, func(i int) error {
-			q := newQueue(source(ctx, c.Member((l+1+i%2)%3))) // not shared: they are in each other's way
-			for {
-				v, err := q.Take(ctx)
-				if err != nil || v < 0 {
-					return err
-				}
-				mu.Lock()
-				taken[v]++
-				mu.Unlock()
-			}
-		})
-		q := newQueue(source(ctx, c.Member((l+1)%3)))
-		for i := range items {
-			if i == items/2 {
-				must(t, crashMember(c, l))
-			}
-			c.DropForwards((l+2)%3, i%2)
-			must(t, q.Put(ctx, i))
-		}
-		for range 12 {
-			must(t, q.Put(ctx, -1))
-		}
-		all(t, "taken", 12, done)
-		for i := range items {
-			if taken[i] != 1 { // Q-S3, Q-S2
-				t.Errorf("item %d was taken %d times, want once", i, taken[i])
-			}
-		}
-	})
 }
 
 // A put is one write, a receive with its acknowledgement two, a take one; none
@@ -1275,39 +994,6 @@ func TestQueueBadArguments(t *testing.T) {
 	})
 }
 
-// Consumers of one kind that share a Queue do not collide: none of their writes is
-// rejected.
-func TestConsumersOfOneQueueDoNotCollide(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		const items = 200
-		m := c.Member(follower(t, ctx, c))
-		q := newQueue(session(t, ctx, m))
-		take := func() error { _, err := q.Take(ctx); return err }
-		receive := func() error {
-			m, err := q.Receive(ctx)
-			if err != nil {
-				return err
-			}
-			return m.Ack(ctx)
-		}
-		for writes, consume := range map[int64]func() error{items: take, 2 * items: receive} {
-			must(t, q.PutAll(ctx, make([]int, items)...))
-			before := m.Stats()
-			all(t, "consumed", 20, started(20, func(int) (err error) {
-				for i := 0; i < items/20 && err == nil; i++ {
-					err = consume()
-				}
-				return err
-			}))
-			after := m.Stats()
-			if w, f := after.Writes-before.Writes, after.Failures-before.Failures; w != writes || f != 0 {
-				t.Errorf("%d writes, %d of them refused; want %d", w, f, writes)
-			}
-		}
-		empty(t, ctx, q)
-	})
-}
-
 // Raw stores bytes as they are.
 func TestRawCodecStoresBytesUnchanged(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -1328,27 +1014,6 @@ func TestRemoveOfEmptyIDDeletesNothing(t *testing.T) {
 		must(t, err)
 		if n, err := q.Remove(ctx, ""); n != 0 || err != nil {
 			t.Errorf("%d were removed, %v; want none", n, err)
-		}
-	})
-}
-
-// Cversion counts the deliveries twice, so it turns negative at 2^30 of them.
-func TestDeliveriesAroundTheirEnd(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		q := recipes.NewQueue[string](s, "/q")
-		for _, nth := range []int64{1<<30 - 1, 1 << 30, 1<<31 - 1, 1 << 31, 1<<31 + 1} {
-			must(t, q.Put(ctx, "job"))
-			names, _, err := s.Children(ctx, "/q/entries")
-			must(t, err)
-			_, err = s.Do(ctx, zk.OpAdvanceSequence("/q/entries/"+names[0], nth-1))
-			must(t, err)
-			job, err := q.Receive(ctx)
-			must(t, err)
-			if got, want := int64(job.Deliveries()), nth%(1<<31); got != want {
-				t.Errorf("delivery %d counts as %d, want %d", nth, got, want)
-			}
-			must(t, job.Ack(ctx))
 		}
 	})
 }

@@ -5,9 +5,11 @@ package recipes_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -112,5 +114,38 @@ func TestRateOutlastsTheTTLOfAFasterInstance(t *testing.T) {
 		time.Sleep(110 * time.Second)
 		take("/mixed", 2*time.Minute, 10, false)
 		residue(t, ctx, c, "/")
+	})
+}
+
+// Callers of one Rate share their writes, and the limit still holds exactly.
+func TestRateCombinesItsCallers(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Network().Latency(400*time.Microsecond, 600*time.Microsecond)
+		const events, period = 15_000, 300 * time.Millisecond // one takes no whole number of microseconds
+		var rates [3]*recipes.Rate
+		for i := range rates {
+			rates[i] = &recipes.Rate{Session: source(ctx, c.Member(i)), Path: "/rate", Events: events, Per: time.Second, Burst: 1}
+		}
+		// A member knows the ensemble's time only to a few milliseconds, so events
+		// are late by that much, and a window may have some of the one before. But
+		// none is early: so the limit is exact when counted from the start.
+		began, total := time.Now(), new(atomic.Int64)
+		for i := range rates {
+			s, err := rates[i].Session.Session(ctx)
+			must(t, err)
+			if now := s.Now(); now.Before(began) {
+				began = now
+			}
+		}
+		n := callsIn(t, ctx, period, 600, func(ctx context.Context, i int) error {
+			err := rates[i%3].Wait(ctx, 1)
+			if err == nil && total.Add(1) > 1+int64(events*time.Since(began).Seconds()) {
+				return fmt.Errorf("%d events after %v, want at most %d a second", total.Load(), time.Since(began), events)
+			}
+			return err
+		})
+		if least := int64(events*period.Seconds()) * 8 / 10; n < least {
+			t.Errorf("%d events in %v, want at least %d", n, period, least)
+		}
 	})
 }

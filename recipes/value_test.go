@@ -623,3 +623,48 @@ func TestLiveFollowsValue(t *testing.T) {
 		is(7, true) // the value stays, and Err says that it is no longer followed
 	})
 }
+
+type poolSettings struct{ Workers int }
+
+var errNoWorkers = errors.New("no workers")
+
+func validPool(s zk.SessionSource) *recipes.Value[poolSettings] {
+	return recipes.NewValue[poolSettings](s, "/pool").ValidateWith(func(p poolSettings) error {
+		if p.Workers < 1 {
+			return errNoWorkers
+		}
+		return nil
+	})
+}
+
+// An invalid value is neither written nor returned, and Update can repair one
+// that another client has stored (VAL-S3).
+func TestValueValidation(t *testing.T) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+		v := validPool(sc.s[0])
+		_, _, err := v.Get(ctx)
+		wants(t, err, errNoWorkers) // Default is invalid
+		must(t, v.Set(ctx, poolSettings{4}))
+		_, at, err := v.Get(ctx)
+		must(t, err)
+		wants(t, v.Set(ctx, poolSettings{}), zk.ErrBadArguments, errNoWorkers)
+		wants(t, v.SetIf(ctx, poolSettings{}, at), zk.ErrBadArguments, errNoWorkers)
+		_, err = v.Update(ctx, func(poolSettings) (poolSettings, error) { return poolSettings{}, nil })
+		wants(t, err, zk.ErrBadArguments, errNoWorkers)
+		if got, now, err := v.Get(ctx); err != nil || got.Workers != 4 || now.Mzxid != at.Mzxid {
+			t.Fatalf("after refused writes: %v, %v, want 4 workers, and no write", got, err)
+		}
+
+		_, err = sc.s[0].Set(ctx, "/pool", []byte(`{"Workers":-1,"Zone":"a"}`), zk.AnyVersion)
+		must(t, err)
+		_, _, err = v.Get(ctx)
+		if _, ok := errors.AsType[*recipes.DecodeError](err); !ok || !errors.Is(err, errNoWorkers) {
+			t.Fatalf("an invalid stored value: %v, want a DecodeError that wraps %v", err, errNoWorkers)
+		}
+		_, err = v.Update(ctx, func(p poolSettings) (poolSettings, error) { return poolSettings{-p.Workers}, nil })
+		must(t, err)
+		if got, _, err := sc.s[0].GetString(ctx, "/pool"); err != nil || got != `{"Workers":1,"Zone":"a"}` {
+			t.Errorf("repaired: %s, %v, want 1 worker in zone a", got, err)
+		}
+	})
+}

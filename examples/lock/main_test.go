@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"go.uber.org/goleak"
 )
 
 // The second program in README.md is this one. TestReadmeJobFailsOver in
@@ -27,3 +29,5 @@ func TestReadmeShowsThisProgram(t *testing.T) {
 		t.Errorf("README.md shows\n%s\nwant the program in main.go:\n%s", got, want)
 	}
 }
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/internal/testproc"
+	"go.uber.org/goleak"
 )
 
 // The program runs twice in one directory, as it does for someone who tries it.
@@ -39,3 +40,5 @@ func TestReadmeShowsThisProgram(t *testing.T) {
 		t.Error("README.md does not show main.go as it is")
 	}
 }
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -99,3 +99,181 @@ func TestDeletedTreeFiresLikeSingleDeletes(t *testing.T) {
 		}
 	})
 }
+
+var allKinds = []string{"data", "child", "persistent", "recursive", "childset"}
+
+// observed is what a watch of each kind is to keep its owner informed of.
+func observed(s *state.State, kind, path string) string {
+	n := s.Find(path)
+	children := func(n *state.Znode) string {
+		var names []string
+		state.ChildrenAfter(&n.Content, n.Path(), "", func(c *state.Znode) bool {
+			names = append(names, fmt.Sprintf("%s:%d", c.Path(), c.Czxid))
+			return true
+		})
+		return strings.Join(names, " ")
+	}
+	if n == nil && kind != "recursive" {
+		return ""
+	}
+	switch kind {
+	case "data":
+		return fmt.Sprint(n.Czxid, n.Mzxid)
+	case "child":
+		return fmt.Sprint(n.Czxid, children(n))
+	case "childset":
+		return children(n)
+	case "persistent":
+		return fmt.Sprint(n.Czxid, n.Mzxid, children(n))
+	}
+	var all []string
+	var visit func(n *state.Znode) bool
+	visit = func(n *state.Znode) bool {
+		all = append(all, fmt.Sprint(n.Path(), n.Czxid, n.Mzxid))
+		state.ChildrenAfter(&n.Content, n.Path(), "", visit)
+		return true
+	}
+	if n != nil {
+		visit(n)
+	}
+	return strings.Join(all, " ")
+}
+
+// When a snapshot replaces the state, each watch whose owner would read something
+// else gets an event, whatever happened in between (WT-34, WT-35).
+func TestSnapshotFiresEveryAffectedWatch(t *testing.T) {
+	paths := []string{"/", "/a", "/a/b", "/a/b/c", "/a/d", "/e"}
+	rapid.Check(t, func(t *rapid.T) {
+		st := newTree()
+		act := func(label string) {
+			for range rapid.IntRange(0, 12).Draw(t, label) {
+				path := rapid.SampledFrom(paths[1:]).Draw(t, "path")
+				st.do(rapid.SampledFrom([]state.Op{
+					create(path, 0), create(path, state.Parents),
+					change(state.Set, path), change(state.Delete, path), {Kind: state.DeleteTree, Path: path},
+				}).Draw(t, "op"))
+			}
+		}
+		act("before")
+		old := st.snapshot(t)
+		act("meanwhile")
+		// Any set of watches, so that some walks cover others.
+		type watched struct {
+			kind, path string
+			*recorder
+		}
+		table, w := newTable(), newWatcher(1)
+		var watches []watched
+		for _, path := range paths {
+			for _, kind := range allKinds {
+				if rapid.Bool().Draw(t, kind+path) && (kind != "child" || old.Find(path) != nil) {
+					watches = append(watches, watched{kind, path, record(table, w, kind, path)})
+				}
+			}
+		}
+		table.FireDifferences(old, st.State)
+		for _, x := range watches {
+			before, after := observed(old, x.kind, x.path), observed(st.State, x.kind, x.path)
+			if before != after && len(x.events) == 0 {
+				t.Fatalf("%s on %s got no event: %q became %q", x.kind, x.path, before, after)
+			}
+			for _, ev := range x.events {
+				if ev.Zxid != st.Zxid { // WT-18
+					t.Fatalf("%s on %s: event %+v, the state is of %v; want that zxid", x.kind, x.path, ev, st.Zxid)
+				}
+			}
+		}
+	})
+}
+
+// The events of each kind of difference, for each kind of watch (WT-34).
+func TestSnapshotEvents(t *testing.T) {
+	for _, tc := range []struct{ name, before, meanwhile, want string }{
+		{"nothing", "+/a +/a/b", "", ""},
+		{"elsewhere", "+/a", "+/e", ""},
+		{"set twice", "+/a", "=/a =/a", "data 3:/a, persistent 3:/a, recursive 3:/a"},
+		{"created", "", "+/a", "data 1:/a, persistent 1:/a, recursive 1:/a"},
+		{"created and set", "", "+/a =/a", "data 1:/a, persistent 1:/a, recursive 1:/a"},
+		{"created and deleted", "", "+/a -/a", ""},
+		{"deleted", "+/a", "-/a", "data 2:/a, child 2:/a, persistent 2:/a, recursive 2:/a"},
+		{"created again", "+/a", "-/a +/a", "data 2:/a, child 2:/a, persistent 2:/a 1:/a, recursive 2:/a 1:/a"},
+		{"with a child", "", "+/a +/a/b", "data 1:/a, persistent 1:/a 4:/a, recursive 1:/a 1:/a/b, childset 4:/a"},
+		{"a child created", "+/a", "+/a/b", "child 4:/a, persistent 4:/a, recursive 1:/a/b, childset 4:/a"},
+		{"a child created and deleted", "+/a", "+/a/b -/a/b", "child 4:/a, persistent 4:/a, childset 4:/a"},
+		{"a child set", "+/a +/a/b", "=/a/b", "recursive 3:/a/b"},
+		{"a child created again", "+/a +/a/b", "-/a/b +/a/b", "child 4:/a, persistent 4:/a, recursive 2:/a/b 1:/a/b, childset 4:/a"},
+		{"an ACL set", "+/a", "!/a", ""},
+		{"deleted with a child", "+/a +/a/b", "-/a/b -/a", "data 2:/a, child 4:/a, persistent 4:/a 2:/a, recursive 2:/a/b 2:/a, childset 4:/a"},
+		{"created again without its child", "+/a +/a/b", "-/a/b -/a +/a",
+			"data 2:/a, child 4:/a, persistent 4:/a 2:/a 1:/a, recursive 2:/a/b 2:/a 1:/a, childset 4:/a"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			st := newTree()
+			play := func(script string) {
+				for step := range strings.FieldsSeq(script) {
+					path := step[1:]
+					out := st.do(map[byte]state.Op{
+						'+': create(path, 0), '=': change(state.Set, path), '-': change(state.Delete, path),
+						'!': {Kind: state.SetACL, Path: path, Version: -1, ACL: st.Find("/").ACL().Entries()},
+					}[step[0]])
+					if out.Code != 0 {
+						t.Fatalf("%s: got %v, want success", step, out.Code)
+					}
+				}
+			}
+			play(tc.before)
+			old := st.snapshot(t)
+			play(tc.meanwhile)
+			// Each kind alone, and all together: a walk for another watch fires the same.
+			for _, together := range []bool{false, true} {
+				table, recorders := newTable(), map[string]*recorder{}
+				for _, kind := range allKinds {
+					if kind == "child" && old.Find("/a") == nil {
+						continue // there is no such watch
+					}
+					recorders[kind] = record(table, newWatcher(1), kind, "/a")
+					if !together {
+						table.FireDifferences(old, st.State)
+						table = newTable()
+					}
+				}
+				table.FireDifferences(old, st.State)
+				var got []string
+				for _, kind := range allKinds {
+					if r := recorders[kind]; r != nil && r.events != nil {
+						for _, ev := range r.events {
+							kind += fmt.Sprintf(" %d:%s", ev.Type, ev.Path)
+						}
+						got = append(got, kind)
+					}
+				}
+				if got := strings.Join(got, ", "); got != tc.want {
+					t.Errorf("together %v\n got: %s\nwant: %s", together, got, tc.want)
+				}
+			}
+		})
+	}
+}
+
+// Two configurations may be committed at one zxid, and still differ (WT-34).
+func TestSnapshotFiresConfigChangeAtSameZxid(t *testing.T) {
+	st := newTree()
+	st.Configure([]state.Server{{ID: "m1", Voter: true}, {ID: "m2", Voter: true}})
+	old := st.snapshot(t)
+	st.Configure([]state.Server{{ID: "m1", Voter: true}})
+	if old.Zxid != st.Zxid {
+		t.Fatalf("zxid %v was %v, want no change", st.Zxid, old.Zxid)
+	}
+	for _, kind := range []string{"data", "persistent", "recursive"} {
+		table := newTable()
+		r := record(table, newWatcher(1), kind, state.ConfigPath)
+		table.FireDifferences(old, st.State)
+		if want := []Event{{Type: EventChanged, Path: state.ConfigPath, Zxid: st.Zxid}}; !slices.Equal(r.events, want) {
+			t.Errorf("%s got %+v, want %+v", kind, r.events, want)
+		}
+		table.FireDifferences(st.State, st.snapshot(t))
+		if len(r.events) != 1 {
+			t.Errorf("%s got %+v without a change", kind, r.events[1:])
+		}
+	}
+}

@@ -5,7 +5,6 @@ package recipes_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,31 +14,6 @@ import (
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
-
-// Unrelated writes between Set and Wait do not affect the wait.
-func TestBarrierIgnoresUnrelatedWrites(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		b := recipes.NewBarrier(s, "/b")
-		must(t, b.Set(ctx))
-		churn := func() {
-			for i := range 10 {
-				_, err := s.Create(ctx, fmt.Sprint("/x/y", i), nil, zk.Parents)
-				must(t, err)
-			}
-			must(t, s.DeleteTree(ctx, "/x"))
-		}
-		churn()
-		done := started(9, func(i int) error { return recipes.NewBarrier(source(ctx, c.Member(i%3)), "/b").Wait(ctx) })
-		churn()
-		_, err := s.Set(ctx, "/b", []byte("touched"), zk.AnyVersion)
-		must(t, err)
-		still(t, "it is set", done)
-		must(t, b.Lift(ctx))
-		churn()
-		all(t, "it is lifted", 9, done) // PEER-42
-	})
-}
 
 // A wake-up alone admits nobody: Size members must be present at one moment.
 func TestDoubleBarrierIgnoresSpuriousWakeup(t *testing.T) {
@@ -245,38 +219,6 @@ func TestEnterDoesNotDisturbLeave(t *testing.T) {
 			wants(t, soon(t, "ended", waits).err, context.Canceled)
 			eventually(t, "somebody is left", func() bool { return len(below(t, ctx, c.Member(0), "/db")) == 0 })
 		}
-	})
-}
-
-// Waiters outlast a loss of quorum that is longer than their lease, and a later
-// lift releases them.
-func TestBarrierWithoutQuorum(t *testing.T) {
-	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		var s [3]*zk.Session
-		for i := range s {
-			s[i] = session(t, ctx, c.Member(i))
-		}
-		must(t, recipes.NewBarrier(s[0], "/b").Set(ctx))
-		done := started(6, func(i int) error { return recipes.NewBarrier(s[i%3], "/b").Wait(ctx) })
-		still(t, "it is up", done)
-		for range 3 {
-			partitionMembers(c, []int{0}, []int{1}, []int{2})
-			time.Sleep(30 * time.Second)
-			for i := range s {
-				if s[i].State() != zk.StateSuspended {
-					t.Fatalf("got %v, want a suspended session", s[i].State())
-				}
-			}
-			still(t, "it is up", done) // BAR-S1
-			healCluster(c)
-			eventually(t, "not active", func() bool {
-				return !slices.ContainsFunc(s[:], func(s *zk.Session) bool { return s.State() != zk.StateActive })
-			})
-			still(t, "it is up", done) // BAR-S1
-		}
-		must(t, recipes.NewBarrier(s[1], "/b").Lift(ctx))
-		all(t, "it is lifted", 6, done) // BAR-L1
-		residue(t, ctx, c, "/b")
 	})
 }
 

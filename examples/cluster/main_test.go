@@ -20,6 +20,7 @@ import (
 	"github.com/zk/zk/examples/cluster/internal/harness"
 	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/internal/testsize"
+	"go.uber.org/goleak"
 )
 
 // compiled builds the example, and returns a function that prepares a run with
@@ -248,3 +249,5 @@ func empty(t *testing.T, dir string) {
 		t.Errorf("%s is left in the temporary directory", e.Name())
 	}
 }
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

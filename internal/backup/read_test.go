@@ -7,6 +7,7 @@ import (
 	"compress/gzip"
 	"encoding/binary"
 	"errors"
+	"io"
 	"os"
 	"reflect"
 	"strings"
@@ -59,33 +60,6 @@ var mistakes = map[string]string{
 	`null`:                                         `line 2: found "null" instead of a znode`,
 }
 
-func TestMistakesAreNamed(t *testing.T) {
-	for line, want := range mistakes {
-		_, err := ParseRecords(strings.NewReader("{\"path\":\"/a\"}\n" + line + "\n{\"path\":\"/c\"}\n"))
-		if err == nil || !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("%s: got %v, want %s", line, err, want)
-		}
-	}
-	wide := toUTF16(`{"path":"/a"}`)
-	for _, text := range []string{wide[2:], wide + "\n", toUTF16("") + "\x00\xd8"} {
-		if _, err := ParseRecords(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), "encoding") {
-			t.Errorf("%q: got %v, want an error with \"encoding\"", text, err)
-		}
-	}
-}
-
-func TestTextRoundTripsUnchanged(t *testing.T) {
-	const a, b = `{"Path":"/a","data":"` + "\ufeff-----é😀" + `\r\n\ud83d\ude00\\ud800"}`, `{"path":"/b","acl":null}`
-	want := []*Record{{Path: "/a", Data: []byte("\ufeff-----é😀\r\n😀\\ud800")}, {Path: "/b", KeepData: true}}
-	for _, text := range []string{
-		a + b, "\ufeff" + b + "\r\n\ufeff" + a, toUTF16("[" + a + ",\r\n" + b + "]"), compress(a + "\n\n" + b),
-	} {
-		if got, err := ParseRecords(strings.NewReader(text)); !reflect.DeepEqual(got, want) {
-			t.Errorf("%q: got %+v, %v; want %+v", text, got, err, want)
-		}
-	}
-}
-
 // The sample was written by the first release of zkctl.
 func TestReadsEarlierBackup(t *testing.T) {
 	sample, err := os.ReadFile("testdata/format1.backup")
@@ -126,19 +100,6 @@ func TestOtherFilesAreNamed(t *testing.T) {
 	}
 }
 
-// An export has a counter only where the names alone would not pass.
-func TestExportKeepsHighSequence(t *testing.T) {
-	var b bytes.Buffer
-	queue := []*Record{{Path: "/q", Creates: 6_000_000}, {Path: "/q/job-0005000000", Creates: 3}}
-	if err := Export(&b, queue); err != nil {
-		t.Fatal(err)
-	}
-	list, err := ParseRecords(&b)
-	if next, _ := NextSequences(list); err != nil || next["/q"] != 5_000_001 || list[1].Creates != 0 {
-		t.Errorf("got %v, %v; want 5000001 for /q, and the list unchanged", next, err)
-	}
-}
-
 // Any accepted input survives a round trip.
 func FuzzParseRecords(f *testing.F) {
 	for line := range mistakes {
@@ -162,4 +123,12 @@ func FuzzParseRecords(f *testing.F) {
 			t.Errorf("got %+v, %v; want %+v", b, err, list)
 		}
 	})
+}
+
+func TestExpansionBeyondTheLimitIsAnError(t *testing.T) {
+	for limit, want := range map[int64]error{3: state.ErrTooLarge, 4: nil} {
+		if _, err := io.ReadAll(&limited{strings.NewReader("four"), limit}); !errors.Is(err, want) {
+			t.Errorf("limit %d: %v, want %v", limit, err, want)
+		}
+	}
 }

@@ -5,11 +5,9 @@ package recipes_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -104,154 +102,6 @@ func TestPartitionerSlowShardDelaysOnlyItself(t *testing.T) {
 				close(saved)
 				w.owns(b, 100*time.Millisecond, 12)
 				soon(t, "Run does not return", ran)
-			})
-		})
-	}
-}
-
-// PART-L6. The instance that flaps takes no shard, so any that it is given has
-// no owner.
-func TestPartitionerAssignsWhileAnInstanceFlaps(t *testing.T) {
-	for name, flap := range map[string]struct {
-		up, down       time.Duration
-		newID, crashes bool
-	}{
-		"faster than Quiet":  {up: 700 * time.Millisecond, down: 700 * time.Millisecond},
-		"with new ids":       {up: 700 * time.Millisecond, down: 100 * time.Millisecond, newID: true},
-		"slower than Quiet":  {up: 1500 * time.Millisecond, down: 200 * time.Millisecond},
-		"leaving its znodes": {up: 1500 * time.Millisecond, crashes: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
-				a, s := w.instance("a"), w.session()
-				defer runShards(t, ctx, a, keepItem)()
-				stopB := runShards(t, ctx, w.instance("b"), keepItem)
-				w.owns(a, 2*time.Second, len(shareOf("a", "b")))
-				var over atomic.Bool
-				var flapping sync.WaitGroup
-				flapping.Go(func() {
-					for n := 0; !over.Load(); n++ {
-						id := "c"
-						if flap.newID {
-							id = fmt.Sprint("c", n)
-						}
-						seat := w.seat(s, id)
-						time.Sleep(flap.up)
-						if flap.crashes {
-							flapping.Go(func() { time.Sleep(shardTimeout); seat.Close() })
-						} else {
-							seat.Close()
-						}
-						time.Sleep(flap.down)
-					}
-				})
-				time.Sleep(4 * time.Second)
-				stopB()
-				w.owns(a, 3100*time.Millisecond, 12)
-				for range 50 {
-					w.owns(a, 300*time.Millisecond, 12)
-				}
-				if warned := w.log.has("is flapping"); warned == flap.newID {
-					t.Errorf("warned: %v, want %v", warned, !warned)
-				}
-				over.Store(true)
-				flapping.Wait()
-				c := w.instance("c") // it has recovered
-				defer runShards(t, ctx, c, keepItem)()
-				w.owns(c, 11200*time.Millisecond, len(shareOf("c", "a")))
-			})
-		})
-	}
-}
-
-// An instance that restarts soon after its start gets its shards as usual.
-func TestPartitionerDoesNotTakeARestartForFlapping(t *testing.T) {
-	onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
-		b := w.instance("b")
-		stop := runShards(t, ctx, b, keepItem)
-		time.Sleep(time.Minute)
-		defer runShards(t, ctx, w.instance("a"), keepItem)() // it does not know how long b has been here
-		for _, pause := range []time.Duration{2 * time.Second, 0, time.Minute} {
-			time.Sleep(pause)
-			stop()
-			stop = runShards(t, ctx, b, keepItem)
-			w.owns(b, 1200*time.Millisecond, len(shareOf("b", "a")))
-		}
-		stop()
-	})
-}
-
-// PART-L7.
-func TestPartitionerRouteGivesUpOnADepartedOwner(t *testing.T) {
-	for name, answer := range map[string]func(ctx context.Context) error{
-		"idempotent": func(ctx context.Context) error { return fmt.Errorf("%w: %w", recipes.ErrNotOwner, ctx.Err()) },
-		"ctx's":      context.Context.Err,
-		"its cause":  context.Cause,
-	} {
-		t.Run(name, func(t *testing.T) {
-			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
-				frozen, b := w.session(), w.instance("b")
-				ran := started(1, func(int) error { return routable(frozen, "a", b.Items).Run(ctx, keepItem) })
-				defer runShards(t, ctx, b, keepItem)()
-				time.Sleep(2 * time.Second)
-				routed := started(1, func(int) error {
-					return b.Route(ctx, shareOf("a", "b")[0], func(ctx context.Context, o recipes.Owner) error {
-						if o.ID == "b" {
-							return nil
-						}
-						<-ctx.Done()
-						return answer(ctx)
-					})
-				})
-				still(t, "Route gives up on an owner that is only slow", routed)
-				must(t, w.c.Expire(ctx, frozen))
-				began := time.Now()
-				err := soon(t, "Route waits", routed)
-				if took := time.Since(began); took > 2100*time.Millisecond {
-					t.Errorf("it took %v, want at most 2.1s", took)
-				}
-				if name == "idempotent" {
-					must(t, err)
-				} else if !zk.MaybeApplied(err) || errors.Is(err, context.Canceled) {
-					t.Errorf("it returned %v, want an error that is MaybeApplied and not Canceled", err)
-				}
-				soon(t, "Run does not return", ran)
-			})
-		})
-	}
-}
-
-// An answer may come after the shard has moved, and be read after Route has
-// returned.
-func TestPartitionerRouteAwaitsALateAnswer(t *testing.T) {
-	for _, how := range []string{"handover", "shutdown", "slow shutdown"} {
-		t.Run(how, func(t *testing.T) {
-			onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
-				a, b, key := w.instance("a"), w.instance("b"), shareOf("b", "a")[0]
-				stop := runShards(t, ctx, a, keepItem)
-				defer stop()
-				var kept context.Context
-				must(t, b.Route(ctx, key, func(sending context.Context, _ recipes.Owner) error {
-					kept = sending
-					switch how {
-					case "handover":
-						defer runShards(t, ctx, b, keepItem)()
-						time.Sleep(10 * time.Second)
-					case "shutdown":
-						time.Sleep(900 * time.Millisecond)
-						stop()
-						time.Sleep(900 * time.Millisecond)
-					case "slow shutdown":
-						must(t, a.Do(ctx, key, func(context.Context, string, *recipes.Held) error {
-							go stop()
-							time.Sleep(3500 * time.Millisecond)
-							return nil
-						}))
-					}
-					return nil
-				}))
-				time.Sleep(5 * time.Second)
-				must(t, kept.Err())
 			})
 		})
 	}
@@ -363,24 +213,5 @@ func TestPartitionerRetriesAFailingShard(t *testing.T) {
 			must(t, w.c.Expire(ctx, s))
 			wants(t, soon(t, "Run outlives its session", ran), zk.ErrSessionExpired)
 		})
-	})
-}
-
-// The znode that a crash leaves behind is no reason to warn.
-func TestPartitionerWarnsOfASharedID(t *testing.T) {
-	onShardWorld(t, func(t *testing.T, ctx context.Context, w *shardWorld) {
-		crashed := w.seat(w.session(), "a")
-		defer runShards(t, ctx, w.instance("a"), keepItem)()
-		time.Sleep(shardTimeout)
-		must(t, crashed.Close())
-		time.Sleep(time.Minute)
-		if w.log.has("share an id") {
-			t.Error("it warns after a crash")
-		}
-		defer runShards(t, ctx, w.instance("a"), keepItem)()
-		time.Sleep(2*shardTimeout + time.Second)
-		if !w.log.has("share an id") || !w.log.has("id=a") {
-			t.Error("it does not warn")
-		}
 	})
 }

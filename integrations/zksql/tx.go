@@ -11,12 +11,14 @@ import (
 // Tx is your transaction. A *sql.Tx is one. For a pgx.Tx, embed it in a type whose
 // ExecContext calls Exec, and returns a driver.RowsAffected.
 //
-// A pool, or a connection outside a transaction, is refused with
-// zk.ErrBadArguments. A value with the method Commit counts as a transaction. For
-// any other, each call first asks the database, which costs a statement.
+// A pool, even a wrapped one, and a connection outside a transaction are refused
+// with zk.ErrBadArguments. A value with the method Commit counts as a transaction.
+// For any other, each call may first run a statement that changes nothing.
 //
-// SQLite answers with a harmless error, and is asked twice. So a wrapper that rolls
-// back on any error needs Commit, or a field that holds the transaction.
+// In SQLite a wrapper is trusted unless it is seen to use a *sql.DB. So these pass
+// even outside a transaction: a wrapped connection, an adapter without database/sql,
+// and a wrapper that both prepares its statements and gives them its own deadline.
+// If you run BEGIN on a *sql.DB with one connection, its wrapper sees harmless errors.
 type Tx interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
@@ -38,7 +40,9 @@ func (t table) inTransaction(ctx context.Context, tx Tx) (bool, error) {
 		return true, nil
 	}
 	if t.dialect == SQLite {
-		return holdsTransaction(reflect.ValueOf(tx), maxWrapping) || inSQLiteTransaction(ctx, tx), nil
+		_, bare := tx.(*sql.Conn) // No wrapper would see its errors.
+		trusted := !bare && (holdsTransaction(reflect.ValueOf(tx), maxWrapping) || bypassesPool(ctx, tx))
+		return trusted || inSQLiteTransaction(ctx, tx), nil
 	}
 	// The INSERT takes this lock anyway.
 	_, err := tx.ExecContext(ctx, t.sql(`LOCK TABLE {table} IN ROW EXCLUSIVE MODE`))

@@ -9,6 +9,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 
 	"github.com/jmoiron/sqlx"
@@ -114,10 +115,113 @@ func TestSQLiteWrappersThatHandleErrors(t *testing.T) {
 	s.wantTransaction(opaque{&guarded{tx: tx, rollsBack: true}}, tx.Commit)
 	s.wantNoTransaction(&guarded{tx: s.db, unused: nil}, &guarded{tx: committingPool{s.db}}, execFunc(s.db.ExecContext))
 
-	// The question ends this transaction, so a job would commit by itself.
 	tx = s.begin()
-	s.wantNoTransaction(&guarded{tx: execFunc(tx.ExecContext), rollsBack: true})
-	_ = tx.Rollback()
+	s.wantTransaction(&guarded{tx: execFunc(tx.ExecContext), rollsBack: true}, tx.Commit)
+}
+
+// preparer is a pool, a connection or a transaction.
+type preparer interface {
+	zksql.Tx
+	PrepareContext(ctx context.Context, query string) (*sql.Stmt, error)
+}
+
+// disguises returns wrappers that hide inner, and reach it in different ways.
+func disguises(inner preparer) map[string]execFunc {
+	prepared := map[string]*sql.Stmt{}
+	return map[string]execFunc{
+		"plain": inner.ExecContext,
+		"own context": func(ctx context.Context, query string, args ...any) (sql.Result, error) {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			return inner.ExecContext(ctx, query, args...)
+		},
+		"own goroutine": func(ctx context.Context, query string, args ...any) (result sql.Result, err error) {
+			var call sync.WaitGroup
+			call.Go(func() { result, err = inner.ExecContext(ctx, query, args...) })
+			call.Wait()
+			return result, err
+		},
+		"prepared": func(ctx context.Context, query string, args ...any) (_ sql.Result, err error) {
+			if prepared[query] == nil {
+				prepared[query], err = inner.PrepareContext(ctx, query)
+			}
+			if err != nil {
+				return nil, err
+			}
+			return prepared[query].ExecContext(ctx, args...)
+		},
+	}
+}
+
+// faultless fails the test if a statement does.
+func (s *service) faultless(name string, exec execFunc) execFunc {
+	return func(ctx context.Context, query string, args ...any) (sql.Result, error) {
+		result, err := exec(ctx, query, args...)
+		wantErr(s.t, name+": "+query, err, nil)
+		return result, err
+	}
+}
+
+func TestHiddenTransactionSeesNoError(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		conn, err := s.db.Conn(s.ctx)
+		must(s.t, err)
+		defer conn.Close()
+		for name, onConn := range disguises(conn) {
+			tx := s.begin()
+			s.wantTransaction(s.faultless(name, disguises(tx)[name]), tx.Commit)
+			must(s.t, second(onConn(s.ctx, "BEGIN")))
+			s.wantTransaction(s.faultless(name, onConn), func() error { return second(onConn(s.ctx, "COMMIT")) })
+		}
+		tx := s.begin()
+		s.wantTransaction(s.faultless("also uses the pool", func(ctx context.Context, query string, args ...any) (sql.Result, error) {
+			must(s.t, s.db.PingContext(ctx))
+			return tx.ExecContext(ctx, query, args...)
+		}), tx.Commit)
+	})
+}
+
+func TestTransactionThatBeginsAtItsFirstStatementSeesNoError(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		var conn *sql.Conn
+		lazy := s.faultless("lazy", func(ctx context.Context, query string, args ...any) (_ sql.Result, err error) {
+			if conn == nil {
+				conn, err = s.db.Conn(ctx)
+				must(s.t, err)
+				must(s.t, second(conn.ExecContext(ctx, "BEGIN")))
+			}
+			return conn.ExecContext(ctx, query, args...)
+		})
+		s.wantTransaction(lazy, func() error { return errors.Join(second(lazy(s.ctx, "COMMIT")), conn.Close()) })
+	})
+}
+
+func TestHiddenPoolIsRefused(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		for _, connections := range []int{0, 1} {
+			s.db.SetMaxOpenConns(connections)
+			s.db.SetMaxIdleConns(connections)
+			for _, pool := range disguises(s.db) {
+				s.wantNoTransaction(pool)
+			}
+		}
+		if rows := s.backlog().Jobs + s.number("SELECT count(*) FROM fences"); rows != 0 {
+			s.t.Errorf("the refused calls have written %d rows", rows)
+		}
+	})
+}
+
+func TestTransactionOnTheOnlyConnectionOfAPool(t *testing.T) {
+	s := inRealTime(t, newSQLite(t))
+	pool := s.open(nil)
+	defer pool.Close()
+	pool.SetMaxOpenConns(1)
+	must(t, second(pool.Exec("BEGIN")))
+	s.wantTransaction(opaque{pool}, func() error { return second(pool.Exec("COMMIT")) })
+
+	// The question ends this transaction, so a job would commit by itself.
+	must(t, second(pool.Exec("BEGIN")))
+	s.wantNoTransaction(&guarded{tx: pool, rollsBack: true})
 	if jobs := s.backlog().Jobs; jobs != 0 {
 		t.Errorf("%d jobs after a rollback", jobs)
 	}

@@ -5,6 +5,7 @@ package zksql
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -48,21 +49,22 @@ func (s schema) script(t table) string {
 }
 
 // catalogs has the queries for each dialect's catalog. None locks the table.
-var catalogs = map[Dialect]struct{ indexColumns, hasTable, hasName string }{
+var catalogs = map[Dialect]struct{ indexColumns, takesIndexes, hasName string }{
 	PostgreSQL: {
 		indexColumns: `SELECT string_agg(coalesce(attname, ''), ', ' ORDER BY n)
 FROM pg_index CROSS JOIN unnest(indkey) WITH ORDINALITY AS k (num, n)
 LEFT JOIN pg_attribute ON attrelid = indrelid AND attnum = num
 WHERE indrelid = to_regclass('{table}') AND indisvalid AND indpred IS NOT NULL GROUP BY indexrelid`,
-		hasTable: `SELECT to_regclass('{table}') IS NOT NULL`,
+		takesIndexes: `SELECT relkind NOT IN ('v', 'f') FROM pg_class WHERE oid = to_regclass('{table}')`,
 		hasName: `SELECT count(*) > 0 FROM pg_class
 WHERE relname = $1 AND relnamespace = (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('{table}'))`,
 	},
 	SQLite: {
 		indexColumns: `SELECT (SELECT group_concat(coalesce(name, ''), ', ') FROM pragma_index_info(i.name))
 FROM sqlite_master t, pragma_index_list(t.name) i WHERE lower(t.name) = '{name}' AND i.partial`,
-		hasTable: `SELECT count(*) > 0 FROM sqlite_master WHERE type = 'table' AND lower(name) = '{name}'`,
-		hasName:  `SELECT count(*) > 0 FROM sqlite_master WHERE lower(name) = $1`,
+		takesIndexes: `SELECT type = 'table' FROM sqlite_master
+WHERE type IN ('table', 'view') AND lower(name) = '{name}'`,
+		hasName: `SELECT count(*) > 0 FROM sqlite_master WHERE lower(name) = $1`,
 	},
 }
 
@@ -73,14 +75,17 @@ type missing struct {
 }
 
 func (s schema) findMissing(tx txn) (missing, error) {
-	present, err := column[string](tx, catalogs[tx.dialect].indexColumns)
-	if err != nil {
+	var takesIndexes bool
+	err := tx.row(catalogs[tx.dialect].takesIndexes).Scan(&takesIndexes)
+	if errors.Is(err, sql.ErrNoRows) {
+		return missing{table: true, indexes: s.indexes}, nil
+	}
+	if err != nil || !takesIndexes {
 		return missing{}, err
 	}
-	var found bool
-	err = tx.row(catalogs[tx.dialect].hasTable).Scan(&found)
+	present, err := column[string](tx, catalogs[tx.dialect].indexColumns)
 	isPresent := func(i index) bool { return slices.Contains(present, i.columns) }
-	return missing{!found, slices.DeleteFunc(slices.Clone(s.indexes), isPresent)}, err
+	return missing{indexes: slices.DeleteFunc(slices.Clone(s.indexes), isPresent)}, err
 }
 
 func (s schema) ensure(ctx context.Context, pool *sql.DB, t table) error {

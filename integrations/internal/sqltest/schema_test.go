@@ -110,3 +110,17 @@ func TestRelayWarnsOfAMissingIndex(t *testing.T) {
 		}
 	})
 }
+
+func TestViewCountsAsComplete(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		s.exec("ALTER TABLE outbox RENAME TO jobs; CREATE VIEW outbox AS SELECT * FROM jobs")
+		must(s.t, s.outbox.EnsureSchema(s.ctx, s.db))
+		if s.Dialect == zksql.SQLite { // Its views are read-only.
+			return
+		}
+		s.wantRelayed(s.database, "/q")
+		if n := s.logs.noIndex.Load(); n != 0 {
+			s.t.Errorf("%d warnings of a missing index, want none", n)
+		}
+	})
+}

@@ -145,7 +145,7 @@ type server struct {
 	readCommitted bool   // That is the default isolation.
 	policies      bool   // Row security applies to this role and table.
 	standbys      string // This is synchronous_standby_names, if that has an effect.
-	showsStandbys bool   // This role may read pg_stat_replication.
+	showsStandbys bool   // This role may list them.
 	started       int64  // It tells the servers behind a proxy apart.
 }
 
@@ -163,7 +163,7 @@ THEN '' ELSE current_setting('synchronous_standby_names') END`
 
 	describeServer = `SELECT ` + isReadOnly + `, ` + isReadCommitted + `,
 row_security_active(to_regclass('{table}')) IS TRUE, ` + awaitedStandbys + `,
-has_table_privilege('pg_stat_replication', 'SELECT') AND has_function_privilege('pg_stat_get_wal_senders()', 'EXECUTE'),
+has_function_privilege('pg_stat_get_wal_senders()', 'EXECUTE'),
 ` + serverStart
 )
 
@@ -179,13 +179,24 @@ AND has_function_privilege('lo_unlink(oid)', 'EXECUTE')`).Scan(&may)
 	return tx.exec(`SELECT lo_unlink(lo_create(0))`)
 }
 
+// trustsStandbys reports whether awaitStandbys cannot see what the standbys have.
+func trustsStandbys(tx txn) (bool, error) {
+	if tx.on.standbys == "" {
+		return false, nil
+	}
+	var sees bool
+	err := tx.row(`SELECT pg_has_role('pg_read_all_stats', 'USAGE')`).Scan(&sees)
+	return !sees || !tx.on.showsStandbys, err
+}
+
 // standbyCount finds the number in "2 (a, b)", "FIRST 2 (a, b)" and "ANY 2 (a, b)".
 var standbyCount = regexp.MustCompile(`^[^\d"]*(\d+)\s*\(`)
 
 // awaitStandbys waits until the synchronous standbys have all that is committed. A
 // COMMIT whose own wait is canceled succeeds, with a warning that database/sql
 // drops. A role without pg_read_all_stats sees only that a standby is connected,
-// and has to trust it.
+// and has to trust it. We ask the function behind pg_stat_replication, because a
+// host may filter or close that view.
 func (s server) awaitStandbys(tx txn) error {
 	needed := 1
 	if count := standbyCount.FindStringSubmatch(s.standbys); count != nil {
@@ -196,7 +207,7 @@ func (s server) awaitStandbys(tx txn) error {
 		var started int64
 		var confirmed int
 		err := tx.row(`SELECT CAST(goal AS text), `+serverStart+`, (
-  SELECT count(*) FROM pg_stat_replication
+  SELECT count(*) FROM pg_stat_get_wal_senders()
   WHERE state IS NULL OR sync_state IN ('sync', 'quorum') AND flush_lsn >= goal
 ) FROM coalesce(CAST(CAST($1 AS text) AS pg_lsn), pg_current_wal_flush_lsn()) goal`, goal).
 			Scan(&goal, &started, &confirmed)

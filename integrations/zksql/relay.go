@@ -23,23 +23,37 @@ const minMarker = 96
 
 // Relay moves committed jobs to their queues until ctx is done. Run it on every
 // instance, member or client. They elect one at dir, and the others make no
-// queries. All relays of one table must have the same dir, and no other table may
-// have it. db must reach the primary. Relay closes the connections to a standby or
-// a read-only server that it gets, and fails if row security could hide a job.
+// queries. All relays of one table must have the same dir, or they enqueue jobs twice.
+// Those of another table with that dir would wait. A used-up hard quota above dir can
+// keep a relay from starting or taking over.
 //
-// One transaction enqueues a batch of jobs and notes their rows in dir/batch. The
-// next relay deletes those rows first, so a crash enqueues nothing twice. That does
-// not hold if the database or the ensemble loses a commit, or if the znode is
-// deleted.
+// db must reach the primary. Relay closes the connections to a standby or a read-only
+// server that it gets, and fails if row security could hide a job.
 //
-// A job that the ensemble refuses stays in the table, and is logged and tried
-// again. Only later jobs of its order key wait for it, and those of its queue if
-// that has reached its MaxItems. See Backlog.
+// One transaction enqueues a batch of up to 256 jobs and notes their rows in dir/batch.
+// The next relay deletes those rows first, so a crash enqueues nothing twice. That does
+// not hold if the database or the ensemble loses a commit, or if the znode is deleted.
+// A table that is created again or restored loses no job to an old note.
+//
+// Relay goes on only when PostgreSQL's synchronous standbys have the deletion, unless its
+// synchronous_commit is local or off. While they are away, "deleting from table" times
+// out. To see what they have, its role needs pg_read_all_stats and the default right to
+// call pg_stat_get_wal_senders. Otherwise it warns, and trusts its commits. A failover
+// can then repeat batches if someone cancels those, or has revoked lo_create or lo_unlink.
+//
+// A job that the ensemble refuses stays in the table, and is logged and tried again
+// every second. With thousands of them the pause grows, up to a minute. Only later jobs
+// of its order key wait for it, and those of its queue if that has reached its MaxItems.
+// See Backlog.
+//
+// In SQLite, a process that is paused in the middle of a write blocks all other
+// writers, and so the next relay too.
 //
 // If a query fails, or takes longer than the session's timeout, Relay logs that and
 // lets the next instance try. It returns only ctx's error, zk.ErrBadArguments,
 // zk.ErrNoAuth if it may not campaign, or the error of a src that has no more
-// sessions. It leaves up to 16 calls behind in a driver that ignores its context.
+// sessions. It leaves up to 16 calls behind in a driver that ignores its context,
+// as lib/pq does with a silent server. Their connections stay in use until TCP ends them.
 func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, dir string) error {
 	if o == nil {
 		return badArgument("relay", "nil outbox")
@@ -100,7 +114,7 @@ type relay struct {
 
 	held    map[int64]*heldQueue // by the queue's id
 	listed  time.Time            // when held was last compared with the table
-	checked time.Time            // when the indexes were last looked for
+	checked time.Time            // when checkSetup last looked
 }
 
 // run relays until something fails. It calls polled after each success.
@@ -111,7 +125,7 @@ func (r *relay) run(ctx context.Context, polled func()) error {
 	poll := time.NewTicker(pollInterval)
 	defer poll.Stop()
 	for {
-		if err := r.checkIndexes(ctx); err != nil {
+		if err := r.checkSetup(ctx); err != nil {
 			return err
 		}
 		found, err := r.moveNew(ctx)
@@ -152,19 +166,40 @@ func (r *relay) finishLastBatch(ctx context.Context) error {
 	return r.store.delete(ctx, last)
 }
 
-// checkIndexes warns of missing indexes once a minute. The relay goes on, because a
-// small backlog moves without them.
-func (r *relay) checkIndexes(ctx context.Context) error {
+// checkSetup warns once a minute of what the database lacks. The relay goes on, because
+// a small backlog moves without indexes, and commits are rarely canceled.
+func (r *relay) checkSetup(ctx context.Context) error {
 	if time.Since(r.checked) < time.Minute {
 		return nil
 	}
 	r.checked = time.Now()
-	lacks, err := transact(ctx, r.store.database, readJobs, outboxSchema.findMissing)
-	if err == nil && !lacks.table && len(lacks.indexes) > 0 {
+	lacks, err := transact(ctx, r.store.database, readJobs, inspectSetup)
+	if err != nil {
+		return r.store.failed("reading", err)
+	}
+	if !lacks.table && len(lacks.indexes) > 0 {
 		r.s.Logger().Warn("outbox table lacks an index; call EnsureSchema",
 			"table", r.store.name, "missing", fmt.Sprint(lacks.indexes))
 	}
-	return r.store.failed("reading", err)
+	if lacks.privilege {
+		r.s.Logger().Warn("outbox relay cannot see what the standbys have; grant it pg_read_all_stats",
+			"table", r.store.name)
+	}
+	return nil
+}
+
+// gaps is what a relay lacks in its database.
+type gaps struct {
+	missing
+	privilege bool
+}
+
+func inspectSetup(tx txn) (lacks gaps, err error) {
+	lacks.missing, err = outboxSchema.findMissing(tx)
+	if err == nil {
+		lacks.privilege, err = trustsStandbys(tx)
+	}
+	return lacks, err
 }
 
 // moveNew moves or holds the oldest rows that have not been tried, and reports

@@ -129,12 +129,30 @@ func (s *service) wantRelayed(d database, path string) {
 
 func TestRelayNeedsNoMoreOfStandbysThanProducersDo(t *testing.T) {
 	withStandby(t, func(_ *testing.T, s replicated) {
-		s.exec("REVOKE ALL ON pg_stat_replication FROM PUBLIC; REVOKE ALL ON FUNCTION lo_create FROM PUBLIC")
+		s.exec(`ALTER VIEW pg_stat_replication RENAME TO unfiltered; SET allow_system_table_mods = on;
+			CREATE VIEW pg_catalog.pg_stat_replication AS SELECT * FROM unfiltered WHERE false`)
+		s.wantRelayed(s.database, "/filtered")
+		s.exec("REVOKE ALL ON FUNCTION lo_create FROM PUBLIC")
+		s.wantRelayed(s.with("user="+s.newRole("SELECT, UPDATE, DELETE")), "/closed")
+		s.exec("REVOKE ALL ON FUNCTION pg_stat_get_wal_senders FROM PUBLIC")
 		s.wantRelayed(s.with("user="+s.newRole("SELECT, UPDATE, DELETE")), "/hidden")
 		s.standby.stop(syscall.SIGINT)
 		for _, level := range []string{"local", "off"} {
 			s.primary.set(s.t, "synchronous_commit", level)
 			s.wantRelayed(s.database, "/"+level)
+		}
+	})
+}
+
+func TestRelayWarnsIfItCannotSeeWhatStandbysHave(t *testing.T) {
+	withStandby(t, func(t *testing.T, s replicated) {
+		role := s.newRole("SELECT, UPDATE, DELETE")
+		for _, path := range []string{"/without", "/with"} {
+			s.wantRelayed(s.with("user="+role), path)
+			if n := s.logs.unconfirmed.Load(); n != 2 {
+				t.Errorf("%s: %d warnings in all, want one from each of the first two relays", path, n)
+			}
+			s.exec("GRANT pg_read_all_stats TO " + role)
 		}
 	})
 }

@@ -240,10 +240,12 @@ func simulate(t *testing.T, d database, with setup, fn func(s *service)) {
 
 // inRealTime is for tests with other processes.
 func inRealTime(t *testing.T, d database) *service {
-	c, err := zktest.Open(t.Context(), 1, zktest.Config{Base: zk.Config{Logger: quiet}})
+	logs := &logCount{Handler: slog.DiscardHandler}
+	c, err := zktest.Open(t.Context(), 1, zktest.Config{Base: zk.Config{Logger: slog.New(logs)}})
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
 	s := newService(t, context.Background(), c, d)
+	s.logs = logs
 	t.Cleanup(s.close)
 	return s
 }
@@ -271,7 +273,7 @@ func (s *service) close() {
 // logCount counts the messages of the outbox.
 type logCount struct {
 	slog.Handler
-	failed, refused, noIndex atomic.Int64
+	failed, refused, noIndex, unconfirmed atomic.Int64
 }
 
 func (l *logCount) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
@@ -285,6 +287,8 @@ func (l *logCount) Handle(_ context.Context, r slog.Record) error {
 		l.refused.Add(1)
 	case "outbox table lacks an index; call EnsureSchema":
 		l.noIndex.Add(1)
+	case "outbox relay cannot see what the standbys have; grant it pg_read_all_stats":
+		l.unconfirmed.Add(1)
 	}
 	return nil
 }

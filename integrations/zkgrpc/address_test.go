@@ -8,12 +8,15 @@ import (
 	"testing"
 )
 
-func TestAddressesAreThoseOfZkhttp(t *testing.T) {
-	got, err := os.ReadFile("address.go")
-	must(t, err)
-	other, err := os.ReadFile("../zkhttp/address.go")
-	must(t, err)
-	if want := strings.Replace(string(other), "package zkhttp", "package zkgrpc", 1); string(got) != want {
-		t.Errorf("address.go is\n%s\nwant zkhttp's:\n%s", got, want)
+func TestAddressesAreThoseOfDialAddr(t *testing.T) {
+	body := func(file string) string {
+		source, err := os.ReadFile(file)
+		must(t, err)
+		_, rest, _ := strings.Cut(string(source), "{")
+		return rest
+	}
+	got, want := body("address.go"), body("../../recipes/registry_address.go")
+	if got != want {
+		t.Errorf("addressOf is %s\nwant DialAddr: %s", got, want)
 	}
 }

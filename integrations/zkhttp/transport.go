@@ -26,13 +26,17 @@ const maxSends = 3
 // later, without a response, it is sent again only if that is safe by the rules
 // of net/http: its method is GET, HEAD, OPTIONS or TRACE, or it has an
 // Idempotency-Key header, and it has no body or a GetBody. It is sent to at most
-// three instances. A response is returned whatever its status.
+// three instances. A response is returned whatever its status. A key helps only if
+// your instances share the keys that they have seen.
 //
 // An instance that keeps failing is tried last for a while. A request that times
 // out or is canceled is a failure only if the instance has kept its callers
 // waiting for 250 ms without any response. So is a streamed body of which it takes
 // no more for 1 s without any response, but that request goes on. A malformed request
-// is none. Without a quorum, the instances that were known last stay in use.
+// is none, nor is a caller's slow or broken upload. A wait for "100 Continue" counts.
+//
+// Without a quorum, the instances that were known last stay in use, also after the
+// session has expired. On a client, a Transport that was never used has none.
 type Transport[T any] struct {
 	// Provider picks the instances. Replace it for a strategy other than
 	// recipes.RoundRobin.
@@ -76,7 +80,7 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 	var failure error
 	sends := 0
 	for in, err := range t.Provider.Picks(req.Context()) {
-		addr, ok := addressOf(in, req.URL.Scheme == "https")
+		addr, ok := in.DialAddr(req.URL.Scheme == "https")
 		if err == nil && !ok {
 			t.Provider.NoteError(in) // Its turns would otherwise skew those of the others.
 			continue

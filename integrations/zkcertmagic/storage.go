@@ -9,7 +9,13 @@
 //	certmagic.Default.Storage = zkcertmagic.New(m, "/app/certs")
 //
 // An ACL closes private keys to other sessions. It does not encrypt them: they
-// are in the memory and Dir of every member, and in every backup.
+// are in the memory and Dir of every member, and in every backup. zkctl's backups and
+// exports have them if it has the identity. A deleted key stays in older logs,
+// snapshots and backups. To change the password, add the new identity everywhere, run
+// "zkctl setAcl -R", and then remove the old one.
+//
+// If the instance that holds a lock dies, another takes over when its session
+// expires. A holder that has lost its lock cannot store its certificate.
 //
 // It is a module of its own, so that other programs do not depend on CertMagic.
 package zkcertmagic

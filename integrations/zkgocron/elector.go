@@ -13,8 +13,9 @@
 // one. There is no gocron.Locker here, because with it every run can repeat when
 // clocks differ. Use recipes.Cron for a job that must run once per tick.
 //
-// A DurationJob counts from each scheduler's own start, so a new leader may run it
-// right after the old one, or much later. A CronJob has the same times everywhere.
+// A DurationJob or DurationRandomJob counts from each scheduler's own start, so a
+// rollout may repeat it, and frequent restarts keep it from running. A CronJob has
+// the same times everywhere.
 package zkgocron
 
 import (

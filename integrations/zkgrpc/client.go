@@ -15,7 +15,11 @@ import (
 
 // NewClient is grpc.NewClient for a service in r. Calls go to its enabled
 // instances in turn, and fail with codes.Unavailable while there is none.
-// Without a quorum, the addresses that were known last stay in use.
+// That includes the moment after the session of the only server has expired.
+//
+// Without a quorum, the addresses that were known last stay in use. On a client of
+// the ensemble, a connection learns addresses only while it is in use, so an idle
+// one may then have old ones or none.
 //
 // opts must include the credentials. TLS expects service as the name in the
 // servers' certificates. A default service config in opts replaces ours, so it

@@ -24,9 +24,11 @@ const drainTime = 2 * time.Second
 //
 // When ctx is done, Serve deregisters the instance, serves for 2 s more, and then
 // stops the server gracefully. So clients move to other instances without a failed
-// call. It waits for the calls under way; server.Stop ends them, and the 2 s. It
-// also deregisters and returns if the server stops for another reason. ln is closed
-// in any case.
+// call. One that hears even later fails only if all the servers that it knows are gone.
+//
+// Serve waits for the calls under way; server.Stop ends them, and the 2 s. It also
+// deregisters and returns if the server stops for another reason. ln is closed in
+// any case.
 //
 // It returns nil after a clean stop. Errors: the server's, those of
 // recipes.Registry.Offer, zk.ErrBadArguments for a wildcard address, and that of

@@ -19,6 +19,11 @@ type Backlog struct {
 }
 
 // RefusedJob is a job that could not be enqueued. The relay keeps trying it.
+//
+// If you delete its row, it may still run, because the relay can read it before the
+// DELETE commits. A locked row can stop the relay, for all queues, until its
+// transaction ends. Above READ COMMITTED, the DELETE fails if the relay changes that
+// row at the same time.
 type RefusedJob struct {
 	Seq                 int64 // the row's primary key; delete the row to give the job up
 	Queue, ID, OrderKey string

@@ -20,6 +20,11 @@ const maxFenceName = 2048
 
 // Fence is a table with the newest fencing token for each name. Make one with
 // NewFence. It is safe for concurrent use.
+//
+// Each name keeps its row. Delete one only when no former holder can still be running.
+// A restored database has forgotten the newer tokens, until their holders check again.
+// If the clocks were set back before a restore of the ensemble, or before a new one,
+// all checks fail: stop the old holders, and delete the rows.
 type Fence struct {
 	table  table
 	upsert string
@@ -57,6 +62,10 @@ var fenceSchema = schema{create: `CREATE TABLE IF NOT EXISTS {table} (
 // for this name. Otherwise it stores token, and locks the name until tx ends. So
 // the transactions of one name commit in the order of their tokens. Call it before
 // tx reads or writes what the token protects.
+//
+// Under REPEATABLE READ and SERIALIZABLE, a check that overlaps another gets
+// PostgreSQL's serialization failure. Repeat the transaction, which then gets
+// ErrStaleToken if its token is old.
 //
 // Use one name for one exclusive lock, one election, or one order key of one queue.
 // A name is 1 to 2,048 bytes of any kind. Other errors are zk.ErrBadArguments, also

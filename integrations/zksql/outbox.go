@@ -51,8 +51,10 @@ func (o *Outbox) Schema() string { return outboxSchema.script(o.table) }
 
 // EnsureSchema creates the table and those of its indexes that are missing. Any
 // number of instances can call it at every start. If all is there, it only reads
-// the catalog, and needs no privilege and no lock on the table.
+// the catalog, and needs no privilege and no lock on the table. A view or a
+// foreign table counts as complete: the indexes behind it are up to you.
 //
+// Indexes are missing if Schema ran while a renamed table still had their names.
 // To add an index to a table that is in use, it waits until ctx is done for a
 // moment without a long transaction. Producers then wait while the index is built.
 // Errors: zk.ErrBadArguments, ctx's and the driver's.
@@ -97,8 +99,12 @@ const curatorFrame = 10
 // It uses q's Path, Codec, Layout and MaxItems, but not its Session. The relay's
 // session writes the job, with its own prefix and ACL. Delay counts from this call,
 // by the database's clock. A duplicate by Key or ID is dropped when it is relayed,
-// and Window begins then. The MaxItems of a queue's newest job also counts for the
-// older ones that are still in the outbox.
+// and Window begins then. So after an outage, jobs with one Key are duplicates even
+// if they were committed more than Window apart. Keys and ids may have any bytes.
+//
+// The MaxItems of a queue's newest job also counts for the older ones that are still
+// in the outbox. It is exact, but a batch can exceed a hard quota, as every
+// transaction can.
 //
 // Errors: zk.ErrBadArguments, zk.ErrTooLarge and the codec's, which all leave tx
 // untouched; and the driver's.

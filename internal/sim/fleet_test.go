@@ -8,9 +8,9 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime/pprof"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -59,7 +59,8 @@ type fleet struct {
 
 	writeEvery  time.Duration // on each pod
 	lookUpTakes time.Duration
-	dials       atomic.Int64 // of all pods
+	noLock      bool // the pods only write
+	meter       meter
 
 	mu     sync.Mutex // guards the fields below, and those of the pods
 	pods   []*pod
@@ -71,9 +72,9 @@ func newFleet(t *testing.T, seed uint64, w workload) *fleet {
 	f := &fleet{t: t, seed: seed, workload: w, h: newHistory(), writeEvery: 500 * time.Millisecond}
 	var err error
 	f.c, err = zktest.Open(t.Context(), 0, zktest.Config{Seed: seed, Base: zk.Config{
-		Discover: discover.Func(f.lookUp), SnapshotBytes: 64 << 10, SessionTimeout: 4 * time.Second,
+		Discover: discover.Func(f.lookUp), SnapshotBytes: 64 << 10, FeedBytes: 64 << 10, SessionTimeout: 4 * time.Second,
 		Logger: slog.New(slog.NewTextHandler(recordWriter{f.h}, nil)),
-	}, Configure: func(_ int, cfg *zk.Config) { cfg.Transport = countedDials{cfg.Transport, &f.dials} }})
+	}, Configure: f.meter.attach})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,6 +176,9 @@ func (f *fleet) start() {
 	f.mu.Unlock()
 
 	f.h.note("start %v", p)
+	// The pod's goroutines inherit the label, so a CPU profile tells the pods apart.
+	pprof.SetGoroutineLabels(pprof.WithLabels(f.t.Context(), pprof.Labels("pod", zktest.Name(p.slot))))
+	defer pprof.SetGoroutineLabels(f.t.Context())
 	var err error
 	if fresh {
 		_, err = f.c.Start(f.t.Context(), func(cfg *zk.Config) {
@@ -206,7 +210,9 @@ func (f *fleet) runApp(p *pod) {
 	m, name := f.c.Member(p.slot), p.String()
 	var app sync.WaitGroup
 	app.Go(func() { f.write(ctx, m) })
-	app.Go(func() { f.compete(ctx, m, name) })
+	if !f.noLock {
+		app.Go(func() { f.compete(ctx, m, name) })
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p.stopApp = func() { cancel(); app.Wait() }

@@ -4,32 +4,17 @@ package sim
 
 import (
 	"cmp"
-	"context"
 	"flag"
 	"math/rand/v2"
-	"net"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
-var largeFleet = flag.Int("sim.pods", 0, "pods of TestLargeFleet; 0 lets the size of the run decide")
-
-// countedDials is a pod's network, which counts its dials.
-type countedDials struct {
-	zk.Transport
-	dials *atomic.Int64
-}
-
-func (c countedDials) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	c.dials.Add(1)
-	return c.Transport.Dial(ctx, addr)
-}
+var largeFleet = flag.Int("sim.pods", 0, "pods of TestLargeFleet, TestLeaderWork and TestWholeFleetIsReplaced; 0 lets the size of the run decide")
 
 // TestLargeFleet takes a Deployment of 50 pods through its life. After each step it
 // makes the checks of TestOrchestrator. A pod's dials must not grow with the fleet,
@@ -77,7 +62,7 @@ func TestLargeFleet(t *testing.T) {
 			began := time.Now()
 			step.play()
 			o.check()
-			dials := int(o.dials.Swap(0)) / pods
+			dials := int(o.meter.dials.Swap(0)) / pods
 			t.Logf("%s: %v, %d dials for each pod", step.name, time.Since(began), dials)
 			if dials > step.maxDials {
 				t.Errorf("%s: want at most %d dials for each pod", step.name, step.maxDials)

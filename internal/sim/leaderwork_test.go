@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime/pprof"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
+)
+
+var profileDir = flag.String("sim.profiles", "", "a directory for a CPU profile of each step of TestLeaderWork")
+
+// TestLeaderWork takes a small and a large fleet through the same steps. The leader's
+// messages and bytes for each member must not grow with the fleet (D57).
+func TestLeaderWork(t *testing.T) {
+	testsize.LongOnly(t, "it runs many members")
+	t.Parallel()
+	const tolerance = 1.25
+	many := cmp.Or(*largeFleet, 36)
+	few := min(many/3, 30)
+	small, large := measureLeader(t, few), measureLeader(t, many)
+	for i, step := range fleetSteps {
+		limit := leaderWork{small[i].messages * tolerance, small[i].bytes * tolerance}
+		if step.reconfigures {
+			limit.bytes *= float64(many) / float64(few)
+		}
+		if large[i].messages > limit.messages || large[i].bytes > limit.bytes {
+			t.Errorf("%s: %v among %d pods, want at most %v", step.name, large[i], many, limit)
+		}
+	}
+}
+
+// TestWholeFleetIsReplaced replaces all pods one by one, and then crashes the leader.
+func TestWholeFleetIsReplaced(t *testing.T) {
+	testsize.LongOnly(t, "it runs many members")
+	t.Parallel()
+	withQuietFleet(t, cmp.Or(*largeFleet, 30), func(o *orchestrator) {
+		began := time.Now()
+		for i, p := range o.running() {
+			o.rollingUpdate([]*pod{p}, false, func() {})
+			if o.c.Up(p.slot) || o.quorumAtRisk {
+				o.t.Fatalf("%v was not replaced gracefully: %v", p, o.awaitReady())
+			}
+			if done := i + 1; done%30 == 0 {
+				o.t.Logf("%d pods are replaced after %v", done, time.Since(began))
+			}
+		}
+		o.settle()
+		crashLeader(o)
+		o.settle()
+	})
+}
+
+// leaderWork is what one repetition of a step costs the leader for each member.
+type leaderWork struct{ messages, bytes float64 }
+
+func (w leaderWork) String() string {
+	return fmt.Sprintf("%.1f messages and %.0f bytes for each member", w.messages, w.bytes)
+}
+
+var fleetSteps = []struct {
+	name         string
+	prepare      func(*orchestrator) // is not measured
+	play         func(*orchestrator)
+	times        int
+	reconfigures bool // raft sends each member the list of all
+}{
+	{name: "idle", play: idleSecond, times: 20},
+	{name: "write", play: writeOnLeader, times: 100},
+	{name: "replacement", play: replaceObserver, times: 5, reconfigures: true},
+	{name: "failover", play: crashLeader, times: 1},
+	{name: "idle-with-absent", prepare: crashAThird, play: idleSecond, times: 10},
+}
+
+func idleSecond(*orchestrator) { time.Sleep(time.Second) }
+
+func writeOnLeader(o *orchestrator) {
+	s, err := o.c.Member(o.leaderPod().slot).Session(o.t.Context())
+	if err == nil {
+		_, err = s.Set(o.t.Context(), "/set", nil, zk.AnyVersion)
+	}
+	if err != nil {
+		o.t.Fatal(err)
+	}
+	time.Sleep(5 * time.Millisecond) // no request carries two writes
+}
+
+func replaceObserver(o *orchestrator) {
+	o.rollingUpdate(o.withRole(zk.RoleNonVoter)[:1], false, func() {})
+}
+
+func crashLeader(o *orchestrator) {
+	o.destroy(o.leaderPod())
+	time.Sleep(time.Second)
+	writeOnLeader(o)
+}
+
+// crashAThird leaves observers in the configuration that do not answer.
+func crashAThird(o *orchestrator) {
+	for _, p := range o.withRole(zk.RoleNonVoter)[:o.replicas/3] {
+		o.destroy(p)
+	}
+	o.settle()
+}
+
+// withRole asks each pod for its own role, which costs the leader nothing.
+func (f *fleet) withRole(role zk.Role) []*pod {
+	return slices.DeleteFunc(f.running(), func(p *pod) bool { return f.c.Member(p.slot).Role() != role })
+}
+
+func (f *fleet) leaderPod() *pod {
+	leaders := f.withRole(zk.RoleLeader)
+	if len(leaders) != 1 {
+		f.t.Fatalf("the leaders are %v, want one", leaders)
+	}
+	return leaders[0]
+}
+
+// settle waits until the fleet is ready and the sessions of lost pods have expired. Then
+// each pod must have all writes.
+func (o *orchestrator) settle() {
+	err := o.awaitReady()
+	time.Sleep(6 * time.Second)
+	if err := errors.Join(err, o.checkOneEnsemble(), o.checkWrites()); err != nil {
+		o.t.Fatal(err)
+	}
+}
+
+// withQuietFleet forms a fleet in a bubble. Each pod has a session, and writes once.
+func withQuietFleet(t *testing.T, pods int, play func(*orchestrator)) {
+	synctest.Test(t, func(t *testing.T) {
+		o := &orchestrator{fleet: newFleet(t, *first, deployment), replicas: pods}
+		defer o.close()
+		o.writeEvery, o.lookUpTakes, o.noLock = 24*time.Hour, time.Millisecond, true
+		o.c.Network().Latency(100*time.Microsecond, time.Millisecond)
+		o.reconcile()
+		o.settle()
+		play(o)
+	})
+}
+
+// measureLeader returns the work for each of fleetSteps.
+func measureLeader(t *testing.T, pods int) (work []leaderWork) {
+	profile := newProfiler(t)
+	withQuietFleet(t, pods, func(o *orchestrator) {
+		for _, step := range fleetSteps {
+			if step.prepare != nil {
+				step.prepare(o)
+			}
+			for _, p := range o.running() {
+				o.meter.of(p.slot).messages.Store(0)
+				o.meter.of(p.slot).bytes.Store(0)
+			}
+			profile(fmt.Sprintf("%s-%d.prof", step.name, pods), func() {
+				for range step.times {
+					step.play(o)
+				}
+			})
+			leader := o.leaderPod()
+			traffic, n := o.meter.of(leader.slot), float64(step.times*(pods-1))
+			w := leaderWork{float64(traffic.messages.Load()) / n, float64(traffic.bytes.Load()) / n}
+			o.t.Logf("%d pods, led by %v: %s (%d times): %v", pods, leader, step.name, step.times, w)
+			work = append(work, w)
+		}
+	})
+	return work
+}
+
+// newProfiler returns a function that runs play, and profiles it if -sim.profiles says so.
+// The profiler needs real time, so a goroutine outside the bubble starts and stops it.
+func newProfiler(t *testing.T) func(file string, play func()) {
+	if *profileDir == "" {
+		return func(_ string, play func()) { play() }
+	}
+	calls, errs := make(chan func() error), make(chan error)
+	t.Cleanup(func() { close(calls) })
+	go func() {
+		for call := range calls {
+			errs <- call()
+		}
+	}()
+	outside := func(call func() error) {
+		calls <- call
+		if err := <-errs; err != nil {
+			t.Error(err)
+		}
+	}
+	return func(file string, play func()) {
+		var b bytes.Buffer
+		outside(func() error { return pprof.StartCPUProfile(&b) })
+		play()
+		outside(func() error {
+			pprof.StopCPUProfile()
+			return os.WriteFile(filepath.Join(*profileDir, file), b.Bytes(), 0o644)
+		})
+	}
+}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/state"
 )
 
 // This file decides whom discovery probes, and how. The probes of a whole fleet
@@ -30,18 +31,12 @@ const (
 
 func appendReport(b []byte, r bootstrap.Report) []byte {
 	b = codec.AppendString(codec.AppendBool(codec.AppendString(b, r.Ensemble), r.Prevails), r.Leader)
-	b = codec.AppendUvarint(codec.AppendString(b, r.Reason), uint64(len(r.Covers)))
-	for _, addr := range r.Covers {
-		b = codec.AppendString(b, addr)
-	}
-	return b
+	return state.AppendIDs(codec.AppendString(b, r.Reason), r.Covers)
 }
 
 func readReport(r *codec.Reader) bootstrap.Report {
 	report := bootstrap.Report{Ensemble: r.String(), Prevails: r.Bool(), Leader: r.String(), Reason: r.String()}
-	for range r.Count(1) {
-		report.Covers = append(report.Covers, r.String())
-	}
+	report.Covers = state.ReadIDs(r)
 	if r.Err() != nil {
 		return bootstrap.Report{}
 	}

@@ -4,6 +4,8 @@ package ensemble
 
 import (
 	"context"
+	"hash/fnv"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -68,6 +70,8 @@ type serverStats struct {
 
 	stamp int64 // see node.presentStamp
 
+	absences uint64 // see digestAbsences; 0 from an earlier release
+
 	// The caller measures these.
 	received  time.Time
 	roundTrip time.Duration
@@ -84,7 +88,7 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = codec.AppendBool(codec.AppendBool(b, s.stalled), s.snapshotStalled)
 	b = state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
 	b = codec.AppendUvarint(codec.AppendBool(codec.AppendBool(b, s.behind), s.choked), s.maxEntries)
-	return codec.AppendVarint(b, s.stamp)
+	return codec.AppendUvarint(codec.AppendVarint(b, s.stamp), s.absences)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -124,6 +128,9 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 	}
 	if r.Len() > 0 {
 		s.behind, s.choked, s.maxEntries, s.stamp = r.Bool(), r.Bool(), r.Uvarint(), r.Varint()
+	}
+	if r.Len() > 0 {
+		s.absences = r.Uvarint()
 	}
 	return s, r.Err()
 }
@@ -183,17 +190,33 @@ func (h *health) own() serverStats {
 // has nothing to report, or is of an earlier release.
 func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 	if fromLeader {
-		h.roster.setUnreachable(time.Now(), readUnreachable(r, time.Now()))
-		splitBrain := r.String()
+		absent, splitBrain := readUnreachable(r, time.Now()), r.String()
 		if generation := r.Uvarint(); r.Err() == nil && generation > h.node.generation() {
 			h.peers.learnGeneration(generation) // splitBrain then only repeats this, for earlier releases
 		} else {
 			h.setSplitBrain(splitBrain)
 		}
-		h.followDeparted(state.ReadIDs(r))
+		departed := state.ReadIDs(r)
 		h.reportSlow(readSlow(r))
+		if unchanged := r.Bool(); unchanged {
+			absent, departed = h.roster.unreachable(), h.roster.departed()
+		}
+		h.roster.setUnreachable(time.Now(), absent)
+		h.followDeparted(departed)
 	}
-	return response(nil, appendStats(nil, h.own()))
+	s := h.own()
+	s.absences = digestAbsences(h.roster.unreachable(), h.roster.departed())
+	return response(nil, appendStats(nil, s))
+}
+
+// digestAbsences identifies who is absent and who has departed. It is 0 for nobody.
+func digestAbsences(absent map[string]time.Time, departed []string) uint64 {
+	if len(absent)+len(departed) == 0 {
+		return 0
+	}
+	digest := fnv.New64a()
+	digest.Write(state.AppendIDs(state.AppendIDs(nil, slices.Sorted(maps.Keys(absent))), departed))
+	return digest.Sum64()
 }
 
 // pollTimeout is how long a probe waits on an idle host.
@@ -201,15 +224,23 @@ const pollTimeout = time.Second
 
 // probe polls one member.
 func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
-	return h.probeWithin(ctx, id, max(pollTimeout, h.peers.linkAllowance(id)))
+	return h.probeWithin(ctx, id, h.timeoutFor(id))
+}
+
+func (h *health) timeoutFor(id string) time.Duration {
+	return max(pollTimeout, h.peers.linkAllowance(id))
 }
 
 // probeWithin is probe with a timeout of its own.
 func (h *health) probeWithin(ctx context.Context, id string, timeout time.Duration) (serverStats, error) {
+	return h.sendPoll(ctx, id, timeout, h.pollBodies()(id))
+}
+
+func (h *health) sendPoll(ctx context.Context, id string, timeout time.Duration, body []byte) (serverStats, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout+h.loadAllowance())
 	defer cancel()
 	began := time.Now()
-	stats, err := readStats(h.peers.call(ctx, id, kindHealth, h.pollBody()))
+	stats, err := readStats(h.peers.call(ctx, id, kindHealth, body))
 	stats.roundTrip = time.Since(began)
 	if err == nil {
 		h.roster.update(id, func(m *memberRecord) { m.answer, m.cut = &stats, false })
@@ -218,17 +249,27 @@ func (h *health) probeWithin(ctx context.Context, id string, timeout time.Durati
 	return stats, err
 }
 
-// pollBody returns what a poll tells its receiver, which ignores it unless this
-// member leads.
-func (h *health) pollBody() []byte {
-	absent, departed := h.roster.unreachable(), h.roster.departed()
-	splitBrain, slow := h.splitBrainReason(), h.reportedSlow()
-	if len(absent)+len(splitBrain)+len(departed)+len(slow) == 0 {
-		return nil
+// pollBodies returns what a poll tells each receiver, which ignores it unless
+// this member leads. A large fleet may have hundreds of absent members for an
+// hour, so an observer that knows them is not told again.
+func (h *health) pollBodies() func(id string) []byte {
+	encode := func(absent map[string]time.Time, departed []string, unchanged bool) []byte {
+		splitBrain, slow := h.splitBrainReason(), h.reportedSlow()
+		if len(absent)+len(splitBrain)+len(departed)+len(slow) == 0 && !unchanged {
+			return nil
+		}
+		b := codec.AppendString(appendUnreachable(nil, absent, time.Now()), splitBrain)
+		b = codec.AppendUvarint(b, h.node.newestGeneration())
+		return codec.AppendBool(appendSlow(state.AppendIDs(b, departed), slow), unchanged)
 	}
-	b := codec.AppendString(appendUnreachable(nil, absent, time.Now()), splitBrain)
-	b = codec.AppendUvarint(b, h.node.newestGeneration())
-	return appendSlow(state.AppendIDs(b, departed), slow)
+	absent, departed := h.roster.unreachable(), h.roster.departed()
+	full, brief, digest := encode(absent, departed, false), encode(nil, nil, true), digestAbsences(absent, departed)
+	return func(id string) []byte {
+		if digest != 0 && digest == h.roster.get(id).lastAnswer().absences && !h.node.isVoter(id) {
+			return brief
+		}
+		return full
+	}
 }
 
 // poll probes all other members.
@@ -241,8 +282,9 @@ func (h *health) poll(ctx context.Context) (answers map[string]serverStats, fail
 func (h *health) probeAll(
 	ctx context.Context, ids []string,
 ) (answers map[string]serverStats, failures map[string]error) {
+	bodyFor := h.pollBodies()
 	return gather(ids, func(id string) (serverStats, error) {
-		s, err := h.probe(ctx, id)
+		s, err := h.sendPoll(ctx, id, h.timeoutFor(id), bodyFor(id))
 		if s.cannotDial && h.node.leading() {
 			h.peers.net.Offer(id)
 		}
@@ -261,7 +303,7 @@ func (h *health) refresh() {
 	if h.diskStalled() {
 		h.startWrite()
 	}
-	h.roster.retain(n.servers())
+	h.roster.retain(n.isServer)
 	for _, id := range h.roster.cut() {
 		h.roster.update(id, func(m *memberRecord) { m.cut = m.cut && (!m.absent || n.leading()) })
 		n.life.run(func() { h.probe(n.life.ctx, id) })

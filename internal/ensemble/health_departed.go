@@ -4,7 +4,6 @@ package ensemble
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/zk/zk/internal/codec"
@@ -34,12 +33,12 @@ func (m *memberRecord) observeDeparture(incarnation uint64) {
 	}
 }
 
-// followDeparted adopts the leader's list of departed members. It keeps a
-// goodbye that has just arrived, which the leader may not know of yet.
+// followDeparted adopts the leader's sorted list of departed members. It keeps
+// a goodbye that has just arrived, which the leader may not know of yet.
 func (h *health) followDeparted(ids []string) {
 	for _, id := range union(ids, h.roster.departed()) {
 		var told *departure
-		if slices.Contains(ids, id) {
+		if inSorted(ids, id) {
 			told = &departure{incarnation: h.peers.lastHandshake(id).Incarnation}
 		}
 		h.roster.update(id, func(m *memberRecord) {

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/zk/zk/internal/ensemble/autopilot"
 )
 
@@ -126,14 +124,8 @@ func (r *roster) beginLeading(now time.Time) {
 
 // retain forgets all but the members of a configuration. One that comes back starts
 // afresh.
-func (r *roster) retain(servers []raft.Server) {
+func (r *roster) retain(isMember func(id string) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	kept := make(map[string]*memberRecord, len(r.byID))
-	for _, s := range servers {
-		if m := r.byID[string(s.ID)]; m != nil {
-			kept[string(s.ID)] = m
-		}
-	}
-	r.byID = kept
+	maps.DeleteFunc(r.byID, func(id string, _ *memberRecord) bool { return !isMember(id) })
 }

@@ -3,7 +3,11 @@
 package ensemble
 
 import (
+	"bytes"
 	"context"
+	"fmt"
+	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -51,4 +55,33 @@ func TestNextLeaderInheritsUnreachableMembers(t *testing.T) {
 	if p := known.unreachable()["x"]; !p.IsZero() {
 		t.Errorf("a stale report is still used: %+v", p)
 	}
+}
+
+// Polls do not repeat to an observer who is absent. It still knows that, also after
+// a change or a restart, and well enough to lead (D57).
+func TestObserverIsToldOfAbsencesOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, c *member) {
+		check := func(err error, want string) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * autopilot.StableAfter)
+			known := &c.health.roster
+			known.beginLeading(time.Now())
+			if got := fmt.Sprint(slices.Sorted(maps.Keys(known.unreachable())), known.departed()); got != want {
+				t.Errorf("absent and departed are %s, want %s", got, want)
+			}
+			if body := a.health.pollBodies()("c"); bytes.Contains(body, []byte("gone")) {
+				t.Errorf("the poll %q names an absent member again", body)
+			}
+		}
+		check(a.Membership.Demote(ctx, "op", "c"), "[] []")
+		check(a.Membership.Expect(ctx, "op", Peer{ID: "gone", Addr: "gone"}), "[gone] []")
+		a.health.handleGoodbye("gone")
+		check(nil, "[gone] [gone]")
+		c = c.crash(t, network, 0)
+		check(nil, "[gone] [gone]")
+		check(a.Membership.Remove(ctx, "op", "gone"), "[] []")
+	})
 }

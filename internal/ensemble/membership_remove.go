@@ -102,7 +102,7 @@ func (c *changer) remove(ctx context.Context, l *leadership, id string) error {
 		l.changes.removing.Delete(id)
 		return err
 	}
-	c.health.roster.retain(n.servers())
+	c.health.roster.retain(n.isServer)
 	index := n.configIndex()
 	n.life.Spawn(func() {
 		c.notifyRemoved(l, id, index)

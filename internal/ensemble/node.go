@@ -58,6 +58,7 @@ type node struct {
 	resigned     atomic.Uint64                 // the last term whose leadership it has given up; see resign
 	applied      atomic.Uint64                 // index of the newest applied entry
 	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
+	indexed      atomic.Pointer[serverIndex]   // see indexServers
 	leaderCommit atomic.Uint64                 // the highest commit index that a leader has sent
 	hadLeader    atomic.Bool                   // since the member started
 	attempt      atomic.Pointer[attempt]       // the newest recovery that it has carried out; nil before the first
@@ -162,57 +163,6 @@ func (n *node) sinceLeaderContact() time.Duration {
 		return 1 << 62
 	}
 	return time.Since(last)
-}
-
-// servers returns raft's newest configuration, which may not be committed.
-func (n *node) servers() []raft.Server {
-	f := n.raft.GetConfiguration()
-	if f.Error() != nil {
-		return nil
-	}
-	return f.Configuration().Servers
-}
-
-func hasVote(s raft.Server) bool { return s.Suffrage == raft.Voter }
-
-func (n *node) server(id string) (raft.Server, bool) {
-	for _, s := range n.servers() {
-		if string(s.ID) == id {
-			return s, true
-		}
-	}
-	return raft.Server{}, false
-}
-
-func (n *node) isServer(id string) bool {
-	_, ok := n.server(id)
-	return ok
-}
-
-func (n *node) isVoter(id string) bool {
-	s, ok := n.server(id)
-	return ok && hasVote(s)
-}
-
-// voters returns the ids of the voters, sorted.
-func (n *node) voters() (ids []string) {
-	for _, s := range n.servers() {
-		if hasVote(s) {
-			ids = append(ids, string(s.ID))
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-// raftAddress returns a member's address in the configuration. That is its
-// storage id. It is the member's id where the storage was not known, and in
-// ensembles of an earlier format.
-func (n *node) raftAddress(id string) raft.ServerAddress {
-	if s, ok := n.server(id); ok {
-		return s.Address
-	}
-	return raft.ServerAddress(id)
 }
 
 // lastIndex returns the index of the newest entry. It is 0 after an aborted

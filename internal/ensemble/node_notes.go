@@ -146,5 +146,11 @@ func union(lists ...[]string) []string {
 
 // without returns a copy of ids that has none of some.
 func without(ids, some []string) []string {
-	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return slices.Contains(some, id) })
+	some = union(some)
+	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return inSorted(some, id) })
+}
+
+func inSorted(ids []string, id string) bool {
+	_, found := slices.BinarySearch(ids, id)
+	return found
 }

@@ -36,7 +36,7 @@ type peers struct {
 	mu       sync.Mutex                  // guards the fields below
 	hints    map[string]string           // addresses from Config.Peers, or from discovery
 	known    map[string]raftnet.Identity // the newest handshake of each peer
-	members  []string                    // the others in the committed configuration
+	members  []string                    // the others in the committed configuration, sorted
 	replaced map[string]bool             // members under whose id another storage has called last
 	adopted  string                      // the id of the log's ensemble, until the state has it
 }
@@ -93,20 +93,18 @@ func (p *peers) lastHandshake(id string) raftnet.Identity {
 // setMembers takes over a committed configuration, and returns the members that
 // have left it. It forgets those, because another storage may come under their ids.
 func (p *peers) setMembers(servers []state.Server) (left []string) {
-	var others []string
-	listed := make(map[string]bool, len(servers))
+	others := make([]string, 0, len(servers))
 	for _, s := range servers {
 		if s.ID != p.node.cfg.ID {
-			others, listed[s.ID] = append(others, s.ID), true
+			others = append(others, s.ID)
 		}
 	}
+	slices.Sort(others)
 	p.mu.Lock()
-	for _, id := range p.members {
-		if !listed[id] {
-			delete(p.known, id)
-			delete(p.replaced, id)
-			left = append(left, id)
-		}
+	left = without(p.members, others)
+	for _, id := range left {
+		delete(p.known, id)
+		delete(p.replaced, id)
 	}
 	p.members = others
 	p.mu.Unlock()
@@ -125,7 +123,7 @@ func (p *peers) setMembers(servers []state.Server) (left []string) {
 func (p *peers) needs(id string) bool {
 	p.mu.Lock()
 	_, hinted := p.hints[id]
-	listed := slices.Contains(p.members, id)
+	listed := inSorted(p.members, id)
 	p.mu.Unlock()
 	return listed || hinted || p.node.isServer(id) || p.node.leader() == id || p.notifiesOfRemoval(id)
 }
@@ -144,14 +142,14 @@ func (p *peers) replacedAmong(ids []string) []string {
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !p.replaced[id] })
 }
 
-// firstMembers returns the members that this one has met, for an epoch entry.
+// firstMembers returns this member, and those that it knows better than the state
+// does, for an epoch entry. Every member gets that entry, so it must not list them all.
 func (p *peers) firstMembers() []state.Member {
 	list := []state.Member{p.node.self()}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, id := range p.members {
-		if k, ok := p.known[id]; ok {
-			list = append(list, state.Member{ID: id, Storage: k.Storage, Addr: k.Addr})
+	for _, id := range p.others() {
+		met, recorded := p.lastHandshake(id), p.node.record(id)
+		if met.ID != "" && (met.Storage != recorded.Storage || met.Addr != recorded.Addr) {
+			list = append(list, state.Member{ID: id, Storage: met.Storage, Addr: met.Addr})
 		}
 	}
 	slices.SortFunc(list, func(a, b state.Member) int { return cmp.Compare(a.ID, b.ID) })
@@ -255,7 +253,7 @@ func (p *peers) seeds(ctx context.Context) ([]string, error) {
 	}
 	addrs := slices.Clone(cfg.Join)
 	for _, peer := range cfg.Peers {
-		if peer.ID != cfg.ID && !slices.Contains(p.others(), peer.ID) {
+		if peer.ID != cfg.ID && !inSorted(p.others(), peer.ID) {
 			addrs = append(addrs, peer.Addr)
 		}
 	}

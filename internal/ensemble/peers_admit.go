@@ -66,7 +66,7 @@ func (p *peers) admit(remote raftnet.Identity) error {
 func (p *peers) noteReplaced(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if slices.Contains(p.members, id) {
+	if inSorted(p.members, id) {
 		p.replaced[id] = true
 	}
 }
@@ -80,7 +80,7 @@ func (p *peers) remember(remote raftnet.Identity) error {
 		return errEarlierRun(remote.ID)
 	}
 	if !met && len(p.known) >= maxKnown {
-		maps.DeleteFunc(p.known, func(id string, _ raftnet.Identity) bool { return !slices.Contains(p.members, id) })
+		maps.DeleteFunc(p.known, func(id string, _ raftnet.Identity) bool { return !inSorted(p.members, id) })
 	}
 	p.known[remote.ID] = remote
 	delete(p.replaced, remote.ID)
@@ -127,7 +127,7 @@ func (p *peers) storageOf(id string) string {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if storage := p.logged[id].Storage; storage != "" || !slices.Contains(p.members, id) {
+	if storage := p.logged[id].Storage; storage != "" || !inSorted(p.members, id) {
 		return storage
 	}
 	return p.known[id].Storage

@@ -126,7 +126,15 @@ func TestAnnouncesAddressAndIncarnation(t *testing.T) {
 			})
 		}
 		want := []state.Member{{ID: "a", Storage: a.store.StorageID, Addr: "a"}, {ID: "b", Storage: b.store.StorageID, Addr: "b"}, {ID: "c", Storage: c.store.StorageID, Addr: "c"}}
-		if got := b.peers.firstMembers(); !slices.Equal(got, want) {
+		if got := b.peers.firstMembers(); !slices.Equal(got, want[1:2]) {
+			t.Errorf("a later epoch lists %v, want only its leader", got)
+		}
+		fresh := unstarted(t, func(cfg *Config) { cfg.ID = "b" })
+		fresh.peers.setMembers(toServers(a.servers()))
+		fresh.peers.remember(a.peers.identity())
+		fresh.peers.remember(c.peers.identity())
+		want[1] = fresh.self()
+		if got := fresh.peers.firstMembers(); !slices.Equal(got, want) {
 			t.Errorf("the ensemble begins with %v, want %v", got, want)
 		}
 		index := a.raft.LastIndex()
@@ -284,7 +292,7 @@ func TestResolveListsLikeliestAddressFirst(t *testing.T) {
 func TestStorageIDSourcesAreRanked(t *testing.T) {
 	m := unstarted(t)
 	m.peers.logged = map[string]state.Member{"s": {Storage: "logged"}, "l": {Storage: "logged"}}
-	m.peers.members = []string{"s", "l", "k"}
+	m.peers.members = []string{"k", "l", "s"}
 	for _, id := range []string{"s", "l", "k", "stranger"} {
 		m.peers.known[id] = raftnet.Identity{Storage: "said"}
 	}
@@ -364,9 +372,9 @@ func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 		}
 		x := serverStats{format: 2, clock: 3, write: 4, eligible: true, zone: "z"}
 		newest := appendStats(nil, x)
-		whole := newest[:len(newest)-8] // without what is slow
-		// These are from this release, a later one and nine earlier ones. The last is truncated.
-		for _, b := range [][]byte{newest, append(slices.Clone(newest), 7, 7), newest[:len(newest)-4], whole, whole[:len(whole)-1], whole[:len(whole)-2], whole[:len(whole)-3], whole[:len(whole)-4], whole[:len(whole)-6], whole[:len(whole)-8], whole[:len(whole)-9], whole[:1]} {
+		whole := newest[:len(newest)-9] // without what is slow
+		// These are from this release, a later one and ten earlier ones. The last is truncated.
+		for _, b := range [][]byte{newest, append(slices.Clone(newest), 7, 7), newest[:len(newest)-1], newest[:len(newest)-5], whole, whole[:len(whole)-1], whole[:len(whole)-2], whole[:len(whole)-3], whole[:len(whole)-4], whole[:len(whole)-6], whole[:len(whole)-8], whole[:len(whole)-9], whole[:1]} {
 			r, want := response(nil, b), x
 			got, err := readStats(readResponse(r))
 			want.received, want.eligible = got.received, len(b) >= len(whole)-8

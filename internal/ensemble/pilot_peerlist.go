@@ -7,6 +7,7 @@ import (
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/state"
 )
 
 // With Config.FollowPeers each member reports its Peers in the health poll, and
@@ -17,26 +18,14 @@ func appendList(b []byte, l *autopilot.List) []byte {
 	if l == nil {
 		return b
 	}
-	for _, ids := range [...][]string{l.Voters, l.Observers, l.Dropped} {
-		b = codec.AppendUvarint(b, uint64(len(ids)))
-		for _, id := range ids {
-			b = codec.AppendString(b, id)
-		}
-	}
-	return b
+	return state.AppendIDs(state.AppendIDs(state.AppendIDs(b, l.Voters), l.Observers), l.Dropped)
 }
 
 func readList(r *codec.Reader) *autopilot.List {
 	if !r.Bool() {
 		return nil
 	}
-	l := new(autopilot.List)
-	for _, ids := range [...]*[]string{&l.Voters, &l.Observers, &l.Dropped} {
-		for n := r.Uvarint(); n > 0 && r.Err() == nil; n-- {
-			*ids = append(*ids, r.String())
-		}
-	}
-	return l
+	return &autopilot.List{Voters: state.ReadIDs(r), Observers: state.ReadIDs(r), Dropped: state.ReadIDs(r)}
 }
 
 // followLists makes the next change towards the list that the members agree on.

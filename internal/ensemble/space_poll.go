@@ -134,11 +134,10 @@ func (s *DiskSpace) pollMember(id string, request []byte) {
 
 // noteVoter is how the leader takes the budget of a member, if that has a vote.
 func (s *DiskSpace) noteVoter(id string, held heldBudget) {
-	voters := s.node.voters()
-	if !slices.Contains(voters, id) {
+	if !s.node.isVoter(id) {
 		return
 	}
-	s.keepVoters(voters)
+	s.keepVoters(s.node.voters())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.others[id] = held

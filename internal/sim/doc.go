@@ -57,6 +57,8 @@
 //
 // TestLargeFleet makes the same checks on 50 pods that start together, lose their
 // leader and their quorum, grow and shrink. It also counts their dials.
+// TestWholeFleetIsReplaced replaces all pods one by one. TestLeaderWork compares
+// what a member costs the leader in a small fleet and in a large one.
 //
 //	ZK_TEST_LONG=1 go test ./internal/sim -run LargeFleet -sim.pods 300 -v
 //

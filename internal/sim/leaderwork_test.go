@@ -28,7 +28,7 @@ func TestLeaderWork(t *testing.T) {
 	testsize.LongOnly(t, "it runs many members")
 	t.Parallel()
 	const tolerance = 1.25
-	many := cmp.Or(*largeFleet, 36)
+	many := cmp.Or(*largeFleet, 60)
 	few := min(many/3, 30)
 	small, large := measureLeader(t, few), measureLeader(t, many)
 	for i, step := range fleetSteps {

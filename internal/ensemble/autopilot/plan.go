@@ -15,13 +15,13 @@ package autopilot
 // since both members are there. The leader keeps its own vote.
 func Plan(servers []Server, want int) Action {
 	var lost, crowded, candidate, stale Server
-	voters, gone, silent, ready := 0, 0, false, 0
+	voting := votersOf(servers)
+	voters, gone, silent, ready := len(voting), 0, false, 0
 	mostInZone, fewestInZone := 1, 0
 	for _, s := range servers {
-		n := votersIn(servers, s.Zone)
+		n := votersIn(voting, s.Zone)
 		switch {
 		case s.Voter:
-			voters++
 			silent = silent || !s.staying()
 			if s.gone() {
 				gone++

@@ -2,7 +2,10 @@
 
 package autopilot
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Server is what the leader knows about one member of the configuration.
 type Server struct {
@@ -57,6 +60,10 @@ func count(servers []Server, is func(Server) bool) (n int) {
 		}
 	}
 	return n
+}
+
+func votersOf(servers []Server) []Server {
+	return slices.DeleteFunc(slices.Clone(servers), func(s Server) bool { return !s.Voter })
 }
 
 // votersIn counts the voters of a zone. Members that name none are in none.

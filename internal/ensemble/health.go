@@ -92,8 +92,8 @@ func appendStats(b []byte, s serverStats) []byte {
 }
 
 // readStats decodes the result of a poll. The first release does not know the
-// call, and so has format 1. Later releases may end the response at any of the
-// checks below.
+// call, and so has format 1. Later releases may end the response before any of
+// the additions.
 func readStats(r codec.Reader, err error) (serverStats, error) {
 	if state.CodeOf(err) == state.ErrUnimplemented {
 		return serverStats{format: 1}, nil
@@ -102,35 +102,23 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 		return serverStats{}, err
 	}
 	s := serverStats{format: r.Uvarint(), clock: r.Varint(), write: time.Duration(r.Varint()), received: time.Now()}
-	if r.Len() > 0 {
-		s.eligible = r.Bool()
-	}
-	if r.Len() > 0 {
-		s.zone = r.String()
-	}
-	if r.Len() > 0 {
-		s.stopping, s.delay = r.Bool(), time.Duration(r.Varint())
-	}
-	if r.Len() > 0 {
-		s.cannotDial = r.Bool()
-	}
-	if r.Len() > 0 {
-		s.generation = r.Uvarint()
-	}
-	if r.Len() > 0 {
-		s.list = readList(&r)
-	}
-	if r.Len() > 0 {
-		s.strangers = state.ReadIDs(&r)
-	}
-	if r.Len() > 0 {
-		s.stalled, s.snapshotStalled, s.leader, s.cut = r.Bool(), r.Bool(), r.String(), state.ReadIDs(&r)
-	}
-	if r.Len() > 0 {
-		s.behind, s.choked, s.maxEntries, s.stamp = r.Bool(), r.Bool(), r.Uvarint(), r.Varint()
-	}
-	if r.Len() > 0 {
-		s.absences = r.Uvarint()
+	for _, readAddition := range [...]func(){
+		func() { s.eligible = r.Bool() },
+		func() { s.zone = r.String() },
+		func() { s.stopping, s.delay = r.Bool(), time.Duration(r.Varint()) },
+		func() { s.cannotDial = r.Bool() },
+		func() { s.generation = r.Uvarint() },
+		func() { s.list = readList(&r) },
+		func() { s.strangers = state.ReadIDs(&r) },
+		func() {
+			s.stalled, s.snapshotStalled, s.leader, s.cut = r.Bool(), r.Bool(), r.String(), state.ReadIDs(&r)
+		},
+		func() { s.behind, s.choked, s.maxEntries, s.stamp = r.Bool(), r.Bool(), r.Uvarint(), r.Varint() },
+		func() { s.absences = r.Uvarint() },
+	} {
+		if r.Len() > 0 {
+			readAddition()
+		}
 	}
 	return s, r.Err()
 }
@@ -398,9 +386,8 @@ func (h *health) loadList() error {
 		return nil
 	}
 	var listed []string
-	for _, p := range slices.SortedFunc(slices.Values(n.cfg.Peers), func(a, b Peer) int {
-		return strings.Compare(a.ID, b.ID)
-	}) {
+	byID := func(a, b Peer) int { return strings.Compare(a.ID, b.ID) }
+	for _, p := range slices.SortedFunc(slices.Values(n.cfg.Peers), byID) {
 		listed = append(listed, p.ID)
 		if p.Voter {
 			list.Voters = append(list.Voters, p.ID)

@@ -354,14 +354,11 @@ func (c *changer) newAddress(m state.Member) raft.ServerAddress {
 func (c *changer) checkFleetSize(id string) error {
 	running := 0
 	for _, s := range c.node.servers() {
-		if string(s.ID) == id {
-			return nil
-		}
 		if c.mayRun(string(s.ID)) {
 			running++
 		}
 	}
-	if running >= c.maxRunning {
+	if running >= c.maxRunning && !c.node.isServer(id) {
 		return fmt.Errorf("%w: no room for %q: an ensemble has at most %d running members, so connect it as a client",
 			state.ErrTooLarge, id, c.maxRunning)
 	}

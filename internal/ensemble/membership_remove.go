@@ -133,7 +133,7 @@ func (c *changer) withdrawVote(ctx context.Context, l *leadership, id string) er
 // checkQuorumWithout fails unless a majority of the other voters works.
 func (c *changer) checkQuorumWithout(ctx context.Context, id string) error {
 	answers, _ := c.health.poll(ctx)
-	voters, up := slices.DeleteFunc(c.node.voters(), func(v string) bool { return v == id }), 0
+	voters, up := without(c.node.voters(), []string{id}), 0
 	for _, v := range voters {
 		if s, ok := answers[v]; ok && s.works() || v == c.node.cfg.ID {
 			up++

@@ -51,6 +51,8 @@ func (n *node) isVoter(id string) bool { return slices.Contains(n.indexServers()
 // voters returns the ids of the voters, sorted.
 func (n *node) voters() []string { return slices.Clone(n.indexServers().voters) }
 
+func (n *node) otherVoters() []string { return without(n.voters(), []string{n.cfg.ID}) }
+
 // raftAddress returns a member's address in the configuration. That is its
 // storage id. It is the member's id where the storage was not known, and in
 // ensembles of an earlier format.

@@ -27,10 +27,8 @@ func (p *peers) offerToVoters() {
 	if !n.hadLeader.Load() || n.life.wasRemoved() {
 		return
 	}
-	for _, id := range n.voters() {
-		if id != n.cfg.ID {
-			p.net.Offer(id)
-		}
+	for _, id := range n.otherVoters() {
+		p.net.Offer(id)
 	}
 }
 

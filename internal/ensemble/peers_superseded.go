@@ -53,14 +53,12 @@ func (p *peers) learnGeneration(generation uint64) {
 		n.cfg.Hooks.Led()
 	}
 	// The voters are told now, because they may elect a leader before the next poll.
-	for _, id := range n.voters() {
-		if id != n.cfg.ID {
-			n.life.Spawn(func() {
-				ctx, cancel := context.WithTimeout(n.life.ctx, answerTimeout)
-				defer cancel()
-				p.call(ctx, id, kindHello, p.helloRequest(n.generation()))
-			})
-		}
+	for _, id := range n.otherVoters() {
+		n.life.Spawn(func() {
+			ctx, cancel := context.WithTimeout(n.life.ctx, answerTimeout)
+			defer cancel()
+			p.call(ctx, id, kindHello, p.helloRequest(n.generation()))
+		})
 	}
 }
 

@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -67,10 +68,7 @@ func (p *pilot) startClock(l *leadership) bool {
 func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 	answers, _ := p.health.poll(l.ctx)
 	voters := p.node.voters()
-	silent := slices.DeleteFunc(slices.Clone(voters), func(id string) bool {
-		_, answered := answers[id]
-		return answered || id == p.node.cfg.ID
-	})
+	silent := without(voters, slices.AppendSeq([]string{p.node.cfg.ID}, maps.Keys(answers)))
 	if len(silent) > (len(voters)-1)/2 {
 		return 0, false
 	}

@@ -80,7 +80,7 @@ func Follow(servers []Server, lists map[string]*List) Action {
 // and also of the present voters. Otherwise one member that lists only itself
 // would outvote all others.
 func agreed(servers []Server, lists map[string]*List) *List {
-	voters := count(servers, func(s Server) bool { return s.Voter })
+	voters := len(votersOf(servers))
 	var tried []*List
 	for _, l := range lists {
 		if l == nil || slices.ContainsFunc(tried, l.equal) {

@@ -174,10 +174,11 @@ type Config struct {
 	MaxEphemerals int
 
 	// SnapshotBytes is how much log is written between snapshots. The default is
-	// 64 MiB, or as much as a snapshot takes if that is more. The last 128 entries
-	// before a snapshot stay in the log, for followers that are a little behind.
-	// The leader keeps more for a member that is catching up. Where the disk is
-	// short of space, snapshots come sooner and fewer entries stay.
+	// 64 MiB, or as much as a snapshot takes if that is more. After a snapshot the
+	// newest entries stay in the log, for members that restart or are a little
+	// behind: a quarter of the snapshot's size, and at least 128 entries. The
+	// leader keeps more for a member that is catching up. Where the disk is short
+	// of space, snapshots come sooner and fewer entries stay.
 	//
 	// Without Dir and Storage a snapshot shares the tree's memory and costs
 	// little. Then this is the memory that the log takes between snapshots, 4 MiB

@@ -193,7 +193,7 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 			n.life.fail(err)
 		}
 	}()
-	st, err := state.ReadSnapshot(rc)
+	st, err := readSnapshot(rc)
 	if err != nil {
 		return zkerr.Unreadable("read snapshot", err)
 	}

@@ -111,7 +111,7 @@ func openSnapshot(s *Store, id string) (*state.State, error) {
 		return nil, err
 	}
 	defer r.Close()
-	return state.ReadSnapshot(r)
+	return readSnapshot(r)
 }
 
 // ReplayEntry applies one entry, and returns what became of its requests.

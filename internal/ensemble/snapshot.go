@@ -20,8 +20,15 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// minLogBytes is how much log there is between snapshots of a small state.
-const minLogBytes = 64 << 20
+const (
+	// minLogBytes is how much log there is between snapshots of a small state.
+	minLogBytes = 64 << 20
+
+	// trailingShare is how many times larger a snapshot is than the log that stays
+	// after it. A larger state takes longer to restart, and costs more to send.
+	// But each start reads that log, and the disk must hold it.
+	trailingShare = 4
+)
 
 // Snapshotter writes snapshots, and so keeps the log short.
 //
@@ -101,15 +108,16 @@ func (s *Snapshotter) write() error {
 }
 
 // compactLog deletes the entries that the newest snapshot covers, with two
-// exceptions. The trailing ones stay for followers that are a little behind. And
-// a leader keeps up to lagBytes for the members that are catching up.
+// exceptions. The trailing ones stay for members that restart or are a little
+// behind, also on a follower, which may lead by then. And a leader keeps up to
+// lagBytes for the members that are catching up.
 func (s *Snapshotter) compactLog() error {
-	n := s.node
+	n, log := s.node, raftstore.Retention{Store: s.node.store.Store}
 	last, _ := n.store.LastIndex()
-	to := min(n.store.Covered(), last-min(last, trailingLogs))
+	to := min(n.store.Covered(), last-min(last, trailingLogs), log.Tail(1, s.space.size()/trailingShare)-1)
 	if has := n.laggards.lowest(n.isServer); has <= to && n.leading() {
 		// Raft also reads the entry before those that it sends.
-		to = min(to, raftstore.Retention{Store: n.store.Store}.Tail(max(has, 1), s.lagBytes())-1)
+		to = min(to, log.Tail(max(has, 1), s.lagBytes())-1)
 	}
 	return n.store.DeleteRange(0, to)
 }
@@ -162,7 +170,9 @@ func (s *Snapshotter) run() {
 	}
 	n, store := s.node, s.node.store
 	tick, grown := time.NewTicker(time.Second), raftstore.Retention{Store: store.Store}.Grown()
-	for first := true; ; {
+	// A member that restarts keeps its turn. Otherwise it would write a snapshot
+	// while it replays its log.
+	for first := store.Covered() == 0; ; {
 		short := false
 		select {
 		case <-tick.C:
@@ -274,6 +284,15 @@ func (s *snapshot) Release() {
 	if s.users.Add(-1) == 0 {
 		s.owner.node.machine.Release(s.frozen.View)
 	}
+}
+
+// readSnapshot decodes a snapshot on all processors.
+func readSnapshot(r io.Reader) (*state.State, error) {
+	return state.ReadSnapshotWith(r, func(job func() error) func() error {
+		done := make(chan error, 1)
+		go func() { done <- raftstore.Protect(job) }()
+		return func() error { return <-done }
+	})
 }
 
 // stoppable is a writer that fails once the member stops.

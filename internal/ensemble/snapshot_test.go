@@ -80,6 +80,61 @@ func TestLargeStateIsWrittenRarely(t *testing.T) {
 	}
 }
 
+// The log that stays after a snapshot grows with the state, on every member.
+func TestRestartedMemberCatchesUpFromLog(t *testing.T) {
+	for name, tc := range map[string]struct {
+		values int
+		sent   int64
+	}{"small state": {1, 1}, "large state": {16, 0}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := memnet.New(1)
+				a, b, c := three(t, t.Context(), network)
+				a.fill(t, "/large", tc.values)
+				c.Close()
+				for range 2 * trailingLogs {
+					if err := a.write(t.Context(), "/x-"); err != nil {
+						t.Fatal(err)
+					}
+				}
+				synctest.Wait()
+				for _, m := range []*member{a, b} {
+					if err := m.Snapshots.Take(); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if kept, most := a.store.LogBytes(), a.Space.size()/trailingShare; kept > most || b.store.LogBytes() != kept {
+					t.Errorf("the leader keeps %d bytes, the follower %d; want the same, and at most %d", kept, b.store.LogBytes(), most)
+				}
+				c = c.crash(t, network, 0)
+				if err := c.Reads.Ready(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+				if sent := a.stats.SnapshotsSent.Load(); sent != tc.sent {
+					t.Errorf("%d snapshots were sent, want %d", sent, tc.sent)
+				}
+			})
+		})
+	}
+}
+
+// Only a member's very first snapshot comes early, not the first after each start.
+func TestRestartCausesNoSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		a, _, c := three(t, t.Context(), network, func(p *plan) { p.SnapshotBytes = 6 * 64 << 10 })
+		a.fill(t, "/first", 3)
+		want := c.store.Covered()
+		a.fill(t, "/second", 3)
+		c = c.crash(t, network, time.Second)
+		a.fill(t, "/third", 1)
+		if got := c.store.Covered(); got != want || got == 0 {
+			t.Errorf("the snapshot ends at %d, want the first, which ends at %d", got, want)
+		}
+	})
+}
+
 // filled creates a znode with so many bytes of data.
 func filled(path string, bytes int) *state.Request {
 	o := create(path)

@@ -311,7 +311,7 @@ func appendNode(b []byte, c *Content) []byte {
 	return AppendACL(b, x.acl.Entries())
 }
 
-func readNode(r *codec.Reader, t *tree) *Znode {
+func readNode(r *codec.Reader) looseNode {
 	n, x, path := new(Znode), extras{}, r.Bytes()
 	data, null := readData(r)
 	n.Null = null
@@ -328,16 +328,10 @@ func readNode(r *codec.Reader, t *tree) *Znode {
 	n.mtime = n.ctime + r.Varint()
 	x.creates, n.Version, x.aversion = r.Varint(), r.Int32(), r.Int32()
 	x.owner, x.ttl = SessionID(r.Varint()), r.Varint()
-	acl := DecodeACL(r)
-	if r.Err() == nil {
-		x.acl = t.shareACL(acl)
-	}
-	if x != (extras{acl: x.acl}) {
+	if x != (extras{}) {
 		*n.ownExtra() = x
-	} else if x.acl != nil {
-		n.more = &x.acl.alone
 	}
-	return n
+	return looseNode{n, DecodeACL(r)}
 }
 
 // Fault is why something cannot be read, with its code.
@@ -407,7 +401,11 @@ func (b *blockReader) more(kind byte) error {
 
 // ReadSnapshot builds a new state. It fails, and nothing is changed, if
 // anything about the stream is wrong.
-func ReadSnapshot(r io.Reader) (*State, error) {
+func ReadSnapshot(r io.Reader) (*State, error) { return ReadSnapshotWith(r, inline) }
+
+// ReadSnapshotWith is ReadSnapshot, and has run decode the znodes. It waits for
+// all jobs that it starts.
+func ReadSnapshotWith(r io.Reader, run Runner) (*State, error) {
 	head := make([]byte, len(snapshotMagic)+1)
 	if _, err := io.ReadFull(r, head); err != nil {
 		return nil, damaged("%w", err)
@@ -470,18 +468,8 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 		btreeOf(s.lapsing).ReplaceOrInsert(readSession(&b.Reader, s.Format))
 	}
 	s.tree = emptyTree()
-	for range nodes {
-		if err := b.more('t'); err != nil {
-			return nil, err
-		}
-		n := readNode(&b.Reader, s.tree)
-		if b.Err() != nil {
-			return nil, damaged("%w", b.Err())
-		}
-		if why := s.canLink(n); why != "" {
-			return nil, damaged("znode %q: %s", n.Path(), why)
-		}
-		s.link(n, s.nodes.get(zkpath.Parent(n.Path())))
+	if err := s.readNodes(b, run); err != nil {
+		return nil, err
 	}
 	if err := b.more('e'); err != nil {
 		return nil, err
@@ -494,7 +482,7 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 		return nil, damaged("%w", err)
 	}
 	s.sum, s.oversize = sumOf(s.root), b.oversize
-	if count != nodes || sum != s.sum {
+	if count != nodes || count != uint64(s.nodes.count) || sum != s.sum {
 		return nil, damaged("digest does not match")
 	}
 	return s, nil

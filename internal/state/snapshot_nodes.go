@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package state
+
+import (
+	"bytes"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/zkpath"
+)
+
+// A Runner starts a job, and returns a function that waits for its result. Jobs
+// share nothing, so the state does not depend on when or where they run.
+type Runner func(job func() error) (wait func() error)
+
+// inline is the Runner that needs no goroutine.
+func inline(job func() error) func() error {
+	err := job()
+	return func() error { return err }
+}
+
+// maxDecoding is about how many bytes of a snapshot are decoded ahead of the tree.
+const maxDecoding = 32 * blockTarget
+
+// nodeBlock is a block of znodes on its way into the tree. No znode spans two
+// blocks, so each block can be decoded by itself.
+type nodeBlock struct {
+	payload bytes.Buffer
+	nodes   []looseNode
+	wait    func() error // for decode
+}
+
+// looseNode is a decoded znode. Its ACL is apart, because a tree shares those.
+type looseNode struct {
+	*Znode
+	acl []ACL
+}
+
+func (k *nodeBlock) decode() error {
+	k.nodes = k.nodes[:0]
+	for r := codec.NewReader(k.payload.Bytes()); r.Len() > 0; {
+		k.nodes = append(k.nodes, readNode(&r))
+		if r.Err() != nil {
+			return damaged("%w", r.Err())
+		}
+	}
+	return nil
+}
+
+// readNodes builds the tree from the blocks of znodes, and leaves b at the block
+// after them. It has run decode the blocks, and links their znodes in order.
+func (s *State) readNodes(b *blockReader, run Runner) error {
+	if err := b.more('t'); err != nil {
+		return err
+	}
+	var decoding []*nodeBlock
+	defer func() {
+		for _, k := range decoding {
+			k.wait()
+		}
+	}()
+	for spare, ahead := new(nodeBlock), 0; b.kind == 't' || len(decoding) > 0; {
+		var err error
+		if b.kind == 't' && ahead < maxDecoding {
+			ahead += b.buf.Len()
+			spare.payload, b.buf = b.buf, spare.payload
+			spare.wait = run(spare.decode)
+			decoding, spare = append(decoding, spare), new(nodeBlock)
+			err = b.next()
+		} else {
+			spare, decoding = decoding[0], decoding[1:]
+			ahead -= spare.payload.Len()
+			err = s.linkBlock(spare)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// linkBlock puts the znodes of a block into the tree, once they are decoded.
+func (s *State) linkBlock(k *nodeBlock) error {
+	if err := k.wait(); err != nil {
+		return err
+	}
+	for _, n := range k.nodes {
+		if acl := s.shareACL(n.acl); n.more != nil {
+			n.more.acl = acl
+		} else if acl != nil {
+			n.more = &acl.alone
+		}
+		if why := s.canLink(n.Znode); why != "" {
+			return damaged("znode %q: %s", n.Path(), why)
+		}
+		s.link(n.Znode, s.nodes.get(zkpath.Parent(n.Path())))
+	}
+	return nil
+}

@@ -62,6 +62,8 @@ type entryLocation struct {
 	at, size uint32
 }
 
+func (p entryLocation) end() uint32 { return p.at + p.size }
+
 var _ raft.LogStore = (*Segments)(nil)
 
 // replay applies a group to the index in memory. The group ends at offset end
@@ -313,28 +315,49 @@ func (g *Segments) LastIndex() (uint64, error) {
 }
 
 // GetLog reads an entry, as it was stored.
-func (g *Segments) GetLog(index uint64, l *raft.Log) (err error) {
+func (g *Segments) GetLog(index uint64, l *raft.Log) error {
+	logs, err := g.readRun(index, 1)
+	if err == nil {
+		*l = logs[0]
+	}
+	return err
+}
+
+// readRun reads up to count entries from index on, with one call of the disk. It
+// returns at least one.
+func (g *Segments) readRun(index uint64, count int) (logs []raft.Log, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if index < g.first || index-g.first >= uint64(len(g.locations)) {
-		return raft.ErrLogNotFound
+		return nil, raft.ErrLogNotFound
 	}
-	p := g.locations[index-g.first]
-	if n := p.segment; n != g.from {
+	run := g.locations[index-g.first:]
+	first, n := run[0], 1
+	for n < min(count, len(run)) && run[n].segment == first.segment && run[n].end()-first.at <= maxRunBytes {
+		n++
+	}
+	if first.segment != g.from {
 		if g.reader != nil {
 			g.reader.Close()
 		}
-		g.from, g.reader = 0, nil
-		if g.reader, _, err = g.folder.open(segmentName(n)); err != nil {
-			return err
+		g.from = 0
+		g.reader, _, err = g.folder.open(segmentName(first.segment))
+		if err != nil {
+			return nil, err
 		}
-		g.from = n
+		g.from = first.segment
 	}
-	b := make([]byte, p.size)
-	if _, err := g.reader.ReadAt(b, int64(p.at)); err != nil {
-		return err
+	b := make([]byte, run[n-1].end()-first.at)
+	if _, err := g.reader.ReadAt(b, int64(first.at)); err != nil {
+		return nil, err
 	}
-	r := codec.NewReader(b)
-	*l = readEntry(&r)
-	return r.Done()
+	logs = make([]raft.Log, n)
+	for i, p := range run[:n] {
+		r := codec.NewReader(b[p.at-first.at : p.end()-first.at])
+		logs[i] = readEntry(&r)
+		if err := r.Done(); err != nil {
+			return nil, err
+		}
+	}
+	return logs, nil
 }

@@ -89,6 +89,8 @@ type Store struct {
 	snapshots *snapshots // set by GuardSnapshots
 	closeErr  error
 
+	ahead atomic.Pointer[storedRun] // what readStored has read last
+
 	mu          sync.RWMutex // guards the fields below; never held across a call of log or stable
 	progress    sync.Cond    // on mu: signals a flush, a failure or Close
 	storeStatus              // read it with currentStatus
@@ -212,15 +214,14 @@ func (s *Store) scan(read func(*raft.Log)) error {
 	var term uint64
 	if last > 0 {
 		for i := first; i <= last; i++ {
-			var stored raft.Log
-			err := Protect(func() error { return s.log.GetLog(i, &stored) })
+			stored, err := s.readStored(i, last, 0, Protect)
 			if errors.Is(err, raft.ErrLogNotFound) {
 				return &CorruptError{i, "missing"}
 			}
 			if err != nil {
 				return &CorruptError{i, err.Error()}
 			}
-			l, err := verifyEntry(i, &stored)
+			l, err := verifyEntry(i, stored)
 			if err != nil {
 				return err
 			}
@@ -235,6 +236,7 @@ func (s *Store) scan(read func(*raft.Log)) error {
 		}
 	}
 	s.appended = 0
+	s.ahead.Store(nil)
 	return s.scanStable(term)
 }
 
@@ -332,7 +334,7 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 		if late := s.async.pending; !hit && len(late) > 0 && index >= late[0].Index && !outside {
 			cached, hit = late[index-late[0].Index], true
 		}
-		deletes := s.deletes
+		last, deletes := s.last, s.deletes
 		s.mu.RUnlock()
 		if outside {
 			return raft.ErrLogNotFound
@@ -341,13 +343,16 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 			*out = cached
 			return nil
 		}
+		stored, err := s.readStored(index, last, deletes, func(read func() error) error {
+			return s.call("reading the log", stalls, read)
+		})
 		var l raft.Log
-		err := s.call("reading the log", stalls, func() error { return s.log.GetLog(index, &l) })
 		if err == nil {
-			if l, err = verifyEntry(index, &l); err == nil {
-				*out = l
-				return nil
-			}
+			l, err = verifyEntry(index, stored)
+		}
+		if err == nil {
+			*out = l
+			return nil
 		}
 		if errors.Is(err, raft.ErrLogNotFound) {
 			if s.currentStatus().deletes != deletes {

@@ -25,6 +25,7 @@ const (
 
 	upkeepEvery       = 5 * time.Second
 	certificatesEvery = time.Minute
+	certificatesWait  = time.Second
 	warnAgainAfter    = time.Hour
 )
 
@@ -122,17 +123,35 @@ type certified interface {
 	Certificates(context.Context) []*x509.Certificate
 }
 
-// keepUp reads the certificates and logs the warnings until the member stops.
+// startUpkeep returns once the certificates are known. It waits only briefly, because
+// the program may be unable to supply one until Open has returned.
+func (m *Member) startUpkeep(ctx context.Context) {
+	ctx, known := context.WithTimeout(ctx, certificatesWait)
+	defer known()
+	m.ensemble.Life.Spawn(func() {
+		m.readCertificates()
+		known()
+		m.keepUp()
+	})
+	<-ctx.Done()
+}
+
+func (m *Member) readCertificates() {
+	if t, ok := m.cfg.Transport.(certified); ok {
+		if list := t.Certificates(m.ensemble.Life.Context()); list != nil {
+			m.certificates.Store(&list)
+		}
+	}
+}
+
+// keepUp follows the certificates and logs the warnings until the member stops.
 func (m *Member) keepUp() {
-	ctx := m.ensemble.Life.Context()
-	var read time.Time
+	ctx, read := m.ensemble.Life.Context(), time.Now()
 	logged := map[string]time.Time{}
 	for ok := true; ok; ok = wait.Sleep(ctx, upkeepEvery) {
-		if t, ok := m.cfg.Transport.(certified); ok && time.Since(read) >= certificatesEvery {
+		if time.Since(read) >= certificatesEvery {
 			read = time.Now()
-			if list := t.Certificates(ctx); list != nil {
-				m.certificates.Store(&list)
-			}
+			m.readCertificates()
 		}
 		for _, w := range m.Warnings() {
 			if time.Since(logged[w.About]) >= warnAgainAfter {

@@ -71,7 +71,7 @@ func Open(ctx context.Context, cfg Config) (*Member, error) {
 		m.abortOpen()
 		return nil, err
 	}
-	m.ensemble.Life.Spawn(m.keepUp)
+	m.startUpkeep(ctx)
 	if cfg.SuperDigest != "" && !state.IsDigestID(cfg.SuperDigest) { // it may be a password: not shown
 		m.log.Warn("no super user: SuperDigest must be user:base64hash, as DigestID and zkctl digest return it")
 	}

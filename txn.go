@@ -105,8 +105,7 @@ func OpAdvanceSequence(path string, next int64) Op {
 // years. The leader deletes it within a second of that time. It works only with
 // Persistent and Sequential.
 //
-// After a restart of all voters it can go later, by the time from the ensemble's
-// last write to the start.
+// The time stands still while all voters are down, and for up to 4 s before that.
 //
 // With OpCheckChildren, OpAdvanceSequence and OpClaimRun it is ErrBadArguments. All
 // other steps ignore it: a set neither adds a time to live nor changes its length.

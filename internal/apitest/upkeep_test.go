@@ -11,10 +11,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
 
@@ -141,6 +143,7 @@ type certifiedTransport struct {
 }
 
 func (c certifiedTransport) Certificates(context.Context) []*x509.Certificate {
+	time.Sleep(10 * time.Millisecond) // as for a handshake
 	return []*x509.Certificate{c.cert.Load()}
 }
 
@@ -166,6 +169,20 @@ func TestMemberWarnsBeforeItsCertificateExpires(t *testing.T) {
 		wantsWarning(t, ctx, m, "")
 		if got, want := m.Stats().CertificateEnd, cert.Load().NotAfter; !got.Equal(want) {
 			t.Errorf("CertificateEnd is %v, want %v", got, want)
+		}
+	})
+}
+
+func TestCertificateIsKnownWhenOpenReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var cert atomic.Pointer[x509.Certificate]
+		cert.Store(&x509.Certificate{NotAfter: time.Now().Add(-time.Hour)})
+		host := certifiedTransport{memnet.New(1).Host("a"), &cert}
+		m, err := zk.Open(t.Context(), zk.Config{ID: "a", Advertise: "a", Transport: host, Logger: slog.New(slog.DiscardHandler)})
+		must(t, err)
+		defer m.Close()
+		if got := m.Warnings(); len(got) != 1 || got[0].About != "certificate" {
+			t.Errorf("got %v, want a warning about the certificate", got)
 		}
 	})
 }
@@ -221,6 +238,7 @@ func TestLaterLeadersKnowHowTheClocksHaveJumped(t *testing.T) {
 		"ahead twice":              func(c *clocked) { c.set(time.Hour, 0, 2*time.Hour) },
 		"ahead by less than a TTL": func(c *clocked) { c.set(4*time.Second, 0) },
 		"behind":                   func(c *clocked) { c.set(0, -4*time.Second) },
+		"ahead since a start":      func(c *clocked) { c.restart(0, time.Hour, 0, 1, 2) },
 		"ahead at a start": func(c *clocked) {
 			c.restart(0, time.Hour, 0, 1, 2)
 			c.restart(0, 0, 0, 1, 2)
@@ -239,6 +257,36 @@ func TestLaterLeadersKnowHowTheClocksHaveJumped(t *testing.T) {
 				<-gone
 				if late := time.Since(began) - ttl; late < 0 || late > time.Second {
 					c.t.Errorf("it goes %v late, want it within a second", late)
+				}
+			})
+		})
+	}
+}
+
+func TestTTLPausesOnlyWhileAllAreDown(t *testing.T) {
+	const ttl, idle, down = 40 * time.Second, 21 * time.Second, 10 * time.Second
+	for name, row := range map[string]struct {
+		stopped     []int
+		least, most time.Duration
+	}{
+		"all":      {[]int{0, 1, 2}, down, down + 3*time.Second},
+		"a quorum": {[]int{1, 2}, 0, time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withClocks(t, func(c *clocked) {
+				s, began := c.session(), time.Now()
+				_, err := s.Txn(c.ctx, zk.OpCreate("/ttl", nil, zk.Persistent).WithTTL(ttl), zk.OpCreate("/ttl/child", nil, zk.Persistent))
+				must(c.t, err)
+				time.Sleep(idle)
+				c.restart(down, 0, row.stopped...)
+				c.failOver()
+				s = c.session()
+				_, _, gone, err := s.GetW(c.ctx, "/ttl")
+				must(c.t, err)
+				must(c.t, s.Delete(c.ctx, "/ttl/child", zk.AnyVersion))
+				<-gone
+				if late := time.Since(began) - ttl; late < row.least || late > row.most {
+					c.t.Errorf("it goes %v late, want %v to %v", late, row.least, row.most)
 				}
 			})
 		})

@@ -106,6 +106,7 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	}
 	e.Life.run(e.Reads.keepFresh)
 	e.Life.run(e.Space.learn)
+	e.Life.run(e.node.noteIdleTime)
 	if cfg.Transport != nil {
 		e.Life.run(e.bootstrapper.checkNotLeftBehind)
 		e.Life.run(e.health.watchLoad)
@@ -186,6 +187,7 @@ func (e *Ensemble) boot(ctx context.Context) error {
 	if err := n.startRaft(e.applier, fencedTransport{newTransport(n, e.peers.net, e.health, e.stats)}); err != nil {
 		return err
 	}
+	n.idleAtStart = n.loadIdleTime(began)
 	applied := n.raft.AppliedIndex()
 	e.stats.Loading.Add(int64(time.Since(began)))
 	e.stats.Loaded.Store(int64(n.lastAtStart) - int64(applied))

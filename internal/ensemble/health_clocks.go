@@ -16,7 +16,8 @@ const tieBreak = 100 * time.Millisecond
 // pollClocks returns the answers of a quorum of voters, or nil if ctx ends
 // first. A leadership's zxids begin at its first timestamp (D10), so that must
 // not come from an old log. Unlike poll, it does not wait for a lost voter. If
-// the timestamps are ahead, it gives the others a moment: one may have kept count.
+// the timestamps are ahead or would leap, it gives the others a moment: one may
+// have kept count.
 func (h *health) pollClocks(ctx context.Context, ahead bool) map[string]serverStats {
 	for ctx.Err() == nil {
 		if answers, ok := h.askVoters(ctx, ahead); ok {
@@ -39,7 +40,9 @@ func (h *health) askVoters(ctx context.Context, ahead bool) (answers map[string]
 	results := make(chan answer, len(voters))
 	for _, id := range voters {
 		if id == h.node.cfg.ID {
-			results <- answer{id: id, stats: h.own()}
+			own := h.own()
+			own.stamp = h.node.countedStamp()
+			results <- answer{id: id, stats: own}
 			continue
 		}
 		h.node.life.run(func() {
@@ -61,7 +64,8 @@ func (h *health) askVoters(ctx context.Context, ahead bool) (answers map[string]
 			return nil, false
 		}
 		if !quorum && len(answers) > len(voters)/2 {
-			if !ahead && clocksAgree(answers) {
+			leaps := h.node.cfg.Now().UnixMilli()-witnessedStamp(answers) > gapMillis
+			if !ahead && !leaps && clocksAgree(answers) {
 				return answers, true
 			}
 			quorum, enough = true, time.After(tieBreak)

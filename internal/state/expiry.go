@@ -69,6 +69,9 @@ func (t *tree) removeDeadline(n *Znode) {
 	}
 }
 
+// HasTTLs reports whether any znode has a time to live, with or without children.
+func (t *tree) HasTTLs() bool { return t.timed > 0 }
+
 // DeadlinesSet counts how often a znode of a class has got a deadline. The count is
 // not replicated, and begins again when the state is replaced.
 func (t *tree) DeadlinesSet(class Expiring) int64 { return t.expiring[class].added }

@@ -25,3 +25,21 @@ func TestLeapsCountOnceAndNeverAgeAZnode(t *testing.T) {
 		}
 	}
 }
+
+// A program runs for a second each hour.
+func TestOnlyOldDowntimeAgesAZnode(t *testing.T) {
+	const run, down = 1000, 3_600_000
+	w := newWorld()
+	w.open()
+	var stops []int64
+	for range 5 * leapsKept {
+		stops = append(stops, w.Now)
+		w.Advance(Stamp{Now: w.Now + down + run, Format: FormatLeaps, Leap: Leap{From: w.Now, By: down}})
+		for i, mtime := range stops {
+			starts := int64(len(stops) - i)
+			if got, want := w.Leaps.VoidBetween(mtime, w.Now), min(starts, leapsDoubted)*down; got != want {
+				t.Fatalf("%d ms of the last %d of %d outages are void, want %d", got, starts, len(stops), want)
+			}
+		}
+	}
+}

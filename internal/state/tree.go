@@ -52,6 +52,7 @@ type tree struct {
 	bytes      int64 // of paths and data (DM-123)
 	aclBytes   int64 // of the ACLs of all znodes, each counted by itself
 	ephemerals int
+	timed      int    // znodes with a TTL
 	sum        uint64 // of all znodes' hashes: the digest, whatever the order of changes
 
 	// droppedACLs is the memory of the lists that lost their last znode since
@@ -138,7 +139,10 @@ func (t *tree) link(n, p *Znode) {
 		}
 		btreeOf(set).ReplaceOrInsert(n)
 		t.ephemerals++
-	case nodeContainer, nodeTTL, nodeParent:
+	case nodeTTL:
+		t.timed++
+		t.addDeadline(n)
+	case nodeContainer, nodeParent:
 		t.addDeadline(n)
 	}
 	if root, ok := quotaRoot(n.Path(), LimitsName); ok {
@@ -313,7 +317,10 @@ func (t *tree) unlink(n *Znode) {
 			delete(t.owned, n.extra().owner)
 		}
 		t.ephemerals--
-	case nodeContainer, nodeTTL, nodeParent:
+	case nodeTTL:
+		t.timed--
+		t.removeDeadline(n)
+	case nodeContainer, nodeParent:
 		t.removeDeadline(n)
 	}
 	t.dropACL(n.ACL())

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"strconv"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// Idle time ages a TTL znode and downtime does not (DM-82), but the log cannot tell
+// them apart, because an idle ensemble appends nothing. So each voter keeps a note.
+// A lost note only makes znodes late, so unlike others it stops no member.
+
+const (
+	idleNote = "idle"
+
+	// idleMillis is how old the last write or note must be for a new note.
+	idleMillis = 2000
+)
+
+// idleTime says how far a member had counted on from the newest timestamp, and when.
+type idleTime struct {
+	newest, counted int64
+	at              time.Time
+}
+
+// loadIdleTime returns the count of the last run, to be continued from started.
+func (n *node) loadIdleTime(started time.Time) idleTime {
+	newest := n.newestStamp()
+	counted := newest
+	if note, _ := n.store.Note(idleNote); len(note) == 2 && note[0] == strconv.FormatInt(newest, 10) {
+		counted, _ = strconv.ParseInt(note[1], 10, 64)
+	}
+	return idleTime{newest, counted, started}
+}
+
+// countedStamp is presentStamp with the idle time from before a restart, and the wait
+// for an election since then. It may read the log.
+func (n *node) countedStamp() int64 {
+	if idle := n.idleAtStart; idle.newest != 0 && idle.newest == n.newestStamp() {
+		return idle.counted + time.Since(idle.at).Milliseconds()
+	}
+	return n.presentStamp()
+}
+
+// noteIdleTime keeps the note until the member stops.
+func (n *node) noteIdleTime() {
+	for !n.store.InMemory && wait.Sleep(n.life.ctx, idleMillis*time.Millisecond) {
+		var applied int64
+		var aging bool
+		n.machine.Read(func(st *state.State) { applied, aging = st.Now, st.HasTTLs() })
+		if !aging || !n.isVoter(n.cfg.ID) || n.presentStamp()-applied < idleMillis {
+			continue
+		}
+		note := []string{strconv.FormatInt(applied, 10), strconv.FormatInt(n.countedStamp(), 10)}
+		if err := n.store.SetNote(idleNote, note); err != nil {
+			n.log.Debug("idle time not stored", "err", err)
+		}
+	}
+}

@@ -32,6 +32,7 @@ type Plan struct {
 	parents map[string]bool    // the paths that have records below them
 
 	counters map[string]int64 // by parent, the least number of its next sequential child
+	vacant   map[string]int64 // in a restore, how far that is above the numbers in use
 
 	// These are applied in order. ACLs come last, since they may take away the
 	// permission for the rest.

@@ -12,6 +12,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -50,7 +51,7 @@ func (r *Restoration) place(path string) string {
 }
 
 // PlanRestore plans to put the records back. New sequential znodes will get
-// higher numbers than the restored ones.
+// higher numbers than any before the backup.
 func (t Target) PlanRestore(ctx context.Context, r Restoration) (*Plan, error) {
 	list := make([]*Record, len(r.Records))
 	for i, z := range r.Records {
@@ -62,8 +63,20 @@ func (t Target) PlanRestore(ctx context.Context, r Restoration) (*Plan, error) {
 		t.Report.Notef("%s is not treated as a sequential znode, because its number is too high: "+
 			`if it is one, give its parent a higher number as "creates"`, doubtful[0])
 	}
+	vacant := map[string]int64{}
+	for _, z := range list {
+		// A job's counter is its deliveries, which start again with its version.
+		if _, isJob := layout.ParseEntry(zkpath.Base(z.Path)); !isJob && z.Creates > counters[z.Path] {
+			vacant[z.Path] = z.Creates - counters[z.Path]
+			counters[z.Path] = z.Creates
+		}
+	}
 	p, err := t.plan(ctx, list, counters)
-	if err == nil && r.Prune && len(list) > 0 {
+	if err != nil {
+		return nil, err
+	}
+	p.vacant = vacant
+	if r.Prune && len(list) > 0 {
 		err = t.planPrune(ctx, p, r.place(r.Root))
 	}
 	return p, err

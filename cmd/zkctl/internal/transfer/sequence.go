@@ -28,6 +28,7 @@ func (a *applier) skipSequenceNumbers(ctx context.Context) error {
 		}
 		a.C.CountsUp = true
 	}
+	a.dropSlowSkips()
 	var total int64
 	for _, n := range a.plan.skips {
 		total += n
@@ -37,6 +38,28 @@ func (a *applier) skipSequenceNumbers(ctx context.Context) error {
 			"only an ensemble of zk that has format 8 can set a counter", total)
 	}
 	return a.skipInBatches(ctx, a.countingBatch)
+}
+
+// dropSlowSkips keeps a restore from counting for hours through numbers that no
+// znode has any more.
+func (a *applier) dropSlowSkips() {
+	left := int64(slowCount)
+	for _, path := range slices.Sorted(maps.Keys(a.plan.vacant)) {
+		n := min(a.plan.vacant[path], a.plan.skips[path])
+		if n <= left {
+			left -= n
+			continue
+		}
+		a.noteReuse(path, "the server cannot set a counter")
+		a.plan.skips[path] -= n
+		if a.plan.skips[path] == 0 {
+			delete(a.plan.skips, path)
+		}
+	}
+}
+
+func (a *applier) noteReuse(path string, why any) {
+	a.Report.Notef("sequential znodes below %s may get numbers that were used before: %v", path, why)
 }
 
 // skipBatch makes one transaction for as many of the first paths as fit. It
@@ -95,7 +118,7 @@ func (a *applier) skipInBatches(ctx context.Context, batch skipBatch) error {
 			delete(a.plan.skips, path)
 			paths = slices.DeleteFunc(paths, func(p string) bool { return p == path })
 		case zk.ErrNoAuth, zk.ErrQuotaExceeded, zk.ErrBadArguments:
-			a.Report.Notef("sequential znodes below %s may get numbers that were used before: %v", path, zk.CodeOf(err))
+			a.noteReuse(path, zk.CodeOf(err))
 			paths = slices.DeleteFunc(paths, func(p string) bool { return p == path })
 		default:
 			return err

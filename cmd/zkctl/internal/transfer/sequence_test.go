@@ -20,7 +20,7 @@ func aged(t *testing.T, next int64) *ensemble {
 }
 
 func TestEveryCopyContinuesOldSequences(t *testing.T) {
-	for _, next := range []int64{1<<30 - 1, 1<<31 - 4, 1<<31 - 3, 1<<32 - 1, 1e10 - 3, 1e10 - 1, 3e13} {
+	for _, next := range []int64{1<<30 - 1, 1<<31 - 4, 1<<31 - 3, 1<<32 - 1, 1e10 - 3, 1e10 - 1, 3e13, 1e15 - 3} {
 		source := aged(t, next)
 		saved, exported := source.dump("/", false)
 		for way, fill := range map[string]func(*ensemble) error{
@@ -38,6 +38,28 @@ func TestEveryCopyContinuesOldSequences(t *testing.T) {
 			got, err := s.Create(t.Context(), "/q/n-", nil, zk.Sequential)
 			if want := fmt.Sprint("/q/n-", next+3); err != nil || got.Path != want {
 				t.Errorf("%s: got %s, %v, want %s", way, got.Path, err, want)
+			}
+		}
+	}
+}
+
+func TestRestoreContinuesTheSequenceOfAChildlessZnode(t *testing.T) {
+	for _, row := range []struct {
+		creates, want int64
+		countsUp      bool
+	}{{7, 7, false}, {1e15, 1e15, false}, {1e15 + 1, 0, false}, {7, 7, true}, {1e9, 0, true}} {
+		source := newEnsemble(t)
+		source.do(create("/q", ""), zk.OpAdvanceSequence("/q", row.creates-1), create("/q/x", ""), zk.OpDelete("/q/x", zk.AnyVersion))
+		saved, _ := source.dump("/", false)
+		for _, file := range [][]byte{saved, source.memberBackup()} {
+			e := newEnsemble(t)
+			e.c.CountsUp = row.countsUp
+			must(t, e.restore(file, "/", ""))
+			z, err := e.super.Create(t.Context(), "/q/", nil, zk.Sequential)
+			must(t, err)
+			noted := strings.Contains(e.notes.String(), "used before")
+			if got, _ := zk.Sequence(z.Path); got != row.want || noted != (got != row.creates) {
+				t.Errorf("%+v: got %d and %q, want a note only if numbers repeat", row, got, &e.notes)
 			}
 		}
 	}

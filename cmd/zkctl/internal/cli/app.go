@@ -108,6 +108,7 @@ func (a *app) dispatch(ctx context.Context, root *cobra.Command, args []string, 
 // commands builds the tree of commands. The command line, scripts and the shell
 // all use it.
 func (a *app) commands() *cobra.Command {
+	var showVersion bool // cobra's own flag would hide an unknown command
 	root := &cobra.Command{
 		Use:   "zkctl",
 		Short: "Work with a ZooKeeper ensemble, or run one",
@@ -132,15 +133,17 @@ func (a *app) commands() *cobra.Command {
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if showVersion {
+				return a.versionCommand().RunE(cmd, args)
+			}
 			if a.shell.running {
 				return nil
 			}
 			return a.shell.run()
 		},
-		Version: version(),
 	}
 	root.SuggestionsMinimumDistance = 2
-	root.SetVersionTemplate("zkctl {{.Version}}\n")
+	root.Flags().BoolVarP(&showVersion, "version", "v", false, "version for zkctl")
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return exit.AsUsage(err) })
 	root.CompletionOptions.HiddenDefaultCmd = a.shell.running
 	if !a.shell.running {

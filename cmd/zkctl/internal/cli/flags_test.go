@@ -184,3 +184,13 @@ func TestBadInputChangesNothing(t *testing.T) {
 	zkctl(t, "", "lock", "/l", "echo", "reconfig", "-add").want(t, 0, "reconfig -add\n")
 	zkctl(t, "\ufeffann:1\r\n", "digest").want(t, 0, "ann:"+digestOf("ann:1")+"\n")
 }
+
+func TestVersionFlagHidesNoUnknownCommand(t *testing.T) {
+	t.Parallel()
+	if r := zkctl(t, "", "setacl", "-v", "1"); r.code != 2 || !strings.Contains(r.err, "setAcl") {
+		t.Errorf("got %+v, want exit code 2 and a hint at setAcl", r)
+	}
+	if r := zkctl(t, "", "-v"); r.code != 0 || !strings.HasPrefix(r.out, "zkctl ") {
+		t.Errorf("got %+v, want a version", r)
+	}
+}

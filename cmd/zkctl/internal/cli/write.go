@@ -4,6 +4,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -130,6 +131,10 @@ func (g *znodeCommands) create(cmd *cobra.Command, f *createFlags, args []string
 	r, err := c.Do(ctx, op)
 	if zk.CodeOf(err) == zk.ErrNoNode {
 		return fmt.Errorf("%w: its parent is missing, and -p creates it", err)
+	}
+	if f.sequential && zk.CodeOf(err) == zk.ErrBadArguments && !errors.Is(err, zk.ErrTooLarge) {
+		return fmt.Errorf("%w: its parent may have used up the sequence numbers of ten digits, "+
+			"which start again if you delete the parent and create it again", err)
 	}
 	if err != nil {
 		return err

@@ -45,6 +45,9 @@ type soak struct {
 	net     *memnet.Network
 	members [3]*zk.Member
 	ahead   atomic.Int64
+
+	clients *memnet.Network
+	client  *zk.Remote // it lives as long as the first member
 }
 
 func (k *soak) open(i int, id string) {
@@ -59,8 +62,37 @@ func (k *soak) open(i int, id string) {
 	m, err := zk.Open(k.t.Context(), cfg)
 	must(k.t, err)
 	k.members[i] = m
+	k.serve(m, fmt.Sprint("port", i))
 	must(k.t, m.Ready(k.t.Context()))
 	time.Sleep(3 * time.Second) // for its vote
+}
+
+// serve accepts clients until m stops.
+func (k *soak) serve(m *zk.Member, addr string) {
+	port := k.clients.Host(addr)
+	go func() {
+		<-m.Done()
+		k.clients.Crash(addr)
+	}()
+	go func() {
+		for nc, err := port.Accept(); err == nil; nc, err = port.Accept() {
+			go m.ServeSession(context.Background(), nc, zk.SessionConfig{})
+		}
+	}()
+}
+
+func (k *soak) connect(ports ...string) *zk.Remote {
+	r, err := zk.OpenRemote(k.t.Context(), zk.RemoteConfig{
+		Servers: func(context.Context) ([]string, error) { return ports, nil }, ServersOnly: true,
+		Dial: k.clients.Host("client").Dial, Logger: slog.New(slog.DiscardHandler),
+	})
+	must(k.t, err)
+	return r
+}
+
+// soakHost is a member or a client.
+type soakHost interface {
+	NewSession(context.Context, zk.SessionConfig) (*zk.Session, error)
 }
 
 // soakUses adds to uses what programs leave unfinished, and jobs that leave records.
@@ -87,7 +119,7 @@ func soakUses() map[string]func(context.Context, *zk.Session, string) error {
 }
 
 // work uses every recipe below root, and then deletes what is the program's.
-func (k *soak) work(ctx context.Context, m *zk.Member, root string) error {
+func (k *soak) work(ctx context.Context, m soakHost, root string) error {
 	s, err := m.NewSession(ctx, zk.SessionConfig{})
 	if err != nil {
 		return err
@@ -114,9 +146,11 @@ func (k *soak) work(ctx context.Context, m *zk.Member, root string) error {
 func (k *soak) round(n int) {
 	ctx, cancel := context.WithTimeout(k.t.Context(), time.Hour)
 	defer cancel()
-	hosts := slices.Repeat(k.members[:], 4)
+	visitor := k.connect("port0")
+	defer visitor.Close()
+	hosts := slices.Repeat([]soakHost{k.members[0], k.members[1], k.members[2], k.client, visitor}, 3)
 	if n == 0 { // durations have metrics for up to 64 paths, which is no leak
-		hosts = slices.Repeat(k.members[:1], 65)
+		hosts = slices.Repeat([]soakHost{k.members[0]}, 65)
 	}
 	var workers sync.WaitGroup
 	for i, m := range hosts {
@@ -179,15 +213,17 @@ func (k *soak) levels() map[string]int64 {
 func runSoak(t *testing.T, rounds int, after func(k *soak, round int)) (rising []string) {
 	testsize.LongOnly(t, "it lets years pass")
 	if *onClients {
-		t.Skip("it has no clients")
+		t.Skip("it has its own clients")
 	}
 	seen := map[string][]int64{}
 	synctest.Test(t, func(t *testing.T) {
-		k := &soak{t: t, dir: t.TempDir(), net: memnet.New(1)}
+		k := &soak{t: t, dir: t.TempDir(), net: memnet.New(1), clients: memnet.New(2)}
 		for i := range k.members {
 			k.open(i, fmt.Sprint("m", i))
 			defer func() { k.members[i].Close() }()
 		}
+		k.client = k.connect("port1", "port2") // so it has to move in each round
+		defer k.client.Close()
 		for n := range rounds {
 			k.round(n)
 			after(k, n)

@@ -33,6 +33,8 @@ type member interface {
 	Transfer(ctx context.Context, to string) error
 	Lock(ctx context.Context, path string) (today.Lock, error)
 	Write(context.Context) error
+	TakeLease(context.Context, time.Duration) (bool, error)
+	TakeRate(context.Context, time.Duration) (bool, error)
 }
 
 type ensemble struct {

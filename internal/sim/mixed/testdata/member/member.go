@@ -6,6 +6,7 @@ package member
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -62,4 +63,18 @@ func (m Member) Write(ctx context.Context) error {
 		_, err = s.Set(ctx, "/", nil, zk.AnyVersion)
 	}
 	return err
+}
+
+// TakeLease takes or renews a timed lease, and never releases it.
+func (m Member) TakeLease(ctx context.Context, d time.Duration) (bool, error) {
+	held, err := recipes.NewTimedLease(m.c.Member(0), "/lease", m.c.Member(0).ID(), d).Try(ctx)
+	if errors.Is(err, recipes.ErrNotAcquired) {
+		return false, nil
+	}
+	return held != nil, err
+}
+
+// TakeRate takes the one event that a rate allows in d.
+func (m Member) TakeRate(ctx context.Context, d time.Duration) (bool, error) {
+	return recipes.NewRate(m.c.Member(0), "/rate", 1, d).Take(ctx, 1)
 }

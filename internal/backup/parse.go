@@ -285,7 +285,7 @@ func decodeRecord(j jsonRecord) (r *Record, name string, err error) {
 	if j.Creates < 0 {
 		return nil, "creates", errors.New("it is negative")
 	}
-	if j.Creates > 1<<62 {
+	if j.Creates > maxCounter {
 		return nil, "creates", errors.New("it is so high that the counter could overflow")
 	}
 	return r, "", nil

@@ -223,6 +223,10 @@ func (b *Backup) Replacement(reserved []state.Record, now int64) (*state.State, 
 // buildState returns the backup as a state. The clock of zkctl's machine may be
 // wrong, and must not take the ensemble's time beyond now.
 func (b *Backup) buildState(reserved []state.Record, now int64) (*state.State, error) {
+	if b.Zxid > maxCounter {
+		return nil, &state.Fault{Code: state.ErrBadArguments, Err: errors.New(
+			"the backup's zxid is so high that it could overflow: use zkctl restore")}
+	}
 	if b.snapshot != nil {
 		return b.snapshot, nil
 	}

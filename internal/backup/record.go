@@ -39,6 +39,10 @@ type Record struct {
 // Past has the zxids, times and versions of a znode.
 type Past = state.Past
 
+// maxCounter is the highest zxid or count of children that a file may set. It leaves
+// a million years of writes.
+const maxCounter = 1 << 62
+
 // maxGuess is the highest number that a name alone passes off as a sequence
 // number. Dates and Unix times of ten digits are all higher.
 const maxGuess = 1_000_000

@@ -5,6 +5,7 @@ package raftstore
 import (
 	"crypto/rand"
 	"encoding/binary"
+	"math"
 	"strings"
 
 	"github.com/zk/zk/internal/codec"
@@ -50,6 +51,8 @@ func (s *Store) Boot(id string) (Identity, error) {
 		}
 	case err != nil:
 		return Identity{}, err
+	case ident.Incarnation>>32 == math.MaxUint32: // the state would ignore the writes of a lower one
+		return Identity{}, &CorruptError{Reason: "the member has used up its 2^32 starts"}
 	case id != "" && id != ident.ID:
 		if err := s.rename(ident, id); err != nil {
 			return Identity{}, err

@@ -38,6 +38,22 @@ func TestBootKeepsIdentityAndCountsStarts(t *testing.T) {
 	}
 }
 
+func TestCountOfStartsNeverWraps(t *testing.T) {
+	d := newDisk()
+	s, _ := opened(t, d)
+	old := Identity{"a", "storage", (1<<32 - 2) << 32}
+	if err := s.Set(keyIdentity, appendIdentity(nil, old)); err != nil {
+		t.Fatal(err)
+	}
+	if who, err := s.Boot("a"); who.Incarnation <= old.Incarnation || err != nil {
+		t.Errorf("the last start: got %+v, %v, want a higher incarnation", who, err)
+	}
+	s, _ = opened(t, d)
+	if who, err := s.Boot("a"); !is[*CorruptError](err) {
+		t.Errorf("one more: got %+v, %v, want a refusal", who, err)
+	}
+}
+
 // A generated id is kept, and no two are the same.
 func TestGeneratedIDIsKeptAndUnique(t *testing.T) {
 	seen := map[string]bool{}

@@ -2,7 +2,11 @@
 
 package state
 
-import "github.com/zk/zk/internal/zkpath"
+import (
+	"math"
+
+	"github.com/zk/zk/internal/zkpath"
+)
 
 // draft is the tree as the earlier operations of a transaction would leave it
 // (DM-56). All operations are checked against it before the tree changes, so
@@ -168,6 +172,9 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	}
 	if !parent.acl.Allows(PermCreate, sess.IDs) {
 		return step{}, ErrNoAuth
+	}
+	if parent.creates == math.MaxInt64 { // DM-29
+		return step{}, ErrBadArguments
 	}
 	creates := parent.creates
 	if out.parents != nil {

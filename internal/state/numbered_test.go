@@ -95,3 +95,23 @@ func TestNumberedWritesNeedTheirFormat(t *testing.T) {
 		t.Errorf("got %+v, want ErrMarshalling and no znode", out)
 	}
 }
+
+func TestBatchAndWriteNumbersPass63Bits(t *testing.T) {
+	w := newWorld()
+	id := w.open()
+	w.Configure(append(w.Servers, Server{ID: "old"}))
+	joined, _ := w.Joined("old")
+	w.Begin(&Batch{Origin: "old", Joined: joined, Incarnation: 1<<64 - 1, Number: 1})
+	w.Origin("old").Last = 1<<63 - 2
+	for n := uint64(1<<63 - 1); n <= 1<<63+1; n++ {
+		q := Request{Kind: ReqNumbered, Session: id, AttachZxid: w.Session(id).AttachZxid, Number: n, Acked: n - 1}
+		for _, want := range []bool{true, false} {
+			batch := w.Begin(&Batch{Origin: "old", Joined: joined, Incarnation: 1<<64 - 1, Number: n})
+			write := w.Apply(AppendRequest(nil, &q), w.Session(id).Member, w.stamp).Code == 0
+			if batch != want || write != want {
+				t.Errorf("number %d is applied as a batch: %t, as a write: %t; want %t", n, batch, write, want)
+			}
+			w.State = restored(t, w.State)
+		}
+	}
+}

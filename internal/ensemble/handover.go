@@ -30,6 +30,7 @@ var handoverWarnings = map[autopilot.Trouble]string{
 	autopilot.CutObserver: "cut link: transferring leadership to a voter that reaches more members",
 	autopilot.NarrowLinks: "slow link: transferring leadership to a voter whose links carry more",
 	autopilot.BusyHost:    "busy host: transferring leadership to a less busy member",
+	autopilot.FarLinks:    "slow link: transferring leadership to a voter that is closer to the others",
 	autopilot.SlowLinks:   "slow link: transferring leadership to a voter that is closer to the others",
 }
 
@@ -116,14 +117,15 @@ func (h *handover) waitsOut(t autopilot.Trouble) bool {
 	return t != autopilot.CutVoter && h.rests.Resting(time.Now(), t)
 }
 
-// troubles returns the leader's troubles that are worth a survey, judging by the last polls.
+// troubles returns the leader's troubles that are worth a survey, judging by the last polls
+// and heartbeats.
 func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trouble) {
 	note := func(t autopilot.Trouble, present bool) {
 		if present {
 			list = append(list, t)
 		}
 	}
-	own, voters := h.own(), h.node.voters()
+	own, voters, heartbeats := h.own(), h.node.voters(), autopilot.Trips{}
 	for _, id := range h.heardVoters() {
 		m := h.health.roster.get(id)
 		other := autopilot.Candidate{Write: m.lastAnswer().write, Delay: m.lastAnswer().delay}
@@ -131,7 +133,10 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 		note(autopilot.BusyHost, own.Delay >= autopilot.BusyDelay && other.LessBusy(own))
 		note(autopilot.NarrowLinks, m.lastAnswer().choked)
 		own.Trips[id] = m.trips.Median()
+		heartbeats[id] = h.peers.net.RoundTrip(id)
 	}
+	toQuorum, _ := heartbeats.ToQuorum(voters)
+	note(autopilot.FarLinks, toQuorum >= autopilot.SlowTrip)
 	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))
 	note(autopilot.NarrowLinks, l.commitLag() >= narrowAfter && own.Write < slowWrite)
 	// A rest hides only the troubles above. A cut link is surveyed even then,

@@ -12,6 +12,7 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // wideProbe is how many bytes a link carries within a probe's timeout, if it is not narrow.
@@ -48,17 +49,17 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 		h.noteCut(lost, nil)
 		return s // no voter reaches the lost members, so they are down, and a full survey is not needed
 	}
-	began := time.Now()
+	// The leader measures the members that it misses while the voters do, and in the same
+	// way. Otherwise one that keeps pausing would seem closer to each of them.
+	measuring, stop := context.WithCancel(l.ctx)
+	measured := h.measure(measuring, slices.DeleteFunc(slices.Clone(members), h.serves), false)
+	defer measured()
+	defer stop()
 	reaches := ask(members)
-
-	// The leader now probes the members that it misses and others reach. It
-	// does so last, because a partition or a pause may just have ended.
 	suspects := slices.DeleteFunc(reachedBy(reaches), h.serves)
-	back, cut := gather(suspects, func(id string) (serverStats, error) {
-		return h.health.probeWithin(l.ctx, id, max(pollTimeout-time.Since(began), pollTimeout/4))
-	})
+	back := h.recheck(l, suspects, measured)
 	if l.ctx.Err() == nil {
-		h.noteCut(lost, slices.Collect(maps.Keys(cut)))
+		h.noteCut(lost, without(suspects, slices.Collect(maps.Keys(back))))
 	}
 	for id, stats := range back {
 		s.Leader.Trips[id] = stats.roundTrip
@@ -71,6 +72,19 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 		h.addVoter(s, id, reaches[id])
 	}
 	return s
+}
+
+// recheck returns the suspects that the leader reaches after all. It probes them once
+// more, because a partition may have ended since it began to measure.
+func (h *handover) recheck(l *leadership, suspects []string, measured func() probes) probes {
+	back, _ := gather(suspects, func(id string) (serverStats, error) {
+		stats, err := h.health.probeWithin(l.ctx, id, pollTimeout/4)
+		if first, ok := measured()[id]; ok && (err != nil || first.roundTrip < stats.roundTrip) {
+			return first, nil
+		}
+		return stats, err
+	})
+	return back
 }
 
 // diskLimit returns how soon the voters' disks must take a write. Cloud volumes stall
@@ -146,6 +160,13 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 		timeout := q.diskLimit + pollTimeout + h.peers.linkAllowance(id) + h.health.loadAllowance()
 		ctx, cancel := context.WithTimeout(l.ctx, timeout)
 		defer cancel()
+		h.node.life.Spawn(func() { // the timeout is long on slow disks, and the link may just have been cut
+			for wait.Sleep(ctx, pollTimeout/10) {
+				if h.isSilent(id) {
+					cancel()
+				}
+			}
+		})
 		return h.askVoter(ctx, id, q)
 	})
 	return answers
@@ -189,11 +210,11 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	if slices.Contains(q.members, h.node.cfg.ID) {
 		h.surveyed.Store(new(time.Now()))
 	}
-	members := slices.DeleteFunc(h.members(), func(id string) bool { return !slices.Contains(q.members, id) })
-	measured := make(chan map[string]serverStats, 1)
-	go func() { measured <- h.measure(ctx, members, q.wide) }()
+	asked := union(q.members)
+	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
+	measured := h.measure(ctx, members, q.wide)
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
-	answers, own := <-measured, h.health.own()
+	answers, own := measured(), h.health.own()
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}
@@ -209,23 +230,37 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	return response(nil, appendStats(codec.AppendBool(state.AppendIDs(body, stalled), !inTime), own))
 }
 
-// measure probes members twice, because the first probe may have to dial.
-func (h *handover) measure(ctx context.Context, members []string, wide bool) map[string]serverStats {
-	answers, _ := gather(members, func(id string) (serverStats, error) {
-		stats, err := h.health.probeWithin(ctx, id, pollTimeout)
-		// The second probe is made only if it has time, because a timeout closes the stream.
-		if err == nil && stats.roundTrip < pollTimeout/2 {
-			if again, err := h.health.probeWithin(ctx, id, pollTimeout-stats.roundTrip); err == nil {
-				stats.roundTrip = min(stats.roundTrip, again.roundTrip)
-			}
+// probes has the answers of members by id.
+type probes = map[string]serverStats
+
+// measure begins to probe members, and returns a function that waits for their answers.
+func (h *handover) measure(ctx context.Context, members []string, wide bool) func() probes {
+	var answers probes
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		answers, _ = gather(members, func(id string) (serverStats, error) { return h.measureLink(ctx, id, wide) })
+	}()
+	return func() probes {
+		<-done
+		return answers
+	}
+}
+
+// measureLink probes a member twice, because the first probe may have to dial.
+func (h *handover) measureLink(ctx context.Context, id string, wide bool) (serverStats, error) {
+	stats, err := h.health.probeWithin(ctx, id, pollTimeout)
+	// The second probe is made only if it has time, because a timeout closes the stream.
+	if err == nil && stats.roundTrip < pollTimeout/2 {
+		if again, err := h.health.probeWithin(ctx, id, pollTimeout-stats.roundTrip); err == nil {
+			stats.roundTrip = min(stats.roundTrip, again.roundTrip)
 		}
-		if err == nil && wide && h.node.isVoter(id) {
-			ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-			defer cancel()
-			// The receiver ignores the bytes, which only test what the link carries.
-			_, err = h.peers.call(ctx, id, kindStatus, make([]byte, wideProbe))
-		}
-		return stats, err
-	})
-	return answers
+	}
+	if err == nil && wide && h.node.isVoter(id) {
+		ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+		defer cancel()
+		// The receiver ignores the bytes, which only test what the link carries.
+		_, err = h.peers.call(ctx, id, kindStatus, make([]byte, wideProbe))
+	}
+	return stats, err
 }

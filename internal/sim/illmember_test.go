@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -420,4 +421,63 @@ func TestElectionSurvivesALostVoteBesideAHungVoter(t *testing.T) {
 		g.Heal()
 		g.wantWrites(5*time.Second, g.other)
 	})
+}
+
+// Each renewal takes two round trips, which is more than a short lease allows.
+func TestLeaderLeavesFarLinksAtOnce(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.links(g.leader, func(a, b string) { g.Network().Slow(a, b, 400*time.Millisecond) })
+		sleep(g.ctx, 7*time.Second)
+		if g.leads() == g.leader {
+			g.t.Error("the far member still leads after 7 s, want another")
+		}
+	})
+}
+
+// A member that keeps pausing answers one probe at once, and the next one late.
+func TestPausingVoterMovesNoLeadership(t *testing.T) {
+	runGray(t, grayShape{every: 5 * time.Second}, func(g *grayRun) {
+		defer g.flap(1310*time.Millisecond, 12*time.Millisecond, func() { g.Pause(g.follower) }, func() { g.Resume(g.follower) })()
+		sleep(g.ctx, time.Minute)
+		if terms := g.terms(g.other); terms != 0 {
+			g.t.Errorf("%d elections, want none", terms)
+		}
+	})
+}
+
+// A leader with a slow disk gives the voters seconds to answer a survey.
+func TestSurveyWaitsForNoVoterThatIsCutOff(t *testing.T) {
+	for after := 1500 * time.Millisecond; after < 3*time.Second; after += 500 * time.Millisecond {
+		runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+			g.slowDisks(1300 * time.Millisecond)
+			sleep(g.ctx, 5*time.Second)
+			g.links(g.other, g.Network().Stall) // from now on the leader surveys again and again
+			sleep(g.ctx, after)
+			g.Network().Stall(zktest.Name(g.leader), zktest.Name(g.follower))
+			sleep(g.ctx, 6*time.Second)
+			if !strings.Contains(g.logged(), "cut link: transferring") {
+				g.t.Errorf("no transfer within 6 s of a cut after %v", after)
+			}
+		})
+	}
+}
+
+// An idle link does not show that it is narrow, so its voter may be handed the leadership.
+func TestSuccessorLeavesNarrowLinks(t *testing.T) {
+	for name, leave := range map[string]func(g *grayRun){
+		"a stalled disk": func(g *grayRun) { g.StallDisk(g.leader, time.Hour) },
+		"a shutdown":     func(g *grayRun) { g.must(g.Member(g.leader).Shutdown(g.ctx)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, grayShape{voters: 5, every: time.Second}, func(g *grayRun) {
+				first := g.leader
+				leave(g)
+				sleep(g.ctx, 10*time.Second)
+				g.leader = g.leads()
+				g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 20_000) })
+				g.burst()
+				g.wantWrites(writeWithin, g.except(first, g.leader)...)
+			})
+		})
+	}
 }

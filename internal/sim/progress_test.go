@@ -20,10 +20,6 @@ const (
 	// writeWithin is how long a call may take on a member of a healthy majority.
 	writeWithin = 10 * time.Second
 
-	// leftOver is how long the random faults may still have effects, such as a write that
-	// has begun on a slow disk.
-	leftOver = 3 * time.Second
-
 	// clientGrace is the time that a client gets to find one of those members.
 	clientGrace = 10 * time.Second
 )
@@ -150,16 +146,15 @@ func (p *progress) take(name string, current func() process, s progressStep) {
 	if !healthy {
 		return
 	}
-	grace := min(max(since.Add(leftOver).Sub(began), 0), leftOver)
 	if began.After(since) {
 		since = began
 	}
 	waited, limit := longestGap(since, p.uses[s.name]), writeWithin
 	if s.contended {
-		limit = writeWithin + 2*p.r.timeout // a new leader gives each session a full timeout
+		limit = 3 * p.r.timeout
 	}
 	longestWaits.add(s.name, limit, waited, p.r.seed)
-	if waited > limit+grace {
+	if waited > limit {
 		p.r.h.note("%s has waited %v for a %s", name, waited, s.name)
 		p.r.t.Errorf("%s has waited %v for a %s, want at most %v; its error: %v", name, waited, s.name, limit, err)
 	}

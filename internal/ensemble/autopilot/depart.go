@@ -89,9 +89,9 @@ func (d Departure) leavesBehind(s Server) bool {
 // leaves: one in the zone with the fewest voters, and of those the newest. The
 // list must not have the member that leaves. It returns "" if there is none.
 func Substitute(servers []Server) (id string) {
-	fewest := 0
+	fewest, voters := 0, votersOf(servers)
 	for _, s := range servers {
-		if n := votersIn(servers, s.Zone); s.promotable() && (id == "" || n <= fewest) {
+		if n := votersIn(voters, s.Zone); s.promotable() && (id == "" || n <= fewest) {
 			id, fewest = s.ID, n
 		}
 	}

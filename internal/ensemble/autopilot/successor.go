@@ -16,6 +16,13 @@ const (
 	slowFactor = 3                    // by which a successor has to be faster
 	slowMargin = 5 * time.Millisecond // by which its disk has to be faster too
 
+	// farFactor is by how much a successor has to be closer to a quorum, so that jitter
+	// cannot be the reason.
+	farFactor = 50
+
+	// illWrite is the time for a write from which a leader keeps all locks waiting.
+	illWrite = time.Second
+
 	// maxSearched is up to how many voters a survey tries all majorities.
 	maxSearched = 9
 )
@@ -88,6 +95,8 @@ func (s *Survey) ends(t Trouble, c Candidate, more int, healthy map[string]bool)
 		return better && c.FasterDisk(s.Leader)
 	case BusyHost:
 		return better && c.LessBusy(s.Leader)
+	case FarLinks:
+		return better && s.Leader.Trips.FarFromQuorum(s.Voters) && farFactor*s.toQuorum(c) < s.toQuorum(s.Leader)
 	case SlowLinks:
 		return better && s.Leader.Trips.FarFromQuorum(s.Voters) && slowFactor*s.toQuorum(c) < s.toQuorum(s.Leader)
 	}
@@ -108,19 +117,23 @@ func (s *Survey) canWin(c Candidate, t Trouble) bool {
 	return len(votes) > len(s.Voters)/2 && slices.Contains(votes, c.ID)
 }
 
-// score counts whom c would serve as the leader: the healthy voters, the other voters
-// and the observers. Scores compare in that order.
+// score has the healthy voters that c would serve as the leader, 1 if it is healthy itself,
+// and then the other voters and the observers that it would serve. Scores compare in that
+// order. So a far or slow leader does not stay for a member that only it reaches.
 func (s *Survey) score(c Candidate, healthy map[string]bool) []int {
-	score := make([]int, 3)
+	score := make([]int, 4)
+	if healthy[c.ID] && c.Write < illWrite {
+		score[1] = 1
+	}
 	for _, id := range slices.AppendSeq([]string{c.ID}, maps.Keys(c.Trips)) {
 		switch {
 		case slices.Contains(s.Stalled, id):
 		case healthy[id]:
 			score[0]++
 		case slices.Contains(s.Voters, id):
-			score[1]++
-		default:
 			score[2]++
+		default:
+			score[3]++
 		}
 	}
 	return score

@@ -17,6 +17,7 @@ const (
 	CutVoter            // the leader does not reach a voter
 	CutObserver
 	NarrowLinks // the leader's entries take seconds to reach a quorum
+	FarLinks    // SlowLinks, but so clearly that one survey is enough
 	SlowDisk
 	BusyHost
 	SlowLinks // the leader is far from a quorum
@@ -37,6 +38,7 @@ var times = [troubles]struct {
 	CutVoter:    {0, time.Second, 1, time.Minute, time.Hour},
 	CutObserver: {0, 10 * time.Second, 1, time.Minute, time.Hour},
 	NarrowLinks: {0, 10 * time.Second, 1, time.Minute, time.Hour},
+	FarLinks:    {time.Second, 10 * time.Second, 1, time.Minute, time.Hour},
 	SlowDisk:    {4 * time.Second, 4 * time.Second, 1, time.Minute, time.Hour},
 	BusyHost:    {time.Second, time.Second, 1, 5 * time.Second, time.Minute},
 	SlowLinks:   {0, 10 * time.Second, 4, time.Minute, time.Hour},
@@ -98,9 +100,10 @@ type rest struct {
 	length time.Duration
 }
 
-// of returns the rest of a trouble. All troubles with links share one.
+// of returns the rest of a trouble. Cut and slow links share one. Narrow and far ones
+// have their own, because no member can wait them out.
 func (r *Rests) of(t Trouble) *rest {
-	if t == CutVoter || t == CutObserver || t == NarrowLinks {
+	if t == CutVoter || t == CutObserver {
 		t = SlowLinks
 	}
 	return &r.last[t]

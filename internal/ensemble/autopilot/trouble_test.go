@@ -56,8 +56,8 @@ func TestRestsDoubleAndAreForgotten(t *testing.T) {
 		}
 		r.Begin(now, CutVoter)
 		r.Begin(now, StalledDisk)
-		if r.Resting(now, SlowDisk) || r.Resting(now, StalledDisk) {
-			t.Error("it rests for a disk, want only for links")
+		if r.Resting(now, SlowDisk) || r.Resting(now, StalledDisk) || r.Resting(now, FarLinks) || r.Resting(now, NarrowLinks) {
+			t.Error("it rests for another trouble, want only for cut and slow links")
 		}
 		now = now.Add(minutes * time.Minute)
 		if !r.Resting(now.Add(-1), SlowLinks) || r.Resting(now, CutObserver) {

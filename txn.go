@@ -106,6 +106,7 @@ func OpAdvanceSequence(path string, next int64) Op {
 // Persistent and Sequential.
 //
 // The time stands still while all voters are down, and for up to 4 s before that.
+// After their next restart, or a jump of the clocks, that downtime counts after all.
 //
 // With OpCheckChildren, OpAdvanceSequence and OpClaimRun it is ErrBadArguments. All
 // other steps ignore it: a set neither adds a time to live nor changes its length.

@@ -14,11 +14,6 @@ const (
 
 	// leapsKept bounds the list of leaps.
 	leapsKept = 64
-
-	// leapsDoubted is how many of the newest leaps are void as a whole, because
-	// downtime looks the same as clocks that are ahead. Older downtime counts, or
-	// a program that runs only briefly would never expire a znode.
-	leapsDoubted = leapsKept / 2
 )
 
 // Leap is a jump of the timestamps, in milliseconds. Void is the part of it in which
@@ -33,16 +28,18 @@ type Leaps struct {
 	list  []Leap
 }
 
-// VoidBetween sums up what ages no znode, of the leaps that began in [from, to).
+// VoidBetween sums up the void parts of the leaps that began in [from, to). The newest
+// is void as a whole, because downtime looks the same as clocks that are ahead. Older
+// downtime counts, or a program that runs only briefly would never expire a znode.
 func (l *Leaps) VoidBetween(from, to int64) (sum int64) {
 	for i, leap := range slices.Backward(l.list) {
-		switch {
-		case leap.From < from:
-			return sum
-		case leap.From >= to:
-		case i >= len(l.list)-leapsDoubted:
-			sum += leap.By
-		default:
+		if leap.From < from {
+			break
+		}
+		if i == len(l.list)-1 {
+			leap.Void = leap.By
+		}
+		if leap.From < to {
 			sum += leap.Void
 		}
 	}
@@ -73,8 +70,8 @@ func (l *Leaps) setAhead(ahead int64) {
 	l.Ahead = ahead
 }
 
-// add appends a leap. In a full list the smallest of the older ones merges into
-// its successor, which makes no znode older. No request depends on that choice.
+// add appends a leap. In a full list the smallest merges into its successor, which
+// makes no znode older.
 func (l *Leaps) add(leap Leap) {
 	if leap.By <= driftMillis {
 		return
@@ -84,7 +81,7 @@ func (l *Leaps) add(leap Leap) {
 		return
 	}
 	least := 0
-	for i := range leapsKept - leapsDoubted {
+	for i := range leapsKept {
 		if l.list[i].By < l.list[least].By {
 			least = i
 		}

@@ -32,14 +32,25 @@ func TestOnlyOldDowntimeAgesAZnode(t *testing.T) {
 	w := newWorld()
 	w.open()
 	var stops []int64
-	for range 5 * leapsKept {
+	for range leapsKept {
 		stops = append(stops, w.Now)
 		w.Advance(Stamp{Now: w.Now + down + run, Format: FormatLeaps, Leap: Leap{From: w.Now, By: down}})
 		for i, mtime := range stops {
-			starts := int64(len(stops) - i)
-			if got, want := w.Leaps.VoidBetween(mtime, w.Now), min(starts, leapsDoubted)*down; got != want {
-				t.Fatalf("%d ms of the last %d of %d outages are void, want %d", got, starts, len(stops), want)
+			if got := w.Leaps.VoidBetween(mtime, w.Now); got != down {
+				t.Fatalf("%d ms of the last %d of %d outages are void, want %d", got, len(stops)-i, len(stops), down)
 			}
 		}
+	}
+}
+
+// The list is a part of the digest, so every release of format 10 must merge alike.
+func TestTheSmallestLeapMerges(t *testing.T) {
+	var l Leaps
+	for i := range int64(leapsKept + 1) {
+		l.add(Leap{From: i, By: 5000 - i})
+	}
+	want := Leap{From: leapsKept, By: 2*(5000-leapsKept) + 1}
+	if got := l.list[len(l.list)-1]; got != want {
+		t.Errorf("the last leap is %+v, want %+v", got, want)
 	}
 }

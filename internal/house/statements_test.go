@@ -6,6 +6,7 @@ import (
 	"go/ast"
 	"go/token"
 	"go/types"
+	"regexp"
 	"slices"
 	"testing"
 )
@@ -43,16 +44,20 @@ func header(n ast.Node) (init ast.Stmt, tested []ast.Node) {
 	return nil, nil
 }
 
+// outcome matches the names of variables that say whether a call has succeeded.
+var outcome = regexp.MustCompile(`^(ok|err|\w+Err)$`)
+
 func isPlainHeader(init ast.Stmt, tested []ast.Node) bool {
-	var assigned []ast.Expr
-	switch s := init.(type) {
-	case *ast.AssignStmt:
-		if s.Tok == token.DEFINE {
-			return true
-		}
-		assigned = s.Lhs
-	case *ast.IncDecStmt:
-		assigned = []ast.Expr{s.X}
+	s, ok := init.(*ast.AssignStmt)
+	if !ok {
+		return false
+	}
+	if s.Tok == token.DEFINE {
+		return true
+	}
+	assigned := s.Lhs
+	if !outcome.MatchString(types.ExprString(assigned[len(assigned)-1])) {
+		return false
 	}
 	for _, root := range tested {
 		for n := range ast.Preorder(root) {

@@ -81,7 +81,10 @@ func (r *rotation) discover(ctx context.Context) error {
 	found, err := r.lookUp(ctx)
 	if err == nil && len(found) > 0 {
 		r.home.noteServers(slices.Clone(found))
-	} else if found = r.home.Status().Servers; len(found) == 0 { // else the old list is better than none
+	} else {
+		found = r.home.Status().Servers // the old list is better than none
+	}
+	if len(found) == 0 {
 		return fmt.Errorf("discover: %w", cmp.Or(err, errors.New("no servers")))
 	}
 	list := slices.Clone(found)

@@ -105,13 +105,13 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			defer w.Close()
 			change(p)
 			if kind == zk.WatchChildSet {
-				must(t, owner.Delete(ctx, create(t, ctx, owner, p+"/more", zk.Persistent).Path, zk.AnyVersion))
+				must(t, owner.Delete(ctx, rig.Create(t, ctx, owner, p+"/more", zk.Persistent).Path, zk.AnyVersion))
 			}
 			return seen(len(w.Events()) > 0)
 		}
 	}
 	itself := func(p string) string { return p }
-	sibling := func(p string) string { return create(t, ctx, owner, path.Dir(p)+"/n-", zk.Sequential).Path }
+	sibling := func(p string) string { return rig.Create(t, ctx, owner, path.Dir(p)+"/n-", zk.Sequential).Path }
 	stat := func(p string) zk.Stat {
 		t.Helper()
 		st, _, err := owner.Exists(ctx, p)
@@ -317,26 +317,26 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			return createAndDelete(t, ctx, owner, v.Create, p+"/a/b", zk.Parents)
 		}},
 		"OpDelete": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
-			create(t, ctx, owner, p+"/gone", zk.Persistent)
+			rig.Create(t, ctx, owner, p+"/gone", zk.Persistent)
 			_, err := v.Do(ctx, rig.OpDelete(p+"/gone"))
 			return deleteOutcome(t, owner.Delete(ctx, p+"/gone", zk.AnyVersion), err)
 		}},
 		"Session.Delete": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
-			create(t, ctx, owner, p+"/gone", zk.Persistent)
+			rig.Create(t, ctx, owner, p+"/gone", zk.Persistent)
 			err := v.Delete(ctx, p+"/gone", zk.AnyVersion)
 			return deleteOutcome(t, owner.Delete(ctx, p+"/gone", zk.AnyVersion), err)
 		}},
 		"Session.DeleteTree": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
-			create(t, ctx, owner, p+"/gone/below", zk.Parents)
+			rig.Create(t, ctx, owner, p+"/gone/below", zk.Parents)
 			err := v.DeleteTree(ctx, p+"/gone")
 			return deleteOutcome(t, owner.DeleteTree(ctx, p+"/gone"), err)
 		}},
 		"Session.DeleteTree from above": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
 			acl, _, err := owner.GetACL(ctx, p)
 			must(t, err)
-			create(t, ctx, owner, "/above", zk.Persistent)
+			rig.Create(t, ctx, owner, "/above", zk.Persistent)
 			rig.CreateWithACL(t, ctx, owner, "/above/it", acl...)
-			create(t, ctx, owner, "/above/it/below", zk.Persistent)
+			rig.Create(t, ctx, owner, "/above/it/below", zk.Persistent)
 			err = v.DeleteTree(ctx, "/above")
 			return deleteOutcome(t, owner.DeleteTree(ctx, "/above"), err)
 		}},
@@ -383,7 +383,7 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 			return m.AttachLocal(s.ID(), s.Listener().Password(), cfg)
 		})},
 		"Listener.AddAuth": {needs: zk.PermRead, try: opens(func(cfg zk.SessionConfig) (*zk.Session, error) {
-			s := session(t, ctx, m)
+			s := rig.Session(t, ctx, m)
 			return s, s.Listener().AddAuth(ctx, cfg.Auth...)
 		})},
 	}
@@ -452,11 +452,11 @@ func TestEveryAccessPathChecksItsPermission(t *testing.T) {
 	nobody, wrong, correct, super := visit(), visit(rig.Auth("digest", "alice:wrong"), rig.Auth("sasl", "alice")), visit(rig.Auth("digest", "alice:right")), visit(rig.Auth("super", ""))
 	owner := super.Session
 	all := accessPaths(t, ctx, m, owner)
-	create(t, ctx, owner, "/d", zk.Persistent)
+	rig.Create(t, ctx, owner, "/d", zk.Persistent)
 	for bit := zk.PermRead; bit <= zk.PermAdmin; bit <<= 1 {
 		for _, perm := range []zk.Perm{bit, zk.PermAll &^ bit} {
-			p := create(t, ctx, owner, "/d/n-", zk.Sequential).Path
-			create(t, ctx, owner, p+"/x", zk.Persistent)
+			p := rig.Create(t, ctx, owner, "/d/n-", zk.Sequential).Path
+			rig.Create(t, ctx, owner, p+"/x", zk.Persistent)
 			_, err := owner.SetACL(ctx, p, []zk.ACL{{Perm: perm, Scheme: "digest", ID: zk.DigestID("alice:right")}}, zk.AnyVersion)
 			must(t, err)
 			for name, d := range all {
@@ -471,13 +471,13 @@ func TestEveryAccessPathChecksItsPermission(t *testing.T) {
 			}
 		}
 	}
-	p := create(t, ctx, owner, "/d/n-", zk.Sequential).Path
+	p := rig.Create(t, ctx, owner, "/d/n-", zk.Sequential).Path
 	_, err := owner.SetACL(ctx, p, []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("alice:right")}}, zk.AnyVersion)
 	must(t, err)
 	shared, err := m.Session(ctx)
 	must(t, err)
 	_, _, err = shared.Get(ctx, p)
-	wants(t, err, zk.ErrNoAuth) // Member.Session is shared by the whole program, and has no identity
+	rig.Wants(t, err, zk.ErrNoAuth) // Member.Session is shared by the whole program, and has no identity
 
 	// Every new API call has to be classified: is it an access path?
 	known := append(strings.Fields(trusted+" "+itself), "Member.Session")

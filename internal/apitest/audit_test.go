@@ -65,14 +65,14 @@ func TestAuditRecordsEachWriteOnce(t *testing.T) {
 			t.Errorf("%s left\n%s, want\n%s", what, got, want)
 		}
 	}
-	create(t, ctx, s, "/a", zk.Persistent)
+	rig.Create(t, ctx, s, "/a", zk.Persistent)
 	expect("create", who+"op=create path=/a mode=persistent result=success zxid=Z\n")
-	create(t, ctx, s.Sub("/a"), "/s-", zk.Ephemeral|zk.Sequential)
+	rig.Create(t, ctx, s.Sub("/a"), "/s-", zk.Ephemeral|zk.Sequential)
 	expect("sequential", who+"op=create path=/a/s-0000000000 mode=ephemeral|sequential result=success zxid=Z\n")
 	_, err = s.Do(ctx, zk.OpCreate("/t", []byte("secret"), zk.Persistent).WithTTL(time.Hour))
 	must(t, err)
 	expect("ttl", who+"op=create path=/t mode=persistent|ttl result=success zxid=Z\n")
-	wants(t, s.Delete(ctx, "/none", zk.AnyVersion), zk.ErrNoNode)
+	rig.Wants(t, s.Delete(ctx, "/none", zk.AnyVersion), zk.ErrNoNode)
 	expect("delete", who+"op=delete path=/none result=failure err=\"no node\" zxid=Z\n")
 	_, err = s.SetACL(ctx, "/a", []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("user:secret")}, {Perm: zk.PermRead, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
 	must(t, err)
@@ -81,7 +81,7 @@ func TestAuditRecordsEachWriteOnce(t *testing.T) {
 	must(t, err)
 	expect("transaction", who+"op=set path=/a result=success zxid=Z\n"+who+"op=delete path=/t result=success zxid=Z\n")
 	_, err = s.Txn(ctx, rig.OpSet("/a"), rig.OpDelete("/none"))
-	wants(t, err, zk.ErrNoNode)
+	rig.Wants(t, err, zk.ErrNoNode)
 	expect("refused transaction", who+"op=txn result=failure err=\"no node\" zxid=Z\n")
 	<-s.Listener().Go(ctx, nil, rig.OpSet("/a")).Done
 	expect("asynchronous", who+"op=set path=/a result=success zxid=Z\n")
@@ -99,11 +99,11 @@ func TestAuditRecordsEachWriteOnce(t *testing.T) {
 	expect("tree", who+"op=\"delete tree\" path=/a result=success zxid=Z\n")
 	must(t, s.Close())
 	expect("close", who+"op=\"close session\" result=success zxid=Z\n")
-	wants(t, m.KillSession(ctx, 99), zk.ErrUnknownSession)
+	rig.Wants(t, m.KillSession(ctx, 99), zk.ErrUnknownSession)
 	expect("kill", "op=\"kill session\" session=S result=failure err=\"unknown session\"\n")
-	wants(t, m.Restore(ctx, strings.NewReader("x")), zk.ErrDataInconsistency)
+	rig.Wants(t, m.Restore(ctx, strings.NewReader("x")), zk.ErrDataInconsistency)
 	expect("restore", "op=restore result=failure err=\"damaged data\"\n")
-	wants(t, m.RemoveMember(ctx, m.ID()), zk.ErrNoQuorumForConfig)
+	rig.Wants(t, m.RemoveMember(ctx, m.ID()), zk.ErrNoQuorumForConfig)
 	expect("remove", "op=\"remove member\" member="+m.ID()+" result=failure err=\"no quorum of the new configuration\"\n")
 }
 
@@ -112,8 +112,8 @@ func TestAuditRecordsEachWriteOnce(t *testing.T) {
 // (OP-30 to OP-36).
 func TestAuditRecordsRefusals(t *testing.T) {
 	var log logLines
-	bubble(t, 3, zktest.Config{Base: zk.Config{Audit: auditTo(&log), ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Audit: auditTo(&log), ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		m, other := c.Member((l+1)%3), c.Member((l+2)%3)
 		open := func(cfg zk.SessionConfig) *zk.Session {
 			s, err := m.NewSession(ctx, cfg)
@@ -132,12 +132,12 @@ func TestAuditRecordsRefusals(t *testing.T) {
 		must(t, err)
 		readOnly, err := m.ReadOnlySession(zk.SessionConfig{})
 		must(t, err)
-		create(t, ctx, s, "/read", zk.Persistent)
+		rig.Create(t, ctx, s, "/read", zk.Persistent)
 		_, err = s.SetACL(ctx, "/read", zk.ReadACL(), zk.AnyVersion)
 		must(t, err)
 		for _, o := range []*zk.Session{owner, silent} {
 			for range 2 {
-				create(t, ctx, o, "/e-", zk.Ephemeral|zk.Sequential)
+				rig.Create(t, ctx, o, "/e-", zk.Ephemeral|zk.Sequential)
 			}
 		}
 		log.take()
@@ -178,8 +178,8 @@ func TestAuditRecordsRefusals(t *testing.T) {
 			{"bad checks", func() error { return first(s.Txn(ctx, zk.OpCheck("a", 1), zk.OpCheckAbsent("b"))) }, zk.ErrBadArguments, ""},
 
 			{"container that has lost its child", func() error {
-				create(t, ctx, s, "/c", zk.Container)
-				create(t, ctx, s, "/c/x", zk.Persistent)
+				rig.Create(t, ctx, s, "/c", zk.Container)
+				rig.Create(t, ctx, s, "/c/x", zk.Persistent)
 				must(t, s.Delete(ctx, "/c/x", zk.AnyVersion))
 				log.take()
 				time.Sleep(5 * time.Second)
@@ -252,9 +252,9 @@ func TestAuditRecordsRefusals(t *testing.T) {
 // outcome is known (OP-31).
 func TestAuditRecordsUnknownOutcomes(t *testing.T) {
 	var log logLines
-	bubble(t, 3, zktest.Config{Base: zk.Config{Audit: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		i := (leader(t, ctx, c) + 1) % 3
-		s := session(t, ctx, c.Member(i))
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Audit: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		i := (rig.Leader(t, ctx, c) + 1) % 3
+		s := rig.Session(t, ctx, c.Member(i))
 		c.Isolate(i)
 		log.take()
 		short, cancel := context.WithTimeout(ctx, time.Second)
@@ -301,22 +301,22 @@ func TestAuditRecordsUnknownOutcomes(t *testing.T) {
 func TestAuditRecordsEachDeletedEphemeralOnce(t *testing.T) {
 	var log logLines
 	slow := &slowAudit{Handler: auditTo(&log).Handler()}
-	bubble(t, 3, zktest.Config{Base: zk.Config{Audit: slog.New(slow)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Audit: slog.New(slow)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const each = 50
 		slow.gate = make(chan struct{}) // of this bubble
-		old := leader(t, ctx, c)
+		old := rig.Leader(t, ctx, c)
 		var sessions [3]*zk.Session
 		for i := range sessions {
-			sessions[i] = session(t, ctx, c.Member(i))
+			sessions[i] = rig.Session(t, ctx, c.Member(i))
 			for range each {
-				create(t, ctx, sessions[i], "/e-", zk.Ephemeral|zk.Sequential)
+				rig.Create(t, ctx, sessions[i], "/e-", zk.Ephemeral|zk.Sequential)
 			}
 		}
 		log.take()
 		closed := make(chan error, 1)
 		go func() { closed <- sessions[(old+1)%3].Close() }()
 		c.Isolate(old) // the next leader expires its session; it learns of that last
-		s := session(t, ctx, c.Member((old+2)%3))
+		s := rig.Session(t, ctx, c.Member((old+2)%3))
 		time.Sleep(2 * time.Minute)
 		_, err := s.Create(ctx, "/meanwhile", nil, zk.Persistent)
 		must(t, err)
@@ -373,11 +373,11 @@ func TestStatsCountWritesAndSnapshots(t *testing.T) {
 	}
 	// Virtual time stands still while a member works, so commits take time only
 	// on a network with latency.
-	bubble(t, 3, zktest.Config{Base: zk.Config{Hooks: hooks}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Hooks: hooks}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
 		c.Network().Latency(2*time.Millisecond, 3*time.Millisecond)
-		s := session(t, ctx, c.Member(f))
+		s := rig.Session(t, ctx, c.Member(f))
 		mu.Lock()
 		ops = nil
 		mu.Unlock()
@@ -426,14 +426,14 @@ func TestStatsCountWritesAndSnapshots(t *testing.T) {
 // and once even if they are sent twice (OP-30).
 func TestRemoteWritesAreAudited(t *testing.T) {
 	var log logLines
-	bubble(t, 1, zktest.Config{Base: zk.Config{Audit: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{Base: zk.Config{Audit: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.RemoteSession(t, ctx, c, "client")
 		c.ClientNetwork().Cut(zktest.Name(0), "client")
 		time.AfterFunc(time.Second, func() {
 			c.ClientNetwork().Crash("client")
 			c.Heal()
 		})
-		create(t, ctx, s.Guarded(nil, zk.OpCheckAbsent("/b")), "/a", 0)
+		rig.Create(t, ctx, s.Guarded(nil, zk.OpCheckAbsent("/b")), "/a", 0)
 		want := "session=S op=create path=/a mode=persistent result=success zxid=Z\nsession=S op=attach result=success zxid=Z\n"
 		if got := log.take(); got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -73,18 +73,18 @@ func sameEverywhere(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 // session. Lock holders lose their locks, and no fencing token is issued twice
 // (D10, HELD-S2, P18).
 func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
-		s := session(t, ctx, c.Member(l))
+		s := rig.Session(t, ctx, c.Member(l))
 		for _, p := range []string{"/kept", "/changed", "/gone", "/dir", "/dir/a"} {
-			create(t, ctx, s, p, zk.Persistent)
+			rig.Create(t, ctx, s, p, zk.Persistent)
 		}
 		for i := range 3 { // more than one part
 			_, err := s.Create(ctx, fmt.Sprint("/big/", i), bytes.Repeat([]byte{'x'}, 1<<20), zk.Parents)
 			must(t, err)
 		}
-		create(t, ctx, s, "/dir/eph", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/dir/eph", zk.Ephemeral)
 		lock := recipes.NewLock(s, "/lock")
 		held, err := lock.Acquire(ctx)
 		must(t, err)
@@ -98,8 +98,8 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 		_, err = s.Set(ctx, "/changed", []byte("later"), zk.AnyVersion)
 		must(t, err)
 		must(t, s.Delete(ctx, "/gone", zk.AnyVersion))
-		create(t, ctx, s, "/new", zk.Persistent)
-		create(t, ctx, s, "/dir/b", zk.Persistent)
+		rig.Create(t, ctx, s, "/new", zk.Persistent)
+		rig.Create(t, ctx, s, "/dir/b", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 
 		type heard struct {
@@ -110,7 +110,7 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 		var watching []heard
 		ro := &rig.Conn{Done: make(chan *zk.Call, 1)}
 		for i := range 3 {
-			ws := session(t, ctx, c.Member(i))
+			ws := rig.Session(t, ctx, c.Member(i))
 			w, err := ws.Watch(ctx, "/", zk.WatchSubtree)
 			must(t, err)
 			watching = append(watching, heard{c.Member(i), w, ws})
@@ -163,7 +163,7 @@ func TestRestoreReplacesTheTreeOnAllMembers(t *testing.T) {
 				t.Errorf("member %d heard %q; want nothing of /kept, and session:expired last", i, all)
 			}
 			<-h.s.Done()
-			wants(t, h.s.Err(), zk.ErrSessionExpired)
+			rig.Wants(t, h.s.Err(), zk.ErrSessionExpired)
 		}
 		ro.Pump()
 		var got []string
@@ -275,7 +275,7 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 // A backup can be restored into another ensemble, which keeps its identity.
 func TestRestoreIntoAnotherEnsemble(t *testing.T) {
 	ctx, from, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/a/b", zk.Parents)
+	rig.Create(t, ctx, s, "/a/b", zk.Parents)
 	for range 30 {
 		_, err := s.Set(ctx, "/a/b", []byte("x"), zk.AnyVersion)
 		must(t, err)
@@ -283,7 +283,7 @@ func TestRestoreIntoAnotherEnsemble(t *testing.T) {
 	saved := backup(t, ctx, from)
 	_, to, other := rig.Single(t, zk.Config{})
 	// By chance both ensembles have the same zxids.
-	create(t, ctx, other, "/a/c", zk.Parents)
+	rig.Create(t, ctx, other, "/a/c", zk.Parents)
 	for range 30 {
 		_, err := other.Set(ctx, "/a/c", []byte("y"), zk.AnyVersion)
 		must(t, err)
@@ -311,15 +311,15 @@ func TestRestoreIntoAnotherEnsemble(t *testing.T) {
 // A canceled restore changes nothing. It blocks no other restore, and no
 // snapshot for long.
 func TestCanceledRestoreChangesNothing(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		s := session(t, ctx, c.Member(l))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		s := rig.Session(t, ctx, c.Member(l))
 		for i := range 4 {
 			_, err := s.Create(ctx, fmt.Sprint("/big/", i), bytes.Repeat([]byte{'x'}, 1<<20), zk.Parents)
 			must(t, err)
 		}
 		saved := backup(t, ctx, c.Member(l))
-		create(t, ctx, s, "/later", zk.Persistent)
+		rig.Create(t, ctx, s, "/later", zk.Persistent)
 		f := (l + 1) % 3
 		m := c.Member(f)
 		c.Isolate(f)
@@ -363,7 +363,7 @@ func TestCanceledRestoreChangesNothing(t *testing.T) {
 // A backup returns its writer's error, or the error of a canceled context.
 func TestBackupReturnsWriterAndContextErrors(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/a", zk.Persistent)
+	rig.Create(t, ctx, s, "/a", zk.Persistent)
 	broken := errors.New("broken pipe")
 	if _, err := m.Backup(ctx, writerFunc(func([]byte) (int, error) { return 0, broken })); !errors.Is(err, broken) || !errors.Is(err, zk.ErrStream) {
 		t.Errorf("a writer that fails: %v, want %v and ErrStream", err, broken)
@@ -378,7 +378,7 @@ func TestBackupReturnsWriterAndContextErrors(t *testing.T) {
 		t.Errorf("an ended context: %v; want context.Canceled, ErrUnavailable and the cause %v", err, cause)
 	}
 	_, err = m.Backup(ctx, nil)
-	wants(t, err, zk.ErrBadArguments)
+	rig.Wants(t, err, zk.ErrBadArguments)
 	if kept := m.Stats().KeptBytes; kept != 0 {
 		t.Errorf("%d bytes are kept, want 0", kept)
 	}
@@ -400,20 +400,20 @@ func TestRestoreSurvivesCrashes(t *testing.T) {
 			cut()
 		}
 	}
-	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f, other := (l+1)%3, (l+2)%3
 		cut = func() { c.Isolate(f) }
-		s := session(t, ctx, c.Member(l))
+		s := rig.Session(t, ctx, c.Member(l))
 		for i := range 6 {
 			_, err := s.Create(ctx, fmt.Sprint("/big/", i), bytes.Repeat([]byte{'x'}, 1<<20), zk.Parents)
 			must(t, err)
 		}
 		saved := backup(t, ctx, c.Member(l))
-		create(t, ctx, s, "/later", zk.Persistent)
+		rig.Create(t, ctx, s, "/later", zk.Persistent)
 		done := make(chan error, 1)
 		go func() { done <- c.Member(f).Restore(ctx, bytes.NewReader(saved)) }()
-		eventually(t, "parts are under way", func() bool { return parts.Load() == 3 })
+		rig.Eventually(t, "parts are under way", func() bool { return parts.Load() == 3 })
 		for _, i := range []int{l, other} {
 			short, cancel := context.WithTimeout(ctx, 2*time.Second)
 			if err := c.Member(i).Compact(short); !errors.Is(err, context.DeadlineExceeded) {
@@ -444,18 +444,18 @@ func TestRestoreSurvivesCrashes(t *testing.T) {
 func TestTimestampsKeepTheirPaceAfterRestoreFromTheFuture(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	var saved []byte
-	bubble(t, 1, zktest.Config{Base: zk.Config{Now: func() time.Time { return time.Now().Add(8 * time.Minute) }}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		create(t, ctx, session(t, ctx, c.Member(0)), "/old", zk.Persistent)
+	rig.Bubble(t, 1, zktest.Config{Base: zk.Config{Now: func() time.Time { return time.Now().Add(8 * time.Minute) }}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/old", zk.Persistent)
 		saved = backup(t, ctx, c.Member(0))
 	})
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		must(t, c.Member((leader(t, ctx, c)+1)%3).Restore(ctx, bytes.NewReader(saved)))
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		must(t, c.Member((rig.Leader(t, ctx, c)+1)%3).Restore(ctx, bytes.NewReader(saved)))
+		s := rig.Session(t, ctx, c.Member(0))
 		_, old := readAll(t, ctx, c.Member(0), "/old")
 		last := old.Ctime
 		for i := range 3 {
 			time.Sleep(time.Minute) // of the bubble
-			st := create(t, ctx, s, fmt.Sprint("/", i), zk.Persistent).Stat
+			st := rig.Create(t, ctx, s, fmt.Sprint("/", i), zk.Persistent).Stat
 			if took := st.Ctime.Sub(last); took < 59900*time.Millisecond {
 				t.Errorf("created at %v, a minute after %v; want at least 59.9s between them", st.Ctime, last)
 			}
@@ -476,11 +476,11 @@ func TestRestoreOfACrashedMemberIsCleanedUp(t *testing.T) {
 			cut()
 		}
 	}
-	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
 		cut = func() { c.Isolate(f) }
-		s := session(t, ctx, c.Member(l))
+		s := rig.Session(t, ctx, c.Member(l))
 		for i := range 4 {
 			_, err := s.Create(ctx, fmt.Sprint("/big/", i), bytes.Repeat([]byte{'x'}, 1<<20), zk.Parents)
 			must(t, err)
@@ -488,9 +488,9 @@ func TestRestoreOfACrashedMemberIsCleanedUp(t *testing.T) {
 		saved := backup(t, ctx, c.Member(l))
 		done := make(chan error, 1)
 		go func() { done <- c.Member(f).Restore(ctx, bytes.NewReader(saved)) }()
-		eventually(t, "parts are under way", func() bool { return parts.Load() == 2 })
+		rig.Eventually(t, "parts are under way", func() bool { return parts.Load() == 2 })
 		must(t, c.Crash(f))
-		wants(t, <-done, zk.ErrClosed)
+		rig.Wants(t, <-done, zk.ErrClosed)
 		before := c.Member(l).Applied()
 		began := time.Now()
 		must(t, c.Member(l).Compact(ctx))
@@ -528,12 +528,12 @@ func files(t *testing.T, dir string) map[string]string {
 func TestInspectReadsADirectoryWithoutChangingIt(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	m := rig.Open(t, zk.Config{ID: "a", Dir: dir})
-	s := session(t, ctx, m)
-	create(t, ctx, s, "/app", zk.Persistent)
+	s := rig.Session(t, ctx, m)
+	rig.Create(t, ctx, s, "/app", zk.Persistent)
 	must(t, m.Compact(ctx))
-	create(t, ctx, s, "/app/job-", zk.Sequential|zk.Ephemeral)
+	rig.Create(t, ctx, s, "/app/job-", zk.Sequential|zk.Ephemeral)
 	_, err := s.Set(ctx, "/app", []byte("new"), 7)
-	wants(t, err, zk.ErrBadVersion)
+	rig.Wants(t, err, zk.ErrBadVersion)
 	last, err := s.Set(ctx, "/app", []byte("new"), 0)
 	must(t, err)
 
@@ -588,7 +588,7 @@ func TestInspectReadsSnapshotsLogsAndBackups(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	at := func(name ...string) string { return filepath.Join(dir, filepath.Join(name...)) }
 	m := rig.Open(t, zk.Config{ID: "a", Dir: at("m")})
-	s := session(t, ctx, m)
+	s := rig.Session(t, ctx, m)
 	for i := range 6 { // more than a segment
 		_, err := s.Create(ctx, fmt.Sprint("/n", i), bytes.Repeat([]byte{'x'}, 1<<20), zk.Persistent)
 		must(t, err)
@@ -614,7 +614,7 @@ func TestInspectReadsSnapshotsLogsAndBackups(t *testing.T) {
 	must(t, os.Mkdir(at("empty"), 0o700))
 	for path, want := range map[string]zk.Code{at("empty"): zk.ErrNoNode, at("none"): zk.ErrNoNode, at("m", "LOCK"): zk.ErrDataInconsistency} {
 		_, err := zk.Inspect(ctx, path, nil)
-		wants(t, err, want)
+		rig.Wants(t, err, want)
 	}
 }
 
@@ -623,11 +623,11 @@ func TestInspectReadsSnapshotsLogsAndBackups(t *testing.T) {
 func TestInspectNamesTheDamagedPart(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	m := rig.Open(t, zk.Config{ID: "a", Dir: dir})
-	s := session(t, ctx, m)
-	create(t, ctx, s, "/kept", zk.Persistent)
+	s := rig.Session(t, ctx, m)
+	rig.Create(t, ctx, s, "/kept", zk.Persistent)
 	must(t, m.Compact(ctx))
 	for i := range 20 {
-		create(t, ctx, s, fmt.Sprint("/late-", i), zk.Persistent)
+		rig.Create(t, ctx, s, fmt.Sprint("/late-", i), zk.Persistent)
 	}
 	must(t, m.Close())
 	snapshots, err := filepath.Glob(filepath.Join(dir, "snapshots", "*.snapshot"))
@@ -642,7 +642,7 @@ func TestInspectNamesTheDamagedPart(t *testing.T) {
 		}
 		must(t, os.WriteFile(path, damaged, 0o600))
 		in, err := zk.Inspect(ctx, dir, nil)
-		wants(t, err, zk.ErrDataInconsistency)
+		rig.Wants(t, err, zk.ErrDataInconsistency)
 		if name := filepath.Base(path); name == "raft.db" && in.Znodes < 20 || name == "1.segment" && (in.Znodes == 0 || in.Znodes > 20) || path == snapshots[0] && in.Znodes < 20 {
 			t.Errorf("%s: got %+v, %v, want the znodes that this file has", name, in, err)
 		}
@@ -680,8 +680,8 @@ func TestInspectWorksDuringWrites(t *testing.T) {
 	defer cancel()
 	dir := t.TempDir()
 	m := rig.Open(t, zk.Config{ID: "a", Dir: dir, SnapshotBytes: 1 << 20})
-	s := session(t, ctx, m)
-	create(t, ctx, s, "/n", zk.Persistent)
+	s := rig.Session(t, ctx, m)
+	rig.Create(t, ctx, s, "/n", zk.Persistent)
 	done := make(chan error)
 	go func() {
 		for ctx.Err() == nil {
@@ -718,18 +718,18 @@ func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 		return m
 	}
 	a, b, c := open("a", "a"), open("b", "b"), open("c", "c")
-	s := session(t, ctx, c) // Recover would wait out a session of another member
-	for i := range 300 {    // some in a snapshot, some in the log
-		create(t, ctx, s, fmt.Sprint("/app/", i), zk.Parents)
+	s := rig.Session(t, ctx, c) // Recover would wait out a session of another member
+	for i := range 300 {        // some in a snapshot, some in the log
+		rig.Create(t, ctx, s, fmt.Sprint("/app/", i), zk.Parents)
 		if i == 200 {
 			must(t, c.Compact(ctx))
 		}
 	}
-	create(t, ctx, s, "/app/here", zk.Ephemeral)
+	rig.Create(t, ctx, s, "/app/here", zk.Ephemeral)
 	beforeLast := time.Now()
 	last, err := s.Set(ctx, "/app/299", []byte("acknowledged"), zk.AnyVersion)
 	must(t, err)
-	must(t, session(t, ctx, c).Sync(ctx)) // an acknowledged write is on two disks, perhaps not on this one
+	must(t, rig.Session(t, ctx, c).Sync(ctx)) // an acknowledged write is on two disks, perhaps not on this one
 	old := c.ClusterID()
 	for _, m := range []*zk.Member{a, b, c} {
 		must(t, m.Close())
@@ -743,7 +743,7 @@ func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 	c = open("c", "c2")
 	for _, m := range []*zk.Member{c, open("a", "a2"), open("b", "b2")} {
 		must(t, m.Ready(ctx))
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		names, _, err := s.Children(ctx, "/app")
 		must(t, err)
 		data, _, err := s.Get(ctx, "/app/299")
@@ -751,7 +751,7 @@ func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 		if len(names) != 300 || string(data) != "acknowledged" || m.ClusterID() == old {
 			t.Errorf("%s has %d znodes, %q, and is of %s; want 300, \"acknowledged\", and another ensemble than %s", m.ID(), len(names), data, m.ClusterID(), old)
 		}
-		if st := create(t, ctx, s, "/after-"+m.ID(), zk.Persistent).Stat; st.Czxid <= last.Mzxid {
+		if st := rig.Create(t, ctx, s, "/after-"+m.ID(), zk.Persistent).Stat; st.Czxid <= last.Mzxid {
 			t.Errorf("%v comes after %v, want a greater zxid", st.Czxid, last.Mzxid)
 		}
 	}
@@ -764,7 +764,7 @@ func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
 	late := open("c", "c")
 	select {
 	case <-late.Done():
-		wants(t, late.Err(), zk.ErrClusterMismatch)
+		rig.Wants(t, late.Err(), zk.ErrClusterMismatch)
 	case <-ctx.Done():
 		t.Error("the old member runs on")
 	}
@@ -803,7 +803,7 @@ func TestRefusedRecoverChangesNothing(t *testing.T) {
 		"no time":            {stopped, "backup", "new", zk.ErrUnavailable},
 	} {
 		_, err := zk.Recover(x.ctx, at(x.from), zk.Config{Dir: at(x.to)})
-		wants(t, err, x.want)
+		rig.Wants(t, err, x.want)
 		if zk.CodeOf(err) != x.want {
 			t.Errorf("%s: got %v, want %v", name, err, x.want)
 		}
@@ -812,7 +812,7 @@ func TestRefusedRecoverChangesNothing(t *testing.T) {
 		}
 	}
 	_, err = zk.Recover(ctx, at("backup"), zk.Config{})
-	wants(t, err, zk.ErrBadArguments)
+	rig.Wants(t, err, zk.ErrBadArguments)
 
 	found, err := zk.Recover(ctx, at("backup"), zk.Config{ID: "n", Dir: at("new")})
 	must(t, err)
@@ -820,7 +820,7 @@ func TestRefusedRecoverChangesNothing(t *testing.T) {
 		t.Errorf("found %+v; want no member, but a zxid and znodes", found)
 	}
 	n := rig.Open(t, zk.Config{ID: "n", Dir: at("new")})
-	if _, ok, err := session(t, ctx, n).Exists(ctx, "/there"); !ok || err != nil {
+	if _, ok, err := rig.Session(t, ctx, n).Exists(ctx, "/there"); !ok || err != nil {
 		t.Errorf("the znode is gone: %v", err)
 	}
 }
@@ -840,12 +840,12 @@ func TestInterruptedRecoverCanBeRepeated(t *testing.T) {
 	_, err = zk.Recover(ctx, at("m"), zk.Config{Dir: at("new")})
 	must(t, err)
 	n := rig.Open(t, zk.Config{Dir: at("new")})
-	if _, ok, err := session(t, ctx, n).Exists(ctx, "/there"); !ok || err != nil {
+	if _, ok, err := rig.Session(t, ctx, n).Exists(ctx, "/there"); !ok || err != nil {
 		t.Errorf("the znode is gone: %v", err)
 	}
 	must(t, n.Close())
 
 	must(t, os.Remove(at("new", "raft.db")))
 	_, err = zk.Recover(ctx, at("m"), zk.Config{Dir: at("new")})
-	wants(t, err, zk.ErrNodeExists)
+	rig.Wants(t, err, zk.ErrNodeExists)
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
@@ -64,8 +65,8 @@ func TestNewMemberDoesNotBootstrapAlone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log logBuffer
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				create(t, ctx, session(t, ctx, c.Member(0)), "/there", zk.Persistent)
+			rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/there", zk.Persistent)
 				for i := range 3 {
 					away(c, i)
 				}
@@ -85,9 +86,9 @@ func TestNewMemberDoesNotBootstrapAlone(t *testing.T) {
 				if !log.has("an ensemble already exists; add this member to it") {
 					t.Error("it does not say what is to be done")
 				}
-				must(t, c.Member(leader(t, ctx, c)).AddMember(ctx, zk.Peer{ID: "m3", Addr: "m3", Voter: true}))
+				must(t, c.Member(rig.Leader(t, ctx, c)).AddMember(ctx, zk.Peer{ID: "m3", Addr: "m3", Voter: true}))
 				must(t, c.Member(i).Ready(ctx))
-				if _, ok, err := session(t, ctx, c.Member(i)).Exists(ctx, "/there"); !ok || err != nil {
+				if _, ok, err := rig.Session(t, ctx, c.Member(i)).Exists(ctx, "/there"); !ok || err != nil {
 					t.Errorf("it does not have what the others have: %v", err)
 				}
 			})
@@ -114,7 +115,7 @@ func TestDifferentPeersPreventBootstrap(t *testing.T) {
 		defer b.Close()
 		short, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		wants(t, a.Ready(short), zk.ErrUnavailable)
+		rig.Wants(t, a.Ready(short), zk.ErrUnavailable)
 		if a.ClusterID() != "" || b.ClusterID() != "" || c.ClusterID() != "" {
 			t.Error("an ensemble was bootstrapped")
 		}
@@ -158,7 +159,7 @@ func TestMajorityBootstrapsAfterWaiting(t *testing.T) {
 // A member that has bootstrapped its own ensemble is not added to another one,
 // and neither is harmed (D27).
 func TestMemberOfAnotherEnsembleIsNotAdded(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		alone, err := zk.Open(ctx, zk.Config{ID: "x", Transport: c.Network().Host("x"), Logger: slog.New(slog.DiscardHandler)})
 		must(t, err)
 		defer alone.Close()
@@ -169,8 +170,8 @@ func TestMemberOfAnotherEnsembleIsNotAdded(t *testing.T) {
 		if !errors.Is(err, zk.ErrClusterMismatch) || !strings.Contains(err.Error(), "an empty directory") {
 			t.Errorf("to add it: %v, want ErrClusterMismatch with %q", err, "an empty directory")
 		}
-		create(t, ctx, session(t, ctx, alone), "/apart", zk.Persistent)
-		create(t, ctx, session(t, ctx, c.Member(0)), "/together", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, alone), "/apart", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/together", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 	})
 }
@@ -185,8 +186,8 @@ func TestMemberOnAnOlderCopyStops(t *testing.T) {
 		"of a former run, the others new, too": {true, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}, func(t *testing.T, ctx context.Context, e *zktest.Cluster) {
-				l := leader(t, ctx, e)
+			rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}, func(t *testing.T, ctx context.Context, e *zktest.Cluster) {
+				l := rig.Leader(t, ctx, e)
 				i := (l + 1) % 3
 				restore, err := e.CopyDisk(i)
 				must(t, err)
@@ -195,7 +196,7 @@ func TestMemberOnAnOlderCopyStops(t *testing.T) {
 					must(t, e.Restart(ctx, i))
 					must(t, e.Member(i).Ready(ctx))
 				}
-				s := session(t, ctx, e.Member(i))
+				s := rig.Session(t, ctx, e.Member(i))
 				for range 10 {
 					_, err := s.Create(ctx, "/n-", nil, zk.Sequential)
 					must(t, err)
@@ -217,11 +218,11 @@ func TestMemberOnAnOlderCopyStops(t *testing.T) {
 				case <-ctx.Done():
 					t.Fatal("it continues, want it to end")
 				}
-				wants(t, m.Err(), zk.ErrWiped)
+				rig.Wants(t, m.Err(), zk.ErrWiped)
 				if !strings.Contains(m.Err().Error(), "empty the directory and restart it") {
 					t.Errorf("it does not say what to do: %v, want \"empty the directory and restart it\" in it", m.Err())
 				}
-				create(t, ctx, session(t, ctx, e.Member((i+1)%3)), "/after", zk.Persistent)
+				rig.Create(t, ctx, rig.Session(t, ctx, e.Member((i+1)%3)), "/after", zk.Persistent)
 			})
 		})
 	}
@@ -260,7 +261,7 @@ func TestMembersFindEachOtherAfterAllMove(t *testing.T) {
 			if took := time.Since(began); took > 10*time.Second {
 				t.Errorf("%s it took them %v to come together, want at most 10s", place, took)
 			}
-			create(t, ctx, session(t, ctx, members[0]), "/"+strings.TrimSpace(place), zk.Persistent)
+			rig.Create(t, ctx, rig.Session(t, ctx, members[0]), "/"+strings.TrimSpace(place), zk.Persistent)
 			time.Sleep(5 * time.Second) // by then the state has all addresses
 			for _, m := range members {
 				must(t, m.Compact(ctx))
@@ -276,8 +277,8 @@ func TestMembersFindEachOtherAfterAllMove(t *testing.T) {
 func TestMemberRefusesTheLogOfAnotherEnsemble(t *testing.T) {
 	var follows sync.Map
 	hooks := zk.Hooks{RoleChanged: func(r zk.RoleInfo) { follows.Store(r.Leader, true) }}
-	bubble(t, 3, zktest.Config{Base: zk.Config{Hooks: hooks}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		create(t, ctx, session(t, ctx, c.Member(0)), "/together", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Hooks: hooks}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/together", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		for i := range 3 {
 			must(t, c.Crash(i))
@@ -300,7 +301,7 @@ func TestMemberRefusesTheLogOfAnotherEnsemble(t *testing.T) {
 		must(t, c.Restart(ctx, 1))
 		must(t, c.Restart(ctx, 2))
 		for i := range 3 {
-			s := session(t, ctx, c.Member(i))
+			s := rig.Session(t, ctx, c.Member(i))
 			if _, there, err := s.Exists(ctx, "/together"); err != nil || !there {
 				t.Errorf("m%d has what was written: %v, %v; want true", i, there, err)
 			}
@@ -323,8 +324,8 @@ func TestJoinAsksOthersWhenAMemberIsPartitioned(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				l := leader(t, ctx, c)
+			rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				l := rig.Leader(t, ctx, c)
 				c.SlowDisk(l, time.Second) // it has received the request, and works on it
 				time.AfterFunc(500*time.Millisecond, func() { c.Isolate(l) })
 				began := time.Now()
@@ -341,15 +342,15 @@ func TestJoinAsksOthersWhenAMemberIsPartitioned(t *testing.T) {
 // has only their addresses. The current members find each other through their
 // logs after all have been down.
 func TestEnsembleRestartsAfterItsBootstrappersLeft(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		create(t, ctx, session(t, ctx, c.Member(0)), "/kept", zk.Persistent)
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/kept", zk.Persistent)
 		for range 3 {
 			_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Join = []string{"m0"} })
 			must(t, err)
 		}
 		for i := 1; i < 4; i++ {
 			must(t, c.Member(i).Ready(ctx))
-			eventually(t, "it is a voter", func() bool { return c.Member(i).RoleInfo().Role != zk.RoleNonVoter })
+			rig.Eventually(t, "it is a voter", func() bool { return c.Member(i).RoleInfo().Role != zk.RoleNonVoter })
 		}
 		must(t, c.Remove(ctx, 0))
 		for i := 1; i < 4; i++ {
@@ -359,7 +360,7 @@ func TestEnsembleRestartsAfterItsBootstrappersLeft(t *testing.T) {
 			must(t, c.Restart(ctx, i))
 		}
 		for i := 1; i < 4; i++ {
-			_, there, err := session(t, ctx, c.Member(i)).Exists(ctx, "/kept")
+			_, there, err := rig.Session(t, ctx, c.Member(i)).Exists(ctx, "/kept")
 			if err != nil || !there {
 				t.Errorf("m%d has what was written: %v, %v; want true", i, there, err)
 			}
@@ -377,12 +378,12 @@ func TestMembersThatRanAloneReportSeparateEnsembles(t *testing.T) {
 			cfg.Storage = zk.Storage{}
 		}
 	}}
-	bubble(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var peers []zk.Peer
 		for i := range 3 {
 			_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Peers = peers })
 			must(t, err)
-			create(t, ctx, session(t, ctx, c.Member(i)), "/of-"+zktest.Name(i), zk.Persistent)
+			rig.Create(t, ctx, rig.Session(t, ctx, c.Member(i)), "/of-"+zktest.Name(i), zk.Persistent)
 			must(t, c.Crash(i))
 		}
 		peers = voters("m0", "m1", "m2")
@@ -402,7 +403,7 @@ func TestMembersThatRanAloneReportSeparateEnsembles(t *testing.T) {
 		must(t, c.Restart(ctx, 2))
 		for i := range 3 {
 			must(t, c.Member(i).Ready(ctx))
-			if _, ok, err := session(t, ctx, c.Member(i)).Exists(ctx, "/of-m0"); !ok || err != nil {
+			if _, ok, err := rig.Session(t, ctx, c.Member(i)).Exists(ctx, "/of-m0"); !ok || err != nil {
 				t.Errorf("m%d does not have what m0 had: %v", i, err)
 			}
 		}
@@ -418,7 +419,7 @@ func TestMemberThatRanAloneIsNotReadyBesideItsPeers(t *testing.T) {
 			cfg.Storage = zk.Storage{}
 		}
 	}}
-	bubble(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var peers []zk.Peer
 		start := func() {
 			t.Helper()
@@ -426,7 +427,7 @@ func TestMemberThatRanAloneIsNotReadyBesideItsPeers(t *testing.T) {
 			must(t, err)
 		}
 		start()
-		create(t, ctx, session(t, ctx, c.Member(0)), "/old", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/old", zk.Persistent)
 		must(t, c.Crash(0))
 		must(t, c.Restart(ctx, 0)) // while it is alone, it is ready
 		must(t, c.Member(0).Ready(ctx))
@@ -434,7 +435,7 @@ func TestMemberThatRanAloneIsNotReadyBesideItsPeers(t *testing.T) {
 		peers = voters("m0", "m1", "m2")
 		start()
 		start()
-		create(t, ctx, session(t, ctx, c.Member(1)), "/new", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(1)), "/new", zk.Persistent)
 		must(t, c.Member(2).Ready(ctx)) // both know their ensemble's id
 		err := c.Restart(ctx, 0)
 		if !errors.Is(err, zk.ErrClusterMismatch) || !strings.Contains(err.Error(), "decide which to keep") {
@@ -443,7 +444,7 @@ func TestMemberThatRanAloneIsNotReadyBesideItsPeers(t *testing.T) {
 		emptied.Store(true)
 		must(t, c.Restart(ctx, 0))
 		must(t, c.Member(0).Ready(ctx))
-		if _, ok, err := session(t, ctx, c.Member(0)).Exists(ctx, "/new"); !ok || err != nil {
+		if _, ok, err := rig.Session(t, ctx, c.Member(0)).Exists(ctx, "/new"); !ok || err != nil {
 			t.Errorf("with an empty directory it does not have what the others have: %v", err)
 		}
 	})
@@ -464,7 +465,7 @@ func TestEnsembleOfOneGrowsToItsPeers(t *testing.T) {
 			alone := open("a", nil)
 			s, err := alone.Session(t.Context())
 			must(t, err)
-			create(t, t.Context(), s, "/there", zk.Persistent)
+			rig.Create(t, t.Context(), s, "/there", zk.Persistent)
 			ensemble := alone.ClusterID()
 			must(t, alone.Close())
 			var members []*zk.Member
@@ -544,7 +545,7 @@ func TestDiscoverBootstrapsJoinsAndReplaces(t *testing.T) {
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("it took them %v, want at most 2s", took)
 		}
-		create(t, ctx, session(t, ctx, members["1"]), "/kept", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, members["1"]), "/kept", zk.Persistent)
 		for i, old := range []string{"1", "2", "3", "4"} {
 			next := []string{"5", "6", "7", "8"}[i]
 			members[next] = s.start(next, "")
@@ -562,7 +563,7 @@ func TestDiscoverBootstrapsJoinsAndReplaces(t *testing.T) {
 			}
 			return len(list), votes
 		}
-		eventually(t, "not three of four have a vote after all were replaced", func() bool { all, votes := count(); return all == 4 && votes == 3 })
+		rig.Eventually(t, "not three of four have a vote after all were replaced", func() bool { all, votes := count(); return all == 4 && votes == 3 })
 		s.gone("5")
 		must(t, members["5"].Close())
 		members["9"] = s.start("9", "")
@@ -571,7 +572,7 @@ func TestDiscoverBootstrapsJoinsAndReplaces(t *testing.T) {
 		if all, votes := count(); all != 5 || votes != 3 {
 			t.Errorf("%d of %d members have a vote after one was lost, want 3 of 5", votes, all)
 		}
-		if _, ok, err := session(t, ctx, members["9"]).Exists(ctx, "/kept"); !ok || err != nil {
+		if _, ok, err := rig.Session(t, ctx, members["9"]).Exists(ctx, "/kept"); !ok || err != nil {
 			t.Errorf("what was written is gone: %v", err)
 		}
 	})
@@ -601,8 +602,8 @@ func TestDiscoverFindsMembersThatMoved(t *testing.T) {
 			if took := time.Since(began); took > 10*time.Second {
 				t.Errorf("it took them %v, want at most 10s", took)
 			}
-			own := session(t, ctx, members[round])
-			create(t, ctx, own, "/n-", zk.Sequential)
+			own := rig.Session(t, ctx, members[round])
+			rig.Create(t, ctx, own, "/n-", zk.Sequential)
 			if list, _, err := own.Children(ctx, "/"); len(list) != round+2 || err != nil { // and /zookeeper
 				t.Errorf("they have %q: %v, want %d names", list, err, round+2)
 			}
@@ -626,7 +627,7 @@ func TestDiscoverGrowsAnEnsembleOfOne(t *testing.T) {
 			defer cancel()
 			alone, err := zk.Open(ctx, zk.Config{Dir: dir})
 			must(t, err)
-			create(t, ctx, session(t, ctx, alone), "/there", zk.Persistent)
+			rig.Create(t, ctx, rig.Session(t, ctx, alone), "/there", zk.Persistent)
 			must(t, alone.Close())
 			var members []*zk.Member
 			for _, addr := range strings.Split(order, "") {
@@ -639,11 +640,11 @@ func TestDiscoverGrowsAnEnsembleOfOne(t *testing.T) {
 			}
 			for _, m := range members {
 				must(t, m.Ready(ctx))
-				if _, ok, err := session(t, ctx, m).Exists(ctx, "/there"); !ok || err != nil {
+				if _, ok, err := rig.Session(t, ctx, m).Exists(ctx, "/there"); !ok || err != nil {
 					t.Errorf("%s: one of them has lost what was there: %v", order, err)
 				}
 			}
-			eventually(t, order+": not all have a vote", func() bool {
+			rig.Eventually(t, order+": not all have a vote", func() bool {
 				list, err := members[0].Members(ctx)
 				return err == nil && len(list) == 3 && list[0].Voter && list[1].Voter && list[2].Voter
 			})
@@ -669,7 +670,7 @@ func TestInvalidDiscoverIsRefused(t *testing.T) {
 		if err == nil {
 			m.Close()
 		}
-		wants(t, err, zk.ErrBadArguments)
+		rig.Wants(t, err, zk.ErrBadArguments)
 		if err != nil && !strings.Contains(err.Error(), x.says) {
 			t.Errorf("%v, without %q", err, x.says)
 		}
@@ -679,7 +680,7 @@ func TestInvalidDiscoverIsRefused(t *testing.T) {
 // Of two ensembles that meet, the smaller one is not ready until the other is
 // gone.
 func TestSmallerOfTwoEnsemblesIsNotReady(t *testing.T) {
-	bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var met atomic.Bool
 		for _, group := range [][]string{{"m0", "m1", "m2"}, {"m3"}} {
 			for range group {

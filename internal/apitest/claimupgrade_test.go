@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -22,7 +23,7 @@ func TestWorkersStopRacingAfterTheUpgrade(t *testing.T) {
 	var old atomic.Pointer[string]
 	old.Store(new("m3"))
 	cfg := zktest.Config{NonVoters: 1, Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} }}
-	bubble(t, 4, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 4, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var workers sync.WaitGroup
 		defer workers.Wait()
 		working, stop := context.WithCancel(ctx)
@@ -34,28 +35,28 @@ func TestWorkersStopRacingAfterTheUpgrade(t *testing.T) {
 					func(context.Context, *recipes.Message[int]) error { runs.Add(1); return nil })
 			})
 		}
-		s := session(t, ctx, c.Member(0))
+		s := rig.Session(t, ctx, c.Member(0))
 		q := recipes.NewQueue[int](s, "/q")
 		_, err := s.Do(ctx, zk.OpClaim("/q", nil))
-		wants(t, err, zk.ErrUnimplemented)
+		rig.Wants(t, err, zk.ErrUnimplemented)
 		_, err = s.Do(ctx, zk.OpClaimRun("/q", nil, 1, 0))
-		wants(t, err, zk.ErrUnimplemented)
+		rig.Wants(t, err, zk.ErrUnimplemented)
 		_, err = q.Enqueue(ctx, 0, recipes.EnqueueOptions{OrderKey: "k"})
-		wants(t, err, zk.ErrUnimplemented)
-		wants(t, q.SetLimit(ctx, 1), zk.ErrUnimplemented)
+		rig.Wants(t, err, zk.ErrUnimplemented)
+		rig.Wants(t, q.SetLimit(ctx, 1), zk.ErrUnimplemented)
 		_, err = q.Enqueue(ctx, 0, recipes.EnqueueOptions{ID: "needs no format"})
 		must(t, err)
-		eventually(t, "the job does not run", func() bool { return runs.Load() == 1 })
+		rig.Eventually(t, "the job does not run", func() bool { return runs.Load() == 1 })
 
 		old.Store(nil)
 		must(t, c.Crash(3))
 		must(t, c.Restart(ctx, 3))
-		eventually(t, "the format stays", func() bool {
-			create(t, ctx, s, "/write-", zk.Sequential)
+		rig.Eventually(t, "the format stays", func() bool {
+			rig.Create(t, ctx, s, "/write-", zk.Sequential)
 			return q.SetPaused(ctx, true) == nil
 		})
 		must(t, q.Put(ctx, 0))
-		eventually(t, "the workers do not wait in line", func() bool {
+		rig.Eventually(t, "the workers do not wait in line", func() bool {
 			st, _, _ := s.Exists(ctx, "/q/waiting")
 			return st.NumChildren == 3
 		})
@@ -63,7 +64,7 @@ func TestWorkersStopRacingAfterTheUpgrade(t *testing.T) {
 			t.Error("a job runs during the pause")
 		}
 		must(t, q.SetPaused(ctx, false))
-		eventually(t, "the job does not run", func() bool { return runs.Load() == 2 })
+		rig.Eventually(t, "the job does not run", func() bool { return runs.Load() == 2 })
 	})
 }
 
@@ -112,7 +113,7 @@ func TestPrefetchBeginsAfterTheUpgrade(t *testing.T) {
 			cfg := zktest.Config{Configure: func(_ int, cfg *zk.Config) { cfg.Transport = beforeRuns{cfg.Transport, &upgraded} }}
 			zktest.Run(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				const jobs = 40
-				s := session(t, ctx, c.Member(0))
+				s := rig.Session(t, ctx, c.Member(0))
 				q, own := recipes.NewQueue[int](s, "/q"), recipes.NewQueue[int](c.Member(1), "/q")
 				if on == "client" {
 					client, err := c.Client(ctx, "worker")
@@ -137,7 +138,7 @@ func TestPrefetchBeginsAfterTheUpgrade(t *testing.T) {
 						backlog[i] = i
 					}
 					must(t, q.PutAll(ctx, backlog...))
-					eventually(t, "the queue does not become empty", func() bool {
+					rig.Eventually(t, "the queue does not become empty", func() bool {
 						n, err := q.Len(ctx)
 						return n == 0 && err == nil
 					})
@@ -159,8 +160,8 @@ func TestPrefetchBeginsAfterTheUpgrade(t *testing.T) {
 				}
 
 				upgraded.Store(true)
-				eventually(t, "the format stays", func() bool {
-					create(t, ctx, s, "/write-", zk.Sequential)
+				rig.Eventually(t, "the format stays", func() bool {
+					rig.Create(t, ctx, s, "/write-", zk.Sequential)
 					return formatOf(t, ctx, c.Member(0)) >= state.FormatRuns
 				})
 				time.Sleep(time.Second) // Prefetching rests that long after a refusal.

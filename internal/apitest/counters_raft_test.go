@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/testkit/rig"
@@ -68,9 +67,9 @@ func TestLogIndexesPassTheEndsOfSmallerIntegers(t *testing.T) {
 			defer cancel()
 			members := openAt(t, end-20, 1<<31-2)
 			for _, m := range members {
-				s := session(t, ctx, m)
+				s := rig.Session(t, ctx, m)
 				for range 10 {
-					create(t, ctx, s, "/n-", zk.Sequential)
+					rig.Create(t, ctx, s, "/n-", zk.Sequential)
 				}
 				must(t, m.TransferLeadership(ctx, ""))
 				must(t, s.Sync(ctx))
@@ -91,7 +90,7 @@ func TestLastTermLosesNoWrite(t *testing.T) {
 			l = awaitLeader(t, members)
 		}
 		m := members[(l+1)%3]
-		create(t, ctx, session(t, ctx, m), "/kept", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, m), "/kept", zk.Persistent)
 		var lost []string
 		for _, other := range []*zk.Member{members[l], members[(l+2)%3]} {
 			must(t, other.Close())
@@ -100,6 +99,6 @@ func TestLastTermLosesNoWrite(t *testing.T) {
 		}
 		_, err := m.RecoverQuorum(ctx, zk.QuorumOptions{Lost: lost, MaxTimeout: 10 * time.Second})
 		must(t, err)
-		rig.DoAll(t, ctx, session(t, ctx, m), rig.OpSet("/kept"))
+		rig.DoAll(t, ctx, rig.Session(t, ctx, m), rig.OpSet("/kept"))
 	})
 }

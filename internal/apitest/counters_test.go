@@ -54,7 +54,7 @@ func eachWayIn(t *testing.T, m *zk.Member, fn func(name string, way wayIn)) {
 	defer remote.Close()
 	client, err := remote.Session(ctx)
 	must(t, err)
-	own := session(t, ctx, m)
+	own := rig.Session(t, ctx, m)
 	defer own.Close()
 	for i, way := range []wayIn{own, client, port, overREST{m}} {
 		fn(waysIn[i], way)
@@ -222,11 +222,11 @@ func TestSessionIDsAroundTheirEnd(t *testing.T) {
 		out := apply(state.Request{Kind: state.ReqOpen, Timeout: 1000})
 		apply(state.Request{Kind: state.ReqClose, Session: out.ID, AttachZxid: out.Zxid})
 	}
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must(t, c.Member(0).Restore(ctx, fileOfState(t, old)))
 		below, above := rig.RemoteSession(t, ctx, c, "below"), rig.RemoteSession(t, ctx, c, "above")
 		for i, s := range []*zk.Session{below, above} {
-			got := create(t, ctx, s, "/n-", zk.Ephemeral|zk.Sequential).Stat.EphemeralOwner
+			got := rig.Create(t, ctx, s, "/n-", zk.Ephemeral|zk.Sequential).Stat.EphemeralOwner
 			if want := state.LocalID - 1 + zk.SessionID(i); got != want {
 				t.Errorf("the owner is %v, want %v", got, want)
 			}

@@ -65,7 +65,7 @@ func TestZeroConfigNeedsNoSocketOrFile(t *testing.T) {
 	m := rig.Open(t, zk.Config{})
 	s, err := m.Session(t.Context())
 	must(t, err)
-	create(t, t.Context(), s, "/a", zk.Persistent)
+	rig.Create(t, t.Context(), s, "/a", zk.Persistent)
 	if m.Addr() != "" {
 		t.Errorf("it listens on %s, want none", m.Addr())
 	}
@@ -89,7 +89,7 @@ func TestRestartKeepsWritesAndID(t *testing.T) {
 		if len(names) != i+1 {
 			t.Fatalf("round %d: %v, want %d names", i, names, i+1)
 		}
-		create(t, t.Context(), s, "/n-", zk.Sequential)
+		rig.Create(t, t.Context(), s, "/n-", zk.Sequential)
 		if i == 2 {
 			must(t, m.Compact(t.Context()))
 		}
@@ -102,7 +102,7 @@ func TestDirectoryCannotBeOpenedTwice(t *testing.T) {
 	dir := t.TempDir()
 	m := rig.Open(t, zk.Config{Dir: dir})
 	_, err := zk.Open(t.Context(), zk.Config{Dir: dir})
-	wants(t, err, zk.ErrLocked)
+	rig.Wants(t, err, zk.ErrLocked)
 	if !strings.Contains(err.Error(), strconv.Itoa(os.Getpid())) {
 		t.Errorf("%v does not name the process", err)
 	}
@@ -110,7 +110,7 @@ func TestDirectoryCannotBeOpenedTwice(t *testing.T) {
 	must(t, m.Close())
 	must(t, rig.Open(t, zk.Config{Dir: dir}).Close())
 	_, err = zk.Open(t.Context(), zk.Config{Dir: dir, ID: "another"})
-	wants(t, err, zk.ErrBadArguments)
+	rig.Wants(t, err, zk.ErrBadArguments)
 }
 
 // Many open and close cycles of an ensemble under load leave no waiter and
@@ -119,7 +119,7 @@ func TestOpenCloseUnderLoadLeaksNothing(t *testing.T) {
 	dir := t.TempDir()
 	for range size(2, 4, 1000) {
 		members := openThree(t, dir, zk.Config{})
-		admin := session(t, t.Context(), members[0])
+		admin := rig.Session(t, t.Context(), members[0])
 		if err := admin.DeleteTree(t.Context(), "/load"); !errors.Is(err, zk.ErrNoNode) {
 			must(t, err)
 		}
@@ -159,7 +159,7 @@ func TestMembersFindEachOtherOnNewPorts(t *testing.T) {
 		members := openThree(t, dir, zk.Config{})
 		s, err := members[round].Session(t.Context())
 		must(t, err)
-		create(t, t.Context(), s, fmt.Sprint("/round-", round), zk.Persistent)
+		rig.Create(t, t.Context(), s, fmt.Sprint("/round-", round), zk.Persistent)
 		for _, m := range members {
 			must(t, m.Close())
 		}
@@ -172,7 +172,7 @@ func TestDurableMemberGrowsToThree(t *testing.T) {
 	m := rig.Open(t, zk.Config{ID: "a", Dir: filepath.Join(dir, "a")})
 	s, err := m.Session(ctx)
 	must(t, err)
-	create(t, ctx, s, "/kept", zk.Persistent)
+	rig.Create(t, ctx, s, "/kept", zk.Persistent)
 	must(t, m.Close())
 	m = rig.Open(t, zk.Config{ID: "a", Dir: filepath.Join(dir, "a"), Addr: "127.0.0.1:0"})
 	b := rig.Open(t, zk.Config{ID: "b", Dir: filepath.Join(dir, "b"), Addr: "127.0.0.1:0", Join: []string{m.Addr()}})
@@ -195,19 +195,19 @@ func TestDurableMemberGrowsToThree(t *testing.T) {
 	if _, ok, err := n.Exists(ctx, "/kept", zk.Linearizable); !ok {
 		t.Fatalf("/kept: %v, want it to exist", err)
 	}
-	create(t, ctx, n, "/after", zk.Persistent)
+	rig.Create(t, ctx, n, "/after", zk.Persistent)
 }
 
 // A member that lost its directory rejoins under its old id (D27).
 func TestWipedMemberRejoinsUnderItsID(t *testing.T) {
 	dir := t.TempDir()
-	bubble(t, 3, zktest.Config{OnDisk: dir}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		create(t, ctx, session(t, ctx, c.Member(0)), "/there", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{OnDisk: dir}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/there", zk.Persistent)
 		must(t, c.Crash(2))
 		must(t, os.RemoveAll(filepath.Join(dir, "m2")))
 		must(t, c.Restart(ctx, 2))
 		must(t, c.Member(2).Ready(ctx))
-		if _, ok, err := session(t, ctx, c.Member(2)).Exists(ctx, "/there"); !ok || err != nil {
+		if _, ok, err := rig.Session(t, ctx, c.Member(2)).Exists(ctx, "/there"); !ok || err != nil {
 			t.Errorf("it does not have what was there: %v", err)
 		}
 	})
@@ -229,7 +229,7 @@ func TestCleanStartAndShutdownLogNothing(t *testing.T) {
 	for _, m := range members {
 		s, err := m.Session(t.Context())
 		must(t, err)
-		create(t, t.Context(), s, "/n-", zk.Sequential)
+		rig.Create(t, t.Context(), s, "/n-", zk.Sequential)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
@@ -281,7 +281,7 @@ func TestDamagedLogIsRefusedByOpen(t *testing.T) {
 		t.Fatal("the value is nowhere in the files")
 	}
 	_, err = zk.Open(t.Context(), zk.Config{Dir: dir})
-	wants(t, err, zk.ErrDataInconsistency)
+	rig.Wants(t, err, zk.ErrDataInconsistency)
 }
 
 // Bad configurations are refused with a reason and change nothing.
@@ -322,7 +322,7 @@ func TestInvalidCallsReturnTypedErrors(t *testing.T) {
 	s, err := m.Session(ctx)
 	must(t, err)
 	_, err = s.Create(nil, "/a", nil, zk.Persistent)
-	wants(t, err, zk.ErrBadArguments)
+	rig.Wants(t, err, zk.ErrBadArguments)
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
 	_, err = s.Create(ended, "/a", nil, zk.Persistent)
@@ -331,16 +331,16 @@ func TestInvalidCallsReturnTypedErrors(t *testing.T) {
 	}
 	for _, p := range []string{"", "a", "/a/", "//", "/a/../b", "/\x00", "/\U0001F600"} { // DM-2, DM-4
 		_, err := s.Create(ctx, p, nil, zk.Persistent)
-		wants(t, err, zk.ErrBadArguments)
+		rig.Wants(t, err, zk.ErrBadArguments)
 		_, _, err = s.Get(ctx, p)
-		wants(t, err, zk.ErrBadArguments)
+		rig.Wants(t, err, zk.ErrBadArguments)
 	}
 	_, err = s.Create(ctx, "/big", make([]byte, 1<<20+1), zk.Persistent) // DM-93
-	wants(t, err, zk.ErrTooLarge)
+	rig.Wants(t, err, zk.ErrTooLarge)
 	_, err = s.Txn(ctx, make([]zk.Op, 2000)...)
-	wants(t, err, zk.ErrTooLarge)
+	rig.Wants(t, err, zk.ErrTooLarge)
 	_, err = s.Do(ctx, zk.Op{})
-	wants(t, err, zk.ErrBadArguments)
+	rig.Wants(t, err, zk.ErrBadArguments)
 	must(t, s.Close())
 	_, err = s.Create(ctx, "/a", nil, zk.Persistent)
 	if !errors.Is(err, fs.ErrClosed) {
@@ -348,9 +348,9 @@ func TestInvalidCallsReturnTypedErrors(t *testing.T) {
 	}
 	must(t, m.Close())
 	_, err = m.NewSession(ctx, zk.SessionConfig{})
-	wants(t, err, zk.ErrClosed)
+	rig.Wants(t, err, zk.ErrClosed)
 	_, err = m.Session(ctx)
-	wants(t, err, zk.ErrClosed)
+	rig.Wants(t, err, zk.ErrClosed)
 }
 
 // A port that is in use is an error, and nothing worse.
@@ -359,7 +359,7 @@ func TestAddrInUseFailsOpen(t *testing.T) {
 	must(t, err)
 	defer tr.Close()
 	_, err = zk.Open(t.Context(), zk.Config{Addr: tr.Addr()})
-	wants(t, err, zk.ErrBadArguments)
+	rig.Wants(t, err, zk.ErrBadArguments)
 }
 
 // A follower whose disk hung catches up soon after the disk works again, or
@@ -378,10 +378,10 @@ func TestHungDiskCatchesUp(t *testing.T) {
 					disks[i].InmemStore = raft.NewInmemStore()
 				}
 				cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) { cfg.Storage.Log, cfg.Storage.Stable = &disks[i], &disks[i] }}
-				bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
-					l := leader(t, ctx, cl)
+				rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+					l := rig.Leader(t, ctx, cl)
 					f := (l + 1) % 3
-					s := session(t, ctx, cl.Member(l))
+					s := rig.Session(t, ctx, cl.Member(l))
 					for range 3 {
 						works := make(chan struct{})
 						disks[f].breaks(func(string) error { <-works; return nil })
@@ -404,7 +404,7 @@ func TestHungDiskCatchesUp(t *testing.T) {
 							must(t, cl.Restart(ctx, f))
 						}
 						began := time.Now()
-						eventually(t, "the member has caught up", func() bool { return cl.Member(f).Applied() >= z })
+						rig.Eventually(t, "the member has caught up", func() bool { return cl.Member(f).Applied() >= z })
 						if took := time.Since(began); took > 500*time.Millisecond {
 							t.Errorf("it has caught up after %v, want at most 500ms", took)
 						}
@@ -420,9 +420,9 @@ func TestHungDiskCatchesUp(t *testing.T) {
 func TestSlowFollowersKeepTheirLeader(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	for _, each := range []time.Duration{300 * time.Millisecond, 1500 * time.Millisecond, 4 * time.Second} {
-		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-			l := leader(t, ctx, c)
-			s := session(t, ctx, c.Member(l))
+		rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			l := rig.Leader(t, ctx, c)
+			s := rig.Session(t, ctx, c.Member(l))
 			term := c.Member(l).RoleInfo().Term
 			for i := range 3 {
 				if i != l {
@@ -470,7 +470,7 @@ func TestSnapshotWaitsForRoom(t *testing.T) {
 		snaps := &tightSnapshots{SnapshotStore: raftstore.NewMemory(auditTo(&log))}
 		snaps.full.Store(true)
 		m := rig.Open(t, zk.Config{SnapshotBytes: 1 << 20, Storage: zk.Storage{Log: store, Stable: store, Snapshots: snaps}, Logger: auditTo(&log)})
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		for range 5 {
 			_, err := s.Create(ctx, "/n-", []byte(strings.Repeat("x", 1<<19)), zk.Sequential)
 			must(t, err)
@@ -484,7 +484,7 @@ func TestSnapshotWaitsForRoom(t *testing.T) {
 			t.Errorf("Compact: %v, want ErrSystem and errFull", err)
 		}
 		time.Sleep(25 * time.Second) // of the bubble
-		create(t, ctx, s, "/alive", zk.Persistent)
+		rig.Create(t, ctx, s, "/alive", zk.Persistent)
 		if n := log.count("snapshot postponed"); n != 3 || taken() != 0 {
 			t.Errorf("%d snapshots, %d warnings, want 0 and 3: %s", taken(), n, log.take())
 		}
@@ -535,7 +535,7 @@ func TestCopyOfARunningMemberIsRefused(t *testing.T) {
 				time.Sleep(time.Second) // nobody writes to a file
 				twin := filepath.Join(dir, "copy")
 				must(t, os.CopyFS(twin, os.DirFS(filepath.Join(dir, "b"))))
-				create(t, ctx, session(t, ctx, members["b"]), "/since", zk.Persistent)
+				rig.Create(t, ctx, rig.Session(t, ctx, members["b"]), "/since", zk.Persistent)
 
 				var peers []zk.Peer
 				if x.peers {
@@ -545,7 +545,7 @@ func TestCopyOfARunningMemberIsRefused(t *testing.T) {
 				if err == nil {
 					m.Close()
 				}
-				wants(t, err, zk.ErrLocked)
+				rig.Wants(t, err, zk.ErrLocked)
 				if !strings.Contains(err.Error(), `"b" runs on it at b, or on a copy of it: stop that one first, or start this one with an empty directory`) {
 					t.Errorf("it does not say what to do: %v, want an error with %q", err, `"b" runs on it at b, or on a copy of it: stop that one first, or start this one with an empty directory`)
 				}
@@ -606,7 +606,7 @@ func TestLostLeaderIsDetectedWhileDisksAreBusy(t *testing.T) {
 				continue
 			}
 			follow = m
-			s := session(t, ctx, m)
+			s := rig.Session(t, ctx, m)
 			for range 32 {
 				all.Go(func() {
 					for {
@@ -618,10 +618,10 @@ func TestLostLeaderIsDetectedWhileDisksAreBusy(t *testing.T) {
 				})
 			}
 		}
-		eventually(t, "no load", func() bool { return done.Load() > 300 })
+		rig.Eventually(t, "no load", func() bool { return done.Load() > 300 })
 		must(t, lead.Close())
-		s := session(t, t.Context(), follow)
-		create(t, t.Context(), s, "/after", zk.Persistent)
+		s := rig.Session(t, t.Context(), follow)
+		rig.Create(t, t.Context(), s, "/after", zk.Persistent)
 		if seen.Load() == 0 {
 			t.Error("the crash was left to raft's timeouts")
 		}

@@ -25,16 +25,16 @@ import (
 // Writes work on every member, and the member that made one sees it at once,
 // events included (WT-21, P7).
 func TestEveryMemberWrites(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range c.Len() {
-			s := session(t, ctx, c.Member(i))
+			s := rig.Session(t, ctx, c.Member(i))
 			path := fmt.Sprint("/from-", i)
 			_, ok, changed, err := s.ExistsW(ctx, path)
 			must(t, err)
 			if ok {
 				t.Fatal("the znode exists already, want it absent")
 			}
-			z := create(t, ctx, s, path, zk.Persistent)
+			z := rig.Create(t, ctx, s, path, zk.Persistent)
 			select {
 			case ev := <-changed: // WT-21
 				if ev.Type != zk.EventCreated || ev.Zxid != z.Stat.Czxid {
@@ -47,7 +47,7 @@ func TestEveryMemberWrites(t *testing.T) {
 				t.Fatal(err)
 			}
 			for j := range c.Len() {
-				o := session(t, ctx, c.Member(j))
+				o := rig.Session(t, ctx, c.Member(j))
 				if _, _, err := o.Get(ctx, path, zk.Linearizable); err != nil { // P6
 					t.Fatalf("member %d does not see what member %d wrote: %v", j, i, err)
 				}
@@ -60,12 +60,12 @@ func TestEveryMemberWrites(t *testing.T) {
 // A crashed leader is invisible to callers: they wait for the next one (P1,
 // P3).
 func TestLeaderCrashIsInvisibleToCallers(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for round := range 3 {
-			l := leader(t, ctx, c)
-			s := session(t, ctx, c.Member((l+1)%3))
+			l := rig.Leader(t, ctx, c)
+			s := rig.Session(t, ctx, c.Member((l+1)%3))
 			parent := fmt.Sprint("/round-", round)
-			create(t, ctx, s, parent, zk.Persistent)
+			rig.Create(t, ctx, s, parent, zk.Persistent)
 			var all sync.WaitGroup
 			const writers = 20
 			for range writers {
@@ -95,13 +95,13 @@ func TestLeaderCrashIsInvisibleToCallers(t *testing.T) {
 
 // Lost replies make a member resend its batch; the state applies it once (P3).
 func TestResentBatchIsAppliedOnce(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		s := session(t, ctx, c.Member(f))
-		create(t, ctx, s, "/q", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
+		s := rig.Session(t, ctx, c.Member(f))
+		rig.Create(t, ctx, s, "/q", zk.Persistent)
 		for i := range 30 {
 			c.DropForwards(f, 1+i%3)
-			create(t, ctx, s, "/q/n-", zk.Sequential)
+			rig.Create(t, ctx, s, "/q/n-", zk.Sequential)
 		}
 		names, st, err := s.Children(ctx, "/q")
 		must(t, err)
@@ -114,10 +114,10 @@ func TestResentBatchIsAppliedOnce(t *testing.T) {
 // Sequential calls of one session take effect in order, across a partition of
 // their member (P4, CG-2).
 func TestSessionOrderSurvivesAPartition(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		s := session(t, ctx, c.Member(f))
-		create(t, ctx, s, "/o", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
+		s := rig.Session(t, ctx, c.Member(f))
+		rig.Create(t, ctx, s, "/o", zk.Persistent)
 		l := s.Listener()
 		done := make(chan *zk.Call, 200)
 		for i := range 200 {
@@ -144,9 +144,9 @@ func TestSessionOrderSurvivesAPartition(t *testing.T) {
 // was already sent has an unknown outcome, and is still completed (section 2 of
 // docs/internals/design.md; P3).
 func TestCanceledWriteIsWithdrawnOrUnknown(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		s := session(t, ctx, c.Member(f))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
+		s := rig.Session(t, ctx, c.Member(f))
 		c.Isolate(f)
 		first, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 		defer cancel()
@@ -161,7 +161,7 @@ func TestCanceledWriteIsWithdrawnOrUnknown(t *testing.T) {
 			t.Fatalf("queued: %v; want context.DeadlineExceeded, certainly not applied", err)
 		}
 		c.Heal()
-		create(t, ctx, s, "/after", zk.Persistent)
+		rig.Create(t, ctx, s, "/after", zk.Persistent)
 		if _, ok, _ := s.Exists(ctx, "/handed-over"); !ok {
 			t.Error("the request that was handed over was not driven to its end")
 		}
@@ -174,13 +174,13 @@ func TestCanceledWriteIsWithdrawnOrUnknown(t *testing.T) {
 // A deposed leader does not answer linearizable reads with what it has (P6;
 // stale linearizable read after pause).
 func TestNoStaleLinearizableRead(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for range 3 {
-			l := leader(t, ctx, c)
-			old := session(t, ctx, c.Member(l))
-			other := session(t, ctx, c.Member((l+1)%3))
+			l := rig.Leader(t, ctx, c)
+			old := rig.Session(t, ctx, c.Member(l))
+			other := rig.Session(t, ctx, c.Member((l+1)%3))
 			if _, ok, _ := old.Exists(ctx, "/v"); !ok {
-				create(t, ctx, old, "/v", zk.Persistent)
+				rig.Create(t, ctx, old, "/v", zk.Persistent)
 			}
 			c.Isolate(l)
 			st, err := other.Set(ctx, "/v", []byte("new"), zk.AnyVersion)
@@ -199,7 +199,7 @@ func TestNoStaleLinearizableRead(t *testing.T) {
 			}
 			time.Sleep(3 * time.Second)
 			_, _, err = old.Get(ctx, "/v", zk.Fresh(time.Second))
-			wants(t, err, zk.ErrStale) // P8
+			rig.Wants(t, err, zk.ErrStale) // P8
 			c.Heal()
 			must(t, c.Quiesce(ctx))
 		}
@@ -209,10 +209,10 @@ func TestNoStaleLinearizableRead(t *testing.T) {
 // A leader that was deposed without knowing answers no linearizable read and
 // extends no lease, although raft still calls it the leader (P6, P11).
 func TestDeposedLeaderServesNoReadOrLease(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 1500 * time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		old, other := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
-		create(t, ctx, other, "/v", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 1500 * time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		old, other := rig.Session(t, ctx, c.Member(l)), rig.Session(t, ctx, c.Member((l+1)%3))
+		rig.Create(t, ctx, other, "/v", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		time.Sleep(2100 * time.Millisecond)
 		// Its host is gone from the network, but the member keeps running. The
@@ -242,10 +242,10 @@ func TestDeposedLeaderServesNoReadOrLease(t *testing.T) {
 // A batch that went to a partitioned leader is resent as soon as the next
 // leader has begun (D11).
 func TestBatchIsResentToTheNextLeader(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		s := session(t, ctx, c.Member((l+1)%3))
-		create(t, ctx, s, "/n", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		s := rig.Session(t, ctx, c.Member((l+1)%3))
+		rig.Create(t, ctx, s, "/n", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		c.Isolate(l)
 		done := make(chan time.Time, 1)
@@ -256,7 +256,7 @@ func TestBatchIsResentToTheNextLeader(t *testing.T) {
 			done <- time.Now()
 		}()
 		next := c.Member((l + 1) % 3)
-		eventually(t, "no other leader", func() bool {
+		rig.Eventually(t, "no other leader", func() bool {
 			info := next.RoleInfo()
 			return info.Leader != "" && info.Leader != zktest.Name(l)
 		})
@@ -269,10 +269,10 @@ func TestBatchIsResentToTheNextLeader(t *testing.T) {
 
 // All members stop and start again with their data (CG-5).
 func TestWholeEnsembleRestarts(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		for i := range 50 {
-			create(t, ctx, s, fmt.Sprint("/n", i), zk.Persistent)
+			rig.Create(t, ctx, s, fmt.Sprint("/n", i), zk.Persistent)
 		}
 		id := c.Member(0).ClusterID()
 		for i := range 3 {
@@ -284,7 +284,7 @@ func TestWholeEnsembleRestarts(t *testing.T) {
 		for i := range 3 {
 			must(t, c.Member(i).Ready(ctx))
 		}
-		n := session(t, ctx, c.Member(1))
+		n := rig.Session(t, ctx, c.Member(1))
 		names, _, err := n.Children(ctx, "/")
 		must(t, err)
 		if len(names) != 51 || c.Member(2).ClusterID() != id {
@@ -297,27 +297,27 @@ func TestWholeEnsembleRestarts(t *testing.T) {
 // A member joins, becomes a voter, is removed and learns of it; an observer has
 // everything but a vote.
 func TestMemberJoinsVotesAndIsRemoved(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/before", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/before", zk.Persistent)
 		i, err := c.Add(ctx, true)
 		must(t, err)
 		must(t, c.Member(i).Ready(ctx))
 		o, err := c.Add(ctx, false)
 		must(t, err)
 		must(t, c.Member(o).Ready(ctx))
-		eventually(t, "the new members were not all added", func() bool {
+		rig.Eventually(t, "the new members were not all added", func() bool {
 			list, err := c.Member(0).Members(ctx)
 			must(t, err)
 			return len(list) == 5 && slices.ContainsFunc(list, func(m zk.MemberInfo) bool { return m.ID == zktest.Name(i) && m.Voter }) &&
 				slices.ContainsFunc(list, func(m zk.MemberInfo) bool { return m.ID == zktest.Name(o) && !m.Voter })
 		})
 		for _, k := range []int{i, o} {
-			n := session(t, ctx, c.Member(k))
+			n := rig.Session(t, ctx, c.Member(k))
 			if _, ok, err := n.Exists(ctx, "/before"); !ok {
 				t.Fatalf("member %d: %v, want /before to exist", k, err)
 			}
-			create(t, ctx, n, fmt.Sprint("/by-", k), zk.Persistent)
+			rig.Create(t, ctx, n, fmt.Sprint("/by-", k), zk.Persistent)
 		}
 		if r := c.Member(o).Role(); r != zk.RoleNonVoter {
 			t.Errorf("the observer is a %v, want %v", r, zk.RoleNonVoter)
@@ -330,35 +330,35 @@ func TestMemberJoinsVotesAndIsRemoved(t *testing.T) {
 		}
 		must(t, c.Member(1).RemoveMember(ctx, zktest.Name(i)))
 		<-c.Member(i).Done()
-		wants(t, c.Member(i).Err(), zk.ErrNotMember)
+		rig.Wants(t, c.Member(i).Err(), zk.ErrNotMember)
 		must(t, c.Member(0).TransferLeadership(ctx, ""))
-		create(t, ctx, s, "/after", zk.Persistent)
+		rig.Create(t, ctx, s, "/after", zk.Persistent)
 		// The leader can be removed as well: it hands over first.
-		l := leader(t, ctx, c)
+		l := rig.Leader(t, ctx, c)
 		must(t, c.Member((l+1)%3).RemoveMember(ctx, zktest.Name(l)))
 		<-c.Member(l).Done()
-		wants(t, c.Member(l).Err(), zk.ErrNotMember)
-		n := session(t, ctx, c.Member((l+1)%3))
-		create(t, ctx, n, "/still", zk.Persistent)
+		rig.Wants(t, c.Member(l).Err(), zk.ErrNotMember)
+		n := rig.Session(t, ctx, c.Member((l+1)%3))
+		rig.Create(t, ctx, n, "/still", zk.Persistent)
 		// A voter that cannot be reached is refused.
 		actx, cancel := context.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
-		wants(t, c.Member((l+1)%3).AddMember(actx, zk.Peer{ID: "x", Addr: "nowhere", Voter: true}), zk.ErrNoQuorumForConfig)
+		rig.Wants(t, c.Member((l+1)%3).AddMember(actx, zk.Peer{ID: "x", Addr: "nowhere", Voter: true}), zk.ErrNoQuorumForConfig)
 	})
 }
 
 // A lagging follower gets a snapshot. Its watchers get the differences, and its
 // sessions survive (E8, P17).
 func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
-		w := session(t, ctx, c.Member(l))
+		w := rig.Session(t, ctx, c.Member(l))
 		for _, p := range []string{"/same", "/set", "/del", "/again", "/dir", "/dir/old"} {
-			create(t, ctx, w, p, zk.Persistent)
+			rig.Create(t, ctx, w, p, zk.Persistent)
 		}
 		must(t, c.Quiesce(ctx))
-		s := session(t, ctx, c.Member(f))
+		s := rig.Session(t, ctx, c.Member(f))
 		watch := func(path string) <-chan zk.Event {
 			_, _, ch, err := s.ExistsW(ctx, path)
 			must(t, err)
@@ -374,10 +374,10 @@ func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 		must(t, err)
 		must(t, w.Delete(ctx, "/del", zk.AnyVersion))
 		must(t, w.Delete(ctx, "/again", zk.AnyVersion))
-		create(t, ctx, w, "/again", zk.Persistent)
-		create(t, ctx, w, "/new", zk.Persistent)
+		rig.Create(t, ctx, w, "/again", zk.Persistent)
+		rig.Create(t, ctx, w, "/new", zk.Persistent)
 		must(t, w.Delete(ctx, "/dir/old", zk.AnyVersion))
-		create(t, ctx, w, "/dir/young", zk.Persistent)
+		rig.Create(t, ctx, w, "/dir/young", zk.Persistent)
 		for range 200 { // more than the trailing log holds
 			_, err := w.Set(ctx, "/set", []byte("y"), zk.AnyVersion)
 			must(t, err)
@@ -390,13 +390,13 @@ func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 			kind zk.EventType
 			path string
 		}{{set, zk.EventChanged, "/set"}, {del, zk.EventDeleted, "/del"}, {again, zk.EventDeleted, "/again"}, {made, zk.EventCreated, "/new"}, {dir, zk.EventChildren, "/dir"}} {
-			if ev := next(t, want.ch); ev.Type != want.kind || ev.Path != want.path {
+			if ev := rig.Next(t, want.ch); ev.Type != want.kind || ev.Path != want.path {
 				t.Errorf("%s: got %+v, want %v", want.path, ev, want.kind)
 			}
 		}
 		got := map[string]zk.EventType{}
 		for range 2 {
-			ev := next(t, tree.Events())
+			ev := rig.Next(t, tree.Events())
 			got[ev.Path] = ev.Type
 		}
 		if got["/dir/old"] != zk.EventDeleted || got["/dir/young"] != zk.EventCreated {
@@ -408,17 +408,17 @@ func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 		default:
 		}
 		must(t, c.Quiesce(ctx))
-		create(t, ctx, s, "/alive", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/alive", zk.Ephemeral)
 	})
 }
 
 // A batch that a snapshot skips gets its results from that snapshot (D11).
 func TestSnapshotHasTheResultsOfSkippedBatches(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
-		s, w := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(l))
-		create(t, ctx, w, "/n", zk.Persistent)
+		s, w := rig.Session(t, ctx, c.Member(f)), rig.Session(t, ctx, c.Member(l))
+		rig.Create(t, ctx, w, "/n", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		synctest.Wait() // until every call has its reply: its stream is free
 		// What the leader sends does not arrive; what the follower sends does.
@@ -434,7 +434,7 @@ func TestSnapshotHasTheResultsOfSkippedBatches(t *testing.T) {
 			}
 			done <- err
 		}()
-		eventually(t, "the batch was not committed", func() bool {
+		rig.Eventually(t, "the batch was not committed", func() bool {
 			_, ok, err := w.Exists(ctx, "/n/seq-0000000000")
 			must(t, err)
 			return ok
@@ -448,7 +448,7 @@ func TestSnapshotHasTheResultsOfSkippedBatches(t *testing.T) {
 		c.Network().Reset(zktest.Name(l), zktest.Name(f)) // entries are in flight
 		c.Heal()
 		must(t, <-done)
-		eventually(t, "no snapshot was sent", func() bool { return c.Member(l).Stats().SnapshotsSent > 0 })
+		rig.Eventually(t, "no snapshot was sent", func() bool { return c.Member(l).Stats().SnapshotsSent > 0 })
 		names, _, err := s.Children(ctx, "/n", zk.Linearizable)
 		must(t, err)
 		if len(names) != 1 {
@@ -459,42 +459,42 @@ func TestSnapshotHasTheResultsOfSkippedBatches(t *testing.T) {
 
 // DeleteTree is one transaction, and the leader enforces quotas (DM-74).
 func TestDeleteTreeIsAtomicAndQuotasAreEnforced(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(1))
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(1))
 		for i := range 20 {
-			create(t, ctx, s, fmt.Sprintf("/t/a%d/b/c", i), zk.Parents)
+			rig.Create(t, ctx, s, fmt.Sprintf("/t/a%d/b/c", i), zk.Parents)
 		}
 		must(t, s.DeleteTree(ctx, "/t"))
 		if _, ok, _ := s.Exists(ctx, "/t"); ok {
 			t.Error("/t exists, want it absent")
 		}
-		create(t, ctx, s, "/limited", zk.Persistent)
+		rig.Create(t, ctx, s, "/limited", zk.Persistent)
 		_, err := s.Create(ctx, "/zookeeper/quota/limited/zookeeper_limits", []byte("count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=3"), zk.Parents)
 		must(t, err)
-		create(t, ctx, s, "/zookeeper/quota/limited/zookeeper_stats", zk.Persistent)
-		create(t, ctx, s, "/limited/1", zk.Persistent)
-		create(t, ctx, s, "/limited/2", zk.Persistent)
+		rig.Create(t, ctx, s, "/zookeeper/quota/limited/zookeeper_stats", zk.Persistent)
+		rig.Create(t, ctx, s, "/limited/1", zk.Persistent)
+		rig.Create(t, ctx, s, "/limited/2", zk.Persistent)
 		_, err = s.Create(ctx, "/limited/3", nil, zk.Persistent)
-		wants(t, err, zk.ErrQuotaExceeded)
+		rig.Wants(t, err, zk.ErrQuotaExceeded)
 		must(t, s.Delete(ctx, "/limited/1", zk.AnyVersion))
-		create(t, ctx, s, "/limited/3", zk.Persistent)
+		rig.Create(t, ctx, s, "/limited/3", zk.Persistent)
 	})
 }
 
 // The leader reaps containers and TTL znodes (DM-80 to DM-87).
 func TestLeaderReapsContainersAndTTLZnodes(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/used", zk.Container)
-		create(t, ctx, s, "/used/child", zk.Persistent)
-		create(t, ctx, s, "/unused", zk.Container)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/used", zk.Container)
+		rig.Create(t, ctx, s, "/used/child", zk.Persistent)
+		rig.Create(t, ctx, s, "/unused", zk.Container)
 		_, err := s.Do(ctx, zk.OpCreate("/ttl", nil, zk.Persistent).WithTTL(90*time.Second))
 		must(t, err)
 		_, _, used, err := s.ExistsW(ctx, "/used")
 		must(t, err)
 		must(t, s.Delete(ctx, "/used/child", zk.AnyVersion))
-		if ev := next(t, used); ev.Type != zk.EventDeleted { // DM-85, TR-19
+		if ev := rig.Next(t, used); ev.Type != zk.EventDeleted { // DM-85, TR-19
 			t.Fatalf("got %+v, want EventDeleted", ev)
 		}
 		time.Sleep(30 * time.Second)
@@ -545,7 +545,7 @@ func TestSecretAdmitsOnlyItsHolders(t *testing.T) {
 	first := rig.Open(t, zk.Config{ID: "Zähler", Addr: ":0", Secret: secret})
 	checkWrites(t, rig.Open(t, zk.Config{Addr: ":0", Secret: secret, Join: []string{first.Addr()}}), "/a")
 	stranger := rig.Open(t, zk.Config{Addr: ":0", Secret: transport.NewSecret(), Join: []string{first.Addr()}})
-	eventually(t, "both count the refusals", func() bool { return first.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
+	rig.Eventually(t, "both count the refusals", func() bool { return first.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
 	if list, err := first.Members(t.Context()); err != nil || len(list) != 2 {
 		t.Errorf("got %v, %v, want 2 members", list, err)
 	}
@@ -585,7 +585,7 @@ func TestInvalidSecretIsRefused(t *testing.T) {
 		"needs Config.Addr":                            {Secret: transport.NewSecret()},
 	} {
 		_, err := zk.Open(t.Context(), cfg)
-		wants(t, err, zk.ErrBadArguments)
+		rig.Wants(t, err, zk.ErrBadArguments)
 		if !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%v, want %q", err, says)
 		}
@@ -620,12 +620,12 @@ func TestCloseSucceedsOnlyIfTheSessionIsClosed(t *testing.T) {
 		}, zk.ErrSessionMoved},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				if leader(t, ctx, c) == 0 {
+			rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				if rig.Leader(t, ctx, c) == 0 {
 					must(t, c.Member(0).TransferLeadership(ctx, ""))
 				}
-				s := session(t, ctx, c.Member(0))
-				create(t, ctx, s, "/lock", zk.Ephemeral)
+				s := rig.Session(t, ctx, c.Member(0))
+				rig.Create(t, ctx, s, "/lock", zk.Ephemeral)
 				tc.before(t, ctx, c, s)
 				if err := s.Close(); !errors.Is(err, tc.want) {
 					t.Errorf("%v, want %v", err, tc.want)
@@ -633,7 +633,7 @@ func TestCloseSucceedsOnlyIfTheSessionIsClosed(t *testing.T) {
 				if err := s.Close(); !errors.Is(err, tc.want) && !errors.Is(err, zk.ErrClosed) {
 					t.Errorf("again: %v, want %v or ErrClosed", err, tc.want)
 				}
-				_, ok, err := session(t, ctx, c.Member(1)).Exists(ctx, "/lock", zk.Linearizable)
+				_, ok, err := rig.Session(t, ctx, c.Member(1)).Exists(ctx, "/lock", zk.Linearizable)
 				must(t, err)
 				if !ok && tc.want != zk.ErrUnavailable { // that took as long as the session's timeout
 					t.Error("it is over: this tests nothing")
@@ -646,11 +646,11 @@ func TestCloseSucceedsOnlyIfTheSessionIsClosed(t *testing.T) {
 // The member completes a Close that gave up, and a second Close reports that.
 // An expired session counts as closed.
 func TestSecondCloseReportsTheOutcome(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		if leader(t, ctx, c) == 0 {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		if rig.Leader(t, ctx, c) == 0 {
 			must(t, c.Member(0).TransferLeadership(ctx, ""))
 		}
-		s, expired := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
+		s, expired := rig.Session(t, ctx, c.Member(0)), rig.Session(t, ctx, c.Member(0))
 		must(t, c.Expire(ctx, expired))
 		must(t, expired.Close())
 		c.Isolate(0)
@@ -658,7 +658,7 @@ func TestSecondCloseReportsTheOutcome(t *testing.T) {
 			t.Errorf("without a leader: %v, want an error that is maybe applied", err)
 		}
 		c.Heal()
-		eventually(t, "it is closed", func() bool { return s.Close() == nil })
+		rig.Eventually(t, "it is closed", func() bool { return s.Close() == nil })
 		list, err := c.Member(0).Sessions(ctx)
 		must(t, err)
 		if slices.ContainsFunc(list, func(i zk.SessionInfo) bool { return i.ID == s.ID() }) {

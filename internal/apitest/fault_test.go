@@ -60,7 +60,7 @@ func openMixed(t *testing.T, n int, change func(i int, cfg *zk.Config), fn func(
 // awaitLeader returns the leader, once the running members agree on it.
 func awaitLeader(t *testing.T, members []*zk.Member) (at int) {
 	t.Helper()
-	eventually(t, "no leader", func() bool {
+	rig.Eventually(t, "no leader", func() bool {
 		votes := map[string]int{}
 		for i, m := range members {
 			info := m.RoleInfo()
@@ -136,8 +136,8 @@ func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 					if who == "follower" {
 						bad = (l + 2) % 3
 					}
-					here, there := session(t, ctx, members[bad]), session(t, ctx, good)
-					create(t, ctx, there, "/before", zk.Persistent)
+					here, there := rig.Session(t, ctx, members[bad]), rig.Session(t, ctx, good)
+					rig.Create(t, ctx, there, "/before", zk.Persistent)
 					hung := make(chan struct{})
 					defer close(hung)
 					var broken atomic.Int64
@@ -161,7 +161,7 @@ func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 						caller <- err
 					}()
 					synctest.Wait() // it has been sent
-					create(t, ctx, there, "/there", zk.Persistent)
+					rig.Create(t, ctx, there, "/there", zk.Persistent)
 					if took := time.Since(began); took > 10*time.Second {
 						t.Errorf("the others were served after %v, want at most 10s", took)
 					}
@@ -173,7 +173,7 @@ func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 						t.Errorf("after the failure the file was written to %d times more", broken.Load()-1)
 					}
 					cause := members[bad].Err()
-					wants(t, cause, zk.ErrSystem)
+					rig.Wants(t, cause, zk.ErrSystem)
 					switch {
 					case fault == "error" && !errors.Is(cause, full), fault == "panic" && !strings.Contains(cause.Error(), "the disk's driver"):
 						t.Errorf("it stopped because of %v, want the disk's own error or panic", cause)
@@ -209,7 +209,7 @@ func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
 							t.Errorf("%s: got %v, want the znode to exist", p, err)
 						}
 					}
-					create(t, ctx, there, "/after", zk.Persistent)
+					rig.Create(t, ctx, there, "/after", zk.Persistent)
 				})
 			})
 		}
@@ -227,9 +227,9 @@ func TestFailedVoteOrCompactionStopsTheMember(t *testing.T) {
 			}, func(t *testing.T, ctx context.Context, members []*zk.Member) {
 				l := awaitLeader(t, members)
 				bad := (l + 1) % 3
-				s := session(t, ctx, members[(l+2)%3])
+				s := rig.Session(t, ctx, members[(l+2)%3])
 				for range 300 { // more than stays in the log after a snapshot
-					create(t, ctx, s, "/n-", zk.Sequential)
+					rig.Create(t, ctx, s, "/n-", zk.Sequential)
 				}
 				must(t, members[bad].Ready(ctx))
 				disks[bad].breaks(func(at string) error {
@@ -247,7 +247,7 @@ func TestFailedVoteOrCompactionStopsTheMember(t *testing.T) {
 				if err := members[bad].Err(); !errors.Is(err, zk.ErrSystem) || !errors.Is(err, io.ErrShortWrite) {
 					t.Errorf("it stopped because of %v, want ErrSystem and io.ErrShortWrite", err)
 				}
-				create(t, ctx, s, "/after", zk.Persistent)
+				rig.Create(t, ctx, s, "/after", zk.Persistent)
 			})
 		})
 	}
@@ -280,26 +280,26 @@ func TestFailedSnapshotStopsTheMember(t *testing.T) {
 		snaps := &badSnapshots{SnapshotStore: raftstore.NewMemory(slog.New(slog.DiscardHandler))}
 		cfg := zk.Config{Storage: zk.Storage{Log: log, Stable: log, Snapshots: snaps}, Logger: slog.New(slog.DiscardHandler)}
 		m := rig.Open(t, cfg)
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		for range 300 {
-			create(t, ctx, s, "/n-", zk.Sequential)
+			rig.Create(t, ctx, s, "/n-", zk.Sequential)
 		}
 		snaps.broken.Store(true)
-		wants(t, m.Compact(ctx), zk.ErrSystem)
+		rig.Wants(t, m.Compact(ctx), zk.ErrSystem)
 		<-m.Done()
 		if err := m.Err(); !errors.Is(err, zk.ErrSystem) || !errors.Is(err, io.ErrShortWrite) {
 			t.Errorf("it stopped because of %v, want ErrSystem and io.ErrShortWrite", err)
 		}
 		snaps.broken.Store(false)
 		m = rig.Open(t, cfg)
-		s = session(t, ctx, m)
+		s = rig.Session(t, ctx, m)
 		if names, _, err := s.Children(ctx, "/"); err != nil || len(names) != 301 {
 			t.Errorf("%d children, %v; want 301", len(names), err)
 		}
 		must(t, m.Compact(ctx))
 		must(t, m.Close())
 		m = rig.Open(t, cfg)
-		if names, _, err := session(t, ctx, m).Children(ctx, "/"); err != nil || len(names) != 301 {
+		if names, _, err := rig.Session(t, ctx, m).Children(ctx, "/"); err != nil || len(names) != 301 {
 			t.Errorf("%d children from the snapshot, %v; want 301", len(names), err)
 		}
 	})
@@ -315,7 +315,7 @@ func TestGarbageClosesOnlyItsStream(t *testing.T) {
 		var warned slog.HandlerOptions
 		warned.Level = slog.LevelWarn
 		m := rig.Open(t, zk.Config{ID: "m", Transport: net.Host("m"), Logger: slog.New(slog.NewTextHandler(&said, &warned))})
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		random := rand.NewChaCha8([32]byte{1})
 		for i := range 300 {
 			conn, err := net.Host("stranger").Dial(ctx, "m")
@@ -342,7 +342,7 @@ func TestGarbageClosesOnlyItsStream(t *testing.T) {
 			}
 			conn.Close()
 			if i%50 == 0 {
-				create(t, ctx, s, "/n-", zk.Sequential)
+				rig.Create(t, ctx, s, "/n-", zk.Sequential)
 			}
 		}
 		must(t, m.Err())
@@ -393,10 +393,10 @@ func TestQueueIsBounded(t *testing.T) {
 		"by bytes": {MaxValueSize: 10_000, MaxQueuedBytes: 20_000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{Base: cfg}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				f := (leader(t, ctx, c) + 1) % 3
-				s := session(t, ctx, c.Member(f))
-				create(t, ctx, s, "/q", zk.Persistent)
+			rig.Bubble(t, 3, zktest.Config{Base: cfg}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				f := (rig.Leader(t, ctx, c) + 1) % 3
+				s := rig.Session(t, ctx, c.Member(f))
+				rig.Create(t, ctx, s, "/q", zk.Persistent)
 				must(t, c.Quiesce(ctx))
 				c.Isolate(f)
 				first, queued := fill(t, ctx, s, 4, 4500)
@@ -460,10 +460,10 @@ func TestQueueIsBounded(t *testing.T) {
 
 // A request that is withdrawn from a full queue makes room for the next one.
 func TestWithdrawnRequestMakesRoom(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{MaxQueuedWrites: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		s := session(t, ctx, c.Member(f))
-		create(t, ctx, s, "/q", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{MaxQueuedWrites: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
+		s := rig.Session(t, ctx, c.Member(f))
+		rig.Create(t, ctx, s, "/q", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		c.Isolate(f)
 		fill(t, ctx, s, 0, 0)
@@ -485,7 +485,7 @@ func TestWithdrawnRequestMakesRoom(t *testing.T) {
 		}
 		synctest.Wait()
 		_, err := s.Create(context.Background(), "/q/full", nil, zk.Persistent) // the next one has taken the place
-		wants(t, err, zk.ErrThrottled)
+		rig.Wants(t, err, zk.ErrThrottled)
 		c.Heal()
 		must(t, <-in)
 		if names, _, _ := s.Children(ctx, "/q", zk.Linearizable); strings.Join(names, " ") != "first next" {
@@ -510,15 +510,15 @@ func TestLargestRequestFitsTheQueue(t *testing.T) {
 // sent has an unknown outcome, a queued one can be withdrawn, and local reads
 // work. When the majority is back, the unknown writes complete, once (P3, P8).
 func TestNothingIsWrittenOrExpiredWithoutAMajority(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		for _, here := range []int{l, (l + 1) % 3} {
 			others := []int{(here + 1) % 3, (here + 2) % 3}
 			m := c.Member(here)
-			s := session(t, ctx, m)
+			s := rig.Session(t, ctx, m)
 			dir := fmt.Sprint("/of-", here)
-			create(t, ctx, s, dir, zk.Persistent)
-			create(t, ctx, s, dir+"/e", zk.Ephemeral)
+			rig.Create(t, ctx, s, dir, zk.Persistent)
+			rig.Create(t, ctx, s, dir+"/e", zk.Ephemeral)
 			must(t, c.Quiesce(ctx))
 			for _, o := range others {
 				must(t, c.Crash(o))
@@ -551,17 +551,17 @@ func TestNothingIsWrittenOrExpiredWithoutAMajority(t *testing.T) {
 				t.Errorf("session %v, its ephemeral %v, %v; want suspended, with the ephemeral still there", s.State(), ok, err)
 			}
 			_, _, err = s.Get(ctx, dir, zk.Fresh(5*time.Second))
-			wants(t, err, zk.ErrStale)
+			rig.Wants(t, err, zk.ErrStale)
 			_, _, err = s.Get(ctx, dir, zk.Fresh(time.Hour))
 			must(t, err)
 			for _, o := range others {
 				must(t, c.Restart(ctx, o))
 			}
-			create(t, ctx, s, dir+"/after", zk.Persistent)
+			rig.Create(t, ctx, s, dir+"/after", zk.Persistent)
 			if names, _, err := s.Children(ctx, dir); strings.Join(names, " ") != "after e handed-over-0000000001" {
 				t.Errorf("there is %q, %v; want [after e handed-over-0000000001]", names, err)
 			}
-			eventually(t, "the session did not recover", func() bool { return s.State() == zk.StateActive })
+			rig.Eventually(t, "the session did not recover", func() bool { return s.State() == zk.StateActive })
 			must(t, c.Quiesce(ctx))
 		}
 	})
@@ -570,10 +570,10 @@ func TestNothingIsWrittenOrExpiredWithoutAMajority(t *testing.T) {
 // When a member closes, a write in a batch has an unknown outcome, and a queued
 // one was never sent. That holds for every kind of call.
 func TestCloseLeavesOnlySentWritesUnknown(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		s := session(t, ctx, c.Member(f))
-		create(t, ctx, s, "/q", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
+		s := rig.Session(t, ctx, c.Member(f))
+		rig.Create(t, ctx, s, "/q", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		c.Isolate(f)
 		first, queued := fill(t, ctx, s, 2, 0)
@@ -605,10 +605,10 @@ func TestCloseLeavesOnlySentWritesUnknown(t *testing.T) {
 // A caller that stops waiting for a transaction in flight gets its outcome
 // later, once. In no other case is late called (E10).
 func TestTxnLateReportsTheOutcomeOnce(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		s := session(t, ctx, c.Member(f))
-		create(t, ctx, s, "/q", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
+		s := rig.Session(t, ctx, c.Member(f))
+		rig.Create(t, ctx, s, "/q", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		type end struct {
 			results []zk.Result
@@ -629,8 +629,8 @@ func TestTxnLateReportsTheOutcomeOnce(t *testing.T) {
 			}
 		}
 		must(t, late(time.Minute, zk.OpCreate("/q/n-", nil, zk.Sequential)))
-		wants(t, late(time.Minute, zk.OpCheckAbsent("/q")), zk.ErrGuard)
-		wants(t, late(time.Minute, zk.OpCheckAbsent("bad")), zk.ErrBadArguments)
+		rig.Wants(t, late(time.Minute, zk.OpCheckAbsent("/q")), zk.ErrGuard)
+		rig.Wants(t, late(time.Minute, zk.OpCheckAbsent("bad")), zk.ErrBadArguments)
 		none("answered in time")
 		for i, k := range []struct {
 			op   zk.Op
@@ -669,9 +669,9 @@ func TestTxnLateReportsTheOutcomeOnce(t *testing.T) {
 // only up to its bound (P22).
 func TestCloseWaitsForLateCallbacks(t *testing.T) {
 	for _, stuck := range []bool{false, true} {
-		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-			f := (leader(t, ctx, c) + 1) % 3
-			s := session(t, ctx, c.Member(f))
+		rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			f := (rig.Leader(t, ctx, c) + 1) % 3
+			s := rig.Session(t, ctx, c.Member(f))
 			must(t, c.Quiesce(ctx))
 			c.Isolate(f)
 			short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
@@ -681,7 +681,7 @@ func TestCloseWaitsForLateCallbacks(t *testing.T) {
 			_, err := s.TxnLate(short, func([]zk.Result, error) {
 				close(began)
 				_, err := s.Create(ctx, "/late", nil, zk.Persistent)
-				wants(t, err, zk.ErrClosed)
+				rig.Wants(t, err, zk.ErrClosed)
 				if stuck {
 					<-free
 				} else {
@@ -717,11 +717,11 @@ func TestNoSingleClockMovesTimestamps(t *testing.T) {
 	openMixed(t, 3, func(i int, cfg *zk.Config) {
 		cfg.Now = func() time.Time { return time.Now().Add(time.Duration(off[i].Load())) }
 	}, func(t *testing.T, ctx context.Context, members []*zk.Member) {
-		s := session(t, ctx, members[0])
+		s := rig.Session(t, ctx, members[0])
 		newest := time.Time{}
 		stamp := func() time.Time {
 			t.Helper()
-			z := create(t, ctx, s, "/n-", zk.Sequential)
+			z := rig.Create(t, ctx, s, "/n-", zk.Sequential)
 			if z.Stat.Ctime.Before(newest) {
 				t.Errorf("timestamp %v after %v, want no earlier one", z.Stat.Ctime, newest)
 			}
@@ -820,11 +820,11 @@ func TestTTLOutlivesWrongClock(t *testing.T) {
 			cfg.Now = func() time.Time { return time.Now().Add(time.Duration(off[i].Load())) }
 		}, func(t *testing.T, ctx context.Context, members []*zk.Member) {
 			l := awaitLeader(t, members)
-			s := session(t, ctx, members[l])
-			create(t, ctx, s, "/e", zk.Ephemeral)
+			s := rig.Session(t, ctx, members[l])
+			rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 			_, err := s.Do(ctx, zk.OpCreate("/ttl", nil, zk.Persistent).WithTTL(20*time.Minute))
 			must(t, err)
-			create(t, ctx, s, "/c", zk.Container)
+			rig.Create(t, ctx, s, "/c", zk.Container)
 			there := func(after time.Duration, path string, want bool) {
 				t.Helper()
 				_, ok, err := s.Exists(ctx, path)
@@ -862,10 +862,10 @@ func TestTTLOutlivesWrongClock(t *testing.T) {
 func TestTimeIsCorrectAfterLongDowntime(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	for _, n := range []int{1, 3} {
-		bubble(t, n, zktest.Config{Base: zk.Config{ReapInterval: 10 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		rig.Bubble(t, n, zktest.Config{Base: zk.Config{ReapInterval: 10 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 48*time.Hour)
 			defer cancel()
-			_, err := session(t, ctx, c.Member(0)).Do(ctx, zk.OpCreate("/ttl", nil, zk.Persistent).WithTTL(10*time.Minute))
+			_, err := rig.Session(t, ctx, c.Member(0)).Do(ctx, zk.OpCreate("/ttl", nil, zk.Persistent).WithTTL(10*time.Minute))
 			must(t, err)
 			for i := range n {
 				must(t, c.Crash(i))
@@ -874,9 +874,9 @@ func TestTimeIsCorrectAfterLongDowntime(t *testing.T) {
 			for i := range n {
 				must(t, c.Restart(ctx, i))
 			}
-			s := session(t, ctx, c.Member(leader(t, ctx, c)))
+			s := rig.Session(t, ctx, c.Member(rig.Leader(t, ctx, c)))
 			time.Sleep(time.Second)
-			if z := create(t, ctx, s, "/morning", zk.Persistent); time.Until(z.Stat.Ctime).Abs() > 10*time.Millisecond {
+			if z := rig.Create(t, ctx, s, "/morning", zk.Persistent); time.Until(z.Stat.Ctime).Abs() > 10*time.Millisecond {
 				t.Errorf("%d members: timestamp %v, now %v; want at most 10ms between them", n, z.Stat.Ctime, time.Now())
 			}
 			for _, there := range []bool{true, false} {
@@ -892,9 +892,9 @@ func TestTimeIsCorrectAfterLongDowntime(t *testing.T) {
 // A sweep deletes 256 znodes (DM-83). The leader alone looks for what is due
 // (DM-80), so it takes one request, however many members there are.
 func TestReapingSharesRequests(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 20 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		s := session(t, ctx, c.Member(l))
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 20 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		s := rig.Session(t, ctx, c.Member(l))
 		const count, most = 3000, 1000
 		var ops []zk.Op
 		for i := range count {
@@ -930,18 +930,18 @@ func TestReapingSharesRequests(t *testing.T) {
 // often the leader changes. Once its member is gone, it and its ephemerals go
 // within twice the timeout and one election (P9, P10).
 func TestExpiryIsNeitherEarlyNorLate(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		steady := 0
-		s := session(t, ctx, c.Member(steady))
-		create(t, ctx, s, "/steady", zk.Ephemeral)
+		s := rig.Session(t, ctx, c.Member(steady))
+		rig.Create(t, ctx, s, "/steady", zk.Ephemeral)
 		for round := range 12 {
-			l := leader(t, ctx, c)
+			l := rig.Leader(t, ctx, c)
 			if l == steady {
 				must(t, c.Member(l).TransferLeadership(ctx, zktest.Name(1+round%2)))
-				l = leader(t, ctx, c)
+				l = rig.Leader(t, ctx, c)
 			}
-			o := session(t, ctx, c.Member(l))
-			path := create(t, ctx, o, "/e-", zk.Ephemeral|zk.Sequential).Path
+			o := rig.Session(t, ctx, c.Member(l))
+			path := rig.Create(t, ctx, o, "/e-", zk.Ephemeral|zk.Sequential).Path
 			must(t, s.Sync(ctx))
 			_, ok, gone, err := s.ExistsW(ctx, path)
 			must(t, err)
@@ -955,7 +955,7 @@ func TestExpiryIsNeitherEarlyNorLate(t *testing.T) {
 			}
 			must(t, c.Crash(l)) // the leader, and with it the session's member
 			died := time.Now()
-			if ev := next(t, gone); ev.Type != zk.EventDeleted {
+			if ev := rig.Next(t, gone); ev.Type != zk.EventDeleted {
 				t.Fatalf("got %+v, want EventDeleted", ev)
 			}
 			if took := time.Since(died); took < o.Timeout()-o.Timeout()/3 || took > 2*o.Timeout()+3*time.Second {
@@ -974,13 +974,13 @@ func TestExpiryIsNeitherEarlyNorLate(t *testing.T) {
 // Sessions, watches, grants and waiters cost no goroutines (P21).
 func TestGoroutinesAreBounded(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/r", zk.Persistent)
+	rig.Create(t, ctx, s, "/r", zk.Persistent)
 	st, _, err := s.Exists(ctx, "/r")
 	must(t, err)
 	before := runtime.NumGoroutine()
 	cancels := []context.CancelFunc{}
 	for range 300 {
-		o := session(t, ctx, m)
+		o := rig.Session(t, ctx, m)
 		_, err := o.Watch(ctx, "/r", zk.WatchSubtree)
 		must(t, err)
 		_, _, _, err = o.GetW(ctx, "/r")
@@ -990,7 +990,7 @@ func TestGoroutinesAreBounded(t *testing.T) {
 		cancels = append(cancels, cancel)
 	}
 	// The goroutines of the last writes may not have ended yet.
-	eventually(t, "300 sessions, 600 watches and 300 grants cost no goroutines", func() bool {
+	rig.Eventually(t, "300 sessions, 600 watches and 300 grants cost no goroutines", func() bool {
 		return runtime.NumGoroutine()-before <= 20
 	})
 	for _, cancel := range cancels {
@@ -1003,9 +1003,9 @@ func TestGoroutinesAreBounded(t *testing.T) {
 func TestLogIsBounded(t *testing.T) {
 	testsize.SkipByDefault(t, "it writes a long log")
 	const each = 10_000
-	bubble(t, 3, zktest.Config{Base: zk.Config{SnapshotBytes: 50 * each}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/v", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{SnapshotBytes: 50 * each}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/v", zk.Persistent)
 		for range 1500 {
 			_, err := s.Set(ctx, "/v", make([]byte, each), zk.AnyVersion)
 			must(t, err)
@@ -1024,15 +1024,15 @@ func TestEphemeralsAreBounded(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
 	few, err := m.NewSession(ctx, zk.SessionConfig{MaxEphemerals: 2})
 	must(t, err)
-	create(t, ctx, few, "/1", zk.Ephemeral)
-	create(t, ctx, few, "/2", zk.Ephemeral)
+	rig.Create(t, ctx, few, "/1", zk.Ephemeral)
+	rig.Create(t, ctx, few, "/2", zk.Ephemeral)
 	_, err = few.Create(ctx, "/3", nil, zk.Ephemeral)
 	if !errors.Is(err, zk.ErrThrottled) || zk.MaybeApplied(err) {
 		t.Errorf("the third: %v; want ErrThrottled, certainly not applied", err)
 	}
-	create(t, ctx, few, "/3", zk.Persistent)
+	rig.Create(t, ctx, few, "/3", zk.Persistent)
 	must(t, few.Delete(ctx, "/1", zk.AnyVersion))
-	create(t, ctx, few, "/1", zk.Ephemeral)
+	rig.Create(t, ctx, few, "/1", zk.Ephemeral)
 	for range 10 {
 		var ops []zk.Op
 		for range 1000 {
@@ -1042,24 +1042,24 @@ func TestEphemeralsAreBounded(t *testing.T) {
 		must(t, err)
 	}
 	_, err = s.Create(ctx, "/e-", nil, zk.Ephemeral|zk.Sequential) // the default is 10,000
-	wants(t, err, zk.ErrThrottled)
+	rig.Wants(t, err, zk.ErrThrottled)
 	ctx, m, _ = rig.Single(t, zk.Config{MaxEphemerals: 1})
 	s, err = m.Session(ctx) // the shared one has no other limit
 	must(t, err)
-	create(t, ctx, s, "/1", zk.Ephemeral)
+	rig.Create(t, ctx, s, "/1", zk.Ephemeral)
 	_, err = s.Create(ctx, "/2", nil, zk.Ephemeral)
-	wants(t, err, zk.ErrThrottled)
+	rig.Wants(t, err, zk.ErrThrottled)
 }
 
 // The tokens of one lock strictly increase from holder to holder, across
 // leaders, snapshots and full restarts (P13).
 func TestTokensIncrease(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		newest := zk.Token(0)
 		hold := func(i int) {
 			t.Helper()
-			s := session(t, ctx, c.Member(i))
-			z := create(t, ctx, s, "/grant", zk.Ephemeral)
+			s := rig.Session(t, ctx, c.Member(i))
+			z := rig.Create(t, ctx, s, "/grant", zk.Ephemeral)
 			if token := zk.Token(z.Stat.Czxid); token <= newest {
 				t.Errorf("token %d after %d, want a greater one", token, newest)
 			} else {
@@ -1071,7 +1071,7 @@ func TestTokensIncrease(t *testing.T) {
 			for i := range 3 {
 				hold(i)
 			}
-			l := leader(t, ctx, c)
+			l := rig.Leader(t, ctx, c)
 			switch round {
 			case 0:
 				must(t, c.Crash(l))
@@ -1080,7 +1080,7 @@ func TestTokensIncrease(t *testing.T) {
 			case 1: // a new leadership begins its zxids at the clock (DM-39)
 				before := c.Member(l).Applied()
 				must(t, c.Member(l).TransferLeadership(ctx, ""))
-				s := session(t, ctx, c.Member((l+1)%3))
+				s := rig.Session(t, ctx, c.Member((l+1)%3))
 				if after := s.LastZxid(); after <= before || int64(after) > time.Now().UnixMicro()+10 {
 					t.Errorf("zxid %v before the new leadership, %v after; want a greater one that is not ahead of the clock", before, after)
 				}
@@ -1115,11 +1115,11 @@ func TestTokensIncrease(t *testing.T) {
 // read, and no read shows a change before its event is delivered (P14, P15,
 // P17).
 func TestWatchMissesNothingUnderFaults(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 2000}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 2000}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
-		w, s := session(t, ctx, c.Member((l+2)%3)), session(t, ctx, c.Member(f))
-		create(t, ctx, w, "/w", zk.Persistent)
+		w, s := rig.Session(t, ctx, c.Member((l+2)%3)), rig.Session(t, ctx, c.Member(f))
+		rig.Create(t, ctx, w, "/w", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		const count = 400
 		stop := make(chan struct{})
@@ -1178,7 +1178,7 @@ func TestWatchMissesNothingUnderFaults(t *testing.T) {
 			if len(names) > i && len(watch.Events()) < len(names)-i {
 				t.Fatalf("a read shows %d, of which %d were heard and %d wait; want each heard or waiting", len(names), i, len(watch.Events()))
 			}
-			ev := next(t, watch.Events())
+			ev := rig.Next(t, watch.Events())
 			if want := fmt.Sprintf("/w/%04d", i); ev.Type != zk.EventCreated || ev.Path != want || ev.Zxid <= last {
 				t.Fatalf("event %+v after zxid %v, want %s", ev, last, want)
 			}
@@ -1205,10 +1205,10 @@ func TestWatchMissesNothingUnderFaults(t *testing.T) {
 // A consumer that does not read blocks neither writers nor other watchers. It
 // learns that it missed events, and misses nothing after it reads again (P16).
 func TestSlowConsumerBlocksNoOne(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 4}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		s, o := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(f))
-		create(t, ctx, s, "/w", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 4}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
+		s, o := rig.Session(t, ctx, c.Member(f)), rig.Session(t, ctx, c.Member(f))
+		rig.Create(t, ctx, s, "/w", zk.Persistent)
 		slow, err := s.Watch(ctx, "/w", zk.WatchSubtree)
 		must(t, err)
 		fast, err := o.Watch(ctx, "/w", zk.WatchSubtree)
@@ -1230,7 +1230,7 @@ func TestSlowConsumerBlocksNoOne(t *testing.T) {
 		}()
 		began := time.Now()
 		for i := range count {
-			create(t, ctx, s, fmt.Sprintf("/w/%03d", i), zk.Persistent)
+			rig.Create(t, ctx, s, fmt.Sprintf("/w/%03d", i), zk.Persistent)
 			synctest.Wait() // the fast one has read
 		}
 		if took := time.Since(began); took > 30*time.Second {
@@ -1259,8 +1259,8 @@ func TestSlowConsumerBlocksNoOne(t *testing.T) {
 		if len(names) != count {
 			t.Errorf("%d children, want %d", len(names), count)
 		}
-		create(t, ctx, s, "/w/new", zk.Persistent)
-		if ev := next(t, slow.Events()); ev.Type != zk.EventCreated || ev.Path != "/w/new" {
+		rig.Create(t, ctx, s, "/w/new", zk.Persistent)
+		if ev := rig.Next(t, slow.Events()); ev.Type != zk.EventCreated || ev.Path != "/w/new" {
 			t.Errorf("after the drain: %+v, want the creation of /w/new", ev)
 		}
 	})

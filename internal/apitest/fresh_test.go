@@ -17,11 +17,11 @@ import (
 
 // A healthy member serves Fresh reads with any bound (P8).
 func TestFreshHoldsForAnyBoundOnAHealthyMember(t *testing.T) {
-	bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 20*time.Millisecond)
 		sessions := []*zk.Session{rig.RemoteSession(t, ctx, c, "client")}
 		for i := range c.Len() {
-			sessions = append(sessions, session(t, ctx, c.Member(i)))
+			sessions = append(sessions, rig.Session(t, ctx, c.Member(i)))
 		}
 		for _, s := range sessions {
 			time.Sleep(2700 * time.Millisecond)
@@ -56,15 +56,15 @@ func TestContactDoesNotMakeAMemberFresh(t *testing.T) {
 		"its leader is deposed":   func(c *zktest.Cluster) { c.Partition([]int{leads, reads}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 5, zktest.Config{Configure: patient}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			rig.Bubble(t, 5, zktest.Config{Configure: patient}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				must(t, c.Member(leads).TransferLeadership(ctx, zktest.Name(leads)))
 				remote, err := c.Client(ctx, "client", reads)
 				must(t, err)
 				client, err := remote.Session(ctx)
 				must(t, err)
-				readers := []*zk.Session{session(t, ctx, c.Member(reads)), session(t, ctx, c.Member(leads)), client}
-				writer := session(t, ctx, c.Member(writes))
-				create(t, ctx, writer, "/n", zk.Persistent)
+				readers := []*zk.Session{rig.Session(t, ctx, c.Member(reads)), rig.Session(t, ctx, c.Member(leads)), client}
+				writer := rig.Session(t, ctx, c.Member(writes))
+				rig.Create(t, ctx, writer, "/n", zk.Persistent)
 				must(t, c.Quiesce(ctx))
 				fault(c)
 				var written zk.Stat
@@ -97,22 +97,22 @@ func TestContactDoesNotMakeAMemberFresh(t *testing.T) {
 // A member that falls behind reports that it is stale and not ready (WT-52).
 func TestAMemberThatFallsBehindIsStaleAndNotReady(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond}}
-	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		i := (l + 1) % c.Len()
-		m, writer := c.Member(i), session(t, ctx, c.Member(l))
-		f, err := session(t, ctx, m).Feed(ctx, "/unchanged", zk.FeedOptions{})
+		m, writer := c.Member(i), rig.Session(t, ctx, c.Member(l))
+		f, err := rig.Session(t, ctx, m).Feed(ctx, "/unchanged", zk.FeedOptions{})
 		must(t, err)
 		defer f.Close()
 		c.SlowDisk(i, 4*time.Second)
 		for range 3 {
-			create(t, ctx, writer, "/n-", zk.Sequential)
+			rig.Create(t, ctx, writer, "/n-", zk.Sequential)
 			time.Sleep(100 * time.Millisecond)
 		}
 		if u := <-f.Updates(); !u.Stale || m.RoleInfo().Leader == "" {
 			t.Errorf("%+v on a member that is %+v, want a stale update although a leader is known", u, m.RoleInfo())
 		}
-		wants(t, m.Health(ctx).Ready, zk.ErrUnavailable)
+		rig.Wants(t, m.Health(ctx).Ready, zk.ErrUnavailable)
 		c.SlowDisk(i, 0)
 		if u := <-f.Updates(); u.Stale {
 			t.Errorf("got %+v, want an update that is not stale", u)
@@ -125,7 +125,7 @@ func TestAMemberThatFallsBehindIsStaleAndNotReady(t *testing.T) {
 func TestTimeAsleepCountsAsStaleness(t *testing.T) {
 	var slept atomic.Int64
 	now := func() time.Time { return time.Now().Add(time.Duration(slept.Load())) }
-	bubble(t, 3, zktest.Config{Base: zk.Config{Now: now}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Now: now}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range c.Len() {
 			must(t, c.Member(i).Ready(ctx))
 			s, err := c.Member(i).ReadOnlySession(zk.SessionConfig{})
@@ -137,7 +137,7 @@ func TestTimeAsleepCountsAsStaleness(t *testing.T) {
 			c.Isolate(i)
 			slept.Add(int64(time.Hour))
 			_, _, err = s.Get(ctx, "/", zk.Fresh(time.Minute))
-			wants(t, err, zk.ErrStale)
+			rig.Wants(t, err, zk.ErrStale)
 			_, _, err = s.Get(ctx, "/", zk.Fresh(2*time.Hour))
 			must(t, err)
 			c.Heal()
@@ -148,7 +148,7 @@ func TestTimeAsleepCountsAsStaleness(t *testing.T) {
 // The member is current, but the client has no lease that would bound the age
 // of its replies (WT-52).
 func TestAClientsFeedStaysStaleWithoutALease(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.ClientNetwork().Latency(time.Millisecond, time.Millisecond)
 		s := rig.RemoteSession(t, ctx, c, "client")
 		f, err := s.Feed(ctx, "/unchanged", zk.FeedOptions{})

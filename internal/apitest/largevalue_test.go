@@ -32,18 +32,18 @@ func wantsValue(t *testing.T, ctx context.Context, s *zk.Session, path string, w
 func TestLargestValueIsKept(t *testing.T) {
 	most := testsize.Pick(3<<20, 9<<20)
 	cfg := zktest.Config{Base: zk.Config{MaxValueSize: most}}
-	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		follower, data := 1-leader(t, ctx, c), largeValue(most+1)
+	rig.Bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		follower, data := 1-rig.Leader(t, ctx, c), largeValue(most+1)
 		s := rig.RemoteSession(t, ctx, c, "client", follower)
 		_, err := s.Create(ctx, "/v", data, 0)
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		data = data[:most]
 		_, err = s.Txn(ctx, zk.OpCreate("/v", data, 0), zk.OpCreate("/w", data[:1<<20], 0))
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		feed, err := s.Feed(ctx, "/v", zk.FeedOptions{})
 		must(t, err)
 		must(t, second(s.Create(ctx, "/v", data, 0)))
-		create(t, ctx, s, "/after", zk.Persistent)
+		rig.Create(t, ctx, s, "/after", zk.Persistent)
 		if u := <-feed.Updates(); len(u.Changes) != 1 || string(u.Changes[0].Data) != string(data) {
 			t.Errorf("the feed lacks the value: %v", feed.Err())
 		}
@@ -58,7 +58,7 @@ func TestLargestValueIsKept(t *testing.T) {
 		must(t, c.Member(follower).Restore(ctx, &backup))
 		added, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Join, cfg.MaxValueSize = []string{zktest.Name(0)}, 0 })
 		must(t, err)
-		wantsValue(t, ctx, session(t, ctx, c.Member(added)), "/v", data)
+		wantsValue(t, ctx, rig.Session(t, ctx, c.Member(added)), "/v", data)
 	})
 }
 
@@ -66,9 +66,9 @@ func TestLargestValueIsKept(t *testing.T) {
 func TestValueOf32MiB(t *testing.T) {
 	testsize.LongOnly(t, "it has one size")
 	_, err := zk.Open(t.Context(), zk.Config{MaxValueSize: 32<<20 + 1, MaxQueuedBytes: 1 << 30})
-	wants(t, err, zk.ErrBadArguments)
-	bubble(t, 2, zktest.Config{Base: zk.Config{MaxValueSize: 32 << 20}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, data := rig.RemoteSession(t, ctx, c, "client", 1-leader(t, ctx, c)), largeValue(32<<20)
+	rig.Wants(t, err, zk.ErrBadArguments)
+	rig.Bubble(t, 2, zktest.Config{Base: zk.Config{MaxValueSize: 32 << 20}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, data := rig.RemoteSession(t, ctx, c, "client", 1-rig.Leader(t, ctx, c)), largeValue(32<<20)
 		must(t, second(s.Create(ctx, "/v", data, 0)))
 		wantsValue(t, ctx, s, "/v", data)
 	})
@@ -78,8 +78,8 @@ func TestValueOf32MiB(t *testing.T) {
 // usually given. It is sent once, and costs no lease and no leadership.
 func TestLargeValueOnNarrowLinks(t *testing.T) {
 	const size = 9 << 20
-	bubble(t, 2, zktest.Config{Base: zk.Config{MaxValueSize: size}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		first, data := leader(t, ctx, c), largeValue(size)
+	rig.Bubble(t, 2, zktest.Config{Base: zk.Config{MaxValueSize: size}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		first, data := rig.Leader(t, ctx, c), largeValue(size)
 		s := rig.RemoteSession(t, ctx, c, "client", 1-first)
 		c.Network().Narrow(zktest.Name(0), zktest.Name(1), 2<<20)
 		c.ClientNetwork().Narrow("client", zktest.Name(1-first), 500_000)
@@ -87,7 +87,7 @@ func TestLargeValueOnNarrowLinks(t *testing.T) {
 		must(t, second(s.Create(ctx, "/v", data, 0)))
 		wantsValue(t, ctx, s, "/v", data)
 		must(t, context.Cause(lease))
-		if again := c.Member(1-first).Stats().Redrives - before.Redrives; again != 0 || leader(t, ctx, c) != first {
+		if again := c.Member(1-first).Stats().Redrives - before.Redrives; again != 0 || rig.Leader(t, ctx, c) != first {
 			t.Errorf("it was sent again %d times, or the leader has changed", again)
 		}
 	})
@@ -101,7 +101,7 @@ func TestLargeWriteMeetsMemberWithLowerLimit(t *testing.T) {
 			cfg.MaxValueSize = 3 << 20
 		}
 	}}
-	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.ClientNetwork().Cut("client", zktest.Name(1))
 		s := rig.RemoteSession(t, ctx, c, "client", 0, 1)
 		c.ClientNetwork().Heal()
@@ -111,11 +111,11 @@ func TestLargeWriteMeetsMemberWithLowerLimit(t *testing.T) {
 		time.Sleep(time.Second)
 		must(t, c.Crash(0))
 		err := <-failed
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		if zk.MaybeApplied(err) {
 			t.Error("MaybeApplied is true, want a known outcome")
 		}
-		create(t, ctx, s, "/v", zk.Persistent)
+		rig.Create(t, ctx, s, "/v", zk.Persistent)
 	})
 }
 
@@ -127,18 +127,18 @@ func TestLargeValuesNeedTheUpgrade(t *testing.T) {
 		NonVoters: 1, Base: zk.Config{MaxValueSize: 3 << 20},
 		Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} },
 	}
-	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, data := session(t, ctx, c.Member(0)), make([]byte, 2<<20)
+	rig.Bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, data := rig.Session(t, ctx, c.Member(0)), make([]byte, 2<<20)
 		_, err := s.Create(ctx, "/v", data, 0)
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		if zk.MaybeApplied(err) || !strings.Contains(err.Error(), "upgrade all members") {
 			t.Error(err)
 		}
 		old.Store(nil)
 		must(t, c.Crash(1))
 		must(t, c.Restart(ctx, 1))
-		eventually(t, "the format stays", func() bool {
-			create(t, ctx, s, "/write-", zk.Sequential)
+		rig.Eventually(t, "the format stays", func() bool {
+			rig.Create(t, ctx, s, "/write-", zk.Sequential)
 			return second(s.Create(ctx, "/v", data, 0)) == nil
 		})
 	})

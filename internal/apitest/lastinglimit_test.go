@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
@@ -25,7 +26,7 @@ func wantsLimit(t *testing.T, err error, limit string) {
 
 // On a member and on a client, a limit that lasts can be told from one that passes.
 func TestLastingLimitsSaySo(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
 		for _, open := range []func(context.Context, zk.SessionConfig) (*zk.Session, error){
@@ -33,7 +34,7 @@ func TestLastingLimitsSaySo(t *testing.T) {
 		} {
 			s, err := open(ctx, zk.SessionConfig{MaxWatches: 1, MaxEphemerals: 1})
 			must(t, err)
-			create(t, ctx, s, "/a", zk.Ephemeral)
+			rig.Create(t, ctx, s, "/a", zk.Ephemeral)
 			_, err = s.Create(ctx, "/b", nil, zk.Ephemeral)
 			wantsLimit(t, err, "ephemerals")
 			_, err = s.Txn(ctx, zk.OpCheck("/a", 0), zk.OpCreate("/b", nil, zk.Ephemeral))
@@ -52,7 +53,7 @@ func TestLastingLimitsSaySo(t *testing.T) {
 // The feed that is one too many fails when it is opened. The others go on, and so
 // do syncs (RS-10).
 func TestClientIsToldOfOneFeedTooMany(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
 		s, err := r.Session(ctx)
@@ -70,7 +71,7 @@ func TestClientIsToldOfOneFeedTooMany(t *testing.T) {
 		feeds[0].Close()
 		feeds[0], err = s.Feed(ctx, "/a", zk.FeedOptions{})
 		must(t, err)
-		create(t, ctx, s, "/a", 0)
+		rig.Create(t, ctx, s, "/a", 0)
 		for _, f := range feeds {
 			if u := <-f.Updates(); len(u.Changes) != 1 {
 				t.Fatalf("got %v, %v; want one change", u, f.Err())

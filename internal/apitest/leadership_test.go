@@ -24,11 +24,11 @@ import (
 // No one can write while the leader is briefly unreachable. Afterwards writes
 // resume at once, with it or with another leader (P20).
 func TestWritesResumeAfterALeaderPauses(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
 		for round := range testsize.Pick(10, 30) {
 			l := rig.Settled(t, ctx, c)
-			s := session(t, ctx, c.Member((l+1+round%2)%3))
+			s := rig.Session(t, ctx, c.Member((l+1+round%2)%3))
 			away := time.Duration(500+round%10*500) * time.Millisecond
 			began := time.Now()
 			c.Network().Hold(zktest.Name(l))
@@ -46,12 +46,12 @@ func TestWritesResumeAfterALeaderPauses(t *testing.T) {
 // A leader that is partitioned alone campaigns in vain, and disturbs no one
 // when it comes back (P20).
 func TestPartitionedLeaderDisturbsNoOneOnReturn(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for range 5 {
 			l := rig.Settled(t, ctx, c)
 			other := c.Member((l + 1) % 3)
 			c.Isolate(l)
-			create(t, ctx, session(t, ctx, other), "/written", zk.Persistent)
+			rig.Create(t, ctx, rig.Session(t, ctx, other), "/written", zk.Persistent)
 			synctest.Wait() // a write may be acknowledged before the member reports the leader
 			next := other.RoleInfo()
 			if next.Leader == zktest.Name(l) || next.Leader == "" {
@@ -63,7 +63,7 @@ func TestPartitionedLeaderDisturbsNoOneOnReturn(t *testing.T) {
 			if now := other.RoleInfo(); now != next {
 				t.Errorf("%+v led, and now %+v; want no change", next, now)
 			}
-			must(t, session(t, ctx, other).Delete(ctx, "/written", zk.AnyVersion))
+			must(t, rig.Session(t, ctx, other).Delete(ctx, "/written", zk.AnyVersion))
 		}
 	})
 }
@@ -71,11 +71,11 @@ func TestPartitionedLeaderDisturbsNoOneOnReturn(t *testing.T) {
 // Leadership goes to a voter once it has caught up. Until then writes continue,
 // and a transfer to another voter, or to any, succeeds (P20).
 func TestTransferWaitsForALaggard(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
-		l := leader(t, ctx, c)
+		l := rig.Leader(t, ctx, c)
 		laggard, other := (l+1)%3, (l+2)%3
-		s := session(t, ctx, c.Member(other))
+		s := rig.Session(t, ctx, c.Member(other))
 		must(t, c.Crash(laggard))
 		for range 300 {
 			_, err := s.Create(ctx, "/x-", make([]byte, 10000), zk.Sequential)
@@ -110,12 +110,12 @@ func TestTransferWaitsForALaggard(t *testing.T) {
 		go func() { waits <- c.Member(other).TransferLeadership(ctx, zktest.Name(laggard)) }()
 		time.Sleep(time.Second)
 		must(t, c.Member(l).TransferLeadership(ctx, ""))
-		if now := leader(t, ctx, c); now != other {
+		if now := rig.Leader(t, ctx, c); now != other {
 			t.Errorf("%d leads, want %d", now, other)
 		}
 		c.SlowDisk(laggard, 0)
 		must(t, <-waits)
-		if now := leader(t, ctx, c); now != laggard {
+		if now := rig.Leader(t, ctx, c); now != laggard {
 			t.Errorf("%d leads, want %d", now, laggard)
 		}
 		stop()
@@ -128,9 +128,9 @@ func TestTransferWaitsForALaggard(t *testing.T) {
 
 // A leader that stops hands over even while a member is being added.
 func TestLeaderHandsOverDuringAMembershipChange(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, time.Millisecond)
-		l := leader(t, ctx, c)
+		l := rig.Leader(t, ctx, c)
 		silent := c.Network().Host("silent")
 		defer silent.Close()
 		added := make(chan error, 1)
@@ -138,23 +138,23 @@ func TestLeaderHandsOverDuringAMembershipChange(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		must(t, c.Member(l).Shutdown(ctx))
 		stopped := time.Now()
-		eventually(t, "another one leads", func() bool {
+		rig.Eventually(t, "another one leads", func() bool {
 			return c.Member((l+1)%3).Role() == zk.RoleLeader || c.Member((l+2)%3).Role() == zk.RoleLeader
 		})
 		if took := time.Since(stopped); took > 100*time.Millisecond { // an election takes longer
 			t.Errorf("nobody led for %v when it had stopped, want at most 100ms", took)
 		}
-		wants(t, <-added, zk.ErrNoQuorumForConfig)
+		rig.Wants(t, <-added, zk.ErrNoQuorumForConfig)
 	})
 }
 
 // Concurrent transfers to any voter all succeed. Those to specific voters
 // succeed one after the other.
 func TestConcurrentTransfersSucceed(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, time.Millisecond)
 		atOnce := func(to ...string) uint64 {
-			l := leader(t, ctx, c)
+			l := rig.Leader(t, ctx, c)
 			before := c.Member(l).RoleInfo().Term
 			var all sync.WaitGroup
 			for _, id := range to {
@@ -174,7 +174,7 @@ func TestConcurrentTransfersSucceed(t *testing.T) {
 		if n := atOnce("", "", ""); n != 1 {
 			t.Errorf("%d elections for one new leader, want 1", n)
 		}
-		l := leader(t, ctx, c)
+		l := rig.Leader(t, ctx, c)
 		if n := atOnce(zktest.Name((l+1)%3), zktest.Name((l+2)%3)); n != 2 {
 			t.Errorf("%d elections for two new leaders, want 2", n)
 		}
@@ -184,7 +184,7 @@ func TestConcurrentTransfersSucceed(t *testing.T) {
 // The member that asked often hears of the new leader before the old one has
 // answered. It must not ask the new one too.
 func TestTransferMovesLeadershipOnceWhoeverAsks(t *testing.T) {
-	bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, time.Millisecond)
 		for i := range 3 * c.Len() {
 			asker := c.Member(i % c.Len())
@@ -206,10 +206,10 @@ func TestTransferMovesLeadershipOnceWhoeverAsks(t *testing.T) {
 // (P20).
 func TestSlowDiskDoesNotLead(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const slow = 100 * time.Millisecond
-		l := leader(t, ctx, c)
-		s := session(t, ctx, c.Member((l+1)%3))
+		l := rig.Leader(t, ctx, c)
+		s := rig.Session(t, ctx, c.Member((l+1)%3))
 		writes := func(d, pause time.Duration) (n int) {
 			for began := time.Now(); time.Since(began) < d; n++ {
 				_, err := s.Create(ctx, "/x-", nil, zk.Sequential)
@@ -241,7 +241,7 @@ func TestSlowDiskDoesNotLead(t *testing.T) {
 		n := changes(func() {
 			for range 20 { // wherever it goes the disk becomes slow
 				c.SlowDisk(l, 0)
-				l = leader(t, ctx, c)
+				l = rig.Leader(t, ctx, c)
 				c.SlowDisk(l, slow)
 				writes(15*time.Second, 50*time.Millisecond)
 			}
@@ -289,10 +289,10 @@ func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 					}
 				}
 			}}
-			bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				s := session(t, ctx, c.Member(0))
+			rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				s := rig.Session(t, ctx, c.Member(0))
 				for i := range 200 {
-					create(t, ctx, s, fmt.Sprint("/", i), zk.Persistent)
+					rig.Create(t, ctx, s, fmt.Sprint("/", i), zk.Persistent)
 				}
 				must(t, c.Crash(2))
 				lost.Store(true)
@@ -302,10 +302,10 @@ func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 				if took := time.Since(began); took < 5*time.Second || took > 20*time.Second {
 					t.Errorf("it has its place after %v, want 5s to 20s", took)
 				}
-				eventually(t, "it has no vote", func() bool { return votersOf(t, ctx, c.Member(2)) == "012" })
-				must(t, c.Crash((leader(t, ctx, c)+1)%2)) // whatever that is: two are left
-				own := session(t, ctx, c.Member(2))
-				create(t, ctx, own, "/own", zk.Persistent)
+				rig.Eventually(t, "it has no vote", func() bool { return votersOf(t, ctx, c.Member(2)) == "012" })
+				must(t, c.Crash((rig.Leader(t, ctx, c)+1)%2)) // whatever that is: two are left
+				own := rig.Session(t, ctx, c.Member(2))
+				rig.Create(t, ctx, own, "/own", zk.Persistent)
 				if _, ok, err := own.Exists(ctx, "/199"); !ok || err != nil {
 					t.Errorf("it does not have what was there: %v", err)
 				}
@@ -318,7 +318,7 @@ func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 				lost.Store(false)
 				must(t, c.Restart(ctx, 2))
 				<-c.Member(2).Done()
-				wants(t, c.Member(2).Err(), zk.ErrWiped)
+				rig.Wants(t, c.Member(2).Err(), zk.ErrWiped)
 				if text := c.Member(2).Err().Error(); !strings.Contains(text, "empty this one's directory") {
 					t.Errorf("got %v, want the advice to empty the directory", text)
 				}
@@ -336,14 +336,14 @@ func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 // names, as a StatefulSet does it.
 func TestStatefulSetWithoutDisksRolls(t *testing.T) {
 	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
-	bubble(t, 3, zktest.Config{Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, time.Millisecond)
 		written := 0
 		// write has a session of one member write while fn runs, and returns
 		// the duration of the longest write.
 		write := func(i int, fn func()) (longest time.Duration) {
-			s := session(t, ctx, c.Member(i))
-			held := create(t, ctx, s, "/held-", zk.Ephemeral|zk.Sequential)
+			s := rig.Session(t, ctx, c.Member(i))
+			held := rig.Create(t, ctx, s, "/held-", zk.Ephemeral|zk.Sequential)
 			writing, stop := context.WithCancel(ctx)
 			var writer sync.WaitGroup
 			writer.Go(func() {
@@ -367,7 +367,7 @@ func TestStatefulSetWithoutDisksRolls(t *testing.T) {
 			return longest
 		}
 		planned := write(0, func() {
-			must(t, c.Member(leader(t, ctx, c)).TransferLeadership(ctx, ""))
+			must(t, c.Member(rig.Leader(t, ctx, c)).TransferLeadership(ctx, ""))
 			time.Sleep(time.Second)
 		})
 		for _, i := range []int{2, 1, 0} {
@@ -384,8 +384,8 @@ func TestStatefulSetWithoutDisksRolls(t *testing.T) {
 				t.Errorf("a write took %v while m%d was replaced, and %v when leadership was handed over; want at most %v", rolling, i, planned, 2*planned)
 			}
 		}
-		eventually(t, "not all have a vote", func() bool { return votersOf(t, ctx, c.Member(0)) == "012" })
-		names, _, err := session(t, ctx, c.Member(0)).Children(ctx, "/all")
+		rig.Eventually(t, "not all have a vote", func() bool { return votersOf(t, ctx, c.Member(0)) == "012" })
+		names, _, err := rig.Session(t, ctx, c.Member(0)).Children(ctx, "/all")
 		must(t, err)
 		if len(names) != written {
 			t.Errorf("%d of %d znodes are left", len(names), written)
@@ -397,7 +397,7 @@ func TestStatefulSetWithoutDisksRolls(t *testing.T) {
 // when it comes back with its disk.
 func TestForgottenObserverRejoins(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
-	bubble(t, 2, zktest.Config{NonVoters: 1, Base: zk.Config{Voters: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 2, zktest.Config{NonVoters: 1, Base: zk.Config{Voters: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Hour)
 		defer cancel()
 		count := func() int {
@@ -414,10 +414,10 @@ func TestForgottenObserverRejoins(t *testing.T) {
 		if n := count(); n != 1 {
 			t.Errorf("%d members after more than an hour, want 1", n)
 		}
-		create(t, ctx, session(t, ctx, c.Member(0)), "/new", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/new", zk.Persistent)
 		must(t, c.Restart(ctx, 1))
 		must(t, c.Member(1).Ready(ctx))
-		if _, ok, err := session(t, ctx, c.Member(1)).Exists(ctx, "/new"); !ok || err != nil || count() != 2 {
+		if _, ok, err := rig.Session(t, ctx, c.Member(1)).Exists(ctx, "/new"); !ok || err != nil || count() != 2 {
 			t.Errorf("%d members, and the one that is back lacks what is new: %v", count(), err)
 		}
 	})
@@ -468,7 +468,7 @@ func TestRoleIsCorrectFromTheStart(t *testing.T) {
 			})
 		})
 	}
-	bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for range 3 {
 			must(t, c.Crash(3))
 			must(t, c.Restart(ctx, 3))

@@ -52,14 +52,14 @@ func awaitHandover(t *testing.T, ctx context.Context, m *zk.Member, first *recip
 // inFormats runs fn on five voters in the newest format, and in one that an
 // observer of an earlier release holds back.
 func inFormats(t *testing.T, base zk.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
-	t.Run("newest format", func(t *testing.T) { bubble(t, 5, zktest.Config{Base: base}, fn) })
+	t.Run("newest format", func(t *testing.T) { rig.Bubble(t, 5, zktest.Config{Base: base}, fn) })
 	t.Run("earlier format", func(t *testing.T) { inEarlierFormat(t, base, fn) })
 }
 
 func inEarlierFormat(t *testing.T, base zk.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	var old atomic.Pointer[string]
 	old.Store(new("m5"))
-	bubble(t, 6, zktest.Config{Base: base, NonVoters: 1, Configure: func(_ int, cfg *zk.Config) {
+	rig.Bubble(t, 6, zktest.Config{Base: base, NonVoters: 1, Configure: func(_ int, cfg *zk.Config) {
 		cfg.Transport = firstRelease{cfg.Transport, &old}
 	}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		if formatOf(t, ctx, c.Member(0)) == state.NewestFormat {
@@ -148,8 +148,8 @@ func TestEverySessionEndWaitsOutTheLease(t *testing.T) {
 			t.Run(tc.name+"/"+name, func(t *testing.T) {
 				testsize.LongUnless(t, tc.name == "expiry" || tc.name == "kill")
 				cfg := zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}
-				bubble(t, 5, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-					l := leader(t, ctx, c)
+				rig.Bubble(t, 5, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+					l := rig.Leader(t, ctx, c)
 					e := &endingScenario{Cluster: c, t: t, ctx: ctx, leader: l, host: (l + 1) % 5, other: (l + 2) % 5}
 					var src zk.SessionSource = c.Member(e.host)
 					if holder == ofClient {
@@ -173,7 +173,7 @@ func TestEverySessionEndWaitsOutTheLease(t *testing.T) {
 // A member that restarts closes its shared sessions, but not a listener's that
 // has the same name.
 func TestRestartKeepsSessionsOfClients(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Name: "shared", External: true})
 		must(t, err)
 		must(t, c.Crash(0))
@@ -189,8 +189,8 @@ func TestRestartKeepsSessionsOfClients(t *testing.T) {
 // that.
 func TestCloseAfterConfirmedAttachIsPrompt(t *testing.T) {
 	for _, detach := range []bool{false, true} {
-		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-			s := session(t, ctx, c.Member(0))
+		rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			s := rig.Session(t, ctx, c.Member(0))
 			c.Network().Slow("m0", "m1", 50*time.Millisecond)
 			c.Network().Slow("m0", "m2", 50*time.Millisecond)
 			if detach {
@@ -211,7 +211,7 @@ func TestCloseAfterConfirmedAttachIsPrompt(t *testing.T) {
 // restore waits, and its lease is waited out once it is.
 func TestRestoreWaitsOnlyForUpgradedLocalSessions(t *testing.T) {
 	inFormats(t, zk.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+		l := rig.Leader(t, ctx, c)
 		m, host := c.Member(l), (l+1)%5
 		s, err := c.Member(host).LocalSession(zk.SessionConfig{})
 		must(t, err)
@@ -224,7 +224,7 @@ func TestRestoreWaitsOnlyForUpgradedLocalSessions(t *testing.T) {
 		saved, done := backup(t, ctx, m), make(chan error, 1)
 		go func() { done <- m.Restore(ctx, bytes.NewReader(saved)) }()
 		synctest.Wait()
-		wants(t, late.Listener().Upgrade(ctx), zk.ErrUnavailable)
+		rig.Wants(t, late.Listener().Upgrade(ctx), zk.ErrUnavailable)
 		must(t, <-done)
 	})
 }
@@ -237,7 +237,7 @@ func TestRestoreWaitsThroughFaults(t *testing.T) {
 		t.Run(fault, func(t *testing.T) {
 			testsize.LongUnless(t, fault == "leader crashes")
 			inFormats(t, zk.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				l := leader(t, ctx, c)
+				l := rig.Leader(t, ctx, c)
 				host, restorer, other := (l+1)%5, (l+2)%5, (l+3)%5
 				s, err := c.Member(host).NewSession(ctx, zk.SessionConfig{Timeout: 90 * time.Second})
 				must(t, err)
@@ -278,18 +278,18 @@ func TestRestoreWaitsThroughFaults(t *testing.T) {
 
 // A restore does not wait for owners that confirm the end of their sessions.
 func TestRestoreOfConfirmedSessionsIsPrompt(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 5*time.Millisecond)
 		var sessions []*zk.Session
 		for i := range 3 {
-			sessions = append(sessions, session(t, ctx, c.Member(i)), rig.RemoteSession(t, ctx, c, "r", i))
+			sessions = append(sessions, rig.Session(t, ctx, c.Member(i)), rig.RemoteSession(t, ctx, c, "r", i))
 		}
 		began := time.Now()
 		must(t, c.Member(0).Restore(ctx, bytes.NewReader(backup(t, ctx, c.Member(0)))))
 		for _, s := range sessions {
-			wants(t, s.Err(), zk.ErrSessionExpired)
+			rig.Wants(t, s.Err(), zk.ErrSessionExpired)
 		}
-		session(t, ctx, c.Member(1))
+		rig.Session(t, ctx, c.Member(1))
 		if time.Since(began) > time.Second {
 			t.Errorf("it took %v, want at most 1s", time.Since(began))
 		}
@@ -299,17 +299,17 @@ func TestRestoreOfConfirmedSessionsIsPrompt(t *testing.T) {
 // A caller that stops waiting for the leases learns what has happened.
 func TestRestoreCanceledWhileItWaits(t *testing.T) {
 	inFormats(t, zk.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+		l := rig.Leader(t, ctx, c)
 		m, host := c.Member(l), (l+1)%5
 		saved := backup(t, ctx, m)
 		first := takeLock(t, ctx, c.Member(host))
-		create(t, ctx, first.Session(), "/later", zk.Persistent)
+		rig.Create(t, ctx, first.Session(), "/later", zk.Persistent)
 		c.Isolate(host)
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		err := m.Restore(brief, bytes.NewReader(saved))
 		awaitHandover(t, ctx, m, first)()
-		_, kept, _ := session(t, ctx, m).Exists(ctx, "/later")
+		_, kept, _ := rig.Session(t, ctx, m).Exists(ctx, "/later")
 		if formatOf(t, ctx, m) == state.NewestFormat {
 			if err != nil || kept {
 				t.Errorf("%v, and the backup is restored: %t; want it restored without an error", err, !kept)
@@ -324,7 +324,7 @@ func TestRestoreCanceledWhileItWaits(t *testing.T) {
 // A holder may outlive the ensemble that Recover replaces (SS-40).
 func TestRecoverWaitsOutLeases(t *testing.T) {
 	dir := t.TempDir()
-	bubble(t, 3, zktest.Config{OnDisk: dir}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{OnDisk: dir}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		first := takeLock(t, ctx, rig.RemoteSession(t, ctx, c, "r"))
 		must(t, c.Quiesce(ctx))
 		for i := range 3 {
@@ -334,7 +334,7 @@ func TestRecoverWaitsOutLeases(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err := zk.Recover(brief, from, cfg)
-		wants(t, err, zk.ErrTimeout)
+		rig.Wants(t, err, zk.ErrTimeout)
 		_, err = zk.Recover(ctx, from, cfg)
 		must(t, err)
 		m, err := zk.Open(ctx, cfg)
@@ -348,7 +348,7 @@ func TestRecoverWaitsOutLeases(t *testing.T) {
 // to old sessions, new ones or clients, until that ensemble is gone (SS-41).
 func TestSmallerEnsembleGrantsNoLocks(t *testing.T) {
 	base := zk.Config{SessionTimeout: time.Minute}
-	bubble(t, 0, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 0, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var met atomic.Bool
 		all := []string{"m0", "m1", "m2", "m3", "m4"}
 		for _, group := range [][]string{all[:3], all[3:]} {
@@ -374,14 +374,14 @@ func TestSmallerEnsembleGrantsNoLocks(t *testing.T) {
 			must(t, c.Member(i).Ready(ctx))
 			client, err := c.Client(ctx, "r", i)
 			must(t, err)
-			sources = append(sources, client, session(t, ctx, c.Member(i)), c.Member(i))
+			sources = append(sources, client, rig.Session(t, ctx, c.Member(i)), c.Member(i))
 		}
 		own, err := recipes.NewLock(sources[1], "/own").Acquire(ctx)
 		must(t, err)
 		ofClient := takeLock(t, ctx, sources[0])
 
 		met.Store(true)
-		eventually(t, "the smaller ensemble stays ready", func() bool {
+		rig.Eventually(t, "the smaller ensemble stays ready", func() bool {
 			return c.Member(3).Health(ctx).Ready != nil && c.Member(4).Health(ctx).Ready != nil
 		})
 		synctest.Wait()
@@ -401,13 +401,13 @@ func TestSmallerEnsembleGrantsNoLocks(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err = c.Member(4).NewSession(brief, zk.SessionConfig{})
-		wants(t, err, zk.ErrClusterMismatch)
+		rig.Wants(t, err, zk.ErrClusterMismatch)
 		tries.Wait()
 		if ofClient.Valid() || !larger.Valid() {
 			t.Errorf("a client's lock is valid: %t; that of the larger ensemble: %t, want false and true", ofClient.Valid(), larger.Valid())
 		}
 
 		met.Store(false)
-		takeLock(t, ctx, session(t, ctx, c.Member(4)))
+		takeLock(t, ctx, rig.Session(t, ctx, c.Member(4)))
 	})
 }

@@ -112,7 +112,7 @@ func TestRequestsOverALimitAreRefusedCheaply(t *testing.T) {
 	ctx, m, _ = rig.Single(t, zk.Config{MaxTxnOps: 1 << 16})
 	checkLimits(t, ctx, m, []limit{
 		{"ephemerals", 10_000, 10_001, 50_000, zk.ErrThrottled, 1, func(n int) func() error {
-			owner, ops := session(t, ctx, m), slices.Repeat([]zk.Op{zk.OpCreate("/e-", nil, zk.Ephemeral|zk.Sequential)}, n)
+			owner, ops := rig.Session(t, ctx, m), slices.Repeat([]zk.Op{zk.OpCreate("/e-", nil, zk.Ephemeral|zk.Sequential)}, n)
 			return func() error { return second(owner.Txn(ctx, ops...)) }
 		}},
 		{"watches", 1_000_000, 1_000_001, 3_000_000, zk.ErrThrottled, 0, func(n int) func() error {
@@ -126,7 +126,7 @@ func TestRequestsOverALimitAreRefusedCheaply(t *testing.T) {
 // Other programs can only make a try more expensive, so it tries again while
 // the minimum is too high.
 func checkLimits(t *testing.T, ctx context.Context, m *zk.Member, limits []limit) {
-	other := session(t, ctx, m)
+	other := rig.Session(t, ctx, m)
 	there := func() string {
 		znodes, _, err := other.Listener().Descendants(ctx, "/")
 		must(t, err)
@@ -147,7 +147,7 @@ func checkLimits(t *testing.T, ctx context.Context, m *zk.Member, limits []limit
 				for i, n := range beyond {
 					was, before := there(), m.Applied()
 					err := refused[i].of(tries[i])
-					wants(t, err, limit.want)
+					rig.Wants(t, err, limit.want)
 					if text := err.Error(); zk.MaybeApplied(err) || !strings.Contains(text, strconv.Itoa(limit.most)) || len(text) > 1000 {
 						t.Errorf("%d: an error of %d bytes, want at most 1000 that name the limit %d, certainly not applied: %.300s", n, len(text), limit.most, text)
 					}
@@ -210,7 +210,7 @@ func TestWaitingEventsAreBounded(t *testing.T) {
 	for try := 0; try < 3 || try < 100 && dear(); try++ {
 		must(t, alone.of(sets(1000)))
 		for n, want := range map[int]zk.EventType{128: zk.EventChanged, 1000: zk.EventOverflow} {
-			watcher := session(t, ctx, m)
+			watcher := rig.Session(t, ctx, m)
 			w, err := watcher.Watch(ctx, "/", zk.WatchSubtree)
 			must(t, err)
 			if n == 1000 {
@@ -255,7 +255,7 @@ func TestWatchesAreBounded(t *testing.T) {
 	}
 	refused := func(what string, err error) {
 		t.Helper()
-		wants(t, err, zk.ErrThrottled)
+		rig.Wants(t, err, zk.ErrThrottled)
 		if m.Stats().Watches != 9 {
 			t.Errorf("%s: %d watches, want 9", what, m.Stats().Watches)
 		}
@@ -275,7 +275,7 @@ func TestWatchesAreBounded(t *testing.T) {
 	must(t, err)
 	rig.DoAll(t, ctx, s, rig.OpCreate(long))
 	cancel()
-	eventually(t, "its context takes it away", func() bool { return m.Stats().Watches == 8 })
+	rig.Eventually(t, "its context takes it away", func() bool { return m.Stats().Watches == 8 })
 	_, _, _, err = w.Session.ExistsW(ctx, long+"y")
 	must(t, err)
 	must(t, w.Session.Close())
@@ -364,14 +364,14 @@ func TestSessionEndReachesEachOfManyWatches(t *testing.T) {
 	must(t, w.Session.Close())
 	rig.DoAll(t, ctx, other, rig.OpCreate(watched.Exist[4999]))
 	for i, ch := range one {
-		if ev := next(t, ch); ev.Type != zk.EventSession {
+		if ev := rig.Next(t, ch); ev.Type != zk.EventSession {
 			t.Fatalf("watch %d hears %+v, want EventSession", i, ev)
 		}
 		if _, more := <-ch; more {
 			t.Fatalf("watch %d hears more", i)
 		}
 	}
-	eventually(t, "watches are left", func() bool { return m.Stats().Watches == 0 })
+	rig.Eventually(t, "watches are left", func() bool { return m.Stats().Watches == 0 })
 }
 
 // A soft quota refuses nothing. The leader reports that it is exceeded, but not
@@ -379,29 +379,29 @@ func TestSessionEndReachesEachOfManyWatches(t *testing.T) {
 func TestSoftQuotaIsReported(t *testing.T) {
 	var told atomic.Int64
 	log := slog.New(watchLog{slog.NewTextHandler(t.Output(), nil), "soft quota exceeded", &told})
-	bubble(t, 3, zktest.Config{Base: zk.Config{Logger: log, EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(1))
-		create(t, ctx, s, "/app", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Logger: log, EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(1))
+		rig.Create(t, ctx, s, "/app", zk.Persistent)
 		_, err := s.Create(ctx, "/zookeeper/quota/app/zookeeper_limits", []byte("count=3,bytes=-1"), zk.Parents)
 		must(t, err)
 		_, err = s.Create(ctx, "/zookeeper/quota/app/zookeeper_stats", []byte("count=0,bytes=0"), zk.Persistent)
 		must(t, err)
 		for i := range 2 {
-			create(t, ctx, s, fmt.Sprint("/app/", i), zk.Persistent)
+			rig.Create(t, ctx, s, fmt.Sprint("/app/", i), zk.Persistent)
 		}
 		must(t, c.Quiesce(ctx))
 		if n := told.Load(); n != 0 {
 			t.Fatalf("told %d times with the quota just used up, want 0", n)
 		}
 		for i := range 50 {
-			create(t, ctx, s, fmt.Sprint("/app/more-", i), zk.Persistent)
+			rig.Create(t, ctx, s, fmt.Sprint("/app/more-", i), zk.Persistent)
 		}
 		must(t, c.Quiesce(ctx))
 		if n := told.Load(); n != 1 {
 			t.Errorf("told %d times at once, want 1", n)
 		}
 		time.Sleep(time.Minute)
-		create(t, ctx, s, "/app/last", zk.Persistent)
+		rig.Create(t, ctx, s, "/app/last", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		if n := told.Load(); n != 2 {
 			t.Errorf("told %d times in all, want 2", n)
@@ -415,7 +415,7 @@ func TestSoftQuotaIsReported(t *testing.T) {
 func TestQuotasNeedAdminPermission(t *testing.T) {
 	ctx, m, _ := rig.Single(t, zk.Config{EnforceQuota: true})
 	alice, mallory, super := rig.SessionAs(t, ctx, m, rig.Auth("digest", "alice:right")), rig.SessionAs(t, ctx, m, rig.Auth("digest", "alice:wrong")), rig.SessionAs(t, ctx, m, rig.Auth("super", ""))
-	create(t, ctx, alice, "/open", zk.Persistent)
+	rig.Create(t, ctx, alice, "/open", zk.Persistent)
 	_, err := alice.Do(ctx, zk.OpCreate("/hers", nil, zk.Persistent).WithACL(zk.CreatorACL()...))
 	must(t, err)
 	const hers = "/zookeeper/quota/hers"
@@ -428,32 +428,32 @@ func TestQuotasNeedAdminPermission(t *testing.T) {
 	for _, of := range []string{"/hers", "/hers/not/yet"} {
 		for _, op := range limit(of) {
 			_, err := mallory.Do(ctx, op)
-			wants(t, err, zk.ErrNoAuth)
+			rig.Wants(t, err, zk.ErrNoAuth)
 		}
 	}
 	_, err = mallory.Create(ctx, hers+"/zookeeper_limits/x", nil, zk.Parents)
-	wants(t, err, zk.ErrNoAuth)
+	rig.Wants(t, err, zk.ErrNoAuth)
 	_, err = mallory.Txn(ctx, append([]zk.Op{zk.OpCreate("/m", nil, zk.Persistent)}, limit("/hers")...)...)
-	wants(t, err, zk.ErrNoAuth)
-	create(t, ctx, alice, "/hers/1", zk.Persistent)
-	create(t, ctx, alice, "/hers/2", zk.Persistent)
+	rig.Wants(t, err, zk.ErrNoAuth)
+	rig.Create(t, ctx, alice, "/hers/1", zk.Persistent)
+	rig.Create(t, ctx, alice, "/hers/2", zk.Persistent)
 
 	for _, s := range []*zk.Session{alice, super} {
 		_, err = s.Txn(ctx, limit("/hers")...)
 		must(t, err)
 		_, err = alice.Create(ctx, "/hers/3", nil, zk.Persistent)
-		wants(t, err, zk.ErrQuotaExceeded)
+		rig.Wants(t, err, zk.ErrQuotaExceeded)
 		for _, name := range []string{"/zookeeper_limits", "/zookeeper_stats"} {
 			_, err = mallory.Set(ctx, hers+name, []byte("count=99,countHardLimit=0"), zk.AnyVersion)
-			wants(t, err, zk.ErrNoAuth)
+			rig.Wants(t, err, zk.ErrNoAuth)
 			_, err = mallory.SetACL(ctx, hers+name, zk.CreatorACL(), zk.AnyVersion)
-			wants(t, err, zk.ErrNoAuth)
-			wants(t, mallory.Delete(ctx, hers+name, zk.AnyVersion), zk.ErrNoAuth)
+			rig.Wants(t, err, zk.ErrNoAuth)
+			rig.Wants(t, mallory.Delete(ctx, hers+name, zk.AnyVersion), zk.ErrNoAuth)
 		}
-		wants(t, mallory.DeleteTree(ctx, hers), zk.ErrNoAuth)
+		rig.Wants(t, mallory.DeleteTree(ctx, hers), zk.ErrNoAuth)
 		_, err = s.Set(ctx, hers+"/zookeeper_limits", []byte("countHardLimit=9"), zk.AnyVersion)
 		must(t, err)
-		create(t, ctx, alice, "/hers/3", zk.Ephemeral)
+		rig.Create(t, ctx, alice, "/hers/3", zk.Ephemeral)
 		must(t, alice.Delete(ctx, "/hers/3", zk.AnyVersion))
 		must(t, s.DeleteTree(ctx, hers))
 	}
@@ -461,17 +461,17 @@ func TestQuotasNeedAdminPermission(t *testing.T) {
 	_, err = mallory.Txn(ctx, limit("/open")...) // everybody may do everything with it
 	must(t, err)
 	_, err = alice.Create(ctx, "/open/1", nil, zk.Persistent)
-	wants(t, err, zk.ErrQuotaExceeded)
+	rig.Wants(t, err, zk.ErrQuotaExceeded)
 	must(t, alice.DeleteTree(ctx, "/zookeeper/quota/open"))
 }
 
 // Only the znodes that a read scans are counted. A predecessor is found without
 // scanning its siblings (E5).
 func TestOnlyScannedZnodesAreCounted(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		s := session(t, ctx, m)
-		create(t, ctx, s, "/d", zk.Persistent)
+		s := rig.Session(t, ctx, m)
+		rig.Create(t, ctx, s, "/d", zk.Persistent)
 		const n = 600 // more than a page, of any read
 		var last, none string
 		for i := range n {
@@ -558,12 +558,12 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 
 	before := m.Applied()
 	_, err = s.Create(ctx, "/b", value, zk.Persistent)
-	wants(t, err, zk.ErrNoSpace)
+	rig.Wants(t, err, zk.ErrNoSpace)
 	if zk.MaybeApplied(err) || m.Applied() != before || !strings.Contains(err.Error(), "Config.MaxDataBytes") {
 		t.Errorf("%v, at %v after %v; want an error that names Config.MaxDataBytes, with nothing applied", err, m.Applied(), before)
 	}
 	_, err = s.Create(ctx, "/a", value, zk.Persistent)
-	wants(t, err, zk.ErrNodeExists)
+	rig.Wants(t, err, zk.ErrNodeExists)
 
 	// Pipelined calls keep their order, and only the one that is too much
 	// fails.
@@ -586,9 +586,9 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	must(t, err)
 	defer client.Close()
 	_, err = client.Create(ctx, "/b", value, zk.Persistent)
-	wants(t, err, zk.ErrQuotaExceeded)
+	rig.Wants(t, err, zk.ErrQuotaExceeded)
 	_, err = client.Txn(ctx, wire.OpCreate("/c", nil, zk.Persistent), wire.OpCreate("/b", value, zk.Persistent))
-	wants(t, err, zk.ErrQuotaExceeded)
+	rig.Wants(t, err, zk.ErrQuotaExceeded)
 
 	handler := &admin.Handler{Member: m, Auth: func(*http.Request) (admin.Caller, error) {
 		return admin.Caller{Access: admin.Operate}, nil
@@ -614,7 +614,7 @@ func TestSizeLimitRefusesGrowthThroughEveryAPI(t *testing.T) {
 	// A backup replaces the tree, so it has to fit by itself.
 	_, small, _ := rig.Single(t, zk.Config{MaxDataBytes: limit / 2, Logger: slog.New(slog.DiscardHandler)})
 	err = small.Restore(ctx, bytes.NewReader(backup.Bytes()))
-	wants(t, err, zk.ErrNoSpace)
+	rig.Wants(t, err, zk.ErrNoSpace)
 	if !strings.Contains(err.Error(), fmt.Sprintf("to restore take %d bytes", backup.Len())) {
 		t.Errorf("a backup of %d bytes: %v, want the error to name that size", backup.Len(), err)
 	}

@@ -21,9 +21,9 @@ import (
 // The traces, at a client of a stand-in listener: all its watches are one
 // receiver.
 func TestListenerFollowsTheWatchTraces(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		m := cl.Member(0)
-		c := session(t, ctx, m)
+		c := rig.Session(t, ctx, m)
 		for _, tc := range []struct {
 			name string // of the trace
 			w    func(w *rig.Conn)
@@ -67,8 +67,8 @@ func TestListenerFollowsTheWatchTraces(t *testing.T) {
 			{"TR-14", func(w *rig.Conn) {
 				must(t, w.Listener.AddWatch("/m", false))
 				must(t, w.Listener.RemoveWatches("/m", zk.WatchTypeAny))
-				wants(t, w.Listener.RemoveWatches("/m", zk.WatchTypeAny), zk.ErrNoWatch)
-				wants(t, w.Listener.CheckWatches("/m", zk.WatchTypeAny), zk.ErrNoWatch)
+				rig.Wants(t, w.Listener.RemoveWatches("/m", zk.WatchTypeAny), zk.ErrNoWatch)
+				rig.Wants(t, w.Listener.CheckWatches("/m", zk.WatchTypeAny), zk.ErrNoWatch)
 			}, []zk.Op{rig.OpSet("/m"), rig.OpDelete("/m")}, ""},
 		} {
 			w := rig.Connect(t, ctx, m, zk.SessionConfig{})
@@ -93,9 +93,9 @@ func TestListenerFollowsTheWatchTraces(t *testing.T) {
 		w.Expect(t, "TR-12", "3:/a 3:/a 1:/n 4:/ 2:/n 1:/n2")
 		// TR-18: ephemerals of a session that is closed.
 		w = rig.Connect(t, ctx, m, zk.SessionConfig{})
-		s := session(t, ctx, m)
-		create(t, ctx, s, "/e1", zk.Ephemeral)
-		create(t, ctx, s, "/e2", zk.Ephemeral)
+		s := rig.Session(t, ctx, m)
+		rig.Create(t, ctx, s, "/e1", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/e2", zk.Ephemeral)
 		w.Exists(t, ctx, "/e1", true)
 		must(t, w.Listener.AddWatch("/", true))
 		must(t, s.Close())
@@ -115,9 +115,9 @@ func TestListenerFollowsTheWatchTraces(t *testing.T) {
 // without a permission check. The others are registered. Persistent watches
 // never fire for the past (WT-25, WT-32 to WT-34).
 func TestSetWatchesFiresWhatChangedAndRegistersTheRest(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		m := cl.Member(0)
-		c := session(t, ctx, m)
+		c := rig.Session(t, ctx, m)
 		rig.DoAll(t, ctx, c, rig.OpCreate("/x"), rig.OpCreate("/t"))
 		const far = 1 << 60
 		for _, tc := range []struct {
@@ -189,12 +189,12 @@ func TestSetWatchesFiresWhatChangedAndRegistersTheRest(t *testing.T) {
 		must(t, w.Listener.CheckWatches("/secret", zk.WatchTypeData))
 		rig.DoAll(t, ctx, c, rig.OpSet("/secret"))
 		w.Expect(t, "secret", "")
-		wants(t, w.Listener.CheckWatches("/secret", zk.WatchTypeData), zk.ErrNoWatch)
+		rig.Wants(t, w.Listener.CheckWatches("/secret", zk.WatchTypeData), zk.ErrNoWatch)
 		// After the session has ended, nothing fires and nothing is registered.
 		must(t, w.Session.Close())
 		w.Expect(t, "closed", "session:closed")
-		wants(t, w.Listener.SetWatches(0, zk.WatchSet{Data: []string{"/secret"}}), zk.ErrSessionExpired)
-		wants(t, w.Listener.AddWatch("/x", false), zk.ErrSessionExpired)
+		rig.Wants(t, w.Listener.SetWatches(0, zk.WatchSet{Data: []string{"/secret"}}), zk.ErrSessionExpired)
+		rig.Wants(t, w.Listener.AddWatch("/x", false), zk.ErrSessionExpired)
 		w.Expect(t, "closed", "")
 	})
 }
@@ -202,9 +202,9 @@ func TestSetWatchesFiresWhatChangedAndRegistersTheRest(t *testing.T) {
 // Watches are removed and checked by type, at their exact path, and each by
 // itself (WT-4, WT-27, WT-29).
 func TestWatchesAreRemovedByTypeAndPath(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		m := cl.Member(0)
-		c := session(t, ctx, m)
+		c := rig.Session(t, ctx, m)
 		rig.DoAll(t, ctx, c, rig.OpCreate("/a"), rig.OpCreate("/a/b"))
 		other := rig.Connect(t, ctx, m, zk.SessionConfig{})
 		must(t, other.Listener.AddWatch("/a", false))
@@ -222,10 +222,10 @@ func TestWatchesAreRemovedByTypeAndPath(t *testing.T) {
 			if n := m.Stats().Watches; n != 2+5 { // WT-3, WT-39
 				t.Errorf("%d entries, want %d", n, 2+5)
 			}
-			wants(t, w.Listener.RemoveWatches("/a/b", remove), zk.ErrNoWatch) // WT-29
+			rig.Wants(t, w.Listener.RemoveWatches("/a/b", remove), zk.ErrNoWatch) // WT-29
 			must(t, w.Listener.CheckWatches("/a", remove))
 			must(t, w.Listener.RemoveWatches("/a", remove))
-			wants(t, w.Listener.RemoveWatches("/a", remove), zk.ErrNoWatch)
+			rig.Wants(t, w.Listener.RemoveWatches("/a", remove), zk.ErrNoWatch)
 			for _, check := range types {
 				gone := check == remove || remove == zk.WatchTypeAny
 				if err := w.Listener.CheckWatches("/a", check); gone != errors.Is(err, zk.ErrNoWatch) || !gone && err != nil { // WT-4, WT-27
@@ -236,16 +236,16 @@ func TestWatchesAreRemovedByTypeAndPath(t *testing.T) {
 			w.Expect(t, fmt.Sprint("without ", remove), []string{
 				"3:/a 1:/a/c 4:/a 2:/a/c 4:/a", "3:/a 1:/a/c 4:/a 2:/a/c 4:/a", "", "3:/a 1:/a/c 4:/a 2:/a/c", "3:/a 4:/a 4:/a",
 			}[i])
-			wants(t, w.Listener.RemoveWatches("/a", 9), zk.ErrMarshalling) // WT-27
+			rig.Wants(t, w.Listener.RemoveWatches("/a", 9), zk.ErrMarshalling) // WT-27
 			must(t, w.Session.Close())
 		}
 		other.Expect(t, "the other connection", strings.TrimSpace(strings.Repeat("3:/a 4:/a 4:/a ", 5))) // WT-29
 		must(t, other.Listener.AddWatch("no path", false))                                               // WT-5
 		// Without SessionConfig.Events there is no receiver.
-		wants(t, c.Listener().AddWatch("/a", false), zk.ErrBadArguments)
+		rig.Wants(t, c.Listener().AddWatch("/a", false), zk.ErrBadArguments)
 		_, _, _, err := c.Listener().Read(ctx, "/a", true)
-		wants(t, err, zk.ErrBadArguments)
-		wants(t, c.Listener().CheckWatches("/a", zk.WatchTypeAny), zk.ErrNoWatch)
+		rig.Wants(t, err, zk.ErrBadArguments)
+		rig.Wants(t, c.Listener().CheckWatches("/a", zk.WatchTypeAny), zk.ErrNoWatch)
 	})
 }
 
@@ -253,10 +253,10 @@ func TestWatchesAreRemovedByTypeAndPath(t *testing.T) {
 // member. Each event precedes the reply of its zxid and the first read that
 // shows it. Replies keep their order (CG-2, CG-9, WT-20 to WT-22, TR-20).
 func TestListenerClientReceivesInZxidOrder(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
-		host := (leader(t, ctx, cl) + 1) % 3
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+		host := (rig.Leader(t, ctx, cl) + 1) % 3
 		cl.Network().Latency(0, 3*time.Millisecond)
-		setup := session(t, ctx, cl.Member(host))
+		setup := rig.Session(t, ctx, cl.Member(host))
 		rig.DoAll(t, ctx, setup, rig.OpCreate("/x"), rig.OpCreate("/x/mine"), rig.OpCreate("/x/other"))
 		w := rig.Connect(t, ctx, cl.Member(host), zk.SessionConfig{})
 		must(t, w.Listener.AddWatch("/x", true))
@@ -264,7 +264,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 		var stop sync.Once
 		writing, cancel := context.WithCancel(ctx)
 		for i := range 3 {
-			s := session(t, ctx, cl.Member(i))
+			s := rig.Session(t, ctx, cl.Member(i))
 			all.Go(func() {
 				for writing.Err() == nil {
 					s.Set(writing, "/x/other", nil, zk.AnyVersion)
@@ -282,7 +282,7 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 			}
 			// A connection's read waits for the writes before it, and runs
 			// where the messages are put in order.
-			eventually(t, "a write was not acknowledged", func() bool {
+			rig.Eventually(t, "a write was not acknowledged", func() bool {
 				w.Pump()
 				answers := 0
 				for _, f := range w.Sent {
@@ -331,13 +331,13 @@ func TestListenerClientReceivesInZxidOrder(t *testing.T) {
 // member with the password alone. It is dropped when another connection takes
 // the session (WT-2, SS-6, SS-14 to SS-19, TR-22).
 func TestListenerClientMovesItsSession(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
-		l := leader(t, ctx, cl)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+		l := rig.Leader(t, ctx, cl)
 		a, b := cl.Member((l+1)%3), cl.Member((l+2)%3)
 		x := rig.Connect(t, ctx, a, zk.SessionConfig{External: true, Timeout: 6 * time.Second, Name: "x"})
 		id, password := x.Session.ID(), x.Listener.Password()
-		create(t, ctx, x.Session, "/e", zk.Ephemeral)
-		create(t, ctx, x.Session, "/x", zk.Persistent)
+		rig.Create(t, ctx, x.Session, "/e", zk.Ephemeral)
+		rig.Create(t, ctx, x.Session, "/x", zk.Persistent)
 		must(t, x.Listener.AddWatch("/x", false))
 		for range 10 { // SS-6: one touch within each timeout is enough
 			time.Sleep(3 * time.Second)
@@ -348,9 +348,9 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 		// A wrong password, or a session that is not there, harms nobody.
 		for _, m := range []*zk.Member{a, b} { // SS-14, SS-16
 			_, err := rig.Attach(ctx, m, id, []byte("no"), zk.SessionConfig{})
-			wants(t, err, zk.ErrAuthFailed)
+			rig.Wants(t, err, zk.ErrAuthFailed)
 			_, err = rig.Attach(ctx, m, id+1, password, zk.SessionConfig{})
-			wants(t, err, zk.ErrSessionExpired)
+			rig.Wants(t, err, zk.ErrSessionExpired)
 		}
 		rig.DoAll(t, ctx, x.Session, rig.OpSet("/x"))
 		x.Expect(t, "after refused attempts", "3:/x")
@@ -381,13 +381,13 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 		// TR-22: a write through the old Session is refused, by its lease or by
 		// the state. One through the new Session succeeds.
 		_, err = x.Session.Set(ctx, "/x", nil, zk.AnyVersion)
-		wants(t, err, zk.ErrSessionMoved) // SS-18
+		rig.Wants(t, err, zk.ErrSessionMoved) // SS-18
 		rig.DoAll(t, ctx, y.Session, rig.OpSet("/x"))
 		<-x.Session.Done()
-		wants(t, x.Session.Err(), zk.ErrSessionMoved)
+		rig.Wants(t, x.Session.Err(), zk.ErrSessionMoved)
 		x.Expect(t, "the old connection", "3:/x session:closed")
 		y.Expect(t, "the new connection", "")
-		wants(t, y.Listener.CheckWatches("/x", zk.WatchTypeAny), zk.ErrNoWatch) // WT-2
+		rig.Wants(t, y.Listener.CheckWatches("/x", zk.WatchTypeAny), zk.ErrNoWatch) // WT-2
 		if n := a.Stats().Watches; n != 0 {
 			t.Errorf("%d entries are left, want 0", n)
 		}
@@ -397,7 +397,7 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 			z, err := rig.Attach(ctx, []*zk.Member{b, b, a}[i%3], id, password, zk.SessionConfig{External: true})
 			must(t, err)
 			<-y.Session.Done()
-			wants(t, y.Session.Err(), zk.ErrSessionMoved)
+			rig.Wants(t, y.Session.Err(), zk.ErrSessionMoved)
 			rig.DoAll(t, ctx, z.Session, rig.OpSet("/x"))
 			y = z
 		}
@@ -405,10 +405,10 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 		// SS-5: between connections it lives on, until its timeout.
 		y.Listener.Detach()
 		y.Listener.Detach()
-		wants(t, y.Session.Err(), zk.ErrClosed)
-		wants(t, y.Session.Close(), zk.ErrClosed) // it is not closed
+		rig.Wants(t, y.Session.Err(), zk.ErrClosed)
+		rig.Wants(t, y.Session.Close(), zk.ErrClosed) // it is not closed
 		time.Sleep(y.Session.Timeout() / 2)
-		o := session(t, ctx, cl.Member(l))
+		o := rig.Session(t, ctx, cl.Member(l))
 		if _, ok, _ := o.Exists(ctx, "/e"); !ok {
 			t.Error("the ephemeral went with the connection")
 		}
@@ -418,22 +418,22 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 		_, _, gone, err := o.ExistsW(ctx, "/e")
 		must(t, err)
 		began := time.Now()
-		if ev := next(t, gone); ev.Type != zk.EventDeleted {
+		if ev := rig.Next(t, gone); ev.Type != zk.EventDeleted {
 			t.Errorf("got %+v, want EventDeleted", ev)
 		}
 		if took := time.Since(began); took < y.Session.Timeout()/2 || took > 2*y.Session.Timeout() {
 			t.Errorf("it went %v after the last connection, want %v to %v", took, y.Session.Timeout()/2, 2*y.Session.Timeout())
 		}
 		_, err = rig.Attach(ctx, b, id, password, zk.SessionConfig{})
-		wants(t, err, zk.ErrSessionExpired)
+		rig.Wants(t, err, zk.ErrSessionExpired)
 	})
 }
 
 // A write that was in flight when its session moved was applied before, or is
 // refused by the state (SS-18, SS-21, CG-10).
 func TestWriteDuringAMoveIsAppliedOrRefused(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
-		l := leader(t, ctx, cl)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+		l := rig.Leader(t, ctx, cl)
 		a, b := (l+1)%3, (l+2)%3
 		x := rig.Connect(t, ctx, cl.Member(a), zk.SessionConfig{})
 		rig.DoAll(t, ctx, x.Session, rig.OpCreate("/x"))
@@ -447,7 +447,7 @@ func TestWriteDuringAMoveIsAppliedOrRefused(t *testing.T) {
 		rig.DoAll(t, ctx, y.Session, rig.OpSet("/x"))
 		cl.Heal()
 		<-late.Done
-		wants(t, late.Error, zk.ErrSessionMoved) // SS-21
+		rig.Wants(t, late.Error, zk.ErrSessionMoved) // SS-21
 		if zk.MaybeApplied(late.Error) {
 			t.Error("the outcome is called unknown")
 		}
@@ -462,7 +462,7 @@ func TestWriteDuringAMoveIsAppliedOrRefused(t *testing.T) {
 // of a refused transaction has its code, and the reads of a batch come from one
 // state (DM-8, DM-24, DM-48, DM-49, DM-58, DM-66).
 func TestListenerRepliesMatchZooKeeper(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		w := rig.Connect(t, ctx, cl.Member(0), zk.SessionConfig{})
 		rig.DoAll(t, ctx, w.Session, zk.OpCreate("/null", nil, zk.Persistent), zk.OpCreate("/empty", []byte{}, zk.Persistent),
 			rig.OpCreate("/d"), rig.OpCreate("/d/2"), rig.OpCreate("/d/1"), rig.OpCreate("/d/1/x"),
@@ -482,7 +482,7 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 			t.Errorf("%d descendants, %v; want 4", n, err)
 		}
 		_, _, err := w.Listener.Descendants(ctx, "/none")
-		wants(t, err, zk.ErrNoNode)
+		rig.Wants(t, err, zk.ErrNoNode)
 		// DM-8: a client's empty path is the root.
 		if names, st, _, err := w.Listener.List(ctx, "", true); err != nil || len(names) != 6 || st.NumChildren != 6 {
 			t.Errorf("the empty path: %v %+v %v, want 6 children", names, st, err)
@@ -497,7 +497,7 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 		if !slices.Equal(call.Codes, []zk.Code{0, 0, zk.ErrNoNode, zk.ErrInconsistent}) || call.Zxid != w.Session.LastZxid() || call.Results != nil { // DM-58
 			t.Errorf("got %+v, want ErrNoNode at the third step, the session's last zxid and no results", call)
 		}
-		wants(t, call.Error, zk.ErrNoNode)
+		rig.Wants(t, call.Error, zk.ErrNoNode)
 		call = <-w.Listener.Go(ctx, nil).Done
 		if call.Error != nil || len(call.Codes) != 0 || call.Zxid != w.Session.LastZxid() { // DM-60
 			t.Errorf("got %+v, want success at the session's last zxid", call)
@@ -510,7 +510,7 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 		// A request that cannot be sent fails at once. A notification for which
 		// there is no room is dropped.
 		call = <-w.Listener.Go(ctx, nil, zk.OpSet("/d", make([]byte, 2<<20), zk.AnyVersion)).Done
-		wants(t, call.Error, zk.ErrTooLarge)
+		rig.Wants(t, call.Error, zk.ErrTooLarge)
 		nobody := make(chan *zk.Call)
 		w.Listener.Go(ctx, nobody, rig.OpSet("/d"))
 		<-w.Listener.Go(ctx, nil, rig.OpSet("/d")).Done
@@ -520,7 +520,7 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 		go func() { closing <- w.Session.Close() }()
 		must(t, <-closing)
 		call = <-w.Listener.Go(ctx, nil, rig.OpCreate("/behind")).Done
-		wants(t, call.Error, zk.ErrClosed)
+		rig.Wants(t, call.Error, zk.ErrClosed)
 		must(t, (<-first.Done).Error)
 	})
 }
@@ -528,8 +528,8 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 // Of the writes that a closing member fails, only those in a batch may have
 // been applied (SS-34).
 func TestListenerWritesAtCloseAreUnknownOnlyIfSent(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
-		host := (leader(t, ctx, cl) + 1) % 3
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+		host := (rig.Leader(t, ctx, cl) + 1) % 3
 		w := rig.Connect(t, ctx, cl.Member(host), zk.SessionConfig{})
 		cl.Isolate(host)
 		first := w.Listener.Go(ctx, nil, rig.OpCreate("/first"))
@@ -541,7 +541,7 @@ func TestListenerWritesAtCloseAreUnknownOnlyIfSent(t *testing.T) {
 			maybe bool
 		}{{first, true}, {second, false}} {
 			<-tc.call.Done
-			wants(t, tc.call.Error, zk.ErrClosed)
+			rig.Wants(t, tc.call.Error, zk.ErrClosed)
 			if zk.MaybeApplied(tc.call.Error) != tc.maybe {
 				t.Errorf("%v: got %v, want MaybeApplied to be %v", tc.call.Ops, tc.call.Error, tc.maybe)
 			}
@@ -553,7 +553,7 @@ func TestListenerWritesAtCloseAreUnknownOnlyIfSent(t *testing.T) {
 // A session of a listener is told of its end even if it never watched anything
 // (WT-36).
 func TestListenerClientWithoutWatchesLearnsOfItsEnd(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		w := rig.Connect(t, ctx, cl.Member(0), zk.SessionConfig{})
 		must(t, cl.Expire(ctx, w.Session))
 		w.Expect(t, "the end", "session:expired")

@@ -22,7 +22,7 @@ import (
 func TestListenerLeavesChecksToTheState(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
 	l := s.Listener()
-	create(t, ctx, s, "/a", zk.Persistent)
+	rig.Create(t, ctx, s, "/a", zk.Persistent)
 	bad := zk.ACL{Perm: zk.PermAll, Scheme: "world", ID: "nobody"}
 	for what, tc := range map[string]struct {
 		op   zk.Op
@@ -87,7 +87,7 @@ func TestListenerACLReadHidesDigests(t *testing.T) {
 // ACLs (DM-48).
 func TestListenerCountsDescendants(t *testing.T) {
 	ctx, _, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/big", zk.Persistent)
+	rig.Create(t, ctx, s, "/big", zk.Persistent)
 	var ops []zk.Op
 	for i := range 700 {
 		dir := fmt.Sprintf("/big/%d", i)
@@ -108,10 +108,10 @@ func TestListenerCountsDescendants(t *testing.T) {
 // A session of one member alone reads and watches without a quorum, and writes
 // nothing (SS-26 to SS-30).
 func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		i := (l + 1) % 3
-		s := session(t, ctx, c.Member(l))
+		s := rig.Session(t, ctx, c.Member(l))
 		rig.DoAll(t, ctx, s, rig.OpCreate("/a"), rig.OpCreate("/mine").WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}))
 		must(t, c.Quiesce(ctx))
 		c.Isolate(i)
@@ -152,7 +152,7 @@ func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 		ro.Expect(t, "when the member has caught up", "3:/a 1:/b")
 		must(t, rs.Close())
 		ro.Expect(t, "the end", "session:closed")
-		wants(t, rs.Err(), zk.ErrClosed)
+		rig.Wants(t, rs.Err(), zk.ErrClosed)
 		if n := m.Stats().Watches; n != 0 {
 			t.Errorf("%d watches are left, want 0", n)
 		}
@@ -164,7 +164,7 @@ func TestReadOnlySessionReadsWithoutAQuorum(t *testing.T) {
 		must(t, c.Crash(i))
 		<-last.Done()
 		_, err = m.ReadOnlySession(zk.SessionConfig{})
-		wants(t, err, zk.ErrClosed)
+		rig.Wants(t, err, zk.ErrClosed)
 	})
 }
 
@@ -205,17 +205,17 @@ func TestWatchesAndEphemeralsAreListed(t *testing.T) {
 		t.Errorf("ephemerals: %q, %v; want none", paths, err)
 	}
 	_, err = m.Ephemerals(ctx, 99)
-	wants(t, err, zk.ErrUnknownSession)
+	rig.Wants(t, err, zk.ErrUnknownSession)
 }
 
 // Every member knows and keeps the client addresses of all (OP-40, WP-87).
 func TestClientAddressesAreKnownEverywhere(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		o := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		o := rig.Session(t, ctx, c.Member(0))
 		_, _, ch, err := o.GetW(ctx, "/zookeeper/config")
 		must(t, err)
 		must(t, c.Member(1).SetClientAddr(ctx, "host1:2181"))
-		next(t, ch)
+		rig.Next(t, ch)
 		check := func(when string) {
 			t.Helper()
 			must(t, c.Quiesce(ctx))
@@ -238,7 +238,7 @@ func TestClientAddressesAreKnownEverywhere(t *testing.T) {
 		must(t, c.Member(1).SetClientAddr(ctx, "host1:2181")) // changes nothing
 		check("set again")
 		for _, bad := range []string{"host", "host:0", "host:70000", ":1", "a b:1", "a;b:1", "a\nb:1", strings.Repeat("h", 300) + ":1"} {
-			wants(t, c.Member(1).SetClientAddr(ctx, bad), zk.ErrBadArguments)
+			rig.Wants(t, c.Member(1).SetClientAddr(ctx, bad), zk.ErrBadArguments)
 		}
 		must(t, c.Member(1).SetClientAddr(ctx, ""))
 		if text, _, err := o.GetString(ctx, "/zookeeper/config", zk.Linearizable); err != nil || strings.Contains(text, ";") {
@@ -250,9 +250,9 @@ func TestClientAddressesAreKnownEverywhere(t *testing.T) {
 // A member that shuts down ends its own sessions, and leaves those of a
 // listener's clients to be attached elsewhere (SS-15).
 func TestShutdownLetsExternalSessionsGo(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		own := session(t, ctx, c.Member(0))
-		create(t, ctx, own, "/own", zk.Ephemeral)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		own := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, own, "/own", zk.Ephemeral)
 		w := rig.Connect(t, ctx, c.Member(0), zk.SessionConfig{External: true})
 		rig.DoAll(t, ctx, w.Session, zk.OpCreate("/client", nil, zk.Ephemeral))
 		must(t, c.Member(0).Shutdown(ctx))
@@ -267,7 +267,7 @@ func TestShutdownLetsExternalSessionsGo(t *testing.T) {
 // The address that a listener offers counts unless the program sets one, in
 // either order. An unchanged address costs no log entry (WP-87).
 func TestOfferedClientAddressYieldsToTheProgram(t *testing.T) {
-	bubble(t, 2, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 2, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m, o := c.Member(0), c.Member(1)
 		shows := func(of *zk.Member, want string) {
 			t.Helper()
@@ -299,6 +299,6 @@ func TestOfferedClientAddressYieldsToTheProgram(t *testing.T) {
 		must(t, o.SetClientAddr(ctx, "")) // it is not to be advertised
 		must(t, o.OfferClientAddr(ctx, "10.0.0.2:2181"))
 		shows(o, "")
-		wants(t, o.OfferClientAddr(ctx, "nowhere"), zk.ErrBadArguments)
+		rig.Wants(t, o.OfferClientAddr(ctx, "nowhere"), zk.ErrBadArguments)
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"go.uber.org/goleak"
 )
@@ -19,17 +18,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// Nearly every test uses these, so they have short names.
-var (
-	bubble     = rig.Bubble
-	session    = rig.Session
-	leader     = rig.Leader
-	create     = rig.Create
-	next       = rig.Next
-	must       = testkit.Must
-	wants      = rig.Wants
-	eventually = rig.Eventually
-)
+var must = testkit.Must
 
 // hangTimeout bounds a wait in real time. It only catches a hang, so it is far
 // longer than a loaded machine needs.

@@ -28,10 +28,10 @@ import (
 // One membership change at a time, and never one that would cost quorum or
 // names the wrong member (DM-54).
 func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		m := c.Member((l + 1) % 3)
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		before, _, err := s.GetString(ctx, "/zookeeper/config")
 		must(t, err)
 
@@ -42,16 +42,16 @@ func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
 		go func() { first <- m.AddMember(ctx, zk.Peer{ID: "x", Addr: "silent", Voter: true}) }()
 		synctest.Wait()
 		for i := range 3 {
-			wants(t, c.Member(i).RemoveMember(ctx, zktest.Name(l)), zk.ErrReconfigInProgress)
+			rig.Wants(t, c.Member(i).RemoveMember(ctx, zktest.Name(l)), zk.ErrReconfigInProgress)
 		}
-		wants(t, <-first, zk.ErrNoQuorumForConfig)
+		rig.Wants(t, <-first, zk.ErrNoQuorumForConfig)
 
-		wants(t, m.AddMember(ctx, zk.Peer{ID: "x", Addr: "nowhere"}), zk.ErrNoQuorumForConfig)
-		wants(t, m.AddMember(ctx, zk.Peer{ID: "x", Addr: zktest.Name((l + 2) % 3)}), zk.ErrBadArguments) // another member answers there
-		wants(t, m.AddMember(ctx, zk.Peer{Addr: "silent"}), zk.ErrBadArguments)
-		wants(t, m.AddMember(ctx, zk.Peer{ID: "x"}), zk.ErrBadArguments)
-		wants(t, m.RemoveMember(ctx, ""), zk.ErrBadArguments)
-		wants(t, m.TransferLeadership(ctx, "nobody"), zk.ErrBadArguments)
+		rig.Wants(t, m.AddMember(ctx, zk.Peer{ID: "x", Addr: "nowhere"}), zk.ErrNoQuorumForConfig)
+		rig.Wants(t, m.AddMember(ctx, zk.Peer{ID: "x", Addr: zktest.Name((l + 2) % 3)}), zk.ErrBadArguments) // another member answers there
+		rig.Wants(t, m.AddMember(ctx, zk.Peer{Addr: "silent"}), zk.ErrBadArguments)
+		rig.Wants(t, m.AddMember(ctx, zk.Peer{ID: "x"}), zk.ErrBadArguments)
+		rig.Wants(t, m.RemoveMember(ctx, ""), zk.ErrBadArguments)
+		rig.Wants(t, m.TransferLeadership(ctx, "nobody"), zk.ErrBadArguments)
 		must(t, m.RemoveMember(ctx, "nobody")) // it is absent already
 		if now, _, err := s.GetString(ctx, "/zookeeper/config", zk.Linearizable); err != nil || now != before {
 			t.Errorf("the configuration is %s, %v; want %v", now, err, before)
@@ -62,7 +62,7 @@ func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
 		must(t, c.Crash((l+1)%3))
 		must(t, c.Crash((l+2)%3))
 		err = c.Member(l).RemoveMember(ctx, zktest.Name((l+1)%3))
-		wants(t, err, zk.ErrNoQuorumForConfig)
+		rig.Wants(t, err, zk.ErrNoQuorumForConfig)
 		must(t, c.Restart(ctx, (l+1)%3))
 		must(t, c.Restart(ctx, (l+2)%3))
 		must(t, c.Member(l).Ready(ctx))
@@ -71,28 +71,28 @@ func TestUnsafeMembershipChangesAreRefused(t *testing.T) {
 
 // The only voter stays.
 func TestLastVoterCannotBeRemoved(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		wants(t, m.RemoveMember(ctx, "m0"), zk.ErrNoQuorumForConfig)
-		wants(t, m.Leave(ctx), zk.ErrNoQuorumForConfig)
-		wants(t, m.TransferLeadership(ctx, ""), zk.ErrNoQuorumForConfig)
-		create(t, ctx, session(t, ctx, m), "/still", zk.Persistent)
+		rig.Wants(t, m.RemoveMember(ctx, "m0"), zk.ErrNoQuorumForConfig)
+		rig.Wants(t, m.Leave(ctx), zk.ErrNoQuorumForConfig)
+		rig.Wants(t, m.TransferLeadership(ctx, ""), zk.ErrNoQuorumForConfig)
+		rig.Create(t, ctx, rig.Session(t, ctx, m), "/still", zk.Persistent)
 		o, err := c.Add(ctx, false) // an observer is no voter
 		must(t, err)
 		must(t, c.Member(o).Ready(ctx))
-		wants(t, m.Leave(ctx), zk.ErrNoQuorumForConfig)
-		wants(t, m.TransferLeadership(ctx, zktest.Name(o)), zk.ErrBadArguments)
-		create(t, ctx, session(t, ctx, c.Member(o)), "/through-the-observer", zk.Persistent)
+		rig.Wants(t, m.Leave(ctx), zk.ErrNoQuorumForConfig)
+		rig.Wants(t, m.TransferLeadership(ctx, zktest.Name(o)), zk.ErrBadArguments)
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(o)), "/through-the-observer", zk.Persistent)
 	})
 }
 
 // A member that leaves transfers leadership first, and its sessions end at
 // once. It does not come back, but another instance may reuse its id.
 func TestLeaveEndsSessionsAndHandsOver(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		s, o := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
-		create(t, ctx, s, "/e", zk.Ephemeral)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		s, o := rig.Session(t, ctx, c.Member(l)), rig.Session(t, ctx, c.Member((l+1)%3))
+		rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 		must(t, o.Sync(ctx))
 		_, _, gone, err := o.ExistsW(ctx, "/e")
 		must(t, err)
@@ -100,20 +100,20 @@ func TestLeaveEndsSessionsAndHandsOver(t *testing.T) {
 		must(t, err)
 		began := time.Now()
 		must(t, c.Member(l).Leave(ctx))
-		if ev := next(t, gone); ev.Type != zk.EventDeleted || time.Since(began) >= s.Timeout()/2 {
+		if ev := rig.Next(t, gone); ev.Type != zk.EventDeleted || time.Since(began) >= s.Timeout()/2 {
 			t.Errorf("%+v after %v, want a deletion in less than %v", ev, time.Since(began), s.Timeout()/2)
 		}
-		if ev := next(t, config.Events()); ev.Type != zk.EventChanged {
+		if ev := rig.Next(t, config.Events()); ev.Type != zk.EventChanged {
 			t.Errorf("got %+v, want EventChanged", ev)
 		}
 		if text, st, err := o.GetString(ctx, "/zookeeper/config"); err != nil || strings.Contains(text, zktest.Name(l)) || strings.Count(text, "server.") != 2 || st.Version != -1 { // DM-15
 			t.Errorf("the configuration is %s, version %d, %v; want 2 servers without %s, at version -1", text, st.Version, err, zktest.Name(l))
 		}
-		create(t, ctx, o, "/after", zk.Persistent)
+		rig.Create(t, ctx, o, "/after", zk.Persistent)
 		must(t, c.Crash(l)) // it has stopped already
 		must(t, c.Restart(ctx, l))
 		<-c.Member(l).Done()
-		wants(t, c.Member(l).Err(), zk.ErrNotMember)
+		rig.Wants(t, c.Member(l).Err(), zk.ErrNotMember)
 		must(t, c.Crash(l))
 		m, err := zk.Open(ctx, zk.Config{
 			ID: zktest.Name(l), Transport: c.Network().Host(zktest.Name(l)), Join: []string{zktest.Name((l + 1) % 3)}, Logger: slog.New(slog.DiscardHandler),
@@ -121,25 +121,25 @@ func TestLeaveEndsSessionsAndHandsOver(t *testing.T) {
 		must(t, err)
 		defer m.Close()
 		must(t, m.Ready(ctx))
-		create(t, ctx, session(t, ctx, m), "/still", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, m), "/still", zk.Persistent)
 	})
 }
 
 // Observers have no vote: the voters' majority alone decides, with or without
 // them.
 func TestObserversDoNotVote(t *testing.T) {
-	bubble(t, 5, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(4))
-		create(t, ctx, s, "/a", zk.Persistent)
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 5, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(4))
+		rig.Create(t, ctx, s, "/a", zk.Persistent)
+		l := rig.Leader(t, ctx, c)
 		if l > 2 {
 			t.Fatalf("observer %d leads, want a voter", l)
 		}
 		must(t, c.Crash(3))
 		must(t, c.Crash(4))
 		must(t, c.Crash((l+1)%3))
-		w := session(t, ctx, c.Member(l))
-		create(t, ctx, w, "/two-voters", zk.Persistent)
+		w := rig.Session(t, ctx, c.Member(l))
+		rig.Create(t, ctx, w, "/two-voters", zk.Persistent)
 		must(t, c.Restart(ctx, 3))
 		must(t, c.Restart(ctx, 4))
 		must(t, c.Member(4).Ready(ctx))
@@ -158,22 +158,22 @@ func TestObserversDoNotVote(t *testing.T) {
 // An observer can be added before it runs: it takes part as soon as it comes
 // (OP-43).
 func TestAddObserverThatDoesNotRunYet(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		late := zktest.Name(3)
-		wants(t, m.AddMember(ctx, zk.Peer{ID: late, Addr: late}), zk.ErrNoQuorumForConfig)
+		rig.Wants(t, m.AddMember(ctx, zk.Peer{ID: late, Addr: late}), zk.ErrNoQuorumForConfig)
 		expect := m.ExpectMember //nolint:staticcheck // the deprecated method must keep working
-		wants(t, expect(ctx, zk.Peer{ID: late, Addr: late, Voter: true}), zk.ErrBadArguments)
+		rig.Wants(t, expect(ctx, zk.Peer{ID: late, Addr: late, Voter: true}), zk.ErrBadArguments)
 		must(t, expect(ctx, zk.Peer{ID: late, Addr: late}))
 		must(t, expect(ctx, zk.Peer{ID: late, Addr: late}))
-		create(t, ctx, session(t, ctx, m), "/x", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, m), "/x", zk.Persistent)
 		i, err := c.Add(ctx, false)
 		must(t, err)
 		must(t, c.Member(i).Ready(ctx))
 		if c.Member(i).ID() != late || c.Member(i).Role() != zk.RoleNonVoter {
 			t.Errorf("%s is %v, want %s as a non-voter", c.Member(i).ID(), c.Member(i).Role(), late)
 		}
-		if _, ok, err := session(t, ctx, c.Member(i)).Exists(ctx, "/x"); !ok || err != nil {
+		if _, ok, err := rig.Session(t, ctx, c.Member(i)).Exists(ctx, "/x"); !ok || err != nil {
 			t.Errorf("it does not see what was written before it came: %v", err)
 		}
 	})
@@ -190,19 +190,19 @@ func TestRemovedMemberStops(t *testing.T) {
 	} {
 		for _, voter := range []bool{true, false} {
 			t.Run(name, func(t *testing.T) {
-				bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					i, err := c.Add(ctx, voter)
 					must(t, err)
 					m := c.Member(i)
 					must(t, m.Ready(ctx))
-					create(t, ctx, session(t, ctx, m), "/a", zk.Persistent)
+					rig.Create(t, ctx, rig.Session(t, ctx, m), "/a", zk.Persistent)
 					time.Sleep(2 * time.Second)
 					_, err = m.Members(ctx) // opens streams
 					must(t, err)
-					l := leader(t, ctx, c)
+					l := rig.Leader(t, ctx, c)
 					if l == i {
 						must(t, m.TransferLeadership(ctx, zktest.Name(0)))
-						l = leader(t, ctx, c)
+						l = rig.Leader(t, ctx, c)
 					}
 					fault(c, i)
 					must(t, c.Member(l).RemoveMember(ctx, zktest.Name(i)))
@@ -213,7 +213,7 @@ func TestRemovedMemberStops(t *testing.T) {
 					case <-ctx.Done():
 						t.Fatal("it never learnt")
 					}
-					wants(t, m.Err(), zk.ErrNotMember)
+					rig.Wants(t, m.Err(), zk.ErrNotMember)
 				})
 			})
 		}
@@ -224,7 +224,7 @@ func TestRemovedMemberStops(t *testing.T) {
 // configured not to. A member that was promoted by hand keeps its vote.
 func TestOnlyEligibleMembersReplaceVoters(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
-	bubble(t, 3, zktest.Config{Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		vote := func() (ids string) {
 			t.Helper()
 			list, err := c.Member(0).Members(ctx)
@@ -265,15 +265,15 @@ func TestOnlyEligibleMembersReplaceVoters(t *testing.T) {
 // Clients tell configurations apart by the zxid of the config znode: each
 // change has one of its own although nobody writes in between (DM-15).
 func TestEachConfigurationHasItsOwnZxid(t *testing.T) {
-	bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		changes := configChanges(t, ctx, c.Member(l))
 		must(t, c.Remove(ctx, (l+1)%5))
 		must(t, c.Remove(ctx, (l+2)%5))
 		i, err := c.Add(ctx, true)
 		must(t, err)
-		eventually(t, "it has a vote", func() bool { return c.Member(i).RoleInfo().Role == zk.RoleFollower })
-		eventually(t, "it is removed", func() bool { return c.Remove(ctx, i) == nil })
+		rig.Eventually(t, "it has a vote", func() bool { return c.Member(i).RoleInfo().Role == zk.RoleFollower })
+		rig.Eventually(t, "it is removed", func() bool { return c.Remove(ctx, i) == nil })
 		var last zk.Zxid
 		all := changes()
 		for _, z := range all {
@@ -291,8 +291,8 @@ func TestEachConfigurationHasItsOwnZxid(t *testing.T) {
 // A member may announce its client address during a membership change. The
 // final config znode still has a zxid of its own (DM-15).
 func TestConfigurationHasItsOwnZxidDuringAddressChanges(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		changes := configChanges(t, ctx, c.Member(l))
 		for range 20 {
 			i, err := c.Add(ctx, false)
@@ -307,11 +307,11 @@ func TestConfigurationHasItsOwnZxidDuringAddressChanges(t *testing.T) {
 					time.Sleep(time.Microsecond)
 				}
 			}()
-			eventually(t, "it is removed", func() bool { return c.Remove(ctx, i) == nil })
+			rig.Eventually(t, "it is removed", func() bool { return c.Remove(ctx, i) == nil })
 			stop()
 			<-told
 			all := changes() // except for equal events that are coalesced
-			st, _, err := session(t, ctx, c.Member(l)).Exists(ctx, "/zookeeper/config")
+			st, _, err := rig.Session(t, ctx, c.Member(l)).Exists(ctx, "/zookeeper/config")
 			must(t, err)
 			if all[len(all)-2] == st.Mzxid {
 				t.Errorf("the last two changes have zxid %v, want a zxid for each", st.Mzxid)
@@ -324,7 +324,7 @@ func TestConfigurationHasItsOwnZxidDuringAddressChanges(t *testing.T) {
 // of its changes.
 func configChanges(t *testing.T, ctx context.Context, m *zk.Member) func() []zk.Zxid {
 	t.Helper()
-	w, err := session(t, ctx, m).Watch(ctx, "/zookeeper/config", zk.WatchNode)
+	w, err := rig.Session(t, ctx, m).Watch(ctx, "/zookeeper/config", zk.WatchNode)
 	must(t, err)
 	var all []zk.Zxid
 	go func() {
@@ -350,11 +350,11 @@ func TestVotersSpreadOverZones(t *testing.T) {
 	var changes atomic.Int64
 	hooks := zk.Hooks{MembersChanged: func([]zk.Peer) { changes.Add(1) }}
 	cfg := zktest.Config{NonVoters: 3, Base: zk.Config{Voters: 3, Hooks: hooks}, Configure: func(i int, cfg *zk.Config) { cfg.Zone = fmt.Sprint(i / 2) }}
-	bubble(t, 6, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 6, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Hour)
 		defer cancel()
 		spread := func() bool { // a voter in each zone
-			voters, zones := votersOf(t, ctx, c.Member(leader(t, ctx, c))), map[rune]bool{}
+			voters, zones := votersOf(t, ctx, c.Member(rig.Leader(t, ctx, c))), map[rune]bool{}
 			for _, v := range voters {
 				zones[(v-'0')/2] = true
 			}
@@ -363,7 +363,7 @@ func TestVotersSpreadOverZones(t *testing.T) {
 		if spread() {
 			t.Fatal("they are spread already")
 		}
-		s := session(t, ctx, c.Member(5))
+		s := rig.Session(t, ctx, c.Member(5))
 		for began := time.Now(); !spread(); time.Sleep(time.Second) {
 			if _, err := s.Create(ctx, "/n-", nil, zk.Sequential); err != nil || time.Since(began) > 3*time.Minute {
 				t.Fatalf("they have votes after %v, want at most 3m: %s, %v", time.Since(began), votersOf(t, ctx, c.Member(0)), err)
@@ -376,7 +376,7 @@ func TestVotersSpreadOverZones(t *testing.T) {
 		}
 		must(t, c.Crash(0))
 		must(t, c.Crash(1))
-		create(t, ctx, session(t, ctx, c.Member(5)), "/after", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(5)), "/after", zk.Persistent)
 		time.Sleep(3 * time.Minute)
 		if got := votersOf(t, ctx, c.Member(5)); len(got) != 3 {
 			t.Errorf("%s have a vote after a zone was lost, want 3 voters", got)
@@ -402,11 +402,11 @@ func TestRemovalIsVisibleOnTheMemberThatWasAsked(t *testing.T) {
 		"a follower by its boss": func(l int) (int, int) { return l, (l + 1) % 3 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				l := leader(t, ctx, c)
+			rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				l := rig.Leader(t, ctx, c)
 				asked, gone := pick(l)
 				m := c.Member(asked)
-				s := session(t, ctx, m)
+				s := rig.Session(t, ctx, m)
 				must(t, m.RemoveMember(ctx, zktest.Name(gone)))
 				text, _, err := s.GetString(ctx, "/zookeeper/config")
 				must(t, err)
@@ -422,7 +422,7 @@ func TestRemovalIsVisibleOnTheMemberThatWasAsked(t *testing.T) {
 				if d := time.Since(began); d > 2*time.Second {
 					t.Errorf("it stopped after %v, want at most 2s", d)
 				}
-				wants(t, c.Member(gone).Err(), zk.ErrNotMember)
+				rig.Wants(t, c.Member(gone).Err(), zk.ErrNotMember)
 			})
 		})
 	}
@@ -474,7 +474,7 @@ func checkWrites(t *testing.T, m *zk.Member, path string) {
 	defer cancel()
 	s, err := m.NewSession(ctx, zk.SessionConfig{})
 	must(t, err)
-	create(t, ctx, s, path, zk.Persistent)
+	rig.Create(t, ctx, s, path, zk.Persistent)
 	must(t, s.Close())
 }
 
@@ -516,7 +516,7 @@ func TestCertificatesOfAnotherCAAreRefused(t *testing.T) {
 			m := rig.Open(t, zk.Config{ID: "a", Transport: newTestCA(t).transport(t, "a"), Logger: auditTo(&inside)})
 			must(t, m.Ready(t.Context()))
 			stranger := rig.Open(t, zk.Config{ID: "stranger", Transport: c.with, Join: []string{m.Addr()}, Logger: auditTo(&outside)})
-			eventually(t, "both count each time", func() bool { return m.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
+			rig.Eventually(t, "both count each time", func() bool { return m.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
 			if inside.count(c.hears) != 1 || inside.count("level=WARN") != 1 || outside.count(c.says) != 1 || outside.count("level=WARN") != 1 {
 				t.Errorf("not one warning on each side: %s%s", inside.take(), outside.take())
 			}

@@ -33,7 +33,7 @@ func TestMemoryFollowsTheTree(t *testing.T) {
 				t.Fatalf("%s the member takes %d MiB, of at most %d", when, n/mib, limit/mib)
 			}
 		}
-		s, value := session(t, ctx, rig.Open(t, zk.Config{FeedBytes: mib})), make([]byte, each-100)
+		s, value := rig.Session(t, ctx, rig.Open(t, zk.Config{FeedBytes: mib})), make([]byte, each-100)
 		for i := range 4 * values {
 			path := fmt.Sprint("/t/", i%values)
 			op := zk.OpSet(path, value, zk.AnyVersion)

@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -72,14 +73,14 @@ func openOversizeSnapshot(t *testing.T) {
 	}
 	whole := func(what string, m *zk.Member) {
 		t.Helper()
-		if _, ok, err := session(t, ctx, m).Exists(ctx, "/keep"); !ok || err != nil {
+		if _, ok, err := rig.Session(t, ctx, m).Exists(ctx, "/keep"); !ok || err != nil {
 			t.Errorf("%s: the znode is missing: %v", what, err)
 		}
 	}
 	a := open(zk.Config{ID: "a", Dir: dir})
 	s, err := a.Session(ctx)
 	must(t, err)
-	create(t, ctx, s, "/keep", zk.Persistent)
+	rig.Create(t, ctx, s, "/keep", zk.Persistent)
 	for range 130 { // so that the log no longer begins at its first entry
 		_, err := s.Set(ctx, "/keep", nil, zk.AnyVersion)
 		must(t, err)
@@ -96,7 +97,7 @@ func openOversizeSnapshot(t *testing.T) {
 	must(t, err)
 	r := open(recovered)
 	whole("recovered", r)
-	must(t, session(t, ctx, r).Delete(ctx, "/keep", zk.AnyVersion))
+	must(t, rig.Session(t, ctx, r).Delete(ctx, "/keep", zk.AnyVersion))
 	must(t, r.Restore(ctx, bytes.NewReader(backup)))
 	whole("restored", r)
 

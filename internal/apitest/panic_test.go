@@ -22,6 +22,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/wire"
@@ -87,7 +88,7 @@ func (h *panicHost) open(cfg zk.Config) *zk.Member {
 }
 
 func (h *panicHost) member() *zk.Member   { return h.open(zk.Config{}) }
-func (h *panicHost) session() *zk.Session { return session(h.t, h.ctx, h.member()) }
+func (h *panicHost) session() *zk.Session { return rig.Session(h.t, h.ctx, h.member()) }
 
 // withHooks does everything that calls a hook.
 func (h *panicHost) withHooks(hooks zk.Hooks) {
@@ -306,8 +307,8 @@ func panicCases(h *panicHost) map[panicOutcome]map[string]func() {
 			"Member.View":   func() { h.member().View(ctx, func(*zk.View) error { return buggy() }) },
 			"Preceding": func() {
 				s := h.session()
-				create(h.t, ctx, s, "/a", zk.Sequential)
-				s.Preceding(ctx, create(h.t, ctx, s, "/a", zk.Sequential).Path, func(string) bool { return buggy() == nil })
+				rig.Create(h.t, ctx, s, "/a", zk.Sequential)
+				s.Preceding(ctx, rig.Create(h.t, ctx, s, "/a", zk.Sequential).Path, func(string) bool { return buggy() == nil })
 			},
 			"Guarded": func() {
 				guarded := h.session().Guarded(func(bool) error { return buggy() }, zk.OpCheck("/missing", 0))
@@ -327,7 +328,7 @@ func panicCases(h *panicHost) map[panicOutcome]map[string]func() {
 			"Inspect": func() {
 				dir := h.t.TempDir()
 				m := h.open(zk.Config{Dir: dir})
-				create(h.t, ctx, session(h.t, ctx, m), "/a", zk.Persistent)
+				rig.Create(h.t, ctx, rig.Session(h.t, ctx, m), "/a", zk.Persistent)
 				must(h.t, m.Close())
 				zk.Inspect(ctx, dir, func(zk.LoggedRequest) error { return buggy() })
 			},

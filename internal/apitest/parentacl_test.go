@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
@@ -77,11 +78,11 @@ func TestNewZnodesGetTheACLOfTheirParent(t *testing.T) {
 // ZooKeeper's clients cannot ask for the list of the parent, and neither can a change
 // of an ACL (DM-100).
 func TestPlaceholderOfTheParentsACLIsNoScheme(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, placeholder := session(t, ctx, c.Member(0)), zk.ACL{Scheme: "acl of the parent"}
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, placeholder := rig.Session(t, ctx, c.Member(0)), zk.ACL{Scheme: "acl of the parent"}
 		call := <-s.Listener().Go(ctx, nil, zk.OpCreate("/a", nil, 0).WithACL(placeholder)).Done
-		wants(t, call.Error, zk.ErrInvalidACL)
+		rig.Wants(t, call.Error, zk.ErrInvalidACL)
 		_, err := s.SetACL(ctx, "/", []zk.ACL{placeholder}, zk.AnyVersion)
-		wants(t, err, zk.ErrInvalidACL)
+		rig.Wants(t, err, zk.ErrInvalidACL)
 	})
 }

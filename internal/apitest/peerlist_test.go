@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
@@ -82,7 +83,7 @@ func (r *listedRun) settles(want string) {
 		if got != want {
 			r.t.Fatalf("m%d has the members %s, want %s", i, got, want)
 		}
-		_, _, err = session(r.t, r.ctx, r.c.Member(i)).Get(r.ctx, "/kept")
+		_, _, err = rig.Session(r.t, r.ctx, r.c.Member(i)).Get(r.ctx, "/kept")
 		must(r.t, err)
 	}
 }
@@ -143,7 +144,7 @@ func TestMembersFollowEditedPeers(t *testing.T) {
 			zktest.Run(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				r.t, r.ctx, r.c = t, ctx, c
 				r.start("abc", "abc")
-				create(t, ctx, session(t, ctx, c.Member(0)), "/kept", zk.Persistent)
+				rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/kept", zk.Persistent)
 				play(r)
 			})
 		})
@@ -158,7 +159,7 @@ func TestWipedMemberReturnsAfterAReconfig(t *testing.T) {
 			cfg.Storage = zk.Storage{}
 		}
 	}
-	bubble(t, 3, zktest.Config{Configure: forgetful}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{Configure: forgetful}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		i, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Peers = voters("m0", "m1", "m2", "m3") })
 		must(t, err)
 		must(t, c.Member(0).AddMember(ctx, voters("m3")[0]))
@@ -193,9 +194,9 @@ func TestNamelessMemberGrowsIntoPeers(t *testing.T) {
 			s, err := alone.NewSession(ctx, zk.SessionConfig{External: true, Timeout: 2 * time.Minute})
 			must(t, err)
 			password := s.Listener().Password()
-			create(t, ctx, s, "/mine", zk.Ephemeral)
+			rig.Create(t, ctx, s, "/mine", zk.Ephemeral)
 			for i := 0; compacts && i < 130; i++ { // then only the snapshot has the configuration
-				create(t, ctx, s, "/n", zk.Sequential)
+				rig.Create(t, ctx, s, "/n", zk.Sequential)
 			}
 			if compacts {
 				must(t, alone.Compact(ctx))
@@ -214,27 +215,27 @@ func TestNamelessMemberGrowsIntoPeers(t *testing.T) {
 			}
 			must(t, named.Close())
 			_, err = zk.Open(ctx, config("other", "a", nil))
-			wants(t, err, zk.ErrBadArguments)
+			rig.Wants(t, err, zk.ErrBadArguments)
 		})
 	}
 }
 
 // SetMember takes a vote, even the leader's, but none that the quorum needs.
 func TestSetMemberDemotesVoters(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		m := c.Member(l)
 		set := func(i int, voter bool) error {
 			name := zktest.Name(i % 3)
 			return m.SetMember(ctx, zk.Peer{ID: name, Addr: name, Voter: voter}, "")
 		}
-		wants(t, m.SetMember(ctx, zk.Peer{ID: "x", Addr: "x"}, "no port"), zk.ErrBadArguments)
+		rig.Wants(t, m.SetMember(ctx, zk.Peer{ID: "x", Addr: "x"}, "no port"), zk.ErrBadArguments)
 		must(t, c.Crash((l+1)%3))
-		wants(t, set(l+2, false), zk.ErrNoQuorumForConfig)
+		rig.Wants(t, set(l+2, false), zk.ErrNoQuorumForConfig)
 		must(t, set(l+1, false))
 		must(t, set(l, false))
-		wants(t, set(l+2, false), zk.ErrNoQuorumForConfig)
-		if now := leader(t, ctx, c); now != (l+2)%3 {
+		rig.Wants(t, set(l+2, false), zk.ErrNoQuorumForConfig)
+		if now := rig.Leader(t, ctx, c); now != (l+2)%3 {
 			t.Errorf("m%d leads, want m%d", now, (l+2)%3)
 		}
 		must(t, set(l, true))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
@@ -17,8 +18,8 @@ func TestWholeEnsembleShutsDownQuickly(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		for first := range size {
 			cfg := zktest.Config{Base: zk.Config{Voters: 3}, NonVoters: size - 3}
-			bubble(t, size, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				session(t, ctx, c.Member(0))
+			rig.Bubble(t, size, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				rig.Session(t, ctx, c.Member(0))
 				for n := range size {
 					i, began := (first+n)%size, time.Now()
 					must(t, c.Member(i).Shutdown(ctx))
@@ -30,7 +31,7 @@ func TestWholeEnsembleShutsDownQuickly(t *testing.T) {
 				for n := range size - 1 { // all but the one that has stopped last
 					must(t, c.Restart(ctx, (first+n)%size))
 				}
-				session(t, ctx, c.Member(first))
+				rig.Session(t, ctx, c.Member(first))
 			})
 		}
 	}
@@ -39,13 +40,13 @@ func TestWholeEnsembleShutsDownQuickly(t *testing.T) {
 // Shutdown uses its time, and then says that the vote is lost.
 func TestShutdownReportsALostVote(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{Voters: 3}, Configure: func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }}
-	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Partition([]int{0}, []int{1}, []int{2})
 		for i, limit := range []time.Duration{20 * time.Second, time.Hour} {
 			grace, cancel := context.WithTimeout(ctx, limit)
 			defer cancel()
 			began := time.Now()
-			wants(t, c.Member(i).Shutdown(grace), zk.ErrNoQuorumForConfig)
+			rig.Wants(t, c.Member(i).Shutdown(grace), zk.ErrNoQuorumForConfig)
 			if took, want := time.Since(began), min(limit, 30*time.Second); took < want || took > want+5*time.Second || c.Up(i) {
 				t.Errorf("it gives up after %v of %v; want %v, or at most 5s more, and the member down", took, limit, want)
 			}
@@ -58,7 +59,7 @@ func TestShutdownReportsALostVote(t *testing.T) {
 func TestShutdownLeavesDuringAnElection(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{Voters: 3}, NonVoters: 2}
 	cfg.Configure = func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
-	bubble(t, 5, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 5, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must(t, c.Quiesce(ctx))
 		for i := range 3 { // the voters reach only the observers
 			c.Network().Cut(zktest.Name(i), zktest.Name((i+1)%3))

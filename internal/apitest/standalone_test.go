@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/zktest"
 )
@@ -26,8 +27,8 @@ func TestStandaloneIgnoresEnsembleSettings(t *testing.T) {
 	for i := range 2 {
 		m, err := zk.Open(ctx, cfg)
 		must(t, err)
-		s := session(t, ctx, m)
-		create(t, ctx, s, "/starts/n-", zk.Persistent|zk.Sequential|zk.Parents)
+		s := rig.Session(t, ctx, m)
+		rig.Create(t, ctx, s, "/starts/n-", zk.Persistent|zk.Sequential|zk.Parents)
 		if names, _, err := s.Children(ctx, "/starts"); len(names) != i+1 || m.Addr() != "" {
 			t.Errorf("start %d: %q, %v, address %q; want %d names and no address", i, names, err, m.Addr(), i+1)
 		}
@@ -58,7 +59,7 @@ func TestLoneInstanceAdvisesStandalone(t *testing.T) {
 		"Peers": func(cfg *zk.Config) { cfg.Peers = []zk.Peer{{ID: "m0"}, {ID: "m1"}, {ID: "m2"}} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			rig.Bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				advice, alone := make(adviceLog, 1), false
 				i, err := c.Start(ctx, func(cfg *zk.Config) {
 					production(cfg)
@@ -73,7 +74,7 @@ func TestLoneInstanceAdvisesStandalone(t *testing.T) {
 				must(t, c.Crash(i))
 				alone = true
 				must(t, c.Restart(ctx, i))
-				create(t, ctx, session(t, ctx, c.Member(i)), "/works", zk.Persistent)
+				rig.Create(t, ctx, rig.Session(t, ctx, c.Member(i)), "/works", zk.Persistent)
 			})
 		})
 	}
@@ -84,12 +85,12 @@ func TestLoneInstanceAdvisesStandalone(t *testing.T) {
 func TestStandaloneRefusesAnEnsemble(t *testing.T) {
 	alone := false
 	cfg := zktest.Config{Configure: func(_ int, cfg *zk.Config) { cfg.Standalone = alone }}
-	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(0))
 		alone = true
-		wants(t, c.Restart(ctx, 0), zk.ErrBadArguments)
+		rig.Wants(t, c.Restart(ctx, 0), zk.ErrBadArguments)
 		alone = false
 		must(t, c.Restart(ctx, 0))
-		create(t, ctx, session(t, ctx, c.Member(0)), "/works", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/works", zk.Persistent)
 	})
 }

@@ -24,12 +24,12 @@ import (
 // Leader and followers count every election, with its duration and that of the
 // outage around it (OP-20).
 func TestStatsCountElections(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		c.Network().Latency(2*time.Millisecond, 3*time.Millisecond) // or an election takes no time
 		before := make([]zk.Stats, 3)
 		for i := range before {
-			eventually(t, "a member has not caught up", func() bool { return c.Member(i).Stats().Outages.Count > 0 })
+			rig.Eventually(t, "a member has not caught up", func() bool { return c.Member(i).Stats().Outages.Count > 0 })
 			st := c.Member(i).Stats()
 			before[i] = st
 			if st.LeaderLosses != 1 || st.Elections.Count != 1 || st.Outages.Count != 1 || st.LeaderSince.IsZero() != (i != l) {
@@ -42,7 +42,7 @@ func TestStatsCountElections(t *testing.T) {
 		must(t, c.Crash(l))
 		crashed := time.Now()
 		var now int
-		eventually(t, "there is no other leader", func() bool {
+		rig.Eventually(t, "there is no other leader", func() bool {
 			var err error
 			now, err = c.Leader(ctx)
 			return err == nil && now != l
@@ -52,7 +52,7 @@ func TestStatsCountElections(t *testing.T) {
 		must(t, c.Member(other).Ready(ctx))
 		for _, i := range [...]int{now, other} {
 			was := before[i]
-			eventually(t, "a member has not caught up", func() bool { return c.Member(i).Stats().Outages.Count > was.Outages.Count })
+			rig.Eventually(t, "a member has not caught up", func() bool { return c.Member(i).Stats().Outages.Count > was.Outages.Count })
 			st, took := c.Member(i).Stats(), time.Since(crashed)
 			if st.LeaderLosses <= was.LeaderLosses || st.Elections.Count <= was.Elections.Count || st.Elections.Max == 0 || st.Elections.Max > took || st.Outages.Count != was.Outages.Count+1 || st.Outages.Max < st.Elections.Max {
 				t.Errorf("within %v member %d counted %+v, after %+v; want more losses and elections within that time, and one more outage", took, i, st, was)
@@ -70,10 +70,10 @@ func TestStatsCountElections(t *testing.T) {
 // The leader counts log entries, sessions and TTL znodes. The member that
 // delivers events counts those (OP-20, DM-80).
 func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 10 * time.Second, SessionTimeout: 5 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 10 * time.Second, SessionTimeout: 5 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f, gone := (l+1)%3, (l+2)%3
-		s := session(t, ctx, c.Member(f))
+		s := rig.Session(t, ctx, c.Member(f))
 		lead, follow := c.Member(l).Stats(), c.Member(f).Stats()
 		if follow.LastProposal != -1 || follow.Proposals.Count != 0 {
 			t.Errorf("a follower has proposed %+v, want nothing", follow.Proposals)
@@ -81,7 +81,7 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 
 		// Two watch the data and one the children of the root, then another
 		// waits for the deletion; nobody waits for /ttl itself.
-		create(t, ctx, s, "/w", zk.Persistent)
+		rig.Create(t, ctx, s, "/w", zk.Persistent)
 		for range 2 {
 			_, _, w, err := s.GetW(ctx, "/w")
 			must(t, err)
@@ -103,7 +103,7 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 		}
 
 		// The log.
-		eventually(t, "not every proposal is committed, or none is on the leader's own disk", func() bool { // which may be behind the others'
+		rig.Eventually(t, "not every proposal is committed, or none is on the leader's own disk", func() bool { // which may be behind the others'
 			st = c.Member(l).Stats()
 			return st.Commits.Count == st.Proposals.Count && st.LogWrites.Count > lead.LogWrites.Count
 		})
@@ -119,7 +119,7 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 		}
 
 		// TTL znodes and sessions, and a snapshot for a member that lagged.
-		e := session(t, ctx, c.Member(gone))
+		e := rig.Session(t, ctx, c.Member(gone))
 		must(t, c.Crash(gone))
 		time.Sleep(time.Minute)
 		<-e.Done()
@@ -130,7 +130,7 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 		must(t, c.Member(l).Compact(ctx))
 		must(t, c.Restart(ctx, gone))
 		must(t, c.Member(gone).Ready(ctx))
-		eventually(t, "no snapshot was sent", func() bool {
+		rig.Eventually(t, "no snapshot was sent", func() bool {
 			st = c.Member(l).Stats()
 			return st.SnapshotsSent > 0
 		})
@@ -174,13 +174,13 @@ func TestStatsCountTheLogReadAtOpen(t *testing.T) {
 // Members that have applied the same requests keep the same digests of their
 // states.
 func TestMembersHaveEqualDigests(t *testing.T) {
-	bubble(t, 2, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+	rig.Bubble(t, 2, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		a, b := cl.Member(0), cl.Member(1)
-		s := session(t, ctx, a)
+		s := rig.Session(t, ctx, a)
 		if d := a.Digests(); len(d) != 1 { // the jump to the clock counts as 128 requests
 			t.Errorf("a fresh member has the digests %v, want one", d)
 		}
-		create(t, ctx, s, "/a", zk.Persistent)
+		rig.Create(t, ctx, s, "/a", zk.Persistent)
 		l := s.Listener()
 		done := make(chan *zk.Call, 3000)
 		for range cap(done) {
@@ -206,16 +206,16 @@ func TestMembersHaveEqualDigests(t *testing.T) {
 // timeouts are negotiated.
 func TestListenerReportsPermissionsAndTimeoutBounds(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{MinTimeout: 2 * time.Second, MaxTimeout: 40 * time.Second, SuperDigest: zk.DigestID("super:secret")}}
-	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
+	rig.Bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		m := cl.Member(0)
 		if least, most := m.SessionTimeouts(); least != 2*time.Second || most != 40*time.Second { // SS-4
 			t.Errorf("bounds %v and %v, want 2s and 40s", least, most)
 		}
-		l := session(t, ctx, m).Listener()
+		l := rig.Session(t, ctx, m).Listener()
 		must(t, l.Allowed(ctx, "/zookeeper/config", zk.PermRead))
 		must(t, l.Allowed(ctx, "", zk.PermAll))
-		wants(t, l.Allowed(ctx, "/zookeeper/config", zk.PermWrite), zk.ErrNoAuth)
-		wants(t, l.Allowed(ctx, "/none", zk.PermRead), zk.ErrNoNode)
+		rig.Wants(t, l.Allowed(ctx, "/zookeeper/config", zk.PermWrite), zk.ErrNoAuth)
+		rig.Wants(t, l.Allowed(ctx, "/none", zk.PermRead), zk.ErrNoNode)
 		must(t, l.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("super:secret")}))
 		must(t, l.Allowed(ctx, "/zookeeper/config", zk.PermWrite)) // DM-107
 	})
@@ -233,7 +233,7 @@ func TestBackupRightAfterOpenHasTheData(t *testing.T) {
 	m := open()
 	s, err := m.Session(t.Context())
 	must(t, err)
-	create(t, t.Context(), s, "/kept", zk.Persistent)
+	rig.Create(t, t.Context(), s, "/kept", zk.Persistent)
 	must(t, m.Close())
 	m = open()
 	var saved bytes.Buffer
@@ -256,8 +256,8 @@ func TestBackupRightAfterOpenHasTheData(t *testing.T) {
 // replies.
 func TestMissingLeaderIsReported(t *testing.T) {
 	var log logLines
-	bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		must(t, c.Crash(1))
 		must(t, c.Crash(2))
 		time.Sleep(5*time.Second + time.Second) // the first of them passes until the leader is missed
@@ -279,7 +279,7 @@ func TestMissingLeaderIsReported(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "no leader is known; m1: ") || !strings.Contains(err.Error(), "; m2: ") {
 				t.Errorf("%s: got %v, want an error that knows no leader and names m1 and m2", name, err)
 			}
-			wants(t, err, zk.ErrTimeout)
+			rig.Wants(t, err, zk.ErrTimeout)
 		}
 		members, err := c.Member(0).Members(ctx)
 		must(t, err)
@@ -295,7 +295,7 @@ func TestMissingLeaderIsReported(t *testing.T) {
 // with a whole lease.
 func TestSessionThatWaitedForALeaderHasAFullLease(t *testing.T) {
 	var log logLines
-	bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(1))
 		must(t, c.Crash(2))
 		opened := make(chan *zk.Session)
@@ -338,7 +338,7 @@ func TestDuplicateIDIsReported(t *testing.T) {
 		<-w.Done()
 		err = w.Err()
 	}
-	wants(t, err, zk.ErrWiped)
+	rig.Wants(t, err, zk.ErrWiped)
 	if !strings.Contains(err.Error(), "so give this one its own id") {
 		t.Error(err)
 	}
@@ -347,12 +347,12 @@ func TestDuplicateIDIsReported(t *testing.T) {
 	}
 	s, err := members[2].Session(t.Context())
 	must(t, err)
-	create(t, t.Context(), s, "/fine", zk.Persistent)
+	rig.Create(t, t.Context(), s, "/fine", zk.Persistent)
 }
 
 // If no entry of Peers is a voter, all are: the user has forgotten Voter.
 func TestPeersWithoutVotersAllVote(t *testing.T) {
-	bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		peers := []zk.Peer{{ID: "m0", Addr: "m0"}, {ID: "m1", Addr: "m1"}, {ID: "m2", Addr: "m2"}}
 		for range peers {
 			_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Peers, cfg.Join = peers, nil })
@@ -435,14 +435,14 @@ func (l *logLines) count(msg string) int {
 // path, but not for each event of a storm.
 func TestOverflowLogsAWarning(t *testing.T) {
 	var log logLines
-	bubble(t, 1, zktest.Config{Base: zk.Config{Logger: auditTo(&log), WatchBuffer: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, zktest.Config{Base: zk.Config{Logger: auditTo(&log), WatchBuffer: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		storm := func() {
 			for range 5 {
 				w, err := s.Watch(ctx, "/", zk.WatchSubtree)
 				must(t, err)
 				for i := range 3 {
-					must(t, s.DeleteTree(ctx, create(t, ctx, s, fmt.Sprint("/n", i), zk.Persistent).Path))
+					must(t, s.DeleteTree(ctx, rig.Create(t, ctx, s, fmt.Sprint("/n", i), zk.Persistent).Path))
 				}
 				w.Close()
 			}
@@ -463,20 +463,20 @@ func TestOverflowLogsAWarning(t *testing.T) {
 // listener's clients cause none, because the client fell silent.
 func TestSuspensionLogsAWarning(t *testing.T) {
 	var log logLines
-	bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		i := (leader(t, ctx, c) + 1) % 3
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		i := (rig.Leader(t, ctx, c) + 1) % 3
 		var sessions []*zk.Session
 		for range 4 {
-			sessions = append(sessions, session(t, ctx, c.Member(i)))
+			sessions = append(sessions, rig.Session(t, ctx, c.Member(i)))
 		}
 		quiet := rig.Connect(t, ctx, c.Member((i+1)%3), zk.SessionConfig{External: true, Timeout: 2 * time.Second})
-		eventually(t, "the client's session is suspended", func() bool { return quiet.Session.State() == zk.StateSuspended })
+		rig.Eventually(t, "the client's session is suspended", func() bool { return quiet.Session.State() == zk.StateSuspended })
 		if n := log.count("session suspended"); n != 0 {
 			t.Errorf("%d warnings of a silent client, want 0: %s", n, log.take())
 		}
 		c.Isolate(i)
 		for _, s := range sessions {
-			eventually(t, "suspended", func() bool { return s.State() == zk.StateSuspended })
+			rig.Eventually(t, "suspended", func() bool { return s.State() == zk.StateSuspended })
 		}
 		synctest.Wait() // the state comes before the warning
 		if n := log.count("session suspended"); n != 1 {
@@ -492,8 +492,8 @@ func TestSuspensionLogsAWarning(t *testing.T) {
 func TestEnsembleOfTwoLogsAWarning(t *testing.T) {
 	const text = "an ensemble of two"
 	var log logLines
-	bubble(t, 2, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		eventually(t, "both bootstrappers warn", func() bool { return log.count(text) == 2 })
+	rig.Bubble(t, 2, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		rig.Eventually(t, "both bootstrappers warn", func() bool { return log.count(text) == 2 })
 		log.take()
 		must(t, c.Crash(0))
 		must(t, c.Restart(ctx, 0))
@@ -501,25 +501,25 @@ func TestEnsembleOfTwoLogsAWarning(t *testing.T) {
 			t.Errorf("opening it again: %d warnings, want 1", n)
 		}
 	})
-	bubble(t, 1, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		log.take()
 		for range 2 {
 			_, err := c.Add(ctx, true)
 			must(t, err)
 		}
-		eventually(t, "three vote", func() bool {
+		rig.Eventually(t, "three vote", func() bool {
 			list, err := c.Member(0).Members(ctx)
 			return err == nil && len(list) == 3 && list[0].Voter && list[1].Voter && list[2].Voter
 		})
 		if n := log.count(text); n != 0 {
 			t.Errorf("growing to three: %d warnings, want 0", n)
 		}
-		must(t, c.Remove(ctx, (leader(t, ctx, c)+1)%3))
+		must(t, c.Remove(ctx, (rig.Leader(t, ctx, c)+1)%3))
 		if n := log.count(text); n != 1 {
 			t.Errorf("shrinking to two: %d warnings, want 1", n)
 		}
 	})
-	bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Logger: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		log.take()
 		must(t, c.Crash(2))
 		i, err := c.Start(ctx, func(cfg *zk.Config) { cfg.ID, cfg.Storage, cfg.Join = "m2", zk.Storage{}, []string{"m0", "m1"} })
@@ -536,7 +536,7 @@ func TestEnsembleOfTwoLogsAWarning(t *testing.T) {
 // session. A listener tells its own clients (SS-4).
 func TestAdjustedTimeoutLogsAWarning(t *testing.T) {
 	var log logLines
-	bubble(t, 1, zktest.Config{Base: zk.Config{Logger: auditTo(&log), MinTimeout: 2 * time.Second, MaxTimeout: time.Minute}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{Base: zk.Config{Logger: auditTo(&log), MinTimeout: 2 * time.Second, MaxTimeout: time.Minute}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		opens := func(asked, given time.Duration, external bool, warnings int, says string) {
 			t.Helper()
 			s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Timeout: asked, External: external})
@@ -633,7 +633,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	}
 
 	err = do(s, zk.OpSet("/hidden", nil, 7))
-	wants(t, err, zk.ErrBadVersion)
+	rig.Wants(t, err, zk.ErrBadVersion)
 	if strings.Contains(err.Error(), "it is") {
 		t.Errorf("a session without READ learns the version: %v", err)
 	}

@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
 // A call that waits for another to open the shared session says what that one is
 // waiting for.
 func TestSharedSessionSaysWhyItTimesOut(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		client, err := c.Client(ctx, "client", 1)
 		must(t, err)
 		old, err := client.Session(ctx)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
@@ -40,7 +41,7 @@ func withClosedPorts(t *testing.T, fn func(*testing.T, context.Context, *zktest.
 	cfg := zktest.Config{Base: zk.Config{Voters: 3}, Configure: func(_ int, cfg *zk.Config) {
 		cfg.Transport = closedPorts{cfg.Transport, closed}
 	}}
-	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 2*time.Millisecond)
 		i, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Join = []string{zktest.Name(0)} })
 		must(t, err)
@@ -81,7 +82,7 @@ func TestAMemberThatCannotBeDialedStopsGracefully(t *testing.T) {
 					withClosedPorts(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, closed *sync.Map) {
 						i := withRole(t, c, role)
 						m, other := c.Member(i), c.Member((i+1)%c.Len())
-						create(t, ctx, session(t, ctx, m), "/held", zk.Ephemeral)
+						rig.Create(t, ctx, rig.Session(t, ctx, m), "/held", zk.Ephemeral)
 						closed.Store(m.Addr(), fault == "dropped")
 						if fault == "refused and reset" {
 							resetStreams(c, i)
@@ -91,7 +92,7 @@ func TestAMemberThatCannotBeDialedStopsGracefully(t *testing.T) {
 						must(t, stop(m, grace))
 						must(t, grace.Err())
 
-						if _, held, err := session(t, ctx, other).Exists(ctx, "/held", zk.Linearizable); held || err != nil {
+						if _, held, err := rig.Session(t, ctx, other).Exists(ctx, "/held", zk.Linearizable); held || err != nil {
 							t.Errorf("its session was not closed: %v", err)
 						}
 						list, err := other.Members(ctx)
@@ -125,7 +126,7 @@ func TestAMemberThatCannotBeDialedOutlastsAChangeOfLeader(t *testing.T) {
 				ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 				defer cancel()
 				for j := range c.Len() {
-					create(t, ctx, session(t, ctx, c.Member(j)), "/n-", zk.Sequential)
+					rig.Create(t, ctx, rig.Session(t, ctx, c.Member(j)), "/n-", zk.Sequential)
 				}
 			})
 		})

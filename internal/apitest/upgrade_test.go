@@ -16,6 +16,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
@@ -67,7 +68,7 @@ func formatOf(t *testing.T, ctx context.Context, m *zk.Member) byte {
 // few minutes.
 func parentIsReaped(t *testing.T, ctx context.Context, s *zk.Session, parent string, write func()) bool {
 	t.Helper()
-	create(t, ctx, s, parent+"/child", zk.Parents)
+	rig.Create(t, ctx, s, parent+"/child", zk.Parents)
 	write()
 	must(t, s.Delete(ctx, parent+"/child", zk.AnyVersion))
 	for range 10 {
@@ -88,11 +89,11 @@ func TestFormatRisesOnlyWhenAllMembersKnowIt(t *testing.T) {
 	var old atomic.Pointer[string]
 	cfg := zktest.Config{NonVoters: 1, Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} }}
 	old.Store(new("m3"))
-	bubble(t, 4, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 4, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Hour)
 		defer cancel()
-		m := c.Member(leader(t, ctx, c))
-		s := session(t, ctx, m)
+		m := c.Member(rig.Leader(t, ctx, c))
+		s := rig.Session(t, ctx, m)
 		for _, parent := range []string{"/orders", "/config"} {
 			if parentIsReaped(t, ctx, s, parent, func() { _, err := s.Set(ctx, parent, []byte("1000"), zk.AnyVersion); must(t, err) }) {
 				t.Errorf("%s is gone", parent)
@@ -108,7 +109,7 @@ func TestFormatRisesOnlyWhenAllMembersKnowIt(t *testing.T) {
 		old.Store(nil)
 		must(t, c.Crash(3))
 		must(t, c.Restart(ctx, 3))
-		eventually(t, "the format stays", func() bool {
+		rig.Eventually(t, "the format stays", func() bool {
 			_, err := s.Set(ctx, "/config", nil, zk.AnyVersion)
 			must(t, err)
 			return formatOf(t, ctx, m) == state.NewestFormat
@@ -124,7 +125,7 @@ func TestFormatRisesOnlyWhenAllMembersKnowIt(t *testing.T) {
 		i, err := c.Add(ctx, false)
 		must(t, err)
 		<-c.Member(i).Done()
-		wants(t, c.Member(i).Err(), zk.ErrUnimplemented)
+		rig.Wants(t, c.Member(i).Err(), zk.ErrUnimplemented)
 		if text := c.Member(i).Err().Error(); !strings.Contains(text, "a newer release of this module is needed") {
 			t.Errorf("got %v, want that a newer release is needed", text)
 		}
@@ -142,13 +143,13 @@ func TestClientsNeedAllMembersUpgraded(t *testing.T) {
 	var old atomic.Pointer[string]
 	old.Store(new("m2"))
 	cfg := zktest.Config{Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} }, NonVoters: 1}
-	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		_, err := c.Client(ctx, "client", 0)
-		wants(t, err, zk.ErrUnimplemented)
+		rig.Wants(t, err, zk.ErrUnimplemented)
 		old.Store(nil)
 		must(t, c.Crash(2))
 		must(t, c.Restart(ctx, 2))
-		eventually(t, "clients are still refused", func() bool {
+		rig.Eventually(t, "clients are still refused", func() bool {
 			_, err := c.Client(ctx, "client", 0)
 			return err == nil
 		})
@@ -159,7 +160,7 @@ func TestClientsNeedAllMembersUpgraded(t *testing.T) {
 // are above those of the ensemble before it. A first voter that is late does
 // not change that (P13).
 func TestTokensOfANewEnsembleExceedTheOldOnes(t *testing.T) {
-	bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var last zk.Zxid
 		for _, size := range []struct{ voters, running int }{{1, 1}, {3, 3}, {3, 2}, {1, 1}} {
 			first := c.Len()
@@ -172,12 +173,12 @@ func TestTokensOfANewEnsembleExceedTheOldOnes(t *testing.T) {
 				must(t, err)
 			}
 			m := c.Member(first)
-			s := session(t, ctx, m)
+			s := rig.Session(t, ctx, m)
 			if z := s.LastZxid(); z <= last || z >= 1<<53 || formatOf(t, ctx, m) != state.NewestFormat {
 				t.Errorf("%+v begins at %v, after %v; want a greater zxid below 2^53, in the newest format", size, z, last)
 			}
 			for range 100 {
-				last = create(t, ctx, s, "/n-", zk.Sequential).Stat.Czxid
+				last = rig.Create(t, ctx, s, "/n-", zk.Sequential).Stat.Czxid
 			}
 			for i := range size.running {
 				must(t, c.Crash(first+i))
@@ -193,7 +194,7 @@ func TestTokensOfANewEnsembleExceedTheOldOnes(t *testing.T) {
 func TestRollingReplacementLosesNothing(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
-	bubble(t, 10, zktest.Config{NonVoters: 7, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 10, zktest.Config{NonVoters: 7, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		// With a wide spread, the longest waits would measure luck, not round trips.
 		c.Network().Latency(450*time.Microsecond, 550*time.Microsecond)
 		replace := func(i int) (next int) {
@@ -206,8 +207,8 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 			must(t, c.Member(i).Shutdown(brief))
 			return next
 		}
-		s := session(t, ctx, c.Member(replace(9)))
-		create(t, ctx, s, "/here", zk.Ephemeral)
+		s := rig.Session(t, ctx, c.Member(replace(9)))
+		rig.Create(t, ctx, s, "/here", zk.Ephemeral)
 
 		writing, stop := context.WithCancel(ctx)
 		var writer sync.WaitGroup
@@ -250,7 +251,7 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 		if len(list) != 10 || vote != 3 {
 			t.Errorf("%d of %d have a vote, want 3 of 10", vote, len(list))
 		}
-		last := session(t, ctx, c.Member(c.Len()-1))
+		last := rig.Session(t, ctx, c.Member(c.Len()-1))
 		names, _, err := last.Children(ctx, "/all")
 		must(t, err)
 		if _, ok, err := last.Exists(ctx, "/here"); !ok || err != nil || len(names) != written {
@@ -262,10 +263,10 @@ func TestRollingReplacementLosesNothing(t *testing.T) {
 // Observers get no entry behind a configuration until that is committed. Their
 // writes must wait for that commit, and not for a timer.
 func TestMembershipChangeBarelyDelaysAnObserver(t *testing.T) {
-	bubble(t, 5, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 5, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
-		s := session(t, ctx, c.Member(3))
-		create(t, ctx, s, "/a", zk.Persistent)
+		s := rig.Session(t, ctx, c.Member(3))
+		rig.Create(t, ctx, s, "/a", zk.Persistent)
 		longestWrite := func() (longest time.Duration) {
 			for range 20 {
 				began := time.Now()
@@ -289,9 +290,9 @@ func TestMembershipChangeBarelyDelaysAnObserver(t *testing.T) {
 // stop at once.
 func TestOldInstancesMayStopAtOnceAfterASurge(t *testing.T) {
 	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
-	bubble(t, 5, zktest.Config{NonVoters: 2, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 5, zktest.Config{NonVoters: 2, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, time.Millisecond)
-		create(t, ctx, session(t, ctx, c.Member(0)), "/there", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(0)), "/there", zk.Persistent)
 		for range 5 {
 			n, err := c.Add(ctx, true)
 			must(t, err)
@@ -310,7 +311,7 @@ func TestOldInstancesMayStopAtOnceAfterASurge(t *testing.T) {
 		}
 		all.Wait()
 		for i := 5; i < 10; i++ {
-			s := session(t, ctx, c.Member(i))
+			s := rig.Session(t, ctx, c.Member(i))
 			if _, ok, err := s.Exists(ctx, "/there"); !ok || err != nil {
 				t.Errorf("m%d has lost it: %v", i, err)
 			}

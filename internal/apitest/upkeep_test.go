@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
@@ -67,13 +68,13 @@ func TestTTLIsPunctualAcrossLeadersAndWrongClocks(t *testing.T) {
 		Now:    func() time.Time { return time.Now().Add(time.Duration(wrong.Load())) },
 		Logger: slog.New(slog.NewTextHandler(&logged, nil)),
 	}
-	bubble(t, 4, zktest.Config{Base: base, NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 4, zktest.Config{Base: base, NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const year = 365 * 24 * time.Hour
 		m := c.Member(3)
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		idleThenFailOver := func() {
 			time.Sleep(8 * time.Second)
-			must(t, c.Member(leader(t, ctx, c)).TransferLeadership(ctx, ""))
+			must(t, c.Member(rig.Leader(t, ctx, c)).TransferLeadership(ctx, ""))
 		}
 		day, err := s.Txn(ctx, expiring(1, 24*time.Hour)...)
 		must(t, err)
@@ -99,11 +100,11 @@ func TestTTLIsPunctualAcrossLeadersAndWrongClocks(t *testing.T) {
 // only one batch of its own to match them all.
 func TestExpiryKeepsUpWithAllMembers(t *testing.T) {
 	testsize.LongOnly(t, "it creates several hundred thousand znodes")
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var writers sync.WaitGroup
 		end := time.Now().Add(4 * time.Second)
 		for i := range 24 {
-			s := session(t, ctx, c.Member(i%3))
+			s := rig.Session(t, ctx, c.Member(i%3))
 			writers.Go(func() {
 				for time.Now().Before(end) {
 					if _, err := s.Txn(ctx, expiring(500, time.Millisecond)...); err != nil {
@@ -115,16 +116,16 @@ func TestExpiryKeepsUpWithAllMembers(t *testing.T) {
 			c.SlowDisk(i%3, 50*time.Millisecond)
 		}
 		writers.Wait()
-		if st := c.Member(leader(t, ctx, c)).Stats(); int64(st.Znodes) > st.TTLCreated/4 {
+		if st := c.Member(rig.Leader(t, ctx, c)).Stats(); int64(st.Znodes) > st.TTLCreated/4 {
 			t.Errorf("%d of %d znodes are left, want at most those of the last second", st.Znodes, st.TTLCreated)
 		}
 	})
 }
 
 func TestExpiryBacklogIsReported(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		_, err := session(t, ctx, m).Txn(ctx, expiring(1000, time.Second)...)
+		_, err := rig.Session(t, ctx, m).Txn(ctx, expiring(1000, time.Second)...)
 		must(t, err)
 		c.StallDisk(0, 8*time.Second)
 		time.Sleep(7 * time.Second)
@@ -156,7 +157,7 @@ func TestMemberWarnsBeforeItsCertificateExpires(t *testing.T) {
 		renew()
 		cfg.Transport = certifiedTransport{cfg.Transport, &cert}
 	}
-	bubble(t, 1, zktest.Config{Configure: configure}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{Configure: configure}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m, end := c.Member(0), cert.Load().NotAfter
 		time.Sleep(time.Until(end) - 21*time.Second)
 		wantsWarning(t, ctx, m, "")
@@ -198,13 +199,13 @@ type clocked struct {
 func withClocks(t *testing.T, fn func(c *clocked)) {
 	c := &clocked{}
 	base := zk.Config{Now: func() time.Time { return time.Now().Add(time.Duration(c.wrong.Load())) }}
-	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, cluster *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, cluster *zktest.Cluster) {
 		c.Cluster, c.t, c.ctx = cluster, t, ctx
 		fn(c)
 	})
 }
 
-func (c *clocked) session() *zk.Session { return session(c.t, c.ctx, c.Member(0)) }
+func (c *clocked) session() *zk.Session { return rig.Session(c.t, c.ctx, c.Member(0)) }
 
 // set makes the clocks wrong by each of these in turn, for long enough to be noticed.
 func (c *clocked) set(wrong ...time.Duration) {
@@ -215,7 +216,7 @@ func (c *clocked) set(wrong ...time.Duration) {
 }
 
 func (c *clocked) failOver() {
-	must(c.t, c.Member(leader(c.t, c.ctx, c.Cluster)).TransferLeadership(c.ctx, ""))
+	must(c.t, c.Member(rig.Leader(c.t, c.ctx, c.Cluster)).TransferLeadership(c.ctx, ""))
 }
 
 // restart stops members for a while, after which the clocks are off by wrong.
@@ -309,7 +310,7 @@ func TestTimeKeepsItsPaceThroughAnOutage(t *testing.T) {
 				c.set(row.clocks...)
 				c.restart(20*time.Second, 0, row.stopped...)
 				s := c.session()
-				for _, at := range []time.Time{create(c.t, c.ctx, s, "/n", zk.Persistent).Stat.Ctime, s.Now()} {
+				for _, at := range []time.Time{rig.Create(c.t, c.ctx, s, "/n", zk.Persistent).Stat.Ctime, s.Now()} {
 					if got := time.Until(at); (got - row.ahead).Abs() > time.Second {
 						c.t.Errorf("the time is %v ahead, want %v", got, row.ahead)
 					}

@@ -33,20 +33,20 @@ func saslList(entries int) []zk.ACL {
 func TestZooKeeperLimitsHoldForListeners(t *testing.T) {
 	testsize.SkipByDefault(t, "it writes very large values")
 	cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) { cfg.ZooKeeperLimits = i == 0 }}
-	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
+	rig.Bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, other := rig.Session(t, ctx, c.Member(0)), rig.Session(t, ctx, c.Member(1))
 		long := "/" + strings.Repeat("x", 1<<20-1)
 		must(t, listenerDo(ctx, s.Listener(), rig.OpCreate(long)))
 		must(t, listenerDo(ctx, s.Listener(), rig.OpCreate("/acl").WithACL(saslList(1<<16)...)))
 		must(t, s.Listener().AddAuth(ctx, users(4096)...))
 
-		wants(t, listenerDo(ctx, s.Listener(), rig.OpCreate(long+"x")), zk.ErrBadArguments)
-		wants(t, listenerDo(ctx, s.Listener(), rig.OpCreate("/more").WithACL(saslList(1<<16+1)...)), zk.ErrTooLarge)
-		wants(t, s.Listener().AddAuth(ctx, rig.Auth("sasl", "more")), zk.ErrTooLarge)
-		wants(t, s.Delete(ctx, long, zk.AnyVersion), zk.ErrBadArguments)
-		wants(t, second(s.SetACL(ctx, "/acl", saslList(1025), zk.AnyVersion)), zk.ErrTooLarge)
-		wants(t, listenerDo(ctx, other.Listener(), zk.OpDelete(long, zk.AnyVersion)), zk.ErrBadArguments)
-		wants(t, other.Listener().AddAuth(ctx, users(257)...), zk.ErrTooLarge)
+		rig.Wants(t, listenerDo(ctx, s.Listener(), rig.OpCreate(long+"x")), zk.ErrBadArguments)
+		rig.Wants(t, listenerDo(ctx, s.Listener(), rig.OpCreate("/more").WithACL(saslList(1<<16+1)...)), zk.ErrTooLarge)
+		rig.Wants(t, s.Listener().AddAuth(ctx, rig.Auth("sasl", "more")), zk.ErrTooLarge)
+		rig.Wants(t, s.Delete(ctx, long, zk.AnyVersion), zk.ErrBadArguments)
+		rig.Wants(t, second(s.SetACL(ctx, "/acl", saslList(1025), zk.AnyVersion)), zk.ErrTooLarge)
+		rig.Wants(t, listenerDo(ctx, other.Listener(), zk.OpDelete(long, zk.AnyVersion)), zk.ErrBadArguments)
+		rig.Wants(t, other.Listener().AddAuth(ctx, users(257)...), zk.ErrTooLarge)
 
 		var backup bytes.Buffer
 		must(t, second(c.Member(1).Backup(ctx, &backup)))
@@ -54,7 +54,7 @@ func TestZooKeeperLimitsHoldForListeners(t *testing.T) {
 		must(t, c.Member(1).Restore(ctx, &backup))
 		must(t, c.Crash(1))
 		must(t, c.Restart(ctx, 1))
-		other = session(t, ctx, c.Member(1))
+		other = rig.Session(t, ctx, c.Member(1))
 		if _, found, _, err := other.Listener().Stat(ctx, long, false); !found {
 			t.Errorf("the long path is gone: %v", err)
 		}
@@ -90,14 +90,14 @@ func TestZooKeeperLimitsNeedTheUpgrade(t *testing.T) {
 		NonVoters: 1, Base: zk.Config{ZooKeeperLimits: true},
 		Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} },
 	}
-	bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := session(t, ctx, c.Member(0)).Listener()
-		wants(t, listenerDo(ctx, l, rig.OpCreate(long)), zk.ErrBadArguments)
-		wants(t, l.AddAuth(ctx, users(257)...), zk.ErrTooLarge)
-		wants(t, c.Member(0).Restore(ctx, &backup), zk.ErrUnimplemented)
+	rig.Bubble(t, 2, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Session(t, ctx, c.Member(0)).Listener()
+		rig.Wants(t, listenerDo(ctx, l, rig.OpCreate(long)), zk.ErrBadArguments)
+		rig.Wants(t, l.AddAuth(ctx, users(257)...), zk.ErrTooLarge)
+		rig.Wants(t, c.Member(0).Restore(ctx, &backup), zk.ErrUnimplemented)
 		old.Store(nil)
 		must(t, c.Crash(1))
 		must(t, c.Restart(ctx, 1))
-		eventually(t, "the format stays", func() bool { return listenerDo(ctx, l, rig.OpCreate(long)) == nil })
+		rig.Eventually(t, "the format stays", func() bool { return listenerDo(ctx, l, rig.OpCreate(long)) == nil })
 	})
 }

@@ -47,7 +47,7 @@ func TestAuthSchemesGrantPermissions(t *testing.T) {
 		{zk.ACL{Scheme: "sasl", ID: "alice@R"}, rig.Auth("sasl", "alice@R"), true}, // DM-110
 		{zk.ACL{Scheme: "sasl", ID: "alice@R"}, rig.Auth("sasl", "alice"), false},
 	} {
-		path := create(t, ctx, s, "/s-", zk.Sequential).Path
+		path := rig.Create(t, ctx, s, "/s-", zk.Sequential).Path
 		c.acl.Perm = zk.PermAll
 		_, err := s.SetACL(ctx, path, []zk.ACL{c.acl}, zk.AnyVersion)
 		must(t, err)
@@ -87,18 +87,18 @@ func TestAuthSchemesGrantPermissions(t *testing.T) {
 	// world, which needs no proof.
 	for _, scheme := range []string{"nosuch", "", "world", "auth", "Digest"} {
 		_, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{rig.Auth(scheme, "x")}})
-		wants(t, err, zk.ErrAuthFailed)
-		wants(t, s.Listener().AddAuth(ctx, rig.Auth(scheme, "x")), zk.ErrAuthFailed)
+		rig.Wants(t, err, zk.ErrAuthFailed)
+		rig.Wants(t, s.Listener().AddAuth(ctx, rig.Auth(scheme, "x")), zk.ErrAuthFailed)
 	}
-	create(t, ctx, s, "/fine", zk.Persistent) // and the session survives it
+	rig.Create(t, ctx, s, "/fine", zk.Persistent) // and the session survives it
 }
 
 // Identities accumulate, are part of the replicated session, and are replaced
 // when it is attached (DM-112).
 func TestIdentitiesAccumulate(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		s, l := session(t, ctx, c.Member(f)), rig.SessionAs(t, ctx, c.Member(f), rig.Auth("ip", "10.0.0.1")).Listener()
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
+		s, l := rig.Session(t, ctx, c.Member(f)), rig.SessionAs(t, ctx, c.Member(f), rig.Auth("ip", "10.0.0.1")).Listener()
 		rig.CreateWithACL(t, ctx, s, "/d", zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")})
 		rig.CreateWithACL(t, ctx, s, "/i", zk.ACL{Perm: zk.PermAll, Scheme: "ip", ID: "10.0.0.1"})
 		may := func(l *zk.Listener) (got string) {
@@ -151,19 +151,19 @@ func TestIdentitiesAreBounded(t *testing.T) {
 	huge := []zk.Auth{rig.Auth("sasl", strings.Repeat("x", 3<<20))}
 	for name, list := range map[string][]zk.Auth{"many": many, "large": large, "huge": huge} {
 		_, err := m.NewSession(ctx, zk.SessionConfig{Auth: list})
-		wants(t, err, zk.ErrTooLarge)
-		wants(t, s.Listener().AddAuth(ctx, list...), zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, s.Listener().AddAuth(ctx, list...), zk.ErrTooLarge)
 		_, err = m.Attach(ctx, s.ID(), s.Listener().Password(), zk.SessionConfig{Auth: list})
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		if ids := s.Listener().Identities(); len(ids) != 0 {
 			t.Errorf("%s: it is %d identities now, want 0", name, len(ids))
 		}
 	}
 	must(t, s.Listener().AddAuth(ctx, many[:200]...)) // they add up
 	must(t, s.Listener().AddAuth(ctx, many[:256]...))
-	wants(t, s.Listener().AddAuth(ctx, many[256]), zk.ErrTooLarge)
+	rig.Wants(t, s.Listener().AddAuth(ctx, many[256]), zk.ErrTooLarge)
 	must(t, s.Listener().AddAuth(ctx, many[:256]...))
-	create(t, ctx, s, "/fine", zk.Persistent)
+	rig.Create(t, ctx, s, "/fine", zk.Persistent)
 }
 
 // An event is filtered by READ in the ACL of that moment. A filtered one-shot
@@ -207,10 +207,10 @@ func TestEventsNeedReadPermission(t *testing.T) {
 // No member decides permissions ahead of the log. A refusal has a zxid on every
 // member, and follows the ACL at that position in the log (DM-116).
 func TestPermissionsAreDecidedInLogOrder(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{DisableCommitNotice: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		w, s := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
-		create(t, ctx, w, "/a", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{DisableCommitNotice: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		w, s := rig.Session(t, ctx, c.Member(l)), rig.Session(t, ctx, c.Member((l+1)%3))
+		rig.Create(t, ctx, w, "/a", zk.Persistent)
 		must(t, s.Sync(ctx))
 		behind := 0
 		for range 10 {
@@ -222,7 +222,7 @@ func TestPermissionsAreDecidedInLogOrder(t *testing.T) {
 			}
 			before := c.Member(l).Applied()
 			_, err = s.Set(ctx, "/a", nil, zk.AnyVersion)
-			wants(t, err, zk.ErrNoAuth)
+			rig.Wants(t, err, zk.ErrNoAuth)
 			synctest.Wait() // the follower may apply it first
 			if now := c.Member(l).Applied(); now != before+1 {
 				t.Errorf("a refused write took %d zxids, want 1", now-before)
@@ -277,7 +277,7 @@ func TestSessionGivesItsACLToNewZnodes(t *testing.T) {
 		for dir, src := range map[string]zk.SessionSource{"/member": c.Member(0), "/client": client} {
 			whole, err := src.Session(ctx)
 			must(t, err)
-			create(t, ctx, whole, dir, zk.Persistent)
+			rig.Create(t, ctx, whole, dir, zk.Persistent)
 			plain, acl := whole.Sub(dir), zk.CreatorACL()
 			s := plain.WithACL(acl...)
 			clear(acl) // it has made a copy

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
@@ -54,7 +55,7 @@ func wantEnd(t *testing.T, f *zk.Feed, code zk.Code) {
 	t.Helper()
 	for range f.Updates() {
 	}
-	wants(t, f.Err(), code)
+	rig.Wants(t, f.Err(), code)
 }
 
 func commit(t *testing.T, ctx context.Context, s *zk.Session, ops ...zk.Op) {
@@ -74,8 +75,8 @@ func flood(t *testing.T, ctx context.Context, s *zk.Session, path string) {
 }
 
 func TestFeedDeliversWholeTransactions(t *testing.T) { // WT-47
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, owner := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, owner := rig.Session(t, ctx, c.Member(0)), rig.Session(t, ctx, c.Member(0))
 		commit(t, ctx, s, opPut("/before", ""))
 		all := openFeed(t, ctx, s, "/", zk.FeedOptions{})
 		sub := openFeed(t, ctx, s.Sub("/app"), "/a", zk.FeedOptions{Children: true})
@@ -88,10 +89,10 @@ func TestFeedDeliversWholeTransactions(t *testing.T) { // WT-47
 		wantUpdate(t, sub, "created /a, created /a/b=1, children /a, changed /a/b=2")
 
 		_, err := s.Txn(ctx, opPut("/app/a/failed", ""), zk.OpCheckAbsent("/app"))
-		wants(t, err, zk.ErrGuard)
+		rig.Wants(t, err, zk.ErrGuard)
 		commit(t, ctx, s, opPut("/zookeeper/quota/app", ""))
-		create(t, ctx, owner, "/e1", zk.Ephemeral)
-		create(t, ctx, owner, "/e2", zk.Ephemeral)
+		rig.Create(t, ctx, owner, "/e1", zk.Ephemeral)
+		rig.Create(t, ctx, owner, "/e2", zk.Ephemeral)
 		must(t, owner.Close())
 		wantUpdate(t, all, "created /e1")
 		wantUpdate(t, all, "created /e2")
@@ -104,18 +105,18 @@ func TestFeedDeliversWholeTransactions(t *testing.T) { // WT-47
 }
 
 func TestFeedIsFilteredByACLs(t *testing.T) { // WT-48
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		auth := []zk.Auth{{Scheme: "digest", Cred: []byte("ann:secret")}}
 		ann, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: auth})
 		must(t, err)
-		guest, from := session(t, ctx, c.Member(0)), ann.LastZxid()
+		guest, from := rig.Session(t, ctx, c.Member(0)), ann.LastZxid()
 		private := []zk.ACL{{Perm: zk.PermAll, Scheme: "auth"}}
 		commit(t, ctx, ann, opPut("/d/x", "open"))
 		commit(t, ctx, ann, zk.OpSetACL("/d/x", private, 0), zk.OpSet("/d/x", []byte("secret"), 0))
 		commit(t, ctx, ann, zk.OpSet("/d/x", []byte("harmless"), 1), zk.OpSetACL("/d/x", zk.OpenACL(), 1))
 		commit(t, ctx, ann, zk.OpSetACL("/d/x", private, 2))
 		_, err = guest.Feed(ctx, "/d/x", zk.FeedOptions{Snapshot: true})
-		wants(t, err, zk.ErrNoAuth)
+		rig.Wants(t, err, zk.ErrNoAuth)
 		wantUpdate(t, openFeed(t, ctx, guest, "/d", zk.FeedOptions{Snapshot: true}), "snapshot, created /d")
 		must(t, ann.DeleteTree(ctx, "/d"))
 
@@ -135,14 +136,14 @@ func TestFeedIsFilteredByACLs(t *testing.T) { // WT-48
 }
 
 func TestFeedOfPartitionedMemberIsStale(t *testing.T) { // WT-49, WT-52
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for _, offset := range []int{0, 1} { // the leader, then a follower
-			cut, path := (leader(t, ctx, c)+offset)%3, fmt.Sprint("/", offset)
-			s, writer := session(t, ctx, c.Member(cut)), session(t, ctx, c.Member((cut+1)%3))
+			cut, path := (rig.Leader(t, ctx, c)+offset)%3, fmt.Sprint("/", offset)
+			s, writer := rig.Session(t, ctx, c.Member(cut)), rig.Session(t, ctx, c.Member((cut+1)%3))
 			f := openFeed(t, ctx, s, path, zk.FeedOptions{})
 			c.Isolate(cut)
 			wantUpdate(t, f, "stale")
-			z := create(t, ctx, writer, path, zk.Persistent)
+			z := rig.Create(t, ctx, writer, path, zk.Persistent)
 			commit(t, ctx, writer, zk.OpSet(path, []byte("new"), 0))
 			ahead := openFeed(t, ctx, s, path, zk.FeedOptions{After: z.Stat.Czxid})
 			if u := wantUpdate(t, ahead, "stale"); u.Zxid != z.Stat.Czxid {
@@ -167,8 +168,8 @@ func TestFeedOfPartitionedMemberIsStale(t *testing.T) { // WT-49, WT-52
 }
 
 func TestFeedReportsACompactedCursor(t *testing.T) { // WT-49, WT-50, WT-51
-	bubble(t, 1, smallFeed, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, smallFeed, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		mirror := openFeed(t, ctx, s, "/busy", zk.FeedOptions{Snapshot: true})
 		wantUpdate(t, mirror, "snapshot")
 		slow := openFeed(t, ctx, s, "/busy", zk.FeedOptions{})
@@ -192,7 +193,7 @@ func TestFeedReportsACompactedCursor(t *testing.T) { // WT-49, WT-50, WT-51
 
 		for _, cursor := range []zk.Zxid{slow.From(), s.LastZxid() + 1} {
 			_, err := s.Feed(ctx, "/", zk.FeedOptions{After: cursor})
-			wants(t, err, zk.ErrCompacted)
+			rig.Wants(t, err, zk.ErrCompacted)
 			f := openFeed(t, ctx, s, "/", zk.FeedOptions{After: cursor, Snapshot: true})
 			if u := wantUpdate(t, f, "snapshot, created /, created /busy=last, created /quiet"); u.Zxid != f.From() {
 				t.Errorf("a snapshot at %v, and From is %v; want them equal", u.Zxid, f.From())
@@ -203,8 +204,8 @@ func TestFeedReportsACompactedCursor(t *testing.T) { // WT-49, WT-50, WT-51
 
 // A deleted tree counts in full, although it is one operation.
 func TestFeedDropsLargeTransaction(t *testing.T) { // WT-50
-	bubble(t, 1, smallFeed, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, smallFeed, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		for i := range 10 {
 			commit(t, ctx, s, opPut(fmt.Sprint("/big/", i), strings.Repeat("x", 4000)))
 		}
@@ -223,10 +224,10 @@ func TestFeedDropsLargeTransaction(t *testing.T) { // WT-50
 }
 
 func TestFeedAfterRestartAndRestore(t *testing.T) { // WT-49, WT-50
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		_, err := s.Feed(ctx, "/", zk.FeedOptions{After: 1}) // of an ensemble before this one
-		wants(t, err, zk.ErrCompacted)
+		rig.Wants(t, err, zk.ErrCompacted)
 		var backup bytes.Buffer
 		from, err := c.Member(0).Backup(ctx, &backup)
 		must(t, err)
@@ -234,21 +235,21 @@ func TestFeedAfterRestartAndRestore(t *testing.T) { // WT-49, WT-50
 
 		must(t, c.Crash(0))
 		must(t, c.Restart(ctx, 0))
-		f := openFeed(t, ctx, session(t, ctx, c.Member(0)), "/", zk.FeedOptions{After: from})
+		f := openFeed(t, ctx, rig.Session(t, ctx, c.Member(0)), "/", zk.FeedOptions{After: from})
 		u := wantUpdate(t, f, "created /a=1")
 
 		must(t, c.Member(0).Restore(ctx, &backup))
-		_, err = session(t, ctx, c.Member(0)).Feed(ctx, "/", zk.FeedOptions{After: u.Zxid})
-		wants(t, err, zk.ErrCompacted)
+		_, err = rig.Session(t, ctx, c.Member(0)).Feed(ctx, "/", zk.FeedOptions{After: u.Zxid})
+		rig.Wants(t, err, zk.ErrCompacted)
 	})
 }
 
 // A member that catches up by a snapshot never saw the transactions in it.
 func TestFeedAfterInstalledSnapshot(t *testing.T) { // WT-50, WT-51
 	cfg := zktest.Config{Base: zk.Config{SessionTimeout: 2 * time.Minute}}
-	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		writer, s := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
+	rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		writer, s := rig.Session(t, ctx, c.Member(l)), rig.Session(t, ctx, c.Member((l+1)%3))
 		plain, mirror := openFeed(t, ctx, s, "/a", zk.FeedOptions{}), openFeed(t, ctx, s, "/a", zk.FeedOptions{Snapshot: true})
 		wantUpdate(t, mirror, "snapshot")
 		c.Isolate((l + 1) % 3)
@@ -271,9 +272,9 @@ func TestFeedAfterInstalledSnapshot(t *testing.T) { // WT-50, WT-51
 }
 
 func TestFeedEnds(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for _, pending := range []bool{false, true} { // it waits for a change, or for its consumer
-			s := session(t, ctx, c.Member(0))
+			s := rig.Session(t, ctx, c.Member(0))
 			short, cancel := context.WithCancel(ctx)
 			opt := zk.FeedOptions{Snapshot: pending}
 			canceled, closed, expired := openFeed(t, short, s, "/", opt), openFeed(t, ctx, s, "/", opt), openFeed(t, ctx, s, "/", opt)
@@ -283,34 +284,34 @@ func TestFeedEnds(t *testing.T) {
 			synctest.Wait()
 			must(t, c.Expire(ctx, s))
 			synctest.Wait()
-			wants(t, closed.Err(), zk.ErrClosed)
-			wants(t, expired.Err(), zk.ErrSessionExpired)
+			rig.Wants(t, closed.Err(), zk.ErrClosed)
+			rig.Wants(t, expired.Err(), zk.ErrSessionExpired)
 			for _, err := range canceled.All() {
 				if !errors.Is(err, context.Canceled) {
 					t.Errorf("after its context: %v, want context.Canceled", err)
 				}
 			}
 		}
-		f := openFeed(t, ctx, session(t, ctx, c.Member(0)), "/", zk.FeedOptions{Snapshot: true})
+		f := openFeed(t, ctx, rig.Session(t, ctx, c.Member(0)), "/", zk.FeedOptions{Snapshot: true})
 		for range f.All() {
 			break
 		}
-		wants(t, f.Err(), zk.ErrClosed)
+		rig.Wants(t, f.Err(), zk.ErrClosed)
 	})
 }
 
 func TestFeedRejectsInvalidArguments(t *testing.T) {
 	off := zktest.Config{Base: zk.Config{FeedBytes: -1}}
-	bubble(t, 1, off, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/a", zk.Persistent)
+	rig.Bubble(t, 1, off, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/a", zk.Persistent)
 		for path, after := range map[string]zk.Zxid{"a": 0, "/a": -1, "/zookeeper/config": 0} {
 			_, err := s.Feed(ctx, path, zk.FeedOptions{After: after})
-			wants(t, err, zk.ErrBadArguments)
+			rig.Wants(t, err, zk.ErrBadArguments)
 		}
 		_, err := s.Feed(ctx, "/a", zk.FeedOptions{Snapshot: true})
-		wants(t, err, zk.ErrUnimplemented)
+		rig.Wants(t, err, zk.ErrUnimplemented)
 		_, err = zk.Open(ctx, zk.Config{FeedBytes: 1000})
-		wants(t, err, zk.ErrBadArguments)
+		rig.Wants(t, err, zk.ErrBadArguments)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
@@ -34,17 +35,17 @@ func until(t *testing.T, ctx context.Context, s *zk.Session, want zk.State) {
 // session that recovers has a new lease (SS-26, SS-31, SS-36, CG-7).
 func TestLeaseIsExtendedLapsesAndRecovers(t *testing.T) {
 	base := zk.Config{SessionTimeout: 10 * time.Second, LeaseMargin: 900 * time.Millisecond}
-	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
+	rig.Bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
 		began := time.Now()
-		s := session(t, ctx, c.Member(f))
+		s := rig.Session(t, ctx, c.Member(f))
 		if s.State() != zk.StateActive { // SS-31
 			t.Errorf("a new session is %v, want active", s.State())
 		}
 		if d := s.Deadline(); d.Before(began.Add(9100*time.Millisecond)) || d.After(time.Now().Add(9100*time.Millisecond)) { // SS-36
 			t.Errorf("the lease ends %v after the opening, want 9.1s", d.Sub(began))
 		}
-		create(t, ctx, s, "/e", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 		lease, first := s.Context(), s.Deadline()
 		for range 5 {
 			time.Sleep(5 * time.Second)
@@ -74,7 +75,7 @@ func TestLeaseIsExtendedLapsesAndRecovers(t *testing.T) {
 			must(t, err)
 		}
 		_, _, err := s.Get(ctx, "/e", zk.Fresh(5*time.Second)) // CG-7
-		wants(t, err, zk.ErrStale)
+		rig.Wants(t, err, zk.ErrStale)
 		short, cancel := context.WithTimeout(ctx, time.Millisecond)
 		defer cancel()
 		if _, _, err := s.Get(short, "/e", zk.Linearizable); !errors.Is(err, context.DeadlineExceeded) {
@@ -99,8 +100,8 @@ func TestLeaseIsExtendedLapsesAndRecovers(t *testing.T) {
 // (SS-7). The timeout is what was asked for within the member's bounds (SS-4).
 func TestSilentSessionExpiresAtItsTimeout(t *testing.T) {
 	base := zk.Config{SessionTimeout: 5 * time.Second, MinTimeout: 2 * time.Second, MaxTimeout: 20 * time.Second}
-	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		var all sync.WaitGroup
 		for _, host := range []int{l, (l + 1) % 3} {
 			for asked, timeout := range map[time.Duration]time.Duration{
@@ -136,7 +137,7 @@ func TestSilentSessionExpiresAtItsTimeout(t *testing.T) {
 // that is and wherever its pings fall between heartbeats (SS-6, SS-33, D28).
 func TestQuietClientKeepsItsLease(t *testing.T) {
 	for _, timeout := range []time.Duration{200 * time.Millisecond, 300 * time.Millisecond, 500 * time.Millisecond, time.Second, 10 * time.Second} {
-		bubble(t, 1, zktest.Config{Base: zk.Config{MinTimeout: timeout}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		rig.Bubble(t, 1, zktest.Config{Base: zk.Config{MinTimeout: timeout}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{External: true, Timeout: timeout})
 			must(t, err)
 			lease := s.Context()
@@ -163,9 +164,9 @@ func TestMassExpiryIsSpreadOverTicks(t *testing.T) {
 		defer mu.Unlock()
 		ended[time.Now()]++
 	}
-	bubble(t, 1, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		o := session(t, ctx, m)
+		o := rig.Session(t, ctx, m)
 		var all sync.WaitGroup
 		for range sessions {
 			all.Go(func() {
@@ -194,14 +195,14 @@ func TestMassExpiryIsSpreadOverTicks(t *testing.T) {
 // Nothing expires without a leader, and a new leader grants every session its
 // full timeout (SS-11).
 func TestNewLeaderGrantsTimeout(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 6 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 6 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		host, other := (l+1)%3, (l+2)%3
-		o := session(t, ctx, c.Member(other))
+		o := rig.Session(t, ctx, c.Member(other))
 		// Nothing renews it after it is opened.
 		s, err := c.Member(host).NewSession(ctx, zk.SessionConfig{External: true})
 		must(t, err)
-		create(t, ctx, s, "/e", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 		must(t, o.Sync(ctx))
 		_, _, gone, err := o.ExistsW(ctx, "/e")
 		must(t, err)
@@ -210,7 +211,7 @@ func TestNewLeaderGrantsTimeout(t *testing.T) {
 		began := time.Now()
 		next := func() {
 			t.Helper()
-			n := leader(t, ctx, c)
+			n := rig.Leader(t, ctx, c)
 			elected := time.Now()
 			if info := c.Member(n).RoleInfo(); n == l {
 				t.Fatalf("got %+v, want another leader", info)
@@ -224,7 +225,7 @@ func TestNewLeaderGrantsTimeout(t *testing.T) {
 		// The same holds however long there is no leader.
 		s, err = c.Member(host).NewSession(ctx, zk.SessionConfig{External: true})
 		must(t, err)
-		create(t, ctx, s, "/e", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 		must(t, o.Sync(ctx))
 		_, _, gone, err = o.ExistsW(ctx, "/e")
 		must(t, err)
@@ -263,7 +264,7 @@ func (c *counted) Write(p []byte) (int, error) {
 // A member renews all its sessions in one heartbeat, which costs a few bytes
 // for each and no log entry (SS-6). Opening one costs the others nothing.
 func TestOneHeartbeatRenewsAllSessions(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		host := &counting{Host: c.Network().Host("counting")}
 		m, err := zk.Open(ctx, zk.Config{ID: "counting", Transport: host, Join: []string{zktest.Name(0)}, NonVoter: true})
 		must(t, err)
@@ -274,13 +275,13 @@ func TestOneHeartbeatRenewsAllSessions(t *testing.T) {
 			time.Sleep(time.Minute)
 			return host.sends.Load() - sends, host.bytes.Load() - bytes
 		}
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		one, little := measure()
 		const sessions = 300
 		all := make([]*zk.Session, sessions)
 		var opened []int64 // bytes up to each
 		for i := range all {
-			all[i] = session(t, ctx, m)
+			all[i] = rig.Session(t, ctx, m)
 			synctest.Wait()
 			opened = append(opened, host.bytes.Load())
 		}
@@ -306,8 +307,8 @@ func TestOneHeartbeatRenewsAllSessions(t *testing.T) {
 // An external session lives by its touches alone: each is passed on with one
 // heartbeat (SS-6).
 func TestExternalSessionLivesByItsTouches(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 6 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		m := c.Member((leader(t, ctx, c) + 1) % 3)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 6 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member((rig.Leader(t, ctx, c) + 1) % 3)
 		s, err := m.NewSession(ctx, zk.SessionConfig{External: true})
 		must(t, err)
 		l := s.Listener()
@@ -338,16 +339,16 @@ func TestExternalSessionLivesByItsTouches(t *testing.T) {
 // being renewed.
 func TestHungHeartbeatDoesNotBlockRenewal(t *testing.T) {
 	base := zk.Config{SessionTimeout: time.Minute, MinTimeout: time.Second}
-	bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		m := c.Member((l + 1) % 3)
-		session(t, ctx, m)
+		rig.Session(t, ctx, m)
 		// A heartbeat is due every 20 s. One is in flight when the leader is
 		// partitioned.
 		c.Network().Slow(m.ID(), zktest.Name(l), 500*time.Millisecond)
 		time.Sleep(20*time.Second + 100*time.Millisecond)
 		c.Isolate(l)
-		eventually(t, "no new leader", func() bool {
+		rig.Eventually(t, "no new leader", func() bool {
 			info := m.RoleInfo()
 			return info.Leader != "" && info.Leader != zktest.Name(l)
 		})

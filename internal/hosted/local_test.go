@@ -35,8 +35,8 @@ func ephemeral(path string) zk.Op { return zk.OpCreate(path, nil, zk.Ephemeral) 
 // and writes as others do, under its own identities, and no other member knows
 // it (SS-22, SS-25, DM-67).
 func TestLocalSessionStaysOutOfTheLog(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		m := c.Member((l + 1) % 3)
 		must(t, m.Ready(ctx))
 		before := m.Stats()
@@ -65,12 +65,12 @@ func TestLocalSessionStaysOutOfTheLog(t *testing.T) {
 		}
 		rig.DoAll(t, ctx, w.Session, zk.OpCheck("/p/t", 0))
 		w.Expect(t, "writes", "1:/p ok ok ok ok ok")
-		if _, _, err := session(t, ctx, m).Get(ctx, "/p/mine"); !errors.Is(err, zk.ErrNoAuth) {
+		if _, _, err := rig.Session(t, ctx, m).Get(ctx, "/p/mine"); !errors.Is(err, zk.ErrNoAuth) {
 			t.Errorf("another session reads it: %v, want ErrNoAuth", err)
 		}
 		w.Read(t, ctx, "/p/mine", 0)
 		_, err := w.Session.Create(ctx, "/e", nil, zk.Ephemeral)
-		wants(t, err, zk.ErrEphemeralOnLocalSession)
+		rig.Wants(t, err, zk.ErrEphemeralOnLocalSession)
 		call := <-w.Listener.Go(ctx, nil, rig.OpCreate("/p/x"), ephemeral("/e"), rig.OpDelete("/p")).Done
 		if !errors.Is(call.Error, zk.ErrEphemeralOnLocalSession) || !slices.Equal(call.Codes, []zk.Code{0, zk.ErrEphemeralOnLocalSession, zk.ErrInconsistent}) {
 			t.Errorf("%v, codes %v; want ErrEphemeralOnLocalSession at the second of three steps", call.Error, call.Codes)
@@ -81,13 +81,13 @@ func TestLocalSessionStaysOutOfTheLog(t *testing.T) {
 		}
 
 		_, err = c.Member(l).Attach(ctx, w.Session.ID(), w.Listener.Password(), zk.SessionConfig{})
-		wants(t, err, zk.ErrSessionExpired)
+		rig.Wants(t, err, zk.ErrSessionExpired)
 		must(t, w.Session.Sync(ctx))
 		applied := m.Applied()
 		must(t, w.Session.Close())
 		must(t, w.Session.Close())
 		w.Expect(t, "the end", "session:closed")
-		wants(t, w.Session.Err(), zk.ErrClosed)
+		rig.Wants(t, w.Session.Err(), zk.ErrClosed)
 		if st := m.Stats(); st.Applied != applied || st.LocalSessions != 0 || st.Watches != 0 {
 			t.Errorf("closed: %+v; want %v applied, and no local session or watch", st, applied)
 		}
@@ -97,8 +97,8 @@ func TestLocalSessionStaysOutOfTheLog(t *testing.T) {
 // A member expires a local session whose client is silent, with or without a
 // leader. An attach in time resumes it (SS-22, SS-14, SS-16).
 func TestLocalSessionExpires(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		i := (leader(t, ctx, c) + 1) % 3
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		i := (rig.Leader(t, ctx, c) + 1) % 3
 		m := c.Member(i)
 		must(t, m.Ready(ctx))
 		applied := m.Applied()
@@ -123,11 +123,11 @@ func TestLocalSessionExpires(t *testing.T) {
 				t.Errorf("expired after %v, its timeout is %v; want at most %v later", took, timeout, late)
 			}
 			silent.Expect(t, "the end", "session:expired")
-			wants(t, silent.Session.Err(), zk.ErrSessionExpired)
-			eventually(t, "one session is left", func() bool { return m.Stats().LocalSessions == 1 })
+			rig.Wants(t, silent.Session.Err(), zk.ErrSessionExpired)
+			rig.Eventually(t, "one session is left", func() bool { return m.Stats().LocalSessions == 1 })
 			if !cut {
 				_, err := m.Attach(ctx, gone.Session.ID(), gone.Listener.Password(), zk.SessionConfig{}) // of no use, but asks the ensemble
-				wants(t, err, zk.ErrSessionExpired)
+				rig.Wants(t, err, zk.ErrSessionExpired)
 				applied++
 			}
 			must(t, lively.Session.Close())
@@ -141,14 +141,14 @@ func TestLocalSessionExpires(t *testing.T) {
 		w := localClient(t, m, zk.SessionConfig{})
 		w.Exists(t, ctx, "/n", false)
 		_, err := m.Attach(ctx, w.Session.ID(), []byte("0123456789abcdef"), zk.SessionConfig{})
-		wants(t, err, zk.ErrAuthFailed)
+		rig.Wants(t, err, zk.ErrAuthFailed)
 		must(t, w.Session.Err())
 		again, err := rig.Attach(ctx, m, w.Session.ID(), w.Listener.Password(), zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("u:p")}}})
 		must(t, err)
 		w.Expect(t, "attached anew", "session:closed")
-		wants(t, w.Session.Err(), zk.ErrSessionMoved)
+		rig.Wants(t, w.Session.Err(), zk.ErrSessionMoved)
 		call := w.Listener.Go(ctx, nil, rig.OpCreate("/n"))
-		wants(t, call.Error, zk.ErrSessionMoved)
+		rig.Wants(t, call.Error, zk.ErrSessionMoved)
 		w.Listener.Detach() // of a connection that learns of it late
 		if again.Session.ID() != w.Session.ID() || string(again.Listener.Password()) != string(w.Listener.Password()) || m.Stats().LocalSessions != 1 || m.Stats().Watches != 0 {
 			t.Errorf("%v after %v, %+v; want the same id and password, one local session and no watch", again.Session.ID(), w.Session.ID(), m.Stats())
@@ -167,14 +167,14 @@ func TestLocalSessionExpires(t *testing.T) {
 // A local session lives through a change of leader, and is suspended while no
 // leader confirms its member (SS-22, D29).
 func TestLocalSessionSuspends(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		i := (l + 1) % 3
 		w := localClient(t, c.Member(i), zk.SessionConfig{})
 		w.KeepAlive(w.Session.Timeout())
 		must(t, c.Crash(l))
 		var calls sync.WaitGroup
-		calls.Go(func() { create(t, ctx, w.Session, "/a", zk.Persistent) })
+		calls.Go(func() { rig.Create(t, ctx, w.Session, "/a", zk.Persistent) })
 		w.KeepAlive(2 * w.Session.Timeout())
 		calls.Wait()
 		if st := w.Session.State(); st != zk.StateActive {
@@ -198,8 +198,8 @@ func TestLocalSessionSuspends(t *testing.T) {
 // watches stay, and the session is then like any other (SS-23, SS-24, DM-67,
 // SS-18).
 func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		i := (leader(t, ctx, c) + 1) % 3
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		i := (rig.Leader(t, ctx, c) + 1) % 3
 		m, other := c.Member(i), c.Member((i+1)%3)
 		must(t, m.Ready(ctx))
 		before := m.Applied()
@@ -229,7 +229,7 @@ func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 			t.Error(err)
 		}
 		_, err := w.Session.Create(ctx, "/e4", nil, zk.Ephemeral) // MaxEphemerals
-		wants(t, err, zk.ErrThrottled)
+		rig.Wants(t, err, zk.ErrThrottled)
 		w.KeepAlive(3 * w.Session.Timeout())
 		if st := w.Session.State(); st != zk.StateActive {
 			t.Errorf("the session is %v, want active", st)
@@ -247,14 +247,14 @@ func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 		must(t, err)
 		must(t, c.Quiesce(ctx))
 		w.Expect(t, "moved", "session:closed")
-		wants(t, w.Session.Err(), zk.ErrSessionMoved)
+		rig.Wants(t, w.Session.Err(), zk.ErrSessionMoved)
 		if paths, _, err := moved.Listener.Ephemerals(ctx, ""); strings.Join(paths, " ") != "/e /e3 /m/e" || err != nil {
 			t.Errorf("ephemerals %q, %v; want /e, /e3 and /m/e", paths, err)
 		}
 		back, err := rig.Attach(ctx, m, w.Session.ID(), w.Listener.Password(), zk.SessionConfig{External: true, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("u:p")}}})
 		must(t, err)
 		back.Exists(t, ctx, "/e", true)
-		eventually(t, "the session expires", func() bool { return m.Stats().Sessions == 0 })
+		rig.Eventually(t, "the session expires", func() bool { return m.Stats().Sessions == 0 })
 		back.Expect(t, "the end", "2:/e session:expired")
 		if st := m.Stats(); st.Ephemerals != 0 {
 			t.Errorf("%d ephemerals are left, want 0", st.Ephemerals)
@@ -266,8 +266,8 @@ func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 // the session yet, and on its own member an attach waits for the upgrade
 // (SS-24).
 func TestUpgradeInFlightLosesNoRequest(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		i := (l + 1) % 3
 		m := c.Member(i)
 		w := localClient(t, m, zk.SessionConfig{})
@@ -278,7 +278,7 @@ func TestUpgradeInFlightLosesNoRequest(t *testing.T) {
 			t.Errorf("%d local sessions, want 1", n)
 		}
 		_, err := c.Member(l).Attach(ctx, w.Session.ID(), w.Listener.Password(), zk.SessionConfig{})
-		wants(t, err, zk.ErrSessionExpired)
+		rig.Wants(t, err, zk.ErrSessionExpired)
 		w.Listener.Detach()
 		w.Expect(t, "let go of", "session:closed")
 		var again *rig.Conn
@@ -304,7 +304,7 @@ func TestUpgradeInFlightLosesNoRequest(t *testing.T) {
 // other callers do (SS-24).
 func TestConcurrentUpgradesAllAllowEphemerals(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/d", zk.Persistent)
+	rig.Create(t, ctx, s, "/d", zk.Persistent)
 	for round := range 20 {
 		w, err := m.LocalSession(zk.SessionConfig{})
 		must(t, err)
@@ -348,42 +348,42 @@ func TestLocalSessionEndsWithItsMember(t *testing.T) {
 	ctx, m, _ := rig.Single(t, zk.Config{})
 	many := slices.Repeat([]zk.Auth{{Scheme: "digest", Cred: []byte("u:p")}}, 300)
 	_, err := m.LocalSession(zk.SessionConfig{Auth: many})
-	wants(t, err, zk.ErrTooLarge)
+	rig.Wants(t, err, zk.ErrTooLarge)
 	_, err = m.LocalSession(zk.SessionConfig{Auth: []zk.Auth{{Scheme: "none"}}})
-	wants(t, err, zk.ErrAuthFailed)
+	rig.Wants(t, err, zk.ErrAuthFailed)
 	w := localClient(t, m, zk.SessionConfig{})
-	wants(t, w.Listener.AddAuth(ctx, zk.Auth{Scheme: "x509", Cred: make([]byte, 1<<17)}), zk.ErrTooLarge)
+	rig.Wants(t, w.Listener.AddAuth(ctx, zk.Auth{Scheme: "x509", Cred: make([]byte, 1<<17)}), zk.ErrTooLarge)
 	if ids := w.Listener.Identities(); len(ids) != 0 {
 		t.Errorf("identities %v, want none", ids)
 	}
 	must(t, m.Shutdown(ctx))
 	w.Expect(t, "the end", "session:closed")
-	wants(t, w.Listener.Upgrade(ctx), zk.ErrClosed)
+	rig.Wants(t, w.Listener.Upgrade(ctx), zk.ErrClosed)
 	_, err = m.LocalSession(zk.SessionConfig{})
-	wants(t, err, zk.ErrClosed)
+	rig.Wants(t, err, zk.ErrClosed)
 	_, err = m.Attach(ctx, w.Session.ID(), w.Listener.Password(), zk.SessionConfig{})
-	wants(t, err, zk.ErrClosed)
+	rig.Wants(t, err, zk.ErrClosed)
 }
 
 // A snapshot that skips an upgrade leaves the session as the ensemble knows it,
 // and does not affect local sessions (SS-24, D11).
 func TestUpgradeSurvivesAnInstalledSnapshot(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		i := (l + 1) % 3
 		m := c.Member(i)
-		o := session(t, ctx, c.Member(l))
+		o := rig.Session(t, ctx, c.Member(l))
 		w, local := localClient(t, m, zk.SessionConfig{}), localClient(t, m, zk.SessionConfig{})
-		create(t, ctx, w.Session, "/n", zk.Persistent) // now there is a stream to the leader
+		rig.Create(t, ctx, w.Session, "/n", zk.Persistent) // now there is a stream to the leader
 		must(t, c.Quiesce(ctx))
 		local.Read(t, ctx, "/n", 0)
 		// What the leader sends does not arrive; what this member sends does.
 		synctest.Wait() // until every call has its reply: its stream is free
 		c.Network().Cut(zktest.Name(l), zktest.Name(i))
-		create(t, ctx, o, "/other", zk.Persistent) // the leader sends this once it can
+		rig.Create(t, ctx, o, "/other", zk.Persistent) // the leader sends this once it can
 		synctest.Wait()
 		must(t, w.Listener.Upgrade(ctx))
-		eventually(t, "the upgrade was not committed", func() bool {
+		rig.Eventually(t, "the upgrade was not committed", func() bool {
 			w.Listener.Touch()
 			local.Listener.Touch()
 			return c.Member(l).Stats().Sessions == 2
@@ -396,14 +396,14 @@ func TestUpgradeSurvivesAnInstalledSnapshot(t *testing.T) {
 		must(t, c.Member((l+2)%3).Compact(ctx))
 		c.Network().Reset(zktest.Name(l), zktest.Name(i)) // entries are in flight
 		c.Heal()
-		eventually(t, "it was not upgraded", func() bool {
+		rig.Eventually(t, "it was not upgraded", func() bool {
 			w.Listener.Touch()
 			local.Listener.Touch()
 			return m.Stats().LocalSessions == 1
 		})
 		must(t, c.Quiesce(ctx))
 		w.Expect(t, "the write", "ok")
-		eventually(t, "no snapshot was sent", func() bool { return c.Member(l).Stats().SnapshotsSent > 0 })
+		rig.Eventually(t, "no snapshot was sent", func() bool { return c.Member(l).Stats().SnapshotsSent > 0 })
 		local.Expect(t, "the difference", "3:/n")
 		w.KeepAlive(2 * w.Session.Timeout())
 		w.Exists(t, ctx, "/e", true)

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/rig"
 	"go.uber.org/goleak"
 )
 
@@ -16,14 +15,4 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// Nearly every test uses these, so they have short names.
-var (
-	bubble     = rig.Bubble
-	session    = rig.Session
-	leader     = rig.Leader
-	create     = rig.Create
-	next       = rig.Next
-	must       = testkit.Must
-	wants      = rig.Wants
-	eventually = rig.Eventually
-)
+var must = testkit.Must

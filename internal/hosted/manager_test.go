@@ -23,8 +23,8 @@ func TestAttachKeepsLease(t *testing.T) {
 	for _, situation := range []string{"same leader", "new leader", "lagging member", "concurrent attach"} {
 		t.Run(situation, func(t *testing.T) {
 			testsize.LongUnless(t, situation == "new leader")
-			bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				l := leader(t, ctx, c)
+			rig.Bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				l := rig.Leader(t, ctx, c)
 				host, other := (l+1)%5, (l+2)%5
 				first := long
 				switch situation {
@@ -66,8 +66,8 @@ func TestAttachKeepsLease(t *testing.T) {
 
 // Renew succeeds only if the leader has granted a full timeout (SS-37).
 func TestRenewNeedsAFullTimeoutFromTheLeader(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		host := (l + 1) % 3
 		open := func() *zk.Session {
 			s, err := c.Member(host).NewSession(ctx, zk.SessionConfig{External: true})
@@ -76,7 +76,7 @@ func TestRenewNeedsAFullTimeoutFromTheLeader(t *testing.T) {
 		}
 		killed := open()
 		must(t, c.Member(l).KillSession(ctx, killed.ID()))
-		wants(t, killed.Listener().Renew(ctx), zk.ErrSessionExpired)
+		rig.Wants(t, killed.Listener().Renew(ctx), zk.ErrSessionExpired)
 
 		local, err := c.Member(host).LocalSession(zk.SessionConfig{})
 		must(t, err)
@@ -95,15 +95,15 @@ func TestRenewNeedsAFullTimeoutFromTheLeader(t *testing.T) {
 		}
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		wants(t, s.Listener().Renew(brief), zk.ErrUnavailable)
+		rig.Wants(t, s.Listener().Renew(brief), zk.ErrUnavailable)
 	})
 }
 
 // Of attaches that race, the loser learns that the session has moved, and never
 // that it has expired.
 func TestLoserOfRacingAttachesSeesSessionMoved(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		s, err := c.Member(l).NewSession(ctx, zk.SessionConfig{External: true})
 		must(t, err)
 		must(t, c.Quiesce(ctx))
@@ -135,14 +135,14 @@ func TestAttachGrantsANewLease(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			testsize.LongUnless(t, tc.name == "at the last moment")
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				l := leader(t, ctx, c)
+			rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				l := rig.Leader(t, ctx, c)
 				host, other := (l+1)%3, (l+2)%3
 				c.Network().Latency(20*time.Millisecond, 20*time.Millisecond)
-				o := session(t, ctx, c.Member(l))
+				o := rig.Session(t, ctx, c.Member(l))
 				s, err := c.Member(host).NewSession(ctx, zk.SessionConfig{External: true, Timeout: tc.before})
 				must(t, err)
-				create(t, ctx, s, "/e", zk.Ephemeral)
+				rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 				must(t, o.Sync(ctx))
 				_, _, gone, err := o.ExistsW(ctx, "/e")
 				must(t, err)
@@ -154,7 +154,7 @@ func TestAttachGrantsANewLease(t *testing.T) {
 				lease := moved.Context()
 				lapsed := make(chan time.Time, 1)
 				context.AfterFunc(lease, func() { lapsed <- time.Now() })
-				next(t, gone)
+				rig.Next(t, gone)
 				expired := time.Now()
 				select {
 				case at := <-lapsed:
@@ -173,11 +173,11 @@ func TestAttachGrantsANewLease(t *testing.T) {
 // expiry is void, and so is what the leader had recorded against the earlier
 // attachment (SS-9, P9).
 func TestAttachVoidsAnExpiryInFlight(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		host, other := (l+1)%3, (l+2)%3
-		o := session(t, ctx, c.Member(l))
-		create(t, ctx, o, "/busy", zk.Persistent)
+		o := rig.Session(t, ctx, c.Member(l))
+		rig.Create(t, ctx, o, "/busy", zk.Persistent)
 		s, err := c.Member(host).NewSession(ctx, zk.SessionConfig{External: true})
 		must(t, err)
 		time.Sleep(s.Timeout() - 10*time.Millisecond)
@@ -208,12 +208,12 @@ func TestAttachVoidsAnExpiryInFlight(t *testing.T) {
 // A listener's session lives by its touches, moves between members, and its old
 // Session is refused (SS-15, SS-18).
 func TestListenerSessionMovesBetweenMembers(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var events []zk.Event
 		s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{External: true, Events: func(ev zk.Event) { events = append(events, ev) }})
 		must(t, err)
 		l := s.Listener()
-		create(t, ctx, s, "/e", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 		for range 20 {
 			time.Sleep(2 * time.Second)
 			l.Touch()
@@ -222,7 +222,7 @@ func TestListenerSessionMovesBetweenMembers(t *testing.T) {
 			t.Fatal("a session that was touched is over")
 		}
 		_, err = c.Member(1).Attach(ctx, s.ID(), []byte("wrong"), zk.SessionConfig{})
-		wants(t, err, zk.ErrAuthFailed) // SS-14
+		rig.Wants(t, err, zk.ErrAuthFailed) // SS-14
 		moved, err := c.Member(1).Attach(ctx, s.ID(), l.Password(), zk.SessionConfig{External: true})
 		must(t, err)
 		if moved.ID() != s.ID() {
@@ -232,15 +232,15 @@ func TestListenerSessionMovesBetweenMembers(t *testing.T) {
 		if !errors.Is(err, zk.ErrSessionMoved) && !errors.Is(err, zk.ErrClosed) { // SS-18
 			t.Fatalf("through the old Session: %v, want ErrSessionMoved or ErrClosed", err)
 		}
-		create(t, ctx, moved, "/fresh", zk.Persistent)
+		rig.Create(t, ctx, moved, "/fresh", zk.Persistent)
 		if z, ok, err := moved.Exists(ctx, "/e"); !ok || z.EphemeralOwner != s.ID() {
 			t.Errorf("the ephemeral: %+v %v, want it owned by %v", z, err, s.ID())
 		}
 		// Nobody touches it any more.
 		<-moved.Done()
-		wants(t, moved.Err(), zk.ErrSessionExpired)
+		rig.Wants(t, moved.Err(), zk.ErrSessionExpired)
 		_, err = c.Member(2).Attach(ctx, s.ID(), l.Password(), zk.SessionConfig{})
-		wants(t, err, zk.ErrSessionExpired)
+		rig.Wants(t, err, zk.ErrSessionExpired)
 	})
 }
 
@@ -248,8 +248,8 @@ func TestListenerSessionMovesBetweenMembers(t *testing.T) {
 // has applied it. Every member knows the session and its random password (SS-2,
 // SS-3, SS-22, SS-31).
 func TestOpenSessionIsReplicated(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
 		m := c.Member(f)
 		before := m.Applied()
 		s, err := m.NewSession(ctx, zk.SessionConfig{Name: "one", Timeout: 20 * time.Second})
@@ -266,7 +266,7 @@ func TestOpenSessionIsReplicated(t *testing.T) {
 			}
 		}
 		password := s.Listener().Password()
-		if other := session(t, ctx, m).Listener().Password(); len(password) != 16 || len(other) != 16 || string(password) == string(other) { // SS-2
+		if other := rig.Session(t, ctx, m).Listener().Password(); len(password) != 16 || len(other) != 16 || string(password) == string(other) { // SS-2
 			t.Errorf("passwords %x and %x, want two different ones of 16 bytes", password, other)
 		}
 		// Without a quorum there is no session.
@@ -278,7 +278,7 @@ func TestOpenSessionIsReplicated(t *testing.T) {
 		}
 		c.Heal()
 		// The password survives the members that knew it.
-		create(t, ctx, s, "/e", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 		for i := range 3 {
 			must(t, c.Crash(i))
 		}
@@ -304,14 +304,14 @@ func TestOpenSessionIsReplicated(t *testing.T) {
 
 // A killed session cannot be kept alive by attaching it again and again (D28).
 func TestKilledSessionCannotBeAttached(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		password := s.Listener().Password()
 		must(t, m.KillSession(ctx, s.ID()))
 		_, err := m.Attach(ctx, s.ID(), password, zk.SessionConfig{})
-		wants(t, err, zk.ErrSessionExpired)
+		rig.Wants(t, err, zk.ErrSessionExpired)
 		<-s.Done()
-		wants(t, s.Err(), zk.ErrSessionExpired)
+		rig.Wants(t, s.Err(), zk.ErrSessionExpired)
 	})
 }

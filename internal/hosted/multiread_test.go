@@ -13,7 +13,7 @@ import (
 // MultiRead returns a result for each read, all from one state (DM-66).
 func TestMultiReadSeesOneState(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/a/b", zk.Parents)
+	rig.Create(t, ctx, s, "/a/b", zk.Parents)
 	_, err := s.Set(ctx, "/a", []byte("x"), zk.AnyVersion)
 	must(t, err)
 	rig.CreateWithACL(t, ctx, s, "/secret", rig.World(zk.PermWrite))

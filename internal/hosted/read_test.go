@@ -21,15 +21,15 @@ import (
 // Each read is checked on a znode that exists, one that does not, and one that
 // may not be read. A read that fails leaves no watch behind.
 func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		m := c.Member((leader(t, ctx, c) + 1) % 3)
-		s := session(t, ctx, m)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member((rig.Leader(t, ctx, c) + 1) % 3)
+		s := rig.Session(t, ctx, m)
 		_, err := s.Create(ctx, "/a", []byte("x"), zk.Persistent)
 		must(t, err)
 		for _, name := range []string{"z", "B", "a", "é", "10", "9"} {
-			create(t, ctx, s, "/a/"+name, zk.Persistent)
+			rig.Create(t, ctx, s, "/a/"+name, zk.Persistent)
 		}
-		create(t, ctx, s, "/a/z/deeper", zk.Persistent)
+		rig.Create(t, ctx, s, "/a/z/deeper", zk.Persistent)
 		rig.CreateWithACL(t, ctx, s, "/secret", rig.World(zk.PermAll&^zk.PermRead))
 		watches := m.Stats().Watches
 		for _, k := range []struct {
@@ -37,25 +37,25 @@ func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
 			code zk.Code
 		}{{"/missing", zk.ErrNoNode}, {"/missing/x", zk.ErrNoNode}, {"/secret", zk.ErrNoAuth}, {"/a/", zk.ErrBadArguments}} {
 			_, _, err := s.Get(ctx, k.path) // DM-46
-			wants(t, err, k.code)
+			rig.Wants(t, err, k.code)
 			_, _, err = s.GetString(ctx, k.path)
-			wants(t, err, k.code)
+			rig.Wants(t, err, k.code)
 			_, _, _, err = s.GetW(ctx, k.path)
-			wants(t, err, k.code)
+			rig.Wants(t, err, k.code)
 			_, _, err = s.Children(ctx, k.path) // DM-47
-			wants(t, err, k.code)
+			rig.Wants(t, err, k.code)
 			_, _, _, err = s.ChildrenW(ctx, k.path)
-			wants(t, err, k.code)
-			wants(t, rig.LastError(s.ChildrenSeq(ctx, k.path, "")), k.code)
-			wants(t, rig.LastError(s.Sequential(ctx, k.path)), k.code)
+			rig.Wants(t, err, k.code)
+			rig.Wants(t, rig.LastError(s.ChildrenSeq(ctx, k.path, "")), k.code)
+			rig.Wants(t, rig.LastError(s.Sequential(ctx, k.path)), k.code)
 			if k.code != zk.ErrNoAuth { // Walk leaves out what may not be read, except its root
-				wants(t, rig.LastError(s.Walk(ctx, k.path)), k.code)
+				rig.Wants(t, rig.LastError(s.Walk(ctx, k.path)), k.code)
 			}
 			st, ok, err := s.Exists(ctx, k.path) // DM-45
 			if k.code == zk.ErrNoNode {
 				must(t, err)
 			} else {
-				wants(t, err, k.code)
+				rig.Wants(t, err, k.code)
 			}
 			if ok || st != (zk.Stat{}) {
 				t.Errorf("%s exists: %+v", k.path, st)
@@ -98,7 +98,7 @@ func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
 		if n := m.Stats().Watches; n != watches+3 {
 			t.Errorf("%d watches, want 3", n-watches)
 		}
-		create(t, ctx, s, "/new", zk.Persistent)
+		rig.Create(t, ctx, s, "/new", zk.Persistent)
 		_, err = s.Set(ctx, "/a", nil, zk.AnyVersion)
 		must(t, err)
 		must(t, s.Delete(ctx, "/a/9", zk.AnyVersion))
@@ -106,7 +106,7 @@ func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
 			ch   <-chan zk.Event
 			want zk.EventType
 		}{{made, zk.EventCreated}, {changed, zk.EventChanged}, {children, zk.EventChildren}} {
-			if ev := next(t, w.ch); ev.Type != w.want {
+			if ev := rig.Next(t, w.ch); ev.Type != w.want {
 				t.Errorf("event %+v, want %v", ev, w.want)
 			}
 		}
@@ -131,9 +131,9 @@ func TestReadsOfPresentMissingAndProtectedZnodes(t *testing.T) {
 // alias of the root for ZooKeeper, is refused (DM-8).
 func TestInvalidPathsAreRefusedBeforeSending(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/a", zk.Persistent)
-	create(t, ctx, s, "/ab", zk.Persistent)
-	create(t, ctx, s, "/a/b", zk.Persistent)
+	rig.Create(t, ctx, s, "/a", zk.Persistent)
+	rig.Create(t, ctx, s, "/ab", zk.Persistent)
+	rig.Create(t, ctx, s, "/a/b", zk.Persistent)
 	acl := zk.OpenACL()
 	for kind, s := range map[string]*zk.Session{"session": s, "sub": s.Sub("/a"), "root": s.Sub("/")} {
 		for _, p := range []string{"", "b", "a", "/b/", "//", "/b//c", "/.", "/..", "/b/../c", "/\x00", "/\x1f", "/\u009f", "/\ue000", "/\ufffd", "/\xff", "/\U0001F600", strings.Repeat("/x", 513), "/" + strings.Repeat("x", 16<<10)} {
@@ -199,7 +199,7 @@ func TestInvalidPathsAreRefusedBeforeSending(t *testing.T) {
 		}
 	}
 	_, err = s.Create(ctx, "/a//", nil, zk.Sequential)
-	wants(t, err, zk.ErrBadArguments)
+	rig.Wants(t, err, zk.ErrBadArguments)
 }
 
 // Each znode is counted once (DM-16), and so are the bytes of its path and data
@@ -222,8 +222,8 @@ func TestStateIsCounted(t *testing.T) {
 	}
 	_, err := s.Create(ctx, "/a", []byte("12345"), zk.Persistent)
 	must(t, err)
-	create(t, ctx, s, "/a/b", zk.Ephemeral)
-	create(t, ctx, s, "/a/c/d/e", zk.Parents)
+	rig.Create(t, ctx, s, "/a/b", zk.Ephemeral)
+	rig.Create(t, ctx, s, "/a/c/d/e", zk.Parents)
 	if st := m.Stats(); st.Znodes != 9 || st.Ephemerals != 1 || st.DataBytes != fresh+int64(len("/a12345/a/b/a/c/a/c/d/a/c/d/e")) {
 		t.Errorf("%d znodes of %d bytes, %d ephemerals; want 9 of %d, and 1", st.Znodes, st.DataBytes, st.Ephemerals, fresh+int64(len("/a12345/a/b/a/c/a/c/d/a/c/d/e")))
 	}
@@ -241,17 +241,17 @@ func TestStateIsCounted(t *testing.T) {
 		t.Errorf("%d below /a, want 4", n)
 	}
 	_, _, err = l.Descendants(ctx, "/a/c")
-	wants(t, err, zk.ErrNoAuth)
+	rig.Wants(t, err, zk.ErrNoAuth)
 	_, _, err = l.Descendants(ctx, "/missing")
-	wants(t, err, zk.ErrNoNode)
+	rig.Wants(t, err, zk.ErrNoNode)
 
 	// DM-49: a session's own ephemerals, by a plain prefix, whoever may read
 	// them.
 	for _, p := range []string{"/eph", "/ep", "/e", "/f"} {
-		create(t, ctx, s, p, zk.Ephemeral)
+		rig.Create(t, ctx, s, p, zk.Ephemeral)
 	}
-	o := session(t, ctx, m)
-	create(t, ctx, o, "/ephemeral-of-another", zk.Ephemeral)
+	o := rig.Session(t, ctx, m)
+	rig.Create(t, ctx, o, "/ephemeral-of-another", zk.Ephemeral)
 	_, err = s.SetACL(ctx, "/eph", []zk.ACL{rig.World(0)}, zk.AnyVersion)
 	must(t, err)
 	for prefix, want := range map[string]string{"/ep": "/ep /eph", "": "/a/b /e /ep /eph /f", "/": "/a/b /e /ep /eph /f", "/a/": "/a/b", "/x": ""} {
@@ -267,10 +267,10 @@ func TestStateIsCounted(t *testing.T) {
 // applied here; it writes nothing and asks for no permission (DM-51). A read
 // after it is linearizable (P6).
 func TestSyncAppliesAllAcknowledgedWrites(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{DisableCommitNotice: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		w, r := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
-		create(t, ctx, w, "/v", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{DisableCommitNotice: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		w, r := rig.Session(t, ctx, c.Member(l)), rig.Session(t, ctx, c.Member((l+1)%3))
+		rig.Create(t, ctx, w, "/v", zk.Persistent)
 		must(t, r.Sync(ctx))
 		stale := 0
 		for i := range 20 {
@@ -303,7 +303,7 @@ func TestSyncAppliesAllAcknowledgedWrites(t *testing.T) {
 func TestOrderedChildrenMatchASortedSlice(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
 	rnd := rand.New(rand.NewPCG(5, 6))
-	create(t, ctx, s, "/d", zk.Persistent)
+	rig.Create(t, ctx, s, "/d", zk.Persistent)
 	var names, numbered []string // numbered: in the order of their numbers
 	for i := range 700 {
 		mode, prefix := zk.Persistent, fmt.Sprintf("%x", rnd.Uint32())
@@ -423,19 +423,19 @@ func TestOrderedChildrenMatchASortedSlice(t *testing.T) {
 		}
 	}
 	_, _, err := s.Preceding(ctx, "/d/missing", odd)
-	wants(t, err, zk.ErrNoNode)
+	rig.Wants(t, err, zk.ErrNoNode)
 	_, _, err = s.Preceding(ctx, "/", odd)
-	wants(t, err, zk.ErrNoNode)
+	rig.Wants(t, err, zk.ErrNoNode)
 }
 
 // A paged listing continues while the directory changes. A child that exists
 // throughout comes once, in order.
 func TestPagedListingSurvivesChanges(t *testing.T) {
 	ctx, _, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/d", zk.Persistent)
+	rig.Create(t, ctx, s, "/d", zk.Persistent)
 	var stay []string
 	for i := range 1000 {
-		create(t, ctx, s, fmt.Sprintf("/d/%04d-%010d", 2*i, i), zk.Persistent)
+		rig.Create(t, ctx, s, fmt.Sprintf("/d/%04d-%010d", 2*i, i), zk.Persistent)
 		stay = append(stay, fmt.Sprintf("%04d-%010d", 2*i, i))
 	}
 	for what, list := range map[string]func() iter.Seq2[string, error]{
@@ -460,9 +460,9 @@ func TestPagedListingSurvivesChanges(t *testing.T) {
 			// one created is deleted.
 			n++
 			if n%7 == 0 {
-				create(t, ctx, s, fmt.Sprintf("/d/%04d-%010d", n, n), zk.Persistent)
+				rig.Create(t, ctx, s, fmt.Sprintf("/d/%04d-%010d", n, n), zk.Persistent)
 				must(t, s.Delete(ctx, fmt.Sprintf("/d/%04d-%010d", n, n), zk.AnyVersion))
-				create(t, ctx, s, fmt.Sprintf("/d/%04d-%s%010d", 1999-n%900, what[3:], 1000-n%900), zk.Persistent)
+				rig.Create(t, ctx, s, fmt.Sprintf("/d/%04d-%s%010d", 1999-n%900, what[3:], 1000-n%900), zk.Persistent)
 			}
 			if n > 5000 {
 				t.Fatalf("%s: no end", what)
@@ -477,7 +477,7 @@ func TestPagedListingSurvivesChanges(t *testing.T) {
 // Listings have no limit of size (DM-92).
 func TestListingsHaveNoSizeLimit(t *testing.T) {
 	ctx, _, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/d", zk.Persistent)
+	rig.Create(t, ctx, s, "/d", zk.Persistent)
 	long := strings.Repeat("x", 900)
 	const count = 2500
 	for i := 0; i < count; {
@@ -509,9 +509,9 @@ func TestListingsHaveNoSizeLimit(t *testing.T) {
 // A member that starts without a quorum has not applied its log. It must not
 // say that committed data is missing (P7).
 func TestReadsAfterRestartWithoutQuorum(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		owner := session(t, ctx, c.Member(0))
-		create(t, ctx, owner, "/conf", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		owner := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, owner, "/conf", zk.Persistent)
 		must(t, c.Quiesce(ctx))
 		for i := range 3 {
 			must(t, c.Crash(i))
@@ -539,7 +539,7 @@ func TestReadsAfterRestartWithoutQuorum(t *testing.T) {
 			_, err := v.Get("/conf")
 			return err
 		}))
-		leader(t, ctx, c)
+		rig.Leader(t, ctx, c)
 		for name, read := range reads {
 			if err := read(); err != nil {
 				t.Errorf("%s, with a quorum: %v", name, err)
@@ -550,12 +550,12 @@ func TestReadsAfterRestartWithoutQuorum(t *testing.T) {
 
 // Each range over a sequence starts at its beginning, with its read options.
 func TestSequencesCanBeRangedAgain(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		const children = 20 // more than the first page
 		for range children {
-			create(t, ctx, s, "/d/n-", zk.Parents|zk.Sequential)
+			rig.Create(t, ctx, s, "/d/n-", zk.Parents|zk.Sequential)
 		}
 		names, znodes := s.ChildrenSeq(ctx, "/d", "", zk.Linearizable), s.Sequential(ctx, "/d", zk.Linearizable)
 		for round := range 2 {

@@ -21,15 +21,15 @@ import (
 // Sequential names are unique, whichever member creates them, across changes of
 // leader and deletions of earlier names (CG-12, DM-121).
 func TestSequentialNamesAreUnique(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Settled(t, ctx, c)
-		create(t, ctx, session(t, ctx, c.Member(l)), "/q", zk.Persistent)
+		rig.Create(t, ctx, rig.Session(t, ctx, c.Member(l)), "/q", zk.Persistent)
 		c.Network().Latency(0, 5*time.Millisecond)
 		var mu sync.Mutex
 		made := map[string]int{}
 		var all sync.WaitGroup
 		for i := range 12 {
-			s := session(t, ctx, c.Member((l+1+i%2)%3))
+			s := rig.Session(t, ctx, c.Member((l+1+i%2)%3))
 			all.Go(func() {
 				for n := range 20 {
 					z, err := s.Create(ctx, fmt.Sprintf("/q/%c-", 'a'+i), nil, zk.Sequential)
@@ -69,18 +69,18 @@ func TestSequentialNamesAreUnique(t *testing.T) {
 // No read of any kind, on any member, sees part of a transaction. Nor does a
 // read that reacts to the transaction's first event (CG-3, CG-14).
 func TestReadsSeeWholeTransactions(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		w := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		w := rig.Session(t, ctx, c.Member(0))
 		_, err := w.Txn(ctx, rig.OpCreate("/t"), rig.OpCreate("/t/a"), rig.OpCreate("/t/b"), rig.OpCreate("/t/new-0"))
 		must(t, err)
 		for i := range 3 {
-			must(t, session(t, ctx, c.Member(i)).Sync(ctx))
+			must(t, rig.Session(t, ctx, c.Member(i)).Sync(ctx))
 		}
 		const rounds = 200
 		var all sync.WaitGroup
 		reads := [3]int{}
 		for i := range 3 {
-			s := session(t, ctx, c.Member(i))
+			s := rig.Session(t, ctx, c.Member(i))
 			tree, err := s.Watch(ctx, "/t", zk.WatchSubtree)
 			must(t, err)
 			all.Go(func() {
@@ -155,11 +155,11 @@ func TestReadsSeeWholeTransactions(t *testing.T) {
 
 // Reads do not wait for each other: one can run inside another one (CG-14).
 func TestReadsDoNotBlockEachOther(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/q", zk.Persistent)
-		create(t, ctx, s, "/q/n-", zk.Sequential)
-		last := create(t, ctx, s, "/q/n-", zk.Sequential)
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/q", zk.Persistent)
+		rig.Create(t, ctx, s, "/q/n-", zk.Sequential)
+		last := rig.Create(t, ctx, s, "/q/n-", zk.Sequential)
 		inside := make(chan error, 1)
 		_, ok, err := s.Preceding(ctx, last.Path, func(string) bool {
 			go func() {
@@ -178,9 +178,9 @@ func TestReadsDoNotBlockEachOther(t *testing.T) {
 // write, not even to its writer. What the others have read meanwhile stays
 // (CG-6, CG-10).
 func TestReadsShowCommittedWrites(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		old, other := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		old, other := rig.Session(t, ctx, c.Member(l)), rig.Session(t, ctx, c.Member((l+1)%3))
 		rig.DoAll(t, ctx, other, rig.OpCreate("/x"))
 		must(t, old.Sync(ctx))
 		c.Isolate(l)
@@ -203,11 +203,11 @@ func TestReadsShowCommittedWrites(t *testing.T) {
 		c.Heal()
 		<-phantom.Done
 		<-wrong.Done
-		wants(t, phantom.Error, zk.ErrGuard)
-		wants(t, wrong.Error, zk.ErrBadVersion)
+		rig.Wants(t, phantom.Error, zk.ErrGuard)
+		rig.Wants(t, wrong.Error, zk.ErrBadVersion)
 		must(t, c.Quiesce(ctx))
 		for i := range 3 {
-			s := session(t, ctx, c.Member(i))
+			s := rig.Session(t, ctx, c.Member(i))
 			data, _, err := s.Get(ctx, "/x")
 			must(t, err)
 			if _, ok, _ := s.Exists(ctx, "/phantom"); ok || string(data) != "new" { // CG-10
@@ -220,10 +220,10 @@ func TestReadsShowCommittedWrites(t *testing.T) {
 // A local read may be stale, even after a write was acknowledged on another
 // member. A linearizable read is not, nor is one after Sync (CG-8, DM-51).
 func TestOnlyLocalReadsMayBeStale(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
-		s, o := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(l))
+		s, o := rig.Session(t, ctx, c.Member(f)), rig.Session(t, ctx, c.Member(l))
 		rig.DoAll(t, ctx, o, rig.OpCreate("/x"))
 		must(t, s.Sync(ctx))
 		c.Network().Slow(zktest.Name(l), zktest.Name(f), 50*time.Millisecond)
@@ -252,8 +252,8 @@ func TestOnlyLocalReadsMayBeStale(t *testing.T) {
 // A read sets its watch atomically: the watch reports whatever the read does
 // not show (CG-13).
 func TestReadSetsItsWatchAtomically(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, o := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, o := rig.Session(t, ctx, c.Member(0)), rig.Session(t, ctx, c.Member(0))
 		rig.DoAll(t, ctx, o, rig.OpCreate("/x"))
 		seen, told := 0, 0
 		for i := range 300 {
@@ -309,11 +309,11 @@ func TestReadSetsItsWatchAtomically(t *testing.T) {
 // on any member. A read after an event shows that change (E4).
 func TestWatchBeginsWithRead(t *testing.T) {
 	const changes = 200
-	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 2 * changes}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		writer := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 2 * changes}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		writer := rig.Session(t, ctx, c.Member(0))
 		paths := [2]string{"/x", "/x/y"} // in turn: adjacent events that are equal may come as one
 		for _, path := range paths {
-			create(t, ctx, writer, path, zk.Persistent)
+			rig.Create(t, ctx, writer, path, zk.Persistent)
 		}
 		must(t, c.Quiesce(ctx))
 		done := make(chan []zk.Zxid, 1)
@@ -334,7 +334,7 @@ func TestWatchBeginsWithRead(t *testing.T) {
 		}
 		logs := make(chan log, 90)
 		for i := range cap(logs) { // at arbitrary moments
-			s := session(t, ctx, c.Member(i%3))
+			s := rig.Session(t, ctx, c.Member(i%3))
 			go func() {
 				w, err := s.Watch(ctx, "/x", zk.WatchSubtree)
 				if err != nil {
@@ -385,10 +385,10 @@ func TestWatchBeginsWithRead(t *testing.T) {
 // A caller may change its arguments once the call has returned, and the results
 // at any time. That affects no member's state (E13).
 func TestCallersShareNoMemoryWithTheState(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var s [3]*zk.Session
 		for i := range s {
-			s[i] = session(t, ctx, c.Member(i))
+			s[i] = rig.Session(t, ctx, c.Member(i))
 		}
 		intact := func(what string) {
 			t.Helper()
@@ -454,7 +454,7 @@ func TestCallersShareNoMemoryWithTheState(t *testing.T) {
 		must(t, c.Crash(0))
 		must(t, c.Restart(ctx, 0))
 		must(t, c.Member(0).Ready(ctx))
-		s[0] = session(t, ctx, c.Member(0))
+		s[0] = rig.Session(t, ctx, c.Member(0))
 		intact("a restart")
 	})
 }
@@ -539,19 +539,19 @@ func TestMemberCatchesUpWhenAReplyToASnapshotIsLost(t *testing.T) {
 					cfg.Storage.Log = steppedLog{cfg.Storage.Log, &all[i]}
 					cfg.Storage.Snapshots = steppedSnapshots{cfg.Storage.Snapshots, &all[i]}
 				}}
-				bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
-					l := leader(t, ctx, c)
+					l := rig.Leader(t, ctx, c)
 					f := min((l+1)%3, (l+2)%3) // is the first candidate
-					s := session(t, ctx, c.Member(l))
-					create(t, ctx, s, "/all", zk.Persistent)
+					s := rig.Session(t, ctx, c.Member(l))
+					rig.Create(t, ctx, s, "/all", zk.Persistent)
 					must(t, c.Crash(f))
 					for range 200 { // more than the log keeps
-						create(t, ctx, s, "/all/before-", zk.Sequential)
+						rig.Create(t, ctx, s, "/all/before-", zk.Sequential)
 					}
 					must(t, c.Member(l).Compact(ctx))
 					for range 300 { // a few batches
-						create(t, ctx, s, "/all/after-", zk.Sequential)
+						rig.Create(t, ctx, s, "/all/after-", zk.Sequential)
 					}
 					reached := make(chan struct{})
 					all[f].at, all[f].then = at, func() {
@@ -565,18 +565,18 @@ func TestMemberCatchesUpWhenAReplyToASnapshotIsLost(t *testing.T) {
 					if dies >= 0 {
 						time.Sleep(dies)
 						must(t, c.Crash(l))
-						leader(t, ctx, c)
+						rig.Leader(t, ctx, c)
 						must(t, c.Restart(ctx, l))
 					} else {
 						began := time.Now()
-						eventually(t, "the member does not catch up", func() bool { return c.Member(f).Applied() >= want })
+						rig.Eventually(t, "the member does not catch up", func() bool { return c.Member(f).Applied() >= want })
 						if took, sent := time.Since(began), c.Member(l).Stats().SnapshotsSent; took > 2*time.Second || sent > 2 {
 							t.Errorf("it has caught up after %v and %d snapshots, want at most 2s and 2", took, sent)
 						}
 					}
 					must(t, c.Quiesce(ctx))
 					for i := range 3 {
-						names, _, err := session(t, ctx, c.Member(i)).Children(ctx, "/all")
+						names, _, err := rig.Session(t, ctx, c.Member(i)).Children(ctx, "/all")
 						must(t, err)
 						if len(names) != 500 {
 							t.Errorf("member %d has %d znodes of 500", i, len(names))

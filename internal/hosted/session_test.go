@@ -10,18 +10,19 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
 // A partitioned member notices first. Its sessions are suspended, and expire
 // later under one zxid everywhere (P10, P11, P12, SS-10).
 func TestPartitionedMemberSuspendsBeforeExpiry(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
-		s, o := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(l))
-		create(t, ctx, s, "/e1", zk.Ephemeral)
-		create(t, ctx, s, "/e2", zk.Ephemeral)
+		s, o := rig.Session(t, ctx, c.Member(f)), rig.Session(t, ctx, c.Member(l))
+		rig.Create(t, ctx, s, "/e1", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/e2", zk.Ephemeral)
 		lease := s.Context()
 		lapsed := make(chan time.Time, 1)
 		stop := context.AfterFunc(lease, func() { lapsed <- time.Now() })
@@ -30,7 +31,7 @@ func TestPartitionedMemberSuspendsBeforeExpiry(t *testing.T) {
 		must(t, err)
 		c.Isolate(f)
 		cut := time.Now()
-		first := next(t, gone)
+		first := rig.Next(t, gone)
 		expired := time.Now()
 		if first.Type != zk.EventDeleted {
 			t.Fatalf("got %+v, want EventDeleted", first)
@@ -54,21 +55,21 @@ func TestPartitionedMemberSuspendsBeforeExpiry(t *testing.T) {
 		}
 		c.Heal()
 		<-s.Done()
-		wants(t, s.Err(), zk.ErrSessionExpired)
+		rig.Wants(t, s.Err(), zk.ErrSessionExpired)
 		if s.State() != zk.StateExpired {
 			t.Errorf("state %v, want expired", s.State())
 		}
 		_, err = s.Create(ctx, "/late", nil, zk.Persistent) // CG-11
-		wants(t, err, zk.ErrSessionExpired)
+		rig.Wants(t, err, zk.ErrSessionExpired)
 	})
 }
 
 // A short silence suspends nothing; a longer one suspends and recovers (P9,
 // SS-36).
 func TestSuspendedSessionRecovers(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 6 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/e", zk.Ephemeral)
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 6 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 		var seen []zk.State
 		watched := make(chan struct{})
 		go func() {
@@ -87,8 +88,8 @@ func TestSuspendedSessionRecovers(t *testing.T) {
 			t.Errorf("state %v without a quorum, want suspended", s.State())
 		}
 		c.Heal()
-		create(t, ctx, s, "/e2", zk.Ephemeral)
-		eventually(t, "it did not recover", func() bool { return s.State() == zk.StateActive })
+		rig.Create(t, ctx, s, "/e2", zk.Ephemeral)
+		rig.Eventually(t, "it did not recover", func() bool { return s.State() == zk.StateActive })
 		if _, ok, _ := s.Exists(ctx, "/e"); !ok { // SS-11
 			t.Error("the session's ephemeral is gone")
 		}
@@ -110,11 +111,11 @@ func TestSuspendedSessionRecovers(t *testing.T) {
 // Closing a session deletes its ephemerals before it returns and ends its
 // watches with an event (SS-12, WT-40).
 func TestCloseDeletesEphemeralsAndEndsWatches(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, o := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/p", zk.Persistent)
-		create(t, ctx, s, "/p/1", zk.Ephemeral)
-		create(t, ctx, s, "/p/2", zk.Ephemeral)
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, o := rig.Session(t, ctx, c.Member(0)), rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/p", zk.Persistent)
+		rig.Create(t, ctx, s, "/p/1", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/p/2", zk.Ephemeral)
 		_, before, err := o.Exists(ctx, "/p")
 		must(t, err)
 		_ = before
@@ -131,7 +132,7 @@ func TestCloseDeletesEphemeralsAndEndsWatches(t *testing.T) {
 		if now.NumChildren != 0 || now.Cversion != st.Cversion+2 || now.Pzxid != o.LastZxid() { // DM-33
 			t.Errorf("parent %+v was %+v; want no children, Cversion 2 higher, and Pzxid %v", now, st, o.LastZxid())
 		}
-		if ev := next(t, once); ev.Type != zk.EventSession || ev.State != zk.StateClosed { // WT-40
+		if ev := rig.Next(t, once); ev.Type != zk.EventSession || ev.State != zk.StateClosed { // WT-40
 			t.Errorf("one-shot: %+v, want a session event with StateClosed", ev)
 		}
 		if _, ok := <-once; ok {
@@ -144,17 +145,17 @@ func TestCloseDeletesEphemeralsAndEndsWatches(t *testing.T) {
 		if last.Type != zk.EventSession {
 			t.Errorf("persistent: %+v, want a session event", last)
 		}
-		wants(t, w.Err(), zk.ErrClosed)
+		rig.Wants(t, w.Err(), zk.ErrClosed)
 		_, _, err = s.Get(ctx, "/p")
-		wants(t, err, zk.ErrClosed)
+		rig.Wants(t, err, zk.ErrClosed)
 	})
 }
 
 // KillSession expires a session a full timeout later, and its owner notices
 // first.
 func TestKillSessionExpiresAfterAFullTimeout(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(1))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(1))
 		lease := s.Context()
 		began := time.Now()
 		must(t, c.Expire(ctx, s))
@@ -164,13 +165,13 @@ func TestKillSessionExpiresAfterAFullTimeout(t *testing.T) {
 		if !errors.Is(context.Cause(lease), zk.ErrSuspended) {
 			t.Errorf("the lease ended with %v, want ErrSuspended", context.Cause(lease))
 		}
-		wants(t, c.Member(0).KillSession(ctx, 12345), zk.ErrUnknownSession)
+		rig.Wants(t, c.Member(0).KillSession(ctx, 12345), zk.ErrUnknownSession)
 	})
 }
 
 // The shared session is replaced after it has expired.
 func TestSharedSessionIsReplacedAfterExpiry(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		a, err := m.Session(ctx)
 		must(t, err)
@@ -190,9 +191,9 @@ func TestSharedSessionIsReplacedAfterExpiry(t *testing.T) {
 
 // ContextWhile ends when its znode goes, when the lease lapses, and not before.
 func TestContextWhileEndsWithItsZnodeOrLease(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		z := create(t, ctx, s, "/r", zk.Ephemeral)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		z := rig.Create(t, ctx, s, "/r", zk.Ephemeral)
 		token := zk.Token(z.Stat.Czxid)
 		held, cancel, err := s.ContextWhile(ctx, "/r", token)
 		must(t, err)
@@ -204,9 +205,9 @@ func TestContextWhileEndsWithItsZnodeOrLease(t *testing.T) {
 		if held.Err() == nil || !errors.Is(context.Cause(held), zk.ErrNoNode) {
 			t.Errorf("cause %v, want ErrNoNode", context.Cause(held))
 		}
-		create(t, ctx, s, "/r", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/r", zk.Ephemeral)
 		_, _, err = s.ContextWhile(ctx, "/r", token)
-		wants(t, err, zk.ErrNoNode)
+		rig.Wants(t, err, zk.ErrNoNode)
 		st, _, err := s.Exists(ctx, "/r")
 		must(t, err)
 		held, cancel, err = s.ContextWhile(ctx, "/r", zk.Token(st.Czxid))
@@ -225,14 +226,14 @@ func TestContextWhileEndsWithItsZnodeOrLease(t *testing.T) {
 // waiting gets an unknown outcome. The session stays ended, and a new one
 // starts empty (SS-20, SS-32, SS-34, SS-35, CG-11).
 func TestWritesOfEndedSessionAreRefused(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
 		m := c.Member(f)
-		s, o := session(t, ctx, m), session(t, ctx, c.Member(l))
+		s, o := rig.Session(t, ctx, m), rig.Session(t, ctx, c.Member(l))
 		long, err := m.NewSession(ctx, zk.SessionConfig{Timeout: 2 * time.Minute})
 		must(t, err)
-		create(t, ctx, s, "/e", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 		must(t, o.Sync(ctx))
 		_, _, gone, err := o.ExistsW(ctx, "/e")
 		must(t, err)
@@ -249,7 +250,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 		if err == nil || zk.MaybeApplied(err) { // it was in the queue: withdrawn
 			t.Errorf("the caller that stopped waiting: %v, want an error that is certainly not applied", err)
 		}
-		if ev := next(t, gone); ev.Type != zk.EventDeleted {
+		if ev := rig.Next(t, gone); ev.Type != zk.EventDeleted {
 			t.Errorf("got %+v, want EventDeleted", ev)
 		}
 		if s.Err() != nil || s.State() != zk.StateSuspended {
@@ -258,7 +259,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 		c.Heal()
 		for _, call := range []*zk.Call{first, second} { // SS-20, SS-32
 			<-call.Done
-			wants(t, call.Error, zk.ErrSessionExpired)
+			rig.Wants(t, call.Error, zk.ErrSessionExpired)
 			if zk.MaybeApplied(call.Error) {
 				t.Errorf("the outcome is called unknown: %v, want an error that is certainly not applied", call.Error)
 			}
@@ -282,7 +283,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second) // it is sent again and again
 		c.Heal()
-		create(t, ctx, long, "/after", zk.Persistent)
+		rig.Create(t, ctx, long, "/after", zk.Persistent)
 		names, _, err := long.Children(ctx, "/")
 		must(t, err)
 		if len(names) != 4 || m.Stats().Redrives == 0 { // after, two resent, zookeeper
@@ -290,14 +291,14 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 		}
 		// SS-35
 		for range 3 {
-			wants(t, s.Err(), zk.ErrSessionExpired)
+			rig.Wants(t, s.Err(), zk.ErrSessionExpired)
 			_, err = s.Create(ctx, "/dead", nil, zk.Persistent)
-			wants(t, err, zk.ErrSessionExpired)
+			rig.Wants(t, err, zk.ErrSessionExpired)
 			time.Sleep(s.Timeout())
 		}
 		if n := m.Stats().Watches; n != 0 {
 			t.Errorf("%d entries are left, want 0", n)
 		}
-		create(t, ctx, session(t, ctx, m), "/e", zk.Ephemeral)
+		rig.Create(t, ctx, rig.Session(t, ctx, m), "/e", zk.Ephemeral)
 	})
 }

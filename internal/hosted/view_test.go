@@ -19,10 +19,10 @@ import (
 // A View that is open when a snapshot is installed keeps showing its moment,
 // and the session's reads never go back (P7).
 func TestViewSurvivesAnInstalledSnapshot(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
-		w, r := session(t, ctx, c.Member(l)), session(t, ctx, c.Member(f))
+		w, r := rig.Session(t, ctx, c.Member(l)), rig.Session(t, ctx, c.Member(f))
 		for i := range 300 {
 			_, err := w.Create(ctx, fmt.Sprintf("/d/%03d", i), []byte("old"), zk.Parents)
 			must(t, err)
@@ -85,9 +85,9 @@ func TestViewSurvivesAnInstalledSnapshot(t *testing.T) {
 func TestBackupIsTheStateOfOneZxid(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
 	alice := rig.SessionAs(t, ctx, m, rig.Auth("digest", "alice:secret"))
-	create(t, ctx, alice, "/hers", zk.Ephemeral)
+	rig.Create(t, ctx, alice, "/hers", zk.Ephemeral)
 	for i := range 200 {
-		create(t, ctx, s, fmt.Sprintf("/n%03d", i), zk.Persistent)
+		rig.Create(t, ctx, s, fmt.Sprintf("/n%03d", i), zk.Persistent)
 	}
 	var first, second bytes.Buffer
 	a, err := m.Backup(ctx, &first)

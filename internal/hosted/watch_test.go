@@ -93,7 +93,7 @@ func (x *stage) do(ops ...zk.Op) {
 func (x *stage) refused(code zk.Code, ops ...zk.Op) {
 	x.t.Helper()
 	_, err := x.s.Txn(x.ctx, ops...)
-	wants(x.t, err, code)
+	rig.Wants(x.t, err, code)
 }
 
 // The trigger table: what each kind of watch on /a/b, and on its parent, hears
@@ -112,8 +112,8 @@ func TestWatchTriggerTable(t *testing.T) {
 	)
 	var owner *zk.Session // of an ephemeral /a/b
 	owned := func(x *stage) {
-		owner = session(x.t, x.ctx, x.s.Member())
-		create(x.t, x.ctx, owner, x.base+"/a/b", zk.Ephemeral)
+		owner = rig.Session(x.t, x.ctx, x.s.Member())
+		rig.Create(x.t, x.ctx, owner, x.base+"/a/b", zk.Ephemeral)
 	}
 	existing := func(x *stage) { x.do(node("/a/b")) }
 	parental := func(x *stage) { x.do(node("/a/b"), node("/a/b/k")) }
@@ -162,10 +162,10 @@ func TestWatchTriggerTable(t *testing.T) {
 		{"a refused transaction", existing, func(x *stage) { x.refused(zk.ErrNoNode, set("/a/b"), node("/a/b/k"), del("/a/c")) }, nothing},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				m := c.Member(0)
-				w := session(t, ctx, m)
-				x := &stage{t: t, ctx: ctx, base: "/stage", s: session(t, ctx, m).Sub("/stage")}
+				w := rig.Session(t, ctx, m)
+				x := &stage{t: t, ctx: ctx, base: "/stage", s: rig.Session(t, ctx, m).Sub("/stage")}
 				x.do(zk.OpCreate("/a", nil, zk.Parents))
 				if tc.before != nil {
 					tc.before(x)
@@ -183,7 +183,7 @@ func TestWatchTriggerTable(t *testing.T) {
 					for _, k := range setters {
 						ch, err := k.set(watching, w.Sub("/stage"), at.path)
 						if tc.before == nil && at.prefix == "" && (k.name == "D" || k.name == "C") {
-							wants(t, err, zk.ErrNoNode) // and nothing is left, see the count below
+							rig.Wants(t, err, zk.ErrNoNode) // and nothing is left, see the count below
 							continue
 						}
 						must(t, err)
@@ -225,9 +225,9 @@ func TestWatchTriggerTable(t *testing.T) {
 // goroutine and with any kind of read. So does the writer (WT-20, WT-21,
 // WT-43).
 func TestEventIsDeliveredBeforeItsDataIsRead(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, o := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/x", zk.Persistent)
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, o := rig.Session(t, ctx, c.Member(0)), rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/x", zk.Persistent)
 		tree, err := s.Watch(ctx, "/x", zk.WatchSubtree)
 		must(t, err)
 		version := []func() (int32, error){
@@ -290,17 +290,17 @@ func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 	if zk.EventCreated != 1 || zk.EventDeleted != 2 || zk.EventChanged != 3 || zk.EventChildren != 4 { // WT-17
 		t.Error("the numbers are not ZooKeeper's")
 	}
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		s, o := session(t, ctx, c.Member((l+1)%3)), session(t, ctx, c.Member((l+2)%3))
-		create(t, ctx, o, "/before", zk.Persistent)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		s, o := rig.Session(t, ctx, c.Member((l+1)%3)), rig.Session(t, ctx, c.Member((l+2)%3))
+		rig.Create(t, ctx, o, "/before", zk.Persistent)
 		must(t, s.Sync(ctx))
 		tree, err := s.Watch(ctx, "/", zk.WatchSubtree)
 		must(t, err)
 		if tree.From() != s.LastZxid() { // WT-45
 			t.Errorf("from %v, applied %v; want them equal", tree.From(), s.LastZxid())
 		}
-		made := create(t, ctx, o, "/x", zk.Persistent).Stat.Czxid
+		made := rig.Create(t, ctx, o, "/x", zk.Persistent).Stat.Czxid
 		results, err := o.Txn(ctx, zk.OpSet("/x", nil, zk.AnyVersion), zk.OpCreate("/x/1", nil, zk.Persistent), zk.OpCreate("/x/2", nil, zk.Persistent))
 		must(t, err)
 		txn := results[0].Stat.Mzxid
@@ -310,7 +310,7 @@ func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 			{Type: zk.EventCreated, Path: "/x/1", Zxid: txn}, {Type: zk.EventCreated, Path: "/x/2", Zxid: txn},
 			{Type: zk.EventDeleted, Path: "/x/1", Zxid: o.LastZxid()},
 		} {
-			ev := next(t, tree.Events())
+			ev := rig.Next(t, tree.Events())
 			if ev != want {
 				t.Errorf("event %+v, want %+v", ev, want)
 			}
@@ -324,7 +324,7 @@ func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 			_, err := o.Set(ctx, "/x", fmt.Append(nil, i), zk.AnyVersion)
 			must(t, err)
 		}
-		next(t, once)
+		rig.Next(t, once)
 		must(t, s.Sync(ctx))
 		data, _, once, err := s.GetW(ctx, "/x")
 		must(t, err)
@@ -337,9 +337,9 @@ func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 // Each call is a receiver of its own, and each watch on a path lives by itself
 // (WT-3, WT-4, WT-38).
 func TestWatchesOnOnePathAreIndependent(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/x", zk.Persistent)
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/x", zk.Persistent)
 		var ears []<-chan zk.Event
 		for _, k := range setters {
 			for range 2 {
@@ -372,11 +372,11 @@ func TestWatchesOnOnePathAreIndependent(t *testing.T) {
 // changes use the znode's ACL, deletions its last ACL, and child events the
 // parent's. A filtered one-shot watch is consumed (WT-24).
 func TestEventsAreFilteredByTheRelevantACL(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		alice, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("alice:pw")}}})
 		must(t, err)
-		bob := session(t, ctx, m)
+		bob := rig.Session(t, ctx, m)
 		secret := []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("alice:pw")}}
 		var names []string
 		ears := map[string]<-chan zk.Event{}
@@ -436,7 +436,7 @@ func TestEventsAreFilteredByTheRelevantACL(t *testing.T) {
 		entries := m.Stats().Watches
 		for _, k := range setters[:3] {
 			_, err := k.set(ctx, bob, "/s")
-			wants(t, err, zk.ErrNoAuth)
+			rig.Wants(t, err, zk.ErrNoAuth)
 		}
 		if n := m.Stats().Watches; n != entries {
 			t.Errorf("%d entries, want %d: a read that failed left a watch", n, entries)
@@ -463,8 +463,8 @@ func TestEventsAreFilteredByTheRelevantACL(t *testing.T) {
 // A new configuration changes the config znode, also for watches, whatever its
 // zxid (the last row of the trigger table).
 func TestMembershipChangeFiresConfigWatches(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		var ears []<-chan zk.Event
 		for _, k := range setters {
 			ch, err := k.set(ctx, s, "/zookeeper/config")
@@ -497,9 +497,9 @@ func TestWatchFuncGetsEveryEventBeforeTheWriteReturns(t *testing.T) {
 	some, cancel := context.WithCancel(ctx)
 	defer cancel()
 	must(t, s.Sub("/app").WatchFunc(some, "/d", zk.WatchSubtree, func(ev zk.Event) { heard = append(heard, ev) }))
-	create(t, ctx, s, "/app/d", zk.Parents)
+	rig.Create(t, ctx, s, "/app/d", zk.Parents)
 	for i := range 200 {
-		z := create(t, ctx, s, "/app/d/n-", zk.Sequential)
+		z := rig.Create(t, ctx, s, "/app/d/n-", zk.Sequential)
 		if last := heard[len(heard)-1]; len(heard) != i+2 || "/app"+last.Path != z.Path || last.Type != zk.EventCreated || last.Zxid != z.Stat.Czxid {
 			t.Fatalf("%d events after %s, the last is %+v; want %d, the last its creation", len(heard), z.Path, last, i+2)
 		}
@@ -508,8 +508,8 @@ func TestWatchFuncGetsEveryEventBeforeTheWriteReturns(t *testing.T) {
 	if last := heard[len(heard)-1]; last.Type != zk.EventSession {
 		t.Errorf("the last event is %+v, want a session event", last)
 	}
-	wants(t, s.WatchFunc(ctx, "/", zk.WatchNode, nil), zk.ErrBadArguments)
-	wants(t, s.WatchFunc(ctx, "/", zk.WatchNode, func(zk.Event) {}), zk.ErrClosed)
+	rig.Wants(t, s.WatchFunc(ctx, "/", zk.WatchNode, nil), zk.ErrBadArguments)
+	rig.Wants(t, s.WatchFunc(ctx, "/", zk.WatchNode, func(zk.Event) {}), zk.ErrClosed)
 }
 
 // follow runs a subscription on its own goroutine, and sends what it yields as
@@ -562,12 +562,12 @@ func silent(t *testing.T, ch <-chan string) {
 // a change of children and none twice. A slow consumer gets only the last,
 // however many events were dropped (WT-19, WT-42).
 func TestWatchValueYieldsEachNewestState(t *testing.T) {
-	bubble(t, 1, zktest.Config{Base: zk.Config{WatchBuffer: 2}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{Base: zk.Config{WatchBuffer: 2}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		watching, cancel := context.WithCancel(ctx)
 		defer cancel()
-		create(t, ctx, s, "/d", zk.Persistent)
+		rig.Create(t, ctx, s, "/d", zk.Persistent)
 		sub := s.Sub("/d")
 		values := follow(ctx, sub.WatchValue(watching, "/v"), func(z zk.Znode) string {
 			if z.Stat.Czxid == 0 {
@@ -585,7 +585,7 @@ func TestWatchValueYieldsEachNewestState(t *testing.T) {
 		_, err := sub.Create(ctx, "/v", []byte("a"), zk.Persistent)
 		must(t, err)
 		yields(t, values, "/v=a 0")
-		create(t, ctx, sub, "/v/k", zk.Persistent) // children are of no interest
+		rig.Create(t, ctx, sub, "/v/k", zk.Persistent) // children are of no interest
 		must(t, sub.Delete(ctx, "/v/k", zk.AnyVersion))
 		silent(t, values)
 		set("b")
@@ -600,7 +600,7 @@ func TestWatchValueYieldsEachNewestState(t *testing.T) {
 			_, err := sub.Create(ctx, "/v", []byte(data), zk.Persistent)
 			must(t, err)
 			set(data + data)
-			create(t, ctx, sub, "/v/k", zk.Persistent)
+			rig.Create(t, ctx, sub, "/v/k", zk.Persistent)
 			must(t, sub.DeleteTree(ctx, "/v"))
 		}
 		_, err = sub.Create(ctx, "/v", []byte("f"), zk.Persistent)
@@ -629,19 +629,19 @@ func TestWatchValueYieldsEachNewestState(t *testing.T) {
 
 // WatchChildren does the same for names, and ignores changes of data.
 func TestWatchChildrenYieldsEachNewestList(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		lists := follow(ctx, s.WatchChildren(ctx, "/d"), func(names []string) string { return fmt.Sprint(names, names == nil) })
 		yields(t, lists, "[] true")
-		create(t, ctx, s, "/d", zk.Persistent)
+		rig.Create(t, ctx, s, "/d", zk.Persistent)
 		yields(t, lists, "[] false")
-		create(t, ctx, s, "/d/b", zk.Persistent)
+		rig.Create(t, ctx, s, "/d/b", zk.Persistent)
 		yields(t, lists, "[b] false")
 		_, err := s.Set(ctx, "/d", nil, zk.AnyVersion)
 		must(t, err)
 		_, err = s.Set(ctx, "/d/b", nil, zk.AnyVersion)
 		must(t, err)
-		create(t, ctx, s, "/d/b/c", zk.Persistent)
+		rig.Create(t, ctx, s, "/d/b/c", zk.Persistent)
 		silent(t, lists)
 		_, err = s.Txn(ctx, zk.OpCreate("/d/c", nil, zk.Persistent), zk.OpCreate("/d/a", nil, zk.Persistent))
 		must(t, err)
@@ -660,10 +660,10 @@ func TestWatchChildrenYieldsEachNewestList(t *testing.T) {
 // A subscription ends with the session, or with the loop, and leaves nothing
 // behind; if it cannot begin it says why (WT-36, WT-44).
 func TestSubscriptionEndsWithItsSessionOrLoop(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		s := session(t, ctx, m)
-		create(t, ctx, s, "/x", zk.Persistent)
+		s := rig.Session(t, ctx, m)
+		rig.Create(t, ctx, s, "/x", zk.Persistent)
 		for z, err := range s.WatchValue(ctx, "/x") {
 			must(t, err)
 			if z.Path != "/x" {
@@ -686,11 +686,11 @@ func TestSubscriptionEndsWithItsSessionOrLoop(t *testing.T) {
 			}
 			return last
 		}
-		wants(t, once(s.WatchValue(ctx, "/x/")), zk.ErrBadArguments)
+		rig.Wants(t, once(s.WatchValue(ctx, "/x/")), zk.ErrBadArguments)
 		secret := zk.OpCreate("/secret", nil, zk.Persistent).WithACL(zk.ACL{Perm: zk.PermWrite, Scheme: "world", ID: "anyone"})
 		_, err := s.Do(ctx, secret)
 		must(t, err)
-		wants(t, once(s.WatchValue(ctx, "/secret")), zk.ErrNoAuth)
+		rig.Wants(t, once(s.WatchValue(ctx, "/secret")), zk.ErrNoAuth)
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if err := once(s.WatchValue(short, "/x")); !errors.Is(err, context.DeadlineExceeded) {
@@ -701,9 +701,9 @@ func TestSubscriptionEndsWithItsSessionOrLoop(t *testing.T) {
 		go func() { ended <- once(s.WatchValue(ctx, "/missing")) }()
 		must(t, c.Expire(ctx, s))
 		for range 2 {
-			wants(t, <-ended, zk.ErrSessionExpired)
+			rig.Wants(t, <-ended, zk.ErrSessionExpired)
 		}
-		wants(t, once(s.WatchValue(ctx, "/x")), zk.ErrSessionExpired)
+		rig.Wants(t, once(s.WatchValue(ctx, "/x")), zk.ErrSessionExpired)
 		if n := m.Stats().Watches; n != 0 {
 			t.Errorf("%d entries are left, want 0", n)
 		}
@@ -712,9 +712,9 @@ func TestSubscriptionEndsWithItsSessionOrLoop(t *testing.T) {
 
 // Each configuration is a state of the config znode (DM-15).
 func TestWatchValueYieldsEachConfiguration(t *testing.T) {
-	bubble(t, 3, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		values := follow(ctx, s.WatchValue(ctx, "/zookeeper/config"), func(z zk.Znode) string {
 			return fmt.Sprint(strings.Count(z.Data, "server."), " servers")
 		})
@@ -753,11 +753,11 @@ func TestWatchesEndWithSession(t *testing.T) {
 		}, zk.StateClosed, zk.ErrClosed},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 2}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				host := (leader(t, ctx, c) + 1) % 3
+			rig.Bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 2}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				host := (rig.Leader(t, ctx, c) + 1) % 3
 				m := c.Member(host)
-				s := session(t, ctx, m)
-				create(t, ctx, s, "/x", zk.Persistent)
+				s := rig.Session(t, ctx, m)
+				rig.Create(t, ctx, s, "/x", zk.Persistent)
 				var ears []<-chan zk.Event
 				for _, path := range []string{"/x", "/missing"} {
 					for _, k := range setters {
@@ -765,14 +765,14 @@ func TestWatchesEndWithSession(t *testing.T) {
 							must(t, err)
 							ears = append(ears, ch)
 						} else {
-							wants(t, err, zk.ErrNoNode)
+							rig.Wants(t, err, zk.ErrNoNode)
 						}
 					}
 				}
 				full, err := s.Watch(ctx, "/full", zk.WatchSubtree)
 				must(t, err)
 				for _, path := range []string{"/full", "/full/1", "/full/2", "/full/3"} {
-					create(t, ctx, s, path, zk.Persistent)
+					rig.Create(t, ctx, s, path, zk.Persistent)
 				}
 				must(t, full.Err())
 				must(t, tc.end(ctx, c, s, host))
@@ -785,7 +785,7 @@ func TestWatchesEndWithSession(t *testing.T) {
 				if got, want := drainEvents(full.Events()), fmt.Sprintf("1:/full 1:/full/1 5:/full/2 session:%v end", tc.state); got != want {
 					t.Errorf("heard %q, want %q", got, want)
 				}
-				wants(t, full.Err(), tc.code)
+				rig.Wants(t, full.Err(), tc.code)
 				if n := m.Stats().Watches; n != 0 { // WT-36
 					t.Errorf("%d entries are left, want 0", n)
 				}
@@ -795,13 +795,13 @@ func TestWatchesEndWithSession(t *testing.T) {
 					}
 				}
 				// SS-32, SS-35: the Session is dead and stays so.
-				wants(t, s.Err(), tc.code)
+				rig.Wants(t, s.Err(), tc.code)
 				for _, k := range setters {
 					_, err := k.set(ctx, s, "/x")
-					wants(t, err, tc.code)
+					rig.Wants(t, err, tc.code)
 				}
 				_, err = s.Create(ctx, "/late", nil, zk.Persistent)
-				wants(t, err, tc.code)
+				rig.Wants(t, err, tc.code)
 				if s.Context().Err() == nil {
 					t.Error("the lease is still valid")
 				}
@@ -813,8 +813,8 @@ func TestWatchesEndWithSession(t *testing.T) {
 // The cause of a session's end is known as soon as a watch reports that end
 // (WT-40).
 func TestWatchErrIsKnownWithItsLastEvent(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		var all sync.WaitGroup
 		for i := range 20 {
 			w, err := s.Watch(ctx, "/x", zk.WatchNode)
@@ -842,10 +842,10 @@ func TestWatchErrIsKnownWithItsLastEvent(t *testing.T) {
 // A watch that its caller ends is removed at once, whether or not its znode
 // exists. It delivers no further event (WT-40, WT-44).
 func TestWatchesEndWithCaller(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		s := session(t, ctx, m)
-		create(t, ctx, s, "/x", zk.Persistent)
+		s := rig.Session(t, ctx, m)
+		rig.Create(t, ctx, s, "/x", zk.Persistent)
 		for _, path := range []string{"/x", "/missing"} {
 			for _, k := range setters {
 				watching, cancel := context.WithCancel(ctx)
@@ -881,7 +881,7 @@ func TestWatchesEndWithCaller(t *testing.T) {
 		must(t, err)
 		w.Close()
 		w.Close()
-		wants(t, w.Err(), zk.ErrClosed)
+		rig.Wants(t, w.Err(), zk.ErrClosed)
 		// Leaving the loop closes the watch. A context's error is the last
 		// thing that the loop yields.
 		watching, stop := context.WithCancel(ctx)
@@ -913,10 +913,10 @@ func TestWatchesEndWithCaller(t *testing.T) {
 		// and a known kind.
 		for _, k := range setters {
 			_, err := k.set(ctx, s, "/x/")
-			wants(t, err, zk.ErrBadArguments)
+			rig.Wants(t, err, zk.ErrBadArguments)
 		}
 		_, err = s.Watch(ctx, "/x", zk.WatchChildSet+1)
-		wants(t, err, zk.ErrBadArguments)
+		rig.Wants(t, err, zk.ErrBadArguments)
 	})
 }
 
@@ -927,9 +927,9 @@ func TestOverflowDropsEventsUntilTheChannelIsEmpty(t *testing.T) {
 	var overflows []string
 	base := zk.Config{WatchBuffer: 3}
 	base.Hooks.WatchOverflow = func(path string, id zk.SessionID) { overflows = append(overflows, fmt.Sprintf("%s %v", path, id)) }
-	bubble(t, 1, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
-		s := session(t, ctx, m)
+		s := rig.Session(t, ctx, m)
 		slow, err := s.Watch(ctx, "/", zk.WatchSubtree)
 		must(t, err)
 		quick, err := s.Watch(ctx, "/", zk.WatchSubtree)
@@ -937,7 +937,7 @@ func TestOverflowDropsEventsUntilTheChannelIsEmpty(t *testing.T) {
 		make := func(names ...string) {
 			t.Helper()
 			for _, n := range names {
-				create(t, ctx, s, "/"+n, zk.Persistent)
+				rig.Create(t, ctx, s, "/"+n, zk.Persistent)
 				if got, want := drainEvents(quick.Events()), "1:/"+n; got != want { // WT-38
 					t.Errorf("the other watch heard %q, want %q", got, want)
 				}
@@ -981,10 +981,10 @@ func TestOverflowDropsEventsUntilTheChannelIsEmpty(t *testing.T) {
 // An event is coalesced with an equal one just before it, unless that one has
 // been received (WT-42).
 func TestEqualAdjacentEventsAreCoalesced(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/x", zk.Persistent)
-		create(t, ctx, s, "/y", zk.Persistent)
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/x", zk.Persistent)
+		rig.Create(t, ctx, s, "/y", zk.Persistent)
 		w, err := s.Watch(ctx, "/", zk.WatchSubtree)
 		must(t, err)
 		set := func(paths ...string) {
@@ -1012,11 +1012,11 @@ func TestEqualAdjacentEventsAreCoalesced(t *testing.T) {
 // States reports the suspension. Missed events arrive in order (WT-35, WT-37,
 // WT-41, TR-21).
 func TestWatchesSurvivePartitionsAndElections(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Settled(t, ctx, c)
 		f, other := (l+1)%3, (l+2)%3
-		s, o := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(other))
-		create(t, ctx, o, "/x", zk.Persistent)
+		s, o := rig.Session(t, ctx, c.Member(f)), rig.Session(t, ctx, c.Member(other))
+		rig.Create(t, ctx, o, "/x", zk.Persistent)
 		must(t, s.Sync(ctx))
 		var ears []<-chan zk.Event
 		for _, k := range setters {
@@ -1031,7 +1031,7 @@ func TestWatchesSurvivePartitionsAndElections(t *testing.T) {
 			return got
 		}
 		must(t, c.Crash(l))
-		eventually(t, "no new leader", func() bool { return o.Sync(ctx) == nil && s.Sync(ctx) == nil })
+		rig.Eventually(t, "no new leader", func() bool { return o.Sync(ctx) == nil && s.Sync(ctx) == nil })
 		must(t, c.Restart(ctx, l))
 		must(t, c.Member(l).Ready(ctx))
 		if got := strings.Join(all(), ""); got != "" { // TR-21
@@ -1048,7 +1048,7 @@ func TestWatchesSurvivePartitionsAndElections(t *testing.T) {
 		}
 		_, err := o.Set(ctx, "/x", nil, zk.AnyVersion)
 		must(t, err)
-		create(t, ctx, o, "/x/k", zk.Persistent)
+		rig.Create(t, ctx, o, "/x/k", zk.Persistent)
 		must(t, o.Delete(ctx, "/x/k", zk.AnyVersion))
 		must(t, o.Delete(ctx, "/x", zk.AnyVersion))
 		c.Heal()
@@ -1063,12 +1063,12 @@ func TestWatchesSurvivePartitionsAndElections(t *testing.T) {
 // Where an installed snapshot replaces the tree, the differences carry its
 // zxid, and a read after one of them sees them all (WT-18, WT-34, WT-35).
 func TestInstalledSnapshotFiresItsDifferences(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
 		f := (l + 1) % 3
-		s, o := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(l))
+		s, o := rig.Session(t, ctx, c.Member(f)), rig.Session(t, ctx, c.Member(l))
 		for _, p := range []string{"/a", "/a/again", "/a/gone", "/a/set", "/a/same"} {
-			create(t, ctx, o, p, zk.Persistent)
+			rig.Create(t, ctx, o, p, zk.Persistent)
 		}
 		must(t, s.Sync(ctx))
 		tree, err := s.Watch(ctx, "/a", zk.WatchSubtree)
@@ -1076,7 +1076,7 @@ func TestInstalledSnapshotFiresItsDifferences(t *testing.T) {
 		_, _, once, err := s.GetW(ctx, "/a/set")
 		must(t, err)
 		c.Isolate(f)
-		create(t, ctx, o, "/other", zk.Persistent) // is in flight to it when the rest is written
+		rig.Create(t, ctx, o, "/other", zk.Persistent) // is in flight to it when the rest is written
 		synctest.Wait()
 		for _, op := range []zk.Op{
 			zk.OpDelete("/a/again", zk.AnyVersion), zk.OpCreate("/a/again", nil, zk.Persistent), zk.OpDelete("/a/gone", zk.AnyVersion),
@@ -1095,7 +1095,7 @@ func TestInstalledSnapshotFiresItsDifferences(t *testing.T) {
 			must(t, c.Member(i).Compact(ctx))
 		}
 		c.Heal()
-		if ev := next(t, once); rig.Printed(ev) != "3:/a/set" || ev.Zxid != at { // WT-18
+		if ev := rig.Next(t, once); rig.Printed(ev) != "3:/a/set" || ev.Zxid != at { // WT-18
 			t.Errorf("event %+v, the snapshot is of %v; want a change of /a/set at that zxid", ev, at)
 		}
 		if names, _, _ := s.Children(ctx, "/a"); fmt.Sprint(names) != "[again new same set]" {

@@ -23,7 +23,7 @@ import (
 // (DM-55, DM-59).
 func TestTxnReturnsAResultForEachOp(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/p", zk.Persistent)
+	rig.Create(t, ctx, s, "/p", zk.Persistent)
 	before := m.Applied()
 	results, err := s.Sub("/p").Txn(ctx,
 		zk.OpCreate("/a", []byte("x"), zk.Persistent),
@@ -61,7 +61,7 @@ func TestTxnReturnsAResultForEachOp(t *testing.T) {
 // listener sends are those of ZooKeeper (DM-57, DM-58).
 func TestFailedOpRollsBackTheTxn(t *testing.T) {
 	ctx, m, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/a", zk.Persistent)
+	rig.Create(t, ctx, s, "/a", zk.Persistent)
 	ops := []zk.Op{zk.OpSet("/a", []byte("x"), 0), zk.OpCreate("/b", nil, zk.Sequential), zk.OpCheckAbsent("/a"), zk.OpDelete("/missing", zk.AnyVersion)}
 	_, err := s.Txn(ctx, ops...)
 	failed, ok := errors.AsType[*zk.TxnError](err)
@@ -96,7 +96,7 @@ func TestFailedOpRollsBackTheTxn(t *testing.T) {
 	// anything is sent.
 	before := m.Applied()
 	_, err = s.Txn(ctx, zk.Op{}, ops[0])
-	wants(t, err, zk.ErrBadArguments)
+	rig.Wants(t, err, zk.ErrBadArguments)
 	if m.Applied() != before {
 		t.Error("an invalid step took a zxid")
 	}
@@ -105,9 +105,9 @@ func TestFailedOpRollsBackTheTxn(t *testing.T) {
 // A transaction without operations succeeds and takes a zxid (DM-60); of a
 // session that is over it fails like any other.
 func TestEmptyTxnTakesAZxid(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := (leader(t, ctx, c) + 1) % 3
-		s := session(t, ctx, c.Member(f))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		f := (rig.Leader(t, ctx, c) + 1) % 3
+		s := rig.Session(t, ctx, c.Member(f))
 		before := c.Member(f).Applied()
 		results, err := s.Txn(ctx)
 		must(t, err)
@@ -125,7 +125,7 @@ func TestEmptyTxnTakesAZxid(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Heal()
 		err = <-done
-		wants(t, err, zk.ErrSessionExpired)
+		rig.Wants(t, err, zk.ErrSessionExpired)
 		if zk.MaybeApplied(err) || err.Error() == "" {
 			t.Errorf("got %v, want an error with a text that is not applied", err)
 		}
@@ -167,24 +167,24 @@ func TestOversizeWritesAreRefusedAtOnce(t *testing.T) {
 
 		before := m.Applied()
 		_, err = s.Set(ctx, "/v", make([]byte, value+1), zk.AnyVersion)
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		_, err = s.Create(ctx, "/w", make([]byte, value+1), zk.Persistent)
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		_, err = s.Txn(ctx, check(steps+1)...)
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		if value > 1<<16 {
 			half := make([]byte, value*3/4) // each is small enough, together they do not fit a log entry
 			_, err = s.Txn(ctx, zk.OpSet("/v", half, zk.AnyVersion), zk.OpSet("/v", half, zk.AnyVersion), zk.OpSet("/v", half, zk.AnyVersion))
-			wants(t, err, zk.ErrTooLarge)
+			rig.Wants(t, err, zk.ErrTooLarge)
 		}
 		var acl []zk.ACL
 		for i := range 70_000 {
 			acl = append(acl, zk.ACL{Perm: zk.PermAll, Scheme: "sasl", ID: fmt.Sprintf("somebody-with-a-long-name-%d", i)})
 		}
 		_, err = s.SetACL(ctx, "/v", acl, zk.AnyVersion)
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		call := <-s.Listener().Go(ctx, nil, zk.OpSet("/v", make([]byte, value+1), zk.AnyVersion)).Done
-		wants(t, call.Error, zk.ErrTooLarge)
+		rig.Wants(t, call.Error, zk.ErrTooLarge)
 		if zk.MaybeApplied(err) || m.Applied() != before {
 			t.Errorf("%s: what is too large took %d zxids, %v; want none, and certainly not applied", name, m.Applied()-before, err)
 		}
@@ -195,8 +195,8 @@ func TestOversizeWritesAreRefusedAtOnce(t *testing.T) {
 // read after the first event of one sees all of it (P5, DM-64).
 func TestTxnIsAtomic(t *testing.T) {
 	const width, rounds = 8, 60
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		w := session(t, ctx, c.Member(leader(t, ctx, c)))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		w := rig.Session(t, ctx, c.Member(rig.Leader(t, ctx, c)))
 		path := func(i int) string { return fmt.Sprint("/t/", i) }
 		var ops []zk.Op
 		for i := range width {
@@ -227,7 +227,7 @@ func TestTxnIsAtomic(t *testing.T) {
 		}
 		var watchers sync.WaitGroup
 		for i := range c.Len() {
-			s := session(t, ctx, c.Member(i))
+			s := rig.Session(t, ctx, c.Member(i))
 			watch, err := s.Watch(ctx, "/t", zk.WatchSubtree)
 			must(t, err)
 			watchers.Go(func() {
@@ -297,7 +297,7 @@ func TestTxnIsAtomic(t *testing.T) {
 				}
 				if round%5 == 1 { // refused as a whole
 					_, err := w.Txn(ctx, append(ops, zk.OpCheckAbsent("/"))...)
-					wants(t, err, zk.ErrGuard)
+					rig.Wants(t, err, zk.ErrGuard)
 				}
 			}
 			_, err := w.Txn(ctx, ops...)
@@ -313,10 +313,10 @@ func TestTxnIsAtomic(t *testing.T) {
 // Preconditions on a znode's incarnation, absence and children decide the whole
 // transaction, on the state at the time it is applied (E6).
 func TestPreconditionsDecideTheWholeTxn(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		a, b := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		a, b := rig.Session(t, ctx, c.Member(0)), rig.Session(t, ctx, c.Member(1))
 		// Two members race for one znode, and only one is told that it won.
-		create(t, ctx, a, "/seats", zk.Persistent)
+		rig.Create(t, ctx, a, "/seats", zk.Persistent)
 		for round := range 20 {
 			var wins sync.WaitGroup
 			won := make(chan string, 8)
@@ -337,18 +337,18 @@ func TestPreconditionsDecideTheWholeTxn(t *testing.T) {
 			}
 		}
 		// A token names one incarnation.
-		old := zk.Token(create(t, ctx, a, "/r", zk.Persistent).Stat.Czxid)
+		old := zk.Token(rig.Create(t, ctx, a, "/r", zk.Persistent).Stat.Czxid)
 		must(t, a.Delete(ctx, "/r", zk.AnyVersion))
-		now := zk.Token(create(t, ctx, b, "/r", zk.Persistent).Stat.Czxid)
+		now := zk.Token(rig.Create(t, ctx, b, "/r", zk.Persistent).Stat.Czxid)
 		if now <= old { // P13
 			t.Errorf("token %d after %d, want a greater one", now, old)
 		}
 		_, err := b.Txn(ctx, zk.OpCheckCreated("/r", old), zk.OpSet("/r", []byte("stale"), zk.AnyVersion))
-		wants(t, err, zk.ErrGuard)
+		rig.Wants(t, err, zk.ErrGuard)
 		_, err = a.Txn(ctx, zk.OpCheckCreated("/r", now), zk.OpSet("/r", []byte("fresh"), zk.AnyVersion))
 		must(t, err)
 		_, err = a.Txn(ctx, zk.OpCheckAbsent("/r"), zk.OpSet("/r", nil, zk.AnyVersion))
-		wants(t, err, zk.ErrGuard)
+		rig.Wants(t, err, zk.ErrGuard)
 		if data, _, err := b.GetString(ctx, "/r", zk.Linearizable); err != nil || data != "fresh" {
 			t.Errorf("got %q, %v, want \"fresh\"", data, err)
 		}
@@ -400,8 +400,8 @@ func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 	var records bytes.Buffer
 	ctx, m, whole := rig.Single(t, zk.Config{MaxTxnOps: 8, Audit: slog.New(slog.NewTextHandler(&records, nil))})
 	s := whole.Sub("/app")
-	create(t, ctx, whole, "/app", zk.Persistent)
-	grant := create(t, ctx, s, "/grant", zk.Persistent)
+	rig.Create(t, ctx, whole, "/app", zk.Persistent)
+	grant := rig.Create(t, ctx, s, "/grant", zk.Persistent)
 	asked := 0
 	fenced := s.Guarded(func(refused bool) error {
 		if refused {
@@ -518,7 +518,7 @@ func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 	for _, w := range writes {
 		asked = 0
 		_, err := w.do(fenced)
-		wants(t, err, zk.ErrRolledBack)
+		rig.Wants(t, err, zk.ErrRolledBack)
 		if !errors.Is(err, errGone) || asked != 1 {
 			t.Errorf("%s: %v, asked %d times; want errGone, asked once", w.name, err, asked)
 		}
@@ -547,16 +547,16 @@ func TestGuardedSessionWritesOnlyWhileItsChecksHold(t *testing.T) {
 // Nested guards must all hold. A guard that is not a check refuses every write.
 func TestNestedGuardsMustAllHold(t *testing.T) {
 	ctx, _, s := rig.Single(t, zk.Config{})
-	create(t, ctx, s, "/a", zk.Persistent)
-	create(t, ctx, s, "/b", zk.Persistent)
+	rig.Create(t, ctx, s, "/a", zk.Persistent)
+	rig.Create(t, ctx, s, "/b", zk.Persistent)
 	var lost error
 	both := s.Guarded(func(bool) error { return lost }, zk.OpCheck("/a", 0)).Sub("/b").Guarded(nil, zk.OpCheckChildren("/", zk.Less, 2))
 	write := func() error { _, err := both.Create(ctx, "/n-", nil, zk.Sequential); return err }
 	must(t, write())
 	must(t, write())
-	wants(t, write(), zk.ErrRolledBack)
+	rig.Wants(t, write(), zk.ErrRolledBack)
 	must(t, s.DeleteTree(ctx, "/b"))
-	create(t, ctx, s, "/b", zk.Persistent)
+	rig.Create(t, ctx, s, "/b", zk.Persistent)
 	must(t, write())
 	lost = errGone // as only its owner knows
 	if err := write(); !errors.Is(err, errGone) {
@@ -565,17 +565,17 @@ func TestNestedGuardsMustAllHold(t *testing.T) {
 	lost = nil
 	must(t, write())
 	must(t, s.DeleteTree(ctx, "/b"))
-	create(t, ctx, s, "/b", zk.Persistent)
+	rig.Create(t, ctx, s, "/b", zk.Persistent)
 	_, err := s.Set(ctx, "/a", nil, 0)
 	must(t, err)
-	wants(t, write(), zk.ErrRolledBack)
+	rig.Wants(t, write(), zk.ErrRolledBack)
 	for _, bad := range []zk.Op{{}, zk.OpSet("/a", nil, 0), zk.OpCheckAbsent("b"), zk.OpCheckAbsent("/b/")} {
 		_, err := s.Guarded(nil, zk.OpCheckAbsent("/c"), bad, zk.OpCheckAbsent("/d")).Create(ctx, "/e", nil, zk.Persistent)
-		wants(t, err, zk.ErrBadArguments)
+		rig.Wants(t, err, zk.ErrBadArguments)
 	}
 	must(t, s.Close())
 	_, err = both.Session(ctx)
-	wants(t, err, zk.ErrClosed)
+	rig.Wants(t, err, zk.ErrClosed)
 	lost = errGone
 	if _, err = both.Session(ctx); !errors.Is(err, errGone) {
 		t.Error(err)
@@ -588,7 +588,7 @@ func TestGuardedDeleteTreeCopesWithConcurrentChanges(t *testing.T) {
 	ctx, _, s := rig.Single(t, zk.Config{MaxTxnOps: 300})
 	fenced := s.Guarded(nil, zk.OpCheckAbsent("/over"))
 	for range 20 {
-		create(t, ctx, s, "/d", zk.Persistent)
+		rig.Create(t, ctx, s, "/d", zk.Persistent)
 		stop, done := make(chan struct{}), make(chan error, 1)
 		go func() {
 			for i := 0; ; i++ {
@@ -616,9 +616,9 @@ func TestGuardedDeleteTreeCopesWithConcurrentChanges(t *testing.T) {
 		_, err := s.Create(ctx, fmt.Sprint("/large/", i), nil, zk.Parents)
 		must(t, err)
 	}
-	wants(t, fenced.DeleteTree(ctx, "/large"), zk.ErrTooLarge)
+	rig.Wants(t, fenced.DeleteTree(ctx, "/large"), zk.ErrTooLarge)
 	// Znodes that it may not read still count.
 	rig.CreateWithACL(t, ctx, s, "/secret", rig.World(zk.PermAll))
 	rig.CreateWithACL(t, ctx, s, "/secret/a", rig.World(zk.PermDelete))
-	wants(t, fenced.DeleteTree(ctx, "/secret"), zk.ErrNotEmpty)
+	rig.Wants(t, fenced.DeleteTree(ctx, "/secret"), zk.ErrNotEmpty)
 }

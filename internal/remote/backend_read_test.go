@@ -57,10 +57,10 @@ func transcript(ctx context.Context, s *zk.Session, paths []string) (lines []str
 // A remote session reads what a member's session reads, errors included, across
 // pages of every kind (RS-9).
 func TestRemoteReadsAsHosted(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		hosted, remote := session(t, ctx, c.Member(0)), rig.RemoteSession(t, ctx, c, "client")
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		hosted, remote := rig.Session(t, ctx, c.Member(0)), rig.RemoteSession(t, ctx, c, "client")
 		hidden := zk.ACL{Perm: zk.PermAll &^ zk.PermRead &^ zk.PermAdmin, Scheme: "world", ID: "anyone"}
-		create(t, ctx, hosted, "/app/dir", zk.Parents)
+		rig.Create(t, ctx, hosted, "/app/dir", zk.Parents)
 		for i := range 300 {
 			op := zk.OpCreate("/app/dir/n-", make([]byte, []int{0, 3, 5000, 100_000}[i%4*(i%5/4)]), zk.Sequential)
 			if i%50 == 17 {
@@ -69,7 +69,7 @@ func TestRemoteReadsAsHosted(t *testing.T) {
 			r, err := hosted.Do(ctx, op)
 			must(t, err)
 			if i%10 == 7 {
-				create(t, ctx, hosted, r.Path+"/a/b/c", zk.Parents)
+				rig.Create(t, ctx, hosted, r.Path+"/a/b/c", zk.Parents)
 			}
 		}
 		paths := []string{

@@ -16,7 +16,7 @@ import (
 
 // A client proves its own digests, and can claim nothing else (RS-2).
 func TestRemoteClaimsOnlyItsOwnDigests(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
 		alice, err := r.NewSession(ctx, zk.SessionConfig{Name: "shared", Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("alice:pw")}}})
@@ -29,14 +29,14 @@ func TestRemoteClaimsOnlyItsOwnDigests(t *testing.T) {
 		anonymous, err := r.Session(ctx)
 		must(t, err)
 		_, _, err = anonymous.Get(ctx, "/secret")
-		wants(t, err, zk.ErrNoAuth)
+		rig.Wants(t, err, zk.ErrNoAuth)
 		for _, scheme := range []string{"super", "x509", "sasl", "ip"} {
 			_, err = r.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: scheme}}})
-			wants(t, err, zk.ErrAuthFailed)
+			rig.Wants(t, err, zk.ErrAuthFailed)
 		}
 		for _, cfg := range []zk.SessionConfig{{External: true}, {Timeout: -1}, {Name: strings.Repeat("x", 257)}} {
 			_, err = r.NewSession(ctx, cfg)
-			wants(t, err, zk.ErrBadArguments)
+			rig.Wants(t, err, zk.ErrBadArguments)
 		}
 
 		// A member closes its own shared sessions when it restarts, and never a
@@ -55,15 +55,15 @@ func TestRemoteClaimsOnlyItsOwnDigests(t *testing.T) {
 // Close ends the lease first, then deletes the ephemerals. Without a member it
 // says that the session may live on (RS-11).
 func TestRemoteCloseEndsTheLeaseFirst(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
 		s, err := r.Session(ctx)
 		must(t, err)
-		create(t, ctx, s, "/e", zk.Ephemeral)
+		rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 		w, err := s.Watch(ctx, "/other", zk.WatchNode)
 		must(t, err)
-		lease, other := s.Context(), session(t, ctx, c.Member(0))
+		lease, other := s.Context(), rig.Session(t, ctx, c.Member(0))
 		must(t, other.WatchFunc(ctx, "/e", zk.WatchNode, func(ev zk.Event) {
 			if ev.Type == zk.EventDeleted && lease.Err() == nil {
 				t.Error("the ephemeral was deleted while its lease was valid, want the lease to end first")
@@ -73,18 +73,18 @@ func TestRemoteCloseEndsTheLeaseFirst(t *testing.T) {
 		time.AfterFunc(time.Second, c.Heal)
 		must(t, r.Close())
 		must(t, r.Close())
-		if _, there, _ := other.Exists(ctx, "/e"); there || next(t, w.Events()).State != zk.StateClosed {
+		if _, there, _ := other.Exists(ctx, "/e"); there || rig.Next(t, w.Events()).State != zk.StateClosed {
 			t.Error("the session lives on")
 		}
 		_, _, err = s.Get(ctx, "/")
-		wants(t, err, zk.ErrClosed)
+		rig.Wants(t, err, zk.ErrClosed)
 		_, err = r.Session(ctx)
-		wants(t, err, zk.ErrClosed)
+		rig.Wants(t, err, zk.ErrClosed)
 
 		s = rig.RemoteSession(t, ctx, c, "partitioned")
 		c.ClientNetwork().Isolate("partitioned")
 		_, _, err = s.Get(ctx, "/", zk.Fresh(time.Second))
-		wants(t, err, zk.ErrStale)
+		rig.Wants(t, err, zk.ErrStale)
 		if err := s.Close(); !zk.MaybeApplied(err) || s.State() != zk.StateClosed || s.Close() == nil {
 			t.Errorf("%v in state %v; want an error that is maybe applied, a closed session, and an error from a second Close", err, s.State())
 		}
@@ -92,7 +92,7 @@ func TestRemoteCloseEndsTheLeaseFirst(t *testing.T) {
 }
 
 func TestRemoteHasNoListener(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.RemoteSession(t, ctx, c, "client")
 		l := s.Listener()
 		l.Touch()

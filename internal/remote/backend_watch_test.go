@@ -14,9 +14,9 @@ import (
 // A feed on a client has no gap across a move, and says when the client has
 // lost its lease.
 func TestRemoteFeedHasNoGapAcrossAMove(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, other := rig.RemoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/f", 0)
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, other := rig.RemoteSession(t, ctx, c, "client"), rig.Session(t, ctx, c.Member(0))
+		rig.Create(t, ctx, s, "/f", 0)
 		f, err := s.Feed(ctx, "/f", zk.FeedOptions{Snapshot: true})
 		must(t, err)
 		defer f.Close()

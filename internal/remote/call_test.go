@@ -29,7 +29,7 @@ func TestRemoteLateRefusalIsCertain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := zktest.Config{Base: zk.Config{MaxDataBytes: 10_000}}
-			bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			rig.Bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				s := rig.RemoteSession(t, ctx, c, "client")
 				half := make([]byte, 6000)
 				_, err := s.Create(ctx, "/full", half, zk.Persistent)
@@ -45,8 +45,8 @@ func TestRemoteLateRefusalIsCertain(t *testing.T) {
 				var writes sync.WaitGroup
 				if tc.overtaken {
 					writes.Go(func() { s.Delete(ctx, "/full", zk.AnyVersion) })
-					other := session(t, ctx, c.Member(0))
-					eventually(t, "the later write has made room", func() bool {
+					other := rig.Session(t, ctx, c.Member(0))
+					rig.Eventually(t, "the later write has made room", func() bool {
 						_, exists, err := other.Exists(ctx, "/full")
 						return err == nil && !exists
 					})
@@ -68,7 +68,7 @@ func TestRemoteLateRefusalIsCertain(t *testing.T) {
 // The outcome of a write is unknown only if it has left the process, and then
 // late gets it (RS-6).
 func TestCanceledRemoteWriteIsUnknownOnlyIfSent(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.RemoteSession(t, ctx, c, "client", 0)
 		outcomes := make(chan error, 2)
 		try := func(path string) error {
@@ -98,7 +98,7 @@ func TestCanceledRemoteWriteIsUnknownOnlyIfSent(t *testing.T) {
 // When a session expires, a write is unknown only if a member may have taken it
 // (RS-6).
 func TestRemoteWriteWhenSessionExpires(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
 		s, err := r.Session(ctx)
@@ -115,7 +115,7 @@ func TestRemoteWriteWhenSessionExpires(t *testing.T) {
 		c.ClientNetwork().Crash("client")
 		synctest.Wait()
 		go write(unsent)
-		eventually(t, "no expiry", func() bool { return c.Member(0).Stats().Sessions == 0 })
+		rig.Eventually(t, "no expiry", func() bool { return c.Member(0).Stats().Sessions == 0 })
 		c.Heal()
 		if err := <-sent; !errors.Is(err, zk.ErrSessionExpired) || !zk.MaybeApplied(err) {
 			t.Errorf("sent: %v; want ErrSessionExpired, maybe applied", err)
@@ -133,7 +133,7 @@ func TestRemoteWriteWhenSessionExpires(t *testing.T) {
 // longer than the session's timeout (RS-10).
 func TestRemoteViewsAndSyncsWaitForRoom(t *testing.T) {
 	testsize.SkipByDefault(t, "it fills the limits of a client")
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.RemoteSession(t, ctx, c, "client")
 		c.Network().Latency(10*time.Millisecond, 0)
 		var callers sync.WaitGroup

@@ -132,7 +132,7 @@ func alone(t *testing.T, name string) *zk.Member {
 	m, err := zk.Open(t.Context(), zk.Config{})
 	must(t, err)
 	t.Cleanup(func() { m.Close() })
-	_, err = session(t, t.Context(), m).Create(t.Context(), "/name", []byte(name), zk.Persistent)
+	_, err = rig.Session(t, t.Context(), m).Create(t.Context(), "/name", []byte(name), zk.Persistent)
 	must(t, err)
 	return m
 }
@@ -185,7 +185,7 @@ func snapshotVolumes(t *testing.T, ctx context.Context, c *zktest.Cluster) (roll
 
 func writeMany(t *testing.T, ctx context.Context, s *zk.Session, n int) (last zk.Zxid) {
 	for range n {
-		last = create(t, ctx, s, "/app/n-", zk.Sequential|zk.Parents).Stat.Czxid
+		last = rig.Create(t, ctx, s, "/app/n-", zk.Sequential|zk.Parents).Stat.Czxid
 	}
 	return last
 }
@@ -194,7 +194,7 @@ func writeMany(t *testing.T, ctx context.Context, s *zk.Session, n int) (last zk
 func TestRollbackEndsTheSessionsThatSawWhatIsLost(t *testing.T) {
 	for _, since := range []int{0, 50} {
 		t.Run(fmt.Sprint(since, " writes since"), func(t *testing.T) {
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				var readerNet, watcherNet, awayNet addresses
 				point := func() {
 					for _, a := range []*addresses{&readerNet, &watcherNet, &awayNet} {
@@ -211,13 +211,13 @@ func TestRollbackEndsTheSessionsThatSawWhatIsLost(t *testing.T) {
 				rollBack := snapshotVolumes(t, ctx, c)
 				awayNet.point(nil)
 				writeMany(t, ctx, reader, 5)
-				next(t, watch.Events()) // no reply has shown it the lost writes
+				rig.Next(t, watch.Events()) // no reply has shown it the lost writes
 				readerNet.point(nil)
 				watcherNet.point(nil)
 
 				rollBack()
 				if since > 0 {
-					writeMany(t, ctx, session(t, ctx, c.Member(1)), since)
+					writeMany(t, ctx, rig.Session(t, ctx, c.Member(1)), since)
 				}
 				point()
 				_, _, err = reader.Get(ctx, "/")
@@ -245,30 +245,30 @@ func TestRollbackEndsTheSessionsThatSawWhatIsLost(t *testing.T) {
 // A client of an earlier release names no zxid when it attaches. Its watches
 // still tell it to read again (RS-12).
 func TestRollbackOverflowsTheWatchesOfAnOldClient(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		forgetful := func(h *remote.Hello) *remote.Welcome { h.Ensemble, h.Seen = "", 0; return nil }
 		var a addresses
 		a.point(relayed(c.Member(0), forgetful))
 		client, s := a.open(t, ctx)
-		create(t, ctx, s, "/app", zk.Persistent)
+		rig.Create(t, ctx, s, "/app", zk.Persistent)
 		cache := recipes.NewCache(client, "/app")
 		must(t, cache.Start(ctx))
 		defer cache.Close()
 		rollBack := snapshotVolumes(t, ctx, c)
-		create(t, ctx, s, "/app/lost", zk.Persistent)
+		rig.Create(t, ctx, s, "/app/lost", zk.Persistent)
 		cached := func() bool { _, ok := cache.Get("/app/lost"); return ok }
-		eventually(t, "cached", cached)
+		rig.Eventually(t, "cached", cached)
 		rollBack()
 		a.point(relayed(c.Member(0), forgetful))
-		eventually(t, "dropped", func() bool { return !cached() })
+		rig.Eventually(t, "dropped", func() bool { return !cached() })
 		must(t, s.Err())
 	})
 }
 
 // Zxids of a history that a rollback has lost are refused (WT-49, SS-17).
 func TestZxidsOfALostHistoryAreRefused(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		kept := writeMany(t, ctx, s, 1)
 		must(t, c.Quiesce(ctx))
 		rollBack := snapshotVolumes(t, ctx, c)
@@ -276,13 +276,13 @@ func TestZxidsOfALostHistoryAreRefused(t *testing.T) {
 		rollBack()
 		m := c.Member(0)
 		wantsOtherHistory(t, m.CheckZxid(ctx, lost), zk.ErrOtherHistory) // which is still ahead
-		writeMany(t, ctx, session(t, ctx, m), 20)
+		writeMany(t, ctx, rig.Session(t, ctx, m), 20)
 		wantsOtherHistory(t, m.CheckZxid(ctx, lost), zk.ErrOtherHistory)
 		wantsOtherHistory(t, m.WaitZxid(ctx, lost), zk.ErrOtherHistory)
 		must(t, m.CheckZxid(ctx, kept))
 		must(t, m.WaitZxid(ctx, kept))
 
-		for _, s := range []*zk.Session{session(t, ctx, m), rig.RemoteSession(t, ctx, c, "client", 0)} {
+		for _, s := range []*zk.Session{rig.Session(t, ctx, m), rig.RemoteSession(t, ctx, c, "client", 0)} {
 			_, err := s.Feed(ctx, "/app", zk.FeedOptions{After: lost})
 			wantsOtherHistory(t, err, zk.ErrCompacted)
 			f, err := s.Feed(ctx, "/app", zk.FeedOptions{After: lost, Snapshot: true})
@@ -303,7 +303,7 @@ func TestZxidsOfALostHistoryAreRefused(t *testing.T) {
 		listener, err := m.NewSession(ctx, zk.SessionConfig{External: true, Events: func(ev zk.Event) { events <- ev }})
 		must(t, err)
 		must(t, listener.Listener().SetWatches(lost, zk.WatchSet{Data: []string{"/app"}}))
-		if ev := next(t, events); ev.Type != zk.EventChanged {
+		if ev := rig.Next(t, events); ev.Type != zk.EventChanged {
 			t.Errorf("%+v for a watch that is set again after a lost zxid, want EventChanged", ev)
 		}
 	})
@@ -312,13 +312,13 @@ func TestZxidsOfALostHistoryAreRefused(t *testing.T) {
 // A member that is partitioned cannot tell a lost zxid from one that it lacks.
 // It judges once it has caught up (WT-49).
 func TestLaggardWaitsBeforeItJudgesAZxid(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		behind := session(t, ctx, c.Member(l))
+	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := rig.Leader(t, ctx, c)
+		behind := rig.Session(t, ctx, c.Member(l))
 		lost := behind.LastZxid() + 100 // the next leader passes it
 		c.Isolate(l)
 		after(5 * time.Second)
-		s := session(t, ctx, c.Member((l+1)%3))
+		s := rig.Session(t, ctx, c.Member((l+1)%3))
 		ahead := writeMany(t, ctx, s, 1)
 		last := writeMany(t, ctx, s, 1)
 
@@ -362,8 +362,8 @@ func TestLaggardWaitsBeforeItJudgesAZxid(t *testing.T) {
 // remembers (DM-39).
 func TestCursorOlderThanAThousandLeadersIsNotTrusted(t *testing.T) {
 	testsize.LongOnly(t, "it changes the leader a thousand times")
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
 		var cursors []zk.Zxid
 		for range 1030 {
 			cursors = append(cursors, writeMany(t, ctx, s, 1))
@@ -371,7 +371,7 @@ func TestCursorOlderThanAThousandLeadersIsNotTrusted(t *testing.T) {
 			must(t, c.Member(0).TransferLeadership(ctx, ""))
 		}
 		_, err := s.Feed(ctx, "/app", zk.FeedOptions{After: cursors[0]})
-		wants(t, err, zk.ErrCompacted)
+		rig.Wants(t, err, zk.ErrCompacted)
 		f, err := s.Feed(ctx, "/app", zk.FeedOptions{After: cursors[10]})
 		must(t, err)
 		f.Close()
@@ -403,7 +403,7 @@ func TestClientFollowsAnEnsembleThatWasReplaced(t *testing.T) {
 					t.Errorf("it took %v, or the log is silent; want %v to %v, and \"another ensemble now\" in the log", took, row.min, row.most)
 				}
 				reaches(t, client, "second")
-				eventually(t, "Live follows", func() bool { return live.Get() == "second" })
+				rig.Eventually(t, "Live follows", func() bool { return live.Get() == "second" })
 			})
 		})
 	}
@@ -445,11 +445,11 @@ func TestRestoreOfAllVolumes(t *testing.T) {
 		return held.Token()
 	}
 	start := func(i int) error { return c.Restart(ctx, i) }
-	kept := writeMany(t, ctx, session(t, ctx, c.Member(0)), 1)
+	kept := writeMany(t, ctx, rig.Session(t, ctx, c.Member(0)), 1)
 	all(c.Crash)
 	must(t, os.CopyFS(copies, os.DirFS(dir)))
 	all(start)
-	lost, token := writeMany(t, ctx, session(t, ctx, c.Member(0)), 3), lock()
+	lost, token := writeMany(t, ctx, rig.Session(t, ctx, c.Member(0)), 3), lock()
 	all(c.Crash)
 	all(func(i int) error {
 		name := zktest.Name(i)
@@ -463,7 +463,7 @@ func TestRestoreOfAllVolumes(t *testing.T) {
 		wantsOtherHistory(t, c.Member(i).CheckZxid(ctx, lost), zk.ErrOtherHistory)
 		return c.Member(i).CheckZxid(ctx, kept)
 	})
-	if names, _, err := session(t, ctx, c.Member(1)).Children(ctx, "/app"); len(names) != 1 {
+	if names, _, err := rig.Session(t, ctx, c.Member(1)).Children(ctx, "/app"); len(names) != 1 {
 		t.Errorf("got %q, %v, want one child", names, err)
 	}
 }
@@ -476,7 +476,7 @@ func TestRestoreKeepsOwnAndBackupZxids(t *testing.T) {
 		var backup bytes.Buffer
 		saved, err := from.Backup(ctx, &backup)
 		must(t, err)
-		lost := writeMany(t, ctx, session(t, ctx, from), 1)
+		lost := writeMany(t, ctx, rig.Session(t, ctx, from), 1)
 		after(time.Second)
 		m := alone(t, "to")
 		before := m.Applied()

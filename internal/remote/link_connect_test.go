@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 )
 
 // A client skips an address that leads to another ensemble (RS-13).
@@ -86,7 +87,7 @@ func TestStrayThatRefusesStopsNoNewSession(t *testing.T) {
 		}
 		refused["b"] = true
 		_, err = client.NewSession(ctx, zk.SessionConfig{})
-		wants(t, err, zk.ErrAuthFailed)
+		rig.Wants(t, err, zk.ErrAuthFailed)
 	})
 }
 

@@ -17,7 +17,7 @@ import (
 // hostOf returns the member that hosts a session.
 func hostOf(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session) int {
 	t.Helper()
-	list, err := c.Member(leader(t, ctx, c)).Sessions(ctx)
+	list, err := c.Member(rig.Leader(t, ctx, c)).Sessions(ctx)
 	must(t, err)
 	for _, info := range list {
 		for i := range c.Len() {
@@ -42,7 +42,7 @@ func TestRemoteFailsOverInTime(t *testing.T) {
 		for phase := range 6 { // of the client's renewals and the member's heartbeats
 			t.Run(fmt.Sprint(name, " ", phase), func(t *testing.T) {
 				testsize.LongUnless(t, phase == 0)
-				bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					s := rig.RemoteSession(t, ctx, c, "client")
 					lease, at := s.Context(), hostOf(t, ctx, c, s)
 					time.Sleep(s.Timeout() * time.Duration(12+phase) / 12)
@@ -60,7 +60,7 @@ func TestRemoteFailsOverInTime(t *testing.T) {
 // Connections that keep breaking do not make a client slow to leave a member
 // that fails later (RS-4).
 func TestMovesLeaveFailoverQuick(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.MoveClients(true)
 		s := rig.RemoteSession(t, ctx, c, "client")
 		lease, began, before := s.Context(), time.Now(), s.LastZxid()
@@ -79,7 +79,7 @@ func TestMovesLeaveFailoverQuick(t *testing.T) {
 
 // Replies that keep coming do not tie a client to a member without a leader (RS-4).
 func TestBusyRemoteLeavesPartitionedMember(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.RemoteSession(t, ctx, c, "client")
 		lease := s.Context()
 		c.Isolate(hostOf(t, ctx, c, s))

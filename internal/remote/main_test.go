@@ -9,7 +9,6 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 	"go.uber.org/goleak"
 )
@@ -19,17 +18,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// Nearly every test uses these, so they have short names.
-var (
-	bubble     = rig.Bubble
-	session    = rig.Session
-	leader     = rig.Leader
-	create     = rig.Create
-	next       = rig.Next
-	must       = testkit.Must
-	wants      = rig.Wants
-	eventually = rig.Eventually
-)
+var must = testkit.Must
 
 // offline runs fn while the client called name has no connection, and returns
 // once it has one again.

@@ -25,7 +25,7 @@ func TestLargeMessagesOnNarrowLinkKeepTheLease(t *testing.T) {
 		{100_000, 1_000_000, 0}, {20_000, 400_000, 100 * time.Millisecond}, {100_000, 1_000_000, 250 * time.Millisecond},
 	} {
 		t.Run(fmt.Sprint(link), func(t *testing.T) {
-			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				s, data := rig.RemoteSession(t, ctx, c, "client"), rig.Pattern(link.size)
 				_, err := s.Create(ctx, "/fast", data, 0) // the link was not always slow
 				must(t, err)
@@ -56,19 +56,19 @@ func TestLargeMessagesOnNarrowLinkKeepTheLease(t *testing.T) {
 // A link that is too slow for a lease still delivers a message in the end, and
 // the session works again afterwards.
 func TestLargeWriteOnVeryNarrowLinkEnds(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.RemoteSession(t, ctx, c, "client")
 		c.ClientNetwork().Narrow("client", zktest.Name(0), 4000)
 		_, err := s.Create(ctx, "/slow", rig.Pattern(200_000), 0)
 		must(t, err)
-		eventually(t, "no lease", func() bool { return s.State() == zk.StateActive })
+		rig.Eventually(t, "no lease", func() bool { return s.State() == zk.StateActive })
 	})
 }
 
 // The member renews a lease even while it reads no other request, because the
 // client has more replies to take than may wait (RS-8).
 func TestRenewalsPassABacklog(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, data := rig.RemoteSession(t, ctx, c, "client"), rig.Pattern(1_000_000)
 		_, err := s.Create(ctx, "/big", data, 0)
 		must(t, err)
@@ -94,8 +94,8 @@ func TestRenewalsPassABacklog(t *testing.T) {
 
 // A renewal that overtakes events does not count as having seen them (RS-7).
 func TestOvertakenEventIsNotLost(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, other := rig.RemoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, other := rig.RemoteSession(t, ctx, c, "client"), rig.Session(t, ctx, c.Member(0))
 		_, err := other.Create(ctx, "/big", rig.Pattern(1_000_000), 0)
 		must(t, err)
 		_, _, changed, err := s.GetW(ctx, "/")
@@ -107,7 +107,7 @@ func TestOvertakenEventIsNotLost(t *testing.T) {
 		must(t, err)
 		time.Sleep(s.Timeout() / 2)
 		c.ClientNetwork().Crash("client")
-		if ev := next(t, changed); ev.Type != zk.EventChanged {
+		if ev := rig.Next(t, changed); ev.Type != zk.EventChanged {
 			t.Errorf("got %+v, want EventChanged", ev)
 		}
 	})

@@ -27,13 +27,13 @@ func TestRemoteLeaseEndsBeforeItsEphemerals(t *testing.T) {
 		for _, onLeader := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, " ", onLeader), func(t *testing.T) {
 				testsize.LongUnless(t, !onLeader)
-				bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-					at := leader(t, ctx, c)
+				rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+					at := rig.Leader(t, ctx, c)
 					if !onLeader {
 						at = (at + 1) % 3
 					}
-					s, other := rig.RemoteSession(t, ctx, c, "client", at), session(t, ctx, c.Member((at+1)%3))
-					z := create(t, ctx, s, "/held", zk.Ephemeral)
+					s, other := rig.RemoteSession(t, ctx, c, "client", at), rig.Session(t, ctx, c.Member((at+1)%3))
+					z := rig.Create(t, ctx, s, "/held", zk.Ephemeral)
 					held, cancel, err := s.ContextWhile(ctx, z.Path, zk.Token(z.Stat.Czxid))
 					must(t, err)
 					defer cancel()
@@ -49,14 +49,14 @@ func TestRemoteLeaseEndsBeforeItsEphemerals(t *testing.T) {
 						t.Fatal("the ephemeral went first")
 					}
 					lost := time.Now()
-					next(t, gone)
+					rig.Next(t, gone)
 					if time.Since(lost) < s.Timeout()/10 || context.Cause(held) != zk.ErrSuspended {
 						t.Errorf("the holder knew %v ahead, with %v; want at least %v and ErrSuspended", time.Since(lost), context.Cause(held), s.Timeout()/10)
 					}
 					c.Heal()
 					c.Resume(at)
 					<-s.Done()
-					wants(t, s.Err(), zk.ErrSessionExpired)
+					rig.Wants(t, s.Err(), zk.ErrSessionExpired)
 				})
 			})
 		}
@@ -66,10 +66,10 @@ func TestRemoteLeaseEndsBeforeItsEphemerals(t *testing.T) {
 // A killed session is suspended first, and expires with its ephemerals, whether
 // or not its client reconnects (RS-3).
 func TestRemoteSessionIsKilled(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for _, reconnects := range []bool{false, true} {
-			s, other := rig.RemoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
-			create(t, ctx, s, "/e", zk.Ephemeral)
+			s, other := rig.RemoteSession(t, ctx, c, "client"), rig.Session(t, ctx, c.Member(0))
+			rig.Create(t, ctx, s, "/e", zk.Ephemeral)
 			lease := s.Context()
 			must(t, c.Member(0).KillSession(ctx, s.ID()))
 			if reconnects {
@@ -87,7 +87,7 @@ func TestRemoteSessionIsKilled(t *testing.T) {
 
 // An idle client costs no log entry, and keeps its session (RS-3).
 func TestIdleRemoteCostsNoLogEntry(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.RemoteSession(t, ctx, c, "client")
 		must(t, c.Quiesce(ctx))
 		lease, before := s.Context(), c.Member(0).Applied()

@@ -15,13 +15,14 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/remote"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 
 // Views and watches are limited for each client, and the member frees them when
 // they end or the client goes (RS-10).
 func TestRemoteViewsAndWatchesAreBounded(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
 		s, err := r.NewSession(ctx, zk.SessionConfig{MaxWatches: 1})
@@ -31,7 +32,7 @@ func TestRemoteViewsAndWatchesAreBounded(t *testing.T) {
 			_, _, ch, err := s.ExistsW(watching, "/a")
 			must(t, err)
 			_, _, _, err = s.ExistsW(watching, "/b")
-			wants(t, err, zk.ErrThrottled)
+			rig.Wants(t, err, zk.ErrThrottled)
 			cancel()
 			if _, ok := <-ch; ok {
 				t.Error("an event came, want the channel closed")
@@ -48,9 +49,9 @@ func TestRemoteViewsAndWatchesAreBounded(t *testing.T) {
 				return nest(depth-1, innermost)
 			})
 		}
-		wants(t, nest(1025, func(*zk.View) error { return nil }), zk.ErrThrottled) // no room will come
-		create(t, ctx, s, "/a", 0)
-		wants(t, nest(1024, func(v *zk.View) error {
+		rig.Wants(t, nest(1025, func(*zk.View) error { return nil }), zk.ErrThrottled) // no room will come
+		rig.Create(t, ctx, s, "/a", 0)
+		rig.Wants(t, nest(1024, func(v *zk.View) error {
 			offline(t, ctx, c, "client", s, func() {})
 			must(t, s.Delete(ctx, "/a", 0))
 			_, err := v.Get("/a")
@@ -62,12 +63,12 @@ func TestRemoteViewsAndWatchesAreBounded(t *testing.T) {
 		}
 
 		_, err = s.Txn(ctx, slices.Repeat([]zk.Op{zk.OpSet("/", make([]byte, 1<<19), 0)}, 3)...)
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 		_, err = s.Txn(ctx, slices.Repeat([]zk.Op{zk.OpSet("/", make([]byte, 1<<19), 0)}, 5)...)
-		wants(t, err, zk.ErrTooLarge)
+		rig.Wants(t, err, zk.ErrTooLarge)
 
 		for _, err := range s.ChildrenSeq(ctx, "/", strings.Repeat("x", 2<<20)) {
-			wants(t, err, zk.ErrTooLarge)
+			rig.Wants(t, err, zk.ErrTooLarge)
 		}
 
 		// More callers than the session's record has room for wait for their
@@ -112,9 +113,9 @@ func FuzzServeSession(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			m := c.Member(0)
-			s := session(t, ctx, m)
-			create(t, ctx, s, "/a/n-", zk.Sequential|zk.Parents)
-			create(t, ctx, s, "/a/n-", zk.Sequential)
+			s := rig.Session(t, ctx, m)
+			rig.Create(t, ctx, s, "/a/n-", zk.Sequential|zk.Parents)
+			rig.Create(t, ctx, s, "/a/n-", zk.Sequential)
 			_, err := s.Do(ctx, zk.OpCreate("/a/hidden", []byte("secret"), 0).WithACL(zk.ACL{Perm: zk.PermWrite, Scheme: "world", ID: "anyone"}))
 			must(t, err)
 

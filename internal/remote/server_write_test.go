@@ -18,9 +18,9 @@ import (
 // A write that fails says the same through both backends.
 func TestRemoteWriteErrorsAsHosted(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{MaxTxnOps: 2, MaxValueSize: 100, MaxEphemerals: 1}}
-	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		hosted, remote := session(t, ctx, c.Member(0)), rig.RemoteSession(t, ctx, c, "client")
-		create(t, ctx, hosted, "/a", 0)
+	rig.Bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		hosted, remote := rig.Session(t, ctx, c.Member(0)), rig.RemoteSession(t, ctx, c, "client")
+		rig.Create(t, ctx, hosted, "/a", 0)
 		set, ephemeral := zk.OpSet("/a", nil, 7), zk.OpCreate("/e", nil, zk.Ephemeral|zk.Sequential)
 		for _, guards := range [][]zk.Op{nil, {zk.OpCheck("/a", 0), zk.OpCheckAbsent("/b")}, {zk.OpCheckAbsent("/a")}} {
 			for _, ops := range [][]zk.Op{
@@ -40,11 +40,11 @@ func TestRemoteWriteErrorsAsHosted(t *testing.T) {
 // Writes take effect once and in order, wherever the connection breaks and
 // whichever member crashes (RS-5).
 func TestRemoteWritesExactlyOnce(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.RemoteSession(t, ctx, c, "client")
 		c.Network().Latency(time.Millisecond, 2*time.Millisecond)
 		c.ClientNetwork().Latency(time.Millisecond, 2*time.Millisecond)
-		create(t, ctx, s, "/q", 0)
+		rig.Create(t, ctx, s, "/q", 0)
 		var want []string
 		for round := range 24 {
 			at := hostOf(t, ctx, c, s)
@@ -86,7 +86,7 @@ func TestRemoteWritesExactlyOnce(t *testing.T) {
 // applied, the caller still learns why it was refused (RS-5).
 func TestRemoteLearnsARefusalWhoseReplyWasLost(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{MaxDataBytes: 10_000}}
-	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.RemoteSession(t, ctx, c, "client")
 		half := make([]byte, 6000) // a large write would wait for acknowledgements, which the cut holds back (RS-14)
 		_, err := s.Create(ctx, "/full", half, zk.Persistent)
@@ -97,8 +97,8 @@ func TestRemoteLearnsARefusalWhoseReplyWasLost(t *testing.T) {
 		writes.Go(func() { _, refused = s.Create(ctx, "/more", half, zk.Persistent) })
 		synctest.Wait()
 		writes.Go(func() { _, later = s.Create(ctx, "/later", nil, zk.Persistent) })
-		other := session(t, ctx, c.Member(0))
-		eventually(t, "the later write is applied", func() bool {
+		other := rig.Session(t, ctx, c.Member(0))
+		rig.Eventually(t, "the later write is applied", func() bool {
 			_, applied, _ := other.Exists(ctx, "/later")
 			return applied
 		})
@@ -106,6 +106,6 @@ func TestRemoteLearnsARefusalWhoseReplyWasLost(t *testing.T) {
 		c.Heal()
 		writes.Wait()
 		must(t, later)
-		wants(t, refused, zk.ErrNoSpace)
+		rig.Wants(t, refused, zk.ErrNoSpace)
 	})
 }

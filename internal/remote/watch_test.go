@@ -42,9 +42,9 @@ func TestRemoteWatchesResume(t *testing.T) {
 			[8]zk.EventType{deleted, deleted, overflow, deleted, overflow, overflow, overflow, deleted}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				s, other := rig.RemoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
-				create(t, ctx, s, "/d/a/b", zk.Parents)
+			rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				s, other := rig.RemoteSession(t, ctx, c, "client"), rig.Session(t, ctx, c.Member(0))
+				rig.Create(t, ctx, s, "/d/a/b", zk.Parents)
 				var events [8]<-chan zk.Event
 				_, st, data, err := s.GetW(ctx, "/d/a")
 				must(t, err)
@@ -94,9 +94,9 @@ func TestRemoteWatchesResume(t *testing.T) {
 // A client that takes no events costs its member a bounded buffer, and learns
 // that it has missed some (RS-8).
 func TestSlowRemoteGetsAnOverflow(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, other := rig.RemoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
-		z := create(t, ctx, s, "/"+strings.Repeat("x", 4000), 0)
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, other := rig.RemoteSession(t, ctx, c, "client"), rig.Session(t, ctx, c.Member(0))
+		z := rig.Create(t, ctx, s, "/"+strings.Repeat("x", 4000), 0)
 		var got []zk.EventType
 		must(t, s.WatchFunc(ctx, z.Path, zk.WatchNode, func(ev zk.Event) { got = append(got, ev.Type) }))
 		c.ClientNetwork().Hold("client")
@@ -133,7 +133,7 @@ func (c *waitedForContext) AfterFunc(f func()) func() bool {
 // Each function that waits for a context becomes a goroutine, so a client's
 // watches share one, as a member's do (WT-44).
 func TestRemoteWatchesOfOneContextEndTogether(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r, err := c.Client(ctx, "client")
 		must(t, err)
 		s, err := r.Session(ctx)

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-	_ "time/tzdata"
+	_ "time/tzdata" // the host may have no zones
 
 	"github.com/zk/zk/internal/testsize"
 )

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/wait"
 )
 
 const (
@@ -237,7 +239,7 @@ type Net struct {
 	ctx      context.Context // ends at Close
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when Close has finished
-	wg       sync.WaitGroup
+	wg       wait.Workers
 
 	sentTerm atomic.Uint64 // newest term an AppendEntries was sent in
 

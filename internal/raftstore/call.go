@@ -169,6 +169,7 @@ func (s *Store) Close() error {
 	defer close(s.ended)
 	done := spawn(func() error {
 		<-s.idle
+		s.async.writer.Wait()
 		if s.release == nil {
 			return nil
 		}

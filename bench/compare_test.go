@@ -5,6 +5,7 @@ package bench
 import (
 	"flag"
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -68,7 +69,11 @@ func (r *contestant) run(tb testing.TB, w workload, turn int, while time.Duratio
 	path := fmt.Sprint("/", w.op, jobs.Add(1))
 	callers := w.spread(turn, max(r.leader(), 0)) // during an election any process will do
 	for i, p := range r.all {
-		p.send(tb, job{Op: w.op, Callers: callers[i], Bytes: w.bytes, Path: path, Addr: r.addrs[i], For: while})
+		j := job{Op: w.op, Callers: callers[i], Bytes: w.bytes, Path: path, Addr: r.addrs[i], For: while}
+		if *traces != "" {
+			j.Trace = filepath.Join(*traces, fmt.Sprintf("%s, %s, %d.trace", r.name, w.name, i))
+		}
+		p.send(tb, j)
 	}
 	for _, p := range r.all {
 		awaitReady(tb, p.Process)
@@ -106,6 +111,7 @@ var (
 	rows    = flag.String("rivals.rows", "", "a regular expression that selects the rows of BenchmarkRivals")
 	columns = flag.String("rivals.systems", "zk,floor,zk's clients,floor's clients,zk's port,ZooKeeper,etcd",
 		"the columns of BenchmarkRivals")
+	traces = flag.String("rivals.traces", "", "a directory for execution traces of the callers' processes")
 )
 
 // BenchmarkRivals measures three processes of each system, with their callers in them or, for clients, in three more. All run on this machine,

@@ -12,6 +12,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"runtime/trace"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -39,6 +40,7 @@ type job struct {
 	Path    string // unique to this job
 	Addr    string // the servers that clients connect to
 	For     time.Duration
+	Trace   string // a file for an execution trace, or ""
 }
 
 // place is where callers run.
@@ -101,6 +103,18 @@ func (j job) serve(p place, lines *bufio.Scanner) error {
 	callers, sessions, err := j.callers(ctx, p)
 	if err != nil {
 		return err
+	}
+	if j.Trace != "" {
+		file, err := os.Create(j.Trace)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		err = trace.Start(file)
+		if err != nil {
+			return err
+		}
+		defer trace.Stop()
 	}
 	fmt.Println("ready")
 	lines.Scan()

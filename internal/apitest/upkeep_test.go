@@ -294,6 +294,43 @@ func TestTTLPausesOnlyWhileAllAreDown(t *testing.T) {
 	}
 }
 
+func TestIdleTimeOutlastsARestartOfAll(t *testing.T) {
+	const ttl, idle = 40 * time.Second, 21 * time.Second
+	restarts := map[string]func(c *clocked){
+		"with clocks that are behind": func(c *clocked) {
+			time.Sleep(idle)
+			c.restart(0, -time.Hour, 0, 1, 2)
+		},
+	}
+	for i := range 3 { // one of them wins the election
+		restarts["long after "+zktest.Name(i)+" has stopped"] = func(c *clocked) {
+			must(c.t, c.Crash(i))
+			time.Sleep(idle)
+			must(c.t, c.Crash((i+1)%3))
+			must(c.t, c.Crash((i+2)%3))
+			for k := range 3 {
+				must(c.t, c.Restart(c.ctx, (i+k)%3))
+			}
+		}
+	}
+	for name, restart := range restarts {
+		t.Run(name, func(t *testing.T) {
+			withClocks(t, func(c *clocked) {
+				s, began := c.session(), time.Now()
+				made, err := s.Txn(c.ctx, expiring(1, ttl)...)
+				must(c.t, err)
+				restart(c)
+				_, _, gone, err := c.session().GetW(c.ctx, made[0].Path)
+				must(c.t, err)
+				<-gone
+				if late := time.Since(began) - ttl; late < 0 || late > 4*time.Second {
+					c.t.Errorf("it goes %v late, want up to 4 s", late)
+				}
+			})
+		})
+	}
+}
+
 func TestTimeKeepsItsPaceThroughAnOutage(t *testing.T) {
 	for name, row := range map[string]struct {
 		clocks  []time.Duration

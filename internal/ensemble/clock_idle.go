@@ -28,19 +28,19 @@ type idleTime struct {
 }
 
 // loadIdleTime returns the count of the last run, to be continued from started.
-func (n *node) loadIdleTime(started time.Time) idleTime {
+func (n *node) loadIdleTime(started time.Time) *idleTime {
 	newest := n.newestStamp()
 	counted := newest
 	if note, _ := n.store.Note(idleNote); len(note) == 2 && note[0] == strconv.FormatInt(newest, 10) {
 		counted, _ = strconv.ParseInt(note[1], 10, 64)
 	}
-	return idleTime{newest, counted, started}
+	return &idleTime{newest, counted, started}
 }
 
 // countedStamp is presentStamp with the idle time from before a restart, and the wait
-// for an election since then. It may read the log.
+// for an election since then.
 func (n *node) countedStamp() int64 {
-	if idle := n.idleAtStart; idle.newest != 0 && idle.newest == n.newestStamp() {
+	if idle := n.idleAtStart.Load(); idle != nil && idle.newest != 0 && idle.newest >= n.appliedStamp() {
 		return idle.counted + time.Since(idle.at).Milliseconds()
 	}
 	return n.presentStamp()

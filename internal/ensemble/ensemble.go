@@ -187,7 +187,7 @@ func (e *Ensemble) boot(ctx context.Context) error {
 	if err := n.startRaft(e.applier, fencedTransport{newTransport(n, e.peers.net, e.health, e.stats)}); err != nil {
 		return err
 	}
-	n.idleAtStart = n.loadIdleTime(began)
+	n.idleAtStart.Store(n.loadIdleTime(began))
 	applied := n.raft.AppliedIndex()
 	e.stats.Loading.Add(int64(time.Since(began)))
 	e.stats.Loaded.Store(int64(n.lastAtStart) - int64(applied))

@@ -68,7 +68,7 @@ type serverStats struct {
 	choked     bool   // its writes do not get through to its leader
 	maxEntries uint64 // how many entries it takes in one request; 0 if it does not say
 
-	stamp int64 // see node.presentStamp
+	stamp int64 // see node.countedStamp
 
 	absences uint64 // see digestAbsences; 0 from an earlier release
 
@@ -166,7 +166,7 @@ func (h *health) own() serverStats {
 	s.format, s.clock, s.zone = state.NewestFormat, n.cfg.Now().UnixMilli(), n.cfg.Zone
 	s.stopping, s.delay = h.stopping.Load(), time.Duration(h.delay.Load())
 	s.eligible = n.cfg.Voters > 0 && !n.cfg.NonVoter && !s.stopping
-	s.leader, s.maxEntries, s.stamp = n.leader(), raftnet.MaxEntries, n.presentStamp()
+	s.leader, s.maxEntries, s.stamp = n.leader(), raftnet.MaxEntries, n.countedStamp()
 	// A member that hears no leader may only be cut off, so it does not report that it is behind.
 	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat
 	s.cannotDial, s.choked = h.peers.net.CannotDial(s.leader), n.forwards.stuck()

@@ -40,9 +40,7 @@ func (h *health) askVoters(ctx context.Context, ahead bool) (answers map[string]
 	results := make(chan answer, len(voters))
 	for _, id := range voters {
 		if id == h.node.cfg.ID {
-			own := h.own()
-			own.stamp = h.node.countedStamp()
-			results <- answer{id: id, stats: own}
+			results <- answer{id: id, stats: h.own()}
 			continue
 		}
 		h.node.life.run(func() {

@@ -52,8 +52,8 @@ type node struct {
 
 	roleStale chan struct{} // the role may have changed, and raft will not say so
 
-	lastAtStart uint64   // the log's last index when the member started
-	idleAtStart idleTime // what it knew of the time then
+	lastAtStart uint64                   // the log's last index when the member started
+	idleAtStart atomic.Pointer[idleTime] // what it knew of the time then
 
 	leadership   atomic.Pointer[leadership]    // nil while this member does not lead
 	resigned     atomic.Uint64                 // the last term whose leadership it has given up; see resign

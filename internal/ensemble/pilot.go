@@ -48,7 +48,7 @@ func (p *pilot) startClock(l *leadership) bool {
 	}
 	// The clock includes the time that has really passed since the last write.
 	// It would otherwise count as a jump, which ages no znode.
-	l.clock.begin(max(newest, p.node.presentStamp()))
+	l.clock.begin(max(newest, p.node.countedStamp()))
 	ahead, recorded := p.node.newestAhead()
 	if recorded { // the epoch must tell of a jump already
 		l.raiseFormat(state.FormatLeaps)

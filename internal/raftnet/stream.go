@@ -453,7 +453,7 @@ func (s *stream) writeFrame(timeout time.Duration, kind byte, body []byte) error
 }
 
 // readFrame reads a request or response. It allocates as bytes arrive, and does
-// not trust the announced size. With a timeout, each chunk has that long.
+// not trust the announced size. A timeout bounds each wait for more bytes.
 func (s *stream) readFrame(timeout time.Duration, limit int, heard *bool) (byte, []byte, error) {
 	var head [frameHeader]byte
 	if _, err := s.in.Peek(1); err != nil {
@@ -470,17 +470,19 @@ func (s *stream) readFrame(timeout time.Duration, limit int, heard *bool) (byte,
 		return 0, nil, fmt.Errorf("%w: frame of %d bytes where %d are allowed", errViolation, size, limit)
 	}
 	var body []byte
-	for left := int(size); left > 0; {
-		k := min(left, chunkSize)
-		if timeout > 0 && s.in.Buffered() < k {
+	for at := 0; at < int(size); {
+		if at == len(body) {
+			k := min(int(size)-at, chunkSize)
+			body = slices.Grow(body, k)[:at+k]
+		}
+		if timeout > 0 && s.in.Buffered() == 0 {
 			s.conn.SetReadDeadline(time.Now().Add(timeout))
 		}
-		at := len(body)
-		body = slices.Grow(body, k)[:at+k]
-		if _, err := io.ReadFull(s.in, body[at:]); err != nil {
+		k, err := io.ReadAtLeast(s.in, body[at:], 1)
+		if err != nil {
 			return 0, nil, unexpectedEOF(err)
 		}
-		left -= k
+		at += k
 	}
 	return kind, body, nil
 }

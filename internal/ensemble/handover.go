@@ -18,6 +18,10 @@ const (
 	// narrowAfter is how long a commit takes at least if the leader's links are too narrow.
 	narrowAfter = 4 * time.Second
 
+	// laggingAfter is how long a voter lacks a committed entry before its link is tested.
+	// By then a poll has shown whether its disk is the cause.
+	laggingAfter = pollEvery + pollTimeout
+
 	// takeOverWithin is how soon after a survey a new leadership counts as its result.
 	takeOverWithin = 10 * time.Second
 )
@@ -78,6 +82,9 @@ func (h *handover) run(l *leadership) {
 			}
 		}
 		best = s.Leader.Trips
+		if due[0] != autopilot.StalledDisk && h.health.diskStalled() { // another survey would take seconds
+			due = slices.Insert(due, 0, autopilot.StalledDisk)
+		}
 		h.act(l, &pace, due, s)
 	}
 }
@@ -109,6 +116,11 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 	if due[0] == autopilot.StalledDisk && s.Replaceable() {
 		n.resign(l.term)
 	}
+	// So does one that is too far away for a survey. It then rests, because all may be that far.
+	if len(s.Others) == 0 && h.toQuorum() >= n.cfg.Heartbeat && !h.waitsOut(autopilot.FarLinks) {
+		h.rests.Begin(time.Now(), autopilot.FarLinks)
+		n.resign(l.term)
+	}
 }
 
 // waitsOut reports whether the leader puts up with a trouble, because it rests. A healthy
@@ -125,7 +137,7 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 			list = append(list, t)
 		}
 	}
-	own, voters, heartbeats := h.own(), h.node.voters(), autopilot.Trips{}
+	own, voters := h.own(), h.node.voters()
 	for _, id := range h.heardVoters() {
 		m := h.health.roster.get(id)
 		other := autopilot.Candidate{Write: m.lastAnswer().write, Delay: m.lastAnswer().delay}
@@ -133,12 +145,11 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 		note(autopilot.BusyHost, own.Delay >= autopilot.BusyDelay && other.LessBusy(own))
 		note(autopilot.NarrowLinks, m.lastAnswer().choked)
 		own.Trips[id] = m.trips.Median()
-		heartbeats[id] = h.peers.net.RoundTrip(id)
 	}
-	toQuorum, _ := heartbeats.ToQuorum(voters)
-	note(autopilot.FarLinks, toQuorum >= autopilot.SlowTrip)
+	note(autopilot.FarLinks, h.toQuorum() >= autopilot.SlowTrip)
 	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))
 	note(autopilot.NarrowLinks, l.commitLag() >= narrowAfter && own.Write < slowWrite)
+	note(autopilot.NarrowLinks, len(h.lagging()) > 0)
 	// A rest hides only the troubles above. A cut link is surveyed even then,
 	// because operators need to know of it.
 	list = slices.DeleteFunc(list, h.waitsOut)
@@ -147,6 +158,32 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 	note(autopilot.CutVoter, observers < len(lost))
 	note(autopilot.CutObserver, observers > 0)
 	return list
+}
+
+// lagging returns the voters that have lacked a committed entry for long, although they
+// accept heartbeats and their disks are quick. It counts from the first call that saw that.
+func (h *handover) lagging() (ids []string) {
+	for _, id := range h.node.otherVoters() {
+		served, matched, committed := h.serves(id), h.peers.net.Matched(id), h.node.raft.CommitIndex()
+		h.health.roster.update(id, func(m *memberRecord) {
+			if !served || m.owed.index <= matched || m.lastAnswer().write >= slowWrite {
+				m.owed = awaitedEntry{committed, time.Now()}
+			} else if time.Since(m.owed.since) >= laggingAfter {
+				ids = append(ids, id)
+			}
+		})
+	}
+	return ids
+}
+
+// toQuorum returns how long the last heartbeats took to a quorum, or 0 without one.
+func (h *handover) toQuorum() time.Duration {
+	heartbeats := autopilot.Trips{}
+	for _, id := range h.heardVoters() {
+		heartbeats[id] = h.peers.net.RoundTrip(id)
+	}
+	trip, _ := heartbeats.ToQuorum(h.node.voters())
+	return trip
 }
 
 // own describes the leader, without its round trips.
@@ -199,5 +236,5 @@ func (h *handover) serves(id string) bool { return !h.isSilent(id) && !h.isFar(i
 
 // heardVoters returns the other voters that are not silent.
 func (h *handover) heardVoters() []string {
-	return slices.DeleteFunc(h.node.voters(), func(id string) bool { return id == h.node.cfg.ID || h.isSilent(id) })
+	return slices.DeleteFunc(h.node.otherVoters(), h.isSilent)
 }

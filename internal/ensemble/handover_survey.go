@@ -16,7 +16,8 @@ import (
 )
 
 // wideProbe is how many bytes a link carries within a probe's timeout, if it is not narrow.
-const wideProbe = 1 << 20
+// That leaves a link of 1 MiB a second half of the time for its round trips.
+const wideProbe = 512 << 10
 
 // question is what a survey asks each voter.
 type question struct {
@@ -41,8 +42,9 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)
+	wide := slices.Contains(due, autopilot.NarrowLinks)
 	ask := func(about []string) map[string]reach {
-		return h.askVoters(l, question{about, h.diskLimit(due), slices.Contains(due, autopilot.NarrowLinks)})
+		return h.askVoters(l, question{about, h.diskLimit(due), wide})
 	}
 	onlyCuts := due[0] >= autopilot.CutVoter && due[len(due)-1] <= autopilot.CutObserver
 	if onlyCuts && len(members) > largeFleet && len(reachedBy(ask(without(lost, skipped)))) == 0 {
@@ -55,7 +57,13 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	measured := h.measure(measuring, slices.DeleteFunc(slices.Clone(members), h.serves), false)
 	defer measured()
 	defer stop()
+	var lagging []string
+	if wide {
+		lagging = h.lagging()
+	}
+	carried := h.measure(measuring, lagging, true)
 	reaches := ask(members)
+	s.Starved = without(lagging, slices.Collect(maps.Keys(carried())))
 	suspects := slices.DeleteFunc(reachedBy(reaches), h.serves)
 	back := h.recheck(l, suspects, measured)
 	if l.ctx.Err() == nil {
@@ -120,7 +128,7 @@ func (h *handover) addLeader(s *autopilot.Survey, members []string) {
 	}
 	for _, id := range members {
 		polled, heartbeat := h.health.roster.get(id).lastAnswer(), h.peers.net.RoundTrip(id)
-		if h.serves(id) {
+		if h.serves(id) && !slices.Contains(s.Starved, id) {
 			s.Leader.Trips[id] = min(heartbeat, cmp.Or(polled.roundTrip, heartbeat))
 		}
 		if polled.stalled && !h.isSilent(id) {
@@ -139,7 +147,8 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach) {
 	if s.Leader.Trips.Reaches(id) {
 		c.Trips[s.Leader.ID] = s.Leader.Trips[id]
 	}
-	c.Fit = r.stats.works() && !r.stats.stopping && h.peers.net.Matched(id)+maxAppendSmall >= h.node.raft.CommitIndex()
+	caughtUp := h.peers.net.Matched(id)+maxAppendSmall >= h.node.raft.CommitIndex() && !slices.Contains(s.Starved, id)
+	c.Fit = r.stats.works() && !r.stats.stopping && caughtUp
 	s.Others, s.Stalled = append(s.Others, c), append(s.Stalled, r.stalled...)
 	if r.stats.choked {
 		s.Choked = append(s.Choked, id)

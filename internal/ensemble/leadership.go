@@ -123,8 +123,7 @@ func (l *leadership) orDeposed(err error) error {
 	return err
 }
 
-// awaitedEntry is the entry whose commit commitLag is timing. It was the last
-// of the log at the time since.
+// awaitedEntry is an entry whose arrival is being timed.
 type awaitedEntry struct {
 	index uint64
 	since time.Time

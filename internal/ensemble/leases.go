@@ -66,6 +66,9 @@ func (s *Leases) Lag(ctx context.Context) time.Duration {
 	return s.node.lag()
 }
 
+// Hung reports whether a stalled disk keeps this member from applying a committed write.
+func (s *Leases) Hung() bool { return s.node.lag() > 0 && s.health.diskStalled() }
+
 // Begin submits a request that opens or attaches a session, and returns the time
 // from which its first lease counts. It waits while no lease may begin.
 //

@@ -81,8 +81,7 @@ func (t *transferer) awaitLog(l *leadership, id string) bool {
 			return true
 		}
 	}
-	stuck := t.health.writeTime() >= slowWrite || l.commitLag() >= narrowAfter
-	return l.current() && stuck && net.Matched(id) >= n.raft.CommitIndex()
+	return l.current() && net.Matched(id) >= n.raft.CommitIndex()
 }
 
 // admitVote spares a leader with a slow disk its vote, if the transferee wins without it.
@@ -116,13 +115,14 @@ func (t *transferer) transfer(ctx context.Context, l *leadership, id string) err
 	if err != nil {
 		return err
 	}
-	if id != "" && l.ctx.Err() != nil { // another voter has taken over meanwhile, and has to hand over in turn
-		return errNotLeader
-	}
 	if running := l.transfer.current.Load(); running != nil && id == "" {
 		to = running.id
 	}
-	return t.handTo(ctx, l, to)
+	err = t.handTo(ctx, l, to)
+	if info := t.roles.Role(); err == nil && (info.Role == RoleStopped || id != "" && info.Leader != id) {
+		return errNotLeader // another voter may have taken over, and has to hand over in turn
+	}
+	return err
 }
 
 // handTo is transfer for a voter that was found fit.

@@ -100,10 +100,11 @@ func (hb *heartbeater) run() {
 		nextExpiry := expireLocal(sessions)
 		// A heartbeat whose response is lost still keeps its sessions alive, with the locks
 		// that they cannot use. So a suspended one waits until the leader has responded.
-		deferred := false
+		// If this member then turns out to hang, the session gets no new time to lag in.
+		deferred, hung := false, hb.ensemble.Leases.Hung()
 		interval, ids, due := hb.selectDue(sessions, renewed, func(s *Session) bool {
-			waits := failures > 0 && s.State() == session.Suspended
-			deferred = deferred || waits
+			waits := (failures > 0 || hung) && s.State() == session.Suspended
+			deferred = deferred || waits && !hung
 			return waits || s.lagsTooFar(lag)
 		})
 		if all {

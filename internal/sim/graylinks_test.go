@@ -192,7 +192,7 @@ func TestFollowerCatchesUpOverNarrowLink(t *testing.T) {
 		write := func() { s.Set(g.ctx, "/", make([]byte, 2<<10), -1) }
 		defer g.flap(40*time.Millisecond, 0, write, func() {})()
 		sleep(g.ctx, 10*time.Second)
-		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 72<<10)
+		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 72<<10) }) // no other leader would help
 		g.must(g.Restart(g.ctx, g.follower))
 		sleep(g.ctx, 12*time.Second)
 		g.wantNamed(g.other, g.follower, "link")

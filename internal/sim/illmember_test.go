@@ -481,3 +481,71 @@ func TestSuccessorLeavesNarrowLinks(t *testing.T) {
 		})
 	}
 }
+
+// The member learns that it is behind only when its session has all but expired.
+func TestHungMemberRevivesNoSuspendedSession(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.StallDisk(g.follower, time.Hour)
+		g.links(g.follower, g.Network().Cut)
+		sleep(g.ctx, 5*time.Second)
+		g.must(g.Member(g.leader).TransferLeadership(g.ctx, zktest.Name(g.other))) // gives it 10 s more
+		sleep(g.ctx, 8*time.Second)
+		g.Network().Heal()
+		_, err := g.lockOn(g.other, fmt.Sprint("/lock", g.follower), 4*time.Second)
+		g.must(err)
+	})
+}
+
+// The leader commits with the other voter, so it sees no entry that waits.
+func TestLeaderLeavesOneNarrowLink(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 1<<20) })
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 20_000)
+		g.burst()
+		g.wantWrites(8*time.Second, g.follower)
+		g.wantLocks(g.all()...)
+	})
+}
+
+// No other leader would serve that member better.
+func TestLargeValueCrossesAFollowersNarrowLinks(t *testing.T) {
+	runGray(t, grayShape{every: 5 * time.Second}, func(g *grayRun) {
+		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 20_000) })
+		s, err := g.Member(g.leader).Session(g.ctx)
+		g.must(err)
+		_, err = s.Set(g.ctx, "/", make([]byte, 1_000_000), -1)
+		g.must(err)
+		sleep(g.ctx, 130*time.Second)
+		g.wantWrites(writeWithin, g.follower)
+		if terms := g.terms(g.other); terms != 0 {
+			g.t.Errorf("%d elections, want none", terms)
+		}
+	})
+}
+
+func TestTransferFailsIfItsMemberCrashesFirst(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.SlowDisk(g.follower, 90*time.Millisecond) // for a long election
+		m, result := g.Member(g.leader), make(chan error)
+		go func() { result <- m.TransferLeadership(g.ctx, zktest.Name(g.follower)) }()
+		for g.Member(g.follower).Role() == zk.RoleFollower {
+			sleep(g.ctx, time.Millisecond)
+		}
+		g.Isolate(g.follower)
+		g.must(g.Crash(g.leader))
+		if err := <-result; err == nil {
+			g.t.Error("the transfer has succeeded, although nobody leads")
+		}
+	})
+}
+
+// The new leader has no streams yet, and each takes seconds to open.
+func TestSuccessorLeavesVeryFarLinks(t *testing.T) {
+	for range testsize.Pick(2, 20) { // raft itself deposes most
+		runGray(t, grayShape{every: time.Second}, func(g *grayRun) {
+			g.must(g.Member(g.leader).TransferLeadership(g.ctx, zktest.Name(g.follower)))
+			g.links(g.follower, func(a, b string) { g.Network().Slow(a, b, 800*time.Millisecond) })
+			g.wantWrites(writeWithin, g.other)
+		})
+	}
+}

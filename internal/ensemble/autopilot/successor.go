@@ -57,6 +57,7 @@ type Survey struct {
 	Stalled []string    // members whose disks hang, so that no leader is of use to them
 	Tardy   []string    // voters whose disks have not taken a write in time
 	Choked  []string    // voters whose writes are held up on their way to the leader, or from it
+	Starved []string    // voters that lack committed entries, because the leader's links to them are narrow
 	Resting bool        // leadership has moved lately, so only a healthy voter is worth another move
 }
 
@@ -90,13 +91,14 @@ func (s *Survey) ends(t Trouble, c Candidate, more int, healthy map[string]bool)
 	case StalledDisk:
 		return true
 	case NarrowLinks: // in this survey, only links that have carried a large probe count
-		return slices.ContainsFunc(s.Choked, c.serves) && c.Write < SlowTrip
+		helps := slices.ContainsFunc(s.Choked, c.serves) || more > 0 && slices.ContainsFunc(s.Starved, c.serves)
+		return helps && c.Write < SlowTrip
 	case SlowDisk:
 		return better && c.FasterDisk(s.Leader)
 	case BusyHost:
 		return better && c.LessBusy(s.Leader)
 	case FarLinks:
-		return better && s.Leader.Trips.FarFromQuorum(s.Voters) && farFactor*s.toQuorum(c) < s.toQuorum(s.Leader)
+		return better && s.toQuorum(s.Leader) >= farQuorum && farFactor*s.toQuorum(c) < s.toQuorum(s.Leader)
 	case SlowLinks:
 		return better && s.Leader.Trips.FarFromQuorum(s.Voters) && slowFactor*s.toQuorum(c) < s.toQuorum(s.Leader)
 	}

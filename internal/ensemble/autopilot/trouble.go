@@ -16,7 +16,7 @@ const (
 	StalledDisk Trouble = iota
 	CutVoter            // the leader does not reach a voter
 	CutObserver
-	NarrowLinks // the leader's entries take seconds to reach a quorum
+	NarrowLinks // the leader's entries take seconds to reach a voter
 	FarLinks    // SlowLinks, but so clearly that one survey is enough
 	SlowDisk
 	BusyHost

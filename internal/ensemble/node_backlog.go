@@ -45,7 +45,7 @@ func (n *node) lag() time.Duration {
 	if b.zxid <= applied {
 		return 0
 	}
-	return time.Since(b.since)
+	return max(time.Since(b.since), 1) // 0 would mean no backlog, and a coarse clock may not have moved
 }
 
 // stallTogether is how far apart disks may stall, and still count as stalling together.

@@ -492,7 +492,9 @@ func TestHungMemberRevivesNoSuspendedSession(t *testing.T) {
 		sleep(g.ctx, 8*time.Second)
 		g.Network().Heal()
 		_, err := g.lockOn(g.other, fmt.Sprint("/lock", g.follower), 4*time.Second)
-		g.must(err)
+		if err != nil {
+			g.t.Errorf("%v, want the hung member's lock", err)
+		}
 	})
 }
 

@@ -486,6 +486,7 @@ func TestSuccessorLeavesNarrowLinks(t *testing.T) {
 func TestHungMemberRevivesNoSuspendedSession(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.StallDisk(g.follower, time.Hour)
+		sleep(g.ctx, 300*time.Millisecond) // a write begins
 		g.links(g.follower, g.Network().Cut)
 		sleep(g.ctx, 5*time.Second)
 		g.must(g.Member(g.leader).TransferLeadership(g.ctx, zktest.Name(g.other))) // gives it 10 s more

@@ -100,8 +100,8 @@ func (m *Member) RemoveMember(ctx context.Context, id string) error {
 // TransferLeadership makes another voter the leader. If toID is "", it takes
 // the one with the longest log. It waits until that one is up to date, while
 // writes continue, and returns once this ensemble has another leader. Errors:
-// ErrNoQuorumForConfig, ErrBadArguments, and ErrUnavailable, which says what it
-// was waiting for.
+// ErrNoQuorumForConfig, ErrBadArguments, ErrClosed, and ErrUnavailable, which
+// says what it was waiting for.
 func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
 	const op = "transfer leadership"
 	return m.adminCall(ctx, op, "", func() error {

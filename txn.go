@@ -105,10 +105,11 @@ func OpAdvanceSequence(path string, next int64) Op {
 // years. The leader deletes it within a second of that time. It works only with
 // Persistent and Sequential.
 //
-// The time stands still while all voters are down, and for up to 4 s before that,
-// or since their disks stalled. After their next restart, or a jump of the clocks,
-// that downtime counts after all. A backup has the time that was left at the
-// ensemble's last write.
+// The time stands still while all voters are down, and for up to 4 s before that.
+// After their next restart, or a jump of the clocks, that downtime counts after
+// all, as the wall clocks have measured it. A restart of all can also lose the
+// idle time since the last write, if disks were stalled, or a voter had stopped
+// earlier. A backup always loses it.
 //
 // With OpCheckChildren, OpAdvanceSequence and OpClaimRun it is ErrBadArguments. All
 // other steps ignore it: a set neither adds a time to live nor changes its length.

@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/zk/zk/internal/wait"
 )
 
 const (
@@ -239,7 +237,7 @@ type Net struct {
 	ctx      context.Context // ends at Close
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when Close has finished
-	wg       wait.Workers
+	wg       sync.WaitGroup
 
 	sentTerm atomic.Uint64 // newest term an AppendEntries was sent in
 

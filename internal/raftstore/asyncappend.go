@@ -8,8 +8,6 @@ import (
 	"math"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/zk/zk/internal/wait"
 )
 
 // The leader writes its log in parallel with its followers: appended entries
@@ -39,10 +37,9 @@ type raftNode interface {
 type asyncAppend struct {
 	raft    raftNode // nil before Lead
 	self    raft.ServerID
-	pending []raft.Log   // the end of the log, not yet flushed
-	size    int64        // of its payload
-	writing bool         // writePending is running
-	writer  wait.Workers // runs it
+	pending []raft.Log // the end of the log, not yet flushed
+	size    int64      // of its payload
+	writing bool       // writePending is running
 
 	term   uint64                   // the term of stored
 	stored map[raft.ServerID]uint64 // last index that each follower has on disk
@@ -117,7 +114,7 @@ func (s *Store) appendAsync(logs []*raft.Log) bool {
 	if !s.async.writing {
 		s.async.writing = true
 		s.calls++
-		s.async.writer.Go(s.writePending)
+		go s.writePending()
 	}
 	return true
 }

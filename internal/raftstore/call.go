@@ -169,7 +169,6 @@ func (s *Store) Close() error {
 	defer close(s.ended)
 	done := spawn(func() error {
 		<-s.idle
-		s.async.writer.Wait()
 		if s.release == nil {
 			return nil
 		}

@@ -26,6 +26,7 @@ type Config struct {
 
 	Term func() uint64            // the current term
 	Send func(batch []byte) error // hands a batch to the leader; nil does not mean that it is applied
+	Go   func(func())             // starts a goroutine that the member waits for
 
 	// Gate keeps writes out of the log when space is short. It may be nil.
 	Gate Gate
@@ -61,7 +62,6 @@ type Proposer struct {
 	epochTerm atomic.Uint64 // of the newest leadership that has begun
 
 	lingering wait.Optional // belongs to Run; see linger
-	senders   wait.Workers  // run Config.Send
 
 	mu       sync.Mutex // guards the fields below
 	queue    []*Call

@@ -30,9 +30,8 @@ func Patience(size int) time.Duration {
 	return ResendAfter * time.Duration(1+size/state.MaxEntryBytes)
 }
 
-// Run proposes batches until the member stops, and then waits for its sends.
+// Run proposes batches until the member stops.
 func (p *Proposer) Run() {
-	defer p.senders.Wait()
 	// A Pairing learns whether a lone call should wait for a second one. A call
 	// that ends a pause and one that has waited behind a batch come from
 	// different patterns of writes, so each kind has its own.
@@ -103,7 +102,7 @@ func (p *Proposer) drive(b *Inflight) bool {
 			p.cfg.Stats.Redrives.Add(1)
 		}
 		term, sent := p.cfg.Term(), make(chan error, 1)
-		p.senders.Go(func() {
+		p.cfg.Go(func() {
 			select {
 			case <-b.done: // another copy was applied while this goroutine waited to run
 			default:

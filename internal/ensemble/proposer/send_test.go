@@ -25,7 +25,7 @@ func withProposer(t *testing.T, test func(t *testing.T, write func(), stats *Sta
 		var running sync.WaitGroup
 		var p *Proposer
 		p = New(life, Config{
-			Origin: "m", MaxCalls: 10, MaxBytes: 100, Stats: new(Stats),
+			Origin: "m", MaxCalls: 10, MaxBytes: 100, Stats: new(Stats), Go: running.Go,
 			Term: func() uint64 { return 1 },
 			Send: func(data []byte) error {
 				b, err := state.ReadBatch(data)
@@ -67,7 +67,7 @@ func TestRefusalFromBeforeALeaderChangeIsNotWaitedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, sends := time.Now(), make(chan time.Duration)
 		p := New(t.Context(), Config{
-			Origin: "m", MaxCalls: 10, MaxBytes: 100, Stats: new(Stats),
+			Origin: "m", MaxCalls: 10, MaxBytes: 100, Stats: new(Stats), Go: func(f func()) { go f() },
 			Term: func() uint64 { return 1 },
 			Send: func([]byte) error {
 				sends <- time.Since(began)

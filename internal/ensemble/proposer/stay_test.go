@@ -18,7 +18,7 @@ func TestBatchIsResentInNewStayOnlyIfUnapplied(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			sent := make(chan string, 8)
 			p := New(t.Context(), Config{
-				MaxCalls: 8, MaxBytes: 8, Stats: new(Stats), Term: func() uint64 { return 1 },
+				MaxCalls: 8, MaxBytes: 8, Stats: new(Stats), Term: func() uint64 { return 1 }, Go: func(f func()) { go f() },
 				Send: func(data []byte) error {
 					f, err := state.ReadBatch(data)
 					sent <- fmt.Sprintf("%s in stay %d as %d after %d", f.Requests[0], f.Joined, f.Number, f.Acked)

@@ -350,9 +350,8 @@ func TestQueueRestored(t *testing.T) {
 				stop()
 				wants(t, soon(t, "it continues", ended), context.Canceled)
 				empty(t, ctx, far)
-				if n := c.Member(1).Stats().Ephemerals; n != 0 {
-					t.Errorf("%d claims are left, want none", n)
-				}
+				// The canceled consumer is on another member, and may still be withdrawing.
+				eventually(t, "claims are left", func() bool { return c.Member(1).Stats().Ephemerals == 0 })
 			})
 		})
 	}

@@ -3,7 +3,7 @@ module github.com/zk/zk/integrations/zkgrpc
 go 1.26.0
 
 require (
-	github.com/zk/zk v0.0.0-20261229031719-3521fd10d273
+	github.com/zk/zk v0.0.0-20261229064242-e4d5b2180d58
 	google.golang.org/grpc v1.83.2
 )
 

@@ -151,7 +151,7 @@ type registeredKey struct{}
 func (w *watcher[T]) update(instances []recipes.Instance[T]) {
 	newest := map[string]int64{} // a crashed server is listed beside its successor until it expires
 	for _, in := range instances {
-		if addr, ok := addressOf(in, w.tls); ok {
+		if addr, ok := in.DialAddr(w.tls); ok {
 			newest[addr] = max(newest[addr], in.Registered.UnixMilli())
 		}
 	}

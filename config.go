@@ -450,7 +450,8 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// marginOf is by how much a lease ends before the timeout (D28).
+// marginOf is by how much a lease ends before the timeout, so that its owner
+// stops before the leader can expire the session (D28).
 func (c *Config) marginOf(timeout time.Duration) time.Duration {
 	if c.LeaseMargin > 0 {
 		return c.LeaseMargin

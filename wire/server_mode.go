@@ -243,7 +243,7 @@ func (c *conn) endUnlessServed(mode serveMode) {
 
 // endIfSuspended ends the connection if its client is alive and the leader does
 // not confirm its session. The client may find a member that reaches the leader
-// (D29).
+// (D15).
 func (c *conn) endIfSuspended() {
 	c.mu.Lock()
 	session, readOnly := c.session, c.readOnly

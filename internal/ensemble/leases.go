@@ -42,7 +42,7 @@ type Leases struct {
 }
 
 // Withheld returns why this member grants and renews no lease, or nil: it has met
-// a larger ensemble, which may grant the same locks (D42).
+// a larger ensemble, which may grant the same locks (D26).
 func (s *Leases) Withheld() error {
 	if why := s.health.splitBrainReason(); why != "" {
 		return fmt.Errorf("%w: %s", state.ErrClusterMismatch, why)

@@ -153,10 +153,10 @@ func (m *Membership) SetStopping(stopping bool) {
 // SayGoodbye tells the others that this member is about to stop, if it is an observer.
 func (m *Membership) SayGoodbye(ctx context.Context) { m.health.sayGoodbye(ctx) }
 
-// Depart hands this member's vote to the others, where the autopilot wants that
-// (D44). A member that is not durable leaves too. Depart tries until ctx is
-// canceled, or for adminTimeout. An error means that the member still votes, and
-// that the ensemble may need that vote.
+// Depart hands this member's vote to the others, where the autopilot wants that,
+// because the member may never return (D38). A member that is not durable leaves
+// too. Depart tries until ctx is canceled, or for adminTimeout. An error means
+// that the member still votes, and that the ensemble may need that vote.
 func (m *Membership) Depart(ctx context.Context, durable bool) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()

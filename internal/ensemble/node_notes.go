@@ -12,7 +12,7 @@ import (
 )
 
 // notes are the facts outside the log that decide whether a member may serve. A
-// restart must not make it forget them (D27).
+// restart must not make it forget them (D18).
 type notes struct {
 	met *note // members of an ensemble that it has met while it had no log
 

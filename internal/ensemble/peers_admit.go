@@ -31,7 +31,7 @@ func (p *peers) identity() raftnet.Identity {
 
 // admit rejects a peer from another ensemble, one that was removed, and one that
 // was restored from an old copy of its disk. The last has forgotten its votes and
-// could vote twice in one term, so the check runs before any Raft message (D27).
+// could vote twice in one term, so the check runs before any Raft message (D18).
 func (p *peers) admit(remote raftnet.Identity) error {
 	n := p.node
 	cluster, storage := p.cluster(), p.storageOf(remote.ID)

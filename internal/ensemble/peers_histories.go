@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Another history is a second tree that may grant the same locks: another ensemble (D42),
+// Another history is a second tree that may grant the same locks: another ensemble (D26),
 // or a later generation of this one (D55). Every search for one uses these addresses,
 // and this round of calls.
 

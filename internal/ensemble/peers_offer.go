@@ -11,7 +11,7 @@ import (
 
 // A program may close a member's listener before it stops the member, as
 // http.Server.Shutdown does. The member cannot see that. It offers connections
-// to those that may be failing to dial it (D44):
+// to those that may be failing to dial it (D38):
 //
 //   - to the voters, while it knows no leader or is slow to stop;
 //   - as the leader, to a member that says so in a poll.

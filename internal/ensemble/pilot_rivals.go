@@ -20,7 +20,7 @@ import (
 // A member that was given no list of the others bootstraps an ensemble of its own if
 // its directory is emptied. It knows no address at which to find the old one, but that
 // one still calls it. So its leader calls back, and hears in the health poll who has
-// called the others (D42).
+// called the others (D26).
 //
 // Members of two ensembles get no further than the handshake. The text of the
 // refusal therefore says how large an ensemble is, and whether it lists the

@@ -11,7 +11,7 @@ import (
 )
 
 // A barrier proves that a member's state was current: it has every write that
-// was acknowledged before the barrier began (D29). Contact with a leader proves
+// was acknowledged before the barrier began (D15). Contact with a leader proves
 // nothing. The leader may be deposed, its message may have waited in a
 // buffer, and the member may not have applied what it has received.
 

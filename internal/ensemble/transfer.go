@@ -21,7 +21,7 @@ import (
 // link is slow. The caller may then try again.
 const catchUpTimeout = time.Second
 
-// transferer transfers leadership (D37). The leader stops proposing, lets the
+// transferer transfers leadership (D36). The leader stops proposing, lets the
 // transferee catch up, and tells it to campaign.
 //
 // Invariant: it never calls raft's LeadershipTransfer. That needs the leader's disk, and

@@ -254,7 +254,9 @@ func (s *Session) Upgrade(ctx context.Context) error {
 			s.finishUpgrade(out.Code, sent)
 		}
 	}
-	s.scope.Store(scopeUpgrading) // before it can be applied: from then on the leader has to acknowledge it (D28)
+	// The scope changes before the request can be applied. From then on the
+	// leader can expire the session, so only the leader may extend its lease (D28).
+	s.scope.Store(scopeUpgrading)
 	if err := s.m.Ensemble.Writes.Enqueue(ctx, c, false); err != nil {
 		s.scope.Store(scopeMember)
 		return &zkerr.Error{Op: "upgrade", Code: state.CodeOf(err), Err: zkerr.UnlessCode(err)}

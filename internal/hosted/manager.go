@@ -290,7 +290,7 @@ func (m *Manager) Killed(id state.SessionID) bool {
 // CloseOrphans closes this member's sessions with a name that it does not host
 // any more, so that the locks of its last process are released at once and not
 // after a timeout. No other process can be using them: a directory has one
-// process, and the ensemble rejects requests of an earlier incarnation (D27).
+// process, and the ensemble rejects requests of an earlier incarnation (D18).
 func (m *Manager) CloseOrphans(ctx context.Context, name string) {
 	for _, rec := range m.Replica.orphans(m.cfg.ID, name) {
 		c := closeCall(rec.ID, rec.AttachZxid)

@@ -24,7 +24,8 @@ const (
 	commandVersion = 1
 )
 
-// Bounds on one log entry (docs/internals/design.md, D9).
+// These bound one log entry. A member packs many requests into it, so that they
+// share one fsync (D9).
 const (
 	MaxBatchRequests = 512
 	MaxBatchBytes    = 256 << 10 // a larger request travels alone
@@ -179,7 +180,7 @@ func ReadBatch(b []byte) (f Batch, err error) {
 // Member is what the state knows of a member besides raft's configuration.
 type Member struct {
 	ID      string
-	Storage string // random id of its storage, which reveals a wiped member (D27)
+	Storage string // random id of its storage, which reveals a wiped member (D18)
 	Addr    string // what it last announced
 	Removed bool   // it left the configuration
 	Client  string // where it serves clients, as it last said

@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// origin is what the state remembers of the requests of one member (docs/internals/design.md, D11).
+// origin is what the state remembers of the requests of one member, so that a
+// batch that is sent again takes effect only once (D11).
 type origin struct {
 	member string
 	// Joined is the zxid at which the member was added. It tells this record

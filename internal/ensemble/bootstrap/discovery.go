@@ -12,7 +12,7 @@ import (
 
 // An instance without a list probes the addresses that it discovers (round.go).
 // If it finds an ensemble, it joins. Otherwise the instance that has waited
-// longest bootstraps one (D42).
+// longest bootstraps one (D26).
 //
 // Each instance endorses one bootstrapper at a time, at first itself. It turns
 // to another only if that one has stepped back or has been silent for Timeout,

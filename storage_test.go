@@ -143,7 +143,7 @@ func keepsIdentity(t *testing.T, cfg storeConfig) {
 }
 
 // The identity is kept in Dir, or in the stores that the user supplied.
-// Otherwise each start is a new member (D27).
+// Otherwise each start is a new member (D18).
 func TestStoreKeepsTheMembersIdentity(t *testing.T) {
 	keepsIdentity(t, storeConfig{Dir: filepath.Join(t.TempDir(), "a", "b")})
 	keepsIdentity(t, storeConfig{Dir: backdate(t, t.TempDir())})

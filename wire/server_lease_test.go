@@ -155,7 +155,7 @@ func TestSilentClientTimesOutWithoutLeader(t *testing.T) {
 }
 
 // The client of a killed session is disconnected before its ephemerals are
-// deleted, and cannot attach again (D28, D29).
+// deleted, and cannot attach again (D28, D15).
 func TestKilledSessionCannotReattach(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		c, o := e.open(0), e.open(0)
@@ -188,7 +188,7 @@ func TestKilledSessionCannotReattach(t *testing.T) {
 }
 
 // A member that hears its leader but cannot reach it cannot renew sessions, so
-// it disconnects its clients (D29).
+// it disconnects its clients (D15).
 func TestOneWayPartitionDisconnectsClients(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		l := e.leader()

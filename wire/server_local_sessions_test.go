@@ -391,7 +391,7 @@ func TestLocalSessionsAreReadOnlyWithoutQuorum(t *testing.T) {
 
 // A server that shuts down replies to its local sessions. Another server of the
 // same member can attach them, and no other member can. A member that cannot
-// reach its leader disconnects their clients (SS-22, D29).
+// reach its leader disconnects their clients (SS-22, D15).
 func TestLocalSessionsSurviveServerShutdown(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, localSessions(true), func(t *testing.T, e *ensemble) {
 		c, up := e.open(0), e.open(0)

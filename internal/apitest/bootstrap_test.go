@@ -157,7 +157,7 @@ func TestMajorityBootstrapsAfterWaiting(t *testing.T) {
 }
 
 // A member that has bootstrapped its own ensemble is not added to another one,
-// and neither is harmed (D27).
+// and neither is harmed (D18).
 func TestMemberOfAnotherEnsembleIsNotAdded(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		alone, err := zk.Open(ctx, zk.Config{ID: "x", Transport: c.Network().Host("x"), Logger: slog.New(slog.DiscardHandler)})
@@ -178,7 +178,7 @@ func TestMemberOfAnotherEnsembleIsNotAdded(t *testing.T) {
 
 // A member that runs on an older copy of its directory has forgotten what it
 // acknowledged since. The others notice that from its count of starts or from
-// its log. It stops instead of voting (D27).
+// its log. It stops instead of voting (D18).
 func TestMemberOnAnOlderCopyStops(t *testing.T) {
 	for name, c := range map[string]struct{ restarted, everybody bool }{
 		"of a former run":                      {true, false},
@@ -273,7 +273,7 @@ func TestMembersFindEachOtherAfterAllMove(t *testing.T) {
 
 // Two new members name a member of another ensemble, which is down, and
 // bootstrap with it in their configuration. When it comes back it has not read
-// its log yet, and must not accept theirs (D27).
+// its log yet, and must not accept theirs (D18).
 func TestMemberRefusesTheLogOfAnotherEnsemble(t *testing.T) {
 	var follows sync.Map
 	hooks := zk.Hooks{RoleChanged: func(r zk.RoleInfo) { follows.Store(r.Leader, true) }}

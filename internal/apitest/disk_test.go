@@ -198,7 +198,7 @@ func TestDurableMemberGrowsToThree(t *testing.T) {
 	rig.Create(t, ctx, n, "/after", zk.Persistent)
 }
 
-// A member that lost its directory rejoins under its old id (D27).
+// A member that lost its directory rejoins under its old id (D18).
 func TestWipedMemberRejoinsUnderItsID(t *testing.T) {
 	dir := t.TempDir()
 	rig.Bubble(t, 3, zktest.Config{OnDisk: dir}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -502,7 +502,7 @@ func TestSnapshotWaitsForRoom(t *testing.T) {
 
 // A copy of a running member's directory refuses to open elsewhere, and says
 // where the member runs. No member is harmed, even when they reconnect later
-// (D27).
+// (D18).
 func TestCopyOfARunningMemberIsRefused(t *testing.T) {
 	for name, x := range map[string]struct{ peers, compact bool }{
 		"Peers has its address":       {true, false},

@@ -270,7 +270,7 @@ func votersOf(t *testing.T, ctx context.Context, m *zk.Member) string {
 
 // A member whose disk is lost rejoins by itself under its id with an empty one,
 // but not while the old one may soon be back. The old disk is refused if it
-// turns up (D27).
+// turns up (D18).
 func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 	for name, x := range map[string]struct {
 		voters int

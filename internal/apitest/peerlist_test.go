@@ -170,7 +170,7 @@ func TestWipedMemberReturnsAfterAReconfig(t *testing.T) {
 }
 
 // A member that has run alone without an ID takes one, and keeps its ensemble, its
-// znodes and its sessions (D27).
+// znodes and its sessions (D18).
 func TestNamelessMemberGrowsIntoPeers(t *testing.T) {
 	for _, compacts := range []bool{false, true} {
 		t.Run(fmt.Sprint("compacts=", compacts), func(t *testing.T) {

@@ -69,7 +69,7 @@ func resetStreams(c *zktest.Cluster, i int) {
 }
 
 // A member that can dial, but cannot be dialed, stops as gracefully as any
-// other (D44).
+// other (D38).
 func TestAMemberThatCannotBeDialedStopsGracefully(t *testing.T) {
 	stops := map[string]func(*zk.Member, context.Context) error{
 		"Shutdown": (*zk.Member).Shutdown, "Leave": (*zk.Member).Leave,

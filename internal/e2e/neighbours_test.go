@@ -14,7 +14,7 @@ import (
 
 // A program that also uses serf and memberlist builds and runs, in both ways
 // that the manual gives. Raft imports a package of go-metrics that the version
-// required by memberlist v0.7 and serf v0.11 has dropped (D8).
+// required by memberlist v0.7 and serf v0.11 has dropped (D6).
 func TestBuildsWithSerfAndMemberlist(t *testing.T) {
 	const hashicorp = "github.com/hashicorp/"
 	for _, way := range []struct{ name, memberlist, serf, metrics string }{

@@ -95,7 +95,7 @@ func done(c *Call) bool {
 
 // A caller gets the outcome of its own request, even if its batch is applied in
 // parts. Batches of other members, and of an earlier incarnation, may have the
-// same numbers (D11, D12).
+// same numbers (D11).
 func TestCallersGetTheirOwnOutcomes(t *testing.T) {
 	x := newApplierTest(t)
 	run := x.store.Incarnation

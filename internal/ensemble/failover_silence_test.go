@@ -104,7 +104,7 @@ func TestAbandonedPreVoteIsNoContact(t *testing.T) {
 }
 
 // On a slow link raft's timeout often passes between two heartbeats. The voter still
-// takes over when the leader asks it to (D37).
+// takes over when the leader asks it to (D36).
 func TestTransfereeAbandonsItsPreVote(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, c *member) {
 		time.Sleep(time.Second) // until the new ensemble's log stops growing

@@ -290,7 +290,7 @@ func TestRemovedMemberStops(t *testing.T) {
 }
 
 // A member that has lost its disk replaces its old replica once that has been
-// silent for a while. An instance with the id of a running member stops (D27).
+// silent for a while. An instance with the id of a running member stops (D18).
 func TestReplacesLostDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		for !a.canReplace() {

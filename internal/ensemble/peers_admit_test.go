@@ -21,7 +21,7 @@ import (
 
 // A member admits unknown peers, and members of its ensemble that have the
 // known storage and the newest incarnation. A refused peer is told why, and
-// what to do (D27).
+// what to do (D18).
 func TestAdmitChecksClusterAndIncarnation(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		if err := errors.Join(b.write(ctx, "/b"), a.Membership.Expect(ctx, "op", Peer{ID: "g", Addr: "g"})); err != nil {
@@ -65,7 +65,7 @@ func TestAdmitChecksClusterAndIncarnation(t *testing.T) {
 }
 
 // A peer with a member's id but another directory is not that member, though it
-// may ask to replace it. A removed member is told that it was removed (D27).
+// may ask to replace it. A removed member is told that it was removed (D18).
 func TestOtherStorageIsNotTheMember(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		is := func(what string, who raftnet.Identity, want state.Code, says string) {
@@ -114,7 +114,7 @@ func TestOtherStorageIsNotTheMember(t *testing.T) {
 
 // A member records its address and incarnation in the state, unless they are
 // there already. It stops if the state knows a later incarnation, because it
-// may have lost what it acknowledged then (D27).
+// may have lost what it acknowledged then (D18).
 func TestAnnouncesAddressAndIncarnation(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		synctest.Wait()
@@ -199,7 +199,7 @@ func TestPredatesOrdersIncarnations(t *testing.T) {
 
 // Raft gets requests only from members of its ensemble, and election requests
 // only from voters. A member without a log adopts the ensemble that first sends
-// it entries, and rejects all others: raft would mix up their logs (D27).
+// it entries, and rejects all others: raft would mix up their logs (D18).
 func TestRaftHearsOnlyItsEnsemble(t *testing.T) {
 	entries := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Index: 1}}}
 	t.Run("without a log", func(t *testing.T) {

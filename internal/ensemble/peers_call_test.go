@@ -445,7 +445,7 @@ func TestAnyMemberListsMembers(t *testing.T) {
 }
 
 // A member that has lost acknowledged entries must not vote. The leader tells
-// it as soon as it is reachable, and it stops. The leader also logs it (D27).
+// it as soon as it is reachable, and it stops. The leader also logs it (D18).
 func TestMemberThatLostEntriesStops(t *testing.T) {
 	var text lines
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {

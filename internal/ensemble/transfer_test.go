@@ -193,7 +193,7 @@ func TestTruncatingAppliedEntryStopsMember(t *testing.T) {
 }
 
 // The transferee must have all entries from before the request, and nearly all
-// later ones. Writes continue until it does (D37).
+// later ones. Writes continue until it does (D36).
 func TestTransfereeMustHaveCaughtUp(t *testing.T) {
 	disk := newSlowDisk(0)
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {

@@ -182,7 +182,7 @@ func stayTogether(t *testing.T, pause time.Duration) {
 }
 
 // Busy members share the leader's rounds, so a write on each of three takes hardly longer than if only one of them were
-// busy. Taking turns would take two flushes instead of one (D53).
+// busy. Taking turns would take two flushes instead of one (D9).
 func TestBusyMembersShareRounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flush, callers, writes = 5 * time.Millisecond, 8, 40

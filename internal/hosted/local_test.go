@@ -165,7 +165,7 @@ func TestLocalSessionExpires(t *testing.T) {
 }
 
 // A local session lives through a change of leader, and is suspended while no
-// leader confirms its member (SS-22, D29).
+// leader confirms its member (SS-22, D15).
 func TestLocalSessionSuspends(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Leader(t, ctx, c)

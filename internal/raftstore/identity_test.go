@@ -12,7 +12,7 @@ import (
 )
 
 // The identity is created once, another id is refused, and each start is
-// counted (D27).
+// counted (D18).
 func TestBootKeepsIdentityAndCountsStarts(t *testing.T) {
 	d := newDisk()
 	s, _ := opened(t, d)

@@ -11,7 +11,7 @@ import (
 )
 
 // loseBusyMembers has every member write from several goroutines without a
-// pause, so that the leader holds entries back for its rounds (D53). Meanwhile
+// pause, so that the leader holds entries back for its rounds (D9). Meanwhile
 // members are partitioned or killed, the leader among them.
 func (e *memberRun) loseBusyMembers() error {
 	for fault := range 4 {

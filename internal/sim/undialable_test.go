@@ -14,7 +14,7 @@ import (
 
 // stopListening has a member of each role close its listener, and shut down a
 // moment later, while all members write. Each voter must hand off its vote
-// (D44).
+// (D38).
 func (e *memberRun) stopListening() error {
 	if err := e.addObservers(); err != nil {
 		return err

@@ -291,7 +291,7 @@ func (m *discoveryModel) explore() (n int, two, stuck string) {
 var restarts = flag.Int("bootstrap.restarts", 0, "how often one of four instances restarts or aborts a bootstrap in TestDiscoveryModel: 1 takes minutes")
 
 // Whatever happens, one ensemble forms, and all instances end up in it. Two can
-// form only if one half discovers none of the other (P1, D42).
+// form only if one half discovers none of the other (P1, D26).
 func TestDiscoveryModel(t *testing.T) {
 	for name, m := range map[string]struct {
 		discoveryModel

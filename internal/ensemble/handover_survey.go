@@ -15,15 +15,20 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// wideProbe is how many bytes a link carries within a probe's timeout, if it is not narrow.
-// That leaves a link of 1 MiB a second half of the time for its round trips.
-const wideProbe = 512 << 10
+const (
+	// wideProbe is the size of a probe that tests what a link carries. One that crosses within
+	// its timeout leaves a link of 1 MiB a second half of the time for its round trips.
+	wideProbe = 512 << 10
+
+	// widestLink is how many of those cross in that time if a link is no reason to hand over.
+	widestLink = 32
+)
 
 // question is what a survey asks each voter.
 type question struct {
 	members   []string      // which of these does it reach?
 	diskLimit time.Duration // does its disk take a write that soon?
-	wide      bool          // a narrow link to a voter does not count
+	width     int           // a link to a voter counts only if it carries so many wide probes
 }
 
 // reach is a voter's answer to a survey.
@@ -42,9 +47,12 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)
-	wide := slices.Contains(due, autopilot.NarrowLinks)
+	var width int
+	if slices.Contains(due, autopilot.NarrowLinks) {
+		s.Starved, width = h.starved(l.ctx)
+	}
 	ask := func(about []string) map[string]reach {
-		return h.askVoters(l, question{about, h.diskLimit(due), wide})
+		return h.askVoters(l, question{about, h.diskLimit(due), width})
 	}
 	onlyCuts := due[0] >= autopilot.CutVoter && due[len(due)-1] <= autopilot.CutObserver
 	if onlyCuts && len(members) > largeFleet && len(reachedBy(ask(without(lost, skipped)))) == 0 {
@@ -54,16 +62,10 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	// The leader measures the members that it misses while the voters do, and in the same
 	// way. Otherwise one that keeps pausing would seem closer to each of them.
 	measuring, stop := context.WithCancel(l.ctx)
-	measured := h.measure(measuring, slices.DeleteFunc(slices.Clone(members), h.serves), false)
+	measured := h.measure(measuring, slices.DeleteFunc(slices.Clone(members), h.serves), 0)
 	defer measured()
 	defer stop()
-	var lagging []string
-	if wide {
-		lagging = h.lagging()
-	}
-	carried := h.measure(measuring, lagging, true)
 	reaches := ask(members)
-	s.Starved = without(lagging, slices.Collect(maps.Keys(carried())))
 	suspects := slices.DeleteFunc(reachedBy(reaches), h.serves)
 	back := h.recheck(l, suspects, measured)
 	if l.ctx.Err() == nil {
@@ -80,6 +82,20 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 		h.addVoter(s, id, reaches[id])
 	}
 	return s
+}
+
+// starved returns the voters that lag behind a narrow link, and how many wide probes a
+// successor's links must carry. That is over three times what these do, because the
+// leader's probes share them with its entries.
+func (h *handover) starved(ctx context.Context) (ids []string, width int) {
+	carried, _ := gather(h.lagging(), func(id string) (int, error) { return h.carried(ctx, id, widestLink), nil })
+	width = 1
+	for id, probes := range carried {
+		if probes < widestLink {
+			ids, width = append(ids, id), max(width, 3*probes+1)
+		}
+	}
+	return ids, width
 }
 
 // recheck returns the suspects that the leader reaches after all. It probes them once
@@ -184,7 +200,8 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 func (h *handover) askVoter(ctx context.Context, id string, q question) (reach, error) {
 	var answer reach
 	request := codec.AppendVarint(state.AppendIDs(nil, q.members), int64(q.diskLimit))
-	r, err := h.peers.call(ctx, id, kindReach, codec.AppendBool(request, q.wide))
+	request = codec.AppendUvarint(codec.AppendBool(request, q.width > 0), uint64(q.width))
+	r, err := h.peers.call(ctx, id, kindReach, request)
 	if err == nil {
 		answer.trips = autopilot.Trips{}
 		for range r.Count(2) {
@@ -195,7 +212,7 @@ func (h *handover) askVoter(ctx context.Context, id string, q question) (reach, 
 		return answer, err
 	}
 	if r.Len() == 0 { // the voter is of 3c252d1d or earlier, and cannot tell a narrow link
-		answer.tardy = q.wide || h.health.checkDisk(ctx, id, q.diskLimit) != nil
+		answer.tardy = q.width > 0 || h.health.checkDisk(ctx, id, q.diskLimit) != nil
 		answer.stats, err = h.health.probe(ctx, id)
 		return answer, cmp.Or(r.Err(), err)
 	}
@@ -208,7 +225,13 @@ func (h *handover) askVoter(ctx context.Context, id string, q question) (reach, 
 func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Reader) []byte {
 	q := question{members: state.ReadIDs(r)}
 	if r.Len() > 0 {
-		q.diskLimit, q.wide = time.Duration(r.Varint()), r.Bool()
+		q.diskLimit = time.Duration(r.Varint())
+		if r.Bool() {
+			q.width = 1
+		}
+	}
+	if r.Len() > 0 { // a leader of e4d5b218 or earlier asks for one probe at most
+		q.width = int(r.Uvarint())
 	}
 	switch {
 	case r.Err() != nil:
@@ -221,7 +244,7 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	}
 	asked := union(q.members)
 	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
-	measured := h.measure(ctx, members, q.wide)
+	measured := h.measure(ctx, members, q.width)
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
 	answers, own := measured(), h.health.own()
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
@@ -243,12 +266,12 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 type probes = map[string]serverStats
 
 // measure begins to probe members, and returns a function that waits for their answers.
-func (h *handover) measure(ctx context.Context, members []string, wide bool) func() probes {
+func (h *handover) measure(ctx context.Context, members []string, width int) func() probes {
 	var answers probes
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		answers, _ = gather(members, func(id string) (serverStats, error) { return h.measureLink(ctx, id, wide) })
+		answers, _ = gather(members, func(id string) (serverStats, error) { return h.measureLink(ctx, id, width) })
 	}()
 	return func() probes {
 		<-done
@@ -257,7 +280,7 @@ func (h *handover) measure(ctx context.Context, members []string, wide bool) fun
 }
 
 // measureLink probes a member twice, because the first probe may have to dial.
-func (h *handover) measureLink(ctx context.Context, id string, wide bool) (serverStats, error) {
+func (h *handover) measureLink(ctx context.Context, id string, width int) (serverStats, error) {
 	stats, err := h.health.probeWithin(ctx, id, pollTimeout)
 	// The second probe is made only if it has time, because a timeout closes the stream.
 	if err == nil && stats.roundTrip < pollTimeout/2 {
@@ -265,11 +288,21 @@ func (h *handover) measureLink(ctx context.Context, id string, wide bool) (serve
 			stats.roundTrip = min(stats.roundTrip, again.roundTrip)
 		}
 	}
-	if err == nil && wide && h.node.isVoter(id) {
-		ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-		defer cancel()
-		// The receiver ignores the bytes, which only test what the link carries.
-		_, err = h.peers.call(ctx, id, kindStatus, make([]byte, wideProbe))
+	if err == nil && width > 0 && h.node.isVoter(id) && h.carried(ctx, id, width) < width {
+		err = context.DeadlineExceeded
 	}
 	return stats, err
+}
+
+// carried returns how many wide probes reach a member within a probe's timeout, up to a limit.
+func (h *handover) carried(ctx context.Context, id string, limit int) int {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	padding := make([]byte, wideProbe) // the receiver ignores it
+	for sent := range limit {
+		if _, err := h.peers.call(ctx, id, kindStatus, padding); err != nil {
+			return sent
+		}
+	}
+	return limit
 }

@@ -510,6 +510,42 @@ func TestLeaderLeavesOneNarrowLink(t *testing.T) {
 	})
 }
 
+// flood has a member write so many bytes a second, until stop is called.
+func (g *grayRun) flood(i, rate int) (stop func()) {
+	s, err := g.Member(i).Session(g.ctx)
+	g.must(err)
+	data := make([]byte, rate/20)
+	return g.flap(50*time.Millisecond, 0, func() { s.Set(g.ctx, "/", data, -1) }, func() {})
+}
+
+// The link carries any single value quickly, but not all of them.
+func TestLeaderLeavesALinkThatCarriesLessThanIsWritten(t *testing.T) {
+	for _, rate := range testsize.Pick([]int{600 << 10}, []int{600 << 10, 2 << 20, 8 << 20}) {
+		runGray(t, grayShape{}, func(g *grayRun) {
+			g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), rate)
+			defer g.flood(g.other, 2*rate)()
+			sleep(g.ctx, 15*time.Second)
+			if median, _ := g.watch(2*time.Second, g.follower); median == 0 || median > time.Second {
+				g.t.Errorf("behind %d bytes a second a write still takes %v (0: none ends), want at most 1s", rate, median)
+			}
+			g.wantLocks(g.all()...)
+		})
+	}
+}
+
+// A transfer would only interrupt what the member is being sent.
+func TestLeaderStaysIfOtherLinksCarryLittleMore(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 1200<<10) })
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 600<<10)
+		defer g.flood(g.other, 1800<<10)()
+		sleep(g.ctx, 12*time.Second)
+		if terms := g.terms(g.other); terms != 0 {
+			g.t.Errorf("%d elections, want none", terms)
+		}
+	})
+}
+
 // No other leader would serve that member better.
 func TestLargeValueCrossesAFollowersNarrowLinks(t *testing.T) {
 	runGray(t, grayShape{every: 5 * time.Second}, func(g *grayRun) {

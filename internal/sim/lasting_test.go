@@ -80,13 +80,14 @@ func (r *run) playFewParts() {
 
 // writeHeavily writes through all members, and waits for none that is ill.
 func (r *run) writeHeavily(random *rand.Rand) {
+	data := make([]byte, oneOf(random, 0, 4000))
 	for r.idle(random, 30) {
 		m := r.c.Member(random.IntN(r.c.Len()))
 		r.work.Go(func() {
 			ctx, cancel := context.WithTimeout(r.ctx, time.Second)
 			defer cancel()
 			if s, err := m.Session(ctx); err == nil {
-				s.Set(ctx, "/", nil, -1)
+				s.Set(ctx, "/", data, -1)
 			}
 		})
 	}
@@ -215,7 +216,7 @@ func (n *nemesis) afflict(i int) (hung bool) {
 			}
 		}
 	}
-	switch n.rand.IntN(12) {
+	switch n.rand.IntN(14) {
 	case 0, 1, 2:
 		n.r.struck("lasting hung disk", "of %s", a)
 		n.c.StallDisk(i, time.Hour)
@@ -243,6 +244,13 @@ func (n *nemesis) afflict(i int) (hung bool) {
 				sleep(n.r.ctx, stands)
 				n.c.Resume(i)
 			}
+		})
+	case 12, 13:
+		rate := 1000 << n.rand.IntN(9)
+		n.h.note("a narrow link of %s carries %d bytes a second", a, rate)
+		someLinks("narrow link", func(b string) {
+			net.Narrow(a, b, rate)
+			context.AfterFunc(n.r.ctx, func() { net.Narrow(a, b, 0) }) // Heal would keep it
 		})
 	}
 	return false

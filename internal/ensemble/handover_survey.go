@@ -47,8 +47,9 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)
-	var width int
+	width, mustHave := 0, uint64(0)
 	if slices.Contains(due, autopilot.NarrowLinks) {
+		mustHave = h.node.raft.CommitIndex() // on such links, a voter may need long for a few entries
 		s.Starved, width = h.starved(l.ctx)
 	}
 	ask := func(about []string) map[string]reach {
@@ -79,7 +80,7 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	}
 	h.addLeader(s, members)
 	for _, id := range slices.Sorted(maps.Keys(reaches)) {
-		h.addVoter(s, id, reaches[id])
+		h.addVoter(s, id, reaches[id], mustHave)
 	}
 	return s
 }
@@ -153,8 +154,9 @@ func (h *handover) addLeader(s *autopilot.Survey, members []string) {
 	}
 }
 
-// addVoter adds a voter's answer. If that has no round trips, the leader's stand in.
-func (h *handover) addVoter(s *autopilot.Survey, id string, r reach) {
+// addVoter adds a voter's answer. If that has no round trips, the leader's stand in. To take
+// over, the voter needs the log up to mustHave, and may lack little of the rest.
+func (h *handover) addVoter(s *autopilot.Survey, id string, r reach, mustHave uint64) {
 	c := autopilot.Candidate{ID: id, Trips: r.trips, Write: r.stats.write, Delay: r.stats.delay}
 	if c.Trips == nil {
 		c.Trips = maps.Clone(s.Leader.Trips)
@@ -163,7 +165,8 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach) {
 	if s.Leader.Trips.Reaches(id) {
 		c.Trips[s.Leader.ID] = s.Leader.Trips[id]
 	}
-	caughtUp := h.peers.net.Matched(id)+maxAppendSmall >= h.node.raft.CommitIndex() && !slices.Contains(s.Starved, id)
+	has := h.peers.net.Matched(id)
+	caughtUp := has >= mustHave && has+maxAppendSmall >= h.node.raft.CommitIndex()
 	c.Fit = r.stats.works() && !r.stats.stopping && caughtUp
 	s.Others, s.Stalled = append(s.Others, c), append(s.Stalled, r.stalled...)
 	if r.stats.choked {

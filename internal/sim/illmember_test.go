@@ -533,6 +533,25 @@ func TestLeaderLeavesALinkThatCarriesLessThanIsWritten(t *testing.T) {
 	}
 }
 
+// The closest voter lags too, though not yet by 3 s. It would not get the log in time.
+func TestLeaderPassesOverAVoterThatBeginsToLag(t *testing.T) {
+	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+		for _, far := range g.except(g.leader, g.follower, g.other) {
+			for _, i := range g.except(far, g.other) {
+				g.Network().Slow(zktest.Name(far), zktest.Name(i), 5*time.Millisecond)
+			}
+		}
+		defer g.flood(g.leader, 200_000)()
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 20_000)
+		sleep(g.ctx, 2*time.Second)
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.other), 20_000)
+		g.wantWrites(6*time.Second, g.follower)
+		if strings.Contains(g.logged(), "transfer failed") {
+			g.t.Error("a transfer has failed, want the first to succeed")
+		}
+	})
+}
+
 // A transfer would only interrupt what the member is being sent.
 func TestLeaderStaysIfOtherLinksCarryLittleMore(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {

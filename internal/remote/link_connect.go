@@ -145,9 +145,14 @@ func (l *Link) interval() time.Duration {
 }
 
 // patience is how long a member may take to answer. It grows with each round
-// of timeouts, so that a slow network works in the end.
+// of timeouts, so that a slow network works in the end. It grows faster for a new
+// session, whose write may take seconds, and which has no lease to lose by waiting.
 func (l *Link) patience() time.Duration {
-	return max(l.interval(), 100*time.Millisecond) << min(l.timeouts/eagerAttempts, 2)
+	rounds := l.timeouts / eagerAttempts
+	if l.hello.Session == 0 {
+		rounds *= 2
+	}
+	return max(l.interval(), 100*time.Millisecond) << min(rounds, 2)
 }
 
 // withPatience returns the context of one step of an attempt, and a function

@@ -61,19 +61,22 @@ func (f *failover) silentFor(voter, leader string) bool {
 // watchLeader notices a leader that falls silent, until the member stops. When a
 // host vanishes, no stream breaks. A voter tries once in each silence, and leaves
 // the rest to raft: after a partition, voters that kept trying would all campaign
-// at the same moment.
+// at the same moment. It tries once more if it turns out to be the only one that can
+// win, because a cut link may have made its silence begin before the others'.
 func (f *failover) watchLeader() {
 	n, net := f.node, f.peers.net
 	var tried time.Time // the beginning of the last silence that was acted on
+	var triedAhead bool
 	for {
 		heard, pause := net.LeaderHeard(), f.silence.every
 		leader, incarnation, term := net.Leader()
+		ahead := f.ahead.Load() == term
 		switch left, votes := f.silenceLeft(n.cfg.ID, leader); {
-		case !votes || heard.Equal(tried):
+		case !votes || heard.Equal(tried) && ahead == triedAhead:
 		case left > 0:
 			pause = min(pause, left)
 		default:
-			tried = heard
+			tried, triedAhead = heard, ahead
 			n.life.run(func() { f.replaceSilentLeader(leader, incarnation, term) })
 		}
 		if !wait.Sleep(n.life.ctx, pause) {

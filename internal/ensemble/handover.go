@@ -15,10 +15,7 @@ const (
 	// maxLostAsked is how many lost observers a survey asks about, the latest first.
 	maxLostAsked = 8
 
-	// narrowAfter is how long a commit takes at least if the leader's links are too narrow.
-	narrowAfter = 4 * time.Second
-
-	// laggingAfter is how long a voter lacks a committed entry before its link is tested.
+	// laggingAfter is how long a voter lacks an entry before its link is tested.
 	// By then a poll has shown whether its disk is the cause.
 	laggingAfter = pollEvery + pollTimeout
 
@@ -33,6 +30,7 @@ var handoverWarnings = map[autopilot.Trouble]string{
 	autopilot.CutVoter:    "cut link: transferring leadership to a voter that reaches more members",
 	autopilot.CutObserver: "cut link: transferring leadership to a voter that reaches more members",
 	autopilot.NarrowLinks: "slow link: transferring leadership to a voter whose links carry more",
+	autopilot.ChokedVoter: "slow link: transferring leadership to a voter whose links carry more",
 	autopilot.BusyHost:    "busy host: transferring leadership to a less busy member",
 	autopilot.FarLinks:    "slow link: transferring leadership to a voter that is closer to the others",
 	autopilot.SlowLinks:   "slow link: transferring leadership to a voter that is closer to the others",
@@ -65,13 +63,15 @@ func (h *handover) run(l *leadership) {
 	var lost []string
 	var best autopilot.Trips // the leader's shortest round trips, over the surveys that confirm each other
 	for wait.Sleep(l.ctx, min(h.node.cfg.Heartbeat, time.Second)/4) {
+		l.commitLag() // an entry's wait counts from the first call that sees it
 		known := lost
 		lost = h.lostMembers(l)
 		if len(without(lost, known)) > 0 {
 			pace.Reset(autopilot.CutVoter)
 			pace.Reset(autopilot.CutObserver)
+			pace.Reset(autopilot.NarrowLinks) // a quorum may need such a link now
 		}
-		due := pace.Due(time.Now(), h.troubles(l, lost))
+		due := pace.Due(time.Now(), h.troubles(lost))
 		if len(due) == 0 {
 			continue
 		}
@@ -111,16 +111,25 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 		n.log.Warn("leadership transfer failed", "to", id, "err", err)
 		break
 	}
-	// A leader with a stalled disk resigns if the others can elect one without
-	// it. Otherwise it stays, and renews their leases.
-	if due[0] == autopilot.StalledDisk && s.Replaceable() {
+	if t, ok := h.whyResign(l, due, s); ok {
+		h.rests.Begin(time.Now(), t)
 		n.resign(l.term)
 	}
-	// So does one that is too far away for a survey. It then rests, because all may be that far.
-	if len(s.Others) == 0 && h.toQuorum() >= n.cfg.Heartbeat && !h.waitsOut(autopilot.FarLinks) {
-		h.rests.Begin(time.Now(), autopilot.FarLinks)
-		n.resign(l.term)
+}
+
+// whyResign returns the trouble for which a leader leaves without a successor.
+func (h *handover) whyResign(l *leadership, due []autopilot.Trouble, s *autopilot.Survey) (autopilot.Trouble, bool) {
+	// One that cannot commit leaves if the others can elect a leader without it.
+	// Otherwise it stays, and renews their leases.
+	for _, t := range due {
+		stuck := t == autopilot.StalledDisk || t == autopilot.NarrowLinks && l.commitLag() >= laggingAfter
+		if stuck && s.Replaceable(t) {
+			return t, true
+		}
 	}
+	// So does one that is too far away for a survey, unless it rests, because all may be that far.
+	tooFar := len(s.Others) == 0 && h.toQuorum() >= h.node.cfg.Heartbeat
+	return autopilot.FarLinks, tooFar && !h.waitsOut(autopilot.FarLinks)
 }
 
 // waitsOut reports whether the leader puts up with a trouble, because it rests. A healthy
@@ -131,7 +140,7 @@ func (h *handover) waitsOut(t autopilot.Trouble) bool {
 
 // troubles returns the leader's troubles that are worth a survey, judging by the last polls
 // and heartbeats.
-func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trouble) {
+func (h *handover) troubles(lost []string) (list []autopilot.Trouble) {
 	note := func(t autopilot.Trouble, present bool) {
 		if present {
 			list = append(list, t)
@@ -143,12 +152,11 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 		other := autopilot.Candidate{Write: m.lastAnswer().write, Delay: m.lastAnswer().delay}
 		note(autopilot.SlowDisk, other.FasterDisk(own))
 		note(autopilot.BusyHost, own.Delay >= autopilot.BusyDelay && other.LessBusy(own))
-		note(autopilot.NarrowLinks, m.lastAnswer().choked)
+		note(autopilot.ChokedVoter, m.lastAnswer().choked)
 		own.Trips[id] = m.trips.Median()
 	}
 	note(autopilot.FarLinks, h.toQuorum() >= autopilot.SlowTrip)
 	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))
-	note(autopilot.NarrowLinks, l.commitLag() >= narrowAfter && own.Write < slowWrite)
 	note(autopilot.NarrowLinks, len(h.lagging()) > 0)
 	// A rest hides only the troubles above. A cut link is surveyed even then,
 	// because operators need to know of it.
@@ -160,14 +168,14 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 	return list
 }
 
-// lagging returns the voters that have lacked a committed entry for long, although they
+// lagging returns the voters that have lacked an entry for long, although they
 // accept heartbeats and their disks are quick. It counts from the first call that saw that.
 func (h *handover) lagging() (ids []string) {
 	for _, id := range h.node.otherVoters() {
-		served, matched, committed := h.serves(id), h.peers.net.Matched(id), h.node.raft.CommitIndex()
+		served, matched, last := h.serves(id), h.peers.net.Matched(id), h.node.raft.LastIndex()
 		h.health.roster.update(id, func(m *memberRecord) {
 			if !served || m.owed.index <= matched || m.lastAnswer().write >= slowWrite {
-				m.owed = awaitedEntry{committed, time.Now()}
+				m.owed = awaitedEntry{last, time.Now()}
 			} else if time.Since(m.owed.since) >= laggingAfter {
 				ids = append(ids, id)
 			}

@@ -48,7 +48,7 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)
 	width, mustHave := 0, uint64(0)
-	if slices.Contains(due, autopilot.NarrowLinks) {
+	if slices.ContainsFunc(due, autopilot.Trouble.OfWidth) {
 		mustHave = h.node.raft.CommitIndex() // on such links, a voter may need long for a few entries
 		s.Starved, width = h.starved(l.ctx)
 	}
@@ -74,9 +74,6 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	}
 	for id, stats := range back {
 		s.Leader.Trips[id] = stats.roundTrip
-	}
-	if l.commitLag() >= narrowAfter {
-		s.Choked = without(s.Voters, []string{s.Leader.ID})
 	}
 	h.addLeader(s, members)
 	for _, id := range slices.Sorted(maps.Keys(reaches)) {

@@ -56,7 +56,7 @@ type node struct {
 	idleAtStart atomic.Pointer[idleTime] // what it knew of the time then
 
 	leadership   atomic.Pointer[leadership]    // nil while this member does not lead
-	resigned     atomic.Uint64                 // the last term whose leadership it has given up; see resign
+	resigned     atomic.Pointer[resignation]   // the last leadership that it has given up; see resign
 	applied      atomic.Uint64                 // index of the newest applied entry
 	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
 	indexed      atomic.Pointer[serverIndex]   // see indexServers
@@ -112,7 +112,7 @@ func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 // leader returns the id of the leader that raft knows, or "".
 func (n *node) leader() string {
 	_, id := n.raft.LeaderWithID()
-	if string(id) == n.cfg.ID && n.resigned.Load() == n.store.Term() {
+	if string(id) == n.cfg.ID && n.hasResigned(n.store.Term()) {
 		return ""
 	}
 	return string(id)
@@ -129,14 +129,31 @@ func (n *node) campaigning() bool {
 // for the disk. The member falls silent, so the others elect a leader if they have none.
 func (n *node) resign(term uint64) {
 	if n.leadsIn(term) {
-		n.resigned.Store(term)
+		n.resigned.Store(&resignation{term, time.Now()})
 		wait.Signal(n.roleStale)
 	}
 }
 
+type resignation struct {
+	term uint64
+	at   time.Time
+}
+
+func (n *node) hasResigned(term uint64) bool {
+	r := n.resigned.Load()
+	return r != nil && r.term == term
+}
+
+// standsBack reports whether this member leaves the next election to the others, because
+// it has just resigned. It has the longest log, and would often win. Raft may need two
+// timeouts to give up on a leader, and two more to try again.
+func (n *node) standsBack() bool {
+	return n.hasResigned(n.store.Term()) && time.Since(n.resigned.Load().at) < 2*(n.cfg.Heartbeat+n.cfg.Election)
+}
+
 // leadsIn reports whether this member is the leader of term.
 func (n *node) leadsIn(term uint64) bool {
-	return !n.life.booting() && n.store.Term() == term && n.raft.State() == raft.Leader && n.resigned.Load() != term
+	return !n.life.booting() && n.store.Term() == term && n.raft.State() == raft.Leader && !n.hasResigned(term)
 }
 
 // leads tells the network whether replication to a member is worth waiting for.

@@ -78,7 +78,7 @@ func (t *RoleTracker) refresh() {
 	switch n.raft.State() {
 	case raft.Leader:
 		info.Role = RoleLeader
-		if n.store.Failed() || n.resigned.Load() == info.Term {
+		if n.store.Failed() || n.hasResigned(info.Term) {
 			info.Role, info.Leader = RoleFollower, ""
 		}
 	case raft.Candidate:

@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -32,6 +33,9 @@ func (t *transport) RequestPreVote(
 ) error {
 	if t.node.store.Stalled() {
 		return raftnet.ErrStalled
+	}
+	if t.node.standsBack() {
+		return errors.New("this member has just resigned")
 	}
 	err := t.RaftTransport.RequestPreVote(id, addr, args, resp)
 	if err == nil && resp.Granted {

@@ -154,6 +154,7 @@ func TestNarrowLinkIsNamed(t *testing.T) {
 					slow = g.leader
 				}
 				g.links(slow, func(a, b string) { g.Network().Narrow(a, b, row.rate) })
+				g.Network().Narrow(zktest.Name(g.follower), zktest.Name(g.other), row.rate) // no other leader would help
 				var writes sync.WaitGroup
 				defer writes.Wait()
 				ctx, cancel := context.WithCancel(g.ctx)

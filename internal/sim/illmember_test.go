@@ -552,6 +552,42 @@ func TestLeaderPassesOverAVoterThatBeginsToLag(t *testing.T) {
 	})
 }
 
+// Only the voter behind the cut has all that is committed, so the leader can hand over to none.
+func TestLeaderThatCannotCommitLeavesWithoutASuccessor(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 20_000)
+		g.burst()()
+		g.CutLink(g.leader, g.other)
+		g.wantWrites(8*time.Second, g.follower)
+		g.wantLocks(g.follower, g.other)
+	})
+}
+
+// The first survey finds no better voter.
+func TestLeaderLeavesANarrowLinkSoonAfterAnotherIsMended(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 20_000) })
+		g.burst()
+		sleep(g.ctx, 5500*time.Millisecond)
+		g.Network().Narrow(zktest.Name(g.other), zktest.Name(g.follower), 0)
+		g.wantWrites(8*time.Second, g.follower)
+	})
+}
+
+// Opening a session is a write, and takes longer than a client waits for a member at first.
+func TestClientOpensASessionWhileWritesTakeSeconds(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		client, err := g.Client(g.ctx, "client")
+		g.must(err)
+		g.slowDisks(1200 * time.Millisecond)
+		sleep(g.ctx, 5*time.Second)
+		ctx, cancel := context.WithTimeout(g.ctx, writeWithin)
+		defer cancel()
+		_, err = client.NewSession(ctx, zk.SessionConfig{})
+		g.must(err)
+	})
+}
+
 // A transfer would only interrupt what the member is being sent.
 func TestLeaderStaysIfOtherLinksCarryLittleMore(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {

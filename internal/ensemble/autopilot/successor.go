@@ -56,8 +56,8 @@ type Survey struct {
 	Lost    []string    // members that the leader has missed for long
 	Stalled []string    // members whose disks hang, so that no leader is of use to them
 	Tardy   []string    // voters whose disks have not taken a write in time
-	Choked  []string    // voters whose writes are held up on their way to the leader, or from it
-	Starved []string    // voters that lack committed entries, because the leader's links to them are narrow
+	Choked  []string    // voters whose writes are held up on their way to the leader
+	Starved []string    // voters that lack entries, because the leader's links to them are narrow
 	Resting bool        // leadership has moved lately, so only a healthy voter is worth another move
 }
 
@@ -66,33 +66,36 @@ type Survey struct {
 // leadership cannot go round while the faults stand still.
 func (s *Survey) Successor(t Trouble) (id string) {
 	healthy := s.healthyVoters()
-	serves := func(a, b Candidate) int { return slices.Compare(s.score(a, healthy), s.score(b, healthy)) }
 	var best Candidate
 	for _, c := range s.Others {
-		if !c.Fit || !s.canWin(c, t) || !s.ends(t, c, serves(c, s.Leader), healthy) {
+		if !c.Fit || !s.canWin(c, t) || !s.ends(t, c, healthy) {
 			continue
 		}
-		if best.ID == "" || cmp.Or(serves(c, best), cmp.Compare(s.cost(best), s.cost(c))) > 0 {
+		if best.ID == "" || cmp.Or(s.compare(c, best, healthy), cmp.Compare(s.cost(best), s.cost(c))) > 0 {
 			best = c
 		}
 	}
 	return best.ID
 }
 
-// Replaceable reports whether the other voters could do without the leader's disk.
-func (s *Survey) Replaceable() bool {
-	return slices.ContainsFunc(s.Others, func(c Candidate) bool { return s.canWin(c, StalledDisk) })
+// Replaceable reports whether the others could elect a voter that ends a trouble, even if
+// none is fit for a transfer.
+func (s *Survey) Replaceable(t Trouble) bool {
+	healthy := s.healthyVoters()
+	return slices.ContainsFunc(s.Others, func(c Candidate) bool { return s.canWin(c, t) && s.ends(t, c, healthy) })
 }
 
-// ends reports whether c would end a trouble. more compares its score with the leader's.
-func (s *Survey) ends(t Trouble, c Candidate, more int, healthy map[string]bool) bool {
+// ends reports whether c would end a trouble.
+func (s *Survey) ends(t Trouble, c Candidate, healthy map[string]bool) bool {
+	more := s.compare(c, s.Leader, healthy)
 	better := more >= 0 && s.cost(c) < s.cost(s.Leader)
 	switch t {
 	case StalledDisk:
 		return true
-	case NarrowLinks: // in this survey, only links that have carried a large probe count
-		helps := slices.ContainsFunc(s.Choked, c.serves) || more > 0 && slices.ContainsFunc(s.Starved, c.serves)
-		return helps && c.Write < SlowTrip
+	case NarrowLinks: // for this trouble and the next, only links that have carried large probes count
+		return more > 0 && slices.ContainsFunc(s.Starved, c.serves) && c.Write < SlowTrip
+	case ChokedVoter:
+		return slices.ContainsFunc(s.Choked, c.serves) && c.Write < SlowTrip
 	case SlowDisk:
 		return better && c.FasterDisk(s.Leader)
 	case BusyHost:
@@ -114,9 +117,14 @@ func (s *Survey) ends(t Trouble, c Candidate, more int, healthy map[string]bool)
 func (s *Survey) canWin(c Candidate, t Trouble) bool {
 	votes := slices.DeleteFunc(slices.Clone(s.Voters), func(id string) bool {
 		unable := slices.Contains(s.Stalled, id) || slices.Contains(s.Tardy, id)
-		return unable || !c.serves(id) || id == s.Leader.ID && (t.OfDisk() || t == NarrowLinks)
+		return unable || !c.serves(id) || id == s.Leader.ID && (t.OfDisk() || t.OfWidth())
 	})
 	return len(votes) > len(s.Voters)/2 && slices.Contains(votes, c.ID)
+}
+
+// compare compares the scores of two voters.
+func (s *Survey) compare(a, b Candidate, healthy map[string]bool) int {
+	return slices.Compare(s.score(a, healthy), s.score(b, healthy))
 }
 
 // score has the healthy voters that c would serve as the leader, 1 if it is healthy itself,

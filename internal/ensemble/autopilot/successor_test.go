@@ -84,6 +84,20 @@ func TestSuccessor(t *testing.T) {
 	}
 }
 
+func TestNarrowLinksEndOnlyAtAVoterThatServesMore(t *testing.T) {
+	for narrow, want := range map[string]string{"ac": "b", "ab ac": "b", "ac bc": ""} {
+		s := topology{voters: "abc", cut: narrow}.survey("a")
+		s.Starved, s.Others = s.Lost, []Candidate{topology{voters: "abc", cut: narrow}.candidate("b")}
+		if got := s.Successor(NarrowLinks); got != want {
+			t.Errorf("with %s narrow: got %q, want %q", narrow, got, want)
+		}
+		s.Others[0].Fit = false
+		if id, can := s.Successor(NarrowLinks), s.Replaceable(NarrowLinks); id != "" || can != (want != "") {
+			t.Errorf("with %s narrow and b unfit: got %q and replaceable %v, want none and %v", narrow, id, can, want != "")
+		}
+	}
+}
+
 // a, b and c are connected. However the links of the other two are cut, leadership
 // comes to rest at a voter that reaches those three (P20).
 func TestLeadershipSettlesWhereItServesTheHealthyMajority(t *testing.T) {

@@ -17,6 +17,7 @@ const (
 	CutVoter            // the leader does not reach a voter
 	CutObserver
 	NarrowLinks // the leader's entries take seconds to reach a voter
+	ChokedVoter // a voter's writes take seconds to reach the leader
 	FarLinks    // SlowLinks, but so clearly that one survey is enough
 	SlowDisk
 	BusyHost
@@ -37,7 +38,8 @@ var times = [troubles]struct {
 	StalledDisk: {0, time.Second, 1, 0, 0},
 	CutVoter:    {0, time.Second, 1, time.Minute, time.Hour},
 	CutObserver: {0, 10 * time.Second, 1, time.Minute, time.Hour},
-	NarrowLinks: {0, 10 * time.Second, 1, time.Minute, time.Hour},
+	NarrowLinks: {0, 3 * time.Second, 1, 5 * time.Second, time.Minute},
+	ChokedVoter: {0, 10 * time.Second, 1, time.Minute, time.Hour},
 	FarLinks:    {time.Second, 10 * time.Second, 1, time.Minute, time.Hour},
 	SlowDisk:    {4 * time.Second, 4 * time.Second, 1, time.Minute, time.Hour},
 	BusyHost:    {time.Second, time.Second, 1, 5 * time.Second, time.Minute},
@@ -46,6 +48,9 @@ var times = [troubles]struct {
 
 // OfDisk reports whether the trouble is with the leader's disk.
 func (t Trouble) OfDisk() bool { return t == StalledDisk || t == SlowDisk }
+
+// OfWidth reports whether the trouble is with how much a link carries.
+func (t Trouble) OfWidth() bool { return t == NarrowLinks || t == ChokedVoter }
 
 // Pace says when the troubles of one leadership are due for a survey. The zero
 // value is ready to use, by one goroutine.

@@ -26,8 +26,9 @@ type health struct {
 	node      *node
 	peers     *peers
 	latency   *diskLatency
-	strangers *recent         // addresses of members of other ensembles that have called this one
-	list      *autopilot.List // nil without Config.FollowPeers; set during the boot
+	strangers *recent // addresses of members of other ensembles that have called this one
+
+	list atomic.Pointer[peerList] // nil without Config.FollowPeers; set during the boot
 
 	stopping atomic.Bool  // this member shuts down
 	delay    atomic.Int64 // how long a runnable goroutine has last waited
@@ -55,7 +56,7 @@ type serverStats struct {
 
 	generation uint64 // the newest whose recovery it knows to have succeeded
 
-	list *autopilot.List // its Peers, if the ensemble is to follow them
+	list peerList // its Peers, if the ensemble is to follow them
 
 	strangers []string // its health.strangers
 
@@ -84,11 +85,12 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = codec.AppendString(codec.AppendBool(b, s.eligible), s.zone)
 	b = codec.AppendVarint(codec.AppendBool(b, s.stopping), int64(s.delay))
 	b = codec.AppendUvarint(codec.AppendBool(b, s.cannotDial), s.generation)
-	b = state.AppendIDs(appendList(b, s.list), s.strangers)
+	b = state.AppendIDs(appendList(b, s.list.List), s.strangers)
 	b = codec.AppendBool(codec.AppendBool(b, s.stalled), s.snapshotStalled)
 	b = state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
 	b = codec.AppendUvarint(codec.AppendBool(codec.AppendBool(b, s.behind), s.choked), s.maxEntries)
-	return codec.AppendUvarint(codec.AppendVarint(b, s.stamp), s.absences)
+	b = codec.AppendUvarint(codec.AppendVarint(b, s.stamp), s.absences)
+	return codec.AppendUvarint(b, s.list.digest)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -108,13 +110,14 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 		func() { s.stopping, s.delay = r.Bool(), time.Duration(r.Varint()) },
 		func() { s.cannotDial = r.Bool() },
 		func() { s.generation = r.Uvarint() },
-		func() { s.list = readList(&r) },
+		func() { s.list.List = readList(&r) },
 		func() { s.strangers = state.ReadIDs(&r) },
 		func() {
 			s.stalled, s.snapshotStalled, s.leader, s.cut = r.Bool(), r.Bool(), r.String(), state.ReadIDs(&r)
 		},
 		func() { s.behind, s.choked, s.maxEntries, s.stamp = r.Bool(), r.Bool(), r.Uvarint(), r.Varint() },
 		func() { s.absences = r.Uvarint() },
+		func() { s.list.digest = r.Uvarint() },
 	} {
 		if r.Len() > 0 {
 			readAddition()
@@ -170,23 +173,23 @@ func (h *health) own() serverStats {
 	// A member that hears no leader may only be cut off, so it does not report that it is behind.
 	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat
 	s.cannotDial, s.choked = h.peers.net.CannotDial(s.leader), n.forwards.stuck()
-	s.generation, s.list, s.strangers = n.newestGeneration(), h.list, h.strangers.list()
+	s.generation, s.list, s.strangers = n.newestGeneration(), h.ownList(), h.strangers.list()
 	return s
 }
 
-// handlePoll responds with this member's stats. The body is empty if the leader
-// has nothing to report, or is of an earlier release.
+// handlePoll responds with this member's stats. The body is empty if the caller
+// has nothing to say, or is of an earlier release.
 func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
+	absent, splitBrain, generation := readUnreachable(r, time.Now()), r.String(), r.Uvarint()
+	departed, slow, unchanged, expectedList := state.ReadIDs(r), readSlow(r), r.Bool(), r.Uvarint()
 	if fromLeader {
-		absent, splitBrain := readUnreachable(r, time.Now()), r.String()
-		if generation := r.Uvarint(); r.Err() == nil && generation > h.node.generation() {
+		if generation > h.node.generation() {
 			h.peers.learnGeneration(generation) // splitBrain then only repeats this, for earlier releases
 		} else {
 			h.setSplitBrain(splitBrain)
 		}
-		departed := state.ReadIDs(r)
-		h.reportSlow(readSlow(r))
-		if unchanged := r.Bool(); unchanged {
+		h.reportSlow(slow)
+		if unchanged {
 			absent, departed = h.roster.unreachable(), h.roster.departed()
 		}
 		h.roster.setUnreachable(time.Now(), absent)
@@ -194,6 +197,9 @@ func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 	}
 	s := h.own()
 	s.absences = digestAbsences(h.roster.unreachable(), h.roster.departed())
+	if s.list.digest == expectedList {
+		s.list.List = nil
+	}
 	return response(nil, appendStats(nil, s))
 }
 
@@ -202,9 +208,14 @@ func digestAbsences(absent map[string]time.Time, departed []string) uint64 {
 	if len(absent)+len(departed) == 0 {
 		return 0
 	}
+	return digestOf(state.AppendIDs(state.AppendIDs(nil, slices.Sorted(maps.Keys(absent))), departed))
+}
+
+// digestOf stands for a list in a poll. It is never 0.
+func digestOf(encoded []byte) uint64 {
 	digest := fnv.New64a()
-	digest.Write(state.AppendIDs(state.AppendIDs(nil, slices.Sorted(maps.Keys(absent))), departed))
-	return digest.Sum64()
+	digest.Write(encoded)
+	return max(digest.Sum64(), 1)
 }
 
 // pollTimeout is how long a probe waits on an idle host.
@@ -221,42 +232,50 @@ func (h *health) timeoutFor(id string) time.Duration {
 
 // probeWithin is probe with a timeout of its own.
 func (h *health) probeWithin(ctx context.Context, id string, timeout time.Duration) (serverStats, error) {
-	return h.sendPoll(ctx, id, timeout, h.pollBodies()(id))
+	return h.sendPoll(ctx, id, timeout, h.pollBodies())
 }
 
-func (h *health) sendPoll(ctx context.Context, id string, timeout time.Duration, body []byte) (serverStats, error) {
+func (h *health) sendPoll(ctx context.Context, id string, timeout time.Duration, body pollBody) (serverStats, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout+h.loadAllowance())
 	defer cancel()
-	began := time.Now()
-	stats, err := readStats(h.peers.call(ctx, id, kindHealth, body))
+	expected, began := h.expectedList(id), time.Now()
+	stats, err := readStats(h.peers.call(ctx, id, kindHealth, body(id, expected.digest)))
 	stats.roundTrip = time.Since(began)
 	if err == nil {
+		if stats.list.digest == expected.digest && stats.list.List == nil {
+			stats.list = expected
+		}
 		h.roster.update(id, func(m *memberRecord) { m.answer, m.cut = &stats, false })
 		h.peers.learnGeneration(stats.generation)
 	}
 	return stats, err
 }
 
-// pollBodies returns what a poll tells each receiver, which ignores it unless
+// pollBody returns the request for one member. That leaves its list out of the
+// response if the list has the digest expectedList.
+type pollBody func(id string, expectedList uint64) []byte
+
+// pollBodies returns what a poll tells each receiver, which ignores the news unless
 // this member leads. A large fleet may have hundreds of absent members for an
 // hour, so an observer that knows them is not told again.
-func (h *health) pollBodies() func(id string) []byte {
+func (h *health) pollBodies() pollBody {
+	splitBrain, slow := h.splitBrainReason(), h.reportedSlow()
 	encode := func(absent map[string]time.Time, departed []string, unchanged bool) []byte {
-		splitBrain, slow := h.splitBrainReason(), h.reportedSlow()
-		if len(absent)+len(splitBrain)+len(departed)+len(slow) == 0 && !unchanged {
-			return nil
-		}
 		b := codec.AppendString(appendUnreachable(nil, absent, time.Now()), splitBrain)
 		b = codec.AppendUvarint(b, h.node.newestGeneration())
 		return codec.AppendBool(appendSlow(state.AppendIDs(b, departed), slow), unchanged)
 	}
 	absent, departed := h.roster.unreachable(), h.roster.departed()
 	full, brief, digest := encode(absent, departed, false), encode(nil, nil, true), digestAbsences(absent, departed)
-	return func(id string) []byte {
-		if digest != 0 && digest == h.roster.get(id).lastAnswer().absences && !h.node.isVoter(id) {
-			return brief
+	return func(id string, expectedList uint64) []byte {
+		news := full
+		switch {
+		case digest == 0 && splitBrain == "" && len(slow) == 0 && expectedList == 0:
+			return nil
+		case digest != 0 && digest == h.roster.get(id).lastAnswer().absences && !h.node.isVoter(id):
+			news = brief
 		}
-		return full
+		return codec.AppendUvarint(slices.Clip(news), expectedList)
 	}
 }
 
@@ -270,9 +289,9 @@ func (h *health) poll(ctx context.Context) (answers map[string]serverStats, fail
 func (h *health) probeAll(
 	ctx context.Context, ids []string,
 ) (answers map[string]serverStats, failures map[string]error) {
-	bodyFor := h.pollBodies()
+	body := h.pollBodies()
 	return gather(ids, func(id string) (serverStats, error) {
-		s, err := h.sendPoll(ctx, id, h.timeoutFor(id), bodyFor(id))
+		s, err := h.sendPoll(ctx, id, h.timeoutFor(id), body)
 		if s.cannotDial && h.node.leading() {
 			h.peers.net.Offer(id)
 		}
@@ -411,7 +430,7 @@ func (h *health) loadList() error {
 	if err != nil {
 		return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrSystem, Err: err}
 	}
-	h.list = list
+	h.list.Store(&peerList{list, digestOf(appendList(nil, list))})
 	return nil
 }
 

@@ -72,7 +72,7 @@ func TestObserverIsToldOfAbsencesOnce(t *testing.T) {
 			if got := fmt.Sprint(slices.Sorted(maps.Keys(known.unreachable())), known.departed()); got != want {
 				t.Errorf("absent and departed are %s, want %s", got, want)
 			}
-			if body := a.health.pollBodies()("c"); bytes.Contains(body, []byte("gone")) {
+			if body := a.health.pollBodies()("c", 0); bytes.Contains(body, []byte("gone")) {
 				t.Errorf("the poll %q names an absent member again", body)
 			}
 		}

@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/zk/zk/internal/codec"
@@ -12,6 +13,25 @@ import (
 
 // With Config.FollowPeers each member reports its Peers in the health poll, and
 // the leader changes the configuration to the list that they agree on (D58).
+
+// peerList is a member's list. A poll names the digest that it expects, and the
+// response has the list only if that is another. Otherwise the leader would
+// read n lists of n members in each poll (D57).
+type peerList struct {
+	*autopilot.List        // nil without Config.FollowPeers
+	digest          uint64 // 0 then too, and from an earlier release
+}
+
+func (h *health) ownList() peerList { return *cmp.Or(h.list.Load(), new(peerList)) }
+
+// expectedList returns the list that a member has last reported. Without one it
+// guesses this member's own, so that a new leader need not fetch them all.
+func (h *health) expectedList(id string) peerList {
+	if last := h.roster.get(id).lastAnswer().list; last.digest != 0 {
+		return last
+	}
+	return h.ownList()
+}
 
 func appendList(b []byte, l *autopilot.List) []byte {
 	b = codec.AppendBool(b, l != nil)
@@ -32,9 +52,9 @@ func readList(r *codec.Reader) *autopilot.List {
 // config is the index of the configuration that servers describes.
 func (p *pilot) followLists(l *leadership, config uint64, servers []autopilot.Server, answers map[string]serverStats) {
 	n := p.node
-	lists := map[string]*autopilot.List{n.cfg.ID: p.health.list}
+	lists := map[string]*autopilot.List{n.cfg.ID: p.health.ownList().List}
 	for id, stats := range answers {
-		lists[id] = stats.list
+		lists[id] = stats.list.List
 	}
 	a := autopilot.Follow(servers, lists)
 	if a.Kind == autopilot.None || a.Kind == autopilot.Remove && !n.canReplace() || !l.changes.begin() {

@@ -40,6 +40,8 @@ type pod struct {
 
 func (p *pod) String() string { return zktest.Name(p.slot) + p.id }
 
+func statefulID(ordinal int) string { return fmt.Sprint("/app-", ordinal) }
+
 // grant is one acquisition of the lock. until is the last moment at which the
 // holder saw it as valid.
 type grant struct {
@@ -59,7 +61,8 @@ type fleet struct {
 
 	writeEvery  time.Duration // on each pod
 	lookUpTakes time.Duration
-	noLock      bool // the pods only write
+	noLock      bool      // the pods only write
+	peers       []zk.Peer // if set, the pods that start follow this list, and discover nobody
 	meter       meter
 
 	mu     sync.Mutex // guards the fields below, and those of the pods
@@ -164,7 +167,7 @@ func (f *fleet) start() {
 	if p == nil {
 		p = &pod{slot: -1}
 		if f.workload == statefulSet {
-			p.id = fmt.Sprint("/app-", len(f.pods))
+			p.id = statefulID(len(f.pods))
 		}
 		f.pods = append(f.pods, p)
 	}
@@ -185,6 +188,9 @@ func (f *fleet) start() {
 			cfg.ID = p.id
 			if f.workload == deployment {
 				cfg.Storage = zk.Storage{}
+			}
+			if f.peers != nil {
+				cfg.Discover, cfg.Peers, cfg.FollowPeers = nil, f.peers, true
 			}
 		})
 	} else {

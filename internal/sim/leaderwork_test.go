@@ -18,6 +18,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/zktest"
 )
 
 var profileDir = flag.String("sim.profiles", "", "a directory for a CPU profile of each step of TestLeaderWork")
@@ -27,11 +28,16 @@ var profileDir = flag.String("sim.profiles", "", "a directory for a CPU profile 
 func TestLeaderWork(t *testing.T) {
 	testsize.LongOnly(t, "it runs many members")
 	t.Parallel()
+	t.Run("Discover", func(t *testing.T) { compareLeaders(t, deployment, discoveredSteps) })
+	t.Run("FollowPeers", func(t *testing.T) { compareLeaders(t, statefulSet, listedSteps) })
+}
+
+func compareLeaders(t *testing.T, kind workload, steps []fleetStep) {
 	const tolerance = 1.25
 	many := cmp.Or(*largeFleet, 60)
 	few := min(many/3, 30)
-	small, large := measureLeader(t, few), measureLeader(t, many)
-	for i, step := range fleetSteps {
+	small, large := measureLeader(t, kind, few, steps), measureLeader(t, kind, many, steps)
+	for i, step := range steps {
 		limit := leaderWork{small[i].messages * tolerance, small[i].bytes * tolerance}
 		if step.reconfigures {
 			limit.bytes *= float64(many) / float64(few)
@@ -46,7 +52,7 @@ func TestLeaderWork(t *testing.T) {
 func TestWholeFleetIsReplaced(t *testing.T) {
 	testsize.LongOnly(t, "it runs many members")
 	t.Parallel()
-	withQuietFleet(t, cmp.Or(*largeFleet, 30), func(o *orchestrator) {
+	withQuietFleet(t, deployment, cmp.Or(*largeFleet, 30), func(o *orchestrator) {
 		began := time.Now()
 		for i, p := range o.running() {
 			o.rollingUpdate([]*pod{p}, false, func() {})
@@ -70,18 +76,27 @@ func (w leaderWork) String() string {
 	return fmt.Sprintf("%.1f messages and %.0f bytes for each member", w.messages, w.bytes)
 }
 
-var fleetSteps = []struct {
+type fleetStep struct {
 	name         string
 	prepare      func(*orchestrator) // is not measured
 	play         func(*orchestrator)
 	times        int
 	reconfigures bool // raft sends each member the list of all
-}{
+}
+
+var discoveredSteps = []fleetStep{
 	{name: "idle", play: idleSecond, times: 20},
 	{name: "write", play: writeOnLeader, times: 100},
 	{name: "replacement", play: replaceObserver, times: 5, reconfigures: true},
 	{name: "failover", play: crashLeader, times: 1},
 	{name: "idle-with-absent", prepare: crashAThird, play: idleSecond, times: 10},
+}
+
+var listedSteps = []fleetStep{
+	{name: "listed-idle", play: idleSecond, times: 20},
+	{name: "listed-write", prepare: slowDownVoters, play: writeOnLeader, times: 100},
+	{name: "listed-idle-during-edit", prepare: restartAThirdWithLongerList, play: idleSecond, times: 20},
+	{name: "listed-failover", play: crashLeader, times: 1},
 }
 
 func idleSecond(*orchestrator) { time.Sleep(time.Second) }
@@ -115,6 +130,23 @@ func crashAThird(o *orchestrator) {
 	o.settle()
 }
 
+// slowDownVoters lets the observers acknowledge a write before any voter has it.
+func slowDownVoters(o *orchestrator) {
+	for _, p := range without(o.running(), o.withRole(zk.RoleNonVoter)...) {
+		o.c.SlowDisk(p.slot, 3*time.Millisecond)
+	}
+}
+
+// restartAThirdWithLongerList leaves observers whose list is not the leader's.
+func restartAThirdWithLongerList(o *orchestrator) {
+	o.peers = listOf(o.replicas + 1)
+	for _, p := range o.withRole(zk.RoleNonVoter)[:o.replicas/3] {
+		o.kill(p)
+	}
+	o.reconcile()
+	o.settle()
+}
+
 // withRole asks each pod for its own role, which costs the leader nothing.
 func (f *fleet) withRole(role zk.Role) []*pod {
 	return slices.DeleteFunc(f.running(), func(p *pod) bool { return f.c.Member(p.slot).Role() != role })
@@ -138,11 +170,23 @@ func (o *orchestrator) settle() {
 	}
 }
 
+// listOf lists the pods of a StatefulSet, of which three vote.
+func listOf(pods int) (peers []zk.Peer) {
+	for i := range pods {
+		peers = append(peers, zk.Peer{ID: statefulID(i), Addr: zktest.Name(i), Voter: i < 3})
+	}
+	return peers
+}
+
 // withQuietFleet forms a fleet in a bubble. Each pod has a session, and writes once.
-func withQuietFleet(t *testing.T, pods int, play func(*orchestrator)) {
+// The pods of a Deployment discover each other, and those of a StatefulSet have a list.
+func withQuietFleet(t *testing.T, kind workload, pods int, play func(*orchestrator)) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &orchestrator{fleet: newFleet(t, *first, deployment), replicas: pods}
+		o := &orchestrator{fleet: newFleet(t, *first, kind), replicas: pods}
 		defer o.close()
+		if kind == statefulSet {
+			o.peers = listOf(pods)
+		}
 		o.writeEvery, o.lookUpTakes, o.noLock = 24*time.Hour, time.Millisecond, true
 		o.c.Network().Latency(100*time.Microsecond, time.Millisecond)
 		o.reconcile()
@@ -151,11 +195,11 @@ func withQuietFleet(t *testing.T, pods int, play func(*orchestrator)) {
 	})
 }
 
-// measureLeader returns the work for each of fleetSteps.
-func measureLeader(t *testing.T, pods int) (work []leaderWork) {
+// measureLeader returns the work for each step.
+func measureLeader(t *testing.T, kind workload, pods int, steps []fleetStep) (work []leaderWork) {
 	profile := newProfiler(t)
-	withQuietFleet(t, pods, func(o *orchestrator) {
-		for _, step := range fleetSteps {
+	withQuietFleet(t, kind, pods, func(o *orchestrator) {
+		for _, step := range steps {
 			if step.prepare != nil {
 				step.prepare(o)
 			}

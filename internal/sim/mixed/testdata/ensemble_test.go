@@ -29,6 +29,8 @@ type member interface {
 	SlowDisk(time.Duration)
 	StallDisk(time.Duration)
 	Leader() string
+	Follow(ctx context.Context, voters []string) error
+	Observes() bool
 	Digest() uint64
 	Transfer(ctx context.Context, to string) error
 	Lock(ctx context.Context, path string) (today.Lock, error)
@@ -86,10 +88,11 @@ func (e *ensemble) open() {
 	for _, id := range e.ids {
 		var m member
 		var err error
+		host := func() today.Host { return e.net.Host(id) }
 		if strings.HasPrefix(id, "old") {
-			m, err = released.Open(e.Context(), e.net.Host(id), e.ids, log)
+			m, err = released.Open(e.Context(), host, e.ids, log)
 		} else {
-			m, err = today.Open(e.Context(), e.net.Host(id), e.ids, log)
+			m, err = today.Open(e.Context(), host, e.ids, log)
 		}
 		testkit.Must(e, err)
 		e.m[id] = m

@@ -33,6 +33,25 @@ func TestTransfersAndHeartbeats(t *testing.T) {
 	}
 }
 
+// The list counts only if the leader learns that of both followers (D58).
+func TestEditedPeersAreFollowed(t *testing.T) {
+	for _, voters := range []string{"new1 new2 old1 old2", "old1 old2 new1 new2"} {
+		run(t, "", voters, func(e *ensemble) {
+			leader, stay, dropped := e.ids[0], e.ids[:3], e.ids[3]
+			for _, id := range stay {
+				testkit.Must(e, e.m[id].Follow(e.Context(), stay))
+				e.wantWrites(e.ids...)
+				time.Sleep(3 * time.Second)
+				e.transfer(leader)
+			}
+			testkit.Poll(100*time.Millisecond, time.Minute)(e, "want "+dropped+" to lose its vote", e.m[dropped].Observes)
+			if got := e.m[dropped].Leader(); got != leader {
+				e.Errorf("the leader is %q, want %s", got, leader)
+			}
+		})
+	}
+}
+
 // The follower's backlog grows beyond the 1,024 entries that it takes at once.
 func TestSlowOldFollowerCatchesUp(t *testing.T) {
 	run(t, "", "new1 new2 old1", func(e *ensemble) {

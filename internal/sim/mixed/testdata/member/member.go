@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"time"
 
 	"github.com/zk/zk"
@@ -16,7 +17,24 @@ import (
 )
 
 // Member is alone in its cluster, which only gives it a disk.
-type Member struct{ c *zktest.Cluster }
+type Member struct {
+	c    *zktest.Cluster
+	list *list
+}
+
+// list is what the member starts with.
+type list struct {
+	voters []string
+	follow bool
+}
+
+// Host is a zk.Transport.
+type Host = interface {
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+	Accept() (net.Conn, error)
+	Close() error
+	Addr() string
+}
 
 // Lock is a lock that was granted.
 type Lock = interface {
@@ -25,19 +43,30 @@ type Lock = interface {
 }
 
 // Open starts one of the voters. Their ids are their addresses.
-func Open(ctx context.Context, host zk.Transport, voters []string, log *slog.Logger) (Member, error) {
+func Open(ctx context.Context, newHost func() Host, voters []string, log *slog.Logger) (Member, error) {
 	c, err := zktest.Open(ctx, 0, zktest.Config{})
 	if err != nil {
 		return Member{}, err
 	}
+	m := Member{c, &list{voters: voters}}
 	_, err = c.Start(ctx, func(cfg *zk.Config) {
+		host := newHost()
 		cfg.ID, cfg.Advertise, cfg.Transport, cfg.Logger = host.Addr(), host.Addr(), host, log
-		for _, id := range voters {
+		cfg.FollowPeers = m.list.follow
+		for _, id := range m.list.voters {
 			cfg.Peers = append(cfg.Peers, zk.Peer{ID: id, Addr: id})
 		}
 	})
-	return Member{c}, err
+	return m, err
 }
+
+// Follow restarts the member with FollowPeers.
+func (m Member) Follow(ctx context.Context, voters []string) error {
+	*m.list = list{voters, true}
+	return errors.Join(m.c.Crash(0), m.c.Restart(ctx, 0))
+}
+
+func (m Member) Observes() bool { return m.c.Member(0).Role() == zk.RoleNonVoter }
 
 func (m Member) Close() error              { return m.c.Close() }
 func (m Member) SlowDisk(d time.Duration)  { m.c.SlowDisk(0, d) }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"slices"
 
 	"github.com/hashicorp/raft"
 )
@@ -43,6 +44,30 @@ type asyncAppend struct {
 
 	term   uint64                   // the term of stored
 	stored map[raft.ServerID]uint64 // last index that each follower has on disk
+
+	servers []raft.Server // the configuration that voters was taken from
+	voters  []raft.ServerID
+}
+
+// currentVoters returns the voters of raft's newest configuration. Each observer's
+// acknowledgement needs them, so it must not search all members (D57). Raft makes a
+// new list for each configuration, and the list's address identifies it. The caller
+// holds mu for writing.
+func (a *asyncAppend) currentVoters() []raft.ServerID {
+	if a.raft == nil {
+		return nil
+	}
+	servers := a.raft.GetConfiguration().Configuration().Servers
+	if len(servers) == len(a.servers) && (len(servers) == 0 || &servers[0] == &a.servers[0]) {
+		return a.voters
+	}
+	a.servers, a.voters = servers, nil
+	for _, server := range servers {
+		if server.Suffrage == raft.Voter {
+			a.voters = append(a.voters, server.ID)
+		}
+	}
+	return a.voters
 }
 
 // Lead enables asynchronous appends while r, this member's raft, is a follower
@@ -59,20 +84,16 @@ func (s *Store) Lead(self raft.ServerID, r raftNode) {
 // form a quorum without the leader, and whether there is any other voter. The
 // caller holds mu.
 func (s *Store) followerQuorum(index uint64) (have, others bool) {
-	voters, without := 0, 0
-	for _, server := range s.async.raft.GetConfiguration().Configuration().Servers {
-		if server.Suffrage != raft.Voter {
-			continue
-		}
-		voters++
-		if server.ID != s.async.self {
+	voters, without := s.async.currentVoters(), 0
+	for _, id := range voters {
+		if id != s.async.self {
 			others = true
-			if s.async.stored[server.ID] >= index {
+			if s.async.stored[id] >= index {
 				without++
 			}
 		}
 	}
-	return without > voters/2, others
+	return without > len(voters)/2, others
 }
 
 // appendAsync queues entries for the writer goroutine, or reports false if they
@@ -222,12 +243,15 @@ func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 			s.forgetFormerFollowers()
 		}
 		s.async.stored[id] = max(s.async.stored[id], index)
-		s.progress.Broadcast()
+		// Only a voter can complete a quorum, and hundreds of observers may wait.
+		if slices.Contains(s.async.currentVoters(), id) {
+			s.progress.Broadcast()
+		}
 	}
 	s.mu.Unlock()
 	return s.awaitFlush(func() bool {
 		have := false
-		if term == s.async.term && s.async.raft != nil {
+		if term == s.async.term {
 			have, _ = s.followerQuorum(index)
 		}
 		return have

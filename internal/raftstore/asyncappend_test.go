@@ -119,6 +119,40 @@ func (b *asyncTest) last(what string, f func() error, want ...string) {
 	b.told.none(b.T)
 }
 
+// askedRole counts how often the store looks at the configuration.
+type askedRole struct {
+	*role
+	asked atomic.Int64
+}
+
+func (r *askedRole) GetConfiguration() raft.ConfigurationFuture {
+	r.asked.Add(1)
+	return r.role.GetConfiguration()
+}
+
+// Observers may all acknowledge an entry before any voter does. They must not wake
+// each other to count the quorum again (D57).
+func TestObserversWaitWithoutWakingEachOther(t *testing.T) {
+	newAsyncTest(t, "100", func(b *asyncTest) {
+		const observers, looksForEach = 100, 6
+		for i := range observers {
+			b.r.servers = append(b.r.servers, raft.Server{ID: raft.ServerID(fmt.Sprint(i)), Suffrage: raft.Nonvoter})
+		}
+		r, counted := &askedRole{role: b.r}, make(chan error, len(b.r.servers))
+		b.s.Lead("a", r)
+		for _, s := range slices.Backward(b.r.servers[1:]) {
+			go func() { counted <- b.s.Stored(s.ID, 4, 10) }()
+			synctest.Wait()
+		}
+		if got, want := len(counted), observers+2; got != want {
+			b.Errorf("%d acknowledgements count once the followers are a quorum, want %d", got, want)
+		}
+		if got, want := r.asked.Load(), int64(observers*looksForEach); got > want {
+			b.Errorf("%d looks at the configuration, want at most %d", got, want)
+		}
+	})
+}
+
 // An entry that a leader has appended does not count until it is durable,
 // whatever raft does meanwhile.
 func TestAsyncAppendCountsOnlyWhenDurable(t *testing.T) {

@@ -95,8 +95,8 @@ var discoveredSteps = []fleetStep{
 var listedSteps = []fleetStep{
 	{name: "listed-idle", play: idleSecond, times: 20},
 	{name: "listed-write", prepare: slowDownVoters, play: writeOnLeader, times: 100},
-	{name: "listed-idle-during-edit", prepare: restartAThirdWithLongerList, play: idleSecond, times: 20},
 	{name: "listed-failover", play: crashLeader, times: 1},
+	{name: "listed-idle-during-edit", prepare: restartAThirdWithLongerList, play: idleSecond, times: 20},
 }
 
 func idleSecond(*orchestrator) { time.Sleep(time.Second) }
@@ -142,8 +142,8 @@ func restartAThirdWithLongerList(o *orchestrator) {
 	o.peers = listOf(o.replicas + 1)
 	for _, p := range o.withRole(zk.RoleNonVoter)[:o.replicas/3] {
 		o.kill(p)
+		o.start()
 	}
-	o.reconcile()
 	o.settle()
 }
 

@@ -180,7 +180,7 @@ func (f *fleet) start() {
 
 	f.h.note("start %v", p)
 	// The pod's goroutines inherit the label, so a CPU profile tells the pods apart.
-	pprof.SetGoroutineLabels(pprof.WithLabels(f.t.Context(), pprof.Labels("pod", zktest.Name(p.slot))))
+	pprof.SetGoroutineLabels(pprof.WithLabels(f.t.Context(), pprof.Labels("pod", f.label(p.slot))))
 	defer pprof.SetGoroutineLabels(f.t.Context())
 	var err error
 	if fresh {
@@ -202,6 +202,9 @@ func (f *fleet) start() {
 	}
 	f.runApp(p)
 }
+
+// label names a pod in a CPU profile, which may cover several fleets.
+func (f *fleet) label(slot int) string { return fmt.Sprint(f.seed, "/", zktest.Name(slot)) }
 
 // restart starts a pod again whose member has stopped by itself.
 func (f *fleet) restart(p *pod) {

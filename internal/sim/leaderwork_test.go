@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime/pprof"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,7 +37,13 @@ func compareLeaders(t *testing.T, kind workload, steps []fleetStep) {
 	const tolerance = 1.25
 	many := cmp.Or(*largeFleet, 60)
 	few := min(many/3, 30)
-	small, large := measureLeader(t, kind, few, steps), measureLeader(t, kind, many, steps)
+	// All code gets slower as the process fills up with members. So CPU times
+	// compare only if the small fleets together are as large as the large one.
+	smallFleets := 1
+	if *profileDir != "" {
+		smallFleets = many / few
+	}
+	small, large := measureLeader(t, kind, smallFleets, few, steps), measureLeader(t, kind, 1, many, steps)
 	for i, step := range steps {
 		limit := leaderWork{small[i].messages * tolerance, small[i].bytes * tolerance}
 		if step.reconfigures {
@@ -52,7 +59,10 @@ func compareLeaders(t *testing.T, kind workload, steps []fleetStep) {
 func TestWholeFleetIsReplaced(t *testing.T) {
 	testsize.LongOnly(t, "it runs many members")
 	t.Parallel()
-	withQuietFleet(t, deployment, cmp.Or(*largeFleet, 30), func(o *orchestrator) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newQuietFleet(t, *first, deployment, cmp.Or(*largeFleet, 30))
+		defer o.close()
+		o.form()
 		began := time.Now()
 		for i, p := range o.running() {
 			o.rollingUpdate([]*pod{p}, false, func() {})
@@ -178,48 +188,75 @@ func listOf(pods int) (peers []zk.Peer) {
 	return peers
 }
 
-// withQuietFleet forms a fleet in a bubble. Each pod has a session, and writes once.
-// The pods of a Deployment discover each other, and those of a StatefulSet have a list.
-func withQuietFleet(t *testing.T, kind workload, pods int, play func(*orchestrator)) {
-	synctest.Test(t, func(t *testing.T) {
-		o := &orchestrator{fleet: newFleet(t, *first, kind), replicas: pods}
-		defer o.close()
-		if kind == statefulSet {
-			o.peers = listOf(pods)
-		}
-		o.writeEvery, o.lookUpTakes, o.noLock = 24*time.Hour, time.Millisecond, true
-		o.c.Network().Latency(100*time.Microsecond, time.Millisecond)
-		o.reconcile()
-		o.settle()
-		play(o)
-	})
+// newQuietFleet returns a fleet whose pods each have a session, and write once. Those of
+// a Deployment discover each other, and those of a StatefulSet have a list.
+func newQuietFleet(t *testing.T, seed uint64, kind workload, pods int) *orchestrator {
+	o := &orchestrator{fleet: newFleet(t, seed, kind), replicas: pods}
+	if kind == statefulSet {
+		o.peers = listOf(pods)
+	}
+	o.writeEvery, o.lookUpTakes, o.noLock = 24*time.Hour, time.Millisecond, true
+	o.c.Network().Latency(100*time.Microsecond, time.Millisecond)
+	return o
 }
 
-// measureLeader returns the work for each step.
-func measureLeader(t *testing.T, kind workload, pods int, steps []fleetStep) (work []leaderWork) {
+func (o *orchestrator) form() {
+	o.reconcile()
+	o.settle()
+}
+
+// measureLeader takes some fleets through the steps side by side, and returns the
+// average work for each step.
+func measureLeader(t *testing.T, kind workload, fleets, pods int, steps []fleetStep) (work []leaderWork) {
 	profile := newProfiler(t)
-	withQuietFleet(t, kind, pods, func(o *orchestrator) {
+	synctest.Test(t, func(t *testing.T) {
+		var all []*orchestrator
+		for i := range uint64(fleets) {
+			o := newQuietFleet(t, *first+i, kind, pods)
+			defer o.close()
+			all = append(all, o)
+		}
+		inAll := func(play func(*orchestrator)) {
+			var playing sync.WaitGroup
+			for _, o := range all {
+				playing.Go(func() { play(o) })
+			}
+			playing.Wait()
+			if t.Failed() {
+				t.FailNow()
+			}
+		}
+		inAll((*orchestrator).form)
 		for _, step := range steps {
 			if step.prepare != nil {
-				step.prepare(o)
+				inAll(step.prepare)
 			}
-			for _, p := range o.running() {
-				o.meter.of(p.slot).messages.Store(0)
-				o.meter.of(p.slot).bytes.Store(0)
+			profile(fmt.Sprintf("%s-%d.prof", step.name, pods), func() { inAll(step.run) })
+			var w leaderWork
+			var leaders []string
+			for _, o := range all {
+				slot := o.leaderPod().slot
+				traffic, n := o.meter.of(slot), float64(fleets*step.times*(pods-1))
+				w.messages += float64(traffic.messages.Load()) / n
+				w.bytes += float64(traffic.bytes.Load()) / n
+				leaders = append(leaders, o.label(slot))
 			}
-			profile(fmt.Sprintf("%s-%d.prof", step.name, pods), func() {
-				for range step.times {
-					step.play(o)
-				}
-			})
-			leader := o.leaderPod()
-			traffic, n := o.meter.of(leader.slot), float64(step.times*(pods-1))
-			w := leaderWork{float64(traffic.messages.Load()) / n, float64(traffic.bytes.Load()) / n}
-			o.t.Logf("%d pods, led by %v: %s (%d times): %v", pods, leader, step.name, step.times, w)
+			t.Logf("%d pods, led by %v: %s (%d times): %v", pods, leaders, step.name, step.times, w)
 			work = append(work, w)
 		}
 	})
 	return work
+}
+
+// run plays a step, and leaves only its traffic on the meter.
+func (s fleetStep) run(o *orchestrator) {
+	for _, p := range o.running() {
+		o.meter.of(p.slot).messages.Store(0)
+		o.meter.of(p.slot).bytes.Store(0)
+	}
+	for range s.times {
+		s.play(o)
+	}
 }
 
 // newProfiler returns a function that runs play, and profiles it if -sim.profiles says so.

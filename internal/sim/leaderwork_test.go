@@ -98,7 +98,8 @@ var discoveredSteps = []fleetStep{
 	{name: "idle", play: idleSecond, times: 20},
 	{name: "write", play: writeOnLeader, times: 100},
 	{name: "replacement", play: replaceObserver, times: 5, reconfigures: true},
-	{name: "failover", play: crashLeader, times: 1},
+	// Without a pause, the next leader may have to send the last configuration again.
+	{name: "failover", prepare: idleSecond, play: crashLeader, times: 1},
 	{name: "idle-with-absent", prepare: crashAThird, play: idleSecond, times: 10},
 }
 

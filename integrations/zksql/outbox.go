@@ -25,7 +25,7 @@ type Outbox struct {
 	MaxValueSize int
 
 	table  table
-	insert string
+	insert write
 }
 
 // NewOutbox returns the outbox in a table. It does no I/O. The name has 1 to 50
@@ -36,8 +36,9 @@ func NewOutbox(d Dialect, table string) (*Outbox, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Outbox{table: t, insert: t.sql(`INSERT INTO {table} (added_ms, ` + jobColumns + `)
-VALUES ({now}, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)`)}, nil
+	insert := t.newWrite("enqueue", "adding a job to", `INSERT INTO {table} (added_ms, `+jobColumns+`)
+VALUES ({now}{mark}, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)`)
+	return &Outbox{table: t, insert: insert}, nil
 }
 
 // jobColumns are those that Enqueue writes and the relay reads.
@@ -136,14 +137,11 @@ func Enqueue[T any](
 	if payload == nil { // would be NULL
 		payload = []byte{}
 	}
-	if err := o.table.checkTx(ctx, "enqueue", tx); err != nil {
-		return err
-	}
-	_, err = tx.ExecContext(ctx, o.insert,
+	_, err = o.insert.run(ctx, tx,
 		rand.Int64(), laneOf(q.Path, opt.OrderKey), hash(q.Path), q.Path, int64(q.Layout), q.MaxItems, payload,
 		[]byte(opt.Key), []byte(opt.ID), []byte(opt.OrderKey),
 		int64(opt.Window), int64(opt.Keep), int64(opt.Delay), opt.Priority)
-	return o.table.failed("adding a job to", err)
+	return err
 }
 
 // laneOf names the jobs that must keep their order.

@@ -89,16 +89,8 @@ func badArgument(op, format string, args ...any) error {
 	return &zk.Error{Op: op, Code: zk.ErrBadArguments, Err: fmt.Errorf(format, args...)}
 }
 
-// affected returns how many rows a statement has changed.
-func affected(result sql.Result, err error) (int64, error) {
-	if err != nil {
-		return 0, err
-	}
-	return result.RowsAffected()
-}
-
 // These are error codes of PostgreSQL.
-const noTransaction, readOnlyTransaction, lockNotAvailable = "25P01", "25006", "55P03"
+const invalidText, readOnlyTransaction, lockNotAvailable = "22P02", "25006", "55P03"
 
 // hasState reports whether err has such a code. Some drivers have it only in the text.
 func hasState(err error, code string) bool {

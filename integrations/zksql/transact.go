@@ -139,7 +139,11 @@ func (tx txn) exec(statement string) error {
 
 // change returns how many rows a statement has changed.
 func (tx txn) change(statement string, args ...any) (int64, error) {
-	return affected(tx.conn.ExecContext(tx.ctx, tx.sql(statement), args...))
+	result, err := tx.conn.ExecContext(tx.ctx, tx.sql(statement), args...)
+	if err != nil {
+		return 0, err
+	}
+	return result.RowsAffected()
 }
 
 func (tx txn) row(statement string, args ...any) *sql.Row {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"reflect"
+	"strings"
 )
 
 // Tx is your transaction. A *sql.Tx is one. For a pgx.Tx, embed it in a type whose
@@ -13,49 +14,85 @@ import (
 //
 // A pool, even a wrapped one, and a connection outside a transaction are refused
 // with zk.ErrBadArguments. A value with the method Commit counts as a transaction.
-// For any other, each call may first run a statement that changes nothing.
+// For any other, each call may first run a statement that changes no data. In
+// PostgreSQL that sets zksql.mark until the transaction ends.
 //
-// In SQLite a wrapper is trusted unless it is seen to use a *sql.DB. So these pass
-// even outside a transaction: a wrapped connection, an adapter without database/sql,
-// and a wrapper that both prepares its statements and gives them its own deadline.
+// In SQLite a wrapper is trusted unless it is seen to run a statement on a *sql.DB. So
+// these pass even outside your transaction: a wrapped connection, a wrapper that takes
+// a connection or begins a transaction for each statement, one that both prepares its
+// statements and gives them its own deadline, and an adapter without database/sql.
 // If you run BEGIN on a *sql.DB with one connection, its wrapper sees harmless errors.
 type Tx interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// checkTx refuses a Tx on which each statement would commit by itself.
-func (t table) checkTx(ctx context.Context, op string, tx Tx) error {
-	open, err := t.inTransaction(ctx, tx)
-	if err == nil && !open {
-		return badArgument(op, "this %T is not a transaction: begin one, and pass that", tx)
-	}
-	return t.failed("checking the transaction for", err)
+// PostgreSQL forgets the mark when a transaction ends. So a write that finds it is in
+// the same transaction as the statement before. Neither needs a privilege or a table.
+const (
+	setMark = `SET LOCAL zksql.mark = 0`
+
+	// needMark adds 0 to a number, or fails with an error that quotes noMark. A count of
+	// rows would not do, because triggers and adapters change that.
+	needMark = ` + CAST(coalesce(nullif(current_setting('zksql.mark', true), ''), '` + noMark + `') AS bigint)`
+	noMark   = "zksql needs a transaction"
+)
+
+// write is a statement for the user's transaction.
+type write struct {
+	table
+	op, doing     string // for errors
+	plain, marked string
 }
 
-func (t table) inTransaction(ctx context.Context, tx Tx) (bool, error) {
-	if _, pool := tx.(*sql.DB); pool {
-		return false, nil
+// newWrite takes a statement that has {mark} after one of its numbers.
+func (t table) newWrite(op, doing, statement string) write {
+	with := func(mark string) string { return t.sql(strings.Replace(statement, "{mark}", mark, 1)) }
+	return write{table: t, op: op, doing: doing, plain: with(""), marked: with(needMark)}
+}
+
+// run refuses a Tx on which each statement would commit by itself.
+func (w write) run(ctx context.Context, tx Tx, args ...any) (sql.Result, error) {
+	_, pool := tx.(*sql.DB)
+	switch {
+	case pool:
+	case commits(reflect.TypeOf(tx)), w.dialect == SQLite && passesInSQLite(ctx, tx):
+		result, err := tx.ExecContext(ctx, w.plain, args...)
+		return result, w.failed(w.doing, err)
+	case w.dialect == PostgreSQL:
+		if _, err := tx.ExecContext(ctx, setMark); err != nil {
+			return nil, w.failed("checking the transaction for", err)
+		}
+		result, err := tx.ExecContext(ctx, w.marked, args...)
+		if err == nil || !lacksMark(ctx, tx, err) {
+			return result, w.failed(w.doing, err)
+		}
 	}
-	if commits(reflect.TypeOf(tx)) {
-		return true, nil
+	return nil, badArgument(w.op, "this %T is not a transaction: begin one, and pass that", tx)
+}
+
+// lacksMark reports whether that is why a marked write has failed.
+func lacksMark(ctx context.Context, tx Tx, err error) bool {
+	if embedsPool(reflect.TypeOf(tx)) { // That of bun refuses our placeholders first.
+		_, err = tx.ExecContext(ctx, `SELECT 0`+needMark)
 	}
-	if t.dialect == SQLite {
-		_, bare := tx.(*sql.Conn) // No wrapper would see its errors.
-		trusted := !bare && (holdsTransaction(reflect.ValueOf(tx), maxWrapping) || bypassesPool(ctx, tx))
-		return trusted || inSQLiteTransaction(ctx, tx), nil
-	}
-	// The INSERT takes this lock anyway.
-	_, err := tx.ExecContext(ctx, t.sql(`LOCK TABLE {table} IN ROW EXCLUSIVE MODE`))
-	if hasState(err, noTransaction) {
-		return false, nil
-	}
-	return err == nil, err
+	return hasState(err, invalidText) && strings.Contains(err.Error(), noMark)
+}
+
+// passesInSQLite reports whether a Tx without a Commit counts as a transaction.
+func passesInSQLite(ctx context.Context, tx Tx) bool {
+	_, bare := tx.(*sql.Conn) // No wrapper would see its errors.
+	trusted := !bare && (holdsTransaction(reflect.ValueOf(tx), maxWrapping) || bypassesPool(ctx, tx))
+	return trusted || inSQLiteTransaction(ctx, tx)
+}
+
+func embedsPool(t reflect.Type) bool {
+	return t.Implements(reflect.TypeFor[interface{ Stats() sql.DBStats }]())
 }
 
 // commits reports whether t has the Commit of a transaction. If t embeds a pool, a
 // Commit proves nothing.
 func commits(t reflect.Type) bool {
-	if t.Implements(reflect.TypeFor[interface{ Stats() sql.DBStats }]()) {
+	if embedsPool(t) {
 		return false
 	}
 	return t.Implements(reflect.TypeFor[interface{ Commit() error }]()) ||

@@ -281,12 +281,16 @@ server_round_robin = 1
 			must(t, s.outbox.EnsureSchema(s.ctx, s.db))
 			s.commit("/held", options{OrderKey: "\x00"}, "", "\xff")
 			s.exec("UPDATE outbox SET error = ''")
-			s.relay(s.Member(0), nil)
+			stop := s.relay(s.Member(0), nil)
 			progress, check := s.produce()
 			progress()
 			check()
+			stop()
 			s.wantQueued("/held", "", "\xff")
 			must(t, s.fenced("a", 1))
+			s.wantNoTransaction(opaque{s.db})
+			tx := s.begin()
+			s.wantTransaction(opaque{tx}, tx.Commit)
 		})
 	}
 }

@@ -226,3 +226,57 @@ func TestTransactionOnTheOnlyConnectionOfAPool(t *testing.T) {
 		t.Errorf("%d jobs after a rollback", jobs)
 	}
 }
+
+func TestWrappedTransactionNeedsNoMoreThanItsWrites(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		const columns = `added_ms, nonce, lane, queue_id, queue, layout, max_items, payload, dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
+		role := s.newRole("INSERT (" + columns + ")")
+		s.exec("GRANT SELECT (name, token), INSERT (name, token), UPDATE (token) ON fences TO " + role)
+		db := s.with("user=" + role).open(nil)
+		defer db.Close()
+		tx, err := db.Begin()
+		must(s.t, err)
+		defer tx.Rollback()
+		statements := 0
+		s.wantTransaction(execFunc(func(ctx context.Context, query string, args ...any) (sql.Result, error) {
+			statements++
+			return tx.ExecContext(ctx, query, args...)
+		}), tx.Commit)
+		if statements > 6 {
+			s.t.Errorf("three calls took %d statements, want at most 6", statements)
+		}
+	})
+}
+
+func TestTransactionForEachStatementIsRefused(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		s.db.SetMaxOpenConns(1) // What one transaction leaves on it must not help the next.
+		tx := s.begin()
+		s.add(opaque{tx}, s.queue("/q"), options{}, "a")
+		must(s.t, tx.Commit())
+		s.wantNoTransaction(execFunc(func(ctx context.Context, query string, args ...any) (sql.Result, error) {
+			tx := s.begin()
+			defer tx.Rollback()
+			result, err := tx.ExecContext(ctx, query, args...)
+			if err != nil {
+				return nil, err
+			}
+			return result, tx.Commit()
+		}))
+		if rows := s.backlog().Jobs + s.number("SELECT count(*) FROM fences"); rows != 1 {
+			s.t.Errorf("the tables have %d rows, want only the first job", rows)
+		}
+	})
+}
+
+func TestFailedWriteIsNoMissingTransaction(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		s.exec("ALTER TABLE outbox ADD CHECK (CAST(queue AS integer) > 0)")
+		tx := s.begin()
+		defer tx.Rollback()
+		err := zksql.Enqueue(s.ctx, opaque{tx}, s.outbox, s.queue("/q"), nil, options{})
+		if err == nil || errors.Is(err, zk.ErrBadArguments) {
+			s.t.Errorf("got %v, want the error of the constraint", err)
+		}
+	})
+}

@@ -118,7 +118,9 @@ func (d database) settings(need access) string {
 	set := func(name string, value any) {
 		calls = append(calls, fmt.Sprintf("set_config('%s', '%v', true)", name, value))
 	}
-	set("row_security", "off") // A policy then causes an error, and hides no row.
+	// Without it a policy causes an error, and hides no row. A write needs it, because
+	// its triggers may use other tables.
+	set("row_security", need.writes)
 	if need.relay {
 		// The statistics and cached plans are usually of an empty outbox, and with
 		// those every read would sort a whole backlog.
@@ -143,7 +145,7 @@ func (d database) settings(need access) string {
 type server struct {
 	readOnly      bool
 	readCommitted bool   // That is the default isolation.
-	policies      bool   // Row security applies to this role and table.
+	policies      bool   // Row security may apply to this role and table.
 	standbys      string // This is synchronous_standby_names, if that has an effect.
 	showsStandbys bool   // This role may list them.
 	started       int64  // It tells the servers behind a proxy apart.
@@ -162,7 +164,7 @@ const (
 THEN '' ELSE current_setting('synchronous_standby_names') END`
 
 	describeServer = `SELECT ` + isReadOnly + `, ` + isReadCommitted + `,
-row_security_active(to_regclass('{table}')) IS TRUE, ` + awaitedStandbys + `,
+` + mayHavePolicies + `, ` + awaitedStandbys + `,
 has_function_privilege('pg_stat_get_wal_senders()', 'EXECUTE'),
 ` + serverStart
 )

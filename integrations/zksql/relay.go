@@ -28,7 +28,8 @@ const minMarker = 96
 // keep a relay from starting or taking over.
 //
 // db must reach the primary. Relay closes the connections to a standby or a read-only
-// server that it gets, and fails if row security could hide a job.
+// server that it gets, and fails if row security could hide a job. Behind a view, the
+// policies for its owner count, unless it has security_invoker.
 //
 // One transaction enqueues a batch of up to 256 jobs and notes their rows in dir/batch.
 // The next relay deletes those rows first, so a crash enqueues nothing twice. That does

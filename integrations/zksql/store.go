@@ -83,6 +83,9 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 		deleted, err := tx.change(`DELETE FROM {table}`+where, args...)
 		if err == nil && deleted < int64(len(set.Nonces)) {
 			err = tx.row(`SELECT count(*) FROM {table}`+where, args...).Scan(&left)
+			if err == nil {
+				err = recheckPolicies(tx)
+			}
 		}
 		if err == nil && deleted == 0 && tx.on.standbys != "" {
 			err = writeSomething(tx) // An earlier deletion can be visible before a standby has it.

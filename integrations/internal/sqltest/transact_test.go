@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -89,6 +90,91 @@ func TestOnlyPoliciesThatShowAllRowsPass(t *testing.T) {
 			}
 			s.exec("DROP POLICY a ON outbox; DROP POLICY b ON outbox")
 		}
+	})
+}
+
+func TestPoliciesBehindAViewCountForTheRoleThatReads(t *testing.T) {
+	simulate(t, newPostgres(t), setup{}, func(s *service) {
+		owner, relay := s.newRole("ALL"), s.newRole("ALL")
+		names := strings.NewReplacer("{owner}", owner, "{relay}", relay)
+		s.exec("ALTER TABLE outbox RENAME TO jobs; ALTER TABLE jobs ENABLE ROW LEVEL SECURITY")
+		db := s.with("user=" + relay).open(nil)
+		defer db.Close()
+		const invoker, owns = "ALTER VIEW middle SET (security_invoker = on)", "ALTER TABLE jobs OWNER TO {owner}"
+		const forced = owns + ", FORCE ROW LEVEL SECURITY"
+		for i, c := range []struct {
+			change, policy string
+			pass           bool
+		}{
+			{forced, "USING (true)", true},
+			{forced, "USING (queue = '/mine')", false},
+			{owns, "USING (false)", true},
+			{"", "TO {owner} USING (true)", true},
+			{"", "TO {relay} USING (true)", false},
+			{"ALTER ROLE {relay} BYPASSRLS", "USING (false)", false},
+			{"ALTER ROLE {owner} BYPASSRLS", "USING (current_setting('app.tenant') <> '')", true},
+			{invoker, "TO {relay} USING (true)", true},
+			{invoker, "TO {owner} USING (true)", false},
+		} {
+			s.exec(names.Replace(`CREATE VIEW middle AS SELECT * FROM jobs; CREATE VIEW outbox AS SELECT * FROM middle;
+				ALTER VIEW middle OWNER TO {owner}; GRANT ALL ON outbox, jobs TO {owner}, {relay};
+				CREATE POLICY p ON jobs ` + c.policy + ";" + c.change))
+			_, err := s.outbox.Backlog(s.ctx, db)
+			if c.pass {
+				must(s.t, err)
+				s.exec("ALTER VIEW outbox RENAME TO front; ALTER TABLE jobs RENAME TO outbox")
+				s.commit(fmt.Sprint("/q", i), options{}, "a")
+				s.exec("ALTER TABLE outbox RENAME TO jobs; ALTER VIEW front RENAME TO outbox")
+				stop := s.relayOn(s.with("user="+relay).open(nil), s.Member(0))
+				eventually(s.t, "the job stays", func() bool { return s.number("SELECT count(*) FROM jobs") == 0 })
+				stop()
+				s.wantQueued(fmt.Sprint("/q", i), "a")
+			} else if !strings.Contains(fmt.Sprint(err), "row-level security") {
+				s.t.Errorf("%v: got %v, want an error that names row security", c, err)
+			}
+			s.exec(names.Replace(`DROP VIEW outbox, middle; DROP POLICY p ON jobs;
+				ALTER TABLE jobs OWNER TO test, NO FORCE ROW LEVEL SECURITY;
+				ALTER ROLE {owner} NOBYPASSRLS; ALTER ROLE {relay} NOBYPASSRLS`))
+		}
+	})
+}
+
+func TestTriggerMayWriteToATableWithPolicies(t *testing.T) {
+	simulate(t, newPostgres(t), setup{}, func(s *service) {
+		role := s.newRole("ALL")
+		s.exec(`CREATE TABLE audit (op text); GRANT INSERT ON audit TO ` + role + `;
+			ALTER TABLE audit ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON audit WITH CHECK (true);
+			CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit VALUES (TG_OP); RETURN NULL; END';
+			CREATE TRIGGER note AFTER UPDATE OR DELETE ON outbox FOR EACH ROW EXECUTE FUNCTION note()`)
+		s.forbid("/held")
+		s.commit("/q", options{}, "a")
+		s.commit("/held", options{}, "b")
+		s.relayOn(s.with("default_transaction_isolation=serializable user="+role).open(nil), s.Member(0))
+		eventually(s.t, "the relay does nothing", func() bool {
+			return s.logs.failed.Load() > 0 || s.number("SELECT count(*) FROM audit") == 2
+		})
+		if n := s.logs.failed.Load(); n != 0 {
+			s.t.Errorf("the relay has failed %d times, want never", n)
+		}
+	})
+}
+
+func TestPolicyThatComesJustBeforeADeletionRepeatsNoJob(t *testing.T) {
+	simulate(t, newPostgres(t), setup{}, func(s *service) {
+		jobs := numbered("", 300)
+		s.commit("/q", options{}, jobs...)
+		var hide sync.Once
+		d := s.with("default_transaction_isolation=serializable user=" + s.newRole("ALL"))
+		s.relayOn(d.open(func(_ context.Context, query string, _ bool) error {
+			if strings.HasPrefix(query, "DELETE") {
+				hide.Do(func() { s.exec("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY") })
+			}
+			return nil
+		}), s.Member(0))
+		eventually(s.t, "the relay does not warn", func() bool { return s.logs.failed.Load() > 0 })
+		s.exec("ALTER TABLE outbox DISABLE ROW LEVEL SECURITY")
+		s.settle(0)
+		s.wantQueued("/q", jobs...)
 	})
 }
 

@@ -57,7 +57,8 @@ func (o *Outbox) Schema() string { return outboxSchema.script(o.table) }
 //
 // Indexes are missing if Schema ran while a renamed table still had their names.
 // To add an index to a table that is in use, it waits until ctx is done for a
-// moment without a long transaction. Producers then wait while the index is built.
+// moment without a long transaction, whatever lock_timeout, statement_timeout or
+// SQLite's busy timeout say. Producers then wait while the index is built.
 // Errors: zk.ErrBadArguments, ctx's and the driver's.
 func (o *Outbox) EnsureSchema(ctx context.Context, db *sql.DB) error {
 	if o == nil {

@@ -68,7 +68,7 @@ func (d database) onConnection(
 		err = acceptPolicies(tx)
 	}
 	if err == nil && need.alone {
-		err = tx.exec(fmt.Sprintf(`SELECT pg_advisory_xact_lock(%d)`, hash("zksql "+d.name)))
+		err = lockName(tx)
 	}
 	if err == nil {
 		err = fn(tx)
@@ -80,6 +80,20 @@ func (d database) onConnection(
 		err = on.awaitStandbys(txn{table: d.table, ctx: ctx, conn: conn})
 	}
 	return true, err
+}
+
+// lockName locks the name of a table, which need not exist, in the schema that it is or
+// will be in. The shared lock excludes earlier releases, whose key has no schema.
+func lockName(tx txn) error {
+	err := tx.exec(fmt.Sprintf(`SELECT pg_advisory_xact_lock_shared(key), pg_advisory_xact_lock(key # CAST(coalesce(
+  (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('{table}')),
+  (SELECT oid FROM pg_namespace WHERE nspname = coalesce(nullif('%s', ''), current_schema()))
+) AS bigint)) FROM CAST('%d' AS bigint) key`, tx.schema, hash("zksql "+tx.name)))
+	if err != nil {
+		return err
+	}
+	// to_regclass sees the last holder's table only after a lock on a further relation.
+	return tx.exec(`SELECT FROM pg_index LIMIT 0`)
 }
 
 // shortcut tries a statement of the relay in one round trip, where a transaction takes
@@ -133,6 +147,9 @@ func (d database) settings(need access) string {
 		calls = append(calls, giveWay)
 	}
 	if need.alone {
+		// Producers wait behind a request for a lock, so it is brief. ctx limits the rest.
+		set("lock_timeout", "100ms")
+		set("statement_timeout", 0)
 		set("idle_in_transaction_session_timeout", "10s")
 	}
 	if need.durable {

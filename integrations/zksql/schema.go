@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/zk/zk/recipes"
 )
 
 // schema defines a table.
@@ -93,11 +95,22 @@ func (s schema) ensure(ctx context.Context, pool *sql.DB, t table) error {
 		return err
 	}
 	d := newDatabase(t, pool)
-	lacks, err := transact(ctx, d, inspect, s.findMissing)
-	if err == nil && (lacks.table || len(lacks.indexes) > 0) {
-		_, err = transact(ctx, d, changeSchema, s.createMissing)
+	for attempt := 0; ; attempt++ {
+		lacks, err := transact(ctx, d, inspect, s.findMissing)
+		if err == nil && (lacks.table || len(lacks.indexes) > 0) {
+			_, err = transact(ctx, d, changeSchema, s.createMissing)
+		}
+		if !isBusy(err) { // After the end of ctx, transact returns its error.
+			return t.failed("setting up", err)
+		}
+		recipes.Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}.Wait(ctx, attempt)
 	}
-	return t.failed("setting up", err)
+}
+
+// isBusy reports whether err says that someone else has a lock. The drivers of SQLite
+// have only its text in common.
+func isBusy(err error) bool {
+	return hasState(err, lockNotAvailable) || err != nil && strings.Contains(err.Error(), "database is locked")
 }
 
 // createMissing reads the catalog again, because another instance may have been first.
@@ -118,27 +131,21 @@ func (s schema) createMissing(tx txn) (missing, error) {
 	return lacks, err
 }
 
-// lockOutWriters takes the lock that CREATE INDEX needs. All producers wait behind
-// a request for it, so each request is brief, and a pause follows.
+// lockOutWriters takes the lock that CREATE INDEX needs. All producers wait behind a
+// request for it, so a pause follows one that fails. The savepoint keeps the lock on
+// the name until then, so that the other instances pause too.
 func lockOutWriters(tx txn) error {
-	for _, statement := range [...]string{`SET LOCAL lock_timeout = '100ms'`, `SAVEPOINT unlocked`} {
-		if err := tx.exec(statement); err != nil {
-			return err
-		}
+	if err := tx.exec(`SAVEPOINT named`); err != nil {
+		return err
 	}
-	for {
-		if err := tx.exec(`LOCK TABLE {table} IN SHARE MODE`); !hasState(err, lockNotAvailable) {
-			return err
-		}
-		if err := tx.exec(`ROLLBACK TO unlocked`); err != nil {
-			return err
-		}
+	err := tx.exec(`LOCK TABLE {table} IN SHARE MODE`)
+	if isBusy(err) {
 		select {
 		case <-time.After(time.Second):
 		case <-tx.ctx.Done():
-			return tx.ctx.Err()
 		}
 	}
+	return err
 }
 
 // create gives the index the first name that is free.

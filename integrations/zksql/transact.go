@@ -19,7 +19,7 @@ type access struct {
 	allRows bool // It fails if row security could hide a row.
 	relay   bool // It reads by indexes, and gives way to whoever has locked a row.
 	durable bool // It succeeds only if its commit survives a crash and a failover.
-	alone   bool // It waits for the others of its kind.
+	alone   bool // It excludes the others of its kind, and may fail as isBusy says.
 	single  bool // It is one statement that checks its own connection. See shortcut.
 }
 

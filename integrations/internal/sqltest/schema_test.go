@@ -5,10 +5,12 @@
 package sqltest
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk/integrations/zksql"
@@ -91,6 +93,76 @@ func TestProducersPassAnIndexThatWaitsForALongTransaction(t *testing.T) {
 		s.commit("/q", options{}, "b")
 		must(s.t, long.Commit())
 		must(s.t, <-ensured)
+		s.wantIndexes()
+	})
+}
+
+// ensureBesideAProducer drops an index, and returns while instances wait to add it.
+func (s *service) ensureBesideAProducer(d database, instances int) (finish func()) {
+	s.exec("DROP INDEX outbox_lanes")
+	long := s.begin()
+	s.add(long, s.queue("/q"), options{}, "a")
+	db := d.open(nil)
+	var running sync.WaitGroup
+	for range instances {
+		running.Go(func() { wantErr(s.t, "EnsureSchema", s.outbox.EnsureSchema(s.ctx, db), nil) })
+	}
+	synctest.Wait()
+	return func() {
+		must(s.t, long.Commit())
+		running.Wait()
+		db.Close()
+		s.wantIndexes()
+	}
+}
+
+func TestEnsureSchemaOutlastsTheTimeoutsOfItsConnections(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		d := s.with("lock_timeout=20 statement_timeout=60000")
+		if s.Dialect == zksql.SQLite {
+			d.Address = strings.Replace(s.Address, "_busy_timeout=30000", "_busy_timeout=1", 1)
+		} else { // This stands for an index that takes longer than any timeout.
+			s.exec(`CREATE FUNCTION slow() RETURNS event_trigger LANGUAGE plpgsql
+				AS $$BEGIN ASSERT current_setting('statement_timeout') = '0', 'timed out'; END$$;
+				CREATE EVENT TRIGGER slow ON ddl_command_start WHEN TAG IN ('CREATE INDEX') EXECUTE FUNCTION slow()`)
+			defer s.exec("DROP EVENT TRIGGER slow")
+		}
+		defer s.ensureBesideAProducer(d, 2)()
+		db := d.open(nil)
+		defer db.Close()
+		ctx, cancel := context.WithTimeout(s.ctx, time.Millisecond)
+		defer cancel()
+		wantErr(s.t, "EnsureSchema with a deadline", s.outbox.EnsureSchema(ctx, db), context.DeadlineExceeded)
+	})
+}
+
+func TestEnsureSchemaDoesNotWaitForAnotherSchema(t *testing.T) {
+	other := newPostgres(t).with("lock_timeout=1000")
+	simulate(t, newPostgres(t), setup{}, func(s *service) {
+		defer s.ensureBesideAProducer(s.database, 1)()
+		db := other.open(nil)
+		defer db.Close()
+		ctx, cancel := context.WithTimeout(s.ctx, 500*time.Millisecond)
+		defer cancel()
+		wantErr(s.t, "EnsureSchema", s.outbox.EnsureSchema(ctx, db), nil)
+	})
+}
+
+func TestInstanceThatHasWaitedSeesWhatAnotherHasCreated(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		s.exec("DROP TABLE outbox")
+		other := s.begin()
+		defer other.Rollback()
+		must(s.t, second(other.Exec(s.outbox.Schema())))
+		var commit sync.Once
+		db := s.open(func(_ context.Context, query string, after bool) error {
+			if after && strings.Contains(query, "pg_advisory") {
+				commit.Do(func() { wantErr(s.t, "Commit", other.Commit(), nil) })
+			}
+			return nil
+		})
+		defer db.Close()
+		must(s.t, s.outbox.EnsureSchema(s.ctx, db))
 		s.wantIndexes()
 	})
 }

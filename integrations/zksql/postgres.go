@@ -164,7 +164,7 @@ type server struct {
 	readCommitted bool   // That is the default isolation.
 	policies      bool   // Row security may apply to this role and table.
 	standbys      string // This is synchronous_standby_names, if that has an effect.
-	showsStandbys bool   // This role may list them.
+	showsStandbys bool   // This role may call the functions of awaitStandbys.
 	started       int64  // It tells the servers behind a proxy apart.
 }
 
@@ -182,7 +182,8 @@ THEN '' ELSE current_setting('synchronous_standby_names') END`
 
 	describeServer = `SELECT ` + isReadOnly + `, ` + isReadCommitted + `,
 ` + mayHavePolicies + `, ` + awaitedStandbys + `,
-has_function_privilege('pg_stat_get_wal_senders()', 'EXECUTE'),
+has_function_privilege('pg_stat_get_wal_senders()', 'EXECUTE')
+AND has_function_privilege('pg_current_wal_flush_lsn()', 'EXECUTE'),
 ` + serverStart
 )
 
@@ -198,14 +199,17 @@ AND has_function_privilege('lo_unlink(oid)', 'EXECUTE')`).Scan(&may)
 	return tx.exec(`SELECT lo_unlink(lo_create(0))`)
 }
 
-// trustsStandbys reports whether awaitStandbys cannot see what the standbys have.
-func trustsStandbys(tx txn) (bool, error) {
+// missingGrant returns what awaitStandbys lacks to see what the standbys have, if anything.
+func missingGrant(tx txn) (grant string, err error) {
 	if tx.on.standbys == "" {
-		return false, nil
+		return "", nil
 	}
-	var sees bool
-	err := tx.row(`SELECT pg_has_role('pg_read_all_stats', 'USAGE')`).Scan(&sees)
-	return !sees || !tx.on.showsStandbys, err
+	if !tx.on.showsStandbys {
+		return "EXECUTE on pg_stat_get_wal_senders and pg_current_wal_flush_lsn", nil
+	}
+	err = tx.row(`SELECT CASE WHEN pg_has_role('pg_read_all_stats', 'USAGE') THEN '' ELSE 'pg_read_all_stats' END`).
+		Scan(&grant)
+	return grant, err
 }
 
 // standbyCount finds the number in "2 (a, b)", "FIRST 2 (a, b)" and "ANY 2 (a, b)".

@@ -39,8 +39,9 @@ const minMarker = 96
 // Relay goes on only when PostgreSQL's synchronous standbys have the deletion, unless its
 // synchronous_commit is local or off. While they are away, "deleting from table" times
 // out. To see what they have, its role needs pg_read_all_stats and the default right to
-// call pg_stat_get_wal_senders. Otherwise it warns, and trusts its commits. A failover
-// can then repeat batches if someone cancels those, or has revoked lo_create or lo_unlink.
+// call pg_stat_get_wal_senders and pg_current_wal_flush_lsn. Otherwise it warns, and
+// trusts its commits. A failover can then repeat batches if someone cancels those, or has
+// revoked lo_create or lo_unlink.
 //
 // A job that the ensemble refuses stays in the table, and is logged and tried again
 // every second. With thousands of them the pause grows, up to a minute. Only later jobs
@@ -182,8 +183,8 @@ func (r *relay) checkSetup(ctx context.Context) error {
 		r.s.Logger().Warn("outbox table lacks an index; call EnsureSchema",
 			"table", r.store.name, "missing", fmt.Sprint(lacks.indexes))
 	}
-	if lacks.privilege {
-		r.s.Logger().Warn("outbox relay cannot see what the standbys have; grant it pg_read_all_stats",
+	if lacks.grant != "" {
+		r.s.Logger().Warn("outbox relay cannot see what the standbys have; grant it "+lacks.grant,
 			"table", r.store.name)
 	}
 	return nil
@@ -192,13 +193,13 @@ func (r *relay) checkSetup(ctx context.Context) error {
 // gaps is what a relay lacks in its database.
 type gaps struct {
 	missing
-	privilege bool
+	grant string
 }
 
 func inspectSetup(tx txn) (lacks gaps, err error) {
 	lacks.missing, err = outboxSchema.findMissing(tx)
 	if err == nil {
-		lacks.privilege, err = trustsStandbys(tx)
+		lacks.grant, err = missingGrant(tx)
 	}
 	return lacks, err
 }

@@ -154,6 +154,14 @@ func TestRelayWarnsIfItCannotSeeWhatStandbysHave(t *testing.T) {
 			}
 			s.exec("GRANT pg_read_all_stats TO " + role)
 		}
+		for _, function := range []string{"pg_stat_get_wal_senders", "pg_current_wal_flush_lsn"} {
+			s.exec("REVOKE ALL ON FUNCTION " + function + " FROM PUBLIC")
+			s.wantRelayed(s.with("user="+role), "/"+function)
+			if n := s.logs.revoked.Swap(0); n != 2 {
+				t.Fatalf("%d warnings name %s, want one from each of two relays", n, function)
+			}
+			s.exec("GRANT ALL ON FUNCTION " + function + " TO PUBLIC")
+		}
 	})
 }
 

@@ -273,7 +273,7 @@ func (s *service) close() {
 // logCount counts the messages of the outbox.
 type logCount struct {
 	slog.Handler
-	failed, refused, noIndex, unconfirmed atomic.Int64
+	failed, refused, noIndex, unconfirmed, revoked atomic.Int64
 }
 
 func (l *logCount) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
@@ -289,6 +289,8 @@ func (l *logCount) Handle(_ context.Context, r slog.Record) error {
 		l.noIndex.Add(1)
 	case "outbox relay cannot see what the standbys have; grant it pg_read_all_stats":
 		l.unconfirmed.Add(1)
+	case "outbox relay cannot see what the standbys have; grant it EXECUTE on pg_stat_get_wal_senders and pg_current_wal_flush_lsn":
+		l.revoked.Add(1)
 	}
 	return nil
 }

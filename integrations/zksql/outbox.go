@@ -104,9 +104,13 @@ const curatorFrame = 10
 // and Window begins then. So after an outage, jobs with one Key are duplicates even
 // if they were committed more than Window apart. Keys and ids may have any bytes.
 //
-// The MaxItems of a queue's newest job also counts for the older ones that are still
-// in the outbox. It is exact, but a batch can exceed a hard quota, as every
-// transaction can.
+// If the jobs of a queue differ in MaxItems, the newest held job gives the limit for all
+// that are held. A new job joins them if either has a limit, so it can raise or remove
+// theirs. A duplicate cannot, because it is dropped at once. Jobs that are not held get
+// the limit of the newest that the relay reads with them, among at most 4,096 jobs or
+// 4 MiB. So a lower limit may not stop the older jobs of a large backlog.
+//
+// MaxItems is exact, but a batch can exceed a hard quota, as every transaction can.
 //
 // Errors: zk.ErrBadArguments, zk.ErrTooLarge and the codec's, which all leave tx
 // untouched; and the driver's.

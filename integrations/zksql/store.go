@@ -20,7 +20,7 @@ type row struct {
 	queueID    int64
 	queue      string
 	layout     recipes.Layout
-	maxItems   int // of the newest row of its queue
+	maxItems   int // of the newest row of its queue: in its read, or if it is held, among those
 	payload    []byte
 	opt        recipes.EnqueueOptions // with the rest of the delay
 	stored     sql.NullString         // the column error

@@ -69,7 +69,11 @@ func (b *builder[T]) Build(
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &watcher[T]{builder: b, service: target.Endpoint(), cc: cc, cancel: cancel}
-	w.tls = opts.DialCreds != nil && opts.DialCreds.Info().SecurityProtocol == "tls"
+	creds := opts.DialCreds
+	if opts.CredsBundle != nil { // gRPC refuses a connection that has both.
+		creds = opts.CredsBundle.TransportCredentials()
+	}
+	w.tls = creds != nil && creds.Info().SecurityProtocol == "tls"
 	w.running.Go(func() { w.run(ctx) })
 	w.running.Go(func() { w.resume(ctx) })
 	return w, nil

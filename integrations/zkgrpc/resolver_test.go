@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 )
@@ -129,8 +130,13 @@ func TestTLSUsesTheTLSPort(t *testing.T) {
 		refuse := grpc.WithContextDialer(func(_ context.Context, addr string) (net.Conn, error) {
 			return nil, fmt.Errorf("%s: %w", addr, syscall.ECONNREFUSED)
 		})
-		secure := grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{}))
-		for want, creds := range map[string]grpc.DialOption{"[::1]:80": plaintext, "[::1]:443": secure} {
+		secure := credentials.NewTLS(&tls.Config{})
+		for creds, want := range map[grpc.DialOption]string{
+			plaintext: "[::1]:80",
+			grpc.WithCredentialsBundle(insecure.NewBundle()):                 "[::1]:80",
+			grpc.WithTransportCredentials(secure):                            "[::1]:443",
+			grpc.WithCredentialsBundle(bundle{insecure.NewBundle(), secure}): "[::1]:443",
+		} {
 			conn, err := zkgrpc.NewClient(f.Callers, "search", creds, refuse)
 			must(t, err)
 			_, err = call(f.Ctx, conn)
@@ -139,6 +145,14 @@ func TestTLSUsesTheTLSPort(t *testing.T) {
 		}
 	})
 }
+
+// bundle replaces the transport credentials of another.
+type bundle struct {
+	credentials.Bundle
+	transport credentials.TransportCredentials
+}
+
+func (b bundle) TransportCredentials() credentials.TransportCredentials { return b.transport }
 
 func TestBadTargetsAreRefused(t *testing.T) {
 	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {

@@ -29,7 +29,7 @@ const resumePatience = time.Second
 //
 // Prefer NewClient or DialOptions, which include it. With it alone, gRPC's default
 // balancer uses only one instance. And after the loss of the last one, the dialer
-// gets an invalid address that names the service and the cause, because no other
+// gets a "unix:" address that names the service and the cause, because no other
 // error reaches the callers of round_robin.
 //
 // Each connection has a watch and two goroutines until it is closed or idle. It
@@ -165,9 +165,11 @@ func (w *watcher[T]) update(instances []recipes.Instance[T]) {
 			resolver.Address{Addr: addr, Attributes: attributes.New(registeredKey{}, newest[addr])})
 	}
 	if len(newest) == 0 && !w.explained {
-		// round_robin reports only the errors of its endpoints. The text has too many
-		// colons for an address, so the dial fails at once, and its error quotes it.
-		state.Endpoints = []resolver.Endpoint{{Addresses: []resolver.Address{{Addr: noInstance(w.service).Error()}}}}
+		// round_robin reports only the errors of its endpoints. No socket has this name,
+		// so the dial fails at once, and its error quotes it. A TCP address would go to
+		// the proxy in HTTPS_PROXY.
+		nowhere := resolver.Address{Addr: "unix:" + noInstance(w.service).Error()}
+		state.Endpoints = []resolver.Endpoint{{Addresses: []resolver.Address{nowhere}}}
 	}
 	// An empty first state would replace the error below with a vaguer one.
 	w.resolved = w.resolved || len(newest) > 0

@@ -8,6 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,6 +23,7 @@ import (
 	"github.com/zk/zk/recipes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
@@ -207,6 +212,50 @@ func TestErrorAfterTheLastServerNamesTheService(t *testing.T) {
 			unavailable(t, err, "service search: recipes: no instance")
 		}
 	})
+}
+
+// A process reads its proxy settings only once, so the test runs in a new one.
+func TestErrorAfterTheLastServerPassesNoProxy(t *testing.T) {
+	const child = "ZKGRPC_TEST_PROXY"
+	if os.Getenv(child) == "" {
+		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			t.Errorf("the proxy got %s %q, want nothing", r.Method, r.Host)
+			w.WriteHeader(http.StatusBadRequest)
+		}))
+		defer proxy.Close()
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=2m")
+		cmd.Env = []string{child + "=1", "HTTPS_PROXY=" + proxy.URL}
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%v: %s", err, out)
+		}
+		return
+	}
+	ctx := t.Context()
+	m, err := zk.Open(ctx, zk.Config{})
+	must(t, err)
+	defer m.Close()
+	ln, err := net.Listen("tcp", "127.0.0.1:0") // No proxy is used for this address.
+	must(t, err)
+	server := grpc.NewServer()
+	go server.Serve(ln)
+	defer server.Stop()
+	r := recipes.NewRegistry[struct{}](m, "/services")
+	here, err := r.Offer(ctx, "search", ln.Addr().String(), struct{}{})
+	must(t, err)
+	conn, err := grpc.NewClient("zk:///search", plaintext, grpc.WithResolvers(zkgrpc.Resolver(r)))
+	must(t, err)
+	defer conn.Close()
+	await := func(want connectivity.State) {
+		for state := conn.GetState(); state != want; state = conn.GetState() {
+			conn.Connect()
+			conn.WaitForStateChange(ctx, state)
+		}
+	}
+	await(connectivity.Ready)
+	must(t, here.Close())
+	await(connectivity.TransientFailure)
+	_, err = call(ctx, conn)
+	unavailable(t, err, "service search: recipes: no instance")
 }
 
 func TestCallThatWaitsForReadyReachesTheNextServer(t *testing.T) {

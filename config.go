@@ -205,6 +205,7 @@ type Config struct {
 
 	// ReapInterval is how often the leader deletes empty containers; default 1 min.
 	// One that never had a child stays for 5 min. TTL znodes do not wait for it.
+	// A new leader counts it from the creation or last set of the oldest empty one.
 	ReapInterval time.Duration
 
 	// EnforceQuota makes hard quotas refuse writes. The leader's setting counts.

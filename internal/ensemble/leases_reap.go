@@ -16,13 +16,21 @@ const reapRound = 4096
 
 // reapWhileLeading deletes overdue znodes until the leadership ends (DM-80).
 func (s *Leases) reapWhileLeading(l *leadership) {
-	every := func(pause time.Duration, class state.Expiring) {
-		for wait.Sleep(l.ctx, pause) {
-			s.reap(l, class)
-		}
+	s.node.life.run(func() { s.reapEvery(l, state.ExpiringContainers, s.node.cfg.ReapInterval) })
+	s.reapEvery(l, state.ExpiringTTL, lease.Tick)
+}
+
+// reapEvery reaps a class at an interval. The first one counts from the oldest
+// due znode, because every leadership may be shorter than the interval.
+func (s *Leases) reapEvery(l *leadership, class state.Expiring, interval time.Duration) {
+	pause := interval
+	s.node.machine.Read(func(st *state.State) {
+		pause -= time.Duration(st.OldestDue(class, l.clock.effectiveNow(st.Leaps))) * time.Millisecond
+	})
+	for wait.Sleep(l.ctx, max(pause, lease.Tick)) {
+		s.reap(l, class)
+		pause = interval
 	}
-	s.node.life.run(func() { every(max(s.node.cfg.ReapInterval, lease.Tick), state.ExpiringContainers) })
-	every(lease.Tick, state.ExpiringTTL)
 }
 
 // reap deletes the due znodes of a class in rounds, each of which waits for its

@@ -52,3 +52,29 @@ func TestLeaderReapsOverdueZnodes(t *testing.T) {
 		}
 	}, func(p *plan) { p.Hooks.Swept = note })
 }
+
+// The interval of containers goes on from one leadership to the next. It is not
+// cut short either, and a container keeps the time for its first child (DM-80).
+func TestContainersAreReapedUnderShortLeaderships(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
+		child, unused := create("/used/child"), create("/unused")
+		child.Mode, unused.Mode = state.Parents, state.Container
+		ops := []state.Op{unused, child, {Kind: state.Delete, Path: child.Path, Version: -1}}
+		out, err := a.Writes.Request(ctx, "txn", request(ops...))
+		if err != nil || out.Code != 0 {
+			t.Fatalf("got %v, %v, want success", out.Code, err)
+		}
+		for i, want := range []bool{true, true, false} {
+			time.Sleep(a.cfg.ReapInterval * 2 / 5)
+			a.plainMachine.Read(func(st *state.State) {
+				if used, unused := st.Find("/used") != nil, st.Find("/unused") != nil; used != want || !unused {
+					t.Errorf("leadership %d: /used is there: %t, /unused: %t; want %t, true", i, used, unused, want)
+				}
+			})
+			if err := a.Membership.Transfer(ctx, "op", b.cfg.ID); err != nil {
+				t.Fatal(err)
+			}
+			a, b = b, a
+		}
+	})
+}

@@ -76,6 +76,16 @@ func (t *tree) HasTTLs() bool { return t.timed > 0 }
 // not replicated, and begins again when the state is replaced.
 func (t *tree) DeadlinesSet(class Expiring) int64 { return t.expiring[class].added }
 
+// OldestDue returns the age in milliseconds of the due znode of a class that was
+// written first, or 0 if none is due. now is as in Reaps.
+func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64) {
+	t.expiring[class].eachDue(now, func(n *Znode, now int64) bool {
+		age = max(now-n.mtime, 0)
+		return false
+	})
+	return age
+}
+
 // Reaps returns the requests that delete about limit due znodes of a class, and
 // whether more are due. The requests fit into one batch, and lack their Term. now
 // returns the present time for a znode that was last written at mtime.

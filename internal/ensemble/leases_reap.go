@@ -10,8 +10,9 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// reapRound is how many znodes a round deletes while no new ones arrive. Other
-// writes wait for one round at most.
+// reapRound is how many small znodes, or KiB of larger ones, a round deletes while
+// no new ones arrive. Other writes wait for one round at most, and a feed has to
+// hold one.
 const reapRound = 4096
 
 // reapWhileLeading deletes overdue znodes until the leadership ends (DM-80).
@@ -34,7 +35,7 @@ func (s *Leases) reapEvery(l *leadership, class state.Expiring, interval time.Du
 }
 
 // reap deletes the due znodes of a class in rounds, each of which waits for its
-// commit. A round also takes twice as many znodes as got a deadline during the
+// commit. A round also takes twice as much as got a deadline during the
 // last one. So writers cannot outrun it, however many members they use (DM-83).
 func (s *Leases) reap(l *leadership, class state.Expiring) {
 	began := time.Now()

@@ -17,7 +17,7 @@ import (
 type deadlines struct {
 	root  *deadline
 	seed  maphash.Seed
-	added int64 // how many znodes were ever added
+	added int64 // the weight of all znodes that were ever added
 }
 
 // deadline is one znode, whose mtime must not change while it is here.
@@ -34,7 +34,7 @@ func writtenBefore(a, b *Znode) bool {
 
 func (x *deadlines) add(n *Znode) {
 	x.root = x.root.with(&deadline{node: n, at: n.deadline(), rank: maphash.String(x.seed, n.Path())})
-	x.added++
+	x.added += int64(n.weight())
 }
 
 // remove does nothing if n is not there.

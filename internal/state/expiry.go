@@ -10,6 +10,11 @@ const (
 
 	// sweepSize is how many znodes one ReqSweep deletes at most.
 	sweepSize = 256
+
+	// sweptWeight is the weight of the heaviest znode that is left to a sweep.
+	// A feed carries the data of deleted znodes, and drops a request that takes
+	// half of its 16 MiB. This keeps a sweep at 4 MiB.
+	sweptWeight = 16
 )
 
 // Expiring is a class of znodes that the leader deletes.
@@ -46,6 +51,9 @@ func (c *Content) deadline() int64 {
 	return c.mtime + neverUsedMillis
 }
 
+// weight is what the deletion of a znode counts for: 1, and 1 for each KiB.
+func (c *Content) weight() int { return 1 + int(c.bytes()>>10) }
+
 // deadlinesOf returns where n belongs as it is now, or nil if it cannot expire.
 func (t *tree) deadlinesOf(n *Znode) *deadlines {
 	switch {
@@ -72,7 +80,7 @@ func (t *tree) removeDeadline(n *Znode) {
 // HasTTLs reports whether any znode has a time to live, with or without children.
 func (t *tree) HasTTLs() bool { return t.timed > 0 }
 
-// DeadlinesSet counts how often a znode of a class has got a deadline. The count is
+// DeadlinesSet adds up the weights of a class's znodes as they get deadlines. It is
 // not replicated, and begins again when the state is replaced.
 func (t *tree) DeadlinesSet(class Expiring) int64 { return t.expiring[class].added }
 
@@ -86,28 +94,38 @@ func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64
 	return age
 }
 
-// Reaps returns the requests that delete about limit due znodes of a class, and
-// whether more are due. The requests fit into one batch, and lack their Term. now
-// returns the present time for a znode that was last written at mtime.
+// Reaps returns the requests that delete due znodes of a class with a weight of
+// about limit, and whether more are due. The requests fit into one batch, and lack
+// their Term. now returns the present time for a znode that was last written at
+// mtime.
+//
+// A sweep cannot skip a znode. So heavy ones are named, before all sweeps.
 func (s *State) Reaps(class Expiring, limit int, now func(mtime int64) int64) (list []Request, more bool) {
+	var sweeps []Request
 	room := 0 // in the last sweep
 	s.expiring[class].eachDue(now, func(n *Znode, now int64) bool {
+		named := s.Format < formatSweeps || n.weight() > sweptWeight
 		switch {
 		case s.Format < formatParents && n.kind == nodeContainer && n.written():
 			return true
-		case room > 0 && list[len(list)-1].Sweep.Before == now:
+		case !named && room > 0 && sweeps[len(sweeps)-1].Sweep.Before == now:
 			room--
-		case limit <= 0 || len(list) == MaxBatchRequests:
+		case limit <= 0 || len(list)+len(sweeps) == MaxBatchRequests:
 			more = true
-		case s.Format < formatSweeps:
+		case named:
 			list = append(list, Request{Kind: ReqReap, Path: n.Path(), Token: Token(n.Czxid)})
 		default:
-			list = append(list, Request{Kind: ReqSweep, Sweep: Sweep{class, n.mtime, now}})
+			sweeps = append(sweeps, Request{Kind: ReqSweep, Sweep: Sweep{class, n.mtime, now}})
 			room = sweepSize - 1
 		}
-		limit--
+		limit -= n.weight()
 		return !more
 	})
+	list = append(list, sweeps...)
+	if more && room > 0 && len(list) > 1 {
+		// The last sweep would fill its room with znodes that were not weighed.
+		list = list[:len(list)-1]
+	}
 	return list, more
 }
 

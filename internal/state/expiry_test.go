@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -104,5 +105,52 @@ func TestReplayNamesWhatASweepDeleted(t *testing.T) {
 	out, err := w.Replay(AppendBatch(nil, b), w.stamp)
 	if err != nil || len(out) != 1 || !slices.Equal(out[0].Steps, []Result{{Path: "/due"}}) {
 		t.Errorf("got %+v, %v, want one step, for /due", out, err)
+	}
+}
+
+// A feed carries the data of what is deleted, so neither a request nor a round
+// deletes much of it. Small znodes still share requests (DM-83).
+func TestReapsAreBoundedByBytes(t *testing.T) {
+	const limit, mib = 4096, 1 << 20
+	for _, c := range []struct {
+		name            string
+		count, requests int
+		size            func(i int) int
+	}{
+		{"small", limit, limit / sweepSize, func(int) int { return 900 }},
+		{"medium", 1024, 4, func(int) int { return 15 << 10 }},
+		{"large", 200, 200, func(int) int { return 64 << 10 }},
+		{"huge", 12, 12, func(int) int { return 1000 << 10 }},
+		{"small before huge", 312, 14, func(i int) int { return i / 300 * 1000 << 10 }},
+		{"mixed", 40, 21, func(i int) int { return i % 2 * 1000 << 10 }},
+	} {
+		w := newWorld()
+		id := w.open()
+		for i := range c.count {
+			o := createWithTTL(fmt.Sprintf("/%04d", i), 1)
+			o.Data = strings.Repeat("x", c.size(i))
+			w.must(t, id, o)
+		}
+		if got, want := w.DeadlinesSet(ExpiringTTL), w.Size().Bytes/2048; got < want {
+			t.Errorf("%s: the writes add %d to a round, want at least %d, or they outrun it", c.name, got, want)
+		}
+		w.stamp.Now += 2
+		requests := 0
+		for more := true; more; {
+			var round []Request
+			round, more = w.Reaps(ExpiringTTL, limit, func(int64) int64 { return w.stamp.Now })
+			before := w.Size().Bytes
+			for _, q := range round {
+				q.Term = w.Term
+				w.do(q)
+			}
+			requests += len(round)
+			if gone := before - w.Size().Bytes; gone == 0 || gone > 6*mib {
+				t.Fatalf("%s: a round deletes %d bytes, want some, and at most 6 MiB", c.name, gone)
+			}
+		}
+		if left := len(w.withDeadlines()); left != 0 || requests != c.requests {
+			t.Errorf("%s: %d are left after %d requests, want none after %d", c.name, left, requests, c.requests)
+		}
 	}
 }

@@ -22,7 +22,8 @@ import (
 // are reserved, in microseconds of the ensemble's time. It goes when it has not
 // been used for a minute and 2^n seconds, enough for its creator's Burst. The data
 // has n leading zeros. So you can have a Rate for each user. A znode that was there
-// before stays, as all do with zk.Config.RefuseTTL.
+// before stays, even as the mere parent of another Rate. All stay with
+// zk.Config.RefuseTTL.
 //
 // Cost: one write for each call of Wait or Take that is let through, however
 // many events it asks for. Calls on one Rate at the same time are one write, so

@@ -56,8 +56,10 @@ func copyData(n *session.Node) []byte {
 // Zxid is an int64 that orders every write of the ensemble. It is the
 // replicated state's own counter, and every write request takes one, even if it
 // fails. It never repeats and never goes back, not even when a backup is
-// restored. It jumps ahead with each new leader, so that an ensemble which is
-// put back to an older copy does not use the lost ones again.
+// restored. With each new leader it jumps to the time in microseconds, so that
+// an ensemble which is put back to an older copy does not use the lost ones
+// again. That fails while it is ahead of the clock, as after a wrong time was
+// corrected: docs/recovery.md has the steps for that case.
 //
 // Its method is:
 //

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -88,4 +89,45 @@ func TestWayBackFromATimeInTheFuture(t *testing.T) {
 	if err != nil || st.Czxid <= old.Stat.Czxid || time.Until(s.Now()) > time.Minute {
 		t.Errorf("got %+v, %v at %v, want a zxid above %v, and today's date", st, err, s.Now(), old.Stat.Czxid)
 	}
+	must(t, m.Shutdown(ctx))
+
+	// The zxid is still ahead, so going back to a copy takes the steps of "If the
+	// zxid is ahead of the clock" in recovery.md.
+	must(t, os.CopyFS(in("volume"), os.DirFS(in("new"))))
+	lost := []zk.Zxid{workAfterLoss(t, in("new"), nil)}
+	for leaps := range 2 { // since the copy, by the attempt before
+		from := in("volume")
+		for i := range leaps + 1 {
+			to := in(fmt.Sprint("attempt-", leaps, "-", i))
+			run("recover", from, to)
+			from = to
+		}
+		lost = append(lost, workAfterLoss(t, from, lost))
+	}
+}
+
+// workAfterLoss checks that the member in dir gives out tokens above the lost
+// zxids, and refuses those as cursors. It returns the zxid of its last write.
+func workAfterLoss(t *testing.T, dir string, lost []zk.Zxid) zk.Zxid {
+	t.Helper()
+	ctx := t.Context()
+	m, err := zk.Open(ctx, zk.Config{Dir: dir})
+	must(t, err)
+	defer m.Close()
+	s, err := m.Session(ctx)
+	must(t, err)
+	var written []zk.Zxid
+	for range 10 {
+		z, err := s.Create(ctx, "/token-", nil, zk.Sequential)
+		must(t, err)
+		written = append(written, z.Stat.Czxid)
+	}
+	for _, zxid := range lost {
+		_, err := s.Feed(ctx, "/", zk.FeedOptions{After: zxid})
+		if written[0] <= zxid || !errors.Is(err, zk.ErrOtherHistory) {
+			t.Errorf("after the loss of %v: got token %v and %v, want a higher one and ErrOtherHistory",
+				zxid, written[0], err)
+		}
+	}
+	return written[len(written)-1]
 }

@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,35 +18,53 @@ const MaxLag = 5 * time.Second
 // ErrBehind is why a member that lags by more serves no client.
 var ErrBehind = errors.New("this member is behind: it does not apply what is committed")
 
-// backlog is the oldest write that a leader has reported as committed, and that
-// this member has not applied. The zero value has none.
+// backlog has the writes that a leader has reported as committed, and that this member
+// has not applied. Each keeps its own time. Otherwise a member that applies in rare
+// bursts would seem current after each. The zero value has none.
 type backlog struct {
-	mu    sync.Mutex // guards the fields below
+	mu   sync.Mutex  // guards owed
+	owed []owedWrite // the oldest first
+}
+
+type owedWrite struct {
 	zxid  state.Zxid
 	since time.Time
 }
 
-// owe notes that this member has to apply the writes up to a zxid. A zxid below
-// the noted one replaces that, so 0 clears the backlog.
+// owe notes that this member has to apply the writes up to a zxid. That zxid replaces
+// any higher one, so 0 clears the backlog.
 func (n *node) owe(zxid state.Zxid) {
 	b, applied := &n.backlog, n.zxid()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.zxid <= applied {
-		b.zxid, b.since = zxid, time.Now()
+	b.trimLocked(applied)
+	for i := range b.owed {
+		b.owed[i].zxid = min(b.owed[i].zxid, zxid)
 	}
-	b.zxid = min(b.zxid, zxid)
+	if last := len(b.owed) - 1; last < 0 || b.owed[last].zxid < zxid && time.Since(b.owed[last].since) >= shortLag/2 {
+		b.owed = append(b.owed, owedWrite{zxid, time.Now()})
+	}
 }
 
-// lag returns for how long this member has known of a write, and not applied it.
+// trimLocked drops the writes that are applied. Of the overdue ones it keeps the newest,
+// which bounds the list.
+func (b *backlog) trimLocked(applied state.Zxid) {
+	for len(b.owed) > 0 && b.owed[0].zxid <= applied || len(b.owed) > 1 && time.Since(b.owed[1].since) >= MaxLag {
+		b.owed = slices.Delete(b.owed, 0, 1)
+	}
+}
+
+// lag returns for how long this member has known of a write, and not applied it. Above
+// MaxLag it is not exact.
 func (n *node) lag() time.Duration {
 	b, applied := &n.backlog, n.zxid()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.zxid <= applied {
+	b.trimLocked(applied)
+	if len(b.owed) == 0 {
 		return 0
 	}
-	return max(time.Since(b.since), 1) // 0 would mean no backlog, and a coarse clock may not have moved
+	return max(time.Since(b.owed[0].since), 1) // 0 would mean no backlog, and a coarse clock may not have moved
 }
 
 // stallTogether is how far apart disks may stall, and still count as stalling together.

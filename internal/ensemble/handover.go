@@ -63,7 +63,7 @@ func (h *handover) run(l *leadership) {
 	var lost []string
 	var best autopilot.Trips // the leader's shortest round trips, over the surveys that confirm each other
 	for wait.Sleep(l.ctx, min(h.node.cfg.Heartbeat, time.Second)/4) {
-		l.commitLag() // an entry's wait counts from the first call that sees it
+		l.commitLag() // for Leases.due, because an entry's wait counts from the first call that sees it
 		known := lost
 		lost = h.lostMembers(l)
 		if len(without(lost, known)) > 0 {
@@ -111,19 +111,18 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 		n.log.Warn("leadership transfer failed", "to", id, "err", err)
 		break
 	}
-	if t, ok := h.whyResign(l, due, s); ok {
+	if t, ok := h.whyResign(due, s); ok {
 		h.rests.Begin(time.Now(), t)
 		n.resign(l.term)
 	}
 }
 
 // whyResign returns the trouble for which a leader leaves without a successor.
-func (h *handover) whyResign(l *leadership, due []autopilot.Trouble, s *autopilot.Survey) (autopilot.Trouble, bool) {
-	// One that cannot commit leaves if the others can elect a leader without it.
-	// Otherwise it stays, and renews their leases.
+func (h *handover) whyResign(due []autopilot.Trouble, s *autopilot.Survey) (autopilot.Trouble, bool) {
+	// One with a stalled disk or narrow links leaves if the others can elect a better leader
+	// without it. Otherwise it stays, and renews their leases.
 	for _, t := range due {
-		stuck := t == autopilot.StalledDisk || t == autopilot.NarrowLinks && l.commitLag() >= laggingAfter
-		if stuck && s.Replaceable(t) {
+		if (t == autopilot.StalledDisk || t == autopilot.NarrowLinks) && s.Replaceable(t) {
 			return t, true
 		}
 	}

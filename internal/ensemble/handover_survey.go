@@ -162,8 +162,8 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach, mustHave ui
 	if s.Leader.Trips.Reaches(id) {
 		c.Trips[s.Leader.ID] = s.Leader.Trips[id]
 	}
-	has := h.peers.net.Matched(id)
-	caughtUp := has >= mustHave && has+maxAppendSmall >= h.node.raft.CommitIndex()
+	c.Has = h.peers.net.Matched(id)
+	caughtUp := c.Has >= mustHave && c.Has+maxAppendSmall >= h.node.raft.CommitIndex()
 	c.Fit = r.stats.works() && !r.stats.stopping && caughtUp
 	s.Others, s.Stalled = append(s.Others, c), append(s.Stalled, r.stalled...)
 	if r.stats.choked {
@@ -183,6 +183,9 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 	}
 	answers, _ := gather(voters, func(id string) (reach, error) {
 		timeout := q.diskLimit + pollTimeout + h.peers.linkAllowance(id) + h.health.loadAllowance()
+		if q.width > 0 {
+			timeout += pollTimeout
+		}
 		ctx, cancel := context.WithTimeout(l.ctx, timeout)
 		defer cancel()
 		h.node.life.Spawn(func() { // the timeout is long on slow disks, and the link may just have been cut

@@ -563,6 +563,16 @@ func TestLeaderThatCannotCommitLeavesWithoutASuccessor(t *testing.T) {
 	})
 }
 
+// The far voter lets the leader commit, but cannot be surveyed, and the other lacks entries.
+func TestLeaderLeavesAFarLinkAndANarrowOne(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.Network().Slow(zktest.Name(g.leader), zktest.Name(g.other), 700*time.Millisecond)
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 2000)
+		defer g.flood(g.leader, 200_000)()
+		g.wantWrites(writeWithin, g.follower)
+	})
+}
+
 // The first survey finds no better voter.
 func TestLeaderLeavesANarrowLinkSoonAfterAnotherIsMended(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
@@ -576,11 +586,10 @@ func TestLeaderLeavesANarrowLinkSoonAfterAnotherIsMended(t *testing.T) {
 
 // Opening a session is a write, and takes longer than a client waits for a member at first.
 func TestClientOpensASessionWhileWritesTakeSeconds(t *testing.T) {
-	runGray(t, grayShape{}, func(g *grayRun) {
+	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
 		client, err := g.Client(g.ctx, "client")
 		g.must(err)
-		g.slowDisks(1200 * time.Millisecond)
-		sleep(g.ctx, 5*time.Second)
+		g.slowDisks(2100 * time.Millisecond)
 		ctx, cancel := context.WithTimeout(g.ctx, writeWithin)
 		defer cancel()
 		_, err = client.NewSession(ctx, zk.SessionConfig{})

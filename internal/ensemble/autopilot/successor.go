@@ -33,6 +33,7 @@ type Candidate struct {
 	Trips Trips
 	Write time.Duration // of its disk; 0 if unknown
 	Delay time.Duration // for which its goroutines wait for a processor
+	Has   uint64        // the last index of the leader's log that it has
 	Fit   bool          // it works, has caught up, and is not stopping
 }
 
@@ -71,7 +72,11 @@ func (s *Survey) Successor(t Trouble) (id string) {
 		if !c.Fit || !s.canWin(c, t) || !s.ends(t, c, healthy) {
 			continue
 		}
-		if best.ID == "" || cmp.Or(s.compare(c, best, healthy), cmp.Compare(s.cost(best), s.cost(c))) > 0 {
+		ahead := 0
+		if t == StalledDisk || t.OfWidth() { // c may get no more entries, and a voter with more refuses it
+			ahead = cmp.Compare(c.Has, best.Has)
+		}
+		if best.ID == "" || cmp.Or(s.compare(c, best, healthy), ahead, cmp.Compare(s.cost(best), s.cost(c))) > 0 {
 			best = c
 		}
 	}

@@ -98,6 +98,14 @@ func TestNarrowLinksEndOnlyAtAVoterThatServesMore(t *testing.T) {
 	}
 }
 
+func TestLongestLogSucceedsALeaderThatSendsNoMore(t *testing.T) {
+	s := topology{voters: "abc", writes: map[string]time.Duration{"a": time.Second, "c": time.Millisecond}}.survey("a")
+	s.Others[1].Has = 1
+	if stalled, slow := s.Successor(StalledDisk), s.Successor(SlowDisk); stalled != "c" || slow != "b" {
+		t.Errorf("got %q after a stall and %q for a slow disk, want c with its log and b with its disk", stalled, slow)
+	}
+}
+
 // a, b and c are connected. However the links of the other two are cut, leadership
 // comes to rest at a voter that reaches those three (P20).
 func TestLeadershipSettlesWhereItServesTheHealthyMajority(t *testing.T) {

@@ -58,7 +58,7 @@ func TestTutorialShowsItsExample(t *testing.T) {
 	shown := tutorialFiles(t)
 	for _, name := range names {
 		base := filepath.Base(name)
-		if base == "leak_test.go" {
+		if base == "main_leak_test.go" {
 			continue
 		}
 		text, err := os.ReadFile(name)

@@ -5,7 +5,6 @@ package raftstore
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"reflect"
 	"runtime"
@@ -14,16 +13,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-	"go.uber.org/goleak"
-
-	"github.com/zk/zk/internal/testproc"
 )
-
-func TestMain(m *testing.M) {
-	testproc.RunRole()
-	flag.Set("rapid.seed", "1")
-	goleak.VerifyTestMain(m)
-}
 
 // fault is what happens to one call.
 type fault int

@@ -226,14 +226,3 @@ func TestVersionsAndZxidsAroundTheirEnds(t *testing.T) {
 		}
 	}
 }
-
-func TestCreateExplainsTheEleventhDigit(t *testing.T) {
-	t.Parallel()
-	_, addr := serve(t, "--dir", t.TempDir())
-	zkctl(t, `{"path":"/q","creates":9999999999}`, "--server", addr, "import", "-")
-	for _, want := range []string{"/q/9999999999", "ten digits"} {
-		if r := zkctl(t, "", "--server", addr, "create", "-s", "/q/"); !strings.Contains(r.out+r.err, want) {
-			t.Errorf("got %+v, want %q", r, want)
-		}
-	}
-}

@@ -50,6 +50,18 @@ func cites(text string) []string {
 	return list
 }
 
+// linesWithDigits drops the lines that cannot cite anything, on which the regular expressions would spend most of
+// their time.
+func linesWithDigits(text string) string {
+	var kept strings.Builder
+	for line := range strings.Lines(text) {
+		if strings.ContainsAny(line, "0123456789") {
+			kept.WriteString(line)
+		}
+	}
+	return kept.String()
+}
+
 // rules returns the rules that docs/internals/spec defines, and the file of each.
 func rules(t *testing.T, m *module) map[string]string {
 	t.Helper()
@@ -84,6 +96,7 @@ func TestCitationsExist(t *testing.T) {
 		decided[row[1]] = true
 	}
 	check := func(name, text string) {
+		text = linesWithDigits(text)
 		for _, r := range cites(text) {
 			if defined[r] == "" {
 				t.Errorf("%s cites %s, which %s does not define", name, r, specDir)

@@ -53,8 +53,12 @@ var pureTypes = sync.OnceValue(func() func(*testing.T) *checked {
 			got.files[f.name] = f.ast
 			byDir[f.dir] = append(byDir[f.dir], f.ast)
 		}
+		var patterns []string
+		for dir := range byDir {
+			patterns = append(patterns, "./"+dir)
+		}
+		config := types.Config{Importer: m.importer(t, patterns...)}
 		for dir, files := range byDir {
-			config := types.Config{Importer: m.importer(t, "./"+dir)}
 			if _, err := config.Check(path.Join(m.path, dir), m.fset, files, got.info); err != nil {
 				t.Fatalf("%s does not type-check: %v", dir, err)
 			}

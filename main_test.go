@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"slices"
 	"testing"
 
@@ -21,7 +22,10 @@ var full = flag.Bool("zk.full", false, "run large tests at their full size; give
 
 var update = flag.Bool("update", false, "rewrite the samples of formats")
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // ensembles are small and make much garbage
+	goleak.VerifyTestMain(m)
+}
 
 // alone opens an ensemble of one in memory, and a session on it.
 func alone(t *testing.T, cfg Config) (context.Context, *Member, *Session) {

@@ -4,6 +4,7 @@ package wire
 
 import (
 	"context"
+	"runtime/debug"
 	"testing"
 	"testing/synctest"
 
@@ -14,7 +15,10 @@ import (
 	"go.uber.org/goleak"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // ensembles are small and make much garbage
+	goleak.VerifyTestMain(m)
+}
 
 func TestServerServesOneSession(t *testing.T) {
 	m := member(t, zk.Config{})

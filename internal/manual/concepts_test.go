@@ -206,6 +206,7 @@ func TestErrorsAreListed(t *testing.T) {
 	text, err := os.ReadFile("../../docs/errors.md")
 	must(t, err)
 	names := 0
+	errorName := regexp.MustCompile(`^Err[A-Z]|^[A-Z]\w+Error$`)
 	for _, pkg := range []string{"zk", "recipes"} {
 		files, err := filepath.Glob(map[string]string{"zk": "../../*.go", "recipes": "../../recipes/*.go"}[pkg])
 		must(t, err)
@@ -223,7 +224,7 @@ func TestErrorsAreListed(t *testing.T) {
 				case *ast.TypeSpec:
 					exported = n.Name.Name
 				}
-				if strings.HasSuffix(name, "_test.go") || !regexp.MustCompile(`^Err[A-Z]|^[A-Z]\w+Error$`).MatchString(exported) {
+				if strings.HasSuffix(name, "_test.go") || !errorName.MatchString(exported) {
 					return true
 				}
 				names++

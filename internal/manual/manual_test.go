@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -15,7 +16,10 @@ import (
 	"go.uber.org/goleak"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // ensembles are small and make much garbage
+	goleak.VerifyTestMain(m)
+}
 
 // ownNet is the prefix of this process's loopback addresses, so that another
 // run does not collide with it. Parallel tests differ in the last byte or the

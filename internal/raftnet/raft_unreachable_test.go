@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // Raft backs off after each failure. So a request to an unreachable member
@@ -58,7 +59,7 @@ func TestReplicationFailsOncePerOutage(t *testing.T) {
 					})
 					done := make(chan error, 1)
 					go func() { done <- send(a.Raft()) }()
-					time.Sleep(10 * time.Minute)
+					time.Sleep(testsize.Pick(time.Minute, 10*time.Minute)) // longer than every timeout
 					select {
 					case err := <-done:
 						t.Fatalf("did not wait: %v", err)

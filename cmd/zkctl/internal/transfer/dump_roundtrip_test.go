@@ -4,6 +4,7 @@ package transfer
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -15,9 +16,10 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/testsize"
 )
 
-var seeds = flag.Uint64("seeds", 8, "how many random trees TestRoundTrips copies")
+var seeds = flag.Uint64("seeds", 0, "how many random trees TestRoundTrips copies; 0 lets the size of the run decide")
 
 func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
 
@@ -119,7 +121,8 @@ func (e *ensemble) wantZnodes(want []*Record, k kept) {
 // TestRoundTrips copies random trees with every method.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
-	for seed := uint64(1); seed <= *seeds; seed++ {
+	n := cmp.Or(*seeds, testsize.Pick[uint64](4, 8))
+	for seed := uint64(1); seed <= n; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			users := []string{"ann:1"}[:seed%2]

@@ -55,6 +55,9 @@ func TestRestoreContinuesTheSequenceOfAChildlessZnode(t *testing.T) {
 			e := newEnsemble(t)
 			e.c.CountsUp = row.countsUp
 			must(t, e.restore(file, "/", ""))
+			if e.c.CountsUp && !row.countsUp {
+				t.Errorf("%+v: the client counts up from now on, but the server has refused nothing", row)
+			}
 			z, err := e.super.Create(t.Context(), "/q/", nil, zk.Sequential)
 			must(t, err)
 			noted := strings.Contains(e.notes.String(), "used before")

@@ -15,9 +15,6 @@ import (
 // suffix. A package with a single source file, such as one that has only tests, leaves no doubt.
 func TestTestsLieBesideTheirCode(t *testing.T) {
 	general := regexp.MustCompile(`(^|/)(main|export|(example|helpers)(_\w+)?)_test\.go$|^recipes/(all|cookbook)_`)
-	exceptions := map[string]string{
-		"integrations/zkhttp/address_test.go": "it mirrors the file of that name in zkgrpc",
-	}
 	sources := map[string][]string{}
 	for _, f := range source(t).files {
 		if !f.test {
@@ -25,7 +22,7 @@ func TestTestsLieBesideTheirCode(t *testing.T) {
 		}
 	}
 	for _, f := range source(t).files {
-		if !f.test || len(sources[f.dir]) <= 1 || general.MatchString(f.name) || exceptions[f.name] != "" {
+		if !f.test || len(sources[f.dir]) <= 1 || general.MatchString(f.name) {
 			continue
 		}
 		tests := func(name string) bool { return strings.HasPrefix(path.Base(f.name), name+"_") }

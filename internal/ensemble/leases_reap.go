@@ -35,7 +35,7 @@ func (s *Leases) reapEvery(l *leadership, class state.Expiring, interval time.Du
 }
 
 // reap deletes the due znodes of a class in rounds, each of which waits for its
-// commit. A round also takes twice as much as got a deadline during the
+// commit. A round also takes twice as much as the writers have added during the
 // last one. So writers cannot outrun it, however many members they use (DM-83).
 func (s *Leases) reap(l *leadership, class state.Expiring) {
 	began := time.Now()

@@ -17,7 +17,7 @@ import (
 type deadlines struct {
 	root  *deadline
 	seed  maphash.Seed
-	added int64 // the weight of all znodes that were ever added
+	added int64 // see DeadlinesSet
 }
 
 // deadline is one znode, whose mtime must not change while it is here.
@@ -38,7 +38,13 @@ func (x *deadlines) add(n *Znode) {
 }
 
 // remove does nothing if n is not there.
-func (x *deadlines) remove(n *Znode) { x.root = x.root.without(n) }
+func (x *deadlines) remove(n *Znode) {
+	var found bool
+	x.root, found = x.root.without(n)
+	if found {
+		x.added -= int64(n.weight())
+	}
+}
 
 // eachDue calls fn for the znodes whose deadline is before now(mtime), the first
 // written first, until fn returns false. now must not fall as mtime rises.
@@ -81,18 +87,18 @@ func (d *deadline) with(added *deadline) *deadline {
 	return d
 }
 
-func (d *deadline) without(n *Znode) *deadline {
+func (d *deadline) without(n *Znode) (rest *deadline, found bool) {
 	switch {
 	case d == nil:
-		return nil
+		return nil, false
 	case d.node == n:
-		return d.left.join(d.right)
+		return d.left.join(d.right), true
 	case writtenBefore(n, d.node):
-		d.left = d.left.without(n)
+		d.left, found = d.left.without(n)
 	default:
-		d.right = d.right.without(n)
+		d.right, found = d.right.without(n)
 	}
-	return d.refresh()
+	return d.refresh(), found
 }
 
 // split divides a subtree at the place of n.

@@ -80,8 +80,9 @@ func (t *tree) removeDeadline(n *Znode) {
 // HasTTLs reports whether any znode has a time to live, with or without children.
 func (t *tree) HasTTLs() bool { return t.timed > 0 }
 
-// DeadlinesSet adds up the weights of a class's znodes as they get deadlines. It is
-// not replicated, and begins again when the state is replaced.
+// DeadlinesSet is the weight of a class's znodes that have a deadline or have expired. So it
+// grows by what the reaper will have to delete, and not when a znode is renewed. It is not
+// replicated, and begins again when the state is replaced.
 func (t *tree) DeadlinesSet(class Expiring) int64 { return t.expiring[class].added }
 
 // OldestDue returns the age in milliseconds of the due znode of a class that was
@@ -146,7 +147,7 @@ func (s *State) sweep(q *Request) Code {
 		return len(due) < sweepSize
 	})
 	for _, n := range due {
-		s.delete(n)
+		s.deleteExpired(n)
 	}
 	return 0
 }
@@ -165,6 +166,12 @@ func (s *State) reap(q *Request) Code {
 	case n.deadline() >= s.Now:
 		return ErrBadVersion
 	}
-	s.delete(n)
+	s.deleteExpired(n)
 	return 0
+}
+
+// deleteExpired deletes a due znode, and leaves DeadlinesSet as it is.
+func (s *State) deleteExpired(n *Znode) {
+	s.deadlinesOf(n).added += int64(n.weight())
+	s.delete(n)
 }

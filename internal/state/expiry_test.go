@@ -154,3 +154,22 @@ func TestReapsAreBoundedByBytes(t *testing.T) {
 		}
 	}
 }
+
+// A round that grew with every renewal would delete more than a feed holds (DM-83).
+func TestOnlyNewWorkMakesARoundGrow(t *testing.T) {
+	w := newWorld()
+	id, big := w.open(), createWithTTL("/big", 1)
+	big.Data = strings.Repeat("x", 100<<10)
+	w.must(t, id, big)
+	want := w.DeadlinesSet(ExpiringTTL)
+	w.must(t, id, Op{Kind: Set, Path: big.Path, Data: big.Data, Version: -1})
+	w.must(t, id, OpCreate("/big/child", nil, 0))
+	w.must(t, id, Op{Kind: Delete, Path: "/big/child", Version: -1})
+	w.stamp.Now += 2
+	round, _ := w.Reaps(ExpiringTTL, 1, func(int64) int64 { return w.stamp.Now })
+	round[0].Term = w.Term
+	w.do(round[0])
+	if got := w.DeadlinesSet(ExpiringTTL); got != want || w.Find(big.Path) != nil {
+		t.Errorf("got %d after a set, a child and the expiry, want %d as before, and the znode gone", got, want)
+	}
+}

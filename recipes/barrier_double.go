@@ -18,7 +18,7 @@ import (
 //
 // Give all members the same Size. If they differ, the Size of the member that
 // came last begins the round, and all who wait take part. All take part too if one
-// of them has AllowLate, or uses Curator, kazoo or a release up to 3c252d1d.
+// of them has AllowLate, or uses Curator, kazoo or a release up to 2026-12-28.
 //
 // Layout: PATH/UUID, ephemeral, for each member, and PATH/ready, persistent,
 // for the round that is in progress. The data of ready says who is in the

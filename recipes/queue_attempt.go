@@ -65,8 +65,8 @@ func (a *attempt[T]) handle(ctx context.Context) (err error) {
 	return err
 }
 
-// conclude releases a job that is still claimed, as after an error which another
-// worker may not get. It returns err, unless the claim is lost: then another worker
+// conclude releases a job that is still claimed, for example after an error of
+// this worker alone. It returns err, unless the claim is lost: then another worker
 // gets the job.
 func (a *attempt[T]) conclude(err error) error {
 	if !a.m.Valid() {

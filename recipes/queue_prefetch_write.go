@@ -98,8 +98,8 @@ func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) e
 	})
 }
 
-// load turns claims into messages. The reads have no timeout, because a job that
-// is given up unread must be read after all, to refund its attempt.
+// load turns claims into messages. The reads have no timeout. Refunding a job's
+// attempt needs its entry too, so giving up would save nothing.
 func (p *prefetcher[T]) load(s *zk.Session, run []ticket) []*Message[T] {
 	ctx, jobs := s.Context(), make([]*Message[T], len(run))
 	// read passes pickDecodable, and not p.mode. In Work's modes deliver waits

@@ -75,6 +75,7 @@ type conn struct {
 
 	// lastRecentCode is the code of the last reply, if older clients do not
 	// know that code and this client has sent nothing since. Otherwise it is 0.
+	// If the connection then ends, the log names the code as the likely cause.
 	lastRecentCode atomic.Int32
 
 	wake chan struct{} // capacity 1: there are requests or events

@@ -26,7 +26,7 @@ const (
 	// members are of a release before f698658.
 	drainRounds = 2
 
-	// oldMaxEntries is how many entries 3c252d1d and earlier releases take at once.
+	// oldMaxEntries is how many entries the releases up to 2026-12-28 take at once.
 	oldMaxEntries = 1024
 )
 
@@ -105,7 +105,7 @@ func checkDrain(m Machine, b *state.Batch) (err error) {
 }
 
 // canReplace reports whether the format lets a new storage take a member's
-// place. That is format 3, which releases before d88a361 lack.
+// place. That is format 3, which releases before 2026-12-23 lack.
 func (n *node) canReplace() (can bool) {
 	n.machine.Read(func(st *state.State) { can = st.Format >= state.FormatSuccessors })
 	return can
@@ -113,13 +113,13 @@ func (n *node) canReplace() (can bool) {
 
 // mayReplace reports whether the format lets a new storage take the place of the
 // member id, or can be raised so that it does. It cannot while another member
-// may be of a release before d88a361.
+// may be of a release before format 3.
 func (c *changer) mayReplace(id string) bool {
 	return c.node.canReplace() || c.health.commonFormat(c.health.roster.answers(), id) >= state.FormatSuccessors
 }
 
 // mayForget reports whether the members that remain know the format in which a
-// removed member can come back. Those of a release before d88a361 do not.
+// removed member can come back. Those of a release before format 3 do not.
 func (p *pilot) mayForget(l *leadership, servers []autopilot.Server, answers map[string]serverStats) bool {
 	tooOld := func(s autopilot.Server) bool {
 		remains := s.Voter || s.Silent < autopilot.RemoveAfter

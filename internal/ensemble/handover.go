@@ -63,7 +63,7 @@ func (h *handover) run(l *leadership) {
 	var lost []string
 	var best autopilot.Trips // the leader's shortest round trips, over the surveys that confirm each other
 	for wait.Sleep(l.ctx, min(h.node.cfg.Heartbeat, time.Second)/4) {
-		l.commitLag() // for Leases.due, because an entry's wait counts from the first call that sees it
+		l.commitLag() // this times an entry from the first call that sees it, and Leases.due needs that time
 		known := lost
 		lost = h.lostMembers(l)
 		if len(without(lost, known)) > 0 {
@@ -119,7 +119,7 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 
 // whyResign returns the trouble for which a leader leaves without a successor.
 func (h *handover) whyResign(due []autopilot.Trouble, s *autopilot.Survey) (autopilot.Trouble, bool) {
-	// One with a stalled disk or narrow links leaves if the others can elect a better leader
+	// A leader with a stalled disk or narrow links leaves if the others can elect a better one
 	// without it. Otherwise it stays, and renews their leases.
 	for _, t := range due {
 		if (t == autopilot.StalledDisk || t == autopilot.NarrowLinks) && s.Replaceable(t) {
@@ -131,8 +131,9 @@ func (h *handover) whyResign(due []autopilot.Trouble, s *autopilot.Survey) (auto
 	return autopilot.FarLinks, tooFar && !h.waitsOut(autopilot.FarLinks)
 }
 
-// waitsOut reports whether the leader puts up with a trouble, because it rests. A healthy
-// voter must not wait that long: see lostMembers and autopilot.Survey.Resting.
+// waitsOut reports whether the leader puts up with a trouble, because it rests. A rest
+// never hides a cut voter. It only delays that trouble (lostMembers), and limits it to
+// healthy voters (autopilot.Survey.Resting).
 func (h *handover) waitsOut(t autopilot.Trouble) bool {
 	return t != autopilot.CutVoter && h.rests.Resting(time.Now(), t)
 }

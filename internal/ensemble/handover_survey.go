@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// wideProbe is the size of a probe that tests what a link carries. One that crosses within
-	// its timeout leaves a link of 1 MiB a second half of the time for its round trips.
+	// wideProbe is the size of a probe that tests what a link carries. It takes half a second
+	// at 1 MiB a second, which leaves half of its timeout for the round trip.
 	wideProbe = 512 << 10
 
-	// widestLink is how many of those cross in that time if a link is no reason to hand over.
+	// widestLink is how many wide probes a link carries in a second (16 MiB) if it is not narrow.
 	widestLink = 32
 )
 
@@ -151,8 +151,8 @@ func (h *handover) addLeader(s *autopilot.Survey, members []string) {
 	}
 }
 
-// addVoter adds a voter's answer. If that has no round trips, the leader's stand in. To take
-// over, the voter needs the log up to mustHave, and may lack little of the rest.
+// addVoter adds a voter's answer. An earlier release reports no round trips, so the leader's
+// are used. A voter is fit only if it has the entry mustHave, and lacks few committed ones.
 func (h *handover) addVoter(s *autopilot.Survey, id string, r reach, mustHave uint64) {
 	c := autopilot.Candidate{ID: id, Trips: r.trips, Write: r.stats.write, Delay: r.stats.delay}
 	if c.Trips == nil {
@@ -214,7 +214,7 @@ func (h *handover) askVoter(ctx context.Context, id string, q question) (reach, 
 	} else if state.CodeOf(err) != state.ErrUnimplemented {
 		return answer, err
 	}
-	if r.Len() == 0 { // the voter is of 3c252d1d or earlier, and cannot tell a narrow link
+	if r.Len() == 0 { // the voter is of a release up to 2026-12-28, and cannot tell a narrow link
 		answer.tardy = q.width > 0 || h.health.checkDisk(ctx, id, q.diskLimit) != nil
 		answer.stats, err = h.health.probe(ctx, id)
 		return answer, cmp.Or(r.Err(), err)
@@ -233,7 +233,7 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 			q.width = 1
 		}
 	}
-	if r.Len() > 0 { // a leader of e4d5b218 or earlier asks for one probe at most
+	if r.Len() > 0 { // a leader of an earlier release sends no width, and means one probe
 		q.width = int(r.Uvarint())
 	}
 	switch {

@@ -69,7 +69,7 @@ type serverStats struct {
 	choked     bool   // its writes do not get through to its leader
 	maxEntries uint64 // how many entries it takes in one request; 0 if it does not say
 
-	stamp int64 // see node.countedStamp
+	stamp int64 // its estimate of the ensemble's time; see node.countedStamp
 
 	absences uint64 // see digestAbsences; 0 from an earlier release
 
@@ -251,7 +251,7 @@ func (h *health) sendPoll(ctx context.Context, id string, timeout time.Duration,
 	return stats, err
 }
 
-// pollBody returns the request for one member. That leaves its list out of the
+// pollBody returns the request for one member. The member leaves its list out of the
 // response if the list has the digest expectedList.
 type pollBody func(id string, expectedList uint64) []byte
 

@@ -254,7 +254,7 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 	}
 	err = s.roles.whileSameLeader(ctx, func(ctx context.Context) error {
 		r, err := call(ctx, kindRenew, appendSessionIDs(nil, ids))
-		if state.CodeOf(err) == state.ErrUnimplemented { // the leader is of 3c252d1d or earlier
+		if state.CodeOf(err) == state.ErrUnimplemented { // the leader is of a release up to 2026-12-28
 			r, err = call(ctx, kindHeartbeat, appendSessionIDs(nil, ids))
 		}
 		if err != nil {

@@ -68,7 +68,7 @@ type node struct {
 // appliedConfig describes the newest configuration entry that was applied.
 type appliedConfig struct {
 	index      uint64
-	sharesZxid bool // the config znode has shown another one under the same zxid
+	sharesZxid bool // the config znode has shown an earlier configuration under the same zxid
 }
 
 func (n *node) raftConfig() *raft.Config {

@@ -71,7 +71,8 @@ func (n *node) lag() time.Duration {
 const stallTogether = 2 * time.Second
 
 // overtakenWrites tracks the newest write after which a leader has gone on committing
-// for stallTogether. A member that lacks it is ill by itself. The zero value has none.
+// for stallTogether. A member that lacks it cannot blame a stall of all disks. The zero
+// value has none.
 type overtakenWrites struct {
 	newest atomic.Int64
 

@@ -34,7 +34,8 @@ func generationOf(term uint64) uint64 { return term >> generationShift }
 // firstTermOf returns the term of a generation's promises and its first two entries.
 func firstTermOf(generation uint64) uint64 { return generation << generationShift }
 
-// isElected reports whether a term can have a leader.
+// isElected reports whether a term can have a leader. A generation's first term only has
+// the recovery's promises and entries.
 func isElected(term uint64) bool { return term > firstTermOf(generationOf(term)) }
 
 // generation returns this member's generation. It takes raft messages of no other.

@@ -19,7 +19,7 @@ import (
 // read n lists of n members in each poll (D57).
 type peerList struct {
 	*autopilot.List        // nil without Config.FollowPeers
-	digest          uint64 // 0 then too, and from an earlier release
+	digest          uint64 // 0 without Config.FollowPeers, or if the member is of an earlier release
 }
 
 func (h *health) ownList() peerList { return *cmp.Or(h.list.Load(), new(peerList)) }

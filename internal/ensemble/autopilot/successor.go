@@ -20,7 +20,7 @@ const (
 	// cannot be the reason.
 	farFactor = 50
 
-	// illWrite is the time for a write from which a leader keeps all locks waiting.
+	// illWrite is the time for a write from which a voter does not score as a healthy leader.
 	illWrite = time.Second
 
 	// maxSearched is up to how many voters a survey tries all majorities.
@@ -62,8 +62,8 @@ type Survey struct {
 	Resting bool        // leadership has moved lately, so only a healthy voter is worth another move
 }
 
-// Successor returns the best voter that would end a trouble, or "". Unless the
-// leader cannot commit, that voter has a better score, or the same and a lower cost. So
+// Successor returns the best voter that would end a trouble, or "". Except for
+// StalledDisk and ChokedVoter, it has a better score, or the same and a lower cost. So
 // leadership cannot go round while the faults stand still.
 func (s *Survey) Successor(t Trouble) (id string) {
 	healthy := s.healthyVoters()

@@ -93,8 +93,8 @@ func (p *Pace) Surveyed(now time.Time, t Trouble, found bool) bool {
 func (p *Pace) Confirming(t Trouble) bool { return p[t].found > 0 }
 
 // Rests spaces out the transfers of one member, so that members that are ill by
-// turns do not pass leadership round. Each rest is twice as long as the one before.
-// The zero value is ready to use, also concurrently.
+// turns do not pass leadership round. A rest doubles if it begins within ten times the
+// length of the last. The zero value is ready to use, also concurrently.
 type Rests struct {
 	mu   sync.Mutex // guards last
 	last [troubles]rest
@@ -106,7 +106,7 @@ type rest struct {
 }
 
 // of returns the rest of a trouble. Cut and slow links share one. Narrow and far ones
-// have their own, because no member can wait them out.
+// have their own, so that a rest for a flapping link does not delay them.
 func (r *Rests) of(t Trouble) *rest {
 	if t == CutVoter || t == CutObserver {
 		t = SlowLinks

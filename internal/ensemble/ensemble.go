@@ -128,6 +128,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats, started: time.Now()}
 	e.Space = newDiskSpace(n, p, e.Reads)
 	e.Writes = newWriter(n, p, e.Roles, e.Space, stats)
+	e.health.writesWaited = e.Writes.proposer.Waited
 	e.Snapshots = newSnapshotter(n, e.Writes, e.Space, stats)
 	e.Leases = &Leases{
 		node: n, peers: p, roles: e.Roles, reads: e.Reads, writes: e.Writes, health: e.health, stats: stats,

@@ -296,8 +296,8 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 
 // regainLeadership campaigns at once if raft has deposed this leader after a
 // pause or a partition. The others may still follow it, and vote for no other
-// member meanwhile. It holds back if it has resigned, or has a busy host or a stalled
-// disk, because it would only hand over again. It campaigns at most once in regainEvery.
+// member meanwhile. It holds back if it has resigned, or has a busy host, a stalled disk
+// or far links, because it would only hand over again. It campaigns at most once in regainEvery.
 // Otherwise a host that keeps pausing would begin one term after the other, and
 // no session would expire.
 func (f *failover) regainLeadership(term uint64) {
@@ -307,8 +307,9 @@ func (f *failover) regainLeadership(term uint64) {
 	}
 	leaderless := func() bool { return f.follows("", term) }
 	for n.raft.State() == raft.Follower && leaderless() && n.isVoter(n.cfg.ID) {
+		asked := time.Now()
 		if !f.health.busy.Load() && !f.health.diskStalled() && f.winsPreVote(term) {
-			if f.campaign(n.life.ctx, term, leaderless) {
+			if time.Since(asked) < n.cfg.Heartbeat/2 && f.campaign(n.life.ctx, term, leaderless) {
 				f.regained.Store(new(time.Now()))
 				n.log.Info("paused leader is campaigning again", "term", term)
 			}

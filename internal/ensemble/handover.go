@@ -15,10 +15,6 @@ const (
 	// maxLostAsked is how many lost observers a survey asks about, the latest first.
 	maxLostAsked = 8
 
-	// laggingAfter is how long a voter lacks an entry before its link is tested.
-	// By then a poll has shown whether its disk is the cause.
-	laggingAfter = pollEvery + pollTimeout
-
 	// takeOverWithin is how soon after a survey a new leadership counts as its result.
 	takeOverWithin = 10 * time.Second
 )
@@ -30,7 +26,6 @@ var handoverWarnings = map[autopilot.Trouble]string{
 	autopilot.CutVoter:    "cut link: transferring leadership to a voter that reaches more members",
 	autopilot.CutObserver: "cut link: transferring leadership to a voter that reaches more members",
 	autopilot.NarrowLinks: "slow link: transferring leadership to a voter whose links carry more",
-	autopilot.ChokedVoter: "slow link: transferring leadership to a voter whose links carry more",
 	autopilot.BusyHost:    "busy host: transferring leadership to a less busy member",
 	autopilot.FarLinks:    "slow link: transferring leadership to a voter that is closer to the others",
 	autopilot.SlowLinks:   "slow link: transferring leadership to a voter that is closer to the others",
@@ -49,6 +44,7 @@ type handover struct {
 
 	rests    autopilot.Rests
 	surveyed atomic.Pointer[time.Time] // when a leader has last compared this member with itself
+	tooWide  atomic.Int64              // the width for which it has left, until its links carry that
 }
 
 // run watches over a leadership from its election to its end.
@@ -71,7 +67,7 @@ func (h *handover) run(l *leadership) {
 			pace.Reset(autopilot.CutObserver)
 			pace.Reset(autopilot.NarrowLinks) // a quorum may need such a link now
 		}
-		due := pace.Due(time.Now(), h.troubles(lost))
+		due := pace.Due(time.Now(), h.troubles(l, lost))
 		if len(due) == 0 {
 			continue
 		}
@@ -92,6 +88,9 @@ func (h *handover) run(l *leadership) {
 // act hands over for the first trouble that a voter would end.
 func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trouble, s *autopilot.Survey) {
 	n := h.node
+	if s.Replaceable(autopilot.NarrowLinks) {
+		h.tooWide.Store(int64(s.Width))
+	}
 	for _, t := range due {
 		id := s.Successor(t)
 		if !pace.Surveyed(time.Now(), t, id != "" && !h.waitsOut(t)) || l.ctx.Err() != nil {
@@ -140,7 +139,7 @@ func (h *handover) waitsOut(t autopilot.Trouble) bool {
 
 // troubles returns the leader's troubles that are worth a survey, judging by the last polls
 // and heartbeats.
-func (h *handover) troubles(lost []string) (list []autopilot.Trouble) {
+func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trouble) {
 	note := func(t autopilot.Trouble, present bool) {
 		if present {
 			list = append(list, t)
@@ -152,12 +151,11 @@ func (h *handover) troubles(lost []string) (list []autopilot.Trouble) {
 		other := autopilot.Candidate{Write: m.lastAnswer().write, Delay: m.lastAnswer().delay}
 		note(autopilot.SlowDisk, other.FasterDisk(own))
 		note(autopilot.BusyHost, own.Delay >= autopilot.BusyDelay && other.LessBusy(own))
-		note(autopilot.ChokedVoter, m.lastAnswer().choked)
 		own.Trips[id] = m.trips.Median()
 	}
 	note(autopilot.FarLinks, h.toQuorum() >= autopilot.SlowTrip)
 	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))
-	note(autopilot.NarrowLinks, len(h.lagging()) > 0)
+	note(autopilot.NarrowLinks, len(h.lagging(l)) > 0)
 	// A rest hides only the troubles above. A cut link is surveyed even then,
 	// because operators need to know of it.
 	list = slices.DeleteFunc(list, h.waitsOut)
@@ -166,22 +164,6 @@ func (h *handover) troubles(lost []string) (list []autopilot.Trouble) {
 	note(autopilot.CutVoter, observers < len(lost))
 	note(autopilot.CutObserver, observers > 0)
 	return list
-}
-
-// lagging returns the voters that have lacked an entry for long, although they
-// accept heartbeats and their disks are quick. It counts from the first call that saw that.
-func (h *handover) lagging() (ids []string) {
-	for _, id := range h.node.otherVoters() {
-		served, matched, last := h.serves(id), h.peers.net.Matched(id), h.node.raft.LastIndex()
-		h.health.roster.update(id, func(m *memberRecord) {
-			if !served || m.owed.index <= matched || m.lastAnswer().write >= slowWrite {
-				m.owed = awaitedEntry{last, time.Now()}
-			} else if time.Since(m.owed.since) >= laggingAfter {
-				ids = append(ids, id)
-			}
-		})
-	}
-	return ids
 }
 
 // toQuorum returns how long the last heartbeats took to a quorum, or 0 without one.

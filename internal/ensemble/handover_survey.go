@@ -15,15 +15,6 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-const (
-	// wideProbe is the size of a probe that tests what a link carries. It takes half a second
-	// at 1 MiB a second, which leaves half of its timeout for the round trip.
-	wideProbe = 512 << 10
-
-	// widestLink is how many wide probes a link carries in a second (16 MiB) if it is not narrow.
-	widestLink = 32
-)
-
 // question is what a survey asks each voter.
 type question struct {
 	members   []string      // which of these does it reach?
@@ -47,13 +38,13 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)
-	width, mustHave := 0, uint64(0)
-	if slices.ContainsFunc(due, autopilot.Trouble.OfWidth) {
+	var mustHave uint64
+	if slices.Contains(due, autopilot.NarrowLinks) {
 		mustHave = h.node.raft.CommitIndex() // on such links, a voter may need long for a few entries
-		s.Starved, width = h.starved(l.ctx)
+		s.Starved, s.Width = h.starved(l)
 	}
 	ask := func(about []string) map[string]reach {
-		return h.askVoters(l, question{about, h.diskLimit(due), width})
+		return h.askVoters(l, question{about, h.diskLimit(due), s.Width})
 	}
 	onlyCuts := due[0] >= autopilot.CutVoter && due[len(due)-1] <= autopilot.CutObserver
 	if onlyCuts && len(members) > largeFleet && len(reachedBy(ask(without(lost, skipped)))) == 0 {
@@ -67,6 +58,7 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	defer measured()
 	defer stop()
 	reaches := ask(members)
+	s.Starved = h.stillStarved(l.ctx, s, reaches)
 	suspects := slices.DeleteFunc(reachedBy(reaches), h.serves)
 	back := h.recheck(l, suspects, measured)
 	if l.ctx.Err() == nil {
@@ -82,26 +74,13 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	return s
 }
 
-// starved returns the voters that lag behind a narrow link, and how many wide probes a
-// successor's links must carry. That is over three times what these do, because the
-// leader's probes share them with its entries.
-func (h *handover) starved(ctx context.Context) (ids []string, width int) {
-	carried, _ := gather(h.lagging(), func(id string) (int, error) { return h.carried(ctx, id, widestLink), nil })
-	width = 1
-	for id, probes := range carried {
-		if probes < widestLink {
-			ids, width = append(ids, id), max(width, 3*probes+1)
-		}
-	}
-	return ids, width
-}
-
 // recheck returns the suspects that the leader reaches after all. It probes them once
 // more, because a partition may have ended since it began to measure.
-func (h *handover) recheck(l *leadership, suspects []string, measured func() probes) probes {
+func (h *handover) recheck(l *leadership, suspects []string, measured func() (probes, bool)) probes {
 	back, _ := gather(suspects, func(id string) (serverStats, error) {
 		stats, err := h.health.probeWithin(l.ctx, id, pollTimeout/4)
-		if first, ok := measured()[id]; ok && (err != nil || first.roundTrip < stats.roundTrip) {
+		firsts, _ := measured()
+		if first, ok := firsts[id]; ok && (err != nil || first.roundTrip < stats.roundTrip) {
 			return first, nil
 		}
 		return stats, err
@@ -166,9 +145,6 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach, mustHave ui
 	caughtUp := c.Has >= mustHave && c.Has+maxAppendSmall >= h.node.raft.CommitIndex()
 	c.Fit = r.stats.works() && !r.stats.stopping && caughtUp
 	s.Others, s.Stalled = append(s.Others, c), append(s.Stalled, r.stalled...)
-	if r.stats.choked {
-		s.Choked = append(s.Choked, id)
-	}
 	if r.tardy {
 		s.Tardy = append(s.Tardy, id)
 	}
@@ -242,14 +218,22 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	case !fromLeader:
 		return response(state.ErrUnavailable, nil)
 	}
-	if slices.Contains(q.members, h.node.cfg.ID) {
+	width, compared := q.width, slices.Contains(q.members, h.node.cfg.ID)
+	if compared {
 		h.surveyed.Store(new(time.Now()))
+		width = max(width, int(h.tooWide.Load())) // small probes would win it the leadership again
 	}
 	asked := union(q.members)
 	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
-	measured := h.measure(ctx, members, q.width)
+	measured := h.measure(ctx, members, width)
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
-	answers, own := measured(), h.health.own()
+	own := h.health.own()
+	leader, _, _ := h.peers.net.Leader()
+	own.choked = own.choked && h.carried(ctx, leader, q.width, pollTimeout) < q.width
+	answers, narrow := measured()
+	if compared && !narrow {
+		h.tooWide.Store(0)
+	}
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}
@@ -269,16 +253,20 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 type probes = map[string]serverStats
 
 // measure begins to probe members, and returns a function that waits for their answers.
-func (h *handover) measure(ctx context.Context, members []string, width int) func() probes {
+// That also reports whether a link is too narrow for width.
+func (h *handover) measure(ctx context.Context, members []string, width int) func() (_ probes, narrow bool) {
 	var answers probes
+	var failures map[string]error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		answers, _ = gather(members, func(id string) (serverStats, error) { return h.measureLink(ctx, id, width) })
+		answers, failures = gather(members, func(id string) (serverStats, error) {
+			return h.measureLink(ctx, id, width)
+		})
 	}()
-	return func() probes {
+	return func() (probes, bool) {
 		<-done
-		return answers
+		return answers, slices.Contains(slices.Collect(maps.Values(failures)), errNarrow)
 	}
 }
 
@@ -291,21 +279,8 @@ func (h *handover) measureLink(ctx context.Context, id string, width int) (serve
 			stats.roundTrip = min(stats.roundTrip, again.roundTrip)
 		}
 	}
-	if err == nil && width > 0 && h.node.isVoter(id) && h.carried(ctx, id, width) < width {
-		err = context.DeadlineExceeded
+	if err == nil && width > 0 && h.node.isVoter(id) && h.carried(ctx, id, width, pollTimeout) < width {
+		err = errNarrow
 	}
 	return stats, err
-}
-
-// carried returns how many wide probes reach a member within a probe's timeout, up to a limit.
-func (h *handover) carried(ctx context.Context, id string, limit int) int {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
-	padding := make([]byte, wideProbe) // the receiver ignores it
-	for sent := range limit {
-		if _, err := h.peers.call(ctx, id, kindStatus, padding); err != nil {
-			return sent
-		}
-	}
-	return limit
 }

@@ -28,6 +28,8 @@ type health struct {
 	latency   *diskLatency
 	strangers *recent // addresses of members of other ensembles that have called this one
 
+	writesWaited func() time.Duration // for how long this member's oldest write has been waiting
+
 	list atomic.Pointer[peerList] // nil without Config.FollowPeers; set during the boot
 
 	stopping atomic.Bool  // this member shuts down
@@ -66,7 +68,7 @@ type serverStats struct {
 	cut             []string // members that it cannot reach, although others can
 
 	behind     bool   // it hears a leader, and does not apply what that commits
-	choked     bool   // its writes do not get through to its leader
+	choked     bool   // its writes wait for long; in a survey, because of its link to the leader
 	maxEntries uint64 // how many entries it takes in one request; 0 if it does not say
 
 	stamp int64 // its estimate of the ensemble's time; see node.countedStamp
@@ -172,7 +174,7 @@ func (h *health) own() serverStats {
 	s.leader, s.maxEntries, s.stamp = n.leader(), raftnet.MaxEntries, n.countedStamp()
 	// A member that hears no leader may only be cut off, so it does not report that it is behind.
 	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat
-	s.cannotDial, s.choked = h.peers.net.CannotDial(s.leader), n.forwards.stuck()
+	s.cannotDial, s.choked = h.peers.net.CannotDial(s.leader), h.writesWaited() >= laggingAfter
 	s.generation, s.list, s.strangers = n.newestGeneration(), h.ownList(), h.strangers.list()
 	return s
 }

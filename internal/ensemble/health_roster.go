@@ -25,7 +25,6 @@ type memberRecord struct {
 	answer *serverStats // nil if the member has missed the last poll
 	trips  autopilot.TripHistory
 	still  standstill
-	owed   awaitedEntry // a committed entry that a voter lacks; see handover.lagging
 
 	// A new leader keeps counting how long a member has been absent, because an
 	// overloaded ensemble may change its leader several times a minute. For

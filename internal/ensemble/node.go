@@ -47,7 +47,6 @@ type node struct {
 	notes    notes
 	timer    *electionTimer
 	laggards laggards // while this member leads
-	forwards forwards
 	backlog  backlog
 
 	roleStale chan struct{} // the role may have changed, and raft will not say so

@@ -248,13 +248,10 @@ func (w *Writer) send(batch []byte) error {
 	if l := w.node.leadership.Load(); l != nil {
 		return w.appendBatch(l, batch)()
 	}
-	timeout := 2 * proposer.Patience(len(batch))
-	ctx, cancel := context.WithTimeout(w.node.life.ctx, timeout)
+	ctx, cancel := context.WithTimeout(w.node.life.ctx, 2*proposer.Patience(len(batch)))
 	defer cancel()
 	w.stats.Forwards.Add(1)
-	w.node.forwards.begin(timeout)
 	_, err := w.peers.callLeader(ctx, kindForward, batch)
-	w.node.forwards.end(timeout, ctx.Err() != nil)
 	return err
 }
 

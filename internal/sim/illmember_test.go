@@ -558,7 +558,7 @@ func TestLeaderThatCannotCommitLeavesWithoutASuccessor(t *testing.T) {
 		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 20_000)
 		g.burst()()
 		g.CutLink(g.leader, g.other)
-		g.wantWrites(8*time.Second, g.follower)
+		g.wantWrites(writeWithin, g.follower)
 		g.wantLocks(g.follower, g.other)
 	})
 }
@@ -570,6 +570,68 @@ func TestLeaderLeavesAFarLinkAndANarrowOne(t *testing.T) {
 		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 2000)
 		defer g.flood(g.leader, 200_000)()
 		g.wantWrites(writeWithin, g.follower)
+	})
+}
+
+// Each batch arrives in time, and the rest waits in the follower's queue.
+func TestLeaderLeavesLinksBehindWhichAFollowersWritesPileUp(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 500_000) })
+		s, err := g.Member(g.follower).Session(g.ctx)
+		g.must(err)
+		data := make([]byte, 40_000)
+		defer g.flap(50*time.Millisecond, 0, func() { go s.Set(g.ctx, "/", data, -1) }, func() {})()
+		g.wantWrites(writeWithin, g.follower)
+		if g.leads() == g.leader {
+			g.t.Error("the member with the narrow links still leads")
+		}
+	})
+}
+
+func TestLeaderLeavesNarrowLinksASecondTime(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		s, err := g.Member(g.follower).Session(g.ctx)
+		g.must(err)
+		for range 2 {
+			g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 20_000) })
+			ctx, cancel := context.WithTimeout(g.ctx, writeWithin)
+			_, err = s.Set(ctx, "/", make([]byte, 1_000_000), -1)
+			cancel()
+			g.must(err)
+			g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 0) })
+			sleep(g.ctx, time.Second)
+			g.must(g.Member(g.other).TransferLeadership(g.ctx, zktest.Name(g.leader)))
+		}
+	})
+}
+
+// The links are narrow while the leader measures them, and wide when the other voter does.
+func TestLinksThatHealDuringASurveyMoveNoLeadership(t *testing.T) {
+	for narrow := 3 * time.Second; narrow < 5*time.Second; narrow += testsize.Pick(500*time.Millisecond, 100*time.Millisecond) {
+		runGray(t, grayShape{}, func(g *grayRun) {
+			defer g.flood(g.leader, 60_000)()
+			g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 5000) })
+			sleep(g.ctx, narrow)
+			g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 0) })
+			sleep(g.ctx, 4*time.Second)
+			if terms := g.terms(g.other); terms != 0 {
+				g.t.Errorf("%d elections after %v of narrow links, want none", terms, narrow)
+			}
+		})
+	}
+}
+
+// Only the former leader reaches the observer, and its small probes cross any link.
+func TestLeadershipDoesNotReturnToNarrowLinks(t *testing.T) {
+	runGray(t, grayShape{observers: 1}, func(g *grayRun) {
+		g.CutLink(3, g.follower)
+		g.CutLink(3, g.other)
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 20_000)
+		defer g.flood(g.other, 60_000)()
+		sleep(g.ctx, 80*time.Second) // the successor's rest is over
+		if terms := g.terms(g.other); terms != 1 {
+			g.t.Errorf("%d elections, want one", terms)
+		}
 	})
 }
 

@@ -57,13 +57,13 @@ type Survey struct {
 	Lost    []string    // members that the leader has missed for long
 	Stalled []string    // members whose disks hang, so that no leader is of use to them
 	Tardy   []string    // voters whose disks have not taken a write in time
-	Choked  []string    // voters whose writes are held up on their way to the leader
-	Starved []string    // voters that lack entries, because the leader's links to them are narrow
+	Starved []string    // voters that wait for entries or for their writes, because their links to the leader are narrow
+	Width   int         // how many large probes a link had to carry to count; 0 unless a link may be narrow
 	Resting bool        // leadership has moved lately, so only a healthy voter is worth another move
 }
 
-// Successor returns the best voter that would end a trouble, or "". Except for
-// StalledDisk and ChokedVoter, it has a better score, or the same and a lower cost. So
+// Successor returns the best voter that would end a trouble, or "". Unless the
+// leader's disk is stalled, it has a better score, or the same and a lower cost. So
 // leadership cannot go round while the faults stand still.
 func (s *Survey) Successor(t Trouble) (id string) {
 	healthy := s.healthyVoters()
@@ -73,7 +73,7 @@ func (s *Survey) Successor(t Trouble) (id string) {
 			continue
 		}
 		ahead := 0
-		if t == StalledDisk || t.OfWidth() { // c may get no more entries, and a voter with more refuses it
+		if t == StalledDisk || t == NarrowLinks { // c may get no more entries, and a voter with more refuses it
 			ahead = cmp.Compare(c.Has, best.Has)
 		}
 		if best.ID == "" || cmp.Or(s.compare(c, best, healthy), ahead, cmp.Compare(s.cost(best), s.cost(c))) > 0 {
@@ -97,10 +97,8 @@ func (s *Survey) ends(t Trouble, c Candidate, healthy map[string]bool) bool {
 	switch t {
 	case StalledDisk:
 		return true
-	case NarrowLinks: // for this trouble and the next, only links that have carried large probes count
+	case NarrowLinks: // in this survey, only links that have carried large probes count
 		return more > 0 && slices.ContainsFunc(s.Starved, c.serves) && c.Write < SlowTrip
-	case ChokedVoter:
-		return slices.ContainsFunc(s.Choked, c.serves) && c.Write < SlowTrip
 	case SlowDisk:
 		return better && c.FasterDisk(s.Leader)
 	case BusyHost:
@@ -122,7 +120,7 @@ func (s *Survey) ends(t Trouble, c Candidate, healthy map[string]bool) bool {
 func (s *Survey) canWin(c Candidate, t Trouble) bool {
 	votes := slices.DeleteFunc(slices.Clone(s.Voters), func(id string) bool {
 		unable := slices.Contains(s.Stalled, id) || slices.Contains(s.Tardy, id)
-		return unable || !c.serves(id) || id == s.Leader.ID && (t.OfDisk() || t.OfWidth())
+		return unable || !c.serves(id) || id == s.Leader.ID && (t.OfDisk() || t == NarrowLinks)
 	})
 	return len(votes) > len(s.Voters)/2 && slices.Contains(votes, c.ID)
 }

@@ -16,8 +16,7 @@ const (
 	StalledDisk Trouble = iota
 	CutVoter            // the leader does not reach a voter
 	CutObserver
-	NarrowLinks // the leader's entries take seconds to reach a voter
-	ChokedVoter // a voter's writes take seconds to reach the leader
+	NarrowLinks // a voter's link holds up the leader's entries, or its own writes
 	FarLinks    // SlowLinks, but so clearly that one survey is enough
 	SlowDisk
 	BusyHost
@@ -38,8 +37,7 @@ var times = [troubles]struct {
 	StalledDisk: {0, time.Second, 1, 0, 0},
 	CutVoter:    {0, time.Second, 1, time.Minute, time.Hour},
 	CutObserver: {0, 10 * time.Second, 1, time.Minute, time.Hour},
-	NarrowLinks: {0, 3 * time.Second, 1, 5 * time.Second, time.Minute},
-	ChokedVoter: {0, 10 * time.Second, 1, time.Minute, time.Hour},
+	NarrowLinks: {0, 3 * time.Second, 1, 5 * time.Second, time.Hour},
 	FarLinks:    {time.Second, 10 * time.Second, 1, time.Minute, time.Hour},
 	SlowDisk:    {4 * time.Second, 4 * time.Second, 1, time.Minute, time.Hour},
 	BusyHost:    {time.Second, time.Second, 1, 5 * time.Second, time.Minute},
@@ -48,9 +46,6 @@ var times = [troubles]struct {
 
 // OfDisk reports whether the trouble is with the leader's disk.
 func (t Trouble) OfDisk() bool { return t == StalledDisk || t == SlowDisk }
-
-// OfWidth reports whether the trouble is with how much a link carries.
-func (t Trouble) OfWidth() bool { return t == NarrowLinks || t == ChokedVoter }
 
 // Pace says when the troubles of one leadership are due for a survey. The zero
 // value is ready to use, by one goroutine.

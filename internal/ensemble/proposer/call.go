@@ -4,6 +4,7 @@ package proposer
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk/internal/state"
 )
@@ -18,6 +19,7 @@ type Call struct {
 	Err  error
 	Gone []string // what it has swept, or the ephemerals of a session that it has ended
 
+	queued   time.Time
 	admitted bool // there is space for it; belongs to the proposer's goroutine
 	batched  bool // it may be applied from here on
 	finished atomic.Bool

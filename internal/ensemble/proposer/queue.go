@@ -118,8 +118,9 @@ func (p *Proposer) Enqueue(ctx context.Context, c *Call, block bool) error {
 			return p.closed
 		}
 		if len(p.queue) == 0 || len(p.queue) < p.cfg.MaxCalls && p.bytes+len(c.Raw) <= p.cfg.MaxBytes {
+			c.queued = time.Now()
 			if b := p.inflight; b != nil && b.followed.IsZero() {
-				b.followed = time.Now()
+				b.followed = c.queued
 			}
 			p.queue = append(p.queue, c)
 			p.bytes += len(c.Raw)
@@ -143,6 +144,20 @@ func (p *Proposer) Enqueue(ctx context.Context, c *Call, block bool) error {
 			return state.ErrClosed
 		}
 	}
+}
+
+// Waited returns for how long the oldest call without an outcome has been waiting, or 0.
+func (p *Proposer) Waited() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	calls := p.queue
+	if p.inflight != nil {
+		calls = p.inflight.calls
+	}
+	if len(calls) == 0 {
+		return 0
+	}
+	return time.Since(calls[0].queued)
 }
 
 // Withdraw takes a call out of the queue. It fails once the call is in a batch.

@@ -250,7 +250,10 @@ func (n *nemesis) afflict(i int) (hung bool) {
 		n.h.note("a narrow link of %s carries %d bytes a second", a, rate)
 		someLinks("narrow link", func(b string) {
 			net.Narrow(a, b, rate)
-			context.AfterFunc(n.r.ctx, func() { net.Narrow(a, b, 0) }) // Heal would keep it
+			context.AfterFunc(n.r.ctx, func() { // Heal would keep the rate, also for what is under way
+				net.Narrow(a, b, 0)
+				net.Reset(a, b)
+			})
 		})
 	}
 	return false

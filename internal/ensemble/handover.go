@@ -42,9 +42,9 @@ type handover struct {
 	health    *health
 	transfers *transferer
 
-	rests    autopilot.Rests
-	surveyed atomic.Pointer[time.Time] // when a leader has last compared this member with itself
-	tooWide  atomic.Int64              // the width for which it has left, until its links carry that
+	rests     autopilot.Rests
+	surveyed  atomic.Pointer[time.Time] // when a leader has last compared this member with itself
+	mustCarry atomic.Int64              // the width that its links lacked when it last led, until they have it
 }
 
 // run watches over a leadership from its election to its end.
@@ -89,7 +89,7 @@ func (h *handover) run(l *leadership) {
 func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trouble, s *autopilot.Survey) {
 	n := h.node
 	if s.Replaceable(autopilot.NarrowLinks) {
-		h.tooWide.Store(int64(s.Width))
+		h.mustCarry.Store(int64(s.Width))
 	}
 	for _, t := range due {
 		id := s.Successor(t)

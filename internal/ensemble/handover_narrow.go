@@ -88,6 +88,13 @@ func (h *handover) stillStarved(ctx context.Context, s *autopilot.Survey, reache
 	return ids
 }
 
+// isChoked reports whether this member's writes wait because its way to the leader lacks a
+// width. The leader's own probes test only the other direction.
+func (h *handover) isChoked(ctx context.Context, width int) bool {
+	leader, _, _ := h.peers.net.Leader()
+	return h.health.writesWaited() >= laggingAfter && h.carried(ctx, leader, width, pollTimeout) < width
+}
+
 // carried returns how many wide probes reach a member within a timeout, up to a limit.
 func (h *handover) carried(ctx context.Context, id string, limit int, timeout time.Duration) int {
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -221,19 +221,19 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	width, compared := q.width, slices.Contains(q.members, h.node.cfg.ID)
 	if compared {
 		h.surveyed.Store(new(time.Now()))
-		width = max(width, int(h.tooWide.Load())) // small probes would win it the leadership again
+		width = max(width, int(h.mustCarry.Load())) // small probes would win it the leadership again
 	}
 	asked := union(q.members)
 	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
 	measured := h.measure(ctx, members, width)
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
-	own := h.health.own()
-	leader, _, _ := h.peers.net.Leader()
-	own.choked = own.choked && h.carried(ctx, leader, q.width, pollTimeout) < q.width
+	choked := h.isChoked(ctx, q.width)
 	answers, narrow := measured()
 	if compared && !narrow {
-		h.tooWide.Store(0)
+		h.mustCarry.Store(0)
 	}
+	own := h.health.own()
+	own.choked = choked
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}

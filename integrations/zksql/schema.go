@@ -7,7 +7,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -21,8 +20,8 @@ type schema struct {
 	indexes []index
 }
 
-// index is a partial index. We know it by its columns and its condition, because a
-// table that is renamed takes the names of its indexes along.
+// index is a partial index. We know it by its columns, because a table that is
+// renamed takes the names of its indexes along.
 type index struct{ suffix, columns, where string }
 
 func (i index) statement() string {
@@ -39,15 +38,6 @@ func (i index) unlessNameIsTaken() string {
 
 func (i index) String() string { return "(" + i.columns + ") WHERE " + i.where }
 
-// punctuation is what two spellings of one condition differ in.
-var punctuation = regexp.MustCompile("[\\s()\"`[\\]]")
-
-// matches reports whether i is the index with these columns and this end of a definition.
-func (i index) matches(columns, definition string) bool {
-	bare := func(text string) string { return strings.ToLower(punctuation.ReplaceAllString(text, "")) }
-	return columns == i.columns && strings.HasSuffix(bare(definition), bare("WHERE "+i.where))
-}
-
 func (s schema) script(t table) string {
 	script := s.create + ";\n"
 	for _, i := range s.indexes {
@@ -60,24 +50,20 @@ func (s schema) script(t table) string {
 	return t.sql(script)
 }
 
-// catalogs has the queries for each dialect's catalog. None locks the table. pg_get_expr
-// would, so we read a test for NULL from the tree of an index's condition.
-var catalogs = map[Dialect]struct{ indexes, takesIndexes, hasName string }{
+// catalogs has the queries for each dialect's catalog. None locks the table.
+var catalogs = map[Dialect]struct{ indexColumns, takesIndexes, hasName string }{
 	PostgreSQL: {
-		indexes: `SELECT (
-  SELECT string_agg(coalesce(attname, ''), ', ' ORDER BY n) FROM unnest(indkey) WITH ORDINALITY AS k (num, n)
-  LEFT JOIN pg_attribute ON attrelid = indrelid AND attnum = num
-), concat('WHERE ', attname, CASE test[2] WHEN '0' THEN ' IS NULL' ELSE ' IS NOT NULL' END)
-FROM pg_index, pg_attribute,
-regexp_match(CAST(indpred AS text), '^.NULLTEST :arg .VAR [^{}]*:varattno ([0-9]+)[^{}]*. :nulltesttype (.)') test
-WHERE indrelid = to_regclass('{table}') AND indisvalid AND attrelid = indrelid AND CAST(attnum AS text) = test[1]`,
+		indexColumns: `SELECT string_agg(coalesce(attname, ''), ', ' ORDER BY n)
+FROM pg_index CROSS JOIN unnest(indkey) WITH ORDINALITY AS k (num, n)
+LEFT JOIN pg_attribute ON attrelid = indrelid AND attnum = num
+WHERE indrelid = to_regclass('{table}') AND indisvalid AND indpred IS NOT NULL GROUP BY indexrelid`,
 		takesIndexes: `SELECT relkind NOT IN ('v', 'f') FROM pg_class WHERE oid = to_regclass('{table}')`,
 		hasName: `SELECT count(*) > 0 FROM pg_class
 WHERE relname = $1 AND relnamespace = (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('{table}'))`,
 	},
 	SQLite: {
-		indexes: `SELECT (SELECT group_concat(coalesce(name, ''), ', ') FROM pragma_index_info(i.name)), i.sql
-FROM sqlite_master i WHERE type = 'index' AND lower(tbl_name) = '{name}' AND i.sql IS NOT NULL`,
+		indexColumns: `SELECT (SELECT group_concat(coalesce(name, ''), ', ') FROM pragma_index_info(i.name))
+FROM sqlite_master t, pragma_index_list(t.name) i WHERE lower(t.name) = '{name}' AND i.partial`,
 		takesIndexes: `SELECT type = 'table' FROM sqlite_master
 WHERE type IN ('table', 'view') AND lower(name) = '{name}'`,
 		hasName: `SELECT count(*) > 0 FROM sqlite_master WHERE lower(name) = $1`,
@@ -99,14 +85,9 @@ func (s schema) findMissing(tx txn) (missing, error) {
 	if err != nil || !takesIndexes {
 		return missing{}, err
 	}
-	lacks := missing{indexes: slices.Clone(s.indexes)}
-	err = tx.each(catalogs[tx.dialect].indexes, nil, func(rows *sql.Rows) error {
-		var columns, definition string
-		err := rows.Scan(&columns, &definition)
-		lacks.indexes = slices.DeleteFunc(lacks.indexes, func(i index) bool { return i.matches(columns, definition) })
-		return err
-	})
-	return lacks, err
+	present, err := column[string](tx, catalogs[tx.dialect].indexColumns)
+	isPresent := func(i index) bool { return slices.Contains(present, i.columns) }
+	return missing{indexes: slices.DeleteFunc(slices.Clone(s.indexes), isPresent)}, err
 }
 
 func (s schema) ensure(ctx context.Context, pool *sql.DB, t table) error {

@@ -167,23 +167,6 @@ func TestInstanceThatHasWaitedSeesWhatAnotherHasCreated(t *testing.T) {
 	})
 }
 
-func TestIndexCountsOnlyWithItsCondition(t *testing.T) {
-	onBoth(t, setup{}, func(s *service) {
-		for condition, counts := range map[string]bool{
-			`("error"  is null)`: true, "error <> ''": false, "error IS NOT NULL": false, "lane IS NULL": false,
-			"lane > 0 AND error IS NULL": false,
-		} {
-			s.exec("DROP INDEX outbox_new; CREATE INDEX mine ON outbox (seq) WHERE " + condition)
-			must(s.t, s.outbox.EnsureSchema(s.ctx, s.db))
-			_, err := s.db.Exec("CREATE INDEX outbox_new ON outbox (seq) WHERE error IS NULL")
-			if added := err != nil; added == counts {
-				s.t.Errorf("WHERE %s: EnsureSchema has added an index: %v, want %v", condition, added, !counts)
-			}
-			s.exec("DROP INDEX mine")
-		}
-	})
-}
-
 func TestRelayWarnsOfAMissingIndex(t *testing.T) {
 	onBoth(t, setup{}, func(s *service) {
 		s.exec("ALTER TABLE outbox RENAME TO old; " + s.outbox.Schema())

@@ -29,12 +29,14 @@ WHERE relrowsecurity AND NOT rolsuper AND NOT rolbypassrls
 AND (relforcerowsecurity OR NOT pg_has_role(reader, relowner, 'USAGE'))`
 
 // showsAllRows returns a condition that holds if the policies of rel show reader every
-// row. A policy that looks at a column, which is a VAR in its tree, counts as false.
+// row. A policy that looks at a column, which is a VAR in its tree, counts as false. So
+// does a subquery that would run with the rights of another role.
 const showsAllRows = `SELECT
   '(' || coalesce(string_agg(test, ' OR ') FILTER (WHERE polpermissive), 'false') || ') AND ' ||
   coalesce(string_agg(test, ' AND ') FILTER (WHERE NOT polpermissive), 'true')
 FROM pg_policy, concat('(',
-  CASE WHEN CAST(polqual AS text) LIKE '%{VAR %' THEN 'false' ELSE pg_get_expr(polqual, polrelid) END, ')') test
+  CASE WHEN CAST(polqual AS text) LIKE '%{VAR %' OR CAST(polqual AS text) LIKE '%{SUBLINK %' AND reader <> current_user
+  THEN 'false' ELSE pg_get_expr(polqual, polrelid) END, ')') test
 WHERE polrelid = rel AND polcmd IN ('*', 'r') AND polqual IS NOT NULL AND EXISTS (
   SELECT FROM unnest(polroles) id WHERE CASE id WHEN 0 THEN true ELSE pg_has_role(reader, id, 'USAGE') END)`
 
@@ -60,8 +62,12 @@ FROM (`+securedTables+`) secured HAVING count(*) > 0`).Scan(&condition, new(stri
 	return nil
 }
 
-// recheckPolicies fails if row security could have hidden a row from an earlier statement.
-// That has locked the table, so no policy can have changed since.
+// errStalePlans closes a connection. A statement that was prepared while rows were hidden
+// would go on hiding them after its role has got BYPASSRLS, or joined a group.
+var errStalePlans = errors.New("row-level security has changed during a deletion")
+
+// recheckPolicies fails if a policy has come since the transaction began. The statements
+// before have locked the table, so none can have gone again.
 func recheckPolicies(tx txn) error {
 	if tx.dialect != PostgreSQL {
 		return nil
@@ -70,5 +76,8 @@ func recheckPolicies(tx txn) error {
 	if err := tx.row(`SELECT ` + mayHavePolicies).Scan(&may); err != nil || !may {
 		return err
 	}
-	return acceptPolicies(tx)
+	if err := acceptPolicies(tx); err != nil {
+		return fmt.Errorf("%w: %w", errStalePlans, err)
+	}
+	return nil
 }

@@ -79,7 +79,7 @@ func (d database) onConnection(
 	if err == nil && need.durable && on.standbys != "" && on.showsStandbys {
 		err = on.awaitStandbys(txn{table: d.table, ctx: ctx, conn: conn})
 	}
-	return true, err
+	return !errors.Is(err, errStalePlans), err
 }
 
 // lockName locks the name of a table, which need not exist, in the schema that it is or

@@ -29,7 +29,9 @@ const minMarker = 96
 //
 // db must reach the primary. Relay closes the connections to a standby or a read-only
 // server that it gets, and fails if row security could hide a job. Behind a view, the
-// policies for its owner count, unless it has security_invoker.
+// policies for its owner count, unless it has security_invoker. Relay runs a policy's
+// condition itself, so its role needs the rights for that. It cannot see a view's own
+// condition, or a foreign table's remote policies: those must hide no row.
 //
 // One transaction enqueues a batch of up to 256 jobs and notes their rows in dir/batch.
 // The next relay deletes those rows first, so a crash enqueues nothing twice. That does

@@ -28,8 +28,8 @@ var (
 	countJobs    = access{allRows: true}
 	changeSchema = access{primary: true, writes: true, alone: true}
 	readJobs     = access{primary: true, allRows: true, relay: true}
-	holdJobs     = access{primary: true, relay: true, writes: true}
-	deleteJobs   = access{primary: true, relay: true, writes: true, durable: true}
+	holdJobs     = access{primary: true, allRows: true, relay: true, writes: true}
+	deleteJobs   = access{primary: true, allRows: true, relay: true, writes: true, durable: true}
 )
 
 const (

@@ -113,6 +113,7 @@ func TestPoliciesBehindAViewCountForTheRoleThatReads(t *testing.T) {
 			{"", "TO {relay} USING (true)", false},
 			{"ALTER ROLE {relay} BYPASSRLS", "USING (false)", false},
 			{"ALTER ROLE {owner} BYPASSRLS", "USING (current_setting('app.tenant') <> '')", true},
+			{"", "USING (EXISTS (SELECT))", false}, // a subquery would run with the owner's rights
 			{invoker, "TO {relay} USING (true)", true},
 			{invoker, "TO {owner} USING (true)", false},
 		} {
@@ -159,23 +160,36 @@ func TestTriggerMayWriteToATableWithPolicies(t *testing.T) {
 	})
 }
 
-func TestPolicyThatComesJustBeforeADeletionRepeatsNoJob(t *testing.T) {
-	simulate(t, newPostgres(t), setup{}, func(s *service) {
-		jobs := numbered("", 300)
-		s.commit("/q", options{}, jobs...)
-		var hide sync.Once
-		d := s.with("default_transaction_isolation=serializable user=" + s.newRole("ALL"))
-		s.relayOn(d.open(func(_ context.Context, query string, _ bool) error {
-			if strings.HasPrefix(query, "DELETE") {
-				hide.Do(func() { s.exec("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY") })
+// PostgreSQL does not plan a prepared statement again when its role gets BYPASSRLS. So one
+// that was prepared while the rows were hidden would delete nothing, and find nothing left.
+func TestPolicyThatIsBypassedLaterRepeatsNoJob(t *testing.T) {
+	const hide = "ALTER TABLE outbox ENABLE ROW LEVEL SECURITY"
+	for _, justBeforeDeletion := range []bool{true, false} {
+		simulate(t, newPostgres(t), setup{}, func(s *service) {
+			jobs, role := numbered("", 6), s.newRole("ALL")
+			s.commit("/q", options{}, jobs[:3]...)
+			var once sync.Once
+			db := s.with("default_transaction_isolation=serializable user=" + role).open(
+				func(_ context.Context, query string, _ bool) error {
+					if justBeforeDeletion && strings.HasPrefix(query, "DELETE") {
+						once.Do(func() { s.exec(hide) })
+					}
+					return nil
+				})
+			db.SetMaxOpenConns(1)
+			s.relayOn(db, s.Member(0))
+			if !justBeforeDeletion {
+				s.settle(0)
+				s.exec(hide)
 			}
-			return nil
-		}), s.Member(0))
-		eventually(s.t, "the relay does not warn", func() bool { return s.logs.failed.Load() > 0 })
-		s.exec("ALTER TABLE outbox DISABLE ROW LEVEL SECURITY")
-		s.settle(0)
-		s.wantQueued("/q", jobs...)
-	})
+			eventually(s.t, "the relay does not warn", func() bool { return s.logs.failed.Load() > 0 })
+			time.Sleep(10 * time.Second) // it tries again
+			s.exec("ALTER ROLE " + role + " BYPASSRLS")
+			s.commit("/q", options{}, jobs[3:]...)
+			s.settle(0)
+			s.wantQueued("/q", jobs...)
+		})
+	}
 }
 
 func TestRunningRelayWarnsOfAPolicyThatStopsIt(t *testing.T) {

@@ -34,17 +34,10 @@ func writtenBefore(a, b *Znode) bool {
 
 func (x *deadlines) add(n *Znode) {
 	x.root = x.root.with(&deadline{node: n, at: n.deadline(), rank: maphash.String(x.seed, n.Path())})
-	x.added += int64(n.weight())
 }
 
 // remove does nothing if n is not there.
-func (x *deadlines) remove(n *Znode) {
-	var found bool
-	x.root, found = x.root.without(n)
-	if found {
-		x.added -= int64(n.weight())
-	}
-}
+func (x *deadlines) remove(n *Znode) { x.root = x.root.without(n) }
 
 // eachDue calls fn for the znodes whose deadline is before now(mtime), the first
 // written first, until fn returns false. now must not fall as mtime rises.
@@ -87,18 +80,18 @@ func (d *deadline) with(added *deadline) *deadline {
 	return d
 }
 
-func (d *deadline) without(n *Znode) (rest *deadline, found bool) {
+func (d *deadline) without(n *Znode) *deadline {
 	switch {
 	case d == nil:
-		return nil, false
+		return nil
 	case d.node == n:
-		return d.left.join(d.right), true
+		return d.left.join(d.right)
 	case writtenBefore(n, d.node):
-		d.left, found = d.left.without(n)
+		d.left = d.left.without(n)
 	default:
-		d.right, found = d.right.without(n)
+		d.right = d.right.without(n)
 	}
-	return d.refresh(), found
+	return d.refresh()
 }
 
 // split divides a subtree at the place of n.

@@ -54,12 +54,12 @@ func (c *Content) deadline() int64 {
 // weight is what the deletion of a znode counts for: 1, and 1 for each KiB.
 func (c *Content) weight() int { return 1 + int(c.bytes()>>10) }
 
-// deadlinesOf returns where n belongs as it is now, or nil if it cannot expire.
+// deadlinesOf returns the deadlines of n's class, or nil if it cannot expire.
 func (t *tree) deadlinesOf(n *Znode) *deadlines {
-	switch {
-	case n.kind == nodePersistent || n.kind == nodeEphemeral || n.children() != nil:
+	switch n.kind {
+	case nodePersistent, nodeEphemeral:
 		return nil
-	case n.kind == nodeTTL:
+	case nodeTTL:
 		return &t.expiring[ExpiringTTL]
 	}
 	return &t.expiring[ExpiringContainers]
@@ -67,12 +67,23 @@ func (t *tree) deadlinesOf(n *Znode) *deadlines {
 
 func (t *tree) addDeadline(n *Znode) {
 	if x := t.deadlinesOf(n); x != nil {
-		x.add(n)
+		x.added += int64(n.weight())
+		if n.children() == nil {
+			x.add(n)
+		}
 	}
 }
 
 func (t *tree) removeDeadline(n *Znode) {
 	if x := t.deadlinesOf(n); x != nil {
+		x.added -= int64(n.weight())
+		t.suspendDeadline(n)
+	}
+}
+
+// suspendDeadline takes n out of the index, which has only childless znodes.
+func (t *tree) suspendDeadline(n *Znode) {
+	if x := t.deadlinesOf(n); x != nil && n.children() == nil {
 		x.remove(n)
 	}
 }
@@ -80,9 +91,9 @@ func (t *tree) removeDeadline(n *Znode) {
 // HasTTLs reports whether any znode has a time to live, with or without children.
 func (t *tree) HasTTLs() bool { return t.timed > 0 }
 
-// DeadlinesSet is the weight of a class's znodes that have a deadline or have expired. So it
-// grows by what the reaper will have to delete, and not when a znode is renewed. It is not
-// replicated, and begins again when the state is replaced.
+// DeadlinesSet is the weight of a class's znodes, with those that have expired. So it grows
+// by what the reaper will have to delete, and not when a znode is renewed or loses a child.
+// It is not replicated, and begins again when the state is replaced.
 func (t *tree) DeadlinesSet(class Expiring) int64 { return t.expiring[class].added }
 
 // OldestDue returns the age in milliseconds of the due znode of a class that was

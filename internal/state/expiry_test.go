@@ -164,6 +164,9 @@ func TestOnlyNewWorkMakesARoundGrow(t *testing.T) {
 	want := w.DeadlinesSet(ExpiringTTL)
 	w.must(t, id, Op{Kind: Set, Path: big.Path, Data: big.Data, Version: -1})
 	w.must(t, id, OpCreate("/big/child", nil, 0))
+	if got := w.DeadlinesSet(ExpiringTTL); got != want {
+		t.Errorf("got %d beside a child, want %d as before, or its deletion would count as new work", got, want)
+	}
 	w.must(t, id, Op{Kind: Delete, Path: "/big/child", Version: -1})
 	w.stamp.Now += 2
 	round, _ := w.Reaps(ExpiringTTL, 1, func(int64) int64 { return w.stamp.Now })

@@ -118,7 +118,7 @@ func (t *tree) link(n, p *Znode) {
 	} else {
 		dir := p.ownExtra()
 		if dir.children == nil {
-			t.removeDeadline(p)
+			t.suspendDeadline(p)
 			dir.children = newSorted(lessNode, t.free)
 		}
 		btreeOf(dir.children).ReplaceOrInsert(n)

@@ -43,8 +43,13 @@ type handover struct {
 	transfers *transferer
 
 	rests     autopilot.Rests
-	surveyed  atomic.Pointer[time.Time] // when a leader has last compared this member with itself
-	mustCarry atomic.Int64              // the width that its links lacked when it last led, until they have it
+	surveyed  atomic.Pointer[comparison] // the last that a leader has made of this member with itself
+	mustCarry atomic.Int64               // the width that its links lacked when it last left them; counts during that rest
+}
+
+type comparison struct {
+	at   time.Time
+	wide bool // the leader's links were narrow
 }
 
 // run watches over a leadership from its election to its end.
@@ -52,8 +57,9 @@ func (h *handover) run(l *leadership) {
 	// A leader that was surveyed just before its election has probably been
 	// handed the leadership. It begins with a rest, a time in which it puts up
 	// with bad links, so that a flapping link does not pass leadership round.
-	if at := h.surveyed.Swap(nil); at != nil && time.Since(*at) < takeOverWithin {
+	if c := h.surveyed.Swap(nil); c != nil && time.Since(c.at) < takeOverWithin {
 		h.rests.Begin(time.Now(), autopilot.SlowLinks)
+		l.narrow.inherited = c.wide
 	}
 	var pace autopilot.Pace
 	var lost []string
@@ -89,7 +95,7 @@ func (h *handover) run(l *leadership) {
 func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trouble, s *autopilot.Survey) {
 	n := h.node
 	if s.Replaceable(autopilot.NarrowLinks) {
-		h.mustCarry.Store(int64(s.Width))
+		h.mustCarry.Store(int64(min(s.Width, widestLink)))
 	}
 	for _, t := range due {
 		id := s.Successor(t)
@@ -132,9 +138,9 @@ func (h *handover) whyResign(due []autopilot.Trouble, s *autopilot.Survey) (auto
 
 // waitsOut reports whether the leader puts up with a trouble, because it rests. A rest
 // never hides a cut voter. It only delays that trouble (lostMembers), and limits it to
-// healthy voters (autopilot.Survey.Resting).
+// healthy voters (autopilot.Survey.Resting). For narrow links, mayBeNarrow decides.
 func (h *handover) waitsOut(t autopilot.Trouble) bool {
-	return t != autopilot.CutVoter && h.rests.Resting(time.Now(), t)
+	return t != autopilot.CutVoter && t != autopilot.NarrowLinks && h.rests.Resting(time.Now(), t)
 }
 
 // troubles returns the leader's troubles that are worth a survey, judging by the last polls
@@ -155,10 +161,10 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 	}
 	note(autopilot.FarLinks, h.toQuorum() >= autopilot.SlowTrip)
 	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))
-	note(autopilot.NarrowLinks, len(h.lagging(l)) > 0)
 	// A rest hides only the troubles above. A cut link is surveyed even then,
 	// because operators need to know of it.
 	list = slices.DeleteFunc(list, h.waitsOut)
+	note(autopilot.NarrowLinks, h.mayBeNarrow(l))
 	observers := len(without(lost, voters))
 	note(autopilot.StalledDisk, h.health.diskStalled())
 	note(autopilot.CutVoter, observers < len(lost))

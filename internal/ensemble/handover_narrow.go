@@ -4,7 +4,6 @@ package ensemble
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -25,31 +24,43 @@ const (
 
 	// widestLink is the width from which a link is not narrow: 16 MiB a second.
 	widestLink = 32
+
+	// probesPerCall is how many wide probes fit into one call.
+	probesPerCall = 7
 )
 
-var errNarrow = errors.New("the link is narrow")
-
-// logEnds has the last indexes of a leader's log, the oldest first. It belongs to
-// the handover's goroutine, and the zero value is ready to use.
-type logEnds []awaitedEntry
+// narrowState is the handover's part of a leadership, and belongs to its goroutine.
+type narrowState struct {
+	ends      []awaitedEntry // the last indexes of the log, the oldest first
+	inherited bool           // the last leader has left for narrow links, and voters have lagged ever since
+}
 
 // overdue notes the present end of the log, and returns where it ended laggingAfter ago.
-func (ends *logEnds) overdue(last uint64) uint64 {
-	list := append(*ends, awaitedEntry{last, time.Now()})
-	for len(list) > 1 && time.Since(list[1].since) >= laggingAfter {
-		list = list[1:]
+func (s *narrowState) overdue(last uint64) uint64 {
+	s.ends = append(s.ends, awaitedEntry{last, time.Now()})
+	for len(s.ends) > 1 && time.Since(s.ends[1].since) >= laggingAfter {
+		s.ends = s.ends[1:]
 	}
-	*ends = list
-	if time.Since(list[0].since) < laggingAfter {
+	if time.Since(s.ends[0].since) < laggingAfter {
 		return 0
 	}
-	return list[0].index
+	return s.ends[0].index
+}
+
+// mayBeNarrow reports whether the leader's links are worth a test. Its rest counts only if
+// the trouble has come back with the leadership, as it does when a load fills any leader's links.
+func (h *handover) mayBeNarrow(l *leadership) bool {
+	lags := len(h.lagging(l)) > 0
+	if !lags && time.Since(l.began) >= takeOverWithin {
+		l.narrow.inherited = false
+	}
+	return lags && (!l.narrow.inherited || !h.rests.Resting(time.Now(), autopilot.NarrowLinks))
 }
 
 // lagging returns the voters that have waited long for an entry or for their own writes,
 // although they accept heartbeats and their disks are quick.
 func (h *handover) lagging(l *leadership) []string {
-	overdue := l.ends.overdue(h.node.raft.LastIndex())
+	overdue := l.narrow.overdue(h.node.raft.LastIndex())
 	return slices.DeleteFunc(h.node.otherVoters(), func(id string) bool {
 		polled := h.health.roster.get(id).lastAnswer()
 		waits := polled.choked || h.peers.net.Matched(id) < overdue
@@ -61,9 +72,7 @@ func (h *handover) lagging(l *leadership) []string {
 // successor's links must have. That is over three times theirs, because the leader's
 // probes share them with its entries.
 func (h *handover) starved(l *leadership) (ids []string, width int) {
-	widths, _ := gather(h.lagging(l), func(id string) (int, error) {
-		return h.carried(l.ctx, id, widestLink, pollTimeout), nil
-	})
+	widths, _ := gather(h.lagging(l), func(id string) (int, error) { return h.carried(l.ctx, id, widestLink, 1), nil })
 	width = 1
 	for id, w := range widths {
 		if w < widestLink {
@@ -73,37 +82,37 @@ func (h *handover) starved(l *leadership) (ids []string, width int) {
 	return ids, width
 }
 
-// stillStarved leaves out the voters whose links have healed before the others measured
-// theirs. It adds those that have found their own way to the leader narrow.
+// stillStarved tests the leader's links as the voters have just tested theirs, because they
+// may have healed meanwhile. It adds the voters whose way to the leader is narrow.
 func (h *handover) stillStarved(ctx context.Context, s *autopilot.Survey, reaches map[string]reach) (ids []string) {
-	enough := s.Width/4 + 1
-	widths, _ := gather(s.Starved, func(id string) (int, error) {
-		return h.carried(ctx, id, enough, pollTimeout/4), nil
+	reached := reachedBy(reaches)
+	healed, _ := gather(s.Starved, func(id string) (bool, error) {
+		return slices.Contains(reached, id) && h.hasWidth(ctx, id, s.Width), nil
 	})
 	for _, id := range s.Voters {
-		if w, tested := widths[id]; tested && w < enough || s.Width > 0 && reaches[id].stats.choked {
+		if wide, tested := healed[id]; tested && !wide || reaches[id].choked {
 			ids = append(ids, id)
 		}
 	}
 	return ids
 }
 
-// isChoked reports whether this member's writes wait because its way to the leader lacks a
-// width. The leader's own probes test only the other direction.
-func (h *handover) isChoked(ctx context.Context, width int) bool {
-	leader, _, _ := h.peers.net.Leader()
-	return h.health.writesWaited() >= laggingAfter && h.carried(ctx, leader, width, pollTimeout) < width
+// hasWidth sends few calls, so that a long round trip does not make a link seem narrow.
+func (h *handover) hasWidth(ctx context.Context, id string, width int) bool {
+	return h.carried(ctx, id, width, probesPerCall) == width
 }
 
-// carried returns how many wide probes reach a member within a timeout, up to a limit.
-func (h *handover) carried(ctx context.Context, id string, limit int, timeout time.Duration) int {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// carried returns how many wide probes reach a member in a second, up to a limit.
+func (h *handover) carried(ctx context.Context, id string, limit, perCall int) (sent int) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	for sent := range limit {
+	for sent < limit {
+		probes := min(perCall, limit-sent)
 		// The receiver ignores the bytes.
-		if _, err := h.peers.call(ctx, id, kindStatus, make([]byte, wideProbe)); err != nil {
-			return sent
+		if _, err := h.peers.call(ctx, id, kindStatus, make([]byte, probes*wideProbe)); err != nil {
+			break
 		}
+		sent += probes
 	}
-	return limit
+	return sent
 }

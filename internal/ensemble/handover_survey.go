@@ -27,6 +27,7 @@ type reach struct {
 	trips   autopilot.Trips // nil if the voter is of a release that cannot tell
 	stalled []string        // the members that it reaches whose disks are stalled
 	tardy   bool            // its disk has not taken a write in time
+	choked  bool            // its writes wait, and its way to the leader lacks the width
 	stats   serverStats
 }
 
@@ -44,7 +45,7 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 		s.Starved, s.Width = h.starved(l)
 	}
 	ask := func(about []string) map[string]reach {
-		return h.askVoters(l, question{about, h.diskLimit(due), s.Width})
+		return h.askVoters(l, question{about, h.diskLimit(due), s.Width}, s.Starved)
 	}
 	onlyCuts := due[0] >= autopilot.CutVoter && due[len(due)-1] <= autopilot.CutObserver
 	if onlyCuts && len(members) > largeFleet && len(reachedBy(ask(without(lost, skipped)))) == 0 {
@@ -76,11 +77,10 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 
 // recheck returns the suspects that the leader reaches after all. It probes them once
 // more, because a partition may have ended since it began to measure.
-func (h *handover) recheck(l *leadership, suspects []string, measured func() (probes, bool)) probes {
+func (h *handover) recheck(l *leadership, suspects []string, measured func() probes) probes {
 	back, _ := gather(suspects, func(id string) (serverStats, error) {
 		stats, err := h.health.probeWithin(l.ctx, id, pollTimeout/4)
-		firsts, _ := measured()
-		if first, ok := firsts[id]; ok && (err != nil || first.roundTrip < stats.roundTrip) {
+		if first, ok := measured()[id]; ok && (err != nil || first.roundTrip < stats.roundTrip) {
 			return first, nil
 		}
 		return stats, err
@@ -152,7 +152,7 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach, mustHave ui
 
 // askVoters puts q to the voters that the leader hears. It leaves out the far
 // ones, which would delay the survey, unless there are no others.
-func (h *handover) askVoters(l *leadership, q question) map[string]reach {
+func (h *handover) askVoters(l *leadership, q question, starved []string) map[string]reach {
 	voters := slices.DeleteFunc(h.heardVoters(), h.isFar)
 	if len(voters) == 0 {
 		voters = h.heardVoters()
@@ -171,7 +171,15 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 				}
 			}
 		})
-		return h.askVoter(ctx, id, q)
+		if q.width == 0 || slices.Contains(starved, id) || !h.health.roster.get(id).lastAnswer().choked {
+			return h.askVoter(ctx, id, q)
+		}
+		// The leader's own probes have tested only the other direction.
+		self, back := h.node.cfg.ID, q
+		back.members = append(slices.Clip(q.members), self)
+		r, err := h.askVoter(ctx, id, back)
+		r.choked = r.trips != nil && !r.trips.Reaches(self)
+		return r, err
 	})
 	return answers
 }
@@ -218,22 +226,17 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	case !fromLeader:
 		return response(state.ErrUnavailable, nil)
 	}
-	width, compared := q.width, slices.Contains(q.members, h.node.cfg.ID)
-	if compared {
-		h.surveyed.Store(new(time.Now()))
-		width = max(width, int(h.mustCarry.Load())) // small probes would win it the leadership again
+	if slices.Contains(q.members, h.node.cfg.ID) {
+		h.surveyed.Store(&comparison{time.Now(), q.width > 0})
+		if h.rests.Resting(time.Now(), autopilot.NarrowLinks) { // small probes would win it the leadership again
+			q.width = max(q.width, int(h.mustCarry.Load()))
+		}
 	}
 	asked := union(q.members)
 	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
-	measured := h.measure(ctx, members, width)
+	measured := h.measure(ctx, members, q.width)
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
-	choked := h.isChoked(ctx, q.width)
-	answers, narrow := measured()
-	if compared && !narrow {
-		h.mustCarry.Store(0)
-	}
-	own := h.health.own()
-	own.choked = choked
+	answers, own := measured(), h.health.own()
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}
@@ -253,20 +256,16 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 type probes = map[string]serverStats
 
 // measure begins to probe members, and returns a function that waits for their answers.
-// That also reports whether a link is too narrow for width.
-func (h *handover) measure(ctx context.Context, members []string, width int) func() (_ probes, narrow bool) {
+func (h *handover) measure(ctx context.Context, members []string, width int) func() probes {
 	var answers probes
-	var failures map[string]error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		answers, failures = gather(members, func(id string) (serverStats, error) {
-			return h.measureLink(ctx, id, width)
-		})
+		answers, _ = gather(members, func(id string) (serverStats, error) { return h.measureLink(ctx, id, width) })
 	}()
-	return func() (probes, bool) {
+	return func() probes {
 		<-done
-		return answers, slices.Contains(slices.Collect(maps.Values(failures)), errNarrow)
+		return answers
 	}
 }
 
@@ -279,8 +278,8 @@ func (h *handover) measureLink(ctx context.Context, id string, width int) (serve
 			stats.roundTrip = min(stats.roundTrip, again.roundTrip)
 		}
 	}
-	if err == nil && width > 0 && h.node.isVoter(id) && h.carried(ctx, id, width, pollTimeout) < width {
-		err = errNarrow
+	if err == nil && width > 0 && h.node.isVoter(id) && !h.hasWidth(ctx, id, width) {
+		err = context.DeadlineExceeded
 	}
 	return stats, err
 }

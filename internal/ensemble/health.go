@@ -68,7 +68,7 @@ type serverStats struct {
 	cut             []string // members that it cannot reach, although others can
 
 	behind     bool   // it hears a leader, and does not apply what that commits
-	choked     bool   // its writes wait for long; in a survey, because of its link to the leader
+	choked     bool   // its oldest write has waited for long
 	maxEntries uint64 // how many entries it takes in one request; 0 if it does not say
 
 	stamp int64 // its estimate of the ensemble's time; see node.countedStamp

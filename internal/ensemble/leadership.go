@@ -38,7 +38,7 @@ type leadership struct {
 
 	format  atomic.Uint64                // the newest format that every member supports
 	awaited atomic.Pointer[awaitedEntry] // see commitLag
-	ends    logEnds                      // see handover.lagging
+	narrow  narrowState
 
 	overtaken overtakenWrites // see Leases.due
 

@@ -588,18 +588,19 @@ func TestLeaderLeavesLinksBehindWhichAFollowersWritesPileUp(t *testing.T) {
 	})
 }
 
-func TestLeaderLeavesNarrowLinksASecondTime(t *testing.T) {
+func TestLeaderLeavesNarrowLinksAgainAndAgain(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
 		s, err := g.Member(g.follower).Session(g.ctx)
 		g.must(err)
-		for range 2 {
+		for range testsize.Pick(3, 8) {
 			g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 20_000) })
 			ctx, cancel := context.WithTimeout(g.ctx, writeWithin)
 			_, err = s.Set(ctx, "/", make([]byte, 1_000_000), -1)
 			cancel()
 			g.must(err)
 			g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 0) })
-			sleep(g.ctx, time.Second)
+			g.links(g.leader, g.Network().Reset) // or what is under way would keep its rate
+			sleep(g.ctx, 11*time.Second)
 			g.must(g.Member(g.other).TransferLeadership(g.ctx, zktest.Name(g.leader)))
 		}
 	})
@@ -621,16 +622,56 @@ func TestLinksThatHealDuringASurveyMoveNoLeadership(t *testing.T) {
 	}
 }
 
-// Only the former leader reaches the observer, and its small probes cross any link.
-func TestLeadershipDoesNotReturnToNarrowLinks(t *testing.T) {
-	runGray(t, grayShape{observers: 1}, func(g *grayRun) {
-		g.CutLink(3, g.follower)
-		g.CutLink(3, g.other)
-		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 20_000)
-		defer g.flood(g.other, 60_000)()
-		sleep(g.ctx, 80*time.Second) // the successor's rest is over
-		if terms := g.terms(g.other); terms != 1 {
+// Only the former leader reaches the cut voter, and small probes cross any link. It gets the
+// leadership back once its links are mended, and not before.
+func TestLeadershipReturnsOnlyToMendedLinks(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 20_000) })
+		g.burst()
+		sleep(g.ctx, 10*time.Second)
+		g.CutLink(g.follower, g.other)
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.leads()), 0)
+		g.Network().Reset(zktest.Name(g.leader), zktest.Name(g.leads()))
+		sleep(g.ctx, 10*time.Second)
+		if terms := g.terms(g.leader); terms != 1 {
 			g.t.Errorf("%d elections, want one", terms)
+		}
+		g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 0) })
+		g.wantWrites(5*time.Second, g.except(g.leader, g.leads())...)
+	})
+}
+
+// One probe after the other would measure only the round trip.
+func TestLeaderLeavesNarrowLinksForAWideOneThatIsLong(t *testing.T) {
+	testsize.LongOnly(t, "it moves many megabytes")
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.Network().Slow(zktest.Name(g.follower), zktest.Name(g.other), 45*time.Millisecond)
+		g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), 2_200_000)
+		defer g.flood(g.leader, 5_000_000)()
+		sleep(g.ctx, 15*time.Second)
+		if g.leads() == g.leader {
+			g.t.Error("the member with the narrow link still leads")
+		}
+	})
+}
+
+// Any leader's links are too narrow for this load, as if it filled its network card.
+func TestLeadershipRestsIfEveryLeaderIsNarrow(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		defer g.flood(g.other, 60_000)()
+		narrowed := -1
+		for range 500 {
+			if now := g.leads(); now != narrowed {
+				for i := range 3 {
+					g.links(i, func(a, b string) { g.Network().Narrow(a, b, 0) })
+				}
+				g.Network().Narrow(zktest.Name(now), zktest.Name((now+1)%3), 20_000)
+				narrowed = now
+			}
+			sleep(g.ctx, 100*time.Millisecond)
+		}
+		if terms := g.terms(g.other); terms > 3 {
+			g.t.Errorf("%d elections in 50 s, want at most one for each voter", terms)
 		}
 	})
 }

@@ -98,7 +98,9 @@ func (s *Survey) ends(t Trouble, c Candidate, healthy map[string]bool) bool {
 	case StalledDisk:
 		return true
 	case NarrowLinks: // in this survey, only links that have carried large probes count
-		return more > 0 && slices.ContainsFunc(s.Starved, c.serves) && c.Write < SlowTrip
+		// A far voter gets few of those from anyone, so it has to be close to c.
+		helps := func(id string) bool { return c.serves(id) && c.Trips[id] < SlowTrip }
+		return more > 0 && slices.ContainsFunc(s.Starved, helps) && c.Write < SlowTrip
 	case SlowDisk:
 		return better && c.FasterDisk(s.Leader)
 	case BusyHost:

@@ -98,6 +98,14 @@ func TestNarrowLinksEndOnlyAtAVoterThatServesMore(t *testing.T) {
 	}
 }
 
+func TestStarvedVoterThatIsFarFromAllMovesNoLeadership(t *testing.T) {
+	s := topology{voters: "abc", cut: "ac", far: "bc"}.survey("a")
+	s.Starved = s.Lost
+	if got := s.Successor(NarrowLinks); got != "" {
+		t.Errorf("got %q, want none", got)
+	}
+}
+
 func TestLongestLogSucceedsALeaderThatSendsNoMore(t *testing.T) {
 	s := topology{voters: "abc", writes: map[string]time.Duration{"a": time.Second, "c": time.Millisecond}}.survey("a")
 	s.Others[1].Has = 1

@@ -37,7 +37,7 @@ var times = [troubles]struct {
 	StalledDisk: {0, time.Second, 1, 0, 0},
 	CutVoter:    {0, time.Second, 1, time.Minute, time.Hour},
 	CutObserver: {0, 10 * time.Second, 1, time.Minute, time.Hour},
-	NarrowLinks: {0, 3 * time.Second, 1, 5 * time.Second, time.Hour},
+	NarrowLinks: {0, 3 * time.Second, 1, time.Minute, time.Hour},
 	FarLinks:    {time.Second, 10 * time.Second, 1, time.Minute, time.Hour},
 	SlowDisk:    {4 * time.Second, 4 * time.Second, 1, time.Minute, time.Hour},
 	BusyHost:    {time.Second, time.Second, 1, 5 * time.Second, time.Minute},

@@ -49,6 +49,9 @@ FROM (`+securedTables+`) secured HAVING count(*) > 0`).Scan(&condition, new(stri
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil
 	}
+	if err == nil { // A prepared statement keeps the policies of the groups that its role was in.
+		err = tx.exec(`DISCARD PLANS`)
+	}
 	if err == nil { // The server has written this SQL, and would run it for each of our reads.
 		err = tx.conn.QueryRowContext(tx.ctx, `SELECT (`+condition+`) IS TRUE`).Scan(&all)
 	}

@@ -29,9 +29,11 @@ const minMarker = 96
 //
 // db must reach the primary. Relay closes the connections to a standby or a read-only
 // server that it gets, and fails if row security could hide a job. Behind a view, the
-// policies for its owner count, unless it has security_invoker. Relay runs a policy's
-// condition itself, so its role needs the rights for that. It cannot see a view's own
-// condition, or a foreign table's remote policies: those must hide no row.
+// policies for its owner count, unless it has security_invoker, and must have no subquery.
+// Relay runs a policy's condition itself before each read. So its role needs the rights
+// for that, and the result must not change at random. It cannot see a view's own
+// condition, or a foreign table's remote policies: those must hide no row. Under row
+// security it has the server plan the prepared statements of its connection again.
 //
 // One transaction enqueues a batch of up to 256 jobs and notes their rows in dir/batch.
 // The next relay deletes those rows first, so a crash enqueues nothing twice. That does

@@ -192,6 +192,27 @@ func TestPolicyThatIsBypassedLaterRepeatsNoJob(t *testing.T) {
 	}
 }
 
+// A prepared statement keeps the policies of the groups that its role was in.
+func TestChangeOfGroupsHidesNoJob(t *testing.T) {
+	simulate(t, newPostgres(t), setup{}, func(s *service) {
+		role, before, after := s.newRole("ALL"), s.newRole("ALL"), s.newRole("ALL")
+		names := strings.NewReplacer("{role}", role, "{before}", before, "{after}", after)
+		s.exec(names.Replace(`ALTER TABLE outbox ENABLE ROW LEVEL SECURITY; GRANT {before} TO {role};
+			CREATE POLICY b ON outbox USING (pg_has_role('{before}', 'member'));
+			CREATE POLICY a ON outbox TO {after} USING (true)`))
+		s.commit("/q", options{}, "a")
+		db := s.with("user=" + role).open(nil)
+		defer db.Close()
+		db.SetMaxOpenConns(1)
+		for range 2 {
+			if backlog, err := s.outbox.Backlog(s.ctx, db); err != nil || backlog.Jobs != 1 {
+				s.t.Errorf("got %+v, %v, want one job", backlog, err)
+			}
+			s.exec(names.Replace("GRANT {after} TO {role}; REVOKE {before} FROM {role}"))
+		}
+	})
+}
+
 func TestRunningRelayWarnsOfAPolicyThatStopsIt(t *testing.T) {
 	for _, command := range []string{"SELECT", "UPDATE", "DELETE"} {
 		simulate(t, newPostgres(t), setup{}, func(s *service) {

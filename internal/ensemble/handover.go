@@ -44,7 +44,7 @@ type handover struct {
 
 	rests     autopilot.Rests
 	surveyed  atomic.Pointer[comparison] // the last that a leader has made of this member with itself
-	mustCarry atomic.Int64               // the width that its links lacked when it last left them; counts during that rest
+	mustCarry atomic.Int64               // the width for lack of which it last left; counts during that rest
 }
 
 type comparison struct {

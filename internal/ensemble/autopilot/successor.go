@@ -57,7 +57,7 @@ type Survey struct {
 	Lost    []string    // members that the leader has missed for long
 	Stalled []string    // members whose disks hang, so that no leader is of use to them
 	Tardy   []string    // voters whose disks have not taken a write in time
-	Starved []string    // voters that wait for entries or for their writes, because their links to the leader are narrow
+	Starved []string    // voters whose narrow links to the leader hold up its entries, or their writes
 	Width   int         // how many large probes a link had to carry to count; 0 unless a link may be narrow
 	Resting bool        // leadership has moved lately, so only a healthy voter is worth another move
 }

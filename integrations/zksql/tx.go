@@ -13,9 +13,10 @@ import (
 // ExecContext calls Exec, and returns a driver.RowsAffected.
 //
 // A pool, even a wrapped one, and a connection outside a transaction are refused
-// with zk.ErrBadArguments. A value with the method Commit counts as a transaction.
-// For any other, each call may first run a statement that changes no data. In
-// PostgreSQL that sets zksql.mark until the transaction ends.
+// with zk.ErrBadArguments. A value counts as a transaction if it has the method Commit,
+// or keeps a Tx with that method in a field. For any other, each call may first run a
+// statement that changes no data. In PostgreSQL that sets zksql.mark until the transaction
+// ends, and the write reads it with current_setting. So such a wrapper must not reset it.
 //
 // In SQLite a wrapper is trusted unless it is seen to run a statement on a *sql.DB. So
 // these pass even outside your transaction: a wrapped connection, a wrapper that takes
@@ -55,7 +56,7 @@ func (w write) run(ctx context.Context, tx Tx, args ...any) (sql.Result, error) 
 	_, pool := tx.(*sql.DB)
 	switch {
 	case pool:
-	case commits(reflect.TypeOf(tx)), w.dialect == SQLite && passesInSQLite(ctx, tx):
+	case holdsTransaction(reflect.ValueOf(tx), maxWrapping), w.dialect == SQLite && passesInSQLite(ctx, tx):
 		result, err := tx.ExecContext(ctx, w.plain, args...)
 		return result, w.failed(w.doing, err)
 	case w.dialect == PostgreSQL:
@@ -78,23 +79,17 @@ func lacksMark(ctx context.Context, tx Tx, err error) bool {
 	return hasState(err, invalidText) && strings.Contains(err.Error(), noMark)
 }
 
-// passesInSQLite reports whether a Tx without a Commit counts as a transaction.
+// passesInSQLite reports whether a Tx that shows no transaction counts as one.
 func passesInSQLite(ctx context.Context, tx Tx) bool {
 	_, bare := tx.(*sql.Conn) // No wrapper would see its errors.
-	trusted := !bare && (holdsTransaction(reflect.ValueOf(tx), maxWrapping) || bypassesPool(ctx, tx))
-	return trusted || inSQLiteTransaction(ctx, tx)
+	return !bare && bypassesPool(ctx, tx) || inSQLiteTransaction(ctx, tx)
 }
 
 func embedsPool(t reflect.Type) bool {
 	return t.Implements(reflect.TypeFor[interface{ Stats() sql.DBStats }]())
 }
 
-// commits reports whether t has the Commit of a transaction. If t embeds a pool, a
-// Commit proves nothing.
 func commits(t reflect.Type) bool {
-	if embedsPool(t) {
-		return false
-	}
 	return t.Implements(reflect.TypeFor[interface{ Commit() error }]()) ||
 		t.Implements(reflect.TypeFor[interface{ Commit(context.Context) error }]())
 }
@@ -109,7 +104,7 @@ func holdsTransaction(v reflect.Value, depth int) bool {
 		v = v.Elem()
 	}
 	inner := reflect.Indirect(v)
-	if !inner.IsValid() {
+	if !inner.IsValid() || embedsPool(v.Type()) { // Its ExecContext may be the pool's, whatever else it has.
 		return false
 	}
 	if commits(v.Type()) {

@@ -9,6 +9,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 
@@ -29,6 +30,12 @@ type opaque struct{ zksql.Tx }
 type committingPool struct{ *sql.DB }
 
 func (committingPool) Commit() error { return nil }
+
+// poolBesideTx has the ExecContext of its pool.
+type poolBesideTx struct {
+	*sql.DB
+	tx *sql.Tx
+}
 
 func (s *service) wantNoTransaction(pools ...zksql.Tx) {
 	s.t.Helper()
@@ -58,6 +65,7 @@ func TestOnlyTransactionsPass(t *testing.T) {
 		x := sqlx.NewDb(s.db, "")
 		s.wantNoTransaction(s.db, conn, x, opaque{s.db}, committingPool{s.db})
 		tx := s.begin()
+		s.wantNoTransaction(poolBesideTx{s.db, tx}, opaque{&poolBesideTx{s.db, tx}})
 		s.wantTransaction(opaque{tx}, tx.Commit)
 		xtx := x.MustBegin()
 		s.wantTransaction(xtx, xtx.Commit)
@@ -248,11 +256,36 @@ func TestWrappedTransactionNeedsNoMoreThanItsWrites(t *testing.T) {
 	})
 }
 
+// resetting forgets all settings before each statement, as a wrapper for tenants may.
+type resetting struct {
+	pool       *sql.DB
+	tx         *sql.Tx
+	statements []string
+}
+
+func (r *resetting) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	r.statements = append(r.statements, query)
+	if _, err := r.tx.ExecContext(ctx, "RESET ALL"); err != nil {
+		return nil, err
+	}
+	return r.tx.ExecContext(ctx, query, args...)
+}
+
+func TestTransactionInAFieldIsNotProbed(t *testing.T) {
+	onPostgres(t, func(s *service) {
+		wrapper := &resetting{pool: s.db, tx: s.begin()}
+		s.wantTransaction(opaque{wrapper}, wrapper.tx.Commit)
+		if all := strings.Join(wrapper.statements, "\n"); len(wrapper.statements) != 3 || strings.Contains(all, "current_setting") {
+			s.t.Errorf("three calls ran these statements, want three plain writes:\n%s", all)
+		}
+	})
+}
+
 func TestTransactionForEachStatementIsRefused(t *testing.T) {
 	onPostgres(t, func(s *service) {
 		s.db.SetMaxOpenConns(1) // What one transaction leaves on it must not help the next.
 		tx := s.begin()
-		s.add(opaque{tx}, s.queue("/q"), options{}, "a")
+		s.add(execFunc(tx.ExecContext), s.queue("/q"), options{}, "a")
 		must(s.t, tx.Commit())
 		s.wantNoTransaction(execFunc(func(ctx context.Context, query string, args ...any) (sql.Result, error) {
 			tx := s.begin()
@@ -274,7 +307,7 @@ func TestFailedWriteIsNoMissingTransaction(t *testing.T) {
 		s.exec("ALTER TABLE outbox ADD CHECK (CAST(queue AS integer) > 0)")
 		tx := s.begin()
 		defer tx.Rollback()
-		err := zksql.Enqueue(s.ctx, opaque{tx}, s.outbox, s.queue("/q"), nil, options{})
+		err := zksql.Enqueue(s.ctx, execFunc(tx.ExecContext), s.outbox, s.queue("/q"), nil, options{})
 		if err == nil || errors.Is(err, zk.ErrBadArguments) {
 			s.t.Errorf("got %v, want the error of the constraint", err)
 		}

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -53,18 +55,29 @@ func TestWayBackFromATimeInTheFuture(t *testing.T) {
 	t.Parallel()
 	ctx, dir := t.Context(), t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }
-	run := func(args ...string) string {
+	run := func(args ...string) result {
 		t.Helper()
 		r := zkctl(t, "", args...)
 		if r.code != exit.OK {
 			t.Fatalf("%q: got %+v, want success", args, r)
 		}
-		return r.out
+		return r
 	}
-	m, err := zk.Open(ctx, zk.Config{Dir: in("old"), Now: func() time.Time { return time.Now().AddDate(1, 0, 0) }})
+	m, err := zk.Open(ctx, zk.Config{Dir: in("old")})
 	must(t, err)
 	defer m.Close()
 	s, err := m.Session(ctx)
+	must(t, err)
+	_, err = s.Create(ctx, "/early", nil, zk.Persistent)
+	must(t, err)
+	var early bytes.Buffer
+	_, err = m.Backup(ctx, &early)
+	must(t, errors.Join(err, m.Shutdown(ctx)))
+
+	m, err = zk.Open(ctx, zk.Config{Dir: in("old"), Now: func() time.Time { return time.Now().AddDate(1, 0, 0) }})
+	must(t, err)
+	defer m.Close()
+	s, err = m.Session(ctx)
 	must(t, err)
 	old, err := s.Create(ctx, "/kept", nil, zk.Persistent)
 	must(t, err)
@@ -99,11 +112,34 @@ func TestWayBackFromATimeInTheFuture(t *testing.T) {
 		from := in("volume")
 		for i := range leaps + 1 {
 			to := in(fmt.Sprint("attempt-", leaps, "-", i))
-			run("recover", from, to)
+			if r := run("recover", from, to); !strings.Contains(r.err, "the zxid is ahead of the clock until") {
+				t.Errorf("got %+v, want a note on the zxid", r)
+			}
 			from = to
 		}
 		lost = append(lost, workAfterLoss(t, from, lost))
 	}
+
+	// A backup from before the wrong time goes into an ensemble that was made from a later copy.
+	from := in("seed")
+	for i, zxid := 0, zk.Zxid(0); zxid <= slices.Max(lost); i++ {
+		to := in(fmt.Sprint("later-", i))
+		run("recover", "--id", "a", from, to)
+		found, err := zk.Inspect(ctx, to, nil)
+		must(t, err)
+		from, zxid = to, found.Zxid
+	}
+	m, err = zk.Open(ctx, zk.Config{Dir: from})
+	must(t, err)
+	defer m.Close()
+	must(t, m.Restore(ctx, &early))
+	s, err = m.Session(ctx)
+	must(t, err)
+	if _, _, err := s.Get(ctx, "/early"); err != nil || time.Until(s.Now()) > time.Minute {
+		t.Errorf("got %v at %v, want the older backup's znode, and today's date", err, s.Now())
+	}
+	must(t, m.Shutdown(ctx))
+	workAfterLoss(t, from, lost)
 }
 
 // workAfterLoss checks that the member in dir gives out tokens above the lost

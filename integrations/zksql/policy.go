@@ -67,10 +67,10 @@ FROM (`+securedTables+`) secured HAVING count(*) > 0`).Scan(&condition, new(stri
 
 // errStalePlans closes a connection. A statement that was prepared while rows were hidden
 // would go on hiding them after its role has got BYPASSRLS, or joined a group.
-var errStalePlans = errors.New("row-level security has changed during a deletion")
+var errStalePlans = errors.New("row-level security has changed during the transaction")
 
-// recheckPolicies fails if a policy has come since the transaction began. The statements
-// before have locked the table, so none can have gone again.
+// recheckPolicies fails if row security has begun to hide rows during the transaction. The
+// statements before have locked the table, so no policy can have changed back.
 func recheckPolicies(tx txn) error {
 	if tx.dialect != PostgreSQL {
 		return nil

@@ -73,6 +73,9 @@ func (d database) onConnection(
 	if err == nil {
 		err = fn(tx)
 	}
+	if err == nil && need.allRows && on.policies {
+		err = recheckPolicies(tx)
+	}
 	if err == nil {
 		err = begun.Commit()
 	}

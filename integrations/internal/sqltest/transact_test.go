@@ -213,6 +213,29 @@ func TestChangeOfGroupsHidesNoJob(t *testing.T) {
 	})
 }
 
+func TestAccessThatEndsJustBeforeAReadIsAnError(t *testing.T) {
+	for _, change := range []string{"ALTER POLICY a ON outbox USING (seq > 1)", "DROP POLICY a ON outbox", "REVOKE {group} FROM {role}"} {
+		simulate(t, newPostgres(t), setup{}, func(s *service) {
+			role := s.newRole("ALL")
+			names := strings.NewReplacer("{role}", role, "{group}", s.newRole("ALL"))
+			s.exec(names.Replace(`ALTER TABLE outbox ENABLE ROW LEVEL SECURITY; GRANT {group} TO {role};
+				CREATE POLICY a ON outbox TO {group} USING (true)`))
+			s.commit("/q", options{}, "a", "b")
+			var once sync.Once
+			db := s.with("user=" + role).open(func(_ context.Context, query string, _ bool) error {
+				if strings.HasPrefix(query, "SELECT count(*), count(error)") {
+					once.Do(func() { s.exec(names.Replace(change)) })
+				}
+				return nil
+			})
+			defer db.Close()
+			if backlog, err := s.outbox.Backlog(s.ctx, db); err == nil || !strings.Contains(err.Error(), "could hide jobs") {
+				s.t.Errorf("%s: got %+v, %v, want an error", change, backlog, err)
+			}
+		})
+	}
+}
+
 func TestRunningRelayWarnsOfAPolicyThatStopsIt(t *testing.T) {
 	for _, command := range []string{"SELECT", "UPDATE", "DELETE"} {
 		simulate(t, newPostgres(t), setup{}, func(s *service) {

@@ -4,8 +4,11 @@ package zksql
 
 import (
 	"context"
+	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"runtime"
+	"slices"
 	"sync/atomic"
 )
 
@@ -29,12 +32,39 @@ func bypassesPool(ctx context.Context, tx Tx) bool {
 		if err != nil {
 			return false
 		}
-		if r.tx.Load() || !r.pool.Load() {
+		if !r.onPool() {
 			return true
 		}
 	}
 	return false
 }
+
+// offPool is an argument that fails its statement before a pool can run it.
+type offPool struct {
+	route
+	value int64
+}
+
+// execOffPool runs a statement, unless tx passes it to a pool. That takes no round trip.
+func execOffPool(ctx context.Context, tx Tx, query string, args []any) (_ sql.Result, refused bool, _ error) {
+	guard := new(offPool)
+	if _, plain := tx.(*sql.Tx); !plain {
+		args = slices.Clone(args)
+		guard.value, args[len(args)-1] = args[len(args)-1].(int64), guard
+	}
+	result, err := tx.ExecContext(ctx, query, args...)
+	return result, err != nil && guard.onPool(), err
+}
+
+func (g *offPool) Value() (driver.Value, error) {
+	g.noteCallers()
+	if g.onPool() {
+		return nil, errors.New(noMark)
+	}
+	return g.value, nil
+}
+
+func (r *route) onPool() bool { return r.pool.Load() && !r.tx.Load() }
 
 func (c routeContext) Done() <-chan struct{} {
 	c.route.noteCallers()

@@ -14,9 +14,13 @@ import (
 //
 // A pool, even a wrapped one, and a connection outside a transaction are refused
 // with zk.ErrBadArguments. A value counts as a transaction if it has the method Commit,
-// or keeps a Tx with that method in a field. For any other, each call may first run a
-// statement that changes no data. In PostgreSQL that sets zksql.mark until the transaction
-// ends, and the write reads it with current_setting. So such a wrapper must not reset it.
+// or if all its fields of a type that is a Tx have it. It is refused only if it is seen
+// to pass the write to a *sql.DB. So a unit of work that falls back to a pool of pgx, or
+// to prepared statements, must itself refuse a call before its transaction has begun.
+//
+// For any other value, each call may first run a statement that changes no data. In
+// PostgreSQL that sets zksql.mark until the transaction ends, and the write reads it
+// with current_setting. So such a wrapper must not reset it.
 //
 // In SQLite a wrapper is trusted unless it is seen to run a statement on a *sql.DB. So
 // these pass even outside your transaction: a wrapped connection, a wrapper that takes
@@ -51,12 +55,18 @@ func (t table) newWrite(op, doing, statement string) write {
 	return write{table: t, op: op, doing: doing, plain: with(""), marked: with(needMark)}
 }
 
-// run refuses a Tx on which each statement would commit by itself.
+// run refuses a Tx on which each statement would commit by itself. The last of args is
+// an int64.
 func (w write) run(ctx context.Context, tx Tx, args ...any) (sql.Result, error) {
+	if claimsTransaction(reflect.TypeOf(tx), maxWrapping) {
+		if result, refused, err := execOffPool(ctx, tx, w.plain, args); !refused {
+			return result, w.failed(w.doing, err)
+		}
+	}
 	_, pool := tx.(*sql.DB)
 	switch {
 	case pool:
-	case holdsTransaction(reflect.ValueOf(tx), maxWrapping), w.dialect == SQLite && passesInSQLite(ctx, tx):
+	case w.dialect == SQLite && passesInSQLite(ctx, tx):
 		result, err := tx.ExecContext(ctx, w.plain, args...)
 		return result, w.failed(w.doing, err)
 	case w.dialect == PostgreSQL:
@@ -79,7 +89,7 @@ func lacksMark(ctx context.Context, tx Tx, err error) bool {
 	return hasState(err, invalidText) && strings.Contains(err.Error(), noMark)
 }
 
-// passesInSQLite reports whether a Tx that shows no transaction counts as one.
+// passesInSQLite reports whether a Tx that claims no transaction counts as one.
 func passesInSQLite(ctx context.Context, tx Tx) bool {
 	_, bare := tx.(*sql.Conn) // No wrapper would see its errors.
 	return !bare && bypassesPool(ctx, tx) || inSQLiteTransaction(ctx, tx)
@@ -94,31 +104,34 @@ func commits(t reflect.Type) bool {
 		t.Implements(reflect.TypeFor[interface{ Commit(context.Context) error }]())
 }
 
-// maxWrapping ends the search in wrappers that point to each other.
+// maxWrapping ends the search in types that point to each other.
 const maxWrapping = 4
 
-// holdsTransaction reports whether v is a transaction, or has one in a field. It reads
-// only the fields that are a Tx, because other goroutines may be changing the rest.
-func holdsTransaction(v reflect.Value, depth int) bool {
-	if v.Kind() == reflect.Interface {
-		v = v.Elem()
-	}
-	inner := reflect.Indirect(v)
-	if !inner.IsValid() || embedsPool(v.Type()) { // Its ExecContext may be the pool's, whatever else it has.
+// claimsTransaction reports whether t has a Commit, or wraps only such types. It looks at
+// no value, because other goroutines may be changing those.
+func claimsTransaction(t reflect.Type, depth int) (claims bool) {
+	if embedsPool(t) { // Then a Commit proves nothing.
 		return false
 	}
-	if commits(v.Type()) {
+	if commits(t) {
 		return true
 	}
-	if inner.Kind() != reflect.Struct || depth == 0 {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct || depth == 0 {
 		return false
 	}
-	for _, field := range inner.Fields() {
-		if field.Type().Implements(reflect.TypeFor[Tx]()) && holdsTransaction(field, depth-1) {
-			return true
+	for field := range t.Fields() {
+		if !field.Type.Implements(reflect.TypeFor[Tx]()) {
+			continue
 		}
+		if !claimsTransaction(field.Type, depth-1) {
+			return false
+		}
+		claims = true
 	}
-	return false
+	return claims
 }
 
 // inSQLiteTransaction runs a statement that SQLite refuses only inside a transaction.

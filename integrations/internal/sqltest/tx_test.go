@@ -258,7 +258,6 @@ func TestWrappedTransactionNeedsNoMoreThanItsWrites(t *testing.T) {
 
 // resetting forgets all settings before each statement, as a wrapper for tenants may.
 type resetting struct {
-	pool       *sql.DB
 	tx         *sql.Tx
 	statements []string
 }
@@ -271,13 +270,37 @@ func (r *resetting) ExecContext(ctx context.Context, query string, args ...any) 
 	return r.tx.ExecContext(ctx, query, args...)
 }
 
-func TestTransactionInAFieldIsNotProbed(t *testing.T) {
+func TestWrapperOfATransactionIsNotProbed(t *testing.T) {
 	onPostgres(t, func(s *service) {
-		wrapper := &resetting{pool: s.db, tx: s.begin()}
-		s.wantTransaction(opaque{wrapper}, wrapper.tx.Commit)
+		wrapper := &resetting{tx: s.begin()}
+		s.wantTransaction(struct{ *resetting }{wrapper}, wrapper.tx.Commit)
 		if all := strings.Join(wrapper.statements, "\n"); len(wrapper.statements) != 3 || strings.Contains(all, "current_setting") {
 			s.t.Errorf("three calls ran these statements, want three plain writes:\n%s", all)
 		}
+	})
+}
+
+// unitOfWork uses its pool while it has no transaction.
+type unitOfWork struct {
+	pool *sql.DB
+	tx   *sql.Tx
+}
+
+func (u *unitOfWork) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	if u.tx == nil {
+		return u.pool.ExecContext(ctx, query, args...)
+	}
+	return u.tx.ExecContext(ctx, query, args...)
+}
+
+func (u *unitOfWork) Commit() error { return u.tx.Commit() }
+
+func TestUnitOfWorkPassesOnlyOnceItHasBegun(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		unit := &unitOfWork{pool: s.db}
+		s.wantNoTransaction(unit, opaque{unit}, struct{ *unitOfWork }{unit})
+		unit.tx = s.begin()
+		s.wantTransaction(unit, unit.Commit)
 	})
 }
 

@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -252,6 +253,13 @@ func (e *Ensemble) CheckWorks(op string) error {
 		return zkerr.Reject(op, "", state.ErrStalled, stalledDisk(e.node.cfg.ID).Detail)
 	}
 	return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: ErrBehind}
+}
+
+// Choked reports whether this member's writes wait for long, and the leader blames its link.
+// Another member would then serve a client better.
+func (e *Ensemble) Choked() bool {
+	ownLink := func(s Slow) bool { return s.ID == e.node.cfg.ID && s.Part == partLink }
+	return e.health.writesWaited() >= MaxLag && slices.ContainsFunc(e.health.reportedSlow(), ownLink)
 }
 
 // SlowMembers returns the slow disks and links that this member knows of.

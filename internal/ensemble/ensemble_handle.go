@@ -33,6 +33,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	switch kind {
 	case kindForward:
 		return response(e.Writes.handleForward(from, request), nil)
+	case kindArriving:
+		return e.Writes.handleArriving(from.ID)
 	case kindHeartbeat, kindRenew:
 		return e.Leases.handleHeartbeat(ctx, kind, &r)
 	case kindReadIndex:
@@ -49,6 +51,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		return e.health.handlePoll(e.isLeader(from), &r)
 	case kindReach:
 		return e.handover.handleReach(ctx, e.hasLedLast(from), &r)
+	case kindFill:
+		return handleFill(&r)
 	case kindCheckDisk:
 		return e.health.handleCheckDisk(ctx, e.hasLedLast(from))
 	case kindGoodbye:

@@ -62,7 +62,7 @@ func (h *handover) run(l *leadership) {
 		l.narrow.inherited = c.wide
 	}
 	var pace autopilot.Pace
-	var lost []string
+	var lost, lagging []string
 	var best autopilot.Trips // the leader's shortest round trips, over the surveys that confirm each other
 	for wait.Sleep(l.ctx, min(h.node.cfg.Heartbeat, time.Second)/4) {
 		l.commitLag() // this times an entry from the first call that sees it, and Leases.due needs that time
@@ -73,11 +73,15 @@ func (h *handover) run(l *leadership) {
 			pace.Reset(autopilot.CutObserver)
 			pace.Reset(autopilot.NarrowLinks) // a quorum may need such a link now
 		}
-		due := pace.Due(time.Now(), h.troubles(l, lost))
+		known, lagging = lagging, h.lagging(l)
+		if len(without(lagging, known)) > 0 { // one that is ill for good must not make the next one wait
+			pace.Reset(autopilot.NarrowLinks)
+		}
+		due := pace.Due(time.Now(), h.troubles(l, lost, lagging))
 		if len(due) == 0 {
 			continue
 		}
-		s := h.survey(l, due, lost)
+		s := h.survey(l, due, lost, lagging)
 		for id, trip := range s.Leader.Trips {
 			if pace.Confirming(autopilot.SlowLinks) && best.Reaches(id) {
 				s.Leader.Trips[id] = min(trip, best[id])
@@ -145,7 +149,7 @@ func (h *handover) waitsOut(t autopilot.Trouble) bool {
 
 // troubles returns the leader's troubles that are worth a survey, judging by the last polls
 // and heartbeats.
-func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trouble) {
+func (h *handover) troubles(l *leadership, lost, lagging []string) (list []autopilot.Trouble) {
 	note := func(t autopilot.Trouble, present bool) {
 		if present {
 			list = append(list, t)
@@ -164,7 +168,7 @@ func (h *handover) troubles(l *leadership, lost []string) (list []autopilot.Trou
 	// A rest hides only the troubles above. A cut link is surveyed even then,
 	// because operators need to know of it.
 	list = slices.DeleteFunc(list, h.waitsOut)
-	note(autopilot.NarrowLinks, h.mayBeNarrow(l))
+	note(autopilot.NarrowLinks, h.mayBeNarrow(l, len(lagging) > 0))
 	observers := len(without(lost, voters))
 	note(autopilot.StalledDisk, h.health.diskStalled())
 	note(autopilot.CutVoter, observers < len(lost))

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/state"
 )
 
 // A narrow link answers small probes as quickly as any. So the members test it with wide
@@ -21,6 +23,10 @@ const (
 	// wideProbe is the size of a wide probe. It takes half a second at 1 MiB a second, which
 	// leaves half of its timeout for the round trip.
 	wideProbe = 512 << 10
+
+	// firstProbe is the size of a probe that goes before the wide ones. Buffers take those at
+	// once, and a very narrow link would be busy with them long after the test.
+	firstProbe = 64 << 10
 
 	// widestLink is the width from which a link is not narrow: 16 MiB a second.
 	widestLink = 32
@@ -49,8 +55,7 @@ func (s *narrowState) overdue(last uint64) uint64 {
 
 // mayBeNarrow reports whether the leader's links are worth a test. Its rest counts only if
 // the trouble has come back with the leadership, as it does when a load fills any leader's links.
-func (h *handover) mayBeNarrow(l *leadership) bool {
-	lags := len(h.lagging(l)) > 0
+func (h *handover) mayBeNarrow(l *leadership, lags bool) bool {
 	if !lags && time.Since(l.began) >= takeOverWithin {
 		l.narrow.inherited = false
 	}
@@ -68,11 +73,11 @@ func (h *handover) lagging(l *leadership) []string {
 	})
 }
 
-// starved returns the voters that lag behind a narrow link, and the width that a
+// starved returns the lagging voters that are behind a narrow link, and the width that a
 // successor's links must have. That is over three times theirs, because the leader's
 // probes share them with its entries.
-func (h *handover) starved(l *leadership) (ids []string, width int) {
-	widths, _ := gather(h.lagging(l), func(id string) (int, error) { return h.carried(l.ctx, id, widestLink, 1), nil })
+func (h *handover) starved(ctx context.Context, lagging []string) (ids []string, width int) {
+	widths, _ := gather(lagging, func(id string) (int, error) { return h.carried(ctx, id, widestLink, 1), nil })
 	width = 1
 	for id, w := range widths {
 		if w < widestLink {
@@ -83,18 +88,17 @@ func (h *handover) starved(l *leadership) (ids []string, width int) {
 }
 
 // stillStarved tests the leader's links as the voters have just tested theirs, because they
-// may have healed meanwhile. It adds the voters whose way to the leader is narrow.
-func (h *handover) stillStarved(ctx context.Context, s *autopilot.Survey, reaches map[string]reach) (ids []string) {
-	reached := reachedBy(reaches)
-	healed, _ := gather(s.Starved, func(id string) (bool, error) {
-		return slices.Contains(reached, id) && h.hasWidth(ctx, id, s.Width), nil
-	})
-	for _, id := range s.Voters {
-		if wide, tested := healed[id]; tested && !wide || reaches[id].choked {
-			ids = append(ids, id)
+// may have healed meanwhile. late are voters that have begun to lag during the survey, and
+// would otherwise wait for the next.
+func (h *handover) stillStarved(ctx context.Context, s *autopilot.Survey, reached, late []string) []string {
+	ids := union(s.Starved, late)
+	wide, _ := gather(ids, func(id string) (bool, error) {
+		if slices.Contains(s.Starved, id) {
+			return slices.Contains(reached, id) && h.hasWidth(ctx, id, s.Width), nil
 		}
-	}
-	return ids
+		return h.hasWidth(ctx, id, (s.Width+2)/3), nil
+	})
+	return slices.DeleteFunc(ids, func(id string) bool { return wide[id] })
 }
 
 // hasWidth sends few calls, so that a long round trip does not make a link seem narrow.
@@ -102,17 +106,43 @@ func (h *handover) hasWidth(ctx context.Context, id string, width int) bool {
 	return h.carried(ctx, id, width, probesPerCall) == width
 }
 
-// carried returns how many wide probes reach a member in a second, up to a limit.
-func (h *handover) carried(ctx context.Context, id string, limit, perCall int) (sent int) {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
-	for sent < limit {
-		probes := min(perCall, limit-sent)
-		// The receiver ignores the bytes.
-		if _, err := h.peers.call(ctx, id, kindStatus, make([]byte, probes*wideProbe)); err != nil {
-			break
-		}
-		sent += probes
+// carried returns how many wide probes cross the link to a member in a second, up to a
+// limit.
+func (h *handover) carried(ctx context.Context, id string, limit, perCall int) int {
+	if h.cross(ctx, id, pollTimeout/2, firstProbe, firstProbe) == 0 {
+		return 0
 	}
-	return sent
+	return h.cross(ctx, id, pollTimeout, limit*wideProbe, perCall*wideProbe) / wideProbe
+}
+
+// cross returns how many bytes cross the link to a member in time, up to a limit. The
+// narrower direction counts, since a traffic shaper often limits only one.
+func (h *handover) cross(ctx context.Context, id string, timeout time.Duration, limit, perCall int) int {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	count := func(kind byte, request func(size int) []byte) (crossed int) {
+		for crossed < limit {
+			size := min(perCall, limit-crossed)
+			_, err := h.peers.call(ctx, id, kind, request(size))
+			if state.CodeOf(err) == state.ErrUnimplemented { // an earlier release sends none back
+				return limit
+			}
+			if err != nil {
+				break
+			}
+			crossed += size
+		}
+		return crossed
+	}
+	back := make(chan int)
+	go func() {
+		back <- count(kindFill, func(size int) []byte { return codec.AppendUvarint(nil, uint64(size)) })
+	}()
+	sent := count(kindStatus, func(size int) []byte { return make([]byte, size) }) // the receiver ignores the bytes
+	return min(sent, <-back)
+}
+
+// handleFill is the other member's side of cross.
+func handleFill(r *codec.Reader) []byte {
+	return response(nil, make([]byte, min(r.Uvarint(), probesPerCall*wideProbe)))
 }

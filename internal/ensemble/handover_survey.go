@@ -27,13 +27,12 @@ type reach struct {
 	trips   autopilot.Trips // nil if the voter is of a release that cannot tell
 	stalled []string        // the members that it reaches whose disks are stalled
 	tardy   bool            // its disk has not taken a write in time
-	choked  bool            // its writes wait, and its way to the leader lacks the width
 	stats   serverStats
 }
 
 // survey finds out how well each voter would lead. The leader's links may be slow, and a
 // lease may have only 5 s left, so that takes one round trip.
-func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string) *autopilot.Survey {
+func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging []string) *autopilot.Survey {
 	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost}
 	s.Resting = h.rests.Resting(time.Now(), autopilot.CutVoter)
 	observers := without(lost, s.Voters)
@@ -42,10 +41,10 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	var mustHave uint64
 	if slices.Contains(due, autopilot.NarrowLinks) {
 		mustHave = h.node.raft.CommitIndex() // on such links, a voter may need long for a few entries
-		s.Starved, s.Width = h.starved(l)
+		s.Starved, s.Width = h.starved(l.ctx, lagging)
 	}
 	ask := func(about []string) map[string]reach {
-		return h.askVoters(l, question{about, h.diskLimit(due), s.Width}, s.Starved)
+		return h.askVoters(l, question{about, h.diskLimit(due), s.Width})
 	}
 	onlyCuts := due[0] >= autopilot.CutVoter && due[len(due)-1] <= autopilot.CutObserver
 	if onlyCuts && len(members) > largeFleet && len(reachedBy(ask(without(lost, skipped)))) == 0 {
@@ -59,7 +58,9 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost []string)
 	defer measured()
 	defer stop()
 	reaches := ask(members)
-	s.Starved = h.stillStarved(l.ctx, s, reaches)
+	if s.Width > 0 {
+		s.Starved = h.stillStarved(l.ctx, s, reachedBy(reaches), without(h.lagging(l), lagging))
+	}
 	suspects := slices.DeleteFunc(reachedBy(reaches), h.serves)
 	back := h.recheck(l, suspects, measured)
 	if l.ctx.Err() == nil {
@@ -152,7 +153,7 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach, mustHave ui
 
 // askVoters puts q to the voters that the leader hears. It leaves out the far
 // ones, which would delay the survey, unless there are no others.
-func (h *handover) askVoters(l *leadership, q question, starved []string) map[string]reach {
+func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 	voters := slices.DeleteFunc(h.heardVoters(), h.isFar)
 	if len(voters) == 0 {
 		voters = h.heardVoters()
@@ -160,7 +161,7 @@ func (h *handover) askVoters(l *leadership, q question, starved []string) map[st
 	answers, _ := gather(voters, func(id string) (reach, error) {
 		timeout := q.diskLimit + pollTimeout + h.peers.linkAllowance(id) + h.health.loadAllowance()
 		if q.width > 0 {
-			timeout += pollTimeout
+			timeout += pollTimeout * 3 / 2
 		}
 		ctx, cancel := context.WithTimeout(l.ctx, timeout)
 		defer cancel()
@@ -171,15 +172,7 @@ func (h *handover) askVoters(l *leadership, q question, starved []string) map[st
 				}
 			}
 		})
-		if q.width == 0 || slices.Contains(starved, id) || !h.health.roster.get(id).lastAnswer().choked {
-			return h.askVoter(ctx, id, q)
-		}
-		// The leader's own probes have tested only the other direction.
-		self, back := h.node.cfg.ID, q
-		back.members = append(slices.Clip(q.members), self)
-		r, err := h.askVoter(ctx, id, back)
-		r.choked = r.trips != nil && !r.trips.Reaches(self)
-		return r, err
+		return h.askVoter(ctx, id, q)
 	})
 	return answers
 }

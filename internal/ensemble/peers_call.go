@@ -34,6 +34,8 @@ const (
 	kindGoodbye               // this observer is shutting down
 	kindCheckDisk             // write something, for the leader
 	kindRenew                 // kindHeartbeat, whose response also says what the sender has to apply
+	kindFill                  // respond with so many bytes
+	kindArriving              // are bytes of my batch still coming in?
 
 	kindSpace = 32 // the voters' budget of disk space, and your own
 

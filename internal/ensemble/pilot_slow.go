@@ -40,7 +40,8 @@ func (p *pilot) reportSlow(answers map[string]serverStats, failures map[string]e
 			}
 		})
 	}
-	p.health.reportSlow(append(p.findSlow(answers, trips), p.findNarrowLinks(answers)...))
+	narrow := append(p.findNarrowLinks(answers), p.findSlowSenders(answers)...)
+	p.health.reportSlow(append(p.findSlow(answers, trips), narrow...))
 }
 
 // roundTrips returns the round trips of a poll, without the time that busy
@@ -115,6 +116,23 @@ func (p *pilot) findNarrowLinks(answers map[string]serverStats) (list []Slow) {
 	}
 	if self := p.node.cfg.ID; len(others) > 1 && max(len(list), crawling) == len(others) {
 		return []Slow{{self, partLink, fmt.Sprintf("the link of %q is slow: all other members are behind", self)}}
+	}
+	return list
+}
+
+// findSlowSenders returns the members whose writes wait because they come in slowly.
+func (p *pilot) findSlowSenders(answers map[string]serverStats) (list []Slow) {
+	for id, s := range answers {
+		if !s.choked || !s.idle() || p.health.busy.Load() {
+			continue
+		}
+		a := p.peers.net.Arrival(id, kindForward)
+		took := a.Last.Sub(a.Began)
+		rate := float64(a.Bytes) / took.Seconds()
+		if time.Since(a.Last) < pollEvery && took >= slowAppend && rate < minSendRate {
+			detail := fmt.Sprintf("the link of %q is slow: its writes reach the leader at %.0f KiB/s", id, rate/1024)
+			list = append(list, Slow{id, partLink, detail})
+		}
 	}
 	return list
 }

@@ -8,12 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/ensemble/proposer"
-	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
@@ -42,6 +42,8 @@ type Writer struct {
 	roles    *RoleTracker
 	stats    *Counters
 	proposer *proposer.Proposer
+
+	forwarding atomic.Pointer[forwarding] // the newest, until it ends
 }
 
 func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *Counters) *Writer {
@@ -248,48 +250,7 @@ func (w *Writer) send(batch []byte) error {
 	if l := w.node.leadership.Load(); l != nil {
 		return w.appendBatch(l, batch)()
 	}
-	ctx, cancel := context.WithTimeout(w.node.life.ctx, 2*proposer.Patience(len(batch)))
-	defer cancel()
-	w.stats.Forwards.Add(1)
-	_, err := w.peers.callLeader(ctx, kindForward, batch)
-	return err
-}
-
-// handleForward appends the batch of another member. It checks the batch's form
-// and sender, and leaves the requests to the state, except during a drain.
-func (w *Writer) handleForward(from raftnet.Identity, data []byte) error {
-	l := w.node.leadership.Load()
-	if l == nil {
-		return errNotLeader
-	}
-	if err := w.checkHistory(); err != nil { // the sender may not know yet, or be of an earlier release
-		return err
-	}
-	f, err := state.ReadBatch(data)
-	limit := state.MaxEntryBytes
-	// The sender has checked that the format allows a large transaction.
-	if len(f.Requests) == 1 && state.IsTxn(f.Requests[0]) {
-		limit = state.MaxLargeEntryBytes
-	}
-	if err != nil || len(data) > limit {
-		return state.ErrMarshalling
-	}
-	if f.Origin != from.ID || f.Incarnation != from.Incarnation {
-		return state.ErrNoAuth
-	}
-	if err := checkDrain(w.node.machine, &f); err != nil {
-		return err
-	}
-	var await func() error
-	l.changes.forwarding.RLock()
-	if err = w.peers.checkStorage(from); err == nil {
-		await = w.appendBatch(l, data)
-	}
-	l.changes.forwarding.RUnlock()
-	if err != nil {
-		return err
-	}
-	return await()
+	return w.forward(batch)
 }
 
 var batchSeed = maphash.MakeSeed()

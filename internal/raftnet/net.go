@@ -252,6 +252,7 @@ type Net struct {
 	lastAddrs map[string]string       // where members have answered last, by id
 	offers    map[string][]*offer     // connections that members have offered, by id
 	polled    map[string]pollStream   // idle streams of Poll, by address
+	arrivals  map[string]arrivals     // by the id of a member that has a stream open to this one
 	leader    peerIncarnation         // the latest leader
 	ledTerm   uint64                  // in which term
 	heard     time.Time               // when its last request arrived
@@ -323,6 +324,7 @@ func New(cfg Config) *Net {
 		streams:   make(map[*stream]struct{}),
 		peers:     make(map[string]*peer),
 		perPeer:   make(map[string]int),
+		arrivals:  make(map[string]arrivals),
 		raftIn:    make(map[peerIncarnation]int),
 		lastAddrs: make(map[string]string),
 		offers:    make(map[string][]*offer),

@@ -149,6 +149,7 @@ func (n *Net) unregisterStream(s *stream, entered bool) bool {
 	n.perPeer[s.remote.ID]--
 	if n.perPeer[s.remote.ID] == 0 {
 		delete(n.perPeer, s.remote.ID)
+		delete(n.arrivals, s.remote.ID)
 	}
 	if s.class != classRaft {
 		return false
@@ -176,6 +177,8 @@ func (n *Net) serve(s *stream, err error) error {
 	limit, timeout := n.cfg.MaxFrame, time.Duration(0)
 	if s.class == classRaft {
 		limit, timeout = maxRaftFrame, n.cfg.CallTimeout
+	} else {
+		s.arriving = func(kind byte, a Arrival) { n.noteArrival(s.remote.ID, kind, a) }
 	}
 	for {
 		s.conn.SetReadDeadline(time.Now().Add(inboundIdle))

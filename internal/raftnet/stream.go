@@ -4,6 +4,7 @@ package raftnet
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -125,6 +126,8 @@ type stream struct {
 	class  byte
 	remote Identity
 	closed atomic.Bool
+
+	arriving func(kind byte, a Arrival) // hears of a frame that comes in pieces; may be nil
 
 	out           []byte    // reused for what is sent
 	calls         int       // answered
@@ -470,6 +473,7 @@ func (s *stream) readFrame(timeout time.Duration, limit int, heard *bool) (byte,
 		return 0, nil, fmt.Errorf("%w: frame of %d bytes where %d are allowed", errViolation, size, limit)
 	}
 	var body []byte
+	var began time.Time
 	for at := 0; at < int(size); {
 		if at == len(body) {
 			k := min(int(size)-at, chunkSize)
@@ -483,6 +487,11 @@ func (s *stream) readFrame(timeout time.Duration, limit int, heard *bool) (byte,
 			return 0, nil, unexpectedEOF(err)
 		}
 		at += k
+		if s.arriving != nil && k < int(size) {
+			now := time.Now()
+			began = cmp.Or(began, now)
+			s.arriving(kind, Arrival{began, now, at})
+		}
 	}
 	return kind, body, nil
 }

@@ -3,6 +3,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,7 +90,7 @@ type connection struct {
 	renewal  uint64      // the ID of the one that is under way, or 0
 	renewing time.Time   // when it was sent
 	arrived  bool        // the member has it, and waits for the leader
-	silent   bool        // it was not answered in time
+	left     error       // why the Link has given this connection up
 }
 
 // NewLink returns a Link that has no session yet.
@@ -217,8 +218,9 @@ func (l *Link) renew(cn *connection, interval time.Duration) {
 			waited = min(waited, cn.Silence())
 		}
 		overdue := waited >= cn.patience
-		cn.silent = overdue
-		if !overdue {
+		if overdue {
+			cn.left = errSilent
+		} else {
 			cn.timer.Reset(min(cn.patience-waited, interval))
 		}
 		l.mu.Unlock()
@@ -259,10 +261,7 @@ func (l *Link) read(cn *connection) error {
 		if err != nil {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			if cn.silent {
-				return errSilent
-			}
-			return err
+			return cmp.Or(cn.left, err)
 		}
 		m, err := ReadResponse(b)
 		if err != nil {
@@ -327,9 +326,17 @@ func (l *Link) renewed(cn *connection, sent time.Time, p *Reply) {
 	// The member measured after sent, so this lease ends before its own.
 	l.owner.Renewed(sent.Add(time.Duration(p.N)))
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	cn.renewal = 0 // not before: Renewing would hide a clock jump from Renewed
 	cn.timer.Reset(l.interval() - time.Since(sent))
+	// Without another address it stays, because an attach would wait behind the same writes.
+	moves := p.Reason != "" && len(l.window.writes) > 0 && len(l.members.servers) > 1
+	if moves {
+		cn.left = errors.New(p.Reason)
+	}
+	l.mu.Unlock()
+	if moves {
+		cn.Abort()
+	}
 }
 
 func (l *Link) noteLocked(zxid state.Zxid, now int64) {

@@ -216,7 +216,7 @@ func (n *nemesis) afflict(i int) (hung bool) {
 			}
 		}
 	}
-	switch n.rand.IntN(14) {
+	switch n.rand.IntN(16) {
 	case 0, 1, 2:
 		n.r.struck("lasting hung disk", "of %s", a)
 		n.c.StallDisk(i, time.Hour)
@@ -255,6 +255,10 @@ func (n *nemesis) afflict(i int) (hung bool) {
 				net.Reset(a, b)
 			})
 		})
+	case 14, 15:
+		d, rate := direction{a, oneOf(n.rand, false, true)}, 2000<<n.rand.IntN(8)
+		n.r.struck("lasting bottleneck", "%+v carries %d bytes a second", d, rate)
+		n.r.bottlenecks.narrow(n.r.ctx, d, rate, oneOf(n.rand, smallBuffer, largeBuffer))
 	}
 	return false
 }

@@ -113,6 +113,9 @@ type run struct {
 	watch   sync.WaitGroup     // ends with the run
 	settle  time.Duration      // after that the sessions of who is gone are gone
 	clocks  *clocks
+
+	bottlenecks bottlenecks // only where faults last
+
 	taps    *taps
 	outside remotes
 	parts   map[int]part // by index among all parts
@@ -246,6 +249,7 @@ func (r *run) configure(i int, cfg *zk.Config) {
 	r.clocks.configure(i, cfg)
 	if r.illFor > 0 {
 		cfg.Voters, cfg.NonVoter, cfg.DiskTimeout = r.voters, false, time.Hour
+		r.bottlenecks.configure(i, cfg)
 	}
 	if r.dir == "" {
 		r.taps.configure(i, cfg)

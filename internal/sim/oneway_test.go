@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+// narrowRun is a grayRun whose members can be narrow in one direction.
+type narrowRun struct {
+	*grayRun
+	bottlenecks
+	buffer int
+}
+
+func runNarrow(t *testing.T, shape grayShape, play func(g *narrowRun)) {
+	for _, buffer := range []int{smallBuffer, largeBuffer} {
+		t.Run(fmt.Sprint("buffer=", buffer), func(t *testing.T) {
+			n := &narrowRun{buffer: buffer}
+			shape.configure = func(i int, cfg *zk.Config) {
+				cfg.MaxValueSize = 32 << 20
+				n.configure(i, cfg)
+			}
+			runGray(t, shape, func(g *grayRun) {
+				n.grayRun = g
+				play(n)
+			})
+		})
+	}
+}
+
+func (g *narrowRun) limitSending(i, rate int) {
+	g.narrow(g.ctx, direction{zktest.Name(i), false}, rate, g.buffer)
+}
+
+func (g *narrowRun) limitReceiving(i, rate int) {
+	g.narrow(g.ctx, direction{zktest.Name(i), true}, rate, g.buffer)
+}
+
+// stream starts five writes a second, of rate bytes in all. At most 64 wait.
+func (g *narrowRun) stream(from zk.SessionSource, rate int) {
+	waiting := make(chan struct{}, 64)
+	go func() {
+		for sleep(g.ctx, 200*time.Millisecond) {
+			select {
+			case waiting <- struct{}{}:
+				go func() {
+					g.set(g.ctx, from, rate/5)
+					<-waiting
+				}()
+			default:
+			}
+		}
+	}()
+}
+
+func (g *narrowRun) set(ctx context.Context, from zk.SessionSource, size int) error {
+	s, err := from.Session(ctx)
+	if err == nil {
+		_, err = s.Set(ctx, "/", make([]byte, size), -1)
+	}
+	return err
+}
+
+// wantQuick fails if a small write takes longer than the manual promises. Unlike
+// wantWrites, it demands that of each member.
+func (g *narrowRun) wantQuick(length time.Duration, members ...int) {
+	g.t.Helper()
+	last := map[int]time.Time{}
+	for _, i := range members {
+		last[i] = time.Now()
+	}
+	check := func(i int, now time.Time) {
+		if waited := now.Sub(last[i]); waited > writeWithin {
+			g.t.Errorf("%s has waited %v for a write, want at most %v", zktest.Name(i), waited, writeWithin)
+		}
+		last[i] = now
+	}
+	sleep(g.ctx, length)
+	g.grayRun.mu.Lock()
+	defer g.grayRun.mu.Unlock()
+	for _, w := range g.writes {
+		if since, ok := last[w.member]; ok && w.ended.After(since) {
+			check(w.member, w.ended)
+		}
+	}
+	for _, i := range members {
+		check(i, time.Now())
+	}
+}
+
+func TestLeaderLeavesIfItReceivesSlowly(t *testing.T) {
+	for _, rate := range []int{30_000, 70_000} {
+		runNarrow(t, grayShape{}, func(g *narrowRun) {
+			g.limitReceiving(g.leader, rate)
+			g.stream(g.Member(g.follower), 100_000)
+			g.wantQuick(25*time.Second, g.follower, g.other)
+			g.wantLocks(g.follower, g.other)
+		})
+	}
+}
+
+func TestLeaderLeavesIfALargeValueArrivesSlowly(t *testing.T) {
+	for rate, size := range map[int]int{100_000: 1 << 20, 1 << 20: 12 << 20} {
+		runNarrow(t, grayShape{}, func(g *narrowRun) {
+			g.limitReceiving(g.leader, rate)
+			go g.set(g.ctx, g.Member(g.follower), size)
+			g.wantQuick(15*time.Second, g.follower, g.other)
+		})
+	}
+}
+
+func TestNarrowLeaderLeavesBesideASecondIllVoter(t *testing.T) {
+	for _, far := range []bool{true, false} {
+		runNarrow(t, grayShape{voters: 5}, func(g *narrowRun) {
+			g.limitSending(g.leader, 100_000)
+			g.links(g.follower, func(a, b string) {
+				if far {
+					g.Network().Slow(a, b, 400*time.Millisecond)
+				} else {
+					g.Network().Narrow(a, b, 30_000)
+				}
+			})
+			g.stream(g.Member(g.other), 100_000)
+			g.wantQuick(25*time.Second, g.except(g.leader, g.follower)...)
+		})
+	}
+}
+
+func TestLeaderThatHardlySendsIsReplaced(t *testing.T) {
+	runNarrow(t, grayShape{}, func(g *narrowRun) {
+		g.limitSending(g.leader, 2000)
+		g.stream(g.Member(g.leader), 6000)
+		g.wantQuick(25*time.Second, g.follower, g.other)
+	})
+}
+
+func TestFormerLeadersLargeWriteMovesNoLeadership(t *testing.T) {
+	runNarrow(t, grayShape{}, func(g *narrowRun) {
+		g.limitSending(g.leader, 500_000)
+		go g.set(g.ctx, g.Member(g.leader), 16<<20)
+		g.wantQuick(15*time.Second, g.follower, g.other)
+		before := g.terms(g.other)
+		sleep(g.ctx, 30*time.Second)
+		if after := g.terms(g.other); before > 2 || after > before {
+			g.t.Errorf("%d elections at first and %d in all, want only those of one handover", before, after)
+		}
+	})
+}
+
+func TestLargeWriteLeavesAMemberThatSendsSlowly(t *testing.T) {
+	runNarrow(t, grayShape{}, func(g *narrowRun) {
+		g.limitSending(g.follower, 50_000)
+		ctx, cancel := context.WithTimeout(g.ctx, 45*time.Second) // the leader's probes take their share
+		defer cancel()
+		written := make(chan error, 1)
+		go func() { written <- g.set(ctx, g.Member(g.follower), 1_000_000) }()
+		sleep(g.ctx, 18*time.Second)
+		g.wantNamed(g.other, g.follower, "link")
+		if err := <-written; err != nil || g.terms(g.other) > 0 {
+			g.t.Errorf("20 s of traffic: %v after %d elections, want success and none", err, g.terms(g.other))
+		}
+		g.wantLocks(g.all()...)
+	})
+}
+
+func TestClientLeavesAMemberThatSendsSlowly(t *testing.T) {
+	runNarrow(t, grayShape{}, func(g *narrowRun) {
+		ill, healthy := zktest.Name(g.follower), zktest.Name(g.other)
+		g.ClientNetwork().Stall("client", healthy)
+		client, err := g.Client(g.ctx, "client", g.follower, g.other)
+		g.must(err)
+		bound, err := g.Client(g.ctx, "bound", g.follower)
+		g.must(err)
+		var sessions []*zk.Session
+		for _, c := range []*zk.Remote{client, bound} {
+			s, err := c.Session(g.ctx)
+			g.must(err)
+			sessions = append(sessions, s)
+		}
+		g.ClientNetwork().Heal()
+		g.limitSending(g.follower, 50_000)
+		g.stream(client, 100_000)
+		g.stream(bound, 1000)
+		sleep(g.ctx, 25*time.Second)
+		if got := [...]string{client.Status().Server, bound.Status().Server}; got != [...]string{healthy, ill} {
+			g.t.Errorf("the clients are at %v, want %s and, for lack of another, %s", got, healthy, ill)
+		}
+		for _, s := range sessions {
+			g.must(s.Err())
+		}
+	})
+}

@@ -88,8 +88,12 @@ func (h *handover) run(l *leadership) {
 			}
 		}
 		best = s.Leader.Trips
-		if due[0] != autopilot.StalledDisk && h.health.diskStalled() { // another survey would take seconds
+		// A survey may take seconds, and so would another for what has come up meanwhile.
+		if due[0] != autopilot.StalledDisk && h.health.diskStalled() {
 			due = slices.Insert(due, 0, autopilot.StalledDisk)
+		}
+		if far := autopilot.FarLinks; !slices.Contains(due, far) && pace.Lasts(time.Now(), far) && h.isFarFromQuorum() {
+			due = append(due, far)
 		}
 		h.act(l, &pace, due, s)
 	}
@@ -103,6 +107,9 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 	}
 	for _, t := range due {
 		id := s.Successor(t)
+		if s.OutOfTouch(t) {
+			id = ""
+		}
 		if !pace.Surveyed(time.Now(), t, id != "" && !h.waitsOut(t)) || l.ctx.Err() != nil {
 			continue
 		}
@@ -128,10 +135,10 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 
 // whyResign returns the trouble for which a leader leaves without a successor.
 func (h *handover) whyResign(due []autopilot.Trouble, s *autopilot.Survey) (autopilot.Trouble, bool) {
-	// A leader with a stalled disk or narrow links leaves if the others can elect a better one
-	// without it. Otherwise it stays, and renews their leases.
+	// A leader that has a stalled disk or narrow links, or is out of touch, leaves if the others can
+	// elect a better one without it. Otherwise it stays, and renews their leases.
 	for _, t := range due {
-		if (t == autopilot.StalledDisk || t == autopilot.NarrowLinks) && s.Replaceable(t) {
+		if (t == autopilot.StalledDisk || t == autopilot.NarrowLinks || s.OutOfTouch(t)) && s.Replaceable(t) {
 			return t, true
 		}
 	}
@@ -163,7 +170,7 @@ func (h *handover) troubles(l *leadership, lost, lagging []string) (list []autop
 		note(autopilot.BusyHost, own.Delay >= autopilot.BusyDelay && other.LessBusy(own))
 		own.Trips[id] = m.trips.Median()
 	}
-	note(autopilot.FarLinks, h.toQuorum() >= autopilot.SlowTrip)
+	note(autopilot.FarLinks, h.isFarFromQuorum())
 	note(autopilot.SlowLinks, own.Trips.FarFromQuorum(voters))
 	// A rest hides only the troubles above. A cut link is surveyed even then,
 	// because operators need to know of it.
@@ -175,6 +182,8 @@ func (h *handover) troubles(l *leadership, lost, lagging []string) (list []autop
 	note(autopilot.CutObserver, observers > 0)
 	return list
 }
+
+func (h *handover) isFarFromQuorum() bool { return h.toQuorum() >= autopilot.SlowTrip }
 
 // toQuorum returns how long the last heartbeats took to a quorum, or 0 without one.
 func (h *handover) toQuorum() time.Duration {

@@ -90,6 +90,13 @@ func (s *Survey) Replaceable(t Trouble) bool {
 	return slices.ContainsFunc(s.Others, func(c Candidate) bool { return s.canWin(c, t) && s.ends(t, c, healthy) })
 }
 
+// OutOfTouch reports whether cut or far links leave the leader without a quorum that hears it
+// in time. A transfer over those would take longer than an election, and may fail.
+func (s *Survey) OutOfTouch(t Trouble) bool {
+	_, heard := s.Leader.Trips.ToQuorum(s.Voters)
+	return !heard && (t == CutVoter || t == FarLinks)
+}
+
 // ends reports whether c would end a trouble.
 func (s *Survey) ends(t Trouble, c Candidate, healthy map[string]bool) bool {
 	more := s.compare(c, s.Leader, healthy)

@@ -64,11 +64,16 @@ func (p *Pace) Due(now time.Time, present []Trouble) (due []Trouble) {
 		if p[t].since.IsZero() {
 			p[t].since = now
 		}
-		if now.Sub(p[t].since) >= times[t].lasts && !now.Before(p[t].next) {
+		if p.Lasts(now, t) {
 			due = append(due, t)
 		}
 	}
 	return due
+}
+
+// Lasts reports whether a trouble that Due has last seen is due by now.
+func (p *Pace) Lasts(now time.Time, t Trouble) bool {
+	return !p[t].since.IsZero() && now.Sub(p[t].since) >= times[t].lasts && !now.Before(p[t].next)
 }
 
 // Reset makes a trouble count as a new one.

@@ -82,10 +82,7 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 	left, err := transact(ctx, s.database, deleteJobs, func(tx txn) (left int, _ error) {
 		deleted, err := tx.change(`DELETE FROM {table}`+where, args...)
 		if err == nil && deleted < int64(len(set.Nonces)) {
-			err = tx.row(`SELECT count(*) FROM {table}`+where, args...).Scan(&left)
-			if err == nil {
-				err = recheckPolicies(tx)
-			}
+			left, err = deleteRest(tx, where, args)
 		}
 		if err == nil && deleted == 0 && tx.on.standbys != "" {
 			err = writeSomething(tx) // An earlier deletion can be visible before a standby has it.
@@ -96,6 +93,27 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 		err = errKept
 	}
 	return s.failed("deleting from", err)
+}
+
+// deleteRest follows a DELETE that has missed rows, and returns how many stay. They may be
+// gone, or row security may have hidden them for a moment, since roles change without a lock.
+func deleteRest(tx txn, where string, args []any) (left int, err error) {
+	if tx.dialect == PostgreSQL {
+		err = recheckPolicies(tx)
+		if err == nil {
+			err = tx.exec(`DISCARD PLANS`) // A plan from that moment would go on hiding them.
+		}
+		if err == nil {
+			_, err = tx.change(`DELETE FROM {table}`+where, args...)
+		}
+	}
+	if err == nil {
+		err = tx.row(`SELECT count(*) FROM {table}`+where, args...).Scan(&left)
+	}
+	if err == nil {
+		err = recheckPolicies(tx)
+	}
+	return left, err
 }
 
 // hold stores why each of the rows stays, which takes it out of readNew for good.

@@ -236,6 +236,31 @@ func TestAccessThatEndsJustBeforeAReadIsAnError(t *testing.T) {
 	}
 }
 
+func TestAccessThatEndsOnlyDuringADeletionRepeatsNoJob(t *testing.T) {
+	simulate(t, newPostgres(t), setup{}, func(s *service) {
+		jobs, role := numbered("", 6), s.newRole("ALL")
+		names := strings.NewReplacer("{role}", role, "{group}", s.newRole("ALL"))
+		s.exec(names.Replace(`ALTER TABLE outbox ENABLE ROW LEVEL SECURITY; GRANT {group} TO {role};
+			CREATE POLICY a ON outbox TO {group} USING (true)`))
+		s.commit("/q", options{}, jobs[:3]...)
+		var revoked, granted atomic.Bool
+		db := s.with("default_transaction_isolation=serializable user=" + role).open(
+			func(_ context.Context, query string, _ bool) error {
+				if strings.HasPrefix(query, "DELETE") && !revoked.Swap(true) {
+					s.exec(names.Replace("REVOKE {group} FROM {role}"))
+				} else if revoked.Load() && strings.Contains(query, "row_security_active") && !granted.Swap(true) {
+					s.exec(names.Replace("GRANT {group} TO {role}"))
+				}
+				return nil
+			})
+		s.relayOn(db, s.Member(0))
+		s.settle(0)
+		s.commit("/q", options{}, jobs[3:]...)
+		s.settle(0)
+		s.wantQueued("/q", jobs...)
+	})
+}
+
 func TestRunningRelayWarnsOfAPolicyThatStopsIt(t *testing.T) {
 	for _, command := range []string{"SELECT", "UPDATE", "DELETE"} {
 		simulate(t, newPostgres(t), setup{}, func(s *service) {

@@ -4,11 +4,9 @@ package zksql
 
 import (
 	"context"
-	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"runtime"
-	"slices"
 	"sync/atomic"
 )
 
@@ -39,29 +37,17 @@ func bypassesPool(ctx context.Context, tx Tx) bool {
 	return false
 }
 
-// offPool is an argument that fails its statement before a pool can run it.
-type offPool struct {
-	route
-	value int64
-}
+// offPool is an argument that fails its statement before a pool can run it. That takes no
+// round trip, and logs show it as the number that it is.
+type offPool int64
 
-// execOffPool runs a statement, unless tx passes it to a pool. That takes no round trip.
-func execOffPool(ctx context.Context, tx Tx, query string, args []any) (_ sql.Result, refused bool, _ error) {
-	guard := new(offPool)
-	if _, plain := tx.(*sql.Tx); !plain {
-		args = slices.Clone(args)
-		guard.value, args[len(args)-1] = args[len(args)-1].(int64), guard
-	}
-	result, err := tx.ExecContext(ctx, query, args...)
-	return result, err != nil && guard.onPool(), err
-}
-
-func (g *offPool) Value() (driver.Value, error) {
-	g.noteCallers()
-	if g.onPool() {
+func (n offPool) Value() (driver.Value, error) {
+	var r route
+	r.noteCallers()
+	if r.onPool() {
 		return nil, errors.New(noMark)
 	}
-	return g.value, nil
+	return int64(n), nil
 }
 
 func (r *route) onPool() bool { return r.pool.Load() && !r.tx.Load() }
@@ -78,15 +64,14 @@ func (r *route) Value() (driver.Value, error) {
 
 func (r *route) noteCallers() {
 	var callers [32]uintptr // enough for a few wrappers around the driver
-	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
-	for more := true; more; {
-		var frame runtime.Frame
-		frame, more = frames.Next()
-		switch frame.Function {
+	for _, pc := range callers[:runtime.Callers(2, callers[:])] {
+		switch runtime.FuncForPC(pc - 1).Name() { // CallersFrames would also look up each line.
 		case "database/sql.(*Tx).ExecContext":
 			r.tx.Store(true)
+			return
 		case "database/sql.(*DB).ExecContext", "database/sql.(*DB).conn": // A pool's Stmt calls only the second.
 			r.pool.Store(true)
+			return
 		}
 	}
 }

@@ -14,9 +14,10 @@ import (
 //
 // A pool, even a wrapped one, and a connection outside a transaction are refused
 // with zk.ErrBadArguments. A value counts as a transaction if it has the method Commit,
-// or if all its fields of a type that is a Tx have it. It is refused only if it is seen
-// to pass the write to a *sql.DB. So a unit of work that falls back to a pool of pgx, or
-// to prepared statements, must itself refuse a call before its transaction has begun.
+// or is a struct that has a field such as a *sql.Tx, and none for a pool or a connection.
+// It is refused only if it passes the arguments as they are to the ExecContext of a *sql.DB.
+// So a unit of work that falls back to anything else, such as a pool of pgx or bun, a
+// prepared statement or a transaction of its own, must itself fail before it has begun.
 //
 // For any other value, each call may first run a statement that changes no data. In
 // PostgreSQL that sets zksql.mark until the transaction ends, and the write reads it
@@ -59,7 +60,13 @@ func (t table) newWrite(op, doing, statement string) write {
 // an int64.
 func (w write) run(ctx context.Context, tx Tx, args ...any) (sql.Result, error) {
 	if claimsTransaction(reflect.TypeOf(tx), maxWrapping) {
-		if result, refused, err := execOffPool(ctx, tx, w.plain, args); !refused {
+		guarded := args
+		if _, plain := tx.(*sql.Tx); !plain {
+			last := len(args) - 1
+			guarded = append(args[:last:last], offPool(args[last].(int64)))
+		}
+		result, err := tx.ExecContext(ctx, w.plain, guarded...)
+		if err == nil || !strings.Contains(err.Error(), noMark) { // A wrapper may keep only the text.
 			return result, w.failed(w.doing, err)
 		}
 	}
@@ -123,15 +130,20 @@ func claimsTransaction(t reflect.Type, depth int) (claims bool) {
 		return false
 	}
 	for field := range t.Fields() {
-		if !field.Type.Implements(reflect.TypeFor[Tx]()) {
-			continue
-		}
-		if !claimsTransaction(field.Type, depth-1) {
+		isTx := field.Type.Implements(reflect.TypeFor[Tx]())
+		if isTx && claimsTransaction(field.Type, depth-1) {
+			claims = true
+		} else if isTx || begins(field.Type) {
 			return false
 		}
-		claims = true
 	}
 	return claims
+}
+
+func begins(t reflect.Type) bool {
+	_, plain := t.MethodByName("Begin")
+	_, withOptions := t.MethodByName("BeginTx")
+	return plain || withOptions
 }
 
 // inSQLiteTransaction runs a statement that SQLite refuses only inside a transaction.

@@ -7,6 +7,7 @@ package sqltest
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -227,6 +228,9 @@ func TestTransactionOnTheOnlyConnectionOfAPool(t *testing.T) {
 	must(t, second(pool.Exec("BEGIN")))
 	s.wantTransaction(opaque{pool}, func() error { return second(pool.Exec("COMMIT")) })
 
+	must(t, second(pool.Exec("BEGIN")))
+	s.wantTransaction(&unitOfWork{pool: pool}, func() error { return second(pool.Exec("COMMIT")) })
+
 	// The question ends this transaction, so a job would commit by itself.
 	must(t, second(pool.Exec("BEGIN")))
 	s.wantNoTransaction(&guarded{tx: pool, rollsBack: true})
@@ -295,6 +299,52 @@ func (u *unitOfWork) ExecContext(ctx context.Context, query string, args ...any)
 
 func (u *unitOfWork) Commit() error { return u.tx.Commit() }
 
+// scoped begins a transaction for each statement while it has none.
+type scoped struct {
+	pool interface{ Begin() (*sql.Tx, error) }
+	tx   *sql.Tx
+}
+
+func (s scoped) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	if s.tx != nil {
+		return s.tx.ExecContext(ctx, query, args...)
+	}
+	tx, err := s.pool.Begin()
+	if err != nil {
+		return nil, err
+	}
+	defer tx.Rollback()
+	result, err := tx.ExecContext(ctx, query, args...)
+	if err != nil {
+		return nil, err
+	}
+	return result, tx.Commit()
+}
+
+// logging writes the last argument of each statement, as a tracer does.
+type logging struct {
+	*sql.Tx
+	log *strings.Builder
+}
+
+func (l logging) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	fmt.Fprint(l.log, args[len(args)-1])
+	if err := json.NewEncoder(l.log).Encode(args[len(args)-1:]); err != nil {
+		return nil, err
+	}
+	return l.Tx.ExecContext(ctx, query, args...)
+}
+
+func TestWrapperLogsTheToken(t *testing.T) {
+	s := inRealTime(t, newSQLite(t))
+	tx := logging{s.begin(), new(strings.Builder)}
+	defer tx.Rollback()
+	must(t, s.fence.Check(s.ctx, tx, "a", 42))
+	if got, want := tx.log.String(), "42[42]\n"; got != want {
+		t.Errorf("logged %q, want %q", got, want)
+	}
+}
+
 func TestUnitOfWorkPassesOnlyOnceItHasBegun(t *testing.T) {
 	onBoth(t, setup{}, func(s *service) {
 		unit := &unitOfWork{pool: s.db}
@@ -310,15 +360,7 @@ func TestTransactionForEachStatementIsRefused(t *testing.T) {
 		tx := s.begin()
 		s.add(execFunc(tx.ExecContext), s.queue("/q"), options{}, "a")
 		must(s.t, tx.Commit())
-		s.wantNoTransaction(execFunc(func(ctx context.Context, query string, args ...any) (sql.Result, error) {
-			tx := s.begin()
-			defer tx.Rollback()
-			result, err := tx.ExecContext(ctx, query, args...)
-			if err != nil {
-				return nil, err
-			}
-			return result, tx.Commit()
-		}))
+		s.wantNoTransaction(scoped{pool: s.db}, execFunc(scoped{pool: s.db}.ExecContext))
 		if rows := s.backlog().Jobs + s.number("SELECT count(*) FROM fences"); rows != 1 {
 			s.t.Errorf("the tables have %d rows, want only the first job", rows)
 		}

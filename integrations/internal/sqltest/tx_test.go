@@ -323,7 +323,7 @@ func (s scoped) ExecContext(ctx context.Context, query string, args ...any) (sql
 
 // logging writes the last argument of each statement, as a tracer does.
 type logging struct {
-	*sql.Tx
+	tx  *sql.Tx
 	log *strings.Builder
 }
 
@@ -332,17 +332,34 @@ func (l logging) ExecContext(ctx context.Context, query string, args ...any) (sq
 	if err := json.NewEncoder(l.log).Encode(args[len(args)-1:]); err != nil {
 		return nil, err
 	}
-	return l.Tx.ExecContext(ctx, query, args...)
+	return l.tx.ExecContext(ctx, query, args...)
 }
 
 func TestWrapperLogsTheToken(t *testing.T) {
 	s := inRealTime(t, newSQLite(t))
 	tx := logging{s.begin(), new(strings.Builder)}
-	defer tx.Rollback()
+	defer tx.tx.Rollback()
 	must(t, s.fence.Check(s.ctx, tx, "a", 42))
 	if got, want := tx.log.String(), "42[42]\n"; got != want {
 		t.Errorf("logged %q, want %q", got, want)
 	}
+}
+
+// picky takes no driver.Valuer for a token.
+type picky struct{ *sql.Tx }
+
+func (p picky) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	if _, plain := args[1].(int64); !plain {
+		return nil, fmt.Errorf("unsupported %T", args[1])
+	}
+	return p.Tx.ExecContext(ctx, query, args...)
+}
+
+func TestEmbeddedTransactionGetsPlainArguments(t *testing.T) {
+	s := inRealTime(t, newSQLite(t))
+	tx := picky{s.begin()}
+	defer tx.Rollback()
+	must(t, s.fence.Check(s.ctx, tx, "a", 42))
 }
 
 func TestUnitOfWorkPassesOnlyOnceItHasBegun(t *testing.T) {

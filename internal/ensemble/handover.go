@@ -135,10 +135,11 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 
 // whyResign returns the trouble for which a leader leaves without a successor.
 func (h *handover) whyResign(due []autopilot.Trouble, s *autopilot.Survey) (autopilot.Trouble, bool) {
-	// A leader that has a stalled disk or narrow links, or is out of touch, leaves if the others can
-	// elect a better one without it. Otherwise it stays, and renews their leases.
+	// A leader with a stalled disk or bad links leaves if the others can elect a better one
+	// without it. Otherwise it stays, and renews their leases.
 	for _, t := range due {
-		if (t == autopilot.StalledDisk || t == autopilot.NarrowLinks || s.OutOfTouch(t)) && s.Replaceable(t) {
+		grave := t == autopilot.StalledDisk || t == autopilot.NarrowLinks || t == autopilot.FarLinks || s.OutOfTouch(t)
+		if grave && s.Replaceable(t) {
 			return t, true
 		}
 	}

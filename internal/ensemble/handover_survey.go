@@ -7,6 +7,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/codec"
@@ -28,6 +29,12 @@ type reach struct {
 	stalled []string        // the members that it reaches whose disks are stalled
 	tardy   bool            // its disk has not taken a write in time
 	stats   serverStats
+}
+
+// isIdeal reports whether the voter works, and is close to all of some others.
+func (r reach) isIdeal(others []string) bool {
+	apart := func(id string) bool { return !r.trips.Reaches(id) || r.trips[id] >= autopilot.SlowTrip }
+	return r.stats.works() && !r.tardy && !slices.ContainsFunc(others, apart)
 }
 
 // survey finds out how well each voter would lead. The leader's links may be slow, and a
@@ -158,21 +165,26 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 	if len(voters) == 0 {
 		voters = h.heardVoters()
 	}
+	began, usual := time.Now(), q.diskLimit+pollTimeout+h.health.loadAllowance()
+	if q.width > 0 {
+		usual += pollTimeout * 3 / 2
+	}
+	var settled atomic.Bool // a voter has answered that a distant one could not beat
 	answers, _ := gather(voters, func(id string) (reach, error) {
-		timeout := q.diskLimit + pollTimeout + h.peers.linkAllowance(id) + h.health.loadAllowance()
-		if q.width > 0 {
-			timeout += pollTimeout * 3 / 2
-		}
-		ctx, cancel := context.WithTimeout(l.ctx, timeout)
+		ctx, cancel := context.WithTimeout(l.ctx, usual+h.peers.linkAllowance(id))
 		defer cancel()
 		h.node.life.Spawn(func() { // the timeout is long on slow disks, and the link may just have been cut
 			for wait.Sleep(ctx, pollTimeout/10) {
-				if h.isSilent(id) {
+				if h.isSilent(id) || settled.Load() && time.Since(began) >= usual {
 					cancel()
 				}
 			}
 		})
-		return h.askVoter(ctx, id, q)
+		r, err := h.askVoter(ctx, id, q)
+		if err == nil && r.isIdeal(without(h.node.otherVoters(), []string{id})) {
+			settled.Store(true)
+		}
+		return r, err
 	})
 	return answers
 }

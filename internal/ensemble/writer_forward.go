@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"time"
 
@@ -33,15 +34,17 @@ func (w *Writer) forward(batch []byte) error {
 		last.timeout.Reset(patience)
 		return nil
 	}
-	ctx, cancel := context.WithCancel(w.node.life.ctx)
-	defer cancel()
-	f := &forwarding{leader, batch, time.AfterFunc(patience, cancel)}
+	ctx, cancel := context.WithCancelCause(w.node.life.ctx)
+	defer cancel(nil)
+	f := &forwarding{leader, batch, time.AfterFunc(patience, func() { cancel(context.DeadlineExceeded) })}
 	defer f.timeout.Stop()
 	w.forwarding.Store(f)
 	defer w.forwarding.CompareAndSwap(f, nil)
 	w.stats.Forwards.Add(1)
-	_, err := w.peers.callLeader(ctx, kindForward, batch)
-	return err
+	if _, err := w.peers.callLeader(ctx, kindForward, batch); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
 }
 
 func (w *Writer) stillArrives(leader string) bool {

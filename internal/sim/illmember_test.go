@@ -755,3 +755,23 @@ func TestSuccessorLeavesVeryFarLinks(t *testing.T) {
 		})
 	}
 }
+
+// Its followers still hear it between its pauses, and would vote for nobody else.
+func TestLeaderThatKeepsPausingStandsBack(t *testing.T) {
+	var terms uint64
+	for range 5 { // who wins an election is left to chance
+		runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+			hung, far := g.follower, g.other
+			g.StallDisk(hung, time.Hour)
+			for _, i := range []int{hung, far} {
+				g.Network().Slow(zktest.Name(g.leader), zktest.Name(i), 450*time.Millisecond)
+			}
+			defer g.flap(millis(1179), millis(150), func() { g.Pause(g.leader) }, func() { g.Resume(g.leader) })()
+			g.wantWrites(writeWithin, g.except(g.leader, hung)...)
+			terms += g.terms(far)
+		})
+	}
+	if terms > 15 {
+		t.Errorf("%d elections in five runs, want about two in each", terms)
+	}
+}

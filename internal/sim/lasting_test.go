@@ -39,6 +39,15 @@ func TestLastingFaults(t *testing.T) {
 	}
 }
 
+// In this run the leader's disk hangs while a survey waits for a far voter's new stream.
+func TestSurveyWaitsForNoFarVoterThatCannotDoBetter(t *testing.T) {
+	testsize.LongOnly(t, "writes heavily")
+	t.Parallel()
+	for range 4 { // a seed does not fix the scheduling
+		synctest.Test(t, func(t *testing.T) { withRun(t, lastingShape(1418), (*run).playFewParts) })
+	}
+}
+
 func lastingShape(seed uint64) shape {
 	random := rand.New(rand.NewPCG(seed, 4))
 	voters := oneOf(random, 3, 3, 5)

@@ -69,7 +69,7 @@ func (s *Survey) Successor(t Trouble) (id string) {
 	healthy := s.healthyVoters()
 	var best Candidate
 	for _, c := range s.Others {
-		if !c.Fit || !s.canWin(c, t) || !s.ends(t, c, healthy) {
+		if !c.Fit || !s.canWin(c, !t.OfDisk() && t != NarrowLinks) || !s.ends(t, c, healthy) {
 			continue
 		}
 		ahead := 0
@@ -83,11 +83,11 @@ func (s *Survey) Successor(t Trouble) (id string) {
 	return best.ID
 }
 
-// Replaceable reports whether the others could elect a voter that ends a trouble, even if
-// none is fit for a transfer.
+// Replaceable reports whether the others could elect a voter that ends a trouble without
+// the leader's vote, even if none is fit for a transfer.
 func (s *Survey) Replaceable(t Trouble) bool {
 	healthy := s.healthyVoters()
-	return slices.ContainsFunc(s.Others, func(c Candidate) bool { return s.canWin(c, t) && s.ends(t, c, healthy) })
+	return slices.ContainsFunc(s.Others, func(c Candidate) bool { return s.canWin(c, false) && s.ends(t, c, healthy) })
 }
 
 // OutOfTouch reports whether cut or far links leave the leader without a quorum that hears it
@@ -126,10 +126,10 @@ func (s *Survey) ends(t Trouble, c Candidate, healthy map[string]bool) bool {
 
 // canWin reports whether c reaches a quorum whose disks take a vote. If every quorum
 // needs the disk or the links that are the trouble, a transfer would only add an election.
-func (s *Survey) canWin(c Candidate, t Trouble) bool {
+func (s *Survey) canWin(c Candidate, withLeader bool) bool {
 	votes := slices.DeleteFunc(slices.Clone(s.Voters), func(id string) bool {
 		unable := slices.Contains(s.Stalled, id) || slices.Contains(s.Tardy, id)
-		return unable || !c.serves(id) || id == s.Leader.ID && (t.OfDisk() || t == NarrowLinks)
+		return unable || !c.serves(id) || id == s.Leader.ID && !withLeader
 	})
 	return len(votes) > len(s.Voters)/2 && slices.Contains(votes, c.ID)
 }

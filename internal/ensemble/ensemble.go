@@ -5,7 +5,6 @@ package ensemble
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -129,7 +128,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats, started: time.Now()}
 	e.Space = newDiskSpace(n, p, e.Reads)
 	e.Writes = newWriter(n, p, e.Roles, e.Space, stats)
-	e.health.writesWaited = e.Writes.proposer.Waited
+	e.health.writesWaited, e.health.writesLag = e.Writes.proposer.Waited, e.Writes.lag
 	e.Snapshots = newSnapshotter(n, e.Writes, e.Space, stats)
 	e.Leases = &Leases{
 		node: n, peers: p, roles: e.Roles, reads: e.Reads, writes: e.Writes, health: e.health, stats: stats,
@@ -243,8 +242,7 @@ func (e *Ensemble) leaderChanged() {
 // certificate.
 func (e *Ensemble) Refusals() int64 { return e.peers.net.Refusals() }
 
-// CheckWorks fails if this member's disk is stalled, or it does not apply what is
-// committed.
+// CheckWorks fails if this member's disk is stalled, or it is behind.
 func (e *Ensemble) CheckWorks(op string) error {
 	switch own := e.health.ownCondition(); {
 	case own.works():
@@ -253,13 +251,6 @@ func (e *Ensemble) CheckWorks(op string) error {
 		return zkerr.Reject(op, "", state.ErrStalled, stalledDisk(e.node.cfg.ID).Detail)
 	}
 	return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: ErrBehind}
-}
-
-// Choked reports whether this member's writes wait for long, and the leader blames its link.
-// Another member would then serve a client better.
-func (e *Ensemble) Choked() bool {
-	ownLink := func(s Slow) bool { return s.ID == e.node.cfg.ID && s.Part == partLink }
-	return e.health.writesWaited() >= MaxLag && slices.ContainsFunc(e.health.reportedSlow(), ownLink)
 }
 
 // SlowMembers returns the slow disks and links that this member knows of.

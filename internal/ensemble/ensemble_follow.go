@@ -54,6 +54,9 @@ func (e *Ensemble) follow() {
 				l = e.startLeading(n.store.Term(), l)
 			} else if l != nil {
 				term := l.term
+				if !n.hasResigned(term) {
+					n.standBack()
+				}
 				e.Life.run(func() { e.failover.regainLeadership(term) })
 			}
 		case <-observed:

@@ -32,9 +32,10 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	}
 	switch kind {
 	case kindForward:
-		return response(e.Writes.handleForward(from, request), nil)
-	case kindArriving:
-		return e.Writes.handleArriving(from.ID)
+		arrival := e.Writes.arrival(from.ID)
+		return response(e.Writes.handleForward(from, request), arrival)
+	case kindArrival:
+		return response(nil, e.Writes.arrival(from.ID))
 	case kindHeartbeat, kindRenew:
 		return e.Leases.handleHeartbeat(ctx, kind, &r)
 	case kindReadIndex:

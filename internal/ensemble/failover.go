@@ -297,20 +297,16 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 // regainLeadership campaigns at once if raft has deposed this leader after a
 // pause or a partition. The others may still follow it, and vote for no other
 // member meanwhile. It holds back if it has resigned, or has a busy host, a
-// stalled disk or far links, because it would only hand over again. If it is deposed
-// again within regainEvery, it stands back. Otherwise a host that keeps pausing would
-// begin one term after the other, and no session would expire.
+// stalled disk or far links, because it would only hand over again. It campaigns
+// at most once in regainEvery. Otherwise a host that keeps pausing would begin
+// one term after the other, and no session would expire.
 func (f *failover) regainLeadership(term uint64) {
 	n := f.node
-	if n.hasResigned(term) || n.store.Term() != term {
-		return
-	}
-	if last := f.regained.Load(); last != nil && time.Since(*last) < regainEvery {
-		n.resigned.Store(&resignation{term, time.Now()})
+	if last := f.regained.Load(); last != nil && time.Since(*last) < regainEvery || n.hasResigned(term) {
 		return
 	}
 	leaderless := func() bool { return f.follows("", term) }
-	for n.raft.State() == raft.Follower && leaderless() && n.isVoter(n.cfg.ID) {
+	for n.standsBack() && leaderless() && n.isVoter(n.cfg.ID) {
 		asked := time.Now()
 		if !f.health.busy.Load() && !f.health.diskStalled() && f.winsPreVote(term) {
 			if time.Since(asked) < n.cfg.Heartbeat/2 && f.campaign(n.life.ctx, term, leaderless) {

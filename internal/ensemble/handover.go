@@ -81,7 +81,11 @@ func (h *handover) run(l *leadership) {
 		if len(due) == 0 {
 			continue
 		}
-		s := h.survey(l, due, lost, lagging)
+		s := h.survey(l, due, lost, lagging, 0)
+		// A voter behind a narrow link is lost to each leader in turn, and seems healthy to the others.
+		if s.Resting && s.Width == 0 && slices.Contains(due, autopilot.CutVoter) && s.Successor(autopilot.CutVoter) != "" {
+			s = h.survey(l, due, lost, lagging, 1)
+		}
 		for id, trip := range s.Leader.Trips {
 			if pace.Confirming(autopilot.SlowLinks) && best.Reaches(id) {
 				s.Leader.Trips[id] = min(trip, best[id])

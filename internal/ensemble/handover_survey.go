@@ -39,8 +39,8 @@ func (r reach) isIdeal(others []string) bool {
 
 // survey finds out how well each voter would lead. The leader's links may be slow, and a
 // lease may have only 5 s left, so that takes one round trip.
-func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging []string) *autopilot.Survey {
-	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost}
+func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging []string, width int) *autopilot.Survey {
+	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost, Width: width}
 	s.Resting = h.rests.Resting(time.Now(), autopilot.CutVoter)
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]

@@ -29,6 +29,7 @@ type health struct {
 	strangers *recent // addresses of members of other ensembles that have called this one
 
 	writesWaited func() time.Duration // for how long this member's oldest write has been waiting
+	writesLag    func() time.Duration // see Writer.lag
 
 	list atomic.Pointer[peerList] // nil without Config.FollowPeers; set during the boot
 
@@ -67,7 +68,7 @@ type serverStats struct {
 	leader          string   // whom it follows; "" if it knows no leader
 	cut             []string // members that it cannot reach, although others can
 
-	behind     bool   // it hears a leader, and does not apply what that commits
+	behind     bool   // it hears a leader, and does not apply what that commits or get its writes there
 	choked     bool   // its oldest write has waited for long
 	maxEntries uint64 // how many entries it takes in one request; 0 if it does not say
 

@@ -55,15 +55,15 @@ const shortLag = time.Second
 
 // Lag returns for how long this member has left a committed write unapplied, or
 // 0 if that is short. It first asks the leader, which may excuse the lag while
-// the ensemble cannot commit: see due.
+// the ensemble cannot commit: see due. The lag of this member's own writes counts too.
 func (s *Leases) Lag(ctx context.Context) time.Duration {
 	if s.node.lag() < shortLag {
-		return 0
+		return s.writes.lag()
 	}
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
 	s.send(ctx, nil) // if this fails, the lag stands
-	return s.node.lag()
+	return max(s.node.lag(), s.writes.lag())
 }
 
 // Hung reports whether a stalled disk keeps this member from applying a committed write.

@@ -55,7 +55,8 @@ type node struct {
 	idleAtStart atomic.Pointer[idleTime] // what it knew of the time then
 
 	leadership   atomic.Pointer[leadership]    // nil while this member does not lead
-	resigned     atomic.Pointer[resignation]   // the last leadership that it has given up; see resign
+	resigned     atomic.Uint64                 // the last term in which it has resigned
+	stoodBack    atomic.Pointer[time.Time]     // see standBack
 	applied      atomic.Uint64                 // index of the newest applied entry
 	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
 	indexed      atomic.Pointer[serverIndex]   // see indexServers
@@ -128,26 +129,27 @@ func (n *node) campaigning() bool {
 // for the disk. The member falls silent, so the others elect a leader if they have none.
 func (n *node) resign(term uint64) {
 	if n.leadsIn(term) {
-		n.resigned.Store(&resignation{term, time.Now()})
+		n.resigned.Store(term)
+		n.standBack()
 		wait.Signal(n.roleStale)
 	}
 }
 
-type resignation struct {
-	term uint64
-	at   time.Time
+func (n *node) hasResigned(term uint64) bool { return term != 0 && n.resigned.Load() == term }
+
+// standBack leaves the next election to the others, unless one of them leads already. A
+// leader that has just left has the longest log, and would often win, however ill it is.
+func (n *node) standBack() {
+	if leader := n.leader(); leader == "" || leader == n.cfg.ID {
+		n.stoodBack.Store(new(time.Now()))
+	}
 }
 
-func (n *node) hasResigned(term uint64) bool {
-	r := n.resigned.Load()
-	return r != nil && r.term == term
-}
-
-// standsBack reports whether this member leaves the next election to the others, because
-// it has just resigned. It has the longest log, and would often win. Raft may need two
-// timeouts to give up on a leader, and two more to try again.
+// standsBack lasts until a leader is known. Raft may need two timeouts to give up on the
+// last one, and two more to try again.
 func (n *node) standsBack() bool {
-	return n.hasResigned(n.store.Term()) && time.Since(n.resigned.Load().at) < 2*(n.cfg.Heartbeat+n.cfg.Election)
+	since := n.stoodBack.Load()
+	return since != nil && time.Since(*since) < 2*(n.cfg.Heartbeat+n.cfg.Election)
 }
 
 // leadsIn reports whether this member is the leader of term.

@@ -16,7 +16,7 @@ import (
 const MaxLag = 5 * time.Second
 
 // ErrBehind is why a member that lags by more serves no client.
-var ErrBehind = errors.New("this member is behind: it does not apply what is committed")
+var ErrBehind = errors.New("this member is behind: it does not apply what is committed, or its writes pile up")
 
 // backlog has the writes that a leader has reported as committed, and that this member
 // has not applied. Each keeps its own time. Otherwise a member that applies in rare

@@ -35,7 +35,7 @@ const (
 	kindCheckDisk             // write something, for the leader
 	kindRenew                 // kindHeartbeat, whose response also says what the sender has to apply
 	kindFill                  // respond with so many bytes
-	kindArriving              // are bytes of my batch still coming in?
+	kindArrival               // are bytes of my batch coming in, and slowly?
 
 	kindSpace = 32 // the voters' budget of disk space, and your own
 

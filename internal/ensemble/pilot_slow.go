@@ -126,10 +126,8 @@ func (p *pilot) findSlowSenders(answers map[string]serverStats) (list []Slow) {
 		if !s.choked || !s.idle() || p.health.busy.Load() {
 			continue
 		}
-		a := p.peers.net.Arrival(id, kindForward)
-		took := a.Last.Sub(a.Began)
-		rate := float64(a.Bytes) / took.Seconds()
-		if time.Since(a.Last) < pollEvery && took >= slowAppend && rate < minSendRate {
+		if a := p.peers.net.Arrival(id, kindForward); time.Since(a.Last) < pollEvery && crawls(a) {
+			rate := float64(a.Bytes) / a.Last.Sub(a.Began).Seconds()
 			detail := fmt.Sprintf("the link of %q is slow: its writes reach the leader at %.0f KiB/s", id, rate/1024)
 			list = append(list, Slow{id, partLink, detail})
 		}

@@ -35,7 +35,7 @@ func (t *transport) RequestPreVote(
 		return raftnet.ErrStalled
 	}
 	if t.node.standsBack() {
-		return errors.New("this member has just resigned")
+		return errors.New("this member has just lost its leadership")
 	}
 	err := t.RaftTransport.RequestPreVote(id, addr, args, resp)
 	if err == nil && resp.Granted {

@@ -44,6 +44,7 @@ type Writer struct {
 	proposer *proposer.Proposer
 
 	forwarding atomic.Pointer[forwarding] // the newest, until it ends
+	crawled    atomic.Pointer[crawl]      // the last, or nil
 }
 
 func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *Counters) *Writer {

@@ -14,8 +14,19 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// largeBatch is the size from which a batch may still be on its way when it is due again.
-const largeBatch = 4 << 10
+const (
+	// largeBatch is the size from which a batch may still be on its way when it is due again.
+	largeBatch = 4 << 10
+
+	// crawlLasts is how long a crawl outlasts a denial, which may have come between two batches.
+	crawlLasts = 4 * proposer.ResendAfter
+)
+
+// crawl is a leader's word that a batch has come in slowly.
+type crawl struct {
+	at     time.Time
+	denied bool // a leader has said otherwise since
+}
 
 // forwarding is a call that takes a batch to a leader.
 type forwarding struct {
@@ -41,23 +52,59 @@ func (w *Writer) forward(batch []byte) error {
 	w.forwarding.Store(f)
 	defer w.forwarding.CompareAndSwap(f, nil)
 	w.stats.Forwards.Add(1)
-	if _, err := w.peers.callLeader(ctx, kindForward, batch); err != nil {
+	r, err := w.peers.callLeader(ctx, kindForward, batch)
+	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
+	w.readArrival(&r)
 	return nil
 }
 
 func (w *Writer) stillArrives(leader string) bool {
 	ctx, cancel := context.WithTimeout(w.node.life.ctx, proposer.ResendAfter)
 	defer cancel()
-	r, err := w.peers.call(ctx, leader, kindArriving, nil)
-	return err == nil && r.Bool()
+	r, err := w.peers.call(ctx, leader, kindArrival, nil)
+	return err == nil && w.readArrival(&r)
 }
 
-// handleArriving is the leader's side of stillArrives.
-func (w *Writer) handleArriving(from string) []byte {
-	last := w.peers.net.Arrival(from, kindForward).Last
-	return response(nil, codec.AppendBool(nil, time.Since(last) < proposer.ResendAfter/2))
+// arrival is what the leader says of a member's batch: whether bytes have just come in, and
+// whether slowly. The member cannot tell that from a wait for a disk or a quorum.
+func (w *Writer) arrival(from string) []byte {
+	a := w.peers.net.Arrival(from, kindForward)
+	if time.Since(a.Last) >= proposer.ResendAfter/2 {
+		return nil // as from an earlier release
+	}
+	return codec.AppendBool(nil, crawls(a))
+}
+
+func (w *Writer) readArrival(r *codec.Reader) (recent bool) {
+	recent = r.Len() > 0
+	if recent && r.Bool() {
+		w.crawled.Store(&crawl{at: time.Now()})
+	} else if c := w.crawled.Load(); c != nil && !c.denied {
+		w.crawled.CompareAndSwap(c, &crawl{c.at, true})
+	}
+	return recent
+}
+
+// crawls reports whether a call has come over a narrow link.
+func crawls(a raftnet.Arrival) bool {
+	took := a.Last.Sub(a.Began)
+	return took >= slowAppend && float64(a.Bytes) < minSendRate*took.Seconds()
+}
+
+// lag returns by how much the wait of this member's writes exceeds MaxLag, if its narrow link
+// is the cause. The release of a lock may be among them. A lone large write holds up nothing.
+func (w *Writer) lag() time.Duration {
+	c := w.crawled.Load()
+	if c == nil || c.denied && time.Since(c.at) >= crawlLasts {
+		return 0
+	}
+	waited := w.proposer.Waited()
+	if waited <= time.Since(c.at) || w.proposer.Waiting() < 2 {
+		return 0
+	}
+	return max(waited-MaxLag, 0)
 }
 
 // handleForward appends the batch of another member. It checks the batch's form

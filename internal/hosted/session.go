@@ -311,6 +311,3 @@ func (s *Session) errUnlessGone(why *zkerr.Error) error {
 	}
 	return s.CloseUnconfirmed(why)
 }
-
-// Choked reports whether the member's link holds up its writes.
-func (s *Session) Choked() bool { return s.m.Ensemble.Choked() }

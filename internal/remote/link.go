@@ -3,7 +3,6 @@
 package remote
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,7 +89,7 @@ type connection struct {
 	renewal  uint64      // the ID of the one that is under way, or 0
 	renewing time.Time   // when it was sent
 	arrived  bool        // the member has it, and waits for the leader
-	left     error       // why the Link has given this connection up
+	silent   bool        // it was not answered in time
 }
 
 // NewLink returns a Link that has no session yet.
@@ -218,9 +217,8 @@ func (l *Link) renew(cn *connection, interval time.Duration) {
 			waited = min(waited, cn.Silence())
 		}
 		overdue := waited >= cn.patience
-		if overdue {
-			cn.left = errSilent
-		} else {
+		cn.silent = overdue
+		if !overdue {
 			cn.timer.Reset(min(cn.patience-waited, interval))
 		}
 		l.mu.Unlock()
@@ -261,7 +259,10 @@ func (l *Link) read(cn *connection) error {
 		if err != nil {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			return cmp.Or(cn.left, err)
+			if cn.silent {
+				return errSilent
+			}
+			return err
 		}
 		m, err := ReadResponse(b)
 		if err != nil {
@@ -326,17 +327,9 @@ func (l *Link) renewed(cn *connection, sent time.Time, p *Reply) {
 	// The member measured after sent, so this lease ends before its own.
 	l.owner.Renewed(sent.Add(time.Duration(p.N)))
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	cn.renewal = 0 // not before: Renewing would hide a clock jump from Renewed
 	cn.timer.Reset(l.interval() - time.Since(sent))
-	// Without another address it stays, because an attach would wait behind the same writes.
-	moves := p.Reason != "" && len(l.window.writes) > 0 && len(l.members.servers) > 1
-	if moves {
-		cn.left = errors.New(p.Reason)
-	}
-	l.mu.Unlock()
-	if moves {
-		cn.Abort()
-	}
 }
 
 func (l *Link) noteLocked(zxid state.Zxid, now int64) {

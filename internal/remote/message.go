@@ -168,7 +168,7 @@ type Kind uint8
 // The kinds of request. Each comment names the fields that the request uses,
 // and then those of its reply.
 const (
-	KindRenew     Kind = iota + 1 // the lease in N, Stale, new members in Names, a Reason to move; More if not the last
+	KindRenew     Kind = iota + 1 // the lease in N, Stale, new members in Names; More if it is not the last
 	KindClose                     // the member answers with End
 	KindRelease                   // ends the watch, view or wait that ID began; no reply
 	KindWrite                     // Ops, of which N are guards, Acked; Outcome

@@ -50,9 +50,6 @@ func (c *server) answerRenewal(p *Reply, err error) {
 		return
 	}
 	p.Stale = c.s.Stale()
-	if p.Code == 0 && c.s.Choked() {
-		p.Reason = "the member's link holds up its writes"
-	}
 	if !c.old && !c.conn.Drained() { // the reply may overtake events
 		p.Zxid = 0
 	}

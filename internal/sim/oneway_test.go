@@ -155,7 +155,7 @@ func TestFormerLeadersLargeWriteMovesNoLeadership(t *testing.T) {
 }
 
 func TestLargeWriteLeavesAMemberThatSendsSlowly(t *testing.T) {
-	runNarrow(t, grayShape{}, func(g *narrowRun) {
+	runNarrow(t, grayShape{every: time.Hour}, func(g *narrowRun) {
 		g.limitSending(g.follower, 50_000)
 		ctx, cancel := context.WithTimeout(g.ctx, 45*time.Second) // the leader's probes take their share
 		defer cancel()
@@ -170,30 +170,27 @@ func TestLargeWriteLeavesAMemberThatSendsSlowly(t *testing.T) {
 	})
 }
 
-func TestClientLeavesAMemberThatSendsSlowly(t *testing.T) {
-	runNarrow(t, grayShape{}, func(g *narrowRun) {
-		ill, healthy := zktest.Name(g.follower), zktest.Name(g.other)
-		g.ClientNetwork().Stall("client", healthy)
-		client, err := g.Client(g.ctx, "client", g.follower, g.other)
-		g.must(err)
-		bound, err := g.Client(g.ctx, "bound", g.follower)
-		g.must(err)
-		var sessions []*zk.Session
-		for _, c := range []*zk.Remote{client, bound} {
-			s, err := c.Session(g.ctx)
+func TestMemberWhoseWritesPileUpKeepsNoLockOrClient(t *testing.T) {
+	for _, rate := range []int{4000, 400_000} {
+		runNarrow(t, grayShape{}, func(g *narrowRun) {
+			healthy := zktest.Name(g.other)
+			g.ClientNetwork().Stall("client", healthy)
+			client, err := g.Client(g.ctx, "client", g.follower, g.other)
 			g.must(err)
-			sessions = append(sessions, s)
-		}
-		g.ClientNetwork().Heal()
-		g.limitSending(g.follower, 50_000)
-		g.stream(client, 100_000)
-		g.stream(bound, 1000)
-		sleep(g.ctx, 25*time.Second)
-		if got := [...]string{client.Status().Server, bound.Status().Server}; got != [...]string{healthy, ill} {
-			g.t.Errorf("the clients are at %v, want %s and, for lack of another, %s", got, healthy, ill)
-		}
-		for _, s := range sessions {
-			g.must(s.Err())
-		}
-	})
+			s, err := client.Session(g.ctx)
+			g.must(err)
+			g.ClientNetwork().Heal()
+			g.limitSending(g.follower, rate)
+			g.stream(g.Member(g.follower), 5*rate)
+			sleep(g.ctx, 5*time.Second)
+			go g.locks[g.follower].Release(g.ctx)
+			if _, err := g.lockOn(g.other, fmt.Sprint("/lock", g.follower), 30*time.Second); err != nil {
+				g.t.Errorf("the lock that the ill member has released: %v", err)
+			}
+			sleep(g.ctx, 10*time.Second)
+			if at := client.Status().Server; at != healthy || s.Err() != nil {
+				g.t.Errorf("the client is at %s, want %s; its session: %v", at, healthy, s.Err())
+			}
+		})
+	}
 }

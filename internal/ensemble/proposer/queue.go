@@ -160,6 +160,16 @@ func (p *Proposer) Waited() time.Duration {
 	return time.Since(calls[0].queued)
 }
 
+// Waiting returns how many calls have no outcome yet.
+func (p *Proposer) Waiting() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.inflight == nil {
+		return len(p.queue)
+	}
+	return len(p.queue) + len(p.inflight.calls)
+}
+
 // Withdraw takes a call out of the queue. It fails once the call is in a batch.
 func (p *Proposer) Withdraw(c *Call) bool {
 	p.mu.Lock()

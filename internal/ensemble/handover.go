@@ -81,26 +81,29 @@ func (h *handover) run(l *leadership) {
 		if len(due) == 0 {
 			continue
 		}
-		s := h.survey(l, due, lost, lagging, 0)
-		// A voter behind a narrow link is lost to each leader in turn, and seems healthy to the others.
-		if s.Resting && s.Width == 0 && slices.Contains(due, autopilot.CutVoter) && s.Successor(autopilot.CutVoter) != "" {
-			s = h.survey(l, due, lost, lagging, 1)
-		}
+		s := h.confirmedSurvey(l, due, lost, lagging)
 		for id, trip := range s.Leader.Trips {
 			if pace.Confirming(autopilot.SlowLinks) && best.Reaches(id) {
 				s.Leader.Trips[id] = min(trip, best[id])
 			}
 		}
 		best = s.Leader.Trips
-		// A survey may take seconds, and so would another for what has come up meanwhile.
-		if due[0] != autopilot.StalledDisk && h.health.diskStalled() {
-			due = slices.Insert(due, 0, autopilot.StalledDisk)
+		h.act(l, &pace, h.alsoDue(&pace, due), s)
+		if trip, ok := s.Leader.Trips.ToQuorum(s.Voters); ok && trip < autopilot.SlowTrip {
+			pace.Reset(autopilot.FarLinks) // the links were far only for a moment, and may be again
 		}
-		if far := autopilot.FarLinks; !slices.Contains(due, far) && pace.Lasts(time.Now(), far) && h.isFarFromQuorum() {
-			due = append(due, far)
-		}
-		h.act(l, &pace, due, s)
 	}
+}
+
+// alsoDue adds the troubles that have come up during a survey. Another may take seconds.
+func (h *handover) alsoDue(pace *autopilot.Pace, due []autopilot.Trouble) []autopilot.Trouble {
+	if due[0] != autopilot.StalledDisk && h.health.diskStalled() {
+		due = slices.Insert(due, 0, autopilot.StalledDisk)
+	}
+	if far := autopilot.FarLinks; !slices.Contains(due, far) && pace.Lasts(time.Now(), far) && h.isFarFromQuorum() {
+		due = append(due, far)
+	}
+	return due
 }
 
 // act hands over for the first trouble that a voter would end.
@@ -131,9 +134,16 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 		n.log.Warn("leadership transfer failed", "to", id, "err", err)
 		break
 	}
-	if t, ok := h.whyResign(due, s); ok {
-		h.rests.Begin(time.Now(), t)
-		n.resign(l.term)
+	t, ok := h.whyResign(due, s)
+	if !ok {
+		return
+	}
+	h.rests.Begin(time.Now(), t)
+	n.resign(l.term)
+	// Earlier requests may trickle in for seconds, and hide the silence. A new term ends that.
+	if id := s.Successor(t); id != "" && s.OutOfTouch(t) {
+		n.log.Warn(handoverWarnings[t], "to", id)
+		n.life.Spawn(func() { h.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), h.transfers.timeout(id)) })
 	}
 }
 

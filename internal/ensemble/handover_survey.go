@@ -37,6 +37,16 @@ func (r reach) isIdeal(others []string) bool {
 	return r.stats.works() && !r.tardy && !slices.ContainsFunc(others, apart)
 }
 
+// confirmedSurvey tests the links' width before leadership moves again for a lost voter. One
+// behind a narrow link is lost to each leader in turn, and seems healthy to the others.
+func (h *handover) confirmedSurvey(l *leadership, due []autopilot.Trouble, lost, lagging []string) *autopilot.Survey {
+	s := h.survey(l, due, lost, lagging, 0)
+	if s.Resting && s.Width == 0 && slices.Contains(due, autopilot.CutVoter) && s.Successor(autopilot.CutVoter) != "" {
+		return h.survey(l, due, lost, lagging, 1)
+	}
+	return s
+}
+
 // survey finds out how well each voter would lead. The leader's links may be slow, and a
 // lease may have only 5 s left, so that takes one round trip.
 func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging []string, width int) *autopilot.Survey {
@@ -124,6 +134,7 @@ func (h *handover) noteCut(lost, cut []string) {
 
 // addLeader adds what the leader knows from its heartbeats and polls.
 func (h *handover) addLeader(s *autopilot.Survey, members []string) {
+	s.Leader.Has = h.node.raft.LastIndex()
 	if h.health.diskStalled() {
 		s.Stalled = append(s.Stalled, s.Leader.ID)
 	}

@@ -145,11 +145,11 @@ func (n *node) standBack() {
 	}
 }
 
-// standsBack lasts until a leader is known. Raft may need two timeouts to give up on the
-// last one, and two more to try again.
+// standsBack lasts until a leader is known. Its last requests may need two timeouts to
+// arrive, raft two to give up on it, and two more to try again.
 func (n *node) standsBack() bool {
 	since := n.stoodBack.Load()
-	return since != nil && time.Since(*since) < 2*(n.cfg.Heartbeat+n.cfg.Election)
+	return since != nil && time.Since(*since) < 3*(n.cfg.Heartbeat+n.cfg.Election)
 }
 
 // leadsIn reports whether this member is the leader of term.

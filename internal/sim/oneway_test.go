@@ -134,11 +134,15 @@ func TestNarrowLeaderLeavesBesideASecondIllVoter(t *testing.T) {
 }
 
 func TestLeaderThatHardlySendsIsReplaced(t *testing.T) {
-	runNarrow(t, grayShape{}, func(g *narrowRun) {
-		g.limitSending(g.leader, 2000)
-		g.stream(g.Member(g.leader), 6000)
-		g.wantQuick(25*time.Second, g.follower, g.other)
-	})
+	for _, rate := range []int{2000, 10_000} {
+		runNarrow(t, grayShape{}, func(g *narrowRun) {
+			for _, i := range g.all() {
+				g.stream(g.Member(i), rate/2)
+			}
+			g.limitSending(g.leader, rate)
+			g.wantQuick(25*time.Second, g.follower, g.other)
+		})
+	}
 }
 
 func TestFormerLeadersLargeWriteMovesNoLeadership(t *testing.T) {

@@ -90,11 +90,15 @@ func (s *Survey) Replaceable(t Trouble) bool {
 	return slices.ContainsFunc(s.Others, func(c Candidate) bool { return s.canWin(c, false) && s.ends(t, c, healthy) })
 }
 
-// OutOfTouch reports whether cut or far links leave the leader without a quorum that hears it
-// in time. A transfer over those would take longer than an election, and may fail.
+// OutOfTouch reports whether bad links leave the leader without a quorum that hears it in
+// time. A transfer over those would take longer than an election, and may fail. Narrow
+// links allow one if no entry has to cross them.
 func (s *Survey) OutOfTouch(t Trouble) bool {
-	_, heard := s.Leader.Trips.ToQuorum(s.Voters)
-	return !heard && (t == CutVoter || t == FarLinks)
+	if _, heard := s.Leader.Trips.ToQuorum(s.Voters); heard {
+		return false
+	}
+	lacksEntries := func(c Candidate) bool { return c.Has < s.Leader.Has }
+	return t == CutVoter || t == FarLinks || t == NarrowLinks && slices.ContainsFunc(s.Others, lacksEntries)
 }
 
 // ends reports whether c would end a trouble.

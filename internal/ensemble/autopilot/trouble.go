@@ -68,6 +68,10 @@ func (p *Pace) Due(now time.Time, present []Trouble) (due []Trouble) {
 			due = append(due, t)
 		}
 	}
+	// Wide probes take seconds on far links, and the survey for those may settle it.
+	if slices.Contains(due, FarLinks) {
+		due = slices.DeleteFunc(due, func(t Trouble) bool { return t == NarrowLinks })
+	}
 	return due
 }
 

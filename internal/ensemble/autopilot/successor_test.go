@@ -149,3 +149,36 @@ func TestOnlyAHealthyVoterEndsARest(t *testing.T) {
 		}
 	}
 }
+
+func TestOutOfTouch(t *testing.T) {
+	for name, row := range map[string]struct {
+		trouble Trouble
+		heard   bool   // by a quorum
+		last    uint64 // of the leader's log; the others are at 1
+		want    bool
+	}{
+		"cut from a quorum":       {CutVoter, false, 1, true},
+		"far from a quorum":       {FarLinks, false, 1, true},
+		"far, but heard":          {FarLinks, true, 2, false},
+		"narrow, with entries":    {NarrowLinks, false, 2, true},
+		"narrow, nothing to send": {NarrowLinks, false, 1, false},
+		"a stalled disk":          {StalledDisk, false, 2, false},
+	} {
+		s := topology{voters: "abc"}.survey("a")
+		s.Leader.Has, s.Others[0].Has, s.Others[1].Has = row.last, 1, 1
+		if !row.heard {
+			clear(s.Leader.Trips)
+		}
+		if got := s.OutOfTouch(row.trouble); got != row.want {
+			t.Errorf("%s: got %v, want %v", name, got, row.want)
+		}
+	}
+}
+
+// A leader that resigns refuses its vote to a shorter log.
+func TestFarLeaderIsNotReplaceableIfItsVoteIsNeeded(t *testing.T) {
+	s := topology{voters: "abc", far: "ab ac", tardy: "c"}.survey("a")
+	if s.Successor(FarLinks) != "b" || s.Replaceable(FarLinks) {
+		t.Errorf("got successor %q and replaceable %v, want b and false", s.Successor(FarLinks), s.Replaceable(FarLinks))
+	}
+}

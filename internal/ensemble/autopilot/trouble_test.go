@@ -65,3 +65,16 @@ func TestRestsDoubleAndAreForgotten(t *testing.T) {
 		}
 	}
 }
+
+func TestFarLinksAreSurveyedBeforeNarrowOnes(t *testing.T) {
+	var p Pace
+	now, both := time.Unix(1000, 0), []Trouble{NarrowLinks, FarLinks}
+	p.Due(now, both)
+	now = now.Add(time.Second)
+	for _, want := range []Trouble{FarLinks, NarrowLinks} {
+		if got := p.Due(now, both); !slices.Equal(got, []Trouble{want}) {
+			t.Errorf("%v are due, want only %v", got, want)
+		}
+		p.Surveyed(now, want, false)
+	}
+}

@@ -306,10 +306,12 @@ func (f *failover) regainLeadership(term uint64) {
 		return
 	}
 	leaderless := func() bool { return f.follows("", term) }
-	for n.standsBack() && leaderless() && n.isVoter(n.cfg.ID) {
+	for (n.raft.State() == raft.Follower || n.standsBack()) && leaderless() && n.isVoter(n.cfg.ID) {
 		asked := time.Now()
-		if !f.health.busy.Load() && !f.health.diskStalled() && f.winsPreVote(term) {
-			if time.Since(asked) < n.cfg.Heartbeat/2 && f.campaign(n.life.ctx, term, leaderless) {
+		// A slow answer may only have waited for the end of the pause, so the loop asks again.
+		wins := !f.health.busy.Load() && !f.health.diskStalled() && f.winsPreVote(term)
+		if wins && time.Since(asked) < n.cfg.Heartbeat/2 {
+			if f.campaign(n.life.ctx, term, leaderless) {
 				f.regained.Store(new(time.Now()))
 				n.log.Info("paused leader is campaigning again", "term", term)
 			}
@@ -319,6 +321,14 @@ func (f *failover) regainLeadership(term uint64) {
 			return
 		}
 	}
+}
+
+// othersCanElect reports whether the voters that this leader has heard lately are a quorum
+// without it. Otherwise nobody gains if it stands back.
+func (f *failover) othersCanElect() bool {
+	n := f.node
+	gone := func(id string) bool { return time.Since(f.peers.net.Heard(id)) >= 4*n.cfg.Heartbeat }
+	return len(slices.DeleteFunc(n.otherVoters(), gone)) > len(n.voters())/2
 }
 
 // winsPreVote reports whether a quorum is still in a term, and would vote for this

@@ -88,7 +88,10 @@ func (h *handover) run(l *leadership) {
 			}
 		}
 		best = s.Leader.Trips
-		h.act(l, &pace, h.alsoDue(&pace, due), s)
+		if len(s.Others) > 0 {
+			due = h.alsoDue(&pace, due)
+		}
+		h.act(l, &pace, due, s)
 		if trip, ok := s.Leader.Trips.ToQuorum(s.Voters); ok && trip < autopilot.SlowTrip {
 			pace.Reset(autopilot.FarLinks) // the links were far only for a moment, and may be again
 		}

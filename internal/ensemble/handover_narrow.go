@@ -74,11 +74,10 @@ func (h *handover) lagging(l *leadership) []string {
 }
 
 // starved returns the lagging voters that are behind a narrow link, and the width that a
-// successor's links must have. That is over three times theirs, because the leader's
-// probes share them with its entries.
+// successor's links must have, or 0 for none. That is over three times theirs, because the
+// leader's probes share them with its entries.
 func (h *handover) starved(ctx context.Context, lagging []string) (ids []string, width int) {
 	widths, _ := gather(lagging, func(id string) (int, error) { return h.carried(ctx, id, widestLink, 1), nil })
-	width = 1
 	for id, w := range widths {
 		if w < widestLink {
 			ids, width = append(ids, id), max(width, 3*w+1)

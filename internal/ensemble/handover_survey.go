@@ -58,7 +58,11 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 	var mustHave uint64
 	if slices.Contains(due, autopilot.NarrowLinks) {
 		mustHave = h.node.raft.CommitIndex() // on such links, a voter may need long for a few entries
-		s.Starved, s.Width = h.starved(l.ctx, lagging)
+		s.Starved, width = h.starved(l.ctx, lagging)
+		s.Width = max(s.Width, width)
+		if len(due) == 1 && width == 0 {
+			return s // the voters lag for another reason
+		}
 	}
 	ask := func(about []string) map[string]reach {
 		return h.askVoters(l, question{about, h.diskLimit(due), s.Width})
@@ -86,6 +90,7 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 	for id, stats := range back {
 		s.Leader.Trips[id] = stats.roundTrip
 	}
+	s.Lost = union(lost, h.lostMembers(l))
 	h.addLeader(s, members)
 	for _, id := range slices.Sorted(maps.Keys(reaches)) {
 		h.addVoter(s, id, reaches[id], mustHave)
@@ -180,9 +185,13 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 	if q.width > 0 {
 		usual += pollTimeout * 3 / 2
 	}
+	timeout := usual
+	if l.unanswered { // a leader that keeps pausing needs longer than its best round trips say
+		timeout += 3 * pollTimeout
+	}
 	var settled atomic.Bool // a voter has answered that a distant one could not beat
 	answers, _ := gather(voters, func(id string) (reach, error) {
-		ctx, cancel := context.WithTimeout(l.ctx, usual+h.peers.linkAllowance(id))
+		ctx, cancel := context.WithTimeout(l.ctx, timeout+h.peers.linkAllowance(id))
 		defer cancel()
 		h.node.life.Spawn(func() { // the timeout is long on slow disks, and the link may just have been cut
 			for wait.Sleep(ctx, pollTimeout/10) {
@@ -197,6 +206,7 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 		}
 		return r, err
 	})
+	l.unanswered = l.unanswered || len(voters) > 0 && len(answers) == 0
 	return answers
 }
 
@@ -242,17 +252,18 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	case !fromLeader:
 		return response(state.ErrUnavailable, nil)
 	}
-	if slices.Contains(q.members, h.node.cfg.ID) {
-		h.surveyed.Store(&comparison{time.Now(), q.width > 0})
-		if h.rests.Resting(time.Now(), autopilot.NarrowLinks) { // small probes would win it the leadership again
-			q.width = max(q.width, int(h.mustCarry.Load()))
-		}
+	compared, wide := slices.Contains(q.members, h.node.cfg.ID), q.width > 0
+	if compared && h.rests.Resting(time.Now(), autopilot.NarrowLinks) { // small probes would win it the leadership again
+		q.width = max(q.width, int(h.mustCarry.Load()))
 	}
 	asked := union(q.members)
 	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
 	measured := h.measure(ctx, members, q.width)
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
 	answers, own := measured(), h.health.own()
+	if compared { // a voter without a wide link is the narrow one, and no leader hands over to it
+		h.surveyed.Store(&comparison{time.Now(), wide && slices.ContainsFunc(h.node.otherVoters(), answers.has)})
+	}
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}
@@ -269,7 +280,12 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 }
 
 // probes has the answers of members by id.
-type probes = map[string]serverStats
+type probes map[string]serverStats
+
+func (p probes) has(id string) bool {
+	_, ok := p[id]
+	return ok
+}
 
 // measure begins to probe members, and returns a function that waits for their answers.
 func (h *handover) measure(ctx context.Context, members []string, width int) func() probes {

@@ -40,6 +40,8 @@ type leadership struct {
 	awaited atomic.Pointer[awaitedEntry] // see commitLag
 	narrow  narrowState
 
+	unanswered bool // a survey has got no answer; belongs to the handover
+
 	overtaken overtakenWrites // see Leases.due
 
 	leases    *lease.Table  // owned by Leases

@@ -775,3 +775,41 @@ func TestLeaderThatKeepsPausingStandsBack(t *testing.T) {
 		t.Errorf("%d elections in five runs, want about two in each", terms)
 	}
 }
+
+func TestFormerLeaderThatIsNeededDoesNotStandBack(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.Crash(g.other)
+		sleep(g.ctx, 5*time.Second)
+		for range 3 {
+			g.CutLink(g.leader, g.follower)
+			sleep(g.ctx, 2500*time.Millisecond)
+			g.Heal()
+			g.wantWrites(3*time.Second, g.follower)
+		}
+		g.wantLocks(g.leader, g.follower)
+	})
+}
+
+func TestElectionIsQuickAfterAPauseOfAll(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		for _, i := range g.all() {
+			g.Pause(i)
+		}
+		sleep(g.ctx, 4500*time.Millisecond)
+		for _, i := range g.all() {
+			g.Resume(i)
+		}
+		g.wantWrites(500*time.Millisecond, g.all()...)
+	})
+}
+
+// Each answer waits for the end of a pause, and the voter first waits for the far observer.
+func TestLeaderThatKeepsPausingGetsItsSurveyAnswered(t *testing.T) {
+	runGray(t, grayShape{observers: 1}, func(g *grayRun) {
+		g.links(3, func(a, b string) { g.Network().Slow(a, b, 700*time.Millisecond) })
+		defer g.flap(millis(850), millis(5), func() { g.Pause(g.leader) }, func() { g.Resume(g.leader) })()
+		sleep(g.ctx, 3*time.Second)
+		g.CutLink(g.leader, g.follower)
+		g.wantWrites(writeWithin, g.follower)
+	})
+}

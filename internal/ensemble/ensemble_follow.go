@@ -54,7 +54,7 @@ func (e *Ensemble) follow() {
 				l = e.startLeading(n.store.Term(), l)
 			} else if l != nil {
 				term := l.term
-				if !n.hasResigned(term) && e.failover.othersCanElect() {
+				if !n.hasResigned(term) && e.peers.othersCanElect() {
 					n.standBack()
 				}
 				e.Life.run(func() { e.failover.regainLeadership(term) })

@@ -323,14 +323,6 @@ func (f *failover) regainLeadership(term uint64) {
 	}
 }
 
-// othersCanElect reports whether the voters that this leader has heard lately are a quorum
-// without it. Otherwise nobody gains if it stands back.
-func (f *failover) othersCanElect() bool {
-	n := f.node
-	gone := func(id string) bool { return time.Since(f.peers.net.Heard(id)) >= 4*n.cfg.Heartbeat }
-	return len(slices.DeleteFunc(n.otherVoters(), gone)) > len(n.voters())/2
-}
-
 // winsPreVote reports whether a quorum is still in a term, and would vote for this
 // member.
 func (f *failover) winsPreVote(term uint64) bool {

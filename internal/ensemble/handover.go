@@ -43,13 +43,8 @@ type handover struct {
 	transfers *transferer
 
 	rests     autopilot.Rests
-	surveyed  atomic.Pointer[comparison] // the last that a leader has made of this member with itself
-	mustCarry atomic.Int64               // the width for lack of which it last left; counts during that rest
-}
-
-type comparison struct {
-	at   time.Time
-	wide bool // the leader's links were narrow
+	surveyed  atomic.Pointer[time.Time] // when a leader has last compared this member with itself
+	mustCarry atomic.Int64              // the width for lack of which it last left; counts during that rest
 }
 
 // run watches over a leadership from its election to its end.
@@ -57,9 +52,8 @@ func (h *handover) run(l *leadership) {
 	// A leader that was surveyed just before its election has probably been
 	// handed the leadership. It begins with a rest, a time in which it puts up
 	// with bad links, so that a flapping link does not pass leadership round.
-	if c := h.surveyed.Swap(nil); c != nil && time.Since(c.at) < takeOverWithin {
+	if at := h.surveyed.Swap(nil); at != nil && time.Since(*at) < takeOverWithin {
 		h.rests.Begin(time.Now(), autopilot.SlowLinks)
-		l.narrow.inherited = c.wide
 	}
 	var pace autopilot.Pace
 	var lost, lagging []string
@@ -114,10 +108,12 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 	n := h.node
 	if s.Replaceable(autopilot.NarrowLinks) {
 		h.mustCarry.Store(int64(min(s.Width, widestLink)))
+		h.health.leftNarrow.Store(new(time.Now()))
 	}
+	resigns := slices.ContainsFunc(due, func(t autopilot.Trouble) bool { return s.OutOfTouch(t) && s.Replaceable(t) })
 	for _, t := range due {
 		id := s.Successor(t)
-		if s.OutOfTouch(t) {
+		if resigns {
 			id = ""
 		}
 		if !pace.Surveyed(time.Now(), t, id != "" && !h.waitsOut(t)) || l.ctx.Err() != nil {
@@ -144,7 +140,7 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 	h.rests.Begin(time.Now(), t)
 	n.resign(l.term)
 	// Earlier requests may trickle in for seconds, and hide the silence. A new term ends that.
-	if id := s.Successor(t); id != "" && s.OutOfTouch(t) {
+	if id := s.Successor(t); id != "" && resigns {
 		n.log.Warn(handoverWarnings[t], "to", id)
 		n.life.Spawn(func() { h.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), h.transfers.timeout(id)) })
 	}
@@ -160,9 +156,14 @@ func (h *handover) whyResign(due []autopilot.Trouble, s *autopilot.Survey) (auto
 			return t, true
 		}
 	}
-	// So does one that is too far away for a survey, unless it rests, because all may be that far.
-	tooFar := len(s.Others) == 0 && h.toQuorum() >= h.node.cfg.Heartbeat
-	return autopilot.FarLinks, tooFar && !h.waitsOut(autopilot.FarLinks)
+	if len(s.Others) > 0 {
+		return 0, false
+	}
+	// So does one whose links are too bad for a survey, unless it rests, because all may be that bad.
+	if _, heard := s.Leader.Trips.ToQuorum(s.Voters); !heard && len(s.Starved) > 0 && h.peers.othersCanElect() {
+		return autopilot.NarrowLinks, !h.rests.Resting(time.Now(), autopilot.NarrowLinks)
+	}
+	return autopilot.FarLinks, h.toQuorum() >= h.node.cfg.Heartbeat && !h.waitsOut(autopilot.FarLinks)
 }
 
 // waitsOut reports whether the leader puts up with a trouble, because it rests. A rest

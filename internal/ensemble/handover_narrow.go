@@ -56,7 +56,10 @@ func (s *narrowState) overdue(last uint64) uint64 {
 // mayBeNarrow reports whether the leader's links are worth a test. Its rest counts only if
 // the trouble has come back with the leadership, as it does when a load fills any leader's links.
 func (h *handover) mayBeNarrow(l *leadership, lags bool) bool {
-	if !lags && time.Since(l.began) >= takeOverWithin {
+	if time.Since(l.began) < takeOverWithin {
+		leftNarrow := func(id string) bool { return h.health.roster.get(id).lastAnswer().leftNarrow }
+		l.narrow.inherited = l.narrow.inherited || slices.ContainsFunc(h.node.otherVoters(), leftNarrow)
+	} else if !lags {
 		l.narrow.inherited = false
 	}
 	return lags && (!l.narrow.inherited || !h.rests.Resting(time.Now(), autopilot.NarrowLinks))

@@ -252,18 +252,17 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	case !fromLeader:
 		return response(state.ErrUnavailable, nil)
 	}
-	compared, wide := slices.Contains(q.members, h.node.cfg.ID), q.width > 0
-	if compared && h.rests.Resting(time.Now(), autopilot.NarrowLinks) { // small probes would win it the leadership again
-		q.width = max(q.width, int(h.mustCarry.Load()))
+	if slices.Contains(q.members, h.node.cfg.ID) {
+		h.surveyed.Store(new(time.Now()))
+		if h.rests.Resting(time.Now(), autopilot.NarrowLinks) { // small probes would win it the leadership again
+			q.width = max(q.width, int(h.mustCarry.Load()))
+		}
 	}
 	asked := union(q.members)
 	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
 	measured := h.measure(ctx, members, q.width)
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
 	answers, own := measured(), h.health.own()
-	if compared { // a voter without a wide link is the narrow one, and no leader hands over to it
-		h.surveyed.Store(&comparison{time.Now(), wide && slices.ContainsFunc(h.node.otherVoters(), answers.has)})
-	}
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}
@@ -280,12 +279,7 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 }
 
 // probes has the answers of members by id.
-type probes map[string]serverStats
-
-func (p probes) has(id string) bool {
-	_, ok := p[id]
-	return ok
-}
+type probes = map[string]serverStats
 
 // measure begins to probe members, and returns a function that waits for their answers.
 func (h *handover) measure(ctx context.Context, members []string, width int) func() probes {

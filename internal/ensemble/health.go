@@ -37,6 +37,8 @@ type health struct {
 	delay    atomic.Int64 // how long a runnable goroutine has last waited
 	busy     atomic.Bool  // the last two delays were both long
 
+	leftNarrow atomic.Pointer[time.Time] // when it has last given up leadership for its narrow links
+
 	roster roster
 	slow   atomic.Pointer[slowReport] // the leader sends it with each poll; without one the member makes its own
 }
@@ -76,6 +78,8 @@ type serverStats struct {
 
 	absences uint64 // see digestAbsences; 0 from an earlier release
 
+	leftNarrow bool // it has just given up leadership for its narrow links
+
 	// The caller measures these.
 	received  time.Time
 	roundTrip time.Duration
@@ -93,7 +97,7 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
 	b = codec.AppendUvarint(codec.AppendBool(codec.AppendBool(b, s.behind), s.choked), s.maxEntries)
 	b = codec.AppendUvarint(codec.AppendVarint(b, s.stamp), s.absences)
-	return codec.AppendUvarint(b, s.list.digest)
+	return codec.AppendBool(codec.AppendUvarint(b, s.list.digest), s.leftNarrow)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -121,6 +125,7 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 		func() { s.behind, s.choked, s.maxEntries, s.stamp = r.Bool(), r.Bool(), r.Uvarint(), r.Varint() },
 		func() { s.absences = r.Uvarint() },
 		func() { s.list.digest = r.Uvarint() },
+		func() { s.leftNarrow = r.Bool() },
 	} {
 		if r.Len() > 0 {
 			readAddition()
@@ -177,6 +182,9 @@ func (h *health) own() serverStats {
 	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat
 	s.cannotDial, s.choked = h.peers.net.CannotDial(s.leader), h.writesWaited() >= laggingAfter
 	s.generation, s.list, s.strangers = n.newestGeneration(), h.ownList(), h.strangers.list()
+	if left := h.leftNarrow.Load(); left != nil {
+		s.leftNarrow = time.Since(*left) < takeOverWithin
+	}
 	return s
 }
 

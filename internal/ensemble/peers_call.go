@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -120,6 +121,14 @@ func (p *peers) linkAllowance(id string) time.Duration {
 		return 0
 	}
 	return 4 * p.net.RoundTrip(id)
+}
+
+// othersCanElect reports whether the voters that this leader has heard lately are a quorum
+// without it. Otherwise nobody gains if it stands back.
+func (p *peers) othersCanElect() bool {
+	n := p.node
+	gone := func(id string) bool { return time.Since(p.net.Heard(id)) >= 4*n.cfg.Heartbeat }
+	return len(slices.DeleteFunc(n.otherVoters(), gone)) > len(n.voters())/2
 }
 
 // callLeader calls the leader, if one is known and it is not this member.

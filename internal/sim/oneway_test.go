@@ -145,21 +145,23 @@ func TestLeaderThatHardlySendsIsReplaced(t *testing.T) {
 	}
 }
 
-// The surveys about its own links must not look like a handover to it, after which it would rest.
+// Its rest counts only if it has taken over from another leader with narrow links.
 func TestLeaderLeavesAgainIfItIsNarrowAgain(t *testing.T) {
-	runNarrow(t, grayShape{}, func(g *narrowRun) {
-		first, heal := context.WithCancel(g.ctx)
-		g.narrow(first, direction{zktest.Name(g.leader), false}, 50_000, g.buffer)
-		g.narrow(first, direction{zktest.Name(g.leader), true}, 50_000, g.buffer)
-		g.stream(g.Member(g.follower), 150_000)
-		sleep(g.ctx, 14*time.Second)
-		heal()
-		sleep(g.ctx, 3*time.Second)
-		g.must(g.Member(g.other).TransferLeadership(g.ctx, zktest.Name(g.leader)))
-		sleep(g.ctx, time.Second)
-		g.limitSending(g.leader, 50_000)
-		g.wantQuick(20*time.Second, g.follower, g.other)
-	})
+	for _, lasts := range []time.Duration{10 * time.Second, 14 * time.Second} {
+		runNarrow(t, grayShape{}, func(g *narrowRun) {
+			first, heal := context.WithCancel(g.ctx)
+			g.narrow(first, direction{zktest.Name(g.leader), false}, 50_000, g.buffer)
+			g.narrow(first, direction{zktest.Name(g.leader), true}, 50_000, g.buffer)
+			g.stream(g.Member(g.follower), 150_000)
+			sleep(g.ctx, lasts)
+			heal()
+			sleep(g.ctx, 3*time.Second)
+			g.must(g.Member(g.other).TransferLeadership(g.ctx, zktest.Name(g.leader)))
+			sleep(g.ctx, time.Second)
+			g.limitSending(g.leader, 50_000)
+			g.wantQuick(20*time.Second, g.follower, g.other)
+		})
+	}
 }
 
 func TestFormerLeadersLargeWriteMovesNoLeadership(t *testing.T) {

@@ -90,15 +90,20 @@ func (s *Survey) Replaceable(t Trouble) bool {
 	return slices.ContainsFunc(s.Others, func(c Candidate) bool { return s.canWin(c, false) && s.ends(t, c, healthy) })
 }
 
-// OutOfTouch reports whether bad links leave the leader without a quorum that hears it in
-// time. A transfer over those would take longer than an election, and may fail. Narrow
-// links allow one if no entry has to cross them.
+// OutOfTouch reports whether a transfer would take longer than an election, and may fail:
+// no quorum hears the leader in time, or entries would have to cross its bad links.
 func (s *Survey) OutOfTouch(t Trouble) bool {
-	if _, heard := s.Leader.Trips.ToQuorum(s.Voters); heard {
-		return false
+	_, heard := s.Leader.Trips.ToQuorum(s.Voters)
+	lacksEntries := slices.ContainsFunc(s.Others, func(c Candidate) bool { return c.Has < s.Leader.Has })
+	switch t {
+	case CutVoter:
+		return !heard
+	case NarrowLinks:
+		return !heard && lacksEntries
+	case FarLinks:
+		return !heard || lacksEntries
 	}
-	lacksEntries := func(c Candidate) bool { return c.Has < s.Leader.Has }
-	return t == CutVoter || t == FarLinks || t == NarrowLinks && slices.ContainsFunc(s.Others, lacksEntries)
+	return false
 }
 
 // ends reports whether c would end a trouble.

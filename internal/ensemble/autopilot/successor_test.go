@@ -159,7 +159,9 @@ func TestOutOfTouch(t *testing.T) {
 	}{
 		"cut from a quorum":       {CutVoter, false, 1, true},
 		"far from a quorum":       {FarLinks, false, 1, true},
-		"far, but heard":          {FarLinks, true, 2, false},
+		"far, with entries":       {FarLinks, true, 2, true},
+		"far, nothing to send":    {FarLinks, true, 1, false},
+		"narrow to one voter":     {NarrowLinks, true, 2, false},
 		"narrow, with entries":    {NarrowLinks, false, 2, true},
 		"narrow, nothing to send": {NarrowLinks, false, 1, false},
 		"a stalled disk":          {StalledDisk, false, 2, false},

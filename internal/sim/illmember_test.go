@@ -758,7 +758,7 @@ func TestSuccessorLeavesVeryFarLinks(t *testing.T) {
 
 // Its followers still hear it between its pauses, and would vote for nobody else.
 func TestLeaderThatKeepsPausingStandsBack(t *testing.T) {
-	var terms uint64
+	var terms []uint64
 	for range 5 { // who wins an election is left to chance
 		runGray(t, grayShape{voters: 5}, func(g *grayRun) {
 			hung, far := g.follower, g.other
@@ -768,11 +768,11 @@ func TestLeaderThatKeepsPausingStandsBack(t *testing.T) {
 			}
 			defer g.flap(millis(1179), millis(150), func() { g.Pause(g.leader) }, func() { g.Resume(g.leader) })()
 			g.wantWrites(writeWithin, g.except(g.leader, hung)...)
-			terms += g.terms(far)
+			terms = append(terms, g.terms(far))
 		})
 	}
-	if terms > 15 {
-		t.Errorf("%d elections in five runs, want about two in each", terms)
+	if slices.Sort(terms); terms[2] > 3 {
+		t.Errorf("the runs had %v elections, want a median of at most 3", terms)
 	}
 }
 

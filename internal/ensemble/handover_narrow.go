@@ -62,7 +62,14 @@ func (h *handover) mayBeNarrow(l *leadership, lags bool) bool {
 	} else if !lags {
 		l.narrow.inherited = false
 	}
-	return lags && (!l.narrow.inherited || !h.rests.Resting(time.Now(), autopilot.NarrowLinks))
+	return lags && !(l.narrow.inherited && h.rests.Resting(time.Now(), autopilot.NarrowLinks) && h.sendsMuch(l))
+}
+
+// sendsMuch reports whether the leader's entries could fill a successor's links. Those carry
+// at least one wide probe a second.
+func (h *handover) sendsMuch(l *leadership) bool {
+	sent := float64(l.appended.Load()) * float64(len(h.members()))
+	return sent >= wideProbe/2*time.Since(l.began).Seconds()
 }
 
 // lagging returns the voters that have waited long for an entry or for their own writes,

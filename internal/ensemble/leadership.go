@@ -40,7 +40,8 @@ type leadership struct {
 	awaited atomic.Pointer[awaitedEntry] // see commitLag
 	narrow  narrowState
 
-	unanswered bool // a survey has got no answer; belongs to the handover
+	appended   atomic.Int64 // bytes
+	unanswered bool         // a survey has got no answer; belongs to the handover
 
 	overtaken overtakenWrites // see Leases.due
 
@@ -156,6 +157,7 @@ func (l *leadership) stamp() state.Stamp {
 
 // append hands a command to raft, behind the epoch.
 func (l *leadership) append(data []byte) raft.Future {
+	l.appended.Add(int64(len(data)))
 	select {
 	case <-l.opened:
 	case <-l.ctx.Done():

@@ -131,6 +131,11 @@ func (p *peers) othersCanElect() bool {
 	return len(slices.DeleteFunc(n.otherVoters(), gone)) > len(n.voters())/2
 }
 
+// othersCanBeDialed notices what othersCanElect cannot: a voter that has only just crashed.
+func (p *peers) othersCanBeDialed() bool {
+	return len(slices.DeleteFunc(p.node.otherVoters(), p.net.CannotDial)) > len(p.node.voters())/2
+}
+
 // callLeader calls the leader, if one is known and it is not this member.
 func (p *peers) callLeader(ctx context.Context, kind byte, body []byte) (codec.Reader, error) {
 	switch id := p.node.leader(); id {

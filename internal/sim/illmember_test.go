@@ -813,3 +813,24 @@ func TestLeaderThatKeepsPausingGetsItsSurveyAnswered(t *testing.T) {
 		g.wantWrites(writeWithin, g.follower)
 	})
 }
+
+// The first pause uses up the leader's quick return, and it has heard the voter a moment ago.
+func TestFormerLeaderCampaignsIfAVoterHasJustCrashed(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		pause := func(members ...int) {
+			for _, i := range members {
+				g.Pause(i)
+			}
+			sleep(g.ctx, 2*time.Second)
+			for _, i := range members {
+				g.Resume(i)
+			}
+		}
+		pause(g.all()...)
+		sleep(g.ctx, 5*time.Second)
+		leader := g.leads()
+		g.Crash((leader + 1) % 3)
+		pause(leader)
+		g.wantWrites(3500*time.Millisecond, leader)
+	})
+}

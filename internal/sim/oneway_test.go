@@ -164,6 +164,28 @@ func TestLeaderLeavesAgainIfItIsNarrowAgain(t *testing.T) {
 	}
 }
 
+// So little traffic cannot have filled each leader's links, so no rest holds the fourth back.
+func TestLeadersThatAreNarrowInTurnAllLeave(t *testing.T) {
+	runNarrow(t, grayShape{}, func(g *narrowRun) {
+		for _, i := range g.all() {
+			g.stream(g.Member(i), 15_000)
+		}
+		for turn := range 5 {
+			leader, term := g.leads(), g.terms(g.leads())
+			fault, heal := context.WithTimeout(g.ctx, 15*time.Second)
+			g.narrow(fault, direction{zktest.Name(leader), false}, 30_000, g.buffer)
+			for fault.Err() == nil && g.terms((leader+1)%3) == term {
+				sleep(fault, 100*time.Millisecond)
+			}
+			if fault.Err() != nil {
+				g.t.Errorf("narrow leader %d has stayed for 15 s", turn)
+			}
+			heal()
+			sleep(g.ctx, 3*time.Second)
+		}
+	})
+}
+
 func TestFormerLeadersLargeWriteMovesNoLeadership(t *testing.T) {
 	runNarrow(t, grayShape{}, func(g *narrowRun) {
 		g.limitSending(g.leader, 500_000)

@@ -771,7 +771,8 @@ func TestLeaderThatKeepsPausingStandsBack(t *testing.T) {
 			terms = append(terms, g.terms(far))
 		})
 	}
-	if slices.Sort(terms); terms[2] > 3 {
+	slices.Sort(terms)
+	if terms[2] > 3 {
 		t.Errorf("the runs had %v elections, want a median of at most 3", terms)
 	}
 }

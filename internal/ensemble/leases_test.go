@@ -248,6 +248,7 @@ func TestNextLeaderGrantsFullTimeouts(t *testing.T) {
 		if err := c.plainMachine.Wait(ctx, c.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
 			t.Fatal(err)
 		}
+		synctest.Wait() // the follower may apply the expiry before the leader has counted it
 		if took := time.Since(began); took < timeout-10*time.Millisecond || took > timeout+lease.Tick+100*time.Millisecond || b.stats.Expired.Load() != 1 {
 			t.Errorf("it expires after %v, want one expiry after about %v", took, timeout)
 		}

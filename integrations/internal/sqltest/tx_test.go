@@ -299,6 +299,19 @@ func (u *unitOfWork) ExecContext(ctx context.Context, query string, args ...any)
 
 func (u *unitOfWork) Commit() error { return u.tx.Commit() }
 
+// embeddingUnit is a unitOfWork that embeds its transaction.
+type embeddingUnit[Pool zksql.Tx] struct {
+	*sql.Tx
+	pool Pool
+}
+
+func (u *embeddingUnit[Pool]) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	if u.Tx == nil {
+		return u.pool.ExecContext(ctx, query, args...)
+	}
+	return u.Tx.ExecContext(ctx, query, args...)
+}
+
 // scoped begins a transaction for each statement while it has none.
 type scoped struct {
 	pool interface{ Begin() (*sql.Tx, error) }
@@ -367,6 +380,15 @@ func TestUnitOfWorkPassesOnlyOnceItHasBegun(t *testing.T) {
 		unit := &unitOfWork{pool: s.db}
 		s.wantNoTransaction(unit, opaque{unit}, struct{ *unitOfWork }{unit})
 		unit.tx = s.begin()
+		s.wantTransaction(unit, unit.Commit)
+	})
+}
+
+func TestUnitOfWorkThatEmbedsItsTransactionPassesOnlyOnceItHasBegun(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		unit := &embeddingUnit[*sql.DB]{pool: s.db}
+		s.wantNoTransaction(unit, struct{ *embeddingUnit[*sql.DB] }{unit}, &embeddingUnit[zksql.Tx]{pool: s.db})
+		unit.Tx = s.begin()
 		s.wantTransaction(unit, unit.Commit)
 	})
 }

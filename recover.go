@@ -53,9 +53,9 @@ type Recovered struct {
 // than half of them come back, they resume as the old ensemble, so make sure
 // that they are gone.
 //
-// If the zxid of from is ahead of the clock, Recover only adds 2^32 to it, so
-// two recoveries from one copy give out the same tokens. Recover from the result
-// again, once for each restore and recovery since the copy was made.
+// The tokens are higher only if the clock is past the highest zxid ever used, read
+// as microseconds. If clocks were ahead once, it may not be, and lost tokens can
+// repeat. See "If the zxid is ahead of the clock" in docs/recovery.md.
 //
 // A holder of a lock may outlive its ensemble, and rely on its lease. So
 // Recover waits for the longest timeout of the sessions that it finds in from,

@@ -37,10 +37,9 @@ func (g *localCommands) recoverCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if until := time.UnixMicro(int64(found.Zxid)); until.After(time.Now()) {
-				g.out.Notef("the zxid is ahead of the clock until %s, so lost fencing tokens may repeat: "+
-					"before you start, see \"If the zxid is ahead of the clock\" in docs/recovery.md",
-					until.UTC().Format(time.RFC3339))
+			if time.UnixMicro(int64(found.Zxid)).After(time.Now()) {
+				g.out.Notef("the zxid is ahead of the clock, so lost fencing tokens may repeat: " +
+					"before you start, see \"If the zxid is ahead of the clock\" in docs/recovery.md")
 			}
 			if g.out.format == "json" {
 				return g.out.printJSON(found)

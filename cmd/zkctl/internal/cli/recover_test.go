@@ -112,7 +112,7 @@ func TestWayBackFromATimeInTheFuture(t *testing.T) {
 		from := in("volume")
 		for i := range leaps + 1 {
 			to := in(fmt.Sprint("attempt-", leaps, "-", i))
-			if r := run("recover", from, to); !strings.Contains(r.err, "the zxid is ahead of the clock until") {
+			if r := run("recover", from, to); !strings.Contains(r.err, "the zxid is ahead of the clock") {
 				t.Errorf("got %+v, want a note on the zxid", r)
 			}
 			from = to

@@ -113,7 +113,7 @@ func (m *Manager) Open(ctx context.Context, cfg session.Config) (*Session, error
 	if err != nil {
 		return nil, err
 	}
-	if err := m.admitClient(ctx, op, cfg); err != nil {
+	if err := m.AdmitClient(ctx, op, cfg); err != nil {
 		return nil, err
 	}
 	password := randomPassword()
@@ -128,9 +128,9 @@ func (m *Manager) Open(ctx context.Context, cfg session.Config) (*Session, error
 	return m.host(op, credentials{out.ID, password, ids}, out.Zxid, cfg, sent)
 }
 
-// admitClient refuses a listener's client while this member is behind, so that it tries
+// AdmitClient refuses a listener's client while this member is behind, so that it tries
 // the next member at once.
-func (m *Manager) admitClient(ctx context.Context, op string, cfg session.Config) error {
+func (m *Manager) AdmitClient(ctx context.Context, op string, cfg session.Config) error {
 	if cfg.External && m.Ensemble.Leases.Lag(ctx) >= ensemble.MaxLag {
 		return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: ensemble.ErrBehind}
 	}
@@ -228,7 +228,7 @@ func (m *Manager) Attach(
 	if err != nil {
 		return nil, err
 	}
-	if err := m.admitClient(ctx, op, cfg); err != nil {
+	if err := m.AdmitClient(ctx, op, cfg); err != nil {
 		return nil, err
 	}
 	// A password has 16 bytes. A longer one stays wrong when cut, and takes less of the log.

@@ -67,14 +67,17 @@ func (c *server) handshake(m *hosted.Manager, known session.Config) error {
 func (c *server) host(m *hosted.Manager, hello *Hello, known session.Config) (*hosted.Session, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, helloTimeout)
 	defer cancel()
+	cfg := sessionConfig(hello, known, m.DefaultLimits())
+	cfg.Events = watch.Func(c.sessionEnded)
+	if err := m.AdmitClient(ctx, "attach", cfg); err != nil { // checkHistory would wait for it to catch up
+		return nil, err
+	}
 	if err := checkHistory(ctx, m, hello); err != nil {
 		return nil, err
 	}
 	if err := awaitFormat(ctx, m); err != nil {
 		return nil, err
 	}
-	cfg := sessionConfig(hello, known, m.DefaultLimits())
-	cfg.Events = watch.Func(c.sessionEnded)
 	if hello.Session == 0 {
 		return m.Open(ctx, cfg)
 	}

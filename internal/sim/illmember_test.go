@@ -118,6 +118,28 @@ func TestClientsLeaveAStalledMember(t *testing.T) {
 	})
 }
 
+// The client has seen more than the member has applied, and must not wait there for the rest.
+func TestMemberThatIsBehindHoldsUpNoClient(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		net := g.ClientNetwork()
+		client, err := g.Client(g.ctx, "client", g.follower, g.other)
+		g.must(err)
+		g.StallDisk(g.follower, time.Hour)
+		sleep(g.ctx, 10*time.Second)
+		s, err := client.Session(g.ctx)
+		g.must(err)
+		for range 8 {
+			net.Reset("client", zktest.Name(g.other))
+			ctx, cancel := context.WithTimeout(g.ctx, 500*time.Millisecond)
+			_, err := s.Set(ctx, "/", nil, -1)
+			cancel()
+			if err != nil {
+				g.t.Fatalf("the client's write after a broken connection: %v, want it within 500 ms", err)
+			}
+		}
+	})
+}
+
 func withThreeVotes(observers int) grayShape {
 	return grayShape{observers: observers, every: time.Hour, configure: func(_ int, cfg *zk.Config) {
 		cfg.Voters, cfg.NonVoter = 3, false

@@ -37,6 +37,12 @@ func (r reach) isIdeal(others []string) bool {
 	return r.stats.works() && !r.tardy && !slices.ContainsFunc(others, apart)
 }
 
+// isHealthy reports whether the voter works, and is close to a quorum.
+func (r reach) isHealthy(voters []string) bool {
+	trip, ok := r.trips.ToQuorum(voters)
+	return r.stats.works() && !r.tardy && ok && trip < autopilot.SlowTrip
+}
+
 // confirmedSurvey tests the links' width before leadership moves again for a lost voter. One
 // behind a narrow link is lost to each leader in turn, and seems healthy to the others.
 func (h *handover) confirmedSurvey(l *leadership, due []autopilot.Trouble, lost, lagging []string) *autopilot.Survey {
@@ -189,9 +195,12 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 	if l.unanswered { // a leader that keeps pausing needs longer than its best round trips say
 		timeout += 3 * pollTimeout
 	}
+	asking, stop := context.WithCancel(l.ctx)
+	defer stop()
 	var settled atomic.Bool // a voter has answered that a distant one could not beat
+	var healthy atomic.Int64
 	answers, _ := gather(voters, func(id string) (reach, error) {
-		ctx, cancel := context.WithTimeout(l.ctx, timeout+h.peers.linkAllowance(id))
+		ctx, cancel := context.WithTimeout(asking, timeout+h.peers.linkAllowance(id))
 		defer cancel()
 		h.node.life.Spawn(func() { // the timeout is long on slow disks, and the link may just have been cut
 			for wait.Sleep(ctx, pollTimeout/10) {
@@ -203,6 +212,13 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 		r, err := h.askVoter(ctx, id, q)
 		if err == nil && r.isIdeal(without(h.node.otherVoters(), []string{id})) {
 			settled.Store(true)
+		}
+		// Healthy voters answer at about the same time, since all wait for the same ill members.
+		if all := h.node.voters(); err == nil && r.isHealthy(all) && int(healthy.Add(1)) == len(all)/2+1 {
+			h.node.life.Spawn(func() {
+				wait.Sleep(asking, pollTimeout/4)
+				stop()
+			})
 		}
 		return r, err
 	})

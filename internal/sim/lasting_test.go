@@ -39,12 +39,14 @@ func TestLastingFaults(t *testing.T) {
 	}
 }
 
-// In this run the leader's disk hangs while a survey waits for a far voter's new stream.
-func TestSurveyWaitsForNoFarVoterThatCannotDoBetter(t *testing.T) {
+// In these runs an ill leader's survey also asks an ill voter, who answers seconds after the others.
+func TestSurveyWaitsForNoVoterThatCannotDoBetter(t *testing.T) {
 	testsize.LongOnly(t, "writes heavily")
 	t.Parallel()
-	for range 4 { // a seed does not fix the scheduling
-		synctest.Test(t, func(t *testing.T) { withRun(t, lastingShape(1418), (*run).playFewParts) })
+	for _, seed := range []uint64{36, 1418} {
+		for range 4 { // a seed does not fix the scheduling
+			synctest.Test(t, func(t *testing.T) { withRun(t, lastingShape(seed), (*run).playFewParts) })
+		}
 	}
 }
 

@@ -195,6 +195,7 @@ func (n *nemesis) kill(ctx context.Context, i int) {
 	}
 	id := list[n.rand.IntN(len(list))].ID
 	n.r.struck("expire a session", "%v", id)
+	n.r.killed.Store(id, true)
 	m.KillSession(ctx, id)
 }
 

@@ -125,13 +125,19 @@ func (p *progress) used(step string) {
 // take tries a step until it succeeds or the run ends, and checks how long that took.
 func (p *progress) take(name string, current func() process, s progressStep) {
 	ctx, began := p.r.ctx, time.Now()
+	var excused time.Duration
 	try := func() error {
 		in := current()
 		session, err := in.Session(ctx)
 		if err != nil {
 			return err
 		}
-		return s.do(in, session)
+		err = s.do(in, session)
+		// A client learns of a kill only when the session has expired, a timeout after the last election.
+		if _, killed := p.r.killed.Load(session.ID()); killed && session.Member() == nil {
+			excused = p.r.timeout
+		}
+		return err
 	}
 	err := try()
 	for err != nil && sleep(ctx, 100*time.Millisecond) {
@@ -149,7 +155,7 @@ func (p *progress) take(name string, current func() process, s progressStep) {
 	if began.After(since) {
 		since = began
 	}
-	waited, limit := longestGap(since, p.uses[s.name]), writeWithin
+	waited, limit := longestGap(since, p.uses[s.name])-excused, writeWithin
 	if s.contended {
 		limit = 3 * p.r.timeout
 	}

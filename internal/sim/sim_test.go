@@ -118,6 +118,7 @@ type run struct {
 
 	taps    *taps
 	outside remotes
+	killed  sync.Map     // has the ids of the sessions that the nemesis has killed
 	parts   map[int]part // by index among all parts
 
 	mu      sync.Mutex

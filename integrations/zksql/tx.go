@@ -15,10 +15,11 @@ import (
 // A pool, even a wrapped one, and a connection outside a transaction are refused
 // with zk.ErrBadArguments. A value counts as a transaction if it has the method Commit,
 // or is a struct that has a field such as a *sql.Tx, and none for a pool or a connection.
-// It gets one number as a driver.Valuer, and is refused if it passes that to the ExecContext
-// of a *sql.DB. Only one that embeds a *sql.Tx, and has no field for a pool, is not checked.
-// So a unit of work that falls back to anything else, such as a pool of pgx or bun, a
-// prepared statement or a transaction of its own, must itself fail before it has begun.
+// If it embeds a *sql.Tx that is not nil, it is trusted to use that, even after its end.
+// Otherwise it gets one number as a driver.Valuer, and is refused if it passes that to the
+// ExecContext of a *sql.DB. So a unit of work that falls back to anything else, such as a
+// pool of pgx or bun, a connection, a prepared statement or a transaction of its own, must
+// itself fail before it has begun.
 //
 // For any other value, each call may first run a statement that changes no data. In
 // PostgreSQL that sets zksql.mark until the transaction ends, and the write reads it
@@ -62,7 +63,7 @@ func (t table) newWrite(op, doing, statement string) write {
 func (w write) run(ctx context.Context, tx Tx, args ...any) (sql.Result, error) {
 	if claimsTransaction(reflect.TypeOf(tx), maxWrapping) {
 		guarded := args
-		if !onlyEmbedsTx(reflect.TypeOf(tx), maxWrapping) {
+		if _, embeds := tx.(embedsTx); !embeds || embedsNil(reflect.ValueOf(tx), maxWrapping) {
 			last := len(args) - 1
 			guarded = append(args[:last:last], offPool(args[last].(int64)))
 		}
@@ -89,35 +90,28 @@ func (w write) run(ctx context.Context, tx Tx, args ...any) (sql.Result, error) 
 	return nil, badArgument(w.op, "this %T is not a transaction: begin one, and pass that", tx)
 }
 
-// embedsTx reports whether t has the methods of a *sql.Tx, as the types of sqlx and GORM do.
-func embedsTx(t reflect.Type) bool {
-	return t.Implements(reflect.TypeFor[interface {
-		StmtContext(ctx context.Context, stmt *sql.Stmt) *sql.Stmt
-	}]())
+// embedsTx is a *sql.Tx, or a type that has its methods, as those of sqlx and GORM do.
+type embedsTx interface {
+	StmtContext(ctx context.Context, stmt *sql.Stmt) *sql.Stmt
 }
 
-// onlyEmbedsTx reports whether t embeds a *sql.Tx, and has no field that may hold a pool.
-func onlyEmbedsTx(t reflect.Type, depth int) bool {
-	if t == reflect.TypeFor[*sql.Tx]() {
-		return true
-	}
-	if !embedsTx(t) || depth == 0 {
-		return false
-	}
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	if t.Kind() != reflect.Struct {
-		return true
-	}
-	for field := range t.Fields() {
-		f := field.Type
-		unknown := f.Kind() == reflect.Interface && f.Implements(reflect.TypeFor[Tx]())
-		if (embedsTx(f) || embedsPool(f) || unknown) && !onlyEmbedsTx(f, depth-1) {
-			return false
+// embedsNil reports whether an embedsTx has no transaction at present. It reads only what
+// the promoted methods read too.
+func embedsNil(v reflect.Value, depth int) bool {
+	switch {
+	case depth == 0:
+	case v.Kind() == reflect.Interface:
+		return v.IsNil() || embedsNil(v.Elem(), depth)
+	case v.Kind() == reflect.Pointer:
+		return v.IsNil() || v.Type() != reflect.TypeFor[*sql.Tx]() && embedsNil(v.Elem(), depth)
+	case v.Kind() == reflect.Struct:
+		for field, value := range v.Fields() {
+			if field.Anonymous && field.Type.Implements(reflect.TypeFor[embedsTx]()) && embedsNil(value, depth-1) {
+				return true
+			}
 		}
 	}
-	return true
+	return false
 }
 
 // lacksMark reports whether that is why a marked write has failed.

@@ -300,14 +300,14 @@ func (u *unitOfWork) ExecContext(ctx context.Context, query string, args ...any)
 func (u *unitOfWork) Commit() error { return u.tx.Commit() }
 
 // embeddingUnit is a unitOfWork that embeds its transaction.
-type embeddingUnit[Pool zksql.Tx] struct {
+type embeddingUnit struct {
 	*sql.Tx
-	pool Pool
+	pool func() *sql.DB
 }
 
-func (u *embeddingUnit[Pool]) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+func (u *embeddingUnit) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	if u.Tx == nil {
-		return u.pool.ExecContext(ctx, query, args...)
+		return u.pool().ExecContext(ctx, query, args...)
 	}
 	return u.Tx.ExecContext(ctx, query, args...)
 }
@@ -359,7 +359,10 @@ func TestWrapperLogsTheToken(t *testing.T) {
 }
 
 // picky takes no driver.Valuer for a token.
-type picky struct{ *sql.Tx }
+type picky struct {
+	*sql.Tx
+	Pool *sql.DB
+}
 
 func (p picky) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	if _, plain := args[1].(int64); !plain {
@@ -370,7 +373,7 @@ func (p picky) ExecContext(ctx context.Context, query string, args ...any) (sql.
 
 func TestEmbeddedTransactionGetsPlainArguments(t *testing.T) {
 	s := inRealTime(t, newSQLite(t))
-	tx := picky{s.begin()}
+	tx := picky{s.begin(), s.db}
 	defer tx.Rollback()
 	must(t, s.fence.Check(s.ctx, tx, "a", 42))
 }
@@ -386,8 +389,8 @@ func TestUnitOfWorkPassesOnlyOnceItHasBegun(t *testing.T) {
 
 func TestUnitOfWorkThatEmbedsItsTransactionPassesOnlyOnceItHasBegun(t *testing.T) {
 	onBoth(t, setup{}, func(s *service) {
-		unit := &embeddingUnit[*sql.DB]{pool: s.db}
-		s.wantNoTransaction(unit, struct{ *embeddingUnit[*sql.DB] }{unit}, &embeddingUnit[zksql.Tx]{pool: s.db})
+		unit := &embeddingUnit{pool: func() *sql.DB { return s.db }}
+		s.wantNoTransaction(unit, struct{ *embeddingUnit }{unit})
 		unit.Tx = s.begin()
 		s.wantTransaction(unit, unit.Commit)
 	})

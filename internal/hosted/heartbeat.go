@@ -76,6 +76,7 @@ func (hb *heartbeater) takeDue() (opened []*Session, all bool) {
 func (hb *heartbeater) run() {
 	renewed := map[state.SessionID]time.Time{} // external sessions: the touch that the last heartbeat carried
 	clockJumped := false                       // until the leader has confirmed all sessions after a jump
+	reviving := false                          // the leader has just responded, so suspended sessions are due again
 	failures := 0
 	var next time.Time // when all sessions are due
 	for {
@@ -101,8 +102,11 @@ func (hb *heartbeater) run() {
 		// A heartbeat whose response is lost still keeps its sessions alive, with the locks
 		// that they cannot use. So a suspended one waits until the leader has responded.
 		// If this member then turns out to hang, the session gets no new time to lag in.
-		deferred, hung := false, hb.ensemble.Leases.Hung()
+		deferred, hung, term := false, hb.ensemble.Leases.Hung(), hb.ensemble.Roles.Role().Term
 		interval, ids, due := hb.selectDue(sessions, renewed, func(s *Session) bool {
+			if s.abandonedIn != 0 && s.abandonedIn == term {
+				return true
+			}
 			waits := (failures > 0 || hung) && s.State() == session.Suspended
 			deferred = deferred || waits && !hung
 			return waits || s.lagsTooFar(lag)
@@ -114,7 +118,7 @@ func (hb *heartbeater) run() {
 		switch {
 		case len(due) == 0 && !deferred:
 		case hb.send(ids, due, interval):
-			failures, clockJumped = 0, clockJumped && (!all || deferred)
+			failures, reviving, clockJumped = 0, deferred, clockJumped && (!all || deferred)
 			if deferred {
 				hb.renewAll()
 			}
@@ -122,6 +126,10 @@ func (hb *heartbeater) run() {
 			for _, s := range due {
 				delete(renewed, s.ID)
 			}
+			if reviving {
+				abandonSuspended(due, term)
+			}
+			reviving = false
 			again = time.Now().Add(min(wait.Backoff(failures), interval))
 			failures++
 		}
@@ -133,6 +141,16 @@ func (hb *heartbeater) run() {
 		}
 		if !hb.sleepUntil(next) {
 			return
+		}
+	}
+}
+
+// abandonSuspended lets sessions expire, unless another leader comes first. Further tries could
+// all arrive and get no response, and so keep them alive for ever. A client moves on by itself.
+func abandonSuspended(sessions []*Session, term uint64) {
+	for _, s := range sessions {
+		if !s.external && s.State() == session.Suspended {
+			s.abandonedIn = term
 		}
 	}
 }

@@ -15,11 +15,11 @@ import (
 // A pool, even a wrapped one, and a connection outside a transaction are refused
 // with zk.ErrBadArguments. A value counts as a transaction if it has the method Commit,
 // or is a struct that has a field such as a *sql.Tx, and none for a pool or a connection.
-// If it embeds a *sql.Tx that is not nil, it is trusted to use that, even after its end.
-// Otherwise it gets one number as a driver.Valuer, and is refused if it passes that to the
-// ExecContext of a *sql.DB. So a unit of work that falls back to anything else, such as a
-// pool of pgx or bun, a connection, a prepared statement or a transaction of its own, must
-// itself fail before it has begun.
+// It gets one number as a driver.Valuer, and is refused if it passes that to the
+// ExecContext of a *sql.DB. But a type that embeds a *sql.Tx is trusted without that check,
+// even while the transaction is nil or has ended. So a unit of work must itself fail outside
+// its transaction if it embeds that, or if it falls back to anything but a *sql.DB, such as
+// a pool of pgx or bun, a connection, a prepared statement or a transaction of its own.
 //
 // For any other value, each call may first run a statement that changes no data. In
 // PostgreSQL that sets zksql.mark until the transaction ends, and the write reads it
@@ -63,7 +63,7 @@ func (t table) newWrite(op, doing, statement string) write {
 func (w write) run(ctx context.Context, tx Tx, args ...any) (sql.Result, error) {
 	if claimsTransaction(reflect.TypeOf(tx), maxWrapping) {
 		guarded := args
-		if _, embeds := tx.(embedsTx); !embeds || embedsNil(reflect.ValueOf(tx), maxWrapping) {
+		if _, plain := tx.(embedsTx); !plain {
 			last := len(args) - 1
 			guarded = append(args[:last:last], offPool(args[last].(int64)))
 		}
@@ -93,25 +93,6 @@ func (w write) run(ctx context.Context, tx Tx, args ...any) (sql.Result, error) 
 // embedsTx is a *sql.Tx, or a type that has its methods, as those of sqlx and GORM do.
 type embedsTx interface {
 	StmtContext(ctx context.Context, stmt *sql.Stmt) *sql.Stmt
-}
-
-// embedsNil reports whether an embedsTx has no transaction at present. It reads only what
-// the promoted methods read too.
-func embedsNil(v reflect.Value, depth int) bool {
-	switch {
-	case depth == 0:
-	case v.Kind() == reflect.Interface:
-		return v.IsNil() || embedsNil(v.Elem(), depth)
-	case v.Kind() == reflect.Pointer:
-		return v.IsNil() || v.Type() != reflect.TypeFor[*sql.Tx]() && embedsNil(v.Elem(), depth)
-	case v.Kind() == reflect.Struct:
-		for field, value := range v.Fields() {
-			if field.Anonymous && field.Type.Implements(reflect.TypeFor[embedsTx]()) && embedsNil(value, depth-1) {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // lacksMark reports whether that is why a marked write has failed.

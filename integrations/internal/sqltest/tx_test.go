@@ -299,19 +299,6 @@ func (u *unitOfWork) ExecContext(ctx context.Context, query string, args ...any)
 
 func (u *unitOfWork) Commit() error { return u.tx.Commit() }
 
-// embeddingUnit is a unitOfWork that embeds its transaction.
-type embeddingUnit struct {
-	*sql.Tx
-	pool func() *sql.DB
-}
-
-func (u *embeddingUnit) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
-	if u.Tx == nil {
-		return u.pool().ExecContext(ctx, query, args...)
-	}
-	return u.Tx.ExecContext(ctx, query, args...)
-}
-
 // scoped begins a transaction for each statement while it has none.
 type scoped struct {
 	pool interface{ Begin() (*sql.Tx, error) }
@@ -358,24 +345,32 @@ func TestWrapperLogsTheToken(t *testing.T) {
 	}
 }
 
-// picky takes no driver.Valuer for a token.
+// picky begins its transaction with its first statement, and takes no driver.Valuer for a token.
 type picky struct {
 	*sql.Tx
-	Pool *sql.DB
+	pool *sql.DB
 }
 
-func (p picky) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+func (p *picky) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	if _, plain := args[1].(int64); !plain {
 		return nil, fmt.Errorf("unsupported %T", args[1])
+	}
+	if p.Tx == nil {
+		var err error
+		if p.Tx, err = p.pool.Begin(); err != nil {
+			return nil, err
+		}
 	}
 	return p.Tx.ExecContext(ctx, query, args...)
 }
 
 func TestEmbeddedTransactionGetsPlainArguments(t *testing.T) {
 	s := inRealTime(t, newSQLite(t))
-	tx := picky{s.begin(), s.db}
-	defer tx.Rollback()
-	must(t, s.fence.Check(s.ctx, tx, "a", 42))
+	tx := &picky{pool: s.db}
+	for _, token := range []zk.Token{42, 43} {
+		must(t, s.fence.Check(s.ctx, tx, "a", token))
+	}
+	must(t, tx.Rollback())
 }
 
 func TestUnitOfWorkPassesOnlyOnceItHasBegun(t *testing.T) {
@@ -383,15 +378,6 @@ func TestUnitOfWorkPassesOnlyOnceItHasBegun(t *testing.T) {
 		unit := &unitOfWork{pool: s.db}
 		s.wantNoTransaction(unit, opaque{unit}, struct{ *unitOfWork }{unit})
 		unit.tx = s.begin()
-		s.wantTransaction(unit, unit.Commit)
-	})
-}
-
-func TestUnitOfWorkThatEmbedsItsTransactionPassesOnlyOnceItHasBegun(t *testing.T) {
-	onBoth(t, setup{}, func(s *service) {
-		unit := &embeddingUnit{pool: func() *sql.DB { return s.db }}
-		s.wantNoTransaction(unit, struct{ *embeddingUnit }{unit})
-		unit.Tx = s.begin()
 		s.wantTransaction(unit, unit.Commit)
 	})
 }

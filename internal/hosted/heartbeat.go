@@ -76,7 +76,6 @@ func (hb *heartbeater) takeDue() (opened []*Session, all bool) {
 func (hb *heartbeater) run() {
 	renewed := map[state.SessionID]time.Time{} // external sessions: the touch that the last heartbeat carried
 	clockJumped := false                       // until the leader has confirmed all sessions after a jump
-	reviving := false                          // the leader has just responded, so suspended sessions are due again
 	failures := 0
 	var next time.Time // when all sessions are due
 	for {
@@ -104,12 +103,10 @@ func (hb *heartbeater) run() {
 		// If this member then turns out to hang, the session gets no new time to lag in.
 		deferred, hung, term := false, hb.ensemble.Leases.Hung(), hb.ensemble.Roles.Role().Term
 		interval, ids, due := hb.selectDue(sessions, renewed, func(s *Session) bool {
-			if s.abandonedIn != 0 && s.abandonedIn == term {
-				return true
-			}
-			waits := (failures > 0 || hung) && s.State() == session.Suspended
+			suspended := s.State() == session.Suspended
+			waits := (failures > 0 || hung) && suspended
 			deferred = deferred || waits && !hung
-			return waits || s.lagsTooFar(lag)
+			return waits || s.lagsTooFar(lag) || suspended && !s.external && !s.revival.allows(term, s.Timeout)
 		})
 		if all {
 			forgetEnded(renewed, sessions)
@@ -118,7 +115,7 @@ func (hb *heartbeater) run() {
 		switch {
 		case len(due) == 0 && !deferred:
 		case hb.send(ids, due, interval):
-			failures, reviving, clockJumped = 0, deferred, clockJumped && (!all || deferred)
+			failures, clockJumped = 0, clockJumped && (!all || deferred)
 			if deferred {
 				hb.renewAll()
 			}
@@ -126,10 +123,6 @@ func (hb *heartbeater) run() {
 			for _, s := range due {
 				delete(renewed, s.ID)
 			}
-			if reviving {
-				abandonSuspended(due, term)
-			}
-			reviving = false
 			again = time.Now().Add(min(wait.Backoff(failures), interval))
 			failures++
 		}
@@ -145,14 +138,20 @@ func (hb *heartbeater) run() {
 	}
 }
 
-// abandonSuspended lets sessions expire, unless another leader comes first. Further tries could
-// all arrive and get no response, and so keep them alive for ever. A client moves on by itself.
-func abandonSuspended(sessions []*Session, term uint64) {
-	for _, s := range sessions {
-		if !s.external && s.State() == session.Suspended {
-			s.abandonedIn = term
-		}
+// revival limits for how long heartbeats name a suspended session to one leader. They could all
+// arrive and get no response, and so keep it alive for ever. The zero value has not begun.
+type revival struct {
+	term uint64
+	ends time.Time
+}
+
+// allows has time for three tries that get no response. Others then still get the session's
+// locks within three timeouts.
+func (r *revival) allows(term uint64, timeout time.Duration) bool {
+	if r.ends.IsZero() || r.term != term {
+		*r = revival{term, time.Now().Add(timeout * 3 / 4)}
 	}
+	return time.Now().Before(r.ends)
 }
 
 // sendClientsAway lets the clients of a member that is behind move on with their sessions.
@@ -248,6 +247,7 @@ func (hb *heartbeater) send(ids []state.SessionID, due []*Session, timeout time.
 		// A session that was upgraded meanwhile is the leader's to renew.
 		if named && !rejected || !named && s.isLocal() {
 			s.Renew(sent)
+			s.revival = revival{}
 		}
 	}
 	return true

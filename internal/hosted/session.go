@@ -31,7 +31,7 @@ type Session struct {
 	events     *watch.Receiver // of a listener; nil without Config.Events
 	closedAt   atomic.Int64    // zxid of the request that closed it
 
-	abandonedIn uint64 // the term in which a heartbeat has failed to revive it, or 0; belongs to the heartbeater
+	revival revival // belongs to the heartbeater
 
 	scope atomic.Uint32 // scopeEnsemble, scopeMember or scopeUpgrading; changed under order
 	order sync.Mutex    // of a local session: see lockOrder; taken before all other locks

@@ -92,16 +92,31 @@ func TestLostResponsesKeepNoSuspendedSessionAlive(t *testing.T) {
 func TestNextLeaderRevivesASessionThatTheLastOneCouldNot(t *testing.T) {
 	const timeout = 10 * time.Second
 	runDeaf(t, timeout, func(g *grayRun, s *zk.Session, hear func()) {
-		sleep(g.ctx, timeout*3/2)
+		sleep(g.ctx, timeout*9/4)
 		hear()
 		sleep(g.ctx, time.Second)
 		if state := s.State(); state != zk.StateSuspended {
-			g.t.Fatalf("the session is %v, want it suspended after a failed try", state)
+			g.t.Fatalf("the session is %v, want it suspended after its last try", state)
 		}
 		g.must(g.Member(g.leader).TransferLeadership(g.ctx, ""))
 		sleep(g.ctx, time.Second)
 		if state := s.State(); state != zk.StateActive {
 			g.t.Errorf("the session is %v, want it active under the next leader", state)
+		}
+	})
+}
+
+func TestSuspendedSessionOutlivesOneFailedTry(t *testing.T) {
+	const timeout = 10 * time.Second
+	runDeaf(t, timeout, func(g *grayRun, s *zk.Session, hear func()) {
+		for s.State() == zk.StateActive {
+			sleep(g.ctx, 100*time.Millisecond)
+		}
+		sleep(g.ctx, timeout/3) // a try is under way
+		hear()
+		sleep(g.ctx, timeout/3)
+		if state := s.State(); state != zk.StateActive {
+			g.t.Errorf("the session is %v, want it active again", state)
 		}
 	})
 }

@@ -53,11 +53,11 @@ func (e *Ensemble) follow() {
 			if n.raft.State() == raft.Leader {
 				l = e.startLeading(n.store.Term(), l)
 			} else if l != nil {
-				term := l.term
-				if !n.hasResigned(term) && e.peers.othersCanElect() {
+				lost := l
+				if !n.hasResigned(lost.term) && e.peers.othersCanElect() {
 					n.standBack()
 				}
-				e.Life.run(func() { e.failover.regainLeadership(term) })
+				e.Life.run(func() { e.failover.regainLeadership(lost) })
 			}
 		case <-observed:
 		case <-n.roleStale:

@@ -300,9 +300,13 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 // stalled disk or far links, because it would only hand over again. It campaigns
 // at most once in regainEvery. Otherwise a host that keeps pausing would begin
 // one term after the other, and no session would expire.
-func (f *failover) regainLeadership(term uint64) {
-	n := f.node
+func (f *failover) regainLeadership(l *leadership) {
+	n, term := f.node, l.term
 	if last := f.regained.Load(); last != nil && time.Since(*last) < regainEvery || n.hasResigned(term) {
+		return
+	}
+	// A transferee has deposed this leader, and may be farther from the other voters.
+	if by := l.transfer.electedBy.Load(); by != nil && !wait.Sleep(n.life.ctx, time.Until(*by)) {
 		return
 	}
 	leaderless := func() bool { return f.follows("", term) }

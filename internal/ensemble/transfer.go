@@ -37,6 +37,7 @@ type transferer struct {
 type transferState struct {
 	current   atomic.Pointer[transferee] // nil unless a transfer runs
 	proposing atomic.Int64               // calls that are handing raft an entry
+	electedBy atomic.Pointer[time.Time]  // when the last transferee should have won; nil before the first
 }
 
 type transferee struct {
@@ -55,7 +56,11 @@ func (t *transferer) begin(l *leadership, id string) *transferee {
 	t.node.life.Spawn(func() {
 		defer close(next.over)
 		defer l.transfer.current.Store(nil)
-		if t.awaitLog(l, id) && t.peers.net.Campaign(l.ctx, id, t.node.raftAddress(id), t.timeout(id)) == nil {
+		if !t.awaitLog(l, id) {
+			return
+		}
+		l.transfer.electedBy.Store(new(time.Now().Add(t.timeout(id))))
+		if t.peers.net.Campaign(l.ctx, id, t.node.raftAddress(id), t.timeout(id)) == nil {
 			wait.Sleep(l.ctx, t.timeout(id))
 		}
 	})

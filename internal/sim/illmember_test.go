@@ -467,6 +467,23 @@ func TestPausingVoterMovesNoLeadership(t *testing.T) {
 	})
 }
 
+// The old leader hears of the new term first, and is closer to the other voters.
+func TestLeaderLeavesTheElectionToADistantSuccessor(t *testing.T) {
+	for round := range testsize.Pick(6, 30) {
+		runGray(t, grayShape{voters: 5, every: time.Hour}, func(g *grayRun) {
+			g.links(g.other, func(a, b string) { g.Network().Slow(a, b, 20*time.Millisecond) })
+			sleep(g.ctx, 3*time.Second+millis(37*round))
+			for _, i := range g.except(g.follower, g.other) {
+				g.Network().Stall(zktest.Name(i), zktest.Name(g.follower))
+			}
+			sleep(g.ctx, 5*time.Second)
+			if leader := g.Member(g.follower).RoleInfo().Leader; leader != zktest.Name(g.other) {
+				g.t.Errorf("the cut voter follows %q, want the only one that it reaches", leader)
+			}
+		})
+	}
+}
+
 // A leader with a slow disk gives the voters seconds to answer a survey.
 func TestSurveyWaitsForNoVoterThatIsCutOff(t *testing.T) {
 	for after := 1500 * time.Millisecond; after < 3*time.Second; after += 500 * time.Millisecond {

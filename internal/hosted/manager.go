@@ -128,10 +128,10 @@ func (m *Manager) Open(ctx context.Context, cfg session.Config) (*Session, error
 	return m.host(op, credentials{out.ID, password, ids}, out.Zxid, cfg, sent)
 }
 
-// AdmitClient refuses a listener's client while this member is behind, so that it tries
-// the next member at once.
+// AdmitClient refuses a listener's client while this member is behind or hung, so that it
+// tries the next member at once.
 func (m *Manager) AdmitClient(ctx context.Context, op string, cfg session.Config) error {
-	if cfg.External && m.Ensemble.Leases.Lag(ctx) >= ensemble.MaxLag {
+	if leases := m.Ensemble.Leases; cfg.External && (leases.Lag(ctx) >= ensemble.MaxLag || leases.Hung()) {
 		return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: ensemble.ErrBehind}
 	}
 	return nil

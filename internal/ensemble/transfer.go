@@ -80,10 +80,17 @@ func (t *transferer) awaitLog(l *leadership, id string) bool {
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, min(timeout, t.timeout(id)))
 	defer cancel()
+	sent := time.Now()
 	for complete := false; ctx.Err() == nil; wait.Sleep(ctx, time.Millisecond) {
 		complete = complete || l.transfer.proposing.Load() == 0 && net.AwaitRaft(ctx) == nil
 		if complete && net.Matched(id) >= n.raft.LastIndex() {
 			return true
+		}
+		// The timeout may rest on a write of the transferee that is long over.
+		if net.Sending(id) {
+			sent = time.Now()
+		} else if time.Since(sent) >= slowWrite && t.health.diskStalled() {
+			break
 		}
 	}
 	return l.current() && net.Matched(id) >= n.raft.CommitIndex()

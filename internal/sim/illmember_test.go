@@ -119,13 +119,13 @@ func TestClientsLeaveAStalledMember(t *testing.T) {
 }
 
 // The client has seen more than the member has applied, and must not wait there for the rest.
-func TestMemberThatIsBehindHoldsUpNoClient(t *testing.T) {
+func TestHungMemberHoldsUpNoClient(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
 		net := g.ClientNetwork()
 		client, err := g.Client(g.ctx, "client", g.follower, g.other)
 		g.must(err)
 		g.StallDisk(g.follower, time.Hour)
-		sleep(g.ctx, 10*time.Second)
+		sleep(g.ctx, 5300*time.Millisecond) // it counts as stalled, but not yet as behind
 		s, err := client.Session(g.ctx)
 		g.must(err)
 		for range 8 {
@@ -178,6 +178,22 @@ func TestStalledLeaderLeavesBehindACutLink(t *testing.T) {
 		g.Heal()
 		g.must(g.Member(g.other).TransferLeadership(g.ctx, zktest.Name(g.leader)))
 		g.wantWrites(time.Second, g.follower)
+	})
+}
+
+// The followers' last writes were slow, which says nothing about entries that were never sent.
+func TestStalledLeaderWaitsForNoEntryThatItCannotSend(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		for _, i := range g.all() {
+			g.StallDisk(i, time.Hour)
+		}
+		sleep(g.ctx, 4*time.Second)
+		g.Network().Stall(zktest.Name(g.leader), zktest.Name(g.other))
+		g.StallDisk(g.follower, 0)
+		g.StallDisk(g.other, 0)
+		if _, gap := g.watch(15*time.Second, g.follower, g.other); gap > 5*time.Second {
+			t.Errorf("no write for %v after a majority has healed, want at most 5 s", gap)
+		}
 	})
 }
 

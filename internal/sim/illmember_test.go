@@ -121,15 +121,14 @@ func TestClientsLeaveAStalledMember(t *testing.T) {
 // The client has seen more than the member has applied, and must not wait there for the rest.
 func TestHungMemberHoldsUpNoClient(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
-		net := g.ClientNetwork()
-		client, err := g.Client(g.ctx, "client", g.follower, g.other)
-		g.must(err)
 		g.StallDisk(g.follower, time.Hour)
 		sleep(g.ctx, 5300*time.Millisecond) // it counts as stalled, but not yet as behind
+		client, err := g.Client(g.ctx, "client", g.follower, g.other)
+		g.must(err)
 		s, err := client.Session(g.ctx)
 		g.must(err)
 		for range 8 {
-			net.Reset("client", zktest.Name(g.other))
+			g.ClientNetwork().Reset("client", zktest.Name(g.other))
 			ctx, cancel := context.WithTimeout(g.ctx, 500*time.Millisecond)
 			_, err := s.Set(ctx, "/", nil, -1)
 			cancel()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -37,7 +38,7 @@ type transferer struct {
 type transferState struct {
 	current   atomic.Pointer[transferee] // nil unless a transfer runs
 	proposing atomic.Int64               // calls that are handing raft an entry
-	electedBy atomic.Pointer[time.Time]  // when the last transferee should have won; nil before the first
+	electedBy atomic.Pointer[time.Time]  // when the last close transferee should have won; nil without one
 }
 
 type transferee struct {
@@ -59,7 +60,9 @@ func (t *transferer) begin(l *leadership, id string) *transferee {
 		if !t.awaitLog(l, id) {
 			return
 		}
-		l.transfer.electedBy.Store(new(time.Now().Add(t.timeout(id))))
+		if t.peers.net.RoundTrip(id) < autopilot.SlowTrip { // a farther one's election would stop writes for seconds
+			l.transfer.electedBy.Store(new(time.Now().Add(t.timeout(id))))
+		}
 		if t.peers.net.Campaign(l.ctx, id, t.node.raftAddress(id), t.timeout(id)) == nil {
 			wait.Sleep(l.ctx, t.timeout(id))
 		}

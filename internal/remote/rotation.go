@@ -75,8 +75,9 @@ func (r *rotation) advanceToLearned() bool {
 	return false
 }
 
-// discover begins a round. It shuffles the servers, so that clients spread over
-// the members.
+// discover begins a round. It shuffles a new list of servers, so that clients spread
+// over the members. An unchanged one keeps its order, or the ill members that end
+// one round could begin the next.
 func (r *rotation) discover(ctx context.Context) error {
 	found, err := r.lookUp(ctx)
 	if err == nil && len(found) > 0 {
@@ -89,11 +90,15 @@ func (r *rotation) discover(ctx context.Context) error {
 	}
 	list := slices.Clone(found)
 	maps.DeleteFunc(r.strays.byAddr, func(addr string, _ stray) bool { return !slices.Contains(list, addr) })
+	r.next = 0
+	if slices.Equal(slices.Sorted(slices.Values(list)), slices.Sorted(slices.Values(r.servers))) {
+		return nil
+	}
 	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	if end := len(list) - 1; list[0] == r.last { // it has just failed
 		list[0], list[end] = list[end], list[0]
 	}
-	r.servers, r.next = list, 0
+	r.servers = list
 	return nil
 }
 

@@ -272,10 +272,7 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 	}
 	// longer is called twice, because this member's log grows until the
 	// leader's streams have been read to their end.
-	longer := func() bool {
-		ownIndex, ownTerm := f.node.store.Last()
-		return ownTerm > lastTerm || ownTerm == lastTerm && ownIndex > lastIndex
-	}
+	longer := func() bool { return f.node.logEnd().newerThan(logEnd{lastIndex, lastTerm}) }
 	yes := !longer() && canVote()
 	for yes && !f.silentFor(caller, leader) && !f.processEnded(ctx, leader, incarnation) {
 		yes = wait.Sleep(ctx, retryEvery) // this member may be about to notice it too

@@ -315,10 +315,11 @@ func (h *health) probeAll(
 
 // refresh checks the facts that nothing else would correct. It forgets the members that
 // have left, and a cut link that works again or whose member is gone for the others too.
-// A member that gets no entries writes something, to see whether its disk still hangs.
+// A member that gets no entries writes something, to see whether its disk still hangs. So
+// does one without a leader whose disk was slow, because elections wait for slow disks.
 func (h *health) refresh() {
 	n := h.node
-	if h.diskStalled() {
+	if h.diskStalled() || n.leader() == "" && h.latency.wasSlow() {
 		h.startWrite()
 	}
 	h.roster.retain(n.isServer)

@@ -76,6 +76,9 @@ func (d *diskLatency) lastKnown() time.Duration {
 	return cmp.Or(d.median(), d.medianOf(3, latencyMemory))
 }
 
+// wasSlow reports whether the last writes were slow, and none of them is recent.
+func (d *diskLatency) wasSlow() bool { return d.median() == 0 && d.lastKnown() >= slowWrite }
+
 // medianOf returns the median duration of the newest writes, leaving out those older than maxAge.
 func (d *diskLatency) medianOf(newest int, maxAge time.Duration) time.Duration {
 	d.mu.Lock()

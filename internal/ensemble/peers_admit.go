@@ -200,11 +200,11 @@ func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
 	var err error
 	switch rpc := rpc.(type) {
 	case *raft.RequestVoteRequest:
-		err = p.admitCandidate(remote, &rpc.RPCHeader, rpc.LastLogIndex, rpc.LastLogTerm)
+		err = p.admitCandidate(remote, &rpc.RPCHeader, logEnd{rpc.LastLogIndex, rpc.LastLogTerm})
 	case *raft.RequestPreVoteRequest:
-		err = p.admitCandidate(remote, &rpc.RPCHeader, rpc.LastLogIndex, rpc.LastLogTerm)
+		err = p.admitCandidate(remote, &rpc.RPCHeader, logEnd{rpc.LastLogIndex, rpc.LastLogTerm})
 	case *raft.TimeoutNowRequest:
-		err = p.admitCandidate(remote, &rpc.RPCHeader, 0, 0)
+		err = p.admitCandidate(remote, &rpc.RPCHeader, logEnd{})
 	}
 	if err == nil && !p.belongs(remote) {
 		err = fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
@@ -226,15 +226,14 @@ func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
 // and raft would refuse it by the stale configuration (D45). Raft uses the id in
 // the header only for that check, so it gets a voter's. The vote itself goes to
 // the header's address.
-func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, lastIndex, lastTerm uint64) error {
+func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, log logEnd) error {
 	n := p.node
-	if lastIndex > 1 && n.lastIndex() == 0 && !n.store.Voted() {
+	if log.index > 1 && n.lastIndex() == 0 && !n.store.Voted() {
 		return fmt.Errorf("%w: it may have lost its data, so it only votes during bootstrap", state.ErrUnavailable)
 	}
-	index, term := n.store.Last()
 	switch voters := n.voters(); {
 	case len(voters) == 0 || slices.Contains(voters, remote.ID):
-	case lastTerm > term || lastTerm == term && lastIndex > index:
+	case log.newerThan(n.logEnd()):
 		header.ID = []byte(voters[0])
 	case n.isServer(remote.ID):
 		return fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)

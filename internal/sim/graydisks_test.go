@@ -326,3 +326,50 @@ func TestLeaderThatStallsAgainHandsOverAgain(t *testing.T) {
 		g.wantLocks(g.all()...)
 	})
 }
+
+// Three of five voters are left, and only the one with a fast disk has the log to win.
+// The other two find each other first, and write nothing until there is a leader.
+func TestElectionFindsTheOnlyVoterThatCanWin(t *testing.T) {
+	for name, c := range map[string]struct{ before, after, limit time.Duration }{
+		"the disks were slow": {4 * time.Second, 0, 4 * time.Second},
+		"the disks are slow":  {time.Second, time.Second, 9 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+				others := g.except(g.leader)
+				ahead, slow, spare := others[0], others[1:3], others[3]
+				for _, i := range slow {
+					g.SlowDisk(i, c.before)
+				}
+				sleep(g.ctx, 14*time.Second)
+				for _, i := range slow {
+					g.SlowDisk(i, c.after)
+					g.CutLink(ahead, i)
+				}
+				g.must(g.Crash(spare))
+				g.must(g.Crash(g.leader))
+				sleep(g.ctx, 8*time.Second)
+				g.Heal()
+				g.wantWrites(c.limit, ahead)
+			})
+		})
+	}
+}
+
+// Elections wait for a disk that counts as slow, and a member without a leader has
+// nothing to write.
+func TestMemberWithoutALeaderNoticesThatItsDiskIsFastAgain(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.SlowDisk(g.follower, time.Second)
+		sleep(g.ctx, 5*time.Second)
+		g.must(g.Crash(g.other))
+		g.must(g.Crash(g.leader))
+		sleep(g.ctx, 20*time.Second)
+		g.wantNamed(g.follower, g.follower, "disk")
+		g.SlowDisk(g.follower, 0)
+		sleep(g.ctx, 10*time.Second)
+		if got := g.Member(g.follower).SlowMembers(); len(got) > 0 {
+			g.t.Errorf("it lists %v, want nothing", got)
+		}
+	})
+}

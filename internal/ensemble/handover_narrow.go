@@ -41,13 +41,13 @@ type narrowState struct {
 	inherited bool           // the last leader has left for narrow links, and voters have lagged ever since
 }
 
-// overdue notes the present end of the log, and returns where it ended laggingAfter ago.
-func (s *narrowState) overdue(last uint64) uint64 {
+// overdue notes the present end of the log, and returns where it ended some time ago.
+func (s *narrowState) overdue(last uint64, ago time.Duration) uint64 {
 	s.ends = append(s.ends, awaitedEntry{last, time.Now()})
-	for len(s.ends) > 1 && time.Since(s.ends[1].since) >= laggingAfter {
+	for len(s.ends) > 1 && time.Since(s.ends[1].since) >= ago {
 		s.ends = s.ends[1:]
 	}
-	if time.Since(s.ends[0].since) < laggingAfter {
+	if time.Since(s.ends[0].since) < ago {
 		return 0
 	}
 	return s.ends[0].index
@@ -75,7 +75,11 @@ func (h *handover) sendsMuch(l *leadership) bool {
 // lagging returns the voters that have waited long for an entry or for their own writes,
 // although they accept heartbeats and their disks are quick.
 func (h *handover) lagging(l *leadership) []string {
-	overdue := l.narrow.overdue(h.node.raft.LastIndex())
+	patience := laggingAfter
+	if !l.epochApplied() { // there are no polls yet, and writes have already waited for the election
+		patience = pollTimeout
+	}
+	overdue := l.narrow.overdue(h.node.raft.LastIndex(), patience)
 	return slices.DeleteFunc(h.node.otherVoters(), func(id string) bool {
 		polled := h.health.roster.get(id).lastAnswer()
 		waits := polled.choked || h.peers.net.Matched(id) < overdue

@@ -114,6 +114,12 @@ func (l *leadership) awaitEpoch(ctx context.Context) error {
 	return l.await(ctx, func(st *state.State) bool { return st.Term >= l.term })
 }
 
+// epochApplied is false for a leader that has committed nothing yet.
+func (l *leadership) epochApplied() (applied bool) {
+	l.node.machine.Read(func(st *state.State) { applied = st.Term >= l.term })
+	return applied
+}
+
 // await waits for a condition of the state, or until the leadership is over.
 func (l *leadership) await(ctx context.Context, reached func(*state.State) bool) error {
 	return l.orDeposed(l.node.machine.Wait(ctx, l.ctx.Done(), reached))

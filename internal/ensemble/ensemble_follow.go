@@ -54,8 +54,7 @@ func (e *Ensemble) follow() {
 				l = e.startLeading(n.store.Term(), l)
 			} else if l != nil {
 				lost := l
-				// A leader that has committed nothing may have heard nobody, through its own fault.
-				if !n.hasResigned(lost.term) && (!lost.epochApplied() || e.peers.othersCanElect()) {
+				if !n.hasResigned(lost.term) && e.peers.othersCanElect() {
 					n.standBack()
 				}
 				e.Life.run(func() { e.failover.regainLeadership(lost) })

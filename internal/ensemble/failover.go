@@ -293,16 +293,13 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 
 // regainLeadership campaigns at once if raft has deposed this leader after a
 // pause or a partition. The others may still follow it, and vote for no other
-// member meanwhile. It holds back if it has resigned or committed nothing, or has a
-// busy host, a stalled disk or far links, because it would only leave again. It
-// campaigns at most once in regainEvery. Otherwise a host that keeps pausing would
-// begin one term after the other, and no session would expire.
+// member meanwhile. It holds back if it has resigned, or has a busy host, a
+// stalled disk or far links, because it would only hand over again. It campaigns
+// at most once in regainEvery. Otherwise a host that keeps pausing would begin
+// one term after the other, and no session would expire.
 func (f *failover) regainLeadership(l *leadership) {
 	n, term := f.node, l.term
-	if n.hasResigned(term) || !l.epochApplied() {
-		return
-	}
-	if last := f.regained.Load(); last != nil && time.Since(*last) < regainEvery {
+	if last := f.regained.Load(); last != nil && time.Since(*last) < regainEvery || n.hasResigned(term) {
 		return
 	}
 	// A transferee has deposed this leader, and may be farther from the other voters.

@@ -909,9 +909,9 @@ func TestFormerLeaderCampaignsIfAVoterHasJustCrashed(t *testing.T) {
 	})
 }
 
-// runNarrowSuccessor crashes the leader of five. The voter that campaigns first has a value
-// that the healthy ones lack, and sends only so many bytes a second.
-func runNarrowSuccessor(t *testing.T, size, rate int, check func(g *grayRun, ill int, healthy []int)) {
+// The voter that campaigns first has a value that the healthy ones lack. Its heartbeats get
+// through, but its epoch waits behind that value.
+func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
 	var narrow bottlenecks
 	runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
 		others := g.except(g.leader)
@@ -921,36 +921,29 @@ func runNarrowSuccessor(t *testing.T, size, rate int, check func(g *grayRun, ill
 		for _, i := range healthy {
 			g.CutLink(g.leader, i)
 		}
-		go s.Set(g.ctx, "/", make([]byte, size), -1)
+		go s.Set(g.ctx, "/", make([]byte, 200_000), -1)
 		sleep(g.ctx, 100*time.Millisecond)
-		narrow.narrow(g.ctx, direction{host: zktest.Name(ill)}, rate, largeBuffer)
+		narrow.narrow(g.ctx, direction{host: zktest.Name(ill)}, 14_000, largeBuffer)
 		g.must(g.Crash(g.leader))
-		check(g, ill, healthy)
+		g.wantWrites(8500*time.Millisecond, healthy...)
 	})
 }
 
-// Its heartbeats wait behind the value, so it loses its role before any voter has accepted one.
-func TestLeaderThatNobodyHasHeardStandsBack(t *testing.T) {
-	for _, size := range []int{3000, 6000} { // the others still follow it then, or have given up
-		runNarrowSuccessor(t, size, 8000, func(g *grayRun, ill int, healthy []int) {
-			led := map[uint64]bool{}
-			stop := g.flap(50*time.Millisecond, 0, func() {}, func() {
-				if info := g.Member(ill).RoleInfo(); info.Role == zk.RoleLeader {
-					led[info.Term] = true
-				}
-			})
-			g.wantWrites(writeWithin, healthy...)
-			stop()
-			if len(led) > 1 {
-				g.t.Errorf("the ill member has led in %d terms, want at most one", len(led))
-			}
-		})
-	}
-}
-
-// Its heartbeats get through, but its epoch waits behind the value.
-func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
-	runNarrowSuccessor(t, 200_000, 14_000, func(g *grayRun, _ int, healthy []int) {
-		g.wantWrites(8500*time.Millisecond, healthy...)
+// The hung voter still answers, but the others cannot elect anyone without the new leader.
+func TestNewLeaderThatIsNeededDoesNotStandBack(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.Network().Slow(zktest.Name(g.follower), zktest.Name(g.other), 40*time.Millisecond)
+		g.StallDisk(g.leader, time.Hour)
+		leads := func(i int) bool { return g.Member(i).RoleInfo().Leader == zktest.Name(i) }
+		for !leads(g.follower) && !leads(g.other) && sleep(g.ctx, 5*time.Millisecond) {
+		}
+		paused := g.follower
+		if leads(paused) {
+			paused = g.other
+		}
+		g.Pause(paused)
+		sleep(g.ctx, 1200*time.Millisecond)
+		g.Resume(paused)
+		g.wantWrites(4*time.Second, g.follower, g.other)
 	})
 }

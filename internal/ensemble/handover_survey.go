@@ -171,7 +171,8 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach, mustHave ui
 	if s.Leader.Trips.Reaches(id) {
 		c.Trips[s.Leader.ID] = s.Leader.Trips[id]
 	}
-	c.Has = h.peers.net.Matched(id)
+	polls := h.health.roster.get(id).trips
+	c.Has, c.Poll = h.peers.net.Matched(id), slices.Max(polls[:])
 	caughtUp := c.Has >= mustHave && c.Has+maxAppendSmall >= h.node.raft.CommitIndex()
 	c.Fit = r.stats.works() && !r.stats.stopping && caughtUp
 	s.Others, s.Stalled = append(s.Others, c), append(s.Stalled, r.stalled...)

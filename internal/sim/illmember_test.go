@@ -490,6 +490,28 @@ func TestLeaderLeavesFarLinksAtOnce(t *testing.T) {
 	})
 }
 
+// The closest voter keeps pausing, but happens to run during the survey. As the leader it
+// would be deposed at once, and the next survey might choose it again.
+func TestLeaderPassesOverAVoterThatHasJustPaused(t *testing.T) {
+	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+		pausing, cut := g.follower, g.other
+		for _, i := range g.except(pausing) {
+			for _, j := range g.except(pausing, i) {
+				g.Network().Slow(zktest.Name(i), zktest.Name(j), 5*time.Millisecond)
+			}
+		}
+		stop := g.flap(millis(800), millis(20), func() { g.Pause(pausing) }, func() { g.Resume(pausing) })
+		sleep(g.ctx, 6*time.Second)
+		g.CutLink(g.leader, cut)
+		sleep(g.ctx, time.Second)
+		stop()
+		g.wantWrites(5*time.Second, cut)
+		if leader := g.leads(); leader == pausing || leader == g.leader {
+			g.t.Errorf("member %d leads, want one that reaches all and has not paused", leader)
+		}
+	})
+}
+
 // A member that keeps pausing answers one probe at once, and the next one late.
 func TestPausingVoterMovesNoLeadership(t *testing.T) {
 	runGray(t, grayShape{every: 5 * time.Second}, func(g *grayRun) {

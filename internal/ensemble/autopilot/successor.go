@@ -34,6 +34,7 @@ type Candidate struct {
 	Write time.Duration // of its disk; 0 if unknown
 	Delay time.Duration // for which its goroutines wait for a processor
 	Has   uint64        // the last index of the leader's log that it has
+	Poll  time.Duration // the longest round trip of the leader's last polls
 	Fit   bool          // it works, has caught up, and is not stopping
 }
 
@@ -72,15 +73,22 @@ func (s *Survey) Successor(t Trouble) (id string) {
 		if !c.Fit || !s.canWin(c, !t.OfDisk() && t != NarrowLinks) || !s.ends(t, c, healthy) {
 			continue
 		}
-		ahead := 0
-		if t == StalledDisk || t == NarrowLinks { // c may get no more entries, and a voter with more refuses it
-			ahead = cmp.Compare(c.Has, best.Has)
-		}
-		if best.ID == "" || cmp.Or(s.compare(c, best, healthy), ahead, cmp.Compare(s.cost(best), s.cost(c))) > 0 {
+		if best.ID == "" || cmp.Or(s.compare(c, best, healthy), s.breakTie(t, c, best)) > 0 {
 			best = c
 		}
 	}
 	return best.ID
+}
+
+// breakTie compares two successors that have the same score.
+func (s *Survey) breakTie(t Trouble, a, b Candidate) int {
+	switch t {
+	case StalledDisk, NarrowLinks: // they may get no more entries, and a voter with more refuses the other
+		return cmp.Or(cmp.Compare(a.Has, b.Has), cmp.Compare(s.cost(b), s.cost(a)))
+	case CutVoter, CutObserver: // one that keeps pausing may happen to run during a survey
+		return cmp.Compare(s.cost(b)+b.Poll, s.cost(a)+a.Poll)
+	}
+	return cmp.Compare(s.cost(b), s.cost(a))
 }
 
 // Replaceable reports whether the others could elect a voter that ends a trouble without

@@ -172,7 +172,7 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach, mustHave ui
 		c.Trips[s.Leader.ID] = s.Leader.Trips[id]
 	}
 	polls := h.health.roster.get(id).trips
-	c.Has, c.Poll = h.peers.net.Matched(id), slices.Max(polls[:])
+	c.Has, c.Quick = h.peers.net.Matched(id), polls.Quick()
 	caughtUp := c.Has >= mustHave && c.Has+maxAppendSmall >= h.node.raft.CommitIndex()
 	c.Fit = r.stats.works() && !r.stats.stopping && caughtUp
 	s.Others, s.Stalled = append(s.Others, c), append(s.Stalled, r.stalled...)

@@ -497,7 +497,7 @@ func TestLeaderPassesOverAVoterThatHasJustPaused(t *testing.T) {
 		pausing, cut := g.follower, g.other
 		for _, i := range g.except(pausing) {
 			for _, j := range g.except(pausing, i) {
-				g.Network().Slow(zktest.Name(i), zktest.Name(j), 5*time.Millisecond)
+				g.Network().Slow(zktest.Name(i), zktest.Name(j), time.Millisecond)
 			}
 		}
 		stop := g.flap(millis(800), millis(20), func() { g.Pause(pausing) }, func() { g.Resume(pausing) })

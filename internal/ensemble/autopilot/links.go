@@ -40,6 +40,16 @@ func (h *TripHistory) Median() time.Duration {
 	return sorted[tripSamples/2]
 }
 
+// Quick counts the polls that were answered within SlowTrip. A missed poll clears the history.
+func (h *TripHistory) Quick() (polls int) {
+	for _, trip := range h {
+		if trip > 0 && trip < SlowTrip {
+			polls++
+		}
+	}
+	return polls
+}
+
 // Reaches reports whether a member has answered.
 func (t Trips) Reaches(id string) bool {
 	_, ok := t[id]

@@ -34,7 +34,7 @@ type Candidate struct {
 	Write time.Duration // of its disk; 0 if unknown
 	Delay time.Duration // for which its goroutines wait for a processor
 	Has   uint64        // the last index of the leader's log that it has
-	Poll  time.Duration // the longest round trip of the leader's last polls
+	Quick int           // how many of the leader's last polls it has answered quickly
 	Fit   bool          // it works, has caught up, and is not stopping
 }
 
@@ -85,8 +85,10 @@ func (s *Survey) breakTie(t Trouble, a, b Candidate) int {
 	switch t {
 	case StalledDisk, NarrowLinks: // they may get no more entries, and a voter with more refuses the other
 		return cmp.Or(cmp.Compare(a.Has, b.Has), cmp.Compare(s.cost(b), s.cost(a)))
-	case CutVoter, CutObserver: // one that keeps pausing may happen to run during a survey
-		return cmp.Compare(s.cost(b)+b.Poll, s.cost(a)+a.Poll)
+	case CutVoter, CutObserver:
+		// One that keeps pausing may happen to run during a survey. A late poll counts
+		// for little, or one hiccup would let a slow disk win.
+		return cmp.Compare(s.cost(b)-s.cost(a), time.Duration(b.Quick-a.Quick)*slowMargin)
 	}
 	return cmp.Compare(s.cost(b), s.cost(a))
 }

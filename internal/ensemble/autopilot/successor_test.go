@@ -84,6 +84,18 @@ func TestSuccessor(t *testing.T) {
 	}
 }
 
+func TestLatePollsDecideOnlyBetweenSimilarSuccessors(t *testing.T) {
+	for write, want := range map[time.Duration]string{time.Millisecond: "c", 60 * time.Millisecond: "b"} {
+		s := topology{voters: "abc", observers: "o", cut: "ao", writes: map[string]time.Duration{"c": write}}.survey("a")
+		for i, polls := range []TripHistory{{time.Millisecond, time.Second}, {time.Millisecond, time.Millisecond}} {
+			s.Others[i].Quick = polls.Quick()
+		}
+		if got := s.Successor(CutObserver); got != want {
+			t.Errorf("b has answered late, and c writes in %v: got %q, want %q", write, got, want)
+		}
+	}
+}
+
 func TestNarrowLinksEndOnlyAtAVoterThatServesMore(t *testing.T) {
 	for narrow, want := range map[string]string{"ac": "b", "ab ac": "b", "ac bc": ""} {
 		s := topology{voters: "abc", cut: narrow}.survey("a")

@@ -263,7 +263,8 @@ func TestVerySlowLeaderHandsOver(t *testing.T) {
 						g.t.Errorf("after 10 s the leader is %q, want a member with a fast disk", l)
 					}
 					sleep(g.ctx, 10*time.Second)
-					g.wantLocks(g.all()...)
+					// The slow member may need four writes to catch up, which outlasts its lease.
+					g.wantLocks(g.except(g.leader)...)
 				})
 			})
 		}

@@ -263,8 +263,7 @@ func TestVerySlowLeaderHandsOver(t *testing.T) {
 						g.t.Errorf("after 10 s the leader is %q, want a member with a fast disk", l)
 					}
 					sleep(g.ctx, 10*time.Second)
-					// The slow member may need four writes to catch up, which outlasts its lease.
-					g.wantLocks(g.except(g.leader)...)
+					g.wantLocks(g.all()...)
 				})
 			})
 		}

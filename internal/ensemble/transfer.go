@@ -113,12 +113,16 @@ func (t *transferer) entriesMove() bool {
 // closer to losing its sessions.
 func (t *transferer) admitVote(q *raft.RequestVoteRequest) error {
 	n, l := t.node, t.node.leadership.Load()
-	if l != nil && l.transfer.current.Load() != nil && t.health.overdueWrite() > 0 {
-		// This costs no time, because a vote would wait for the flush too.
-		n.store.FlushedContext(l.ctx, n.raft.LastIndex())
-		if _, _, term := t.peers.net.Leader(); term >= q.Term {
-			return errors.New("the election is over")
-		}
+	// The winner's first request may overtake this one, and then the leader has resigned.
+	leaves := l != nil && l.transfer.current.Load() != nil || n.hasResigned(n.store.Term())
+	if !leaves || n.store.Writing() == 0 || t.health.writeTime() < slowWrite {
+		return nil
+	}
+	// This costs no time, because a vote would wait for the flush too. The wait outlasts
+	// the leadership, which ends before the network has noted the next leader.
+	n.store.FlushedContext(n.life.ctx, n.raft.LastIndex())
+	if _, _, term := t.peers.net.Leader(); term >= q.Term {
+		return errors.New("the election is over")
 	}
 	return nil
 }

@@ -311,3 +311,43 @@ func TestTransferNeedsReachableVoter(t *testing.T) {
 		}
 	})
 }
+
+// A vote would be one more write in which the former leader applies nothing. The request
+// for it may come before the winner's first heartbeat, or after it.
+func TestSlowLeaderIsSparedItsVote(t *testing.T) {
+	disk := newSlowDisk(0)
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
+		disk.each.Store(int64(4 * time.Second))
+		defer disk.each.Store(0)
+		if err := b.write(ctx, "/x"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * slowWrite)
+		a.leadership.Load().transfer.current.Store(&transferee{id: "b"})
+		next, answers := a.store.Term()+1, make(chan error, 2)
+		ask := func() {
+			go func() { answers <- a.admitRaft(b.peers.identity(), &raft.RequestVoteRequest{Term: next}) }()
+			synctest.Wait()
+		}
+
+		ask()
+		// This is the moment between admitting a heartbeat and noting its sender.
+		if err := a.admitRaft(b.peers.identity(), &raft.AppendEntriesRequest{Term: next}); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		ask()
+		if err := b.peers.net.TimeoutNow(ctx, nil); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			if <-answers == nil {
+				t.Error("a request for a vote has reached raft, want it refused once the election is over")
+			}
+		}
+	}, func(p *plan) {
+		if p.ID == "a" {
+			p.disk = disk
+		}
+	})
+}

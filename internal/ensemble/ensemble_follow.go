@@ -53,11 +53,7 @@ func (e *Ensemble) follow() {
 			if n.raft.State() == raft.Leader {
 				l = e.startLeading(n.store.Term(), l)
 			} else if l != nil {
-				lost := l
-				if !n.hasResigned(lost.term) && e.peers.othersCanElect() {
-					n.standBack()
-				}
-				e.Life.run(func() { e.failover.regainLeadership(lost) })
+				e.afterLeading(l)
 			}
 		case <-observed:
 		case <-n.roleStale:
@@ -74,6 +70,18 @@ func (e *Ensemble) follow() {
 		e.failover.suspectLeader()
 		e.leaderChanged()
 	}
+}
+
+// afterLeading decides who campaigns once raft has ended a leadership.
+func (e *Ensemble) afterLeading(l *leadership) {
+	if !e.node.hasResigned(l.term) && e.peers.othersCanElect() {
+		e.node.standBack()
+		if !l.epochApplied() { // its links have carried votes, but perhaps no entries
+			e.handover.transfers.callElection(l, e.node.ballots.quickest())
+			return
+		}
+	}
+	e.Life.run(func() { e.failover.regainLeadership(l) })
 }
 
 // startLeading begins a leadership. last is the one before, or nil.

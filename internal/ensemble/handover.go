@@ -60,6 +60,12 @@ func (h *handover) run(l *leadership) {
 	var best autopilot.Trips // the leader's shortest round trips, over the surveys that confirm each other
 	for wait.Sleep(l.ctx, min(h.node.cfg.Heartbeat, time.Second)/4) {
 		l.commitLag() // this times an entry from the first call that sees it, and Leases.due needs that time
+		if h.isClogged(l) {
+			h.node.log.Warn("slow link: giving up leadership, because its first entries fill its links")
+			h.noteNarrow(1)
+			h.resign(l, autopilot.NarrowLinks, "")
+			return
+		}
 		known := lost
 		lost = h.lostMembers(l)
 		if len(without(lost, known)) > 0 {
@@ -107,8 +113,7 @@ func (h *handover) alsoDue(pace *autopilot.Pace, due []autopilot.Trouble) []auto
 func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trouble, s *autopilot.Survey) {
 	n := h.node
 	if s.Replaceable(autopilot.NarrowLinks) {
-		h.mustCarry.Store(int64(min(s.Width, widestLink)))
-		h.health.leftNarrow.Store(new(time.Now()))
+		h.noteNarrow(s.Width)
 	}
 	resigns := slices.ContainsFunc(due, func(t autopilot.Trouble) bool { return s.OutOfTouch(t) && s.Replaceable(t) })
 	for _, t := range due {
@@ -137,13 +142,25 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 	if !ok {
 		return
 	}
-	h.rests.Begin(time.Now(), t)
-	n.resign(l.term)
-	// Earlier requests may trickle in for seconds, and hide the silence. A new term ends that.
-	if id := s.Successor(t); id != "" && resigns {
-		n.log.Warn(handoverWarnings[t], "to", id)
-		n.life.Spawn(func() { h.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), h.transfers.timeout(id)) })
+	id := ""
+	if resigns {
+		id = s.Successor(t)
 	}
+	if id != "" {
+		n.log.Warn(handoverWarnings[t], "to", id)
+	}
+	h.resign(l, t, id)
+}
+
+// resign leaves without a transfer, and tells a successor to campaign if there is one. For a
+// leader that has committed nothing, any voter will do.
+func (h *handover) resign(l *leadership, t autopilot.Trouble, successor string) {
+	h.rests.Begin(time.Now(), t)
+	h.node.resign(l.term)
+	if successor == "" && !l.epochApplied() {
+		successor = h.node.ballots.quickest()
+	}
+	h.transfers.callElection(l, successor)
 }
 
 // whyResign returns the trouble for which a leader leaves without a successor.

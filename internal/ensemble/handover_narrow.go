@@ -75,16 +75,37 @@ func (h *handover) sendsMuch(l *leadership) bool {
 // lagging returns the voters that have waited long for an entry or for their own writes,
 // although they accept heartbeats and their disks are quick.
 func (h *handover) lagging(l *leadership) []string {
-	patience := laggingAfter
-	if !l.epochApplied() { // there are no polls yet, and writes have already waited for the election
+	patience, commits := laggingAfter, l.epochApplied()
+	if !commits { // there are no polls yet, and writes have already waited for the election
 		patience = pollTimeout
 	}
 	overdue := l.narrow.overdue(h.node.raft.LastIndex(), patience)
 	return slices.DeleteFunc(h.node.otherVoters(), func(id string) bool {
 		polled := h.health.roster.get(id).lastAnswer()
-		waits := polled.choked || h.peers.net.Matched(id) < overdue
+		waits := commits && polled.choked || h.peers.net.Matched(id) < overdue
 		return !waits || !h.serves(id) || polled.write >= slowWrite
 	})
+}
+
+// isClogged reports whether a new leader's entries fill its links. It has committed nothing,
+// and its heartbeats are slow, although the others, a quorum without it, have just voted
+// twice as quickly. A survey over such links would take seconds.
+func (h *handover) isClogged(l *leadership) bool {
+	if l.epochApplied() || time.Since(l.began) < pollTimeout || !h.isFarFromQuorum() {
+		return false
+	}
+	n := h.node
+	quick := slices.DeleteFunc(n.otherVoters(), func(id string) bool {
+		b := n.ballots.of(id)
+		return time.Since(b.received) >= 2*pollTimeout || 2*b.took >= h.toQuorum()
+	})
+	return len(quick) > len(n.voters())/2 && !h.rests.Resting(time.Now(), autopilot.NarrowLinks)
+}
+
+// noteNarrow has this member's links prove a width before it gets the leadership back.
+func (h *handover) noteNarrow(width int) {
+	h.mustCarry.Store(int64(min(width, widestLink)))
+	h.health.leftNarrow.Store(new(time.Now()))
 }
 
 // starved returns the lagging voters that are behind a narrow link, and the width that a

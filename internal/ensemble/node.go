@@ -48,6 +48,7 @@ type node struct {
 	timer    *electionTimer
 	laggards laggards // while this member leads
 	backlog  backlog
+	ballots  ballots
 
 	roleStale chan struct{} // the role may have changed, and raft will not say so
 

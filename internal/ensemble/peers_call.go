@@ -124,10 +124,13 @@ func (p *peers) linkAllowance(id string) time.Duration {
 }
 
 // othersCanElect reports whether the voters that this leader has heard lately are a quorum
-// without it. Otherwise nobody gains if it stands back.
+// without it. Otherwise nobody gains if it stands back. Their ballots count too, because a
+// new leader's entries may fill its links before any heartbeat gets through.
 func (p *peers) othersCanElect() bool {
 	n := p.node
-	gone := func(id string) bool { return time.Since(p.net.Heard(id)) >= 4*n.cfg.Heartbeat }
+	gone := func(id string) bool {
+		return min(time.Since(p.net.Heard(id)), time.Since(n.ballots.of(id).received)) >= 4*n.cfg.Heartbeat
+	}
 	return len(slices.DeleteFunc(n.otherVoters(), gone)) > len(n.voters())/2
 }
 

@@ -70,6 +70,17 @@ func (t *transferer) begin(l *leadership, id string) *transferee {
 	return next
 }
 
+// callElection tells a voter to campaign after a leadership, unless id is "" or another term has
+// begun. The leader's last requests may trickle in for seconds, and hide its silence.
+func (t *transferer) callElection(l *leadership, id string) {
+	n := t.node
+	if id == "" || n.store.Term() != l.term {
+		return
+	}
+	timeout := max(t.timeout(id), 3*n.cfg.Heartbeat) // the call may have to dial over a full link
+	n.life.Spawn(func() { t.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), timeout) })
+}
+
 // awaitLog waits for a transferee to get the log, and reports whether it has
 // enough. With the whole log, no voter refuses it. But a hung disk or a narrow
 // link may keep entries from leaving the leader, and then the committed ones

@@ -20,11 +20,10 @@ import (
 // transport is how raft reaches the others. It adjusts what raft sends.
 type transport struct {
 	raftnet.RaftTransport
-	node    *node
-	health  *health
-	stats   *Counters
-	ballots ballots
-	slots   chan struct{} // holds a token for each snapshot that has a slot
+	node   *node
+	health *health
+	stats  *Counters
+	slots  chan struct{} // holds a token for each snapshot that has a slot
 }
 
 func newTransport(n *node, net *raftnet.Net, h *health, stats *Counters) *transport {

@@ -5,7 +5,6 @@ package ensemble
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -58,7 +57,7 @@ func (t *transport) RequestVote(
 	for attempt := 0; ; attempt++ {
 		err := t.RaftTransport.RequestVote(id, addr, args, resp)
 		if err == nil {
-			t.ballots.add(args.Term)
+			n.ballots.add(args.Term, string(id), began)
 			return nil
 		}
 		// Raft's election times out within two timeouts, unless a disk holds the timer.
@@ -85,7 +84,7 @@ func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64) 
 		// If a quorum has responded, the vote is split, and another election can
 		// do without this voter. Then it gets only as long as this member's disk
 		// would need.
-		needed := 1+t.ballots.count(term) <= len(n.voters())/2
+		needed := 1+n.ballots.count(term) <= len(n.voters())/2
 		inTime := time.Since(began) < writesPerVote*t.health.writeTime()
 		releaseLast := release
 		release = func() {}
@@ -94,32 +93,4 @@ func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64) 
 		}
 		releaseLast()
 	}
-}
-
-// ballots counts the voters that have responded in this member's newest election,
-// with or without a vote. The zero value is ready to use.
-type ballots struct {
-	mu   sync.Mutex // guards the fields below
-	term uint64
-	cast int
-}
-
-func (b *ballots) add(term uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if term > b.term {
-		b.term, b.cast = term, 0
-	}
-	if term == b.term {
-		b.cast++
-	}
-}
-
-func (b *ballots) count(term uint64) int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if term != b.term {
-		return 0
-	}
-	return b.cast
 }

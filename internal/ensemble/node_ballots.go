@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"sync"
+	"time"
+)
+
+// ballots has the voters that have responded in this member's newest election,
+// with or without a vote. The zero value is ready to use.
+type ballots struct {
+	mu   sync.Mutex // guards the fields below
+	term uint64
+	cast map[string]ballot
+}
+
+// ballot is one voter's response. The zero value stands for none.
+type ballot struct {
+	received time.Time
+	took     time.Duration // a round trip, and the voter's writes
+}
+
+func (b *ballots) add(term uint64, voter string, asked time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if term > b.term {
+		b.term, b.cast = term, map[string]ballot{}
+	}
+	if term == b.term {
+		b.cast[voter] = ballot{time.Now(), time.Since(asked)}
+	}
+}
+
+func (b *ballots) count(term uint64) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if term != b.term {
+		return 0
+	}
+	return len(b.cast)
+}
+
+func (b *ballots) of(voter string) ballot {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.cast[voter]
+}
+
+// quickest returns the voter that has responded soonest, or "".
+func (b *ballots) quickest() (voter string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for id, ballot := range b.cast {
+		if voter == "" || ballot.took < b.cast[voter].took {
+			voter = id
+		}
+	}
+	return voter
+}

@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/zk/zk/zktest"
+)
+
+// These are faults that meet a leader before it has committed anything.
+
+// nextLeader returns as soon as one of some members has won an election.
+func (g *grayRun) nextLeader(members ...int) int {
+	g.t.Helper()
+	leads := func(i int) bool { return g.Member(i).RoleInfo().Leader == zktest.Name(i) }
+	for sleep(g.ctx, 5*time.Millisecond) {
+		if i := slices.IndexFunc(members, leads); i >= 0 {
+			return members[i]
+		}
+	}
+	g.t.Fatalf("none of the members %v was elected", members)
+	return 0
+}
+
+// The voter that campaigns first has a value that the healthy ones lack. Its heartbeats get
+// through, but its epoch waits behind that value. On the wider link they are quick, so
+// only a survey shows the cause.
+func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
+	for rate, limit := range map[int]time.Duration{14_000: 3200 * time.Millisecond, 64_000: 5500 * time.Millisecond} {
+		t.Run(fmt.Sprint(rate), func(t *testing.T) {
+			var narrow bottlenecks
+			runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
+				others := g.except(g.leader)
+				ill, healthy := others[0], others[1:]
+				s, err := g.Member(g.leader).Session(g.ctx)
+				g.must(err)
+				for _, i := range healthy {
+					g.CutLink(g.leader, i)
+				}
+				go s.Set(g.ctx, "/", make([]byte, 200_000), -1)
+				sleep(g.ctx, 100*time.Millisecond)
+				narrow.narrow(g.ctx, direction{host: zktest.Name(ill)}, rate, largeBuffer)
+				g.must(g.Crash(g.leader))
+				g.wantWrites(limit, healthy...)
+			})
+		})
+	}
+}
+
+// Its heartbeats are slow, and its epoch waits for the disks. But the votes were slow too.
+func TestNewLeaderStaysIfAllLinksAreFar(t *testing.T) {
+	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+		for _, i := range g.all() {
+			g.links(i, func(a, b string) { g.Network().Slow(a, b, 110*time.Millisecond) })
+		}
+		g.must(g.Crash(g.leader))
+		others := g.except(g.leader)
+		next := g.nextLeader(others...)
+		sleep(g.ctx, 50*time.Millisecond) // the last votes are stored by now
+		g.slowDisks(1500 * time.Millisecond)
+		term := g.Member(next).RoleInfo().Term
+		sleep(g.ctx, 4*time.Second)
+		if info := g.Member(next).RoleInfo(); info.Leader != zktest.Name(next) || info.Term != term {
+			g.t.Errorf("%q leads in term %d, want m%d to stay in term %d", info.Leader, info.Term, next, term)
+		}
+	})
+}
+
+// It has heard only the votes. Its links may be too narrow for more, so it must not win again.
+func TestNewLeaderThatIsNotNeededStandsBack(t *testing.T) {
+	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+		for _, i := range g.all() {
+			g.links(i, func(a, b string) { g.Network().Slow(a, b, 20*time.Millisecond) })
+		}
+		g.must(g.Crash(g.leader))
+		ill := g.nextLeader(g.except(g.leader)...)
+		sleep(g.ctx, 5*time.Millisecond) // for the votes that it did not need
+		g.Network().Hold(zktest.Name(ill))
+		sleep(g.ctx, 1050*time.Millisecond)
+		g.Network().Release(zktest.Name(ill))
+		healthy := g.except(g.leader, ill)
+		g.wantWrites(3*time.Second, healthy...)
+		if g.leads() == ill {
+			g.t.Errorf("m%d leads again, want one of %v", ill, healthy)
+		}
+	})
+}
+
+// The hung voter still answers, but the others cannot elect anyone without the new leader.
+func TestNewLeaderThatIsNeededDoesNotStandBack(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.Network().Slow(zktest.Name(g.follower), zktest.Name(g.other), 40*time.Millisecond)
+		g.StallDisk(g.leader, time.Hour)
+		paused := g.except(g.leader, g.nextLeader(g.follower, g.other))[0]
+		g.Pause(paused)
+		sleep(g.ctx, 1200*time.Millisecond)
+		g.Resume(paused)
+		g.wantWrites(4*time.Second, g.follower, g.other)
+	})
+}

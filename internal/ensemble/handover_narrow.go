@@ -76,7 +76,7 @@ func (h *handover) sendsMuch(l *leadership) bool {
 // although they accept heartbeats and their disks are quick.
 func (h *handover) lagging(l *leadership) []string {
 	patience, commits := laggingAfter, l.epochApplied()
-	if !commits { // there are no polls yet, and writes have already waited for the election
+	if !commits { // all writes have waited for the election, whatever their links
 		patience = pollTimeout
 	}
 	overdue := l.narrow.overdue(h.node.raft.LastIndex(), patience)
@@ -91,7 +91,8 @@ func (h *handover) lagging(l *leadership) []string {
 // and its heartbeats are slow, although the others, a quorum without it, have just voted
 // twice as quickly. A survey over such links would take seconds.
 func (h *handover) isClogged(l *leadership) bool {
-	if l.epochApplied() || time.Since(l.began) < pollTimeout || !h.isFarFromQuorum() {
+	// A leader that only replays a long log has not applied its epoch either, but has no lag.
+	if l.commitLag() < pollTimeout*3/4 || l.epochApplied() || !h.isFarFromQuorum() {
 		return false
 	}
 	n := h.node

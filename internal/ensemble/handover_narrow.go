@@ -33,6 +33,9 @@ const (
 
 	// probesPerCall is how many wide probes fit into one call.
 	probesPerCall = 7
+
+	// leastClog is how many bytes must be on their way to explain slow heartbeats.
+	leastClog = 4 << 10
 )
 
 // narrowState is the handover's part of a leadership, and belongs to its goroutine.
@@ -75,14 +78,23 @@ func (h *handover) sendsMuch(l *leadership) bool {
 // lagging returns the voters that have waited long for an entry or for their own writes,
 // although they accept heartbeats and their disks are quick.
 func (h *handover) lagging(l *leadership) []string {
-	patience, commits := laggingAfter, l.epochApplied()
-	if !commits { // all writes have waited for the election, whatever their links
-		patience = pollTimeout
+	overdue := l.narrow.overdue(h.node.raft.LastIndex(), laggingAfter)
+	// Writes have waited for the election already, so a new leader looks sooner. It does so only
+	// if the cause may be its own links, because probes would hold up a voter that any leader needs.
+	if stuck := l.stuckEntry(); stuck > 0 {
+		if ids := h.waiting(l, stuck); len(ids) > len(h.node.voters())/2 {
+			return ids
+		}
 	}
-	overdue := l.narrow.overdue(h.node.raft.LastIndex(), patience)
+	return h.waiting(l, overdue)
+}
+
+// waiting is lagging for one entry. Until a leader commits, all writes wait, whatever their links.
+func (h *handover) waiting(l *leadership, index uint64) []string {
+	commits := l.epochApplied()
 	return slices.DeleteFunc(h.node.otherVoters(), func(id string) bool {
 		polled := h.health.roster.get(id).lastAnswer()
-		waits := commits && polled.choked || h.peers.net.Matched(id) < overdue
+		waits := commits && polled.choked || h.peers.net.Matched(id) < index
 		return !waits || !h.serves(id) || polled.write >= slowWrite
 	})
 }
@@ -91,16 +103,17 @@ func (h *handover) lagging(l *leadership) []string {
 // and its heartbeats are slow, although the others, a quorum without it, have just voted
 // twice as quickly. A survey over such links would take seconds.
 func (h *handover) isClogged(l *leadership) bool {
-	// A leader that only replays a long log has not applied its epoch either, but has no lag.
-	if l.commitLag() < pollTimeout*3/4 || l.epochApplied() || !h.isFarFromQuorum() {
+	if l.stuckEntry() == 0 || !h.isFarFromQuorum() || h.rests.Resting(time.Now(), autopilot.NarrowLinks) {
 		return false
 	}
-	n := h.node
-	quick := slices.DeleteFunc(n.otherVoters(), func(id string) bool {
-		b := n.ballots.of(id)
-		return time.Since(b.received) >= 2*pollTimeout || 2*b.took >= h.toQuorum()
-	})
-	return len(quick) > len(n.voters())/2 && !h.rests.Resting(time.Now(), autopilot.NarrowLinks)
+	n, quick, sending := h.node, 0, 0
+	for _, id := range n.otherVoters() {
+		if b := n.ballots.of(id); time.Since(b.received) < 2*pollTimeout && 2*b.took < h.toQuorum() {
+			bytes, _ := h.peers.net.Sending(id)
+			quick, sending = quick+1, sending+bytes
+		}
+	}
+	return quick > len(n.voters())/2 && sending >= leastClog
 }
 
 // noteNarrow has this member's links prove a width before it gets the leadership back.

@@ -149,6 +149,15 @@ func (l *leadership) commitLag() time.Duration {
 	return 0
 }
 
+// stuckEntry returns the entry for which a new leader has awaited its first commit for about
+// a second, or 0. One that only replays a long log has not applied its epoch either, but has no lag.
+func (l *leadership) stuckEntry() uint64 {
+	if l.commitLag() < pollTimeout*3/4 || l.epochApplied() {
+		return 0
+	}
+	return l.awaited.Load().index
+}
+
 // raiseFormat has the stamps from now on name at least this format.
 func (l *leadership) raiseFormat(format uint64) { l.format.Store(max(l.format.Load(), format)) }
 

@@ -115,7 +115,8 @@ func (t *transferer) awaitLog(l *leadership, id string) bool {
 func (t *transferer) entriesMove() bool {
 	return slices.ContainsFunc(t.node.otherVoters(), func(id string) bool {
 		heard := time.Since(t.peers.net.Heard(id)) < t.node.cfg.Heartbeat
-		return t.peers.net.Sending(id) && heard && !t.health.roster.get(id).lastAnswer().stalled
+		_, sending := t.peers.net.Sending(id)
+		return sending && heard && !t.health.roster.get(id).lastAnswer().stalled
 	})
 }
 

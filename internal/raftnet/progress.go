@@ -23,6 +23,7 @@ type progress struct {
 	inflight      uint64 // last index in flight
 	inflightTerm  uint64 // term of that entry
 	inflightSince time.Time
+	inflightBytes int    // of the payload in flight
 	knownCommit   uint64 // commit index that the follower has seen
 
 	observer    bool          // it has no vote: see Observes
@@ -71,7 +72,10 @@ func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 		}
 		if n := len(args.Entries); n > 0 {
 			p.inflight, p.inflightTerm = args.PrevLogEntry+uint64(n), args.Entries[n-1].Term
-			p.inflightSince, p.overtakes = now, 0
+			p.inflightSince, p.overtakes, p.inflightBytes = now, 0, 0
+			for _, l := range args.Entries {
+				p.inflightBytes += len(l.Data)
+			}
 		}
 	}
 	return p.acked
@@ -103,12 +107,16 @@ func (n *Net) LastAppend(id string) (bytes int, took time.Duration) {
 	return p.lastBytes, p.lastTook
 }
 
-// Sending reports whether a member has yet to acknowledge entries that were sent to it.
-func (n *Net) Sending(id string) bool {
+// Sending reports whether a member has yet to acknowledge entries that were sent to it, and
+// how large their payload is.
+func (n *Net) Sending(id string) (bytes int, ok bool) {
 	p := &n.peer(id).progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.inflight > p.matched
+	if p.inflight <= p.matched {
+		return 0, false
+	}
+	return p.inflightBytes, true
 }
 
 // forget drops an acknowledgement that the follower has lost. It reports false

@@ -26,6 +26,12 @@ func (g *grayRun) nextLeader(members ...int) int {
 	return 0
 }
 
+func (g *grayRun) slowLinks(oneWay time.Duration) {
+	for _, i := range g.all() {
+		g.links(i, func(a, b string) { g.Network().Slow(a, b, oneWay) })
+	}
+}
+
 // The voter that campaigns first has a value that the healthy ones lack. Its heartbeats get
 // through, but its epoch waits behind that value. On the wider link they are quick, so
 // only a survey shows the cause.
@@ -51,31 +57,58 @@ func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
 	}
 }
 
-// Its heartbeats are slow, and its epoch waits for the disks. But the votes were slow too.
-func TestNewLeaderStaysIfAllLinksAreFar(t *testing.T) {
-	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
-		for _, i := range g.all() {
-			g.links(i, func(a, b string) { g.Network().Slow(a, b, 110*time.Millisecond) })
-		}
-		g.must(g.Crash(g.leader))
+// The quorum needs a voter behind a narrow link, which no other leader would reach any better.
+func TestNewLeaderDoesNotProbeNeededLink(t *testing.T) {
+	var narrow bottlenecks
+	runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
 		others := g.except(g.leader)
-		next := g.nextLeader(others...)
-		sleep(g.ctx, 50*time.Millisecond) // the last votes are stored by now
-		g.slowDisks(1500 * time.Millisecond)
-		term := g.Member(next).RoleInfo().Term
-		sleep(g.ctx, 4*time.Second)
-		if info := g.Member(next).RoleInfo(); info.Leader != zktest.Name(next) || info.Term != term {
-			g.t.Errorf("%q leads in term %d, want m%d to stay in term %d", info.Leader, info.Term, next, term)
-		}
+		down, needed, rest := others[0], others[1], others[2:]
+		g.must(g.Crash(down))
+		s, err := g.Member(g.leader).Session(g.ctx)
+		g.must(err)
+		narrow.narrow(g.ctx, direction{host: zktest.Name(needed), inbound: true}, 50_000, largeBuffer)
+		go s.Set(g.ctx, "/", make([]byte, 150_000), -1)
+		sleep(g.ctx, 300*time.Millisecond)
+		g.must(g.Crash(g.leader))
+		g.wantWrites(5*time.Second, rest...)
+		g.wantLocks(rest...)
 	})
+}
+
+// Its heartbeats are slow, and its epoch waits for the disks. But that is no fault of its entries.
+func TestNewLeaderStaysIfAllLinksAreFar(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		atVote   time.Duration // one way
+		inFlight int           // bytes
+	}{
+		{"the votes were slow too", 110 * time.Millisecond, 50_000},
+		{"it sends little", 20 * time.Millisecond, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+				g.slowLinks(c.atVote)
+				g.must(g.Crash(g.leader))
+				next := g.nextLeader(g.except(g.leader)...)
+				g.slowLinks(110 * time.Millisecond)
+				g.slowDisks(1500 * time.Millisecond)
+				term := g.Member(next).RoleInfo().Term
+				s, err := g.Member(next).Session(g.ctx)
+				g.must(err)
+				go s.Set(g.ctx, "/", make([]byte, c.inFlight), -1)
+				sleep(g.ctx, 4*time.Second)
+				if info := g.Member(next).RoleInfo(); info.Leader != zktest.Name(next) || info.Term != term {
+					g.t.Errorf("%q leads in term %d, want m%d to stay in term %d", info.Leader, info.Term, next, term)
+				}
+			})
+		})
+	}
 }
 
 // It has heard only the votes. Its links may be too narrow for more, so it must not win again.
 func TestNewLeaderThatIsNotNeededStandsBack(t *testing.T) {
 	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
-		for _, i := range g.all() {
-			g.links(i, func(a, b string) { g.Network().Slow(a, b, 20*time.Millisecond) })
-		}
+		g.slowLinks(20 * time.Millisecond)
 		g.must(g.Crash(g.leader))
 		ill := g.nextLeader(g.except(g.leader)...)
 		sleep(g.ctx, 5*time.Millisecond) // for the votes that it did not need

@@ -32,26 +32,31 @@ func (g *grayRun) slowLinks(oneWay time.Duration) {
 	}
 }
 
-// The voter that campaigns first has a value that the healthy ones lack. Its heartbeats get
-// through, but its epoch waits behind that value. On the wider link they are quick, so
-// only a survey shows the cause.
+// leaveBacklog has the leader send a value only to the voter that campaigns first, and
+// returns that voter.
+func (g *grayRun) leaveBacklog(size int) int {
+	others := g.except(g.leader)
+	s, err := g.Member(g.leader).Session(g.ctx)
+	g.must(err)
+	for _, i := range others[1:] {
+		g.CutLink(g.leader, i)
+	}
+	go s.Set(g.ctx, "/", make([]byte, size), -1)
+	sleep(g.ctx, 100*time.Millisecond)
+	return others[0]
+}
+
+// The new leader's heartbeats get through, but its epoch waits behind a value. On the wider
+// link they are quick, so only a survey shows the cause.
 func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
 	for rate, limit := range map[int]time.Duration{14_000: 3200 * time.Millisecond, 64_000: 5500 * time.Millisecond} {
 		t.Run(fmt.Sprint(rate), func(t *testing.T) {
 			var narrow bottlenecks
 			runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
-				others := g.except(g.leader)
-				ill, healthy := others[0], others[1:]
-				s, err := g.Member(g.leader).Session(g.ctx)
-				g.must(err)
-				for _, i := range healthy {
-					g.CutLink(g.leader, i)
-				}
-				go s.Set(g.ctx, "/", make([]byte, 200_000), -1)
-				sleep(g.ctx, 100*time.Millisecond)
+				ill := g.leaveBacklog(200_000)
 				narrow.narrow(g.ctx, direction{host: zktest.Name(ill)}, rate, largeBuffer)
 				g.must(g.Crash(g.leader))
-				g.wantWrites(limit, healthy...)
+				g.wantWrites(limit, g.except(g.leader, ill)...)
 			})
 		})
 	}
@@ -78,24 +83,22 @@ func TestNewLeaderDoesNotProbeNeededLink(t *testing.T) {
 // Its heartbeats are slow, and its epoch waits for the disks. But that is no fault of its entries.
 func TestNewLeaderStaysIfAllLinksAreFar(t *testing.T) {
 	for _, c := range []struct {
-		name     string
-		atVote   time.Duration // one way
-		inFlight int           // bytes
+		name    string
+		atVote  time.Duration // one way
+		backlog int           // bytes
 	}{
 		{"the votes were slow too", 110 * time.Millisecond, 50_000},
 		{"it sends little", 20 * time.Millisecond, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+				g.leaveBacklog(c.backlog)
 				g.slowLinks(c.atVote)
 				g.must(g.Crash(g.leader))
 				next := g.nextLeader(g.except(g.leader)...)
 				g.slowLinks(110 * time.Millisecond)
 				g.slowDisks(1500 * time.Millisecond)
 				term := g.Member(next).RoleInfo().Term
-				s, err := g.Member(next).Session(g.ctx)
-				g.must(err)
-				go s.Set(g.ctx, "/", make([]byte, c.inFlight), -1)
 				sleep(g.ctx, 4*time.Second)
 				if info := g.Member(next).RoleInfo(); info.Leader != zktest.Name(next) || info.Term != term {
 					g.t.Errorf("%q leads in term %d, want m%d to stay in term %d", info.Leader, info.Term, next, term)

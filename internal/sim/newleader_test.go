@@ -32,18 +32,15 @@ func (g *grayRun) slowLinks(oneWay time.Duration) {
 	}
 }
 
-// leaveBacklog has the leader send a value only to the voter that campaigns first, and
-// returns that voter.
-func (g *grayRun) leaveBacklog(size int) int {
-	others := g.except(g.leader)
+// leaveBacklog has the leader send a value to only some voters.
+func (g *grayRun) leaveBacklog(size int, receivers ...int) {
 	s, err := g.Member(g.leader).Session(g.ctx)
 	g.must(err)
-	for _, i := range others[1:] {
+	for _, i := range g.except(append(receivers, g.leader)...) {
 		g.CutLink(g.leader, i)
 	}
 	go s.Set(g.ctx, "/", make([]byte, size), -1)
 	sleep(g.ctx, 100*time.Millisecond)
-	return others[0]
 }
 
 // The new leader's heartbeats get through, but its epoch waits behind a value. On the wider
@@ -53,7 +50,8 @@ func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
 		t.Run(fmt.Sprint(rate), func(t *testing.T) {
 			var narrow bottlenecks
 			runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
-				ill := g.leaveBacklog(200_000)
+				ill := g.except(g.leader)[0] // it campaigns first
+				g.leaveBacklog(200_000, ill)
 				narrow.narrow(g.ctx, direction{host: zktest.Name(ill)}, rate, largeBuffer)
 				g.must(g.Crash(g.leader))
 				g.wantWrites(limit, g.except(g.leader, ill)...)
@@ -92,7 +90,7 @@ func TestNewLeaderStaysIfAllLinksAreFar(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
-				g.leaveBacklog(c.backlog)
+				g.leaveBacklog(c.backlog, g.follower, g.other)
 				g.slowLinks(c.atVote)
 				g.must(g.Crash(g.leader))
 				next := g.nextLeader(g.except(g.leader)...)

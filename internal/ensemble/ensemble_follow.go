@@ -77,7 +77,8 @@ func (e *Ensemble) afterLeading(l *leadership) {
 	if !e.node.hasResigned(l.term) && e.peers.othersCanElect() {
 		e.node.standBack()
 		if !l.epochApplied() { // its links have carried votes, but perhaps no entries
-			e.handover.transfers.callElection(l, e.node.ballots.quickest())
+			t := e.handover.transfers
+			t.callElection(l, t.guessSuccessor(l))
 			return
 		}
 	}

@@ -63,7 +63,7 @@ func (h *handover) run(l *leadership) {
 		if h.isClogged(l) {
 			h.node.log.Warn("slow link: giving up leadership, because its first entries fill its links")
 			h.noteNarrow(1)
-			h.resign(l, autopilot.NarrowLinks, "")
+			h.resign(l, autopilot.NarrowLinks, h.transfers.guessSuccessor(l))
 			return
 		}
 		known := lost
@@ -142,24 +142,21 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 	if !ok {
 		return
 	}
-	id := ""
-	if resigns {
-		id = s.Successor(t)
-	}
-	if id != "" {
+	successor := ""
+	switch id := s.Successor(t); {
+	case id != "" && resigns:
 		n.log.Warn(handoverWarnings[t], "to", id)
+		successor = id
+	case len(s.Others) == 0 && !l.epochApplied():
+		successor = h.transfers.guessSuccessor(l)
 	}
-	h.resign(l, t, id)
+	h.resign(l, t, successor)
 }
 
-// resign leaves without a transfer, and tells a successor to campaign if there is one. For a
-// leader that has committed nothing, any voter will do.
+// resign leaves without a transfer, and tells a successor to campaign unless that is "".
 func (h *handover) resign(l *leadership, t autopilot.Trouble, successor string) {
 	h.rests.Begin(time.Now(), t)
 	h.node.resign(l.term)
-	if successor == "" && !l.epochApplied() {
-		successor = h.node.ballots.quickest()
-	}
 	h.transfers.callElection(l, successor)
 }
 

@@ -46,15 +46,3 @@ func (b *ballots) of(voter string) ballot {
 	defer b.mu.Unlock()
 	return b.cast[voter]
 }
-
-// quickest returns the voter that has responded soonest, or "".
-func (b *ballots) quickest() (voter string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for id, ballot := range b.cast {
-		if voter == "" || ballot.took < b.cast[voter].took {
-			voter = id
-		}
-	}
-	return voter
-}

@@ -81,6 +81,25 @@ func (t *transferer) callElection(l *leadership, id string) {
 	n.life.Spawn(func() { t.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), timeout) })
 }
 
+// guessSuccessor is for a new leader that leaves without a survey. Of those that have voted, it
+// returns the one with the quickest heartbeat, or "". Unlike the votes, the heartbeats have
+// shared their links with entries.
+func (t *transferer) guessSuccessor(l *leadership) (best string) {
+	n, net := t.node, t.peers.net
+	var least time.Duration
+	for _, id := range n.otherVoters() {
+		b := n.ballots.of(id)
+		trip := time.Since(l.began) + b.took
+		if net.Heard(id).After(l.began) {
+			trip = net.RoundTrip(id)
+		}
+		if !b.received.IsZero() && (best == "" || trip < least) {
+			best, least = id, trip
+		}
+	}
+	return best
+}
+
 // awaitLog waits for a transferee to get the log, and reports whether it has
 // enough. With the whole log, no voter refuses it. But a hung disk or a narrow
 // link may keep entries from leaving the leader, and then the committed ones

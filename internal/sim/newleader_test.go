@@ -60,6 +60,28 @@ func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
 	}
 }
 
+// The second ill voter is the closest to the first, and so has voted soonest.
+func TestNewLeaderLeavesToNoNarrowVoter(t *testing.T) {
+	for _, rate := range []int{25_000, 150_000} {
+		t.Run(fmt.Sprint(rate), func(t *testing.T) {
+			var narrow bottlenecks
+			runGray(t, grayShape{voters: 7, configure: narrow.configure}, func(g *grayRun) {
+				others := g.except(g.leader)
+				first, second, healthy := others[0], others[1], others[2:]
+				for _, i := range healthy {
+					g.links(i, func(a, b string) { g.Network().Slow(a, b, 2*time.Millisecond) })
+				}
+				g.leaveBacklog(300_000, first)
+				narrow.narrow(g.ctx, direction{host: zktest.Name(first)}, rate, largeBuffer)
+				narrow.narrow(g.ctx, direction{host: zktest.Name(second), inbound: true}, 10_000, largeBuffer)
+				g.must(g.Crash(g.leader))
+				g.wantWrites(7*time.Second, healthy...)
+				g.wantLocks(healthy...)
+			})
+		})
+	}
+}
+
 // The quorum needs a voter behind a narrow link, which no other leader would reach any better.
 func TestNewLeaderDoesNotProbeNeededLink(t *testing.T) {
 	var narrow bottlenecks

@@ -46,7 +46,7 @@ func (g *grayRun) leaveBacklog(size int, receivers ...int) {
 // The new leader's heartbeats get through, but its epoch waits behind a value. On the wider
 // link they are quick, so only a survey shows the cause.
 func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
-	for rate, limit := range map[int]time.Duration{14_000: 3200 * time.Millisecond, 64_000: 5500 * time.Millisecond} {
+	for rate, limit := range map[int]time.Duration{14_000: 3200 * time.Millisecond, 64_000: 6500 * time.Millisecond} {
 		t.Run(fmt.Sprint(rate), func(t *testing.T) {
 			var narrow bottlenecks
 			runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {

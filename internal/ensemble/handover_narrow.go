@@ -80,21 +80,15 @@ func (h *handover) sendsMuch(l *leadership) bool {
 func (h *handover) lagging(l *leadership) []string {
 	overdue := l.narrow.overdue(h.node.raft.LastIndex(), laggingAfter)
 	// Writes have waited for the election already, so a new leader looks sooner. It does so only
-	// if the cause may be its own links, because probes would hold up a voter that any leader needs.
-	if stuck := l.stuckEntry(); stuck > 0 {
-		if ids := h.waiting(l, stuck); len(ids) > len(h.node.voters())/2 {
-			return ids
-		}
+	// if the others could replace it, because probes would hold up a voter that any leader needs.
+	if h.peers.othersCanElect() {
+		overdue = max(overdue, l.stuckEntry())
 	}
-	return h.waiting(l, overdue)
-}
-
-// waiting is lagging for one entry. Until a leader commits, all writes wait, whatever their links.
-func (h *handover) waiting(l *leadership, index uint64) []string {
+	// Until a leader commits, all writes wait, whatever their links.
 	commits := l.epochApplied()
 	return slices.DeleteFunc(h.node.otherVoters(), func(id string) bool {
 		polled := h.health.roster.get(id).lastAnswer()
-		waits := commits && polled.choked || h.peers.net.Matched(id) < index
+		waits := commits && polled.choked || h.peers.net.Matched(id) < overdue
 		return !waits || !h.serves(id) || polled.write >= slowWrite
 	})
 }

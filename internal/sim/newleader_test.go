@@ -36,7 +36,7 @@ func (g *grayRun) slowLinks(oneWay time.Duration) {
 func (g *grayRun) leaveBacklog(size int, receivers ...int) {
 	s, err := g.Member(g.leader).Session(g.ctx)
 	g.must(err)
-	for _, i := range g.except(append(receivers, g.leader)...) {
+	for _, i := range g.except(append([]int{g.leader}, receivers...)...) {
 		g.CutLink(g.leader, i)
 	}
 	go s.Set(g.ctx, "/", make([]byte, size), -1)
@@ -58,6 +58,19 @@ func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
 			})
 		})
 	}
+}
+
+// One voter has the value already, so only two lag. They are needed, but another leader would
+// reach them.
+func TestNewLeaderLeavesNarrowLinksForFewVoters(t *testing.T) {
+	var narrow bottlenecks
+	runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
+		others := g.except(g.leader)
+		g.leaveBacklog(300_000, others[:2]...)
+		narrow.narrow(g.ctx, direction{host: zktest.Name(others[0])}, 24_000, largeBuffer)
+		g.must(g.Crash(g.leader))
+		g.wantWrites(6*time.Second, others[1:]...)
+	})
 }
 
 // The second ill voter is the closest to the first, and so has voted soonest.

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/wait"
 )
 
 // followTick is how often follow does its housekeeping, and looks for a missing
@@ -74,15 +76,38 @@ func (e *Ensemble) follow() {
 
 // afterLeading decides who campaigns once raft has ended a leadership.
 func (e *Ensemble) afterLeading(l *leadership) {
-	if !e.node.hasResigned(l.term) && e.peers.othersCanElect() {
-		e.node.standBack()
-		if !l.epochApplied() { // its links have carried votes, but perhaps no entries
-			t := e.handover.transfers
-			t.callElection(l, t.guessSuccessor(l))
-			return
+	n := e.node
+	switch {
+	case n.hasResigned(l.term):
+		return
+	case l.epochApplied():
+		if e.peers.othersCanElect() {
+			n.standBack()
 		}
+	case e.yieldElection(l):
+		return
+	default: // over a full link, the responses to its heartbeats come after it has lost its role
+		e.Life.run(func() {
+			for end := time.Now().Add(3 * n.cfg.Heartbeat); time.Now().Before(end); {
+				if !wait.Sleep(n.life.ctx, retryEvery) || n.store.Term() != l.term || e.yieldElection(l) {
+					return
+				}
+			}
+		})
 	}
 	e.Life.run(func() { e.failover.regainLeadership(l) })
+}
+
+// yieldElection has another voter campaign after a leadership without a commit, whose links
+// may carry votes but no entries. It reports false if the others need this member.
+func (e *Ensemble) yieldElection(l *leadership) bool {
+	if !e.peers.othersCanElect() {
+		return false
+	}
+	e.node.standBack()
+	t := e.handover.transfers
+	t.callElection(l, t.guessSuccessor(l))
+	return true
 }
 
 // startLeading begins a leadership. last is the one before, or nil.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -157,6 +158,26 @@ func TestNewLeaderThatIsNotNeededStandsBack(t *testing.T) {
 			g.t.Errorf("m%d leads again, want one of %v", ill, healthy)
 		}
 	})
+}
+
+// The former leader has missed the election, and its first response comes after the ill one
+// has lost its role. That one used to win again in about one run of seven.
+func TestNewLeaderStandsBackOnLateResponse(t *testing.T) {
+	for range testsize.Pick(4, 20) {
+		var narrow bottlenecks
+		runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
+			others := g.except(g.leader)
+			ill, hung := others[0], others[1]
+			g.StallDisk(hung, time.Hour)
+			g.leaveBacklog(300_000, ill)
+			narrow.narrow(g.ctx, direction{host: zktest.Name(ill)}, 5000, largeBuffer)
+			g.CutLink(g.leader, ill)
+			g.nextLeader(others...)
+			g.Network().Heal()
+			g.wantWrites(7*time.Second, g.except(ill, hung)...)
+			g.wantLocks(g.except(ill, hung)...)
+		})
+	}
 }
 
 // The hung voter still answers, but the others cannot elect anyone without the new leader.

@@ -17,18 +17,19 @@ type ballots struct {
 
 // ballot is one voter's response. The zero value stands for none.
 type ballot struct {
+	granted  bool
 	received time.Time
 	took     time.Duration // a round trip, and the voter's writes
 }
 
-func (b *ballots) add(term uint64, voter string, asked time.Time) {
+func (b *ballots) add(term uint64, voter string, granted bool, asked time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if term > b.term {
 		b.term, b.cast = term, map[string]ballot{}
 	}
 	if term == b.term {
-		b.cast[voter] = ballot{time.Now(), time.Since(asked)}
+		b.cast[voter] = ballot{granted, time.Now(), time.Since(asked)}
 	}
 }
 

@@ -81,9 +81,9 @@ func (t *transferer) callElection(l *leadership, id string) {
 	n.life.Spawn(func() { t.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), timeout) })
 }
 
-// guessSuccessor is for a new leader that leaves without a survey. Of those that have voted, it
-// returns the one with the quickest heartbeat, or "". Unlike the votes, the heartbeats have
-// shared their links with entries.
+// guessSuccessor is for a new leader that leaves without a survey. Of those that have voted for
+// it, it returns the one with the quickest heartbeat, or "". Unlike the votes, the heartbeats
+// have shared their links with entries. A rival may still be a candidate, and ignore the call.
 func (t *transferer) guessSuccessor(l *leadership) (best string) {
 	n, net := t.node, t.peers.net
 	var least time.Duration
@@ -93,7 +93,7 @@ func (t *transferer) guessSuccessor(l *leadership) (best string) {
 		if net.Heard(id).After(l.began) {
 			trip = net.RoundTrip(id)
 		}
-		if !b.received.IsZero() && (best == "" || trip < least) {
+		if b.granted && (best == "" || trip < least) {
 			best, least = id, trip
 		}
 	}

@@ -57,7 +57,7 @@ func (t *transport) RequestVote(
 	for attempt := 0; ; attempt++ {
 		err := t.RaftTransport.RequestVote(id, addr, args, resp)
 		if err == nil {
-			n.ballots.add(args.Term, string(id), began)
+			n.ballots.add(args.Term, string(id), resp.Granted, began)
 			return nil
 		}
 		// Raft's election times out within two timeouts, unless a disk holds the timer.

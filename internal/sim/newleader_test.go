@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -160,24 +159,21 @@ func TestNewLeaderThatIsNotNeededStandsBack(t *testing.T) {
 	})
 }
 
-// The former leader has missed the election, and its first response comes after the ill one
-// has lost its role. That one used to win again in about one run of seven.
+// One vote comes only after the leader has lost its role. Until then it seems to be needed.
 func TestNewLeaderStandsBackOnLateResponse(t *testing.T) {
-	for range testsize.Pick(4, 20) {
-		var narrow bottlenecks
-		runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
-			others := g.except(g.leader)
-			ill, hung := others[0], others[1]
-			g.StallDisk(hung, time.Hour)
-			g.leaveBacklog(300_000, ill)
-			narrow.narrow(g.ctx, direction{host: zktest.Name(ill)}, 5000, largeBuffer)
-			g.CutLink(g.leader, ill)
-			g.nextLeader(others...)
-			g.Network().Heal()
-			g.wantWrites(7*time.Second, g.except(ill, hung)...)
-			g.wantLocks(g.except(ill, hung)...)
-		})
-	}
+	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+		const far = 550 * time.Millisecond
+		others := g.except(g.leader)
+		ill, healthy := others[0], others[1:]
+		g.slowLinks(20 * time.Millisecond)
+		g.Network().Slow(zktest.Name(ill), zktest.Name(healthy[2]), far)
+		g.must(g.Crash(g.leader))
+		if g.nextLeader(others...) != ill {
+			g.t.Fatalf("m%d has not won, although it campaigns first", ill)
+		}
+		g.links(ill, func(a, b string) { g.Network().Slow(a, b, far) })
+		g.wantWrites(3800*time.Millisecond, healthy...)
+	})
 }
 
 // The hung voter still answers, but the others cannot elect anyone without the new leader.

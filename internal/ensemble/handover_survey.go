@@ -58,6 +58,7 @@ func (h *handover) confirmedSurvey(l *leadership, due []autopilot.Trouble, lost,
 func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging []string, width int) *autopilot.Survey {
 	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost, Width: width}
 	s.Resting = h.rests.Resting(time.Now(), autopilot.CutVoter)
+	s.New = time.Since(l.began) < newLeaderFor
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)

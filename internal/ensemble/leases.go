@@ -66,8 +66,18 @@ func (s *Leases) Lag(ctx context.Context) time.Duration {
 	return max(s.node.lag(), s.writes.lag())
 }
 
+// CaughtUp reports whether this member has applied all writes that leaders have named.
+func (s *Leases) CaughtUp() bool { return s.node.lag() == 0 }
+
+// AwaitCaughtUp reports whether this member applies the writes named so far within limit.
+func (s *Leases) AwaitCaughtUp(limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(s.node.life.ctx, limit)
+	defer cancel()
+	return s.node.awaitBacklog(ctx) == nil
+}
+
 // Hung reports whether a stalled disk keeps this member from applying a committed write.
-func (s *Leases) Hung() bool { return s.node.lag() > 0 && s.health.diskStalled() }
+func (s *Leases) Hung() bool { return !s.CaughtUp() && s.health.diskStalled() }
 
 // Begin submits a request that opens or attaches a session, and returns the time
 // from which its first lease counts. It waits while no lease may begin.

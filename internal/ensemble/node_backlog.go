@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"sync"
@@ -65,6 +66,18 @@ func (n *node) lag() time.Duration {
 		return 0
 	}
 	return max(time.Since(b.owed[0].since), 1) // 0 would mean no backlog, and a coarse clock may not have moved
+}
+
+// awaitBacklog waits until this member has applied the writes that it knows of now.
+func (n *node) awaitBacklog(ctx context.Context) error {
+	var newest state.Zxid
+	b := &n.backlog
+	b.mu.Lock()
+	if len(b.owed) > 0 {
+		newest = b.owed[len(b.owed)-1].zxid
+	}
+	b.mu.Unlock()
+	return n.await(ctx, func(st *state.State) bool { return st.Zxid >= newest })
 }
 
 // stallTogether is how far apart disks may stall, and still count as stalling together.

@@ -55,6 +55,15 @@ func (hb *heartbeater) renewAll() {
 	wait.Signal(hb.wake)
 }
 
+// renewWhenCaughtUp makes all sessions due if this member catches up within limit.
+func (hb *heartbeater) renewWhenCaughtUp(limit time.Duration) {
+	hb.ensemble.Life.Spawn(func() {
+		if hb.ensemble.Leases.AwaitCaughtUp(limit) {
+			hb.renewAll()
+		}
+	})
+}
+
 // renewAfterJump makes all sessions due, because one of them has seen a clock
 // jump.
 func (hb *heartbeater) renewAfterJump(jump hostclock.Jump) {
@@ -99,13 +108,14 @@ func (hb *heartbeater) run() {
 		}
 		nextExpiry := expireLocal(sessions)
 		// A heartbeat whose response is lost still keeps its sessions alive, with the locks
-		// that they cannot use. So a suspended one waits until the leader has responded.
-		// If this member then turns out to hang, the session gets no new time to lag in.
-		deferred, hung, term := false, hb.ensemble.Leases.Hung(), hb.ensemble.Roles.Role().Term
+		// that they cannot use. So a suspended one waits until the leader has responded,
+		// and this member has caught up. Otherwise it would get new time to lag in.
+		deferred, term := false, hb.ensemble.Roles.Role().Term
+		revives := failures == 0 && hb.ensemble.Leases.CaughtUp()
 		interval, ids, due := hb.selectDue(sessions, renewed, func(s *Session) bool {
 			suspended := s.State() == session.Suspended
-			waits := (failures > 0 || hung) && suspended
-			deferred = deferred || waits && !hung
+			waits := suspended && !revives
+			deferred = deferred || waits
 			return waits || s.lagsTooFar(lag) || suspended && !s.external && !s.revival.allows(term, s.Timeout)
 		})
 		if all {
@@ -117,7 +127,7 @@ func (hb *heartbeater) run() {
 		case hb.send(ids, due, interval):
 			failures, clockJumped = 0, clockJumped && (!all || deferred)
 			if deferred {
-				hb.renewAll()
+				hb.renewWhenCaughtUp(interval)
 			}
 		default:
 			for _, s := range due {

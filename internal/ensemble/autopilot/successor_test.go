@@ -162,6 +162,27 @@ func TestOnlyAHealthyVoterEndsARest(t *testing.T) {
 	}
 }
 
+func TestNewLeaderWaitsOnlyForAFarIllMember(t *testing.T) {
+	for name, row := range map[string]struct {
+		trouble Trouble
+		topology
+		want string
+	}{
+		"a healthy voter":   {CutVoter, topology{voters: "abc", cut: "ac"}, "b"},
+		"a close observer":  {CutObserver, topology{voters: "abc", observers: "o", cut: "ao co"}, "b"},
+		"all links are far": {CutVoter, topology{voters: "abc", cut: "ac", far: "ab bc"}, "b"},
+		"a far voter":       {CutVoter, topology{voters: "abc", cut: "ac", far: "bc"}, ""},
+		"a far observer":    {CutObserver, topology{voters: "abc", observers: "o", cut: "ao co", far: "bo"}, ""},
+	} {
+		s := row.survey("a")
+		later := s.Successor(row.trouble)
+		s.New = true
+		if got := s.Successor(row.trouble); got != row.want || later != "b" {
+			t.Errorf("%s: %q for a new leader and %q later, want %q and b", name, got, later, row.want)
+		}
+	}
+}
+
 func TestOutOfTouch(t *testing.T) {
 	for name, row := range map[string]struct {
 		trouble Trouble

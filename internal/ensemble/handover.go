@@ -18,9 +18,9 @@ const (
 	// takeOverWithin is how soon after a survey a new leadership counts as its result.
 	takeOverWithin = 10 * time.Second
 
-	// newLeaderFor is for how long a leader counts as new. Longer sessions can afford
-	// to get their timeout twice (P20).
-	newLeaderFor = 8 * time.Second
+	// shortLease is the session timeout below which three of them do not cover a long
+	// election, and a transfer soon after it (P20).
+	shortLease = 8 * time.Second
 )
 
 // handoverWarnings are what the leader logs. Users search for their first words.

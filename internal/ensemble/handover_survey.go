@@ -58,7 +58,7 @@ func (h *handover) confirmedSurvey(l *leadership, due []autopilot.Trouble, lost,
 func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging []string, width int) *autopilot.Survey {
 	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost, Width: width}
 	s.Resting = h.rests.Resting(time.Now(), autopilot.CutVoter)
-	s.New = time.Since(l.began) < newLeaderFor
+	s.Early = time.Since(l.began) < shortLease && h.hasShortLease()
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)
@@ -103,6 +103,16 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 		h.addVoter(s, id, reaches[id], mustHave)
 	}
 	return s
+}
+
+func (h *handover) hasShortLease() (has bool) {
+	h.node.machine.Read(func(st *state.State) {
+		st.EachLease(func(s *state.Session) bool {
+			has = time.Duration(s.Timeout)*time.Millisecond < shortLease
+			return !has
+		})
+	})
+	return has
 }
 
 // recheck returns the suspects that the leader reaches after all. It probes them once

@@ -69,9 +69,9 @@ func (s *Leases) Lag(ctx context.Context) time.Duration {
 // CaughtUp reports whether this member has applied all writes that leaders have named.
 func (s *Leases) CaughtUp() bool { return s.node.lag() == 0 }
 
-// AwaitCaughtUp reports whether this member applies the writes named so far within limit.
-func (s *Leases) AwaitCaughtUp(limit time.Duration) bool {
-	ctx, cancel := context.WithTimeout(s.node.life.ctx, limit)
+// AwaitCaughtUp reports whether this member applies the writes named so far within MaxLag.
+func (s *Leases) AwaitCaughtUp() bool {
+	ctx, cancel := context.WithTimeout(s.node.life.ctx, MaxLag)
 	defer cancel()
 	return s.node.awaitBacklog(ctx) == nil
 }

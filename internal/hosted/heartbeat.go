@@ -31,35 +31,46 @@ type heartbeater struct {
 
 	clockSet, behind logging.Limit // of the warnings
 
-	wake        chan struct{} // capacity 1: the fields below have changed
+	wake        chan struct{} // capacity 1: due has changed
 	clockJumped atomic.Bool   // a session has seen the wall clock jump since the last heartbeat
 
-	mu     sync.Mutex // guards the fields below
+	mu  sync.Mutex // guards due
+	due dueSessions
+}
+
+// dueSessions says which sessions need a heartbeat before the regular one.
+type dueSessions struct {
 	opened []*Session // since the last heartbeat
-	all    bool       // the leader or a clock has changed: all sessions are due now
+	all    bool       // the leader or a clock has changed, or this member has caught up
+
+	// caughtUp is set when this member has applied what a response named. Under load, the
+	// next response may have named more by then.
+	caughtUp bool
+}
+
+// mark changes which sessions are due, and wakes run.
+func (hb *heartbeater) mark(change func(*dueSessions)) {
+	hb.mu.Lock()
+	change(&hb.due)
+	hb.mu.Unlock()
+	wait.Signal(hb.wake)
 }
 
 // add makes a new session due.
 func (hb *heartbeater) add(s *Session) {
-	hb.mu.Lock()
-	hb.opened = append(hb.opened, s)
-	hb.mu.Unlock()
-	wait.Signal(hb.wake)
+	hb.mark(func(d *dueSessions) { d.opened = append(d.opened, s) })
 }
 
 // renewAll makes all sessions due.
 func (hb *heartbeater) renewAll() {
-	hb.mu.Lock()
-	hb.all = true
-	hb.mu.Unlock()
-	wait.Signal(hb.wake)
+	hb.mark(func(d *dueSessions) { d.all = true })
 }
 
-// renewWhenCaughtUp makes all sessions due if this member catches up within limit.
-func (hb *heartbeater) renewWhenCaughtUp(limit time.Duration) {
+// renewWhenCaughtUp makes all sessions due if this member catches up in time.
+func (hb *heartbeater) renewWhenCaughtUp() {
 	hb.ensemble.Life.Spawn(func() {
-		if hb.ensemble.Leases.AwaitCaughtUp(limit) {
-			hb.renewAll()
+		if hb.ensemble.Leases.AwaitCaughtUp() {
+			hb.mark(func(d *dueSessions) { d.all, d.caughtUp = true, true })
 		}
 	})
 }
@@ -73,12 +84,11 @@ func (hb *heartbeater) renewAfterJump(jump hostclock.Jump) {
 	hb.renewAll()
 }
 
-func (hb *heartbeater) takeDue() (opened []*Session, all bool) {
+func (hb *heartbeater) takeDue() (due dueSessions) {
 	hb.mu.Lock()
 	defer hb.mu.Unlock()
-	opened, all = hb.opened, hb.all
-	hb.opened, hb.all = nil, false
-	return opened, all
+	due, hb.due = hb.due, dueSessions{}
+	return due
 }
 
 // run sends heartbeats until the member stops.
@@ -88,8 +98,8 @@ func (hb *heartbeater) run() {
 	failures := 0
 	var next time.Time // when all sessions are due
 	for {
-		sessions, all := hb.takeDue()
-		all = all || time.Until(next) <= 0
+		marked := hb.takeDue()
+		sessions, all := marked.opened, marked.all || time.Until(next) <= 0
 		if all {
 			sessions = hb.replica.liveSessions()
 			clockJumped = hb.checkClocks(sessions) || clockJumped
@@ -111,7 +121,7 @@ func (hb *heartbeater) run() {
 		// that they cannot use. So a suspended one waits until the leader has responded,
 		// and this member has caught up. Otherwise it would get new time to lag in.
 		deferred, term := false, hb.ensemble.Roles.Role().Term
-		revives := failures == 0 && hb.ensemble.Leases.CaughtUp()
+		revives := failures == 0 && (marked.caughtUp || hb.ensemble.Leases.CaughtUp())
 		interval, ids, due := hb.selectDue(sessions, renewed, func(s *Session) bool {
 			suspended := s.State() == session.Suspended
 			waits := suspended && !revives
@@ -127,7 +137,7 @@ func (hb *heartbeater) run() {
 		case hb.send(ids, due, interval):
 			failures, clockJumped = 0, clockJumped && (!all || deferred)
 			if deferred {
-				hb.renewWhenCaughtUp(interval)
+				hb.renewWhenCaughtUp()
 			}
 		default:
 			for _, s := range due {

@@ -61,7 +61,7 @@ type Survey struct {
 	Starved []string    // voters whose narrow links to the leader hold up its entries, or their writes
 	Width   int         // how many large probes a link had to carry to count; 0 unless a link may be narrow
 	Resting bool        // leadership has moved lately, so only a healthy voter is worth another move
-	New     bool        // the leader was elected just now, and the leases that it has granted anew still run
+	Early   bool        // the leader is new, and short leases that began with its election may still run
 }
 
 // Successor returns the best voter that would end a trouble, or "". Unless the
@@ -140,7 +140,7 @@ func (s *Survey) ends(t Trouble, c Candidate, healthy map[string]bool) bool {
 	return more > 0 && slices.ContainsFunc(s.Lost, func(id string) bool {
 		// A move would begin those leases once more. And a member behind a full link
 		// is lost to each leader in turn, while another voter happens to reach it slowly.
-		waits := s.Resting || s.New && c.Trips[id] >= SlowTrip
+		waits := s.Resting || s.Early && c.Trips[id] >= SlowTrip
 		// If all links are slow, no voter is healthy, and then any lost member counts.
 		worth := !waits || healthy[id] || len(healthy) == 0
 		return worth && slices.Contains(s.Voters, id) == (t == CutVoter) && c.serves(id) && !s.Leader.serves(id)

@@ -58,7 +58,6 @@ func (h *handover) confirmedSurvey(l *leadership, due []autopilot.Trouble, lost,
 func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging []string, width int) *autopilot.Survey {
 	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost, Width: width}
 	s.Resting = h.rests.Resting(time.Now(), autopilot.CutVoter)
-	s.Early = time.Since(l.began) < shortLease && h.hasShortLease()
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)
@@ -98,21 +97,14 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 		s.Leader.Trips[id] = stats.roundTrip
 	}
 	s.Lost = union(lost, h.lostMembers(l))
+	if time.Since(l.began) < shortLease {
+		h.node.machine.Read(func(st *state.State) { s.Expiring = l.leases.RunningOut(st, time.Now(), shortLease) })
+	}
 	h.addLeader(s, members)
 	for _, id := range slices.Sorted(maps.Keys(reaches)) {
 		h.addVoter(s, id, reaches[id], mustHave)
 	}
 	return s
-}
-
-func (h *handover) hasShortLease() (has bool) {
-	h.node.machine.Read(func(st *state.State) {
-		st.EachLease(func(s *state.Session) bool {
-			has = time.Duration(s.Timeout)*time.Millisecond < shortLease
-			return !has
-		})
-	})
-	return has
 }
 
 // recheck returns the suspects that the leader reaches after all. It probes them once

@@ -119,6 +119,8 @@ func TestNewLeaderLeavesAtOnceForOtherMembers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWithTimeout(t, c.timeout, func(g *grayRun) {
+				_, err := g.Member(g.follower).NewSession(g.ctx, zk.SessionConfig{Timeout: shortTimeout}) // it is renewed
+				g.must(err)
 				g.must(g.Crash(g.leader))
 				next := g.nextLeader(g.except(g.leader)...)
 				g.links(theObserver, func(a, b string) { g.Network().Slow(a, b, c.oneWay) })

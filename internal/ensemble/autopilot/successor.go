@@ -61,7 +61,10 @@ type Survey struct {
 	Starved []string    // voters whose narrow links to the leader hold up its entries, or their writes
 	Width   int         // how many large probes a link had to carry to count; 0 unless a link may be narrow
 	Resting bool        // leadership has moved lately, so only a healthy voter is worth another move
-	Early   bool        // the leader is new, and short leases that began with its election may still run
+
+	// Expiring is set if the leader is new, and a short session is about to expire. A move
+	// would give it a full timeout once more.
+	Expiring bool
 }
 
 // Successor returns the best voter that would end a trouble, or "". Unless the
@@ -138,9 +141,9 @@ func (s *Survey) ends(t Trouble, c Candidate, healthy map[string]bool) bool {
 		return better && s.Leader.Trips.FarFromQuorum(s.Voters) && slowFactor*s.toQuorum(c) < s.toQuorum(s.Leader)
 	}
 	return more > 0 && slices.ContainsFunc(s.Lost, func(id string) bool {
-		// A move would begin those leases once more. And a member behind a full link
-		// is lost to each leader in turn, while another voter happens to reach it slowly.
-		waits := s.Resting || s.Early && c.Trips[id] >= SlowTrip
+		// A member behind a full link is lost to each leader in turn, while another
+		// voter happens to reach it slowly.
+		waits := s.Resting || s.Expiring && c.Trips[id] >= SlowTrip
 		// If all links are slow, no voter is healthy, and then any lost member counts.
 		worth := !waits || healthy[id] || len(healthy) == 0
 		return worth && slices.Contains(s.Voters, id) == (t == CutVoter) && c.serves(id) && !s.Leader.serves(id)

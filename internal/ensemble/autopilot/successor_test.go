@@ -176,7 +176,7 @@ func TestNewLeaderWaitsOnlyForAFarIllMember(t *testing.T) {
 	} {
 		s := row.survey("a")
 		later := s.Successor(row.trouble)
-		s.Early = true
+		s.Expiring = true
 		if got := s.Successor(row.trouble); got != row.want || later != "b" {
 			t.Errorf("%s: %q for a new leader and %q later, want %q and b", name, got, later, row.want)
 		}

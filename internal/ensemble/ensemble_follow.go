@@ -80,6 +80,10 @@ func (e *Ensemble) afterLeading(l *leadership) {
 	switch {
 	case n.hasResigned(l.term):
 		return
+	case l.epochApplied() && e.handover.owesSurvey(l) && n.yield(l.term):
+		// A leader that keeps pausing would win again and again, and never finish a survey.
+		e.passElection(l)
+		return
 	case l.epochApplied():
 		if e.peers.othersCanElect() {
 			n.standBack()
@@ -104,10 +108,15 @@ func (e *Ensemble) yieldElection(l *leadership) bool {
 	if !e.peers.othersCanElect() {
 		return false
 	}
+	e.passElection(l)
+	return true
+}
+
+// passElection stands back, and has another voter campaign.
+func (e *Ensemble) passElection(l *leadership) {
 	e.node.standBack()
 	t := e.handover.transfers
 	t.callElection(l, t.guessSuccessor(l))
-	return true
 }
 
 // startLeading begins a leadership. last is the one before, or nil.

@@ -95,6 +95,9 @@ func (h *handover) run(l *leadership) {
 		if len(s.Others) > 0 {
 			due = h.alsoDue(&pace, due)
 		}
+		if slices.Contains(due, autopilot.CutVoter) && len(s.Others) > 0 && l.ctx.Err() == nil {
+			l.surveyedFor.Store(&s.Lost)
+		}
 		h.act(l, &pace, due, s)
 		if trip, ok := s.Leader.Trips.ToQuorum(s.Voters); ok && trip < autopilot.SlowTrip {
 			pace.Reset(autopilot.FarLinks) // the links were far only for a moment, and may be again
@@ -256,6 +259,18 @@ func (h *handover) lostMembers(l *leadership) []string {
 	})
 	slices.SortFunc(lost, func(a, b string) int { return net.Heard(b).Compare(net.Heard(a)) })
 	return lost
+}
+
+// owesSurvey reports whether a leader that has heard a quorum lately misses another voter,
+// and has not yet found out whether a successor would serve that one.
+func (h *handover) owesSurvey(l *leadership) bool {
+	voters := h.node.voters()
+	served := without(voters, h.lostMembers(l))
+	missed := without(voters, served)
+	if surveyed := l.surveyedFor.Load(); surveyed != nil {
+		missed = without(missed, *surveyed)
+	}
+	return len(missed) > 0 && len(served) > len(voters)/2
 }
 
 // members returns the others that should run. It goes by raft's configuration, because

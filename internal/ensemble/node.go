@@ -57,6 +57,7 @@ type node struct {
 
 	leadership   atomic.Pointer[leadership]    // nil while this member does not lead
 	resigned     atomic.Uint64                 // the last term in which it has resigned
+	yielded      atomic.Pointer[yielded]       // see yield
 	stoodBack    atomic.Pointer[time.Time]     // see standBack
 	applied      atomic.Uint64                 // index of the newest applied entry
 	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
@@ -151,6 +152,27 @@ func (n *node) standBack() {
 func (n *node) standsBack() bool {
 	since := n.stoodBack.Load()
 	return since != nil && time.Since(*since) < 3*(n.cfg.Heartbeat+n.cfg.Election)
+}
+
+// yielded is the end of a leadership after which this member has left the election to the others.
+type yielded struct {
+	term uint64
+	at   time.Time
+}
+
+// yield makes standBack hold until a term is over, even if the others cannot be dialed. It
+// reports false if this member has done so lately: it has been elected again, and so is needed.
+func (n *node) yield(term uint64) bool {
+	if last := n.yielded.Load(); last != nil && time.Since(last.at) < regainEvery || n.store.Term() != term {
+		return false
+	}
+	n.yielded.Store(&yielded{term, time.Now()})
+	return true
+}
+
+func (n *node) hasYielded() bool {
+	last := n.yielded.Load()
+	return last != nil && last.term == n.store.Term()
 }
 
 // leadsIn reports whether this member is the leader of term.

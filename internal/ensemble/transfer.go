@@ -81,7 +81,7 @@ func (t *transferer) callElection(l *leadership, id string) {
 	n.life.Spawn(func() { t.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), timeout) })
 }
 
-// guessSuccessor is for a new leader that leaves without a survey. Of those that have voted for
+// guessSuccessor is for a leader that leaves without a survey. Of those that have voted for
 // it, it returns the one with the quickest heartbeat, or "". Unlike the votes, the heartbeats
 // have shared their links with entries. A rival may still be a candidate, and ignore the call.
 func (t *transferer) guessSuccessor(l *leadership) (best string) {

@@ -80,8 +80,9 @@ func (e *Ensemble) afterLeading(l *leadership) {
 	switch {
 	case n.hasResigned(l.term):
 		return
-	case l.epochApplied() && e.handover.owesSurvey(l) && n.yield(l.term):
+	case l.again && l.epochApplied() && e.handover.owesSurvey(l) && n.yield(l.term):
 		// A leader that keeps pausing would win again and again, and never finish a survey.
+		// One that is deposed only once may well be healthy, and needed.
 		e.passElection(l)
 		return
 	case l.epochApplied():
@@ -125,6 +126,7 @@ func (e *Ensemble) startLeading(term uint64, last *leadership) *leadership {
 	e.node.laggards.reset()
 	e.health.roster.beginLeading(time.Now())
 	l := newLeadership(e.node, e.clock, term)
+	l.again = last != nil && last.term+1 == term
 	if last != nil && last.term == term {
 		l.leases = last.leases.Restart()
 	}

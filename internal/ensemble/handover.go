@@ -261,9 +261,12 @@ func (h *handover) lostMembers(l *leadership) []string {
 	return lost
 }
 
-// owesSurvey reports whether a leader that has heard a quorum lately misses another voter,
-// and has not yet found out whether a successor would serve that one.
+// owesSurvey reports whether a new leader that has heard a quorum lately misses another
+// voter, and has not yet found out whether a successor would serve that one.
 func (h *handover) owesSurvey(l *leadership) bool {
+	if time.Since(l.began) >= takeOverWithin {
+		return false
+	}
 	voters := h.node.voters()
 	served := without(voters, h.lostMembers(l))
 	missed := without(voters, served)

@@ -30,6 +30,7 @@ type leadership struct {
 	clock *clock
 	term  uint64
 	began time.Time
+	again bool // this member has led in the term before too
 
 	ctx    context.Context // canceled when the leadership is over
 	cancel context.CancelFunc

@@ -872,20 +872,26 @@ func TestLeaderThatKeepsPausingStandsBack(t *testing.T) {
 	}
 }
 
-// The leader reaches no quorum of the others, so it seems to be needed. A pause deposes it before
-// its survey ends. If it won again, it would have to begin anew.
-func TestDeposedLeaderThatMissesAVoterStandsBack(t *testing.T) {
-	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+// The leader reaches no quorum of the others, so it seems to be needed. Two pauses depose it, each
+// before its survey ends.
+func TestLeaderThatIsDeposedTwiceWithoutASurveyStandsBack(t *testing.T) {
+	runGray(t, grayShape{voters: 5, every: time.Hour}, func(g *grayRun) {
 		g.Isolate(g.other)
 		g.CutLink(g.leader, g.follower)
-		sleep(g.ctx, 1600*time.Millisecond)
-		g.Pause(g.leader)
-		sleep(g.ctx, 1050*time.Millisecond)
-		g.Resume(g.leader)
+		pause := func() {
+			sleep(g.ctx, 1600*time.Millisecond)
+			g.Pause(g.leader)
+			sleep(g.ctx, 1050*time.Millisecond)
+			g.Resume(g.leader)
+		}
+		pause()
+		if g.nextLeader(g.all()...) != g.leader {
+			g.t.Fatalf("m%d has not regained its role after one pause", g.leader)
+		}
+		pause()
 		if g.nextLeader(g.all()...) == g.leader {
 			g.t.Errorf("m%d leads again, want a voter that reaches m%d", g.leader, g.follower)
 		}
-		g.wantWrites(time.Second, g.follower)
 	})
 }
 

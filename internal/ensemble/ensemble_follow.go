@@ -80,8 +80,8 @@ func (e *Ensemble) afterLeading(l *leadership) {
 	switch {
 	case n.hasResigned(l.term):
 		return
-	case l.again && l.epochApplied() && e.handover.owesSurvey(l) && n.yield(l.term):
-		// A leader that keeps pausing would win again and again, and never finish a survey.
+	case l.again && l.epochApplied() && e.handover.mayOweHandover(l) && n.yield(l.term):
+		// A leader that keeps pausing would win again and again, and never finish its handover.
 		// One that is deposed only once may well be healthy, and needed.
 		e.passElection(l)
 		return

@@ -95,8 +95,8 @@ func (h *handover) run(l *leadership) {
 		if len(s.Others) > 0 {
 			due = h.alsoDue(&pace, due)
 		}
-		if slices.Contains(due, autopilot.CutVoter) && len(s.Others) > 0 && l.ctx.Err() == nil {
-			l.surveyedFor.Store(&s.Lost)
+		if slices.Contains(due, autopilot.CutVoter) && len(s.Others) > 0 && s.Successor(autopilot.CutVoter) == "" {
+			l.excused.Store(&s.Lost)
 		}
 		h.act(l, &pace, due, s)
 		if trip, ok := s.Leader.Trips.ToQuorum(s.Voters); ok && trip < autopilot.SlowTrip {
@@ -245,10 +245,10 @@ func (h *handover) own() autopilot.Candidate {
 
 // lostMembers returns the members that accept no heartbeats, or too few, the
 // most recently heard first. During a rest a silence has to last longer than a
-// flapping link's.
+// flapping link's. A leader that has won again counts the silence of its last term too.
 func (h *handover) lostMembers(l *leadership) []string {
 	net, beat := h.peers.net, h.node.cfg.Heartbeat
-	if time.Since(l.began) < 2*beat {
+	if !l.again && time.Since(l.began) < 2*beat {
 		return nil
 	}
 	resting := h.rests.Resting(time.Now(), autopilot.CutVoter)
@@ -261,17 +261,17 @@ func (h *handover) lostMembers(l *leadership) []string {
 	return lost
 }
 
-// owesSurvey reports whether a new leader that has heard a quorum lately misses another
-// voter, and has not yet found out whether a successor would serve that one.
-func (h *handover) owesSurvey(l *leadership) bool {
+// mayOweHandover reports whether a new leader that has heard a quorum lately misses another
+// voter, unless a survey has shown that no successor would serve that one.
+func (h *handover) mayOweHandover(l *leadership) bool {
 	if time.Since(l.began) >= takeOverWithin {
 		return false
 	}
 	voters := h.node.voters()
 	served := without(voters, h.lostMembers(l))
 	missed := without(voters, served)
-	if surveyed := l.surveyedFor.Load(); surveyed != nil {
-		missed = without(missed, *surveyed)
+	if excused := l.excused.Load(); excused != nil {
+		missed = without(missed, *excused)
 	}
 	return len(missed) > 0 && len(served) > len(voters)/2
 }

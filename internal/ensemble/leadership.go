@@ -44,8 +44,8 @@ type leadership struct {
 	appended   atomic.Int64 // bytes
 	unanswered bool         // a survey has got no answer; belongs to the handover
 
-	// surveyedFor has the lost members of the last survey for a cut voter that was answered.
-	surveyedFor atomic.Pointer[[]string]
+	// excused has the lost members for which a survey has last found no successor.
+	excused atomic.Pointer[[]string]
 
 	overtaken overtakenWrites // see Leases.due
 

@@ -873,25 +873,55 @@ func TestLeaderThatKeepsPausingStandsBack(t *testing.T) {
 }
 
 // The leader reaches no quorum of the others, so it seems to be needed. Two pauses depose it, each
-// before its survey ends.
-func TestLeaderThatIsDeposedTwiceWithoutASurveyStandsBack(t *testing.T) {
+// before it can hand over.
+func TestLeaderThatIsDeposedTwiceBeforeAHandoverStandsBack(t *testing.T) {
 	runGray(t, grayShape{voters: 5, every: time.Hour}, func(g *grayRun) {
 		g.Isolate(g.other)
 		g.CutLink(g.leader, g.follower)
 		pause := func() {
-			sleep(g.ctx, 1600*time.Millisecond)
 			g.Pause(g.leader)
 			sleep(g.ctx, 1050*time.Millisecond)
 			g.Resume(g.leader)
 		}
+		sleep(g.ctx, 1600*time.Millisecond)
 		pause()
 		if g.nextLeader(g.all()...) != g.leader {
 			g.t.Fatalf("m%d has not regained its role after one pause", g.leader)
 		}
+		sleep(g.ctx, 200*time.Millisecond) // for its first commit
 		pause()
-		if g.nextLeader(g.all()...) == g.leader {
-			g.t.Errorf("m%d leads again, want a voter that reaches m%d", g.leader, g.follower)
+		resumed := time.Now()
+		next := g.nextLeader(g.all()...)
+		if took := time.Since(resumed); next == g.leader || took > 50*time.Millisecond {
+			g.t.Errorf("m%d leads after %v, want m%d to call another voter at once", next, took, g.leader)
 		}
+	})
+}
+
+func TestLeaderThatWinsAgainHandsOverAtOnce(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.CutLink(g.leader, g.follower)
+		sleep(g.ctx, 1600*time.Millisecond)
+		g.Pause(g.leader)
+		sleep(g.ctx, 1050*time.Millisecond)
+		g.Resume(g.leader)
+		g.wantWrites(2500*time.Millisecond, g.follower)
+	})
+}
+
+// The other survivor's log is shorter, and its disk slow, so an election without this leader takes long.
+func TestLeaderThatIsDeposedOnceDoesNotStandBack(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		defer g.load(g.leader, 20*time.Millisecond)()
+		g.SlowDisk(g.follower, 400*time.Millisecond)
+		g.Isolate(g.other)
+		sleep(g.ctx, 1600*time.Millisecond)
+		g.CutLink(g.leader, g.follower)
+		sleep(g.ctx, 1300*time.Millisecond)
+		g.Heal()
+		g.Isolate(g.other)
+		g.wantWrites(3*time.Second, g.leader)
+		g.wantLocks(g.leader, g.follower)
 	})
 }
 

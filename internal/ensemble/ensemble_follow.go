@@ -83,7 +83,7 @@ func (e *Ensemble) afterLeading(l *leadership) {
 	case l.again && l.epochApplied() && e.handover.mayOweHandover(l) && n.yield(l.term):
 		// A leader that keeps pausing would win again and again, and never finish its handover.
 		// One that is deposed only once may well be healthy, and needed.
-		e.passElection(l)
+		e.callSuccessor(l)
 		return
 	case l.epochApplied():
 		if e.peers.othersCanElect() {
@@ -109,13 +109,13 @@ func (e *Ensemble) yieldElection(l *leadership) bool {
 	if !e.peers.othersCanElect() {
 		return false
 	}
-	e.passElection(l)
+	e.node.standBack()
+	e.callSuccessor(l)
 	return true
 }
 
-// passElection stands back, and has another voter campaign.
-func (e *Ensemble) passElection(l *leadership) {
-	e.node.standBack()
+// callSuccessor has another voter campaign.
+func (e *Ensemble) callSuccessor(l *leadership) {
 	t := e.handover.transfers
 	t.callElection(l, t.guessSuccessor(l))
 }

@@ -151,8 +151,10 @@ func (n *node) standBack() {
 // arrive, raft two to give up on it, and two more to try again.
 func (n *node) standsBack() bool {
 	since := n.stoodBack.Load()
-	return since != nil && time.Since(*since) < 3*(n.cfg.Heartbeat+n.cfg.Election)
+	return since != nil && time.Since(*since) < n.standBackFor()
 }
+
+func (n *node) standBackFor() time.Duration { return 3 * (n.cfg.Heartbeat + n.cfg.Election) }
 
 // yielded is the end of a leadership after which this member has left the election to the others.
 type yielded struct {
@@ -160,8 +162,8 @@ type yielded struct {
 	at   time.Time
 }
 
-// yield makes standBack hold until a term is over, even if the others cannot be dialed. It
-// reports false if this member has done so lately: it has been elected again, and so is needed.
+// yield keeps this member from campaigning until another one has ended a term. If that one
+// does not win, this member is needed. yield reports false if it has done so lately.
 func (n *node) yield(term uint64) bool {
 	if last := n.yielded.Load(); last != nil && time.Since(last.at) < regainEvery || n.store.Term() != term {
 		return false
@@ -172,7 +174,7 @@ func (n *node) yield(term uint64) bool {
 
 func (n *node) hasYielded() bool {
 	last := n.yielded.Load()
-	return last != nil && last.term == n.store.Term()
+	return last != nil && last.term == n.store.Term() && time.Since(last.at) < n.standBackFor()
 }
 
 // leadsIn reports whether this member is the leader of term.

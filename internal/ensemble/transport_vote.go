@@ -33,7 +33,7 @@ func (t *transport) RequestPreVote(
 	if t.node.store.Stalled() {
 		return raftnet.ErrStalled
 	}
-	if t.node.standsBack() && (t.node.hasYielded() || t.health.peers.othersCanBeDialed()) {
+	if t.node.hasYielded() || t.node.standsBack() && t.health.peers.othersCanBeDialed() {
 		return errors.New("this member has just lost its leadership")
 	}
 	err := t.RaftTransport.RequestPreVote(id, addr, args, resp)

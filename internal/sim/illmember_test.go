@@ -878,18 +878,18 @@ func TestLeaderThatIsDeposedTwiceBeforeAHandoverStandsBack(t *testing.T) {
 	runGray(t, grayShape{voters: 5, every: time.Hour}, func(g *grayRun) {
 		g.Isolate(g.other)
 		g.CutLink(g.leader, g.follower)
-		pause := func() {
-			g.Pause(g.leader)
+		pause := func(i int) {
+			g.Pause(i)
 			sleep(g.ctx, 1050*time.Millisecond)
-			g.Resume(g.leader)
+			g.Resume(i)
 		}
 		sleep(g.ctx, 1600*time.Millisecond)
-		pause()
+		pause(g.except(g.leader, g.follower, g.other)[0]) // the last voter still follows it, so no other can win
 		if g.nextLeader(g.all()...) != g.leader {
 			g.t.Fatalf("m%d has not regained its role after one pause", g.leader)
 		}
 		sleep(g.ctx, 200*time.Millisecond) // for its first commit
-		pause()
+		pause(g.leader)
 		resumed := time.Now()
 		next := g.nextLeader(g.all()...)
 		if took := time.Since(resumed); next == g.leader || took > 50*time.Millisecond {

@@ -100,9 +100,12 @@ func (h *handover) isClogged(l *leadership) bool {
 	if l.stuckEntry() == 0 || !h.isFarFromQuorum() || h.rests.Resting(time.Now(), autopilot.NarrowLinks) {
 		return false
 	}
-	n, quick, sending := h.node, 0, 0
+	n, trip, quick, sending := h.node, h.toQuorum(), 0, 0
 	for _, id := range n.otherVoters() {
-		if b := n.ballots.of(id); time.Since(b.received) < 2*pollTimeout && 2*b.took < h.toQuorum() {
+		// The link may have begun to fill before the vote, and then only the pre-vote was quick.
+		// Only the vote shows that the voter's disk works.
+		vote := n.ballots.of(id)
+		if vote.cameWithin(trip/2) || vote.cameWithin(trip) && n.preVotes.of(id).cameWithin(trip/2) {
 			bytes, _ := h.peers.net.Sending(id)
 			quick, sending = quick+1, sending+bytes
 		}

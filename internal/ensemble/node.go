@@ -49,6 +49,7 @@ type node struct {
 	laggards laggards // while this member leads
 	backlog  backlog
 	ballots  ballots
+	preVotes ballots
 
 	roleStale chan struct{} // the role may have changed, and raft will not say so
 

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// ballots has the voters that have responded in this member's newest election,
+// ballots has the voters that have responded in this member's newest election or pre-vote,
 // with or without a vote. The zero value is ready to use.
 type ballots struct {
 	mu   sync.Mutex // guards the fields below
@@ -20,6 +20,11 @@ type ballot struct {
 	granted  bool
 	received time.Time
 	took     time.Duration // a round trip, and the voter's writes
+}
+
+// cameWithin reports whether the voter has just responded, and needed less than limit.
+func (b ballot) cameWithin(limit time.Duration) bool {
+	return time.Since(b.received) < 2*pollTimeout && b.took < limit
 }
 
 func (b *ballots) add(term uint64, voter string, granted bool, asked time.Time) {

@@ -36,12 +36,16 @@ func (t *transport) RequestPreVote(
 	if t.node.hasYielded() || t.node.standsBack() && t.health.peers.othersCanBeDialed() {
 		return errors.New("this member has just lost its leadership")
 	}
-	err := t.RaftTransport.RequestPreVote(id, addr, args, resp)
-	if err == nil && resp.Granted {
+	began := time.Now()
+	if err := t.RaftTransport.RequestPreVote(id, addr, args, resp); err != nil {
+		return err
+	}
+	t.node.preVotes.add(args.Term, string(id), resp.Granted, began)
+	if resp.Granted {
 		defer t.node.timer.hold()()
 		wait.Sleep(t.node.life.ctx, headStart)
 	}
-	return err
+	return nil
 }
 
 // RequestVote asks again until the voter responds, or the campaign is over. The campaign

@@ -43,6 +43,24 @@ func (g *grayRun) leaveBacklog(size int, receivers ...int) {
 	sleep(g.ctx, 100*time.Millisecond)
 }
 
+// electAfterPreVote crashes the leader of five voters, and has another win. No quorum confirms
+// the crash, so the election is raft's own. It calls before when all the others run again.
+func (g *grayRun) electAfterPreVote(winner int, before func()) {
+	rest := g.except(g.leader, winner)
+	for _, i := range []int{rest[0], rest[1], g.leader} {
+		g.must(g.Crash(i))
+	}
+	sleep(g.ctx, 3*time.Second)
+	for k, i := range rest {
+		g.CutLink(i, rest[(k+1)%len(rest)])
+	}
+	g.must(g.Restart(g.ctx, rest[0]))
+	g.must(g.Restart(g.ctx, rest[1]))
+	before()
+	g.nextLeader(winner)
+	g.Network().Heal()
+}
+
 // The new leader's heartbeats get through, but its epoch waits behind a value. On the wider
 // link they are quick, so only a survey shows the cause.
 func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
@@ -58,6 +76,21 @@ func TestNewLeaderLeavesNarrowLinksSoon(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The votes take over half as long as the heartbeats, as they do on a link that is filling up.
+// Only the pre-votes show that the links are not far.
+func TestNewLeaderLeavesNarrowLinksSoonAfterSlowVotes(t *testing.T) {
+	var narrow bottlenecks
+	runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
+		ill := g.except(g.leader)[0]
+		healthy := g.except(g.leader, ill)
+		g.leaveBacklog(900_000, ill)
+		narrow.narrow(g.ctx, direction{host: zktest.Name(ill)}, 300_000, largeBuffer)
+		g.electAfterPreVote(ill, func() { g.slowDisks(90 * time.Millisecond) })
+		g.links(ill, func(a, b string) { g.Network().Slow(a, b, 100*time.Millisecond) })
+		g.wantWrites(2500*time.Millisecond, healthy...)
+	})
 }
 
 // One voter has the value already, so only two lag. They are needed, but another leader would
@@ -131,13 +164,34 @@ func TestNewLeaderStaysIfAllLinksAreFar(t *testing.T) {
 				next := g.nextLeader(g.except(g.leader)...)
 				g.slowLinks(110 * time.Millisecond)
 				g.slowDisks(1500 * time.Millisecond)
-				term := g.Member(next).RoleInfo().Term
-				sleep(g.ctx, 4*time.Second)
-				if info := g.Member(next).RoleInfo(); info.Leader != zktest.Name(next) || info.Term != term {
-					g.t.Errorf("%q leads in term %d, want m%d to stay in term %d", info.Leader, info.Term, next, term)
-				}
+				g.wantToStay(next)
 			})
 		})
+	}
+}
+
+// The hung voter has answered the pre-vote quickly. But the others could elect no leader with it.
+func TestNewLeaderStaysIfOnlyAPreVoteWasQuick(t *testing.T) {
+	var narrow bottlenecks
+	runGray(t, grayShape{voters: 5, configure: narrow.configure}, func(g *grayRun) {
+		next := g.follower
+		g.leaveBacklog(900_000, next)
+		for _, i := range g.all() { // the value takes a second on each link
+			narrow.narrow(g.ctx, direction{host: zktest.Name(i), inbound: true}, 1_000_000, largeBuffer)
+		}
+		g.electAfterPreVote(next, func() { g.StallDisk(g.except(g.leader, next)[2], time.Hour) })
+		g.slowLinks(110 * time.Millisecond)
+		g.wantToStay(next)
+	})
+}
+
+// wantToStay fails unless a new leader keeps its term for 4 s.
+func (g *grayRun) wantToStay(leader int) {
+	g.t.Helper()
+	term := g.Member(leader).RoleInfo().Term
+	sleep(g.ctx, 4*time.Second)
+	if info := g.Member(leader).RoleInfo(); info.Leader != zktest.Name(leader) || info.Term != term {
+		g.t.Errorf("%q leads in term %d, want m%d to stay in term %d", info.Leader, info.Term, leader, term)
 	}
 }
 

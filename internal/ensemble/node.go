@@ -173,6 +173,13 @@ func (n *node) yield(term uint64) bool {
 	return true
 }
 
+// cancelYield undoes a yield in that term, because no other voter has taken it up.
+func (n *node) cancelYield(term uint64) {
+	if last := n.yielded.Load(); last != nil && last.term == term {
+		n.yielded.CompareAndSwap(last, nil)
+	}
+}
+
 func (n *node) hasYielded() bool {
 	last := n.yielded.Load()
 	return last != nil && last.term == n.store.Term() && time.Since(last.at) < n.standBackFor()

@@ -78,7 +78,11 @@ func (t *transferer) callElection(l *leadership, id string) {
 		return
 	}
 	timeout := max(t.timeout(id), 3*n.cfg.Heartbeat) // the call may have to dial over a full link
-	n.life.Spawn(func() { t.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), timeout) })
+	n.life.Spawn(func() {
+		if t.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), timeout) != nil {
+			n.cancelYield(l.term)
+		}
+	})
 }
 
 // guessSuccessor is for a leader that leaves without a survey. Of those that have voted for

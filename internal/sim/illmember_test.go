@@ -898,6 +898,26 @@ func TestLeaderThatIsDeposedTwiceBeforeAHandoverStandsBack(t *testing.T) {
 	})
 }
 
+// The only other voter restarts, so it never gets the request to campaign.
+func TestLeaderThatIsDeposedTwiceCampaignsIfItsRequestFails(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.must(g.Crash(g.other))
+		sleep(g.ctx, 5*time.Second)
+		g.Pause(g.leader)
+		sleep(g.ctx, 1050*time.Millisecond)
+		g.Resume(g.leader)
+		if g.nextLeader(g.leader, g.follower) != g.leader {
+			g.t.Fatalf("m%d has not regained its role after one pause", g.leader)
+		}
+		sleep(g.ctx, 200*time.Millisecond) // for its first commit
+		g.must(g.Crash(g.follower))
+		sleep(g.ctx, 1500*time.Millisecond)
+		g.must(g.Restart(g.ctx, g.follower))
+		g.wantWrites(4*time.Second, g.leader)
+		g.wantLocks(g.leader)
+	})
+}
+
 func TestLeaderThatWinsAgainHandsOverAtOnce(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.CutLink(g.leader, g.follower)

@@ -83,7 +83,7 @@ func (e *Ensemble) afterLeading(l *leadership) {
 	case l.again && l.epochApplied() && e.handover.mayOweHandover(l) && n.yield(l.term):
 		// A leader that keeps pausing would win again and again, and never finish its handover.
 		// One that is deposed only once may well be healthy, and needed.
-		e.callSuccessor(l)
+		e.Life.run(func() { e.handover.transfers.callAnyVoter(l) })
 		return
 	case l.epochApplied():
 		if e.peers.othersCanElect() {
@@ -110,14 +110,9 @@ func (e *Ensemble) yieldElection(l *leadership) bool {
 		return false
 	}
 	e.node.standBack()
-	e.callSuccessor(l)
-	return true
-}
-
-// callSuccessor has another voter campaign.
-func (e *Ensemble) callSuccessor(l *leadership) {
 	t := e.handover.transfers
 	t.callElection(l, t.guessSuccessor(l))
+	return true
 }
 
 // startLeading begins a leadership. last is the one before, or nil.

@@ -99,6 +99,9 @@ func (h *handover) run(l *leadership) {
 			l.excused.Store(&s.Lost)
 		}
 		h.act(l, &pace, due, s)
+		if slices.Contains(due, autopilot.CutVoter) && l.unanswered && len(s.Others) == 0 {
+			h.yieldForCutVoter(l, s.Lost)
+		}
 		if trip, ok := s.Leader.Trips.ToQuorum(s.Voters); ok && trip < autopilot.SlowTrip {
 			pace.Reset(autopilot.FarLinks) // the links were far only for a moment, and may be again
 		}

@@ -157,34 +157,6 @@ func (n *node) standsBack() bool {
 
 func (n *node) standBackFor() time.Duration { return 3 * (n.cfg.Heartbeat + n.cfg.Election) }
 
-// yielded is the end of a leadership after which this member has left the election to the others.
-type yielded struct {
-	term uint64
-	at   time.Time
-}
-
-// yield keeps this member from campaigning until another one has ended a term. If that one
-// does not win, this member is needed. yield reports false if it has done so lately.
-func (n *node) yield(term uint64) bool {
-	if last := n.yielded.Load(); last != nil && time.Since(last.at) < regainEvery || n.store.Term() != term {
-		return false
-	}
-	n.yielded.Store(&yielded{term, time.Now()})
-	return true
-}
-
-// cancelYield undoes a yield in that term, because no other voter has taken it up.
-func (n *node) cancelYield(term uint64) {
-	if last := n.yielded.Load(); last != nil && last.term == term {
-		n.yielded.CompareAndSwap(last, nil)
-	}
-}
-
-func (n *node) hasYielded() bool {
-	last := n.yielded.Load()
-	return last != nil && last.term == n.store.Term() && time.Since(last.at) < n.standBackFor()
-}
-
 // leadsIn reports whether this member is the leader of term.
 func (n *node) leadsIn(term uint64) bool {
 	return !n.life.booting() && n.store.Term() == term && n.raft.State() == raft.Leader && !n.hasResigned(term)

@@ -77,12 +77,14 @@ func (t *transferer) callElection(l *leadership, id string) {
 	if id == "" || n.store.Term() != l.term {
 		return
 	}
+	n.life.Spawn(func() { t.call(id) })
+}
+
+// call tells a voter to campaign, and reports whether it has responded.
+func (t *transferer) call(id string) bool {
+	n := t.node
 	timeout := max(t.timeout(id), 3*n.cfg.Heartbeat) // the call may have to dial over a full link
-	n.life.Spawn(func() {
-		if t.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), timeout) != nil {
-			n.cancelYield(l.term)
-		}
-	})
+	return t.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), timeout) == nil
 }
 
 // guessSuccessor is for a leader that leaves without a survey. Of those that have voted for

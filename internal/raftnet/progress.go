@@ -20,6 +20,7 @@ type progress struct {
 
 	term          uint64 // the term of the indexes below
 	matched       uint64 // last index acknowledged
+	sent          uint64 // last index that was ever in flight
 	inflight      uint64 // last index in flight
 	inflightTerm  uint64 // term of that entry
 	inflightSince time.Time
@@ -55,6 +56,7 @@ type ackedCommit struct {
 func (p *progress) inTermLocked(term uint64) bool {
 	if term > p.term {
 		p.term, p.matched, p.inflight, p.knownCommit, p.sentCommit, p.partialNotice = term, 0, 0, 0, 0, 0
+		p.sent = 0
 	}
 	return term == p.term
 }
@@ -72,6 +74,7 @@ func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 		}
 		if n := len(args.Entries); n > 0 {
 			p.inflight, p.inflightTerm = args.PrevLogEntry+uint64(n), args.Entries[n-1].Term
+			p.sent = max(p.sent, p.inflight)
 			p.inflightSince, p.overtakes, p.inflightBytes = now, 0, 0
 			for _, l := range args.Entries {
 				p.inflightBytes += len(l.Data)
@@ -117,6 +120,14 @@ func (n *Net) Sending(id string) (bytes int, ok bool) {
 		return 0, false
 	}
 	return p.inflightBytes, true
+}
+
+// Sent returns the last index that a member may have got in this one's newest term.
+func (n *Net) Sent(id string) uint64 {
+	p := &n.peer(id).progress
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(p.matched, p.sent)
 }
 
 // forget drops an acknowledgement that the follower has lost. It reports false

@@ -7,9 +7,9 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -41,46 +41,61 @@ func (n *node) hasYielded() bool {
 	return last != nil && n.store.Term() <= last.term && time.Now().Before(last.until)
 }
 
-// yieldForCutVoter follows a survey that has got no answer. Without proof that a lost voter
-// runs, the leader stays, because an election over such links takes long.
+// yieldForCutVoter follows a survey that has got no answer. The leader stays unless it has
+// proof that it holds up a healthy majority, because an election over such links may take long.
 func (h *handover) yieldForCutVoter(l *leadership, lost []string) {
 	n := h.node
-	if !l.current() || !h.othersReachAny(l, lost) || !n.yield(l.term) {
+	if !l.current() || !h.holdsUpMajority(l, lost) || !l.current() || !n.yield(l.term) {
 		return
 	}
-	n.log.Warn("cut link: giving up leadership, because its connections to the other voters are unreliable too")
+	n.log.Warn("cut link: giving up leadership, because the other voters reach one that it misses", "lost", lost)
 	n.resign(l.term)
 	h.transfers.callAnyVoter(l)
 }
 
-// othersReachAny reports whether a voter reaches a lost voter. Unlike a survey, it asks about
-// one at a time, so that the answer waits for no dead one, and repeats a call that fails.
-func (h *handover) othersReachAny(l *leadership, lost []string) bool {
+// holdsUpMajority reports whether the voters behind cut links, and those that reach them, are a
+// quorum. Unlike a survey, it asks about one at a time, so that no answer waits for a dead one.
+func (h *handover) holdsUpMajority(l *leadership, lost []string) bool {
 	ctx, cancel := context.WithTimeout(l.ctx, 2*pollTimeout)
 	defer cancel()
-	var reached atomic.Bool
+	var asking sync.WaitGroup
+	var mu sync.Mutex // guards connected
+	var connected []string
+	voters := h.node.voters()
 	ask := func(voter, id string) {
-		for {
-			r, err := h.askVoter(ctx, voter, question{members: []string{id}})
-			if r.trips.Reaches(id) {
-				reached.Store(true)
-				cancel()
-			}
-			if err == nil || !wait.Sleep(ctx, h.node.cfg.Heartbeat/callsPerHeartbeat) {
-				return
-			}
+		if !h.confirmsCut(ctx, voter, id) {
+			return
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if connected = union(connected, []string{voter, id}); len(connected) > len(voters)/2 {
+			cancel()
 		}
 	}
-	var asking sync.WaitGroup
 	for _, voter := range h.heardVoters() {
 		for _, id := range lost {
-			if id != voter && h.node.isVoter(id) {
+			if id != voter && slices.Contains(voters, id) {
 				asking.Go(func() { ask(voter, id) })
 			}
 		}
 	}
 	asking.Wait()
-	return reached.Load() && l.current()
+	return len(connected) > len(voters)/2
+}
+
+// confirmsCut reports whether a voter with a quick disk is close to a member that the leader
+// still misses. It repeats a call that fails.
+func (h *handover) confirmsCut(ctx context.Context, voter, id string) bool {
+	q := question{members: []string{id}, diskLimit: autopilot.SlowTrip}
+	r, err := h.askVoter(ctx, voter, q)
+	for err != nil && wait.Sleep(ctx, h.node.cfg.Heartbeat/callsPerHeartbeat) {
+		r, err = h.askVoter(ctx, voter, q)
+	}
+	if err != nil || !r.isIdeal(q.members) || len(r.stalled) > 0 {
+		return false
+	}
+	_, err = h.health.probeWithin(ctx, id, pollTimeout/4) // it may just have returned
+	return err != nil && ctx.Err() == nil && !h.serves(id)
 }
 
 // callAnyVoter follows a yield. This member's links may work only for moments, so it keeps

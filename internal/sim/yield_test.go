@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -154,13 +155,40 @@ func TestLeaderWhoseStreamsKeepBreakingLeavesForACutVoter(t *testing.T) {
 	})
 }
 
-func TestLeaderWhoseStreamsKeepBreakingStaysForADeadVoter(t *testing.T) {
-	runGray(t, grayShape{}, func(g *grayRun) {
-		g.Isolate(g.other)
-		g.keepBreakingStreams()
-		sleep(g.ctx, 15*time.Second)
-		if info := g.Member(g.leader).RoleInfo(); info.Term != g.term {
-			g.t.Errorf("%q leads in term %d, want m%d to stay in term %d", info.Leader, info.Term, g.leader, g.term)
-		}
-	})
+// No other leader would serve a healthy majority any better.
+func TestLeaderWhoseStreamsKeepBreakingStays(t *testing.T) {
+	for name, fault := range map[string]func(g *grayRun){
+		"the voter is dead": func(g *grayRun) { g.Isolate(g.follower) },
+		"only one other reaches it": func(g *grayRun) {
+			g.CutLink(g.leader, g.follower)
+			g.CutLink(g.except(g.leader, g.follower, g.other)[0], g.follower)
+		},
+		"all disks stall": func(g *grayRun) {
+			g.CutLink(g.leader, g.follower)
+			for _, i := range g.all() {
+				g.StallDisk(i, 15*time.Second)
+			}
+		},
+		"it keeps pausing": func(g *grayRun) {
+			go func() {
+				for sleep(g.ctx, 400*time.Millisecond) {
+					g.Pause(g.follower)
+					sleep(g.ctx, 3*time.Second)
+					g.Resume(g.follower)
+				}
+			}()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+				g.Isolate(g.other)
+				fault(g)
+				g.keepBreakingStreams()
+				sleep(g.ctx, 14*time.Second)
+				if strings.Contains(g.logged(), "giving up leadership") {
+					g.t.Errorf("m%d has given up leadership, want it to stay", g.leader)
+				}
+			})
+		})
+	}
 }

@@ -56,7 +56,7 @@ func (h *handover) yieldForCutVoter(l *leadership, lost []string) {
 // holdsUpMajority reports whether the voters behind cut links, and those that reach them, are a
 // quorum. Unlike a survey, it asks about one at a time, so that no answer waits for a dead one.
 func (h *handover) holdsUpMajority(l *leadership, lost []string) bool {
-	ctx, cancel := context.WithTimeout(l.ctx, 2*pollTimeout)
+	ctx, cancel := context.WithTimeout(l.ctx, 3*pollTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
 	var mu sync.Mutex // guards connected
@@ -83,19 +83,25 @@ func (h *handover) holdsUpMajority(l *leadership, lost []string) bool {
 	return len(connected) > len(voters)/2
 }
 
-// confirmsCut reports whether a voter with a quick disk is close to a member that the leader
-// still misses. It repeats a call that fails.
+// confirmsCut reports whether a voter reaches a member both before and after the leader fails
+// to. The member may just have returned, or may run only for moments.
 func (h *handover) confirmsCut(ctx context.Context, voter, id string) bool {
+	if !h.isCloseTo(ctx, voter, id) {
+		return false
+	}
+	_, err := h.health.probeWithin(ctx, id, pollTimeout/4)
+	return err != nil && h.isCloseTo(ctx, voter, id) && !h.serves(id)
+}
+
+// isCloseTo reports whether a voter has a quick disk, and a good link to a member that works. It
+// repeats a call that fails.
+func (h *handover) isCloseTo(ctx context.Context, voter, id string) bool {
 	q := question{members: []string{id}, diskLimit: autopilot.SlowTrip}
 	r, err := h.askVoter(ctx, voter, q)
 	for err != nil && wait.Sleep(ctx, h.node.cfg.Heartbeat/callsPerHeartbeat) {
 		r, err = h.askVoter(ctx, voter, q)
 	}
-	if err != nil || !r.isIdeal(q.members) || len(r.stalled) > 0 {
-		return false
-	}
-	_, err = h.health.probeWithin(ctx, id, pollTimeout/4) // it may just have returned
-	return err != nil && ctx.Err() == nil && !h.serves(id)
+	return err == nil && r.isIdeal(q.members) && len(r.stalled) == 0
 }
 
 // callAnyVoter follows a yield. This member's links may work only for moments, so it keeps

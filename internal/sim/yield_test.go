@@ -155,6 +155,15 @@ func TestLeaderWhoseStreamsKeepBreakingLeavesForACutVoter(t *testing.T) {
 	})
 }
 
+// keepPausing lets a member run only so long between pauses of 3.5 s.
+func (g *grayRun) keepPausing(i int, runs time.Duration) {
+	for sleep(g.ctx, runs) {
+		g.Pause(i)
+		sleep(g.ctx, 3500*time.Millisecond)
+		g.Resume(i)
+	}
+}
+
 // No other leader would serve a healthy majority any better.
 func TestLeaderWhoseStreamsKeepBreakingStays(t *testing.T) {
 	for name, fault := range map[string]func(g *grayRun){
@@ -169,14 +178,10 @@ func TestLeaderWhoseStreamsKeepBreakingStays(t *testing.T) {
 				g.StallDisk(i, 15*time.Second)
 			}
 		},
-		"it keeps pausing": func(g *grayRun) {
-			go func() {
-				for sleep(g.ctx, 400*time.Millisecond) {
-					g.Pause(g.follower)
-					sleep(g.ctx, 3*time.Second)
-					g.Resume(g.follower)
-				}
-			}()
+		"it keeps pausing": func(g *grayRun) { go g.keepPausing(g.follower, 400*time.Millisecond) },
+		"it has paused again when the leader probes it": func(g *grayRun) {
+			g.links(g.leader, func(a, b string) { g.Network().Slow(a, b, 20*time.Millisecond) })
+			go g.keepPausing(g.follower, 10*time.Millisecond)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -45,7 +45,10 @@ func (n *node) hasYielded() bool {
 // proof that it holds up a healthy majority, because an election over such links may take long.
 func (h *handover) yieldForCutVoter(l *leadership, lost []string) {
 	n := h.node
-	if !l.current() || !h.holdsUpMajority(l, lost) || !l.current() || !n.yield(l.term) {
+	if !l.current() || h.isFarFromQuorum() { // over slow links, more questions would only delay the next survey
+		return
+	}
+	if !h.holdsUpMajority(l, lost) || !l.current() || !n.yield(l.term) {
 		return
 	}
 	n.log.Warn("cut link: giving up leadership, because the other voters reach one that it misses", "lost", lost)

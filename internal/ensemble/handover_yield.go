@@ -71,7 +71,8 @@ func (h *handover) holdsUpMajority(l *leadership, lost []string) bool {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		if connected = union(connected, []string{voter, id}); len(connected) > len(voters)/2 {
+		connected = union(connected, []string{voter, id})
+		if len(connected) > len(voters)/2 {
 			cancel()
 		}
 	}

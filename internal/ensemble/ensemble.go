@@ -162,7 +162,7 @@ func (e *Ensemble) connect() {
 		Handle: e.handle, StreamLost: e.failover.streamLost, Leads: n.leads,
 
 		Stalled: n.store.Failed, Writing: func() bool { return n.store.Writing() > 0 }, Electing: n.timer.waitsForDisk,
-		Stored: n.store.Stored, Flushed: n.store.FlushedContext,
+		Stored: n.store.Stored, Flushed: n.store.FlushedContext, Oldest: n.store.Oldest,
 		// n.raft is set by the time of this call, because admitRaft waits for the boot.
 		Applied: func() uint64 { return n.raft.AppliedIndex() },
 	})

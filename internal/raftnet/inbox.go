@@ -28,6 +28,7 @@ type inbox struct {
 	stalled     func() bool
 	writing     func() bool
 	applied     func() uint64
+	oldest      func() (index, term uint64)
 	flushed     func(ctx context.Context, index uint64) error
 
 	consumer   chan raft.RPC // raft receives from it
@@ -46,6 +47,7 @@ func newInbox(ctx context.Context, cfg Config, spawn func(func()) bool) *inbox {
 		stalled:     cfg.Stalled,
 		writing:     cfg.Writing,
 		applied:     cfg.Applied,
+		oldest:      cfg.Oldest,
 		flushed:     cfg.Flushed,
 		consumer:    make(chan raft.RPC),
 		permit:      make(chan struct{}, 1),
@@ -136,6 +138,34 @@ func (in *inbox) await(response <-chan raft.RPCResponse) (raft.RPCResponse, erro
 	}
 }
 
+// entries delivers an AppendEntries. If responses were lost, the leader may repeat entries
+// that a snapshot has replaced here. Raft cannot compare those, and would reject every
+// request from then on. So it gets the request again, from the oldest entry that it knows.
+func (in *inbox) entries(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
+	got, err := in.deliver(ctx, w, a)
+	r, ok := got.Response.(*raft.AppendEntriesResponse)
+	if !ok || r.Success || !in.compacted(a.PrevLogEntry, a.PrevLogTerm) {
+		return got, err
+	}
+	oldest, oldestTerm := in.oldest()
+	rest := *a
+	for len(rest.Entries) > 0 && rest.PrevLogEntry < oldest {
+		rest.PrevLogEntry, rest.PrevLogTerm = rest.Entries[0].Index, rest.Entries[0].Term
+		rest.Entries = rest.Entries[1:]
+	}
+	if in.compacted(rest.PrevLogEntry, rest.PrevLogTerm) {
+		rest.PrevLogEntry, rest.PrevLogTerm = oldest, oldestTerm
+	}
+	return in.deliver(ctx, w, &rest)
+}
+
+// compacted reports whether a snapshot has replaced a leader's entry here. Such entries are
+// committed, so every leader has the same. A later term would prove that it has another log.
+func (in *inbox) compacted(index, term uint64) bool {
+	oldest, oldestTerm := in.oldest()
+	return index < oldest && term <= oldestTerm
+}
+
 // isHeartbeat reports whether a is a heartbeat, which carries no log position.
 func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && len(a.Entries) == 0
@@ -212,9 +242,11 @@ func (in *inbox) install(
 		PrevLogEntry: cmd.LastLogIndex,
 		PrevLogTerm:  cmd.LastLogTerm,
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return got, err
+	}
+	has.Success = has.Success || has.Term == cmd.Term && in.compacted(cmd.LastLogIndex, cmd.LastLogTerm)
+	switch {
 	case has.Success || has.Term > cmd.Term:
 		got.Error = in.flushed(ctx, cmd.LastLogIndex)
 		got.Response = &raft.InstallSnapshotResponse{RPCHeader: has.RPCHeader, Term: has.Term, Success: has.Success}

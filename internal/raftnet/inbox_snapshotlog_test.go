@@ -3,6 +3,7 @@
 package raftnet
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -64,7 +65,9 @@ func (k *storedMember) open(t *testing.T) {
 
 func (k *storedMember) start(t *testing.T, h *hub) {
 	t.Helper()
-	k.Net, _ = member(t, h, "b", func(c *Config) { c.Applied = func() uint64 { return k.raft.AppliedIndex() } })
+	k.Net, _ = member(t, h, "b", func(c *Config) {
+		c.Applied, c.Oldest = func() uint64 { return k.raft.AppliedIndex() }, k.store.Oldest
+	})
 	snaps, err := k.store.GuardSnapshots(k.files)
 	if err != nil {
 		t.Fatal(err)
@@ -178,4 +181,78 @@ func TestLogContinuesAfterInstalledSnapshot(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The leader has missed the responses to its entries, and repeats some that the member has compacted.
+func TestCompactedEntriesAreAcknowledgedAgain(t *testing.T) {
+	leads, other := entriesOf(2, 2, 4, 4, 4, 4, 5, 5), entriesOf(2, 2, 5, 5, 5, 5, 5, 5)
+	for _, kept := range []uint64{0, 2} { // of the member's 7 entries
+		for name, c := range map[string]struct {
+			log      []*raft.Log
+			from, to uint64
+			accepted bool
+			last     uint64
+		}{
+			"from the first entry":      {leads, 0, 3, true, 7},
+			"no entries":                {leads, 3, 3, true, 7},
+			"up to the snapshot's end":  {leads, 2, 7, true, 7},
+			"with new entries":          {leads, 2, 9, true, 9},
+			"of another log":            {other, 2, 4, false, 7},
+			"of another log, with more": {other, 2, 9, false, 7},
+		} {
+			t.Run(fmt.Sprintf("%s, %d kept", name, kept), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					a, b := compactedMember(t, leads[:7], kept)
+					args := &raft.AppendEntriesRequest{
+						RPCHeader: header("a"), Term: 5, PrevLogEntry: c.from, Entries: c.log[c.from:c.to], LeaderCommitIndex: c.to,
+					}
+					if c.from > 0 {
+						args.PrevLogTerm = c.log[c.from-1].Term
+					}
+					var resp raft.AppendEntriesResponse
+					if err := a.Raft().AppendEntries("b", "b", args, &resp); err != nil || resp.Success != c.accepted {
+						t.Errorf("got %v, %v, want success %v", resp, err, c.accepted)
+					}
+					synctest.Wait()
+					if got := b.fsm.all(); uint64(len(got)) != c.last-1 || got[len(got)-1] != string(leads[c.last-1].Data) {
+						t.Errorf("applied %q, want each entry up to %d once", got, c.last)
+					}
+				})
+			})
+		}
+	}
+}
+
+// That leader may have compacted those entries too, and then sends an older snapshot than the member has.
+func TestSnapshotOfCompactedEntriesIsAcknowledged(t *testing.T) {
+	for term, accepted := range map[uint64]bool{4: true, 5: false} {
+		synctest.Test(t, func(t *testing.T) {
+			a, _ := compactedMember(t, entriesOf(2, 2, 4, 4, 4, 4), 2)
+			var resp raft.InstallSnapshotResponse
+			data := strings.NewReader("older")
+			err := a.Raft().InstallSnapshot("b", "b", snapshotOf(4, term, data.Size()), &resp, data)
+			if resp.Success != accepted || data.Len() == 0 {
+				t.Errorf("a snapshot of term %d: got %v, %v, want success %v, and nothing sent", term, resp, err, accepted)
+			}
+		})
+	}
+}
+
+// compactedMember returns a leader, and a member that has applied a log and kept only its last entries.
+func compactedMember(t *testing.T, log []*raft.Log, kept uint64) (*Net, *storedMember) {
+	t.Helper()
+	h, end := newHub(), log[len(log)-1]
+	a, _ := member(t, h, "a", nil)
+	b := newStoredMember(t, h, log)
+	commit := &raft.AppendEntriesRequest{
+		RPCHeader: header("a"), Term: 5, PrevLogEntry: end.Index, PrevLogTerm: end.Term, LeaderCommitIndex: end.Index,
+	}
+	if err := a.Raft().AppendEntries("b", "b", commit, new(raft.AppendEntriesResponse)); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Wait()
+	if err := errors.Join(b.raft.Snapshot().Error(), b.store.DeleteRange(0, end.Index-kept)); err != nil {
+		t.Fatal(err)
+	}
+	return a, b
 }

@@ -171,6 +171,10 @@ type Config struct {
 	// snapshot that ends at or before it. Nil means 0.
 	Applied func() uint64
 
+	// Oldest returns the oldest entry that raft can read, if a snapshot has
+	// replaced those before it, and else zeros. Nil means zeros.
+	Oldest func() (index, term uint64)
+
 	// Leads reports whether this member is id's leader in term. While it is, a
 	// failed AppendEntries or snapshot returns only once id is reachable again;
 	// a failed heartbeat returns at once. It must not block. Nil means never.
@@ -286,6 +290,9 @@ func New(cfg Config) *Net {
 	}
 	if cfg.Applied == nil {
 		cfg.Applied = func() uint64 { return 0 }
+	}
+	if cfg.Oldest == nil {
+		cfg.Oldest = func() (_, _ uint64) { return 0, 0 }
 	}
 	if cfg.Regressed == nil {
 		cfg.Regressed = func(string, uint64) {}

@@ -317,7 +317,7 @@ func (n *Net) handleRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 		if isHeartbeat(a) {
 			got, err = n.inbox.heartbeat(ctx, w, a)
 		} else {
-			got, err = n.inbox.deliver(ctx, w, a)
+			got, err = n.inbox.entries(ctx, w, a)
 		}
 		if r, ok := got.Response.(*raft.AppendEntriesResponse); ok && r.Success {
 			got.Error = n.cfg.Flushed(ctx, a.PrevLogEntry+uint64(len(a.Entries)))

@@ -297,6 +297,20 @@ func (s *Store) Last() (index, term uint64) {
 	return l.Index, l.Term
 }
 
+// Oldest returns the index and term of the oldest entry that GetLog knows. A snapshot covers
+// all entries before it. Both are 0 if there are none of those, or if the entry cannot be read.
+func (s *Store) Oldest() (index, term uint64) {
+	now := s.currentStatus()
+	if now.hasStandIn() {
+		return now.before.index, now.before.term
+	}
+	var l raft.Log
+	if now.first <= 1 || s.ReadLog(now.first, &l) != nil {
+		return 0, 0
+	}
+	return l.Index, l.Term
+}
+
 // IsMonotonic makes raft delete the whole log when it has installed a snapshot,
 // instead of leaving entries below a gap. Those may never have been committed,
 // and raft would send them to followers. DeleteRange keeps those that follow
@@ -312,7 +326,7 @@ func (s *Store) IsMonotonic() bool { return true }
 // missing. Index 1 has no entry before it, so it gets no stand-in.
 func (s *Store) GetLog(index uint64, out *raft.Log) error {
 	now := s.currentStatus()
-	if (now.last == 0 || now.first == now.before.index+1) && index == now.before.index && index > 1 {
+	if index == now.before.index && now.hasStandIn() {
 		*out = raft.Log{Index: index, Term: now.before.term, Type: raft.LogNoop}
 		return nil
 	}
@@ -322,6 +336,11 @@ func (s *Store) GetLog(index uint64, out *raft.Log) error {
 	}
 	runtime.Goexit()
 	return nil
+}
+
+// hasStandIn reports whether the term of the entry just before the log is known.
+func (s storeStatus) hasStandIn() bool {
+	return (s.last == 0 || s.first == s.before.index+1) && s.before.index > 1
 }
 
 // ReadLog reads an entry and returns every error. A fatal one is reported to

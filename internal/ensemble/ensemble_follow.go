@@ -76,14 +76,14 @@ func (e *Ensemble) follow() {
 
 // afterLeading decides who campaigns once raft has ended a leadership.
 func (e *Ensemble) afterLeading(l *leadership) {
-	n := e.node
+	n, h := e.node, e.handover
 	switch {
 	case n.hasResigned(l.term):
 		return
-	case l.again && l.epochApplied() && e.handover.mayOweHandover(l) && n.yield(l.term):
-		// A leader that keeps pausing would win again and again, and never finish its handover.
-		// One that is deposed only once may well be healthy, and needed.
-		e.Life.run(func() { e.handover.transfers.callAnyVoter(l) })
+	case l.epochApplied() && (l.again && h.mayOweHandover(l) || h.allStreamsBreak()) && n.yield(l.term):
+		// A leader that keeps pausing or losing its streams would win again and again, and never
+		// finish its handover. One that has paused only once may well be healthy, and needed.
+		e.Life.run(func() { h.transfers.callAnyVoter(l) })
 		return
 	case l.epochApplied():
 		if e.peers.othersCanElect() {

@@ -46,6 +46,7 @@ type handover struct {
 	health    *health
 	transfers *transferer
 
+	kept      atomic.Pointer[keptAnswer]
 	rests     autopilot.Rests
 	surveyed  atomic.Pointer[time.Time] // when a leader has last compared this member with itself
 	mustCarry atomic.Int64              // the width for lack of which it last left; counts during that rest
@@ -72,6 +73,7 @@ func (h *handover) run(l *leadership) {
 		}
 		known := lost
 		lost = h.lostMembers(l)
+		lost = append(lost, without(h.breakingVoters(), lost)...)
 		if len(without(lost, known)) > 0 {
 			pace.Reset(autopilot.CutVoter)
 			pace.Reset(autopilot.CutObserver)
@@ -99,8 +101,8 @@ func (h *handover) run(l *leadership) {
 			l.excused.Store(&s.Lost)
 		}
 		h.act(l, &pace, due, s)
-		if slices.Contains(due, autopilot.CutVoter) && l.unanswered && len(s.Others) == 0 {
-			h.yieldForCutVoter(l, s.Lost)
+		if l.unanswered && len(s.Others) == 0 && h.allStreamsBreak() {
+			h.yieldUnanswered(l)
 		}
 		if trip, ok := s.Leader.Trips.ToQuorum(s.Voters); ok && trip < autopilot.SlowTrip {
 			pace.Reset(autopilot.FarLinks) // the links were far only for a moment, and may be again
@@ -136,7 +138,8 @@ func (h *handover) act(l *leadership, pace *autopilot.Pace, due []autopilot.Trou
 		}
 		trip, _ := s.Leader.Trips.ToQuorum(s.Voters)
 		n.log.Warn(handoverWarnings[t], "write", s.Leader.Write, "to", id,
-			"delay", s.Leader.Delay, "round trip", trip, "unreached", h.health.roster.cut())
+			"delay", s.Leader.Delay, "round trip", trip, "unreached", h.health.roster.cut(),
+			"breaking", s.Leader.Unsteady)
 		err := h.transfers.handTo(n.life.ctx, l, id)
 		// For a cut link, a failed transfer begins a rest too, because each attempt stops writes.
 		if err == nil || t == autopilot.CutVoter || t == autopilot.CutObserver {
@@ -175,8 +178,7 @@ func (h *handover) whyResign(due []autopilot.Trouble, s *autopilot.Survey) (auto
 	// A leader with a stalled disk or bad links leaves if the others can elect a better one
 	// without it. Otherwise it stays, and renews their leases.
 	for _, t := range due {
-		grave := t == autopilot.StalledDisk || t == autopilot.NarrowLinks || t == autopilot.FarLinks || s.OutOfTouch(t)
-		if grave && s.Replaceable(t) {
+		if s.Grave(t) && s.Replaceable(t) {
 			return t, true
 		}
 	}

@@ -21,6 +21,8 @@ type question struct {
 	members   []string      // which of these does it reach?
 	diskLimit time.Duration // does its disk take a write that soon?
 	width     int           // a link to a voter counts only if it carries so many wide probes
+	breaking  []string      // do its streams to these last, unlike the leader's?
+	survey    uint64        // the same in a repeated question; 0 from an earlier release
 }
 
 // reach is a voter's answer to a survey.
@@ -47,7 +49,8 @@ func (r reach) isHealthy(voters []string) bool {
 // behind a narrow link is lost to each leader in turn, and seems healthy to the others.
 func (h *handover) confirmedSurvey(l *leadership, due []autopilot.Trouble, lost, lagging []string) *autopilot.Survey {
 	s := h.survey(l, due, lost, lagging, 0)
-	if s.Resting && s.Width == 0 && slices.Contains(due, autopilot.CutVoter) && s.Successor(autopilot.CutVoter) != "" {
+	movesAgain := s.Resting && slices.Contains(due, autopilot.CutVoter) && s.Successor(autopilot.CutVoter) != ""
+	if movesAgain && s.Width == 0 && !h.allStreamsBreak() {
 		return h.survey(l, due, lost, lagging, 1)
 	}
 	return s
@@ -70,11 +73,11 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 			return s // the voters lag for another reason
 		}
 	}
-	ask := func(about []string) map[string]reach {
-		return h.askVoters(l, question{about, h.diskLimit(due), s.Width})
+	ask := func(about, breaking []string) map[string]reach {
+		return h.askVoters(l, question{about, h.diskLimit(due), s.Width, breaking, Nonce()})
 	}
 	onlyCuts := due[0] >= autopilot.CutVoter && due[len(due)-1] <= autopilot.CutObserver
-	if onlyCuts && len(members) > largeFleet && len(reachedBy(ask(without(lost, skipped)))) == 0 {
+	if onlyCuts && len(members) > largeFleet && len(reachedBy(ask(without(lost, skipped), nil))) == 0 {
 		h.noteCut(lost, nil)
 		return s // no voter reaches the lost members, so they are down, and a full survey is not needed
 	}
@@ -84,7 +87,8 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 	measured := h.measure(measuring, slices.DeleteFunc(slices.Clone(members), h.serves), 0)
 	defer measured()
 	defer stop()
-	reaches := ask(members)
+	breaking := h.breakingVoters()
+	reaches := ask(members, breaking)
 	if s.Width > 0 {
 		s.Starved = h.stillStarved(l.ctx, s, reachedBy(reaches), without(h.lagging(l), lagging))
 	}
@@ -104,6 +108,8 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 	for _, id := range slices.Sorted(maps.Keys(reaches)) {
 		h.addVoter(s, id, reaches[id], mustHave)
 	}
+	s.Leader.Unsteady = slices.DeleteFunc(breaking, func(id string) bool { return !h.peers.keepsBreaking(id) })
+	s.DropUnsteadyLinks()
 	return s
 }
 
@@ -175,7 +181,7 @@ func (h *handover) addVoter(s *autopilot.Survey, id string, r reach, mustHave ui
 		c.Trips[s.Leader.ID] = s.Leader.Trips[id]
 	}
 	polls := h.health.roster.get(id).trips
-	c.Has, c.Quick = h.peers.net.Matched(id), polls.Quick()
+	c.Has, c.Quick, c.Unsteady = h.peers.net.Matched(id), polls.Quick(), r.stats.unsteady
 	caughtUp := c.Has >= mustHave && c.Has+maxAppendSmall >= h.node.raft.CommitIndex()
 	c.Fit = r.stats.works() && !r.stats.stopping && caughtUp
 	s.Others, s.Stalled = append(s.Others, c), append(s.Stalled, r.stalled...)
@@ -195,6 +201,9 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 	if q.width > 0 {
 		usual += pollTimeout * 3 / 2
 	}
+	if len(q.breaking) > 0 {
+		usual += steadyFor
+	}
 	timeout := usual
 	if l.unanswered { // a leader that keeps pausing needs longer than its best round trips say
 		timeout += 3 * pollTimeout
@@ -213,7 +222,11 @@ func (h *handover) askVoters(l *leadership, q question) map[string]reach {
 				}
 			}
 		})
-		r, err := h.askVoter(ctx, id, q)
+		var r reach
+		err := h.peers.outlastBreaks(ctx, id, func() (err error) {
+			r, err = h.askVoter(ctx, id, q)
+			return err
+		})
 		if err == nil && r.isIdeal(without(h.node.otherVoters(), []string{id})) {
 			settled.Store(true)
 		}
@@ -234,6 +247,7 @@ func (h *handover) askVoter(ctx context.Context, id string, q question) (reach, 
 	var answer reach
 	request := codec.AppendVarint(state.AppendIDs(nil, q.members), int64(q.diskLimit))
 	request = codec.AppendUvarint(codec.AppendBool(request, q.width > 0), uint64(q.width))
+	request = codec.AppendUvarint(state.AppendIDs(request, q.breaking), q.survey)
 	r, err := h.peers.call(ctx, id, kindReach, request)
 	if err == nil {
 		answer.trips = autopilot.Trips{}
@@ -266,12 +280,22 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	if r.Len() > 0 { // a leader of an earlier release sends no width, and means one probe
 		q.width = int(r.Uvarint())
 	}
+	if r.Len() > 0 {
+		q.breaking, q.survey = state.ReadIDs(r), r.Uvarint()
+	}
 	switch {
 	case r.Err() != nil:
 		return response(state.ErrMarshalling, nil)
 	case !fromLeader:
 		return response(state.ErrUnavailable, nil)
+	case q.survey == 0:
+		return h.answer(ctx, q)
 	}
+	return h.answerOnce(q)
+}
+
+// answer measures this voter's links and its disk.
+func (h *handover) answer(ctx context.Context, q question) []byte {
 	if slices.Contains(q.members, h.node.cfg.ID) {
 		h.surveyed.Store(new(time.Now()))
 		if h.rests.Resting(time.Now(), autopilot.NarrowLinks) { // small probes would win it the leadership again
@@ -281,8 +305,11 @@ func (h *handover) handleReach(ctx context.Context, fromLeader bool, r *codec.Re
 	asked := union(q.members)
 	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
 	measured := h.measure(ctx, members, q.width)
+	unsteady := make(chan []string)
+	go func() { unsteady <- h.unsteady(ctx, without(members, without(members, q.breaking))) }()
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
 	answers, own := measured(), h.health.own()
+	own.unsteady = <-unsteady
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}

@@ -4,12 +4,9 @@ package ensemble
 
 import (
 	"cmp"
-	"context"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -41,71 +38,14 @@ func (n *node) hasYielded() bool {
 	return last != nil && n.store.Term() <= last.term && time.Now().Before(last.until)
 }
 
-// yieldForCutVoter follows a survey that has got no answer. The leader stays unless it has
-// proof that it holds up a healthy majority, because an election over such links may take long.
-func (h *handover) yieldForCutVoter(l *leadership, lost []string) {
-	n := h.node
-	if !l.current() || h.isFarFromQuorum() { // over slow links, more questions would only delay the next survey
-		return
+// yieldUnanswered follows a survey whose repeated calls have all broken. Then no lease is renewed
+// either, so an election costs little.
+func (h *handover) yieldUnanswered(l *leadership) {
+	if n := h.node; l.current() && n.yield(l.term) {
+		n.log.Warn("cut link: giving up leadership, because its connections keep breaking")
+		n.resign(l.term)
+		h.transfers.callAnyVoter(l)
 	}
-	if !h.holdsUpMajority(l, lost) || !l.current() || !n.yield(l.term) {
-		return
-	}
-	n.log.Warn("cut link: giving up leadership, because the other voters reach one that it misses", "lost", lost)
-	n.resign(l.term)
-	h.transfers.callAnyVoter(l)
-}
-
-// holdsUpMajority reports whether the voters behind cut links, and those that reach them, are a
-// quorum. Unlike a survey, it asks about one at a time, so that no answer waits for a dead one.
-func (h *handover) holdsUpMajority(l *leadership, lost []string) bool {
-	ctx, cancel := context.WithTimeout(l.ctx, 3*pollTimeout)
-	defer cancel()
-	var asking sync.WaitGroup
-	var mu sync.Mutex // guards connected
-	var connected []string
-	voters := h.node.voters()
-	ask := func(voter, id string) {
-		if !h.confirmsCut(ctx, voter, id) {
-			return
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		connected = union(connected, []string{voter, id})
-		if len(connected) > len(voters)/2 {
-			cancel()
-		}
-	}
-	for _, voter := range h.heardVoters() {
-		for _, id := range lost {
-			if id != voter && slices.Contains(voters, id) {
-				asking.Go(func() { ask(voter, id) })
-			}
-		}
-	}
-	asking.Wait()
-	return len(connected) > len(voters)/2
-}
-
-// confirmsCut reports whether a voter reaches a member both before and after the leader fails
-// to. The member may just have returned, or may run only for moments.
-func (h *handover) confirmsCut(ctx context.Context, voter, id string) bool {
-	if !h.isCloseTo(ctx, voter, id) {
-		return false
-	}
-	_, err := h.health.probeWithin(ctx, id, pollTimeout/4)
-	return err != nil && h.isCloseTo(ctx, voter, id) && !h.serves(id)
-}
-
-// isCloseTo reports whether a voter has a quick disk, and a good link to a member that works. It
-// repeats a call that fails.
-func (h *handover) isCloseTo(ctx context.Context, voter, id string) bool {
-	q := question{members: []string{id}, diskLimit: autopilot.SlowTrip}
-	r, err := h.askVoter(ctx, voter, q)
-	for err != nil && wait.Sleep(ctx, h.node.cfg.Heartbeat/callsPerHeartbeat) {
-		r, err = h.askVoter(ctx, voter, q)
-	}
-	return err == nil && r.isIdeal(q.members) && len(r.stalled) == 0
 }
 
 // callAnyVoter follows a yield. This member's links may work only for moments, so it keeps

@@ -80,6 +80,8 @@ type serverStats struct {
 
 	leftNarrow bool // it has just given up leadership for its narrow links
 
+	unsteady []string // only in the answer to a survey: see question.breaking
+
 	// The caller measures these.
 	received  time.Time
 	roundTrip time.Duration
@@ -97,7 +99,7 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
 	b = codec.AppendUvarint(codec.AppendBool(codec.AppendBool(b, s.behind), s.choked), s.maxEntries)
 	b = codec.AppendUvarint(codec.AppendVarint(b, s.stamp), s.absences)
-	return codec.AppendBool(codec.AppendUvarint(b, s.list.digest), s.leftNarrow)
+	return state.AppendIDs(codec.AppendBool(codec.AppendUvarint(b, s.list.digest), s.leftNarrow), s.unsteady)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -126,6 +128,7 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 		func() { s.absences = r.Uvarint() },
 		func() { s.list.digest = r.Uvarint() },
 		func() { s.leftNarrow = r.Bool() },
+		func() { s.unsteady = state.ReadIDs(&r) },
 	} {
 		if r.Len() > 0 {
 			readAddition()

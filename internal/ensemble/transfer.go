@@ -63,7 +63,7 @@ func (t *transferer) begin(l *leadership, id string) *transferee {
 		if t.peers.net.RoundTrip(id) < autopilot.SlowTrip { // a farther one's election would stop writes for seconds
 			l.transfer.electedBy.Store(new(time.Now().Add(t.timeout(id))))
 		}
-		if t.peers.net.Campaign(l.ctx, id, t.node.raftAddress(id), t.timeout(id)) == nil {
+		if t.campaign(l.ctx, id, t.timeout(id)) == nil {
 			wait.Sleep(l.ctx, t.timeout(id))
 		}
 	})
@@ -84,7 +84,16 @@ func (t *transferer) callElection(l *leadership, id string) {
 func (t *transferer) call(id string) bool {
 	n := t.node
 	timeout := max(t.timeout(id), 3*n.cfg.Heartbeat) // the call may have to dial over a full link
-	return t.peers.net.Campaign(n.life.ctx, id, n.raftAddress(id), timeout) == nil
+	return t.campaign(n.life.ctx, id, timeout) == nil
+}
+
+// campaign sends the request. A voter that has obeyed it refuses a repetition.
+func (t *transferer) campaign(ctx context.Context, id string, timeout time.Duration) error {
+	repeating, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return t.peers.outlastBreaks(repeating, id, func() error {
+		return t.peers.net.Campaign(ctx, id, t.node.raftAddress(id), timeout)
+	})
 }
 
 // guessSuccessor is for a leader that leaves without a survey. Of those that have voted for

@@ -54,19 +54,22 @@ func (t *transport) AppendEntries(
 	t.withholdConfig(string(id), args)
 	began := time.Now()
 	err := t.RaftTransport.AppendEntries(id, addr, args, resp)
-	for errors.Is(err, os.ErrDeadlineExceeded) && t.waitsForDisk(string(id), args.Term) {
+	for t.repeats(string(id), args.Term, err) {
 		err = t.RaftTransport.AppendEntries(id, addr, args, resp)
 	}
 	t.noteProgress(string(id), args, began, err, resp.Success)
 	return err
 }
 
-// waitsForDisk reports whether a request has timed out because its receiver's disk
-// is stalled. Raft would back off further after each such failure, and so leave
-// that member idle for up to 10 s once its disk is back.
-func (t *transport) waitsForDisk(id string, term uint64) bool {
-	if !t.node.leads(id, term) {
+// repeats reports whether a request has failed because its stream broke, or its
+// receiver's disk is stalled. Raft would back off further after each such failure,
+// and so leave that member idle for up to 10 s once the fault is over.
+func (t *transport) repeats(id string, term uint64, err error) bool {
+	if err == nil || !t.node.leads(id, term) {
 		return false
+	}
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		return t.health.peers.broke(id, err) && wait.Sleep(t.node.life.ctx, retryEvery)
 	}
 	stats, err := t.health.probe(t.node.life.ctx, id)
 	return err == nil && stats.stalled

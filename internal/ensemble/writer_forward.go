@@ -18,14 +18,15 @@ const (
 	// largeBatch is the size from which a batch may still be on its way when it is due again.
 	largeBatch = 4 << 10
 
-	// crawlLasts is how long a crawl outlasts a denial, which may have come between two batches.
+	// crawlLasts is how long a crawl outlasts a doubt, which may have come between two batches.
 	crawlLasts = 4 * proposer.ResendAfter
 )
 
-// crawl is a leader's word that a batch has come in slowly.
+// crawl is a leader's word that a batch has come in slowly, or else the sign of that: the
+// streams that carry it keep breaking.
 type crawl struct {
-	at     time.Time
-	denied bool // a leader has said otherwise since
+	at      time.Time
+	doubted bool // no leader has said so, or one has said otherwise since
 }
 
 // forwarding is a call that takes a batch to a leader.
@@ -53,6 +54,10 @@ func (w *Writer) forward(batch []byte) error {
 	defer w.forwarding.CompareAndSwap(f, nil)
 	w.stats.Forwards.Add(1)
 	r, err := w.peers.callLeader(ctx, kindForward, batch)
+	broke := len(batch) >= largeBatch && w.peers.broke(leader, err)
+	if w.broke.Swap(broke) && broke {
+		w.crawled.Store(&crawl{time.Now(), true})
+	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
@@ -81,7 +86,7 @@ func (w *Writer) readArrival(r *codec.Reader) (recent bool) {
 	recent = r.Len() > 0
 	if recent && r.Bool() {
 		w.crawled.Store(&crawl{at: time.Now()})
-	} else if c := w.crawled.Load(); c != nil && !c.denied {
+	} else if c := w.crawled.Load(); c != nil && !c.doubted {
 		w.crawled.CompareAndSwap(c, &crawl{c.at, true})
 	}
 	return recent
@@ -97,7 +102,7 @@ func crawls(a raftnet.Arrival) bool {
 // is the cause. The release of a lock may be among them. A lone large write holds up nothing.
 func (w *Writer) lag() time.Duration {
 	c := w.crawled.Load()
-	if c == nil || c.denied && time.Since(c.at) >= crawlLasts {
+	if c == nil || c.doubted && time.Since(c.at) >= crawlLasts {
 		return 0
 	}
 	waited := w.proposer.Waited()

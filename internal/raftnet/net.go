@@ -467,7 +467,11 @@ func (n *Net) do(
 		if timedOut(err) && ctx.Err() == nil {
 			p.flush() // if one stream is stuck, the idle ones may be too
 		}
-		if again || heard || !reused || timedOut(err) || ctx.Err() != nil || n.ctx.Err() != nil {
+		broken := !timedOut(err) && ctx.Err() == nil && n.ctx.Err() == nil
+		if broken {
+			p.breaks.add()
+		}
+		if again || heard || !reused || !broken {
 			return nil, Identity{}, n.preferCause(ctx, err)
 		}
 		p.flush() // the others are as old as this one
@@ -500,6 +504,7 @@ type peer struct {
 	calls     pool
 	raft      pool
 	progress  progress
+	breaks    breaks
 	offered   atomic.Int32 // connections that this member is offering to it
 	forgotten atomic.Bool  // see Forget
 }
@@ -542,8 +547,8 @@ func (n *Net) peer(id string) *peer {
 	p := n.peers[id]
 	if p == nil {
 		p = &peer{id: id}
-		p.calls = pool{net: n, id: id, class: classCalls}
-		p.raft = pool{net: n, id: id, class: classRaft}
+		p.calls = pool{net: n, id: id, class: classCalls, breaks: &p.breaks}
+		p.raft = pool{net: n, id: id, class: classRaft, breaks: &p.breaks}
 		n.peers[id] = p
 	}
 	return p

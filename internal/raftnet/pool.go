@@ -4,10 +4,13 @@ package raftnet
 
 import (
 	"context"
+	"errors"
+	"io"
 	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -15,9 +18,10 @@ import (
 // suffice. It dials one at a time, because a single broken stream may leave
 // many callers waiting.
 type pool struct {
-	net   *Net
-	id    string
-	class byte
+	net    *Net
+	id     string
+	class  byte
+	breaks *breaks // shared with the member's other pool
 
 	failed atomic.Bool // the last dial has failed
 
@@ -196,6 +200,9 @@ func (p *pool) dialAll() {
 	for more := true; more; {
 		s, _, err := p.net.open(p.net.ctx, p.class, p.id, "")
 		p.failed.Store(err != nil)
+		if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) {
+			p.breaks.add()
+		}
 		if err != nil {
 			p.mu.Lock()
 			known := p.known

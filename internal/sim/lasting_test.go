@@ -125,7 +125,12 @@ func (n *nemesis) strikeAndLeaveIll() {
 			n.cure(i)
 		}
 	}
+	breaks := rand.New(rand.NewPCG(r.seed, 10))
+	breaking := breaks.IntN(4) == 0
 	for _, i := range r.members() {
+		if breaking && !slices.Contains(healthy, i) {
+			n.keepBreakingStreams(i, breaks)
+		}
 		for faults := 1 + n.rand.IntN(3); faults > 0 && !slices.Contains(healthy, i); faults-- {
 			if hung := n.afflict(i); hung && !slices.Contains(voters, i) && !slices.Contains(later, i) && r.voters == 0 {
 				r.work.Go(func() { n.offerVote(healthy[0], i) })
@@ -213,6 +218,25 @@ func (n *nemesis) cure(i int) {
 			n.r.t.Errorf("restart %s: %v", zktest.Name(i), err)
 		}
 	}
+}
+
+// keepBreakingStreams resets a member's streams every few round trips, until the run heals
+// everything. A short call may get through between two resets, and a longer one never.
+func (n *nemesis) keepBreakingStreams(i int, random *rand.Rand) {
+	a, net := zktest.Name(i), n.c.Network()
+	oneWay := millis(5 + random.IntN(90))
+	every := oneWay * time.Duration(5+random.IntN(16))
+	n.r.struck("lasting resets", "of %s every %v, on links that take %v", a, every, oneWay)
+	links := func(fault func(b string)) {
+		for j := range n.c.Len() {
+			if j != i {
+				fault(zktest.Name(j))
+			}
+		}
+	}
+	links(func(b string) { net.Slow(a, b, oneWay) })
+	reset := func() { links(func(b string) { net.Reset(a, b) }) }
+	n.r.work.Go(func() { resetOften(n.r.ctx, every, reset) })
 }
 
 // afflict gives a member a fault that lasts until the run heals everything. It reports

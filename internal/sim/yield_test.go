@@ -3,14 +3,13 @@
 package sim
 
 import (
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/zk/zk/zktest"
 )
 
-// These leaders miss a voter, and cannot finish the survey for a handover.
+// These leaders miss a voter, and pause too often to finish the survey for a handover.
 
 // pauseForElection pauses a member for long enough that raft deposes a leader that needs it.
 func (g *grayRun) pauseForElection(i int) {
@@ -133,67 +132,4 @@ func TestLeaderThatIsDeposedOnceDoesNotStandBack(t *testing.T) {
 		g.wantWrites(3*time.Second, g.leader)
 		g.wantLocks(g.leader, g.follower)
 	})
-}
-
-// keepBreakingStreams lets no stream of the leader last for a second. A voter's answer to a
-// survey needs that long if a member is isolated.
-func (g *grayRun) keepBreakingStreams() {
-	go func() {
-		for sleep(g.ctx, 450*time.Millisecond) {
-			g.links(g.leader, g.Network().Reset)
-		}
-	}()
-}
-
-func TestLeaderWhoseStreamsKeepBreakingLeavesForACutVoter(t *testing.T) {
-	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
-		g.Isolate(g.other)
-		g.CutLink(g.leader, g.follower)
-		g.keepBreakingStreams()
-		g.wantWrites(7*time.Second, g.follower)
-		g.wantLocks(g.except(g.leader, g.other)...)
-	})
-}
-
-// keepPausing lets a member run only so long between pauses of 3.5 s.
-func (g *grayRun) keepPausing(i int, runs time.Duration) {
-	for sleep(g.ctx, runs) {
-		g.Pause(i)
-		sleep(g.ctx, 3500*time.Millisecond)
-		g.Resume(i)
-	}
-}
-
-// No other leader would serve a healthy majority any better.
-func TestLeaderWhoseStreamsKeepBreakingStays(t *testing.T) {
-	for name, fault := range map[string]func(g *grayRun){
-		"the voter is dead": func(g *grayRun) { g.Isolate(g.follower) },
-		"only one other reaches it": func(g *grayRun) {
-			g.CutLink(g.leader, g.follower)
-			g.CutLink(g.except(g.leader, g.follower, g.other)[0], g.follower)
-		},
-		"all disks stall": func(g *grayRun) {
-			g.CutLink(g.leader, g.follower)
-			for _, i := range g.all() {
-				g.StallDisk(i, 15*time.Second)
-			}
-		},
-		"it keeps pausing": func(g *grayRun) { go g.keepPausing(g.follower, 400*time.Millisecond) },
-		"it has paused again when the leader probes it": func(g *grayRun) {
-			g.links(g.leader, func(a, b string) { g.Network().Slow(a, b, 20*time.Millisecond) })
-			go g.keepPausing(g.follower, 10*time.Millisecond)
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
-				g.Isolate(g.other)
-				fault(g)
-				g.keepBreakingStreams()
-				sleep(g.ctx, 14*time.Second)
-				if strings.Contains(g.logged(), "giving up leadership") {
-					g.t.Errorf("m%d has given up leadership, want it to stay", g.leader)
-				}
-			})
-		})
-	}
 }

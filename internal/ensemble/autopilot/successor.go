@@ -36,6 +36,8 @@ type Candidate struct {
 	Has   uint64        // the last index of the leader's log that it has
 	Quick int           // how many of the leader's last polls it has answered quickly
 	Fit   bool          // it works, has caught up, and is not stopping
+
+	Unsteady []string // voters to which its streams keep breaking
 }
 
 // FasterDisk reports whether c's disk is much faster than the leader's, or may be.
@@ -65,6 +67,27 @@ type Survey struct {
 	// Expiring is set if the leader is new, and a short session is about to expire. A move
 	// would give it a full timeout once more.
 	Expiring bool
+}
+
+// DropUnsteadyLinks counts the links whose streams keep breaking as cut. It leaves them
+// if no majority is healthy without them, because a leader then has to use them anyway.
+func (s *Survey) DropUnsteadyLinks() {
+	steady := func(c Candidate) Candidate {
+		c.Trips = maps.Clone(c.Trips)
+		maps.DeleteFunc(c.Trips, func(id string, _ time.Duration) bool { return slices.Contains(c.Unsteady, id) })
+		return c
+	}
+	strict := *s
+	strict.Leader, strict.Others = steady(s.Leader), nil
+	for _, c := range s.Others {
+		if slices.Contains(s.Leader.Unsteady, c.ID) { // a voter does not test its link to the leader
+			c.Unsteady = append(slices.Clip(c.Unsteady), s.Leader.ID)
+		}
+		strict.Others = append(strict.Others, steady(c))
+	}
+	if len(strict.healthyVoters()) > 0 {
+		*s = strict
+	}
 }
 
 // Successor returns the best voter that would end a trouble, or "". Unless the
@@ -110,14 +133,20 @@ func (s *Survey) OutOfTouch(t Trouble) bool {
 	_, heard := s.Leader.Trips.ToQuorum(s.Voters)
 	lacksEntries := slices.ContainsFunc(s.Others, func(c Candidate) bool { return c.Has < s.Leader.Has })
 	switch t {
-	case CutVoter:
-		return !heard
+	case CutVoter: // entries still get through between two breaks, and a successor that lacks some would lose
+		return !heard && len(s.Leader.Unsteady) == 0
 	case NarrowLinks:
 		return !heard && lacksEntries
 	case FarLinks:
 		return !heard || lacksEntries
 	}
 	return false
+}
+
+// Grave reports whether a trouble is worth an election, if no transfer ends it.
+func (s *Survey) Grave(t Trouble) bool {
+	breaks := t == CutVoter && len(s.Leader.Unsteady) > 0
+	return t == StalledDisk || t == NarrowLinks || t == FarLinks || breaks || s.OutOfTouch(t)
 }
 
 // ends reports whether c would end a trouble.

@@ -84,6 +84,35 @@ func TestSuccessor(t *testing.T) {
 	}
 }
 
+func TestUnsteadyLinksCountAsCutIfAMajorityDoesWithoutThem(t *testing.T) {
+	for name, row := range map[string]struct {
+		unsteady, cut, want string
+	}{
+		"the leader's":                   {"ab ac", "", "b"},
+		"one of the leader's":            {"ab", "", "c"},
+		"a follower's":                   {"ab bc", "", ""},
+		"all":                            {"ab ac bc", "", ""},
+		"all, and one of them cut":       {"ab ac bc", "ab", "c"},
+		"the leader's, but it is needed": {"ab ac", "bc", ""},
+	} {
+		s := topology{voters: "abc", cut: row.cut}.survey("a")
+		unsteady := func(id string) []string {
+			return slices.DeleteFunc(slices.Clone(s.Voters), func(other string) bool {
+				return other == "a" || !strings.Contains(row.unsteady, min(id, other)+max(id, other))
+			})
+		}
+		s.Leader.Unsteady = unsteady("a")
+		s.Lost = append(s.Lost, s.Leader.Unsteady...)
+		for i, c := range s.Others {
+			s.Others[i].Unsteady = unsteady(c.ID)
+		}
+		s.DropUnsteadyLinks()
+		if got := s.Successor(CutVoter); got != row.want || s.OutOfTouch(CutVoter) || !s.Grave(CutVoter) {
+			t.Errorf("%s: the successor is %q, want %q, by a transfer or else an election", name, got, row.want)
+		}
+	}
+}
+
 func TestLatePollsDecideOnlyBetweenSimilarSuccessors(t *testing.T) {
 	for write, want := range map[time.Duration]string{time.Millisecond: "c", 60 * time.Millisecond: "b"} {
 		s := topology{voters: "abc", observers: "o", cut: "ao", writes: map[string]time.Duration{"c": write}}.survey("a")

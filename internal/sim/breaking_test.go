@@ -1,0 +1,230 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+// On these links no stream lasts. Heartbeats get through between two breaks, and longer calls do not.
+
+// resetOften has reset called at intervals that vary by a quarter, until ctx ends.
+func resetOften(ctx context.Context, every time.Duration, reset func()) {
+	random := rand.New(rand.NewPCG(uint64(every), 0))
+	for sleep(ctx, every*time.Duration(75+random.IntN(51))/100) {
+		reset()
+	}
+}
+
+// keepBreakingStreams resets all links of some members, until the run or stop ends it.
+func (g *grayRun) keepBreakingStreams(every time.Duration, members ...int) (stop func()) {
+	ctx, cancel := context.WithCancel(g.ctx)
+	go resetOften(ctx, every, func() {
+		for _, i := range members {
+			g.links(i, g.Network().Reset)
+		}
+	})
+	return cancel
+}
+
+func (g *grayRun) delayLinks(oneWay time.Duration, members ...int) {
+	for _, i := range members {
+		g.links(i, func(a, b string) { g.Network().Slow(a, b, oneWay) })
+	}
+}
+
+// wantReplaced fails unless a member follows another leader in time, and then reads linearizably.
+func (g *grayRun) wantReplaced(limit time.Duration, i int) {
+	g.t.Helper()
+	ctx, cancel := context.WithTimeout(g.ctx, limit)
+	defer cancel()
+	for old := zktest.Name(g.leader); ctx.Err() == nil; sleep(ctx, 10*time.Millisecond) {
+		if now := g.Member(i).RoleInfo().Leader; now != "" && now != old {
+			break
+		}
+	}
+	s, err := g.Member(i).Session(ctx)
+	if err == nil {
+		_, _, err = s.Get(ctx, "/", zk.Linearizable)
+	}
+	if err != nil {
+		g.t.Errorf("m%d has not read under another leader than m%d within %v: %v", i, g.leader, limit, err)
+	}
+}
+
+func TestLeaderWhoseStreamsKeepBreakingLeaves(t *testing.T) {
+	for name, fault := range map[string]func(g *grayRun){
+		"every four round trips": func(g *grayRun) {
+			g.delayLinks(5*time.Millisecond, g.leader)
+			g.keepBreakingStreams(40*time.Millisecond, g.leader)
+		},
+		"to one voter": func(g *grayRun) {
+			go resetOften(g.ctx, 40*time.Millisecond, func() {
+				g.Network().Reset(zktest.Name(g.leader), zktest.Name(g.follower))
+			})
+		},
+		"and it misses a voter, on long links": func(g *grayRun) {
+			g.delayLinks(70*time.Millisecond, g.all()...)
+			g.CutLink(g.leader, g.follower)
+			g.keepBreakingStreams(700*time.Millisecond, g.leader)
+		},
+		"and its disk stalls": func(g *grayRun) {
+			g.StallDisk(g.leader, time.Minute)
+			g.keepBreakingStreams(450*time.Millisecond, g.leader)
+		},
+		"as all do, and it misses a voter": func(g *grayRun) {
+			g.CutLink(g.leader, g.follower)
+			g.keepBreakingStreams(450*time.Millisecond, g.all()...)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+				g.Isolate(g.other) // a voter's answer to a survey now takes a second
+				fault(g)
+				g.wantReplaced(writeWithin, g.follower)
+			})
+		})
+	}
+}
+
+func TestLeaderWhoseStreamsKeepBreakingLeavesForACutVoter(t *testing.T) {
+	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+		g.Isolate(g.other)
+		g.CutLink(g.leader, g.follower)
+		g.keepBreakingStreams(450*time.Millisecond, g.leader)
+		g.wantWrites(7*time.Second, g.follower)
+		g.wantLocks(g.except(g.leader, g.other)...)
+	})
+}
+
+// A stream lasts just long enough for a handshake and one call, which is mostly a heartbeat.
+func TestLeaderWhoseStreamsBreakTooOftenForASurveyLeaves(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.delayLinks(5*time.Millisecond, g.leader)
+		g.keepBreakingStreams(20*time.Millisecond, g.leader)
+		g.wantReplaced(writeWithin, g.follower)
+	})
+}
+
+func TestDeposedLeaderWhoseStreamsKeepBreakingStandsBack(t *testing.T) {
+	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+		g.delayLinks(time.Millisecond, g.leader)
+		g.keepBreakingStreams(100*time.Millisecond, g.leader)
+		sleep(g.ctx, time.Second)
+		stop := g.keepBreakingStreams(time.Millisecond, g.leader) // now nothing gets through
+		for g.Member(g.leader).RoleInfo().Leader != "" && sleep(g.ctx, time.Millisecond) {
+		}
+		stop()
+		g.wantSuccessor(200 * time.Millisecond)
+	})
+}
+
+// keepPausing lets a member run only so long between pauses of 3.5 s.
+func (g *grayRun) keepPausing(i int, runs time.Duration) {
+	for sleep(g.ctx, runs) {
+		g.Pause(i)
+		sleep(g.ctx, 3500*time.Millisecond)
+		g.Resume(i)
+	}
+}
+
+// No other leader would serve a healthy majority any better.
+func TestLeaderWhoseStreamsKeepBreakingStays(t *testing.T) {
+	for name, fault := range map[string]func(g *grayRun){
+		"a second voter is dead": func(g *grayRun) { g.Isolate(g.follower) },
+		"all disks stall": func(g *grayRun) {
+			g.CutLink(g.leader, g.follower)
+			g.stallDisks(15 * time.Second)
+		},
+		"a second voter keeps pausing":  func(g *grayRun) { go g.keepPausing(g.follower, 400*time.Millisecond) },
+		"the others' streams break too": func(g *grayRun) { g.keepBreakingStreams(600*time.Millisecond, g.all()...) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+				g.Isolate(g.other)
+				fault(g)
+				g.keepBreakingStreams(450*time.Millisecond, g.leader)
+				sleep(g.ctx, 14*time.Second)
+				if terms := g.terms(g.leader); terms != 0 {
+					g.t.Errorf("%d elections, want none", terms)
+				}
+			})
+		})
+	}
+}
+
+// Another voter reaches more, but is in no healthy majority. So only a transfer is worth it.
+func TestLeaderWhoseStreamsKeepBreakingCausesNoOutage(t *testing.T) {
+	for name, fault := range map[string]func(g *grayRun){
+		"only one other reaches a voter": func(g *grayRun) {
+			g.CutLink(g.leader, g.follower)
+			g.CutLink(g.except(g.leader, g.follower, g.other)[0], g.follower)
+		},
+		"a voter has paused again when the leader probes it": func(g *grayRun) {
+			g.delayLinks(20*time.Millisecond, g.leader)
+			go g.keepPausing(g.follower, 10*time.Millisecond)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+				g.Isolate(g.other)
+				fault(g)
+				g.keepBreakingStreams(450*time.Millisecond, g.leader)
+				reached := g.except(g.leader, g.follower, g.other)
+				if _, gap := g.watch(14*time.Second, reached...); gap > time.Second || g.terms(g.leader) > 1 {
+					g.t.Errorf("no write for %v, and %d elections; want at most 1s, and one", gap, g.terms(g.leader))
+				}
+				g.wantLocks(reached...)
+			})
+		})
+	}
+}
+
+func TestFollowerWhoseStreamsKeepBreakingMovesNoLeadership(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.keepBreakingStreams(700*time.Millisecond, g.follower)
+		sleep(g.ctx, 30*time.Second)
+		if terms := g.terms(g.leader); terms != 0 {
+			g.t.Errorf("%d elections, want none", terms)
+		}
+		g.wantLocks(g.all()...)
+	})
+}
+
+// While its disk hangs, each request to the member ends with a break.
+func TestMemberCatchesUpAtOnceAfterManyBreaks(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		stop := g.keepBreakingStreams(450*time.Millisecond, g.follower)
+		g.StallDisk(g.follower, 24*time.Second)
+		sleep(g.ctx, 24*time.Second)
+		stop()
+		_, want := g.Member(g.leader).Digest()
+		sleep(g.ctx, time.Second)
+		if _, got := g.Member(g.follower).Digest(); got < want {
+			g.t.Errorf("a second after its faults the member has applied %v, want %v", got, want)
+		}
+	})
+}
+
+// The member's renewals get through, but never the batch that is ahead of its release.
+func TestMemberWhoseBatchNeverArrivesKeepsNoLock(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		s, err := g.Member(g.follower).Session(g.ctx)
+		g.must(err)
+		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 200_000) })
+		g.keepBreakingStreams(700*time.Millisecond, g.follower)
+		go s.Set(g.ctx, "/", make([]byte, 1_000_000), -1)
+		sleep(g.ctx, time.Second)
+		go g.locks[g.follower].Release(g.ctx)
+		if _, err := g.lockOn(g.other, fmt.Sprint("/lock", g.follower), 30*time.Second); err != nil {
+			g.t.Errorf("the lock that the ill member has released: %v", err)
+		}
+	})
+}

@@ -118,7 +118,8 @@ func OpenRemote(ctx context.Context, cfg RemoteConfig) (*Remote, error) {
 }
 
 // Session returns the session that all parts of the program share. If the last
-// one has ended, it opens a new one. Do not close it.
+// one has ended, it opens a new one. That goes on for as long as any caller
+// waits for it. Do not close the session.
 func (r *Remote) Session(ctx context.Context) (*Session, error) {
 	if r == nil {
 		return nil, reject("session", "", ErrBadArguments, "nil Remote")

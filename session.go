@@ -8,7 +8,6 @@ import (
 	"iter"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/zk/zk/internal/session"
@@ -137,55 +136,6 @@ var (
 	_ SessionSource = (*Session)(nil)
 	_ SessionSource = (*Member)(nil)
 )
-
-// sharedSession is the session that all parts of a program share. The zero
-// value has none yet.
-type sharedSession struct {
-	mu      sync.Mutex // guards the fields below
-	current *Session
-	opening chan struct{} // closed when the attempt to open one ends; nil without one
-}
-
-// get returns the session, and calls open if there is none or it has ended.
-// Concurrent callers wait for that call, unless stop is closed first. If their
-// context ends, explain says what the call was waiting for.
-func (ss *sharedSession) get(
-	ctx context.Context, stop <-chan struct{},
-	open func(context.Context) (*Session, error), explain func(context.Context) error,
-) (*Session, error) {
-	if ctx == nil {
-		return nil, badContext("session")
-	}
-	for {
-		ss.mu.Lock()
-		s, opening := ss.current, ss.opening
-		if s != nil && s.Err() == nil && !s.lease.Closing() {
-			ss.mu.Unlock()
-			return s, nil
-		}
-		if opening == nil {
-			ss.opening = make(chan struct{})
-			ss.mu.Unlock()
-			return ss.opened(open(ctx))
-		}
-		ss.mu.Unlock()
-		select {
-		case <-opening:
-		case <-ctx.Done():
-			return nil, &Error{Op: "session", Code: ErrUnavailable, Err: public(explain(ctx))}
-		case <-stop:
-			return nil, &Error{Op: "session", Code: ErrClosed}
-		}
-	}
-}
-
-func (ss *sharedSession) opened(s *Session, err error) (*Session, error) {
-	ss.mu.Lock()
-	defer ss.mu.Unlock()
-	close(ss.opening)
-	ss.current, ss.opening = s, nil
-	return s, err
-}
 
 // Session is how a program reads, writes and watches znodes. It owns ephemerals
 // and watches, and the ensemble ends it if it hears nothing of it for its

@@ -211,7 +211,8 @@ func (m *Member) awaitReadable(ctx context.Context, op string) error {
 const sharedName = "shared"
 
 // Session returns the session that all parts of the program share. If there is
-// none yet, or the last one has ended, it opens a new one. Do not close it.
+// none yet, or the last one has ended, it opens a new one. That goes on for as
+// long as any caller waits for it. Do not close the session.
 func (m *Member) Session(ctx context.Context) (*Session, error) {
 	return m.shared.get(ctx, m.ensemble.Life.Context().Done(), m.openShared, m.ensemble.Leases.ExplainWait)
 }

@@ -305,11 +305,10 @@ func (h *handover) answer(ctx context.Context, q question) []byte {
 	asked := union(q.members)
 	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
 	measured := h.measure(ctx, members, q.width)
-	unsteady := make(chan []string)
-	go func() { unsteady <- h.unsteady(ctx, without(members, without(members, q.breaking))) }()
-	write, inTime := h.health.timeWrite(ctx, q.diskLimit)
+	unsteady := h.unsteady(ctx, without(members, without(members, q.breaking)))
+	write, inTime := h.health.timeWrite(ctx, q.diskLimit) // last, because all disks may stall meanwhile
 	answers, own := measured(), h.health.own()
-	own.unsteady = <-unsteady
+	own.unsteady = unsteady
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}

@@ -233,9 +233,13 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 			return n.store.Term() == l.term
 		}
 		// Canceling a call closes its stream, so this one may outlast the round.
-		ctx, cancel := context.WithTimeout(l.ctx, roundTimeout+r.peers.linkAllowance(id))
+		calling, cancel := context.WithTimeout(l.ctx, roundTimeout+r.peers.linkAllowance(id))
 		defer cancel()
-		term, err := r.callTerm(ctx, id)
+		var term uint64
+		err := r.peers.outlastBreaks(ctx, id, func() (err error) { // or the round would wait for a dead voter
+			term, err = r.callTerm(calling, id)
+			return err
+		})
 		return err == nil && term == l.term
 	})
 	if !confirmed {

@@ -28,6 +28,25 @@ func TestBreaksFormASeries(t *testing.T) {
 	})
 }
 
+func TestSeriesBeginsAfterTheLastUsefulStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHub()
+		a, _ := member(t, h, "a", nil)
+		_, port := member(t, h, "b", nil)
+		a.Call(t.Context(), "b", 1, nil)
+		for range 3 {
+			time.Sleep(BreakGap / 4) // a handshake takes no time here
+			a.Call(t.Context(), "b", 1, nil)
+			time.Sleep(BreakGap / 2)
+			port.reset()
+			a.Call(t.Context(), "b", 1, nil)
+		}
+		if first, last := a.Breaks("b"); last.Sub(first) != BreakGap/2 {
+			t.Errorf("the series lasts %v, want %v", last.Sub(first), BreakGap/2)
+		}
+	})
+}
+
 func TestOtherFailuresAreNoBreaks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()

@@ -469,7 +469,7 @@ func (n *Net) do(
 		}
 		broken := !timedOut(err) && ctx.Err() == nil && n.ctx.Err() == nil
 		if broken {
-			p.breaks.add()
+			p.breaks.add(s)
 		}
 		if again || heard || !reused || !broken {
 			return nil, Identity{}, n.preferCause(ctx, err)

@@ -198,10 +198,11 @@ func (p *pool) wantLocked() bool {
 // caller that gives up does not cancel the dial for the others.
 func (p *pool) dialAll() {
 	for more := true; more; {
+		began := time.Now()
 		s, _, err := p.net.open(p.net.ctx, p.class, p.id, "")
 		p.failed.Store(err != nil)
 		if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) {
-			p.breaks.add()
+			p.breaks.add(nil)
 		}
 		if err != nil {
 			p.mu.Lock()
@@ -222,6 +223,7 @@ func (p *pool) dialAll() {
 			p.failAll(err)
 			return
 		}
+		s.usefulFrom = time.Now().Add(usefulLife * time.Since(began))
 		p.net.log.recovered(logKey{id: p.id})
 		p.mu.Lock()
 		p.known = true

@@ -134,7 +134,8 @@ type stream struct {
 	wasIdle       bool      // has been idle in a pool
 	responseBegun bool      // a byte of the response to the present call has come
 	spoiled       bool      // a canceled context may still set a deadline
-	idleSince     time.Time // while in a pool
+	idleSince     time.Time // when it last came into a pool
+	usefulFrom    time.Time // see usefulLife
 }
 
 func newStream(conn net.Conn) *stream {

@@ -40,6 +40,19 @@ func (g *grayRun) delayLinks(oneWay time.Duration, members ...int) {
 	}
 }
 
+// cutStreamsShort lets the streams of some members last for only four round trips.
+func (g *grayRun) cutStreamsShort(members ...int) {
+	g.delayLinks(5*time.Millisecond, members...)
+	g.keepBreakingStreams(40*time.Millisecond, members...)
+}
+
+// cutStreamsShortOn does that for one link.
+func (g *grayRun) cutStreamsShortOn(i, j int) {
+	a, b := zktest.Name(i), zktest.Name(j)
+	g.Network().Slow(a, b, 5*time.Millisecond)
+	go resetOften(g.ctx, 40*time.Millisecond, func() { g.Network().Reset(a, b) })
+}
+
 // wantReplaced fails unless a member follows another leader in time, and then reads linearizably.
 func (g *grayRun) wantReplaced(limit time.Duration, i int) {
 	g.t.Helper()
@@ -61,15 +74,8 @@ func (g *grayRun) wantReplaced(limit time.Duration, i int) {
 
 func TestLeaderWhoseStreamsKeepBreakingLeaves(t *testing.T) {
 	for name, fault := range map[string]func(g *grayRun){
-		"every four round trips": func(g *grayRun) {
-			g.delayLinks(5*time.Millisecond, g.leader)
-			g.keepBreakingStreams(40*time.Millisecond, g.leader)
-		},
-		"to one voter": func(g *grayRun) {
-			go resetOften(g.ctx, 40*time.Millisecond, func() {
-				g.Network().Reset(zktest.Name(g.leader), zktest.Name(g.follower))
-			})
-		},
+		"every four round trips": func(g *grayRun) { g.cutStreamsShort(g.leader) },
+		"to one voter":           func(g *grayRun) { g.cutStreamsShortOn(g.leader, g.follower) },
 		"and it misses a voter, on long links": func(g *grayRun) {
 			g.delayLinks(70*time.Millisecond, g.all()...)
 			g.CutLink(g.leader, g.follower)
@@ -115,8 +121,7 @@ func TestLeaderWhoseStreamsBreakTooOftenForASurveyLeaves(t *testing.T) {
 
 func TestDeposedLeaderWhoseStreamsKeepBreakingStandsBack(t *testing.T) {
 	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
-		g.delayLinks(time.Millisecond, g.leader)
-		g.keepBreakingStreams(100*time.Millisecond, g.leader)
+		g.cutStreamsShort(g.leader)
 		sleep(g.ctx, time.Second)
 		stop := g.keepBreakingStreams(time.Millisecond, g.leader) // now nothing gets through
 		for g.Member(g.leader).RoleInfo().Leader != "" && sleep(g.ctx, time.Millisecond) {
@@ -143,14 +148,13 @@ func TestLeaderWhoseStreamsKeepBreakingStays(t *testing.T) {
 			g.CutLink(g.leader, g.follower)
 			g.stallDisks(15 * time.Second)
 		},
-		"a second voter keeps pausing":  func(g *grayRun) { go g.keepPausing(g.follower, 400*time.Millisecond) },
 		"the others' streams break too": func(g *grayRun) { g.keepBreakingStreams(600*time.Millisecond, g.all()...) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			runGray(t, grayShape{voters: 5}, func(g *grayRun) {
 				g.Isolate(g.other)
 				fault(g)
-				g.keepBreakingStreams(450*time.Millisecond, g.leader)
+				g.cutStreamsShort(g.leader)
 				sleep(g.ctx, 14*time.Second)
 				if terms := g.terms(g.leader); terms != 0 {
 					g.t.Errorf("%d elections, want none", terms)
@@ -167,6 +171,7 @@ func TestLeaderWhoseStreamsKeepBreakingCausesNoOutage(t *testing.T) {
 			g.CutLink(g.leader, g.follower)
 			g.CutLink(g.except(g.leader, g.follower, g.other)[0], g.follower)
 		},
+		"a second voter keeps pausing": func(g *grayRun) { go g.keepPausing(g.follower, 400*time.Millisecond) },
 		"a voter has paused again when the leader probes it": func(g *grayRun) {
 			g.delayLinks(20*time.Millisecond, g.leader)
 			go g.keepPausing(g.follower, 10*time.Millisecond)
@@ -189,12 +194,45 @@ func TestLeaderWhoseStreamsKeepBreakingCausesNoOutage(t *testing.T) {
 
 func TestFollowerWhoseStreamsKeepBreakingMovesNoLeadership(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
-		g.keepBreakingStreams(700*time.Millisecond, g.follower)
-		sleep(g.ctx, 30*time.Second)
+		g.cutStreamsShort(g.follower)
+		sleep(g.ctx, 15*time.Second)
 		if terms := g.terms(g.leader); terms != 0 {
 			g.t.Errorf("%d elections, want none", terms)
 		}
-		g.wantLocks(g.all()...)
+		g.wantLocks(g.except(g.follower)...)
+	})
+}
+
+// Every call gets through, if need be at the second attempt. Each read needs two of the three
+// voters that are left.
+func TestStreamsThatLastForManyRoundTripsDoNoHarm(t *testing.T) {
+	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
+		g.Isolate(g.other)
+		g.delayLinks(5*time.Millisecond, g.leader)
+		g.keepBreakingStreams(140*time.Millisecond, g.leader)
+		s, err := g.Member(g.follower).Session(g.ctx)
+		g.must(err)
+		for range 100 {
+			sleep(g.ctx, 200*time.Millisecond)
+			ctx, cancel := context.WithTimeout(g.ctx, time.Second)
+			_, _, err := s.Get(ctx, "/", zk.Linearizable)
+			cancel()
+			g.must(err)
+		}
+		if terms := g.terms(g.leader); terms != 0 {
+			g.t.Errorf("%d elections, want none", terms)
+		}
+	})
+}
+
+// The voters test their streams for longer than they would take to answer otherwise.
+func TestLeaderStaysIfAllDisksStallWhileStreamsAreTested(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.cutStreamsShortOn(g.leader, g.follower)
+		sleep(g.ctx, 2500*time.Millisecond)
+		g.stallDisks(20 * time.Second)
+		sleep(g.ctx, 20*time.Second)
+		g.wantLocks(g.leader, g.other)
 	})
 }
 

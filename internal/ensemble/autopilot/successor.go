@@ -145,8 +145,8 @@ func (s *Survey) OutOfTouch(t Trouble) bool {
 
 // Grave reports whether a trouble is worth an election, if no transfer ends it.
 func (s *Survey) Grave(t Trouble) bool {
-	breaks := t == CutVoter && len(s.Leader.Unsteady) > 0
-	return t == StalledDisk || t == NarrowLinks || t == FarLinks || breaks || s.OutOfTouch(t)
+	_, heard := s.Leader.Trips.ToQuorum(s.Voters)
+	return t == StalledDisk || t == NarrowLinks || t == FarLinks || t == CutVoter && !heard
 }
 
 // ends reports whether c would end a trouble.

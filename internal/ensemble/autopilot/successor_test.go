@@ -87,13 +87,14 @@ func TestSuccessor(t *testing.T) {
 func TestUnsteadyLinksCountAsCutIfAMajorityDoesWithoutThem(t *testing.T) {
 	for name, row := range map[string]struct {
 		unsteady, cut, want string
+		grave               bool
 	}{
-		"the leader's":                   {"ab ac", "", "b"},
-		"one of the leader's":            {"ab", "", "c"},
-		"a follower's":                   {"ab bc", "", ""},
-		"all":                            {"ab ac bc", "", ""},
-		"all, and one of them cut":       {"ab ac bc", "ab", "c"},
-		"the leader's, but it is needed": {"ab ac", "bc", ""},
+		"the leader's":                   {"ab ac", "", "b", true},
+		"one of the leader's":            {"ab", "", "c", false}, // its other end might win an election
+		"a follower's":                   {"ab bc", "", "", false},
+		"all":                            {"ab ac bc", "", "", false},
+		"all, and one of them cut":       {"ab ac bc", "ab", "c", false},
+		"the leader's, but it is needed": {"ab ac", "bc", "", false},
 	} {
 		s := topology{voters: "abc", cut: row.cut}.survey("a")
 		unsteady := func(id string) []string {
@@ -107,8 +108,11 @@ func TestUnsteadyLinksCountAsCutIfAMajorityDoesWithoutThem(t *testing.T) {
 			s.Others[i].Unsteady = unsteady(c.ID)
 		}
 		s.DropUnsteadyLinks()
-		if got := s.Successor(CutVoter); got != row.want || s.OutOfTouch(CutVoter) || !s.Grave(CutVoter) {
-			t.Errorf("%s: the successor is %q, want %q, by a transfer or else an election", name, got, row.want)
+		if got := s.Successor(CutVoter); got != row.want || s.OutOfTouch(CutVoter) {
+			t.Errorf("%s: the successor is %q, want %q, by a transfer", name, got, row.want)
+		}
+		if got := s.Grave(CutVoter); got != row.grave {
+			t.Errorf("%s: worth an election: %v, want %v", name, got, row.grave)
 		}
 	}
 }

@@ -45,7 +45,7 @@ type Writer struct {
 
 	forwarding atomic.Pointer[forwarding] // the newest, until it ends
 	crawled    atomic.Pointer[crawl]      // the last, or nil
-	broke      atomic.Bool                // the stream of the last batch has broken, and that was a large one
+	breaking   atomic.Pointer[time.Time]  // the first broken call since one has succeeded, or nil
 }
 
 func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *Counters) *Writer {

@@ -54,15 +54,25 @@ func (w *Writer) forward(batch []byte) error {
 	defer w.forwarding.CompareAndSwap(f, nil)
 	w.stats.Forwards.Add(1)
 	r, err := w.peers.callLeader(ctx, kindForward, batch)
-	broke := len(batch) >= largeBatch && w.peers.broke(leader, err)
-	if w.broke.Swap(broke) && broke {
-		w.crawled.Store(&crawl{time.Now(), true})
+	if w.peers.broke(leader, err) {
+		w.noteBreak()
 	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
+	w.breaking.Store(nil)
 	w.readArrival(&r)
 	return nil
+}
+
+// noteBreak counts a batch as crawling once its streams have done nothing but break for long.
+// One that only waits for a disk does not, because the leader responds to a copy at once.
+func (w *Writer) noteBreak() {
+	now := time.Now()
+	w.breaking.CompareAndSwap(nil, &now)
+	if since := w.breaking.Load(); since != nil && min(now.Sub(*since), w.proposer.Waited()) >= proposer.ResendAfter {
+		w.crawled.Store(&crawl{now, true})
+	}
 }
 
 func (w *Writer) stillArrives(leader string) bool {

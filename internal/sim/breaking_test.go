@@ -253,16 +253,36 @@ func TestMemberCatchesUpAtOnceAfterManyBreaks(t *testing.T) {
 
 // The member's renewals get through, but never the batch that is ahead of its release.
 func TestMemberWhoseBatchNeverArrivesKeepsNoLock(t *testing.T) {
+	for size, rate := range map[int]int{1_000_000: 200_000, 3500: 3000} {
+		t.Run(fmt.Sprint(size, " bytes"), func(t *testing.T) {
+			runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+				s, err := g.Member(g.follower).Session(g.ctx)
+				g.must(err)
+				g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, rate) })
+				g.keepBreakingStreams(700*time.Millisecond, g.follower)
+				go s.Set(g.ctx, "/", make([]byte, size), -1)
+				sleep(g.ctx, time.Second)
+				go g.locks[g.follower].Release(g.ctx)
+				if _, err := g.lockOn(g.other, fmt.Sprint("/lock", g.follower), 30*time.Second); err != nil {
+					g.t.Errorf("the lock that the ill member has released: %v", err)
+				}
+			})
+		})
+	}
+}
+
+// The batch has arrived, and the streams break only while its call waits for the disks.
+func TestMemberWhoseStreamsKeepBreakingKeepsItsLockIfAllDisksStall(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
 		s, err := g.Member(g.follower).Session(g.ctx)
 		g.must(err)
-		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 200_000) })
-		g.keepBreakingStreams(700*time.Millisecond, g.follower)
-		go s.Set(g.ctx, "/", make([]byte, 1_000_000), -1)
-		sleep(g.ctx, time.Second)
-		go g.locks[g.follower].Release(g.ctx)
-		if _, err := g.lockOn(g.other, fmt.Sprint("/lock", g.follower), 30*time.Second); err != nil {
-			g.t.Errorf("the lock that the ill member has released: %v", err)
+		g.delayLinks(5*time.Millisecond, g.follower)
+		g.keepBreakingStreams(60*time.Millisecond, g.follower)
+		g.stallDisks(30 * time.Second)
+		for range 2 {
+			go s.Set(g.ctx, "/", make([]byte, 8000), -1)
 		}
+		sleep(g.ctx, 30*time.Second)
+		g.wantLocks(g.all()...)
 	})
 }

@@ -26,6 +26,16 @@ func (h *handover) allStreamsBreak() bool {
 	return len(breaking) > 0 && len(breaking) == len(h.heardVoters())
 }
 
+// starvedByBreaks returns the voters whose test of width a break has spoiled. Another voter
+// might pass it by luck. It returns none if the leader's streams to all have broken.
+func (h *handover) starvedByBreaks(starved []string, since time.Time) []string {
+	steady := slices.DeleteFunc(h.heardVoters(), func(id string) bool { return h.peers.brokeSince(id, since) })
+	if len(steady) == 0 {
+		return nil
+	}
+	return without(starved, steady)
+}
+
 // unsteady tests the links to some members, and returns those on which no stream lasts.
 func (h *handover) unsteady(ctx context.Context, ids []string) []string {
 	steady, _ := gather(ids, func(id string) (struct{}, error) { return struct{}{}, h.holdStream(ctx, id) })

@@ -60,7 +60,8 @@ func (h *handover) confirmedSurvey(l *leadership, due []autopilot.Trouble, lost,
 // lease may have only 5 s left, so that takes one round trip.
 func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging []string, width int) *autopilot.Survey {
 	s := &autopilot.Survey{Voters: h.node.voters(), Leader: h.own(), Lost: lost, Width: width}
-	s.Resting = h.rests.Resting(time.Now(), autopilot.CutVoter)
+	began := time.Now()
+	s.Resting = h.rests.Resting(began, autopilot.CutVoter)
 	observers := without(lost, s.Voters)
 	skipped := observers[min(len(observers), maxLostAsked):]
 	members := without(h.members(), skipped)
@@ -87,7 +88,7 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 	measured := h.measure(measuring, slices.DeleteFunc(slices.Clone(members), h.serves), 0)
 	defer measured()
 	defer stop()
-	breaking := h.breakingVoters()
+	breaking := union(h.breakingVoters(), h.starvedByBreaks(s.Starved, began))
 	reaches := ask(members, breaking)
 	if s.Width > 0 {
 		s.Starved = h.stillStarved(l.ctx, s, reachedBy(reaches), without(h.lagging(l), lagging))

@@ -273,16 +273,32 @@ func TestMemberWhoseBatchNeverArrivesKeepsNoLock(t *testing.T) {
 
 // The batch has arrived, and the streams break only while its call waits for the disks.
 func TestMemberWhoseStreamsKeepBreakingKeepsItsLockIfAllDisksStall(t *testing.T) {
-	runGray(t, grayShape{}, func(g *grayRun) {
+	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
 		s, err := g.Member(g.follower).Session(g.ctx)
 		g.must(err)
 		g.delayLinks(5*time.Millisecond, g.follower)
-		g.keepBreakingStreams(60*time.Millisecond, g.follower)
-		g.stallDisks(30 * time.Second)
-		for range 2 {
-			go s.Set(g.ctx, "/", make([]byte, 8000), -1)
-		}
-		sleep(g.ctx, 30*time.Second)
+		sleep(g.ctx, 400*time.Millisecond) // a copy then finds no stream that a renewal has just opened
+		g.stallDisks(time.Minute)
+		go s.Set(g.ctx, "/", make([]byte, 8000), -1)
+		sleep(g.ctx, time.Second)
+		go s.Set(g.ctx, "/", nil, -1)
+		g.keepBreakingStreams(55*time.Millisecond, g.follower)
+		sleep(g.ctx, time.Minute)
 		g.wantLocks(g.all()...)
+	})
+}
+
+// A break spoils one voter's test of that link, and another's gets through by luck.
+func TestFollowerWhoseStreamsKeepBreakingUnderLoadMovesNoLeadership(t *testing.T) {
+	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+		s, err := g.Member(g.follower).Session(g.ctx)
+		g.must(err)
+		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 4<<20) })
+		g.keepBreakingStreams(150*time.Millisecond, g.follower)
+		go s.Set(g.ctx, "/", make([]byte, 900_000), -1)
+		sleep(g.ctx, 30*time.Second)
+		if terms := g.terms(g.leader); terms != 0 {
+			g.t.Errorf("%d elections, want none", terms)
+		}
 	})
 }

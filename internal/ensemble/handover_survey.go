@@ -88,7 +88,10 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 	measured := h.measure(measuring, slices.DeleteFunc(slices.Clone(members), h.serves), 0)
 	defer measured()
 	defer stop()
-	breaking := union(h.breakingVoters(), h.starvedByBreaks(s.Starved, began))
+	breaking := h.breakingVoters()
+	if s.Resting { // their test takes time, so only a repeated handover waits for it
+		breaking = union(breaking, h.starvedByBreaks(s.Starved, began))
+	}
 	reaches := ask(members, breaking)
 	if s.Width > 0 {
 		s.Starved = h.stillStarved(l.ctx, s, reachedBy(reaches), without(h.lagging(l), lagging))

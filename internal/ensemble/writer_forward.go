@@ -27,6 +27,7 @@ const (
 type crawl struct {
 	at      time.Time
 	doubted bool // no leader has said so, or one has said otherwise since
+	broken  bool // only breaks show it, so it ends with the next response
 }
 
 // forwarding is a call that takes a batch to a leader.
@@ -61,6 +62,9 @@ func (w *Writer) forward(batch []byte) error {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	w.breaking.Store(nil)
+	if c := w.crawled.Load(); c != nil && c.broken {
+		w.crawled.CompareAndSwap(c, nil)
+	}
 	w.readArrival(&r)
 	return nil
 }
@@ -71,7 +75,7 @@ func (w *Writer) noteBreak() {
 	now := time.Now()
 	w.breaking.CompareAndSwap(nil, &now)
 	if since := w.breaking.Load(); since != nil && min(now.Sub(*since), w.proposer.Waited()) >= proposer.ResendAfter {
-		w.crawled.Store(&crawl{now, true})
+		w.crawled.Store(&crawl{at: now, doubted: true, broken: true})
 	}
 }
 
@@ -97,7 +101,7 @@ func (w *Writer) readArrival(r *codec.Reader) (recent bool) {
 	if recent && r.Bool() {
 		w.crawled.Store(&crawl{at: time.Now()})
 	} else if c := w.crawled.Load(); c != nil && !c.doubted {
-		w.crawled.CompareAndSwap(c, &crawl{c.at, true})
+		w.crawled.CompareAndSwap(c, &crawl{at: c.at, doubted: true})
 	}
 	return recent
 }

@@ -289,16 +289,34 @@ func TestMemberWhoseStreamsKeepBreakingKeepsItsLockIfAllDisksStall(t *testing.T)
 }
 
 // A break spoils one voter's test of that link, and another's gets through by luck.
-func TestFollowerWhoseStreamsKeepBreakingUnderLoadMovesNoLeadership(t *testing.T) {
+func TestFollowerWhoseStreamsKeepBreakingUnderLoadMovesLeadershipAtMostOnce(t *testing.T) {
 	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
 		s, err := g.Member(g.follower).Session(g.ctx)
 		g.must(err)
 		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 4<<20) })
 		g.keepBreakingStreams(150*time.Millisecond, g.follower)
 		go s.Set(g.ctx, "/", make([]byte, 900_000), -1)
-		sleep(g.ctx, 30*time.Second)
-		if terms := g.terms(g.leader); terms != 0 {
-			g.t.Errorf("%d elections, want none", terms)
+		sleep(g.ctx, 45*time.Second)
+		if terms := g.terms(g.leader); terms > 1 {
+			g.t.Errorf("%d elections, want at most one", terms)
 		}
+	})
+}
+
+func TestBurstOfBreaksCostsNoLockWhileAllDisksStall(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.delayLinks(10*time.Millisecond, g.follower)
+		g.stallDisks(30 * time.Second)
+		s, err := g.Member(g.follower).Session(g.ctx)
+		g.must(err)
+		for range 2 {
+			go s.Set(g.ctx, "/", nil, -1)
+		}
+		sleep(g.ctx, 11900*time.Millisecond) // until a copy of the batch is due
+		stop := g.keepBreakingStreams(30*time.Millisecond, g.follower)
+		sleep(g.ctx, 3500*time.Millisecond)
+		stop()
+		sleep(g.ctx, 15*time.Second)
+		g.wantLocks(g.all()...)
 	})
 }

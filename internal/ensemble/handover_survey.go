@@ -89,7 +89,7 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 	defer measured()
 	defer stop()
 	breaking := h.breakingVoters()
-	if s.Resting { // their test takes time, so only a repeated handover waits for it
+	if l.narrow.inherited { // their test takes time, so only a repeated handover waits for it
 		breaking = union(breaking, h.starvedByBreaks(s.Starved, began))
 	}
 	reaches := ask(members, breaking)

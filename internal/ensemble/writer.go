@@ -46,6 +46,7 @@ type Writer struct {
 	forwarding atomic.Pointer[forwarding] // the newest, until it ends
 	crawled    atomic.Pointer[crawl]      // the last, or nil
 	breaking   atomic.Pointer[time.Time]  // the first broken call since one has succeeded, or nil
+	arrived    atomic.Uint64              // identifies the last batch that has got a response
 }
 
 func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *Counters) *Writer {

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"hash/maphash"
 	"time"
 
 	"github.com/zk/zk/internal/codec"
@@ -27,7 +28,6 @@ const (
 type crawl struct {
 	at      time.Time
 	doubted bool // no leader has said so, or one has said otherwise since
-	broken  bool // only breaks show it, so it ends with the next response
 }
 
 // forwarding is a call that takes a batch to a leader.
@@ -54,17 +54,16 @@ func (w *Writer) forward(batch []byte) error {
 	w.forwarding.Store(f)
 	defer w.forwarding.CompareAndSwap(f, nil)
 	w.stats.Forwards.Add(1)
+	id := maphash.Bytes(batchSeed, batch) + w.node.store.Term() // a later leader may lack the batch
 	r, err := w.peers.callLeader(ctx, kindForward, batch)
-	if w.peers.broke(leader, err) {
+	if w.arrived.Load() != id && w.peers.broke(leader, err) {
 		w.noteBreak()
 	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	w.breaking.Store(nil)
-	if c := w.crawled.Load(); c != nil && c.broken {
-		w.crawled.CompareAndSwap(c, nil)
-	}
+	w.arrived.Store(id)
 	w.readArrival(&r)
 	return nil
 }
@@ -75,7 +74,7 @@ func (w *Writer) noteBreak() {
 	now := time.Now()
 	w.breaking.CompareAndSwap(nil, &now)
 	if since := w.breaking.Load(); since != nil && min(now.Sub(*since), w.proposer.Waited()) >= proposer.ResendAfter {
-		w.crawled.Store(&crawl{at: now, doubted: true, broken: true})
+		w.crawled.Store(&crawl{now, true})
 	}
 }
 
@@ -101,7 +100,7 @@ func (w *Writer) readArrival(r *codec.Reader) (recent bool) {
 	if recent && r.Bool() {
 		w.crawled.Store(&crawl{at: time.Now()})
 	} else if c := w.crawled.Load(); c != nil && !c.doubted {
-		w.crawled.CompareAndSwap(c, &crawl{at: c.at, doubted: true})
+		w.crawled.CompareAndSwap(c, &crawl{c.at, true})
 	}
 	return recent
 }

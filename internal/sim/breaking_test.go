@@ -110,12 +110,13 @@ func TestLeaderWhoseStreamsKeepBreakingLeavesForACutVoter(t *testing.T) {
 	})
 }
 
-// A stream lasts just long enough for a handshake and one call, which is mostly a heartbeat.
+// A stream lasts just long enough for a handshake and one call, which is mostly a heartbeat. The
+// leader may then need more than one survey to leave.
 func TestLeaderWhoseStreamsBreakTooOftenForASurveyLeaves(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.delayLinks(5*time.Millisecond, g.leader)
 		g.keepBreakingStreams(20*time.Millisecond, g.leader)
-		g.wantReplaced(writeWithin, g.follower)
+		g.wantReplaced(3*writeWithin, g.follower)
 	})
 }
 

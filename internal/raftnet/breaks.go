@@ -31,8 +31,8 @@ func (b *breaks) add(s *stream) {
 	if now.Sub(b.last) > BreakGap {
 		b.first = now
 	}
-	if s != nil && s.idleSince.After(s.usefulFrom) && s.idleSince.After(b.first) {
-		b.first = s.idleSince
+	if s != nil && s.answered.After(s.usefulFrom) && s.answered.After(b.first) {
+		b.first = s.answered
 	}
 	b.last = now
 }

@@ -47,6 +47,30 @@ func TestSeriesBeginsAfterTheLastUsefulStream(t *testing.T) {
 	})
 }
 
+// Replication takes an idle stream and puts it back, to see whether a member is reachable.
+func TestStreamThatWasOnlyLentIsNotUseful(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHub()
+		a, _ := member(t, h, "a", nil)
+		_, port := member(t, h, "b", nil)
+		a.Call(t.Context(), "b", 1, nil)
+		for range 3 {
+			port.reset()
+			time.Sleep(BreakGap / 2)
+			calls := &a.peer("b").calls
+			s, err := calls.get(t.Context(), 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			calls.put(s)
+			a.Call(t.Context(), "b", 1, nil)
+		}
+		if first, last := a.Breaks("b"); last.Sub(first) != BreakGap {
+			t.Errorf("the series lasts %v, want %v", last.Sub(first), BreakGap)
+		}
+	})
+}
+
 func TestOtherFailuresAreNoBreaks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()

@@ -455,7 +455,7 @@ func (n *Net) do(
 				return nil, Identity{}, n.preferCause(ctx, err)
 			}
 		}
-		reused := s.wasIdle || s.calls > 0
+		reused := s.wasIdle || !s.answered.IsZero()
 		resp, err = s.call(ctx, timeout, kind, req, limit, written)
 		if err == nil || isRemoteError(err) {
 			from := s.remote

@@ -130,7 +130,7 @@ type stream struct {
 	arriving func(kind byte, a Arrival) // hears of a frame that comes in pieces; may be nil
 
 	out           []byte    // reused for what is sent
-	calls         int       // answered
+	answered      time.Time // when the last response came; zero before the first
 	wasIdle       bool      // has been idle in a pool
 	responseBegun bool      // a byte of the response to the present call has come
 	spoiled       bool      // a canceled context may still set a deadline
@@ -392,7 +392,7 @@ func (s *stream) call(
 	if status != statusOK {
 		return nil, fmt.Errorf("%w: status %d", errViolation, status)
 	}
-	s.calls++
+	s.answered = time.Now()
 	return resp, nil
 }
 
@@ -429,7 +429,7 @@ func (s *stream) readResponse(timeout time.Duration, limit int) (byte, []byte, e
 	case statusOK, statusOngoing:
 		return status, body, nil
 	case statusError:
-		s.calls++
+		s.answered = time.Now()
 		return 0, nil, &RemoteError{Text: clip(string(body), maxText)}
 	}
 	return 0, nil, fmt.Errorf("%w: status %d", errViolation, status)

@@ -26,8 +26,9 @@ func (h *handover) allStreamsBreak() bool {
 	return len(breaking) > 0 && len(breaking) == len(h.heardVoters())
 }
 
-// starvedByBreaks returns the voters whose test of width a break has spoiled. Another voter
-// might pass it by luck. It returns none if the leader's streams to all have broken.
+// starvedByBreaks returns the starved voters whose streams have broken since a time. That
+// may be why they lag, and another voter might pass the test of width by luck. It returns
+// none if the leader's streams to all have broken.
 func (h *handover) starvedByBreaks(starved []string, since time.Time) []string {
 	steady := slices.DeleteFunc(h.heardVoters(), func(id string) bool { return h.peers.brokeSince(id, since) })
 	if len(steady) == 0 {

@@ -41,7 +41,8 @@ const (
 // narrowState is the handover's part of a leadership, and belongs to its goroutine.
 type narrowState struct {
 	ends      []awaitedEntry // the last indexes of the log, the oldest first
-	inherited bool           // the last leader has left for narrow links, and voters have lagged ever since
+	inherited bool           // the last leader has left for narrow links
+	eased     bool           // there has been a moment since at which no voter lagged
 }
 
 // overdue notes the present end of the log, and returns where it ended some time ago.
@@ -63,9 +64,10 @@ func (h *handover) mayBeNarrow(l *leadership, lags bool) bool {
 		leftNarrow := func(id string) bool { return h.health.roster.get(id).lastAnswer().leftNarrow }
 		l.narrow.inherited = l.narrow.inherited || slices.ContainsFunc(h.node.otherVoters(), leftNarrow)
 	} else if !lags {
-		l.narrow.inherited = false
+		l.narrow.eased = true
 	}
-	return lags && !(l.narrow.inherited && h.rests.Resting(time.Now(), autopilot.NarrowLinks) && h.sendsMuch(l))
+	cameBack := l.narrow.inherited && !l.narrow.eased
+	return lags && !(cameBack && h.rests.Resting(time.Now(), autopilot.NarrowLinks) && h.sendsMuch(l))
 }
 
 // sendsMuch reports whether the leader's entries could fill a successor's links. Those carry

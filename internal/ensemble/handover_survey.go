@@ -90,7 +90,7 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 	defer stop()
 	breaking := h.breakingVoters()
 	if l.narrow.inherited { // their test takes time, so only a repeated handover waits for it
-		breaking = union(breaking, h.starvedByBreaks(s.Starved, began))
+		breaking = union(breaking, h.starvedByBreaks(s.Starved, began.Add(-laggingAfter)))
 	}
 	reaches := ask(members, breaking)
 	if s.Width > 0 {

@@ -110,13 +110,12 @@ func TestLeaderWhoseStreamsKeepBreakingLeavesForACutVoter(t *testing.T) {
 	})
 }
 
-// A stream lasts just long enough for a handshake and one call, which is mostly a heartbeat. The
-// leader may then need more than one survey to leave.
+// A stream lasts just long enough for a handshake and one call, which is mostly a heartbeat.
 func TestLeaderWhoseStreamsBreakTooOftenForASurveyLeaves(t *testing.T) {
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.delayLinks(5*time.Millisecond, g.leader)
 		g.keepBreakingStreams(20*time.Millisecond, g.leader)
-		g.wantReplaced(3*writeWithin, g.follower)
+		g.wantReplaced(writeWithin, g.follower)
 	})
 }
 
@@ -272,8 +271,7 @@ func TestMemberWhoseBatchNeverArrivesKeepsNoLock(t *testing.T) {
 	}
 }
 
-// One batch gets through in each pause, so the release would wait for over a minute. Each
-// handover meanwhile gives the session a full timeout.
+// One batch gets through in each pause, so the release would wait for over a minute.
 func TestMemberWhoseBatchesSeldomArriveKeepsNoLock(t *testing.T) {
 	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
 		s, err := g.Member(g.follower).Session(g.ctx)
@@ -292,7 +290,7 @@ func TestMemberWhoseBatchesSeldomArriveKeepsNoLock(t *testing.T) {
 		}
 		sleep(g.ctx, time.Second)
 		go g.locks[g.follower].Release(g.ctx)
-		if _, err := g.lockOn(g.other, fmt.Sprint("/lock", g.follower), 45*time.Second); err != nil {
+		if _, err := g.lockOn(g.other, fmt.Sprint("/lock", g.follower), 30*time.Second); err != nil {
 			g.t.Errorf("the lock that the ill member has released: %v", err)
 		}
 	})
@@ -324,8 +322,8 @@ func TestFollowerWhoseStreamsKeepBreakingUnderLoadDoesNotPassLeadershipRound(t *
 		g.keepBreakingStreams(150*time.Millisecond, g.follower)
 		go s.Set(g.ctx, "/", make([]byte, 900_000), -1)
 		sleep(g.ctx, 45*time.Second)
-		if terms := g.terms(g.leader); terms > 2 {
-			g.t.Errorf("%d elections, want at most two", terms)
+		if terms := g.terms(g.leader); terms > 1 {
+			g.t.Errorf("%d elections, want at most one", terms)
 		}
 	})
 }

@@ -78,6 +78,15 @@ func TestIllNewLeaderLeaves(t *testing.T) {
 			e.m["new1"].StallDisk(time.Hour)
 			e.net.Stall("new1", "old1")
 		},
+		"breaking streams": func(e *ensemble) {
+			for _, id := range e.ids[1:] {
+				e.net.Slow("new1", id, 5*time.Millisecond)
+				e.repeat(40*time.Millisecond, func(context.Context) error {
+					e.net.Reset("new1", id)
+					return nil
+				})
+			}
+		},
 	} {
 		run(t, name+" ", "new1 old1 old2", func(e *ensemble) {
 			defer e.repeat(time.Second, e.m["old2"].Write)()

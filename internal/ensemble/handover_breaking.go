@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -37,30 +38,30 @@ func (h *handover) starvedByBreaks(starved []string, since time.Time) []string {
 	return without(starved, steady)
 }
 
-// unsteady tests the links to some members, and returns those on which no stream lasts.
-func (h *handover) unsteady(ctx context.Context, ids []string) []string {
-	steady, _ := gather(ids, func(id string) (struct{}, error) { return struct{}{}, h.holdStream(ctx, id) })
-	return slices.DeleteFunc(ids, func(id string) bool {
-		_, ok := steady[id]
-		return ok
-	})
+// holdStreams tests the links to some members. It returns the best round trips of those on
+// which a stream lasts.
+func (h *handover) holdStreams(ctx context.Context, ids []string) autopilot.Trips {
+	steady, _ := gather(ids, func(id string) (time.Duration, error) { return h.holdStream(ctx, id) })
+	return steady
 }
 
-// holdStream keeps probing a member, because only a call notices a break. The first probe
-// does not count, since its stream may have broken long ago.
-func (h *handover) holdStream(ctx context.Context, id string) error {
+// holdStream keeps probing a member, because only a call notices a break. A break in the first
+// probe does not count, since its stream may have broken long ago.
+func (h *handover) holdStream(ctx context.Context, id string) (best time.Duration, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, steadyFor+pollTimeout/4)
 	defer cancel()
 	began := time.Now()
-	_, err := h.health.probeWithin(ctx, id, pollTimeout)
+	stats, err := h.health.probeWithin(ctx, id, pollTimeout)
+	best = stats.roundTrip
 	for opened := time.Now(); err == nil && time.Since(began) < steadyFor; {
 		wait.Sleep(ctx, min(pollTimeout/4, steadyFor-time.Since(began)))
-		_, err = h.health.probeWithin(ctx, id, pollTimeout)
+		stats, err = h.health.probeWithin(ctx, id, pollTimeout)
+		best = min(best, stats.roundTrip)
 		if h.peers.brokeSince(id, opened) {
 			err = errors.New("a stream has broken")
 		}
 	}
-	return err
+	return best, err
 }
 
 // keptAnswer is a voter's answer to the newest survey. The leader's stream may break before

@@ -43,6 +43,7 @@ type narrowState struct {
 	ends      []awaitedEntry // the last indexes of the log, the oldest first
 	inherited bool           // the last leader has left for narrow links
 	eased     bool           // there has been a moment since at which no voter lagged
+	tested    bool           // a survey has found a starved voter, and voters have lagged ever since
 }
 
 // overdue notes the present end of the log, and returns where it ended some time ago.
@@ -66,6 +67,7 @@ func (h *handover) mayBeNarrow(l *leadership, lags bool) bool {
 	} else if !lags {
 		l.narrow.eased = true
 	}
+	l.narrow.tested = l.narrow.tested && lags
 	cameBack := l.narrow.inherited && !l.narrow.eased
 	return lags && !(cameBack && h.rests.Resting(time.Now(), autopilot.NarrowLinks) && h.sendsMuch(l))
 }

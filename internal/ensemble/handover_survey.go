@@ -89,9 +89,10 @@ func (h *handover) survey(l *leadership, due []autopilot.Trouble, lost, lagging 
 	defer measured()
 	defer stop()
 	breaking := h.breakingVoters()
-	if l.narrow.inherited { // their test takes time, so only a repeated handover waits for it
+	if l.narrow.inherited || l.narrow.tested { // their test takes time, so a first attempt does not wait for it
 		breaking = union(breaking, h.starvedByBreaks(s.Starved, began.Add(-laggingAfter)))
 	}
+	l.narrow.tested = l.narrow.tested || len(s.Starved) > 0
 	reaches := ask(members, breaking)
 	if s.Width > 0 {
 		s.Starved = h.stillStarved(l.ctx, s, reachedBy(reaches), without(h.lagging(l), lagging))
@@ -309,10 +310,11 @@ func (h *handover) answer(ctx context.Context, q question) []byte {
 	asked := union(q.members)
 	members := slices.DeleteFunc(h.members(), func(id string) bool { return !inSorted(asked, id) })
 	measured := h.measure(ctx, members, q.width)
-	unsteady := h.unsteady(ctx, without(members, without(members, q.breaking)))
+	tested := without(members, without(members, q.breaking))
+	steady := h.holdStreams(ctx, tested)
 	write, inTime := h.health.timeWrite(ctx, q.diskLimit) // last, because all disks may stall meanwhile
 	answers, own := measured(), h.health.own()
-	own.unsteady = unsteady
+	own.unsteady = slices.DeleteFunc(tested, steady.Reaches)
 	if write >= slowWrite { // this write counts too, because the median of an idle disk is out of date
 		own.write = max(own.write, write)
 	}
@@ -320,6 +322,9 @@ func (h *handover) answer(ctx context.Context, q question) []byte {
 	var stalled []string
 	body := codec.AppendUvarint(nil, uint64(len(answers)))
 	for id, stats := range answers {
+		if trip, ok := steady[id]; ok { // measureLink may have waited for the stream of that test
+			stats.roundTrip = min(stats.roundTrip, trip)
+		}
 		body = codec.AppendVarint(codec.AppendString(body, id), int64(stats.roundTrip))
 		if stats.stalled {
 			stalled = append(stalled, id)

@@ -313,18 +313,50 @@ func TestMemberWhoseStreamsKeepBreakingKeepsItsLockIfAllDisksStall(t *testing.T)
 	})
 }
 
-// A break spoils one voter's test of that link, and another's gets through by luck.
+// A break spoils one voter's test of that link, and another's gets through by luck. A late
+// election would give the ill member's sessions a full timeout when they are about to expire.
 func TestFollowerWhoseStreamsKeepBreakingUnderLoadDoesNotPassLeadershipRound(t *testing.T) {
-	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+	for _, every := range []time.Duration{140 * time.Millisecond, 150 * time.Millisecond, 160 * time.Millisecond} {
+		t.Run(every.String(), func(t *testing.T) {
+			runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
+				s, err := g.Member(g.follower).Session(g.ctx)
+				g.must(err)
+				g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 4<<20) })
+				g.keepBreakingStreams(every, g.follower)
+				go s.Set(g.ctx, "/", make([]byte, 900_000), -1)
+				sleep(g.ctx, 7*time.Second)
+				early := g.terms(g.leader)
+				sleep(g.ctx, 13*time.Second)
+				if late := g.terms(g.leader) - early; late > 0 {
+					g.t.Errorf("%d elections between the first survey and the session's end, want none", late)
+				}
+				sleep(g.ctx, 25*time.Second)
+				if terms := g.terms(g.leader); terms > 1 {
+					g.t.Errorf("%d elections, want at most one", terms)
+				}
+			})
+		})
+	}
+}
+
+// The voters test their streams to the lagging one, and their round trips must not suffer from that.
+func TestSecondNarrowLeaderLeavesAlthoughALongLinkBreaks(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
 		s, err := g.Member(g.follower).Session(g.ctx)
 		g.must(err)
-		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 4<<20) })
-		g.keepBreakingStreams(150*time.Millisecond, g.follower)
+		g.delayLinks(90*time.Millisecond, g.all()...)
+		g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 100_000) })
 		go s.Set(g.ctx, "/", make([]byte, 900_000), -1)
-		sleep(g.ctx, 45*time.Second)
-		if terms := g.terms(g.leader); terms > 1 {
-			g.t.Errorf("%d elections, want at most one", terms)
-		}
+		g.wantReplaced(writeWithin, g.other)
+		g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 0) })
+		sleep(g.ctx, 11*time.Second)
+
+		g.leader = g.leads()
+		g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 100_000) })
+		a, b := zktest.Name(g.leader), zktest.Name(g.follower)
+		go resetOften(g.ctx, 1700*time.Millisecond, func() { g.Network().Reset(a, b) })
+		go s.Set(g.ctx, "/", make([]byte, 600_000), -1)
+		g.wantWrites(writeWithin, g.follower)
 	})
 }
 

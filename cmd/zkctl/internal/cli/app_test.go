@@ -281,7 +281,8 @@ func olderMember(t *testing.T, addr string) string {
 }
 
 // filterFrames proxies to addr the frames that pass accepts, and closes the
-// connection on any other.
+// connection on any other. It knows only ZooKeeper's frames: it would read one of a
+// remote session as a gigabyte, so pass must not let such a session open.
 func filterFrames(t *testing.T, addr string, pass func(frame []byte, first bool) bool) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

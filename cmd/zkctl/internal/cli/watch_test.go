@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"os"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
@@ -111,15 +110,14 @@ func TestWatchResumesAfterDisconnect(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t, "--max-session-timeout", "8s", "--words", "mntr")
 	useServers(t, addr)
-	var cut atomic.Bool
-	proxy := filterFrames(t, addr, func([]byte, bool) bool { return !cut.Load() })
-	w := start(t, "--server", proxy, "--timeout", "1m", "watch", "/a") // the server grants 8 s
+	proxy := relay(t, addr)
+	w := start(t, "--server", proxy.addr, "--timeout", "1m", "watch", "/a") // the server grants 8 s
 	w.awaitStderr("watching")
-	cut.Store(true)
+	proxy.cut(true)
 	w.awaitStderr("no contact with a leader")
 	zkctl(t, "", "create", "/a").want(t, 0, "/a\n")
 	zkctl(t, "", "delete", "/a").want(t, 0, "")
 	eventually(t, "the session expires", func() bool { return strings.Contains(word(addr, "mntr"), "global_sessions\t0\n") })
-	cut.Store(false)
+	proxy.cut(false)
 	w.prints("created /a 0x", "deleted /a 0x")
 }

@@ -35,8 +35,11 @@ func LockDir(path string) (io.Closer, error) {
 	if err := writePID(f); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), f.Close())
 	}
-	return f, nil
+	return dirLock{f}, nil
 }
+
+// dirLock is a locked file. Its Close frees the lock at once.
+type dirLock struct{ *os.File }
 
 // errHeld is lockFile's error if the lock is already held.
 var errHeld = errors.New("held")

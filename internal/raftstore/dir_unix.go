@@ -34,6 +34,11 @@ func lockFile(name string) (*os.File, error) {
 	return nil, fmt.Errorf("locking %s: %w", name, err)
 }
 
+// Close unlocks first, because a child process shares the open file from its fork to its exec.
+func (l dirLock) Close() error {
+	return errors.Join(flock(l.File, syscall.LOCK_UN), l.File.Close())
+}
+
 func flock(f *os.File, how int) error { return syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB) }
 
 // InUse reports whether a directory is locked. It probes with a shared lock,

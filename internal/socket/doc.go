@@ -1,0 +1,4 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package socket makes the TCP connections of members and clients.
+package socket

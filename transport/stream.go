@@ -48,6 +48,9 @@ func (s *stream) Close() error {
 	return s.err
 }
 
+// Unwrap lets package socket find the socket.
+func (s *stream) Unwrap() net.Conn { return s.Conn }
+
 // secured has the methods of *tls.Conn that the layer above needs to check a
 // peer's identity.
 type secured interface {

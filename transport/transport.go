@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/zk/zk/internal/socket"
 )
 
 const (
@@ -28,10 +30,6 @@ const (
 
 	// handshakeTimeout bounds one TLS handshake.
 	handshakeTimeout = 5 * time.Second
-
-	// keepAlive is how often an idle TCP connection is probed, to find peers that
-	// vanished without a word.
-	keepAlive = 15 * time.Second
 )
 
 // limits are the bounds that one transport keeps. They vary in tests alone.
@@ -79,10 +77,13 @@ type accepted struct {
 // TCP listens on addr, which is "host:port". Without a host it is loopback:
 // 127.0.0.1, or ::1 on a host that lacks it. To be reached from other hosts,
 // name an address, or 0.0.0.0 for all of them, those of IPv6 too. Port 0 takes
-// any free port, which Addr returns. Idle connections are probed every 15
-// seconds, and small writes are sent at once. Streams are not encrypted, and
-// peers are not authenticated, so use TLS between hosts. At most 4096 accepted
-// streams are open at a time. The error is the listener's.
+// any free port, which Addr returns. Streams are not encrypted, and peers are
+// not authenticated, so use TLS between hosts. At most 4096 accepted streams
+// are open at a time. The error is the listener's.
+//
+// Small writes are sent at once, and an idle stream is probed every 2 seconds.
+// On Linux a packet has at most 1,280 bytes, and a stream fails if the other
+// end takes nothing that is sent for 3.5 seconds.
 func TCP(addr string) (*Transport, error) {
 	l, err := listen(addr)
 	if err != nil {
@@ -96,7 +97,7 @@ func TCP(addr string) (*Transport, error) {
 // goroutines may call dial at the same time. It should return early when its
 // ctx ends, which happens when the ctx of Dial ends, or with Close. Streams are
 // counted, limited and closed as those of TCP are. The Transport owns l, and
-// Close closes it.
+// Close closes it. The connections of l and dial keep their own socket options.
 //
 // If l or dial give TLS connections, the streams show their ConnectionState. If
 // you can, use TLS instead, which makes sure that both ends are authenticated.
@@ -106,8 +107,7 @@ func Wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn,
 
 func wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error), lim limits) *Transport {
 	if dial == nil {
-		d := net.Dialer{KeepAlive: keepAlive}
-		dial = func(ctx context.Context, addr string) (net.Conn, error) { return d.DialContext(ctx, "tcp", addr) }
+		dial = socket.Dial
 	}
 	t := &Transport{limits: lim, listener: l, dial: dial, open: map[*stream]struct{}{}}
 	t.life, t.end = context.WithCancel(context.Background())
@@ -115,8 +115,7 @@ func wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn,
 }
 
 func listen(addr string) (net.Listener, error) {
-	lc := net.ListenConfig{KeepAlive: keepAlive}
-	l, err := listenWith(lc.Listen, addr)
+	l, err := listenWith(socket.Listen, addr)
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr == nil { // it could not be resolved
 		return nil, fmt.Errorf("%q: %w", addr, err)
 	}

@@ -3,33 +3,53 @@
 package transport
 
 import (
+	"context"
 	"net"
-	"syscall"
 	"testing"
+
+	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/testkit"
 )
 
-// Both ends of a TCP stream have keepalives and TCP_NODELAY.
-func TestStreamsHaveKeepAliveAndNoDelay(t *testing.T) {
-	a := newTCP(t)
-	defer a.Close()
-	dialled, err := a.Dial(t.Context(), a.Addr())
+func plainDial(ctx context.Context, addr string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+}
+
+// Each end sets the options by itself, since the other may be of an earlier
+// release. A program's own listener and dial function keep theirs.
+func TestOnlyOurOwnSocketsGetTheOptions(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	taken, err := a.Accept()
-	must(t, err)
-	for name, c := range map[string]net.Conn{"dialled": dialled, "accepted": taken} {
-		raw, err := c.(*stream).Conn.(*net.TCPConn).SyscallConn()
+	ours, theirs := newTCP(t), Wrap(l, plainDial)
+	defer ours.Close()
+	defer theirs.Close()
+	for _, c := range []struct {
+		name              string
+		from, to          *Transport
+		dialled, accepted testkit.SocketOptions
+	}{
+		{"to a program's listener", ours, theirs, testkit.MemberSocket, testkit.ClientSocket},
+		{"from a program's dial", theirs, ours, testkit.ClientSocket, testkit.MemberSocket},
+		{"between a program's own", theirs, theirs, testkit.PlainSocket, testkit.PlainSocket},
+	} {
+		dialled, err := c.from.Dial(t.Context(), c.to.Addr())
 		must(t, err)
-		must(t, raw.Control(func(fd uintptr) {
-			for what, option := range map[string]struct{ level, name, want int }{
-				"SO_KEEPALIVE": {syscall.SOL_SOCKET, syscall.SO_KEEPALIVE, 1},
-				"TCP_KEEPIDLE": {syscall.IPPROTO_TCP, syscall.TCP_KEEPIDLE, int(keepAlive.Seconds())},
-				"TCP_NODELAY":  {syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1},
-			} {
-				got, err := syscall.GetsockoptInt(int(fd), option.level, option.name)
-				if err != nil || got != option.want {
-					t.Errorf("%s: %s is %d, %v; want %d", name, what, got, err, option.want)
-				}
-			}
-		}))
+		accepted, err := c.to.Accept()
+		must(t, err)
+		testkit.WantSocket(t, "dialled "+c.name, dialled, c.dialled)
+		testkit.WantSocket(t, "accepted "+c.name, accepted, c.accepted)
 	}
+}
+
+func TestAllowPausesReachesTheSocketBelowTLS(t *testing.T) {
+	tr, err := NewSecret().Listen("a", "127.0.0.1:0")
+	must(t, err)
+	defer tr.Close()
+	c, err := tr.Dial(t.Context(), tr.Addr())
+	must(t, err)
+	want := testkit.MemberSocket
+	testkit.WantSocket(t, "before", c, want)
+	socket.AllowPauses(c)
+	want.UserTimeout = 0
+	testkit.WantSocket(t, "after", c, want)
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/socket"
 )
 
 // withDefaults checks and fills in the fields that Dial and Open share.
@@ -40,8 +41,6 @@ const maxRemembered = 1024
 // tcpDialer is the default of ClientConfig.Dial. It remembers the address at
 // which it last reached each host name, and dials that while the DNS is down.
 type tcpDialer struct {
-	net.Dialer
-
 	mu      sync.Mutex // guards reached
 	reached map[string]string
 }
@@ -50,14 +49,16 @@ func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	d.mu.Lock()
 	before := d.reached[addr]
 	d.mu.Unlock()
-	byName := d.Dialer
+	byName := ctx
 	if deadline, ok := ctx.Deadline(); ok && before != "" { // leave time for the fallback
-		byName.Timeout = time.Until(deadline) / 2
+		var cancel context.CancelFunc
+		byName, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
 	}
-	nc, err := byName.DialContext(ctx, "tcp", addr)
+	nc, err := socket.DialClient(byName, addr)
 	if err != nil {
 		if _, lookup := errors.AsType[*net.DNSError](err); before != "" && (lookup || os.IsTimeout(err)) {
-			return d.DialContext(ctx, "tcp", before)
+			return socket.DialClient(ctx, before)
 		}
 		return nil, err
 	}

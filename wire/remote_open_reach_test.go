@@ -207,14 +207,14 @@ func nameServer(nc net.Conn) {
 
 // A host name leads where it has led before while the DNS fails or hangs (RS-15).
 func TestDialerOutlastsTheDNS(t *testing.T) {
-	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer l.Close()
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	var state atomic.Value
 	d := &tcpDialer{}
-	d.Resolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	defer func(r *net.Resolver) { net.DefaultResolver = r }(net.DefaultResolver)
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		switch state.Load() {
 		case "hangs":
 			<-ctx.Done()

@@ -107,7 +107,7 @@ func TestImports(t *testing.T) {
 		}
 	}
 	// The packages on the public API may import these, which hold no state of a member.
-	common := local("internal/layout", "internal/zkpath", "internal/wait", "internal/hostaddr")
+	common := local("internal/layout", "internal/zkpath", "internal/wait", "internal/hostaddr", "internal/socket")
 	for _, rule := range []struct {
 		why     string
 		of      func(*file) bool
@@ -124,9 +124,9 @@ func TestImports(t *testing.T) {
 		{"a session is the same on a member and on a client", in("internal/session"), local("internal/hosted", "internal/remote", "internal/ensemble")},
 		{"a member's sessions do not know who serves them", in("internal/hosted"), local("internal/remote")},
 		{"consensus knows neither watches nor live sessions", in("internal/ensemble"), local("internal/watch", "internal/session", "internal/hosted")},
-		{"a transport imports nothing of ours but package transport", in("transport"), func(p string) bool {
+		{"a transport imports nothing of ours but package transport and the sockets", in("transport"), func(p string) bool {
 			dir, ours := m.local(p)
-			return ours && dir != "transport"
+			return ours && dir != "transport" && dir != "internal/socket"
 		}},
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
 			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson")(p) // no state of a member
@@ -141,7 +141,7 @@ func TestImports(t *testing.T) {
 			return local("internal")(p) && !common(p)
 		}},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},
-		{"the common packages bring in nothing else of ours", in("internal/layout", "internal/zkpath", "internal/wait", "internal/hostaddr"), func(p string) bool {
+		{"the common packages bring in nothing else of ours", in("internal/layout", "internal/zkpath", "internal/wait", "internal/hostaddr", "internal/socket"), func(p string) bool {
 			_, ours := m.local(p)
 			return ours && !common(p)
 		}},

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/socket"
 )
 
 // A RaftTransport is a Net as raft sees it. It does not pipeline: with one
@@ -312,6 +314,7 @@ func (n *Net) sendSnapshot(
 		return err
 	}
 	defer n.drop(s)
+	socket.AllowPauses(s.conn) // the follower's disk may stall
 
 	// Raft may be busy before it takes the request.
 	s.setDeadline(stallTimeout)

@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/transport"
 )
 
@@ -64,15 +65,22 @@ func (d Dialer) dial(ctx context.Context, addr, protocol string) (net.Conn, erro
 	ctx, cancel := context.WithTimeout(ctx, upgradeTimeout)
 	defer cancel()
 	at := &url.URL{Scheme: "http", Host: addr, Path: cmp.Or(d.Path, DefaultPath)}
-	dial := new(net.Dialer).DialContext
 	if d.TLS != nil {
-		cfg := d.TLS.Clone()
-		cfg.NextProtos = []string{"http/1.1"} // HTTP/2 has no upgrade
-		at.Scheme, dial = "https", (&tls.Dialer{Config: cfg}).DialContext
+		at.Scheme = "https"
 	}
-	c, err := dial(ctx, "tcp", addr)
+	dial := socket.DialClient
+	if protocol == memberProtocol {
+		dial = socket.Dial
+	}
+	c, err := dial(ctx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("httpport: %v: %w", at, err)
+	}
+	if d.TLS != nil {
+		cfg := d.TLS.Clone()
+		cfg.ServerName = cmp.Or(cfg.ServerName, at.Hostname())
+		cfg.NextProtos = []string{"http/1.1"} // HTTP/2 has no upgrade
+		c = tls.Client(c, cfg)                // the request begins with the handshake
 	}
 	s := newStream(c, "")
 	stop := context.AfterFunc(ctx, func() { s.Close() })

@@ -91,6 +91,9 @@ func newStream(c net.Conn, remote string) *stream {
 
 func (s *stream) RemoteAddr() net.Addr { return s.remote }
 
+// Unwrap lets package socket find the socket.
+func (s *stream) Unwrap() net.Conn { return s.Conn }
+
 // Close does not wait to send TLS's closing alert, because its callers may hold
 // locks.
 func (s *stream) Close() error {

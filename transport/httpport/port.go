@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/transport"
 )
 
@@ -147,6 +148,9 @@ func upgrade(w http.ResponseWriter, r *http.Request, protocol string, l *listene
 	if err != nil {
 		http.Error(w, "zk: cannot hijack the connection: "+err.Error(), http.StatusInternalServerError)
 		return
+	}
+	if protocol == memberProtocol {
+		socket.Adopt(c)
 	}
 	s := newStream(c, r.RemoteAddr)
 	s.SetDeadline(time.Now().Add(upgradeTimeout))

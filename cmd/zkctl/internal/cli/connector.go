@@ -21,6 +21,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/monitor"
 	"github.com/zk/zk/cmd/zkctl/internal/server"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
@@ -175,8 +176,7 @@ func failFastDialer(servers int, giveUp context.CancelCauseFunc) func(context.Co
 	var mu sync.Mutex
 	dead := map[string]error{}
 	return func(ctx context.Context, addr string) (net.Conn, error) {
-		var d net.Dialer
-		nc, err := d.DialContext(ctx, "tcp", addr)
+		nc, err := socket.DialClient(ctx, addr)
 		mu.Lock()
 		defer mu.Unlock()
 		unknown, _ := errors.AsType[*net.DNSError](err)

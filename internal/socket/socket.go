@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package socket
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"syscall"
+	"time"
+)
+
+// userTimeout is how long the other member's kernel may leave data or probes
+// unacknowledged. It also ends a connection whose reader pauses for that long
+// with a full window. It falls between two probes, so that it takes the loss of
+// both to end an idle connection.
+const userTimeout = 3500 * time.Millisecond
+
+// keepAlive finds a dead connection between members that has nothing to send:
+// one that waits for an answer, or for its next use.
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second}
+
+// Dial connects a member to the [Target] of addr. The connection fails within
+// seconds if its packets stop arriving.
+func Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := DialClient(ctx, addr)
+	if err == nil {
+		Adopt(c)
+	}
+	return c, err
+}
+
+// DialClient connects a client to the [Target] of addr. The connection outlasts
+// pauses and outages. A client has heartbeats, and the session's timeout says how
+// long to wait for them. Giving up sooner would lose the outcome of its writes.
+func DialClient(ctx context.Context, addr string) (net.Conn, error) {
+	d := net.Dialer{Control: control(0)}
+	return d.DialContext(ctx, "tcp", Target(ctx, addr))
+}
+
+// Listen returns a listener whose connections are like those of [Dial].
+func Listen(ctx context.Context, network, addr string) (net.Listener, error) {
+	lc := net.ListenConfig{Control: control(userTimeout), KeepAliveConfig: keepAlive}
+	lc.SetMultipathTCP(false) // such a socket refuses the options
+	return lc.Listen(ctx, network, addr)
+}
+
+// Adopt makes an open connection between members fail as soon as one of [Dial].
+// It does nothing unless c is TCP.
+func Adopt(c net.Conn) {
+	if tcp, raw := unwrap(c); tcp != nil {
+		_ = tcp.SetKeepAliveConfig(keepAlive) // as in setOptions
+		setOptions(raw, userTimeout)
+	}
+}
+
+// AllowPauses lets the other end of c stop reading for as long as the deadlines
+// of c allow. It does nothing unless c is TCP.
+func AllowPauses(c net.Conn) {
+	if tcp, raw := unwrap(c); tcp != nil {
+		setOptions(raw, 0)
+	}
+}
+
+func control(timeout time.Duration) func(_, _ string, raw syscall.RawConn) error {
+	return func(_, _ string, raw syscall.RawConn) error {
+		setOptions(raw, timeout)
+		return nil
+	}
+}
+
+// unwrap returns the TCP connection below TLS and our own wrappers, or nil.
+func unwrap(c net.Conn) (*net.TCPConn, syscall.RawConn) {
+	switch c := c.(type) {
+	case *tls.Conn:
+		return unwrap(c.NetConn())
+	case interface{ Unwrap() net.Conn }:
+		return unwrap(c.Unwrap())
+	case *net.TCPConn:
+		if raw, err := c.SyscallConn(); err == nil {
+			return c, raw
+		}
+	}
+	return nil, nil
+}

@@ -43,10 +43,11 @@ import (
 //
 // A Remote belongs to the ensemble of its first session. It skips and logs an
 // address that leads to another. Only if all addresses do, or most for a minute
-// while the rest are silent, do its sessions end, and new ones open there. A
-// session also ends if its ensemble was put back to a copy that lacks what it
-// has seen. In both cases its calls fail with an error that matches
-// ErrSessionExpired and ErrOtherHistory.
+// while the rest are silent, do its sessions end, and new ones open there. An
+// address does not count while the lookup that led to it fails. A session also
+// ends if its ensemble was put back to a copy that lacks what it has seen. In
+// both cases its calls fail with an error that matches ErrSessionExpired and
+// ErrOtherHistory.
 type Remote struct {
 	_       noCopy
 	cfg     RemoteConfig

@@ -87,7 +87,9 @@ type ClientConfig struct {
 	// any name in Servers or discover.Names will do.
 	TLS *tls.Config
 
-	// Dial opens the connections; nil means TCP. It returns early when ctx ends.
+	// Dial opens the connections, and returns early when ctx ends. Nil means TCP.
+	// The client then remembers the IP addresses of its servers' host names, and
+	// dials those while the DNS fails.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
 	// MaxFrame is the longest request in bytes. A longer one fails with
@@ -220,9 +222,10 @@ func newClient(cfg ClientConfig) (*Client, error) {
 	if len(cfg.Servers) == 0 {
 		return nil, errors.New("no servers")
 	}
-	cfg.Servers = slices.Clone(cfg.Servers)
+	servers := slices.Clone(cfg.Servers) // cfg.Servers rotates
+	cfg.Servers = slices.Clone(servers)
 	rand.Shuffle(len(cfg.Servers), func(i, j int) { cfg.Servers[i], cfg.Servers[j] = cfg.Servers[j], cfg.Servers[i] })
-	cfg, err := cfg.withDefaults()
+	cfg, err := cfg.withDefaults(func() []string { return servers })
 	if err != nil {
 		return nil, err
 	}

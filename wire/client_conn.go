@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -171,6 +172,7 @@ func (c *Client) connect(server string) (*clientConn, error) {
 
 	ctx, cancel := context.WithTimeout(c.ctx, patience)
 	defer cancel()
+	ctx, remembered := socket.Trace(ctx)
 	nc, r, err := c.handshake(ctx, server, &q)
 	if err != nil {
 		return nil, err
@@ -179,6 +181,9 @@ func (c *Client) connect(server string) (*clientConn, error) {
 		nc.Close()
 		if q.Session == 0 {
 			return nil, errNoSession
+		}
+		if remembered() {
+			return nil, errUnconfirmed
 		}
 		if string(r.Password) == otherHistoryPassword {
 			return nil, c.disowned(server)
@@ -227,7 +232,10 @@ func (c *Client) handshake(
 	return nc, r, err
 }
 
-var errNoSession = errors.New("the server opens no session")
+var (
+	errNoSession   = errors.New("the server opens no session")
+	errUnconfirmed = errors.New("the name cannot be looked up, and the server at its last address denies the session")
+)
 
 // attach makes cn the connection that requests go to. It first queues the
 // identities and the watches (WP-80). It reports false if the client is

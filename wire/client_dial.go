@@ -9,7 +9,9 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -19,7 +21,8 @@ import (
 )
 
 // withDefaults checks and fills in the fields that Dial and Open share.
-func (cfg ClientConfig) withDefaults() (ClientConfig, error) {
+// servers returns the addresses that the client has.
+func (cfg ClientConfig) withDefaults(servers func() []string) (ClientConfig, error) {
 	cfg.Chroot = strings.TrimSuffix(cfg.Chroot, "/")
 	if cfg.Chroot != "" {
 		if err := zk.ValidPath(cfg.Chroot); err != nil {
@@ -30,47 +33,111 @@ func (cfg ClientConfig) withDefaults() (ClientConfig, error) {
 		return cfg, errors.New("negative timeout")
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = new(tcpDialer).dial
+		cfg.Dial = (&tcpDialer{servers: servers}).dial
 	}
 	return cfg, nil
 }
 
-// maxRemembered bounds the host names whose addresses a tcpDialer keeps.
-const maxRemembered = 1024
+const (
+	// maxRemembered bounds the host names whose addresses a tcpDialer keeps.
+	maxRemembered = 1024
 
-// tcpDialer is the default of ClientConfig.Dial. It remembers the address at
-// which it last reached each host name, and dials that while the DNS is down.
+	// lookUpAllEvery keeps a client that dials often from flooding the DNS.
+	lookUpAllEvery = 10 * time.Second
+)
+
+// tcpDialer is the default of ClientConfig.Dial. It remembers the IP addresses
+// of host names, and dials those while the DNS is down.
 type tcpDialer struct {
-	mu      sync.Mutex // guards reached
-	reached map[string]string
+	servers func() []string // those that the client may have to move to
+
+	mu       sync.Mutex              // guards the fields below
+	known    map[string][]netip.Addr // by "host:port"; the next one to try is first
+	lookedUp time.Time               // when lookUpAll last began
 }
 
 func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	d.mu.Lock()
-	before := d.reached[addr]
+	known := d.known[addr]
 	d.mu.Unlock()
 	byName := ctx
-	if deadline, ok := ctx.Deadline(); ok && before != "" { // leave time for the fallback
+	if len(known) > 0 { // leave time for the fallback
 		var cancel context.CancelFunc
-		byName, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		byName, cancel = withShareOfTime(ctx, 2)
 		defer cancel()
 	}
 	nc, err := socket.DialClient(byName, addr)
+	if _, lookup := errors.AsType[*net.DNSError](err); len(known) > 0 && (lookup || os.IsTimeout(err)) {
+		d.remember(addr, slices.Concat(known[1:], known[:1]))
+		socket.NoteRemembered(ctx)
+		return socket.DialClient(socket.Via(ctx, known[0]), addr)
+	}
 	if err != nil {
-		if _, lookup := errors.AsType[*net.DNSError](err); before != "" && (lookup || os.IsTimeout(err)) {
-			return socket.DialClient(ctx, before)
-		}
 		return nil, err
 	}
-	if at := nc.RemoteAddr().String(); at != addr {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if d.reached == nil || len(d.reached) >= maxRemembered {
-			d.reached = map[string]string{}
+	if at, ok := nc.RemoteAddr().(*net.TCPAddr); ok && hostName(addr) != "" {
+		if ip := at.AddrPort().Addr().Unmap(); !slices.Contains(known, ip) {
+			d.remember(addr, []netip.Addr{ip})
 		}
-		d.reached[addr] = at
 	}
+	d.lookUpAll(ctx)
 	return nc, nil
+}
+
+// lookUpAll remembers the addresses of all servers, because the DNS may fail
+// together with the member that the client has just reached.
+func (d *tcpDialer) lookUpAll(ctx context.Context) {
+	d.mu.Lock()
+	due := time.Since(d.lookedUp) >= lookUpAllEvery
+	if due {
+		d.lookedUp = time.Now()
+	}
+	d.mu.Unlock()
+	if !due {
+		return
+	}
+	ctx, cancel := withShareOfTime(ctx, 4) // the handshake is still to come
+	defer cancel()
+	var lookups sync.WaitGroup
+	for _, addr := range d.servers() {
+		if host := hostName(addr); host != "" {
+			lookups.Go(func() {
+				if ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host); err == nil {
+					for i, ip := range ips {
+						ips[i] = ip.Unmap()
+					}
+					d.remember(addr, ips)
+				}
+			})
+		}
+	}
+	lookups.Wait()
+}
+
+func (d *tcpDialer) remember(addr string, ips []netip.Addr) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.known == nil || len(d.known) >= maxRemembered {
+		d.known = map[string][]netip.Addr{}
+	}
+	d.known[addr] = ips
+}
+
+// hostName returns the host of addr, or "" if that is an IP address.
+func hostName(addr string) string {
+	host, _, _ := net.SplitHostPort(addr)
+	if _, err := netip.ParseAddr(host); err == nil {
+		return ""
+	}
+	return host
+}
+
+// withShareOfTime returns a context that has one nth of the time that ctx has left.
+func withShareOfTime(ctx context.Context, n time.Duration) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithTimeout(ctx, time.Until(deadline)/n)
+	}
+	return context.WithCancel(ctx)
 }
 
 // debug logs at level Debug, if there is a Logger.

@@ -20,7 +20,7 @@ import (
 type addressBook struct {
 	sources []source
 
-	mu        sync.Mutex // guards byAddress, and the field found of each source
+	mu        sync.Mutex // guards byAddress, and the fields found and failed of each source
 	byAddress bool       // the last certificate was for the host of the address, not for a source's name
 }
 
@@ -29,6 +29,7 @@ type source struct {
 	name   string // "" for another Discovery
 	lookUp func(context.Context) ([]string, error)
 	found  []string // the addresses from the last lookup that worked
+	failed bool     // a later one has not
 }
 
 func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
@@ -62,7 +63,7 @@ func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
 // servers looks up all sources, and returns their addresses. If a name cannot
 // be resolved, its lookup returns the name itself. That source then keeps the
 // addresses that it had.
-func (b *addressBook) servers(ctx context.Context) (addrs []string, _ error) {
+func (b *addressBook) servers(ctx context.Context) ([]string, error) {
 	for i := range b.sources {
 		s := &b.sources[i]
 		var found []string
@@ -74,12 +75,30 @@ func (b *addressBook) servers(ctx context.Context) (addrs []string, _ error) {
 		}
 		b.mu.Lock()
 		if len(found) > 0 && !slices.Equal(found, []string{s.name}) {
-			s.found = slices.Clone(found)
+			s.found, s.failed = slices.Clone(found), false
+		} else {
+			s.failed = !slices.Equal(s.found, []string{s.name})
 		}
-		addrs = append(addrs, s.found...)
 		b.mu.Unlock()
 	}
-	return addrs, nil
+	return b.addresses(), nil
+}
+
+// addresses returns what the sources have found so far.
+func (b *addressBook) addresses() (addrs []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, s := range b.sources {
+		addrs = append(addrs, s.found...)
+	}
+	return addrs
+}
+
+// onlyRemembers reports whether no source has addr from its last lookup.
+func (b *addressBook) onlyRemembers(addr string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !slices.ContainsFunc(b.sources, func(s source) bool { return !s.failed && slices.Contains(s.found, addr) })
 }
 
 // certificateNames returns the names that the certificate at addr may have, the

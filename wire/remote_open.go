@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/socket"
 )
 
 // Open connects a process that is not a member to an ensemble whose members run a
@@ -83,7 +84,7 @@ func newOpener(cfg ClientConfig) (o *opener, err error) {
 	if o.book, err = newAddressBook(&cfg); err != nil {
 		return nil, err
 	}
-	if o.cfg, err = cfg.withDefaults(); err != nil {
+	if o.cfg, err = cfg.withDefaults(o.book.addresses); err != nil {
 		return nil, err
 	}
 	if o.cfg.Auth, err = o.takeLogin(cfg.Auth); err != nil {
@@ -143,6 +144,9 @@ func (o *opener) connect(ctx context.Context, server string) (net.Conn, error) {
 // dial is the Remote's Dial. Until a member has answered, it ends Open as soon
 // as every server has failed permanently.
 func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
+	if o.book.onlyRemembers(server) {
+		socket.NoteRemembered(ctx)
+	}
 	nc, err := o.connect(ctx, server)
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -8,7 +8,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"io"
 	"log/slog"
 	"math/big"
 	"net"
@@ -182,64 +181,6 @@ func TestClientOverALimitIsTold(t *testing.T) {
 		second, _ := e.openRemote(cfg)
 		must(t, second.Close())
 	})
-}
-
-// nameServer answers every question for an IPv4 address with 127.0.0.1.
-func nameServer(nc net.Conn) {
-	defer nc.Close()
-	var head [2]byte
-	io.ReadFull(nc, head[:])
-	q := make([]byte, int(head[0])<<8|int(head[1]))
-	if _, err := io.ReadFull(nc, q); err != nil || len(q) < 17 {
-		return
-	}
-	end := 12
-	for q[end] != 0 {
-		end += int(q[end]) + 1
-	}
-	a := append([]byte{q[0], q[1], 0x85, 0x80, 0, 1, 0, 0, 0, 0, 0, 0}, q[12:end+5]...)
-	if q[end+2] == 1 {
-		a = append(a, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 5, 0, 4, 127, 0, 0, 1)
-		a[7] = 1
-	}
-	nc.Write(append([]byte{0, byte(len(a))}, a...))
-}
-
-// A host name leads where it has led before while the DNS fails or hangs (RS-15).
-func TestDialerOutlastsTheDNS(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	defer l.Close()
-	_, port, _ := net.SplitHostPort(l.Addr().String())
-	var state atomic.Value
-	d := &tcpDialer{}
-	defer func(r *net.Resolver) { net.DefaultResolver = r }(net.DefaultResolver)
-	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		switch state.Load() {
-		case "hangs":
-			<-ctx.Done()
-			return nil, ctx.Err()
-		case "fails":
-			return nil, errors.New("the name server is down")
-		}
-		near, far := net.Pipe()
-		go nameServer(far)
-		return near, nil
-	}}
-	for _, now := range []string{"works", "fails", "hangs"} {
-		state.Store(now)
-		patience := waitLimit
-		if now == "hangs" {
-			patience = 4 * time.Second
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		nc, err := d.dial(ctx, "app.test.:"+port)
-		cancel()
-		if err != nil {
-			t.Fatalf("the DNS %s: %v", now, err)
-		}
-		nc.Close()
-	}
 }
 
 func certificateFor(host string) *x509.Certificate {

@@ -29,10 +29,11 @@ import (
 // addresses is a client's network, in which the test decides where each address
 // leads.
 type addresses struct {
-	mu    sync.Mutex
-	leads []func(net.Conn) // by address; nil refuses
-	conns []net.Conn
-	log   strings.Builder
+	mu        sync.Mutex
+	leads     []func(net.Conn) // by address; nil refuses
+	conns     []net.Conn
+	lookUpErr error // of discovery
+	log       strings.Builder
 }
 
 func (a *addresses) Write(b []byte) (int, error) {
@@ -64,7 +65,7 @@ func (a *addresses) open(t *testing.T, ctx context.Context) (*zk.Remote, *zk.Ses
 		Servers: func(context.Context) ([]string, error) {
 			a.mu.Lock()
 			defer a.mu.Unlock()
-			return []string{"0", "1", "2"}[:len(a.leads)], nil
+			return []string{"0", "1", "2"}[:len(a.leads)], a.lookUpErr
 		},
 		Dial: func(_ context.Context, addr string) (net.Conn, error) {
 			a.mu.Lock()

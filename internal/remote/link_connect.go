@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
@@ -24,7 +25,7 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 	for refusals := 0; wait.Sleep(ctx, l.pause()); l.failures++ {
 		c, w, sent, err = l.greet(ctx)
 		stray := err == nil && l.ensemble.disowns(&w)
-		if !stray {
+		if !stray || !m.confirmed() {
 			m.notStray()
 		}
 		if err == nil && (stray || w.Code != 0) {
@@ -36,7 +37,7 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 			if l.skipStray(w.Ensemble) && !opening {
 				return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: errReplaced}
 			}
-		case refused && opening && code != state.ErrThrottled && !m.learned:
+		case refused && opening && code != state.ErrThrottled && (m.confirmed() || l.ensemble.ID == ""):
 			// Dial names no ensemble, so the refusal may be a stray address's.
 			refusals++
 			if l.ensemble.ID == "" || refusals >= len(m.servers) {
@@ -106,7 +107,7 @@ func (l *Link) skipStray(theirs Ensemble) (replaced bool) {
 	m := &l.members
 	l.home.warn(&l.home.strayed, "skipping an address that leads to another ensemble",
 		"server", m.last, "ensemble", l.ensemble.ID, "its ensemble", theirs.ID)
-	if m.learned { // only the configured addresses say where the client belongs
+	if !m.confirmed() {
 		return false
 	}
 	m.strays.add(m.last, theirs)
@@ -232,7 +233,9 @@ func (l *Link) freshDigests(ctx context.Context) ([]string, error) {
 func (l *Link) sendHello(ctx context.Context, hello Hello) (c *Conn, w Welcome, sent time.Time, err error) {
 	ctx, done := l.withPatience(ctx, l.patience())
 	defer done()
+	ctx, remembered := socket.Trace(ctx)
 	nc, err := l.members.Dial(ctx, l.members.last)
+	l.members.remembered = remembered()
 	if err != nil {
 		return nil, w, sent, fmt.Errorf("%s: %w", l.members.last, err)
 	}

@@ -45,6 +45,34 @@ func TestStrayAddressIsSkipped(t *testing.T) {
 	}
 }
 
+// While discovery fails, its last addresses may all pass to another ensemble. The
+// client follows them only once discovery confirms them (RS-15).
+func TestLastAddressesMoveNoClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ours, other := to(alone(t, "ours")), to(alone(t, "other"))
+		var a addresses
+		discovery := func(err error) {
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			a.lookUpErr = err
+		}
+		a.point(ours, ours, ours)
+		client, s := a.open(t, t.Context())
+		discovery(errors.New("the DNS is down"))
+		a.point(other, other, other)
+		after(s.Timeout() / 2)
+		a.point(other, ours, other)
+		reaches(t, s, "ours")
+
+		a.point(other, other, other)
+		after(10 * time.Minute)
+		must(t, s.Err())
+		discovery(nil)
+		<-s.Done()
+		reaches(t, client, "other")
+	})
+}
+
 // Before the client has learned its ensemble's id, its zxid shows a stray
 // address (RS-13).
 func TestStrayAddressIsSkippedDuringAnUpgrade(t *testing.T) {

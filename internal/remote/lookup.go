@@ -43,6 +43,7 @@ func (r *rotation) lookUp(ctx context.Context) ([]string, error) {
 	select {
 	case <-r.lookup.done:
 		defer r.endLookup()
+		r.current = r.lookup.err == nil && len(r.lookup.found) > 0
 		return r.lookup.found, r.lookup.err
 	case <-ctx.Done():
 		return nil, fmt.Errorf("no answer yet, and the limit is %v", r.lookup.limit.Round(time.Second))

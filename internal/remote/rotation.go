@@ -31,14 +31,16 @@ type rotation struct {
 	Dialer
 	home    *Home
 	servers []string // as discovered last
+	current bool     // a lookup has returned them since the last connection, and none has failed since
 	next    int
 	strays  strays
 	lookup  *lookup // nil unless one is under way, or has ended unheard
 
-	last    string
-	learned bool // last is not one of servers
-	tried   int  // servers since the last connection or learned address
-	spares  int  // learned addresses that were tried
+	last       string
+	learned    bool // last is not one of servers
+	remembered bool // Dial has found last, or its IP address, only in its memory
+	tried      int  // servers since the last connection or learned address
+	spares     int  // learned addresses that were tried
 }
 
 // advance moves last on to the next address.
@@ -102,7 +104,11 @@ func (r *rotation) discover(ctx context.Context) error {
 	return nil
 }
 
-// notStray notes that last has not answered as another ensemble.
+// confirmed reports whether the configuration is known to lead to last now. Only
+// such an address says where the client belongs: any other may have been reused.
+func (r *rotation) confirmed() bool { return r.current && !r.learned && !r.remembered }
+
+// notStray notes that last has not shown that the client belongs elsewhere.
 func (r *rotation) notStray() {
 	if !r.learned {
 		r.strays.remove(r.last)
@@ -112,7 +118,7 @@ func (r *rotation) notStray() {
 // reached notes that last has taken the session.
 func (r *rotation) reached() {
 	clear(r.strays.byAddr)
-	r.tried = 0
+	r.tried, r.current = 0, false
 	if r.learned { // the servers may be gone, so the next move begins with a learned address too
 		r.tried = len(r.servers)
 	}

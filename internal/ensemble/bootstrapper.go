@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -133,12 +132,16 @@ const awaitsEnsemble = "an ensemble exists, and its members do not answer: start
 	"if all their data is lost, or a wrong list has led to them, " +
 	"restart the instances that have met it with empty directories: theirs hold no data yet"
 
-// handleProbe responds to the instance at an address. outnumbered says that this
-// ensemble has met a larger one.
-func (b *bootstrapper) handleProbe(from string, outnumbered bool) []byte {
+// handleProbe responds to another instance. outnumbered says that this ensemble has met
+// a larger one.
+func (b *bootstrapper) handleProbe(from raftnet.Identity, r *codec.Reader, outnumbered bool) []byte {
+	if r.Len() == 0 { // a member probes without a request only when it is asked to add this instance
+		b.peers.allow(from.Cluster)
+	}
 	body := appendStatus(nil, b.status())
-	if b.discovery != nil {
-		body = appendReport(b.discovery.appendEndorsement(body, from), b.discovery.report(outnumbered))
+	if d := b.discovery; d != nil {
+		otherList := d.noteCaller(from, r)
+		body = codec.AppendBool(appendReport(d.appendEndorsement(body), d.report(outnumbered)), otherList)
 	}
 	return response(nil, body)
 }
@@ -153,37 +156,50 @@ func (b *bootstrapper) othersAmong(peers []Peer) (ids []string) {
 	return ids
 }
 
-// probePeers returns the statuses of those among peers that answer in a second, and
-// notes an ensemble that it meets.
-func (b *bootstrapper) probePeers(peers []Peer) map[string]bootstrap.Status {
+// probePeers returns the statuses of those among peers that answer in a second, and who
+// they are. It notes an ensemble that it meets. A stranger may keep this instance from
+// bootstrapping, but does not count as a voter that is present.
+func (b *bootstrapper) probePeers(peers []Peer) (map[string]bootstrap.Status, map[string]peerProbe) {
 	ctx, cancel := context.WithTimeout(b.node.life.ctx, time.Second)
 	defer cancel()
-	answers, failures := gather(b.othersAmong(peers), func(id string) (bootstrap.Status, error) {
-		return b.probePeer(ctx, id)
-	})
-	met := maps.Clone(answers)
-	for id := range failures {
-		// A member that is loading its data answers no call, but its handshake
-		// names its ensemble. An index above 1 stands for having one.
-		if b.peers.lastHandshake(id).Cluster != "" {
+	probes, _ := gather(b.othersAmong(peers), func(id string) (peerProbe, error) { return b.probePeer(ctx, id), nil })
+	met, answers, own := map[string]bootstrap.Status{}, map[string]bootstrap.Status{}, bootstrap.List(b.node.cfg.Peers)
+	for id, p := range probes {
+		switch {
+		case p.err != nil && p.who.Cluster != "":
+			// A member that is loading its data answers no call, but its handshake
+			// names its ensemble. An index above 1 stands for having one.
 			met[id] = bootstrap.Status{LastIndex: 2}
+		case p.err == nil && (p.Blocks(own) || b.peers.belongs(p.who)):
+			met[id], answers[id] = p.Status, p.Status
 		}
 	}
 	b.noteEnsemble(met)
 	answers[b.node.cfg.ID] = b.status()
-	return answers
+	return answers, probes
 }
 
-func (b *bootstrapper) probePeer(ctx context.Context, id string) (bootstrap.Status, error) {
-	r, err := b.peers.call(ctx, id, kindBootstrap, nil)
+// peerProbe is the result of probing one of Peers.
+type peerProbe struct {
+	bootstrap.Status
+	who raftnet.Identity // with the ensemble of its latest handshake
+	err error
+}
+
+func (b *bootstrapper) probePeer(ctx context.Context, id string) (p peerProbe) {
+	body, who, err := b.peers.net.Ask(ctx, id, kindBootstrap, nil)
+	if err != nil {
+		return peerProbe{err: err}
+	}
+	who.Cluster = cmp.Or(who.Cluster, b.peers.contactWith(who.Storage).cluster)
+	p.who = who
+	r, err := readResponse(body)
 	if state.CodeOf(err) != state.ErrUnimplemented {
-		return readStatus(&r, err)
+		p.Status, p.err = readStatus(&r, err)
+	} else if r, p.err = b.peers.call(ctx, id, kindHello, nil); p.err == nil && r.Bool() {
+		p.LastIndex = 2 // the first release says only whether it has an ensemble
 	}
-	r, err = b.peers.call(ctx, id, kindHello, nil) // the first release says only whether it has an ensemble
-	if err == nil && r.Bool() {
-		return bootstrap.Status{LastIndex: 2}, nil
-	}
-	return bootstrap.Status{}, err
+	return p
 }
 
 // runWithPeers bootstraps with the first members, or waits until their ensemble has
@@ -195,7 +211,8 @@ func (b *bootstrapper) runWithPeers() {
 	var present []string
 	var joinErr error // a member that has asked to join goes on until it has its vote
 	for attempt := 0; n.raft.LastIndex() == 0 || joinErr != nil && !n.isVoter(cfg.ID); attempt++ {
-		t := bootstrap.Count(cfg.Peers, b.probePeers(bootstrap.ToProbe(cfg.Peers, cfg.ID, time.Since(began))))
+		answers, probes := b.probePeers(bootstrap.ToProbe(cfg.Peers, cfg.ID, time.Since(began)))
+		t := bootstrap.Count(cfg.Peers, answers)
 		if !slices.Equal(t.Present, present) || t.Blocked() {
 			present, since = t.Present, time.Now()
 		}
@@ -212,7 +229,7 @@ func (b *bootstrapper) runWithPeers() {
 		wasInvited := invited
 		invited = len(t.Established) > 0 && (t.Inviting == len(t.Established) || cfg.Voters > 0)
 		if invited && wasInvited {
-			joinErr = b.joinPeers(t.Established)
+			joinErr = b.joinPeers(t.Established, probes)
 		}
 		b.reportTally(began, &t, joinErr)
 		if !wait.Sleep(n.life.ctx, wait.Backoff(attempt)) {

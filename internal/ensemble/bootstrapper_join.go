@@ -77,20 +77,30 @@ func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) erro
 	return err
 }
 
+// oneAddressOnly says why an instance does not ask to join an ensemble that it has found.
+const oneAddressOnly = "only one address leads to an ensemble, and that may be another installation's: " +
+	"waiting for a second member to answer, or for a minute"
+
 // joinPeers joins the ensemble to which these members of Peers belong. Usually
 // that has run with one member, and now grows. If they belong to several
 // ensembles, it joins none.
-func (b *bootstrapper) joinPeers(members []string) error {
-	cluster, through := "", ""
+func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) error {
+	cluster, through, size := "", "", len(b.node.cfg.Peers)-1
+	var storages []string
 	for _, id := range members {
+		p := probes[id]
+		storages, size = append(storages, p.who.Storage), min(size, p.Voters())
 		// The id is "" if the handshake took place before the peer had an ensemble.
-		switch of := b.peers.lastHandshake(id).Cluster; {
+		switch of := p.who.Cluster; {
 		case of == "" || of == cluster:
 		case cluster != "":
 			return fmt.Errorf("%w: %q", state.ErrClusterMismatch, members)
 		default:
 			cluster, through = of, id
 		}
+	}
+	if !b.peers.confirms(storages, size) {
+		return errors.New(oneAddressOnly)
 	}
 	addrs, err := b.peers.resolve(b.node.life.ctx, through)
 	if err != nil {

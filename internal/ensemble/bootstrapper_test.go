@@ -48,7 +48,8 @@ func (m *member) reopen(t *testing.T, network *memnet.Network, change func(*Conf
 // firstRelease is a member of the first release, which does not know most
 // calls. It may or may not have state.
 func firstRelease(t *testing.T, network *memnet.Network, id string, settled bool) {
-	n := raftnet.New(raftnet.Config{
+	var n *raftnet.Net
+	n = raftnet.New(raftnet.Config{
 		Transport: network.Host(id),
 		Local:     func() raftnet.Identity { return raftnet.Identity{ID: id, Storage: id, Incarnation: 7, Addr: id} },
 		Handle: func(_ context.Context, _ raftnet.Identity, kind byte, _ []byte) []byte {
@@ -56,6 +57,11 @@ func firstRelease(t *testing.T, network *memnet.Network, id string, settled bool
 				return response(nil, codec.AppendBool(nil, settled))
 			}
 			return response(state.ErrUnimplemented, nil)
+		},
+		Met: func(from raftnet.Identity, dialed bool) {
+			if !dialed {
+				go n.Probe(t.Context(), from.ID) // it looks for its Peers too
+			}
 		},
 	})
 	t.Cleanup(func() { n.Close() })

@@ -142,6 +142,19 @@ type Work struct {
 	Over     bool             // nothing is left to apply
 }
 
+// givenAddrs returns the addresses in Join and Peers.
+func (c *Config) givenAddrs() []string {
+	addrs := slices.Clone(c.Join)
+	for _, p := range c.Peers {
+		addrs = append(addrs, p.Addr)
+	}
+	return addrs
+}
+
+func (c *Config) inPeers(id string) bool {
+	return slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.ID == id })
+}
+
 // isFirstVoter reports whether Peers gives this member a vote.
 func (c *Config) isFirstVoter() bool {
 	return slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.ID == c.ID && p.Voter })

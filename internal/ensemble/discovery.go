@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -59,15 +58,19 @@ type discovery struct {
 	mu        sync.Mutex // guards the fields below; run writes own and covers, and reads them without it
 	own       bootstrap.Endorsement
 	abandoned []string             // storage ids that it has endorsed, and then left for another
-	callers   map[string]time.Time // addresses learned from peers, which Discover may not return
+	callers   map[string]caller    // by address, which Discover may not return
+	named     map[string]time.Time // the addresses that others have endorsed, and when
 	covers    []string             // the addresses of its present round
 	reason    string               // why it waits
+	list      []string             // what Discover has returned last
+	listedAt  time.Time            // and when
+	renewing  bool                 // noteCaller has begun a lookup
 }
 
 func newDiscovery(b *bootstrapper) *discovery {
 	return &discovery{
 		node: b.node, peers: b.peers, boot: b,
-		newCaller: make(chan struct{}, 1), callers: map[string]time.Time{},
+		newCaller: make(chan struct{}, 1), callers: map[string]caller{}, named: map[string]time.Time{},
 		order: maphash.MakeSeed(), answered: map[string]bool{},
 	}
 }
@@ -87,8 +90,8 @@ func (d *discovery) run() {
 		case last == 0:
 			probes, err := d.probeRound()
 			waitingSince = time.Now()
-			if d.checkOneEnsemble(probes) && d.node.lastIndex() == 0 {
-				if next, acted := d.step(bootstrap.Observe(d.own, probes), err); acted {
+			if members, one := d.findEnsemble(probes); one && d.node.lastIndex() == 0 {
+				if next, acted := d.step(bootstrap.Observe(d.own, probes), members, err); acted {
 					attempt, pause = 0, next
 				}
 			}
@@ -102,7 +105,7 @@ func (d *discovery) run() {
 		default:
 			overdue := d.peers.cluster() == "" && time.Since(waitingSince) > electedWithin
 			probes := d.search(overdue)
-			d.checkOneEnsemble(probes)
+			d.findEnsemble(probes)
 			if overdue && d.bootstrapFailed(last, probes) && d.abortBootstrap(last) {
 				d.endorseSelf()
 				attempt, pause = 0, 0
@@ -124,8 +127,9 @@ func (d *discovery) run() {
 	}
 }
 
-// step acts on one view. If it has changed something, it returns when to probe next.
-func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration, acted bool) {
+// step acts on one view, whose ensemble to join has these members. If it has changed
+// something, it returns when to probe next.
+func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr error) (_ time.Duration, acted bool) {
 	cfg := d.node.cfg
 	d.lead = ""
 	if v.EndorsedStands {
@@ -148,17 +152,23 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 		d.endorseSelf()
 		return 0, true
 	case bootstrap.Bootstrap:
-		if lookUpErr == nil { // after a failed lookup it may have missed an instance, so it must not bootstrap
+		// After a failed lookup it may have missed an instance, so it must not bootstrap.
+		if lookUpErr == nil && !d.calledByEnsemble() {
 			d.bootstrapWith(v.Agreeing)
 			return firstLogWithin, true
 		}
 	case bootstrap.Join:
+		if len(members) == 0 && lookUpErr == nil {
+			d.setReason(oneAddressOnly)
+			d.boot.roles.reportWaiting(d.began, "waiting to join", "why", oneAddressOnly, "found", v.Established)
+			return 0, false
+		}
 		if d.foundAt.IsZero() {
 			d.foundAt = time.Now()
 			return firstLogWithin, true // if this is one of the first voters, the log comes without a join
 		}
-		if time.Since(d.foundAt) >= firstLogWithin {
-			d.join(v)
+		if time.Since(d.foundAt) >= firstLogWithin && len(members) > 0 {
+			d.join(members)
 		}
 		if lookUpErr == nil {
 			return 0, false // join reports what is in its way
@@ -203,7 +213,7 @@ func (d *discovery) endorsedSilence(answered bool) time.Duration {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if called := d.callers[d.own.Addr]; called.After(d.silentSince) {
+	if called := d.callers[d.own.Addr].last; called.After(d.silentSince) {
 		d.silentSince = called
 	}
 	return time.Since(d.silentSince)
@@ -244,46 +254,48 @@ func (d *discovery) hasAbandoned(storage string) bool {
 	return slices.Contains(d.abandoned, storage)
 }
 
-// appendEndorsement completes the response to a probe from an address.
-func (d *discovery) appendEndorsement(b []byte, from string) []byte {
+// appendEndorsement continues the response to a probe.
+func (d *discovery) appendEndorsement(b []byte) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if _, known := d.callers[from]; !known {
-		d.dropOldCallersLocked() // lookUp prunes them too, but does not run while there is a leader
-		wait.Signal(d.newCaller)
-	}
-	d.callers[from] = time.Now()
 	return codec.AppendBool(codec.AppendString(codec.AppendString(b, d.own.Ticket), d.own.Addr), d.own.MayVote)
 }
 
-func (d *discovery) dropOldCallersLocked() {
-	maps.DeleteFunc(d.callers, func(_ string, at time.Time) bool { return time.Since(at) > callerTTL })
+// findEnsemble returns the probes of the ensemble that this instance's list leads to, if
+// any. If there are two, counting this member's own, it logs the split brain.
+func (d *discovery) findEnsemble(probes []bootstrap.Probe) (members []bootstrap.Probe, one bool) {
+	own, addrs := d.peers.cluster(), map[string][]string{}
+	if own != "" {
+		addrs[own] = []string{d.node.cfg.Advertise}
+	}
+	for cluster, found := range bootstrap.Ensembles(probes) {
+		if cluster == own || d.confirms(found) {
+			members = found
+			for _, p := range found {
+				addrs[cluster] = append(addrs[cluster], p.Addr)
+			}
+		}
+	}
+	if len(addrs) > 1 {
+		logSplitBrain(d.node.log, &d.warnedSplitBrain, addrs)
+		return nil, false
+	}
+	return members, true
 }
 
-// checkOneEnsemble reports whether this instance and the probed ones belong to
-// at most one ensemble. If not, it logs the split brain.
-func (d *discovery) checkOneEnsemble(probes []bootstrap.Probe) bool {
-	members := bootstrap.Ensembles(probes)
-	if own := d.peers.cluster(); own != "" {
-		members[own] = slices.Insert(members[own], 0, d.node.cfg.Advertise)
-	}
-	if len(members) > 1 {
-		logSplitBrain(d.node.log, &d.warnedSplitBrain, members)
-	}
-	return len(members) <= 1
-}
-
-// join has the established members add this instance.
-func (d *discovery) join(v bootstrap.View) {
+// join has the members of an ensemble add this instance.
+func (d *discovery) join(members []bootstrap.Probe) {
 	// This endorses no bootstrapper, but its address leads the instances that
 	// probe this one to the ensemble.
-	d.setEndorsement(bootstrap.Endorsement{Addr: v.Established[0]})
+	d.setEndorsement(bootstrap.Endorsement{Addr: members[0].Addr})
 	probed := time.Now()
 	d.boot.join(func() []string {
 		if time.Since(probed) > callerTTL {
 			probes, _ := d.probeRound()
-			v, probed = bootstrap.Observe(d.own, probes), time.Now()
+			members, _ = d.findEnsemble(probes)
+			probed = time.Now()
 		}
+		v := bootstrap.Observe(d.own, members)
 		return v.JoinThrough()
 	})
 	d.endorseSelf()

@@ -65,12 +65,15 @@ func (d *discovery) report(outnumbered bool) (r bootstrap.Report) {
 // of the rest is random but lasts, so that one round can use the streams of the last.
 func (d *discovery) lookUp() (discovered, addrs []string, err error) {
 	n := d.node
-	ctx, cancel := context.WithTimeout(n.life.ctx, 5*time.Second)
-	defer cancel()
-	discovered, err = n.cfg.Discover(ctx)
+	discovered, err = d.discover()
 	d.mu.Lock()
-	d.dropOldCallersLocked()
-	addrs = slices.AppendSeq(slices.Clone(discovered), maps.Keys(d.callers))
+	d.dropOldLocked()
+	addrs = slices.AppendSeq(slices.Clone(discovered), maps.Keys(d.named))
+	for addr, c := range d.callers {
+		if c.follow() {
+			addrs = append(addrs, addr)
+		}
+	}
 	d.mu.Unlock()
 	slices.SortFunc(addrs, func(a, b string) int {
 		return cmp.Compare(maphash.String(d.order, a), maphash.String(d.order, b))
@@ -90,19 +93,19 @@ func (d *discovery) probeWave(addrs []string, known int) []bootstrap.Probe {
 	}
 	ctx, cancel := context.WithTimeout(d.node.life.ctx, timeout)
 	defer cancel()
-	probes := make([]bootstrap.Probe, len(addrs))
+	probes, request := make([]bootstrap.Probe, len(addrs)), d.probeRequest()
 	var all sync.WaitGroup
 	var found sync.Once
 	for i, addr := range addrs {
 		all.Go(func() {
-			probes[i] = d.peers.probe(ctx, addr)
+			probes[i] = d.peers.probe(ctx, addr, request)
 			if fleet && probes[i].Prevails {
 				found.Do(func() { time.AfterFunc(probeTimeout, cancel) }) // silent addresses must not hold up a join
 			}
 		})
 	}
 	all.Wait()
-	return probes
+	return d.vet(probes)
 }
 
 // probeRound is one round of an instance without a log. The error says that the
@@ -121,14 +124,14 @@ func (d *discovery) probeRound() (probes []bootstrap.Probe, err error) {
 		err = errors.New("their responses are stale: this process was paused, or they took too long")
 	}
 
-	d.boot.noteEnsemble(bootstrap.Answers(probes))
+	d.boot.noteEnsemble(bootstrap.Answers(d.withoutNeighbours(probes)))
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, p := range probes {
 		named := p.Endorses.Addr
-		if p.Err == nil && named != "" && named != d.node.cfg.Advertise && !slices.Contains(addrs, named) {
-			d.callers[named] = time.Now()
+		if p.Err == nil && !p.Stranger && named != "" && named != d.node.cfg.Advertise && !slices.Contains(addrs, named) {
+			d.named[named] = time.Now()
 		}
 	}
 	return d.deduplicate(probes, discovered), err

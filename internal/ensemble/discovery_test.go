@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
@@ -107,7 +108,7 @@ func TestDiscoveryWaitsForAllInstances(t *testing.T) {
 			t.Errorf("got %d, %s, want empty logs, and at least 5 warnings of the refused connections", a.raft.LastIndex(), said.b.String())
 		}
 		warned := said.count("WARN")
-		if v := a.peers.probe(t.Context(), "a"); v.Err != nil || v.Instance.Storage != a.store.StorageID || said.count("WARN") != warned {
+		if v := a.peers.probe(t.Context(), "a", nil); v.Err != nil || v.Instance.Storage != a.store.StorageID || said.count("WARN") != warned {
 			t.Errorf("it does not know itself at another address: %+v", v)
 		}
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -131,7 +132,7 @@ func TestDiscoveryWaitsForAllInstances(t *testing.T) {
 			t.Errorf("when all answer it takes %v, want at most 2s", took)
 		}
 		began = time.Now()
-		requireOneEnsemble(t, a, openDiscovering(t, network, "f", new(lines), discovers("b")))
+		requireOneEnsemble(t, a, openDiscovering(t, network, "f", new(lines), discovers("b", "c")))
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("joining took %v, want at most 1s", took)
 		}
@@ -139,9 +140,13 @@ func TestDiscoveryWaitsForAllInstances(t *testing.T) {
 }
 
 // It is enough that one of two instances discovers the other. An instance also
-// probes its callers, and those that others endorse.
+// probes its callers, and those that others endorse. If their lists differ, it
+// first waits until a stale address would have gone.
 func TestOneWayDiscoveryIsEnough(t *testing.T) {
-	for _, shows := range []string{"a: b:a c:a", "a: b:a c:b", "a: b: c:ab", "a:b b:c c:", "a:c b:c c:"} {
+	for shows, wait := range map[string]time.Duration{
+		"a:a b:a c:a": 0, "a:c b:c c:c": 0, "a:bc b:ac c:ab": 0, "a:ab b:ab c:ab": 0,
+		"a: b:a c:a": staleFor, "a: b:a c:b": 3 * staleFor, "a: b: c:ab": 3 * staleFor, "a:b b:c c:": 3 * staleFor, "a:c b:c c:": staleFor,
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			network, began := memnet.New(1), time.Now()
 			var members []*member
@@ -150,8 +155,8 @@ func TestOneWayDiscoveryIsEnough(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 			}
 			requireOneEnsemble(t, members...)
-			if took := time.Since(began); took > 3*time.Second {
-				t.Errorf("%s: it took %v, want at most 3s", shows, took)
+			if took := time.Since(began); took > wait+wait/10+3*time.Second || wait > 0 && took < staleFor {
+				t.Errorf("%s: it took %v, want about %v", shows, took, wait)
 			}
 		})
 	}
@@ -334,7 +339,7 @@ func TestSplitBrainIsReported(t *testing.T) {
 		}
 		said = new(lines)
 		m := openDiscovering(t, network, "m", said, discovers("a", "x"))
-		time.Sleep(time.Minute)
+		time.Sleep(2 * staleFor)
 		if m.raft.LastIndex() != 0 || said.count(says) == 0 {
 			t.Errorf("it has joined one, and logs %s", said.b.String())
 		}
@@ -391,7 +396,7 @@ func TestOwnEnsembleCountsForSplitBrain(t *testing.T) {
 		voices []bootstrap.Probe
 		one    bool
 	}{{nil, true}, {[]bootstrap.Probe{mine, none}, true}, {[]bootstrap.Probe{other}, false}, {[]bootstrap.Probe{other, mine}, false}} {
-		if newDiscovery(m.bootstrapper).checkOneEnsemble(c.voices) != c.one {
+		if _, one := newDiscovery(m.bootstrapper).findEnsemble(c.voices); one != c.one {
 			t.Errorf("case %d: there is one ensemble: %t", i, !c.one)
 		}
 	}
@@ -404,8 +409,8 @@ func TestProbeCarriesEndorsement(t *testing.T) {
 		network := memnet.New(1)
 		endorses := bootstrap.Endorsement{Ticket: "1x", Addr: "x", MayVote: true}
 		plain := response(nil, appendStatus(nil, bootstrap.Status{Peers: "a"}))
-		g := &discovery{own: endorses, callers: map[string]time.Time{}}
-		whole := g.appendEndorsement(plain, "m")
+		g := &discovery{own: endorses}
+		whole := g.appendEndorsement(plain)
 		m := alone(t, Config{Transport: network.Host("m")})
 		for i, c := range []struct {
 			says     []byte
@@ -417,7 +422,7 @@ func TestProbeCarriesEndorsement(t *testing.T) {
 				Local:     func() raftnet.Identity { return raftnet.Identity{ID: "x", Storage: "x", Incarnation: 7, Addr: "x"} },
 				Handle:    func(context.Context, raftnet.Identity, byte, []byte) []byte { return c.says },
 			})
-			if v := m.peers.probe(t.Context(), "x"); v.Endorses != c.endorses || (v.Err == nil) != c.ok {
+			if v := m.peers.probe(t.Context(), "x", nil); v.Endorses != c.endorses || (v.Err == nil) != c.ok {
 				t.Errorf("answer %d is read as %+v; want endorses %+v, and success: %t", i, v, c.endorses, c.ok)
 			}
 			other.Close()
@@ -446,28 +451,28 @@ func TestManyInstancesJoinQuickly(t *testing.T) {
 // respond (P1).
 func TestProbingBootstrapperIsNotAbandoned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := unstarted(t)
+		m := openUnlisted(t, memnet.New(1), "m")
 		g := newDiscovery(m.bootstrapper)
 		bootstrapper := bootstrap.Endorsement{Ticket: "1x", Addr: "x", MayVote: true}
 		g.endorse(bootstrapper)
-		g.step(bootstrap.View{EndorsedAnswers: true, EndorsedStands: true}, nil)
+		g.step(bootstrap.View{EndorsedAnswers: true, EndorsedStands: true}, nil, nil)
 		time.Sleep(2 * bootstrap.Timeout)
-		g.step(bootstrap.View{EndorsedAnswers: true, EndorsedStands: true}, nil)
+		g.step(bootstrap.View{EndorsedAnswers: true, EndorsedStands: true}, nil, nil)
 		for range 20 {
-			g.appendEndorsement(nil, "x")
-			g.step(bootstrap.View{}, nil)
+			g.noteCaller(raftnet.Identity{Addr: "x"}, new(codec.Reader))
+			g.step(bootstrap.View{}, nil, nil)
 			if g.own != bootstrapper {
 				t.Fatalf("it endorses %+v, and may have told x so; want %+v", g.own, bootstrapper)
 			}
 			time.Sleep(probeEvery)
 		}
 		time.Sleep(bootstrap.Timeout - probeEvery - 1)
-		g.step(bootstrap.View{}, nil)
+		g.step(bootstrap.View{}, nil, nil)
 		if g.own != bootstrapper {
 			t.Error("it does not wait for long enough")
 		}
 		time.Sleep(time.Nanosecond)
-		g.step(bootstrap.View{}, nil)
+		g.step(bootstrap.View{}, nil, nil)
 		if g.own == bootstrapper {
 			t.Error("it waits for ever")
 		}
@@ -483,7 +488,8 @@ func TestNoVoteForAbandonedBootstrapper(t *testing.T) {
 		g.mu.Lock()
 		g.abandoned = []string{"x"}
 		g.mu.Unlock()
-		for who, want := range map[raftnet.Identity]error{{ID: "x", Storage: "x"}: state.ErrNotMember, {ID: "y", Storage: "y"}: nil, {ID: "x", Storage: "x", Cluster: "c"}: nil} {
+		for who, want := range map[raftnet.Identity]error{{ID: "x", Storage: "x"}: state.ErrUnavailable, {ID: "y", Storage: "y"}: nil, {ID: "x", Storage: "x", Cluster: "c"}: nil} {
+			m.meet(who)
 			if err := m.peers.admitRaft(who, &raft.RequestVoteRequest{}); !errors.Is(err, want) {
 				t.Errorf("%+v: got %v, want %v", who, err, want)
 			}
@@ -499,7 +505,7 @@ func TestEndorsingAgainRevokesAbandonment(t *testing.T) {
 	gone, next := bootstrap.Endorsement{Ticket: "0000000000000001x", Addr: "x", MayVote: true}, bootstrap.Endorsement{Ticket: "0000000000000002y", Addr: "y", MayVote: true}
 	g.endorse(gone)
 	g.lastTicket, g.silentSince = gone.Ticket, time.Now().Add(-bootstrap.Timeout)
-	g.step(bootstrap.View{}, nil)
+	g.step(bootstrap.View{}, nil, nil)
 	if g.own.Addr != m.cfg.Advertise || slices.Contains(g.abandoned, "x") {
 		t.Errorf("it endorses %+v, and may have told x so; want itself, and x not abandoned", g.own)
 	}
@@ -607,10 +613,10 @@ func TestAbortedBootstrapDiscardsLog(t *testing.T) {
 
 func TestDiscoveryForgetsCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &discovery{callers: map[string]time.Time{}}
-		d.appendEndorsement(nil, "pod-1")
+		d := newDiscovery(openUnlisted(t, memnet.New(1), "m").bootstrapper)
+		d.noteCaller(raftnet.Identity{Addr: "pod-1"}, new(codec.Reader))
 		time.Sleep(callerTTL + 1)
-		d.appendEndorsement(nil, "pod-2")
+		d.noteCaller(raftnet.Identity{Addr: "pod-2"}, new(codec.Reader))
 		if len(d.callers) != 1 {
 			t.Errorf("got %v, want one caller", d.callers)
 		}

@@ -155,7 +155,8 @@ func (e *Ensemble) connect() {
 	p.net = raftnet.New(raftnet.Config{
 		Transport: n.cfg.Transport, Logger: n.log, MaxFrame: state.MaxLargeEntryBytes,
 
-		Local: p.identity, Resolve: p.resolve, Admit: e.pilot.admit, CheckPeer: p.checkStorage,
+		Local: p.identity, Resolve: p.resolve, Met: p.met, IsMember: p.isMember,
+		Admit: e.pilot.admit, CheckPeer: p.checkStorage,
 		AdmitRaft: e.admitRaft, Refused: p.streamRefused, Regressed: p.notifyRegressed,
 		Causes: []error{state.ErrNotMember, state.ErrWiped, state.ErrClusterMismatch},
 

@@ -30,6 +30,7 @@ func (e *Ensemble) follow() {
 	e.Roles.refresh()
 	tick := time.NewTicker(followTick)
 	lastLed := time.Now()
+	var lastMet time.Time
 	for round := 0; ; round++ {
 		if n.leader() != "" {
 			lastLed = time.Now()
@@ -49,6 +50,10 @@ func (e *Ensemble) follow() {
 				e.Roles.explainOutage(time.Since(lastLed))
 			} else {
 				e.failover.unstickCandidate()
+				if time.Since(lastMet) >= meetEvery {
+					lastMet = time.Now()
+					e.peers.meetVoters()
+				}
 			}
 		case <-n.raft.LeaderCh():
 			n.stopLeading(l)

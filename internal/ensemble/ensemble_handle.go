@@ -4,7 +4,6 @@ package ensemble
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/hashicorp/raft"
 
@@ -27,8 +26,10 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		return response(state.ErrUnavailable, nil)
 	}
 	r := codec.NewReader(request)
-	if kind != kindBootstrap && !e.peers.belongs(from) && !isOwnJoin(kind, r, from) {
-		return response(fmt.Errorf("%w: %q", state.ErrNotMember, from.ID), nil)
+	if kind != kindBootstrap && !isOwnJoin(kind, r, from) {
+		if err := e.peers.admitCaller(from); err != nil {
+			return response(err, nil)
+		}
 	}
 	switch kind {
 	case kindForward:
@@ -61,7 +62,7 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	case kindSpace:
 		return e.Space.handleExchange(ctx, from.ID, e.isLeader(from), &r)
 	case kindBootstrap:
-		return e.bootstrapper.handleProbe(from.Addr, e.health.splitBrainReason() != "")
+		return e.bootstrapper.handleProbe(from, &r, e.health.splitBrainReason() != "")
 	case kindSurvey:
 		return response(nil, appendSurvivor(nil, e.Recovery.own()))
 	case kindPromise:

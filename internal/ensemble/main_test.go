@@ -388,6 +388,12 @@ func peer(t *testing.T, network *memnet.Network, id, cluster string) *raftnet.Ne
 	return n
 }
 
+// meet has a member and a peer dial each other.
+func (m *member) meet(who raftnet.Identity) {
+	m.peers.met(who, true)
+	m.peers.met(who, false)
+}
+
 // lines collects the warnings and errors that a member logs.
 type lines struct {
 	mu sync.Mutex

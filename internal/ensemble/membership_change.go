@@ -258,6 +258,9 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 	if who.ID != m.ID {
 		return "", false, fmt.Errorf("%w: %q is running at %s", state.ErrBadArguments, who.ID, m.Addr)
 	}
+	if m.Storage != "" && who.Storage != m.Storage { // the DNS may still have the address of a stranger
+		return "", false, fmt.Errorf("%w: another instance of %q is running at %s", state.ErrUnavailable, m.ID, m.Addr)
+	}
 	known, listed := c.peers.storageOf(m.ID), c.node.isServer(m.ID)
 	differs := known != "" && known != who.Storage
 	if differs || who.Cluster == "" && known == "" && !listed {

@@ -10,7 +10,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 )
@@ -18,8 +20,8 @@ import (
 // maxKnown bounds how many handshakes are remembered, of members and others.
 const maxKnown = 1024
 
-// peers knows who the other members are, and where. It admits their streams
-// (peers_admit.go) and calls them (peers_call.go).
+// peers knows who the other members are (peers_identity.go), and where. It admits
+// their streams (peers_admit.go) and calls them (peers_call.go).
 //
 // Invariant: raft sees only members of this ensemble that remember their votes.
 type peers struct {
@@ -32,19 +34,24 @@ type peers struct {
 	hasAbandoned func(storage string) bool
 
 	clusterPersisted atomic.Bool
+	sighted          *recent // storages of other ensembles at listed addresses
+	allowed          *recent // ensembles that may add this instance
+	warnedStranger   logging.Limit
 
 	mu       sync.Mutex                  // guards the fields below
 	hints    map[string]string           // addresses from Config.Peers, or from discovery
-	known    map[string]raftnet.Identity // the newest handshake of each peer
+	known    map[string]raftnet.Identity // the newest handshake of each peer that belongs
 	members  []string                    // the others in the committed configuration, sorted
 	replaced map[string]bool             // members under whose id another storage has called last
 	adopted  string                      // the id of the log's ensemble, until the state has it
+	contacts map[string]contact          // by storage
 }
 
 func newPeers(n *node, log *logSummary) *peers {
 	p := &peers{
 		node: n, logged: log.members, adopted: log.cluster,
 		hints: map[string]string{}, known: map[string]raftnet.Identity{}, replaced: map[string]bool{},
+		sighted: newRecent(), allowed: newRecent(), contacts: map[string]contact{},
 	}
 	p.addHints(n.cfg.Peers)
 	return p
@@ -234,6 +241,20 @@ func (p *peers) lastAddr(id string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return cmp.Or(p.known[id].Addr, recorded, p.hints[id])
+}
+
+// meetEvery is how often a member dials the voters that it has not met.
+const meetEvery = 10 * time.Second
+
+// meetVoters makes sure that an election needs no DNS. Followers do not call each
+// other, and so would not know the IP addresses behind their host names.
+func (p *peers) meetVoters() {
+	n := p.node
+	for _, id := range n.otherVoters() {
+		if p.lastHandshake(id).ID == "" && raftnet.HasHostName(p.lastAddr(id)) {
+			n.life.run(func() { p.net.Probe(n.life.ctx, id) })
+		}
+	}
 }
 
 // Reachable reports whether others can dial an address. One that stands for all

@@ -57,10 +57,10 @@ func (p *peers) admit(remote raftnet.Identity) error {
 		return nil // the peer is a new replica, and may ask the leader for the place of the old one
 	case removed && !p.notifiesOfRemoval(remote.ID):
 		return fmt.Errorf("%w: %q was removed", state.ErrNotMember, remote.ID)
-	case predates(remote.Incarnation, incarnation):
+	case predates(remote.Incarnation, incarnation) || olderRun(remote, p.lastHandshake(remote.ID)):
 		return errEarlierRun(remote.ID)
 	}
-	return p.remember(remote)
+	return nil
 }
 
 func (p *peers) noteReplaced(id string) {
@@ -72,19 +72,22 @@ func (p *peers) noteReplaced(id string) {
 }
 
 // remember records a handshake, unless the peer has had a later incarnation.
-func (p *peers) remember(remote raftnet.Identity) error {
+func (p *peers) remember(remote raftnet.Identity) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last, met := p.known[remote.ID]
-	if last.Storage == remote.Storage && predates(remote.Incarnation, last.Incarnation) {
-		return errEarlierRun(remote.ID)
+	if olderRun(remote, last) {
+		return
 	}
 	if !met && len(p.known) >= maxKnown {
 		maps.DeleteFunc(p.known, func(id string, _ raftnet.Identity) bool { return !inSorted(p.members, id) })
 	}
 	p.known[remote.ID] = remote
 	delete(p.replaced, remote.ID)
-	return nil
+}
+
+func olderRun(remote, last raftnet.Identity) bool {
+	return last.Storage == remote.Storage && predates(remote.Incarnation, last.Incarnation)
 }
 
 // predates reports whether an incarnation comes from an older copy of a
@@ -110,7 +113,7 @@ func errEarlierRun(id string) error {
 
 func (p *peers) errOtherCluster(remote raftnet.Identity) error {
 	return fmt.Errorf("%w: %q has the log of %s and %q that of %s: switching ensembles needs an empty directory, "+
-		"but keep the old one, which may have the only copy of its data",
+		"but keep the old one, which may have the only copy of its data; if an address was only reused, do nothing",
 		state.ErrClusterMismatch, p.node.cfg.ID, p.cluster(), remote.ID, remote.Cluster)
 }
 
@@ -167,25 +170,6 @@ func (p *peers) handleHello(from raftnet.Identity) []byte {
 	return response(nil, codec.AppendBool(nil, p.cluster() != ""))
 }
 
-// belongs reports whether a peer is of this ensemble. It is if the configuration
-// lists it. This member's configuration may be stale, so it is also enough that
-// the peer names the ensemble. A member without a configuration trusts any peer
-// but a bootstrapper that it has given up: others may have bootstrapped since.
-func (p *peers) belongs(remote raftnet.Identity) bool {
-	if len(p.node.servers()) == 0 {
-		// This stream's handshake may be from before the peer had an ensemble,
-		// so its latest one counts too.
-		last := p.lastHandshake(remote.ID)
-		established := remote.Cluster != "" || last.Cluster != "" && last.Storage == remote.Storage
-		return established || p.hasAbandoned == nil || !p.hasAbandoned(remote.Storage)
-	}
-	if p.node.isServer(remote.ID) {
-		return true
-	}
-	cluster := p.cluster()
-	return remote.Cluster != "" && (cluster == "" || cluster == remote.Cluster)
-}
-
 // admitRaft decides which requests reach raft: those of members, and in elections
 // only those of voters.
 func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
@@ -206,8 +190,8 @@ func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
 	case *raft.TimeoutNowRequest:
 		err = p.admitCandidate(remote, &rpc.RPCHeader, logEnd{})
 	}
-	if err == nil && !p.belongs(remote) {
-		err = fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
+	if err == nil {
+		err = p.admitCaller(remote)
 	}
 	if err == nil {
 		err = n.admitGeneration(rpc)
@@ -251,6 +235,7 @@ func (p *peers) adoptCluster(remote raftnet.Identity, rpc any) error {
 	if cluster != "" {
 		return p.errOtherCluster(remote)
 	}
+	p.remember(remote) // its handshake has come too early for that
 	entries, _ := rpc.(*raft.AppendEntriesRequest)
 	if _, snapshot := rpc.(*raft.InstallSnapshotRequest); snapshot || entries != nil && len(entries.Entries) > 0 {
 		p.mu.Lock()
@@ -260,18 +245,23 @@ func (p *peers) adoptCluster(remote raftnet.Identity, rpc any) error {
 	return nil
 }
 
-// streamRefused stops this member when a peer says that it has no place in the
-// ensemble. That a peer is of another ensemble does not say which is wrong. So
-// that alone stops no member that has had a leader, and none that discovers its
-// peers. A member that still boots is refused again later.
-func (p *peers) streamRefused(err *raftnet.RefusedError) {
+// streamRefused stops this member when the peer at addr says that it has no place in
+// the ensemble. A member that still boots is refused again later.
+func (p *peers) streamRefused(remote raftnet.Identity, addr string, err *raftnet.RefusedError) {
 	n, code := p.node, refusalCode(err)
-	if code == 0 || n.life.booting() {
-		return
-	}
-	if code != state.ErrClusterMismatch || !n.hadLeader.Load() && n.cfg.Discover == nil {
+	if code != 0 && !n.life.booting() && (code != state.ErrClusterMismatch || p.hasWrongLog(remote, addr)) {
 		n.life.fail(&zkerr.Error{Op: "member", Code: code, Err: err})
 	}
+}
+
+// hasWrongLog decides who is wrong if a peer is of another ensemble. It is never a member
+// that has had a leader, or one that discovers its peers.
+func (p *peers) hasWrongLog(remote raftnet.Identity, addr string) bool {
+	cfg := p.node.cfg
+	if p.node.hadLeader.Load() || cfg.Discover != nil {
+		return false
+	}
+	return p.lists(remote) || slices.Contains(cfg.givenAddrs(), addr) && p.confirms([]string{remote.Storage}, 0)
 }
 
 // refusalCode returns why admit of a peer has refused a stream, or 0.

@@ -31,6 +31,8 @@ func TestAdmitChecksClusterAndIncarnation(t *testing.T) {
 			t.Helper()
 			if err := a.peers.admit(who); state.CodeOf(err) != want || err != nil && !strings.Contains(err.Error(), says) {
 				t.Errorf("%s: got %v, want %v with %q", what, err, want, says)
+			} else if err == nil {
+				a.peers.met(who, false)
 			}
 		}
 		like := func(m *member, change func(*raftnet.Identity)) raftnet.Identity {
@@ -54,9 +56,10 @@ func TestAdmitChecksClusterAndIncarnation(t *testing.T) {
 		is("b, which has had a later incarnation", b.peers.identity(), state.ErrWiped, runsOnOlder)
 		for i := range 2 * maxKnown {
 			is("a stranger", raftnet.Identity{ID: fmt.Sprint("s", i%(maxKnown+9)), Storage: fmt.Sprint(i)}, 0, "")
+			is("a former member", raftnet.Identity{ID: fmt.Sprint("f", i), Cluster: a.peers.cluster()}, 0, "")
 		}
 		a.peers.mu.Lock()
-		if n := len(a.peers.known); n > maxKnown {
+		if n := max(len(a.peers.known), len(a.peers.contacts)); n > maxKnown {
 			t.Errorf("%d members are remembered, want at most %d", n, maxKnown)
 		}
 		a.peers.mu.Unlock()
@@ -206,8 +209,9 @@ func TestRaftHearsOnlyItsEnsemble(t *testing.T) {
 		for name, first := range map[string]any{"an entry": entries, "a snapshot": &raft.InstallSnapshotRequest{}} {
 			synctest.Test(t, func(t *testing.T) {
 				m := openUnlisted(t, memnet.New(1), "m")
-				one, two, none := raftnet.Identity{ID: "x", Cluster: "one"}, raftnet.Identity{ID: "y", Cluster: "two"}, raftnet.Identity{ID: "z"}
+				one, two, none := raftnet.Identity{ID: "x", Storage: "x", Cluster: "one"}, raftnet.Identity{ID: "y", Storage: "y", Cluster: "two"}, raftnet.Identity{ID: "z", Storage: "z"}
 				for _, who := range []raftnet.Identity{one, two, none} {
+					m.meet(who)
 					if err := errors.Join(m.peers.admitRaft(who, &raft.AppendEntriesRequest{}), m.peers.admitRaft(who, &raft.RequestVoteRequest{})); err != nil || m.peers.cluster() != "" {
 						t.Errorf("%s: a heartbeat or a vote decided the ensemble: %v", name, err)
 					}
@@ -219,12 +223,12 @@ func TestRaftHearsOnlyItsEnsemble(t *testing.T) {
 						}
 					}
 				}
-				if err := errors.Join(m.peers.admitRaft(none, entries), m.peers.admitRaft(two, first), m.peers.admitRaft(two, entries), m.peers.admitRaft(none, entries)); err != nil || m.peers.cluster() != "two" {
+				if err := errors.Join(m.peers.admitRaft(none, entries), m.peers.admitRaft(two, first), m.peers.admitRaft(two, entries)); err != nil || m.peers.cluster() != "two" {
 					t.Errorf("%s: it belongs to %q, %v; want %q", name, m.peers.cluster(), err, "two")
 				}
 				for _, rpc := range []any{entries, first, &raft.AppendEntriesRequest{}} {
-					if err := m.peers.admitRaft(one, rpc); !errors.Is(err, state.ErrClusterMismatch) {
-						t.Errorf("%s: another ensemble sends %T: %v, want ErrClusterMismatch", name, rpc, err)
+					if err := m.peers.admitRaft(one, rpc); !errors.Is(err, state.ErrNotMember) {
+						t.Errorf("%s: another ensemble sends %T: %v, want ErrNotMember", name, rpc, err)
 					}
 				}
 			})
@@ -243,7 +247,8 @@ func TestRaftHearsOnlyItsEnsemble(t *testing.T) {
 		}{
 			{o.peers.identity(), entries, 0}, {o.peers.identity(), &raft.RequestVoteRequest{}, state.ErrNotMember}, {o.peers.identity(), &raft.RequestPreVoteRequest{}, state.ErrNotMember}, {o.peers.identity(), &raft.TimeoutNowRequest{}, state.ErrNotMember},
 			{stranger, entries, state.ErrNotMember}, {stranger, &raft.RequestVoteRequest{}, state.ErrNotMember}, {lags, entries, 0}, {lags, &raft.RequestVoteRequest{}, 0}, // it may know of a newer configuration
-			{raftnet.Identity{ID: "x", Cluster: "other"}, entries, state.ErrNotMember}, {raftnet.Identity{ID: "b", Cluster: "other"}, entries, state.ErrClusterMismatch},
+			{raftnet.Identity{ID: "x", Cluster: "other"}, entries, state.ErrNotMember}, {raftnet.Identity{ID: "b", Cluster: "other"}, entries, state.ErrNotMember},
+			{raftnet.Identity{ID: "b", Storage: "other"}, entries, state.ErrNotMember},
 		} {
 			if err := a.peers.admitRaft(c.who, c.rpc); state.CodeOf(err) != c.want {
 				t.Errorf("%+v sends %T: %v, want %v", c.who, c.rpc, err, c.want)
@@ -426,7 +431,7 @@ func TestRefusalStopsTheRefusedMember(t *testing.T) {
 		{state.ErrNotEmpty.Error() + " what it should contain", nil, 0},
 	} {
 		m := alone(t, Config{})
-		m.peers.streamRefused(&raftnet.RefusedError{ID: "other", Reason: said.text, Cause: said.cause})
+		m.peers.streamRefused(raftnet.Identity{}, "other", &raftnet.RefusedError{ID: "other", Reason: said.text, Cause: said.cause})
 		if said.want != 0 {
 			<-m.done
 		}

@@ -67,24 +67,25 @@ func TestRefusalCodeFromCauseOrText(t *testing.T) {
 	}
 }
 
-// A member that has never had a leader stops when another ensemble refuses it.
-// While it boots it ignores the refusal.
+// A member that has never had a leader stops when one of its Peers refuses it for
+// another ensemble. While it boots it ignores the refusal.
 func TestClusterMismatchStopsLeaderlessMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other := &raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch}
+		listed := raftnet.Identity{ID: "nobody", Addr: "nobody"}
 		m := unstarted(t)
-		m.peers.streamRefused(other)
+		m.peers.streamRefused(listed, "nobody", other)
 		if m.Life.Failure() != nil {
 			t.Errorf("while it boots it stops because of %v, want it to keep running", m.Life.Failure())
 		}
 		m = open(t, plan{Config: Config{ID: "m"}})
-		m.peers.streamRefused(other)
+		m.peers.streamRefused(listed, "nobody", other)
 		synctest.Wait()
 		if m.Life.Failure() != nil {
 			t.Errorf("it leads itself, and stops because of %v; want it to keep running", m.Life.Failure())
 		}
 		m = openUnlisted(t, memnet.New(1), "m")
-		m.peers.streamRefused(other)
+		m.peers.streamRefused(listed, "nobody", other)
 		synctest.Wait()
 		if !errors.Is(m.Life.Failure(), state.ErrClusterMismatch) {
 			t.Errorf("it stops because of %v, want ErrClusterMismatch", m.Life.Failure())
@@ -97,7 +98,7 @@ func TestClusterMismatchStopsLeaderlessMember(t *testing.T) {
 func TestClusterMismatchIsIgnoredAfterLeader(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		for _, m := range []*member{a, b} {
-			m.peers.streamRefused(&raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch})
+			m.peers.streamRefused(raftnet.Identity{ID: "c", Addr: "c"}, "c", &raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch})
 			synctest.Wait()
 			if m.Life.Failure() != nil {
 				t.Errorf("%s stops because of %v, want it to keep running", m.cfg.ID, m.Life.Failure())
@@ -283,7 +284,7 @@ func TestCallsToSilentPeerTimeOut(t *testing.T) {
 			ask  func() bool // whether there was an answer
 		}{
 			"survey":    {time.Second, func() bool { answers, _ := a.health.poll(ctx); return len(answers) > 0 }},
-			"consult":   {time.Second, func() bool { return len(a.bootstrapper.probePeers(a.cfg.Peers)) > 1 }}, // it asks itself as well
+			"consult":   {time.Second, func() bool { answers, _ := a.bootstrapper.probePeers(a.cfg.Peers); return len(answers) > 1 }}, // it asks itself as well
 			"reach":     {time.Second, func() bool { _, err := a.health.probe(ctx, "b"); return err == nil }},
 			"spare":     {time.Second, func() bool { return a.pilot.changes.checkQuorumWithout(ctx, "c") == nil }},
 			"outnumber": {a.cfg.Election / 2, func() bool { return a.bootstrapper.checkNotOutnumbered(ctx) != nil }},
@@ -317,9 +318,7 @@ func TestTermResponseEchoesNonce(t *testing.T) {
 			},
 		})
 		defer other.Close()
-		if _, err := other.Call(t.Context(), "m", kindHello, nil); err != nil {
-			t.Fatal(err)
-		}
+		m.peers.addHints([]Peer{{ID: "other", Addr: "other"}})
 		says := func(nonce, term uint64) []byte { return codec.AppendUvarint(codec.AppendUint64(nil, nonce), term) }
 		for name, c := range map[string]struct {
 			reply func(nonce uint64) []byte
@@ -400,9 +399,7 @@ func TestFirstReleaseIsToldOfLostEntriesOnce(t *testing.T) {
 			},
 		})
 		defer old.Close()
-		if _, err := old.Call(t.Context(), "m", kindHello, nil); err != nil {
-			t.Fatal(err)
-		}
+		m.peers.addHints([]Peer{{ID: "old", Addr: "old"}})
 		m.peers.notifyRegressed("old", 7)
 		time.Sleep(time.Minute)
 		if len(told) != 1 || <-told != kindRegressed {

@@ -18,7 +18,7 @@ import (
 
 // addresses are where another history may run.
 type addresses struct {
-	given   []string // from the configuration or Discover, so whatever runs there counts
+	given   []string // from the configuration or Discover
 	members []string
 	leftOut []string // of the members that recoveries have left out
 }
@@ -27,13 +27,10 @@ func (a addresses) all() []string { return slices.Concat(a.given, a.members, a.l
 
 func (p *peers) addresses(ctx context.Context) addresses {
 	cfg := p.node.cfg
-	a := addresses{given: slices.Clone(cfg.Join), leftOut: p.node.notes.leftOut.get()}
+	a := addresses{given: cfg.givenAddrs(), leftOut: p.node.notes.leftOut.get()}
 	if cfg.Discover != nil {
 		found, _ := cfg.Discover(ctx) // if Discover fails, the search uses the other addresses
 		a.given = append(a.given, found...)
-	}
-	for _, peer := range cfg.Peers {
-		a.given = append(a.given, peer.Addr)
 	}
 	a.members = p.memberAddrs(ctx, p.others())
 	return a

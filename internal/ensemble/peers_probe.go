@@ -10,22 +10,22 @@ import (
 )
 
 // probe calls whichever instance is at an address.
-func (p *peers) probe(ctx context.Context, addr string) bootstrap.Probe {
-	result := p.probeOnce(ctx, addr)
+func (p *peers) probe(ctx context.Context, addr string, request []byte) bootstrap.Probe {
+	result := p.probeOnce(ctx, addr, request)
 	// An earlier release names its ensemble only in a handshake, and this
 	// stream's may be too old. So the probe dials again.
 	if result.LastIndex > 1 && result.Instance.Cluster == "" {
 		p.net.HangUp(addr)
-		if again := p.probeOnce(ctx, addr); again.Err == nil || again.Instance.Cluster != "" {
+		if again := p.probeOnce(ctx, addr, request); again.Err == nil || again.Instance.Cluster != "" {
 			return again
 		}
 	}
 	return result
 }
 
-func (p *peers) probeOnce(ctx context.Context, addr string) bootstrap.Probe {
-	b, who, err := p.net.Poll(ctx, addr, kindBootstrap, nil)
-	result := bootstrap.Probe{Addr: addr, Err: err}
+func (p *peers) probeOnce(ctx context.Context, addr string, request []byte) bootstrap.Probe {
+	b, who, err := p.net.Poll(ctx, addr, kindBootstrap, request)
+	result := bootstrap.Probe{Addr: addr, Err: err, OtherList: true}
 	result.Instance = bootstrap.Instance{ID: who.ID, Storage: who.Storage, Addr: who.Addr, Cluster: who.Cluster}
 	if err != nil {
 		return result
@@ -33,6 +33,7 @@ func (p *peers) probeOnce(ctx context.Context, addr string) bootstrap.Probe {
 	r, err := readResponse(b)
 	// An instance that uses Peers, and not Discover, sends no endorsement.
 	result.Status, result.Err = readStatus(&r, err)
+	result.OtherList = result.Err != nil // an instance that cannot compare lists is trusted
 	if result.Err != nil || r.Len() == 0 {
 		return result
 	}
@@ -40,6 +41,9 @@ func (p *peers) probeOnce(ctx context.Context, addr string) bootstrap.Probe {
 	if r.Len() > 0 {
 		result.Report = readReport(&r)
 		result.Instance.Cluster = cmp.Or(who.Cluster, result.Ensemble)
+	}
+	if r.Len() > 0 {
+		result.OtherList = r.Bool()
 	}
 	result.Err = r.Err()
 	return result

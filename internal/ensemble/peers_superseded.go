@@ -82,6 +82,11 @@ func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _
 	if err == nil {
 		_, err = readResponse(body)
 	}
+	// No handshake keeps another ensemble from a member that does not know its own yet.
+	if p.cluster() == "" && who.Cluster != "" && p.storageOf(who.ID) != who.Storage &&
+		!p.confirms([]string{who.Storage}, 0) {
+		return who, nil
+	}
 	if !errors.Is(err, state.ErrOtherHistory) {
 		return who, err
 	}
@@ -115,7 +120,7 @@ func (p *peers) compareGenerations(from raftnet.Identity, request []byte) (calle
 		return false
 	}
 	newest := r.Uvarint() // earlier releases leave it out
-	if r.Err() == nil && !p.node.life.booting() && p.cluster() != "" && p.belongs(from) && p.checkStorage(from) == nil {
+	if r.Err() == nil && !p.node.life.booting() && p.cluster() != "" && p.isMember(from) {
 		p.learnGeneration(newest)
 	}
 	return generation < p.node.committedGeneration()

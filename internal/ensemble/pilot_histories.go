@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
@@ -70,9 +71,9 @@ func (p *pilot) watchHistories(l *leadership) {
 	}
 }
 
-// probeEnsembles returns the addresses of the running members of each ensemble. It
-// calls only the addresses that the last health poll has not reached. sizes has what
-// an ensemble says of itself, if one of the two lists a member of the other.
+// probeEnsembles returns the addresses of the running members of this ensemble and its
+// rivals. It calls only the addresses that the last health poll has not reached. sizes
+// has what a rival says of itself.
 func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int) {
 	ctx, cancel := context.WithTimeout(l.ctx, 5*time.Second)
 	defer cancel()
@@ -87,21 +88,51 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 		own, seen[p.peers.storageOf(id)] = append(own, p.peers.lastAddr(id)), true
 	}
 	members, sizes = map[string][]string{p.peers.cluster(): slices.Clone(own)}, map[string]int{}
+	found := map[string]map[string]sighting{} // by ensemble and address
 	for addr, s := range p.peers.search(ctx, without(append(at.all(), p.health.strangers.list()...), own)) {
 		cluster := s.who.Cluster
-		listed := p.lists(s.who.ID) || slices.Contains(cfg.Join, addr)
-		if listed && cluster != "" {
-			p.rivals.add(cluster)
+		if cluster == "" || seen[s.who.Storage] || !p.related(s) && !slices.Contains(at.given, addr) {
+			continue
 		}
-		related := listed || s.rival.listsCaller
-		if related {
-			sizes[cluster] = max(sizes[cluster], s.rival.running)
+		if found[cluster] == nil {
+			found[cluster] = map[string]sighting{}
 		}
-		if cluster != "" && !seen[s.who.Storage] && (related || slices.Contains(at.given, addr)) {
-			members[cluster], seen[s.who.Storage] = append(members[cluster], addr), true
+		found[cluster][addr], seen[s.who.Storage] = s, true
+	}
+	for cluster, at := range found {
+		if size, ok := p.weigh(cluster, at); ok {
+			members[cluster], sizes[cluster] = slices.AppendSeq(members[cluster], maps.Keys(at)), size
 		}
 	}
 	return members, sizes
+}
+
+// related reports whether one of two ensembles lists a member of the other. That says
+// nothing with Discover, where a member's address may pass to another service.
+func (p *pilot) related(s sighting) bool {
+	return p.node.cfg.Discover == nil && (p.peers.lists(s.who) || s.rival.listsCaller)
+}
+
+// weigh decides whether an ensemble is a rival, or a stranger at a stale address. found
+// has its members by address. size is what it says of itself, if it has members of this one.
+func (p *pilot) weigh(cluster string, found map[string]sighting) (size int, isRival bool) {
+	n, related, listed := p.node, false, false
+	var storages []string
+	for addr, s := range found {
+		size, storages = max(size, s.rival.running), append(storages, s.who.Storage)
+		related = related || p.related(s)
+		ours := n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr)
+		listed = listed || ours && n.cfg.Discover == nil
+	}
+	if !related && cluster != p.peers.cluster() && !p.peers.confirms(storages, size) {
+		return 0, false
+	}
+	if listed {
+		p.rivals.add(cluster)
+	} else if !related {
+		size = 0
+	}
+	return size, true
 }
 
 func logSplitBrain(log *slog.Logger, limit *logging.Limit, members map[string][]string) {

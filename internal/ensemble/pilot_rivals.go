@@ -5,16 +5,12 @@ package ensemble
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
 )
 
 // A member that was given no list of the others bootstraps an ensemble of its own if
@@ -26,51 +22,6 @@ import (
 // refusal therefore says how large an ensemble is, and whether it lists the
 // caller or another member on the caller's side. An ensemble that lists none of
 // them may be unrelated, and only have had a member at this address once.
-
-const (
-	// maxRecent bounds how many other ensembles, or callers from them, are remembered.
-	maxRecent = 16
-
-	// recentFor is how long they are remembered after they were last seen.
-	recentFor = 3 * splitBrainEvery
-)
-
-// recent is a set that forgets what is not added again.
-type recent struct {
-	arrived chan struct{} // there is a new element
-
-	mu      sync.Mutex // guards addedAt
-	addedAt map[string]time.Time
-}
-
-func newRecent() *recent {
-	return &recent{arrived: make(chan struct{}, 1), addedAt: map[string]time.Time{}}
-}
-
-func (r *recent) add(element string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.expireLocked()
-	_, known := r.addedAt[element]
-	if !known && len(r.addedAt) >= maxRecent {
-		return
-	}
-	r.addedAt[element] = time.Now()
-	if !known {
-		wait.Signal(r.arrived)
-	}
-}
-
-func (r *recent) list() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.expireLocked()
-	return slices.Collect(maps.Keys(r.addedAt))
-}
-
-func (r *recent) expireLocked() {
-	maps.DeleteFunc(r.addedAt, func(_ string, at time.Time) bool { return time.Since(at) > recentFor })
-}
 
 // rival is what the refusal of another ensemble's member says of that ensemble.
 type rival struct {
@@ -101,15 +52,10 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 	}
 	running := max(len(n.servers())-len(p.health.roster.unreachable()), 1)
 	err = fmt.Errorf("%w%s%d", err, runningText, running)
-	if p.lists(remote.ID) || slices.Contains(p.rivals.list(), remote.Cluster) {
+	if p.peers.lists(remote) || slices.Contains(p.rivals.list(), remote.Cluster) {
 		err = fmt.Errorf("%w%s", err, listsCallerText)
 	}
 	return err
-}
-
-// lists reports whether an id is that of a member, or in Peers.
-func (p *pilot) lists(id string) bool {
-	return p.node.isServer(id) || slices.ContainsFunc(p.node.cfg.Peers, func(peer Peer) bool { return peer.ID == id })
 }
 
 // readRival decodes the error of a call.

@@ -108,12 +108,13 @@ func TestRaftSeesNoOtherGeneration(t *testing.T) {
 			t.Errorf("%v, and b is in generation %d; want an error and generation 0", err, b.generation())
 		}
 
-		// A member without a log admits any request, and responds with its term.
+		// A member without a log admits any request of the ensemble that it joins, and responds with its term.
 		empty := open(t, plan{Config: Config{ID: "d", Join: []string{"nowhere"}, Transport: network.Host("d")}})
 		if err := empty.peers.net.Append(ctx, nil, later); err != nil {
 			t.Fatal(err)
 		}
 		a.peers.addHints([]Peer{{ID: "d", Addr: "d"}})
+		empty.peers.allow(a.peers.cluster())
 		term := a.store.Term()
 		for _, err := range []error{
 			fenced.AppendEntries("d", "d", &raft.AppendEntriesRequest{RPCHeader: header, Term: term}, new(raft.AppendEntriesResponse)),

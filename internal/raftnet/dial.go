@@ -6,10 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
+	"slices"
 	"syscall"
 	"time"
 
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -18,7 +19,7 @@ const headStart = 100 * time.Millisecond
 
 // open is dial. If that fails or hangs, it uses a connection that the member has
 // offered. Errors are those of the dial.
-func (n *Net) open(ctx context.Context, class byte, id, addr string) (*stream, Identity, error) {
+func (n *Net) open(ctx context.Context, class byte, id string, at target) (*stream, Identity, error) {
 	dialing, cancel := context.WithCancel(ctx)
 	defer cancel()
 	n.spawn(func() {
@@ -26,7 +27,7 @@ func (n *Net) open(ctx context.Context, class byte, id, addr string) (*stream, I
 		for wait.Sleep(dialing, headStart) && !n.hasOffer(id) {
 		}
 	})
-	s, remote, err := n.dial(dialing, class, id, addr)
+	s, remote, err := n.dial(dialing, class, id, at)
 	if err != nil {
 		if s := n.openOffered(ctx, class, id); s != nil {
 			return s, s.remote, nil
@@ -35,9 +36,9 @@ func (n *Net) open(ctx context.Context, class byte, id, addr string) (*stream, I
 	return s, remote, err
 }
 
-// dial dials a member, by id or at an address, and does the handshake. It
-// returns the peer's identity, if that was announced, even with an error.
-func (n *Net) dial(ctx context.Context, class byte, id, addr string) (*stream, Identity, error) {
+// dial dials at a target, or without one wherever the member id may be, and does the
+// handshake. It returns the peer's identity, if that was announced, even with an error.
+func (n *Net) dial(ctx context.Context, class byte, id string, at target) (*stream, Identity, error) {
 	if n.cfg.Transport == nil {
 		return nil, Identity{}, ErrNoTransport
 	}
@@ -46,24 +47,19 @@ func (n *Net) dial(ctx context.Context, class byte, id, addr string) (*stream, I
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 
-	addrs := []string{addr}
-	if addr == "" {
-		var err error
-		if addrs, err = n.cfg.Resolve(ctx, id); err != nil {
-			return nil, Identity{}, n.preferCause(outer, fmt.Errorf("resolve: %w", err))
-		}
-	}
 	var o dialResult
-	if len(addrs) == 1 {
-		o = n.openAt(ctx, class, id, addrs[0])
-	} else {
+	if at.addr != "" {
+		o = n.openAt(ctx, class, id, at)
+	} else if addrs, err := n.cfg.Resolve(ctx, id); err == nil {
 		o = n.dialFirst(ctx, class, id, addrs)
+	} else {
+		o.err = fmt.Errorf("resolve: %w", err)
 	}
 	if o.err == nil {
 		return o.s, o.remote, nil
 	}
 	if refused, ok := errors.AsType[*RefusedError](o.err); ok {
-		n.cfg.Refused(refused)
+		n.cfg.Refused(o.remote, o.addr, refused)
 	}
 	return nil, o.remote, n.preferCause(outer, o.err)
 }
@@ -71,25 +67,28 @@ func (n *Net) dial(ctx context.Context, class byte, id, addr string) (*stream, I
 // dialResult is the outcome of a dial.
 type dialResult struct {
 	s      *stream // nil with an error
+	addr   string
 	remote Identity
 	err    error
 }
 
-func (n *Net) openAt(ctx context.Context, class byte, id, addr string) dialResult {
+func (n *Net) openAt(ctx context.Context, class byte, id string, at target) dialResult {
+	addr := at.addr
+	if at.ip.IsValid() {
+		ctx = socket.Via(ctx, at.ip)
+	}
 	conn, err := n.cfg.Transport.Dial(ctx, addr)
 	if err != nil {
 		n.logDistrust(addr, false, err)
-		return dialResult{err: fmt.Errorf("dial %s: %w", addr, err)}
+		return dialResult{addr: addr, err: fmt.Errorf("dial %s: %w", addr, err)}
 	}
 	s := newStream(conn)
 	if err := n.openOn(ctx, s, class, id); err != nil {
 		n.logDistrust(addr, false, err)
-		return dialResult{remote: s.remote, err: fmt.Errorf("open stream to %s: %w", addr, err)}
+		return dialResult{addr: addr, remote: s.remote, err: fmt.Errorf("open stream to %s: %w", addr, err)}
 	}
-	n.mu.Lock()
-	n.lastAddrs[s.remote.ID] = addr
-	n.mu.Unlock()
-	return dialResult{s: s, remote: s.remote}
+	n.met(s, addr)
+	return dialResult{s: s, addr: addr, remote: s.remote}
 }
 
 // openOn does the dialler's handshake on s, and closes it if that fails.
@@ -110,43 +109,46 @@ func (n *Net) openOn(ctx context.Context, s *stream, class byte, id string) erro
 	return err
 }
 
-// lastAddr returns where a member has answered last, "" if it never has.
-func (n *Net) lastAddr(id string) string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.lastAddrs[id]
-}
-
-// dialFirst dials all addresses, staggered, and returns the first stream that
-// reaches the member. A dead address, or one with another member, does not
-// delay the others.
+// dialFirst dials all addresses and the member's route, staggered, and returns the first
+// stream that reaches the member. A dead address, or one with another member, does not
+// delay the others. That includes the new address of a member that returns meanwhile.
 func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []string) dialResult {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan dialResult, len(addrs))
-	var won atomic.Bool
-	try := func(addr string) {
-		o := n.openAt(ctx, class, id, addr)
-		if o.s != nil && won.Swap(true) {
-			n.drop(o.s)
-			return // another address won, and the caller has returned
+	results, returned := make(chan dialResult), make(chan struct{})
+	defer close(returned)
+	try := func(at target) {
+		o := n.openAt(ctx, class, id, at)
+		select {
+		case results <- o:
+		case <-returned:
+			if o.s != nil {
+				n.drop(o.s)
+			}
 		}
-		results <- o
+	}
+	var targets []target
+	for _, addr := range addrs {
+		targets = append(targets, target{addr: addr})
 	}
 	last := dialResult{err: ErrClosed}
-	for begun, ended := 0, 0; ended < len(addrs); {
-		var next <-chan time.Time
-		if begun < len(addrs) {
-			addr := addrs[begun]
-			if !n.spawn(func() { try(addr) }) {
+	for begun, ended := 0, 0; ; {
+		if at := n.route(id).target; at.addr != "" && !slices.Contains(targets, at) {
+			targets = append(targets, at)
+		}
+		if ended == len(targets) {
+			return last
+		}
+		if begun < len(targets) {
+			at := targets[begun]
+			if !n.spawn(func() { try(at) }) {
 				return last
 			}
 			begun++
-			next = time.After(headStart)
 		}
 		// Try the next address after headStart, or at once after a failure.
 		select {
-		case <-next:
+		case <-time.After(headStart):
 		case o := <-results:
 			if o.err == nil {
 				return o
@@ -157,7 +159,6 @@ func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []stri
 			}
 		}
 	}
-	return last
 }
 
 // rankError ranks the error of one address by how much it says about the

@@ -31,7 +31,8 @@
 //
 // # Identity
 //
-// Raft knows no network addresses: those are looked up by id at each dial. A
+// Raft knows no network addresses: those are looked up by id at each dial, which
+// also tries the IP address of the member's last handshake. A
 // raft.ServerAddress is the member's storage id, or its id if that is unknown.
 // Requests do not carry the sender's id. The leader or candidate is the owner
 // of the stream, so a member cannot impersonate another. If streams are TLS,

@@ -186,7 +186,7 @@ func TestSnapshotFromOlderLeader(t *testing.T) {
 		a, _ := member(t, h, "a", nil)
 		b, _ := member(t, h, "b", nil)
 		consume(t, b, slowRaft(t, size, time.Second))
-		s, _, err := a.open(t.Context(), classRaft, "b", "")
+		s, _, err := a.open(t.Context(), classRaft, "b", target{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -135,6 +135,15 @@ type Config struct {
 	// address.
 	Resolve func(ctx context.Context, id string) ([]string, error)
 
+	// Met is called after each handshake that both ends have accepted. dialed
+	// says that this member has opened the stream. It must not block.
+	Met func(remote Identity, dialed bool)
+
+	// IsMember reports whether a peer has proven to be the member whose id it
+	// has. Of any other the Net keeps no address, no offer, and no stream for
+	// long. It must not block. Nil means always.
+	IsMember func(remote Identity) bool
+
 	// Admit decides on each stream, dialled or accepted, once the other end
 	// has said who it is. An error refuses the stream: its text goes to the
 	// other end as a RefusedError, and a local dialler gets the
@@ -198,8 +207,9 @@ type Config struct {
 	// that the leader's stream has broken. Nil means that it always is.
 	Flushed func(ctx context.Context, index uint64) error
 
-	// Refused is called each time a peer refuses a stream. It must not block.
-	Refused func(*RefusedError)
+	// Refused is called each time the peer at addr refuses a stream. It must not
+	// block.
+	Refused func(remote Identity, addr string, err *RefusedError)
 
 	// Logger receives what went wrong, at most once in 10 s per member. Nil
 	// discards it.
@@ -245,21 +255,21 @@ type Net struct {
 
 	sentTerm atomic.Uint64 // newest term an AppendEntries was sent in
 
-	mu        sync.Mutex // guards the fields below; never held during I/O or a callback
-	closed    bool
-	streams   map[*stream]struct{}    // all open ones
-	peers     map[string]*peer        // the members that we have called
-	inbound   int                     // accepted streams
-	opening   int                     // of those, in handshake
-	perPeer   map[string]int          // of those past it, by claimed id
-	raftIn    map[peerIncarnation]int // of those, for raft
-	lastAddrs map[string]string       // where members have answered last, by id
-	offers    map[string][]*offer     // connections that members have offered, by id
-	polled    map[string]pollStream   // idle streams of Poll, by address
-	arrivals  map[string]arrivals     // by the id of a member that has a stream open to this one
-	leader    peerIncarnation         // the latest leader
-	ledTerm   uint64                  // in which term
-	heard     time.Time               // when its last request arrived
+	mu       sync.Mutex // guards the fields below; never held during I/O or a callback
+	closed   bool
+	streams  map[*stream]struct{}    // all open ones
+	peers    map[string]*peer        // the members that we have called
+	inbound  int                     // accepted streams
+	opening  int                     // of those, in handshake
+	perPeer  map[string]int          // of those past it, by claimed id
+	raftIn   map[peerIncarnation]int // of those, for raft
+	routes   map[string]route        // by id
+	offers   map[string][]*offer     // connections that members have offered, by id
+	polled   map[string]pollStream   // idle streams of Poll, by address
+	arrivals map[string]arrivals     // by the id of a member that has a stream open to this one
+	leader   peerIncarnation         // the latest leader
+	ledTerm  uint64                  // in which term
+	heard    time.Time               // when its last request arrived
 }
 
 // peerIncarnation is one incarnation of a member.
@@ -275,6 +285,12 @@ func New(cfg Config) *Net {
 	}
 	if cfg.Resolve == nil {
 		cfg.Resolve = func(_ context.Context, id string) ([]string, error) { return []string{id}, nil }
+	}
+	if cfg.Met == nil {
+		cfg.Met = func(Identity, bool) {}
+	}
+	if cfg.IsMember == nil {
+		cfg.IsMember = func(Identity) bool { return true }
 	}
 	if cfg.Admit == nil {
 		cfg.Admit = func(Identity) error { return nil }
@@ -304,7 +320,7 @@ func New(cfg Config) *Net {
 		cfg.Flushed = func(context.Context, uint64) error { return nil }
 	}
 	if cfg.Refused == nil {
-		cfg.Refused = func(*RefusedError) {}
+		cfg.Refused = func(Identity, string, *RefusedError) {}
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -325,17 +341,17 @@ func New(cfg Config) *Net {
 		cfg.Electing = func() bool { return false }
 	}
 	n := &Net{
-		cfg:       cfg,
-		log:       peerLog{log: cfg.Logger, entries: make(map[logKey]*peerLogEntry)},
-		done:      make(chan struct{}),
-		streams:   make(map[*stream]struct{}),
-		peers:     make(map[string]*peer),
-		perPeer:   make(map[string]int),
-		arrivals:  make(map[string]arrivals),
-		raftIn:    make(map[peerIncarnation]int),
-		lastAddrs: make(map[string]string),
-		offers:    make(map[string][]*offer),
-		polled:    make(map[string]pollStream),
+		cfg:      cfg,
+		log:      peerLog{log: cfg.Logger, entries: make(map[logKey]*peerLogEntry)},
+		done:     make(chan struct{}),
+		streams:  make(map[*stream]struct{}),
+		peers:    make(map[string]*peer),
+		perPeer:  make(map[string]int),
+		arrivals: make(map[string]arrivals),
+		raftIn:   make(map[peerIncarnation]int),
+		routes:   make(map[string]route),
+		offers:   make(map[string][]*offer),
+		polled:   make(map[string]pollStream),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.inbox = newInbox(n.ctx, cfg, n.spawn)
@@ -389,14 +405,20 @@ func (n *Net) Close() error {
 //
 // Kinds of 0xEF and above are reserved.
 func (n *Net) Call(ctx context.Context, id string, kind byte, req []byte) ([]byte, error) {
+	resp, _, err := n.Ask(ctx, id, kind, req)
+	return resp, err
+}
+
+// Ask is Call, and also returns who has responded, as of the stream's handshake.
+func (n *Net) Ask(ctx context.Context, id string, kind byte, req []byte) ([]byte, Identity, error) {
 	if err := n.checkRequest(kind, req); err != nil {
-		return nil, err
+		return nil, Identity{}, err
 	}
-	resp, _, err := n.do(ctx, &n.peer(id).calls, nil, 0, kind, req, n.cfg.MaxFrame)
+	resp, from, err := n.do(ctx, &n.peer(id).calls, nil, 0, kind, req, n.cfg.MaxFrame)
 	if err != nil {
-		return nil, fmt.Errorf("raftnet: call %q: %w", id, err)
+		return nil, from, fmt.Errorf("raftnet: call %q: %w", id, err)
 	}
-	return resp, nil
+	return resp, from, nil
 }
 
 // CallAddr calls the member at addr, on a stream of its own, and also
@@ -406,7 +428,7 @@ func (n *Net) CallAddr(ctx context.Context, addr string, kind byte, req []byte) 
 	if err := n.checkRequest(kind, req); err != nil {
 		return nil, Identity{}, err
 	}
-	s, remote, err := n.open(ctx, classCalls, "", addr)
+	s, remote, err := n.open(ctx, classCalls, "", target{addr: addr})
 	if err != nil {
 		return nil, remote, fmt.Errorf("raftnet: call %s: %w", addr, err)
 	}
@@ -423,7 +445,11 @@ func (n *Net) CallAddr(ctx context.Context, addr string, kind byte, req []byte) 
 // when the other end refused. The error matches syscall.ECONNREFUSED when
 // nothing listens where the member was last.
 func (n *Net) Probe(ctx context.Context, id string) (Identity, error) {
-	s, remote, err := n.open(ctx, classCalls, id, n.lastAddr(id))
+	var at target
+	if r := n.route(id); r.dialed {
+		at = r.target
+	}
+	s, remote, err := n.open(ctx, classCalls, id, at)
 	if err != nil {
 		return remote, fmt.Errorf("raftnet: probe %q: %w", id, err)
 	}

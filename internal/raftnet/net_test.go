@@ -607,7 +607,7 @@ func TestInboundStreamsAreLimited(t *testing.T) {
 		b, _ := member(t, h, "b", nil)
 		var open []*stream
 		for range maxInboundPerPeer {
-			s, _, err := a.open(t.Context(), classRaft, "b", "")
+			s, _, err := a.open(t.Context(), classRaft, "b", target{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -670,7 +670,7 @@ func TestTotalInboundStreamsAreBounded(t *testing.T) {
 				if i+j == 0 {
 					continue // that of the call
 				}
-				if _, _, err := n.open(t.Context(), classRaft, "b", ""); err != nil {
+				if _, _, err := n.open(t.Context(), classRaft, "b", target{}); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -23,8 +23,8 @@ import (
 	"time"
 )
 
-// socket is a Transport over TCP, with TLS if it has a configuration.
-type socket struct {
+// tcpHost is a Transport over TCP, with TLS if it has a configuration.
+type tcpHost struct {
 	net.Listener
 	tls *tls.Config
 
@@ -32,7 +32,7 @@ type socket struct {
 	conns []net.Conn
 }
 
-func listen(t *testing.T, config *tls.Config) *socket {
+func listen(t *testing.T, config *tls.Config) *tcpHost {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -41,12 +41,12 @@ func listen(t *testing.T, config *tls.Config) *socket {
 	if config != nil {
 		l = tls.NewListener(l, config)
 	}
-	return &socket{Listener: l, tls: config}
+	return &tcpHost{Listener: l, tls: config}
 }
 
-func (s *socket) Addr() string { return s.Listener.Addr().String() }
+func (s *tcpHost) Addr() string { return s.Listener.Addr().String() }
 
-func (s *socket) keep(c net.Conn, err error) (net.Conn, error) {
+func (s *tcpHost) keep(c net.Conn, err error) (net.Conn, error) {
 	if err == nil {
 		s.mu.Lock()
 		s.conns = append(s.conns, c)
@@ -55,16 +55,16 @@ func (s *socket) keep(c net.Conn, err error) (net.Conn, error) {
 	return c, err
 }
 
-func (s *socket) Accept() (net.Conn, error) { return s.keep(s.Listener.Accept()) }
+func (s *tcpHost) Accept() (net.Conn, error) { return s.keep(s.Listener.Accept()) }
 
-func (s *socket) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (s *tcpHost) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if s.tls != nil {
 		return s.keep((&tls.Dialer{Config: s.tls}).DialContext(ctx, "tcp", addr))
 	}
 	return s.keep(new(net.Dialer).DialContext(ctx, "tcp", addr))
 }
 
-func (s *socket) Close() error {
+func (s *tcpHost) Close() error {
 	err := s.Listener.Close()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,7 +160,7 @@ func TestTLSCertificateMustBearID(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s-%s", strings.Join(c.a, "+"), strings.Join(c.b, "+")), func(t *testing.T) {
 			sa, sb := listen(t, ca.config(c.a...)), listen(t, ca.config(c.b...))
-			start := func(id string, s *socket) *Net {
+			start := func(id string, s *tcpHost) *Net {
 				n := New(Config{
 					Transport: s,
 					Local:     func() Identity { return Identity{ID: id} },
@@ -227,7 +227,7 @@ func TestCallsOverTCP(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	s, _, err := a.open(t.Context(), classRaft, "b", "")
+	s, _, err := a.open(t.Context(), classRaft, "b", target{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -47,7 +47,7 @@ func (n *Net) offerMore(p *peer) {
 // that the peer has accepted leads to another, so a dead peer costs one dial.
 func (n *Net) offer(p *peer) {
 	taken := false
-	if s, _, err := n.dial(n.ctx, classCalls, p.id, ""); err == nil {
+	if s, _, err := n.dial(n.ctx, classCalls, p.id, target{}); err == nil {
 		resp, err := s.call(context.Background(), openTimeout, kindOffer, nil, n.cfg.MaxFrame, false)
 		if err == nil && len(resp) == 0 {
 			n.offerMore(p)
@@ -70,6 +70,9 @@ func (n *Net) offer(p *peer) {
 // offerTTL.
 func (n *Net) holdOffer(s *stream) error {
 	id, o := s.remote.ID, &offer{s: s, taken: make(chan struct{})}
+	if !n.cfg.IsMember(s.remote) {
+		return s.respond(n.cfg.CallTimeout, statusError, []byte("not a member"))
+	}
 	if err := s.respond(n.cfg.CallTimeout, statusOK, nil); err != nil {
 		return err
 	}

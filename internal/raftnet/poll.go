@@ -41,7 +41,7 @@ func (n *Net) Poll(ctx context.Context, addr string, kind byte, req []byte) ([]b
 			return nil, Identity{}, err
 		}
 	}
-	s, remote, err := n.open(ctx, classCalls, "", addr)
+	s, remote, err := n.open(ctx, classCalls, "", target{addr: addr})
 	if err != nil {
 		return nil, remote, fmt.Errorf("raftnet: call %s: %w", addr, err)
 	}

@@ -106,7 +106,7 @@ func (p *pool) send(kind byte, req []byte) *stream {
 
 // put takes a stream back. The longest waiting caller gets it.
 func (p *pool) put(s *stream) {
-	if s.spoiled {
+	if s.spoiled || p.net.unproven(s) {
 		p.discard(s)
 		return
 	}
@@ -199,7 +199,7 @@ func (p *pool) wantLocked() bool {
 func (p *pool) dialAll() {
 	for more := true; more; {
 		began := time.Now()
-		s, _, err := p.net.open(p.net.ctx, p.class, p.id, "")
+		s, _, err := p.net.open(p.net.ctx, p.class, p.id, target{})
 		p.failed.Store(err != nil)
 		if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) {
 			p.breaks.add(nil)

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/wait"
 )
 
 // A RaftTransport is a Net as raft sees it. It does not pipeline: with one
@@ -267,30 +268,31 @@ func (n *Net) startAppend(
 	}, nil
 }
 
-// redialEvery is how often a member that cannot be reached is dialled for the
-// sake of replication.
-const redialEvery = 100 * time.Millisecond
+const (
+	// redialEvery is how often a member that cannot be reached is dialled for the
+	// sake of replication.
+	redialEvery = 100 * time.Millisecond
 
-// awaitReachable returns once a member is reachable, rejects the stream, or is
-// no longer led by this member in term. Raft doubles its backoff after each
-// failure, up to 10 s. Turning an outage into a single failure lets replication
-// resume at once.
+	// redialAfterRejection is the same after a failed handshake, which costs more. It
+	// may be with a stranger that has the member's old address.
+	redialAfterRejection = time.Second
+)
+
+// awaitReachable returns once a member is reachable, or is no longer led by this
+// member in term. Raft doubles its backoff after each failure, up to 10 s. Turning
+// an outage into a single failure lets replication resume at once.
 func (n *Net) awaitReachable(p *peer, term uint64) {
 	for n.cfg.Leads(p.id, term) {
-		began := time.Now()
+		next := time.Now().Add(redialEvery)
 		s, err := p.raft.get(n.ctx, redialEvery)
 		if err == nil {
 			p.raft.put(s)
 		}
-		if err == nil || isRejection(err) || errors.Is(err, ErrNoTransport) {
-			return
+		if isRejection(err) {
+			next = time.Now().Add(redialAfterRejection)
 		}
-		if left := redialEvery - time.Since(began); left > 0 {
-			select {
-			case <-time.After(left):
-			case <-n.ctx.Done():
-				return
-			}
+		if err == nil || errors.Is(err, ErrNoTransport) || !wait.Sleep(n.ctx, time.Until(next)) {
+			return
 		}
 	}
 }
@@ -309,7 +311,7 @@ func (n *Net) sendSnapshot(
 	if err != nil {
 		return err
 	}
-	s, _, err := n.open(n.ctx, classRaft, id, "")
+	s, _, err := n.open(n.ctx, classRaft, id, target{})
 	if err != nil {
 		return err
 	}

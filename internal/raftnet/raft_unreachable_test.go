@@ -44,9 +44,6 @@ func TestReplicationFailsOncePerOutage(t *testing.T) {
 			"member is back": func(t *testing.T, h *hub, _ *Net, _ *atomic.Bool) { member(t, h, "b", nil) },
 			"deposed":        func(_ *testing.T, _ *hub, _ *Net, leads *atomic.Bool) { leads.Store(false) },
 			"closed":         func(_ *testing.T, _ *hub, a *Net, _ *atomic.Bool) { a.Close() },
-			"refused": func(t *testing.T, h *hub, _ *Net, _ *atomic.Bool) {
-				member(t, h, "b", announce(func(id *Identity) { id.Cluster = "another" }))
-			},
 		}
 		for what, end := range ends {
 			t.Run(name+", "+what, func(t *testing.T) {
@@ -83,6 +80,30 @@ func TestReplicationFailsOncePerOutage(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A stranger at a member's address does not end the outage, or raft would back off.
+func TestStrangerDoesNotEndAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHub()
+		a, _ := member(t, h, "a", func(c *Config) { c.Leads = func(string, uint64) bool { return true } })
+		stranger, _ := member(t, h, "b", announce(func(id *Identity) { id.Cluster = "another" }))
+		request := heartbeat("a")
+		request.Term, request.PrevLogEntry, request.PrevLogTerm = 5, 3, 5
+		done := make(chan error, 1)
+		go func() { done <- a.Raft().AppendEntries("b", "b", request, new(raft.AppendEntriesResponse)) }()
+		time.Sleep(time.Minute)
+		if len(done) > 0 {
+			t.Fatalf("did not wait: %v", <-done)
+		}
+		stranger.Close()
+		member(t, h, "b", nil)
+		time.Sleep(redialAfterRejection)
+		synctest.Wait()
+		if len(done) == 0 {
+			t.Error("still waits although the member is back")
+		}
+	})
 }
 
 // However long a member was away, it catches up a moment after it is back.

@@ -12,13 +12,13 @@ import (
 // that has just left, so its owner calls Retain from time to time.
 func (n *Net) Retain(keep func(id string) bool) {
 	n.mu.Lock()
-	ids := slices.AppendSeq(slices.Collect(maps.Keys(n.peers)), maps.Keys(n.lastAddrs))
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(n.peers)), maps.Keys(n.routes))
 	n.mu.Unlock()
 	for _, id := range slices.DeleteFunc(slices.AppendSeq(ids, maps.Keys(n.log.errors())), keep) {
 		n.Forget(id)
 		n.log.forget(id)
 		n.mu.Lock()
-		delete(n.lastAddrs, id)
+		delete(n.routes, id)
 		n.mu.Unlock()
 	}
 }

@@ -5,6 +5,8 @@ package raftnet
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"testing"
 	"testing/synctest"
 )
@@ -30,8 +32,8 @@ func TestRetainLeavesNothingOfOthers(t *testing.T) {
 		synctest.Wait()
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if got := fmt.Sprint(len(a.peers), len(a.streams), a.lastAddrs, a.Unreached()); got != "1 1 map[stays:stays]" {
-			t.Errorf("peers, streams, addresses and errors: %s; want %q", got, "1 1 map[stays:stays]")
+		if got := fmt.Sprint(len(a.peers), len(a.streams), slices.Collect(maps.Keys(a.routes)), a.Unreached()); got != "1 1 [stays]" {
+			t.Errorf("peers, streams, addresses and errors: %s; want %q", got, "1 1 [stays]")
 		}
 	})
 }

@@ -169,6 +169,7 @@ func (n *Net) serve(s *stream, err error) error {
 		return err
 	}
 	n.log.recovered(logKey{id: s.remote.ID, caller: true})
+	n.met(s, "")
 	s.conn.SetWriteDeadline(time.Time{})
 	ctx, cancel := context.WithCancelCause(n.ctx)
 	defer cancel(nil)

@@ -136,6 +136,7 @@ type stream struct {
 	spoiled       bool      // a canceled context may still set a deadline
 	idleSince     time.Time // when it last came into a pool
 	usefulFrom    time.Time // see usefulLife
+	provenBy      time.Time // see Net.unproven; zero once the peer is known as the member
 }
 
 func newStream(conn net.Conn) *stream {

@@ -59,6 +59,8 @@ type Probe struct {
 	Instance  Instance // known even if it has then refused the stream
 	Endorses  Endorsement
 	Duplicate bool // another instance has its id
+	OtherList bool // it discovers other addresses than this instance, or has not said
+	Stranger  bool // nothing shows that its list leads to this instance
 	Err       error
 }
 
@@ -67,6 +69,8 @@ func (p *Probe) Obstacle() string {
 	text := "waiting for a different instance to bootstrap"
 	if p.Duplicate {
 		text = fmt.Sprintf("another instance has the id %q too, give each its own", p.Instance.ID)
+	} else if p.Stranger && p.Err == nil {
+		text = "has not discovered this instance yet, or is of another installation"
 	} else if p.Err != nil {
 		text = p.Err.Error()
 		if i := strings.LastIndex(text, p.Addr+": "); i >= 0 { // do not repeat the address
@@ -128,12 +132,13 @@ func Observe(own Endorsement, probes []Probe) (v View) {
 			v.Established, v.Leader = append(v.Established, p.Addr), cmp.Or(v.Leader, p.Leader)
 		case p.Err != nil && !p.Duplicate:
 			v.Silent = append(v.Silent, p)
-		case !agrees || p.LastIndex > 0 || p.Duplicate:
+		case !agrees || p.LastIndex > 0 || p.Duplicate || p.Stranger:
 			v.Dissenting = append(v.Dissenting, p)
 		case p.Endorses.MayVote:
 			v.Agreeing = append(v.Agreeing, Peer{ID: p.Instance.ID, Addr: p.Addr, Voter: true})
 		}
-		if p.endorsesItself() && p.LastIndex == 0 && (v.Oldest.Ticket == "" || p.Endorses.Ticket < v.Oldest.Ticket) {
+		stands := p.endorsesItself() && p.LastIndex == 0 && !p.Stranger
+		if stands && (v.Oldest.Ticket == "" || p.Endorses.Ticket < v.Oldest.Ticket) {
 			v.Oldest, v.OldestReport = Endorsement{Ticket: p.Endorses.Ticket, Addr: p.Instance.Addr}, p.Report
 		}
 		if p.Instance.Addr == own.Addr && p.Err == nil {
@@ -209,12 +214,12 @@ func (v *View) Reason(voters int) string {
 	return why
 }
 
-// Ensembles returns the addresses of the members of each ensemble, by its id.
-func Ensembles(probes []Probe) map[string][]string {
-	members := map[string][]string{}
+// Ensembles returns the probes of the members of each ensemble, by its id.
+func Ensembles(probes []Probe) map[string][]Probe {
+	members := map[string][]Probe{}
 	for _, p := range probes {
 		if id := p.Instance.Cluster; id != "" {
-			members[id] = append(members[id], p.Addr)
+			members[id] = append(members[id], p)
 		}
 	}
 	return members
@@ -226,7 +231,7 @@ func Abandoned(self string, voters []string, probes []Probe) bool {
 	lacking := 0
 	for _, p := range probes {
 		elsewhere := p.Instance.Cluster != "" && !slices.Contains(p.ids(), self)
-		if p.Err == nil && slices.Contains(voters, p.Instance.ID) && (p.LastIndex == 0 || elsewhere) {
+		if p.Err == nil && !p.Stranger && slices.Contains(voters, p.Instance.ID) && (p.LastIndex == 0 || elsewhere) {
 			lacking++
 		}
 	}

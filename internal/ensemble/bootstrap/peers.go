@@ -37,6 +37,14 @@ type Status struct {
 
 const observerSuffix = " (observer)"
 
+// Voters returns how many of Members vote.
+func (s Status) Voters() int { return len(s.ids()) - strings.Count(s.Members, observerSuffix) }
+
+// Blocks reports whether the instance keeps the voters of a List from bootstrapping.
+func (s Status) Blocks(list string) bool {
+	return s.LastIndex > 1 || s.Members != "" && s.Members != list
+}
+
 // List names members the way instances compare them. It leaves out addresses,
 // which can be spelled in several ways.
 func List(peers []Peer) string {

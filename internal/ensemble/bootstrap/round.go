@@ -61,8 +61,11 @@ func (r *Round) Next(probes []Probe) []string {
 		}
 		return r.take()
 	}
-	if slices.ContainsFunc(probes, func(p Probe) bool { return p.Prevails }) {
-		return nil
+	for _, members := range Ensembles(probes) {
+		// A single member with another list may be a stranger at a stale address.
+		if slices.ContainsFunc(members, func(p Probe) bool { return p.Prevails && (len(members) > 1 || !p.OtherList) }) {
+			return nil
+		}
 	}
 	if leads := r.takeLeads(probes); len(leads) > 0 {
 		return leads
@@ -92,9 +95,13 @@ func (r *Round) take() (wave []string) {
 // instance, or an ensemble.
 func (r *Round) takeLeads(probes []Probe) (leads []string) {
 	for _, p := range probes {
-		if p.Err == nil && p.Endorses.Ticket < r.Own.Ticket && slices.Contains(r.Pending, p.Endorses.Addr) {
-			leads = append(leads, p.Endorses.Addr)
-			r.leaveOut([]string{p.Endorses.Addr})
+		lead := p.Leader
+		if lead == "" && p.Endorses.Ticket < r.Own.Ticket {
+			lead = p.Endorses.Addr
+		}
+		if p.Err == nil && slices.Contains(r.Pending, lead) {
+			leads = append(leads, lead)
+			r.leaveOut([]string{lead})
 		}
 	}
 	return leads

@@ -50,7 +50,15 @@ func TestRoundProbesOnlyWhatItMust(t *testing.T) {
 		}
 	}
 	members := func(report Report) func(string) Probe {
-		return func(addr string) Probe { return Probe{Addr: addr, Status: Status{LastIndex: 2}, Report: report} }
+		return func(addr string) Probe {
+			return Probe{Addr: addr, Status: Status{LastIndex: 2}, Report: report, Instance: Instance{Cluster: "c"}, OtherList: true}
+		}
+	}
+	oneStale := func(addr string) Probe {
+		if addr == others[0] {
+			return members(Report{Prevails: true})(addr)
+		}
+		return endorsing(addr, addr, Report{})
 	}
 	silent := func(addr string) Probe { return Probe{Addr: addr, Err: errors.New("silent")} }
 	newcomer := Round{Own: claimOf("new"), Self: true, Pending: append(slices.Clone(others), oldest)}
@@ -69,6 +77,7 @@ func TestRoundProbesOnlyWhatItMust(t *testing.T) {
 		"the endorsed one is silent":           {endorser, silent, 2},
 		"all are silent":                       {newcomer, silent, 100},
 		"an ensemble":                          {newcomer, members(Report{Prevails: true}), 2},
+		"one member with another list":         {newcomer, oneStale, 100},
 		"an ensemble that may not be the only": {newcomer, members(Report{}), 100},
 		"a few instances":                      {Round{Own: claimOf(oldest), Pending: all[:Few]}, fleet(Report{Covers: all}), Few},
 	} {

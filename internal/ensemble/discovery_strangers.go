@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"hash/fnv"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// This file applies peers_identity.go to Discover. A list need not have every instance,
+// so two instances that discover the same addresses count as listing each other. A probe
+// carries a digest for that.
+
+// caller is an instance that probes this one.
+type caller struct {
+	period
+	otherList   bool
+	established bool
+}
+
+// follow reports whether the caller is to be treated as if it were discovered.
+func (c caller) follow() bool { return !c.last.IsZero() && (!c.otherList || c.length() >= staleFor) }
+
+// listDigests hashes the discovered addresses as they are, and with this instance's own,
+// which a list may leave out.
+func (d *discovery) listDigests() (plain, withOwn uint64) {
+	d.mu.Lock()
+	list := d.list
+	d.mu.Unlock()
+	digest := func(addrs []string) uint64 {
+		h := fnv.New64a()
+		h.Write(state.AppendIDs(nil, addrs))
+		return h.Sum64()
+	}
+	return digest(list), digest(union(list, []string{d.node.cfg.Advertise}))
+}
+
+// discover calls Config.Discover, and keeps the result.
+func (d *discovery) discover() ([]string, error) {
+	ctx, cancel := context.WithTimeout(d.node.life.ctx, 5*time.Second)
+	defer cancel()
+	found, err := d.node.cfg.Discover(ctx)
+	found = union(found)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.list, d.listedAt, d.renewing = found, time.Now(), false
+	return found, err
+}
+
+func (d *discovery) probeRequest() []byte {
+	plain, withOwn := d.listDigests()
+	return codec.AppendUvarint(codec.AppendUvarint(nil, plain), withOwn)
+}
+
+// noteCaller records a probe, and reports whether its sender discovers other addresses.
+// Earlier releases and a leader that checks a new member send no digest.
+func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (otherList bool) {
+	plain, withOwn := d.listDigests()
+	theirs, theirsWithOwn := request.Uvarint(), request.Uvarint()
+	otherList = request.Err() == nil && theirs != plain && theirsWithOwn != withOwn
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	// A member with a leader has no rounds that renew its list. The caller asks again.
+	if d.node.leader() != "" && time.Since(d.listedAt) > 2*probeEvery {
+		otherList = request.Err() == nil
+		if !d.renewing {
+			d.renewing = d.node.life.Spawn(func() { d.discover() })
+		}
+	}
+	was, known := d.callers[from.Addr]
+	if !known {
+		d.dropOldLocked() // lookUp does that too, but does not run while there is a leader
+		wait.Signal(d.newCaller)
+	}
+	d.callers[from.Addr] = caller{was.extend(), otherList, from.Cluster != ""}
+	return otherList
+}
+
+func (d *discovery) dropOldLocked() {
+	maps.DeleteFunc(d.callers, func(_ string, c caller) bool { return time.Since(c.last) > callerTTL })
+	maps.DeleteFunc(d.named, func(_ string, at time.Time) bool { return time.Since(at) > callerTTL })
+}
+
+// calledByEnsemble reports whether a member of an ensemble is probing this instance. That
+// may be a stranger, but it may also have the data, so there is no bootstrap meanwhile.
+func (d *discovery) calledByEnsemble() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.ContainsFunc(slices.Collect(maps.Values(d.callers)), func(c caller) bool { return c.established })
+}
+
+// vet marks the strangers among probes. It drops those that only another instance has
+// led to, because that one may be a stranger itself.
+func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
+	for i := range probes {
+		p := &probes[i]
+		listsUs := slices.Contains(p.Covers, d.node.cfg.Advertise) || d.peers.contactWith(p.Instance.Storage).called
+		p.Stranger = p.OtherList && !listsUs
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.DeleteFunc(probes, func(p bootstrap.Probe) bool {
+		return p.OtherList && p.Instance.ID != "" && !inSorted(d.list, p.Addr) && !d.callers[p.Addr].follow()
+	})
+}
+
+// confirms reports whether the list really leads to the ensemble of these members.
+func (d *discovery) confirms(members []bootstrap.Probe) bool {
+	var storages []string
+	for _, p := range members {
+		if !p.OtherList || p.Instance.Storage == d.own.Storage() { // it has endorsed that bootstrap
+			return true
+		}
+		storages = append(storages, p.Instance.Storage)
+	}
+	return d.peers.confirms(storages, 0)
+}
+
+// withoutNeighbours leaves out the members of ensembles that have a quorum elsewhere,
+// although the list does not lead to them. They cannot be waiting for this instance.
+func (d *discovery) withoutNeighbours(probes []bootstrap.Probe) []bootstrap.Probe {
+	ensembles := bootstrap.Ensembles(probes)
+	return slices.DeleteFunc(slices.Clone(probes), func(p bootstrap.Probe) bool {
+		return p.Leader != "" && !d.confirms(ensembles[p.Instance.Cluster])
+	})
+}

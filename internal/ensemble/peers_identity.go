@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
+)
+
+// This file decides who belongs to this ensemble (D70). Installations of one chart have
+// the same ids, and take over each other's addresses while the DNS has the old answers.
+// So neither an id nor an address proves anything.
+//
+//	afterwards      the peer names this ensemble, or has the storage recorded for its id
+//	in a bootstrap  each of the two has dialed the other, so both lists agree
+//	in a join       the peer names an ensemble that this instance has dialed, or that an
+//	                operator has told to add it; and it asks to be added only at Join, or
+//	                if confirms says that its list really leads there
+//
+// Any other peer is a stranger. It may ask what runs here, and ask to be added. It gets
+// no other call through, and its address is not remembered.
+
+// staleFor is the longest time for which a list may lead to an address that has
+// changed hands. CoreDNS keeps an answer for 30 s, and a node may have another cache.
+const staleFor = time.Minute
+
+// contact is what the handshakes with one storage have shown.
+type contact struct {
+	dialed, called bool
+	cluster        string // as it has said last
+}
+
+// met notes a handshake that both ends have accepted, and remembers a member's address.
+func (p *peers) met(remote raftnet.Identity, dialed bool) {
+	if remote.Cluster == "" || p.cluster() == "" {
+		p.noteContact(remote, dialed)
+	}
+	if dialed {
+		p.allow(remote.Cluster)
+	}
+	if p.isMember(remote) {
+		p.remember(remote)
+	}
+}
+
+// allow lets an ensemble add this instance, if that has none.
+func (p *peers) allow(cluster string) {
+	if cluster != "" && p.cluster() == "" {
+		p.allowed.add(cluster)
+	}
+}
+
+func (p *peers) noteContact(remote raftnet.Identity, dialed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.contacts) >= maxKnown {
+		clear(p.contacts)
+	}
+	c := p.contacts[remote.Storage]
+	p.contacts[remote.Storage] = contact{c.dialed || dialed, c.called || !dialed, remote.Cluster}
+}
+
+func (p *peers) contactWith(storage string) contact {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.contacts[storage]
+}
+
+// belongs reports whether a peer is of this ensemble, or takes part in its bootstrap.
+// A stream names no ensemble if it is older than that.
+func (p *peers) belongs(remote raftnet.Identity) bool {
+	cluster := p.cluster()
+	if cluster != "" && remote.Cluster != "" {
+		return cluster == remote.Cluster
+	}
+	storage, c := p.storageOf(remote.ID), p.contactWith(remote.Storage)
+	acquainted := c.dialed && c.called && remote.Cluster == ""
+	switch {
+	case storage != "" && storage == remote.Storage:
+		return true
+	case cluster != "": // a first voter may start after the others have bootstrapped
+		return acquainted && storage == "" && !p.node.life.booting() && p.node.isServer(remote.ID)
+	}
+	return acquainted
+}
+
+// mayAdd reports whether a peer is of an ensemble that may add this instance. The first
+// entries from there make it a member.
+func (p *peers) mayAdd(remote raftnet.Identity) bool {
+	theirs := cmp.Or(remote.Cluster, p.contactWith(remote.Storage).cluster)
+	if p.cluster() != "" || !slices.Contains(p.allowed.list(), theirs) {
+		return false
+	}
+	p.allowed.add(theirs) // a snapshot may be long in coming
+	return true
+}
+
+// isMember is belongs without a member's other replicas.
+func (p *peers) isMember(remote raftnet.Identity) bool {
+	return remote.ID != p.node.cfg.ID && p.belongs(remote) && p.checkStorage(remote) == nil
+}
+
+// admitCaller refuses the call of a stranger. It also refuses a bootstrapper that this
+// instance has given up, because others may have bootstrapped since.
+func (p *peers) admitCaller(remote raftnet.Identity) error {
+	if p.belongs(remote) && !p.isAbandoned(remote) || p.mayAdd(remote) {
+		return nil
+	}
+	level, code := slog.LevelWarn, state.ErrNotMember
+	if p.cluster() == "" { // the caller may only have been quicker than this instance's own dial
+		level, code = slog.LevelInfo, state.ErrUnavailable
+	}
+	if more, ok := p.warnedStranger.Allow(); ok {
+		p.node.log.Log(context.Background(), level, "refused a peer that is not known to be of this ensemble",
+			"peer", remote.ID, "addr", remote.Addr, "more", more)
+	}
+	return fmt.Errorf("%w: %q is unknown to %q", code, remote.ID, p.node.cfg.ID)
+}
+
+func (p *peers) isAbandoned(remote raftnet.Identity) bool {
+	if p.hasAbandoned == nil || len(p.node.servers()) > 0 || remote.Cluster != "" {
+		return false
+	}
+	// It may have got an ensemble since this stream's handshake.
+	return p.contactWith(remote.Storage).cluster == "" && p.hasAbandoned(remote.Storage)
+}
+
+// confirms reports whether this instance's list really leads to an ensemble. found has
+// the storages of its members at the listed addresses, and size how many could be there,
+// or 0 if that is unknown. One address may be stale. So it takes two, or all that there
+// are, or one that has led there for longer than the DNS is stale.
+func (p *peers) confirms(found []string, size int) bool {
+	found = union(found)
+	if len(found) >= 2 || len(found) == 1 && size == 1 {
+		return true
+	}
+	return len(found) == 1 && p.sighted.add(found[0]) >= staleFor
+}
+
+// lists reports whether this member expects a peer's id at the address that the peer
+// announces. Another ensemble's member that matches both was once one of ours.
+func (p *peers) lists(who raftnet.Identity) bool {
+	n := p.node
+	i := slices.IndexFunc(n.cfg.Peers, func(peer Peer) bool { return peer.ID == who.ID && Reachable(peer.Addr) })
+	if i >= 0 { // what the member has announced may be an IP address that another has now
+		return n.cfg.Peers[i].Addr == who.Addr
+	}
+	return n.isServer(who.ID) && p.lastAddr(who.ID) == who.Addr
+}

@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package raftnet
+
+import (
+	"net"
+	"net/netip"
+	"time"
+)
+
+// A target is where a dial goes.
+type target struct {
+	addr string
+	ip   netip.Addr // stands in for a lookup of the host name in addr; may be zero
+}
+
+// A route is where a member was at its last handshake. A dial tries it after the
+// addresses from Config.Resolve, so members that have met need no DNS.
+type route struct {
+	target
+	incarnation uint64
+	dialed      bool // a dial has reached it there; otherwise it has only called from there
+}
+
+// provenWithin is how long a pool keeps a stream whose peer is not known as the member.
+// The next dial may find the member itself, once the DNS has its address.
+const provenWithin = 2 * time.Second
+
+// met follows a handshake that both ends have accepted, and notes where the peer is.
+// addr is what was dialed, or "" if the peer has called.
+func (n *Net) met(s *stream, addr string) {
+	n.cfg.Met(s.remote, addr != "")
+	if !n.cfg.IsMember(s.remote) {
+		s.provenBy = time.Now().Add(provenWithin)
+		return
+	}
+	r := route{target{addr: addr}, s.remote.Incarnation, addr != ""}
+	if !r.dialed {
+		r.addr = s.remote.Addr
+	}
+	if tcp, ok := s.conn.RemoteAddr().(*net.TCPAddr); ok && HasHostName(r.addr) {
+		r.ip = tcp.AddrPort().Addr().Unmap()
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	// A call may come through a proxy or a NAT, so a dial is the better evidence.
+	if last := n.routes[s.remote.ID]; r.dialed || !last.dialed || last.incarnation != r.incarnation {
+		n.routes[s.remote.ID] = r
+	}
+}
+
+// unproven reports whether the peer of s has had its time to become known as the member.
+func (n *Net) unproven(s *stream) bool {
+	if s.provenBy.IsZero() || time.Now().Before(s.provenBy) {
+		return false
+	}
+	if n.cfg.IsMember(s.remote) {
+		s.provenBy = time.Time{}
+	}
+	return !s.provenBy.IsZero()
+}
+
+// route returns the zero route for a member that this one has not met.
+func (n *Net) route(id string) route {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.routes[id]
+}
+
+// HasHostName reports whether a dial of addr needs a lookup.
+func HasHostName(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	_, notIP := netip.ParseAddr(host)
+	return err == nil && host != "" && notIP != nil
+}

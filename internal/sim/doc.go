@@ -50,6 +50,9 @@
 // TestDiscoveryBootstrapsOneEnsemble starts instances that know only what
 // discovery returns.
 //
+// TestNeighboursReuseAddresses runs two ensembles with the same ids, whose pods take
+// over each other's addresses while the DNS is stale.
+//
 // TestOrchestrator operates a service as Kubernetes does. It draws rolling
 // updates, scaling, evictions and emptied volumes during pauses, partitions and
 // full disks. It checks one ensemble, acknowledged writes, one holder, growing

@@ -21,10 +21,10 @@ import (
 	"github.com/zk/zk/internal/testsize"
 )
 
-const (
-	release = "3c252d1d"
-	module  = "github.com/zk/zk"
-)
+const module = "github.com/zk/zk"
+
+// releases are the last one, and the last with the format before.
+var releases = []string{"634f3b9f", "3c252d1d"}
 
 var (
 	seeds = flag.Int("mixed.seeds", 20, "schedules of random faults")
@@ -33,17 +33,21 @@ var (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestBesideTheLastRelease(t *testing.T) {
+func TestBesideEarlierReleases(t *testing.T) {
 	testsize.LongOnly(t, "it compiles an earlier zk")
-	out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-overlay", overlay(t), "./testdata",
-		fmt.Sprint("-v=", testing.Verbose()), "-run="+*only, fmt.Sprint("-seeds=", *seeds)).CombinedOutput()
-	t.Logf("%s", out)
-	testkit.Must(t, err)
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) {
+			out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-overlay", overlay(t, release),
+				"./testdata", fmt.Sprint("-v=", testing.Verbose()), "-run="+*only, fmt.Sprint("-seeds=", *seeds)).CombinedOutput()
+			t.Logf("%s", out)
+			testkit.Must(t, err)
+		})
+	}
 }
 
 // overlay returns a file that makes go see the release in testdata/released, with a
 // copy of testdata/member. Unlike a temporary module, that stays in go's build cache.
-func overlay(t *testing.T) string {
+func overlay(t *testing.T, release string) string {
 	if exec.Command("git", "cat-file", "-e", release).Run() != nil {
 		t.Skip("it needs git and the checkout's history")
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/discover"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -58,6 +59,19 @@ func Open(ctx context.Context, newHost func() Host, voters []string, log *slog.L
 		}
 	})
 	return m, err
+}
+
+// Discover starts an instance without data, which discovers these addresses.
+func Discover(ctx context.Context, host Host, addrs []string, log *slog.Logger) (Member, error) {
+	c, err := zktest.Open(ctx, 0, zktest.Config{})
+	if err != nil {
+		return Member{}, err
+	}
+	_, err = c.Start(ctx, func(cfg *zk.Config) {
+		cfg.ID, cfg.Advertise, cfg.Transport, cfg.Logger = host.Addr(), host.Addr(), host, log
+		cfg.Discover = discover.Func(func(context.Context) ([]string, error) { return addrs, nil })
+	})
+	return Member{c: c}, err
 }
 
 // Follow restarts the member with FollowPeers.

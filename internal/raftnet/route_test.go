@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package raftnet
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// The Net keeps nothing of a peer that is not known as the member.
+func TestStrangerLeavesNoTrace(t *testing.T) {
+	for _, isMember := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			h, dials := newHub(), 0
+			a, _ := member(t, h, "a", func(c *Config) { c.IsMember = func(Identity) bool { return isMember } })
+			b, _ := member(t, h, "b", func(c *Config) {
+				c.Met = func(_ Identity, dialed bool) {
+					if !dialed {
+						dials++
+					}
+				}
+			})
+			for range 3 {
+				if _, err := a.Call(t.Context(), "b", 1, nil); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(provenWithin)
+			}
+			b.Offer("a")
+			synctest.Wait()
+			if route, offer, stream := a.route("b") != (route{}), a.hasOffer("b"), dials == 1; route != isMember || offer != isMember || stream != isMember {
+				t.Errorf("it keeps a route: %t, an offer: %t, and its stream: %t; want %t", route, offer, stream, isMember)
+			}
+		})
+	}
+}
+
+func TestHasHostName(t *testing.T) {
+	for addr, want := range map[string]bool{"a.example:1": true, "a:1": true, "127.0.0.1:1": false, "[::1]:1": false, ":1": false, "a": false, "": false} {
+		if got := HasHostName(addr); got != want {
+			t.Errorf("%q: got %t, want %t", addr, got, want)
+		}
+	}
+}

@@ -49,7 +49,8 @@ type Config struct {
 
 	// Secret admits only the members that have the same one. They speak TLS 1.3 on
 	// Addr and authenticate each other, without certificates. Without a Secret,
-	// any process that reaches Addr can join and read everything.
+	// any process that reaches Addr can join and read everything. Give each
+	// ensemble its own, because their instances may reuse each other's addresses.
 	//
 	// It is a transport.Secret, such as transport.Secret(os.Getenv("ZK_SECRET")).
 	// Make one with zkctl secret or openssl rand -hex 32; one that could be

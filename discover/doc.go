@@ -15,4 +15,8 @@
 // of a new one may be missing for a while. But in the end every running
 // instance has to be discovered by others, or has to discover one that is.
 // Groups that cannot discover each other bootstrap separate ensembles.
+//
+// All instances should find the same addresses. A stale one may lead to another
+// installation, so instances whose lists differ trust a single address only
+// after a minute.
 package discover

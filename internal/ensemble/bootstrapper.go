@@ -196,8 +196,11 @@ func (b *bootstrapper) probePeer(ctx context.Context, id string) (p peerProbe) {
 	r, err := readResponse(body)
 	if state.CodeOf(err) != state.ErrUnimplemented {
 		p.Status, p.err = readStatus(&r, err)
-	} else if r, p.err = b.peers.call(ctx, id, kindHello, nil); p.err == nil && r.Bool() {
-		p.LastIndex = 2 // the first release says only whether it has an ensemble
+		return p
+	}
+	r, p.err = b.peers.call(ctx, id, kindHello, nil)
+	if p.err == nil && r.Bool() { // the first release says only whether it has an ensemble
+		p.LastIndex = 2
 	}
 	return p
 }

@@ -72,6 +72,18 @@ var situations = map[string]situation{
 	"waiting to bootstrap": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startDiscovering(t, ctx, c, func() []string { return []string{"m0", "m1", "m2"} })
 	}),
+	"only one address leads to an ensemble": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		for range 3 {
+			startDiscovering(t, ctx, c, func() []string { return []string{"m0", "m1", "m2"} })
+		}
+		time.Sleep(time.Second)
+		startDiscovering(t, ctx, c, func() []string { return []string{"m0"} })
+	}),
+	"if an address was only reused, do nothing": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		must(t, c.Crash(2))
+		_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Transport = c.Network().Host("m2") })
+		must(t, err)
+	}),
 	"there are two ensembles": inEnsemble(0, 0, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		began := time.Now()
 		for i := range 2 {

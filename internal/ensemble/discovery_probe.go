@@ -130,7 +130,8 @@ func (d *discovery) probeRound() (probes []bootstrap.Probe, err error) {
 	defer d.mu.Unlock()
 	for _, p := range probes {
 		named := p.Endorses.Addr
-		if p.Err == nil && !p.Stranger && named != "" && named != d.node.cfg.Advertise && !slices.Contains(addrs, named) {
+		unknown := named != "" && named != d.node.cfg.Advertise && !slices.Contains(addrs, named)
+		if p.Err == nil && !p.Stranger && unknown {
 			d.named[named] = time.Now()
 		}
 	}

@@ -63,7 +63,8 @@ func (r *Round) Next(probes []Probe) []string {
 	}
 	for _, members := range Ensembles(probes) {
 		// A single member with another list may be a stranger at a stale address.
-		if slices.ContainsFunc(members, func(p Probe) bool { return p.Prevails && (len(members) > 1 || !p.OtherList) }) {
+		trusted := len(members) > 1 || !members[0].OtherList
+		if trusted && slices.ContainsFunc(members, func(p Probe) bool { return p.Prevails }) {
 			return nil
 		}
 	}

@@ -32,11 +32,15 @@ func (t firstRelease) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	// Virtual time passes only once all members have started. An ensemble that forms
 	// without the old one would begin in the newest format.
 	time.Sleep(time.Microsecond)
-	c, err := t.Transport.Dial(ctx, addr)
-	if old := t.old.Load(); err == nil && old != nil && *old == addr {
-		return noSurveyConn{c}, nil
+	if old := t.old.Load(); old == nil || *old != addr {
+		return t.Transport.Dial(ctx, addr)
 	}
-	return c, err
+	time.Sleep(time.Microsecond) // unlike the first release, it answers only those that it has dialed
+	c, err := t.Transport.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return noSurveyConn{c}, nil
 }
 
 type noSurveyConn struct{ net.Conn }

@@ -85,11 +85,12 @@ const oneAddressOnly = "only one address leads to an ensemble, and that may be a
 // that has run with one member, and now grows. If they belong to several
 // ensembles, it joins none.
 func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) error {
-	cluster, through, size := "", "", len(b.node.cfg.Peers)-1
+	cluster, through, size, listed := "", "", len(b.node.cfg.Peers)-1, false
 	var storages []string
 	for _, id := range members {
 		p := probes[id]
 		storages, size = append(storages, p.who.Storage), min(size, p.Voters())
+		listed = listed || b.peers.lists(p.who)
 		// The id is "" if the handshake took place before the peer had an ensemble.
 		switch of := p.who.Cluster; {
 		case of == "" || of == cluster:
@@ -99,7 +100,7 @@ func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) 
 			cluster, through = of, id
 		}
 	}
-	if !b.peers.confirms(storages, size) {
+	if !listed && !b.peers.confirms(storages, size) {
 		return errors.New(oneAddressOnly)
 	}
 	addrs, err := b.peers.resolve(b.node.life.ctx, through)

@@ -22,7 +22,7 @@ import (
 //	in a bootstrap  each of the two has dialed the other, so both lists agree
 //	in a join       the peer names an ensemble that this instance has dialed, or that an
 //	                operator has told to add it; and it asks to be added only at Join, or
-//	                if confirms says that its list really leads there
+//	                if lists or confirms says that its list really leads there
 //
 // Any other peer is a stranger. It may ask what runs here, and ask to be added. It gets
 // no other call through, and its address is not remembered.

@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -122,15 +123,30 @@ func TestSplitBrainIsFoundUnderOtherAddresses(t *testing.T) {
 	})
 }
 
-// Three members of another installation run, and one has the address that c has had.
+// aliased is a transport with a second name for one host.
+type aliased struct {
+	raftnet.Transport
+	alias, host string
+}
+
+func (a aliased) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if addr == a.alias {
+		addr = a.host
+	}
+	return a.Transport.Dial(ctx, addr)
+}
+
+// Three members of another installation run, and the name c leads to one of them.
 func TestStaleAddressIsNoSplitBrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, said := memnet.New(1), new(lines)
 		a, _, c := three(t, t.Context(), network, func(p *plan) { p.Log = said.logger() })
 		c.Close()
-		alone(t, Config{ID: "a", Advertise: "other-a", Transport: network.Host("other-a")})
-		open(t, plan{Config: Config{ID: "b", Advertise: "other-b", Join: []string{"other-a"}, Transport: network.Host("other-b")}})
-		requireCurrent(t, open(t, plan{Config: Config{ID: "d", Advertise: "c", Join: []string{"other-a"}, Transport: network.Host("c")}}))
+		neighbour := func(id, host string, join ...string) *member {
+			tr := aliased{network.Host(host), "other-c", "c"}
+			return open(t, plan{Config: Config{ID: id, Advertise: "other-" + id, Join: join, Transport: tr}})
+		}
+		requireCurrent(t, neighbour("a", "other-a"), neighbour("b", "other-b", "other-a"), neighbour("c", "c", "other-a"))
 		for began := time.Now(); time.Since(began) < staleFor-time.Second; time.Sleep(time.Second) {
 			if err := a.Leases.Withheld(); err != nil || said.count(twoEnsembles) > 0 {
 				t.Fatalf("after %v: %v, and the log has %s; want leases, and no split brain", time.Since(began), err, said.b.String())

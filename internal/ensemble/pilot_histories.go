@@ -116,15 +116,17 @@ func (p *pilot) related(s sighting) bool {
 // weigh decides whether an ensemble is a rival, or a stranger at a stale address. found
 // has its members by address. size is what it says of itself, if it has members of this one.
 func (p *pilot) weigh(cluster string, found map[string]sighting) (size int, isRival bool) {
-	n, related, listed := p.node, false, false
+	n, related, listed, proven := p.node, false, false, cluster == p.peers.cluster()
 	var storages []string
 	for addr, s := range found {
 		size, storages = max(size, s.rival.running), append(storages, s.who.Storage)
 		related = related || p.related(s)
-		ours := n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr)
-		listed = listed || ours && n.cfg.Discover == nil
+		if n.cfg.Discover == nil {
+			listed = listed || n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr)
+			proven = proven || s.who.Addr == addr // no stale name has led there
+		}
 	}
-	if !related && cluster != p.peers.cluster() && !p.peers.confirms(storages, size) {
+	if !related && !proven && !p.peers.confirms(storages, size) {
 		return 0, false
 	}
 	if listed {

@@ -81,9 +81,9 @@ type accepted struct {
 // not authenticated, so use TLS between hosts. At most 4096 accepted streams
 // are open at a time. The error is the listener's.
 //
-// Small writes are sent at once, and an idle stream is probed every 2 seconds.
-// On Linux a packet has at most 1,280 bytes, and a stream fails if the other
-// end takes nothing that is sent for 3.5 seconds.
+// Small writes are sent at once, and the end that has dialled probes an idle
+// stream every 2 seconds. On Linux a packet has at most 1,280 bytes, and a
+// stream fails if the other end takes nothing that is sent for 3.5 seconds.
 func TCP(addr string) (*Transport, error) {
 	l, err := listen(addr)
 	if err != nil {

@@ -29,7 +29,7 @@ func TestOnlyOurOwnSocketsGetTheOptions(t *testing.T) {
 		dialled, accepted testkit.SocketOptions
 	}{
 		{"to a program's listener", ours, theirs, testkit.MemberSocket, testkit.ClientSocket},
-		{"from a program's dial", theirs, ours, testkit.ClientSocket, testkit.MemberSocket},
+		{"from a program's dial", theirs, ours, testkit.ClientSocket, testkit.AcceptedSocket},
 		{"between a program's own", theirs, theirs, testkit.PlainSocket, testkit.PlainSocket},
 	} {
 		dialled, err := c.from.Dial(t.Context(), c.to.Addr())

@@ -16,16 +16,18 @@ import (
 // both to end an idle connection.
 const userTimeout = 3500 * time.Millisecond
 
-// keepAlive finds a dead connection between members that has nothing to send:
-// one that waits for an answer, or for its next use.
+// keepAlive finds a dead connection that has nothing to send: one that waits for
+// an answer, or for its next use. Only the member that has dialled waits for
+// those, so the other end saves the packets and keeps package net's 15 s.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second}
 
 // Dial connects a member to the [Target] of addr. The connection fails within
 // seconds if its packets stop arriving.
 func Dial(ctx context.Context, addr string) (net.Conn, error) {
-	c, err := DialClient(ctx, addr)
+	d := net.Dialer{Control: control(0), KeepAliveConfig: keepAlive}
+	c, err := d.DialContext(ctx, "tcp", Target(ctx, addr))
 	if err == nil {
-		Adopt(c)
+		setTimeout(c, userTimeout) // not before, or it would also limit the dial
 	}
 	return c, err
 }
@@ -38,29 +40,20 @@ func DialClient(ctx context.Context, addr string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", Target(ctx, addr))
 }
 
-// Listen returns a listener whose connections are like those of [Dial].
+// Listen returns a listener for the connections of other members.
 func Listen(ctx context.Context, network, addr string) (net.Listener, error) {
-	lc := net.ListenConfig{Control: control(userTimeout), KeepAliveConfig: keepAlive}
+	lc := net.ListenConfig{Control: control(userTimeout)}
 	lc.SetMultipathTCP(false) // such a socket refuses the options
 	return lc.Listen(ctx, network, addr)
 }
 
-// Adopt makes an open connection between members fail as soon as one of [Dial].
-// It does nothing unless c is TCP.
-func Adopt(c net.Conn) {
-	if tcp, raw := unwrap(c); tcp != nil {
-		_ = tcp.SetKeepAliveConfig(keepAlive) // as in setOptions
-		setOptions(raw, userTimeout)
-	}
-}
+// Adopt gives the user timeout to a connection between members that another
+// listener has accepted. It does nothing unless c is TCP.
+func Adopt(c net.Conn) { setTimeout(c, userTimeout) }
 
 // AllowPauses lets the other end of c stop reading for as long as the deadlines
 // of c allow. It does nothing unless c is TCP.
-func AllowPauses(c net.Conn) {
-	if tcp, raw := unwrap(c); tcp != nil {
-		setOptions(raw, 0)
-	}
-}
+func AllowPauses(c net.Conn) { setTimeout(c, 0) }
 
 func control(timeout time.Duration) func(_, _ string, raw syscall.RawConn) error {
 	return func(_, _ string, raw syscall.RawConn) error {
@@ -69,17 +62,16 @@ func control(timeout time.Duration) func(_, _ string, raw syscall.RawConn) error
 	}
 }
 
-// unwrap returns the TCP connection below TLS and our own wrappers, or nil.
-func unwrap(c net.Conn) (*net.TCPConn, syscall.RawConn) {
+// setTimeout finds the socket below TLS and our own wrappers.
+func setTimeout(c net.Conn, timeout time.Duration) {
 	switch c := c.(type) {
 	case *tls.Conn:
-		return unwrap(c.NetConn())
+		setTimeout(c.NetConn(), timeout)
 	case interface{ Unwrap() net.Conn }:
-		return unwrap(c.Unwrap())
+		setTimeout(c.Unwrap(), timeout)
 	case *net.TCPConn:
 		if raw, err := c.SyscallConn(); err == nil {
-			return c, raw
+			setOptions(raw, timeout)
 		}
 	}
-	return nil, nil
 }

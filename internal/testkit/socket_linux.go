@@ -18,9 +18,10 @@ type SocketOptions struct {
 
 // The options of zk's own connections, and of those that package net makes.
 var (
-	MemberSocket = SocketOptions{true, true, 2 * time.Second, 3500 * time.Millisecond}
-	ClientSocket = SocketOptions{true, true, 15 * time.Second, 0}
-	PlainSocket  = SocketOptions{false, true, 15 * time.Second, 0}
+	AcceptedSocket = SocketOptions{true, true, 15 * time.Second, 3500 * time.Millisecond}
+	MemberSocket   = SocketOptions{true, true, 2 * time.Second, 3500 * time.Millisecond}
+	ClientSocket   = SocketOptions{true, true, 15 * time.Second, 0}
+	PlainSocket    = SocketOptions{false, true, 15 * time.Second, 0}
 )
 
 // WantSocket checks what the kernel says of the TCP connection below c.

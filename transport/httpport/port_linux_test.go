@@ -43,7 +43,7 @@ func TestSocketsBelowHTTPS(t *testing.T) {
 	accepted, err := member.Accept()
 	must(t, err)
 	testkit.WantSocket(t, "dialled by a member", dialled, testkit.MemberSocket)
-	testkit.WantSocket(t, "accepted from a member", accepted, testkit.MemberSocket)
+	testkit.WantSocket(t, "accepted from a member", accepted, testkit.AcceptedSocket)
 
 	dialled, err = Dialer{Secret: clientSecret, TLS: port.TLS}.Dial(ctx, addr)
 	must(t, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // useDNS makes every name lead to 127.0.0.1, until the test stores "fails" or
@@ -136,6 +137,7 @@ func TestRememberedAddressNeverMovesAClient(t *testing.T) {
 	ours, theirs := member(t, zk.Config{}), member(t, zk.Config{})
 	for _, how := range []string{"Servers", "Discover", "Dial"} {
 		t.Run(how, func(t *testing.T) {
+			testsize.LongUnless(t, how != "Discover")
 			dns, port := useDNS(t), newReusedPort(t)
 			port.serve(t, ours)
 			cfg := ClientConfig{Servers: []string{port.name}, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)}

@@ -235,7 +235,10 @@ func (b *bootstrapper) runWithPeers() {
 			joinErr = b.joinPeers(t.Established, probes)
 		}
 		b.reportTally(began, &t, joinErr)
-		if !wait.Sleep(n.life.ctx, wait.Backoff(attempt)) {
+		select {
+		case <-time.After(wait.Backoff(attempt)):
+		case <-b.peers.newCaller:
+		case <-n.life.done():
 			return
 		}
 	}

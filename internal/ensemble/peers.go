@@ -34,8 +34,9 @@ type peers struct {
 	hasAbandoned func(storage string) bool
 
 	clusterPersisted atomic.Bool
-	sighted          *recent // storages of other ensembles at listed addresses
-	allowed          *recent // ensembles that may add this instance
+	sighted          *recent       // storages of other ensembles at listed addresses
+	allowed          *recent       // ensembles that may add this instance
+	newCaller        chan struct{} // a storage has called for the first time
 	warnedStranger   logging.Limit
 
 	mu       sync.Mutex                  // guards the fields below
@@ -52,6 +53,7 @@ func newPeers(n *node, log *logSummary) *peers {
 		node: n, logged: log.members, adopted: log.cluster,
 		hints: map[string]string{}, known: map[string]raftnet.Identity{}, replaced: map[string]bool{},
 		sighted: newRecent(), allowed: newRecent(), contacts: map[string]contact{},
+		newCaller: make(chan struct{}, 1),
 	}
 	p.addHints(n.cfg.Peers)
 	return p

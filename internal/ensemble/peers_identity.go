@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // This file decides who belongs to this ensemble (D70). Installations of one chart have
@@ -65,6 +66,9 @@ func (p *peers) noteContact(remote raftnet.Identity, dialed bool) {
 	}
 	c := p.contacts[remote.Storage]
 	p.contacts[remote.Storage] = contact{c.dialed || dialed, c.called || !dialed, remote.Cluster}
+	if !dialed && !c.called {
+		wait.Signal(p.newCaller)
+	}
 }
 
 func (p *peers) contactWith(storage string) contact {
@@ -94,8 +98,9 @@ func (p *peers) belongs(remote raftnet.Identity) bool {
 // mayAdd reports whether a peer is of an ensemble that may add this instance. The first
 // entries from there make it a member.
 func (p *peers) mayAdd(remote raftnet.Identity) bool {
-	theirs := cmp.Or(remote.Cluster, p.contactWith(remote.Storage).cluster)
-	if p.cluster() != "" || !slices.Contains(p.allowed.list(), theirs) {
+	c := p.contactWith(remote.Storage)
+	theirs := cmp.Or(remote.Cluster, c.cluster)
+	if p.cluster() != "" || theirs == "" || !c.dialed && !slices.Contains(p.allowed.list(), theirs) {
 		return false
 	}
 	p.allowed.add(theirs) // a snapshot may be long in coming

@@ -52,6 +52,19 @@ func TestStrangerChangesNothing(t *testing.T) {
 	})
 }
 
+// The first leader opens more streams once it has the ensemble's id.
+func TestBootstrapperStaysKnownWhenItNamesItsEnsemble(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, who := openUnlisted(t, memnet.New(1), "m"), raftnet.Identity{ID: "x", Storage: "x"}
+		m.meet(who)
+		who.Cluster = "c"
+		m.peers.met(who, false)
+		if err := m.peers.admitCaller(who); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestInstanceWithoutAnEnsembleTrustsNoMereCaller(t *testing.T) {
 	fresh, established := raftnet.Identity{ID: "x", Storage: "x", Addr: "at"}, raftnet.Identity{ID: "x", Storage: "x", Addr: "at", Cluster: "c"}
 	for name, c := range map[string]struct {

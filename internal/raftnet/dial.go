@@ -87,7 +87,7 @@ func (n *Net) openAt(ctx context.Context, class byte, id string, at target) dial
 		n.logDistrust(addr, false, err)
 		return dialResult{addr: addr, remote: s.remote, err: fmt.Errorf("open stream to %s: %w", addr, err)}
 	}
-	n.met(s, addr)
+	n.learnRoute(s, addr)
 	return dialResult{s: s, addr: addr, remote: s.remote}
 }
 

@@ -26,10 +26,9 @@ type route struct {
 // The next dial may find the member itself, once the DNS has its address.
 const provenWithin = 2 * time.Second
 
-// met follows a handshake that both ends have accepted, and notes where the peer is.
-// addr is what was dialed, or "" if the peer has called.
-func (n *Net) met(s *stream, addr string) {
-	n.cfg.Met(s.remote, addr != "")
+// learnRoute notes where the peer of s is, after a handshake. addr is what was
+// dialed, or "" if the peer has called.
+func (n *Net) learnRoute(s *stream, addr string) {
 	if !n.cfg.IsMember(s.remote) {
 		s.provenBy = time.Now().Add(provenWithin)
 		return

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/socket"
 )
 
 // ongoingEvery is how often a member that restores a snapshot reports progress:
@@ -169,7 +171,8 @@ func (n *Net) serve(s *stream, err error) error {
 		return err
 	}
 	n.log.recovered(logKey{id: s.remote.ID, caller: true})
-	n.met(s, "")
+	n.cfg.Met(s.remote, false)
+	n.learnRoute(s, "")
 	s.conn.SetWriteDeadline(time.Time{})
 	ctx, cancel := context.WithCancelCause(n.ctx)
 	defer cancel(nil)
@@ -382,6 +385,7 @@ func (n *Net) serveSnapshot(ctx context.Context, s *stream, req []byte) error {
 	if err := n.cfg.AdmitRaft(s.remote, cmd); err != nil {
 		return s.respond(n.cfg.CallTimeout, statusError, errorText(err))
 	}
+	socket.AllowPauses(s.conn)
 	install := cmd.(*raft.InstallSnapshotRequest)
 	w := n.recordLeader(s, install.Term)
 	contents := &snapshotReader{s: s}

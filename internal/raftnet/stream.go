@@ -176,6 +176,9 @@ func (n *Net) dialHandshake(ctx context.Context, s *stream, want string) error {
 	if rejection == nil && want != "" {
 		rejection = n.cfg.CheckPeer(s.remote)
 	}
+	if rejection == nil { // before the verdict, because the peer may act on that at once
+		n.cfg.Met(s.remote, true)
+	}
 	if _, err := s.conn.Write(n.appendVerdict(s.out[:0], rejection)); err != nil && rejection == nil {
 		return err
 	}

@@ -78,11 +78,15 @@ func (p *peers) contactWith(storage string) contact {
 }
 
 // belongs reports whether a peer is of this ensemble, or takes part in its bootstrap.
-// A stream names no ensemble if it is older than that.
 func (p *peers) belongs(remote raftnet.Identity) bool {
-	cluster := p.cluster()
-	if cluster != "" && remote.Cluster != "" {
-		return cluster == remote.Cluster
+	cluster, theirs := p.cluster(), remote.Cluster
+	if theirs == "" { // the stream may be older than the peer's ensemble
+		if last := p.lastHandshake(remote.ID); last.Storage == remote.Storage {
+			theirs = last.Cluster
+		}
+	}
+	if cluster != "" && theirs != "" {
+		return cluster == theirs
 	}
 	storage, c := p.storageOf(remote.ID), p.contactWith(remote.Storage)
 	acquainted := c.dialed && c.called && remote.Cluster == ""

@@ -59,8 +59,13 @@ func TestBootstrapperStaysKnownWhenItNamesItsEnsemble(t *testing.T) {
 		m.meet(who)
 		who.Cluster = "c"
 		m.peers.met(who, false)
-		if err := m.peers.admitCaller(who); err != nil {
-			t.Error(err)
+		entries := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Index: 2}}}
+		if err := m.peers.admitRaft(who, entries); err != nil {
+			t.Errorf("on a new stream: %v", err)
+		}
+		who.Cluster = ""
+		if err := m.peers.admitRaft(who, entries); err != nil {
+			t.Errorf("on an old stream: %v", err)
 		}
 	})
 }

@@ -52,6 +52,8 @@ func TestRecoveryNeedsEveryPromise(t *testing.T) {
 		impersonate(t, network, b, func(kind byte) []byte {
 			if kind == kindPromise {
 				network.Isolate("b")
+			} else if kind != kindSurvey {
+				return response(state.ErrUnimplemented, nil)
 			}
 			return response(nil, appendSurvivor(nil, survivor{}))
 		})

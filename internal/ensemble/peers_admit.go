@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,6 +82,9 @@ func (p *peers) remember(remote raftnet.Identity) {
 	}
 	if !met && len(p.known) >= maxKnown {
 		maps.DeleteFunc(p.known, func(id string, _ raftnet.Identity) bool { return !inSorted(p.members, id) })
+	}
+	if last.Storage == remote.Storage { // handshakes may overtake each other
+		remote.Cluster = cmp.Or(remote.Cluster, last.Cluster)
 	}
 	p.known[remote.ID] = remote
 	delete(p.replaced, remote.ID)

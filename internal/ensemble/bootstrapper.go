@@ -135,7 +135,7 @@ const awaitsEnsemble = "an ensemble exists, and its members do not answer: start
 // handleProbe responds to another instance. outnumbered says that this ensemble has met
 // a larger one.
 func (b *bootstrapper) handleProbe(from raftnet.Identity, r *codec.Reader, outnumbered bool) []byte {
-	if r.Len() == 0 { // a member probes without a request only when it is asked to add this instance
+	if r.Len() == 0 { // see changer.inspect
 		b.peers.allow(from.Cluster)
 	}
 	body := appendStatus(nil, b.status())

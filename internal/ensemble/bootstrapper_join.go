@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
@@ -86,10 +87,10 @@ const oneAddressOnly = "only one address leads to an ensemble, and that may be a
 // ensembles, it joins none.
 func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) error {
 	cluster, through, size, listed := "", "", len(b.node.cfg.Peers)-1, false
-	var storages []string
+	var found []raftnet.Identity
 	for _, id := range members {
 		p := probes[id]
-		storages, size = append(storages, p.who.Storage), min(size, p.Voters())
+		found, size = append(found, p.who), min(size, p.Voters())
 		listed = listed || b.peers.lists(p.who)
 		// The id is "" if the handshake took place before the peer had an ensemble.
 		switch of := p.who.Cluster; {
@@ -100,7 +101,7 @@ func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) 
 			cluster, through = of, id
 		}
 	}
-	if !listed && !b.peers.confirms(storages, size) {
+	if !listed && !b.peers.confirms(size, found...) {
 		return errors.New(oneAddressOnly)
 	}
 	addrs, err := b.peers.resolve(b.node.life.ctx, through)

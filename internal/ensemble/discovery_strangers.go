@@ -115,14 +115,14 @@ func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 
 // confirms reports whether the list really leads to the ensemble of these members.
 func (d *discovery) confirms(members []bootstrap.Probe) bool {
-	var storages []string
+	var found []raftnet.Identity
 	for _, p := range members {
 		if !p.OtherList || p.Instance.Storage == d.own.Storage() { // it has endorsed that bootstrap
 			return true
 		}
-		storages = append(storages, p.Instance.Storage)
+		found = append(found, raftnet.Identity{Storage: p.Instance.Storage, Incarnation: p.Instance.Incarnation})
 	}
-	return d.peers.confirms(storages, 0)
+	return d.peers.confirms(0, found...)
 }
 
 // withoutNeighbours leaves out the members of ensembles that have a quorum elsewhere,

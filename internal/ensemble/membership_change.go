@@ -250,7 +250,13 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	c.peers.net.HangUp(m.Addr)
-	b, who, err := c.peers.net.Poll(ctx, m.Addr, kindBootstrap, nil) // Poll keeps the stream for checkFormat
+	// An empty request tells whoever is there that an operator wants it added. An instance
+	// that asks for itself needs no such word, and its address may be a stranger's.
+	var request []byte
+	if m.Storage != "" {
+		request = []byte{0}
+	}
+	b, who, err := c.peers.net.Poll(ctx, m.Addr, kindBootstrap, request) // Poll keeps the stream for checkFormat
 	if err != nil {
 		code := cmp.Or(refusalCode(err), state.ErrNoQuorumForConfig)
 		return "", false, fmt.Errorf("%w: %q at %s: %w", code, m.ID, m.Addr, err)

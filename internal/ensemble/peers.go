@@ -34,7 +34,7 @@ type peers struct {
 	hasAbandoned func(storage string) bool
 
 	clusterPersisted atomic.Bool
-	sighted          *recent       // storages of other ensembles at listed addresses
+	sighted          *recent       // processes of other ensembles at listed addresses
 	allowed          *recent       // ensembles that may add this instance
 	newCaller        chan struct{} // a storage has called for the first time
 	warnedStranger   logging.Limit

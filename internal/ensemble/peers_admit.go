@@ -265,7 +265,7 @@ func (p *peers) hasWrongLog(remote raftnet.Identity, addr string) bool {
 	if p.node.hadLeader.Load() || cfg.Discover != nil {
 		return false
 	}
-	return p.lists(remote) || slices.Contains(cfg.givenAddrs(), addr) && p.confirms([]string{remote.Storage}, 0)
+	return p.lists(remote) || slices.Contains(cfg.givenAddrs(), addr) && p.confirms(0, remote)
 }
 
 // refusalCode returns why admit of a peer has refused a stream, or 0.

@@ -119,7 +119,8 @@ func (p *peers) isMember(remote raftnet.Identity) bool {
 // admitCaller refuses the call of a stranger. It also refuses a bootstrapper that this
 // instance has given up, because others may have bootstrapped since.
 func (p *peers) admitCaller(remote raftnet.Identity) error {
-	if p.belongs(remote) && !p.isAbandoned(remote) || p.mayAdd(remote) {
+	// mayAdd comes first, because this instance may get its ensemble in between.
+	if p.mayAdd(remote) || p.belongs(remote) && !p.isAbandoned(remote) {
 		return nil
 	}
 	level, code := slog.LevelWarn, state.ErrNotMember
@@ -141,16 +142,17 @@ func (p *peers) isAbandoned(remote raftnet.Identity) bool {
 	return p.contactWith(remote.Storage).cluster == "" && p.hasAbandoned(remote.Storage)
 }
 
-// confirms reports whether this instance's list really leads to an ensemble. found has
-// the storages of its members at the listed addresses, and size how many could be there,
-// or 0 if that is unknown. One address may be stale. So it takes two, or all that there
-// are, or one that has led there for longer than the DNS is stale.
-func (p *peers) confirms(found []string, size int) bool {
-	found = union(found)
-	if len(found) >= 2 || len(found) == 1 && size == 1 {
-		return true
+// confirms reports whether this instance's list really leads to an ensemble. found has its
+// members at the listed addresses, and size how many could be there, or 0 if that is
+// unknown. One address may be stale. So it takes two members, or all that there are, or
+// one process that has been there for longer than the DNS is stale.
+func (p *peers) confirms(size int, found ...raftnet.Identity) bool {
+	if len(found) == 0 {
+		return false
 	}
-	return len(found) == 1 && p.sighted.add(found[0]) >= staleFor
+	first := found[0]
+	several := slices.ContainsFunc(found, func(who raftnet.Identity) bool { return who.Storage != first.Storage })
+	return several || size == 1 || p.sighted.add(fmt.Sprint(first.Storage, first.Incarnation)) >= staleFor
 }
 
 // lists reports whether this member expects a peer's id at the address that the peer

@@ -101,12 +101,15 @@ func TestInstanceWithoutAnEnsembleTrustsNoMereCaller(t *testing.T) {
 // The stranger has the id of the instance that asks, and its old address.
 func TestJoinAddsNoStranger(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, _ *member) {
-		openUnlisted(t, network, "d")
+		d := openUnlisted(t, network, "d")
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		err := a.Membership.add(ctx, "op", state.Member{ID: "d", Addr: "d", Storage: "another"}, false)
 		if !errors.Is(err, state.ErrUnavailable) || a.isServer("d") {
 			t.Errorf("got %v, and d is listed: %t; want ErrUnavailable, and false", err, a.isServer("d"))
+		}
+		if d.peers.admitCaller(a.peers.identity()) == nil {
+			t.Error("the stranger would take this ensemble's entries")
 		}
 	})
 }

@@ -26,7 +26,9 @@ func (p *peers) probe(ctx context.Context, addr string, request []byte) bootstra
 func (p *peers) probeOnce(ctx context.Context, addr string, request []byte) bootstrap.Probe {
 	b, who, err := p.net.Poll(ctx, addr, kindBootstrap, request)
 	result := bootstrap.Probe{Addr: addr, Err: err, OtherList: true}
-	result.Instance = bootstrap.Instance{ID: who.ID, Storage: who.Storage, Addr: who.Addr, Cluster: who.Cluster}
+	result.Instance = bootstrap.Instance{
+		ID: who.ID, Storage: who.Storage, Addr: who.Addr, Incarnation: who.Incarnation, Cluster: who.Cluster,
+	}
 	if err != nil {
 		return result
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -117,16 +118,16 @@ func (p *pilot) related(s sighting) bool {
 // has its members by address. size is what it says of itself, if it has members of this one.
 func (p *pilot) weigh(cluster string, found map[string]sighting) (size int, isRival bool) {
 	n, related, listed, proven := p.node, false, false, cluster == p.peers.cluster()
-	var storages []string
+	var members []raftnet.Identity
 	for addr, s := range found {
-		size, storages = max(size, s.rival.running), append(storages, s.who.Storage)
+		size, members = max(size, s.rival.running), append(members, s.who)
 		related = related || p.related(s)
 		if n.cfg.Discover == nil {
 			listed = listed || n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr)
 			proven = proven || s.who.Addr == addr // no stale name has led there
 		}
 	}
-	if !related && !proven && !p.peers.confirms(storages, size) {
+	if !related && !proven && !p.peers.confirms(size, members...) {
 		return 0, false
 	}
 	if listed {

@@ -37,10 +37,11 @@ func TestNeighboursReuseAddresses(t *testing.T) {
 }
 
 func (w *cloud) reuseAddresses() {
-	// The pods start in any order and at any pace. One of each installation may be
-	// deleted meanwhile, and the next to start gets its address.
+	// The pods start in any order and at any pace. One may be deleted meanwhile, and the
+	// next to start gets its address. After a second, the lists of two installations that
+	// have no ensemble yet could lead to each other, which only a secret prevents.
 	pace := 1 + w.rand.Int64N(int64(20*time.Second))
-	waiting, deleted := w.all(), map[string]bool{}
+	waiting, deleted := w.all(), false
 	if w.rand.IntN(2) == 0 {
 		w.rand.Shuffle(len(waiting), func(i, j int) { waiting[i], waiting[j] = waiting[j], waiting[i] })
 	}
@@ -48,8 +49,8 @@ func (w *cloud) reuseAddresses() {
 		w.start(waiting[0])
 		waiting = waiting[1:]
 		time.Sleep(time.Duration(w.rand.Int64N(pace)))
-		if p := pick(w.rand, w.running()); !deleted[p.domain] && w.rand.IntN(2) == 0 && w.canLose(p) {
-			deleted[p.domain] = true
+		if p := pick(w.rand, w.running()); !deleted && w.rand.IntN(3) == 0 && w.canLose(p) {
+			deleted = true
 			w.delete(p)
 			waiting = append(waiting, p)
 		}
@@ -74,14 +75,7 @@ func (w *cloud) reuseAddresses() {
 func pick[T any](random *rand.Rand, list []T) T { return list[random.IntN(len(list))] }
 
 // canLose reports whether an installation keeps its quorum without a pod, or has none yet.
-// A pod that has inherited its address stays: otherwise the lists of both installations
-// could have nothing but that address, and they would be one by any measure.
 func (w *cloud) canLose(p *cloudPod) bool {
-	for _, q := range w.all() {
-		if q != p && len(q.leases) > 0 && q.leases[0].ip == p.ipAt(time.Now()) {
-			return false
-		}
-	}
 	members := 0
 	for _, q := range w.running() {
 		if q.domain == p.domain && w.c.Member(q.slot).ClusterID() != "" {

@@ -48,6 +48,7 @@ func (e Endorsement) Storage() string { return e.Ticket[min(len(e.Ticket), ticke
 // Instance is what the handshake says of the instance at an address.
 type Instance struct {
 	ID, Storage, Addr string
+	Incarnation       uint64
 	Cluster           string // "" unless it belongs to an ensemble
 }
 

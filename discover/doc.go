@@ -17,6 +17,6 @@
 // Groups that cannot discover each other bootstrap separate ensembles.
 //
 // All instances should find the same addresses. A stale one may lead to another
-// installation, so instances whose lists differ trust a single address only
-// after a minute.
+// installation, so instances whose lists differ may wait a minute or more before
+// they trust each other.
 package discover

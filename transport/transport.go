@@ -97,7 +97,8 @@ func TCP(addr string) (*Transport, error) {
 // goroutines may call dial at the same time. It should return early when its
 // ctx ends, which happens when the ctx of Dial ends, or with Close. Streams are
 // counted, limited and closed as those of TCP are. The Transport owns l, and
-// Close closes it. The connections of l and dial keep their own socket options.
+// Close closes it. The connections of l and dial keep their own socket options,
+// except that one with a snapshot loses its TCP_USER_TIMEOUT.
 //
 // If l or dial give TLS connections, the streams show their ConnectionState. If
 // you can, use TLS instead, which makes sure that both ends are authenticated.

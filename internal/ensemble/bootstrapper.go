@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -33,6 +34,8 @@ type bootstrapper struct {
 	roles     *RoleTracker
 	onConfig  func([]state.Server) // takes a configuration that raft does not apply
 	discovery *discovery           // nil without Discover
+
+	unconfirmed atomic.Pointer[unconfirmed] // see bootstrapper_met.go; may be nil
 }
 
 func newBootstrapper(n *node, p *peers, roles *RoleTracker, onConfig func([]state.Server)) *bootstrapper {
@@ -112,25 +115,11 @@ func (b *bootstrapper) status() bootstrap.Status {
 			members = append(members, Peer{ID: string(m.ID), Voter: hasVote(m)})
 		}
 		s.Members = bootstrap.List(members)
-	} else if b.discovery == nil && len(b.node.notes.met.get()) > 0 {
+	} else if b.discovery == nil && len(b.met()) > 0 {
 		return bootstrap.Waiting(b.node.cfg.Peers)
 	}
 	return s
 }
-
-// noteEnsemble remembers the members of an ensemble that the others' answers show.
-func (b *bootstrapper) noteEnsemble(answers map[string]bootstrap.Status) {
-	n := b.node
-	if n.lastIndex() == 0 {
-		answers[n.cfg.ID] = bootstrap.Status{}
-		n.notes.met.update(func(before []string) []string { return bootstrap.Met(before, answers) })
-	}
-}
-
-// awaitsEnsemble says why an instance that has met an ensemble does not bootstrap.
-const awaitsEnsemble = "an ensemble exists, and its members do not answer: start them; " +
-	"if all their data is lost, or a wrong list has led to them, " +
-	"restart the instances that have met it with empty directories: theirs hold no data yet"
 
 // handleProbe responds to another instance. outnumbered says that this ensemble has met
 // a larger one.
@@ -174,9 +163,24 @@ func (b *bootstrapper) probePeers(peers []Peer) (map[string]bootstrap.Status, ma
 			met[id], answers[id] = p.Status, p.Status
 		}
 	}
-	b.noteEnsemble(met)
+	b.noteEnsemble(met, b.confirms(probes))
 	answers[b.node.cfg.ID] = b.status()
 	return answers, probes
+}
+
+// confirms reports whether Peers really leads to an ensemble among the probes.
+func (b *bootstrapper) confirms(probes map[string]peerProbe) bool {
+	var found []raftnet.Identity
+	size := len(b.node.cfg.Peers) - 1
+	for _, p := range probes {
+		if p.LastIndex > 1 || p.who.Cluster != "" {
+			found = append(found, p.who)
+		}
+		if p.LastIndex > 1 && p.Voters() == 1 && !announcesOtherName(p.who, b.peers.lastAddr(p.who.ID)) {
+			size = 1
+		}
+	}
+	return slices.ContainsFunc(found, b.peers.lists) || b.peers.confirms(size, found...)
 }
 
 // peerProbe is the result of probing one of Peers.
@@ -256,7 +260,7 @@ func (b *bootstrapper) reportTally(since time.Time, t *bootstrap.Tally, joinErr 
 	report, peers := b.roles.reportWaiting, b.node.cfg.Peers
 	switch {
 	case len(t.Waiting) > 0 && len(t.Established) == 0:
-		report(since, "waiting to join: "+awaitsEnsemble, "members", b.node.notes.met.get(), "met by", t.Waiting)
+		report(since, "waiting to join: "+awaitsEnsemble, "members", b.met(), "met by", t.Waiting)
 	case joinErr != nil:
 		report(since, "not added to the ensemble yet", "members", t.Established, "err", joinErr)
 	case len(t.Established) > 0:

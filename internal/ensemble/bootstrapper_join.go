@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
@@ -86,14 +85,10 @@ const oneAddressOnly = "only one address leads to an ensemble, and that may be a
 // that has run with one member, and now grows. If they belong to several
 // ensembles, it joins none.
 func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) error {
-	cluster, through, size, listed := "", "", len(b.node.cfg.Peers)-1, false
-	var found []raftnet.Identity
+	cluster, through := "", ""
 	for _, id := range members {
-		p := probes[id]
-		found, size = append(found, p.who), min(size, p.Voters())
-		listed = listed || b.peers.lists(p.who)
 		// The id is "" if the handshake took place before the peer had an ensemble.
-		switch of := p.who.Cluster; {
+		switch of := probes[id].who.Cluster; {
 		case of == "" || of == cluster:
 		case cluster != "":
 			return fmt.Errorf("%w: %q", state.ErrClusterMismatch, members)
@@ -101,7 +96,7 @@ func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) 
 			cluster, through = of, id
 		}
 	}
-	if !listed && !b.peers.confirms(size, found...) {
+	if !b.confirms(probes) {
 		return errors.New(oneAddressOnly)
 	}
 	addrs, err := b.peers.resolve(b.node.life.ctx, through)

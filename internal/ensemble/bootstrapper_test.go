@@ -536,7 +536,7 @@ func TestInstancesWaitForAnEnsembleThatIsNoLongerDiscovered(t *testing.T) {
 			return open(t, plan{Config: Config{ID: id, Voters: 3, Discover: discover, Transport: network.Host(id)}})
 		}
 		x := instance("x")
-		time.Sleep(time.Second)
+		time.Sleep(staleFor + 2*probeEvery) // c has no Discover, so only time shows that it is no stranger
 		c.Close()
 		addrs.Store(&[]string{"x", "y", "z"})
 		x = x.crash(t, network, 0)

@@ -137,7 +137,7 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 	}
 	if len(v.Established) == 0 {
 		d.foundAt = time.Time{}
-		if met := d.node.notes.met.get(); len(met) > 0 {
+		if met := d.boot.met(); len(met) > 0 {
 			d.awaitEnsemble(met)
 			return 0, false
 		}
@@ -153,7 +153,7 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 		return 0, true
 	case bootstrap.Bootstrap:
 		// After a failed lookup it may have missed an instance, so it must not bootstrap.
-		if lookUpErr == nil && !d.calledByEnsemble() {
+		if lookUpErr == nil && len(d.awaitedCallers()) == 0 {
 			d.bootstrapWith(v.Agreeing)
 			return firstLogWithin, true
 		}
@@ -175,6 +175,9 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 		}
 	}
 	why := v.Reason(cfg.Voters)
+	if callers := d.awaitedCallers(); len(callers) > 0 && d.endorsesSelf() {
+		why += "; " + callers[0] + ": calls, but is not discovered yet, or is of another installation"
+	}
 	if lookUpErr != nil {
 		why = "the other instances cannot be looked up: " + lookUpErr.Error()
 	}
@@ -268,8 +271,9 @@ func (d *discovery) findEnsemble(probes []bootstrap.Probe) (members []bootstrap.
 	if own != "" {
 		addrs[own] = []string{d.node.cfg.Advertise}
 	}
-	for cluster, found := range bootstrap.Ensembles(probes) {
-		if cluster == own || d.confirms(found) {
+	ensembles := bootstrap.Ensembles(probes)
+	for cluster, found := range ensembles {
+		if cluster == own || d.confirms(found, own == "" && len(ensembles) == 1) {
 			members = found
 			for _, p := range found {
 				addrs[cluster] = append(addrs[cluster], p.Addr)

@@ -124,7 +124,9 @@ func (d *discovery) probeRound() (probes []bootstrap.Probe, err error) {
 		err = errors.New("their responses are stale: this process was paused, or they took too long")
 	}
 
-	d.boot.noteEnsemble(bootstrap.Answers(d.withoutNeighbours(probes)))
+	ensembles := slices.Collect(maps.Values(bootstrap.Ensembles(probes)))
+	confirms := func(members []bootstrap.Probe) bool { return d.confirms(members, len(ensembles) == 1) }
+	d.boot.noteEnsemble(bootstrap.Answers(probes), slices.ContainsFunc(ensembles, confirms))
 
 	d.mu.Lock()
 	defer d.mu.Unlock()

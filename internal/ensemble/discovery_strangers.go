@@ -23,8 +23,7 @@ import (
 // caller is an instance that probes this one.
 type caller struct {
 	period
-	otherList   bool
-	established bool
+	otherList bool
 }
 
 // follow reports whether the caller is to be treated as if it were discovered.
@@ -81,21 +80,29 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (ot
 		d.dropOldLocked() // lookUp does that too, but does not run while there is a leader
 		wait.Signal(d.newCaller)
 	}
-	d.callers[from.Addr] = caller{was.extend(), otherList, from.Cluster != ""}
+	d.callers[from.Addr] = caller{was.extend(), otherList}
 	return otherList
 }
 
 func (d *discovery) dropOldLocked() {
-	maps.DeleteFunc(d.callers, func(_ string, c caller) bool { return time.Since(c.last) > callerTTL })
+	maps.DeleteFunc(d.callers, func(_ string, c caller) bool {
+		// One that is not probed in return shows up only once in each of its rounds, which may be slow.
+		return time.Since(c.last) > callerTTL && (c.follow() || time.Since(c.last) > 3*fleetProbeTimeout)
+	})
 	maps.DeleteFunc(d.named, func(_ string, at time.Time) bool { return time.Since(at) > callerTTL })
 }
 
-// calledByEnsemble reports whether a member of an ensemble is probing this instance. That
-// may be a stranger, but it may also have the data, so there is no bootstrap meanwhile.
-func (d *discovery) calledByEnsemble() bool {
+// awaitedCallers returns the instances that probe this one, and are not probed in return. They
+// may be strangers, but they may also have data or know who has, so there is no bootstrap yet.
+func (d *discovery) awaitedCallers() (addrs []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.ContainsFunc(slices.Collect(maps.Values(d.callers)), func(c caller) bool { return c.established })
+	for addr, c := range d.callers {
+		if !c.follow() && !inSorted(d.list, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	return union(addrs)
 }
 
 // vet marks the strangers among probes. It drops those that only another instance has
@@ -113,23 +120,22 @@ func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 	})
 }
 
-// confirms reports whether the list really leads to the ensemble of these members.
-func (d *discovery) confirms(members []bootstrap.Probe) bool {
+// confirms reports whether the list really leads to the ensemble of these members. only
+// says that this instance knows no other.
+func (d *discovery) confirms(members []bootstrap.Probe, only bool) bool {
 	var found []raftnet.Identity
+	size := 0
 	for _, p := range members {
-		if !p.OtherList || p.Instance.Storage == d.own.Storage() { // it has endorsed that bootstrap
+		d.mu.Lock()
+		trusted := d.callers[p.Addr].follow() || p.Instance.Storage == d.own.Storage()
+		d.mu.Unlock()
+		if trusted || !p.OtherList {
 			return true
 		}
 		found = append(found, raftnet.Identity{Storage: p.Instance.Storage, Incarnation: p.Instance.Incarnation})
+		if only {
+			size = p.Voters()
+		}
 	}
-	return d.peers.confirms(0, found...)
-}
-
-// withoutNeighbours leaves out the members of ensembles that have a quorum elsewhere,
-// although the list does not lead to them. They cannot be waiting for this instance.
-func (d *discovery) withoutNeighbours(probes []bootstrap.Probe) []bootstrap.Probe {
-	ensembles := bootstrap.Ensembles(probes)
-	return slices.DeleteFunc(slices.Clone(probes), func(p bootstrap.Probe) bool {
-		return p.Leader != "" && !d.confirms(ensembles[p.Instance.Cluster])
-	})
+	return d.peers.confirms(size, found...)
 }

@@ -13,7 +13,7 @@
 //	lifecycle     goroutines, and why the member stops
 //	node          raft, the store, the configuration and the notes
 //	transport     what raft sends, before raftnet gets it
-//	peers         who the others are, and calls to them
+//	peers         who the others are, who is a stranger, and calls to them
 //	role          the member's role and its leader
 //	leadership    one term as the leader
 //	clock         the leader's timestamps

@@ -253,19 +253,21 @@ func (p *peers) adoptCluster(remote raftnet.Identity, rpc any) error {
 // the ensemble. A member that still boots is refused again later.
 func (p *peers) streamRefused(remote raftnet.Identity, addr string, err *raftnet.RefusedError) {
 	n, code := p.node, refusalCode(err)
-	if code != 0 && !n.life.booting() && (code != state.ErrClusterMismatch || p.hasWrongLog(remote, addr)) {
+	if code != 0 && !n.life.booting() && (code != state.ErrClusterMismatch || p.hasWrongLog(remote, addr, err)) {
 		n.life.fail(&zkerr.Error{Op: "member", Code: code, Err: err})
 	}
 }
 
 // hasWrongLog decides who is wrong if a peer is of another ensemble. It is never a member
 // that has had a leader, or one that discovers its peers.
-func (p *peers) hasWrongLog(remote raftnet.Identity, addr string) bool {
+func (p *peers) hasWrongLog(remote raftnet.Identity, addr string, refusal error) bool {
 	cfg := p.node.cfg
 	if p.node.hadLeader.Load() || cfg.Discover != nil {
 		return false
 	}
-	return p.lists(remote) || slices.Contains(cfg.givenAddrs(), addr) && p.confirms(0, remote)
+	listed := p.lists(remote)
+	return listed && p.trustsNames(readRival(refusal)) ||
+		(listed || slices.Contains(cfg.givenAddrs(), addr)) && p.confirms(0, remote)
 }
 
 // refusalCode returns why admit of a peer has refused a stream, or 0.

@@ -71,7 +71,7 @@ func TestRefusalCodeFromCauseOrText(t *testing.T) {
 // another ensemble. While it boots it ignores the refusal.
 func TestClusterMismatchStopsLeaderlessMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		other := &raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch}
+		other := &raftnet.RefusedError{ID: "other", Reason: "no" + runningText + "1", Cause: state.ErrClusterMismatch}
 		listed := raftnet.Identity{ID: "nobody", Addr: "nobody"}
 		m := unstarted(t)
 		m.peers.streamRefused(listed, "nobody", other)

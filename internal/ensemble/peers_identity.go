@@ -165,3 +165,14 @@ func (p *peers) lists(who raftnet.Identity) bool {
 	}
 	return n.isServer(who.ID) && p.lastAddr(who.ID) == who.Addr
 }
+
+// trustsNames reports whether a matching address proves anything of a rival. Installations
+// whose lists lack the domain announce the same names, but then both run this member's id.
+func (p *peers) trustsNames(r rival) bool {
+	return r.running > 0 && (!r.twin || len(p.node.cfg.givenAddrs()) == 0)
+}
+
+// announcesOtherName reports whether the host name in addr has led to a peer with another.
+func announcesOtherName(who raftnet.Identity, addr string) bool {
+	return who.Addr != addr && raftnet.HasHostName(who.Addr) && raftnet.HasHostName(addr)
+}

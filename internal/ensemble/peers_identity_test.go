@@ -179,3 +179,117 @@ func TestStaleAddressIsNoSplitBrain(t *testing.T) {
 		}
 	})
 }
+
+// The names in Peers lack the domain, so both installations announce the same ones.
+func TestTwinWithTheSameNamesIsAStranger(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		a, b, c := three(t, t.Context(), network)
+		time.Sleep(2 * followTick)
+		c.Close()
+		three(t, t.Context(), network, func(p *plan) {
+			if p.ID != "c" {
+				p.Transport = network.Host("other-" + p.ID)
+			}
+			p.Transport = aliased{aliased{p.Transport, "a", "other-a"}, "b", "other-b"}
+		})
+		for began := time.Now(); time.Since(began) < 3*splitBrainEvery; time.Sleep(time.Second) {
+			if err := a.Leases.Withheld(); err != nil {
+				t.Fatalf("after %v: %v; want leases", time.Since(began), err)
+			}
+		}
+		a.Close()
+		b = b.crash(t, network, 0)
+		time.Sleep(splitBrainEvery)
+		if err := b.Life.Failure(); err != nil {
+			t.Errorf("a member that restarts has stopped: %v", err)
+		}
+	})
+}
+
+// It is at the address of c for a while, and has members that will never answer here.
+func TestStrangerDelaysABootstrapForAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		neighbours := several(t, t.Context(), network, "c d e", func(p *plan) { p.Advertise = "other-" + p.ID })
+		a, b := openListed(t, network, "a", "a b c"), openListed(t, network, "b", "a b c")
+		time.Sleep(5 * time.Second)
+		neighbours[0].Close()
+		c := openListed(t, network, "c", "a b c")
+		network.Partition([]string{"a", "b", "c"})
+		time.Sleep(staleFor - time.Second)
+		if a.raft.LastIndex() > 0 {
+			t.Error("it has bootstrapped, although that ensemble may be its own")
+		}
+		requireCurrent(t, a, b, c)
+	})
+}
+
+// The only member's DNS does not have the new instance yet.
+func TestLoneMemberIsJoinedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		instance := func(id string, list ...string) *member {
+			return open(t, plan{Config: Config{ID: id, Voters: 1, Discover: discovers(list...), Transport: network.Host(id)}})
+		}
+		a := instance("a", "a")
+		requireCurrent(t, a)
+		b := instance("b", "a", "b")
+		time.Sleep(time.Second)
+		if b.peers.cluster() != a.peers.cluster() {
+			t.Errorf("b belongs to %q, want %q", b.peers.cluster(), a.peers.cluster())
+		}
+	})
+}
+
+// Its only member has the id of c, and the name of c leads there.
+func TestLoneNeighbourKeepsServing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, names := memnet.New(1), peersOf("a b c")
+		for i := range names {
+			names[i].Addr += ".production:1"
+		}
+		_, _, c := three(t, t.Context(), network, func(p *plan) {
+			p.Peers, p.Advertise = names, p.ID+".production:1"
+			p.Transport.Close()
+			p.Transport = network.Host(p.Advertise)
+		})
+		c.Close()
+		neighbour := alone(t, Config{ID: "c", Advertise: "c.staging:1", Transport: network.Host("c.production:1")})
+		time.Sleep(3 * splitBrainEvery)
+		if err := neighbour.Leases.Withheld(); err != nil {
+			t.Errorf("got %v, want leases", err)
+		}
+	})
+}
+
+// It has no list, and returns on a new address with an empty directory.
+func TestEmptiedFounderYieldsToThoseThatDiscoverIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, list := memnet.New(1), discovers("a", "moved", "b", "c")
+		a := alone(t, Config{ID: "a", Voters: 3, Transport: network.Host("a")})
+		b, c := openDiscovering(t, network, "b", new(lines), list), openDiscovering(t, network, "c", new(lines), list)
+		requireCurrent(t, b, c)
+		time.Sleep(time.Minute) // both get a vote
+		a.Close()
+		founder := alone(t, Config{ID: "a", Advertise: "moved", Transport: network.Host("moved")})
+		time.Sleep(3 * splitBrainEvery)
+		checkYields(t, founder, b)
+	})
+}
+
+// An instance that the others do not discover finds one of them. Its silent address may have data.
+func TestCallerWithAnotherListHoldsUpABootstrap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, said := memnet.New(1), new(lines)
+		openDiscovering(t, network, "g", new(lines), discovers("g", "a", "silent"))
+		a := openDiscovering(t, network, "a", said, discovers("a", "b", "c"))
+		time.Sleep(time.Second)
+		openDiscovering(t, network, "b", new(lines), discovers("a", "b", "c"))
+		openDiscovering(t, network, "c", new(lines), discovers("a", "b", "c"))
+		time.Sleep(staleFor / 2)
+		if a.raft.LastIndex() > 0 || said.count("g: calls, but is not discovered") == 0 {
+			t.Errorf("the log ends at %d, and a says %s; want it to wait for g", a.raft.LastIndex(), said.b.String())
+		}
+	})
+}

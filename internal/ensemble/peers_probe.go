@@ -35,7 +35,6 @@ func (p *peers) probeOnce(ctx context.Context, addr string, request []byte) boot
 	r, err := readResponse(b)
 	// An instance that uses Peers, and not Discover, sends no endorsement.
 	result.Status, result.Err = readStatus(&r, err)
-	result.OtherList = result.Err != nil // an instance that cannot compare lists is trusted
 	if result.Err != nil || r.Len() == 0 {
 		return result
 	}
@@ -44,9 +43,7 @@ func (p *peers) probeOnce(ctx context.Context, addr string, request []byte) boot
 		result.Report = readReport(&r)
 		result.Instance.Cluster = cmp.Or(who.Cluster, result.Ensemble)
 	}
-	if r.Len() > 0 {
-		result.OtherList = r.Bool()
-	}
+	result.OtherList = r.Len() > 0 && r.Bool() // an earlier release cannot compare lists, and is trusted
 	result.Err = r.Err()
 	return result
 }

@@ -111,7 +111,7 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 // related reports whether one of two ensembles lists a member of the other. That says
 // nothing with Discover, where a member's address may pass to another service.
 func (p *pilot) related(s sighting) bool {
-	return p.node.cfg.Discover == nil && (p.peers.lists(s.who) || s.rival.listsCaller)
+	return p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) && (p.peers.lists(s.who) || s.rival.listsCaller)
 }
 
 // weigh decides whether an ensemble is a rival, or a stranger at a stale address. found
@@ -119,20 +119,23 @@ func (p *pilot) related(s sighting) bool {
 func (p *pilot) weigh(cluster string, found map[string]sighting) (size int, isRival bool) {
 	n, related, listed, proven := p.node, false, false, cluster == p.peers.cluster()
 	var members []raftnet.Identity
+	lone := 0
 	for addr, s := range found {
 		size, members = max(size, s.rival.running), append(members, s.who)
 		related = related || p.related(s)
-		if n.cfg.Discover == nil {
-			listed = listed || n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr)
-			proven = proven || s.who.Addr == addr // no stale name has led there
+		listed = listed || n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr)
+		proven = proven || n.cfg.Discover == nil && p.peers.trustsNames(s.rival) && s.who.Addr == addr
+		if s.rival.running == 1 && !announcesOtherName(s.who, addr) {
+			lone = 1
 		}
 	}
-	if !related && !proven && !p.peers.confirms(size, members...) {
+	if !related && !proven && !p.peers.confirms(lone, members...) {
 		return 0, false
 	}
 	if listed {
 		p.rivals.add(cluster)
-	} else if !related {
+	}
+	if n.cfg.Discover != nil || !listed && !related {
 		size = 0
 	}
 	return size, true

@@ -27,10 +27,12 @@ import (
 type rival struct {
 	running     int // 0 if it has no leader, or is of an earlier release
 	listsCaller bool
+	twin        bool // one of its running members has the caller's id
 }
 
 // Other members read these parts of a refusal, so they must not change.
 const (
+	twinText        = "; it runs the caller's id"
 	runningText     = "; running members of the ensemble that refuses: "
 	listsCallerText = ", and it lists the caller"
 )
@@ -50,8 +52,11 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 	if n.life.booting() || n.leader() == "" {
 		return err
 	}
-	running := max(len(n.servers())-len(p.health.roster.unreachable()), 1)
-	err = fmt.Errorf("%w%s%d", err, runningText, running)
+	unreachable := p.health.roster.unreachable()
+	if _, absent := unreachable[remote.ID]; n.isServer(remote.ID) && !absent {
+		err = fmt.Errorf("%w%s", err, twinText)
+	}
+	err = fmt.Errorf("%w%s%d", err, runningText, max(len(n.servers())-len(unreachable), 1))
 	if p.peers.lists(remote) || slices.Contains(p.rivals.list(), remote.Cluster) {
 		err = fmt.Errorf("%w%s", err, listsCallerText)
 	}
@@ -61,7 +66,8 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 // readRival decodes the error of a call.
 func readRival(err error) (r rival) {
 	if refused, ok := errors.AsType[*raftnet.RefusedError](err); ok {
-		_, text, _ := strings.Cut(refused.Reason, runningText)
+		before, text, _ := strings.Cut(refused.Reason, runningText)
+		r.twin = strings.HasSuffix(before, twinText)
 		text, r.listsCaller = strings.CutSuffix(text, listsCallerText)
 		r.running, _ = strconv.Atoi(text)
 	}

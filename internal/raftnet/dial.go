@@ -111,7 +111,7 @@ func (n *Net) openOn(ctx context.Context, s *stream, class byte, id string) erro
 
 // dialFirst dials all addresses and the member's route, staggered, and returns the first
 // stream that reaches the member. A dead address, or one with another member, does not
-// delay the others. That includes the new address of a member that returns meanwhile.
+// delay the others. A member that returns meanwhile is dialed again, where it is now.
 func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []string) dialResult {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -131,10 +131,14 @@ func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []stri
 	for _, addr := range addrs {
 		targets = append(targets, target{addr: addr})
 	}
+	known := n.route(id)
+	if known.addr != "" && !slices.Contains(targets, known.target) {
+		targets = append(targets, known.target)
+	}
 	last := dialResult{err: ErrClosed}
 	for begun, ended := 0, 0; ; {
-		if at := n.route(id).target; at.addr != "" && !slices.Contains(targets, at) {
-			targets = append(targets, at)
+		if r := n.route(id); r.addr != "" && r.incarnation != known.incarnation {
+			known, targets = r, append(targets, r.target)
 		}
 		if ended == len(targets) {
 			return last

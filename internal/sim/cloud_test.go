@@ -188,7 +188,7 @@ func (w *cloud) holdLock(ctx context.Context, p *cloudPod, m *zk.Member) {
 // check waits until the DNS is right, and each installation is an ensemble of its own pods.
 func (w *cloud) check() {
 	time.Sleep(w.lag + 5*time.Second)
-	ctx, cancel := context.WithTimeout(w.t.Context(), 40*time.Second)
+	ctx, cancel := context.WithTimeout(w.t.Context(), 90*time.Second) // a stranger may have delayed a bootstrap
 	defer cancel()
 	for _, pods := range w.pods {
 		for _, p := range pods {

@@ -23,11 +23,18 @@ import (
 // caller is an instance that probes this one.
 type caller struct {
 	period
+	storage   string
 	otherList bool
 }
 
 // follow reports whether the caller is to be treated as if it were discovered.
-func (c caller) follow() bool { return !c.last.IsZero() && (!c.otherList || c.length() >= staleFor) }
+func (c caller) follow() bool { return !c.otherList || c.length() >= staleFor }
+
+// followsLocked reports whether a probe has reached such a caller, and not its address's next owner.
+func (d *discovery) followsLocked(p *bootstrap.Probe) bool {
+	c, ok := d.callers[p.Addr]
+	return ok && c.follow() && c.storage == p.Instance.Storage
+}
 
 // listDigests hashes the discovered addresses as they are, and with this instance's own,
 // which a list may leave out.
@@ -76,11 +83,12 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (ot
 		}
 	}
 	was, known := d.callers[from.Addr]
-	if !known {
+	if !known || was.storage != from.Storage {
+		was = caller{}
 		d.dropOldLocked() // lookUp does that too, but does not run while there is a leader
 		wait.Signal(d.newCaller)
 	}
-	d.callers[from.Addr] = caller{was.extend(), otherList}
+	d.callers[from.Addr] = caller{was.extend(), from.Storage, otherList}
 	return otherList
 }
 
@@ -116,7 +124,7 @@ func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.DeleteFunc(probes, func(p bootstrap.Probe) bool {
-		return p.OtherList && p.Instance.ID != "" && !inSorted(d.list, p.Addr) && !d.callers[p.Addr].follow()
+		return p.OtherList && p.Instance.ID != "" && !inSorted(d.list, p.Addr) && !d.followsLocked(&p)
 	})
 }
 
@@ -127,7 +135,7 @@ func (d *discovery) confirms(members []bootstrap.Probe, only bool) bool {
 	size := 0
 	for _, p := range members {
 		d.mu.Lock()
-		trusted := d.callers[p.Addr].follow() || p.Instance.Storage == d.own.Storage()
+		trusted := d.followsLocked(&p) || p.Instance.Storage == d.own.Storage()
 		d.mu.Unlock()
 		if trusted || !p.OtherList {
 			return true

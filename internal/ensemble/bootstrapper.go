@@ -176,7 +176,7 @@ func (b *bootstrapper) confirms(probes map[string]peerProbe) bool {
 		if p.LastIndex > 1 || p.who.Cluster != "" {
 			found = append(found, p.who)
 		}
-		if p.LastIndex > 1 && p.Voters() == 1 && !announcesOtherName(p.who, b.peers.lastAddr(p.who.ID)) {
+		if p.LastIndex > 1 && p.Alone() && !announcesOtherName(p.who, b.peers.lastAddr(p.who.ID)) {
 			size = 1
 		}
 	}

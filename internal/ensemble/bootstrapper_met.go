@@ -11,7 +11,8 @@ import (
 )
 
 // An instance that has met an ensemble does not bootstrap another (D26). It stores
-// that only if its list really leads there. A stranger's members would never answer again.
+// the members until all of them answer without a log. A stranger's would never answer, so
+// unless its list really leads there, it stores only the ids that are in Peers.
 
 // awaitsEnsemble says why an instance that has met an ensemble does not bootstrap.
 const awaitsEnsemble = "an ensemble exists, and its members do not answer: start them; " +
@@ -42,10 +43,9 @@ func (b *bootstrapper) noteEnsemble(answers map[string]bootstrap.Status, confirm
 	}
 	answers[n.cfg.ID] = bootstrap.Status{}
 	n.notes.met.update(func(before []string) []string {
-		if met := bootstrap.Met(before, answers); confirmed || len(met) == 0 {
-			return met
-		}
-		return before
+		return slices.DeleteFunc(bootstrap.Met(before, answers), func(id string) bool {
+			return !confirmed && !n.cfg.inPeers(id) && !slices.Contains(before, id)
+		})
 	})
 	established := func(s bootstrap.Status) bool { return s.LastIndex > 1 }
 	if met := bootstrap.Met(b.metLately(), answers); len(met) == 0 {

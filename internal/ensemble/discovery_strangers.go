@@ -68,16 +68,16 @@ func (d *discovery) probeRequest() []byte {
 }
 
 // noteCaller records a probe, and reports whether its sender discovers other addresses.
-// Earlier releases and a leader that checks a new member send no digest.
+// Earlier releases, and a leader that an operator has told to add this instance, send no digest.
 func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (otherList bool) {
 	plain, withOwn := d.listDigests()
-	theirs, theirsWithOwn := request.Uvarint(), request.Uvarint()
-	otherList = request.Err() == nil && theirs != plain && theirsWithOwn != withOwn
+	compares := request.Len() > 0
+	otherList = compares && request.Uvarint() != plain && request.Uvarint() != withOwn
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	// A member with a leader has no rounds that renew its list. The caller asks again.
 	if d.node.leader() != "" && time.Since(d.listedAt) > 2*probeEvery {
-		otherList = request.Err() == nil
+		otherList = compares
 		if !d.renewing {
 			d.renewing = d.node.life.Spawn(func() { d.discover() })
 		}
@@ -140,9 +140,10 @@ func (d *discovery) confirms(members []bootstrap.Probe, only bool) bool {
 		if trusted || !p.OtherList {
 			return true
 		}
-		found = append(found, raftnet.Identity{Storage: p.Instance.Storage, Incarnation: p.Instance.Incarnation})
-		if only {
-			size = p.Voters()
+		who := raftnet.Identity{Storage: p.Instance.Storage, Incarnation: p.Instance.Incarnation, Addr: p.Instance.Addr}
+		found = append(found, who)
+		if only && p.Alone() && !announcesOtherName(who, p.Addr) {
+			size = 1
 		}
 	}
 	return d.peers.confirms(size, found...)

@@ -293,3 +293,31 @@ func TestCallerWithAnotherListHoldsUpABootstrap(t *testing.T) {
 		}
 	})
 }
+
+// The survivor announces another address than Peers has, and stops after a short while.
+func TestNewMembersWaitForASurvivorThatMayBeAStranger(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		a, b, c := three(t, t.Context(), network, func(p *plan) { p.Advertise = "ip-" + p.ID })
+		b.Close()
+		c.Close()
+		b, c = openListed(t, network, "b", "a b c"), openListed(t, network, "c", "a b c")
+		time.Sleep(5 * time.Second)
+		a.Close()
+		time.Sleep(2 * staleFor)
+		wantNoBootstrap(t, b, c)
+	})
+}
+
+// A neighbour's leader checks an instance that has asked to join, at a stale address.
+func TestNeighboursCheckCapturesNoInstance(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, _ *member) {
+		m := openDiscovering(t, network, "m", new(lines), discovers("m"))
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		a.Membership.add(ctx, "op", state.Member{ID: "m", Addr: "m", Storage: "another"}, false)
+		if m.peers.cluster() != "" || len(m.bootstrapper.met()) > 0 {
+			t.Errorf("it belongs to %q, and has met %q; want neither", m.peers.cluster(), m.bootstrapper.met())
+		}
+	})
+}

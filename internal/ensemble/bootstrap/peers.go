@@ -37,8 +37,8 @@ type Status struct {
 
 const observerSuffix = " (observer)"
 
-// Voters returns how many of Members vote.
-func (s Status) Voters() int { return len(s.ids()) - strings.Count(s.Members, observerSuffix) }
+// Alone reports whether Members has only one.
+func (s Status) Alone() bool { return len(s.ids()) == 1 }
 
 // Blocks reports whether the instance keeps the voters of a List from bootstrapping.
 func (s Status) Blocks(list string) bool {

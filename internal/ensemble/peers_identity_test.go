@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -105,8 +106,8 @@ func TestJoinAddsNoStranger(t *testing.T) {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		err := a.Membership.add(ctx, "op", state.Member{ID: "d", Addr: "d", Storage: "another"}, false)
-		if !errors.Is(err, state.ErrUnavailable) || a.isServer("d") {
-			t.Errorf("got %v, and d is listed: %t; want ErrUnavailable, and false", err, a.isServer("d"))
+		if !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), "another instance") || a.isServer("d") {
+			t.Errorf("got %v, and d is listed: %t; want ErrUnavailable for another instance, and false", err, a.isServer("d"))
 		}
 		if d.peers.admitCaller(a.peers.identity()) == nil {
 			t.Error("the stranger would take this ensemble's entries")

@@ -223,6 +223,9 @@ func TestRemovedMemberStops(t *testing.T) {
 			}
 		}
 		network.Slow("a", "d", 200*time.Millisecond)
+		for _, id := range []string{"b", "c", "e"} {
+			network.Cut("d", id) // or one of them could tell d before the leader does, by refusing its probe
+		}
 		for range 20 {
 			if err := a.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
@@ -233,7 +236,7 @@ func TestRemovedMemberStops(t *testing.T) {
 		}
 		stopped(d, time.Second)
 		if _, is := d.shows("d"); is {
-			t.Error("d stops without the entry that removes it")
+			t.Errorf("d stops without the entry that removes it: %v", d.Life.Failure())
 		}
 
 		l := a.leadership.Load()

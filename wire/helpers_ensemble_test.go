@@ -4,16 +4,13 @@ package wire
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
@@ -48,13 +45,7 @@ func bubble(t *testing.T, members int, cfg zktest.Config, change func(*Server), 
 		defer func() {
 			for _, s := range e.servers {
 				s.Close()
-				err := <-ended
-				// its store failed before the member stopped
-				crashed := errors.Is(err, zk.ErrSystem) && strings.HasSuffix(err.Error(), "the member has crashed")
-				if !crashed && !errors.Is(err, ErrServerClosed) && !errors.Is(err, zk.ErrClosed) &&
-					!errors.Is(err, zk.ErrNotMember) {
-					t.Errorf("Serve: %v; want ErrServerClosed, ErrClosed or ErrNotMember", err)
-				}
+				wantStopped(t, <-ended)
 			}
 		}()
 		for i := range members {

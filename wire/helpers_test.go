@@ -54,12 +54,20 @@ func serveOn(t *testing.T, s *Server, serve func(net.Listener) error) string {
 	go func() { ended <- serve(l) }()
 	t.Cleanup(func() {
 		s.Close()
-		if err := <-ended; !errors.Is(err, ErrServerClosed) && !errors.Is(err, zk.ErrClosed) {
-			t.Errorf("Serve: %v, want ErrServerClosed or ErrClosed", err)
-		}
+		wantStopped(t, <-ended)
 	})
 	eventually(t, "serving", func() bool { return s.state.now() == servingAll })
 	return l.Addr().String()
+}
+
+// wantStopped fails unless Serve has ended for something that a test does: closing
+// the server, or closing, removing or crashing its member.
+func wantStopped(t *testing.T, err error) {
+	t.Helper()
+	crashed := errors.Is(err, zk.ErrSystem) && strings.HasSuffix(err.Error(), "the member has crashed")
+	if !crashed && !errors.Is(err, ErrServerClosed) && !errors.Is(err, zk.ErrClosed) && !errors.Is(err, zk.ErrNotMember) {
+		t.Errorf("Serve: %v; want ErrServerClosed, ErrClosed or ErrNotMember", err)
+	}
 }
 
 // rawClient is a client that sends and receives frames as they are. The methods whose

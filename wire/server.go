@@ -149,9 +149,9 @@ var (
 	errNoTLS    = errors.New("wire: Server.TLS is nil")
 )
 
-// Serve accepts clients on l until Shutdown, Close, or an error that does not
-// pass, and closes l. The error is ErrServerClosed after Shutdown and Close,
-// and zk.ErrClosed if the member has stopped.
+// Serve accepts clients on l until Shutdown, Close, or an error that is not
+// temporary, and closes l. The error is [ErrServerClosed] after Shutdown and Close,
+// [zk.ErrClosed] if the member was closed, and [zk.Member.Err] if it has stopped by itself.
 func (s *Server) Serve(l net.Listener) error {
 	if s.OnePort {
 		return s.serve(l, portBoth)

@@ -208,7 +208,7 @@ func (t *Transport) orClosed(err error) error {
 }
 
 // Accept waits for the next connection. After Close it returns net.ErrClosed. Any
-// other error is the listener's, such as too many open files, and may pass:
+// other error is the listener's, such as too many open files, and may be temporary:
 // call Accept again after a pause.
 func (t *Transport) Accept() (net.Conn, error) {
 	if t.handshakeDialled == nil {

@@ -86,7 +86,7 @@ func (l *Link) welcomed(w *Welcome) {
 }
 
 // failed notes why the Link has no connection. It logs a refusal, because that
-// does not pass by itself as other failures do.
+// is not temporary as other failures are.
 func (l *Link) failed(err error) {
 	l.mu.Lock()
 	l.failure = err

@@ -86,7 +86,7 @@ func Reason(text string) error {
 	return reason(text)
 }
 
-// LimitReached is the cause of an ErrThrottled that does not pass by itself. Its
+// LimitReached is the cause of an ErrThrottled that is not temporary. Its
 // text names the limit.
 type LimitReached string
 

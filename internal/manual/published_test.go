@@ -111,7 +111,8 @@ func TestInstallInstructionsWork(t *testing.T) {
 	cache, proxies, _ := strings.Cut(strings.TrimSpace(string(settings)), "\n")
 	proxy, version := publish(t)
 	dir, bin := t.TempDir(), t.TempDir()
-	env := append(os.Environ(), "GOBIN="+bin, "GOFLAGS=-modcacherw -ldflags=-s", "GOMODCACHE="+moduleCache(t), "GOWORK=off", "GONOPROXY=none", "GOSUMDB=off",
+	flags := os.Getenv("GOFLAGS") + " -modcacherw -ldflags=-s" // other compiler flags would rebuild the standard library
+	env := append(os.Environ(), "GOBIN="+bin, "GOFLAGS="+flags, "GOMODCACHE="+moduleCache(t), "GOWORK=off", "GONOPROXY=none", "GOSUMDB=off",
 		"GOPROXY=file://"+proxy+",file://"+filepath.Join(cache, "cache", "download")+","+proxies)
 	run := func(command string) string {
 		t.Helper()

@@ -99,7 +99,7 @@ func TestFailoverNeedsNoDNS(t *testing.T) {
 		w.dnsDown.Store(true)
 		w.delete(leader)
 		for _, p := range followers {
-			w.wantWrite(p, 2*time.Second)
+			w.wantWrite(p, 5*time.Second) // the manual's limit for a lost host, which allows for a split vote
 		}
 		time.Sleep(time.Minute) // their locks stay
 	})

@@ -44,7 +44,8 @@ func TestFirstInstallWithAWrongImageIsRepaired(t *testing.T) {
 		{"deployment, in place", "deployment", inPlace},
 		{"deployment, deleted", "deployment", "delete replicasets -l zk-member=app"},
 		{"statefulset, in place", "statefulset", inPlace},
-		{"statefulset, deleted", "statefulset", "delete pods -l zk-member=app"},
+		// kubectl may take a pod's successor for the pod, and wait for ever.
+		{"statefulset, deleted", "statefulset", "delete pods -l zk-member=app --wait=false"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			c := newCluster(t, row.kind)

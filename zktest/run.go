@@ -13,7 +13,7 @@ import (
 // Run opens an ensemble for one test, in a testing/synctest bubble. Time is
 // simulated there, so an expiry or an election takes almost no real time. But
 // every heartbeat is simulated too: with three members, a minute's sleep costs
-// about 0.1 s of processor time. To reach a job that is due hours later, call
+// about 0.05 s of processor time. To reach a job that is due hours later, call
 // Cluster.Advance and do not sleep. ctx ends after a simulated hour, not
 // counting what Advance skips.
 //

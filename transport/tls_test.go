@@ -500,7 +500,7 @@ func TestWrapShowsConnectionState(t *testing.T) {
 	}
 	must(t, c.(interface{ HandshakeContext(context.Context) error }).HandshakeContext(t.Context()))
 	if opened(w) != 2 {
-		t.Errorf("%d streams are tracked, want 2", opened(w))
+		t.Errorf("%d connections are tracked, want 2", opened(w))
 	}
 }
 
@@ -616,7 +616,7 @@ func TestTLSCloseEndsHandshakes(t *testing.T) {
 			t.Errorf("it took %v, want 0", took)
 		}
 		if opened(a) != 0 {
-			t.Errorf("%d streams are still tracked, want 0", opened(a))
+			t.Errorf("%d connections are still tracked, want 0", opened(a))
 		}
 	})
 }

@@ -29,7 +29,7 @@ func wantClosed(t testing.TB, c net.Conn) {
 	t.Helper()
 	_ = c.SetReadDeadline(time.Now().Add(10 * time.Second)) // fails if it is already closed
 	if _, err := c.Read(make([]byte, 1)); err == nil || isTimeout(err) {
-		t.Errorf("the stream is still open: %v", err)
+		t.Errorf("the connection is still open: %v", err)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestDial(t *testing.T) {
 		}
 		all.Wait()
 		if n := opened(a); n != 0 {
-			t.Errorf("%d streams are still tracked, want 0", n)
+			t.Errorf("%d connections are still tracked, want 0", n)
 		}
 	})
 }
@@ -183,7 +183,7 @@ func TestClose(t *testing.T) {
 			test(t, ca.transport(t, "a"), ca.transport(t, "b"))
 		})
 	}
-	t.Run("ends accepted and dialled streams", func(t *testing.T) {
+	t.Run("ends accepted and dialled connections", func(t *testing.T) {
 		each(t, func(t *testing.T, a, b *Transport) {
 			echo(t, b)
 			out := talk(t, a, b.Addr())
@@ -232,7 +232,7 @@ func TestClose(t *testing.T) {
 			all.Wait()
 		})
 	})
-	t.Run("of a stream, twice", func(t *testing.T) {
+	t.Run("of a connection, twice", func(t *testing.T) {
 		a, b := newTCP(t), echo(t, newTCP(t))
 		defer a.Close()
 		c := talk(t, a, b.Addr())
@@ -335,7 +335,7 @@ func TestSurplusConnectionsAreClosedAtOnce(t *testing.T) {
 		wantEcho(t, open[0])
 		wantEcho(t, open[maxAccepted-1])
 		if took := time.Since(began); took != 0 || opened(a) != maxAccepted {
-			t.Errorf("%d streams after %v, want %d at once", opened(a), took, maxAccepted)
+			t.Errorf("%d connections after %v, want %d at once", opened(a), took, maxAccepted)
 		}
 		for _, c := range open {
 			c.Close()
@@ -358,7 +358,7 @@ func TestWrap(t *testing.T) {
 		}
 		must(t, w.Close())
 		if _, err := c.Read(make([]byte, 1)); err == nil {
-			t.Error("the stream outlived its transport")
+			t.Error("the connection outlived its transport")
 		}
 	})
 	t.Run("whose listener is closed already", func(t *testing.T) {

@@ -338,7 +338,7 @@ func TestGarbageClosesOnlyItsConnection(t *testing.T) {
 			// identify itself.
 			began := time.Now()
 			if _, err := io.Copy(io.Discard, conn); time.Since(began) > 10*time.Second {
-				t.Fatalf("garbage %d held a stream for %v, want at most 10s: %v", i, time.Since(began), err)
+				t.Fatalf("garbage %d held a connection for %v, want at most 10s: %v", i, time.Since(began), err)
 			}
 			conn.Close()
 			if i%50 == 0 {
@@ -347,7 +347,7 @@ func TestGarbageClosesOnlyItsConnection(t *testing.T) {
 		}
 		must(t, m.Err())
 		if n := said.count(); n == 0 || n > 60 {
-			t.Errorf("it said %d lines about 300 streams in %v, want 1 to 60", n, time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)))
+			t.Errorf("it said %d lines about 300 connections in %v, want 1 to 60", n, time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)))
 		}
 	})
 }

@@ -493,7 +493,7 @@ func TestRemovedWhileAwayStopsOnReturn(t *testing.T) {
 						t.Errorf("it stops %v later because of %v; want ErrNotMember within 5s, and no fault", time.Since(back), err)
 					}
 					if _, err := readResponse(a.handle(ctx, gone.peers.identity(), kindHello, nil)); state.CodeOf(err) != state.ErrNotMember {
-						t.Errorf("on an older stream it gets %v, want ErrNotMember", err)
+						t.Errorf("on an older connection it gets %v, want ErrNotMember", err)
 					}
 				})
 			})

@@ -62,11 +62,11 @@ func TestBootstrapperStaysKnownWhenItNamesItsEnsemble(t *testing.T) {
 		m.peers.met(who, false)
 		entries := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Index: 2}}}
 		if err := m.peers.admitRaft(who, entries); err != nil {
-			t.Errorf("on a new stream: %v", err)
+			t.Errorf("on a new connection: %v", err)
 		}
 		who.Cluster = ""
 		if err := m.peers.admitRaft(who, entries); err != nil {
-			t.Errorf("on an old stream: %v", err)
+			t.Errorf("on an old connection: %v", err)
 		}
 	})
 }

@@ -356,15 +356,15 @@ func TestIdleConnectionsArePruned(t *testing.T) {
 		}
 		wg.Wait()
 		if k := inbound(); k != 5 {
-			t.Errorf("%d streams, want 5", k)
+			t.Errorf("%d connections, want 5", k)
 		}
 		time.Sleep(2 * outboundIdle)
 		if k := inbound(); k != 1 {
-			t.Errorf("%d streams after a while, want 1", k)
+			t.Errorf("%d connections after a while, want 1", k)
 		}
 		time.Sleep(inboundIdle)
 		if k := inbound(); k != 0 {
-			t.Errorf("%d streams after a long while, want 0", k)
+			t.Errorf("%d connections after a long while, want 0", k)
 		}
 		before := ap.dials()
 		if _, err := a.Call(t.Context(), "b", 1, nil); err != nil || ap.dials() != before+1 {
@@ -573,7 +573,7 @@ func TestBadBytesEndOnlyTheirConnection(t *testing.T) {
 		}
 		b.mu.Lock()
 		if b.inbound != 1 || b.opening != 0 || len(b.perPeer) != 1 || len(b.raftIn) != 0 {
-			t.Errorf("left over: %d, %d, %v, %v; want 1, 0, one peer and no raft stream", b.inbound, b.opening, b.perPeer, b.raftIn)
+			t.Errorf("left over: %d, %d, %v, %v; want 1, 0, one peer and no raft connection", b.inbound, b.opening, b.perPeer, b.raftIn)
 		}
 		b.mu.Unlock()
 	})
@@ -684,13 +684,13 @@ func TestTotalInboundConnectionsAreBounded(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := conn.Read(make([]byte, 1)); err == nil {
-				t.Fatal("a surplus stream got a response")
+				t.Fatal("a surplus connection got a response")
 			}
 			conn.Close()
 		}
 		b.mu.Lock()
 		if b.inbound != maxInbound || len(b.connections) != maxInbound || time.Since(began) != 0 {
-			t.Errorf("%d of %d streams after %v, want %d of each at once", b.inbound, len(b.connections), time.Since(began), maxInbound)
+			t.Errorf("%d of %d connections after %v, want %d of each at once", b.inbound, len(b.connections), time.Since(began), maxInbound)
 		}
 		b.mu.Unlock()
 		mustCall(t, first, "b", "n0 to b: 7 x")

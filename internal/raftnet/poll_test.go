@@ -27,7 +27,7 @@ func TestPollsShareAConnection(t *testing.T) {
 		}{
 			{"the start", func() {}},
 			{"HangUp", func() { a.HangUp("b") }},
-			{"the stream's time", func() { time.Sleep(pollConnTTL) }},
+			{"the connection's time", func() { time.Sleep(pollConnTTL) }},
 			{"joining an ensemble", func() { joined.Store(true) }},
 			{"a restart of the other end", func() {
 				b.Close()
@@ -51,7 +51,7 @@ func TestPollsShareAConnection(t *testing.T) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if len(a.connections)+len(a.polled) > 0 {
-			t.Errorf("%d streams are left; want none, and none polled", len(a.connections))
+			t.Errorf("%d connections are left; want none, and none polled", len(a.connections))
 		}
 	})
 }

@@ -372,7 +372,7 @@ func TestSnapshotTransfer(t *testing.T) {
 				b.mu.Lock()
 				defer b.mu.Unlock()
 				if b.inbound != 0 {
-					t.Errorf("%d streams left, want 0", b.inbound)
+					t.Errorf("%d connections left, want 0", b.inbound)
 				}
 			})
 		})
@@ -585,7 +585,7 @@ func TestNotifyBeforeTheAcknowledgement(t *testing.T) {
 		past := entries(20)
 		past.Term = 4
 		p.recordResult(past, true, Identity{Storage: "x"})
-		sends("the next part, after a stream has failed", 4, 4)
+		sends("the next part, after a connection has failed", 4, 4)
 		p.recordResult(notice(4), true, Identity{Storage: "x"})
 		p.recordResult(entries(9), true, Identity{Storage: "x"})
 		sends("all of it", 9, 5)

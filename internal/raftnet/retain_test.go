@@ -33,7 +33,7 @@ func TestRetainLeavesNothingOfOthers(t *testing.T) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if got := fmt.Sprint(len(a.peers), len(a.connections), slices.Collect(maps.Keys(a.routes)), a.Unreached()); got != "1 1 [stays]" {
-			t.Errorf("peers, streams, addresses and errors: %s; want %q", got, "1 1 [stays]")
+			t.Errorf("peers, connections, addresses and errors: %s; want %q", got, "1 1 [stays]")
 		}
 	})
 }

@@ -30,7 +30,7 @@ func TestStrangerLeavesNoTrace(t *testing.T) {
 			b.Offer("a")
 			synctest.Wait()
 			if route, offer, connection := a.route("b") != (route{}), a.hasOffer("b"), dials == 1; route != isMember || offer != isMember || connection != isMember {
-				t.Errorf("it keeps a route: %t, an offer: %t, and its stream: %t; want %t", route, offer, connection, isMember)
+				t.Errorf("it keeps a route: %t, an offer: %t, and its connection: %t; want %t", route, offer, connection, isMember)
 			}
 		})
 	}

@@ -414,7 +414,7 @@ func FuzzInbound(f *testing.F) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if n.inbound != 0 || n.opening != 0 || len(n.perPeer) != 0 || len(n.raftIn) != 0 || len(n.connections) != 0 {
-			t.Fatal("streams or their counts are left over, want none")
+			t.Fatal("connections or their counts are left over, want none")
 		}
 	})
 }

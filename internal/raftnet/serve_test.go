@@ -31,7 +31,7 @@ func TestCloseLeavesASnapshotsConnectionToRaft(t *testing.T) {
 
 		b.Close()
 		if err := <-served; !errors.Is(err, ErrClosed) {
-			t.Errorf("the stream ends with %v, want ErrClosed", err)
+			t.Errorf("the connection ends with %v, want ErrClosed", err)
 		}
 		if got, err := io.ReadAll(rpc.Reader); string(got) != contents || err != nil {
 			t.Errorf("raft reads %q, %v, want %q", got, err, contents)

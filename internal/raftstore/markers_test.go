@@ -20,17 +20,17 @@ func TestOverwriteMarkerKeepsItsFile(t *testing.T) {
 	defer s.Close()
 	write := func(value string) os.FileInfo {
 		t.Helper()
-		if err := s.OverwriteMarker("note", []string{value}); err != nil {
+		if err := s.OverwriteMarker("marker", []string{value}); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := s.Marker("note"); err != nil || !slices.Equal(got, []string{value}) {
+		if got, err := s.Marker("marker"); err != nil || !slices.Equal(got, []string{value}) {
 			t.Fatalf("got %q, %v; want %q", got, err, value)
 		}
-		info, _ := os.Stat(filepath.Join(dir, "note"))
+		info, _ := os.Stat(filepath.Join(dir, "marker"))
 		return info
 	}
 	write("a longer one")
 	if !os.SameFile(write("one"), write("two")) {
-		t.Error("a note of the same length is in a new file, want it written in place")
+		t.Error("a marker of the same length is in a new file, want it written in place")
 	}
 }

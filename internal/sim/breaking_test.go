@@ -136,7 +136,7 @@ func TestLeaderWhoseConnectionsKeepBreakingStays(t *testing.T) {
 			g.CutLink(g.leader, g.follower)
 			g.stallDisks(15 * time.Second)
 		},
-		"the others' streams break too": func(g *grayRun) { g.keepBreakingConns(600*time.Millisecond, g.all()...) },
+		"the others' connections break too": func(g *grayRun) { g.keepBreakingConns(600*time.Millisecond, g.all()...) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			runGray(t, grayShape{voters: 5}, func(g *grayRun) {

@@ -657,7 +657,7 @@ func TestLeaderLeavesLinksBehindWhichAFollowersWritesPileUp(t *testing.T) {
 		defer g.flap(50*time.Millisecond, 0, func() { go s.Set(g.ctx, "/", data, -1) }, func() {})()
 		g.wantWrites(writeWithin, g.follower)
 		if g.leads() == g.leader {
-			g.t.Error("the member with the narrow links still leads")
+			g.t.Error("the member with the low-bandwidth links still leads")
 		}
 	})
 }
@@ -690,7 +690,7 @@ func TestLinksThatHealDuringATestMoveNoLeadership(t *testing.T) {
 			g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 0) })
 			sleep(g.ctx, 4*time.Second)
 			if terms := g.terms(g.other); terms != 0 {
-				g.t.Errorf("%d elections after %v of narrow links, want none", terms, throttled)
+				g.t.Errorf("%d elections after %v of low-bandwidth links, want none", terms, throttled)
 			}
 		})
 	}

@@ -180,7 +180,7 @@ func TestLowBandwidthLinkIsNamed(t *testing.T) {
 		ofLeader bool
 	}{
 		"a follower's":        {rate: 80 << 10},
-		"a very narrow one":   {rate: 2 << 10},
+		"very low bandwidth":  {rate: 2 << 10},
 		"all of the leader's": {rate: 80 << 10, ofLeader: true},
 	} {
 		t.Run(name, func(t *testing.T) {

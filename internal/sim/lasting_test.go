@@ -259,8 +259,8 @@ func (n *nemesis) afflict(i int) (hung bool) {
 		someLinks("loss of what is received", func(b string) { net.Cut(b, a) })
 	case 9, 10:
 		oneWay := millis(50 + n.rand.IntN(900))
-		n.h.note("a far link of %s takes %v", a, oneWay)
-		someLinks("far link", func(b string) { net.Slow(a, b, oneWay) })
+		n.h.note("a high-latency link of %s takes %v", a, oneWay)
+		someLinks("high-latency link", func(b string) { net.Slow(a, b, oneWay) })
 	case 11:
 		stands, runs := millis(50+n.rand.IntN(1500)), millis(5+n.rand.IntN(200))
 		n.r.struck("lasting busy host", "%s stands still for %v, and runs for %v", a, stands, runs)
@@ -273,8 +273,8 @@ func (n *nemesis) afflict(i int) (hung bool) {
 		})
 	case 12, 13:
 		rate := 1000 << n.rand.IntN(9)
-		n.h.note("a narrow link of %s carries %d bytes a second", a, rate)
-		someLinks("narrow link", func(b string) {
+		n.h.note("a low-bandwidth link of %s carries %d bytes a second", a, rate)
+		someLinks("low-bandwidth link", func(b string) {
 			net.Narrow(a, b, rate)
 			context.AfterFunc(n.r.ctx, func() { // Heal would keep the rate, also for what is under way
 				net.Narrow(a, b, 0)

@@ -176,7 +176,7 @@ func TestLeadersThatHaveLowBandwidthInTurnAllLeave(t *testing.T) {
 				sleep(fault, 100*time.Millisecond)
 			}
 			if fault.Err() != nil {
-				g.t.Errorf("narrow leader %d has stayed for 15 s", turn)
+				g.t.Errorf("low-bandwidth leader %d has stayed for 15 s", turn)
 			}
 			heal()
 			sleep(g.ctx, 3*time.Second)

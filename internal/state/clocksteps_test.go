@@ -17,7 +17,7 @@ func TestClockStepsCountOnceAndNeverAgeAZnode(t *testing.T) {
 	}
 	steps := restored(t, w.State).ClockSteps
 	if got := steps.VoidBetween(first, w.Now); got != count*by || len(steps.list) != clockStepsKept {
-		t.Errorf("%d ms in %d leaps, want %d in %d", got, len(steps.list), count*by, clockStepsKept)
+		t.Errorf("%d ms in %d steps, want %d in %d", got, len(steps.list), count*by, clockStepsKept)
 	}
 	for mtime := first; mtime < w.Now; mtime += by {
 		if age := w.Now - mtime - steps.VoidBetween(mtime, w.Now); age > 0 {

@@ -133,7 +133,7 @@ func TestClientSecretGrantsNoVote(t *testing.T) {
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cfg.Certificates[0], nil },
 	})
 	if _, err := inner.Read(make([]byte, 1)); err == nil {
-		t.Error("the stream is open, want an error")
+		t.Error("the connection is open, want an error")
 	}
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](<-refused); !ok {
 		t.Error("the member has not refused the certificate")

@@ -158,7 +158,7 @@ func TestHold(t *testing.T) {
 		n.Release("b")
 		receive(t, b, "held")
 	})
-	bubble(t, "holds a host's own streams", func(t *testing.T, n *Network) {
+	bubble(t, "holds a host's own connections", func(t *testing.T, n *Network) {
 		a, b := join(t, n, "a", "a")
 		n.Hold("a")
 		send(t, a, "held")
@@ -355,7 +355,7 @@ func TestReset(t *testing.T) {
 }
 
 func TestCrash(t *testing.T) {
-	bubble(t, "breaks all streams", func(t *testing.T, n *Network) {
+	bubble(t, "breaks all connections", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		d, c := join(t, n, "b", "c")
 		untaken, err := n.Host("a").Dial(t.Context(), "b")
@@ -507,7 +507,7 @@ func TestSeedDeterminesLosses(t *testing.T) {
 	for name, again := range map[string][]string{"again": deliveries(t, 7, 20, false), "among others": deliveries(t, 7, 20, true)} {
 		for i := range first {
 			if first[i] != again[i] {
-				t.Errorf("%s: stream %d: %q, then %q; want the same", name, i, first[i], again[i])
+				t.Errorf("%s: connection %d: %q, then %q; want the same", name, i, first[i], again[i])
 			}
 		}
 	}
@@ -521,7 +521,7 @@ func TestSeedDeterminesLosses(t *testing.T) {
 	}
 	// Connections whose first chunk is lost are alike.
 	if same > 10 {
-		t.Errorf("%d of 20 streams are the same under another seed, want at most 10", same)
+		t.Errorf("%d of 20 connections are the same under another seed, want at most 10", same)
 	}
 	if chunks < 60 || chunks > 500 {
 		t.Errorf("one in ten is lost, and %d chunks were delivered before 20 losses; want 60 to 500", chunks)

@@ -78,7 +78,7 @@ func TestDegradedNewLeaderLeaves(t *testing.T) {
 			e.m["new1"].StallDisk(time.Hour)
 			e.net.Stall("new1", "old1")
 		},
-		"breaking streams": func(e *ensemble) {
+		"breaking connections": func(e *ensemble) {
 			for _, id := range e.ids[1:] {
 				e.net.Slow("new1", id, 5*time.Millisecond)
 				e.repeat(40*time.Millisecond, func(context.Context) error {

@@ -12,10 +12,9 @@ import (
 
 // Run opens an ensemble for one test, in a testing/synctest bubble. Time is
 // simulated there, so an expiry or an election takes almost no real time. But
-// every heartbeat is simulated too: with three members, a minute's sleep costs
-// about 0.05 s of processor time. To reach a job that is due hours later, call
-// Cluster.Advance and do not sleep. ctx ends after a simulated hour, not
-// counting what Advance skips.
+// every heartbeat is simulated too, so a long sleep costs processor time. To
+// reach a job that is due hours later, call Cluster.Advance and do not sleep.
+// ctx ends after a simulated hour, not counting what Advance skips.
 //
 // When fn has returned, Run closes all members, and anything that is still
 // running fails the test. The members log to the test's output, unless cfg has

@@ -10,22 +10,56 @@ import (
 	"testing"
 )
 
+func liveHeap() (m runtime.MemStats) {
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return m
+}
+
+// docs/deploy.md has these sizes.
+func TestZnodeTakesWhatTheManualSays(t *testing.T) {
+	const count, plain = 10_000, 120
+	small, large := make([]byte, 100), make([]byte, 1000)
+	for _, c := range []struct {
+		name   string
+		create Op
+		want   float64
+	}{
+		{"plain", OpCreate("", small, Parents), plain},
+		{"ephemeral", OpCreate("", small, Parents|Ephemeral), plain + 100},
+		{"large", OpCreate("", large, Parents), plain + 100},
+		{"with a TTL", OpCreate("", small, Parents).WithTTL(3_600_000), plain + 130},
+		{"with a parent of its own", OpCreate("/c", small, Parents), 2*plain + 200},
+	} {
+		before, w := liveHeap(), newWorld()
+		id, content := w.open(), 0
+		for i := range count {
+			op := c.create
+			op.Path = fmt.Sprintf("/t/%d/n%d%s", i/1000, i, op.Path)
+			w.must(t, id, op)
+			content += len(op.Path) + len(op.Data)
+		}
+		w.log = nil
+		got := (float64(liveHeap().HeapAlloc) - float64(before.HeapAlloc) - float64(content)) / count
+		runtime.KeepAlive(w)
+		t.Logf("%s: %.0f bytes besides path and data", c.name, got)
+		if got > 1.1*c.want {
+			t.Errorf("want about %v", c.want)
+		}
+	}
+}
+
 // A znode of 100 bytes takes two objects and about 230 bytes, however it was
 // written and whatever its ACL (D24).
 func TestZnodeTakesTwoObjects(t *testing.T) {
 	const count = 20_000
-	heap := func() (m runtime.MemStats) {
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return m
-	}
-	before := heap()
+	before := liveHeap()
 	w := newWorld()
 	id := w.open()
 	measure := func(what string, maxBytes, maxObjects float64) {
 		t.Helper()
 		w.log = nil
-		now := heap()
+		now := liveHeap()
 		size := (float64(now.HeapAlloc) - float64(before.HeapAlloc)) / count
 		objects := (float64(now.HeapObjects) - float64(before.HeapObjects)) / count
 		t.Logf("%s: %.0f bytes in %.2f objects for each znode", what, size, objects)

@@ -131,7 +131,7 @@ func (b *bootstrapper) handleProbe(from raftnet.Identity, r *codec.Reader, outnu
 	body := appendStatus(nil, b.status())
 	if d := b.discovery; d != nil {
 		otherList := d.noteCaller(from, r)
-		body = codec.AppendBool(appendReport(d.appendEndorsement(body), d.report(outnumbered)), otherList)
+		body = appendDiscoveryAnswer(body, discoveryAnswer{d.endorsement(), d.report(outnumbered), otherList})
 	}
 	return response(nil, body)
 }

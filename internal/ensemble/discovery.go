@@ -13,7 +13,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
@@ -265,11 +264,10 @@ func (d *discovery) hasAbandoned(storage string) bool {
 	return slices.Contains(d.abandoned, storage)
 }
 
-// appendEndorsement continues the response to a probe.
-func (d *discovery) appendEndorsement(b []byte) []byte {
+func (d *discovery) endorsement() bootstrap.Endorsement {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return codec.AppendBool(codec.AppendString(codec.AppendString(b, d.own.Ticket), d.own.Addr), d.own.MayVote)
+	return d.own
 }
 
 // findEnsemble returns the probes of the ensemble that this instance's list leads to, if

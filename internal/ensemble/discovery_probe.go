@@ -29,6 +29,30 @@ const (
 	fleetProbeTimeout = 4 * time.Second
 )
 
+// discoveryAnswer follows the status in the response to kindBootstrap, if the instance uses Discover.
+type discoveryAnswer struct {
+	endorses  bootstrap.Endorsement
+	report    bootstrap.Report
+	otherList bool
+}
+
+func appendDiscoveryAnswer(b []byte, a discoveryAnswer) []byte {
+	return codec.AppendBool(appendReport(appendEndorsement(b, a.endorses), a.report), a.otherList)
+}
+
+func readDiscoveryAnswer(r *codec.Reader) (a discoveryAnswer) {
+	a.endorses = bootstrap.Endorsement{Ticket: r.String(), Addr: r.String(), MayVote: r.Bool()}
+	if r.Len() > 0 {
+		a.report = readReport(r)
+	}
+	a.otherList = r.Len() > 0 && r.Bool() // an earlier release cannot compare lists, and is trusted
+	return a
+}
+
+func appendEndorsement(b []byte, e bootstrap.Endorsement) []byte {
+	return codec.AppendBool(codec.AppendString(codec.AppendString(b, e.Ticket), e.Addr), e.MayVote)
+}
+
 func appendReport(b []byte, r bootstrap.Report) []byte {
 	b = codec.AppendString(codec.AppendBool(codec.AppendString(b, r.Ensemble), r.Prevails), r.Leader)
 	return state.AppendIDs(codec.AppendString(b, r.Reason), r.Covers)

@@ -62,9 +62,20 @@ func (d *discovery) discover() ([]string, error) {
 	return found, err
 }
 
+// discoveryRequest is the body of discovery's kindBootstrap calls. It has the caller's listDigests.
+type discoveryRequest struct{ plain, withOwn uint64 }
+
+func appendDiscoveryRequest(b []byte, q discoveryRequest) []byte {
+	return codec.AppendUvarint(codec.AppendUvarint(b, q.plain), q.withOwn)
+}
+
+func readDiscoveryRequest(r *codec.Reader) discoveryRequest {
+	return discoveryRequest{plain: r.Uvarint(), withOwn: r.Uvarint()}
+}
+
 func (d *discovery) probeRequest() []byte {
 	plain, withOwn := d.listDigests()
-	return codec.AppendUvarint(codec.AppendUvarint(nil, plain), withOwn)
+	return appendDiscoveryRequest(nil, discoveryRequest{plain: plain, withOwn: withOwn})
 }
 
 // noteCaller records a probe, and reports whether its sender discovers other addresses.
@@ -72,7 +83,8 @@ func (d *discovery) probeRequest() []byte {
 func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (otherList bool) {
 	plain, withOwn := d.listDigests()
 	compares := request.Len() > 0
-	otherList = compares && request.Uvarint() != plain && request.Uvarint() != withOwn
+	q := readDiscoveryRequest(request)
+	otherList = compares && q.plain != plain && q.withOwn != withOwn
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	// A member with a leader has no rounds that renew its list. The caller asks again.

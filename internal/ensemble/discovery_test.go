@@ -418,8 +418,7 @@ func TestProbeCarriesEndorsement(t *testing.T) {
 		network := memnet.New(1)
 		endorses := bootstrap.Endorsement{Ticket: "1x", Addr: "x", MayVote: true}
 		plain := response(nil, appendStatus(nil, bootstrap.Status{Peers: "a"}))
-		g := &discovery{own: endorses}
-		whole := g.appendEndorsement(plain)
+		whole := appendEndorsement(plain, endorses)
 		m := alone(t, Config{Transport: network.Host("m")})
 		for i, c := range []struct {
 			says     []byte

@@ -163,7 +163,7 @@ func (e *Ensemble) connect() {
 		Local: p.identity, Resolve: p.resolve, Met: p.met, IsMember: p.isMember,
 		Admit: e.pilot.admit, CheckPeer: p.checkStorage,
 		AdmitRaft: e.admitRaft, Refused: p.connRefused, Regressed: p.notifyRegressed,
-		Causes: []error{state.ErrNotMember, state.ErrWiped, state.ErrClusterMismatch},
+		Causes: refusalCauses,
 
 		Handle: e.handle, ConnLost: e.failover.connLost, Leads: n.leads,
 

@@ -6,9 +6,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
-	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -111,31 +108,4 @@ func FuzzEntry(f *testing.F) {
 			}
 		}
 	})
-}
-
-var update = flag.Bool("update", false, "write the samples anew")
-
-// These are the messages between members, other than log entries. A sample
-// never changes once its version is released.
-func TestFormatsOfMessages(t *testing.T) {
-	var b bytes.Buffer
-	line := func(name string, bytes []byte) { fmt.Fprintf(&b, "%s %x\n", name, bytes) }
-	ids := []state.SessionID{1 << 56, 1<<56 + 300}
-	line("sessions", appendSessionIDs(nil, ids))
-	line("answer", response(nil, []byte("x")))
-	line("answer-not-leader", response(errNotLeader, nil))
-	line("answer-error", response(&zkerr.Error{Op: "x", Code: state.ErrNotMember}, nil))
-	const name = "testdata/formats/messages-v1.txt"
-	if *update {
-		if err := os.WriteFile(name, b.Bytes(), 0o666); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if want, err := os.ReadFile(name); err != nil || !bytes.Equal(b.Bytes(), want) {
-		t.Errorf("%v: this version writes\n%s\nwant what %s holds", err, b.Bytes(), name)
-	}
-	r := codec.NewReader(appendSessionIDs(nil, ids))
-	if got := readSessionIDs(&r); r.Done() != nil || fmt.Sprint(got) != fmt.Sprint(ids) {
-		t.Errorf("%v, want %v", got, ids)
-	}
 }

@@ -244,15 +244,32 @@ func (f *failover) follows(leader string, term uint64) bool {
 	return following && (known == "" || known == leader) && f.node.store.Term() == term
 }
 
+// leaderDown is the body of a kindLeaderDown call.
+type leaderDown struct {
+	term                uint64
+	leader              string
+	incarnation         uint64 // the leader's
+	lastTerm, lastIndex uint64 // of the caller's log
+}
+
+func appendLeaderDown(b []byte, q leaderDown) []byte {
+	b = codec.AppendUvarint(codec.AppendString(codec.AppendUvarint(b, q.term), q.leader), q.incarnation)
+	return codec.AppendUvarint(codec.AppendUvarint(b, q.lastTerm), q.lastIndex)
+}
+
+func readLeaderDown(r *codec.Reader) leaderDown {
+	return leaderDown{
+		term: r.Uvarint(), leader: r.String(), incarnation: r.Uvarint(), lastTerm: r.Uvarint(), lastIndex: r.Uvarint(),
+	}
+}
+
 // confirmLeaderDown asks the other voters whether the leader has ended, or is
 // silent or degraded, and whether they would vote for this member's log.
 func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarnation, term uint64) bool {
 	n := f.node
-	lastIndex, lastTerm := n.store.Last()
-	body := codec.AppendString(codec.AppendUvarint(nil, term), leader)
-	for _, v := range [...]uint64{incarnation, lastTerm, lastIndex} {
-		body = codec.AppendUvarint(body, v)
-	}
+	q := leaderDown{term: term, leader: leader, incarnation: incarnation}
+	q.lastIndex, q.lastTerm = n.store.Last()
+	body := appendLeaderDown(nil, q)
 	return n.quorumAgrees(ctx, n.voters(), func(id string) bool {
 		if id == n.cfg.ID || id == leader {
 			return id == n.cfg.ID
@@ -266,7 +283,8 @@ func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarna
 
 // handleLeaderDown is the other voter's side of confirmLeaderDown.
 func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec.Reader) []byte {
-	term, leader, incarnation, lastTerm, lastIndex := r.Uvarint(), r.String(), r.Uvarint(), r.Uvarint(), r.Uvarint()
+	q := readLeaderDown(r)
+	term, leader := q.term, q.leader
 	if r.Done() != nil {
 		return response(state.ErrMarshalling, nil)
 	}
@@ -279,10 +297,10 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 	}
 	// longer is called twice, because this member's log grows until the
 	// leader's connections have been read to their end.
-	longer := func() bool { return f.node.logEnd().newerThan(logEnd{lastIndex, lastTerm}) }
+	longer := func() bool { return f.node.logEnd().newerThan(logEnd{q.lastIndex, q.lastTerm}) }
 	yes := !longer() && canVote()
 	unfit := func() bool { return (f.silentFor(caller, leader) || f.vetoes(leader)) && !f.vetoes(caller) }
-	for yes && !unfit() && !f.processEnded(ctx, leader, incarnation) {
+	for yes && !unfit() && !f.processEnded(ctx, leader, q.incarnation) {
 		yes = wait.Sleep(ctx, retryEvery) // this member may be about to notice it too
 	}
 	if !longer() {

@@ -127,18 +127,18 @@ func (h *handover) probe() bool {
 
 // handleProbe answers with this member's report, and returns the padding.
 func (h *handover) handleProbe(r *codec.Reader) []byte {
-	alarm, padding := r.Bool(), r.Bytes()
+	q := readRankProbe(r)
 	if r.Err() != nil {
 		return response(state.ErrMarshalling, nil)
 	}
-	if alarm && h.alarmed.Swap(alarmLasts) == 0 {
+	if q.alarm && h.alarmed.Swap(alarmLasts) == 0 {
 		wait.Signal(h.wake)
 	}
 	answer := probeAnswer{Report: h.view().Own}
 	h.mu.Lock()
 	answer.waits, answer.missed = h.seen.waits, h.seen.missed
 	h.mu.Unlock()
-	return response(nil, codec.AppendBytes(appendProbeAnswer(nil, answer), padding))
+	return response(nil, appendProbeAnswer(nil, answer, q.padding))
 }
 
 // view returns what this voter knows now.

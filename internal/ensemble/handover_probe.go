@@ -25,6 +25,18 @@ const (
 // both ways. The padding grows fourfold, or a very slow link would be full long after the test.
 const firstPadding, lastPadding = 2 << 10, 128 << 10
 
+// rankProbe is the body of a kindProbe call.
+type rankProbe struct {
+	alarm   bool
+	padding []byte
+}
+
+func appendRankProbe(b []byte, q rankProbe) []byte {
+	return codec.AppendBytes(codec.AppendBool(b, q.alarm), q.padding)
+}
+
+func readRankProbe(r *codec.Reader) rankProbe { return rankProbe{r.Bool(), r.Bytes()} }
+
 // probeAnswer is the response to a probe, before the padding.
 type probeAnswer struct {
 	rank.Report
@@ -32,7 +44,7 @@ type probeAnswer struct {
 	missed []string // the observers that it leads, and does not hear
 }
 
-func appendProbeAnswer(b []byte, a probeAnswer) []byte {
+func appendProbeAnswer(b []byte, a probeAnswer, padding []byte) []byte {
 	for _, n := range []int64{int64(a.Write), int64(a.Delay), int64(a.Quorum), int64(a.StepDowns), int64(a.Serves)} {
 		b = codec.AppendVarint(b, n)
 	}
@@ -42,7 +54,7 @@ func appendProbeAnswer(b []byte, a probeAnswer) []byte {
 	for _, ids := range [][]string{a.Cut, a.Reached, a.Good, a.missed} {
 		b = state.AppendIDs(b, ids)
 	}
-	return b
+	return codec.AppendBytes(b, padding)
 }
 
 func readProbeAnswer(r *codec.Reader) (a probeAnswer) {
@@ -50,6 +62,7 @@ func readProbeAnswer(r *codec.Reader) (a probeAnswer) {
 	a.StepDowns, a.Serves = int(r.Varint()), int(r.Varint())
 	a.Stopping, a.Healthy, a.Commits, a.waits = r.Bool(), r.Bool(), r.Bool(), r.Bool()
 	a.Cut, a.Reached, a.Good, a.missed = state.ReadIDs(r), state.ReadIDs(r), state.ReadIDs(r), state.ReadIDs(r)
+	r.Bytes() // the padding
 	return a
 }
 
@@ -131,7 +144,7 @@ func (p *prober) round(ids []string, alarm, test bool) {
 		if k.padding > 0 { // TCP needs a few round trips to get up to speed
 			k.due = k.due.Add(p.lateAfter + 4*slices.Min(k.trips))
 		}
-		request := codec.AppendBytes(codec.AppendBool(nil, alarm), make([]byte, k.padding))
+		request := appendRankProbe(nil, rankProbe{alarm, make([]byte, k.padding)})
 		n.life.run(func() { p.send(id, k, request) })
 	}
 }

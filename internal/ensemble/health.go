@@ -140,6 +140,32 @@ func (s serverStats) works() bool { return !s.stalled && !s.behind }
 // idle reports whether a member would make a good leader.
 func (s serverStats) idle() bool { return !s.stopping && s.delay < rank.BusyDelay }
 
+// pollNews is the part of a kindHealth call that is encoded once for many members.
+type pollNews struct {
+	absent     map[string]time.Time
+	splitBrain string
+	generation uint64
+	departed   []string
+	slow       []Slow
+	unchanged  bool // absent and departed are left out, because the member has them
+}
+
+func encodeNews(n pollNews, now time.Time) []byte {
+	b := codec.AppendUvarint(codec.AppendString(appendUnreachable(nil, n.absent, now), n.splitBrain), n.generation)
+	return codec.AppendBool(appendSlow(state.AppendIDs(b, n.departed), n.slow), n.unchanged)
+}
+
+func encodePoll(news []byte, expectedList uint64) []byte {
+	return codec.AppendUvarint(slices.Clip(news), expectedList)
+}
+
+// readPoll leaves the fields that a poll lacks at zero.
+func readPoll(r *codec.Reader, now time.Time) (n pollNews, expectedList uint64) {
+	n.absent, n.splitBrain, n.generation = readUnreachable(r, now), r.String(), r.Uvarint()
+	n.departed, n.slow, n.unchanged = state.ReadIDs(r), readSlow(r), r.Bool()
+	return n, r.Uvarint()
+}
+
 func appendUnreachable(b []byte, lastContact map[string]time.Time, now time.Time) []byte {
 	b = codec.AppendUvarint(b, uint64(len(lastContact)))
 	for id, last := range lastContact {
@@ -187,20 +213,19 @@ func (h *health) own() serverStats {
 // handlePoll responds with this member's stats. The body is empty if the caller
 // has nothing to say, or is of an earlier release.
 func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
-	absent, splitBrain, generation := readUnreachable(r, time.Now()), r.String(), r.Uvarint()
-	departed, slow, unchanged, expectedList := state.ReadIDs(r), readSlow(r), r.Bool(), r.Uvarint()
+	news, expectedList := readPoll(r, time.Now())
 	if fromLeader {
-		if generation > h.node.generation() {
-			h.peers.learnGeneration(generation) // splitBrain then only repeats this, for earlier releases
+		if news.generation > h.node.generation() {
+			h.peers.learnGeneration(news.generation) // splitBrain then only repeats this, for earlier releases
 		} else {
-			h.setSplitBrain(splitBrain)
+			h.setSplitBrain(news.splitBrain)
 		}
-		h.reportSlow(slow)
-		if unchanged {
-			absent, departed = h.roster.unreachable(), h.roster.departed()
+		h.reportSlow(news.slow)
+		if news.unchanged {
+			news.absent, news.departed = h.roster.unreachable(), h.roster.departed()
 		}
-		h.roster.setUnreachable(time.Now(), absent)
-		h.followDeparted(departed)
+		h.roster.setUnreachable(time.Now(), news.absent)
+		h.followDeparted(news.departed)
 	}
 	s := h.own()
 	s.absences = digestAbsences(h.roster.unreachable(), h.roster.departed())
@@ -268,9 +293,8 @@ type pollBody func(id string, expectedList uint64) []byte
 func (h *health) pollBodies() pollBody {
 	splitBrain, slow := h.splitBrainReason(), h.reportedSlow()
 	encode := func(absent map[string]time.Time, departed []string, unchanged bool) []byte {
-		b := codec.AppendString(appendUnreachable(nil, absent, time.Now()), splitBrain)
-		b = codec.AppendUvarint(b, h.node.newestGeneration())
-		return codec.AppendBool(appendSlow(state.AppendIDs(b, departed), slow), unchanged)
+		news := pollNews{absent, splitBrain, h.node.newestGeneration(), departed, slow, unchanged}
+		return encodeNews(news, time.Now())
 	}
 	absent, departed := h.roster.unreachable(), h.roster.departed()
 	full, brief, digest := encode(absent, departed, false), encode(nil, nil, true), digestAbsences(absent, departed)
@@ -282,7 +306,7 @@ func (h *health) pollBodies() pollBody {
 		case digest != 0 && digest == h.roster.get(id).lastAnswer().absences && !h.node.isVoter(id):
 			news = brief
 		}
-		return codec.AppendUvarint(slices.Clip(news), expectedList)
+		return encodePoll(news, expectedList)
 	}
 }
 

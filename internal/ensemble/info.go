@@ -14,12 +14,12 @@ type Role uint8
 
 // The roles, by the numbers of zk.Role, which members tell each other.
 const (
-	RoleFollower Role = iota
-	RoleCandidate
-	RoleLeader
-	RoleNonVoter
-	RoleStopped
-	RoleUnknown Role = 255
+	RoleFollower  Role = 0
+	RoleCandidate Role = 1
+	RoleLeader    Role = 2
+	RoleNonVoter  Role = 3
+	RoleStopped   Role = 4
+	RoleUnknown   Role = 255
 )
 
 // RoleInfo is a member's role, and whom it follows.

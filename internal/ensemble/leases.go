@@ -270,12 +270,9 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 		if err != nil {
 			return err
 		}
-		rejected = readSessionIDs(&r)
-		var due state.Zxid
-		if r.Len() > 0 {
-			due = state.Zxid(r.Varint())
-		}
-		s.node.owe(due)
+		answer := readRenewal(&r)
+		rejected = answer.rejected
+		s.node.owe(answer.due)
 		return r.Done()
 	})
 	return rejected, err
@@ -293,11 +290,10 @@ func (s *Leases) handleHeartbeat(ctx context.Context, kind byte, r *codec.Reader
 		return response(err, nil)
 	}
 	rejected, err := s.acknowledge(ctx, l, ids)
-	body := appendSessionIDs(nil, rejected)
-	if kind == kindRenew {
-		body = codec.AppendVarint(body, int64(s.due(l)))
+	if kind == kindHeartbeat {
+		return response(err, appendSessionIDs(nil, rejected))
 	}
-	return response(err, body)
+	return response(err, appendRenewal(nil, renewal{rejected, s.due(l)}))
 }
 
 // due returns the zxid up to which members have to apply. It leaves out the last writes
@@ -370,6 +366,24 @@ func (s *Leases) propose(l *leadership, q state.Request, count *atomic.Int64) {
 		s.node.cfg.Hooks.Swept(&q, c.Gone, out)
 	}
 	s.writes.Enqueue(l.ctx, c, false)
+}
+
+// renewal is the response to kindRenew. That to kindHeartbeat ends before due.
+type renewal struct {
+	rejected []state.SessionID
+	due      state.Zxid
+}
+
+func appendRenewal(b []byte, a renewal) []byte {
+	return codec.AppendVarint(appendSessionIDs(b, a.rejected), int64(a.due))
+}
+
+func readRenewal(r *codec.Reader) renewal {
+	a := renewal{rejected: readSessionIDs(r)}
+	if r.Len() > 0 {
+		a.due = state.Zxid(r.Varint())
+	}
+	return a
 }
 
 // appendSessionIDs encodes the differences between ids, which are small if the

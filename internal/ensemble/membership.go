@@ -21,12 +21,12 @@ import (
 
 // The first byte of a kindAdmin call.
 const (
-	adminJoin byte = iota + 1
-	adminRemove
-	adminTransfer
-	adminExpect
-	adminDepart
-	adminDemote
+	adminJoin     byte = 1
+	adminRemove   byte = 2
+	adminTransfer byte = 3
+	adminExpect   byte = 4
+	adminDepart   byte = 5
+	adminDemote   byte = 6
 )
 
 // adminTimeout bounds one attempt at a change, with the time for catching up.
@@ -44,8 +44,45 @@ type Membership struct {
 	changes *changer
 }
 
+// adminRequest is the body of a kindAdmin call.
+type adminRequest struct {
+	kind    byte
+	member  state.Member // for adminJoin and adminExpect
+	id      string       // for the other kinds
+	voter   bool         // for adminJoin
+	durable bool         // for adminDepart
+}
+
+func (q adminRequest) encode() []byte {
+	b := []byte{q.kind}
+	switch q.kind {
+	case adminJoin:
+		return codec.AppendBool(state.AppendMember(b, q.member), q.voter)
+	case adminExpect:
+		return state.AppendMember(b, q.member)
+	case adminDepart:
+		return codec.AppendBool(codec.AppendString(b, q.id), q.durable)
+	}
+	return codec.AppendString(b, q.id)
+}
+
+func readAdminRequest(r *codec.Reader) adminRequest {
+	q := adminRequest{kind: r.Byte()}
+	switch q.kind {
+	case adminJoin:
+		q.member, q.voter = state.ReadMember(r), r.Bool()
+	case adminExpect:
+		q.member = state.ReadMember(r)
+	case adminDepart:
+		q.id, q.durable = r.String(), r.Bool()
+	default:
+		q.id = r.String()
+	}
+	return q
+}
+
 func joinRequest(m state.Member, voter bool) []byte {
-	return codec.AppendBool(state.AppendMember([]byte{adminJoin}, m), voter)
+	return adminRequest{kind: adminJoin, member: m, voter: voter}.encode()
 }
 
 // Add adds a member that runs. It gets a vote, if p asks for one, once it has
@@ -68,7 +105,7 @@ func (m *Membership) Expect(ctx context.Context, op string, p Peer) error {
 }
 
 func (m *Membership) expect(ctx context.Context, op string, who state.Member) error {
-	return m.request(ctx, op, state.AppendMember([]byte{adminExpect}, who), func(s *state.State) bool {
+	return m.request(ctx, op, adminRequest{kind: adminExpect, member: who}.encode(), func(s *state.State) bool {
 		r := s.Member(who.ID)
 		return s.IsServer(who.ID) || r != nil && r.Removed
 	})
@@ -76,7 +113,7 @@ func (m *Membership) expect(ctx context.Context, op string, who state.Member) er
 
 // Demote makes a voter an observer.
 func (m *Membership) Demote(ctx context.Context, op, id string) error {
-	return m.request(ctx, op, codec.AppendString([]byte{adminDemote}, id), func(s *state.State) bool {
+	return m.request(ctx, op, adminRequest{kind: adminDemote, id: id}.encode(), func(s *state.State) bool {
 		voter, _ := s.Server(id)
 		return !voter
 	})
@@ -95,7 +132,7 @@ func (m *Membership) AddOrExpect(ctx context.Context, op string, p Peer, clientA
 
 // Transfer makes another voter the leader, the best one if id is "".
 func (m *Membership) Transfer(ctx context.Context, op, id string) error {
-	body, first := codec.AppendString([]byte{adminTransfer}, id), ""
+	body, first := adminRequest{kind: adminTransfer, id: id}.encode(), ""
 	return m.retry(ctx, op, func() error {
 		// This member often learns of the next leader before the response
 		// arrives. A retry would make that leader hand over too, so any new
@@ -118,7 +155,7 @@ func (m *Membership) Remove(ctx context.Context, op, id string) error {
 	if self {
 		defer m.node.life.expectRemoval()()
 	}
-	err := m.request(ctx, op, codec.AppendString([]byte{adminRemove}, id), gone)
+	err := m.request(ctx, op, adminRequest{kind: adminRemove, id: id}.encode(), gone)
 	if !self || err == nil || !m.node.life.wasRemoved() {
 		return err
 	}
@@ -195,7 +232,7 @@ func (m *Membership) handOverVote(ctx context.Context, d autopilot.Departure) er
 func (m *Membership) tryDepart(ctx context.Context, d autopilot.Departure) error {
 	ctx, stop := m.roles.WhileLeaderKnown(ctx)
 	defer stop()
-	err := m.request(ctx, "shutdown", codec.AppendBool(codec.AppendString([]byte{adminDepart}, d.ID), d.Durable), nil)
+	err := m.request(ctx, "shutdown", adminRequest{kind: adminDepart, id: d.ID, durable: d.Durable}.encode(), nil)
 	switch oldLeader := state.CodeOf(err) == state.ErrUnimplemented; {
 	case oldLeader && d.Durable:
 		return nil // a leader of an earlier release cannot demote on request
@@ -369,14 +406,28 @@ func (m *Membership) fetchStatus(ctx context.Context, info *MemberInfo) {
 	if info.ID != m.node.cfg.ID {
 		r, err = m.peers.call(ctx, info.ID, kindStatus, nil)
 	}
-	role, _, applied := Role(r.Byte()), r.Uvarint(), state.Zxid(r.Varint())
+	s := readMemberStatus(&r)
 	if err == nil && r.Done() == nil {
-		info.Role, info.Applied, info.LastSeen = role, applied, time.Now()
+		info.Role, info.Applied, info.LastSeen = s.role, s.applied, time.Now()
 	}
 }
 
 func (m *Membership) appendStatus(b []byte) []byte {
 	info := m.roles.Role()
-	b = codec.AppendUvarint(codec.AppendByte(b, byte(info.Role)), info.Term)
-	return codec.AppendVarint(b, int64(m.node.zxid()))
+	return appendMemberStatus(b, memberStatus{role: info.Role, term: info.Term, applied: m.node.zxid()})
+}
+
+// memberStatus is the response to kindStatus.
+type memberStatus struct {
+	role    Role
+	term    uint64
+	applied state.Zxid
+}
+
+func appendMemberStatus(b []byte, s memberStatus) []byte {
+	return codec.AppendVarint(codec.AppendUvarint(codec.AppendByte(b, byte(s.role)), s.term), int64(s.applied))
+}
+
+func readMemberStatus(r *codec.Reader) memberStatus {
+	return memberStatus{role: Role(r.Byte()), term: r.Uvarint(), applied: state.Zxid(r.Varint())}
 }

@@ -89,28 +89,21 @@ func (c *changer) execute(ctx context.Context, r *codec.Reader) error {
 		return err
 	}
 	var change func() error
-	var m state.Member
-	kind := r.Byte()
+	q := readAdminRequest(r)
+	kind, m := q.kind, q.member
 	switch kind {
 	case adminTransfer:
-		id := r.String()
-		change = func() error { return c.transfers.transfer(ctx, l, id) }
+		change = func() error { return c.transfers.transfer(ctx, l, q.id) }
 	case adminJoin:
-		m = state.ReadMember(r)
-		voter := r.Bool()
-		change = func() error { return c.add(ctx, l, m, voter && c.wantsVoter(m)) }
+		change = func() error { return c.add(ctx, l, m, q.voter && c.wantsVoter(m)) }
 	case adminExpect:
-		m = state.ReadMember(r)
 		change = func() error { return c.expect(ctx, l, m) }
 	case adminDepart:
-		d := autopilot.Departure{ID: r.String(), Durable: r.Bool()}
-		change = func() error { return c.release(ctx, l, d) }
+		change = func() error { return c.release(ctx, l, autopilot.Departure{ID: q.id, Durable: q.durable}) }
 	case adminRemove:
-		id := r.String()
-		change = func() error { return c.substituteAndRemove(ctx, l, id) }
+		change = func() error { return c.substituteAndRemove(ctx, l, q.id) }
 	case adminDemote:
-		id := r.String()
-		change = func() error { return c.withdrawVote(ctx, l, id) }
+		change = func() error { return c.withdrawVote(ctx, l, q.id) }
 	default:
 		return state.ErrUnimplemented
 	}

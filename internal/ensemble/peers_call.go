@@ -19,24 +19,24 @@ import (
 // The calls between members, besides raft's. Each is idempotent. A member
 // responds to a kind that it does not know with ErrUnimplemented.
 const (
-	kindHello      = iota + 1 // am I a member, and have you an ensemble?
-	kindForward               // a batch, to the leader
-	kindHeartbeat             // live sessions, to the leader
-	kindReadIndex             // the committed zxid, from the leader
-	kindTerm                  // your term, for a read index
-	kindLeaderDown            // is the leader gone, silent or degraded for you too?
-	kindAdmin                 // a membership change, to the leader
-	kindStatus                // your role and your zxid
-	kindHealth                // your serverStats
-	kindBootstrap             // your bootstrap.Status
-	kindRegressed             // you have lost acknowledged entries
-	kindReach                 // your round trips to these members; only to or from an earlier release
-	kindGoodbye               // this member is shutting down
-	kindCheckDisk             // write something, for the leader
-	kindRenew                 // kindHeartbeat, whose response also says what the sender has to apply
-	_                         // earlier releases ask for padding, and can do without
-	kindArrival               // are bytes of my batch coming in, and slowly?
-	kindProbe                 // your rank, and as much padding as this request has
+	kindHello      = 1  // am I a member, and have you an ensemble?
+	kindForward    = 2  // a batch, to the leader
+	kindHeartbeat  = 3  // live sessions, to the leader
+	kindReadIndex  = 4  // the committed zxid, from the leader
+	kindTerm       = 5  // your term, for a read index
+	kindLeaderDown = 6  // is the leader gone, silent or degraded for you too?
+	kindAdmin      = 7  // a membership change, to the leader
+	kindStatus     = 8  // your role and your zxid
+	kindHealth     = 9  // your serverStats
+	kindBootstrap  = 10 // your bootstrap.Status
+	kindRegressed  = 11 // you have lost acknowledged entries
+	kindReach      = 12 // your round trips to these members; only to or from an earlier release
+	kindGoodbye    = 13 // this member is shutting down
+	kindCheckDisk  = 14 // write something, for the leader
+	kindRenew      = 15 // kindHeartbeat, whose response also says what the sender has to apply
+	// 16 is retired: earlier releases ask for padding with it, and can do without.
+	kindArrival = 17 // are bytes of my batch coming in, and slowly?
+	kindProbe   = 18 // your rank, and as much padding as this request has
 
 	kindSpace = 32 // the voters' budget of disk space, and your own
 
@@ -47,10 +47,13 @@ const (
 
 // The first byte of every response.
 const (
-	responseOK byte = iota
-	responseNotLeader
-	responseError // a code and a text follow
+	responseOK        byte = 0
+	responseNotLeader byte = 1
+	responseError     byte = 2 // a code and a text follow
 )
+
+// refusalCauses are why a handshake is refused. A cause travels as its index.
+var refusalCauses = []error{0: state.ErrNotMember, 1: state.ErrWiped, 2: state.ErrClusterMismatch}
 
 // maxErrorText bounds the text of an error in a response, which may quote an
 // address of any length.

@@ -38,12 +38,9 @@ func (p *peers) probeOnce(ctx context.Context, addr string, request []byte) boot
 	if result.Err != nil || r.Len() == 0 {
 		return result
 	}
-	result.Endorses = bootstrap.Endorsement{Ticket: r.String(), Addr: r.String(), MayVote: r.Bool()}
-	if r.Len() > 0 {
-		result.Report = readReport(&r)
-		result.Instance.Cluster = cmp.Or(who.Cluster, result.Ensemble)
-	}
-	result.OtherList = r.Len() > 0 && r.Bool() // an earlier release cannot compare lists, and is trusted
+	a := readDiscoveryAnswer(&r)
+	result.Endorses, result.Report, result.OtherList = a.endorses, a.report, a.otherList
+	result.Instance.Cluster = cmp.Or(who.Cluster, result.Ensemble)
 	result.Err = r.Err()
 	return result
 }

@@ -62,9 +62,24 @@ func (p *peers) learnGeneration(generation uint64) {
 	}
 }
 
+// generations is the body of a kindHello call from a member with a log.
+type generations struct{ own, newest uint64 }
+
+func appendGenerations(b []byte, g generations) []byte {
+	return codec.AppendUvarint(codec.AppendUvarint(b, g.own), g.newest)
+}
+
+func readGenerations(r *codec.Reader) generations {
+	g := generations{own: r.Uvarint()}
+	if r.Len() > 0 { // earlier releases leave it out
+		g.newest = r.Uvarint()
+	}
+	return g
+}
+
 // helloRequest has this member's generation, and the newest that it knows of.
 func (p *peers) helloRequest(generation uint64) []byte {
-	return codec.AppendUvarint(codec.AppendUvarint(nil, generation), p.node.newestGeneration())
+	return appendGenerations(nil, generations{own: generation, newest: p.node.newestGeneration()})
 }
 
 // hello asks the instance at an address whether this member still belongs to its
@@ -114,15 +129,14 @@ func (p *peers) generationAt(ctx context.Context, addr string, want raftnet.Iden
 // learns of one that the caller knows.
 func (p *peers) compareGenerations(from raftnet.Identity, request []byte) (callerLeftBehind bool) {
 	r := codec.NewReader(request)
-	generation := r.Uvarint()
+	caller := readGenerations(&r)
 	if r.Err() != nil {
 		return false
 	}
-	newest := r.Uvarint() // earlier releases leave it out
-	if r.Err() == nil && !p.node.life.booting() && p.cluster() != "" && p.isMember(from) {
-		p.learnGeneration(newest)
+	if !p.node.life.booting() && p.cluster() != "" && p.isMember(from) {
+		p.learnGeneration(caller.newest)
 	}
-	return generation < p.node.committedGeneration()
+	return caller.own < p.node.committedGeneration()
 }
 
 // noteLeftOut stores the addresses of the members that a recovery leaves out, before

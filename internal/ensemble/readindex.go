@@ -266,7 +266,7 @@ func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
 	if err != nil {
 		return 0, err
 	}
-	z := state.Zxid(body.Varint())
+	z := readCommitted(&body)
 	if err := body.Done(); err != nil {
 		return 0, err
 	}
@@ -274,12 +274,26 @@ func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
 	return z, nil
 }
 
+func appendCommitted(b []byte, z state.Zxid) []byte { return codec.AppendVarint(b, int64(z)) }
+func readCommitted(r *codec.Reader) state.Zxid      { return state.Zxid(r.Varint()) }
+
 func (r *ReadIndex) handleReadIndex(ctx context.Context) []byte {
 	if !r.node.leading() {
 		return response(errNotLeader, nil)
 	}
 	zxid, _, err := r.confirm(ctx)
-	return response(err, codec.AppendVarint(nil, int64(zxid)))
+	return response(err, appendCommitted(nil, zxid))
+}
+
+// termAnswer is the response to kindTerm.
+type termAnswer struct{ nonce, term uint64 }
+
+func appendTermAnswer(b []byte, a termAnswer) []byte {
+	return codec.AppendUvarint(codec.AppendUint64(b, a.nonce), a.term)
+}
+
+func readTermAnswer(r *codec.Reader) termAnswer {
+	return termAnswer{nonce: r.Uint64(), term: r.Uvarint()}
 }
 
 // callTerm asks a voter for its term. The nonce keeps a late response from
@@ -290,11 +304,11 @@ func (r *ReadIndex) callTerm(ctx context.Context, id string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	echoed, term := body.Uint64(), body.Uvarint()
-	if body.Done() != nil || echoed != nonce {
+	answer := readTermAnswer(&body)
+	if body.Done() != nil || answer.nonce != nonce {
 		return 0, state.ErrMarshalling
 	}
-	return term, nil
+	return answer.term, nil
 }
 
 func (r *ReadIndex) handleTerm(body *codec.Reader) []byte {
@@ -302,5 +316,5 @@ func (r *ReadIndex) handleTerm(body *codec.Reader) []byte {
 	if body.Done() != nil {
 		return response(state.ErrMarshalling, nil)
 	}
-	return response(nil, codec.AppendUvarint(codec.AppendUint64(nil, nonce), r.node.store.Term()))
+	return response(nil, appendTermAnswer(nil, termAnswer{nonce: nonce, term: r.node.store.Term()}))
 }

@@ -348,7 +348,7 @@ func (r *Recoverer) collectPromises(ctx context.Context, v *probeRound, term uin
 	for _, s := range v.survivors[1:] {
 		others = append(others, s.id)
 	}
-	answers, errs := r.ask(ctx, others, kindPromise, codec.AppendUvarint(nil, term))
+	answers, errs := r.ask(ctx, others, kindPromise, appendPromisedTerm(nil, term))
 	for _, id := range others {
 		if errs[id] == nil && compareLogs(answers[id], self) > 0 {
 			errs[id] = errors.New("its log has grown")
@@ -388,8 +388,11 @@ func (r *Recoverer) makePromise(ctx context.Context, to string, term uint64) err
 	return nil
 }
 
+func appendPromisedTerm(b []byte, term uint64) []byte { return codec.AppendUvarint(b, term) }
+func readPromisedTerm(r *codec.Reader) uint64         { return r.Uvarint() }
+
 func (r *Recoverer) handlePromise(ctx context.Context, from string, body *codec.Reader) []byte {
-	term := body.Uvarint()
+	term := readPromisedTerm(body)
 	if body.Done() != nil {
 		return response(state.ErrMarshalling, nil)
 	}

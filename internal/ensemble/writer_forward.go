@@ -88,7 +88,10 @@ func (w *Writer) stillArrives(leader string) bool {
 // arrival is what the leader says of a member's batch: whether bytes have just come in, and
 // whether slowly. The member cannot tell that from a wait for a disk or a quorum.
 func (w *Writer) arrival(from string) []byte {
-	a := w.peers.net.Arrival(from, kindForward)
+	return encodeArrival(w.peers.net.Arrival(from, kindForward))
+}
+
+func encodeArrival(a raftnet.Arrival) []byte {
 	if time.Since(a.Last) >= proposer.ResendAfter/2 {
 		return nil // an earlier release gives the same empty response
 	}

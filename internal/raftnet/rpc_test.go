@@ -7,7 +7,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math"
@@ -128,8 +127,6 @@ func TestResponsesRoundTrip(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "rewrite testdata")
-
 // The wire format is fixed, because members of different releases talk to each
 // other. A new version gets a new file, and the old ones stay.
 func TestWireFormatIsStable(t *testing.T) {
@@ -154,11 +151,6 @@ func TestWireFormatIsStable(t *testing.T) {
 	slices.Sort(lines)
 	got := strings.Join(lines, "\n") + "\n"
 	const file = "testdata/formats/v1.txt"
-	if *update {
-		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 	want, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)

@@ -168,35 +168,36 @@ type Kind uint8
 // The kinds of request. Each comment names the fields that the request uses,
 // and then those of its reply.
 const (
-	KindRenew     Kind = iota + 1 // the lease in N, Stale, new members in Names; More if it is not the last
-	KindClose                     // the member answers with End
-	KindRelease                   // ends the watch, view or wait that ID began; no reply
-	KindWrite                     // Ops, of which N are guards, Acked; Outcome
-	KindSync                      // N is a zk.ReadOption
-	KindGet                       // Path, Watch; one of Nodes
-	KindExists                    // Path, Watch; one of Nodes, or none
-	KindChildren                  // Path, Watch; Names, and the parent in Nodes
-	KindACL                       // Path; ACL, one of Nodes, and the zxid in N
-	KindNames                     // Path, After, at most N; the paths of Nodes, More
-	KindNumbered                  // Path, After, at most N; Nodes, More
-	KindPreceding                 // Path, After, at most N; Nodes from the nearest on, More
-	KindWatch                     // Path, Watch, a token in N; the zxid in N
-	KindResume                    // as KindWatch, with Since
-	KindOpenView                  // the zxid in N
-	KindViewGet                   // View, Path; one of Nodes
-	KindViewNames                 // View, Path, After, at most N; Nodes, More
-	KindViewPrev                  // View, Path, After; one of Names, or none
-	KindViewWalk                  // View, Path, the last path in After, at most N; Nodes, More
-	KindChanges                   // Path, Since, flags in N; Changes, the cursor in N, More, Stale
-	KindTurn                      // Path; not in oldVersion
-	kinds
+	KindRenew     Kind = 1  // the lease in N, Stale, new members in Names; More if it is not the last
+	KindClose     Kind = 2  // the member answers with End
+	KindRelease   Kind = 3  // ends the watch, view or wait that ID began; no reply
+	KindWrite     Kind = 4  // Ops, of which N are guards, Acked; Outcome
+	KindSync      Kind = 5  // N is a zk.ReadOption
+	KindGet       Kind = 6  // Path, Watch; one of Nodes
+	KindExists    Kind = 7  // Path, Watch; one of Nodes, or none
+	KindChildren  Kind = 8  // Path, Watch; Names, and the parent in Nodes
+	KindACL       Kind = 9  // Path; ACL, one of Nodes, and the zxid in N
+	KindNames     Kind = 10 // Path, After, at most N; the paths of Nodes, More
+	KindNumbered  Kind = 11 // Path, After, at most N; Nodes, More
+	KindPreceding Kind = 12 // Path, After, at most N; Nodes from the nearest on, More
+	KindWatch     Kind = 13 // Path, Watch, a token in N; the zxid in N
+	KindResume    Kind = 14 // as KindWatch, with Since
+	KindOpenView  Kind = 15 // the zxid in N
+	KindViewGet   Kind = 16 // View, Path; one of Nodes
+	KindViewNames Kind = 17 // View, Path, After, at most N; Nodes, More
+	KindViewPrev  Kind = 18 // View, Path, After; one of Names, or none
+	KindViewWalk  Kind = 19 // View, Path, the last path in After, at most N; Nodes, More
+	KindChanges   Kind = 20 // Path, Since, flags in N; Changes, the cursor in N, More, Stale
+	KindTurn      Kind = 21 // Path; not in oldVersion
+
+	kinds = KindTurn + 1
 )
 
 // The flags of KindChanges, which are the fields of feed.Query.
 const (
-	FeedChildren = 1 << iota
-	FeedWait
-	FeedStale
+	FeedChildren = 1
+	FeedWait     = 2
+	FeedStale    = 4
 )
 
 // WatchKind says which events a watch gets.
@@ -204,14 +205,15 @@ type WatchKind uint8
 
 // The first three are zk's kinds of watch, plus one.
 const (
-	WatchNode WatchKind = iota + 1
-	WatchSubtree
-	WatchChildSet
-	WatchCreated      // the deletion of the znode with a certain token
-	WatchOnceData     // of a znode that exists
-	WatchOnceAbsent   // of one that does not
-	WatchOnceChildren // of the children of one that exists
-	watchKinds
+	WatchNode         WatchKind = 1
+	WatchSubtree      WatchKind = 2
+	WatchChildSet     WatchKind = 3
+	WatchCreated      WatchKind = 4 // the deletion of the znode with a certain token
+	WatchOnceData     WatchKind = 5 // of a znode that exists
+	WatchOnceAbsent   WatchKind = 6 // of one that does not
+	WatchOnceChildren WatchKind = 7 // of the children of one that exists
+
+	watchKinds = WatchOnceChildren + 1
 )
 
 // Once reports whether the first event ends the watch.
@@ -258,9 +260,9 @@ func ReadRequest(b []byte) (q Request, err error) {
 
 // The first byte of what a member sends after its Welcome.
 const (
-	tagReply = iota + 1
-	tagEvent
-	tagEnd
+	tagReply = 1
+	tagEvent = 2
+	tagEnd   = 3
 )
 
 // Node is a znode in a Reply.

@@ -13,11 +13,11 @@ import (
 type frameKind uint32
 
 const (
-	frameMessage frameKind = iota // a message, or its last part
-	framePart                     // any other part
-	frameAhead                    // a message that has overtaken others
-	frameAsk                      // no body: acknowledge this many bytes once you have taken them
-	frameAck                      // no body: the answer
+	frameMessage frameKind = 0 // a message, or its last part
+	framePart    frameKind = 1 // any other part
+	frameAhead   frameKind = 2 // a message that has overtaken others
+	frameAsk     frameKind = 3 // no body: acknowledge this many bytes once you have taken them
+	frameAck     frameKind = 4 // no body: the answer
 
 	headBytes  = 4
 	lengthBits = 29

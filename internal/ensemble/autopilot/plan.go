@@ -8,7 +8,8 @@ package autopilot
 // It demotes a lost voter before it promotes an observer. In the other order the
 // ensemble would stop if the new voter failed at once. If no observer can take
 // over, a single lost voter keeps its vote, because an even number of voters is
-// no better. Of two lost voters both are demoted.
+// no better. Of two lost voters both are demoted. A voter that is stopping counts as
+// lost, but it keeps its vote while the others that work are no quorum.
 //
 // It promotes in the zone that has the fewest voters. While all voters answer, a
 // zone that has two more than an observer's gives up one. Then it promotes first,
@@ -16,13 +17,12 @@ package autopilot
 func Plan(servers []Server, want int) Action {
 	var lost, crowded, candidate, stale Server
 	voting := votersOf(servers)
-	voters, gone, silent, ready := len(voting), 0, false, 0
+	voters, staying, gone, ready := len(voting), count(voting, Server.staying), 0, 0
 	mostInZone, fewestInZone := 1, 0
 	for _, s := range servers {
 		n := votersIn(voting, s.Zone)
 		switch {
 		case s.Voter:
-			silent = silent || !s.staying()
 			if s.gone() {
 				gone++
 				if gone == 1 || s.ID < lost.ID {
@@ -41,10 +41,10 @@ func Plan(servers []Server, want int) Action {
 			stale = s
 		}
 	}
-	even := voters%2 == 0
+	even, silent := voters%2 == 0, staying < voters
 	rebalance := !silent && mostInZone > 1
 	switch {
-	case gone > 0 && (even || gone > 1 || ready > 0) && voters-gone > (voters-1)/2:
+	case gone > 0 && (even || gone > 1 || ready > 0) && staying > (voters-1)/2:
 		return Action{Demote, lost.ID}
 	case voters < want && !silent && (even && ready > 0 || ready > 1):
 		return Action{Promote, candidate.ID}

@@ -169,11 +169,16 @@ func TestAbsentObserverIsRemoved(t *testing.T) {
 // In every ensemble of up to five the plan ends, and each step can be committed.
 // It leaves no lost voter that a ready observer could replace (D38).
 func TestPlanModel(t *testing.T) {
-	kinds := []string{"v/x", "v/y", "vq/x", "vg/y", "/x", "/z", "q", "l", "n"}
+	kinds := []string{"v/x", "v/y", "vq/x", "vg/y", "vs/y", "/x", "/z", "q", "l", "n"}
 	for _, ids := range []string{"", "b", "bc", "bcd", "bcde"} {
 		eachEnsemble(ids, kinds, "a:v/x", func(text string) {
 			for _, want := range []int{1, 3, 5} {
 				servers := parse(text)
+				for i, s := range servers {
+					if s.Stopping {
+						servers[i].Silent = DemoteAfter // as Contact.Record has it
+					}
+				}
 				for steps := 0; ; steps++ {
 					a := Plan(servers, want)
 					if a.Kind == None {
@@ -185,11 +190,27 @@ func TestPlanModel(t *testing.T) {
 					}
 				}
 				lost := func(s Server) bool { return s.Voter && s.gone() }
-				if slices.ContainsFunc(servers, lost) && slices.ContainsFunc(servers, Server.promotable) && !strings.Contains(text, "vq") {
+				if CanElect(servers) && slices.ContainsFunc(servers, lost) && slices.ContainsFunc(servers, Server.promotable) && !strings.Contains(text, "vq") {
 					t.Fatalf("%s, %d voters: it ends with %+v; want no lost voter while another can be promoted", text, want, servers)
 				}
 			}
 		})
+	}
+}
+
+// A voter that stops counts as gone at once, and one that has crashed only after a
+// minute. Until then the quorum needs the first, which hands its vote over by itself.
+func TestStoppingVoterKeepsAVoteThatTheQuorumNeeds(t *testing.T) {
+	f := newFleet("abc", "d")
+	for i := range 20 {
+		reports := map[string]*Report{"a": {}, "b": {Stopping: i >= 10}, "d": {}}
+		if step := f.poll(3, func(id string) *Report { return reports[id] }); step != "" {
+			t.Fatalf("poll %d: got %s, want no step", i, step)
+		}
+	}
+	play(f.servers, Departure{ID: "b", Durable: true}, 3, func(Action) {})
+	if !hasQuorum(f.servers, Server.staying) {
+		t.Errorf("the departure leaves %+v, want a quorum of those that stay", f.servers)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"strconv"
-	"sync/atomic"
+	"sync"
 	"testing"
 )
 
@@ -18,16 +18,55 @@ const (
 	portCount = 10_000
 )
 
-var (
-	portOffset = rand.Uint32N(portCount) // random, so that two test programs rarely try the same ports
-	portsGiven atomic.Uint32
+// A port is unused until its server starts, and again while that restarts. So test
+// programs reserve ports in blocks, by listening on a block's first port until they exit.
+const (
+	blockSize = 100
+	maxBlocks = 10 // of one program
 )
 
+// portPool hands out the ports of the blocks that it has reserved.
+type portPool struct {
+	mu     sync.Mutex // guards the fields below
+	blocks []net.Listener
+	given  int
+}
+
+var ports portPool
+
+func (p *portPool) next() (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	block, offset := p.given/(blockSize-1)%maxBlocks, 1+p.given%(blockSize-1)
+	if block == len(p.blocks) {
+		l, err := reserveBlock()
+		if err != nil {
+			return 0, err
+		}
+		p.blocks = append(p.blocks, l)
+	}
+	p.given++
+	return p.blocks[block].Addr().(*net.TCPAddr).Port + offset, nil
+}
+
+// reserveBlock picks at random, because the servers of a program that has just exited may still be stopping.
+func reserveBlock() (l net.Listener, err error) {
+	for _, block := range rand.Perm(portCount / blockSize) {
+		if l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", firstPort+block*blockSize)); err == nil {
+			return l, nil
+		}
+	}
+	return nil, fmt.Errorf("no block of ports is free: %w", err)
+}
+
 // FreePort returns an unused port of host, for a server that must know its
-// address before it starts. It repeats a port only after all the others.
+// address before it starts. No other test program gets that port while this one
+// runs. This one gets it again only after hundreds of others.
 func FreePort(host string) (port int, err error) {
-	for range 100 {
-		port = firstPort + int((portOffset+portsGiven.Add(1))%portCount)
+	for range maxBlocks * blockSize {
+		if port, err = ports.next(); err != nil {
+			return 0, err
+		}
 		var l net.Listener
 		if l, err = net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port))); err == nil {
 			return port, l.Close()

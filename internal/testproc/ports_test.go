@@ -35,3 +35,26 @@ func TestFreePortsAreDistinctAndUnused(t *testing.T) {
 		}
 	}
 }
+
+// Each pool stands for a test program. None listens on the ports that it gets.
+func TestProgramsShareNoPort(t *testing.T) {
+	owners := map[int]int{}
+	for program := range 3 {
+		var pool portPool
+		t.Cleanup(func() {
+			for _, l := range pool.blocks {
+				l.Close()
+			}
+		})
+		for range portCount {
+			port, err := pool.next()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if owner, given := owners[port]; given && owner != program {
+				t.Fatalf("programs %d and %d both get port %d", owner, program, port)
+			}
+			owners[port] = program
+		}
+	}
+}

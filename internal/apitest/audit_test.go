@@ -321,7 +321,7 @@ func TestAuditRecordsEachDeletedEphemeralOnce(t *testing.T) {
 		_, err := s.Create(ctx, "/meanwhile", nil, zk.Persistent)
 		must(t, err)
 		c.Heal()
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		if got := log.take(); strings.Contains(got, "ephemeral") || !strings.Contains(got, "/meanwhile") {
 			t.Errorf("while the log is slow it has\n%s\nwant /meanwhile and no ephemeral", got)
 		}
@@ -410,7 +410,7 @@ func TestStatsCountWritesAndSnapshots(t *testing.T) {
 				t.Errorf("the deprecated percentiles of %s are %v, want %v", m.ID(), got, want)
 			}
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		must(t, c.Member(f).Compact(ctx))
 		size := len(backup(t, ctx, c.Member(f))) + len(s.Listener().Password()) // which a backup leaves out
 		mu.Lock()

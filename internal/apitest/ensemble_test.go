@@ -53,7 +53,7 @@ func TestEveryMemberWrites(t *testing.T) {
 				}
 			}
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 	})
 }
 
@@ -88,7 +88,7 @@ func TestLeaderCrashIsInvisibleToCallers(t *testing.T) {
 			}
 			must(t, c.Restart(ctx, l))
 			must(t, c.Member(l).Ready(ctx))
-			must(t, c.Quiesce(ctx))
+			rig.Quiesce(t, ctx, c)
 		}
 	})
 }
@@ -201,7 +201,7 @@ func TestNoStaleLinearizableRead(t *testing.T) {
 			_, _, err = old.Get(ctx, "/v", zk.Fresh(time.Second))
 			rig.Wants(t, err, zk.ErrStale) // P8
 			c.Heal()
-			must(t, c.Quiesce(ctx))
+			rig.Quiesce(t, ctx, c)
 		}
 	})
 }
@@ -213,7 +213,7 @@ func TestDeposedLeaderServesNoReadOrLease(t *testing.T) {
 		l := rig.Leader(t, ctx, c)
 		old, other := rig.Session(t, ctx, c.Member(l)), rig.Session(t, ctx, c.Member((l+1)%3))
 		rig.Create(t, ctx, other, "/v", zk.Persistent)
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		time.Sleep(2100 * time.Millisecond)
 		// Its host is gone from the network, but the member keeps running. The
 		// others elect a leader long before its lease ends.
@@ -246,7 +246,7 @@ func TestBatchIsResentToTheNextLeader(t *testing.T) {
 		l := rig.Leader(t, ctx, c)
 		s := rig.Session(t, ctx, c.Member((l+1)%3))
 		rig.Create(t, ctx, s, "/n", zk.Persistent)
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		c.Isolate(l)
 		done := make(chan time.Time, 1)
 		go func() {
@@ -290,7 +290,7 @@ func TestWholeEnsembleRestarts(t *testing.T) {
 		if len(names) != 51 || c.Member(2).ClusterID() != id {
 			t.Fatalf("%d children, cluster %s was %s; want 51 and the same cluster", len(names), c.Member(2).ClusterID(), id)
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 	})
 }
 
@@ -357,7 +357,7 @@ func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 		for _, p := range []string{"/same", "/set", "/del", "/again", "/dir", "/dir/old"} {
 			rig.Create(t, ctx, w, p, zk.Persistent)
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		s := rig.Session(t, ctx, c.Member(f))
 		watch := func(path string) <-chan zk.Event {
 			_, _, ch, err := s.ExistsW(ctx, path)
@@ -407,7 +407,7 @@ func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 			t.Errorf("an unchanged znode fired %+v", ev)
 		default:
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		rig.Create(t, ctx, s, "/alive", zk.Ephemeral)
 	})
 }
@@ -419,8 +419,7 @@ func TestSnapshotHasTheResultsOfSkippedBatches(t *testing.T) {
 		f := (l + 1) % 3
 		s, w := rig.Session(t, ctx, c.Member(f)), rig.Session(t, ctx, c.Member(l))
 		rig.Create(t, ctx, w, "/n", zk.Persistent)
-		must(t, c.Quiesce(ctx))
-		synctest.Wait() // until every call has its reply: its connection is free
+		rig.Quiesce(t, ctx, c) // until every call has its reply: its connection is free
 		// What the leader sends does not arrive; what the follower sends does.
 		c.Network().Cut(zktest.Name(l), zktest.Name(f))
 		_, err := w.Set(ctx, "/n", nil, zk.AnyVersion) // the leader sends this once it can
@@ -512,7 +511,7 @@ func TestLeaderReapsContainersAndTTLZnodes(t *testing.T) {
 				t.Errorf("%s was not reaped", p)
 			}
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 	})
 }
 
@@ -616,7 +615,7 @@ func TestCloseSucceedsOnlyIfTheSessionIsClosed(t *testing.T) {
 		"moved": {func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session) {
 			_, err := c.Member(1).Attach(ctx, s.ID(), s.Listener().Password(), zk.SessionConfig{Timeout: s.Timeout()})
 			must(t, err)
-			must(t, c.Quiesce(ctx))
+			rig.Quiesce(t, ctx, c)
 		}, zk.ErrSessionMoved},
 	} {
 		t.Run(name, func(t *testing.T) {

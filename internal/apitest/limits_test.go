@@ -389,20 +389,20 @@ func TestSoftQuotaIsReported(t *testing.T) {
 		for i := range 2 {
 			rig.Create(t, ctx, s, fmt.Sprint("/app/", i), zk.Persistent)
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		if n := told.Load(); n != 0 {
 			t.Fatalf("told %d times with the quota just used up, want 0", n)
 		}
 		for i := range 50 {
 			rig.Create(t, ctx, s, fmt.Sprint("/app/more-", i), zk.Persistent)
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		if n := told.Load(); n != 1 {
 			t.Errorf("told %d times at once, want 1", n)
 		}
 		time.Sleep(time.Minute)
 		rig.Create(t, ctx, s, "/app/last", zk.Persistent)
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		if n := told.Load(); n != 2 {
 			t.Errorf("told %d times in all, want 2", n)
 		}

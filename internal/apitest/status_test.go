@@ -113,7 +113,7 @@ func TestStatsOfTheLeaderCountEntriesAndExpiries(t *testing.T) {
 		if st.Propagation.Count <= lead.Propagation.Count || st.Propagation.Max > time.Second {
 			t.Errorf("propagation %+v; want a count above %d, and at most 1s", st.Propagation, lead.Propagation.Count)
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		if st := c.Member(f).Stats(); st.Propagation.Count <= follow.Propagation.Count {
 			t.Errorf("a follower's propagation %+v, want a count above %d", st.Propagation, follow.Propagation.Count)
 		}

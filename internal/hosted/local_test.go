@@ -234,7 +234,7 @@ func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 		if st := w.Session.State(); st != zk.StateActive {
 			t.Errorf("the session is %v, want active", st)
 		}
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		list, err := other.Sessions(ctx)
 		if err != nil || len(list) != 1 || list[0].ID != w.Session.ID() || list[0].Name != "w" || list[0].Member != m.ID() || list[0].Ephemerals != 3 {
 			t.Errorf("sessions %+v, %v; want only %v, named w, on %s, with 3 ephemerals", list, err, w.Session.ID(), m.ID())
@@ -245,7 +245,7 @@ func TestUpgradeKeepsTheSessionAndItsOrder(t *testing.T) {
 		w.Received()
 		moved, err := rig.Attach(ctx, other, w.Session.ID(), w.Listener.Password(), zk.SessionConfig{})
 		must(t, err)
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		w.Expect(t, "moved", "session:closed")
 		rig.Wants(t, w.Session.Err(), zk.ErrSessionMoved)
 		if paths, _, err := moved.Listener.Ephemerals(ctx, ""); strings.Join(paths, " ") != "/e /e3 /m/e" || err != nil {
@@ -375,7 +375,7 @@ func TestUpgradeSurvivesAnInstalledSnapshot(t *testing.T) {
 		o := rig.Session(t, ctx, c.Member(l))
 		w, local := localClient(t, m, zk.SessionConfig{}), localClient(t, m, zk.SessionConfig{})
 		rig.Create(t, ctx, w.Session, "/n", zk.Persistent) // now there is a connection to the leader
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		local.Read(t, ctx, "/n", 0)
 		// What the leader sends does not arrive; what this member sends does.
 		synctest.Wait() // until every call has its reply: its connection is free
@@ -401,7 +401,7 @@ func TestUpgradeSurvivesAnInstalledSnapshot(t *testing.T) {
 			local.Listener.Touch()
 			return m.Stats().LocalSessions == 1
 		})
-		must(t, c.Quiesce(ctx))
+		rig.Quiesce(t, ctx, c)
 		w.Expect(t, "the write", "ok")
 		rig.Eventually(t, "no snapshot was sent", func() bool { return c.Member(l).Stats().SnapshotsSent > 0 })
 		local.Expect(t, "the difference", "3:/n")

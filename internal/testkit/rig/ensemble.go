@@ -5,6 +5,7 @@ package rig
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -22,6 +23,14 @@ func Bubble(t *testing.T, members int, cfg zktest.Config, fn func(*testing.T, co
 		time.Sleep(time.Second) // members make themselves known to the first leader, which takes zxids
 		fn(t, ctx, c)
 	})
+}
+
+// Quiesce waits until the members of a Bubble have equal states, and have acted on them.
+// Cluster.Quiesce alone may return a moment before the replies, events and log lines are out.
+func Quiesce(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	t.Helper()
+	testkit.Must(t, c.Quiesce(ctx))
+	synctest.Wait()
 }
 
 // Session opens a session on m with the default settings.

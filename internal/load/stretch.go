@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package load
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// laps is how often a call may wait for a processor, at both ends together. It may have to dial.
+	laps = 8
+
+	// MaxAllowance is the most that is added to a timeout.
+	MaxAllowance = 20 * time.Second
+)
+
+// Allowance returns how much longer a call may take between hosts with that delay.
+func Allowance(delay time.Duration) time.Duration {
+	if delay < Busy {
+		return 0
+	}
+	return laps * min(delay, MaxAllowance/laps)
+}
+
+// Allowance returns how much longer a call may take now. It is 0 on idle hosts.
+func (m *Meter) Allowance() time.Duration { return max(Allowance(m.Delay()), m.Lasting()) }
+
+// Lasting is Allowance, but a single pause of the process adds nothing. In return it
+// notices a burst one lap later.
+func (m *Meter) Lasting() time.Duration {
+	s := m.current()
+	if s == nil {
+		return 0
+	}
+	return Allowance(max(m.peak.Load().decayed(), min(s.last, max(s.before, time.Since(s.due)))))
+}
+
+// Stretch adds the allowance to a timeout.
+func (m *Meter) Stretch(timeout time.Duration) time.Duration { return timeout + m.Allowance() }
+
+// Discount returns the part of a duration that the load does not explain. What is above 0 stays so.
+func (m *Meter) Discount(took time.Duration) time.Duration {
+	if took <= 0 {
+		return took
+	}
+	return max(took-m.Allowance(), 1)
+}
+
+// WithTimeout is context.WithTimeout for a stretched timeout. That follows the load, because
+// a burst may begin or end during a call. So the context adds no Deadline, and those derived
+// from it show the timeout only as their cause.
+func (m *Meter) WithTimeout(parent context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	c := &stretched{meter: m, due: time.Now().Add(timeout)}
+	c.Context, c.cancel = context.WithCancelCause(parent)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.timer = time.AfterFunc(timeout, c.check)
+	return c, func() {
+		c.cancel(nil)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.timer.Stop()
+	}
+}
+
+type stretched struct {
+	context.Context
+	cancel context.CancelCauseFunc
+	meter  *Meter
+	due    time.Time // on an idle host
+
+	mu    sync.Mutex // guards timer
+	timer *time.Timer
+}
+
+func (c *stretched) check() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if left := c.meter.Stretch(time.Until(c.due)); left > 0 && c.Err() == nil {
+		c.timer.Reset(min(left, halfLife))
+	} else {
+		c.cancel(context.DeadlineExceeded)
+	}
+}
+
+func (c *stretched) Err() error {
+	err := c.Context.Err()
+	if err != nil && context.Cause(c.Context) == context.DeadlineExceeded {
+		return context.DeadlineExceeded
+	}
+	return err
+}

@@ -50,6 +50,8 @@ const healthTime = time.Second
 // closed or removed is live. It is ready if it knows a leader, was current
 // within three times [Config.Heartbeat] (see Fresh), and is not shutting down. It
 // is not ready while its disk is stalled: [ErrStalled] (see [Config.DiskTimeout]).
+// While the hosts are busy, a ready member may be up to 40 s staler, so that a load
+// balancer does not drop all instances at a peak. Fresh keeps its bound.
 //
 // Health sends no message while the member is known to be that current.
 // Otherwise it asks the leader, for at most a second. That is too long for a
@@ -108,7 +110,8 @@ func (m *Member) checkReady(ctx context.Context) error {
 	if why := e.Roles.Leaderless(); why != "" {
 		return reject("health", "", ErrUnavailable, why)
 	}
-	if !e.Reads.Fresh(ctx, hosted.StaleBeats*m.cfg.Heartbeat) {
+	// The proof is as old as two calls: the one that gave it, and the one under way.
+	if !e.Reads.Fresh(ctx, hosted.StaleBeats*m.cfg.Heartbeat+2*e.Load.Lasting()) {
 		return reject("health", "", ErrUnavailable, "this member is behind, or no quorum confirms its leader")
 	}
 	if why := e.Membership.Outnumbered(); why != "" {
@@ -128,7 +131,7 @@ type SlowMember struct {
 // member knows them. A disk is slow from 100 ms for a write. A link is slow from
 // 200 ms for a round trip, if a leader has found it cut while others reach both
 // ends, or if a member catches up over it at less than 1 MiB a second. A member that
-// is simply down is not in the list: see Members.
+// is simply down is not in the list: see Members. Nor is a busy host: see Warnings.
 //
 // It does not block. The leader measures every 2 s, and reports up to 16 findings
 // to the others, those of the voters first.
@@ -237,6 +240,8 @@ type Stats struct {
 	CertificateEnd time.Time     // when the first of its certificates and their CAs expires; zero if unknown
 
 	WantedVoters int // Config.Voters, or its default
+
+	SchedulingDelay time.Duration // how long a runnable goroutine of this process waits for a processor
 }
 
 // Stats returns the member's counters.
@@ -255,6 +260,7 @@ func (m *Member) Stats() Stats {
 	st.SizeBytes, st.SizeLimitBytes, st.DiskFreeBytes = m.ensemble.Space.Usage()
 	st.SpaceWarning = m.ensemble.Space.Warning()
 	st.ExpiryLag, st.TimeAhead, st.CertificateEnd = m.stats.ExpiryLag(), m.timeAhead(), m.certificateEnd()
+	st.SchedulingDelay = m.ensemble.Load.Delay()
 	st.addWatches(m.watches)
 	st.addCounters(&m.stats)
 	return st

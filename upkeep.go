@@ -13,13 +13,14 @@ import (
 
 // Warning names something that needs an operator, although the member serves.
 type Warning struct {
-	About  string // "address", "certificate", "clock", "expiry" or "sequence"
+	About  string // "address", "certificate", "clock", "expiry", "load" or "sequence"
 	Detail string // for people; it says what was found, and what to do
 }
 
 const (
 	maxTimeAhead      = time.Minute
 	maxExpiryLag      = 5 * time.Second
+	maxBusyTime       = 5 * time.Second
 	certificateNotice = 30 * 24 * time.Hour
 	sightingLasts     = time.Hour
 
@@ -43,6 +44,7 @@ type sighting struct {
 //     than a fifth of its life left, and less than 30 days.
 //   - clock: the ensemble's time is over a minute ahead of this member's clock.
 //   - expiry: this member leads, and [Stats.ExpiryLag] is above 5 s.
+//   - load: [Stats.SchedulingDelay] has been 50 ms or more for 5 s.
 //   - sequence: within the last hour, one of ZooKeeper's clients has asked for a
 //     sequence number of 8,000,000,000 or more. They get none of eleven digits.
 //
@@ -69,6 +71,10 @@ func (m *Member) Warnings() (list []Warning) {
 	if lag := m.stats.ExpiryLag(); lag > maxExpiryLag {
 		warn("expiry", "expired znodes have had a backlog for %v: look for a slow or overloaded member",
 			lag.Round(time.Second))
+	}
+	if meter := m.ensemble.Load; meter.BusyFor() >= maxBusyTime {
+		warn("load", "busy host: goroutines wait %v for a processor, so writes are slow and locks may be lost: "+
+			`see "Share a process" in docs/deploy.md`, meter.Delay().Round(10*time.Millisecond))
 	}
 	if s := m.fsm.lowOnNumbers.Load(); s != nil && time.Since(s.at) < sightingLasts {
 		warn("sequence", "a znode is running out of sequence numbers for ZooKeeper's clients, which get none above "+

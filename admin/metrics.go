@@ -90,6 +90,8 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 		float64(st.Waiting))
 	gauge("zk_expiry_lag_seconds", "For how long expired znodes have had a backlog, as the leader.",
 		st.ExpiryLag.Seconds())
+	gauge("zk_scheduling_delay_seconds", "How long a runnable goroutine waits for a processor.",
+		st.SchedulingDelay.Seconds())
 	gauge("zk_time_ahead_seconds", "How far the ensemble's time is ahead of this member's clock.",
 		st.TimeAhead.Seconds())
 	if !st.CertificateEnd.IsZero() {
@@ -97,7 +99,7 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 			float64(st.CertificateEnd.Unix()))
 	}
 	warnings := m.Warnings()
-	for _, about := range [...]string{"address", "certificate", "clock", "expiry", "sequence"} {
+	for _, about := range [...]string{"address", "certificate", "clock", "expiry", "load", "sequence"} {
 		warns := slices.ContainsFunc(warnings, func(w zk.Warning) bool { return w.About == about })
 		gauge("zk_warning", "Whether something needs an operator: readyz?verbose has the details.", oneIf(warns),
 			label{"about", about})

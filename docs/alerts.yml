@@ -53,7 +53,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "The member on {{ $labels.instance }} loses its leader again and again: look at disks, pauses and the network."}
       - alert: ZkSlowDisk
-        expr: rate(zk_log_fsync_duration_seconds_sum[5m]) / rate(zk_log_fsync_duration_seconds_count[5m]) > 0.1
+        expr: rate(zk_log_fsync_duration_seconds_sum[5m]) / rate(zk_log_fsync_duration_seconds_count[5m]) > 0.1 unless ignoring (about) max_over_time(zk_warning{about="load"}[5m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "A write to the log on {{ $labels.instance }} takes {{ $value | humanizeDuration }}."}
@@ -103,6 +103,11 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "The leader on {{ $labels.instance }} is late in deleting expired znodes: look for a slow or overloaded member."}
+      - alert: ZkBusyHost
+        expr: zk_warning{about="load"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "Goroutines on {{ $labels.instance }} wait for a processor, so writes are slow and locks may be lost: see Share a process in deploy.md."}
       - alert: ZkSequenceRunsOut
         expr: zk_warning{about="sequence"} > 0
         labels: {severity: warning}

@@ -57,14 +57,17 @@ var alertCases = []struct{ name, series, want string }{
 		a zk_log_fsync_duration_seconds_sum 0+60x20; a zk_log_fsync_duration_seconds_count 0+60x20
 		a zk_write_duration_seconds_sum 0+60x20; a zk_write_duration_seconds_count 0+60x20`,
 		"ZkMemberSlow ZkMemberLags ZkLeaderChangesOften ZkSlowDisk ZkSlowWrites"},
+	{"a busy host", `
+		a zk_warning{about="load"} 1x20
+		a zk_log_fsync_duration_seconds_sum 0+60x20; a zk_log_fsync_duration_seconds_count 0+60x20`, "ZkBusyHost"},
 	{"a slow watcher", `a zk_watch_events_dropped_total 0x15 1x5`, "ZkWatchersTooSlow"},
 	{"a full tree", `
 		a zk_size_bytes 3e9x20; a zk_data_bytes 3e9x20; a zk_size_limit_bytes 3e9x20; a zk_no_space_writes_total 0+1x20`,
 		"ZkSpaceLow ZkNoSpace ZkMuchData"},
 	{"all warnings", `
 		a zk_warning{about="address"} 1x20; a zk_warning{about="certificate"} 1x20; a zk_warning{about="clock"} 1x20
-		a zk_warning{about="expiry"} 1x20; a zk_warning{about="sequence"} 1x20`,
-		"ZkWrongAddress ZkCertificateExpires ZkTimeAhead ZkExpiryBacklog ZkSequenceRunsOut"},
+		a zk_warning{about="expiry"} 1x20; a zk_warning{about="sequence"} 1x20; a zk_warning{about="load"} 1x20`,
+		"ZkWrongAddress ZkCertificateExpires ZkTimeAhead ZkExpiryBacklog ZkBusyHost ZkSequenceRunsOut"},
 }
 
 func TestAlertsFire(t *testing.T) {

@@ -140,7 +140,7 @@ func (h *handover) tryLegacyVoters(l *leadership, v rank.View, ids []string) {
 	}
 	h.impaired = 0
 	helps := func(id string) bool {
-		ctx, cancel := context.WithTimeout(l.ctx, 2*h.prober.lostAfter)
+		ctx, cancel := h.node.load.WithTimeout(l.ctx, 2*h.prober.lostAfter)
 		defer cancel()
 		if v.Own.Healthy {
 			r, err := h.peers.call(ctx, id, kindReach, state.AppendIDs(nil, v.Silent))

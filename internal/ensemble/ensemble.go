@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/zk/zk/internal/load"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
@@ -21,6 +22,7 @@ import (
 type Ensemble struct {
 	// New makes these, because the store reports to them while it is opened.
 	Life    *Lifecycle
+	Load    *load.Meter
 	stats   *Counters
 	clock   *clock
 	latency *diskLatency
@@ -51,7 +53,7 @@ type Ensemble struct {
 func New(stats *Counters) *Ensemble {
 	stats.Elections.start()
 	return &Ensemble{
-		Life: newLifecycle(stats), stats: stats,
+		Life: newLifecycle(stats), Load: new(load.Meter), stats: stats,
 		clock: newClock(), latency: new(diskLatency), logged: new(logSummary),
 	}
 }
@@ -62,7 +64,7 @@ func (e *Ensemble) ScanEntry(l *raft.Log) { e.logged.scan(l) }
 // Wrote takes the duration of each write to the log.
 func (e *Ensemble) Wrote(took time.Duration) {
 	e.stats.Written.Add(took)
-	e.latency.add(took)
+	e.latency.add(e.Load.Discount(took))
 }
 
 // StoreFailed takes the store's first error, and stops the member.
@@ -104,12 +106,12 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	for _, loop := range []func(){e.Space.monitor, e.Writes.proposer.Run, e.follow, e.Snapshots.run, background} {
 		e.Life.run(loop)
 	}
+	e.Life.run(e.node.watchLoad)
 	e.Life.run(e.Reads.keepFresh)
 	e.Life.run(e.Space.learn)
 	e.Life.run(e.node.keepIdleMarker)
 	if cfg.Transport != nil {
 		e.Life.run(e.bootstrapper.checkNotLeftBehind)
-		e.Life.run(e.health.watchLoad)
 		e.Life.run(e.failover.watchLeader)
 		e.Life.run(e.handover.run)
 	}
@@ -121,7 +123,8 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	life, stats := e.Life, e.stats
 	life.log, life.onFail = cfg.Log, cfg.Hooks.Stop
 	n := &node{cfg: cfg, log: cfg.Log, life: life, store: store, machine: machine, roleStale: make(chan struct{}, 1)}
-	n.markers, n.timer = newMarkers(n), &electionTimer{node: n}
+	n.markers, n.timer, n.load = newMarkers(n), &electionTimer{node: n}, e.Load
+	store.AllowFor(e.Load)
 	p := newPeers(n, e.logged)
 	e.node, e.peers = n, p
 	e.health = newHealth(n, p, e.latency)
@@ -165,7 +168,7 @@ func (e *Ensemble) connect() {
 		AdmitRaft: e.admitRaft, Refused: p.connRefused, Regressed: p.notifyRegressed,
 		Causes: refusalCauses,
 
-		Handle: e.handle, ConnLost: e.failover.connLost, Leads: n.leads,
+		Handle: e.handle, ConnLost: e.failover.connLost, Leads: n.leads, Load: n.load,
 
 		Stalled: n.store.Failed, Writing: func() bool { return n.store.Writing() > 0 }, Electing: n.timer.waitsForDisk,
 		Stored: n.store.Stored, Flushed: n.store.FlushedContext, Oldest: n.store.Oldest,

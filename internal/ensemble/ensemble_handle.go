@@ -37,10 +37,10 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		return response(e.Writes.handleForward(from, request), arrival)
 	case kindArrival:
 		return response(nil, e.Writes.arrival(from.ID))
-	case kindHeartbeat, kindRenew:
-		return e.Leases.handleHeartbeat(ctx, kind, &r)
+	case kindHeartbeat, kindRenew, kindRenewInTerm:
+		return e.Leases.handleHeartbeat(ctx, from, kind, &r)
 	case kindReadIndex:
-		return e.Reads.handleReadIndex(ctx)
+		return e.Reads.handleReadIndex(ctx, witness{from, r.Uvarint()})
 	case kindTerm:
 		return e.Reads.handleTerm(&r)
 	case kindLeaderDown:

@@ -57,7 +57,7 @@ type failover struct {
 
 func newFailover(n *node, p *peers, h *health) *failover {
 	f := &failover{node: n, peers: p, health: h, lost: map[string]uint64{}, wake: make(chan struct{}, 1)}
-	f.silence.slack = n.cfg.tick()
+	f.silence.slack, f.silence.load = n.cfg.tick(), n.load
 	return f
 }
 
@@ -135,7 +135,7 @@ func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 	if !votes || !f.yieldToFasterDisks() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.life.ctx, 4*leaderDownTimeout)
+	ctx, cancel := n.load.WithTimeout(n.life.ctx, 4*leaderDownTimeout+delay)
 	defer cancel()
 	follows := func() bool { return f.follows(leader, term) }
 	for n.raft.State() == raft.Follower && follows() && !net.HasConnFrom(leader, incarnation) {
@@ -167,7 +167,7 @@ func (f *failover) replaceVetoedLeader(leader string, incarnation, term uint64) 
 // leader. votes is false for a member that has no vote.
 func (f *failover) campaignDelay(id, leader string) (delay time.Duration, votes bool) {
 	rank := slices.Index(slices.DeleteFunc(f.node.voters(), func(v string) bool { return v == leader }), id)
-	return time.Duration(rank) * campaignSpacing, rank >= 0
+	return time.Duration(rank) * (campaignSpacing + f.node.load.Allowance()/2), rank >= 0
 }
 
 // yieldToFasterDisks has a voter with a slow disk campaign last. As the winner it
@@ -181,7 +181,7 @@ func (f *failover) yieldToFasterDisks() bool {
 	if n.store.FlushedContext(n.life.ctx, last) != nil {
 		return false
 	}
-	if max(time.Since(began), f.health.writeTime()) < slowWrite {
+	if max(n.load.Discount(time.Since(began)), f.health.writeTime()) < slowWrite {
 		return true
 	}
 	return wait.Sleep(n.life.ctx, time.Duration(len(n.voters())-1)*campaignSpacing)
@@ -209,7 +209,7 @@ func (f *failover) awaitDelay(ctx context.Context, delay time.Duration, term uin
 // and would only depose that one.
 func (f *failover) campaign(ctx context.Context, term uint64, precondition func() bool) bool {
 	net := f.peers.net
-	ctx, cancel := context.WithTimeout(ctx, campaignTimeout)
+	ctx, cancel := f.node.load.WithTimeout(ctx, campaignTimeout)
 	defer cancel()
 	// Raft's own timeout may have come first. The others have then rejected its
 	// pre-vote, because they still knew the leader.
@@ -230,7 +230,7 @@ func (f *failover) prepareTransfer() {
 	leader, _, term := net.Leader()
 	preVoting := func() bool { return n.raft.State() == raft.Candidate && f.follows(leader, term) }
 	if preVoting() {
-		ctx, cancel := context.WithTimeout(n.life.ctx, campaignTimeout)
+		ctx, cancel := n.load.WithTimeout(n.life.ctx, campaignTimeout)
 		defer cancel()
 		net.AbandonPreVote(ctx, preVoting, term) // if this fails, the leader tries again later
 	}
@@ -274,7 +274,7 @@ func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarna
 		if id == n.cfg.ID || id == leader {
 			return id == n.cfg.ID
 		}
-		ctx, cancel := context.WithTimeout(ctx, leaderDownTimeout)
+		ctx, cancel := f.node.load.WithTimeout(ctx, leaderDownTimeout)
 		defer cancel()
 		r, err := f.peers.call(ctx, id, kindLeaderDown, body)
 		return err == nil && r.Bool() && r.Done() == nil
@@ -288,7 +288,7 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 	if r.Done() != nil {
 		return response(state.ErrMarshalling, nil)
 	}
-	ctx, cancel := context.WithTimeout(ctx, leaderDownTimeout)
+	ctx, cancel := f.node.load.WithTimeout(ctx, leaderDownTimeout)
 	defer cancel()
 	// This member may have begun a campaign of its own. The term shows that
 	// only once it is on disk, so canVote checks campaigned too.
@@ -323,7 +323,9 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 // Another TimeoutNow makes it forget.
 func (f *failover) unstickCandidate() {
 	n := f.node
-	stuck := func() bool { return n.raft.State() == raft.Candidate && n.sinceLeaderContact() > n.cfg.Election }
+	stuck := func() bool {
+		return n.raft.State() == raft.Candidate && n.sinceLeaderContact() > n.load.Stretch(n.cfg.Election)
+	}
 	if stuck() {
 		n.life.run(func() { f.peers.net.TimeoutNow(n.life.ctx, stuck) })
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/zk/zk/internal/load"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -16,6 +17,7 @@ import (
 // own, the leader's requests may be waiting unread, or the leader was paused too.
 type silence struct {
 	slack time.Duration // a timer that is later than this shows a pause
+	load  *load.Meter
 
 	mu      sync.Mutex // guards the fields below
 	due     time.Time  // a member that runs calls measure by then
@@ -27,7 +29,7 @@ func (s *silence) measure(heard time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	if now.Sub(s.due) > s.slack {
+	if now.Sub(s.due) > s.slack+s.load.Lasting() {
 		s.resumed, s.due = now, now
 	}
 	return min(now.Sub(heard), now.Sub(s.resumed))
@@ -44,7 +46,7 @@ func (s *silence) sleep(ctx context.Context, d time.Duration) bool {
 // silenceLeft returns how much longer the leader must stay silent before a voter
 // may replace it. votes is false for a member that has no vote.
 //
-// The silence must outlast raft's leader lease, which is Config.Heartbeat. So a
+// The silence must outlast raft's leader lease, which is Config.Heartbeat on idle hosts. So a
 // leader for which a quorum confirms it has lost that quorum, and steps down anyway
 // if it runs. A fifth is added, because the last heartbeat came before the fault.
 //
@@ -52,7 +54,7 @@ func (s *silence) sleep(ctx context.Context, d time.Duration) bool {
 // keeps the voters apart even if they last heard the leader at different times.
 func (f *failover) silenceLeft(voter, leader string) (left time.Duration, votes bool) {
 	delay, votes := f.campaignDelay(voter, leader)
-	return f.node.cfg.Heartbeat*6/5 + delay - f.silence.measure(f.peers.net.LeaderHeard()), votes
+	return f.node.load.Stretch(f.node.cfg.Heartbeat*6/5) + delay - f.silence.measure(f.peers.net.LeaderHeard()), votes
 }
 
 // silentFor reports whether the leader has been silent for long enough that a voter

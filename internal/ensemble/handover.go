@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/rank"
+	"github.com/zk/zk/internal/load"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -72,18 +73,20 @@ type handover struct {
 
 // run probes while there is an alarm, until the member stops.
 func (h *handover) run() {
-	for pause := loadEvery; ; {
+	for pause := wait.UntilTick(load.Every); ; {
 		select {
-		case <-time.After(wait.UntilTick(pause)):
+		case <-time.After(pause):
 		case <-h.wake:
 		case <-h.node.life.done():
 			return
 		}
-		pause = loadEvery
-		if h.probe() {
-			pause = roundEvery
-		}
+		alarm := h.probe()
 		v := h.view()
+		h.node.load.Raise(v.QuorumDelay())
+		pause = wait.UntilTick(load.Every)
+		if alarm { // busy voters learn of each other late, so their patience lasts longer
+			pause = wait.UntilTick(roundEvery) + load.Allowance(v.QuorumDelay())/patience
+		}
 		h.publish(v)
 		if l := h.node.leadership.Load(); l != nil {
 			h.lead(l, v)
@@ -148,7 +151,7 @@ func (h *handover) view() rank.View {
 	for id, k := range reached {
 		v.Peers[id] = h.prober.grade(k)
 	}
-	v.Own.Write, v.Own.Delay = h.writeTime(), time.Duration(h.health.delay.Load())
+	v.Own.Write, v.Own.Delay = h.writeTime(), h.node.load.Delay()
 	h.mu.Lock()
 	maps.DeleteFunc(h.stepDowns, func(_ uint64, at time.Time) bool { return time.Since(at) >= cooldown })
 	v.Own.StepDowns, v.Own.Stopping = len(h.stepDowns), h.health.stopping.Load()

@@ -3,7 +3,6 @@
 package ensemble
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/rank"
+	"github.com/zk/zk/internal/load"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -71,6 +71,7 @@ type link struct {
 	answer    probeAnswer
 	legacy    bool
 	answered  time.Time
+	failed    bool            // the last probe has got no answer
 	trips     []time.Duration // of the last probes, the oldest first; a late one counts once in each round
 	sent, due time.Time       // of the probe under way; zero without one
 	overdue   bool            // trips has that probe already
@@ -87,6 +88,7 @@ func (k *link) record(trip time.Duration) {
 // prober measures this voter's links, with one probe at a time on each.
 type prober struct {
 	peers     *peers
+	load      *load.Meter   // stretches both durations
 	lateAfter time.Duration // by default 200 ms, the least that TCP takes to repeat a lost packet
 	lostAfter time.Duration // how long a probe waits, and how long its answer counts
 
@@ -96,7 +98,7 @@ type prober struct {
 
 func newProber(p *peers) *prober {
 	beat := max(p.node.cfg.Heartbeat, time.Second)
-	return &prober{peers: p, lateAfter: beat / 5, lostAfter: 2 * beat, links: map[string]*link{}}
+	return &prober{peers: p, load: p.node.load, lateAfter: beat / 5, lostAfter: 2 * beat, links: map[string]*link{}}
 }
 
 // grade does not ask why probes were late: for a cut, distance, lost packets, a broken
@@ -106,7 +108,7 @@ func (p *prober) grade(k link) rank.Peer {
 	late, inARow := 0, 0
 	for _, trip := range k.trips {
 		peer.Trip += trip / time.Duration(len(k.trips))
-		inARow = streak(inARow, trip > p.lateAfter)
+		inARow = streak(inARow, trip > p.load.Stretch(p.lateAfter))
 		late += min(inARow, 1)
 	}
 	if k.lowBandwidth || inARow >= probeWindow/2 {
@@ -140,18 +142,25 @@ func (p *prober) round(ids []string, alarm, test bool) {
 		if (test || k.lowBandwidth) && k.padding == 0 && timely && now.After(k.nextTest) && n.isVoter(id) {
 			k.padding = firstPadding
 		}
-		k.sent, k.due = now, now.Add(p.lateAfter)
+		k.sent, k.due = now, now.Add(p.load.Stretch(p.lateAfter))
 		if k.padding > 0 { // TCP needs a few round trips to get up to speed
 			k.due = k.due.Add(p.lateAfter + 4*slices.Min(k.trips))
 		}
 		request := appendRankProbe(nil, rankProbe{alarm, make([]byte, k.padding)})
-		n.life.run(func() { p.send(id, k, request) })
+		timeout := p.timeout(k)
+		n.life.run(func() { p.send(id, k, request, timeout) })
 	}
 }
 
+// timeout is lostAfter for one link. It allows for a member that is busier than the
+// rest, whose link would otherwise seem cut.
+func (p *prober) timeout(k *link) time.Duration {
+	return p.lostAfter + p.load.Beyond(k.answer.Delay)
+}
+
 // send sends one probe, and records its result.
-func (p *prober) send(id string, k *link, request []byte) {
-	ctx, cancel := context.WithTimeout(p.peers.node.life.ctx, p.lostAfter)
+func (p *prober) send(id string, k *link, request []byte, timeout time.Duration) {
+	ctx, cancel := p.load.WithTimeout(p.peers.node.life.ctx, timeout)
 	defer cancel()
 	r, err := p.peers.call(ctx, id, kindProbe, request)
 	answer, legacy, now := readProbeAnswer(&r), state.CodeOf(err) == state.ErrUnimplemented, time.Now()
@@ -163,13 +172,14 @@ func (p *prober) send(id string, k *link, request []byte) {
 	switch {
 	case k.overdue:
 	case !answered || p.peers.net.BrokeWithin(id, roundEvery): // a longer call may not have got through
-		k.record(p.lostAfter / 2)
+		k.record(p.load.Stretch(p.lostAfter / 2))
 	case k.padding > 0 && !late:
 		k.record(slices.Min(k.trips))
 	default:
 		k.record(took)
 	}
 	k.sent, k.due, k.overdue = time.Time{}, time.Time{}, false
+	k.failed = !answered
 	if answered {
 		k.answer, k.legacy, k.answered = answer, legacy, now
 	}
@@ -185,7 +195,7 @@ func (p *prober) results() (reached map[string]link, silent []string) {
 	defer p.mu.Unlock()
 	reached = map[string]link{}
 	for id, k := range p.links {
-		if time.Since(k.answered) < p.lostAfter {
+		if age := time.Since(k.answered); age < p.lostAfter || !k.failed && age < p.load.Stretch(p.timeout(k)) {
 			reached[id] = *k
 		} else if len(k.trips) > 0 {
 			silent = append(silent, id)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/rank"
+	"github.com/zk/zk/internal/load"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -43,7 +44,7 @@ func TestBusyLeaderHandsOver(t *testing.T) {
 }
 
 func TestBusyLeaderStays(t *testing.T) {
-	for name, load := range map[string]func(delays map[string]*atomic.Int64){
+	for name, burden := range map[string]func(delays map[string]*atomic.Int64){
 		"all hosts are busy": func(delays map[string]*atomic.Int64) {
 			for _, d := range delays {
 				d.Store(int64(4 * rank.BusyDelay))
@@ -53,7 +54,7 @@ func TestBusyLeaderStays(t *testing.T) {
 		"it stalls now and then": func(delays map[string]*atomic.Int64) {
 			for range 10 {
 				delays["a"].Store(int64(2 * time.Second))
-				time.Sleep(loadEvery + time.Millisecond)
+				time.Sleep(load.Every + time.Millisecond)
 				delays["a"].Store(0)
 				time.Sleep(5 * time.Second)
 			}
@@ -62,7 +63,7 @@ func TestBusyLeaderStays(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m, delays := busyHosts(t, memnet.New(1))
 			term := m[0].Roles.Role().Term
-			load(delays)
+			burden(delays)
 			time.Sleep(10 * time.Second)
 			if role := m[0].Roles.Role(); role.Role != RoleLeader || role.Term != term {
 				t.Errorf("%s: got %+v, want the leader of term %v", name, role, term)

@@ -34,9 +34,7 @@ type health struct {
 
 	list atomic.Pointer[peerList] // nil without Config.FollowPeers; set during the boot
 
-	stopping atomic.Bool  // this member shuts down
-	delay    atomic.Int64 // how long a runnable goroutine has last waited
-	busy     atomic.Bool  // the last two delays were both long
+	stopping atomic.Bool // this member shuts down
 
 	cut atomic.Pointer[[]string] // see cutLinks; the handover sets it
 
@@ -200,7 +198,7 @@ func (h *health) splitBrainReason() string {
 func (h *health) own() serverStats {
 	n, s := h.node, h.ownCondition()
 	s.format, s.clock, s.zone = state.NewestFormat, n.cfg.Now().UnixMilli(), n.cfg.Zone
-	s.stopping, s.delay = h.stopping.Load(), time.Duration(h.delay.Load())
+	s.stopping = h.stopping.Load()
 	s.eligible = n.cfg.Voters > 0 && !n.cfg.NonVoter && !s.stopping
 	s.leader, s.maxEntries, s.stamp = n.leader(), raftnet.MaxEntries, n.countedStamp()
 	// A member that hears no leader may only be cut off, so it does not report that it is behind.
@@ -259,7 +257,7 @@ func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
 }
 
 func (h *health) timeoutFor(id string) time.Duration {
-	return max(pollTimeout, h.peers.linkAllowance(id))
+	return max(pollTimeout+h.node.load.Beyond(h.roster.get(id).lastAnswer().delay), h.peers.linkAllowance(id))
 }
 
 // probeWithin is probe with a timeout of its own.
@@ -268,7 +266,7 @@ func (h *health) probeWithin(ctx context.Context, id string, timeout time.Durati
 }
 
 func (h *health) sendPoll(ctx context.Context, id string, timeout time.Duration, body pollBody) (serverStats, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout+h.loadAllowance())
+	ctx, cancel := h.node.load.WithTimeout(ctx, timeout)
 	defer cancel()
 	expected, began := h.expectedList(id), time.Now()
 	stats, err := readStats(h.peers.call(ctx, id, kindHealth, body(id, expected.digest)))

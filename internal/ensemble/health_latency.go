@@ -102,7 +102,7 @@ func (h *health) writeTime() time.Duration { return max(h.latency.lastKnown(), h
 // overdueWrite returns for how long the present write has been running, if that is
 // slow already. No median shows a disk that hangs.
 func (h *health) overdueWrite() time.Duration {
-	if running := h.node.store.Writing(); running >= slowWrite {
+	if running := h.node.load.Discount(h.node.store.Writing()); running >= slowWrite {
 		return running
 	}
 	return 0
@@ -121,7 +121,7 @@ func (h *health) diskStalled() bool {
 // member that has nothing to write does not know that its disk hangs. One of an earlier
 // release cannot tell, and passes: it stops by itself if its disk hangs.
 func (h *health) checkDisk(ctx context.Context, id string, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, min(limit, maxCheckTimeout)+h.peers.linkAllowance(id))
+	ctx, cancel := h.node.load.WithTimeout(ctx, min(limit, maxCheckTimeout)+h.peers.linkAllowance(id))
 	defer cancel()
 	_, err := h.peers.call(ctx, id, kindCheckDisk, nil)
 	if state.CodeOf(err) == state.ErrUnimplemented {
@@ -136,7 +136,7 @@ func (h *health) handleCheckDisk(ctx context.Context, fromLeader bool) []byte {
 		select {
 		case <-ended:
 			return response(nil, nil)
-		case <-time.After(maxCheckTimeout - h.startWrite()):
+		case <-time.After(h.node.load.Stretch(maxCheckTimeout) - h.startWrite()):
 		case <-ctx.Done():
 		}
 	}

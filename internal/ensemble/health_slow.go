@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/load"
 )
 
 // The leader finds the slow disks and links in its polls, and tells all members
@@ -55,7 +56,7 @@ func (s serverStats) findings(id string) (list []Slow) {
 	switch {
 	case s.stalled:
 		list = append(list, stalledDisk(id))
-	case s.write >= slowWrite:
+	case s.write >= slowWrite+load.Allowance(s.delay): // a burst slows writes before its first sample
 		detail := fmt.Sprintf("the disk of %q takes %v for a write", id, s.write.Round(10*time.Millisecond))
 		list = append(list, Slow{id, partDisk, detail})
 	case s.snapshotStalled:
@@ -127,7 +128,7 @@ func (h *health) ownCondition() serverStats {
 	store := h.node.store
 	return serverStats{
 		write: h.writeTime(), stalled: h.diskStalled(), snapshotStalled: store.SnapshotStalled(),
-		cut: h.cutLinks(), behind: max(h.node.lag(), h.writesLag()) >= MaxLag,
+		delay: h.node.load.Delay(), cut: h.cutLinks(), behind: max(h.node.lag(), h.writesLag()) >= MaxLag,
 	}
 }
 

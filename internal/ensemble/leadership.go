@@ -80,7 +80,7 @@ func (l *leadership) openEpoch(members []state.Member, published func()) bool {
 		if !l.current() {
 			break
 		}
-		ctx, cancel := context.WithTimeout(l.ctx, proposer.ResendAfter)
+		ctx, cancel := n.load.WithTimeout(l.ctx, proposer.ResendAfter)
 		err := l.awaitEpoch(ctx)
 		cancel()
 		if err == nil {
@@ -160,10 +160,10 @@ func (l *leadership) append(data []byte) raft.Future {
 	return l.propose(data)
 }
 
-// propose stamps a command, and gives raft a second to take it.
+// propose stamps a command, and gives raft a second to take it on an idle host.
 func (l *leadership) propose(data []byte) raft.Future {
 	entry := raft.Log{Data: data, Extensions: state.AppendStamp(nil, l.stamp())}
-	return l.submit(func() raft.Future { return l.node.raft.ApplyLog(entry, time.Second) })
+	return l.submit(func() raft.Future { return l.node.raft.ApplyLog(entry, l.node.load.Stretch(time.Second)) })
 }
 
 // submit makes a call that gives raft an entry. It refuses during a transfer.

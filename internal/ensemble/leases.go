@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/lease"
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
@@ -39,6 +40,8 @@ type Leases struct {
 	writes *Writer
 	health *health
 	stats  *Counters
+
+	legacyTerm atomic.Uint64 // the last term whose leader did not know kindRenewInTerm
 }
 
 // Withheld returns why this member grants and renews no lease, or nil: it has met
@@ -60,7 +63,7 @@ func (s *Leases) Lag(ctx context.Context) time.Duration {
 	if s.node.lag() < shortLag {
 		return s.writes.lag()
 	}
-	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
+	ctx, cancel := s.node.load.WithTimeout(ctx, roundTimeout)
 	defer cancel()
 	s.send(ctx, nil) // if this heartbeat fails, the lag is reported as it is
 	return max(s.node.lag(), s.writes.lag())
@@ -71,7 +74,7 @@ func (s *Leases) CaughtUp() bool { return s.node.lag() == 0 }
 
 // AwaitCaughtUp reports whether this member applies the writes named so far within MaxLag.
 func (s *Leases) AwaitCaughtUp() bool {
-	ctx, cancel := context.WithTimeout(s.node.life.ctx, MaxLag)
+	ctx, cancel := s.node.load.WithTimeout(s.node.life.ctx, MaxLag)
 	defer cancel()
 	return s.node.awaitBacklog(ctx) == nil
 }
@@ -190,9 +193,10 @@ func (s *Leases) Release(id state.SessionID, attachZxid state.Zxid) {
 }
 
 // Heartbeat asks the leader to renew sessions, and returns those that it rejects.
-// It gives up after interval, when the next heartbeat is due.
+// It gives up after interval, when the next heartbeat is due. On busy hosts it waits for a
+// late response, because another attempt would be no quicker.
 func (s *Leases) Heartbeat(ids []state.SessionID, interval time.Duration) (rejected []state.SessionID, err error) {
-	ctx, cancel := context.WithTimeout(s.node.life.ctx, max(interval, 50*time.Millisecond))
+	ctx, cancel := s.node.load.WithTimeout(s.node.life.ctx, max(interval, 50*time.Millisecond))
 	defer cancel()
 	for ; len(ids) > maxHeartbeat; ids = ids[maxHeartbeat:] {
 		some, err := s.send(ctx, ids[:maxHeartbeat:maxHeartbeat])
@@ -230,7 +234,7 @@ func (s *Leases) Renew(ctx context.Context, id state.SessionID) (time.Time, erro
 	defer context.AfterFunc(life, cancel)()
 	for attempt := 0; ; attempt++ {
 		sent := time.Now()
-		round, stop := context.WithTimeout(ctx, roundTimeout)
+		round, stop := s.node.load.WithTimeout(ctx, roundTimeout)
 		rejected, err := s.send(round, []state.SessionID{id})
 		stop()
 		switch {
@@ -260,13 +264,10 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 		// A leader has no backlog. A recovery may have lost the writes that an
 		// earlier leader told it of.
 		s.node.owe(0)
-		return s.acknowledge(ctx, l, ids)
+		return s.acknowledge(ctx, l, ids, witness{})
 	}
 	err = s.roles.whileSameLeader(ctx, func(ctx context.Context) error {
-		r, err := call(ctx, kindRenew, appendSessionIDs(nil, ids))
-		if state.CodeOf(err) == state.ErrUnimplemented { // the leader is of a release up to 2026-12-28
-			r, err = call(ctx, kindHeartbeat, appendSessionIDs(nil, ids))
-		}
+		r, err := s.callRenew(ctx, call, appendSessionIDs(nil, ids))
 		if err != nil {
 			return err
 		}
@@ -278,8 +279,29 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 	return rejected, err
 }
 
-func (s *Leases) handleHeartbeat(ctx context.Context, kind byte, r *codec.Reader) []byte {
-	ids, l := readSessionIDs(r), s.node.leadership.Load()
+// callRenew makes the newest call that the leader knows.
+func (s *Leases) callRenew(
+	ctx context.Context, call func(context.Context, byte, []byte) (codec.Reader, error), ids []byte,
+) (codec.Reader, error) {
+	if term := s.node.store.Term(); term != s.legacyTerm.Load() {
+		r, err := call(ctx, kindRenewInTerm, codec.AppendUvarint(ids, term))
+		if state.CodeOf(err) != state.ErrUnimplemented {
+			return r, err
+		}
+		s.legacyTerm.Store(term) // the leader is of a release up to 19b5a3e6
+	}
+	r, err := call(ctx, kindRenew, ids)
+	if state.CodeOf(err) == state.ErrUnimplemented { // the leader is of a release up to 2026-12-28
+		return call(ctx, kindHeartbeat, ids)
+	}
+	return r, err
+}
+
+func (s *Leases) handleHeartbeat(ctx context.Context, from raftnet.Identity, kind byte, r *codec.Reader) []byte {
+	ids, l, w := readSessionIDs(r), s.node.leadership.Load(), witness{Identity: from}
+	if kind == kindRenewInTerm {
+		w.term = r.Uvarint()
+	}
 	switch {
 	case r.Done() != nil:
 		return response(state.ErrMarshalling, nil)
@@ -289,7 +311,7 @@ func (s *Leases) handleHeartbeat(ctx context.Context, kind byte, r *codec.Reader
 	if err := s.Withheld(); err != nil { // the sender may not know yet, or be of an earlier release
 		return response(err, nil)
 	}
-	rejected, err := s.acknowledge(ctx, l, ids)
+	rejected, err := s.acknowledge(ctx, l, ids, w)
 	if kind == kindHeartbeat {
 		return response(err, appendSessionIDs(nil, rejected))
 	}
@@ -307,17 +329,16 @@ func (s *Leases) due(l *leadership) state.Zxid {
 }
 
 // acknowledge is the leader's side of a heartbeat.
-func (s *Leases) acknowledge(ctx context.Context, l *leadership, ids []state.SessionID) ([]state.SessionID, error) {
+func (s *Leases) acknowledge(
+	ctx context.Context, l *leadership, ids []state.SessionID, from witness,
+) ([]state.SessionID, error) {
 	if err := l.awaitEpoch(ctx); err != nil {
 		return nil, err
 	}
 	received := time.Now()
 	renew := func(st *state.State) { ids = l.leases.Renew(st, ids, received) }
 	s.node.machine.Read(renew)
-	_, term, err := s.reads.confirm(ctx)
-	if err == nil && term != l.term {
-		err = errNotLeader
-	}
+	_, err := s.reads.confirmFor(ctx, l, from)
 	if err == nil && len(ids) > 0 {
 		// The rejected sessions get a second try, because the sender may have
 		// applied a new session before the leader did.

@@ -169,16 +169,16 @@ func TestFormerLeadershipExtendsNoLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		ids := []state.SessionID{b.session(t, time.Hour)}
 		former := a.leadership.Load()
-		if refused, err := a.Leases.acknowledge(ctx, former, ids); err != nil || len(refused) != 0 {
+		if refused, err := a.Leases.acknowledge(ctx, former, ids, witness{}); err != nil || len(refused) != 0 {
 			t.Fatalf("got %v, %v, want no session refused", refused, err)
 		}
 		if err := errors.Join(a.Membership.Transfer(ctx, "op", "b"), b.Membership.Transfer(ctx, "op", "a"), a.Reads.Barrier(ctx)); err != nil {
 			t.Fatal(err)
 		}
-		if refused, err := a.Leases.acknowledge(ctx, former, ids); err != errNotLeader {
+		if refused, err := a.Leases.acknowledge(ctx, former, ids, witness{}); err != errNotLeader {
 			t.Errorf("it refuses %v, %v; want errNotLeader", refused, err)
 		}
-		if refused, err := a.Leases.acknowledge(ctx, a.leadership.Load(), ids); err != nil || len(refused) != 0 {
+		if refused, err := a.Leases.acknowledge(ctx, a.leadership.Load(), ids, witness{}); err != nil || len(refused) != 0 {
 			t.Errorf("the next one refuses %v, %v; want none", refused, err)
 		}
 	})

@@ -136,7 +136,7 @@ func (c *changer) wantsVoter(m state.Member) bool {
 func (c *changer) changeConfig(
 	ctx context.Context, l *leadership, change func(prev uint64) raft.IndexFuture, done func(*state.State) bool,
 ) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	ctx, cancel := c.node.load.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()
 	n, prev := c.node, c.node.configIndex()
@@ -240,7 +240,7 @@ func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter 
 // inspect checks that the leader can reach a new member, and that the member has no
 // log of its own. replaces reports that another data directory is listed under its id.
 func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, replaces bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := c.node.load.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	c.peers.net.HangUp(m.Addr)
 	// An empty request tells whoever is there that an operator wants it added. An instance

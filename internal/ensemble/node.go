@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/zk/zk/internal/load"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
@@ -50,6 +51,7 @@ type node struct {
 	raft     *raft.Raft
 	markers  markers
 	timer    *electionTimer
+	load     *load.Meter
 	laggards laggards // while this member leads
 	backlog  backlog
 	ballots  ballots

@@ -38,7 +38,7 @@ func (n *node) owe(zxid state.Zxid) {
 	b, applied := &n.backlog, n.zxid()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.trimLocked(applied)
+	b.trimLocked(applied, n.load.Stretch(MaxLag))
 	for i := range b.owed {
 		b.owed[i].zxid = min(b.owed[i].zxid, zxid)
 	}
@@ -49,23 +49,24 @@ func (n *node) owe(zxid state.Zxid) {
 
 // trimLocked drops the writes that are applied. Of the overdue ones it keeps the newest,
 // which bounds the list.
-func (b *backlog) trimLocked(applied state.Zxid) {
-	for len(b.owed) > 0 && b.owed[0].zxid <= applied || len(b.owed) > 1 && time.Since(b.owed[1].since) >= MaxLag {
+func (b *backlog) trimLocked(applied state.Zxid, overdue time.Duration) {
+	for len(b.owed) > 0 && b.owed[0].zxid <= applied || len(b.owed) > 1 && time.Since(b.owed[1].since) >= overdue {
 		b.owed = slices.Delete(b.owed, 0, 1)
 	}
 }
 
 // lag returns for how long this member has known of a write, and not applied it. Above
-// MaxLag it is not exact.
+// MaxLag it is not exact. What busy hosts explain does not count.
 func (n *node) lag() time.Duration {
 	b, applied := &n.backlog, n.zxid()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.trimLocked(applied)
+	b.trimLocked(applied, n.load.Stretch(MaxLag))
 	if len(b.owed) == 0 {
 		return 0
 	}
-	return max(time.Since(b.owed[0].since), 1) // 0 would mean no backlog, and a coarse clock may not have moved
+	// 0 would mean no backlog, and a coarse clock may not have moved.
+	return n.load.Discount(max(time.Since(b.owed[0].since), 1))
 }
 
 // awaitBacklog waits until this member has applied the writes that it knows of now.

@@ -22,18 +22,25 @@ const (
 	nudge = time.Nanosecond
 )
 
-// electionTimer stops a candidate's election timeout while a disk stores a term or
-// a vote for that election (D60). Otherwise a disk that needs longer than the
-// timeout would make every election fail.
+// electionTimer owns raft's timeouts. It stretches them on busy hosts (D73). And it stops a
+// candidate's election timeout while a disk stores a term or a vote for that election (D60).
+// Otherwise a disk that needs longer than the timeout would make every election fail.
 //
-// Invariant: raft has Config.Election unless it is a candidate and the timer is
-// held.
+// Invariant: on idle hosts raft has Config.Election, unless it is a candidate and the timer
+// is held.
 type electionTimer struct {
 	node *node
 
-	mu    sync.Mutex // guards the fields below, and raft's ReloadableConfig
+	mu    sync.Mutex // guards the fields below, and raft's Config
 	holds int
 	since time.Time // when the first of the holds began
+	now   timing
+}
+
+// timing is all that raft's timeouts depend on.
+type timing struct {
+	allowance        time.Duration
+	stopped, leading bool
 }
 
 // hold stops the timer. It starts afresh soon after the last release.
@@ -42,7 +49,7 @@ func (t *electionTimer) hold() (release func()) {
 	return func() { time.AfterFunc(holdGrace, func() { t.add(-1) }) }
 }
 
-// refresh must follow each change of raft's state.
+// refresh must follow each change of raft's state, or of the load.
 func (t *electionTimer) refresh() { t.add(0) }
 
 func (t *electionTimer) add(holds int) {
@@ -58,20 +65,40 @@ func (t *electionTimer) add(holds int) {
 }
 
 func (t *electionTimer) applyLocked() {
-	n := t.node
-	timeout := n.cfg.Election
-	if t.holds > 0 && n.campaigning() {
-		timeout = heldTimeout
-	}
-	c := n.raft.ReloadableConfig()
-	if c.ElectionTimeout == timeout {
+	n, was, role := t.node, t.now, t.node.raft.State()
+	t.now = timing{n.load.Allowance(), t.holds > 0 && n.campaigning(), role == raft.Leader}
+	if t.now == was {
 		return
 	}
-	c.ElectionTimeout = timeout
-	t.reloadLocked(c)
-	if n.raft.State() == raft.Candidate { // only a candidate is woken, because a follower would campaign early
+	t.storeLocked()
+	// Raft's running timer keeps its length. But each wake begins a candidate's timeout
+	// anew, and a follower that has had no leader yet would campaign early.
+	calmed := was.allowance > 0 && t.now.allowance == 0 && n.hadLeader.Load()
+	if calmed || t.now.stopped != was.stopped && role == raft.Candidate {
 		t.wakeLocked()
 	}
+}
+
+// storeLocked sets raft's timeouts, and does not wake it.
+func (t *electionTimer) storeLocked() {
+	n, election := t.node, t.node.cfg.Election
+	if t.now.stopped {
+		election = max(election, heldTimeout)
+	}
+	live := liveConfig(n.raft)
+	if live == nil {
+		c := n.raft.ReloadableConfig()
+		c.HeartbeatTimeout, c.ElectionTimeout = n.cfg.Heartbeat, election
+		t.reloadLocked(c)
+		return
+	}
+	c := live.Load().(raft.Config)
+	c.HeartbeatTimeout, c.ElectionTimeout = n.cfg.Heartbeat+t.now.allowance, election+t.now.allowance
+	c.LeaderLeaseTimeout = c.HeartbeatTimeout - nudge
+	if t.now.leading { // a leader only paces its heartbeats by it
+		c.HeartbeatTimeout = n.cfg.Heartbeat
+	}
+	live.Store(c)
 }
 
 func (t *electionTimer) held() bool {
@@ -100,12 +127,15 @@ func (t *electionTimer) wake() {
 }
 
 func (t *electionTimer) wakeLocked() {
-	c, heartbeat := t.node.raft.ReloadableConfig(), t.node.cfg.Heartbeat
+	if t.now.leading && t.now.allowance > 0 {
+		return // raft would reject a lease that is longer than its heartbeat timeout
+	}
 	// Raft wakes up only when the heartbeat timeout gets shorter. So this sets
 	// the full timeout, and then one that is shorter by nudge.
-	for _, c.HeartbeatTimeout = range [...]time.Duration{heartbeat, heartbeat - nudge} {
-		t.reloadLocked(c)
-	}
+	t.storeLocked()
+	c := t.node.raft.ReloadableConfig()
+	c.HeartbeatTimeout -= nudge
+	t.reloadLocked(c)
 }
 
 func (t *electionTimer) reloadLocked(c raft.ReloadableConfig) {

@@ -3,7 +3,6 @@
 package ensemble
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -26,7 +25,7 @@ const (
 
 // leadsTo reports whether an address leads to the instance with a storage id.
 func (p *peers) leadsTo(addr, storage string, timeout time.Duration) bool {
-	ctx, cancel := context.WithTimeout(p.node.life.ctx, timeout)
+	ctx, cancel := p.node.load.WithTimeout(p.node.life.ctx, timeout)
 	defer cancel()
 	_, who, _ := p.net.CallAddr(ctx, addr, kindHello, nil) // the handshake identifies a peer even if it refuses
 	return who.Storage == storage
@@ -61,7 +60,7 @@ func (p *peers) checkAddresses() {
 			continue
 		}
 		n.life.run(func() {
-			ctx, cancel := context.WithTimeout(n.life.ctx, probeTimeout)
+			ctx, cancel := p.node.load.WithTimeout(n.life.ctx, probeTimeout)
 			defer cancel()
 			// A member that is down says nothing about its address.
 			if _, err := p.call(ctx, id, kindHello, nil); err != nil || p.leadsTo(who.Addr, who.Storage, probeTimeout) {

@@ -35,8 +35,9 @@ const (
 	kindCheckDisk  = 14 // write something, for the leader
 	kindRenew      = 15 // kindHeartbeat, whose response also says what the sender has to apply
 	// 16 is retired: earlier releases ask for padding with it, and can do without.
-	kindArrival = 17 // are bytes of my batch coming in, and slowly?
-	kindProbe   = 18 // your rank, and as much padding as this request has
+	kindArrival     = 17 // are bytes of my batch coming in, and slowly?
+	kindProbe       = 18 // your rank, and as much padding as this request has
+	kindRenewInTerm = 19 // kindRenew, with the sender's term: see witness
 
 	kindSpace = 32 // the voters' budget of disk space, and your own
 

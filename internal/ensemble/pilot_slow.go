@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/ensemble/rank"
+	"github.com/zk/zk/internal/load"
 )
 
 const (
@@ -49,12 +50,12 @@ func (p *pilot) reportSlow(answers map[string]serverStats, failures map[string]e
 // hosts have added. A member that accepts heartbeats, but answers no poll in
 // time, has a slow link too.
 func (p *pilot) roundTrips(answers map[string]serverStats, failures map[string]error) autopilot.Trips {
-	trips, own := autopilot.Trips{}, time.Duration(p.health.delay.Load())
+	trips, own := autopilot.Trips{}, p.node.load.Allowance()
 	for _, id := range p.peers.others() {
 		late := errors.Is(failures[id], context.DeadlineExceeded)
 		heartbeat := p.peers.net.RoundTrip(id)
 		if s, ok := answers[id]; ok {
-			trips[id] = max(s.roundTrip-2*(own+s.delay), 0)
+			trips[id] = max(s.roundTrip-max(own, load.Allowance(s.delay)), 0)
 		} else if late && time.Since(p.peers.net.Heard(id)) < p.node.cfg.Heartbeat+heartbeat {
 			trips[id] = max(heartbeat, pollTimeout)
 		}
@@ -83,7 +84,7 @@ func (p *pilot) findLowBandwidthLinks(answers map[string]serverStats) (list []Sl
 		// A request may also wait for the leader's disk, or for a long round trip.
 		s, answered := answers[id]
 		otherCause := max(s.write, p.health.writeTime()) >= slowWrite || s.delay >= rank.BusyDelay ||
-			!answered || s.roundTrip >= autopilot.SlowTrip
+			!answered || s.roundTrip >= autopilot.SlowTrip || p.node.load.Allowance() > 0
 		// A member whose requests time out is not among the laggards. So one
 		// whose log stands still counts as a laggard that has received no
 		// bytes.
@@ -124,7 +125,7 @@ func (p *pilot) findLowBandwidthLinks(answers map[string]serverStats) (list []Sl
 // findSlowSenders returns the members whose writes wait because they come in slowly.
 func (p *pilot) findSlowSenders(answers map[string]serverStats) (list []Slow) {
 	for id, s := range answers {
-		if !s.choked || !s.idle() || p.health.busy.Load() {
+		if !s.choked || !s.idle() || p.node.load.Allowance() > 0 {
 			continue
 		}
 		if a := p.peers.net.Arrival(id, kindForward); time.Since(a.Last) < pollEvery && crawls(a) {

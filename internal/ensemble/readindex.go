@@ -21,6 +21,10 @@ const (
 	// roundTimeout bounds one round.
 	roundTimeout = 2 * time.Second
 
+	// busyRounds is how many rounds overlap on busy hosts. There a caller would lose
+	// seconds by waiting for the end of one.
+	busyRounds = 4
+
 	// maxCatchUp is how long a local read waits for entries that are committed.
 	maxCatchUp = time.Millisecond
 
@@ -50,7 +54,7 @@ type ReadIndex struct {
 
 	mu      sync.Mutex // guards the fields below
 	next    *round
-	running bool
+	running int // goroutines in runRounds
 }
 
 type round struct {
@@ -177,17 +181,17 @@ func (r *ReadIndex) CatchUp(ctx context.Context) {
 // is that of this member's leadership, or 0 if another member leads.
 func (r *ReadIndex) confirm(ctx context.Context) (zxid state.Zxid, term uint64, err error) {
 	r.mu.Lock()
+	if r.running == 0 || r.next == nil && r.running < busyRounds && r.node.load.Allowance() > 0 {
+		if !r.node.life.Spawn(r.runRounds) {
+			r.mu.Unlock()
+			return 0, 0, state.ErrClosed
+		}
+		r.running++
+	}
 	if r.next == nil {
 		r.next = &round{done: make(chan struct{})}
 	}
 	next := r.next
-	if !r.running {
-		r.running = r.node.life.Spawn(r.runRounds)
-		if !r.running {
-			r.mu.Unlock()
-			return 0, 0, state.ErrClosed
-		}
-	}
 	r.mu.Unlock()
 	select {
 	case <-next.done:
@@ -202,11 +206,13 @@ func (r *ReadIndex) runRounds() {
 	for {
 		r.mu.Lock()
 		next := r.next
-		r.next, r.running = nil, next != nil
-		r.mu.Unlock()
 		if next == nil {
+			r.running--
+			r.mu.Unlock()
 			return
 		}
+		r.next = nil
+		r.mu.Unlock()
 		if l := r.node.leadership.Load(); l != nil {
 			next.term = l.term
 			next.zxid, next.err = r.runRound(l)
@@ -222,7 +228,7 @@ func (r *ReadIndex) runRounds() {
 
 func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 	n := r.node
-	ctx, cancel := context.WithTimeout(l.ctx, roundTimeout)
+	ctx, cancel := n.load.WithTimeout(l.ctx, roundTimeout)
 	defer cancel()
 	if err := l.awaitEpoch(ctx); err != nil {
 		return 0, err
@@ -233,7 +239,7 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 			return n.store.Term() == l.term
 		}
 		// Canceling a call closes its connection, so this one may outlast the round.
-		calling, cancel := context.WithTimeout(l.ctx, roundTimeout+r.peers.linkAllowance(id))
+		calling, cancel := n.load.WithTimeout(l.ctx, roundTimeout+r.peers.linkAllowance(id))
 		defer cancel()
 		var term uint64
 		// Without retries, a broken connection could leave the round waiting for a dead voter.
@@ -246,6 +252,12 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 	if !confirmed {
 		return 0, l.orDeposed(cmp.Or(wait.Cause(ctx), errNotLeader))
 	}
+	return r.awaitApplied(ctx, l, committed)
+}
+
+// awaitApplied returns the leader's zxid once it has applied the log up to a commit index.
+func (r *ReadIndex) awaitApplied(ctx context.Context, l *leadership, committed uint64) (zxid state.Zxid, err error) {
+	n := r.node
 	index := n.store.LastCommand(committed)
 	err = l.await(ctx, func(st *state.State) bool {
 		zxid = st.Zxid
@@ -259,9 +271,10 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 // would have to dial, and would time out too.
 func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, min(max(roundTimeout, 3*time.Duration(r.lastCall.Load())), 3*roundTimeout))
+	timeout := min(max(roundTimeout, 3*time.Duration(r.lastCall.Load())), 3*roundTimeout)
+	ctx, cancel := r.node.load.WithTimeout(ctx, timeout)
 	defer cancel()
-	body, err := r.peers.callLeader(ctx, kindReadIndex, nil)
+	body, err := r.peers.callLeader(ctx, kindReadIndex, codec.AppendUvarint(nil, r.node.store.Term()))
 	r.lastCall.Store(int64(time.Since(began)))
 	if err != nil {
 		return 0, err
@@ -277,11 +290,12 @@ func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
 func appendCommitted(b []byte, z state.Zxid) []byte { return codec.AppendVarint(b, int64(z)) }
 func readCommitted(r *codec.Reader) state.Zxid      { return state.Zxid(r.Varint()) }
 
-func (r *ReadIndex) handleReadIndex(ctx context.Context) []byte {
-	if !r.node.leading() {
+func (r *ReadIndex) handleReadIndex(ctx context.Context, from witness) []byte {
+	l := r.node.leadership.Load()
+	if l == nil {
 		return response(errNotLeader, nil)
 	}
-	zxid, _, err := r.confirm(ctx)
+	zxid, err := r.confirmFor(ctx, l, from)
 	return response(err, appendCommitted(nil, zxid))
 }
 

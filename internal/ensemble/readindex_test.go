@@ -90,7 +90,7 @@ func TestRoundsAreShared(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
 		network.Latency(way, way)
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(1500 * time.Millisecond))) // between keepFresh's rounds
-		for m, round := range map[*member]time.Duration{a: 2 * way, b: 4 * way} {
+		for m, round := range map[*member]time.Duration{a: 2 * way, b: 2 * way} {
 			linear := m.stats.Linear.Load()
 			began := time.Now()
 			took := make(chan time.Duration, 100)

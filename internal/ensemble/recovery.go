@@ -219,7 +219,7 @@ func (r *Recoverer) probe(ctx context.Context) (*probeRound, error) {
 		}
 	}
 	former := n.formerMembers()
-	brief, cancel := context.WithTimeout(ctx, answerTimeout)
+	brief, cancel := r.node.load.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	answers, errs := r.ask(brief, slices.Concat(others, former), kindSurvivor, nil)
 	// If the calls were cut short here, a missing answer does not mean that a member is lost.
@@ -256,7 +256,7 @@ func (r *Recoverer) checkSuccessorsStopped(ctx context.Context) error {
 	if !r.node.superseded() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := r.node.load.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	if found := successors(r.peers.search(ctx, r.peers.addresses(ctx).all())); len(found) > 0 {
 		return refusal(state.ErrHasQuorum, "the quorum was recovered without %q, and its members run at %q: "+

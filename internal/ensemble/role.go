@@ -155,7 +155,7 @@ func (t *RoleTracker) awaitLeaderless(ctx context.Context) {
 		info, changed := t.Watch()
 		var timeout <-chan time.Time
 		if info.Leader == "" {
-			timeout = time.After(t.node.cfg.Election)
+			timeout = time.After(t.node.load.Stretch(t.node.cfg.Election))
 		}
 		select {
 		case <-changed:

@@ -42,7 +42,7 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 	if n.lastIndex() == 0 {
 		return
 	}
-	t.pollInOutage(length)
+	t.pollInOutage(n.load.Discount(length)) // a busy voter may still name a leader that has crashed
 	if length < warnAfter {
 		return
 	}

@@ -282,7 +282,7 @@ func (s *DiskSpace) budget(relayed bool) budget {
 		case age > limitTTL:
 			delete(s.others, id)
 		case id == fromLeader && !relayed:
-		case age > budgetTTL:
+		case age > s.node.load.Stretch(budgetTTL):
 			b = b.restrict(o.onlyLimit())
 		default:
 			b = b.restrict(o.spend(appended - o.appended))

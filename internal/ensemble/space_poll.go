@@ -155,7 +155,7 @@ func (s *DiskSpace) noteLeader(held heldBudget) {
 }
 
 func (s *DiskSpace) exchange(id string, request []byte) (heldBudget, error) {
-	ctx, cancel := context.WithTimeout(s.node.life.ctx, exchangeTimeout)
+	ctx, cancel := s.node.load.WithTimeout(s.node.life.ctx, exchangeTimeout)
 	defer cancel()
 	r, err := s.peers.call(ctx, id, kindSpace, request)
 	if err != nil {

@@ -118,7 +118,7 @@ func (t *transferer) admitVote(q *raft.RequestVoteRequest) error {
 // timeout returns how long each step of a transfer may take. Writes wait meanwhile.
 func (t *transferer) timeout(id string) time.Duration {
 	write := min(t.health.roster.get(id).lastAnswer().write, t.health.writeTime())
-	return max(t.node.cfg.Election, t.peers.linkAllowance(id), writesPerVote*write)
+	return max(t.node.load.Stretch(t.node.cfg.Election), t.peers.linkAllowance(id), writesPerVote*write)
 }
 
 // transfer makes another voter the leader, the best one if id is "". It returns
@@ -182,7 +182,7 @@ func (t *transferer) stepDown(ctx context.Context, l *leadership) error {
 // It prefers the longest log, and a voter that is neither stopping nor busy, and whose
 // disk is quick.
 func (t *transferer) choose(ctx context.Context, id string) (string, error) {
-	catchUp, cancel := context.WithTimeout(ctx, max(catchUpTimeout, t.peers.linkAllowance(id)))
+	catchUp, cancel := t.node.load.WithTimeout(ctx, max(catchUpTimeout, t.peers.linkAllowance(id)))
 	defer cancel()
 	for index := t.node.raft.LastIndex(); ; {
 		candidates := t.candidates()

@@ -59,7 +59,7 @@ func (t *transport) RequestVote(
 			return nil
 		}
 		// Raft's election times out within two timeouts, unless a disk holds the timer.
-		open := time.Since(began) < 2*n.cfg.Election || n.timer.held()
+		open := time.Since(began) < 2*n.load.Stretch(n.cfg.Election) || n.timer.held()
 		if !open || !wait.Sleep(ctx, wait.Backoff(attempt)) || !t.campaigns(args.Term) || !n.mayCampaign() {
 			return err
 		}

@@ -54,7 +54,7 @@ func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *C
 	w.proposer = proposer.New(n.life.ctx, proposer.Config{
 		Origin: n.cfg.ID, Incarnation: n.store.Incarnation,
 		MaxCalls: n.cfg.MaxQueuedWrites, MaxBytes: n.cfg.MaxQueuedBytes,
-		Term: n.store.Term, Send: w.send, Go: n.life.run,
+		Term: n.store.Term, Send: w.send, Go: n.life.run, Load: n.load,
 		Gate: &admission{node: n, space: space, stats: stats}, Stats: &stats.Stats,
 	})
 	return w

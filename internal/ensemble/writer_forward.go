@@ -40,7 +40,7 @@ type forwarding struct {
 // forward sends a batch to the leader. If an earlier copy is still coming in there, that
 // one gets more time instead. Copies would share a low-bandwidth link, and each would time out.
 func (w *Writer) forward(batch []byte) error {
-	leader, patience := w.node.leader(), 2*proposer.Patience(len(batch))
+	leader, patience := w.node.leader(), 2*w.node.load.Stretch(proposer.Patience(len(batch)))
 	last := w.forwarding.Load()
 	again := last != nil && last.leader == leader && bytes.Equal(last.batch, batch)
 	if again && len(batch) >= largeBatch && w.stillArrives(leader) {
@@ -79,7 +79,7 @@ func (w *Writer) noteBreak() {
 }
 
 func (w *Writer) stillArrives(leader string) bool {
-	ctx, cancel := context.WithTimeout(w.node.life.ctx, proposer.ResendAfter)
+	ctx, cancel := w.node.load.WithTimeout(w.node.life.ctx, proposer.ResendAfter)
 	defer cancel()
 	r, err := w.peers.call(ctx, leader, kindArrival, nil)
 	return err == nil && w.readArrival(&r)
@@ -125,7 +125,7 @@ func (w *Writer) lag() time.Duration {
 	if waited <= time.Since(c.at) || w.proposer.Waiting() < 2 {
 		return 0
 	}
-	return max(waited-MaxLag, 0)
+	return max(waited-MaxLag-2*w.node.load.Allowance(), 0) // a write may wait for the batch before it
 }
 
 // handleForward appends the batch of another member. It checks the batch's form

@@ -11,7 +11,10 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/wait"
+	"go.uber.org/goleak"
 )
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // host is a Meter whose goroutine waits for lap at each yield.
 type host struct {
@@ -41,6 +44,8 @@ func TestTimeoutsFollowTheLoad(t *testing.T) {
 			began := time.Now()
 			ctx, cancel := h.WithTimeout(t.Context(), time.Second)
 			defer cancel()
+			ctx, stop := context.WithCancel(ctx)
+			defer stop()
 			h.run(lap, 0)
 			<-ctx.Done()
 			if got := time.Since(began); got != want || !errors.Is(ctx.Err(), context.DeadlineExceeded) {

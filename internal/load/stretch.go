@@ -37,6 +37,11 @@ func (m *Meter) Lasting() time.Duration {
 	return Allowance(max(m.peak.Load().decayed(), min(s.last, max(s.before, time.Since(s.due)))))
 }
 
+// Beyond returns what a call to a host with that delay needs beyond the allowance.
+func (m *Meter) Beyond(delay time.Duration) time.Duration {
+	return max(Allowance(delay)-m.Allowance(), 0)
+}
+
 // Stretch adds the allowance to a timeout.
 func (m *Meter) Stretch(timeout time.Duration) time.Duration { return timeout + m.Allowance() }
 
@@ -49,10 +54,9 @@ func (m *Meter) Discount(took time.Duration) time.Duration {
 }
 
 // WithTimeout is context.WithTimeout for a stretched timeout. That follows the load, because
-// a burst may begin or end during a call. So the context adds no Deadline, and those derived
-// from it show the timeout only as their cause.
+// a burst may begin or end during a call. So the context adds no Deadline.
 func (m *Meter) WithTimeout(parent context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	c := &stretched{meter: m, due: time.Now().Add(timeout)}
+	c := &stretched{parent: parent, meter: m, due: time.Now().Add(timeout)}
 	c.Context, c.cancel = context.WithCancelCause(parent)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,6 +72,7 @@ func (m *Meter) WithTimeout(parent context.Context, timeout time.Duration) (cont
 type stretched struct {
 	context.Context
 	cancel context.CancelCauseFunc
+	parent context.Context
 	meter  *Meter
 	due    time.Time // on an idle host
 
@@ -84,6 +89,13 @@ func (c *stretched) check() {
 		c.cancel(context.DeadlineExceeded)
 	}
 }
+
+// Value skips the inner context. Package context would otherwise find it, and give
+// derived contexts its error in place of that of Err.
+func (c *stretched) Value(key any) any { return c.parent.Value(key) }
+
+// AfterFunc spares each derived context a goroutine.
+func (c *stretched) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(c.Context, f) }
 
 func (c *stretched) Err() error {
 	err := c.Context.Err()

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/load"
 )
 
 // The handshake:
@@ -126,6 +127,7 @@ type connection struct {
 	class  byte
 	remote Identity
 	closed atomic.Bool
+	load   *load.Meter // stretches the wait for a response
 
 	arriving func(kind byte, a Arrival) // hears of a frame that comes in pieces; may be nil
 
@@ -390,6 +392,9 @@ func (cn *connection) call(
 	if timeout > 0 && len(req) > maxSingleWrite { // writing it may have taken long
 		cn.conn.SetReadDeadline(time.Now().Add(timeout))
 	}
+	if err := cn.awaitResponse(ctx, timeout); err != nil {
+		return nil, err
+	}
 	status, resp, err := cn.readResponse(timeout, limit)
 	if err != nil {
 		return nil, err
@@ -399,6 +404,22 @@ func (cn *connection) call(
 	}
 	cn.answered = true
 	return resp, nil
+}
+
+// awaitResponse waits for the first byte, and moves the deadline while the load explains
+// the wait. Giving up would cost the connection just when a dial is slowest.
+func (cn *connection) awaitResponse(ctx context.Context, timeout time.Duration) error {
+	for due := time.Now().Add(timeout); ; {
+		_, err := cn.in.Peek(1)
+		if timeout == 0 || !timedOut(err) {
+			return err
+		}
+		left := cn.load.Stretch(time.Until(due))
+		cn.conn.SetReadDeadline(time.Now().Add(left))
+		if left <= 0 || ctx.Err() != nil { // checked last, because bindContext's deadline may be overwritten
+			return err
+		}
+	}
 }
 
 // bindContext makes I/O on cn fail once ctx is done, until the returned function

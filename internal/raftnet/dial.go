@@ -43,7 +43,7 @@ func (n *Net) dial(ctx context.Context, class byte, id string, at target) (*conn
 		return nil, Identity{}, ErrNoTransport
 	}
 	outer := ctx
-	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Load.Stretch(openTimeout))
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 
@@ -93,7 +93,7 @@ func (n *Net) openAt(ctx context.Context, class byte, id string, at target) dial
 
 // openOn does the dialler's handshake on cn, and closes it if that fails.
 func (n *Net) openOn(ctx context.Context, cn *connection, class byte, id string) error {
-	cn.class = class
+	cn.class, cn.load = class, n.cfg.Load
 	if !n.track(cn) {
 		cn.close()
 		return ErrClosed

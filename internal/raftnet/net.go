@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/load"
 )
 
 const (
@@ -224,6 +226,9 @@ type Config struct {
 	// HeartbeatEvery is the time between two heartbeats to a member. One that is up
 	// to date gets no other request in between. With 0, it gets all that raft sends.
 	HeartbeatEvery time.Duration
+
+	// Load stretches the timeouts of raft's RPCs and of handshakes. It may be nil.
+	Load *load.Meter
 
 	// MaxFrame is the size of the largest request and response of a call,
 	// in bytes. Zero means 4 MiB. Raft's RPCs have limits of their own: 64 MiB
@@ -576,7 +581,7 @@ func (n *Net) peer(id string) *peer {
 	defer n.mu.Unlock()
 	p := n.peers[id]
 	if p == nil {
-		p = &peer{id: id}
+		p = &peer{id: id, progress: progress{load: n.cfg.Load}}
 		p.calls = pool{net: n, id: id, class: classCalls, breaks: &p.breaks}
 		p.raft = pool{net: n, id: id, class: classRaft, breaks: &p.breaks}
 		n.peers[id] = p

@@ -118,7 +118,7 @@ func (n *Net) takeOffer(id string) *connection {
 // openOffered makes the handshake on a connection that the member has offered. It
 // returns nil if none works.
 func (n *Net) openOffered(ctx context.Context, class byte, id string) *connection {
-	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Load.Stretch(openTimeout))
 	defer cancel()
 	for range maxOffers { // the member replaces each one that is taken
 		cn := n.takeOffer(id)

@@ -55,7 +55,7 @@ func (p *pool) get(ctx context.Context, timeout time.Duration) (*connection, err
 
 	if timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
+		ctx, cancel = p.net.cfg.Load.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 	p.dial()

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/load"
 )
 
 // inflightTimeout is how long an AppendEntries in flight is expected to arrive
@@ -16,6 +18,8 @@ const inflightTimeout = 50 * time.Millisecond
 // progress is the leader's record of what one follower was sent and has
 // acknowledged.
 type progress struct {
+	load *load.Meter
+
 	mu sync.Mutex
 
 	term          uint64 // the term of the indexes below
@@ -182,7 +186,7 @@ func (p *progress) untilHeartbeat(every time.Duration) time.Duration {
 func (p *progress) canSkip(args *raft.AppendEntriesRequest, interval time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(args.Entries) == 0 && time.Since(p.lastSuccess) < interval && p.term == args.Term &&
+	return len(args.Entries) == 0 && time.Since(p.lastSuccess) < p.load.Stretch(interval) && p.term == args.Term &&
 		p.matched >= args.PrevLogEntry && max(p.knownCommit, p.sentCommit) >= args.LeaderCommitIndex
 }
 
@@ -226,13 +230,13 @@ func (p *progress) dueLocked() *raft.AppendEntriesRequest {
 	if p.next == nil || p.next.Term > p.term {
 		return nil
 	}
-	index := p.next.PrevLogEntry
-	soon := p.sentCommit >= index && time.Since(p.sentCommitAt) < inflightTimeout
+	index, timeout := p.next.PrevLogEntry, p.load.Stretch(inflightTimeout)
+	soon := p.sentCommit >= index && time.Since(p.sentCommitAt) < timeout
 	if p.next.Term < p.term || p.knownCommit >= index || soon {
 		p.next = nil
 		return nil
 	}
-	switch underWay := p.inflight > p.matched && time.Since(p.inflightSince) < inflightTimeout; {
+	switch underWay := p.inflight > p.matched && time.Since(p.inflightSince) < timeout; {
 	case p.matched >= index || underWay && p.inflight >= index:
 		return p.next
 	case underWay && p.inflight > p.partialNotice:

@@ -109,9 +109,10 @@ func (n *Net) inboundConn(cn *connection) {
 
 // acceptConn does the handshake under openTimeout.
 func (n *Net) acceptConn(cn *connection, enter func() error) error {
-	ctx, cancel := context.WithTimeout(n.ctx, openTimeout)
+	timeout := n.cfg.Load.Stretch(openTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, timeout)
 	defer cancel()
-	cn.setDeadline(openTimeout)
+	cn.setDeadline(timeout)
 	return n.acceptHandshake(ctx, cn, enter)
 }
 

@@ -41,7 +41,7 @@ func save(s raft.SnapshotStore, index, term uint64, data string) (id string, err
 	return k.ID(), k.Close()
 }
 
-func load(s raft.SnapshotStore, id string) (*raft.SnapshotMeta, string, error) {
+func loadSnapshot(s raft.SnapshotStore, id string) (*raft.SnapshotMeta, string, error) {
 	m, r, err := s.Open(id)
 	if err != nil {
 		return nil, "", err
@@ -94,7 +94,7 @@ func TestFilesKeepTwoNewestSnapshots(t *testing.T) {
 			if got := ids(t, s); !slices.Equal(got, want) {
 				t.Fatalf("%v, want %v", got, want)
 			}
-			m, got, err := load(s, want[0])
+			m, got, err := loadSnapshot(s, want[0])
 			wantMeta := &raft.SnapshotMeta{
 				Version: 1, ID: want[0], Index: 10 + uint64(i/2), Term: 3, Configuration: configuration, ConfigurationIndex: 9 + uint64(i/2), Size: int64(len(data)),
 			}
@@ -215,7 +215,7 @@ func TestDamagedSnapshotCannotBeOpened(t *testing.T) {
 	older := ids(t, s)[1]
 	check("the other one", files[older])
 	files[id] = good
-	if _, data, err := load(s, id); data != "what the state machine wrote" || err != nil {
+	if _, data, err := loadSnapshot(s, id); data != "what the state machine wrote" || err != nil {
 		t.Error(err)
 	}
 }
@@ -268,7 +268,7 @@ func TestSnapshotCrashAtEveryStep(t *testing.T) {
 			}
 			for _, id := range list {
 				n, _ := parseSnapName(id)
-				if _, data, err := load(s, id); data != fmt.Sprint("snapshot number ", n.index/10) || err != nil {
+				if _, data, err := loadSnapshot(s, id); data != fmt.Sprint("snapshot number ", n.index/10) || err != nil {
 					t.Errorf("step %d, %s: %s: %q, %v; want \"snapshot number %d\"", failAt, lastOp, id, data, err, n.index/10)
 				}
 			}
@@ -378,7 +378,7 @@ func TestSnapshotWithTemporaryNameIsAdopted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, data, err := load(s, id); data != "the only copy" || err != nil {
+	if _, data, err := loadSnapshot(s, id); data != "the only copy" || err != nil {
 		t.Errorf("got %q, %v, want \"the only copy\"", data, err)
 	}
 }
@@ -394,7 +394,7 @@ func TestSnapshotWithHugeConfigurationOpens(t *testing.T) {
 	if err := k.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if m, _, err := load(s, k.ID()); err != nil || !reflect.DeepEqual(m.Configuration, huge) {
+	if m, _, err := loadSnapshot(s, k.ID()); err != nil || !reflect.DeepEqual(m.Configuration, huge) {
 		t.Error(err)
 	}
 }

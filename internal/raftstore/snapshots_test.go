@@ -44,7 +44,7 @@ func TestGuardedSnapshotRoundTrips(t *testing.T) {
 	s, told := logged(t, 1, 9, 2)
 	snaps := guarded(t, s, NewMemory(quiet))
 	id := mustSave(t, snaps, 5, 2, "some state")
-	if m, data, err := load(snaps, id); data != "some state" || m.Index != 5 || err != nil {
+	if m, data, err := loadSnapshot(snaps, id); data != "some state" || m.Index != 5 || err != nil {
 		t.Errorf("got %+v, %q, %v, want \"some state\" at index 5", m, data, err)
 	}
 	k, err := snaps.Create(1, 6, 2, configuration, 1, nil)
@@ -102,7 +102,7 @@ func TestOlderSnapshotReplacesDamagedOne(t *testing.T) {
 		if got := ids(t, snaps); !slices.Equal(got, []string{older}) {
 			t.Errorf("%s: got %v, want only %v", name, got, older)
 		}
-		if _, data, err := load(snaps, older); data != "older" || err != nil {
+		if _, data, err := loadSnapshot(snaps, older); data != "older" || err != nil {
 			t.Errorf("%s: got %q, %v, want \"older\"", name, data, err)
 		}
 		if c.older < c.newest { // the next one takes over

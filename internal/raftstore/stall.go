@@ -2,7 +2,11 @@
 
 package raftstore
 
-import "time"
+import (
+	"time"
+
+	"github.com/zk/zk/internal/load"
+)
 
 // A cloud volume may stand still for many seconds, often on all members at
 // once, and then go on. So a call that hangs first makes the store stalled,
@@ -32,6 +36,10 @@ const (
 	unlimited                 // it may take any time
 )
 
+// AllowFor keeps the store from blaming its disk for a busy host, where each system call
+// may end with a wait for a processor.
+func (s *Store) AllowFor(m *load.Meter) { s.writes.load.Store(m) }
+
 // tick returns how often a running call is looked at.
 func (s *Store) tick() time.Duration { return max(min(s.timeout, defaultStall)/stallTicks, 1) }
 
@@ -43,7 +51,7 @@ func (s *Store) await(done <-chan error, op string, p patience, ticks int) error
 	}
 	ticker := time.NewTicker(s.tick())
 	defer ticker.Stop()
-	for {
+	for overdue := false; ; {
 		select {
 		case err := <-done:
 			return err
@@ -54,11 +62,13 @@ func (s *Store) await(done <-chan error, op string, p patience, ticks int) error
 		}
 		ticks++
 		took := time.Duration(ticks) * s.tick()
+		stalled := s.writes.load.Load().Discount(took) >= stallTicks*s.tick()
 		impatient := p == givesUp || s.closing.Load()
-		if took >= s.timeout || impatient && ticks >= stallTicks {
+		if took >= s.timeout || impatient && stalled {
 			return &StallError{op, took}
 		}
-		if ticks == stallTicks {
+		if stalled && !overdue {
+			overdue = true
 			s.logStall(op, p)
 			s.overdue[p].Add(1)
 			defer s.overdue[p].Add(-1)

@@ -113,7 +113,7 @@ func (r *running) read() (p promised, err error) {
 	}
 	if len(metas) > 0 {
 		p.snapshot = position{metas[0].Index, metas[0].Term}
-		if _, data, err := load(r.snapshots, metas[0].ID); err != nil || data != stateAt(p.snapshot) {
+		if _, data, err := loadSnapshot(r.snapshots, metas[0].ID); err != nil || data != stateAt(p.snapshot) {
 			return p, errors.Join(fmt.Errorf("snapshot %v has %q", p.snapshot, data), err)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"time"
+
+	"github.com/zk/zk/internal/load"
 )
 
 const (
@@ -21,6 +23,7 @@ type writeLock struct {
 	failure func() error
 	wrote   func(time.Duration)
 	logger  *slog.Logger
+	load    atomic.Pointer[load.Meter] // see Store.AllowFor
 
 	opened time.Time
 	began  atomic.Int64 // of the running write, in nanoseconds since opened, plus 1; 0 if none runs
@@ -44,7 +47,7 @@ func (w *writeLock) do(op string, write func() error) error {
 	w.began.Store(0)
 	if took := time.Since(began); err == nil {
 		w.wrote(took)
-		if took >= slowWrite && began.Sub(w.warned) > warnEvery {
+		if w.load.Load().Discount(took) >= slowWrite && began.Sub(w.warned) > warnEvery {
 			w.warned = began
 			w.logger.Warn("slow disk", "op", op, "took", took)
 		}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/zk/zk/internal/load"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -31,6 +32,7 @@ type Config struct {
 	// Gate keeps writes out of the log when space is short. It may be nil.
 	Gate Gate
 
+	Load  *load.Meter // may be nil
 	Stats *Stats
 }
 

@@ -109,7 +109,8 @@ func (p *Proposer) drive(b *Inflight) bool {
 				sent <- p.cfg.Send(p.sending(b))
 			}
 		})
-		timer := time.NewTimer(Patience(len(b.calls[0].Raw))) // a large call is always alone in its batch
+		// A large call is always alone in its batch.
+		timer := time.NewTimer(p.cfg.Load.Stretch(Patience(len(b.calls[0].Raw))))
 		backingOff, leaderChanged := false, false
 		for waiting := true; waiting; {
 			select {
@@ -150,6 +151,9 @@ func (p *Proposer) sending(b *Inflight) []byte {
 //
 // If few callers come back, linger skips more and more batches.
 func (p *Proposer) linger(b *Inflight, limit time.Duration) {
+	if p.cfg.Load.BusyFor() > 0 { // a yield would take a lap of the run queue
+		return
+	}
 	runtime.Gosched()
 	all := min(b.behind+len(b.calls), state.MaxBatchRequests)
 	if p.lingering.Skip() || all < BusyCalls {

@@ -103,6 +103,22 @@ func (v View) Rank() Report {
 	return r
 }
 
+// QuorumDelay returns the longest delay in the least busy quorum that this voter is part of,
+// leaving out its own. No choice of a leader avoids that delay. It is 0 without a quorum.
+func (v View) QuorumDelay() time.Duration {
+	delays := []time.Duration{0}
+	for _, id := range v.Voters {
+		if p, reached := v.Peers[id]; reached {
+			delays = append(delays, p.Delay)
+		}
+	}
+	slices.Sort(delays)
+	if others := len(v.Voters) / 2; others < len(delays) {
+		return delays[others]
+	}
+	return 0
+}
+
 // connected reports whether so many of some peers have good links between all of them.
 func (v View) connected(ids []string, count int) bool {
 	for i := 0; count > 0 && i+count <= len(ids); i++ {

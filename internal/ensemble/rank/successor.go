@@ -6,11 +6,13 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/zk/zk/internal/load"
 )
 
 const (
 	// BusyDelay is how long a runnable goroutine waits on a busy host.
-	BusyDelay = 50 * time.Millisecond
+	BusyDelay = load.Busy
 
 	// A healthy leader steps down for a quicker voter only if its disk takes SluggishWrite, or
 	// its host or quorum SluggishWait. A CPU quota stops a process for up to 100 ms.
@@ -124,6 +126,8 @@ func (r Report) slowest() (_ Reason, notable bool) {
 func (v View) Blame(leader string, move Move) Reason {
 	r, _ := v.report(leader)
 	switch slowest, _ := r.slowest(); {
+	case len(r.Cut) == 0 && load.Allowance(r.Delay) > max(r.Write, r.Quorum):
+		return BusyHost
 	case move.OnlySpeed:
 		return slowest
 	case len(r.Cut) > 0:

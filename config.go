@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/zk/zk/discover"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/hostaddr"
 	"github.com/zk/zk/internal/hosted"
@@ -502,6 +503,9 @@ func (c *Config) forEnsemble(log *slog.Logger) ensemble.Config {
 	}
 	if c.Discover != nil {
 		a.Discover, _ = c.Discover.Gathering() // its error was returned already
+	}
+	if names, ok := c.Discover.(discover.Names); ok {
+		a.DiscoverNames = strings.Fields(string(names))
 	}
 	for _, p := range c.Peers {
 		a.Peers = append(a.Peers, ensemble.Peer(p))

@@ -15,8 +15,9 @@ import (
 )
 
 // Ready returns once a leader is known, and this member has applied everything
-// that was committed when it asked. An error says why it stopped waiting: ctx
-// is done, or the member has stopped.
+// that was committed when it asked. A member that joins also waits for the vote
+// that it is due, so that the next one may stop. An error says why it stopped
+// waiting: ctx is done, or the member has stopped.
 func (m *Member) Ready(ctx context.Context) error {
 	if err := m.checkCall(ctx, "ready"); err != nil {
 		return err
@@ -25,7 +26,7 @@ func (m *Member) Ready(ctx context.Context) error {
 }
 
 func (m *Member) ready(ctx context.Context, op string) error {
-	if err := public(m.ensemble.Reads.Ready(ctx)); err != nil {
+	if err := public(m.ensemble.Ready(ctx)); err != nil {
 		return &Error{Op: op, Code: CodeOf(err), Err: err}
 	}
 	return nil
@@ -50,6 +51,7 @@ const healthTime = time.Second
 // closed or removed is live. It is ready if it knows a leader, was current
 // within three times [Config.Heartbeat] (see Fresh), and is not shutting down. It
 // is not ready while its disk is stalled: [ErrStalled] (see [Config.DiskTimeout]).
+// Nor is it while it joins, and waits for its vote.
 // While the hosts are busy, a ready member may be up to 40 s staler, so that a load
 // balancer does not drop all instances at a peak. Fresh keeps its bound.
 //
@@ -102,7 +104,7 @@ func (m *Member) checkReady(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, healthTime)
 	defer cancel()
-	if !e.Reads.Current() {
+	if !e.Reads.Current() || e.AwaitsVote() {
 		if err := m.ready(ctx, "health"); err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ import (
 // leave out the caller's own. A member calls it repeatedly until it belongs to
 // an ensemble, and later while it knows no leader. The leader calls it every 10
 // seconds, and any member when a new instance probes it. It should return
-// quickly: ctx is canceled after 1 to 5 seconds.
+// quickly: ctx is canceled after 1 to 5 seconds, or later on a busy host.
 type Func func(ctx context.Context) ([]string, error)
 
 // Gathering is called by package zk.

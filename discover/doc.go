@@ -20,7 +20,7 @@
 // instance has to be discovered by others, or has to discover one that is.
 // Groups that cannot discover each other bootstrap separate ensembles.
 //
-// All instances should find the same addresses. A stale one may lead to another
-// installation, so instances whose lists differ may wait a minute or more before
-// they trust each other.
+// A few seeds are enough. But an address that was looked up may be stale, and lead
+// to another installation. So if the lists differ, an instance may wait until its
+// seed has run for a minute. IP addresses that you write into Names need no wait.
 package discover

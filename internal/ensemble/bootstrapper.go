@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -35,8 +34,6 @@ type bootstrapper struct {
 	roles     *RoleTracker
 	onConfig  func([]state.Server) // takes a configuration that raft does not apply
 	discovery *discovery           // nil without Discover
-
-	unconfirmed atomic.Pointer[unconfirmed] // see bootstrapper_met.go; may be nil
 }
 
 func newBootstrapper(n *node, p *peers, roles *RoleTracker, onConfig func([]state.Server)) *bootstrapper {
@@ -51,8 +48,13 @@ func newBootstrapper(n *node, p *peers, roles *RoleTracker, onConfig func([]stat
 // start decides how a member begins whose raft has just started.
 func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
 	n, cfg := b.node, b.node.cfg
-	switch voters := b.adoptConfig(); {
-	case len(voters) == 1 && voters[0] == cfg.ID:
+	voters := b.adoptConfig()
+	n.reviewJoin(fresh)
+	switch {
+	case len(voters) == 1 && voters[0] == cfg.ID && !n.copiesFounder():
+		if n.joinIs(joinAsked) {
+			n.endJoin()
+		}
 		n.hadLeader.Store(true) // a lone voter is about to be its own leader
 		if err := b.checkNotOutnumbered(ctx); err != nil {
 			return err
@@ -62,12 +64,10 @@ func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
 		err := fmt.Errorf("the directory belongs to an ensemble with the voters %q: "+
 			"give a standalone member another Dir", voters)
 		return &zkerr.Error{Op: "open", Path: cfg.Dir, Code: state.ErrBadArguments, Err: err}
-	case len(cfg.Join) > 0 && (fresh || !cfg.NonVoter && !slices.Contains(voters, cfg.ID)):
-		// A member that is not fresh joins again too, because it may have
-		// stopped before it got its vote.
-		n.life.run(func() { b.join(func() []string { return cfg.Join }) })
 	case b.discovery != nil:
 		n.life.run(b.discovery.run)
+	case n.joinIs(joinAsked) && (len(cfg.Join) > 0 || len(voters) > 0):
+		n.life.run(b.finishJoin)
 	case n.raft.LastIndex() == 0 || fresh && len(voters) == 0:
 		// The first entry may have arrived since the voters were read.
 		n.life.run(b.runWithPeers)
@@ -128,12 +128,12 @@ func (b *bootstrapper) handleProbe(from raftnet.Identity, r *codec.Reader, outnu
 	if r.Len() == 0 { // see changer.inspect
 		b.peers.allow(from.Cluster)
 	}
-	body := appendStatus(nil, b.status())
+	body, a := appendStatus(nil, b.status()), discoveryAnswer{unproven: true, settled: b.peers.settled()}
 	if d := b.discovery; d != nil {
-		otherList := d.noteCaller(from, r)
-		body = appendDiscoveryAnswer(body, discoveryAnswer{d.endorsement(), d.report(outnumbered), otherList})
+		a.unproven = !d.noteCaller(from, r)
+		a.endorses, a.report = d.endorsement(), d.report(outnumbered)
 	}
-	return response(nil, body)
+	return response(nil, appendDiscoveryAnswer(body, a))
 }
 
 // othersAmong returns the ids of peers, without this member's.
@@ -150,7 +150,7 @@ func (b *bootstrapper) othersAmong(peers []Peer) (ids []string) {
 // they are. It notes an ensemble that it meets. A stranger may keep this instance from
 // bootstrapping, but does not count as a voter that is present.
 func (b *bootstrapper) probePeers(peers []Peer) (map[string]bootstrap.Status, map[string]peerProbe) {
-	ctx, cancel := context.WithTimeout(b.node.life.ctx, time.Second)
+	ctx, cancel := b.node.load.WithTimeout(b.node.life.ctx, time.Second)
 	defer cancel()
 	probes, _ := gather(b.othersAmong(peers), func(id string) (peerProbe, error) { return b.probePeer(ctx, id), nil })
 	met, answers, own := map[string]bootstrap.Status{}, map[string]bootstrap.Status{}, bootstrap.List(b.node.cfg.Peers)
@@ -172,23 +172,26 @@ func (b *bootstrapper) probePeers(peers []Peer) (map[string]bootstrap.Status, ma
 // confirms reports whether Peers really leads to an ensemble among the probes.
 func (b *bootstrapper) confirms(probes map[string]peerProbe) bool {
 	var found []raftnet.Identity
-	size := len(b.node.cfg.Peers) - 1
+	only := len(b.node.cfg.Peers) == 2
 	for _, p := range probes {
-		if p.LastIndex > 1 || p.who.Cluster != "" {
-			found = append(found, p.who)
+		if p.LastIndex <= 1 && p.who.Cluster == "" {
+			continue
 		}
-		if p.LastIndex > 1 && p.Alone() && !announcesOtherName(p.who, b.peers.lastAddr(p.who.ID)) {
-			size = 1
+		if p.settled || b.peers.lists(p.who) {
+			return true
 		}
+		found = append(found, p.who)
+		only = only || p.LastIndex > 1 && p.Alone() && !announcesOtherName(p.who, b.peers.lastAddr(p.who.ID))
 	}
-	return slices.ContainsFunc(found, b.peers.lists) || b.peers.confirms(size, found...)
+	return b.peers.confirms(only, found...)
 }
 
 // peerProbe is the result of probing one of Peers.
 type peerProbe struct {
 	bootstrap.Status
-	who raftnet.Identity // with the ensemble of its latest handshake
-	err error
+	who     raftnet.Identity // with the ensemble of its latest handshake
+	settled bool
+	err     error
 }
 
 func (b *bootstrapper) probePeer(ctx context.Context, id string) (p peerProbe) {
@@ -201,6 +204,7 @@ func (b *bootstrapper) probePeer(ctx context.Context, id string) (p peerProbe) {
 	r, err := readResponse(body)
 	if state.CodeOf(err) != state.ErrUnimplemented {
 		p.Status, p.err = readStatus(&r, err)
+		p.settled = p.err == nil && readDiscoveryAnswer(&r).settled
 		return p
 	}
 	r, p.err = b.peers.call(ctx, id, kindHello, nil)
@@ -217,8 +221,8 @@ func (b *bootstrapper) runWithPeers() {
 	began := time.Now()
 	since, invited := began, false
 	var present []string
-	var joinErr error // a member that has asked to join goes on until it has its vote
-	for attempt := 0; n.raft.LastIndex() == 0 || joinErr != nil && !n.isVoter(cfg.ID); attempt++ {
+	var joinErr error
+	for attempt := 0; n.raft.LastIndex() == 0; attempt++ {
 		answers, probes := b.probePeers(bootstrap.ToProbe(cfg.Peers, cfg.ID, time.Since(began)))
 		t := bootstrap.Count(cfg.Peers, answers)
 		if !slices.Equal(t.Present, present) || t.Blocked() {
@@ -250,6 +254,7 @@ func (b *bootstrapper) runWithPeers() {
 	if s := b.status(); s.Members == s.Peers { // another first voter was quicker
 		n.warnOfFewVoters()
 	}
+	b.finishJoin()
 }
 
 // standaloneAdvice is for a developer who starts one instance of a service that
@@ -257,6 +262,10 @@ func (b *bootstrapper) runWithPeers() {
 // instance that follows it would grant the same locks.
 const standaloneAdvice = "to run alone, as on a laptop, set Config.Standalone " +
 	"(zkctl serve: leave out --discover and --member)"
+
+// oneWayAdvice is for a voter behind a firewall that drops its dials.
+const oneWayAdvice = "if one of two voters cannot dial the other, each waits a minute in case the other is " +
+	"of another installation: open the firewall, or write IP addresses into Peers"
 
 // onLoopback reports whether no other host can be at any of the addresses.
 func onLoopback(addrs []string) bool {
@@ -283,6 +292,8 @@ func (b *bootstrapper) reportTally(since time.Time, t *bootstrap.Tally, joinErr 
 		attrs := []any{"silent", t.Silent, "peers", peers}
 		if cfg := b.node.cfg; onLoopback(append(cfg.givenAddrs(), cfg.Advertise)) {
 			attrs = append(attrs, "advice", standaloneAdvice)
+		} else if len(b.peers.sighted.list()) > 0 {
+			attrs = append(attrs, "advice", oneWayAdvice)
 		}
 		report(since, "waiting to bootstrap: some of the initial voters are unreachable; start them", attrs...)
 	}
@@ -323,6 +334,7 @@ func (b *bootstrapper) bootstrap(members []Peer) error {
 		b.node.life.fail(&zkerr.Error{Op: "bootstrap", Code: state.ErrTooLarge, Err: err})
 		return err
 	}
+	b.node.setJoin() // it may have asked an ensemble that has since lost all data
 	// A store that fails ends raft, which then never answers.
 	return awaitFuture(b.node.life.ctx, b.node.raft.BootstrapCluster(first))
 }

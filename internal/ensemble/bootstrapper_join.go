@@ -18,20 +18,40 @@ import (
 // too. The first member may have been partitioned before it could respond.
 const joinStagger = 5 * time.Second
 
-// join asks to be added, until that succeeds or addrs returns no address.
+// finishJoin asks until a join that has begun is over.
+func (b *bootstrapper) finishJoin() {
+	for n := b.node; n.joinIs(joinAsked); {
+		b.join(func() []string { return without(n.cfg.givenAddrs(), []string{n.cfg.Advertise}) })
+		if !wait.Sleep(n.life.ctx, followTick) {
+			return
+		}
+	}
+}
+
+// join asks to be added, until that succeeds or there is no address. Once this member
+// knows the leader it asks there first, because those at addrs may have left.
 func (b *bootstrapper) join(addrs func() []string) {
-	life := b.node.life
+	n, life := b.node, b.node.life
 	ctx, added := context.WithCancel(life.ctx)
 	defer added()
 	began := time.Now()
 	for attempt := 0; ; attempt++ {
+		votes := false
+		n.machine.Read(func(st *state.State) { votes = n.hasOwnVote(st) })
+		if votes { // the response was lost
+			n.endJoin()
+			return
+		}
 		list := addrs()
+		if leader := n.leader(); leader != "" {
+			list = append([]string{b.peers.addrOf(ctx, leader)}, list...)
+		}
 		for _, addr := range list {
-			stagger, responded := context.WithTimeout(ctx, joinStagger)
+			stagger, responded := n.load.WithTimeout(ctx, joinStagger)
 			var busy atomic.Bool
 			if !life.Spawn(func() {
 				defer responded()
-				if err := b.joinAt(ctx, addr, !b.node.cfg.NonVoter); err == nil {
+				if err := b.tryJoin(ctx, addr); err == nil {
 					added()
 				} else if ctx.Err() == nil {
 					busy.Store(state.CodeOf(err) == state.ErrReconfigInProgress)
@@ -55,10 +75,26 @@ func (b *bootstrapper) join(addrs func() []string) {
 	}
 }
 
+// tryJoin is one attempt at this member's join.
+func (b *bootstrapper) tryJoin(ctx context.Context, addr string) error {
+	n := b.node
+	if err := b.joinAt(ctx, addr, n.cfg.wantsVote()); err != nil {
+		return err
+	}
+	if n.cfg.expectsVote() {
+		// The response may overtake the entry. That never comes if only the leader has Config.Voters.
+		ctx, cancel := context.WithTimeout(ctx, n.cfg.Heartbeat)
+		defer cancel()
+		n.await(ctx, n.hasOwnVote)
+	}
+	n.endJoin()
+	return nil
+}
+
 // joinAt asks the member at an address to add this one. It stops this member if no
 // retry can help.
 func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) error {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := b.node.load.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	body, _, err := b.peers.net.Poll(ctx, addr, kindAdmin, joinRequest(b.node.self(), voter))
 	if err == nil {
@@ -79,7 +115,8 @@ func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) erro
 
 // oneAddressOnly says why an instance does not ask to join an ensemble that it has found.
 const oneAddressOnly = "only one address leads to an ensemble, and that may be another installation's: " +
-	"waiting for a second member to answer, or for a minute"
+	"waiting for a second member to answer, or until that one has run for a minute; " +
+	"to start sooner, list more members, or write their IP addresses into Peers or discover.Names"
 
 // joinPeers joins the ensemble to which these members of Peers belong. Usually
 // that has run with one member, and now grows. If they belong to several
@@ -103,7 +140,8 @@ func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) 
 	if err != nil {
 		return err
 	}
-	return b.joinAt(b.node.life.ctx, addrs[0], b.node.cfg.isFirstVoter())
+	b.node.setJoin(joinAsked)
+	return b.tryJoin(b.node.life.ctx, addrs[0])
 }
 
 // seedsAfter is the round from which checkMembership asks more than its peers.
@@ -133,7 +171,7 @@ func (b *bootstrapper) checkMembership(round int) {
 func (b *bootstrapper) askMembership(pick int, lookUp func(context.Context) ([]string, error)) {
 	life := b.node.life
 	life.run(func() {
-		ctx, cancel := context.WithTimeout(life.ctx, followTick)
+		ctx, cancel := context.WithTimeout(life.ctx, b.node.load.Stretch(followTick))
 		defer cancel()
 		addrs, _ := lookUp(ctx) // the next round tries again
 		if len(addrs) == 0 {
@@ -150,7 +188,7 @@ func (b *bootstrapper) askMembership(pick int, lookUp func(context.Context) ([]s
 		// The peer does not list this member. Either the ensemble has forgotten
 		// or replaced it, or the peer lags. A request to join lets the leader
 		// decide.
-		ctx, cancel = context.WithTimeout(life.ctx, joinStagger)
+		ctx, cancel = b.node.load.WithTimeout(life.ctx, joinStagger)
 		defer cancel()
 		if err := b.joinAt(ctx, addr, false); state.CodeOf(err) == state.ErrNotMember {
 			life.fail(&zkerr.Error{Op: "member", Code: state.ErrNotMember, Err: err})

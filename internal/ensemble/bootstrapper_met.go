@@ -3,9 +3,7 @@
 package ensemble
 
 import (
-	"maps"
 	"slices"
-	"time"
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 )
@@ -19,21 +17,8 @@ const awaitsEnsemble = "an ensemble exists, and its members do not answer: start
 	"if all their data is lost, or a wrong list has led to them, " +
 	"restart the instances that have met it with empty directories: theirs hold no data yet"
 
-// unconfirmed has the members of an ensemble that may be a stranger.
-type unconfirmed struct {
-	members []string
-	until   time.Time // by then the list has led to another of them, if they are ours
-}
-
 // met returns the members that may have the data of this instance's ensemble.
-func (b *bootstrapper) met() []string { return union(b.node.markers.met.get(), b.metLately()) }
-
-func (b *bootstrapper) metLately() []string {
-	if u := b.unconfirmed.Load(); u != nil && time.Now().Before(u.until) {
-		return u.members
-	}
-	return nil
-}
+func (b *bootstrapper) met() []string { return b.node.markers.met.get() }
 
 // noteEnsemble remembers the members of an ensemble that the others' answers show.
 func (b *bootstrapper) noteEnsemble(answers map[string]bootstrap.Status, confirmed bool) {
@@ -47,10 +32,4 @@ func (b *bootstrapper) noteEnsemble(answers map[string]bootstrap.Status, confirm
 			return !confirmed && !n.cfg.inPeers(id) && !slices.Contains(before, id)
 		})
 	})
-	established := func(s bootstrap.Status) bool { return s.LastIndex > 1 }
-	if met := bootstrap.Met(b.metLately(), answers); len(met) == 0 {
-		b.unconfirmed.Store(nil)
-	} else if slices.ContainsFunc(slices.Collect(maps.Values(answers)), established) {
-		b.unconfirmed.Store(&unconfirmed{met, time.Now().Add(staleFor)})
-	}
 }

@@ -332,7 +332,7 @@ func TestStartFailsOnBadStorage(t *testing.T) {
 		}
 		m.Close()
 	}
-	const markers = 5 // are read first
+	const markers = 7 // are read first
 	synctest.Test(t, func(t *testing.T) {
 		unreadable := &failingReads{InmemStore: raft.NewInmemStore()}
 		start(t, unreadable, &unreadable.left, 0, nil, errFull, `open /dir: damaged data: reading "met"`)
@@ -536,7 +536,7 @@ func TestInstancesWaitForAnEnsembleThatIsNoLongerDiscovered(t *testing.T) {
 			return open(t, plan{Config: Config{ID: id, Voters: 3, Discover: discover, Transport: network.Host(id)}})
 		}
 		x := instance("x")
-		time.Sleep(staleFor + 2*probeEvery) // c has no Discover, so only time shows that it is no stranger
+		time.Sleep(time.Second)
 		c.Close()
 		addrs.Store(&[]string{"x", "y", "z"})
 		x = x.crash(t, network, 0)

@@ -28,6 +28,7 @@ type Config struct {
 	EphemeralDir            bool
 	Voters                  int
 	Discover                Gathering         // nil if Peers and Join name the others
+	DiscoverNames           []string          // what the user has written into discover.Names
 	Transport               raftnet.Transport // nil for none
 	Resolve                 func(ctx context.Context, id string) (string, error)
 	Heartbeat, Election     time.Duration
@@ -158,6 +159,12 @@ func (c *Config) givenAddrs() []string {
 func (c *Config) inPeers(id string) bool {
 	return slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.ID == id })
 }
+
+// wantsVote reports whether this member asks for a vote when it joins.
+func (c *Config) wantsVote() bool { return c.isFirstVoter() || len(c.Peers) == 0 && !c.NonVoter }
+
+// expectsVote reports whether it then gets one, however many voters there are.
+func (c *Config) expectsVote() bool { return c.wantsVote() && c.Voters == 0 }
 
 // isFirstVoter reports whether Peers gives this member a vote.
 func (c *Config) isFirstVoter() bool {

@@ -33,6 +33,10 @@ const (
 // for the whole service.
 const discoverAdvice = "Discover must return all instances, also those that are not ready, each at its own address"
 
+// unprovenAdvice is for lists that differ for good, as lists of seeds do.
+const unprovenAdvice = "an address may be stale until its instance has run for a minute: to start sooner, " +
+	"let Discover return the same list everywhere, or write IP addresses into discover.Names"
+
 // discovery is the loop around bootstrap.View, for an instance with Discover.
 //
 // Invariant: a caller that has heard this instance's endorsement can rely on it for
@@ -61,6 +65,7 @@ type discovery struct {
 
 	mu        sync.Mutex // guards the fields below; run writes own and covers, and reads them without it
 	own       bootstrap.Endorsement
+	withholds bool                 // see bootstrap.View.Links
 	abandoned []string             // storage ids that it has endorsed, and then left for another
 	callers   map[string]caller    // by address, which Discover may not return
 	named     map[string]time.Time // the addresses that others have endorsed, and when
@@ -91,6 +96,9 @@ func (d *discovery) run() {
 		case d.boot.roles.Role().Leader != "":
 			waitingSince, pause, wake = time.Now(), probeEvery, nil
 			clear(d.answered)
+			if d.node.joinIs(joinAsked) {
+				d.boot.join(func() []string { return nil })
+			}
 		case last == 0:
 			probes, err := d.probeRound()
 			waitingSince = time.Now()
@@ -139,15 +147,17 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 	if v.EndorsedStands {
 		d.covered = v.EndorsedReport.Covers
 	}
+	d.withhold(!d.endorsesSelf() && v.Links(d.own, d.covered))
 	if len(v.Established) == 0 {
 		d.foundAt = time.Time{}
-		if met := d.boot.met(); len(met) > 0 {
+		if met := d.met(); len(met) > 0 {
 			d.awaitEnsemble(met)
 			return 0, false
 		}
 	}
 	switch v.Decide(d.own, d.endorsesSelf(), d.endorsedSilence(v.EndorsedAnswers) >= bootstrap.Timeout, cfg.Voters) {
 	case bootstrap.EndorseOldest:
+		d.withhold(v.Links(v.Oldest, v.OldestReport.Covers))
 		d.endorse(bootstrap.Endorsement{Ticket: v.Oldest.Ticket, Addr: v.Oldest.Addr, MayVote: d.own.MayVote})
 		d.covered = v.OldestReport.Covers
 		return 0, true
@@ -190,7 +200,9 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 	// There is no advice if an ensemble exists: alone, this instance would serve a second tree.
 	if len(v.Established) == 0 && !strings.Contains(why, awaitsEnsemble) {
 		advice := discoverAdvice
-		if onLoopback(append(slices.Clone(d.covers), cfg.Advertise)) {
+		if strings.Contains(why, "of another installation") {
+			advice = unprovenAdvice
+		} else if onLoopback(append(slices.Clone(d.covers), cfg.Advertise)) {
 			advice = standaloneAdvice
 		}
 		attrs = append(attrs, "advice", advice)
@@ -264,9 +276,19 @@ func (d *discovery) hasAbandoned(storage string) bool {
 	return slices.Contains(d.abandoned, storage)
 }
 
+func (d *discovery) withhold(withholds bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.withholds = withholds
+}
+
+// endorsement is what this instance tells those that probe it.
 func (d *discovery) endorsement() bootstrap.Endorsement {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.withholds && d.own.Ticket != "" && !d.endorsesSelf() {
+		return d.own.Withheld()
+	}
 	return d.own
 }
 
@@ -298,6 +320,7 @@ func (d *discovery) join(members []bootstrap.Probe) {
 	// This endorses no bootstrapper, but its address leads the instances that
 	// probe this one to the ensemble.
 	d.setEndorsement(bootstrap.Endorsement{Addr: members[0].Addr})
+	d.node.setJoin(joinAsked)
 	probed := time.Now()
 	d.boot.join(func() []string {
 		if time.Since(probed) > callerTTL {

@@ -4,7 +4,6 @@ package ensemble
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"hash/maphash"
 	"maps"
@@ -29,15 +28,17 @@ const (
 	fleetProbeTimeout = 4 * time.Second
 )
 
-// discoveryAnswer follows the status in the response to kindBootstrap, if the instance uses Discover.
+// discoveryAnswer follows the status in the response to kindBootstrap. Without Discover it says only settled.
 type discoveryAnswer struct {
-	endorses  bootstrap.Endorsement
-	report    bootstrap.Report
-	otherList bool
+	endorses bootstrap.Endorsement
+	report   bootstrap.Report
+	unproven bool // the caller may be of another installation
+	settled  bool
 }
 
 func appendDiscoveryAnswer(b []byte, a discoveryAnswer) []byte {
-	return codec.AppendBool(appendReport(appendEndorsement(b, a.endorses), a.report), a.otherList)
+	b = appendReport(appendEndorsement(b, a.endorses), a.report)
+	return codec.AppendBool(codec.AppendBool(b, a.unproven), a.settled)
 }
 
 func readDiscoveryAnswer(r *codec.Reader) (a discoveryAnswer) {
@@ -45,7 +46,8 @@ func readDiscoveryAnswer(r *codec.Reader) (a discoveryAnswer) {
 	if r.Len() > 0 {
 		a.report = readReport(r)
 	}
-	a.otherList = r.Len() > 0 && r.Bool() // an earlier release cannot compare lists, and is trusted
+	a.unproven = r.Len() > 0 && r.Bool() // an earlier release cannot compare lists, and is trusted
+	a.settled = r.Len() > 0 && r.Bool()
 	return a
 }
 
@@ -94,7 +96,7 @@ func (d *discovery) lookUp() (discovered, addrs []string, err error) {
 	d.dropOldLocked()
 	addrs = slices.AppendSeq(slices.Clone(discovered), maps.Keys(d.named))
 	for addr, c := range d.callers {
-		if c.follow() {
+		if c.proven {
 			addrs = append(addrs, addr)
 		}
 	}
@@ -115,14 +117,14 @@ func (d *discovery) probeWave(addrs []string, known int) []bootstrap.Probe {
 	if fleet {
 		timeout = fleetProbeTimeout
 	}
-	ctx, cancel := context.WithTimeout(d.node.life.ctx, timeout)
+	ctx, cancel := d.node.load.WithTimeout(d.node.life.ctx, timeout)
 	defer cancel()
 	probes, request := make([]bootstrap.Probe, len(addrs)), d.probeRequest()
 	var all sync.WaitGroup
 	var found sync.Once
 	for i, addr := range addrs {
 		all.Go(func() {
-			probes[i] = d.peers.probe(ctx, addr, request)
+			probes[i] = d.probe(ctx, addr, request)
 			d.checkAdvertised(&probes[i], timeout)
 			if fleet && probes[i].Prevails {
 				found.Do(func() { time.AfterFunc(probeTimeout, cancel) }) // silent addresses must not hold up a join
@@ -149,9 +151,7 @@ func (d *discovery) probeRound() (probes []bootstrap.Probe, err error) {
 		err = errors.New("their responses are stale: this process was paused, or they took too long")
 	}
 
-	ensembles := slices.Collect(maps.Values(bootstrap.Ensembles(probes)))
-	confirms := func(members []bootstrap.Probe) bool { return d.confirms(members, len(ensembles) == 1) }
-	d.boot.noteEnsemble(bootstrap.Answers(probes), slices.ContainsFunc(ensembles, confirms))
+	d.noteEnsembles(probes, err == nil)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()

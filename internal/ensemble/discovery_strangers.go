@@ -16,24 +16,19 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// This file applies peers_identity.go to Discover. A list need not have every instance,
-// so two instances that discover the same addresses count as listing each other. A probe
-// carries a digest for that.
+// This file applies peers_identity.go to Discover, where a list need not have every instance.
+// An instance is proven to be of this installation if
+//
+//   - it discovers the same addresses, for which a probe carries a digest;
+//   - this list leads to it, and that address is not stale; or
+//   - one that is proven endorses it.
+//
+// Whichever of the two has the proof tells the other, in a probe or its response.
 
 // caller is an instance that probes this one.
 type caller struct {
-	period
-	storage   string
-	otherList bool
-}
-
-// follow reports whether the caller is to be treated as if it were discovered.
-func (c caller) follow() bool { return !c.otherList || c.length() >= staleFor }
-
-// followsLocked reports whether a probe has reached such a caller, and not its address's next owner.
-func (d *discovery) followsLocked(p *bootstrap.Probe) bool {
-	c, ok := d.callers[p.Addr]
-	return ok && c.follow() && c.storage == p.Instance.Storage
+	last   time.Time
+	proven bool // it is treated as if it were discovered
 }
 
 // listDigests hashes the discovered addresses as they are, and with this instance's own,
@@ -62,55 +57,102 @@ func (d *discovery) discover() ([]string, error) {
 	return found, err
 }
 
-// discoveryRequest is the body of discovery's kindBootstrap calls. It has the caller's listDigests.
-type discoveryRequest struct{ plain, withOwn uint64 }
+// lists reports whether Discover has last returned an address.
+func (d *discovery) lists(addr string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return inSorted(d.list, addr)
+}
+
+// discoveryRequest is the body of discovery's kindBootstrap calls.
+type discoveryRequest struct {
+	plain, withOwn uint64 // the caller's listDigests
+	proven         string // the storage id of the instance there, if the caller has the proof for it
+}
 
 func appendDiscoveryRequest(b []byte, q discoveryRequest) []byte {
-	return codec.AppendUvarint(codec.AppendUvarint(b, q.plain), q.withOwn)
+	return codec.AppendString(codec.AppendUvarint(codec.AppendUvarint(b, q.plain), q.withOwn), q.proven)
 }
 
 func readDiscoveryRequest(r *codec.Reader) discoveryRequest {
-	return discoveryRequest{plain: r.Uvarint(), withOwn: r.Uvarint()}
+	q := discoveryRequest{plain: r.Uvarint(), withOwn: r.Uvarint()}
+	if r.Len() > 0 {
+		q.proven = r.String()
+	}
+	return q
 }
 
-func (d *discovery) probeRequest() []byte {
-	plain, withOwn := d.listDigests()
-	return appendDiscoveryRequest(nil, discoveryRequest{plain: plain, withOwn: withOwn})
+func (d *discovery) probeRequest() (q discoveryRequest) {
+	q.plain, q.withOwn = d.listDigests()
+	return q
 }
 
-// noteCaller records a probe, and reports whether its sender discovers other addresses.
-// Earlier releases, and a leader that an operator has told to add this instance, send no digest.
-func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (otherList bool) {
+// probe probes an address, and settles with the instance there whether it is proven.
+func (d *discovery) probe(ctx context.Context, addr string, q discoveryRequest) bootstrap.Probe {
+	p := d.peers.probe(ctx, addr, appendDiscoveryRequest(nil, q))
+	who := identityOf(&p)
+	if who.Storage == "" {
+		return p
+	}
+	if p.Unproven && !d.peers.contactWith(who.Storage).proven &&
+		(!d.lists(addr) || !p.Settled && !d.peers.names(addr, who) && !d.peers.lasts(who)) {
+		return p
+	}
+	d.peers.prove(who.Storage)
+	if endorsed := p.Endorses.Storage(); endorsed != "" {
+		d.peers.prove(endorsed)
+	}
+	if p.Unproven && p.Err == nil {
+		q.proven = who.Storage
+		d.peers.probe(ctx, addr, appendDiscoveryRequest(nil, q))
+	}
+	p.Unproven = false
+	return p
+}
+
+// hasSameList reports whether a caller discovers the same addresses as this instance.
+func (d *discovery) hasSameList(q discoveryRequest) bool {
 	plain, withOwn := d.listDigests()
-	compares := request.Len() > 0
-	q := readDiscoveryRequest(request)
-	otherList = compares && q.plain != plain && q.withOwn != withOwn
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	// A member with a leader has no rounds that renew its list. The caller asks again.
 	if d.node.leader() != "" && time.Since(d.listedAt) > 2*probeEvery {
-		otherList = compares
 		if !d.renewing {
 			d.renewing = d.node.life.Spawn(func() { d.discover() })
 		}
+		return false
 	}
-	was, known := d.callers[from.Addr]
-	if was.storage != from.Storage {
-		was = caller{}
+	return len(d.list) > 0 && (q.plain == plain || q.plain == withOwn || q.withOwn == withOwn)
+}
+
+// noteCaller records a probe, and reports whether its sender is proven. Earlier releases,
+// and a leader that an operator has told to add this instance, send no request.
+func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (proven bool) {
+	if request.Len() == 1 { // onlyLooks
+		return false
 	}
+	proven = request.Len() == 0 || d.peers.contactWith(from.Storage).proven
+	if q := readDiscoveryRequest(request); !proven {
+		proven = q.proven == d.node.store.StorageID || d.hasSameList(q) || d.node.lastIndex() == 0 && d.peers.lasts(from)
+	}
+	if proven {
+		d.peers.prove(from.Storage)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	// Instances that advertise the same address would wake each other without a pause.
-	if !known {
+	if was, known := d.callers[from.Addr]; !known || proven && !was.proven {
 		d.dropOldLocked() // lookUp does that too, but does not run while there is a leader
 		wait.Signal(d.newCaller)
 	}
-	d.callers[from.Addr] = caller{was.extend(), from.Storage, otherList}
-	return otherList
+	d.callers[from.Addr] = caller{time.Now(), proven}
+	return proven
 }
 
 func (d *discovery) dropOldLocked() {
 	maps.DeleteFunc(d.callers, func(_ string, c caller) bool {
 		// One that is not probed in return shows up only once in each of its rounds, which may be slow.
-		return time.Since(c.last) > callerTTL && (c.follow() || time.Since(c.last) > 3*fleetProbeTimeout)
+		return time.Since(c.last) > callerTTL && (c.proven || time.Since(c.last) > 3*fleetProbeTimeout)
 	})
 	maps.DeleteFunc(d.named, func(_ string, at time.Time) bool { return time.Since(at) > callerTTL })
 }
@@ -121,7 +163,7 @@ func (d *discovery) awaitedCallers() (addrs []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for addr, c := range d.callers {
-		if !c.follow() && !inSorted(d.list, addr) {
+		if !c.proven && !inSorted(d.list, addr) {
 			addrs = append(addrs, addr)
 		}
 	}
@@ -134,12 +176,10 @@ func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 	for i := range probes {
 		p := &probes[i]
 		listsUs := slices.Contains(p.Covers, d.node.cfg.Advertise) || d.peers.contactWith(p.Instance.Storage).called
-		p.Stranger = p.OtherList && !listsUs
+		p.Stranger = p.Unproven && !listsUs
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	return slices.DeleteFunc(probes, func(p bootstrap.Probe) bool {
-		return p.OtherList && p.Instance.ID != "" && !inSorted(d.list, p.Addr) && !d.followsLocked(&p)
+		return p.Unproven && p.Instance.ID != "" && !d.lists(p.Addr)
 	})
 }
 
@@ -147,19 +187,12 @@ func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 // says that this instance knows no other.
 func (d *discovery) confirms(members []bootstrap.Probe, only bool) bool {
 	var found []raftnet.Identity
-	size := 0
 	for _, p := range members {
-		d.mu.Lock()
-		trusted := d.followsLocked(&p) || p.Instance.Storage == d.own.Storage()
-		d.mu.Unlock()
-		if trusted || !p.OtherList {
+		if !p.Unproven || p.Instance.Storage == d.own.Storage() {
 			return true
 		}
-		who := raftnet.Identity{Storage: p.Instance.Storage, Incarnation: p.Instance.Incarnation, Addr: p.Instance.Addr}
-		found = append(found, who)
-		if only && p.Alone() && !announcesOtherName(who, p.Addr) {
-			size = 1
-		}
+		who := identityOf(&p)
+		found, only = append(found, who), only && p.Alone() && !announcesOtherName(who, p.Addr)
 	}
-	return d.peers.confirms(size, found...)
+	return d.peers.confirms(only, found...)
 }

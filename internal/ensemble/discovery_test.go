@@ -132,7 +132,7 @@ func TestDiscoveryWaitsForAllInstances(t *testing.T) {
 			t.Errorf("when all answer it takes %v, want at most 2s", took)
 		}
 		began = time.Now()
-		requireOneEnsemble(t, a, openDiscovering(t, network, "f", new(lines), discovers("b", "c")))
+		requireOneEnsemble(t, a, openDiscovering(t, network, "f", new(lines), discovers("b")))
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("joining took %v, want at most 1s", took)
 		}
@@ -140,13 +140,9 @@ func TestDiscoveryWaitsForAllInstances(t *testing.T) {
 }
 
 // It is enough that one of two instances discovers the other. An instance also
-// probes its callers, and those that others endorse. If their lists differ, it
-// first waits until a stale address would have gone.
+// probes its callers, and those that others endorse.
 func TestOneWayDiscoveryIsEnough(t *testing.T) {
-	for shows, wait := range map[string]time.Duration{
-		"a:a b:a c:a": 0, "a:c b:c c:c": 0, "a:bc b:ac c:ab": 0, "a:ab b:ab c:ab": 0,
-		"a: b:a c:a": staleFor, "a: b:a c:b": 3 * staleFor, "a: b: c:ab": 3 * staleFor, "a:b b:c c:": 3 * staleFor, "a:c b:c c:": staleFor,
-	} {
+	for _, shows := range []string{"a: b:a c:a", "a: b:a c:b", "a: b: c:ab", "a:b b:c c:", "a:c b:c c:"} {
 		synctest.Test(t, func(t *testing.T) {
 			network, began := memnet.New(1), time.Now()
 			var members []*member
@@ -155,8 +151,8 @@ func TestOneWayDiscoveryIsEnough(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 			}
 			requireOneEnsemble(t, members...)
-			if took := time.Since(began); took > wait+wait/10+3*time.Second || wait > 0 && took < staleFor {
-				t.Errorf("%s: it took %v, want about %v", shows, took, wait)
+			if took := time.Since(began); took > 3*time.Second {
+				t.Errorf("%s: it took %v, want at most 3s", shows, took)
 			}
 		})
 	}
@@ -348,7 +344,7 @@ func TestSplitBrainIsReported(t *testing.T) {
 		}
 		said = new(lines)
 		m := openDiscovering(t, network, "m", said, discovers("a", "x"))
-		time.Sleep(2 * staleFor)
+		time.Sleep(time.Minute)
 		if m.raft.LastIndex() != 0 || said.count(says) == 0 {
 			t.Errorf("it has joined one, and logs %s", said.b.String())
 		}

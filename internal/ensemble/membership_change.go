@@ -247,7 +247,7 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 	// that asks for itself needs no such word, and its address may be a stranger's.
 	var request []byte
 	if m.Storage != "" {
-		request = []byte{0}
+		request = []byte{onlyLooks}
 	}
 	b, who, err := c.peers.net.Poll(ctx, m.Addr, kindBootstrap, request) // Poll keeps the connection for checkFormat
 	advice := ""

@@ -27,7 +27,7 @@ const (
 // Otherwise a disk that needs longer than the timeout would make every election fail.
 //
 // Invariant: on idle hosts raft has Config.Election, unless it is a candidate and the timer
-// is held.
+// is held, or copiesFounder is true.
 type electionTimer struct {
 	node *node
 
@@ -67,6 +67,9 @@ func (t *electionTimer) add(holds int) {
 func (t *electionTimer) applyLocked() {
 	n, was, role := t.node, t.now, t.node.raft.State()
 	t.now = timing{n.load.Allowance(), t.holds > 0 && n.campaigning(), role == raft.Leader}
+	if n.copiesFounder() { // each campaign would fail, but raise its term above the leader's
+		t.now.allowance = heldTimeout
+	}
 	if t.now == was {
 		return
 	}
@@ -74,7 +77,7 @@ func (t *electionTimer) applyLocked() {
 	// Raft's running timer keeps its length. But each wake begins a candidate's timeout
 	// anew, and a follower that has had no leader yet would campaign early.
 	calmed := was.allowance > 0 && t.now.allowance == 0 && n.hadLeader.Load()
-	if calmed || t.now.stopped != was.stopped && role == raft.Candidate {
+	if calmed || was.allowance == heldTimeout || t.now.stopped != was.stopped && role == raft.Candidate {
 		t.wakeLocked()
 	}
 }

@@ -16,6 +16,10 @@ import (
 type markers struct {
 	met *marker // members of an ensemble that it has met while it had no log
 
+	unproven *marker // such members that may be strangers: see discovery_met.go
+
+	join *marker // how far its join has come: see bootstrapper_vote.go
+
 	unfinished *marker // the generation of a recovery that it has not seen succeed, and the members before it
 
 	superseded *marker // the newest generation that has left it behind
@@ -29,6 +33,8 @@ func newMarkers(n *node) markers {
 	named := func(name string) *marker { return &marker{node: n, name: name, changing: newDiskLock()} }
 	return markers{
 		met:         named("met"),
+		unproven:    named("unproven"),
+		join:        named("join"),
 		unfinished:  named("unfinished"),
 		superseded:  named("superseded"),
 		leftOut:     named("left-out"),
@@ -37,12 +43,12 @@ func newMarkers(n *node) markers {
 }
 
 func (all markers) aboutLog() []*marker {
-	return []*marker{all.unfinished, all.superseded, all.leftOut, all.outnumbered}
+	return []*marker{all.join, all.unfinished, all.superseded, all.leftOut, all.outnumbered}
 }
 
 // loadMarkers reads the markers from the store. Call it before other members can call.
 func (n *node) loadMarkers() error {
-	for _, x := range append([]*marker{n.markers.met}, n.markers.aboutLog()...) {
+	for _, x := range append([]*marker{n.markers.met, n.markers.unproven}, n.markers.aboutLog()...) {
 		stored, err := n.store.Marker(x.name)
 		if err != nil {
 			err = fmt.Errorf("reading %q: %w", x.name, err)

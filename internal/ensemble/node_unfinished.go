@@ -52,7 +52,8 @@ func (n *node) awaitsRecovery() bool {
 
 func (n *node) mayCampaign() bool {
 	a := n.attempt.Load()
-	return !n.awaitsRecovery() || a != nil && a.generation == n.generation() && time.Now().Before(a.deadline)
+	recovers := a != nil && a.generation == n.generation() && time.Now().Before(a.deadline)
+	return recovers || !n.awaitsRecovery() && !n.copiesFounder()
 }
 
 // noteRecoveryBegun reports whether it has stored that a generation is unfinished.

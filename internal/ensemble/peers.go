@@ -28,13 +28,14 @@ type peers struct {
 	node   *node
 	net    *raftnet.Net
 	logged map[string]state.Member // the members by the log, as it was at the start
+	began  time.Time               // since when this process has had its address
 
 	// hasAbandoned reports whether this instance has endorsed a bootstrapper,
 	// and another one since. It is nil without Discover.
 	hasAbandoned func(storage string) bool
 
 	clusterPersisted atomic.Bool
-	sighted          *recent       // processes of other ensembles at listed addresses
+	sighted          *recent       // processes that may be strangers: see lasts
 	allowed          *recent       // ensembles that may add this instance
 	failedAddrs      *recent       // advertised addresses that have not led to their running members
 	misadvertised    *recent       // descriptions of those that have failed for wrongFor
@@ -53,7 +54,7 @@ type peers struct {
 
 func newPeers(n *node, log *logSummary) *peers {
 	p := &peers{
-		node: n, logged: log.members, adopted: log.cluster,
+		node: n, logged: log.members, adopted: log.cluster, began: time.Now(),
 		hints: map[string]string{}, known: map[string]raftnet.Identity{}, replaced: map[string]bool{},
 		sighted: newRecent(), allowed: newRecent(), contacts: map[string]contact{}, goodbyes: map[string]uint64{},
 		failedAddrs: newRecent(), misadvertised: newRecent(), newCaller: make(chan struct{}, 1),

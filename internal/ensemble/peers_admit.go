@@ -267,7 +267,7 @@ func (p *peers) hasWrongLog(remote raftnet.Identity, addr string, refusal error)
 	}
 	listed := p.lists(remote)
 	return listed && p.trustsNames(readRival(refusal)) ||
-		(listed || slices.Contains(cfg.givenAddrs(), addr)) && p.confirms(0, remote)
+		(listed || slices.Contains(cfg.givenAddrs(), addr)) && p.lasts(remote)
 }
 
 // refusalCode returns why admit of a peer has refused a connection, or 0.

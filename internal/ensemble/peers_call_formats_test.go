@@ -117,7 +117,9 @@ func pinBootstrap(t *testing.T, f *samples.File) {
 	hello.Earlier("hello-without-newest", generations{own: 1})
 	hello.Pin("hello", generations{own: 1, newest: 2})
 
-	samples.Of(f, appendDiscoveryRequest, readDiscoveryRequest).Pin("discovery", discoveryRequest{plain: 1, withOwn: 2})
+	request := samples.Of(f, appendDiscoveryRequest, readDiscoveryRequest)
+	request.Earlier("discovery", discoveryRequest{plain: 1, withOwn: 2})
+	request.Pin("discovery-proven", discoveryRequest{plain: 1, withOwn: 2, proven: "s"})
 	d := &discovery{node: &node{cfg: &Config{Advertise: "b"}}, list: []string{"a", "c"}}
 	plain, withOwn := d.listDigests()
 	f.Pin("discovery-digests", codec.AppendUint64(codec.AppendUint64(nil, plain), withOwn))
@@ -131,13 +133,15 @@ func pinBootstrap(t *testing.T, f *samples.File) {
 	})
 
 	answer := samples.Of(f, appendDiscoveryAnswer, readDiscoveryAnswer)
-	answer.Pin("discovery-answer", discoveryAnswer{
+	answer.Earlier("discovery-answer", discoveryAnswer{
 		endorses: bootstrap.Endorsement{Ticket: "t", Addr: "a"},
 		report:   bootstrap.Report{Covers: []string{"c"}, Reason: "r", Ensemble: "e", Leader: "l"},
 	})
-	answer.Pin("discovery-answer-may-vote", discoveryAnswer{endorses: bootstrap.Endorsement{MayVote: true}})
-	answer.Pin("discovery-answer-prevails", discoveryAnswer{report: bootstrap.Report{Prevails: true}})
-	answer.Pin("discovery-answer-other-list", discoveryAnswer{otherList: true})
+	answer.Earlier("discovery-answer-may-vote", discoveryAnswer{endorses: bootstrap.Endorsement{MayVote: true}})
+	answer.Earlier("discovery-answer-prevails", discoveryAnswer{report: bootstrap.Report{Prevails: true}})
+	answer.Earlier("discovery-answer-other-list", discoveryAnswer{unproven: true})
+	answer.Pin("discovery-answer-settled", discoveryAnswer{settled: true})
+	answer.Pin("discovery-answer-withheld", discoveryAnswer{endorses: bootstrap.Endorsement{Ticket: "~s"}.Withheld()})
 }
 
 func pinMembership(_ *testing.T, f *samples.File) {

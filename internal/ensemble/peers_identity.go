@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -21,7 +22,8 @@ import (
 // So neither an id nor an address proves anything.
 //
 //	afterwards      the peer names this ensemble, or has the storage id recorded for its id
-//	in a bootstrap  each of the two has dialed the other, so both lists agree
+//	in a bootstrap  each of the two has dialed the other, so both lists agree; or it is
+//	                proven that the one list which leads to the other is not stale
 //	in a join       the peer names an ensemble that this instance has dialed, or that an
 //	                operator has told to add it; and it asks to be added only at Join, or
 //	                if lists or confirms says that its list really leads there
@@ -36,6 +38,7 @@ const staleFor = time.Minute
 // contact is what the handshakes with one data directory have shown.
 type contact struct {
 	dialed, called bool
+	proven         bool   // it is of this installation
 	cluster        string // as it has said last
 }
 
@@ -43,6 +46,10 @@ type contact struct {
 func (p *peers) met(remote raftnet.Identity, dialed bool) {
 	if remote.Cluster == "" || p.cluster() == "" {
 		p.noteContact(remote, dialed)
+		// One of Peers may be unable to dial. A host name proves nothing, because it may lack the domain.
+		if p.node.cfg.inPeers(remote.ID) && (p.lists(remote) && !raftnet.HasHostName(remote.Addr) || p.lasts(remote)) {
+			p.prove(remote.Storage)
+		}
 	}
 	if dialed {
 		p.allow(remote.Cluster)
@@ -60,16 +67,26 @@ func (p *peers) allow(cluster string) {
 }
 
 func (p *peers) noteContact(remote raftnet.Identity, dialed bool) {
+	p.updateContact(remote.Storage, func(c *contact) {
+		if !dialed && !c.called {
+			wait.Signal(p.newCaller)
+		}
+		c.dialed, c.called, c.cluster = c.dialed || dialed, c.called || !dialed, remote.Cluster
+	})
+}
+
+// prove notes that a data directory is of this installation.
+func (p *peers) prove(storage string) { p.updateContact(storage, func(c *contact) { c.proven = true }) }
+
+func (p *peers) updateContact(storage string, change func(*contact)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.contacts) >= maxKnown {
 		clear(p.contacts)
 	}
-	c := p.contacts[remote.Storage]
-	p.contacts[remote.Storage] = contact{c.dialed || dialed, c.called || !dialed, remote.Cluster}
-	if !dialed && !c.called {
-		wait.Signal(p.newCaller)
-	}
+	c := p.contacts[storage]
+	change(&c)
+	p.contacts[storage] = c
 }
 
 func (p *peers) contactWith(storage string) contact {
@@ -90,7 +107,7 @@ func (p *peers) belongs(remote raftnet.Identity) bool {
 		return cluster == theirs
 	}
 	storage, c := p.storageOf(remote.ID), p.contactWith(remote.Storage)
-	acquainted := c.dialed && c.called && remote.Cluster == ""
+	acquainted := (c.proven || c.dialed && c.called) && remote.Cluster == ""
 	switch {
 	case storage != "" && storage == remote.Storage:
 		return true
@@ -105,7 +122,7 @@ func (p *peers) belongs(remote raftnet.Identity) bool {
 func (p *peers) mayAdd(remote raftnet.Identity) bool {
 	c := p.contactWith(remote.Storage)
 	theirs := cmp.Or(remote.Cluster, c.cluster)
-	if p.cluster() != "" || theirs == "" || !c.dialed && !slices.Contains(p.allowed.list(), theirs) {
+	if p.cluster() != "" || theirs == "" || !c.dialed && !c.proven && !slices.Contains(p.allowed.list(), theirs) {
 		return false
 	}
 	p.allowed.add(theirs) // renew the permission, because a snapshot may take long to arrive
@@ -143,17 +160,32 @@ func (p *peers) isAbandoned(remote raftnet.Identity) bool {
 	return p.contactWith(remote.Storage).cluster == "" && p.hasAbandoned(remote.Storage)
 }
 
-// confirms reports whether this instance's list really leads to an ensemble. found has its
-// members at the listed addresses, and size how many could be there, or 0 if that is
-// unknown. One address may be stale. So it takes two members, or all that there are, or
-// one process that has been there for longer than the DNS is stale.
-func (p *peers) confirms(size int, found ...raftnet.Identity) bool {
-	if len(found) == 0 {
-		return false
+// settled reports whether this process has had its address for so long that no stale list leads here.
+func (p *peers) settled() bool { return time.Since(p.began) >= staleFor }
+
+// lasts notes a sighting of a process, and reports whether those span as long. It is for a peer
+// that does not say whether it is settled, as in a handshake or in an earlier release.
+func (p *peers) lasts(who raftnet.Identity) bool {
+	return p.sighted.add(fmt.Sprint(who.Storage, who.Incarnation)) >= staleFor
+}
+
+// names reports whether an address of the list means the very peer that it has led to. The user
+// has written that IP address, or it is this host's, or the peer announces that name.
+func (p *peers) names(addr string, who raftnet.Identity) bool {
+	at, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return who.Addr == addr
 	}
-	first := found[0]
-	several := slices.ContainsFunc(found, func(who raftnet.Identity) bool { return who.Storage != first.Storage })
-	return several || size == 1 || p.sighted.add(fmt.Sprint(first.Storage, first.Incarnation)) >= staleFor
+	cfg, ip := p.node.cfg, at.Addr().String()
+	return ip == "127.0.0.1" || ip == "::1" || slices.Contains(append(cfg.givenAddrs(), cfg.DiscoverNames...), addr)
+}
+
+// confirms reports whether this instance's list really leads to an ensemble. found has its
+// members at the listed addresses. One address may be stale. So it takes two members, or
+// the only one that there can be, or one that lasts.
+func (p *peers) confirms(only bool, found ...raftnet.Identity) bool {
+	second := func(who raftnet.Identity) bool { return who.Storage != found[0].Storage }
+	return len(found) > 0 && (only || slices.ContainsFunc(found, second) || p.lasts(found[0]))
 }
 
 // lists reports whether this member expects a peer's id at the address that the peer
@@ -170,7 +202,8 @@ func (p *peers) lists(who raftnet.Identity) bool {
 // trustsNames reports whether a matching address proves anything of a rival. Installations
 // whose lists lack the domain announce the same names, but then both run this member's id.
 func (p *peers) trustsNames(r rival) bool {
-	return r.running > 0 && (!r.twin || len(p.node.cfg.givenAddrs()) == 0)
+	cfg := p.node.cfg
+	return r.running > 0 && (!r.twin || len(cfg.givenAddrs()) == 0 && cfg.Discover == nil)
 }
 
 // announcesOtherName reports whether the host name in addr has led to a peer with another.

@@ -209,19 +209,17 @@ func TestTwinWithTheSameNamesIsAStranger(t *testing.T) {
 }
 
 // It is at the address of c for a while, and has members that will never answer here.
-func TestStrangerDelaysABootstrapForAMinute(t *testing.T) {
+func TestStrangerDelaysABootstrapWhileItIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
 		neighbours := several(t, t.Context(), network, "c d e", func(p *plan) { p.Advertise = "other-" + p.ID })
 		a, b := openListed(t, network, "a", "a b c"), openListed(t, network, "b", "a b c")
 		time.Sleep(5 * time.Second)
 		neighbours[0].Close()
+		time.Sleep(staleFor)
+		wantNoBootstrap(t, a, b)
 		c := openListed(t, network, "c", "a b c")
 		network.Partition([]string{"a", "b", "c"})
-		time.Sleep(staleFor - time.Second)
-		if a.raft.LastIndex() > 0 {
-			t.Error("it has bootstrapped, although that ensemble may be its own")
-		}
 		requireCurrent(t, a, b, c)
 	})
 }
@@ -283,13 +281,12 @@ func TestEmptiedFounderYieldsToThoseThatDiscoverIt(t *testing.T) {
 func TestCallerWithAnotherListHoldsUpABootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, said := memnet.New(1), new(lines)
-		openDiscovering(t, network, "g", new(lines), discovers("g", "a", "silent"))
-		a := openDiscovering(t, network, "a", said, discovers("a", "b", "c"))
+		openAtIPs(t, network, "g", answers("gas"))
+		a := openAtIPs(t, network, "a", answers("abc"), func(cfg *Config) { cfg.Log = said.logger() })[0]
 		time.Sleep(time.Second)
-		openDiscovering(t, network, "b", new(lines), discovers("a", "b", "c"))
-		openDiscovering(t, network, "c", new(lines), discovers("a", "b", "c"))
+		openAtIPs(t, network, "bc", answers("abc"))
 		time.Sleep(staleFor / 2)
-		if a.raft.LastIndex() > 0 || said.count("g: calls, but is not discovered") == 0 {
+		if a.raft.LastIndex() > 0 || said.count(ips("g")[0]+": calls, but is not discovered") == 0 {
 			t.Errorf("the log ends at %d, and a says %s; want it to wait for g", a.raft.LastIndex(), said.b.String())
 		}
 	})
@@ -321,4 +318,42 @@ func TestNeighboursCheckCapturesNoInstance(t *testing.T) {
 			t.Errorf("it belongs to %q, and has met %q; want neither", m.peers.cluster(), m.bootstrapper.met())
 		}
 	})
+}
+
+// inboundOnly is behind a firewall that drops its dials.
+type inboundOnly struct{ raftnet.Transport }
+
+func (inboundOnly) Dial(ctx context.Context, _ string) (net.Conn, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// A neighbour's call could have come by a stale host name, but not by an IP address in Peers.
+func TestFirstVoterNeedNotDial(t *testing.T) {
+	for due, addrs := range map[time.Duration][]string{0: ips("abc"), staleFor: {"a:1", "b:1", "c:1"}} {
+		synctest.Test(t, func(t *testing.T) {
+			network, said, began, peers := memnet.New(1), new(lines), time.Now(), votersNamed("a b c")
+			for i := range peers {
+				peers[i].Addr = addrs[i]
+			}
+			var m *member
+			for _, p := range peers {
+				cfg := Config{ID: p.ID, Advertise: p.Addr, Peers: peers, Transport: network.Host(p.Addr)}
+				if p.ID == "c" {
+					cfg.Transport, cfg.Log = inboundOnly{cfg.Transport}, said.logger()
+				}
+				m = open(t, plan{Config: cfg})
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), due+20*time.Second)
+			defer cancel()
+			err := m.write(ctx, "/x")
+			t.Logf("%q: %v", addrs, time.Since(began))
+			if took := time.Since(began); err != nil || took < due || !m.isVoter("c") {
+				t.Errorf("%q: got %v after %v, want c to vote and write after %v", addrs, err, took, due)
+			}
+			if due > 0 && said.count(oneWayAdvice) == 0 {
+				t.Errorf("c logs %s, want it to say what to set", said.b.String())
+			}
+		})
+	}
 }

@@ -7,7 +7,18 @@ import (
 	"context"
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/raftnet"
 )
+
+// onlyLooks is the whole request of a probe that does not come from the caller's list.
+const onlyLooks = 0
+
+func identityOf(p *bootstrap.Probe) raftnet.Identity {
+	who := p.Instance
+	return raftnet.Identity{
+		ID: who.ID, Storage: who.Storage, Addr: who.Addr, Incarnation: who.Incarnation, Cluster: who.Cluster,
+	}
+}
 
 // probe calls whichever instance is at an address.
 func (p *peers) probe(ctx context.Context, addr string, request []byte) bootstrap.Probe {
@@ -25,7 +36,7 @@ func (p *peers) probe(ctx context.Context, addr string, request []byte) bootstra
 
 func (p *peers) probeOnce(ctx context.Context, addr string, request []byte) bootstrap.Probe {
 	b, who, err := p.net.Poll(ctx, addr, kindBootstrap, request)
-	result := bootstrap.Probe{Addr: addr, Err: err, OtherList: true}
+	result := bootstrap.Probe{Addr: addr, Err: err, Unproven: true}
 	result.Instance = bootstrap.Instance{
 		ID: who.ID, Storage: who.Storage, Addr: who.Addr, Incarnation: who.Incarnation, Cluster: who.Cluster,
 	}
@@ -33,13 +44,13 @@ func (p *peers) probeOnce(ctx context.Context, addr string, request []byte) boot
 		return result
 	}
 	r, err := readResponse(b)
-	// An instance that uses Peers, and not Discover, sends no endorsement.
+	// Without Discover, an earlier release sends only its status.
 	result.Status, result.Err = readStatus(&r, err)
 	if result.Err != nil || r.Len() == 0 {
 		return result
 	}
 	a := readDiscoveryAnswer(&r)
-	result.Endorses, result.Report, result.OtherList = a.endorses, a.report, a.otherList
+	result.Endorses, result.Report, result.Unproven, result.Settled = a.endorses, a.report, a.unproven, a.settled
 	result.Instance.Cluster = cmp.Or(who.Cluster, result.Ensemble)
 	result.Err = r.Err()
 	return result

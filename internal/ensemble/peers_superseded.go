@@ -98,7 +98,7 @@ func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _
 		_, err = readResponse(body)
 	}
 	// No handshake keeps another ensemble from a member that does not know its own yet.
-	if p.cluster() == "" && who.Cluster != "" && p.storageOf(who.ID) != who.Storage && !p.confirms(0, who) {
+	if p.cluster() == "" && who.Cluster != "" && p.storageOf(who.ID) != who.Storage && !p.lasts(who) {
 		return who, nil
 	}
 	if !errors.Is(err, state.ErrOtherHistory) {

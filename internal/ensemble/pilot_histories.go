@@ -13,6 +13,7 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -74,9 +75,9 @@ func (p *pilot) watchHistories(l *leadership) {
 
 // probeEnsembles returns the addresses of the running members of this ensemble and its
 // rivals. It calls only the addresses that the last health poll has not reached. sizes
-// has what a rival says of itself.
+// has what each says of itself.
 func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int) {
-	ctx, cancel := context.WithTimeout(l.ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(l.ctx, p.node.load.Stretch(5*time.Second))
 	defer cancel()
 	cfg, at := p.node.cfg, p.peers.addresses(ctx)
 	// The members' addresses are not needed, because Discover also finds a
@@ -92,7 +93,8 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	found := map[string]map[string]sighting{} // by ensemble and address
 	for addr, s := range p.peers.search(ctx, without(append(at.all(), p.health.strangers.list()...), own)) {
 		cluster := s.who.Cluster
-		if cluster == "" || seen[s.who.Storage] || !p.related(s) && !slices.Contains(at.given, addr) {
+		ours := cluster == "" || cluster == p.peers.cluster()
+		if ours || seen[s.who.Storage] || !p.related(s) && !slices.Contains(at.given, addr) {
 			continue
 		}
 		if found[cluster] == nil {
@@ -102,40 +104,49 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	}
 	for cluster, at := range found {
 		if size, ok := p.weigh(cluster, at); ok {
-			members[cluster], sizes[cluster] = slices.AppendSeq(members[cluster], maps.Keys(at)), size
+			members[cluster], sizes[cluster] = slices.Collect(maps.Keys(at)), size
 		}
 	}
+	sizes[p.peers.cluster()] = p.running()
 	return members, sizes
 }
 
 // related reports whether one of two ensembles lists a member of the other. That says
 // nothing with Discover, where a member's address may pass to another service.
 func (p *pilot) related(s sighting) bool {
-	return p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) && (p.peers.lists(s.who) || s.rival.listsCaller)
+	return p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
+		(p.peers.lists(s.who) || s.rival.listsCaller || p.wasEmptied(s))
+}
+
+// wasEmptied reports whether a member has bootstrapped anew, and has generated another id. Only its
+// address is left to go by. Any neighbour may have got that, so it must have been found alone there.
+func (p *pilot) wasEmptied(s sighting) bool {
+	hadAddr := func(id string) bool { return raftstore.IsGenerated(id) && p.peers.lastAddr(id) == s.who.Addr }
+	return (s.rival.running == 1 || slices.Contains(p.rivals.list(), s.who.Cluster)) &&
+		raftstore.IsGenerated(s.who.ID) && slices.ContainsFunc(p.peers.others(), hadAddr)
 }
 
 // weigh decides whether an ensemble is a rival, or a stranger at a stale address. found
-// has its members by address. size is what it says of itself, if it has members of this one.
+// has its members by address. size is what it says of itself, or 0 if Peers has other ids there.
 func (p *pilot) weigh(cluster string, found map[string]sighting) (size int, isRival bool) {
-	n, related, listed, proven := p.node, false, false, cluster == p.peers.cluster()
+	n := p.node
 	var members []raftnet.Identity
-	lone := 0
+	var related, listed, named, alone bool
 	for addr, s := range found {
 		size, members = max(size, s.rival.running), append(members, s.who)
 		related = related || p.related(s)
-		listed = listed || n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr)
-		proven = proven || n.cfg.Discover == nil && p.peers.trustsNames(s.rival) && s.who.Addr == addr
-		if s.rival.running == 1 && !announcesOtherName(s.who, addr) {
-			lone = 1
-		}
+		listed = listed || n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr) ||
+			related && p.wasEmptied(s)
+		named = named || p.peers.trustsNames(s.rival) && p.peers.names(addr, s.who)
+		alone = alone || s.rival.running == 1 && !announcesOtherName(s.who, addr)
 	}
-	if !related && !proven && !p.peers.confirms(lone, members...) {
+	if !related && !named && !p.peers.confirms(alone, members...) {
 		return 0, false
 	}
 	if listed {
 		p.rivals.add(cluster)
 	}
-	if n.cfg.Discover != nil || !listed && !related {
+	if n.cfg.Discover == nil && !listed && !related {
 		size = 0
 	}
 	return size, true

@@ -52,15 +52,20 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 	if n.life.booting() || n.leader() == "" {
 		return err
 	}
-	unreachable := p.health.roster.unreachable()
-	if _, absent := unreachable[remote.ID]; n.isServer(remote.ID) && !absent {
+	if n.isServer(remote.ID) && !p.health.roster.get(remote.ID).absent {
 		err = fmt.Errorf("%w%s", err, twinText)
 	}
-	err = fmt.Errorf("%w%s%d", err, runningText, max(len(n.servers())-len(unreachable), 1))
+	err = fmt.Errorf("%w%s%d", err, runningText, p.running())
 	if p.peers.lists(remote) || slices.Contains(p.rivals.list(), remote.Cluster) {
 		err = fmt.Errorf("%w%s", err, listsCallerText)
 	}
 	return err
+}
+
+// running is the size of this ensemble in a split brain. Each side counts only its own members,
+// and takes the other's word, so both compare the same two numbers.
+func (p *pilot) running() int {
+	return max(len(p.node.servers())-len(p.health.roster.unreachable()), 1)
 }
 
 // readRival decodes the error of a call.

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -104,4 +105,31 @@ func TestEnsembleThatBecomesLargerWaitsForTheOther(t *testing.T) {
 			checkYields(t, a, founder)
 		})
 	}
+}
+
+// The leader has joined through another member, so it knows the founder only as a member.
+func TestEmptiedFounderWithAGeneratedIDYields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		at := func(addr, letter string, join ...string) *member {
+			id := letter
+			for !raftstore.IsGenerated(id) {
+				id += letter
+			}
+			defer time.Sleep(2 * time.Second)
+			return open(t, plan{Config: Config{ID: id, Advertise: addr, Join: join, Transport: network.Host(addr)}})
+		}
+		a, _, c := at("a", "a"), at("b", "b", "a"), at("c", "c", "b")
+		if err := a.Membership.Transfer(t.Context(), "op", c.cfg.ID); err != nil {
+			t.Fatal(err)
+		}
+		a.Close()
+		founder := at("a", "x")
+		time.Sleep(3 * splitBrainEvery)
+		checkYields(t, founder, c)
+		at("d", "d", "c")
+		at("e", "e", "a")
+		time.Sleep(2 * recentFor)
+		checkYields(t, founder, c)
+	})
 }

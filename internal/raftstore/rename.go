@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// isGenerated reports whether an id has the form of randomName.
-func isGenerated(id string) bool {
+// IsGenerated reports whether an id has the form of randomName.
+func IsGenerated(id string) bool {
 	return len(id) == len(randomName()) && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz234567") == ""
 }
 
@@ -20,7 +20,7 @@ func isGenerated(id string) bool {
 // itself. Boot stores the id afterwards, and repeats that after a crash.
 func (s *Store) rename(ident Identity, id string) error {
 	refusal := &IdentityError{Have: ident.ID, Want: id}
-	if !s.renames || !isGenerated(ident.ID) {
+	if !s.renames || !IsGenerated(ident.ID) {
 		return refusal
 	}
 	renamed := raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(ident.Storage)}

@@ -27,6 +27,8 @@ import (
 
 const cloudPort = 7000
 
+var dnsLags = []time.Duration{30 * time.Second, 5 * time.Second, 0}
+
 type cloudConfig struct {
 	usePeers bool          // the pods have Peers with host names, and not Discover
 	diskless bool          // a deleted pod loses its data
@@ -51,9 +53,10 @@ type cloud struct {
 
 type cloudPod struct {
 	id, domain string
-	slot       int       // -1 before its first start
-	leases     []ipLease // oldest first
-	stopApp    func()    // nil while it does not run
+	slot       int         // -1 before its first start
+	leases     []ipLease   // oldest first
+	seeds      []*cloudPod // whom it looks up; nil for its installation
+	stopApp    func()      // nil while it does not run
 }
 
 // ipLease says which address a pod has had since a moment. It is zero for none.
@@ -154,7 +157,14 @@ func (w *cloud) configure(p *cloudPod, cfg *zk.Config) {
 	}
 	cfg.Advertise = netip.AddrPortFrom(w.ipOf(zktest.Name(p.slot)), cloudPort).String()
 	cfg.Discover = discover.Func(func(context.Context) (addrs []string, _ error) {
-		for _, ip := range w.lookUp(p.domain) {
+		var found []netip.Addr
+		if p.seeds == nil {
+			found = w.lookUp(p.domain)
+		}
+		for _, seed := range p.seeds {
+			found = append(found, w.lookUp(seed.String())...)
+		}
+		for _, ip := range found {
 			addrs = append(addrs, netip.AddrPortFrom(ip, cloudPort).String())
 		}
 		return addrs, nil

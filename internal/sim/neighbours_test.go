@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"flag"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -25,15 +24,9 @@ var neighbourSeeds = flag.Int("sim.neighbours", 0, "seeds of TestNeighboursReuse
 // its own ensemble, and a pod that runs loses nothing (D70).
 func TestNeighboursReuseAddresses(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*neighbourSeeds, testsize.Pick(4, 48))
-	for seed := *first; seed < *first+uint64(n); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			lag := []time.Duration{30 * time.Second, 5 * time.Second, 0}[seed/4%3]
-			cfg := cloudConfig{usePeers: seed%2 == 0, diskless: seed/2%2 == 0, lag: lag}
-			synctest.Test(t, func(t *testing.T) { newCloud(t, seed, cfg).reuseAddresses() })
-		})
-	}
+	eachSeed(t, cmp.Or(*neighbourSeeds, testsize.Pick(4, 48)), func(t *testing.T, seed uint64) {
+		newCloud(t, seed, cloudConfig{usePeers: seed%2 == 0, diskless: seed/2%2 == 0, lag: dnsLags[seed/4%3]}).reuseAddresses()
+	})
 }
 
 func (w *cloud) reuseAddresses() {

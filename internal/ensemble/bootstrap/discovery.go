@@ -18,7 +18,8 @@ import (
 // to another only if that one has stepped back or has been silent for Timeout,
 // and then never votes for it. A bootstrapper needs the endorsement of every
 // instance that it discovers, and of as many as are to vote. So two instances
-// cannot both bootstrap if they both discover any third.
+// cannot both bootstrap if they both discover any third. Nor can they if an
+// endorser of one has found an endorser of the other: see Links.
 //
 // An address that does not answer stops the bootstrap, however long that takes.
 // A member may be paused there, and one member can be a whole ensemble.
@@ -43,7 +44,21 @@ func Ticket(since time.Time, storage string, mayVote bool) string {
 }
 
 // Storage returns the storage id of the endorsed instance.
-func (e Endorsement) Storage() string { return e.Ticket[min(len(e.Ticket), ticketTime):] }
+func (e Endorsement) Storage() string {
+	if storage, ok := strings.CutPrefix(e.Ticket, "~"); ok {
+		return storage
+	}
+	return e.Ticket[min(len(e.Ticket), ticketTime):]
+}
+
+// Withheld returns an endorsement that leads others to the same instance, but does not count for it.
+func (e Endorsement) Withheld() Endorsement {
+	e.Ticket = withheldTime + e.Storage()
+	return e
+}
+
+// withheldTime stands in for the time of a ticket.
+const withheldTime = "----------------"
 
 // Instance is what the handshake says of the instance at an address.
 type Instance struct {
@@ -60,8 +75,9 @@ type Probe struct {
 	Instance  Instance // known even if it has then refused the connection
 	Endorses  Endorsement
 	Duplicate bool // another instance has its id
-	OtherList bool // it discovers other addresses than this instance, or has not said
-	Stranger  bool // nothing shows that its list leads to this instance
+	Unproven  bool // it may be of another installation, at a stale address
+	Stranger  bool // and nothing shows that its list leads to this instance
+	Settled   bool // it has had its address for longer than a list can be stale
 	Err       error
 
 	Misadvertised string // what is wrong with the address that it advertises; "" if nothing
@@ -76,6 +92,8 @@ func (p *Probe) Obstacle() string {
 		text = p.Misadvertised
 	} else if p.Stranger && p.Err == nil {
 		text = "has not discovered this instance yet, or is of another installation"
+	} else if strings.HasPrefix(p.Endorses.Ticket, withheldTime) {
+		text = "waits for an instance that only it has found, which may be of another installation"
 	} else if p.Err != nil {
 		text = p.Err.Error()
 		if i := strings.LastIndex(text, p.Addr+": "); i >= 0 { // do not repeat the address
@@ -133,10 +151,13 @@ type View struct {
 
 	OldestReport, EndorsedReport Report
 	Leader                       string // an address, if an established member knows it
+
+	probes []Probe
 }
 
 // Observe builds the view of an instance that gives this endorsement.
 func Observe(own Endorsement, probes []Probe) (v View) {
+	v.probes = probes
 	for i := range probes {
 		p := &probes[i]
 		agrees := p.Err == nil && p.Endorses.Ticket == own.Ticket
@@ -160,6 +181,17 @@ func Observe(own Endorsement, probes []Probe) (v View) {
 		}
 	}
 	return v
+}
+
+// Links reports whether an instance with this endorsement is the only link to another group:
+// it has found an ensemble, or an instance that endorses another, where the endorsed one
+// does not probe. It must withhold its endorsement, or both groups could bootstrap.
+func (v *View) Links(own Endorsement, covered []string) bool {
+	return slices.ContainsFunc(v.probes, func(p Probe) bool {
+		apart := p.Instance.Cluster != "" || p.Err == nil && p.Endorses.Storage() != own.Storage()
+		return apart && p.Instance.Storage != own.Storage() &&
+			!slices.Contains(covered, p.Addr) && !slices.Contains(covered, p.Instance.Addr)
+	})
 }
 
 // Step is what an instance does next.

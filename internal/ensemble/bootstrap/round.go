@@ -62,8 +62,8 @@ func (r *Round) Next(probes []Probe) []string {
 		return r.take()
 	}
 	for _, members := range Ensembles(probes) {
-		// A single member with another list may be a stranger at a stale address.
-		trusted := len(members) > 1 || !members[0].OtherList
+		// A single unproven member may be a stranger at a stale address.
+		trusted := len(members) > 1 || !members[0].Unproven
 		if trusted && slices.ContainsFunc(members, func(p Probe) bool { return p.Prevails }) {
 			return nil
 		}

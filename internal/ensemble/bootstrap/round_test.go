@@ -51,7 +51,7 @@ func TestRoundProbesOnlyWhatItMust(t *testing.T) {
 	}
 	members := func(report Report) func(string) Probe {
 		return func(addr string) Probe {
-			return Probe{Addr: addr, Status: Status{LastIndex: 2}, Report: report, Instance: Instance{Cluster: "c"}, OtherList: true}
+			return Probe{Addr: addr, Status: Status{LastIndex: 2}, Report: report, Instance: Instance{Cluster: "c"}, Unproven: true}
 		}
 	}
 	oneStale := func(addr string) Probe {

@@ -8,3 +8,6 @@ func (k *KeyedLock) Keys() int {
 	defer k.mu.Unlock()
 	return len(k.keys)
 }
+
+// SchedulerKey is the context key for a model of Go's scheduler in Work.
+type SchedulerKey = schedulerKey

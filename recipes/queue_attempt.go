@@ -18,6 +18,7 @@ type attempt[T any] struct {
 	*worker[T]
 	passed *passedJobs    // of this loop
 	stuck  *stuckWatch[T] // of this loop
+	slot   *loopSlot      // of this loop
 	m      *Message[T]
 	ticket ticket // for the next job, if the acknowledgement has asked for one
 	handed bool   // the prefetcher acknowledges the job
@@ -82,9 +83,10 @@ func (a *attempt[T]) conclude(err error) error {
 
 func (a *attempt[T]) decide(ctx context.Context) error {
 	m := a.m
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || !a.throttle.start(ctx) {
 		return a.release(0, true)
 	}
+	defer a.throttle.finish()
 	// Decoding may be what has crashed the earlier workers, so it needs an attempt too.
 	retry := a.retry
 	if retry.PerJob != nil || retry.attemptsLeft(m) >= 0 {
@@ -173,6 +175,8 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 	}
 	a.stuck.begin(ctx, m)
 	defer a.stuck.end()
+	a.throttle.running.Add(1)
+	defer a.throttle.running.Add(-1)
 	m.inWork = true
 	began := time.Now()
 	failure = runJob(a.running, m.Session(), jobRun, a.path, func() error { return a.do(ctx, m) })
@@ -203,7 +207,7 @@ func (a *attempt[T]) acknowledge(ctx context.Context) error {
 	}
 	key, _ := a.m.entry.keyAndID()
 	next := a.m.origin != originRaced && key == "" && (a.m.fromBacklog || !a.idlers.hasPoller())
-	return a.remove(a.m.succeeded(), next && ctx.Err() == nil && a.prefetcher.idle())
+	return a.remove(a.m.succeeded(), next && ctx.Err() == nil && a.prefetcher.idle() && a.slot.keep())
 }
 
 // remove ends the job. With next it first tries to ask for another job in the same

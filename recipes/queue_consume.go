@@ -28,6 +28,7 @@ func (k consumerKind) inWork() bool { return k == forWork || k == forWorkWithFai
 type consumer struct {
 	kind consumerKind
 	idle *idleLoops // the loops that it shares a waiter with
+	slot *loopSlot  // nil outside Work
 	// eager says that its last job came from a backlog. It then asks for the next
 	// one itself, because a poller claims only one job in each commit.
 	eager bool
@@ -57,7 +58,7 @@ func (q *Queue[T]) receive(ctx context.Context, by consumer) (m *Message[T], err
 		race := func() (done bool, err error) {
 			e, err := q.scanner.next(ctx, s, q.store(), by.kind)
 			if err == nil {
-				m, err = q.claimMarked(ctx, s, e, by.kind, &q.scanner.idle)
+				m, err = q.claimMarked(ctx, s, e, by, &q.scanner.idle)
 			}
 			return m != nil, err
 		}

@@ -233,7 +233,7 @@ func (q *ShardedQueue[T]) receive(ctx context.Context, by consumer) (*Message[T]
 					return shard != nil, next, err
 				})
 			if err == nil {
-				m, err = shard.claimMarked(ctx, s, e, by.kind, &q.idle)
+				m, err = shard.claimMarked(ctx, s, e, by, &q.idle)
 			}
 			if err != nil {
 				return repeatable(endOfWait(ctx, s, err)) // a claim ends with its session, so a retry is safe

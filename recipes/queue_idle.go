@@ -37,10 +37,13 @@ func (c *claimer) awaitClaim(
 		t, _, err = c.ask(ctx, s, q, ticket{}, false, by.kind)
 	}
 	for err == nil && !t.isClaim() {
-		if call := by.idle.join(t); call.poller {
+		switch call := by.idle.join(t); {
+		case call.poller:
 			t, err = c.poll(ctx, s, q, call.waiter, by)
-		} else {
+		case by.slot.keep():
 			t, _, err = c.ask(ctx, s, q, ticket{}, false, by.kind)
+		default:
+			return ticket{}, errThrottled
 		}
 		if t.isClaim() && t.waitedSince == 0 { // The job was ready, so there may be more.
 			by.idle.wake(wakeCall{})
@@ -64,6 +67,10 @@ func (c *claimer) poll(
 				q.abandon(t, by.kind)
 				return ticket{}, c.refusal(ctx, err)
 			}
+		}
+		if !by.slot.keep() {
+			next = t
+			return ticket{}, errThrottled
 		}
 		// If jobs come more slowly than commits, the next poller would find none.
 		// So this write also creates its waiter, which saves one.

@@ -36,8 +36,7 @@ const (
 // a job.
 type prefetcher[T any] struct {
 	*worker[T]
-	loops int
-	wake  chan struct{} // tells run that there may be something to write
+	wake chan struct{} // tells run that there may be something to write
 
 	// Only run uses these.
 	watched  zk.SessionID  // the session that watches the queue's limit
@@ -80,8 +79,8 @@ type round[T any] struct {
 	jobs, bytes int // the most to claim
 }
 
-func newPrefetcher[T any](w *worker[T], loops int) *prefetcher[T] {
-	p := &prefetcher[T]{worker: w, loops: loops, wake: make(chan struct{}, 1), roundOps: maxRoundOps}
+func newPrefetcher[T any](w *worker[T]) *prefetcher[T] {
+	p := &prefetcher[T]{worker: w, wake: make(chan struct{}, 1), roundOps: maxRoundOps}
 	p.changed.L = &p.mu
 	return p
 }
@@ -236,7 +235,7 @@ func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bo
 // more as the loops finish during four rounds. Finished jobs count towards Prefetch.
 func (p *prefetcher[T]) wanted() int {
 	horizon := min(max(4*p.commit, time.Millisecond), maxQuick)
-	byTime := float64(p.loops) * float64(horizon) / float64(max(p.pace, 1))
+	byTime := float64(p.throttle.slots()) * float64(horizon) / float64(max(p.pace, 1))
 	ahead := int(min(byTime, float64(p.retry.Prefetch-len(p.finished))))
 	return max(0, min(p.waiting+ahead-len(p.buffer), maxPrefetch))
 }

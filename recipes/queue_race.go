@@ -35,10 +35,13 @@ func failedAt(err error, n int) bool {
 // claimMarked claims an entry that the scanner has marked, and unmarks it. If
 // that fails or the codec panics, it wakes the consumers in watching.
 func (q *Queue[T]) claimMarked(
-	ctx context.Context, s *zk.Session, e entry, kind consumerKind, watching *idleConsumers,
+	ctx context.Context, s *zk.Session, e entry, by consumer, watching *idleConsumers,
 ) (m *Message[T], err error) {
-	left := true
+	left, kind := true, by.kind
 	defer func() { q.scanner.unmark(e, left, watching) }()
+	if !by.slot.keep() {
+		return nil, errThrottled
+	}
 	if kind == forWorkWithFailed {
 		// A worker that stops must see its claim through. A refund in the
 		// background would be lost if the process exits first.

@@ -160,7 +160,11 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 //
 // In layout Kazoo, the calls of Work that have idle workers get jobs in turn.
 //
-// Cost: n goroutines, and one ephemeral for all idle workers. A running job has one
+// While goroutines wait long for a processor, Work runs fewer than n jobs, down to
+// GOMAXPROCS+1, and leaves the others in the queue. A job that it has claimed by then
+// may go back, which uses no attempt. In a synctest bubble this never happens.
+//
+// Cost: n+1 goroutines, and one ephemeral for all idle workers. A running job has one
 // more of each. One write acknowledges a job and claims the next; see Queue. Layout
 // Curator has no delays. So there a failed job stays claimed until its retry, and
 // takes up one of the n.
@@ -189,6 +193,7 @@ type worker[T any] struct {
 	working context.Context // of the loops
 	running context.Context // of the jobs; it ends retry.Grace after that of the loops
 
+	throttle   *throttle
 	idlers     idleLoops
 	prefetcher *prefetcher[T] // nil without retry.Prefetch
 }
@@ -239,10 +244,12 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 		w.running, cancel = outlastContext(some, w.retry.Grace)
 		defer cancel()
 	}
-	ends, started := make(chan error, n+1), n
+	ends, started := make(chan error, n+2), n+1
 	report := func(err error) { ends <- err }
+	w.throttle = newThrottle(ctx, n)
+	go runAndReport(func() error { return w.throttle.run(some) }, report)
 	if w.retry.Prefetch > 0 {
-		w.prefetcher = newPrefetcher(w, n)
+		w.prefetcher = newPrefetcher(w)
 		go runAndReport(func() error { return w.prefetcher.run(some) }, report)
 		started++
 	}
@@ -272,9 +279,14 @@ func (w *worker[T]) loop(ctx context.Context) error {
 	var passed passedJobs
 	stuck := &stuckWatch[T]{worker: w}
 	defer stuck.stop()
+	slot := &loopSlot{throttle: w.throttle}
+	defer slot.release()
 	for {
-		m, err := w.next(ctx, &last)
-		last = attempt[T]{worker: w, passed: &passed, stuck: stuck, m: m}
+		m, err := w.next(ctx, slot, &last)
+		last = attempt[T]{worker: w, passed: &passed, stuck: stuck, slot: slot, m: m}
+		if errors.Is(err, errThrottled) {
+			continue
+		}
 		if _, bad := errors.AsType[*DecodeError](err); bad {
 			w.log.Error("job cannot be decoded and stays in the queue", "err", err)
 			continue
@@ -297,14 +309,15 @@ func (w *worker[T]) loop(ctx context.Context) error {
 
 // next receives a job: with the ticket of the last attempt if that got one, or else
 // from the buffer if that has one.
-func (w *worker[T]) next(ctx context.Context, last *attempt[T]) (*Message[T], error) {
-	by := consumer{kind: w.kind, idle: &w.idlers, eager: last.m != nil && last.m.fromBacklog}
+func (w *worker[T]) next(ctx context.Context, slot *loopSlot, last *attempt[T]) (*Message[T], error) {
+	by := consumer{kind: w.kind, idle: &w.idlers, slot: slot, eager: last.m != nil && last.m.fromBacklog}
 	if t := last.ticket; t.s != nil {
 		m, err := w.queue.claimNext(ctx, t.s, t, by)
 		if m != nil || err != nil && !errors.Is(err, errRace) && !sessionOver(err) {
 			return m, err
 		}
 	}
+	slot.acquire()
 	if w.prefetcher != nil && ctx.Err() == nil {
 		if m := w.prefetcher.take(); m != nil {
 			return m, nil

@@ -127,6 +127,10 @@ func (p *program) obey(ctx context.Context, verb, arg string) (err error) {
 				held.Release(ctx)
 			}
 		}()
+	case "enqueue":
+		err = p.jobs().PutAll(ctx, make([]int, busyWorkers)...)
+	case "work":
+		err = p.work(ctx)
 	case "release":
 		err = p.held[arg].Release(ctx)
 	case "holds", "lost":

@@ -1,0 +1,275 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"runtime/metrics"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/wait"
+)
+
+// A lap is how long a runnable goroutine waits for a processor. A write takes several.
+const (
+	ownLap     = 50 * time.Millisecond  // what the jobs of one Work may add to it
+	maxBaseLap = 100 * time.Millisecond // the most that is put down to the rest of the process
+	maxLap     = 250 * time.Millisecond // above it, not even a job that is claimed starts
+)
+
+const (
+	minSampleGap = 5 * time.Millisecond   // between the samples that starting jobs ask for
+	maxSampleGap = 500 * time.Millisecond // while many jobs run
+	minPatience  = time.Second
+	growEvery    = 100 * time.Millisecond
+)
+
+// errThrottled means that a loop has given up its slot instead of claiming a job.
+var errThrottled = errors.New("the process is too busy for another job")
+
+// throttle limits the jobs of one Work while goroutines wait for a processor (D74).
+// More jobs would finish no sooner, and the session's heartbeats would wait behind
+// them all. A loop needs a slot to claim a job. Long laps cut the number of slots at
+// once, and short ones raise it slowly, because a job may compute only later.
+//
+// In a synctest bubble a lap takes no time, so every loop keeps its slot.
+type throttle struct {
+	loops, procs int
+	scheduler    scheduler
+	wake         chan struct{} // asks run for a sample
+	running      atomic.Int64  // calls of the jobs' function
+
+	mu    sync.Mutex // guards the fields below
+	freed sync.Cond  // for loops without a slot
+	limit int        // of slots
+	taken int        // slots; above limit until enough loops have noticed
+	jobs  int        // started, and not yet acknowledged or returned
+
+	patience time.Duration // if no job starts or ends for this long, one more may start
+	overdue  int           // the number of jobs with that one; 0 once a job has ended
+
+	lap      time.Duration // the last one
+	baseLap  time.Duration // the average lap without this Work's jobs
+	lapBegan time.Time     // zero between samples
+
+	sampled, grown, progressed time.Time
+}
+
+// scheduler is Go's, unless a test has put a model into the context of Work.
+type scheduler interface {
+	Procs() int
+	Yield()
+	Runnable() int // goroutines that have or want a processor, besides the caller
+}
+
+type schedulerKey struct{}
+
+type goScheduler struct{}
+
+func (goScheduler) Procs() int { return runtime.GOMAXPROCS(0) }
+
+func (goScheduler) Yield() { runtime.Gosched() }
+
+func (goScheduler) Runnable() int {
+	counts := []metrics.Sample{
+		{Name: "/sched/goroutines/runnable:goroutines"}, {Name: "/sched/goroutines/running:goroutines"},
+	}
+	metrics.Read(counts)
+	return int(counts[0].Value.Uint64()+counts[1].Value.Uint64()) - 1
+}
+
+func newThrottle(ctx context.Context, loops int) *throttle {
+	s, ok := ctx.Value(schedulerKey{}).(scheduler)
+	if !ok {
+		s = goScheduler{}
+	}
+	t := &throttle{loops: loops, limit: loops, procs: s.Procs(), scheduler: s, wake: make(chan struct{}, 1)}
+	t.freed.L, t.patience = &t.mu, minPatience
+	return t
+}
+
+// floor is how many jobs may run however busy the process is.
+func (t *throttle) floor() int { return max(t.procs+1, t.overdue) }
+
+func (t *throttle) setLimit(limit int) {
+	t.limit = min(max(limit, t.floor()), t.loops)
+	for range t.limit - t.taken {
+		t.freed.Signal()
+	}
+}
+
+// slots returns how many loops may work.
+func (t *throttle) slots() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.limit
+}
+
+// run samples laps while there are jobs to limit, until ctx is done.
+func (t *throttle) run(ctx context.Context) error {
+	var due <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return wait.Cause(ctx)
+		case <-t.wake:
+		case <-due:
+		}
+		// One lap may be long by a pause of the process, or short by luck.
+		laps := []time.Duration{t.timeLap(), t.timeLap(), t.timeLap()}
+		slices.Sort(laps)
+		due = t.adjust(laps[1])
+	}
+}
+
+func (t *throttle) timeLap() time.Duration {
+	t.mu.Lock()
+	t.lapBegan = time.Now()
+	t.mu.Unlock()
+	t.scheduler.Yield()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.lap = time.Since(t.lapBegan)
+	return t.lap
+}
+
+// adjust sets the limit after a sample. It returns when the next is due, or nil if
+// that can wait for a job to start.
+func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	t.lap, t.lapBegan, t.sampled = lap, time.Time{}, now
+	if t.jobs <= t.procs+1 {
+		t.baseLap += (min(lap, maxBaseLap) - t.baseLap) / 4
+	}
+	// A limit that is not in use stays, for the next backlog of such jobs.
+	inUse := 2*t.jobs >= t.limit
+	switch excess := t.excess(lap); {
+	case excess > 0 && t.jobs >= t.limit && now.Sub(t.progressed) >= t.patience:
+		// The jobs may be waiting for one that has not started. The pause doubles,
+		// because they may also just be long.
+		t.progressed, t.patience, t.overdue = now, 2*t.patience, t.jobs+1
+		t.setLimit(t.overdue)
+	case excess > 0:
+		t.setLimit(min(t.limit, t.jobs-excess))
+	case inUse && now.Sub(t.grown) >= growEvery:
+		t.grown = now
+		t.setLimit(t.limit + max(1, t.procs/2, t.limit/16))
+		if t.limit == t.loops {
+			t.patience = minPatience
+		}
+	}
+	switch {
+	case inUse && t.limit < t.loops:
+		return time.After(growEvery)
+	case t.jobs > t.floor():
+		return time.After(wait.UntilTick(maxSampleGap))
+	}
+	return nil
+}
+
+// excess estimates how many jobs too many are running.
+func (t *throttle) excess(lap time.Duration) int {
+	allowed := t.baseLap + ownLap
+	if lap <= allowed {
+		return 0
+	}
+	// Go does not tell which goroutines compute. But if they are fewer than the jobs,
+	// some of those wait, and a Work whose jobs all compute should give way first.
+	runnable := t.scheduler.Runnable()
+	if runnable < int(t.running.Load()) {
+		allowed = maxBaseLap + ownLap
+	}
+	computing := min(t.jobs, runnable)
+	return computing - int(time.Duration(computing)*min(allowed, lap)/lap)
+}
+
+// start reports whether a claimed job may start. If so, the caller must call finish.
+// Many claims can be under way when the first of their jobs fill the processors.
+func (t *throttle) start(ctx context.Context) bool {
+	return t.tryStart(false) || wait.Sleep(ctx, maxHold) && t.tryStart(true)
+}
+
+func (t *throttle) tryStart(last bool) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now, lap := time.Now(), t.lap
+	switch {
+	case !t.lapBegan.IsZero():
+		lap = max(lap, now.Sub(t.lapBegan))
+	case (t.jobs >= t.floor() || t.limit < t.loops) && now.Sub(t.sampled) >= minSampleGap:
+		t.lapBegan = now
+		wait.Signal(t.wake)
+	}
+	if lap > maxLap && int(t.running.Load()) >= t.floor() {
+		if last {
+			t.setLimit(min(t.limit, t.jobs))
+		}
+		return false
+	}
+	t.jobs++
+	t.progressed = now
+	return true
+}
+
+func (t *throttle) finish() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.jobs--
+	t.progressed, t.overdue = time.Now(), 0
+}
+
+// loopSlot is one loop's permission to claim jobs.
+type loopSlot struct {
+	throttle *throttle
+	held     bool
+}
+
+// acquire waits until the loop may claim a job. It needs no context: when Work stops,
+// each loop that ends frees its slot for the next.
+func (s *loopSlot) acquire() {
+	if s.keep() {
+		return
+	}
+	t := s.throttle
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for t.taken >= t.limit {
+		t.freed.Wait()
+	}
+	t.taken++
+	s.held = true
+}
+
+// keep reports whether the loop may still claim a job. If not, it has lost its slot.
+// s is nil for a consumer outside Work.
+func (s *loopSlot) keep() bool {
+	if s == nil {
+		return true
+	}
+	t := s.throttle
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s.held && t.taken > t.limit {
+		t.taken--
+		s.held = false
+	}
+	return s.held
+}
+
+// release is for the end of the loop.
+func (s *loopSlot) release() {
+	t := s.throttle
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s.held {
+		t.taken--
+		t.freed.Signal()
+	}
+}

@@ -90,7 +90,10 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 			return Recovered{}, reject(op, cfg.Dir, ErrNodeExists, "it already holds a member, in "+name)
 		}
 	}
-	found, st, err := readSurvivor(ctx, from, logging.Quiet(cfg.Logger))
+	cfg.Logger = logging.Quiet(cfg.Logger)
+	defer logging.Flush(cfg.Logger)
+	dir := busyfile.Abs(cfg.Dir)
+	found, st, err := readSurvivor(ctx, busyfile.Abs(from), cfg.Logger)
 	if err != nil {
 		return found, recoverError(from, err)
 	}
@@ -101,7 +104,9 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	if !wait.Sleep(ctx, time.Duration(st.LongestLease(found.Member))*time.Millisecond) {
 		return found, canceled(ctx, op, cfg.Dir)
 	}
-	return found, recoverError(cfg.Dir, bootstrapFrom(ctx, st, cfg))
+	given := cfg.Dir
+	cfg.Dir = dir
+	return found, recoverError(given, bootstrapFrom(ctx, st, cfg))
 }
 
 func recoverError(path string, err error) error {

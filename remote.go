@@ -113,6 +113,7 @@ func OpenRemote(ctx context.Context, cfg RemoteConfig) (*Remote, error) {
 	r.life, r.stop = context.WithCancelCause(context.Background())
 	if _, err := r.Session(ctx); err != nil {
 		r.stop(ErrClosed)
+		logging.Flush(cfg.Logger)
 		return nil, err
 	}
 	return r, nil
@@ -240,6 +241,7 @@ func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, e
 // ephemerals. It waits at most for their timeout. An error means that a session
 // may live on until then. It is idempotent.
 func (r *Remote) Close() error {
+	defer logging.Flush(r.cfg.Logger)
 	r.mu.Lock()
 	r.stop(ErrClosed)
 	r.mu.Unlock()

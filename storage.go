@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/zk/zk/internal/busyfile"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/raftstore"
 )
@@ -68,21 +69,21 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 			err = storeError(cfg.Dir, errors.Join(err, opened.release()))
 		}
 	}()
-	parts := cfg.Storage
-	if cfg.Dir == "" {
+	parts, dir := cfg.Storage, busyfile.Abs(cfg.Dir)
+	if dir == "" {
 		parts.inMemory(cfg.Logger)
 	} else {
-		lock, err := raftstore.LockDir(cfg.Dir)
+		lock, err := raftstore.LockDir(dir)
 		if err != nil {
 			return nil, err
 		}
 		opened = append(opened, lock.Close)
-		if err := parts.inDir(cfg.Dir, cfg.Logger, &opened); err != nil {
+		if err := parts.inDir(dir, cfg.Logger, &opened); err != nil {
 			return nil, err
 		}
 	}
 	s, err := raftstore.Open(raftstore.Config{
-		Log: parts.Log, Stable: parts.Stable, Dir: cfg.Dir, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read,
+		Log: parts.Log, Stable: parts.Stable, Dir: dir, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read,
 		Release: opened.release, Logger: cfg.Logger, Rename: cfg.Listed, Timeout: cfg.Timeout,
 	})
 	if err != nil {

@@ -125,6 +125,7 @@ func (m *Member) abortOpen() {
 	if m.store != nil {
 		m.store.Close()
 	}
+	logging.Flush(m.log)
 }
 
 // ID returns the member's id.
@@ -332,6 +333,10 @@ func (m *Member) shutdown() {
 	if err := m.store.Close(); err != nil {
 		m.log.Warn("closing the store", "err", err)
 	}
+	runUntil(bound, func() {
+		m.audit.Flush()
+		logging.Flush(m.log)
+	})
 	close(m.done)
 }
 

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkproto"
 )
@@ -251,6 +252,7 @@ func newClient(cfg ClientConfig) (*Client, error) {
 	orElse(&cfg.MaxOutstanding, 1024)
 	orElse(&cfg.MaxOutstandingBytes, 16<<20)
 	orElse(&cfg.WatchBuffer, 128)
+	cfg.Logger = logging.Queued(cfg.Logger, logging.MaxRecords)
 	c := &Client{
 		cfg: cfg, chroot: cfg.Chroot, log: cfg.Logger,
 		over: make(chan struct{}), stopped: make(chan struct{}), changed: make(chan struct{}),
@@ -381,6 +383,7 @@ func (c *Client) Err() error {
 // the error says that the session lives on until it expires. You may close
 // twice.
 func (c *Client) Close() error {
+	defer logging.Flush(c.log)
 	c.mu.Lock()
 	if c.state > zk.StateSuspended || c.closing {
 		c.mu.Unlock()

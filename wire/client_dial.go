@@ -140,13 +140,6 @@ func withShareOfTime(ctx context.Context, n time.Duration) (context.Context, con
 	return context.WithCancel(ctx)
 }
 
-// debug logs at level Debug, if there is a Logger.
-func (cfg *ClientConfig) debug(msg string, args ...any) {
-	if cfg.Logger != nil {
-		cfg.Logger.Debug(msg, args...)
-	}
-}
-
 // dial opens a connection, over TLS if asked for.
 func (cfg *ClientConfig) dial(ctx context.Context, server string) (net.Conn, error) {
 	nc, err := cfg.Dial(ctx, server)

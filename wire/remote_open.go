@@ -44,7 +44,7 @@ func Open(ctx context.Context, cfg ClientConfig) (*zk.Remote, error) {
 	defer giveUp(nil)
 	o.giveUp = giveUp
 	remote := zk.RemoteConfig{
-		Servers: o.servers, ServersOnly: cfg.ServersOnly, Dial: o.dial, Chroot: o.cfg.Chroot, Logger: cfg.Logger,
+		Servers: o.servers, ServersOnly: cfg.ServersOnly, Dial: o.dial, Chroot: o.cfg.Chroot, Logger: o.cfg.Logger,
 		Session: zk.SessionConfig{Timeout: cfg.Timeout, Auth: o.cfg.Auth},
 	}
 	if cfg.GetAuth != nil {
@@ -80,6 +80,7 @@ func newOpener(cfg ClientConfig) (o *opener, err error) {
 	if len(cfg.Auth) > 0 && cfg.GetAuth != nil {
 		return nil, errors.New("set either Auth or GetAuth")
 	}
+	cfg.Logger = logging.Quiet(cfg.Logger)
 	o = &opener{failures: &dialFailures{found: map[string]string{}}}
 	if o.book, err = newAddressBook(&cfg); err != nil {
 		return nil, err
@@ -152,7 +153,7 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 	defer o.mu.Unlock()
 	if err == nil {
 		o.failures = nil
-		o.cfg.debug("connected", "server", server)
+		o.cfg.Logger.Debug("connected", "server", server)
 		return nc, nil
 	}
 	o.dials++
@@ -169,10 +170,10 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 	_, permanent := errors.AsType[*permanentError](err)
 	if permanent && waiting {
 		if quiet, ok := o.warned.Allow(); ok {
-			logging.Quiet(o.cfg.Logger).Warn("a setting keeps this client out",
+			o.cfg.Logger.Warn("a setting keeps this client out",
 				"server", server, "err", err, "more", quiet)
 		}
 	}
-	o.cfg.debug("not connected", "server", server, "err", err)
+	o.cfg.Logger.Debug("not connected", "server", server, "err", err)
 	return nil, err
 }

@@ -274,5 +274,6 @@ func (s *Server) Close() error {
 	s.kill()
 	s.registry.endConns(errShutdown)
 	s.work.Wait()
+	logging.Flush(s.log)
 	return nil
 }

@@ -8,14 +8,20 @@ import (
 	"log/slog"
 	"strings"
 
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
 )
 
+// maxQueued is how many records may wait for a handler that is stuck. New writes wait
+// meanwhile, so only those under way and expired znodes add to them.
+const maxQueued = 100_000
+
 // Log writes audit records. A nil Log writes none.
 type Log struct {
-	log   *slog.Logger
-	spawn func(func()) bool
+	log    *slog.Logger
+	spawn  func(func()) bool
+	queued *Log
 }
 
 // New returns a Log that writes to log, or nil if log is nil. spawn runs a
@@ -24,7 +30,32 @@ func New(log *slog.Logger, spawn func(func()) bool) *Log {
 	if log == nil {
 		return nil
 	}
-	return &Log{log, spawn}
+	return &Log{log, spawn, &Log{log: logging.Queued(log, maxQueued)}}
+}
+
+// Queued returns the Log for Raft's goroutines, which must not wait for the handler.
+func (a *Log) Queued() *Log { return a.queued }
+
+// AwaitQueue precedes a write whose record will be queued. It waits while the handler
+// is behind, unless ctx or the session ends.
+func (a *Log) AwaitQueue(ctx context.Context, ended <-chan struct{}) {
+	if a == nil || ctx == nil {
+		return
+	}
+	if handled := logging.Backlog(a.queued.log); handled != nil {
+		select {
+		case <-handled:
+		case <-ctx.Done():
+		case <-ended:
+		}
+	}
+}
+
+// Flush waits a little for the queued records.
+func (a *Log) Flush() {
+	if a != nil {
+		logging.Flush(a.queued.log)
+	}
 }
 
 // write writes one record. who is nil if the caller was not a session.
@@ -105,12 +136,12 @@ func (a *Log) Sweep(q *state.Request, gone []string, out state.Outcome) {
 	case a == nil:
 	case q.Kind == state.ReqReap || q.Kind == state.ReqSweep:
 		for _, path := range gone {
-			a.write(nil, "reap", out, nil, slog.String("path", path))
+			a.queued.write(nil, "reap", out, nil, slog.String("path", path))
 		}
 	case len(gone) > 0:
 		id := q.Session
-		if write := func() { a.Ephemerals(id, gone, out) }; !a.spawn(write) {
-			write()
+		if !a.spawn(func() { a.Ephemerals(id, gone, out) }) {
+			a.queued.Ephemerals(id, gone, out)
 		}
 	}
 }

@@ -12,11 +12,12 @@ import (
 )
 
 // Quiet is the logger of a member: the user's, or slog.Default for warnings and errors alone.
+// It is Queued.
 func Quiet(l *slog.Logger) *slog.Logger {
-	if l != nil {
-		return l
+	if l == nil {
+		l = slog.New(&warnings{})
 	}
-	return slog.New(&warnings{})
+	return Queued(l, MaxRecords)
 }
 
 // warnings hands warnings and errors to whatever is the default logger at that time.

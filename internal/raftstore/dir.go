@@ -120,7 +120,7 @@ func mkdirAll(fsys fileSystem, path string) error {
 // osFiles is the file system of the operating system.
 type osFiles struct{}
 
-func (osFiles) folder(path string) folder { return &directory{path} }
+func (osFiles) folder(path string) folder { return &directory{dir: path} }
 
 func (osFiles) mkdir(path string) error {
 	info, err := os.Stat(path)

@@ -46,7 +46,7 @@ func TestCallsWaitForAnotherProgramsReader(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for _, share := range []uint32{0, syscall.FILE_SHARE_READ} {
 				synctest.Test(t, func(t *testing.T) {
-					d := &directory{t.TempDir()}
+					d := &directory{dir: t.TempDir()}
 					scan(t, d.path(lockName), share, 300*time.Millisecond)
 					if err := call(d); err != nil {
 						t.Errorf("beside a reader with share mode %d: got %v, want no error", share, err)
@@ -59,7 +59,7 @@ func TestCallsWaitForAnotherProgramsReader(t *testing.T) {
 
 func TestCompactionDoesNotWaitForABackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, began := &directory{t.TempDir()}, time.Now()
+		d, began := &directory{dir: t.TempDir()}, time.Now()
 		scan(t, d.path(segmentName(1)), syscall.FILE_SHARE_READ, time.Minute)
 		if gone := (&Segments{folder: d}).retire(1, 1); gone || time.Since(began) > 0 {
 			t.Errorf("retire returns %v after %v, want false at once", gone, time.Since(began))
@@ -69,7 +69,7 @@ func TestCompactionDoesNotWaitForABackup(t *testing.T) {
 
 func TestLockGivesUpOnAReaderThatStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &directory{t.TempDir()}
+		d := &directory{dir: t.TempDir()}
 		scan(t, d.path(lockName), syscall.FILE_SHARE_READ, time.Minute)
 		if _, err := LockDir(d.dir); !errors.Is(err, sharingViolation) {
 			t.Errorf("got %v, want a sharing violation", err)

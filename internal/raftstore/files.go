@@ -55,6 +55,7 @@ func OpenFiles(dir string, logger *slog.Logger) (*Files, error) {
 	if err != nil {
 		return nil, err
 	}
+	defer beginService(f)
 	return openFiles(f, logger)
 }
 

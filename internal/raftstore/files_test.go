@@ -169,7 +169,7 @@ func TestUnfinishedSnapshotLeavesNothing(t *testing.T) {
 	if err != nil || ids(t, s) != nil {
 		t.Error(err)
 	}
-	names, _ := (&directory{dir}).list()
+	names, _ := (&directory{dir: dir}).list()
 	if len(names) != 5 { // ours are gone, the others stay
 		t.Errorf("got %v, want the 5 files that are not ours", names)
 	}

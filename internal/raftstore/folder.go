@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/zk/zk/internal/busyfile"
 )
@@ -97,12 +98,43 @@ type reader interface {
 }
 
 // directory is a folder on disk.
-type directory struct{ dir string }
+type directory struct {
+	dir       string
+	inService atomic.Bool
+}
+
+// beginService lets a folder wait for file descriptors from now on. An error would
+// stop the member for good, whereas a stall ends. Until then a caller gets the error.
+func beginService(f folder) {
+	if d, ok := f.(*directory); ok {
+		d.inService.Store(true)
+	}
+}
+
+// withDescriptor makes a call that needs a file descriptor.
+func (d *directory) withDescriptor(call func() error) error {
+	if d.inService.Load() {
+		return busyfile.AwaitDescriptor(call)
+	}
+	return call()
+}
+
+func (d *directory) openFile(name string, flag int) (f *os.File, err error) {
+	err = d.withDescriptor(func() (err error) {
+		f, err = busyfile.OpenFile(d.path(name), flag, 0o600)
+		return err
+	})
+	return f, err
+}
 
 func (d *directory) path(name string) string { return filepath.Join(d.dir, name) }
 
 func (d *directory) list() (names []string, err error) {
-	entries, err := os.ReadDir(d.dir)
+	var entries []os.DirEntry
+	err = d.withDescriptor(func() (err error) {
+		entries, err = os.ReadDir(d.dir)
+		return err
+	})
 	for _, e := range entries {
 		names = append(names, e.Name())
 	}
@@ -110,11 +142,11 @@ func (d *directory) list() (names []string, err error) {
 }
 
 func (d *directory) create(name string) (writer, error) {
-	return busyfile.OpenFile(d.path(name), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	return d.openFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY)
 }
 
 func (d *directory) open(name string) (reader, int64, error) {
-	f, err := busyfile.OpenFile(d.path(name), os.O_RDONLY, 0)
+	f, err := d.openFile(name, os.O_RDONLY)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -127,7 +159,7 @@ func (d *directory) open(name string) (reader, int64, error) {
 }
 
 func (d *directory) edit(name string) (editor, error) {
-	f, err := busyfile.OpenFile(d.path(name), os.O_RDWR, 0)
+	f, err := d.openFile(name, os.O_RDWR)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +186,7 @@ func unlessMissing(err error) error {
 	return err
 }
 
-func (d *directory) sync() error { return SyncDir(d.dir) }
+func (d *directory) sync() error { return d.withDescriptor(func() error { return SyncDir(d.dir) }) }
 
 func (d *directory) free() (uint64, bool) { return freeIn(d.dir) }
 

@@ -46,7 +46,8 @@ func (s *Store) SetMarker(name string, values []string) error {
 		return s.set(key, b, func() {})
 	}
 	tmp := name + ".tmp"
-	if err := busyfile.WriteFile(s.dir.path(tmp), checksumValue(key, b), 0o600); err != nil {
+	write := func() error { return busyfile.WriteFile(s.dir.path(tmp), checksumValue(key, b), 0o600) }
+	if err := s.dir.withDescriptor(write); err != nil {
 		return err
 	}
 	return adopt(s.dir, tmp, name)

@@ -24,7 +24,7 @@ import (
 // CopyBolt reads a file of votes. log is nil if the log is in segments.
 func CopyBolt(dir, name string) (votes, log *raft.InmemStore, err error) {
 	log = raft.NewInmemStore()
-	votes, err = readBolt(&directory{dir}, name, log.StoreLog)
+	votes, err = readBolt(&directory{dir: dir}, name, log.StoreLog)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -40,7 +40,7 @@ func IsSegment(path string) bool { return segmentNumber(filepath.Base(path)) > 0
 // CopySegments opens a copy, in memory, of the log in a directory, or of a
 // single segment.
 func CopySegments(path string) (*Segments, error) {
-	d, only := &directory{path}, ""
+	d, only := &directory{dir: path}, ""
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.IsDir() {
@@ -73,7 +73,7 @@ func CopySegments(path string) (*Segments, error) {
 // ReadFiles opens the snapshots in a directory, only for reading. The directory
 // may be missing.
 func ReadFiles(dir string) (*Files, error) {
-	d := &directory{dir}
+	d := &directory{dir: dir}
 	_, err := d.list()
 	if errors.Is(err, fs.ErrNotExist) {
 		return NewMemory(nil), nil

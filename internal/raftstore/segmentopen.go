@@ -27,6 +27,7 @@ func OpenSegments(dir string, votes raft.StableStore) (*Segments, error) {
 	}); err != nil && err.Error() != errNotFound.Error() {
 		return nil, err
 	}
+	defer beginService(f)
 	return openSegments(f, segmentSize, len(identity) == 0)
 }
 

@@ -179,7 +179,8 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s.progress.L = &s.mu
 	if cfg.Dir != "" {
-		s.dir = &directory{cfg.Dir}
+		s.dir = &directory{dir: cfg.Dir}
+		beginService(s.dir)
 	}
 	if s.cache.limit == 0 {
 		s.cache.limit = defaultCache

@@ -55,6 +55,9 @@ type Txn struct {
 // of a session passes through here. step returns the caller's steps, which Write
 // does not change. The outcome includes the guard's checks.
 func (l *Lease) Write(ctx context.Context, w *Write, n int, step func(int) *state.Op) (out state.Outcome, err error) {
+	if w.Async {
+		l.Audit.AwaitQueue(ctx, l.done)
+	}
 	t, err := l.validate(ctx, w, n, step)
 	steps := t.Steps[t.Guards:]
 	if err == nil {
@@ -76,7 +79,9 @@ func (l *Lease) auditLate(w *Write, steps []state.Op) func(state.Outcome, error)
 	}
 	op, guard, async, late := w.Op, w.Guard, w.Async, w.Late // so that w does not escape
 	return func(out state.Outcome, err error) {
-		if err == nil || async { // otherwise Write has already recorded that the outcome is unknown
+		if async {
+			l.Audit.Queued().Txn(l.Caller(), op, steps, guard.Strip(out), err)
+		} else if err == nil { // otherwise Write has already recorded that the outcome is unknown
 			l.Audit.Txn(l.Caller(), op, steps, guard.Strip(out), err)
 		}
 		if late != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/certs"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/wire"
 )
@@ -122,7 +123,8 @@ func (f *Config) openInstances(ctx context.Context, hooks zk.Hooks, log *slog.Lo
 // Serve runs the members until ctx is canceled or a member stops by itself. It
 // prints one line to out when they are ready, and logs to errOut.
 func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
-	log := f.logger(errOut)
+	log := logging.Quiet(f.logger(errOut))
+	defer logging.Flush(log)
 	if advice := f.defaultClientHost(); advice != "" {
 		log.Warn(advice)
 	}

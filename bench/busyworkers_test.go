@@ -19,9 +19,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-const busyWorkers = 100
-
 var (
+	busyWorkers       = flag.Int("busy.workers", 100, "workers of an instance for each queue")
 	busyInstances     = flag.Int("busy.instances", 3, "instances in BenchmarkBusyWorkers")
 	busyWorkerCommand = testproc.Role("busy worker", busyWorker.run)
 )
@@ -52,7 +51,7 @@ func BenchmarkBusyWorkers(b *testing.B) {
 				var commands []*exec.Cmd
 				for _, s := range newSetups(b, "members", *busyInstances) {
 					backlog := int(busyFor.Seconds()) * 250 * *busyProcs
-					commands = append(commands, busyWorkerCommand(busyWorker{s, way, load.queues, backlog}))
+					commands = append(commands, busyWorkerCommand(busyWorker{s, way, *busyWorkers, load.queues, backlog}))
 				}
 				runBusyHosts(b, commands, func() { time.Sleep(*busyFor) })
 			})
@@ -64,6 +63,7 @@ func BenchmarkBusyWorkers(b *testing.B) {
 type busyWorker struct {
 	Setup   setup
 	Way     string
+	Workers int
 	Queues  [][]busyJob // each repeats its jobs
 	Backlog int         // that this instance adds to each queue
 }
@@ -106,7 +106,7 @@ func (w busyWorker) prepare(s zk.SessionSource, path string, jobs []busyJob, c *
 	case "pool":
 		return func(ctx context.Context) {
 			more := func(int) bool { return ctx.Err() == nil }
-			repeat(busyWorkers, more, func(_, i int) error { return c.run(ctx, jobs[i%len(jobs)]) })
+			repeat(w.Workers, more, func(_, i int) error { return c.run(ctx, jobs[i%len(jobs)]) })
 		}, nil
 	case "Prefetch":
 		retry.Prefetch = 500
@@ -117,7 +117,7 @@ func (w busyWorker) prepare(s zk.SessionSource, path string, jobs []busyJob, c *
 	err := repeat(64, func(i int) bool { return i < w.Backlog }, func(_, i int) error {
 		return put(context.Background(), jobs[i%len(jobs)])
 	})
-	return func(ctx context.Context) { work(ctx, busyWorkers, retry, c.handle) }, err
+	return func(ctx context.Context) { work(ctx, w.Workers, retry, c.handle) }, err
 }
 
 type jobCounts struct{ blocks, waited, interrupted, redelivered atomic.Int64 }

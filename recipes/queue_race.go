@@ -39,7 +39,8 @@ func (q *Queue[T]) claimMarked(
 ) (m *Message[T], err error) {
 	left, kind := true, by.kind
 	defer func() { q.scanner.unmark(e, left, watching) }()
-	if !by.slot.keep() {
+	defer by.slot.beginRace()()
+	if by.kind.inWork() && ctx.Err() != nil || !by.slot.keep() {
 		return nil, errThrottled
 	}
 	if kind == forWorkWithFailed {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"runtime"
 	"runtime/metrics"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +28,9 @@ const (
 	growEvery    = 100 * time.Millisecond
 )
 
+// minRaces is how many loops may race for a job at once while no job runs.
+const minRaces = 4
+
 // errThrottled means that a loop has given up its slot instead of claiming a job.
 var errThrottled = errors.New("the process is too busy for another job")
 
@@ -49,6 +51,9 @@ type throttle struct {
 	limit int        // of slots
 	taken int        // slots; above limit until enough loops have noticed
 	jobs  int        // started, and not yet acknowledged or returned
+
+	races   int // under way
+	mayRace sync.Cond
 
 	patience time.Duration // if no job starts or ends for this long, one more may start
 	overdue  int           // the number of jobs with that one; 0 once a job has ended
@@ -89,16 +94,19 @@ func newThrottle(ctx context.Context, loops int) *throttle {
 		s = goScheduler{}
 	}
 	t := &throttle{loops: loops, limit: loops, procs: s.Procs(), scheduler: s, wake: make(chan struct{}, 1)}
-	t.freed.L, t.patience = &t.mu, minPatience
+	t.freed.L, t.mayRace.L, t.patience = &t.mu, &t.mu, minPatience
 	return t
 }
 
 // floor is how many jobs may run however busy the process is.
 func (t *throttle) floor() int { return max(t.procs+1, t.overdue) }
 
+// vacant returns how many slots are free. It is negative if too many are taken.
+func (t *throttle) vacant() int { return max(t.limit, t.overdue) - t.taken }
+
 func (t *throttle) setLimit(limit int) {
-	t.limit = min(max(limit, t.floor()), t.loops)
-	for range t.limit - t.taken {
+	t.limit = min(max(limit, t.procs+1), t.loops)
+	for range t.vacant() {
 		t.freed.Signal()
 	}
 }
@@ -121,9 +129,7 @@ func (t *throttle) run(ctx context.Context) error {
 		case <-due:
 		}
 		// One lap may be long by a pause of the process, or short by luck.
-		laps := []time.Duration{t.timeLap(), t.timeLap(), t.timeLap()}
-		slices.Sort(laps)
-		due = t.adjust(laps[1])
+		due = t.adjust((t.timeLap() + t.timeLap() + t.timeLap()) / 3)
 	}
 }
 
@@ -144,19 +150,19 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	t.lap, t.lapBegan, t.sampled = lap, time.Time{}, now
+	t.lapBegan, t.sampled = time.Time{}, now
 	if t.jobs <= t.procs+1 {
 		t.baseLap += (min(lap, maxBaseLap) - t.baseLap) / 4
 	}
 	// A limit that is not in use stays, for the next backlog of such jobs.
 	inUse := 2*t.jobs >= t.limit
 	switch excess := t.excess(lap); {
-	case excess > 0 && t.jobs >= t.limit && now.Sub(t.progressed) >= t.patience:
+	case excess > 0:
 		// The jobs may be waiting for one that has not started. The pause doubles,
 		// because they may also just be long.
-		t.progressed, t.patience, t.overdue = now, 2*t.patience, t.jobs+1
-		t.setLimit(t.overdue)
-	case excess > 0:
+		if now.Sub(t.progressed) >= t.patience {
+			t.progressed, t.patience, t.overdue = now, 2*t.patience, t.jobs+1
+		}
 		t.setLimit(min(t.limit, t.jobs-excess))
 	case inUse && now.Sub(t.grown) >= growEvery:
 		t.grown = now
@@ -214,6 +220,7 @@ func (t *throttle) tryStart(last bool) bool {
 		return false
 	}
 	t.jobs++
+	t.mayRace.Signal()
 	t.progressed = now
 	return true
 }
@@ -240,7 +247,7 @@ func (s *loopSlot) acquire() {
 	t := s.throttle
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for t.taken >= t.limit {
+	for t.vacant() <= 0 {
 		t.freed.Wait()
 	}
 	t.taken++
@@ -256,11 +263,34 @@ func (s *loopSlot) keep() bool {
 	t := s.throttle
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s.held && t.taken > t.limit {
+	if s.held && t.vacant() < 0 {
 		t.taken--
 		s.held = false
 	}
 	return s.held
+}
+
+// beginRace waits until the loop may race for a job. Otherwise all idle loops would
+// claim from a new backlog before its first job has shown what it costs. Where the
+// ensemble chooses jobs, idleLoops has that effect.
+func (s *loopSlot) beginRace() (end func()) {
+	if s == nil {
+		return func() {}
+	}
+	t := s.throttle
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for t.races >= minRaces+2*t.jobs {
+		t.mayRace.Wait()
+	}
+	t.races++
+	t.mayRace.Signal() // There may be room for the next one too.
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.races--
+		t.mayRace.Signal()
+	}
 }
 
 // release is for the end of the loop.

@@ -17,9 +17,10 @@ import (
 // busyHost models a process with two processors, and runs 60 workers on a queue.
 // A job is the CPU time that it needs.
 type busyHost struct {
-	t   *testing.T
-	ctx context.Context
-	s   *zk.Session
+	t       *testing.T
+	ctx     context.Context
+	s       *zk.Session
+	cluster *zktest.Cluster
 
 	queue interface {
 		Put(context.Context, time.Duration) error
@@ -83,7 +84,7 @@ func onBusyHosts(t *testing.T, test func(h *busyHost)) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				holdClients(c)
-				h := &busyHost{t: t, ctx: ctx, s: session(t, ctx, c.Member(0))}
+				h := &busyHost{t: t, ctx: ctx, cluster: c, s: session(t, ctx, c.Member(0))}
 				h.queue = recipes.NewQueue[time.Duration](h.s, "/q")
 				switch name {
 				case "prefetch":
@@ -126,6 +127,17 @@ func TestBusyWorkLeavesJobsToOthers(t *testing.T) {
 		time.Sleep(time.Second)
 		other.want("running elsewhere", &other.running, 28, 30)
 		other.want("redelivered", &other.redelivered, 0, 0)
+	})
+}
+
+// Q-L8
+func TestWorkClaimsNewBacklogInSteps(t *testing.T) {
+	onBusyHosts(t, func(h *busyHost) {
+		h.put(60, time.Hour)
+		h.cluster.SlowDisk(0, 300*time.Millisecond) // A write takes several laps.
+		defer h.work(0)()
+		time.Sleep(5 * time.Second)
+		h.want("running", &h.running, 3, 40)
 	})
 }
 

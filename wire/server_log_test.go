@@ -52,7 +52,8 @@ func TestDefaultLoggerGetsOnlyWarnings(t *testing.T) {
 	if !strings.Contains(log.String(), "something") {
 		t.Error("a warning was lost")
 	}
-	if logOf(before) != before {
+	logOf(slog.Default()).Info("given")
+	if !strings.Contains(log.String(), "given") {
 		t.Error("a logger that was given is not used")
 	}
 }

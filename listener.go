@@ -170,6 +170,8 @@ type pendingCall struct {
 //
 // As in ZooKeeper, only its size limits a transaction. [Config.MaxTxnOps] does
 // not apply. [Config.ZooKeeperLimits] allows longer paths and ACLs.
+//
+// Like every write, Go waits while the handler of [Config.Audit] is blocked.
 func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 	if done == nil {
 		done = make(chan *Call, 1)

@@ -28,7 +28,7 @@ const (
 	growEvery    = 100 * time.Millisecond
 )
 
-// minRaces is how many loops may race for a job at once while no job runs.
+// minRaces is how many idle loops may race for a job at once while no job runs.
 const minRaces = 4
 
 // errThrottled means that a loop has given up its slot instead of claiming a job.
@@ -52,7 +52,7 @@ type throttle struct {
 	taken int        // slots; above limit until enough loops have noticed
 	jobs  int        // started, and not yet acknowledged or returned
 
-	races   int // under way
+	races   int // of idle loops, under way
 	mayRace sync.Cond
 
 	patience time.Duration // if no job starts or ends for this long, one more may start
@@ -236,6 +236,7 @@ func (t *throttle) finish() {
 type loopSlot struct {
 	throttle *throttle
 	held     bool
+	worked   time.Time // when its last job ended
 }
 
 // acquire waits until the loop may claim a job. It needs no context: when Work stops,
@@ -274,13 +275,13 @@ func (s *loopSlot) keep() bool {
 // claim from a new backlog before its first job has shown what it costs. Where the
 // ensemble chooses jobs, idleLoops has that effect.
 func (s *loopSlot) beginRace() (end func()) {
-	if s == nil {
+	if s == nil || time.Since(s.worked) < growEvery { // Its next job only replaces the last.
 		return func() {}
 	}
 	t := s.throttle
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for t.races >= minRaces+2*t.jobs {
+	for t.races >= max(minRaces, t.jobs) {
 		t.mayRace.Wait()
 	}
 	t.races++

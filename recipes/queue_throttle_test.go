@@ -109,7 +109,7 @@ func TestWorkSettlesAtWhatProcessorsCanDo(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			h.want("computing", &h.computing, 0, 25)
 		}
-		h.want("done in 10 s", &h.done, 90, 120)
+		h.want("done in 10 s", &h.done, 75, 125) // 100, give or take those under way
 	})
 }
 
@@ -134,9 +134,10 @@ func TestBusyWorkLeavesJobsToOthers(t *testing.T) {
 func TestWorkClaimsNewBacklogInSteps(t *testing.T) {
 	onBusyHosts(t, func(h *busyHost) {
 		h.put(60, time.Hour)
-		h.cluster.SlowDisk(0, 300*time.Millisecond) // A write takes several laps.
+		h.cluster.SlowDisk(0, time.Second) // A write takes several laps.
 		defer h.work(0)()
-		time.Sleep(5 * time.Second)
+		time.Sleep(15 * time.Second)
+		h.cluster.SlowDisk(0, 0)
 		h.want("running", &h.running, 3, 40)
 	})
 }

@@ -300,6 +300,7 @@ func (w *worker[T]) loop(ctx context.Context) error {
 		}
 		if err == nil {
 			err = last.handle(ctx)
+			slot.worked = time.Now()
 		}
 		if err != nil {
 			return err

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/busyfile"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -77,7 +76,6 @@ func Open(ctx context.Context, members int, cfg Config) (*Cluster, error) {
 	if members < 0 || cfg.NonVoters < 0 || cfg.NonVoters >= max(members, 1) {
 		return nil, fmt.Errorf("zktest: %d members, %d of them observers", members, cfg.NonVoters)
 	}
-	cfg.OnDisk = busyfile.Abs(cfg.OnDisk)
 	c := &Cluster{cfg: cfg, net: memnet.New(cfg.Seed)}
 	c.clients.net = memnet.New(cfg.Seed)
 	var peers []zk.Peer

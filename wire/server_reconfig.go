@@ -60,13 +60,31 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	if err == nil {
 		err = c.listener.Allowed(ctx, zkproto.ConfigPath, zk.PermWrite)
 	}
-	if err == nil {
-		leave, err = removeReplaced(ctx, c.srv.Member, join, leave)
-	}
 	if err != nil {
 		return false, 0, err
 	}
-	return slices.Contains(leave, c.srv.Member.ID()), 0, changeMembers(ctx, c.srv.Member, have, join, leave)
+	m := c.srv.Member
+	if leave, err = removeReplaced(ctx, m, join, leave); err == nil {
+		err = changeMembers(ctx, m, have, join, leave)
+	}
+	if err != nil {
+		c.srv.log.Warn("reconfig failed", "client", c.addr, "err", err)
+		return false, 0, reconfigError(m, err)
+	}
+	return slices.Contains(leave, m.ID()), 0, nil
+}
+
+// reconfigError returns the client's error for a change that has failed. Some codes
+// end a connection, because they usually mean that m cannot serve. While it can, they
+// are about the other server, and the client gets one of ZooKeeper's instead.
+func reconfigError(m *zk.Member, err error) error {
+	switch code := zk.CodeOf(err); {
+	case !closesSilently(code), m.Err() != nil, m.RoleInfo().Leader == "":
+		return err
+	case code == zk.ErrNotMember, code == zk.ErrWiped:
+		return &zk.Error{Op: "reconfig", Code: zk.ErrBadArguments, Err: err}
+	}
+	return &zk.Error{Op: "reconfig", Code: zk.ErrNoQuorumForConfig, Err: err}
 }
 
 // removeReplaced handles the servers that both leave and join, and returns the

@@ -3,11 +3,16 @@
 package wire
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"hash/crc32"
+	"log/slog"
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkproto"
@@ -80,6 +85,61 @@ func TestReconfigChangesMembers(t *testing.T) {
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
 		c.want(tc.want, zkproto.OpReconfig, reconfigBody("", "1", "", -1))
 	}
+}
+
+// The reply has the observer, even from a member that learns of it late (OP-43, OP-47).
+func TestReconfigAddsARemovedObserverAgain(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{SuperDigest: zk.DigestID("super:secret")}}
+	bubble(t, 3, cfg, func(s *Server) { s.Reconfig = true }, func(t *testing.T, e *ensemble) {
+		l := e.leader()
+		e.SlowDisk((l+1)%3, 50*time.Millisecond)
+		for _, i := range []int{l, l, (l + 1) % 3} {
+			c := e.open(i)
+			c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
+			p := c.want(0, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:observer", "", "", -1))
+			if text := string(p.Buffer()); !strings.Contains(text, "server.7=") {
+				t.Errorf("config %q, want server 7 in it", text)
+			}
+			c.want(0, zkproto.OpReconfig, reconfigBody("", "7", "", -1))
+		}
+	})
+}
+
+// A refusal of another server costs the client no connection, and its reason is logged (OP-42).
+func TestReconfigReportsARefusedServer(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{SuperDigest: zk.DigestID("super:secret"), MaxTimeout: time.Hour}}
+	var log bytes.Buffer
+	bubble(t, 3, cfg, func(s *Server) {
+		s.Reconfig, s.Logger = true, slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	}, func(t *testing.T, e *ensemble) {
+		l := e.leader()
+		c, err := Dial(e.ctx, ClientConfig{
+			Servers: []string{portName(l)}, Dial: e.dialClient, Timeout: 4 * reconfigTime,
+			Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("super:secret")}},
+		})
+		must(t, err)
+		defer c.Close()
+		for _, row := range []struct {
+			id, host, reason string
+			want             zk.Code
+		}{
+			{zktest.Name((l + 1) % 3), "twin", "duplicate id", zk.ErrBadArguments},
+			{"7", "stalled", "not catching up", zk.ErrNoQuorumForConfig},
+		} {
+			i, err := e.Start(e.ctx, func(cfg *zk.Config) {
+				addr := row.host + ":1"
+				cfg.ID, cfg.Advertise, cfg.Transport, cfg.Join = row.id, addr, e.Network().Host(addr), []string{"nowhere"}
+			})
+			must(t, err)
+			e.StallDisk(i, 2*reconfigTime)
+			_, _, err = c.Reconfig(e.ctx, []string{"server." + row.id + "=" + row.host + ":1:2"}, nil, nil, -1)
+			synctest.Wait()
+			if !errors.Is(err, row.want) || !strings.Contains(log.String(), row.reason) {
+				t.Errorf("%s: %v, and the log has %q; want %v and %q", row.host, err, &log, row.want, row.reason)
+			}
+			e.StallDisk(i, 0)
+		}
+	})
 }
 
 // A single member that others can reach grows by reconfig, as ZooKeeper does with

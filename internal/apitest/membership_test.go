@@ -165,6 +165,8 @@ func TestAddObserverThatDoesNotRunYet(t *testing.T) {
 		expect := m.ExpectMember //nolint:staticcheck // the deprecated method must keep working
 		rig.Wants(t, expect(ctx, zk.Peer{ID: late, Addr: late, Voter: true}), zk.ErrBadArguments)
 		must(t, expect(ctx, zk.Peer{ID: late, Addr: late}))
+		must(t, m.RemoveMember(ctx, late)) // it has no data directory that would have to stay out
+		must(t, expect(ctx, zk.Peer{ID: late, Addr: late}))
 		must(t, expect(ctx, zk.Peer{ID: late, Addr: late}))
 		rig.Create(t, ctx, rig.Session(t, ctx, m), "/x", zk.Persistent)
 		i, err := c.Add(ctx, false)

@@ -92,11 +92,19 @@ func (m *Membership) Add(ctx context.Context, op string, p Peer) error {
 }
 
 func (m *Membership) add(ctx context.Context, op string, who state.Member, votes bool) error {
-	return m.request(ctx, op, joinRequest(who, votes), func(s *state.State) bool {
-		voter, listed := s.Server(who.ID)
-		r := s.Member(who.ID)
-		return listed && (voter || !votes) || r != nil && r.Removed
-	})
+	return m.request(ctx, op, joinRequest(who, votes), m.added(who.ID, votes))
+}
+
+// added returns a test for whether the state shows a member that is about to be added.
+// A later removal counts too, because it may hide the addition. An earlier one does not.
+func (m *Membership) added(id string, votes bool) func(*state.State) bool {
+	var before state.Zxid
+	m.node.machine.Read(func(s *state.State) { before = s.ShownAt() })
+	return func(s *state.State) bool {
+		voter, listed := s.Server(id)
+		r := s.Member(id)
+		return listed && (voter || !votes) || r != nil && r.Removed && s.ShownAt() > before
+	}
 }
 
 // Expect adds an observer that may not run yet.
@@ -105,10 +113,7 @@ func (m *Membership) Expect(ctx context.Context, op string, p Peer) error {
 }
 
 func (m *Membership) expect(ctx context.Context, op string, who state.Member) error {
-	return m.request(ctx, op, adminRequest{kind: adminExpect, member: who}.encode(), func(s *state.State) bool {
-		r := s.Member(who.ID)
-		return s.IsServer(who.ID) || r != nil && r.Removed
-	})
+	return m.request(ctx, op, adminRequest{kind: adminExpect, member: who}.encode(), m.added(who.ID, false))
 }
 
 // Demote makes a voter an observer.

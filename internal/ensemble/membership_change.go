@@ -404,6 +404,13 @@ func (c *changer) expect(ctx context.Context, l *leadership, m state.Member) err
 	if err := c.checkRoom(m); err != nil {
 		return err
 	}
+	// The state keeps a removed data directory out, and takes two unknown ones for the same.
+	// A member that never ran has none to keep out, so a placeholder replaces its record first.
+	if was := c.node.record(m.ID); was.Removed && was.Storage == "" {
+		if err := c.record(ctx, "expect member", state.Member{ID: m.ID, Storage: "none"}); err != nil {
+			return err
+		}
+	}
 	if err := c.record(ctx, "expect member", m); err != nil {
 		return err
 	}

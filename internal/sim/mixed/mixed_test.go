@@ -23,8 +23,8 @@ import (
 
 const module = "github.com/zk/zk"
 
-// releases are the last one, and the last with the format before.
-var releases = []string{"634f3b9f", "3c252d1d"}
+// releases are the last two, and the last with the format before.
+var releases = []string{"19b5a3e6", "634f3b9f", "3c252d1d"}
 
 var (
 	seeds = flag.Int("mixed.seeds", 20, "schedules of random faults")
@@ -70,6 +70,7 @@ func overlay(t *testing.T, release string) string {
 		}
 	}
 	add(os.DirFS("testdata"), "member/member.go")
+	add(os.DirFS("testdata"), "member/client.go")
 	list, err := json.Marshal(map[string]any{"Replace": files})
 	testkit.Must(t, err)
 	file := filepath.Join(dir, "overlay.json")

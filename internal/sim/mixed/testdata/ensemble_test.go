@@ -26,6 +26,7 @@ const (
 
 type member interface {
 	Close() error
+	Serve(today.Host) (stop func())
 	SlowDisk(time.Duration)
 	StallDisk(time.Duration)
 	Leader() string

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -226,6 +227,10 @@ type Config struct {
 	// HeartbeatEvery is the time between two heartbeats to a member. One that is up
 	// to date gets no other request in between. With 0, it gets all that raft sends.
 	HeartbeatEvery time.Duration
+
+	// Urgent lists the kinds of calls that are first to get a connection. When a burst
+	// begins, calls overlap, and each new connection takes seconds.
+	Urgent []byte
 
 	// Load stretches the timeouts of raft's RPCs and of handshakes. It may be nil.
 	Load *load.Meter
@@ -486,7 +491,7 @@ func (n *Net) do(
 	for again := false; ; again = true {
 		written := cn != nil
 		if !written {
-			if cn, err = p.get(ctx, timeout); err != nil {
+			if cn, err = p.get(ctx, timeout, slices.Contains(n.cfg.Urgent, kind)); err != nil {
 				return nil, Identity{}, n.preferCause(ctx, err)
 			}
 		}

@@ -42,15 +42,19 @@ type poolResult struct {
 }
 
 // get takes an idle connection, or waits until one is dialled or put back. It gives
-// up after timeout, if that is above zero.
-func (p *pool) get(ctx context.Context, timeout time.Duration) (*connection, error) {
+// up after timeout, if that is above zero. An urgent caller waits in front of the others.
+func (p *pool) get(ctx context.Context, timeout time.Duration, urgent bool) (*connection, error) {
 	p.mu.Lock()
 	if cn := p.idleLocked(); cn != nil {
 		p.mu.Unlock()
 		return cn, nil
 	}
 	w := make(chan poolResult, 1)
-	p.waiting = append(p.waiting, w)
+	if urgent {
+		p.waiting = slices.Insert(p.waiting, 0, w)
+	} else {
+		p.waiting = append(p.waiting, w)
+	}
 	p.mu.Unlock()
 
 	if timeout > 0 {
@@ -106,7 +110,7 @@ func (p *pool) send(kind byte, req []byte) *connection {
 	return cn
 }
 
-// put takes a connection back. The longest waiting caller gets it.
+// put takes a connection back. The first waiting caller gets it.
 func (p *pool) put(cn *connection) {
 	if cn.spoiled || p.net.unproven(cn) {
 		p.discard(cn)

@@ -290,7 +290,7 @@ const (
 func (n *Net) awaitReachable(p *peer, term uint64) {
 	for n.cfg.Leads(p.id, term) {
 		next := time.Now().Add(redialEvery)
-		cn, err := p.raft.get(n.ctx, redialEvery)
+		cn, err := p.raft.get(n.ctx, redialEvery, false)
 		if err == nil {
 			p.raft.put(cn)
 		}

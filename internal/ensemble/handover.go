@@ -82,10 +82,12 @@ func (h *handover) run() {
 		}
 		alarm := h.probe()
 		v := h.view()
-		h.node.load.Raise(v.QuorumDelay())
+		shared := v.QuorumDelay()
+		h.node.load.Raise(shared)
+		h.prober.busyAlone.Store(v.Own.Delay >= load.Busy && shared < load.Busy)
 		pause = wait.UntilTick(load.Every)
 		if alarm { // busy voters learn of each other late, so their patience lasts longer
-			pause = wait.UntilTick(roundEvery) + load.Allowance(v.QuorumDelay())/patience
+			pause = wait.UntilTick(roundEvery) + load.Allowance(shared)/patience
 		}
 		h.publish(v)
 		if l := h.node.leadership.Load(); l != nil {

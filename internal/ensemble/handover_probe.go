@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/codec"
@@ -92,6 +93,8 @@ type prober struct {
 	lateAfter time.Duration // by default 200 ms, the least that TCP takes to repeat a lost packet
 	lostAfter time.Duration // how long a probe waits, and how long its answer counts
 
+	busyAlone atomic.Bool // this voter is busy, and the rest of a quorum is not
+
 	mu    sync.Mutex // guards links, and each of them
 	links map[string]*link
 }
@@ -101,6 +104,15 @@ func newProber(p *peers) *prober {
 	return &prober{peers: p, load: p.node.load, lateAfter: beat / 5, lostAfter: 2 * beat, links: map[string]*link{}}
 }
 
+// late returns from when a probe is late. Only a load that the quorum shares excuses it,
+// or a busy leader would be slow to step down for idle voters.
+func (p *prober) late() time.Duration {
+	if p.busyAlone.Load() {
+		return p.lateAfter
+	}
+	return p.load.Stretch(p.lateAfter)
+}
+
 // grade does not ask why probes were late: for a cut, distance, lost packets, a broken
 // connection, or a host that stands still.
 func (p *prober) grade(k link) rank.Peer {
@@ -108,7 +120,7 @@ func (p *prober) grade(k link) rank.Peer {
 	late, inARow := 0, 0
 	for _, trip := range k.trips {
 		peer.Trip += trip / time.Duration(len(k.trips))
-		inARow = streak(inARow, trip > p.load.Stretch(p.lateAfter))
+		inARow = streak(inARow, trip > p.late())
 		late += min(inARow, 1)
 	}
 	if k.lowBandwidth || inARow >= probeWindow/2 {
@@ -142,7 +154,7 @@ func (p *prober) round(ids []string, alarm, test bool) {
 		if (test || k.lowBandwidth) && k.padding == 0 && timely && now.After(k.nextTest) && n.isVoter(id) {
 			k.padding = firstPadding
 		}
-		k.sent, k.due = now, now.Add(p.load.Stretch(p.lateAfter))
+		k.sent, k.due = now, now.Add(p.late())
 		if k.padding > 0 { // TCP needs a few round trips to get up to speed
 			k.due = k.due.Add(p.lateAfter + 4*slices.Min(k.trips))
 		}

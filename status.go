@@ -15,9 +15,9 @@ import (
 )
 
 // Ready returns once a leader is known, and this member has applied everything
-// that was committed when it asked. A member that joins also waits for the vote
-// that it is due, so that the next one may stop. An error says why it stopped
-// waiting: ctx is done, or the member has stopped.
+// that was committed when it asked. A member that joins also waits until the leader
+// has decided on its vote, so that the next one may call Shutdown. An error says why
+// it stopped waiting: ctx is done, or the member has stopped.
 func (m *Member) Ready(ctx context.Context) error {
 	if err := m.checkCall(ctx, "ready"); err != nil {
 		return err

@@ -20,7 +20,10 @@
 // instance has to be discovered by others, or has to discover one that is.
 // Groups that cannot discover each other bootstrap separate ensembles.
 //
-// A few seeds are enough. But an address that was looked up may be stale, and lead
-// to another installation. So if the lists differ, an instance may wait until its
-// seed has run for a minute. IP addresses that you write into Names need no wait.
+// A few seeds are enough, but name at least two. A seed that returns empty must
+// discover a member, or it may bootstrap another ensemble with new instances.
+//
+// An address that was looked up may be stale, and lead to another installation. So
+// if the lists differ, an instance may wait until its seed has run for a minute. IP
+// addresses that you write into Names need no wait.
 package discover

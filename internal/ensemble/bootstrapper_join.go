@@ -96,11 +96,12 @@ func (b *bootstrapper) tryJoin(ctx context.Context, addr string) error {
 func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) error {
 	ctx, cancel := b.node.load.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	body, _, err := b.peers.net.Poll(ctx, addr, kindAdmin, joinRequest(b.node.self(), voter))
+	body, who, err := b.peers.net.Poll(ctx, addr, kindAdmin, joinRequest(b.node.self(), voter))
 	if err == nil {
 		_, err = readResponse(body)
 	}
-	if err == nil {
+	// Only a new handshake shows the ensemble of an instance that was still joining itself.
+	if err == nil || who.Cluster == "" {
 		b.peers.net.HangUp(addr)
 	}
 	switch code := state.CodeOf(err); code {

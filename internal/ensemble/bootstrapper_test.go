@@ -590,3 +590,18 @@ func TestOversizedPeersStopBootstrap(t *testing.T) {
 		}
 	})
 }
+
+func TestJoinThroughAnInstanceThatIsStillJoining(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		joining(t, network, "b", "a")
+		c := joining(t, network, "c", "b")
+		time.Sleep(time.Second)
+		joining(t, network, "a")
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		if err := c.Ready(ctx); err != nil || !c.isVoter("c") {
+			t.Errorf("got %v, want c to be ready as a voter", err)
+		}
+	})
+}

@@ -133,7 +133,8 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 	}
 	proven = request.Len() == 0 || d.peers.contactWith(from.Storage).proven
 	if q := readDiscoveryRequest(request); !proven {
-		proven = q.proven == d.node.store.StorageID || d.hasSameList(q) || d.node.lastIndex() == 0 && d.peers.lasts(from)
+		proven = q.proven == d.node.store.StorageID || d.hasSameList(q) ||
+			d.node.lastIndex() == 0 && d.peers.lasts(from) // 19b5a3e6 passes no proof on
 	}
 	if proven {
 		d.peers.prove(from.Storage)

@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -143,8 +144,26 @@ func TestEnsemblesAgreeOnWhichIsLarger(t *testing.T) {
 		requireOneEnsemble(t, smaller...)
 		requireOneEnsemble(t, larger...)
 		here.ids.Store("abcxy")
-		there.ids.Store("wxyzab")
 		time.Sleep(2 * splitBrainEvery)
+		if err := errors.Join(smaller[0].Leases.Withheld(), larger[0].Leases.Withheld()); err != nil {
+			t.Errorf("while the larger one may be a neighbour: got %v, want leases", err)
+		}
+		there.ids.Store("wxyzab")
+		time.Sleep(2*splitBrainEvery + time.Second)
 		checkYields(t, smaller[0], larger[0])
+	})
+}
+
+func TestAnAddressThatOnlyOneInstanceListsHoldsUpTheBootstrap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		site := openAtIPs(t, network, "ab", answers("abc"))
+		time.Sleep(time.Second)
+		link := openAtIPs(t, network, "c", answers("abcx"))[0]
+		time.Sleep(10 * time.Second)
+		if why := link.Roles.Leaderless(); !strings.Contains(why, ips("x")[0]+": connection refused") {
+			t.Errorf("c says %q, want that it waits for x", why)
+		}
+		requireOneEnsemble(t, append(openAtIPs(t, network, "xyz", answers("xyz")), site[0], link)...)
 	})
 }

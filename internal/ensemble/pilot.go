@@ -31,6 +31,7 @@ type pilot struct {
 	health  *health
 	changes *changer
 
+	found            *recent // other ensembles that its list leads to
 	rivals           *recent // other ensembles that it has found where a member should be
 	warnedSplitBrain logging.Limit
 }

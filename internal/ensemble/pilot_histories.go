@@ -65,6 +65,7 @@ func (p *pilot) watchHistories(l *leadership) {
 		}
 		select {
 		case <-time.After(splitBrainEvery):
+		case <-p.found.arrived:
 		case <-p.health.strangers.arrived:
 			wait.Sleep(l.ctx, callBackAfter)
 		case <-l.ctx.Done():
@@ -80,10 +81,14 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	ctx, cancel := context.WithTimeout(l.ctx, p.node.load.Stretch(5*time.Second))
 	defer cancel()
 	cfg, at := p.node.cfg, p.peers.addresses(ctx)
-	// The members' addresses are not needed, because Discover also finds a
-	// running member that has bootstrapped anew.
+	callers := p.health.strangers.list()
+	// In a fleet an address may pass to another service, so only Discover finds a rival. That
+	// rival's leader is among the callers if it has found this ensemble too.
 	if cfg.Discover != nil {
 		at.members = nil
+		if len(p.found.list()) == 0 {
+			callers = nil
+		}
 	}
 	own, seen := []string{cfg.Advertise}, map[string]bool{p.node.store.StorageID: true}
 	for id := range p.health.roster.answers() {
@@ -91,8 +96,10 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	}
 	members, sizes = map[string][]string{p.peers.cluster(): slices.Clone(own)}, map[string]int{}
 	found := map[string]map[string]sighting{} // by ensemble and address
-	for addr, s := range p.peers.search(ctx, without(append(at.all(), p.health.strangers.list()...), own)) {
+	mutual := map[string]bool{}
+	for addr, s := range p.peers.search(ctx, without(append(at.all(), callers...), own)) {
 		cluster := s.who.Cluster
+		mutual[cluster] = mutual[cluster] || s.rival.foundCaller
 		ours := cluster == "" || cluster == p.peers.cluster()
 		if ours || seen[s.who.Storage] || !p.related(s) && !slices.Contains(at.given, addr) {
 			continue
@@ -103,7 +110,7 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 		found[cluster][addr], seen[s.who.Storage] = s, true
 	}
 	for cluster, at := range found {
-		if size, ok := p.weigh(cluster, at); ok {
+		if size, ok := p.weigh(cluster, at, mutual[cluster]); ok {
 			members[cluster], sizes[cluster] = slices.Collect(maps.Keys(at)), size
 		}
 	}
@@ -119,16 +126,18 @@ func (p *pilot) related(s sighting) bool {
 }
 
 // wasEmptied reports whether a member has bootstrapped anew, and has generated another id. Only its
-// address is left to go by. Any neighbour may have got that, so it must have been found alone there.
+// address is left to go by. Any neighbour may have got that, so it counts only while it is alone,
+// and never makes this ensemble yield.
 func (p *pilot) wasEmptied(s sighting) bool {
 	hadAddr := func(id string) bool { return raftstore.IsGenerated(id) && p.peers.lastAddr(id) == s.who.Addr }
-	return (s.rival.running == 1 || slices.Contains(p.rivals.list(), s.who.Cluster)) &&
+	return s.rival.running == 1 && p.running() > 1 &&
 		raftstore.IsGenerated(s.who.ID) && slices.ContainsFunc(p.peers.others(), hadAddr)
 }
 
 // weigh decides whether an ensemble is a rival, or a stranger at a stale address. found
-// has its members by address. size is what it says of itself, or 0 if Peers has other ids there.
-func (p *pilot) weigh(cluster string, found map[string]sighting) (size int, isRival bool) {
+// has its members by address. size is what it says of itself, if it has found this one too, or
+// has members of it. A neighbour that knows nothing of this ensemble must not stop it.
+func (p *pilot) weigh(cluster string, found map[string]sighting, mutual bool) (size int, isRival bool) {
 	n := p.node
 	var members []raftnet.Identity
 	var related, listed, named, alone bool
@@ -143,10 +152,11 @@ func (p *pilot) weigh(cluster string, found map[string]sighting) (size int, isRi
 	if !related && !named && !p.peers.confirms(alone, members...) {
 		return 0, false
 	}
+	p.found.add(cluster)
 	if listed {
 		p.rivals.add(cluster)
 	}
-	if n.cfg.Discover == nil && !listed && !related {
+	if !mutual && (n.cfg.Discover != nil || !listed && !related) {
 		size = 0
 	}
 	return size, true

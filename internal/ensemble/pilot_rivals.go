@@ -27,11 +27,13 @@ import (
 type rival struct {
 	running     int // 0 if it has no leader, or is of an earlier release
 	listsCaller bool
+	foundCaller bool // its own list leads to the caller's ensemble; only its leader knows
 	twin        bool // one of its running members has the caller's id
 }
 
 // Other members read these parts of a refusal, so they must not change.
 const (
+	foundText       = "; it has found the caller's ensemble"
 	twinText        = "; it runs the caller's id"
 	runningText     = "; running members of the ensemble that refuses: "
 	listsCallerText = ", and it lists the caller"
@@ -44,22 +46,18 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 	if !errors.Is(err, state.ErrClusterMismatch) {
 		return err
 	}
-	// With Discover the caller is not called back, because in a fleet an
-	// address may pass from one service to another.
-	if n.cfg.Discover == nil && Reachable(remote.Addr) {
+	if Reachable(remote.Addr) {
 		p.health.strangers.add(remote.Addr)
 	}
 	if n.life.booting() || n.leader() == "" {
 		return err
 	}
-	if n.isServer(remote.ID) && !p.health.roster.get(remote.ID).absent {
-		err = fmt.Errorf("%w%s", err, twinText)
-	}
-	err = fmt.Errorf("%w%s%d", err, runningText, p.running())
-	if p.peers.lists(remote) || slices.Contains(p.rivals.list(), remote.Cluster) {
-		err = fmt.Errorf("%w%s", err, listsCallerText)
-	}
-	return err
+	return fmt.Errorf("%w%v", err, rival{
+		running:     p.running(),
+		listsCaller: p.peers.lists(remote) || slices.Contains(p.rivals.list(), remote.Cluster),
+		foundCaller: slices.Contains(p.found.list(), remote.Cluster),
+		twin:        n.isServer(remote.ID) && !p.health.roster.get(remote.ID).absent,
+	})
 }
 
 // running is the size of this ensemble in a split brain. Each side counts only its own members,
@@ -68,11 +66,27 @@ func (p *pilot) running() int {
 	return max(len(p.node.servers())-len(p.health.roster.unreachable()), 1)
 }
 
+// String returns the end of a refusal.
+func (r rival) String() (text string) {
+	if r.foundCaller {
+		text += foundText
+	}
+	if r.twin {
+		text += twinText
+	}
+	text += runningText + strconv.Itoa(r.running)
+	if r.listsCaller {
+		text += listsCallerText
+	}
+	return text
+}
+
 // readRival decodes the error of a call.
 func readRival(err error) (r rival) {
 	if refused, ok := errors.AsType[*raftnet.RefusedError](err); ok {
 		before, text, _ := strings.Cut(refused.Reason, runningText)
-		r.twin = strings.HasSuffix(before, twinText)
+		before, r.twin = strings.CutSuffix(before, twinText)
+		r.foundCaller = strings.HasSuffix(before, foundText)
 		text, r.listsCaller = strings.CutSuffix(text, listsCallerText)
 		r.running, _ = strconv.Atoi(text)
 	}

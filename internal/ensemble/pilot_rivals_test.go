@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/transport/memnet"
@@ -127,9 +128,27 @@ func TestEmptiedFounderWithAGeneratedIDYields(t *testing.T) {
 		founder := at("a", "x")
 		time.Sleep(3 * splitBrainEvery)
 		checkYields(t, founder, c)
-		at("d", "d", "c")
+		at("d", "d", "a") // it was a neighbour, which now grows
 		at("e", "e", "a")
-		time.Sleep(2 * recentFor)
-		checkYields(t, founder, c)
+		for range 2 * recentFor / time.Second {
+			if err := c.Leases.Withheld(); err != nil {
+				t.Fatalf("beside a larger neighbour: got %v, want leases", err)
+			}
+			time.Sleep(time.Second)
+		}
 	})
+}
+
+func TestFormatsOfRefusalsByARival(t *testing.T) {
+	const running = "; running members of the ensemble that refuses: 3"
+	for text, r := range map[string]rival{
+		running:                               {running: 3},
+		running + ", and it lists the caller": {running: 3, listsCaller: true},
+		"; it runs the caller's id" + running: {running: 3, twin: true},
+		"; it has found the caller's ensemble; it runs the caller's id" + running: {running: 3, twin: true, foundCaller: true},
+	} {
+		if got := readRival(&raftnet.RefusedError{Reason: "why" + text}); got != r || r.String() != text {
+			t.Errorf("%#v is encoded as %q, and %q is decoded as %#v", r, r, text, got)
+		}
+	}
 }

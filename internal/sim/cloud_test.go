@@ -162,7 +162,11 @@ func (w *cloud) configure(p *cloudPod, cfg *zk.Config) {
 			found = w.lookUp(p.domain)
 		}
 		for _, seed := range p.seeds {
-			found = append(found, w.lookUp(seed.String())...)
+			ips := w.lookUp(seed.String())
+			if len(ips) == 0 { // as discover.Names does
+				addrs = append(addrs, fmt.Sprint(seed, ":", cloudPort))
+			}
+			found = append(found, ips...)
 		}
 		for _, ip := range found {
 			addrs = append(addrs, netip.AddrPortFrom(ip, cloudPort).String())

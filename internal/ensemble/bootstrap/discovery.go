@@ -83,6 +83,8 @@ type Probe struct {
 	Misadvertised string // what is wrong with the address that it advertises; "" if nothing
 }
 
+const withholdsText = "waits for an address that only it has found: see its log"
+
 // Obstacle says why the instance keeps the others from bootstrapping.
 func (p *Probe) Obstacle() string {
 	text := "waiting for a different instance to bootstrap"
@@ -93,7 +95,7 @@ func (p *Probe) Obstacle() string {
 	} else if p.Stranger && p.Err == nil {
 		text = "has not discovered this instance yet, or is of another installation"
 	} else if strings.HasPrefix(p.Endorses.Ticket, withheldTime) {
-		text = "waits for an instance that only it has found, which may be of another installation"
+		text = withholdsText
 	} else if p.Err != nil {
 		text = p.Err.Error()
 		if i := strings.LastIndex(text, p.Addr+": "); i >= 0 { // do not repeat the address
@@ -184,11 +186,11 @@ func Observe(own Endorsement, probes []Probe) (v View) {
 }
 
 // Links reports whether an instance with this endorsement is the only link to another group:
-// it has found an ensemble, or an instance that endorses another, where the endorsed one
-// does not probe. It must withhold its endorsement, or both groups could bootstrap.
+// it has found an ensemble, a silent address, or an instance that endorses another, where the
+// endorsed one does not probe. It must withhold its endorsement, or both groups could bootstrap.
 func (v *View) Links(own Endorsement, covered []string) bool {
 	return slices.ContainsFunc(v.probes, func(p Probe) bool {
-		apart := p.Instance.Cluster != "" || p.Err == nil && p.Endorses.Storage() != own.Storage()
+		apart := p.Instance.Cluster != "" || p.Endorses.Storage() != own.Storage()
 		return apart && p.Instance.Storage != own.Storage() &&
 			!slices.Contains(covered, p.Addr) && !slices.Contains(covered, p.Instance.Addr)
 	})
@@ -238,9 +240,9 @@ func (v *View) JoinThrough() (addrs []string) {
 const maxObstacles = 10
 
 // Reason says why an instance still waits. The endorsed instance knows best,
-// because it probes all the others.
+// because it probes all the others, unless an endorser has found more.
 func (v *View) Reason(voters int) string {
-	if v.EndorsedStands && v.EndorsedReport.Reason != "" {
+	if v.EndorsedStands && v.EndorsedReport.Reason != "" && !strings.Contains(v.EndorsedReport.Reason, withholdsText) {
 		return v.EndorsedReport.Reason
 	}
 	why := fmt.Sprintf("%d of %d instances are ready", min(len(v.Agreeing)+1, voters), voters)

@@ -175,8 +175,8 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 	}
 	a.stuck.begin(ctx, m)
 	defer a.stuck.end()
-	a.throttle.running.Add(1)
-	defer a.throttle.running.Add(-1)
+	a.throttle.count(1)
+	defer a.throttle.count(-1)
 	m.inWork = true
 	began := time.Now()
 	failure = runJob(a.running, m.Session(), jobRun, a.path, func() error { return a.do(ctx, m) })

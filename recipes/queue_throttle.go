@@ -17,8 +17,8 @@ import (
 // A lap is how long a runnable goroutine waits for a processor. A write takes several.
 const (
 	ownLap     = 50 * time.Millisecond  // what the jobs of one Work may add to it
-	maxBaseLap = 100 * time.Millisecond // the most that is put down to the rest of the process
-	maxLap     = 250 * time.Millisecond // above it, not even a job that is claimed starts
+	maxBaseLap = 100 * time.Millisecond // the most that is put down to the jobs of other calls of Work
+	maxLap     = 250 * time.Millisecond // this far above the host's own, not even a job that is claimed starts
 )
 
 const (
@@ -60,6 +60,7 @@ type throttle struct {
 
 	lap      time.Duration // the last one
 	baseLap  time.Duration // the average lap without this Work's jobs
+	hostLap  time.Duration // the part of a lap that no job can explain, if that is above maxBaseLap
 	lapBegan time.Time     // zero between samples
 
 	sampled, grown, progressed time.Time
@@ -69,12 +70,18 @@ type throttle struct {
 type scheduler interface {
 	Procs() int
 	Yield()
-	Runnable() int // goroutines that have or want a processor, besides the caller
+	Runnable() int       // goroutines that have or want a processor, besides the caller
+	Jobs() *atomic.Int64 // running in all calls of Work
 }
 
 type schedulerKey struct{}
 
 type goScheduler struct{}
+
+// jobsInProcess keeps each Work from taking the jobs of the others for the host's own load.
+var jobsInProcess atomic.Int64
+
+func (goScheduler) Jobs() *atomic.Int64 { return &jobsInProcess }
 
 func (goScheduler) Procs() int { return runtime.GOMAXPROCS(0) }
 
@@ -96,6 +103,12 @@ func newThrottle(ctx context.Context, loops int) *throttle {
 	t := &throttle{loops: loops, limit: loops, procs: s.Procs(), scheduler: s, wake: make(chan struct{}, 1)}
 	t.freed.L, t.mayRace.L, t.patience = &t.mu, &t.mu, minPatience
 	return t
+}
+
+// count adds to the running calls of the jobs' function.
+func (t *throttle) count(n int64) {
+	t.running.Add(n)
+	t.scheduler.Jobs().Add(n)
 }
 
 // floor is how many jobs may run however busy the process is.
@@ -151,9 +164,7 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	defer t.mu.Unlock()
 	now := time.Now()
 	t.lapBegan, t.sampled = time.Time{}, now
-	if t.jobs <= t.procs+1 {
-		t.baseLap += (min(lap, maxBaseLap) - t.baseLap) / 4
-	}
+	t.learnBase(lap)
 	// A limit that is not in use stays, for the next backlog of such jobs.
 	inUse := 2*t.jobs >= t.limit
 	switch excess := t.excess(lap); {
@@ -164,6 +175,8 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 			t.progressed, t.patience, t.overdue = now, 2*t.patience, t.jobs+1
 		}
 		t.setLimit(min(t.limit, t.jobs-excess))
+	case t.hostLap > 0 && 4*t.jobs >= 3*t.limit: // samples are rare now, so the steps are larger
+		t.setLimit(t.limit + t.limit/2)
 	case inUse && now.Sub(t.grown) >= growEvery:
 		t.grown = now
 		t.setLimit(t.limit + max(1, t.procs/2, t.limit/16))
@@ -176,13 +189,34 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 		return time.After(growEvery)
 	case t.jobs > t.floor():
 		return time.After(wait.UntilTick(maxSampleGap))
+	case t.limit < t.loops && now.Sub(t.progressed) < growEvery:
+		return time.After(growEvery)
+	case t.limit < t.loops:
+		t.sampled = time.Time{} // The next job must ask for a sample, or the limit would never rise.
 	}
 	return nil
 }
 
+// learnBase finds out how long a lap is without this Work. That shows only while few of its jobs
+// run, because a job may start goroutines. Jobs that only wait then get their slots back.
+func (t *throttle) learnBase(lap time.Duration) {
+	few := t.jobs <= t.floor()
+	if few {
+		t.baseLap += (min(lap, maxBaseLap) - t.baseLap) / 4
+	}
+	if few && lap > maxBaseLap {
+		runnable := time.Duration(max(t.scheduler.Runnable(), 1))
+		others := runnable - time.Duration(t.scheduler.Jobs().Load())
+		t.hostLap = (lap + lap/8) * others / runnable // Laps vary.
+	}
+	if min(t.hostLap, lap) <= maxBaseLap || lap < t.hostLap/2 {
+		t.hostLap = 0
+	}
+}
+
 // excess estimates how many jobs too many are running.
 func (t *throttle) excess(lap time.Duration) int {
-	allowed := t.baseLap + ownLap
+	allowed := max(t.baseLap, t.hostLap) + ownLap
 	if lap <= allowed {
 		return 0
 	}
@@ -190,7 +224,7 @@ func (t *throttle) excess(lap time.Duration) int {
 	// some of those wait, and a Work whose jobs all compute should give way first.
 	runnable := t.scheduler.Runnable()
 	if runnable < int(t.running.Load()) {
-		allowed = maxBaseLap + ownLap
+		allowed = max(allowed, maxBaseLap+ownLap)
 	}
 	computing := min(t.jobs, runnable)
 	return computing - int(time.Duration(computing)*min(allowed, lap)/lap)
@@ -213,7 +247,7 @@ func (t *throttle) tryStart(last bool) bool {
 		t.lapBegan = now
 		wait.Signal(t.wake)
 	}
-	if lap > maxLap && int(t.running.Load()) >= t.floor() {
+	if lap > t.hostLap+maxLap && int(t.running.Load()) >= t.floor() {
 		if last {
 			t.setLimit(min(t.limit, t.jobs))
 		}

@@ -28,16 +28,17 @@ type busyHost struct {
 	}
 	retry recipes.Retry[time.Duration]
 
-	computing, running, done, redelivered atomic.Int64
+	computing, running, done, redelivered, jobs atomic.Int64
 }
 
 type cpuJob = recipes.Message[time.Duration]
 
 const timeSlice = 20 * time.Millisecond
 
-func (*busyHost) Procs() int      { return 2 }
-func (h *busyHost) Runnable() int { return int(h.computing.Load()) }
-func (h *busyHost) Yield()        { time.Sleep(timeSlice * time.Duration(h.Runnable()/2)) }
+func (*busyHost) Procs() int            { return 2 }
+func (h *busyHost) Runnable() int       { return int(h.computing.Load()) }
+func (h *busyHost) Jobs() *atomic.Int64 { return &h.jobs }
+func (h *busyHost) Yield()              { time.Sleep(timeSlice * time.Duration(h.Runnable()/2)) }
 
 func (h *busyHost) put(n int, cpu time.Duration) {
 	all(h.t, "Put", n, started(n, func(int) error { return h.queue.Put(h.ctx, cpu) }))
@@ -146,6 +147,7 @@ func TestWorkClaimsNewBacklogInSteps(t *testing.T) {
 func TestWorkReturnsJobsThatItCannotStart(t *testing.T) {
 	onBusyHosts(t, func(h *busyHost) {
 		h.computing.Add(100)
+		h.jobs.Add(100) // of another Work
 		defer h.work(time.Hour)()
 		h.put(5, 0)
 		time.Sleep(500 * time.Millisecond) // The first lap has not ended.
@@ -170,5 +172,38 @@ func TestWaitingJobsRunBesideModerateLoad(t *testing.T) {
 		time.Sleep(900 * time.Millisecond)
 		h.put(400, 0)
 		eventually(h.t, "fewer than 20 jobs run", func() bool { return h.running.Load() >= 20 })
+	})
+}
+
+// Q-L8
+func TestOnlyJobsThatWaitGetTheirSlotsBackBesideBusyHandlers(t *testing.T) {
+	for _, c := range []struct {
+		wait, cpu   time.Duration
+		least, most int64
+	}{{wait: 5 * time.Second, least: 50, most: 60}, {cpu: 100 * time.Millisecond, least: 3, most: 20}} {
+		onBusyHosts(t, func(h *busyHost) {
+			h.computing.Add(30)
+			defer h.work(c.wait)()
+			h.put(400, c.cpu)
+			time.Sleep(25*time.Second + time.Millisecond)
+			h.want("running", &h.running, c.least, c.most)
+		})
+	}
+}
+
+// Q-L8
+func TestLimitRisesAgainAfterABurst(t *testing.T) {
+	onBusyHosts(t, func(h *busyHost) {
+		h.computing.Add(100)
+		h.jobs.Add(100)
+		defer h.work(time.Minute)()
+		h.put(4, 0)
+		time.Sleep(2 * time.Minute)
+		h.computing.Add(-100)
+		h.put(1, 0)
+		time.Sleep(time.Millisecond) // The others start right after the sample for this one.
+		h.put(59, 0)
+		time.Sleep(10 * time.Second)
+		h.want("running", &h.running, 60, 60)
 	})
 }

@@ -274,7 +274,7 @@ func (m *Member) Close() error {
 // Shutdown stops the member gracefully. It closes its sessions, so that their
 // ephemerals are gone at once, and transfers leadership. It leaves External
 // sessions open, because their clients attach them to another member. ctx
-// bounds the handoff; the member always closes.
+// bounds the handoff, and the wait for a slow log; the member always closes.
 //
 // With Config.Voters it also hands its vote to the members that stay, and waits
 // up to 30 s for a leader to do that. Only the last three members with a Dir
@@ -285,6 +285,7 @@ func (m *Member) Shutdown(ctx context.Context) error {
 	if ctx == nil {
 		return badContext("shutdown")
 	}
+	defer m.drainLogs(ctx) // Close waits only for a few seconds
 	if m.ensemble.Life.Running("shutdown") != nil {
 		return m.Close()
 	}
@@ -333,11 +334,15 @@ func (m *Member) shutdown() {
 	if err := m.store.Close(); err != nil {
 		m.log.Warn("closing the store", "err", err)
 	}
-	runUntil(bound, func() {
-		m.audit.Flush()
-		logging.Flush(m.log)
-	})
+	ctx, cancel := context.WithDeadline(context.Background(), bound)
+	defer cancel()
+	m.drainLogs(ctx)
 	close(m.done)
+}
+
+func (m *Member) drainLogs(ctx context.Context) {
+	m.audit.Drain(ctx)
+	logging.Drain(ctx, m.log)
 }
 
 // runUntil runs fn on a goroutine, and waits for it until bound. returned is

@@ -64,3 +64,21 @@ func TestLackOfDescriptorsIsAStall(t *testing.T) {
 		})
 	}
 }
+
+func TestCloseEndsTheWaitForDescriptors(t *testing.T) {
+	cfg := zk.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
+	m, err := zk.Open(t.Context(), cfg)
+	must(t, err)
+	must(t, m.Ready(t.Context()))
+	withoutDescriptors(t, func() {
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		if useNewFiles(ctx, m) == nil {
+			t.Error("the writes have needed no descriptor")
+		}
+		must(t, m.Close())
+	})
+	m, err = zk.Open(t.Context(), cfg) // a wait that went on would still hold the lock
+	must(t, err)
+	must(t, m.Close())
+}

@@ -51,10 +51,10 @@ func (a *Log) AwaitQueue(ctx context.Context, ended <-chan struct{}) {
 	}
 }
 
-// Flush waits a little for the queued records.
-func (a *Log) Flush() {
+// Drain is logging.Drain for the queued records.
+func (a *Log) Drain(ctx context.Context) {
 	if a != nil {
-		logging.Flush(a.queued.log)
+		logging.Drain(ctx, a.queued.log)
 	}
 }
 

@@ -12,14 +12,17 @@ import (
 )
 
 // AwaitDescriptor repeats call for as long as the process or the system has no file
-// descriptor left. To its caller that looks like a disk that hangs.
-func AwaitDescriptor(call func() error) error {
+// descriptor left, and wanted is true. To its caller that looks like a disk that hangs.
+func AwaitDescriptor(wanted func() bool, call func() error) error {
 	for {
 		err := call()
 		if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
 			return err
 		}
 		time.Sleep(10 * pause)
+		if !wanted() {
+			return err
+		}
 	}
 }
 

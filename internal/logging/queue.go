@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	maxWait    = 100 * time.Millisecond // once a record has waited this long, callers go on
+	maxWait    = 100 * time.Millisecond // once a call of the handler has taken this long, callers go on
 	stuckAfter = time.Second            // in one call of the handler
 	maxFlush   = 2 * time.Second
 
@@ -31,13 +31,16 @@ func Queued(l *slog.Logger, limit int) *slog.Logger {
 
 // Flush waits a little for the records that a Queued logger still has.
 func Flush(l *slog.Logger) {
+	ctx, cancel := context.WithTimeout(context.Background(), maxFlush)
+	defer cancel()
+	Drain(ctx, l)
+}
+
+// Drain waits for them until the handler is stuck, or ctx is done.
+func Drain(ctx context.Context, l *slog.Logger) {
 	if q := queueOf(l); q != nil {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		for end := time.Now().Add(maxFlush); len(q.entries) > 0; {
-			if !q.awaitProgress(time.Until(end)) {
-				return
-			}
+		if _, last := q.ends(); last != nil {
+			q.await(last, stuckAfter, ctx.Done())
 		}
 	}
 }
@@ -45,13 +48,11 @@ func Flush(l *slog.Logger) {
 // Backlog returns nil if the handler of a Queued logger keeps up. Otherwise the
 // channel is closed once it has got the records so far.
 func Backlog(l *slog.Logger) <-chan struct{} {
-	q := queueOf(l)
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if len(q.entries) == 0 || time.Since(q.entries[0].added) < maxWait {
+	first, last := queueOf(l).ends()
+	if first == nil || time.Since(first.added) < maxWait {
 		return nil
 	}
-	return q.entries[len(q.entries)-1].done
+	return last.done
 }
 
 func queueOf(l *slog.Logger) *queue {
@@ -76,14 +77,11 @@ func (h queued) WithGroup(name string) slog.Handler {
 
 func (h queued) Handle(ctx context.Context, r slog.Record) error {
 	e := newEntry(ctx, h.Handler, r.Clone())
-	patience, ok := h.queue.add(e)
-	if !ok {
+	if !h.queue.add(e) {
 		return nil
 	}
-	select {
-	case <-e.done:
+	if h.queue.await(e, maxWait, nil) {
 		return e.err
-	case <-time.After(patience):
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -117,34 +115,53 @@ type queue struct {
 	dropped int
 }
 
-// add returns how long the caller should wait for e, or false if it has dropped e.
-func (q *queue) add(e *entry) (patience time.Duration, ok bool) {
+func (q *queue) ends() (first, last *entry) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.entries) == 0 {
+		return nil, nil
+	}
+	return q.entries[0], q.entries[len(q.entries)-1]
+}
+
+// add returns false if it has dropped e.
+func (q *queue) add(e *entry) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.entries) >= q.limit {
-		if !q.awaitProgress(stuckAfter) && len(q.entries) >= q.limit {
+		first := q.entries[0]
+		q.mu.Unlock()
+		handled := q.await(first, stuckAfter, nil)
+		q.mu.Lock()
+		if !handled && len(q.entries) >= q.limit {
 			q.dropped++
-			return 0, false
+			return false
 		}
 	}
 	q.entries = append(q.entries, e)
 	if len(q.entries) == 1 {
 		q.startFirst()
 	}
-	return maxWait - time.Since(q.entries[0].added), true
+	return true
 }
 
-// awaitProgress unlocks q until the handler has returned. It reports false if that is
-// stuck, or after limit.
-func (q *queue) awaitProgress(limit time.Duration) bool {
-	first, left := q.entries[0], min(limit, stuckAfter-time.Since(q.began))
-	q.mu.Unlock()
-	defer q.mu.Lock()
-	select {
-	case <-first.done:
-		return true
-	case <-time.After(left):
-		return false
+// await reports whether the handler has returned from e. It gives up once a single call of the
+// handler has taken longer than patience, or stop is closed.
+func (q *queue) await(e *entry, patience time.Duration, stop <-chan struct{}) bool {
+	for {
+		q.mu.Lock()
+		left := patience - time.Since(q.began)
+		q.mu.Unlock()
+		if left <= 0 {
+			return false
+		}
+		select {
+		case <-e.done:
+			return true
+		case <-stop:
+			return false
+		case <-time.After(left):
+		}
 	}
 }
 

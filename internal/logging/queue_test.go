@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -110,5 +111,30 @@ func TestLogSurvivesHandlerThatDoesNotReturn(t *testing.T) {
 			l.Info("m")
 		}
 		o.want(t, "msg=m\n")
+	})
+}
+
+func TestCallersWaitForAHandlerThatKeepsWorking(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := &output{before: func() { time.Sleep(maxWait / 2) }}
+		l := Quiet(o.text())
+		var callers sync.WaitGroup
+		for range 100 {
+			callers.Go(func() { l.Info("m") })
+		}
+		callers.Wait()
+		o.want(t, strings.Repeat("msg=m\n", 100))
+	})
+}
+
+func TestDrainWaitsForAllOfASlowHandlersBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := &output{before: func() { time.Sleep(stuckAfter / 2) }}
+		l := Quiet(o.text())
+		for range 100 {
+			l.Info("m")
+		}
+		Drain(t.Context(), l)
+		o.want(t, strings.Repeat("msg=m\n", 100))
 	})
 }

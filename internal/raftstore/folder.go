@@ -111,12 +111,16 @@ func beginService(f folder) {
 	}
 }
 
+// endService ends those waits, so that none outlives Close.
+func endService(f folder) {
+	if d, ok := f.(*directory); ok && d != nil {
+		d.inService.Store(false)
+	}
+}
+
 // withDescriptor makes a call that needs a file descriptor.
 func (d *directory) withDescriptor(call func() error) error {
-	if d.inService.Load() {
-		return busyfile.AwaitDescriptor(call)
-	}
-	return call()
+	return busyfile.AwaitDescriptor(d.inService.Load, call)
 }
 
 func (d *directory) openFile(name string, flag int) (f *os.File, err error) {

@@ -32,6 +32,9 @@ type snapshots struct {
 // conflicts with it, or ends before it, is deleted: a crash has come between the
 // installation of the snapshot and the deletion of the log.
 func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, error) {
+	if f, ok := under.(*Files); ok {
+		s.files = f.folder
+	}
 	var metas []*raft.SnapshotMeta
 	if err := s.direct("", func() (err error) { metas, err = under.List(); return err }); err != nil {
 		return nil, fmt.Errorf("listing the snapshots: %w", err)

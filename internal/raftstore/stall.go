@@ -110,4 +110,11 @@ func (s *Store) Writing() time.Duration {
 
 // BeginClose makes every call time out once it stalls, so that a hung disk holds
 // up the member's end for no longer.
-func (s *Store) BeginClose() { s.closing.Store(true) }
+func (s *Store) BeginClose() {
+	s.closing.Store(true)
+	endService(s.dir)
+	endService(s.files)
+	if log, ok := s.log.(*Segments); ok {
+		endService(log.folder)
+	}
+}

@@ -71,6 +71,7 @@ type Store struct {
 	log     raft.LogStore
 	stable  raft.StableStore
 	dir     *directory // nil without Config.Dir
+	files   folder     // of the snapshots, if GuardSnapshots got Files
 	renames bool
 	onFail  func(error)
 	timeout time.Duration

@@ -128,7 +128,7 @@ func (p *program) obey(ctx context.Context, verb, arg string) (err error) {
 			}
 		}()
 	case "enqueue":
-		err = p.jobs().PutAll(ctx, make([]int, busyWorkers)...)
+		err = p.enqueue(ctx, arg)
 	case "work":
 		err = p.work(ctx)
 	case "release":

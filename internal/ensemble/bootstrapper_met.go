@@ -10,7 +10,8 @@ import (
 
 // An instance that has met an ensemble does not bootstrap another (D26). It stores
 // the members until all of them answer without a log. A stranger's would never answer, so
-// unless its list really leads there, it stores only the ids that are in Peers.
+// unless its list really leads there, it stores only the ids that are in Peers. For
+// Discover, see discovery_met.go.
 
 // awaitsEnsemble says why an instance that has met an ensemble does not bootstrap.
 const awaitsEnsemble = "an ensemble exists, and its members do not answer: start them; " +

@@ -19,7 +19,7 @@ import (
 
 // Instances that could not discover each other may have bootstrapped two
 // ensembles, which both grant the same lock: a split brain. Only an operator
-// knows which data to keep, so both keep theirs, and log it. The smaller one is
+// knows which data to keep, so both keep theirs. Once it knows, the smaller one is
 // not ready, and gives no session a lease: see Leases.Withheld. A stray
 // instance therefore never takes a healthy service out of rotation.
 

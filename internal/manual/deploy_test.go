@@ -80,11 +80,16 @@ var situations = map[string]situation{
 		}
 	}),
 	"only one address leads to an ensemble": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		for range 3 {
-			startDiscovering(t, ctx, c, func() []string { return []string{"m0", "m1", "m2"} })
+		all := []string{"127.0.0.2:1", "127.0.0.3:1", "127.0.0.4:1"} // an IP address that was looked up may be stale
+		for _, addr := range all {
+			_, err := c.Start(ctx, func(cfg *zk.Config) {
+				cfg.Advertise, cfg.Transport = addr, c.Network().Host(addr)
+				cfg.Discover = discover.Func(func(context.Context) ([]string, error) { return all, nil })
+			})
+			must(t, err)
 		}
 		time.Sleep(time.Second)
-		startDiscovering(t, ctx, c, func() []string { return []string{"m0"} })
+		startDiscovering(t, ctx, c, func() []string { return all[:1] })
 	}),
 	"if an address was only reused, do nothing": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(2))

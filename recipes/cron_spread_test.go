@@ -114,7 +114,7 @@ func TestCronSettlesAmongManyInstances(t *testing.T) {
 		time.Sleep(6 * cronPeriod)
 		before, err := election.Candidates(ctx)
 		must(t, err)
-		time.Sleep(3 * cronPeriod)
+		time.Sleep(3*cronPeriod + cronPeriod/2) // a stop at a tick could interrupt its first attempt
 		after, err := election.Candidates(ctx)
 		must(t, err)
 		if len(after) != instances || after[instances-1].Token != before[len(before)-1].Token {

@@ -54,7 +54,7 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 	g.exists, g.version = true, st.Version
 	// A grace ends no later than Millis from now. A later end was stored before
 	// the ensemble's time was set back, and is replaced.
-	latest := s.Now().Add(time.Duration(g.Millis) * time.Millisecond).UnixMilli()
+	latest := ceilMillis(delayStart(s).Add(time.Duration(g.Millis) * time.Millisecond))
 	g.fresh = g.Holder != 0 && (g.Until == 0 || g.Until > latest)
 	if g.fresh {
 		g.Until = latest

@@ -283,7 +283,7 @@ func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) 
 // get writes our name into a slot. It returns nil, nil if the lease was renewed
 // too late.
 func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, error) {
-	end := s.Now().Add(t.For).UTC()
+	end := delayStart(s).Add(t.For).UTC()
 	if whole := end.Truncate(time.Second); whole.Before(end) {
 		end = whole.Add(time.Second)
 	}
@@ -305,7 +305,8 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 	st := results[len(results)-1].Stat
 	// The ensemble's time was st.Mtime at some moment after sent, to the millisecond.
 	// If s.Now is far ahead of that, the znode expires before end.
-	left := min(end.Sub(st.Mtime)-time.Second, t.For) + time.Second - time.Millisecond - time.Since(sent)
+	const slack = time.Second + maxTimeLag // what rounding and delayStart can add
+	left := min(end.Sub(st.Mtime)-slack, t.For) + slack - time.Millisecond - time.Since(sent)
 	if renews {
 		if t.current.extend(s, st.Mzxid, end, left) {
 			return t.current.held, nil

@@ -79,7 +79,7 @@ func hexMillis(due, now time.Time) int64 {
 	if due.After(time.UnixMilli(high)) {
 		return high
 	}
-	return max(due.UnixMilli(), low)
+	return max(ceilMillis(due), low)
 }
 
 // id replaces bars and slashes, as Curator does. So two ids may become the same.

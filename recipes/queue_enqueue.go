@@ -26,7 +26,9 @@ type EnqueueOptions struct {
 	// 0 means an hour.
 	Window time.Duration
 	// Delay is how long the job waits before it can be received. 0 or less means
-	// now, so time.Until works for any time. Layout Curator has no delays.
+	// now, so time.Until works for any time: while the clocks agree, no job is
+	// early. A local clock that is fast adds at most a second. Layout Curator has
+	// no delays.
 	Delay time.Duration
 
 	// ID names the job for Queue.Job and Queue.Cancel, in at most 512 bytes. It
@@ -109,7 +111,7 @@ func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (add
 	if err != nil {
 		return false, err
 	}
-	prefix, err := q.entryPrefix(opt, s.Now())
+	prefix, err := q.entryPrefix(opt, delayStart(s))
 	if err != nil {
 		return false, err
 	}

@@ -74,7 +74,7 @@ func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOption
 // entryOps returns the operations that create a job's entry, and its prefix.
 func (q *Queue[T]) entryOps(ctx context.Context, item T, opt EnqueueOptions) (prefix string, ops []zk.Op, err error) {
 	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
-		prefix, err = q.entryPrefix(opt, s.Now())
+		prefix, err = q.entryPrefix(opt, delayStart(s))
 		if err == nil && opt.OrderKey != "" {
 			err = q.claimer.require(ctx, s, "enqueue", q.Path)
 		}

@@ -53,7 +53,7 @@ func (kazooNames) id(id string) string { return strings.ReplaceAll(url.PathEscap
 
 func dueMillis(due time.Time) int64 {
 	if due.Before(time.UnixMilli(maxDue)) {
-		return max(due.UnixMilli(), 1)
+		return max(ceilMillis(due), 1)
 	}
 	return maxDue
 }

@@ -37,7 +37,7 @@ func (m *Message[T]) nack(ctx context.Context, after time.Duration, refund bool)
 		refunding, attempts = m.stored.refundOps(), max(attempts-1, 0)
 	}
 	if after > 0 {
-		now := m.Session().Now()
+		now := delayStart(m.Session())
 		prefix, err := m.queue.names().prefix(placement{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)
 		if err != nil {
 			return badArgument("nack", m.stored.Path, err.Error())

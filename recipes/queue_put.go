@@ -39,7 +39,7 @@ func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 // ensemble's clock ([zk.Session.Now]). Error: [zk.ErrBadArguments] in layout
 // Curator, which has no delays.
 //
-// Deprecated: Use [Queue.Enqueue] with a Delay of notBefore.Sub(session.Now()).
+// Deprecated: Use [Queue.Enqueue] with a Delay of time.Until(notBefore).
 func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error {
 	if notBefore.IsZero() {
 		notBefore = time.UnixMilli(0)
@@ -48,8 +48,7 @@ func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error
 }
 
 // PutAfter is [Queue.PutAt] for a time d from now. With a d of 0 or less the job is due
-// at once, but still counts as one with a delay. Only the ensemble's clock
-// matters. Errors: those of PutAt.
+// at once, but still counts as one with a delay. Errors: those of PutAt.
 //
 // Deprecated: Use [Queue.Enqueue] with a Delay of d.
 func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error {
@@ -57,7 +56,10 @@ func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error 
 	if err != nil {
 		return err
 	}
-	return q.PutAt(ctx, item, s.Now().Add(d))
+	if d <= 0 {
+		return q.PutAt(ctx, item, s.Now().Add(d))
+	}
+	return q.PutAt(ctx, item, delayStart(s).Add(d))
 }
 
 // PutID adds a job that [Queue.Remove] can find by its id. An id has 1 to 512 bytes,

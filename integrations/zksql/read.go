@@ -99,7 +99,8 @@ FROM {table} WHERE %s LIMIT $%d`, firstHeldQueue, jobColumns, s.where, len(s.arg
 		err := result.Scan(&r.seq, &age, &r.stored, &anyHeld,
 			&r.nonce, &r.lane, &r.queueID, &r.queue, &r.layout, &r.maxItems, &r.payload,
 			&r.opt.Key, &r.opt.ID, &r.opt.OrderKey, &r.opt.Window, &r.opt.Keep, &r.opt.Delay, &r.opt.Priority)
-		r.opt.Delay = max(r.opt.Delay-time.Duration(max(age, 0))*time.Millisecond, 0)
+		// Both times are rounded, so age can be a millisecond too high.
+		r.opt.Delay = max(r.opt.Delay-time.Duration(max(age-1, 0))*time.Millisecond, 0)
 		bytes += len(r.payload)
 		limits[r.queueID] = r.maxItems
 		p.rows = append(p.rows, &r)

@@ -229,7 +229,7 @@ func (c *leaseCheck) try(ctx context.Context, m *zk.Member, l *recipes.TimedLeas
 		c.refusals = append(c.refusals, refusal{t.lease, t.holder, t.call, t.returned, began})
 	case err == nil || zk.MaybeApplied(err):
 		if t.slot == "" {
-			t.end = s.Now().Add(l.For + time.Second)
+			t.end = s.Now().Add(l.For + 2*time.Second) // a second each for rounding, and for the lag of Now
 		}
 		c.list = append(c.list, t)
 	}

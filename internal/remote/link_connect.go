@@ -156,6 +156,15 @@ func (l *Link) patience() time.Duration {
 	return max(l.interval(), 100*time.Millisecond) << min(rounds, 2)
 }
 
+// helloPatience is patience for a Welcome. For a new session it grows by one more
+// round, because its write can take that long on busy hosts.
+func (l *Link) helloPatience() time.Duration {
+	if l.hello.Session == 0 && l.timeouts >= 2*eagerAttempts {
+		return 4 * l.patience()
+	}
+	return l.patience()
+}
+
 // withPatience returns the context of one step of an attempt, and a function
 // that ends the step and counts it if it took too long.
 func (l *Link) withPatience(ctx context.Context, d time.Duration) (_ context.Context, done func()) {
@@ -231,10 +240,12 @@ func (l *Link) freshDigests(ctx context.Context) ([]string, error) {
 }
 
 func (l *Link) sendHello(ctx context.Context, hello Hello) (c *Conn, w Welcome, sent time.Time, err error) {
-	ctx, done := l.withPatience(ctx, l.patience())
+	ctx, done := l.withPatience(ctx, l.helloPatience())
 	defer done()
-	ctx, remembered := socket.Trace(ctx)
-	nc, err := l.members.Dial(ctx, l.members.last)
+	dialing, cancel := context.WithTimeoutCause(ctx, l.patience(), errSilent)
+	defer cancel()
+	dialing, remembered := socket.Trace(dialing)
+	nc, err := l.members.Dial(dialing, l.members.last)
 	l.members.remembered = remembered()
 	if err != nil {
 		return nil, w, sent, fmt.Errorf("%s: %w", l.members.last, err)

@@ -14,6 +14,22 @@ import (
 	"github.com/zk/zk/internal/testkit/rig"
 )
 
+func TestSessionOpensOnABusyMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const takes = 12 * time.Second
+		serve := to(alone(t, "ours"))
+		var a addresses
+		a.point(func(nc net.Conn) {
+			time.Sleep(takes)
+			serve(nc)
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, s := a.open(t, ctx)
+		reaches(t, s, "ours")
+	})
+}
+
 // A client skips an address that leads to another ensemble (RS-13).
 func TestStrayAddressIsSkipped(t *testing.T) {
 	for name, stray := range map[string]func(*zk.Member) func(net.Conn){"this release": to, "an earlier one": toOld} {

@@ -65,7 +65,7 @@ func (c *server) handshake(m *hosted.Manager, known session.Config) error {
 }
 
 func (c *server) host(m *hosted.Manager, hello *Hello, known session.Config) (*hosted.Session, error) {
-	ctx, cancel := context.WithTimeout(c.ctx, helloTimeout)
+	ctx, cancel := m.Ensemble.Load.WithTimeout(c.ctx, helloTimeout)
 	defer cancel()
 	cfg := sessionConfig(hello, known, m.DefaultLimits())
 	cfg.Events = watch.Func(c.sessionEnded)

@@ -18,6 +18,26 @@ import (
 	"github.com/zk/zk"
 )
 
+// fillThousands creates n thousand znodes, and takes a snapshot.
+func fillThousands(b *testing.B, m *zk.Member, n int) {
+	s, err := m.Session(b.Context())
+	if err != nil {
+		b.Fatal(err)
+	}
+	for i := range n {
+		ops := []zk.Op{zk.OpCreate(fmt.Sprintf("/%06d", i), nil, zk.Persistent)}
+		for j := range 999 {
+			ops = append(ops, zk.OpCreate(fmt.Sprintf("/%06d/%06d", i, j), make([]byte, valueSize), zk.Persistent))
+		}
+		if _, err := s.Txn(b.Context(), ops...); err != nil {
+			b.Fatal(err)
+		}
+	}
+	if err := m.Compact(b.Context()); err != nil {
+		b.Fatal(err)
+	}
+}
+
 // BenchmarkTree fills a member with b.N thousand znodes of 128 bytes. It
 // measures the size of a znode in memory and in a snapshot, and the time to
 // restart the member: -benchtime 1000x for a million.
@@ -34,23 +54,8 @@ func BenchmarkTree(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s, err := m.Session(ctx)
-	if err != nil {
-		b.Fatal(err)
-	}
 	before := heap()
-	for i := range b.N {
-		ops := []zk.Op{zk.OpCreate(fmt.Sprintf("/%06d", i), nil, zk.Persistent)}
-		for j := range 999 {
-			ops = append(ops, zk.OpCreate(fmt.Sprintf("/%06d/%06d", i, j), make([]byte, valueSize), zk.Persistent))
-		}
-		if _, err := s.Txn(ctx, ops...); err != nil {
-			b.Fatal(err)
-		}
-	}
-	if err := m.Compact(ctx); err != nil {
-		b.Fatal(err)
-	}
+	fillThousands(b, m, b.N)
 	znodes := float64(b.N) * 1000
 	b.ReportMetric((heap()-before)/znodes, "B/znode")
 	if err := m.Close(); err != nil {

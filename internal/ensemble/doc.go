@@ -7,8 +7,9 @@
 // [Ensemble] only builds the parts, starts them, and routes raft's events and
 // the calls of other members to them. Each part owns its fields and its lock,
 // and holds just the parts that it needs. config.go, info.go and stats.go
-// have what the parts share, and compat.go what serves earlier releases. Any other
-// file's name begins with its part:
+// have what the parts share, and compat.go what serves earlier releases. A file on
+// one subject, such as goodbyes, may have methods of several parts. Its name begins
+// with the main one:
 //
 //	lifecycle     goroutines, and why the member stops
 //	node          raft, the store, the configuration and the markers

@@ -38,7 +38,7 @@ const (
 )
 
 // node is this member as a Raft node: raft, its store, and the state. It answers
-// questions about them, and has no goroutine.
+// questions about them, and runs keepIdleMarker and watchLoad.
 //
 // Invariant: raft is set before Lifecycle.booting turns false, and not changed
 // afterwards.

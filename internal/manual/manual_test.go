@@ -102,9 +102,9 @@ func codeOf(t *testing.T, pattern string) string {
 }
 
 // A test runs every code block of the guides. By default the block appears
-// verbatim in this package.
+// verbatim in this package, or in an example that is tested.
 func TestPagesAreRun(t *testing.T) {
-	code := codeOf(t, "*_test.go")
+	code := codeOf(t, "*_test.go") + codeOf(t, "../../examples/lock/main.go") + codeOf(t, "../../examples/primitives/*.go")
 	adapters := codeOf(t, "../../integrations/*/example_test.go") + codeOf(t, "../../integrations/*/*/example_test.go")
 	for _, b := range blocks(t) {
 		first, _, _ := strings.Cut(b.text, "\n")

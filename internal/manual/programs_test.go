@@ -30,12 +30,17 @@ func build(t *testing.T, page, part string, instead ...string) string {
 		if b.page != page || !strings.HasPrefix(b.text, "package main\n") || !strings.Contains(b.text, part) {
 			continue
 		}
-		source := filepath.Join(t.TempDir(), "main.go")
-		must(t, os.WriteFile(source, []byte(strings.NewReplacer(instead...).Replace(b.text)), 0o600))
-		return testproc.Build(t, source)
+		return buildText(t, b.text, instead...)
 	}
 	t.Fatalf("%s has no program with %s", page, part)
 	return ""
+}
+
+func buildText(t *testing.T, text string, instead ...string) string {
+	t.Helper()
+	source := filepath.Join(t.TempDir(), "main.go")
+	must(t, os.WriteFile(source, []byte(strings.NewReplacer(instead...).Replace(text)), 0o600))
+	return testproc.Build(t, source)
 }
 
 // Every program in the guides compiles as shown. The tutorial's has several
@@ -50,8 +55,8 @@ func TestProgramsAreBuilt(t *testing.T) {
 			programs++
 		}
 	}
-	if programs < 4 {
-		t.Errorf("there are %d programs, want at least 4", programs)
+	if programs < 3 {
+		t.Errorf("there are %d programs, want at least 3", programs)
 	}
 }
 
@@ -64,7 +69,7 @@ func TestReadmeJobFailsOver(t *testing.T) {
 	testsize.LongOnly(t, "it starts three processes")
 	t.Parallel()
 	own := ownNet + "1:"
-	program := build(t, "README.md", "recipes.NewLock", "127.0.0.1:", own)
+	program := buildText(t, codeOf(t, "../../examples/lock/main.go"), "127.0.0.1:", own)
 	dir := t.TempDir()
 	running := map[string]*testproc.Process{}
 	for _, id := range []string{"7001", "7002", "7003"} {

@@ -5,7 +5,10 @@ package manual
 import (
 	"context"
 	"errors"
+	"io"
+	"log"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,6 +20,21 @@ import (
 )
 
 // The functions in this file contain the snippets of README.md.
+
+func readmeWatch(ctx context.Context, s *zk.Session, name string, log *log.Logger) error {
+	w, err := s.Watch(ctx, "/live", zk.WatchSubtree)
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	if _, err := s.Create(ctx, "/live/"+name, nil, zk.Ephemeral|zk.Parents); err != nil {
+		return err
+	}
+	for ev := range w.Events() { // until ctx or the session ends
+		log.Println(ev.Type, ev.Path) // such as "deleted /live/b", after b has crashed
+	}
+	return w.Err()
+}
 
 func readmeLock(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
 	return recipes.NewLock(m, "/app/report").Do(ctx, func(ctx context.Context, _ *recipes.Held) error {
@@ -36,6 +54,24 @@ func readmeQueue(ctx context.Context, m *zk.Member, send func(context.Context, s
 	}
 	return mail.Work(ctx, 8, recipes.Retry[string]{}, func(ctx context.Context, job *recipes.Message[string]) error {
 		return send(ctx, job.Value) // an error or a crash retries the job, on any instance
+	})
+}
+
+func TestReadmeWatchSeesACrash(t *testing.T) {
+	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		a, err := c.Member(0).Session(ctx)
+		must(t, err)
+		b, err := c.Member(1).Session(ctx)
+		must(t, err)
+		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		go readmeWatch(ctx, b, "b", log.New(io.Discard, "", 0))
+		time.AfterFunc(time.Second, func() { c.Crash(1) })
+		var out strings.Builder
+		err = readmeWatch(ctx, a, "a", log.New(&out, "", 0))
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.HasSuffix(out.String(), "deleted /live/b\n") {
+			t.Errorf("got %v after %q, want an end with the context after b's deletion", err, out.String())
+		}
 	})
 }
 

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Command primitives has the code of docs/primitives.md: a list of live members, a
+// barrier and a queue, built from a session alone. Three goroutines stand for three
+// instances, and the tree is in memory:
+//
+//	go run ./examples/primitives
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"sync"
+
+	"github.com/zk/zk"
+)
+
+var workers = []string{"a", "b", "c"}
+
+func main() {
+	if err := run(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context) error {
+	m, err := zk.Open(ctx, zk.Config{})
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	s, err := m.Session(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var all sync.WaitGroup
+	for _, name := range workers {
+		all.Go(func() {
+			if err := join(ctx, s, "/live/"+name, func() error { return consume(ctx, s, name) }); err != nil {
+				fail(err)
+			}
+		})
+	}
+	if err := produce(ctx, s); err != nil {
+		fail(err)
+	}
+	all.Wait()
+	return context.Cause(ctx)
+}
+
+// produce waits until all workers are live, and puts an item for each.
+func produce(ctx context.Context, s *zk.Session) error {
+	following, stop := context.WithCancel(ctx)
+	defer stop()
+	err := follow(following, s, "/live", func(names []string) {
+		if len(names) == len(workers) {
+			fmt.Println("live:", names)
+			stop()
+		}
+	})
+	if !errors.Is(err, context.Canceled) {
+		return err
+	}
+	q, err := openQueue(ctx, s, "/items")
+	for i := 0; i < len(workers) && err == nil; i++ {
+		err = q.put(ctx, fmt.Append(nil, "item ", i))
+	}
+	return err
+}
+
+// consume takes one item, and waits until the other workers have theirs.
+func consume(ctx context.Context, s *zk.Session, name string) error {
+	q, err := openQueue(ctx, s, "/items")
+	if err != nil {
+		return err
+	}
+	item, err := q.take(ctx)
+	if err != nil {
+		return err
+	}
+	fmt.Printf("took %s\n", item)
+	if err := meet(ctx, s, "/done", name, len(workers)); err != nil {
+		return err
+	}
+	fmt.Println(name, "has passed the barrier")
+	return nil
+}

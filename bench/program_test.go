@@ -171,13 +171,13 @@ func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x 
 	leader()
 }
 
-// TestProgramLineCountsMatchGuide compares the table in docs/from-etcd.md with
+// TestProgramLineCountsMatchGuide compares the table in docs/internals/performance.md with
 // the programs.
 func TestProgramLineCountsMatchGuide(t *testing.T) {
 	names, zk := programLines(t, "programzk_test.go")
 	_, etcd := programLines(t, "programetcd_test.go")
 	_, curator := programLines(t, "java/Programs.java")
-	page, err := os.ReadFile(filepath.Join("..", "docs", "from-etcd.md"))
+	page, err := os.ReadFile(filepath.Join("..", "docs", "internals", "performance.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func TestProgramLineCountsMatchGuide(t *testing.T) {
 	rows = append(rows, fmt.Sprintf("| all | %d | %d | %d |", all[0], all[1], all[2]))
 	for _, row := range rows {
 		if !strings.Contains(string(page), row+"\n") {
-			t.Errorf("docs/from-etcd.md lacks the row\n%s", row)
+			t.Errorf("docs/internals/performance.md lacks the row\n%s", row)
 		}
 	}
 }

@@ -8,20 +8,16 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/hostaddr"
 	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/transport"
 )
 
 // Config describes a member. The zero value works: it is an ensemble of one, in
@@ -56,20 +52,23 @@ type Config struct {
 	Addr string
 
 	// Secret admits only the members that have the same one. They speak TLS 1.3 on
-	// Addr and authenticate each other, without certificates. Without a Secret,
-	// any process that reaches Addr can join and read everything. Give each
-	// ensemble its own, because their instances may reuse each other's addresses.
+	// Addr, or inside the connections of Transport, and authenticate each other without
+	// certificates. Without a Secret, any process that reaches Addr can join and read
+	// everything. Give each ensemble its own, because their instances may reuse
+	// each other's addresses.
 	//
 	// It is a transport.Secret, such as transport.Secret(os.Getenv("ZK_SECRET")).
 	// Make one with zkctl secret or openssl rand -hex 32; one that could be
 	// guessed is refused. See transport.Secret for how to rotate it.
 	//
-	// An httpport.Port carries the members over the HTTP server at Addr instead.
+	// An httpport.Port carries the members over the HTTP server at Addr instead, and
+	// a zkgrpc.Port over the gRPC server.
 	Secret Secret
 
 	// Transport carries the connections between members. If it is nil, they use Addr,
 	// with TLS if there is a Secret, and plain TCP otherwise. For certificates of your
-	// own use transport.TLS.
+	// own use transport.TLS. The member closes it, and so may an Open that fails: give
+	// each Open a new one.
 	Transport Transport
 
 	// Advertise is the address under which other members reach this one; "" means
@@ -77,6 +76,7 @@ type Config struct {
 	// has no host, or means all interfaces, the host is found: its IPv4 address,
 	// or that of IPv6 if it has none. An instance with Discover neither bootstraps
 	// nor joins while the others cannot reach it there, and the log says so.
+	// An address of another form, such as a URL or a path, stays as it is.
 	Advertise string
 
 	// Peers are the first members of a new ensemble, including this one. Give all
@@ -138,8 +138,9 @@ type Config struct {
 	// Standalone runs this member alone, so that a program that is configured for
 	// several instances also runs on a laptop or in a test. The member is an
 	// ensemble of one and opens no socket: Addr, Secret, Advertise, Peers, Join,
-	// Discover, FollowPeers, Voters, NonVoter and EphemeralDir are ignored. Its state
-	// is still kept in Dir. Open refuses a Dir that belongs to a larger ensemble.
+	// Discover, FollowPeers, Voters, NonVoter and EphemeralDir are ignored, and so is
+	// a Transport that relies on Secret. Its state is still kept in Dir.
+	// Open refuses a Dir that belongs to a larger ensemble.
 	//
 	// Never set it on an instance of a service that has several: each would grant
 	// the same locks.
@@ -287,38 +288,6 @@ type Discovery interface {
 	Gathering() (ensemble.Gathering, error)
 }
 
-// Secret opens Addr to members that have the same secret. transport.Secret
-// implements it.
-type Secret interface {
-	Check() error
-	Listen(id, addr string) (*transport.Transport, error)
-}
-
-// Transport carries connections between members. Package transport has
-// implementations for TCP and TLS, and transport/memnet one in memory.
-type Transport interface {
-	// Dial opens a connection to the member at addr. Several goroutines may dial at
-	// once. It returns early when ctx is done.
-	//
-	// If it is certain that no process listens at addr, the error should match
-	// syscall.ECONNREFUSED with errors.Is. Wrap that around errors such as a missing
-	// Unix socket, but never around a timeout. Members replace a crashed leader
-	// within milliseconds if its connections break and its address refuses. With any
-	// other error they first wait for Config.Heartbeat, a second by default.
-	Dial(ctx context.Context, addr string) (net.Conn, error)
-
-	// Accept waits for the next connection. One goroutine calls it. After Close it
-	// returns net.ErrClosed.
-	Accept() (net.Conn, error)
-
-	// Close stops accepting and closes every connection accepted or dialled, so that
-	// no reader is left waiting.
-	Close() error
-
-	// Addr is where other members reach this one.
-	Addr() string
-}
-
 const (
 	defaultEphemerals = 10_000
 	maxIDBytes        = state.MaxMemberID
@@ -352,6 +321,9 @@ func (c Config) withDefaults() (Config, error) {
 		c.Now = time.Now
 	}
 	if c.Standalone {
+		if c.Secret != nil { // without it the Transport would admit anyone
+			c.Transport = nil
+		}
 		c.Addr, c.Secret, c.Advertise, c.FollowPeers, c.EphemeralDir = "", nil, "", false, false
 		c.Peers, c.Join, c.Discover, c.Voters, c.NonVoter = nil, nil, nil, 0, false
 	}
@@ -411,6 +383,7 @@ func (c *Config) validate() error {
 			return bad("%s %d is not between %d and %d", v.name, v.value, v.lower, v.upper)
 		}
 	}
+	_, wraps := c.Secret.(wrappingSecret)
 	switch {
 	case c.MinTimeout < 10*time.Millisecond || c.MinTimeout > c.MaxTimeout:
 		return bad("MinTimeout %v and MaxTimeout %v are not a valid range", c.MinTimeout, c.MaxTimeout)
@@ -425,8 +398,10 @@ func (c *Config) validate() error {
 		return bad("Heartbeat %v must be at least 500ms and Election %v at least as long", c.Heartbeat, c.Election)
 	case c.DiskTimeout < time.Second:
 		return bad("DiskTimeout %v must be at least 1s", c.DiskTimeout)
-	case c.Secret != nil && (c.Transport != nil || c.Addr == ""):
-		return bad("Config.Secret needs Config.Addr, and cannot be set together with Config.Transport")
+	case c.Secret != nil && c.Transport == nil && c.Addr == "":
+		return bad("Config.Secret needs Config.Addr or Config.Transport")
+	case c.Secret != nil && c.Transport != nil && !wraps:
+		return bad("a Secret of type %T cannot be set together with Config.Transport", c.Secret)
 	case len(c.Peers) > 0 && c.ID == "":
 		return bad("Peers needs an ID")
 	case c.FollowPeers && (len(c.Peers) == 0 || c.Voters > 0):
@@ -511,68 +486,4 @@ func (c *Config) forEnsemble(log *slog.Logger) ensemble.Config {
 		a.Peers = append(a.Peers, ensemble.Peer(p))
 	}
 	return a
-}
-
-// openTransport listens on Addr, unless there is a Transport or no network, and
-// fills in Advertise.
-func (c *Config) openTransport(log *slog.Logger) error {
-	if c.Transport == nil && c.Addr != "" {
-		tr, err := c.listen()
-		if err != nil {
-			return err
-		}
-		c.Transport = tr // assigned only now, because an interface that holds a nil pointer is not nil
-	}
-	if c.Transport == nil {
-		return nil
-	}
-	c.warnIfExposed(log)
-	c.Advertise = advertised(c, hostaddr.Find)
-	if c.Advertise != c.Transport.Addr() {
-		log.Info("the advertised address differs from the listen address",
-			"at", c.Advertise, "listens", c.Transport.Addr())
-	}
-	return nil
-}
-
-// advertised is the address that peers are given: Advertise, or the transport's
-// own. If that names no host, as [::]:7000 does, it is the address from Peers,
-// or the one that findHost returns for the transport's.
-func advertised(cfg *Config, findHost func(bound netip.Addr) netip.Addr) string {
-	addr := cmp.Or(cfg.Advertise, cfg.Transport.Addr())
-	boundHost, boundPort, unbound := net.SplitHostPort(cfg.Transport.Addr())
-	if _, _, err := net.SplitHostPort(addr); err != nil && unbound == nil { // Advertise is a host alone
-		addr = net.JoinHostPort(strings.Trim(addr, "[]"), boundPort)
-	}
-	if ensemble.Reachable(addr) {
-		return addr
-	}
-	for _, p := range cfg.Peers {
-		if p.ID == cfg.ID && ensemble.Reachable(p.Addr) {
-			return p.Addr
-		}
-	}
-	_, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return addr
-	}
-	bound, _ := netip.ParseAddr(boundHost) // zero for a network of the program's own
-	return net.JoinHostPort(findHost(bound).String(), port)
-}
-
-// listen opens Addr for other members.
-func (c *Config) listen() (*transport.Transport, error) {
-	if c.Secret == nil {
-		return transport.TCP(c.Addr)
-	}
-	return c.Secret.Listen(c.ID, c.Addr)
-}
-
-// warnIfExposed warns if other hosts can reach a port that authenticates no
-// peer.
-func (c *Config) warnIfExposed(log *slog.Logger) {
-	if t, ok := c.Transport.(interface{ Exposed() bool }); ok && t.Exposed() {
-		log.Warn("anyone who can reach this member's port can join the ensemble, read everything and vote: "+
-			"give all members the same Secret, or zkctl serve --secret-file", "addr", c.Transport.Addr())
-	}
 }

@@ -41,6 +41,13 @@ func TestWildcardAddressIsNotAdvertised(t *testing.T) {
 		{"b", "10.0.0.1:7000", ":9000", "10.0.0.9:9000"},
 		{"b", "[::]:7000", "::", "[fd00::9]:7000"},
 		{"b", "[::]:7000", "0.0.0.0", "[fd00::9]:7000"},
+		{"b", "10.0.0.1:7000", "ws://127.0.0.1:8080/zk", "ws://127.0.0.1:8080/zk"},
+		{"b", "10.0.0.1:7000", "ws://[::1]/zk", "ws://[::1]/zk"},
+		{"b", "10.0.0.1:7000", "dns:///localhost:8080", "dns:///localhost:8080"},
+		{"b", "10.0.0.1:7000", "dns:app:8080", "dns:app:8080"},
+		{"b", "10.0.0.1:7000", "/run/zk.sock", "/run/zk.sock"},
+		{"b", "10.0.0.1:7000", "[fe80::1%eth0]:9000", "[fe80::1%eth0]:9000"},
+		{"b", "10.0.0.1:7000", "fe80::1%eth0", "[fe80::1%eth0]:7000"},
 		{"b", "memory", "m0", "m0"},
 	} {
 		cfg := Config{ID: tc.id, Peers: peers, Advertise: tc.advertise, Transport: listening{addr: tc.listens}}

@@ -47,7 +47,8 @@ type Health struct {
 const healthTime = time.Second
 
 // Health returns the member's liveness and readiness. It is not live if it has
-// stopped by itself, for example because of a disk error. A member that was
+// stopped by itself, for example because of a disk error. Nor is it if its
+// Transport was closed before any peer had connected. A member that was
 // closed or removed is live. It is ready if it knows a leader, was current
 // within three times [Config.Heartbeat] (see Fresh), and is not shutting down. It
 // is not ready while its disk is stalled: [ErrStalled] (see [Config.DiskTimeout]).
@@ -74,6 +75,9 @@ func (m *Member) Health(ctx context.Context) (h Health) {
 
 // Live returns [Health.Live], and never waits.
 func (m *Member) Live() error {
+	if m.ensemble.TransportNeverOpen() && m.ensemble.Life.Running("health") == nil {
+		return &Error{Op: "health", Code: ErrUnavailable, Err: errTransportClosed}
+	}
 	if err := m.Err(); !errors.Is(err, ErrNotMember) {
 		return err
 	}

@@ -7,6 +7,8 @@ import (
 	"crypto/tls"
 	"net"
 	"sync"
+
+	"github.com/zk/zk/internal/socket"
 )
 
 // connection is a net.Conn that its transport knows of.
@@ -14,19 +16,23 @@ type connection struct {
 	net.Conn
 	t       *Transport
 	inbound bool
+	secured bool // it came as TLS
 	once    sync.Once
 	err     error // what closing has said; set by once
 }
 
-// track registers c. It returns nil once the transport is closed, or if
-// too many are open.
+// track registers c. Once the transport is closed, or if too many are open, it
+// closes c and returns nil.
 func (t *Transport) track(c net.Conn, inbound bool) *connection {
+	_, secured := c.(socket.Secured)
+	c = socket.Guard(c)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed || inbound && t.inbound >= t.limits.accepted {
+		socket.Abort(c)
 		return nil
 	}
-	cn := &connection{Conn: c, t: t, inbound: inbound}
+	cn := &connection{Conn: c, t: t, inbound: inbound, secured: secured}
 	t.open[cn] = struct{}{}
 	if inbound {
 		t.inbound++
@@ -43,7 +49,7 @@ func (cn *connection) Close() error {
 			cn.t.inbound--
 		}
 		cn.t.mu.Unlock()
-		cn.err = cn.Conn.Close()
+		cn.err = socket.Abort(cn.Conn)
 	})
 	return cn.err
 }
@@ -51,19 +57,15 @@ func (cn *connection) Close() error {
 // Unwrap lets package socket find the socket.
 func (cn *connection) Unwrap() net.Conn { return cn.Conn }
 
-// secured has the methods of *tls.Conn that the layer above needs to check a
-// peer's identity.
-type secured interface {
-	ConnectionState() tls.ConnectionState
-	HandshakeContext(ctx context.Context) error
-}
+// NeedsNoGuard tells socket.Guard that it has seen the connection below.
+func (cn *connection) NeedsNoGuard() {}
 
 // asConn returns cn for the caller of Dial or Accept. A connection that was
 // already TLS must still look like it, or the caller would skip the check of
 // the peer's identity.
 func (cn *connection) asConn() net.Conn {
-	if c, ok := cn.Conn.(secured); ok {
-		return &secureConn{connection: cn, conn: c}
+	if cn.secured {
+		return &secureConn{connection: cn, conn: cn.Conn.(socket.Secured)}
 	}
 	return cn
 }
@@ -71,7 +73,7 @@ func (cn *connection) asConn() net.Conn {
 // secureConn is a connection that is TLS by itself.
 type secureConn struct {
 	*connection
-	conn secured
+	conn socket.Secured
 }
 
 // HandshakeContext completes the handshake, if that has not been done.
@@ -79,11 +81,13 @@ func (cn *secureConn) HandshakeContext(ctx context.Context) error {
 	return cn.conn.HandshakeContext(ctx)
 }
 
-// ConnectionState completes the handshake, within 5 seconds, and returns its
+// ConnectionState completes the handshake, within its timeout, and returns its
 // outcome. If it failed there are no certificates in it.
 func (cn *secureConn) ConnectionState() tls.ConnectionState {
-	ctx, cancel := context.WithTimeout(cn.t.life, cn.t.limits.handshake)
+	ctx, cancel := cn.t.withHandshakeTimeout(cn.t.life)
 	defer cancel()
-	_ = cn.conn.HandshakeContext(ctx) // the state says HandshakeComplete, and Read returns the error
+	if cn.conn.HandshakeContext(ctx) != nil {
+		return tls.ConnectionState{} // Read fails too
+	}
 	return cn.conn.ConnectionState()
 }

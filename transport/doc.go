@@ -31,12 +31,13 @@
 //
 // # Your own transport
 //
-// A quick failover depends on the errors of Dial: see zk.Transport.
+// Give Wrap a listener and a dial function. zk.Transport says what they must do,
+// and zktest.TestTransport checks it.
 //
 // # Limits
 //
 // At most 4096 accepted connections are open at a time. At most 128 of them are in
-// their handshake, each for at most 5 seconds. Further connections are closed at
-// once, so a flood does not cost the program its file descriptors. Connections that
-// this end has dialled are not limited here.
+// their handshake, each for at most 5 seconds, or 25 while the members' hosts are
+// busy. Further connections are closed at once, so a flood does not cost the program
+// its file descriptors. Connections that this end has dialled are not limited here.
 package transport

@@ -38,8 +38,8 @@ var ErrConfig = errors.New("transport: TLS configuration")
 // are not resumed, so each connection is verified in full.
 //
 // One handshake does not delay another. Accepted connections make theirs at the
-// same time, at most 128 of them, and have 5 seconds for it. The error matches
-// ErrConfig, or is the listener's.
+// same time, at most 128 of them, and have 5 seconds for it (see StretchHandshakes).
+// The error matches ErrConfig, or is the listener's.
 func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 	server, client, err := splitConfig(cfg)
 	if err != nil {
@@ -227,7 +227,7 @@ func verify(cfg *tls.Config, roots *x509.CertPool, chain []*x509.Certificate) er
 
 // clientHandshake authenticates both ends of a connection that was dialled.
 func (t *Transport) clientHandshake(ctx context.Context, cn *connection, addr string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, t.limits.handshake)
+	ctx, cancel := t.withHandshakeTimeout(ctx)
 	defer cancel()
 	c := tls.Client(cn, t.currentRoles().client)
 	if err := c.HandshakeContext(ctx); err != nil {
@@ -279,7 +279,7 @@ var alertUnexpected = []byte{0x15, 3, 3, 0, 2, 2, 10}
 // serverHandshake authenticates both ends of a connection that was accepted, and
 // hands it to Accept.
 func (t *Transport) serverHandshake(cn *connection) {
-	ctx, cancel := context.WithTimeout(t.life, t.limits.handshake)
+	ctx, cancel := t.withHandshakeTimeout(t.life)
 	c := tls.Server(cn, t.currentRoles().server)
 	err := c.HandshakeContext(ctx)
 	cancel()

@@ -27,7 +27,7 @@ const (
 	// authenticated yet.
 	maxHandshakes = 128
 
-	// handshakeTimeout bounds one TLS handshake.
+	// handshakeTimeout bounds one TLS handshake on an idle host.
 	handshakeTimeout = 5 * time.Second
 )
 
@@ -65,6 +65,7 @@ type Transport struct {
 	inbound   int // accepted ones among open
 	handshake int // those of inbound that shake hands
 	failed    func(addr string, err error)
+	stretch   func(time.Duration) time.Duration // may be nil
 }
 
 // accepted is what Accept returns.
@@ -98,6 +99,9 @@ func TCP(addr string) (*Transport, error) {
 // counted, limited and closed as those of TCP are. The Transport owns l, and
 // Close closes it. The connections of l and dial keep their own socket options,
 // except that one with a snapshot loses its TCP_USER_TIMEOUT.
+//
+// The connections need only Read, Write and Close: see zk.Transport. To admit
+// only members, set zk.Config.Secret too.
 //
 // If l or dial give TLS connections, these still show their ConnectionState. If
 // you can, use TLS instead, which makes sure that both ends are authenticated.
@@ -140,8 +144,13 @@ func listenWith(
 }
 
 // Addr returns where the listener listens, as "host:port". Other members reach
-// this one there, unless they are given another address.
-func (t *Transport) Addr() string { return t.listener.Addr().String() }
+// this one there, unless they are given another address. It is "" if the listener has none.
+func (t *Transport) Addr() string {
+	if addr := t.listener.Addr(); addr != nil {
+		return addr.String()
+	}
+	return ""
+}
 
 // Exposed reports whether any process on another host may be let in, because
 // the transport listens on plain TCP, and not only on loopback. Package zk
@@ -166,11 +175,30 @@ func (t *Transport) OnFailedHandshake(fn func(addr string, err error)) {
 	t.failed = fn
 }
 
+// StretchHandshakes sets a function that gets the 5 seconds of a TLS handshake when
+// one begins, and returns how long it may take. Several goroutines may call it at the
+// same time. Package zk uses it to add up to 20 seconds while the hosts are busy.
+func (t *Transport) StretchHandshakes(fn func(timeout time.Duration) time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.stretch = fn
+}
+
+func (t *Transport) withHandshakeTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	t.mu.Lock()
+	timeout, stretch := t.limits.handshake, t.stretch
+	t.mu.Unlock()
+	if stretch != nil {
+		timeout = stretch(timeout)
+	}
+	return context.WithTimeout(ctx, timeout)
+}
+
 // Dial opens a connection to addr, which is "host:port". Several goroutines may
 // dial at the same time. It returns early when ctx is done, and with
 // net.ErrClosed if the transport is closed meanwhile. If nothing listens at the
 // address, the error matches syscall.ECONNREFUSED, on every system. With TLS
-// the other end has been authenticated when Dial returns, within 5 seconds.
+// the other end has been authenticated when Dial returns, within a handshake's timeout.
 // Whether it accepts this end's certificate shows at the first Read.
 func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -185,7 +213,6 @@ func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	cn := t.track(c, false)
 	if cn == nil {
-		c.Close()
 		return nil, net.ErrClosed
 	}
 	if t.handshakeDialled == nil {
@@ -242,7 +269,6 @@ func (t *Transport) acceptConn() (*connection, error) {
 		if cn := t.track(c, true); cn != nil {
 			return cn, nil
 		}
-		c.Close()
 	}
 }
 

@@ -143,8 +143,12 @@ func withShareOfTime(ctx context.Context, n time.Duration) (context.Context, con
 // dial opens a connection, over TLS if asked for.
 func (cfg *ClientConfig) dial(ctx context.Context, server string) (net.Conn, error) {
 	nc, err := cfg.Dial(ctx, server)
-	if err != nil || cfg.TLS == nil {
-		return nc, err
+	if err != nil {
+		return nil, err
+	}
+	nc = socket.Guard(nc)
+	if cfg.TLS == nil {
+		return nc, nil
 	}
 	conf := cfg.TLS
 	if conf.ServerName == "" && !conf.InsecureSkipVerify {

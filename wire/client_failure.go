@@ -12,6 +12,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/transport"
 )
 
@@ -201,6 +202,7 @@ func (cfg *ClientConfig) probe(ctx context.Context, server string, question func
 	if err != nil {
 		return false
 	}
+	nc = socket.Guard(nc)
 	defer nc.Close()
 	defer context.AfterFunc(ctx, func() { nc.Close() })()
 	return question(ctx, nc)

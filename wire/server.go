@@ -14,6 +14,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/socket"
 )
 
 // ErrServerClosed is what Serve returns after Shutdown or Close.
@@ -188,7 +189,7 @@ func (s *Server) serve(l net.Listener, p port) error {
 		nc, err := l.Accept()
 		if err == nil {
 			pause = 0
-			s.accept(nc, p)
+			s.accept(socket.Guard(nc), p)
 			continue
 		}
 		if s.registry.isClosing() {

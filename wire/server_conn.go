@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -39,7 +40,7 @@ var (
 type conn struct {
 	srv    *Server
 	nc     net.Conn // the stream of frames: raw, or TLS on top of it
-	raw    net.Conn // the socket below nc; closing it never blocks
+	raw    net.Conn // the socket below nc, or a guard; closing it never blocks
 	addr   netip.Addr
 	port   port
 	in     frames
@@ -106,8 +107,9 @@ func newConn(s *Server, nc net.Conn, addr netip.Addr, p port) *conn {
 	c.events.limit = s.limits.Queued
 	if t, ok := nc.(*tls.Conn); ok {
 		c.raw = t.NetConn()
-		c.secure.Store(true)
 	}
+	_, secure := socket.AsTLS(nc)
+	c.secure.Store(secure)
 	c.usage.begin(c.began)
 	return c
 }
@@ -472,8 +474,7 @@ var past = time.Unix(1, 0)
 // linger waits briefly for the client to hang up. Closing a socket that has
 // unread bytes resets it, and the client could lose the last replies.
 func (c *conn) linger() {
-	if t, ok := c.nc.(interface{ CloseWrite() error }); ok {
-		t.CloseWrite()
+	if t, ok := c.nc.(interface{ CloseWrite() error }); ok && !errors.Is(t.CloseWrite(), errors.ErrUnsupported) {
 		c.raw.SetReadDeadline(time.Now().Add(lingerFor))
 		io.CopyN(io.Discard, c.raw, lingerBytes)
 	}

@@ -10,6 +10,8 @@ import (
 	"errors"
 	"net"
 	"slices"
+
+	"github.com/zk/zk/internal/socket"
 )
 
 // port says whether a listener accepts plain connections, TLS or both.
@@ -31,7 +33,7 @@ var errHandshakes = errors.New("too many TLS handshakes at once")
 // startTLS does the TLS handshake if the client speaks TLS. On a port that
 // accepts both, the first byte decides.
 func (c *conn) startTLS() error {
-	if t, ok := c.nc.(*tls.Conn); ok { // the program has passed a listener of package tls to Serve
+	if t, ok := socket.AsTLS(c.nc); ok { // the program has passed a listener of package tls to Serve
 		return c.handshakeTLS(t)
 	}
 	if c.port == portPlain {
@@ -55,7 +57,7 @@ func (c *conn) startTLS() error {
 }
 
 // handshakeTLS does the handshake, unless too many others are under way.
-func (c *conn) handshakeTLS(t *tls.Conn) error {
+func (c *conn) handshakeTLS(t socket.Secured) error {
 	s := c.srv
 	defer s.stats.handshakes.Add(-1)
 	if n := s.stats.handshakes.Add(1); s.limits.Handshakes > 0 && n > int64(s.limits.Handshakes) {
@@ -76,7 +78,7 @@ func (c *conn) handshakeTLS(t *tls.Conn) error {
 // subjectOf returns the subject of a client's verified certificate as RFC 2253
 // prints it, "" where there is none (DM-109).
 func subjectOf(nc net.Conn) string {
-	t, ok := nc.(*tls.Conn)
+	t, ok := socket.AsTLS(nc)
 	if !ok {
 		return ""
 	}
@@ -95,14 +97,13 @@ func subjectOf(nc net.Conn) string {
 // does. kazoo waits for its socket to be readable before each frame, and would
 // miss one that came in the same record as the last.
 func send(nc net.Conn, frames []byte) error {
-	t, ok := nc.(*tls.Conn)
-	if !ok {
+	if _, ok := socket.AsTLS(nc); !ok {
 		_, err := nc.Write(frames)
 		return err
 	}
 	for len(frames) > 0 {
 		n := 4 + int(binary.BigEndian.Uint32(frames))
-		if _, err := t.Write(frames[:n]); err != nil {
+		if _, err := nc.Write(frames[:n]); err != nil {
 			return err
 		}
 		frames = frames[n:]

@@ -140,3 +140,6 @@ type upgradedConn struct {
 
 // NetConn lets the member close the connection without waiting for TLS.
 func (c *upgradedConn) NetConn() net.Conn { return c.raw }
+
+// NeedsNoGuard tells socket.Guard that it has seen the connection below.
+func (c *upgradedConn) NeedsNoGuard() {}

@@ -56,3 +56,6 @@ func (c *brittleConn) Write(b []byte) (int, error) {
 	}
 	return c.Conn.Write(b)
 }
+
+// NeedsNoGuard tells socket.Guard that this connection behaves like a socket.
+func (c *brittleConn) NeedsNoGuard() {}

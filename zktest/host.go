@@ -40,3 +40,6 @@ func (l *lossy) Read(p []byte) (int, error) {
 	}
 	return n, err
 }
+
+// NeedsNoGuard tells socket.Guard that this connection behaves like a socket.
+func (l *lossy) NeedsNoGuard() {}

@@ -19,6 +19,7 @@ import (
 	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport"
+	"github.com/zk/zk/transport/httpport"
 	"github.com/zk/zk/zktest"
 )
 
@@ -580,7 +581,7 @@ func TestInvalidSecretIsRefused(t *testing.T) {
 	defer tr.Close()
 	for says, cfg := range map[string]zk.Config{
 		"shorter than 32": {Secret: transport.Secret("hunter2"), Addr: ":0", Dir: filepath.Join(t.TempDir(), "never")},
-		"cannot be set together with Config.Transport": {Secret: transport.NewSecret(), Transport: tr},
+		"cannot be set together with Config.Transport": {Secret: &httpport.Port{Secret: transport.NewSecret()}, Transport: tr},
 		"needs Config.Addr":                            {Secret: transport.NewSecret()},
 	} {
 		_, err := zk.Open(t.Context(), cfg)

@@ -56,3 +56,7 @@ func (p *peers) offerWhile(needed func() bool) {
 		p.offerToVoters()
 	}
 }
+
+// TransportNeverOpen reports whether the transport is closed, and has never accepted
+// a connection. Offers do not help such a member.
+func (e *Ensemble) TransportNeverOpen() bool { return e.peers.net.NeverOpen() }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/load"
+	"github.com/zk/zk/internal/socket"
 )
 
 // The handshake:
@@ -141,12 +142,13 @@ type connection struct {
 }
 
 func newConn(conn net.Conn) *connection {
+	conn = socket.Guard(conn)
 	return &connection{conn: conn, in: bufio.NewReader(conn)}
 }
 
 func (cn *connection) close() {
 	if cn.closed.CompareAndSwap(false, true) {
-		cn.conn.Close()
+		socket.Abort(cn.conn)
 	}
 }
 

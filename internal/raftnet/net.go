@@ -25,6 +25,10 @@ const (
 	// openTimeout bounds opening a connection: dial, TLS and handshake together.
 	openTimeout = 5 * time.Second
 
+	// closeTimeout is how long Close waits for the transport, which may in turn
+	// wait for a silent peer.
+	closeTimeout = 2 * time.Second
+
 	// stallTimeout is how long a transfer under way may stand still.
 	stallTimeout = 30 * time.Second
 
@@ -267,6 +271,9 @@ type Net struct {
 	done     chan struct{} // closed when Close has finished
 	wg       sync.WaitGroup
 
+	acceptDone chan struct{} // closed when accept has returned
+	neverOpen  atomic.Bool   // see NeverOpen
+
 	sentTerm atomic.Uint64 // newest term an AppendEntries was sent in
 
 	mu          sync.Mutex // guards the fields below; never held during I/O or a callback
@@ -358,6 +365,7 @@ func New(cfg Config) *Net {
 		cfg:         cfg,
 		log:         peerLog{log: cfg.Logger, entries: make(map[logKey]*peerLogEntry)},
 		done:        make(chan struct{}),
+		acceptDone:  make(chan struct{}),
 		connections: make(map[*connection]struct{}),
 		peers:       make(map[string]*peer),
 		perPeer:     make(map[string]int),
@@ -373,7 +381,12 @@ func New(cfg Config) *Net {
 		if t, ok := cfg.Transport.(interface{ OnFailedHandshake(func(string, error)) }); ok {
 			t.OnFailedHandshake(func(addr string, err error) { n.logDistrust(addr, true, err) })
 		}
-		n.spawn(n.accept)
+		if t, ok := cfg.Transport.(interface {
+			StretchHandshakes(func(time.Duration) time.Duration)
+		}); ok {
+			t.StretchHandshakes(cfg.Load.Stretch)
+		}
+		go n.accept()
 		n.spawn(n.prune)
 	}
 	return n
@@ -398,7 +411,7 @@ func (n *Net) Close() error {
 	n.cancel()
 	var err error
 	if n.cfg.Transport != nil {
-		err = n.cfg.Transport.Close()
+		err = n.closeTransport()
 	}
 	for _, cn := range open {
 		cn.close()
@@ -406,6 +419,23 @@ func (n *Net) Close() error {
 	n.wg.Wait()
 	close(n.done)
 	return err
+}
+
+// closeTransport closes the transport and waits for accept, but not beyond closeTimeout.
+func (n *Net) closeTransport() error {
+	closed := make(chan error, 1)
+	go func() {
+		err := n.cfg.Transport.Close()
+		<-n.acceptDone
+		closed <- err
+	}()
+	select {
+	case err := <-closed:
+		return err
+	case <-time.After(closeTimeout):
+		n.cfg.Logger.Warn("the transport's Close or Accept has not returned: the member stops without waiting")
+		return context.DeadlineExceeded
+	}
 }
 
 // Call asks a member and returns its answer. The context alone bounds the

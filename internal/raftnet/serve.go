@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -26,15 +27,18 @@ var errAbandoned = errors.New("raftnet: call abandoned")
 // accept takes in connections until the transport is closed.
 func (n *Net) accept() {
 	const minPause, maxPause = 5 * time.Millisecond, time.Second
-	pause := minPause
+	defer close(n.acceptDone)
+	pause, worked := minPause, false
 	for {
 		conn, err := n.cfg.Transport.Accept()
 		if n.ctx.Err() != nil {
 			if err == nil {
-				conn.Close()
+				newConn(conn).close()
 			}
 			return
 		}
+		worked = worked || err == nil
+		n.neverOpen.Store(!worked && errors.Is(err, net.ErrClosed))
 		if err != nil {
 			n.log.failed(slog.LevelWarn, logKey{caller: true}, "cannot accept streams", err)
 			wait := time.NewTimer(pause)
@@ -51,6 +55,9 @@ func (n *Net) accept() {
 		n.admit(newConn(conn))
 	}
 }
+
+// NeverOpen reports whether the transport is closed, and has never accepted a connection.
+func (n *Net) NeverOpen() bool { return n.neverOpen.Load() }
 
 // admit gives an accepted connection a goroutine, if there is room.
 func (n *Net) admit(cn *connection) {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/internal/watch"
 )
 
@@ -44,6 +45,7 @@ type Conn struct {
 
 // NewConn returns a Conn without a timeout, which sends messages whole and in order.
 func NewConn(nc net.Conn) *Conn {
+	nc = socket.Guard(nc)
 	c := &Conn{nc: nc, reader: reader{in: bufio.NewReaderSize(nc, idleBuffer), began: time.Now()}}
 	c.written.L, c.longest = &c.mu, MaxRequest
 	return c

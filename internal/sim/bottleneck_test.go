@@ -212,3 +212,6 @@ func (s *bottleneckConn) Close() (err error) {
 	})
 	return err
 }
+
+// NeedsNoGuard tells socket.Guard that this connection behaves like a socket.
+func (s *bottleneckConn) NeedsNoGuard() {}

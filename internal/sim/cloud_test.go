@@ -331,3 +331,6 @@ type cloudConn struct {
 }
 
 func (c cloudConn) RemoteAddr() net.Addr { return c.remote }
+
+// NeedsNoGuard tells socket.Guard that this connection behaves like a socket.
+func (c cloudConn) NeedsNoGuard() {}

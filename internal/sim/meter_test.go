@@ -66,3 +66,6 @@ func (c meteredConn) Write(b []byte) (int, error) {
 	c.traffic.bytes.Add(int64(len(b)))
 	return c.Conn.Write(b)
 }
+
+// NeedsNoGuard tells socket.Guard that this connection behaves like a socket.
+func (c meteredConn) NeedsNoGuard() {}

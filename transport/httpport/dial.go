@@ -62,8 +62,12 @@ func checkPath(path string) error {
 }
 
 func (d Dialer) dial(ctx context.Context, addr, protocol string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, upgradeTimeout)
-	defer cancel()
+	// A member's own deadline allows for a busy host.
+	if _, bounded := ctx.Deadline(); !bounded || protocol != memberProtocol {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, upgradeTimeout)
+		defer cancel()
+	}
 	at := &url.URL{Scheme: "http", Host: addr, Path: cmp.Or(d.Path, DefaultPath)}
 	if d.TLS != nil {
 		at.Scheme = "https"

@@ -3,12 +3,13 @@
 package httpport
 
 import (
-	"crypto/tls"
 	"errors"
 	"net"
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/zk/zk/internal/socket"
 )
 
 // listener hands upgraded connections to the caller of Accept.
@@ -80,6 +81,7 @@ type connection struct {
 
 // newConn wraps c. remote is the other end's address, with or without a port.
 func newConn(c net.Conn, remote string) *connection {
+	c = socket.Guard(c)
 	cn := &connection{c, c.RemoteAddr()}
 	if addr, err := netip.ParseAddrPort(remote); err == nil {
 		cn.remote = net.TCPAddrFromAddrPort(addr)
@@ -96,12 +98,7 @@ func (cn *connection) Unwrap() net.Conn { return cn.Conn }
 
 // Close does not wait to send TLS's closing alert, because its callers may hold
 // locks.
-func (cn *connection) Close() error {
-	if c, ok := cn.Conn.(*tls.Conn); ok {
-		return c.NetConn().Close()
-	}
-	return cn.Conn.Close()
-}
+func (cn *connection) Close() error { return socket.Abort(cn.Conn) }
 
 // CloseWrite lets a server's last answer arrive before it closes the connection.
 func (cn *connection) CloseWrite() error {
@@ -110,3 +107,6 @@ func (cn *connection) CloseWrite() error {
 	}
 	return errors.ErrUnsupported
 }
+
+// NeedsNoGuard tells socket.Guard that it has seen the connection below.
+func (cn *connection) NeedsNoGuard() {}

@@ -198,3 +198,6 @@ func (cn *connection) setDeadlines(read, write *time.Time) error {
 	}
 	return nil
 }
+
+// NeedsNoGuard tells socket.Guard that this connection behaves like a socket.
+func (cn *connection) NeedsNoGuard() {}

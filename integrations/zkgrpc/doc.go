@@ -11,5 +11,7 @@
 //
 //	conn, err := zkgrpc.NewClient(services, "search", grpc.WithTransportCredentials(creds))
 //
+// A [Port] carries the members' own traffic over such a server.
+//
 // It is a module of its own, so that other programs do not depend on gRPC.
 package zkgrpc

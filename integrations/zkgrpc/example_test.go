@@ -11,6 +11,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkgrpc"
 	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
@@ -53,4 +54,32 @@ func serve(ctx context.Context, services *recipes.Registry[struct{}], server *gr
 		return err
 	}
 	return zkgrpc.Serve(ctx, server, ln, services, "search", ln.Addr().String(), struct{}{})
+}
+
+func ExamplePort() {
+	ctx, secret, creds := context.Background(), transport.NewSecret(), insecure.NewCredentials()
+	open := func(server *grpc.Server, ln net.Listener, seeds []string) (*zk.Member, error) {
+		port := zkgrpc.NewPort(server, secret, grpc.WithTransportCredentials(creds))
+		go server.Serve(ln)
+		return zk.Open(ctx, zk.Config{Addr: ln.Addr().String(), Secret: port, Join: seeds})
+	}
+	var seeds []string
+	for range 2 {
+		ln, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			log.Fatal(err)
+		}
+		server := grpc.NewServer()
+		defer server.GracefulStop()
+		m, err := open(server, ln, seeds)
+		if err != nil {
+			log.Fatal(err)
+		}
+		defer m.Close()
+		fmt.Println(m.Ready(ctx))
+		seeds = append(seeds, m.Addr())
+	}
+	// Output:
+	// <nil>
+	// <nil>
 }

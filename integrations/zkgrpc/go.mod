@@ -3,8 +3,9 @@ module github.com/zk/zk/integrations/zkgrpc
 go 1.26.0
 
 require (
-	github.com/zk/zk v0.0.0-20261229064242-e4d5b2180d58
+	github.com/zk/zk v0.0.0-20261231123533-19b5a3e69815
 	google.golang.org/grpc v1.83.2
+	google.golang.org/protobuf v1.36.12
 )
 
 require (
@@ -26,7 +27,6 @@ require (
 	golang.org/x/sys v0.49.0 // indirect
 	golang.org/x/text v0.43.0 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260803160001-6ac0973c030d // indirect
-	google.golang.org/protobuf v1.36.12 // indirect
 )
 
 replace github.com/zk/zk => ../..

@@ -47,9 +47,15 @@ import (
 //
 // Deduplication keys are in PATH/keys/, and the errors of dead letters in
 // PATH/errors/. In Curator's layouts they are in PATH-keys/ and PATH-errors/.
-// Layout Kazoo also has PATH/ids/, PATH/outcomes/, PATH/claim-limit, and an
+// Layout Kazoo also has PATH/ids/, PATH/outcomes/, PATH/claim-limit, a znode below
+// PATH/job-history/ for each job that was retried or postponed, and an
 // ephemeral in PATH/waiting/ for each call that waits for a job. An entry's data is
 // always the job alone, so other consumers need none of them.
+//
+// A job that an ACL protects keeps it through retries, RunNow, the dead-letter queue
+// and Redrive. Copying digest identities takes [zk.PermAdmin]. Without that the job
+// gets the consumer's [zk.Session.WithACL], or the ACL of a protected parent, or
+// else the caller's own identities.
 //
 // Cost: in layout Kazoo the ensemble chooses the job ([zk.OpClaim]), so no cost
 // grows with the backlog or with the number of consumers. A put is one write.
@@ -82,6 +88,8 @@ type Queue[T any] struct {
 	// A consumer gets a job in one of two ways.
 	claimer claimer      // the ensemble chooses it
 	scanner queueScanner // the consumer finds it, and races the others
+
+	sweeper historySweeper
 }
 
 // NewQueue returns a queue at path.

@@ -43,8 +43,8 @@ func (m *Message[T]) whyExhausted(left int) error {
 		// last one may have ended that way.
 		why = errPutOff
 	}
-	if r := m.stored.record; r != nil && r.Error != "" {
-		return fmt.Errorf("%s; then: %w", r.Error, why)
+	if last := m.stored.lastError(); last != "" {
+		return fmt.Errorf("%s; then: %w", last, why)
 	}
 	return why
 }
@@ -60,8 +60,11 @@ func (a *attempt[T]) handle(ctx context.Context) (err error) {
 		}
 	}()
 	err = a.decide(ctx)
+	if a.m.delayed.Load() {
+		wait.Signal(a.delayed)
+	}
 	if a.m.undelayed.Load() {
-		a.log.Warn("job is returned without its delay, because there is no room", "job", a.m.entry.name)
+		a.log.Warn("job is returned without its delay, because there is no room", a.m.logArgs()...)
 		wait.Sleep(ctx, limitPause)
 	}
 	return err
@@ -100,7 +103,7 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	}
 	failure, canceled := a.call(retry.Timeout)
 	if canceled {
-		a.log.Info("job canceled", "job", m.entry.name, "attempt", m.attempts)
+		a.log.Info("job canceled", m.logArgs("attempt", m.attempts)...)
 		return nil
 	}
 	a.logFailure(failure)
@@ -109,6 +112,9 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return nil
 	case failure == nil:
 		return a.acknowledge(ctx)
+	}
+	m.failure = errorText(failure)
+	switch {
 	case errors.Is(failure, ErrGiveUp):
 		return a.fail(ctx, failure, m.attempts)
 	case failedByShutdown(a.running, failure):
@@ -116,7 +122,6 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	case left == 0:
 		return a.fail(ctx, failure, m.attempts)
 	}
-	m.failure = errorText(failure)
 	if chosen, ok := errors.AsType[*retryAfterError](failure); ok {
 		return a.retryLater(ctx, chosen.delay, false)
 	}
@@ -136,6 +141,9 @@ func (a *attempt[T]) decode(retry *Retry[T]) (err error) {
 	}
 	return catchPanic(func() error {
 		retry.Times, retry.Timeout = retry.PerJob.TimesAndTimeout(m.Value)
+		if named, ok := retry.PerJob.(interface{ Kind(job T) string }); ok {
+			m.kind = named.Kind(m.Value)
+		}
 		return nil
 	})
 }
@@ -241,7 +249,7 @@ func (a *attempt[T]) logFailure(failure error) {
 	case failedByShutdown(a.running, failure):
 		level, msg = slog.LevelInfo, "job interrupted by shutdown"
 	}
-	a.log.Log(a.running, level, msg, "job", a.m.entry.name, "attempt", a.m.attempts, "err", failure)
+	a.log.Log(a.running, level, msg, a.m.logArgs("attempt", a.m.attempts, "err", failure)...)
 }
 
 // canDelay reports whether Work can return the job with a delay.
@@ -262,14 +270,15 @@ func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error 
 		if err != nil {
 			return err
 		}
-		a.log.Warn("job moved to dead-letter queue", "dlq", dead.Path, "attempts", attempts, "err", cause)
+		a.log.Warn("job moved to dead-letter queue",
+			m.withKind("dlq", dead.Path, "attempts", attempts, "err", cause)...)
 		dead.store().sweepFailures(ctx, m.Session())
 		return nil
 	})
 	if err == nil || m.Err() != nil || zk.MaybeApplied(err) {
 		return err
 	}
-	a.log.Error("job cannot be moved to dead-letter queue", "dlq", dead.Path, "err", err)
+	a.log.Error("job cannot be moved to dead-letter queue", m.withKind("dlq", dead.Path, "err", err)...)
 	// The delay goes by the deliveries, because the refund keeps the attempts from growing.
 	return a.retryLater(ctx, a.retry.after(m.Deliveries()), true)
 }

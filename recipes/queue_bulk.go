@@ -15,8 +15,8 @@ import (
 )
 
 // RunNow makes delayed jobs due, and returns how many. Each keeps its attempts,
-// priority, id and order key, and gets a new [Job.Name]. Like any job that has just
-// become due, it waits for those before it, and for the end of a pause.
+// last error, ACL, priority, id and order key, and gets a new [Job.Name]. Like any job
+// that has just become due, it waits for those before it, and for the end of a pause.
 //
 // status is [JobRetrying], [JobScheduled], or [JobDelayed] for both. names are those of
 // Job.Name. Without names it takes every job that has the status when it starts.
@@ -24,10 +24,10 @@ import (
 // status stays as it is. No job is lost or duplicated, even if RunNow is called
 // twice at once.
 //
-// It stops at the first error. Jobs that were made due stay so, and more may be
-// if [zk.MaybeApplied] is true. Errors: [zk.ErrBadArguments] for another status, or
-// in layout Curator, which has no delays; [zk.ErrNoNode] if a named job is not in
-// the queue; and those of every write.
+// Errors: [zk.ErrBadArguments] for another status, or in layout Curator, which has no
+// delays; [zk.ErrNoNode] if a named job is not in the queue, after the others were
+// made due; and those of every write, which stop it. Jobs that were made due stay so,
+// and more may be if [zk.MaybeApplied] is true.
 func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string) (int, error) {
 	const op = "run now"
 	s, err := q.session(ctx, op)
@@ -44,13 +44,18 @@ func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string
 		return 0, err
 	}
 	b := &bulkChange{q: q.store(), s: s, op: op, status: status}
+	// The history is not read, so it stays as it is.
+	b.read = func(ctx context.Context, _ entry, z *storedEntry) (err error) {
+		z.acl, err = operatorACL(ctx, s, op, z.Path, b.q.entries(), false)
+		return err
+	}
 	b.ops = func(e entry, z storedEntry) []zk.Op {
 		// The layout has delays, and e's name has held the rest.
 		prefix, _ := b.q.names.prefix(placement{prio: e.prio, due: b.now, id: e.id}, b.now)
-		return b.q.delayOps(e, z, prefix, history{deliveries: deliveriesOf(z.Stat), attempts: attemptsOf(z.Stat)})
+		return b.q.delayOps(e, z, prefix, carryOver{deliveries: deliveriesOf(z.Stat), attempts: attemptsOf(z.Stat)})
 	}
 	b.alone = func(ctx context.Context, e entry, z storedEntry) error {
-		_, err := s.Txn(ctx, b.guardedOps(e, z)...)
+		_, err := z.acl.writer(s).Txn(ctx, b.guardedOps(e, z)...)
 		if errors.Is(err, zk.ErrGuard) || noNode(err) { // it has been claimed, renamed or removed
 			return errNoJob
 		}
@@ -77,6 +82,10 @@ func (q *Queue[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
 		return 0, badArgument(op, q.Path, "the status is waiting, delayed, scheduled, retrying or failed")
 	}
 	b := &bulkChange{q: q.store(), s: s, op: op, status: status}
+	b.read = func(ctx context.Context, e entry, z *storedEntry) (err error) {
+		z.history, err = b.q.readHistory(ctx, s, e, z.Stat, 0)
+		return err
+	}
 	b.ops = func(_ entry, z storedEntry) []zk.Op {
 		return z.endOps(z.Stat.Version, outcome{Status: JobCanceled, Attempts: attemptsOf(z.Stat)})
 	}
@@ -107,6 +116,8 @@ type bulkChange struct {
 	op     string
 	status JobStatus
 
+	// read adds to an entry what ops needs.
+	read func(context.Context, entry, *storedEntry) error
 	// ops returns the operations that change an entry. If their transaction is
 	// refused, alone changes each of its entries. It returns errNoJob or
 	// ErrNotAcquired for one that is out of reach.
@@ -114,6 +125,8 @@ type bulkChange struct {
 	alone func(context.Context, entry, storedEntry) error
 
 	now     time.Time
+	missing error         // for the first named job that is not there
+	unread  []listedEntry // they have only their Znode
 	batch   []listedEntry
 	steps   []zk.Op // of batch
 	bytes   int     // of batch
@@ -137,10 +150,13 @@ func (b *bulkChange) run(ctx context.Context, named []entry) (int, error) {
 	} else {
 		err = b.addAll(ctx, dir.Pzxid)
 	}
-	if err == nil || errors.Is(err, errNoJob) {
-		err = cmp.Or(b.flush(ctx), err)
+	if err == nil {
+		err = b.load(ctx)
 	}
-	return b.changed, err
+	if err == nil {
+		err = b.flush(ctx)
+	}
+	return b.changed, cmp.Or(err, b.missing)
 }
 
 func (b *bulkChange) addNamed(ctx context.Context, named []entry) error {
@@ -155,7 +171,8 @@ func (b *bulkChange) addNamed(ctx context.Context, named []entry) error {
 		case err != nil:
 			return preferContextError(ctx, err)
 		case z.Stat.Czxid == 0:
-			return noJob(b.op, z.Path)
+			b.missing = cmp.Or(b.missing, noJob(b.op, z.Path))
+			continue
 		}
 		if err := b.add(ctx, e, z); err != nil {
 			return err
@@ -176,14 +193,47 @@ func (b *bulkChange) addAll(ctx context.Context, newest zk.Zxid) (err error) {
 	return cmp.Or(err, preferContextError(ctx, listed))
 }
 
-// add puts an entry into the batch if it has the status.
+// add takes an entry if it may have the status.
 func (b *bulkChange) add(ctx context.Context, e entry, read zk.Znode) error {
 	if !b.q.mayHave(e, b.status, b.now) || !b.status.allows(attemptsOf(read.Stat)) {
 		return nil
 	}
-	z, err := b.q.loadFrom(ctx, b.s, e, read)
-	if err != nil || (z.failure != "") != (b.status == JobFailed) {
-		return err
+	b.unread = append(b.unread, listedEntry{e, storedEntry{Znode: read}})
+	if len(b.unread) < maxReadTogether {
+		return nil
+	}
+	return b.load(ctx)
+}
+
+// load reads the unread entries, and puts those with the status into the batch.
+func (b *bulkChange) load(ctx context.Context) error {
+	list, errs := b.unread, make([]error, len(b.unread))
+	b.unread = nil
+	readEach(b.s, list, func(i int, l listedEntry) {
+		if list[i].z, errs[i] = b.q.loadFrom(ctx, b.s, l.e, l.z.Znode); errs[i] == nil {
+			errs[i] = b.read(ctx, l.e, &list[i].z)
+		}
+	})
+	for i, l := range list {
+		err := errs[i]
+		switch {
+		case noNode(err):
+			continue
+		case err == nil && (l.z.failure != "") == (b.status == JobFailed):
+			err = b.addLoaded(ctx, l.e, l.z)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *bulkChange) addLoaded(ctx context.Context, e entry, z storedEntry) error {
+	if len(b.batch) > 0 && b.batch[0].z.acl.inherit != z.acl.inherit { // A batch has one writer.
+		if err := b.flush(ctx); err != nil {
+			return err
+		}
 	}
 	z.rest = nil
 	b.batch = append(b.batch, listedEntry{e, z})
@@ -206,7 +256,7 @@ func (b *bulkChange) flush(ctx context.Context) error {
 	if len(batch) == 0 {
 		return nil
 	}
-	_, refused := b.s.Txn(ctx, steps...)
+	_, refused := batch[0].z.acl.writer(b.s).Txn(ctx, steps...)
 	if zk.MaybeApplied(refused) {
 		return refused
 	}
@@ -225,7 +275,7 @@ func (b *bulkChange) flush(ctx context.Context) error {
 		switch {
 		case err == nil:
 			b.changed += len(batch[i].z.items)
-		case errors.Is(err, errNoJob) || errors.Is(err, ErrNotAcquired):
+		case outOfReach(err):
 		case failure == nil || zk.MaybeApplied(err):
 			failure = err
 		}

@@ -118,6 +118,7 @@ func (q *Queue[T]) claimNext(ctx context.Context, s *zk.Session, t ticket, by co
 	if m.Value, _, err = q.decodeFirst(m.stored, by.kind); noNode(err) {
 		return nil, nil
 	} else if err != nil {
+		m.failure = errorText(err)
 		return nil, err
 	}
 	m.decoded = true
@@ -200,7 +201,9 @@ func (m *Message[T]) watchClaim() {
 // load reads m's entry as its claim has left it.
 func (m *Message[T]) load(ctx context.Context, t ticket) (err error) {
 	if t.origin != originRaced {
-		m.stored, err = m.queue.store().load(ctx, t.s, m.entry)
+		if m.stored, err = m.queue.store().loadWithoutHistory(ctx, t.s, m.entry); err == nil {
+			m.stored.history, err = m.queue.store().readHistory(ctx, t.s, m.entry, m.stored.Stat, 1)
+		}
 	} else {
 		m.stored = *t.read
 		m.stored.Stat, _, err = t.s.Exists(ctx, m.stored.Path)
@@ -223,7 +226,7 @@ func (m *Message[T]) load(ctx context.Context, t ticket) (err error) {
 func (m *Message[T]) returnUndecodable(ctx context.Context) {
 	var delay time.Duration
 	if !m.queue.claimer.mayRace() {
-		delay = m.postponement()
+		delay, _ = m.postpone()
 	}
 	ctx, cancel := outlastContext(ctx, cleanupTimeout)
 	defer cancel()

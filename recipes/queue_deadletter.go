@@ -34,6 +34,7 @@ const (
 type failureRecord struct {
 	Error    string `json:"error"`
 	Attempts int    `json:"attempts"`
+	Enqueued int64  `json:"enqueued,omitempty"` // into the source, in ms of the ensemble's time
 
 	// Source is relative to the dead-letter queue, so that it holds for
 	// sessions with any prefix.
@@ -172,6 +173,7 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 	r := failureRecord{
 		Error:    errorText(cause),
 		Attempts: attempts,
+		Enqueued: m.stored.enqueued().UnixMilli(),
 		Source:   relativePath(q.Path, from.Path),
 		Layout:   from.Layout,
 		MaxItems: from.MaxItems,
@@ -200,6 +202,11 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 	if err != nil {
 		return err
 	}
+	acl, err := m.aclIn(ctx, q.store().entries())
+	if err != nil {
+		return err
+	}
+	m.inherits.Store(acl.inherit)
 	id, now := fmt.Sprintf("%s%016x", deadLetterID, int64(m.Token())), m.Session().Now()
 	if m.origin == originPrefetched {
 		id += fmt.Sprintf("%016x", m.entry.seq)
@@ -211,11 +218,14 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 			return err
 		}
 		e, _ := q.names().parse(prefix + firstSequence)
-		steps := q.store().createOps(prefix, zk.Parents, data)
-		err = m.end(ctx, end, noRoom, append(steps, zk.OpCreate(q.store().failurePath(e), record, zk.Parents))...)
+		steps := acl.apply(q.store().createOps(prefix, zk.Parents, data)...)
+		recording := acl.apply(zk.OpCreate(q.store().failurePath(e), record, zk.Parents))
+		err = m.end(ctx, end, noRoom, append(steps, recording...)...)
 		txn, ok := errors.AsType[*zk.TxnError](err)
 		switch {
-		case !ok || txn.Index != len(steps):
+		case acl.dropOwn(err):
+			continue
+		case !ok || txn.Index < len(steps):
 			return err
 		case errors.Is(err, zk.ErrNoAuth): // the job matters more than its record
 			return m.end(ctx, end, noRoom, steps...)

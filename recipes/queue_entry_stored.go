@@ -16,6 +16,8 @@ type storedEntry struct {
 	invalid error      // why the framing is invalid, or nil
 	failure string     // the path of a dead letter's failure record, or ""
 	record  *jobRecord // of a job with an id, or nil
+	history *history   // of a job that was delayed after a delivery, or nil
+	acl     jobACL     // read only if the entry is to be created anew
 
 	item []byte // the selected item
 	rest []byte // the other items as an entry; nil if there are none
@@ -41,12 +43,12 @@ func (e storedEntry) selectItem(names queueLayout, i int) storedEntry {
 func (e storedEntry) removal(version int32) []zk.Op {
 	steps := deleteOps(e.Path, zk.Token(e.Stat.Czxid), version)
 	if e.rest != nil { // the rest goes into a new znode, which wakes consumers and resets Deliveries
-		return append(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
+		return append(steps, e.acl.create(e.Path, e.rest, zk.Persistent))
 	}
 	if e.failure != "" {
 		steps = append(steps, zk.OpDelete(e.failure, zk.AnyVersion))
 	}
-	return steps
+	return append(steps, e.history.deleteOps()...)
 }
 
 // endOps is removal for a job that is over.
@@ -87,6 +89,13 @@ func deliveriesOf(st zk.Stat) int { return int(uint32(st.Cversion) / 2) }
 
 // load reads an entry without decoding it, and selects its first item.
 func (q queueStore) load(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
+	if z, err = q.loadWithoutHistory(ctx, s, e); err == nil {
+		z.history, err = q.readHistory(ctx, s, e, z.Stat, 0)
+	}
+	return z, err
+}
+
+func (q queueStore) loadWithoutHistory(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
 	z.Path = q.entryPath(e)
 	if z.Data, z.Stat, err = s.GetString(ctx, z.Path); err != nil {
 		return z, preferContextError(ctx, err)
@@ -94,12 +103,21 @@ func (q queueStore) load(ctx context.Context, s *zk.Session, e entry) (z storedE
 	return q.loadFrom(ctx, s, e, z.Znode)
 }
 
-// loadFrom is load for an entry whose znode has been read.
+// loadFrom is loadWithoutHistory for an entry whose znode has been read.
 func (q queueStore) loadFrom(ctx context.Context, s *zk.Session, e entry, read zk.Znode) (z storedEntry, err error) {
 	z.Znode = read
 	z.items, z.invalid = q.names.unpack(z.Data)
 	if z.invalid != nil {
 		z.items = []string{z.Data}
+	}
+	if len(z.items) > 1 { // Removing one creates the entry anew.
+		acl, _, err := s.GetACL(ctx, z.Path)
+		if err != nil {
+			return z, preferContextError(ctx, err)
+		}
+		if !isOpen(acl) && !hidesHashes(acl) {
+			z.acl.list = acl
+		}
 	}
 	if path := q.failurePath(e); path != "" {
 		_, found, err := s.Exists(ctx, path)

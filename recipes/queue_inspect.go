@@ -3,6 +3,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // Job describes a job of a queue, as of the moment when it was listed.
@@ -42,14 +44,19 @@ type Job[T any] struct {
 	// Attempts counts the attempts so far, including a running one. For a dead
 	// letter it counts those in its source queue.
 	Attempts int
-	// Error is the last error of a dead letter or of a job with an ID, cut to
-	// 4 KiB. Source is the path of the queue that a dead letter came from.
+	// Error says why the job has last failed or could not be decoded, cut to 4 KiB.
+	// In Curator's layouts only a dead letter has one. Source is the path of the
+	// queue that a dead letter came from.
 	Error, Source string
+
+	// Enqueued is when the job was enqueued or redriven, for a dead letter into its
+	// source. In layout Kazoo it stays the same through retries and snoozes.
+	Enqueued time.Time
 }
 
 // Jobs yields the jobs whose names sort after after, in that order; "" starts
 // with the first. That is not always the order of delivery. It claims nothing,
-// and takes up to seven reads a job. Jobs that come or go meanwhile may or may
+// and takes a few reads a job. Jobs that come or go meanwhile may or may
 // not be listed.
 //
 // A job that cannot be decoded is yielded together with a [*DecodeError], and the
@@ -61,8 +68,8 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 // JobsByStatus is [Queue.Jobs] for those that are [JobWaiting], [JobDelayed], [JobScheduled],
 // [JobRetrying], [JobRunning] or, as dead letters, [JobFailed]; "" is for all. Finding
 // the running jobs costs the same behind any backlog. For the others it passes
-// over the names of all jobs, and telling scheduled from retrying ones takes a read
-// of each. Error: [zk.ErrBadArguments] for another status.
+// over the names of all jobs, and to tell scheduled from retrying ones it may read
+// all jobs once, by pages. Error: [zk.ErrBadArguments] for another status.
 func (q *Queue[T]) JobsByStatus(ctx context.Context, status JobStatus, after string) iter.Seq2[Job[T], error] {
 	return func(yield func(Job[T], error) bool) {
 		s, err := q.session(ctx, "list jobs")
@@ -75,39 +82,105 @@ func (q *Queue[T]) JobsByStatus(ctx context.Context, status JobStatus, after str
 			yield(Job[T]{}, err)
 			return
 		}
-		var failed error
-		h := q.store().dir(s)
-		if status == JobRunning {
-			h.path = q.store().claims() // a claim has the name of its entry
+		size := 1
+		if s.Member() == nil {
+			size = maxReadTogether
 		}
-		err = h.from(ctx, after, func(e entry) bool {
-			if !q.store().mayHave(e, status, s.Now()) || q.store().otherAttempts(ctx, s, e, status) {
-				return true
+		var page []entry
+		more := true
+		err = q.store().candidates(ctx, s, status, after, func(e entry) bool {
+			page = append(page, e)
+			if len(page) == size {
+				more, page = q.yieldJobs(ctx, s, page, status, yield), page[:0]
 			}
-			job, z, err := q.describe(ctx, s, e)
-			if noNode(err) || err == nil && !job.has(status) {
-				return true
-			}
-			if err != nil {
-				failed = err
-				return false
-			}
-			for i, item := range z.items {
-				job.Data = []byte(item)
-				job.Value, err = q.decode(z, i, forPeek)
-				if !yield(job, err) {
-					return false
-				}
-			}
-			return true
+			return more
 		})
-		if failed != nil {
-			err = failed
-		}
-		if err != nil {
+		if more && q.yieldJobs(ctx, s, page, status, yield) && err != nil {
 			yield(Job[T]{}, preferContextError(ctx, err))
 		}
 	}
+}
+
+// maxReadTogether is how many jobs share a client's round trips.
+const maxReadTogether = 64
+
+// yieldJobs yields the jobs of some entries, if they have the status. It reports
+// whether the listing goes on.
+func (q *Queue[T]) yieldJobs(
+	ctx context.Context, s *zk.Session, page []entry, status JobStatus, yield func(Job[T], error) bool,
+) bool {
+	read := make([]struct {
+		job Job[T]
+		z   storedEntry
+		err error
+	}, len(page))
+	readEach(s, page, func(i int, e entry) { read[i].job, read[i].z, read[i].err = q.describe(ctx, s, e) })
+	for _, r := range read {
+		if noNode(r.err) || r.err == nil && !r.job.has(status) {
+			continue
+		}
+		if r.err != nil {
+			yield(Job[T]{}, preferContextError(ctx, r.err))
+			return false
+		}
+		for i, item := range r.z.items {
+			r.job.Data = []byte(item)
+			r.job.Value, r.err = q.decode(r.z, i, forPeek)
+			if !yield(r.job, r.err) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// maxListedByName is how many delayed entries candidates yields without a look at
+// their attempts. That is often enough for a page of the console.
+const maxListedByName = 4 * maxReadTogether
+
+// candidates calls fn with the entries after after that may have a status, by name,
+// until it returns false.
+func (q queueStore) candidates(
+	ctx context.Context, s *zk.Session, status JobStatus, after string, fn func(entry) bool,
+) error {
+	h := q.dir(s)
+	if status == JobRunning {
+		h.path = q.claims() // a claim has the name of its entry
+	}
+	listed, many := 0, false
+	err := h.from(ctx, after, func(e entry) bool {
+		if !q.mayHave(e, status, s.Now()) {
+			return true
+		}
+		many = listed == maxListedByName && (status == JobScheduled || status == JobRetrying)
+		if many {
+			return false
+		}
+		listed, after = listed+1, e.name
+		return fn(e)
+	})
+	if !many {
+		return err
+	}
+	// Only the pages by number have the attempts. The histories would not do: a
+	// retry may have none, and Purge would then delete what was not listed.
+	var rest []entry
+	now := s.Now()
+	err = forEachSequential(ctx, s, q.entries(), func(z zk.Znode) bool {
+		if name := zkpath.Base(z.Path); name > after && status.allows(attemptsOf(z.Stat)) {
+			if e, ok := q.names.parse(name); ok && q.mayHave(e, status, now) {
+				rest = append(rest, e)
+			}
+		}
+		return true
+	})
+	slices.SortFunc(rest, func(a, b entry) int { return cmp.Compare(a.name, b.name) })
+	for _, e := range rest {
+		if err != nil || !fn(e) {
+			break
+		}
+	}
+	return err
 }
 
 // has reports whether status selects the job.
@@ -116,16 +189,6 @@ func (j *Job[T]) has(status JobStatus) bool {
 		return j.Status == JobDelayed && status.allows(j.Attempts)
 	}
 	return status == "" || j.Status == status
-}
-
-// otherAttempts reports whether an entry's attempts rule out a status. That takes
-// one read, where describe takes several. It leaves an error for describe to meet.
-func (q queueStore) otherAttempts(ctx context.Context, s *zk.Session, e entry, status JobStatus) bool {
-	if status != JobScheduled && status != JobRetrying {
-		return false
-	}
-	st, _, err := s.Exists(ctx, q.entryPath(e))
-	return err == nil && !status.allows(attemptsOf(st))
 }
 
 // mayHave reports false if an entry's name shows that it does not have a status.
@@ -146,14 +209,11 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	if z, err = q.store().load(ctx, s, e); err != nil {
 		return job, z, err
 	}
-	job = Job[T]{Name: e.name, Status: JobWaiting, Created: z.Stat.Ctime}
+	job = Job[T]{Name: e.name, Status: JobWaiting, Created: z.Stat.Ctime, Enqueued: z.enqueued(), Error: z.lastError()}
 	key, id := e.keyAndID()
 	job.OrderKey, job.ID = unescape(key), unescape(id)
 	if q.names().hasJobOptions() {
 		job.Priority = e.prio - defaultPriority
-	}
-	if z.record != nil {
-		job.Error = z.record.Error
 	}
 	if e.due != 0 {
 		job.Due = time.UnixMilli(e.due)
@@ -172,6 +232,9 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	if r != nil {
 		job.Status, job.Attempts, job.Error, job.Source = JobFailed, r.Attempts, r.Error, r.sourcePath(q.Path)
 		job.ID, job.OrderKey, job.Priority = r.options()
+		if r.Enqueued != 0 {
+			job.Enqueued = time.UnixMilli(r.Enqueued)
+		}
 	}
 	switch {
 	case job.Claimed:
@@ -251,6 +314,9 @@ var errNoJob = errors.New("no such job")
 func noJob(op, path string) error {
 	return &zk.Error{Op: op, Path: path, Code: zk.ErrNoNode, Err: errNoJob}
 }
+
+// outOfReach reports whether err says that a job is gone, renamed or claimed.
+func outOfReach(err error) bool { return errors.Is(err, errNoJob) || errors.Is(err, ErrNotAcquired) }
 
 // removeEntry calls commit with the operations that remove a whole entry unless
 // it is claimed, and again if the entry has changed meanwhile.

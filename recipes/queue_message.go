@@ -45,15 +45,19 @@ type Message[T any] struct {
 	origin     claimOrigin
 	deadLetter *failureRecord // nil unless the job is one
 	deliveries int
-	attempts   int    // the deliveries that were not refunded
-	decoded    bool   // Value is set
-	inWork     bool   // Work has passed it to its function
-	failure    string // of this attempt, for the job's record
+	attempts   int           // the deliveries that were not refunded
+	decoded    bool          // Value is set
+	inWork     bool          // Work has passed it to its function
+	failure    string        // of this attempt, to be stored with a delay
+	kind       string        // for the log; see JobPolicy
+	postponed  postponements // including this delivery; zero if the job could be decoded
 
 	fromBacklog bool                    // it had waited for a worker, so there may be more
 	lose        context.CancelCauseFunc // ends the grant of a prefetched job
 	exists      context.Context         // if not nil, it ends when the entry is deleted
 
+	inherits  atomic.Bool // its dead letter gets the ACL of its parent
+	delayed   atomic.Bool // a Nack has asked for a delay
 	undelayed atomic.Bool // a limit has made a Nack return the job without its delay
 
 	mu      sync.Mutex
@@ -96,16 +100,25 @@ func (m *Message[T]) idAndOrderKey() (id, orderKey string) {
 	return unescape(id), unescape(orderKey)
 }
 
-// LastError returns the error that has made the job a dead letter, or else the last
-// error of a job with an ID. It is cut to 4 KiB, and is "" if none is stored.
+// LastError returns the error that has made the job a dead letter, or else its last
+// error, which only layout Kazoo stores. It is cut to 4 KiB, and is "" if there is none.
 func (m *Message[T]) LastError() string {
-	switch {
-	case m.deadLetter != nil:
+	if m.deadLetter != nil {
 		return m.deadLetter.Error
-	case m.stored.record != nil:
-		return m.stored.record.Error
 	}
-	return ""
+	return m.stored.lastError()
+}
+
+// logArgs returns the attributes of a log record about the job.
+func (m *Message[T]) logArgs(more ...any) []any {
+	return m.withKind(append([]any{"job", m.entry.name}, more...)...)
+}
+
+func (m *Message[T]) withKind(args ...any) []any {
+	if m.kind == "" {
+		return args
+	}
+	return append(args, "kind", m.kind)
 }
 
 // Attempt returns the number of this attempt, from 1, as [Retry.Times] counts it.
@@ -160,7 +173,7 @@ func (m *Message[T]) end(ctx context.Context, end outcome, tooBig func(error) bo
 		_, err := m.finish(ctx, m.stored.endOps(zk.AnyVersion, end), false, steps...)
 		if err == nil && refusal != nil {
 			m.Session().Logger().Error("job's result or outcome cannot be stored",
-				"queue", m.queue.Path, "job", m.entry.name, "err", refusal)
+				m.withKind("queue", m.queue.Path, "job", m.entry.name, "err", refusal)...)
 		}
 		return err
 	})
@@ -184,7 +197,8 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 	}
 	late := &ack{done: make(chan struct{})}
 	r.acking.Store(true)
-	results, err := r.s.TxnLate(ctx, func(results []zk.Result, err error) {
+	s := jobACL{inherit: m.inherits.Load()}.writer(r.s)
+	results, err := s.TxnLate(ctx, func(results []zk.Result, err error) {
 		if err != nil {
 			r.acking.Store(false)
 		} else {

@@ -5,8 +5,10 @@ package recipes
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -26,7 +28,13 @@ func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	}
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	return m.nack(ctx, after, m.inWork)
+	err := m.nack(ctx, after, m.inWork)
+	if err == nil && after > 0 && !m.inWork && rand.N(nacksPerSweep) == 0 {
+		sweeping, cancel := context.WithTimeout(ctx, cleanupTimeout)
+		defer cancel()
+		m.queue.sweeper.sweep(sweeping, m.grant.s, m.queue.store())
+	}
+	return err
 }
 
 // nack is Nack. If refund is set, this delivery does not count as an attempt.
@@ -42,7 +50,8 @@ func (m *Message[T]) nack(ctx context.Context, after time.Duration, refund bool)
 		if err != nil {
 			return badArgument("nack", m.stored.Path, err.Error())
 		}
-		all := history{deliveries: m.deliveries, attempts: attempts, failure: m.failure}
+		all := carryOver{deliveries: m.deliveries, attempts: attempts, failure: m.failure}
+		m.delayed.Store(true)
 		m.grant.setRelease(func() error { return m.releaseDelayed(prefix, all, refunding) })
 	} else if refund {
 		m.grant.onRelease(refunding)
@@ -56,43 +65,77 @@ func (m *Message[T]) nack(ctx context.Context, after time.Duration, refund bool)
 // maxDeliveries bounds the delivery count that a delayed job keeps.
 const maxDeliveries = 100
 
-// history is what a delayed job keeps of its past.
-type history struct {
+// carryOver is what a delayed job keeps of its past.
+type carryOver struct {
 	deliveries, attempts int
-	failure              string // replaces the error in the job's record, unless it is empty
+	failure              string // replaces the job's last error, unless it is empty
+	history              bool   // the job gets one
 }
 
 // releaseDelayed deletes the claim, and renames the job to prefix. At a limit it
-// keeps less and less of the history, and at last gives up the delay: the claim
-// must go, or the queue could not drain and make room.
-func (m *Message[T]) releaseDelayed(prefix string, all history, refunding []zk.Op) error {
+// gives up the delay: the claim must go, or the queue could not drain and make room.
+func (m *Message[T]) releaseDelayed(prefix string, all carryOver, refunding []zk.Op) error {
 	// A context that can be canceled makes the write wait, and not fail, if too many are pending.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	r := m.grant
-	choices := slices.Compact([]history{
-		all,
-		{deliveries: all.deliveries, attempts: all.attempts},
-		// This drops the refunded deliveries, each of which takes three operations to carry over.
-		{deliveries: all.attempts, attempts: all.attempts},
-	})
-	err := writeWhatFits(choices, overLimit, func(h history, _ error) error {
-		_, err := r.s.Txn(ctx, append(r.deleteOps(), m.queue.store().delayOps(m.entry, m.stored, prefix, h)...)...)
-		return err
-	})
+	err := m.delay(ctx, prefix, all)
 	if err == nil {
 		return nil
 	}
 	if !overLimit(err) {
-		return r.removeDetached()
+		return m.grant.removeDetached()
 	}
 	m.undelayed.Store(true)
-	return r.removeDetached(refunding...)
+	return m.grant.removeDetached(refunding...)
 }
 
+// delay is the write of releaseDelayed. If that is refused, it keeps less and less.
+func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (err error) {
+	q, z, r, group := m.queue.store(), m.stored, m.grant, groupOf(all.attempts)
+	if z.acl, err = m.aclIn(ctx, q.entries()); err != nil {
+		return err
+	}
+	var prepare []zk.Op
+	if q.keepsHistory() {
+		prepare, err = q.prepareHistory(ctx, r.s, group, m.entry, z.history)
+		all.history = err == nil
+	}
+	choices := slices.Compact([]carryOver{
+		all,
+		{deliveries: all.deliveries, attempts: all.attempts, history: all.history},
+		{deliveries: all.deliveries, attempts: all.attempts, failure: all.failure},
+		{deliveries: all.deliveries, attempts: all.attempts},
+		// This drops the refunded deliveries, each of which takes three operations to carry over.
+		{deliveries: all.attempts, attempts: all.attempts},
+	})
+	// An ACL may refuse a history too, and a sweep may have deleted the orphan in its place.
+	refused := func(err error) bool { return overLimit(err) || errors.Is(err, zk.ErrNoAuth) || noNode(err) }
+	write := func(c carryOver, _ error) error {
+		steps := append(r.deleteOps(), q.delayOps(m.entry, z, prefix, c)...)
+		if c.history {
+			h := history{Entry: m.entry.renamed(prefix), Enqueued: z.enqueued().UnixMilli(), Undecodable: m.postponed}
+			if z.record == nil {
+				h.Error = cmp.Or(c.failure, z.lastError())
+			}
+			data, _ := json.Marshal(h) // strings and numbers always encode
+			steps = append(append(steps, prepare...), z.acl.create(q.historyPath(group, m.entry), data, zk.Persistent))
+		}
+		_, err := z.acl.writer(r.s).Txn(ctx, steps...)
+		return err
+	}
+	if err = writeWhatFits(choices, refused, write); z.acl.dropOwn(err) {
+		err = writeWhatFits(choices, refused, write)
+	}
+	return err
+}
+
+// renamed returns the name of a job after a delay. It keeps its sequence number,
+// which no other entry in the queue has.
+func (e entry) renamed(prefix string) string { return fmt.Sprintf("%s%010d", prefix, e.seq) }
+
 // delayOps returns the operations that put the job again, with a name that
-// begins with prefix.
-func (q queueStore) delayOps(e entry, z storedEntry, prefix string, h history) []zk.Op {
+// begins with prefix. They delete z's history.
+func (q queueStore) delayOps(e entry, z storedEntry, prefix string, c carryOver) []zk.Op {
 	var steps []zk.Op
 	if z.rest != nil && q.maxItems > 0 { // the other items stay in their entry, so the job needs room for a new one
 		steps = append(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.maxItems))
@@ -102,21 +145,20 @@ func (q queueStore) delayOps(e entry, z storedEntry, prefix string, h history) [
 	}
 	steps = append(steps, z.removal(zk.AnyVersion)...)
 	if z.record != nil {
-		moved := jobRecord{Entry: prefix, Keep: z.record.Keep, Error: cmp.Or(h.failure, z.record.Error)}
+		moved := jobRecord{Entry: prefix, Keep: z.record.Keep, Error: cmp.Or(c.failure, z.record.Error)}
 		steps = append(steps, zk.OpSet(z.record.path, moved.encode(), zk.AnyVersion))
 	}
 	if z.rest != nil {
 		data := q.names.pack(z.item)
-		return append(steps, zk.OpCreate(zkpath.Join(q.entries(), prefix), data, zk.Sequential|q.names.missing()))
+		return append(steps, z.acl.create(zkpath.Join(q.entries(), prefix), data, zk.Sequential))
 	}
 	// The new znode gets the old one's counts: Cversion for the deliveries, and
 	// Version for the refunds. Only the last write carries the data.
-	deliveries := min(h.deliveries, maxDeliveries)
-	versions := make([][]byte, 1+deliveries-min(h.attempts, deliveries))
+	deliveries := min(c.deliveries, maxDeliveries)
+	versions := make([][]byte, 1+deliveries-min(c.attempts, deliveries))
 	versions[len(versions)-1] = []byte(z.Data)
-	// The job keeps its sequence number, which no other entry in the queue has.
-	path := zkpath.Join(q.entries(), prefix+fmt.Sprintf("%010d", e.seq))
-	steps = append(steps, zk.OpCreate(path, versions[0], q.names.missing()))
+	path := zkpath.Join(q.entries(), e.renamed(prefix))
+	steps = append(steps, z.acl.create(path, versions[0], zk.Persistent))
 	for _, data := range versions[1:] {
 		steps = append(steps, zk.OpSet(path, data, zk.AnyVersion))
 	}

@@ -93,7 +93,7 @@ func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) e
 	together(jobs, func(_ int, m *Message[T]) {
 		a := &attempt[T]{worker: p.worker, m: m}
 		if err := a.conclude(settle(a)); err != nil {
-			p.log.Warn("job cannot be acknowledged or returned", "job", m.entry.name, "err", err)
+			p.log.Warn("job cannot be acknowledged or returned", m.logArgs("err", err)...)
 		}
 	})
 }
@@ -102,20 +102,25 @@ func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) e
 // attempt needs its entry too, so giving up would save nothing.
 func (p *prefetcher[T]) load(s *zk.Session, run []ticket) []*Message[T] {
 	ctx, jobs := s.Context(), make([]*Message[T], len(run))
-	read := func(i int, t ticket) {
+	readEach(s, run, func(i int, t ticket) {
 		var err error
 		if jobs[i], err = p.queue.deliver(ctx, t, p.kind); err != nil {
 			p.coolDown()
 		}
-	}
-	if s.Member() == nil {
-		together(run, read)
-	} else {
-		for i, t := range run {
-			read(i, t)
-		}
-	}
+	})
 	return slices.DeleteFunc(jobs, func(m *Message[T]) bool { return m == nil })
+}
+
+// readEach calls read for all items: together on a client, and one by one on a
+// member, whose reads are local.
+func readEach[E any](s *zk.Session, items []E, read func(i int, item E)) {
+	if s.Member() == nil {
+		together(items, read)
+		return
+	}
+	for i, item := range items {
+		read(i, item)
+	}
 }
 
 // together calls fn for all items at the same time, so that their requests share

@@ -27,11 +27,10 @@ import (
 // so it is never lost or duplicated, even if Redrive is called twice at once.
 // If the destination is full, Redrive waits for room until ctx is done.
 //
-// It stops at the first error. Jobs that were moved stay moved, and so may one
-// more if [zk.MaybeApplied] is true. Errors: [zk.ErrNoNode] if a named job is not
-// in the queue; [ErrNotAcquired] if it is claimed; [ErrMismatch] if a job's source
-// is unknown and to is nil, which without names comes after all other jobs have
-// moved; and those of every write.
+// Errors that come after all other jobs have moved: [zk.ErrNoNode] if a named job is
+// not in the queue; [ErrNotAcquired] if it is claimed; and [ErrMismatch] if a job's
+// source is unknown and to is nil. Those of every write stop it. Jobs that were moved
+// stay moved, and so may one more if [zk.MaybeApplied] is true.
 func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (moved int, err error) {
 	s, err := q.session(ctx, "redrive")
 	if err != nil {
@@ -51,29 +50,27 @@ func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (
 	if err != nil {
 		return 0, preferContextError(ctx, err)
 	}
-	redrive := func(e entry) error {
-		n, err := q.redriveEntry(ctx, s, e, to, dir.Pzxid)
+	var skipped, listed error
+	redrive := func(e entry) bool {
+		var n int
+		n, err = q.redriveEntry(ctx, s, e, to, dir.Pzxid)
 		moved += n
-		return err
-	}
-	for _, e := range named {
-		if err := redrive(e); err != nil {
-			return moved, err
-		}
-	}
-	if len(names) > 0 {
-		return moved, nil
-	}
-	var skipped error
-	listed := q.store().dir(s).from(ctx, "", func(e entry) bool {
-		switch err = redrive(e); {
-		case errors.Is(err, errNoSource):
-			skipped, err = err, nil
-		case errors.Is(err, errNoJob), errors.Is(err, ErrNotAcquired):
+		switch {
+		case outOfReach(err) && len(named) == 0:
 			err = nil
+		case outOfReach(err), errors.Is(err, errNoSource):
+			skipped, err = cmp.Or(skipped, err), nil
 		}
 		return err == nil
-	})
+	}
+	if len(named) == 0 {
+		listed = q.store().dir(s).from(ctx, "", redrive)
+	}
+	for _, e := range named {
+		if !redrive(e) {
+			break
+		}
+	}
 	return moved, cmp.Or(err, preferContextError(ctx, listed), skipped)
 }
 
@@ -113,7 +110,11 @@ func (q *Queue[T]) redriveEntry(
 				items[i] = []byte(item)
 			}
 		}
-		if err = dest.reinsert(ctx, s, removal, prefix, r, items); err == nil {
+		acl, err := operatorACL(ctx, s, "redrive", z.Path, dest.store().entries(), to != nil)
+		if err != nil {
+			return err
+		}
+		if err = dest.reinsert(ctx, s, removal, prefix, r, items, acl); err == nil {
 			moved = len(items)
 		}
 		return err
@@ -124,7 +125,7 @@ func (q *Queue[T]) redriveEntry(
 // reinsert adds the jobs of a dead letter with its removal. r may be nil unless
 // prefix has an id.
 func (q *Queue[T]) reinsert(
-	ctx context.Context, s *zk.Session, removal []zk.Op, prefix string, r *failureRecord, items [][]byte,
+	ctx context.Context, s *zk.Session, removal []zk.Op, prefix string, r *failureRecord, items [][]byte, acl jobACL,
 ) error {
 	e, _ := q.names().parse(prefix + firstSequence)
 	key, id := e.keyAndID()
@@ -140,8 +141,8 @@ func (q *Queue[T]) reinsert(
 				prefix, id = layout.Entry{Priority: e.prio, ID: layout.JoinID(key, "")}.Prefix(), ""
 			}
 		}
-		creates := q.store().createOps(prefix, q.names().missing(), items...)
-		err := q.insert(ctx, s, slices.Concat(removal, record), creates, len(items))
+		creates := acl.apply(q.store().createOps(prefix, q.names().missing(), items...)...)
+		err := q.insert(ctx, acl.writer(s), slices.Concat(removal, acl.apply(record...)), creates, len(items))
 		if !isConflict(err) || failedAt(err, len(removal)) || id == "" {
 			return err
 		}

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"hash/crc32"
-	"math/bits"
 	"sync"
 	"time"
 
@@ -128,23 +127,3 @@ func (b *badZnodes) one() string {
 
 // isStray reports whether a claim that could be read has no session.
 func isStray(claim zk.Znode) bool { return claim.Stat.Czxid != 0 && claim.Stat.EphemeralOwner == 0 }
-
-// maxPostponement is the longest delay of a job that cannot be decoded.
-const maxPostponement = time.Hour
-
-// postponement returns the delay of a job that can be neither decoded nor
-// skipped. It doubles from a second. It is the lower of two estimates, one from
-// the entry's age and one from its refunds, because either may be high for other
-// reasons. Both are powers of two, or each wait for a worker would be doubled too.
-func (m *Message[T]) postponement() time.Duration {
-	waited := max(m.Session().Now().Sub(m.stored.Stat.Ctime).Round(time.Second), 0)
-	return min(nthPostponement(bits.Len64(uint64(waited/time.Second))), m.postponementByRefunds())
-}
-
-func (m *Message[T]) postponementByRefunds() time.Duration {
-	return nthPostponement(m.deliveries - m.attempts)
-}
-
-func nthPostponement(n int) time.Duration {
-	return Backoff{Base: time.Second, Max: maxPostponement}.bound(n)
-}

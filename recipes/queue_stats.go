@@ -19,9 +19,7 @@ type QueueStats struct {
 	DeadLetters int // jobs that were moved into this queue with an error
 	StrayClaims int // claims that no session owns: they hold their jobs until you delete them
 
-	// Failing counts the jobs that are retried, and have had three attempts or
-	// more. It looks at the 20 delayed jobs of each priority that are due first,
-	// and only in layout Kazoo.
+	// Failing counts those of Retrying that have had three attempts or more.
 	Failing int
 
 	Limit  int // of SetLimit; 0: none
@@ -31,15 +29,18 @@ type QueueStats struct {
 	// It looks at the next job to be received and at the 1,000 oldest. If
 	// many delayed jobs are older than those with an id, it samples the latter.
 	Age time.Duration
+
+	// Retrying counts the jobs that were delayed after an attempt, also once they are
+	// due or run again. It is 0 in Curator's layouts. It is an estimate while kazoo
+	// or earlier releases consume jobs, and at a quota.
+	Retrying int
 }
 
 // maxAgeScan bounds the entries that Stats looks at for the oldest waiting one.
 const maxAgeScan = 1000
 
-const (
-	failingAttempts = 3  // fewer happen in a healthy queue
-	maxFailingScan  = 20 // delayed entries of a priority that Stats looks at
-)
+// maxRetryScan bounds the delayed entries of a priority that Stats looks at.
+const maxRetryScan = 20
 
 // Stats returns the depth and the age of the queue, as far as this member
 // knows. Its cost grows with the claimed jobs and the priorities in use, not with
@@ -63,8 +64,8 @@ func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 	if stats.Age, err = store.age(ctx, s); err == nil && counts[1] > 0 {
 		stats.StrayClaims, err = store.strayClaims(ctx, s)
 	}
-	if err == nil && store.names.hasJobOptions() {
-		stats.Failing, err = store.failing(ctx, s)
+	if err == nil && store.keepsHistory() && stats.Jobs > 0 {
+		err = store.countRetries(ctx, s, &stats)
 	}
 	if err == nil && store.names.hasClaims() {
 		var z zk.Znode
@@ -88,9 +89,22 @@ func (q queueStore) strayClaims(ctx context.Context, s *zk.Session) (n int, err 
 	return n, err
 }
 
-// failing returns QueueStats.Failing. Retries are due soon, so they are among the
-// first delayed entries even if many jobs are scheduled for later.
-func (q queueStore) failing(ctx context.Context, s *zk.Session) (n int, err error) {
+// countRetries sets Retrying and Failing.
+func (q queueStore) countRetries(ctx context.Context, s *zk.Session, stats *QueueStats) error {
+	seen, err := q.sampleDelayed(ctx, s)
+	var stored [historyGroups]int
+	for g := groupRetrying; g < historyGroups && err == nil; g++ {
+		stored[g], err = q.countHistories(ctx, s, g)
+	}
+	retrying := max(stored[groupRetrying]+stored[groupFailing], seen[groupRetrying]+seen[groupFailing])
+	stats.Retrying = min(retrying, stats.Jobs)
+	stats.Failing = min(max(stored[groupFailing], seen[groupFailing]), stats.Jobs)
+	return err
+}
+
+// sampleDelayed counts the delayed entries that are due first, by their attempts. It
+// finds retries that have no history.
+func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session) (n [historyGroups]int, err error) {
 	h := q.dir(s)
 	for after := ""; ; {
 		var head entry
@@ -102,7 +116,7 @@ func (q queueStore) failing(ctx context.Context, s *zk.Session) (n int, err erro
 			if e.prio == head.prio {
 				delayed = append(delayed, e)
 			}
-			return e.prio == head.prio && len(delayed) < maxFailingScan
+			return e.prio == head.prio && len(delayed) < maxRetryScan
 		})
 		if err != nil {
 			return n, err
@@ -112,9 +126,7 @@ func (q queueStore) failing(ctx context.Context, s *zk.Session) (n int, err erro
 			if err != nil && !errors.Is(err, zk.ErrNoAuth) {
 				return n, err
 			}
-			if attemptsOf(st) >= failingAttempts {
-				n++
-			}
+			n[groupOf(attemptsOf(st))]++
 		}
 		after = layout.AfterPriority(head.prio)
 	}

@@ -104,7 +104,7 @@ func (w *worker[T]) reportIfStuck(ctx context.Context, m *Message[T], done <-cha
 	case <-time.After(stuckAfter):
 	}
 	w.log.Error("job is stuck: its function ignores the end of its context",
-		"job", m.entry.name, "attempt", m.attempts, "cause", cause)
+		m.logArgs("attempt", m.attempts, "cause", cause)...)
 	t := timingsOf(m.Session().Member())
 	t.addStuck(w.path, 1)
 	<-done

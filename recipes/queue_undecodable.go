@@ -19,21 +19,20 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 	m := a.m
 	_, damaged := errors.AsType[*json.SyntaxError](cause)
 	cause = fmt.Errorf("cannot decode the job: %w", cause)
-	delay := m.postponement()
-	over := delay == maxPostponement
+	m.failure = errorText(cause)
+	delay, over := m.postpone()
 	bad := &m.queue.scanner.bad
 	if !m.canDelay() || m.origin == originRaced && bad.hasRoom(m.stored.Path) {
 		// A consumer that races can skip the job, so others get it without a delay.
 		delay, over = 0, !bad.setAside(m.stored.Znode, m.Session().Now())
 	}
-	if a.kind == forWorkWithFailed && (over || damaged || m.stored.invalid != nil) {
-		return a.fail(ctx, cause, m.attempts)
-	}
 	if delay > 0 && !damaged && a.passOn() {
 		return nil
 	}
+	if a.kind == forWorkWithFailed && (over || damaged || m.stored.invalid != nil) {
+		return a.fail(ctx, cause, m.attempts)
+	}
 	a.log.Warn("job cannot be decoded and is left to other workers", "job", m.entry.name, "err", cause)
-	m.failure = errorText(cause)
 	return a.release(delay, true)
 }
 
@@ -42,10 +41,10 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 // would offer the job to one worker each time, so to about a dozen in an hour.
 func (a *attempt[T]) passOn() bool {
 	m, s := a.m, a.m.Session()
-	// Passing a job on adds a refund, and postponement goes by the lower of its
-	// refunds and its age. So an old job with few refunds is not passed on, or
-	// it would soon seem to have had its hour.
-	old := s.Now().Sub(m.stored.Stat.Ctime) > m.postponementByRefunds()
+	// Passing a job on adds a refund. So an old job with few refunds is first
+	// postponed, or by estimatePostponements it would soon have had its hour.
+	counted := m.stored.history != nil && m.stored.history.Undecodable.Count > 0
+	old := !counted && s.Now().Sub(m.stored.Stat.Ctime) > nthPostponement(m.deliveries-m.attempts)
 	if m.origin == originRaced || old || !a.passed.add(m.stored.Znode) {
 		return false
 	}

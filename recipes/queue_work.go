@@ -60,6 +60,7 @@ type Retry[T any] struct {
 }
 
 // JobPolicy lets the jobs of one queue differ in their attempts and their timeout.
+// If it also has a method Kind(job T) string, Work's log names each job's kind.
 type JobPolicy[T any] interface {
 	// TimesAndTimeout returns Retry.Times and Retry.Timeout for a job; less than 0
 	// counts as 0. With Retry.Prefetch, times must not be 1. Workers call it
@@ -136,13 +137,13 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // after an hour or two, or at once if the JSON codec finds no JSON in it.
 //
 // While no idle worker can decode a job, it is postponed for a time that
-// doubles from a second. Later jobs overtake it, unless they have its order
-// key. A retry also waits behind the jobs that arrived before it was due, so
+// doubles from a second, with jitter. Later jobs overtake it, unless they have its
+// order key. A retry also waits behind the jobs that arrived before it was due, so
 // failing jobs cannot starve new ones.
 //
 // Where a full tree, a quota or MaxTxnOps refuses a write, Work stores less:
 //
-//   - A failed job keeps its previous Error.
+//   - A failed job keeps its previous Error, or loses it and [Job.Enqueued].
 //   - Deliveries falls back to the number of attempts.
 //   - A job returns without its delay, and its worker pauses for 5 s.
 //   - A job ends without its result, its error or its whole outcome, as it does
@@ -164,7 +165,7 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // GOMAXPROCS+1, and leaves the others in the queue. A job that it has claimed by then
 // may go back, which uses no attempt. In a synctest bubble this never happens.
 //
-// Cost: n+1 goroutines, and one ephemeral for all idle workers. A running job has one
+// Cost: n+2 goroutines, and one ephemeral for all idle workers. A running job has one
 // more of each. One write acknowledges a job and claims the next; see Queue. Layout
 // Curator has no delays. So there a failed job stays claimed until its retry, and
 // takes up one of the n.
@@ -195,6 +196,7 @@ type worker[T any] struct {
 
 	throttle   *throttle
 	idlers     idleLoops
+	delayed    chan struct{}  // signals that a job was delayed, and so has a history
 	prefetcher *prefetcher[T] // nil without retry.Prefetch
 }
 
@@ -244,10 +246,15 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 		w.running, cancel = outlastContext(some, w.retry.Grace)
 		defer cancel()
 	}
-	ends, started := make(chan error, n+2), n+1
+	ends, started := make(chan error, n+3), n+1
 	report := func(err error) { ends <- err }
 	w.throttle = newThrottle(ctx, n)
 	go runAndReport(func() error { return w.throttle.run(some) }, report)
+	w.delayed = make(chan struct{}, 1)
+	if w.queue != nil && w.queue.store().keepsHistory() {
+		go runAndReport(func() error { return w.queue.keepSweeping(some, w.delayed) }, report)
+		started++
+	}
 	if w.retry.Prefetch > 0 {
 		w.prefetcher = newPrefetcher(w)
 		go runAndReport(func() error { return w.prefetcher.run(some) }, report)

@@ -16,6 +16,8 @@ const (
 	QueueErrors   = "errors"   // the errors of dead letters
 	QueueIDs      = "ids"      // a record for each job that has an id
 	QueueOutcomes = "outcomes" // how those jobs have ended
+
+	QueueHistory = "job-history" // the age and the last error of jobs that were retried or postponed
 )
 
 // How the names in a queue's directories begin.

@@ -123,6 +123,9 @@ func (k *kinds) Decode(data []byte) (Payload, error) {
 	return p, nil
 }
 
+// Kind names a job in the log; see recipes.JobPolicy.
+func (*kinds) Kind(p Payload) string { return p.Kind }
+
 // TimesAndTimeout implements recipes.JobPolicy.
 func (k *kinds) TimesAndTimeout(p Payload) (int, time.Duration) {
 	h := k.byName[p.Kind]

@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+func digestACL(user string, perm zk.Perm) zk.ACL {
+	return zk.ACL{Perm: perm, Scheme: "digest", ID: zk.DigestID(user + ":pw")}
+}
+
+func sessionAs(t *testing.T, ctx context.Context, c *zktest.Cluster, user string) *zk.Session {
+	s, err := newSession(ctx, c.Member(0), zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte(user + ":pw")}}})
+	must(t, err)
+	return s
+}
+
+// Q-S30
+func TestJobKeepsItsACL(t *testing.T) {
+	ops, noAdmin := digestACL("ops", zk.PermAll), digestACL("app", zk.PermAll&^zk.PermAdmin)
+	for name, row := range map[string]struct {
+		acl                   []zk.ACL
+		operator              string
+		closedParent, withACL bool
+	}{
+		"copied":                    {acl: []zk.ACL{digestACL("app", zk.PermAll), ops}, operator: "ops"},
+		"from the own identity":     {acl: []zk.ACL{noAdmin}, operator: "app"},
+		"from the parent":           {acl: []zk.ACL{noAdmin, ops}, operator: "app", closedParent: true},
+		"from the worker's session": {acl: []zk.ACL{noAdmin, ops}, operator: "ops", withACL: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, stranger *zk.Session, _ *textQueue) {
+				worker, operator := sessionAs(t, ctx, c, "app"), sessionAs(t, ctx, c, row.operator)
+				producer, founder := worker.WithACL(row.acl...), worker
+				if row.closedParent {
+					founder = producer
+				}
+				if row.withACL {
+					worker = producer
+				}
+				_, err := founder.Create(ctx, "/app/q/entries", nil, zk.Parents)
+				must(t, err)
+				must(t, recipes.NewQueue[string](producer, "/app/q").Put(ctx, "secret"))
+				want, _, err := operator.GetACL(ctx, "/app/q/entries/entry-100-0000000000")
+				must(t, err)
+				check := func(step string, znodes int) {
+					t.Helper()
+					for z, err := range operator.Walk(ctx, "/app") {
+						must(t, err)
+						if strings.Contains(z.Data, "secret") {
+							znodes--
+							if got, _, err := operator.GetACL(ctx, z.Path); !slices.Equal(got, want) {
+								t.Errorf("%s: %s has %v, %v, want %v", step, z.Path, got, err, want)
+							}
+						}
+					}
+					if znodes != 0 {
+						t.Errorf("%s: %d znodes are missing, want none", step, znodes)
+					}
+				}
+				q := recipes.NewQueue[string](worker, "/app/q")
+				failDue(t, ctx, q, "secret")
+				check("retry", 2)
+				if row.withACL { // A guess would lock ops out.
+					_, err := q.RunNow(ctx, recipes.JobRetrying)
+					wants(t, err, zk.ErrNoAuth)
+				}
+				counts(t, 1)(recipes.NewQueue[string](operator.WithParentACL(), q.Path).RunNow(ctx, recipes.JobRetrying))
+				check("run now", 2)
+				failAll(t, ctx, q, recipes.NewQueue[string](worker, "/app/dead"), 2, 1)
+				check("dead letter", 2)
+				if !row.closedParent && !row.withACL { // The directories do not get the ACL of one job.
+					counts(t, 1)(recipes.NewQueue[string](stranger, "/app/dead").Len(ctx))
+				}
+				counts(t, 1)(recipes.NewQueue[string](operator, "/app/dead").Redrive(ctx, nil))
+				check("redrive", 1)
+			})
+		})
+	}
+}
+
+// Q-S30
+func TestRestOfACuratorEntryKeepsItsACL(t *testing.T) {
+	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, stranger *zk.Session, _ *textQueue) {
+		const path, two = "/q/queue-0000000000", "\x00\x01\x00\x01\x01\x00\x00\x00\x011\x01\x00\x00\x00\x012\x02"
+		s := sessionAs(t, ctx, c, "app")
+		_, err := s.Txn(ctx, zk.OpCreate("/q", nil, 0), zk.OpCreate(path, []byte(two), 0).WithACL(zk.CreatorACL()...))
+		must(t, err)
+		_, err = (&recipes.Queue[int]{Session: s, Path: "/q", Layout: recipes.Curator}).Take(ctx)
+		must(t, err)
+		_, _, err = stranger.Get(ctx, path)
+		wants(t, err, zk.ErrNoAuth)
+	})
+}
+
+// Q-S30: a worker without an identity has none to put in place of a hidden one.
+func TestAnonymousWorkerRetriesAJobWithAHiddenIdentity(t *testing.T) {
+	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
+		world := zk.OpenACL()[0]
+		world.Perm &^= zk.PermAdmin
+		_, err := s.Create(ctx, "/q/entries", nil, zk.Parents)
+		must(t, err)
+		closed := recipes.NewQueue[string](s.WithACL(world, digestACL("ops", zk.PermAll)), "/q")
+		must(t, closed.Put(ctx, "retried"))
+		m, err := q.Receive(ctx)
+		must(t, err)
+		must(t, m.Nack(ctx, time.Hour))
+		wantValues(t, ctx, q, recipes.JobRetrying, "retried")
+		must(t, closed.Put(ctx, "dead"))
+		failAll(t, ctx, q, recipes.NewQueue[string](s, "/dead"), 1, 1)
+	})
+}

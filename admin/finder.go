@@ -143,6 +143,7 @@ var internalDirs = map[string]string{
 	layout.QueueErrors:      kindQueue,
 	layout.QueueIDs:         kindQueue,
 	layout.QueueOutcomes:    kindQueue,
+	layout.QueueHistory:     kindQueue,
 	layout.SemaphoreLeases:  kindSemaphore,
 	layout.SemaphoreWaiters: kindSemaphore,
 	layout.CronRunners:      kindSchedule,

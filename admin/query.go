@@ -31,6 +31,7 @@ var booleans = map[string][]string{
 	"api/v1/znodes/*":  {"raw", "stat", "data", "create", "parents", "sequential", "recursive"},
 	"api/v1/watch/*":   {"data"},
 	"api/v1/recipes/*": {"here"},
+	"api/v1/queues/*":  {"count"},
 	"api/v1/members/*": {"force"},
 }
 
@@ -43,7 +44,7 @@ var parameters = map[string][]string{
 	"DELETE api/v1/znodes/*":  {"version", "recursive"},
 	"GET api/v1/watch/*":      {"mode", "wait", "after", "data"},
 	"GET api/v1/recipes/*":    {"here", "kind", "match", "limit", "after"},
-	"GET api/v1/queues/*":     {"layout", "limit", "after", "status"},
+	"GET api/v1/queues/*":     {"layout", "limit", "after", "status", "count"},
 	"POST api/v1/queues/*":    {"layout", "key", "window", "delay", "id", "keep", "orderKey", "priority"},
 	"DELETE api/v1/queues/*":  {"layout", "job"},
 	"GET api/v1/jobs/*":       {"id"},

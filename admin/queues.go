@@ -24,6 +24,7 @@ type queueJSON struct {
 	Items       int     `json:"items,omitempty"`
 	Taken       int     `json:"taken,omitempty"` // claimed by a consumer
 	DeadLetters int     `json:"deadLetters,omitempty"`
+	Retrying    int     `json:"retrying,omitempty"`
 	Failing     int     `json:"failing,omitempty"`
 	Age         float64 `json:"ageSeconds,omitempty"`
 	StrayClaims int     `json:"strayClaims,omitempty"`
@@ -42,7 +43,8 @@ func showQueue(ctx context.Context, q *rawQueue) (queueJSON, error) {
 	st, err := q.Stats(ctx)
 	return queueJSON{
 		Layout: layoutNames[q.Layout], Items: st.Jobs, Taken: st.Claimed, DeadLetters: st.DeadLetters,
-		Failing: st.Failing, Age: st.Age.Seconds(), StrayClaims: st.StrayClaims, Limit: st.Limit, Paused: st.Paused,
+		Retrying: st.Retrying, Failing: st.Failing,
+		Age: st.Age.Seconds(), StrayClaims: st.StrayClaims, Limit: st.Limit, Paused: st.Paused,
 	}, err
 }
 
@@ -101,20 +103,28 @@ func listJobs(c *call) error {
 	page := struct {
 		Path string `json:"path"`
 		queueJSON
-		Jobs []jobjson.Job `json:"jobs"`
-		Next string        `json:"next,omitempty"`
-		Now  time.Time     `json:"now"`
+		Jobs  []jobjson.Job `json:"jobs"`
+		Next  string        `json:"next,omitempty"`
+		Count *int          `json:"count,omitempty"`
+		Now   time.Time     `json:"now"`
 	}{Path: q.Path, Jobs: []jobjson.Job{}, Now: s.Now().UTC()}
 	if page.queueJSON, err = showQueue(ctx, q); err != nil {
 		return err
 	}
-	last, size := "", 0
+	last, size, count := "", 0, 0
+	if c.has("count") {
+		page.Count = &count
+	}
 	for job, err := range q.JobsByStatus(ctx, status, c.query.Get("after")) {
 		if _, bad := errors.AsType[*recipes.DecodeError](err); err != nil && !bad {
 			return err
 		}
+		count++
 		if job.Name != last && (len(page.Jobs) >= limit || size >= maxPageBytes) { // Curator's items may share a name
 			page.Next = last
+			if page.Count != nil {
+				continue
+			}
 			break
 		}
 		last, size = job.Name, size+len(job.Data)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 )
 
@@ -91,12 +92,7 @@ func purgeJobs(c *call) error {
 		if len(names) == 0 {
 			return q.Purge(ctx, st)
 		}
-		for i, name := range names {
-			if err := q.Delete(ctx, name); err != nil {
-				return i, err
-			}
-		}
-		return len(names), nil
+		return jobjson.Delete(ctx, q, names)
 	})
 }
 
@@ -122,6 +118,9 @@ func changeSelected(c *call, change func(context.Context, *rawQueue, recipes.Job
 	if p != nil {
 		p.Count = n
 		return p
+	}
+	if n == 0 && jobjson.Unused(c.r.Context(), q) {
+		return c.writeJSON(http.StatusOK, map[string]any{"count": n, "warning": jobjson.UnusedWarning})
 	}
 	return c.writeJSON(http.StatusOK, map[string]int{"count": n})
 }

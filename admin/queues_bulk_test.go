@@ -4,6 +4,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -72,6 +73,37 @@ func TestRunNowAndPurgeOverHTTP(t *testing.T) {
 		}
 		if h.Member.Applied() != before {
 			t.Error("a refused request has written")
+		}
+	})
+}
+
+func TestRetriesOverHTTP(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		q := recipes.NewQueue[int](s, "/mail")
+		must(t, q.PutAll(ctx, 1, 2, 3))
+		working, stop := context.WithTimeout(ctx, 2*time.Second)
+		defer stop()
+		q.Work(working, 1, recipes.Retry[int]{}, func(context.Context, *recipes.Message[int]) error { return errors.New("down") })
+		r := ask(h, "GET", "/api/v1/queues/mail?status=retrying&limit=2&count", "").wants(t, 200, "")
+		page := as[struct {
+			Retrying, Count int
+			Jobs            []jobjson.Job
+		}](t, r)
+		if page.Retrying != 3 || page.Count != 3 || len(page.Jobs) != 2 || page.Jobs[0].Error != "down" ||
+			page.Jobs[0].Created.Sub(page.Jobs[0].Enqueued).Round(time.Second) != time.Second {
+			t.Fatalf("got %s, want two of three retries, with their error and age", r.body)
+		}
+		for i, route := range []string{"run-now", "purge"} {
+			r := ask(h, "POST", "/api/v1/"+route+"/mail", fmt.Sprintf(`{"jobs": ["entry-100-0000000000", %q]}`, page.Jobs[i].Name))
+			if as[problem](t, r.wants(t, 404, "NoNode")).Count != 1 {
+				t.Errorf("%s: got %s, want a count of 1 in spite of a name that has changed", route, r.body)
+			}
+			for path, want := range map[string]string{"/mail": "", "/mial": jobjson.UnusedWarning} {
+				r := ask(h, "POST", "/api/v1/"+route+path, `{"status": "scheduled"}`).wants(t, 200, "")
+				if as[struct{ Warning string }](t, r).Warning != want {
+					t.Errorf("%s %s: got %s, want the warning %q", route, path, r.body, want)
+				}
+			}
 		}
 	})
 }

@@ -122,8 +122,7 @@ func queueMetrics(ctx context.Context, s *zk.Session, path string) []metric {
 		gauge("zk_queue_jobs", "Jobs in a queue, including running and delayed ones.", float64(st.Jobs)),
 		gauge("zk_queue_claimed_jobs", "Jobs that are running.", float64(st.Claimed)),
 		gauge("zk_queue_dead_letters", "Jobs that were moved into a queue with an error.", float64(st.DeadLetters)),
-		gauge("zk_queue_failing_jobs", "Jobs that are retried after three attempts or more, among the first 20 "+
-			"delayed ones of each priority.", float64(st.Failing)),
+		gauge("zk_queue_failing_jobs", "Jobs that are retried after three attempts or more.", float64(st.Failing)),
 		gauge("zk_queue_age_seconds", "How long the oldest waiting job has been due.", st.Age.Seconds()),
 		gauge("zk_queue_limit", "How many jobs of a queue may run at a time; 0 for no limit.", float64(st.Limit)),
 		gauge("zk_queue_paused", "1 while a queue is paused.", oneIf(st.Paused)),

@@ -5,12 +5,12 @@
 /** @typedef {{path: string, data: string, encoding: "utf8" | "base64", stat: Stat, etag: string}} Znode */
 /** @typedef {{path: string, children: string[], stats: (Stat | null)[], offset: number, total: number, stat: Stat}} Page */
 /** @typedef {{path: string, session: string, name?: string, member?: string, data: string, since: string, token: string, fencingToken: number, writes?: boolean, until?: string}} Contender */
-/** @typedef {{layout?: string, items?: number, taken?: number, deadLetters?: number, failing?: number, ageSeconds?: number, strayClaims?: number, limit?: number, paused?: boolean}} QueueState */
+/** @typedef {{layout?: string, items?: number, taken?: number, deadLetters?: number, retrying?: number, failing?: number, ageSeconds?: number, strayClaims?: number, limit?: number, paused?: boolean}} QueueState */
 /** @typedef {{schedule?: string, location: string, next?: string, paused: boolean, requested: boolean, manual?: boolean, attempt?: number, runner?: string, started?: string, finished?: string, error?: string, running: boolean, failures?: number, skipped?: number}} Schedule */
 /** @typedef {{path: string, kind: string, holders: Contender[], waiting: Contender[], line: number, limit?: number, schedule?: Schedule} & QueueState} Recipe */
 /** @typedef {{recipes: Recipe[], total: number, next?: string, complete: boolean, now: string}} RecipePage */
 /** @typedef {{name?: string, id?: string, status: string, kind?: string, runner?: string, started?: string, orderKey?: string, priority?: number, data?: string, encoding?: string, due?: string, claimed: boolean, attempts: number, error?: string, source?: string, result?: string, resultEncoding?: string}} JobState */
-/** @typedef {JobState & {name: string, data: string, created: string}} Job */
+/** @typedef {JobState & {name: string, data: string, created: string, enqueued?: string}} Job */
 /** @typedef {{jobs: Job[], next?: string, now: string} & QueueState} JobPage */
 /** @typedef {{id: string, name: string, member: string, timeoutMs: number, created: string, ephemerals: number, ending?: boolean}} Session */
 /** @typedef {{id: string, addr: string, voter: boolean, role: string, answers: boolean, shutDown?: boolean, lag: number, clientAddr?: string}} Member */
@@ -25,6 +25,7 @@ export class Problem extends Error {
     super([p.detail || p.title, p.moved && `(jobs moved so far: ${p.moved})`, p.count && `(jobs changed so far: ${p.count})`, p.maybeApplied && "(the outcome is unknown)"].filter((part) => part).join(" "));
     this.code = p.code;
     this.status = p.status;
+    this.count = p.count;
   }
 }
 

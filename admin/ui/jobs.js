@@ -77,7 +77,8 @@ async function change(route, selection, done) {
   try {
     say(`${many((await call("POST", route, { body: JSON.stringify(selection) })).count, "job")} ${done}.`);
   } catch (e) {
-    say(/** @type {Error} */ (e).message, true);
+    const p = /** @type {import("./api.js").Problem} */ (e), missed = "jobs" in selection && ["NoNode", "Claimed"].includes(p.code);
+    say(missed ? `${many(p.count ?? 0, "job")} ${done}. The rest had started or moved meanwhile.` : p.message, true);
   }
 }
 
@@ -91,6 +92,16 @@ export async function runNow(path, which, selection) {
 export async function purge(path, which, selection) {
   const yes = await ask(`Delete ${which}?`, [h("p", null, "A deleted job never runs. This cannot be undone.")], [{ label: "Delete", value: "yes", kind: "danger" }]);
   if (yes) await change(at(path, "purge"), selection, "deleted");
+}
+
+/** Counts the jobs with a status, and asks to delete them. @param {string} path @param {string} status */
+export async function purgeAll(path, status) {
+  try {
+    const found = await get(`${at(path, "queues")}?${new URLSearchParams({ status, limit: "1", count: "true" })}`);
+    await purge(path, `${found.count > 1 ? "all " : ""}${many(found.count, status === "failed" ? "dead letter" : `${status} job`)} of ${path}`, { status });
+  } catch (e) {
+    say(/** @type {Error} */ (e).message, true);
+  }
 }
 
 /** What a job was enqueued with. @param {JobState} job */

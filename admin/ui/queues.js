@@ -2,7 +2,7 @@
 // The list of queues, and the jobs or dead letters of one.
 import { at, call, get } from "./api.js";
 import { ask, attempt, count, duration, h, href, many, moment, render, say, since, znodeLink } from "./dom.js";
-import { cancel, enqueue, jobFinder, options, pathInput, purge, runner, runNow, state } from "./jobs.js";
+import { cancel, enqueue, jobFinder, options, pathInput, purge, purgeAll, runner, runNow, state } from "./jobs.js";
 import { pagedTable, total } from "./table.js";
 
 /** @typedef {import("./app.js").Context} Context */
@@ -27,12 +27,13 @@ export function queues(page, ctx) {
   const table = pagedTable(list, ctx, {
     route: "recipes/",
     query: { kind: "queue" },
-    columns: ["Queue", "Jobs", "Running", "Oldest waiting", "Dead letters"],
+    columns: ["Queue", "Jobs", "Running", "Retrying", "Oldest waiting", "Dead letters"],
     summary: (/** @type {RecipePage} */ found) => total(found, "queue"),
     empty: "No queue is in use.",
     rows: (found) => found.recipes.map((r) => h("tr", { "data-key": r.path },
       h("td", { class: "wrap" }, r.layout ? queueLink(r.path) : znodeLink(r.path), controls(r)),
       h("td", { "data-label": "jobs" }, count(r.items ?? 0)), h("td", { "data-label": "running" }, count(r.taken ?? 0)),
+      h("td", { "data-label": "retrying" }, count(r.retrying ?? 0)),
       h("td", { "data-label": "oldest" }, r.ageSeconds ? duration(r.ageSeconds) : "–"),
       h("td", { "data-label": "dead letters" }, r.deadLetters ? h("span", { class: "chip bad" }, count(r.deadLetters)) : "0"))),
   });
@@ -116,24 +117,26 @@ function queue(page, ctx, path) {
   const bulkButtons = (q) => {
     selected = new Set(q.jobs.filter((job) => !job.claimed && selected.has(job.name)).map((job) => job.name)); // only what the user sees
     const jobs = [...selected], status = q.jobs.length ? filter.value : "", all = `all ${status} jobs of ${path}`;
+    const delayed = q.jobs.filter((job) => job.status === "delayed" && selected.has(job.name)).map((job) => job.name);
     const button = (/** @type {string} */ name, /** @type {string} */ label, /** @type {() => Promise<void>} */ act, kind = "danger") =>
       h("button", { [`data-${name}`]: true, class: kind, onclick: () => act().then(table.refresh) }, label);
     return [
       ["retrying", "scheduled"].includes(status) && button("run-all", "Run all now", () => runNow(path, all, { status }), ""),
-      ["retrying", "scheduled", "waiting"].includes(status) && button("delete-all", `Delete all ${status}`, () => purge(path, all, { status })),
+      ["retrying", "scheduled", "waiting"].includes(status) && button("delete-all", `Delete all ${status}`, () => purgeAll(path, status)),
       !!q.deadLetters && h("button", { "data-redrive-all": true, onclick: () => redrive(null) }, "Redrive all"),
-      !!q.deadLetters && button("purge", "Purge dead letters", () => purge(path, `all dead letters in ${path}`, { status: "failed" })),
+      !!q.deadLetters && button("purge", "Purge dead letters", () => purgeAll(path, "failed")),
+      delayed.length > 0 && button("run-selected", `Run ${count(delayed.length)} selected`, () => runNow(path, many(delayed.length, "job"), { jobs: delayed }), ""),
       jobs.length > 0 && button("delete-selected", `Delete ${count(jobs.length)} selected`, () => purge(path, many(jobs.length, "job"), { jobs })),
     ];
   };
 
   const row = (/** @type {Job} */ job, /** @type {JobPage} */ of) => {
-    const now = Date.parse(of.now), znode = `${path}${of.layout === "kazoo" ? "/entries" : ""}/${job.name}`;
+    const now = Date.parse(of.now), enqueued = job.enqueued ?? job.created, znode = `${path}${of.layout === "kazoo" ? "/entries" : ""}/${job.name}`;
     return h("tr", { "data-key": job.name },
       h("td", { class: "wide" }, ctx.may("write") && !job.claimed && box(job), job.kind && h("strong", { class: "kind" }, shorten(job.kind)),
         h("code", { class: "job" }, shorten(job.data)),
         job.encoding === "base64" && h("span", { class: "chip" }, "base64"), h("p", { class: "fine" }, options(job).join(", ")), h("p", { class: "fine" }, znodeLink(znode, job.name))),
-      h("td", null, state(job, now), runner(job, now)), h("td", { "data-label": "age", title: moment(job.created), class: "nowrap" }, since(job.created, now)),
+      h("td", null, state(job, now), runner(job, now)), h("td", { "data-label": "age", title: moment(enqueued), class: "nowrap" }, since(enqueued, now)),
       h("td", { "data-label": "attempts" }, count(job.attempts)),
       h("td", { class: "wide" }, job.error && h("p", { class: "error" }, job.error), job.source && h("p", { class: "fine" }, "source ", queueLink(job.source))),
       h("td", { class: "actions" }, ctx.may("write") && (job.claimed ? job.id && !job.source && h("button", { class: "quiet danger", "data-cancel": true, onclick: () => cancel(path, job).then(table.refresh) }, "Cancel") : [
@@ -148,7 +151,7 @@ function queue(page, ctx, path) {
     route: at(path, "queues"),
     columns: ["Job", "State", "Age", "Attempts", "Error", ""],
     summary: (/** @type {JobPage} */ q) => [
-      h("p", { class: "fine" }, `${many(q.items ?? 0, "job")}, ${count(q.taken ?? 0)} running, ${many(q.deadLetters ?? 0, "dead letter")} here`),
+      h("p", { class: "fine" }, `${many(q.items ?? 0, "job")}, ${count(q.taken ?? 0)} running, ${q.retrying ? `${count(q.retrying)} retrying, ` : ""}${many(q.deadLetters ?? 0, "dead letter")} here`),
       h("span", { class: "buttons" }, controls(q)),
       h("span", { class: "buttons" }, ctx.may("write") && q.layout === "kazoo" && controlButtons(q, path, table.refresh)),
       h("span", { class: "buttons" }, ctx.may("write") && bulkButtons(q)),

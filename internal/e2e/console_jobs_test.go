@@ -20,6 +20,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
 	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/recipes/jobs"
 )
 
 // consoleOf opens a member, and a browser with its console at /write/ and /read/.
@@ -161,6 +162,67 @@ func TestConsoleOperatesFailingQueue(t *testing.T) {
 	b.click("[data-purge]")
 	b.click("dialog button.danger")
 	b.shows(".summary", "0 jobs, 0 running, 0 dead letters")
+}
+
+// An operator sees why jobs wait, runs some, and deletes the others.
+func TestConsoleShowsWhyJobsWait(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	ok := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	m, b := consoleOf(t)
+	pool, charge := jobs.NewPool(m, "/shop/jobs"), jobs.Kind[int]{Name: "charge"}
+	charge.Handle(pool, func(context.Context, *jobs.Job[int]) error {
+		return recipes.RetryAfter(errors.New("payments: the API key has expired"), time.Hour)
+	})
+	for order := range 6 {
+		ok(pool.Queue.Put(ctx, charge.Payload(order)))
+	}
+	ok(pool.Queue.Put(ctx, jobs.Payload{Kind: "fax"}))
+	var worker sync.WaitGroup
+	t.Cleanup(worker.Wait)
+	worker.Go(func() { pool.Work(ctx, 1) })
+
+	b.open("/write/#/queues")
+	b.shows("[data-label=retrying]", "6")
+	b.fits("why-queues")
+	b.click("tbody a.path")
+	b.shows("tbody", "the API key has expired")
+	b.shows("tbody", `no handler for the kind "fax"`)
+	b.shows(".summary", "6 retrying")
+	b.fits("why")
+	ok(pool.Queue.SetPaused(ctx, true))
+	b.do(chromedp.SetValue("select[name=status]", "retrying"))
+	selectTwoOf := func(rows int) {
+		b.do(chromedp.Poll(fmt.Sprint(`document.querySelectorAll("tbody tr").length === `, rows), nil))
+		b.click("tbody tr:nth-child(1) [type=checkbox]")
+		b.click("tbody tr:nth-child(2) [type=checkbox]")
+		b.shows("[data-run-selected]", "Run 2 selected")
+	}
+	selectTwoOf(6)
+	b.fits("why-selected")
+	b.click("[data-run-selected]")
+	b.click("dialog button.main")
+	b.shows(".toast", "2 jobs made due")
+
+	b.expects("404")
+	selectTwoOf(4)
+	b.click("[data-delete-selected]")
+	for job, err := range pool.Queue.JobsByStatus(ctx, recipes.JobRetrying, "") {
+		ok(err)
+		ok(pool.Queue.Delete(ctx, job.Name))
+		break
+	}
+	b.click("dialog button.danger")
+	b.shows(".toast", "1 job deleted. The rest")
+	b.do(chromedp.Poll(`!document.querySelector("[data-delete-selected]")`, nil))
+	b.click("[data-delete-all]")
+	b.shows("dialog", "all 2 retrying jobs")
+	b.screenshot("why-delete-all")
 }
 
 // The schedules page has room for a path, and shows a cron expression.

@@ -22,6 +22,7 @@ type Job struct {
 	Data     *string           `json:"data,omitempty"`
 	Encoding string            `json:"encoding,omitempty"`
 	Created  time.Time         `json:"created,omitzero"`
+	Enqueued time.Time         `json:"enqueued,omitzero"`
 	Due      time.Time         `json:"due,omitzero"`
 	Claimed  bool              `json:"claimed"`
 	Runner   string            `json:"runner,omitempty"`
@@ -39,7 +40,7 @@ type Job struct {
 func Of(job recipes.Job[[]byte], show func(data string) (text *string, encoding string)) Job {
 	j := Job{
 		Name: job.Name, ID: job.ID, Status: job.Status, OrderKey: job.OrderKey, Priority: job.Priority,
-		Created: job.Created.UTC(), Due: job.Due.UTC(),
+		Created: job.Created.UTC(), Enqueued: job.Enqueued.UTC(), Due: job.Due.UTC(),
 		Kind: Kind(job.Data), Runner: job.Runner, Started: job.Started.UTC(),
 		Claimed: job.Claimed, Attempts: job.Attempts, Error: job.Error, Source: job.Source,
 	}

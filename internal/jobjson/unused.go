@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// UnusedWarning is for an operator who has paused or limited an Unused queue.
+// UnusedWarning is for an operator who has acted on an Unused queue.
 const UnusedWarning = "no job or worker is at this path: check that it is spelled right"
 
 // Unused reports whether q has no sign of jobs or workers, so that its path may be
@@ -21,6 +21,10 @@ func Unused(ctx context.Context, q *recipes.Queue[[]byte]) bool {
 	s, err := q.Session.Session(ctx)
 	if err != nil {
 		return false
+	}
+	if q.Layout != recipes.Kazoo { // Curator's entries are right below the path, which stays.
+		_, found, err := s.Exists(ctx, q.Path, zk.Linearizable)
+		return !found && err == nil
 	}
 	for _, child := range [...]string{layout.QueueEntries, layout.QueueClaims, layout.QueueWaiters} {
 		_, found, err := s.Exists(ctx, zkpath.Join(q.Path, child), zk.Linearizable)

@@ -207,6 +207,9 @@ func (g *queueCommands) statsCommand() *cobra.Command {
 				"jobs": st.Jobs, "claimed": st.Claimed, "deadLetters": st.DeadLetters, "ageSeconds": st.Age.Seconds(),
 				"strayClaims": st.StrayClaims, "limit": st.Limit, "paused": st.Paused,
 			}
+			if st.Retrying > 0 {
+				stats["retrying"] = st.Retrying
+			}
 			if st.Failing > 0 {
 				stats["failing"] = st.Failing
 			}
@@ -217,6 +220,7 @@ func (g *queueCommands) statsCommand() *cobra.Command {
 			fact{"claimed", st.Claimed, true},
 			fact{"deadLetters", st.DeadLetters, true},
 			fact{"age", st.Age.Round(time.Millisecond), true},
+			fact{"retrying", st.Retrying, st.Retrying > 0},
 			fact{"failing", st.Failing, st.Failing > 0},
 			fact{"strayClaims", st.StrayClaims, st.StrayClaims > 0},
 			fact{"limit", st.Limit, st.Limit > 0},
@@ -276,20 +280,20 @@ func (g *queueCommands) limitCommand() *cobra.Command {
 		if err != nil {
 			return exit.Usagef("limit %q: expected a whole number", args[0])
 		}
-		return g.control(ctx, q, func() error { return q.SetLimit(ctx, n) })
+		return g.warnIfUnused(ctx, q, q.SetLimit(ctx, n))
 	})
 }
 
 func (g *queueCommands) pauseCommand(name, short string, paused bool) *cobra.Command {
 	cmd := &cobra.Command{Use: name + " PATH", Short: short, Args: arguments(1, 1)}
 	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, _ []string) error {
-		return g.control(ctx, q, func() error { return q.SetPaused(ctx, paused) })
+		return g.warnIfUnused(ctx, q, q.SetPaused(ctx, paused))
 	})
 }
 
-// control changes a queue's limit or pause, and warns if its path may be mistyped.
-func (g *queueCommands) control(ctx context.Context, q *rawQueue, change func() error) error {
-	err := change()
+// warnIfUnused warns after a change has succeeded if the queue's path may be
+// mistyped. It returns err, the error of that change.
+func (g *queueCommands) warnIfUnused(ctx context.Context, q *rawQueue, err error) error {
 	if err == nil && jobjson.Unused(ctx, q) {
 		g.out.Notef("warning: %s: %s", q.Path, jobjson.UnusedWarning)
 	}

@@ -65,6 +65,9 @@ func (g *queueCommands) runNowCommand() *cobra.Command {
 			selected = recipes.JobDelayed
 		}
 		n, err := q.RunNow(ctx, selected, names...)
+		if n == 0 {
+			err = g.warnIfUnused(ctx, q, err)
+		}
 		return g.printCount("count", "changing", n, err)
 	})
 }
@@ -74,10 +77,8 @@ func (g *queueCommands) deleteCommand() *cobra.Command {
 		Use: "delete PATH NAME...", Short: "Delete jobs that are not running", Args: arguments(2, math.MaxInt),
 	}
 	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, names []string) error {
-		for i, name := range names {
-			if err := q.Delete(ctx, name); err != nil {
-				return after("deleting", i, err)
-			}
+		if n, err := jobjson.Delete(ctx, q, names); err != nil {
+			return after("deleting", n, err)
 		}
 		return nil
 	})
@@ -98,6 +99,9 @@ func (g *queueCommands) purgeCommand() *cobra.Command {
 			return exit.Usagef("usage: zkctl queue %s", cmd.Use)
 		}
 		n, err := q.Purge(ctx, parseJobState(*status))
+		if n == 0 {
+			err = g.warnIfUnused(ctx, q, err)
+		}
 		return g.printCount("count", "deleting", n, err)
 	})
 }

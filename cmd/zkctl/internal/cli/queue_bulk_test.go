@@ -4,6 +4,8 @@ package cli
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +13,37 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/recipes"
 )
+
+func TestQueueShowsAndDeletesRetries(t *testing.T) {
+	t.Parallel()
+	m, addr := embed(t)
+	useServers(t, addr)
+	queue := func(args string) result { return zkctl(t, "", strings.Fields("queue "+args)...) }
+	mail := recipes.NewQueue[string](m, "/mail")
+	must(t, mail.PutAll(t.Context(), "fail", "stop"))
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	mail.Work(ctx, 1, recipes.Retry[string]{After: time.Hour}, func(_ context.Context, job *recipes.Message[string]) error {
+		if job.Value == "stop" {
+			stop()
+			return nil
+		}
+		return errors.New("no route")
+	})
+	list := queue("list /mail --status retrying").out
+	if stats := queue("stats /mail").out; !strings.Contains(list, "no route") || !strings.Contains(stats, "retrying = 1") {
+		t.Fatalf("got %q and %q, want the error and one retry", list, stats)
+	}
+	for _, command := range []string{"purge", "run-now"} {
+		for path, want := range map[string]bool{"/mail": false, "/mial": true} {
+			if got := queue(command + " --status scheduled " + path); strings.Contains(fmt.Sprint(got), "spelled") != want {
+				t.Errorf("%s %s: got %v, want a warning: %v", command, path, got, want)
+			}
+		}
+	}
+	queue("delete /mail entry-100-0000000001 "+strings.Fields(list)[0]).want(t, exit.NoNode, "")
+	queue("list /mail").want(t, 0, "")
+}
 
 func TestQueueActsOnManyJobs(t *testing.T) {
 	t.Parallel()

@@ -59,6 +59,7 @@ func (g *queueCommands) jobCommand() *cobra.Command {
 			fact{"started", tickText(job.Started), !job.Started.IsZero()},
 			fact{"orderKey", job.OrderKey, job.OrderKey != ""},
 			fact{"priority", job.Priority, job.Priority != 0},
+			fact{"enqueued", tickText(job.Enqueued), job.Enqueued.Before(job.Created)},
 			fact{"due", tickText(job.Due), job.Status == recipes.JobDelayed},
 			fact{"data", string(job.Data), job.Name != ""},
 			fact{"error", job.Error, job.Error != ""},

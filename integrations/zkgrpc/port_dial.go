@@ -16,6 +16,9 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
+// window is fixed, because gRPC would otherwise measure the link with a ping after each response.
+const window = 1 << 20
+
 // dialer opens the connections of one member.
 type dialer struct {
 	port   *Port
@@ -33,7 +36,10 @@ func (d dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 		return c, err
 	})
 	target := url.URL{Scheme: "passthrough", Path: "/" + addr}
-	client, err := grpc.NewClient(target.String(), append([]grpc.DialOption{overTCP}, d.port.options...)...)
+	options := []grpc.DialOption{
+		overTCP, grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window),
+	}
+	client, err := grpc.NewClient(target.String(), append(options, d.port.options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("zkgrpc: %w", err)
 	}

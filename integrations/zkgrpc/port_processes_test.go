@@ -67,11 +67,14 @@ var instanceCommand = testproc.Role("instance", func(cfg instanceConfig) error {
 		return errors.Join(err, lease.Err())
 	}
 	commands := map[string]func() any{
-		"write":        func() any { return write(1) },
-		"write 1 MB":   func() any { return write(1e6) },
-		"compact":      func() any { return m.Compact(ctx) },
-		"has sent":     func() any { return m.Stats().SnapshotsSent > 0 },
-		"leads":        func() any { return m.Role() == zk.RoleLeader },
+		"write":      func() any { return write(1) },
+		"write 1 MB": func() any { return write(1e6) },
+		"compact":    func() any { return m.Compact(ctx) },
+		"has sent":   func() any { return m.Stats().SnapshotsSent > 0 },
+		"leads three voters": func() any {
+			all, _ := m.Members(ctx)
+			return m.Role() == zk.RoleLeader && len(all) == 3 && all[0].Voter && all[1].Voter && all[2].Voter
+		},
 		"GracefulStop": func() any { server.GracefulStop(); return nil },
 		"Shutdown":     func() any { return m.Shutdown(ctx) },
 	}
@@ -160,10 +163,10 @@ func TestPortInProcesses(t *testing.T) {
 			first := startInstance(t, transport.NewSecret()).do("write")
 			all, l := []instance{first, first.invite(), first.invite()}, 0
 			await(t, "no leader", func() bool {
-				l = slices.IndexFunc(all, func(in instance) bool { return in.ask("leads") == "true" })
+				l = slices.IndexFunc(all, func(in instance) bool { return in.ask("leads three voters") == "true" })
 				return l >= 0
 			})
-			play(t, all[l], all[(l+1)%3], all[(l+2)%3])
+			play(t, all[l].do("write"), all[(l+1)%3], all[(l+2)%3])
 		})
 	}
 }

@@ -3,14 +3,17 @@
 package zk
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/zk/zk/internal/backup"
@@ -38,13 +41,14 @@ type Recovered struct {
 // Recover makes an ensemble of one member, with all znodes, from what is left
 // of an ensemble that has permanently lost more than half of its voters. from
 // is the directory of a member that has stopped, or a backup of [Member.Backup]
-// or zkctl. Its data stays as it is, but a directory is opened as at a start,
-// so it must be writable.
+// or zkctl. Recover only reads it. If the member kept its data in a [Storage],
+// use a backup.
 //
 // cfg is what you will open the member with afterwards.
 // Dir is a new directory, or one that has no member yet. ID is that of the
 // survivor, unless you give another. Logger and Now are used too, and nothing
-// else.
+// else. The new member's log and votes are in Dir, so Storage may have nothing but
+// an empty store of snapshots.
 //
 // While survivors still run, [Member.RecoverQuorum] does without a restart.
 //
@@ -66,7 +70,8 @@ type Recovered struct {
 //
 // Dir has a member if Recover returns no error, and has none otherwise. Errors:
 // [ErrNoNode] if from is neither a member nor a file, [ErrNodeExists] if Dir has a
-// member, [ErrLocked] if from is in use, and those of Open and Restore.
+// member, [ErrLocked] if from is in use, [ErrBadArguments] if data is or would be
+// in a Storage, and those of Open and Restore.
 func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	const op = "recover"
 	if ctx == nil {
@@ -74,6 +79,9 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	}
 	if cfg.Dir == "" {
 		return Recovered{}, reject(op, "", ErrBadArguments, "no Dir")
+	}
+	if err := cfg.Storage.checkRecoverable(); err != nil {
+		return Recovered{}, recoverError(cfg.Dir, err)
 	}
 	there := func(name ...string) bool {
 		_, err := os.Stat(filepath.Join(cfg.Dir, filepath.Join(name...)))
@@ -85,7 +93,7 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 			return Recovered{}, recoverError(cfg.Dir, err)
 		}
 	}
-	for _, name := range [...]string{boltName, logName, snapshotsName} {
+	for _, name := range [...]string{boltName, logName, snapshotsName, customName} {
 		if there(name) {
 			return Recovered{}, reject(op, cfg.Dir, ErrNodeExists, "it already holds a member, in "+name)
 		}
@@ -109,11 +117,28 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	return found, recoverError(given, bootstrapFrom(ctx, st, cfg))
 }
 
+// checkRecoverable fails if a member with p would not find what Recover puts into Dir.
+func (p *Storage) checkRecoverable() error {
+	if p.Log != nil || p.Stable != nil {
+		return storageError("Storage.Log and Storage.Stable cannot be filled: " +
+			"recover without them, or open an empty member with them and call Restore")
+	}
+	if p.Snapshots != nil {
+		if end, err := p.end("Snapshots"); err != nil || end.index > 0 {
+			return cmp.Or[error](err, storageError("Storage.Snapshots is not empty"))
+		}
+	}
+	return nil
+}
+
 func recoverError(path string, err error) error {
 	if err == nil {
 		return nil
 	}
 	code := CodeOf(err)
+	if code == ErrSystem {
+		code = CodeOf(storeError(path, err))
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		code = ErrNoNode
 	}
@@ -135,10 +160,7 @@ func readSurvivor(ctx context.Context, from string, logger *slog.Logger) (found 
 		st, err = backup.ReadState(f)
 		return found, st, err
 	}
-	if _, err := os.Stat(filepath.Join(from, boltName)); err != nil {
-		return found, nil, err // without this check, openStore would create an empty store
-	}
-	s, err := openStore(storeConfig{Dir: from, Logger: logger, Fail: func(error) {}})
+	s, err := openSurvivor(from, logger)
 	if err != nil {
 		return found, nil, err
 	}
@@ -146,6 +168,56 @@ func readSurvivor(ctx context.Context, from string, logger *slog.Logger) (found 
 	found.Member = s.ID
 	st, found.Term, found.Index, err = ensemble.Replay(ctx, s)
 	return found, st, err
+}
+
+const errInStorage storageError = "its member kept data in a Config.Storage: " +
+	"recover from a backup, or open that member and call RecoverQuorum"
+
+// openSurvivor is openStore for a directory that must stay as it is.
+func openSurvivor(dir string, logger *slog.Logger) (_ *ensemble.Store, err error) {
+	custom, err := raftstore.ReadMarker(dir, customName)
+	if err != nil {
+		return nil, err
+	}
+	files, err := raftstore.ReadStopped(dir, boltName, logName, snapshotsName, logger)
+	if custom != nil && errors.Is(err, fs.ErrNotExist) {
+		err = errInStorage
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			files.Close()
+		}
+	}()
+	if custom == nil {
+		if custom, err = unrecordedFields(dir); err != nil {
+			return nil, err
+		}
+	}
+	// The user's stores do no harm if they are in the file of votes, or not needed.
+	first, _ := files.Log.FirstIndex()
+	identified, _ := raftstore.HasIdentity(files.Stable)
+	if slices.Contains(custom, "Log") && (files.Segments != nil || first == 0) ||
+		slices.Contains(custom, "Stable") && !identified || slices.Contains(custom, "Snapshots") && first != 1 {
+		return nil, errInStorage
+	}
+	s, err := raftstore.Open(raftstore.Config{
+		Log: files.Log, Stable: files.Stable, Release: files.Close, Logger: logger,
+	})
+	if err != nil {
+		return nil, err
+	}
+	snapshots, err := s.GuardSnapshots(files.Snapshots)
+	if err != nil && files.Segments == nil {
+		err = fmt.Errorf("%w; perhaps %v", err, errInStorage)
+	}
+	if err != nil {
+		return nil, err
+	}
+	who, err := s.Boot("")
+	return &ensemble.Store{Store: s, Snapshots: snapshots, ID: who.ID}, err
 }
 
 // stagingName is the directory in which Recover builds the new member.

@@ -20,24 +20,36 @@ import (
 // [Config.Dir]. All of it belongs to one member at a time. It need not check what
 // it reads, because the member puts a checksum on every entry, vote and value.
 // But whatever a call has written when it returns must still be there after a
-// crash.
+// crash. zktest.TestStorage checks a Storage, and docs/plugging.md shows one.
+//
+// A field that is nil gets its default in Dir. Without a Dir that is in memory,
+// and Open warns of it: a member restarts only with both Log and Stable, and
+// without Snapshots it never compacts Log.
+//
+// A member stays with the stores that it began with. If you set or clear a field
+// later, Open fails with [ErrBadArguments] and says how to move the data. Close your
+// stores after the member.
 //
 // The first error ends the member. So does a call of Log or Stable, or of a
 // snapshot's sink, that takes longer than [Config.DiskTimeout].
 type Storage struct {
 	// Log keeps log entries. It may take their bytes as they are and must not
-	// change them.
+	// change them. It must keep Index, Term, Type, Data and Extensions, which the
+	// member checks with its first entries. GetLog runs concurrently with writes.
 	Log raft.LogStore
 
 	// Stable keeps the term, the vote and the member's identity, and so belongs to
 	// Log: the one is worth nothing without the other. Of a missing key it returns
-	// an empty value, or an error that reads "not found".
+	// an empty value, or an error that reads "not found". Without Dir and
+	// Snapshots, one of its values may be a snapshot that a leader has sent.
 	Stable raft.StableStore
 
 	// Snapshots keeps whole states, the two newest at least. A snapshot counts
-	// once its sink is closed; List has the newest first. If it has a method
-	// Room(bytes int64) error, that is asked before each snapshot whether there is
-	// room for one of about that size; an error puts it off.
+	// once its sink is closed; List has the newest first. A sink gets at most one
+	// call of Close or Cancel.
+	//
+	// If the store has a method Room(bytes int64) error, that is asked before each
+	// snapshot whether there is room for one of about that size; an error puts it off.
 	//
 	// If it has a method Free() (bytes int64, known bool), the member takes that
 	// for the free space of one volume with the log and the snapshots, and keeps
@@ -71,6 +83,9 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	}()
 	parts, dir := cfg.Storage, busyfile.Abs(cfg.Dir)
 	if dir == "" {
+		if err := parts.checkWithoutDir(cfg.Logger); err != nil {
+			return nil, err
+		}
 		parts.inMemory(cfg.Logger)
 	} else {
 		lock, err := raftstore.LockDir(dir)
@@ -78,6 +93,9 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 			return nil, err
 		}
 		opened = append(opened, lock.Close)
+		if err := parts.checkUnchanged(dir); err != nil {
+			return nil, err
+		}
 		if err := parts.inDir(dir, cfg.Logger, &opened); err != nil {
 			return nil, err
 		}
@@ -85,7 +103,11 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	s, err := raftstore.Open(raftstore.Config{
 		Log: parts.Log, Stable: parts.Stable, Dir: dir, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read,
 		Release: opened.release, Logger: cfg.Logger, Rename: cfg.Listed, Timeout: cfg.Timeout,
+		ReadBack: cfg.Storage.Log != nil,
 	})
+	if err == nil && dir == "" && cfg.Storage.Log != nil && cfg.Storage.Snapshots == nil {
+		parts.Snapshots, err = s.KeepLog()
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -96,6 +118,9 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	who, err := s.Boot(cfg.ID)
 	if err == nil && cfg.Discovers {
 		who, err = s.Renew(who)
+	}
+	if err == nil && dir != "" {
+		err = cfg.Storage.recordIn(dir)
 	}
 	if err != nil {
 		return nil, err
@@ -158,6 +183,32 @@ func (p *Storage) inDir(dir string, logger *slog.Logger, opened *releases) (err 
 	return nil
 }
 
+// storeEnd says how far a store has got. It is zero if the store is empty.
+type storeEnd struct{ term, index uint64 }
+
+// end returns the end of the store in a field.
+func (p *Storage) end(field string) (end storeEnd, err error) {
+	err = raftstore.Protect(func() (err error) {
+		switch field {
+		case "Log":
+			var l raft.Log
+			if end.index, err = p.Log.LastIndex(); err == nil && end.index > 0 {
+				err = p.Log.GetLog(end.index, &l)
+			}
+			end.term = l.Term
+		case "Stable":
+			end.term, err = raftstore.StoredTerm(p.Stable)
+		case "Snapshots":
+			var list []*raft.SnapshotMeta
+			if list, err = p.Snapshots.List(); err == nil && len(list) > 0 {
+				end = storeEnd{list[0].Term, list[0].Index}
+			}
+		}
+		return err
+	})
+	return end, err
+}
+
 // releases is what to undo, the oldest last: the directory's lock ends when
 // nothing in it is open any more.
 type releases []func() error
@@ -176,7 +227,7 @@ func storeError(dir string, err error) error {
 	switch {
 	case hasType[*raftstore.LockedError](err):
 		code = ErrLocked
-	case hasType[*raftstore.IdentityError](err), errors.Is(err, syscall.ENOTDIR):
+	case hasType[*raftstore.IdentityError](err), hasType[storageError](err), errors.Is(err, syscall.ENOTDIR):
 		code = ErrBadArguments
 	case hasType[*raftstore.NewerError](err):
 		code = ErrUnimplemented
@@ -195,6 +246,7 @@ const (
 	boltName      = "raft.db" // votes and the member's identity
 	logName       = "log"
 	snapshotsName = "snapshots"
+	customName    = "custom-stores" // the fields of Storage that the member has
 )
 
 // Compact takes a snapshot now, and drops the log before it, except for its

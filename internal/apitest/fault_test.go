@@ -223,7 +223,7 @@ func TestFailedVoteOrCompactionStopsTheMember(t *testing.T) {
 			disks := make([]*badDisk, 3)
 			openMixed(t, 3, func(i int, cfg *zk.Config) {
 				disks[i] = &badDisk{InmemStore: raft.NewInmemStore()}
-				cfg.Storage = zk.Storage{Log: disks[i], Stable: disks[i]}
+				cfg.Storage = zk.Storage{Log: disks[i], Stable: disks[i], Snapshots: raft.NewInmemSnapshotStore()}
 			}, func(t *testing.T, ctx context.Context, members []*zk.Member) {
 				l := awaitLeader(t, members)
 				bad := (l + 1) % 3

@@ -159,7 +159,7 @@ func (s *Store) writePending() {
 		}
 		const op = "appending to the log"
 		err := s.writes.do(op, func() error {
-			return s.callHere(op, func() error { return s.log.StoreLogs(stored) })
+			return s.callHere(op, func() error { return s.put(stored) })
 		})
 		s.mu.Lock()
 		if err == nil {

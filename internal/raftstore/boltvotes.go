@@ -56,3 +56,15 @@ func (v boltVotes) Set(key, val []byte) error {
 	}
 	return v.BoltStore.Set(key, val)
 }
+
+// probeBolt returns a *LockedError if a program has a checked file open for writing.
+func probeBolt(path string) error {
+	db, err := bbolt.Open(path, 0, &bbolt.Options{Timeout: boltWait, ReadOnly: true, OpenFile: busyfile.OpenFile})
+	if errors.Is(err, bolterrors.ErrTimeout) {
+		return &LockedError{Path: path}
+	}
+	if err != nil {
+		return err
+	}
+	return db.Close()
+}

@@ -8,6 +8,8 @@ import (
 	"math"
 	"strings"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/zk/zk/internal/codec"
 )
 
@@ -104,6 +106,26 @@ func (s *Store) SetEnsemble(id string) error {
 		return nil
 	}
 	return s.exitOnError(s.set(keyEnsemble, []byte(id), func() { s.ensemble = id }))
+}
+
+// HasIdentity reports whether a member has started on a stable store.
+func HasIdentity(votes raft.StableStore) (bool, error) {
+	var val []byte
+	err := Protect(func() (err error) { val, err = votes.Get(keyIdentity); return err })
+	if err != nil && err.Error() != errNotFound.Error() {
+		return false, err
+	}
+	return len(val) > 0, nil
+}
+
+// StoredTerm returns the term in a stable store, or 0. The first term with a leader is 2.
+func StoredTerm(votes raft.StableStore) (uint64, error) {
+	s := &Store{stable: votes}
+	term, err := s.getUint64(keyTerm, s.direct)
+	if err == errNotFound {
+		return 0, nil
+	}
+	return term, err
 }
 
 func (s *Store) identity() (Identity, error) {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/zk/zk/internal/busyfile"
 	"github.com/zk/zk/internal/codec"
@@ -18,14 +19,23 @@ import (
 // votes with a new key.
 
 // Marker returns what SetMarker has stored under a name, or nil.
-func (s *Store) Marker(name string) (values []string, err error) {
-	key := []byte(name)
-	var b []byte
+func (s *Store) Marker(name string) ([]string, error) {
 	if s.dir == nil {
-		b, err = s.get(key, s.direct)
-	} else if b, err = busyfile.ReadFile(s.dir.path(name)); err == nil {
-		b, err = verifyValue(key, b)
+		return decodeMarker(s.get([]byte(name), s.direct))
 	}
+	return ReadMarker(s.dir.dir, name)
+}
+
+// ReadMarker is Marker for a directory whose member has not started.
+func ReadMarker(dir, name string) ([]string, error) {
+	b, err := busyfile.ReadFile(filepath.Join(dir, name))
+	if err == nil {
+		b, err = verifyValue([]byte(name), b)
+	}
+	return decodeMarker(b, err)
+}
+
+func decodeMarker(b []byte, err error) (values []string, _ error) {
 	if err == errNotFound || errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -41,16 +51,23 @@ func (s *Store) Marker(name string) (values []string, err error) {
 
 // SetMarker replaces a marker durably. Calls for one name must not overlap.
 func (s *Store) SetMarker(name string, values []string) error {
-	key, b := []byte(name), encodeMarker(values)
 	if s.dir == nil {
-		return s.set(key, b, func() {})
+		return s.set([]byte(name), encodeMarker(values), func() {})
 	}
-	tmp := name + ".tmp"
-	write := func() error { return busyfile.WriteFile(s.dir.path(tmp), checksumValue(key, b), 0o600) }
-	if err := s.dir.withDescriptor(write); err != nil {
+	return s.dir.setMarker(name, values)
+}
+
+// WriteMarker is SetMarker for a directory whose member has not started.
+func WriteMarker(dir, name string, values []string) error {
+	return (&directory{dir: dir}).setMarker(name, values)
+}
+
+func (d *directory) setMarker(name string, values []string) error {
+	tmp, b := name+tmpSuffix, checksumValue([]byte(name), encodeMarker(values))
+	if err := d.withDescriptor(func() error { return busyfile.WriteFile(d.path(tmp), b, 0o600) }); err != nil {
 		return err
 	}
-	return adopt(s.dir, tmp, name)
+	return adopt(d, tmp, name)
 }
 
 // OverwriteMarker is SetMarker for a marker that may be lost. It writes one block in place,

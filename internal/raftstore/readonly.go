@@ -23,8 +23,12 @@ import (
 
 // CopyBolt reads a file of votes. log is nil if the log is in segments.
 func CopyBolt(dir, name string) (votes, log *raft.InmemStore, err error) {
+	return copyBolt(&directory{dir: dir}, name)
+}
+
+func copyBolt(d folder, name string) (votes, log *raft.InmemStore, err error) {
 	log = raft.NewInmemStore()
-	votes, err = readBolt(&directory{dir: dir}, name, log.StoreLog)
+	votes, err = readBolt(d, name, log.StoreLog)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -20,15 +20,12 @@ func OpenSegments(dir string, votes raft.StableStore) (*Segments, error) {
 	if err != nil {
 		return nil, err
 	}
-	var identity []byte
-	if err := Protect(func() (err error) {
-		identity, err = votes.Get(keyIdentity)
-		return err
-	}); err != nil && err.Error() != errNotFound.Error() {
+	used, err := HasIdentity(votes)
+	if err != nil {
 		return nil, err
 	}
 	defer beginService(f)
-	return openSegments(f, segmentSize, len(identity) == 0)
+	return openSegments(f, segmentSize, !used)
 }
 
 func openSegments(f folder, size int, fresh bool) (*Segments, error) {

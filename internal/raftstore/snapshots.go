@@ -165,8 +165,13 @@ func (s *Store) covers(newer, older *raft.SnapshotMeta) bool {
 	if last == 0 || first > older.Index+1 || last < newer.Index {
 		return false
 	}
+	return s.has(position{newer.Index, newer.Term})
+}
+
+// has reports whether an entry is in the log.
+func (s *Store) has(p position) bool {
 	var l raft.Log
-	return s.ReadLog(newer.Index, &l) == nil && l.Term == newer.Term
+	return s.ReadLog(p.index, &l) == nil && l.Term == p.term
 }
 
 // Open opens a snapshot. If it is damaged and an older one can replace it, the
@@ -216,13 +221,16 @@ func (s *snapshots) Create(
 	return &guardedSink{store: s.store, of: s, under: k, end: position{index, term}}, nil
 }
 
-// guardedSink is a sink whose errors are fatal.
+// guardedSink is a sink whose errors are fatal. Raft closes or cancels a sink more
+// than once, and only the first of those calls is passed on.
 type guardedSink struct {
 	store *Store
 	under raft.SnapshotSink
 	end   position
 	of    *snapshots
 	bytes int64 // that count as Usage.Partial
+	ended bool
+	err   error // of the call that has ended it
 }
 
 func (k *guardedSink) ID() string { return k.under.ID() }
@@ -244,19 +252,25 @@ func (k *guardedSink) Write(p []byte) (n int, err error) {
 
 // Close completes the snapshot.
 func (k *guardedSink) Close() error {
-	err := k.callOrFail("completing a snapshot", k.under.Close)
-	if err == nil {
+	if k.ended {
+		return k.err
+	}
+	k.ended, k.err = true, k.callOrFail("completing a snapshot", k.under.Close)
+	if k.err == nil && k.store.keepsLog {
+		k.err = k.store.saveReceived(k.ID(), k.end)
+	}
+	if k.err == nil {
 		k.store.recordSnapshot(k.end)
 	}
-	k.of.endPartial(k.bytes, err == nil)
-	k.bytes = 0
-	return err
+	k.of.endPartial(k.bytes, k.err == nil)
+	return k.err
 }
 
 // Cancel drops the snapshot.
 func (k *guardedSink) Cancel() error {
-	k.end = position{} // so that a later Close records nothing
-	k.of.endPartial(k.bytes, false)
-	k.bytes = 0
-	return k.callOrFail("dropping a snapshot", k.under.Cancel)
+	if !k.ended {
+		k.of.endPartial(k.bytes, false)
+		k.ended, k.err = true, k.callOrFail("dropping a snapshot", k.under.Cancel)
+	}
+	return k.err
 }

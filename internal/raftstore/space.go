@@ -94,7 +94,7 @@ func (s *snapshots) endPartial(bytes int64, complete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.usage.Partial -= bytes
-	if !complete || bytes == 0 { // raft closes a sink twice
+	if !complete {
 		return
 	}
 	if prunes {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,10 @@ type Config struct {
 	Stable raft.StableStore
 	Dir    string // the member's directory, or ""
 	Rename bool   // Boot may replace a generated id
+
+	// ReadBack is for a Log that may not keep all fields. The first entry of each
+	// type then counts as stored only once it has been read and verified.
+	ReadBack bool
 
 	// Fail is called once, with the first error after Open, from whatever
 	// goroutine finds it. It must not block. It may be called before the code
@@ -88,7 +93,10 @@ type Store struct {
 	grown   chan struct{}              // the same, by growthStep
 
 	snapshots *snapshots // set by GuardSnapshots
+	keepsLog  bool       // set by KeepLog
 	closeErr  error
+
+	unproven uint64 // a bit for each type of entry that is yet to be read back; guarded by writes
 
 	ahead atomic.Pointer[storedRun] // what readStored has read last
 
@@ -179,6 +187,9 @@ func Open(cfg Config) (*Store, error) {
 		renames: cfg.Rename,
 	}
 	s.progress.L = &s.mu
+	if cfg.ReadBack {
+		s.unproven = math.MaxUint64
+	}
 	if cfg.Dir != "" {
 		s.dir = &directory{dir: cfg.Dir}
 		beginService(s.dir)
@@ -449,7 +460,7 @@ func (s *Store) append(logs []*raft.Log) error {
 				return err
 			}
 		}
-		if err := s.log.StoreLogs(stored); err != nil {
+		if err := s.put(stored); err != nil {
 			return err
 		}
 		s.mu.Lock()
@@ -459,6 +470,30 @@ func (s *Store) append(logs []*raft.Log) error {
 		}
 		return nil
 	})
+}
+
+// put writes entries that have their checksums. The caller holds the write lock.
+func (s *Store) put(stored []*raft.Log) error {
+	var samples []uint64
+	for _, l := range stored {
+		if bit := uint64(1) << l.Type; s.unproven&bit != 0 {
+			s.unproven &^= bit
+			samples = append(samples, l.Index)
+		}
+	}
+	if err := s.log.StoreLogs(stored); err != nil {
+		return err
+	}
+	for _, index := range samples {
+		var l raft.Log
+		if err := s.log.GetLog(index, &l); err != nil {
+			return fmt.Errorf("reading entry %d back: %w", index, err)
+		}
+		if _, err := verifyEntry(index, &l); err != nil {
+			return fmt.Errorf("the log store must keep an entry's Index, Term, Type, Data and Extensions: %w", err)
+		}
+	}
+	return nil
 }
 
 func (s *Store) bounds() (first, last uint64) {
@@ -498,6 +533,9 @@ func (s *Store) DeleteRange(from, to uint64) error {
 		return s.exitOnError(&CorruptError{from, "an applied entry would be overwritten"})
 	}
 	if compacting && from <= end.index {
+		if s.keepsLog && s.has(end) {
+			return nil
+		}
 		to = min(to, end.index)
 		var l raft.Log
 		if err := s.ReadLog(to, &l); err != nil {

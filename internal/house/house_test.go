@@ -30,6 +30,7 @@ var raftFiles = map[string]string{
 	"internal/raftstore/": "is raft's store",
 	"internal/logging/":   "gives raft a logger",
 	"storage.go":          "opens the log on disk",
+	"zktest/storage.go":   "checks the stores of a user",
 	"zktest/disk.go":      "is a store in memory that forgets what was not synced",
 }
 

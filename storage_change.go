@@ -16,7 +16,7 @@ import (
 
 // An empty store looks like that of a new member, and an empty log like one that a
 // snapshot has just replaced. So a member whose Storage has changed would start without
-// a part of its data. The checks in this file refuse that before anything is written (D76).
+// a part of its data. The checks in this file refuse that before anything is written (P26).
 
 // storageError says why a member's data is not where it is looked for.
 type storageError string

@@ -104,16 +104,21 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 	if revokes(value) {
 		return nil, badArgument("campaign", e.Path, "the value is reserved as the revocation marker")
 	}
+	prefix := e.prefix()
+	own := newCandidacy(s, prefix)
 	c, err := createContender(ctx, s,
-		zk.OpCreate(zkpath.Join(e.Path, e.prefix()), value, zk.Ephemeral|zk.Sequential|zk.Parents))
+		zk.OpCreate(zkpath.Join(e.Path, prefix), value, zk.Ephemeral|zk.Sequential|zk.Parents))
 	if err != nil {
+		own.end(sessionOver(err))
 		return nil, err
 	}
 	r, err := c.acquire(ctx, e.waitQueue())
 	if err != nil {
+		own.end(sessionOver(err))
 		c.removeAsync()
 		return nil, err
 	}
+	own.elected(r)
 	return &Leadership{&Held{grant: r}}, nil
 }
 
@@ -237,7 +242,8 @@ func leaderOf(z zk.Znode) Leader {
 // many candidates there are. The error is [ErrNoLeader] if there is no leader,
 // with [ErrMismatch] if there can be none, because the first candidate is a znode
 // that no session owns; or that of a read. The leader may have lost its place
-// already. What it does with its token or guard then fails.
+// already. What it does with its token or guard then fails. But a Leadership of this
+// process that is lost counts as no leader, even in a partition.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	s, err := session(ctx, e.Session, "leader", e.Path)
 	if err != nil {
@@ -248,6 +254,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 		return Leader{}, preferContextError(ctx, err)
 	}
 	switch l := leaderOf(z); {
+	case candidacyOf(s, z).over():
 	case l.Token != 0:
 		return l, nil
 	case z.Stat.Czxid != 0:
@@ -274,32 +281,73 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 // falls behind. Tokens never go back. It stops when ctx is done, or on a read
 // error. It stops with the session only if the election was made with a
 // [*zk.Session]; a [*zk.Member] opens another one.
+//
+// When a Leadership of this process is lost, it yields no leader, even in a
+// partition. Of other leaders it then knows only the last.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
-		stopped := false
-		seen := zk.Zxid(-1) // the mzxid of the last leader yielded; 0: no leader
-		err := eachSession(ctx, e.Session, "observe", e.Path, func(s *zk.Session) error {
-			ctx, cancel := context.WithCancel(ctx)
-			defer cancel()
-			for {
-				z, changed, err := e.firstW(ctx, s)
-				if err != nil {
-					return err
-				}
-				if z.Stat.Mzxid != seen {
-					seen = z.Stat.Mzxid
-					stopped = !yield(leaderOf(z), nil)
-					if stopped {
-						return nil
-					}
-				}
-				<-changed.events // the channel is closed when ctx ends, so this cannot hang
-				changed.stop()
-			}
-		})
-		if !stopped {
+		o := observer{election: e, yield: yield, seen: -1}
+		err := checkContext(ctx, "observe", e.Path)
+		for err == nil && !o.stopped {
+			err = o.follow(ctx)
+		}
+		if !o.stopped {
 			yield(Leader{}, err)
 		}
+	}
+}
+
+// observer is one iteration of Observe.
+type observer struct {
+	election *Election
+	yield    func(Leader, error) bool
+	stopped  bool
+	seen     zk.Zxid    // the mzxid of the last leader yielded; 0: no leader
+	own      *candidacy // of that leader, or nil
+}
+
+// follow yields leaders until one of this process is lost. That interrupts it, because
+// a client may be waiting for a member or a session.
+func (o *observer) follow(ctx context.Context) error {
+	e := o.election
+	following, interrupt := context.WithCancel(ctx)
+	defer interrupt()
+	disarm := o.own.afterLoss(interrupt)
+	defer func() { disarm() }()
+	err := eachSession(following, e.Session, "observe", e.Path, func(s *zk.Session) error {
+		for {
+			z, changed, err := e.firstW(following, s)
+			if err != nil {
+				return err
+			}
+			disarm()
+			o.show(z, candidacyOf(s, z))
+			if o.stopped {
+				return nil
+			}
+			disarm = o.own.afterLoss(interrupt)
+			<-changed.events // the channel is closed when following ends, so this cannot hang
+			changed.stop()
+		}
+	})
+	if o.stopped || ctx.Err() != nil || following.Err() == nil {
+		return err
+	}
+	if o.own.over() {
+		o.show(zk.Znode{}, nil)
+	}
+	return nil
+}
+
+// show yields the first candidate if that is news.
+func (o *observer) show(z zk.Znode, own *candidacy) {
+	if own.over() {
+		z, own = zk.Znode{}, nil
+	}
+	o.own = own
+	if z.Stat.Mzxid != o.seen {
+		o.seen = z.Stat.Mzxid
+		o.stopped = !o.yield(leaderOf(z), nil)
 	}
 }
 

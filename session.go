@@ -178,6 +178,15 @@ func (s *Session) ID() SessionID { return s.lease.ID }
 // a process that is not a member.
 func (s *Session) Member() *Member { return s.member }
 
+// ClusterID returns the id of the session's ensemble, as [Member.ClusterID] does. On a
+// Remote it is "" if the member is too old to tell.
+func (s *Session) ClusterID() string {
+	if s.member != nil {
+		return s.member.ClusterID()
+	}
+	return s.lease.Ensemble
+}
+
 // Logger returns the logger of the session's member or client, which is never
 // nil: see [Config.Logger]. Recipes log to it.
 func (s *Session) Logger() *slog.Logger { return s.lease.Log }
@@ -300,7 +309,7 @@ func (s *Session) Done() <-chan struct{} { return s.lease.Done() }
 func (s *Session) Err() error { return s.lease.Err() }
 
 // Now returns the ensemble's time as far as the session knows it. That is the
-// leader's timestamp of the last entry, continued by the local monotonic clock.
+// time that it last heard from the leader, continued by the local monotonic clock.
 // A Remote takes it from its member's last reply. It never goes back on one
 // member, or in one session of a Remote. So after a time without a leader, or
 // if the leader slows its timestamps down, it can be ahead of them. It then

@@ -55,6 +55,9 @@ func (s stayers) holds(r *row) bool {
 func (r *relay) move(ctx context.Context, rows []*row) error {
 	stay := stayers{map[int64]int64{}, map[int64]int64{}}
 	for len(rows) > 0 {
+		if err := r.lease.keep(ctx, r.store, r.s); err != nil {
+			return err
+		}
 		n := batchSize(rows)
 		if err := r.send(ctx, rows[:n], stay); err != nil {
 			return err

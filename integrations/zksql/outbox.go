@@ -45,15 +45,20 @@ VALUES ({now}, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)`)
 const jobColumns = `nonce, lane, queue_id, queue, layout, max_items, payload,
 dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
 
-// Schema returns the SQL that creates the table and its indexes, for a migration
-// tool. Its only semicolons end its statements. It skips what has a name that is
+// Schema returns the SQL that creates the table, its indexes, and the table
+// NAME_zk_relay for the lease of [Outbox.Relay], for a migration tool.
+// Its only semicolons end its statements. It skips what has a name that is
 // taken, and two first runs can collide, so at a start call EnsureSchema instead.
-func (o *Outbox) Schema() string { return outboxSchema.script(o.table) }
+func (o *Outbox) Schema() string {
+	return outboxSchema.script(o.table) + o.table.sql(createLease+";\n")
+}
 
 // EnsureSchema creates the table and those of its indexes that are missing. Any
 // number of instances can call it at every start. If all is there, it only reads
 // the catalog, and needs no privilege and no lock on the table. A view or a
 // foreign table counts as complete: the indexes behind it are up to you.
+//
+// It also adds the table of the relay's lease, if it can and its role owns the outbox.
 //
 // Indexes are missing if Schema ran while a renamed table still had their names.
 // To add an index to a table that is in use, it waits until ctx is done for a
@@ -64,7 +69,11 @@ func (o *Outbox) EnsureSchema(ctx context.Context, db *sql.DB) error {
 	if o == nil {
 		return badArgument("ensure schema", "nil outbox")
 	}
-	return outboxSchema.ensure(ctx, db, o.table)
+	if err := outboxSchema.ensure(ctx, db, o.table); err != nil {
+		return err
+	}
+	addLeaseTable(ctx, newDatabase(o.table, db))
+	return nil
 }
 
 var outboxSchema = schema{create: `CREATE TABLE IF NOT EXISTS {table} (

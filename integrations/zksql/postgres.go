@@ -110,6 +110,9 @@ func (d database) shortcut(ctx context.Context, need access, statement string, a
 	if need.durable {
 		fit += ` AND ` + awaitedStandbys + ` = '' AND concat(` + giveWay + `, ` + flushCommit + `) <> ''`
 	}
+	if need.lazy {
+		fit += ` AND concat(` + giveWay + `, ` + lazyCommit + `) <> ''`
+	}
 	need.single = true
 	n, err := transact(ctx, d, need, func(tx txn) (int64, error) {
 		return tx.change(strings.Replace(statement, "{fit}", `(SELECT `+fit+`)`, 1), args...)
@@ -126,6 +129,8 @@ const (
 
 	// flushCommit makes a commit wait for the disks of all servers that it waits for at all.
 	flushCommit = `set_config('synchronous_commit', CASE WHEN ` + commitsLocally + ` THEN 'local' ELSE 'on' END, true)`
+
+	lazyCommit = `set_config('synchronous_commit', 'off', true)`
 )
 
 // settings returns an expression that configures one transaction. Nothing stays on
@@ -157,6 +162,9 @@ func (d database) settings(need access) string {
 	}
 	if need.durable {
 		calls = append(calls, flushCommit)
+	}
+	if need.lazy {
+		calls = append(calls, lazyCommit)
 	}
 	return "concat(" + strings.Join(calls, ", ") + ")"
 }

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"path"
 	"time"
 
@@ -26,6 +27,12 @@ const minMarker = 96
 // queries. All relays of one table must have the same dir, or they enqueue jobs twice.
 // Those of another table with that dir would wait. A used-up hard quota above dir can
 // keep a relay from starting or taking over.
+//
+// A table serves one ensemble at a time. Its relay holds a lease in the table
+// NAME_zk_relay. A relay of another ensemble that finds it at work logs an error, and takes
+// no job until that ensemble has had no relay for two session timeouts and 3 s. One that
+// finds none at work begins at once, or after 3 s if the last relay has crashed.
+// Without that table, or SELECT, INSERT and UPDATE on it, Relay warns and takes no lease.
 //
 // db must reach the primary. Relay closes the connections to a standby or a read-only
 // server that it gets, and fails if row security could hide a job. Behind a view, the
@@ -72,6 +79,8 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 	}
 	election := recipes.NewElection(src, path.Join(dir, "relays"))
 	jobs := store{newDatabase(o.table, db)}
+	tableLease := &lease{relay: rand.Int64() | 1}
+	defer tableLease.release(ctx, jobs)
 	failures := 0 // since the last successful poll
 	pause := func(ctx context.Context, s *zk.Session, err error) {
 		s.Logger().Warn("outbox relay failed; retrying", "table", o.table.name, "path", dir, "err", err)
@@ -82,8 +91,8 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 	// its way, so the next leader finds the outcome in the marker.
 	lead := func(ctx context.Context, l *recipes.Leadership) error {
 		s := l.Fenced()
-		r := relay{store: jobs, s: s, marker: path.Join(dir, "batch"), held: map[int64]*heldQueue{}}
-		r.store.timeout = s.Timeout()
+		r := relay{store: jobs, s: s, lease: tableLease, marker: path.Join(dir, "batch"), held: map[int64]*heldQueue{}}
+		r.store.timeout, r.lease.checked = s.Timeout(), time.Time{}
 		err := r.run(ctx, func() { failures = 0 })
 		if ctx.Err() == nil {
 			pause(ctx, s, err)
@@ -110,7 +119,8 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 type relay struct {
 	store  store
 	s      *zk.Session // fenced by the leadership
-	marker string      // the znode with the rowSet of the last batch
+	lease  *lease
+	marker string // the znode with the rowSet of the last batch
 
 	// markerSize never falls, and shorter data is padded. A used-up quota refuses
 	// every change of size.
@@ -132,6 +142,9 @@ func (r *relay) run(ctx context.Context, polled func()) error {
 	defer poll.Stop()
 	for {
 		if err := r.checkSetup(ctx); err != nil {
+			return err
+		}
+		if err := r.lease.keep(ctx, r.store, r.s); err != nil {
 			return err
 		}
 		found, err := r.moveNew(ctx)
@@ -187,6 +200,12 @@ func (r *relay) checkSetup(ctx context.Context) error {
 		r.s.Logger().Warn("outbox table lacks an index; call EnsureSchema",
 			"table", r.store.name, "missing", fmt.Sprint(lacks.indexes))
 	}
+	r.lease.usable = !lacks.lease
+	if !lacks.table && lacks.lease && !r.lease.warned {
+		r.lease.warned = true
+		r.s.Logger().Warn("outbox relay cannot keep other ensembles out; call EnsureSchema, or grant it this table",
+			"table", r.store.name+leaseSuffix)
+	}
 	if lacks.grant != "" {
 		r.s.Logger().Warn("outbox relay cannot see what the standbys have; grant it "+lacks.grant,
 			"table", r.store.name)
@@ -198,12 +217,16 @@ func (r *relay) checkSetup(ctx context.Context) error {
 type gaps struct {
 	missing
 	grant string
+	lease bool
 }
 
 func inspectSetup(tx txn) (lacks gaps, err error) {
 	lacks.missing, err = outboxSchema.findMissing(tx)
 	if err == nil {
 		lacks.grant, err = missingGrant(tx)
+	}
+	if err == nil {
+		lacks.lease, err = lacksLease(tx)
 	}
 	return lacks, err
 }

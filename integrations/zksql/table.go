@@ -51,7 +51,7 @@ func (t table) sql(statement string) string {
 	if t.schema != "" {
 		quoted = `"` + t.schema + `".` + quoted
 	}
-	words := []string{"{table}", quoted, "{name}", t.name}
+	words := []string{"{table}", quoted, "{name}", t.name, "{lease}", quoted[:len(quoted)-1] + leaseSuffix + `"`}
 	if t.dialect == PostgreSQL {
 		words = append(words, "{bytes}", "bytea", "{serial}", "bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
 			"{now}", "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)",

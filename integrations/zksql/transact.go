@@ -19,6 +19,7 @@ type access struct {
 	allRows bool // It fails if row security could hide a row.
 	relay   bool // It reads by indexes, and gives way to whoever has locked a row.
 	durable bool // It succeeds only if its commit survives a crash and a failover.
+	lazy    bool // Its commit waits for no disk and no standby.
 	alone   bool // It excludes the others of its kind, and may fail as isBusy says.
 	single  bool // It is one statement that checks its own connection. See shortcut.
 }
@@ -30,6 +31,8 @@ var (
 	readJobs     = access{primary: true, allRows: true, relay: true}
 	holdJobs     = access{primary: true, allRows: true, relay: true, writes: true}
 	deleteJobs   = access{primary: true, allRows: true, relay: true, writes: true, durable: true}
+	readLease    = access{primary: true, relay: true}
+	writeLease   = access{primary: true, relay: true, writes: true, lazy: true}
 )
 
 const (

@@ -47,7 +47,7 @@ func Open(ctx context.Context, d Dialer, home *Home, cfg session.Config) (*Sessi
 	err = s.link.Open(ctx, hello, func(w *Welcome, lease time.Time) {
 		s.Grant(session.Terms{
 			ID: w.Session, Timeout: w.Timeout, Margin: w.Margin, Limits: w.Limits, MaxFeeds: maxWaits,
-			Backend: s, Clock: &s.clock, Log: home.Log,
+			Ensemble: w.Ensemble.ID, Backend: s, Clock: &s.clock, Log: home.Log,
 		}, w.Identities, lease)
 		s.StartTimer()
 	})

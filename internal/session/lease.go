@@ -34,6 +34,7 @@ const (
 // Terms are what a session was opened with. They do not change.
 type Terms struct {
 	ID       state.SessionID
+	Ensemble string // its id, for the session of a client
 	Timeout  time.Duration
 	Margin   time.Duration // by which the lease is shorter than the timeout
 	Limits   Limits

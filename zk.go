@@ -274,7 +274,12 @@ func (m *Member) Close() error {
 // Shutdown stops the member gracefully. It closes its sessions, so that their
 // ephemerals are gone at once, and transfers leadership. It leaves External
 // sessions open, because their clients attach them to another member. ctx
-// bounds the handoff, and the wait for a slow log; the member always closes.
+// bounds the handoff, and the wait for a slow log; the member always closes. A ctx that
+// is already canceled, such as that of a signal, skips the handoff.
+//
+// A voter whose stop would end the quorum stays, within ctx, while a Work or a Cron of
+// package recipes is stopping on another member. So give ctx more time than their Grace.
+// For jobs that run and have not been told to stop, it stays for a second.
 //
 // With Config.Voters it also hands its vote to the members that stay, and waits
 // up to 30 s for a leader to do that. Only the last three members with a Dir

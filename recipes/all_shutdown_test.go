@@ -5,6 +5,7 @@ package recipes_test
 import (
 	"context"
 	"io"
+	"sync"
 	"testing"
 	"time"
 
@@ -124,4 +125,90 @@ func TestCleanupWaitsForAQuorumThatMayReturn(t *testing.T) {
 			must(t, <-restarted)
 		})
 	}
+}
+
+// Two idle instances shut down while the third has a job (Q-S31).
+func TestVotersStayForAJobThatFinishes(t *testing.T) {
+	const s = time.Second
+	for name, tc := range map[string]struct {
+		voters           int
+		cron, oneStops   bool
+		signal, job, ctx time.Duration // when the worker is told to stop, its job ends, and Shutdown's context ends
+		stay             time.Duration
+		stored           bool
+	}{
+		"together":         {job: 3 * s, ctx: time.Hour, stay: 3 * s, stored: true},
+		"with Voters":      {voters: 3, job: 3 * s, ctx: time.Hour, stay: 3 * s, stored: true},
+		"cron":             {cron: true, job: 3 * s, ctx: time.Hour, stay: 3 * s, stored: true},
+		"late signal":      {signal: s / 2, job: 3 * s, ctx: time.Hour, stay: 3 * s, stored: true},
+		"idle":             {ctx: time.Hour, stored: true},
+		"quorum remains":   {oneStops: true, job: 3 * s, ctx: time.Hour, stored: true},
+		"worker continues": {signal: 4 * s, job: 5 * s, ctx: time.Hour, stay: s},
+		"context ends":     {job: 4 * s, ctx: 2 * s, stay: 2 * s},
+		"job is stuck":     {job: 17 * s, ctx: time.Hour, stay: 15 * s},
+	} {
+		t.Run(name, func(t *testing.T) {
+			log := &logged{}
+			cfg := logTo(log)
+			cfg.Base.Voters = tc.voters
+			rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				running, stop := context.WithCancel(ctx)
+				defer stop()
+				var idle sync.WaitGroup
+				var took [2]time.Duration
+				job := func() error {
+					time.AfterFunc(tc.signal, stop)
+					for i := range took {
+						if i == 0 || !tc.oneStops {
+							idle.Go(func() {
+								limit, cancel := context.WithTimeout(ctx, tc.ctx)
+								defer cancel()
+								began := time.Now()
+								c.Member(i).Shutdown(limit)
+								took[i] = time.Since(began)
+							})
+						}
+					}
+					time.Sleep(tc.job)
+					return nil
+				}
+				var stored bool
+				if tc.cron {
+					cron := recipes.NewCron(c.Member(2), "/r", recipes.Every(s))
+					cron.Run(running, func(context.Context, *recipes.Tick) error { return job() })
+					status, err := cron.Status(ctx)
+					stored = err == nil && !status.Succeeded.IsZero()
+				} else {
+					q := recipes.NewQueue[int](c.Member(2), "/r")
+					must(t, q.Put(ctx, 1))
+					q.Work(running, 2, recipes.Retry[int]{Grace: 10 * s}, func(context.Context, *recipes.Message[int]) error { return job() })
+					n, err := q.Len(ctx)
+					stored = err == nil && n == 0
+				}
+				idle.Wait()
+				if warned := log.has("may run again"); stored != tc.stored || warned == stored {
+					t.Errorf("the outcome is stored: %t, want %t; a warning: %t", stored, tc.stored, warned)
+				}
+				if got := max(took[0], took[1]); got < tc.stay || got > tc.stay+s/2 {
+					t.Errorf("the idle instances have stopped after %v, want %v", took, tc.stay)
+				}
+			})
+		})
+	}
+}
+
+func TestShutdownWithACanceledContextHandsNothingOver(t *testing.T) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		at, err := c.Leader(ctx)
+		must(t, err)
+		c.Network().Latency(time.Millisecond, time.Millisecond)
+		canceled, cancel := context.WithCancel(ctx)
+		cancel()
+		other := c.Member((at + 1) % 3)
+		term := other.RoleInfo().Term
+		must(t, c.Member(at).Shutdown(canceled))
+		if got := other.RoleInfo().Term; got != term {
+			t.Errorf("the term is %d, want still %d", got, term)
+		}
+	})
 }

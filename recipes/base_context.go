@@ -102,3 +102,23 @@ func outlastContext(ctx context.Context, d time.Duration) (context.Context, cont
 		cancel(nil)
 	}
 }
+
+// announceJobs keeps voters that shut down from ending the quorum before our jobs have
+// stored their outcomes (D79). Those are finishing once ctx is done, and are canceled
+// with running. Nobody waits for a job that is stuck.
+func announceJobs(ctx, running context.Context, s *zk.Session, busy func() bool) (end func()) {
+	patience, cancel := outlastContext(running, stuckAfter)
+	remove := wait.AddWorker(s.Context(), func() wait.JobState {
+		switch {
+		case ctx.Err() != nil && patience.Err() == nil:
+			return wait.FinishingJobs
+		case ctx.Err() == nil && busy():
+			return wait.RunningJobs
+		}
+		return wait.NoJobs
+	})
+	return func() {
+		remove()
+		cancel()
+	}
+}

@@ -63,7 +63,7 @@ func TestDelaysDoNotEndEarly(t *testing.T) {
 		},
 		"RetryAfter": failing(recipes.RetryAfter(errors.New("no"), oddDelay)),
 	}
-	for _, disk := range []time.Duration{100 * time.Millisecond} {
+	for _, disk := range []time.Duration{100 * time.Millisecond, 1200 * time.Millisecond} {
 		t.Run(disk.String(), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				slow, quick := slowAndQuick(t, ctx, c, disk)
@@ -83,13 +83,14 @@ func TestDelaysDoNotEndEarly(t *testing.T) {
 	}
 }
 
-// slowAndQuick returns a session on a follower with a slow disk, and one on the leader.
+// slowAndQuick returns a session on a distant follower with a slow disk, and one on the leader.
 func slowAndQuick(t *testing.T, ctx context.Context, c *zktest.Cluster, disk time.Duration) (slow, quick *zk.Session) {
 	leader, err := c.Leader(ctx)
 	must(t, err)
 	at := follower(t, ctx, c)
 	slow, quick = session(t, ctx, c.Member(at)), session(t, ctx, c.Member(leader))
 	c.SlowDisk(at, disk)
+	c.Network().Slow(zktest.Name(leader), zktest.Name(at), 20*time.Millisecond)
 	return slow, quick
 }
 

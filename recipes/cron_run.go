@@ -253,6 +253,7 @@ func (r *cronRunner) fail(rec *cronRecord, err error) {
 // run calls the job for the run that rec has begun, and stores the outcome.
 func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronRecord, overlap Overlap) error {
 	s := h.Session()
+	defer announceJobs(ctx, ctx, s, func() bool { return true })()
 	running := ctx
 	if overlap == OverlapCancel {
 		ahead := *rec

@@ -223,7 +223,7 @@ func (a *attempt[T]) acknowledge(ctx context.Context) error {
 // could be told.
 func (a *attempt[T]) remove(end outcome, next bool) error {
 	m := a.m
-	return a.write(func(ctx context.Context) (err error) {
+	err := a.write(func(ctx context.Context) (err error) {
 		if next {
 			a.ticket, err = m.finish(ctx, m.stored.endOps(zk.AnyVersion, end), true)
 			if err == nil || zk.MaybeApplied(err) || errors.Is(err, ErrLost) || m.Err() != nil {
@@ -232,6 +232,10 @@ func (a *attempt[T]) remove(end outcome, next bool) error {
 		}
 		return m.end(ctx, end, overLimit)
 	})
+	if err != nil && a.working.Err() != nil && !errors.Is(err, ErrBroken) {
+		a.log.Warn("job was not acknowledged before the shutdown, and may run again", "job", m.entry.name, "err", err)
+	}
+	return err
 }
 
 // logFailure logs why a run has not succeeded, unless it has only obeyed a

@@ -131,6 +131,13 @@ func (t *throttle) slots() int {
 	return t.limit
 }
 
+// busy reports whether a job has started or ended just now, or is under way.
+func (t *throttle) busy() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.jobs > 0 || time.Since(t.progressed) < maxHold
+}
+
 // run samples laps while there are jobs to limit, until ctx is done.
 func (t *throttle) run(ctx context.Context) error {
 	var due <-chan time.Time

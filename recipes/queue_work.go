@@ -35,7 +35,8 @@ type Retry[T any] struct {
 	// logged, and counted by StuckJobs.
 	Timeout time.Duration
 	// Grace is how long running jobs have to finish once Work is stopping. Their
-	// contexts are canceled only then. No job starts meanwhile.
+	// contexts are canceled only then. No job starts meanwhile. If all instances stop,
+	// zk.Member.Shutdown keeps the quorum for the jobs of members, but not of clients.
 	Grace time.Duration
 
 	// Prefetch is how many jobs Work may hold besides those that run, at most 1000.
@@ -83,7 +84,10 @@ func (r *Retry[T]) after(attempts int) time.Duration {
 // RetryAfter returns an error for the function of [Queue.Work], which wraps err and
 // has the job retried after d in place of Retry's own delay. 0 or less means now,
 // behind the jobs that wait. Otherwise it is like err: unlike [Message.Nack] it uses
-// an attempt. It returns nil if err is nil.
+// an attempt.
+//
+// It returns nil if err is nil, and that acknowledges the job. An HTTP response with
+// status 429 comes with a nil error, so make one for it.
 func RetryAfter(err error, d time.Duration) error {
 	if err == nil {
 		return nil
@@ -249,6 +253,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	ends, started := make(chan error, n+3), n+1
 	report := func(err error) { ends <- err }
 	w.throttle = newThrottle(ctx, n)
+	defer announceJobs(some, w.running, s, w.throttle.busy)()
 	go runAndReport(func() error { return w.throttle.run(some) }, report)
 	w.delayed = make(chan struct{}, 1)
 	if w.queue != nil && w.queue.store().keepsHistory() {

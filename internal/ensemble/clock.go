@@ -20,7 +20,12 @@ type clock struct {
 	line timeline
 }
 
-func newClock() *clock { return &clock{began: time.Now()} }
+// newClock begins at a full millisecond of the wall clock. Otherwise a timestamp could
+// be reached before the wall clock has reached it.
+func newClock() *clock {
+	now := time.Now()
+	return &clock{began: now.Add(-time.Duration(now.Nanosecond()) % time.Millisecond)}
+}
 
 // with calls fn under the lock, with the monotonic time in milliseconds.
 func (c *clock) with(fn func(line *timeline, now int64)) {
@@ -58,6 +63,9 @@ func (c *clock) resume(goal, ahead, witnessed int64) {
 func (c *clock) restored(taken, newest int64) {
 	c.with(func(line *timeline, now int64) { line.restore(now, taken, newest) })
 }
+
+// now returns the timestamp of an entry that is proposed now.
+func (c *clock) now() int64 { return c.stamp(0).Now }
 
 // stamp returns the times for an entry that is proposed now. applied is the state's
 // timestamp.

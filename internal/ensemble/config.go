@@ -130,6 +130,9 @@ type Machine interface {
 
 	// Now returns the newest stamp, advanced by the local clock.
 	Now() int64
+
+	// HeardTime takes the leader's present time, or 0 if the leader does not tell it.
+	HeardTime(now int64)
 }
 
 // Work is a batch that is being applied. The Machine applies a part at a time,

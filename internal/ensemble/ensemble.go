@@ -28,6 +28,8 @@ type Ensemble struct {
 	latency *diskLatency
 	logged  *logSummary
 
+	Workers *wait.Workers // Recipes add themselves.
+
 	// Start makes the rest.
 	Roles      *RoleTracker
 	Writes     *Writer
@@ -54,7 +56,7 @@ func New(stats *Counters) *Ensemble {
 	stats.Elections.start()
 	return &Ensemble{
 		Life: newLifecycle(stats), Load: new(load.Meter), stats: stats,
-		clock: newClock(), latency: new(diskLatency), logged: new(logSummary),
+		clock: newClock(), latency: new(diskLatency), logged: new(logSummary), Workers: new(wait.Workers),
 	}
 }
 

@@ -57,6 +57,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		return e.handover.handleProbe(&r)
 	case kindCheckDisk:
 		return e.health.handleCheckDisk(ctx, e.hasLedLast(from))
+	case kindJobs:
+		return response(nil, appendJobsAnswer(nil, jobsAnswer{e.health.stopping.Load(), e.Workers.State()}))
 	case kindGoodbye:
 		e.peers.noteGoodbye(from)
 		return e.health.handleGoodbye(from.ID)

@@ -153,15 +153,20 @@ func encodeNews(n pollNews, now time.Time) []byte {
 	return codec.AppendBool(appendSlow(state.AppendIDs(b, n.departed), n.slow), n.unchanged)
 }
 
-func encodePoll(news []byte, expectedList uint64) []byte {
-	return codec.AppendUvarint(slices.Clip(news), expectedList)
+// encodePoll ends with the ensemble's time, which is 0 unless the sender leads.
+func encodePoll(news []byte, expectedList uint64, stamp int64) []byte {
+	return codec.AppendVarint(codec.AppendUvarint(slices.Clip(news), expectedList), stamp)
 }
 
 // readPoll leaves the fields that a poll lacks at zero.
-func readPoll(r *codec.Reader, now time.Time) (n pollNews, expectedList uint64) {
+func readPoll(r *codec.Reader, now time.Time) (n pollNews, expectedList uint64, stamp int64) {
 	n.absent, n.splitBrain, n.generation = readUnreachable(r, now), r.String(), r.Uvarint()
 	n.departed, n.slow, n.unchanged = state.ReadIDs(r), readSlow(r), r.Bool()
-	return n, r.Uvarint()
+	expectedList = r.Uvarint()
+	if r.Len() > 0 {
+		stamp = r.Varint()
+	}
+	return n, expectedList, stamp
 }
 
 func appendUnreachable(b []byte, lastContact map[string]time.Time, now time.Time) []byte {
@@ -211,8 +216,9 @@ func (h *health) own() serverStats {
 // handlePoll responds with this member's stats. The body is empty if the caller
 // has nothing to say, or is of an earlier release.
 func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
-	news, expectedList := readPoll(r, time.Now())
+	news, expectedList, stamp := readPoll(r, time.Now())
 	if fromLeader {
+		h.node.machine.HeardTime(stamp)
 		if news.generation > h.node.generation() {
 			h.peers.learnGeneration(news.generation) // splitBrain then only repeats this, for earlier releases
 		} else {
@@ -297,14 +303,18 @@ func (h *health) pollBodies() pollBody {
 	absent, departed := h.roster.unreachable(), h.roster.departed()
 	full, brief, digest := encode(absent, departed, false), encode(nil, nil, true), digestAbsences(absent, departed)
 	return func(id string, expectedList uint64) []byte {
+		var stamp int64
+		if l := h.node.leadership.Load(); l != nil {
+			stamp = l.clock.now()
+		}
 		news := full
 		switch {
-		case digest == 0 && splitBrain == "" && len(slow) == 0 && expectedList == 0:
+		case digest == 0 && splitBrain == "" && len(slow) == 0 && expectedList == 0 && stamp == 0:
 			return nil
 		case digest != 0 && digest == h.roster.get(id).lastAnswer().absences && !h.node.isVoter(id):
 			news = brief
 		}
-		return encodePoll(news, expectedList)
+		return encodePoll(news, expectedList, stamp)
 	}
 }
 

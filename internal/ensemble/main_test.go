@@ -147,6 +147,8 @@ func (b *plainMachine) Checkpoint() state.Checkpoint {
 	return state.Checkpoint{}
 }
 
+func (b *plainMachine) HeardTime(int64) {}
+
 func (b *plainMachine) Now() (now int64) {
 	b.Read(func(st *state.State) { now = st.Now + time.Since(b.stamped).Milliseconds() })
 	return now

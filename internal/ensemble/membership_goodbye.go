@@ -19,7 +19,7 @@ const goodbyeTimeout = time.Second
 
 // SayGoodbye tells those that might wait for this member that it is about to stop. For an
 // observer these are the voters, because the leader may be the next to shut down. For a
-// voter they are all members.
+// voter they are all members, and it first waits for their jobs.
 func (m *Membership) SayGoodbye(ctx context.Context) {
 	n := m.node
 	if !n.isServer(n.cfg.ID) {
@@ -29,12 +29,14 @@ func (m *Membership) SayGoodbye(ctx context.Context) {
 	if n.isVoter(n.cfg.ID) {
 		others = m.peers.others()
 	}
-	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
-	defer cancel()
 	// An observer that is still stopping must hear it: it may not know that it has lost its vote.
 	gone := func(id string) bool { return m.health.hasLeft(id) && m.peers.saidGoodbye(id) }
+	others = slices.DeleteFunc(slices.Clone(others), gone)
+	silent := m.awaitJobs(ctx, others) // They must not cost a second timeout.
+	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
+	defer cancel()
 	// If a call fails, this member counts as unreachable.
-	gather(slices.DeleteFunc(slices.Clone(others), gone), func(id string) (codec.Reader, error) {
+	gather(slices.DeleteFunc(without(others, silent), gone), func(id string) (codec.Reader, error) {
 		return m.peers.call(ctx, id, kindGoodbye, nil)
 	})
 }

@@ -38,6 +38,7 @@ const (
 	kindArrival     = 17 // are bytes of my batch coming in, and slowly?
 	kindProbe       = 18 // your rank, and as much padding as this request has
 	kindRenewInTerm = 19 // kindRenew, with the sender's term: see witness
+	kindJobs        = 20 // do your workers still need the quorum?
 
 	kindSpace = 32 // the voters' budget of disk space, and your own
 

@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/testkit/samples"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -76,6 +77,7 @@ func TestFormatsOfShortCalls(t *testing.T) {
 				t.Errorf("%s is decoded as recent: %t, slow: %t", name, recent, slow)
 			}
 		}
+		pin(c, a, "jobs", kindJobs, nil)
 		pin(c, a, "goodbye", kindGoodbye, nil)
 		// This one stops the member, which may close the connection first.
 		f.Pin("regressed-answer", c.handle(t.Context(), c.peers.lastHandshake("a"), kindRegressed, f.Pin("regressed", nil)))
@@ -105,6 +107,7 @@ func pinNumbers(_ *testing.T, f *samples.File) {
 		kindBootstrap, kindRegressed, kindReach, kindGoodbye, kindCheckDisk, kindRenew, kindArrival, kindProbe,
 		kindSpace, kindSurvivor, kindPromise, kindRecover,
 	})
+	f.Pin("kind-jobs", []byte{kindJobs})
 	f.Pin("roles", []byte{
 		byte(RoleFollower), byte(RoleCandidate), byte(RoleLeader), byte(RoleNonVoter), byte(RoleStopped), byte(RoleUnknown),
 	})
@@ -156,6 +159,10 @@ func pinMembership(_ *testing.T, f *samples.File) {
 	admin.Pin("depart-durable", adminRequest{kind: adminDepart, id: "i", durable: true})
 	admin.Pin("demote", adminRequest{kind: adminDemote, id: "i"})
 
+	jobs := samples.Of(f, appendJobsAnswer, readJobsAnswer)
+	jobs.Pin("jobs-running", jobsAnswer{jobs: wait.RunningJobs})
+	jobs.Pin("jobs-finishing", jobsAnswer{stopping: true, jobs: wait.FinishingJobs})
+
 	samples.Of(f, appendMemberStatus, readMemberStatus).Pin("status", memberStatus{role: RoleLeader, term: 3, applied: 4})
 }
 
@@ -163,20 +170,22 @@ func pinHealth(t *testing.T, f *samples.File) {
 	type poll struct {
 		news         pollNews
 		expectedList uint64
+		stamp        int64
 	}
 	now := time.Unix(100, 0)
 	absent := map[string]time.Time{"a": now.Add(-time.Second)}
 	polls := samples.Of(f,
-		func(_ []byte, p poll) []byte { return encodePoll(encodeNews(p.news, now), p.expectedList) },
+		func(_ []byte, p poll) []byte { return encodePoll(encodeNews(p.news, now), p.expectedList, p.stamp) },
 		func(r *codec.Reader) (p poll) {
-			p.news, p.expectedList = readPoll(r, now)
+			p.news, p.expectedList, p.stamp = readPoll(r, now)
 			return p
 		})
-	polls.Pin("poll", poll{expectedList: 3, news: pollNews{
+	polls.Earlier("poll", poll{expectedList: 3, news: pollNews{
 		absent: absent, splitBrain: "s", generation: 2, departed: []string{"d"},
 		slow: []Slow{{ID: "i", Part: partDisk, Detail: "x"}, {ID: "j", Part: partLink, Detail: "y"}},
 	}})
-	polls.Pin("poll-unchanged", poll{news: pollNews{absent: map[string]time.Time{}, unchanged: true}})
+	polls.Earlier("poll-unchanged", poll{news: pollNews{absent: map[string]time.Time{}, unchanged: true}})
+	polls.Pin("poll-time", poll{news: pollNews{absent: map[string]time.Time{}}, expectedList: 3, stamp: 4})
 	f.Pin("absences-digest", codec.AppendUint64(nil, digestAbsences(absent, []string{"d"})))
 
 	stats := samples.Of(f, appendStats, func(r *codec.Reader) serverStats {

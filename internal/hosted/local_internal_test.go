@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/watch"
@@ -17,7 +18,7 @@ import (
 // not ended it yet (SS-22). The manager has no ensemble: none is asked.
 func TestIdleLocalSessionCannotBeAttached(t *testing.T) {
 	m := NewManager(Config{Now: time.Now, Margin: func(time.Duration) time.Duration { return time.Second }}, Parts{
-		Replica: NewReplica(), Watches: watch.NewTable(nil, nil), Log: slog.New(slog.DiscardHandler),
+		Ensemble: new(ensemble.Ensemble), Replica: NewReplica(), Watches: watch.NewTable(nil, nil), Log: slog.New(slog.DiscardHandler),
 	})
 	who, cfg := credentials{id: state.LocalID | 1, password: "secret"}, session.Config{Timeout: time.Minute}
 	s := m.newLocal(who, cfg)

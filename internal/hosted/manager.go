@@ -57,7 +57,7 @@ type Manager struct {
 	cfg         Config
 	clock       hostclock.Clock
 	heartbeater heartbeater
-	leaseParent context.Context // tells recipes when the quorum has shut down
+	leaseParent context.Context // connects recipes with the shutdown of other members
 	wide        atomic.Bool     // the ensemble was seen at state.FormatLarge
 	leaving     atomic.Bool     // Shutdown or Leave is under way, so no session may be opened
 
@@ -72,6 +72,7 @@ func NewManager(cfg Config, parts Parts) *Manager {
 	m.leaseParent = wait.WithQuorum(context.Background(), func(ctx context.Context) bool {
 		return m.Ensemble.Roles.AwaitQuorumLeft(ctx) // Roles is nil until the ensemble has started
 	})
+	m.leaseParent = wait.WithWorkers(m.leaseParent, parts.Ensemble.Workers)
 	m.heartbeater = heartbeater{
 		ensemble: parts.Ensemble, replica: parts.Replica, clock: &m.clock, log: parts.Log,
 		interval: cfg.SessionTimeout / 3, wake: make(chan struct{}, 1),

@@ -19,6 +19,7 @@ import (
 // allocate. It is safe for concurrent use.
 type Replica struct {
 	shown          atomic.Int64 // the newest time that Time has returned
+	heard          atomic.Pointer[heardTime]
 	reads, scanned atomic.Int64
 	detaching      sync.Mutex // one reader at a time takes a directory's listing; only under mu
 
@@ -150,9 +151,22 @@ func (r *Replica) Now() int64 {
 	return r.st.Now + time.Since(r.stamped).Milliseconds()
 }
 
-// Time is Now for programs: it never goes back.
+// heardTime is the leader's time in milliseconds, and when it arrived.
+type heardTime struct {
+	now int64
+	at  time.Time
+}
+
+// HeardTime implements ensemble.Machine.
+func (r *Replica) HeardTime(now int64) { r.heard.Store(&heardTime{now, time.Now()}) }
+
+// Time is Now for programs. It never goes back, and does not lag by the time that
+// an entry takes to be applied.
 func (r *Replica) Time() time.Time {
 	now, shown := r.Now(), r.shown.Load()
+	if h := r.heard.Load(); h != nil {
+		now = max(now, h.now+time.Since(h.at).Milliseconds())
+	}
 	for now > shown && !r.shown.CompareAndSwap(shown, now) {
 		shown = r.shown.Load()
 	}

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// signalSpread is how much later than this one another instance may be told to stop.
+const signalSpread = time.Second
+
+// jobsAnswer is the response to kindJobs.
+type jobsAnswer struct {
+	stopping bool
+	jobs     wait.JobState
+}
+
+func appendJobsAnswer(b []byte, a jobsAnswer) []byte {
+	return append(codec.AppendBool(b, a.stopping), byte(a.jobs))
+}
+
+func readJobsAnswer(r *codec.Reader) jobsAnswer { return jobsAnswer{r.Bool(), wait.JobState(r.Byte())} }
+
+// awaitJobs keeps a voter whose stop would end the quorum, while one of others finishes
+// jobs (D79). It returns those that have not answered in time.
+func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []string) {
+	n, began := m.node, time.Now()
+	others = slices.Clone(others)
+	for attempt := 0; n.isVoter(n.cfg.ID); attempt++ {
+		answers, failures := gather(others, func(id string) (jobsAnswer, error) { return m.askForJobs(ctx, id) })
+		for id, err := range failures {
+			if errors.Is(err, context.DeadlineExceeded) {
+				silent = append(silent, id)
+			}
+		}
+		up, staying, jobs := 1, 0, wait.NoJobs
+		for id, a := range answers {
+			if n.isVoter(id) {
+				up++
+				if !a.stopping {
+					staying++
+				}
+			}
+			if !a.stopping { // Otherwise its sessions are closed.
+				jobs = max(jobs, a.jobs)
+			}
+		}
+		half := len(n.voters()) / 2
+		busy := jobs == wait.FinishingJobs || jobs == wait.RunningJobs && time.Since(began) < signalSpread
+		if !busy || staying > half || up <= half || n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
+			break
+		}
+		others = slices.DeleteFunc(others, func(id string) bool {
+			return failures[id] != nil || m.health.hasLeft(id) || !n.isVoter(id) && answers[id].jobs == wait.NoJobs
+		})
+	}
+	return silent
+}
+
+func (m *Membership) askForJobs(ctx context.Context, id string) (jobsAnswer, error) {
+	ctx, cancel := m.node.load.WithTimeout(ctx, m.health.timeoutFor(id))
+	defer cancel()
+	r, err := m.peers.call(ctx, id, kindJobs, nil)
+	switch {
+	case state.CodeOf(err) == state.ErrUnimplemented: // an earlier release
+		return jobsAnswer{}, nil
+	case err != nil && ctx.Err() != nil:
+		return jobsAnswer{}, context.DeadlineExceeded
+	}
+	return readJobsAnswer(&r), err
+}

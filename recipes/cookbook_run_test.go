@@ -520,16 +520,38 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("got %+v, want only the second job, and that due", got)
 		}
 	},
+	"successor": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
+		feeds := recipes.NewQueue[string](other, "/app/feeds")
+		_, err := feeds.Enqueue(ctx, "news", recipes.EnqueueOptions{ID: "news", Keep: time.Hour})
+		must(t, err)
+		running, stop := context.WithTimeout(ctx, 90*time.Second)
+		defer stop()
+		polls := make(chan string, 10)
+		wants(t, successor(running, m, func(_ context.Context, feed string) error {
+			polls <- feed
+			return nil
+		}), context.DeadlineExceeded)
+		if job, err := feeds.Job(ctx, "news"); len(polls) != 2 || job.Status != recipes.JobDelayed {
+			t.Errorf("got %d runs, and then %+v, %v; want 2, and a delayed job", len(polls), job, err)
+		}
+	},
 	"alsoAtStart": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		running, stop := context.WithCancel(ctx)
 		done := started(2, func(i int) error { return alsoAtStart(running, []*zk.Member{m, other}[i]) })
 		queue := recipes.NewQueue[string](m, "/app/jobs")
-		for runs := 1; runs <= 2; runs++ {
+		for runs := 1; runs <= 3; runs++ {
 			time.Sleep(5 * time.Second)
-			if got, err := queue.Len(ctx); got != runs {
-				t.Errorf("got %d jobs, %v, want %d", got, err, runs)
+			if got, err := queue.Len(ctx); got != 1 {
+				t.Fatalf("run %d: got %d jobs, %v, want 1", runs, got, err)
 			}
-			if runs == 1 {
+			_, err := queue.Take(ctx)
+			must(t, err)
+			switch runs {
+			case 1: // a start just after a run is not dropped
+				brief, cancel := context.WithTimeout(ctx, time.Second)
+				wants(t, alsoAtStart(brief, m), context.DeadlineExceeded)
+				cancel()
+			case 2:
 				must(t, ctx.Value(clusterKey{}).(*zktest.Cluster).Advance(ctx, time.Hour))
 				time.Sleep(2 * time.Minute)
 			}

@@ -448,10 +448,24 @@ func replaceJob(ctx context.Context, m *zk.Member, text string, at time.Time) er
 	}
 }
 
+func successor(ctx context.Context, m *zk.Member, poll func(context.Context, string) error) error {
+	feeds := recipes.NewQueue[string](m, "/app/feeds")
+	return feeds.Work(ctx, 8, recipes.Retry[string]{}, func(ctx context.Context, job *recipes.Message[string]) error {
+		if err := poll(ctx, job.Value); err != nil {
+			return err
+		}
+		next, err := feeds.EnqueueOps(ctx, job.Value, recipes.EnqueueOptions{ID: job.ID(), Delay: time.Minute})
+		if err != nil {
+			return err
+		}
+		return job.AckWith(ctx, next...) // frees the id, and takes it again
+	})
+}
+
 func alsoAtStart(ctx context.Context, m *zk.Member) error {
 	queue := recipes.NewQueue[string](m, "/app/jobs")
 	enqueue := func(ctx context.Context, _ *recipes.Tick) error {
-		_, err := queue.Enqueue(ctx, "refresh", recipes.EnqueueOptions{Key: "refresh", Window: time.Minute})
+		_, err := queue.Enqueue(ctx, "refresh", recipes.EnqueueOptions{ID: "refresh"})
 		return err
 	}
 	if err := enqueue(ctx, nil); err != nil {

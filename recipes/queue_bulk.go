@@ -24,6 +24,8 @@ import (
 // status stays as it is. No job is lost or duplicated, even if RunNow is called
 // twice at once.
 //
+// An empty list counts as no names. So check the length of a selection first.
+//
 // Errors: [zk.ErrBadArguments] for another status, or in layout Curator, which has no
 // delays; [zk.ErrNoNode] if a named job is not in the queue, after the others were
 // made due; and those of every write, which stop it. Jobs that were made due stay so,
@@ -68,6 +70,9 @@ func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string
 // The status is [JobFailed] for dead letters, [JobWaiting], [JobDelayed], [JobRetrying]
 // or [JobScheduled]. Running jobs stay, and workers may start some more meanwhile
 // unless the queue is paused. It reads all jobs once, and many share a write.
+//
+// For JobFailed, call it on the dead-letter queue. The queue in which the jobs
+// have failed has none, and returns 0.
 //
 // It stops at the first error. Deleted jobs are gone, and more may be if
 // [zk.MaybeApplied] is true. Errors: [zk.ErrBadArguments] for another status, and

@@ -33,7 +33,8 @@ type EnqueueOptions struct {
 
 	// ID names the job for Queue.Job and Queue.Cancel, in at most 512 bytes. It
 	// also deduplicates: the job is dropped while another one with this ID is
-	// waiting, running or being retried.
+	// waiting, running or being retried. So a job cannot Enqueue its successor under
+	// its own ID. Pass the result of Queue.EnqueueOps to Message.AckWith instead.
 	ID string
 	// Keep is how long Queue.Job reports the status, error and result of a job
 	// that has ended. It needs ID, and is between a millisecond and a year; 0

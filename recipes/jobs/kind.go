@@ -50,7 +50,8 @@ func (k Kind[T]) Handle(p *Pool, do func(ctx context.Context, job *Job[T]) error
 }
 
 // Enqueue adds a job to p. It is p.Queue.Enqueue, with its results and errors, and
-// needs no handler in this process.
+// needs no handler in this process. All kinds of a pool share their keys, ids and order
+// keys. So put the kind's name into a Key or an ID, or another kind's job drops this one.
 func (k Kind[T]) Enqueue(ctx context.Context, p *Pool, args T, opt recipes.EnqueueOptions) (added bool, err error) {
 	if err := p.check("enqueue"); err != nil {
 		return false, err

@@ -5,6 +5,7 @@ package raftnet
 import (
 	"net"
 	"net/netip"
+	"net/url"
 	"time"
 )
 
@@ -78,6 +79,9 @@ func (n *Net) DialedAt(id string) string {
 // HasHostName reports whether a dial of addr needs a lookup.
 func HasHostName(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
+	if u, bad := url.Parse(addr); bad == nil && u.Host != "" { // of a user's transport
+		host, err = u.Hostname(), nil
+	}
 	_, notIP := netip.ParseAddr(host)
 	return err == nil && host != "" && notIP != nil
 }

@@ -37,7 +37,7 @@ func TestStrangerLeavesNoTrace(t *testing.T) {
 }
 
 func TestHasHostName(t *testing.T) {
-	for addr, want := range map[string]bool{"a.example:1": true, "a:1": true, "127.0.0.1:1": false, "[::1]:1": false, ":1": false, "a": false, "": false} {
+	for addr, want := range map[string]bool{"a.example:1": true, "a:1": true, "127.0.0.1:1": false, "[::1]:1": false, ":1": false, "ws://a:1/zk": true, "ws://10.0.0.1/zk": false, "a": false, "": false} {
 		if got := HasHostName(addr); got != want {
 			t.Errorf("%q: got %t, want %t", addr, got, want)
 		}

@@ -62,7 +62,8 @@ func (n *Net) NeverOpen() bool { return n.neverOpen.Load() }
 // admit gives an accepted connection a goroutine, if there is room.
 func (n *Net) admit(cn *connection) {
 	n.mu.Lock()
-	room := !n.closed && n.inbound < maxInbound && n.opening < maxOpening
+	closed := n.closed
+	room := !closed && n.inbound < maxInbound && n.opening < maxOpening
 	if room {
 		n.inbound++
 		n.opening++
@@ -71,7 +72,9 @@ func (n *Net) admit(cn *connection) {
 	}
 	n.mu.Unlock()
 	if !room {
-		n.log.failed(slog.LevelWarn, logKey{caller: true}, "too many streams", nil)
+		if !closed {
+			n.log.failed(slog.LevelWarn, logKey{caller: true}, "too many streams", nil)
+		}
 		cn.close()
 	}
 }

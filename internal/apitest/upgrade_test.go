@@ -5,6 +5,7 @@ package apitest
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"net"
 	"slices"
@@ -46,13 +47,14 @@ func (t firstRelease) Dial(ctx context.Context, addr string) (net.Conn, error) {
 type noHealthPollConn struct{ net.Conn }
 
 func isHealthPoll(p []byte) bool {
-	const condition = 9 // the leader's request; the length of its empty body precedes it
-	return bytes.Equal(p, []byte{0, 0, 0, 0, condition})
+	const condition = 9 // the leader's request; the length of its body precedes it
+	return len(p) >= 5 && p[4] == condition && int(binary.BigEndian.Uint32(p)) == len(p)-5
 }
 
 func (c noHealthPollConn) Write(p []byte) (int, error) {
 	if isHealthPoll(p) {
-		p = []byte{0, 0, 0, 0, 0x7f}
+		p = bytes.Clone(p)
+		p[4] = 0x7f
 	}
 	return c.Conn.Write(p)
 }

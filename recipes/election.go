@@ -243,7 +243,7 @@ func leaderOf(z zk.Znode) Leader {
 // with [ErrMismatch] if there can be none, because the first candidate is a znode
 // that no session owns; or that of a read. The leader may have lost its place
 // already. What it does with its token or guard then fails. But a Leadership of this
-// process that is lost counts as no leader, even in a partition.
+// instance that is lost counts as no leader, even in a partition.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	s, err := session(ctx, e.Session, "leader", e.Path)
 	if err != nil {
@@ -282,7 +282,7 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 // error. It stops with the session only if the election was made with a
 // [*zk.Session]; a [*zk.Member] opens another one.
 //
-// When a Leadership of this process is lost, it yields no leader, even in a
+// When a Leadership of this instance is lost, it yields no leader, even in a
 // partition. Of other leaders it then knows only the last.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {

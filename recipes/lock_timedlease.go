@@ -100,7 +100,8 @@ type slot struct {
 }
 
 // Try gets the lease if it is free, if its time is over, or if the holder is
-// the same. It then lasts for For from now on. If this TimedLease has it
+// the same. It then lasts for For from now on, or up to a second longer if the
+// local clock is fast. If this TimedLease has it
 // already, Try renews it, and returns the same Held with a later end. If the
 // lease was obtained under the same name elsewhere, or by an earlier process,
 // Try takes it over with a new token, and the other one loses it.

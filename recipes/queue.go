@@ -53,9 +53,8 @@ import (
 // always the job alone, so other consumers need none of them.
 //
 // A job that an ACL protects keeps it through retries, RunNow, the dead-letter queue
-// and Redrive. Copying digest identities takes [zk.PermAdmin]. Without that the job
-// gets the consumer's [zk.Session.WithACL], or the ACL of a protected parent, or
-// else the caller's own identities.
+// and Redrive. A consumer's own [zk.Session.WithACL] goes first. Only that protects
+// the result and the error that [EnqueueOptions.Keep] stores.
 //
 // Cost: in layout Kazoo the ensemble chooses the job ([zk.OpClaim]), so no cost
 // grows with the backlog or with the number of consumers. A put is one write.

@@ -9,16 +9,13 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 )
 
 // jobACL says which ACL a job gets when it is created anew (Q-S30). The zero value
 // leaves that to the session, which is right for a job that was open.
-type jobACL struct {
-	list    []zk.ACL
-	inherit bool // the job gets its parent's
-	partial bool // list may leave out identities that had access
-}
+type jobACL struct{ list []zk.ACL }
 
 func isOpen(acl []zk.ACL) bool { return slices.Equal(acl, zk.OpenACL()) }
 
@@ -27,102 +24,51 @@ func hidesHash(a zk.ACL) bool { return a.Scheme == "digest" && strings.HasSuffix
 // hidesHashes reports whether a list was read without zk.PermAdmin, and so cannot be copied.
 func hidesHashes(acl []zk.ACL) bool { return slices.ContainsFunc(acl, hidesHash) }
 
-// keepACL returns the ACL for a job that had acl, and is created anew in dir. In
-// place of a list that cannot be copied it takes dir's if that is closed, or else
-// the session's own identities.
-func keepACL(ctx context.Context, s *zk.Session, acl []zk.ACL, dir string) (jobACL, error) {
+// readJobACL returns the ACL that the job at a path is to keep.
+func readJobACL(ctx context.Context, s *zk.Session, job string) (jobACL, error) {
+	acl, _, err := s.GetACL(ctx, job)
 	switch {
-	case isOpen(acl):
+	case noNode(err), isOpen(acl): // If it is gone, the write fails too, and says why.
 		return jobACL{}, nil
-	case !hidesHashes(acl):
-		return jobACL{list: acl}, nil
+	case hidesHashes(acl):
+		acl = []zk.ACL{{Scheme: layout.ACLOfDeleted, ID: job}}
 	}
-	if closed, err := isClosed(ctx, s, dir, acl); closed || err != nil {
-		return jobACL{inherit: true}, err
-	}
-	own := zk.CreatorACL()[0]
-	own.Perm = 0
-	for _, a := range acl {
-		if hidesHash(a) {
-			own.Perm |= a.Perm &^ zk.PermAdmin
-		}
-	}
-	return jobACL{list: append(slices.DeleteFunc(slices.Clone(acl), hidesHash), own), partial: len(acl) > 1}, nil
+	return jobACL{list: acl}, preferContextError(ctx, err)
 }
 
-// isClosed reports whether dir, or its nearest ancestor that exists, allows the
-// world no more than acl does.
-func isClosed(ctx context.Context, s *zk.Session, dir string, acl []zk.ACL) (bool, error) {
-	parent, _, err := s.GetACL(ctx, dir)
+// readACL is readJobACL for a consumer, whose own list goes first. The claim shows
+// whether its session has one, as from WithACL.
+func (m *Message[T]) readACL(ctx context.Context) (jobACL, error) {
+	job, err := readJobACL(ctx, m.grant.s, m.stored.Path)
+	if job.list == nil {
+		return job, err
+	}
+	if claim, err := readJobACL(ctx, m.grant.s, m.grant.path); claim.list != nil || errors.Is(err, zk.ErrNoAuth) {
+		return jobACL{}, nil
+	}
+	return job, nil
+}
+
+// isClosed reports whether dir, or its nearest ancestor that exists, allows the world nothing.
+func isClosed(ctx context.Context, s *zk.Session, dir string) (bool, error) {
+	acl, _, err := s.GetACL(ctx, dir)
 	switch {
 	case noNode(err) && dir != "/":
-		return isClosed(ctx, s, zkpath.Parent(dir), acl)
+		return isClosed(ctx, s, zkpath.Parent(dir))
 	case errors.Is(err, zk.ErrNoAuth):
 		return true, nil
 	}
-	opens := func(a zk.ACL) bool { return a.Scheme == "world" && !slices.Contains(acl, a) }
-	return !slices.ContainsFunc(parent, opens), preferContextError(ctx, err)
+	return !slices.ContainsFunc(acl, func(a zk.ACL) bool { return a.Scheme == "world" }), preferContextError(ctx, err)
 }
 
-// aclIn is keepACL for a consumer's job.
-func (m *Message[T]) aclIn(ctx context.Context, dir string) (jobACL, error) {
-	s := m.grant.s
-	acl, _, err := s.GetACL(ctx, m.stored.Path)
-	if hidesHashes(acl) {
-		// The claim shows whether the session has a list of its own, as from
-		// WithACL. That is the best substitute.
-		var claim []zk.ACL
-		if claim, _, err = s.GetACL(ctx, m.grant.path); err == nil && !isOpen(claim) {
-			return jobACL{}, nil
-		}
-	}
-	switch {
-	case noNode(err): // The write fails too, and says why.
-		return jobACL{}, nil
-	case err != nil:
-		return jobACL{}, preferContextError(ctx, err)
-	}
-	return keepACL(ctx, s, acl, dir)
-}
-
-// operatorACL is keepACL for an operator, who must not lock the workers out. foreign
-// says that dir belongs to a queue with other workers, so its own list goes first.
-func operatorACL(ctx context.Context, s *zk.Session, op, job, dir string, foreign bool) (jobACL, error) {
-	acl, _, err := s.GetACL(ctx, job)
-	switch {
-	case noNode(err):
-		return jobACL{}, noJob(op, job)
-	case err != nil:
-		return jobACL{}, preferContextError(ctx, err)
-	case foreign && !isOpen(acl):
-		if closed, err := isClosed(ctx, s, dir, acl); closed || err != nil {
-			return jobACL{inherit: true}, err
-		}
-	}
-	kept, err := keepACL(ctx, s, acl, dir)
-	if kept.partial {
-		why := errors.New("the job's ACL cannot be copied: use an identity that has PermAdmin on it")
-		return kept, &zk.Error{Op: op, Path: job, Code: zk.ErrNoAuth, Err: why}
-	}
-	return kept, err
-}
-
-// dropOwn takes the session's identities out of a partial list if err says that it
-// has none, and reports whether it did. Another entry has let it in.
-func (a *jobACL) dropOwn(err error) bool {
-	if !a.partial || !errors.Is(err, zk.ErrInvalidACL) {
+// fallBack leaves the ACL to the session if err says that its member is too old to
+// copy a hidden one, and reports whether it did.
+func (a *jobACL) fallBack(err error) bool {
+	if len(a.list) == 0 || a.list[0].Scheme != layout.ACLOfDeleted || !errors.Is(err, zk.ErrInvalidACL) {
 		return false
 	}
-	a.list, a.partial = a.list[:len(a.list)-1], false
+	a.list = nil
 	return true
-}
-
-// writer returns the session for the write that creates the job.
-func (a jobACL) writer(s *zk.Session) *zk.Session {
-	if a.inherit {
-		return s.WithParentACL()
-	}
-	return s
 }
 
 // create returns the operation that creates a znode of the job in a directory that exists.

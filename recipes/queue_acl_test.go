@@ -33,8 +33,9 @@ func TestJobKeepsItsACL(t *testing.T) {
 		closedParent, withACL bool
 	}{
 		"copied":                    {acl: []zk.ACL{digestACL("app", zk.PermAll), ops}, operator: "ops"},
-		"from the own identity":     {acl: []zk.ACL{noAdmin}, operator: "app"},
-		"from the parent":           {acl: []zk.ACL{noAdmin, ops}, operator: "app", closedParent: true},
+		"hidden, one of two":        {acl: []zk.ACL{noAdmin, ops}, operator: "app"},
+		"hidden":                    {acl: []zk.ACL{noAdmin}, operator: "app"},
+		"below a closed parent":     {acl: []zk.ACL{noAdmin, ops}, operator: "app", closedParent: true},
 		"from the worker's session": {acl: []zk.ACL{noAdmin, ops}, operator: "ops", withACL: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -70,10 +71,6 @@ func TestJobKeepsItsACL(t *testing.T) {
 				q := recipes.NewQueue[string](worker, "/app/q")
 				failDue(t, ctx, q, "secret")
 				check("retry", 2)
-				if row.withACL { // A guess would lock ops out.
-					_, err := q.RunNow(ctx, recipes.JobRetrying)
-					wants(t, err, zk.ErrNoAuth)
-				}
 				counts(t, 1)(recipes.NewQueue[string](operator.WithParentACL(), q.Path).RunNow(ctx, recipes.JobRetrying))
 				check("run now", 2)
 				failAll(t, ctx, q, recipes.NewQueue[string](worker, "/app/dead"), 2, 1)
@@ -102,7 +99,18 @@ func TestRestOfACuratorEntryKeepsItsACL(t *testing.T) {
 	})
 }
 
-// Q-S30: a worker without an identity has none to put in place of a hidden one.
+// Q-S30
+func TestWorkersOwnACLGoesFirst(t *testing.T) {
+	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ *zk.Session, _ *textQueue) {
+		app := sessionAs(t, ctx, c, "app")
+		must(t, recipes.NewQueue[string](app.WithACL(zk.CreatorACL()...), "/q").Put(ctx, "x"))
+		worker := app.WithACL(digestACL("app", zk.PermAll), digestACL("ops", zk.PermAll))
+		failAll(t, ctx, recipes.NewQueue[string](worker, "/q"), recipes.NewQueue[string](worker, "/dead"), 1, 1)
+		wantValues(t, ctx, recipes.NewQueue[string](sessionAs(t, ctx, c, "ops"), "/dead"), recipes.JobFailed, "x")
+	})
+}
+
+// Q-S30
 func TestAnonymousWorkerRetriesAJobWithAHiddenIdentity(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
 		world := zk.OpenACL()[0]

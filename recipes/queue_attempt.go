@@ -233,7 +233,7 @@ func (a *attempt[T]) remove(end outcome, next bool) error {
 		return m.end(ctx, end, overLimit)
 	})
 	if err != nil && a.working.Err() != nil && !errors.Is(err, ErrBroken) && !errors.Is(err, ErrReleased) {
-		a.log.Warn("job was not acknowledged before the shutdown, and may run again", "job", m.entry.name, "err", err)
+		a.log.Warn("job was not acknowledged before the shutdown, and may run again", m.logArgs("err", err)...)
 	}
 	return err
 }

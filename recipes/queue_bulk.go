@@ -48,7 +48,7 @@ func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string
 	b := &bulkChange{q: q.store(), s: s, op: op, status: status}
 	// The history is not read, so it stays as it is.
 	b.read = func(ctx context.Context, _ entry, z *storedEntry) (err error) {
-		z.acl, err = operatorACL(ctx, s, op, z.Path, b.q.entries(), false)
+		z.acl, err = readJobACL(ctx, s, z.Path)
 		return err
 	}
 	b.ops = func(e entry, z storedEntry) []zk.Op {
@@ -57,7 +57,10 @@ func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string
 		return b.q.delayOps(e, z, prefix, carryOver{deliveries: deliveriesOf(z.Stat), attempts: attemptsOf(z.Stat)})
 	}
 	b.alone = func(ctx context.Context, e entry, z storedEntry) error {
-		_, err := z.acl.writer(s).Txn(ctx, b.guardedOps(e, z)...)
+		_, err := s.Txn(ctx, b.guardedOps(e, z)...)
+		if z.acl.fallBack(err) {
+			_, err = s.Txn(ctx, b.guardedOps(e, z)...)
+		}
 		if errors.Is(err, zk.ErrGuard) || noNode(err) { // it has been claimed, renamed or removed
 			return errNoJob
 		}
@@ -235,11 +238,6 @@ func (b *bulkChange) load(ctx context.Context) error {
 }
 
 func (b *bulkChange) addLoaded(ctx context.Context, e entry, z storedEntry) error {
-	if len(b.batch) > 0 && b.batch[0].z.acl.inherit != z.acl.inherit { // A batch has one writer.
-		if err := b.flush(ctx); err != nil {
-			return err
-		}
-	}
 	z.rest = nil
 	b.batch = append(b.batch, listedEntry{e, z})
 	b.steps = append(b.steps, b.guardedOps(e, z)...)
@@ -261,7 +259,7 @@ func (b *bulkChange) flush(ctx context.Context) error {
 	if len(batch) == 0 {
 		return nil
 	}
-	_, refused := batch[0].z.acl.writer(b.s).Txn(ctx, steps...)
+	_, refused := b.s.Txn(ctx, steps...)
 	if zk.MaybeApplied(refused) {
 		return refused
 	}

@@ -202,11 +202,10 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 	if err != nil {
 		return err
 	}
-	acl, err := m.aclIn(ctx, q.store().entries())
+	acl, err := m.readACL(ctx)
 	if err != nil {
 		return err
 	}
-	m.inherits.Store(acl.inherit)
 	id, now := fmt.Sprintf("%s%016x", deadLetterID, int64(m.Token())), m.Session().Now()
 	if m.origin == originPrefetched {
 		id += fmt.Sprintf("%016x", m.entry.seq)
@@ -223,7 +222,7 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 		err = m.end(ctx, end, noRoom, append(steps, recording...)...)
 		txn, ok := errors.AsType[*zk.TxnError](err)
 		switch {
-		case acl.dropOwn(err):
+		case acl.fallBack(err):
 			continue
 		case !ok || txn.Index < len(steps):
 			return err

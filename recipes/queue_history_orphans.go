@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,7 +21,7 @@ import (
 
 const (
 	maxHistorySample = 200 // histories in a sample
-	maxLiveInARow    = 20  // histories with a job, after which a sample ends early
+	historyPage      = 20  // histories that are checked together; a page without an orphan ends a sample
 
 	sweepInterval = time.Minute // between the sweeps of a Work, while there are histories
 	nacksPerSweep = 16          // on average, outside Work
@@ -36,25 +37,33 @@ type historySample struct {
 func (q queueStore) sampleHistories(
 	ctx context.Context, s *zk.Session, g historyGroup, after string,
 ) (found historySample, err error) {
-	inARow := 0
-	listed := forEachSequentialAfter(ctx, s, q.historyDir(g), after, func(z zk.Znode) bool {
-		h := parseHistory(z)
-		var live bool
-		switch live, err = q.hasJob(ctx, s, h); {
-		case err != nil:
-			return false
-		case live:
-			found.live++
-			inARow++
-		default:
-			found.orphans, inARow = append(found.orphans, h), 0
+	for found.next = after; ; {
+		var page []*history
+		err = forEachSequentialAfter(ctx, s, q.historyDir(g), found.next, func(z zk.Znode) bool {
+			page = append(page, parseHistory(z))
+			return len(page) < historyPage
+		})
+		live, errs := make([]bool, len(page)), make([]error, len(page))
+		readEach(s, page, func(i int, h *history) { live[i], errs[i] = q.hasJob(ctx, s, h) })
+		if err = cmp.Or(err, cmp.Or(errs...)); err != nil {
+			return found, err
 		}
-		if inARow == maxLiveInARow || found.live+len(found.orphans) == maxHistorySample {
-			found.next = zkpath.Base(z.Path)
+		for i, h := range page {
+			if live[i] {
+				found.live++
+			} else {
+				found.orphans = append(found.orphans, h)
+			}
 		}
-		return found.next == ""
-	})
-	return found, cmp.Or(err, listed)
+		if len(page) < historyPage {
+			found.next = ""
+			return found, nil
+		}
+		found.next = zkpath.Base(page[historyPage-1].path)
+		if !slices.Contains(live, false) || found.live+len(found.orphans) == maxHistorySample {
+			return found, nil
+		}
+	}
 }
 
 // hasJob reports false for an orphan.

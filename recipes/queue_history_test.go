@@ -224,6 +224,23 @@ func TestClientListsRetriesInFewRoundTrips(t *testing.T) {
 	})
 }
 
+// Q-L9
+func TestClientFindsARetryInALargeQueue(t *testing.T) {
+	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session, q *textQueue) {
+		addReminders(t, ctx, s, 21)
+		must(t, q.Put(ctx, "x"))
+		failDue(t, ctx, q, "down")
+		c.ClientNetwork().Latency(5*time.Millisecond, 5*time.Millisecond)
+		client, err := c.Client(ctx, "tool")
+		must(t, err)
+		began := time.Now()
+		wantValues(t, ctx, recipes.NewQueue[string](client, "/q"), recipes.JobRetrying, "x")
+		if trips := time.Since(began) / (10 * time.Millisecond); trips > 40 {
+			t.Errorf("got %d round trips, want at most 40", trips)
+		}
+	})
+}
+
 // Q-S11
 func TestMissingNameDoesNotStopTheOthers(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {

@@ -69,7 +69,9 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 // [JobRetrying], [JobRunning] or, as dead letters, [JobFailed]; "" is for all. Finding
 // the running jobs costs the same behind any backlog. For the others it passes
 // over the names of all jobs, and to tell scheduled from retrying ones it may read
-// all jobs once, by pages. Error: [zk.ErrBadArguments] for another status.
+// all jobs once, by pages. A client finds the retries among over 10,000 jobs without
+// that, but may then miss those that an earlier release has delayed, or a worker at a
+// quota. Error: [zk.ErrBadArguments] for another status.
 func (q *Queue[T]) JobsByStatus(ctx context.Context, status JobStatus, after string) iter.Seq2[Job[T], error] {
 	return func(yield func(Job[T], error) bool) {
 		s, err := q.session(ctx, "list jobs")
@@ -162,23 +164,42 @@ func (q queueStore) candidates(
 	if !many {
 		return err
 	}
-	// Only the pages by number have the attempts. The histories would not do: a
-	// retry may have none, and Purge would then delete what was not listed.
 	var rest []entry
 	now := s.Now()
-	err = forEachSequential(ctx, s, q.entries(), func(z zk.Znode) bool {
-		if name := zkpath.Base(z.Path); name > after && status.allows(attemptsOf(z.Stat)) {
-			if e, ok := q.names.parse(name); ok && q.mayHave(e, status, now) {
-				rest = append(rest, e)
-			}
+	err = q.namesByAttempts(ctx, s, status, func(name string) {
+		if e, ok := q.names.parse(name); ok && name > after && q.mayHave(e, status, now) {
+			rest = append(rest, e)
 		}
-		return true
 	})
 	slices.SortFunc(rest, func(a, b entry) int { return cmp.Compare(a.name, b.name) })
-	for _, e := range rest {
+	for _, e := range slices.CompactFunc(rest, func(a, b entry) bool { return a.name == b.name }) {
 		if err != nil || !fn(e) {
 			break
 		}
+	}
+	return err
+}
+
+// maxScannedByClient is how many entries a client reads to find the retries among them.
+const maxScannedByClient = 10_000
+
+// namesByAttempts calls fn with the entries whose attempts allow a status. It prefers
+// a scan to the histories, which a retry may lack.
+func (q queueStore) namesByAttempts(ctx context.Context, s *zk.Session, status JobStatus, fn func(string)) error {
+	dir, _, err := s.Exists(ctx, q.entries())
+	if status != JobRetrying || !q.keepsHistory() || s.Member() != nil || dir.NumChildren <= maxScannedByClient {
+		return forEachSequential(ctx, s, q.entries(), func(z zk.Znode) bool {
+			if status.allows(attemptsOf(z.Stat)) {
+				fn(zkpath.Base(z.Path))
+			}
+			return true
+		})
+	}
+	for g := groupRetrying; g < historyGroups && err == nil; g++ {
+		err = forEachSequential(ctx, s, q.historyDir(g), func(z zk.Znode) bool {
+			fn(parseHistory(z).Entry)
+			return true
+		})
 	}
 	return err
 }

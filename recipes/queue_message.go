@@ -56,7 +56,6 @@ type Message[T any] struct {
 	lose        context.CancelCauseFunc // ends the grant of a prefetched job
 	exists      context.Context         // if not nil, it ends when the entry is deleted
 
-	inherits  atomic.Bool // its dead letter gets the ACL of its parent
 	delayed   atomic.Bool // a Nack has asked for a delay
 	undelayed atomic.Bool // a limit has made a Nack return the job without its delay
 
@@ -197,8 +196,7 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 	}
 	late := &ack{done: make(chan struct{})}
 	r.acking.Store(true)
-	s := jobACL{inherit: m.inherits.Load()}.writer(r.s)
-	results, err := s.TxnLate(ctx, func(results []zk.Result, err error) {
+	results, err := r.s.TxnLate(ctx, func(results []zk.Result, err error) {
 		if err != nil {
 			r.acking.Store(false)
 		} else {

@@ -92,7 +92,7 @@ func (m *Message[T]) releaseDelayed(prefix string, all carryOver, refunding []zk
 // delay is the write of releaseDelayed. If that is refused, it keeps less and less.
 func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (err error) {
 	q, z, r, group := m.queue.store(), m.stored, m.grant, groupOf(all.attempts)
-	if z.acl, err = m.aclIn(ctx, q.entries()); err != nil {
+	if z.acl, err = m.readACL(ctx); err != nil {
 		return err
 	}
 	var prepare []zk.Op
@@ -120,10 +120,10 @@ func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (e
 			data, _ := json.Marshal(h) // strings and numbers always encode
 			steps = append(append(steps, prepare...), z.acl.create(q.historyPath(group, m.entry), data, zk.Persistent))
 		}
-		_, err := z.acl.writer(r.s).Txn(ctx, steps...)
+		_, err := r.s.Txn(ctx, steps...)
 		return err
 	}
-	if err = writeWhatFits(choices, refused, write); z.acl.dropOwn(err) {
+	if err = writeWhatFits(choices, refused, write); z.acl.fallBack(err) {
 		err = writeWhatFits(choices, refused, write)
 	}
 	return err

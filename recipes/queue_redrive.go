@@ -110,16 +110,29 @@ func (q *Queue[T]) redriveEntry(
 				items[i] = []byte(item)
 			}
 		}
-		acl, err := operatorACL(ctx, s, "redrive", z.Path, dest.store().entries(), to != nil)
+		writer, acl, err := redriveACL(ctx, s, z.Path, to)
 		if err != nil {
 			return err
 		}
-		if err = dest.reinsert(ctx, s, removal, prefix, r, items, acl); err == nil {
+		if err = dest.reinsert(ctx, writer, removal, prefix, r, items, acl); err == nil {
 			moved = len(items)
 		}
 		return err
 	})
 	return moved, err
+}
+
+// redriveACL returns the session and the ACL for a job that is redriven. If to is
+// closed its list goes first, because it has other workers.
+func redriveACL[T any](ctx context.Context, s *zk.Session, job string, to *Queue[T]) (*zk.Session, jobACL, error) {
+	acl, err := readJobACL(ctx, s, job)
+	if acl.list != nil && to != nil {
+		var closed bool
+		if closed, err = isClosed(ctx, s, to.store().entries()); closed {
+			return s.WithParentACL(), jobACL{}, err
+		}
+	}
+	return s, acl, err
 }
 
 // reinsert adds the jobs of a dead letter with its removal. r may be nil unless
@@ -142,7 +155,10 @@ func (q *Queue[T]) reinsert(
 			}
 		}
 		creates := acl.apply(q.store().createOps(prefix, q.names().missing(), items...)...)
-		err := q.insert(ctx, acl.writer(s), slices.Concat(removal, acl.apply(record...)), creates, len(items))
+		err := q.insert(ctx, s, slices.Concat(removal, acl.apply(record...)), creates, len(items))
+		if acl.fallBack(err) {
+			continue
+		}
 		if !isConflict(err) || failedAt(err, len(removal)) || id == "" {
 			return err
 		}

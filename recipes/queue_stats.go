@@ -121,12 +121,13 @@ func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session) (n [histor
 		if err != nil {
 			return n, err
 		}
-		for _, e := range delayed {
-			st, _, err := s.Exists(ctx, q.entryPath(e))
+		stats, errs := make([]zk.Stat, len(delayed)), make([]error, len(delayed))
+		readEach(s, delayed, func(i int, e entry) { stats[i], _, errs[i] = s.Exists(ctx, q.entryPath(e)) })
+		for i, err := range errs {
 			if err != nil && !errors.Is(err, zk.ErrNoAuth) {
 				return n, err
 			}
-			n[groupOf(attemptsOf(st))]++
+			n[groupOf(attemptsOf(stats[i]))]++
 		}
 		after = layout.AfterPriority(head.prio)
 	}

@@ -6,8 +6,10 @@ import (
 	"context"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
@@ -39,7 +41,7 @@ func fromListener(t *session.Txn) bool { return t.Async && t.Number == 0 }
 // Submit implements session.Backend.
 func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Outcome, error)) (state.Outcome, error) {
 	if !fromListener(&t) { // ZooKeeper refuses a scheme that it does not know
-		s.fillInParentACLs(t.Steps)
+		s.fillInACLs(t.Steps)
 	}
 	if t.Async {
 		return state.Outcome{}, s.enqueue(ctx, &t, late)
@@ -59,20 +61,38 @@ func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Out
 	return s.Explain(steps, guards, out), err
 }
 
-// fillInParentACLs replaces each session.ParentACL by the list that it asks for.
-func (s *Session) fillInParentACLs(steps []state.Op) {
+// fillInACLs replaces each session.ParentACL and layout.ACLOfDeleted by the list that it asks for.
+func (s *Session) fillInACLs(steps []state.Op) {
 	for i := range steps {
-		o := &steps[i]
-		if !session.AsksForParentACL(o.ACL) || o.Kind == state.SetACL {
-			continue
+		switch o := &steps[i]; {
+		case len(o.ACL) != 1 || o.Kind == state.SetACL:
+		case session.AsksForParentACL(o.ACL):
+			s.m.Replica.Read(func(t *state.State) {
+				dir := session.ParentOf(o.Kind, o.Path)
+				for t.Find(dir) == nil {
+					dir = zkpath.Parent(dir)
+				}
+				o.ACL = session.Inherit(t.Find(dir).ACL().Entries())
+			})
+		case o.ACL[0].Scheme == layout.ACLOfDeleted:
+			s.copyDeletedACL(o, steps[max(i-maxStepsOfJob, 0):i])
 		}
-		s.m.Replica.Read(func(t *state.State) {
-			dir := session.ParentOf(o.Kind, o.Path)
-			for t.Find(dir) == nil {
-				dir = zkpath.Parent(dir)
-			}
-			o.ACL = session.Inherit(t.Find(dir).ACL().Entries())
-		})
+	}
+}
+
+// maxStepsOfJob is above the steps that create one job anew. It bounds the search for its deletion.
+const maxStepsOfJob = 512
+
+func (s *Session) copyDeletedACL(to *state.Op, before []state.Op) {
+	for _, o := range slices.Backward(before) {
+		if o.Kind == state.Delete && strings.HasSuffix(o.Path, to.ACL[0].ID) {
+			s.m.Replica.Read(func(t *state.State) {
+				if n := t.Find(o.Path); n != nil {
+					to.ACL = slices.Clone(n.ACL().Entries())
+				}
+			})
+			return
+		}
 	}
 }
 

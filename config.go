@@ -138,8 +138,8 @@ type Config struct {
 	// Standalone runs this member alone, so that a program that is configured for
 	// several instances also runs on a laptop or in a test. The member is an
 	// ensemble of one and opens no socket: Addr, Secret, Advertise, Peers, Join,
-	// Discover, FollowPeers, Voters, NonVoter and EphemeralDir are ignored, and so is
-	// a Transport that relies on Secret. Its state is still kept in Dir.
+	// Discover, FollowPeers, Voters, NonVoter and EphemeralDir are ignored. A
+	// Transport that relies on Secret admits nobody. Its state is still kept in Dir.
 	// Open refuses a Dir that belongs to a larger ensemble.
 	//
 	// Never set it on an instance of a service that has several: each would grant
@@ -321,8 +321,8 @@ func (c Config) withDefaults() (Config, error) {
 		c.Now = time.Now
 	}
 	if c.Standalone {
-		if c.Secret != nil { // without it the Transport would admit anyone
-			c.Transport = nil
+		if c.Secret != nil && c.Transport != nil { // without it the Transport would admit anyone
+			c.Transport = refusingTransport{c.Transport}
 		}
 		c.Addr, c.Secret, c.Advertise, c.FollowPeers, c.EphemeralDir = "", nil, "", false, false
 		c.Peers, c.Join, c.Discover, c.Voters, c.NonVoter = nil, nil, nil, 0, false

@@ -26,9 +26,9 @@ import (
 // and Open warns of it: a member restarts only with both Log and Stable, and
 // without Snapshots it never compacts Log.
 //
-// A member stays with the stores that it began with. If you set or clear a field
-// later, Open fails with [ErrBadArguments] and says how to move the data. Close your
-// stores after the member.
+// A member with a Dir stays with the stores that it began with. If you set or clear a
+// field later, or Log has lost its entries, Open fails with [ErrBadArguments] and says
+// how to move the data. Close your stores after the member.
 //
 // The first error ends the member. So does a call of Log or Stable, or of a
 // snapshot's sink, that takes longer than [Config.DiskTimeout].
@@ -82,6 +82,9 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 		}
 	}()
 	parts, dir := cfg.Storage, busyfile.Abs(cfg.Dir)
+	if _, volatile := parts.Snapshots.(*raft.InmemSnapshotStore); volatile {
+		cfg.Logger.Warn("Storage.Snapshots is only in memory, so a restart loses the data: leave it nil")
+	}
 	if dir == "" {
 		if err := parts.checkWithoutDir(cfg.Logger); err != nil {
 			return nil, err
@@ -103,10 +106,14 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	s, err := raftstore.Open(raftstore.Config{
 		Log: parts.Log, Stable: parts.Stable, Dir: dir, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read,
 		Release: opened.release, Logger: cfg.Logger, Rename: cfg.Listed, Timeout: cfg.Timeout,
-		ReadBack: cfg.Storage.Log != nil,
+		CustomLog: cfg.Storage.Log != nil,
 	})
-	if err == nil && dir == "" && cfg.Storage.Log != nil && cfg.Storage.Snapshots == nil {
+	switch {
+	case err != nil || cfg.Storage.Log == nil:
+	case dir == "" && cfg.Storage.Snapshots == nil:
 		parts.Snapshots, err = s.KeepLog()
+	case cfg.Storage.Stable != nil:
+		err = raftstore.Protect(func() error { return s.CopySavedSnapshot(parts.Snapshots) })
 	}
 	if err != nil {
 		return nil, err
@@ -120,7 +127,7 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 		who, err = s.Renew(who)
 	}
 	if err == nil && dir != "" {
-		err = cfg.Storage.recordIn(dir)
+		err = cfg.Storage.recordIn(s)
 	}
 	if err != nil {
 		return nil, err

@@ -43,12 +43,12 @@ func (p *Storage) fields() (names []string) {
 	return names
 }
 
-// recordIn notes in dir which fields are set.
-func (p *Storage) recordIn(dir string) error {
-	if had, err := raftstore.ReadMarker(dir, customName); err != nil || slices.Equal(had, p.fields()) {
+// recordIn notes in the member's directory which fields are set.
+func (p *Storage) recordIn(s *raftstore.Store) error {
+	if had, err := s.Marker(customName); err != nil || slices.Equal(had, p.fields()) {
 		return err
 	}
-	return raftstore.WriteMarker(dir, customName, p.fields())
+	return s.SetMarker(customName, p.fields())
 }
 
 // checkUnchanged fails if the member in dir has data in a store that p leaves out or replaces.
@@ -82,7 +82,13 @@ func (p *Storage) checkUnchanged(dir string) error {
 			return changedStorage(field, "added")
 		}
 	}
-	return nil
+	if used, err := raftstore.HadEntries(dir); !used || p.Log == nil {
+		return err
+	}
+	if end, err := p.end("Log"); err != nil || end.index > 0 {
+		return err
+	}
+	return changedStorage("Log", "emptied or replaced")
 }
 
 // defaultEnd returns the end of a field's default store in dir.

@@ -167,6 +167,10 @@ func TestReceivedSnapshotSurvivesWithoutAStoreForIt(t *testing.T) {
 				x.base = Config{ID: "b", Transport: network.Host("b"), Join: []string{"a"}, NonVoter: true}
 				testkit.Must(t, x.run("Log+Stable", use))
 			}
+			for _, advised := range []setup{"Log+Stable+Snapshots", "Dir+Log+Stable"} {
+				x.base.Transport = network.Host("b")
+				testkit.Must(t, x.run(advised, x.holds(4*filled)))
+			}
 		}))
 	})
 }
@@ -189,6 +193,12 @@ func TestChangedStorageIsRefused(t *testing.T) {
 					refuses(other)
 				}
 			}
+			if s.has("Log") { // a mistyped path
+				right := x.own
+				x.own = t.TempDir()
+				refuses(s)
+				x.own = right
+			}
 			if s == "Dir" { // a log that is outdated, and not empty
 				testkit.Must(t, x.run("Log", x.holds(0)))
 				refuses("Dir+Log")
@@ -200,6 +210,15 @@ func TestChangedStorageIsRefused(t *testing.T) {
 			testkit.Must(t, x.run(s, x.holds(filled)))
 		})
 	}
+}
+
+func TestLogThatTheMemberHasEmptiedIsNotLost(t *testing.T) {
+	cfg := storeConfig{Dir: t.TempDir(), Storage: Storage{Log: raft.NewInmemStore()}}
+	s := storeOf(t, cfg)
+	testkit.Must(t, s.StoreLog(&raft.Log{Index: 1, Term: 1}))
+	testkit.Must(t, s.DeleteRange(1, 1))
+	closeStore(t, s)
+	closeStore(t, storeOf(t, cfg))
 }
 
 func TestFirstLayoutIsNotTakenForAStorage(t *testing.T) {

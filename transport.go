@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/hostaddr"
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/transport"
 )
 
@@ -53,8 +54,8 @@ type Transport interface {
 	// returns net.ErrClosed.
 	Accept() (net.Conn, error)
 
-	// Close stops accepting. A member waits up to 2 s for it, and closes the
-	// connections itself.
+	// Close stops accepting. A member closes the connections itself, and waits up to
+	// 2 s for all that.
 	Close() error
 
 	// Addr is where other members reach this one.
@@ -147,6 +148,19 @@ type transportListener struct{ Transport }
 func (l transportListener) Addr() net.Addr  { return l }
 func (l transportListener) Network() string { return "zk" }
 func (l transportListener) String() string  { return l.Transport.Addr() }
+
+// refusingTransport closes every connection that comes in.
+type refusingTransport struct{ Transport }
+
+func (t refusingTransport) Accept() (net.Conn, error) {
+	for {
+		conn, err := t.Transport.Accept()
+		if err != nil {
+			return nil, err
+		}
+		socket.Abort(socket.Guard(conn))
+	}
+}
 
 // warnIfExposed warns if other hosts can reach a port that authenticates no
 // peer.

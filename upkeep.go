@@ -148,8 +148,8 @@ func (m *Member) startUpkeep(ctx context.Context) {
 }
 
 func (m *Member) readCertificates() {
-	if t, ok := m.cfg.Transport.(certified); ok {
-		if list := t.Certificates(m.ensemble.Life.Context()); list != nil {
+	if m.certified != nil {
+		if list := m.certified.Certificates(m.ensemble.Life.Context()); list != nil {
 			m.certificates.Store(&list)
 		}
 	}

@@ -39,6 +39,7 @@ type Member struct {
 	clientAddr atomic.Pointer[string] // the last argument of SetClientAddr
 
 	restarted    bool                                // Open has found the log of an ensemble
+	certified    certified                           // the user's transport, or else ours; may be nil
 	certificates atomic.Pointer[[]*x509.Certificate] // of the transport, as keepUp last read them
 
 	hung chan struct{} // closed when the store holds up the end
@@ -109,9 +110,11 @@ func (m *Member) open(ctx context.Context) (err error) {
 		Ensemble: e, Replica: m.replica, Watches: m.watches, Feed: ring, Log: m.log, Audit: m.audit,
 	})
 
+	given := m.cfg.Transport
 	if err := m.cfg.openTransport(m.log); err != nil {
 		return &Error{Op: "open", Code: ErrBadArguments, Err: err}
 	}
+	m.certified, _ = cmp.Or(given, m.cfg.Transport).(certified)
 	cfg := m.cfg.forEnsemble(m.log)
 	cfg.Hooks.Stop, cfg.Hooks.Led, cfg.Hooks.Swept = func() { go m.shutdown() }, m.sessions.RenewAll, m.audit.Sweep
 	return public(e.Start(ctx, cfg, m.store, m.fsm, m.sessions.RunHeartbeats))

@@ -42,7 +42,7 @@ type Secret string
 // Listen carries connections over TLS on addr, to and from members that have the
 // secret too. id is the name of this member.
 func (secret Secret) Listen(id, addr string) (*Transport, error) {
-	cfg, err := secret.memberConfig(id)
+	cfg, err := secret.Config(id)
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +56,10 @@ func (secret Secret) Listen(id, addr string) (*Transport, error) {
 func (secret Secret) Wrap(
 	id string, l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error),
 ) (*Transport, error) {
-	cfg, err := secret.memberConfig(id)
+	if id == "" { // every member would reject the certificate
+		return nil, fmt.Errorf("%w needs the member's id: for a generated one, set zk.Config.Secret", ErrConfig)
+	}
+	cfg, err := secret.Config(id)
 	if err != nil {
 		return nil, err
 	}
@@ -65,14 +68,6 @@ func (secret Secret) Wrap(
 		return nil, err
 	}
 	return Wrap(l, dial).secure(server, client), nil
-}
-
-// memberConfig refuses to make a certificate that every member would reject.
-func (secret Secret) memberConfig(id string) (*tls.Config, error) {
-	if id == "" {
-		return nil, fmt.Errorf("%w needs the member's id: for a generated one, set zk.Config.Secret", ErrConfig)
-	}
-	return secret.Config(id)
 }
 
 // Config returns the configuration that Listen gives to TLS. The key of a CA is

@@ -95,13 +95,14 @@ func TCP(addr string) (*Transport, error) {
 // Wrap carries connections over a listener that the program already has, such as a
 // port that several protocols share. A nil dial means plain TCP. Several
 // goroutines may call dial at the same time. It should return early when its
-// ctx ends, which happens when the ctx of Dial ends, or with Close. Connections are
+// ctx ends, which happens when the ctx of Dial ends, or with Close. Otherwise Dial
+// returns without it. The connection must outlive ctx. Connections are
 // counted, limited and closed as those of TCP are. The Transport owns l, and
 // Close closes it. The connections of l and dial keep their own socket options,
 // except that one with a snapshot loses its TCP_USER_TIMEOUT.
 //
-// The connections need only Read, Write and Close: see zk.Transport. To admit
-// only members, set zk.Config.Secret too.
+// The connections may ignore deadlines, and have nil addresses: see zk.Transport.
+// To admit only members, set zk.Config.Secret too.
 //
 // If l or dial give TLS connections, these still show their ConnectionState. If
 // you can, use TLS instead, which makes sure that both ends are authenticated.
@@ -112,6 +113,8 @@ func Wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn,
 func wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error), lim limits) *Transport {
 	if dial == nil {
 		dial = socket.Dial
+	} else {
+		dial = socket.GuardDial(dial)
 	}
 	t := &Transport{limits: lim, listener: l, dial: dial, open: map[*connection]struct{}{}}
 	t.life, t.end = context.WithCancel(context.Background())

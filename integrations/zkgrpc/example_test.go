@@ -60,7 +60,6 @@ func ExamplePort() {
 	ctx, secret, creds := context.Background(), transport.NewSecret(), insecure.NewCredentials()
 	open := func(server *grpc.Server, ln net.Listener, seeds []string) (*zk.Member, error) {
 		port := zkgrpc.NewPort(server, secret, grpc.WithTransportCredentials(creds))
-		go server.Serve(ln)
 		return zk.Open(ctx, zk.Config{Addr: ln.Addr().String(), Secret: port, Join: seeds})
 	}
 	var seeds []string
@@ -75,6 +74,7 @@ func ExamplePort() {
 		if err != nil {
 			log.Fatal(err)
 		}
+		go server.Serve(ln)
 		defer m.Close()
 		fmt.Println(m.Ready(ctx))
 		seeds = append(seeds, m.Addr())

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/zk/zk/transport"
 	"google.golang.org/grpc"
@@ -37,8 +38,8 @@ var errNotListening = status.Error(codes.Unavailable, "zk: not listening")
 // already has. Give it to zk.Config.Secret, with the server's address as Config.Addr:
 //
 //	port := zkgrpc.NewPort(server, secret, grpc.WithTransportCredentials(creds))
-//	go server.Serve(ln)
 //	m, err := zk.Open(ctx, zk.Config{Addr: "0.0.0.0:9000", Secret: port, Discover: discover.Names("app:9000")})
+//	go server.Serve(ln) // once your own services are registered
 //
 // Each member needs an address that leads to it alone. Each connection is a
 // long-lived stream of the method /zk.Members/Connect, which the server's
@@ -46,17 +47,18 @@ var errNotListening = status.Error(codes.Unavailable, "zk: not listening")
 // Members then speak TLS 1.3 inside it, as they do on a port of their own. So neither
 // a caller nor a proxy can read their traffic, join or vote.
 //
-// Call GracefulStop and Member.Shutdown in either order. GracefulStop does not wait for
-// the member: it ends the streams, and the member then dials the connections that the
-// others need to reach it. Its requests may wait a few seconds for that. Two members
-// whose servers have both stopped cannot reach each other.
+// GracefulStop waits at most 2 s for the member, so that calls under way can still write.
+// Then it ends the streams, and the member dials the connections that the others need to
+// reach it. Its requests may wait a few seconds for that. Two members whose servers have
+// both stopped cannot reach each other. So if all instances stop, longer calls find no
+// quorum: give them deadlines, or call Member.Shutdown or Server.Stop after a while.
 //
 // Its methods are safe for concurrent use.
 type Port struct {
 	secret  transport.Secret
 	options []grpc.DialOption
 
-	// serving returns a context that ends when the server begins to stop.
+	// serving returns a context that ends drainTime after the server has begun to stop.
 	serving func() context.Context
 
 	mu     sync.Mutex // guards member
@@ -72,7 +74,9 @@ func NewPort(server *grpc.Server, secret transport.Secret, options ...grpc.DialO
 	p.serving = sync.OnceValue(func() context.Context {
 		l := newListener(serviceName)
 		go server.Serve(l)
-		return l.life
+		ctx, end := context.WithCancel(context.Background())
+		context.AfterFunc(l.life, func() { time.AfterFunc(drainTime, end) })
+		return ctx
 	})
 	server.RegisterService(&grpc.ServiceDesc{
 		ServiceName: serviceName,

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkgrpc"
@@ -47,6 +48,7 @@ func TestPortMeetsTheDemandsOnATransport(t *testing.T) {
 }
 
 func TestDialOfAPortSaysWhyItFails(t *testing.T) {
+	t.Parallel()
 	secret := transport.NewSecret()
 	a, _ := listenOnPort(t, secret)
 	other, _ := listenOnPort(t, transport.NewSecret())
@@ -56,12 +58,26 @@ func TestDialOfAPortSaysWhyItFails(t *testing.T) {
 	stopped, server := listenOnPort(t, secret)
 	_, err := a.Dial(t.Context(), stopped.Addr())
 	must(t, err)
-	server.GracefulStop() // it does not wait for that connection
+	server.GracefulStop() // it ends that connection
 	_, _, noMember := servePort(t, secret)
 	for _, addr := range []string{stopped.Addr(), noMember} {
 		if _, err := a.Dial(t.Context(), addr); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("got %v, want ECONNREFUSED", err)
 		}
+	}
+}
+
+func TestConnectionOutlastsTheStartOfAGracefulStop(t *testing.T) {
+	t.Parallel()
+	secret := transport.NewSecret()
+	a, _ := listenOnPort(t, secret)
+	b, server := listenOnPort(t, secret)
+	conn, err := a.Dial(t.Context(), b.Addr())
+	must(t, err)
+	began := time.Now()
+	go server.GracefulStop()
+	if _, err := conn.Read(make([]byte, 1)); err == nil || time.Since(began) < 2*time.Second {
+		t.Errorf("got %v after %v, want an end after 2s", err, time.Since(began))
 	}
 }
 

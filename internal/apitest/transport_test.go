@@ -5,8 +5,10 @@ package apitest
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -126,6 +128,77 @@ func TestRetryWithAClosedTransportShows(t *testing.T) {
 			rig.Wants(t, m.Live(), zk.ErrUnavailable)
 			must(t, m.Close())
 			must(t, m.Live())
+		}
+	})
+}
+
+// oddTransport has connections that close slowly, a certificate, and its own error once it is closed.
+type oddTransport struct {
+	zk.Transport
+	open, asked atomic.Int32
+}
+
+type slowlyClosed struct {
+	net.Conn
+	of *oddTransport
+}
+
+func (c slowlyClosed) Close() error {
+	time.Sleep(20 * time.Millisecond)
+	c.of.open.Add(-1)
+	return c.Conn.Close()
+}
+
+func (o *oddTransport) Accept() (net.Conn, error) {
+	c, err := o.Transport.Accept()
+	if err != nil {
+		return nil, errors.New("mux: server closed")
+	}
+	o.open.Add(1)
+	return slowlyClosed{c, o}, nil
+}
+
+func (o *oddTransport) Certificates(context.Context) []*x509.Certificate {
+	o.asked.Add(1)
+	return nil
+}
+
+func TestMemberLooksAfterAUsersTransport(t *testing.T) {
+	for _, secret := range []zk.Secret{nil, transport.NewSecret()} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New(1)
+			odd := &oddTransport{Transport: network.Host("b")}
+			rig.Open(t, zk.Config{Transport: network.Host("a"), Secret: secret})
+			m := rig.Open(t, zk.Config{Transport: odd, Secret: secret, Join: []string{"a"}})
+			must(t, m.Ready(t.Context()))
+			must(t, m.Close())
+			if odd.open.Load() != 0 || odd.asked.Load() == 0 {
+				t.Errorf("got %d open connections and %d calls of Certificates, want none and some", odd.open.Load(), odd.asked.Load())
+			}
+
+			odd = &oddTransport{Transport: network.Host("c")}
+			must(t, rig.Open(t, zk.Config{Transport: odd, Secret: secret, Standalone: true}).Close())
+			m = rig.Open(t, zk.Config{Transport: odd, Secret: secret})
+			time.Sleep(time.Second)
+			rig.Wants(t, m.Live(), zk.ErrUnavailable)
+		})
+	}
+}
+
+func TestDialThatIgnoresItsContextHoldsUpNoClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		stubborn := func(context.Context, string) (net.Conn, error) {
+			time.Sleep(time.Minute)
+			return near, nil
+		}
+		l := bareListener{bareTransport{memnet.New(1).Host("a"), t.Context()}}
+		m := rig.Open(t, zk.Config{Transport: transport.Wrap(l, stubborn), Advertise: "a", Join: []string{"b"}})
+		time.Sleep(time.Second)
+		must(t, m.Close())
+		time.Sleep(time.Minute)
+		if far.SetDeadline(time.Time{}) == nil {
+			t.Error("the late connection is open, want it closed")
 		}
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/load"
+	"github.com/zk/zk/internal/socket"
 )
 
 const (
@@ -411,7 +412,7 @@ func (n *Net) Close() error {
 	n.cancel()
 	var err error
 	if n.cfg.Transport != nil {
-		err = n.closeTransport()
+		err = n.closeTransport(open)
 	}
 	for _, cn := range open {
 		cn.close()
@@ -421,11 +422,17 @@ func (n *Net) Close() error {
 	return err
 }
 
-// closeTransport closes the transport and waits for accept, but not beyond closeTimeout.
-func (n *Net) closeTransport() error {
+// closeTransport closes the transport and open, and waits for accept, but not beyond closeTimeout.
+func (n *Net) closeTransport(open []*connection) error {
 	closed := make(chan error, 1)
 	go func() {
 		err := n.cfg.Transport.Close()
+		for _, cn := range open {
+			cn.close()
+		}
+		for _, cn := range open {
+			socket.AwaitClosed(cn.conn)
+		}
 		<-n.acceptDone
 		closed <- err
 	}()
@@ -433,7 +440,7 @@ func (n *Net) closeTransport() error {
 	case err := <-closed:
 		return err
 	case <-time.After(closeTimeout):
-		n.cfg.Logger.Warn("the transport's Close or Accept has not returned: the member stops without waiting")
+		n.cfg.Logger.Warn("the transport or a connection does not close: the member stops without waiting")
 		return context.DeadlineExceeded
 	}
 }

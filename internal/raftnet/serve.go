@@ -38,7 +38,7 @@ func (n *Net) accept() {
 			return
 		}
 		worked = worked || err == nil
-		n.neverOpen.Store(!worked && errors.Is(err, net.ErrClosed))
+		n.neverOpen.Store(!worked && (errors.Is(err, net.ErrClosed) || pause > minPause && !isTemporary(err)))
 		if err != nil {
 			n.log.failed(slog.LevelWarn, logKey{caller: true}, "cannot accept streams", err)
 			wait := time.NewTimer(pause)
@@ -48,12 +48,20 @@ func (n *Net) accept() {
 				wait.Stop()
 				return
 			}
+			n.neverOpen.Store(!worked && errors.Is(err, net.ErrClosed)) // the next Accept may work, and wait
 			pause = min(2*pause, maxPause)
 			continue
 		}
 		pause = minPause
 		n.admit(newConn(conn))
 	}
+}
+
+// isTemporary is true of a lack of descriptors. A closed listener need not return
+// net.ErrClosed, so any other error counts as that if it is repeated.
+func isTemporary(err error) bool {
+	var e interface{ Temporary() bool }
+	return errors.As(err, &e) && e.Temporary()
 }
 
 // NeverOpen reports whether the transport is closed, and has never accepted a connection.

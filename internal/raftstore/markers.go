@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 
 	"github.com/zk/zk/internal/busyfile"
 	"github.com/zk/zk/internal/codec"
@@ -54,15 +56,7 @@ func (s *Store) SetMarker(name string, values []string) error {
 	if s.dir == nil {
 		return s.set([]byte(name), encodeMarker(values), func() {})
 	}
-	return s.dir.setMarker(name, values)
-}
-
-// WriteMarker is SetMarker for a directory whose member has not started.
-func WriteMarker(dir, name string, values []string) error {
-	return (&directory{dir: dir}).setMarker(name, values)
-}
-
-func (d *directory) setMarker(name string, values []string) error {
+	d := s.dir
 	tmp, b := name+tmpSuffix, checksumValue([]byte(name), encodeMarker(values))
 	if err := d.withDescriptor(func() error { return busyfile.WriteFile(d.path(tmp), b, 0o600) }); err != nil {
 		return err
@@ -110,3 +104,21 @@ func (s *Store) Listed() ([]string, error) {
 
 // SetListed stores the ids that have been on this member's list of peers.
 func (s *Store) SetListed(ids []string) error { return s.SetMarker(listedName, ids) }
+
+const entriesMarker = "custom-log"
+
+// HadEntries reports whether the user's log of the member in dir cannot be empty. The log
+// does not show that by itself, because a leader's snapshot empties it.
+func HadEntries(dir string) (bool, error) {
+	values, err := ReadMarker(dir, entriesMarker)
+	return slices.Contains(values, "true"), err
+}
+
+// markEntries follows each append, and precedes the deletion of all entries.
+func (s *Store) markEntries(has bool) error {
+	if !s.marksEntries || has && s.marked {
+		return nil
+	}
+	s.marked = has
+	return s.SetMarker(entriesMarker, []string{strconv.FormatBool(has)})
+}

@@ -35,9 +35,10 @@ type Config struct {
 	Dir    string // the member's directory, or ""
 	Rename bool   // Boot may replace a generated id
 
-	// ReadBack is for a Log that may not keep all fields. The first entry of each
-	// type then counts as stored only once it has been read and verified.
-	ReadBack bool
+	// CustomLog is for a Log of the user's. It may not keep all fields, so the first entry
+	// of each type counts as stored only once it has been read back. And it may get lost
+	// apart from Dir: see HadEntries.
+	CustomLog bool
 
 	// Fail is called once, with the first error after Open, from whatever
 	// goroutine finds it. It must not block. It may be called before the code
@@ -96,7 +97,9 @@ type Store struct {
 	keepsLog  bool       // set by KeepLog
 	closeErr  error
 
-	unproven uint64 // a bit for each type of entry that is yet to be read back; guarded by writes
+	marksEntries bool   // see HadEntries
+	marked       bool   // the marker is known to be set; guarded by writes
+	unproven     uint64 // a bit for each type of entry that is yet to be read back; guarded by writes
 
 	ahead atomic.Pointer[storedRun] // what readStored has read last
 
@@ -187,8 +190,8 @@ func Open(cfg Config) (*Store, error) {
 		renames: cfg.Rename,
 	}
 	s.progress.L = &s.mu
-	if cfg.ReadBack {
-		s.unproven = math.MaxUint64
+	if cfg.CustomLog {
+		s.unproven, s.marksEntries = math.MaxUint64, cfg.Dir != ""
 	}
 	if cfg.Dir != "" {
 		s.dir = &directory{dir: cfg.Dir}
@@ -493,7 +496,7 @@ func (s *Store) put(stored []*raft.Log) error {
 			return fmt.Errorf("the log store must keep an entry's Index, Term, Type, Data and Extensions: %w", err)
 		}
 	}
-	return nil
+	return s.markEntries(true)
 }
 
 func (s *Store) bounds() (first, last uint64) {
@@ -576,6 +579,11 @@ func (s *Store) delete(from, to uint64, before position) error {
 		return nil
 	case from > first && to < last:
 		return fmt.Errorf("%d to %d would be a hole in the log, %d to %d", from, to, first, last)
+	}
+	if from == first && to == last {
+		if err := s.markEntries(false); err != nil {
+			return err
+		}
 	}
 	s.evict(from, to, before)
 	return s.log.DeleteRange(from, to)

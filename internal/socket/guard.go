@@ -32,7 +32,7 @@ func Guard(c net.Conn) net.Conn {
 		return c
 	}
 	c.SetDeadline(time.Time{}) // ours no longer replace one that was left behind
-	g := &guard{conn: c, closed: make(chan struct{})}
+	g := &guard{conn: c, closed: make(chan struct{}), gone: make(chan struct{})}
 	for _, d := range [...]*direction{&g.in, &g.out} {
 		d.closed, d.moved, d.done = g.closed, make(chan struct{}, 1), make(chan result, 1)
 	}
@@ -85,6 +85,21 @@ func Abort(c net.Conn) error {
 	return c.Close()
 }
 
+// AwaitClosed waits until the connection below a closed guard is closed too. It returns
+// at once if c has no guard.
+func AwaitClosed(c net.Conn) {
+	switch c := c.(type) {
+	case secureGuard:
+		AwaitClosed(c.guard)
+	case *guard:
+		<-c.gone
+	case *tls.Conn:
+		AwaitClosed(c.NetConn())
+	case interface{ Unwrap() net.Conn }:
+		AwaitClosed(c.Unwrap())
+	}
+}
+
 // guard makes each call of conn on a goroutine, with a buffer of its own. So the
 // caller can leave while the call goes on.
 type guard struct {
@@ -92,7 +107,8 @@ type guard struct {
 	in, out direction
 	unread  []byte // the rest of the last read; in.mu guards it
 	closed  chan struct{}
-	once    sync.Once // Close
+	gone    chan struct{} // closed once the Close of conn has returned
+	once    sync.Once     // Close
 }
 
 type secureGuard struct {
@@ -175,6 +191,7 @@ func (g *guard) Close() error {
 	g.once.Do(func() {
 		close(g.closed)
 		go func() {
+			defer close(g.gone)
 			// Deadlines may end the calls that Close leaves waiting. One for
 			// writes might also drop what conn has buffered.
 			past := time.Unix(1, 0)

@@ -221,6 +221,23 @@ func TestLogThatTheMemberHasEmptiedIsNotLost(t *testing.T) {
 	closeStore(t, storeOf(t, cfg))
 }
 
+func TestMarkersSurviveANewDir(t *testing.T) {
+	db := raft.NewInmemStore()
+	cfg := storeConfig{Storage: Storage{Log: db, Stable: db}}
+	s := storeOf(t, cfg)
+	testkit.Must(t, s.SetMarker("m", []string{"x"}))
+	closeStore(t, s)
+	cfg.Dir = t.TempDir()
+	s = storeOf(t, cfg)
+	defer closeStore(t, s)
+	for _, want := range []int{1, 0} {
+		if got, err := s.Marker("m"); len(got) != want || err != nil {
+			t.Errorf("got %q, %v, want %d values", got, err, want)
+		}
+		testkit.Must(t, s.SetMarker("m", nil))
+	}
+}
+
 func TestFirstLayoutIsNotTakenForAStorage(t *testing.T) {
 	atSite(t, "v1", true, func(t *testing.T, x *site) {
 		r, err := zip.OpenReader("testdata/formats/member-v1.zip")

@@ -53,8 +53,10 @@ import (
 // always the job alone, so other consumers need none of them.
 //
 // A job that an ACL protects keeps it through retries, RunNow, the dead-letter queue
-// and Redrive. A consumer's own [zk.Session.WithACL] goes first. Only that protects
-// the result and the error that [EnqueueOptions.Keep] stores.
+// and Redrive. A consumer's own [zk.Session.WithACL] or WithParentACL goes first. Only
+// that protects the result and the error that [EnqueueOptions.Keep] stores. Digest
+// identities are kept only with [zk.PermAdmin] in two cases: by a client of an earlier
+// release's member, and for the rest of an entry in which Curator has put several jobs.
 //
 // Cost: in layout Kazoo the ensemble chooses the job ([zk.OpClaim]), so no cost
 // grows with the backlog or with the number of consumers. A put is one write.

@@ -49,7 +49,7 @@ func (m *Message[T]) readACL(ctx context.Context) (jobACL, error) {
 	return job, nil
 }
 
-// isClosed reports whether dir, or its nearest ancestor that exists, allows the world nothing.
+// isClosed reports whether dir, or its nearest ancestor that exists, has another list than the open one.
 func isClosed(ctx context.Context, s *zk.Session, dir string) (bool, error) {
 	acl, _, err := s.GetACL(ctx, dir)
 	switch {
@@ -58,7 +58,7 @@ func isClosed(ctx context.Context, s *zk.Session, dir string) (bool, error) {
 	case errors.Is(err, zk.ErrNoAuth):
 		return true, nil
 	}
-	return !slices.ContainsFunc(acl, func(a zk.ACL) bool { return a.Scheme == "world" }), preferContextError(ctx, err)
+	return !isOpen(acl), preferContextError(ctx, err)
 }
 
 // fallBack leaves the ACL to the session if err says that its member is too old to

@@ -100,6 +100,22 @@ func TestRestOfACuratorEntryKeepsItsACL(t *testing.T) {
 }
 
 // Q-S30
+func TestRedrivenJobGetsTheACLOfAnotherProtectedQueue(t *testing.T) {
+	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ *zk.Session, _ *textQueue) {
+		app, readers := sessionAs(t, ctx, c, "app"), zk.ACL{Perm: zk.PermRead, Scheme: "world", ID: "anyone"}
+		closed := app.WithACL(readers, digestACL("app", zk.PermAll))
+		q, dead := recipes.NewQueue[string](closed, "/q"), recipes.NewQueue[string](closed, "/dead")
+		must(t, q.Put(ctx, "x"))
+		failAll(t, ctx, q, dead, 1, 1)
+		_, err := app.WithACL(readers, digestACL("app", zk.PermAll), digestACL("ops", zk.PermAll)).Create(ctx, "/other", nil, 0)
+		must(t, err)
+		counts(t, 1)(dead.Redrive(ctx, recipes.NewQueue[string](app, "/other")))
+		_, err = recipes.NewQueue[string](sessionAs(t, ctx, c, "ops"), "/other").Receive(ctx)
+		must(t, err)
+	})
+}
+
+// Q-S30
 func TestWorkersOwnACLGoesFirst(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ *zk.Session, _ *textQueue) {
 		app := sessionAs(t, ctx, c, "app")

@@ -63,6 +63,8 @@ func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Out
 
 // fillInACLs replaces each session.ParentACL and layout.ACLOfDeleted by the list that it asks for.
 func (s *Session) fillInACLs(steps []state.Op) {
+	var asked state.ACL
+	var copied []state.ACL // for asked, which many creates may share
 	for i := range steps {
 		switch o := &steps[i]; {
 		case len(o.ACL) != 1 || o.Kind == state.SetACL:
@@ -74,14 +76,18 @@ func (s *Session) fillInACLs(steps []state.Op) {
 				}
 				o.ACL = session.Inherit(t.Find(dir).ACL().Entries())
 			})
+		case copied != nil && o.ACL[0] == asked:
+			o.ACL = copied
 		case o.ACL[0].Scheme == layout.ACLOfDeleted:
+			asked = o.ACL[0]
 			s.copyDeletedACL(o, steps[max(i-maxStepsOfJob, 0):i])
+			copied = o.ACL
 		}
 	}
 }
 
-// maxStepsOfJob is above the steps that create one job anew. It bounds the search for its deletion.
-const maxStepsOfJob = 512
+// maxStepsOfJob bounds the search for a job's deletion, which comes just before it is created anew.
+const maxStepsOfJob = 64
 
 func (s *Session) copyDeletedACL(to *state.Op, before []state.Op) {
 	for _, o := range slices.Backward(before) {

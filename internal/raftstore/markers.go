@@ -22,10 +22,13 @@ import (
 
 // Marker returns what SetMarker has stored under a name, or nil.
 func (s *Store) Marker(name string) ([]string, error) {
-	if s.dir == nil {
-		return decodeMarker(s.get([]byte(name), s.direct))
+	if s.dir != nil {
+		// With stores of the user's, the member may have run without a directory before.
+		if _, err := os.Stat(s.dir.path(name)); !s.marksEntries || !errors.Is(err, fs.ErrNotExist) {
+			return ReadMarker(s.dir.dir, name)
+		}
 	}
-	return ReadMarker(s.dir.dir, name)
+	return decodeMarker(s.get([]byte(name), s.direct))
 }
 
 // ReadMarker is Marker for a directory whose member has not started.

@@ -161,7 +161,8 @@ type Config struct {
 
 	// CheckPeer is called in addition to Admit for a peer that this member has
 	// dialled by id. It returns an error, which refuses the connection, if the peer
-	// has that id but not the member's data directory. Nil admits all.
+	// has that id but not the member's data directory. Ask calls it again with each
+	// response. Nil admits all.
 	CheckPeer func(remote Identity) error
 
 	// Causes lists the errors of Admit that the peer can match, and not only
@@ -465,7 +466,13 @@ func (n *Net) Ask(ctx context.Context, id string, kind byte, req []byte) ([]byte
 	if err := n.checkRequest(kind, req); err != nil {
 		return nil, Identity{}, err
 	}
-	resp, from, err := n.do(ctx, &n.peer(id).calls, nil, 0, kind, req, n.cfg.MaxFrame)
+	calls := &n.peer(id).calls
+	resp, from, err := n.do(ctx, calls, nil, 0, kind, req, n.cfg.MaxFrame)
+	if err == nil { // The connection may be older than what this member knows of that one.
+		if err = n.cfg.CheckPeer(from); err != nil {
+			calls.flush()
+		}
+	}
 	if err != nil {
 		return nil, from, fmt.Errorf("raftnet: call %q: %w", id, err)
 	}

@@ -3,6 +3,8 @@
 package raftnet
 
 import (
+	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -34,6 +36,28 @@ func TestStrangerLeavesNoTrace(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOpenConnectionDoesNotVouchForItsPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, other := newHub(), errors.New("another data directory")
+		var known atomic.Bool
+		a, _ := member(t, h, "a", func(c *Config) {
+			c.CheckPeer = func(Identity) error {
+				if known.Load() {
+					return other
+				}
+				return nil
+			}
+		})
+		member(t, h, "b", func(*Config) {})
+		for _, want := range []error{nil, other} {
+			if _, err := a.Call(t.Context(), "b", 1, nil); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+			known.Store(true)
+		}
+	})
 }
 
 func TestHasHostName(t *testing.T) {

@@ -102,7 +102,7 @@ func failDuringBootstrap(t *testing.T, size, who int, at time.Duration, fails fu
 			continue // it was replaced
 		}
 		if err := c.Member(i).Ready(ctx); err != nil {
-			t.Fatalf("m%d does not come to the others: %v", i, err)
+			t.Fatalf("m%d does not come to the others: %v; its Err is %v", i, err, c.Member(i).Err())
 		}
 	}
 	for i := range c.Len() {

@@ -1078,6 +1078,7 @@ func TestTokensIncrease(t *testing.T) {
 				hold((l + 1) % 3)
 				must(t, c.Restart(ctx, l))
 			case 1: // a new leadership begins its zxids at the clock (DM-39)
+				time.Sleep(time.Millisecond) // the writes so far may have taken no simulated time
 				before := c.Member(l).Applied()
 				must(t, c.Member(l).TransferLeadership(ctx, ""))
 				s := rig.Session(t, ctx, c.Member((l+1)%3))

@@ -13,8 +13,10 @@ import (
 // unless its list really leads there, it stores only the ids that are in Peers. For
 // Discover, see discovery_met.go.
 
+const ensembleExists = "an ensemble exists, and "
+
 // awaitsEnsemble says why an instance that has met an ensemble does not bootstrap.
-const awaitsEnsemble = "an ensemble exists, and its members do not answer: start them; " +
+const awaitsEnsemble = ensembleExists + "its members do not answer: start them; " +
 	"if all their data is lost, or a wrong list has led to them, " +
 	"restart the instances that have met it with empty directories: theirs hold no data yet"
 

@@ -46,6 +46,7 @@ type discovery struct {
 	peers *peers
 	boot  *bootstrapper
 
+	leaders          *recent // those that have sent toOnlySeed
 	newCaller        chan struct{}
 	warnedSplitBrain logging.Limit
 	order            maphash.Seed // fixes the order in which addresses are probed
@@ -78,7 +79,7 @@ type discovery struct {
 
 func newDiscovery(b *bootstrapper) *discovery {
 	return &discovery{
-		node: b.node, peers: b.peers, boot: b,
+		node: b.node, peers: b.peers, boot: b, leaders: newRecent(),
 		newCaller: make(chan struct{}, 1), callers: map[string]caller{}, named: map[string]time.Time{},
 		order: maphash.MakeSeed(), answered: map[string]bool{},
 	}
@@ -151,7 +152,11 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 	if len(v.Established) == 0 {
 		d.foundAt = time.Time{}
 		if met := d.met(); len(met) > 0 {
-			d.awaitEnsemble(met)
+			d.awaitEnsemble(awaitsEnsemble, met)
+			return 0, false
+		}
+		if leaders := union(d.leaders.list()); len(leaders) > 0 {
+			d.awaitEnsemble(awaitsLeader, leaders)
 			return 0, false
 		}
 	}
@@ -198,7 +203,7 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 	d.setReason(why)
 	attrs := []any{"why", why}
 	// There is no advice if an ensemble exists: alone, this instance would serve a second tree.
-	if len(v.Established) == 0 && !strings.Contains(why, awaitsEnsemble) {
+	if len(v.Established) == 0 && !strings.Contains(why, ensembleExists) {
 		advice := discoverAdvice
 		if strings.Contains(why, "of another installation") {
 			advice = unprovenAdvice
@@ -213,12 +218,12 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 
 // awaitEnsemble is the step of an instance that has met an ensemble, and finds none
 // now. It endorses no other, so none that discovers it can bootstrap.
-func (d *discovery) awaitEnsemble(members []string) {
+func (d *discovery) awaitEnsemble(why string, members []string) {
 	if !d.endorsesSelf() {
 		d.endorseSelf()
 	}
-	d.setReason(fmt.Sprintf("%s; %q has met %q", awaitsEnsemble, d.node.cfg.ID, members))
-	d.boot.roles.reportWaiting(d.began, "waiting to join: "+awaitsEnsemble, "members", members)
+	d.setReason(fmt.Sprintf("%s; %q has met %q", why, d.node.cfg.ID, members))
+	d.boot.roles.reportWaiting(d.began, "waiting to join: "+why, "members", members)
 }
 
 func (d *discovery) setReason(why string) {

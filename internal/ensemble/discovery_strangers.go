@@ -70,6 +70,15 @@ type discoveryRequest struct {
 	proven         string // the storage id of the instance there, if the caller has the proof for it
 }
 
+// toOnlySeed is a leader's request if the one address of its list has an instance without an
+// ensemble. That may be the emptied seed, which discovers no member. It may also be a neighbour's
+// seed at a stale address, with the same list. So there is no digest, and only age is proof.
+var toOnlySeed discoveryRequest
+
+// awaitsLeader says why an instance that gets toOnlySeed does not bootstrap.
+const awaitsLeader = ensembleExists + "its only seed joins once its leader has called for a minute: " +
+	"name two seeds to avoid this wait"
+
 func appendDiscoveryRequest(b []byte, q discoveryRequest) []byte {
 	return codec.AppendString(codec.AppendUvarint(codec.AppendUvarint(b, q.plain), q.withOwn), q.proven)
 }
@@ -131,10 +140,15 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 	if request.Len() == 1 { // onlyLooks
 		return false
 	}
-	proven = request.Len() == 0 || d.peers.contactWith(from.Storage).proven
-	if q := readDiscoveryRequest(request); !proven {
+	sent := request.Len() > 0
+	proven = !sent || d.peers.contactWith(from.Storage).proven
+	q := readDiscoveryRequest(request)
+	if sent && q == toOnlySeed {
+		d.leaders.add(from.ID)
+	}
+	if !proven {
 		proven = q.proven == d.node.store.StorageID || d.hasSameList(q) ||
-			d.node.lastIndex() == 0 && d.peers.lasts(from) // 19b5a3e6 passes no proof on
+			d.node.lastIndex() == 0 && d.peers.lasts(from) // neither a leader nor 19b5a3e6 passes a proof on
 	}
 	if proven {
 		d.peers.prove(from.Storage)

@@ -167,3 +167,49 @@ func TestAnAddressThatOnlyOneInstanceListsHoldsUpTheBootstrap(t *testing.T) {
 		requireOneEnsemble(t, append(openAtIPs(t, network, "xyz", answers("xyz")), site[0], link)...)
 	})
 }
+
+// The seed discovers only itself. At first it may be a neighbour's, at a stale address.
+func TestEmptiedOnlySeedReturnsToItsEnsemble(t *testing.T) {
+	for _, c := range []struct{ before, id, after string }{{"", "a", ""}, {"d", "a", "e"}, {"", "another", "de"}} {
+		synctest.Test(t, func(t *testing.T) {
+			network, list := memnet.New(1), answers("a")
+			members := openAtIPs(t, network, "abc", list)
+			requireOneEnsemble(t, members...)
+			members[0].Close()
+			members = append(members[1:], openAtIPs(t, network, c.before, list)...)
+			time.Sleep(5 * time.Second)
+			seed := openAtIPs(t, network, "a", list, func(cfg *Config) { cfg.ID = c.id })[0]
+			time.Sleep(splitBrainEvery)
+			members = append(members, openAtIPs(t, network, c.after, list)...)
+			time.Sleep(staleFor - splitBrainEvery - time.Second)
+			if why := seed.Roles.Leaderless(); seed.peers.cluster() != "" || !strings.Contains(why, awaitsLeader) {
+				t.Fatalf("%+v: the seed says %q, want it to wait while its address may be stale", c, why)
+			}
+			time.Sleep(3 * splitBrainEvery)
+			if seed.peers.cluster() == "" {
+				t.Fatalf("%+v: the seed still waits, want it in the ensemble", c)
+			}
+			time.Sleep(time.Minute) // for the third vote
+			requireOneEnsemble(t, append(members, seed)...)
+		})
+	}
+}
+
+// The list of abc leads to x, where a new installation then starts.
+func TestLeaderCapturesNoNewNeighbour(t *testing.T) {
+	for _, c := range []struct{ list, later string }{{"abcx", "abcx"}, {"x", "a"}} {
+		synctest.Test(t, func(t *testing.T) {
+			network, here, there := memnet.New(1), answers("abc"), answers("x")
+			ours := openAtIPs(t, network, "abc", here)
+			requireOneEnsemble(t, ours...)
+			here.ids.Store(c.list)
+			theirs := openAtIPs(t, network, "x", there)
+			time.Sleep(staleFor - time.Second)
+			here.ids.Store(c.later)
+			requireOneEnsemble(t, append(theirs, openAtIPs(t, network, "yz", there)...)...)
+			if theirs[0].peers.cluster() == ours[0].peers.cluster() {
+				t.Errorf("%+v: the neighbour has joined, want an ensemble of its own", c)
+			}
+		})
+	}
+}

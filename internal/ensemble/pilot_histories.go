@@ -100,6 +100,9 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	for addr, s := range p.peers.search(ctx, without(append(at.all(), callers...), own)) {
 		cluster := s.who.Cluster
 		mutual[cluster] = mutual[cluster] || s.rival.foundCaller
+		if cfg.Discover != nil && s.who.Storage != "" && cluster == "" && slices.Equal(at.given, []string{addr}) {
+			p.peers.probe(ctx, addr, appendDiscoveryRequest(nil, toOnlySeed))
+		}
 		ours := cluster == "" || cluster == p.peers.cluster()
 		if ours || seen[s.who.Storage] || !p.related(s) && !slices.Contains(at.given, addr) {
 			continue

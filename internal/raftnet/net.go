@@ -161,8 +161,8 @@ type Config struct {
 
 	// CheckPeer is called in addition to Admit for a peer that this member has
 	// dialled by id. It returns an error, which refuses the connection, if the peer
-	// has that id but not the member's data directory. Ask calls it again with each
-	// response. Nil admits all.
+	// has that id but not the member's data directory. Ask calls it again before it
+	// returns a response. Nil admits all.
 	CheckPeer func(remote Identity) error
 
 	// Causes lists the errors of Admit that the peer can match, and not only

@@ -33,7 +33,8 @@ linters:
         - name: receiver-naming
         - name: unreachable-code
     staticcheck:
-      checks: ["SA*", "S1*", "ST*", "-ST1000", "-ST1003", "-ST1016", "-ST1020", "-ST1021", "-ST1022"]
+      # SA5011 does not see that Fatalf ends a test.
+      checks: ["SA*", "-SA5011", "S1*", "ST*", "-ST1000", "-ST1003", "-ST1016", "-ST1020", "-ST1021", "-ST1022"]
   exclusions:
     rules:
       # Tests check that a nil context is refused.

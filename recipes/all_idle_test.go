@@ -119,7 +119,7 @@ func TestIdleRecipesCostNothing(t *testing.T) {
 			a, b := entering(i.ctx, recipes.NewDoubleBarrier(i.s, "/db", 2)), entering(i.ctx, recipes.NewDoubleBarrier(i.s, "/db", 2))
 			stays, goes := admitted(i.t, a), admitted(i.t, b)
 			if goes.Path() < stays.Path() { // the member with the lowest name stays inside until the others have left
-				stays, goes = goes, stays
+				goes = stays
 			}
 			i.waits(goes.Leave)
 		}},

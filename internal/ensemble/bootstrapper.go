@@ -115,6 +115,11 @@ func (b *bootstrapper) status() bootstrap.Status {
 		for _, m := range b.node.servers() {
 			members = append(members, Peer{ID: string(m.ID), Voter: hasVote(m)})
 		}
+		if s.LastIndex > 1 && len(members) == 1 { // Status.Alone is a proof (D70)
+			for _, id := range without(b.node.selfAndLeader(), []string{members[0].ID}) {
+				members = append(members, Peer{ID: id})
+			}
+		}
 		s.Members = bootstrap.List(members)
 	} else if b.discovery == nil && len(b.met()) > 0 {
 		return bootstrap.Waiting(b.node.cfg.Peers)

@@ -53,6 +53,12 @@ func (n *node) voters() []string { return slices.Clone(n.indexServers().voters) 
 
 func (n *node) otherVoters() []string { return without(n.voters(), []string{n.cfg.ID}) }
 
+// selfAndLeader are members whatever the configuration says. That of a member with a
+// part of the log may be from a time when the ensemble had only one.
+func (n *node) selfAndLeader() []string {
+	return union([]string{n.cfg.ID, cmp.Or(n.leader(), n.cfg.ID)})
+}
+
 // raftAddress returns a member's address in the configuration. That is its
 // storage id. It is the member's id where the storage id was not known, and in
 // ensembles of an earlier format.

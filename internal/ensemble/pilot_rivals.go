@@ -63,7 +63,7 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 // running is the size of this ensemble in a split brain. Each side counts only its own members,
 // and takes the other's word, so both compare the same two numbers.
 func (p *pilot) running() int {
-	return max(len(p.node.servers())-len(p.health.roster.unreachable()), 1)
+	return max(len(p.node.servers())-len(p.health.roster.unreachable()), len(p.node.selfAndLeader()))
 }
 
 // String returns the end of a refusal.

@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -151,4 +152,30 @@ func TestFormatsOfRefusalsByARival(t *testing.T) {
 			t.Errorf("%#v is encoded as %q, and %q is decoded as %#v", r, r, text, got)
 		}
 	}
+}
+
+// The log begins with a configuration of one. A neighbour would take that for a proof (D70).
+func TestMemberWithAPartOfTheLogDoesNotSayThatItIsAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		a := alone(t, Config{ID: "a", Advertise: "a", Transport: network.Host("a")})
+		for i := range 600 { // more than are copied at once
+			if err := a.write(t.Context(), fmt.Sprint("/", i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		network.Latency(10*time.Millisecond, 10*time.Millisecond)
+		b := open(t, plan{Config: Config{ID: "b", Advertise: "b", Join: []string{"a"}, Transport: network.Host("b")}})
+		for began := time.Now(); len(b.servers()) != 1; time.Sleep(time.Millisecond) {
+			if time.Since(began) > 10*time.Second {
+				t.Fatal("b has never had only the first configuration")
+			}
+		}
+		if s := b.bootstrapper.status(); s.Alone() {
+			t.Errorf("its status names %q, want both members", s.Members)
+		}
+		if got := b.pilot.running(); got != 2 {
+			t.Errorf("it counts %d running members, want 2", got)
+		}
+	})
 }

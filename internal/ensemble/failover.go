@@ -220,6 +220,7 @@ func (f *failover) campaign(ctx context.Context, term uint64, precondition func(
 		return false
 	}
 	f.campaigned.Store(term)
+	f.back(f.node.cfg.ID, f.node.logEnd()) // raft would grant pre-votes for the term in which it has voted for itself
 	return true
 }
 

@@ -3,12 +3,15 @@
 package ensemble
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/load"
 	"github.com/zk/zk/internal/state"
@@ -110,28 +113,66 @@ func TestIdleVotersDoNotWaitForABusyLeader(t *testing.T) {
 	}
 }
 
+// Raft's own timeouts are random, and split the vote in rare cases. So the median counts.
 func TestLeaderThatFailsDuringABurstIsReplaced(t *testing.T) {
 	for _, crashes := range []bool{true, false} {
-		onHosts(t, func(t *testing.T, h *hosts) {
-			a, b := h.members[0], h.members[1]
-			h.burst("a b c", time.Second)
-			time.Sleep(15 * time.Second)
-			began, term := time.Now(), b.store.Term()
-			if crashes {
-				h.network.Crash("a")
-				a.Close()
-			} else {
-				h.network.Isolate("a")
-			}
-			testkit.Must(t, b.write(t.Context(), "/n"))
-			took := time.Since(began)
-			time.Sleep(30 * time.Second)
-			if terms := b.store.Term() - term; took > time.Minute || crashes && terms != 1 {
-				t.Errorf("crash: %t: a write takes %v, and %d terms begin; want one election within a minute", crashes, took, terms)
-			}
-			h.checkNothingIsBlamed(t)
-		})
+		var waits []time.Duration
+		for range 5 {
+			onHosts(t, func(t *testing.T, h *hosts) { waits = append(waits, h.loseBusyLeader(t, crashes)) })
+		}
+		if slices.Sort(waits); waits[2] > 35*time.Second {
+			t.Errorf("crash: %t: a write takes %v, want a median of at most 35 s, which is one election", crashes, waits)
+		}
 	}
+}
+
+// loseBusyLeader returns how long the next write takes.
+func (h *hosts) loseBusyLeader(t *testing.T, crashes bool) time.Duration {
+	a, b := h.members[0], h.members[1]
+	h.burst("a b c", time.Second)
+	time.Sleep(15 * time.Second)
+	began := time.Now()
+	if crashes {
+		h.network.Crash("a")
+		a.Close()
+	} else {
+		h.network.Isolate("a")
+	}
+	testkit.Must(t, b.write(t.Context(), "/n"))
+	took, term := time.Since(began), b.store.Term()
+	time.Sleep(30 * time.Second)
+	if got := b.store.Term(); got != term {
+		t.Errorf("crash: %t: the term is %d, want the successor to keep %d", crashes, got, term)
+	}
+	h.checkNothingIsBlamed(t)
+	return took
+}
+
+func TestBusyCandidateRefusesARivalsPreVote(t *testing.T) {
+	onHosts(t, func(t *testing.T, h *hosts) {
+		b := h.members[1]
+		h.burst("a b c", time.Second)
+		time.Sleep(15 * time.Second)
+		h.network.Isolate("b")
+		time.Sleep(3 * time.Second) // the leader's last requests arrive
+		log := b.node.logEnd()
+		check := func(when, rival string, index uint64, want error) {
+			t.Helper()
+			q := &raft.RequestPreVoteRequest{LastLogIndex: index, LastLogTerm: log.term}
+			if got := b.failover.admitPreVote(rival, q); !errors.Is(got, want) {
+				t.Errorf("%s: got %v, want %v", when, got, want)
+			}
+		}
+		if !b.failover.campaign(t.Context(), b.store.Term(), func() bool { return true }) {
+			t.Fatal("b does not campaign")
+		}
+		time.Sleep(4 * time.Second)
+		check("while it asks for votes", "c", log.index, errBacksAnother)
+		time.Sleep(5 * time.Second)
+		check("after the time for a vote", "c", log.index, nil)
+		check("a second rival", "a", log.index, errBacksAnother)
+		check("a second rival with a newer log", "a", log.index+1, nil)
+	})
 }
 
 func TestBusyLeaderWithoutAQuorumStepsDown(t *testing.T) {

@@ -134,6 +134,12 @@ func (d *discovery) hasSameList(q discoveryRequest) bool {
 	return len(d.list) > 0 && (q.plain == plain || q.plain == withOwn || q.withOwn == withOwn)
 }
 
+func (d *discovery) listsSeveral() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.list) > 1
+}
+
 // noteCaller records a probe, and reports whether its sender is proven. Earlier releases,
 // and a leader that an operator has told to add this instance, send no request.
 func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (proven bool) {
@@ -144,6 +150,9 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 	proven = !sent || d.peers.contactWith(from.Storage).proven
 	q := readDiscoveryRequest(request)
 	if sent && q == toOnlySeed {
+		if d.listsSeveral() {
+			return false // this is no only seed: its own list finds its ensemble
+		}
 		d.leaders.add(from.ID)
 	}
 	if !proven {

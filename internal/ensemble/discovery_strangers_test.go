@@ -170,9 +170,9 @@ func TestAnAddressThatOnlyOneInstanceListsHoldsUpTheBootstrap(t *testing.T) {
 
 // The seed discovers only itself. At first it may be a neighbour's, at a stale address.
 func TestEmptiedOnlySeedReturnsToItsEnsemble(t *testing.T) {
-	for _, c := range []struct{ before, id, after string }{{"", "a", ""}, {"d", "a", "e"}, {"", "another", "de"}} {
+	for _, c := range []struct{ list, before, id, after string }{{"aa", "", "a", ""}, {"a", "d", "a", "e"}, {"a", "", "another", "de"}} {
 		synctest.Test(t, func(t *testing.T) {
-			network, list := memnet.New(1), answers("a")
+			network, list := memnet.New(1), answers(c.list)
 			members := openAtIPs(t, network, "abc", list)
 			requireOneEnsemble(t, members...)
 			members[0].Close()
@@ -197,9 +197,9 @@ func TestEmptiedOnlySeedReturnsToItsEnsemble(t *testing.T) {
 
 // The list of abc leads to x, where a new installation then starts.
 func TestLeaderCapturesNoNewNeighbour(t *testing.T) {
-	for _, c := range []struct{ list, later string }{{"abcx", "abcx"}, {"x", "a"}} {
+	for _, c := range []struct{ list, later, theirs string }{{"abcx", "abcx", "x"}, {"x", "a", "x"}, {"x", "x", "xyz"}} {
 		synctest.Test(t, func(t *testing.T) {
-			network, here, there := memnet.New(1), answers("abc"), answers("x")
+			network, here, there := memnet.New(1), answers("abc"), answers(c.theirs)
 			ours := openAtIPs(t, network, "abc", here)
 			requireOneEnsemble(t, ours...)
 			here.ids.Store(c.list)

@@ -96,11 +96,11 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	}
 	members, sizes = map[string][]string{p.peers.cluster(): slices.Clone(own)}, map[string]int{}
 	found := map[string]map[string]sighting{} // by ensemble and address
-	mutual := map[string]bool{}
+	mutual, listed := map[string]bool{}, union(at.given)
 	for addr, s := range p.peers.search(ctx, without(append(at.all(), callers...), own)) {
 		cluster := s.who.Cluster
 		mutual[cluster] = mutual[cluster] || s.rival.foundCaller
-		if cfg.Discover != nil && s.who.Storage != "" && cluster == "" && slices.Equal(at.given, []string{addr}) {
+		if cfg.Discover != nil && s.who.Storage != "" && cluster == "" && slices.Equal(listed, []string{addr}) {
 			p.peers.probe(ctx, addr, appendDiscoveryRequest(nil, toOnlySeed))
 		}
 		ours := cluster == "" || cluster == p.peers.cluster()

@@ -30,6 +30,9 @@ var situations = []situation{
 			if err == nil {
 				err = e.pause(l, 1500*time.Millisecond, time.Second)
 			}
+			if err == nil { // until it follows again, the next pause would be one of two voters
+				_, err = e.writeThrough(l, unlucky)
+			}
 			if err != nil {
 				return err
 			}

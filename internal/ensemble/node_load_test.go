@@ -115,13 +115,13 @@ func TestIdleVotersDoNotWaitForABusyLeader(t *testing.T) {
 
 // Raft's own timeouts are random, and split the vote in rare cases. So the median counts.
 func TestLeaderThatFailsDuringABurstIsReplaced(t *testing.T) {
-	for _, crashes := range []bool{true, false} {
+	for crashes, limit := range map[bool]time.Duration{true: 25 * time.Second, false: 35 * time.Second} {
 		var waits []time.Duration
 		for range 5 {
 			onHosts(t, func(t *testing.T, h *hosts) { waits = append(waits, h.loseBusyLeader(t, crashes)) })
 		}
-		if slices.Sort(waits); waits[2] > 35*time.Second {
-			t.Errorf("crash: %t: a write takes %v, want a median of at most 35 s, which is one election", crashes, waits)
+		if slices.Sort(waits); waits[2] > limit {
+			t.Errorf("crash: %t: a write takes %v, want a median of at most %v, which is one election", crashes, waits, limit)
 		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"unicode"
+
+	"github.com/zk/zk/internal/testkit"
 )
 
 var (
@@ -63,7 +65,9 @@ func TestDocsLinks(t *testing.T) {
 			if target != "" {
 				file = path.Join(path.Dir(name), target)
 				if _, err := os.Stat(filepath.Join(m.root, filepath.FromSlash(file))); err != nil {
-					t.Errorf("%s: %s is not there", name, l[1])
+					if !testkit.IsDownload(m.root) { // which lacks the files of the nested modules
+						t.Errorf("%s: %s is not there", name, l[1])
+					}
 					continue
 				}
 			}

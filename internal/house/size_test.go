@@ -17,9 +17,7 @@ import (
 // TestLinkedModules is the alarm for a heavy dependency. The compiler's flags are
 // those of go build ./..., so nothing is compiled for this test alone.
 func TestSize(t *testing.T) {
-	if !testing.Verbose() {
-		testsize.LongOnly(t, "it links four programs, and only -v shows their sizes")
-	}
+	testsize.LongOnly(t, "it links four programs")
 	m := source(t)
 	weigh := func(tags string) float64 {
 		program := filepath.Join(t.TempDir(), "program")

@@ -116,7 +116,7 @@ func TestPagesAreRun(t *testing.T) {
 			t.Errorf("%s: no test runs this %s:\n%s", b.page, b.language, b.text)
 		case strings.HasPrefix(b.text, "package main\n"): // see programs_test.go and tutorial_test.go
 		case b.page == "docs/integrations.md" || b.page == "docs/sql.md":
-			if !strings.Contains(adapters, lines(b.text)) {
+			if !strings.Contains(adapters, lines(b.text)) && !testkit.IsDownload("../..") {
 				t.Errorf("%s: no example_test.go below integrations has\n%s", b.page, b.text)
 			}
 		case !strings.Contains(code, lines(b.text)):

@@ -23,21 +23,21 @@ func TestLatchOpensAtItsCount(t *testing.T) {
 		var mu sync.Mutex
 		left := map[int]bool{}
 		var counting sync.WaitGroup
-		for i := range count {
-			counting.Go(func() {
-				n, err := recipes.NewLatch(source(ctx, c.Member(i%3)), "/latch", count).CountDown(ctx)
-				mu.Lock()
-				defer mu.Unlock()
-				if left[n] || err != nil { // LATCH-S1
-					t.Errorf("%d are left (seen before: %v), %v, want a new number and no error", n, left[n], err)
-				}
-				left[n] = true
-				if n > 0 && len(done) > 0 {
-					t.Errorf("open with %d left, want it closed until none is left", n)
-				}
-			})
+		countDown := func(i int) {
+			n, err := recipes.NewLatch(source(ctx, c.Member(i%3)), "/latch", count).CountDown(ctx)
+			mu.Lock()
+			defer mu.Unlock()
+			if left[n] || err != nil { // LATCH-S1
+				t.Errorf("%d are left (seen before: %v), %v, want a new number and no error", n, left[n], err)
+			}
+			left[n] = true
+		}
+		for i := range count - 1 {
+			counting.Go(func() { countDown(i) })
 		}
 		counting.Wait()
+		still(t, "it is open with 1 left", done)
+		countDown(0)
 		for n := range count {
 			if !left[n] {
 				t.Errorf("no call returned %d", n)

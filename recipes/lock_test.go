@@ -311,7 +311,8 @@ func TestTryAcquireIsCurrent(t *testing.T) {
 		}
 		h := hold()
 		holdClients(sc.c)
-		sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[lagging]), 300*time.Millisecond)
+		// A link that counts as bad would make the leader step down, and end the lag.
+		sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[lagging]), 50*time.Millisecond)
 		must(t, h.Release(ctx))
 		if len(localContenders(t, ctx, sc.locks[lagging])) != 1 {
 			t.Fatal("it has heard of the release already")

@@ -91,6 +91,7 @@ func TestPrefetchCostsAFewWritesForABacklog(t *testing.T) {
 		const jobs = 300
 		q := newQueue(session(t, ctx, c.Member(0)))
 		fillQueue(t, ctx, q, jobs)
+		c.SlowDisk(0, time.Millisecond) // so that the worker is quicker than a write
 		before, next, result := writesOf(c), 0, []byte{0}
 		workUntil(t, ctx, q, 0, func(ctx context.Context) error {
 			return q.Work(ctx, 1, intRetry{Prefetch: 100}, func(_ context.Context, m *intJob) error {

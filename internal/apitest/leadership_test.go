@@ -476,11 +476,13 @@ func TestRoleIsCorrectFromTheStart(t *testing.T) {
 				t.Errorf("an observer begins again as %v, want %v", r, zk.RoleNonVoter)
 			}
 		}
+		c.Isolate(c.Len()) // so that the next member cannot join yet
 		i, err := c.Add(ctx, true)
 		must(t, err)
 		if r := c.Member(i).Role(); r != zk.RoleNonVoter { // it has no vote before it has joined
 			t.Errorf("a joining member begins as %v, want %v", r, zk.RoleNonVoter)
 		}
+		c.Heal()
 		must(t, c.Member(i).Ready(ctx))
 		for info, err := range c.Member(i).Roles(ctx) {
 			must(t, err)

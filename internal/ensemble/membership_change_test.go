@@ -283,6 +283,9 @@ func TestElectionAfterMissedPromotion(t *testing.T) {
 			d := open(t, plan{Config: Config{ID: "d", Join: []string{"a"}, NonVoter: true, Transport: network.Host("d")}})
 			time.Sleep(time.Second)
 			network.Isolate("b")
+			// Raft sends a configuration a moment before it counts the new voter. If d acknowledged
+			// it within that moment, only the next write would commit it.
+			network.Latency(time.Millisecond, 0)
 			if err := a.Membership.Add(ctx, "add", Peer{ID: "d", Addr: "d", Voter: true}); err != nil {
 				t.Fatal(err)
 			}

@@ -70,6 +70,7 @@ func picture(t *testing.T, v *View) seen {
 // Views that are read while writers continue show the tree as it was at their
 // zxid, against a model of every zxid.
 func TestViewsMatchTheModelAtTheirZxid(t *testing.T) {
+	testsize.SkipByDefault(t, "it compares many random views with a model")
 	ctx, m, s := alone(t, Config{})
 	rounds := testsize.Pick(300, 700)
 	if *full {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 )
 
 func TestBadInputIsRejectedByName(t *testing.T) {
@@ -117,6 +118,7 @@ func costsNoMore(t *testing.T, refused, accepted func()) {
 // A request may be as large as the limit. A larger one is not read beyond the
 // limit, and changes nothing.
 func TestOversizedRequestsAreRefused(t *testing.T) {
+	testsize.SkipByDefault(t, "it sends very large requests")
 	_, m, _ := single(t, zk.Config{MaxValueSize: maxData})
 	h := &Handler{Member: m, Auth: Local(Write)}
 	ask(h, "POST", "/api/v1/znodes/d", "").wants(t, 201, "")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -194,6 +195,7 @@ func TestSlowMemberIsNamed(t *testing.T) {
 // An observer that has shut down is not unreachable, also for the next leader. One
 // that has crashed is, even if it has shut down before.
 func TestScaleDownRaisesNoAlert(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	for _, voters := range []int{0, 3} {
 		cfg := quiet
 		cfg.Base.Voters = voters

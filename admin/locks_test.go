@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -27,6 +28,7 @@ func number(t *testing.T, hex string) int64 {
 // A lock taken over HTTP is a lock of package recipes. It has one holder at a
 // time, on any member, until the holder stops renewing it.
 func TestLockHasOneHolderWhileRenewed(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	three(t, func(t *testing.T, c *zktest.Cluster, _ int) {
 		ctx := t.Context()
 		var h [3]*Handler

@@ -681,6 +681,7 @@ func faultScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
 // two grants are valid at once, waiters are granted, and nothing is left
 // (PEER-05, PEER-10, PEER-29).
 func TestGrantSurvivesFaults(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	rounds := size(20, 1)
 	for i, x := range exclusions {
 		for j, name := range slices.Sorted(maps.Keys(lockFaults)) {

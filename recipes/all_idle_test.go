@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -44,6 +45,7 @@ func held[T any](i idler, acquire func(ctx context.Context) (T, error)) {
 // round of messages or read, except for a TTLPresence. Each recipe has the
 // documented number of watches.
 func TestIdleRecipesCostNothing(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	cached := func(depth int) func(i idler) {
 		return func(i idler) {
 			k := recipes.NewCache(i.s, "/c")

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -120,6 +121,7 @@ func ending(seq errorStream) <-chan []error {
 // Each stream ends with its session or context, and its single, last error says
 // why (PEER-61).
 func TestEveryStreamEndsWithItsCause(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	why := errors.New("why")
 	type life struct {
 		c      *zktest.Cluster

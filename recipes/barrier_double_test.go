@@ -259,6 +259,7 @@ func TestDoubleBarrierDo(t *testing.T) {
 // Random members run many rounds. They cancel Enter or Leave, arrive during a
 // round, lose their sessions, and have ready deleted.
 func TestDoubleBarrierRounds(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates many rounds")
 	for _, late := range []bool{false, true} {
 		for seed := range testsize.Pick[uint64](1, 3) {
 			t.Run(fmt.Sprintf("late %v seed %d", late, seed), func(t *testing.T) {
@@ -361,6 +362,7 @@ func doubleBarrierRounds(t *testing.T, ctx context.Context, c *zktest.Cluster, s
 }
 
 func TestDoubleBarrierEvents(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	type room struct {
 		*testing.T
 		ctx  context.Context

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -262,6 +263,7 @@ func TestBarrierDoTellsALossFromAnOutage(t *testing.T) {
 
 // BAR-S4. The holder of a lock is cut off, and its successor finds the barrier up.
 func TestLateLiftLeavesTheSuccessorsBarrier(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	do := func(ctx context.Context, b *recipes.Barrier, fn task) error { return b.Do(ctx, fn) }
 	setAndLift := func(ctx context.Context, b *recipes.Barrier, fn task) error {
 		return errors.Join(b.Set(ctx), fn(ctx), b.Lift(ctx))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -16,6 +17,7 @@ import (
 // A call on a member that acquires no grant survives an expiry during a
 // partition: it takes effect once, on the next session.
 func TestCallsRetryOnNextSession(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for name, call := range map[string]func(ctx context.Context, src zk.SessionSource) error{
 		"Value.Set": func(ctx context.Context, src zk.SessionSource) error {
 			return recipes.NewValue[int](src, "/one").Set(ctx, 1)
@@ -153,6 +155,7 @@ func TestTreeReportsUnknownOutcome(t *testing.T) {
 // A call that is canceled between two sessions returns an error that Ended
 // recognises.
 func TestCancelBetweenSessionsIsGraceful(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	idle := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	runs := map[string]func(t *testing.T, ctx context.Context, m *zk.Member) error{
 		"Election.Run, leading": func(_ *testing.T, ctx context.Context, m *zk.Member) error {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -200,6 +201,7 @@ func TestCacheReportsEachChangeOnce(t *testing.T) {
 
 // Consumers that stop reading block nobody, and retain at most one old version.
 func TestSlowConsumersBlockNobody(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates many rounds")
 	quietBubble(t, 1, zktest.Config{Base: zk.Config{FeedBytes: 64 << 10}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		v := recipes.NewValue[[]byte](s, "/d/v")

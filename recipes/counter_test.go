@@ -546,6 +546,7 @@ func TestCounterEvents(t *testing.T) {
 // Under lost replies and partitions, the counter is the sum of the additions,
 // and none counts twice.
 func TestCounterAddsOnceUnderFaults(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates many rounds")
 	seeds := size(20, testsize.Pick(1, 2))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

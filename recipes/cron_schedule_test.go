@@ -216,6 +216,7 @@ func ticksAround(e expression, hourly bool, change time.Time, span time.Duration
 // Around every change of the clocks in every zone, no tick is lost or doubled,
 // from whichever moment the calendar is asked (CRON-S4).
 func TestCalendarInEveryZone(t *testing.T) {
+	testsize.SkipByDefault(t, "it loads every time zone")
 	const span = 36 * time.Hour
 	changes := clockChanges(t, testsize.Pick(2027, 2022), 2027)
 	if len(changes) < 40 {

@@ -466,6 +466,7 @@ func TestElectionLayouts(t *testing.T) {
 
 // The rows of the table of reactions, for the leader and for a candidate.
 func TestElectionEvents(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for name, row := range map[string]func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult){
 		"the leader is suspended": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			lost := stopwatch(l.Lost())

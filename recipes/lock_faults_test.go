@@ -812,6 +812,7 @@ func TestLocksSurviveLeaderChanges(t *testing.T) {
 
 // On a bad network at most one holds it at any time, and tokens increase.
 func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates many rounds")
 	seeds, rounds := size(100, testsize.Pick(1, 3)), size(25, testsize.Pick(10, 25))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -895,6 +896,7 @@ func TestOnlyHandlesAreReentrant(t *testing.T) {
 // TestGrantSurvivesFaults for the calls that it lacks: TryAcquire, and Acquire
 // with a grace period. There is never a second holder, and no znode is left.
 func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	rounds := size(12, testsize.Pick(1, 4))
 	for n, name := range slices.Sorted(maps.Keys(lockFaults)) {
 		fault := lockFaults[name]

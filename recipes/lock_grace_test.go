@@ -127,6 +127,7 @@ func TestNoGraceAfterRelease(t *testing.T) {
 // TryAcquire fails during the grace period. The first failure records the
 // period's end, and leaves no contender.
 func TestGraceTryAcquire(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates many rounds")
 	for _, foreign := range []bool{false, true} {
 		t.Run(fmt.Sprint("foreign ", foreign), func(t *testing.T) {
 			testsize.LongUnless(t, !foreign)

@@ -421,6 +421,7 @@ func TestRWLockForeignNames(t *testing.T) {
 // Whatever happens during a downgrade, the result is a read lock, or an error
 // that leaves nothing. No writer gets in between.
 func TestDowngradeFaults(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for name, fault := range map[string]func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand, cancel func()){
 		"cancel": func(t *testing.T, _ context.Context, _ *scene, _ *rand.Rand, cancel func()) { cancel() },
 		"cancel, partitioned": func(t *testing.T, _ context.Context, sc *scene, _ *rand.Rand, cancel func()) {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -266,6 +267,7 @@ func TestPartitionerDebouncesChurn(t *testing.T) {
 
 // What happens to a member's shards after each event.
 func TestPartitionerReactions(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for event, fn := range map[string]func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker){
 		"session expired": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			s, err := source(ctx, m).Session(ctx)

@@ -362,6 +362,7 @@ var presenceReactions = []struct {
 }
 
 func TestPresenceReactions(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for i, k := range keepers {
 		for j, r := range presenceReactions {
 			if !some(i, j) {

@@ -94,6 +94,7 @@ func TestRunNowKeepsAttemptsIDAndOrderKey(t *testing.T) {
 }
 
 func TestRunNowWakesWorkersAndRunsEachJobOnce(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs many jobs")
 	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.CuratorDelay} {
 		t.Run(layout.String(), func(t *testing.T) {
 			quietBubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

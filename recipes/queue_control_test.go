@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -254,6 +255,7 @@ func TestRetriesHaveJitter(t *testing.T) {
 
 // Q-S10: a rolling deploy changes the payload, and the old worker is the faster one.
 func TestOldWorkerLeavesNewJobsToNewWorkers(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs many jobs")
 	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.Curator, recipes.CuratorDelay} {
 		t.Run(layout.String(), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

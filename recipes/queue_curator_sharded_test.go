@@ -211,6 +211,7 @@ func TestShardedQueueSharesPathWithCurator(t *testing.T) {
 
 // What happens to a sharded queue, by the table of docs/internals/spec/recipes.md.
 func TestShardedQueueEvents(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	type scene struct {
 		*testing.T
 		ctx    context.Context

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -100,6 +101,7 @@ func TestIdleWorkHasOneWaiter(t *testing.T) {
 
 // Q-L5. Workers that are idle beside a backlog must not slow it down.
 func TestBacklogBesideIdleWorkers(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs many jobs")
 	const jobs = 300
 	for name, row := range map[string]struct {
 		limit, keys     int

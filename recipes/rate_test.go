@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -119,6 +120,7 @@ func TestRateOutlastsTheTTLOfAFasterInstance(t *testing.T) {
 
 // Callers of one Rate share their writes, and the limit still holds exactly.
 func TestRateCombinesItsCallers(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates many rounds")
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(400*time.Microsecond, 600*time.Microsecond)
 		const events, period = 15_000, 300 * time.Millisecond // one takes no whole number of microseconds

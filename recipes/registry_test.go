@@ -18,6 +18,7 @@ import (
 	"weak"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -445,6 +446,7 @@ func (c *blobs) Decode(b []byte) (recipes.Instance[*[1 << 10]byte], error) {
 // What a provider has decoded it does not decode again, and it remembers
 // neither instances that have gone nor errors that count no more.
 func TestProviderCacheIsBounded(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates many rounds")
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		codec := &blobs{}

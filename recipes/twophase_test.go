@@ -593,6 +593,7 @@ func TestTwoPhaseCost(t *testing.T) {
 // Whatever fails, all participants learn the same decision, and it matches the
 // votes (2PC-S1, 2PC-S2).
 func TestTwoPhaseFaults(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates many rounds")
 	for seed := range uint64(size(40, testsize.Pick(1, 6))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Seed: seed, Base: zk.Config{SessionTimeout: 3 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

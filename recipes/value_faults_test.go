@@ -61,6 +61,7 @@ func dataOf(t *testing.T, ctx context.Context, m *zk.Member, path string) (z zk.
 // The reply to a write is lost. The value is written once, and the call reports
 // success or an unknown outcome, never a failure.
 func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	type lost struct {
 		c               *zktest.Cluster
 		s               *zk.Session // of the call

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/testsize"
 	"go.uber.org/goleak"
 )
 
@@ -318,6 +319,7 @@ func TestAcceptedAreBounded(t *testing.T) {
 
 // Connections beyond the limit are closed at once, and are not kept.
 func TestSurplusConnectionsAreClosedAtOnce(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens many connections")
 	synctest.Test(t, func(t *testing.T) {
 		p := newPipes()
 		a, began := echo(t, Wrap(p, p.dial)), time.Now()

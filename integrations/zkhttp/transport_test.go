@@ -23,6 +23,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkhttp"
 	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 )
 
@@ -117,7 +118,10 @@ func TestLastAddressesStayWithoutAQuorum(t *testing.T) {
 
 func TestSessionsExpire(t *testing.T) { adaptertest.CheckExpiry(t, adapt) }
 
-func TestFleetWithAServerThatFlaps(t *testing.T) { adaptertest.CheckFleet(t, adapt) }
+func TestFleetWithAServerThatFlaps(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
+	adaptertest.CheckFleet(t, adapt)
+}
 
 // stream is a body that can be read only once.
 type stream struct {
@@ -319,6 +323,7 @@ func TestHTTPSUsesTheTLSPort(t *testing.T) {
 }
 
 func TestLastAddressesStayAfterAnExpiry(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	onMemberAndClient(t, 3, func(t *testing.T, f *fleet) {
 		f.Servers = adaptertest.Registry(f.Member(1))
 		f.start("a", "b")

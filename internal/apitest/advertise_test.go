@@ -13,6 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -38,6 +39,7 @@ func saysSetAdvertise(err error) bool {
 // No ensemble forms with an address that leads nowhere, or to another instance. One
 // forms once the address is right.
 func TestWrongAdvertisedAddressStopsBootstrap(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	for name, wrong := range map[string]map[int]string{
 		"all":         {0: "nowhere-0", 1: "nowhere-1", 2: "nowhere-2"},
 		"all alike":   {0: "local", 1: "local", 2: "local"},
@@ -92,6 +94,7 @@ func TestWrongAdvertisedAddressStopsJoin(t *testing.T) {
 // Members that start together find each other wherever they are discovered, so they
 // work with wrong addresses. A member that is only down causes no warning.
 func TestRunningEnsembleWarnsOfWrongAddress(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	rig.Bubble(t, 0, threeDiscovered, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		prefix := ""
 		startDiscovering(t, ctx, c, 3, func(i int, cfg *zk.Config) { cfg.Advertise = prefix + zktest.Name(i) })

@@ -17,6 +17,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -299,6 +300,7 @@ func TestAuditRecordsUnknownOutcomes(t *testing.T) {
 // Each ephemeral that ends with its session has one record, even if the leader
 // changes. Writing the records blocks no one, not even their member (OP-36).
 func TestAuditRecordsEachDeletedEphemeralOnce(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	var log logLines
 	slow := &slowAudit{Handler: auditTo(&log).Handler()}
 	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{Audit: slog.New(slow)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -392,6 +392,7 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 // the same state, because none takes a snapshot before the restore has taken
 // effect (D33).
 func TestRestoreSurvivesCrashes(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	var parts atomic.Int64
 	var cut func()
 	base := zk.Config{}

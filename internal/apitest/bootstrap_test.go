@@ -530,6 +530,7 @@ func (s *service) gone(addr string) {
 // bootstrap an ensemble, later ones join it, and all are replaced one after the
 // other. One that crashes is replaced as a voter.
 func TestDiscoverBootstrapsJoinsAndReplaces(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	synctest.Test(t, func(t *testing.T) {
 		s := &service{t: t, network: memnet.New(1), at: map[string]bool{}}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Hour)

@@ -366,6 +366,7 @@ func TestAddrInUseFailsOpen(t *testing.T) {
 // after its restart if it stopped. That holds however much was written
 // meanwhile: the leader never backs off for long.
 func TestHungDiskCatchesUp(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for _, c := range []struct {
 		hung  time.Duration
 		stops bool
@@ -504,6 +505,7 @@ func TestSnapshotWaitsForRoom(t *testing.T) {
 // where the member runs. No member is harmed, even when they reconnect later
 // (D18).
 func TestCopyOfARunningMemberIsRefused(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	for name, x := range map[string]struct{ peers, compact bool }{
 		"Peers has its address":       {true, false},
 		"only the log has it":         {false, false},

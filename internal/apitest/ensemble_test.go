@@ -554,6 +554,7 @@ func TestSecretAdmitsOnlyItsHolders(t *testing.T) {
 // A secret is replaced, and given to an ensemble that had none, by restarting
 // one member after the other.
 func TestSecretIsRotatedByARollingRestart(t *testing.T) {
+	testsize.SkipByDefault(t, "it restarts members in real time")
 	dir := t.TempDir()
 	members := openThree(t, dir, zk.Config{})
 	var peers []zk.Peer

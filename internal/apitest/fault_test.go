@@ -122,6 +122,7 @@ func (d *badDisk) SetUint64(k []byte, v uint64) error {
 // A disk that fails, panics or hangs stops its member, never the process. That
 // member's callers learn why, and the other members keep working (P20, P22).
 func TestDiskFailureStopsOnlyItsMember(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	full := errors.New("no space left on this device")
 	for _, fault := range []string{"error", "panic", "hang"} {
 		for _, who := range []string{"leader", "follower"} {

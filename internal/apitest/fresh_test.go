@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -42,6 +43,7 @@ func TestFreshHoldsForAnyBoundOnAHealthyMember(t *testing.T) {
 // The member hears from a leader all the time, or has just done so. But what it
 // hears is old (P8).
 func TestContactDoesNotMakeAMemberFresh(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	const leads, reads, writes, bound = 0, 1, 2, 50 * time.Millisecond
 	late := func(c *zktest.Cluster) { c.Network().Slow(zktest.Name(leads), zktest.Name(reads), 4*bound) }
 	patient := func(i int, cfg *zk.Config) { // the first leader takes long to notice that it is deposed

@@ -77,6 +77,7 @@ func TestValueOf32MiB(t *testing.T) {
 // A large write gets through links that need longer for it than a write is
 // usually given. It is sent once, and costs no lease and no leadership.
 func TestLargeValueOnLowBandwidthLinks(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	const size = 9 << 20
 	rig.Bubble(t, 2, zktest.Config{Base: zk.Config{MaxValueSize: size}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		first, data := rig.Leader(t, ctx, c), largeValue(size)

@@ -46,6 +46,7 @@ func TestWritesResumeAfterALeaderPauses(t *testing.T) {
 // A leader that is partitioned alone campaigns in vain, and disturbs no one
 // when it comes back (P20).
 func TestPartitionedLeaderDisturbsNoOneOnReturn(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for range 5 {
 			l := rig.Settled(t, ctx, c)
@@ -71,6 +72,7 @@ func TestPartitionedLeaderDisturbsNoOneOnReturn(t *testing.T) {
 // Leadership goes to a voter once it has caught up. Until then writes continue,
 // and a transfer to another voter, or to any, succeeds (P20).
 func TestTransferWaitsForALaggard(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, 100*time.Microsecond)
 		l := rig.Leader(t, ctx, c)
@@ -335,6 +337,7 @@ func TestMemberRejoinsAfterLosingItsDisk(t *testing.T) {
 // Three instances without disks are replaced one after the other under their
 // names, as a StatefulSet does it.
 func TestStatefulSetWithoutDisksRolls(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
 	rig.Bubble(t, 3, zktest.Config{Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, time.Millisecond)

@@ -94,6 +94,7 @@ func (e *endingScenario) restore() error {
 // SS-39). The holder is a program whose member is partitioned, or a client that
 // is.
 func TestEverySessionEndWaitsOutTheLease(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	const ofMember, ofClient = 1, 2
 	for _, tc := range []struct {
 		name    string
@@ -233,6 +234,7 @@ func TestRestoreWaitsOnlyForUpgradedLocalSessions(t *testing.T) {
 // restores, and it may be longer than staged parts are kept. No session opens
 // meanwhile, so none can take a lock and be partitioned (SS-38).
 func TestRestoreWaitsThroughFaults(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for _, fault := range []string{"none", "leader crashes", "restorer crashes", "others restart"} {
 		t.Run(fault, func(t *testing.T) {
 			testsize.LongUnless(t, fault == "leader crashes")

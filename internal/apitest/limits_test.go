@@ -192,6 +192,7 @@ func (c *cost) of(call func() error) error {
 // A watch buffers a bounded number of events. It reports an overflow beyond
 // that, which costs neither the writers' time nor memory.
 func TestWaitingEventsAreBounded(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	ctx, m, s := rig.Single(t, zk.Config{})
 	paths := [...]string{"/v", "/w"} // alternating, because equal adjacent events are coalesced
 	rig.DoAll(t, ctx, s, rig.OpCreate(paths[0]), rig.OpCreate(paths[1]))
@@ -287,6 +288,7 @@ func TestWatchesAreBounded(t *testing.T) {
 // A large MultiRead returns what the single reads would, all from one moment,
 // although others write meanwhile (DM-66).
 func TestLargeMultiReadSeesOneState(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	ctx, m, s := rig.Single(t, zk.Config{})
 	rig.DoAll(t, ctx, s, rig.OpCreate("/d"), rig.OpCreate("/a"), rig.OpCreate("/b"), zk.OpCreate("/empty", []byte{}, zk.Persistent))
 	rig.CreateWithACL(t, ctx, s, "/secret", rig.World(zk.PermAll&^zk.PermRead))

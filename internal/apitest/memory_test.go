@@ -11,11 +11,13 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // A member without Dir keeps no second copy of its tree and little log while
 // the tree is updated, and frees what is deleted (P21).
 func TestMemoryFollowsTheTree(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	const values, each, mib = 512, 32 << 10, 1 << 20
 	const tree = values * each
 	synctest.Test(t, func(t *testing.T) {

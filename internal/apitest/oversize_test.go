@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -55,6 +56,7 @@ func bloat(t *testing.T, dir string) []byte {
 // Releases before format 6 write snapshots and backups that they refuse to
 // read.
 func TestOversizeSnapshotOpens(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	synctest.Test(t, openOversizeSnapshot) // a recovery waits for a session's timeout
 }
 

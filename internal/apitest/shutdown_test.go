@@ -91,6 +91,7 @@ func TestShutdownLeavesDuringAnElection(t *testing.T) {
 // Two of three instances stop, and are replaced or only restarted. Either way the
 // third works meanwhile.
 func TestEphemeralDirHandsOverItsVote(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	for _, inPlace := range []bool{false, true} {
 		for survivor := range 3 {
 			var listed atomic.Pointer[[]string]
@@ -189,6 +190,7 @@ func TestShutdownDoesNotWaitForMembersThatHaveLeft(t *testing.T) {
 // All pods of a service are deleted together, and their addresses then drop packets. The
 // limit allows for a member that misses a goodbye, because it was just being removed.
 func TestAllMembersShutDownAtOnce(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for name, configure := range map[string]func(int, *zk.Config){
 		"disks":     nil,
 		"ephemeral": func(_ int, cfg *zk.Config) { cfg.EphemeralDir = true },

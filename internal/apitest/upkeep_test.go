@@ -234,6 +234,7 @@ func (c *clocked) restart(down, wrong time.Duration, members ...int) {
 }
 
 func TestLaterLeadersKnowHowTheClocksHaveJumped(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	const ttl = 30 * time.Second
 	for name, meanwhile := range map[string]func(c *clocked){
 		"ahead":                    func(c *clocked) { c.set(time.Hour) },
@@ -313,6 +314,7 @@ func TestCloseKeepsTheIdleTime(t *testing.T) {
 }
 
 func TestIdleTimeOutlastsARestartOfAll(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	const ttl, idle = 80 * time.Second, 62 * time.Second // a crash loses the time since the last full minute
 	restarts := map[string]func(c *clocked){
 		"with clocks that are behind": func(c *clocked) {

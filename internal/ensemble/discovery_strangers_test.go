@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -108,6 +109,7 @@ func TestJoinThroughOneMemberWaitsUntilThatIsSettled(t *testing.T) {
 
 // The new instances see a for a moment, and then discover only each other.
 func TestOnlyAMemberThatStillRunsTurnsOutToBeAStranger(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	for _, runs := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			network, list := memnet.New(1), answers("axyz")
@@ -170,6 +172,7 @@ func TestAnAddressThatOnlyOneInstanceListsHoldsUpTheBootstrap(t *testing.T) {
 
 // The seed discovers only itself. At first it may be a neighbour's, at a stale address.
 func TestEmptiedOnlySeedReturnsToItsEnsemble(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	for _, c := range []struct{ list, before, id, after string }{{"aa", "", "a", ""}, {"a", "d", "a", "e"}, {"a", "", "another", "de"}} {
 		synctest.Test(t, func(t *testing.T) {
 			network, list := memnet.New(1), answers(c.list)
@@ -197,6 +200,7 @@ func TestEmptiedOnlySeedReturnsToItsEnsemble(t *testing.T) {
 
 // The list of abc leads to x, where a new installation then starts.
 func TestLeaderCapturesNoNewNeighbour(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	for _, c := range []struct{ list, later, theirs string }{{"abcx", "abcx", "x"}, {"x", "a", "x"}, {"x", "x", "xyz"}} {
 		synctest.Test(t, func(t *testing.T) {
 			network, here, there := memnet.New(1), answers("abc"), answers(c.theirs)

@@ -20,6 +20,7 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -68,6 +69,7 @@ func requireOneEnsemble(t *testing.T, members ...*member) {
 // Instances that start at any pace bootstrap one ensemble, although they
 // discover dead addresses, and at first only some of the others.
 func TestDiscoveryFormsOneEnsemble(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
@@ -377,6 +379,7 @@ func TestLoneBootstrapperAbortsAndJoins(t *testing.T) {
 // The responses of a round that has taken long, as one does that spans a pause
 // of the process, are too stale to bootstrap on.
 func TestSlowRoundIsStale(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	synctest.Test(t, func(t *testing.T) {
 		m := open(t, plan{Config: Config{ID: "a", Discover: discovers(names(700)...), Voters: 3, Transport: hanging{memnet.New(1).Host("a")}}})
 		if _, err := newDiscovery(m.bootstrapper).probeRound(); err == nil || !strings.Contains(err.Error(), "paused") {
@@ -436,6 +439,7 @@ func TestProbeCarriesEndorsement(t *testing.T) {
 
 // Many instances form an ensemble within seconds.
 func TestManyInstancesJoinQuickly(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs many members")
 	synctest.Test(t, func(t *testing.T) {
 		network, began := memnet.New(1), time.Now()
 		all := names(30)
@@ -630,6 +634,7 @@ func TestDiscoveryForgetsCallers(t *testing.T) {
 // The bootstrapper discovers no member of the ensemble, and only one of its
 // endorsers does. That is enough (P1).
 func TestOneInstanceLeadsAFleetToTheEnsemble(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs many members")
 	for seed := range uint64(4) {
 		synctest.Test(t, func(t *testing.T) {
 			network, all := memnet.New(seed), names(10)
@@ -652,6 +657,7 @@ func TestOneInstanceLeadsAFleetToTheEnsemble(t *testing.T) {
 // The members of a fleet find each other when all come back on new addresses. So
 // does an observer that comes after the election.
 func TestFleetFindsItselfAfterAllMove(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs many members")
 	synctest.Test(t, func(t *testing.T) {
 		network, all := memnet.New(1), names(16)
 		var members []*member

@@ -133,6 +133,7 @@ func (h *history) injectFault(t *testing.T, ctx context.Context, network *memnet
 // outcome is reported later if the member survives. A linearizable read sees
 // all earlier acknowledged writes (P1 to P5, D11, D15).
 func TestWritesSurviveFaults(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	for seed := range testsize.Pick[uint64](1, 3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

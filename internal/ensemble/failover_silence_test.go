@@ -27,6 +27,7 @@ import (
 // within 1.2 s in the median. Raft's own timeouts are random, and split the vote in
 // rare cases, so the worst case has a loose bound (D17, P23).
 func TestVanishedLeaderIsReplacedQuickly(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for _, voters := range []string{"a b c", "a b c d e"} {
 		var waits []time.Duration
 		for seed := range uint64(testsize.Pick(21, 41)) {
@@ -255,6 +256,7 @@ func (e *faultRun) cutMinority(cut func(id, other string)) {
 
 // None of these faults begins a new term (D17, P23).
 func TestHealthyLeaderStays(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for name, fault := range map[string]func(e *faultRun){
 		"the leader pauses":       func(e *faultRun) { e.pause(e.members[:1]) },
 		"all pause":               func(e *faultRun) { e.pause(e.members) },

@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -42,6 +43,7 @@ func (c countingConn) Write(p []byte) (int, error) {
 
 // Joins that come together cost the leader far fewer requests than one by one.
 func TestJoinsShareRequests(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs many members")
 	requests := func(together bool) (n int64) {
 		synctest.Test(t, func(t *testing.T) {
 			network, writes := memnet.New(1), new(atomic.Int64)

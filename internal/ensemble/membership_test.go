@@ -20,6 +20,7 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -549,6 +550,7 @@ func TestChangeConfigOutcomes(t *testing.T) {
 // A member that cannot catch up gets no vote, and the caller is told so. If the
 // leader changes meanwhile, the new one resumes at once.
 func TestNoVoteUntilCaughtUp(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		mute := raftnet.New(raftnet.Config{ // it answers, but not to raft
 			Transport: network.Host("mute"),

@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk/internal/load"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -115,6 +116,7 @@ func TestIdleVotersDoNotWaitForABusyLeader(t *testing.T) {
 
 // Raft's own timeouts are random, and split the vote in rare cases. So the median counts.
 func TestLeaderThatFailsDuringABurstIsReplaced(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	for crashes, limit := range map[bool]time.Duration{true: 25 * time.Second, false: 35 * time.Second} {
 		var waits []time.Duration
 		for range 5 {

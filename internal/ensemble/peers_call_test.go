@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -528,6 +529,7 @@ func TestReplacedStorageIsNotAMember(t *testing.T) {
 }
 
 func TestCallsStayWithinAFrame(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		huge := strings.Repeat("h", 5<<20)
 		if err := b.Membership.Expect(ctx, "op", Peer{ID: "x", Addr: huge}); state.CodeOf(err) != state.ErrTooLarge {

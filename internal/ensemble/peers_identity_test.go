@@ -16,6 +16,7 @@ import (
 
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -160,6 +161,7 @@ func (a aliased) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 // Three members of another installation run, and the name c leads to one of them.
 func TestStaleAddressIsNoSplitBrain(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	synctest.Test(t, func(t *testing.T) {
 		network, said := memnet.New(1), new(lines)
 		a, _, c := three(t, t.Context(), network, func(p *plan) { p.Log = said.logger() })
@@ -210,6 +212,7 @@ func TestTwinWithTheSameNamesIsAStranger(t *testing.T) {
 
 // It is at the address of c for a while, and has members that will never answer here.
 func TestStrangerDelaysABootstrapWhileItIsListed(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
 		neighbours := several(t, t.Context(), network, "c d e", func(p *plan) { p.Advertise = "other-" + p.ID })
@@ -294,6 +297,7 @@ func TestCallerWithAnotherListHoldsUpABootstrap(t *testing.T) {
 
 // The survivor announces another address than Peers has, and stops after a short while.
 func TestNewMembersWaitForASurvivorThatMayBeAStranger(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
 		a, b, c := three(t, t.Context(), network, func(p *plan) { p.Advertise = "ip-" + p.ID })

@@ -13,6 +13,7 @@ import (
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -93,6 +94,7 @@ func TestLeaderHearsOfAnEnsembleThatCallsItsFollower(t *testing.T) {
 
 // The two look at different times, so either may be the first to see the change.
 func TestEnsembleThatBecomesLargerWaitsForTheOther(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	for delay := time.Duration(0); delay < splitBrainEvery; delay += splitBrainEvery / 2 {
 		inBubble(t, func(t *testing.T, _ context.Context, network *memnet.Network, a, _, c *member) {
 			founder := rivalOfThree(t, network, c)
@@ -111,6 +113,7 @@ func TestEnsembleThatBecomesLargerWaitsForTheOther(t *testing.T) {
 
 // The leader has joined through another member, so it knows the founder only as a member.
 func TestEmptiedFounderWithAGeneratedIDYields(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
 		at := func(addr, letter string, join ...string) *member {

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -86,6 +87,7 @@ func TestHeldSnapshotIsPassedOn(t *testing.T) {
 
 // Only the leader keeps the log that a member lacks, and only until that member has it.
 func TestLogInMemoryWaitsForMembers(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	synctest.Test(t, func(t *testing.T) {
 		const many, short = 2 * trailingLogs, heldLogBytes + idleTrailingBytes
 		network := memnet.New(1)

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -68,6 +69,7 @@ func TestSnapshotDoesNotWaitForTheClock(t *testing.T) {
 
 // A large state is written after as much log as it takes itself, a small one after 64 MiB.
 func TestLargeStateIsWrittenRarely(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	m := several(t, t.Context(), memnet.New(1), "a")[0]
 	if n := m.Snapshots.logLimit(false); n != minLogBytes {
 		t.Errorf("a small state is written after %d bytes, want %d", n, minLogBytes)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -129,6 +130,7 @@ func TestUnknownFuturesAreNotAwaited(t *testing.T) {
 // write. If the transferee dies during the transfer, writes wait for one
 // election timeout at most, however often that happens.
 func TestTransferToDeadMemberFails(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()

@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -234,6 +235,7 @@ func TestCatchUpWaitsBriefly(t *testing.T) {
 
 // A member that lacks thousands of small entries gets them in a few messages.
 func TestSmallEntriesAreSentTogether(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	var s *sender
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		const entries = 2000

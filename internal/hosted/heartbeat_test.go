@@ -14,6 +14,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
@@ -155,6 +156,7 @@ func TestQuietClientKeepsItsLease(t *testing.T) {
 // Many sessions that expire together do so in requests of their own, at most
 // 2,048 in a tick, so that others are not held up for long (SS-8).
 func TestMassExpiryIsSpreadOverTicks(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens many sessions")
 	const sessions = 5000
 	var mu sync.Mutex
 	ended := map[time.Time]int{}

@@ -49,6 +49,7 @@ func TestSize(t *testing.T) {
 // A package that mentions a Member does not compile the b-tree's generic methods
 // again. They would more than double its time to compile.
 func TestImportersCompileNoBtree(t *testing.T) {
+	testsize.SkipByDefault(t, "it compiles a package")
 	m := source(t)
 	cmd := exec.CommandContext(t.Context(), "go", "build", "-gcflags=-S", "./internal/house/testdata/mention")
 	cmd.Dir, cmd.Env = m.root, append(os.Environ(), "GOWORK=off")

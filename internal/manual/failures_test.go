@@ -47,6 +47,7 @@ func seeds() uint64 { return testsize.Pick[uint64](2, 9) }
 
 // Writes on the other members wait no longer than the page says.
 func TestWritesResumeInDocumentedTime(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens dozens of ensembles")
 	const tries = 9 // at every size, because it takes several to tell what is usual
 	for row, fault := range map[string]func(c *zktest.Cluster, leader int) error{
 		"a follower's process, host or network":           func(c *zktest.Cluster, leader int) error { c.Isolate((leader + 2) % 3); return nil },

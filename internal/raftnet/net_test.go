@@ -23,6 +23,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 // member starts a Net on h, for the tests below. Its id is its address.
@@ -656,6 +658,7 @@ func TestInboundConnectionsAreLimited(t *testing.T) {
 // Surplus connections are closed at once and leave nothing behind. The others keep
 // working.
 func TestTotalInboundConnectionsAreBounded(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens many connections")
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		b, _ := member(t, h, "b", nil)

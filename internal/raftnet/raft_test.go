@@ -21,6 +21,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 // readOnly is a connection without a peer.
@@ -844,6 +846,7 @@ func TestClusterSurvivesLeaderChanges(t *testing.T) {
 }
 
 func TestClusterReplicatesLargeEntries(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, false, func(r *raft.Config) { r.MaxAppendEntries = 64 })
 		c.apply("first")

@@ -108,6 +108,7 @@ func TestStrangerDoesNotEndAnOutage(t *testing.T) {
 
 // However long a member was away, it catches up a moment after it is back.
 func TestClusterCatchesUpAfterLongAbsence(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes much")
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, true, nil)
 		c.apply("before")

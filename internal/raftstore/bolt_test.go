@@ -15,6 +15,8 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 // firstRelease writes a file as the first releases did, with both the log and
@@ -119,6 +121,7 @@ func TestReadsLogOfFirstReleases(t *testing.T) {
 // Wherever the migration into segments is interrupted, the old file counts
 // until the new one has replaced it.
 func TestInterruptedMigrationIsRepeated(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens a store for each of many faults")
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
 	firstRelease(t, path, false, 3000) // 4.5 MB: several groups, and two segments

@@ -385,6 +385,7 @@ func TestSnapshotWithTemporaryNameIsAdopted(t *testing.T) {
 
 // A snapshot that could be written can be read, however large its configuration is.
 func TestSnapshotWithHugeConfigurationOpens(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes a large file")
 	s := NewMemory(quiet)
 	huge := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(strings.Repeat("x", 17<<20))}}}
 	k, err := s.Create(1, 5, 1, huge, 1, nil)

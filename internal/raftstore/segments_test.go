@@ -20,6 +20,8 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 // platter is a folder on a simulated disk. After a crash, each unsynced piece
@@ -255,6 +257,7 @@ func workload() (changes []change) {
 // whatever has reached the disk. The log then keeps working. Every failed step
 // is reported (P19).
 func TestSegmentsCrashAtEveryStep(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens a store for each of many faults")
 	t.Run("new files", func(t *testing.T) { crashAtEveryStep(t, 0) })
 	t.Run("reused files", func(t *testing.T) { crashAtEveryStep(t, 1<<40) })
 }
@@ -361,6 +364,7 @@ func usedLog(t *testing.T, closed bool) (map[string][]byte, naive) {
 // A flipped bit is detected unless that place is unused, both after a clean
 // close and after a kill. No acknowledged entry is lost (P19, P22).
 func TestSegmentBitFlipsAreDetected(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens a store for each of many faults")
 	for _, closed := range []bool{true, false} {
 		files, want := usedLog(t, closed)
 		found, unused := 0, 0
@@ -578,6 +582,7 @@ func TestSegmentsAreRemoved(t *testing.T) {
 // Raft on segments keeps every acknowledged entry, whichever step of the disk
 // fails, and whatever a crash leaves there.
 func TestRaftOverFailingSegments(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens a store for each of many faults")
 	for step, more := 0, true; more; step++ {
 		synctest.Test(t, func(t *testing.T) {
 			disk := newPlatter(1 << 30)

@@ -215,7 +215,7 @@ func firstFormat(t *testing.T) func(root *inode) promised {
 // P19).
 func TestCrashModel(t *testing.T) {
 	old, scratch := firstFormat(t), t.TempDir()
-	for seed := range uint64(cmp.Or(*crashSeeds, testsize.Pick(20, 600))) {
+	for seed := range uint64(cmp.Or(*crashSeeds, testsize.Scale(5, 20, 600))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				root, before := newDirInode(), promised{}

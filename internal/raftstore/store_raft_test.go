@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 // These tests run hashicorp/raft itself on a store that fails.
@@ -342,6 +344,7 @@ func TestRaftOverFailingSnapshots(t *testing.T) {
 // A leader or follower whose store fails stops. The others continue without it,
 // and nothing hangs.
 func TestEnsembleOverFailingStore(t *testing.T) {
+	testsize.SkipByDefault(t, "it opens a store for each of many faults")
 	ids := []string{"a", "b", "c"}
 	for _, leads := range []bool{true, false} {
 		for _, f := range []fault{failsBefore, hangs} {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/testsize"
 )
 
 func TestSessionOpensOnABusyMember(t *testing.T) {
@@ -32,6 +33,7 @@ func TestSessionOpensOnABusyMember(t *testing.T) {
 
 // A client skips an address that leads to another ensemble (RS-13).
 func TestStrayAddressIsSkipped(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	for name, stray := range map[string]func(*zk.Member) func(net.Conn){"this release": to, "an earlier one": toOld} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -73,6 +74,7 @@ func (g *grayRun) wantReplaced(limit time.Duration, i int) {
 }
 
 func TestLeaderWhoseConnectionsKeepBreakingLeaves(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for name, fault := range map[string]func(g *grayRun){
 		"every four round trips": func(g *grayRun) { g.cutConnsShort(g.leader) },
 		"to one voter":           func(g *grayRun) { g.cutConnsShortOn(g.leader, g.follower) },
@@ -101,6 +103,7 @@ func TestLeaderWhoseConnectionsKeepBreakingLeaves(t *testing.T) {
 }
 
 func TestLeaderWhoseConnectionsKeepBreakingLeavesForACutVoter(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
 		g.Isolate(g.other)
 		g.CutLink(g.leader, g.follower)
@@ -130,6 +133,7 @@ func (g *grayRun) keepPausing(i int, runs time.Duration) {
 
 // No other leader would serve a healthy majority any better.
 func TestLeaderWhoseConnectionsKeepBreakingStays(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for name, fault := range map[string]func(g *grayRun){
 		"a second voter is dead": func(g *grayRun) { g.Isolate(g.follower) },
 		"all disks stall": func(g *grayRun) {
@@ -154,6 +158,7 @@ func TestLeaderWhoseConnectionsKeepBreakingStays(t *testing.T) {
 
 // Another voter reaches more, but is in no healthy majority. So only a transfer is worth it.
 func TestLeaderWhoseConnectionsKeepBreakingCausesNoOutage(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for name, fault := range map[string]func(g *grayRun){
 		"only one other reaches a voter": func(g *grayRun) {
 			g.CutLink(g.leader, g.follower)
@@ -181,6 +186,7 @@ func TestLeaderWhoseConnectionsKeepBreakingCausesNoOutage(t *testing.T) {
 }
 
 func TestFollowerWhoseConnectionsKeepBreakingMovesNoLeadership(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.cutConnsShort(g.follower)
 		sleep(g.ctx, 15*time.Second)
@@ -194,6 +200,7 @@ func TestFollowerWhoseConnectionsKeepBreakingMovesNoLeadership(t *testing.T) {
 // Every call gets through, if need be at the second attempt. Each read needs two of the three
 // voters that are left.
 func TestConnectionsThatLastForManyRoundTripsDoNoHarm(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
 		g.Isolate(g.other)
 		g.delayLinks(5*time.Millisecond, g.leader)
@@ -214,6 +221,7 @@ func TestConnectionsThatLastForManyRoundTripsDoNoHarm(t *testing.T) {
 }
 
 func TestLeaderStaysIfAllDisksStallWhileALinkBreaks(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.cutConnsShortOn(g.leader, g.follower)
 		sleep(g.ctx, 2500*time.Millisecond)
@@ -240,6 +248,7 @@ func TestMemberCatchesUpAtOnceAfterManyBreaks(t *testing.T) {
 
 // The member's renewals get through, but never the batch that is ahead of its release.
 func TestMemberWhoseBatchNeverArrivesKeepsNoLock(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for size, rate := range map[int]int{1_000_000: 200_000, 3500: 3000} {
 		t.Run(fmt.Sprint(size, " bytes"), func(t *testing.T) {
 			runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
@@ -260,6 +269,7 @@ func TestMemberWhoseBatchNeverArrivesKeepsNoLock(t *testing.T) {
 
 // One batch gets through in each pause, so the release would wait for over a minute.
 func TestMemberWhoseBatchesSeldomArriveKeepsNoLock(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
 		s, err := g.Member(g.follower).Session(g.ctx)
 		g.must(err)
@@ -285,6 +295,7 @@ func TestMemberWhoseBatchesSeldomArriveKeepsNoLock(t *testing.T) {
 
 // The batch has arrived, and the connections break only while its call waits for the disks.
 func TestMemberWhoseConnectionsKeepBreakingKeepsItsLockIfAllDisksStall(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
 		s, err := g.Member(g.follower).Session(g.ctx)
 		g.must(err)
@@ -303,6 +314,7 @@ func TestMemberWhoseConnectionsKeepBreakingKeepsItsLockIfAllDisksStall(t *testin
 // A break spoils one voter's test of that link, and another's gets through by luck. A late
 // election would give the degraded member's sessions a full timeout when they are about to expire.
 func TestFollowerWhoseConnectionsKeepBreakingUnderLoadDoesNotPassLeadershipRound(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, every := range []time.Duration{140 * time.Millisecond, 150 * time.Millisecond, 160 * time.Millisecond} {
 		t.Run(every.String(), func(t *testing.T) {
 			runGray(t, grayShape{every: time.Hour}, func(g *grayRun) {
@@ -327,6 +339,7 @@ func TestFollowerWhoseConnectionsKeepBreakingUnderLoadDoesNotPassLeadershipRound
 }
 
 func TestBurstOfBreaksCostsNoLockWhileAllDisksStall(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.delayLinks(10*time.Millisecond, g.follower)
 		g.stallDisks(30 * time.Second)

@@ -157,6 +157,7 @@ func TestStalledObserverGetsNoVote(t *testing.T) {
 }
 
 func TestStalledVoterIsReplaced(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, withThreeVotes(1), func(g *grayRun) {
 		defer g.load(g.leader, 5*time.Second)()
 		g.StallDisk(g.follower, time.Hour)
@@ -207,6 +208,7 @@ func TestLinkThatSlowsDownAndIsCutCostsNoLock(t *testing.T) {
 }
 
 func TestCooldownKeepsNoVoterWaiting(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		for range 3 {
 			g.Heal()
@@ -233,6 +235,7 @@ func TestCooldownBeginsOnlyWithATransfer(t *testing.T) {
 // Each new leader gives all sessions a full timeout, so a lock of a dead member ends
 // only if leadership settles. Here every healthy voter misses one degraded voter.
 func TestLeadershipSettlesBesideDegradedVoters(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, each := range []time.Duration{0, 8 * time.Second, time.Hour} {
 		runGray(t, grayShape{voters: 5, observers: 1, every: time.Second}, func(g *grayRun) {
 			others := g.except(g.leader)
@@ -250,6 +253,7 @@ func TestLeadershipSettlesBesideDegradedVoters(t *testing.T) {
 }
 
 func TestSlowVoterHasNoBacklogAtAFailover(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.SlowDisk(g.follower, time.Second)
 		stop := g.load(g.leader, testsize.Pick(time.Millisecond, 0))
@@ -315,6 +319,7 @@ func TestStalledMembersThatWereLeftBehindKeepNoLock(t *testing.T) {
 }
 
 func TestRecoveryWaitsForSlowDisks(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, each := range []time.Duration{2200 * time.Millisecond, 6 * time.Second} {
 		for observers := range 2 {
 			runGray(t, grayShape{observers: observers, every: time.Hour}, func(g *grayRun) {
@@ -428,6 +433,7 @@ func TestMemberThatHearsNoResponseInTimeKeepsNoLock(t *testing.T) {
 
 // The leader sees no entry that waits, because the write has not arrived.
 func TestLeaderLeavesOnlyItsOwnLowBandwidthLinksForAFollowersWrite(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, ofLeader := range []bool{true, false} {
 		runGray(t, grayShape{voters: 5, every: time.Second}, func(g *grayRun) {
 			s, err := g.Member(g.follower).Session(g.ctx)
@@ -473,6 +479,7 @@ func TestLeaderLeavesHighLatencyLinksAtOnce(t *testing.T) {
 
 // The closest voter keeps pausing, but happens to run when the leader steps down.
 func TestLeaderPassesOverAVoterThatHasJustPaused(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
 		pausing, cut := g.follower, g.other
 		for _, i := range g.except(pausing) {
@@ -505,6 +512,7 @@ func TestPausingVoterMovesNoLeadership(t *testing.T) {
 
 // The old leader hears of the new term first, and is closer to the other voters.
 func TestLeaderLeavesTheElectionToADistantSuccessor(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for round := range testsize.Pick(6, 30) {
 		runGray(t, grayShape{voters: 5, every: time.Hour}, func(g *grayRun) {
 			g.links(g.other, func(a, b string) { g.Network().Slow(a, b, 20*time.Millisecond) })
@@ -521,6 +529,7 @@ func TestLeaderLeavesTheElectionToADistantSuccessor(t *testing.T) {
 }
 
 func TestLeaderLeavesCutLinkOnSlowDisks(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for after := 1500 * time.Millisecond; after < 3*time.Second; after += 500 * time.Millisecond {
 		runGray(t, grayShape{voters: 5}, func(g *grayRun) {
 			g.slowDisks(1300 * time.Millisecond)
@@ -538,6 +547,7 @@ func TestLeaderLeavesCutLinkOnSlowDisks(t *testing.T) {
 
 // An idle link does not show that its bandwidth is low, so its voter may be handed the leadership.
 func TestSuccessorLeavesLowBandwidthLinks(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for name, leave := range map[string]func(g *grayRun){
 		"a stalled disk": func(g *grayRun) { g.StallDisk(g.leader, time.Hour) },
 		"a shutdown":     func(g *grayRun) { g.must(g.Member(g.leader).Shutdown(g.ctx)) },
@@ -594,6 +604,7 @@ func (g *grayRun) flood(i, rate int) (stop func()) {
 
 // The link carries any single value quickly, but not all of them.
 func TestLeaderLeavesALinkThatCarriesLessThanIsWritten(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, rate := range []int{200 << 10, 600 << 10} {
 		runGray(t, grayShape{}, func(g *grayRun) {
 			g.Network().Narrow(zktest.Name(g.leader), zktest.Name(g.follower), rate)
@@ -609,6 +620,7 @@ func TestLeaderLeavesALinkThatCarriesLessThanIsWritten(t *testing.T) {
 
 // The closest voter lags too, though not yet by 3 s. It would not get the log in time.
 func TestLeaderPassesOverAVoterThatBeginsToLag(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{voters: 5}, func(g *grayRun) {
 		for _, far := range g.except(g.leader, g.follower, g.other) {
 			for _, i := range g.except(far, g.other) {
@@ -649,6 +661,7 @@ func TestLeaderLeavesAHighLatencyLinkAndALowBandwidthOne(t *testing.T) {
 
 // Each batch arrives in time, and the rest waits in the follower's queue.
 func TestLeaderLeavesLinksBehindWhichAFollowersWritesPileUp(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 500_000) })
 		s, err := g.Member(g.follower).Session(g.ctx)
@@ -663,6 +676,7 @@ func TestLeaderLeavesLinksBehindWhichAFollowersWritesPileUp(t *testing.T) {
 }
 
 func TestLeaderLeavesLowBandwidthLinksAgainAndAgain(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		s, err := g.Member(g.follower).Session(g.ctx)
 		g.must(err)
@@ -682,6 +696,7 @@ func TestLeaderLeavesLowBandwidthLinksAgainAndAgain(t *testing.T) {
 
 // The bandwidth of the links is low while the leader measures them, and high when the other voter does.
 func TestLinksThatHealDuringATestMoveNoLeadership(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for throttled := 3 * time.Second; throttled < 5*time.Second; throttled += testsize.Pick(500*time.Millisecond, 100*time.Millisecond) {
 		runGray(t, grayShape{}, func(g *grayRun) {
 			defer g.flood(g.leader, 60_000)()
@@ -699,6 +714,7 @@ func TestLinksThatHealDuringATestMoveNoLeadership(t *testing.T) {
 // Only the former leader reaches the cut voter, and small probes cross any link. It gets the
 // leadership back once its links are repaired, and not before.
 func TestLeadershipReturnsOnlyToRepairedLinks(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.links(g.leader, func(a, b string) { g.Network().Narrow(a, b, 20_000) })
 		g.burst()
@@ -717,6 +733,7 @@ func TestLeadershipReturnsOnlyToRepairedLinks(t *testing.T) {
 
 // Any leader's links have too little bandwidth for this load, as if it filled its network card.
 func TestLeadershipSettlesIfEveryLeaderHasLowBandwidth(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		defer g.flood(g.other, 60_000)()
 		throttled := -1
@@ -762,6 +779,7 @@ func TestClientOpensASessionWhileWritesTakeSeconds(t *testing.T) {
 
 // No other leader would serve that member better.
 func TestLargeValueCrossesAFollowersLowBandwidthLinks(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{every: 5 * time.Second}, func(g *grayRun) {
 		g.links(g.follower, func(a, b string) { g.Network().Narrow(a, b, 20_000) })
 		s, err := g.Member(g.leader).Session(g.ctx)
@@ -805,6 +823,7 @@ func TestSuccessorLeavesVeryHighLatencyLinks(t *testing.T) {
 
 // Its followers still hear it between its pauses, and would vote for nobody else.
 func TestLeaderThatKeepsPausingIsVetoed(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	var terms []uint64
 	for range 5 { // who wins an election is left to chance
 		runGray(t, grayShape{voters: 5}, func(g *grayRun) {
@@ -825,6 +844,7 @@ func TestLeaderThatKeepsPausingIsVetoed(t *testing.T) {
 }
 
 func TestFormerLeaderThatIsNeededIsElectedAgain(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		g.Crash(g.other)
 		sleep(g.ctx, 5*time.Second)
@@ -853,6 +873,7 @@ func TestElectionIsQuickAfterAPauseOfAll(t *testing.T) {
 
 // Each answer waits for the end of a pause.
 func TestLeaderThatKeepsPausingLeavesACutLink(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{observers: 1}, func(g *grayRun) {
 		g.links(3, func(a, b string) { g.Network().Slow(a, b, 700*time.Millisecond) })
 		defer g.flap(millis(850), millis(5), func() { g.Pause(g.leader) }, func() { g.Resume(g.leader) })()

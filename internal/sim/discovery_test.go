@@ -28,7 +28,7 @@ var bootstrapSeeds = flag.Int("sim.bootstraps", 0, "seeds of TestDiscoveryBootst
 // never more than one ensemble, and in the end all are in it.
 func TestDiscoveryBootstrapsOneEnsemble(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*bootstrapSeeds, testsize.Pick(15, 30))
+	n := cmp.Or(*bootstrapSeeds, testsize.Scale(3, 15, 30))
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()

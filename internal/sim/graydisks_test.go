@@ -150,6 +150,7 @@ func TestSlowSnapshotsHoldUpNoWrite(t *testing.T) {
 
 // Whichever follower is slow, and whenever in its write the leader crashes (P25).
 func TestElectionWaitsForSlowVoter(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, slowFor := range []time.Duration{10 * time.Millisecond, 250 * time.Millisecond, 5700 * time.Millisecond} {
 		for swap := range 2 {
 			t.Run(fmt.Sprint(slowFor, "/", swap), func(t *testing.T) {
@@ -249,6 +250,7 @@ func TestStuckElectionBlamesTheDisk(t *testing.T) {
 
 // Its writes take longer than they count as recent.
 func TestVerySlowLeaderHandsOver(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, each := range []time.Duration{4 * time.Second, 4500 * time.Millisecond, 4900 * time.Millisecond} {
 		for _, every := range []time.Duration{0, 7 * time.Second} {
 			t.Run(fmt.Sprint(each, "/", every), func(t *testing.T) {
@@ -272,6 +274,7 @@ func TestVerySlowLeaderHandsOver(t *testing.T) {
 
 // Voters that have nothing to write do not know that their disks have stalled too.
 func TestLeaderStaysIfIdleDisksStall(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, voters := range []int{3, 5} {
 		for _, lag := range []time.Duration{50 * time.Millisecond, 3900 * time.Millisecond} {
 			runGray(t, grayShape{voters: voters, every: time.Hour}, func(g *grayRun) {
@@ -290,6 +293,7 @@ func TestLeaderStaysIfIdleDisksStall(t *testing.T) {
 }
 
 func TestSlowLeaderMindsCutLinks(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	t.Run("no other voter reaches a quorum", func(t *testing.T) {
 		runGray(t, grayShape{}, func(g *grayRun) {
 			g.CutLink(g.follower, g.other)
@@ -314,6 +318,7 @@ func TestSlowLeaderMindsCutLinks(t *testing.T) {
 }
 
 func TestLeaderThatStallsAgainHandsOverAgain(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{}, func(g *grayRun) {
 		for round := range 3 {
 			l := g.leads()
@@ -330,6 +335,7 @@ func TestLeaderThatStallsAgainHandsOverAgain(t *testing.T) {
 // Three of five voters are left, and only the one with a fast disk has the log to win.
 // The other two find each other first, and write nothing until there is a leader.
 func TestElectionFindsTheOnlyVoterThatCanWin(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for name, c := range map[string]struct{ before, after, limit time.Duration }{
 		"the disks were slow": {4 * time.Second, 0, 4 * time.Second},
 		"the disks are slow":  {time.Second, time.Second, 9 * time.Second},

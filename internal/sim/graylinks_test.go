@@ -17,6 +17,7 @@ import (
 
 // The session of a member cannot move, so leadership does (P23).
 func TestLeaderLeavesCutLink(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	both := func(g *grayRun, i int) { g.CutLink(g.leader, i) }
 	for name, row := range map[string]struct {
 		shape grayShape
@@ -53,6 +54,7 @@ func TestLeaderLeavesCutLink(t *testing.T) {
 
 // No voter reaches more members than the leader does.
 func TestLeaderStaysIfNoVoterIsBetter(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for name, fault := range map[string]func(g *grayRun){
 		"a follower is down":     func(g *grayRun) { g.must(g.Crash(g.follower)) },
 		"a follower is isolated": func(g *grayRun) { g.Isolate(g.follower) },
@@ -86,6 +88,7 @@ func TestLeadershipSettlesIfEachVoterMissesAnObserver(t *testing.T) {
 
 // An observer is down, so the voters probe each other all the time.
 func TestHealthyEnsembleHasNoElections(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	t.Parallel()
 	for name, begin := range map[string]func(g *grayRun) (stop func()){
 		"idle":       func(*grayRun) func() { return func() {} },
@@ -114,6 +117,7 @@ func TestHealthyEnsembleHasNoElections(t *testing.T) {
 }
 
 func TestFlappingLinkDoesNotPassLeadershipRound(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for name, row := range map[string]struct {
 		fault func(g *grayRun)
 		most  uint64 // elections in 100 s
@@ -140,6 +144,7 @@ func TestFlappingLinkDoesNotPassLeadershipRound(t *testing.T) {
 }
 
 func TestLeaderLeavesSlowLinks(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, oneWay := range []time.Duration{200 * time.Millisecond, 400 * time.Millisecond} {
 		t.Run(oneWay.String(), func(t *testing.T) {
 			runGray(t, grayShape{}, func(g *grayRun) {
@@ -219,6 +224,7 @@ func TestSlowFollowerLinkIsNamed(t *testing.T) {
 
 // The leader keeps the log that follows the snapshot (D31).
 func TestFollowerCatchesUpOverLowBandwidthLink(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	shape := grayShape{every: time.Minute, configure: func(_ int, cfg *zk.Config) { cfg.SnapshotBytes = 256 << 10 }}
 	runGray(t, shape, func(g *grayRun) {
 		s, err := g.Member(g.leader).Session(g.ctx)
@@ -249,6 +255,7 @@ func TestFollowerCatchesUpOverLowBandwidthLink(t *testing.T) {
 
 // A poll times out on such a link, but heartbeats do not, so nobody campaigns.
 func TestLeaderLeavesLinksThatOutlastAPoll(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runGray(t, grayShape{every: 2 * time.Second}, func(g *grayRun) {
 		for _, oneWay := range []time.Duration{300 * time.Millisecond, 600 * time.Millisecond} {
 			g.links(g.leader, func(a, b string) { g.Network().Slow(a, b, oneWay) })
@@ -263,6 +270,7 @@ func TestLeaderLeavesLinksThatOutlastAPoll(t *testing.T) {
 }
 
 func TestSlowDiskHandsOverToAVoterWithFastLinks(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for far := range 2 { // whichever comes first
 		runGray(t, grayShape{voters: 5, every: time.Second}, func(g *grayRun) {
 			others := g.except(g.leader)
@@ -278,6 +286,7 @@ func TestSlowDiskHandsOverToAVoterWithFastLinks(t *testing.T) {
 
 // The cut may come while the leader asks that follower about the vanished host.
 func TestLeaderLeavesCutLinkBesideAVanishedHost(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for after := 3 * time.Second; after < testsize.Pick(5*time.Second, 25*time.Second); after += time.Second {
 		runGray(t, grayShape{observers: 1, every: time.Second}, func(g *grayRun) {
 			g.Isolate(3)
@@ -290,6 +299,7 @@ func TestLeaderLeavesCutLinkBesideAVanishedHost(t *testing.T) {
 }
 
 func TestJitterOnAllLinksMovesNoLeadership(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	t.Parallel()
 	for least, most := range map[int]int{1: 300, 40: 125} { // the second is often just too slow for a good link
 		runGray(t, grayShape{every: time.Second}, func(g *grayRun) {

@@ -25,7 +25,7 @@ var lastingSeeds = flag.Int("sim.lasting", 0, "seeds of TestLastingFaults; 0 let
 // none in the second half of a run.
 func TestLastingFaults(t *testing.T) {
 	t.Parallel()
-	seeds, waits := cmp.Or(*lastingSeeds, testsize.Pick(3, 100)), newWaits()
+	seeds, waits := cmp.Or(*lastingSeeds, testsize.Scale(1, 3, 100)), newWaits()
 	t.Cleanup(func() { waits.judge(t, seeds) })
 	for i := range seeds {
 		seed := *first + uint64(i)

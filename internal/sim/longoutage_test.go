@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 )
 
@@ -56,6 +57,7 @@ func TestSlowMemberRevivesNoSessionBeforeItHasCaughtUp(t *testing.T) {
 
 // The others write all the time, so each response names a write that the member still lacks.
 func TestSlowMemberThatKeepsUpRevivesItsSession(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	const timeout = 10 * time.Second
 	runWithTimeout(t, timeout, func(g *grayRun) {
 		s, err := g.Member(theObserver).Session(g.ctx)
@@ -73,6 +75,7 @@ func TestSlowMemberThatKeepsUpRevivesItsSession(t *testing.T) {
 
 // One heartbeat follows the other, so the member never has all that the last response names.
 func TestDistantMemberThatOpensSessionsRevivesItsOwn(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runWithTimeout(t, shortTimeout, func(g *grayRun) {
 		m := g.Member(theObserver)
 		s, err := m.Session(g.ctx)
@@ -94,6 +97,7 @@ func TestDistantMemberThatOpensSessionsRevivesItsOwn(t *testing.T) {
 }
 
 func TestNewLeaderLeavesACutObserver(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for name, c := range map[string]struct{ oneWay, timeout time.Duration }{
 		"a close one":                  {time.Millisecond, shortTimeout},
 		"a far one with long sessions": {120 * time.Millisecond, 10 * time.Second},

@@ -24,7 +24,7 @@ var neighbourSeeds = flag.Int("sim.neighbours", 0, "seeds of TestNeighboursReuse
 // its own ensemble, and a pod that runs loses nothing (D70).
 func TestNeighboursReuseAddresses(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, cmp.Or(*neighbourSeeds, testsize.Pick(4, 48)), func(t *testing.T, seed uint64) {
+	eachSeed(t, cmp.Or(*neighbourSeeds, testsize.Scale(1, 4, 48)), func(t *testing.T, seed uint64) {
 		newCloud(t, seed, cloudConfig{usePeers: seed%2 == 0, diskless: seed/2%2 == 0, lag: dnsLags[seed/4%3]}).reuseAddresses()
 	})
 }
@@ -100,6 +100,7 @@ func TestFailoverNeedsNoDNS(t *testing.T) {
 
 // Packets to a pod's old address vanish, and the DNS keeps that for a while.
 func TestMovedMemberIsReachedAtOnce(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
 	for _, usePeers := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -64,6 +65,7 @@ func (g *grayRun) electAfterPreVote(winner int, before func()) {
 // The new leader's heartbeats get through, but its epoch waits behind a value. On the wider
 // link they are quick, so only padded probes show the cause.
 func TestNewLeaderLeavesLowBandwidthLinksSoon(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, rate := range []int{14_000, 64_000} {
 		t.Run(fmt.Sprint(rate), func(t *testing.T) {
 			var shaper bottlenecks
@@ -79,6 +81,7 @@ func TestNewLeaderLeavesLowBandwidthLinksSoon(t *testing.T) {
 }
 
 func TestNewLeaderLeavesLowBandwidthLinksSoonAfterSlowVotes(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	var shaper bottlenecks
 	runGray(t, grayShape{voters: 5, configure: shaper.configure}, func(g *grayRun) {
 		degraded := g.except(g.leader)[0]
@@ -94,6 +97,7 @@ func TestNewLeaderLeavesLowBandwidthLinksSoonAfterSlowVotes(t *testing.T) {
 // One voter has the value already, so only two lag. They are needed, but another leader would
 // reach them.
 func TestNewLeaderLeavesLowBandwidthLinksForFewVoters(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	var shaper bottlenecks
 	runGray(t, grayShape{voters: 5, configure: shaper.configure}, func(g *grayRun) {
 		others := g.except(g.leader)
@@ -106,6 +110,7 @@ func TestNewLeaderLeavesLowBandwidthLinksForFewVoters(t *testing.T) {
 
 // The second degraded voter is the closest to the first, and so has voted soonest.
 func TestNewLeaderLeavesToNoLowBandwidthVoter(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, rate := range []int{25_000, 150_000} {
 		t.Run(fmt.Sprint(rate), func(t *testing.T) {
 			var shaper bottlenecks
@@ -146,6 +151,7 @@ func TestProbesLeaveRoomOnANeededLink(t *testing.T) {
 
 // Its heartbeats are slow, and its epoch waits for the disks. But that is no fault of its entries.
 func TestNewLeaderStaysIfAllLinksHaveHighLatency(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, c := range []struct {
 		name    string
 		atVote  time.Duration // one way
@@ -170,6 +176,7 @@ func TestNewLeaderStaysIfAllLinksHaveHighLatency(t *testing.T) {
 
 // The hung voter has answered the pre-vote quickly. But the others could elect no leader with it.
 func TestNewLeaderStaysIfOnlyAPreVoteWasQuick(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	var shaper bottlenecks
 	runGray(t, grayShape{voters: 5, configure: shaper.configure}, func(g *grayRun) {
 		next := g.follower

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -96,6 +97,7 @@ func (g *bottleneckRun) wantQuick(length time.Duration, members ...int) {
 }
 
 func TestLeaderLeavesIfItReceivesSlowly(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, rate := range []int{30_000, 70_000} {
 		runBottleneck(t, grayShape{}, func(g *bottleneckRun) {
 			g.limitReceiving(g.leader, rate)
@@ -107,6 +109,7 @@ func TestLeaderLeavesIfItReceivesSlowly(t *testing.T) {
 }
 
 func TestLeaderLeavesIfALargeValueArrivesSlowly(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for rate, size := range map[int]int{100_000: 1 << 20, 1 << 20: 12 << 20} {
 		runBottleneck(t, grayShape{}, func(g *bottleneckRun) {
 			g.limitReceiving(g.leader, rate)
@@ -117,6 +120,7 @@ func TestLeaderLeavesIfALargeValueArrivesSlowly(t *testing.T) {
 }
 
 func TestLowBandwidthLeaderLeavesBesideASecondDegradedVoter(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, far := range []bool{true, false} {
 		runBottleneck(t, grayShape{voters: 5}, func(g *bottleneckRun) {
 			g.limitSending(g.leader, 100_000)
@@ -134,6 +138,7 @@ func TestLowBandwidthLeaderLeavesBesideASecondDegradedVoter(t *testing.T) {
 }
 
 func TestLeaderThatHardlySendsIsReplaced(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, rate := range []int{2000, 10_000} {
 		runBottleneck(t, grayShape{}, func(g *bottleneckRun) {
 			for _, i := range g.all() {
@@ -146,6 +151,7 @@ func TestLeaderThatHardlySendsIsReplaced(t *testing.T) {
 }
 
 func TestLeaderLeavesAgainIfItHasLowBandwidthAgain(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, lasts := range []time.Duration{10 * time.Second, 14 * time.Second} {
 		runBottleneck(t, grayShape{}, func(g *bottleneckRun) {
 			first, heal := context.WithCancel(g.ctx)
@@ -164,6 +170,7 @@ func TestLeaderLeavesAgainIfItHasLowBandwidthAgain(t *testing.T) {
 }
 
 func TestLeadersThatHaveLowBandwidthInTurnAllLeave(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runBottleneck(t, grayShape{}, func(g *bottleneckRun) {
 		for _, i := range g.all() {
 			g.stream(g.Member(i), 15_000)
@@ -185,6 +192,7 @@ func TestLeadersThatHaveLowBandwidthInTurnAllLeave(t *testing.T) {
 }
 
 func TestFormerLeadersLargeWriteMovesNoLeadership(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	runBottleneck(t, grayShape{}, func(g *bottleneckRun) {
 		g.limitSending(g.leader, 500_000)
 		go g.set(g.ctx, g.Member(g.leader), 16<<20)
@@ -214,6 +222,7 @@ func TestLargeWriteLeavesAMemberThatSendsSlowly(t *testing.T) {
 }
 
 func TestMemberWhoseWritesPileUpKeepsNoLockOrClient(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a lasting fault")
 	for _, rate := range []int{4000, 400_000} {
 		runBottleneck(t, grayShape{}, func(g *bottleneckRun) {
 			healthy := zktest.Name(g.other)

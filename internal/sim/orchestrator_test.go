@@ -31,7 +31,7 @@ var (
 // them at the same time (P1, P13, P20).
 func TestOrchestrator(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*fleets, testsize.Pick(3, 12)) // three seeds have every workload, and six both kinds of Deployment
+	n := cmp.Or(*fleets, testsize.Scale(1, 3, 12)) // three seeds have every workload, and six both kinds of Deployment
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()

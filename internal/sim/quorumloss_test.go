@@ -413,6 +413,7 @@ func (o *outage) loseAgain() {
 // Two operators call at once, while a survivor crashes or is partitioned at a
 // random moment. They then call until it works. The lost voters return at the end.
 func TestInterruptedQuorumRecovery(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
 	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(3, 18))); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -493,6 +494,7 @@ func (o *outage) isListed(by, i int) bool {
 
 // Fifty members lose three of five voters and an observer. One survivor is slow.
 func TestQuorumRecoveryOfFifty(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
 	size := testsize.Pick(12, 50)
 	inOutage(t, *first, size, 5, func(o *outage) {
@@ -517,6 +519,7 @@ func TestQuorumRecoveryOfFifty(t *testing.T) {
 // Two voters crash together under load, and the orchestrator replaces them. The
 // new pods wait for the recovery, and then join.
 func TestOrchestratorRecoversQuorum(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
 	for _, w := range [...]workload{deployment, statefulSet} {
 		t.Run(fmt.Sprint("workload=", w), func(t *testing.T) {

@@ -26,7 +26,7 @@ var rejoinSeeds = flag.Int("sim.rejoins", 0, "seeds of TestJoinsSurviveRestarts;
 // without its vote, or leads by a part of the log. One that is demoted then stays an observer.
 func TestJoinsSurviveRestarts(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, cmp.Or(*rejoinSeeds, testsize.Pick(3, 48)), func(t *testing.T, seed uint64) {
+	eachSeed(t, cmp.Or(*rejoinSeeds, testsize.Scale(1, 3, 48)), func(t *testing.T, seed uint64) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 		defer cancel()
 		r := newRollout(t, seed)

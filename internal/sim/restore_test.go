@@ -23,6 +23,7 @@ import (
 // partitioned, while leaders and restoring members crash, and by callers that
 // give up. No lock ever has two valid holders (P11, HELD-S1, HELD-S2).
 func TestRestoreNeverGivesALockTwoHolders(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
 	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 8))); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

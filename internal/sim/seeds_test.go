@@ -43,7 +43,7 @@ func TestNeighboursWithSeedLists(t *testing.T) {
 // TestSeedListsFormOneEnsemble starts six pods whose lists link them, but only just.
 func TestSeedListsFormOneEnsemble(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, cmp.Or(*bootstrapSeeds, testsize.Pick(4, 40)), func(t *testing.T, seed uint64) {
+	eachSeed(t, cmp.Or(*bootstrapSeeds, testsize.Scale(2, 4, 40)), func(t *testing.T, seed uint64) {
 		w := newCloud(t, seed, cloudConfig{})
 		for _, p := range w.pods[1] {
 			p.id += p.id

@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	t.Cleanup(func() { t.Log(&total) })
-	list := []uint64{2, 15} // one has clients, and the other five members that change
+	list := []uint64{2, 15}[:testsize.Scale(1, 2, 2)] // one has clients, and the other five members that change
 	if *seeds > 0 || *first != 1 || testsize.Long() {
 		list = nil
 		for i := range cmp.Or(*seeds, testsize.Pick(2, 9)) {

@@ -779,6 +779,7 @@ func nothingKept(t tester, s *State) {
 // A transaction does what its operations do one by one, except for zxids. It
 // fails where they first fail.
 func TestTxnEqualsItsOpsOneByOne(t *testing.T) {
+	testsize.SkipByDefault(t, "it draws many transactions")
 	rapid.Check(t, func(t *rapid.T) {
 		whole, single := newWorld(), newWorld()
 		a, b := whole.open(Identity{"digest", "u:1"}), single.open(Identity{"digest", "u:1"})

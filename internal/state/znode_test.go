@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 func liveHeap() (m runtime.MemStats) {
@@ -52,6 +54,7 @@ func TestZnodeTakesWhatTheManualSays(t *testing.T) {
 // A znode of 100 bytes takes two objects and about 230 bytes, however it was
 // written and whatever its ACL (D24).
 func TestZnodeTakesTwoObjects(t *testing.T) {
+	testsize.SkipByDefault(t, "it builds a large tree")
 	const count = 20_000
 	before := liveHeap()
 	w := newWorld()

@@ -28,6 +28,15 @@ func Pick[T any](quick, long T) T {
 	return quick
 }
 
+// Scale is [Pick] for a value that has a third, smallest size in an everyday run,
+// such as a number of costly seeds.
+func Scale[T any](byDefault, quick, long T) T {
+	if Default() {
+		return byDefault
+	}
+	return Pick(quick, long)
+}
+
 // LongOnly skips a test unless this run has the long sizes. why says what makes
 // the test slow.
 func LongOnly(t testing.TB, why string) {
@@ -38,7 +47,7 @@ func LongOnly(t testing.TB, why string) {
 }
 
 // SkipByDefault skips a test unless ZK_TEST_LONG is set. Unlike [LongOnly] it lets
-// the test run with -short, so that the race detector sees it.
+// the test run with -short, so that CI runs it for every change.
 func SkipByDefault(t testing.TB, why string) {
 	t.Helper()
 	if Default() {

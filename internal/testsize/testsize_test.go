@@ -22,7 +22,7 @@ func (r *row) Skip(...any) { r.skipped = true }
 
 func TestSizes(t *testing.T) {
 	type outcome struct {
-		size                   string
+		size, scale            string
 		longOnly, notByDefault bool // whether such a test runs
 		rows                   int  // of 100
 	}
@@ -32,18 +32,18 @@ func TestSizes(t *testing.T) {
 		short    bool
 		want     outcome
 	}{
-		{"", false, outcome{"quick", false, false, 25}},
-		{"0", false, outcome{"quick", false, false, 25}},
-		{"", true, outcome{"quick", false, false, 25}},
-		{"1", true, outcome{"quick", false, true, 25}},
-		{"1", false, outcome{"long", true, true, 100}},
+		{"", false, outcome{"quick", "default", false, false, 25}},
+		{"0", false, outcome{"quick", "default", false, false, 25}},
+		{"", true, outcome{"quick", "default", false, false, 25}},
+		{"1", true, outcome{"quick", "quick", false, true, 25}},
+		{"1", false, outcome{"long", "long", true, true, 100}},
 	} {
 		t.Setenv("ZK_TEST_LONG", c.variable)
 		flag.Set("test.short", fmt.Sprint(c.short))
 		longOnly, notByDefault := &row{TB: t}, &row{TB: t}
 		LongOnly(longOnly, "")
 		SkipByDefault(notByDefault, "")
-		got := outcome{Pick("quick", "long"), !longOnly.skipped, !notByDefault.skipped, 0}
+		got := outcome{Pick("quick", "long"), Scale("default", "quick", "long"), !longOnly.skipped, !notByDefault.skipped, 0}
 		for i := range 100 {
 			r := &row{TB: t}
 			LongUnless(r, i < 25)

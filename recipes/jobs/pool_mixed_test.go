@@ -39,6 +39,7 @@ func (s *scene) skip(d time.Duration) {
 
 // Q-S7: the canary needs 30 s for these jobs. In bursts it would get two of each.
 func TestCanaryGetsAllJobsOfANewKind(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a long rollout")
 	onMember(t, slog.DiscardHandler, func(t *testing.T, ctx context.Context, s *scene) {
 		old, canary := s.pool(), s.pool()
 		sendMail.Handle(old, succeed)
@@ -57,6 +58,7 @@ func TestCanaryGetsAllJobsOfANewKind(t *testing.T) {
 
 // Q-S7, Q-S10: neither attempts nor snoozes change the hour that a job is left to others.
 func TestRemovedKindEndsAfterAnHour(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a long rollout")
 	for name, again := range map[string]func(context.Context, *jobs.Job[int], time.Duration) error{
 		"attempts": func(_ context.Context, _ *jobs.Job[int], d time.Duration) error {
 			return recipes.RetryAfter(errors.New("closed"), d)
@@ -122,6 +124,7 @@ func TestLogNamesTheKind(t *testing.T) {
 // Three instances run short and long jobs, reminders and a kind that fails. A
 // rolling release adds the kind reindex, and removes fax.
 func TestMixedPoolThroughARelease(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a long rollout")
 	for seed := range uint64(testsize.Pick(1, 10)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			onMember(t, slog.DiscardHandler, func(_ *testing.T, _ context.Context, s *scene) {

@@ -11,11 +11,13 @@ import (
 	"testing"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/spf13/cobra"
 )
 
 // The four tasks that docs/zkctl.md describes work on an ensemble of three.
 func TestDocumentedTasksWork(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs every task of the page")
 	text, err := os.ReadFile("../../../../docs/zkctl.md")
 	must(t, err)
 	dir, ids := t.TempDir(), []string{"a", "b", "c"}
@@ -136,6 +138,7 @@ func TestDocumentedOutputMatches(t *testing.T) {
 // The self-contained examples in the help succeed. Each command's examples run
 // in order, on a separate tree.
 func TestHelpExamplesRun(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs every example of the help")
 	_, addr := serve(t, "--words", "mntr")
 	dir := t.TempDir()
 	t.Setenv("PATH", filepath.Dir(program)+string(os.PathListSeparator)+os.Getenv("PATH"))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 )
 
@@ -46,6 +47,7 @@ func TestQueueShowsAndDeletesRetries(t *testing.T) {
 }
 
 func TestQueueActsOnManyJobs(t *testing.T) {
+	testsize.SkipByDefault(t, "it starts many commands")
 	t.Parallel()
 	m, addr := embed(t)
 	useServers(t, addr)

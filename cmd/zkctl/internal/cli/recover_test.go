@@ -17,6 +17,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // One surviving member of three can serve the data again on its own.
@@ -52,6 +53,7 @@ func TestRecoverServesFromOneMember(t *testing.T) {
 
 // These are the steps of "Clocks that were ahead" in recovery.md.
 func TestWayBackFromATimeInTheFuture(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs several servers in real time")
 	t.Parallel()
 	ctx, dir := t.Context(), t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }

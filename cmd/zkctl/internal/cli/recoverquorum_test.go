@@ -21,6 +21,7 @@ import (
 
 // The last of three processes serves again without a restart.
 func TestRecoverQuorumKeepsSurvivorRunning(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs several servers in real time")
 	t.Parallel()
 	ids, addrs := []string{"a", "b", "c"}, freeAddrs(t, 3)
 	var members []*process

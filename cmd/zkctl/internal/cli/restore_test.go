@@ -116,6 +116,7 @@ func TestImportReadsHandwrittenJSON(t *testing.T) {
 // A backup is a consistent snapshot, even while transactions change many znodes
 // together (BAK-1).
 func TestBackupIsConsistent(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes large trees")
 	_, addr := serve(t)
 	t.Setenv("ZK_SERVERS", addr)
 	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{addr}})

@@ -50,6 +50,7 @@ func TestFullTreeNamesItsLimit(t *testing.T) {
 // As on ZooKeeper, a session has any number of ephemerals, and jute.maxbuffer
 // makes room for larger values.
 func TestServeAcceptsWhatZooKeeperDoes(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes large trees")
 	dir := t.TempDir()
 	config, file := filepath.Join(dir, "zoo.cfg"), filepath.Join(dir, "backup")
 	must(t, os.WriteFile(config, []byte("clientPort=0\njute.maxbuffer=0x400000\ndataDir="+filepath.ToSlash(dir)), 0o600))
@@ -189,6 +190,7 @@ func fillWithLargest(t *testing.T, addr string) (size int) {
 
 // The znodes come from a backup, whose zxid is also beyond what a float64 holds.
 func TestVersionsAndZxidsAroundTheirEnds(t *testing.T) {
+	testsize.SkipByDefault(t, "it starts many commands")
 	t.Parallel()
 	const zxid = 1<<53 + 1
 	versions := map[string][]int32{"/sign": {1<<31 - 1, -1 << 31, -1<<31 + 1}, "/any": {-3, -2, 0}}

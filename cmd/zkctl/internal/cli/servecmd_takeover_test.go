@@ -162,6 +162,7 @@ func TestServeTakesThePlaceOfZooKeeper(t *testing.T) {
 // The copy is killed, and then all members. No client gets in before a second
 // copy has verified the tree, without what the source has deleted (OP-87, OP-88).
 func TestNoDoorOpensBeforeALiveMigrationIsVerified(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs several servers in real time")
 	t.Parallel()
 	_, old := serve(t)
 	zkctl(t, "create /invoice 41\ncreate /gone", "--server", old).want(t, 0, "/invoice\n/gone\n")

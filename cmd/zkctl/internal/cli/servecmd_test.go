@@ -22,6 +22,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/certs/certstest"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport"
 )
 
@@ -269,6 +270,7 @@ func mode(addr string) string {
 
 // A client's watch survives the kill of the leader of three processes.
 func TestWatchSurvivesLeaderKill(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs several servers in real time")
 	t.Parallel()
 	ids := []string{"a", "b", "c"}
 	var flags []string
@@ -565,6 +567,7 @@ func TestServeOpensConsole(t *testing.T) {
 // The CA and all certificates of an ensemble and its clients are replaced while
 // it serves.
 func TestCertificatesRotateWhileServing(t *testing.T) {
+	testsize.SkipByDefault(t, "it runs several servers in real time")
 	t.Parallel()
 	old, next := certstest.NewAuthority(t), certstest.NewAuthority(t)
 	ca := filepath.Join(t.TempDir(), "ca")

@@ -155,6 +155,7 @@ func TestOldLocksHaveExpiredBeforeAnyMemberServes(t *testing.T) {
 // Whenever members crash or are partitioned, none serves anything but the whole
 // tree (OP-80).
 func TestTakeoverSurvivesFaults(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates many takeovers")
 	for seed := range uint64(testsize.Pick(3, 30)) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -121,7 +121,7 @@ func (e *ensemble) wantZnodes(want []*Record, k kept) {
 // TestRoundTrips copies random trees with every method.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*seeds, testsize.Pick[uint64](4, 8))
+	n := cmp.Or(*seeds, testsize.Scale[uint64](1, 4, 8))
 	for seed := uint64(1); seed <= n; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()

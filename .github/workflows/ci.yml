@@ -45,7 +45,7 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
-      - run: go test -timeout 30m ./...
+      - run: ZK_TEST_LONG=1 go test -short -timeout 30m ./...
 
   windows:
     runs-on: windows-latest
@@ -59,7 +59,9 @@ jobs:
           go-version: "1.26"
       - run: go build ./...
       # The packages of `.ci/run long wine`. Tests of zkctl and of the manual need sh and signals.
-      - run: go test -timeout 30m . ./internal/raftstore ./internal/busyfile ./transport/... ./internal/raftnet ./internal/socket
+      - run: go test -short -timeout 30m . ./internal/raftstore ./internal/busyfile ./transport/... ./internal/raftnet ./internal/socket
+        env:
+          ZK_TEST_LONG: "1"
 
   vuln:
     runs-on: ubuntu-latest

@@ -71,9 +71,7 @@ var alertCases = []struct{ name, series, want string }{
 }
 
 func TestAlertsFire(t *testing.T) {
-	if _, err := exec.LookPath("promtool"); err != nil {
-		t.Skip("SKIPPED: there is no promtool: run internal/e2e/install with ZK_TEST_LONG=1")
-	}
+	needFiles(t, "promtool")
 	rules, err := filepath.Abs("../../docs/alerts.yml")
 	must(t, err)
 	type object = map[string]any

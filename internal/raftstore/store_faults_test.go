@@ -11,8 +11,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/testkit"
 )
 
 // fault is what happens to one call.
@@ -147,9 +150,14 @@ func (f *failures) note(err error) {
 	f.errs = append(f.errs, err)
 }
 
-// only returns the one failure.
+// only returns the one failure. The store calls Fail a moment after it has woken its callers.
 func (f *failures) only(t *testing.T) error {
 	t.Helper()
+	testkit.Poll(time.Millisecond, time.Minute)(t, "Fail was not called", func() bool {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return len(f.errs) > 0
+	})
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.errs) != 1 {

@@ -89,6 +89,7 @@ func (t *tree) indexJob(n *Znode, delta int) {
 		x = &queueIndex{free: newSorted(lessFree, t.freeEntries)}
 		t.queues[strings.Clone(queue)] = x
 	}
+	t.memory -= x.memory()
 	switch key, _ := layout.SplitID(e.ID); {
 	case key != "":
 		x.changeKeyed(keyedEntry{key, e.Seq, n}, kind == layout.QueueClaims, delta)
@@ -104,6 +105,7 @@ func (t *tree) indexJob(n *Znode, delta int) {
 			x.setFree(freeEntryOf(entry, e), delta < 0)
 		}
 	}
+	t.memory += x.memory()
 	x.size += delta
 	if x.size == 0 {
 		delete(t.queues, queue)

@@ -51,6 +51,7 @@ type tree struct {
 
 	bytes      int64 // of paths and data (DM-123)
 	aclBytes   int64 // of the ACLs of all znodes, each counted by itself
+	memory     int64 // see State.Memory
 	ephemerals int
 	timed      int    // znodes with a TTL
 	sum        uint64 // of all znodes' hashes: the digest, whatever the order of changes
@@ -112,6 +113,7 @@ func (t *tree) link(n, p *Znode) {
 	t.vers.lastCzxid = max(t.vers.lastCzxid, n.Czxid)
 	t.nodes.put(n)
 	t.bytes += n.bytes()
+	t.memory += n.linkedMemory()
 	t.aclBytes += n.ACL().size()
 	if n.Path() == "/" {
 		t.root = n
@@ -120,6 +122,7 @@ func (t *tree) link(n, p *Znode) {
 		if dir.children == nil {
 			t.suspendDeadline(p)
 			dir.children = newSorted(lessNode, t.free)
+			t.memory += directoryMemory
 		}
 		btreeOf(dir.children).ReplaceOrInsert(n)
 		if numbered, ok := sequentialOf(n); ok {
@@ -151,12 +154,14 @@ func (t *tree) link(n, p *Znode) {
 }
 
 // update runs change, which changes n's content. It keeps the old content for
-// open views, and the digest and the deadlines up to date.
+// open views, and the digest, the deadlines and the memory up to date.
 func (t *tree) update(n *Znode, change func()) {
 	t.vers.keep(n)
 	t.sum -= n.hash()
 	t.removeDeadline(n)
+	t.memory -= n.memory()
 	change()
+	t.memory += n.memory()
 	t.addDeadline(n)
 	t.sum += n.hash()
 }
@@ -186,6 +191,7 @@ func (t *tree) shareACL(list []ACL) *AccessList {
 		l = newACLList(list)
 		l.key, l.sum, l.alone.acl = key, checksum(key), l
 		t.acls[key] = l
+		t.memory += l.memory()
 	}
 	l.refs++
 	return l
@@ -198,6 +204,7 @@ func (t *tree) dropACL(l *AccessList) {
 	l.refs--
 	if l.refs == 0 {
 		delete(t.acls, l.key)
+		t.memory -= l.memory()
 		t.droppedACLs += l.memory()
 	}
 }
@@ -292,6 +299,7 @@ func (t *tree) remove(n, p *Znode, zxid Zxid) {
 		}
 		if btreeOf(dir.children).Len() == 0 {
 			dir.children, dir.sequence = nil, nil
+			t.memory -= directoryMemory
 		} else if numbered, ok := sequentialOf(n); ok {
 			btreeOf(dir.sequence).Delete(numbered)
 		}
@@ -307,6 +315,7 @@ func (t *tree) unlink(n *Znode) {
 	t.nodes.remove(n)
 	t.indexJob(n, -1)
 	t.bytes -= n.bytes()
+	t.memory -= n.linkedMemory()
 	t.aclBytes -= n.ACL().size()
 	t.sum -= n.hash()
 	switch n.kind {

@@ -136,6 +136,9 @@ func invariants(s *State) error {
 	if s.bytes != bytes || s.sum != sum || s.ephemerals != ephemerals {
 		return fmt.Errorf("bytes %d, sum %x, ephemerals %d; want %d, %x, %d", s.bytes, s.sum, s.ephemerals, bytes, sum, ephemerals)
 	}
+	if want := recountMemory(s); s.memory != want {
+		return fmt.Errorf("memory %d, want %d", s.memory, want)
+	}
 	if len(s.owned) != len(owned) {
 		return fmt.Errorf("%d owners, want %d", len(s.owned), len(owned))
 	}

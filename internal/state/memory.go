@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package state
+
+import (
+	"slices"
+	"unsafe"
+)
+
+// What this file computes is an estimate for the member's limit of memory. It may
+// differ between members, so applying a request never depends on it.
+
+// What an item takes in each of the tree's indexes. A b-tree that grows at one end
+// stays half empty, and the items of a queue arrive in order.
+const (
+	pathIndexMemory     = 32 // in the hash table, and among the parent's children
+	sequenceIndexMemory = 72
+	ownerIndexMemory    = 16
+	queueIndexMemory    = 75
+	directoryMemory     = 176 // the extras and the empty b-tree of a znode with children
+)
+
+// Memory returns about how many bytes of the heap the state takes, without what
+// is kept for views. Small znodes take up to three times their Footprint.
+func (s *State) Memory() int64 {
+	return s.memory + sessionOverhead*int64(btreeOf(s.sessions).Len())
+}
+
+// memory returns what the content takes, without its children and its shared ACL.
+func (c *Content) memory() int64 {
+	bytes := int64(unsafe.Sizeof(*c)) + allocated(len(c.text)) + allocated(len(c.extra().data))
+	switch c.kind {
+	case nodeEphemeral:
+		bytes += ownerIndexMemory
+	case nodeTTL:
+		bytes += int64(unsafe.Sizeof(deadline{}))
+	}
+	if c.extra().data != "" || c.kind == nodeEphemeral || c.kind == nodeTTL {
+		bytes += int64(unsafe.Sizeof(extras{}))
+	}
+	return bytes
+}
+
+// linkedMemory returns what n adds to a tree, without its place in a queue's index.
+func (n *Znode) linkedMemory() int64 {
+	bytes := n.memory() + pathIndexMemory
+	if _, numbered := sequentialOf(n); numbered {
+		bytes += sequenceIndexMemory
+	}
+	if n.children() != nil {
+		bytes += directoryMemory
+	}
+	return bytes
+}
+
+func (x *queueIndex) memory() int64 {
+	items := btreeOf(x.free).Len()
+	if x.keyed != nil {
+		items += btreeOf(x.keyed).Len()
+	}
+	return queueIndexMemory * int64(items)
+}
+
+// Go rounds an allocation up to a size class, and a larger one to whole pages.
+// That adds up to a quarter: a value of 4,100 bytes takes 4,864.
+const (
+	maxSizeClass = 32 << 10
+	pageSize     = 8 << 10
+)
+
+// sizeClasses are in ascending order. The capacity of a slice that has grown reveals them.
+var sizeClasses = func() []int {
+	classes := []int{0}
+	for last := 0; last < maxSizeClass; {
+		last = cap(slices.Grow([]byte(nil), last+1))
+		classes = append(classes, last)
+	}
+	return classes
+}()
+
+// allocated returns what a string of so many bytes takes.
+func allocated(bytes int) int64 {
+	if bytes > maxSizeClass {
+		return (int64(bytes) + pageSize - 1) / pageSize * pageSize
+	}
+	i, _ := slices.BinarySearch(sizeClasses, bytes)
+	return int64(sizeClasses[i])
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/hosted"
+	"github.com/zk/zk/internal/hostmemory"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
@@ -189,7 +190,8 @@ type Config struct {
 	// newest entries stay in the log, for members that restart or are a little
 	// behind: a quarter of the snapshot's size, and at least 128 entries. The
 	// leader keeps more for a member that is catching up. Where the disk is short
-	// of space, snapshots come sooner and fewer entries stay.
+	// of space, snapshots come sooner and fewer entries stay. A member also takes
+	// one when the tree has shrunk to half, and by 16 MiB or more.
 	//
 	// Without Dir and Storage a snapshot shares the tree's memory and costs
 	// little. Then this is the memory that the log takes between snapshots, 4 MiB
@@ -202,8 +204,12 @@ type Config struct {
 	// grow the tree continue. The smallest limit among the voters counts.
 	//
 	// A disk sets a limit too, because it has to hold two snapshots and some log:
-	// about 400 MiB on a volume of 1 GiB. With the default, 0, that is the only
-	// one.
+	// about 400 MiB on a volume of 1 GiB.
+	//
+	// With the default, 0, so does the member's memory: its cgroup's limit, or else
+	// GOMEMLIMIT. Of what exceeds 100 MiB, the tree may take half, or a third without
+	// Dir and Storage, and always 32 MiB. That leaves nothing for the program's own
+	// heap, so set MaxDataBytes if that is large.
 	MaxDataBytes int64
 
 	// FeedBytes is how much memory the member keeps recent changes in, for
@@ -469,7 +475,7 @@ func (c *Config) forEnsemble(log *slog.Logger) ensemble.Config {
 		NonVoter: c.NonVoter, Standalone: c.Standalone, FollowPeers: c.FollowPeers, Voters: c.Voters, Zone: c.Zone,
 		Heartbeat: c.Heartbeat, Election: c.Election, DisableCommitNotice: c.DisableCommitNotice,
 		MaxValueSize: c.MaxValueSize, MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes,
-		SnapshotBytes: c.SnapshotBytes, MaxDataBytes: c.MaxDataBytes,
+		SnapshotBytes: c.SnapshotBytes, MaxDataBytes: c.MaxDataBytes, Memory: hostmemory.Read,
 		ReapInterval: c.ReapInterval, EnforceQuota: c.EnforceQuota, RefuseTTL: c.RefuseTTL,
 		MaxTimeout: c.MaxTimeout, Now: c.Now, Margin: c.marginOf, Log: log, Hooks: c.Hooks.forEnsemble(),
 	}

@@ -238,7 +238,8 @@ type Stats struct {
 
 	// SpaceWarning says why writes that grow the tree are refused, or soon will be:
 	// it takes 80 % of its limit or more, or a voter's disk is nearly full. It names
-	// the member and the limit. It is empty while there is enough space.
+	// the member and the limit. It also warns if Config.MaxDataBytes lets the tree
+	// outgrow this member's memory. It is empty while there is enough space.
 	SpaceWarning string
 
 	ExpiryLag      time.Duration // for how long expired znodes have had a backlog, as the leader

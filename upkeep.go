@@ -13,7 +13,7 @@ import (
 
 // Warning names something that needs an operator, although the member serves.
 type Warning struct {
-	About  string // "address", "certificate", "clock", "expiry", "load" or "sequence"
+	About  string // "address", "certificate", "clock", "expiry", "load", "sequence" or "space"
 	Detail string // for people; it says what was found, and what to do
 }
 
@@ -47,6 +47,7 @@ type sighting struct {
 //   - load: [Stats.SchedulingDelay] has been 50 ms or more for 5 s.
 //   - sequence: within the last hour, one of ZooKeeper's clients has asked for a
 //     sequence number of 8,000,000,000 or more. They get none of eleven digits.
+//   - space: there is a [Stats.SpaceWarning].
 //
 // It does not block. The member also logs each warning once an hour.
 func (m *Member) Warnings() (list []Warning) {
@@ -79,6 +80,9 @@ func (m *Member) Warnings() (list []Warning) {
 	if s := m.fsm.lowOnNumbers.Load(); s != nil && time.Since(s.at) < sightingLasts {
 		warn("sequence", "a znode is running out of sequence numbers for ZooKeeper's clients, which get none above "+
 			"9999999999: delete it while it has no children, and create it again. The log has its path")
+	}
+	if detail := m.ensemble.Space.Warning(); detail != "" {
+		warn("space", "%s", detail)
 	}
 	return list
 }

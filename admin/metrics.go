@@ -99,7 +99,7 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 			float64(st.CertificateEnd.Unix()))
 	}
 	warnings := m.Warnings()
-	for _, about := range [...]string{"address", "certificate", "clock", "expiry", "load", "sequence"} {
+	for _, about := range [...]string{"address", "certificate", "clock", "expiry", "load", "sequence", "space"} {
 		warns := slices.ContainsFunc(warnings, func(w zk.Warning) bool { return w.About == about })
 		gauge("zk_warning", "Whether something needs an operator: readyz?verbose has the details.", oneIf(warns),
 			label{"about", about})

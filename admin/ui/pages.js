@@ -15,7 +15,7 @@ import { failed, pagedTable } from "./table.js";
  * @param {Member[]} list @param {import("./api.js").Slow[]} slow @param {import("./api.js").Status | null} st
  */
 function worries(list, slow, st) {
-  const all = [st?.live, st?.ready, st?.spaceWarning, ...(st?.warnings ?? [])].filter((w) => w);
+  const all = [st?.live, st?.ready, ...(st?.warnings ?? [])].filter((w) => w);
   const voters = list.filter((m) => m.voter), silent = list.filter((m) => !m.answers && !m.shutDown);
   for (const s of slow) all.push(s.detail);
   for (const m of silent) all.push(`${m.id} is unreachable`);

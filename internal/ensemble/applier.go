@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
@@ -195,6 +196,9 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 			n.life.fail(err)
 		}
 	}()
+	// With the old state and the new one, the member now needs the most memory. The
+	// cache may be full of entries that the snapshot makes needless.
+	raftstore.Retention{Store: n.store.Store}.Uncache(n.store.Covered())
 	st, err := readSnapshot(rc)
 	if err != nil {
 		return zkerr.Unreadable("read snapshot", err)
@@ -205,6 +209,7 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 		kept, last = o.Kept, o.Last
 	}
 	servers, term := st.Servers, st.Term
+	a.snapshots.peak.Store(st.Memory())
 	n.machine.Replace(st)
 	wait.Signal(a.snapshots.applied)
 	// The snapshot may hold a newer configuration, and raft would reject a

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/zk/zk/internal/hostmemory"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
@@ -37,7 +38,7 @@ type Config struct {
 	MaxQueuedWrites         int
 	MaxQueuedBytes          int
 	SnapshotBytes           int64 // 0 lets the snapshotter choose
-	MaxDataBytes            int64 // 0 for no limit but the disk
+	MaxDataBytes            int64 // 0 for no limit but the disk and the memory
 	ReapInterval            time.Duration
 	EnforceQuota, RefuseTTL bool
 	DisableCommitNotice     bool
@@ -47,6 +48,9 @@ type Config struct {
 
 	// Margin returns how long before a session's timeout its lease ends.
 	Margin func(timeout time.Duration) time.Duration
+
+	// Memory returns how much memory the process may use now.
+	Memory func() hostmemory.Limit
 
 	// Yield waits until a processor is free. Nil is runtime.Gosched.
 	Yield func()

@@ -38,7 +38,7 @@ type Ensemble struct {
 	Membership *Membership
 	Recovery   *Recoverer
 	Snapshots  *Snapshotter
-	Space      *DiskSpace
+	Space      *Space
 
 	node         *node
 	peers        *peers
@@ -104,7 +104,7 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 		cfg.Log.Error(supersededEnsemble)
 	}
 	e.Roles.refresh() // callers must find a role as soon as Start returns
-	e.Space.measure() // the first write needs a budget of disk space
+	e.Space.measure() // the first write needs a budget
 	for _, loop := range []func(){e.Space.monitor, e.Writes.proposer.Run, e.follow, e.Snapshots.run, background} {
 		e.Life.run(loop)
 	}
@@ -132,7 +132,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	e.health = newHealth(n, p, e.latency)
 	e.Roles = newRoleTracker(n, p, e.health, &stats.Elections)
 	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats, started: time.Now()}
-	e.Space = newDiskSpace(n, p, e.Reads)
+	e.Space = newSpace(n, p, e.Reads)
 	e.Writes = newWriter(n, p, e.Roles, e.Space, stats)
 	e.health.writesWaited, e.health.writesLag = e.Writes.proposer.Waited, e.Writes.lag
 	e.Snapshots = newSnapshotter(n, e.Writes, e.Space, stats)

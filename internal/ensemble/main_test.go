@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/zk/zk/internal/hostmemory"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
@@ -181,6 +182,9 @@ func defaults(cfg Config) Config {
 	cfg.Margin = func(timeout time.Duration) time.Duration { return timeout / 10 }
 	if cfg.Now == nil {
 		cfg.Now = time.Now
+	}
+	if cfg.Memory == nil {
+		cfg.Memory = func() hostmemory.Limit { return hostmemory.Limit{} }
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)

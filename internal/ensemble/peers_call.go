@@ -40,7 +40,7 @@ const (
 	kindRenewInTerm = 19 // kindRenew, with the sender's term: see witness
 	kindJobs        = 20 // do your workers still need the quorum?
 
-	kindSpace = 32 // the voters' budget of disk space, and your own
+	kindSpace = 32 // the voters' budget of space, and your own
 
 	kindSurvivor = 48 // what you have, for a recovery
 	kindPromise  = 49 // enter this generation

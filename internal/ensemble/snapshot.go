@@ -28,6 +28,9 @@ const (
 	// after it. A larger state takes longer to restart, and costs more to send.
 	// But each start reads that log, and the disk must hold it.
 	trailingShare = 4
+
+	// minShrinkage is how much memory a tree must have lost to be worth a snapshot.
+	minShrinkage = 16 << 20
 )
 
 // Snapshotter writes snapshots, and so keeps the log short.
@@ -37,18 +40,19 @@ const (
 type Snapshotter struct {
 	node   *node
 	writes *Writer
-	space  *DiskSpace
+	space  *Space
 	stats  *Counters
 	held   *heldSnapshots // nil if snapshots are written
 
 	applied      chan struct{}                // capacity 1: the state has changed
 	latest       atomic.Pointer[SnapshotInfo] // the last snapshot that was written or begun
+	peak         atomic.Int64                 // the most memory that the tree has taken since then
 	warnedNoRoom logging.Limit
 }
 
 // newSnapshotter must run before raft starts, because it may wrap the store's
 // snapshots.
-func newSnapshotter(n *node, writes *Writer, space *DiskSpace, stats *Counters) *Snapshotter {
+func newSnapshotter(n *node, writes *Writer, space *Space, stats *Counters) *Snapshotter {
 	s := &Snapshotter{node: n, writes: writes, space: space, stats: stats, applied: make(chan struct{}, 1)}
 	if n.store.InMemory {
 		s.held = newHeldSnapshots(n)
@@ -162,6 +166,18 @@ func (s *Snapshotter) logLimit(first bool) int64 {
 	return limit
 }
 
+// shrunk reports whether the tree has shrunk to half of its peak. A start builds the
+// tree from the snapshot and the log, so until the next snapshot it needs the peak's memory.
+func (s *Snapshotter) shrunk() bool {
+	var now int64
+	s.node.machine.Read(func(st *state.State) { now = st.Memory() })
+	peak := s.peak.Load()
+	if now > peak {
+		s.peak.CompareAndSwap(peak, now)
+	}
+	return peak-now >= max(now, minShrinkage)
+}
+
 // awaitApplied lets an idle member's loop sleep until its state changes.
 func (s *Snapshotter) awaitApplied() {
 	select {
@@ -173,7 +189,8 @@ func (s *Snapshotter) awaitApplied() {
 }
 
 // run takes a snapshot whenever the log has grown enough, and sooner if the disk
-// needs it. It also takes the entries that all members have out of the cache.
+// needs it or the tree has shrunk. It also takes the entries that all members have
+// out of the cache.
 func (s *Snapshotter) run() {
 	if s.held != nil {
 		s.runHeld()
@@ -196,7 +213,9 @@ func (s *Snapshotter) run() {
 		applied, replicated := n.applied.Load(), log.Replicated()
 		log.Uncache(min(applied, replicated))
 		limit := s.logLimit(first)
-		if !short && (store.LogBytes() < limit || store.AppendedBytes()-store.AppendedAt(store.Covered()) < limit) {
+		grown := store.LogBytes() >= limit && store.AppendedBytes()-store.AppendedAt(store.Covered()) >= limit
+		shrunk := s.shrunk()
+		if !short && !grown && !shrunk {
 			if replicated >= applied {
 				s.awaitApplied()
 			}
@@ -204,7 +223,8 @@ func (s *Snapshotter) run() {
 		}
 		// After a start nothing new is applied until a leader says what is committed.
 		if applied > store.Covered() {
-			first = s.Take() != nil && first
+			// All members see the tree shrink at once, so they have to find their turns again.
+			first = s.Take() != nil && first || shrunk
 		} else if applied == store.Covered() {
 			s.trimLog() // a failure stops the member
 			// trimLog may have signaled due again, and the loop must not spin.
@@ -245,6 +265,8 @@ func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
 			err = raft.ErrNothingNewToSnapshot
 		} else if st.Restoring() {
 			err = state.ErrStaged
+		} else {
+			s.peak.Store(st.Memory())
 		}
 	})
 	if err != nil {

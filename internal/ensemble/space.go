@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/hostmemory"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
@@ -19,10 +20,10 @@ import (
 // always free space (D43).
 //
 // A volume has to hold the newest snapshot, the next one, the log between them
-// and a reserve. From that each member derives a budget. The leader collects
-// the budgets of the voters and sends every member the smallest. A member
-// checks its own writes against it before it proposes them (space_admission.go),
-// so the state machine knows nothing of all this.
+// and a reserve. From that, and from its memory (space_memory.go), each member
+// derives a budget. The leader collects the budgets of the voters and sends every
+// member the smallest. A member checks its own writes against it before it
+// proposes them (space_admission.go), so the state machine knows nothing of all this.
 
 const (
 	unlimited  = math.MaxInt64 / 4 // leaves room for sums
@@ -41,6 +42,8 @@ const (
 	// scarceBytes is more than the log grows between two polls at the idle
 	// pace. With less room the leader polls at the busy pace.
 	scarceBytes = 512 << 20
+
+	seeManual = `; see "The tree is full" in docs/troubleshooting.md`
 )
 
 // budget is what a member can still take, in bytes.
@@ -70,10 +73,12 @@ func (b budget) onlyLimit() budget {
 	return b
 }
 
+func (b budget) nearLimit(size int64) bool { return size >= b.limit/100*warnPercent }
+
 // atLimit and diskFull say what is short, and what to do about it.
 func (b budget) atLimit(size int64) string {
 	return fmt.Sprintf("the tree takes %d bytes, and its size limit is %d, set by %s: "+
-		"delete znodes, or raise that limit", size, b.limit, b.why)
+		"delete znodes, or raise that limit"+seeManual, size, b.limit, b.why)
 }
 
 func (b budget) diskFull() string {
@@ -125,8 +130,8 @@ type heldBudget struct {
 // this id.
 const fromLeader = ""
 
-// DiskSpace is what a member knows of its own disk and of the voters'.
-type DiskSpace struct {
+// Space is what a member knows of its own disk and memory, and of the voters'.
+type Space struct {
 	node  *node
 	peers *peers
 	reads *ReadIndex
@@ -142,22 +147,26 @@ type DiskSpace struct {
 	unmeasured atomic.Int64 // by how much the last snapshot exceeded its estimate
 	free       atomic.Int64 // as last measured; -1 if unknown
 
-	measuring diskLock // orders measurements, and guards the fields below
-	capacity  int64
-	writing   bool // a snapshot is under way
+	measuring  diskLock // orders measurements, and guards the fields below
+	capacity   int64
+	writing    bool // a snapshot is under way
+	memory     hostmemory.Limit
+	memoryRead time.Time
 
 	mu      sync.Mutex // guards the fields below
 	own     heldBudget
+	advised budget                   // what its memory allows, even if MaxDataBytes overrides that
 	others  map[string]heldBudget    // by member, or fromLeader
 	polling map[string]chan struct{} // by member; closed when the leader waits no more for its answer
 }
 
-func newDiskSpace(n *node, p *peers, reads *ReadIndex) *DiskSpace {
-	s := &DiskSpace{
+func newSpace(n *node, p *peers, reads *ReadIndex) *Space {
+	s := &Space{
 		node: n, peers: p, reads: reads,
 		due: make(chan struct{}, 1), changed: make(chan struct{}, 1), learned: make(chan struct{}),
 		compacting: newDiskLock(), measuring: newDiskLock(),
-		own: heldBudget{budget: noBudget}, others: map[string]heldBudget{}, polling: map[string]chan struct{}{},
+		own: heldBudget{budget: noBudget}, advised: noBudget,
+		others: map[string]heldBudget{}, polling: map[string]chan struct{}{},
 	}
 	s.free.Store(-1)
 	return s
@@ -165,7 +174,7 @@ func newDiskSpace(n *node, p *peers, reads *ReadIndex) *DiskSpace {
 
 // setWriting notes that a snapshot begins or has ended. It also drops a pending
 // request for a snapshot, which this one serves.
-func (s *DiskSpace) setWriting(is bool) {
+func (s *Space) setWriting(is bool) {
 	s.measuring.lock()
 	defer s.measuring.unlock()
 	s.writing = is
@@ -176,17 +185,17 @@ func (s *DiskSpace) setWriting(is bool) {
 }
 
 // footprint is the state's own estimate of its snapshot.
-func (s *DiskSpace) footprint() (bytes int64) {
+func (s *Space) footprint() (bytes int64) {
 	s.node.machine.Read(func(st *state.State) { bytes = st.Footprint() })
 	return bytes
 }
 
 // size is about how many bytes a snapshot takes.
-func (s *DiskSpace) size() int64 { return s.footprint() + s.unmeasured.Load() }
+func (s *Space) size() int64 { return s.footprint() + s.unmeasured.Load() }
 
 // correctEstimate records by how much a written snapshot has exceeded the
 // footprint of its state, so that size includes that.
-func (s *DiskSpace) correctEstimate(footprint, written int64) {
+func (s *Space) correctEstimate(footprint, written int64) {
 	s.unmeasured.Store(max(written-footprint, 0))
 }
 
@@ -214,7 +223,7 @@ func (v volume) trailing(size int64) int64 { return max(v.capacity-2*size-v.rese
 // measureVolume measures the disk. It removes the log's spare files once space
 // is scarce, and the older snapshot once the member takes half of its capacity.
 // It is false if the free space is unknown. The caller holds measuring.
-func (s *DiskSpace) measureVolume(size int64) (volume, bool) {
+func (s *Space) measureVolume(size int64) (volume, bool) {
 	s.node.store.MakeRoom(size + scarceBytes)
 	u, ok := s.node.store.Usage()
 	if ok && u.Older > 0 && u.Log+u.Newest+u.Older+u.Partial > u.Free && s.node.store.Prune() == nil {
@@ -235,10 +244,11 @@ func (s *DiskSpace) measureVolume(size int64) (volume, bool) {
 
 // measure renews the member's own budget, and asks for a snapshot when the
 // log has taken half of the room that it has.
-func (s *DiskSpace) measure() (v volume, known bool) {
+func (s *Space) measure() (v volume, known bool) {
 	s.measuring.lock()
 	defer s.measuring.unlock()
-	own := heldBudget{budget: noBudget, appended: s.node.store.AppendedBytes()}
+	advised := s.memoryBudget()
+	own := heldBudget{budget: advised, appended: s.node.store.AppendedBytes()}
 	own.member, own.limiter = s.node.cfg.ID, s.node.cfg.ID
 	if s.node.cfg.MaxDataBytes > 0 {
 		own.limit = min(s.node.cfg.MaxDataBytes, unlimited)
@@ -265,14 +275,14 @@ func (s *DiskSpace) measure() (v volume, known bool) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.own = own
+	s.own, s.advised = own, advised
 	wait.Signal(s.changed)
 	return v, known
 }
 
 // budget returns what this member and the voters can take now. The budget that
 // the leader has sent counts only if relayed.
-func (s *DiskSpace) budget(relayed bool) budget {
+func (s *Space) budget(relayed bool) budget {
 	appended := s.node.store.AppendedBytes()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -292,7 +302,7 @@ func (s *DiskSpace) budget(relayed bool) budget {
 }
 
 // monitor measures the disk, and on the leader polls the other members.
-func (s *DiskSpace) monitor() {
+func (s *Space) monitor() {
 	var polled time.Time
 	life := s.node.life
 	wait.Sleep(life.ctx, spaceBusyEvery)
@@ -323,7 +333,7 @@ func (s *DiskSpace) monitor() {
 
 // Usage returns the size of the state, its limit, and the free bytes of this
 // member's disk. The last two are -1 if there is no limit, or it is unknown.
-func (s *DiskSpace) Usage() (size, limit, free int64) {
+func (s *Space) Usage() (size, limit, free int64) {
 	limit = s.budget(true).limit
 	if limit == unlimited {
 		limit = -1
@@ -331,14 +341,21 @@ func (s *DiskSpace) Usage() (size, limit, free int64) {
 	return s.size(), limit, s.free.Load()
 }
 
-// Warning says why writes that grow the tree are refused, or soon will be. It is
-// empty while there is enough space.
-func (s *DiskSpace) Warning() string {
+// Warning says why writes that grow the tree are refused or soon will be, or that
+// MaxDataBytes lets it outgrow the memory. It is empty while there is enough space.
+func (s *Space) Warning() string {
+	s.mu.Lock()
+	advised := s.advised
+	s.mu.Unlock()
 	switch b, size := s.budget(true), s.size(); {
-	case size >= b.limit/100*warnPercent:
+	case b.nearLimit(size):
 		return b.atLimit(size)
 	case size > max(b.room, b.soon):
 		return b.diskFull()
+	case advised.nearLimit(size):
+		return fmt.Sprintf("the tree takes %d bytes, and %s is enough for %d: "+
+			"delete znodes, or add memory, and lower Config.MaxDataBytes to fit"+seeManual,
+			size, advised.why, advised.limit)
 	}
 	return ""
 }

@@ -81,7 +81,7 @@ func (a *allowance) charge(st *state.State, raw []byte) (wait bool, err error) {
 // admission is the proposer's gate. It runs on the proposer's goroutine.
 type admission struct {
 	node  *node
-	space *DiskSpace
+	space *Space
 	stats *Counters
 
 	left    allowance // as of the last call of Ample

@@ -28,7 +28,7 @@ const (
 
 // learn finds out the tree's size and limit. A member that has just started knows
 // neither: it has applied only its snapshot, and has heard no other's budget.
-func (s *DiskSpace) learn() {
+func (s *Space) learn() {
 	defer wait.Signal(s.changed)
 	defer close(s.learned)
 	if !s.reads.awaitCurrent(s.node.life.ctx) {
@@ -50,7 +50,7 @@ func (s *DiskSpace) learn() {
 
 // knowsEnough reports whether writes can be checked. An empty tree is not at its
 // limit, so a new ensemble need not wait for learn.
-func (s *DiskSpace) knowsEnough() bool {
+func (s *Space) knowsEnough() bool {
 	select {
 	case <-s.learned:
 		return true
@@ -65,7 +65,7 @@ func (s *DiskSpace) knowsEnough() bool {
 
 // askLeader tells the leader this member's budget, and notes the voters'. If that
 // fails, the leader's next poll does both.
-func (s *DiskSpace) askLeader() {
+func (s *Space) askLeader() {
 	leader := s.node.leader()
 	if leader == "" || leader == s.node.cfg.ID {
 		return
@@ -78,7 +78,7 @@ func (s *DiskSpace) askLeader() {
 // poll sends the voters' budget to every other member, and notes those of
 // the voters as they answer. An observer that runs out of space stops alone. It
 // returns a channel for each voter, which is closed when its call has ended.
-func (s *DiskSpace) poll() (answered []chan struct{}) {
+func (s *Space) poll() (answered []chan struct{}) {
 	others, voters := s.peers.others(), s.node.voters()
 	s.keepVoters(voters)
 	request := s.encode(s.budget(false))
@@ -103,7 +103,7 @@ func (s *DiskSpace) poll() (answered []chan struct{}) {
 // keepVoters forgets the budgets of the members that have no vote. A new leader
 // also takes over the limit that the last one has sent, because the voter with
 // that limit may be restarting.
-func (s *DiskSpace) keepVoters(voters []string) {
+func (s *Space) keepVoters(voters []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if last, ok := s.others[fromLeader]; ok && last.limiter != s.node.cfg.ID {
@@ -117,7 +117,7 @@ func (s *DiskSpace) keepVoters(voters []string) {
 	})
 }
 
-func (s *DiskSpace) pollMember(id string, request []byte) {
+func (s *Space) pollMember(id string, request []byte) {
 	held, err := s.exchange(id, request)
 	if err == nil {
 		s.noteVoter(id, held)
@@ -133,7 +133,7 @@ func (s *DiskSpace) pollMember(id string, request []byte) {
 }
 
 // noteVoter is how the leader takes the budget of a member, if that has a vote.
-func (s *DiskSpace) noteVoter(id string, held heldBudget) {
+func (s *Space) noteVoter(id string, held heldBudget) {
 	if !s.node.isVoter(id) {
 		return
 	}
@@ -146,7 +146,7 @@ func (s *DiskSpace) noteVoter(id string, held heldBudget) {
 }
 
 // noteLeader takes the budget of all voters.
-func (s *DiskSpace) noteLeader(held heldBudget) {
+func (s *Space) noteLeader(held heldBudget) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.others)
@@ -154,7 +154,7 @@ func (s *DiskSpace) noteLeader(held heldBudget) {
 	wait.Signal(s.changed)
 }
 
-func (s *DiskSpace) exchange(id string, request []byte) (heldBudget, error) {
+func (s *Space) exchange(id string, request []byte) (heldBudget, error) {
 	ctx, cancel := s.node.load.WithTimeout(s.node.life.ctx, exchangeTimeout)
 	defer cancel()
 	r, err := s.peers.call(ctx, id, kindSpace, request)
@@ -166,7 +166,7 @@ func (s *DiskSpace) exchange(id string, request []byte) (heldBudget, error) {
 
 // handleExchange notes another member's budget. The leader answers with that of
 // all voters, and every other member with its own.
-func (s *DiskSpace) handleExchange(ctx context.Context, from string, fromTheLeader bool, r *codec.Reader) []byte {
+func (s *Space) handleExchange(ctx context.Context, from string, fromTheLeader bool, r *codec.Reader) []byte {
 	held, err := s.holdBudget(r)
 	switch {
 	case err != nil:
@@ -187,21 +187,21 @@ func (s *DiskSpace) handleExchange(ctx context.Context, from string, fromTheLead
 }
 
 // ownBudget returns what this member alone can take now.
-func (s *DiskSpace) ownBudget() budget {
+func (s *Space) ownBudget() budget {
 	appended := s.node.store.AppendedBytes()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.own.spend(appended - s.own.appended)
 }
 
-func (s *DiskSpace) encode(b budget) []byte {
+func (s *Space) encode(b budget) []byte {
 	last, _ := s.node.store.LastIndex()
 	return appendBudget(nil, b, last)
 }
 
 // holdBudget reads another member's budget. Whatever this member's log has
 // beyond that member's will be charged to it.
-func (s *DiskSpace) holdBudget(r *codec.Reader) (heldBudget, error) {
+func (s *Space) holdBudget(r *codec.Reader) (heldBudget, error) {
 	b, index, err := readBudget(r)
 	if err != nil {
 		return heldBudget{}, fmt.Errorf("%w: %w", state.ErrMarshalling, err)

@@ -49,7 +49,7 @@ type Writer struct {
 	arrived    atomic.Uint64              // identifies the last batch that has got a response
 }
 
-func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *Counters) *Writer {
+func newWriter(n *node, p *peers, roles *RoleTracker, space *Space, stats *Counters) *Writer {
 	w := &Writer{node: n, peers: p, roles: roles, stats: stats}
 	w.proposer = proposer.New(n.life.ctx, proposer.Config{
 		Origin: n.cfg.ID, Incarnation: n.store.Incarnation,

@@ -74,11 +74,11 @@ groups:
         expr: zk_size_bytes / zk_size_limit_bytes > 0.8
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "The tree takes {{ $value | humanizePercentage }} of its size limit: delete znodes, or enlarge the smallest volume or MaxDataBytes."}
+        annotations: {summary: "The tree takes {{ $value | humanizePercentage }} of its size limit: readyz?verbose names the member, and its memory, disk or MaxDataBytes. See 'The tree is full' in troubleshooting.md."}
       - alert: ZkNoSpace
         expr: increase(zk_no_space_writes_total[5m]) > 0
         labels: {severity: critical}
-        annotations: {summary: "The member on {{ $labels.instance }} refuses writes for lack of space: its log names the limit or the disk."}
+        annotations: {summary: "The member on {{ $labels.instance }} refuses writes for lack of space: its log names the memory, the disk or MaxDataBytes. See 'The tree is full' in troubleshooting.md."}
       - alert: ZkMuchData
         expr: zk_data_bytes > 2e9
         for: 15m

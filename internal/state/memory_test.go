@@ -14,6 +14,7 @@ import (
 // would let the process run out of memory (D81).
 func TestMemoryIsWhatTheHeapHolds(t *testing.T) {
 	const count = 2500
+	const noise = 100_000 / count // what the rest of the process may allocate or free meanwhile
 	plain := func(size int, mode CreateMode) func(int) Op {
 		return func(i int) Op { return OpCreate(fmt.Sprintf("/t/n%d", i), make([]byte, size), Parents|mode) }
 	}
@@ -50,7 +51,7 @@ func TestMemoryIsWhatTheHeapHolds(t *testing.T) {
 		heap, estimate := int64(liveHeap().HeapAlloc-before.HeapAlloc)/count, (w.Memory()-empty)/count
 		runtime.KeepAlive(w)
 		t.Logf("%s: estimated at %d bytes, takes %d", name, estimate, heap)
-		if estimate > heap*102/100 || estimate < heap*90/100-20 {
+		if estimate > heap+noise || estimate < heap*95/100-noise {
 			t.Errorf("%s: want an estimate that is little lower, and no higher", name)
 		}
 	}

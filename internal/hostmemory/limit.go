@@ -34,10 +34,12 @@ var ownLimitFiles = sync.OnceValue(func() []string {
 func Read() Limit { return read(root, ownLimitFiles(), debug.SetMemoryLimit(-1)) }
 
 func read(root fs.FS, files []string, goLimit int64) Limit {
-	if bytes := cgroupLimit(root, files); bytes < maxLimit {
+	switch bytes := cgroupLimit(root, files); {
+	case bytes < maxLimit && goLimit < maxLimit:
 		return Limit{bytes, "its cgroup's limit"}
-	}
-	if goLimit < maxLimit {
+	case bytes < maxLimit: // the operator must learn that garbage can double the heap
+		return Limit{bytes, "GOMEMLIMIT is not set, and its cgroup's limit"}
+	case goLimit < maxLimit:
 		return Limit{goLimit, "GOMEMLIMIT"}
 	}
 	return Limit{}

@@ -67,6 +67,14 @@ func TestGoLimitCountsOnlyWithoutACgroupLimit(t *testing.T) {
 	}
 }
 
+func TestSourceSaysThatGoHasNoLimit(t *testing.T) {
+	files := host("0::/\n", mountV2, "cg/memory.max", "500")
+	want := Limit{500, "GOMEMLIMIT is not set, and its cgroup's limit"}
+	if got := read(files, limitFiles(files), math.MaxInt64); got != want {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+}
+
 func FuzzCgroupFiles(f *testing.F) {
 	f.Add("0::/a/b\n", mountV2, "500\n")
 	f.Add("4:memory:/\n", mountV1, "hierarchical_memory_limit -1\n")

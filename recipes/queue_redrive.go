@@ -25,12 +25,13 @@ import (
 // names are those of [Job.Name]. Without names it moves every job that is in the
 // queue when it starts, except claimed ones. Each job moves in one transaction,
 // so it is never lost or duplicated, even if Redrive is called twice at once.
+// Many jobs share a transaction, and they keep the order of the names.
 // If the destination is full, Redrive waits for room until ctx is done.
 //
 // Errors that come after all other jobs have moved: [zk.ErrNoNode] if a named job is
 // not in the queue; [ErrNotAcquired] if it is claimed; and [ErrMismatch] if a job's
 // source is unknown and to is nil. Those of every write stop it. Jobs that were moved
-// stay moved, and so may one more if [zk.MaybeApplied] is true.
+// stay moved, and more may be if [zk.MaybeApplied] is true.
 func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (moved int, err error) {
 	s, err := q.session(ctx, "redrive")
 	if err != nil {
@@ -50,119 +51,134 @@ func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (
 	if err != nil {
 		return 0, preferContextError(ctx, err)
 	}
-	var skipped, listed error
-	redrive := func(e entry) bool {
-		var n int
-		n, err = q.redriveEntry(ctx, s, e, to, dir.Pzxid)
-		moved += n
-		switch {
-		case outOfReach(err) && len(named) == 0:
-			err = nil
-		case outOfReach(err), errors.Is(err, errNoSource):
-			skipped, err = cmp.Or(skipped, err), nil
-		}
+	r := &redriver[T]{from: q, to: to, s: s, named: len(named) > 0, newest: dir.Pzxid}
+	add := func(e entry) bool {
+		err = r.add(ctx, e)
 		return err == nil
 	}
+	var listed error
 	if len(named) == 0 {
-		listed = q.store().dir(s).from(ctx, "", redrive)
+		listed = q.store().dir(s).from(ctx, "", add)
 	}
 	for _, e := range named {
-		if !redrive(e) {
+		if !add(e) {
 			break
 		}
 	}
-	return moved, cmp.Or(err, preferContextError(ctx, listed), skipped)
+	if err == nil {
+		err = r.finish(ctx)
+	}
+	return r.moved, cmp.Or(err, preferContextError(ctx, listed), r.skipped)
 }
 
 var errNoSource = errors.New("its source queue is unknown, so it needs a destination")
 
-// redriveEntry moves all jobs of an entry, and returns their number. It treats
-// an entry that was created after newest as missing, so that a job which fails
-// again at once is not redriven in circles.
-func (q *Queue[T]) redriveEntry(
-	ctx context.Context, s *zk.Session, e entry, to *Queue[T], newest zk.Zxid,
-) (moved int, err error) {
-	err = q.store().removeEntry(ctx, s, "redrive", e, func(z storedEntry, removal []zk.Op) error {
-		if z.Stat.Czxid > newest {
-			return noJob("redrive", z.Path)
+// move says where the jobs of one dead letter go.
+type move[T any] struct {
+	letter  storedEntry
+	failure *failureRecord // nil if it has none; then prefix has no id
+	dest    *Queue[T]
+	prefix  string  // of the jobs' names in dest
+	record  []zk.Op // these reserve the id in prefix
+
+	acl       jobACL
+	parentACL bool // the jobs get the ACL of dest instead
+}
+
+// plan reads what the move of a dead letter needs. It calls no codec, so it may run
+// on any goroutine.
+func (r *redriver[T]) plan(ctx context.Context, e entry, z storedEntry) (m *move[T], err error) {
+	if z.Stat.Czxid > r.newest {
+		return nil, noJob("redrive", z.Path)
+	}
+	m = &move[T]{letter: z}
+	if m.failure, err = r.from.store().readFailure(ctx, r.s, e, z); err != nil {
+		return nil, err
+	}
+	if m.dest, m.prefix, err = redriveTarget(r.from.Path, z, m.failure, r.to); err != nil {
+		return nil, err
+	}
+	if m.dest.MaxItems > 0 && len(z.items) > m.dest.MaxItems {
+		return nil, badArgument("redrive", z.Path, "the entry has more jobs than the destination can hold")
+	}
+	m.acl, err = readJobACL(ctx, r.s, z.Path)
+	if m.acl.list != nil && r.to != nil { // a closed destination's list goes first, because it has other workers
+		if m.parentACL, err = isClosed(ctx, r.s, r.to.store().entries()); m.parentACL {
+			m.acl = jobACL{}
 		}
-		r, err := q.store().readFailure(ctx, s, e, z)
-		if err != nil {
-			return err
-		}
-		dest, prefix, err := redriveTarget(q.Path, z, r, to)
-		if err != nil {
-			return err
-		}
-		if dest.MaxItems > 0 && len(z.items) > dest.MaxItems {
-			return badArgument("redrive", z.Path, "the entry has more jobs than the destination can hold")
-		}
-		items := make([][]byte, len(z.items))
-		for i, item := range z.items {
-			switch {
-			case to != nil:
-				if items[i], _, err = recode(q, to, []byte(item)); err != nil {
-					return err
-				}
-			case r.Original != nil:
-				items[i] = r.Original
-			default:
-				items[i] = []byte(item)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return m, m.reserveID(ctx, r.s)
+}
+
+// reserveID sets record. It drops the job's id if a newer job has that.
+func (m *move[T]) reserveID(ctx context.Context, s *zk.Session) (err error) {
+	e, _ := m.dest.names().parse(m.prefix + firstSequence)
+	key, id := e.keyAndID()
+	if id == "" {
+		return nil
+	}
+	var taken bool
+	m.record, taken, err = m.dest.store().reserveIDOps(ctx, s, id, m.prefix, m.failure.Keep, false)
+	if taken {
+		m.prefix = layout.Entry{Priority: e.prio, ID: layout.JoinID(key, "")}.Prefix()
+	}
+	return err
+}
+
+func (m *move[T]) createOps(items [][]byte) []zk.Op {
+	return m.acl.apply(m.dest.store().createOps(m.prefix, m.dest.names().missing(), items...)...)
+}
+
+// encode returns the jobs of a move as their destination stores them.
+func (r *redriver[T]) encode(m *move[T]) (items [][]byte, err error) {
+	items = make([][]byte, len(m.letter.items))
+	for i, item := range m.letter.items {
+		switch {
+		case r.to != nil:
+			if items[i], _, err = recode(r.from, r.to, []byte(item)); err != nil {
+				return nil, err
 			}
+		case m.failure.Original != nil:
+			items[i] = m.failure.Original
+		default:
+			items[i] = []byte(item)
 		}
-		writer, acl, err := redriveACL(ctx, s, z.Path, to)
+	}
+	return items, nil
+}
+
+func (r *redriver[T]) writer(parentACL bool) *zk.Session {
+	if parentACL {
+		return r.s.WithParentACL()
+	}
+	return r.s
+}
+
+// moveAlone reads a dead letter again, and moves it in a transaction of its own. Unlike
+// a batch it waits for room, and tries again after a conflict.
+func (r *redriver[T]) moveAlone(ctx context.Context, e entry) error {
+	return r.from.store().removeEntry(ctx, r.s, "redrive", e, func(z storedEntry, removal []zk.Op) error {
+		m, err := r.plan(ctx, e, z)
 		if err != nil {
 			return err
 		}
-		if err = dest.reinsert(ctx, writer, removal, prefix, r, items, acl); err == nil {
-			moved = len(items)
+		items, err := r.encode(m)
+		for err == nil {
+			before := slices.Concat(removal, m.acl.apply(m.record...))
+			err = m.dest.insert(ctx, r.writer(m.parentACL), before, m.createOps(items), len(items))
+			switch {
+			case err == nil:
+				r.moved += len(items)
+				return nil
+			case m.acl.fallBack(err), isConflict(err) && !failedAt(err, len(removal)) && m.record != nil:
+				err = m.reserveID(ctx, r.s)
+			}
 		}
 		return err
 	})
-	return moved, err
-}
-
-// redriveACL returns the session and the ACL for a job that is redriven. If to is
-// closed its list goes first, because it has other workers.
-func redriveACL[T any](ctx context.Context, s *zk.Session, job string, to *Queue[T]) (*zk.Session, jobACL, error) {
-	acl, err := readJobACL(ctx, s, job)
-	if acl.list != nil && to != nil {
-		var closed bool
-		if closed, err = isClosed(ctx, s, to.store().entries()); closed {
-			return s.WithParentACL(), jobACL{}, err
-		}
-	}
-	return s, acl, err
-}
-
-// reinsert adds the jobs of a dead letter with its removal. r may be nil unless
-// prefix has an id.
-func (q *Queue[T]) reinsert(
-	ctx context.Context, s *zk.Session, removal []zk.Op, prefix string, r *failureRecord, items [][]byte, acl jobACL,
-) error {
-	e, _ := q.names().parse(prefix + firstSequence)
-	key, id := e.keyAndID()
-	for {
-		var record []zk.Op
-		if id != "" {
-			var taken bool
-			var err error
-			if record, taken, err = q.store().reserveIDOps(ctx, s, id, prefix, r.Keep, false); err != nil {
-				return err
-			}
-			if taken {
-				prefix, id = layout.Entry{Priority: e.prio, ID: layout.JoinID(key, "")}.Prefix(), ""
-			}
-		}
-		creates := acl.apply(q.store().createOps(prefix, q.names().missing(), items...)...)
-		err := q.insert(ctx, s, slices.Concat(removal, acl.apply(record...)), creates, len(items))
-		if acl.fallBack(err) {
-			continue
-		}
-		if !isConflict(err) || failedAt(err, len(removal)) || id == "" {
-			return err
-		}
-	}
 }
 
 // redriveTarget returns the queue that a dead letter is redriven to, and the

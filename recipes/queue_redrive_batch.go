@@ -1,0 +1,148 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/zk/zk"
+)
+
+// redriver is one call of Redrive. It moves many dead letters in one transaction, as
+// a bulkChange does. But its transactions follow each other, so the jobs keep their
+// order.
+type redriver[T any] struct {
+	from, to *Queue[T]
+	s        *zk.Session
+	named    bool // the caller has named the jobs, and so learns of those that are out of reach
+
+	// newest is the last dead letter to move. Later ones count as missing, so that a
+	// job which fails again at once is not redriven in circles.
+	newest zk.Zxid
+
+	unread     []entry
+	batch      []batchedMove
+	ops, bytes int  // of batch
+	parentACL  bool // of every move in batch
+
+	moved   int
+	skipped error // for the first job that stays, if the caller is to learn of it
+}
+
+type batchedMove struct {
+	e    entry
+	ops  []zk.Op
+	jobs int
+}
+
+// add takes the next dead letter.
+func (r *redriver[T]) add(ctx context.Context, e entry) error {
+	r.unread = append(r.unread, e)
+	if len(r.unread) < maxReadTogether {
+		return nil
+	}
+	return r.load(ctx)
+}
+
+// finish moves the dead letters that add has left.
+func (r *redriver[T]) finish(ctx context.Context) error {
+	if err := r.load(ctx); err != nil {
+		return err
+	}
+	return r.flush(ctx)
+}
+
+// load reads the unread dead letters, and puts them into the batch.
+func (r *redriver[T]) load(ctx context.Context) error {
+	list := r.unread
+	r.unread = nil
+	moves, errs := make([]*move[T], len(list)), make([]error, len(list))
+	readEach(r.s, list, func(i int, e entry) {
+		var z storedEntry
+		if z, errs[i] = r.from.store().load(ctx, r.s, e); errs[i] == nil {
+			moves[i], errs[i] = r.plan(ctx, e, z)
+		}
+	})
+	for i, e := range list {
+		var items [][]byte
+		err := errs[i]
+		if err == nil {
+			items, err = r.encode(moves[i])
+		}
+		if err == nil {
+			err = r.addMove(ctx, e, moves[i], items)
+		} else if err = r.flush(ctx); err == nil {
+			err = r.skip(r.moveAlone(ctx, e)) // the error may not count, as for a dead letter that is claimed
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *redriver[T]) addMove(ctx context.Context, e entry, m *move[T], items [][]byte) error {
+	if r.ops >= maxBulkOps || r.bytes >= maxBulkBytes || r.parentACL != m.parentACL {
+		if err := r.flush(ctx); err != nil {
+			return err
+		}
+	}
+	z := m.letter
+	z.rest = nil
+	removal := z.endOps(z.Stat.Version, outcome{Status: JobCanceled, Attempts: attemptsOf(z.Stat)})
+	unclaimed := []zk.Op{zk.OpCheckAbsent(r.from.store().claimPath(e))}
+	ops := slices.Concat(unclaimed, removal, m.acl.apply(m.record...), m.createOps(items))
+	r.batch, r.parentACL = append(r.batch, batchedMove{e, ops, len(items)}), m.parentACL
+	r.ops += len(ops)
+	r.bytes += len(z.Path) + len(z.Data)
+	return nil
+}
+
+// flush writes the batch.
+func (r *redriver[T]) flush(ctx context.Context) error {
+	batch := r.batch
+	r.batch, r.ops, r.bytes = nil, 0, 0
+	return r.write(ctx, batch)
+}
+
+// write moves a batch in one transaction. One dead letter can have that refused, as
+// by a claim or a full destination. Then write halves the batch until that one is alone.
+func (r *redriver[T]) write(ctx context.Context, batch []batchedMove) error {
+	switch len(batch) {
+	case 0:
+		return nil
+	case 1:
+		return r.skip(r.moveAlone(ctx, batch[0].e))
+	}
+	var ops []zk.Op
+	jobs := 0
+	for _, m := range batch {
+		ops, jobs = append(ops, m.ops...), jobs+m.jobs
+	}
+	_, err := r.writer(r.parentACL).Txn(ctx, ops...)
+	if err == nil {
+		r.moved += jobs
+	}
+	if err == nil || zk.MaybeApplied(err) {
+		return err
+	}
+	if err := r.write(ctx, batch[:len(batch)/2]); err != nil {
+		return err
+	}
+	return r.write(ctx, batch[len(batch)/2:])
+}
+
+// skip returns nil in place of an error that concerns only one dead letter.
+func (r *redriver[T]) skip(err error) error {
+	switch {
+	case outOfReach(err) && !r.named:
+	case outOfReach(err), errors.Is(err, errNoSource):
+		r.skipped = cmp.Or(r.skipped, err)
+	default:
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// Q-S11
+func TestRedriveSharesWritesAndKeepsTheOrder(t *testing.T) {
+	const n = 150 // more than one transaction takes
+	for _, row := range []struct {
+		name      string
+		maxTxnOps int
+		maxItems  int
+		claimed   bool // a consumer holds the first dead letter
+		sameID    bool
+		maxWrites int
+	}{
+		{name: "plain", maxWrites: 3},
+		{name: "one is claimed", claimed: true, maxWrites: 20},
+		{name: "two have one id", sameID: true, maxWrites: 25},
+		{name: "small transactions", maxTxnOps: 64, maxWrites: 40},
+		{name: "the destination fills up", maxItems: 100, maxWrites: 4 * n},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			cfg := zktest.Config{Base: zk.Config{MaxTxnOps: row.maxTxnOps}}
+			bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				holdClients(c) // each move of a client is a write
+				s := session(t, ctx, c.Member(0))
+				q, dead := recipes.NewQueue[string](s, "/jobs"), recipes.NewQueue[string](s, "/dead")
+				q.MaxItems = row.maxItems
+				retry := recipes.Retry[string]{Failed: dead}
+				stop := startWork(t, ctx, q, 1, retry, func(context.Context, *textMessage) error { return recipes.ErrGiveUp })
+				var want []string
+				for i := range n {
+					var opt recipes.EnqueueOptions
+					if row.sameID && (i == 0 || i == 20) {
+						eventually(t, "the jobs do not fail", func() bool { return len(names(t, ctx, s, "/jobs/entries")) == 0 })
+						opt.ID = "twice"
+					}
+					want = append(want, fmt.Sprint(i))
+					enqueue(t, ctx, q, want[i], opt, true)
+				}
+				eventually(t, "the jobs do not fail", func() bool { return len(names(t, ctx, s, "/dead/entries")) == n })
+				stop()
+				if row.claimed {
+					_, err := dead.Receive(ctx)
+					must(t, err)
+					want = want[1:]
+				}
+
+				before := c.Member(0).Applied()
+				done := started(1, func(int) error {
+					moved, err := dead.Redrive(ctx, nil)
+					if moved != len(want) {
+						t.Errorf("moved %d jobs, want %d", moved, len(want))
+					}
+					return err
+				})
+				var got []string
+				if row.maxItems > 0 {
+					still(t, "Redrive does not wait for room", done)
+					if length, err := q.Len(ctx); length != row.maxItems || err != nil {
+						t.Errorf("got %d jobs, %v, want %d", length, err, row.maxItems)
+					}
+					for range n - row.maxItems {
+						job, err := q.Take(ctx)
+						must(t, err)
+						got = append(got, job)
+					}
+				}
+				all(t, "Redrive", 1, done)
+				if writes := int(c.Member(0).Applied() - before); writes > row.maxWrites {
+					t.Errorf("got %d writes, want at most %d", writes, row.maxWrites)
+				}
+				for range names(t, ctx, s, "/jobs/entries") {
+					job, err := q.Take(ctx)
+					must(t, err)
+					got = append(got, job)
+				}
+				if !slices.Equal(got, want) {
+					t.Errorf("got %v, want %v", got, want)
+				}
+				if left := names(t, ctx, s, "/dead/errors"); len(left) != n-len(want) {
+					t.Errorf("got the failure records %v, want %d", left, n-len(want))
+				}
+			})
+		})
+	}
+}

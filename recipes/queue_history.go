@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/zk/zk"
@@ -28,6 +29,24 @@ type history struct {
 
 	path    string
 	created zk.Zxid
+}
+
+// maxHistoryError bounds the stored bytes of a history's error. In an outage every job
+// of a backlog has one, so long ones would fill the tree.
+const maxHistoryError = 256
+
+// cutForHistory shortens an error until it fits, with the escapes of JSON.
+func cutForHistory(text string) string {
+	const longestEscape = len(`\u003c`)
+	for keep := min(len(text), maxHistoryError); ; {
+		text = strings.ToValidUTF8(text[:keep], "")
+		quoted, _ := json.Marshal(text) // a string always encodes
+		excess := len(quoted) - len(`""`) - maxHistoryError
+		if excess <= 0 {
+			return text
+		}
+		keep = len(text) - max(excess/longestEscape, 1)
+	}
 }
 
 // historyGroup sorts the histories by the attempts of their jobs. Each group is a

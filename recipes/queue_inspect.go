@@ -44,7 +44,8 @@ type Job[T any] struct {
 	// Attempts counts the attempts so far, including a running one. For a dead
 	// letter it counts those in its source queue.
 	Attempts int
-	// Error says why the job has last failed or could not be decoded, cut to 4 KiB.
+	// Error says why the job has last failed or could not be decoded. It is cut to
+	// 4 KiB for a dead letter or a job with an ID, and otherwise to at most 256 bytes.
 	// In Curator's layouts only a dead letter has one. Source is the path of the
 	// queue that a dead letter came from.
 	Error, Source string

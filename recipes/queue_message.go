@@ -100,7 +100,8 @@ func (m *Message[T]) idAndOrderKey() (id, orderKey string) {
 }
 
 // LastError returns the error that has made the job a dead letter, or else its last
-// error, which only layout Kazoo stores. It is cut to 4 KiB, and is "" if there is none.
+// error, which only layout Kazoo stores. It is cut as [Job.Error] is, and is "" if there
+// is none.
 func (m *Message[T]) LastError() string {
 	if m.deadLetter != nil {
 		return m.deadLetter.Error

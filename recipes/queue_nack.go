@@ -115,7 +115,7 @@ func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (e
 		if c.history {
 			h := history{Entry: m.entry.renamed(prefix), Enqueued: z.enqueued().UnixMilli(), Undecodable: m.postponed}
 			if z.record == nil {
-				h.Error = cmp.Or(c.failure, z.lastError())
+				h.Error = cutForHistory(cmp.Or(c.failure, z.lastError()))
 			}
 			data, _ := json.Marshal(h) // strings and numbers always encode
 			steps = append(append(steps, prepare...), z.acl.create(q.historyPath(group, m.entry), data, zk.Persistent))

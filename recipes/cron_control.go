@@ -64,7 +64,8 @@ func (c cronControl) startOps(first bool) ([]zk.Op, error) {
 // SetPaused pauses or resumes the job on all instances. A run that has begun
 // continues. No other begins until the job is resumed, except by [Cron.RunNow]. The
 // ticks that have not begun by then are dropped, even with CatchUp, and do not
-// count as skipped. A pause is stored, so it outlasts restarts.
+// count as skipped. A pause is stored, so it outlasts restarts. It works in a full
+// tree too.
 //
 // It needs only Session and Path, so any process can call it. It is idempotent,
 // and costs at most one write. Errors: [zk.ErrNoNode] if no instance has called

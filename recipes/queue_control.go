@@ -44,6 +44,8 @@ func (c controls) encode() []byte {
 // together; 0 removes the limit. Jobs that are running go on. The limit is stored
 // with the queue. kazoo and consumers of earlier releases ignore it.
 //
+// For a queue that has jobs or workers, it works in a full tree too.
+//
 // It is one write. Errors: [zk.ErrBadArguments] unless the layout is Kazoo and n is
 // from 0 to 2^31-1; [zk.ErrUnimplemented] until all members are upgraded; and those
 // of every write.

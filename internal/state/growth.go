@@ -113,7 +113,9 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 			after = extent{}
 		}
 		changed[path] = after
-		*sum += copies * (after.footprint(path) - before.footprint(path))
+		if !s.writesControl(o) {
+			*sum += copies * (after.footprint(path) - before.footprint(path))
+		}
 	}
 	g.Bytes, g.Lasting = max(lasting+ephemeral, 0), lasting > 0
 	return g

@@ -102,6 +102,18 @@ func openDirectory(ctx context.Context, src zk.SessionSource, path string) (*dir
 	return d, nil
 }
 
+// followDirectory is openDirectory for a call that runs until ctx is done.
+func followDirectory(ctx context.Context, src zk.SessionSource, op, path string) (d *directory, err error) {
+	if _, err := session(ctx, src, op, path); err != nil {
+		return nil, err
+	}
+	err = outlastLimits(ctx, src, noRoomToFollow, path, func() (err error) {
+		d, err = openDirectory(ctx, src, path)
+		return err
+	})
+	return d, err
+}
+
 func (d *directory) close() { d.cache.Close() }
 
 // changed is closed when there is another state.

@@ -331,17 +331,19 @@ const (
 // watchRevocation calls onRevoke when the znode's data becomes a revocation
 // mark.
 func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
-	for {
-		data, _, changed, err := c.s.GetW(ctx, c.path)
-		if err != nil {
-			return
+	outlastLimits(ctx, c.s, noRoomToFollow, c.path, func() error {
+		for {
+			data, _, changed, err := c.s.GetW(ctx, c.path)
+			if err != nil {
+				return err
+			}
+			if string(data) == revokeData || string(data) == unlockData {
+				onRevoke()
+				return nil
+			}
+			<-changed // the channel is closed when ctx ends, so this cannot hang
 		}
-		if string(data) == revokeData || string(data) == unlockData {
-			onRevoke()
-			return
-		}
-		<-changed // the channel is closed when ctx ends, so this cannot hang
-	}
+	})
 }
 
 // Retain returns another handle on the same lock or lease, which is held until

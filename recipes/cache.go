@@ -129,7 +129,7 @@ func changes(from, to *subtree.Tree) []Change {
 // it also ends with that; a [*zk.Member] opens another one. ctx bounds only
 // Start. If it ends first, the cache continues, and you can call Start again.
 // Errors: ctx's, [zk.ErrClosed] after Close, and the reason why the cache could
-// not be filled.
+// not be filled. Once it is filled, a limit of the session only makes it stale.
 func (c *Cache) Start(ctx context.Context) error {
 	if _, err := session(ctx, c.Session, "start cache", c.Root); err != nil {
 		return err
@@ -314,10 +314,15 @@ func (c *Cache) eachSnapshot(ctx context.Context, op string, fn func(*cacheSnaps
 	}
 }
 
-// run follows the tree, across sessions.
+// run follows the tree, across sessions. It waits at a limit only once the cache is
+// filled, because until then Start reports the refusal.
 func (c *Cache) run(ctx context.Context) {
 	defer close(c.done)
-	err := eachSession(ctx, c.Session, "cache", c.Root, func(s *zk.Session) error { return c.follow(ctx, s) })
+	follow := func(s *zk.Session) error { return c.follow(ctx, s) }
+	err := eachSession(ctx, c.Session, "cache", c.Root, follow)
+	if atLimit(err) && c.now.Load() != nil {
+		err = keepFollowing(ctx, c.Session, "cache", c.Root, follow)
+	}
 	if ctx.Err() != nil {
 		err = c.closedError()
 	}

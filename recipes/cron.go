@@ -34,7 +34,7 @@ import (
 // for five minutes. Restoring a backup also restores a job's status, so the
 // ticks since the backup count as missed.
 //
-// Layout: PATH/cron-status, persistent, with the [CronStatus] as JSON;
+// Layout: PATH/cron-status, persistent, with the [CronStatus] as JSON, padded with spaces;
 // PATH/cron-control, persistent, with what [Cron.SetPaused] and [Cron.RunNow] have asked for;
 // and PATH/runners, an Election. Delete PATH to forget a job that no instance
 // runs any more.
@@ -122,6 +122,10 @@ func NewCron(s zk.SessionSource, path string, schedule Schedule) *Cron {
 // That is logged and stored in the status, and the tick is not retried. But if
 // job fails after ctx was canceled, or if its outcome cannot be stored because
 // the leadership is lost, the run was interrupted. The next leader repeats it.
+//
+// A schedule keeps running in a full tree or a used-up quota. Its status may then
+// lack the Runner and the text of the Error. Where a limit refuses even that, or the
+// campaign, Run logs it, waits and tries again. A new schedule waits for room.
 //
 // Run returns only after job has. It returns ctx's error when ctx is canceled,
 // which Ended recognises. Other errors: [zk.ErrBadArguments], also for a Schedule

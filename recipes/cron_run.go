@@ -20,6 +20,7 @@ import (
 const (
 	defaultCronAttempts = 3
 	maxCronError        = 1024 // bytes of CronStatus.Error
+	minCronStatus       = 512  // bytes that hold any brief status, besides its schedule
 
 	// cronRecheck is the longest sleep of a leader. The ensemble's time can step
 	// forward, which a local timer does not notice.
@@ -54,7 +55,7 @@ func (r *cronRunner) scheduleError() error {
 // lead runs the job's ticks for one leadership.
 func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 	for ctx.Err() == nil {
-		err := r.obey(ctx, l.Held)
+		err := r.outlastLimits(ctx, func() error { return r.obey(ctx, l.Held) })
 		switch {
 		case errors.Is(err, zk.ErrUnavailable):
 			// A write may have an unknown outcome. Ending this leadership
@@ -67,6 +68,12 @@ func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 		}
 	}
 	return nil
+}
+
+// outlastLimits keeps the leadership while it waits, because a quota could refuse
+// the next campaign.
+func (r *cronRunner) outlastLimits(ctx context.Context, fn func() error) error {
+	return outlastLimits(ctx, r.cron.Session, "no room to run a cron job", r.cron.Path, fn)
 }
 
 // obey reads the control, and runs ticks until it changes.
@@ -150,12 +157,37 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-func (r *cronRunner) store(ctx context.Context, h *Held, z zk.Znode, rec *cronRecord, extra ...zk.Op) (zk.Stat, error) {
-	data, err := json.Marshal(rec)
-	if err != nil {
-		return zk.Stat{}, fmt.Errorf("recipes: encoding the status of %s: %w", r.cron.Path, err)
+// store writes rec. The job may be the cleanup, so it has to run in a full tree or a
+// used-up quota too. Those take a write that keeps the znode's size. So the status is
+// padded, and does without its texts if they need more room.
+func (r *cronRunner) store(
+	ctx context.Context, h *Held, z zk.Znode, rec *cronRecord, extra ...zk.Op,
+) (st zk.Stat, err error) {
+	type padded struct {
+		rec  cronRecord
+		size int
 	}
-	return replace(ctx, h.Fenced(), z, data, extra...)
+	choices := []padded{{*rec, minCronStatus + len(rec.Schedule)}, {rec.brief(), z.Stat.DataLength}}
+	err = writeWhatFits(choices, noRoom, func(c padded, _ error) error {
+		data, err := json.Marshal(c.rec)
+		if err != nil {
+			return fmt.Errorf("recipes: encoding the status of %s: %w", r.cron.Path, err)
+		}
+		data = append(data, strings.Repeat(" ", max(c.size-len(data), 0))...)
+		st, err = replace(ctx, h.Fenced(), z, data, extra...)
+		return err
+	})
+	return st, err
+}
+
+// brief returns rec without the texts that only operators read.
+func (rec *cronRecord) brief() cronRecord {
+	short := *rec
+	short.Runner = ""
+	if len(short.Error) > len(noRoomForError) {
+		short.Error = noRoomForError
+	}
+	return short
 }
 
 // adopt makes rec follow this instance's schedule, if it is new or was written
@@ -288,10 +320,13 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 		r.finish(rec, overlap, s.Now().UTC(), err)
 	}
 	// The outcome is stored during a shutdown too, or the run would be repeated.
-	rest, cancel := finishContext(ctx, s, s.Timeout())
-	defer cancel()
-	_, err = r.store(rest, h, z, rec)
-	return err
+	// For the same reason, only this write is tried again at a limit.
+	return r.outlastLimits(ctx, func() error {
+		return finishWithin(ctx, s, s.Timeout(), func(rest context.Context) error {
+			_, err := r.store(rest, h, z, rec)
+			return err
+		})
+	})
 }
 
 // finish notes the outcome of the last run, and applies OverlapSkip.

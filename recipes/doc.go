@@ -143,6 +143,17 @@
 // A call that failed has done nothing, unless [zk.MaybeApplied] says that the
 // outcome is unknown.
 //
+// # Limits do not end a loop
+//
+// A call that runs until its context ends does not return the refusal of a full tree,
+// a quota or a session's limit. It logs a warning once a minute, and tries again
+// within 5 s. That holds for [Queue.Work], each Run, [Value.Live], and the iterators
+// that follow changes, such as Watch and [Queue.Messages]. It also holds for a [Cache],
+// a [Presence] and a [Registration] once they have started.
+//
+// All other calls return the refusal, and so does [Again]. So do [Election.Run] and
+// [Partitioner.Run] if it is the error of your own function.
+//
 // # Holding and losing
 //
 // A lock, an election or a semaphore returns a [Held], which ends with its

@@ -151,12 +151,13 @@ func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 // never runs twice at the same time. When it returns, with whatever result, or
 // panics, Run gives up the leadership. Use Run with a *zk.Member: it then
 // campaigns again on the next session after an expiry. It also does so if an
-// operator has deleted its znode.
+// operator has deleted its znode. If a full tree, a quota or a session's limit
+// refuses the campaign, Run logs that, waits and tries again.
 //
 // It returns ctx's error when ctx is done. It returns an error of lead, unless
 // the leadership was lost: then it only logs the error. And it returns an
-// error of Campaign, unless that is the end of a session or [ErrBroken]. No
-// candidate is left behind.
+// error of Campaign, unless that is such a refusal, the end of a session or
+// [ErrBroken]. No candidate is left behind.
 func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.Context, l *Leadership) error) error {
 	if lead == nil {
 		return badArgument("run", e.Path, "nil function")
@@ -165,7 +166,11 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 		return badArgument("run", e.Path, "Rest is negative")
 	}
 	for broken := 0; ; {
-		l, err := e.Campaign(ctx, value)
+		var l *Leadership
+		err := outlastLimits(ctx, e.Session, "no room to campaign", e.Path, func() (err error) {
+			l, err = e.Campaign(ctx, value)
+			return err
+		})
 		switch {
 		case err == nil:
 			broken = 0
@@ -314,7 +319,7 @@ func (o *observer) follow(ctx context.Context) error {
 	defer interrupt()
 	disarm := o.own.afterLoss(interrupt)
 	defer func() { disarm() }()
-	err := eachSession(following, e.Session, "observe", e.Path, func(s *zk.Session) error {
+	err := keepFollowing(following, e.Session, "observe", e.Path, func(s *zk.Session) error {
 		for {
 			z, changed, err := e.firstW(following, s)
 			if err != nil {

@@ -21,11 +21,11 @@ import (
 //
 // It ends with ctx, with the errors of Feed, and when src has no other session:
 // a [*zk.Member] or [*zk.Remote] is closed, or a [*zk.Session] is over. The error is
-// the last thing that it yields.
+// the last thing that it yields. At a limit of the session it logs that and waits.
 func Follow(ctx context.Context, src zk.SessionSource, path string, opt zk.FeedOptions) iter.Seq2[zk.Update, error] {
 	return func(yield func(zk.Update, error) bool) {
 		f := follower{path: path, opt: opt, yield: yield}
-		err := eachSession(ctx, src, "follow", path, func(s *zk.Session) error {
+		err := keepFollowing(ctx, src, "follow", path, func(s *zk.Session) error {
 			err := f.read(ctx, s)
 			if sessionOver(err) && !f.deliver(zk.Update{Zxid: f.opt.After, Stale: true}) {
 				return nil

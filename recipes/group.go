@@ -173,7 +173,7 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 // Each list is a copy. To follow a large group, use [Group.Changes].
 func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	return func(yield func([]Member, error) bool) {
-		d, err := g.open(ctx, "watch group")
+		d, err := followDirectory(ctx, g.Session, "watch group", g.Path)
 		if err != nil {
 			yield(nil, err)
 			return
@@ -207,7 +207,7 @@ type MemberChange struct {
 // Errors, and when it stops, are as for [Group.Watch].
 func (g *Group) Changes(ctx context.Context) iter.Seq2[MemberChange, error] {
 	return func(yield func(MemberChange, error) bool) {
-		d, err := g.open(ctx, "watch group")
+		d, err := followDirectory(ctx, g.Session, "watch group", g.Path)
 		if err != nil {
 			yield(MemberChange{}, err)
 			return
@@ -228,13 +228,6 @@ func (g *Group) memberChange(c Change) (MemberChange, bool) {
 	return MemberChange{c.Kind, old, now}, was || is
 }
 
-func (g *Group) open(ctx context.Context, op string) (*directory, error) {
-	if _, err := session(ctx, g.Session, op, g.Path); err != nil {
-		return nil, err
-	}
-	return openDirectory(ctx, g.Session, g.Path)
-}
-
 // Settled waits until no member has joined or left for the time quiet, by the
 // local clock, and then returns the group's members. It does not wait if quiet
 // is 0 or less. Changed data does not count. If members keep coming and going,
@@ -243,7 +236,10 @@ func (g *Group) open(ctx context.Context, op string) (*directory, error) {
 // If ctx ends first, the next call on this Group counts the quiet time so far.
 // Errors: ctx's, and those of every read.
 func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, error) {
-	d, err := g.open(ctx, "settled")
+	if _, err := session(ctx, g.Session, "settled", g.Path); err != nil {
+		return nil, err
+	}
+	d, err := openDirectory(ctx, g.Session, g.Path)
 	if err != nil {
 		return nil, err
 	}

@@ -166,12 +166,15 @@ var errMoved = errors.New("recipes: the item is another member's now")
 // When Run begins to stop, it leaves the group at once. So each shard moves as
 // soon as its own function has returned, however slow the others are.
 //
+// If a full tree, a quota or a session's limit refuses to let it join or to lock a
+// shard, Run logs that, waits and tries again.
+//
 // Run returns ctx's error when ctx is canceled. Without Retry it returns an
 // error of own, unless that is its context's. Whatever own returns after its
 // shard was lost or has moved is only logged. If own panics, Run without Retry
 // logs own's stack and panics with the same value; a crash prints that stack
-// too. If own calls runtime.Goexit, that is an error. Run also returns an
-// error of writing or reading that is not the end of a session. What the other
+// too. If own calls runtime.Goexit, that is an error. Run also returns any
+// other error of writing or reading but the end of a session. What the other
 // functions then return is joined to it. When Run returns, all functions have
 // returned. All shards have been released and the group has been left, or that
 // continues in the background.
@@ -196,7 +199,11 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	if p.Quiet < 0 {
 		return badArgument("partition", p.Path, "a negative Quiet")
 	}
-	membership, err := group.Join(ctx, p.ID, []byte(p.ID+items.mark))
+	var membership *Presence
+	err = p.outlastLimits(ctx, func() (err error) {
+		membership, err = group.Join(ctx, p.ID, []byte(p.ID+items.mark))
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -206,6 +213,10 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		membership.Stop(rest) // after a timeout, the removal continues in the background
 	}()
 	return p.share(ctx, s, group, membership, items, own)
+}
+
+func (p *Partitioner) outlastLimits(ctx context.Context, fn func() error) error {
+	return outlastLimits(ctx, p.Session, "no room to own shards", p.Path, fn)
 }
 
 func (p *Partitioner) group() *Group {
@@ -237,7 +248,7 @@ func (p *Partitioner) share(
 	items *itemList,
 	own func(ctx context.Context, item string, h *Held) error,
 ) (err error) {
-	d, err := openDirectory(ctx, p.Session, group.Path)
+	d, err := followDirectory(ctx, p.Session, "partition", group.Path)
 	if err != nil {
 		return err
 	}
@@ -281,7 +292,8 @@ func (p *Partitioner) share(
 			if next.mark == b.items.mark {
 				continue
 			}
-			if err := membership.Set(ctx, []byte(p.ID+next.mark)); err != nil {
+			err = p.outlastLimits(ctx, func() error { return membership.Set(ctx, []byte(p.ID+next.mark)) })
+			if err != nil {
 				return preferContextError(ctx, err)
 			}
 			b.setItems(next)

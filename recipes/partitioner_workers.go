@@ -128,7 +128,11 @@ func (f *workers) acquire(ctx context.Context, item string, lock *Lock) (*Held, 
 		}
 	})()
 	for broken := 0; ; {
-		h, err := lock.Acquire(ctx)
+		var h *Held
+		err := f.p.outlastLimits(ctx, func() (err error) {
+			h, err = lock.Acquire(ctx)
+			return err
+		})
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return h, err

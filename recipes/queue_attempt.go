@@ -153,13 +153,15 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 	m := a.m
 	ctx, cancel := m.Context(a.running)
 	defer cancel()
-	if timeout > 0 {
-		ctx, cancel = context.WithTimeout(ctx, timeout)
-		defer cancel()
-	}
 	deleted := func() bool { return false }
 	if m.cancelable() {
-		exists, free, err := m.watchEntry(ctx, m.Session())
+		var exists context.Context
+		var free context.CancelFunc
+		// The job waits here, because a refused watch must not use up its attempts.
+		err := outlastLimits(ctx, a.src, noRoomToClaim, a.path, func() (err error) {
+			exists, free, err = m.watchEntry(ctx, m.Session())
+			return err
+		})
 		if err != nil {
 			return err, noNode(err)
 		}
@@ -177,6 +179,10 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 				end(ErrBroken)
 			}
 		})()
+	}
+	if timeout > 0 {
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
 	}
 	if m.origin == originPrefetched {
 		defer time.AfterFunc(maxHold, m.watchClaim).Stop()

@@ -69,11 +69,16 @@ func (q *Queue[T]) receive(ctx context.Context, by consumer) (m *Message[T], err
 }
 
 // Messages yields what Receive returns, until ctx is done or there is an
-// error. After a [*DecodeError] it continues.
+// error. After a [*DecodeError] it continues. If a full tree, a quota or a session's
+// limit refuses a claim, it logs that, waits and tries again.
 func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 	return func(yield func(*Message[T], error) bool) {
 		for {
-			m, err := q.Receive(ctx)
+			var m *Message[T]
+			err := outlastLimits(ctx, q.Session, noRoomToClaim, q.Path, func() (err error) {
+				m, err = q.Receive(ctx)
+				return err
+			})
 			_, bad := errors.AsType[*DecodeError](err)
 			if !yield(m, err) || err != nil && !bad {
 				return

@@ -217,7 +217,7 @@ func (q *ShardedQueue[T]) Work(
 	if err != nil {
 		return err
 	}
-	w := worker[T]{path: q.Path, receive: q.receive, retry: retry, do: do}
+	w := worker[T]{src: q.Session, path: q.Path, receive: q.receive, retry: retry, do: do}
 	return w.run(ctx, s, n)
 }
 

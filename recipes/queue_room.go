@@ -10,6 +10,9 @@ const (
 	noRoomForError  = "no room for details"
 )
 
+// noRoomToClaim is the warning of a consumer that waits at a limit.
+const noRoomToClaim = "no room to claim a job"
+
 // writeWhatFits calls write with one choice after another, largest first, while
 // tooBig is true of its error. write also gets the error of the choice before. Only
 // consumers can make room in a queue, so no limit may stop them (Q-S18).

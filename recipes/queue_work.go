@@ -161,7 +161,8 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // returns ctx's error when ctx is done, which Ended recognises. It also returns
 // an error that would only recur, such as [zk.ErrNoAuth]. By then all calls of do
 // have returned. Work logs the errors of do, and does not return them. It
-// also logs a claim that a full tree or a quota refuses, and tries again.
+// also logs a claim that a full tree, a quota or a session's limit refuses, and
+// tries again.
 //
 // In layout Kazoo, the calls of Work that have idle workers get jobs in turn.
 //
@@ -181,12 +182,13 @@ func (q *Queue[T]) Work(
 		return err
 	}
 	q.claimer.caughtUp.Store(false)
-	w := worker[T]{path: q.Path, queue: q, receive: q.receive, retry: retry, do: do}
+	w := worker[T]{src: q.Session, path: q.Path, queue: q, receive: q.receive, retry: retry, do: do}
 	return w.run(ctx, s, n)
 }
 
 // worker is one call of Work.
 type worker[T any] struct {
+	src     zk.SessionSource
 	path    string
 	queue   *Queue[T] // nil for a ShardedQueue
 	receive func(context.Context, consumer) (*Message[T], error)
@@ -265,8 +267,11 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 		go runAndReport(func() error { return w.prefetcher.run(some) }, report)
 		started++
 	}
+	loop := func(ctx context.Context) error {
+		return outlastLimits(ctx, w.src, noRoomToClaim, w.path, func() error { return w.loop(ctx) })
+	}
 	for range n {
-		go runAndReport(func() error { return Again(some, w.loop) }, report)
+		go runAndReport(func() error { return Again(some, loop) }, report)
 	}
 	first := <-ends
 	stop()
@@ -302,13 +307,6 @@ func (w *worker[T]) loop(ctx context.Context) error {
 		if _, bad := errors.AsType[*DecodeError](err); bad {
 			w.log.Error("job cannot be decoded and stays in the queue", "err", err)
 			continue
-		}
-		if noRoom(err) {
-			w.log.Warn("no room to claim a job", "err", err)
-			if wait.Sleep(ctx, limitPause) {
-				continue
-			}
-			return wait.Cause(ctx)
 		}
 		if err == nil {
 			err = last.handle(ctx)

@@ -52,13 +52,10 @@ func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Ins
 
 func (r *Registry[T]) openService(ctx context.Context, service string) (*directory, error) {
 	dir, err := r.serviceDir(service)
-	if err == nil {
-		_, err = session(ctx, r.Session, "watch service", dir)
-	}
 	if err != nil {
 		return nil, err
 	}
-	return openDirectory(ctx, r.Session, dir)
+	return followDirectory(ctx, r.Session, "watch service", dir)
 }
 
 // InstanceChange says that an instance has come, changed or gone.

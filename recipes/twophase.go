@@ -204,9 +204,9 @@ func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 // which they were made. It begins with those that are there, even if they are
 // decided, because this site may have stopped before it could carry them out.
 // Then it yields each new one. Before it yields an undecided one, the site's
-// alive is there. It stops when ctx is done, or on a read or write error. It
-// stops with the session only if that is a [*zk.Session]; a [*zk.Member] opens
-// another one.
+// alive is there. It stops when ctx is done, or on a read or write error. A full
+// tree, a quota or a session's limit only makes it wait. It stops with the session
+// only if that is a [*zk.Session]; a [*zk.Member] opens another one.
 func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Proposal, error] {
 	return func(yield func(*Proposal, error) bool) {
 		_, err := t.find(ctx, "proposals")
@@ -218,7 +218,7 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 			return
 		}
 		yielded, stopped := map[string]zk.Token{}, false
-		err = eachSession(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
+		err = keepFollowing(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
 			known := map[string]zk.Token{} // the proposals that this session has seen
 			for _, err := range s.WatchChildren(ctx, t.Path) {
 				if err != nil {

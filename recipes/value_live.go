@@ -33,6 +33,8 @@ type liveSnapshot[T any] struct {
 // if the codec or the check panics on it. If the znode is deleted, a valid
 // Default comes back, and the log says so too.
 //
+// Live waits while the session has no room for its watch.
+//
 // The error is that of the first read. If it is a [*DecodeError], you also get a
 // Live, which has Default until a good value is written. The last good value is
 // kept only in memory. So treat that error as fatal unless the program may run

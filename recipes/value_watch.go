@@ -57,7 +57,7 @@ func watchZnode(
 	ctx context.Context, src zk.SessionSource, op, path string, fresh *freshness, fn func(*zk.Session, zk.Znode) bool,
 ) error {
 	var last zk.Znode
-	return eachSession(ctx, src, op, path, func(s *zk.Session) error {
+	return keepFollowing(ctx, src, op, path, func(s *zk.Session) error {
 		w, err := s.Watch(ctx, path, zk.WatchNode)
 		if err != nil {
 			return err

@@ -44,7 +44,8 @@ type Elector struct {
 // Start campaigns at path until Close, and again after a session has expired. It
 // returns once this instance leads or waits behind a leader, so that a job which
 // starts immediately is not skipped by all. ctx bounds only Start. Errors: those
-// of recipes.Election.Campaign. Later ones are logged, and the campaign continues.
+// of recipes.Election.Run, which waits while a limit refuses the campaign. Later
+// errors are logged, and the campaign continues.
 func Start(ctx context.Context, src zk.SessionSource, path string) (*Elector, error) {
 	candidates := recipes.NewCache(src, path)
 	defer candidates.Close()

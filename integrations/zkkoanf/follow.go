@@ -54,7 +54,7 @@ func (f *follower) start(ctx context.Context) (*recipes.Cache, error) {
 }
 
 // run follows cache, which it closes. It publishes each copy, and each error
-// that matches zk.ErrNoAuth. It returns any other.
+// that matches zk.ErrNoAuth. It waits at a limit of the session, and returns any other.
 func (f *follower) run(ctx context.Context, cache *recipes.Cache, publish func([]zk.Znode, error)) error {
 	pause := recipes.Backoff{Base: time.Second, Max: 10 * time.Second} // no event tells that an ACL has changed
 	attempt := 0
@@ -64,9 +64,12 @@ func (f *follower) run(ctx context.Context, cache *recipes.Cache, publish func([
 			publish(f.last, nil)
 		})
 		cache.Close()
-		if errors.Is(err, zk.ErrNoAuth) {
+		switch {
+		case errors.Is(err, zk.ErrNoAuth):
 			publish(nil, err)
-		} else if !errors.Is(err, errOutdated) {
+		case errors.Is(err, zk.ErrThrottled):
+			f.log.Warn("no room to follow changes", "path", f.root, "err", err)
+		case !errors.Is(err, errOutdated):
 			return err
 		}
 		if err := pause.Wait(ctx, attempt); err != nil {

@@ -26,7 +26,7 @@ const minMarker = 96
 // instance, member or client. They elect one at dir, and the others make no
 // queries. All relays of one table must have the same dir, or they enqueue jobs twice.
 // Those of another table with that dir would wait. A used-up hard quota above dir can
-// keep a relay from starting or taking over.
+// keep a relay from starting or taking over. It then logs that and waits.
 //
 // A table serves one ensemble at a time. Its relay holds a lease in the table
 // NAME_zk_relay. A relay of another ensemble that finds it at work logs an error, and takes

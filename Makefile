@@ -1,12 +1,12 @@
 # Shortcuts for the commands of docs/internals/contributing.md. CI runs `make ci vuln`, and `make long` every night.
 
-.PHONY: test lint cross race shake long ci vuln
+.PHONY: test lint cross race long ci vuln
 
 test:
 	go test ./...
 	for mod in $$(find admin integrations -name go.mod); do go -C "$${mod%/*}" test ./... || exit; done
 
-lint cross race shake long:
+lint cross race long:
 	.ci/run $@
 
 ci:

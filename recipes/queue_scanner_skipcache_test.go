@@ -101,7 +101,6 @@ func TestQueueClaimedCost(t *testing.T) {
 // A released job is received again at once and in order, even among many
 // skipped ones. So is a new job that sorts before them.
 func TestQueueClaimedOrder(t *testing.T) {
-	testsize.SkipByDefault(t, "it runs many jobs")
 	each(t, func(t *testing.T, layout recipes.Layout, ids bool) {
 		testsize.LongUnless(t, layout == recipes.Curator && !ids)
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

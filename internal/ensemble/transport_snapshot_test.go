@@ -14,7 +14,6 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/raftstore"
-	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -55,7 +54,6 @@ func (s countedSnapshot) Close() error {
 // Observers get their snapshots in turns, each the newest and only once. Those on
 // slow links hold up nobody.
 func TestFewSnapshotsAreSentAtOnce(t *testing.T) {
-	testsize.SkipByDefault(t, "it runs many members")
 	for _, slow := range []int{0, maxSnapshotSends} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, network := t.Context(), memnet.New(1)

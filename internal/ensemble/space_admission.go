@@ -27,8 +27,8 @@ const (
 	smallWrite = 1 << 10
 
 	// Over the limit, small ephemerals are admitted while they add little to it,
-	// or while there are few. The latter keeps locks working where the limit has
-	// dropped far below the size.
+	// or while there are few: fewEphemerals, and as many as fit into that margin. The
+	// latter keeps locks and workers going where the limit has dropped far below the size.
 	maxLeaseMargin = 16 << 20
 	fewEphemerals  = 1000
 
@@ -62,7 +62,8 @@ func (a *allowance) charge(st *state.State, raw []byte) (wait bool, err error) {
 	}
 	small := bytes <= smallWrite
 	if after := a.size + g.Bytes; g.Bytes > 0 && after > a.limit {
-		few := after <= a.limit+min(a.limit/32, maxLeaseMargin) || st.Size().Ephemerals < fewEphemerals
+		margin := min(a.limit/32, maxLeaseMargin)
+		few := after <= a.limit+margin || int64(st.Size().Ephemerals) < fewEphemerals+margin/smallWrite
 		if g.Lasting || !small || !few {
 			return false, errors.New(a.atLimit(a.size))
 		}

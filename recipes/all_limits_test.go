@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -462,19 +463,127 @@ func TestScheduleKeepsRunningWithoutRoom(t *testing.T) {
 	}
 }
 
-// An earlier release stores the status without padding, so a start may fit and its outcome not.
+// oldSchedule returns an hourly job that is due in 20 s. Its status has at least size
+// bytes, but lacks the padding, like one that an earlier release has stored.
+func oldSchedule(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session, size int) *recipes.Cron {
+	t.Helper()
+	job := recipes.NewCron(s, "/app/cron", recipes.Every(time.Hour))
+	now := s.Now().UTC().Truncate(time.Hour)
+	stamp := func(d time.Duration) string { return now.Add(d).Format(time.RFC3339) }
+	status := fmt.Sprintf(`{"location":"UTC","next":%q,"cursor":%q}`, stamp(time.Hour), stamp(0))
+	_, err := s.Create(ctx, "/app/cron/cron-status", fmt.Appendf(nil, "%-*s", size, status), zk.Parents)
+	must(t, err)
+	must(t, c.Advance(ctx, time.Hour-s.Now().Sub(now)-20*time.Second))
+	return job
+}
+
+// CRON-L3
+func TestScheduleOfAnEarlierReleaseRunsInAFullTree(t *testing.T) {
+	bubble(t, 1, withLimits(&logged{}), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		job := oldSchedule(t, ctx, c, s, 0)
+		fillTree(t, ctx, s)
+		running, stop := context.WithCancel(ctx)
+		ended := started(1, func(int) error {
+			return job.Run(running, func(context.Context, *recipes.Tick) error { return errors.New("failed") })
+		})
+		eventually(t, "the run's failure is not stored", func() bool {
+			status, _ := job.Status(ctx)
+			return status.Failures == 1
+		})
+		stop()
+		<-ended
+	})
+}
+
+// ALL-9
+func TestPartitionerMovesShardsWhileNewOnesHaveNoRoom(t *testing.T) {
+	log := &logged{}
+	bubble(t, 1, withLimits(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		shards := func(n int) (list []string) {
+			for i := range n {
+				list = append(list, fmt.Sprint("shard-", i))
+			}
+			return list
+		}
+		run := func(id string) (p *recipes.Partitioner, stop func()) {
+			p = recipes.NewPartitioner(s, "/app/shards", id, shards(46))
+			running, cancel := context.WithCancel(ctx)
+			ended := started(1, func(int) error {
+				return p.Run(running, func(context.Context, string, *recipes.Held) error { return nil })
+			})
+			return p, func() { cancel(); <-ended }
+		}
+		a, stopA := run("a")
+		defer stopA()
+		b, stopB := run("b")
+		eventually(t, "they do not share the shards", func() bool { return len(b.Owned()) > 0 && len(a.Owned())+len(b.Owned()) == 46 })
+		lift := fillTree(t, ctx, s)
+		must(t, a.SetItems(shards(47))) // its digest has one more digit
+		eventually(t, "the new list is not refused", func() bool { return log.has("no room to own shards") })
+		for i := range 30 { // so the tree stays full without b's znodes
+			_, err := s.Create(ctx, fmt.Sprint("/ballast-", i), make([]byte, 900), zk.Ephemeral)
+			must(t, err)
+		}
+		stopB()
+		eventually(t, "b's shards have no owner", func() bool { return len(a.Owned()) == 46 })
+		lift()
+		eventually(t, "the new shard has no owner", func() bool { return len(a.Owned()) == 47 })
+	})
+}
+
+// ALL-9
+func TestWorkersShareTheirWarning(t *testing.T) {
+	log := &logged{}
+	bubble(t, 1, withLimits(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, err := newSession(ctx, c.Member(0), zk.SessionConfig{MaxEphemerals: 8})
+		must(t, err)
+		q := recipes.NewQueue[string](s, "/jobs")
+		must(t, q.Put(ctx, "x"))
+		createUntil(t, ctx, s, zk.ErrLimitReached, 0, zk.Ephemeral)
+		stop := startWork(t, ctx, q, 8, recipes.Retry[string]{}, func(context.Context, *textMessage) error { return nil })
+		time.Sleep(50 * time.Second)
+		stop()
+		log.mu.Lock()
+		defer log.mu.Unlock()
+		if n := strings.Count(log.text.String(), "no room to claim a job"); n != 1 {
+			t.Errorf("got %d warnings, want 1", n)
+		}
+	})
+}
+
+// After an upgrade, or with less memory, a tree can be far above its limit. A service with
+// a thousand shards has as many ephemeral znodes.
+func TestWorkersDrainATreeThatIsFarAboveItsLimit(t *testing.T) {
+	var limit atomic.Int64
+	cfg := zktest.Config{Configure: func(_ int, cfg *zk.Config) { cfg.MaxDataBytes = limit.Load() }}
+	bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		q := recipes.NewQueue[string](session(t, ctx, c.Member(0)), "/jobs")
+		for range 6 {
+			must(t, q.Put(ctx, strings.Repeat("x", 512<<10)))
+		}
+		limit.Store(2 << 20)
+		must(t, c.Crash(0))
+		must(t, c.Restart(ctx, 0))
+		s := session(t, ctx, c.Member(0))
+		for i := 0; i < 1000; i += 20 {
+			_, err := s.Txn(ctx, slices.Repeat([]zk.Op{zk.OpCreate("/e", nil, zk.Ephemeral|zk.Sequential)}, 20)...)
+			must(t, err)
+		}
+		q = recipes.NewQueue[string](s, "/jobs")
+		wants(t, q.Put(ctx, "x"), zk.ErrNoSpace)
+		defer startWork(t, ctx, q, 1, recipes.Retry[string]{}, func(context.Context, *textMessage) error { return nil })()
+		eventually(t, "the queue is not drained", func() bool { return len(names(t, ctx, s, "/jobs/entries")) == 0 })
+	})
+}
+
+// In a used-up quota, a status without padding may have room for a start, and none for its outcome.
 func TestRunIsNotRepeatedWhileItsOutcomeHasNoRoom(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, withLimits(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
-		now := s.Now().UTC().Truncate(time.Hour)
-		stamp := func(d time.Duration) string { return now.Add(d).Format(time.RFC3339) }
-		status := fmt.Sprintf(`{"location":"UTC","next":%q,"cursor":%q}`, stamp(time.Hour), stamp(0))
-		_, err := s.Create(ctx, "/app/cron/cron-status", fmt.Appendf(nil, "%-240s", status), zk.Parents)
-		must(t, err)
-		lift := fillTree(t, ctx, s)
-		must(t, c.Advance(ctx, time.Hour-now.Sub(s.Now()).Abs()-2*time.Second))
-		job := recipes.NewCron(s, "/app/cron", recipes.Every(time.Hour))
+		job := oldSchedule(t, ctx, c, s, 240)
 		running, stop := context.WithCancel(ctx)
 		var runs atomic.Int32
 		ended := started(1, func(int) error {
@@ -483,6 +592,8 @@ func TestRunIsNotRepeatedWhileItsOutcomeHasNoRoom(t *testing.T) {
 				return nil
 			})
 		})
+		eventually(t, "it does not campaign", func() bool { return len(below(t, ctx, c.Member(0), "/app/cron")) > 1 })
+		lift := hardQuota(t, ctx, s, "byteHardLimit=1")
 		eventually(t, "the outcome is not refused", func() bool { return runs.Load() > 0 && log.has("no room to run") })
 		still(t, "Run has ended", ended)
 		lift()

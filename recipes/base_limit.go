@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
@@ -20,11 +21,19 @@ func atLimit(err error) bool {
 	return (noRoom(err) || errors.Is(err, zk.ErrThrottled)) && !zk.MaybeApplied(err)
 }
 
-// outlastLimits calls fn, and calls it again for as long as a limit refuses it. It is
-// for the calls that run until their context ends. A program exits when one of those
-// returns, and all its instances meet a full tree together.
-func outlastLimits(ctx context.Context, src zk.SessionSource, warning, path string, fn func() error) error {
-	var warned time.Time
+// limitWaiter makes a call that runs until its context ends wait at a limit. A program
+// exits when such a call returns, and all its instances meet a full tree together.
+// The goroutines of one call share a limitWaiter, so that they warn only once.
+type limitWaiter struct {
+	src           zk.SessionSource
+	warning, path string
+
+	mu     sync.Mutex // guards warned
+	warned time.Time
+}
+
+// outlast calls fn, and calls it again for as long as a limit refuses it.
+func (w *limitWaiter) outlast(ctx context.Context, fn func() error) error {
 	for attempt := 0; ; attempt++ {
 		began := time.Now()
 		err := fn()
@@ -34,16 +43,32 @@ func outlastLimits(ctx context.Context, src zk.SessionSource, warning, path stri
 		if time.Since(began) > retryBackoff.Max { // fn has worked for a while, so this is a new refusal
 			attempt = 0
 		}
-		if ctx.Err() == nil && time.Since(warned) >= limitWarningInterval {
-			if s, gone := src.Session(ctx); gone == nil { // otherwise fn's next call finds out
-				s.Logger().Warn(warning, "path", path, "err", err)
-				warned = time.Now()
-			}
-		}
+		w.warn(ctx, err)
 		if retryBackoff.Wait(ctx, attempt) != nil {
 			return wait.Cause(ctx)
 		}
 	}
+}
+
+func (w *limitWaiter) warn(ctx context.Context, refusal error) {
+	s, err := w.src.Session(ctx)
+	if err != nil || ctx.Err() != nil { // the next attempt finds that out
+		return
+	}
+	w.mu.Lock()
+	due := time.Since(w.warned) >= limitWarningInterval
+	if due {
+		w.warned = time.Now()
+	}
+	w.mu.Unlock()
+	if due {
+		s.Logger().Warn(w.warning, "path", w.path, "err", refusal)
+	}
+}
+
+// outlastLimits is limitWaiter.outlast for a call that has one goroutine.
+func outlastLimits(ctx context.Context, src zk.SessionSource, warning, path string, fn func() error) error {
+	return (&limitWaiter{src: src, warning: warning, path: path}).outlast(ctx, fn)
 }
 
 // noRoomToFollow is the warning of the calls that follow znodes.

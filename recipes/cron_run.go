@@ -158,8 +158,8 @@ func latest(a, b time.Time) time.Time {
 }
 
 // store writes rec. The job may be the cleanup, so it has to run in a full tree or a
-// used-up quota too. Those take a write that keeps the znode's size. So the status is
-// padded, and does without its texts if they need more room.
+// used-up quota too. A full tree takes a short status, and a quota a write that keeps the
+// znode's size. So the status is padded, and does without its texts if they need more room.
 func (r *cronRunner) store(
 	ctx context.Context, h *Held, z zk.Znode, rec *cronRecord, extra ...zk.Op,
 ) (st zk.Stat, err error) {

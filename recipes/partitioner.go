@@ -200,7 +200,8 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		return badArgument("partition", p.Path, "a negative Quiet")
 	}
 	var membership *Presence
-	err = p.outlastLimits(ctx, func() (err error) {
+	limits := &limitWaiter{src: p.Session, warning: "no room to own shards", path: p.Path}
+	err = limits.outlast(ctx, func() (err error) {
 		membership, err = group.Join(ctx, p.ID, []byte(p.ID+items.mark))
 		return err
 	})
@@ -212,11 +213,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		defer cancel()
 		membership.Stop(rest) // after a timeout, the removal continues in the background
 	}()
-	return p.share(ctx, s, group, membership, items, own)
-}
-
-func (p *Partitioner) outlastLimits(ctx context.Context, fn func() error) error {
-	return outlastLimits(ctx, p.Session, "no room to own shards", p.Path, fn)
+	return p.share(ctx, s, limits, group, membership, items, own)
 }
 
 func (p *Partitioner) group() *Group {
@@ -243,6 +240,7 @@ func (p *Partitioner) begin() (*itemList, error) {
 func (p *Partitioner) share(
 	ctx context.Context,
 	s *zk.Session,
+	limits *limitWaiter,
 	group *Group,
 	membership *Presence,
 	items *itemList,
@@ -256,6 +254,7 @@ func (p *Partitioner) share(
 	f := &workers{
 		p:       p,
 		own:     own,
+		limits:  limits,
 		log:     s.Logger().With("path", p.Path),
 		timeout: s.Timeout(),
 		cancels: map[string]context.CancelCauseFunc{},
@@ -277,6 +276,7 @@ func (p *Partitioner) share(
 	}()
 	b := newBalancer(p, s, items, group.members(d.entries()))
 	defer b.close()
+	var retryItems <-chan time.Time
 	for {
 		select {
 		case <-d.changed():
@@ -292,11 +292,17 @@ func (p *Partitioner) share(
 			if next.mark == b.items.mark {
 				continue
 			}
-			err = p.outlastLimits(ctx, func() error { return membership.Set(ctx, []byte(p.ID+next.mark)) })
-			if err != nil {
+			switch err := membership.Set(ctx, []byte(p.ID+next.mark)); {
+			case err == nil:
+				b.setItems(next)
+			case atLimit(err): // the old shards still need their owners meanwhile
+				limits.warn(ctx, err)
+				retryItems = time.After(retryBackoff.Max)
+			default:
 				return preferContextError(ctx, err)
 			}
-			b.setItems(next)
+		case <-retryItems:
+			p.itemsSet.notify()
 		case <-b.due.C:
 			if wants := b.assign(); wants != nil {
 				f.wants = wants

@@ -15,6 +15,7 @@ type workers struct {
 	p       *Partitioner
 	own     func(ctx context.Context, item string, h *Held) error
 	log     *slog.Logger
+	limits  *limitWaiter
 	timeout time.Duration // of a session
 	wants   map[string]bool
 	cancels map[string]context.CancelCauseFunc // of the goroutines
@@ -129,7 +130,7 @@ func (f *workers) acquire(ctx context.Context, item string, lock *Lock) (*Held, 
 	})()
 	for broken := 0; ; {
 		var h *Held
-		err := f.p.outlastLimits(ctx, func() (err error) {
+		err := f.limits.outlast(ctx, func() (err error) {
 			h, err = lock.Acquire(ctx)
 			return err
 		})

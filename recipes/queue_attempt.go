@@ -158,7 +158,7 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 		var exists context.Context
 		var free context.CancelFunc
 		// The job waits here, because a refused watch must not use up its attempts.
-		err := outlastLimits(ctx, a.src, noRoomToClaim, a.path, func() (err error) {
+		err := a.limits.outlast(ctx, func() (err error) {
 			exists, free, err = m.watchEntry(ctx, m.Session())
 			return err
 		})

@@ -200,6 +200,7 @@ type worker[T any] struct {
 	working context.Context // of the loops
 	running context.Context // of the jobs; it ends retry.Grace after that of the loops
 
+	limits     *limitWaiter
 	throttle   *throttle
 	idlers     idleLoops
 	delayed    chan struct{}  // signals that a job was delayed, and so has a history
@@ -254,6 +255,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	}
 	ends, started := make(chan error, n+3), n+1
 	report := func(err error) { ends <- err }
+	w.limits = &limitWaiter{src: w.src, warning: noRoomToClaim, path: w.path}
 	w.throttle = newThrottle(ctx, n)
 	defer announceJobs(some, w.running, s, w.throttle.busy)()
 	go runAndReport(func() error { return w.throttle.run(some) }, report)
@@ -267,9 +269,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 		go runAndReport(func() error { return w.prefetcher.run(some) }, report)
 		started++
 	}
-	loop := func(ctx context.Context) error {
-		return outlastLimits(ctx, w.src, noRoomToClaim, w.path, func() error { return w.loop(ctx) })
-	}
+	loop := func(ctx context.Context) error { return w.limits.outlast(ctx, func() error { return w.loop(ctx) }) }
 	for range n {
 		go runAndReport(func() error { return Again(some, loop) }, report)
 	}

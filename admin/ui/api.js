@@ -16,7 +16,7 @@
 /** @typedef {{id: string, addr: string, voter: boolean, role: string, answers: boolean, shutDown?: boolean, lag: number, clientAddr?: string}} Member */
 /** @typedef {{count: number, sum: number, p99: number}} Times */
 /** @typedef {{member: string, part: string, detail: string}} Slow */
-/** @typedef {{now: string, member: string, ensemble: string, version: string, role: string, leader: string, term: number, zxid: string, live: string, ready: string, caller: string, access: string, znodes: number, ephemerals: number, sessions: number, watches: number, dataBytes: number, logBytes: number, sizeBytes: number, sizeLimitBytes: number, spaceWarning: string, warnings?: string[], slow: Slow[], reads: number, failures: number, leaderLosses: number, watchOverflows: number, writes: Times, commits: Times, applies: Times, logWrites: Times}} Status */
+/** @typedef {{now: string, member: string, ensemble: string, version: string, role: string, leader: string, term: number, zxid: string, live: string, ready: string, caller: string, access: string, znodes: number, ephemerals: number, sessions: number, watches: number, dataBytes: number, logBytes: number, sizeBytes: number, sizeLimitBytes: number, warnings?: string[], slow: Slow[], reads: number, failures: number, leaderLosses: number, watchOverflows: number, writes: Times, commits: Times, applies: Times, logWrites: Times}} Status */
 
 /** What went wrong, with the code that the server gave it. */
 export class Problem extends Error {

@@ -30,7 +30,7 @@ type passingLimit struct {
 var passingLimits = []passingLimit{
 	{"full tree", zk.SessionConfig{}, fillTreeAndMargin},
 	{"quota", zk.SessionConfig{}, func(t *testing.T, ctx context.Context, s *zk.Session) func() {
-		return hardQuota(t, ctx, s, "countHardLimit=1")
+		return hardQuota(t, ctx, s, "/app", "countHardLimit=1")
 	}},
 	{"ephemerals", zk.SessionConfig{MaxEphemerals: 8}, func(t *testing.T, ctx context.Context, s *zk.Session) func() {
 		createUntil(t, ctx, s, zk.ErrLimitReached, 0, zk.Ephemeral)
@@ -87,10 +87,9 @@ func fillTreeAndMargin(t *testing.T, ctx context.Context, s *zk.Session) (lift f
 	return lift
 }
 
-// hardQuota limits /app.
-func hardQuota(t *testing.T, ctx context.Context, s *zk.Session, limit string) (lift func()) {
+func hardQuota(t *testing.T, ctx context.Context, s *zk.Session, path, limit string) (lift func()) {
 	t.Helper()
-	const quota = "/zookeeper/quota/app"
+	quota := "/zookeeper/quota" + path
 	_, err := s.Txn(ctx, zk.OpCreate(quota+"/zookeeper_limits", []byte(limit), zk.Parents),
 		zk.OpCreate(quota+"/zookeeper_stats", nil, 0))
 	must(t, err)
@@ -420,7 +419,7 @@ func TestScheduleKeepsRunningWithoutRoom(t *testing.T) {
 	for name, reach := range map[string]func(*testing.T, context.Context, *zk.Session) func(){
 		"full tree": fillTreeAndMargin,
 		"quota": func(t *testing.T, ctx context.Context, s *zk.Session) func() {
-			return hardQuota(t, ctx, s, "byteHardLimit=1")
+			return hardQuota(t, ctx, s, "/app", "byteHardLimit=1")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -584,6 +583,7 @@ func TestRunIsNotRepeatedWhileItsOutcomeHasNoRoom(t *testing.T) {
 	bubble(t, 1, withLimits(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		job := oldSchedule(t, ctx, c, s, 240)
+		lift := hardQuota(t, ctx, s, "/app/cron/cron-status", "byteHardLimit=1")
 		running, stop := context.WithCancel(ctx)
 		var runs atomic.Int32
 		ended := started(1, func(int) error {
@@ -592,8 +592,6 @@ func TestRunIsNotRepeatedWhileItsOutcomeHasNoRoom(t *testing.T) {
 				return nil
 			})
 		})
-		eventually(t, "it does not campaign", func() bool { return len(below(t, ctx, c.Member(0), "/app/cron")) > 1 })
-		lift := hardQuota(t, ctx, s, "byteHardLimit=1")
 		eventually(t, "the outcome is not refused", func() bool { return runs.Load() > 0 && log.has("no room to run") })
 		still(t, "Run has ended", ended)
 		lift()

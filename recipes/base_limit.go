@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -25,8 +26,9 @@ func atLimit(err error) bool {
 // exits when such a call returns, and all its instances meet a full tree together.
 // The goroutines of one call share a limitWaiter, so that they warn only once.
 type limitWaiter struct {
-	src           zk.SessionSource
-	warning, path string
+	src     zk.SessionSource
+	warning string
+	about   slog.Attr // names the recipe in the warning
 
 	mu     sync.Mutex // guards warned
 	warned time.Time
@@ -62,13 +64,14 @@ func (w *limitWaiter) warn(ctx context.Context, refusal error) {
 	}
 	w.mu.Unlock()
 	if due {
-		s.Logger().Warn(w.warning, "path", w.path, "err", refusal)
+		s.Logger().Warn(w.warning, w.about, "err", refusal)
 	}
 }
 
 // outlastLimits is limitWaiter.outlast for a call that has one goroutine.
 func outlastLimits(ctx context.Context, src zk.SessionSource, warning, path string, fn func() error) error {
-	return (&limitWaiter{src: src, warning: warning, path: path}).outlast(ctx, fn)
+	w := limitWaiter{src: src, warning: warning, about: slog.String("path", path)}
+	return w.outlast(ctx, fn)
 }
 
 // noRoomToFollow is the warning of the calls that follow znodes.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"hash/fnv"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -200,7 +201,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		return badArgument("partition", p.Path, "a negative Quiet")
 	}
 	var membership *Presence
-	limits := &limitWaiter{src: p.Session, warning: "no room to own shards", path: p.Path}
+	limits := &limitWaiter{src: p.Session, warning: "no room to own shards", about: slog.String("path", p.Path)}
 	err = limits.outlast(ctx, func() (err error) {
 		membership, err = group.Join(ctx, p.ID, []byte(p.ID+items.mark))
 		return err

@@ -546,9 +546,8 @@ func TestAcquireSurvivesSuspensionAtEachStep(t *testing.T) {
 			}
 			a := soon(t, "it hangs", next) // PEER-13
 			must(t, a.err)
-			if a.h.Valid() {
-				must(t, a.h.Verify(ctx))
-			} else {
+			// A lease counts from its request, so the first one after a partition can end during Verify.
+			if !a.h.Valid() || a.h.Verify(ctx) != nil {
 				isLost(t, a.h, zk.ErrSuspended)
 			}
 			must(t, a.h.Release(ctx))

@@ -325,7 +325,7 @@ func (d *lateLog) has(data string) bool {
 func TestAcknowledgedIsOnQuorumOfDisks(t *testing.T) {
 	ids := []string{"a", "b", "c"}
 	total := 0
-	for seed := range testsize.Scale[uint64](5, 20, 60) {
+	for seed := range testsize.Pick[uint64](20, 60) {
 		synctest.Test(t, func(t *testing.T) {
 			chance := rand.New(rand.NewPCG(seed, 2))
 			var trs []*raft.InmemTransport

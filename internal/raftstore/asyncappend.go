@@ -148,8 +148,9 @@ func (s *Store) writePending() {
 		s.mu.RLock()
 		first := s.async.pending[0].Index
 		s.mu.RUnlock()
-		released := s.Rounds.Await(first)
+		s.Rounds.Await(first)
 		s.mu.RLock()
+		released := s.Rounds.Await(0) // asked under the lock, or it could miss that a newer entry is held
 		logs := s.async.pending[:min(released, s.last)-first+1]
 		s.mu.RUnlock()
 		stored := make([]*raft.Log, len(logs))

@@ -50,9 +50,9 @@ func TestReadOnlyClientMovesToWritableServer(t *testing.T) {
 		_, err = c.Create(e.ctx, "/x", nil, zk.Persistent)
 		want(t, err, zk.ErrNotReadOnly)
 		way.unblock()
-		eventually(t, "a server that writes", func() bool { return c.State() == zk.StateActive && !c.ReadOnly() })
-		if c.ID() == first || c.Server() != other {
-			t.Errorf("session %v on %s, want a new one on %s", c.ID(), c.Server(), other)
+		eventually(t, "a server that writes", func() bool { return c.Server() == other && c.State() == zk.StateActive })
+		if c.ID() == first || c.ReadOnly() {
+			t.Errorf("session %v, read-only: %v; want a new one that writes", c.ID(), c.ReadOnly())
 		}
 		_, err = c.Create(e.ctx, "/x", nil, zk.Persistent)
 		must(t, err)

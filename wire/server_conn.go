@@ -165,6 +165,9 @@ func (c *conn) serve() {
 		c.end(err)
 	}
 	answers.Wait()
+	if c.hungUp && !c.closeRequested {
+		c.closeRequested = c.findCloseRequest()
+	}
 	c.in.release()
 	switch {
 	case c.closed:
@@ -177,6 +180,20 @@ func (c *conn) serve() {
 	c.logLastRecentCode()
 	if c.graceful.Load() {
 		c.linger()
+	}
+}
+
+// findCloseRequest looks through the requests that have arrived, but were not queued. The
+// writer can notice that the client has hung up before the reader has come to its last request.
+func (c *conn) findCloseRequest() bool {
+	for {
+		frame, err := c.in.next() // it does not wait, because the connection is closed
+		if err != nil || len(frame) < 8 {
+			return false
+		}
+		if decodeRequest(frame).op == zkproto.OpCloseSession {
+			return true
+		}
 	}
 }
 

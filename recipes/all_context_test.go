@@ -195,10 +195,10 @@ func TestLossIsNoCancellation(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		real := errors.New("real")
 		lock := recipes.NewLock(source(ctx, c.Member(0)), "/app/job")
-		err := lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-			must(t, lock.Break(ctx, listContenders(t, ctx, lock)[0]))
-			<-ctx.Done()
-			return fmt.Errorf("%w: %w", real, ctx.Err())
+		err := lock.Do(ctx, func(holding context.Context, _ *recipes.Held) error {
+			must(t, lock.Break(ctx, listContenders(t, ctx, lock)[0])) // holding may end before the answer
+			<-holding.Done()
+			return fmt.Errorf("%w: %w", real, holding.Err())
 		})
 		wants(t, err, recipes.ErrLost, real)
 		if errors.Is(err, context.Canceled) {

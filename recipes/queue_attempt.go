@@ -86,10 +86,14 @@ func (a *attempt[T]) conclude(err error) error {
 
 func (a *attempt[T]) decide(ctx context.Context) error {
 	m := a.m
-	if ctx.Err() != nil || !a.throttle.start(ctx) {
+	if ctx.Err() != nil {
 		return a.release(0, true)
 	}
-	defer a.throttle.finish()
+	job, ok := a.throttle.start()
+	if !ok {
+		return a.release(0, true)
+	}
+	defer a.throttle.finish(job)
 	// Decoding may be what has crashed the earlier workers, so it needs an attempt too.
 	retry := a.retry
 	if retry.PerJob != nil || retry.attemptsLeft(m) >= 0 {
@@ -189,8 +193,6 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 	}
 	a.stuck.begin(ctx, m)
 	defer a.stuck.end()
-	a.throttle.count(1)
-	defer a.throttle.count(-1)
 	m.inWork = true
 	began := time.Now()
 	failure = runJob(a.running, m.Session(), jobRun, a.path, func() error { return a.do(ctx, m) })

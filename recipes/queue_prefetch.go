@@ -235,7 +235,7 @@ func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bo
 // more as the loops finish during four rounds. Finished jobs count towards Prefetch.
 func (p *prefetcher[T]) wanted() int {
 	horizon := min(max(4*p.commit, time.Millisecond), maxQuick)
-	byTime := float64(p.throttle.slots()) * float64(horizon) / float64(max(p.pace, 1))
+	byTime := float64(p.throttle.workers()) * float64(horizon) / float64(max(p.pace, 1))
 	ahead := int(min(byTime, float64(p.retry.Prefetch-len(p.finished))))
 	return max(0, min(p.waiting+ahead-len(p.buffer), maxPrefetch))
 }

@@ -4,9 +4,8 @@ package recipes
 
 import (
 	"context"
-	"errors"
+	"log/slog"
 	"runtime"
-	"runtime/metrics"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,121 +13,109 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// A lap is how long a runnable goroutine waits for a processor. A write takes several.
 const (
-	ownLap     = 50 * time.Millisecond  // what the jobs of one Work may add to it
-	maxBaseLap = 100 * time.Millisecond // the most that is put down to the jobs of other calls of Work
-	maxLap     = 250 * time.Millisecond // this far above the host's own, not even a job that is claimed starts
-)
+	// safeShare is the part of a session's timeout that the delay may take. A session
+	// bears a fifteenth, and the limit follows the delay a little late.
+	safeShare = 25
 
-const (
 	minSampleGap = 5 * time.Millisecond   // between the samples that starting jobs ask for
-	maxSampleGap = 500 * time.Millisecond // while many jobs run
-	minPatience  = time.Second
-	growEvery    = 100 * time.Millisecond
+	growEvery    = 100 * time.Millisecond // while the limit is below the number of loops
+	maxSampleGap = 500 * time.Millisecond // while jobs run, which may compute only later
 )
 
-// minRaces is how many idle loops may race for a job at once while no job runs.
-const minRaces = 4
-
-// errThrottled means that a loop has given up its slot instead of claiming a job.
-var errThrottled = errors.New("the process is too busy for another job")
-
-// throttle limits the jobs of one Work while goroutines wait for a processor (D74).
-// More jobs would finish no sooner, and the session's heartbeats would wait behind
-// them all. A loop needs a slot to claim a job. Long laps cut the number of slots at
-// once, and short ones raise it slowly, because a job may compute only later.
+// throttle keeps the computing jobs of one Work from costing the process its session
+// (D74). The session's heartbeats wait for a processor behind those jobs. That wait is
+// the delay, and a lap is one sample of it.
 //
-// In a synctest bubble a lap takes no time, so every loop keeps its slot.
+// While the delay is too long, the throttle holds back: it cuts the number of jobs in
+// proportion. Go does not tell whose goroutines compute. So if holding back does not
+// help, the throttle accepts the delay as the host's own.
+//
+// In a synctest bubble a lap takes no time, so the throttle never holds back.
 type throttle struct {
-	loops, procs int
-	scheduler    scheduler
-	wake         chan struct{} // asks run for a sample
-	running      atomic.Int64  // calls of the jobs' function
+	loops     int
+	step      int           // how many jobs the limit rises by, and may always run beside the older ones
+	timeout   time.Duration // of the session
+	scheduler scheduler
+	log       *slog.Logger
+	wake      chan struct{} // asks run for a sample
 
 	mu    sync.Mutex // guards the fields below
-	freed sync.Cond  // for loops without a slot
-	limit int        // of slots
-	taken int        // slots; above limit until enough loops have noticed
+	limit int        // of jobs
 	jobs  int        // started, and not yet acknowledged or returned
+	holds int        // how often it has begun to hold back
+	older int        // the jobs that were there when it last began; they may only be waiting
 
-	races   int // of idle loops, under way
-	mayRace sync.Cond
+	heldSince time.Time     // zero unless it holds back
+	lowest    time.Duration // delay since then
+	highest   time.Duration // delay that it has accepted since the session was last safe
+	patience  time.Duration // how long it holds back before it accepts a higher one
 
-	patience time.Duration // if no job starts or ends for this long, one more may start
-	overdue  int           // the number of jobs with that one; 0 once a job has ended
+	lap, delay time.Duration // the last ones
+	lapBegan   time.Time     // zero between samples
 
-	lap      time.Duration // the last one
-	baseLap  time.Duration // the average lap without this Work's jobs
-	hostLap  time.Duration // the part of a lap that no job can explain, if that is above maxBaseLap
-	lapBegan time.Time     // zero between samples
+	sampled, grown, progressed, warned time.Time
 
-	sampled, grown, progressed time.Time
+	slots
 }
 
 // scheduler is Go's, unless a test has put a model into the context of Work.
 type scheduler interface {
 	Procs() int
 	Yield()
-	Runnable() int       // goroutines that have or want a processor, besides the caller
-	Jobs() *atomic.Int64 // running in all calls of Work
+	Accepted() *atomic.Pointer[hostDelay] // nil unless a delay counts as the host's own
+}
+
+// hostDelay is a delay that holding back has not ended.
+type hostDelay struct {
+	delay time.Duration
+	since time.Time // jobs that began before may yet turn out to be its cause
 }
 
 type schedulerKey struct{}
 
 type goScheduler struct{}
 
-// jobsInProcess keeps each Work from taking the jobs of the others for the host's own load.
-var jobsInProcess atomic.Int64
+// acceptedDelay is common to all calls of Work. Otherwise each would take the jobs of
+// the others for the host's load, and they would outbid each other.
+var acceptedDelay atomic.Pointer[hostDelay]
 
-func (goScheduler) Jobs() *atomic.Int64 { return &jobsInProcess }
+func (goScheduler) Procs() int                           { return runtime.GOMAXPROCS(0) }
+func (goScheduler) Yield()                               { runtime.Gosched() }
+func (goScheduler) Accepted() *atomic.Pointer[hostDelay] { return &acceptedDelay }
 
-func (goScheduler) Procs() int { return runtime.GOMAXPROCS(0) }
-
-func (goScheduler) Yield() { runtime.Gosched() }
-
-func (goScheduler) Runnable() int {
-	counts := []metrics.Sample{
-		{Name: "/sched/goroutines/runnable:goroutines"}, {Name: "/sched/goroutines/running:goroutines"},
-	}
-	metrics.Read(counts)
-	return int(counts[0].Value.Uint64()+counts[1].Value.Uint64()) - 1
-}
-
-func newThrottle(ctx context.Context, loops int) *throttle {
+func newThrottle(ctx context.Context, loops int, timeout time.Duration, log *slog.Logger) *throttle {
 	s, ok := ctx.Value(schedulerKey{}).(scheduler)
 	if !ok {
 		s = goScheduler{}
 	}
-	t := &throttle{loops: loops, limit: loops, procs: s.Procs(), scheduler: s, wake: make(chan struct{}, 1)}
-	t.freed.L, t.mayRace.L, t.patience = &t.mu, &t.mu, minPatience
+	t := &throttle{
+		loops: loops, step: s.Procs() + 1, timeout: timeout, scheduler: s, log: log, wake: make(chan struct{}, 1),
+		limit: loops, patience: timeout,
+	}
+	t.freed.L, t.mayRace.L = &t.mu, &t.mu
 	return t
 }
 
-// count adds to the running calls of the jobs' function.
-func (t *throttle) count(n int64) {
-	t.running.Add(n)
-	t.scheduler.Jobs().Add(n)
-}
+// safe returns the longest delay that is no threat to the session.
+func (t *throttle) safe() time.Duration { return t.timeout / safeShare }
 
-// floor is how many jobs may run however busy the process is.
-func (t *throttle) floor() int { return max(t.procs+1, t.overdue) }
-
-// vacant returns how many slots are free. It is negative if too many are taken.
-func (t *throttle) vacant() int { return max(t.limit, t.overdue) - t.taken }
-
-func (t *throttle) setLimit(limit int) {
-	t.limit = min(max(limit, t.procs+1), t.loops)
-	for range t.vacant() {
-		t.freed.Signal()
+// tolerated returns the delay above which the throttle holds back.
+func (t *throttle) tolerated() time.Duration {
+	if host := t.scheduler.Accepted().Load(); host != nil {
+		return max(t.safe(), host.delay)
 	}
+	return t.safe()
 }
 
-// slots returns how many loops may work.
-func (t *throttle) slots() int {
+// capacity returns how many jobs may run. The caller holds mu.
+func (t *throttle) capacity() int { return min(max(t.limit, t.older+t.step), t.loops) }
+
+// workers returns how many loops may work.
+func (t *throttle) workers() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.limit
+	return t.capacity()
 }
 
 // busy reports whether a job has started or ended just now, or is under way.
@@ -138,7 +125,7 @@ func (t *throttle) busy() bool {
 	return t.jobs > 0 || time.Since(t.progressed) < maxHold
 }
 
-// run samples laps while there are jobs to limit, until ctx is done.
+// run samples the delay while there are jobs to limit, until ctx is done.
 func (t *throttle) run(ctx context.Context) error {
 	var due <-chan time.Time
 	for {
@@ -148,200 +135,133 @@ func (t *throttle) run(ctx context.Context) error {
 		case <-t.wake:
 		case <-due:
 		}
-		// One lap may be long by a pause of the process, or short by luck.
-		due = t.adjust((t.timeLap() + t.timeLap() + t.timeLap()) / 3)
+		began := time.Now()
+		t.mu.Lock()
+		t.lapBegan = began
+		t.mu.Unlock()
+		t.scheduler.Yield()
+		due = t.adjust(time.Since(began))
 	}
 }
 
-func (t *throttle) timeLap() time.Duration {
-	t.mu.Lock()
-	t.lapBegan = time.Now()
-	t.mu.Unlock()
-	t.scheduler.Yield()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.lap = time.Since(t.lapBegan)
-	return t.lap
-}
-
-// adjust sets the limit after a sample. It returns when the next is due, or nil if
-// that can wait for a job to start.
+// adjust sets the limit after a lap. It returns when the next is due, or nil if that
+// can wait for a job to start.
 func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	defer t.offerSlots()
 	now := time.Now()
+	t.lap, t.delay = lap, max(lap, t.lap) // One lap may be short by luck.
 	t.lapBegan, t.sampled = time.Time{}, now
-	t.learnBase(lap)
-	// A limit that is not in use stays, for the next backlog of such jobs.
+	t.learn(now)
+	// A limit that is not in use stays, because the next jobs may compute only after a wait.
 	inUse := 2*t.jobs >= t.limit
-	switch excess := t.excess(lap); {
-	case excess > 0:
-		// The jobs may be waiting for one that has not started. The pause doubles,
-		// because they may also just be long.
-		if now.Sub(t.progressed) >= t.patience {
-			t.progressed, t.patience, t.overdue = now, 2*t.patience, t.jobs+1
-		}
-		t.setLimit(min(t.limit, t.jobs-excess))
-	case t.hostLap > 0 && 4*t.jobs >= 3*t.limit: // samples are rare now, so the steps are larger
-		t.setLimit(t.limit + t.limit/2)
-	case inUse && now.Sub(t.grown) >= growEvery:
-		t.grown = now
-		t.setLimit(t.limit + max(1, t.procs/2, t.limit/16))
-		if t.limit == t.loops {
-			t.patience = minPatience
-		}
+	if t.delay > t.tolerated() {
+		t.holdBack(now)
+		return time.After(growEvery)
+	}
+	t.heldSince = time.Time{}
+	if inUse && now.Sub(t.grown) >= growEvery {
+		t.limit, t.grown = min(max(t.limit, t.jobs)+t.step, t.loops), now
 	}
 	switch {
-	case inUse && t.limit < t.loops:
+	case t.limit < t.loops && (inUse || now.Sub(t.progressed) < growEvery):
 		return time.After(growEvery)
-	case t.jobs > t.floor():
+	case t.jobs > t.step:
 		return time.After(wait.UntilTick(maxSampleGap))
-	case t.limit < t.loops && now.Sub(t.progressed) < growEvery:
-		return time.After(growEvery)
-	case t.limit < t.loops:
-		t.sampled = time.Time{} // The next job must ask for a sample, or the limit would never rise.
 	}
+	t.sampled = time.Time{} // The next job must ask for a sample, or the limit would never rise.
 	return nil
 }
 
-// learnBase finds out how long a lap is without this Work. That shows only while few of its jobs
-// run, because a job may start goroutines. Jobs that only wait then get their slots back.
-func (t *throttle) learnBase(lap time.Duration) {
-	few := t.jobs <= t.floor()
-	if few {
-		t.baseLap += (min(lap, maxBaseLap) - t.baseLap) / 4
+// holdBack cuts the limit to the jobs that would cause the tolerated delay, if all computed.
+func (t *throttle) holdBack(now time.Time) {
+	if t.heldSince.IsZero() {
+		t.heldSince, t.lowest, t.older = now, t.delay, t.jobs
+		t.holds++
 	}
-	if few && lap > maxBaseLap {
-		runnable := time.Duration(max(t.scheduler.Runnable(), 1))
-		others := runnable - time.Duration(t.scheduler.Jobs().Load())
-		t.hostLap = (lap + lap/8) * others / runnable // Laps vary.
+	t.limit = min(t.limit, int(float64(t.jobs)*float64(t.tolerated())/float64(t.delay)))
+}
+
+// learn accepts a delay that has lasted for a session's timeout, and forgets it when it has passed.
+// The jobs may also just compute for very long. Then each time lets in a few more of them, and the
+// delay rises. So the patience for a higher delay doubles.
+func (t *throttle) learn(now time.Time) {
+	accepted := t.scheduler.Accepted()
+	if host := accepted.Load(); host != nil && t.delay < host.delay*2/3 {
+		accepted.Store(nil)
 	}
-	if min(t.hostLap, lap) <= maxBaseLap || lap < t.hostLap/2 {
-		t.hostLap = 0
+	t.lowest = min(t.lowest, t.delay)
+	delay, held := t.lowest+t.lowest/10, now.Sub(t.heldSince) // Laps vary.
+	switch {
+	case t.delay <= t.safe():
+		t.highest, t.patience = 0, t.timeout
+	case t.heldSince.IsZero() || held < t.timeout || t.lowest > t.highest && held < t.patience:
+	default:
+		if t.lowest > t.highest {
+			t.highest, t.patience = delay, 2*t.patience
+		}
+		accepted.Store(&hostDelay{min(delay, t.highest), t.heldSince})
+		t.heldSince = time.Time{}
 	}
 }
 
-// excess estimates how many jobs too many are running.
-func (t *throttle) excess(lap time.Duration) int {
-	allowed := max(t.baseLap, t.hostLap) + ownLap
-	if lap <= allowed {
-		return 0
-	}
-	// Go does not tell which goroutines compute. But if they are fewer than the jobs,
-	// some of those wait, and a Work whose jobs all compute should give way first.
-	runnable := t.scheduler.Runnable()
-	if runnable < int(t.running.Load()) {
-		allowed = max(allowed, maxBaseLap+ownLap)
-	}
-	computing := min(t.jobs, runnable)
-	return computing - int(time.Duration(computing)*min(allowed, lap)/lap)
+// startedJob is what finish needs to know of a job.
+type startedJob struct {
+	at    time.Time
+	holds int
 }
 
 // start reports whether a claimed job may start. If so, the caller must call finish.
 // Many claims can be under way when the first of their jobs fill the processors.
-func (t *throttle) start(ctx context.Context) bool {
-	return t.tryStart(false) || wait.Sleep(ctx, maxHold) && t.tryStart(true)
-}
-
-func (t *throttle) tryStart(last bool) bool {
+func (t *throttle) start() (_ startedJob, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now, lap := time.Now(), t.lap
+	now := time.Now()
 	switch {
-	case !t.lapBegan.IsZero():
-		lap = max(lap, now.Sub(t.lapBegan))
-	case (t.jobs >= t.floor() || t.limit < t.loops) && now.Sub(t.sampled) >= minSampleGap:
-		t.lapBegan = now
-		wait.Signal(t.wake)
-	}
-	if lap > t.hostLap+maxLap && int(t.running.Load()) >= t.floor() {
-		if last {
-			t.setLimit(min(t.limit, t.jobs))
+	case t.lapBegan.IsZero():
+		if (t.jobs >= t.step || t.limit < t.loops) && now.Sub(t.sampled) >= minSampleGap {
+			t.lapBegan = now
+			wait.Signal(t.wake)
 		}
-		return false
+	case now.Sub(t.lapBegan) > max(t.tolerated(), t.delay): // The end of this lap would come too late.
+		t.delay = now.Sub(t.lapBegan)
+		t.holdBack(now)
+	}
+	if t.jobs >= t.capacity() {
+		return startedJob{}, false
 	}
 	t.jobs++
-	t.mayRace.Signal()
 	t.progressed = now
-	return true
+	t.mayRace.Signal()
+	return startedJob{now, t.holds}, true
 }
 
-func (t *throttle) finish() {
+func (t *throttle) finish(job startedJob) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.jobs--
-	t.progressed, t.overdue = time.Now(), 0
-}
-
-// loopSlot is one loop's permission to claim jobs.
-type loopSlot struct {
-	throttle *throttle
-	held     bool
-	worked   time.Time // when its last job ended
-}
-
-// acquire waits until the loop may claim a job. It needs no context: when Work stops,
-// each loop that ends frees its slot for the next.
-func (s *loopSlot) acquire() {
-	if s.keep() {
-		return
+	t.progressed = time.Now()
+	if job.holds != t.holds {
+		t.older--
 	}
-	t := s.throttle
+	if host := t.scheduler.Accepted().Load(); host != nil && !job.at.After(host.since) {
+		t.scheduler.Accepted().Store(nil) // Holding back may help now.
+	}
+}
+
+// warn logs that the throttle holds back, at most once in limitWarningInterval.
+func (t *throttle) warn() {
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	for t.vacant() <= 0 {
-		t.freed.Wait()
+	due := !t.heldSince.IsZero() && t.vacant() <= 0 && time.Since(t.warned) >= limitWarningInterval
+	if due {
+		t.warned = time.Now()
 	}
-	t.taken++
-	s.held = true
-}
-
-// keep reports whether the loop may still claim a job. If not, it has lost its slot.
-// s is nil for a consumer outside Work.
-func (s *loopSlot) keep() bool {
-	if s == nil {
-		return true
-	}
-	t := s.throttle
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if s.held && t.vacant() < 0 {
-		t.taken--
-		s.held = false
-	}
-	return s.held
-}
-
-// beginRace waits until the loop may race for a job. Otherwise all idle loops would
-// claim from a new backlog before its first job has shown what it costs. Where the
-// ensemble chooses jobs, idleLoops has that effect.
-func (s *loopSlot) beginRace() (end func()) {
-	if s == nil || time.Since(s.worked) < growEvery { // Its next job only replaces the last.
-		return func() {}
-	}
-	t := s.throttle
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for t.races >= max(minRaces, t.jobs) {
-		t.mayRace.Wait()
-	}
-	t.races++
-	t.mayRace.Signal() // There may be room for the next one too.
-	return func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.races--
-		t.mayRace.Signal()
-	}
-}
-
-// release is for the end of the loop.
-func (s *loopSlot) release() {
-	t := s.throttle
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if s.held {
-		t.taken--
-		t.freed.Signal()
+	delay, running := t.delay, t.jobs
+	t.mu.Unlock()
+	if due {
+		t.log.Warn("holding back jobs, because the wait for a processor threatens the session",
+			"delay", delay.Round(time.Millisecond), "tolerated", t.tolerated().Round(time.Millisecond),
+			"running", running, "workers", t.loops)
 	}
 }

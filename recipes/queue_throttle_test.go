@@ -4,73 +4,136 @@ package recipes_test
 
 import (
 	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
 
-// busyHost models a process with two processors, and runs 60 workers on a queue.
-// A job is the CPU time that it needs.
+// busyHost models a process with two processors, which its goroutines get in turn.
+// Each one that computes adds 10 ms to the delay. So 40 reach what Work tolerates,
+// and 66 what a session bears.
 type busyHost struct {
 	t       *testing.T
 	ctx     context.Context
 	s       *zk.Session
 	cluster *zktest.Cluster
+	log     *logged
 
-	queue interface {
-		Put(context.Context, time.Duration) error
-		Work(context.Context, int, recipes.Retry[time.Duration], func(context.Context, *cpuJob) error) error
+	queue busyQueue
+	retry recipes.Retry[cpuJob]
+	noise func() float64 // by which a lap is multiplied; nil for none
+
+	own       atomic.Int64 // the host's goroutines that compute
+	computing atomic.Int64 // jobs
+	accepted  atomic.Pointer[recipes.HostDelay]
+
+	running, done, short, redelivered, arrived atomic.Int64
+}
+
+type busyQueue interface {
+	Put(context.Context, cpuJob) error
+	Work(context.Context, int, recipes.Retry[cpuJob], func(context.Context, *recipes.Message[cpuJob]) error) error
+}
+
+// cpuJob waits until Party such jobs have begun, waits some more, and then computes.
+type cpuJob struct {
+	Party     int64
+	Wait, CPU time.Duration
+}
+
+const (
+	timeSlice = 20 * time.Millisecond
+	forever   = 1000 * time.Hour
+	heldBack  = "holding back jobs"
+)
+
+var shortJob = cpuJob{Wait: 10 * time.Millisecond}
+
+func (*busyHost) Procs() int                                     { return 2 }
+func (h *busyHost) Accepted() *atomic.Pointer[recipes.HostDelay] { return &h.accepted }
+
+func (h *busyHost) lap() time.Duration {
+	return timeSlice * time.Duration(h.own.Load()+h.computing.Load()) / 2
+}
+
+func (h *busyHost) Yield() {
+	lap := h.lap()
+	if h.noise != nil {
+		lap = time.Duration(float64(lap) * h.noise())
 	}
-	retry recipes.Retry[time.Duration]
-
-	computing, running, done, redelivered, jobs atomic.Int64
+	time.Sleep(lap)
 }
 
-type cpuJob = recipes.Message[time.Duration]
-
-const timeSlice = 20 * time.Millisecond
-
-func (*busyHost) Procs() int            { return 2 }
-func (h *busyHost) Runnable() int       { return int(h.computing.Load()) }
-func (h *busyHost) Jobs() *atomic.Int64 { return &h.jobs }
-func (h *busyHost) Yield()              { time.Sleep(timeSlice * time.Duration(h.Runnable()/2)) }
-
-func (h *busyHost) put(n int, cpu time.Duration) {
-	all(h.t, "Put", n, started(n, func(int) error { return h.queue.Put(h.ctx, cpu) }))
+func (h *busyHost) put(n int, job cpuJob) {
+	all(h.t, "Put", n, started(n, func(int) error { return h.queue.Put(h.ctx, job) }))
 }
 
-// work runs jobs that wait before they compute.
-func (h *busyHost) work(first time.Duration) (stop func()) {
+func (h *busyHost) work(n int) (stop func()) {
 	ctx, cancel := context.WithCancel(context.WithValue(h.ctx, recipes.SchedulerKey{}, h))
-	ended := started(1, func(int) error {
-		return h.queue.Work(ctx, 60, h.retry, func(ctx context.Context, m *cpuJob) error {
-			h.running.Add(1)
-			defer h.running.Add(-1)
-			h.redelivered.Add(int64(m.Deliveries() - 1))
-			if m.Attempt() != 1 {
-				h.t.Errorf("attempt %d, want 1", m.Attempt())
-			}
-			wait.Sleep(ctx, first)
-			h.computing.Add(1)
-			defer h.computing.Add(-1)
-			for left := m.Value; left > 0 && ctx.Err() == nil; left -= timeSlice {
-				time.Sleep(timeSlice * time.Duration(max(h.Runnable(), 2)) / 2)
-			}
-			h.done.Add(1)
-			return nil
-		})
-	})
+	queue := h.queue
+	ended := started(1, func(int) error { return queue.Work(ctx, n, h.retry, h.run) })
 	return func() {
 		cancel()
 		if err := <-ended; !recipes.Ended(ctx, err) {
 			h.t.Errorf("Work: %v, want the end of its context", err)
 		}
 	}
+}
+
+func (h *busyHost) run(ctx context.Context, m *recipes.Message[cpuJob]) error {
+	h.running.Add(1)
+	defer h.running.Add(-1)
+	h.redelivered.Add(int64(m.Deliveries() - 1))
+	if m.Attempt() != 1 {
+		h.t.Errorf("attempt %d, want 1", m.Attempt())
+	}
+	job := m.Value
+	if job.Party > 0 {
+		h.arrived.Add(1)
+	}
+	for h.arrived.Load() < job.Party && ctx.Err() == nil {
+		wait.Sleep(ctx, time.Second)
+	}
+	if job.Wait > 0 {
+		wait.Sleep(ctx, job.Wait)
+	}
+	if job.CPU > 0 {
+		h.computing.Add(1)
+		defer h.computing.Add(-1)
+	}
+	for left := job.CPU; left > 0 && ctx.Err() == nil; left -= timeSlice {
+		time.Sleep(max(h.lap(), timeSlice))
+	}
+	if job == shortJob {
+		h.short.Add(1)
+	}
+	h.done.Add(1)
+	return nil
+}
+
+// slowWrites lets a write take two laps, and at most a second.
+func (h *busyHost) slowWrites() (stop func()) {
+	ctx, cancel := context.WithCancel(h.ctx)
+	ended := started(1, func(int) error {
+		for ctx.Err() == nil {
+			each := min(2*h.lap()+timeSlice, time.Second)
+			h.cluster.SlowDisk(0, each)
+			wait.Sleep(ctx, each/2)
+		}
+		h.cluster.SlowDisk(0, 0)
+		return nil
+	})
+	return func() { cancel(); <-ended }
 }
 
 func (h *busyHost) want(what string, n *atomic.Int64, least, most int64) {
@@ -80,130 +143,230 @@ func (h *busyHost) want(what string, n *atomic.Int64, least, most int64) {
 	}
 }
 
+// wantFor is want, for every 200 ms of a time.
+func (h *busyHost) wantFor(d time.Duration, what string, n *atomic.Int64, least, most int64) {
+	h.t.Helper()
+	for range d / (200 * time.Millisecond) {
+		time.Sleep(200 * time.Millisecond)
+		h.want(what, n, least, most)
+	}
+}
+
+func (h *busyHost) wantWithin(d time.Duration, what string, n *atomic.Int64, least int64) {
+	h.t.Helper()
+	for end := time.Now().Add(d); n.Load() < least; time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(end) {
+			h.t.Fatalf("%d jobs are %s after %v, want %d", n.Load(), what, d, least)
+		}
+	}
+}
+
+func (h *busyHost) wantWarnings(n int) {
+	h.t.Helper()
+	h.log.mu.Lock()
+	defer h.log.mu.Unlock()
+	if got := strings.Count(h.log.text.String(), heldBack); got != n {
+		h.t.Fatalf("got %d warnings, want %d:\n%s", got, n, h.log.text.String())
+	}
+}
+
+var busyWays = []string{"plain", "prefetch", "sharded"}
+
+func onBusyHost(t *testing.T, way string, test func(h *busyHost)) {
+	log := &logged{}
+	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		h := &busyHost{t: t, ctx: ctx, cluster: c, log: log, s: session(t, ctx, c.Member(0))}
+		h.queue = recipes.NewQueue[cpuJob](h.s, "/q")
+		switch way {
+		case "prefetch":
+			h.retry.Prefetch = 100
+		case "sharded":
+			h.queue = recipes.NewShardedQueue[cpuJob](h.s, "/q")
+		}
+		test(h)
+	})
+}
+
 func onBusyHosts(t *testing.T, test func(h *busyHost)) {
-	for _, name := range []string{"plain", "prefetch", "sharded"} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				holdClients(c)
-				h := &busyHost{t: t, ctx: ctx, cluster: c, s: session(t, ctx, c.Member(0))}
-				h.queue = recipes.NewQueue[time.Duration](h.s, "/q")
-				switch name {
-				case "prefetch":
-					h.retry.Prefetch = 100
-				case "sharded":
-					h.queue = recipes.NewShardedQueue[time.Duration](h.s, "/q")
-				}
-				test(h)
-			})
-		})
+	for _, way := range busyWays {
+		t.Run(way, func(t *testing.T) { onBusyHost(t, way, test) })
 	}
 }
 
 // Q-L8
-func TestWorkSettlesAtWhatProcessorsCanDo(t *testing.T) {
+func TestWorkRunsAllWorkersWhileTheSessionIsSafe(t *testing.T) {
 	onBusyHosts(t, func(h *busyHost) {
-		h.put(300, 200*time.Millisecond)
-		defer h.work(300 * time.Millisecond)()
-		time.Sleep(12 * time.Second) // Nothing tells that the first jobs will compute.
+		h.own.Store(20)
+		defer h.work(60)()
+		h.put(5, cpuJob{Wait: forever})
+		h.put(19, cpuJob{CPU: forever})
+		time.Sleep(time.Minute)
+		h.put(100, cpuJob{Wait: time.Minute})
+		time.Sleep(time.Second)
+		h.wantFor(5*time.Second, "running", &h.running, 60, 60)
+		h.want("redelivered", &h.redelivered, 0, 0)
+		h.wantWarnings(0)
+	})
+}
+
+// Q-L8
+func TestWorkSettlesAtWhatTheSessionBears(t *testing.T) {
+	onBusyHosts(t, func(h *busyHost) {
+		h.put(400, cpuJob{Wait: 300 * time.Millisecond, CPU: 200 * time.Millisecond})
+		defer h.work(100)()
+		time.Sleep(15 * time.Second) // Nothing tells that the first jobs will compute.
 		h.done.Store(0)
-		for range 100 {
-			time.Sleep(100 * time.Millisecond)
-			h.want("computing", &h.computing, 0, 25)
+		h.wantFor(15*time.Second, "computing", &h.computing, 0, 66)
+		h.want("done in 15 s", &h.done, 110, 190) // 150, give or take those under way
+		h.wantWarnings(1)
+		if !h.log.has("tolerated=400ms") || !h.log.has("queue=/q") {
+			h.t.Error("the warning does not name the queue and the tolerated delay")
 		}
-		h.want("done in 10 s", &h.done, 75, 125) // 100, give or take those under way
 	})
 }
 
 // Q-L8
 func TestBusyWorkLeavesJobsToOthers(t *testing.T) {
 	onBusyHosts(t, func(h *busyHost) {
-		defer h.work(0)()
-		h.put(20, time.Hour)
+		defer h.work(100)()
+		h.put(50, cpuJob{CPU: forever})
 		time.Sleep(2 * time.Second)
-		h.put(30, time.Hour)
+		h.put(30, cpuJob{Wait: forever})
 		time.Sleep(time.Second)
-		h.want("running", &h.running, 20, 22)
+		h.want("running", &h.running, 53, 53)
 		other := &busyHost{t: h.t, ctx: h.ctx, queue: h.queue}
-		defer other.work(time.Hour)()
+		defer other.work(100)()
 		time.Sleep(time.Second)
-		other.want("running elsewhere", &other.running, 28, 30)
-		other.want("redelivered", &other.redelivered, 0, 0)
+		other.want("running elsewhere", &other.running, 27, 27)
+		other.want("redelivered", &other.redelivered, 0, 3)
 	})
 }
 
 // Q-L8
-func TestWorkClaimsNewBacklogInSteps(t *testing.T) {
+func TestJobsThatComputeForLongKeepTheSession(t *testing.T) {
 	onBusyHosts(t, func(h *busyHost) {
-		h.put(60, time.Hour)
-		h.cluster.SlowDisk(0, time.Second) // A write takes several laps.
-		defer h.work(0)()
-		time.Sleep(15 * time.Second)
-		h.cluster.SlowDisk(0, 0)
-		h.want("running", &h.running, 3, 40)
+		h.put(200, cpuJob{CPU: forever})
+		defer h.slowWrites()()
+		defer h.work(200)()
+		h.wantFor(3*time.Minute, "computing", &h.computing, 0, 100)
+		h.want("computing", &h.computing, 40, 100)
+	})
+}
+
+// Q-L8
+func TestWorkTakesNoJobsForTheHostsLoad(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		for i := range 2 {
+			h.queue = recipes.NewQueue[cpuJob](h.s, fmt.Sprint("/q", i))
+			defer h.work(100)()
+			for j := range 200 {
+				must(h.t, h.queue.Put(h.ctx, cpuJob{CPU: time.Duration(25+j%37) * timeSlice}))
+				time.Sleep(20 * time.Millisecond)
+			}
+		}
+		time.Sleep(time.Minute) // The first jobs are too many, and end only after Work has accepted their delay.
+		h.wantFor(time.Minute, "computing", &h.computing, 0, 60)
 	})
 }
 
 // Q-L8
 func TestWorkReturnsJobsThatItCannotStart(t *testing.T) {
 	onBusyHosts(t, func(h *busyHost) {
-		h.computing.Add(100)
-		h.jobs.Add(100) // of another Work
-		defer h.work(time.Hour)()
-		h.put(5, 0)
+		h.own.Store(200)
+		defer h.work(60)()
+		h.put(5, cpuJob{Wait: forever})
 		time.Sleep(500 * time.Millisecond) // The first lap has not ended.
-		h.put(55, 0)
+		h.put(55, cpuJob{Wait: forever})
 		time.Sleep(time.Second)
-		h.want("running", &h.running, 5, 5)
-		time.Sleep(30 * time.Second)
-		h.want("running after none has ended", &h.running, 7, 10)
-		h.computing.Add(-100)
-		time.Sleep(10 * time.Second)
-		h.want("running with free processors", &h.running, 60, 60)
-		h.want("redelivered", &h.redelivered, 1, 55)
+		h.want("running", &h.running, 8, 8)
+		h.own.Store(0)
+		h.wantWithin(5*time.Second, "running with free processors", &h.running, 60)
 	})
 }
 
 // Q-L8
-func TestWaitingJobsRunBesideModerateLoad(t *testing.T) {
+func TestShortJobsFlowBesideLongOnesOnABusyHost(t *testing.T) {
 	onBusyHosts(t, func(h *busyHost) {
-		h.computing.Add(12)
-		defer h.work(time.Second)()
-		h.put(8, 0) // These could be what computes, so the limit falls.
-		time.Sleep(900 * time.Millisecond)
-		h.put(400, 0)
-		eventually(h.t, "fewer than 20 jobs run", func() bool { return h.running.Load() >= 20 })
+		defer h.work(60)()
+		h.put(30, cpuJob{Wait: forever})
+		h.own.Store(150)
+		time.Sleep(3 * time.Second)
+		h.put(30, shortJob)
+		h.wantWithin(time.Second, "done while Work holds back", &h.short, 30)
+		h.put(100, cpuJob{Wait: forever})
+		h.wantWithin(time.Minute, "running once the delay counts as the host's", &h.running, 60)
 	})
 }
 
 // Q-L8
-func TestOnlyJobsThatWaitGetTheirSlotsBackBesideBusyHandlers(t *testing.T) {
-	for _, c := range []struct {
-		wait, cpu   time.Duration
-		least, most int64
-	}{{wait: 5 * time.Second, least: 50, most: 60}, {cpu: 100 * time.Millisecond, least: 3, most: 20}} {
-		onBusyHosts(t, func(h *busyHost) {
-			h.computing.Add(30)
-			defer h.work(c.wait)()
-			h.put(400, c.cpu)
-			time.Sleep(25*time.Second + time.Millisecond)
-			h.want("running", &h.running, c.least, c.most)
+func TestAcceptedDelayEndsWithTheHostsLoad(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		h.own.Store(150)
+		defer h.work(200)()
+		h.put(10, cpuJob{Wait: forever})
+		time.Sleep(time.Minute)
+		h.own.Store(0)
+		time.Sleep(5 * time.Second)
+		h.put(200, cpuJob{CPU: forever})
+		h.wantFor(9*time.Second, "computing", &h.computing, 0, 66)
+	})
+}
+
+// Q-L8. Each round has a new load of the host, and adds a random mix of jobs.
+func TestThrottleWithRandomJobsAndLoad(t *testing.T) {
+	for seed := range testsize.Scale[uint64](1, 6, 60) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			onBusyHost(t, busyWays[seed%2], func(h *busyHost) {
+				r, laps := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 2))
+				h.noise = func() float64 { return 0.8 + 0.4*laps.Float64() }
+				defer h.slowWrites()()
+				defer h.work(150)()
+				for range 4 {
+					h.randomRound(r)
+				}
+			})
 		})
 	}
 }
 
-// Q-L8
-func TestLimitRisesAgainAfterABurst(t *testing.T) {
-	onBusyHosts(t, func(h *busyHost) {
-		h.computing.Add(100)
-		h.jobs.Add(100)
-		defer h.work(time.Minute)()
-		h.put(4, 0)
-		time.Sleep(2 * time.Minute)
-		h.computing.Add(-100)
-		h.put(1, 0)
-		time.Sleep(time.Millisecond) // The others start right after the sample for this one.
-		h.put(59, 0)
-		time.Sleep(10 * time.Second)
-		h.want("running", &h.running, 60, 60)
-	})
+func (h *busyHost) randomRound(r *rand.Rand) {
+	own := []int64{0, r.Int64N(30), 30 + r.Int64N(30), 60 + r.Int64N(140)}[r.IntN(4)]
+	long, party, short, computing := r.IntN(15), r.IntN(30), 1+r.IntN(40), r.IntN(2)*r.IntN(160)
+	cpu := time.Duration(1+r.IntN(25)) * timeSlice
+	h.t.Logf("host %d; jobs: %d long, %d in a party, %d short, %d of %v", own, long, party, short, computing, cpu)
+	var jobs []cpuJob
+	add := func(n int, job cpuJob) {
+		for range n {
+			jobs = append(jobs, job)
+		}
+	}
+	add(long, cpuJob{Wait: forever})
+	add(party, cpuJob{Party: h.arrived.Load() + int64(party)})
+	add(short, shortJob)
+	add(computing, cpuJob{CPU: cpu})
+	r.Shuffle(len(jobs), func(i, j int) { jobs[i], jobs[j] = jobs[j], jobs[i] })
+
+	want := h.done.Load() + int64(len(jobs)-long)
+	h.own.Store(own)
+	var puts sync.WaitGroup
+	defer puts.Wait()
+	for _, job := range jobs {
+		puts.Go(func() {
+			if err := h.queue.Put(h.ctx, job); err != nil {
+				h.t.Errorf("Put: %v", err)
+			}
+		})
+		time.Sleep(timeSlice / 2) // The model starts any number of jobs in no time, which no processor can.
+	}
+	for done, progressed := h.done.Load(), time.Now(); done < want; {
+		h.own.Store(own - own/10 + r.Int64N(own/5+1))
+		h.wantFor(time.Second, "computing", &h.computing, 0, 100)
+		if now := h.done.Load(); now > done {
+			done, progressed = now, time.Now()
+		}
+		if time.Since(progressed) > 15*time.Minute {
+			h.t.Fatalf("no job has ended for 15 minutes: %d are not done, and %d run", want-done, h.running.Load())
+		}
+	}
 }

@@ -59,6 +59,7 @@ func (l *itemList) of(key string) (item string) {
 // longer counts. Call it on every member at about the same time, for example
 // whenever a Live that holds the list has changed. After Quiet, new shards get
 // an owner and removed ones are released. With Rendezvous no other shard moves.
+// A full tree or a quota can put that off until there is room, and Run logs it.
 //
 // Keys belong to the new shards at once. So while two members have different
 // lists, a key can belong to a different item on each. Items themselves never

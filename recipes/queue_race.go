@@ -39,7 +39,6 @@ func (q *Queue[T]) claimMarked(
 ) (m *Message[T], err error) {
 	left, kind := true, by.kind
 	defer func() { q.scanner.unmark(e, left, watching) }()
-	defer by.slot.beginRace()()
 	if by.kind.inWork() && ctx.Err() != nil || !by.slot.keep() {
 		return nil, errThrottled
 	}

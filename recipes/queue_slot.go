@@ -2,27 +2,10 @@
 
 package recipes
 
-import (
-	"errors"
-	"sync"
-	"time"
-)
-
-// minRaces is how many idle loops may race for a job at once while no job runs.
-const minRaces = 4
+import "errors"
 
 // errThrottled means that a loop has given up its slot instead of claiming a job.
 var errThrottled = errors.New("the process is too busy for another job")
-
-// slots keep the loops of a Work from claiming jobs that its throttle would not let
-// start. Other instances get those jobs. The throttle's mutex guards all fields.
-type slots struct {
-	taken int       // above the throttle's capacity until enough loops have noticed
-	freed sync.Cond // for loops without a slot
-
-	races   int // of idle loops, under way
-	mayRace sync.Cond
-}
 
 // vacant returns how many slots are free. It is negative if too many are taken.
 func (t *throttle) vacant() int { return t.capacity() - t.taken }
@@ -33,11 +16,11 @@ func (t *throttle) offerSlots() {
 	}
 }
 
-// loopSlot is one loop's permission to claim jobs.
+// loopSlot is one loop's permission to claim jobs. It keeps the loop from claiming a job
+// that the throttle would not let start, so other instances get that job.
 type loopSlot struct {
 	throttle *throttle
 	held     bool
-	worked   time.Time // when its last job ended
 }
 
 // acquire waits until the loop may claim a job. It needs no context: when Work stops,
@@ -71,29 +54,6 @@ func (s *loopSlot) keep() bool {
 		s.held = false
 	}
 	return s.held
-}
-
-// beginRace waits until the loop may race for a job. Otherwise all idle loops would
-// claim from a new backlog before its first job has shown what it costs. Where the
-// ensemble chooses jobs, idleLoops has that effect.
-func (s *loopSlot) beginRace() (end func()) {
-	if s == nil || time.Since(s.worked) < growEvery { // Its next job only replaces the last.
-		return func() {}
-	}
-	t := s.throttle
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for t.races >= max(minRaces, t.jobs) {
-		t.mayRace.Wait()
-	}
-	t.races++
-	t.mayRace.Signal() // There may be room for the next one too.
-	return func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.races--
-		t.mayRace.Signal()
-	}
 }
 
 // release is for the end of the loop.

@@ -56,7 +56,8 @@ type throttle struct {
 
 	sampled, grown, progressed, warned time.Time
 
-	slots
+	taken int       // slots; above the capacity until enough loops have noticed
+	freed sync.Cond // for loops without a slot
 }
 
 // scheduler is Go's, unless a test has put a model into the context of Work.
@@ -93,7 +94,7 @@ func newThrottle(ctx context.Context, loops int, timeout time.Duration, log *slo
 		loops: loops, step: s.Procs() + 1, timeout: timeout, scheduler: s, log: log, wake: make(chan struct{}, 1),
 		limit: loops, patience: timeout,
 	}
-	t.freed.L, t.mayRace.L = &t.mu, &t.mu
+	t.freed.L = &t.mu
 	return t
 }
 
@@ -233,7 +234,6 @@ func (t *throttle) start() (_ startedJob, ok bool) {
 	}
 	t.jobs++
 	t.progressed = now
-	t.mayRace.Signal()
 	return startedJob{now, t.holds}, true
 }
 

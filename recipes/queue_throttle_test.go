@@ -245,7 +245,7 @@ func TestBusyWorkLeavesJobsToOthers(t *testing.T) {
 
 // Q-L8
 func TestJobsThatComputeForLongKeepTheSession(t *testing.T) {
-	onBusyHosts(t, func(h *busyHost) {
+	onBusyHost(t, "plain", func(h *busyHost) {
 		h.put(200, cpuJob{CPU: forever})
 		defer h.slowWrites()()
 		defer h.work(200)()

@@ -312,7 +312,6 @@ func (w *worker[T]) loop(ctx context.Context) error {
 		}
 		if err == nil {
 			err = last.handle(ctx)
-			slot.worked = time.Now()
 		}
 		if err != nil {
 			return err

@@ -11,7 +11,7 @@ import (
 
 // meet returns once n callers have arrived at dir.
 func meet(ctx context.Context, s *zk.Session, dir, name string, n int) error {
-	return join(ctx, s, dir+"/arrived/"+name, func() error {
+	return join(ctx, s, dir+"/arrived/"+name, func(ctx context.Context) error {
 		names, _, err := s.Children(ctx, dir+"/arrived")
 		if err != nil {
 			return err

@@ -40,7 +40,8 @@ func run(ctx context.Context) error {
 	var all sync.WaitGroup
 	for _, name := range workers {
 		all.Go(func() {
-			if err := join(ctx, s, "/live/"+name, func() error { return consume(ctx, s, name) }); err != nil {
+			work := func(ctx context.Context) error { return consume(ctx, s, name) }
+			if err := join(ctx, s, "/live/"+name, work); err != nil {
 				fail(err)
 			}
 		})

@@ -53,6 +53,44 @@ func onThree(t *testing.T, test func(*testing.T, context.Context, *zktest.Cluste
 	})
 }
 
+func untilCanceled(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
+func TestJoinFailsWhenItsSessionExpires(t *testing.T) {
+	onThree(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s []*zk.Session) {
+		began := time.Now()
+		err := join(ctx, s[0], "/a", func(ctx context.Context) error {
+			c.Isolate(0)
+			return untilCanceled(ctx)
+		})
+		if err == nil || time.Since(began) > s[0].Timeout()+time.Second {
+			t.Errorf("got %v after %v, want an error within the session's timeout", err, time.Since(began))
+		}
+	})
+}
+
+func TestJoinThatEndsInAnOutageLeavesNothing(t *testing.T) {
+	onThree(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s []*zk.Session) {
+		err := join(ctx, s[0], "/a", func(context.Context) error {
+			for i := range 3 {
+				c.Isolate(i)
+			}
+			return nil
+		})
+		if err == nil || ctx.Err() != nil {
+			t.Fatalf("got %v, want an error at the end of the lease", err)
+		}
+		time.Sleep(time.Minute)
+		c.Heal()
+		time.Sleep(time.Minute)
+		if _, exists, err := s[0].Exists(ctx, "/a"); exists || err != nil {
+			t.Errorf("got %t, %v; want a session without the znode", exists, err)
+		}
+	})
+}
+
 func TestListDropsWhoStopsOrCrashes(t *testing.T) {
 	onThree(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s []*zk.Session) {
 		lists := make(chan []string, 100)
@@ -72,8 +110,8 @@ func TestListDropsWhoStopsOrCrashes(t *testing.T) {
 		shows()
 		running, stop := context.WithCancel(ctx)
 		defer stop()
-		go join(running, s[1], "/live/b", func() error { <-running.Done(); return nil })
-		go join(ctx, s[2], "/live/c", func() error { <-ctx.Done(); return nil })
+		go join(running, s[1], "/live/b", untilCanceled)
+		go join(ctx, s[2], "/live/c", untilCanceled)
 		shows("b", "c")
 		stop()
 		shows("c")

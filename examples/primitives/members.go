@@ -9,20 +9,34 @@ import (
 	"github.com/zk/zk"
 )
 
-// join keeps an ephemeral znode at path while work runs.
-func join(ctx context.Context, s *zk.Session, path string, work func() error) (err error) {
-	_, err = s.Create(ctx, path, nil, zk.Ephemeral|zk.Parents)
+// join keeps an ephemeral znode at path while work runs. If the znode may be gone,
+// it cancels the context of work, and fails.
+func join(ctx context.Context, s *zk.Session, path string, work func(context.Context) error) (err error) {
+	z, err := s.Create(ctx, path, nil, zk.Ephemeral|zk.Parents)
 	if err == nil || zk.MaybeApplied(err) {
-		defer func() {
-			cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout())
-			defer cancel()
-			err = errors.Join(err, s.Delete(cleanup, path, zk.AnyVersion))
-		}()
+		defer func() { err = errors.Join(err, leave(s, path)) }()
 	}
 	if err != nil {
 		return err
 	}
-	return work()
+	listed, cancel, err := s.ContextWhile(ctx, path, zk.Token(z.Stat.Czxid))
+	if err != nil {
+		return err
+	}
+	defer cancel()
+	return errors.Join(work(listed), context.Cause(listed))
+}
+
+// leave deletes path. In an outage it stops waiting, but the Delete goes on.
+func leave(s *zk.Session, path string) error {
+	lease, deleted := s.Context(), make(chan error, 1)
+	go func() { deleted <- s.Delete(context.Background(), path, zk.AnyVersion) }()
+	select {
+	case err := <-deleted:
+		return err
+	case <-lease.Done():
+		return context.Cause(lease)
+	}
 }
 
 // follow calls show with the names below dir, now and after each change.

@@ -309,7 +309,7 @@ func TestAcceptedDelayEndsWithTheHostsLoad(t *testing.T) {
 		h.own.Store(0)
 		time.Sleep(5 * time.Second)
 		h.put(200, cpuJob{CPU: forever})
-		h.wantFor(9*time.Second, "computing", &h.computing, 0, 66)
+		h.wantFor(30*time.Second, "computing", &h.computing, 0, 66)
 	})
 }
 

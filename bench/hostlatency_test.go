@@ -15,9 +15,21 @@ import (
 	"github.com/zk/zk/internal/testkit"
 )
 
+// hostObject takes 160 bytes, with what it points to and the pointer to it.
+type hostObject struct {
+	name string
+	data []byte
+}
+
 // BenchmarkHostLatency measures what collecting garbage beside a tree costs the host's
-// own requests. One arrives every millisecond, and allocates 80 KiB. Run it with -benchtime 1x.
+// own requests. One arrives every millisecond, and allocates 80 KiB. The host has 80 MB
+// of objects of its own, which the collector marks too. Run it with -benchtime 1x.
 func BenchmarkHostLatency(b *testing.B) {
+	own := make([]*hostObject, 500_000)
+	for i := range own {
+		own[i] = &hostObject{name: fmt.Sprintf("customer-%015d", i), data: make([]byte, 80)}
+	}
+	defer runtime.KeepAlive(own)
 	for _, znodes := range []int{0, 100_000, 1_000_000} {
 		b.Run(fmt.Sprint(znodes), func(b *testing.B) {
 			m, err := zk.Open(b.Context(), zk.Config{Dir: b.TempDir(), Logger: slog.New(slog.DiscardHandler)})

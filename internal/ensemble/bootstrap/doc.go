@@ -9,5 +9,6 @@
 //
 // There are two protocols, and members of earlier releases speak both. peers.go
 // is for a fixed list of first members, and discovery.go for instances that know
-// only addresses. met.go holds for both.
+// only addresses. met.go holds for both. So does evidence.go, which tells an
+// instance of this installation from a stranger.
 package bootstrap

@@ -177,18 +177,17 @@ func (b *bootstrapper) probePeers(peers []Peer) (map[string]bootstrap.Status, ma
 // confirms reports whether Peers really leads to an ensemble among the probes.
 func (b *bootstrapper) confirms(probes map[string]peerProbe) bool {
 	var found []raftnet.Identity
-	only := len(b.node.cfg.Peers) == 2
+	e := bootstrap.Evidence{Only: len(b.node.cfg.Peers) == 2}
 	for _, p := range probes {
 		if p.LastIndex <= 1 && p.who.Cluster == "" {
 			continue
 		}
-		if p.settled || b.peers.lists(p.who) {
-			return true
-		}
 		found = append(found, p.who)
-		only = only || p.LastIndex > 1 && p.Alone() && !announcesOtherName(p.who, b.peers.lastAddr(p.who.ID))
+		e.Listed, e.Settled, e.Named = true, e.Settled || p.settled, e.Named || b.peers.lists(p.who)
+		e.Only = e.Only || p.LastIndex > 1 && p.Alone() && !announcesOtherName(p.who, b.peers.lastAddr(p.who.ID))
 	}
-	return b.peers.confirms(only, found...)
+	b.peers.observe(&e, found...)
+	return e.Proves()
 }
 
 // peerProbe is the result of probing one of Peers.

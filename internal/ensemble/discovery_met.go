@@ -73,5 +73,7 @@ func (d *discovery) isStranger(u unprovenMember) bool {
 	ctx, cancel := d.node.load.WithTimeout(d.node.life.ctx, probeTimeout)
 	defer cancel()
 	p := d.peers.probe(ctx, u.addr, []byte{onlyLooks})
-	return p.Instance.Cluster == u.cluster && (p.Settled || d.peers.lasts(identityOf(&p)))
+	e := bootstrap.Evidence{Listed: p.Instance.Cluster == u.cluster, Settled: p.Settled}
+	d.peers.observe(&e, identityOf(&p))
+	return e.Proves() // a list that is right would lead there
 }

@@ -17,13 +17,8 @@ import (
 )
 
 // This file applies peers_identity.go to Discover, where a list need not have every instance.
-// An instance is proven to be of this installation if
-//
-//   - it discovers the same addresses, for which a probe carries a digest;
-//   - this list leads to it, and that address is not stale; or
-//   - one that is proven endorses it.
-//
-// Whichever of the two has the proof tells the other, in a probe or its response.
+// A probe carries a digest of the list. Whichever of two instances has a proof tells the other,
+// in a probe or its response. The proof also covers the instance that a peer endorses.
 
 // caller is an instance that probes this one.
 type caller struct {
@@ -103,8 +98,12 @@ func (d *discovery) probe(ctx context.Context, addr string, q discoveryRequest) 
 	if who.Storage == "" {
 		return p
 	}
-	if p.Unproven && !d.peers.contactWith(who.Storage).proven &&
-		(!d.lists(addr) || !p.Settled && !d.peers.names(addr, who) && !d.peers.lasts(who)) {
+	e := bootstrap.Evidence{
+		Vouched: !p.Unproven || d.peers.contactWith(who.Storage).proven,
+		Listed:  d.lists(addr), Named: d.peers.names(addr, who), Settled: p.Settled,
+	}
+	d.peers.observe(&e, who)
+	if !e.Proves() {
 		return p
 	}
 	d.peers.prove(who.Storage)
@@ -147,7 +146,6 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 		return false
 	}
 	sent := request.Len() > 0
-	proven = !sent || d.peers.contactWith(from.Storage).proven
 	q := readDiscoveryRequest(request)
 	if sent && q == toOnlySeed {
 		if d.listsSeveral() {
@@ -155,10 +153,15 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 		}
 		d.leaders.add(from.ID)
 	}
-	if !proven {
-		proven = q.proven == d.node.store.StorageID || d.hasSameList(q) ||
-			d.node.lastIndex() == 0 && d.peers.lasts(from) // neither a leader nor 19b5a3e6 passes a proof on
+	e := bootstrap.Evidence{
+		Vouched: !sent || d.peers.contactWith(from.Storage).proven || q.proven == d.node.store.StorageID,
+		Calls:   d.node.lastIndex() == 0, // neither a leader nor 19b5a3e6 passes a proof on
 	}
+	if !e.Vouched { // the comparison may cost a lookup
+		e.SameList = d.hasSameList(q)
+	}
+	d.peers.observe(&e, from)
+	proven = e.Proves()
 	if proven {
 		d.peers.prove(from.Storage)
 	}
@@ -211,12 +214,13 @@ func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 // says that this instance knows no other.
 func (d *discovery) confirms(members []bootstrap.Probe, only bool) bool {
 	var found []raftnet.Identity
+	e := bootstrap.Evidence{Listed: true, Only: only}
 	for _, p := range members {
-		if !p.Unproven || p.Instance.Storage == d.own.Storage() {
-			return true
-		}
 		who := identityOf(&p)
-		found, only = append(found, who), only && p.Alone() && !announcesOtherName(who, p.Addr)
+		found = append(found, who)
+		e.Vouched = e.Vouched || !p.Unproven || who.Storage == d.own.Storage()
+		e.Only = e.Only && p.Alone() && !announcesOtherName(who, p.Addr)
 	}
-	return d.peers.confirms(only, found...)
+	d.peers.observe(&e, found...)
+	return e.Proves()
 }

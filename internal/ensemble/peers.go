@@ -35,7 +35,7 @@ type peers struct {
 	hasAbandoned func(storage string) bool
 
 	clusterPersisted atomic.Bool
-	sighted          *recent       // processes that may be strangers: see lasts
+	sighted          *recent       // processes that may be strangers: see observe
 	allowed          *recent       // ensembles that may add this instance
 	failedAddrs      *recent       // advertised addresses that have not led to their running members
 	misadvertised    *recent       // descriptions of those that have failed for wrongFor

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
@@ -266,8 +267,12 @@ func (p *peers) hasWrongLog(remote raftnet.Identity, addr string, refusal error)
 		return false
 	}
 	listed := p.lists(remote)
-	return listed && p.trustsNames(readRival(refusal)) ||
-		(listed || slices.Contains(cfg.givenAddrs(), addr)) && p.lasts(remote)
+	e := bootstrap.Evidence{
+		Listed: listed || slices.Contains(cfg.givenAddrs(), addr),
+		Named:  listed && p.trustsNames(readRival(refusal)),
+	}
+	p.observe(&e, remote)
+	return e.Proves()
 }
 
 // refusalCode returns why admit of a peer has refused a connection, or 0.

@@ -8,13 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/netip"
 	"slices"
-	"time"
 
+	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
 )
 
 // This file decides who belongs to this ensemble (D70). Installations of one chart have
@@ -26,28 +24,20 @@ import (
 //	                proven that the one list which leads to the other is not stale
 //	in a join       the peer names an ensemble that this instance has dialed, or that an
 //	                operator has told to add it; and it asks to be added only at Join, or
-//	                if lists or confirms says that its list really leads there
+//	                if it is proven that its list really leads there
 //
 // Any other peer is a stranger. It may ask what runs here, and ask to be added. It gets
 // no other call through, and its address is not remembered.
-
-// staleFor is the longest time for which a list may lead to an address that has
-// changed hands. CoreDNS keeps an answer for 30 s, and a node may have another cache.
-const staleFor = time.Minute
-
-// contact is what the handshakes with one data directory have shown.
-type contact struct {
-	dialed, called bool
-	proven         bool   // it is of this installation
-	cluster        string // as it has said last
-}
 
 // met notes a handshake that both ends have accepted, and remembers a member's address.
 func (p *peers) met(remote raftnet.Identity, dialed bool) {
 	if remote.Cluster == "" || p.cluster() == "" {
 		p.noteContact(remote, dialed)
 		// One of Peers may be unable to dial. A host name proves nothing, because it may lack the domain.
-		if p.node.cfg.inPeers(remote.ID) && (p.lists(remote) && !raftnet.HasHostName(remote.Addr) || p.lasts(remote)) {
+		e := bootstrap.Evidence{Listed: p.node.cfg.inPeers(remote.ID)}
+		e.Named = e.Listed && p.lists(remote) && !raftnet.HasHostName(remote.Addr)
+		p.observe(&e, remote)
+		if e.Proves() {
 			p.prove(remote.Storage)
 		}
 	}
@@ -64,35 +54,6 @@ func (p *peers) allow(cluster string) {
 	if cluster != "" && p.cluster() == "" {
 		p.allowed.add(cluster)
 	}
-}
-
-func (p *peers) noteContact(remote raftnet.Identity, dialed bool) {
-	p.updateContact(remote.Storage, func(c *contact) {
-		if !dialed && !c.called {
-			wait.Signal(p.newCaller)
-		}
-		c.dialed, c.called, c.cluster = c.dialed || dialed, c.called || !dialed, remote.Cluster
-	})
-}
-
-// prove notes that a data directory is of this installation.
-func (p *peers) prove(storage string) { p.updateContact(storage, func(c *contact) { c.proven = true }) }
-
-func (p *peers) updateContact(storage string, change func(*contact)) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.contacts) >= maxKnown {
-		clear(p.contacts)
-	}
-	c := p.contacts[storage]
-	change(&c)
-	p.contacts[storage] = c
-}
-
-func (p *peers) contactWith(storage string) contact {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.contacts[storage]
 }
 
 // belongs reports whether a peer is of this ensemble, or takes part in its bootstrap.
@@ -158,57 +119,6 @@ func (p *peers) isAbandoned(remote raftnet.Identity) bool {
 	}
 	// It may have got an ensemble since this connection's handshake.
 	return p.contactWith(remote.Storage).cluster == "" && p.hasAbandoned(remote.Storage)
-}
-
-// settled reports whether this process has had its address for so long that no stale list leads here.
-func (p *peers) settled() bool { return time.Since(p.began) >= staleFor }
-
-// lasts notes a sighting of a process, and reports whether those span as long. It is for a peer
-// that does not say whether it is settled, as in a handshake or in an earlier release.
-func (p *peers) lasts(who raftnet.Identity) bool {
-	return p.sighted.add(fmt.Sprint(who.Storage, who.Incarnation)) >= staleFor
-}
-
-// names reports whether an address of the list means the very peer that it has led to. The user
-// has written that IP address, or it is this host's, or the peer announces that name.
-func (p *peers) names(addr string, who raftnet.Identity) bool {
-	at, err := netip.ParseAddrPort(addr)
-	if err != nil {
-		return who.Addr == addr
-	}
-	cfg, ip := p.node.cfg, at.Addr().String()
-	return ip == "127.0.0.1" || ip == "::1" || slices.Contains(append(cfg.givenAddrs(), cfg.DiscoverNames...), addr)
-}
-
-// confirms reports whether this instance's list really leads to an ensemble. found has its
-// members at the listed addresses. One address may be stale. So it takes two members, or
-// the only one that there can be, or one that lasts.
-func (p *peers) confirms(only bool, found ...raftnet.Identity) bool {
-	second := func(who raftnet.Identity) bool { return who.Storage != found[0].Storage }
-	return len(found) > 0 && (only || slices.ContainsFunc(found, second) || p.lasts(found[0]))
-}
-
-// lists reports whether this member expects a peer's id at the address that the peer
-// announces. Another ensemble's member that matches both was once one of ours.
-func (p *peers) lists(who raftnet.Identity) bool {
-	n := p.node
-	i := slices.IndexFunc(n.cfg.Peers, func(peer Peer) bool { return peer.ID == who.ID && Reachable(peer.Addr) })
-	if i >= 0 { // what the member has announced may be an IP address that another has now
-		return n.cfg.Peers[i].Addr == who.Addr
-	}
-	return n.isServer(who.ID) && p.lastAddr(who.ID) == who.Addr
-}
-
-// trustsNames reports whether a matching address proves anything of a rival. Installations
-// whose lists lack the domain announce the same names, but then both run this member's id.
-func (p *peers) trustsNames(r rival) bool {
-	cfg := p.node.cfg
-	return r.running > 0 && (!r.twin || len(cfg.givenAddrs()) == 0 && cfg.Discover == nil)
-}
-
-// announcesOtherName reports whether the host name in addr has led to a peer with another.
-func announcesOtherName(who raftnet.Identity, addr string) bool {
-	return who.Addr != addr && raftnet.HasHostName(who.Addr) && raftnet.HasHostName(addr)
 }
 
 // displaced reports whether a call has failed because another instance runs at the member's

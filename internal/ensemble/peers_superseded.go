@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 )
@@ -98,8 +99,12 @@ func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _
 		_, err = readResponse(body)
 	}
 	// No handshake keeps another ensemble from a member that does not know its own yet.
-	if p.cluster() == "" && who.Cluster != "" && p.storageOf(who.ID) != who.Storage && !p.lasts(who) {
-		return who, nil
+	if p.cluster() == "" && who.Cluster != "" {
+		e := bootstrap.Evidence{Listed: true, Vouched: p.storageOf(who.ID) == who.Storage}
+		p.observe(&e, who)
+		if !e.Proves() {
+			return who, nil
+		}
 	}
 	if !errors.Is(err, state.ErrOtherHistory) {
 		return who, err

@@ -143,23 +143,24 @@ func (p *pilot) wasEmptied(s sighting) bool {
 func (p *pilot) weigh(cluster string, found map[string]sighting, mutual bool) (size int, isRival bool) {
 	n := p.node
 	var members []raftnet.Identity
-	var related, listed, named, alone bool
+	e, listed := bootstrap.Evidence{Listed: true}, false
 	for addr, s := range found {
 		size, members = max(size, s.rival.running), append(members, s.who)
-		related = related || p.related(s)
+		e.Vouched = e.Vouched || p.related(s)
 		listed = listed || n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr) ||
-			related && p.wasEmptied(s)
-		named = named || p.peers.trustsNames(s.rival) && p.peers.names(addr, s.who)
-		alone = alone || s.rival.running == 1 && !announcesOtherName(s.who, addr)
+			e.Vouched && p.wasEmptied(s)
+		e.Named = e.Named || p.peers.trustsNames(s.rival) && p.peers.names(addr, s.who)
+		e.Only = e.Only || s.rival.running == 1 && !announcesOtherName(s.who, addr)
 	}
-	if !related && !named && !p.peers.confirms(alone, members...) {
+	p.peers.observe(&e, members...)
+	if !e.Proves() {
 		return 0, false
 	}
 	p.found.add(cluster)
 	if listed {
 		p.rivals.add(cluster)
 	}
-	if !mutual && (n.cfg.Discover != nil || !listed && !related) {
+	if !mutual && (n.cfg.Discover != nil || !listed && !e.Vouched) {
 		size = 0
 	}
 	return size, true

@@ -46,7 +46,7 @@ type discovery struct {
 	peers *peers
 	boot  *bootstrapper
 
-	leaders          *recent // those that have sent toOnlySeed
+	leaders          *recent // those that call this instance as their seed
 	newCaller        chan struct{}
 	warnedSplitBrain logging.Limit
 	order            maphash.Seed // fixes the order in which addresses are probed

@@ -32,12 +32,14 @@ func (d *discovery) listDigests() (plain, withOwn uint64) {
 	d.mu.Lock()
 	list := d.list
 	d.mu.Unlock()
-	digest := func(addrs []string) uint64 {
-		h := fnv.New64a()
-		h.Write(state.AppendIDs(nil, addrs))
-		return h.Sum64()
-	}
-	return digest(list), digest(union(list, []string{d.node.cfg.Advertise}))
+	return listDigest(list), listDigest(union(list, []string{d.node.cfg.Advertise}))
+}
+
+// listDigest hashes sorted addresses.
+func listDigest(addrs []string) uint64 {
+	h := fnv.New64a()
+	h.Write(state.AppendIDs(nil, addrs))
+	return h.Sum64()
 }
 
 // discover calls Config.Discover, and keeps the result.
@@ -63,25 +65,30 @@ func (d *discovery) lists(addr string) bool {
 type discoveryRequest struct {
 	plain, withOwn uint64 // the caller's listDigests
 	proven         string // the storage id of the instance there, if the caller has the proof for it
+	seeds          uint64 // the digest of a leader's list, if that leads to none of its members
 }
 
-// toOnlySeed is a leader's request if the one address of its list has an instance without an
-// ensemble. That may be the emptied seed, which discovers no member. It may also be a neighbour's
-// seed at a stale address, with the same list. So there is no digest, and only age is proof.
-var toOnlySeed discoveryRequest
+// callsSeed reports whether a leader sends the request to a listed instance without an ensemble.
+// That may be its emptied seed. It may also be a neighbour's seed at a stale address, with the
+// same list. So the request has no digest that is a proof, and only a minute of such calls is one.
+func (q discoveryRequest) callsSeed() bool { return q.plain == 0 && q.withOwn == 0 }
 
-// awaitsLeader says why an instance that gets toOnlySeed does not bootstrap.
-const awaitsLeader = ensembleExists + "its only seed joins once its leader has called for a minute: " +
-	"name two seeds to avoid this wait"
+// awaitsLeader says why a seed that a leader calls does not bootstrap.
+const awaitsLeader = ensembleExists + "its emptied seeds join once its leader has called for a minute: " +
+	"to avoid this wait, give seeds lasting disks, or let Discover return all instances"
 
 func appendDiscoveryRequest(b []byte, q discoveryRequest) []byte {
-	return codec.AppendString(codec.AppendUvarint(codec.AppendUvarint(b, q.plain), q.withOwn), q.proven)
+	b = codec.AppendString(codec.AppendUvarint(codec.AppendUvarint(b, q.plain), q.withOwn), q.proven)
+	return codec.AppendUvarint(b, q.seeds)
 }
 
 func readDiscoveryRequest(r *codec.Reader) discoveryRequest {
 	q := discoveryRequest{plain: r.Uvarint(), withOwn: r.Uvarint()}
 	if r.Len() > 0 {
 		q.proven = r.String()
+	}
+	if r.Len() > 0 {
+		q.seeds = r.Uvarint()
 	}
 	return q
 }
@@ -133,10 +140,13 @@ func (d *discovery) hasSameList(q discoveryRequest) bool {
 	return len(d.list) > 0 && (q.plain == plain || q.plain == withOwn || q.withOwn == withOwn)
 }
 
-func (d *discovery) listsSeveral() bool {
+// listsOnlySeeds reports whether this instance discovers no more than a leader does. An earlier
+// release sends no digest, and calls only if its list has one address.
+func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
+	plain, withOwn := d.listDigests()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return len(d.list) > 1
+	return len(d.list) <= 1 || q.seeds == plain || q.seeds == withOwn
 }
 
 // noteCaller records a probe, and reports whether its sender is proven. Earlier releases,
@@ -147,9 +157,9 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 	}
 	sent := request.Len() > 0
 	q := readDiscoveryRequest(request)
-	if sent && q == toOnlySeed {
-		if d.listsSeveral() {
-			return false // this is no only seed: its own list finds its ensemble
+	if sent && q.callsSeed() {
+		if !d.listsOnlySeeds(q) {
+			return false // its own list finds its ensemble
 		}
 		d.leaders.add(from.ID)
 	}

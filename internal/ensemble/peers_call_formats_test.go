@@ -122,7 +122,8 @@ func pinBootstrap(t *testing.T, f *samples.File) {
 
 	request := samples.Of(f, appendDiscoveryRequest, readDiscoveryRequest)
 	request.Earlier("discovery", discoveryRequest{plain: 1, withOwn: 2})
-	request.Pin("discovery-proven", discoveryRequest{plain: 1, withOwn: 2, proven: "s"})
+	request.Earlier("discovery-proven", discoveryRequest{plain: 1, withOwn: 2, proven: "s"})
+	request.Pin("discovery-seeds", discoveryRequest{plain: 1, withOwn: 2, proven: "s", seeds: 3})
 	d := &discovery{node: &node{cfg: &Config{Advertise: "b"}}, list: []string{"a", "c"}}
 	plain, withOwn := d.listDigests()
 	f.Pin("discovery-digests", codec.AppendUint64(codec.AppendUint64(nil, plain), withOwn))

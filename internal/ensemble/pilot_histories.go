@@ -96,13 +96,14 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	}
 	members, sizes = map[string][]string{p.peers.cluster(): slices.Clone(own)}, map[string]int{}
 	found := map[string]map[string]sighting{} // by ensemble and address
-	mutual, listed := map[string]bool{}, union(at.given)
-	for addr, s := range p.peers.search(ctx, without(append(at.all(), callers...), own)) {
+	mutual := map[string]bool{}
+	sightings := p.peers.search(ctx, without(append(at.all(), callers...), own))
+	if cfg.Discover != nil {
+		p.callLostSeeds(ctx, union(at.given), own, sightings)
+	}
+	for addr, s := range sightings {
 		cluster := s.who.Cluster
 		mutual[cluster] = mutual[cluster] || s.rival.foundCaller
-		if cfg.Discover != nil && s.who.Storage != "" && cluster == "" && slices.Equal(listed, []string{addr}) {
-			p.peers.probe(ctx, addr, appendDiscoveryRequest(nil, toOnlySeed))
-		}
 		ours := cluster == "" || cluster == p.peers.cluster()
 		if ours || seen[s.who.Storage] || !p.related(s) && !slices.Contains(at.given, addr) {
 			continue

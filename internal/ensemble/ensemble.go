@@ -144,7 +144,10 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 		node: n, peers: p, health: e.health, writes: e.Writes, transfers: transfers, maxRunning: maxRunningMembers,
 	}
 	e.Membership = &Membership{node: n, peers: p, roles: e.Roles, health: e.health, changes: changes}
-	e.pilot = &pilot{node: n, peers: p, health: e.health, changes: changes, found: newRecent(), rivals: newRecent()}
+	e.pilot = &pilot{
+		node: n, peers: p, health: e.health, changes: changes,
+		found: newRecent(), rivals: newRecent(), withSeeds: newRecent(),
+	}
 	e.Recovery = &Recoverer{node: n, peers: p, health: e.health, mu: newDiskLock()}
 	e.failover = newFailover(n, p, e.health)
 	e.handover = &handover{

@@ -68,6 +68,19 @@ func (r *recent) list() []string {
 	return slices.Collect(maps.Keys(r.added))
 }
 
+// every returns the elements that have been in the set for d, and begins their time anew.
+func (r *recent) every(d time.Duration) (due []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expireLocked()
+	for element, p := range r.added {
+		if p.length() >= d {
+			due, r.added[element] = append(due, element), period{p.last, p.last}
+		}
+	}
+	return due
+}
+
 func (r *recent) expireLocked() {
 	maps.DeleteFunc(r.added, func(_ string, p period) bool { return time.Since(p.last) > recentFor })
 }

@@ -31,8 +31,9 @@ type pilot struct {
 	health  *health
 	changes *changer
 
-	found            *recent // other ensembles that its list leads to
+	found            *recent // other ensembles that are proven to be of this installation
 	rivals           *recent // other ensembles that it has found where a member should be
+	withSeeds        *recent // other ensembles that have taken its seeds: see callLostSeeds
 	warnedSplitBrain logging.Limit
 }
 

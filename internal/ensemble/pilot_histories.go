@@ -82,12 +82,13 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	defer cancel()
 	cfg, at := p.node.cfg, p.peers.addresses(ctx)
 	callers := p.health.strangers.list()
-	// In a fleet an address may pass to another service, so only Discover finds a rival. That
-	// rival's leader is among the callers if it has found this ensemble too.
+	// In a fleet an address may pass to another service, so only a list finds a rival. That
+	// rival's leader is among the callers if it has found this ensemble too. Until there is a
+	// rival, a caller gets one call a minute: with more, two neighbours would call each other for ever.
 	if cfg.Discover != nil {
 		at.members = nil
-		if len(p.found.list()) == 0 {
-			callers = nil
+		if len(p.found.list()) == 0 && p.health.splitBrainReason() == "" {
+			callers = p.health.strangers.every(staleFor)
 		}
 	}
 	own, seen := []string{cfg.Advertise}, map[string]bool{p.node.store.StorageID: true}
@@ -122,10 +123,10 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	return members, sizes
 }
 
-// related reports whether one of two ensembles lists a member of the other. That says
-// nothing with Discover, where a member's address may pass to another service.
+// related reports whether one of two ensembles lists a member of the other. With Discover,
+// where a member's address may pass to another service, only seeds count.
 func (p *pilot) related(s sighting) bool {
-	return p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
+	return s.rival.lostSeeds || p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
 		(p.peers.lists(s.who) || s.rival.listsCaller || p.wasEmptied(s))
 }
 

@@ -27,12 +27,14 @@ import (
 type rival struct {
 	running     int // 0 if it has no leader, or is of an earlier release
 	listsCaller bool
-	foundCaller bool // its own list leads to the caller's ensemble; only its leader knows
+	foundCaller bool // it takes the caller's ensemble for a rival; only its leader knows
+	lostSeeds   bool // its list has led there for a minute, and leads to none of its own members
 	twin        bool // one of its running members has the caller's id
 }
 
 // Other members read these parts of a refusal, so they must not change.
 const (
+	lostSeedsText   = "; its seeds are in the caller's ensemble"
 	foundText       = "; it has found the caller's ensemble"
 	twinText        = "; it runs the caller's id"
 	runningText     = "; running members of the ensemble that refuses: "
@@ -56,6 +58,7 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 		running:     p.running(),
 		listsCaller: p.peers.lists(remote) || slices.Contains(p.rivals.list(), remote.Cluster),
 		foundCaller: slices.Contains(p.found.list(), remote.Cluster),
+		lostSeeds:   slices.Contains(p.withSeeds.list(), remote.Cluster),
 		twin:        n.isServer(remote.ID) && !p.health.roster.get(remote.ID).absent,
 	})
 }
@@ -68,6 +71,9 @@ func (p *pilot) running() int {
 
 // String returns the end of a refusal.
 func (r rival) String() (text string) {
+	if r.lostSeeds { // earlier releases read the parts from the end, so a new one comes first
+		text += lostSeedsText
+	}
 	if r.foundCaller {
 		text += foundText
 	}
@@ -86,7 +92,8 @@ func readRival(err error) (r rival) {
 	if refused, ok := errors.AsType[*raftnet.RefusedError](err); ok {
 		before, text, _ := strings.Cut(refused.Reason, runningText)
 		before, r.twin = strings.CutSuffix(before, twinText)
-		r.foundCaller = strings.HasSuffix(before, foundText)
+		before, r.foundCaller = strings.CutSuffix(before, foundText)
+		r.lostSeeds = strings.HasSuffix(before, lostSeedsText)
 		text, r.listsCaller = strings.CutSuffix(text, listsCallerText)
 		r.running, _ = strconv.Atoi(text)
 	}

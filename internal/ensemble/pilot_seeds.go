@@ -5,10 +5,16 @@ package ensemble
 import (
 	"context"
 	"slices"
+
+	"github.com/zk/zk/internal/ensemble/bootstrap"
 )
 
 // Seeds are the few instances that Discover returns in place of all. If all of them come back
 // empty, no list leads to the ensemble any more, and only its leader can tell them of it (D26).
+//
+// A seed without an ensemble gets a probe, and joins. Seeds that have bootstrapped another
+// ensemble refuse all calls. Their leader calls back, and reads it in this one's refusal.
+// Either takes a minute, because the list may be stale and lead to a neighbour.
 
 // callLostSeeds acts if the sorted list of seeds leads to no member. own has the addresses of
 // the members that answer, and sightings what runs at the others.
@@ -21,7 +27,14 @@ func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sighting
 	}
 	request := appendDiscoveryRequest(nil, discoveryRequest{seeds: listDigest(seeds)})
 	for _, addr := range seeds {
-		if who := sightings[addr].who; who.Storage != "" && who.Cluster == "" {
+		switch who := sightings[addr].who; {
+		case who.Cluster != "":
+			e := bootstrap.Evidence{Listed: true}
+			p.peers.observe(&e, who)
+			if e.Proves() {
+				p.withSeeds.add(who.Cluster)
+			}
+		case who.Storage != "":
 			p.peers.probe(ctx, addr, request)
 		}
 	}

@@ -3,19 +3,21 @@
 package ensemble
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
 // openBesideLostSeeds opens an ensemble of the members, which then discover only the seeds.
-func openBesideLostSeeds(t *testing.T, network *memnet.Network, members, seeds string, change ...func(*Config)) []*member {
+func openBesideLostSeeds(t *testing.T, network *memnet.Network, members, seeds string) []*member {
 	t.Helper()
 	list := answers(members)
-	opened := openAtIPs(t, network, members, list, change...)
+	opened := openAtIPs(t, network, members, list)
 	requireOneEnsemble(t, opened...)
 	list.ids.Store(seeds)
 	return opened
@@ -41,6 +43,80 @@ func TestEmptiedSeedsReturnToTheirEnsemble(t *testing.T) {
 			for _, m := range fresh {
 				if got, want := m.peers.cluster(), old[0].peers.cluster(); got != want {
 					t.Errorf("%q: %s belongs to %q, want %q", lists, m.cfg.ID, got, want)
+				}
+			}
+		})
+	}
+}
+
+// The seeds have bootstrapped before the leader has called. No list leads to the old ensemble.
+func TestSmallerSideOfLostSeedsYields(t *testing.T) {
+	cases := []struct{ old, fresh, seeds string }{{"wxyz", "abc", "a"}, {"xyz", "abcd", "ab"}, {"wxyz", "abc", "abc"}}
+	for _, c := range cases[:testsize.Pick(1, len(cases))] {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New(1)
+			smaller := openAtIPs(t, network, c.fresh, answers(c.seeds))
+			requireOneEnsemble(t, smaller...)
+			larger := openBesideLostSeeds(t, network, c.old, c.seeds)
+			if len(larger) < len(smaller) {
+				smaller, larger = larger, smaller
+			}
+			time.Sleep(2*staleFor + 3*splitBrainEvery)
+			for range 2 * splitBrainEvery / time.Second {
+				checkYields(t, smaller[0], larger[0])
+				time.Sleep(time.Second)
+			}
+		})
+	}
+}
+
+// The new leader of the seeds' ensemble has not found the rival itself.
+func TestSeedsGoOnYieldingUnderANewLeader(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		fresh := openAtIPs(t, network, "abc", answers("a"))
+		requireOneEnsemble(t, fresh...)
+		old := openBesideLostSeeds(t, network, "wxyz", "a")
+		time.Sleep(2*staleFor + 3*splitBrainEvery)
+		next := fresh[1]
+		if next.Roles.Leading() {
+			next = fresh[2]
+		}
+		if err := next.Membership.Transfer(t.Context(), "op", next.cfg.ID); err != nil {
+			t.Fatal(err)
+		}
+		for range staleFor / time.Second {
+			checkYields(t, next, old[0])
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+// The list of a larger neighbour leads to two of our members: for a while, or beside its own.
+func TestNeighbourWithAWrongListStopsNoEnsemble(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
+	for _, c := range []struct{ first, later string }{{"ab", "wx"}, {"abw", "abw"}} {
+		synctest.Test(t, func(t *testing.T) {
+			network, list := memnet.New(1), answers("wxyz")
+			ours := openAtIPs(t, network, "abc", answers("abc"))
+			theirs := openAtIPs(t, network, "wxyz", list)
+			requireOneEnsemble(t, ours...)
+			requireOneEnsemble(t, theirs...)
+			list.ids.Store(c.first)
+			time.Sleep(staleFor - time.Second)
+			list.ids.Store(c.later)
+			for range 2 * staleFor / time.Second {
+				if err := errors.Join(ours[0].Leases.Withheld(), theirs[0].Leases.Withheld()); err != nil {
+					t.Fatalf("%+v: got %v, want leases", c, err)
+				}
+				time.Sleep(time.Second)
+			}
+			list.ids.Store("wx")
+			time.Sleep(2 * staleFor)
+			for _, m := range append(ours, theirs...) {
+				if callers := m.health.strangers.list(); len(callers) > 0 {
+					t.Errorf("%+v: %q still call %s, want the two to leave each other alone", c, callers, m.cfg.ID)
 				}
 			}
 		})

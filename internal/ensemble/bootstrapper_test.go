@@ -605,3 +605,25 @@ func TestJoinThroughAnInstanceThatIsStillJoining(t *testing.T) {
 		}
 	})
 }
+
+// a has written the first entry while b and c were empty. Then c has begun to run alone, and b has met it.
+func TestInstanceThatHasMetAnEnsembleElectsNoBootstrapper(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		network.Partition([]string{"a"})
+		a := openListed(t, network, "a", "a b c")
+		if err := a.bootstrapper.bootstrap(a.cfg.Peers); err != nil {
+			t.Fatal(err)
+		}
+		c := alone(t, Config{ID: "c", Advertise: "c", Transport: network.Host("c")})
+		b := openListed(t, network, "b", "a b c")
+		time.Sleep(5 * time.Second)
+		network.Heal()
+		time.Sleep(20 * time.Second)
+		if got := a.peers.cluster(); got != "" {
+			t.Fatalf("a and b have founded %s beside %s, want b to wait", got, c.peers.cluster())
+		}
+		c.Close()
+		requireOneEnsemble(t, a, b, openListed(t, network, "c", "a b c"))
+	})
+}

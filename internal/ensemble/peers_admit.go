@@ -220,6 +220,10 @@ func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, 
 	if log.index > 1 && n.lastIndex() == 0 && !n.store.Voted() {
 		return fmt.Errorf("%w: it may have lost its data, so it only votes during bootstrap", state.ErrUnavailable)
 	}
+	// A first entry may be older than the ensemble that this instance has met since.
+	if log.index == 1 && n.lastIndex() == 0 && len(n.markers.met.get()) > 0 {
+		return fmt.Errorf("%w: it has met an ensemble, so it does not vote for a bootstrap", state.ErrUnavailable)
+	}
 	switch voters := n.voters(); {
 	case len(voters) == 0 || slices.Contains(voters, remote.ID):
 	case log.newerThan(n.logEnd()):

@@ -133,7 +133,7 @@ type Config struct {
 	// app is a name in the DNS that has all their addresses. Voters is 3 then if
 	// it is 0. Once as many instances are there, and every discovered address has
 	// answered, they bootstrap the ensemble, and all others join it. It excludes
-	// Peers and Join.
+	// Peers and Join. If it returns only a few instances, those need a Dir that lasts.
 	Discover Discovery
 
 	// Standalone runs this member alone, so that a program that is configured for

@@ -20,8 +20,10 @@
 // instance has to be discovered by others, or has to discover one that is.
 // Groups that cannot discover each other bootstrap separate ensembles.
 //
-// A few seeds are enough, but name at least two. A seed that returns empty must
-// discover a member, or it may bootstrap another ensemble with new instances.
+// Prefer a name that resolves to all instances. A list may instead have only a few
+// of them, the seeds, through which the others find the ensemble. Seeds need
+// lasting disks. If all of them return empty, they may bootstrap a second ensemble,
+// and both then grant the same locks for minutes.
 //
 // An address that was looked up may be stale, and lead to another installation. So
 // if the lists differ, an instance may wait until its seed has run for a minute. IP

@@ -31,7 +31,8 @@ const (
 
 // discoverAdvice is for a platform whose DNS waits for a health check, or has one address
 // for the whole service.
-const discoverAdvice = "Discover must return all instances, also those that are not ready, each at its own address"
+const discoverAdvice = "let Discover return all instances, also those that are not ready, each at its own address; " +
+	"if it returns only a few seeds, those need lasting disks"
 
 // unprovenAdvice is for lists that differ for good, as lists of seeds do.
 const unprovenAdvice = "an address may be stale until its instance has run for a minute: to start sooner, " +

@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// This file applies peers_identity.go to Discover, where a list need not have every instance.
+// This file collects a bootstrap.Evidence with Discover, whose list need not have every instance.
 // A probe carries a digest of the list. Whichever of two instances has a proof tells the other,
 // in a probe or its response. The proof also covers the instance that a peer endorses.
 

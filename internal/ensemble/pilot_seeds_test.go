@@ -93,30 +93,30 @@ func TestSeedsGoOnYieldingUnderANewLeader(t *testing.T) {
 	})
 }
 
-// The list of a larger neighbour leads to two of our members: for a while, or beside its own.
+// The list of a larger neighbour leads to two of our members: beside one of its own, or for less than a minute.
 func TestNeighbourWithAWrongListStopsNoEnsemble(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates minutes")
-	for _, c := range []struct{ first, later string }{{"ab", "wx"}, {"abw", "abw"}} {
+	for _, lists := range []string{"abw ab wx", "abw abw abw"} {
 		synctest.Test(t, func(t *testing.T) {
 			network, list := memnet.New(1), answers("wxyz")
 			ours := openAtIPs(t, network, "abc", answers("abc"))
 			theirs := openAtIPs(t, network, "wxyz", list)
 			requireOneEnsemble(t, ours...)
 			requireOneEnsemble(t, theirs...)
-			list.ids.Store(c.first)
-			time.Sleep(staleFor - time.Second)
-			list.ids.Store(c.later)
-			for range 2 * staleFor / time.Second {
-				if err := errors.Join(ours[0].Leases.Withheld(), theirs[0].Leases.Withheld()); err != nil {
-					t.Fatalf("%+v: got %v, want leases", c, err)
+			for ids := range strings.FieldsSeq(lists) {
+				list.ids.Store(ids)
+				for range staleFor/time.Second - 1 {
+					if err := errors.Join(ours[0].Leases.Withheld(), theirs[0].Leases.Withheld()); err != nil {
+						t.Fatalf("%s: got %v, want leases", lists, err)
+					}
+					time.Sleep(time.Second)
 				}
-				time.Sleep(time.Second)
 			}
 			list.ids.Store("wx")
 			time.Sleep(2 * staleFor)
 			for _, m := range append(ours, theirs...) {
 				if callers := m.health.strangers.list(); len(callers) > 0 {
-					t.Errorf("%+v: %q still call %s, want the two to leave each other alone", c, callers, m.cfg.ID)
+					t.Errorf("%s: %q still call %s, want the two to leave each other alone", lists, callers, m.cfg.ID)
 				}
 			}
 		})

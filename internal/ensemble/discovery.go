@@ -31,7 +31,8 @@ const (
 
 // discoverAdvice is for a platform whose DNS waits for a health check, or has one address
 // for the whole service.
-const discoverAdvice = "Discover must return all instances, also those that are not ready, each at its own address"
+const discoverAdvice = "let Discover return all instances, also those that are not ready, each at its own address; " +
+	"if it returns only a few seeds, those need lasting disks"
 
 // unprovenAdvice is for lists that differ for good, as lists of seeds do.
 const unprovenAdvice = "an address may be stale until its instance has run for a minute: to start sooner, " +
@@ -46,7 +47,7 @@ type discovery struct {
 	peers *peers
 	boot  *bootstrapper
 
-	leaders          *recent // those that have sent toOnlySeed
+	leaders          *recent // those that call this instance as their seed
 	newCaller        chan struct{}
 	warnedSplitBrain logging.Limit
 	order            maphash.Seed // fixes the order in which addresses are probed

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
@@ -219,6 +220,10 @@ func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, 
 	if log.index > 1 && n.lastIndex() == 0 && !n.store.Voted() {
 		return fmt.Errorf("%w: it may have lost its data, so it only votes during bootstrap", state.ErrUnavailable)
 	}
+	// A first entry may be older than the ensemble that this instance has met since.
+	if log.index == 1 && n.lastIndex() == 0 && len(n.markers.met.get()) > 0 {
+		return fmt.Errorf("%w: it has met an ensemble, so it does not vote for a bootstrap", state.ErrUnavailable)
+	}
 	switch voters := n.voters(); {
 	case len(voters) == 0 || slices.Contains(voters, remote.ID):
 	case log.newerThan(n.logEnd()):
@@ -266,8 +271,12 @@ func (p *peers) hasWrongLog(remote raftnet.Identity, addr string, refusal error)
 		return false
 	}
 	listed := p.lists(remote)
-	return listed && p.trustsNames(readRival(refusal)) ||
-		(listed || slices.Contains(cfg.givenAddrs(), addr)) && p.lasts(remote)
+	e := bootstrap.Evidence{
+		Listed: listed || slices.Contains(cfg.givenAddrs(), addr),
+		Named:  listed && p.trustsNames(readRival(refusal)),
+	}
+	p.observe(&e, remote)
+	return e.Proves()
 }
 
 // refusalCode returns why admit of a peer has refused a connection, or 0.

@@ -82,12 +82,13 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	defer cancel()
 	cfg, at := p.node.cfg, p.peers.addresses(ctx)
 	callers := p.health.strangers.list()
-	// In a fleet an address may pass to another service, so only Discover finds a rival. That
-	// rival's leader is among the callers if it has found this ensemble too.
+	// In a fleet an address may pass to another service, so only a list finds a rival. That
+	// rival's leader is among the callers if it has found this ensemble too. Until there is a
+	// rival, a caller gets one call a minute: with more, two neighbours would call each other for ever.
 	if cfg.Discover != nil {
 		at.members = nil
-		if len(p.found.list()) == 0 {
-			callers = nil
+		if len(p.found.list()) == 0 && p.health.splitBrainReason() == "" {
+			callers = p.health.strangers.every(staleFor)
 		}
 	}
 	own, seen := []string{cfg.Advertise}, map[string]bool{p.node.store.StorageID: true}
@@ -96,13 +97,14 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	}
 	members, sizes = map[string][]string{p.peers.cluster(): slices.Clone(own)}, map[string]int{}
 	found := map[string]map[string]sighting{} // by ensemble and address
-	mutual, listed := map[string]bool{}, union(at.given)
-	for addr, s := range p.peers.search(ctx, without(append(at.all(), callers...), own)) {
+	mutual := map[string]bool{}
+	sightings := p.peers.search(ctx, without(append(at.all(), callers...), own))
+	if cfg.Discover != nil {
+		p.callLostSeeds(ctx, union(at.given), own, sightings)
+	}
+	for addr, s := range sightings {
 		cluster := s.who.Cluster
 		mutual[cluster] = mutual[cluster] || s.rival.foundCaller
-		if cfg.Discover != nil && s.who.Storage != "" && cluster == "" && slices.Equal(listed, []string{addr}) {
-			p.peers.probe(ctx, addr, appendDiscoveryRequest(nil, toOnlySeed))
-		}
 		ours := cluster == "" || cluster == p.peers.cluster()
 		if ours || seen[s.who.Storage] || !p.related(s) && !slices.Contains(at.given, addr) {
 			continue
@@ -121,10 +123,10 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	return members, sizes
 }
 
-// related reports whether one of two ensembles lists a member of the other. That says
-// nothing with Discover, where a member's address may pass to another service.
+// related reports whether one of two ensembles lists a member of the other. With Discover,
+// where a member's address may pass to another service, only seeds count.
 func (p *pilot) related(s sighting) bool {
-	return p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
+	return s.rival.lostSeeds || p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
 		(p.peers.lists(s.who) || s.rival.listsCaller || p.wasEmptied(s))
 }
 
@@ -143,23 +145,24 @@ func (p *pilot) wasEmptied(s sighting) bool {
 func (p *pilot) weigh(cluster string, found map[string]sighting, mutual bool) (size int, isRival bool) {
 	n := p.node
 	var members []raftnet.Identity
-	var related, listed, named, alone bool
+	e, listed := bootstrap.Evidence{Listed: true}, false
 	for addr, s := range found {
 		size, members = max(size, s.rival.running), append(members, s.who)
-		related = related || p.related(s)
+		e.Vouched = e.Vouched || p.related(s)
 		listed = listed || n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr) ||
-			related && p.wasEmptied(s)
-		named = named || p.peers.trustsNames(s.rival) && p.peers.names(addr, s.who)
-		alone = alone || s.rival.running == 1 && !announcesOtherName(s.who, addr)
+			e.Vouched && p.wasEmptied(s)
+		e.Named = e.Named || p.peers.trustsNames(s.rival) && p.peers.names(addr, s.who)
+		e.Only = e.Only || s.rival.running == 1 && !announcesOtherName(s.who, addr)
 	}
-	if !related && !named && !p.peers.confirms(alone, members...) {
+	p.peers.observe(&e, members...)
+	if !e.Proves() {
 		return 0, false
 	}
 	p.found.add(cluster)
 	if listed {
 		p.rivals.add(cluster)
 	}
-	if !mutual && (n.cfg.Discover != nil || !listed && !related) {
+	if !mutual && (n.cfg.Discover != nil || !listed && !e.Vouched) {
 		size = 0
 	}
 	return size, true

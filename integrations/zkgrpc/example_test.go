@@ -4,9 +4,11 @@ package zkgrpc_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"net"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkgrpc"
@@ -82,4 +84,14 @@ func ExamplePort() {
 	// Output:
 	// <nil>
 	// <nil>
+}
+
+func serveAndStop(ctx context.Context, m *zk.Member, server *grpc.Server, ln net.Listener) error {
+	services := recipes.NewRegistry[struct{}](m, "/services")
+	err := zkgrpc.Serve(ctx, server, ln, services, "search", ln.Addr().String(), struct{}{})
+	stopping, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	err = errors.Join(err, m.Shutdown(stopping))
+	server.GracefulStop()
+	return err
 }

@@ -13,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/zk/zk/transport"
 	"google.golang.org/grpc"
@@ -47,19 +46,20 @@ var errNotListening = status.Error(codes.Unavailable, "zk: not listening")
 // Members then speak TLS 1.3 inside it, as they do on a port of their own. So neither
 // a caller nor a proxy can read their traffic, join or vote.
 //
-// GracefulStop waits at most 2 s for the member, so that calls under way can still write.
-// Then it ends the streams, and the member dials the connections that the others need to
-// reach it. Its requests may wait a few seconds for that. Two members whose servers have
-// both stopped cannot reach each other. So if all instances stop, longer calls find no
-// quorum: give them deadlines, or call Member.Shutdown or Server.Stop after a while.
+// The member needs its streams until Member.Shutdown has handed over its vote, and the
+// others' jobs are done. So run the server with [Serve], and call Shutdown when that has
+// returned. Or call Shutdown before you stop the server yourself.
+//
+// A GracefulStop that you call first waits at most 2 s for the member. Then it ends the
+// streams, and the member dials the connections that the others need to reach it. Two
+// members whose servers have both stopped like that cannot reach each other. If most voters
+// do so at once, they hand over no vote, and the ensemble loses its quorum.
 //
 // Its methods are safe for concurrent use.
 type Port struct {
 	secret  transport.Secret
 	options []grpc.DialOption
-
-	// serving returns a context that ends drainTime after the server has begun to stop.
-	serving func() context.Context
+	stopper *stopper
 
 	mu     sync.Mutex // guards member
 	member *listener  // nil before Listen
@@ -68,21 +68,13 @@ type Port struct {
 // NewPort registers a service with server, so call it once, and before server.Serve.
 // options say how to dial the other members' servers, and must have credentials.
 func NewPort(server *grpc.Server, secret transport.Secret, options ...grpc.DialOption) *Port {
-	p := &Port{secret: secret, options: slices.Clone(options)}
-	// A server shows that it stops only by closing its listeners, so it gets one more.
-	// That waits for the first stream, because no service can be registered after a Serve.
-	p.serving = sync.OnceValue(func() context.Context {
-		l := newListener(serviceName)
-		go server.Serve(l)
-		ctx, end := context.WithCancel(context.Background())
-		context.AfterFunc(l.life, func() { time.AfterFunc(drainTime, end) })
-		return ctx
-	})
+	p := &Port{secret: secret, options: slices.Clone(options), stopper: newStopper(server)}
 	server.RegisterService(&grpc.ServiceDesc{
 		ServiceName: serviceName,
 		Streams: []grpc.StreamDesc{
 			{StreamName: streamName, Handler: p.accept, ServerStreams: true, ClientStreams: true},
 		},
+		Metadata: p.stopper, // for Serve, which gets only the server
 	}, nil)
 	return p
 }
@@ -139,11 +131,12 @@ func (p *Port) accept(_ any, s grpc.ServerStream) error {
 	}
 	ctx, cancel := context.WithCancel(l.life)
 	defer cancel()
-	defer context.AfterFunc(p.serving(), cancel)()
+	defer context.AfterFunc(p.stopper.watchStop(), cancel)()
 	if err := s.SendMsg(new(message)); err != nil {
 		return err
 	}
 	c := newConn(s)
+	defer p.stopper.addStream(c.RemoteAddr())()
 	select {
 	case l.conns <- c:
 		go c.receive() // it ends once this handler has returned

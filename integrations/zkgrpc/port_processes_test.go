@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
 	"syscall"
@@ -20,10 +21,12 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/discover"
 	"github.com/zk/zk/integrations/zkgrpc"
 	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/transport"
 	"google.golang.org/grpc"
 )
@@ -169,4 +172,67 @@ func TestPortInProcesses(t *testing.T) {
 			play(t, all[l].do("write"), all[(l+1)%3], all[(l+2)%3])
 		})
 	}
+}
+
+// serviceCommand stops at SIGTERM as the manual says. For each line of its input it adds a job,
+// and prints how many there are.
+var serviceCommand = testproc.Role("service", func(cfg instanceConfig) error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	ln, err := net.Listen("tcp", cfg.Addr)
+	if err != nil {
+		return err
+	}
+	server := grpc.NewServer()
+	m, err := zk.Open(ctx, zk.Config{
+		Addr: cfg.Addr, Dir: cfg.Dir, EphemeralDir: true, Logger: slog.Default(),
+		Secret: zkgrpc.NewPort(server, cfg.Secret, plaintext), Discover: discover.Names(strings.Join(cfg.Join, " ")),
+	})
+	if err != nil {
+		return err
+	}
+	go func() {
+		jobs := recipes.NewQueue[string](m, "/jobs")
+		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
+			err := errors.Join(m.Ready(ctx), jobs.Put(ctx, in.Text()))
+			n, _ := jobs.Len(ctx)
+			fmt.Println(n, err)
+		}
+	}()
+	return serveAndStop(ctx, m, server, ln)
+})
+
+func TestRolloutOverPortsInProcesses(t *testing.T) {
+	testsize.LongOnly(t, "it starts processes")
+	secret, jobs := transport.NewSecret(), 0
+	var addrs []string
+	startThree := func() (three []instance) {
+		addrs = append(addrs, testproc.FreeAddr(t), testproc.FreeAddr(t), testproc.FreeAddr(t))
+		for _, addr := range addrs[len(addrs)-3:] {
+			cfg := instanceConfig{addr, t.TempDir(), secret, addrs}
+			three = append(three, instance{testproc.Start(t, serviceCommand(cfg)), t, cfg})
+		}
+		return three
+	}
+	writeOnEach := func(three []instance) {
+		for _, in := range three {
+			jobs++
+			if got, want := in.ask("job"), fmt.Sprint(jobs, " <nil>"); got != want {
+				t.Fatalf("got %q, want %q", got, want)
+			}
+		}
+	}
+	old := startThree()
+	writeOnEach(old)
+	next := startThree()
+	writeOnEach(next)
+	for _, in := range old {
+		must(t, in.Signal(syscall.SIGTERM))
+	}
+	for _, in := range old {
+		if code := in.Wait(t); code != 0 {
+			t.Fatalf("exit status %d, want 0: %s", code, in.Stderr())
+		}
+	}
+	writeOnEach(next)
 }

@@ -143,6 +143,9 @@ func (p *Port) accept(_ any, s grpc.ServerStream) error {
 		c.run(ctx, c.send)
 	case <-ctx.Done():
 	}
+	if broken := c.broken.Load(); broken != nil {
+		return broken.cause // the dialer would take nil for a clean end
+	}
 	return nil
 }
 

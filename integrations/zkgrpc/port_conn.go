@@ -5,8 +5,11 @@ package zkgrpc
 import (
 	"bytes"
 	"context"
+	"errors"
+	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/peer"
@@ -37,8 +40,16 @@ type conn struct {
 	far      net.Conn // the stream's end
 	stream   stream
 	closed   chan struct{}
-	once     sync.Once // Close
+	once     sync.Once                   // Close
+	broken   atomic.Pointer[streamError] // set before the pipe closes, unless the stream has ended well
 }
+
+// streamError is what gRPC has said about the end of a stream. It also matches io.EOF,
+// by which a member knows that its peer may have crashed.
+type streamError struct{ cause error }
+
+func (e *streamError) Error() string   { return "zkgrpc: " + e.cause.Error() }
+func (e *streamError) Unwrap() []error { return []error{e.cause, io.EOF} }
 
 func newConn(s stream) *conn {
 	near, far := net.Pipe()
@@ -63,7 +74,10 @@ func (c *conn) receive() {
 	defer c.far.Close()
 	for {
 		var m message
-		if c.stream.RecvMsg(&m) != nil {
+		if err := c.stream.RecvMsg(&m); err != nil {
+			if !errors.Is(err, io.EOF) {
+				c.broken.Store(&streamError{err})
+			}
 			return
 		}
 		c.far.Write(m.Value) // after Close the bytes are dropped
@@ -87,6 +101,24 @@ func (c *conn) run(ctx context.Context, last func()) {
 	case <-ctx.Done():
 	case <-time.After(linger):
 	}
+}
+
+func (c *conn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	return n, c.explain(err)
+}
+
+func (c *conn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	return n, c.explain(err)
+}
+
+// explain replaces an error of the pipe with that of the stream, if it has one.
+func (c *conn) explain(err error) error {
+	if broken := c.broken.Load(); err != nil && broken != nil {
+		return broken
+	}
+	return err
 }
 
 func (c *conn) Close() error {

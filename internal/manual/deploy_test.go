@@ -5,6 +5,7 @@ package manual
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -33,6 +34,14 @@ type situation func(t *testing.T, log *slog.Logger, logged func())
 var situations = map[string]situation{
 	"cannot reach peer": inEnsemble(3, 0, 0, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(2))
+	}),
+	"transfers to peer keep failing": inEnsemble(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		_, err = s.Create(ctx, "/large", make([]byte, 2*proxyLimit), zk.Persistent)
+		must(t, err)
+		_, err = c.Start(ctx, func(cfg *zk.Config) { cfg.Transport, cfg.Join = behindProxy{cfg.Transport}, []string{"m0"} })
+		must(t, err)
 	}),
 	"session suspended": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		_, err := c.Member(2).Session(ctx)
@@ -252,6 +261,23 @@ func strayClient(t *testing.T, log *slog.Logger, logged func()) {
 type exposed struct{ zk.Transport }
 
 func (exposed) Exposed() bool { return true }
+
+const proxyLimit = 100_000
+
+// behindProxy is a transport whose accepted connections end after proxyLimit bytes.
+type behindProxy struct{ zk.Transport }
+
+func (p behindProxy) Accept() (net.Conn, error) {
+	c, err := p.Transport.Accept()
+	return limitedConn{c, io.LimitReader(c, proxyLimit)}, err
+}
+
+type limitedConn struct {
+	net.Conn
+	in io.Reader
+}
+
+func (c limitedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
 
 // secretMismatch is a situation with one member that has a secret, and one that
 // has another secret or none.

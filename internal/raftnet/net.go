@@ -589,6 +589,7 @@ type peer struct {
 	raft      pool
 	progress  progress
 	breaks    breaks
+	cuts      cuts
 	offered   atomic.Int32 // connections that this member is offering to it
 	forgotten atomic.Bool  // see Forget
 }

@@ -248,6 +248,7 @@ func (n *Net) startAppend(
 		b, from, err := n.do(context.Background(), &p.raft, s, timeout, kindAppendEntries, req, maxRaftResponse)
 		if count > 0 {
 			p.progress.recordAppend(len(req), time.Since(began))
+			n.recordTransfer(p, err)
 		}
 		*buffer = req
 		appendBuffers.Put(buffer)
@@ -332,6 +333,7 @@ func (n *Net) sendSnapshot(
 	status, b, err := s.readResponse(0, maxRaftResponse)
 	if err == nil && status == statusOngoing {
 		b, err = n.sendContents(s, data, args.Size)
+		n.recordTransfer(n.peer(id), err)
 	}
 	if err != nil {
 		return n.preferCause(n.ctx, err)

@@ -5,6 +5,7 @@ package zk
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"syscall"
@@ -171,6 +172,9 @@ func (p *Storage) inDir(dir string, logger *slog.Logger, opened *releases) (err 
 		log = ""
 	}
 	bolt, err := raftstore.OpenBolt(dir, boltName, log)
+	if hasType[*raftstore.LockedError](err) && (p.Log != nil || p.Stable != nil) {
+		return fmt.Errorf("%w, or by your Storage: give that another file, or set both Log and Stable", err)
+	}
 	if err != nil {
 		return err
 	}

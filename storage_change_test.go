@@ -255,6 +255,22 @@ func TestFirstLayoutIsNotTakenForAStorage(t *testing.T) {
 	})
 }
 
+func TestOpenRefusesToReplaceTheUsersOpenFile(t *testing.T) {
+	for _, s := range []setup{"Dir+Stable", "Dir+Log", "Dir"} {
+		atSite(t, string(s), true, func(t *testing.T, x *site) {
+			elsewhere := x.own
+			x.own = x.dir
+			err := x.run(s, func(context.Context, *Member) {})
+			if !errors.Is(err, ErrLocked) || strings.Contains(err.Error(), "your Storage") != (s != "Dir") {
+				t.Fatalf("got %v, want ErrLocked that names a Storage if there is one", err)
+			}
+			x.own = elsewhere
+			testkit.Must(t, x.run(s, x.fill))
+			testkit.Must(t, x.run(s, x.holds(filled)))
+		})
+	}
+}
+
 // Recover finds all data or fails, and never changes its source.
 func TestRecoverOnlyReads(t *testing.T) {
 	for _, c := range []struct {

@@ -136,6 +136,10 @@ func readBolt(d folder, name string, each func(*raft.Log) error) (*raft.InmemSto
 // segments of an interrupted attempt: until keyLog is set, the file has the
 // log.
 func moveLog(fsys fileSystem, dir, name, log string) error {
+	// The file is replaced next. A program that has it open would write to a deleted file.
+	if err := fsys.probe(filepath.Join(dir, name)); err != nil {
+		return err
+	}
 	d := fsys.folder(dir)
 	to, err := makeDir(fsys, filepath.Join(dir, log))
 	if err != nil {

@@ -57,6 +57,8 @@ func (v boltVotes) Set(key, val []byte) error {
 	return v.BoltStore.Set(key, val)
 }
 
+func (osFiles) probe(path string) error { return probeBolt(path) }
+
 // probeBolt returns a *LockedError if a program has a checked file open for writing.
 func probeBolt(path string) error {
 	db, err := bbolt.Open(path, 0, &bbolt.Options{Timeout: boltWait, ReadOnly: true, OpenFile: busyfile.OpenFile})

@@ -28,6 +28,7 @@ type fileSystem interface {
 	mkdir(path string) error                 // fine if a directory is there
 	ancestors(path string) ([]string, error) // the directories above, on its volume
 	bolt(path string) (Votes, error)         // creates the file if it is missing
+	probe(path string) error                 // a *LockedError if a program has this bolt file open
 }
 
 // folder holds files.

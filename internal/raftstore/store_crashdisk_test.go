@@ -304,6 +304,8 @@ type processBolt struct {
 	page int
 }
 
+func (*process) probe(string) error { return nil }
+
 func (p *process) bolt(path string) (Votes, error) {
 	d, name := p.folder(filepath.Dir(path)), filepath.Base(path)
 	if _, err := d.create(name); err != nil && err != fs.ErrExist {

@@ -30,6 +30,10 @@ const (
 
 	// leaseTerm is how long a new relay waits for a renewal by another ensemble.
 	leaseTerm = 3 * checkEvery
+
+	// maxRetakes is how often a leader takes the lease back before it reports a second relay.
+	// Once is normal: a former leader that was paused may write late.
+	maxRetakes = 2
 )
 
 var (
@@ -50,6 +54,9 @@ type lease struct {
 	written bool      // The row may name this relay.
 	rival   bool      // Another ensemble has renewed it since this relay last did.
 	checked time.Time // It is zero until this leadership has the lease.
+
+	retakes  int       // how often this leadership has taken it back from its own ensemble
+	reported time.Time // when the log last said so
 }
 
 // leaseRow is the stored lease. It has no time, so no clocks need to agree.
@@ -105,6 +112,7 @@ func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 			l.written = true
 			if n, err = db.changeLease(ctx, renewLease, s.ClusterID(), l.relay, row.renewals); n > 0 {
 				l.rival = false
+				l.countRetake(row, db, s)
 				return err
 			}
 			if db.dialect == SQLite && isBusy(err) && (ours || row.relay == 0) {
@@ -124,6 +132,24 @@ func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 			return err
 		}
 		recipes.Backoff{Max: checkEvery / 4}.Wait(ctx, attempt) // The next read reports ctx's end.
+	}
+}
+
+// countRetake reports a relay that has this ensemble's id, but is not in its election. A copy
+// of an ensemble has the same id, and nothing tells which is the real one. So both go on.
+func (l *lease) countRetake(was leaseRow, db store, s *zk.Session) {
+	if l.checked.IsZero() {
+		l.retakes = 0
+		return
+	}
+	if was.relay == l.relay {
+		return
+	}
+	l.retakes++
+	if l.retakes > maxRetakes && time.Since(l.reported) >= time.Minute {
+		l.reported = time.Now()
+		s.Logger().Error("outbox has a second relay; stop the copy of this ensemble, or give all relays one path",
+			"table", db.name, "ensemble", s.ClusterID())
 	}
 }
 

@@ -33,6 +33,8 @@ const minMarker = 96
 // no job until that ensemble has had no relay for two session timeouts and 3 s. One that
 // finds none at work begins at once, or after 3 s if the last relay has crashed.
 // Without that table, or SELECT, INSERT and UPDATE on it, Relay warns and takes no lease.
+// An ensemble that was started from copies of the volumes has the same ClusterID, so the
+// lease does not keep it out. Both relays then take jobs, and log an error once a minute.
 //
 // db must reach the primary. Relay closes the connections to a standby or a read-only
 // server that it gets, and fails if row security could hide a job. Behind a view, the

@@ -273,7 +273,7 @@ func (s *service) close() {
 // logCount counts the messages of the outbox.
 type logCount struct {
 	slog.Handler
-	failed, refused, noIndex, unconfirmed, revoked, rival, noLease atomic.Int64
+	failed, refused, noIndex, unconfirmed, revoked, rival, twin, noLease atomic.Int64
 }
 
 func (l *logCount) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
@@ -287,6 +287,8 @@ func (l *logCount) Handle(_ context.Context, r slog.Record) error {
 		l.refused.Add(1)
 	case "outbox is relayed by another ensemble; taking no jobs":
 		l.rival.Add(1)
+	case "outbox has a second relay; stop the copy of this ensemble, or give all relays one path":
+		l.twin.Add(1)
 	case "outbox relay cannot keep other ensembles out; call EnsureSchema, or grant it this table":
 		l.noLease.Add(1)
 	case "outbox table lacks an index; call EnsureSchema":

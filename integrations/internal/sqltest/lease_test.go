@@ -6,6 +6,7 @@ package sqltest
 
 import (
 	"log/slog"
+	"os"
 	"testing"
 	"time"
 
@@ -13,6 +14,9 @@ import (
 	"github.com/zk/zk/integrations/zksql"
 	"github.com/zk/zk/zktest"
 )
+
+// checkEvery is how often a relay looks at its lease.
+const checkEvery = time.Second
 
 // withSecondEnsemble is onBoth with another ensemble on the same table.
 func withSecondEnsemble(t *testing.T, fn func(s, other *service)) {
@@ -61,6 +65,50 @@ func TestSecondEnsembleTakesNoJobs(t *testing.T) {
 		stop()
 		s.relayOne("e")
 		other.wantQueued("/q", "e")
+	})
+}
+
+func TestCopyOfAnEnsembleIsReported(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		open := func(dir string) (*zk.Member, *logCount) {
+			logs := &logCount{Handler: slog.DiscardHandler}
+			m, err := zk.Open(s.ctx, zk.Config{Dir: dir, Logger: slog.New(logs)})
+			must(s.t, err)
+			must(s.t, m.Ready(s.ctx))
+			return m, logs
+		}
+		dirs := []string{s.t.TempDir(), s.t.TempDir()}
+		first, _ := open(dirs[0])
+		must(s.t, first.Shutdown(s.ctx))
+		must(s.t, os.CopyFS(dirs[1], os.DirFS(dirs[0])))
+		var all []*logCount
+		for _, dir := range dirs {
+			m, logs := open(dir)
+			defer m.Close()
+			defer s.relay(m, nil)()
+			all = append(all, logs)
+			time.Sleep(checkEvery / 2)
+		}
+		time.Sleep(10 * checkEvery)
+		if a, b := all[0].twin.Load(), all[1].twin.Load(); a != 1 || b != 1 {
+			s.t.Errorf("the ensemble and its copy have logged %d and %d errors, want one each", a, b)
+		}
+	})
+}
+
+func TestLateWriteOfAFormerRelayIsNotReported(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		s.relay(s.Member(0), nil)
+		s.relayOne("a")
+		s.exec("UPDATE outbox_zk_relay SET relay = 2")
+		for range 4 { // nor are the renewals that another ensemble asks for
+			time.Sleep(2 * checkEvery)
+			s.exec("UPDATE outbox_zk_relay SET asked = 1")
+		}
+		time.Sleep(2 * checkEvery)
+		if n := s.logs.twin.Load(); n != 0 {
+			s.t.Errorf("%d errors in the log, want none", n)
+		}
 	})
 }
 

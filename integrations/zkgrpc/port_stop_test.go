@@ -96,10 +96,9 @@ func TestServeWithAPortWaitsForCallsButNotForIdleCallers(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		s.cancel()
-		if took := takes(func() { must(t, <-s.served) }); took > 2*time.Minute {
+		if took := takes(func() { must(t, <-s.served) }); took < 55*time.Second || took > 70*time.Second {
 			t.Errorf("Serve has returned after %v, want about a minute", took)
 		}
-		s.server.Stop() // as when the program exits
 		must(t, <-called)
 	})
 }

@@ -267,7 +267,8 @@ type Config struct {
 	Now func() time.Time
 
 	// Logger gets the log. If it is nil, warnings and errors go to slog.Default,
-	// and the rest is dropped.
+	// and the rest is dropped. A handler that blocks does not stop the member. It
+	// holds up only the workers of recipes that log a failure.
 	Logger *slog.Logger
 
 	// Audit gets a record for each change that a caller asks this member for, even

@@ -188,7 +188,9 @@ func (s *Session) ClusterID() string {
 }
 
 // Logger returns the logger of the session's member or client, which is never
-// nil: see [Config.Logger]. Recipes log to it.
+// nil: see [Config.Logger]. Recipes log to it. Its records share the member's
+// queue, and reach the handler one at a time. So give busy workers of your own
+// another logger.
 func (s *Session) Logger() *slog.Logger { return s.lease.Log }
 
 // Timeout returns the session's timeout after negotiation.

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"log/slog"
 	"time"
+
+	"github.com/zk/zk/internal/logging"
 )
 
 // workers runs one goroutine for each shard of this member.
@@ -113,7 +115,8 @@ func (f *workers) repeat(ctx context.Context, item string) error {
 		if f.p.Retry == nil {
 			return err
 		}
-		f.log.Error("shard failed", "shard", item, "attempt", failures+1, "err", err)
+		// All shards may fail at once. This one's lock is released, so a slow log delays only its retry.
+		logging.Direct(f.log).Error("shard failed", "shard", item, "attempt", failures+1, "err", err)
 		f.p.Retry.Wait(ctx, failures) // if ctx is canceled, acquire says so
 		failures++
 	}

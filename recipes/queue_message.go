@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/logging"
 )
 
 // Message is a job that was received. It is claimed until Ack or Nack, or until
@@ -172,7 +173,7 @@ func (m *Message[T]) end(ctx context.Context, end outcome, tooBig func(error) bo
 		}
 		_, err := m.finish(ctx, m.stored.endOps(zk.AnyVersion, end), false, steps...)
 		if err == nil && refusal != nil {
-			m.Session().Logger().Error("job's result or outcome cannot be stored",
+			logging.Direct(m.Session().Logger()).Error("job's result or outcome cannot be stored",
 				m.withKind("queue", m.queue.Path, "job", m.entry.name, "err", refusal)...)
 		}
 		return err

@@ -93,7 +93,9 @@ func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) e
 	together(jobs, func(_ int, m *Message[T]) {
 		a := &attempt[T]{worker: p.worker, m: m}
 		if err := a.conclude(settle(a)); err != nil {
-			p.log.Warn("job cannot be acknowledged or returned", m.logArgs("err", err)...)
+			// A worker's own logger may block, and all workers wait for the prefetcher.
+			log := m.Session().Logger().With("queue", p.path)
+			log.Warn("job cannot be acknowledged or returned", m.logArgs("err", err)...)
 		}
 	})
 }

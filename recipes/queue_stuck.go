@@ -103,7 +103,8 @@ func (w *worker[T]) reportIfStuck(ctx context.Context, m *Message[T], done <-cha
 		return
 	case <-time.After(stuckAfter):
 	}
-	w.log.Error("job is stuck: its function ignores the end of its context",
+	// The worker's own logger may block, and the count must not wait for that.
+	m.Session().Logger().With("queue", w.path).Error("job is stuck: its function ignores the end of its context",
 		m.logArgs("attempt", m.attempts, "cause", cause)...)
 	t := timingsOf(m.Session().Member())
 	t.addStuck(w.path, 1)

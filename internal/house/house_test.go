@@ -132,8 +132,8 @@ func TestImports(t *testing.T) {
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
 			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson")(p) // no state of a member
 		}},
-		{"only wire and zkctl share a member's default logger",
-			in("recipes", "admin", "examples", "zktest"), local("internal/logging")},
+		{"only wire, zkctl and the recipes' workers choose how a record reaches the handler",
+			in("admin", "examples", "zktest"), local("internal/logging")},
 		{"only members and zkctl read backups",
 			in("recipes", "wire", "admin", "examples", "zktest"), local("internal/backup")},
 		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},

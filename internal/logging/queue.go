@@ -29,6 +29,17 @@ func Queued(l *slog.Logger, limit int) *slog.Logger {
 	return slog.New(queued{l.Handler(), &queue{root: l.Handler(), limit: limit}})
 }
 
+// Direct returns a logger that calls l's handler on the caller's goroutine, even if l is
+// Queued. It is for workers, whose many records would hold up each other and the member
+// in a queue. It blocks when the handler does, so nothing else may wait for its caller.
+func Direct(l *slog.Logger) *slog.Logger {
+	h := l.Handler()
+	if q, ok := h.(queued); ok {
+		h = q.Handler
+	}
+	return slog.New(queued{Handler: h})
+}
+
 // Flush waits a little for the records that a Queued logger still has.
 func Flush(l *slog.Logger) {
 	ctx, cancel := context.WithTimeout(context.Background(), maxFlush)
@@ -66,7 +77,7 @@ func queueOf(l *slog.Logger) *queue {
 type queued struct {
 	slog.Handler
 
-	queue *queue
+	queue *queue // nil in a Direct logger
 }
 
 func (h queued) WithAttrs(a []slog.Attr) slog.Handler { return queued{h.Handler.WithAttrs(a), h.queue} }
@@ -76,6 +87,9 @@ func (h queued) WithGroup(name string) slog.Handler {
 }
 
 func (h queued) Handle(ctx context.Context, r slog.Record) error {
+	if h.queue == nil {
+		return handle(ctx, h.Handler, r)
+	}
 	e := newEntry(ctx, h.Handler, r.Clone())
 	if !h.queue.add(e) {
 		return nil
@@ -87,6 +101,12 @@ func (h queued) Handle(ctx context.Context, r slog.Record) error {
 	defer e.mu.Unlock()
 	e.record = snapshot(r)
 	return nil
+}
+
+// handle keeps a handler's panic from the host. There is no other log to report it to.
+func handle(ctx context.Context, h slog.Handler, r slog.Record) error {
+	defer func() { _ = recover() }()
+	return h.Handle(ctx, r)
 }
 
 type entry struct {
@@ -170,11 +190,10 @@ func (q *queue) startFirst() {
 	q.began = time.Now()
 	go func() {
 		defer q.finishFirst()
-		defer func() { _ = recover() }() // There is no other log to report it to.
 		e.mu.Lock()
 		r := e.record
 		e.mu.Unlock()
-		e.err = e.handler.Handle(e.ctx, r)
+		e.err = handle(e.ctx, e.handler, r)
 	}()
 }
 

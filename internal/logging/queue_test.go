@@ -114,6 +114,15 @@ func TestLogSurvivesHandlerThatDoesNotReturn(t *testing.T) {
 	})
 }
 
+func TestDirectLoggerSurvivesAPanic(t *testing.T) {
+	o := new(output)
+	l := Direct(Quiet(o.text()).With("a", 1)).With("b", 2)
+	for _, o.before = range []func(){func() { panic("bug") }, func() {}} {
+		l.Info("m")
+	}
+	o.want(t, "msg=m a=1 b=2\n")
+}
+
 func TestCallersWaitForAHandlerThatKeepsWorking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &output{before: func() { time.Sleep(maxWait / 2) }}

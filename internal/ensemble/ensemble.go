@@ -151,7 +151,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 		node: n, peers: p, health: e.health, reads: e.Reads, transfers: transfers, failover: e.failover,
 		prober: newProber(p), wake: make(chan struct{}, 1), stepDowns: map[uint64]time.Time{},
 	}
-	e.failover.vetoes = e.handover.vetoes
+	e.failover.vetoes, e.failover.view = e.handover.vetoes, e.handover.view
 	e.bootstrapper = newBootstrapper(n, p, e.Roles, e.configApplied)
 	e.applier = &applier{
 		node: n, peers: p, writes: e.Writes, reads: e.Reads, snapshots: e.Snapshots, stats: stats,

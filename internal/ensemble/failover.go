@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/rank"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -43,6 +44,7 @@ type failover struct {
 	peers  *peers
 	health *health
 	vetoes func(id string) bool // see handover.vetoes
+	view   func() rank.View     // see handover.view
 
 	silence    silence
 	backing    backing
@@ -131,7 +133,7 @@ func (f *failover) processEnded(ctx context.Context, id string, incarnation uint
 // up when the leader is back, or another term begins.
 func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 	n, net := f.node, f.peers.net
-	delay, votes := f.campaignDelay(n.cfg.ID, leader)
+	delay, votes := f.campaignDelay(n.cfg.ID, leader, n.load.Allowance())
 	if !votes || !f.yieldToFasterDisks() {
 		return
 	}
@@ -157,7 +159,7 @@ func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 // replaceVetoedLeader campaigns if a quorum vetoes the leader, and reports whether it has.
 func (f *failover) replaceVetoedLeader(leader string, incarnation, term uint64) bool {
 	ctx := f.node.life.ctx
-	delay, _ := f.campaignDelay(f.node.cfg.ID, leader)
+	delay, _ := f.campaignDelay(f.node.cfg.ID, leader, f.node.load.Allowance())
 	vetoed := func() bool { return f.follows(leader, term) && !f.peers.net.Installing() && f.vetoes(leader) }
 	return wait.Sleep(ctx, delay) && vetoed() && f.confirmLeaderDown(ctx, leader, incarnation, term) &&
 		f.campaign(ctx, term, vetoed)
@@ -165,9 +167,9 @@ func (f *failover) replaceVetoedLeader(leader string, incarnation, term uint64) 
 
 // campaignDelay returns how long a voter lets those before it try to replace a
 // leader. votes is false for a member that has no vote.
-func (f *failover) campaignDelay(id, leader string) (delay time.Duration, votes bool) {
-	rank := slices.Index(slices.DeleteFunc(f.node.voters(), func(v string) bool { return v == leader }), id)
-	return time.Duration(rank) * (campaignSpacing + f.node.load.Allowance()/2), rank >= 0
+func (f *failover) campaignDelay(id, leader string, allowance time.Duration) (delay time.Duration, votes bool) {
+	place := slices.Index(slices.DeleteFunc(f.node.voters(), func(v string) bool { return v == leader }), id)
+	return time.Duration(place) * (campaignSpacing + allowance/2), place >= 0
 }
 
 // yieldToFasterDisks has a voter with a slow disk campaign last. As the winner it
@@ -268,6 +270,11 @@ func readLeaderDown(r *codec.Reader) leaderDown {
 // silent or degraded, and whether they would vote for this member's log.
 func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarnation, term uint64) bool {
 	n := f.node
+	// The question and the election need a quorum without the leader, which may be a busier one.
+	v := f.view()
+	delete(v.Peers, leader)
+	n.load.Raise(v.QuorumDelay())
+	n.timer.refresh()
 	q := leaderDown{term: term, leader: leader, incarnation: incarnation}
 	q.lastIndex, q.lastTerm = n.store.Last()
 	body := appendLeaderDown(nil, q)

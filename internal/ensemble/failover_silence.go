@@ -53,8 +53,24 @@ func (s *silence) sleep(ctx context.Context, d time.Duration) bool {
 // The voter's delay is part of the silence, also for those that confirm it. That
 // keeps the voters apart even if they last heard the leader at different times.
 func (f *failover) silenceLeft(voter, leader string) (left time.Duration, votes bool) {
-	delay, votes := f.campaignDelay(voter, leader)
-	return f.node.load.Stretch(f.node.cfg.Heartbeat*6/5) + delay - f.silence.measure(f.peers.net.LeaderHeard()), votes
+	allowance := f.silenceAllowance(voter, leader)
+	delay, votes := f.campaignDelay(voter, leader, allowance)
+	return f.node.cfg.Heartbeat*6/5 + allowance + delay - f.silence.measure(f.peers.net.LeaderHeard()), votes
+}
+
+// silenceAllowance returns how much of a silence busy hosts may explain (D73). Only this host
+// and the leader's can delay a heartbeat, so a third voter's load does not count.
+//
+// A voter that only confirms a silence allows just for reading a heartbeat late. The voter
+// that asks has already waited as long as its own host needs. So an idle voter goes first.
+func (f *failover) silenceAllowance(voter, leader string) time.Duration {
+	n := f.node
+	own := load.Allowance(n.load.Delay())
+	if voter != n.cfg.ID {
+		own /= 4
+	}
+	// Idle voters do not wait for a leader that alone is busy.
+	return min(max(own, load.Allowance(f.view().Peers[leader].Delay)), n.load.Allowance())
 }
 
 // silentFor reports whether the leader has been silent for long enough that a voter

@@ -140,6 +140,7 @@ func (h *handover) handleProbe(r *codec.Reader) []byte {
 		wait.Signal(h.wake)
 	}
 	answer := probeAnswer{Report: h.view().Own}
+	answer.Delay = h.node.load.LastingDelay() // the caller may raise its own timeouts by it
 	h.mu.Lock()
 	answer.waits, answer.missed = h.seen.waits, h.seen.missed
 	h.mu.Unlock()

@@ -114,6 +114,48 @@ func TestIdleVotersDoNotWaitForABusyLeader(t *testing.T) {
 	}
 }
 
+// awaitSuccessor cuts the leader off. It returns the next one, and how long that has taken.
+func (h *hosts) awaitSuccessor() (id string, took time.Duration) {
+	h.network.Isolate("a")
+	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(10 * time.Millisecond) {
+		if i := slices.IndexFunc(h.members[1:], (*member).leading); i >= 0 {
+			return h.members[1+i].cfg.ID, time.Since(began)
+		}
+	}
+	return "", time.Minute
+}
+
+func TestIdleVoterReplacesASilentLeaderBesideABusyOne(t *testing.T) {
+	for busy, idle := range map[string]string{"b": "c", "c": "b"} {
+		onHosts(t, func(t *testing.T, h *hosts) {
+			h.burst(busy, 500*time.Millisecond)
+			time.Sleep(5 * time.Second)
+			id, took := h.awaitSuccessor()
+			if id != idle || took > 7*time.Second {
+				t.Errorf("%q leads after %v, want the idle voter %s within 7 s", id, took, idle)
+			}
+		})
+	}
+}
+
+func TestOnePauseOfPeersDoesNotStretchTimeouts(t *testing.T) {
+	onHosts(t, func(t *testing.T, h *hosts) {
+		c := h.members[2]
+		h.burst("a b", 900*time.Millisecond)
+		time.Sleep(load.Every) // each begins one sample
+		h.burst("a b", 0)
+		for range 15 {
+			time.Sleep(100 * time.Millisecond)
+			if got := c.node.load.Allowance(); got != 0 {
+				t.Fatalf("the allowance of the third voter is %v, want 0", got)
+			}
+		}
+		if _, took := h.awaitSuccessor(); took > 2*time.Second {
+			t.Errorf("a failover takes %v, want at most 2 s", took)
+		}
+	})
+}
+
 // Raft's own timeouts are random, and split the vote in rare cases. So the median counts.
 func TestLeaderThatFailsDuringABurstIsReplaced(t *testing.T) {
 	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")

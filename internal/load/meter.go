@@ -88,6 +88,7 @@ func (m *Meter) Run(ctx context.Context, yield, changed func()) {
 }
 
 // Raise has timeouts allow for a delay, such as that of members that this one depends on.
+// The allowance shrinks slowly, so the delay must be one that has lasted.
 func (m *Meter) Raise(delay time.Duration) {
 	if delay >= Busy && delay > m.peak.Load().decayed() {
 		m.peak.Store(&peak{min(delay, MaxAllowance/laps), time.Now()})
@@ -108,6 +109,18 @@ func (m *Meter) Delay() time.Duration {
 		return 0
 	}
 	return max(s.last, s.before, time.Since(s.due))
+}
+
+// LastingDelay is Delay, but a single pause of the process does not count.
+func (m *Meter) LastingDelay() time.Duration { return min(m.Delay(), m.lasting()) }
+
+// lasting returns the longest delay that two samples in a row have shown of late, or that Raise was given.
+func (m *Meter) lasting() time.Duration {
+	s := m.current()
+	if s == nil {
+		return 0
+	}
+	return max(m.peak.Load().decayed(), min(s.last, max(s.before, time.Since(s.due))))
 }
 
 // BusyFor returns for how long this host has been busy, or 0.

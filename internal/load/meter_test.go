@@ -84,13 +84,24 @@ func TestAllowanceOutlastsABurstBriefly(t *testing.T) {
 	})
 }
 
+// Voters would otherwise pass a delay back and forth, and keep it up for ever.
+func TestLastingDelayIsTheHostsOwn(t *testing.T) {
+	onHost(t, func(t *testing.T, h *host) {
+		h.run(100*time.Millisecond, 2*time.Second)
+		h.Raise(time.Second)
+		if got := h.LastingDelay(); got != 100*time.Millisecond {
+			t.Errorf("the lasting delay is %v, want 100ms", got)
+		}
+	})
+}
+
 func TestOnePauseDoesNotLast(t *testing.T) {
 	onHost(t, func(t *testing.T, h *host) {
 		h.run(5*time.Second, Every+1)
 		for range 520 {
 			h.run(0, 10*time.Millisecond)
-			if h.Lasting() != 0 || h.BusyFor() != 0 {
-				t.Fatalf("lasting allowance %v, busy for %v; want neither", h.Lasting(), h.BusyFor())
+			if h.Lasting() != 0 || h.LastingDelay() != 0 || h.BusyFor() != 0 {
+				t.Fatalf("lasting allowance %v and delay %v, busy for %v; want none", h.Lasting(), h.LastingDelay(), h.BusyFor())
 			}
 		}
 		if got := h.Allowance(); got != 0 {

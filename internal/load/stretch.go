@@ -29,13 +29,7 @@ func (m *Meter) Allowance() time.Duration { return max(Allowance(m.Delay()), m.L
 
 // Lasting is Allowance, but a single pause of the process adds nothing. In return it
 // notices a burst one lap later.
-func (m *Meter) Lasting() time.Duration {
-	s := m.current()
-	if s == nil {
-		return 0
-	}
-	return Allowance(max(m.peak.Load().decayed(), min(s.last, max(s.before, time.Since(s.due)))))
-}
+func (m *Meter) Lasting() time.Duration { return Allowance(m.lasting()) }
 
 // Beyond returns what a call to a host with that delay needs beyond the allowance.
 func (m *Meter) Beyond(delay time.Duration) time.Duration {

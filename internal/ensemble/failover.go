@@ -271,10 +271,15 @@ func readLeaderDown(r *codec.Reader) leaderDown {
 func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarnation, term uint64) bool {
 	n := f.node
 	// The question and the election need a quorum without the leader, which may be a busier one.
+	// A raised allowance shrinks while the question waits. So the question has its own, and the
+	// election gets a new one.
 	v := f.view()
 	delete(v.Peers, leader)
-	n.load.Raise(v.QuorumDelay())
-	n.timer.refresh()
+	delay := v.QuorumDelay()
+	timeout := leaderDownTimeout + n.load.Beyond(delay)
+	n.load.Raise(delay)
+	defer n.timer.refresh()
+	defer n.load.Raise(delay)
 	q := leaderDown{term: term, leader: leader, incarnation: incarnation}
 	q.lastIndex, q.lastTerm = n.store.Last()
 	body := appendLeaderDown(nil, q)
@@ -282,7 +287,7 @@ func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarna
 		if id == n.cfg.ID || id == leader {
 			return id == n.cfg.ID
 		}
-		ctx, cancel := f.node.load.WithTimeout(ctx, leaderDownTimeout)
+		ctx, cancel := n.load.WithTimeout(ctx, timeout)
 		defer cancel()
 		r, err := f.peers.call(ctx, id, kindLeaderDown, body)
 		return err == nil && r.Bool() && r.Done() == nil

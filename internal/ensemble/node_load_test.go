@@ -138,6 +138,18 @@ func TestIdleVoterReplacesASilentLeaderBesideABusyOne(t *testing.T) {
 	}
 }
 
+// The question takes longer than the allowance for the voter's last known delay lasts.
+func TestIdleVoterWaitsForTheAnswerOfABusyOne(t *testing.T) {
+	onHosts(t, func(t *testing.T, h *hosts) {
+		h.burst("b", 500*time.Millisecond)
+		time.Sleep(5 * time.Second)
+		h.laps["b"].Store(int64(900 * time.Millisecond))
+		if id, took := h.awaitSuccessor(); id != "c" || took > 9*time.Second {
+			t.Errorf("%q leads after %v, want the idle voter c within 9 s", id, took)
+		}
+	})
+}
+
 func TestOnePauseOfPeersDoesNotStretchTimeouts(t *testing.T) {
 	onHosts(t, func(t *testing.T, h *hosts) {
 		c := h.members[2]

@@ -132,8 +132,8 @@ func TestImports(t *testing.T) {
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
 			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson")(p) // no state of a member
 		}},
-		{"only wire and zkctl share a member's default logger",
-			in("recipes", "admin", "examples", "zktest"), local("internal/logging")},
+		{"only wire, zkctl and the recipes' workers choose how a record reaches the handler",
+			in("admin", "examples", "zktest"), local("internal/logging")},
 		{"only members and zkctl read backups",
 			in("recipes", "wire", "admin", "examples", "zktest"), local("internal/backup")},
 		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},
@@ -158,9 +158,9 @@ func TestImports(t *testing.T) {
 		{"it belongs to tests: import it from _test.go", product, local("cmd/zkctl/internal/certs/certstest")},
 		{"listener and console do not know each other", in("wire"), local("admin")},
 		{"listener and console do not know each other", in("admin"), local("wire")},
-		{"recipes know nothing but the root and the common packages", in("recipes"), func(p string) bool {
+		{"recipes know nothing but the root, the common packages and logging", in("recipes"), func(p string) bool {
 			dir, ours := m.local(p)
-			return ours && dir != "." && !under(dir, "recipes") && !common(p)
+			return ours && dir != "." && !under(dir, "recipes") && !common(p) && !local("internal/logging")(p)
 		}},
 		{"it belongs to tests: import it from _test.go", product, func(p string) bool {
 			return under(p, "github.com/anishathalye/porcupine") || under(p, "pgregory.net/rapid") || under(p, "go.uber.org/goleak")

@@ -83,6 +83,15 @@ func workOn(t *testing.T, ctx context.Context, m *zk.Member, n int, do func(cont
 }
 
 // D75
+func TestWorkersLogTheirFailuresTogether(t *testing.T) {
+	log := &heldLog{counts: "job failed"}
+	bubble(t, 1, log.config(), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		work := workOn(t, ctx, c.Member(0), 4, func(context.Context, *textMessage) error { return errors.New("down") })
+		log.during(t, ctx, work, func() { log.want(t, 4) })
+	})
+}
+
+// D75
 func TestWorkersLogLostResultsTogether(t *testing.T) {
 	log := &heldLog{counts: "cannot be stored"}
 	bubble(t, 1, log.config(), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -241,7 +242,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	if err := w.check(n); err != nil {
 		return err
 	}
-	w.kind, w.log = forWork, s.Logger().With("queue", w.path)
+	w.kind, w.log = forWork, logging.Direct(s.Logger()).With("queue", w.path)
 	// In a queue that is its own dead-letter queue, an undecodable job would
 	// move in circles.
 	if w.retry.Failed != nil && w.retry.Failed.Path != w.path {

@@ -29,6 +29,12 @@ type wrappingSecret interface {
 	Wrap(id string, l net.Listener, dial func(context.Context, string) (net.Conn, error)) (*transport.Transport, error)
 }
 
+// sharingSecret is a Secret whose connections belong to a server of the program. They would
+// end with that server, which a program stops before it calls Shutdown (D38).
+type sharingSecret interface {
+	OnStop(windDown func(context.Context))
+}
+
 // Transport carries connections between members. Package transport has
 // implementations for TCP and TLS, and transport/memnet one in memory.
 // transport.Wrap makes one from a listener and a dial function, and

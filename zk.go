@@ -74,6 +74,9 @@ func Open(ctx context.Context, cfg Config) (*Member, error) {
 		return nil, err
 	}
 	m.startUpkeep(ctx)
+	if shared, ok := cfg.Secret.(sharingSecret); ok {
+		shared.OnStop(m.windDown)
+	}
 	// The value is not logged, because it may be a password.
 	if cfg.SuperDigest != "" && !state.IsDigestID(cfg.SuperDigest) {
 		m.log.Warn("no super user: SuperDigest must be user:base64hash, as DigestID and zkctl digest return it")
@@ -306,10 +309,20 @@ func (m *Member) Shutdown(ctx context.Context) error {
 	}
 	var err error
 	if m.cfg.Voters > 0 {
-		err = public(m.ensemble.Membership.Depart(ctx, m.cfg.Dir != "" || m.cfg.Storage.Log != nil))
+		err = public(m.ensemble.Membership.Depart(ctx, m.hasDisk()))
 	}
 	m.ensemble.Membership.SayGoodbye(ctx)
 	return cmp.Or(m.Close(), err)
+}
+
+func (m *Member) hasDisk() bool { return m.cfg.Dir != "" || m.cfg.Storage.Log != nil }
+
+// windDown does the part of Shutdown that needs the other members' connections to this one.
+// The sessions stay open.
+func (m *Member) windDown(ctx context.Context) {
+	if m.ensemble.Life.Running("shutdown") == nil {
+		m.ensemble.Membership.WindDown(ctx, m.hasDisk(), m.ensemble.Workers)
+	}
 }
 
 // shutdown ends everything, in the order in which one part needs the next.

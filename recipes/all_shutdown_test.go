@@ -12,6 +12,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/transport"
 	"github.com/zk/zk/zktest"
 )
 
@@ -211,4 +212,60 @@ func TestShutdownWithACanceledContextHandsNothingOver(t *testing.T) {
 			t.Errorf("the term is %d, want still %d", got, term)
 		}
 	})
+}
+
+// sharedPort is a Secret whose connections belong to a server of the program.
+type sharedPort struct {
+	transport.Secret
+	windDown func(context.Context)
+}
+
+func (p *sharedPort) OnStop(windDown func(context.Context)) { p.windDown = windDown }
+
+// The servers of three instances stop, while one of them finishes a job (Q-S31).
+func TestMembersWindDownWithTheirServers(t *testing.T) {
+	const job = 5 * time.Second
+	for name, tc := range map[string]struct {
+		members int
+		idleFor time.Duration
+	}{"stop of all": {3, job}, "rollout": {6, time.Second}} {
+		t.Run(name, func(t *testing.T) {
+			secret, ports := transport.NewSecret(), make([]sharedPort, tc.members)
+			cfg := logTo(&logged{})
+			cfg.Base.Voters = 3
+			cfg.Configure = func(i int, cfg *zk.Config) { ports[i].Secret, cfg.Secret = secret, &ports[i] }
+			rig.Bubble(t, tc.members, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				q := recipes.NewQueue[string](c.Member(0), "/q")
+				must(t, q.Put(ctx, "x"))
+				running, stop := context.WithCancel(ctx)
+				defer stop()
+				var servers sync.WaitGroup
+				q.Work(running, 1, recipes.Retry[string]{Grace: time.Minute}, func(context.Context, *textMessage) error {
+					stop()
+					began := time.Now()
+					for k, want := range []time.Duration{job, tc.idleFor, tc.idleFor} {
+						servers.Go(func() {
+							ports[k].windDown(ctx)
+							if took := time.Since(began); took < want || took > want+3*time.Second {
+								t.Errorf("server %d has stopped after %v, want %v", k, took, want)
+							}
+						})
+					}
+					time.Sleep(job)
+					return nil
+				})
+				servers.Wait()
+				if n, err := q.Len(ctx); n != 0 || err != nil {
+					t.Errorf("got %d jobs, %v; want none", n, err)
+				}
+				all, err := c.Member(0).Members(ctx)
+				must(t, err)
+				for _, m := range all {
+					if want := tc.members == 3 || m.ID >= zktest.Name(3); m.Voter != want {
+						t.Errorf("%s votes: got %t, want %t", m.ID, m.Voter, want)
+					}
+				}
+			})
+		})
+	}
 }

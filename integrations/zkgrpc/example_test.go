@@ -91,7 +91,5 @@ func serveAndStop(ctx context.Context, m *zk.Member, server *grpc.Server, ln net
 	err := zkgrpc.Serve(ctx, server, ln, services, "search", ln.Addr().String(), struct{}{})
 	stopping, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	err = errors.Join(err, m.Shutdown(stopping))
-	server.GracefulStop()
-	return err
+	return errors.Join(err, m.Shutdown(stopping))
 }

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/zk/zk/transport"
 	"google.golang.org/grpc"
@@ -46,35 +47,53 @@ var errNotListening = status.Error(codes.Unavailable, "zk: not listening")
 // Members then speak TLS 1.3 inside it, as they do on a port of their own. So neither
 // a caller nor a proxy can read their traffic, join or vote.
 //
-// The member needs its streams until Member.Shutdown has handed over its vote, and the
-// others' jobs are done. So run the server with [Serve], and call Shutdown when that has
-// returned. Or call Shutdown before you stop the server yourself.
+// GracefulStop waits for the member's streams. They last for 2 s, so that calls under way
+// can still write, and for as long as the member needs them. The member hands over its
+// vote meanwhile, as Member.Shutdown would, which takes at most 30 s. It then waits for
+// its workers that are stopping, and for those of other members that need it for a quorum.
 //
-// A GracefulStop that you call first waits at most 2 s for the member. Then it ends the
-// streams, and the member dials the connections that the others need to reach it. Two
-// members whose servers have both stopped like that cannot reach each other. If most voters
-// do so at once, they hand over no vote, and the ensemble loses its quorum.
+// After that the member dials the connections that the others need to reach it. Its
+// requests may wait a few seconds for that. Two members whose servers have both stopped
+// cannot reach each other. So if all instances stop, longer calls find no quorum: give
+// them deadlines, or call Member.Shutdown or Server.Stop after a while.
 //
 // Its methods are safe for concurrent use.
 type Port struct {
 	secret  transport.Secret
 	options []grpc.DialOption
-	stopper *stopper
 
-	mu     sync.Mutex // guards member
-	member *listener  // nil before Listen
+	// serving returns a context that ends when the streams must end, because the server stops.
+	serving func() context.Context
+
+	mu       sync.Mutex            // guards the fields below
+	member   *listener             // nil before Listen
+	windDown func(context.Context) // of that member; nil before OnStop
 }
 
 // NewPort registers a service with server, so call it once, and before server.Serve.
 // options say how to dial the other members' servers, and must have credentials.
 func NewPort(server *grpc.Server, secret transport.Secret, options ...grpc.DialOption) *Port {
-	p := &Port{secret: secret, options: slices.Clone(options), stopper: newStopper(server)}
+	p := &Port{secret: secret, options: slices.Clone(options)}
+	// A server shows that it stops only by closing its listeners, so it gets one more.
+	// That waits for the first stream, because no service can be registered after a Serve.
+	p.serving = sync.OnceValue(func() context.Context {
+		l := newListener(serviceName)
+		ctx, end := context.WithCancel(context.Background())
+		go func() {
+			defer end()
+			server.Serve(l) // It returns when the server has stopped.
+		}()
+		context.AfterFunc(l.life, func() {
+			defer end()
+			p.drain(ctx)
+		})
+		return ctx
+	})
 	server.RegisterService(&grpc.ServiceDesc{
 		ServiceName: serviceName,
 		Streams: []grpc.StreamDesc{
 			{StreamName: streamName, Handler: p.accept, ServerStreams: true, ClientStreams: true},
 		},
-		Metadata: p.stopper, // for Serve, which gets only the server
 	}, nil)
 	return p
 }
@@ -113,9 +132,32 @@ func (p *Port) Listen(id, addr string) (*transport.Transport, error) {
 	l := newListener(addr)
 	t, err := p.secret.Wrap(id, l, dialer{p, l, transport.Wrap(l, nil)}.dial)
 	if err == nil {
-		p.member = l
+		p.member, p.windDown = l, nil
 	}
 	return t, err
+}
+
+// OnStop sets a function that the Port calls once the server has begun to stop; zk.Open
+// sets it. The streams last until it returns. Its context ends if the server stops first.
+func (p *Port) OnStop(windDown func(context.Context)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.windDown = windDown
+}
+
+// drain returns when the calls under way have had their time, and the member needs no more streams.
+func (p *Port) drain(ctx context.Context) {
+	drained := time.After(drainTime)
+	p.mu.Lock()
+	windDown := p.windDown
+	p.mu.Unlock()
+	if windDown != nil {
+		windDown(ctx)
+	}
+	select {
+	case <-drained:
+	case <-ctx.Done():
+	}
 }
 
 // accept hands a stream to the member, and returns when the connection has ended.
@@ -131,12 +173,11 @@ func (p *Port) accept(_ any, s grpc.ServerStream) error {
 	}
 	ctx, cancel := context.WithCancel(l.life)
 	defer cancel()
-	defer context.AfterFunc(p.stopper.watchStop(), cancel)()
+	defer context.AfterFunc(p.serving(), cancel)()
 	if err := s.SendMsg(new(message)); err != nil {
 		return err
 	}
 	c := newConn(s)
-	defer p.stopper.addStream(c.RemoteAddr())()
 	select {
 	case l.conns <- c:
 		go c.receive() // it ends once this handler has returned

@@ -56,6 +56,15 @@ func overGRPC(d *deployment, cfg zk.Config) (*zk.Member, func() error) {
 	}
 }
 
+// overOwnGRPC is for a program that runs its server without Serve.
+func overOwnGRPC(d *deployment, cfg zk.Config) (*zk.Member, func() error) {
+	server := grpc.NewServer()
+	d.Cleanup(server.Stop)
+	cfg.Secret = zkgrpc.NewPort(server, d.secret, plaintext)
+	go server.Serve(d.listen(cfg.Addr))
+	return d.open(cfg), func() error { server.GracefulStop(); return nil }
+}
+
 // deployment has instances on loopback that discover each other.
 type deployment struct {
 	*testing.T
@@ -194,27 +203,26 @@ func stopDuringJob(d *deployment, all []pod, onLeader bool) {
 	worker := all[max(0, slices.IndexFunc(all, func(p pod) bool { return (p.Role() == zk.RoleLeader) == onLeader }))]
 	working, sigterm := context.WithCancel(d.ctx)
 	defer sigterm()
-	finish, worked := make(chan struct{}), make(chan struct{})
+	worked := make(chan struct{})
 	go func() {
 		defer close(worked)
 		retry := recipes.Retry[string]{Grace: time.Minute}
 		d.jobs(worker).Work(working, 1, retry, func(ctx context.Context, _ *recipes.Message[string]) error {
 			sigterm()
 			select {
-			case <-finish:
+			case <-time.After(6 * time.Second): // well beyond the time that a stop gives to calls
 			case <-ctx.Done():
 			}
 			return ctx.Err()
 		})
 	}()
 	<-working.Done()
-	d.together(all, func(p pod) error { return p.stopServer() })
 	d.together(all, func(p pod) error {
+		err := p.stopServer()
 		if p.Member == worker.Member {
-			close(finish)
 			<-worked
 		}
-		return p.Shutdown(d.ctx)
+		return errors.Join(err, p.Shutdown(d.ctx))
 	})
 	d.start(all)
 	d.wantJobs(all, 0)
@@ -222,7 +230,8 @@ func stopDuringJob(d *deployment, all []pod, onLeader bool) {
 
 func TestGracefulStopsKeepTheQuorumOverEveryTransport(t *testing.T) {
 	testsize.SkipByDefault(t, "it takes seconds of real time")
-	for name, over := range map[string]carrier{"TCP": overTCP, "httpport": overHTTP, "Port": overGRPC} {
+	carriers := map[string]carrier{"TCP": overTCP, "httpport": overHTTP, "Port": overGRPC, "own server": overOwnGRPC}
+	for name, over := range carriers {
 		for i, row := range stops {
 			t.Run(name+"/"+row.name, func(t *testing.T) {
 				testsize.LongUnless(t, i == 0)

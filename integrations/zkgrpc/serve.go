@@ -32,12 +32,6 @@ const drainTime = 2 * time.Second
 // deregisters and returns if the server stops for another reason. ln is closed in
 // any case.
 //
-// With a [Port] on the server, Serve returns while the members' streams are still open.
-// They end with the member, or after 10 minutes. Serve then knows the calls only by their
-// connections on ln. It does not wait for a call whose caller has gone, or one that a proxy
-// sends over a member's connection. To wait for those, call server.GracefulStop after
-// Member.Shutdown. Before Shutdown, that would wait for the streams.
-//
 // It returns nil after a clean stop. Errors: the server's, the others of
 // recipes.Registry.Offer, zk.ErrBadArguments for a wildcard address, and that of
 // the deregistration, which gives up after 10 s without a quorum.
@@ -48,10 +42,6 @@ func Serve[T any](
 	if host, _, _ := net.SplitHostPort(addr); net.ParseIP(host).IsUnspecified() {
 		return fmt.Errorf("zkgrpc: %w: other hosts cannot dial %s: give this host's address", zk.ErrBadArguments, addr)
 	}
-	port := stopperOf(server)
-	if port != nil {
-		ln = watchedListener{ln, port}
-	}
 	serving, stop := context.WithCancel(ctx)
 	served := make(chan error, 1)
 	stopped := make(chan struct{})
@@ -61,8 +51,8 @@ func Serve[T any](
 		if errors.Is(err, grpc.ErrServerStopped) && serving.Err() != nil {
 			err = nil // we have stopped it before it began
 		}
-		served <- err
 		stop()
+		served <- err
 	}()
 	here, err := offer(serving, r, service, addr, payload)
 	if err == nil {
@@ -76,11 +66,7 @@ func Serve[T any](
 		err = nil
 	}
 	stop()
-	if port == nil {
-		server.GracefulStop()
-	} else if ended := port.stop(); !ended && len(served) == 0 {
-		return err // server.Serve returns only after the members' streams
-	}
+	server.GracefulStop()
 	return errors.Join(<-served, err)
 }
 

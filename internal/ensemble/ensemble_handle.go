@@ -58,7 +58,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	case kindCheckDisk:
 		return e.health.handleCheckDisk(ctx, e.hasLedLast(from))
 	case kindJobs:
-		return response(nil, appendJobsAnswer(nil, jobsAnswer{e.health.stopping.Load(), e.Workers.State()}))
+		answer := jobsAnswer{e.health.stopping.Load(), e.Workers.State(), e.Membership.windingDown.Load()}
+		return response(nil, appendJobsAnswer(nil, answer))
 	case kindGoodbye:
 		e.peers.noteGoodbye(from)
 		return e.health.handleGoodbye(from.ID)

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -42,6 +43,8 @@ type Membership struct {
 	roles   *RoleTracker
 	health  *health
 	changes *changer
+
+	windingDown atomic.Bool // it is stopping, but its sessions are open
 }
 
 // adminRequest is the body of a kindAdmin call.
@@ -199,15 +202,22 @@ func (m *Membership) SetStopping(stopping bool) {
 func (m *Membership) Depart(ctx context.Context, hasDisk bool) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	cfg := m.node.cfg
-	d := autopilot.Departure{ID: cfg.ID, Durable: hasDisk && !cfg.EphemeralDir}
+	d := m.departure(hasDisk)
 	err := m.handOverVote(ctx, d)
+	if err != nil {
+		m.node.log.Warn("shutting down while still a voter: the ensemble may lose its quorum", "err", err)
+		return &zkerr.Error{Op: "shutdown", Code: state.ErrNoQuorumForConfig, Err: err}
+	}
 	// If no member remains, the last voters do not leave. Each would pass the leadership
 	// to the other, in order to be removed by it.
-	if err == nil && !hasDisk && (!m.node.isVoter(d.ID) || d.NeedsLeader(m.pollServers(ctx))) {
+	if !hasDisk && (!m.node.isVoter(d.ID) || d.NeedsLeader(m.pollServers(ctx))) {
 		m.leaveThroughElections(ctx)
 	}
-	return err
+	return nil
+}
+
+func (m *Membership) departure(hasDisk bool) autopilot.Departure {
+	return autopilot.Departure{ID: m.node.cfg.ID, Durable: hasDisk && !m.node.cfg.EphemeralDir}
 }
 
 func (m *Membership) handOverVote(ctx context.Context, d autopilot.Departure) error {
@@ -226,9 +236,7 @@ func (m *Membership) handOverVote(ctx context.Context, d autopilot.Departure) er
 			if !n.isVoter(d.ID) {
 				return nil
 			}
-			n.log.Warn("shutting down while still a voter: the ensemble may lose its quorum", "err", why)
-			err := fmt.Errorf("the vote was not handed over: %w", errors.Join(cause, why))
-			return &zkerr.Error{Op: "shutdown", Code: state.ErrNoQuorumForConfig, Err: err}
+			return fmt.Errorf("the vote was not handed over: %w", errors.Join(cause, why))
 		}
 	}
 	return nil

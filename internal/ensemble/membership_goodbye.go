@@ -30,16 +30,17 @@ func (m *Membership) SayGoodbye(ctx context.Context) {
 		others = m.peers.others()
 	}
 	// An observer that is still stopping must hear it: it may not know that it has lost its vote.
-	gone := func(id string) bool { return m.health.hasLeft(id) && m.peers.saidGoodbye(id) }
-	others = slices.DeleteFunc(slices.Clone(others), gone)
+	others = slices.DeleteFunc(slices.Clone(others), m.isGone)
 	silent := m.awaitJobs(ctx, others) // They must not cost a second timeout.
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
 	// If a call fails, this member counts as unreachable.
-	gather(slices.DeleteFunc(without(others, silent), gone), func(id string) (codec.Reader, error) {
+	gather(slices.DeleteFunc(without(others, silent), m.isGone), func(id string) (codec.Reader, error) {
 		return m.peers.call(ctx, id, kindGoodbye, nil)
 	})
 }
+
+func (m *Membership) isGone(id string) bool { return m.health.hasLeft(id) && m.peers.saidGoodbye(id) }
 
 func (p *peers) noteGoodbye(from raftnet.Identity) {
 	p.mu.Lock()

@@ -18,15 +18,46 @@ const signalSpread = time.Second
 
 // jobsAnswer is the response to kindJobs.
 type jobsAnswer struct {
-	stopping bool
-	jobs     wait.JobState
+	stopping    bool
+	jobs        wait.JobState
+	windingDown bool // only sent if true; earlier releases ignore it
 }
+
+// hasSessions reports whether the member's jobs can still be acknowledged.
+func (a jobsAnswer) hasSessions() bool { return !a.stopping || a.windingDown }
 
 func appendJobsAnswer(b []byte, a jobsAnswer) []byte {
-	return append(codec.AppendBool(b, a.stopping), byte(a.jobs))
+	b = append(codec.AppendBool(b, a.stopping), byte(a.jobs))
+	if a.windingDown {
+		b = codec.AppendBool(b, true)
+	}
+	return b
 }
 
-func readJobsAnswer(r *codec.Reader) jobsAnswer { return jobsAnswer{r.Bool(), wait.JobState(r.Byte())} }
+func readJobsAnswer(r *codec.Reader) jobsAnswer {
+	return jobsAnswer{r.Bool(), wait.JobState(r.Byte()), r.Len() > 0 && r.Bool()}
+}
+
+// WindDown is for a member whose connections will end before it shuts down. It hands over
+// the vote, and returns when no job that is finishing needs those connections.
+func (m *Membership) WindDown(ctx context.Context, hasDisk bool, own *wait.Workers) {
+	n, began := m.node, time.Now()
+	m.windingDown.Store(true)
+	defer m.windingDown.Store(false)
+	m.SetStopping(true)
+	if n.cfg.Voters > 0 {
+		handing, cancel := context.WithTimeout(ctx, adminTimeout)
+		defer cancel()
+		m.handOverVote(handing, m.departure(hasDisk)) // If it fails, Depart tries again and reports that.
+	}
+	// Those that stop with this member must be known, because they cannot dial each other afterwards.
+	for attempt := 0; time.Since(began) < signalSpread || own.State() == wait.FinishingJobs; attempt++ {
+		if n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
+			return
+		}
+	}
+	m.awaitJobs(ctx, slices.DeleteFunc(slices.Clone(m.peers.others()), m.isGone))
+}
 
 // awaitJobs keeps a voter whose stop would end the quorum, while one of others finishes
 // jobs (D79). It returns those that have not answered in time.
@@ -48,7 +79,7 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 					staying++
 				}
 			}
-			if !a.stopping { // Otherwise its sessions are closed.
+			if a.hasSessions() {
 				jobs = max(jobs, a.jobs)
 			}
 		}
@@ -58,7 +89,8 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 			break
 		}
 		others = slices.DeleteFunc(others, func(id string) bool {
-			return failures[id] != nil || m.health.hasLeft(id) || !n.isVoter(id) && answers[id].jobs == wait.NoJobs
+			left := m.health.hasLeft(id) && !answers[id].windingDown
+			return failures[id] != nil || left || !n.isVoter(id) && answers[id].jobs == wait.NoJobs
 		})
 	}
 	return silent

@@ -163,6 +163,7 @@ func pinMembership(_ *testing.T, f *samples.File) {
 	jobs := samples.Of(f, appendJobsAnswer, readJobsAnswer)
 	jobs.Pin("jobs-running", jobsAnswer{jobs: wait.RunningJobs})
 	jobs.Pin("jobs-finishing", jobsAnswer{stopping: true, jobs: wait.FinishingJobs})
+	jobs.Pin("jobs-winding-down", jobsAnswer{stopping: true, jobs: wait.FinishingJobs, windingDown: true})
 
 	samples.Of(f, appendMemberStatus, readMemberStatus).Pin("status", memberStatus{role: RoleLeader, term: 3, applied: 4})
 }

@@ -240,16 +240,21 @@ func (p *pool) dialAll() {
 	}
 }
 
-// failAll ends a failed dial, and gives its error to all waiting callers.
+// failAll ends a failed dial, and gives its error to all waiting callers. But a member that
+// refuses a dial may only have closed its listener (D38). So the callers go on waiting
+// while a connection is lent. If that one breaks, discard dials again.
 func (p *pool) failAll(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.open--
+	p.dialing = false
+	if p.open > 0 && errors.Is(socket.Normalize(err), syscall.ECONNREFUSED) {
+		return
+	}
 	for _, w := range p.waiting {
 		w <- poolResult{err: err} // the channel has room, so this does not block
 	}
 	p.waiting = nil
-	p.open--
-	p.dialing = false
 }
 
 // prune periodically closes surplus idle connections.

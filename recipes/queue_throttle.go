@@ -20,7 +20,7 @@ const (
 
 	minSampleGap = 5 * time.Millisecond   // between the samples that starting jobs ask for
 	growEvery    = 100 * time.Millisecond // while the limit is below the number of loops
-	maxSampleGap = 500 * time.Millisecond // while jobs run, which may compute only later
+	maxSampleGap = 500 * time.Millisecond // while jobs run, which may compute only later, or a delay is accepted
 )
 
 // throttle keeps the computing jobs of one Work from costing the process its session
@@ -155,23 +155,20 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	t.lap, t.delay = lap, max(lap, t.lap) // One lap may be short by luck.
 	t.lapBegan, t.sampled = time.Time{}, now
 	t.learn(now)
-	// A limit that is not in use stays, because the next jobs may compute only after a wait.
-	inUse := 2*t.jobs >= t.limit
 	if t.delay > t.tolerated() {
 		t.holdBack(now)
 		return time.After(growEvery)
 	}
 	t.heldSince = time.Time{}
-	if inUse && now.Sub(t.grown) >= growEvery {
-		t.limit, t.grown = min(max(t.limit, t.jobs)+t.step, t.loops), now
+	if now.Sub(t.grown) >= growEvery { // It rises slowly, because the new jobs may compute only after a wait.
+		t.limit, t.grown = min(max(t.limit, t.jobs)+t.step+t.limit/32, t.loops), now
 	}
 	switch {
-	case t.limit < t.loops && (inUse || now.Sub(t.progressed) < growEvery):
+	case t.limit < t.loops:
 		return time.After(growEvery)
-	case t.jobs > t.step:
+	case t.jobs > t.step || t.scheduler.Accepted().Load() != nil:
 		return time.After(wait.UntilTick(maxSampleGap))
 	}
-	t.sampled = time.Time{} // The next job must ask for a sample, or the limit would never rise.
 	return nil
 }
 
@@ -221,7 +218,7 @@ func (t *throttle) start() (_ startedJob, ok bool) {
 	now := time.Now()
 	switch {
 	case t.lapBegan.IsZero():
-		if (t.jobs >= t.step || t.limit < t.loops) && now.Sub(t.sampled) >= minSampleGap {
+		if t.jobs >= t.step && now.Sub(t.sampled) >= minSampleGap {
 			t.lapBegan = now
 			wait.Signal(t.wake)
 		}
@@ -250,10 +247,10 @@ func (t *throttle) finish(job startedJob) {
 	}
 }
 
-// warn logs that the throttle holds back, at most once in limitWarningInterval.
+// warn logs that a loop gets no slot, at most once in limitWarningInterval.
 func (t *throttle) warn() {
 	t.mu.Lock()
-	due := !t.heldSince.IsZero() && t.vacant() <= 0 && time.Since(t.warned) >= limitWarningInterval
+	due := t.vacant() <= 0 && time.Since(t.warned) >= limitWarningInterval
 	if due {
 		t.warned = time.Now()
 	}

@@ -304,12 +304,30 @@ func TestAcceptedDelayEndsWithTheHostsLoad(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
 		h.own.Store(150)
 		defer h.work(200)()
-		h.put(10, cpuJob{Wait: forever})
-		time.Sleep(time.Minute)
+		h.put(10, cpuJob{Wait: time.Second})
+		time.Sleep(10 * time.Minute)
+		if h.accepted.Load() == nil {
+			h.t.Fatal("the host's delay is not accepted")
+		}
 		h.own.Store(0)
 		time.Sleep(5 * time.Second)
-		h.put(200, cpuJob{CPU: forever})
-		h.wantFor(30*time.Second, "computing", &h.computing, 0, 66)
+		if h.accepted.Load() != nil {
+			h.t.Error("an idle Work still accepts the delay")
+		}
+	})
+}
+
+// Q-L8
+func TestAllWorkersStartAtOnceLongAfterABurst(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		h.own.Store(60)
+		defer h.work(200)()
+		h.put(10, cpuJob{Wait: time.Second})
+		time.Sleep(3 * time.Second)
+		h.own.Store(0)
+		time.Sleep(time.Minute)
+		h.put(200, cpuJob{Wait: forever})
+		h.wantWithin(time.Second, "running", &h.running, 200)
 	})
 }
 
@@ -359,14 +377,19 @@ func (h *busyHost) randomRound(r *rand.Rand) {
 		})
 		time.Sleep(timeSlice / 2) // The model starts any number of jobs in no time, which no processor can.
 	}
+	// On a host that threatens the session, a party may have to wait until Work accepts the delay.
+	patience := 10 * time.Minute
+	if own < 30 {
+		patience = 30 * time.Second
+	}
 	for done, progressed := h.done.Load(), time.Now(); done < want; {
 		h.own.Store(own - own/10 + r.Int64N(own/5+1))
 		h.wantFor(time.Second, "computing", &h.computing, 0, 100)
 		if now := h.done.Load(); now > done {
 			done, progressed = now, time.Now()
 		}
-		if time.Since(progressed) > 15*time.Minute {
-			h.t.Fatalf("no job has ended for 15 minutes: %d are not done, and %d run", want-done, h.running.Load())
+		if time.Since(progressed) > patience {
+			h.t.Fatalf("no job has ended for %v: %d are not done, and %d run", patience, want-done, h.running.Load())
 		}
 	}
 }

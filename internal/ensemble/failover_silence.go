@@ -65,6 +65,9 @@ func (f *failover) silenceLeft(voter, leader string) (left time.Duration, votes 
 // that asks has already waited as long as its own host needs. So an idle voter goes first.
 func (f *failover) silenceAllowance(voter, leader string) time.Duration {
 	n := f.node
+	if n.load.Allowance() == 0 { // as at nearly every call, which then needs no view
+		return 0
+	}
 	own := load.Allowance(n.load.Delay())
 	if voter != n.cfg.ID {
 		own /= 4

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/autopilot"
@@ -31,9 +32,10 @@ type pilot struct {
 	health  *health
 	changes *changer
 
-	found            *recent // other ensembles that are proven to be of this installation
-	rivals           *recent // other ensembles that it has found where a member should be
-	withSeeds        *recent // other ensembles that have taken its seeds: see callLostSeeds
+	found            *recent       // other ensembles that are proven to be of this installation
+	rivals           *recent       // other ensembles that it has found where a member should be
+	withSeeds        *recent       // other ensembles that have taken its seeds: see callLostSeeds
+	seeds            atomic.Uint64 // the digest of those seeds
 	warnedSplitBrain logging.Limit
 }
 

@@ -99,10 +99,14 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	found := map[string]map[string]sighting{} // by ensemble and address
 	mutual := map[string]bool{}
 	sightings := p.peers.search(ctx, without(append(at.all(), callers...), own))
+	listed := union(at.given)
 	if cfg.Discover != nil {
-		p.callLostSeeds(ctx, union(at.given), own, sightings)
+		p.callLostSeeds(ctx, listed, own, sightings)
 	}
 	for addr, s := range sightings {
+		if !p.couldBeSeeds(listed, s.rival.lostSeeds) {
+			s.rival.lostSeeds = 0
+		}
 		cluster := s.who.Cluster
 		mutual[cluster] = mutual[cluster] || s.rival.foundCaller
 		ours := cluster == "" || cluster == p.peers.cluster()
@@ -126,7 +130,7 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 // related reports whether one of two ensembles lists a member of the other. With Discover,
 // where a member's address may pass to another service, only seeds count.
 func (p *pilot) related(s sighting) bool {
-	return s.rival.lostSeeds || p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
+	return s.rival.lostSeeds != 0 || p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
 		(p.peers.lists(s.who) || s.rival.listsCaller || p.wasEmptied(s))
 }
 

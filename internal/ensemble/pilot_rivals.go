@@ -28,13 +28,14 @@ type rival struct {
 	running     int // 0 if it has no leader, or is of an earlier release
 	listsCaller bool
 	foundCaller bool // it takes the caller's ensemble for a rival; only its leader knows
-	lostSeeds   bool // its list has led there for a minute, and leads to none of its own members
 	twin        bool // one of its running members has the caller's id
+
+	lostSeeds uint64 // the digest of its list, if that has led to the caller's ensemble for a minute, and to no member
 }
 
 // Other members read these parts of a refusal, so they must not change.
 const (
-	lostSeedsText   = "; its seeds are in the caller's ensemble"
+	lostSeedsText   = "; its seeds are in the caller's ensemble: "
 	foundText       = "; it has found the caller's ensemble"
 	twinText        = "; it runs the caller's id"
 	runningText     = "; running members of the ensemble that refuses: "
@@ -54,13 +55,16 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 	if n.life.booting() || n.leader() == "" {
 		return err
 	}
-	return fmt.Errorf("%w%v", err, rival{
+	r := rival{
 		running:     p.running(),
 		listsCaller: p.peers.lists(remote) || slices.Contains(p.rivals.list(), remote.Cluster),
 		foundCaller: slices.Contains(p.found.list(), remote.Cluster),
-		lostSeeds:   slices.Contains(p.withSeeds.list(), remote.Cluster),
 		twin:        n.isServer(remote.ID) && !p.health.roster.get(remote.ID).absent,
-	})
+	}
+	if slices.Contains(p.withSeeds.list(), remote.Cluster) {
+		r.lostSeeds = p.seeds.Load()
+	}
+	return fmt.Errorf("%w%v", err, r)
 }
 
 // running is the size of this ensemble in a split brain. Each side counts only its own members,
@@ -71,8 +75,8 @@ func (p *pilot) running() int {
 
 // String returns the end of a refusal.
 func (r rival) String() (text string) {
-	if r.lostSeeds { // earlier releases read the parts from the end, so a new one comes first
-		text += lostSeedsText
+	if r.lostSeeds != 0 { // earlier releases read the parts from the end, so a new one comes first
+		text += lostSeedsText + strconv.FormatUint(r.lostSeeds, 16)
 	}
 	if r.foundCaller {
 		text += foundText
@@ -93,7 +97,8 @@ func readRival(err error) (r rival) {
 		before, text, _ := strings.Cut(refused.Reason, runningText)
 		before, r.twin = strings.CutSuffix(before, twinText)
 		before, r.foundCaller = strings.CutSuffix(before, foundText)
-		r.lostSeeds = strings.HasSuffix(before, lostSeedsText)
+		_, seeds, _ := strings.Cut(before, lostSeedsText)
+		r.lostSeeds, _ = strconv.ParseUint(seeds, 16, 64)
 		text, r.listsCaller = strings.CutSuffix(text, listsCallerText)
 		r.running, _ = strconv.Atoi(text)
 	}

@@ -151,7 +151,7 @@ func TestFormatsOfRefusalsByARival(t *testing.T) {
 		"; it runs the caller's id" + running: {running: 3, twin: true},
 		"; it has found the caller's ensemble; it runs the caller's id" + running: {running: 3, twin: true, foundCaller: true},
 
-		"; its seeds are in the caller's ensemble; it has found the caller's ensemble" + running: {running: 3, foundCaller: true, lostSeeds: true},
+		"; its seeds are in the caller's ensemble: 1f; it has found the caller's ensemble" + running: {running: 3, foundCaller: true, lostSeeds: 31},
 	} {
 		if got := readRival(&raftnet.RefusedError{Reason: "why" + text}); got != r || r.String() != text {
 			t.Errorf("%#v is encoded as %q, and %q is decoded as %#v", r, r, text, got)

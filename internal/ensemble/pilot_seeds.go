@@ -25,7 +25,8 @@ func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sighting
 	if slices.ContainsFunc(seeds, isMember) {
 		return
 	}
-	request := appendDiscoveryRequest(nil, discoveryRequest{seeds: listDigest(seeds)})
+	p.seeds.Store(listDigest(seeds))
+	request := appendDiscoveryRequest(nil, discoveryRequest{seeds: p.seeds.Load()})
 	for _, addr := range seeds {
 		switch who := sightings[addr].who; {
 		case who.Cluster != "":
@@ -38,4 +39,12 @@ func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sighting
 			p.peers.probe(ctx, addr, request)
 		}
 	}
+}
+
+// couldBeSeeds reports whether this ensemble could have begun with the seeds that a rival has
+// lost. If its own sorted list is another, one of its members only has a seed's old address.
+func (p *pilot) couldBeSeeds(list []string, lost uint64) bool {
+	cfg := p.node.cfg
+	return cfg.Discover != nil &&
+		(len(list) == 1 || lost == listDigest(list) || lost == listDigest(union(list, []string{cfg.Advertise})))
 }

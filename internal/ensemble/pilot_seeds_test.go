@@ -96,7 +96,7 @@ func TestSeedsGoOnYieldingUnderANewLeader(t *testing.T) {
 // The list of a larger neighbour leads to two of our members: beside one of its own, or for less than a minute.
 func TestNeighbourWithAWrongListStopsNoEnsemble(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates minutes")
-	for _, lists := range []string{"abw ab wx", "abw abw abw"} {
+	for _, lists := range []string{"abw ab wx", "abw abw abw", "aq aq aq aq"} {
 		synctest.Test(t, func(t *testing.T) {
 			network, list := memnet.New(1), answers("wxyz")
 			ours := openAtIPs(t, network, "abc", answers("abc"))

@@ -195,12 +195,15 @@ var stops = []struct {
 		d.start(all)
 		d.wantJobs(all, 1)
 	}},
-	{"stop of all during a job on the leader", true, func(d *deployment, all []pod) { stopDuringJob(d, all, true) }},
-	{"stop of all during a job on a follower", true, func(d *deployment, all []pod) { stopDuringJob(d, all, false) }},
+	{"stop of all during a job on the leader", true, func(d *deployment, all []pod) { stopDuringJob(d, all, zk.RoleLeader) }},
+	{"stop of all during a job on a follower", true, func(d *deployment, all []pod) { stopDuringJob(d, all, zk.RoleFollower) }},
+	{"stop of all during a job on an observer", true, func(d *deployment, voters []pod) {
+		stopDuringJob(d, append(voters, d.add(2)...), zk.RoleNonVoter)
+	}},
 }
 
-func stopDuringJob(d *deployment, all []pod, onLeader bool) {
-	worker := all[max(0, slices.IndexFunc(all, func(p pod) bool { return (p.Role() == zk.RoleLeader) == onLeader }))]
+func stopDuringJob(d *deployment, all []pod, on zk.Role) {
+	worker := all[max(0, slices.IndexFunc(all, func(p pod) bool { return p.Role() == on }))]
 	working, sigterm := context.WithCancel(d.ctx)
 	defer sigterm()
 	worked := make(chan struct{})
@@ -235,6 +238,9 @@ func TestGracefulStopsKeepTheQuorumOverEveryTransport(t *testing.T) {
 		for i, row := range stops {
 			t.Run(name+"/"+row.name, func(t *testing.T) {
 				testsize.LongUnless(t, i == 0)
+				if name == "httpport" && strings.HasSuffix(row.name, "on an observer") {
+					t.Skip("a member does not know that its HTTP server has stopped: see docs/deploy.md")
+				}
 				t.Parallel()
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 				defer cancel()

@@ -41,17 +41,21 @@ func readJobsAnswer(r *codec.Reader) jobsAnswer {
 // WindDown is for a member whose connections will end before it shuts down. It hands over
 // the vote, and returns when no job that is finishing needs those connections.
 func (m *Membership) WindDown(ctx context.Context, hasDisk bool, own *wait.Workers) {
-	n, began := m.node, time.Now()
+	n := m.node
 	m.windingDown.Store(true)
 	defer m.windingDown.Store(false)
 	m.SetStopping(true)
+	// Those that stop with this member must be known first. They cannot dial each other any
+	// more, so a leader among them could not reach the rest.
+	if n.life.sleep(ctx, signalSpread) != nil {
+		return
+	}
 	if n.cfg.Voters > 0 {
 		handing, cancel := context.WithTimeout(ctx, adminTimeout)
 		defer cancel()
 		m.handOverVote(handing, m.departure(hasDisk)) // If it fails, Depart tries again and reports that.
 	}
-	// Those that stop with this member must be known, because they cannot dial each other afterwards.
-	for attempt := 0; time.Since(began) < signalSpread || own.State() == wait.FinishingJobs; attempt++ {
+	for attempt := 0; own.State() == wait.FinishingJobs; attempt++ {
 		if n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
 			return
 		}
@@ -85,7 +89,9 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 		}
 		half := len(n.voters()) / 2
 		busy := jobs == wait.FinishingJobs || jobs == wait.RunningJobs && time.Since(began) < signalSpread
-		if !busy || staying > half || up <= half || n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
+		// Once the listeners are closed, only the leader may reach all members, and know of their jobs.
+		needed := busy && up > half || answers[n.leader()].windingDown
+		if !needed || staying > half || n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
 			break
 		}
 		others = slices.DeleteFunc(others, func(id string) bool {

@@ -32,10 +32,10 @@ type pilot struct {
 	health  *health
 	changes *changer
 
-	found            *recent       // other ensembles that are proven to be of this installation
-	rivals           *recent       // other ensembles that it has found where a member should be
-	withSeeds        *recent       // other ensembles that have taken its seeds: see callLostSeeds
-	seeds            atomic.Uint64 // the digest of those seeds
+	found            *recent                  // other ensembles that are proven to be of this installation
+	rivals           *recent                  // other ensembles that it has found where a member should be
+	withSeeds        *recent                  // other ensembles that have taken its seeds: see callLostSeeds
+	list             atomic.Pointer[[]string] // the last one that was not empty, sorted
 	warnedSplitBrain logging.Limit
 }
 

@@ -81,13 +81,19 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	ctx, cancel := context.WithTimeout(l.ctx, p.node.load.Stretch(5*time.Second))
 	defer cancel()
 	cfg, at := p.node.cfg, p.peers.addresses(ctx)
+	listed, known := union(at.given), p.found.list()
+	if len(listed) > 0 {
+		p.list.Store(new(listed))
+	} else if last := p.list.Load(); last != nil && len(known) > 0 { // A failed lookup ends no split brain.
+		listed, at.given = *last, slices.Clone(*last)
+	}
 	callers := p.health.strangers.list()
 	// In a fleet an address may pass to another service, so only a list finds a rival. That
 	// rival's leader is among the callers if it has found this ensemble too. Until there is a
 	// rival, a caller gets one call a minute: with more, two neighbours would call each other for ever.
 	if cfg.Discover != nil {
 		at.members = nil
-		if len(p.found.list()) == 0 && p.health.splitBrainReason() == "" {
+		if len(known) == 0 && p.health.splitBrainReason() == "" {
 			callers = p.health.strangers.every(staleFor)
 		}
 	}
@@ -99,15 +105,14 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	found := map[string]map[string]sighting{} // by ensemble and address
 	mutual := map[string]bool{}
 	sightings := p.peers.search(ctx, without(append(at.all(), callers...), own))
-	listed := union(at.given)
 	if cfg.Discover != nil {
 		p.callLostSeeds(ctx, listed, own, sightings)
 	}
 	for addr, s := range sightings {
-		if !p.couldBeSeeds(listed, s.rival.lostSeeds) {
+		cluster := s.who.Cluster
+		if !slices.Contains(known, cluster) && !p.couldBeSeeds(listed, s.rival.lostSeeds) {
 			s.rival.lostSeeds = 0
 		}
-		cluster := s.who.Cluster
 		mutual[cluster] = mutual[cluster] || s.rival.foundCaller
 		ours := cluster == "" || cluster == p.peers.cluster()
 		if ours || seen[s.who.Storage] || !p.related(s) && !slices.Contains(at.given, addr) {

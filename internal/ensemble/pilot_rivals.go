@@ -62,7 +62,7 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 		twin:        n.isServer(remote.ID) && !p.health.roster.get(remote.ID).absent,
 	}
 	if slices.Contains(p.withSeeds.list(), remote.Cluster) {
-		r.lostSeeds = p.seeds.Load()
+		r.lostSeeds = listDigest(*p.list.Load())
 	}
 	return fmt.Errorf("%w%v", err, r)
 }

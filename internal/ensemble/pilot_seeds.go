@@ -25,8 +25,7 @@ func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sighting
 	if slices.ContainsFunc(seeds, isMember) {
 		return
 	}
-	p.seeds.Store(listDigest(seeds))
-	request := appendDiscoveryRequest(nil, discoveryRequest{seeds: p.seeds.Load()})
+	request := appendDiscoveryRequest(nil, discoveryRequest{seeds: listDigest(seeds)})
 	for _, addr := range seeds {
 		switch who := sightings[addr].who; {
 		case who.Cluster != "":
@@ -45,6 +44,5 @@ func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sighting
 // lost. If its own sorted list is another, one of its members only has a seed's old address.
 func (p *pilot) couldBeSeeds(list []string, lost uint64) bool {
 	cfg := p.node.cfg
-	return cfg.Discover != nil &&
-		(len(list) == 1 || lost == listDigest(list) || lost == listDigest(union(list, []string{cfg.Advertise})))
+	return cfg.Discover != nil && (lost == listDigest(list) || lost == listDigest(union(list, []string{cfg.Advertise})))
 }

@@ -70,6 +70,29 @@ func TestSmallerSideOfLostSeedsYields(t *testing.T) {
 	}
 }
 
+func TestFailedLookupsEndNoSplitBrain(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
+	for _, c := range []struct{ old, fresh string }{{"wxyz", "abc"}, {"xyz", "abcd"}} {
+		synctest.Test(t, func(t *testing.T) {
+			network, list, oldList := memnet.New(1), answers("ab"), answers(c.old)
+			smaller, larger := openAtIPs(t, network, c.fresh, list), openAtIPs(t, network, c.old, oldList)
+			requireOneEnsemble(t, smaller...)
+			requireOneEnsemble(t, larger...)
+			if len(larger) < len(smaller) {
+				smaller, larger = larger, smaller
+			}
+			oldList.ids.Store("ab")
+			time.Sleep(2*staleFor + 3*splitBrainEvery)
+			list.ids.Store("")
+			oldList.ids.Store("")
+			for range staleFor / time.Second {
+				checkYields(t, smaller[0], larger[0])
+				time.Sleep(time.Second)
+			}
+		})
+	}
+}
+
 // The new leader of the seeds' ensemble has not found the rival itself.
 func TestSeedsGoOnYieldingUnderANewLeader(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates minutes")

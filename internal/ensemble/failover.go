@@ -52,6 +52,8 @@ type failover struct {
 	ahead      atomic.Uint64 // the last term in which the other follower of three had a shorter log
 	wake       chan struct{} // tells awaitDelay that ahead has changed
 
+	confirmed atomic.Pointer[time.Time] // when it last agreed with a voter whose turn comes before its own
+
 	mu        sync.Mutex        // guards the fields below
 	lost      map[string]uint64 // the newest incarnation of each member whose connections broke
 	suspected uint64            // the term whose leader is being checked
@@ -280,10 +282,11 @@ func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarna
 	n.load.Raise(delay)
 	defer n.timer.refresh()
 	defer n.load.Raise(delay)
+	allowance := n.load.Allowance()
 	q := leaderDown{term: term, leader: leader, incarnation: incarnation}
 	q.lastIndex, q.lastTerm = n.store.Last()
 	body := appendLeaderDown(nil, q)
-	return n.quorumAgrees(ctx, n.voters(), func(id string) bool {
+	agreed := n.quorumAgrees(ctx, n.voters(), func(id string) bool {
 		if id == n.cfg.ID || id == leader {
 			return id == n.cfg.ID
 		}
@@ -292,6 +295,12 @@ func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarna
 		r, err := f.peers.call(ctx, id, kindLeaderDown, body)
 		return err == nil && r.Bool() && r.Done() == nil
 	})
+	// On busy hosts the questions of two voters cross, and a split vote would cost a stretched
+	// election timeout. So the later voter leaves the earlier one the time to ask for its vote.
+	if at := f.confirmed.Load(); agreed && at != nil && time.Since(*at) < allowance {
+		return wait.Sleep(ctx, allowance-time.Since(*at))
+	}
+	return agreed
 }
 
 // handleLeaderDown is the other voter's side of confirmLeaderDown.
@@ -317,7 +326,11 @@ func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec
 		yes = wait.Sleep(ctx, retryEvery) // this member may be about to notice it too
 	}
 	if !longer() {
-		return response(nil, codec.AppendBool(nil, yes && canVote()))
+		yes = yes && canVote()
+		if voters := f.node.voters(); yes && slices.Index(voters, caller) < slices.Index(voters, f.node.cfg.ID) {
+			f.confirmed.Store(new(time.Now()))
+		}
+		return response(nil, codec.AppendBool(nil, yes))
 	}
 	// This member's log is longer than the caller's. That is common under load,
 	// when the leader's last entry reaches only one follower. Of three voters

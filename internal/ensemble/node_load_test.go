@@ -260,3 +260,24 @@ func TestRoundsOverlapOnBusyHosts(t *testing.T) {
 		}
 	})
 }
+
+// Both followers notice a crash at once, and the busy one answers late.
+func TestBusyAndIdleVoterDoNotSplitTheVote(t *testing.T) {
+	for _, busy := range []string{"b", "c"} {
+		for _, lap := range testsize.Pick([]time.Duration{200}, []time.Duration{100, 200, 300, 500, 700}) {
+			onHosts(t, func(t *testing.T, h *hosts) {
+				h.burst(busy, lap*time.Millisecond)
+				time.Sleep(5 * time.Second)
+				want := h.members[0].node.store.Term() + 1
+				h.members[0].Close()
+				time.Sleep(30 * lap * time.Millisecond)
+				for _, m := range h.members[1:] {
+					if got := m.node.store.Term(); got != want || m.node.leader() == "" {
+						t.Errorf("%s at %d ms: %s has term %d and leader %q, want one in term %d",
+							busy, lap, m.cfg.ID, got, m.node.leader(), want)
+					}
+				}
+			})
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -206,6 +207,12 @@ func (l *Link) drop(cn *connection) {
 // bytes come in, a request that may still be on its way only shows a slow link.
 func (l *Link) renew(cn *connection, interval time.Duration) {
 	l.mu.Lock()
+	if cn.renewal != 0 {
+		// A timer's goroutine jumps the run queue. On a busy host, the reader of the answer may still be in it.
+		l.mu.Unlock()
+		runtime.Gosched()
+		l.mu.Lock()
+	}
 	if l.conn != cn {
 		l.mu.Unlock()
 		return

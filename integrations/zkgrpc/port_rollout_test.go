@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/integrations/zkgrpc"
+	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
@@ -198,7 +199,16 @@ var stops = []struct {
 	{"stop of all during a job on the leader", true, func(d *deployment, all []pod) { stopDuringJob(d, all, zk.RoleLeader) }},
 	{"stop of all during a job on a follower", true, func(d *deployment, all []pod) { stopDuringJob(d, all, zk.RoleFollower) }},
 	{"stop of all during a job on an observer", true, func(d *deployment, voters []pod) {
-		stopDuringJob(d, append(voters, d.add(2)...), zk.RoleNonVoter)
+		all := append(voters, d.add(2)...)
+		// The leader needs a connection for calls to each observer, as it has after its first poll.
+		testkit.Poll(50*time.Millisecond, testproc.Timeout)(d.T, "the leader has not called all members", func() bool {
+			return slices.ContainsFunc(voters, func(p pod) bool {
+				members, err := p.Members(d.ctx)
+				unseen := slices.ContainsFunc(members, func(m zk.MemberInfo) bool { return m.LastSeen.IsZero() })
+				return p.Role() == zk.RoleLeader && err == nil && !unseen
+			})
+		})
+		stopDuringJob(d, all, zk.RoleNonVoter)
 	}},
 }
 

@@ -88,6 +88,21 @@ var situations = map[string]situation{
 			must(t, err)
 		}
 	}),
+	"an ensemble exists, and its emptied seeds join": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		began, seeds := time.Now(), []string{"m3", "m4"}
+		for range 3 {
+			startDiscovering(t, ctx, c, func() []string {
+				if time.Since(began) < 10*time.Second {
+					return []string{"m0", "m1", "m2"}
+				}
+				return seeds
+			})
+		}
+		time.Sleep(15 * time.Second)
+		for range seeds {
+			startDiscovering(t, ctx, c, func() []string { return seeds })
+		}
+	}),
 	"only one address leads to an ensemble": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		all := []string{"127.0.0.2:1", "127.0.0.3:1", "127.0.0.4:1"} // an IP address that was looked up may be stale
 		for _, addr := range all {

@@ -45,9 +45,10 @@ func (s *Space) memoryBudget() budget {
 	}
 	room := max((s.memory.Bytes-memoryReserve)/copies, minTreeMemory)
 	// The limit is the size at which a tree of such znodes as this one has fills the room.
-	var memory int64
-	s.node.machine.Read(func(st *state.State) { memory = st.Memory() })
-	sizePerByte := float64(s.size()+neutralBytes) / float64(memory+neutralBytes)
+	// Both figures must be of one state, because a replay changes the tree quickly.
+	var size, memory int64
+	s.node.machine.Read(func(st *state.State) { size, memory = st.Footprint(), st.Memory() })
+	sizePerByte := float64(size+s.unmeasured.Load()+neutralBytes) / float64(memory+neutralBytes)
 	b.limit = int64(float64(room) * sizePerByte)
 	b.why = fmt.Sprintf("the memory of %q (%s is %d MiB)", s.node.cfg.ID, s.memory.Source, s.memory.Bytes>>20)
 	return b

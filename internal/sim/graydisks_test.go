@@ -204,7 +204,9 @@ func TestElectionEndsOnSlowDisks(t *testing.T) {
 				for range g.Len() {
 					g.must(<-results)
 				}
-				ctx, cancel := context.WithTimeout(g.ctx, r.limit)
+				// Raft's random timeouts begin the campaigns here, so a tie may need a second election.
+				limit := 2 * r.limit
+				ctx, cancel := context.WithTimeout(g.ctx, limit)
 				defer cancel()
 				for i := range g.Len() { // opening a session is a write
 					go func() {
@@ -213,7 +215,7 @@ func TestElectionEndsOnSlowDisks(t *testing.T) {
 					}()
 				}
 				if err := <-results; err != nil {
-					g.t.Errorf("no write within %v: %v", r.limit, err)
+					g.t.Errorf("no write within %v: %v", limit, err)
 				}
 			})
 		})

@@ -133,7 +133,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	e.Roles = newRoleTracker(n, p, e.health, &stats.Elections)
 	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats, started: time.Now()}
 	e.Space = newSpace(n, p, e.Reads)
-	e.Writes = newWriter(n, p, e.Roles, e.Space, stats)
+	e.Writes = newWriter(n, p, e.Roles, e.Reads, e.Space, stats)
 	e.health.writesWaited, e.health.writesLag = e.Writes.proposer.Waited, e.Writes.lag
 	e.Snapshots = newSnapshotter(n, e.Writes, e.Space, stats)
 	e.Leases = &Leases{

@@ -42,7 +42,7 @@ type leadership struct {
 	overtaken overtakenWrites // see Leases.due
 
 	leases    *lease.Table  // owned by Leases
-	appending sync.Map      // owned by Writer; the hashes of the batches that wait for a quorum
+	appending appending     // owned by Writer
 	changes   changeState   // owned by changer
 	joins     *joinQueue    // owned by Membership
 	transfer  transferState // owned by transferer

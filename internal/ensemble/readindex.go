@@ -21,9 +21,9 @@ const (
 	// roundTimeout bounds one round.
 	roundTimeout = 2 * time.Second
 
-	// busyRounds is how many rounds overlap on busy hosts. There a caller would lose
-	// seconds by waiting for the end of one.
-	busyRounds = 4
+	// maxRounds is how many rounds overlap on far links and on busy hosts. There a caller
+	// would lose a round trip, or seconds, by waiting for the end of one.
+	maxRounds = 4
 
 	// maxCatchUp is how long a local read waits for entries that are committed.
 	maxCatchUp = time.Millisecond
@@ -48,13 +48,15 @@ type ReadIndex struct {
 	wholeSnapshot bool         // the member has started from a snapshot of its whole log
 	current       atomic.Bool  // it has been up to date since it started
 	lastCall      atomic.Int64 // how long its last call to a leader has taken
+	trip          roundTrip
 
 	currentMu sync.RWMutex // guards currentAt
 	currentAt instant      // when the member's newest successful barrier began; see readindex_freshness.go
 
 	mu      sync.Mutex // guards the fields below
 	next    *round
-	running int // goroutines in runRounds
+	running int       // goroutines in runRounds
+	began   time.Time // of the newest round
 }
 
 type round struct {
@@ -181,7 +183,7 @@ func (r *ReadIndex) CatchUp(ctx context.Context) {
 // is that of this member's leadership, or 0 if another member leads.
 func (r *ReadIndex) confirm(ctx context.Context) (zxid state.Zxid, term uint64, err error) {
 	r.mu.Lock()
-	if r.running == 0 || r.next == nil && r.running < busyRounds && r.node.load.Allowance() > 0 {
+	if r.running == 0 || r.next == nil && r.running < maxRounds && (r.trip.far() > 0 || r.node.load.Allowance() > 0) {
 		if !r.node.life.Spawn(r.runRounds) {
 			r.mu.Unlock()
 			return 0, 0, state.ErrClosed
@@ -211,7 +213,14 @@ func (r *ReadIndex) runRounds() {
 			r.mu.Unlock()
 			return
 		}
-		r.next = nil
+		// Rounds in a burst would leave a gap of a whole round trip.
+		if early := r.trip.far()/maxRounds - time.Since(r.began); early > 0 && r.node.life.ctx.Err() == nil {
+			r.mu.Unlock()
+			wait.Sleep(r.node.life.ctx, early)
+			continue
+		}
+		began := time.Now()
+		r.next, r.began = nil, began
 		r.mu.Unlock()
 		if l := r.node.leadership.Load(); l != nil {
 			next.term = l.term
@@ -221,6 +230,9 @@ func (r *ReadIndex) runRounds() {
 				next.zxid, err = r.callLeader(ctx)
 				return err
 			})
+		}
+		if next.err == nil {
+			r.trip.add(time.Since(began))
 		}
 		close(next.done)
 	}

@@ -12,8 +12,8 @@ import (
 )
 
 // The proposer checks each write against the budget (see space.go) just before
-// it packs the write. By then the member's earlier batches are applied, and a
-// refusal keeps its place in the order of the answers.
+// it packs the write. Unless space is ample, it first waits until the member's
+// earlier batches are applied. So a refusal keeps its place in the order of the answers.
 
 const (
 	// ampleBytes is more than a batch adds to the state and the log, parents
@@ -47,8 +47,10 @@ type allowance struct {
 	unknown bool  // the member has just started, so budget and size may be wrong
 }
 
-func (a *allowance) ample(maxValue int) bool {
-	return !a.unknown && min(a.limit, a.room)-a.size >= max(ampleBytes, ampleValues*int64(maxValue))
+// ample reports whether any batch fits, after those in flight with so many bytes.
+func (a *allowance) ample(maxValue, inflight int) bool {
+	need := max(ampleBytes, ampleValues*int64(maxValue)) + int64(inflight)*(ampleBytes/state.MaxBatchBytes)
+	return !a.unknown && min(a.limit, a.room)-a.size >= need
 }
 
 // charge admits a request, or returns why not. If wait is true the request may
@@ -91,10 +93,10 @@ type admission struct {
 }
 
 // Ample implements proposer.Gate.
-func (g *admission) Ample() bool {
+func (g *admission) Ample(inflight int) bool {
 	unknown := !g.space.knowsEnough() // this is read first, so that the budget and the size are at least as new
 	g.left = allowance{g.space.budget(true), g.space.size(), unknown}
-	if !g.left.ample(g.node.cfg.MaxValueSize) {
+	if !g.left.ample(g.node.cfg.MaxValueSize, inflight) {
 		return false
 	}
 	g.stalled = time.Time{}

@@ -7,14 +7,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
+	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/zk/zk/internal/ensemble/proposer"
-	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
 )
@@ -43,18 +40,18 @@ type Writer struct {
 	stats    *Counters
 	proposer *proposer.Proposer
 
-	forwarding atomic.Pointer[forwarding] // the newest call that forwards a batch, while it runs
-	crawled    atomic.Pointer[crawl]      // the last sign that a batch travels slowly, or nil
-	breaking   atomic.Pointer[time.Time]  // the first broken call since one has succeeded, or nil
-	arrived    atomic.Uint64              // identifies the last batch that has got a response
+	forwarding sync.Map                  // by batchID, the newest *forwarding of a batch, while it runs
+	crawled    atomic.Pointer[crawl]     // the last sign that a batch travels slowly, or nil
+	breaking   atomic.Pointer[time.Time] // the first broken call since one has succeeded, or nil
+	arrived    atomic.Pointer[receipt]   // of the last batch that has got a response
 }
 
-func newWriter(n *node, p *peers, roles *RoleTracker, space *Space, stats *Counters) *Writer {
+func newWriter(n *node, p *peers, roles *RoleTracker, reads *ReadIndex, space *Space, stats *Counters) *Writer {
 	w := &Writer{node: n, peers: p, roles: roles, stats: stats}
 	w.proposer = proposer.New(n.life.ctx, proposer.Config{
 		Origin: n.cfg.ID, Incarnation: n.store.Incarnation,
 		MaxCalls: n.cfg.MaxQueuedWrites, MaxBytes: n.cfg.MaxQueuedBytes,
-		Term: n.store.Term, Send: w.send, Go: n.life.run, Load: n.load,
+		Term: n.store.Term, Send: w.send, Go: n.life.run, Load: n.load, RoundTrip: reads.trip.far,
 		Gate: &admission{node: n, space: space, stats: stats}, Stats: &stats.Stats,
 	})
 	return w
@@ -246,43 +243,17 @@ func (w *Writer) configApplied() {
 }
 
 // send hands a batch of this member to the leader.
-func (w *Writer) send(batch []byte) error {
-	if err := w.checkHistory(); err != nil {
+func (w *Writer) send(data []byte) error {
+	b, err := state.ReadBatch(data)
+	if err := cmp.Or(err, w.checkHistory()); err != nil {
 		return err
 	}
-	if l := w.node.leadership.Load(); l != nil {
-		return w.appendBatch(l, batch)()
+	l := w.node.leadership.Load()
+	if l == nil {
+		return w.forward(idOf(&b), data)
 	}
-	return w.forward(batch)
-}
-
-var batchSeed = maphash.MakeSeed()
-
-// appendBatch returns a function that waits until raft has applied a batch, or rejected
-// it. The caller must call that. A copy of a batch that still waits for its quorum is not
-// appended, because the log would then grow faster than a low-bandwidth link carries it.
-func (w *Writer) appendBatch(l *leadership, data []byte) (await func() error) {
-	hash := maphash.Bytes(batchSeed, data) // a collision only delays a batch, because its proposer sends it again
-	if _, waits := l.appending.LoadOrStore(hash, nil); waits {
-		return func() error { return nil }
+	if err := l.awaitTurn(&b); err != nil {
+		return err
 	}
-	w.stats.Proposals.Add(int64(len(data)))
-	future, began := l.append(data), time.Now()
-	return func() error {
-		defer l.appending.Delete(hash)
-		err := awaitFuture(l.ctx, future)
-		if err == nil {
-			w.stats.Commit.Add(time.Since(began))
-		}
-		return l.orDeposed(err)
-	}
-}
-
-// batchOrigin describes an entry for the leader's group commit.
-func batchOrigin(l *raft.Log) raftstore.Origin {
-	b, err := state.ReadBatch(l.Data)
-	if err != nil {
-		return raftstore.Origin{}
-	}
-	return raftstore.Origin{Member: b.Origin, Busy: len(b.Requests) >= proposer.BusyCalls, Lone: len(b.Requests) == 1}
+	return w.appendBatch(l, idOf(&b), data)()
 }

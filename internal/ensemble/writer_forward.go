@@ -3,10 +3,8 @@
 package ensemble
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"hash/maphash"
 	"time"
 
 	"github.com/zk/zk/internal/codec"
@@ -33,37 +31,39 @@ type crawl struct {
 // forwarding is a call that takes a batch to a leader.
 type forwarding struct {
 	leader  string
-	batch   []byte
 	timeout *time.Timer
 }
 
+// receipt says that the leader of a term has this member's batches up to a number.
+type receipt struct{ term, number uint64 }
+
 // forward sends a batch to the leader. If an earlier copy is still coming in there, that
 // one gets more time instead. Copies would share a low-bandwidth link, and each would time out.
-func (w *Writer) forward(batch []byte) error {
+func (w *Writer) forward(id batchID, batch []byte) error {
 	leader, patience := w.node.leader(), 2*w.node.load.Stretch(proposer.Patience(len(batch)))
-	last := w.forwarding.Load()
-	again := last != nil && last.leader == leader && bytes.Equal(last.batch, batch)
-	if again && len(batch) >= largeBatch && w.stillArrives(leader) {
+	running, _ := w.forwarding.Load(id)
+	last, again := running.(*forwarding)
+	if again && last.leader == leader && len(batch) >= largeBatch && w.stillArrives(leader) {
 		last.timeout.Reset(patience)
 		return nil
 	}
 	ctx, cancel := context.WithCancelCause(w.node.life.ctx)
 	defer cancel(nil)
-	f := &forwarding{leader, batch, time.AfterFunc(patience, func() { cancel(context.DeadlineExceeded) })}
+	f := &forwarding{leader, time.AfterFunc(patience, func() { cancel(context.DeadlineExceeded) })}
 	defer f.timeout.Stop()
-	w.forwarding.Store(f)
-	defer w.forwarding.CompareAndSwap(f, nil)
+	w.forwarding.Store(id, f)
+	defer w.forwarding.CompareAndDelete(id, f)
 	w.stats.Forwards.Add(1)
-	id := maphash.Bytes(batchSeed, batch) + w.node.store.Term() // a later leader may lack the batch
+	term := w.node.store.Term() // a later leader may lack the batch
 	r, err := w.peers.callLeader(ctx, kindForward, batch)
-	if w.arrived.Load() != id && w.peers.broke(leader, err) {
+	if a := w.arrived.Load(); (a == nil || a.term != term || a.number < id.number) && w.peers.broke(leader, err) {
 		w.noteBreak()
 	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	w.breaking.Store(nil)
-	w.arrived.Store(id)
+	w.arrived.Store(&receipt{term, id.number})
 	w.readArrival(&r)
 	return nil
 }
@@ -150,13 +150,16 @@ func (w *Writer) handleForward(from raftnet.Identity, data []byte) error {
 	if f.Origin != from.ID || f.Incarnation != from.Incarnation {
 		return state.ErrNoAuth
 	}
+	if err := l.awaitTurn(&f); err != nil {
+		return err
+	}
 	if err := checkDrain(w.node.machine, &f); err != nil {
 		return err
 	}
 	var await func() error
 	l.changes.forwarding.RLock()
 	if err = w.peers.checkStorage(from); err == nil {
-		await = w.appendBatch(l, data)
+		await = w.appendBatch(l, idOf(&f), data)
 	}
 	l.changes.forwarding.RUnlock()
 	if err != nil {

@@ -5,6 +5,7 @@ package hosted
 import (
 	"fmt"
 
+	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -15,8 +16,8 @@ import (
 
 const (
 	// recentChecks is how many batches the leader's digest may lag behind the
-	// entry that carries it. Each member has one batch in flight at a time.
-	recentChecks = 128
+	// entry that carries it. It covers 128 members that write at once.
+	recentChecks = 128 * proposer.MaxInflight
 
 	// checkpointEvery is how many requests lie between two digests that are kept
 	// for operators, and keptChecks how many of those there are, as in ZooKeeper

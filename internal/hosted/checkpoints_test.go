@@ -14,22 +14,22 @@ func TestCheckpointsDetectDivergence(t *testing.T) {
 	if err := c.compare(state.Checkpoint{}, 0); err != nil {
 		t.Error(err)
 	}
-	for z := state.Zxid(2); z <= 1000; z += 2 {
+	for z := state.Zxid(2); z <= 10_000; z += 2 {
 		c.add(state.Checkpoint{Zxid: z, Sum: uint64(z)})
 	}
 	for _, x := range []struct {
 		leader state.Checkpoint
 		differ bool
 	}{
-		{state.Checkpoint{Zxid: 1000, Sum: 1000}, false},
-		{state.Checkpoint{Zxid: 1000, Sum: 1}, true},
-		{state.Checkpoint{Zxid: 1000 - 2*(recentChecks-1), Sum: 1}, true},
-		{state.Checkpoint{Zxid: 1000 - 2*recentChecks, Sum: 1}, false}, // forgotten
-		{state.Checkpoint{Zxid: 901, Sum: 1}, true},                    // no batch ends there
-		{state.Checkpoint{Zxid: 1002, Sum: 1}, true},                   // this member is behind
-		{state.Checkpoint{}, false},                                    // the leader has none
+		{state.Checkpoint{Zxid: 10_000, Sum: 10_000}, false},
+		{state.Checkpoint{Zxid: 10_000, Sum: 1}, true},
+		{state.Checkpoint{Zxid: 10_000 - 2*(recentChecks-1), Sum: 1}, true},
+		{state.Checkpoint{Zxid: 10_000 - 2*recentChecks, Sum: 1}, false}, // forgotten
+		{state.Checkpoint{Zxid: 9901, Sum: 1}, true},                     // no batch ends there
+		{state.Checkpoint{Zxid: 10_002, Sum: 1}, true},                   // this member is behind
+		{state.Checkpoint{}, false},                                      // the leader has none
 	} {
-		if err := c.compare(x.leader, 1000); (err != nil) != x.differ || x.differ && !errors.Is(err, state.ErrInconsistent) {
+		if err := c.compare(x.leader, 10_000); (err != nil) != x.differ || x.differ && !errors.Is(err, state.ErrInconsistent) {
 			t.Errorf("%v: got %v, want ErrInconsistent: %v", x.leader, err, x.differ)
 		}
 	}

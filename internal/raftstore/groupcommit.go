@@ -16,9 +16,9 @@ import (
 // A round is the entries that the leader flushes and replicates together. It
 // costs the same messages and flushes however many entries it has.
 //
-// Each member has one entry in flight, and a busy member sends the next one as
-// soon as that is applied. Left alone, busy members take turns, and each pays for
-// rounds of its own. So the leader holds new entries back until the busy members
+// On short links each member has one entry in flight, and a busy member sends the
+// next one as soon as that is applied. Left alone, busy members take turns, and each
+// pays for rounds of its own. So the leader holds new entries back until the busy members
 // of the last round have sent their next ones. From then on they share rounds.
 //
 // A lone write may also wait for a second one from another member: see wait.Pairing.

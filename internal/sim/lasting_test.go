@@ -46,6 +46,7 @@ func lastingShape(seed uint64, waits *waits) shape {
 	s := shape{
 		seed: seed, observers: oneOf(random, 0, 0, 0, 1, 2), remotes: 1, voters: oneOf(random, 0, voters),
 		faults: millis(random.IntN(20_000)), timeout: oneOf(random, 4*time.Second, 10*time.Second), waits: waits,
+		trip: drawTrip(seed),
 	}
 	s.members, s.degradedFor = voters+s.observers, 3*s.timeout+12*time.Second
 	if seed%20 == 0 { // votes move after a minute
@@ -56,11 +57,13 @@ func lastingShape(seed uint64, waits *waits) shape {
 
 func oneOf[T any](random *rand.Rand, list ...T) T { return list[random.IntN(len(list))] }
 
-// playFewParts checks registers, locks and digests, under no load, a little or much.
+// playFewParts checks registers, locks, the order of writes and digests, under no load, a little or much.
 func (r *run) playFewParts() {
 	load := oneOf(rand.New(rand.NewPCG(r.seed, 5)), 0, 0, 0, 0, 1, 1, 1, 1, 1, 2)
 	r.h.note("load %d on %+v", load, r.shape)
+	order := r.writeOrderPart()
 	for client := range load {
+		r.work.Go(func() { order.work(client, rand.New(rand.NewPCG(r.seed, uint64(200+client)))) })
 		r.work.Go(func() { r.registerClient(client, rand.New(rand.NewPCG(r.seed, uint64(100+client)))) })
 	}
 	if load == 2 {
@@ -73,6 +76,11 @@ func (r *run) playFewParts() {
 	ctx, cancel := r.within(time.Minute)
 	defer cancel()
 	if err := r.c.Quiesce(ctx); err != nil {
+		r.t.Error(err)
+	}
+	if s, err := r.c.Member(0).Session(ctx); err != nil {
+		r.t.Error(err)
+	} else if err := order.check(ctx, s); err != nil {
 		r.t.Error(err)
 	}
 	r.linearizable("registers", registers, r.registers)
@@ -107,7 +115,7 @@ func (n *nemesis) strikeAndLeaveDegraded() {
 	n.strikeAtRandom()
 	healthy := n.pickMajority(voters, later)
 	n.c.Heal()
-	n.c.Network().Latency(200*time.Microsecond, 600*time.Microsecond)
+	r.spreadOut(max(r.trip, 800*time.Microsecond))
 	for _, i := range r.members() {
 		n.c.Resume(i)
 		n.c.DropForwards(i, 0)

@@ -67,6 +67,7 @@ func (r *run) kinds() []part {
 		r.freshPart(),
 		r.orderedPart(),
 		r.prefetchPart(),
+		r.writeOrderPart(),
 	}
 }
 

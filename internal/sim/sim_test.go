@@ -70,10 +70,11 @@ func TestSimulationOnDisk(t *testing.T) {
 type shape struct {
 	seed        uint64
 	members     int
-	observers   int  // of the members
-	remotes     int  // processes that are not members
-	reshape     bool // one member is added and one removed
-	voters      int  // Config.Voters
+	observers   int           // of the members
+	remotes     int           // processes that are not members
+	reshape     bool          // one member is added and one removed
+	voters      int           // Config.Voters
+	trip        time.Duration // the mean round trip between members
 	faults      time.Duration
 	degradedFor time.Duration // for which a minority stays degraded after that; see TestLastingFaults
 	waits       *waits        // takes the waits of the healthy members meanwhile
@@ -86,7 +87,7 @@ func shaped(seed uint64) shape {
 	if *seconds == 0 && testsize.Default() {
 		faults = 20 * time.Second
 	}
-	s := shape{seed: seed, members: 3, reshape: seed%3 == 0, faults: faults, timeout: 4 * time.Second}
+	s := shape{seed: seed, members: 3, reshape: seed%3 == 0, trip: drawTrip(seed), faults: faults, timeout: 4 * time.Second}
 	if *five || seed%5 == 0 {
 		s.members = 5
 	}
@@ -99,6 +100,14 @@ func shaped(seed uint64) shape {
 	}
 	return s
 }
+
+// drawTrip returns a round trip of 0 to 40 ms. On far links a member's batches overlap.
+func drawTrip(seed uint64) time.Duration {
+	return millis(oneOf(rand.New(rand.NewPCG(seed, 11)), 0, 0, 2, 5, 10, 20, 40))
+}
+
+// spreadOut gives the links a round trip, which varies so much that batches overtake each other.
+func (r *run) spreadOut(trip time.Duration) { r.c.Network().Latency(trip/4, 3*trip/4) }
 
 // run is one simulation.
 type run struct {
@@ -171,6 +180,10 @@ func withRun(t *testing.T, sh shape, play func(*run)) {
 			t.Error(err)
 		}
 	}()
+	if sh.trip > 0 {
+		r.spreadOut(sh.trip)
+		time.Sleep(time.Minute) // the members forget how near they were
+	}
 	r.setUp()
 	r.openRemotes()
 	whole, end := context.WithCancel(ctx)
@@ -273,7 +286,7 @@ func (r *run) setUp() {
 		r.t.Fatal(err)
 	}
 	var ops []zk.Op
-	for _, path := range []string{"/register", "/bank", "/live", "/ttl", "/tree", "/seq", "/fenced"} {
+	for _, path := range []string{"/register", "/bank", "/live", "/ttl", "/tree", "/seq", "/fenced", "/order"} {
 		ops = append(ops, zk.OpCreate(path, nil, zk.Persistent))
 	}
 	for i := range registerKeys {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package proposer carries the writes of one member into the log. One goroutine
-// packs all requests that wait into a numbered batch. It sends that batch, under
+// packs all requests that wait into a numbered batch. The batch is sent, under
 // the same number, until the state machine has applied it.
 //
-//	Enqueue -> queue -> batch in flight -> Send -> log -> Applied -> the callers
+//	Enqueue -> queue -> batches in flight -> Send -> log -> Applied -> the callers
 //
-// Invariant: one batch is in flight at a time, and batches are numbered without
-// gaps. The state ignores repeats. So each request takes effect once and in
-// order, whatever happens to leaders and connections (P3, P4).
+// Invariant: batches are numbered without gaps, and the state applies only the
+// next number. So each request takes effect once and in order, whatever happens
+// to leaders and connections, and however many batches are in flight (P3, P4).
 package proposer

@@ -29,6 +29,10 @@ type Config struct {
 	Send func(batch []byte) error // hands a batch to the leader; nil does not mean that it is applied
 	Go   func(func())             // starts a goroutine that the member waits for
 
+	// RoundTrip returns the time that the links add to a batch if batches are to
+	// overlap, and otherwise 0. It may be nil.
+	RoundTrip func() time.Duration
+
 	// Gate keeps writes out of the log when space is short. It may be nil.
 	Gate Gate
 
@@ -37,13 +41,14 @@ type Config struct {
 }
 
 // Gate decides which requests there is space for. The proposer asks it just
-// before it packs them, when all earlier batches are applied.
+// before it packs them.
 type Gate interface {
-	// Ample reports whether every batch fits.
-	Ample() bool
+	// Ample reports whether every batch fits, after those in flight with so many bytes.
+	Ample(inflight int) bool
 
 	// Admit returns how many calls from the front may be packed. If it is none,
-	// an error rejects the first one, and nil has the proposer ask again.
+	// an error rejects the first one, and nil has the proposer ask again. All
+	// earlier batches were applied before the last call of Ample.
 	Admit(calls []*Call) (n int, err error)
 }
 
@@ -55,15 +60,18 @@ type Proposer struct {
 	cfg  Config
 	life context.Context // ends when the member stops
 
-	wake      chan struct{} // the queue has grown
-	newEpoch  chan struct{} // a term has begun, so the batch in flight may be lost
-	newLeader chan struct{} // a failed send is worth repeating now
-	rejoined  chan struct{} // the batch in flight was encoded anew
-	listed    chan struct{} // closed by list, once the member knows the zxid at which it joined
+	wake      chan struct{}  // the queue has grown, or the window has room
+	launched  chan *Inflight // from Run to supervise, in order
+	newEpoch  chan struct{}  // a term has begun, so the batches in flight may be lost
+	newLeader chan struct{}  // a failed send is worth repeating now
+	rejoined  chan struct{}  // the batches in flight were encoded anew
+	listed    chan struct{}  // closed by list, once the member knows the zxid at which it joined
 	list      func()
 	epochTerm atomic.Uint64 // of the newest leadership that has begun
 
-	lingering wait.Optional // belongs to Run; see linger
+	// These belong to Run.
+	lingering wait.Optional // see linger
+	newest    *Inflight     // the last batch that was packed, until Run has seen it done
 
 	mu       sync.Mutex // guards the fields below
 	queue    []*Call
@@ -72,22 +80,25 @@ type Proposer struct {
 	joined   state.Zxid    // the zxid at which the member joined; see Joined
 	number   uint64        // of the newest batch
 	acked    uint64        // all batches up to this one have their results
-	inflight *Inflight
+	inflight window
 	closed   error
 
 	late sync.WaitGroup // functions given to Abandon; none is added once closed is set
 }
 
-// Inflight is the batch that is on its way into the log. The proposer's lock
-// guards all but calls and done.
+// Inflight is a batch that is on its way into the log. The proposer's lock
+// guards all but calls, packed and done.
 type Inflight struct {
 	state.Batch
 	Data []byte // the encoded Batch
 
 	calls       []*Call
+	packed      time.Time
 	followed    time.Time // when a call first waited behind it
 	behind      int       // how many calls were queued when it was applied
+	attempt     attempt   // the newest
 	sent        bool
+	void        bool // the copies that were sent do not count
 	sawSnapshot bool // a snapshot has replaced the state since it was sent
 	done        chan struct{}
 }
@@ -104,7 +115,7 @@ func (b *Inflight) fail(err error) {
 func New(life context.Context, cfg Config) *Proposer {
 	listed := make(chan struct{})
 	return &Proposer{
-		cfg: cfg, life: life,
+		cfg: cfg, life: life, launched: make(chan *Inflight, MaxInflight),
 		rejoined: make(chan struct{}, 1), listed: listed, list: sync.OnceFunc(func() { close(listed) }),
 		wake: make(chan struct{}, 1), newEpoch: make(chan struct{}, 1), newLeader: make(chan struct{}, 1),
 	}
@@ -121,9 +132,7 @@ func (p *Proposer) Enqueue(ctx context.Context, c *Call, block bool) error {
 		}
 		if len(p.queue) == 0 || len(p.queue) < p.cfg.MaxCalls && p.bytes+len(c.Raw) <= p.cfg.MaxBytes {
 			c.queued = time.Now()
-			if b := p.inflight; b != nil && b.followed.IsZero() {
-				b.followed = c.queued
-			}
+			p.inflight.noteCall(c.queued)
 			p.queue = append(p.queue, c)
 			p.bytes += len(c.Raw)
 			p.mu.Unlock()
@@ -153,8 +162,8 @@ func (p *Proposer) Waited() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	calls := p.queue
-	if p.inflight != nil {
-		calls = p.inflight.calls
+	if b := p.inflight.oldest(); b != nil {
+		calls = b.calls
 	}
 	if len(calls) == 0 {
 		return 0
@@ -166,10 +175,11 @@ func (p *Proposer) Waited() time.Duration {
 func (p *Proposer) Waiting() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.inflight == nil {
-		return len(p.queue)
+	n := len(p.queue)
+	for _, b := range p.inflight.batches {
+		n += len(b.calls)
 	}
-	return len(p.queue) + len(p.inflight.calls)
+	return n
 }
 
 // Withdraw takes a call out of the queue. It fails once the call is in a batch.
@@ -233,12 +243,19 @@ func (p *Proposer) frontLocked(admittedOnly bool) (n, size int) {
 	return n, size
 }
 
-// Next packs the next batch, and makes it the one in flight. It returns nil if
+// Next packs the next batch, and adds it to those in flight. It returns nil if
 // no call waits. Only Run calls it, or a test in its place.
 func (p *Proposer) Next() *Inflight {
 	for p.life.Err() == nil {
-		if p.cfg.Gate == nil || p.cfg.Gate.Ample() {
+		p.mu.Lock()
+		inflight := p.inflight.bytes()
+		p.mu.Unlock()
+		if p.cfg.Gate == nil || p.cfg.Gate.Ample(inflight) {
 			return p.pack(false)
+		}
+		if p.newest != nil { // the gate sees only what is applied, and a refusal must not overtake an answer
+			p.awaitRoom(0)
+			continue
 		}
 		p.mu.Lock()
 		n, _ := p.frontLocked(false)
@@ -273,7 +290,7 @@ func (p *Proposer) pack(admittedOnly bool) *Inflight {
 		Batch: state.Batch{
 			Origin: p.cfg.Origin, Incarnation: p.cfg.Incarnation, Joined: p.joined, Number: p.number, Acked: p.acked,
 		},
-		calls: slices.Clone(p.queue[:n]), done: make(chan struct{}),
+		calls: slices.Clone(p.queue[:n]), packed: time.Now(), done: make(chan struct{}),
 	}
 	p.queue = append(p.queue[:0], p.queue[n:]...)
 	p.bytes -= size
@@ -282,7 +299,7 @@ func (p *Proposer) pack(admittedOnly bool) *Inflight {
 		c.batched, b.Requests[i] = true, c.Raw
 	}
 	b.Data = state.AppendBatch(make([]byte, 0, size+64+4*n), &b.Batch)
-	p.inflight = b
+	p.inflight.batches, p.newest = append(p.inflight.batches, b), b
 	p.signalRoomLocked()
 	p.cfg.Stats.Frames.Add(1)
 	p.cfg.Stats.Packed.Add(int64(n))
@@ -294,13 +311,15 @@ func (p *Proposer) pack(admittedOnly bool) *Inflight {
 // the Gone of each call, by the index of its request.
 func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, gone map[int][]string, last bool) {
 	p.mu.Lock()
-	b := p.inflight
+	b := p.inflight.oldest()
 	if b == nil || b.Number != number {
 		p.mu.Unlock()
 		return
 	}
 	if last {
-		p.inflight, p.acked, b.behind = nil, number, len(p.queue)
+		p.acked, b.behind = number, len(p.queue)
+		p.inflight.took, p.inflight.answered = time.Since(b.packed), time.Now()
+		p.dropLocked(1)
 	}
 	p.mu.Unlock()
 	for i := range outcomes {
@@ -314,21 +333,22 @@ func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, g
 }
 
 // Skipped reports a snapshot, in which the batches up to a number are applied. It
-// fails the batch in flight if that is one of them, because its results were not
-// in the snapshot. The state drops them only when it removes this member.
+// fails those that are still in flight, because their results were not in the
+// snapshot. The state drops them only when it removes this member.
 func (p *Proposer) Skipped(applied uint64) {
 	p.mu.Lock()
-	b := p.inflight
-	if b != nil {
+	n := 0
+	for _, b := range p.inflight.batches {
 		b.sawSnapshot = b.sent
+		if b.Number <= applied {
+			n, p.acked = n+1, b.Number
+		}
 	}
-	if b == nil || b.Number > applied {
-		p.mu.Unlock()
-		return
-	}
-	p.inflight, p.acked = nil, b.Number
+	lost := p.dropLocked(n)
 	p.mu.Unlock()
-	b.fail(fmt.Errorf("%w: results of batch %d are missing", state.ErrSystem, b.Number))
+	for _, b := range lost {
+		b.fail(fmt.Errorf("%w: results of batch %d are missing", state.ErrSystem, b.Number))
+	}
 }
 
 // Close rejects new calls, and fails all that wait. Those in the queue were never
@@ -340,10 +360,10 @@ func (p *Proposer) Close(cause error) {
 		return
 	}
 	calls := p.queue
-	if p.inflight != nil {
-		calls = append(calls, p.inflight.calls...)
+	for _, b := range p.inflight.batches {
+		calls = append(calls, b.calls...)
 	}
-	p.closed, p.queue, p.bytes, p.inflight = cause, nil, 0, nil
+	p.closed, p.queue, p.bytes, p.inflight = cause, nil, 0, window{}
 	p.signalRoomLocked()
 	p.mu.Unlock()
 	for _, c := range calls {

@@ -3,26 +3,16 @@
 package proposer
 
 import (
-	"runtime"
+	"slices"
 	"time"
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
 
-const (
-	// ResendAfter is how long an accepted batch may take before it is sent again.
-	// It is only a safety net: a new leader or a failed send is noticed at once.
-	ResendAfter = 2 * time.Second
-
-	// BusyCalls is how many calls make it worth waiting for their callers to write
-	// again. Fewer are often steps of one sequence, such as a lock that is passed
-	// on, and the next step would only be delayed.
-	BusyCalls = 4
-
-	// maxLinger is how long the proposer waits for callers to write again.
-	maxLinger = 500 * time.Microsecond
-)
+// ResendAfter is how long an accepted batch may take before it is sent again.
+// It is only a safety net: a new leader or a failed send is noticed at once.
+const ResendAfter = 2 * time.Second
 
 // Patience is ResendAfter for a batch of size bytes. It grows with a large one,
 // which would otherwise never get through a slow link, or be logged many times.
@@ -30,48 +20,37 @@ func Patience(size int) time.Duration {
 	return ResendAfter * time.Duration(1+size/state.MaxEntryBytes)
 }
 
-// Run proposes batches until the member stops.
-func (p *Proposer) Run() {
-	// A Pairing learns whether a lone call should wait for a second one. A call
-	// that ends a pause and one that has waited behind a batch come from
-	// different patterns of writes, so each kind has its own.
-	var afterPause, afterBatch wait.Pairing
-	for p.awaitQueued(1, nil) {
-		pairing := &afterPause
-		for p.queued(1) && p.life.Err() == nil {
-			if !p.propose(pairing) {
-				return
-			}
-			pairing = &afterBatch
-		}
+// attempt is one call of Config.Send.
+type attempt struct {
+	term   uint64
+	result chan error
+}
+
+// launch sends a batch for the first time, and hands it to supervise.
+func (p *Proposer) launch(b *Inflight) {
+	select {
+	case <-p.listed:
+		p.send(b)
+	case <-p.life.Done():
+		return
+	}
+	select {
+	case p.launched <- b:
+	case <-p.life.Done():
 	}
 }
 
-// propose packs a batch and drives it. It returns false if the member stops first.
-func (p *Proposer) propose(pairing *wait.Pairing) bool {
-	if !p.queued(2) {
-		if patience := pairing.Patience(); patience > 0 {
-			pairing.Waited(p.awaitQueued(2, time.After(patience)))
+// supervise drives the oldest batch in flight, until the member stops. The others
+// cannot be applied before it, and copies of them would only compete with it.
+func (p *Proposer) supervise() {
+	for {
+		select {
+		case b := <-p.launched:
+			p.drive(b)
+		case <-p.life.Done():
+			return
 		}
 	}
-	b := p.Next()
-	if b == nil { // its calls were withdrawn or rejected
-		return true
-	}
-	began := time.Now()
-	if !p.drive(b) {
-		return false
-	}
-	took := time.Since(began)
-	if len(b.calls) == 1 {
-		gap := took
-		if !b.followed.IsZero() {
-			gap = b.followed.Sub(began)
-		}
-		pairing.WentAlone(took, gap)
-	}
-	p.linger(b, took/2)
-	return true
 }
 
 // EpochBegan reports that this member has applied the first entry of a term. A
@@ -84,57 +63,83 @@ func (p *Proposer) EpochBegan(term uint64) {
 // LeaderChanged cuts short the pause after a send that has failed, or is about to.
 func (p *Proposer) LeaderChanged() { wait.Signal(p.newLeader) }
 
-// drive sends a batch until it is applied. It returns false if the member stops
-// first.
+// drive returns when a batch is done, or the member stops.
 //
-// It sends again when the leader has rejected the batch, when a later term has
-// begun without it, and after its Patience. Several copies may be under way then.
-// The state applies only the first.
-func (p *Proposer) drive(b *Inflight) bool {
-	stop := p.life.Done()
-	select {
-	case <-p.listed:
-	case <-stop:
-		return false
-	}
-	for attempt := 0; ; attempt++ {
-		if attempt > 0 {
-			p.cfg.Stats.Redrives.Add(1)
-		}
-		term, sent := p.cfg.Term(), make(chan error, 1)
-		p.cfg.Go(func() {
-			select {
-			case <-b.done: // another copy was applied while this goroutine waited to run
-			default:
-				sent <- p.cfg.Send(p.sending(b))
-			}
-		})
+// It sends the batch again when the leader has rejected it, when the state has
+// ignored it, when a later term has begun without it, and after its Patience.
+// Several copies may be under way then. The state applies only the first.
+func (p *Proposer) drive(b *Inflight) {
+	for n := 0; ; n++ {
+		last, void := p.attemptOf(b)
 		// A large call is always alone in its batch.
 		timer := time.NewTimer(p.cfg.Load.Stretch(Patience(len(b.calls[0].Raw))))
 		backingOff, leaderChanged := false, false
-		for waiting := true; waiting; {
+		for waiting := !void; waiting; {
 			select {
 			case <-b.done:
-				return true
-			case <-stop:
-				return false
-			case err := <-sent:
+				return
+			case <-p.life.Done():
+				return
+			case err := <-last.result:
 				backingOff = err != nil
 				if backingOff {
-					timer.Reset(wait.Backoff(attempt))
+					timer.Reset(wait.Backoff(n))
 					waiting = !leaderChanged // the refusal may be the old leader's, so the new one is tried at once
 				}
 			case <-p.newEpoch: // the signal may be left over from the batch before
-				waiting = term >= p.epochTerm.Load()
+				waiting = last.term >= p.epochTerm.Load()
+				p.resendBehind(b)
 			case <-p.newLeader:
 				waiting, leaderChanged = !backingOff, true
 			case <-p.rejoined:
-				waiting = false
+				_, void = p.attemptOf(b)
+				waiting = !void
 			case <-timer.C:
 				waiting = false
 			}
 		}
+		p.send(b)
 	}
+}
+
+// resendBehind sends the batches behind the oldest to a new leader. One after the
+// other, each would cost its round trips again. They are spaced, so that they get
+// their connections in order.
+func (p *Proposer) resendBehind(oldest *Inflight) {
+	p.mu.Lock()
+	all := slices.Clone(p.inflight.batches)
+	p.mu.Unlock()
+	p.cfg.Go(func() {
+		for _, b := range all {
+			if b != oldest && wait.Sleep(p.life, minSpacing) {
+				p.send(b)
+			}
+		}
+	})
+}
+
+func (p *Proposer) attemptOf(b *Inflight) (last attempt, void bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return b.attempt, b.void
+}
+
+// send begins an attempt.
+func (p *Proposer) send(b *Inflight) {
+	result := make(chan error, 1)
+	p.mu.Lock()
+	if b.attempt.result != nil {
+		p.cfg.Stats.Redrives.Add(1)
+	}
+	b.attempt, b.void = attempt{p.cfg.Term(), result}, false
+	p.mu.Unlock()
+	p.cfg.Go(func() {
+		select {
+		case <-b.done: // another copy was applied while this goroutine waited to run
+		default:
+			result <- p.cfg.Send(p.sending(b))
+		}
+	})
 }
 
 // sending returns a batch as it is encoded now, and notes that it is sent.
@@ -143,46 +148,4 @@ func (p *Proposer) sending(b *Inflight) []byte {
 	defer p.mu.Unlock()
 	b.sent = true
 	return b.Data
-}
-
-// linger waits for the callers of a batch, because they often write again at
-// once. They then share the next batch with the calls that are already queued.
-// Otherwise two groups would take turns, and each would wait twice as long.
-//
-// If few callers come back, linger skips more and more batches.
-func (p *Proposer) linger(b *Inflight, limit time.Duration) {
-	if p.cfg.Load.BusyFor() > 0 { // a yield would take a lap of the run queue
-		return
-	}
-	runtime.Gosched()
-	all := min(b.behind+len(b.calls), state.MaxBatchRequests)
-	if p.lingering.Skip() || all < BusyCalls {
-		return
-	}
-	p.awaitQueued(all, time.After(min(limit, maxLinger)))
-	p.lingering.Record(p.queued(all - len(b.calls)/2))
-}
-
-// awaitQueued waits until so many calls are queued, the deadline has come or the
-// member stops. It reports whether they are there, and false if the member stops.
-func (p *Proposer) awaitQueued(calls int, deadline <-chan time.Time) bool {
-	for p.life.Err() == nil {
-		if p.queued(calls) {
-			return true
-		}
-		select {
-		case <-p.wake:
-		case <-deadline:
-			return p.queued(calls)
-		case <-p.life.Done():
-		}
-	}
-	return false
-}
-
-// queued reports whether so many calls wait, or enough bytes to fill a batch.
-func (p *Proposer) queued(calls int) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.queue) >= calls || p.bytes >= state.MaxBatchBytes
 }

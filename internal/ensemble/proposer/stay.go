@@ -21,7 +21,7 @@ var errForgotten = fmt.Errorf("%w: the ensemble had forgotten this member, and t
 // it after each configuration and each snapshot.
 //
 // In a new stay the numbers begin anew. If this member has seen every entry since
-// it sent the batch in flight, that was not applied and is sent again. Otherwise
+// it sent a batch in flight, that was not applied and is sent again. Otherwise
 // its outcome is unknown.
 func (p *Proposer) Joined(at state.Zxid) {
 	defer p.list()
@@ -30,21 +30,23 @@ func (p *Proposer) Joined(at state.Zxid) {
 		p.mu.Unlock()
 		return
 	}
-	b := p.inflight
 	p.joined, p.number, p.acked = at, 0, 0
-	lost := b != nil && b.sawSnapshot
-	if lost {
-		p.inflight = nil
-	} else if b != nil {
+	n := 0
+	for i, b := range p.inflight.batches {
+		if b.sawSnapshot {
+			n = i + 1
+		}
+	}
+	lost := p.dropLocked(n)
+	for _, b := range p.inflight.batches {
 		p.number++
 		b.Joined, b.Number, b.Acked = at, p.number, 0
 		b.Data = state.AppendBatch(nil, &b.Batch)
-		if b.sent {
-			wait.Signal(p.rejoined)
-		}
+		b.void = b.sent
+		wait.Signal(p.rejoined)
 	}
 	p.mu.Unlock()
-	if lost {
+	for _, b := range lost {
 		b.fail(errForgotten)
 	}
 }

@@ -36,6 +36,8 @@ type member interface {
 	Transfer(ctx context.Context, to string) error
 	Lock(ctx context.Context, path string) (today.Lock, error)
 	Write(context.Context) error
+	Append(ctx context.Context, name string) error
+	Appended(context.Context) ([]string, error)
 	TakeLease(context.Context, time.Duration) (bool, error)
 	TakeRate(context.Context, time.Duration) (bool, error)
 }

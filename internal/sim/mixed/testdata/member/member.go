@@ -108,6 +108,25 @@ func (m Member) Write(ctx context.Context) error {
 	return err
 }
 
+// Append creates a sequential znode with a name, below /appended.
+func (m Member) Append(ctx context.Context, name string) error {
+	s, err := m.c.Member(0).Session(ctx)
+	if err == nil {
+		_, err = s.Create(ctx, "/appended/"+name+"-", nil, zk.Sequential|zk.Parents)
+	}
+	return err
+}
+
+// Appended returns the names that Append has created, with their sequence numbers.
+func (m Member) Appended(ctx context.Context) ([]string, error) {
+	s, err := m.c.Member(0).Session(ctx)
+	if err != nil {
+		return nil, err
+	}
+	names, _, err := s.Children(ctx, "/appended", zk.Linearizable)
+	return names, err
+}
+
 // TakeLease takes or renews a timed lease, and never releases it.
 func (m Member) TakeLease(ctx context.Context, d time.Duration) (bool, error) {
 	held, err := recipes.NewTimedLease(m.c.Member(0), "/lease", m.c.Member(0).ID(), d).Try(ctx)

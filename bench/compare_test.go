@@ -21,6 +21,7 @@ type workload struct {
 	name, op       string
 	callers, bytes int
 	where          placement
+	rate           float64 // of calls that arrive at random, per second; 0 means that each caller repeats its call
 }
 
 // placement says which processes have the callers.
@@ -70,6 +71,8 @@ func (r *contestant) run(tb testing.TB, w workload, turn int, while time.Duratio
 	callers := w.spread(turn, max(r.leader(), 0)) // during an election any process will do
 	for i, p := range r.all {
 		j := job{Op: w.op, Callers: callers[i], Bytes: w.bytes, Path: path, Addr: r.addrs[i], For: while}
+		j.Rate = w.rate * float64(callers[i]) / float64(w.callers)
+		j.Seed = uint64(turn*members + i) // in a turn, all systems get the same arrivals
 		if *traces != "" {
 			j.Trace = filepath.Join(*traces, fmt.Sprintf("%s, %s, %d.trace", r.name, w.name, i))
 		}
@@ -132,7 +135,11 @@ func compare(b *testing.B, workloads []workload, rounds int, systems []*contesta
 		if !regexp.MustCompile(*rows).MatchString(w.name) {
 			continue
 		}
-		scores := takeTurns(b, w, rounds, systems)
+		able := slices.DeleteFunc(slices.Clone(systems), func(r *contestant) bool { return r.can != nil && !r.can(w) })
+		for _, r := range able {
+			r.warmUp(b, w)
+		}
+		scores := takeTurns(b, w, rounds, time.Second, able)
 		fmt.Print("| ", w.name)
 		for _, name := range names {
 			fmt.Print(" | ", scores[name].cell(scores["ZooKeeper"]))
@@ -141,17 +148,15 @@ func compare(b *testing.B, workloads []workload, rounds int, systems []*contesta
 	}
 }
 
-// takeTurns returns the scores of the systems that can run a workload, by name.
-func takeTurns(b *testing.B, w workload, rounds int, systems []*contestant) map[string]*score {
-	systems = slices.DeleteFunc(slices.Clone(systems), func(r *contestant) bool { return r.can != nil && !r.can(w) })
+// takeTurns returns the scores of the systems in a workload, by name.
+func takeTurns(b *testing.B, w workload, rounds int, while time.Duration, systems []*contestant) map[string]*score {
 	scores := map[string]*score{}
 	for _, r := range systems {
-		r.warmUp(b, w)
 		scores[r.name] = &score{}
 	}
 	for turn := range rounds {
 		for _, r := range systems {
-			rate, tallies := r.run(b, w, turn, time.Second)
+			rate, tallies := r.run(b, w, turn, while)
 			s := scores[r.name]
 			s.rates = append(s.rates, rate)
 			s.tallies = append(s.tallies, tallies...)
@@ -180,7 +185,7 @@ func (s *score) cell(base *score) string {
 	if base != nil && base != s {
 		ratio = fmt.Sprintf(" (%.2f)", s.median()/base.median())
 	}
-	return fmt.Sprintf("%.0f%s, %.1f ms", s.median(), ratio, millis(p99Of(s.tallies)))
+	return fmt.Sprintf("%.0f%s, %.1f ms", s.median(), ratio, millis(quantileOf(s.tallies, 0.99)))
 }
 
 func TestLoneCallerIsPlacedByRole(t *testing.T) {
@@ -200,7 +205,7 @@ func TestP99OfTallies(t *testing.T) {
 	for i := range few {
 		few[i] = time.Duration(i + 1)
 	}
-	if got := p99Of([]tally{tallyOf(many), tallyOf(few)}); got < 98 || got > 100 { // call 9,999 of 10,100
+	if got := quantileOf([]tally{tallyOf(many), tallyOf(few)}, 0.99); got < 98 || got > 100 { // call 9,999 of 10,100
 		t.Errorf("p99: got %v, want 98 to 100", got)
 	}
 }
@@ -216,13 +221,15 @@ func TestWorkloadsMakeProgress(t *testing.T) {
 
 // try fails unless a workload makes progress. Each run is twice as long as the
 // last, because the first call may wait for a hundred flushes of a slow disk.
-func (r *contestant) try(t *testing.T, w workload, turn int) {
+// It returns the tallies of the last.
+func (r *contestant) try(t *testing.T, w workload, turn int) []tally {
 	t.Helper()
 	const longest = 30 * time.Second
 	for while := 100 * time.Millisecond; while < longest; while *= 2 {
-		if rate, _ := r.run(t, w, turn, while); rate > 0 {
-			return
+		if rate, tallies := r.run(t, w, turn, while); rate > 0 {
+			return tallies
 		}
 	}
 	t.Fatalf("%s: no %s in runs of up to %v", r.name, w.op, longest)
+	return nil
 }

@@ -24,12 +24,19 @@ type contestant struct {
 type lineup struct {
 	tb      testing.TB
 	started map[string]*contestant // by setup.System
+	links   *links                 // between the members of zk, etcd and ZooKeeper; nil if they connect directly
 }
 
 // startContestants leaves out ZooKeeper if it is not installed.
-func startContestants(tb testing.TB, names ...string) (all []*contestant) {
+func startContestants(tb testing.TB, names ...string) []*contestant {
 	tb.Helper()
-	l := lineup{tb, map[string]*contestant{}}
+	return startLinked(tb, nil, names...)
+}
+
+// startLinked is startContestants with links between the members.
+func startLinked(tb testing.TB, between *links, names ...string) (all []*contestant) {
+	tb.Helper()
+	l := lineup{tb, map[string]*contestant{}, between}
 	missing := zookeeper.Installed()
 	for _, name := range names {
 		if name == "ZooKeeper" && missing != nil {
@@ -61,7 +68,7 @@ func (l lineup) start(name string) (r contestant) {
 		r.all = l.system(name).all
 		r.can = func(w workload) bool { return w.op == "write" && w.callers == 1 }
 	case "ZooKeeper":
-		servers := openZooKeeper(l.tb, members)
+		servers := l.zooKeeper()
 		r = contestant{all: l.system("").all, addrs: clientAddrs(servers)}
 		r.leader = func() int { return slices.IndexFunc(servers, zooKeeperLeads) }
 		r.warmUpJava(l.tb)
@@ -74,13 +81,24 @@ func (l lineup) start(name string) (r contestant) {
 // system returns the processes of a system, with the callers inside them.
 func (l lineup) system(name string) contestant {
 	if l.started[name] == nil {
-		all, addrs := startAll(l.tb, name, members)
+		setups := newSetups(l.tb, name, members)
+		if l.links != nil && (name == "zk" || name == "etcd") {
+			l.links.insert(setups)
+		}
+		all, addrs := startSetups(l.tb, setups)
 		leader := func() int {
 			return slices.IndexFunc(all, func(p process) bool { return p.leads(l.tb) })
 		}
 		l.started[name] = &contestant{all: all, addrs: addrs, leader: leader}
 	}
 	return *l.started[name]
+}
+
+func (l lineup) zooKeeper() []*zookeeper.Server {
+	if l.links != nil {
+		return l.links.openZooKeeper()
+	}
+	return openZooKeeper(l.tb, members)
 }
 
 func zooKeeperLeads(s *zookeeper.Server) bool {

@@ -9,11 +9,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/trace"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -30,6 +32,7 @@ type setup struct {
 	Dir     string
 	Peers   []string // where members reach each other
 	Clients []string // where clients reach them
+	Listen  string   // where this member listens, if its address in Peers is a relay's
 }
 
 // job is what the callers in one process are to do for a while.
@@ -40,7 +43,9 @@ type job struct {
 	Path    string // unique to this job
 	Addr    string // the servers that clients connect to
 	For     time.Duration
-	Trace   string // a file for an execution trace, or ""
+	Trace   string  // a file for an execution trace, or ""
+	Rate    float64 // see workload
+	Seed    uint64  // of the arrivals
 }
 
 // place is where callers run.
@@ -57,6 +62,12 @@ type session interface {
 	lock(path string) func() error // acquires and releases it
 	queue(path string) (put, take func() error)
 	close()
+}
+
+// reader is a session that has linearizable reads.
+type reader interface {
+	// read may use spare, which is another session on the same server.
+	read(path string, spare session) error
 }
 
 // serveJobs is the main function of a process. It prints "ready" when it can
@@ -118,7 +129,11 @@ func (j job) serve(p place, lines *bufio.Scanner) error {
 	}
 	fmt.Println("ready")
 	lines.Scan()
-	done, err := j.run(callers, func() {
+	run := j.run
+	if j.Rate > 0 {
+		run = j.runAtRandom
+	}
+	done, err := run(callers, func() {
 		cancel()
 		for _, s := range sessions {
 			s.close()
@@ -146,8 +161,8 @@ func tallyOf(took []time.Duration) tally {
 	return t
 }
 
-// p99Of returns the 99th percentile of the calls of all tallies.
-func p99Of(tallies []tally) time.Duration {
+// quantileOf returns the latency that a share of the calls of all tallies do not exceed.
+func quantileOf(tallies []tally, share float64) time.Duration {
 	calls, weights := 0.0, map[time.Duration]float64{}
 	for _, t := range tallies {
 		calls += float64(t.Calls)
@@ -158,7 +173,7 @@ func p99Of(tallies []tally) time.Duration {
 	below := 0.0
 	for _, d := range slices.Sorted(maps.Keys(weights)) {
 		below += weights[d]
-		if below >= 0.99*calls {
+		if below >= share*calls {
 			return d
 		}
 	}
@@ -195,6 +210,17 @@ func (j job) callers(ctx context.Context, p place) (do []func() error, sessions 
 				return nil, nil, err
 			}
 			do = append(do, func() error { return s.set(path, value) })
+		case "read":
+			spare, err := p.connect(ctx, j.Addr)
+			if err != nil {
+				return nil, nil, err
+			}
+			sessions = append(sessions, spare)
+			path := fmt.Sprintf("%s-%d-%d", j.Path, os.Getpid(), i)
+			if err := cmp.Or(s.create(path), s.set(path, value)); err != nil {
+				return nil, nil, err
+			}
+			do = append(do, func() error { return s.(reader).read(path, spare) })
 		case "lock":
 			do = append(do, s.lock(j.Path))
 		case "queue":
@@ -273,6 +299,45 @@ func (j job) run(callers []func() error, end func()) (tally, error) {
 	return done, err
 }
 
+// runAtRandom is run for calls that arrive as a Poisson process, whether or not
+// earlier ones have returned. A call's latency counts from its planned arrival,
+// and every call may finish, so that a stall cannot hide the calls that it delays.
+func (j job) runAtRandom(callers []func() error, end func()) (tally, error) {
+	defer end()
+	clock, err := newAlarm()
+	if err != nil {
+		return tally{}, err
+	}
+	defer clock.close()
+	var (
+		calls  sync.WaitGroup
+		mu     sync.Mutex // guards took and failed
+		took   []time.Duration
+		failed error
+	)
+	random := rand.New(rand.NewPCG(j.Seed, 0))
+	gap := func() time.Duration { return time.Duration(random.ExpFloat64() / j.Rate * float64(time.Second)) }
+	began, warmUp := time.Now(), j.For/5
+	for n, at := 0, gap(); at < warmUp+j.For; n, at = n+1, at+gap() {
+		planned := began.Add(at)
+		if err = clock.waitUntil(planned); err != nil {
+			break
+		}
+		calls.Go(func() {
+			err := callers[n%len(callers)]()
+			latency := time.Since(planned)
+			mu.Lock()
+			defer mu.Unlock()
+			failed = cmp.Or(failed, err)
+			if at >= warmUp {
+				took = append(took, latency)
+			}
+		})
+	}
+	calls.Wait()
+	return tallyOf(took), cmp.Or(err, failed)
+}
+
 // newSetups describes the n members of a new ensemble.
 func newSetups(tb testing.TB, system string, n int) (all []setup) {
 	tb.Helper()
@@ -281,7 +346,7 @@ func newSetups(tb testing.TB, system string, n int) (all []setup) {
 		peers, clients = append(peers, testproc.FreeAddr(tb)), append(clients, testproc.FreeAddr(tb))
 	}
 	for i := range n {
-		all = append(all, setup{system, i, tb.TempDir(), peers, clients})
+		all = append(all, setup{System: system, N: i, Dir: tb.TempDir(), Peers: peers, Clients: clients})
 	}
 	return all
 }
@@ -293,7 +358,12 @@ type process struct{ *testproc.Process }
 // returns them with the addresses for their clients.
 func startAll(tb testing.TB, system string, n int) (all []process, clients []string) {
 	tb.Helper()
-	setups := newSetups(tb, system, n)
+	return startSetups(tb, newSetups(tb, system, n))
+}
+
+// startSetups is startAll for the given members.
+func startSetups(tb testing.TB, setups []setup) (all []process, clients []string) {
+	tb.Helper()
 	for _, s := range setups {
 		cmd := jobsCommand(s)
 		// etcd's client warns about each call that is canceled at the end of

@@ -3,6 +3,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,6 +56,9 @@ type member struct {
 // config is the configuration of zk's member.
 func (s setup) config() zk.Config {
 	cfg := zk.Config{ID: fmt.Sprint("m", s.N), Dir: s.Dir, Addr: s.Peers[s.N]}
+	if s.Listen != "" {
+		cfg.Addr, cfg.Advertise = s.Listen, s.Peers[s.N]
+	}
 	for i, addr := range s.Peers {
 		cfg.Peers = append(cfg.Peers, zk.Peer{ID: fmt.Sprint("m", i), Addr: addr, Voter: true})
 	}
@@ -109,6 +113,11 @@ func (s *inside) create(path string) error {
 
 func (s *inside) set(path string, value []byte) error {
 	_, err := s.s.Set(s.ctx, path, value, zk.AnyVersion)
+	return err
+}
+
+func (s *inside) read(path string, _ session) error {
+	_, _, err := s.s.Get(s.ctx, path, zk.Linearizable)
 	return err
 }
 
@@ -176,6 +185,16 @@ func (s *client) set(path string, value []byte) error {
 	return err
 }
 
+// read syncs first, because a server answers from its own copy. It then reads in
+// the spare session: in this one it would wait for the syncs of later calls.
+func (s *client) read(path string, spare session) error {
+	if _, err := s.c.Sync(path); err != nil {
+		return err
+	}
+	_, _, err := spare.(*client).c.Get(path)
+	return err
+}
+
 func (s *client) lock(path string) func() error {
 	l := gozk.NewLock(s.c, path, openACL)
 	return func() error {
@@ -233,7 +252,7 @@ func (s setup) openEtcd() (place, error) {
 	at := func(host string) []url.URL { return []url.URL{{Scheme: "http", Host: host}} }
 	cfg := embed.NewConfig()
 	cfg.Name, cfg.Dir, cfg.LogLevel, cfg.LogOutputs = fmt.Sprint("e", s.N), s.Dir, "error", []string{"/dev/null"}
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = at(s.Peers[s.N]), at(s.Peers[s.N])
+	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = at(cmp.Or(s.Listen, s.Peers[s.N])), at(s.Peers[s.N])
 	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = at(s.Clients[s.N]), at(s.Clients[s.N])
 	var cluster []string
 	for i, addr := range s.Peers {
@@ -278,6 +297,11 @@ func (s *lease) create(path string) error { return s.set(path, nil) }
 
 func (s *lease) set(path string, value []byte) error {
 	_, err := s.c.Put(s.ctx, path, string(value))
+	return err
+}
+
+func (s *lease) read(path string, _ session) error {
+	_, err := s.c.Get(s.ctx, path)
 	return err
 }
 

@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,23 +24,19 @@ type links struct {
 	tb        testing.TB
 	ctx       context.Context
 	running   sync.WaitGroup
-	roundTrip atomic.Int64
+	roundTrip time.Duration
 }
 
 // newLinks returns links that close with the test, after the members that were started later.
 func newLinks(tb testing.TB, roundTrip time.Duration) *links {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &links{tb: tb, ctx: ctx}
-	l.setRoundTrip(roundTrip)
+	l := &links{tb: tb, ctx: ctx, roundTrip: roundTrip}
 	tb.Cleanup(func() {
 		cancel()
 		l.running.Wait()
 	})
 	return l
 }
-
-// setRoundTrip also applies to open connections.
-func (l *links) setRoundTrip(d time.Duration) { l.roundTrip.Store(int64(d)) }
 
 // insert puts a relay in front of each member. The setups share their Peers.
 func (l *links) insert(setups []setup) {
@@ -168,7 +163,7 @@ func (l *links) carry(from, to net.Conn) {
 			if err != nil {
 				return
 			}
-			due := time.Now().Add(time.Duration(l.roundTrip.Load() / 2))
+			due := time.Now().Add(l.roundTrip / 2)
 			chunks <- chunk{bytes.Clone(buf[:n]), due}
 		}
 	})
@@ -196,30 +191,27 @@ func TestRelayDelaysAndKeepsBytes(t *testing.T) {
 			io.Copy(c, c)
 		}
 	})
-	between := newLinks(t, 0)
-	c, err := net.Dial("tcp", between.relay(server.Addr().String()))
+	const roundTrip = 50 * time.Millisecond
+	c, err := net.Dial("tcp", newLinks(t, roundTrip).relay(server.Addr().String()))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(time.Minute))
 	random := rand.NewChaCha8([32]byte{})
-	for _, roundTrip := range []time.Duration{2 * time.Millisecond, 50 * time.Millisecond} {
-		between.setRoundTrip(roundTrip)
-		for _, size := range []int{1, 100, 4*maxChunkBytes + 1} {
-			sent, got := make([]byte, size), make([]byte, size)
-			random.Read(sent)
-			began := time.Now()
-			work.Go(func() { c.Write(sent) }) // if it fails, so does the read
-			if _, err := io.ReadFull(c, got); err != nil {
-				t.Fatal(err)
-			}
-			if took := time.Since(began); took < roundTrip {
-				t.Errorf("the echo of %d bytes took %v, want at least %v", size, took, roundTrip)
-			}
-			if !bytes.Equal(got, sent) {
-				t.Errorf("the echo of %d bytes differs, want the same bytes", size)
-			}
+	for _, size := range []int{1, 100, 4*maxChunkBytes + 1} {
+		sent, got := make([]byte, size), make([]byte, size)
+		random.Read(sent)
+		began := time.Now()
+		work.Go(func() { c.Write(sent) }) // if it fails, so does the read
+		if _, err := io.ReadFull(c, got); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); took < roundTrip {
+			t.Errorf("the echo of %d bytes took %v, want at least %v", size, took, roundTrip)
+		}
+		if !bytes.Equal(got, sent) {
+			t.Errorf("the echo of %d bytes differs, want the same bytes", size)
 		}
 	}
 }

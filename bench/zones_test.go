@@ -35,8 +35,8 @@ var zonesWorkloads = []workload{
 // their member. All run on this machine, with fsync on, and take turns. A table for each round trip has the median and
 // the 99th percentile of the latencies of all rounds, and for many callers the median rate.
 //
-// The same processes serve all round trips, so that Java's compiler needs its minute of writes only once. Each system
-// also gets some seconds of reads, and a round of each row that does not count.
+// Each round trip has processes of its own, because zk remembers how near its members were. Each system first gets
+// some seconds of reads, and a round of each row that does not count. Java's compiler gets a minute of writes.
 func BenchmarkZones(b *testing.B) {
 	if runtime.GOOS != "linux" {
 		b.Skip("SKIPPED: the delays and arrivals need Linux's precise timers")
@@ -58,27 +58,27 @@ func BenchmarkZones(b *testing.B) {
 	if *zonesRounds < 1 || *zonesFor <= 0 {
 		b.Fatalf("got %d rounds of %v, want both above zero", *zonesRounds, *zonesFor)
 	}
-	between := newLinks(b, roundTrips[0])
-	systems := startLinked(b, between, names...)
+	for _, d := range roundTrips {
+		b.Run(d.String(), func(b *testing.B) { compareLatencies(b, d, startLinked(b, newLinks(b, d), names...)) })
+	}
+}
+
+// compareLatencies prints the table of one round trip.
+func compareLatencies(b *testing.B, roundTrip time.Duration, systems []*contestant) {
+	fmt.Printf("\n| round trip of %v: p50 / p99 in ms", roundTrip)
 	for _, r := range systems {
 		r.run(b, workload{op: "read", callers: 30}, 0, 3*time.Second)
+		fmt.Print(" | ", r.name)
 	}
-	for _, d := range roundTrips {
-		between.setRoundTrip(d)
-		fmt.Printf("\n| round trip of %v: p50 / p99 in ms", d)
+	fmt.Printf(" |\n|---%s|\n", strings.Repeat("|--:", len(systems)))
+	for _, w := range zonesWorkloads {
+		takeTurns(b, w, 1, *zonesFor, systems) // the warm-up
+		scores := takeTurns(b, w, *zonesRounds, *zonesFor, systems)
+		fmt.Print("| ", w.name)
 		for _, r := range systems {
-			fmt.Print(" | ", r.name)
+			fmt.Print(" | ", scores[r.name].latencyCell(w))
 		}
-		fmt.Printf(" |\n|---%s|\n", strings.Repeat("|--:", len(systems)))
-		for _, w := range zonesWorkloads {
-			takeTurns(b, w, 1, *zonesFor, systems) // the warm-up
-			scores := takeTurns(b, w, *zonesRounds, *zonesFor, systems)
-			fmt.Print("| ", w.name)
-			for _, r := range systems {
-				fmt.Print(" | ", scores[r.name].latencyCell(w))
-			}
-			fmt.Println(" |")
-		}
+		fmt.Println(" |")
 	}
 }
 

@@ -299,6 +299,17 @@ func TestShortJobsFlowBesideLongOnesOnABusyHost(t *testing.T) {
 	})
 }
 
+// Q-L8. The host's own delay is accepted, but not what the jobs would add to it.
+func TestComputingJobsStayFewOnABusyHost(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		h.own.Store(50)
+		h.put(600, cpuJob{CPU: 100 * time.Millisecond})
+		defer h.work(100)()
+		time.Sleep(time.Minute)
+		h.wantFor(30*time.Second, "computing", &h.computing, 1, 40)
+	})
+}
+
 // Q-L8
 func TestAcceptedDelayEndsWithTheHostsLoad(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {

@@ -43,6 +43,7 @@ type leadership struct {
 
 	leases    *lease.Table  // owned by Leases
 	appending appending     // owned by Writer
+	termCalls sync.Map      // owned by ReadIndex
 	changes   changeState   // owned by changer
 	joins     *joinQueue    // owned by Membership
 	transfer  transferState // owned by transferer

@@ -25,6 +25,10 @@ const (
 	// would lose a round trip, or seconds, by waiting for the end of one.
 	maxRounds = 4
 
+	// maxTermCalls is how many calls of rounds are under way to one voter. Those to a distant
+	// voter outlast their rounds, and would otherwise take all connections from other calls.
+	maxTermCalls = 2 * maxRounds
+
 	// maxCatchUp is how long a local read waits for entries that are committed.
 	maxCatchUp = time.Millisecond
 
@@ -250,6 +254,13 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 		if id == n.cfg.ID {
 			return n.store.Term() == l.term
 		}
+		calls := l.termCallsTo(id)
+		select {
+		case calls <- struct{}{}:
+			defer func() { <-calls }()
+		case <-ctx.Done():
+			return false
+		}
 		// Canceling a call closes its connection, so this one may outlast the round.
 		calling, cancel := n.load.WithTimeout(l.ctx, roundTimeout+r.peers.linkAllowance(id))
 		defer cancel()
@@ -265,6 +276,15 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 		return 0, l.orDeposed(cmp.Or(wait.Cause(ctx), errNotLeader))
 	}
 	return r.awaitApplied(ctx, l, committed)
+}
+
+// termCallsTo returns a channel that holds a token for each call of a round to a voter.
+func (l *leadership) termCallsTo(id string) chan struct{} {
+	calls, ok := l.termCalls.Load(id)
+	if !ok {
+		calls, _ = l.termCalls.LoadOrStore(id, make(chan struct{}, maxTermCalls))
+	}
+	return calls.(chan struct{})
 }
 
 // awaitApplied returns the leader's zxid once it has applied the log up to a commit index.

@@ -126,6 +126,22 @@ func TestRandomReadsDoNotWaitForTheRoundBefore(t *testing.T) {
 	})
 }
 
+// Rounds end with the nearer voter, and begin more often than the distant one can answer.
+func TestReadsLeaveConnectionsToADistantVoter(t *testing.T) {
+	farApart(t, 0, func(t *testing.T, network *memnet.Network, a, _, _ *member) {
+		const distant = 6 * farTrip
+		network.Slow("a", "c", (distant-farTrip)/2)
+		var reads timings
+		defer reads.Wait()
+		reads.atRandom(t, 1, 3000, 3*time.Millisecond, func() error { return a.Reads.Barrier(t.Context()) })
+		time.Sleep(8 * time.Second)
+		began := time.Now()
+		if _, err := a.peers.call(t.Context(), "c", kindStatus, nil); err != nil || time.Since(began) > 2*distant {
+			t.Errorf("another call: %v after %v, want an answer within %v", err, time.Since(began), 2*distant)
+		}
+	})
+}
+
 // stream starts n sequential creates, one every few milliseconds, and calls halfway between
 // two of them. It returns the errors in the order of the calls, which must be that of the answers.
 // The znodes must have the next sequence numbers.

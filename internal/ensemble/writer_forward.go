@@ -34,7 +34,7 @@ type forwarding struct {
 	timeout *time.Timer
 }
 
-// receipt says that the leader of a term has this member's batches up to a number.
+// receipt names a batch that has got a response. Earlier ones have then usually arrived too.
 type receipt struct{ term, number uint64 }
 
 // forward sends a batch to the leader. If an earlier copy is still coming in there, that

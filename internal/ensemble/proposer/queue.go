@@ -318,7 +318,7 @@ func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, g
 	}
 	if last {
 		p.acked, b.behind = number, len(p.queue)
-		p.inflight.took, p.inflight.answered = time.Since(b.packed), time.Now()
+		p.inflight.noteApplied()
 		p.dropLocked(1)
 	}
 	p.mu.Unlock()

@@ -22,7 +22,9 @@ const (
 	// MaxInflight is how many batches a member has in flight at most.
 	MaxInflight = 8
 
-	// No batch follows others that have so many bytes together.
+	// No batch follows others that have more bytes than the links have lately carried in
+	// a second, within these bounds. They would share a low-bandwidth link, and time out.
+	minInflightBytes = 32 << 10
 	maxInflightBytes = MaxInflight * state.MaxBatchBytes
 
 	// maxTrips is how many round trips a batch may take, and still count as waiting for the links.
@@ -40,7 +42,8 @@ const (
 type window struct {
 	batches     []*Inflight   // the oldest first
 	took        time.Duration // the last one that was applied
-	answered    time.Time     // when that was applied
+	rate        float64       // its bytes for each second of that
+	answered    time.Time     // when it was applied
 	prompt      float64       // the share of recent calls that came within maxLinger of an answer
 	unorderedIn uint64        // the last term in which one has overtaken another in the log
 }
@@ -68,6 +71,14 @@ func (w *window) noteCall(at time.Time) {
 	if n := len(w.batches); n > 0 && w.batches[n-1].followed.IsZero() {
 		w.batches[n-1].followed = at
 	}
+}
+
+// noteApplied records that the oldest batch has its results.
+func (w *window) noteApplied() {
+	b := w.oldest()
+	w.answered = time.Now()
+	w.took = w.answered.Sub(b.packed)
+	w.rate = float64(len(b.Data)) / w.took.Seconds()
 }
 
 // dropLocked takes the n oldest batches out of the window.
@@ -124,21 +135,21 @@ func (p *Proposer) mayOverlap(trip time.Duration) bool {
 	if len(p.queue) == 0 || len(w.batches) == 0 {
 		return false
 	}
-	room := len(w.batches) < MaxInflight && w.bytes() < maxInflightBytes && w.unorderedIn < p.cfg.Term()
+	room := len(w.batches) < MaxInflight && float64(w.bytes()) < min(max(w.rate, minInflightBytes), maxInflightBytes)
 	quick := max(w.took, time.Since(w.oldest().packed)) <= maxTrips*trip
 	full := len(p.queue) >= state.MaxBatchRequests || p.bytes >= state.MaxBatchBytes
-	return room && quick && (full || w.prompt < mostlyPrompt)
+	return room && quick && (full || w.prompt < mostlyPrompt) && w.unorderedIn < p.cfg.Term()
 }
 
-// Ignored reports that the state has passed over a batch. If that has overtaken another,
+// Ignored reports that the state has passed over a batch in a term. If it has overtaken another,
 // it is sent again once it is the oldest. A leader of an earlier release lets that
 // happen, and gets one batch at a time for the rest of its term.
-func (p *Proposer) Ignored(number uint64) {
+func (p *Proposer) Ignored(number, term uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, b := range p.inflight.batches {
 		if i > 0 && b.Number == number {
-			b.void, p.inflight.unorderedIn = true, p.cfg.Term()
+			b.void, p.inflight.unorderedIn = true, term
 		}
 	}
 }

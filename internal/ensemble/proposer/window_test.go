@@ -96,15 +96,36 @@ func TestWindowHasBounds(t *testing.T) {
 		p.apply(1, 1)
 		p.wantSent("ij9")
 	})
-	withFarProposer(t, nil, func(p *farProposer) {
-		p.write("abc", maxInflightBytes/2)
-		p.wantSent("a1 b2")
-	})
 	withFarProposer(t, func(cfg *Config) { cfg.RoundTrip = nil }, func(p *farProposer) {
 		p.write("abc", 1)
 		p.wantSent("a1")
 		p.apply(1, 1)
 		p.wantSent("bc2")
+	})
+}
+
+func TestLargeBatchesOverlapOnceTheLinksHaveCarriedOne(t *testing.T) {
+	withFarProposer(t, nil, func(p *farProposer) {
+		p.write("abcd", maxInflightBytes/2)
+		p.wantSent("a1")
+		p.apply(1, 1)
+		p.wantSent("b2 c3")
+	})
+}
+
+// tightGate has ample room while at most so many bytes are in flight. Otherwise it refuses a call.
+type tightGate int
+
+func (g tightGate) Ample(inflight int) bool  { return inflight <= int(g) }
+func (tightGate) Admit([]*Call) (int, error) { return 0, state.ErrNoSpace }
+
+func TestBatchWaitsForThoseInFlightIfSpaceIsShort(t *testing.T) {
+	withFarProposer(t, func(cfg *Config) { cfg.Gate = tightGate(1500) }, func(p *farProposer) {
+		p.write("abc", 1000)
+		p.wantSent("a1 b2")
+		p.apply(1, 1)
+		p.apply(2, 1)
+		p.wantSent("c3")
 	})
 }
 
@@ -139,13 +160,13 @@ func TestOnlyOldestBatchIsResentUntilATermBegins(t *testing.T) {
 func TestBatchThatHasOvertakenIsResent(t *testing.T) {
 	withFarProposer(t, nil, func(p *farProposer) {
 		p.write("ab", 1)
-		p.Ignored(2)
+		p.Ignored(2, 1)
 		p.wantSent("a1 b2")
 		p.apply(1, 1)
 		p.write("c", 1)
 		p.wantSent("b2")
 		p.apply(2, 1)
-		p.Ignored(2) // a second copy
+		p.Ignored(2, 1) // a second copy
 		p.write("de", 1)
 		p.wantSent("c3")
 		p.term.Add(1)

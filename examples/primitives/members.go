@@ -9,8 +9,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// join keeps an ephemeral znode at path while work runs. If the znode may be gone,
-// it cancels the context of work, and fails.
+// join keeps an ephemeral znode at path while work runs. If ctx ends or the znode may
+// be gone, it cancels the context of work, and returns the reason.
 func join(ctx context.Context, s *zk.Session, path string, work func(context.Context) error) (err error) {
 	z, err := s.Create(ctx, path, nil, zk.Ephemeral|zk.Parents)
 	if err == nil || zk.MaybeApplied(err) {

@@ -26,7 +26,8 @@
 // server first if its requests use the member. It closes its listener, so
 // nobody can dial the member any more. Open connections stay, and the member dials
 // the connections that the others need to reach it. A member of an earlier
-// release cannot use those: while one runs, shut down the member first.
+// release cannot use those: while one runs, shut down the member first. Do so too if
+// more than three instances stop together, or an observer's last jobs may run again.
 //
 // # Security
 //

@@ -22,8 +22,8 @@ const (
 	// MaxInflight is how many batches a member has in flight at most.
 	MaxInflight = 8
 
-	// No batch follows others that have more bytes than the links have lately carried in
-	// a second, within these bounds. They would share a low-bandwidth link, and time out.
+	// No batch follows others that have more bytes than a second carries at the last
+	// batch's rate, within these bounds. They would share a low-bandwidth link, and time out.
 	minInflightBytes = 32 << 10
 	maxInflightBytes = MaxInflight * state.MaxBatchBytes
 

@@ -111,6 +111,13 @@ func TestLargeBatchesOverlapOnceTheLinksHaveCarriedOne(t *testing.T) {
 		p.apply(1, 1)
 		p.wantSent("b2 c3")
 	})
+	withFarProposer(t, nil, func(p *farProposer) {
+		p.write("a", 10<<10)
+		time.Sleep(time.Second / 10)
+		p.apply(1, 1)
+		p.write("bcde", 40<<10)
+		p.wantSent("a1 b2 c3 d4")
+	})
 }
 
 // tightGate has ample room while at most so many bytes are in flight. Otherwise it refuses a call.

@@ -64,9 +64,6 @@ func (c *clock) restored(taken, newest int64) {
 	c.with(func(line *timeline, now int64) { line.restore(now, taken, newest) })
 }
 
-// now returns the timestamp of an entry that is proposed now.
-func (c *clock) now() int64 { return c.stamp(0).Now }
-
 // stamp returns the times for an entry that is proposed now. applied is the state's
 // timestamp.
 func (c *clock) stamp(applied int64) (stamp state.Stamp) {

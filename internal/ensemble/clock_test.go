@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -132,4 +133,26 @@ func TestTimestampsFollowMedianClock(t *testing.T) {
 			})
 		}
 	}, func(p *plan) { p.Now = func() time.Time { return time.Now().Add(off[p.ID]) } })
+}
+
+// The next leader might not make the jump, and a member's time never goes back (D19).
+func TestMembersHearOfAJumpOnlyOnceItIsCommitted(t *testing.T) {
+	var off atomic.Int64
+	inBubble(t, func(t *testing.T, _ context.Context, _ *memnet.Network, a, b, _ *member) {
+		wantHeard := func(want bool) {
+			t.Helper()
+			time.Sleep(3 * pollEvery)
+			for _, m := range []*member{a, b} {
+				if got := time.Until(time.UnixMilli(m.plainMachine.heard.Load())) > time.Minute; got != want {
+					t.Errorf("%s has heard of the jump: %t, want %t", m.cfg.ID, got, want)
+				}
+			}
+		}
+		a.plainMachine.slow.Store(int64(4 * pollEvery))
+		off.Store(int64(time.Hour))
+		wantHeard(false)
+		a.plainMachine.slow.Store(0)
+		time.Sleep(2 * pollEvery)
+		wantHeard(true)
+	}, func(p *plan) { p.Now = func() time.Time { return time.Now().Add(time.Duration(off.Load())) } })
 }

@@ -305,7 +305,7 @@ func (h *health) pollBodies() pollBody {
 	return func(id string, expectedList uint64) []byte {
 		var stamp int64
 		if l := h.node.leadership.Load(); l != nil {
-			stamp = l.clock.now()
+			stamp = l.committedTime()
 		}
 		news := full
 		switch {

@@ -152,6 +152,18 @@ func (l *leadership) stamp() state.Stamp {
 	return st
 }
 
+// committedTime returns the time to tell the members, or 0 while it includes a jump that may not
+// be committed. The next leader might not make that jump, and a member's time never goes back.
+func (l *leadership) committedTime() int64 {
+	var applied int64
+	var term uint64
+	l.node.machine.Read(func(st *state.State) { applied, term = st.Now, st.Term })
+	if st := l.clock.stamp(applied); term >= l.term && st.ClockStep == (state.ClockStep{}) {
+		return st.Now
+	}
+	return 0
+}
+
 // append hands a command to raft, behind the epoch.
 func (l *leadership) append(data []byte) raft.Future {
 	select {

@@ -36,6 +36,7 @@ func TestMain(m *testing.M) {
 type plainMachine struct {
 	slow      atomic.Int64 // how long it takes to apply part of a batch, and again to return
 	slowStamp atomic.Int64 // how long the next stamp of an entry takes
+	heard     atomic.Int64 // the time that a leader has last told
 
 	mu      sync.RWMutex // guards the fields below
 	st      *state.State
@@ -148,7 +149,7 @@ func (b *plainMachine) Checkpoint() state.Checkpoint {
 	return state.Checkpoint{}
 }
 
-func (b *plainMachine) HeardTime(int64) {}
+func (b *plainMachine) HeardTime(now int64) { b.heard.Store(now) }
 
 func (b *plainMachine) Now() (now int64) {
 	b.Read(func(st *state.State) { now = st.Now + time.Since(b.stamped).Milliseconds() })

@@ -123,7 +123,7 @@ func (p *pilot) steerClock(l *leadership, answers map[string]serverStats) {
 		return
 	}
 	outdated := l.clock.steer(goal, slices.Max(clocks))
-	p.node.machine.HeardTime(l.clock.now())
+	p.node.machine.HeardTime(l.committedTime())
 	if stored, recorded := p.node.appliedAhead(); recorded {
 		off := l.stamp().Ahead - stored
 		outdated = outdated || max(off, -off) > gapMillis

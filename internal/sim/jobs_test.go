@@ -151,6 +151,17 @@ func (c *jobsCheck) redrive(ctx context.Context, s *zk.Session, random *rand.Ran
 	}
 }
 
+// znodesBelow describes a subtree.
+func znodesBelow(s *zk.Session, path string) (text string) {
+	for z, err := range s.Walk(context.Background(), path) {
+		if err != nil {
+			return text + " " + err.Error()
+		}
+		text += fmt.Sprintf("\n%s, owner %v, modified %v: %q", z.Path, z.Stat.EphemeralOwner, z.Stat.Mtime, z.Data)
+	}
+	return text
+}
+
 // finish works until the queue is empty, which it never is if a job is
 // redelivered forever (Q-S9). Then every job must be done or dead, once.
 func (c *jobsCheck) finish(ctx context.Context, s *zk.Session) error {
@@ -159,7 +170,7 @@ func (c *jobsCheck) finish(ctx context.Context, s *zk.Session) error {
 		c.work(some, s)
 		cancel()
 		if err := s.Sync(ctx); err != nil {
-			return fmt.Errorf("the queue does not become empty: %w", err)
+			return fmt.Errorf("the queue does not become empty: %w; it has:%s", err, znodesBelow(s, jobsPath))
 		}
 		if n, err := c.queue(s, jobsPath).Len(ctx); n == 0 && err == nil {
 			break

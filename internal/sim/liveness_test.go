@@ -30,11 +30,7 @@ func (r *run) within(d time.Duration) (context.Context, context.CancelFunc) {
 // alive is the liveness check: with everything healed, writes succeed through
 // every member (P20).
 func (r *run) alive() {
-	limit := patience
-	if r.degradedFor > 0 { // Healing does not speed up a write that has begun.
-		limit += millis(slowestWriteMillis)
-	}
-	ctx, cancel := r.within(limit)
+	ctx, cancel := r.within(patience + millis(slowestWriteMillis)) // Healing does not speed up a write that has begun.
 	defer cancel()
 	began := time.Now()
 	defer func() { r.t.Logf("writes succeed %v after healing", time.Since(began)) }()

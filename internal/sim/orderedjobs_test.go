@@ -156,7 +156,7 @@ func (c *orderedCheck) finish(ctx context.Context, s *zk.Session) error {
 		cancel()
 		left, _ = q.Len(ctx)
 		if err != nil || ctx.Err() != nil {
-			return fmt.Errorf("the queue does not become empty: %w", errors.Join(err, ctx.Err()))
+			return fmt.Errorf("the queue does not become empty: %w; it has:%s", errors.Join(err, ctx.Err()), znodesBelow(s, orderedPath))
 		}
 	}
 	c.mu.Lock()

@@ -115,8 +115,10 @@ func TestLargeBatchesOverlapOnceTheLinksHaveCarriedOne(t *testing.T) {
 		p.write("a", 10<<10)
 		time.Sleep(time.Second / 10)
 		p.apply(1, 1)
-		p.write("bcde", 40<<10)
-		p.wantSent("a1 b2 c3 d4")
+		for _, step := range [][2]string{{"b", "a1 b2"}, {"c", "c3"}, {"d", "d4"}, {"e", ""}} {
+			p.write(step[0], 40<<10)
+			p.wantSent(step[1])
+		}
 	})
 }
 

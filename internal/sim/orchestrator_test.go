@@ -250,7 +250,9 @@ func (o *orchestrator) rollingUpdate(pods []*pod, empty bool, stopped func()) {
 		}
 		o.terminate(p)
 		stopped()
-		if empty {
+		// Beside a member that has crashed, a voter with a disk may keep its vote without an error (D38).
+		crashed := slices.ContainsFunc(o.running(), func(other *pod) bool { return !o.c.Up(other.slot) })
+		if empty && !crashed {
 			o.deleteVolume(p)
 		}
 		o.reconcile()

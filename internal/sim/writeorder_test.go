@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/zk/zk"
@@ -76,4 +77,15 @@ func checkWriteOrder(paths []string) error {
 		bursts[burst] = append(bursts[burst], w)
 	}
 	return nil
+}
+
+func TestWriteOrderCheckFindsASwap(t *testing.T) {
+	for paths, swapped := range map[string]bool{
+		"/a.9-0000000001 /b.8-0000000002 /a.10-0000000010": false,
+		"/a.9-0000000010 /a.10-0000000008":                 true,
+	} {
+		if err := checkWriteOrder(strings.Fields(paths)); (err != nil) != swapped {
+			t.Errorf("%s: got %v, want an error: %t", paths, err, swapped)
+		}
+	}
 }

@@ -168,7 +168,7 @@ func (s *Session) endedBy(rec *state.Session) state.Code {
 
 // end ends the session's watches, and then its lease.
 func (s *Session) end(why state.Code) {
-	s.m.Watches.EndSession(&s.watcher, why == state.ErrSessionExpired)
+	s.m.Watches.EndSession(&s.watcher, why)
 	s.Finish(why, nil)
 }
 

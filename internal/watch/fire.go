@@ -119,7 +119,7 @@ func (t *Table) notifyAt(l *list, path string, ev Event, acl *state.AccessList) 
 	listening := false
 	for e := c.first; e != nil; {
 		next, r := e.next, e.to
-		if r.watcher.over || r.missed == t.batch {
+		if r.watcher.endedBy != 0 || r.missed == t.batch {
 			e = next
 			continue
 		}

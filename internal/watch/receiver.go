@@ -123,9 +123,9 @@ type Watcher struct {
 	ids   *atomic.Pointer[[]state.Identity]
 
 	receivers map[*Receiver]struct{}
-	weight    int // of its watches
-	over      bool
-	lastACL   struct { // mayRead's last answer
+	weight    int        // of its watches
+	endedBy   state.Code // why the session is over, or 0
+	lastACL   struct {   // mayRead's last answer
 		acl *state.AccessList
 		ids *[]state.Identity
 		may bool

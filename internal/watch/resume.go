@@ -72,8 +72,8 @@ func (t *Table) Resume(
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		switch {
-		case r.ended || w.over:
-			code = state.ErrSessionExpired
+		case w.endedBy != 0:
+			code = w.endedBy
 		case needed > 0 && w.weight+needed > w.limit:
 			code = state.ErrThrottled
 		}

@@ -3,6 +3,7 @@
 package watch
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"maps"
 	"slices"
@@ -63,13 +64,13 @@ func (w *Watcher) Path(path string) string {
 
 // Register adds a watch, unless r has it already (WT-3). The caller holds the
 // state's read lock, so that no change slips between its read and the watch
-// (CG-13). The code is ErrSessionExpired if the session is over, and
-// ErrThrottled if it may have no more watches.
+// (CG-13). The code is that of EndSession if the session is over, and
+// ErrThrottled if it may have no more watches. r must not have ended before its session.
 func (t *Table) Register(w *Watcher, r *Receiver, path string, kind Kind) state.Code {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if r.ended || w.over {
-		return state.ErrSessionExpired
+	if w.endedBy != 0 {
+		return w.endedBy
 	}
 	weight := w.weight
 	keys, n := kind.keys(path)
@@ -174,11 +175,11 @@ func (t *Table) endLocked(r *Receiver, last *Event) {
 // EndSession ends every receiver of a session with an EventSession (D30). The
 // caller may hold the state's lock, so many watches are removed on another
 // goroutine. They get no more events meanwhile.
-func (t *Table) EndSession(w *Watcher, expired bool) {
+func (t *Table) EndSession(w *Watcher, why state.Code) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	w.over = true
-	last := Event{Type: EventSession, Expired: expired}
+	w.endedBy = cmp.Or(w.endedBy, why)
+	last := Event{Type: EventSession, Expired: why == state.ErrSessionExpired}
 	if w.weight > stepSize && t.spawn(func() { t.endInSteps(w, last) }) {
 		return
 	}

@@ -71,7 +71,7 @@ func (s *scriptWatches) Changed(st *state.State) {
 	for _, id := range st.Ended {
 		if w := s.watchers[id]; w != nil && st.Session(id) == nil {
 			delete(s.watchers, id)
-			s.table.EndSession(w, true)
+			s.table.EndSession(w, state.ErrSessionExpired)
 		}
 	}
 }
@@ -123,4 +123,25 @@ func (s *scriptWatches) Unwatch(name string, _ state.SessionID, kind, path strin
 func (s *scriptWatches) Watches() int {
 	count, _ := s.table.Counts()
 	return count
+}
+
+// A call may pass its session's check just before the session ends. One that has moved,
+// or whose member has closed, lives on elsewhere, and must not be called expired (SS-32).
+func TestLateWatchGetsTheReasonForItsSessionsEnd(t *testing.T) {
+	st := state.New()
+	read := func(fn func(*state.State)) { fn(st) }
+	for _, why := range []state.Code{state.ErrSessionExpired, state.ErrSessionMoved, state.ErrClosed} {
+		table, w, listener := newTable(), newWatcher(1), &Receiver{Sink: &recorder{}}
+		w.Adopt(listener)
+		table.EndSession(w, why)
+		table.EndSession(w, state.ErrClosed) // the first reason stays, as it does in the lease
+		for _, r := range []*Receiver{listener, {Sink: &recorder{}}} {
+			if got := table.Register(w, r, "/a", OnceData); got != why {
+				t.Errorf("Register: got %v, want %v", got, why)
+			}
+			if got := table.Resume(w, r, 0, Set{Persistent: []string{"/a"}}, read); got != why {
+				t.Errorf("Resume: got %v, want %v", got, why)
+			}
+		}
+	}
 }

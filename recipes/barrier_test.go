@@ -209,8 +209,9 @@ func TestBarrierEvents(t *testing.T) {
 				wants(t, soon(t, "ended", done), context.Canceled, why)
 			}
 			wants(t, recipes.NewBarrier(s, "/b").Wait(some), context.Canceled)
-			if time.Now() != began || c.Member(0).Stats().Watches != 0 {
-				t.Errorf("%v later, %d watches, want no watches and no delay", time.Since(began), c.Member(0).Stats().Watches)
+			synctest.Wait() // a client does not wait until its member has removed a watch
+			if n := c.Member(0).Stats().Watches; n != 0 || time.Now() != began {
+				t.Errorf("%v later, %d watches, want no watches and no delay", time.Since(began), n)
 			}
 		})
 	})

@@ -356,6 +356,7 @@ func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 					wants(t, mir.err, zk.ErrClosed)
 				}
 				t.Logf("%d resets, %d zxids compared", resets, len(history))
+				synctest.Wait()
 				for i := range 3 {
 					if n := c.Member(i).Stats().Watches; n != 0 { // CACHE-L4
 						t.Errorf("%d watches, want none", n)

@@ -258,7 +258,7 @@ func (s *Session) ContextWhile(
 	lease := s.Context()
 	under, end := context.WithCancelCause(lease)
 	held = &whileContext{under, ctx}
-	r := &watch.Receiver{Trusted: true, Sink: watch.Func(func(ev watch.Event) {
+	r := &watch.Receiver{Grant: true, Sink: watch.Func(func(ev watch.Event) {
 		// If the session ends instead, the lease cancels the context with its own cause.
 		if ev.Type == watch.EventDeleted {
 			end(ErrNoNode)

@@ -567,3 +567,33 @@ func TestProviderRestored(t *testing.T) {
 		must(t, live.Deregister(ctx))
 	})
 }
+
+// A restore deletes the znodes of a holder and of its waiter at once, while the holder
+// may not know. A client gets the events one by one, and must not take the lock when
+// it hears of its predecessor (HELD-S1).
+func TestRestoreGrantsNoLockToAWaitingClient(t *testing.T) {
+	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
+		const locks = 64 // the order of the events depends on random names
+		holdClients(c)
+		backup()
+		holder := session(t, ctx, c.Member(0))
+		for i := range locks {
+			_, err := recipes.NewLock(holder, fmt.Sprint("/lock", i)).Acquire(ctx)
+			must(t, err)
+		}
+		waiter, err := client(t, ctx, c).Session(ctx)
+		must(t, err)
+		done := started(locks, func(i int) error {
+			_, err := recipes.NewLock(waiter, fmt.Sprint("/lock", i)).Acquire(ctx)
+			return err
+		})
+		still(t, "the locks are held", done)
+		for i := range c.Len() {
+			c.ClientNetwork().Narrow("client", zktest.Name(i), 4<<10)
+		}
+		restore()
+		for range locks {
+			wants(t, soon(t, "it waits", done), zk.ErrSessionExpired)
+		}
+	})
+}

@@ -128,7 +128,7 @@ func (c *server) relay(q *Request) *watch.Receiver {
 		return nil
 	}
 	id, kind, marked := q.ID, q.Watch, uint64(0)
-	r := &watch.Receiver{Relay: true, Once: kind.Once(), Trusted: kind == WatchCreated}
+	r := &watch.Receiver{Relay: true, Once: kind.Once(), Grant: kind == WatchCreated}
 	r.Sink = watch.Func(func(ev watch.Event) {
 		m := &Event{Watch: id, Type: ev.Type, Path: ev.Path, Zxid: ev.Zxid}
 		switch {

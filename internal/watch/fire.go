@@ -30,6 +30,7 @@ func (t *Table) FireDifferences(old, now *state.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.batch++
+	t.endGrants(old, now)
 	var paths []string
 	for _, l := range [...]*list{t.data, t.child, t.subtree} {
 		for p := range l.at {
@@ -50,6 +51,27 @@ func (t *Table) FireDifferences(old, now *state.State) {
 				t.fireLocked(c, now.Zxid)
 			}
 		})
+	}
+}
+
+// endGrants reports the deletions that end grants, ahead of all other differences. A restore
+// deletes the znodes of a lock's holder and of its waiters at once. A client that heard of its
+// predecessor first would take the lock, while the holder's lease may still run.
+func (t *Table) endGrants(old, now *state.State) {
+	var ended []*Receiver
+	for path, c := range t.data.at {
+		if was, is := old.Find(path), now.Find(path); was == nil || is != nil && is.Czxid == was.Czxid {
+			continue
+		}
+		for e := c.first; e != nil; e = e.next {
+			if r := e.to; r.Grant && r.watcher.endedBy == 0 {
+				t.deliver(r, Event{Type: EventDeleted, Path: path, Zxid: now.Zxid})
+				ended = append(ended, r)
+			}
+		}
+	}
+	for _, r := range ended {
+		t.endLocked(r, nil)
 	}
 }
 
@@ -130,7 +152,7 @@ func (t *Table) notifyAt(l *list, path string, ev Event, acl *state.AccessList) 
 		}
 		if e.kind != ChildSet || ev.Type == EventChildren {
 			// A filtered one-shot watch is consumed all the same (WT-24).
-			readable := acl == nil || r.Trusted || r.watcher.mayRead(acl)
+			readable := acl == nil || r.Grant || r.watcher.mayRead(acl)
 			wanted := ev.Type != EventChildren || e.kind != Subtree || r.wantsSubtreeChildren()
 			if readable && wanted && r.serial != t.serial {
 				r.serial = t.serial

@@ -277,3 +277,33 @@ func TestSnapshotFiresConfigChangeAtSameZxid(t *testing.T) {
 		}
 	}
 }
+
+// A waiter must learn that its own znode is gone before it learns that of its
+// predecessor, whatever their names (WT-35).
+func TestDifferencesEndGrantsFirst(t *testing.T) {
+	st := newTree()
+	for _, path := range []string{"/a", "/gone", "/kept", "/replaced", "/z"} {
+		st.do(create(path, 0))
+	}
+	old := st.snapshot(t)
+	for _, path := range []string{"/a", "/gone", "/replaced", "/z"} {
+		st.do(change(state.Delete, path))
+	}
+	st.do(create("/replaced", 0))
+	for own, want := range map[string]string{"/gone": "/gone /z /a", "/replaced": "/replaced /z /a", "/kept": "/z /a"} {
+		table, w := newTable(), newWatcher(1)
+		var deleted []string
+		sink := Func(func(ev Event) {
+			if ev.Type == EventDeleted {
+				deleted = append(deleted, ev.Path)
+			}
+		})
+		table.Register(w, &Receiver{Sink: sink}, "/a", OnceData)
+		table.Register(w, &Receiver{Sink: sink, Grant: true}, own, Data)
+		table.Register(w, &Receiver{Sink: sink}, "/z", OnceData)
+		table.FireDifferences(old, st.State)
+		if got := strings.Join(deleted, " "); got != want {
+			t.Errorf("with a grant on %s: got the deletions %q, want %q", own, got, want)
+		}
+	}
+}

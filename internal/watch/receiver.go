@@ -12,11 +12,11 @@ import (
 // fields before its first use. On a member the Table's lock guards it, and on a
 // client the session's.
 type Receiver struct {
-	Sink    Sink
-	Prefix  string // events show paths below it
-	Once    bool   // the first event is the last
-	Relay   bool   // Sink passes events to a client, which may have a Channel
-	Trusted bool   // it needs no permission to read
+	Sink   Sink
+	Prefix string // events show paths below it
+	Once   bool   // the first event is the last
+	Relay  bool   // Sink passes events to a client, which may have a Channel
+	Grant  bool   // it is for ContextWhile: it waits only for a deletion, and needs no permission to read
 
 	dropping bool // since an overflow marker was sent
 	ended    bool

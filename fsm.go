@@ -56,6 +56,9 @@ func (f *fsm) Lead(e state.Epoch, stamp state.Stamp) {
 			f.resetFeed(st)
 		}
 		l.Stamped(time.Now())
+		if e.Recovery != nil {
+			f.watches.EndGrants(st)
+		}
 		f.applyEffects(l, st.Zxid)
 	})
 }

@@ -568,32 +568,46 @@ func TestProviderRestored(t *testing.T) {
 	})
 }
 
-// A restore deletes the znodes of a holder and of its waiter at once, while the holder
-// may not know. A client gets the events one by one, and must not take the lock when
-// it hears of its predecessor (HELD-S1).
-func TestRestoreGrantsNoLockToAWaitingClient(t *testing.T) {
-	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
-		const locks = 64 // the order of the events depends on random names
-		holdClients(c)
-		backup()
-		holder := session(t, ctx, c.Member(0))
-		for i := range locks {
-			_, err := recipes.NewLock(holder, fmt.Sprint("/lock", i)).Acquire(ctx)
+// A restore or a recovery deletes the znodes of a holder and of its waiter at once, while
+// the holder may not know. A client gets the events one by one, and must not take the lock
+// when it hears of its predecessor (HELD-S1).
+func TestEndOfAllSessionsGrantsNoLockToAClient(t *testing.T) {
+	for name, end := range map[string]func(t *testing.T, ctx context.Context, c *zktest.Cluster, restore func()){
+		"restore": func(_ *testing.T, _ context.Context, _ *zktest.Cluster, restore func()) { restore() },
+		"recovery": func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ func()) {
+			isolateMember(c, 2)
+			time.Sleep(4 * time.Second) // until it has given up on the leader
+			_, err := c.Member(2).RecoverQuorum(ctx, zk.QuorumOptions{Lost: []string{"m0", "m1"}})
 			must(t, err)
-		}
-		waiter, err := client(t, ctx, c).Session(ctx)
-		must(t, err)
-		done := started(locks, func(i int) error {
-			_, err := recipes.NewLock(waiter, fmt.Sprint("/lock", i)).Acquire(ctx)
-			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
+				const locks = 128 // the order of the events depends on random names
+				patient := zk.SessionConfig{Timeout: time.Minute}
+				holdClients(c)
+				backup()
+				holder, err := newSession(ctx, c.Member(0), patient)
+				must(t, err)
+				remote, err := c.Client(ctx, "client", 2)
+				must(t, err)
+				waiter, err := remote.NewSession(ctx, patient)
+				must(t, err)
+				acquire := func(s *zk.Session) <-chan error {
+					return started(locks, func(i int) error {
+						_, err := recipes.NewLock(s, fmt.Sprint("/lock", i)).Acquire(ctx)
+						return err
+					})
+				}
+				all(t, "the locks are free", locks, acquire(holder))
+				done := acquire(waiter)
+				still(t, "the locks are held", done)
+				c.ClientNetwork().Narrow("client", zktest.Name(2), 4<<10)
+				end(t, ctx, c, restore)
+				for range locks {
+					wants(t, soon(t, "it waits", done), zk.ErrSessionExpired)
+				}
+			})
 		})
-		still(t, "the locks are held", done)
-		for i := range c.Len() {
-			c.ClientNetwork().Narrow("client", zktest.Name(i), 4<<10)
-		}
-		restore()
-		for range locks {
-			wants(t, soon(t, "it waits", done), zk.ErrSessionExpired)
-		}
-	})
+	}
 }

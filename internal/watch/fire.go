@@ -27,10 +27,10 @@ func (t *Table) Fire(changes []state.Change, zxid state.Zxid) {
 // when a snapshot replaces the tree. Changes in between collapse (WT-34), but
 // none is lost.
 func (t *Table) FireDifferences(old, now *state.State) {
+	t.EndGrants(now)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.batch++
-	t.endGrants(old, now)
 	var paths []string
 	for _, l := range [...]*list{t.data, t.child, t.subtree} {
 		for p := range l.at {
@@ -54,13 +54,15 @@ func (t *Table) FireDifferences(old, now *state.State) {
 	}
 }
 
-// endGrants reports the deletions that end grants, ahead of all other differences. A restore
-// deletes the znodes of a lock's holder and of its waiters at once. A client that heard of its
-// predecessor first would take the lock, while the holder's lease may still run.
-func (t *Table) endGrants(old, now *state.State) {
+// EndGrants reports the deletion of each grant's znode that now lacks. It must precede the other events
+// of a restore or a recovery, which delete the znodes of a lock's holder and of its waiters at once. A
+// client that heard of its predecessor first would take the lock, while the holder's lease may still run.
+func (t *Table) EndGrants(now *state.State) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	var ended []*Receiver
 	for path, c := range t.data.at {
-		if was, is := old.Find(path), now.Find(path); was == nil || is != nil && is.Czxid == was.Czxid {
+		if now.Find(path) != nil {
 			continue
 		}
 		for e := c.first; e != nil; e = e.next {

@@ -290,7 +290,7 @@ func TestDifferencesEndGrantsFirst(t *testing.T) {
 		st.do(change(state.Delete, path))
 	}
 	st.do(create("/replaced", 0))
-	for own, want := range map[string]string{"/gone": "/gone /z /a", "/replaced": "/replaced /z /a", "/kept": "/z /a"} {
+	for own, want := range map[string]string{"/gone": "/gone /z /a", "/replaced": "/z /replaced /a", "/kept": "/z /a"} {
 		table, w := newTable(), newWatcher(1)
 		var deleted []string
 		sink := Func(func(ev Event) {

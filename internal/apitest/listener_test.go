@@ -415,6 +415,8 @@ func TestListenerClientMovesItsSession(t *testing.T) {
 		y, err = rig.Attach(ctx, b, id, password, zk.SessionConfig{External: true})
 		must(t, err)
 		y.Listener.Detach()
+		rig.Wants(t, y.Listener.AddWatch("/x", false), zk.ErrClosed) // it has not expired yet
+		rig.Wants(t, y.Listener.SetWatches(0, zk.WatchSet{}), zk.ErrClosed)
 		_, _, gone, err := o.ExistsW(ctx, "/e")
 		must(t, err)
 		began := time.Now()

@@ -85,7 +85,7 @@ func (s *Session) AddWatch(path string, kind watch.Kind) error {
 	var code state.Code
 	s.m.Replica.Read(func(*state.State) { code = s.Register(s.events, s.watcher.Path(path), kind) })
 	if code != 0 {
-		return s.RejectRead("add watch", path, code)
+		return s.rejectListener("add watch", path, code)
 	}
 	return nil
 }
@@ -103,7 +103,18 @@ func (s *Session) RemoveWatch(path string, kind watch.Kind) bool {
 // SetWatches implements zk.Listener.SetWatches, for a session that has Events.
 func (s *Session) SetWatches(since state.Zxid, set watch.Set) error {
 	if code := s.m.Watches.Resume(&s.watcher, s.events, since, set, s.m.Replica.Read); code != 0 {
-		return s.RejectRead("set watches", "", code)
+		return s.rejectListener("set watches", "", code)
 	}
 	return nil
+}
+
+// rejectListener returns the error of AddWatch or SetWatches. Released programs get
+// ErrSessionExpired from those for a session that is gone, even if it was closed.
+func (s *Session) rejectListener(op, path string, code state.Code) error {
+	s.m.Replica.Read(func(t *state.State) {
+		if code == state.ErrClosed && t.Session(s.ID) == nil {
+			code = state.ErrSessionExpired
+		}
+	})
+	return s.RejectRead(op, path, code)
 }

@@ -54,7 +54,7 @@ func (t *Table) FireDifferences(old, now *state.State) {
 	}
 }
 
-// EndGrants reports the deletion of each grant's znode that now lacks. It must precede the other events
+// EndGrants reports each grant's znode that is missing from now as deleted. It must precede the other events
 // of a restore or a recovery, which delete the znodes of a lock's holder and of its waiters at once. A
 // client that heard of its predecessor first would take the lock, while the holder's lease may still run.
 func (t *Table) EndGrants(now *state.State) {

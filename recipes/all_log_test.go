@@ -136,3 +136,36 @@ func TestBlockedLogDelaysNoNewsOfALostClaim(t *testing.T) {
 		})
 	})
 }
+
+// D75
+func TestWorkerKeepsNoJobWhileItsLogBlocks(t *testing.T) {
+	for name, row := range map[string]struct {
+		layout recipes.Layout
+		job    any
+	}{
+		"failed":                {recipes.Kazoo, "x"},
+		"failed without delays": {recipes.Curator, "x"},
+		"undecodable":           {recipes.Kazoo, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			log := &heldLog{counts: "job "}
+			bubble(t, 1, log.config(), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				holdClients(c)
+				s := session(t, ctx, c.Member(0))
+				blocked, healthy := recipes.NewQueue[string](s, "/mail"), recipes.NewQueue[any](s, "/mail")
+				blocked.Layout, healthy.Layout = row.layout, row.layout
+				must(t, healthy.Put(ctx, row.job))
+				fail := func(context.Context, *textMessage) error { return errors.New("down") }
+				work := func(ctx context.Context) error { return blocked.Work(ctx, 1, recipes.Retry[string]{}, fail) }
+				log.during(t, ctx, work, func() {
+					log.want(t, 1)
+					ctx, cancel := context.WithTimeout(ctx, time.Hour)
+					defer cancel()
+					m, err := healthy.Receive(ctx)
+					must(t, err)
+					must(t, m.Ack(ctx))
+				})
+			})
+		})
+	}
+}

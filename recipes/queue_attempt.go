@@ -22,7 +22,30 @@ type attempt[T any] struct {
 	m      *Message[T]
 	ticket ticket // for the next job, if the acknowledgement has asked for one
 	handed bool   // the prefetcher acknowledges the job
+	notes  []logNote
 }
+
+// logNote is a log record that waits until its job is settled. The worker's logger may
+// block, and a job that stayed claimed meanwhile would be kept from all other workers.
+type logNote struct {
+	level slog.Level
+	msg   string
+	args  []any
+}
+
+func (a *attempt[T]) note(level slog.Level, msg string, args []any) {
+	a.notes = append(a.notes, logNote{level, msg, args})
+}
+
+func (a *attempt[T]) logNotes(log *slog.Logger) {
+	for _, n := range a.notes {
+		log.Log(a.running, n.level, n.msg, n.args...)
+	}
+	a.notes = nil
+}
+
+// queuedLog returns a logger that does not block, unlike the worker's own.
+func (a *attempt[T]) queuedLog() *slog.Logger { return a.m.Session().Logger().With("queue", a.path) }
 
 // These errors say why a job has no attempts left when it is claimed.
 var (
@@ -58,14 +81,15 @@ func (a *attempt[T]) handle(ctx context.Context) (err error) {
 		if !a.handed {
 			err = a.conclude(err)
 		}
+		a.logNotes(a.log)
+		if a.m.undelayed.Load() {
+			a.log.Warn("job is returned without its delay, because there is no room", a.m.logArgs()...)
+			wait.Sleep(ctx, limitPause)
+		}
 	}()
 	err = a.decide(ctx)
 	if a.m.delayed.Load() {
 		wait.Signal(a.delayed)
-	}
-	if a.m.undelayed.Load() {
-		a.log.Warn("job is returned without its delay, because there is no room", a.m.logArgs()...)
-		wait.Sleep(ctx, limitPause)
 	}
 	return err
 }
@@ -107,10 +131,10 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	}
 	failure, canceled := a.call(retry.Timeout)
 	if canceled {
-		a.log.Info("job canceled", m.logArgs("attempt", m.attempts)...)
+		a.note(slog.LevelInfo, "job canceled", m.logArgs("attempt", m.attempts))
 		return nil
 	}
-	a.logFailure(failure)
+	a.noteFailure(failure)
 	switch {
 	case m.released.Load():
 		return nil
@@ -241,14 +265,14 @@ func (a *attempt[T]) remove(end outcome, next bool) error {
 		return m.end(ctx, end, overLimit)
 	})
 	if err != nil && a.working.Err() != nil && !errors.Is(err, ErrBroken) && !errors.Is(err, ErrReleased) {
-		a.log.Warn("job was not acknowledged before the shutdown, and may run again", m.logArgs("err", err)...)
+		a.note(slog.LevelWarn, "job was not acknowledged before the shutdown, and may run again", m.logArgs("err", err))
 	}
 	return err
 }
 
-// logFailure logs why a run has not succeeded, unless it has only obeyed a
+// noteFailure notes why a run has not succeeded, unless it has only obeyed a
 // shutdown.
-func (a *attempt[T]) logFailure(failure error) {
+func (a *attempt[T]) noteFailure(failure error) {
 	level, msg := slog.LevelWarn, "job failed"
 	_, panicked := errors.AsType[*panicError](failure)
 	switch lost := a.m.Err(); {
@@ -261,7 +285,7 @@ func (a *attempt[T]) logFailure(failure error) {
 	case failedByShutdown(a.running, failure):
 		level, msg = slog.LevelInfo, "job interrupted by shutdown"
 	}
-	a.log.Log(a.running, level, msg, a.m.logArgs("attempt", a.m.attempts, "err", failure)...)
+	a.note(level, msg, a.m.logArgs("attempt", a.m.attempts, "err", failure))
 }
 
 // canDelay reports whether Work can return the job with a delay.
@@ -282,15 +306,15 @@ func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error 
 		if err != nil {
 			return err
 		}
-		a.log.Warn("job moved to dead-letter queue",
-			m.withKind("dlq", dead.Path, "attempts", attempts, "err", cause)...)
+		a.note(slog.LevelWarn, "job moved to dead-letter queue",
+			m.withKind("dlq", dead.Path, "attempts", attempts, "err", cause))
 		dead.store().sweepFailures(ctx, m.Session())
 		return nil
 	})
 	if err == nil || m.Err() != nil || zk.MaybeApplied(err) {
 		return err
 	}
-	a.log.Error("job cannot be moved to dead-letter queue", m.withKind("dlq", dead.Path, "err", err)...)
+	a.note(slog.LevelError, "job cannot be moved to dead-letter queue", m.withKind("dlq", dead.Path, "err", err))
 	// The delay goes by the deliveries, because the refund keeps the attempts from growing.
 	return a.retryLater(ctx, a.retry.after(m.Deliveries()), true)
 }
@@ -301,6 +325,7 @@ func (a *attempt[T]) retryLater(ctx context.Context, delay time.Duration, refund
 	if m.canDelay() {
 		return a.release(delay, refund)
 	}
+	a.logNotes(a.queuedLog()) // The job stays claimed, perhaps for an hour.
 	due, stop := alarmAfter(m.Session(), delay)
 	defer stop()
 	select {

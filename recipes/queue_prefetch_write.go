@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"sync"
 
@@ -93,10 +94,9 @@ func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) e
 	together(jobs, func(_ int, m *Message[T]) {
 		a := &attempt[T]{worker: p.worker, m: m}
 		if err := a.conclude(settle(a)); err != nil {
-			// A worker's own logger may block, and all workers wait for the prefetcher.
-			log := m.Session().Logger().With("queue", p.path)
-			log.Warn("job cannot be acknowledged or returned", m.logArgs("err", err)...)
+			a.note(slog.LevelWarn, "job cannot be acknowledged or returned", m.logArgs("err", err))
 		}
+		a.logNotes(a.queuedLog()) // All workers wait for the prefetcher.
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -32,7 +33,7 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 	if a.kind == forWorkWithFailed && (over || damaged || m.stored.invalid != nil) {
 		return a.fail(ctx, cause, m.attempts)
 	}
-	a.log.Warn("job cannot be decoded and is left to other workers", "job", m.entry.name, "err", cause)
+	a.note(slog.LevelWarn, "job cannot be decoded and is left to other workers", m.logArgs("err", cause))
 	return a.release(delay, true)
 }
 

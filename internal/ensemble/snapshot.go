@@ -211,7 +211,8 @@ func (s *Snapshotter) run() {
 			return
 		}
 		applied, replicated := n.applied.Load(), log.Replicated()
-		log.Uncache(min(applied, replicated))
+		// Raft reads the last entry that a member has, whenever it sends the next ones.
+		log.Uncache(min(applied, max(replicated, 1)-1))
 		limit := s.logLimit(first)
 		grown := store.LogBytes() >= limit && store.AppendedBytes()-store.AppendedAt(store.Covered()) >= limit
 		shrunk := s.shrunk()

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -214,7 +215,9 @@ func TestCacheKeepsOnlyWhatAMemberLacks(t *testing.T) {
 		}
 		cached := func() bool {
 			time.Sleep(3 * time.Second)
-			return a.store.ReadLog(first, new(raft.Log)) == nil && disk.reads.Swap(0) == 0
+			testkit.Must(t, a.store.ReadLog(first-1, new(raft.Log))) // raft sends its term with the next
+			testkit.Must(t, a.store.ReadLog(first, new(raft.Log)))
+			return disk.reads.Swap(0) == 0
 		}
 		if !cached() {
 			t.Error("an entry that a member lacks is read from the disk, want it cached")

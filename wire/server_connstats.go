@@ -51,7 +51,7 @@ func (u *usage) lastContact() time.Time {
 	return u.heard
 }
 
-// sent counts an event.
+// sent counts an event, or any message to a zk.Remote.
 func (u *usage) sent() {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -14,7 +14,8 @@ import (
 )
 
 // Stats has a server's counters, for any metrics system. Latencies are measured
-// from the arrival of a request to its answer.
+// from the arrival of a request to its answer. Requests, Namespaces, Throttled, Large
+// and EventBytes leave out the clients of [Open], whose events count as BytesSent.
 type Stats struct {
 	Connections    int   // now, those without a session included
 	Outstanding    int64 // requests that wait for their answer
@@ -64,6 +65,8 @@ type counters struct {
 	// requests counts the answered requests, at the index slot(opcode).
 	requests   [128]atomic.Int64
 	namespaces namespaces
+
+	remoteOutstanding atomic.Int64 // requests of zk.Remotes, which Limits.InFlight does not count
 
 	mu        sync.Mutex // guards the fields below
 	latency   latency
@@ -182,7 +185,8 @@ func (k *counters) snapshot(connections int, uptime time.Duration) Stats {
 		requests[name] = k.requests[slot(op)].Load()
 	}
 	return Stats{
-		Connections: connections, Outstanding: k.outstanding.Load(), Received: k.received.Load(), Sent: k.sent.Load(),
+		Connections: connections, Outstanding: k.outstanding.Load() + k.remoteOutstanding.Load(),
+		Received: k.received.Load(), Sent: k.sent.Load(),
 		MinLatency: l.min, AvgLatency: l.avg(), MaxLatency: l.max, Uptime: uptime,
 		Rejected:          k.rejected.Load(),
 		Refused:           k.refused.Load(),

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/socket"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -62,7 +63,7 @@ func (c *conn) serveUpgrade() {
 	if c.addr.IsValid() {
 		name = c.addr.String()
 	}
-	nc := &upgradedConn{prefixed{c.nc, slices.Clone(c.in.buffered())}, c.raw}
+	nc := &upgradedConn{prefixed{c.nc, slices.Clone(c.in.buffered())}, c}
 	c.in.release()
 	s.stats.connects.Add(1)
 	err := s.Member.ServeSession(c.ctx, nc, zk.SessionConfig{
@@ -132,14 +133,54 @@ func (c *conn) confirmUpgrade() (auth []zk.Auth, ok bool) {
 	return sasl.identities(step.user), writeFrame(c.nc, step.response) == nil
 }
 
-// upgradedConn is a connection as the member gets it, after the upgrade.
+// upgradedConn is a connection as the member gets it, after the upgrade. It adds
+// the client's requests to the server's counters.
 type upgradedConn struct {
 	prefixed
-	raw net.Conn
+	of *conn
 }
 
+var _ socket.Meter = (*upgradedConn)(nil)
+
 // NetConn lets the member close the connection without waiting for TLS.
-func (c *upgradedConn) NetConn() net.Conn { return c.raw }
+func (c *upgradedConn) NetConn() net.Conn { return c.of.raw }
 
 // NeedsNoGuard tells socket.Guard that it has seen the connection below.
 func (c *upgradedConn) NeedsNoGuard() {}
+
+func (c *upgradedConn) Read(p []byte) (int, error) {
+	n, err := c.prefixed.Read(p)
+	c.of.srv.stats.bytesIn.Add(int64(n))
+	return n, err
+}
+
+func (c *upgradedConn) Write(p []byte) (int, error) {
+	n, err := c.prefixed.Write(p)
+	c.of.srv.stats.bytesOut.Add(int64(n))
+	return n, err
+}
+
+func (c *upgradedConn) MessageReceived() {
+	c.of.srv.stats.received.Add(1)
+	c.of.usage.received()
+}
+
+func (c *upgradedConn) MessageSent() {
+	c.of.srv.stats.sent.Add(1)
+	c.of.usage.sent()
+}
+
+func (c *upgradedConn) RequestBegan() { c.of.srv.stats.remoteOutstanding.Add(1) }
+
+func (c *upgradedConn) RequestEnded(write bool, took time.Duration) {
+	k := &c.of.srv.stats
+	k.remoteOutstanding.Add(-1)
+	if write {
+		k.updates.Add(took)
+	} else {
+		k.reads.Add(took)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.latency.add(took)
+}

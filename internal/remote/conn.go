@@ -26,7 +26,8 @@ const (
 // Conn sends and receives messages in frames. One goroutine may read, and any
 // may send. It has a goroutine of its own only while it writes.
 type Conn struct {
-	nc net.Conn
+	nc    net.Conn
+	meter socket.Meter
 	reader
 
 	mu      sync.Mutex    // guards the fields below
@@ -45,8 +46,8 @@ type Conn struct {
 
 // NewConn returns a Conn without a timeout, which sends messages whole and in order.
 func NewConn(nc net.Conn) *Conn {
-	nc = socket.Guard(nc)
-	c := &Conn{nc: nc, reader: reader{in: bufio.NewReaderSize(nc, idleBuffer), began: time.Now()}}
+	meter, nc := socket.MeterOf(nc), socket.Guard(nc)
+	c := &Conn{nc: nc, meter: meter, reader: reader{in: bufio.NewReaderSize(nc, idleBuffer), began: time.Now()}}
 	c.written.L, c.longest = &c.mu, MaxRequest
 	return c
 }
@@ -95,6 +96,7 @@ func (c *Conn) SendAhead(m Message) {
 		c.queueLocked(m)
 	} else if !c.failed {
 		c.ahead = appendFrame(c.ahead, frameAhead, m)
+		c.meter.MessageSent()
 	}
 	c.startLocked()
 }
@@ -200,6 +202,7 @@ func (c *Conn) queueLocked(m Message) {
 		before := len(c.queued)
 		c.queued = appendFrame(c.queued, frameMessage, m)
 		c.total += uint64(len(c.queued) - before)
+		c.meter.MessageSent()
 	}
 }
 

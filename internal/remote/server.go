@@ -9,6 +9,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/session"
@@ -109,6 +110,7 @@ func (c *server) serve() error {
 		if err != nil {
 			return cmp.Or(context.Cause(c.ctx), c.s.Err(), err)
 		}
+		c.conn.meter.MessageReceived()
 		q, err := ReadRequest(b)
 		if err != nil && q.Kind != KindWrite {
 			return err
@@ -136,10 +138,22 @@ func (c *server) serve() error {
 		case q.Kind == KindTurn: // each waiter is an ephemeral, so their limit is added
 			c.startWait(&q, &c.turns, maxWaits+c.s.Limits.Ephemerals)
 		default:
-			p := &Reply{ID: q.ID}
-			c.reply(p, c.read(&q, p))
+			p, began := &Reply{ID: q.ID}, c.begin()
+			err := c.read(&q, p)
+			c.end(q.Kind, began)
+			c.reply(p, err)
 		}
 	}
+}
+
+// begin counts a request as outstanding, until end gets the time that it returns.
+func (c *server) begin() time.Time {
+	c.conn.meter.RequestBegan()
+	return time.Now()
+}
+
+func (c *server) end(kind Kind, began time.Time) {
+	c.conn.meter.RequestEnded(kind == KindWrite, time.Since(began))
 }
 
 func (c *server) closeSession() error {
@@ -270,6 +284,9 @@ func (c *server) startWait(q *Request, running *int, limit int) {
 	c.hold(q.ID, openRequest{wait: cancel})
 	c.work.Go(func() {
 		defer cancel()
+		if q.Kind == KindSync {
+			defer c.end(q.Kind, c.begin())
+		}
 		err := c.await(ctx, q, p)
 		c.conn.AwaitRoom()
 		c.forget(q.ID)

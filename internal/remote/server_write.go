@@ -43,7 +43,9 @@ func (c *server) propose(q *Request, p *Reply, size int) error {
 	if q.N > 0 {
 		w.Guard = &session.Guard{Checks: q.Ops[:q.N]}
 	}
+	began := c.begin()
 	w.Late = func(out state.Outcome, err error) {
+		c.end(q.Kind, began)
 		defer c.countWrite(-1, -size)
 		if zkerr.MaybeApplied(err) { // only the session's record can tell
 			c.cancel(err)
@@ -62,8 +64,11 @@ func (c *server) propose(q *Request, p *Reply, size int) error {
 		w.Refused = refuse(state.ErrThrottled, "one client has too many writes under way")
 	}
 	_, err := c.s.Write(c.ctx, &w, len(steps), func(i int) *state.Op { return &steps[i] })
-	if err != nil && counted {
-		c.countWrite(-1, -size)
+	if err != nil {
+		c.end(q.Kind, began)
+		if counted {
+			c.countWrite(-1, -size)
+		}
 	}
 	return err
 }

@@ -170,11 +170,23 @@ type MemberInfo struct {
 	// ShutDown is true of an observer that does not answer because it has called
 	// Shutdown. The members forget that if all of them restart at once.
 	ShutDown bool
+
+	// The fields below are zero for a member that does not answer.
+
+	Zone string // its Config.Zone
+
+	// Lag is how many writes it lacks of those that the newest member has applied. A
+	// difference of zxids is no such count, because they jump with each leader.
+	Lag int64
+
+	// Behind is true if its disk is stalled, or if it has not kept up with the writes
+	// for some seconds. The leader notices that first.
+	Behind bool
 }
 
 // Members lists the members that this one knows, with what each of them
 // answers. A member that does not answer within a second has [RoleUnknown], and
-// zero Applied and LastSeen.
+// zero Applied and LastSeen. A member that lags may take another second to count the lags.
 func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
 	if err := m.checkCall(ctx, "members"); err != nil {
 		return nil, err
@@ -184,10 +196,20 @@ func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
 	for _, i := range known {
 		list = append(list, MemberInfo{
 			Peer: Peer(i.Peer), Role: Role(i.Role), Applied: i.Applied, LastSeen: i.LastSeen, ClientAddr: i.Client,
-			ShutDown: i.ShutDown,
+			ShutDown: i.ShutDown, Zone: i.Zone, Lag: i.Lag, Behind: i.Behind,
 		})
 	}
 	return list, public(err)
+}
+
+// Lag returns how many writes this member knows to be committed, and has yet to apply.
+// If there are any, it asks the leader to count them, for at most a second. Without an
+// answer it returns 1. Errors: [ErrClosed], and that of a ctx that is already done.
+func (m *Member) Lag(ctx context.Context) (int64, error) {
+	if err := m.checkCall(ctx, "lag"); err != nil {
+		return 0, err
+	}
+	return m.ensemble.Membership.Lag(ctx, Zxid(m.stats.Committed.Load())), nil
 }
 
 // Role is a member's role in its ensemble.

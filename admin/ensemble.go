@@ -122,30 +122,26 @@ type memberJSON struct {
 	Answers    bool       `json:"answers"`
 	ShutDown   bool       `json:"shutDown,omitempty"`
 	Applied    string     `json:"applied,omitempty"`
-	Lag        zk.Zxid    `json:"lag"` // the requests that it has yet to apply, as far as we know
+	Lag        int64      `json:"lag"` // the requests that it has yet to apply, as far as we know
 	LastSeen   *time.Time `json:"lastSeen,omitempty"`
 	ClientAddr string     `json:"clientAddr,omitempty"`
+	Zone       string     `json:"zone,omitempty"`
 }
 
 func listMembers(c *call) error {
-	m := c.h.Member
-	list, err := m.Members(c.r.Context())
+	list, err := c.h.Member.Members(c.r.Context())
 	if err != nil {
 		return err
-	}
-	newest := m.Applied()
-	for _, i := range list {
-		newest = max(newest, i.Applied)
 	}
 	members := []memberJSON{}
 	for _, i := range list {
 		one := memberJSON{
 			ID: i.ID, Addr: i.Addr, Voter: i.Voter, Role: i.Role, Answers: !i.LastSeen.IsZero(),
-			ShutDown: i.ShutDown, ClientAddr: i.ClientAddr,
+			ShutDown: i.ShutDown, ClientAddr: i.ClientAddr, Zone: i.Zone, Lag: i.Lag,
 		}
 		if one.Answers {
 			at := i.LastSeen.UTC()
-			one.Applied, one.Lag, one.LastSeen = i.Applied.String(), newest-i.Applied, &at
+			one.Applied, one.LastSeen = i.Applied.String(), &at
 		}
 		members = append(members, one)
 	}

@@ -66,8 +66,8 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	truth("zk_is_leader", "Whether the member is the leader.", st.Role == zk.RoleLeader)
 	gauge("zk_raft_term", "The Raft term.", float64(st.Term))
 	gauge("zk_last_zxid", "The last request applied here.", float64(st.Applied))
-	gauge("zk_apply_lag_writes", "Requests known to be committed and not applied here yet.",
-		float64(st.Committed-st.Applied))
+	lag, _ := m.Lag(ctx) // a member that has stopped has nothing to apply
+	gauge("zk_apply_lag_writes", "Requests known to be committed and not applied here yet.", float64(lag))
 	voters, observers := countMembers(ctx, m)
 	gauge("zk_members", "Members of the ensemble.", float64(voters), label{"role", "voter"})
 	gauge("zk_members", "Members of the ensemble.", float64(observers), label{"role", "observer"})
@@ -112,7 +112,7 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	counter("zk_reads_total", "Reads of this member.", st.Reads)
 	counter("zk_linearizable_reads_total", "Reads and syncs that asked the leader.", st.LinearReads)
 	counter("zk_scanned_znodes_total", "Znodes visited by lists and walks.", st.Scanned)
-	counter("zk_write_failures_total", "Writes that were refused.", st.Failures)
+	counter("zk_write_failures_total", "Writes that were refused, timed out or were canceled.", st.Failures)
 	counter("zk_no_space_writes_total", "Writes refused at the size limit, or near a full disk.", st.NoSpaceWrites)
 	counter("zk_entries_total", "Log entries that this member made of its writes.", st.Frames)
 	counter("zk_entries_forwarded_total", "Log entries sent to another member, the leader.", st.Forwards)
@@ -144,7 +144,7 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 		"beginning of the next leadership.", st.Outages)
 	list = append(list, summarize(metric{name: "zk_entry_bytes",
 		help: "Sizes of the log entries that this member proposed as the leader."}, st.Proposals, 1))
-	list = append(list, peerMetrics(ctx, m, st.Applied)...)
+	list = append(list, peerMetrics(ctx, m)...)
 	slices.SortStableFunc(list, func(a, b metric) int { return strings.Compare(a.name, b.name) })
 	return list
 }
@@ -160,7 +160,7 @@ func summarize[T ~int64](to metric, s zk.Summary[T], unit float64) metric {
 
 // peerMetrics describes the other members, if this one is the leader. It leaves
 // out observers that have shut down, so that a scale-down raises no alert.
-func peerMetrics(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []metric) {
+func peerMetrics(ctx context.Context, m *zk.Member) (list []metric) {
 	if m.Role() != zk.RoleLeader {
 		return nil
 	}
@@ -178,7 +178,7 @@ func peerMetrics(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []met
 			here.value = 1
 			list = append(list, metric{
 				name: "zk_member_lag_writes", help: "Writes that another member has not applied yet.", kind: gauged,
-				labels: peer, value: float64(max(applied-p.Applied, 0)),
+				labels: peer, value: float64(p.Lag),
 			})
 		}
 		list = append(list, here, metric{

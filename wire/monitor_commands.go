@@ -309,7 +309,7 @@ func (m *monitor) reportStats(ctx context.Context) fields {
 	return all
 }
 
-// reportObservers lists the observers that the leader has heard from. On other
+// reportObservers lists the observers that keep up with the leader. On other
 // members the list is empty.
 func (m *monitor) reportObservers(ctx context.Context, _ map[string][]string) (fields, error) {
 	list := []fields{}
@@ -319,7 +319,7 @@ func (m *monitor) reportObservers(ctx context.Context, _ map[string][]string) (f
 			return fields{}, err
 		}
 		for _, i := range members {
-			if !i.Voter && !i.LastSeen.IsZero() {
+			if !i.Voter && !i.LastSeen.IsZero() && !i.Behind {
 				list = append(list, fields{"id": i.ID, "remote_socket_address": i.Addr, "last_zxid": int64(i.Applied)})
 			}
 		}

@@ -87,18 +87,20 @@ func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value a
 	switch mode {
 	case "leader":
 		emit("peer_state", "leading - broadcast")
-		followers, observers := 0, 0
+		followers, observers, behind := 0, 0, 0
 		list, _ := m.member.Members(ctx)
 		for _, i := range list {
 			switch {
 			case i.ID == m.member.ID() || i.LastSeen.IsZero():
+			case i.Behind:
+				behind++
 			case i.Voter:
 				followers++
 			default:
 				observers++
 			}
 		}
-		emit("learners", followers+observers)
+		emit("learners", followers+observers+behind)
 		emit("synced_followers", followers)
 		emit("synced_non_voting_followers", 0)
 		emit("synced_observers", observers)

@@ -13,7 +13,7 @@
 /** @typedef {JobState & {name: string, data: string, created: string, enqueued?: string}} Job */
 /** @typedef {{jobs: Job[], next?: string, now: string} & QueueState} JobPage */
 /** @typedef {{id: string, name: string, member: string, timeoutMs: number, created: string, ephemerals: number, ending?: boolean}} Session */
-/** @typedef {{id: string, addr: string, voter: boolean, role: string, answers: boolean, shutDown?: boolean, lag: number, clientAddr?: string}} Member */
+/** @typedef {{id: string, addr: string, voter: boolean, role: string, answers: boolean, shutDown?: boolean, lag: number, zone?: string, clientAddr?: string}} Member */
 /** @typedef {{count: number, sum: number, p99: number}} Times */
 /** @typedef {{member: string, part: string, detail: string}} Slow */
 /** @typedef {{now: string, member: string, ensemble: string, version: string, role: string, leader: string, term: number, zxid: string, live: string, ready: string, caller: string, access: string, znodes: number, ephemerals: number, sessions: number, watches: number, dataBytes: number, logBytes: number, sizeBytes: number, sizeLimitBytes: number, warnings?: string[], slow: Slow[], reads: number, failures: number, leaderLosses: number, watchOverflows: number, writes: Times, commits: Times, applies: Times, logWrites: Times}} Status */

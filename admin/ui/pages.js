@@ -164,6 +164,7 @@ export function members(page, ctx) {
         h("dl", null,
           h("dt", null, "Address"), h("dd", null, m.addr || "none"),
           h("dt", null, "Voter"), h("dd", null, m.voter ? "yes" : "no"),
+          m.zone && [h("dt", null, "Zone"), h("dd", null, m.zone)],
           h("dt", null, "Lag"), h("dd", null, !m.answers ? "unknown" : m.lag ? many(m.lag, "write") : "none"),
           m.clientAddr && [h("dt", null, "Clients"), h("dd", null, m.clientAddr)]),
         ctx.may("operate") && h("div", { class: "buttons" },

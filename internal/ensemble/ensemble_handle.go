@@ -49,6 +49,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		return e.Membership.handleAdmin(ctx, from, &r)
 	case kindStatus:
 		return response(nil, e.Membership.appendStatus(nil))
+	case kindLag:
+		return e.Membership.handleLag(&r)
 	case kindHealth:
 		return e.health.handlePoll(e.isLeader(from), &r)
 	case kindReach:

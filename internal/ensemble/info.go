@@ -40,6 +40,9 @@ type MemberInfo struct {
 	LastSeen time.Time // zero if it did not answer
 	Client   string    // where it serves clients
 	ShutDown bool      // an observer that does not answer, because it has shut down gracefully
+	Zone     string
+	Lag      int64 // requests that another member has applied, and this one has not
+	Behind   bool  // it answers, but does not keep up
 }
 
 // OpInfo describes one write.

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -388,59 +387,3 @@ func (m *Membership) handleAdmin(ctx context.Context, from raftnet.Identity, r *
 
 // AddrOf returns the likeliest address of a member, or "".
 func (m *Membership) AddrOf(ctx context.Context, id string) string { return m.peers.addrOf(ctx, id) }
-
-// List returns the members, with what each of them answers within a second.
-func (m *Membership) List(ctx context.Context) ([]MemberInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	servers := m.node.servers()
-	list := make([]MemberInfo, len(servers))
-	var all sync.WaitGroup
-	for i, s := range servers {
-		id := string(s.ID)
-		list[i] = MemberInfo{
-			Peer: Peer{ID: id, Addr: m.peers.addrOf(ctx, id), Voter: hasVote(s)},
-			Role: RoleUnknown, Client: m.node.record(id).Client,
-		}
-		all.Add(1)
-		if !m.node.life.Spawn(func() { m.fetchStatus(ctx, &list[i]); all.Done() }) {
-			return nil, m.node.life.Running("members")
-		}
-	}
-	all.Wait()
-	for i, info := range list {
-		list[i].ShutDown = !info.Voter && info.LastSeen.IsZero() && m.health.roster.get(info.ID).departed != nil
-	}
-	return list, nil
-}
-
-func (m *Membership) fetchStatus(ctx context.Context, info *MemberInfo) {
-	r, err := codec.NewReader(m.appendStatus(nil)), error(nil)
-	if info.ID != m.node.cfg.ID {
-		r, err = m.peers.call(ctx, info.ID, kindStatus, nil)
-	}
-	s := readMemberStatus(&r)
-	if err == nil && r.Done() == nil {
-		info.Role, info.Applied, info.LastSeen = s.role, s.applied, time.Now()
-	}
-}
-
-func (m *Membership) appendStatus(b []byte) []byte {
-	info := m.roles.Role()
-	return appendMemberStatus(b, memberStatus{role: info.Role, term: info.Term, applied: m.node.zxid()})
-}
-
-// memberStatus is the response to kindStatus.
-type memberStatus struct {
-	role    Role
-	term    uint64
-	applied state.Zxid
-}
-
-func appendMemberStatus(b []byte, s memberStatus) []byte {
-	return codec.AppendVarint(codec.AppendUvarint(codec.AppendByte(b, byte(s.role)), s.term), int64(s.applied))
-}
-
-func readMemberStatus(r *codec.Reader) memberStatus {
-	return memberStatus{role: Role(r.Byte()), term: r.Uvarint(), applied: state.Zxid(r.Varint())}
-}

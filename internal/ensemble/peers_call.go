@@ -39,6 +39,7 @@ const (
 	kindProbe       = 18 // your rank, and as much padding as this request has
 	kindRenewInTerm = 19 // kindRenew, with the sender's term: see witness
 	kindJobs        = 20 // do your workers still need the quorum?
+	kindLag         = 21 // how many requests lie between these zxids?
 
 	kindSpace = 32 // the voters' budget of space, and your own
 

@@ -108,6 +108,7 @@ func pinNumbers(_ *testing.T, f *samples.File) {
 		kindSpace, kindSurvivor, kindPromise, kindRecover,
 	})
 	f.Pin("kind-jobs", []byte{kindJobs})
+	f.Pin("kind-lag", []byte{kindLag})
 	f.Pin("roles", []byte{
 		byte(RoleFollower), byte(RoleCandidate), byte(RoleLeader), byte(RoleNonVoter), byte(RoleStopped), byte(RoleUnknown),
 	})
@@ -166,6 +167,8 @@ func pinMembership(_ *testing.T, f *samples.File) {
 	jobs.Pin("jobs-winding-down", jobsAnswer{stopping: true, jobs: wait.FinishingJobs, windingDown: true})
 
 	samples.Of(f, appendMemberStatus, readMemberStatus).Pin("status", memberStatus{role: RoleLeader, term: 3, applied: 4})
+	samples.Of(f, appendLagRequest, readLagRequest).Pin("lag", lagRequest{newest: 3, applied: []state.Zxid{1, 2}})
+	samples.Of(f, appendVarints[int64], readVarints[int64]).Pin("lag-answer", []int64{2, 1})
 }
 
 func pinHealth(t *testing.T, f *samples.File) {

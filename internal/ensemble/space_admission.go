@@ -130,7 +130,6 @@ func (g *admission) Admit(calls []*Call) (n int, err error) {
 		return 0, nil
 	}
 	g.stats.NoSpace.Add(1)
-	g.stats.Failures.Add(1)
 	if more, ok := g.warned.Allow(); ok {
 		g.node.log.Warn("out of space: rejecting writes", "err", err, "more", more)
 	}

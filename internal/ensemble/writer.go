@@ -116,6 +116,7 @@ func (w *Writer) Submit(
 ) (state.Outcome, error) {
 	began := time.Now()
 	fail := func(code state.Code, maybeApplied bool, err error) (state.Outcome, error) {
+		w.stats.Failures.Add(1)
 		return state.Outcome{}, &zkerr.Error{Op: op, Path: path, Code: code, MaybeApplied: maybeApplied, Err: err}
 	}
 	if err := w.Enqueue(ctx, c, true); err != nil {
@@ -132,12 +133,12 @@ func (w *Writer) Submit(
 			after = func(out state.Outcome, err error) { late(out, w.errorOf(op, path, c, err)) }
 		}
 		if w.proposer.Abandon(c, after) {
-			w.stats.Failures.Add(1)
 			return fail(state.ErrUnavailable, true, w.roles.explainWait(ctx))
 		}
 		<-c.Done
 	}
 	if err := w.errorOf(op, path, c, c.Err); err != nil {
+		w.stats.Failures.Add(1)
 		return state.Outcome{}, err
 	}
 	w.record(op, len(c.Raw), time.Since(began), c.Out.Code)
@@ -165,10 +166,13 @@ func (w *Writer) Start(ctx context.Context, op string, c *Call, done func(state.
 		err = w.errorOf(op, "", c, err)
 		if err == nil {
 			w.record(op, len(c.Raw), time.Since(began), out.Code)
+		} else {
+			w.stats.Failures.Add(1)
 		}
 		done(out, err)
 	}
 	if err := w.Enqueue(ctx, c, false); err != nil {
+		w.stats.Failures.Add(1)
 		return &zkerr.Error{Op: op, Code: state.CodeOf(err), Err: zkerr.UnlessCode(err)}
 	}
 	return nil

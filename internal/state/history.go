@@ -58,6 +58,17 @@ func (s *State) Forgotten(z Zxid) bool {
 	return len(past) == maxRanges && z > 0 && z <= past[0].last
 }
 
+// Requests counts the applied requests whose zxids are above after, and at most last.
+// A difference of zxids is no such count, because they jump with each leader.
+func (s *State) Requests(after, last Zxid) int64 {
+	within := func(r zxidRange) int64 { return int64(max(min(r.last, last)-max(r.first, after), 0)) }
+	n := within(zxidRange{s.history.first, s.Zxid})
+	for _, r := range s.history.past {
+		n += within(r)
+	}
+	return n
+}
+
 // beginHistory leaves all earlier zxids to the predecessors of a new ensemble.
 func (s *State) beginHistory() {
 	if s.Format >= FormatRanges {

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/state"
+)
+
+// Lag returns how many requests up to the zxid committed this member has yet to apply.
+func (m *Membership) Lag(ctx context.Context, committed state.Zxid) int64 {
+	return m.countLags(ctx, m.node.leader(), lagRequest{committed, []state.Zxid{m.node.zxid()}})[0]
+}
+
+// countLags answers q. Zxids jump with each leader, so only a member that has applied
+// q.newest can count. If this one has not, it asks the member ahead.
+func (m *Membership) countLags(ctx context.Context, ahead string, q lagRequest) []int64 {
+	if m.node.zxid() < q.newest && ahead != "" && ahead != m.node.cfg.ID {
+		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+		r, err := m.peers.call(ctx, ahead, kindLag, appendLagRequest(nil, q))
+		if lags := readVarints[int64](&r); err == nil && r.Err() == nil && len(lags) == len(q.applied) {
+			return lags
+		}
+	}
+	return m.knownLags(q)
+}
+
+// knownLags answers q from this member's state. Of the requests beyond that state, it
+// knows only of q.newest.
+func (m *Membership) knownLags(q lagRequest) []int64 {
+	lags := make([]int64, len(q.applied))
+	m.node.machine.Read(func(st *state.State) {
+		for i, applied := range q.applied {
+			lags[i] = st.Requests(applied, q.newest)
+			if max(st.Zxid, applied) < q.newest {
+				lags[i]++
+			}
+		}
+	})
+	return lags
+}
+
+func (m *Membership) handleLag(r *codec.Reader) []byte {
+	q := readLagRequest(r)
+	if r.Err() != nil {
+		return response(state.ErrMarshalling, nil)
+	}
+	return response(nil, appendVarints(nil, m.knownLags(q)))
+}
+
+// lagRequest is the body of a kindLag call. The response has a count for each of applied:
+// that of the requests after it, up to newest.
+type lagRequest struct {
+	newest  state.Zxid
+	applied []state.Zxid
+}
+
+func appendLagRequest(b []byte, q lagRequest) []byte {
+	return appendVarints(codec.AppendVarint(b, int64(q.newest)), q.applied)
+}
+
+func readLagRequest(r *codec.Reader) lagRequest {
+	return lagRequest{newest: state.Zxid(r.Varint()), applied: readVarints[state.Zxid](r)}
+}
+
+func appendVarints[T ~int64](b []byte, list []T) []byte {
+	b = codec.AppendUvarint(b, uint64(len(list)))
+	for _, n := range list {
+		b = codec.AppendVarint(b, int64(n))
+	}
+	return b
+}
+
+func readVarints[T ~int64](r *codec.Reader) (list []T) {
+	for range r.Count(1) {
+		list = append(list, T(r.Varint()))
+	}
+	return list
+}

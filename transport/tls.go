@@ -35,7 +35,8 @@ var ErrConfig = errors.New("transport: TLS configuration")
 // VerifyConnection and VerifyPeerCertificate can add checks, and Time returns
 // the time. To change RootCAs too, or everything, see TLSFunc. None of them,
 // nor InsecureSkipVerify or ClientAuth, can switch authentication off. Sessions
-// are not resumed, so each connection is verified in full.
+// are not resumed, so each connection is verified in full. Added checks run after
+// that, at both ends, and get the verified chains.
 //
 // One handshake does not delay another. Accepted connections make theirs at the
 // same time, at most 128 of them, and have 5 seconds for it (see StretchHandshakes).
@@ -187,12 +188,21 @@ func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 		}
 	}
 	// This switches the standard verification off, for the sake of the host name.
-	// VerifyConnection does the rest of it, and unlike VerifyPeerCertificate it is
-	// called for every handshake.
-	client.InsecureSkipVerify = true
-	client.VerifyConnection = func(state tls.ConnectionState) error {
-		if err := verify(cfg, roots, state.PeerCertificates); err != nil {
+	// VerifyConnection does the rest of it. It also calls the user's checks, to
+	// which package tls would pass no chains.
+	client.InsecureSkipVerify, client.VerifyPeerCertificate = true, nil
+	client.VerifyConnection = func(state tls.ConnectionState) (err error) {
+		if state.VerifiedChains, err = verify(cfg, roots, state.PeerCertificates); err != nil {
 			return err
+		}
+		if cfg.VerifyPeerCertificate != nil {
+			var raw [][]byte
+			for _, c := range state.PeerCertificates {
+				raw = append(raw, c.Raw)
+			}
+			if err := cfg.VerifyPeerCertificate(raw, state.VerifiedChains); err != nil {
+				return err
+			}
 		}
 		if cfg.VerifyConnection != nil {
 			return cfg.VerifyConnection(state)
@@ -203,10 +213,10 @@ func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 }
 
 // verify checks that the other end's certificate is signed by roots, in time,
-// and good for accepting connections.
-func verify(cfg *tls.Config, roots *x509.CertPool, chain []*x509.Certificate) error {
+// and good for accepting connections. It returns the verified chains.
+func verify(cfg *tls.Config, roots *x509.CertPool, chain []*x509.Certificate) ([][]*x509.Certificate, error) {
 	if len(chain) == 0 {
-		return errors.New("the peer presented no certificate")
+		return nil, errors.New("the peer presented no certificate")
 	}
 	opts := x509.VerifyOptions{
 		Roots:         roots,
@@ -219,10 +229,11 @@ func verify(cfg *tls.Config, roots *x509.CertPool, chain []*x509.Certificate) er
 	for _, c := range chain[1:] {
 		opts.Intermediates.AddCert(c)
 	}
-	if _, err := chain[0].Verify(opts); err != nil {
-		return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
+	verified, err := chain[0].Verify(opts)
+	if err != nil {
+		return nil, &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
 	}
-	return nil
+	return verified, nil
 }
 
 // clientHandshake authenticates both ends of a connection that was dialled.

@@ -620,3 +620,30 @@ func TestTLSCloseEndsHandshakes(t *testing.T) {
 		}
 	})
 }
+
+func TestChecksOfTheDiallingEndGetVerifiedChains(t *testing.T) {
+	ca, errRevoked := newCA(t), errors.New("revoked")
+	good, revoked, foreign := ca.transport(t, "good"), ca.transport(t, "revoked"), newCA(t).transport(t, "foreign")
+	check := func(leaf []byte, chains [][]*x509.Certificate) error {
+		if len(chains) != 1 || !bytes.Equal(chains[0][0].Raw, leaf) || !chains[0][1].Equal(ca.cert) {
+			t.Errorf("got the chains %v, want one from the peer to the CA", chains)
+		} else if chains[0][0].Subject.CommonName == "revoked" {
+			return errRevoked
+		}
+		return nil
+	}
+	byPeer, byConnection := ca.config(t, "a"), ca.config(t, "a")
+	byPeer.VerifyPeerCertificate = func(raw [][]byte, chains [][]*x509.Certificate) error { return check(raw[0], chains) }
+	byConnection.VerifyConnection = func(s tls.ConnectionState) error { return check(s.PeerCertificates[0].Raw, s.VerifiedChains) }
+	for _, cfg := range []*tls.Config{byPeer, byConnection} {
+		a := newTLS(t, cfg)
+		_, err := a.Dial(t.Context(), good.Addr())
+		must(t, err)
+		if _, err := a.Dial(t.Context(), revoked.Addr()); !errors.Is(err, errRevoked) {
+			t.Errorf("got %v, want %v", err, errRevoked)
+		}
+		if _, err := a.Dial(t.Context(), foreign.Addr()); err == nil {
+			t.Error("a peer of another CA was accepted")
+		}
+	}
+}

@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/hostmemory"
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
@@ -277,10 +278,17 @@ type Config struct {
 	// since their names prove nothing. Set it on all members, because only one of
 	// them records that an ephemeral ended with its session. Its handler should be
 	// quick, because writes wait for it. Nil means no records.
+	//
+	// Backup and Compact have records too. The attribute "caller" has the user of
+	// package admin, or the name from SessionConfig.Caller or WithCaller.
 	Audit *slog.Logger
 
 	Hooks Hooks
 }
+
+// LogValue gives log/slog the fields that are set. It hides Secret, Auth and
+// SuperDigest, and shows only the type of an interface, a pointer or a function.
+func (c Config) LogValue() slog.Value { return logging.Config(c, "Secret", "Auth", "SuperDigest") }
 
 // Peer is a member's name and address.
 type Peer struct {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/zk/zk/internal/audit"
 	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/remote"
 	"github.com/zk/zk/internal/session"
@@ -572,7 +573,7 @@ func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 		return err
 	}
 	_, err = m.ensemble.Writes.Request(ctx, op, &state.Request{Kind: state.ReqClients, Addr: addr})
-	m.audit.Admin(op, err, slog.String("addr", addr))
+	m.audit.Admin(audit.NameOf(ctx), op, err, slog.String("addr", addr))
 	// SetClientAddr was called meanwhile, and the offer may have overwritten its address.
 	if explicit := m.clientAddr.Load(); explicit != nil {
 		return m.SetClientAddr(ctx, *explicit)

@@ -63,6 +63,11 @@ type SessionConfig struct {
 	// Name is shown by Sessions and in logs; at most 256 bytes.
 	Name string
 
+	// Caller names the user for whom the program opens the session. The session's
+	// records in Config.Audit have it as "caller". It gives no rights. A Remote
+	// ignores it, because a member does not trust its clients.
+	Caller string
+
 	// Auth has the identities for access control lists. A Member does not verify
 	// them, because its program is trusted. A Remote takes only digests.
 	Auth []Auth
@@ -89,7 +94,7 @@ type SessionConfig struct {
 
 func (c *SessionConfig) internal() session.Config {
 	cfg := session.Config{
-		Timeout: c.Timeout, Name: c.Name, Auth: internalAuth(c.Auth), External: c.External,
+		Timeout: c.Timeout, Name: c.Name, Caller: c.Caller, Auth: internalAuth(c.Auth), External: c.External,
 		MaxEphemerals: c.MaxEphemerals, MaxWatches: c.MaxWatches,
 	}
 	if c.Events != nil {

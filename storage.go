@@ -263,9 +263,10 @@ const (
 // Compact takes a snapshot now, and drops the log before it, except for its
 // last entries (see [Config.SnapshotBytes]).
 func (m *Member) Compact(ctx context.Context) error {
-	if err := m.checkCall(ctx, "compact"); err != nil {
-		return err
-	}
+	return m.adminCall(ctx, "compact", "", func() error { return m.compact(ctx) })
+}
+
+func (m *Member) compact(ctx context.Context) error {
 	result := make(chan error, 1)
 	if !m.ensemble.Life.Spawn(func() { result <- m.ensemble.Snapshots.Take() }) {
 		return m.checkCall(ctx, "compact")

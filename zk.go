@@ -196,13 +196,23 @@ func (m *Member) checkArguments(ctx context.Context, op, problem string) error {
 	return public(m.ensemble.Life.Running(op))
 }
 
+// WithCaller names the user for whom the program makes an operator's call, such as
+// [Member.Backup] or [Member.RemoveMember]. The call's record in [Config.Audit] has
+// that name as "caller". For a session, set [SessionConfig.Caller] instead.
+func WithCaller(ctx context.Context, name string) context.Context {
+	if ctx == nil { // the call that gets it returns the error
+		return nil
+	}
+	return audit.WithName(ctx, name)
+}
+
 // adminCall checks an operator's call, makes it, and audits it.
 func (m *Member) adminCall(ctx context.Context, op, problem string, call func() error, about ...slog.Attr) error {
 	err := m.checkArguments(ctx, op, problem)
 	if err == nil {
 		err = public(call())
 	}
-	m.audit.Admin(op, internalError(err), about...)
+	m.audit.Admin(audit.NameOf(ctx), op, internalError(err), about...)
 	return err
 }
 

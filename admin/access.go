@@ -42,7 +42,7 @@ func (a Access) String() string {
 
 // Caller says who makes a request, and what they may do.
 type Caller struct {
-	Name string // shown in the console, and as the name of the caller's sessions
+	Name string // shown in the console, in the audit log, and as the name of the caller's sessions
 	// The caller's identities for access control lists; without any, the caller
 	// may do what everybody may.
 	Auth   []zk.Auth

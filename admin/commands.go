@@ -8,7 +8,10 @@ import (
 	"fmt"
 	"html"
 	"iter"
+	"log/slog"
 	"net/http"
+
+	"github.com/zk/zk"
 )
 
 // ZooKeeper is what the handler needs from a *wire.Server.
@@ -67,9 +70,24 @@ func runCommand(c *call) error {
 		return errNoCommands
 	}
 	answer := c.h.ZooKeeper.Command(c.r.Context(), name, c.query, c.r.Method == http.MethodPost)
+	if c.r.Method == http.MethodPost {
+		auditCommand(c, name, answer["error"] != nil)
+	}
 	c.w.Header().Set("Content-Type", "application/json")
 	e := json.NewEncoder(c.w)
 	e.SetIndent("", "  ")
 	e.Encode(answer)
 	return nil
+}
+
+// auditCommand records a command that may have changed the server. The member does not
+// see those.
+func auditCommand(c *call, name string, failed bool) {
+	var outcome error
+	if failed {
+		outcome = zk.ErrBadArguments
+	}
+	if s, err := c.sessions().local(); err == nil {
+		s.Listener().Audit("command", outcome, slog.String("command", name))
+	}
 }

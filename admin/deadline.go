@@ -44,9 +44,10 @@ func withLeaderTimeout(ctx context.Context, m *zk.Member, timeout time.Duration)
 	}
 }
 
-// runRoute runs the route. A change that has no ?wait= of its own fails when the
-// member has had no leader for the timeout.
+// runRoute runs the route in its caller's name. A change that has no ?wait= of its own
+// fails when the member has had no leader for the timeout.
 func (c *call) runRoute(timeout time.Duration) error {
+	c.r = c.r.WithContext(zk.WithCaller(c.r.Context(), c.caller.Name))
 	if c.route.method != http.MethodGet && !c.route.waits() {
 		ctx, cancel := withLeaderTimeout(c.r.Context(), c.h.Member, timeout)
 		defer cancel()

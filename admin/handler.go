@@ -22,7 +22,8 @@ import (
 // work behind a proxy that changes the path. It has nothing to close. Its
 // streams and waits end when [http.Server.Shutdown] is called.
 //
-// Auth may be called more than once for a request.
+// Auth may be called more than once for a request, but only when that begins. So a
+// stream goes on after Auth has begun to refuse its caller.
 type Handler struct {
 	// Member is the member to show. As long as it is nil, requests are told that
 	// it has not started.

@@ -98,7 +98,7 @@ func (cs callerSessions) config(timeout time.Duration) zk.SessionConfig {
 	name := "http " + cs.caller.Name
 	return zk.SessionConfig{
 		Name: strings.ToValidUTF8(name[:min(len(name), 200)], ""), Auth: cs.caller.Auth, Timeout: timeout,
-		External: true,
+		External: true, Caller: cs.caller.Name,
 	}
 }
 

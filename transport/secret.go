@@ -13,6 +13,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/base64"
 	"fmt"
+	"log/slog"
 	"math/big"
 	"net"
 	"net/url"
@@ -29,7 +30,8 @@ var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59,
 //
 // Several secrets may be valid at once, separated by white space. Two members
 // can connect if they have one in common. To rotate a secret, first give every
-// member both. When all run with them, give them only the new one.
+// member both. When all run with them, give them only the new one. Open
+// connections stay until a member restarts.
 //
 // A secret that can be guessed is refused, with an error that matches
 // ErrConfig, because an attacker who reaches a member's port can then test
@@ -38,6 +40,15 @@ var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59,
 // not repeat itself. A long text can pass that test without being random, so
 // use NewSecret, zkctl secret or openssl rand -hex 32.
 type Secret string
+
+// LogValue hides the secret from log/slog. Packages fmt and encoding/json show it,
+// and so does slog if it is a field of your own struct.
+func (secret Secret) LogValue() slog.Value {
+	if secret == "" {
+		return slog.StringValue("")
+	}
+	return slog.StringValue("REDACTED")
+}
 
 // Listen carries connections over TLS on addr, to and from members that have the
 // secret too. id is the name of this member.

@@ -117,6 +117,10 @@ type ClientConfig struct {
 	Logger *slog.Logger
 }
 
+// LogValue gives log/slog the fields that are set. It hides Auth and Password, and
+// shows only the type of an interface, a pointer or a function.
+func (cfg ClientConfig) LogValue() slog.Value { return logging.Config(cfg, "Auth", "Password") }
+
 // Client is a session with a ZooKeeper server, or with an ensemble of this
 // package's Servers. As far as the protocol allows, it has the methods of
 // zk.Session, which return the same types and codes. Read about them there

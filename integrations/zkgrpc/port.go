@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
 	"strconv"
@@ -69,6 +70,9 @@ type Port struct {
 	member   *listener             // nil before Listen
 	windDown func(context.Context) // of that member; nil before OnStop
 }
+
+// LogValue hides the secret from log/slog.
+func (p *Port) LogValue() slog.Value { return slog.StringValue("REDACTED") }
 
 // NewPort registers a service with server, so call it once, and before server.Serve.
 // options say how to dial the other members' servers, and must have credentials.

@@ -3,6 +3,7 @@
 package audit
 
 import (
+	"context"
 	"log/slog"
 	"strconv"
 	"strings"
@@ -14,6 +15,22 @@ import (
 type Caller struct {
 	Session    state.SessionID
 	Identities []state.Identity
+	Name       string // of the user for whom the program acts, or ""
+}
+
+type nameKey struct{}
+
+// WithName returns a context that names the user for whom the program acts.
+func WithName(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, nameKey{}, name)
+}
+
+// NameOf returns the name of WithName, or "". ctx may be nil.
+func NameOf(ctx context.Context) (name string) {
+	if ctx != nil {
+		name, _ = ctx.Value(nameKey{}).(string)
+	}
+	return name
 }
 
 // attrs lists IP addresses apart from the other identities, as ZooKeeper's
@@ -30,10 +47,17 @@ func (c Caller) attrs() []slog.Attr {
 			users = append(users, formatID(id.Scheme, id.ID))
 		}
 	}
-	return []slog.Attr{
+	return append([]slog.Attr{
 		slog.String("session", c.Session.String()), slog.String("user", strings.Join(users, ",")),
 		slog.String("ip", strings.Join(ips, ",")),
+	}, nameAttrs(c.Name)...)
+}
+
+func nameAttrs(name string) []slog.Attr {
+	if name == "" {
+		return nil
 	}
+	return []slog.Attr{slog.String("caller", name)}
 }
 
 func stepAttrs(o *state.Op, path string) []slog.Attr {

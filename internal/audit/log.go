@@ -58,7 +58,7 @@ func (a *Log) Drain(ctx context.Context) {
 	}
 }
 
-// write writes one record. who is nil if the caller was not a session.
+// write writes one record. who is nil if no caller is known.
 func (a *Log) write(who []slog.Attr, op string, out state.Outcome, err error, attrs ...slog.Attr) {
 	code := cmp.Or(state.CodeOf(err), out.Code)
 	result := "success"
@@ -79,10 +79,11 @@ func (a *Log) write(who []slog.Attr, op string, out state.Outcome, err error, at
 	a.log.LogAttrs(context.Background(), slog.LevelInfo, "audit", all...)
 }
 
-// Admin records a call on the member itself, such as a change of membership.
-func (a *Log) Admin(op string, err error, attrs ...slog.Attr) {
+// Admin records a call on the member itself, such as a change of membership. name is as
+// in Caller.
+func (a *Log) Admin(name, op string, err error, attrs ...slog.Attr) {
 	if a != nil {
-		a.write(nil, op, state.Outcome{}, err, attrs...)
+		a.write(nameAttrs(name), op, state.Outcome{}, err, attrs...)
 	}
 }
 

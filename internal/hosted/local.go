@@ -113,7 +113,7 @@ func (m *Manager) newLocal(who credentials, cfg session.Config) *Session {
 // AttachLocal implements zk.Member.AttachLocal.
 func (m *Manager) AttachLocal(id state.SessionID, password []byte, cfg session.Config) (s *Session, err error) {
 	const op = "attach"
-	defer func() { m.auditAttach(id, cfg.Auth, s, err) }()
+	defer func() { m.auditAttach(id, cfg, s, err) }()
 	if err := m.Ensemble.Life.Running(op); err != nil {
 		return nil, err
 	}

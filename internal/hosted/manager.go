@@ -158,7 +158,7 @@ func (m *Manager) negotiate(op string, cfg session.Config) (session.Config, []st
 	}
 	ids, err := m.identities(cfg.Auth)
 	if err != nil && op != "attach" { // Attach is audited in any case
-		m.Audit.Admin(op, err, slog.String("auth", joinSchemes(cfg.Auth)))
+		m.Audit.Admin(cfg.Caller, op, err, slog.String("auth", joinSchemes(cfg.Auth)))
 	}
 	cfg.MaxEphemerals = cmp.Or(cfg.MaxEphemerals, m.cfg.Limits.Ephemerals)
 	cfg.MaxWatches = cmp.Or(cfg.MaxWatches, m.cfg.Limits.Watches)
@@ -223,7 +223,7 @@ func (m *Manager) Attach(
 	ctx context.Context, id state.SessionID, password []byte, cfg session.Config,
 ) (s *Session, err error) {
 	const op = "attach"
-	defer func() { m.auditAttach(id, cfg.Auth, s, err) }()
+	defer func() { m.auditAttach(id, cfg, s, err) }()
 	if ctx == nil {
 		return nil, zkerr.NilContext(op)
 	}
@@ -275,7 +275,7 @@ func (m *Manager) Attach(
 
 // auditAttach records the identities that a session has from now on, or those
 // of a caller that failed to attach it.
-func (m *Manager) auditAttach(id state.SessionID, auth []session.Auth, s *Session, err error) {
+func (m *Manager) auditAttach(id state.SessionID, cfg session.Config, s *Session, err error) {
 	if m.Audit == nil {
 		return
 	}
@@ -283,8 +283,8 @@ func (m *Manager) auditAttach(id state.SessionID, auth []session.Auth, s *Sessio
 	if err == nil {
 		out.Zxid = s.attachZxid
 	}
-	ids, _ := m.identities(auth)
-	m.Audit.Call(audit.Caller{Session: id, Identities: ids}, "attach", out, err)
+	ids, _ := m.identities(cfg.Auth)
+	m.Audit.Call(audit.Caller{Session: id, Identities: ids, Name: cfg.Caller}, "attach", out, err)
 }
 
 // Killed reports whether a session was killed and has not expired yet.

@@ -49,7 +49,7 @@ func (m *Manager) newSession(who credentials, attachZxid state.Zxid, cfg session
 	}
 	terms := session.Terms{
 		ID: who.id, Timeout: cfg.Timeout, Margin: m.cfg.Margin(cfg.Timeout), Limits: m.cfg.Limits,
-		Parent: m.leaseParent, Backend: s, Clock: &m.clock, Log: m.Log, Audit: m.Audit,
+		Parent: m.leaseParent, Backend: s, Clock: &m.clock, Log: m.Log, Audit: m.Audit, CallerName: cfg.Caller,
 	}
 	terms.Limits.Ephemerals, terms.Limits.Watches = cfg.MaxEphemerals, cfg.MaxWatches
 	s.Grant(terms, who.ids, sent.Add(terms.Timeout-terms.Margin))

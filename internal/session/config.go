@@ -18,6 +18,7 @@ const DefaultWatches = 1_000_000
 type Config struct {
 	Timeout       time.Duration
 	Name          string
+	Caller        string
 	Auth          []Auth
 	External      bool
 	Events        watch.Sink

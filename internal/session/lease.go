@@ -46,6 +46,8 @@ type Terms struct {
 	Clock   *hostclock.Clock
 	Log     *slog.Logger
 	Audit   *audit.Log
+
+	CallerName string // for Audit
 }
 
 // Lease is a session's identity, and the time until which its owner may rely on
@@ -108,7 +110,9 @@ func (l *Lease) SetIdentities(ids []state.Identity) { l.ids.Store(&ids) }
 func (l *Lease) NewWatcher() watch.Watcher { return watch.NewWatcher(l.ID, l.Limits.Watches, &l.ids) }
 
 // Caller returns the session as the audit log names it.
-func (l *Lease) Caller() audit.Caller { return audit.Caller{Session: l.ID, Identities: l.Identities()} }
+func (l *Lease) Caller() audit.Caller {
+	return audit.Caller{Session: l.ID, Identities: l.Identities(), Name: l.CallerName}
+}
 
 // State returns the state after it has checked the clocks, so that a program
 // that was paused learns from its first call that its lease has lapsed.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"slices"
@@ -44,6 +45,13 @@ type Port struct {
 	mu      sync.Mutex // guards the fields below
 	members *listener  // nil before Listen
 	clients *listener  // nil before Clients
+}
+
+// LogValue hides the secrets from log/slog.
+func (p *Port) LogValue() slog.Value {
+	return slog.GroupValue(
+		slog.Any("Secret", p.Secret), slog.Any("ClientSecret", p.ClientSecret), slog.String("Path", p.Path),
+	)
 }
 
 // Check returns an error that matches transport.ErrConfig if a secret could be

@@ -111,11 +111,13 @@ func acquireGrant(c *call, kind grantKind) error {
 	if err != nil {
 		return notGranted(c, err)
 	}
-	ctx, cancel := context.WithTimeout(serving, max(wait-time.Since(began), noWait))
+	// Reading the parent's ACL takes a round trip to the leader, as opening the session did.
+	trip := time.Since(began)
+	ctx, cancel := context.WithTimeout(serving, max(wait-trip, noWait+min(trip, noWait)))
 	defer cancel()
 	var held *recipes.Held
 	err = withHeartbeats(ctx, s, func(ctx context.Context) (err error) {
-		held, err = kind.acquire(ctx, s, path, data)
+		held, err = kind.acquire(ctx, s.WithParentACL(), path, data)
 		return err
 	})
 	c.reconfirm = func(c *call) error { return confirmHolder(c, path, secret) }

@@ -74,7 +74,7 @@ func (s *Session) fillInACLs(steps []state.Op) {
 				for t.Find(dir) == nil {
 					dir = zkpath.Parent(dir)
 				}
-				o.ACL = session.Inherit(t.Find(dir).ACL().Entries())
+				o.ACL = session.Inherit(t.Find(dir).ACL().Entries(), o)
 			})
 		case copied != nil && o.ACL[0] == asked:
 			o.ACL = copied

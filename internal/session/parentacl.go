@@ -5,6 +5,7 @@ package session
 import (
 	"slices"
 
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -28,16 +29,23 @@ func ParentOf(kind state.OpKind, path string) string {
 	return zkpath.Parent(path)
 }
 
-// Inherit returns the list for a child. An operator who lets nobody delete protects
-// the children of one znode. A queue below it could never finish a job.
-func Inherit(parent []state.ACL) []state.ACL {
-	child := slices.Clone(parent)
-	if slices.ContainsFunc(child, func(a state.ACL) bool { return a.Perm&state.PermDelete != 0 }) {
-		return child
+// Inherit returns the list for the znodes that o creates.
+//
+// An operator who lets nobody delete protects the children of one znode. A queue below
+// it could never finish a job. And whoever may contend for a lock must be able to see
+// the others and to release it, or would block them all.
+func Inherit(parent []state.ACL, o *state.Op) []state.ACL {
+	var creators state.Perm
+	switch {
+	case o.Mode&state.Ephemeral != 0 && layout.Queued(zkpath.Base(o.Path+"0000000000")):
+		creators = state.PermRead | state.PermDelete
+	case !slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Perm&state.PermDelete != 0 }):
+		creators = state.PermDelete
 	}
+	child := slices.Clone(parent)
 	for i, a := range child {
 		if a.Perm&state.PermCreate != 0 {
-			child[i].Perm |= state.PermDelete
+			child[i].Perm |= creators
 		}
 	}
 	return child

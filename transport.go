@@ -173,6 +173,7 @@ func (t refusingTransport) Accept() (net.Conn, error) {
 func (c *Config) warnIfExposed(log *slog.Logger) {
 	if t, ok := c.Transport.(interface{ Exposed() bool }); ok && t.Exposed() {
 		log.Warn("anyone who can reach this member's port can join the ensemble, read everything and vote: "+
-			"give all members the same Secret, or zkctl serve --secret-file", "addr", c.Transport.Addr())
+			"give all members the same Secret, or zkctl serve --secret-file. "+
+			"A rolling restart cannot add one: see docs/SECURITY.md#add-a-secret", "addr", c.Transport.Addr())
 	}
 }

@@ -123,7 +123,7 @@ func TestBarrierCost(t *testing.T) {
 		costs(t, ctx, c, "a crowd that waits", price{rounds: n, watches: n, reads: n}, func() {
 			done = started(n, func(i int) error { return recipes.NewBarrier(s[i%3], "/b").Wait(ctx) })
 		})
-		costs(t, ctx, c, "lift", price{entries: 1, writes: 1, watches: -n}, func() { // nobody has to look again
+		costs(t, ctx, c, "lift", price{entries: 1, writes: 1, watches: -n, reads: n}, func() {
 			must(t, b.Lift(ctx))
 			all(t, "it is lifted", n, done)
 		})

@@ -568,19 +568,22 @@ func TestProviderRestored(t *testing.T) {
 	})
 }
 
+// endsOfAllSessions has the ways to end all sessions at once. Member 2 survives each.
+var endsOfAllSessions = map[string]func(t *testing.T, ctx context.Context, c *zktest.Cluster, restore func()){
+	"restore": func(_ *testing.T, _ context.Context, _ *zktest.Cluster, restore func()) { restore() },
+	"recovery": func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ func()) {
+		isolateMember(c, 2)
+		time.Sleep(4 * time.Second) // until it has given up on the leader
+		_, err := c.Member(2).RecoverQuorum(ctx, zk.QuorumOptions{Lost: []string{"m0", "m1"}})
+		must(t, err)
+	},
+}
+
 // A restore or a recovery deletes the znodes of a holder and of its waiter at once, while
 // the holder may not know. A client gets the events one by one, and must not take the lock
 // when it hears of its predecessor (HELD-S1).
 func TestEndOfAllSessionsGrantsNoLockToAClient(t *testing.T) {
-	for name, end := range map[string]func(t *testing.T, ctx context.Context, c *zktest.Cluster, restore func()){
-		"restore": func(_ *testing.T, _ context.Context, _ *zktest.Cluster, restore func()) { restore() },
-		"recovery": func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ func()) {
-			isolateMember(c, 2)
-			time.Sleep(4 * time.Second) // until it has given up on the leader
-			_, err := c.Member(2).RecoverQuorum(ctx, zk.QuorumOptions{Lost: []string{"m0", "m1"}})
-			must(t, err)
-		},
-	} {
+	for name, end := range endsOfAllSessions {
 		t.Run(name, func(t *testing.T) {
 			restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
 				const locks = 128 // the order of the events depends on random names
@@ -606,6 +609,64 @@ func TestEndOfAllSessionsGrantsNoLockToAClient(t *testing.T) {
 				end(t, ctx, c, restore)
 				for range locks {
 					wants(t, soon(t, "it waits", done), zk.ErrSessionExpired)
+				}
+			})
+		})
+	}
+}
+
+// A restore or a recovery deletes znodes whose owner may still have its lease. Nobody who
+// waits for that owner may go on (BAR-S5).
+func TestEndOfAllSessionsOpensNoBarrier(t *testing.T) {
+	for name, end := range endsOfAllSessions {
+		t.Run(name, func(t *testing.T) {
+			restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
+				const n = 16 // the waiters race with the end of their session
+				patient := zk.SessionConfig{Timeout: time.Minute}
+				holdClients(c)
+				backup()
+				holder, err := newSession(ctx, c.Member(0), patient)
+				must(t, err)
+				waiter, err := newSession(ctx, c.Member(2), patient)
+				must(t, err)
+				must(t, (&recipes.Barrier{Session: holder, Path: "/b", Ephemeral: true}).Set(ctx))
+				lease, next := holder.Context(), source(ctx, c.Member(2))
+				passed := started(n, func(int) error {
+					err := recipes.NewBarrier(next, "/b").Wait(ctx)
+					if lease.Err() == nil {
+						t.Error("a waiter has passed while the barrier's owner has its lease")
+					}
+					return err
+				})
+				waits := map[string]<-chan error{
+					"barrier": started(n, func(int) error { return recipes.NewBarrier(waiter, "/b").Wait(ctx) }),
+					"latch":   started(n, func(int) error { return recipes.NewLatch(waiter, "/l", 1).Wait(ctx) }),
+					"double barrier": started(n, func(i int) error {
+						path := fmt.Sprint("/db", i)
+						go recipes.NewDoubleBarrier(holder, path, 2).Enter(ctx)
+						return recipes.NewDoubleBarrier(waiter, path, 2).Do(ctx, func(context.Context) error { return nil })
+					}),
+					"Do under the owner's barrier": started(n, func(int) error {
+						return recipes.NewBarrier(waiter, "/b").Do(ctx, func(ctx context.Context) error {
+							<-ctx.Done()
+							return nil
+						})
+					}),
+				}
+				still(t, "it is up", passed)
+				if name == "recovery" {
+					isolateMember(c, 1) // or the lost members would go on renewing the lease
+				}
+				end(t, ctx, c, restore)
+				for what, done := range waits {
+					for range n {
+						if err := soon(t, what, done); !errors.Is(err, zk.ErrSessionExpired) && !errors.Is(err, recipes.ErrLost) {
+							t.Errorf("%s: got %v, want an expiry or ErrLost", what, err)
+						}
+					}
+				}
+				for range n {
+					must(t, <-passed)
 				}
 			})
 		})

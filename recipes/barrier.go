@@ -20,7 +20,7 @@ import (
 // Cost: one write to set it, with a local read if it is up already, and one to
 // lift it. Do adds two local reads, and a write if the barrier is up. Wait takes one
 // round trip, so that it sees a barrier that was set anywhere before the call, and
-// one local watch. Lifting wakes all waiters.
+// one local watch. Lifting wakes all waiters, and each makes a local read.
 //
 // A barrier has no owner: any call of Lift lifts it. Unless it is Ephemeral, it
 // outlives the process that set it. It does not stop callers that have already
@@ -218,14 +218,21 @@ func (z *barrierZnode) hasOtherACL(ctx context.Context, s *zk.Session, path stri
 // Wait returns nil once the barrier was down at some moment after the call
 // began, even if it has been set again since. If there are znodes below the
 // barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a
-// [*zk.Session] if it ends.
+// [*zk.Session] if it ends, as in a restore that deletes the barrier.
 func (b *Barrier) Wait(ctx context.Context) error {
 	var seen zk.Zxid
 	return onSession(ctx, b.Session, "wait at barrier", b.Path, func(s *zk.Session) error {
 		if err := s.Sync(ctx); err != nil {
 			return preferContextError(ctx, err)
 		}
-		return endOfWait(ctx, s, b.awaitFall(ctx, s, &seen))
+		err := b.awaitFall(ctx, s, &seen)
+		if err == nil && seen != 0 {
+			// A restore or a recovery deletes the barrier while its owner may still have a lease. It ends
+			// this session too, so this read fails, and the next session begins after that lease.
+			_, _, err = s.Exists(ctx, b.Path)
+			err = unlessRefused(err) // a later barrier may have another ACL
+		}
+		return endOfWait(ctx, s, err)
 	})
 }
 

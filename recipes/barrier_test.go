@@ -114,8 +114,8 @@ func TestBarrierReleasesAll(t *testing.T) {
 		if took := time.Since(began); took > 200*time.Millisecond { // BAR-L1
 			t.Errorf("the last one returned after %v, want at most 200ms", took)
 		}
-		if n := c.Member(0).Stats().Reads - before; n > each+5 && !movesClients(t) {
-			t.Errorf("%d reads for %d waiters, want at most %d", n, each, each+5)
+		if n := c.Member(0).Stats().Reads - before; n > 2*each+5 && !movesClients(t) {
+			t.Errorf("%d reads for %d waiters, want at most %d", n, each, 2*each+5)
 		}
 	})
 }

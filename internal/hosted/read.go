@@ -31,10 +31,23 @@ func (s *Session) Read(ctx context.Context, op, path string, fn func(*state.Stat
 	if err := s.m.AwaitReadable(ctx, op, path); err != nil {
 		return err
 	}
-	if code := s.m.Replica.serveRead(fn); code != 0 {
+	code := s.m.Replica.serveRead(func(t *state.State) state.Code {
+		if s.hasExpired() {
+			return state.ErrSessionExpired
+		}
+		return fn(t)
+	})
+	if code != 0 {
 		return s.RejectRead(op, path, code)
 	}
 	return nil
+}
+
+// hasExpired is for a read that has got its state. It may have waited for a restore or a
+// recovery, whose tree lacks the ephemerals of owners that still have their leases.
+func (s *Session) hasExpired() bool {
+	why, _ := s.Ended()
+	return why == state.ErrSessionExpired
 }
 
 // CountScanned counts znodes that a function of Read or View.Read went over.

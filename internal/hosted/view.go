@@ -38,6 +38,10 @@ func (s *Session) Pin(ctx context.Context) (*View, error) {
 	}
 	s.m.Replica.countRead()
 	v := s.m.Replica.Pin()
+	if s.hasExpired() {
+		v.Release()
+		return nil, s.RejectRead("view", "", state.ErrSessionExpired)
+	}
 	v.reader = &s.Lease
 	return v, nil
 }

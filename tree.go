@@ -310,6 +310,10 @@ func (s *Session) ChildrenSeq(ctx context.Context, path, after string, opt ...Re
 	}
 }
 
+// FullPath returns what a valid path of this Session is called in the whole tree: it
+// adds the prefixes of [Session.Sub].
+func (s *Session) FullPath(path string) string { return state.AddPrefix(s.prefix, path) }
+
 // Sequential yields the children of a znode that have a sequence number, in the
 // order of these numbers, whatever their names start with. It reads them in
 // pages, as [Session.ChildrenSeq] does.

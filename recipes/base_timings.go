@@ -3,16 +3,12 @@
 package recipes
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"runtime"
-	"slices"
-	"sync"
 	"time"
-	"weak"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/timings"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -22,11 +18,13 @@ type Timing struct {
 	// Kind is "lock" for waits in Lock, RWLock, LockAll and Semaphore, "job"
 	// for runs in Queue.Work, and "cron" for runs of a scheduled job.
 	Kind string
-	// Path is that of the queue or the schedule. For a lock it is the parent's,
-	// because programs often have a lock for each user or file. After 64 paths
-	// of a kind, further ones count as "other".
+	// Path is that of the queue or the schedule in the whole tree, also if it is
+	// below a Tree. For a lock it is the parent's, because programs often have a
+	// lock for each user or file. After 64 paths of a kind, further ones count as
+	// "other".
 	Path string
-	// Outcome is "ok", "error", or "canceled" if the caller's context was done.
+	// Outcome is "ok", "error", or "canceled" if the caller's context was done
+	// or Queue.Cancel has ended the job.
 	Outcome   string
 	Durations zk.Summary[time.Duration]
 }
@@ -36,80 +34,30 @@ type Timing struct {
 // process that have no member. Package admin exports them to Prometheus. It is
 // safe for concurrent use.
 func Timings(m *zk.Member) []Timing {
-	t := timingsOf(m)
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	var list []Timing
-	for k, r := range t.series {
-		list = append(list, Timing{Kind: k.kind, Path: k.path, Outcome: k.outcome, Durations: r.Summary()})
+	for _, r := range timings.Of(m).Read() {
+		for o := range timings.Outcomes {
+			if took := r.ByOutcome[o]; took.Count > 0 {
+				list = append(list, Timing{Kind: r.Recipe.String(), Path: r.Path, Outcome: o.String(), Durations: took})
+			}
+		}
 	}
-	slices.SortFunc(list, func(a, b Timing) int {
-		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Path, b.Path), cmp.Compare(a.Outcome, b.Outcome))
-	})
 	return list
 }
 
-// The kinds of a Timing.
-const (
-	lockWait = "lock"
-	jobRun   = "job"
-	cronRun  = "cron"
-)
-
-// maxTimedPaths bounds the paths of one kind, and so the label cardinality.
-const maxTimedPaths = 64
-
-type timingKey struct{ kind, path, outcome string }
-
-// timings are the measurements of one member.
-type timings struct {
-	mu     sync.Mutex          // guards the fields below
-	paths  map[string][]string // by kind
-	series map[timingKey]*zk.Recorder[time.Duration]
-	stuck  map[string]int // jobs, by queue
+// announceUse tells the metrics of a queue or a schedule, as timings.Table.Use does.
+func announceUse(s *zk.Session, r timings.Recipe, path string, kinds ...string) (done func()) {
+	return timings.Of(s.Member()).Use(r, s.FullPath(path), kinds...)
 }
 
-// memberTimings maps a weak.Pointer[zk.Member] to its *timings. An entry goes
-// when its member is garbage collected.
-var memberTimings sync.Map
-
-func timingsOf(m *zk.Member) *timings {
-	key := weak.Make(m)
-	t, found := memberTimings.Load(key)
-	if !found {
-		t, found = memberTimings.LoadOrStore(key, &timings{
-			paths: map[string][]string{}, series: map[timingKey]*zk.Recorder[time.Duration]{}, stuck: map[string]int{},
-		})
-		if !found && m != nil {
-			runtime.AddCleanup(m, memberTimings.Delete, any(key))
-		}
-	}
-	return t.(*timings)
+// beginRun begins to measure the run of a job.
+func beginRun(s *zk.Session, r timings.Recipe, path, kind string) *timings.Run {
+	return timings.Of(s.Member()).Begin(r, s.FullPath(path), kind)
 }
 
-func (t *timings) add(k timingKey, took time.Duration) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.series[k] == nil {
-		switch known := t.paths[k.kind]; {
-		case slices.Contains(known, k.path):
-		case len(known) < maxTimedPaths:
-			t.paths[k.kind] = append(known, k.path)
-		default:
-			k.path = "other"
-		}
-	}
-	if t.series[k] == nil {
-		t.series[k] = new(zk.Recorder[time.Duration])
-	}
-	t.series[k].Add(took)
-}
-
-// runJob calls a job's function, and records how long it took. A panic becomes
-// an error. Otherwise one bad job would crash one instance after the other, and
-// with them the quorum.
-func runJob(ctx context.Context, s *zk.Session, kind, path string, fn func() error) (err error) {
-	defer recordTiming(ctx, s, kind, path, time.Now(), &err)
+// runJob calls a job's function. A panic becomes an error. Otherwise one bad job
+// would crash one instance after the other, and with them the quorum.
+func runJob(fn func() error) error {
 	return isolate(func() error {
 		err := fn()
 		if err != nil {
@@ -127,17 +75,28 @@ func failedByShutdown(ctx context.Context, err error) bool {
 	return err != nil && ctx.Err() != nil && !panicked
 }
 
-// recordWait is deferred by a call that waits for the lock at a path.
-func recordWait(ctx context.Context, s *zk.Session, lock string, began time.Time, err *error) {
-	recordTiming(ctx, s, lockWait, zkpath.Parent(lock), began, err)
+// outcomeOfRun is for a job that has returned err. ctx ends with a shutdown.
+func outcomeOfRun(ctx context.Context, err error) timings.Outcome {
+	if failedByShutdown(ctx, err) {
+		return timings.Canceled
+	}
+	return outcomeOfCall(ctx, err)
 }
 
-func recordTiming(ctx context.Context, s *zk.Session, kind, path string, began time.Time, err *error) {
-	outcome := "error"
-	if *err == nil {
-		outcome = "ok"
-	} else if Ended(ctx, *err) || kind != lockWait && failedByShutdown(ctx, *err) {
-		outcome = "canceled"
+func outcomeOfCall(ctx context.Context, err error) timings.Outcome {
+	switch {
+	case err == nil:
+		return timings.OK
+	case Ended(ctx, err):
+		return timings.Canceled
 	}
-	timingsOf(s.Member()).add(timingKey{kind, path, outcome}, time.Since(began))
+	return timings.Failed
 }
+
+// beginWait begins to measure a wait for the lock at a path.
+func beginWait(s *zk.Session, lock string) *timings.Run {
+	return timings.Of(s.Member()).Begin(timings.Lock, zkpath.Parent(s.FullPath(lock)), "")
+}
+
+// endWait is deferred by a call that waits for a lock.
+func endWait(ctx context.Context, wait *timings.Run, err *error) { wait.End(outcomeOfCall(ctx, *err)) }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/timings"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -151,6 +152,7 @@ func (c *Cron) Run(ctx context.Context, job func(ctx context.Context, tick *Tick
 		}
 		r.log.Warn("cron schedule has no future tick")
 	}
+	defer announceUse(s, timings.Cron, c.Path, "")()
 	challenger := newCronChallenger(c, r.log)
 	challenging, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup

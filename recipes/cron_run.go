@@ -14,6 +14,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/timings"
 	"github.com/zk/zk/internal/zkpath"
 )
 
@@ -303,7 +304,9 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 		}
 	}
 	tick := &Tick{Held: h, Time: rec.Last.In(r.ticks.zone), Attempt: rec.Attempt, Manual: rec.Manual}
-	err := runJob(ctx, s, cronRun, r.cron.Path, func() error { return r.job(running, tick) })
+	run := beginRun(s, timings.Cron, r.cron.Path, "")
+	err := runJob(func() error { return r.job(running, tick) })
+	run.End(outcomeOfRun(ctx, err))
 	if lost := h.Err(); lost != nil {
 		logPanic(r.log, "cron job panicked", err)
 		r.log.Warn("cron job interrupted: leadership lost", "tick", rec.Last, "attempt", rec.Attempt, "err", lost)

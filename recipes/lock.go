@@ -71,7 +71,7 @@ func (l *Lock) Acquire(ctx context.Context) (_ *Held, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer recordWait(ctx, s, l.Path, time.Now(), &err)
+	defer endWait(ctx, beginWait(s, l.Path), &err)
 	c, err := createContender(ctx, s, l.createOp(s))
 	if err != nil {
 		return nil, err

@@ -5,7 +5,6 @@ package recipes
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/zk/zk"
 )
@@ -48,7 +47,7 @@ func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Hel
 		locks[i] = NewLock(s, path)
 		steps[i] = locks[i].createOp(s)
 	}
-	defer recordWait(ctx, s, paths[0], time.Now(), &err)
+	defer endWait(ctx, beginWait(s, paths[0]), &err)
 	c, err := createContenderN(ctx, s, len(steps), steps...)
 	if err != nil {
 		return nil, err

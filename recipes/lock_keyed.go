@@ -66,11 +66,23 @@ func (k *KeyedLock) Lock(ctx context.Context, key string) error {
 		return err
 	}
 	gate := k.join(key)
-	if err := gate.taken.Lock(ctx); err != nil {
+	if err := k.awaitGate(ctx, key, gate); err != nil {
 		k.leave(key, gate)
 		return fmt.Errorf("%w: %w", ErrNotAcquired, err)
 	}
 	return k.lock(ctx, key, gate, k.lockOf(key).Acquire)
+}
+
+// awaitGate waits for the other callers of this KeyedLock. Meanwhile the metrics show
+// the age of the wait. Acquire counts it afterwards, and reports a missing session.
+func (k *KeyedLock) awaitGate(ctx context.Context, key string, gate *keyGate) error {
+	if gate.taken.TryLock() {
+		return nil
+	}
+	if s, err := session(ctx, k.Session, "lock", k.Path); err == nil {
+		defer beginWait(s, k.lockOf(key).Path).Discard()
+	}
+	return gate.taken.Lock(ctx)
 }
 
 // TryLock is Lock without waiting for a holder. It returns false and no error if

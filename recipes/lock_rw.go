@@ -8,7 +8,6 @@ import (
 	"errors"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
@@ -112,7 +111,7 @@ func (l *RWLock) acquire(ctx context.Context, op string, k layout.Kind) (_ *Held
 	if err != nil {
 		return nil, err
 	}
-	defer recordWait(ctx, s, l.Path, time.Now(), &err)
+	defer endWait(ctx, beginWait(s, l.Path), &err)
 	c, err := createContender(ctx, s, l.createOp(s, k))
 	if err != nil {
 		return nil, err

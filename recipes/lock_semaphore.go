@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
@@ -87,7 +86,7 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer recordWait(ctx, s, m.Path, time.Now(), &err)
+	defer endWait(ctx, beginWait(s, m.Path), &err)
 	for {
 		t, err := m.readState(ctx, s)
 		if err != nil {

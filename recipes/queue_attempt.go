@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/timings"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -219,12 +220,18 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 	defer a.stuck.end()
 	m.inWork = true
 	began := time.Now()
-	failure = runJob(a.running, m.Session(), jobRun, a.path, func() error { return a.do(ctx, m) })
+	run := beginRun(m.Session(), timings.Job, a.path, m.kind)
+	failure = runJob(func() error { return a.do(ctx, m) })
 	if a.prefetcher != nil {
 		a.prefetcher.observe(m, began)
 	}
 	_, panicked := errors.AsType[*panicError](failure)
-	return failure, !panicked && deleted()
+	if !panicked && deleted() {
+		run.End(timings.Canceled)
+		return failure, true
+	}
+	run.End(outcomeOfRun(a.running, failure))
+	return failure, false
 }
 
 // watchEntry returns a context that ends with zk.ErrNoNode when the job is canceled.

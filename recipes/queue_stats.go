@@ -3,8 +3,11 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/zk/zk"
@@ -26,7 +29,7 @@ type QueueStats struct {
 	Paused bool
 
 	// Age is how long the oldest waiting job has been due, or 0 if none waits.
-	// It looks at the next job to be received and at the 1,000 oldest. If
+	// It looks at the 1,000 oldest jobs, and at the next of each priority. If
 	// many delayed jobs are older than those with an id, it samples the latter.
 	Age time.Duration
 
@@ -34,6 +37,12 @@ type QueueStats struct {
 	// due or run again. It is 0 in Curator's layouts. It is an estimate while kazoo
 	// or earlier releases consume jobs, and at a quota.
 	Retrying int
+
+	// Undecodable is for how long consumers have been unable to decode a job that is
+	// still postponed: from their first try to their latest. It is the longest such time
+	// among the 1,000 oldest jobs that were postponed or snoozed, and the oldest retries.
+	// A job that consumers skip instead, as in Curator's layouts, counts towards Age.
+	Undecodable time.Duration
 }
 
 // maxAgeScan bounds the entries that Stats looks at for the oldest waiting one.
@@ -89,17 +98,63 @@ func (q queueStore) strayClaims(ctx context.Context, s *zk.Session) (n int, err 
 	return n, err
 }
 
-// countRetries sets Retrying and Failing.
+// countRetries sets Retrying, Failing and Undecodable.
 func (q queueStore) countRetries(ctx context.Context, s *zk.Session, stats *QueueStats) error {
 	seen, err := q.sampleDelayed(ctx, s)
 	var stored [historyGroups]int
 	for g := groupRetrying; g < historyGroups && err == nil; g++ {
 		stored[g], err = q.countHistories(ctx, s, g)
 	}
+	if err == nil && seen != [historyGroups]int{} {
+		stats.Undecodable, err = q.undecodableFor(ctx, s)
+	}
 	retrying := max(stored[groupRetrying]+stored[groupFailing], seen[groupRetrying]+seen[groupFailing])
 	stats.Retrying = min(retrying, stats.Jobs)
 	stats.Failing = min(max(stored[groupFailing], seen[groupFailing]), stats.Jobs)
 	return err
+}
+
+// undecodableFor returns QueueStats.Undecodable. The time since the latest try does not
+// count, because a deploy may have brought a worker for the job meanwhile.
+func (q queueStore) undecodableFor(ctx context.Context, s *zk.Session) (time.Duration, error) {
+	type postponed struct {
+		entry entry
+		tried time.Duration
+	}
+	var jobs []postponed
+	for g, left := range [historyGroups]int{maxAgeScan, maxRetryScan, maxRetryScan} {
+		err := forEachSequential(ctx, s, q.historyDir(historyGroup(g)), func(z zk.Znode) bool {
+			if strings.Contains(z.Data, `"undecodable":`) { // much cheaper than decoding each
+				h := parseHistory(z)
+				if e, ok := q.names.parse(h.Entry); ok && h.Undecodable.Count > 1 {
+					jobs = append(jobs, postponed{e, z.Stat.Ctime.Sub(time.UnixMilli(h.Undecodable.Since))})
+				}
+			}
+			left--
+			return left > 0
+		})
+		if err != nil && !errors.Is(err, zk.ErrNoAuth) {
+			return 0, err
+		}
+	}
+	slices.SortFunc(jobs, func(a, b postponed) int { return cmp.Compare(b.tried, a.tried) })
+	for _, job := range jobs[:min(len(jobs), maxRetryScan)] {
+		switch _, waits, err := q.statUnclaimed(ctx, s, job.entry); {
+		case err != nil && !errors.Is(err, zk.ErrNoAuth):
+			return 0, err
+		case waits:
+			return max(job.tried, 0), nil
+		}
+	}
+	return 0, nil
+}
+
+// statUnclaimed returns an entry's Stat. It is false if the entry is claimed or gone.
+func (q queueStore) statUnclaimed(ctx context.Context, s *zk.Session, e entry) (zk.Stat, bool, error) {
+	if _, claimed, err := s.Exists(ctx, q.claimPath(e)); claimed || err != nil {
+		return zk.Stat{}, false, err
+	}
+	return s.Exists(ctx, q.entryPath(e))
 }
 
 // sampleDelayed counts the delayed entries that are due first, by their attempts. It
@@ -143,24 +198,45 @@ func (q queueStore) age(ctx context.Context, s *zk.Session) (age time.Duration, 
 		if e.due > now.UnixMilli() {
 			return false
 		}
-		_, claimed, err := s.Exists(ctx, q.claimPath(e))
-		if claimed {
-			return false
-		}
-		st, found, readErr := s.Exists(ctx, q.entryPath(e))
-		failed = errors.Join(failed, err, readErr)
+		st, found, err := q.statUnclaimed(ctx, s, e)
+		failed = errors.Join(failed, err)
 		if found {
 			age = max(age, min(now.Sub(st.Ctime), now.Sub(time.UnixMilli(e.due))))
 		}
 		return found || failed != nil
 	}
+	left := maxAgeScan
 	if _, _, err = h.names.first(ctx, h, now, waiting); err == nil {
-		left := maxAgeScan
 		err = h.numbered(ctx, func(e entry) bool {
 			left--
 			found := waiting(e) && e.due == 0 // a later job may have been due before a delayed one
 			return !found && failed == nil && left > 0
 		})
 	}
+	if err == nil && failed == nil && left == 0 && q.names.hasJobOptions() {
+		err = h.offerOldest(ctx, now, waiting) // a job may starve behind those that were seen
+	}
 	return age, errors.Join(err, failed)
+}
+
+// offerOldest goes through each priority's plain entries, those with an id, and the
+// delayed ones that are due. It offers the oldest of each until one is accepted.
+func (h entryDir) offerOldest(ctx context.Context, now time.Time, accept func(entry) bool) error {
+	for after := ""; ; {
+		var head entry
+		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
+			return err
+		}
+		plainErr := h.from(ctx, layout.BeforePlain(head.prio), func(e entry) bool {
+			return e.prio == head.prio && e.id == "" && e.due == 0 && !accept(e)
+		})
+		_, idErr := h.sampleWithID(ctx, layout.BeforeIDs(head.prio), head.prio, entry{}, accept)
+		delayedErr := h.from(ctx, layout.BeforeDelayed(head.prio), func(e entry) bool {
+			return e.prio == head.prio && e.due <= now.UnixMilli() && !accept(e)
+		})
+		if err := cmp.Or(plainErr, idErr, delayedErr); err != nil {
+			return err
+		}
+		after = layout.AfterPriority(head.prio)
+	}
 }

@@ -57,3 +57,23 @@ func TestStatsCountsJobsThatKeepFailing(t *testing.T) {
 		}
 	})
 }
+
+func TestStatsFindsAStarvedJobBehindDelayedOnes(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		for path, starved := range map[string]recipes.EnqueueOptions{
+			"/plain": {Priority: 5}, "/id": {Priority: 5, ID: "a"}, "/delayed": {Priority: 5, Delay: time.Second},
+		} {
+			scheduled := zk.OpCreate(path+"/entries/entry-100-@9999999999999-", nil, zk.Sequential|zk.Parents)
+			_, err := s.Txn(ctx, slices.Repeat([]zk.Op{scheduled}, 1000)...)
+			must(t, err)
+			jobs := recipes.NewQueue[string](s, path)
+			enqueue(t, ctx, jobs, "report", starved, true)
+			time.Sleep(12 * time.Second)
+			must(t, jobs.Put(ctx, "urgent"))
+			if st, err := jobs.Stats(ctx); st.Age < 10*time.Second || err != nil {
+				t.Errorf("%s: got %+v, %v, want an age of 10 s or more", path, st, err)
+			}
+		}
+	})
+}

@@ -5,11 +5,11 @@ package recipes
 import (
 	"context"
 	"errors"
-	"maps"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/timings"
 )
 
 // stuckAfter is how long a job's function may take to return once its context is
@@ -20,24 +20,16 @@ const stuckAfter = 5 * time.Second
 // watchWithin is how soon the context of a running job is watched.
 const watchWithin = 100 * time.Millisecond
 
-// StuckJobs returns how many jobs are stuck on m's sessions, by the path of their
-// queue. A job is stuck if its function in [Queue.Work] has not returned 5 s after
+// StuckJobs returns how many jobs are stuck on m's sessions, by the Path of their
+// Queue. A job is stuck if its function in [Queue.Work] has not returned 5 s after
 // the end of its context, as by [Retry.Timeout] or a shutdown. Queues without such
 // jobs are left out. Otherwise it is like Timings.
 func StuckJobs(m *zk.Member) map[string]int {
-	t := timingsOf(m)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return maps.Clone(t.stuck)
-}
-
-func (t *timings) addStuck(queue string, n int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.stuck[queue] += n
-	if t.stuck[queue] == 0 {
-		delete(t.stuck, queue)
+	stuck := map[string]int{}
+	for q, n := range timings.Of(m).Stuck() {
+		stuck[q.InSession] += n
 	}
+	return stuck
 }
 
 // stuckWatch watches the running job of one loop. Quick jobs share one timer, and most
@@ -106,8 +98,7 @@ func (w *worker[T]) reportIfStuck(ctx context.Context, m *Message[T], done <-cha
 	// The worker's own logger may block, and the count must not wait for that.
 	m.Session().Logger().With("queue", w.path).Error("job is stuck: its function ignores the end of its context",
 		m.logArgs("attempt", m.attempts, "cause", cause)...)
-	t := timingsOf(m.Session().Member())
-	t.addStuck(w.path, 1)
+	s := m.Session()
+	defer timings.Of(s.Member()).AddStuck(timings.Queue{Path: s.FullPath(w.path), InSession: w.path})()
 	<-done
-	t.addStuck(w.path, -1)
 }

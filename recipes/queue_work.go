@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/timings"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -62,12 +63,21 @@ type Retry[T any] struct {
 }
 
 // JobPolicy lets the jobs of one queue differ in their attempts and their timeout.
-// If it also has a method Kind(job T) string, Work's log names each job's kind.
+// If it also has a method Kind(job T) string, Work's log and metrics name each job's
+// kind. With a method Kinds() []string too, the metrics of those kinds begin at 0.
 type JobPolicy[T any] interface {
 	// TimesAndTimeout returns Retry.Times and Retry.Timeout for a job; less than 0
 	// counts as 0. With Retry.Prefetch, times must not be 1. Workers call it
 	// concurrently, before each attempt. A panic counts as one of the codec.
 	TimesAndTimeout(job T) (times int, timeout time.Duration)
+}
+
+// kinds returns the kinds of job that are known before one has run.
+func (r *Retry[T]) kinds() []string {
+	if listed, ok := r.PerJob.(interface{ Kinds() []string }); ok {
+		return listed.Kinds()
+	}
+	return []string{""}
 }
 
 // maxRetryDelay bounds the delay before a retry.
@@ -247,6 +257,10 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	// move in circles.
 	if w.retry.Failed != nil && w.retry.Failed.Path != w.path {
 		w.kind = forWorkWithFailed
+	}
+	defer announceUse(s, timings.Job, w.path, w.retry.kinds()...)()
+	if w.retry.Failed != nil {
+		defer announceUse(s, timings.Job, w.retry.Failed.Path)()
 	}
 	some, stop := context.WithCancel(ctx)
 	defer stop()

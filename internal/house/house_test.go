@@ -130,7 +130,7 @@ func TestImports(t *testing.T) {
 			return ours && dir != "transport" && dir != "internal/socket"
 		}},
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
-			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson")(p) // no state of a member
+			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson", "internal/timings")(p) // no state of a member
 		}},
 		{"only wire, zkctl and the recipes' workers choose how a record reaches the handler",
 			in("admin", "examples", "zktest"), local("internal/logging")},
@@ -138,7 +138,8 @@ func TestImports(t *testing.T) {
 			in("recipes", "wire", "admin", "examples", "zktest"), local("internal/backup")},
 		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},
 		{"ZooKeeper's messages see the public API alone", in("internal/zkproto"), local("internal")},
-		{"a job's JSON sees the public API and the common packages alone", in("internal/jobjson"), func(p string) bool {
+		{"only the recipes and the console share timings", in("wire", "examples", "zktest", "cmd"), local("internal/timings")},
+		{"they see the public API and the common packages alone", in("internal/jobjson", "internal/timings"), func(p string) bool {
 			return local("internal")(p) && !common(p)
 		}},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},

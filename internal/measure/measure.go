@@ -83,6 +83,22 @@ func (r *Recorder[T]) Summary() Summary[T] {
 	return s
 }
 
+// Histogram counts measurements by powers of two, as zk.Histogram describes.
+type Histogram[T ~int64] struct {
+	Counts [recorderBuckets / 4]int64
+	Sum    T
+}
+
+// Histogram counts what was added. A measurement that comes meanwhile may be in
+// one field and not yet in the other.
+func (r *Recorder[T]) Histogram() Histogram[T] {
+	h := Histogram[T]{Sum: T(max(r.sum.Load(), 0))}
+	for i := range r.buckets {
+		h.Counts[i/4] += r.buckets[i].Load()
+	}
+	return h
+}
+
 // bucketOf steps by a quarter of a power of two.
 func bucketOf(v int64) int {
 	u := uint64(max(v, 1))

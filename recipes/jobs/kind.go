@@ -6,6 +6,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/zk/zk/recipes"
@@ -124,8 +126,11 @@ func (k *kinds) Decode(data []byte) (Payload, error) {
 	return p, nil
 }
 
-// Kind names a job in the log; see recipes.JobPolicy.
+// Kind names a job in the log and the metrics; see recipes.JobPolicy.
 func (*kinds) Kind(p Payload) string { return p.Kind }
+
+// Kinds lets the metrics of each kind begin at 0; see recipes.JobPolicy.
+func (k *kinds) Kinds() []string { return slices.Sorted(maps.Keys(k.byName)) }
 
 // TimesAndTimeout implements recipes.JobPolicy.
 func (k *kinds) TimesAndTimeout(p Payload) (int, time.Duration) {

@@ -33,11 +33,15 @@ func (h *Handler) WriteMetrics(ctx context.Context, w io.Writer) error {
 		return errNotStarted
 	}
 	list := collectMetrics(ctx, h.Member)
-	list = append(list, h.recipeMetrics(ctx)...)
+	ofRecipes, err := h.recipeMetrics(ctx)
+	if err != nil {
+		return err
+	}
+	list = append(list, ofRecipes...)
 	if h.ZooKeeper != nil {
 		list = append(list, zooKeeperMetrics(ctx, h.ZooKeeper)...)
 	}
-	_, err := w.Write(exposition(list))
+	_, err = w.Write(exposition(list))
 	return err
 }
 
@@ -63,12 +67,16 @@ func exposition(list []metric) []byte {
 			}
 			b.WriteString("# TYPE " + m.name + " " + string(m.kind) + "\n")
 		}
-		if m.kind != summed {
+		if m.kind != summed && m.kind != bucketed {
 			line(m.name, m.labels, m.value)
 			continue
 		}
+		for _, upTo := range m.buckets {
+			bound := label{"le", strconv.FormatFloat(upTo.seconds, 'g', -1, 64)}
+			line(m.name+"_bucket", append(slices.Clip(m.labels), bound), float64(upTo.count))
+		}
 		for i, q := range m.quantiles {
-			if m.count > 0 {
+			if m.kind == summed && m.count > 0 {
 				line(m.name, append(slices.Clip(m.labels), label{"quantile", ranks[i]}), q)
 			}
 		}

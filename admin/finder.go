@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math/bits"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/timings"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
 )
@@ -42,6 +44,7 @@ type finder struct {
 	names   map[zk.SessionID]zk.SessionInfo
 	kinds   map[string]string // the results of classify
 	visited int
+	closed  []place // queues and schedules that search knows of, but may not read
 }
 
 // withFinder calls fn with a finder that sees what s may read.
@@ -66,9 +69,9 @@ func (f *finder) search(
 	ctx context.Context, cache *recipeCache, caller, root string, kinds []string,
 ) (found []place, complete bool, err error) {
 	dirs, all := f.occupiedDirs(ctx, kinds)
-	for _, t := range recipes.Timings(f.m) { // this process's own recipes, which a scan may miss
-		if t.Kind != "lock" {
-			dirs[t.Path] = true
+	for recipe, kind := range map[timings.Recipe]string{timings.Job: kindQueue, timings.Cron: kindSchedule} {
+		for _, path := range timings.Of(f.m).Paths(recipe) { // this process's own, which a scan may miss
+			dirs.add(path, kind)
 		}
 	}
 	last, ok := cache.get(caller, root)
@@ -82,7 +85,7 @@ func (f *finder) search(
 	}
 	for _, p := range last.places {
 		if slices.Contains(kinds, p.kind) {
-			dirs[p.path] = true
+			dirs.add(p.path, p.kind)
 		}
 	}
 	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
@@ -95,17 +98,34 @@ func (f *finder) search(
 		}
 		if slices.Contains(kinds, kind) && !f.isInternal(dir) {
 			found = append(found, place{dir, kind})
+		} else if kind == "" && f.isClosed(dir, dirs[dir]) {
+			f.closed = append(f.closed, place{dir, dirs[dir]})
 		}
 	}
 	return found, all && last.complete, nil
 }
 
+// isClosed reports whether an ACL hides a queue or a schedule that is expected at dir.
+func (f *finder) isClosed(dir, expected string) bool {
+	refused := func(path string) bool {
+		_, err := f.v.Get(path)
+		return errors.Is(err, zk.ErrNoAuth)
+	}
+	return expected == kindSchedule && refused(dir) ||
+		expected == kindQueue && (refused(dir) || refused(zkpath.Join(dir, layout.QueueEntries)))
+}
+
+// candidates are directories that may be recipes, each with the kind to expect, or "".
+type candidates map[string]string
+
+func (c candidates) add(dir, kind string) { c[dir] = cmp.Or(kind, c[dir]) }
+
 // occupiedDirs returns the directories that may be recipes of those kinds,
 // judging by the ephemerals of their holders, waiters and consumers. all is
 // false if there are too many ephemerals.
-func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[string]bool, all bool) {
+func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs candidates, all bool) {
 	locks := slices.ContainsFunc(kinds, func(k string) bool { return k != kindQueue && k != kindSchedule })
-	dirs, left := map[string]bool{}, maxEphemerals
+	dirs, left := candidates{}, maxEphemerals
 	for _, id := range slices.Sorted(maps.Keys(f.names)) {
 		if f.names[id].Ephemerals == 0 {
 			continue
@@ -120,13 +140,13 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[str
 			if part == recipes.PartNone && zkpath.Base(dir) != layout.QueueWaiters {
 				continue
 			}
-			if internalDirs[zkpath.Base(dir)] != "" {
-				dirs[zkpath.Parent(dir)] = true
+			if kind := internalDirs[zkpath.Base(dir)]; kind != "" {
+				dirs.add(zkpath.Parent(dir), kind)
 			}
-			if part == recipes.PartItem {
-				dirs[strings.TrimSuffix(dir, layout.CuratorClaimsSuffix)] = true
-			} else if locks && part != recipes.PartNone {
-				dirs[dir] = true
+			if queue, ok := strings.CutSuffix(dir, layout.CuratorClaimsSuffix); ok && part == recipes.PartItem {
+				dirs.add(queue, kindQueue)
+			} else if part == recipes.PartItem || locks && part != recipes.PartNone {
+				dirs.add(dir, "")
 			}
 		}
 	}
@@ -166,42 +186,78 @@ type scanResult struct {
 	at       time.Time
 }
 
-// scan looks for recipes breadth first.
+// scan looks for recipes, in the narrow branches first. So a directory for each user
+// does not use up the scan before it has reached a program's few queues.
 func (f *finder) scan(root string) (scanResult, error) {
 	r := scanResult{complete: true, at: time.Now()}
-	for left := []string{root}; len(left) > 0; left = left[1:] {
-		dir := left[0]
-		if f.visited >= maxVisited {
-			r.complete = false
-			break
-		}
+	// The directories still to list, by their width: the logarithm of their number of
+	// children, plus their parent's width.
+	var left [][]place
+	visit := func(dir string, width int) error {
 		if dir == "/zookeeper" || f.isInternal(dir) {
-			continue
+			return nil
 		}
 		kind, err := f.classify(dir)
 		if errors.Is(err, zk.ErrViewExpired) {
-			return r, err
+			return err
 		}
 		if kind != "" {
 			r.places = append(r.places, place{dir, kind})
 		}
-		branch := 0
-		for name, err := range f.v.Children(dir) {
-			if err != nil || kind != "" && recipes.PartOf(name) != recipes.PartNone { // skip its contenders or jobs
-				break
+		for len(left) <= width {
+			left = append(left, nil)
+		}
+		left[width] = append(left[width], place{dir, kind})
+		return nil
+	}
+	if err := visit(root, 0); err != nil {
+		return r, err
+	}
+	for width := 0; width < len(left); width++ {
+		for _, dir := range left[width] {
+			branches, all, err := f.branches(dir)
+			if err != nil {
+				return r, err
 			}
-			branch++
-			if branch > maxBranch {
+			r.complete = r.complete && all
+			for _, z := range branches {
+				if f.visited >= maxVisited {
+					break
+				}
+				if err := visit(z.Path, width+bits.Len(uint(z.Stat.NumChildren))); err != nil {
+					return r, err
+				}
+			}
+			if f.visited >= maxVisited {
 				r.complete = false
-				break
-			}
-			f.visited++
-			if z, err := f.v.Get(zkpath.Join(dir, name)); err == nil && z.Stat.NumChildren > 0 {
-				left = append(left, z.Path)
+				return r, nil
 			}
 		}
 	}
 	return r, nil
+}
+
+// branches returns the children of dir that have children. all is false if dir has too
+// many to look at.
+func (f *finder) branches(dir place) (list []zk.Znode, all bool, err error) {
+	seen := 0
+	for name, err := range f.v.Children(dir.path) {
+		if errors.Is(err, zk.ErrViewExpired) {
+			return nil, false, err
+		}
+		if err != nil || dir.kind != "" && recipes.PartOf(name) != recipes.PartNone { // skip its contenders or jobs
+			break
+		}
+		if seen == maxBranch {
+			return list, false, nil
+		}
+		seen++
+		f.visited++
+		if z, err := f.v.Get(zkpath.Join(dir.path, name)); err == nil && z.Stat.NumChildren > 0 {
+			list = append(list, z)
+		}
+	}
+	return list, true, nil
 }
 
 // classify returns the kind of recipe that a directory is, or "".

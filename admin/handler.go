@@ -44,6 +44,12 @@ type Handler struct {
 	// The server need not serve.
 	ZooKeeper ZooKeeper
 
+	// MetricsAuth has the identities with which the metrics read queues and schedules.
+	// Without any they read only what everybody may. Metrics need no login, so all who
+	// reach the handler see the paths and counts of what these identities may read.
+	// An invalid identity fails the scrape.
+	MetricsAuth []zk.Auth
+
 	sites       http.CrossOriginProtection // refuses changes that another site's page asks for
 	sessions    sessionTable
 	recipeCache recipeCache

@@ -17,24 +17,26 @@ import (
 type kind string
 
 const (
-	counted kind = "counter"
-	gauged  kind = "gauge"
-	summed  kind = "summary"
-	untyped kind = "untyped"
+	counted  kind = "counter"
+	gauged   kind = "gauge"
+	summed   kind = "summary"
+	bucketed kind = "histogram"
+	untyped  kind = "untyped"
 )
 
 type label struct{ name, value string }
 
-// metric is one value, or the summary of many measurements. Times are in
-// seconds.
+// metric is one value, or the summary or histogram of many measurements. Times
+// are in seconds.
 type metric struct {
 	name   string
 	help   string
 	kind   kind
 	labels []label
-	value  float64 // of a summary, the sum
+	value  float64 // of a summary or a histogram, the sum
 
-	count     int64               // of a summary
+	count     int64               // of a summary or a histogram
+	buckets   []bucket            // of a histogram
 	quantiles [len(ranks)]float64 // of a summary since the member was opened
 }
 
@@ -144,6 +146,11 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 		"beginning of the next leadership.", st.Outages)
 	list = append(list, summarize(metric{name: "zk_entry_bytes",
 		help: "Sizes of the log entries that this member proposed as the leader."}, st.Proposals, 1))
+	list = append(list,
+		histogram(metric{name: "zk_write_latency_seconds", help: "zk_write_duration_seconds as a histogram."},
+			m.WriteHistogram(), writeBounds),
+		histogram(metric{name: "zk_log_fsync_latency_seconds", help: "zk_log_fsync_duration_seconds as a histogram."},
+			m.LogWriteHistogram(), writeBounds))
 	list = append(list, peerMetrics(ctx, m)...)
 	slices.SortStableFunc(list, func(a, b metric) int { return strings.Compare(a.name, b.name) })
 	return list

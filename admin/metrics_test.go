@@ -40,7 +40,7 @@ func series(t *testing.T, text string) map[string]string {
 			continue
 		}
 		m := sample.FindStringSubmatch(line)
-		if m == nil || m[1] != now && m[1] != now+"_sum" && m[1] != now+"_count" {
+		if m == nil || m[1] != now && m[1] != now+"_sum" && m[1] != now+"_count" && m[1] != now+"_bucket" {
 			t.Errorf("below %s stands %q, want a sample of that metric", now, line)
 			continue
 		}

@@ -4,37 +4,55 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/timings"
 	"github.com/zk/zk/recipes"
 )
 
 // maxLabeled bounds the queues, and the schedules, that have metrics.
 const maxLabeled = 100
 
-// timingMetrics describes the summary for each kind of recipes.Timing.
-var timingMetrics = map[string]struct{ name, label, help string }{
-	"lock": {"zk_lock_wait_seconds", "dir", "Waits of this member for a lock or semaphore, by its parent znode."},
-	"job":  {"zk_job_duration_seconds", "queue", "Runs of queue jobs on this member."},
-	"cron": {"zk_cron_duration_seconds", "schedule", "Runs of scheduled jobs on this member."},
+// timingMetrics names the metrics of each recipe.
+var timingMetrics = map[timings.Recipe]struct{ summary, histogram, oldest, label, help string }{
+	timings.Lock: {"zk_lock_wait_seconds", "zk_lock_acquire_seconds", "zk_lock_oldest_wait_seconds", "dir",
+		"Waits of this member for a lock or semaphore, by its parent znode."},
+	timings.Job: {"zk_job_duration_seconds", "zk_job_run_seconds", "zk_job_oldest_run_seconds", "queue",
+		"Runs of queue jobs on this member."},
+	timings.Cron: {"zk_cron_duration_seconds", "zk_cron_run_seconds", "zk_cron_oldest_run_seconds", "schedule",
+		"Runs of scheduled jobs on this member."},
 }
 
 // recipeMetrics returns the metrics of locks, queues and schedules, sorted by
 // name.
-func (h *Handler) recipeMetrics(ctx context.Context) []metric {
-	list := h.storedRecipeMetrics(ctx)
-	for _, t := range recipes.Timings(h.Member) {
-		about := timingMetrics[t.Kind]
-		labels := []label{{about.label, t.Path}, {"outcome", t.Outcome}}
-		m := metric{name: about.name, help: about.help, labels: labels}
-		list = append(list, summarize(m, t.Durations, float64(time.Second)))
+func (h *Handler) recipeMetrics(ctx context.Context) (list []metric, err error) {
+	complete := false
+	s, err := h.Member.ReadOnlySession(zk.SessionConfig{Name: "metrics", Auth: h.MetricsAuth}) // needs no quorum
+	if err == nil {
+		defer s.Close()
+		list, complete = h.storedRecipeMetrics(ctx, s)
+	} else if errors.Is(err, zk.ErrAuthFailed) || errors.Is(err, zk.ErrBadArguments) {
+		return nil, reject(http.StatusInternalServerError, "AuthFailed", "invalid Handler.MetricsAuth: "+err.Error())
 	}
-	stuck := recipes.StuckJobs(h.Member)
+	list = append(list, metric{
+		name: "zk_recipes_search_complete", kind: gauged, value: oneIf(complete),
+		help: "0 if the tree is too large to search all of it for queues and schedules, or cannot be read.",
+	})
+	table := timings.Of(h.Member)
+	for _, r := range table.Read() {
+		list = append(list, runMetrics(r)...)
+	}
+	stuck := map[string]int{}
+	for q, n := range table.Stuck() {
+		stuck[q.Path] += n
+	}
 	for _, path := range slices.Sorted(maps.Keys(stuck)) {
 		list = append(list, metric{
 			name: "zk_stuck_jobs", help: "Jobs on this member that ignore their timeout, a cancellation or a shutdown.",
@@ -42,47 +60,85 @@ func (h *Handler) recipeMetrics(ctx context.Context) []metric {
 		})
 	}
 	slices.SortStableFunc(list, func(a, b metric) int { return strings.Compare(a.name, b.name) })
+	return list, nil
+}
+
+// runMetrics describes the runs or the waits at one path. The histograms have no
+// outcome, which would triple their many series.
+func runMetrics(r timings.Reading) []metric {
+	about := timingMetrics[r.Recipe]
+	path := label{about.label, r.Path}
+	list := []metric{{
+		name: about.oldest, help: about.help + " The age of the oldest that has not ended.",
+		kind: gauged, labels: []label{path}, value: r.Oldest.Seconds(),
+	}}
+	for o := range timings.Outcomes {
+		m := metric{name: about.summary, help: about.help, labels: []label{path, {"outcome", o.String()}}}
+		list = append(list, summarize(m, r.ByOutcome[o], float64(time.Second)))
+	}
+	for _, k := range r.ByKind {
+		m := metric{name: about.histogram, help: about.help, labels: []label{path}}
+		if r.Recipe == timings.Job {
+			kind := label{"kind", k.Kind}
+			m.labels = append(m.labels, kind)
+			for o := range timings.Outcomes {
+				list = append(list, metric{
+					name: "zk_job_runs_total", help: about.help, kind: counted,
+					labels: []label{path, kind, {"outcome", o.String()}}, value: float64(k.Runs[o]),
+				})
+			}
+		}
+		list = append(list, histogram(m, k.Durations, runBounds))
+	}
 	return list
 }
 
-// storedRecipeMetrics describes the queues and schedules in the tree. Metrics
-// need no login, so it reads only what everybody may. It returns nothing while
-// the member cannot be read.
-func (h *Handler) storedRecipeMetrics(ctx context.Context) (list []metric) {
-	s, err := h.Member.ReadOnlySession(zk.SessionConfig{Name: "metrics"}) // needs no quorum
-	if err != nil {
-		return nil
-	}
-	defer s.Close()
+// storedRecipeMetrics describes the queues and schedules that s may read, and counts
+// the others that are known. It returns nothing while the member cannot be read.
+func (h *Handler) storedRecipeMetrics(ctx context.Context, s *zk.Session) (list []metric, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	var found []place
-	err = withFinder(ctx, h.Member, s, func(f *finder) (err error) {
-		found, _, err = f.search(ctx, &h.recipeCache, Caller{}.identity(), "/", []string{kindQueue, kindSchedule})
+	kinds := []string{kindQueue, kindSchedule}
+	var found, closed []place
+	err := withFinder(ctx, h.Member, s, func(f *finder) (err error) {
+		found, complete, err = f.search(ctx, &h.recipeCache, Caller{Auth: h.MetricsAuth}.identity(), "/", kinds)
+		closed = f.closed
 		return err
 	})
 	if err != nil {
-		return nil
+		return nil, false
 	}
-	paths := map[string][]string{}
-	for _, p := range found {
-		paths[p.kind] = append(paths[p.kind], p.path)
-	}
-	for _, kind := range [...]string{kindQueue, kindSchedule} {
-		n := min(len(paths[kind]), maxLabeled)
+	for _, kind := range kinds {
+		paths, read := pathsOf(found, kind), scheduleMetrics
+		omitted := map[string]bool{}
+		for _, path := range append(pathsOf(closed, kind), paths...) {
+			omitted[path] = true
+		}
+		paths = paths[:min(len(paths), maxLabeled)]
+		if kind == kindQueue {
+			paths, read = h.queuesSeen.update(paths), queueMetrics
+		}
+		for _, path := range paths {
+			if some := read(ctx, s, path); some != nil {
+				list = append(list, some...)
+				delete(omitted, path)
+			}
+		}
 		list = append(list, metric{
-			name: "zk_recipes_omitted", help: "Queues or schedules beyond the first 100, which have no metrics.",
-			kind: gauged, labels: []label{{"kind", kind}}, value: float64(len(paths[kind]) - n),
+			name: "zk_recipes_omitted", kind: gauged, labels: []label{{"kind", kind}}, value: float64(len(omitted)),
+			help: "Known queues or schedules without gauges: beyond the first 100, or not readable.",
 		})
-		paths[kind] = paths[kind][:n]
 	}
-	for _, path := range h.queuesSeen.update(paths[kindQueue]) {
-		list = append(list, queueMetrics(ctx, s, path)...)
+	return list, complete
+}
+
+func pathsOf(places []place, kind string) (paths []string) {
+	for _, p := range places {
+		if p.kind == kind {
+			paths = append(paths, p.path)
+		}
 	}
-	for _, path := range paths[kindSchedule] {
-		list = append(list, scheduleMetrics(ctx, s, path)...)
-	}
-	return list
+	return paths
 }
 
 // queuesSeen remembers the queues of earlier scrapes. An empty queue may have no
@@ -124,6 +180,7 @@ func queueMetrics(ctx context.Context, s *zk.Session, path string) []metric {
 		gauge("zk_queue_dead_letters", "Jobs that were moved into a queue with an error.", float64(st.DeadLetters)),
 		gauge("zk_queue_failing_jobs", "Jobs that are retried after three attempts or more.", float64(st.Failing)),
 		gauge("zk_queue_age_seconds", "How long the oldest waiting job has been due.", st.Age.Seconds()),
+		gauge("zk_queue_undecodable_seconds", "For how long no worker could decode a job.", st.Undecodable.Seconds()),
 		gauge("zk_queue_limit", "How many jobs of a queue may run at a time; 0 for no limit.", float64(st.Limit)),
 		gauge("zk_queue_paused", "1 while a queue is paused.", oneIf(st.Paused)),
 	}

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"math"
 	"slices"
 	"time"
 
@@ -69,6 +70,14 @@ func metric(f *dto.MetricFamily, m *dto.Metric) prometheus.Metric {
 		}
 		made, err = prometheus.NewConstSummary(desc,
 			m.GetSummary().GetSampleCount(), m.GetSummary().GetSampleSum(), quantiles, values...)
+	case dto.MetricType_HISTOGRAM:
+		h, buckets := m.GetHistogram(), map[float64]uint64{}
+		for _, b := range h.GetBucket() {
+			if !math.IsInf(b.GetUpperBound(), 1) { // the library adds that one itself
+				buckets[b.GetUpperBound()] = b.GetCumulativeCount()
+			}
+		}
+		made, err = prometheus.NewConstHistogram(desc, h.GetSampleCount(), h.GetSampleSum(), buckets, values...)
 	case dto.MetricType_COUNTER:
 		made, err = prometheus.NewConstMetric(desc, prometheus.CounterValue, m.GetCounter().GetValue(), values...)
 	case dto.MetricType_GAUGE:

@@ -41,6 +41,13 @@ zk_member_reachable{peer="c"} 0
 zk_write_duration_seconds{quantile="0.5"} 0.25
 zk_write_duration_seconds_sum 1
 zk_write_duration_seconds_count 4
+# HELP zk_job_run_seconds Runs of queue jobs.
+# TYPE zk_job_run_seconds histogram
+zk_job_run_seconds_bucket{kind="",queue="/q",le="0.001048576"} 0
+zk_job_run_seconds_bucket{kind="",queue="/q",le="1.073741824"} 3
+zk_job_run_seconds_bucket{kind="",queue="/q",le="+Inf"} 4e+06
+zk_job_run_seconds_sum{kind="",queue="/q"} 9e+06
+zk_job_run_seconds_count{kind="",queue="/q"} 4e+06
 # TYPE znode_count untyped
 znode_count 7
 `

@@ -159,9 +159,9 @@ func TestImports(t *testing.T) {
 		{"it belongs to tests: import it from _test.go", product, local("cmd/zkctl/internal/certs/certstest")},
 		{"listener and console do not know each other", in("wire"), local("admin")},
 		{"listener and console do not know each other", in("admin"), local("wire")},
-		{"recipes know nothing but the root, the common packages and logging", in("recipes"), func(p string) bool {
+		{"recipes know nothing but the root, the common packages, logging and timings", in("recipes"), func(p string) bool {
 			dir, ours := m.local(p)
-			return ours && dir != "." && !under(dir, "recipes") && !common(p) && !local("internal/logging")(p)
+			return ours && dir != "." && !under(dir, "recipes") && !common(p) && !local("internal/logging", "internal/timings")(p)
 		}},
 		{"it belongs to tests: import it from _test.go", product, func(p string) bool {
 			return under(p, "github.com/anishathalye/porcupine") || under(p, "pgregory.net/rapid") || under(p, "go.uber.org/goleak")

@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"math"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// The upper bounds of the buckets, as powers of two of a nanosecond. A zk.Histogram has
+// the same bounds, so the counts are exact. Users' queries may name them: do not move one.
+var (
+	writeBounds = []int{18, 20, 21, 22, 23, 24, 25, 26, 27, 28, 30, 32, 34} // 0.26 ms to 17 s
+	runBounds   = []int{20, 22, 24, 26, 28, 30, 32, 34, 36, 38, 40, 42, 44} // 1 ms to 4.9 hours
+)
+
+// bucket counts all measurements up to a bound.
+type bucket struct {
+	seconds float64
+	count   int64
+}
+
+// histogram fills in a histogram.
+func histogram(to metric, h zk.Histogram[time.Duration], bounds []int) metric {
+	to.kind, to.value = bucketed, h.Sum.Seconds()
+	for i, n := range h.Counts {
+		if len(bounds) > 0 && bounds[0] == i {
+			to.buckets = append(to.buckets, bucket{math.Ldexp(1, i) / float64(time.Second), to.count})
+			bounds = bounds[1:]
+		}
+		to.count += n
+	}
+	to.buckets = append(to.buckets, bucket{math.Inf(1), to.count})
+	return to
+}

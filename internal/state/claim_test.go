@@ -178,7 +178,7 @@ func TestClaimableNamesTheEarliestDueTime(t *testing.T) {
 	for soonest := range 3 {
 		var names []string
 		for priority := range 3 {
-			due := int64(earliest + 1000 + priority)
+			due := earliest + 1000 + int64(priority)
 			if priority == soonest {
 				due = earliest
 			}

@@ -3,10 +3,9 @@
 package zk
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"io"
-	"slices"
 
 	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/state"
@@ -98,9 +97,13 @@ func streamError(ctx context.Context, op string, err error) error {
 // ensemble keeps its quotas. If it has only a subtree, or no ACLs, Restore
 // fails with [ErrBadArguments], because the rest would be lost.
 //
-// Restore reads and checks the whole backup before it changes anything. That
-// takes about twice the backup's size in memory on every member, and at most 8
-// GiB. Writes wait while members take it over. Only one restore can be in
+// Restore reads and checks the whole backup, of at most 8 GiB, before it changes
+// anything. Every member then holds it in memory beside the present tree. A backup
+// fails with [ErrNoSpace] if it exceeds the limits of [Config.MaxDataBytes] by more
+// than an eighth or 32 MiB. It also does if both trees do not fit into a voter's
+// container or machine: then purge the present one first.
+//
+// Writes wait while members take the backup over. Only one restore can be in
 // progress at a time, and others are refused with [ErrThrottled]. Errors:
 // [ErrDataInconsistency] if the backup is damaged, or is no backup,
 // [ErrUnimplemented] if its format is newer, [ErrStream] with the error of r,
@@ -116,17 +119,23 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	})
 }
 
-// readBackup reads a backup to its end and returns it in parts, if it is whole.
+// readBackup reads a backup to its end and returns it in parts, if it is whole and fits.
 // One of a newer format than this ensemble has yet is put into the one that all
 // its members know.
 func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) {
 	src := &source{r: &stream{ctx, nil, r}}
-	b, err := backup.Read(src)
+	limits := m.ensemble.Space.BackupGate(ctx)
+	b, err := backup.ReadWithin(src, limits)
+	if errors.Is(err, ErrNoSpace) && src.err == nil {
+		io.Copy(io.Discard, src) // the refusal says how large the whole backup is
+	}
 	switch {
 	case src.err != nil:
 		return nil, streamError(ctx, "restore", src.err)
 	case src.size > state.RestoreMax:
 		return nil, reject("restore", "", ErrTooLarge, "the backup is larger than 8 GiB")
+	case errors.Is(err, ErrNoSpace):
+		return nil, public(limits.Refuse(src.size, err))
 	case err != nil:
 		return nil, public(zkerr.Unreadable("restore", err))
 	}
@@ -138,44 +147,34 @@ func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) 
 	if err != nil {
 		return nil, public(zkerr.Unreadable("restore", err))
 	}
+	if err := limits.Tree(st.Cost()); err != nil { // zkctl's backup has only now become a tree
+		return nil, public(limits.Refuse(src.size, err))
+	}
 	if path := st.LongPath(); path != "" && format < state.FormatLarge {
 		return nil, reject("restore", path, ErrUnimplemented, "so long a path needs format 8: upgrade all members")
 	}
 	if st.Format > format {
 		st.ToFormat(format)
-	} else if b.Verbatim {
-		return src.parts, nil
 	}
-	var converted bytes.Buffer
-	if _, err := st.Freeze().Write(&converted, func(read func()) { read() }); err != nil {
+	parts, err := st.IntoParts()
+	if err != nil {
 		return nil, &Error{Op: "restore", Code: ErrSystem, Err: err}
 	}
-	return slices.Collect(slices.Chunk(converted.Bytes(), state.RestorePart)), nil
+	return parts, nil
 }
 
 // Messages in this file spell out this limit, so a change of it must not compile.
 var _ = [1]struct{}{}[state.RestoreMax^8<<30]
 
-// source keeps what is read from it, in parts.
+// source counts what is read from it.
 type source struct {
-	r     io.Reader
-	parts [][]byte
-	size  int64
-	err   error // the error that r has returned, unless that is io.EOF
+	r    io.Reader
+	size int64
+	err  error // the error that r has returned, unless that is io.EOF
 }
 
 func (s *source) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
-	for rest := p[:n]; len(rest) > 0; {
-		last := len(s.parts) - 1
-		if last < 0 || len(s.parts[last]) == state.RestorePart {
-			s.parts = append(s.parts, nil)
-			last++
-		}
-		took := min(len(rest), state.RestorePart-len(s.parts[last]))
-		s.parts[last] = append(s.parts[last], rest[:took]...)
-		rest = rest[took:]
-	}
 	s.size += int64(n)
 	if s.size > state.RestoreMax {
 		return n, ErrTooLarge

@@ -7,10 +7,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"math"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -224,8 +224,8 @@ func openSurvivor(dir string, logger *slog.Logger) (_ *ensemble.Store, err error
 const stagingName = "recovering"
 
 // bootstrapFrom creates an ensemble of one in cfg.Dir that has the znodes of
-// st. It builds the member in a staging directory, then moves the log, and the
-// votes last. So a crash before that leaves cfg.Dir without a member.
+// st, which it destroys. It builds the member in a staging directory, then moves the log,
+// and the votes last. So a crash before that leaves cfg.Dir without a member.
 func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error) {
 	staging := filepath.Join(cfg.Dir, stagingName)
 	if err := busyfile.RemoveAll(staging); err != nil {
@@ -234,6 +234,7 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 	defer func() { err = errors.Join(err, busyfile.RemoveAll(staging)) }()
 	m, err := Open(ctx, Config{
 		ID: cfg.ID, Dir: staging, Logger: cfg.Logger, Now: cfg.Now, SnapshotBytes: math.MaxInt64,
+		MaxDataBytes: math.MaxInt64, // like a restart, it takes a tree that is above its limit
 	})
 	if err != nil {
 		return err
@@ -241,16 +242,10 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 	if err := m.Ready(ctx); err != nil { // until the member is ready, it accepts only the first format
 		return errors.Join(err, m.Close())
 	}
-	r, w := io.Pipe()
-	written := make(chan struct{})
-	go func() {
-		defer close(written)
-		_, err := st.Freeze().Write(w, func(read func()) { read() })
-		w.CloseWithError(err)
-	}()
-	err = m.Restore(ctx, r)
-	r.Close()
-	<-written
+	parts, err := st.IntoParts()
+	if err == nil {
+		err = m.Restore(ctx, (*net.Buffers)(&parts)) // this reader frees what it has read
+	}
 	if err = errors.Join(err, m.Close()); err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 // returns them in the order of zkpath.Compare. It skips the header and footer of
 // a backup, so that an edited backup can be imported. Errors name the line.
 func ParseRecords(r io.Reader) ([]*Record, error) {
-	in, _, err := decompress(r)
+	in, err := decompress(r)
 	if err != nil {
 		return nil, err
 	}

@@ -32,9 +32,6 @@ type Backup struct {
 	// Format is the version of zkctl's format. It is 0 for a member's backup.
 	Format int
 
-	// Verbatim means that the bytes that were read are a snapshot as they are.
-	Verbatim bool
-
 	snapshot *state.State // of a member's backup
 	records  []*Record    // of zkctl's
 	chroot   string
@@ -49,16 +46,16 @@ func newerFormat(n int) error {
 }
 
 // decompress undoes gzip, if r is compressed with it.
-func decompress(r io.Reader) (in *bufio.Reader, compressed bool, err error) {
-	in = bufio.NewReader(r)
+func decompress(r io.Reader) (*bufio.Reader, error) {
+	in := bufio.NewReader(r)
 	if head, _ := in.Peek(2); string(head) != "\x1f\x8b" {
-		return in, false, nil
+		return in, nil
 	}
 	z, err := gzip.NewReader(in)
 	if err != nil {
-		return nil, true, err
+		return nil, err
 	}
-	return bufio.NewReader(&limited{z, state.RestoreMax}), true, nil
+	return bufio.NewReader(&limited{z, state.RestoreMax}), nil
 }
 
 // limited fails where io.LimitReader would end. An export has no footer, so one
@@ -90,32 +87,38 @@ func isJSON(in *bufio.Reader) bool {
 
 // IsZkctl reports whether r begins as zkctl's kind of backup does.
 func IsZkctl(r io.Reader) bool {
-	in, _, err := decompress(r)
+	in, err := decompress(r)
 	return err == nil && isJSON(in)
 }
 
 // Read reads a backup of either kind to its end, and checks it. Its errors are
 // of the type *state.Fault.
-func Read(r io.Reader) (*Backup, error) {
-	in, compressed, err := decompress(r)
+func Read(r io.Reader) (*Backup, error) { return ReadWithin(r, noLimits{}) }
+
+// ReadWithin is Read, but stops with the first error of limits.
+func ReadWithin(r io.Reader, limits Limits) (*Backup, error) {
+	in, err := decompress(r)
 	if err != nil {
 		return nil, damaged("%w", err)
 	}
 	if isSnapshot(in) {
-		st, err := state.ReadBackup(in)
+		st, err := state.ReadBackup(in, limits.Tree)
 		if err != nil {
 			return nil, err
 		}
 		if st.Oversize() { // members of earlier releases can restore it without them
 			st.ForgetMembers()
 		}
-		verbatim := !compressed && !st.Oversize()
-		return &Backup{Root: "/", Zxid: st.Zxid, Time: time.UnixMilli(st.Now), Verbatim: verbatim, snapshot: st}, nil
+		return &Backup{Root: "/", Zxid: st.Zxid, Time: time.UnixMilli(st.Now), snapshot: st}, nil
 	}
 	if !isJSON(in) {
 		return nil, describeForeign(in)
 	}
-	text, err := io.ReadAll(in)
+	metered := &meteredText{r: in, limits: limits}
+	text, err := io.ReadAll(metered)
+	if metered.refusal != nil {
+		return nil, metered.refusal
+	}
 	if err == nil {
 		text, err = decodeText(text)
 	}

@@ -132,7 +132,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	e.health = newHealth(n, p, e.latency)
 	e.Roles = newRoleTracker(n, p, e.health, &stats.Elections)
 	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats, started: time.Now()}
-	e.Space = newSpace(n, p, e.Reads)
+	e.Space = newSpace(n, p, e.Reads, stats)
 	e.Writes = newWriter(n, p, e.Roles, e.Reads, e.Space, stats)
 	e.health.writesWaited, e.health.writesLag = e.Writes.proposer.Waited, e.Writes.lag
 	e.Snapshots = newSnapshotter(n, e.Writes, e.Space, stats)

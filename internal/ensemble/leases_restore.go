@@ -50,7 +50,7 @@ func (s *Leases) Restore(ctx context.Context, parts [][]byte) error {
 		// Only the last request can have changed the tree. The parts before it change nothing.
 		e.MaybeApplied, e.Err = cause.MaybeApplied && committing, cause.Err
 	}
-	if e.Code == state.ErrNoSpace { // the error has only the size of the present tree, so this adds the backup's
+	if e.Code == state.ErrNoSpace { // the error names only the disk, so this adds the backup's size
 		e.Err = fmt.Errorf("the znodes to restore take %d bytes; %w", size, cmp.Or[error](e.Err, e.Code))
 	}
 	if !e.MaybeApplied {

@@ -216,14 +216,18 @@ func pinHealth(t *testing.T, f *samples.File) {
 		budget
 		index uint64
 	}
-	samples.Of(f,
+	space := samples.Of(f,
 		func(b []byte, e exchange) []byte { return appendBudget(b, e.budget, e.index) },
 		func(r *codec.Reader) exchange {
 			b, index, err := readBudget(r)
 			testkit.Must(t, err)
 			return exchange{b, index}
 		},
-	).Pin("space", exchange{budget{limit: 1, room: 2, soon: 3, spare: 4, why: "w", member: "m", limiter: "l"}, 5})
+	)
+	space.Earlier("space", exchange{budget{limit: 1, room: 2, soon: 3, spare: 4, why: "w", member: "m", limiter: "l"}, 5})
+	space.Pin("space-backup", exchange{budget: budget{backup: backupLimits{
+		treeSize: {1, "a"}, treeMemory: {2, "b"}, bothTrees: {3, "c"}, bothTreesAndLog: {4, "d"},
+	}}})
 }
 
 func pinLeadership(_ *testing.T, f *samples.File) {

@@ -52,6 +52,8 @@ type budget struct {
 	why     string // what sets limit
 	limiter string // the member whose limit it is; earlier releases do not say
 
+	backup backupLimits // earlier releases send none
+
 	member string // the one with the least room
 	room   int64  // for more log and the next snapshot together
 	soon   int64  // room that a write can expect if it waits for compaction
@@ -90,6 +92,9 @@ func (b budget) restrict(o budget) budget {
 	if o.limit < b.limit {
 		b.limit, b.why, b.limiter = o.limit, o.why, o.limiter
 	}
+	for kind, l := range o.backup {
+		b.backup.lower(kind, l)
+	}
 	if o.room < b.room {
 		b.room, b.member = o.room, o.member
 	}
@@ -104,7 +109,11 @@ func appendBudget(to []byte, b budget, index uint64) []byte {
 	for _, v := range [...]int64{b.limit, b.room, b.soon, b.spare} {
 		to = codec.AppendVarint(to, v)
 	}
-	return codec.AppendString(codec.AppendString(codec.AppendString(to, b.why), b.member), b.limiter)
+	to = codec.AppendString(codec.AppendString(codec.AppendString(to, b.why), b.member), b.limiter)
+	for _, l := range b.backup {
+		to = codec.AppendString(codec.AppendVarint(to, l.bytes), l.why)
+	}
+	return to
 }
 
 func readBudget(r *codec.Reader) (b budget, index uint64, err error) {
@@ -115,6 +124,11 @@ func readBudget(r *codec.Reader) (b budget, index uint64, err error) {
 	b.why, b.member = r.String(), r.String()
 	if r.Len() > 0 {
 		b.limiter = r.String()
+	}
+	if r.Len() > 0 {
+		for kind := range b.backup {
+			b.backup[kind] = backupLimit{max(r.Varint(), 0), r.String()}
+		}
 	}
 	return b, index, r.Err()
 }
@@ -135,6 +149,7 @@ type Space struct {
 	node  *node
 	peers *peers
 	reads *ReadIndex
+	stats *Counters
 
 	due     chan struct{} // capacity 1: the disk needs a snapshot
 	changed chan struct{} // capacity 1: a budget was renewed
@@ -147,11 +162,12 @@ type Space struct {
 	unmeasured atomic.Int64 // by how much the last snapshot exceeded its estimate
 	free       atomic.Int64 // as last measured; -1 if unknown
 
-	measuring  diskLock // orders measurements, and guards the fields below
-	capacity   int64
-	writing    bool // a snapshot is under way
-	memory     hostmemory.Limit
-	memoryRead time.Time
+	measuring     diskLock // orders measurements, and guards the fields below
+	capacity      int64
+	writing       bool // a snapshot is under way
+	memory        hostmemory.Limit
+	memoryRead    time.Time
+	goLimitAdvice sync.Once
 
 	mu      sync.Mutex // guards the fields below
 	own     heldBudget
@@ -160,9 +176,9 @@ type Space struct {
 	polling map[string]chan struct{} // by member; closed when the leader waits no more for its answer
 }
 
-func newSpace(n *node, p *peers, reads *ReadIndex) *Space {
+func newSpace(n *node, p *peers, reads *ReadIndex, stats *Counters) *Space {
 	s := &Space{
-		node: n, peers: p, reads: reads,
+		node: n, peers: p, reads: reads, stats: stats,
 		due: make(chan struct{}, 1), changed: make(chan struct{}, 1), learned: make(chan struct{}),
 		compacting: newDiskLock(), measuring: newDiskLock(),
 		own: heldBudget{budget: noBudget}, advised: noBudget,
@@ -253,14 +269,17 @@ func (s *Space) measure() (v volume, known bool) {
 	if s.node.cfg.MaxDataBytes > 0 {
 		own.limit = min(s.node.cfg.MaxDataBytes, unlimited)
 		own.why = fmt.Sprintf("Config.MaxDataBytes (--max-data-bytes) of %q", s.node.cfg.ID)
+		own.backup[treeSize], own.backup[treeMemory] = backupLimit{own.limit, own.why}, backupLimit{}
 	}
 	size := s.size()
 	v, known = s.measureVolume(size)
 	if known {
 		restoring := false
 		s.node.machine.Read(func(st *state.State) { restoring = st.Restoring() })
-		if v.limit() < own.limit {
-			own.limit, own.why = v.limit(), fmt.Sprintf("the disk of %q", s.node.cfg.ID)
+		disk := backupLimit{v.limit(), fmt.Sprintf("the disk of %q", s.node.cfg.ID)}
+		own.backup.lower(treeSize, disk)
+		if disk.bytes < own.limit {
+			own.limit, own.why = disk.bytes, disk.why
 		}
 		own.room = v.Free + v.Older + v.Partial - v.reserve()
 		own.soon, own.spare = own.room, v.Free-v.reserve()/4

@@ -63,7 +63,8 @@ func (a *allowance) charge(st *state.State, raw []byte) (wait bool, err error) {
 		return true, nil
 	}
 	small := bytes <= smallWrite
-	if after := a.size + g.Bytes; g.Bytes > 0 && after > a.limit {
+	// A BackupGate has judged the whole backup, so its parts need only room on the disk.
+	if after := a.size + g.Bytes; g.Bytes > 0 && after > a.limit && q.Kind != state.ReqPart {
 		margin := min(a.limit/32, maxLeaseMargin)
 		few := after <= a.limit+margin || int64(st.Size().Ephemerals) < fewEphemerals+margin/smallWrite
 		if g.Lasting || !small || !few {

@@ -22,8 +22,12 @@ const (
 	// what the process can have, and a tree this small endangers hardly any.
 	minTreeMemory = 32 << 20
 
+	// restoreLoan is how much of memoryReserve a restore may use, so that two trees fit
+	// which have overshot their limit.
+	restoreLoan = 20 << 20
+
 	// neutralBytes count as both size and memory of every tree. So the few znodes
-	// of a new tree do not decide how large a backup may be restored into it.
+	// of a new tree do not decide its limit.
 	neutralBytes = 1 << 20
 
 	// memoryEvery is how often the limit is read. A container can be resized while it runs.
@@ -39,11 +43,17 @@ func (s *Space) memoryBudget() budget {
 	if s.memory == (hostmemory.Limit{}) {
 		return b
 	}
-	copies := int64(2)
+	heap, copies, both := s.memory.Bytes-memoryReserve, int64(2), bothTrees
 	if s.node.store.InMemory {
-		copies = 3
+		copies, both = 3, bothTreesAndLog
 	}
-	room := max((s.memory.Bytes-memoryReserve)/copies, minTreeMemory)
+	room := heap / copies
+	if s.memory.Kind == hostmemory.Machine {
+		// Nobody has chosen this limit, so it refuses only a tree that cannot live with its own garbage.
+		// Half of the reserve is for garbage too.
+		room = s.memory.Live(s.memory.Bytes) - memoryReserve/2
+	}
+	room = max(room, minTreeMemory)
 	// The limit is the size at which a tree of such znodes as this one has fills the room.
 	// Both figures must be of one state, because a replay changes the tree quickly.
 	var size, memory int64
@@ -51,5 +61,17 @@ func (s *Space) memoryBudget() budget {
 	sizePerByte := float64(size+s.unmeasured.Load()+neutralBytes) / float64(memory+neutralBytes)
 	b.limit = int64(float64(room) * sizePerByte)
 	b.why = fmt.Sprintf("the memory of %q (%s is %d MiB)", s.node.cfg.ID, s.memory.Source, s.memory.Bytes>>20)
+	b.backup[treeMemory] = backupLimit{room, b.why}
+	if s.memory.Kind != hostmemory.Soft {
+		live := max(s.memory.Live(max(heap, copies*minTreeMemory)), room)
+		b.backup[both] = backupLimit{live + s.memory.Live(restoreLoan), b.why}
+	}
+	// With a large heap of its own, the host is killed before the tree is at warnPercent.
+	if s.memory.Garbage > 0 && memory >= room/2 {
+		s.goLimitAdvice.Do(func() {
+			s.node.log.Warn("the tree takes half of what the memory allows: set GOMEMLIMIT, "+
+				"or Go may collect its garbage too late"+seeManual, "bytes", size, "limit", b.limit, "why", b.why)
+		})
+	}
 	return b
 }

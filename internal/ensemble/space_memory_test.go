@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk/internal/hostmemory"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -23,6 +24,12 @@ const mib = 1 << 20
 
 func memoryOf(mibs int64) func() hostmemory.Limit {
 	return func() hostmemory.Limit { return hostmemory.Limit{Bytes: mibs * mib, Source: "GOMEMLIMIT"} }
+}
+
+func hardLimit(kind hostmemory.Kind, mibs, garbage int64) func() hostmemory.Limit {
+	return func() hostmemory.Limit {
+		return hostmemory.Limit{Bytes: mibs * mib, Source: "its limit", Kind: kind, Garbage: garbage}
+	}
 }
 
 // grow adds a znode that takes half a MiB of memory.
@@ -47,11 +54,34 @@ func TestLimitFollowsFromTheMemory(t *testing.T) {
 		"without a disk":        {plan{Config: Config{Memory: memoryOf(700)}, inMemory: true}, 200 * mib},
 		"hardly any memory":     {plan{Config: Config{Memory: memoryOf(1)}}, 32 * mib},
 		"a higher MaxDataBytes": {plan{Config: Config{Memory: memoryOf(700), MaxDataBytes: 900 * mib}}, 900 * mib},
+		"a machine":             {plan{Config: Config{Memory: hardLimit(hostmemory.Machine, 700, 100)}}, 300 * mib},
+		"a machine, no disk":    {plan{Config: Config{Memory: hardLimit(hostmemory.Machine, 700, 100)}, inMemory: true}, 300 * mib},
+		"a machine, a low GOGC": {plan{Config: Config{Memory: hardLimit(hostmemory.Machine, 700, 25)}}, 510 * mib},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c.plan.ID = "m"
 			if _, limit, _ := open(t, c.plan).Space.Usage(); limit > c.want || limit < c.want-c.want/100 {
 				t.Errorf("%s: a limit of %d, want %d", name, limit, c.want)
+			}
+		})
+	}
+}
+
+func TestGoLimitIsAdvisedOnceAtHalfOfTheLimit(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes many MiB")
+	for garbage, want := range map[int64]int{100: 1, 0: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			var text lines
+			m := alone(t, Config{Memory: hardLimit(hostmemory.Cgroup, 64, garbage), Log: text.logger()})
+			advisedAt := func(mibs int64) int {
+				for m.treeMemory() < mibs*mib {
+					testkit.Must(t, m.grow(t))
+				}
+				time.Sleep(3 * time.Second)
+				return text.count("set GOMEMLIMIT")
+			}
+			if below, above := advisedAt(15), advisedAt(16); below != 0 || above != want {
+				t.Errorf("with %d %% of garbage: %d lines below half, and %d above; want 0 and %d", garbage, below, above, want)
 			}
 		})
 	}

@@ -206,5 +206,8 @@ func (s *Space) holdBudget(r *codec.Reader) (heldBudget, error) {
 	if err != nil {
 		return heldBudget{}, fmt.Errorf("%w: %w", state.ErrMarshalling, err)
 	}
+	if b.backup == (backupLimits{}) { // an earlier release has only one limit
+		b.backup[treeSize] = backupLimit{b.limit, b.why}
+	}
 	return heldBudget{b, s.node.store.AppendedAt(index), time.Now()}, nil
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"sync"
 )
 
@@ -14,7 +15,25 @@ import (
 type Limit struct {
 	Bytes  int64
 	Source string // what sets it, for people
+	Kind   Kind
+
+	// Garbage is by how many percent Go lets the heap outgrow what is in use, up to 100.
+	// It is 0 with GOMEMLIMIT, and with GOGC=off, where the program collects by itself.
+	Garbage int64
 }
+
+// Kind is what sets a limit.
+type Kind int
+
+// The process is only slowed down at a Soft limit. At the others it is killed.
+const (
+	Soft Kind = iota // GOMEMLIMIT
+	Cgroup
+	Machine // its memory and swap
+)
+
+// Live returns how much of a heap of so many bytes can be in use.
+func (l Limit) Live(heap int64) int64 { return heap * 100 / (100 + l.Garbage) }
 
 // maxLimit is above every real limit. Go and cgroup v1 write "no limit" as a number near 2^63.
 const maxLimit = 1 << 50
@@ -29,18 +48,33 @@ var ownLimitFiles = sync.OnceValue(func() []string {
 	return limitFiles(root)
 })
 
-// Read returns the present limit of the process's cgroup, or else GOMEMLIMIT. The cgroup
-// comes first, because the process is killed at that limit, and only slowed down at the other.
-func Read() Limit { return read(root, ownLimitFiles(), debug.SetMemoryLimit(-1)) }
+// Read returns the present limit of the process's cgroup, or else GOMEMLIMIT, or else on
+// Linux the machine's memory and swap. The cgroup comes first, because the process is
+// killed at that limit, and only slowed down at GOMEMLIMIT.
+func Read() Limit {
+	gogc := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+	metrics.Read(gogc)
+	return read(root, ownLimitFiles(), settings{debug.SetMemoryLimit(-1), int64(gogc[0].Value.Uint64()), machineMemory()})
+}
 
-func read(root fs.FS, files []string, goLimit int64) Limit {
+// settings are what counts besides the cgroup.
+type settings struct {
+	goLimit int64
+	gogc    int64 // negative for off
+	machine int64 // 0 if unknown
+}
+
+func read(root fs.FS, files []string, s settings) Limit {
+	garbage := min(max(s.gogc, 0), 100)
 	switch bytes := cgroupLimit(root, files); {
-	case bytes < maxLimit && goLimit < maxLimit:
-		return Limit{bytes, "its cgroup's limit"}
+	case bytes < maxLimit && s.goLimit < maxLimit:
+		return Limit{bytes, "its cgroup's limit", Cgroup, 0}
 	case bytes < maxLimit: // the operator must learn that garbage can double the heap
-		return Limit{bytes, "GOMEMLIMIT is not set, and its cgroup's limit"}
-	case goLimit < maxLimit:
-		return Limit{goLimit, "GOMEMLIMIT"}
+		return Limit{bytes, "GOMEMLIMIT is not set, and its cgroup's limit", Cgroup, garbage}
+	case s.goLimit < maxLimit:
+		return Limit{s.goLimit, "GOMEMLIMIT", Soft, 0}
+	case s.machine > 0 && s.machine < maxLimit:
+		return Limit{s.machine, "GOMEMLIMIT is not set, and its machine's memory with swap", Machine, garbage}
 	}
 	return Limit{}
 }

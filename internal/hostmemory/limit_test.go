@@ -5,6 +5,8 @@ package hostmemory
 import (
 	"io/fs"
 	"math"
+	"runtime"
+	"runtime/debug"
 	"testing"
 	"testing/fstest"
 
@@ -18,6 +20,8 @@ const (
 	mountV1     = "39 36 0:35 / /cg/cpu rw - cgroup cgroup rw,cpu\n40 36 0:36 / /cg/memory rw - cgroup cgroup rw,memory\n"
 	noLimitInV1 = "9223372036854771712\n"
 )
+
+var defaults = settings{goLimit: math.MaxInt64, gogc: 100}
 
 // host returns the files of a process. more has names and contents in turn.
 func host(cgroups, mounts string, more ...string) fstest.MapFS {
@@ -52,16 +56,16 @@ func TestCgroupLimitIsFound(t *testing.T) {
 		"v1, another group is mounted": {host("4:memory:/ab\n", "40 36 0:36 /a /cg ro - cgroup cgroup rw,memory\n",
 			"cg/memory.limit_in_bytes", "500\n"), 0},
 	} {
-		if got := read(c.files, limitFiles(c.files), math.MaxInt64); got.Bytes != c.want {
+		if got := read(c.files, limitFiles(c.files), defaults); got.Bytes != c.want {
 			t.Errorf("%s: %+v, want %d bytes", name, got, c.want)
 		}
 	}
 }
 
 func TestGoLimitCountsOnlyWithoutACgroupLimit(t *testing.T) {
-	for limit, want := range map[string]Limit{"max": {100, "GOMEMLIMIT"}, "500": {500, "its cgroup's limit"}} {
+	for limit, want := range map[string]Limit{"max": {100, "GOMEMLIMIT", Soft, 0}, "500": {500, "its cgroup's limit", Cgroup, 0}} {
 		files := host("0::/\n", mountV2, "cg/memory.max", limit)
-		if got := read(files, limitFiles(files), 100); got != want {
+		if got := read(files, limitFiles(files), settings{100, 100, 900}); got != want {
 			t.Errorf("with a memory.max of %s: %+v, want %+v", limit, got, want)
 		}
 	}
@@ -69,9 +73,33 @@ func TestGoLimitCountsOnlyWithoutACgroupLimit(t *testing.T) {
 
 func TestSourceSaysThatGoHasNoLimit(t *testing.T) {
 	files := host("0::/\n", mountV2, "cg/memory.max", "500")
-	want := Limit{500, "GOMEMLIMIT is not set, and its cgroup's limit"}
-	if got := read(files, limitFiles(files), math.MaxInt64); got != want {
+	want := Limit{500, "GOMEMLIMIT is not set, and its cgroup's limit", Cgroup, 100}
+	if got := read(files, limitFiles(files), defaults); got != want {
 		t.Errorf("%+v, want %+v", got, want)
+	}
+}
+
+func TestMachineCountsWithoutAnotherLimit(t *testing.T) {
+	files := host("0::/\n", mountV2, "cg/memory.max", "max")
+	for gogc, live := range map[int64]int64{100: 450, 400: 450, 50: 600, -1: 900} {
+		got := read(files, limitFiles(files), settings{math.MaxInt64, gogc, 900})
+		if got.Bytes != 900 || got.Kind != Machine || got.Live(900) != live {
+			t.Errorf("with a GOGC of %d: %+v, want the machine's 900 bytes, and %d in use", gogc, got, live)
+		}
+	}
+}
+
+func TestLinuxAlwaysHasALimitAndKnowsGOGC(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("the machine counts only on Linux")
+	}
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
+	defer debug.SetGCPercent(debug.SetGCPercent(100))
+	for gogc, want := range map[int]int64{25: 25, -1: 0} {
+		debug.SetGCPercent(gogc)
+		if got := Read(); got.Bytes <= 0 || got.Garbage != want {
+			t.Errorf("with a GOGC of %d: %+v, want a limit with %d %% of garbage", gogc, got, want)
+		}
 	}
 }
 
@@ -87,7 +115,7 @@ func FuzzCgroupFiles(f *testing.F) {
 				files[name] = &fstest.MapFile{Data: []byte(content)}
 			}
 		}
-		if got := read(files, names, math.MaxInt64); got != (Limit{}) && (got.Bytes <= 0 || got.Bytes >= maxLimit) {
+		if got := read(files, names, defaults); got != (Limit{}) && (got.Bytes <= 0 || got.Bytes >= maxLimit) {
 			t.Errorf("%+v, want no limit or a real one", got)
 		}
 	})

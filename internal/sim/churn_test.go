@@ -160,7 +160,7 @@ func (e *memberRun) forgotten(ids []int) error {
 		if _, err := m.Backup(e.whole, &b); err != nil {
 			return err
 		}
-		st, err := state.ReadBackup(&b)
+		st, err := state.ReadBackup(&b, state.AnyCost)
 		if err != nil {
 			return err
 		}

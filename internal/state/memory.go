@@ -26,6 +26,20 @@ func (s *State) Memory() int64 {
 	return s.memory + sessionOverhead*int64(btreeOf(s.sessions).Len())
 }
 
+// Cost is what the znodes of a backup take, in bytes.
+type Cost struct {
+	Size   int64 // as in Footprint
+	Memory int64
+}
+
+// Cost leaves out the sessions, which a restore does not bring back.
+func (s *State) Cost() Cost {
+	return Cost{s.Footprint() - sessionOverhead*int64(btreeOf(s.sessions).Len()), s.memory}
+}
+
+// AnyCost accepts every backup.
+func AnyCost(Cost) error { return nil }
+
 // memory returns what the content takes, without its children and its shared ACL.
 func (c *Content) memory() int64 {
 	bytes := int64(unsafe.Sizeof(*c)) + allocated(len(c.text)) + allocated(len(c.extra().data))

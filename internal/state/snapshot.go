@@ -149,6 +149,13 @@ func (b *blockWriter) flushIfFull() error {
 // a function while the tree cannot change; it is called once for every chunk of
 // znodes.
 func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
+	var walk *Walker
+	locked(func() { walk = NewWalker(f.View, "/") })
+	return f.write(w, locked, func() *Content { _, c := walk.Next(); return c })
+}
+
+// write is Write for the znodes that next returns, until that is nil.
+func (f *Frozen) write(w io.Writer, locked func(func()), next func() *Content) (int64, error) {
 	if _, err := w.Write(append([]byte(snapshotMagic), byte(max(1, f.format)))); err != nil {
 		return 0, err
 	}
@@ -199,13 +206,11 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 		err = b.flush()
 	}
 	b.kind = 't'
-	var walk *Walker
-	locked(func() { walk = NewWalker(f.View, "/") })
 	for more := true; more && err == nil; {
 		locked(func() {
 			for i := 0; i < Chunk && len(b.buf) < blockTarget; i++ {
-				n, c := walk.Next()
-				if n == nil {
+				c := next()
+				if c == nil {
 					more = false
 					return
 				}
@@ -406,6 +411,10 @@ func ReadSnapshot(r io.Reader) (*State, error) { return ReadSnapshotWith(r, inli
 // ReadSnapshotWith is ReadSnapshot, and has run decode the znodes. It waits for
 // all jobs that it starts.
 func ReadSnapshotWith(r io.Reader, run Runner) (*State, error) {
+	return readSnapshot(r, run, AnyCost)
+}
+
+func readSnapshot(r io.Reader, run Runner, fits func(Cost) error) (*State, error) {
 	head := make([]byte, len(snapshotMagic)+1)
 	if _, err := io.ReadFull(r, head); err != nil {
 		return nil, damaged("%w", err)
@@ -468,7 +477,7 @@ func ReadSnapshotWith(r io.Reader, run Runner) (*State, error) {
 		btreeOf(s.lapsing).ReplaceOrInsert(readSession(&b.Reader, s.Format))
 	}
 	s.tree = emptyTree()
-	if err := s.readNodes(b, run); err != nil {
+	if err := s.readNodes(b, run, fits); err != nil {
 		return nil, err
 	}
 	if err := b.more('e'); err != nil {
@@ -496,9 +505,10 @@ func (s *State) Oversize() bool { return s.oversize }
 // FormatLarge refuse. It is "" if there was none.
 func (s *State) LongPath() string { return s.longPath }
 
-// ReadBackup is ReadSnapshot for a stream that has nothing else.
-func ReadBackup(r io.Reader) (*State, error) {
-	s, err := ReadSnapshot(r)
+// ReadBackup is ReadSnapshot for a stream that has nothing else. It calls fits
+// whenever the tree has grown by a block, and stops with its error.
+func ReadBackup(r io.Reader, fits func(Cost) error) (*State, error) {
+	s, err := readSnapshot(r, inline, fits)
 	if err == nil {
 		var more [1]byte
 		if n, _ := io.ReadFull(r, more[:]); n > 0 {

@@ -49,7 +49,7 @@ func (k *nodeBlock) decode() error {
 
 // readNodes builds the tree from the blocks of znodes, and leaves b at the block
 // after them. It has run decode the blocks, and links their znodes in order.
-func (s *State) readNodes(b *blockReader, run Runner) error {
+func (s *State) readNodes(b *blockReader, run Runner, fits func(Cost) error) error {
 	if err := b.more('t'); err != nil {
 		return err
 	}
@@ -70,7 +70,9 @@ func (s *State) readNodes(b *blockReader, run Runner) error {
 		} else {
 			spare, decoding = decoding[0], decoding[1:]
 			ahead -= spare.payload.Len()
-			err = s.linkBlock(spare)
+			if err = s.linkBlock(spare); err == nil {
+				err = fits(s.Cost())
+			}
 		}
 		if err != nil {
 			return err

@@ -151,6 +151,7 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.
 	}
 	return &tree.Client{
 		Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy, Chroot: cfg.Chroot, MaxFrame: cfg.MaxFrame,
+		Notef: cn.out.Notef,
 	}, nil
 }
 

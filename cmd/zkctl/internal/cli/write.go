@@ -11,6 +11,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
@@ -34,7 +35,8 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 			dataHelp + "\n" +
 			"\n" +
 			"ACL is a list such as world:anyone:r,auth::cdrwa, with the letters c(reate), d(elete), r(ead),\n" +
-			"w(rite) and a(dmin).\n" +
+			"w(rite) and a(dmin). Without it, the znode and the parents that -p creates are open to all.\n" +
+			"With it, those parents get the ACL of the znode above them.\n" +
 			"\n" +
 			"An ephemeral znode lasts until you interrupt the command; in the shell, until the session ends.",
 		Example: "  zkctl create /app/workers 8\n" +
@@ -124,7 +126,13 @@ func (g *znodeCommands) create(cmd *cobra.Command, f *createFlags, args []string
 		return err
 	}
 	if f.parents {
-		if err := tree.CreateParents(ctx, c, args[0]); err != nil {
+		acl := zk.OpenACL()
+		if len(args) > 2 { // through an open parent, anyone could replace the znode
+			if acl, err = c.InheritedACL(ctx, zkpath.Parent(f.shortestPath(args[0])), 0); err != nil {
+				return err
+			}
+		}
+		if err := tree.CreateParents(ctx, c, args[0], acl); err != nil {
 			return err
 		}
 	}

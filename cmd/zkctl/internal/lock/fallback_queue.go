@@ -22,18 +22,24 @@ import (
 func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token zk.Zxid, err error) {
 	unique := layout.Lock.CuratorPrefix(tree.UUID())
 	err = c.WithTimeout(ctx, func(ctx context.Context) error {
-		if err := tree.CreateParents(ctx, c, path); err != nil {
+		acl, err := c.InheritedACL(ctx, path, zk.PermRead|zk.PermDelete)
+		if err != nil {
+			return err
+		}
+		if err := tree.CreateParents(ctx, c, path, acl); err != nil {
 			return err
 		}
 		mode := zk.Container
 		if c.Legacy {
 			mode = zk.Persistent
 		}
+		dir := wire.OpCreate(path, nil, mode).WithACL(acl...)
+		contender := wire.OpCreate(zkpath.Join(path, unique), holderData(), zk.Ephemeral|zk.Sequential).WithACL(acl...)
 		for {
-			if _, err := c.Create(ctx, path, nil, mode); err != nil && !errors.Is(err, zk.ErrNodeExists) {
+			if _, err := c.Do(ctx, dir); err != nil && !errors.Is(err, zk.ErrNodeExists) {
 				return err
 			}
-			r, err := c.Do(ctx, wire.OpCreate(zkpath.Join(path, unique), holderData(), zk.Ephemeral|zk.Sequential))
+			r, err := c.Do(ctx, contender)
 			e, _ := errors.AsType[*zk.Error](err)
 			switch {
 			case err == nil:

@@ -67,7 +67,7 @@ const releaseTimeout = time.Second
 func (j Job) Run(ctx context.Context, s *zk.Session) error {
 	waiting, cancel := j.waitContext(ctx)
 	defer cancel()
-	l := &recipes.Lock{Session: s, Path: j.Path, Data: holderData()}
+	l := &recipes.Lock{Session: s.WithParentACL(), Path: j.Path, Data: holderData()}
 	acquire := l.Acquire
 	if j.Try {
 		waiting, cancel = context.WithTimeout(waiting, s.Timeout())

@@ -63,6 +63,10 @@ func FormatLimits(q map[string]int64) string {
 // Create creates the znodes of the quota at the path at, and their missing
 // parents. It uses one transaction, because an ACL may reject a part.
 func Create(ctx context.Context, c *tree.Client, at, limits string) error {
+	acl, err := c.InheritedACL(ctx, at, 0)
+	if err != nil {
+		return err
+	}
 	var ops []wire.Op
 	for i := len(Root) + 1; i <= len(at); i++ {
 		if i < len(at) && at[i] != '/' {
@@ -71,12 +75,12 @@ func Create(ctx context.Context, c *tree.Client, at, limits string) error {
 		if _, ok, err := c.Exists(ctx, at[:i]); err != nil {
 			return err
 		} else if !ok {
-			ops = append(ops, wire.OpCreate(at[:i], nil, zk.Persistent))
+			ops = append(ops, wire.OpCreate(at[:i], nil, zk.Persistent).WithACL(acl...))
 		}
 	}
-	ops = append(ops, wire.OpCreate(at+"/zookeeper_limits", []byte(limits), zk.Persistent),
-		wire.OpCreate(at+"/zookeeper_stats", []byte("count=0,bytes=0"), zk.Persistent))
-	_, err := c.Txn(ctx, ops...)
+	ops = append(ops, wire.OpCreate(at+"/zookeeper_limits", []byte(limits), zk.Persistent).WithACL(acl...),
+		wire.OpCreate(at+"/zookeeper_stats", []byte("count=0,bytes=0"), zk.Persistent).WithACL(acl...))
+	_, err = c.Txn(ctx, ops...)
 	return err
 }
 

@@ -178,7 +178,13 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 
 	list = slices.Clone(list)
 	for _, path := range above {
-		list = append(list, &Record{Path: path, KeepData: true})
+		parent := &Record{Path: path, KeepData: true}
+		if hasACLs && there.znodes[path] == nil { // through an open parent, anyone could replace the records
+			if parent.ACL, err = t.inheritedACL(ctx, p, path); err != nil {
+				return nil, err
+			}
+		}
+		list = append(list, parent)
 	}
 	slices.SortFunc(list, func(a, b *Record) int { return zkpath.Compare(a.Path, b.Path) })
 	maps.Copy(p.skips, counters)
@@ -203,6 +209,18 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 		}
 	}
 	return p, nil
+}
+
+// inheritedACL returns the list for a missing parent that has no record.
+func (t Target) inheritedACL(ctx context.Context, p *Plan, path string) ([]backup.ACL, error) {
+	for above := path; above != "/"; {
+		above = zkpath.Parent(above)
+		if r := p.records[above]; r != nil && len(r.ACL) > 0 {
+			return r.ACL, nil
+		}
+	}
+	acl, err := t.C.InheritedACL(ctx, path, 0)
+	return tree.RecordACL(acl), err
 }
 
 // planUpdate plans the changes to an existing znode.

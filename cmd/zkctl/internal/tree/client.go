@@ -28,6 +28,8 @@ type Client struct {
 	Chroot         string        // of the session, or ""
 	CountsUp       bool          // the server has refused to set a sequence counter
 	MaxFrame       int           // the size of the longest request; 0 means MaxRequest
+
+	Notef func(format string, args ...any) // warns the user; may be nil
 }
 
 // IsReserved reports whether path belongs to the servers. Below a chroot, a
@@ -243,19 +245,6 @@ func (c *Client) ReadData(ctx context.Context, paths []string) ([]zk.ReadResult,
 		results[i] = zk.ReadResult{Data: data, Stat: st, Code: zk.CodeOf(err)}
 	}
 	return results, nil
-}
-
-// CreateParents creates the persistent znodes above path that are missing.
-func CreateParents(ctx context.Context, c *Client, path string) error {
-	for i := 1; i < len(path); i++ {
-		if path[i] != '/' {
-			continue
-		}
-		if _, err := c.Create(ctx, path[:i], nil, zk.Persistent); err != nil && !errors.Is(err, zk.ErrNodeExists) {
-			return err
-		}
-	}
-	return nil
 }
 
 // DeleteAll deletes the paths that ListSubtree has returned, in transactions of

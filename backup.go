@@ -18,9 +18,15 @@ import (
 // take over a session. Errors: [ErrStream] with the error of w, [ErrUnavailable]
 // with ctx's.
 func (m *Member) Backup(ctx context.Context, w io.Writer) (Zxid, error) {
-	if err := m.checkArguments(ctx, "backup", unless(w != nil, "nil writer")); err != nil {
-		return 0, err
-	}
+	var zxid Zxid
+	err := m.adminCall(ctx, "backup", unless(w != nil, "nil writer"), func() (err error) {
+		zxid, err = m.writeBackup(ctx, w)
+		return err
+	})
+	return zxid, err
+}
+
+func (m *Member) writeBackup(ctx context.Context, w io.Writer) (Zxid, error) {
 	if !m.ensemble.Reads.Current() { // a member that has never caught up may have no data at all
 		if err := m.sessions.AwaitCommitted(ctx, "backup", ""); err != nil {
 			return 0, public(err)

@@ -18,6 +18,7 @@ import (
 // One follower has the limit, and the other judges a backup beside a tree of half a MiB.
 func TestBackupIsJudgedByEveryVoter(t *testing.T) {
 	container, withGarbage := hardLimit(hostmemory.Cgroup, 500, 0), hardLimit(hostmemory.Cgroup, 500, 100)
+	onMachine := func() hostmemory.Limit { return hostmemory.Limit{Bytes: 400 * mib, MachineBytes: 500 * mib} }
 	for name, c := range map[string]struct {
 		plan plan
 		most int64 // MiB
@@ -27,6 +28,7 @@ func TestBackupIsJudgedByEveryVoter(t *testing.T) {
 		"it overrides GOMEMLIMIT": {plan{Config: Config{MaxDataBytes: 800 * mib, Memory: memoryOf(200)}}, 832, "Config.MaxDataBytes"},
 		"GOMEMLIMIT":              {plan{Config: Config{Memory: memoryOf(260)}}, 90, "GOMEMLIMIT is 260 MiB"},
 		"both trees":              {plan{Config: Config{MaxDataBytes: 800 * mib, Memory: container}}, 419, "purge"},
+		"both trees on a machine": {plan{Config: Config{MaxDataBytes: 800 * mib, Memory: onMachine}}, 419, "swap is 500 MiB"},
 		"both trees and the log":  {plan{Config: Config{MaxDataBytes: 800 * mib, Memory: container}, inMemory: true}, 209, "purge"},
 		"both trees and garbage":  {plan{Config: Config{Memory: withGarbage}}, 209, "purge"},
 	} {

@@ -43,11 +43,11 @@ func (s *Space) memoryBudget() budget {
 	if s.memory == (hostmemory.Limit{}) {
 		return b
 	}
-	heap, copies, both := s.memory.Bytes-memoryReserve, int64(2), bothTrees
+	copies, both := int64(2), bothTrees
 	if s.node.store.InMemory {
 		copies, both = 3, bothTreesAndLog
 	}
-	room := heap / copies
+	room := (s.memory.Bytes - memoryReserve) / copies
 	if s.memory.Kind == hostmemory.Machine {
 		// Nobody has chosen this limit, so it refuses only a tree that cannot live with its own garbage.
 		// Half of the reserve is for garbage too.
@@ -60,11 +60,11 @@ func (s *Space) memoryBudget() budget {
 	s.node.machine.Read(func(st *state.State) { size, memory = st.Footprint(), st.Memory() })
 	sizePerByte := float64(size+s.unmeasured.Load()+neutralBytes) / float64(memory+neutralBytes)
 	b.limit = int64(float64(room) * sizePerByte)
-	b.why = fmt.Sprintf("the memory of %q (%s is %d MiB)", s.node.cfg.ID, s.memory.Source, s.memory.Bytes>>20)
+	b.why = s.describe(s.memory)
 	b.backup[treeMemory] = backupLimit{room, b.why}
-	if s.memory.Kind != hostmemory.Soft {
-		live := max(s.memory.Live(max(heap, copies*minTreeMemory)), room)
-		b.backup[both] = backupLimit{live + s.memory.Live(restoreLoan), b.why}
+	if hard := s.memory.Hard(); hard.Bytes > 0 {
+		live := max(hard.Live(max(hard.Bytes-memoryReserve, copies*minTreeMemory)), room)
+		b.backup[both] = backupLimit{live + hard.Live(restoreLoan), s.describe(hard)}
 	}
 	// With a large heap of its own, the host is killed before the tree is at warnPercent.
 	if s.memory.Garbage > 0 && memory >= room/2 {
@@ -74,4 +74,8 @@ func (s *Space) memoryBudget() budget {
 		})
 	}
 	return b
+}
+
+func (s *Space) describe(l hostmemory.Limit) string {
+	return fmt.Sprintf("the memory of %q (%s is %d MiB)", s.node.cfg.ID, l.Source, l.Bytes>>20)
 }

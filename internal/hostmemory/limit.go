@@ -20,6 +20,8 @@ type Limit struct {
 	// Garbage is by how many percent Go lets the heap outgrow what is in use, up to 100.
 	// It is 0 with GOMEMLIMIT, and with GOGC=off, where the program collects by itself.
 	Garbage int64
+
+	MachineBytes int64 // behind a Soft limit; 0 if unknown
 }
 
 // Kind is what sets a limit.
@@ -31,6 +33,16 @@ const (
 	Cgroup
 	Machine // its memory and swap
 )
+
+const machineSource = "its machine's memory with swap"
+
+// Hard returns the limit at which the process is killed. Its Bytes are 0 if that is unknown.
+func (l Limit) Hard() Limit {
+	if l.Kind == Soft {
+		return Limit{Bytes: l.MachineBytes, Source: machineSource, Kind: Machine}
+	}
+	return l
+}
 
 // Live returns how much of a heap of so many bytes can be in use.
 func (l Limit) Live(heap int64) int64 { return heap * 100 / (100 + l.Garbage) }
@@ -54,7 +66,8 @@ var ownLimitFiles = sync.OnceValue(func() []string {
 func Read() Limit {
 	gogc := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	metrics.Read(gogc)
-	return read(root, ownLimitFiles(), settings{debug.SetMemoryLimit(-1), int64(gogc[0].Value.Uint64()), machineMemory()})
+	s := settings{debug.SetMemoryLimit(-1), int64(gogc[0].Value.Uint64()), machineMemory()}
+	return read(root, ownLimitFiles(), s)
 }
 
 // settings are what counts besides the cgroup.
@@ -68,13 +81,13 @@ func read(root fs.FS, files []string, s settings) Limit {
 	garbage := min(max(s.gogc, 0), 100)
 	switch bytes := cgroupLimit(root, files); {
 	case bytes < maxLimit && s.goLimit < maxLimit:
-		return Limit{bytes, "its cgroup's limit", Cgroup, 0}
+		return Limit{bytes, "its cgroup's limit", Cgroup, 0, 0}
 	case bytes < maxLimit: // the operator must learn that garbage can double the heap
-		return Limit{bytes, "GOMEMLIMIT is not set, and its cgroup's limit", Cgroup, garbage}
+		return Limit{bytes, "GOMEMLIMIT is not set, and its cgroup's limit", Cgroup, garbage, 0}
 	case s.goLimit < maxLimit:
-		return Limit{s.goLimit, "GOMEMLIMIT", Soft, 0}
+		return Limit{s.goLimit, "GOMEMLIMIT", Soft, 0, s.machine}
 	case s.machine > 0 && s.machine < maxLimit:
-		return Limit{s.machine, "GOMEMLIMIT is not set, and its machine's memory with swap", Machine, garbage}
+		return Limit{s.machine, "GOMEMLIMIT is not set, and " + machineSource, Machine, garbage, 0}
 	}
 	return Limit{}
 }

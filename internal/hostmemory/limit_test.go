@@ -63,7 +63,7 @@ func TestCgroupLimitIsFound(t *testing.T) {
 }
 
 func TestGoLimitCountsOnlyWithoutACgroupLimit(t *testing.T) {
-	for limit, want := range map[string]Limit{"max": {100, "GOMEMLIMIT", Soft, 0}, "500": {500, "its cgroup's limit", Cgroup, 0}} {
+	for limit, want := range map[string]Limit{"max": {100, "GOMEMLIMIT", Soft, 0, 900}, "500": {500, "its cgroup's limit", Cgroup, 0, 0}} {
 		files := host("0::/\n", mountV2, "cg/memory.max", limit)
 		if got := read(files, limitFiles(files), settings{100, 100, 900}); got != want {
 			t.Errorf("with a memory.max of %s: %+v, want %+v", limit, got, want)
@@ -73,7 +73,7 @@ func TestGoLimitCountsOnlyWithoutACgroupLimit(t *testing.T) {
 
 func TestSourceSaysThatGoHasNoLimit(t *testing.T) {
 	files := host("0::/\n", mountV2, "cg/memory.max", "500")
-	want := Limit{500, "GOMEMLIMIT is not set, and its cgroup's limit", Cgroup, 100}
+	want := Limit{500, "GOMEMLIMIT is not set, and its cgroup's limit", Cgroup, 100, 0}
 	if got := read(files, limitFiles(files), defaults); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}

@@ -101,6 +101,13 @@ func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 	some, stop := context.WithCancel(ctx)
 	defer stop()
 	recipes.NewCron(c.Member(l), "/cron", recipes.Every(time.Second)).Run(some, func(context.Context, *recipes.Tick) error { stop(); return nil })
+	working, stopWork := context.WithCancel(ctx)
+	defer stopWork()
+	recipes.NewQueue[int](c.Member(l), "/queue").Work(working, 1, recipes.Retry[int]{}, func(ctx context.Context, _ *recipes.Message[int]) error {
+		defer stopWork()
+		return recipes.NewLock(c.Member(l), "/lock").Do(ctx, func(context.Context, *recipes.Held) error { return nil })
+	})
+	must(t, recipes.NewQueue[int](c.Member(l), "/queue").Put(ctx, 2))
 	known := map[string]bool{"zk_member_slow": true, "zk_stuck_jobs": true} // only while one is, so they have their own tests
 	for name := range series(t, ask(&Handler{Member: c.Member(l)}, "GET", "/metrics", "").body) {
 		name, _, _ = strings.Cut(name, "{")
@@ -120,6 +127,38 @@ func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 		}
 		if strings.HasSuffix(file, ".json") && !json.Valid(text) {
 			t.Errorf("%s is not JSON", file)
+		}
+	}
+}
+
+// Each alert is named by a panel that shows its metric. No query mixes namespaces.
+func TestDashboardExplainsEachAlert(t *testing.T) {
+	var dashboard struct {
+		Panels []struct {
+			Description string
+			Targets     []struct{ Expr string }
+		}
+	}
+	text, err := os.ReadFile("../docs/grafana.json")
+	must(t, err)
+	must(t, json.Unmarshal(text, &dashboard))
+	alertName, mixes := regexp.MustCompile(`Zk\w+`), regexp.MustCompile(`\b(sum|max|min) ?\(| by \([^n]`)
+	shown := map[string]string{}
+	for _, p := range dashboard.Panels {
+		for _, q := range p.Targets {
+			if strings.Count(q.Expr, "zk_") != strings.Count(q.Expr, `{namespace=~"$namespace"`) || mixes.MatchString(q.Expr) {
+				t.Errorf("%s mixes namespaces", q.Expr)
+			}
+			for _, alert := range alertName.FindAllString(p.Description, -1) {
+				shown[alert] += q.Expr
+			}
+		}
+	}
+	text, err = os.ReadFile("../docs/alerts.yml")
+	must(t, err)
+	for _, alert := range regexp.MustCompile(`(?s)alert: (\w+).*?(zk_\w+)`).FindAllStringSubmatch(string(text), -1) {
+		if !strings.Contains(shown[alert[1]], alert[2]+"{") {
+			t.Errorf("no panel names %s and shows %s", alert[1], alert[2])
 		}
 	}
 }

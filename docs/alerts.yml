@@ -67,9 +67,10 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "The member on {{ $labels.instance }} stopped because its state differs from the leader's."}
       - alert: ZkWatchersTooSlow
-        expr: increase(zk_watch_events_dropped_total[15m]) > 0
+        expr: increase(zk_watch_events_dropped_total[5m]) > 0
+        for: 15m # longer than one burst counts
         labels: {severity: warning}
-        annotations: {summary: "A watch on {{ $labels.instance }} overflowed: its consumer reads everything again each time."}
+        annotations: {summary: "Watches on {{ $labels.instance }} keep overflowing: their consumers read everything again each time."}
       - alert: ZkSpaceLow
         expr: zk_size_bytes / zk_size_limit_bytes > 0.8
         for: 5m
@@ -125,6 +126,10 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Jobs in {{ $labels.queue }} keep failing: the workers log each error as 'job failed'."}
+      - alert: ZkJobUndecodable # raise the 20 minutes if your rolling deploys take longer
+        expr: max_over_time(zk_queue_undecodable_seconds[5m]) > 1200 unless ignoring (queue) zk_is_leader == 0
+        labels: {severity: warning}
+        annotations: {summary: "No worker of {{ $labels.queue }} could decode a job for {{ $value | humanizeDuration }}: the workers log why as 'job cannot be decoded'."}
       - alert: ZkJobStuck
         expr: zk_stuck_jobs > 0
         for: 5m

@@ -23,7 +23,6 @@ function worries(list, slow, st) {
   const spare = voters.filter((m) => m.answers).length - Math.floor(voters.length / 2) - 1;
   if (list.length && spare < 0) all.push("no quorum: writes are blocked until a majority of the voters is reachable");
   else if (voters.length > 1 && spare === 0) all.push("one more voter failure loses the quorum");
-  if (st?.watchOverflows) all.push(`${many(st.watchOverflows, "watch", "watches")} overflowed because of a slow consumer`);
   return all;
 }
 

@@ -60,7 +60,13 @@ var alertCases = []struct{ name, series, want string }{
 	{"a busy host", `
 		a zk_warning{about="load"} 1x20
 		a zk_log_fsync_duration_seconds_sum 0+60x20; a zk_log_fsync_duration_seconds_count 0+60x20`, "ZkBusyHost"},
-	{"a slow watcher", `a zk_watch_events_dropped_total 0x15 1x5`, "ZkWatchersTooSlow"},
+	{"a slow watcher", `a zk_watch_events_dropped_total 0+1x20`, "ZkWatchersTooSlow"},
+	{"one burst has overflowed a watch", `a zk_watch_events_dropped_total 0x15 1x5`, ""},
+	{"no worker can decode a job", `
+		a zk_is_leader 1x20; b zk_is_leader 0x20
+		a zk_queue_undecodable_seconds{queue="/q"} 900x10 1800x9; b zk_queue_undecodable_seconds{queue="/q"} 900x10 1800x9`, "ZkJobUndecodable"},
+	{"a deploy of 15 minutes has changed a payload", `a zk_queue_undecodable_seconds{queue="/q"} 0+60x15 900x4`, ""},
+	{"a long job and a long wait", `a zk_job_oldest_run_seconds{queue="/q"} 9000+60x20; a zk_lock_oldest_wait_seconds{dir="/l"} 9000+60x20`, ""},
 	{"a full tree", `
 		a zk_size_bytes 3e9x20; a zk_data_bytes 3e9x20; a zk_size_limit_bytes 3e9x20; a zk_no_space_writes_total 0+1x20`,
 		"ZkSpaceLow ZkNoSpace ZkMuchData"},

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http/httptest"
+	"slices"
 	"testing"
 
 	"github.com/zk/zk"
@@ -36,4 +37,23 @@ func TestConsoleShowsSizeLimitAndDecimalTokens(t *testing.T) {
 	b.shows(".hero", "Healthy")
 	b.open("#/recipes")
 	b.shows(".holders", fmt.Sprint("token ", held.Token()))
+}
+
+// A watch that has overflowed once is no reason for an operator to act.
+func TestConsoleIsHealthyAfterABurst(t *testing.T) {
+	t.Parallel()
+	m := must(zk.Open(t.Context(), zk.Config{Logger: slog.New(slog.DiscardHandler)}))(t)
+	t.Cleanup(func() { m.Close() })
+	server := httptest.NewServer(&admin.Handler{Member: m})
+	t.Cleanup(server.Close)
+	s := must(m.Session(t.Context()))(t)
+	must(s.Watch(t.Context(), "/", zk.WatchSubtree))(t)
+	must(s.Txn(t.Context(), slices.Repeat([]zk.Op{zk.OpCreate("/flag-", nil, zk.Sequential)}, 500)...))(t)
+	if n := m.Stats().WatchOverflows; n != 1 {
+		t.Fatalf("got %d overflows, want 1", n)
+	}
+	b := browse(t, server.URL+"/")
+	b.open("#/")
+	b.shows(".hero", "Healthy")
+	b.screenshot("burst")
 }

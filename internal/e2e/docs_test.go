@@ -10,10 +10,13 @@ import (
 	"testing"
 
 	"github.com/robfig/cron/v3"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin/zkotel"
 	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/recipes/jobs"
 )
 
 func onWeekdays(ctx context.Context, m *zk.Member, job func(context.Context, *recipes.Tick) error) error {
@@ -42,6 +45,23 @@ func workTraced(ctx context.Context, jobs *recipes.Queue[Email], retry recipes.R
 			return send(ctx, job.Value)
 		})
 	})
+}
+
+type Traced struct{ Trace zkotel.Carrier }
+
+func (t Traced) carrier() zkotel.Carrier { return t.Trace }
+
+func tracePool(pool *jobs.Pool) {
+	pool.Wrap = func(ctx context.Context, job *jobs.Job[any], next func(context.Context) error) error {
+		var c zkotel.Carrier
+		if t, ok := job.Args.(interface{ carrier() zkotel.Carrier }); ok {
+			c = t.carrier()
+		}
+		return zkotel.Process(ctx, pool.Queue.Path, c, func(ctx context.Context) error {
+			trace.SpanFromContext(ctx).SetAttributes(attribute.String("kind", job.Kind), attribute.Int("attempt", job.Attempt))
+			return next(ctx)
+		})
+	}
 }
 
 // This file has the code of the guides that the root module cannot compile.

@@ -18,6 +18,7 @@ import (
 	"github.com/zk/zk/recipes/jobs"
 	"github.com/zk/zk/zktest"
 	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 )
@@ -89,11 +90,7 @@ func wantChain(t *testing.T, spans *tracetest.SpanRecorder, want ...string) {
 	}
 }
 
-type tracedMail struct {
-	Trace zkotel.Carrier `json:"trace,omitzero"`
-}
-
-func (m tracedMail) carrier() zkotel.Carrier { return m.Trace }
+type tracedMail struct{ Traced }
 
 // One function traces the handlers of all kinds of job.
 func TestTraceReachesAKindsHandler(t *testing.T) {
@@ -102,9 +99,7 @@ func TestTraceReachesAKindsHandler(t *testing.T) {
 	quiet := zktest.Config{Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}
 	zktest.Run(t, 1, quiet, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		pool, sendMail := jobs.NewPool(c.Member(0), "/jobs"), jobs.Kind[tracedMail]{Name: "mail"}
-		pool.Wrap = func(ctx context.Context, job *jobs.Job[any], next func(context.Context) error) error {
-			return zkotel.Process(ctx, pool.Queue.Path, job.Args.(interface{ carrier() zkotel.Carrier }).carrier(), next)
-		}
+		tracePool(pool)
 		once, stop := context.WithCancel(ctx)
 		defer stop()
 		sendMail.Handle(pool, func(ctx context.Context, _ *jobs.Job[tracedMail]) error {
@@ -114,7 +109,7 @@ func TestTraceReachesAKindsHandler(t *testing.T) {
 			return nil
 		})
 		err := zkotel.Enqueue(ctx, pool.Queue.Path, func(ctx context.Context, c zkotel.Carrier) error {
-			_, err := sendMail.Enqueue(ctx, pool, tracedMail{c}, recipes.EnqueueOptions{})
+			_, err := sendMail.Enqueue(ctx, pool, tracedMail{Traced{c}}, recipes.EnqueueOptions{})
 			return err
 		})
 		if err == nil {
@@ -125,4 +120,7 @@ func TestTraceReachesAKindsHandler(t *testing.T) {
 		}
 	})
 	wantChain(t, spans, "send /jobs", "process /jobs", "smtp")
+	if got := spans.Started()[1].Attributes(); !slices.Contains(got, attribute.String("kind", "mail")) {
+		t.Errorf("the job's span has %v, want its kind", got)
+	}
 }

@@ -115,8 +115,8 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 				given = until
 			}
 		}
+		at = given.Add(r.timeFor(n - cmp.Or(r.Burst, r.Events))) // two clamped times would cancel out
 		given = given.Add(r.timeFor(n))
-		at = given.Add(-r.window())
 		if !at.After(now) {
 			at = now
 		} else if end, ok := ctx.Deadline(); !later || ok && time.Until(end) < at.Sub(now) {
@@ -136,9 +136,10 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 	return at, s, err
 }
 
-// timeFor returns the time that n events use up.
+// timeFor returns the time that n events use up, clamped to the 292 years of a Duration.
 func (r *Rate) timeFor(n int) time.Duration {
-	return time.Duration(float64(r.Per) / float64(r.Events) * float64(n))
+	const most = 1<<63 - 1<<10 // the largest float64 that fits
+	return time.Duration(min(max(float64(r.Per)/float64(r.Events)*float64(n), -most), most))
 }
 
 // window returns how far ahead a caller can reserve without waiting.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -149,5 +150,32 @@ func TestRateCombinesItsCallers(t *testing.T) {
 		if least := int64(events*period.Seconds()) * 8 / 10; n < least {
 			t.Errorf("%d events in %v, want at least %d", n, period, least)
 		}
+	})
+}
+
+// The time for these requests and bursts does not fit into a Duration.
+func TestRateDoesNotOverflow(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		take := func(r *recipes.Rate, n int, want bool) {
+			t.Helper()
+			if ok, err := r.Take(ctx, n); ok != want || err != nil {
+				t.Errorf("%d from %s: got %t, %v, want %t", n, r.Path, ok, err, want)
+			}
+		}
+		for _, r := range []*recipes.Rate{recipes.NewRate(s, "/daily", 100, 24*time.Hour), recipes.NewRate(s, "/ever", 100, math.MaxInt64)} {
+			take(r, 101, false)
+			take(r, 100, true)
+			for _, n := range []int{11_000_000, math.MaxInt, 1} {
+				take(r, n, false)
+				brief, cancel := context.WithTimeout(ctx, time.Minute)
+				wants(t, r.Wait(brief, n), context.DeadlineExceeded)
+				cancel()
+			}
+		}
+		r := &recipes.Rate{Session: s, Path: "/burst", Events: 100, Per: 24 * time.Hour, Burst: 20_000_000}
+		take(r, r.Burst+1, false)
+		take(r, 11_000_000, true)
+		take(r, 11_000_000, false)
 	})
 }

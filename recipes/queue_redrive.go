@@ -28,6 +28,9 @@ import (
 // Many jobs share a transaction, and they keep the order of the names.
 // If the destination is full, Redrive waits for room until ctx is done.
 //
+// It stops at a hard quota, with [zk.ErrQuotaExceeded]. But a client's [zk.Session.Sub]
+// cannot read quotas, so there its last transaction may exceed one.
+//
 // Errors that come after all other jobs have moved: [zk.ErrNoNode] if a named job is
 // not in the queue; [ErrNotAcquired] if it is claimed; and [ErrMismatch] if a job's
 // source is unknown and to is nil. Those of every write stop it. Jobs that were moved
@@ -51,7 +54,7 @@ func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (
 	if err != nil {
 		return 0, preferContextError(ctx, err)
 	}
-	r := &redriver[T]{from: q, to: to, s: s, named: len(named) > 0, newest: dir.Pzxid}
+	r := &redriver[T]{from: q, to: to, s: s, named: len(named) > 0, newest: dir.Pzxid, quotas: map[string]bool{}}
 	add := func(e entry) bool {
 		err = r.add(ctx, e)
 		return err == nil

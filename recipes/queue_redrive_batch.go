@@ -7,9 +7,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
+
+// maxRedriveRead bounds the bytes of the dead letters that Redrive reads together.
+const maxRedriveRead = 1 << 20
 
 // redriver is one call of Redrive. It moves many dead letters in one transaction, as
 // a bulkChange does. But its transactions follow each other, so the jobs keep their
@@ -23,7 +28,10 @@ type redriver[T any] struct {
 	// job which fails again at once is not redriven in circles.
 	newest zk.Zxid
 
+	quotas map[string]bool // what mayHaveHardQuota has said of each destination
+
 	unread     []entry
+	bytesRead  int // up to maxRedriveRead
 	batch      []batchedMove
 	ops, bytes int  // of batch
 	parentACL  bool // of every move in batch
@@ -55,10 +63,33 @@ func (r *redriver[T]) finish(ctx context.Context) error {
 	return r.flush(ctx)
 }
 
-// load reads the unread dead letters, and puts them into the batch.
+// load reads the unread dead letters, a group at a time. The first group fills one batch, and
+// later ones grow. So a call on a slow link moves jobs before its time is up.
 func (r *redriver[T]) load(ctx context.Context) error {
 	list := r.unread
 	r.unread = nil
+	sizes := make([]int, len(list))
+	readEach(r.s, list, func(i int, e entry) {
+		st, _, _ := r.s.Exists(ctx, r.from.store().entryPath(e)) // loadGroup meets any error again
+		sizes[i] = st.DataLength
+	})
+	first, bytes := 0, 0
+	for i, size := range sizes {
+		bytes += size
+		if bytes < max(r.bytesRead, maxBulkBytes) && i < len(list)-1 {
+			continue
+		}
+		if err := r.loadGroup(ctx, list[first:i+1]); err != nil {
+			return err
+		}
+		r.bytesRead = min(r.bytesRead+bytes, maxRedriveRead)
+		first, bytes = i+1, 0
+	}
+	return nil
+}
+
+// loadGroup reads dead letters together, and puts them into the batch.
+func (r *redriver[T]) loadGroup(ctx context.Context, list []entry) error {
 	moves, errs := make([]*move[T], len(list)), make([]error, len(list))
 	readEach(r.s, list, func(i int, e entry) {
 		var z storedEntry
@@ -85,7 +116,7 @@ func (r *redriver[T]) load(ctx context.Context) error {
 }
 
 func (r *redriver[T]) addMove(ctx context.Context, e entry, m *move[T], items [][]byte) error {
-	if r.ops >= maxBulkOps || r.bytes >= maxBulkBytes || r.parentACL != m.parentACL {
+	if r.parentACL != m.parentACL {
 		if err := r.flush(ctx); err != nil {
 			return err
 		}
@@ -98,7 +129,36 @@ func (r *redriver[T]) addMove(ctx context.Context, e entry, m *move[T], items []
 	r.batch, r.parentACL = append(r.batch, batchedMove{e, ops, len(items)}), m.parentACL
 	r.ops += len(ops)
 	r.bytes += len(z.Path) + len(z.Data)
+	dest := m.dest.store().entries()
+	if _, known := r.quotas[dest]; !known {
+		r.quotas[dest] = mayHaveHardQuota(ctx, r.s, dest)
+	}
+	// A quota goes by the usage before a transaction, so it would let a whole batch pass (DM-65).
+	if r.quotas[dest] || r.ops >= maxBulkOps || r.bytes >= maxBulkBytes {
+		return r.flush(ctx)
+	}
 	return nil
+}
+
+// mayHaveHardQuota reports whether path or an ancestor has a hard quota, or one that s fails to read.
+// Below the prefix of a Sub the full path is unknown. There any quota counts, and a client sees none.
+func mayHaveHardQuota(ctx context.Context, s *zk.Session, path string) bool {
+	const quotas = "/zookeeper/quota"
+	if _, visible, err := s.Exists(ctx, quotas); err == nil && !visible && s.Member() != nil {
+		var dir zk.Znode
+		err = s.Member().View(ctx, func(v *zk.View) (err error) {
+			dir, err = v.Get(quotas)
+			return err
+		})
+		return err != nil || dir.Stat.NumChildren > 0
+	}
+	for ; path != "/"; path = zkpath.Parent(path) {
+		z, err := peek(ctx, s, quotas+path+"/zookeeper_limits")
+		if err != nil || strings.Count(z.Data, "HardLimit=") > strings.Count(z.Data, "HardLimit=-1") {
+			return true
+		}
+	}
+	return false
 }
 
 // flush writes the batch.
@@ -111,11 +171,8 @@ func (r *redriver[T]) flush(ctx context.Context) error {
 // write moves a batch in one transaction. One dead letter can have that refused, as
 // by a claim or a full destination. Then write halves the batch until that one is alone.
 func (r *redriver[T]) write(ctx context.Context, batch []batchedMove) error {
-	switch len(batch) {
-	case 0:
+	if len(batch) == 0 {
 		return nil
-	case 1:
-		return r.skip(r.moveAlone(ctx, batch[0].e))
 	}
 	var ops []zk.Op
 	jobs := 0
@@ -128,6 +185,9 @@ func (r *redriver[T]) write(ctx context.Context, batch []batchedMove) error {
 	}
 	if err == nil || zk.MaybeApplied(err) {
 		return err
+	}
+	if len(batch) == 1 {
+		return r.skip(r.moveAlone(ctx, batch[0].e))
 	}
 	if err := r.write(ctx, batch[:len(batch)/2]); err != nil {
 		return err

@@ -6,7 +6,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
@@ -92,6 +94,62 @@ func TestRedriveSharesWritesAndKeepsTheOrder(t *testing.T) {
 				if left := names(t, ctx, s, "/dead/errors"); len(left) != n-len(want) {
 					t.Errorf("got the failure records %v, want %d", left, n-len(want))
 				}
+			})
+		})
+	}
+}
+
+// deadLettersOf puts jobs into /jobs, and lets them become dead letters in /dead.
+func deadLettersOf(t *testing.T, ctx context.Context, s *zk.Session, jobs []string) (dead *recipes.Queue[string]) {
+	t.Helper()
+	q, dead := recipes.NewQueue[string](s, "/jobs"), recipes.NewQueue[string](s, "/dead")
+	for _, job := range jobs {
+		must(t, q.Put(ctx, job))
+	}
+	stop := startWork(t, ctx, q, 1, recipes.Retry[string]{Failed: dead}, func(context.Context, *textMessage) error { return recipes.ErrGiveUp })
+	eventually(t, "the jobs do not fail", func() bool { return len(names(t, ctx, s, "/dead/entries")) == len(jobs) })
+	stop()
+	return dead
+}
+
+// The link carries one job a second, so there is no time to read all of them.
+func TestRedriveMovesLargeJobsAsItReadsThem(t *testing.T) {
+	const size = 200_000
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		deadLettersOf(t, ctx, session(t, ctx, c.Member(0)), slices.Repeat([]string{strings.Repeat("x", size)}, 6))
+		remote, err := c.Client(ctx, "laptop")
+		must(t, err)
+		c.ClientNetwork().Narrow("laptop", zktest.Name(0), size)
+		brief, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		if moved, err := recipes.NewQueue[string](remote, "/dead").Redrive(brief, nil); moved == 0 {
+			t.Errorf("got no job moved, and %v; want one read and written", err)
+		}
+	})
+}
+
+func TestRedriveStopsAtAHardQuota(t *testing.T) {
+	for _, row := range []struct{ name, sub, path, limit string }{
+		{"znodes", "/", "/jobs/entries", "countHardLimit=6"},
+		{"bytes", "/", "/jobs", "byteHardLimit=5500"},
+		{"below a prefix", "/app", "/app/jobs/entries", "countHardLimit=6"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{Base: zk.Config{EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				s := session(t, ctx, c.Member(0))
+				if row.sub != "/" && s.Member() == nil {
+					t.Skip("a client cannot read quotas from there")
+				}
+				dead := deadLettersOf(t, ctx, s.Sub(row.sub), slices.Repeat([]string{strings.Repeat("x", 1000)}, 20))
+				must(t, c.Quiesce(ctx))
+				lift := hardQuota(t, ctx, s, row.path, row.limit)
+				first, err := dead.Redrive(ctx, nil)
+				wants(t, err, zk.ErrQuotaExceeded)
+				lift()
+				rest, err := dead.Redrive(ctx, nil)
+				must(t, err)
+				same(t, "moved with the quota, and without", []int{first, rest}, 5, 15)
 			})
 		})
 	}

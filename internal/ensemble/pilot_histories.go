@@ -106,11 +106,12 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	mutual := map[string]bool{}
 	sightings := p.peers.search(ctx, without(append(at.all(), callers...), own))
 	if cfg.Discover != nil {
-		p.callLostSeeds(ctx, listed, own, sightings)
+		p.callLostSeeds(l.ctx, listed, own, sightings)
+		l.seeds.update(listed, own, sightings)
 	}
 	for addr, s := range sightings {
 		cluster := s.who.Cluster
-		if !slices.Contains(known, cluster) && !p.couldBeSeeds(listed, s.rival.lostSeeds) {
+		if !slices.Contains(known, cluster) && !p.couldBeSeeds(l.seeds, s.rival.lostSeeds) {
 			s.rival.lostSeeds = 0
 		}
 		mutual[cluster] = mutual[cluster] || s.rival.foundCaller

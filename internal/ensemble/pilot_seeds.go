@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 )
@@ -25,6 +26,8 @@ func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sighting
 	if slices.ContainsFunc(seeds, isMember) {
 		return
 	}
+	ctx, cancel := p.node.load.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
 	request := appendDiscoveryRequest(nil, discoveryRequest{seeds: listDigest(seeds)})
 	for _, addr := range seeds {
 		switch who := sightings[addr].who; {
@@ -40,9 +43,32 @@ func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sighting
 	}
 }
 
+// partialList tells seeds from a list of all instances, which leaves one out only briefly, as in a rollout.
+type partialList struct {
+	addrs   []string  // what Discover has returned, sorted
+	leftOut []string  // the addresses of running members that addrs does not lead to
+	since   time.Time // from when it has returned addrs, and left out members
+}
+
+// update takes the arguments of callLostSeeds.
+func (l *partialList) update(addrs, own []string, sightings map[string]sighting) {
+	reached := slices.Clone(addrs)
+	for _, addr := range addrs {
+		reached = append(reached, sightings[addr].who.Addr)
+	}
+	if len(l.leftOut) == 0 || !slices.Equal(addrs, l.addrs) {
+		l.since = time.Now()
+	}
+	l.addrs, l.leftOut = addrs, without(own, reached)
+}
+
 // couldBeSeeds reports whether this ensemble could have begun with the seeds that a rival has
-// lost. If its own sorted list is another, one of its members only has a seed's old address.
-func (p *pilot) couldBeSeeds(list []string, lost uint64) bool {
-	cfg := p.node.cfg
-	return cfg.Discover != nil && (lost == listDigest(list) || lost == listDigest(union(list, []string{cfg.Advertise})))
+// lost. If its own list is another, one of its members only has a seed's old address. If that
+// list has all its members, the rival may have been given it by mistake.
+func (p *pilot) couldBeSeeds(l partialList, lost uint64) bool {
+	if self := []string{p.node.cfg.Advertise}; lost != listDigest(l.addrs) { // a list may leave out who asks
+		l.addrs, l.leftOut = union(l.addrs, self), without(l.leftOut, self)
+	}
+	lasts := time.Since(l.since) >= staleFor || p.health.splitBrainReason() != "" // a new leader goes on yielding
+	return lost == listDigest(l.addrs) && len(l.leftOut) > 0 && lasts
 }

@@ -51,7 +51,7 @@ func TestEmptiedSeedsReturnToTheirEnsemble(t *testing.T) {
 
 // The seeds have bootstrapped before the leader has called. No list leads to the old ensemble.
 func TestSmallerSideOfLostSeedsYields(t *testing.T) {
-	cases := []struct{ old, fresh, seeds string }{{"wxyz", "abc", "a"}, {"xyz", "abcd", "ab"}, {"wxyz", "abc", "abc"}}
+	cases := []struct{ old, fresh, seeds string }{{"wxyz", "abc", "a"}, {"xyz", "abcd", "ab"}, {"vwxyz", "abcd", "abc"}}
 	for _, c := range cases[:testsize.Pick(1, len(cases))] {
 		synctest.Test(t, func(t *testing.T) {
 			network := memnet.New(1)
@@ -142,6 +142,57 @@ func TestNeighbourWithAWrongListStopsNoEnsemble(t *testing.T) {
 					t.Errorf("%s: %q still call %s, want the two to leave each other alone", lists, callers, m.cfg.ID)
 				}
 			}
+		})
+	}
+}
+
+// The dial to the third seed hangs for as long as the leader searches.
+func TestSilentSeedKeepsNoOtherOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		network.Host(ips("c")[0])
+		network.Isolate(ips("c")[0])
+		old := openBesideLostSeeds(t, network, "xyz", "abc")
+		fresh := openAtIPs(t, network, "ab", answers("abc"))
+		time.Sleep(2 * staleFor)
+		for _, m := range fresh {
+			if got, want := m.peers.cluster(), old[0].peers.cluster(); got != want {
+				t.Errorf("%s belongs to %q, want %q", m.cfg.ID, got, want)
+			}
+		}
+	})
+}
+
+// A larger neighbour looks up our name by mistake. That returns all our members.
+func TestNeighbourWithOurListStopsNoEnsemble(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates minutes")
+	for name, lists := range map[string]string{
+		"at rest":         "abc abc abc abc abc",
+		"in a rollout":    "abc ab ac bc ab",
+		"other addresses": "ABC ABC ABC ABC ABC",
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network, list, theirList := memnet.New(1), answers("abc"), answers("wxyz")
+				aliases := func(c *Config) {
+					for i, alias := range ips("ABC") {
+						c.Transport = aliased{c.Transport, alias, ips("abc")[i]}
+					}
+				}
+				ours, theirs := openAtIPs(t, network, "abc", list, aliases), openAtIPs(t, network, "wxyz", theirList, aliases)
+				requireOneEnsemble(t, ours...)
+				requireOneEnsemble(t, theirs...)
+				for ids := range strings.FieldsSeq(lists) {
+					list.ids.Store(ids)
+					theirList.ids.Store(ids)
+					for range staleFor/time.Second - 1 {
+						if err := ours[0].Leases.Withheld(); err != nil {
+							t.Fatalf("got %v, want leases", err)
+						}
+						time.Sleep(time.Second)
+					}
+				}
+			})
 		})
 	}
 }

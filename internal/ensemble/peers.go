@@ -171,7 +171,19 @@ func (p *peers) firstMembers() []state.Member {
 }
 
 // caughtUp reports whether a member has nearly all of this leader's log.
-func (p *peers) caughtUp(id string) bool { return p.net.Matched(id)+maxLag >= p.node.raft.LastIndex() }
+func (p *peers) caughtUp(id string) bool {
+	return p.net.Matched(id)+p.allowedLag(id) >= p.node.raft.LastIndex()
+}
+
+// allowedLag is maxLag, or more for a member whose requests take their time only because it is
+// distant. That one always lacks the entries of a round trip, and makes up for them in the next.
+func (p *peers) allowedLag(id string) uint64 {
+	const distant = 20 * time.Millisecond
+	if _, took := p.net.LastAppend(id); took >= distant && took < min(2*p.net.RoundTrip(id), slowAppend) {
+		return 8 * maxLag
+	}
+	return maxLag
+}
 
 // cluster returns the id of the ensemble whose log this member has. It is "" if
 // the member has no log, or does not know yet.

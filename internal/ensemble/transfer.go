@@ -238,7 +238,7 @@ func (t *transferer) candidates() []string {
 // little of the rest.
 func (t *transferer) checkReady(ctx context.Context, id string, index uint64) (serverStats, error) {
 	has, last := t.peers.net.Matched(id), t.node.raft.LastIndex()
-	if has < index || has+maxLag < last {
+	if has < index || has+t.peers.allowedLag(id) < last {
 		return serverStats{}, fmt.Errorf("%q has not caught up: it has %d of %d entries", id, has, last)
 	}
 	stats, err := t.health.probe(ctx, id)

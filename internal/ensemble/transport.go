@@ -59,6 +59,8 @@ func (t *transport) AppendEntries(
 	began := time.Now()
 	err := t.RaftTransport.AppendEntries(id, addr, args, resp)
 	for failures := 0; t.repeats(string(id), args, &failures, err); {
+		entries, _ := t.appendLimits(string(id)) // a link that keeps breaking may never carry more
+		args.Entries = args.Entries[:min(len(args.Entries), entries)]
 		err = t.RaftTransport.AppendEntries(id, addr, args, resp)
 	}
 	t.noteProgress(string(id), args, began, err, resp.Success)
@@ -128,7 +130,11 @@ func (t *transport) addEntries(id string, args *raft.AppendEntriesRequest) {
 		return
 	}
 	entries, bytes := t.appendLimits(id)
-	for size := 0; next <= last && len(args.Entries) < entries && size < bytes; next++ {
+	carried := t.linkCarries(id)
+	for size := 0; next <= last && size < bytes; next++ {
+		if n := len(args.Entries); n >= entries && (n >= oldMaxEntries || size >= carried) {
+			return
+		}
 		l := new(raft.Log)
 		// In a newer term the entry may be another leader's.
 		if t.node.store.GetLog(next, l) != nil || t.node.store.Term() != args.Term {
@@ -140,7 +146,7 @@ func (t *transport) addEntries(id string, args *raft.AppendEntriesRequest) {
 }
 
 const (
-	// maxAppendSmall is how many small entries a member with a fast disk gets at once.
+	// maxAppendSmall is how many small entries a member with a fast disk gets at once, on any link.
 	maxAppendSmall = 8 * maxAppendEntries
 
 	// bulkWrite is the duration of a write from which a disk may not keep up
@@ -148,7 +154,7 @@ const (
 	bulkWrite = 20 * time.Millisecond
 )
 
-// appendLimits returns how much a request to a member may carry. A slow disk
+// appendLimits returns how much a request to a member may carry on any link. A slow disk
 // pays for each write and not for each byte, so it gets its whole backlog.
 // Other members get less, because their backlog may be due to a low-bandwidth link.
 func (t *transport) appendLimits(id string) (entries, bytes int) {
@@ -157,6 +163,16 @@ func (t *transport) appendLimits(id string) (entries, bytes int) {
 		return maxAppendSmall, 1 << 20
 	}
 	return int(cmp.Or(min(stats.maxEntries, raftnet.MaxEntries), oldMaxEntries)), raftnet.AppendTarget
+}
+
+// linkCarries returns up to how many bytes a request may have more entries than appendLimits says.
+// A distant member needs that, because it gets one request for each round trip. It is what a few
+// round trips carry at the pace of the last request, so it stays small on a low-bandwidth link.
+func (t *transport) linkCarries(id string) int {
+	net := t.health.peers.net
+	bytes, took := net.LastAppend(id)
+	within := min(4*net.RoundTrip(id), 4*took, slowAppend)
+	return int(int64(bytes) * int64(within) / int64(max(took, 1)))
 }
 
 // withholdConfig keeps an uncommitted configuration from members that have no

@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -264,5 +265,56 @@ func TestSmallEntriesAreSentTogether(t *testing.T) {
 			s = newSender(p.Transport)
 			p.Transport = s
 		}
+	})
+}
+
+// Near voters commit more than maxAppendSmall entries in each round trip of a distant one.
+func TestRequestsGrowOnlyOnALinkThatTakesThem(t *testing.T) {
+	const distant, entries = 150 * time.Millisecond, 16 * maxAppendSmall
+	for name, rate := range map[string]int{"wide": 0, "narrow": 16 << 10} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, _ context.Context, network *memnet.Network, a, _, _ *member) {
+				network.Slow("a", "c", distant/2)
+				network.Narrow("a", "c", rate)
+				time.Sleep(time.Second)
+				write, has, largest := setRoot(t, a, 100), a.peers.net.Matched("c"), uint64(0)
+				for i := 0; i < entries || has < 3*maxAppendSmall; i++ {
+					if i < entries {
+						testkit.Must(t, write())
+					}
+					time.Sleep(distant / (2 * maxAppendSmall))
+					now := a.peers.net.Matched("c")
+					has, largest = now, max(largest, now-has)
+				}
+				time.Sleep(2 * distant)
+				if lacks := a.raft.LastIndex() - a.peers.net.Matched("c"); rate == 0 && lacks > 0 {
+					t.Errorf("it lacks %d entries two round trips after the last, want none", lacks)
+				}
+				if rate > 0 && largest > maxAppendSmall {
+					t.Errorf("got a request with %d entries, want at most %d", largest, maxAppendSmall)
+				}
+			})
+		})
+	}
+}
+
+// Under load a distant member always lacks more than maxLag entries.
+func TestDistantMemberGetsAVoteUnderLoad(t *testing.T) {
+	const distant = 150 * time.Millisecond
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, _ *member) {
+		addObserver(t, ctx, network, a, "o")
+		network.Slow("a", "o", distant/2)
+		time.Sleep(time.Second)
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		ctx, stop := context.WithTimeout(ctx, 5*time.Second)
+		defer stop()
+		writer.Go(func() {
+			for write := setRoot(t, a, 0); ctx.Err() == nil && write() == nil; {
+				time.Sleep(distant / (2 * maxLag))
+			}
+		})
+		time.Sleep(2 * distant)
+		testkit.Must(t, a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o", Voter: true}))
 	})
 }

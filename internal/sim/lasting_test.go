@@ -46,7 +46,7 @@ func lastingShape(seed uint64, waits *waits) shape {
 	s := shape{
 		seed: seed, observers: oneOf(random, 0, 0, 0, 1, 2), remotes: 1, voters: oneOf(random, 0, voters),
 		faults: millis(random.IntN(20_000)), timeout: oneOf(random, 4*time.Second, 10*time.Second), waits: waits,
-		trip: drawTrip(seed),
+		trip: drawTrip(seed), far: drawFar(seed),
 	}
 	s.members, s.degradedFor = voters+s.observers, 3*s.timeout+12*time.Second
 	if seed%20 == 0 { // votes move after a minute

@@ -239,6 +239,7 @@ func (n *nemesis) heal(ctx context.Context) error {
 		n.c.StallDisk(i, 0)
 	}
 	n.c.Heal()
+	n.r.moveLastAway()
 	for _, i := range n.r.members() { // a member that was paused for too long has stopped by itself
 		if n.c.Up(i) {
 			continue

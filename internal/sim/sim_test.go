@@ -75,6 +75,7 @@ type shape struct {
 	reshape     bool          // one member is added and one removed
 	voters      int           // Config.Voters
 	trip        time.Duration // the mean round trip between members
+	far         time.Duration // what the last member's round trips take more
 	faults      time.Duration
 	degradedFor time.Duration // for which a minority stays degraded after that; see TestLastingFaults
 	waits       *waits        // takes the waits of the healthy members meanwhile
@@ -88,6 +89,7 @@ func shaped(seed uint64) shape {
 		faults = 20 * time.Second
 	}
 	s := shape{seed: seed, members: 3, reshape: seed%3 == 0, trip: drawTrip(seed), faults: faults, timeout: 4 * time.Second}
+	s.far = drawFar(seed)
 	if *five || seed%5 == 0 {
 		s.members = 5
 	}
@@ -106,8 +108,21 @@ func drawTrip(seed uint64) time.Duration {
 	return millis(oneOf(rand.New(rand.NewPCG(seed, 11)), 0, 0, 2, 5, 10, 20, 40))
 }
 
+// drawFar returns how much further away one member is than the others.
+func drawFar(seed uint64) time.Duration {
+	return millis(oneOf(rand.New(rand.NewPCG(seed, 12)), 0, 0, 0, 0, 80, 150))
+}
+
 // spreadOut gives the links a round trip, which varies so much that batches overtake each other.
 func (r *run) spreadOut(trip time.Duration) { r.c.Network().Latency(trip/4, 3*trip/4) }
+
+// moveLastAway makes one member far from the others. Heal undoes that.
+func (r *run) moveLastAway() {
+	last := r.shape.members - 1
+	for i := range last {
+		r.c.Network().Slow(zktest.Name(i), zktest.Name(last), r.far/2)
+	}
+}
 
 // run is one simulation.
 type run struct {
@@ -180,8 +195,9 @@ func withRun(t *testing.T, sh shape, play func(*run)) {
 			t.Error(err)
 		}
 	}()
-	if sh.trip > 0 {
+	if sh.trip+sh.far > 0 {
 		r.spreadOut(sh.trip)
+		r.moveLastAway()
 		time.Sleep(time.Minute) // the members forget how near they were
 	}
 	r.setUp()

@@ -171,7 +171,7 @@ func (s *State) checkMark(d *draft, entry, mark string, sess *Session, st Stamp)
 }
 
 // countDelivery has all the effects of creating and deleting mark, without
-// putting it into the tree.
+// putting it into the tree. It has the entry's ACL, because its path names the job.
 func (s *State) countDelivery(mark string) {
 	entry := s.nodes.get(zkpath.Parent(mark))
 	s.update(entry, func() {
@@ -180,13 +180,17 @@ func (s *State) countDelivery(mark string) {
 	})
 	s.account(mark, 1, 0) // the mark counts for a moment, and may exceed a soft quota
 	s.account(mark, -1, 0)
-	children := Change{Kind: Children, Path: entry.Path(), ACL: entry.ACL()}
-	s.Changes = append(s.Changes, Change{Kind: Created, Path: mark}, children,
-		Change{Kind: Deleted, Path: mark}, children)
+	acl := entry.ACL()
+	children := Change{Kind: Children, Path: entry.Path(), ACL: acl}
+	s.Changes = append(s.Changes, Change{Kind: Created, Path: mark, ACL: acl}, children,
+		Change{Kind: Deleted, Path: mark, ACL: acl}, children)
 	if s.Journal.On {
 		n := &Znode{Content{text: mark, Czxid: s.Zxid, Mzxid: s.Zxid, ctime: s.Now, mtime: s.Now, Null: true}}
-		s.record(Created, n, entry.ACL())
-		s.record(Deleted, n, entry.ACL())
+		if acl != nil {
+			n.more = &acl.alone
+		}
+		s.record(Created, n, acl)
+		s.record(Deleted, n, acl)
 	}
 }
 

@@ -31,7 +31,8 @@ const (
 	// It is the last event.
 	EventSession
 
-	// EventACL says that the ACL was set. Only a Feed reports it.
+	// EventACL says that the ACL was set. A Feed reports it, and in some cases
+	// a watch with WatchAccess.
 	EventACL
 )
 
@@ -86,8 +87,18 @@ const (
 	WatchChildSet                  // children of the path only
 )
 
+// WatchAccess is a flag for any kind of a [Session]'s watch, as in WatchNode|WatchAccess. A
+// watch gets no events of a znode that its session may not read. With this flag it gets
+// an [EventACL] when reads of its path begin or cease to fail with [ErrNoAuth]. A subtree
+// watch also gets one when a new ACL opens a znode below. A member of an earlier release
+// sends none to its clients.
+const WatchAccess WatchKind = 1 << 4
+
 // String names the kind.
 func (k WatchKind) String() string {
+	if k&WatchAccess != 0 && k&^WatchAccess <= WatchChildSet {
+		return (k &^ WatchAccess).String() + "|access"
+	}
 	if k <= WatchChildSet {
 		return [...]string{"node", "subtree", "children"}[k]
 	}
@@ -103,7 +114,8 @@ func (s *Session) oneShot() (*watch.Receiver, <-chan Event) {
 // event and is then closed. The event comes when the znode is changed or
 // deleted; if the session ends first, it is [EventSession]. On a Remote it may be
 // [EventOverflow] after a reconnect. When ctx ends, the channel is closed without
-// an event. If Get fails, no watch is left.
+// an event. So it is if an ACL hides the event, for which a Remote yields
+// EventOverflow. If Get fails, no watch is left.
 func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan Event, error) {
 	r, events := s.oneShot()
 	data, st, err := s.get(ctx, path, nil, r)
@@ -180,13 +192,15 @@ func (s *Session) watch(
 	ctx context.Context, path string, kind WatchKind, sink watch.Sink,
 ) (*watch.Receiver, Zxid, error) {
 	at := s.target("watch", path)
+	access := kind&WatchAccess != 0
+	kind &^= WatchAccess
 	if kind > WatchChildSet && at.Check() == nil {
 		return nil, 0, reject("watch", path, ErrBadArguments, "unknown kind of watch")
 	}
 	if err := s.beginRead(ctx, &at, nil); err != nil {
 		return nil, 0, err
 	}
-	r := &watch.Receiver{Sink: sink, Prefix: s.prefix}
+	r := &watch.Receiver{Sink: sink, Prefix: s.prefix, Access: access}
 	from, err := s.lease.Backend.Watch(ctx, at, watch.Kind(kind), r)
 	return r, from, public(err)
 }
@@ -263,7 +277,8 @@ func (w *Watch) awaitEvent(skip EventType) bool {
 // WatchValue yields a znode as it is now, and again after it has changed. You
 // only get the newest state: a slow consumer skips states, and never falls
 // behind. [Stat.Czxid] is 0 if the znode does not exist. The loop ends with ctx
-// or the session, and yields their error.
+// or the session, and yields their error. It ends with [ErrNoAuth] when an ACL
+// closes the znode to the session.
 func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, error] {
 	return subscribe(ctx, s, path, EventChildren, func(ctx context.Context) (Znode, revision, error) {
 		data, st, err := s.GetString(ctx, path)
@@ -301,7 +316,7 @@ func subscribe[T any](
 ) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
-		w, err := s.Watch(ctx, path, WatchNode)
+		w, err := s.Watch(ctx, path, WatchNode|WatchAccess)
 		if err != nil {
 			yield(zero, err)
 			return

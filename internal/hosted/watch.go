@@ -19,6 +19,9 @@ func (s *Session) Register(r *watch.Receiver, full string, kind watch.Kind) stat
 	return s.m.Watches.Register(&s.watcher, r, full, kind)
 }
 
+// ACLChangedAfter is watch.Table.ACLChangedAfter.
+func (s *Session) ACLChangedAfter(z state.Zxid) bool { return s.m.Watches.ACLChangedAfter(z) }
+
 // watchOnce sets a one-shot watch, unless r is nil. The caller holds the read
 // lock.
 func (s *Session) watchOnce(r *watch.Receiver, full string, kind watch.Kind) state.Code {

@@ -62,7 +62,11 @@ func (s *Session) deliver(r *watch.Receiver, ev *Event) {
 func (s *Session) Watch(
 	ctx context.Context, at session.Target, kind watch.Kind, r *watch.Receiver,
 ) (state.Zxid, error) {
-	p, err := s.call(ctx, at, Request{Kind: KindWatch, Watch: WatchNode + WatchKind(kind)}, r)
+	q := Request{Kind: KindWatch, Watch: WatchNode + WatchKind(kind)}
+	if r.Access {
+		q.N = WatchAccess
+	}
+	p, err := s.call(ctx, at, q, r)
 	if err != nil {
 		return 0, err
 	}

@@ -180,7 +180,7 @@ const (
 	KindNames     Kind = 10 // Path, After, at most N; the paths of Nodes, More
 	KindNumbered  Kind = 11 // Path, After, at most N; Nodes, More
 	KindPreceding Kind = 12 // Path, After, at most N; Nodes from the nearest on, More
-	KindWatch     Kind = 13 // Path, Watch, a token in N; the zxid in N
+	KindWatch     Kind = 13 // Path, Watch, a token or WatchAccess in N; the zxid in N
 	KindResume    Kind = 14 // as KindWatch, with Since
 	KindOpenView  Kind = 15 // the zxid in N
 	KindViewGet   Kind = 16 // View, Path; one of Nodes
@@ -199,6 +199,10 @@ const (
 	FeedWait     = 2
 	FeedStale    = 4
 )
+
+// WatchAccess is the flag of a persistent watch that gets EventACL. Members up to
+// release 99c02c43 ignore it.
+const WatchAccess = 1
 
 // WatchKind says which events a watch gets.
 type WatchKind uint8

@@ -111,7 +111,11 @@ var tableKinds = [watchKinds]watch.Kind{
 // resume sets a watch again after a reconnect.
 func (c *server) resume(q *Request, r *watch.Receiver) error {
 	return c.s.Read(c.ctx, "", "", func(t *state.State) state.Code {
-		if missed := Missed(t, q, c.s.Identities()); missed != 0 {
+		missed := Missed(t, q, c.s.Identities())
+		if missed == 0 && r.Access && c.s.ACLChangedAfter(q.Since) {
+			missed = watch.EventOverflow
+		}
+		if missed != 0 {
 			r.Sink.Send(watch.Event{Type: missed, Path: q.Path, Zxid: t.Zxid})
 			if r.Once {
 				return 0
@@ -129,6 +133,7 @@ func (c *server) relay(q *Request) *watch.Receiver {
 	}
 	id, kind, marked := q.ID, q.Watch, uint64(0)
 	r := &watch.Receiver{Relay: true, Once: kind.Once(), Grant: kind == WatchCreated}
+	r.Access = !r.Once && !r.Grant && q.N&WatchAccess != 0
 	r.Sink = watch.Func(func(ev watch.Event) {
 		m := &Event{Watch: id, Type: ev.Type, Path: ev.Path, Zxid: ev.Zxid}
 		switch {

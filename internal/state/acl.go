@@ -155,6 +155,9 @@ func (l *AccessList) Entries() []ACL {
 	return l.entries
 }
 
+// sameList reports whether two lists, which may be of different trees, have the same entries.
+func sameList(a, b *AccessList) bool { return a == b || a != nil && b != nil && a.key == b.key }
+
 // Allows decides whether any of ids has any of the wanted permissions (DM-101).
 func (l *AccessList) Allows(want Perm, ids []Identity) bool {
 	if l == nil || len(l.entries) == 0 || l.grants(want, Identity{SchemeWorld, "anyone"}) {

@@ -32,6 +32,9 @@ func (d *comparison) znode(path string, a, b *Znode) {
 	if b == nil {
 		return
 	}
+	if a != nil && !sameList(a.ACL(), b.ACL()) {
+		d.emit(Change{Kind: ACLChanged, Path: path, ACL: b.ACL(), Former: a.ACL()}, false)
+	}
 	switch {
 	case a == nil:
 		fire(Created, b)

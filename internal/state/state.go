@@ -73,15 +73,16 @@ const (
 	Changed  // data
 	Children // a child was created or deleted
 
-	ACLChanged // only in the change feed: no watch sees it
+	ACLChanged // for the change feed, and for the watches of WT-54
 )
 
 // Change is what watchers are told. One that deletes a tree stands for all that
 // was in it: see Each.
 type Change struct {
-	Kind ChangeKind
-	Path string
-	ACL  *AccessList // the znode's list at the time of the event (WT-24)
+	Kind   ChangeKind
+	Path   string
+	ACL    *AccessList // the znode's list at the time of the event (WT-24)
+	Former *AccessList // the list before an ACLChanged
 	// Dir is the parent's path if a tree was deleted. Siblings share the
 	// string, so it compares quickly.
 	Dir  string
@@ -106,7 +107,7 @@ func (c *Change) Each(fn func(Change)) {
 	if c.tree != nil {
 		eachBelow(c.tree, fn)
 	}
-	fn(Change{Kind: c.Kind, Path: c.Path, ACL: c.ACL, Dir: c.Dir})
+	fn(Change{Kind: c.Kind, Path: c.Path, ACL: c.ACL, Former: c.Former, Dir: c.Dir})
 }
 
 func eachBelow(p *Znode, fn func(Change)) {
@@ -601,6 +602,9 @@ func (s *State) perform(p *step, sess *Session) Result {
 		n := s.nodes.get(p.path)
 		former := n.ACL()
 		s.setACL(n, p.acl)
+		if !sameList(former, n.ACL()) {
+			s.Changes = append(s.Changes, Change{Kind: ACLChanged, Path: n.Path(), ACL: n.ACL(), Former: former})
+		}
 		s.record(ACLChanged, n, former)
 		r.Stat = n.Stat()
 	case Delete:

@@ -336,6 +336,9 @@ func (m *naive) step(committed *naive, o Op, id SessionID, st Stamp, events *[]t
 		case !m.mayLimit(sess, o.Path):
 			return fail(ErrNoAuth)
 		}
+		if !slices.Equal(n.ACL, o.ACL) {
+			*events = append(*events, told{ACLChanged, o.Path, fmt.Sprint(o.ACL)})
+		}
 		n.ACL = o.ACL
 		n.aversion++
 		n.written()

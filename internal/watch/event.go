@@ -15,6 +15,7 @@ const (
 	EventChildren
 	EventOverflow // events may be missing
 	EventSession  // the session is over; it is the last event
+	EventACL      // the session may have gained or lost the right to read
 )
 
 // Event is one change that a watch has seen.

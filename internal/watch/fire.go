@@ -15,6 +15,9 @@ func (t *Table) Fire(changes []state.Change, zxid state.Zxid) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.batch++
+	if changesACL(changes) {
+		t.aclZxid = zxid
+	}
 	if t.count == 0 {
 		return
 	}
@@ -31,6 +34,7 @@ func (t *Table) FireDifferences(old, now *state.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.batch++
+	t.aclZxid = now.Zxid
 	var paths []string
 	for _, l := range [...]*list{t.data, t.child, t.subtree} {
 		for p := range l.at {
@@ -81,8 +85,12 @@ func (t *Table) fireLocked(c state.Change, zxid state.Zxid) {
 	t.serial++
 	ev := Event{Type: EventType(c.Kind), Path: c.Path, Zxid: zxid}
 	notified := 0
-	switch quiet := t.isUnwatched(&c); {
-	case quiet && (ev.Type == EventChildren || t.dirs.missed == t.batch):
+	quiet := t.isUnwatched(&c)
+	if !quiet {
+		t.notifyAccess(&c, zxid)
+	}
+	switch {
+	case c.Kind == state.ACLChanged, quiet && (ev.Type == EventChildren || t.dirs.missed == t.batch):
 		return
 	case quiet:
 		notified = t.notifyAbove(ev, c.Dir, c.ACL)
@@ -154,12 +162,15 @@ func (t *Table) notifyAt(l *list, path string, ev Event, acl *state.AccessList) 
 		}
 		if e.kind != ChildSet || ev.Type == EventChildren {
 			// A filtered one-shot watch is consumed all the same (WT-24).
-			readable := acl == nil || r.Grant || r.watcher.mayRead(acl)
+			readable := r.Grant || r.watcher.mayRead(acl)
 			wanted := ev.Type != EventChildren || e.kind != Subtree || r.wantsSubtreeChildren()
 			if readable && wanted && r.serial != t.serial {
 				r.serial = t.serial
 				t.deliver(r, ev)
 				notified++
+			}
+			if !readable && r.Once && r.Relay { // a client would not learn that its watch has ended
+				t.deliver(r, Event{Type: EventOverflow, Path: path, Zxid: ev.Zxid})
 			}
 		}
 		if r.Once {

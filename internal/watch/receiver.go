@@ -17,6 +17,7 @@ type Receiver struct {
 	Once   bool   // the first event is the last
 	Relay  bool   // Sink passes events to a client, which may have a Channel
 	Grant  bool   // it is for ContextWhile: it waits only for a deletion, and needs no permission to read
+	Access bool   // it gets EventACL
 
 	dropping bool // since an overflow marker was sent
 	ended    bool
@@ -151,6 +152,9 @@ func (w *Watcher) Adopt(r *Receiver) {
 // mayRead reports whether acl lets the session read. It caches the last answer,
 // because the znodes of a large change share few ACLs.
 func (w *Watcher) mayRead(acl *state.AccessList) bool {
+	if acl == nil {
+		return true
+	}
 	if ids := w.ids.Load(); w.lastACL.acl != acl || w.lastACL.ids != ids {
 		w.lastACL.acl, w.lastACL.ids, w.lastACL.may = acl, ids, acl.Allows(state.PermRead, *ids)
 	}

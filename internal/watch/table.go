@@ -29,8 +29,9 @@ type Table struct {
 	child     *list      // children changed, deleted
 	subtree   *list      // at or below the path
 	dirs      watchedDirs
-	serial    uint64 // counts changes
-	batch     uint64 // counts the changes that become visible together as one
+	serial    uint64     // counts changes
+	batch     uint64     // counts the changes that become visible together as one
+	aclZxid   state.Zxid // of the last change of an ACL, or of the last snapshot
 	count     int
 	overflows int64
 	notified  [EventChildren + 1]measure.Recorder[int64] // watchers notified of each change, by its type

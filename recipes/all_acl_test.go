@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -234,6 +235,101 @@ func TestRecipesCreateZnodesWithACLOfTree(t *testing.T) {
 			}
 		}
 	})
+}
+
+// ALL-12.
+func TestStrangerLearnsNothingOfClosedTree(t *testing.T) {
+	rows := map[string]func(*parties){"a job's life": passJobThroughAllStates}
+	for name, use := range uses() {
+		rows[name+" once"] = func(x *parties) {
+			must(x.T, recipes.NewTree(x.a, "/").Put(x.ctx, "/it", []byte(`"x"`)))
+			must(x.T, use(x.ctx, sessionOf(x.T, x.a), "/it"))
+		}
+	}
+	for name, row := range contracts() {
+		if row := row.withDefaults(); row.wait != nil {
+			rows[name] = row.handOver
+		}
+	}
+	cfg := zktest.Config{Base: zk.Config{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("app:secret")}}}}
+	for name, use := range rows {
+		t.Run(name, func(t *testing.T) {
+			if name != "Queue" && name != "Barrier" {
+				testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
+			}
+			bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				ctx, cancel := context.WithCancel(ctx)
+				defer cancel()
+				m := c.Member(0)
+				stranger, err := m.NewSession(ctx, zk.SessionConfig{})
+				must(t, err)
+				learns := func(how, path string) {
+					if strings.HasPrefix(path, "/closed/") {
+						t.Errorf("a stranger's %s shows %s, want nothing of the tree", how, path)
+					}
+				}
+				must(t, stranger.WatchFunc(ctx, "/", zk.WatchSubtree|zk.WatchAccess, func(ev zk.Event) { learns("watch", ev.Path) }))
+				eachChange(t, ctx, stranger, func(c zk.Change) { learns("feed", c.Path) })
+				eachChange(t, ctx, sessionOf(t, m), func(c zk.Change) { // the owner tells the stranger every name
+					if !strings.HasPrefix(c.Path, "/closed/") || c.Type != zk.EventCreated && c.Type != zk.EventACL {
+						return
+					}
+					for _, op := range []zk.Op{
+						zk.OpSet(c.Path, nil, zk.AnyVersion), zk.OpSetACL(c.Path, zk.OpenACL(), zk.AnyVersion),
+						zk.OpCreate(c.Path+"/x", nil, zk.Persistent), zk.OpDelete(c.Path, zk.AnyVersion),
+					} {
+						if _, err := stranger.Do(ctx, op); err == nil {
+							t.Errorf("a stranger can %v, want a refusal", op)
+						}
+					}
+				})
+				other, err := newSession(ctx, m, zk.SessionConfig{Auth: cfg.Base.Auth})
+				must(t, err)
+				closed := func(s zk.SessionSource) *recipes.Tree {
+					return recipes.NewTree(s, "/closed").WithACL(zk.CreatorACL()...)
+				}
+				use(&parties{T: t, ctx: ctx, c: c, a: closed(source(ctx, m)), b: closed(other)})
+				time.Sleep(3 * time.Second) // for the reaper and the feeds
+			})
+		})
+	}
+}
+
+// eachChange follows the whole tree on a goroutine, until ctx is canceled.
+func eachChange(t *testing.T, ctx context.Context, s *zk.Session, fn func(zk.Change)) {
+	feed, err := s.Feed(ctx, "/", zk.FeedOptions{Children: true})
+	must(t, err)
+	go func() {
+		for u := range feed.Updates() {
+			for _, c := range u.Changes {
+				fn(c)
+			}
+		}
+	}()
+}
+
+// handOver lets b wait for a.
+func (row contract) handOver(x *parties) {
+	row.prepare(x)
+	if row.block != nil {
+		h := x.begin(row.block)
+		time.AfterFunc(time.Second, h.stop)
+		defer x.end(h)
+	}
+	must(x.T, x.within(time.Minute, row.wait(x.b)))
+}
+
+// passJobThroughAllStates delays a job, lets it fail, redrives it and finishes it.
+func passJobThroughAllStates(x *parties) {
+	q, dead := recipes.NewQueue[int](x.a, "/it"), recipes.NewQueue[int](x.a, "/dead")
+	must(x.T, q.SetLimit(x.ctx, 5))
+	must(x.T, failureOf(q.Enqueue(x.ctx, 1, recipes.EnqueueOptions{ID: "id", OrderKey: "key", Delay: time.Second, Keep: time.Hour})))
+	wants(x.T, x.within(20*time.Second, func(ctx context.Context) error {
+		retry := recipes.Retry[int]{Times: 2, After: time.Second, Failed: dead}
+		return q.Work(ctx, 1, retry, func(context.Context, *recipes.Message[int]) error { return errKilled })
+	}), context.DeadlineExceeded)
+	must(x.T, failureOf(dead.Redrive(x.ctx, q)))
+	must(x.T, x.within(time.Minute, func(ctx context.Context) error { return failureOf(q.Take(ctx)) }))
 }
 
 func TestTreeWithACLCreatesItsZnodeOnEachSession(t *testing.T) {

@@ -46,6 +46,19 @@ type contract struct {
 	limits, options, order func(x *parties)
 }
 
+func (row contract) withDefaults() contract {
+	if row.prepare == nil {
+		row.prepare = func(*parties) {}
+	}
+	if row.block == nil {
+		row.block = row.hold
+	}
+	if row.wait == nil && row.hold != nil {
+		row.wait = row.holdOnce
+	}
+	return row
+}
+
 // parties are two instances. Faults hit a, whose member does not lead.
 type parties struct {
 	*testing.T
@@ -57,12 +70,7 @@ type parties struct {
 
 func TestContract(t *testing.T) {
 	for name, row := range contracts() {
-		if row.block == nil {
-			row.block = row.hold
-		}
-		if row.wait == nil && row.hold != nil {
-			row.wait = row.holdOnce
-		}
+		row = row.withDefaults()
 		for _, rule := range []struct {
 			name    string
 			applies bool
@@ -90,9 +98,7 @@ func TestContract(t *testing.T) {
 					b, err := newSession(ctx, c.Member(leader(t, ctx, c)), zk.SessionConfig{Timeout: time.Minute})
 					must(t, err)
 					x := &parties{T: t, ctx: ctx, c: c, at: at, a: source(ctx, c.Member(at)), b: b}
-					if row.prepare != nil {
-						row.prepare(x)
-					}
+					row.prepare(x)
 					rule.check(x)
 				})
 			})

@@ -45,10 +45,13 @@ type barrierZnode struct {
 	stat zk.Stat     // zero if the outcome of the create is unknown
 	mark []byte      // the data of that create
 	acl  []zk.ACL    // as Do has found it, or nil
+
+	otherACL atomic.Bool // it was seen with another ACL than that
 }
 
 // barrierLift is the deletion of a barrierZnode in the background.
 type barrierLift struct {
+	of   *barrierZnode
 	done chan struct{}
 	err  error // set before done is closed
 }
@@ -76,13 +79,10 @@ func (b *Barrier) set(ctx context.Context, mark []byte) (*barrierZnode, error) {
 	}
 	z := &barrierZnode{mark: mark}
 	return z, onSession(ctx, b.Session, "set barrier", b.Path, func(s *zk.Session) (err error) {
-		if l := b.lifting.Load(); l != nil {
-			select {
-			case <-l.done:
-			case <-ctx.Done():
-			}
-		}
 		z.s = s
+		if err := b.awaitLift(ctx, s); err != nil {
+			return err
+		}
 		for {
 			if z.stat, err = ensureZnode(ctx, s, b.Path, mark, mode); err != nil || mark == nil {
 				return err
@@ -93,6 +93,27 @@ func (b *Barrier) set(ctx context.Context, mark []byte) (*barrierZnode, error) {
 			}
 		}
 	})
+}
+
+// awaitLift waits for the lift in the background, if there is one. A lift that an ACL
+// has refused may be between two attempts, so awaitLift completes that itself.
+func (b *Barrier) awaitLift(ctx context.Context, s *zk.Session) error {
+	l := b.lifting.Load()
+	if l == nil {
+		return nil
+	}
+	select {
+	case <-l.done:
+	case <-ctx.Done():
+		return checkContext(ctx, "set barrier", b.Path)
+	}
+	if noAuth(l.err) {
+		if _, err := l.of.remove(ctx, s, b.Path); err != nil {
+			return err
+		}
+	}
+	b.lifting.CompareAndSwap(l, nil)
+	return nil
 }
 
 // takeOver keeps the late lift of an earlier call from taking down a barrier that Do
@@ -169,7 +190,7 @@ func (b *Barrier) liftLater(z *barrierZnode, err error) error {
 // liftDetached deletes z in the background, for as long as b.Session has a
 // session.
 func (b *Barrier) liftDetached(z *barrierZnode) *barrierLift {
-	l := &barrierLift{done: make(chan struct{})}
+	l := &barrierLift{of: z, done: make(chan struct{})}
 	b.lifting.Store(l)
 	go func() {
 		defer close(l.done)
@@ -198,21 +219,33 @@ func (z *barrierZnode) remove(ctx context.Context, s *zk.Session, path string) (
 		created = found.Stat.Czxid
 	}
 	steps := deleteOps(path, zk.Token(created), zk.AnyVersion)
-	notTakenOver := zk.OpSetACL(path, zk.OpenACL(), z.stat.Aversion) // no other operation checks that version
-	_, err = s.Txn(ctx, slices.Insert(slices.Clone(steps), 1, notTakenOver)...)
-	if err != nil && unlessRefused(err) == nil || errors.Is(err, zk.ErrBadVersion) && z.hasOtherACL(ctx, s, path) {
+	acl := z.acl // it decides who hears of the deletion, so it must stay as it is
+	if acl == nil {
+		acl, _, err = s.GetACL(ctx, path, zk.Linearizable)
+	}
+	if err == nil {
+		notTakenOver := zk.OpSetACL(path, acl, z.stat.Aversion) // no other operation checks that version
+		_, err = s.Txn(ctx, slices.Insert(slices.Clone(steps), 1, notTakenOver)...)
+	}
+	if noAuth(err) || errors.Is(err, zk.ErrBadVersion) {
+		z.compareACL(ctx, s, path)
+	}
+	if err != nil && unlessRefused(err) == nil || errors.Is(err, zk.ErrBadVersion) && z.otherACL.Load() {
 		_, err = s.Txn(ctx, steps...)
 	}
-	if errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) {
+	if noNode(err) || errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// hasOtherACL tells an operator's change of the ACL from a takeover, which keeps it.
-func (z *barrierZnode) hasOtherACL(ctx context.Context, s *zk.Session, path string) bool {
+// compareACL tells an operator's change of the ACL from a takeover, which keeps it.
+// z remembers the change, because the operator may undo it before the next attempt.
+func (z *barrierZnode) compareACL(ctx context.Context, s *zk.Session, path string) {
 	acl, _, err := s.GetACL(ctx, path)
-	return err == nil && z.acl != nil && !slices.Equal(acl, z.acl)
+	if z.acl != nil && (noAuth(err) || err == nil && !slices.Equal(acl, z.acl)) {
+		z.otherACL.Store(true)
+	}
 }
 
 // Wait returns nil once the barrier was down at some moment after the call
@@ -269,7 +302,7 @@ func (b *Barrier) awaitFall(ctx context.Context, s *zk.Session, seen *zk.Zxid) e
 // Do sets the barrier, calls fn, and lifts the barrier, even if fn panics or
 // ctx is done. It also lifts a barrier that was up before. It waits for the lift
 // for at most 10 s, which then continues in the background, however long the
-// outage lasts. If the process may die in fn, set Ephemeral.
+// outage or the refusal of an ACL lasts. If the process may die in fn, set Ephemeral.
 //
 // A lift is late if ctx is done or the session's lease has ended, as after the loss
 // of a lock. A late lift leaves a barrier that was lifted and set again since. It also
@@ -336,6 +369,9 @@ func (b *Barrier) liftAfterDo(ctx context.Context, z *barrierZnode, late func() 
 	if noNode(err) {
 		return nil
 	}
+	if noAuth(err) {
+		b.liftDetached(z)
+	}
 	if unanswered(err) {
 		return b.liftLater(z, err)
 	}
@@ -371,7 +407,7 @@ func (b *Barrier) hold(ctx context.Context, z *barrierZnode) (*Held, error) {
 	watcher.Go(func() {
 		created := z.stat.Czxid
 		err := onSession(standing, b.Session, "watch barrier", b.Path, func(s *zk.Session) error {
-			return b.awaitFall(standing, s, &created)
+			return outlastRefusal(standing, s, func() error { return b.awaitFall(standing, s, &created) })
 		})
 		if err != nil || b.lifts.Load() != lifts {
 			return

@@ -114,8 +114,20 @@ func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 }
 
 // removeDetached is remove without a deadline. It returns at the latest when
-// the session ends, which deletes the znode too.
+// the session ends, which deletes the znode too. If an ACL refuses the removal,
+// it returns that error, and keeps trying in the background.
 func (c *contender) removeDetached(extra ...zk.Op) error {
+	err := c.awaitRemoval(extra)
+	if noAuth(err) {
+		own := *c // the caller may reuse c
+		own.s.Logger().Warn(refusedRemoval, "path", own.path, "err", err)
+		go outlastRefusal(context.Background(), own.s, func() error { return own.awaitRemoval(extra) })
+	}
+	return err
+}
+
+// awaitRemoval is one attempt of removeDetached.
+func (c *contender) awaitRemoval(extra []zk.Op) error {
 	// With a context that can be canceled, the write waits when too many are
 	// pending. With context.Background it would fail.
 	ctx, cancel := context.WithCancel(context.Background())

@@ -3,6 +3,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
@@ -94,11 +96,14 @@ type directory struct {
 
 func openDirectory(ctx context.Context, src zk.SessionSource, path string) (*directory, error) {
 	d := &directory{cache: &Cache{Session: src, Root: path, Depth: 2}}
-	if err := d.cache.Start(ctx); err != nil {
+	err := d.cache.Start(ctx)
+	if err == nil {
+		err = d.advance()
+	}
+	if err != nil {
 		d.cache.Close()
 		return nil, err
 	}
-	d.now = d.cache.now.Load()
 	return d, nil
 }
 
@@ -120,10 +125,10 @@ func (d *directory) close() { d.cache.Close() }
 func (d *directory) changed() <-chan struct{} { return d.now.replaced }
 
 // advance moves to the newest state. It returns an error if the cache has
-// stopped.
+// stopped, or while the session may not read the directory.
 func (d *directory) advance() error {
 	d.now = d.cache.now.Load()
-	return d.now.err
+	return cmp.Or(d.now.err, d.now.refused)
 }
 
 // step is advance, and returns how the children have changed.
@@ -144,12 +149,26 @@ func (d *directory) entries() (list []zk.Znode) {
 	return list
 }
 
-// changes is Cache.Changes for the children alone, and without Reset.
+// changes is Cache.Changes for the children alone, and without Reset. It ends with
+// any error of advance.
 func (d *directory) changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
-		for c, err := range d.cache.Changes(ctx) {
-			if c.Kind != Reset && c.Path != d.cache.Root && !yield(c, err) {
+		var err error
+		for list := changes(nil, d.now.tree); ; {
+			for _, c := range list {
+				if c.Path != d.cache.Root && !yield(c, nil) {
+					return
+				}
+			}
+			if err != nil {
+				yield(Change{}, err)
 				return
+			}
+			select {
+			case <-d.changed():
+				list, err = d.step()
+			case <-ctx.Done():
+				list, err = nil, wait.Cause(ctx)
 			}
 		}
 	}

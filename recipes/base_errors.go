@@ -15,7 +15,8 @@ import (
 var (
 	// ErrLost means that a Held has ended, and its holder did not release it. It
 	// wraps the cause: zk.ErrSuspended, zk.ErrSessionExpired, zk.ErrClosed, or
-	// zk.ErrNoNode if another client has deleted the znode.
+	// zk.ErrNoNode if another client has deleted the znode. For a TimedLease it is
+	// zk.ErrNoAuth if an ACL hides who holds it now.
 	ErrLost = errors.New("recipes: lock or leadership lost")
 
 	// ErrReleased means that the holder has released the Held.

@@ -331,7 +331,7 @@ const (
 // watchRevocation calls onRevoke when the znode's data becomes a revocation
 // mark.
 func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
-	outlastLimits(ctx, c.s, noRoomToFollow, c.path, func() error {
+	watch := func() error {
 		for {
 			data, _, changed, err := c.s.GetW(ctx, c.path)
 			if err != nil {
@@ -343,7 +343,8 @@ func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 			}
 			<-changed // the channel is closed when ctx ends, so this cannot hang
 		}
-	})
+	}
+	outlastLimits(ctx, c.s, noRoomToFollow, c.path, func() error { return outlastRefusal(ctx, c.s, watch) })
 }
 
 // Retain returns another handle on the same lock or lease, which is held until
@@ -366,7 +367,8 @@ func (h *Held) Retain() *Held {
 // returns nil when the znode or the session is gone, even if that was long ago.
 // It deletes only the znode that it has created itself. If ctx is done first,
 // it returns ctx's error, and the deletion continues. Call Release again to
-// wait for it. After Retain only the last release counts.
+// wait for it. The deletion also continues after [zk.ErrNoAuth], until the ACL
+// allows it. After Retain only the last release counts.
 //
 // ctx may be one that the release itself ends, such as that of Context or Do.
 // Release then waits for at most the session's timeout.

@@ -43,8 +43,21 @@ func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn fu
 
 // writeDetached makes a write that gives back something which outlives sessions.
 // It has no deadline, and repeats the write on each session of src until it has
-// an answer.
+// an answer. If an ACL refuses the write, it returns that error, and keeps trying in
+// the background.
 func writeDetached(src zk.SessionSource, op, path string, write func(context.Context, *zk.Session) error) error {
+	err := awaitWrite(src, op, path, write)
+	if noAuth(err) {
+		go awaitWrite(src, op, path, func(ctx context.Context, s *zk.Session) error {
+			s.Logger().Warn(refusedRemoval, "path", path, "err", err)
+			return outlastRefusal(ctx, s, func() error { return write(ctx, s) })
+		})
+	}
+	return err
+}
+
+// awaitWrite is one attempt of writeDetached.
+func awaitWrite(src zk.SessionSource, op, path string, write func(context.Context, *zk.Session) error) error {
 	// A context that can be canceled makes the write wait, and not fail, if too many are pending.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

@@ -3,6 +3,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -30,9 +31,11 @@ import (
 // one old version of the copy alive.
 //
 // The copy is a moment behind the member, also for the caller's own writes:
-// compare Zxid. Stale says when it may be further behind. It does not follow a
-// change that affects only an access control list. If the session may not read
-// a znode, that znode and everything below it are left out.
+// compare Zxid. Stale says when it may be further behind.
+//
+// While an ACL closes Root to the session, the cache keeps what it has, and Err and
+// Stale say so. A closed znode below Root is left out, with everything below it, until
+// it is opened. If the cache had it before it was closed, the old version may stay.
 type Cache struct {
 	_ noCopy
 
@@ -64,6 +67,7 @@ type cacheSnapshot struct {
 	zxid     zk.Zxid
 	walks    int           // how often the tree was read from scratch
 	err      error         // why the cache stopped; set in the last snapshot only
+	refused  error         // why the session may not read the root; tree is then the last that it could read
 	replaced chan struct{} // closed when there is another
 }
 
@@ -130,6 +134,7 @@ func changes(from, to *subtree.Tree) []Change {
 // Start. If it ends first, the cache continues, and you can call Start again.
 // Errors: ctx's, [zk.ErrClosed] after Close, and the reason why the cache could
 // not be filled. Once it is filled, a limit of the session only makes it stale.
+// Start does not fail if an ACL closes the root: see [Cache.Err].
 func (c *Cache) Start(ctx context.Context) error {
 	if _, err := session(ctx, c.Session, "start cache", c.Root); err != nil {
 		return err
@@ -156,7 +161,7 @@ func (c *Cache) Start(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return wait.Cause(ctx)
 	}
-	return c.Err()
+	return c.now.Load().err
 }
 
 func (c *Cache) closedError() error {
@@ -177,16 +182,17 @@ func (c *Cache) Close() {
 }
 
 // Err returns nil while the cache follows the tree. After that it says why the
-// cache has stopped: [zk.ErrClosed] after Close, or the session's error.
+// cache has stopped: [zk.ErrClosed] after Close, or the session's error. It is
+// [zk.ErrNoAuth] while an ACL closes the root, which does not stop the cache.
 func (c *Cache) Err() error {
 	if at := c.now.Load(); at != nil {
-		return at.err
+		return cmp.Or(at.err, at.refused)
 	}
 	return nil
 }
 
 // Stale reports whether the copy may be out of date: the cache is not filled or
-// has stopped, its session is stale ([zk.Session.Stale]), or it has been reading a
+// has an Err, its session is stale ([zk.Session.Stale]), or it has been reading a
 // change for more than 3 s. It takes no I/O. A stale cache can still be read, and
 // catches up by itself unless it has stopped.
 func (c *Cache) Stale() bool { return c.fresh.stale() }
@@ -351,7 +357,7 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 	if c.Depth == 1 {
 		kind = zk.WatchNode
 	}
-	w, err := s.Watch(ctx, c.Root, kind)
+	w, err := s.Watch(ctx, c.Root, kind|zk.WatchAccess)
 	if err != nil {
 		return err
 	}
@@ -397,16 +403,25 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 // update publishes a snapshot that matches v. It keeps draining events into
 // late, so that the watch does not overflow.
 func (c *Cache) update(s *zk.Session, v *zk.View, todo, late *subtree.Backlog) error {
-	all := &subtree.Backlog{}
+	last := c.now.Load()
+	all := &subtree.Backlog{Access: last != nil && last.refused != nil}
 	all.Add(todo)
 	all.Add(late)
 	r := subtree.Reader{Root: c.Root, Depth: c.Depth, View: v, Remote: s.Member() == nil, Pause: late.Drain}
 	tree, err := r.Refresh(c.tree(), all)
+	if noAuth(err) {
+		if last != nil && last.refused == nil {
+			s.Logger().Warn(refusedToFollow, "path", c.Root, "err", err)
+		}
+		c.fresh.stop()
+		c.publish(cacheSnapshot{tree: c.tree(), zxid: c.Zxid(), refused: err})
+		return nil
+	}
 	if err != nil {
 		return err
 	}
 	next := cacheSnapshot{tree: tree, zxid: v.Zxid()}
-	if all.Whole {
+	if all.Whole || all.Access {
 		next.walks = 1
 	}
 	c.fresh.follows(s, late.Since)

@@ -116,7 +116,7 @@ func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next wakeup, err 
 	if _, _, next.changed[0], err = s.ExistsW(watching, m.Path); err != nil {
 		return next, err
 	}
-	leases, err := s.Watch(watching, m.leases(), zk.WatchChildSet)
+	leases, err := s.Watch(watching, m.leases(), zk.WatchChildSet|zk.WatchAccess)
 	if err != nil {
 		return next, err
 	}

@@ -96,8 +96,8 @@ func uncertain(path string, err error) error {
 
 // watch ends the grant if another client deletes or replaces its znode, or
 // writes another holder into it. If the last session ends before a change could
-// be read, the grant ends too. watch sends nil to started after its first read,
-// or the error that prevented it.
+// be read, or an ACL hides it, the grant ends too. watch sends nil to started after
+// its first read, or the error that prevented it.
 func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.CancelCauseFunc, started chan<- error) {
 	ctx, c, unread := g.held.grant.ctx, g.held.grant.contender, false
 	err := eachSession(ctx, src, "timed lease", c.path, func(s *zk.Session) error {
@@ -139,7 +139,7 @@ func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.Can
 	case started <- err:
 	default:
 	}
-	if unread && sessionOver(err) {
+	if unread && sessionOver(err) || noAuth(err) {
 		lose(err)
 	}
 }

@@ -281,7 +281,8 @@ func (p *Partitioner) share(
 	for {
 		select {
 		case <-d.changed():
-			if err := d.advance(); err != nil {
+			// A wrong ACL would stop all members at once, so they keep their shards until it is put right.
+			if err := d.advance(); err != nil && !noAuth(err) {
 				return err
 			}
 			b.setMembers(group.members(d.entries()))

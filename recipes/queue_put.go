@@ -181,7 +181,7 @@ func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error
 		return err
 	}
 	defer q.space.Unlock()
-	w, err := s.Watch(ctx, q.store().entries(), zk.WatchChildSet)
+	w, err := s.Watch(ctx, q.store().entries(), zk.WatchChildSet|zk.WatchAccess)
 	if err != nil {
 		return preferContextError(ctx, err)
 	}

@@ -156,7 +156,7 @@ func (i *idleConsumers) awaitEntry(
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for _, dir := range dirs {
-		if err := s.WatchFunc(watching, dir, kind, func(zk.Event) { i.wake.notify() }); err != nil {
+		if err := s.WatchFunc(watching, dir, kind|zk.WatchAccess, func(zk.Event) { i.wake.notify() }); err != nil {
 			return preferContextError(ctx, err)
 		}
 	}

@@ -40,7 +40,7 @@ type skipCache struct {
 	last   string
 	count  int64
 	dirty  map[string]bool // skipped entries that have changed
-	missed bool            // a client has missed events, so any entry may have changed
+	missed bool            // events may be missing, so any entry may have changed
 }
 
 // newSkipCache returns an empty cache, or nil if it cannot set its watches.
@@ -56,11 +56,11 @@ func newSkipCache(ctx context.Context, s *zk.Session, entries, claims string) *s
 	keep := context.AfterFunc(ctx, end) // ctx limits only the setting of the watches, not their life
 	defer keep()
 	for _, dir := range []string{entries, claims} {
-		if s.WatchFunc(watching, dir, zk.WatchSubtree, func(ev zk.Event) {
+		if s.WatchFunc(watching, dir, zk.WatchSubtree|zk.WatchAccess, func(ev zk.Event) {
 			if ev.Type == zk.EventSession {
 				return // the next scan uses another session
 			}
-			if ev.Type == zk.EventOverflow {
+			if ev.Type == zk.EventOverflow || ev.Type == zk.EventACL {
 				p.mu.Lock()
 				p.missed = true
 				p.mu.Unlock()

@@ -31,8 +31,8 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // after a minute without a Pick. There is no goroutine, except while a client
 // reads a change, or while the next session opens.
 //
-// It uses what this member of the ensemble knows now, but does not follow a
-// change that affects only an access control list. A client that cannot read a
+// It uses what this member of the ensemble knows now, but may keep an instance
+// whose own znode an ACL has closed since. A client that cannot read a
 // change within a second, because it has no connection or a slow one, picks from
 // what it knew last until it has. So does any Provider that has no new session a
 // second after an expiry. It may pick an instance that has crashed until the

@@ -33,7 +33,8 @@ type liveSnapshot[T any] struct {
 // if the codec or the check panics on it. If the znode is deleted, a valid
 // Default comes back, and the log says so too.
 //
-// Live waits while the session has no room for its watch.
+// Live waits while the session has no room for its watch. If an ACL locks the
+// session out later, the last value stays until that is over.
 //
 // The error is that of the first read. If it is a [*DecodeError], you also get a
 // Live, which has Default until a good value is written. The last good value is
@@ -46,7 +47,7 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 	if err != nil {
 		return nil, err
 	}
-	l, log := &Live[T]{watch: valueWatch[T]{value: v}}, s.Logger().With("path", v.Path)
+	l, log := &Live[T]{watch: valueWatch[T]{value: v, live: true}}, s.Logger().With("path", v.Path)
 	first := make(chan error, 1)
 	go func() {
 		err := Again(ctx, func(ctx context.Context) error { return l.follow(ctx, v, log, first) })
@@ -75,6 +76,11 @@ func (l *Live[T]) follow(ctx context.Context, v *Value[T], log *slog.Logger, fir
 		now := l.now.Load()
 		_, bad := errors.AsType[*DecodeError](err)
 		switch {
+		case noAuth(err) && !bad && now != nil:
+			if !noAuth(now.err) {
+				log.Warn(refusedToFollow, "err", err)
+				l.publish(now.value, err)
+			}
 		case err != nil && !bad:
 			return err
 		case now == nil:
@@ -117,11 +123,12 @@ func (l *Live[T]) publish(x T, err error) {
 func (l *Live[T]) Get() T { return deepCopy(l.now.Load().value) }
 
 // Err returns nil while the value is followed and the stored one is good.
-// Otherwise Get may return an old value, and Err says why: a [*DecodeError], or
-// what has ended the following, such as the context's error.
+// Otherwise Get may return an old value, and Err says why: a [*DecodeError],
+// [zk.ErrNoAuth] while an ACL locks the session out, or what has ended the
+// following, such as the context's error.
 func (l *Live[T]) Err() error { return l.now.Load().err }
 
-// Stale reports whether the value may be out of date: it is no longer followed,
+// Stale reports whether the value may be out of date: it is not followed now,
 // its session is stale ([zk.Session.Stale]), or a change has been on its way for
 // more than 3 s. It takes no I/O. Changed does not report it.
 func (l *Live[T]) Stale() bool { return l.watch.fresh.stale() }

@@ -13,14 +13,19 @@ import (
 // valueWatch follows a Value, for Watch and for Live.
 type valueWatch[T any] struct {
 	value  *Value[T]
+	live   bool
 	fresh  freshness
 	stored bool // the last good value came from the znode, and not from Default
 }
 
-// all yields what decode makes of each state of the znode.
+// all yields what decode makes of each state of the znode. It goes on after a refusal
+// only for a Live.
 func (w *valueWatch[T]) all(ctx context.Context, decode func(zk.Znode) (T, error), yield func(T, error) bool) {
 	v := w.value
-	err := watchZnode(ctx, v.Session, "watch value", v.Path, &w.fresh, func(s *zk.Session, z zk.Znode) bool {
+	show := func(s *zk.Session, z zk.Znode, refusal error) bool {
+		if refusal != nil {
+			return yield(*new(T), refusal) && w.live
+		}
 		x, err := decode(z)
 		if err == nil {
 			if w.stored && unwritten(z.Stat) {
@@ -29,8 +34,8 @@ func (w *valueWatch[T]) all(ctx context.Context, decode func(zk.Znode) (T, error
 			w.stored = !unwritten(z.Stat)
 		}
 		return yield(x, err)
-	})
-	if err != nil {
+	}
+	if err := watchZnode(ctx, v.Session, "watch value", v.Path, &w.fresh, show); err != nil {
 		yield(*new(T), err)
 	}
 }
@@ -41,7 +46,11 @@ func watchDecoded[T any](
 	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
 ) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		err := watchZnode(ctx, src, op, path, new(freshness), func(_ *zk.Session, z zk.Znode) bool {
+		err := watchZnode(ctx, src, op, path, new(freshness), func(_ *zk.Session, z zk.Znode, refusal error) bool {
+			if refusal != nil {
+				yield(*new(T), refusal)
+				return false
+			}
 			return yield(decode(z))
 		})
 		if err != nil {
@@ -51,14 +60,15 @@ func watchDecoded[T any](
 }
 
 // watchZnode calls fn with the newest state of a znode after each change, across
-// sessions. It returns nil only if fn has returned false. Unlike
-// zk.Session.WatchValue, it knows how long a change has been on its way.
+// sessions, or with the refusal of an ACL. It returns nil only if fn has returned false.
+// Unlike zk.Session.WatchValue, it knows how long a change has been on its way.
 func watchZnode(
-	ctx context.Context, src zk.SessionSource, op, path string, fresh *freshness, fn func(*zk.Session, zk.Znode) bool,
+	ctx context.Context, src zk.SessionSource, op, path string, fresh *freshness,
+	fn func(s *zk.Session, z zk.Znode, refusal error) bool,
 ) error {
 	var last zk.Znode
 	return keepFollowing(ctx, src, op, path, func(s *zk.Session) error {
-		w, err := s.Watch(ctx, path, zk.WatchNode)
+		w, err := s.Watch(ctx, path, zk.WatchNode|zk.WatchAccess)
 		if err != nil {
 			return err
 		}
@@ -66,14 +76,22 @@ func watchZnode(
 		defer fresh.stop()
 		for {
 			data, st, err := s.GetString(ctx, path)
-			if err != nil && !noNode(err) {
-				return err
-			}
-			fresh.follows(s, time.Time{})
-			if last.Path == "" || st.Mzxid != last.Stat.Mzxid || data != last.Data {
-				last = zk.Znode{Path: path, Data: data, Stat: st}
-				if !fn(s, last) {
+			switch {
+			case noAuth(err):
+				fresh.stop()
+				last = zk.Znode{}
+				if !fn(s, last, err) {
 					return nil
+				}
+			case err != nil && !noNode(err):
+				return err
+			default:
+				fresh.follows(s, time.Time{})
+				if last.Path == "" || st.Mzxid != last.Stat.Mzxid || data != last.Data {
+					last = zk.Znode{Path: path, Data: data, Stat: st}
+					if !fn(s, last, nil) {
+						return nil
+					}
 				}
 			}
 			if !awaitData(w.Events()) {

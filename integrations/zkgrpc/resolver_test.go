@@ -93,6 +93,8 @@ func TestLastAddressesStayWithoutAQuorum(t *testing.T) {
 
 func TestSessionsExpire(t *testing.T) { adaptertest.CheckExpiry(t, adapt) }
 
+func TestClosedServiceDoesNotLookEmpty(t *testing.T) { adaptertest.CheckRefusal(t, adapt) }
+
 func TestFleetWithAServerThatFlaps(t *testing.T) { adaptertest.CheckFleet(t, adapt) }
 
 // The registration of a crashed server stays until its session expires.

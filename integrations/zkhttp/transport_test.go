@@ -118,6 +118,8 @@ func TestLastAddressesStayWithoutAQuorum(t *testing.T) {
 
 func TestSessionsExpire(t *testing.T) { adaptertest.CheckExpiry(t, adapt) }
 
+func TestClosedServiceDoesNotLookEmpty(t *testing.T) { adaptertest.CheckRefusal(t, adapt) }
+
 func TestFleetWithAServerThatFlaps(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates minutes")
 	adaptertest.CheckFleet(t, adapt)

@@ -24,7 +24,7 @@ type follower struct {
 }
 
 // errOutdated means that a cache has left out a znode which the session may read
-// by now. No event tells it of that.
+// by now. A member of an earlier release does not tell it of that.
 var errOutdated = errors.New("an ACL has changed")
 
 func (f *follower) newCache() *recipes.Cache {
@@ -56,7 +56,7 @@ func (f *follower) start(ctx context.Context) (*recipes.Cache, error) {
 // run follows cache, which it closes. It publishes each copy, and each error
 // that matches zk.ErrNoAuth. It waits at a limit of the session, and returns any other.
 func (f *follower) run(ctx context.Context, cache *recipes.Cache, publish func([]zk.Znode, error)) error {
-	pause := recipes.Backoff{Base: time.Second, Max: 10 * time.Second} // no event tells that an ACL has changed
+	pause := recipes.Backoff{Base: time.Second, Max: 10 * time.Second}
 	attempt := 0
 	for {
 		err := f.follow(ctx, cache, func() {
@@ -97,9 +97,12 @@ func (f *follower) follow(ctx context.Context, cache *recipes.Cache, copied func
 	return nil
 }
 
-// read sets last. A cache shows a znode that the session may not read as missing.
+// read sets last. A cache shows a closed znode below its root as missing.
 // Such znodes are left out, unless that leaves no value.
 func (f *follower) read(ctx context.Context, cache *recipes.Cache) error {
+	if err := cache.Err(); errors.Is(err, zk.ErrNoAuth) {
+		return err
+	}
 	zxid := cache.Zxid()
 	var now []zk.Znode
 	for _, z := range cache.All() {

@@ -25,6 +25,29 @@ func (two twoSessions) Session(ctx context.Context) (*zk.Session, error) {
 	return two[1].Session(ctx)
 }
 
+func TestProviderNoticesRefusalAndItsEnd(t *testing.T) {
+	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		must, eventually := testkit.Must, testkit.Poll(10*time.Millisecond, time.Minute)
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		_, err = s.Create(ctx, "/config", []byte("text"), zk.Persistent)
+		must(t, err)
+		p, err := zkkoanf.Znode(ctx, s, "/config")
+		must(t, err)
+		defer p.Close()
+		allow := func(perm zk.Perm, want error) {
+			_, err = s.SetACL(ctx, "/config", []zk.ACL{{Perm: perm, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
+			must(t, err)
+			eventually(t, fmt.Sprint("a read does not return ", want), func() bool {
+				_, err := p.ReadBytes()
+				return errors.Is(err, want)
+			})
+		}
+		allow(zk.PermAdmin, zk.ErrNoAuth)
+		allow(zk.PermAll, nil)
+	})
+}
+
 // A provider that an ACL has locked out gives up its watch, and needs room for the next.
 func TestProviderOutlastsTheLimitOfWatches(t *testing.T) {
 	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -42,7 +65,7 @@ func TestProviderOutlastsTheLimitOfWatches(t *testing.T) {
 		unreadable := []zk.ACL{{Perm: zk.PermWrite | zk.PermAdmin, Scheme: "world", ID: "anyone"}}
 		_, err = s.Txn(ctx, zk.OpSetACL("/config", unreadable, zk.AnyVersion), zk.OpSet("/config", []byte("new"), zk.AnyVersion))
 		must(t, err)
-		must(t, first.Close()) // no event tells of the ACL, but the next session reads again
+		must(t, first.Close()) // the next session has the limit
 		eventually(t, "the provider keeps its watch", func() bool {
 			_, err := p.ReadBytes()
 			return errors.Is(err, zk.ErrNoAuth) && c.Member(0).Stats().Watches == 0

@@ -28,7 +28,7 @@ import (
 //
 // If an ACL closes the root to the session, or closes znodes below it and no value is
 // left to read, reads fail with zk.ErrNoAuth until that is over. The provider may
-// notice a change of an ACL only with its next session.
+// notice only with its next session that a znode below the root was closed.
 type Provider struct {
 	mapping mapping
 	log     *slog.Logger

@@ -4,6 +4,7 @@ package adaptertest
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,6 +71,29 @@ func CheckExpiry(t *testing.T, adapt func(Service) *Service) {
 		time.Sleep(time.Second)
 		stopLoad()
 		s.Spread("expiring", "steady", "new")
+	})
+}
+
+// CheckRefusal checks that a call names the refusal of an ACL, and succeeds once that is over.
+func CheckRefusal(t *testing.T, adapt func(Service) *Service) {
+	Run(t, 1, func(e *Ensemble) {
+		s := adapt(NewService(e))
+		s.Start("a")
+		services, err := s.Servers.Services(e.Ctx)
+		testkit.Must(e.T, err)
+		allow := func(perm zk.Perm) {
+			acl := []zk.ACL{{Perm: perm, Scheme: "world", ID: "anyone"}}
+			_, err := e.SessionOf(e.Member(0)).SetACL(e.Ctx, "/services/"+services[0], acl, zk.AnyVersion)
+			testkit.Must(e.T, err)
+			time.Sleep(time.Minute)
+		}
+		allow(zk.PermAll &^ zk.PermRead)
+		if _, err := s.Call(); err == nil || !strings.Contains(err.Error(), zk.ErrNoAuth.Error()) {
+			e.T.Errorf("got %v, want the text of ErrNoAuth", err)
+		}
+		s.Start("b")
+		allow(zk.PermAll)
+		s.Spread("a", "b")
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 type Backlog struct {
 	Events <-chan zk.Event // for Wait and Drain
 	Whole  bool            // read the whole tree again
+	Access bool            // as Whole, but keep the znodes that were closed
 	Ended  bool            // the watch has ended
 	Since  time.Time       // when the first event was recorded
 
@@ -24,7 +25,7 @@ type Backlog struct {
 const maxBacklog = 1 << 16
 
 // Pending reports whether there is anything to do.
-func (b *Backlog) Pending() bool { return b.Whole || b.Ended || len(b.paths) > 0 }
+func (b *Backlog) Pending() bool { return b.Whole || b.Access || b.Ended || len(b.paths) > 0 }
 
 // Wait records at least one event.
 func (b *Backlog) Wait() {
@@ -53,6 +54,8 @@ func (b *Backlog) record(ev zk.Event, ok bool) {
 		b.Ended = true
 	case ev.Type == zk.EventOverflow:
 		b.Whole = true
+	case ev.Type == zk.EventACL:
+		b.Access = true
 	case ev.Type == zk.EventCreated || ev.Type == zk.EventDeleted:
 		dir := zkpath.Parent(ev.Path) // its Stat has changed, and no event says so
 		b.touch(dir)
@@ -80,5 +83,5 @@ func (b *Backlog) Add(o *Backlog) {
 	for path := range o.paths {
 		b.touch(path)
 	}
-	b.Whole, b.Ended = b.Whole || o.Whole, b.Ended || o.Ended
+	b.Whole, b.Access, b.Ended = b.Whole || o.Whole, b.Access || o.Access, b.Ended || o.Ended
 }

@@ -171,7 +171,7 @@ func (m *Mirror) rewatch(ctx context.Context, s *zk.Session, dir string) (*mirro
 	w := &mirrorWatch{session: s.ID(), cancel: cancel}
 	w.record(zk.Event{Type: zk.EventOverflow})
 	keep := context.AfterFunc(ctx, cancel)
-	err := s.WatchFunc(life, dir, zk.WatchSubtree, w.record)
+	err := s.WatchFunc(life, dir, zk.WatchSubtree|zk.WatchAccess, w.record)
 	if !keep() || err != nil {
 		cancel()
 		if ctx.Err() != nil {
@@ -247,11 +247,6 @@ func (m *Mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *Backlog) e
 	if !todo.Whole && (hidden != m.hidden || !found) {
 		todo.Whole = true
 		return m.refresh(s, v, dir, todo)
-	}
-	if !found {
-		if _, err := v.Get(dir); !errors.Is(err, zk.ErrNoNode) {
-			return err
-		}
 	}
 	m.tree, m.children, m.hidden = tree, children, hidden
 	return nil

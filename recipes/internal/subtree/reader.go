@@ -26,11 +26,15 @@ type Reader struct {
 }
 
 // Refresh reads the paths of todo again, and returns the next version of tree.
+// It fails if the session may not read the root.
 func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
-	if todo.Whole {
+	if todo.Whole || todo.Access {
 		list, err := r.all()
-		if err != nil && !unreadable(err) {
+		if err != nil && !r.leavesOut(r.Root, err) {
 			return nil, err
+		}
+		if !todo.Whole {
+			return r.keepClosed(tree, grow(list))
 		}
 		return grow(list), nil
 	}
@@ -60,8 +64,39 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 	return tree, nil
 }
 
-// unreadable reports whether err says that a znode has no place in a copy.
-func unreadable(err error) bool { return errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrNoAuth) }
+// keepClosed adds to next the znodes of old that it lacks only because of an ACL. An
+// operator opens a tree from the top down, and it must not look empty in between.
+func (r *Reader) keepClosed(old, next *Tree) (_ *Tree, err error) {
+	exists := map[string]bool{} // has the children of the directories in listed
+	listed := map[string]bool{}
+	read := next
+	old.Ascend(func(z zk.Znode) bool {
+		dir := zkpath.Parent(z.Path)
+		_, shown := read.Get(z.Path)
+		if _, reachable := next.Get(dir); shown || !reachable {
+			return true
+		}
+		_, readable := read.Get(dir)
+		if readable && !listed[dir] {
+			listed[dir] = true
+			err = EachChild(r.View, dir, func(name string) error {
+				exists[zkpath.Join(dir, name)] = true
+				r.Pause()
+				return nil
+			})
+		}
+		if !readable || exists[z.Path] {
+			next = next.put(z)
+		}
+		return err == nil
+	})
+	return next, err
+}
+
+// leavesOut reports whether err says that a znode has no place in a copy.
+func (r *Reader) leavesOut(path string, err error) bool {
+	return errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrNoAuth) && path != r.Root
+}
 
 // covers reports whether a path belongs into the copy.
 func (r *Reader) covers(path string) bool {
@@ -69,7 +104,7 @@ func (r *Reader) covers(path string) bool {
 	return zkpath.Within(path, r.Root) && (r.Depth == 0 || level(path)-level(r.Root) < r.Depth)
 }
 
-// get reads znodes, on a client all at once. Those that are unreadable are zero.
+// get reads znodes, on a client all at once. Those that it leaves out are zero.
 func (r *Reader) get(paths []string) ([]zk.Znode, error) {
 	defer r.Pause()
 	znodes, errs := make([]zk.Znode, len(paths)), make([]error, len(paths))
@@ -82,8 +117,8 @@ func (r *Reader) get(paths []string) ([]zk.Znode, error) {
 		}
 	}
 	reads.Wait()
-	for _, err := range errs {
-		if err != nil && !unreadable(err) {
+	for i, err := range errs {
+		if err != nil && !r.leavesOut(paths[i], err) {
 			return nil, err
 		}
 	}

@@ -270,6 +270,7 @@ func TestSmallEntriesAreSentTogether(t *testing.T) {
 
 // Near voters commit more than maxAppendSmall entries in each round trip of a distant one.
 func TestRequestsGrowOnlyOnALinkThatTakesThem(t *testing.T) {
+	testsize.SkipByDefault(t, "it makes thousands of writes")
 	const distant, entries = 150 * time.Millisecond, 16 * maxAppendSmall
 	for name, rate := range map[string]int{"wide": 0, "narrow": 16 << 10} {
 		t.Run(name, func(t *testing.T) {
@@ -278,13 +279,14 @@ func TestRequestsGrowOnlyOnALinkThatTakesThem(t *testing.T) {
 				network.Narrow("a", "c", rate)
 				time.Sleep(time.Second)
 				write, has, largest := setRoot(t, a, 100), a.peers.net.Matched("c"), uint64(0)
-				for i := 0; i < entries || has < 3*maxAppendSmall; i++ {
+				// The leader may hand over because of the narrow link.
+				for i := 0; i < entries || has < 3*maxAppendSmall && a.Roles.Leading(); i++ {
 					if i < entries {
 						testkit.Must(t, write())
 					}
 					time.Sleep(distant / (2 * maxAppendSmall))
 					now := a.peers.net.Matched("c")
-					has, largest = now, max(largest, now-has)
+					has, largest = now, max(largest, max(now, has)-has)
 				}
 				time.Sleep(2 * distant)
 				if lacks := a.raft.LastIndex() - a.peers.net.Matched("c"); rate == 0 && lacks > 0 {

@@ -60,10 +60,10 @@ const (
 		Member.Digests Member.Done Member.Ephemerals Member.Err Member.ExpectMember Member.Health Member.ID Member.Joined Member.KillSession Member.Leader Member.Leave Member.Listed Member.Live Member.Members Member.OfferClientAddr
 		Member.SetMember Member.Ready Member.RecoverQuorum Member.RemoveMember Member.Restore Member.Role Member.RoleInfo Member.Roles Member.SessionTimeouts Member.Sessions
 		Member.SetClientAddr Member.Shutdown Member.SlowMembers Member.Stats Member.TransferLeadership Member.View Member.WaitZxid Member.Warnings Member.Watches
-		Member.WriteTimes Member.ServeSession`
+		Member.Lag Member.LogWriteHistogram Member.WriteHistogram Member.WriteTimes Member.ServeSession`
 
 	// These describe the session itself. Its ephemerals are its own.
-	itself = `Session.Close Session.ClusterID Session.Context Session.Deadline Session.Done Session.Err Session.ID Session.LastZxid Session.Listener
+	itself = `Session.Close Session.ClusterID Session.Context Session.Deadline Session.Done Session.Err Session.FullPath Session.ID Session.LastZxid Session.Listener
 		Session.Member Session.Now Session.Session Session.State Session.States Session.Sync Session.Timeout View.Zxid Watch.Close Watch.Err
 		Watch.From Listener.Audit Listener.Detach Listener.Ended Listener.Ephemerals Listener.Identities Listener.Password
 		Listener.Renew Listener.Touch Listener.Upgrade Remote.Close Remote.NewSession Remote.Session Session.Logger

@@ -37,7 +37,9 @@ func (t *Transport) presented(ctx context.Context) []*x509.Certificate {
 	client, server := tls.Client(near, unverified(roles.client)), tls.Server(far, unverified(roles.server))
 	var accepting sync.WaitGroup
 	accepting.Go(func() { server.HandshakeContext(ctx) })
-	client.HandshakeContext(ctx) // after a failure, at least one end has no certificate
+	if client.HandshakeContext(ctx) != nil { // at least one end has no certificate then
+		cancel() // the server may have got no alert
+	}
 	accepting.Wait()
 	accepts, dials := client.ConnectionState().PeerCertificates, server.ConnectionState().PeerCertificates
 	if len(accepts) == 0 || len(dials) == 0 {

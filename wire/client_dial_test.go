@@ -134,6 +134,7 @@ func (p *reusedPort) serve(t *testing.T, m *zk.Member) {
 // Another ensemble at a remembered address ends no session. Once the DNS leads
 // there too, it does (RS-13, RS-15).
 func TestRememberedAddressNeverMovesAClient(t *testing.T) {
+	testsize.SkipByDefault(t, "it waits in real time")
 	ours, theirs := member(t, zk.Config{}), member(t, zk.Config{})
 	for _, how := range []string{"Servers", "Discover", "Dial"} {
 		t.Run(how, func(t *testing.T) {

@@ -16,12 +16,14 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
 // If TLS cannot work, Dial and Open fail at once and say what to do. If
 // ZooKeeper is installed, it is one of the servers without TLS (WP-89).
 func TestDialFailsFastOnTLSErrors(t *testing.T) {
+	testsize.SkipByDefault(t, "it waits in real time")
 	t.Parallel()
 	m := member(t, zk.Config{})
 	ca, other := newTestCA(t), newTestCA(t)

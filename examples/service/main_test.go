@@ -108,6 +108,7 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 // A report or a mail is retried when its instance is killed in the middle of
 // it. A mail that crashes every instance becomes a dead letter.
 func TestJobsAreRetriedAfterKill(t *testing.T) {
+	testsize.SkipByDefault(t, "it starts several processes")
 	t.Parallel()
 	f := startFleet(t, 3, true)
 	kill := func(in *instance) {

@@ -78,6 +78,7 @@ func TestWrongAdvertisedAddressStopsBootstrap(t *testing.T) {
 }
 
 func TestWrongAdvertisedAddressStopsJoin(t *testing.T) {
+	testsize.SkipByDefault(t, "it waits in real time")
 	for _, wrong := range []string{"nowhere", "m1"} {
 		rig.Bubble(t, 0, threeDiscovered, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			startDiscovering(t, ctx, c, 3, func(int, *zk.Config) {})

@@ -709,6 +709,7 @@ func TestInspectWorksDuringWrites(t *testing.T) {
 // ensemble. The others rejoin under their old ids with empty directories. A
 // member with an old directory cannot disturb it.
 func TestRecoverMakesANewEnsembleFromOneMember(t *testing.T) {
+	testsize.SkipByDefault(t, "it restarts members on disks, in real time")
 	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	dir, network := t.TempDir(), memnet.New(1)

@@ -117,7 +117,7 @@ func TestDirectoryCannotBeOpenedTwice(t *testing.T) {
 // nothing behind (P22, DX-11, PEER-66).
 func TestOpenCloseUnderLoadLeaksNothing(t *testing.T) {
 	dir := t.TempDir()
-	for range size(2, 4, 1000) {
+	for range size(testsize.Scale(1, 2, 2), 4, 1000) {
 		members := openThree(t, dir, zk.Config{})
 		admin := rig.Session(t, t.Context(), members[0])
 		if err := admin.DeleteTree(t.Context(), "/load"); !errors.Is(err, zk.ErrNoNode) {
@@ -154,6 +154,7 @@ func TestOpenCloseUnderLoadLeaksNothing(t *testing.T) {
 
 // All members come back on other ports and find each other (D18, UD-4).
 func TestMembersFindEachOtherOnNewPorts(t *testing.T) {
+	testsize.SkipByDefault(t, "it restarts members on disks, in real time")
 	dir := t.TempDir()
 	for round := range 2 {
 		members := openThree(t, dir, zk.Config{})

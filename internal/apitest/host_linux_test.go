@@ -66,6 +66,7 @@ func TestLackOfDescriptorsIsAStall(t *testing.T) {
 }
 
 func TestCloseEndsTheWaitForDescriptors(t *testing.T) {
+	testsize.SkipByDefault(t, "it waits in real time")
 	cfg := zk.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
 	m, err := zk.Open(t.Context(), cfg)
 	must(t, err)

@@ -430,6 +430,7 @@ func TestClientWorksThroughARollingUpgrade(t *testing.T) {
 
 // The procedure of docs/recovery.md, on files (DM-39).
 func TestRestoreOfAllVolumes(t *testing.T) {
+	testsize.SkipByDefault(t, "it restarts members on disks, in real time")
 	ctx, dir, copies := t.Context(), t.TempDir(), t.TempDir()
 	c, err := zktest.Open(ctx, 3, zktest.Config{OnDisk: dir})
 	must(t, err)

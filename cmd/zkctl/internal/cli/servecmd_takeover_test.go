@@ -218,6 +218,7 @@ func TestNoDoorOpensBeforeALiveMigrationIsVerified(t *testing.T) {
 // Neither files nor a subtree end the wait, but the command that migrate names
 // does. The same flags serve for later starts (OP-88).
 func TestPartialMigrationIsServedOnlyOnRequest(t *testing.T) {
+	testsize.SkipByDefault(t, "it starts several processes")
 	t.Parallel()
 	_, old := serve(t)
 	zkctl(t, "", "--server", old, "create", "/invoice", "41").want(t, 0, "/invoice\n")

@@ -133,6 +133,7 @@ func TestServeStopsCleanlyAndKeepsState(t *testing.T) {
 // A removed member exits and logs the reason once, whether it was running or
 // down at the time.
 func TestServeExitsWhenRemoved(t *testing.T) {
+	testsize.SkipByDefault(t, "it starts several processes")
 	t.Parallel()
 	peer := freeAddrs(t, 1)[0]
 	_, addr := serve(t, "--id", "a", "--dir", t.TempDir(), "--peer-addr", peer, "--member", "a="+peer, "--reconfig", "--super-digest", "super:"+digestOf("super:secret"))
@@ -153,6 +154,7 @@ func TestServeExitsWhenRemoved(t *testing.T) {
 }
 
 func TestServeFlagsTakeEffect(t *testing.T) {
+	testsize.SkipByDefault(t, "it waits in real time")
 	t.Parallel()
 	_, addr := serve(t, "--tick", "500ms", "--words", "conf,ruok", "--max-connections-per-address", "3", "--enforce-quota", "--container-check-interval", "100ms",
 		"--super-digest", "super:"+digestOf("super:secret"))
@@ -227,6 +229,7 @@ func TestLocalSessionNeedsUpgradeForEphemerals(t *testing.T) {
 }
 
 func TestServeRunsThreeMembersInOneProcess(t *testing.T) {
+	testsize.SkipByDefault(t, "it waits in real time")
 	t.Parallel()
 	dir := t.TempDir()
 	p, addrs := serve(t, "--dev-cluster", "3", "--dir", dir)
@@ -344,6 +347,7 @@ func TestServeBootstrapsByDiscovery(t *testing.T) {
 
 // A member that waits for the others says so at once.
 func TestServeSaysWhatItWaitsFor(t *testing.T) {
+	testsize.SkipByDefault(t, "it waits in real time")
 	t.Parallel()
 	addrs := freeAddrs(t, 6)
 	for i, row := range []struct {

@@ -32,7 +32,8 @@ var seeds = flag.Int("takeover.seeds", 0, "how many random takeovers to run; by 
 // A seed fixes the operator's choices, but not the timing of raft. So repeat a seed
 // that has failed, with -count.
 func TestOperatorsMistakesLoseNoWrite(t *testing.T) {
-	for seed := range uint64(cmp.Or(*seeds, testsize.Scale(1, 2, 50))) {
+	testsize.SkipByDefault(t, "each seed simulates a whole takeover")
+	for seed := range uint64(cmp.Or(*seeds, testsize.Pick(2, 50))) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			cfg := zktest.Config{Seed: seed, Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}
 			zktest.Run(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -11,6 +11,3 @@ func (k *KeyedLock) Keys() int {
 
 // SchedulerKey is the context key for a model of Go's scheduler in Work.
 type SchedulerKey = schedulerKey
-
-// HostDelay is what the calls of Work on such a model share.
-type HostDelay = hostDelay

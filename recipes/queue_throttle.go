@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"runtime"
+	"runtime/metrics"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,44 +15,42 @@ import (
 )
 
 const (
-	// safeShare is the part of a session's timeout that the delay may take. A session
-	// bears a fifteenth, and the limit follows the delay a little late.
-	safeShare = 25
+	tolerated    = 50 * time.Millisecond // delay
+	sharePerProc = 4                     // runnable goroutines that jobs may add to those of the host
+	minPatience  = 1500 * time.Millisecond
 
 	minSampleGap = 5 * time.Millisecond   // between the samples that starting jobs ask for
 	growEvery    = 100 * time.Millisecond // while the limit is below the number of loops
-	maxSampleGap = 500 * time.Millisecond // while jobs run, which may compute only later, or a delay is accepted
+	maxSampleGap = 500 * time.Millisecond // while jobs run, which may compute only later, or the host is busy
 )
 
-// throttle keeps the computing jobs of one Work from costing the process its session
-// (D74). The session's heartbeats wait for a processor behind those jobs. That wait is
-// the delay, and a lap is one sample of it.
+// throttle keeps the computing jobs of one Work few (D74). More would finish no sooner, and
+// the session's heartbeats wait for a processor behind them all. That wait is the delay, and a
+// lap is one sample of it. The load is the number of goroutines that have or want a processor.
 //
-// While the delay is too long, the throttle holds back: it cuts the number of jobs in
-// proportion. Go does not tell whose goroutines compute. So if holding back does not
-// help, the throttle accepts the delay as the host's own.
-//
+// While the delay is too long, jobs may add only their share to the host's own load.
 // In a synctest bubble a lap takes no time, so the throttle never holds back.
 type throttle struct {
-	loops     int
-	step      int           // how many jobs the limit rises by, and may always run beside the older ones
-	timeout   time.Duration // of the session
-	scheduler scheduler
-	log       *slog.Logger
-	wake      chan struct{} // asks run for a sample
+	loops, share int
+	step         int // how many jobs the limit rises by, and may run beside the older ones
+	scheduler    scheduler
+	log          *slog.Logger
+	wake         chan struct{} // asks run for a sample
 
 	mu    sync.Mutex // guards the fields below
 	limit int        // of jobs
 	jobs  int        // started, and not yet acknowledged or returned
 	holds int        // how often it has begun to hold back
 	older int        // the jobs that were there when it last began; they may only be waiting
+	most  int        // the capacity then, so that holding back never raises it
 
-	heldSince time.Time     // zero unless it holds back
-	lowest    time.Duration // delay since then
-	highest   time.Duration // delay that it has accepted since the session was last safe
-	patience  time.Duration // how long it holds back before it accepts a higher one
+	heldSince time.Time // or since an older job last ended; zero unless it holds back
+	lowest    int       // load while it holds back
+	ceiling   int       // of the load
+	basis     estimate  // of ceiling
 
 	lap, delay time.Duration // the last ones
+	load       int           // smoothed
 	lapBegan   time.Time     // zero between samples
 
 	sampled, grown, progressed, warned time.Time
@@ -60,57 +59,59 @@ type throttle struct {
 	freed sync.Cond // for loops without a slot
 }
 
+// estimate is what the throttle saw when it last raised the ceiling.
+type estimate struct {
+	jobs, all, load, margin int // all is the jobs of the process; the ceiling stays within margin of the load
+	patience                time.Duration
+}
+
 // scheduler is Go's, unless a test has put a model into the context of Work.
 type scheduler interface {
 	Procs() int
 	Yield()
-	Accepted() *atomic.Pointer[hostDelay] // nil unless a delay counts as the host's own
-}
-
-// hostDelay is a delay that holding back has not ended.
-type hostDelay struct {
-	delay time.Duration
-	since time.Time // jobs that began before may yet turn out to be its cause
+	Load() int           // without the caller
+	Jobs() *atomic.Int64 // of all calls of Work
 }
 
 type schedulerKey struct{}
 
 type goScheduler struct{}
 
-// acceptedDelay is common to all calls of Work. Otherwise each would take the jobs of
-// the others for the host's load, and they would outbid each other.
-var acceptedDelay atomic.Pointer[hostDelay]
+var jobsInProcess atomic.Int64
 
-func (goScheduler) Procs() int                           { return runtime.GOMAXPROCS(0) }
-func (goScheduler) Yield()                               { runtime.Gosched() }
-func (goScheduler) Accepted() *atomic.Pointer[hostDelay] { return &acceptedDelay }
+func (goScheduler) Procs() int          { return runtime.GOMAXPROCS(0) }
+func (goScheduler) Yield()              { runtime.Gosched() }
+func (goScheduler) Jobs() *atomic.Int64 { return &jobsInProcess }
 
-func newThrottle(ctx context.Context, loops int, timeout time.Duration, log *slog.Logger) *throttle {
+func (goScheduler) Load() int {
+	const dir = "/sched/goroutines/"
+	n := []metrics.Sample{{Name: dir + "runnable:goroutines"}, {Name: dir + "running:goroutines"}}
+	metrics.Read(n)
+	return int(n[0].Value.Uint64()+n[1].Value.Uint64()) - 1
+}
+
+func newThrottle(ctx context.Context, loops int, log *slog.Logger) *throttle {
 	s, ok := ctx.Value(schedulerKey{}).(scheduler)
 	if !ok {
 		s = goScheduler{}
 	}
 	t := &throttle{
-		loops: loops, step: s.Procs() + 1, timeout: timeout, scheduler: s, log: log, wake: make(chan struct{}, 1),
-		limit: loops, patience: timeout,
+		loops: loops, share: sharePerProc * s.Procs(), step: s.Procs() + 1, scheduler: s, log: log,
+		wake: make(chan struct{}, 1), limit: loops, ceiling: sharePerProc * s.Procs(),
 	}
 	t.freed.L = &t.mu
 	return t
 }
 
-// safe returns the longest delay that is no threat to the session.
-func (t *throttle) safe() time.Duration { return t.timeout / safeShare }
-
-// tolerated returns the delay above which the throttle holds back.
-func (t *throttle) tolerated() time.Duration {
-	if host := t.scheduler.Accepted().Load(); host != nil {
-		return max(t.safe(), host.delay)
-	}
-	return t.safe()
+// room returns by how much a load may rise. Jobs that have not added to it earn up to a second share.
+func (t *throttle) room(load int) int {
+	added := min(t.jobs-t.basis.jobs, int(t.scheduler.Jobs().Load())-t.basis.all)
+	waiting := max(t.jobs-load, added-(load-t.basis.load), 0)
+	return t.ceiling + min(waiting/2, t.share) - load
 }
 
 // capacity returns how many jobs may run. The caller holds mu.
-func (t *throttle) capacity() int { return min(max(t.limit, t.older+t.step), t.loops) }
+func (t *throttle) capacity() int { return min(max(t.limit, min(t.older+t.step, t.most)), t.loops) }
 
 // workers returns how many loops may work.
 func (t *throttle) workers() int {
@@ -154,111 +155,132 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	now := time.Now()
 	t.lap, t.delay = lap, max(lap, t.lap) // One lap may be short by luck.
 	t.lapBegan, t.sampled = time.Time{}, now
+	count := t.scheduler.Load()
+	if t.load <= t.step {
+		t.load = count
+	}
+	t.load = min(count, t.load+1+(count-t.load)/4) // Goroutines that only wake up cause spikes.
 	t.learn(now)
-	if t.delay > t.tolerated() {
-		t.holdBack(now)
-		return time.After(growEvery)
+	room := t.loops
+	if t.delay > tolerated {
+		if t.holdBack(now, count) {
+			return time.After(growEvery)
+		}
+		room = t.room(count)
 	}
 	t.heldSince = time.Time{}
 	if now.Sub(t.grown) >= growEvery { // It rises slowly, because the new jobs may compute only after a wait.
-		t.limit, t.grown = min(max(t.limit, t.jobs)+t.step+t.limit/32, t.loops), now
+		running := t.jobs - max(t.lowest-count, 0) // The others have computed, and are being acknowledged.
+		t.grown, t.limit = now, max(t.limit, min(max(t.limit, running)+t.step+t.limit/32, t.jobs+room+1, t.loops))
 	}
 	switch {
 	case t.limit < t.loops:
 		return time.After(growEvery)
-	case t.jobs > t.step || t.scheduler.Accepted().Load() != nil:
+	case t.jobs > t.step || t.ceiling > t.share || now.Sub(t.progressed) < growEvery:
 		return time.After(wait.UntilTick(maxSampleGap))
 	}
 	return nil
 }
 
-// holdBack cuts the limit to the jobs that would cause the tolerated delay, if all computed.
-func (t *throttle) holdBack(now time.Time) {
+// holdBack cuts the limit by as many jobs as load is too high. It ignores a spike, unless many more jobs could start.
+func (t *throttle) holdBack(now time.Time, load int) bool {
+	if t.room(load) >= 0 || t.room(t.load) >= 0 && t.limit <= t.jobs+t.share {
+		return false
+	}
 	if t.heldSince.IsZero() {
-		t.heldSince, t.lowest, t.older = now, t.delay, t.jobs
+		t.heldSince, t.lowest, t.older, t.most = now, load, t.jobs, t.capacity()
 		t.holds++
 	}
-	t.limit = min(t.limit, int(float64(t.jobs)*float64(t.tolerated())/float64(t.delay)))
+	if load < t.lowest && t.scheduler.Jobs().Load() > int64(t.jobs) { // Another Work may be giving way.
+		t.heldSince = now
+	}
+	t.lowest, t.limit = min(t.lowest, load), min(t.limit, max(t.jobs+t.room(load), 0))
+	return true
 }
 
-// learn accepts a delay that has lasted for a session's timeout, and forgets it when it has passed.
-// The jobs may also just compute for very long. Then each time lets in a few more of them, and the
-// delay rises. So the patience for a higher delay doubles.
+// learn estimates the host's own load. Go does not tell whose goroutines compute, so that
+// shows only while few jobs run. If the jobs do not end, it guesses that they wait.
 func (t *throttle) learn(now time.Time) {
-	accepted := t.scheduler.Accepted()
-	if host := accepted.Load(); host != nil && t.delay < host.delay*2/3 {
-		accepted.Store(nil)
+	all := int(t.scheduler.Jobs().Load())
+	if t.load < t.basis.load {
+		t.basis.jobs, t.basis.all, t.basis.load = t.jobs, all, t.load
 	}
-	t.lowest = min(t.lowest, t.delay)
-	delay, held := t.lowest+t.lowest/10, now.Sub(t.heldSince) // Laps vary.
+	t.ceiling = max(min(t.ceiling, t.load+t.basis.margin), t.share) // Jobs must not fill the host's gaps.
+	// The jobs of other calls of Work count as the host's up to one share, or the calls would outbid each other.
+	host := t.load - max(t.jobs, all-t.share)
 	switch {
-	case t.delay <= t.safe():
-		t.highest, t.patience = 0, t.timeout
-	case t.heldSince.IsZero() || held < t.timeout || t.lowest > t.highest && held < t.patience:
-	default:
-		if t.lowest > t.highest {
-			t.highest, t.patience = delay, 2*t.patience
-		}
-		accepted.Store(&hostDelay{min(delay, t.highest), t.heldSince})
-		t.heldSince = time.Time{}
+	case t.load <= t.step:
+		t.basis = estimate{}
+	case t.heldSince.IsZero():
+	case t.jobs <= t.step && host+t.share > t.ceiling:
+		t.ceiling, t.basis = host+t.share, estimate{t.jobs, all, t.load, t.share, 0}
+	case t.jobs >= t.capacity() && t.jobs < t.loops && now.Sub(t.heldSince) >= t.patience(all):
+		margin := min(t.step, t.loops-t.jobs) - 1 + max(t.lowest-all, 0)/8 // The host's load varies.
+		t.basis = estimate{t.jobs, all, t.lowest, margin, t.patience(all)}
+		t.ceiling, t.heldSince = t.ceiling+margin-t.room(t.lowest), time.Time{}
 	}
 }
 
-// startedJob is what finish needs to know of a job.
-type startedJob struct {
-	at    time.Time
-	holds int
+// patience returns how long to hold back before a guess. It quadruples if the load has risen with the jobs.
+func (t *throttle) patience(all int) time.Duration {
+	d := max(t.basis.patience, minPatience)
+	if added := all - t.basis.all; added > 0 && 2*(t.lowest-t.basis.load) >= added {
+		return 4 * d
+	} else if added >= t.step {
+		return max(d/4, minPatience)
+	}
+	return d
 }
 
-// start reports whether a claimed job may start. If so, the caller must call finish.
+// start reports whether a claimed job may start. If so, the caller must pass holds to finish.
 // Many claims can be under way when the first of their jobs fill the processors.
-func (t *throttle) start() (_ startedJob, ok bool) {
+func (t *throttle) start() (holds int, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	switch {
-	case t.lapBegan.IsZero():
-		if t.jobs >= t.step && now.Sub(t.sampled) >= minSampleGap {
-			t.lapBegan = now
-			wait.Signal(t.wake)
-		}
-	case now.Sub(t.lapBegan) > max(t.tolerated(), t.delay): // The end of this lap would come too late.
-		t.delay = now.Sub(t.lapBegan)
-		t.holdBack(now)
+	if !t.lapBegan.IsZero() { // The end of this lap may come too late.
+		t.delay = max(t.delay, now.Sub(t.lapBegan))
+	} else if gap := now.Sub(t.sampled); gap >= maxSampleGap || t.jobs >= t.step && gap >= minSampleGap {
+		t.lapBegan = now
+		wait.Signal(t.wake)
+	}
+	if t.delay > tolerated && t.jobs >= t.step {
+		t.holdBack(now, t.scheduler.Load())
 	}
 	if t.jobs >= t.capacity() {
-		return startedJob{}, false
+		return 0, false
 	}
-	t.jobs++
-	t.progressed = now
-	return startedJob{now, t.holds}, true
+	t.jobs, t.progressed = t.jobs+1, now
+	t.lowest++ // The next sample corrects this if the job only waits.
+	t.scheduler.Jobs().Add(1)
+	return t.holds, true
 }
 
-func (t *throttle) finish(job startedJob) {
+func (t *throttle) finish(holds int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.jobs--
-	t.progressed = time.Now()
-	if job.holds != t.holds {
+	t.jobs, t.progressed = t.jobs-1, time.Now()
+	t.scheduler.Jobs().Add(-1)
+	if holds != t.holds {
 		t.older--
-	}
-	if host := t.scheduler.Accepted().Load(); host != nil && !job.at.After(host.since) {
-		t.scheduler.Accepted().Store(nil) // Holding back may help now.
+		if !t.heldSince.IsZero() && t.room(t.load) < 0 && t.jobs >= t.share {
+			t.heldSince, t.ceiling = t.progressed, max(t.ceiling-1, t.share) // It may have counted as host load.
+		}
 	}
 }
 
 // warn logs that a loop gets no slot, at most once in limitWarningInterval.
 func (t *throttle) warn() {
 	t.mu.Lock()
-	due := t.vacant() <= 0 && time.Since(t.warned) >= limitWarningInterval
+	due := t.vacant() <= 0 && t.jobs >= t.step && time.Since(t.warned) >= limitWarningInterval
 	if due {
 		t.warned = time.Now()
 	}
 	delay, running := t.delay, t.jobs
 	t.mu.Unlock()
 	if due {
-		t.log.Warn("holding back jobs, because the wait for a processor threatens the session",
-			"delay", delay.Round(time.Millisecond), "tolerated", t.tolerated().Round(time.Millisecond),
+		t.log.Warn("holding back jobs, because goroutines wait for a processor",
+			"delay", delay.Round(time.Millisecond), "tolerated", tolerated,
 			"running", running, "workers", t.loops)
 	}
 }

@@ -20,8 +20,7 @@ import (
 )
 
 // busyHost models a process with two processors, which its goroutines get in turn.
-// Each one that computes adds 10 ms to the delay. So 40 reach what Work tolerates,
-// and 66 what a session bears.
+// Each one that computes adds 10 ms to the delay.
 type busyHost struct {
 	t       *testing.T
 	ctx     context.Context
@@ -35,7 +34,7 @@ type busyHost struct {
 
 	own       atomic.Int64 // the host's goroutines that compute
 	computing atomic.Int64 // jobs
-	accepted  atomic.Pointer[recipes.HostDelay]
+	jobs      atomic.Int64 // the throttles' count
 
 	running, done, short, redelivered, arrived atomic.Int64
 }
@@ -52,15 +51,17 @@ type cpuJob struct {
 }
 
 const (
-	timeSlice = 20 * time.Millisecond
-	forever   = 1000 * time.Hour
-	heldBack  = "holding back jobs"
+	timeSlice    = 20 * time.Millisecond
+	forever      = 1000 * time.Hour
+	sessionBears = 66 // goroutines that compute: a delay of a fifteenth of its timeout
+	heldBack     = "holding back jobs"
 )
 
 var shortJob = cpuJob{Wait: 10 * time.Millisecond}
 
-func (*busyHost) Procs() int                                     { return 2 }
-func (h *busyHost) Accepted() *atomic.Pointer[recipes.HostDelay] { return &h.accepted }
+func (*busyHost) Procs() int            { return 2 }
+func (h *busyHost) Jobs() *atomic.Int64 { return &h.jobs }
+func (h *busyHost) Load() int           { return int(h.own.Load() + h.computing.Load()) }
 
 func (h *busyHost) lap() time.Duration {
 	return timeSlice * time.Duration(h.own.Load()+h.computing.Load()) / 2
@@ -195,12 +196,11 @@ func onBusyHosts(t *testing.T, test func(h *busyHost)) {
 }
 
 // Q-L8
-func TestWorkRunsAllWorkersWhileTheSessionIsSafe(t *testing.T) {
+func TestWorkRunsAllWorkersWhileFewJobsCompute(t *testing.T) {
 	onBusyHosts(t, func(h *busyHost) {
-		h.own.Store(20)
 		defer h.work(60)()
 		h.put(5, cpuJob{Wait: forever})
-		h.put(19, cpuJob{CPU: forever})
+		h.put(8, cpuJob{CPU: forever})
 		time.Sleep(time.Minute)
 		h.put(100, cpuJob{Wait: time.Minute})
 		time.Sleep(time.Second)
@@ -220,7 +220,7 @@ func TestWorkSettlesAtWhatTheSessionBears(t *testing.T) {
 		h.wantFor(15*time.Second, "computing", &h.computing, 0, 66)
 		h.want("done in 15 s", &h.done, 110, 190) // 150, give or take those under way
 		h.wantWarnings(1)
-		if !h.log.has("tolerated=400ms") || !h.log.has("queue=/q") {
+		if !h.log.has("tolerated=50ms") || !h.log.has("queue=/q") {
 			h.t.Error("the warning does not name the queue and the tolerated delay")
 		}
 	})
@@ -245,12 +245,47 @@ func TestBusyWorkLeavesJobsToOthers(t *testing.T) {
 
 // Q-L8
 func TestJobsThatComputeForLongKeepTheSession(t *testing.T) {
+	for name, own := range map[string][]int64{"idle": {0}, "busy": {16}, "varying": {8, 16, 24, 12, 20}} {
+		for _, cpu := range []time.Duration{30 * time.Second, forever} {
+			t.Run(fmt.Sprint(name, "/", cpu), func(t *testing.T) {
+				testsize.LongUnless(t, name == "idle" && cpu == forever)
+				onBusyHost(t, "plain", func(h *busyHost) {
+					h.put(300, cpuJob{CPU: cpu})
+					defer h.slowWrites()()
+					defer h.work(200)()
+					for i := range testsize.Pick(60, 1200) {
+						h.own.Store(own[i%len(own)])
+						h.wantFor(3*time.Second, "computing", &h.computing, 0, sessionBears-h.own.Load())
+						if i%100 == 50 {
+						}
+					}
+					h.want("computing", &h.computing, int64(h.Procs()), sessionBears)
+				})
+			})
+		}
+	}
+}
+
+// Q-L8. Jobs of 0.4 s meet a Timeout of 5 s if at most 25 share the two processors.
+func TestComputingJobsFinishInTime(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
-		h.put(200, cpuJob{CPU: forever})
+		h.put(100, cpuJob{CPU: 400 * time.Millisecond})
 		defer h.slowWrites()()
-		defer h.work(200)()
-		h.wantFor(3*time.Minute, "computing", &h.computing, 0, 100)
-		h.want("computing", &h.computing, 40, 100)
+		defer h.work(40)()
+		h.wantFor(30*time.Second, "computing", &h.computing, 0, 25)
+		h.want("done", &h.done, 100, 100)
+	})
+}
+
+// Q-L8
+func TestWaitingJobsGetAllWorkersOnABusyHost(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		defer h.work(50)()
+		h.put(20, cpuJob{Wait: forever})
+		h.own.Store(20)
+		time.Sleep(time.Second)
+		h.put(200, cpuJob{Wait: 5 * time.Second})
+		h.wantWithin(h.s.Timeout(), "running", &h.running, 50)
 	})
 }
 
@@ -299,6 +334,23 @@ func TestShortJobsFlowBesideLongOnesOnABusyHost(t *testing.T) {
 	})
 }
 
+// Q-L8
+func TestShortJobsKeepTheirWorkersWhileTheHostsLoadComesAndGoes(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		defer h.work(50)()
+		h.put(5, cpuJob{Wait: forever})
+		h.own.Store(20)
+		time.Sleep(time.Second)
+		h.put(200, cpuJob{Wait: 1001 * time.Millisecond})
+		for range 10 {
+			for _, own := range []int64{20, 8} {
+				h.own.Store(own)
+				h.wantFor(time.Second, "running", &h.running, 8, 50)
+			}
+		}
+	})
+}
+
 // Q-L8. The host's own delay is accepted, but not what the jobs would add to it.
 func TestComputingJobsStayFewOnABusyHost(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
@@ -317,14 +369,11 @@ func TestAcceptedDelayEndsWithTheHostsLoad(t *testing.T) {
 		defer h.work(200)()
 		h.put(10, cpuJob{Wait: time.Second})
 		time.Sleep(10 * time.Minute)
-		if h.accepted.Load() == nil {
-			h.t.Fatal("the host's delay is not accepted")
-		}
 		h.own.Store(0)
 		time.Sleep(5 * time.Second)
-		if h.accepted.Load() != nil {
-			h.t.Error("an idle Work still accepts the delay")
-		}
+		defer h.slowWrites()()
+		h.put(200, cpuJob{CPU: forever})
+		h.wantFor(time.Minute, "computing", &h.computing, 0, sessionBears)
 	})
 }
 

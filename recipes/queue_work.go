@@ -177,11 +177,10 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 //
 // In layout Kazoo, the calls of Work that have idle workers get jobs in turn.
 //
-// While goroutines wait for a processor longer than 4% of the session's timeout, Work
-// logs a warning and runs fewer than n jobs. GOMAXPROCS+1 may always run beside those
-// that had started before. If that does not end the delay, Work takes it for the host's
-// own, and returns to n. A claimed job that may not start goes back, which uses no
-// attempt. In a synctest bubble none of this happens.
+// While goroutines wait for a processor longer than 50 ms, Work aims at four computing
+// jobs for each processor. It then logs a warning and runs fewer than n jobs, but at least
+// GOMAXPROCS+1. It returns to n step by step if more jobs add no load. A claimed job that
+// may not start goes back, which uses no attempt. In a synctest bubble none of this happens.
 //
 // Cost: n+2 goroutines, and one ephemeral for all idle workers. A running job has one
 // more of each. One write acknowledges a job and claims the next; see Queue. Layout
@@ -273,7 +272,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	ends, started := make(chan error, n+3), n+1
 	report := func(err error) { ends <- err }
 	w.limits = &limitWaiter{src: w.src, warning: noRoomToClaim, about: slog.String("queue", w.path)}
-	w.throttle = newThrottle(ctx, n, s.Timeout(), w.log)
+	w.throttle = newThrottle(ctx, n, w.log)
 	defer announceJobs(some, w.running, s, w.throttle.busy)()
 	go runAndReport(func() error { return w.throttle.run(some) }, report)
 	w.delayed = make(chan struct{}, 1)

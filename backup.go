@@ -105,9 +105,10 @@ func streamError(ctx context.Context, op string, err error) error {
 //
 // Restore reads and checks the whole backup, of at most 8 GiB, before it changes
 // anything. Every member then holds it in memory beside the present tree. A backup
-// fails with [ErrNoSpace] if it exceeds the limits of [Config.MaxDataBytes] by more
-// than an eighth or 32 MiB. It also does if both trees do not fit into a voter's
-// container or machine: then purge the present one first.
+// fails with [ErrNoSpace] if it exceeds both that tree and a limit of
+// [Config.MaxDataBytes], by more than an eighth of the limit or 32 MiB. It also does if
+// the two trees do not fit into a voter's container or machine: then purge the present
+// one first.
 //
 // Writes wait while members take the backup over. Only one restore can be in
 // progress at a time, and others are refused with [ErrThrottled]. Errors:

@@ -41,7 +41,12 @@ type backupLimit struct {
 
 func (l backupLimit) below(bytes int64) bool { return l.bytes > 0 && l.bytes < bytes }
 
-func (l backupLimit) overshoot() int64 { return min(l.bytes/overshootShare, maxOvershoot) }
+// refuses reports whether a backup is too large to replace the present tree. That may be
+// far above a limit which was lowered, and a restore that does not grow it must still work.
+func (l backupLimit) refuses(backup, present int64) bool {
+	backup -= min(l.bytes/overshootShare, maxOvershoot)
+	return l.below(backup) && present < backup
+}
 
 // backupLimits has one limit of each kind.
 type backupLimits [backupLimitKinds]backupLimit
@@ -75,13 +80,19 @@ func (s *Space) BackupGate(ctx context.Context) *BackupGate {
 // Tree returns ErrNoSpace unless znodes of that cost can replace the tree.
 func (g *BackupGate) Tree(c state.Cost) error {
 	const advice = "raise that limit, or restore a subtree with zkctl restore"
-	if l := g.all[treeSize]; l.below(c.Size - l.overshoot()) {
+	present := g.present()
+	if l := g.all[treeSize]; l.refuses(c.Size, present.Size) {
 		return noSpace("they exceed the tree's size limit of %d, set by %s: "+advice, l.bytes, l.why)
 	}
-	if l := g.all[treeMemory]; l.below(c.Memory - l.overshoot()) {
+	if l := g.all[treeMemory]; l.refuses(c.Memory, present.Memory) {
 		return noSpace("in memory they exceed the tree's limit of %d, set by %s: "+advice, l.bytes, l.why)
 	}
 	return g.besideTree(&g.all, max(peakMemory(c), c.Size), c.Size) // a member has first the parts, then the znodes
+}
+
+func (g *BackupGate) present() (c state.Cost) {
+	g.space.node.machine.Read(func(st *state.State) { c = st.Cost() })
+	return c
 }
 
 // peakMemory counts a third more for what znodes take beyond their size. The state's
@@ -95,8 +106,7 @@ func (g *BackupGate) besideTree(limits *backupLimits, memory, logged int64) erro
 	if memory <= smallBackup {
 		return nil
 	}
-	var present int64
-	g.space.node.machine.Read(func(st *state.State) { present = peakMemory(st.Cost()) })
+	present := peakMemory(g.present())
 	l := limits[bothTrees]
 	if !l.below(present + memory) {
 		l, memory = limits[bothTreesAndLog], memory+logged

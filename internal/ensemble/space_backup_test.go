@@ -67,6 +67,22 @@ func TestSmallZnodesNeedMoreRoomForARestore(t *testing.T) {
 	})
 }
 
+// A tree is far above its limit after a restart with a lower one.
+func TestBackupMayBeAsLargeAsThePresentTree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := alone(t, Config{})
+		testkit.Must(t, m.grow(t))
+		for _, kind := range []int{treeSize, treeMemory} {
+			gate := m.Space.BackupGate(t.Context())
+			gate.all[kind] = backupLimit{mib / 8, "a lowered limit"}
+			same, larger := gate.Tree(gate.present()), gate.Tree(state.Cost{Size: mib, Memory: mib})
+			if same != nil || state.CodeOf(larger) != state.ErrNoSpace {
+				t.Errorf("limit %d: the same tree: %v, and a larger one: %v; want only that refused", kind, same, larger)
+			}
+		}
+	})
+}
+
 // The present tree may have moved the limit, so that must not refuse the parts.
 func TestPartsOfABackupNeedOnlyRoomOnTheDisk(t *testing.T) {
 	part := state.AppendRequest(nil, &state.Request{Kind: state.ReqPart, Data: strings.Repeat("x", 5000)})

@@ -187,7 +187,7 @@ type Stats struct {
 	Watches, WatchOverflows              int64 // a watch of kind WatchNode is two, of data and of children
 	DataBytes                            int64 // of paths and data
 	KeptBytes                            int64 // of old versions for open Views
-	Reads, LinearReads, Writes, Failures int64 // Failures are the writes that were refused, timed out or were canceled
+	Reads, LinearReads, Writes, Failures int64 // Failures: valid writes that were refused, timed out or canceled
 	Scanned                              int64 // znodes that lists, walks and steps to a sibling went over
 	Frames, FramedWrites                 int64 // log entries this member made, and the writes they carried
 	Forwards, Redrives                   int64 // batches forwarded to the leader; batches sent more than once

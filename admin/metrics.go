@@ -114,7 +114,8 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	counter("zk_reads_total", "Reads of this member.", st.Reads)
 	counter("zk_linearizable_reads_total", "Reads and syncs that asked the leader.", st.LinearReads)
 	counter("zk_scanned_znodes_total", "Znodes visited by lists and walks.", st.Scanned)
-	counter("zk_write_failures_total", "Writes that were refused, timed out or were canceled.", st.Failures)
+	counter("zk_write_failures_total", "Writes that were refused, timed out or were canceled on this member. "+
+		"Invalid calls and those of ended sessions are left out.", st.Failures)
 	counter("zk_no_space_writes_total", "Writes refused at the size limit, or near a full disk.", st.NoSpaceWrites)
 	counter("zk_entries_total", "Log entries that this member made of its writes.", st.Frames)
 	counter("zk_entries_forwarded_total", "Log entries sent to another member, the leader.", st.Forwards)

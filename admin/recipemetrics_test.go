@@ -149,6 +149,20 @@ func TestLockWaitHasAnAge(t *testing.T) {
 	})
 }
 
+func TestWaitInsideAKeyedLockCountsOnce(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		keyed := recipes.NewKeyedLock(s, "/locks")
+		must(t, keyed.Lock(ctx, "a"))
+		runUntilStopped(ctx, func(ctx context.Context) error { return keyed.Lock(ctx, "a") })()
+		time.AfterFunc(10*time.Second, func() { keyed.Unlock("a") })
+		must(t, keyed.Lock(ctx, "a"))
+		must(t, keyed.Unlock("a"))
+		wantSamples(t, h, `zk_lock_wait_seconds_count{dir="/locks",outcome="canceled"} 1`,
+			`zk_lock_wait_seconds_count{dir="/locks",outcome="ok"} 2`)
+		wantSeconds(t, h, `zk_lock_acquire_seconds_sum{dir="/locks"}`, 11, 12)
+	})
+}
+
 // The metric names the queue as its gauges do, and StuckJobs as its program does.
 func TestStuckJobBelowATree(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {

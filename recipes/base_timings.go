@@ -15,8 +15,8 @@ import (
 // Timing summarizes how long the lock waits or job runs of one kind, path and
 // outcome have taken.
 type Timing struct {
-	// Kind is "lock" for waits in Lock, RWLock, LockAll and Semaphore, "job"
-	// for runs in Queue.Work, and "cron" for runs of a scheduled job.
+	// Kind is "lock" for waits in Lock, KeyedLock, RWLock, LockAll and Semaphore,
+	// "job" for runs in Queue.Work, and "cron" for runs of a scheduled job.
 	Kind string
 	// Path is that of the queue or the schedule in the whole tree, also if it is
 	// below a Tree. For a lock it is the parent's, because programs often have a

@@ -72,6 +72,11 @@ func (l *Lock) Acquire(ctx context.Context) (_ *Held, err error) {
 		return nil, err
 	}
 	defer endWait(ctx, beginWait(s, l.Path), &err)
+	return l.acquireOn(ctx, s)
+}
+
+// acquireOn is Acquire for a caller that measures the wait.
+func (l *Lock) acquireOn(ctx context.Context, s *zk.Session) (*Held, error) {
 	c, err := createContender(ctx, s, l.createOp(s))
 	if err != nil {
 		return nil, err

@@ -61,28 +61,29 @@ func NewKeyedLock(s zk.SessionSource, path string) *KeyedLock {
 // Lock waits for the lock of a key. If the session expires meanwhile, it waits
 // again on the next one. Otherwise its errors are those of [Lock.Acquire]. On any
 // error, the key is not locked.
-func (k *KeyedLock) Lock(ctx context.Context, key string) error {
+func (k *KeyedLock) Lock(ctx context.Context, key string) (err error) {
 	if err := k.check(ctx, "lock", key); err != nil {
 		return err
 	}
-	gate := k.join(key)
-	if err := k.awaitGate(ctx, key, gate); err != nil {
+	gate, l := k.join(key), k.lockOf(key)
+	if gate.taken.TryLock() {
+		return k.lock(ctx, key, gate, l.Acquire)
+	}
+	// The metrics count the wait at the gate and the one in the tree as one.
+	if s, noSession := l.session(ctx, "lock"); noSession == nil {
+		defer endWait(ctx, beginWait(s, l.Path), &err)
+	}
+	if err := gate.taken.Lock(ctx); err != nil {
 		k.leave(key, gate)
 		return fmt.Errorf("%w: %w", ErrNotAcquired, err)
 	}
-	return k.lock(ctx, key, gate, k.lockOf(key).Acquire)
-}
-
-// awaitGate waits for the other callers of this KeyedLock. Meanwhile the metrics show
-// the age of the wait. Acquire counts it afterwards, and reports a missing session.
-func (k *KeyedLock) awaitGate(ctx context.Context, key string, gate *keyGate) error {
-	if gate.taken.TryLock() {
-		return nil
-	}
-	if s, err := session(ctx, k.Session, "lock", k.Path); err == nil {
-		defer beginWait(s, k.lockOf(key).Path).Discard()
-	}
-	return gate.taken.Lock(ctx)
+	return k.lock(ctx, key, gate, func(ctx context.Context) (*Held, error) {
+		s, err := l.session(ctx, "lock")
+		if err != nil {
+			return nil, err
+		}
+		return l.acquireOn(ctx, s)
+	})
 }
 
 // TryLock is Lock without waiting for a holder. It returns false and no error if

@@ -189,7 +189,7 @@ func (t *Table) kindOf(s *series, kind string) *kindSeries {
 	return s.byKind[kind]
 }
 
-// Run is a wait or a run that has begun. Call either End or Discard, once.
+// Run is a wait or a run that has begun. Call End once.
 type Run struct {
 	table      *Table
 	series     *series
@@ -219,20 +219,11 @@ func (r *Run) End(o Outcome) {
 	took := time.Since(r.began)
 	r.table.mu.Lock()
 	defer r.table.mu.Unlock()
-	r.unlink()
+	r.prev.next, r.next.prev = r.next, r.prev
 	r.series.byOutcome[o].Add(took)
 	r.kind.durations.Add(took)
 	r.kind.runs[o]++
 }
-
-// Discard ends the run, and records nothing.
-func (r *Run) Discard() {
-	r.table.mu.Lock()
-	defer r.table.mu.Unlock()
-	r.unlink()
-}
-
-func (r *Run) unlink() { r.prev.next, r.next.prev = r.next, r.prev }
 
 // Reading has the measurements of one place.
 type Reading struct {

@@ -123,8 +123,8 @@ func (r *grant) cleanUp() {
 	switch cause := context.Cause(r.ctx); {
 	case sessionOver(cause), errors.Is(cause, zk.ErrNoNode) && len(r.more) == 0:
 		return
-	// A timed lease has expired or has a new holder, so its znode stays.
-	case errors.Is(cause, context.DeadlineExceeded), errors.Is(cause, ErrMismatch):
+	// A timed lease has expired or may have a new holder, so its znode stays.
+	case errors.Is(cause, context.DeadlineExceeded), errors.Is(cause, ErrMismatch), noAuth(cause):
 		return
 	}
 	r.mu.Lock()

@@ -50,6 +50,9 @@ func (t *TimedLease) newTimedGrant(
 	}
 	r.release = func() error { // no session owns the znode, so any may delete it
 		return writeDetached(t.Session, "release", c.path, func(ctx context.Context, s *zk.Session) error {
+			if over := r.stale() != nil; over { // kazoo may have written the next holder into this znode
+				return nil
+			}
 			return removeLease(ctx, &contender{s: s, path: c.path, token: c.token})
 		})
 	}

@@ -301,6 +301,7 @@ func TestSlogHidesSecrets(t *testing.T) {
 		for _, v := range []any{
 			secret, port, zk.Config{ID: "shown", Secret: secret, Auth: auth, SuperDigest: "hush", Now: time.Now},
 			&zk.Config{Secret: port}, wire.ClientConfig{Auth: auth, Password: []byte("hush")},
+			httpport.Dialer{Secret: secret},
 		} {
 			slog.New(h).Info("starting", "with", v)
 		}

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
@@ -41,6 +42,11 @@ type Dialer struct {
 	// TLS makes it dial with HTTPS; nil means HTTP. If its ServerName is empty,
 	// it is taken from the address.
 	TLS *tls.Config
+}
+
+// LogValue hides the secret from log/slog.
+func (d Dialer) LogValue() slog.Value {
+	return slog.GroupValue(slog.Any("Secret", d.Secret), slog.String("Path", d.Path))
 }
 
 // Dial opens a connection to the HTTP server at addr, which is "host:port". It

@@ -277,8 +277,8 @@ func (w *Watch) awaitEvent(skip EventType) bool {
 // WatchValue yields a znode as it is now, and again after it has changed. You
 // only get the newest state: a slow consumer skips states, and never falls
 // behind. [Stat.Czxid] is 0 if the znode does not exist. The loop ends with ctx
-// or the session, and yields their error. It ends with [ErrNoAuth] when an ACL
-// closes the znode to the session.
+// or the session, and yields their error. If an ACL closes the znode later, it
+// yields [ErrNoAuth], and yields the znode again once that is over.
 func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, error] {
 	return subscribe(ctx, s, path, EventChildren, func(ctx context.Context) (Znode, revision, error) {
 		data, st, err := s.GetString(ctx, path)
@@ -322,13 +322,16 @@ func subscribe[T any](
 			return
 		}
 		defer w.Close()
-		for last := (revision{zxid: -1}); ; {
+		unread, refused := revision{zxid: -1}, revision{zxid: -2}
+		for last := unread; ; {
 			v, now, err := read(ctx)
-			if err != nil {
+			if CodeOf(err) == ErrNoAuth && last != unread {
+				v, now = zero, refused
+			} else if err != nil {
 				yield(zero, err)
 				return
 			}
-			if now != last && !yield(v, nil) {
+			if now != last && !yield(v, err) {
 				return
 			}
 			last = now

@@ -131,6 +131,23 @@ func reaches[T any](seq iter.Seq2[T, error], wanted func(T) bool) error {
 	return errors.New("the iterator has ended without an error")
 }
 
+// resumes checks that seq yields one refusal for a lockout, and a value after it.
+func resumes[T any](x lockout, seq iter.Seq2[T, error], meanwhile func()) {
+	x.Helper()
+	done := started(1, func(int) error {
+		refused := false
+		for _, err := range seq {
+			if refused {
+				return err
+			}
+			refused = errors.Is(err, zk.ErrNoAuth)
+		}
+		return errors.New("the iterator has ended")
+	})
+	x.during(meanwhile)
+	must(x.T, <-done)
+}
+
 func filled[T any](list []T) bool { return len(list) > 0 }
 func always[T any](T) bool        { return true }
 
@@ -303,6 +320,32 @@ func lockedOutFollowers() map[string]func(lockout) {
 			must(x.T, failureOf(recipes.NewTimedLease(x.b, it, "name", time.Hour).Try(x.ctx)))
 			soon(x.T, "the lease has two holders", h.Lost())
 		})
+	}
+	for name, term := range map[string]time.Duration{"lost": time.Hour, "released": 10 * time.Second} {
+		rows["TimedLease that is "+name+" and goes to kazoo"] = func(x lockout) {
+			h, err := recipes.NewTimedLease(x.a, it, "first", term).Try(x.ctx)
+			must(x.T, err)
+			x.during(func() {
+				if name == "released" {
+					wants(x.T, h.Release(x.ctx), zk.ErrNoAuth)
+					time.Sleep(2 * term)
+				}
+				record := `{"version":1,"holder":"kazoo","end":"2999-01-01T00:00:00"}`
+				must(x.T, failureOf(x.operator.Set(x.ctx, h.Path(), []byte(record), zk.AnyVersion)))
+			})
+			time.Sleep(10 * time.Second)
+			wants(x.T, failureOf(recipes.NewTimedLease(x.b, it, "third", term).Try(x.ctx)), recipes.ErrNotAcquired)
+		}
+	}
+	rows["Watches that go on"] = func(x lockout) {
+		holdClients(x.c) // after a move a value's watch may repeat the refusal
+		must(x.T, set(x.ctx, x.b))
+		resumes(x, sessionOf(x.T, x.a).WatchValue(x.ctx, it), func() {})
+		resumes(x, recipes.NewValue[int](x.a, it).Watch(x.ctx), func() {})
+		resumes(x, recipes.NewTree(x.a, "/").Watch(x.ctx, it), func() {})
+		resumes(x, registry(x.a).Watch(x.ctx, "it"), func() {})
+		resumes(x, recipes.NewGroup(x.a, it).Watch(x.ctx), func() {})
+		resumes(x, recipes.NewGroup(x.a, it).Changes(x.ctx), func() { must(x.T, join(x.ctx, x.b)) })
 	}
 	rows["Barrier that is set again"] = func(x lockout) {
 		b := recipes.NewBarrier(x.a, it)

@@ -135,7 +135,11 @@ func (d *directory) advance() error {
 func (d *directory) step() ([]Change, error) {
 	before := d.now.tree
 	err := d.advance()
-	return slices.DeleteFunc(changes(before, d.now.tree), func(c Change) bool { return c.Path == d.cache.Root }), err
+	return d.changesSince(before), err
+}
+
+func (d *directory) changesSince(before *subtree.Tree) []Change {
+	return slices.DeleteFunc(changes(before, d.now.tree), func(c Change) bool { return c.Path == d.cache.Root })
 }
 
 // entries returns what readChildren would return, as of this state.
@@ -149,27 +153,45 @@ func (d *directory) entries() (list []zk.Znode) {
 	return list
 }
 
-// changes is Cache.Changes for the children alone, and without Reset. It ends with
-// any error of advance.
-func (d *directory) changes(ctx context.Context) iter.Seq2[Change, error] {
-	return func(yield func(Change, error) bool) {
-		var err error
-		for list := changes(nil, d.now.tree); ; {
-			for _, c := range list {
-				if c.Path != d.cache.Root && !yield(c, nil) {
-					return
-				}
-			}
-			if err != nil {
-				yield(Change{}, err)
+// follow calls show at once, when children have changed, and when an ACL lets the session
+// in again. It calls fail once for each refusal, and with the error that ends it. It also
+// ends when one of them returns false.
+func (d *directory) follow(ctx context.Context, show func([]Change) bool, fail func(error) bool) {
+	var err error
+	shown := false // the last call was one of show
+	for list := d.changesSince(nil); ; {
+		if len(list) > 0 || !shown && err == nil {
+			if shown = show(list); !shown {
 				return
 			}
-			select {
-			case <-d.changed():
-				list, err = d.step()
-			case <-ctx.Done():
-				list, err = nil, wait.Cause(ctx)
-			}
 		}
+		if stopped := d.now.err != nil; stopped || shown && err != nil {
+			if !fail(err) || stopped {
+				return
+			}
+			shown = false
+		}
+		select {
+		case <-d.changed():
+			list, err = d.step()
+		case <-ctx.Done():
+			fail(wait.Cause(ctx))
+			return
+		}
+	}
+}
+
+// changes is Cache.Changes for the children alone, and without Reset. It yields the
+// errors of follow.
+func (d *directory) changes(ctx context.Context) iter.Seq2[Change, error] {
+	return func(yield func(Change, error) bool) {
+		d.follow(ctx, func(list []Change) bool {
+			for _, c := range list {
+				if !yield(c, nil) {
+					return false
+				}
+			}
+			return true
+		}, func(err error) bool { return yield(Change{}, err) })
 	}
 }

@@ -170,6 +170,8 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 // ctx is done, or on a read error. It stops with the session only if the group was
 // made with a [*zk.Session].
 //
+// If an ACL locks the session out later, it yields [zk.ErrNoAuth] and continues.
+//
 // Each list is a copy. To follow a large group, use [Group.Changes].
 func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	return func(yield func([]Member, error) bool) {
@@ -179,20 +181,8 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 			return
 		}
 		defer d.close()
-		for changed := true; err == nil; {
-			if changed && !yield(g.members(d.entries()), nil) {
-				return
-			}
-			select {
-			case <-d.changed():
-				var list []Change
-				list, err = d.step()
-				changed = len(list) > 0
-			case <-ctx.Done():
-				err = wait.Cause(ctx)
-			}
-		}
-		yield(nil, err)
+		show := func([]Change) bool { return yield(g.members(d.entries()), nil) }
+		d.follow(ctx, show, func(err error) bool { return yield(nil, err) })
 	}
 }
 

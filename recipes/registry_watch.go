@@ -7,9 +7,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
-	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // Watch yields the instances of a service, and yields them again after one has
@@ -17,6 +15,8 @@ import (
 // instance it yields a [*DecodeError], once for each time that it was written,
 // and continues without it. It stops when ctx is done, or on a read error. It
 // stops with the session only if the registry was made with a [*zk.Session].
+//
+// If an ACL locks the session out later, it yields [zk.ErrNoAuth] and continues.
 //
 // It decodes only what has changed, but each list is a copy. To follow a large
 // service, use [Registry.Changes].
@@ -29,24 +29,14 @@ func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Ins
 		}
 		defer d.close()
 		var list instanceList[T]
-		for first := true; err == nil; first = false {
-			changed, bad := list.advance(r, d.cache.Root, d.now.tree)
-			for _, err := range bad {
+		d.follow(ctx, func(changes []Change) bool {
+			for _, err := range list.apply(r, changes) {
 				if !yield(nil, err) {
-					return
+					return false
 				}
 			}
-			if (changed || first) && !yield(list.copies(), nil) {
-				return
-			}
-			select {
-			case <-d.changed():
-				err = d.advance()
-			case <-ctx.Done():
-				err = wait.Cause(ctx)
-			}
-		}
-		yield(nil, err)
+			return yield(list.copies(), nil)
+		}, func(err error) bool { return yield(nil, err) })
 	}
 }
 
@@ -116,7 +106,6 @@ func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err erro
 // instanceList has the instances in a service's directory. The zero value
 // is empty.
 type instanceList[T any] struct {
-	tree    *subtree.Tree        // the version that entries were decoded from
 	entries []*listedInstance[T] // in the order of their paths
 }
 
@@ -132,14 +121,10 @@ func findInstance[T any](list []*listedInstance[T], path string) (at int, found 
 	})
 }
 
-// advance moves to another version of dir, and decodes only what differs. bad
+// apply makes the changes, and decodes only their znodes. bad
 // has an error for each znode that it cannot decode.
-func (l *instanceList[T]) advance(r *Registry[T], dir string, tree *subtree.Tree) (changed bool, bad []error) {
-	for _, c := range changes(l.tree, tree) {
-		if c.Path == dir {
-			continue
-		}
-		changed = true
+func (l *instanceList[T]) apply(r *Registry[T], changes []Change) (bad []error) {
+	for _, c := range changes {
 		at, found := findInstance(l.entries, c.Path)
 		if found {
 			l.entries = slices.Delete(l.entries, at, at+1)
@@ -153,8 +138,7 @@ func (l *instanceList[T]) advance(r *Registry[T], dir string, tree *subtree.Tree
 			l.entries = slices.Insert(l.entries, at, &listedInstance[T]{c.Path, in})
 		}
 	}
-	l.tree = tree
-	return changed, bad
+	return bad
 }
 
 // copies returns the instances for a caller to keep.

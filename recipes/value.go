@@ -266,6 +266,8 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 // a [*DecodeError] and continues. It ends with ctx, and with an error of reading.
 // It ends with the session only if the value was made with a [*zk.Session]; a
 // [*zk.Member] opens another one.
+//
+// If an ACL locks the session out later, it yields [zk.ErrNoAuth] and continues.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) { (&valueWatch[T]{value: v}).all(ctx, v.decode, yield) }
 }

@@ -47,7 +47,7 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 	if err != nil {
 		return nil, err
 	}
-	l, log := &Live[T]{watch: valueWatch[T]{value: v, live: true}}, s.Logger().With("path", v.Path)
+	l, log := &Live[T]{watch: valueWatch[T]{value: v}}, s.Logger().With("path", v.Path)
 	first := make(chan error, 1)
 	go func() {
 		err := Again(ctx, func(ctx context.Context) error { return l.follow(ctx, v, log, first) })

@@ -13,19 +13,20 @@ import (
 // valueWatch follows a Value, for Watch and for Live.
 type valueWatch[T any] struct {
 	value  *Value[T]
-	live   bool
+	began  bool // it has read the znode
 	fresh  freshness
 	stored bool // the last good value came from the znode, and not from Default
 }
 
 // all yields what decode makes of each state of the znode. It goes on after a refusal
-// only for a Live.
+// of any read but the first.
 func (w *valueWatch[T]) all(ctx context.Context, decode func(zk.Znode) (T, error), yield func(T, error) bool) {
 	v := w.value
 	show := func(s *zk.Session, z zk.Znode, refusal error) bool {
 		if refusal != nil {
-			return yield(*new(T), refusal) && w.live
+			return yield(*new(T), refusal) && w.began
 		}
+		w.began = true
 		x, err := decode(z)
 		if err == nil {
 			if w.stored && unwritten(z.Stat) {
@@ -46,11 +47,12 @@ func watchDecoded[T any](
 	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
 ) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
+		began := false
 		err := watchZnode(ctx, src, op, path, new(freshness), func(_ *zk.Session, z zk.Znode, refusal error) bool {
 			if refusal != nil {
-				yield(*new(T), refusal)
-				return false
+				return yield(*new(T), refusal) && began
 			}
+			began = true
 			return yield(decode(z))
 		})
 		if err != nil {

@@ -108,7 +108,9 @@ func (p *pilot) findLowBandwidthLinks(answers map[string]serverStats) (list []Sl
 			crawling++
 		}
 		took := time.Since(lag.since)
-		if otherCause || !lags || took < slowLogAfter {
+		// A distant member is a laggard even while it keeps up, so that the leader keeps its log.
+		keepsUp := !stuck && p.peers.allowedLag(id) > maxLag && p.peers.caughtUp(id)
+		if otherCause || !lags || keepsUp || took < slowLogAfter {
 			continue
 		}
 		if rate := float64(lag.bytes) / took.Seconds(); rate < minSendRate {

@@ -320,3 +320,20 @@ func TestDistantMemberGetsAVoteUnderLoad(t *testing.T) {
 		testkit.Must(t, a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o", Voter: true}))
 	})
 }
+
+// It lacks the entries of one round trip, which says nothing of its link's bandwidth.
+func TestDistantMemberThatKeepsUpIsNotSlow(t *testing.T) {
+	testsize.SkipByDefault(t, "it makes thousands of writes")
+	const distant = 150 * time.Millisecond
+	inBubble(t, func(t *testing.T, _ context.Context, network *memnet.Network, a, _, _ *member) {
+		network.Slow("a", "c", distant/2)
+		time.Sleep(time.Second)
+		write := setRoot(t, a, 0)
+		for began := time.Now(); time.Since(began) < 3*slowLogAfter; time.Sleep(distant / (maxLag + 16)) {
+			testkit.Must(t, write())
+			if slow := a.health.slowMembers(); len(slow) > 0 {
+				t.Fatalf("got %v after %v, want no slow member", slow, time.Since(began))
+			}
+		}
+	})
+}

@@ -28,8 +28,8 @@ import (
 // Many jobs share a transaction, and they keep the order of the names.
 // If the destination is full, Redrive waits for room until ctx is done.
 //
-// It stops at a hard quota, with [zk.ErrQuotaExceeded]. But a client's [zk.Session.Sub]
-// cannot read quotas, so there its last transaction may exceed one.
+// It stops at a hard quota, with [zk.ErrQuotaExceeded]. But a client cannot read quotas
+// below a chroot or [zk.Session.Sub], so there its last transaction may exceed one.
 //
 // Errors that come after all other jobs have moved: [zk.ErrNoNode] if a named job is
 // not in the queue; [ErrNotAcquired] if it is claimed; and [ErrMismatch] if a job's

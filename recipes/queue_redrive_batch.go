@@ -140,25 +140,30 @@ func (r *redriver[T]) addMove(ctx context.Context, e entry, m *move[T], items []
 	return nil
 }
 
-// mayHaveHardQuota reports whether path or an ancestor has a hard quota, or one that s fails to read.
-// Below the prefix of a Sub the full path is unknown. There any quota counts, and a client sees none.
+// mayHaveHardQuota reports whether the quota that covers path (DM-73) has a hard limit, or cannot
+// be read. Quotas lie outside the prefix of a Sub, so there a client finds none.
 func mayHaveHardQuota(ctx context.Context, s *zk.Session, path string) bool {
-	const quotas = "/zookeeper/quota"
-	if _, visible, err := s.Exists(ctx, quotas); err == nil && !visible && s.Member() != nil {
-		var dir zk.Znode
-		err = s.Member().View(ctx, func(v *zk.View) (err error) {
-			dir, err = v.Get(quotas)
-			return err
-		})
-		return err != nil || dir.Stat.NumChildren > 0
-	}
-	for ; path != "/"; path = zkpath.Parent(path) {
-		z, err := peek(ctx, s, quotas+path+"/zookeeper_limits")
-		if err != nil || strings.Count(z.Data, "HardLimit=") > strings.Count(z.Data, "HardLimit=-1") {
-			return true
+	for path = s.FullPath(path); path != "/"; path = zkpath.Parent(path) {
+		if limits, err := readQuota(ctx, s, path); !noNode(err) {
+			return err != nil || strings.Count(limits, "HardLimit=") > strings.Count(limits, "HardLimit=-1")
 		}
 	}
 	return false
+}
+
+// readQuota returns the limits of a full path (DM-71).
+func readQuota(ctx context.Context, s *zk.Session, path string) (limits string, err error) {
+	path = "/zookeeper/quota" + path + "/zookeeper_limits"
+	if s.Member() == nil {
+		limits, _, err = s.GetString(ctx, path)
+		return limits, err
+	}
+	err = s.Member().View(ctx, func(v *zk.View) error {
+		z, err := v.Get(path)
+		limits = z.Data
+		return err
+	})
+	return limits, err
 }
 
 // flush writes the batch.

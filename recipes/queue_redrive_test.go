@@ -154,3 +154,29 @@ func TestRedriveStopsAtAHardQuota(t *testing.T) {
 		})
 	}
 }
+
+func TestRedriveSharesWritesBesideOtherQuotas(t *testing.T) {
+	const hard, soft = "countHardLimit=1000", "count=5,bytes=-1=;byteHardLimit=-1;countHardLimit=-1"
+	for name, quotas := range map[string]map[string]string{
+		"a neighbour's":         {"/jobs": hard},
+		"soft below a hard one": {"/app": hard, "/app/jobs": soft},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{Base: zk.Config{EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				s := session(t, ctx, c.Member(0))
+				dead := deadLettersOf(t, ctx, s.Sub("/app"), []string{"a", "b", "c"})
+				for path, limit := range quotas {
+					hardQuota(t, ctx, s, path, limit)
+				}
+				moved, err := dead.Redrive(ctx, nil)
+				must(t, err)
+				writes := map[zk.Zxid]bool{}
+				for z, err := range s.Sequential(ctx, "/app/jobs/entries") {
+					must(t, err)
+					writes[z.Stat.Czxid] = true
+				}
+				same(t, "jobs and writes", []int{moved, len(writes)}, 3, 1)
+			})
+		})
+	}
+}

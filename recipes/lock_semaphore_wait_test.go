@@ -117,14 +117,22 @@ func TestSemaphoreInvitesInOrder(t *testing.T) {
 				last := sc.joins(t, ctx, 1, 1, sem(1).Acquire)
 				holdClients(sc.c)
 				sc.c.Network().Latency(time.Millisecond, 0)
-				began := time.Now()
 				must(t, sem(0).SetLimit(ctx, limit))
 				var in []*recipes.Held
 				for _, next := range line {
 					in = append(in, granted(t, next))
 				}
-				if took := time.Since(began); took > ahead*2*time.Millisecond { // a write takes at least 2 ms
-					t.Errorf("they went in one by one, in %v", took)
+				must(t, sc.s[0].Sync(ctx))
+				together, before := 0, time.Time{}
+				for lease, err := range sc.s[0].Sequential(ctx, path+"/leases") {
+					must(t, err)
+					if lease.Stat.Ctime.Sub(before) < 2*time.Millisecond { // the one before was not committed yet
+						together++
+					}
+					before = lease.Stat.Ctime
+				}
+				if together < ahead/4 {
+					t.Errorf("%d of %d went in together with the one before, want at least a quarter", together, ahead)
 				}
 				moveClients(sc.c)
 				time.Sleep(time.Second)

@@ -256,8 +256,6 @@ func TestJobsThatComputeForLongKeepTheSession(t *testing.T) {
 					for i := range testsize.Pick(60, 1200) {
 						h.own.Store(own[i%len(own)])
 						h.wantFor(3*time.Second, "computing", &h.computing, 0, sessionBears-h.own.Load())
-						if i%100 == 50 {
-						}
 					}
 					h.want("computing", &h.computing, int64(h.Procs()), sessionBears)
 				})

@@ -18,7 +18,6 @@ import (
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -149,33 +148,25 @@ func TestRepeatCallersShareOneBatch(t *testing.T) {
 
 func stayTogether(t *testing.T, pause time.Duration) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		if pause > 0 {
-			network.Latency(time.Millisecond, time.Millisecond)
-		}
+		network.Latency(time.Millisecond, time.Millisecond) // the clock then orders callers and batches
 		const callers, rounds = 8, 50
 		for _, m := range []*member{a, b} {
-			least := int64(callers * rounds)
-			for range 10 { // the scheduler sometimes decides which runs first
-				before := m.stats.Frames.Load()
-				var all sync.WaitGroup
-				for range callers {
-					all.Go(func() {
-						for range rounds {
-							if err := m.write(ctx, "/x-"); err != nil {
-								t.Error(err)
-							}
-							time.Sleep(pause)
+			before := m.stats.Frames.Load()
+			var all sync.WaitGroup
+			for i := range callers {
+				all.Go(func() {
+					time.Sleep(time.Duration(i%2) * time.Millisecond) // they begin in two batches
+					for range rounds {
+						if err := m.write(ctx, "/x-"); err != nil {
+							t.Error(err)
 						}
-					})
-				}
-				all.Wait()
-				least = min(least, m.stats.Frames.Load()-before)
-				if least <= rounds*3/2 && !testsize.Long() {
-					break
-				}
+						time.Sleep(pause)
+					}
+				})
 			}
-			if least > rounds*3/2 {
-				t.Errorf("%s sends %d batches for %d rounds at best, want at most %d", m.cfg.ID, least, rounds, rounds*3/2)
+			all.Wait()
+			if n := m.stats.Frames.Load() - before; n > rounds*3/2 {
+				t.Errorf("%s sends %d batches for %d rounds, want one for each and not two", m.cfg.ID, n, rounds)
 			}
 		}
 	})

@@ -22,7 +22,7 @@ type Limits interface {
 type noLimits struct{}
 
 func (noLimits) Tree(state.Cost) error { return nil }
-func (noLimits) Text(int64) error        { return nil }
+func (noLimits) Text(int64) error      { return nil }
 
 // recordMemory is about what a line takes besides its path and data: as a Record,
 // as a state.Record and as a znode.

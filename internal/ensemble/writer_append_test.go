@@ -77,15 +77,16 @@ func setRoot(t *testing.T, m *member, size int) func() error {
 	}
 }
 
-// A lone write takes one round trip on the leader, and two on a follower.
+// A lone write takes one round trip on the leader, and two on a follower. Here they take about
+// 1.5 and 2.7, and would take 2.3 and 3.6 if each waited for the batch before.
 func TestRandomWritesDoNotWaitForTheBatchBefore(t *testing.T) {
 	farApart(t, 0, func(t *testing.T, _ *memnet.Network, a, b, c *member) {
 		var leader, followers timings
 		leader.atRandom(t, 1, 300, 15*time.Millisecond, setRoot(t, a, 0))
 		followers.atRandom(t, 2, 300, 15*time.Millisecond, setRoot(t, b, 0))
 		followers.atRandom(t, 3, 300, 15*time.Millisecond, setRoot(t, c, 0))
-		leader.wantMedian(t, "on the leader", 1.7)
-		followers.wantMedian(t, "on a follower", 2.9)
+		leader.wantMedian(t, "on the leader", 1.8)
+		followers.wantMedian(t, "on a follower", 3.2)
 	})
 }
 

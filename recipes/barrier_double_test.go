@@ -694,8 +694,8 @@ func TestDoubleBarrierWakeups(t *testing.T) {
 		return total
 	}
 	for _, size := range testsize.Pick([]int{10, 100}, []int{10, 100, 300}) {
-		if n := reads(size); n > int64(12*size+50) {
-			t.Errorf("%d reads for %d members, want at most %d", n, size, 12*size+50)
+		if n := reads(size); n > int64(20*size) { // it is about 11 for each, and size/2 if each woke all
+			t.Errorf("%d reads for %d members, want at most %d", n, size, 20*size)
 		}
 	}
 }

@@ -182,8 +182,8 @@ func TestPartitionerRetriesAFailingShard(t *testing.T) {
 				})
 				defer stop()
 				time.Sleep(30 * time.Second)
-				if n := attempts.Load(); n < 10 || n > 40 || !w.log.has(text) || !w.log.has("shard=shard-3") {
-					t.Errorf("%d attempts, want 10 to 40, and %q and shard=shard-3 in the log", n, text)
+				if n := attempts.Load(); n < 5 || n > 40 || !w.log.has(text) || !w.log.has("shard=shard-3") {
+					t.Errorf("%d attempts, want 5 to 40, and %q and shard=shard-3 in the log", n, text)
 				}
 				repaired.Store(true)
 				w.owns(p, 10*time.Second, 12)

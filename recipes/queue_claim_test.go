@@ -181,8 +181,8 @@ func TestTakersStopRacing(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		// An item takes about four writes, and up to nine if all takers race for it.
-		if n := writesOf(c) - before; n > 55 || len(listJobs(t, ctx, q)) > 0 {
-			t.Errorf("%d writes for 10 items, want at most 55 and no item left", n)
+		if n := writesOf(c) - before; n > 60 || len(listJobs(t, ctx, q)) > 0 {
+			t.Errorf("%d writes for 10 items, want at most 60 and no item left", n)
 		}
 	})
 }

@@ -272,7 +272,7 @@ func TestTTLPausesOnlyWhileAllAreDown(t *testing.T) {
 		stopped     []int
 		least, most time.Duration
 	}{
-		"all":      {[]int{0, 1, 2}, down, down + 3*time.Second},
+		"all":      {[]int{0, 1, 2}, down, 2*down - time.Second}, // an election may need several rounds
 		"a quorum": {[]int{1, 2}, 0, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {

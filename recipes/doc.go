@@ -149,7 +149,8 @@
 // a quota or a session's limit. It logs a warning once a minute, and tries again
 // within 5 s. That holds for [Queue.Work], each Run, [Value.Live], and the iterators
 // that follow changes, such as Watch and [Queue.Messages]. It also holds for a [Cache],
-// a [Presence] and a [Registration] once they have started.
+// a [Presence] and a [Registration] once they have started. The last two warn only at
+// the first refusal.
 //
 // All other calls return the refusal, and so does [Again]. So do [Election.Run] and
 // [Partitioner.Run] if it is the error of your own function.

@@ -109,7 +109,7 @@ func TestSlowDiskDoesNotLead(t *testing.T) {
 	var text lines
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		began := time.Now()
-		for a.Roles.Leading() && time.Since(began) < time.Minute {
+		for !b.Roles.Leading() && !c.Roles.Leading() && time.Since(began) < time.Minute {
 			if err := b.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}

@@ -18,6 +18,10 @@ const (
 	// memoryReserve is for the runtime, the feed, the log's cache and queued writes.
 	memoryReserve = 100 << 20
 
+	// machineReserve is what the kernel and a process with an empty tree take under steady
+	// writes. Unlike memoryReserve, it has nothing to spare.
+	machineReserve = 70 << 20
+
 	// minTreeMemory is what a tree may always take. GOMEMLIMIT may be far below
 	// what the process can have, and a tree this small endangers hardly any.
 	minTreeMemory = 32 << 20
@@ -50,8 +54,7 @@ func (s *Space) memoryBudget() budget {
 	room := (s.memory.Bytes - memoryReserve) / copies
 	if s.memory.Kind == hostmemory.Machine {
 		// Nobody has chosen this limit, so it refuses only a tree that cannot live with its own garbage.
-		// Half of the reserve is for garbage too.
-		room = s.memory.Live(s.memory.Bytes) - memoryReserve/2
+		room = s.memory.Live(s.memory.Bytes - machineReserve)
 	}
 	room = max(room, minTreeMemory)
 	// The limit is the size at which a tree of such znodes as this one has fills the room.

@@ -54,9 +54,9 @@ func TestLimitFollowsFromTheMemory(t *testing.T) {
 		"without a disk":        {plan{Config: Config{Memory: memoryOf(700)}, inMemory: true}, 200 * mib},
 		"hardly any memory":     {plan{Config: Config{Memory: memoryOf(1)}}, 32 * mib},
 		"a higher MaxDataBytes": {plan{Config: Config{Memory: memoryOf(700), MaxDataBytes: 900 * mib}}, 900 * mib},
-		"a machine":             {plan{Config: Config{Memory: hardLimit(hostmemory.Machine, 700, 100)}}, 300 * mib},
-		"a machine, no disk":    {plan{Config: Config{Memory: hardLimit(hostmemory.Machine, 700, 100)}, inMemory: true}, 300 * mib},
-		"a machine, a low GOGC": {plan{Config: Config{Memory: hardLimit(hostmemory.Machine, 700, 25)}}, 510 * mib},
+		"a machine":             {plan{Config: Config{Memory: hardLimit(hostmemory.Machine, 700, 100)}}, 315 * mib},
+		"a machine, no disk":    {plan{Config: Config{Memory: hardLimit(hostmemory.Machine, 700, 100)}, inMemory: true}, 315 * mib},
+		"a machine, a low GOGC": {plan{Config: Config{Memory: hardLimit(hostmemory.Machine, 700, 25)}}, 504 * mib},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c.plan.ID = "m"

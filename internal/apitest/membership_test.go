@@ -270,6 +270,7 @@ func TestEachConfigurationHasItsOwnZxid(t *testing.T) {
 	rig.Bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Leader(t, ctx, c)
 		changes := configChanges(t, ctx, c.Member(l))
+		c.Network().Latency(time.Millisecond, 0) // So each event is read before the next can merge into it.
 		must(t, c.Remove(ctx, (l+1)%5))
 		must(t, c.Remove(ctx, (l+2)%5))
 		i, err := c.Add(ctx, true)

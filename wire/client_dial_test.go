@@ -47,6 +47,7 @@ func useDNS(t *testing.T) (state *atomic.Value) {
 // A name that the client has never dialled leads on while the DNS fails or hangs
 // (RS-15).
 func TestDialerOutlastsTheDNS(t *testing.T) {
+	testsize.SkipByDefault(t, "it waits for a DNS that hangs")
 	dns := useDNS(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)

@@ -23,6 +23,7 @@ var neighbourSeeds = flag.Int("sim.neighbours", 0, "seeds of TestNeighboursReuse
 // each other's addresses while the DNS still has the old ones. Each installation forms
 // its own ensemble, and a pod that runs loses nothing (D70).
 func TestNeighboursReuseAddresses(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates two installations")
 	t.Parallel()
 	eachSeed(t, cmp.Or(*neighbourSeeds, testsize.Scale(1, 4, 48)), func(t *testing.T, seed uint64) {
 		newCloud(t, seed, cloudConfig{usePeers: seed%2 == 0, diskless: seed/2%2 == 0, lag: dnsLags[seed/4%3]}).reuseAddresses()

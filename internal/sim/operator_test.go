@@ -24,6 +24,7 @@ var operators = flag.Int("sim.operators", 0, "seeds of TestOperatorMistakes; 0 l
 // servers and recover its quorum. Any step may be repeated, be the last of its
 // procedure, or be followed by a mishap. The referee says what must hold anyway.
 func TestOperatorMistakes(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates a long series of procedures")
 	t.Parallel()
 	n := cmp.Or(*operators, testsize.Pick(1, 48)) // four seeds have every style
 	var seeds []uint64

@@ -194,6 +194,7 @@ var quorumLosses = map[string]func(*outage){
 
 // Survivors form a new quorum, and no lock gets a second holder (P24).
 func TestQuorumRecovery(t *testing.T) {
+	testsize.SkipByDefault(t, "each kind of outage has six members")
 	t.Parallel()
 	for name, play := range quorumLosses {
 		for seed := *first; seed < *first+uint64(max(*seeds, 1)); seed++ {

@@ -25,6 +25,7 @@ var rejoinSeeds = flag.Int("sim.rejoins", 0, "seeds of TestJoinsSurviveRestarts;
 // soon as the one before is ready. They are killed and cut off while they join. None is ready
 // without its vote, or leads by a part of the log. One that is demoted then stays an observer.
 func TestJoinsSurviveRestarts(t *testing.T) {
+	testsize.SkipByDefault(t, "it replaces five disks in turn")
 	t.Parallel()
 	eachSeed(t, cmp.Or(*rejoinSeeds, testsize.Scale(1, 3, 48)), func(t *testing.T, seed uint64) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)

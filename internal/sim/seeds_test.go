@@ -27,6 +27,7 @@ func eachSeed(t *testing.T, n int, simulate func(t *testing.T, seed uint64)) {
 // TestNeighboursWithSeedLists is TestNeighboursReuseAddresses for pods that each look up
 // a list of their own.
 func TestNeighboursWithSeedLists(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates two installations")
 	t.Parallel()
 	eachSeed(t, cmp.Or(*neighbourSeeds, testsize.Pick(1, 24)), func(t *testing.T, seed uint64) {
 		w := newCloud(t, seed, cloudConfig{diskless: seed%2 == 0, lag: dnsLags[seed/2%3]})

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // Every later version must read what a version has written, with the same
@@ -221,7 +222,7 @@ func TestSnapshotsOfAllFormatsMatchTheirSamples(t *testing.T) {
 			t.Errorf("%s is\n%s\nand was\n%s", name, text, want)
 		}
 		// A changed byte anywhere, and a truncation, are detected (P19).
-		for i := range b {
+		for i := 0; i < len(b); i += testsize.Scale(7, 1, 1) {
 			bad := bytes.Clone(b)
 			bad[i] ^= 1
 			if _, err := ReadSnapshot(bytes.NewReader(bad)); err == nil {

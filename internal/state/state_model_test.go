@@ -571,7 +571,7 @@ func TestStateMatchesTheModel(t *testing.T) {
 			for w.closeView(o.v, n) {
 			}
 		}
-		for range rapid.IntRange(1, 40).Draw(t, "steps") {
+		for range rapid.IntRange(1, testsize.Scale(10, 40, 40)).Draw(t, "steps") {
 			w.stamp.Now += int64(rapid.SampledFrom([]int{0, 0, 1, 60, 300_001}).Draw(t, "time"))
 			var got []told
 			run := func(q Request) Outcome {

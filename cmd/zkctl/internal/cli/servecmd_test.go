@@ -480,6 +480,7 @@ func TestSecretFileAuthenticatesMembers(t *testing.T) {
 // The server speaks TLS with only its own certificate, with client
 // certificates, and together with plain connections on one port (WP-50, WP-51).
 func TestServeSpeaksTLS(t *testing.T) {
+	testsize.SkipByDefault(t, "it starts several servers")
 	t.Parallel()
 	ca := certstest.NewAuthority(t)
 	cert, key := ca.Issue("a")

@@ -22,6 +22,17 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
+// Released members reject trailing bytes after these messages, so a new field needs a new call. The
+// literals have no keys, and stop compiling when a field is added. The requests of kindHeartbeat and
+// kindRenew, and the answer to kindLeaderDown, have no type, and cannot grow either.
+var _ = []any{
+	memberStatus{0, 0, 0},
+	renewal{nil, 0},
+	leaderDown{0, "", 0, 0, 0},
+	adminRequest{0, state.Member{}, "", false, false},
+	remoteError{0, ""},
+}
+
 // These are the messages between members, other than log entries. Each field has
 // another value, and each boolean a sample of its own, so that a swap shows.
 // Package samples says how to append a field.

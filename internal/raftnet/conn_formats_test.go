@@ -17,6 +17,10 @@ import (
 	"github.com/zk/zk/internal/testkit/samples"
 )
 
+// Released members reject trailing bytes after an identity, and after raft's requests and responses.
+// The literal has no keys, and stops compiling when a field is added.
+var _ = Identity{"", "", "", 0, ""}
+
 // recordedConn keeps what is written to it.
 type recordedConn struct {
 	net.Conn

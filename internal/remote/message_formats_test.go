@@ -17,6 +17,16 @@ import (
 	"github.com/zk/zk/internal/watch"
 )
 
+// Released members and clients reject trailing bytes after these messages, so a new field needs a new
+// Kind or Version. The literals have no keys, and stop compiling when a field is added.
+var _ = []any{
+	Hello{false, "", 0, 0, "", 0, "", nil, 0, 0},
+	Welcome{false, Ensemble{"", 0}, 0, "", 0, "", 0, 0, 0, nil, nil, session.Limits{}, 0, 0, 0},
+	Request{0, 0, "", "", 0, 0, 0, 0, 0, nil},
+	Reply{0, 0, 0, 0, "", 0, false, []Node{{"", "", false, false, state.Stat{}}}, nil, nil, state.Outcome{}, nil, false},
+	Event{0, 0, "", 0},
+}
+
 func samplesOf[T any](t *testing.T, f *samples.File, encode func(*T, []byte) []byte, read func([]byte) (T, error)) samples.Message[T] {
 	return samples.Of(f, func(b []byte, m T) []byte { return encode(&m, b) }, func(r *codec.Reader) T {
 		m, err := read(r.Rest())

@@ -211,8 +211,8 @@ type Config struct {
 	// GOMEMLIMIT. Of what exceeds 100 MiB, the tree may take half, or a third without
 	// Dir and Storage, and always 32 MiB. That leaves nothing for the program's own
 	// heap, so set MaxDataBytes if that is large. With neither, a member on Linux goes by
-	// the machine's memory and swap. The tree may then take half even without Dir, and
-	// more if GOGC is below 100.
+	// the machine's memory and swap. The tree may then take half of what exceeds 70 MiB,
+	// even without Dir, and more if GOGC is below 100.
 	MaxDataBytes int64
 
 	// FeedBytes is how much memory the member keeps recent changes in, for

@@ -46,6 +46,22 @@ func loads() []load {
 	}
 }
 
+// fails reports whether a run has missed an aim of the throttle. That fails no benchmark,
+// because some loads are too much for a busy host.
+func (l load) fails(figures map[string]float64) bool {
+	jobs := slices.Concat(l.Queues...)
+	last := jobs[len(jobs)-1]
+	switch {
+	case figures["locks-lost"]+figures["interrupted"] > 0:
+		return true
+	case last.Parent:
+		return figures["parents"] < float64(l.Voters*len(jobs))
+	case last.Wait > 0 && figures["waited"]*last.Wait.Seconds() < runFor.Seconds()*float64(l.Workers)/5:
+		return true // They had less than a fifth of the workers.
+	}
+	return figures["timed-out"] > figures["computed"]/10
+}
+
 // BenchmarkThrottle runs all loads at once, each in its own processes. The host's goroutines
 // compute from a second before Work starts, and their number may change every three seconds.
 func BenchmarkThrottle(b *testing.B) {
@@ -71,6 +87,9 @@ func BenchmarkThrottle(b *testing.B) {
 			}
 			for i, l := range loads() {
 				figures := collect(b, ensembles[i])
+				if l.fails(figures) {
+					figures["FAILED"] = 1
+				}
 				b.Run(l.Name, func(b *testing.B) {
 					for unit, n := range figures {
 						b.ReportMetric(n, unit)

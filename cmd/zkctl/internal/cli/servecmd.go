@@ -123,7 +123,7 @@ func (g *localCommands) serveCommand() *cobra.Command {
 func limitFlags(flags *pflag.FlagSet, f *server.Config) {
 	l := &f.Limits
 	flags.Var(&l.DataBytes, "max-data-bytes",
-		"refuse writes that would grow the tree beyond this size, such as 2GiB; with 0, only the disk limits it")
+		"refuse writes that would grow the tree beyond this size, such as 2GiB; with 0, memory and disk limit it")
 	flags.Var(&l.RequestBytes, "max-request-bytes",
 		"size of the largest request, ZooKeeper's jute.maxbuffer; a value has at most 32MiB (default 1048575)")
 	flags.Var(&l.QueuedBytes, "max-queued-bytes",

@@ -356,8 +356,9 @@ func TestFollowOutlastsTheLimitOfFeeds(t *testing.T) {
 type twoSessions [2]*zk.Session
 
 func (two twoSessions) Session(ctx context.Context) (*zk.Session, error) {
-	if s, err := two[0].Session(ctx); err == nil {
-		return s, nil
+	// A call fails as soon as Close begins, and Session only once it has ended.
+	if _, _, err := two[0].Exists(ctx, "/"); err == nil {
+		return two[0], nil
 	}
 	return two[1].Session(ctx)
 }

@@ -135,7 +135,7 @@ func TestHungJobHasAnAgeUntilItIsCanceled(t *testing.T) {
 
 func TestLockWaitHasAnAge(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
-		keyed := recipes.NewKeyedLock(s.Sub("/app"), "/locks")
+		keyed := recipes.NewKeyedLock(s, "/app/locks")
 		must(t, keyed.Lock(ctx, "a"))
 		defer keyed.Unlock("a")
 		// The first waits inside the process, and the second in the tree.
@@ -243,5 +243,32 @@ func TestLargeTreeHidesNoDeadLetterQueue(t *testing.T) {
 		must(t, hidden.Put(ctx, "a"))
 		defer hangOn(ctx, recipes.NewQueue[string](s, "/q"), recipes.Retry[string]{Failed: hidden})()
 		wantSamples(t, h, `zk_queue_jobs{queue="/app/queues/dead"} 1`, `zk_queue_jobs{queue="/users/zoe/dead"} 1`, "zk_recipes_search_complete 0")
+	})
+}
+
+func TestLocksInATreeForEachTenantShareOneLabel(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		nothing := func(context.Context, *recipes.Held) error { return nil }
+		for i := range 70 { // more than get a label
+			must(t, recipes.NewLock(recipes.NewTree(s, fmt.Sprint("/tenant", i)), "/locks/a").Do(ctx, nothing))
+		}
+		must(t, recipes.NewLock(s, "/payouts/a").Do(ctx, nothing))
+		wantSamples(t, h, `zk_lock_wait_seconds_count{dir="/locks",outcome="ok"} 70`,
+			`zk_lock_wait_seconds_count{dir="/payouts",outcome="ok"} 1`)
+	})
+}
+
+// The metrics name queues as their gauges do. A program finds them in Timings by their Path.
+func TestRunsBelowTwoTrees(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		for _, root := range []string{"/billing", "/mail"} {
+			q := recipes.NewQueue[string](recipes.NewTree(s, root), "/q")
+			must(t, q.Put(ctx, "a"))
+			hangOn(ctx, q, recipes.Retry[string]{})()
+			wantSamples(t, h, `zk_job_duration_seconds_count{queue="`+root+`/q",outcome="canceled"} 1`)
+		}
+		if got := recipes.Timings(h.Member); len(got) != 1 || got[0].Path != "/q" || got[0].Durations.Count != 2 {
+			t.Errorf("got %+v, want two runs of /q", got)
+		}
 	})
 }

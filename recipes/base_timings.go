@@ -18,10 +18,9 @@ type Timing struct {
 	// Kind is "lock" for waits in Lock, KeyedLock, RWLock, LockAll and Semaphore,
 	// "job" for runs in Queue.Work, and "cron" for runs of a scheduled job.
 	Kind string
-	// Path is that of the queue or the schedule in the whole tree, also if it is
-	// below a Tree. For a lock it is the parent's, because programs often have a
-	// lock for each user or file. After 64 paths of a kind, further ones count as
-	// "other".
+	// Path is the Path of the Queue or the Cron. For a lock it is the parent's,
+	// because programs often have a lock for each user or file. Equal paths in two
+	// Trees count together. After 64 paths of a kind, further ones count as "other".
 	Path string
 	// Outcome is "ok", "error", or "canceled" if the caller's context was done
 	// or Queue.Cancel has ended the job.
@@ -35,7 +34,7 @@ type Timing struct {
 // safe for concurrent use.
 func Timings(m *zk.Member) []Timing {
 	var list []Timing
-	for _, r := range timings.Of(m).Read() {
+	for _, r := range timings.Of(m).ReadInSession() {
 		for o := range timings.Outcomes {
 			if took := r.ByOutcome[o]; took.Count > 0 {
 				list = append(list, Timing{Kind: r.Recipe.String(), Path: r.Path, Outcome: o.String(), Durations: took})
@@ -52,7 +51,7 @@ func announceUse(s *zk.Session, r timings.Recipe, path string, kinds ...string) 
 
 // beginRun begins to measure the run of a job.
 func beginRun(s *zk.Session, r timings.Recipe, path, kind string) *timings.Run {
-	return timings.Of(s.Member()).Begin(r, s.FullPath(path), kind)
+	return timings.Of(s.Member()).Begin(r, s.FullPath(path), path, kind)
 }
 
 // runJob calls a job's function. A panic becomes an error. Otherwise one bad job
@@ -93,9 +92,11 @@ func outcomeOfCall(ctx context.Context, err error) timings.Outcome {
 	return timings.Failed
 }
 
-// beginWait begins to measure a wait for the lock at a path.
+// beginWait begins to measure a wait for the lock at a path. Its label is not that of the
+// whole tree, because a Tree for each user would use up the labels.
 func beginWait(s *zk.Session, lock string) *timings.Run {
-	return timings.Of(s.Member()).Begin(timings.Lock, zkpath.Parent(s.FullPath(lock)), "")
+	dir := zkpath.Parent(lock)
+	return timings.Of(s.Member()).Begin(timings.Lock, dir, dir, "")
 }
 
 // endWait is deferred by a call that waits for a lock.

@@ -59,11 +59,22 @@ type Table struct {
 	kinds  int           // those with a name, of all series
 	inUse  map[Place]int // by so many running calls
 	stuck  map[Queue]int
+
+	inSession [recipes]map[string]*durations // the same runs, by the paths that the program has given
+}
+
+type durations [Outcomes]zk.Recorder[time.Duration]
+
+func (d *durations) read() (all [Outcomes]zk.Summary[time.Duration]) {
+	for o := range Outcomes {
+		all[o] = d[o].Summary()
+	}
+	return all
 }
 
 // series has the measurements of one Place.
 type series struct {
-	byOutcome [Outcomes]zk.Recorder[time.Duration]
+	byOutcome durations
 	byKind    map[string]*kindSeries
 	begun     bool // whether any run has
 	running   Run  // the head of a ring of the unfinished runs, oldest first
@@ -92,7 +103,10 @@ func Of(m *zk.Member) *Table {
 }
 
 func newTable() *Table {
-	return &Table{byPath: [recipes]map[string]*series{{}, {}, {}}, inUse: map[Place]int{}, stuck: map[Queue]int{}}
+	return &Table{
+		byPath: [recipes]map[string]*series{{}, {}, {}}, inUse: map[Place]int{}, stuck: map[Queue]int{},
+		inSession: [recipes]map[string]*durations{{}, {}, {}},
+	}
 }
 
 // Use notes that the program uses a place, until done is called. The counts of those
@@ -189,17 +203,29 @@ func (t *Table) kindOf(s *series, kind string) *kindSeries {
 	return s.byKind[kind]
 }
 
+func (t *Table) durationsOf(r Recipe, inSession string) *durations {
+	all := t.inSession[r]
+	if all[inSession] == nil && len(all) >= maxPaths {
+		inSession = other
+	}
+	if all[inSession] == nil {
+		all[inSession] = new(durations)
+	}
+	return all[inSession]
+}
+
 // Run is a wait or a run that has begun. Call End once.
 type Run struct {
 	table      *Table
 	series     *series
 	kind       *kindSeries
+	inSession  *durations
 	began      time.Time
 	prev, next *Run
 }
 
-// Begin starts a measurement.
-func (t *Table) Begin(r Recipe, path, kind string) *Run {
+// Begin starts a measurement. Read has it under path, and ReadInSession under inSession.
+func (t *Table) Begin(r Recipe, path, inSession, kind string) *Run {
 	run := &Run{table: t, began: time.Now()}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -208,7 +234,7 @@ func (t *Table) Begin(r Recipe, path, kind string) *Run {
 	}
 	s := t.seriesOf(r, path)
 	s.begun = true
-	run.series, run.kind = s, t.kindOf(s, kind)
+	run.series, run.kind, run.inSession = s, t.kindOf(s, kind), t.durationsOf(r, inSession)
 	run.prev, run.next = s.running.prev, &s.running
 	run.prev.next, run.next.prev = run, run
 	return run
@@ -221,6 +247,7 @@ func (r *Run) End(o Outcome) {
 	defer r.table.mu.Unlock()
 	r.prev.next, r.next.prev = r.next, r.prev
 	r.series.byOutcome[o].Add(took)
+	r.inSession[o].Add(took)
 	r.kind.durations.Add(took)
 	r.kind.runs[o]++
 }
@@ -255,11 +282,20 @@ func (t *Table) Read() (list []Reading) {
 	return list
 }
 
-func (s *series) read(p Place) Reading {
-	r := Reading{Place: p}
-	for o := range Outcomes {
-		r.ByOutcome[o] = s.byOutcome[o].Summary()
+// ReadInSession is like Read, by the paths that the program has given. It has only ByOutcome.
+func (t *Table) ReadInSession() (list []Reading) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for r := range recipes {
+		for _, path := range slices.Sorted(maps.Keys(t.inSession[r])) {
+			list = append(list, Reading{Place: Place{r, path}, ByOutcome: t.inSession[r][path].read()})
+		}
 	}
+	return list
+}
+
+func (s *series) read(p Place) Reading {
+	r := Reading{Place: p, ByOutcome: s.byOutcome.read()}
 	for _, kind := range slices.Sorted(maps.Keys(s.byKind)) {
 		k := s.byKind[kind]
 		r.ByKind = append(r.ByKind, KindReading{kind, k.durations.Histogram(), k.runs})

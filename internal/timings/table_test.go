@@ -15,7 +15,7 @@ func TestOldestRunIsTheFirstThatHasNotEnded(t *testing.T) {
 		table := newTable()
 		var runs []*Run
 		for range 3 {
-			runs = append(runs, table.Begin(Job, "/q", ""))
+			runs = append(runs, table.Begin(Job, "/q", "/q", ""))
 			time.Sleep(time.Second)
 		}
 		for _, step := range []struct {
@@ -36,7 +36,7 @@ func TestIdleQueuesTakeNoLabelsFromBusyOnes(t *testing.T) {
 		defer table.Use(Job, fmt.Sprint("/idle", i), "a", "b", "c")()
 	}
 	for i := range maxPaths + 5 {
-		table.Begin(Job, fmt.Sprint("/busy", i), "a").End(OK)
+		table.Begin(Job, fmt.Sprint("/busy", i), "/q", "a").End(OK)
 	}
 	all := table.Read()
 	if len(all) != maxPaths+1 {
@@ -56,8 +56,8 @@ func TestIdleQueuesTakeNoLabelsFromBusyOnes(t *testing.T) {
 func TestKindsAreBounded(t *testing.T) {
 	table := newTable()
 	for i := range 10 * maxKinds {
-		table.Begin(Job, "/q", fmt.Sprint(i, "\xff")).End(Failed)
-		table.Begin(Job, "/q", fmt.Sprint(i, "\xfe")).End(Failed) // has the same label
+		table.Begin(Job, "/q", "/q", fmt.Sprint(i, "\xff")).End(Failed)
+		table.Begin(Job, "/q", "/q", fmt.Sprint(i, "\xfe")).End(Failed) // has the same label
 	}
 	kinds := table.Read()[0].ByKind
 	if last := kinds[len(kinds)-1]; len(kinds) != maxKinds+1 || last.Kind != other || last.Runs[Failed] != 18*maxKinds {

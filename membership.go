@@ -186,7 +186,8 @@ type MemberInfo struct {
 
 // Members lists the members that this one knows, with what each of them
 // answers. A member that does not answer within a second has [RoleUnknown], and
-// zero Applied and LastSeen. A member that lags may take another second to count the lags.
+// zero Applied and LastSeen. A member that lags may take another second to count the lags,
+// as [Member.Lag] does.
 func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
 	if err := m.checkCall(ctx, "members"); err != nil {
 		return nil, err
@@ -204,7 +205,8 @@ func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
 
 // Lag returns how many writes this member knows to be committed, and has yet to apply.
 // If there are any, it asks the leader to count them, for at most a second. Without an
-// answer it returns 1. Errors: [ErrClosed], and that of a ctx that is already done.
+// answer it subtracts the zxids, which gives far too much if the leader has changed
+// between them. Errors: [ErrClosed], and that of a ctx that is already done.
 func (m *Member) Lag(ctx context.Context) (int64, error) {
 	if err := m.checkCall(ctx, "lag"); err != nil {
 		return 0, err

@@ -95,7 +95,10 @@ func TestApplyLagCountsWrites(t *testing.T) {
 		if c.Member(slow).Ready(brief) == nil { // it learns what is committed
 			t.Fatal("a member that lacks writes is ready")
 		}
-		wantSample(t, c.Member(slow), fmt.Sprint("zk_apply_lag_writes ", 4-rootVersion(t, c.Member(slow))))
+		want := fmt.Sprint("zk_apply_lag_writes ", 4-rootVersion(t, c.Member(slow)))
+		wantSample(t, c.Member(slow), want)
+		c.Isolate(slow) // a leader of an earlier release does not count for it either
+		wantSample(t, c.Member(slow), want)
 	})
 }
 

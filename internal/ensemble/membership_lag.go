@@ -28,16 +28,13 @@ func (m *Membership) countLags(ctx context.Context, ahead string, q lagRequest) 
 	return m.knownLags(q)
 }
 
-// knownLags answers q from this member's state. Of the requests beyond that state, it
-// knows only of q.newest.
+// knownLags answers q from this member's state. Beyond that state it counts every zxid.
+// That is too much if a leader has begun there, but a member that lags never looks current.
 func (m *Membership) knownLags(q lagRequest) []int64 {
 	lags := make([]int64, len(q.applied))
 	m.node.machine.Read(func(st *state.State) {
 		for i, applied := range q.applied {
-			lags[i] = st.Requests(applied, q.newest)
-			if max(st.Zxid, applied) < q.newest {
-				lags[i]++
-			}
+			lags[i] = st.Requests(applied, q.newest) + int64(max(q.newest-max(st.Zxid, applied), 0))
 		}
 	})
 	return lags

@@ -20,8 +20,6 @@ var parentACL = new([]state.ACL)
 // or of the nearest ancestor that exists. It is for tools that add to the znodes
 // of a program whose lists they do not know. If that list lets nobody delete, the
 // copy allows it to those that may create: nothing below could ever be removed.
-// On the znodes of a lock or an election, those that may create may always read and
-// delete, because every contender has to.
 //
 // Each write that creates znodes first reads those lists, with one linearizable
 // read. If the session may not see one in full, its member fills it in. A member of
@@ -50,7 +48,7 @@ func (s *Session) submitInheriting(ctx context.Context, w *session.Write, ops []
 			}
 			lists[dir], fresh = acl, nil
 		}
-		step.ACL, hidden = session.Inherit(acl, &step), hidden || session.AsksForParentACL(acl)
+		step.ACL, hidden = acl, hidden || session.AsksForParentACL(acl)
 		ops[i] = Op{&step}
 	}
 	out, err := s.submit(ctx, w, ops)
@@ -61,8 +59,8 @@ func (s *Session) submitInheriting(ctx context.Context, w *session.Write, ops []
 	return out, err
 }
 
-// inheritedACL returns the list that a new znode in dir inherits. dir is a path of the
-// whole tree. It is nil for the open list.
+// inheritedACL returns the list for a new znode in dir, which is a path of the whole
+// tree. It is nil for the open list.
 func (s *Session) inheritedACL(ctx context.Context, dir string, opt []ReadOption) ([]state.ACL, error) {
 	whole := &Session{lease: s.lease, member: s.member}
 	acl, _, err := whole.GetACL(ctx, dir, opt...)
@@ -76,7 +74,7 @@ func (s *Session) inheritedACL(ctx context.Context, dir string, opt []ReadOption
 	case err != nil || slices.Equal(acl, OpenACL()):
 		return nil, err
 	}
-	return storedACL(acl), nil
+	return session.Inherit(storedACL(acl)), nil
 }
 
 func hidesHash(a ACL) bool { return a.Scheme == state.SchemeDigest && strings.HasSuffix(a.ID, ":x") }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/recipes"
 )
 
@@ -111,13 +112,12 @@ func acquireGrant(c *call, kind grantKind) error {
 	if err != nil {
 		return notGranted(c, err)
 	}
-	// Reading the parent's ACL takes a round trip to the leader, as opening the session did.
-	trip := time.Since(began)
-	ctx, cancel := context.WithTimeout(serving, max(wait-trip, noWait+min(trip, noWait)))
+	ctx, cancel := context.WithTimeout(serving, max(wait-time.Since(began), noWait))
 	defer cancel()
 	var held *recipes.Held
 	err = withHeartbeats(ctx, s, func(ctx context.Context) (err error) {
-		held, err = kind.acquire(ctx, s.WithParentACL(), path, data)
+		// The member knows the parent's latest ACL, because it has just opened the session.
+		held, err = kind.acquire(ctx, s.WithACL(zk.ACL{Scheme: layout.ACLForLock}), path, data)
 		return err
 	})
 	c.reconfirm = func(c *call) error { return confirmHolder(c, path, secret) }

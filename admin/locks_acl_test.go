@@ -5,6 +5,7 @@ package admin
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
@@ -55,4 +56,38 @@ func TestDistantMemberGrantsFreeLockWithoutWait(t *testing.T) {
 		h := &Handler{Member: c.Member((leader + 1) % 3), Auth: Local(Write)}
 		ask(h, "POST", "/api/v1/locks/report", "").wants(t, 200, "")
 	})
+}
+
+// The operator has left others only the rights to list and create. A script's lock is the
+// first to create /orders, which its program then uses.
+func TestParentOfAGrantServesItsCreator(t *testing.T) {
+	for _, operator := range []zk.ACL{{Scheme: "sasl", ID: "root"}, {Scheme: "digest", ID: "root:AAAA"}} {
+		ctx, m, s := single(t, zk.Config{})
+		operator.Perm = zk.PermAll
+		rig.CreateWithACL(t, ctx, s, "/apps", operator, zk.ACL{Perm: zk.PermCreate | zk.PermRead, Scheme: "world", ID: "anyone"})
+		ask(&Handler{Member: m, Auth: Local(Write)}, "POST", "/api/v1/locks/apps/orders/lock", "").wants(t, 200, "")
+		_, err := s.Set(ctx, "/apps/orders", nil, zk.AnyVersion)
+		must(t, err)
+		if operator.Scheme == "sasl" {
+			_, err = s.SetACL(ctx, "/apps/orders", zk.OpenACL(), zk.AnyVersion)
+			must(t, err)
+		} else if acl, _, err := s.GetACL(ctx, "/apps/orders"); err != nil || slices.Contains(acl, operator) {
+			t.Errorf("got %v, %v; want the operator's hash hidden", acl, err)
+		}
+	}
+}
+
+// Only the locks of REST and zkctl give more than their parent does.
+func TestProgramsLockWithParentACLAddsNoRights(t *testing.T) {
+	ctx, m, producer := single(t, zk.Config{})
+	app := rig.SessionAs(t, ctx, m, rig.Auth("sasl", "app")).WithParentACL()
+	rig.CreateWithACL(t, ctx, app, "/inbox", append(zk.CreatorACL(), zk.ACL{Perm: zk.PermCreate, Scheme: "world", ID: "anyone"})...)
+	held, err := recipes.NewLock(app, "/inbox/keys/lock").Acquire(ctx)
+	must(t, err)
+	defer held.Close()
+	rig.DoAll(t, ctx, app, zk.OpCreate("/inbox/keys/a", nil, zk.Persistent))
+	_, _, read := producer.Get(ctx, "/inbox/keys/a")
+	if err := producer.Delete(ctx, held.Path(), zk.AnyVersion); !errors.Is(read, zk.ErrNoAuth) || !errors.Is(err, zk.ErrNoAuth) {
+		t.Errorf("one who may only create reads a key and breaks the lock: got %v and %v, want ErrNoAuth", read, err)
+	}
 }

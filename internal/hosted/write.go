@@ -61,7 +61,8 @@ func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Out
 	return s.Explain(steps, guards, out), err
 }
 
-// fillInACLs replaces each session.ParentACL and layout.ACLOfDeleted by the list that it asks for.
+// fillInACLs replaces each session.ParentACL, layout.ACLForLock and layout.ACLOfDeleted by
+// the list that it asks for.
 func (s *Session) fillInACLs(steps []state.Op) {
 	var asked state.ACL
 	var copied []state.ACL // for asked, which many creates may share
@@ -69,13 +70,9 @@ func (s *Session) fillInACLs(steps []state.Op) {
 		switch o := &steps[i]; {
 		case len(o.ACL) != 1 || o.Kind == state.SetACL:
 		case session.AsksForParentACL(o.ACL):
-			s.m.Replica.Read(func(t *state.State) {
-				dir := session.ParentOf(o.Kind, o.Path)
-				for t.Find(dir) == nil {
-					dir = zkpath.Parent(dir)
-				}
-				o.ACL = session.Inherit(t.Find(dir).ACL().Entries(), o)
-			})
+			s.copyParentACL(o, session.Inherit)
+		case o.ACL[0].Scheme == layout.ACLForLock:
+			s.copyParentACL(o, session.Share)
 		case copied != nil && o.ACL[0] == asked:
 			o.ACL = copied
 		case o.ACL[0].Scheme == layout.ACLOfDeleted:
@@ -84,6 +81,16 @@ func (s *Session) fillInACLs(steps []state.Op) {
 			copied = o.ACL
 		}
 	}
+}
+
+func (s *Session) copyParentACL(to *state.Op, derive func(parent []state.ACL) []state.ACL) {
+	s.m.Replica.Read(func(t *state.State) {
+		dir := session.ParentOf(to.Kind, to.Path)
+		for t.Find(dir) == nil {
+			dir = zkpath.Parent(dir)
+		}
+		to.ACL = derive(t.Find(dir).ACL().Entries())
+	})
 }
 
 // maxStepsOfJob bounds the search for a job's deletion, which comes just before it is created anew.

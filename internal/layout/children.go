@@ -59,3 +59,8 @@ func IsOutcome(name, data string) bool {
 // anew. Its id ends the path of a znode that the transaction has deleted. The member fills
 // in that znode's list. One of an earlier release refuses the scheme.
 const ACLOfDeleted = "acl of the deleted"
+
+// ACLForLock is the scheme of an ACL that stands for that of a lock of REST or zkctl. The
+// member fills in session.Share of the parent's list. One of an earlier release refuses
+// the scheme.
+const ACLForLock = "acl for a lock"

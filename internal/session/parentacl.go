@@ -5,7 +5,6 @@ package session
 import (
 	"slices"
 
-	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -29,24 +28,33 @@ func ParentOf(kind state.OpKind, path string) string {
 	return zkpath.Parent(path)
 }
 
-// Inherit returns the list for the znodes that o creates.
-//
-// An operator who lets nobody delete protects the children of one znode. A queue below
-// it could never finish a job. And whoever may contend for a lock must be able to see
-// the others and to release it, or would block them all.
-func Inherit(parent []state.ACL, o *state.Op) []state.ACL {
-	var creators state.Perm
-	switch {
-	case o.Mode&state.Ephemeral != 0 && layout.Queued(zkpath.Base(o.Path+"0000000000")):
-		creators = state.PermRead | state.PermDelete
-	case !slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Perm&state.PermDelete != 0 }):
-		creators = state.PermDelete
+// Inherit returns the list for a child. An operator who lets nobody delete protects
+// the children of one znode. A queue below it could never finish a job.
+func Inherit(parent []state.ACL) []state.ACL {
+	if slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Perm&state.PermDelete != 0 }) {
+		return slices.Clone(parent)
 	}
-	child := slices.Clone(parent)
-	for i, a := range child {
+	return grantCreators(parent, state.PermDelete)
+}
+
+// Share returns the list for what a tool adds below a znode, such as a lock and its
+// parents. Those that may create there get all rights, as they could by creating it first.
+// They need them to release the lock, and to use the parents. They do not get PermAdmin if
+// that would show them a digest's hash.
+func Share(parent []state.ACL) []state.ACL {
+	creators := state.PermAll
+	if slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Scheme == state.SchemeDigest }) {
+		creators &^= state.PermAdmin
+	}
+	return grantCreators(parent, creators)
+}
+
+func grantCreators(list []state.ACL, more state.Perm) []state.ACL {
+	list = slices.Clone(list)
+	for i, a := range list {
 		if a.Perm&state.PermCreate != 0 {
-			child[i].Perm |= creators
+			list[i].Perm |= more
 		}
 	}
-	return child
+	return list
 }

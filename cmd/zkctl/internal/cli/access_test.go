@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
 	"net"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
@@ -65,6 +67,39 @@ func TestLockBelowClosedZnodeIsClosed(t *testing.T) {
 	})
 }
 
+// withoutLockACL garbles layout.ACLForLock, so that a member refuses it as one of an earlier release does.
+type withoutLockACL struct{ net.Listener }
+
+func (l withoutLockACL) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	return lockACLGarbler{c}, err
+}
+
+type lockACLGarbler struct{ net.Conn }
+
+func (c lockACLGarbler) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if i := bytes.Index(p[:n], []byte(layout.ACLForLock)); i >= 0 {
+		p[i]++
+	}
+	return n, err
+}
+
+func TestLockOnMemberOfEarlierReleaseIsOpen(t *testing.T) {
+	testsize.SkipByDefault(t, "it starts processes")
+	t.Parallel()
+	_, m, _ := rig.Single(t, zk.Config{Logger: slog.New(slog.DiscardHandler)})
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	server, addr := &wire.Server{Member: m}, l.Addr().String()
+	go server.Serve(withoutLockACL{l})
+	defer server.Close()
+	useServers(t, addr)
+	asApp(t, "create /app '' auth::c,digest:root:AAAA:cdrwa")
+	zkctl(t, "", "lock", "--auth", "digest:app:1", "/app/locks/payout",
+		program, "ls", "--server", addr, "/app/locks").want(t, 0, "payout\n")
+}
+
 func TestParentsAndQuotasBelowClosedZnodeAreClosed(t *testing.T) {
 	t.Parallel()
 	_, addr := embed(t)
@@ -86,6 +121,22 @@ func TestParentsAndQuotasBelowClosedZnodeAreClosed(t *testing.T) {
 	if !strings.Contains(r.err, "/hidden/a will be open") {
 		t.Errorf("got %q, want a warning that the ACL cannot be copied", r.err)
 	}
+}
+
+// A directory's list need not allow what a script goes on to do with the znodes below.
+func TestScriptMayChangeItsParentsAndQuotas(t *testing.T) {
+	t.Parallel()
+	_, addr := embed(t)
+	useServers(t, addr)
+	asApp(t, `create /app '' auth::cdrwa
+		setAcl /zookeeper/quota auth::cdra
+		setquota -n 10 /app
+		setquota -n 100 /app`)
+	asApp(t, `create /apps '' world:anyone:cr,sasl:root:cdrwa
+		create -p /apps/shop/key '' auth::cdrwa
+		set /apps/shop 1
+		delete /apps/shop/key
+		setAcl /apps/shop auth::cdrwa`)
 }
 
 // The step in docs/upgrade.md closes a lock's directory while the lock is held.

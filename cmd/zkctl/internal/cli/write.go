@@ -128,7 +128,7 @@ func (g *znodeCommands) create(cmd *cobra.Command, f *createFlags, args []string
 	if f.parents {
 		acl := zk.OpenACL()
 		if len(args) > 2 { // through an open parent, anyone could replace the znode
-			if acl, err = c.InheritedACL(ctx, zkpath.Parent(f.shortestPath(args[0])), 0); err != nil {
+			if acl, err = c.InheritedACL(ctx, zkpath.Parent(f.shortestPath(args[0]))); err != nil {
 				return err
 			}
 		}

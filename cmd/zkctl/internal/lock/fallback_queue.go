@@ -22,7 +22,7 @@ import (
 func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token zk.Zxid, err error) {
 	unique := layout.Lock.CuratorPrefix(tree.UUID())
 	err = c.WithTimeout(ctx, func(ctx context.Context) error {
-		acl, err := c.InheritedACL(ctx, path, zk.PermRead|zk.PermDelete)
+		acl, err := c.InheritedACL(ctx, path)
 		if err != nil {
 			return err
 		}

@@ -67,14 +67,11 @@ const releaseTimeout = time.Second
 func (j Job) Run(ctx context.Context, s *zk.Session) error {
 	waiting, cancel := j.waitContext(ctx)
 	defer cancel()
-	l := &recipes.Lock{Session: s.WithParentACL(), Path: j.Path, Data: holderData()}
-	acquire := l.Acquire
 	if j.Try {
 		waiting, cancel = context.WithTimeout(waiting, s.Timeout())
 		defer cancel()
-		acquire = l.TryAcquire
 	}
-	held, err := acquire(waiting)
+	held, err := j.acquire(waiting, s)
 	if err == nil {
 		defer func() { // also after an interrupt
 			ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
@@ -97,6 +94,26 @@ func (j Job) Run(ctx context.Context, s *zk.Session) error {
 	}
 	renew := func(ctx context.Context, leases chan<- supervisor.Lease) { followLease(ctx, held, leases) }
 	return j.supervise(ctx, zk.Zxid(held.Token()), leaseOf(s), renew)
+}
+
+// acquire takes the lock with its parent's ACL. Members up to release 99c02c43 cannot fill
+// that in, and get an open lock as from their own zkctl.
+func (j Job) acquire(ctx context.Context, s *zk.Session) (*recipes.Held, error) {
+	if err := s.Sync(ctx); err != nil { // the operator may just have closed the parent on another member
+		return nil, err
+	}
+	on := func(s *zk.Session) (*recipes.Held, error) {
+		l := &recipes.Lock{Session: s, Path: j.Path, Data: holderData()}
+		if j.Try {
+			return l.TryAcquire(ctx)
+		}
+		return l.Acquire(ctx)
+	}
+	held, err := on(s.WithACL(zk.ACL{Scheme: layout.ACLForLock}))
+	if errors.Is(err, zk.ErrInvalidACL) {
+		return on(s)
+	}
+	return held, err
 }
 
 // awaitOthers waits for earlier contenders whose names recipes.Lock ignores and

@@ -63,7 +63,7 @@ func FormatLimits(q map[string]int64) string {
 // Create creates the znodes of the quota at the path at, and their missing
 // parents. It uses one transaction, because an ACL may reject a part.
 func Create(ctx context.Context, c *tree.Client, at, limits string) error {
-	acl, err := c.InheritedACL(ctx, at, 0)
+	acl, err := c.InheritedACL(ctx, at)
 	if err != nil {
 		return err
 	}

@@ -219,7 +219,7 @@ func (t Target) inheritedACL(ctx context.Context, p *Plan, path string) ([]backu
 			return r.ACL, nil
 		}
 	}
-	acl, err := t.C.InheritedACL(ctx, path, 0)
+	acl, err := t.C.InheritedACL(ctx, path)
 	return tree.RecordACL(acl), err
 }
 

@@ -28,13 +28,12 @@ func CreateParents(ctx context.Context, c *Client, path string, acl []zk.ACL) er
 }
 
 // InheritedACL returns the list for the znodes that zkctl adds in dir, and for dir if that
-// is missing. It is zk.Session.WithParentACL for ZooKeeper's protocol. Those that may
-// create also get the permissions in creators.
+// is missing. It is layout.ACLForLock for ZooKeeper's protocol, with the rule of session.Share.
 //
 // That protocol cannot copy a list that the session may not read in full, and a part of it
 // would lock other users out. The result is then the open list, with a warning if dir is
 // missing.
-func (c *Client) InheritedACL(ctx context.Context, dir string, creators zk.Perm) ([]zk.ACL, error) {
+func (c *Client) InheritedACL(ctx context.Context, dir string) ([]zk.ACL, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout)
 	defer cancel()
 	from := dir
@@ -55,8 +54,9 @@ func (c *Client) InheritedACL(ctx context.Context, dir string, creators zk.Perm)
 	case err != nil:
 		return nil, err
 	}
-	if !slices.ContainsFunc(acl, func(a zk.ACL) bool { return a.Perm&zk.PermDelete != 0 }) {
-		creators |= zk.PermDelete
+	creators := zk.PermAll
+	if slices.ContainsFunc(acl, func(a zk.ACL) bool { return a.Scheme == "digest" }) {
+		creators &^= zk.PermAdmin
 	}
 	for i, a := range acl {
 		if a.Perm&zk.PermCreate != 0 {
